@@ -131,26 +131,26 @@ test-kgo: build ## run franz-go's own client tests against one node; RUN selects
 	TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 0 -v -run KgoSuite ./integration/kafka -suite -args -- -test.run '$(RUN)'
 
 crash: build ## long crash run: many rounds of kill -9, many more simulated histories
-	TRIVIUM_BIN=$(abspath $(BIN)) TRIVIUM_CRASH_ROUNDS=200 $(GO) test -count=1 -timeout 2h -run 'Kill' -v ./integration/crash
-	TRIVIUM_HISTORIES=200000 $(GO) test -count=1 -timeout 2h -run 'Histor' -v ./kernel/datagroup/store
+	TRIVIUM_BIN=$(abspath $(BIN)) TEST_CRASH_ROUNDS=200 $(GO) test -count=1 -timeout 2h -run 'Kill' -v ./integration/crash
+	TEST_HISTORIES=200000 $(GO) test -count=1 -timeout 2h -run 'Histor' -v ./kernel/datagroup/store
 
 simulate: ## simulate SEEDS cluster histories (default 200000), SPLITS with splits (10000) and STREAMS stream histories (1000), from seed FIRST (1)
-	TRIVIUM_HISTORIES=$(or $(SEEDS),200000) TRIVIUM_SEED=$(or $(FIRST),1) $(GO) test -count=1 -timeout 24h -run '^Test(Cluster|Catalog)Histories$$' -v ./kernel/datagroup/store ./metasvc
-	TRIVIUM_HISTORIES=$(or $(SPLITS),10000) TRIVIUM_SEED=$(or $(FIRST),1) $(GO) test -count=1 -timeout 24h -run '^TestSplitHistories$$' -v ./kernel/datagroup/store
-	TRIVIUM_HISTORIES=$(or $(STREAMS),1000) TRIVIUM_SEED=$(or $(FIRST),1) $(GO) test -count=1 -timeout 24h -run 'Histories$$' -v ./kernel/datagroup ./kernel/datagroup/leader ./metasvc/controller
+	TEST_HISTORIES=$(or $(SEEDS),200000) TEST_SEED=$(or $(FIRST),1) $(GO) test -count=1 -timeout 24h -run '^Test(Cluster|Catalog)Histories$$' -v ./kernel/datagroup/store ./metasvc
+	TEST_HISTORIES=$(or $(SPLITS),10000) TEST_SEED=$(or $(FIRST),1) $(GO) test -count=1 -timeout 24h -run '^TestSplitHistories$$' -v ./kernel/datagroup/store
+	TEST_HISTORIES=$(or $(STREAMS),1000) TEST_SEED=$(or $(FIRST),1) $(GO) test -count=1 -timeout 24h -run 'Histories$$' -v ./kernel/datagroup ./kernel/datagroup/leader ./metasvc/controller
 
 test-cluster: build ## inject each fault once on three nodes and measure failover (an hour; needs root)
-	TRIVIUM_BIN=$(abspath $(BIN)) TRIVIUM_NEMESES=1 $(GO) test -count=1 -p 1 -timeout 3h -v ./integration/cluster/... ./integration/harness
-	TRIVIUM_BIN=$(abspath $(BIN)) TRIVIUM_NEMESES=1 $(GO) test -count=1 -v -run BackupAfterADeletedGroup ./integration/backup
-	TRIVIUM_BIN=$(abspath $(BIN)) TRIVIUM_NEMESES=1 $(GO) test -count=1 -v -run OrderByKeyAcrossLeaderKill ./integration/mixed
-	TRIVIUM_BIN=$(abspath $(BIN)) TRIVIUM_NEMESES=1 $(GO) test -count=1 -timeout 1h -v -run HostileTenantInACluster ./integration/pressure
+	TRIVIUM_BIN=$(abspath $(BIN)) TEST_NEMESES=1 $(GO) test -count=1 -p 1 -timeout 3h -v ./integration/cluster/... ./integration/harness
+	TRIVIUM_BIN=$(abspath $(BIN)) TEST_NEMESES=1 $(GO) test -count=1 -v -run BackupAfterADeletedGroup ./integration/backup
+	TRIVIUM_BIN=$(abspath $(BIN)) TEST_NEMESES=1 $(GO) test -count=1 -v -run OrderByKeyAcrossLeaderKill ./integration/mixed
+	TRIVIUM_BIN=$(abspath $(BIN)) TEST_NEMESES=1 $(GO) test -count=1 -timeout 1h -v -run HostileTenantInACluster ./integration/pressure
 
 .PHONY: test-tiered
 test-tiered: build clients ## write SIZE MiB (default 5120) through volumes of a fifth of that to an S3 server, and replay it (needs root)
 	TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 60m -v -run HistoryLargerThanTheVolume ./integration/tiered -size $(or $(SIZE),5120)
 
-chaos: build ## inject random faults on three nodes for MINUTES (default 60); TRIVIUM_SEED replays a round
-	TRIVIUM_BIN=$(abspath $(BIN)) TRIVIUM_CHAOS=$(or $(MINUTES),60) $(GO) test -count=1 -timeout 24h -run '^TestChaos$$' -v ./integration/cluster
+chaos: build ## inject random faults on three nodes for MINUTES (default 60); TEST_SEED replays a round
+	TRIVIUM_BIN=$(abspath $(BIN)) TEST_CHAOS=$(or $(MINUTES),60) $(GO) test -count=1 -timeout 24h -run '^TestChaos$$' -v ./integration/cluster
 
 .PHONY: soak
 soak: build ## churn retained messages, sessions, queues and connections for DURATION (default 10m); fails on growth

@@ -86,10 +86,10 @@ func (q Quotas) Without(name string) Quotas {
 func (q Quotas) Check(known []string) error {
 	for _, name := range slices.Sorted(maps.Keys(q)) {
 		if !slices.Contains(known, name) {
-			return Errorf(CodeInvalid, "", "", "unknown limit '%.64s'; the limits are %s", name, strings.Join(known, ", "))
+			return NewError(CodeInvalid, "unknown limit '%.64s'; the limits are %s", name, strings.Join(known, ", "))
 		}
 		if q[name] == 0 && (name == QuotaMessageRate || name == QuotaByteRate || name == QuotaConsumeByteRate) {
-			return Errorf(CodeInvalid, "", "", "%s must not be 0; use permissions to forbid publishing or consuming", name)
+			return NewError(CodeInvalid, "%s must not be 0; use permissions to forbid publishing or consuming", name)
 		}
 	}
 	return nil

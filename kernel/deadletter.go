@@ -105,6 +105,7 @@ func AddDeath(list []Death, d Death) []Death {
 		old.Moved, moved = old.Moved || moved, false
 		out = append(out, old)
 	}
+
 	out[0] = d
 	size, n := 0, 0
 	for n < min(len(out), MaxDeaths) {

@@ -56,7 +56,7 @@ type IdempotencyKey struct {
 }
 
 // IsZero reports whether the key is empty.
-func (o *IdempotencyKey) IsZero() bool { return o.Session == "" && o.ID == DedupID{} }
+func (k *IdempotencyKey) IsZero() bool { return k.Session == "" && k.ID == DedupID{} }
 
 // SessionName is the name under which data of a session is kept, unique over all
 // tenants. Neither name contains a NUL.

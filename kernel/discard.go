@@ -121,16 +121,19 @@ func (d *Discards) Add(reason DiscardReason, n int64, from DiscardSource) {
 	if d == nil || n <= 0 {
 		return
 	}
+
 	state, warning := &d.reasons[reason], discardReasons[reason].warning
 	total := state.count.Add(uint64(n))
 	if warning == "" {
 		return
 	}
+
 	// One name only, so that a client with many topics does not hide other clients.
 	name := cmp.Or(from.Client, from.Queue, from.Exchange, from.Topic)
 	if !state.shouldWarn(maphash.Comparable(d.seed, [2]string{from.Tenant, name})) {
 		return
 	}
+
 	e := d.log.Warn().Err(from.Err).Stringer("reason", reason)
 	for _, field := range [][2]string{
 		{"vhost", from.Tenant}, {"client", from.Client}, {"queue", from.Queue}, {"exchange", from.Exchange}, {"topic", from.Topic},

@@ -15,6 +15,7 @@ func ParseDuration(text string) (time.Duration, error) {
 	if !found {
 		return time.ParseDuration(text)
 	}
+
 	const day = 24 * time.Hour
 	days, err := strconv.ParseUint(number, 10, 32)
 	var d time.Duration

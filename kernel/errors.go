@@ -64,12 +64,17 @@ func (e *Error) Error() string {
 // equal errors.
 func (e *Error) Is(target error) bool {
 	t, ok := target.(*Error)
-	return ok && (*t == *e || t.Code == e.Code && t.Object == "" && t.Detail == "")
+	return ok && (*t == *e || (t.Code == e.Code && t.Object == "" && t.Detail == ""))
 }
 
 // Errorf makes an Error about an object.
 func Errorf(code Code, object, name, format string, args ...any) *Error {
 	return &Error{Code: code, Object: object, Name: name, Detail: fmt.Sprintf(format, args...)}
+}
+
+// NewError makes an Error that names no object.
+func NewError(code Code, format string, args ...any) *Error {
+	return &Error{Code: code, Detail: fmt.Sprintf(format, args...)}
 }
 
 // CodeOf returns the code of err, or CodeInternal if it carries none.
@@ -80,9 +85,9 @@ func CodeOf(err error) Code {
 	return CodeInternal
 }
 
-// Unserved reports whether err is CodeUnavailable or CodeUnknown, neither of which means
-// that the request was invalid.
-func Unserved(err error) bool {
+// UnavailableOrUnknown reports whether err is CodeUnavailable or CodeUnknown. Neither means that
+// the request was invalid, but after CodeUnknown it may have been applied.
+func UnavailableOrUnknown(err error) bool {
 	code := CodeOf(err)
 	return code == CodeUnavailable || code == CodeUnknown
 }

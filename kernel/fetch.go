@@ -46,10 +46,11 @@ func (w *BatchWriter) Append(v *View) bool {
 			return false
 		}
 		// With LogAppendTime, all records of a batch have the same timestamp.
-		if attributes != w.attributes || attributes != 0 && v.Timestamp != w.timestamp || v.Offset-w.base >= math.MaxInt32 {
+		if attributes != w.attributes || (attributes != 0 && v.Timestamp != w.timestamp) || v.Offset-w.base >= math.MaxInt32 {
 			w.finishBatch()
 		}
 	}
+
 	if w.builder.Count() == 0 {
 		w.base = v.Offset
 		w.timestamp = v.Timestamp
@@ -75,10 +76,12 @@ func (w *BatchWriter) Bytes(epoch int32) []byte {
 	if last == nil {
 		return nil
 	}
+
 	record.Stamp(last, w.base, epoch)
 	if len(w.finished) == 0 {
 		return last
 	}
+
 	for rest := w.finished; len(rest) > 0; {
 		var batch []byte
 		batch, rest, _ = record.Split(rest) // built above, so it is valid

@@ -40,10 +40,12 @@ func ParseShare(tenant, name string) (addr ShareGroupAddress, create bool, err e
 		}
 		return QueueAddress(tenant, q), false, nil
 	}
+
 	rest, ok := strings.CutPrefix(name, sharePrefix)
 	if !ok {
 		return addr, false, Errorf(CodeInvalidName, "share", name, "not a share address")
 	}
+
 	raw, topic, ok := strings.Cut(rest, "/")
 	if !ok || raw == "" || topic == "" {
 		return addr, false, Errorf(CodeInvalidName, "share", name, "a share address is $share/<group>/<topic>")
@@ -51,10 +53,12 @@ func ParseShare(tenant, name string) (addr ShareGroupAddress, create bool, err e
 	if strings.ContainsAny(raw, "+#") {
 		return addr, false, Errorf(CodeInvalidName, "share", name, "the group may not contain + or #")
 	}
+
 	group, uerr := url.PathUnescape(raw)
 	if uerr != nil || isPrivateGroup(group) {
 		return addr, false, Errorf(CodeInvalidName, "share", name, "the group is not a valid name")
 	}
+
 	kind := Plain
 	if HasWildcard(topic) {
 		kind = Filter

@@ -82,7 +82,7 @@ const OrderByNone = "none"
 // ValidOrderBy reports whether s is a setting for Limits.OrderBy. A header name has 1 to 255 bytes.
 func ValidOrderBy(s string) bool {
 	header, ok := strings.CutPrefix(s, OrderByHeader)
-	return s == OrderByNone || s == OrderByKey || ok && header != "" && len(header) <= 255
+	return s == OrderByNone || s == OrderByKey || (ok && header != "" && len(header) <= 255)
 }
 
 // RetryTypes lists the settings for the outcomes that DelayedRetry delays. The first is the default.

@@ -12,10 +12,14 @@ type Location struct {
 	Process ProcessID
 }
 
+// IsProcess reports whether l names a process instead of a Raft group. What is stored at a process
+// is not replicated, and ends with that process.
+func (l Location) IsProcess() bool { return l.Process != 0 }
+
 // String returns a description for logs and errors.
 func (l Location) String() string {
 	switch {
-	case l.Process != 0:
+	case l.IsProcess():
 		return "process " + strconv.FormatUint(uint64(l.Process), 10)
 	case l.Group == 0:
 		return "the catalog"

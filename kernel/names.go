@@ -99,6 +99,7 @@ func CheckFilter(filter string) error {
 	if err := checkText("filter", filter, MaxMQTTName); err != nil {
 		return err
 	}
+
 	rest, last := filter, false
 	for !last {
 		var level string

@@ -74,6 +74,7 @@ func (p *SharedPrefetch) Add(n int) {
 func (p *SharedPrefetch) Take(m PrefetchWaiter, n int) int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	_, first := p.woken[m]
 	_, deferred := p.deferred[m]
 	first = first || deferred
@@ -81,10 +82,11 @@ func (p *SharedPrefetch) Take(m PrefetchWaiter, n int) int {
 	if n <= 0 {
 		return 0
 	}
+
 	delete(p.deferred, m)
 	p.wanted = n
 	got := min(n, p.free)
-	if got <= 0 || !first && len(p.waiting)+len(p.woken) > 0 { // others were first
+	if got <= 0 || (!first && len(p.waiting)+len(p.woken) > 0) { // others were first
 		p.wait(m, first)
 		return 0
 	}
@@ -157,6 +159,7 @@ func (p *SharedPrefetch) wakeWaiters() {
 		p.woken[m] = struct{}{}
 		m.Wake()
 	}
+
 	if p.report == nil || len(p.woken) > 0 {
 		return
 	}

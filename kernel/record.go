@@ -43,10 +43,10 @@ func batchError(err error) error {
 	}
 	for _, c := range batchCodes {
 		if errors.Is(err, c.err) {
-			return Errorf(c.code, "", "", "%v", err)
+			return NewError(c.code, "%v", err)
 		}
 	}
-	return Errorf(CodeInvalid, "", "", "%v", err)
+	return NewError(CodeInvalid, "%v", err)
 }
 
 // CheckCRC checks that b is exactly one intact batch. Errors: CodeCorrupt,

@@ -176,7 +176,7 @@ type Topic struct {
 }
 
 // Volatile reports whether the topic's records belong to one process and end with it.
-func (t *Topic) Volatile() bool { return t.Location.Process != 0 }
+func (t *Topic) Volatile() bool { return t.Location.IsProcess() }
 
 // LocationOf returns the location of a partition, or t.Location if the partition does not exist.
 func (t *Topic) LocationOf(partition int32) Location {

@@ -118,7 +118,7 @@ var TopicSettings = []TopicSetting{
 
 func isThrottledReplica(item string) bool {
 	partition, broker, ok := strings.Cut(item, ":")
-	return item == "*" || ok && strings.Trim(partition+broker, "0123456789") == ""
+	return item == "*" || (ok && strings.Trim(partition+broker, "0123456789") == "")
 }
 
 // topicSetting returns the definition of a setting, or nil.
@@ -135,6 +135,7 @@ func (s *TopicSetting) canonical(value string) (string, error) {
 	if len(value) > maxSettingBytes {
 		return "", Errorf(CodeInvalid, "setting", s.Name, "the value has %d bytes, the limit is %d", len(value), maxSettingBytes)
 	}
+
 	invalid := func(want string) (string, error) {
 		return "", Errorf(CodeInvalid, "setting", s.Name, "invalid value %q: must be %s", value, want)
 	}
@@ -154,6 +155,7 @@ func (s *TopicSetting) canonical(value string) (string, error) {
 				limit = math.MaxInt32
 			}
 		}
+
 		n, err := strconv.ParseInt(v, 10, 64)
 		if err != nil || n < s.min || n > limit {
 			return invalid(fmt.Sprintf("an integer from %d to %d", s.min, limit))
@@ -171,6 +173,7 @@ func (s *TopicSetting) canonical(value string) (string, error) {
 	case ListSetting:
 		items = splitList(v)
 	}
+
 	for _, item := range items {
 		if s.choices != nil && !slices.Contains(s.choices, item) {
 			return invalid("one of " + strings.Join(s.choices, ", "))
@@ -229,6 +232,7 @@ func (c TopicConfig) With(changes []ConfigChange) (TopicConfig, error) {
 			return nil, err
 		}
 	}
+
 	if next.Int(MinCompactionLagMs) > next.Int(MaxCompactionLagMs) {
 		return nil, Errorf(CodeInvalid, "setting", MinCompactionLagMs, "must not exceed %s", MaxCompactionLagMs)
 	}
@@ -250,10 +254,12 @@ func (c TopicConfig) apply(change ConfigChange) error {
 	if change.Op != ConfigSet && s.Type != ListSetting {
 		return Errorf(CodeInvalid, "setting", s.Name, "cannot append to or subtract from a setting that is not a list")
 	}
+
 	value, err := s.canonical(change.Value)
 	if err != nil {
 		return err
 	}
+
 	switch change.Op {
 	case ConfigAppend:
 		if value, err = s.canonical(c.Get(s.Name) + "," + value); err != nil {

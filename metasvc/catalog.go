@@ -117,6 +117,7 @@ func Open(cfg Config) (*Catalog, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	c.group, err = raftgroup.Open(raftgroup.Config{
 		Group: cfg.WAL.Group(CatalogGroup), NodeID: cfg.NodeID, Checkpoints: c.store, Machine: machine{c},
 		Restored:  start.Index,
@@ -128,6 +129,7 @@ func Open(cfg Config) (*Catalog, error) {
 	if err != nil {
 		return nil, fmt.Errorf("catalog: %w", err)
 	}
+
 	c.log = c.group
 	go c.checkpoints()
 	return c, nil
@@ -147,6 +149,7 @@ func load(cfg Config) (*Catalog, checkpoint.Meta, error) {
 	if c.store, err = checkpoint.Open(cfg.FS, cfg.Dir); err != nil {
 		return nil, checkpoint.Meta{}, fmt.Errorf("catalog: %w", err)
 	}
+
 	start := &view{state: &catalog.State{}}
 	meta, payload, err := c.store.Latest()
 	switch {
@@ -160,6 +163,7 @@ func load(cfg Config) (*Catalog, checkpoint.Meta, error) {
 			return nil, meta, fmt.Errorf("catalog: %w", err)
 		}
 	}
+
 	c.size.Store(meta.Size)
 	c.notify(&catalog.State{}, start.state, nil)
 	c.view.Store(start)
@@ -218,7 +222,7 @@ func (c *Catalog) Commit(ctx context.Context, cmd catalog.Command) (catalog.Resu
 		c.mu.Lock()
 		delete(c.waiting, seq)
 		c.mu.Unlock()
-		return catalog.Result{}, kernel.Errorf(kernel.CodeUnknown, "", "", "timed out waiting for the catalog; the change may still be applied: %v", ctx.Err())
+		return catalog.Result{}, kernel.NewError(kernel.CodeUnknown, "timed out waiting for the catalog; the change may still be applied: %v", ctx.Err())
 	}
 }
 
@@ -240,9 +244,9 @@ func (c *Catalog) begin(cmd catalog.Command) (seq uint64, _ <-chan outcome, err 
 
 func proposalError(err error) error {
 	if errors.Is(err, raftgroup.ErrNotApplied) {
-		return kernel.Errorf(kernel.CodeUnavailable, "", "", "the catalog has no leader")
+		return kernel.NewError(kernel.CodeUnavailable, "the catalog has no leader")
 	}
-	return kernel.Errorf(kernel.CodeUnknown, "", "", "the catalog change may or may not have been applied")
+	return kernel.NewError(kernel.CodeUnknown, "the catalog change may or may not have been applied")
 }
 
 // settle delivers a command's outcome to its caller. Only the first outcome counts.
@@ -290,7 +294,7 @@ func (c *Catalog) Ready() error {
 	case c.failed != nil:
 		return c.failed
 	case !c.lead.Leader:
-		return kernel.Errorf(kernel.CodeUnavailable, "", "", "the catalog has no leader")
+		return kernel.NewError(kernel.CodeUnavailable, "the catalog has no leader")
 	}
 	return nil
 }
@@ -303,12 +307,14 @@ func (c *Catalog) WaitReady(ctx context.Context) error {
 		failed := c.failed
 		leadChanged := c.leadChanged
 		c.mu.Unlock()
+
 		switch {
 		case failed != nil:
 			return failed
 		case leads:
 			return nil
 		}
+
 		select {
 		case <-leadChanged:
 		case <-ctx.Done():
@@ -331,6 +337,7 @@ func (c *Catalog) fail(err error) {
 		}
 	}
 	c.mu.Unlock()
+
 	if first && c.cfg.OnFailure != nil {
 		c.cfg.OnFailure(err)
 	}
@@ -364,6 +371,7 @@ func (m machine) Apply(entries []raftgroup.Entry) {
 	if c.broken {
 		return
 	}
+
 	if c.since >= max(checkpointBytes, c.size.Load()) {
 		select {
 		case c.due <- v: // the group counts everything before this batch as applied
@@ -372,6 +380,7 @@ func (m machine) Apply(entries []raftgroup.Entry) {
 		}
 	}
 	defer c.signalChange()
+
 	for _, e := range entries {
 		c.since += int64(len(e.Data))
 		cmd, err := catalog.DecodeCommand(e.Data)
@@ -380,6 +389,7 @@ func (m machine) Apply(entries []raftgroup.Entry) {
 			c.fail(fmt.Errorf("entry %d: %w", e.Index, err))
 			return
 		}
+
 		before := v.state
 		state, res, err := cmd.Apply(before, e.Term)
 		if err := state.CheckSupported(); err != nil {
@@ -387,6 +397,7 @@ func (m machine) Apply(entries []raftgroup.Entry) {
 			c.fail(err)
 			return
 		}
+
 		if err == nil {
 			c.notify(before, state, res.Changes)
 			c.track(cmd.Origin, res)
@@ -419,6 +430,7 @@ func (c *Catalog) checkpoints() {
 	defer close(c.done)
 	soon := time.NewTicker(checkpointSoon)
 	defer soon.Stop()
+
 	seen := c.view.Load() // the state at the previous tick, which the group counts as applied by now
 	for {
 		v := seen
@@ -434,6 +446,7 @@ func (c *Catalog) checkpoints() {
 				continue
 			}
 		}
+
 		if err := c.checkpoint(v); err != nil {
 			c.cfg.Logger.Error().Err(err).Msg("failed to write catalog checkpoint; the log is kept until the next one succeeds")
 		}
@@ -441,7 +454,7 @@ func (c *Catalog) checkpoints() {
 }
 
 func (c *Catalog) checkpoint(v *view) error {
-	if list := c.store.List(); v.index == 0 || len(list) > 0 && v.index <= list[0].Index {
+	if list := c.store.List(); v.index == 0 || (len(list) > 0 && v.index <= list[0].Index) {
 		return nil
 	}
 	meta, err := c.log.CheckpointMeta(v.index)

@@ -36,6 +36,7 @@ func Replay(fsys vfs.FS, dir string, log *wal.Group) (*catalog.State, error) {
 	if err != nil {
 		return nil, fmt.Errorf("catalog: %w", err)
 	}
+
 	state, newest, err := readNewest(store)
 	if err == nil {
 		err = raftgroup.ReconcileLog(log, newest)
@@ -43,6 +44,7 @@ func Replay(fsys vfs.FS, dir string, log *wal.Group) (*catalog.State, error) {
 	if err != nil {
 		return nil, fmt.Errorf("catalog: %w", err)
 	}
+
 	err = raftgroup.Commands(log, newest.Index, func(e raftgroup.Entry) error {
 		cmd, err := catalog.DecodeCommand(e.Data)
 		if err != nil {
@@ -62,6 +64,7 @@ func Isolate(fsys vfs.FS, dir string, log *wal.Group, state *catalog.State, node
 	if err != nil {
 		return fmt.Errorf("catalog: %w", err)
 	}
+
 	forget := catalog.Command{Ops: append([]catalog.Op{catalog.ForgetNodes{}}, more...)}
 	state.DataGroups(func(old *catalog.DataGroup) {
 		g := catalog.DataGroup{ID: old.ID, Bootstrap: old.Bootstrap, Ready: old.Ready, Dedicated: old.Dedicated, Epoch: old.Epoch} // new members replay the log, so the epoch must not fall
@@ -70,6 +73,7 @@ func Isolate(fsys vfs.FS, dir string, log *wal.Group, state *catalog.State, node
 		}
 		forget.Ops = append(forget.Ops, catalog.PutDataGroup{Group: g})
 	})
+
 	meta, err := raftgroup.Isolate(log, raftgroup.NewestCheckpoint(store), nodeID, forget.Append(nil))
 	if err == nil {
 		state, _, err = state.Apply(forget.Ops)

@@ -12,7 +12,7 @@ func TestCatalogHistoriesCatch(t *testing.T) {
 	slow.Skip(t)
 	mutants.Check(t, mutants.Run{
 		Test:    "TestCatalogHistories",
-		Env:     []string{"TRIVIUM_HISTORIES=300", "TRIVIUM_SEED=1"},
-		Finding: `(?s)--- FAIL: TestCatalogHistories.*?TRIVIUM_SEED=\d+`,
+		Env:     []string{"TEST_HISTORIES=300", "TEST_SEED=1"},
+		Finding: `(?s)--- FAIL: TestCatalogHistories.*?TEST_SEED=\d+`,
 	}, "catalog-reply-before-commit", "catalog-reject-unknown", "catalog-foreign-reply", "catalog-apply-twice", "catalog-stale-restore", "no-fsync")
 }

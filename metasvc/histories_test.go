@@ -326,8 +326,8 @@ func (s *simulation) sum() uint64 {
 }
 
 // TestCatalogHistories checks that three catalogs converge and keep every confirmed
-// command under node, disk and network faults. TRIVIUM_HISTORIES sets the number of
-// histories and TRIVIUM_SEED the first seed.
+// command under node, disk and network faults. TEST_HISTORIES sets the number of
+// histories and TEST_SEED the first seed.
 func TestCatalogHistories(t *testing.T) {
 	setting := func(name string, def int64) int64 {
 		if n, err := strconv.ParseInt(os.Getenv(name), 10, 64); err == nil {
@@ -339,12 +339,12 @@ func TestCatalogHistories(t *testing.T) {
 	if testing.Short() {
 		usual = 50
 	}
-	n, first := setting("TRIVIUM_HISTORIES", usual), setting("TRIVIUM_SEED", 1)
+	n, first := setting("TEST_HISTORIES", usual), setting("TEST_SEED", 1)
 	var confirmed, unknown, refused, installs int
 	for seed := first; seed < first+n; seed++ {
 		s := newSimulation(seed)
 		if err := s.run(); err != nil {
-			t.Fatalf("TRIVIUM_SEED=%d TRIVIUM_HISTORIES=1: %v", seed, err)
+			t.Fatalf("TEST_SEED=%d TEST_HISTORIES=1: %v", seed, err)
 		}
 		if seed%50 == 0 {
 			if again := newSimulation(seed); again.run() != nil || again.sum() != s.sum() {

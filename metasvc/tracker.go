@@ -32,7 +32,7 @@ func (t *Tracker) Result() (*catalog.Result, error) {
 	t.c.mu.Lock()
 	defer t.c.mu.Unlock()
 	if t.result == nil && t.skipped {
-		return nil, kernel.Errorf(kernel.CodeUnknown, "", "", "the catalog change may or may not have been applied")
+		return nil, kernel.NewError(kernel.CodeUnknown, "the catalog change may or may not have been applied")
 	}
 	return t.result, nil
 }

@@ -40,30 +40,31 @@ type Dead struct {
 // nanoseconds. It delivers fewer if nothing more is available or when
 // ReadAhead is reached (then Urgent is true until the settlement is applied).
 func (w *Window) Acquire(dst []Run, t Taker, n int, now int64) []Run {
-	o := w.o
-	if o == nil || n <= 0 {
+	f := w.inFlight
+	if f == nil || n <= 0 {
 		return dst
 	}
-	o.acquisition++
-	return w.acquire(dst, o.holderOf(t), n, now)
+	f.acquisition++
+	return w.acquire(dst, f.holderOf(t), n, now)
 }
 
 // acquire is Acquire under the current acquisition number.
 func (w *Window) acquire(dst []Run, h *holder, n int, now int64) []Run {
-	o := w.o
+	f := w.inFlight
 	var deadline int64
 	if h.Lock > 0 && !h.Auto {
 		deadline = now + h.Lock
 	}
-	if o.ranking() {
+	if f.ranking() {
 		return dst
 	}
+
 	asked := n
-	if o.ranked != nil {
+	if f.ranked != nil {
 		dst, n = w.acquireRanked(dst, h, n, now, deadline)
 	}
-	for n > 0 && o.returned > 0 {
-		p, i := o.lowestBack()
+	for n > 0 && f.returned > 0 {
+		p, i := f.lowestBack()
 		if !w.covers(p, i, now) {
 			return dst
 		}
@@ -73,7 +74,8 @@ func (w *Window) acquire(dst []Run, h *holder, n int, now int64) []Run {
 			n--
 		}
 	}
-	for n > 0 && o.next < o.end && o.keys.order == nil {
+
+	for n > 0 && f.next < f.end && f.keys.order == nil {
 		if h.Pull && n < asked && !w.ready() {
 			break
 		}
@@ -89,15 +91,15 @@ func (w *Window) acquire(dst []Run, h *holder, n int, now int64) []Run {
 }
 
 // lowestBack returns the lowest requeued record, a nil page if there is none.
-func (o *inFlight) lowestBack() (*page, int) {
-	for o.returned > 0 {
-		if p := o.dir.find(o.backs[0].key); p != nil {
+func (f *inFlight) lowestBack() (*page, int) {
+	for f.returned > 0 {
+		if p := f.dir.find(f.backs[0].key); p != nil {
 			if p.back != 0 {
 				return p, bits.TrailingZeros32(p.back)
 			}
 			p.queued = false
 		}
-		o.backs.pop()
+		f.backs.pop()
 	}
 	return nil, 0
 }
@@ -105,54 +107,58 @@ func (o *inFlight) lowestBack() (*page, int) {
 // takeBack delivers a requeued record, or marks it dead if it is over the
 // limit.
 func (w *Window) takeBack(dst []Run, h *holder, p *page, i int, deadline int64) ([]Run, bool) {
-	o := w.o
+	f := w.inFlight
 	s, offset := &p.slots[i], p.base+int64(i)
 	acquired, failed := s.acquired, s.failed
-	redelivered := acquired > 0 || offset < max(o.redeliverBelow, o.inherited) // 0 if unsent or canceled
-	o.removeRequeued(p, i)
-	if o.policy.over(failed) {
-		o.drain(p)
+	redelivered := acquired > 0 || offset < max(f.redeliverBelow, f.inherited) // 0 if unsent or canceled
+	f.removeRequeued(p, i)
+	if f.policy.over(failed) {
+		f.drain(p)
 		w.markDead(Dead{offset, acquired, failed, OverLimit})
 		return dst, false
 	}
+
 	acquired = bump(acquired)
 	if h.Auto {
-		o.drain(p)
+		f.drain(p)
 		w.accept(offset, offset)
 	} else {
 		p.held |= 1 << i
-		*s = slot{h.Consumer, acquired, failed, o.acquisition, deadline}
+		*s = slot{h.Consumer, acquired, failed, f.acquisition, deadline}
 		w.taken(h, offset, deadline)
 	}
-	return pushRun(dst, Run{offset, offset, o.acquisition, w.partition, acquired, failed, redelivered}), true
+	return pushRun(dst, Run{offset, offset, f.acquisition, w.partition, acquired, failed, redelivered}), true
 }
 
 // ready reports whether the next unread record is covered by deliveryMark.
-func (w *Window) ready() bool { return w.o.policy.ReadAhead == 0 || w.covered() > w.o.next }
+func (w *Window) ready() bool {
+	return w.inFlight.policy.ReadAhead == 0 || w.covered() > w.inFlight.next
+}
 
 // claim moves next over up to n unread records and returns them. It returns
 // false if deliveryMark has to be logged first.
 func (w *Window) claim(n int, now int64) (first, last int64, ok bool) {
-	o := w.o
-	to := min(o.next+int64(n), o.gap, o.end)
-	if o.policy.ReadAhead > 0 {
+	f := w.inFlight
+	to := min(f.next+int64(n), f.gap, f.end)
+	if f.policy.ReadAhead > 0 {
 		if !w.ready() {
-			o.wait(now)
+			f.wait(now)
 			w.want(n)
 			w.markDirty() // a mark that was taken earlier has become urgent
 			return 0, 0, false
 		}
 		to = min(to, w.covered())
-		o.resume(to-o.next, now)
+		f.resume(to-f.next, now)
 	}
-	first, last = o.next, to-1
-	o.dequeued += to - first
-	o.next = to
-	o.delivered = max(o.delivered, to)
-	if o.readTarget() > o.logged {
+
+	first, last = f.next, to-1
+	f.dequeued += to - first
+	f.next = to
+	f.delivered = max(f.delivered, to)
+	if f.readTarget() > f.logged {
 		w.markDirty()
 	}
-	if to == o.gap {
+	if to == f.gap {
 		w.advance()
 	}
 	return first, last, true
@@ -164,10 +170,11 @@ func (w *Window) takeNext(dst []Run, h *holder, first, last, deadline int64) ([]
 	if len(w.failed) == 0 {
 		return w.takeFresh(dst, h, first, last, 0, deadline), int(last - first + 1)
 	}
+
 	took := 0
 	for off := first; off <= last; off++ {
 		failed := w.failed[off]
-		if failed > 0 && w.o.policy.over(failed) {
+		if failed > 0 && w.inFlight.policy.over(failed) {
 			w.markDead(Dead{off, failed, failed, OverLimit})
 			continue
 		}
@@ -180,29 +187,31 @@ func (w *Window) takeNext(dst []Run, h *holder, first, last, deadline int64) ([]
 // takeFresh hands out unread records of one history. Every counted return was
 // preceded by a delivery, so that is where the acquired count starts.
 func (w *Window) takeFresh(dst []Run, h *holder, first, last int64, failed uint16, deadline int64) []Run {
-	o := w.o
+	f := w.inFlight
 	acquired := bump(failed)
 	if h.Auto {
 		w.accept(first, last)
 	} else {
 		for off := first; off <= last; {
-			p := o.dir.ensure(off)
+			p := f.dir.ensure(off)
 			to := min(last, p.base+pageMask)
 			p.held |= p.mask(off, to)
 			for ; off <= to; off++ {
-				p.slots[off&pageMask] = slot{h.Consumer, acquired, failed, o.acquisition, deadline}
+				p.slots[off&pageMask] = slot{h.Consumer, acquired, failed, f.acquisition, deadline}
 				w.taken(h, off, deadline)
 			}
 		}
 	}
-	run := Run{first, last, o.acquisition, w.partition, acquired, failed, false}
-	if first < o.redeliverBelow {
-		run.Last, run.Redelivered = min(last, o.redeliverBelow-1), true
+
+	run := Run{first, last, f.acquisition, w.partition, acquired, failed, false}
+	if first < f.redeliverBelow {
+		run.Last, run.Redelivered = min(last, f.redeliverBelow-1), true
 		dst = pushRun(dst, run)
 		run.First = run.Last + 1
 		run.Last = last
 		run.Redelivered = false
 	}
+
 	if run.First <= last {
 		dst = pushRun(dst, run)
 	}
@@ -211,8 +220,8 @@ func (w *Window) takeFresh(dst []Run, h *holder, first, last int64, failed uint1
 
 // taken accounts for a record that h has begun to hold.
 func (w *Window) taken(h *holder, offset, deadline int64) {
-	w.o.acquired++
-	w.o.note(h, offset)
+	w.inFlight.acquired++
+	w.inFlight.note(h, offset)
 	if deadline != 0 {
 		w.lock(offset, deadline)
 	}

@@ -70,9 +70,10 @@ type consumer struct {
 
 // Join adds a consumer without credit.
 func (g *Group) Join(opt Options) (ConsumerID, error) {
-	if !opt.Pull && (g.exclusive || opt.Exclusive && (g.consumers > 0 || g.policy.SingleActive)) {
+	if !opt.Pull && (g.exclusive || (opt.Exclusive && (g.consumers > 0 || g.policy.SingleActive))) {
 		return 0, ErrExclusive
 	}
+
 	for {
 		g.lastID++
 		if g.lastID == 0 {
@@ -82,51 +83,54 @@ func (g *Group) Join(opt Options) (ConsumerID, error) {
 			break
 		}
 	}
-	m := &consumer{
+
+	c := &consumer{
 		Taker:     Taker{Consumer: g.lastID, Lock: opt.Lock, Auto: opt.Auto, Pull: opt.Pull},
 		exclusive: opt.Exclusive && !opt.Pull, pull: opt.Pull, priority: opt.Priority, timeout: opt.Timeout,
 		wasActive: opt.WasActive && g.policy.DeferElection, joined: 1<<63 | g.joins, batch: opt.Batch,
 		throttle: throttleState{connection: opt.Connection, exempt: opt.Unthrottled || opt.Auto, fetchLimit: unlimited},
 	}
+
 	if opt.Since > 0 {
-		m.joined = uint64(opt.Since)
+		c.joined = uint64(opt.Since)
 	}
 	g.joins++
-	if !m.pull {
+	if !c.pull {
 		g.consumers++
 	}
-	g.exclusive = g.exclusive || m.exclusive
-	g.byID[m.Consumer] = m
+
+	g.exclusive = g.exclusive || c.exclusive
+	g.byID[c.Consumer] = c
 	g.throttle.consumers = nil
 	g.elect()
-	return m.Consumer, nil
+	return c.Consumer, nil
 }
 
 // Grant adds credit: so many records more may be delivered to the consumer. A
 // negative n takes credit back, down to none.
 func (g *Group) Grant(id ConsumerID, n int) error {
-	m := g.byID[id]
-	if m == nil {
+	c := g.byID[id]
+	if c == nil {
 		return ErrNoConsumer
 	}
-	if n > math.MaxInt-m.credit {
-		n = math.MaxInt - m.credit
+	if n > math.MaxInt-c.credit {
+		n = math.MaxInt - c.credit
 	}
-	m.credit = max(0, m.credit+n)
-	m.refill.awaited = false
-	g.updateRing(m)
+	c.credit = max(0, c.credit+n)
+	c.refill.awaited = false
+	g.updateRing(c)
 	return nil
 }
 
 // SetLock changes Options.Lock for a consumer's later deliveries and renewals.
 func (g *Group) SetLock(id ConsumerID, lock int64) {
-	m := g.byID[id]
-	if m == nil || m.Lock == lock {
+	c := g.byID[id]
+	if c == nil || c.Lock == lock {
 		return
 	}
-	m.Lock = lock
+	c.Lock = lock
 	for _, w := range g.windows {
-		if h := w.o.lookup(id); h != nil {
+		if h := w.inFlight.lookup(id); h != nil {
 			h.Lock = lock
 		}
 	}
@@ -134,8 +138,8 @@ func (g *Group) SetLock(id ConsumerID, lock int64) {
 
 // Credit returns how many records more the consumer may get.
 func (g *Group) Credit(id ConsumerID) int {
-	if m := g.byID[id]; m != nil {
-		return m.credit
+	if c := g.byID[id]; c != nil {
+		return c.credit
 	}
 	return 0
 }
@@ -143,14 +147,14 @@ func (g *Group) Credit(id ConsumerID) int {
 // Stop ends delivery to a consumer (basic.cancel), which can still settle its records.
 // Leave must follow eventually.
 func (g *Group) Stop(id ConsumerID) error {
-	m := g.byID[id]
-	if m == nil {
+	c := g.byID[id]
+	if c == nil {
 		return ErrNoConsumer
 	}
-	if !m.stopped {
-		m.stopped = true
-		g.deactivate(m)
-		g.updateRing(m)
+	if !c.stopped {
+		c.stopped = true
+		g.deactivate(c)
+		g.updateRing(c)
 		g.elect()
 	}
 	return nil
@@ -159,21 +163,24 @@ func (g *Group) Stop(id ConsumerID) error {
 // Leave removes a consumer, requeues its records, optionally as failed, and returns
 // their number. The last consumer's departure releases the reserved delivery mark.
 func (g *Group) Leave(id ConsumerID, counted bool) (n int, err error) {
-	m := g.byID[id]
-	if m == nil {
+	c := g.byID[id]
+	if c == nil {
 		return 0, ErrNoConsumer
 	}
-	m.credit = 0
-	g.updateRing(m)
-	if !m.stopped {
-		g.deactivate(m)
+
+	c.credit = 0
+	g.updateRing(c)
+	if !c.stopped {
+		g.deactivate(c)
 	}
+
 	delete(g.byID, id)
 	for _, w := range g.windows {
 		n += w.ReleaseAll(id, counted)
 	}
+
 	g.throttle.consumers = nil
-	g.throttle.prune(m.client())
+	g.throttle.prune(c.client())
 	g.elect()
 	if len(g.byID) == 0 {
 		g.Exact()
@@ -182,45 +189,47 @@ func (g *Group) Leave(id ConsumerID, counted bool) (n int, err error) {
 }
 
 // deactivate removes a consumer from the active count.
-func (g *Group) deactivate(m *consumer) {
-	m.refill.awaited = false
-	if !m.pull {
+func (g *Group) deactivate(c *consumer) {
+	c.refill.awaited = false
+	if !c.pull {
 		g.consumers--
 	}
-	if m.exclusive {
+	if c.exclusive {
 		g.exclusive = false
 	}
-	if m == g.active {
+	if c == g.active {
 		g.active = nil
 	}
 }
 
 // updateRing adds a consumer at the end of its priority's ring, or removes it, according
 // to its credit.
-func (g *Group) updateRing(m *consumer) {
-	wanted := m.credit > 0 && !m.stopped && !m.pull && !m.throttle.paused && g.eligible(m)
-	if wanted == (m.next != nil) {
+func (g *Group) updateRing(c *consumer) {
+	wanted := c.credit > 0 && !c.stopped && !c.pull && !c.throttle.paused && g.eligible(c)
+	if wanted == (c.next != nil) {
 		return
 	}
+
 	i := 0
-	for i < len(g.rings) && g.rings[i].priority > m.priority {
+	for i < len(g.rings) && g.rings[i].priority > c.priority {
 		i++
 	}
+
 	switch {
-	case wanted && (i == len(g.rings) || g.rings[i].priority != m.priority):
-		m.prev, m.next = m, m
-		g.rings = slices.Insert(g.rings, i, m)
+	case wanted && (i == len(g.rings) || g.rings[i].priority != c.priority):
+		c.prev, c.next = c, c
+		g.rings = slices.Insert(g.rings, i, c)
 	case wanted:
-		m.prev, m.next = g.rings[i].prev, g.rings[i]
-		m.prev.next, m.next.prev = m, m
-	case m.next == m:
+		c.prev, c.next = g.rings[i].prev, g.rings[i]
+		c.prev.next, c.next.prev = c, c
+	case c.next == c:
 		g.rings = slices.Delete(g.rings, i, i+1)
-		m.prev, m.next = nil, nil
+		c.prev, c.next = nil, nil
 	default:
-		m.prev.next, m.next.prev = m.next, m.prev
-		if g.rings[i] == m {
-			g.rings[i] = m.next
+		c.prev.next, c.next.prev = c.next, c.prev
+		if g.rings[i] == c {
+			g.rings[i] = c.next
 		}
-		m.prev, m.next = nil, nil
+		c.prev, c.next = nil, nil
 	}
 }

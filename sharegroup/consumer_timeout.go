@@ -18,11 +18,11 @@ type sample struct {
 // Timeout returns how long a consumer may hold a record, in nanoseconds, or 0 if it has
 // no timeout.
 func (g *Group) Timeout(id ConsumerID) int64 {
-	switch m := g.byID[id]; {
-	case m == nil || m.Lock > 0 || m.timeout < 0:
+	switch c := g.byID[id]; {
+	case c == nil || c.Lock > 0 || c.timeout < 0:
 		return 0
-	case m.timeout > 0:
-		return m.timeout
+	case c.timeout > 0:
+		return c.timeout
 	}
 	return g.policy.ConsumerTimeout
 }
@@ -32,34 +32,34 @@ func (g *Group) Timeout(id ConsumerID) int64 {
 // never early. Its cost is linear in the records held.
 func (g *Group) Overdue(now int64) (overdue []ConsumerID) {
 	for _, w := range g.windows {
-		o := w.o
-		if n := len(o.samples); n == 0 || o.samples[n-1].acquisition < o.acquisition {
-			o.samples = append(o.samples, sample{now, o.acquisition})
+		f := w.inFlight
+		if n := len(f.samples); n == 0 || f.samples[n-1].acquisition < f.acquisition {
+			f.samples = append(f.samples, sample{now, f.acquisition})
 		}
-		needed := len(o.samples)
-		for id, h := range o.holders {
+		needed := len(f.samples)
+		for id, h := range f.holders {
 			timeout := g.Timeout(id)
 			if timeout == 0 || h.held == 0 {
 				continue
 			}
-			oldest := o.oldestAcquisition(h)
-			i := sort.Search(len(o.samples), func(i int) bool { return o.samples[i].acquisition >= oldest })
+			oldest := f.oldestAcquisition(h)
+			i := sort.Search(len(f.samples), func(i int) bool { return f.samples[i].acquisition >= oldest })
 			needed = min(needed, i)
-			if now-o.samples[i].at >= timeout {
+			if now-f.samples[i].at >= timeout {
 				overdue = append(overdue, id)
 			}
 		}
-		o.samples = o.samples[needed:]
+		f.samples = f.samples[needed:]
 	}
 	slices.Sort(overdue)
 	return slices.Compact(overdue)
 }
 
 // oldestAcquisition returns the lowest acquisition number among a consumer's records.
-func (o *inFlight) oldestAcquisition(h *holder) uint64 {
+func (f *inFlight) oldestAcquisition(h *holder) uint64 {
 	oldest := uint64(math.MaxUint64)
 	for _, offset := range h.log {
-		if p, i, ok := o.heldBy(h, offset); ok {
+		if p, i, ok := f.heldBy(h, offset); ok {
 			oldest = min(oldest, p.slots[i].acquisition)
 		}
 	}

@@ -48,18 +48,18 @@ const (
 const maxExpected = 64
 
 // reserved initializes the reservation from the logged mark.
-func (o *inFlight) reserved(w *Window) {
-	o.logged = w.deliveryMark
-	o.lowered = w.lowered
-	o.base = w.deliveryMark
-	o.waiting = noneWaiting
+func (f *inFlight) reserved(w *Window) {
+	f.logged = w.deliveryMark
+	f.lowered = w.lowered
+	f.base = w.deliveryMark
+	f.waiting = noneWaiting
 }
 
 // seen returns the lowest mark that covers all deliveries by any leader.
-func (o *inFlight) seen() int64 { return max(o.redeliverBelow, o.delivered) }
+func (f *inFlight) seen() int64 { return max(f.redeliverBelow, f.delivered) }
 
 // needed returns the lowest mark that also covers the consumers' credit.
-func (o *inFlight) needed() int64 { return max(o.seen(), o.expected) }
+func (f *inFlight) needed() int64 { return max(f.seen(), f.expected) }
 
 // expect reserves for the consumers' credit before the records exist. The mark is then logged
 // no later than the next publish, whose delivery needs no second commit. It stays exact,
@@ -71,83 +71,87 @@ func (g *Group) expect() {
 	if g.policy.ReadAhead == 0 || len(g.windows) == 0 {
 		return
 	}
+
 	w := g.windows[0]
-	o := w.o
-	before := o.expected
-	o.expected = 0
-	if len(g.windows) == 1 && !g.suspended() && o.ranked == nil && o.keys.order == nil {
+	f := w.inFlight
+	before := f.expected
+	f.expected = 0
+	if len(g.windows) == 1 && !g.suspended() && f.ranked == nil && f.keys.order == nil {
 		if n := g.credit(int64(min(g.policy.ReadAhead, maxExpected))); n > 0 {
-			o.expected = o.next + n
+			f.expected = f.next + n
 		}
 	}
-	withdrawn := o.expected < before && o.logged > o.needed()
-	if withdrawn && o.margin == 0 {
-		o.lower = true
+
+	withdrawn := f.expected < before && f.logged > f.needed()
+	if withdrawn && f.margin == 0 {
+		f.lower = true
 	}
-	if withdrawn || o.readTarget() > o.logged {
+	if withdrawn || f.readTarget() > f.logged {
 		w.markDirty()
 	}
 }
 
 // blocked reports whether a delivery waits for deliveryMark. It becomes false when next
 // moves, so that the delivery is retried.
-func (o *inFlight) blocked() bool { return o.waiting == o.next }
+func (f *inFlight) blocked() bool { return f.waiting == f.next }
 
 // covered returns the offset below which delivery is allowed: the applied mark, capped
 // by an in-flight lowering.
 func (w *Window) covered() int64 {
-	if w.lowered < w.o.lowered {
-		return min(w.deliveryMark, w.o.base)
+	if w.lowered < w.inFlight.lowered {
+		return min(w.deliveryMark, w.inFlight.base)
 	}
 	return w.deliveryMark
 }
 
 // Pending reports whether Take would return something.
 func (w *Window) Pending() bool {
-	o := w.o
-	return o != nil && (!o.pending.Empty() || o.readTarget() > o.logged || o.lowering() || o.ranked != nil && o.ranked.raise)
+	f := w.inFlight
+	return f != nil && (!f.pending.Empty() || f.readTarget() > f.logged || f.lowering() || (f.ranked != nil && f.ranked.raise))
 }
 
 // Urgent reports that deliveries are blocked on the pending settlement, which should be
 // proposed immediately.
 func (w *Window) Urgent() bool {
-	o := w.o
-	return o != nil && (o.blocked() && o.readTarget() > o.logged || o.levelBlocked() && o.ranked.raise)
+	f := w.inFlight
+	return f != nil && ((f.blocked() && f.readTarget() > f.logged) || (f.levelBlocked() && f.ranked.raise))
 }
 
 // Blocked reports whether records wait for a settlement that raises deliveryMark past
 // them. If so, an empty Acquire does not mean an empty window.
-func (w *Window) Blocked() bool { return w.o != nil && (w.o.blocked() || w.o.levelBlocked()) }
+func (w *Window) Blocked() bool {
+	return w.inFlight != nil && (w.inFlight.blocked() || w.inFlight.levelBlocked())
+}
 
 // Ahead reports that the mark is above the delivered offsets and the consumers' credit, so
 // a crash would flag undelivered records as redelivered.
 func (w *Window) Ahead() bool {
-	o := w.o
-	return o != nil && o.policy.ReadAhead > 0 && (o.logged > o.needed() || o.ranked.ahead())
+	f := w.inFlight
+	return f != nil && f.policy.ReadAhead > 0 && (f.logged > f.needed() || f.ranked.ahead())
 }
 
 // Exact lowers the mark to the delivered offsets with the next settlement, and cancels
 // waits. Use it when no consumer is active.
 func (w *Window) Exact() {
-	o := w.o
-	if o == nil || o.policy.ReadAhead == 0 {
+	f := w.inFlight
+	if f == nil || f.policy.ReadAhead == 0 {
 		return
 	}
-	o.expected = 0
+	f.expected = 0
 	w.dropMargin()
 }
 
 // dropMargin lowers the mark to what is needed with the next settlement, and cancels waits.
 func (w *Window) dropMargin() {
-	o := w.o
-	o.pace = pace{}
-	o.waiting = noneWaiting
-	o.wanted = 0
-	o.lower = true
-	if o.ranked != nil {
-		o.ranked.cancelWaits()
+	f := w.inFlight
+	f.pace = pace{}
+	f.waiting = noneWaiting
+	f.wanted = 0
+	f.lower = true
+	if f.ranked != nil {
+		f.ranked.cancelWaits()
 	}
-	if o.lowering() {
+	if f.lowering() {
 		w.markDirty()
 	}
 	w.wake()
@@ -156,13 +160,13 @@ func (w *Window) dropMargin() {
 // Decay stops reserving ahead and lowers the mark if few records were delivered since
 // the last call. Call it periodically while Ahead.
 func (w *Window) Decay(now int64) {
-	o := w.o
-	if o == nil || o.policy.ReadAhead == 0 {
+	f := w.inFlight
+	if f == nil || f.policy.ReadAhead == 0 {
 		return
 	}
-	looked, fresh := o.checkedAt, o.fresh
-	o.checkedAt, o.fresh = now, 0
-	if looked == 0 || fresh >= (now-looked)/quickly && fresh > 0 || w.Blocked() {
+	looked, fresh := f.checkedAt, f.fresh
+	f.checkedAt, f.fresh = now, 0
+	if looked == 0 || (fresh >= (now-looked)/quickly && fresh > 0) || w.Blocked() {
 		return
 	}
 	w.dropMargin()
@@ -170,103 +174,107 @@ func (w *Window) Decay(now int64) {
 
 // want records demand for n more records.
 func (w *Window) want(n int) {
-	o := w.o
-	n = min(n, o.policy.ReadAhead)
-	o.wanted = max(o.wanted, min(o.next+int64(n), o.end))
-	if o.readTarget() > o.logged {
+	f := w.inFlight
+	n = min(n, f.policy.ReadAhead)
+	f.wanted = max(f.wanted, min(f.next+int64(n), f.end))
+	if f.readTarget() > f.logged {
 		w.markDirty()
 	}
 }
 
 // queue adds one more waiter's demand.
 func (w *Window) queue(n int) {
-	if o := w.o; o.levelBlocked() {
-		o.ranked.pulled = min(o.ranked.pulled+n, o.policy.ReadAhead)
-		w.wantRanked(o.ranked.pulled)
+	if f := w.inFlight; f.levelBlocked() {
+		f.ranked.pulled = min(f.ranked.pulled+n, f.policy.ReadAhead)
+		w.wantRanked(f.ranked.pulled)
 		return
 	}
-	w.want(n + int(max(0, w.o.wanted-w.o.next)))
+	w.want(n + int(max(0, w.inFlight.wanted-w.inFlight.next)))
 }
 
 // readTarget returns the mark to log: current demand plus a margin under load, renewed
 // when half is used. Nothing is reserved without demand.
-func (o *inFlight) readTarget() int64 {
-	target := o.delivered
-	if o.policy.ReadAhead == 0 {
+func (f *inFlight) readTarget() int64 {
+	target := f.delivered
+	if f.policy.ReadAhead == 0 {
 		return target
 	}
-	if o.blocked() {
-		target = max(target, o.wanted, o.next+1)
-	} else if o.wanted > o.logged && o.next+(o.wanted-o.next+1)/2 > o.logged {
-		target = max(target, o.wanted)
+
+	if f.blocked() {
+		target = max(target, f.wanted, f.next+1)
+	} else if f.wanted > f.logged && f.next+(f.wanted-f.next+1)/2 > f.logged {
+		target = max(target, f.wanted)
 	}
-	if o.expected > o.next && o.next+(o.expected-o.next+1)/2 > o.logged {
-		target = max(target, o.expected)
+	if f.expected > f.next && f.next+(f.expected-f.next+1)/2 > f.logged {
+		target = max(target, f.expected)
 	}
-	if o.margin > 0 && o.next+(o.margin+1)/2 > max(o.logged, target) {
-		target = max(target, o.next+o.margin)
+	if f.margin > 0 && f.next+(f.margin+1)/2 > max(f.logged, target) {
+		target = max(target, f.next+f.margin)
 	}
 	return target
 }
 
 // lowering reports whether the next settlement lowers deliveryMark.
-func (o *inFlight) lowering() bool {
-	return o.lower && !o.blocked() && !o.levelBlocked() && (o.logged > o.needed() || o.ranked.ahead())
+func (f *inFlight) lowering() bool {
+	return f.lower && !f.blocked() && !f.levelBlocked() && (f.logged > f.needed() || f.ranked.ahead())
 }
 
 // reserve sets the delivery marks of a settlement that is being taken.
-func (o *inFlight) reserve(s *Settlement) {
-	lowering := o.lowering()
-	if o.ranked != nil {
-		s.LevelMarks = o.ranked.appendMarks(s.LevelMarks, lowering)
+func (f *inFlight) reserve(s *Settlement) {
+	lowering := f.lowering()
+	if f.ranked != nil {
+		s.LevelMarks = f.ranked.appendMarks(s.LevelMarks, lowering)
 	}
 	if lowering {
-		o.lowered++
-		o.base = o.needed()
-		o.logged, o.wanted = o.base, 0
+		f.lowered++
+		f.base = f.needed()
+		f.logged, f.wanted = f.base, 0
 	}
-	o.lower = false
-	o.logged = max(o.logged, o.readTarget())
-	s.DeliveryMark, s.Lowered = o.logged, o.lowered
+	f.lower = false
+	f.logged = max(f.logged, f.readTarget())
+	s.DeliveryMark, s.Lowered = f.logged, f.lowered
 }
 
 // wait notes that the next delivery waits for deliveryMark.
-func (o *inFlight) wait(now int64) {
-	if o.blocked() {
+func (f *inFlight) wait(now int64) {
+	if f.blocked() {
 		return
 	}
-	o.waiting = o.next
-	o.pause(now)
+	f.waiting = f.next
+	f.pause(now)
 }
 
 // pause adapts the margin to a new wait.
-func (o *inFlight) pause(now int64) {
-	if o.paused {
+func (f *inFlight) pause(now int64) {
+	if f.paused {
 		return
 	}
-	run := o.run
-	growth := o.unread() - o.lastUnread
-	o.paused, o.run = true, 0
-	o.lastUnread = o.unread()
+
+	run := f.run
+	growth := f.unread() - f.lastUnread
+	f.paused, f.run = true, 0
+	f.lastUnread = f.unread()
+
 	// A margin that lasted long was too small, not unnecessary, unless the rate has dropped.
-	if idle := (now - o.resumed) / quickly; idle > 0 && (o.margin == 0 || run < idle) {
-		o.streak, o.margin = 0, 0
+	if idle := (now - f.resumed) / quickly; idle > 0 && (f.margin == 0 || run < idle) {
+		f.streak, f.margin = 0, 0
 		return
 	}
-	o.streak += 1 + run/heavy
+
+	f.streak += 1 + run/heavy
 	if growth > run {
-		o.streak += maxStreak / 2 // the waits limit deliveries to less than half the publish rate
+		f.streak += maxStreak / 2 // the waits limit deliveries to less than half the publish rate
 	}
-	if o.streak > maxStreak {
-		o.margin = min(max(2*o.margin, 2*(run+max(growth, 0)), firstStep), int64(o.policy.ReadAhead))
+	if f.streak > maxStreak {
+		f.margin = min(max(2*f.margin, 2*(run+max(growth, 0)), firstStep), int64(f.policy.ReadAhead))
 	}
 }
 
 // resume notes that n records are delivered for the first time.
-func (o *inFlight) resume(n, now int64) {
-	o.fresh += n
-	o.run += n
-	if o.paused {
-		o.paused, o.resumed = false, now
+func (f *inFlight) resume(n, now int64) {
+	f.fresh += n
+	f.run += n
+	if f.paused {
+		f.paused, f.resumed = false, now
 	}
 }

@@ -9,25 +9,29 @@ import (
 // or trimming. Consumers holding them get their credit back. Unread offsets are archived
 // when reached, and the others immediately. Offsets beyond the log end are ignored.
 func (w *Window) Hole(first, last int64) {
-	o := w.o
-	if o == nil {
+	f := w.inFlight
+	if f == nil {
 		return
 	}
-	first, last = max(first, w.ackFloor), min(last, o.end-1)
+
+	first, last = max(first, w.ackFloor), min(last, f.end-1)
 	if first > last {
 		return
 	}
-	o.removeWaiting(first, last, nil)
-	if o.keys.order != nil && first <= max(o.keys.end, w.ackFloor) {
-		o.keys.end = max(o.keys.end, last+1)
+
+	f.removeWaiting(first, last, nil)
+	if f.keys.order != nil && first <= max(f.keys.end, w.ackFloor) {
+		f.keys.end = max(f.keys.end, last+1)
 	}
-	if first < o.next {
-		to := min(last, o.next-1)
+
+	if first < f.next {
+		to := min(last, f.next-1)
 		w.dropTracked(first, to, true)
 		w.archive(first, to)
 		w.wake()
-		first = o.next
+		first = f.next
 	}
+
 	for off := first; off <= last; { // closing and settled stay disjoint
 		to := last
 		if sp, ok := w.settled.from(off); ok {
@@ -37,7 +41,7 @@ func (w *Window) Hole(first, last int64) {
 			}
 			to = min(to, sp.First-1)
 		}
-		o.closing.add(off, to)
+		f.closing.add(off, to)
 		off = to + 1
 	}
 	w.advance()
@@ -49,29 +53,32 @@ func (w *Window) Hole(first, last int64) {
 // and the unread ones are one range, however many they are. Held records stay
 // with their holders.
 func (w *Window) PurgeBelow(below int64) (n int64) {
-	o := w.o
-	if o == nil {
+	f := w.inFlight
+	if f == nil {
 		return 0
 	}
-	if below >= o.end {
-		o.dequeued = 0
+
+	if below >= f.end {
+		f.dequeued = 0
 	}
-	n = w.purgeBack(below) + o.removeRanked(below, MaxOffset, w.archiveRange)
-	o.removeWaiting(0, below-1, func(offset int64, _ waitingRecord) {
+	n = w.purgeBack(below) + f.removeRanked(below, MaxOffset, w.archiveRange)
+	f.removeWaiting(0, below-1, func(offset int64, _ waitingRecord) {
 		w.archive(offset, offset)
 		n++
 	})
-	below = min(below, o.end)
-	if o.next < below {
-		unread := o.unread()
-		w.archive(o.next, below-1) // including settled offsets and holes
-		if o.closing.spans > 0 {
-			o.closing.cut(o.next, below-1)
+
+	below = min(below, f.end)
+	if f.next < below {
+		unread := f.unread()
+		w.archive(f.next, below-1) // including settled offsets and holes
+		if f.closing.spans > 0 {
+			f.closing.cut(f.next, below-1)
 		}
-		o.next, o.ahead = below, w.settled.countFrom(below)
+		f.next, f.ahead = below, w.settled.countFrom(below)
 		w.advance()
-		n += unread - o.unread()
+		n += unread - f.unread()
 	}
+
 	if n > 0 {
 		w.wake() // the record that blocked delivery may be gone
 	}
@@ -80,30 +87,33 @@ func (w *Window) PurgeBelow(below int64) (n int64) {
 
 // purgeBack is PurgeBelow for requeued records.
 func (w *Window) purgeBack(below int64) (n int64) {
-	o := w.o
+	f := w.inFlight
 	for {
-		p, _ := o.lowestBack()
+		p, _ := f.lowestBack()
 		if p == nil {
 			return n
 		}
+
 		mine := p.back & p.mask(p.base, below-1)
 		if mine == 0 {
 			return n
 		}
+
 		for todo := mine; todo != 0; {
 			i := bits.TrailingZeros32(todo)
 			size := bits.TrailingZeros32(^(todo >> i))
 			w.archive(p.base+int64(i), p.base+int64(i+size-1))
 			todo &^= (1<<size - 1) << i
 		}
+
 		n += int64(bits.OnesCount32(mine))
-		o.returned -= bits.OnesCount32(mine)
+		f.returned -= bits.OnesCount32(mine)
 		p.back &^= mine
 		if p.back == 0 {
-			o.backs.pop()
+			f.backs.pop()
 			p.queued = false
 		}
-		o.drain(p)
+		f.drain(p)
 	}
 }
 
@@ -112,15 +122,15 @@ func (w *Window) purgeBack(below int64) (n int64) {
 // records and invalidates earlier settlements and tickets. Only one seek may be in
 // flight.
 func (w *Window) SeekTo(offset int64) (Settlement, error) {
-	o := w.o
-	if o == nil {
+	f := w.inFlight
+	if f == nil {
 		return Settlement{}, ErrNotLeader
 	}
-	o.ticket++
+	f.ticket++
 	return Settlement{
-		Term: o.term, Epoch: w.epoch + 1, Seq: o.ticket,
-		DeliveryMark: max(o.delivered, o.ranked.seen(), w.deliveryMark), Lowered: o.lowered,
-		Seek: true, SeekTo: min(max(offset, 0), o.end),
+		Term: f.term, Epoch: w.epoch + 1, Seq: f.ticket,
+		DeliveryMark: max(f.delivered, f.ranked.seen(), w.deliveryMark), Lowered: f.lowered,
+		Seek: true, SeekTo: min(max(offset, 0), f.end),
 	}, nil
 }
 
@@ -128,7 +138,7 @@ func (w *Window) SeekTo(offset int64) (Settlement, error) {
 // by settled records. Joining them keeps the purge of a partly consumed priority queue
 // small.
 func (w *Window) archiveRange(first, last int64) {
-	if list := w.o.pending.Archived; len(list) > 0 && w.o.ranked != nil {
+	if list := w.inFlight.pending.Archived; len(list) > 0 && w.inFlight.ranked != nil {
 		from := list[len(list)-1].Last + 1
 		if sp, ok := w.settled.from(from); ok && sp.First <= from && sp.Last == first-1 {
 			first = from
@@ -139,28 +149,30 @@ func (w *Window) archiveRange(first, last int64) {
 
 // dropTracked forgets the slots and priorities of first..last.
 func (w *Window) dropTracked(first, last int64, refund bool) {
-	o := w.o
-	if o.rankedCount() > 0 {
-		o.ranked.remove(first, last)
+	f := w.inFlight
+	if f.rankedCount() > 0 {
+		f.ranked.remove(first, last)
 	}
 	for off := first; off <= last; {
-		p := o.dir.from(off)
+		p := f.dir.from(off)
 		if p == nil || p.base > last {
 			return
 		}
+
 		off = p.base + pageSize
 		mask := p.mask(first, last)
-		o.returned -= bits.OnesCount32(p.back & mask)
+		f.returned -= bits.OnesCount32(p.back & mask)
 		p.back &^= mask
+
 		for todo := p.held & mask; todo != 0; todo &= todo - 1 {
 			i := bits.TrailingZeros32(todo)
-			h := o.lookup(p.slots[i].member)
-			o.unhold(p, 1<<i, h)
+			h := f.lookup(p.slots[i].member)
+			f.unhold(p, 1<<i, h)
 			if refund && w.host != nil {
 				w.host.refund(h.Consumer, 1)
 			}
 		}
-		o.drain(p)
+		f.drain(p)
 	}
 }
 
@@ -168,13 +180,14 @@ func (w *Window) dropTracked(first, last int64, refund bool) {
 // their number. With Policy.DeadLetter they are listed by TakeDead and await Archive;
 // otherwise they are archived as ranges. Acquired records stay.
 func (w *Window) EvictOldest(below, most int64, why Reason) (n int64) {
-	o := w.o
-	if o == nil {
+	f := w.inFlight
+	if f == nil {
 		return 0
 	}
+
 	most = min(most, MaxOffset)
 	for {
-		e, ok := o.aside.from(0)
+		e, ok := f.aside.from(0)
 		if !ok || e.offset >= below {
 			return n + w.evictAvailable(below, most-n, why)
 		}
@@ -182,7 +195,7 @@ func (w *Window) EvictOldest(below, most int64, why Reason) (n int64) {
 		if n >= most {
 			return n
 		}
-		o.removeWaiting(e.offset, e.offset, nil)
+		f.removeWaiting(e.offset, e.offset, nil)
 		w.evict(Dead{e.offset, e.value.acquired, e.value.failed, why}, 1)
 		n++
 	}
@@ -190,22 +203,23 @@ func (w *Window) EvictOldest(below, most int64, why Reason) (n int64) {
 
 // evictAvailable is EvictOldest without the waiting records.
 func (w *Window) evictAvailable(below, most int64, why Reason) (n int64) {
-	o := w.o
+	f := w.inFlight
 	for n < most {
-		p, i := o.lowestBack()
+		p, i := f.lowestBack()
 		if p == nil || p.base+int64(i) >= below {
 			break
 		}
 		w.evictRequeued(p, i, why)
 		n++
 	}
-	n += o.removeRanked(below, most-n, func(first, last int64) { w.evictUnread(first, last, why) })
-	for below = min(below, o.end); n < most && o.next < below; {
-		to := min(o.next+most-n, o.gap, below)
-		w.evictUnread(o.next, to-1, why)
-		n += to - o.next
-		o.next = to
-		if to == o.gap {
+
+	n += f.removeRanked(below, most-n, func(first, last int64) { w.evictUnread(first, last, why) })
+	for below = min(below, f.end); n < most && f.next < below; {
+		to := min(f.next+most-n, f.gap, below)
+		w.evictUnread(f.next, to-1, why)
+		n += to - f.next
+		f.next = to
+		if to == f.gap {
 			w.advance()
 		}
 	}
@@ -217,18 +231,18 @@ func (w *Window) evictAvailable(below, most int64, why Reason) (n int64) {
 
 func (w *Window) evictRequeued(p *page, i int, why Reason) {
 	d := Dead{p.base + int64(i), p.slots[i].acquired, p.slots[i].failed, why}
-	w.o.removeRequeued(p, i)
-	w.o.drain(p)
+	w.inFlight.removeRequeued(p, i)
+	w.inFlight.drain(p)
 	w.evict(d, 1)
 }
 
 // removeRequeued takes a record out of the requeued set. A page that is not on top of the
 // heap is removed from it lazily.
-func (o *inFlight) removeRequeued(p *page, i int) {
+func (f *inFlight) removeRequeued(p *page, i int) {
 	p.back &^= 1 << i
-	o.returned--
-	if p.back == 0 && o.backs[0].key == p.base {
-		o.backs.pop()
+	f.returned--
+	if p.back == 0 && f.backs[0].key == p.base {
+		f.backs.pop()
 		p.queued = false
 	}
 }
@@ -236,8 +250,8 @@ func (o *inFlight) removeRequeued(p *page, i int) {
 // evictUnread evicts unread records. Failure counts from earlier terms appear only in
 // the dead list.
 func (w *Window) evictUnread(first, last int64, why Reason) {
-	w.o.dequeued += last - first + 1
-	if !w.o.policy.DeadLetter {
+	w.inFlight.dequeued += last - first + 1
+	if !w.inFlight.policy.DeadLetter {
 		w.evict(Dead{Offset: first, Reason: why}, last-first+1)
 		return
 	}
@@ -249,7 +263,7 @@ func (w *Window) evictUnread(first, last int64, why Reason) {
 
 // evict lists a dead record or, without dead-lettering, archives n records.
 func (w *Window) evict(d Dead, n int64) {
-	if w.o.policy.DeadLetter {
+	if w.inFlight.policy.DeadLetter {
 		w.markDead(d)
 	} else {
 		w.archiveRange(d.Offset, d.Offset+n-1)
@@ -259,14 +273,14 @@ func (w *Window) evict(d Dead, n int64) {
 // Unread returns the lowest offset that this leader has not delivered, or 0 if the window
 // does not lead.
 func (w *Window) Unread() int64 {
-	if w.o == nil {
+	if w.inFlight == nil {
 		return 0
 	}
-	if w.o.rankedCount() > 0 {
-		sp, _ := w.o.ranked.front()
+	if w.inFlight.rankedCount() > 0 {
+		sp, _ := w.inFlight.ranked.front()
 		return sp.First
 	}
-	return w.o.next
+	return w.inFlight.next
 }
 
 // Available yields the ranges of the available records, first the requeued and then the
@@ -274,20 +288,22 @@ func (w *Window) Unread() int64 {
 // The window must not change meanwhile.
 func (w *Window) Available() iter.Seq[Span] {
 	return func(yield func(Span) bool) {
-		o := w.o
-		if o == nil || !o.eachBack(yield) {
+		f := w.inFlight
+		if f == nil || !f.eachBack(yield) {
 			return
 		}
-		if o.ranked != nil {
-			for sp := range o.ranked.spans() {
+
+		if f.ranked != nil {
+			for sp := range f.ranked.spans() {
 				if !yield(sp) {
 					return
 				}
 			}
 		}
-		for off := o.next; off < o.end; {
-			to := o.end
-			for _, set := range []*spanSet{&w.settled, &o.closing} {
+
+		for off := f.next; off < f.end; {
+			to := f.end
+			for _, set := range []*spanSet{&w.settled, &f.closing} {
 				if sp, ok := set.from(off); ok && sp.First <= off {
 					off, to = sp.Last+1, -1
 					break
@@ -298,6 +314,7 @@ func (w *Window) Available() iter.Seq[Span] {
 			if to < 0 {
 				continue
 			}
+
 			if !yield(Span{off, to - 1}) {
 				return
 			}
@@ -307,11 +324,12 @@ func (w *Window) Available() iter.Seq[Span] {
 }
 
 // eachBack yields the ranges of the requeued records page by page.
-func (o *inFlight) eachBack(yield func(Span) bool) bool {
-	if o.returned == 0 {
+func (f *inFlight) eachBack(yield func(Span) bool) bool {
+	if f.returned == 0 {
 		return true
 	}
-	for _, r := range o.dir.live() {
+
+	for _, r := range f.dir.live() {
 		for todo := r.p.back; todo != 0; {
 			i := bits.TrailingZeros32(todo)
 			size := bits.TrailingZeros32(^(todo >> i))

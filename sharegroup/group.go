@@ -54,7 +54,7 @@ func (g *Group) Lead(partition int32, w *Window, term uint64, end int64) {
 	if g.order == nil {
 		g.resetOrder()
 	}
-	w.o.keys.order = g.order
+	w.inFlight.keys.order = g.order
 }
 
 // Unlead ends leadership of a partition's window and removes it.
@@ -63,8 +63,9 @@ func (g *Group) Unlead(partition int32) {
 	if !ok {
 		return
 	}
+
 	w := g.windows[i]
-	keyed := w.o != nil && w.o.keys.nodes.len > 0
+	keyed := w.inFlight != nil && w.inFlight.keys.nodes.len > 0
 	w.Unlead()
 	same := func(x *Window) bool { return x == w }
 	g.windows = slices.Delete(g.windows, i, i+1)
@@ -107,6 +108,7 @@ func (g *Group) SetPolicy(p Policy) {
 	for _, w := range g.windows {
 		w.SetPolicy(p)
 	}
+
 	if reordered {
 		g.resetOrder()
 	}
@@ -136,7 +138,7 @@ func (g *Group) Dirty() iter.Seq[*Window] {
 		for i, w := range list {
 			w.dirty = false
 			more := yield(w)
-			if !w.dirty && (w.Pending() || w.o != nil && len(w.o.dead) > 0) {
+			if !w.dirty && (w.Pending() || (w.inFlight != nil && len(w.inFlight.dead) > 0)) {
 				w.markDirty()
 			}
 			if !more {
@@ -144,6 +146,7 @@ func (g *Group) Dirty() iter.Seq[*Window] {
 				return
 			}
 		}
+
 		if len(g.dirties) == 0 {
 			g.dirties = list[:0]
 		}
@@ -229,9 +232,9 @@ func (g groupHost) locked(deadline int64) { g.deadline = min(g.deadline, deadlin
 func (g groupHost) moved() { g.resetOrder() }
 
 func (g groupHost) refund(id ConsumerID, records int) {
-	if m := g.byID[id]; m != nil && !m.pull {
-		m.credit += records
-		m.refill.awaited = false
-		g.updateRing(m)
+	if c := g.byID[id]; c != nil && !c.pull {
+		c.credit += records
+		c.refill.awaited = false
+		g.updateRing(c)
 	}
 }

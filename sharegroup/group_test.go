@@ -267,7 +267,7 @@ func TestReservationAdaptsToRate(t *testing.T) {
 	}
 	for range 100 {
 		if waits := one(10 * quickly); waits != 1 || w.Ahead() {
-			t.Fatalf("at a low rate: %d waits, delivery mark %d; want 1 wait, mark %d", waits, w.DeliveryMark(), w.o.delivered)
+			t.Fatalf("at a low rate: %d waits, delivery mark %d; want 1 wait, mark %d", waits, w.DeliveryMark(), w.inFlight.delivered)
 		}
 	}
 	for i := range maxStreak {
@@ -293,19 +293,19 @@ func TestReservationAdaptsToRate(t *testing.T) {
 	}
 	now += int64(1e9)
 	w.Decay(now)
-	if !w.Take(&s) || s.DeliveryMark != w.o.delivered || w.Ahead() {
-		t.Fatalf("delivery mark of an idle group = %d, want %d", s.DeliveryMark, w.o.delivered)
+	if !w.Take(&s) || s.DeliveryMark != w.inFlight.delivered || w.Ahead() {
+		t.Fatalf("delivery mark of an idle group = %d, want %d", s.DeliveryMark, w.inFlight.delivered)
 	}
 	w.Apply(&s)
 	if waits := one(10 * quickly); waits != 1 || w.Ahead() {
-		t.Fatalf("after an idle period: %d waits, delivery mark %d; want 1 wait, mark %d", waits, w.DeliveryMark(), w.o.delivered)
+		t.Fatalf("after an idle period: %d waits, delivery mark %d; want 1 wait, mark %d", waits, w.DeliveryMark(), w.inFlight.delivered)
 	}
 
 	for range 100 {
 		one(every)
 	}
-	if _, err := g.Leave(id, true); err != nil || !w.Take(&s) || s.DeliveryMark != w.o.delivered {
-		t.Fatalf("delivery mark after the last consumer left = %d, want %d; error: %v", s.DeliveryMark, w.o.delivered, err)
+	if _, err := g.Leave(id, true); err != nil || !w.Take(&s) || s.DeliveryMark != w.inFlight.delivered {
+		t.Fatalf("delivery mark after the last consumer left = %d, want %d; error: %v", s.DeliveryMark, w.inFlight.delivered, err)
 	}
 	// The old mark must not be used while the lowered one is in flight.
 	id = join(t, g, Options{}, 1)

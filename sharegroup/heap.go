@@ -7,7 +7,7 @@ type mark struct {
 }
 
 func (m mark) before(o mark) bool {
-	return m.key < o.key || m.key == o.key && m.offset < o.offset
+	return m.key < o.key || (m.key == o.key && m.offset < o.offset)
 }
 
 // markHeap is a min-heap with lazy deletion.
@@ -43,6 +43,7 @@ func (h markHeap) down(i int) {
 		if kid >= len(h) {
 			return
 		}
+
 		if kid+1 < len(h) && h[kid+1].before(h[kid]) {
 			kid++
 		}

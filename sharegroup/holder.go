@@ -37,17 +37,18 @@ func stale(n, useful int) bool { return n > 4*useful+slack }
 const slack = 64
 
 // note adds a delivery to the consumer's log.
-func (o *inFlight) note(h *holder, offset int64) {
+func (f *inFlight) note(h *holder, offset int64) {
 	h.log = append(h.log, offset)
 	h.held++
 }
 
 // sweepLog reduces the log to the sorted offsets that the consumer still holds.
-func (o *inFlight) sweepLog(h *holder) {
+func (f *inFlight) sweepLog(h *holder) {
 	if h.held == 0 {
 		h.log = clip(h.log[:0])
 		return
 	}
+
 	if !slices.IsSorted(h.log) {
 		slices.Sort(h.log)
 	}
@@ -57,7 +58,7 @@ func (o *inFlight) sweepLog(h *holder) {
 			return true
 		}
 		last = offset
-		_, _, ok := o.heldBy(h, offset)
+		_, _, ok := f.heldBy(h, offset)
 		return !ok
 	})
 	h.log = clip(h.log)
@@ -75,39 +76,40 @@ func clip[T any](s []T) []T {
 }
 
 // holderOf returns the entry of a consumer, made if it is missing.
-func (o *inFlight) holderOf(t Taker) *holder {
-	if h := o.last; h != nil && h.Consumer == t.Consumer {
+func (f *inFlight) holderOf(t Taker) *holder {
+	if h := f.last; h != nil && h.Consumer == t.Consumer {
 		h.Taker = t
 		return h
 	}
-	h := o.holders[t.Consumer]
+
+	h := f.holders[t.Consumer]
 	if h == nil {
 		h = &holder{}
-		if o.holders == nil {
-			o.holders = make(map[ConsumerID]*holder)
+		if f.holders == nil {
+			f.holders = make(map[ConsumerID]*holder)
 		}
-		o.holders[t.Consumer] = h
+		f.holders[t.Consumer] = h
 	}
 	h.Taker = t
-	o.last = h
+	f.last = h
 	return h
 }
 
 // lookup returns the entry of a consumer, or nil.
-func (o *inFlight) lookup(id ConsumerID) *holder {
-	if o.last != nil && o.last.Consumer == id {
-		return o.last
+func (f *inFlight) lookup(id ConsumerID) *holder {
+	if f.last != nil && f.last.Consumer == id {
+		return f.last
 	}
-	h := o.holders[id]
+	h := f.holders[id]
 	if h != nil {
-		o.last = h
+		f.last = h
 	}
 	return h
 }
 
 // heldBy returns page and slot of a record if h holds it.
-func (o *inFlight) heldBy(h *holder, offset int64) (p *page, i int, ok bool) {
-	p = o.dir.find(offset)
+func (f *inFlight) heldBy(h *holder, offset int64) (p *page, i int, ok bool) {
+	p = f.dir.find(offset)
 	if p == nil {
 		return nil, 0, false
 	}
@@ -118,24 +120,27 @@ func (o *inFlight) heldBy(h *holder, offset int64) (p *page, i int, ok bool) {
 // Pass transfers an acquired record to another consumer without a lock timeout or a
 // change of counts. It returns false if the first consumer does not hold it.
 func (w *Window) Pass(from, to ConsumerID, offset int64) bool {
-	o := w.o
-	if o == nil {
+	f := w.inFlight
+	if f == nil {
 		return false
 	}
-	h := o.lookup(from)
+
+	h := f.lookup(from)
 	if h == nil || h.held == 0 {
 		return false
 	}
-	p, i, ok := o.heldBy(h, offset)
+
+	p, i, ok := f.heldBy(h, offset)
 	if !ok {
 		return false
 	}
-	o.unhold(p, 1<<i, h)
+
+	f.unhold(p, 1<<i, h)
 	s := &p.slots[i]
 	s.member, s.deadline = to, 0
 	p.held |= 1 << i
-	o.acquired++
-	o.note(o.holderOf(Taker{Consumer: to, Pull: true}), offset)
+	f.acquired++
+	f.note(f.holderOf(Taker{Consumer: to, Pull: true}), offset)
 	return true
 }
 
@@ -147,43 +152,49 @@ func (w *Window) Reacquire(id ConsumerID, offset int64) bool { return w.reacquir
 
 // reacquire is Reacquire, which adds to the delivery count if counted is set.
 func (w *Window) reacquire(id ConsumerID, offset int64, counted bool) bool {
-	o := w.o
-	if o == nil || offset < w.ackFloor || offset >= o.end || w.Settled(offset) {
+	f := w.inFlight
+	if f == nil || offset < w.ackFloor || offset >= f.end || w.Settled(offset) {
 		return false
 	}
-	if r, _ := o.aside.get(offset); r.due != 0 { // the delivery continues, so nothing is retried
+
+	if r, _ := f.aside.get(offset); r.due != 0 { // the delivery continues, so nothing is retried
 		w.endWait(offset, r)
 	}
-	for o.ranking() && o.next <= offset {
+	for f.ranking() && f.next <= offset {
 		w.Rank(0)
 	}
-	if offset >= o.next {
+
+	if offset >= f.next {
 		w.passOver(offset)
-	} else if o.ranked != nil {
+	} else if f.ranked != nil {
 		w.requeueUnread(offset)
 	}
-	p := o.dir.find(offset)
+
+	p := f.dir.find(offset)
 	if p == nil {
 		return false // settling, waiting for its key, or a hole
 	}
+
 	i := int(offset & pageMask)
 	if p.back&(1<<i) == 0 {
 		return false
 	}
+
 	if p.slots[i].unsent() {
-		o.delivered = max(o.delivered, offset+1)
+		f.delivered = max(f.delivered, offset+1)
 	}
-	o.removeRequeued(p, i)
-	o.acquisition++
+	f.removeRequeued(p, i)
+	f.acquisition++
 	s := &p.slots[i]
-	*s = slot{id, s.acquired, s.failed, o.acquisition, 0}
+	*s = slot{id, s.acquired, s.failed, f.acquisition, 0}
 	if counted {
 		s.acquired = bump(s.acquired)
 	}
+
 	p.held |= 1 << i
-	h := o.lookup(id)
+	h := f.lookup(id)
 	if h == nil {
-		h = o.holderOf(Taker{Consumer: id})
+		h = f.holderOf(Taker{Consumer: id})
 	}
 	w.taken(h, offset, 0)
 	return true
@@ -191,22 +202,24 @@ func (w *Window) reacquire(id ConsumerID, offset int64, counted bool) bool {
 
 // passOver marks the unread records up to offset as requeued.
 func (w *Window) passOver(offset int64) {
-	o := w.o
-	for o.next <= offset {
-		to := min(offset+1, o.gap, o.end)
-		for off := o.next; off < to; off++ {
-			p := o.dir.ensure(off)
+	f := w.inFlight
+	for f.next <= offset {
+		to := min(offset+1, f.gap, f.end)
+		for off := f.next; off < to; off++ {
+			p := f.dir.ensure(off)
 			failed := w.failed[off]
 			p.slots[off&pageMask] = slot{acquired: bump(failed), failed: failed}
-			o.addRequeued(p, int(off&pageMask))
+			f.addRequeued(p, int(off&pageMask))
 		}
-		o.next = to
-		o.delivered = max(o.delivered, to)
-		if to == o.gap {
+
+		f.next = to
+		f.delivered = max(f.delivered, to)
+		if to == f.gap {
 			w.advance()
 		}
 	}
-	if o.readTarget() > o.logged {
+
+	if f.readTarget() > f.logged {
 		w.markDirty()
 	}
 	w.wake()
@@ -221,6 +234,6 @@ func (g *Group) Pass(from, to ConsumerID, partition int32, offset int64) bool {
 // Reacquire calls Window.Reacquire on a partition's window. It refuses a record that has
 // failed so often that the consumer holds too many others for it.
 func (g *Group) Reacquire(id ConsumerID, partition int32, offset int64) bool {
-	w, m := g.Window(partition), g.byID[id]
-	return w != nil && m != nil && g.reacquireThrottled(w, m, offset)
+	w, c := g.Window(partition), g.byID[id]
+	return w != nil && c != nil && g.reacquireThrottled(w, c, offset)
 }

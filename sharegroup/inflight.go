@@ -56,22 +56,23 @@ type inFlight struct {
 // Every unsettled record becomes available, flagged as redelivered if it is below the
 // delivery mark.
 func (w *Window) Lead(term uint64, end int64, policy Policy) {
-	w.o = &inFlight{term: term, policy: policy, end: max(end, w.ackFloor)}
-	w.o.redeliverBelow = min(w.deliveryMark, w.o.end) // the mark may lie beyond the log end
-	w.o.inherited = min(w.highestMark(), w.o.end)
+	w.inFlight = &inFlight{term: term, policy: policy, end: max(end, w.ackFloor)}
+	w.inFlight.redeliverBelow = min(w.deliveryMark, w.inFlight.end) // the mark may lie beyond the log end
+	w.inFlight.inherited = min(w.highestMark(), w.inFlight.end)
 	w.open()
 }
 
 // open starts the in-flight state at the ack floor with a new pending settlement.
 func (w *Window) open() {
-	o := w.o
-	o.next = w.ackFloor
-	o.end = max(o.end, w.ackFloor)
-	o.ahead = w.settled.count
+	f := w.inFlight
+	f.next = w.ackFloor
+	f.end = max(f.end, w.ackFloor)
+	f.ahead = w.settled.count
 	for offset := range w.failed {
-		o.failedBelow = max(o.failedBelow, offset+1)
+		f.failedBelow = max(f.failedBelow, offset+1)
 	}
-	o.reserved(w)
+
+	f.reserved(w)
 	if n := len(w.levelMarks); n > 0 {
 		w.addLevels(n)
 	}
@@ -83,8 +84,8 @@ func (w *Window) open() {
 
 // restart resets the in-flight state after a seek.
 func (w *Window) restart() {
-	old := w.o
-	w.o = &inFlight{
+	old := w.inFlight
+	w.inFlight = &inFlight{
 		term: old.term, policy: old.policy, end: old.end, prioritized: old.prioritized,
 		redeliverBelow: max(old.redeliverBelow, old.delivered, old.ranked.seen(), min(w.deliveryMark, old.end)),
 		acquisition:    old.acquisition, ticket: old.ticket,
@@ -99,38 +100,38 @@ func (w *Window) restart() {
 // Unlead drops the in-flight state. Settlements that were taken but not applied must not
 // be proposed again.
 func (w *Window) Unlead() {
-	if w.o == nil {
+	if w.inFlight == nil {
 		return
 	}
-	for _, r := range w.o.dir.live() {
+	for _, r := range w.inFlight.dir.live() {
 		pages.Put(r.p)
 	}
-	w.o = nil
+	w.inFlight = nil
 }
 
 // Leading reports whether the window has in-flight state.
-func (w *Window) Leading() bool { return w.o != nil }
+func (w *Window) Leading() bool { return w.inFlight != nil }
 
 // Term returns the term given to Lead, 0 if the window does not lead.
 func (w *Window) Term() uint64 {
-	if w.o == nil {
+	if w.inFlight == nil {
 		return 0
 	}
-	return w.o.term
+	return w.inFlight.term
 }
 
 // SetPolicy replaces the policy of a leading window.
 func (w *Window) SetPolicy(p Policy) {
-	if w.o != nil {
-		w.o.policy, w.o.waiting = p, noneWaiting
+	if w.inFlight != nil {
+		w.inFlight.policy, w.inFlight.waiting = p, noneWaiting
 		w.wake()
 	}
 }
 
 // Extend sets the log end offset (exclusive).
 func (w *Window) Extend(end int64) {
-	if o := w.o; o != nil && end > o.end {
-		o.end = end
+	if f := w.inFlight; f != nil && end > f.end {
+		f.end = end
 		w.advance()
 		w.wake()
 	}
@@ -138,51 +139,53 @@ func (w *Window) Extend(end int64) {
 
 // advance moves next past settled, closing and waiting offsets, and finds the next gap.
 func (w *Window) advance() {
-	o := w.o
+	f := w.inFlight
 	for {
-		if sp, ok := w.settled.from(o.next); ok && sp.First <= o.next {
-			o.ahead -= sp.Last - o.next + 1
-			o.next = sp.Last + 1
-		} else if sp, ok := o.closing.front(); ok && sp.First <= o.next {
-			w.archive(o.next, sp.Last)
-			o.closing.popFront()
-			o.next = sp.Last + 1
-		} else if _, ok := o.aside.get(o.next); ok {
-			o.aside.ahead--
-			o.aside.measure(o.next, 1)
-			o.next++
+		if sp, ok := w.settled.from(f.next); ok && sp.First <= f.next {
+			f.ahead -= sp.Last - f.next + 1
+			f.next = sp.Last + 1
+		} else if sp, ok := f.closing.front(); ok && sp.First <= f.next {
+			w.archive(f.next, sp.Last)
+			f.closing.popFront()
+			f.next = sp.Last + 1
+		} else if _, ok := f.aside.get(f.next); ok {
+			f.aside.ahead--
+			f.aside.measure(f.next, 1)
+			f.next++
 		} else {
 			break
 		}
 	}
-	o.gap = math.MaxInt64
-	if sp, ok := w.settled.from(o.next); ok {
-		o.gap = sp.First
+
+	f.gap = math.MaxInt64
+	if sp, ok := w.settled.from(f.next); ok {
+		f.gap = sp.First
 	}
-	if sp, ok := o.closing.front(); ok {
-		o.gap = min(o.gap, sp.First)
+	if sp, ok := f.closing.front(); ok {
+		f.gap = min(f.gap, sp.First)
 	}
-	if e, ok := o.aside.from(o.next); ok {
-		o.gap = min(o.gap, e.offset)
+	if e, ok := f.aside.from(f.next); ok {
+		f.gap = min(f.gap, e.offset)
 	}
 }
 
 // settleAhead is settle for a span that reaches next or beyond.
 func (w *Window) settleAhead(first, last int64) {
-	o := w.o
-	o.end = max(o.end, last+1)
-	if o.closing.spans > 0 {
-		o.closing.cut(first, last)
+	f := w.inFlight
+	f.end = max(f.end, last+1)
+	if f.closing.spans > 0 {
+		f.closing.cut(first, last)
 	}
+
 	if first <= w.ackFloor {
 		w.settleSpan(first, last)
-		o.next = max(o.next, w.ackFloor)
-		o.ahead = w.settled.countFrom(o.next)
+		f.next = max(f.next, w.ackFloor)
+		f.ahead = w.settled.countFrom(f.next)
 	} else {
-		if first < o.next {
-			w.settled.add(first, o.next-1)
+		if first < f.next {
+			w.settled.add(first, f.next-1)
 		}
-		o.ahead += w.settled.add(max(first, o.next), last)
+		f.ahead += w.settled.add(max(first, f.next), last)
 	}
 	w.advance()
 }
@@ -203,67 +206,67 @@ func (w *Window) markDirty() {
 
 // Ready returns how many records are available now or wait for their keys.
 func (w *Window) Ready() int64 {
-	if w.o == nil {
+	if w.inFlight == nil {
 		return 0
 	}
-	return int64(w.o.returned) + w.o.rankedCount() + w.o.unread() + w.o.aside.forKey()
+	return int64(w.inFlight.returned) + w.inFlight.rankedCount() + w.inFlight.unread() + w.inFlight.aside.forKey()
 }
 
-func (o *inFlight) unread() int64 {
-	return max(0, o.end-o.next-o.ahead-o.closing.count-o.aside.ahead)
+func (f *inFlight) unread() int64 {
+	return max(0, f.end-f.next-f.ahead-f.closing.count-f.aside.ahead)
 }
 
 // InFlight returns how many records are held by consumers.
 func (w *Window) InFlight() int {
-	if w.o == nil {
+	if w.inFlight == nil {
 		return 0
 	}
-	return w.o.acquired
+	return w.inFlight.acquired
 }
 
 // Settling returns the number of records whose settlement is not applied yet, including
 // those that wait for a dead letter.
 func (w *Window) Settling() int64 {
-	o := w.o
-	if o == nil {
+	f := w.inFlight
+	if f == nil {
 		return 0
 	}
-	settledBelow := w.settled.count - o.ahead
-	return o.next - w.ackFloor - settledBelow - int64(o.acquired+o.returned+o.aside.len) + o.aside.ahead - o.rankedCount()
+	settledBelow := w.settled.count - f.ahead
+	return f.next - w.ackFloor - settledBelow - int64(f.acquired+f.returned+f.aside.len) + f.aside.ahead - f.rankedCount()
 }
 
 // HasAvailable reports whether Acquire would return a record, given ReadAhead and
 // the progress of ranking.
 func (w *Window) HasAvailable() bool {
-	o := w.o
-	if o == nil || o.ranking() || o.unsentWaits && o.blocked() {
+	f := w.inFlight
+	if f == nil || f.ranking() || (f.unsentWaits && f.blocked()) {
 		return false
 	}
-	if o.rankedCount() > 0 {
-		return !o.ranked.blocked
+	if f.rankedCount() > 0 {
+		return !f.ranked.blocked
 	}
-	return o.returned > 0 || o.next < o.end && !o.blocked() && o.keys.order == nil
+	return f.returned > 0 || (f.next < f.end && !f.blocked() && f.keys.order == nil)
 }
 
 // Peek returns the lowest available offset.
 func (w *Window) Peek() (offset int64, ok bool) {
-	o := w.o
-	if o == nil {
+	f := w.inFlight
+	if f == nil {
 		return 0, false
 	}
 	offset = w.Unread()
-	if p, i := o.lowestBack(); p != nil {
+	if p, i := f.lowestBack(); p != nil {
 		offset = min(offset, p.base+int64(i))
 	}
-	return offset, offset < o.end
+	return offset, offset < f.end
 }
 
 // Held returns how many records a consumer holds.
 func (w *Window) Held(id ConsumerID) int {
-	if w.o == nil {
+	if w.inFlight == nil {
 		return 0
 	}
-	if h := w.o.lookup(id); h != nil {
+	if h := w.inFlight.lookup(id); h != nil {
 		return h.held
 	}
 	return 0
@@ -271,14 +274,14 @@ func (w *Window) Held(id ConsumerID) int {
 
 // HeldBy appends the offsets that a consumer holds to dst, in their order.
 func (w *Window) HeldBy(dst []int64, id ConsumerID) []int64 {
-	if w.o == nil {
+	if w.inFlight == nil {
 		return dst
 	}
-	h := w.o.lookup(id)
+	h := w.inFlight.lookup(id)
 	if h == nil || h.held == 0 {
 		return dst
 	}
-	w.o.sweepLog(h)
+	w.inFlight.sweepLog(h)
 	return append(dst, h.log...)
 }
 
@@ -296,16 +299,16 @@ type Footprint struct {
 // Footprint walks the window and counts its data structures, for tests and metrics.
 func (w *Window) Footprint() Footprint {
 	f := Footprint{Spans: w.settled.spans, Failed: len(w.failed)}
-	o := w.o
-	if o == nil {
+	inFlight := w.inFlight
+	if inFlight == nil {
 		return f
 	}
-	f.Slots, f.Pages = o.dir.count(), len(o.dir.live())
-	f.Spans += o.closing.spans
-	for _, h := range o.holders {
+	f.Slots, f.Pages = inFlight.dir.count(), len(inFlight.dir.live())
+	f.Spans += inFlight.closing.spans
+	for _, h := range inFlight.holders {
 		f.Logged += len(h.log)
 	}
-	f.Locks = len(o.locks)
-	f.Pending = len(o.pending.Accepted) + len(o.pending.Archived) + len(o.pending.Failed)
+	f.Locks = len(inFlight.locks)
+	f.Pending = len(inFlight.pending.Accepted) + len(inFlight.pending.Archived) + len(inFlight.pending.Failed)
 	return f
 }

@@ -46,20 +46,22 @@ func (g *Group) resetOrder() {
 	if g.order == nil && g.policy.OrderBy == "" {
 		return
 	}
+
 	g.order = nil
 	if g.policy.OrderBy != "" {
 		g.order = &keyOrder{group: g}
 	}
 	for _, w := range g.windows {
-		w.o.keys = keyIndex{order: g.order}
+		w.inFlight.keys = keyIndex{order: g.order}
 		var waiting []offsetEntry[waitingRecord]
-		if w.o.aside.forKey() > 0 {
-			for offset, r := range w.o.aside.all() {
+		if w.inFlight.aside.forKey() > 0 {
+			for offset, r := range w.inFlight.aside.all() {
 				if r.due == 0 {
 					waiting = append(waiting, offsetEntry[waitingRecord]{offset, r})
 				}
 			}
 		}
+
 		for _, e := range waiting {
 			w.endWait(e.offset, e.value)
 		}
@@ -70,32 +72,32 @@ func (g *Group) resetOrder() {
 // Unkeyed returns the offset of the record that AddKey expects next, and false if the window needs
 // no more keys for now. If there is no record at that offset, call Hole instead.
 func (w *Window) Unkeyed() (offset int64, ok bool) {
-	o := w.o
-	if o == nil || o.keys.order == nil {
+	f := w.inFlight
+	if f == nil || f.keys.order == nil {
 		return 0, false
 	}
 	if w.keysLag() {
-		return o.keys.end, true
+		return f.keys.end, true
 	}
-	return o.next, o.next < o.end && o.aside.forKey() < LookAhead && o.returned < keyedAhead || o.seeksPriorities()
+	return f.next, (f.next < f.end && f.aside.forKey() < LookAhead && f.returned < keyedAhead) || f.seeksPriorities()
 }
 
 // keysLag reports whether next has passed records whose keys are not known. Claims, evictions and
 // the start of ordering cause that.
 func (w *Window) keysLag() bool {
-	k := &w.o.keys
+	k := &w.inFlight.keys
 	k.end = max(k.end, w.ackFloor)
-	if k.end < w.o.next {
+	if k.end < w.inFlight.next {
 		if sp, ok := w.settled.from(k.end); ok && sp.First <= k.end {
 			k.end = sp.Last + 1
 		}
 	}
-	return k.end < w.o.next
+	return k.end < w.inFlight.next
 }
 
 // seeksPriorities reports whether a record within the look-ahead may have a priority.
-func (o *inFlight) seeksPriorities() bool {
-	return o.policy.Levels > 1 && o.next < min(o.prioritized, o.end) && o.aside.forKey()+int64(o.returned) < LookAhead
+func (f *inFlight) seeksPriorities() bool {
+	return f.policy.Levels > 1 && f.next < min(f.prioritized, f.end) && f.aside.forKey()+int64(f.returned) < LookAhead
 }
 
 // AwaitsKeys reports that the group delivers nothing until AddKey is called for more records.
@@ -104,7 +106,7 @@ func (g *Group) AwaitsKeys() bool {
 		return false
 	}
 	for _, w := range g.windows {
-		if w.keysLag() || w.o.seeksPriorities() {
+		if w.keysLag() || w.inFlight.seeksPriorities() {
 			return true
 		}
 	}
@@ -117,13 +119,14 @@ func (w *Window) AddKey(key Key, level int) {
 	if !ok {
 		return
 	}
-	o := w.o
-	o.keys.end = offset + 1
+
+	f := w.inFlight
+	f.keys.end = offset + 1
 	if key != NoKey {
-		o.keys.nodes.set(offset, o.keys.order.add(w, offset, key))
+		f.keys.nodes.set(offset, f.keys.order.add(w, offset, key))
 	}
 	if r, ok := w.takeAvailable(offset); ok {
-		r.level = uint8(max(0, min(level, o.policy.Levels-1, MaxLevels-1)))
+		r.level = uint8(max(0, min(level, f.policy.Levels-1, MaxLevels-1)))
 		w.offer(offset, r)
 	}
 	w.wake()
@@ -131,56 +134,56 @@ func (w *Window) AddKey(key Key, level int) {
 
 // takeAvailable removes a record at or below next from the available ones, and returns its history.
 func (w *Window) takeAvailable(offset int64) (r waitingRecord, ok bool) {
-	o := w.o
+	f := w.inFlight
 	switch {
-	case offset == o.next:
-		o.next++
-		if o.next == o.gap {
+	case offset == f.next:
+		f.next++
+		if f.next == f.gap {
 			w.advance()
 		}
-	case o.isRanked(offset):
-		o.ranked.remove(offset, offset)
+	case f.isRanked(offset):
+		f.ranked.remove(offset, offset)
 	default:
-		return o.takeRequeued(offset)
+		return f.takeRequeued(offset)
 	}
 	failed := w.failed[offset]
 	return waitingRecord{acquired: failed, failed: failed}, true
 }
 
-func (o *inFlight) isRanked(offset int64) bool {
-	if o.rankedCount() == 0 {
+func (f *inFlight) isRanked(offset int64) bool {
+	if f.rankedCount() == 0 {
 		return false
 	}
-	_, ok := o.ranked.levelOf(offset)
+	_, ok := f.ranked.levelOf(offset)
 	return ok
 }
 
-func (o *inFlight) isHeld(offset int64) bool {
-	p := o.dir.find(offset)
+func (f *inFlight) isHeld(offset int64) bool {
+	p := f.dir.find(offset)
 	return p != nil && p.held&(1<<(offset&pageMask)) != 0
 }
 
 // keyBusy reports whether another record is first in a record's list.
-func (o *inFlight) keyBusy(offset int64) bool {
-	if o.keys.order == nil {
+func (f *inFlight) keyBusy(offset int64) bool {
+	if f.keys.order == nil {
 		return false
 	}
-	i, ok := o.keys.nodes.get(offset)
-	return ok && o.keys.order.nodes[i].prev != 0
+	i, ok := f.keys.nodes.get(offset)
+	return ok && f.keys.order.nodes[i].prev != 0
 }
 
 // releaseKeys removes settled records from their lists.
-func (o *inFlight) releaseKeys(first, last int64) {
-	if o.keys.nodes.len > 0 {
-		o.keys.nodes.remove(first, last, func(_ int64, i int32) { o.keys.order.remove(i) })
+func (f *inFlight) releaseKeys(first, last int64) {
+	if f.keys.nodes.len > 0 {
+		f.keys.nodes.remove(first, last, func(_ int64, i int32) { f.keys.order.remove(i) })
 	}
 }
 
 // ReleasesKeys reports that records may wait for the pending settlement, which should be proposed
 // immediately.
 func (w *Window) ReleasesKeys() bool {
-	o := w.o
-	return o != nil && o.keys.order != nil && !o.pending.Empty() && o.keys.order.group.WaitingForKeys() > 0
+	f := w.inFlight
+	return f != nil && f.keys.order != nil && !f.pending.Empty() && f.keys.order.group.WaitingForKeys() > 0
 }
 
 // WaitingForKeys returns how many records wait for an earlier one with their key.
@@ -189,7 +192,7 @@ func (g *Group) WaitingForKeys() (n int64) {
 		return 0
 	}
 	for _, w := range g.windows {
-		n += w.o.aside.forKey()
+		n += w.inFlight.aside.forKey()
 	}
 	return n
 }
@@ -205,12 +208,14 @@ func (k *keyOrder) add(w *Window, offset int64, key Key) int32 {
 		i = int32(len(k.nodes))
 		k.nodes = append(k.nodes, keyNode{})
 	}
+
 	k.free = k.nodes[i].next
 	k.nodes[i] = keyNode{key: key, offset: offset, partition: w.partition}
 	tail := k.tails[key]
-	if tail != 0 && w.o.isHeld(offset) && k.prepend(i, tail) {
+	if tail != 0 && w.inFlight.isHeld(offset) && k.prepend(i, tail) {
 		return i
 	}
+
 	k.nodes[i].prev = tail
 	if tail != 0 {
 		k.nodes[tail].next = i
@@ -229,11 +234,12 @@ func (k *keyOrder) prepend(i, tail int32) bool {
 		}
 		head = at
 	}
+
 	k.nodes[i].next = head
 	n := &k.nodes[head]
 	n.prev = i
 	w := k.group.Window(n.partition)
-	if r, ok := w.o.takeRequeued(n.offset); ok {
+	if r, ok := w.inFlight.takeRequeued(n.offset); ok {
 		w.offer(n.offset, r)
 	}
 	return true
@@ -247,6 +253,7 @@ func (k *keyOrder) remove(i int32) {
 	if n.prev != 0 {
 		k.nodes[n.prev].next = n.next
 	}
+
 	switch {
 	case n.next != 0:
 		k.nodes[n.next].prev = n.prev
@@ -265,9 +272,9 @@ func (k *keyOrder) remove(i int32) {
 
 func (k *keyOrder) promote(n *keyNode) {
 	w := k.group.Window(n.partition)
-	if r, ok := w.o.aside.get(n.offset); ok && r.due == 0 {
-		w.o.removeWaiting(n.offset, n.offset, nil)
-		w.o.requeueFrom(n.offset, r)
+	if r, ok := w.inFlight.aside.get(n.offset); ok && r.due == 0 {
+		w.inFlight.removeWaiting(n.offset, n.offset, nil)
+		w.inFlight.requeueFrom(n.offset, r)
 		w.wake()
 	}
 }
@@ -278,19 +285,21 @@ func (s *slot) unsent() bool { return s.acquisition == 0 && s.acquired == 0 }
 // covers reports whether a requeued record may be delivered. If it is an unsent one above the
 // delivery mark, delivery waits for a higher mark.
 func (w *Window) covers(p *page, i int, now int64) bool {
-	o, offset := w.o, p.base+int64(i)
+	f, offset := w.inFlight, p.base+int64(i)
 	if !p.slots[i].unsent() {
 		return true
 	}
-	o.unsentWaits = o.policy.ReadAhead > 0 && offset >= w.covered()
-	if o.unsentWaits {
-		o.wait(now)
+
+	f.unsentWaits = f.policy.ReadAhead > 0 && offset >= w.covered()
+	if f.unsentWaits {
+		f.wait(now)
 	} else {
-		o.resume(1, now)
-		o.delivered = max(o.delivered, offset+1)
+		f.resume(1, now)
+		f.delivered = max(f.delivered, offset+1)
 	}
-	if o.readTarget() > o.logged {
+
+	if f.readTarget() > f.logged {
 		w.markDirty()
 	}
-	return !o.unsentWaits
+	return !f.unsentWaits
 }

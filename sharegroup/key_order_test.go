@@ -294,9 +294,9 @@ func (m *orderModel) step() {
 	case n < 188:
 		m.now += m.rng.Int64N(60)
 	case n < 191:
-		w.EvictOldest(m.rng.Int64N(w.o.end+1), m.rng.Int64N(4), Expired)
+		w.EvictOldest(m.rng.Int64N(w.inFlight.end+1), m.rng.Int64N(4), Expired)
 	case n < 192:
-		w.PurgeBelow(m.rng.Int64N(w.o.end + 1))
+		w.PurgeBelow(m.rng.Int64N(w.inFlight.end + 1))
 	case n < 193:
 		m.g.Exact()
 	case n < 195 && m.policy.OrderBy != "":
@@ -355,7 +355,7 @@ func TestOrderAndRetryModel(t *testing.T) {
 					m.checkCounts(w)
 				}
 			}
-			for round := 0; slices.ContainsFunc(m.leaders, func(w *Window) bool { return w.Unsettled(w.o.end) > 0 }); round++ {
+			for round := 0; slices.ContainsFunc(m.leaders, func(w *Window) bool { return w.Unsettled(w.inFlight.end) > 0 }); round++ {
 				if round > 2000 {
 					t.Fatalf("delivery stopped with %d ready and %d delayed records", m.g.Ready(), m.g.Delayed())
 				}
@@ -367,7 +367,7 @@ func TestOrderAndRetryModel(t *testing.T) {
 				m.commit()
 			}
 			for i, w := range m.leaders {
-				if !bytes.Equal(w.AppendTo(nil), m.followers[i].AppendTo(nil)) || w.HasRetries() || w.Waiting() > 0 || w.o.keys.nodes.len > 0 {
+				if !bytes.Equal(w.AppendTo(nil), m.followers[i].AppendTo(nil)) || w.HasRetries() || w.Waiting() > 0 || w.inFlight.keys.nodes.len > 0 {
 					t.Errorf("partition %d differs from its follower, or has state for settled records", i)
 				}
 			}

@@ -75,6 +75,7 @@ func (x *levelIndex) add(offset int64, level int) {
 		c.base = offset &^ chunkMask
 		x.chunks = append(x.chunks, c)
 	}
+
 	c, i := x.chunks[len(x.chunks)-1], offset&chunkMask
 	c.unread[i>>6] |= 1 << (i & 63)
 	c.level[i] = uint8(level)
@@ -112,11 +113,13 @@ func (x *levelIndex) remove(first, last int64) {
 				x.count--
 			}
 		}
+
 		if c.count == 0 {
 			chunks.Put(c)
 			x.chunks[to], emptied = nil, true
 		}
 	}
+
 	if emptied {
 		kept := slices.DeleteFunc(x.chunks[from:to], func(c *chunk) bool { return c == nil })
 		x.chunks = slices.Delete(x.chunks, from+len(kept), to)

@@ -4,25 +4,25 @@ import "math/bits"
 
 // lock notes the deadline of a record just delivered or renewed.
 func (w *Window) lock(offset, deadline int64) {
-	o := w.o
-	o.timed++
-	o.sweepLocks()
-	o.locks.push(mark{deadline, offset})
+	f := w.inFlight
+	f.timed++
+	f.sweepLocks()
+	f.locks.push(mark{deadline, offset})
 	if w.host != nil {
 		w.host.locked(deadline)
 	}
 }
 
 // sweepLocks drops the locks that are over once they are most of the list.
-func (o *inFlight) sweepLocks() {
-	if stale(len(o.locks), o.timed) {
-		o.locks.filter(o.locked)
+func (f *inFlight) sweepLocks() {
+	if stale(len(f.locks), f.timed) {
+		f.locks.filter(f.locked)
 	}
 }
 
 // locked reports whether m is the lock of a held record.
-func (o *inFlight) locked(m mark) bool {
-	p := o.dir.find(m.offset)
+func (f *inFlight) locked(m mark) bool {
+	p := f.dir.find(m.offset)
 	if p == nil {
 		return false
 	}
@@ -35,6 +35,7 @@ func (w *Window) renew(p *page, mine uint32, h *holder, now int64) {
 	if h.Lock <= 0 {
 		return
 	}
+
 	deadline := now + h.Lock
 	for todo := mine; todo != 0; todo &= todo - 1 {
 		i := bits.TrailingZeros32(todo)
@@ -43,7 +44,7 @@ func (w *Window) renew(p *page, mine uint32, h *holder, now int64) {
 			continue
 		}
 		if s.deadline != 0 {
-			w.o.timed--
+			w.inFlight.timed--
 		}
 		s.deadline = deadline
 		w.lock(p.base+int64(i), deadline)
@@ -53,21 +54,22 @@ func (w *Window) renew(p *page, mine uint32, h *holder, now int64) {
 // Expire gives back, counted as failed, every record whose lock is over at now,
 // and returns how many.
 func (w *Window) Expire(now int64) (n int) {
-	o := w.o
-	if o == nil {
+	f := w.inFlight
+	if f == nil {
 		return 0
 	}
-	for len(o.locks) > 0 && o.locks[0].key <= now {
-		m := o.locks[0]
-		o.locks.pop()
-		if !o.locked(m) {
+
+	for len(f.locks) > 0 && f.locks[0].key <= now {
+		m := f.locks[0]
+		f.locks.pop()
+		if !f.locked(m) {
 			continue
 		}
 		n++
-		p, i := o.dir.find(m.offset), int(m.offset&pageMask)
-		o.unhold(p, 1<<i, o.lookup(p.slots[i].member))
+		p, i := f.dir.find(m.offset), int(m.offset&pageMask)
+		f.unhold(p, 1<<i, f.lookup(p.slots[i].member))
 		w.requeue(p, i, Fail)
-		o.drain(p)
+		f.drain(p)
 	}
 	if n > 0 {
 		w.wake()
@@ -77,15 +79,15 @@ func (w *Window) Expire(now int64) (n int) {
 
 // NextDeadline returns when the first lock ends.
 func (w *Window) NextDeadline() (deadline int64, ok bool) {
-	o := w.o
-	if o == nil {
+	f := w.inFlight
+	if f == nil {
 		return 0, false
 	}
-	for len(o.locks) > 0 {
-		if m := o.locks[0]; o.locked(m) {
+	for len(f.locks) > 0 {
+		if m := f.locks[0]; f.locked(m) {
 			return m.key, true
 		}
-		o.locks.pop()
+		f.locks.pop()
 	}
 	return 0, false
 }

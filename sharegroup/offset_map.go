@@ -94,6 +94,7 @@ func (m *offsetMap[V]) remove(first, last int64, fn func(int64, V)) {
 				fn(b[end].offset, b[end].value)
 			}
 		}
+
 		m.len -= end - i
 		b = slices.Delete(b, i, end)
 		if len(b) > 0 && len(b) <= cap(b)/16 { // a few long-lived entries must not pin whole blocks
@@ -103,6 +104,7 @@ func (m *offsetMap[V]) remove(first, last int64, fn func(int64, V)) {
 		emptied = emptied || len(b) == 0
 		i = 0
 	}
+
 	switch {
 	case m.len == 0:
 		m.blocks = nil

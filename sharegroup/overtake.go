@@ -62,6 +62,7 @@ func (g *Group) drainTimedOut(now int64) bool {
 		*d = drainWait{}
 		return false
 	}
+
 	held := 0
 	for _, w := range g.windows {
 		held += w.InFlight()
@@ -92,26 +93,26 @@ func (g *Group) overtake(assign func()) {
 
 // skip makes the head record unavailable until it is restored.
 func (w *Window) skip(offset int64) skippedRecord {
-	o := w.o
-	if offset >= o.next {
+	f := w.inFlight
+	if offset >= f.next {
 		w.passOver(offset)
-	} else if o.ranked != nil {
+	} else if f.ranked != nil {
 		w.requeueUnread(offset)
 	}
-	p := o.dir.find(offset)
+	p := f.dir.find(offset)
 	i := int(offset & pageMask)
 	r := skippedRecord{window: w, offset: offset, slot: p.slots[i], level: p.levels[i]}
-	o.removeRequeued(p, i)
-	o.drain(p)
+	f.removeRequeued(p, i)
+	f.drain(p)
 	return r
 }
 
 func (r skippedRecord) restore() {
-	o := r.window.o
-	p := o.dir.ensure(r.offset)
+	f := r.window.inFlight
+	p := f.dir.ensure(r.offset)
 	i := int(r.offset & pageMask)
 	p.slots[i] = r.slot
 	p.levels[i] = r.level
-	o.addRequeued(p, i)
+	f.addRequeued(p, i)
 	r.window.wake()
 }

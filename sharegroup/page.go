@@ -70,6 +70,7 @@ func (d *pageDir) search(base int64) int {
 	if base > refs[n-1].base {
 		return n
 	}
+
 	hi := int(min(int64(n-1), (base-refs[0].base)>>pageBits))
 	lo := int(max(0, int64(n-1)-(refs[n-1].base-base)>>pageBits))
 	for lo < hi {
@@ -109,6 +110,7 @@ func (d *pageDir) ensure(offset int64) *page {
 	if p := d.find(offset); p != nil {
 		return p
 	}
+
 	p := pages.Get().(*page)
 	p.base = offset &^ pageMask
 	p.held = 0
@@ -141,12 +143,14 @@ func (d *pageDir) free(p *page) {
 		refs[len(refs)-1] = pageRef{}
 		d.buf = d.buf[:len(d.buf)-1]
 	}
+
 	if d.head == len(d.buf) {
 		d.buf, d.head = d.buf[:0], 0
 		if cap(d.buf) > keepDir {
 			d.buf = nil
 		}
 	}
+
 	if d.hot == p {
 		d.hot = nil
 	}

@@ -40,35 +40,35 @@ func (m *levelMark) seen() int64 { return max(m.redeliverBelow, m.delivered) }
 // levels, nothing is delivered until the caller has passed them to Rank. Call it before
 // the Extend that adds them, and after every Lead.
 func (w *Window) Prioritize(end int64) {
-	if o := w.o; o != nil {
-		o.prioritized = max(o.prioritized, end)
+	if f := w.inFlight; f != nil {
+		f.prioritized = max(f.prioritized, end)
 	}
 }
 
 // Unranked returns the offset of the record that Rank expects next, and false if every
 // record is ranked. If there is no record at that offset, call Hole instead.
 func (w *Window) Unranked() (offset int64, ok bool) {
-	if w.o == nil || !w.o.ranking() {
+	if w.inFlight == nil || !w.inFlight.ranking() {
 		return 0, false
 	}
-	return w.o.next, true
+	return w.inFlight.next, true
 }
 
-func (o *inFlight) ranking() bool {
-	return o.next < o.prioritized && o.next < o.end && o.policy.Levels > 1 && o.policy.OrderBy == ""
+func (f *inFlight) ranking() bool {
+	return f.next < f.prioritized && f.next < f.end && f.policy.Levels > 1 && f.policy.OrderBy == ""
 }
 
 // Rank gives the record at Unranked its level, clamped to the policy's levels.
 func (w *Window) Rank(level int) {
-	o := w.o
-	if o == nil || !o.ranking() {
+	f := w.inFlight
+	if f == nil || !f.ranking() {
 		return
 	}
-	levels := min(o.policy.Levels, MaxLevels)
+	levels := min(f.policy.Levels, MaxLevels)
 	w.addLevels(levels)
-	o.ranked.add(o.next, min(max(level, 0), levels-1))
-	o.next++
-	if o.next == o.gap {
+	f.ranked.add(f.next, min(max(level, 0), levels-1))
+	f.next++
+	if f.next == f.gap {
 		w.advance()
 	}
 	w.wake()
@@ -77,13 +77,13 @@ func (w *Window) Rank(level int) {
 // addLevels makes sure that n levels exist. A level without a replicated mark inherits
 // the window's delivery mark.
 func (w *Window) addLevels(n int) {
-	o := w.o
-	if o.ranked == nil {
-		o.ranked = new(priorities)
+	f := w.inFlight
+	if f.ranked == nil {
+		f.ranked = new(priorities)
 	}
-	x := o.ranked
+	x := f.ranked
 	for level := len(x.marks); level < n; level++ {
-		m := levelMark{redeliverBelow: o.redeliverBelow, delivered: o.delivered}
+		m := levelMark{redeliverBelow: f.redeliverBelow, delivered: f.delivered}
 		if level < len(w.levelMarks) {
 			mark := w.levelMarks[level]
 			m = levelMark{redeliverBelow: mark, logged: mark, base: mark}
@@ -93,11 +93,11 @@ func (w *Window) addLevels(n int) {
 }
 
 // rankedCount returns the number of unread records below next.
-func (o *inFlight) rankedCount() int64 {
-	if o.ranked == nil {
+func (f *inFlight) rankedCount() int64 {
+	if f.ranked == nil {
 		return 0
 	}
-	return o.ranked.count
+	return f.ranked.count
 }
 
 // A choice is the record that priorities select for the next delivery.
@@ -109,12 +109,13 @@ type choice struct {
 
 // choose returns the next record to deliver, and false if offset order applies to all
 // available records.
-func (o *inFlight) choose() (c choice, ok bool) {
-	x := o.ranked
+func (f *inFlight) choose() (c choice, ok bool) {
+	x := f.ranked
 	if x == nil {
 		return c, false
 	}
-	for len(x.requeued) > 0 && !o.isRequeued(x.requeued[0]) {
+
+	for len(x.requeued) > 0 && !f.isRequeued(x.requeued[0]) {
 		x.requeued.pop()
 	}
 	level := x.highest()
@@ -123,29 +124,30 @@ func (o *inFlight) choose() (c choice, ok bool) {
 		return choice{offset: x.requeued[0].offset, requeued: true}, true
 	case level < 0:
 		return c, false
-	case o.returned > 0 && (level == 0 || o.policy.Weighted):
-		p, i := o.lowestBack()
+	case f.returned > 0 && (level == 0 || f.policy.Weighted):
+		p, i := f.lowestBack()
 		return choice{offset: p.base + int64(i), requeued: true}, true
-	case o.policy.Weighted && o.dequeued%(highPerNormal+1) == highPerNormal && x.levels[0].count > 0 && x.first(0) < x.first(level):
+	case f.policy.Weighted && f.dequeued%(highPerNormal+1) == highPerNormal && x.levels[0].count > 0 && x.first(0) < x.first(level):
 		level = 0
 	}
+
 	return choice{offset: x.first(level), level: level}, true
 }
 
-func (o *inFlight) isRequeued(m mark) bool {
-	p := o.dir.find(m.offset)
+func (f *inFlight) isRequeued(m mark) bool {
+	p := f.dir.find(m.offset)
 	return p != nil && p.back&(1<<(m.offset&pageMask)) != 0
 }
 
 // requeueRanked returns a requeued record to its level. With Policy.Weighted it precedes
 // all levels instead, unless records are ordered by key: then all available ones are requeued.
-func (o *inFlight) requeueRanked(offset int64, level uint8) {
-	if o.policy.Weighted && o.policy.OrderBy == "" {
+func (f *inFlight) requeueRanked(offset int64, level uint8) {
+	if f.policy.Weighted && f.policy.OrderBy == "" {
 		return
 	}
-	x := o.ranked
-	if stale(len(x.requeued), o.returned) {
-		x.requeued.filter(o.isRequeued)
+	x := f.ranked
+	if stale(len(x.requeued), f.returned) {
+		x.requeued.filter(f.isRequeued)
 	}
 	x.requeued.push(mark{-int64(level), offset})
 }
@@ -153,18 +155,18 @@ func (o *inFlight) requeueRanked(offset int64, level uint8) {
 // acquireRanked delivers up to n records in priority order. It returns how many more may
 // be delivered in offset order.
 func (w *Window) acquireRanked(dst []Run, h *holder, n int, now, deadline int64) ([]Run, int) {
-	o := w.o
+	f := w.inFlight
 	for asked := n; n > 0; {
-		c, ok := o.choose()
+		c, ok := f.choose()
 		var took bool
 		switch {
 		case !ok:
 			return dst, n
-		case c.requeued && !w.covers(o.dir.find(c.offset), int(c.offset&pageMask), now):
+		case c.requeued && !w.covers(f.dir.find(c.offset), int(c.offset&pageMask), now):
 			return dst, 0
 		case c.requeued:
-			dst, took = w.takeBack(dst, h, o.dir.find(c.offset), int(c.offset&pageMask), deadline)
-		case o.policy.ReadAhead > 0 && c.offset >= w.coveredLevel(c.level):
+			dst, took = w.takeBack(dst, h, f.dir.find(c.offset), int(c.offset&pageMask), deadline)
+		case f.policy.ReadAhead > 0 && c.offset >= w.coveredLevel(c.level):
 			if !h.Pull || n == asked {
 				w.waitForLevels(n, now)
 			}
@@ -173,6 +175,7 @@ func (w *Window) acquireRanked(dst []Run, h *holder, n int, now, deadline int64)
 			w.claimRanked(c, now)
 			dst, took = w.takeRanked(dst, h, c, deadline)
 		}
+
 		if took {
 			n--
 		}
@@ -182,15 +185,15 @@ func (w *Window) acquireRanked(dst []Run, h *holder, n int, now, deadline int64)
 
 // claimRanked removes an unread record from the index and accounts for its delivery.
 func (w *Window) claimRanked(c choice, now int64) {
-	o, x := w.o, w.o.ranked
+	f, x := w.inFlight, w.inFlight.ranked
 	x.remove(c.offset, c.offset)
-	o.dequeued++
+	f.dequeued++
 	m := &x.marks[c.level]
 	m.delivered = max(m.delivered, c.offset+1)
 	w.wantLevel(m, m.delivered)
-	if o.policy.ReadAhead > 0 {
-		o.resume(1, now)
-		if o.margin > 0 && m.wanted-c.offset <= m.reach/2 {
+	if f.policy.ReadAhead > 0 {
+		f.resume(1, now)
+		if f.margin > 0 && m.wanted-c.offset <= m.reach/2 {
 			w.reserveLevelsAhead()
 		}
 	}
@@ -198,51 +201,53 @@ func (w *Window) claimRanked(c choice, now int64) {
 
 // takeRanked is takeNext for one claimed record.
 func (w *Window) takeRanked(dst []Run, h *holder, c choice, deadline int64) ([]Run, bool) {
-	o := w.o
+	f := w.inFlight
 	failed := w.failed[c.offset]
-	if failed > 0 && o.policy.over(failed) {
+	if failed > 0 && f.policy.over(failed) {
 		w.markDead(Dead{c.offset, failed, failed, OverLimit})
 		return dst, false
 	}
+
 	acquired := bump(failed)
 	if h.Auto {
 		w.accept(c.offset, c.offset)
 	} else {
-		p, i := o.dir.ensure(c.offset), c.offset&pageMask
+		p, i := f.dir.ensure(c.offset), c.offset&pageMask
 		p.held |= 1 << i
-		p.slots[i], p.levels[i] = slot{h.Consumer, acquired, failed, o.acquisition, deadline}, uint8(c.level)
+		p.slots[i], p.levels[i] = slot{h.Consumer, acquired, failed, f.acquisition, deadline}, uint8(c.level)
 		w.taken(h, c.offset, deadline)
 	}
-	redelivered := c.offset < o.ranked.marks[c.level].redeliverBelow || c.level == 0 && c.offset < o.redeliverBelow
-	return pushRun(dst, Run{c.offset, c.offset, o.acquisition, w.partition, acquired, failed, redelivered}), true
+	redelivered := c.offset < f.ranked.marks[c.level].redeliverBelow || (c.level == 0 && c.offset < f.redeliverBelow)
+	return pushRun(dst, Run{c.offset, c.offset, f.acquisition, w.partition, acquired, failed, redelivered}), true
 }
 
 // requeueUnread moves a ranked record to the requeued set, as passOver does for an
 // unranked one.
 func (w *Window) requeueUnread(offset int64) {
-	o, x := w.o, w.o.ranked
+	f, x := w.inFlight, w.inFlight.ranked
 	level, ok := x.levelOf(offset)
 	if !ok {
 		return
 	}
+
 	x.remove(offset, offset)
 	m := &x.marks[level]
 	m.delivered = max(m.delivered, offset+1)
 	w.wantLevel(m, m.delivered)
-	p := o.dir.ensure(offset)
+	p := f.dir.ensure(offset)
 	i := int(offset & pageMask)
 	failed := w.failed[offset]
 	p.slots[i], p.levels[i] = slot{acquired: bump(failed), failed: failed}, uint8(level)
-	o.addRequeued(p, i)
+	f.addRequeued(p, i)
 }
 
 // Head returns the offset of the record that would be delivered next, and false if there
 // is none or ranking is incomplete.
 func (w *Window) Head() (offset int64, ok bool) {
-	if w.o == nil || w.o.ranking() {
+	if w.inFlight == nil || w.inFlight.ranking() {
 		return 0, false
 	}
-	if c, ok := w.o.choose(); ok {
+	if c, ok := w.inFlight.choose(); ok {
 		return c.offset, true
 	}
 	return w.Peek()
@@ -251,35 +256,37 @@ func (w *Window) Head() (offset int64, ok bool) {
 // EvictHead is EvictOldest in delivery order, so the highest priority is evicted first,
 // as in RabbitMQ. It evicts nothing while ranking is incomplete.
 func (w *Window) EvictHead(most int64, why Reason) (n int64) {
-	o := w.o
-	if o == nil || o.ranking() {
+	f := w.inFlight
+	if f == nil || f.ranking() {
 		return 0
 	}
+
 	for ; n < most; n++ {
-		c, ok := o.choose()
+		c, ok := f.choose()
 		if !ok {
 			break
 		}
 		if c.requeued {
-			w.evictRequeued(o.dir.find(c.offset), int(c.offset&pageMask), why)
+			w.evictRequeued(f.dir.find(c.offset), int(c.offset&pageMask), why)
 			continue
 		}
-		o.ranked.remove(c.offset, c.offset)
+		f.ranked.remove(c.offset, c.offset)
 		w.evictUnread(c.offset, c.offset, why)
 	}
+
 	return n + w.EvictOldest(MaxOffset, most-n, why)
 }
 
 // removeRanked removes up to most of the oldest ranked records below an offset, passes
 // their ranges to fn and returns their number.
-func (o *inFlight) removeRanked(below, most int64, fn func(first, last int64)) (n int64) {
-	for n < most && o.rankedCount() > 0 {
-		sp, _ := o.ranked.front()
+func (f *inFlight) removeRanked(below, most int64, fn func(first, last int64)) (n int64) {
+	for n < most && f.rankedCount() > 0 {
+		sp, _ := f.ranked.front()
 		sp.Last = min(sp.Last, below-1, sp.First+most-n-1)
 		if sp.Last < sp.First {
 			break
 		}
-		o.ranked.remove(sp.First, sp.Last)
+		f.ranked.remove(sp.First, sp.Last)
 		fn(sp.First, sp.Last)
 		n += sp.Len()
 	}
@@ -291,46 +298,48 @@ func (w *Window) coveredLevel(level int) int64 {
 	switch {
 	case level >= len(w.levelMarks):
 		return 0
-	case w.lowered < w.o.lowered:
-		return min(w.levelMarks[level], w.o.ranked.marks[level].base)
+	case w.lowered < w.inFlight.lowered:
+		return min(w.levelMarks[level], w.inFlight.ranked.marks[level].base)
 	}
 	return w.levelMarks[level]
 }
 
 // levelBlocked reports whether the next delivery waits for a level mark.
-func (o *inFlight) levelBlocked() bool {
-	return o.ranked != nil && o.ranked.blocked && o.ranked.count > 0
+func (f *inFlight) levelBlocked() bool {
+	return f.ranked != nil && f.ranked.blocked && f.ranked.count > 0
 }
 
 // waitForLevels blocks delivery until the next settlement is applied, and reserves n
 // records.
 func (w *Window) waitForLevels(n int, now int64) {
-	o := w.o
-	if !o.ranked.blocked {
-		o.ranked.blocked, o.ranked.pulled = true, n
-		o.pause(now)
+	f := w.inFlight
+	if !f.ranked.blocked {
+		f.ranked.blocked, f.ranked.pulled = true, n
+		f.pause(now)
 	}
 	w.wantRanked(n)
-	if o.margin > 0 {
+	if f.margin > 0 {
 		w.reserveLevelsAhead()
 	}
 }
 
 // wantRanked reserves the next n ranked records.
 func (w *Window) wantRanked(n int) {
-	o, x := w.o, w.o.ranked
-	left := int64(min(n, o.policy.ReadAhead))
+	f, x := w.inFlight, w.inFlight.ranked
+	left := int64(min(n, f.policy.ReadAhead))
 	for level := x.highest(); level >= 0 && left > 0; level-- {
 		take := min(left, x.levels[level].count)
 		if take == 0 {
 			continue
 		}
+
 		last := x.first(level)
 		for range take - 1 {
 			last = x.find(level, last+1)
 		}
+
 		w.wantLevel(&x.marks[level], last+1)
-		if !o.policy.Weighted { // weighted delivery draws on both levels
+		if !f.policy.Weighted { // weighted delivery draws on both levels
 			left -= take
 		}
 	}
@@ -339,12 +348,12 @@ func (w *Window) wantRanked(n int) {
 // reserveLevelsAhead reserves about margin records of every level, judging by the level's
 // density.
 func (w *Window) reserveLevelsAhead() {
-	o, x := w.o, w.o.ranked
+	f, x := w.inFlight, w.inFlight.ranked
 	for level := range x.marks {
-		from, to := o.next, o.next+o.margin
+		from, to := f.next, f.next+f.margin
 		if count := x.levels[level].count; count > 0 {
 			from = x.first(level)
-			to = min(to, from+o.margin*((o.next-from)/count))
+			to = min(to, from+f.margin*((f.next-from)/count))
 		}
 		x.marks[level].reach = to - from
 		w.wantLevel(&x.marks[level], to)
@@ -354,7 +363,7 @@ func (w *Window) reserveLevelsAhead() {
 func (w *Window) wantLevel(m *levelMark, mark int64) {
 	m.wanted = max(m.wanted, mark)
 	if m.wanted > m.logged {
-		w.o.ranked.raise = true
+		w.inFlight.ranked.raise = true
 		w.markDirty()
 	}
 }

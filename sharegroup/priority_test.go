@@ -131,8 +131,8 @@ func TestPurgeOfPriorityQueueIsFewRanges(t *testing.T) {
 	q := newPriorityQueue(t, Policy{Levels: 2}, slices.Repeat([]int{0, 1}, 3*chunkSize)...)
 	q.receive(join(t, q.g, Options{Auto: true}, 0), 3*chunkSize)
 	n := q.w.PurgeBelow(MaxOffset)
-	if s, _ := q.take(); n != 3*chunkSize || len(s.Archived) != 1 || len(q.w.o.ranked.chunks) != 0 {
-		t.Errorf("purged %d records in %d ranges, leaving %d chunks; want %d in 1, leaving 0", n, len(s.Archived), len(q.w.o.ranked.chunks), 3*chunkSize)
+	if s, _ := q.take(); n != 3*chunkSize || len(s.Archived) != 1 || len(q.w.inFlight.ranked.chunks) != 0 {
+		t.Errorf("purged %d records in %d ranges, leaving %d chunks; want %d in 1, leaving 0", n, len(s.Archived), len(q.w.inFlight.ranked.chunks), 3*chunkSize)
 	}
 }
 

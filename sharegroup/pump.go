@@ -25,6 +25,7 @@ func (g *Group) Pump(now int64, budget int) (outs []Assignment, more bool) {
 	if g.suspended() {
 		return nil, false
 	}
+
 	budget = g.assign(now, budget)
 	if g.drainTimedOut(now) && budget > 0 {
 		g.overtake(func() {
@@ -44,9 +45,10 @@ func (g *Group) suspended() bool { return g.policy.Paused || g.AwaitsKeys() }
 func (g *Group) assign(now int64, budget int) int {
 	for budget > 0 && g.hasTaker() && len(g.ready) > 0 {
 		w := g.ready[0]
-		w.o.acquisition++
+		w.inFlight.acquisition++
 		left := min(budget, quantum)
 		budget -= left
+
 		paused := false
 		for left > 0 && g.hasTaker() && w.HasAvailable() {
 			var n int
@@ -56,6 +58,7 @@ func (g *Group) assign(now int64, budget int) int {
 			}
 			left -= n
 		}
+
 		budget += left
 		g.demand(w)
 		if paused && !g.hasTaker() {
@@ -72,13 +75,13 @@ func (g *Group) demand(w *Window) {
 	if g.policy.ReadAhead == 0 || len(g.rings) == 0 {
 		return
 	}
-	if w.o.rankedCount() > 0 {
-		if w.o.ranked.blocked {
+	if w.inFlight.rankedCount() > 0 {
+		if w.inFlight.ranked.blocked {
 			w.wantRanked(int(g.credit(int64(g.policy.ReadAhead))))
 		}
 		return
 	}
-	if most := min(w.o.unread(), int64(g.policy.ReadAhead)); w.o.logged < w.o.next+most && !w.o.ranking() {
+	if most := min(w.inFlight.unread(), int64(g.policy.ReadAhead)); w.inFlight.logged < w.inFlight.next+most && !w.inFlight.ranking() {
 		w.want(int(g.credit(most)))
 	}
 }
@@ -94,10 +97,10 @@ func (g *Group) Demand() int64 {
 // credit is Demand, but stops counting at most.
 func (g *Group) credit(most int64) (n int64) {
 	for _, first := range g.rings {
-		for m := first; n < most; {
-			n += min(int64(m.credit), most-n)
-			m = m.next
-			if m == first {
+		for c := first; n < most; {
+			n += min(int64(c.credit), most-n)
+			c = c.next
+			if c == first {
 				break
 			}
 		}
@@ -108,49 +111,53 @@ func (g *Group) credit(most int64) (n int64) {
 // serve gives the next consumer one record, or all it can take if it is the only one
 // or wants batches. It pauses a consumer whose throttle is full.
 func (g *Group) serve(w *Window, most int, now int64) (given int, paused bool) {
-	m := g.rings[0]
+	c := g.rings[0]
 	n := 1
-	if m.next == m || m.batch {
-		n = min(most, m.credit)
+	if c.next == c || c.batch {
+		n = min(most, c.credit)
 	}
-	given, paused = g.giveThrottled(w, m, n, now)
-	m.credit -= given
+
+	given, paused = g.giveThrottled(w, c, n, now)
+	c.credit -= given
 	switch {
 	case paused:
-		g.pause(m)
-	case m.credit == 0:
-		g.updateRing(m)
-		g.awaitRefill(m, now)
+		g.pause(c)
+	case c.credit == 0:
+		g.updateRing(c)
+		g.awaitRefill(c, now)
 	case given > 0:
-		g.rings[0] = m.next
+		g.rings[0] = c.next
 	}
 	return given, paused
 }
 
 // give acquires for a consumer into its delivery and returns how many it got.
-func (g *Group) give(w *Window, m *consumer, n int, now int64) int {
-	if m.stamp != g.stamp {
-		m.stamp, m.out = g.stamp, len(g.outs)
+func (g *Group) give(w *Window, c *consumer, n int, now int64) int {
+	if c.stamp != g.stamp {
+		c.stamp, c.out = g.stamp, len(g.outs)
 		g.extend()
-		out := &g.outs[m.out]
-		out.Consumer = m.Consumer
-		out.Auto = m.Auto
+		out := &g.outs[c.out]
+		out.Consumer = c.Consumer
+		out.Auto = c.Auto
 		out.Runs = out.Runs[:0]
 	}
-	out := &g.outs[m.out]
+
+	out := &g.outs[c.out]
 	known := len(out.Runs)
 	var size int
 	if known > 0 {
 		size = out.Runs[known-1].Len()
 	}
-	out.Runs = w.acquire(out.Runs, w.o.holderOf(m.Taker), n, now)
+
+	out.Runs = w.acquire(out.Runs, w.inFlight.holderOf(c.Taker), n, now)
 	got := -size
 	for _, r := range out.Runs[max(0, known-1):] {
 		got += r.Len()
 	}
+
 	if len(out.Runs) == 0 { // it was added just now, so it is the last one
-		g.outs = g.outs[:m.out]
-		m.stamp = 0
+		g.outs = g.outs[:c.out]
+		c.stamp = 0
 	}
 	return got
 }
@@ -199,18 +206,19 @@ func (g *Group) rotate(w *Window) {
 // although records are available. The result is valid until the next Pump or Acquire.
 func (g *Group) Acquire(id ConsumerID, n int, now int64) ([]Run, error) {
 	g.begin()
-	m := g.byID[id]
-	if m == nil {
+	c := g.byID[id]
+	if c == nil {
 		return nil, ErrNoConsumer
 	}
-	if m.stopped || !g.eligible(m) || g.suspended() {
+	if c.stopped || !g.eligible(c) || g.suspended() {
 		return nil, nil
 	}
+
 	if len(g.ready) == 0 {
 		g.await(n)
 	}
-	if g.pull(m, n, now) && len(g.outs) == 0 && g.drainTimedOut(now) {
-		g.overtake(func() { g.pull(m, n, now) })
+	if g.pull(c, n, now) && len(g.outs) == 0 && g.drainTimedOut(now) {
+		g.overtake(func() { g.pull(c, n, now) })
 	}
 	if len(g.outs) == 0 {
 		return nil, nil
@@ -220,11 +228,11 @@ func (g *Group) Acquire(id ConsumerID, n int, now int64) ([]Run, error) {
 
 // pull gives a consumer up to n records from the ready windows in turn. full reports that the
 // throttle withheld one, whose window then stays first.
-func (g *Group) pull(m *consumer, n int, now int64) (full bool) {
+func (g *Group) pull(c *consumer, n int, now int64) (full bool) {
 	for tries := len(g.ready); tries > 0 && n > 0; tries-- {
 		w := g.ready[0]
-		w.o.acquisition++
-		got, full := g.giveThrottled(w, m, n, now)
+		w.inFlight.acquisition++
+		got, full := g.giveThrottled(w, c, n, now)
 		if full {
 			return true
 		}
@@ -248,13 +256,13 @@ func (g *Group) await(n int) {
 // failed often.
 func (g *Group) AcquireFrom(id ConsumerID, partition int32, n int, now int64) ([]Run, error) {
 	g.begin()
-	m, w := g.byID[id], g.Window(partition)
+	c, w := g.byID[id], g.Window(partition)
 	switch {
-	case m == nil:
+	case c == nil:
 		return nil, ErrNoConsumer
 	case w == nil:
 		return nil, ErrNotLeader
-	case m.stopped || !g.eligible(m) || g.suspended():
+	case c.stopped || !g.eligible(c) || g.suspended():
 		return nil, nil
 	case !w.HasAvailable():
 		if w.Blocked() {
@@ -262,8 +270,9 @@ func (g *Group) AcquireFrom(id ConsumerID, partition int32, n int, now int64) ([
 		}
 		return nil, nil
 	}
-	w.o.acquisition++
-	if got, _ := g.giveThrottled(w, m, n, now); got == 0 {
+
+	w.inFlight.acquisition++
+	if got, _ := g.giveThrottled(w, c, n, now); got == 0 {
 		return nil, nil
 	}
 	return g.outs[0].Runs, nil

@@ -22,7 +22,7 @@ func (g *Group) Unclaimed() bool {
 // Unclaimed returns the lowest offset for which Group.Unclaimed is true.
 func (w *Window) Unclaimed() (offset int64, ok bool) {
 	offset, ok = w.Oldest()
-	return offset, ok && offset < w.o.inherited
+	return offset, ok && offset < w.inFlight.inherited
 }
 
 // Reclaim gives a consumer a record that it got from an earlier leader and has held since. That
@@ -30,16 +30,16 @@ func (w *Window) Unclaimed() (offset int64, ok bool) {
 // record is settled or held, or if no earlier leader can have delivered it. As for Reacquire, the
 // caller should rank the records up to offset first.
 func (g *Group) Reclaim(id ConsumerID, partition int32, offset int64) bool {
-	w, m := g.Window(partition), g.byID[id]
-	if w == nil || m == nil || offset >= w.o.inherited {
+	w, c := g.Window(partition), g.byID[id]
+	if w == nil || c == nil || offset >= w.inFlight.inherited {
 		return false
 	}
-	next, _ := w.limits(offset, m.batch)
+	next, _ := w.limits(offset, c.batch)
 	if !w.reacquire(id, offset, false) {
 		return false
 	}
-	if !m.throttle.exempt {
-		g.throttle.add(m, next)
+	if !c.throttle.exempt {
+		g.throttle.add(c, next)
 	}
 	return true
 }

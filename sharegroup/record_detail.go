@@ -18,20 +18,23 @@ func (w *Window) Detail(offset, now int64) RecordDetail {
 	if d.State == RecordSettled {
 		return d
 	}
+
 	d.Failures = int(w.failed[offset])
-	if w.o == nil {
+	if w.inFlight == nil {
 		if t, _ := w.retryTimes.get(offset); t.due > now {
 			d.State = RecordDelayed
 			d.Due = t.due
 		}
 		return d
 	}
-	if r, waits := w.o.aside.get(offset); waits {
+
+	if r, waits := w.inFlight.aside.get(offset); waits {
 		d.Due = r.due
 		d.Failures = int(r.failed)
 		return d
 	}
-	if p := w.o.dir.find(offset); p != nil && (p.held|p.back)&p.mask(offset, offset) != 0 {
+
+	if p := w.inFlight.dir.find(offset); p != nil && (p.held|p.back)&p.mask(offset, offset) != 0 {
 		s := &p.slots[offset&pageMask]
 		d.Failures = int(s.failed)
 		if d.State == RecordUnacked {

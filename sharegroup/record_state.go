@@ -16,20 +16,21 @@ const (
 
 // State returns the state of a record. A window that does not lead has no unacked records.
 func (w *Window) State(offset int64) RecordState {
-	o := w.o
+	f := w.inFlight
 	if w.Settled(offset) {
 		return RecordSettled
 	}
-	if o == nil {
+	if f == nil {
 		return RecordReady
 	}
-	if r, waits := o.aside.get(offset); waits {
+	if r, waits := f.aside.get(offset); waits {
 		if r.due != 0 {
 			return RecordDelayed
 		}
 		return RecordReady
 	}
-	if p := o.dir.find(offset); p != nil {
+
+	if p := f.dir.find(offset); p != nil {
 		switch bit := p.mask(offset, offset); {
 		case p.held&bit != 0:
 			return RecordUnacked
@@ -37,12 +38,13 @@ func (w *Window) State(offset int64) RecordState {
 			return RecordReady
 		}
 	}
-	if o.ranked != nil {
-		if _, unread := o.ranked.levelOf(offset); unread {
+
+	if f.ranked != nil {
+		if _, unread := f.ranked.levelOf(offset); unread {
 			return RecordReady
 		}
 	}
-	if offset >= o.next {
+	if offset >= f.next {
 		return RecordReady
 	}
 	return RecordUnacked

@@ -20,8 +20,8 @@ type refill struct {
 // it holds fewer than prefetch records. A prefetch of 0 withdraws the declaration. The caller
 // must call Pump from time to time while AwaitsRefill is true.
 func (g *Group) ExpectRefill(id ConsumerID, prefetch int) {
-	if m := g.byID[id]; m != nil {
-		m.refill.prefetch = prefetch
+	if c := g.byID[id]; c != nil {
+		c.refill.prefetch = prefetch
 	}
 }
 
@@ -30,20 +30,20 @@ func (g *Group) ExpectRefill(id ConsumerID, prefetch int) {
 func (g *Group) AwaitsRefill() bool { return len(g.refilling) > 0 }
 
 // awaitRefill starts the wait for a consumer that has just used up its credit.
-func (g *Group) awaitRefill(m *consumer, now int64) {
-	r := &m.refill
-	outranks := len(g.rings) > 0 && g.rings[len(g.rings)-1].priority < m.priority
-	if outranks && r.waited < maxRefillWait && g.Held(m.Consumer) < r.prefetch {
+func (g *Group) awaitRefill(c *consumer, now int64) {
+	r := &c.refill
+	outranks := len(g.rings) > 0 && g.rings[len(g.rings)-1].priority < c.priority
+	if outranks && r.waited < maxRefillWait && g.Held(c.Consumer) < r.prefetch {
 		r.awaited = true
 		r.since = now
-		g.refilling = append(g.refilling, m)
+		g.refilling = append(g.refilling, c)
 	}
 }
 
 // endRefills removes the waits that are over or have timed out.
 func (g *Group) endRefills(now int64) {
-	g.refilling = slices.DeleteFunc(g.refilling, func(m *consumer) bool {
-		r := &m.refill
+	g.refilling = slices.DeleteFunc(g.refilling, func(c *consumer) bool {
+		r := &c.refill
 		r.waited += now - r.since
 		r.since = now
 		return !r.awaited || r.prefetch == 0 || r.waited >= maxRefillWait
@@ -55,8 +55,8 @@ func (g *Group) hasTaker() bool {
 	if len(g.rings) == 0 {
 		return false
 	}
-	for _, m := range g.refilling {
-		if m.priority > g.rings[0].priority {
+	for _, c := range g.refilling {
+		if c.priority > g.rings[0].priority {
 			return false
 		}
 	}

@@ -22,7 +22,7 @@ type RetryPolicy struct {
 func (p RetryPolicy) Enabled() bool { return p.Returned || p.Failed }
 
 func (p RetryPolicy) delays(how Outcome) bool {
-	return p.Failed && how == Fail || p.Returned && (how == Return || how == Nack)
+	return (p.Failed && how == Fail) || (p.Returned && (how == Return || how == Nack))
 }
 
 func (p RetryPolicy) delay(acquired, failed uint16) int64 {
@@ -64,23 +64,23 @@ func (g *Group) SetClock(now func() int64) { g.clock = now }
 
 // delay makes a record wait for its retry, and logs the time.
 func (w *Window) delay(offset int64, r waitingRecord) {
-	o := w.o
-	r.due = w.clock() + o.policy.Retry.delay(r.acquired, r.failed) + 1 // the clock rounds down
-	o.addWaiting(offset, r)
-	o.pending.Retries = append(o.pending.Retries, Retry{offset, r.due, r.level})
-	o.wrote = true
+	f := w.inFlight
+	r.due = w.clock() + f.policy.Retry.delay(r.acquired, r.failed) + 1 // the clock rounds down
+	f.addWaiting(offset, r)
+	f.pending.Retries = append(f.pending.Retries, Retry{offset, r.due, r.level})
+	f.wrote = true
 	w.markDirty()
 }
 
 // schedule notes the retry time of a delayed record.
-func (o *inFlight) schedule(offset, due int64) {
-	if stale(len(o.retries), int(o.aside.delayed)) {
-		o.retries.filter(func(m mark) bool {
-			r, _ := o.aside.get(m.offset)
+func (f *inFlight) schedule(offset, due int64) {
+	if stale(len(f.retries), int(f.aside.delayed)) {
+		f.retries.filter(func(m mark) bool {
+			r, _ := f.aside.get(m.offset)
 			return r.due == m.key
 		})
 	}
-	o.retries.push(mark{due, offset})
+	f.retries.push(mark{due, offset})
 }
 
 // applyRetries adds the retry times of a settlement to the replicated state.
@@ -96,22 +96,22 @@ func (w *Window) applyRetries(list []Retry) {
 func (w *Window) resumeRetries() {
 	for offset, t := range w.retryTimes.all() {
 		failed := w.failed[offset]
-		w.o.addWaiting(offset, waitingRecord{due: t.due, acquired: max(failed, 1), failed: failed, level: t.level})
+		w.inFlight.addWaiting(offset, waitingRecord{due: t.due, acquired: max(failed, 1), failed: failed, level: t.level})
 	}
 }
 
 // nextRetry returns the delayed record that is due first, unless there is no room for it.
-func (o *inFlight) nextRetry() (offset int64, r waitingRecord, ok bool) {
-	if len(o.dir.live()) >= maxDuePages && o.returned >= minDueRecords {
+func (f *inFlight) nextRetry() (offset int64, r waitingRecord, ok bool) {
+	if len(f.dir.live()) >= maxDuePages && f.returned >= minDueRecords {
 		return 0, r, false
 	}
-	for len(o.retries) > 0 {
-		m := o.retries[0]
-		r, _ = o.aside.get(m.offset)
+	for len(f.retries) > 0 {
+		m := f.retries[0]
+		r, _ = f.aside.get(m.offset)
 		if r.due == m.key {
 			return m.offset, r, true
 		}
-		o.retries.pop()
+		f.retries.pop()
 	}
 	return 0, r, false
 }
@@ -121,7 +121,7 @@ func (o *inFlight) nextRetry() (offset int64, r waitingRecord, ok bool) {
 func (g *Group) ReleaseDue(now int64, most int) (n int) {
 	for _, w := range g.windows {
 		for range most {
-			offset, r, ok := w.o.nextRetry()
+			offset, r, ok := w.inFlight.nextRetry()
 			if !ok || r.due > now {
 				break
 			}
@@ -136,7 +136,7 @@ func (g *Group) ReleaseDue(now int64, most int) (n int) {
 // NextRetry returns when to call ReleaseDue next, in Unix milliseconds.
 func (g *Group) NextRetry() (due int64, ok bool) {
 	for _, w := range g.windows {
-		if _, r, waits := w.o.nextRetry(); waits && (!ok || r.due < due) {
+		if _, r, waits := w.inFlight.nextRetry(); waits && (!ok || r.due < due) {
 			due, ok = r.due, true
 		}
 	}
@@ -148,10 +148,10 @@ func (w *Window) HasRetries() bool { return w.retryTimes.len > 0 }
 
 // Delayed returns how many records wait for their retry times.
 func (w *Window) Delayed() int64 {
-	if w.o == nil {
+	if w.inFlight == nil {
 		return 0
 	}
-	return w.o.aside.delayed
+	return w.inFlight.aside.delayed
 }
 
 // Delayed returns how many records wait for their retry times.
@@ -221,4 +221,4 @@ func (r *reader) retries(dst []Retry) []Retry {
 
 // Delays reports that the pending settlement has retry times. A failover before its commit would
 // redeliver the records at once, so it should be proposed immediately.
-func (w *Window) Delays() bool { return w.o != nil && len(w.o.pending.Retries) > 0 }
+func (w *Window) Delays() bool { return w.inFlight != nil && len(w.inFlight.pending.Retries) > 0 }

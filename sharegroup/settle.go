@@ -62,46 +62,50 @@ type Settled struct {
 // Settle applies an Ack and adds it to the pending settlement. Its cost depends on the
 // records held, not the size of the range.
 func (w *Window) Settle(a Ack, now int64) (Settled, error) {
-	o := w.o
-	if o == nil {
+	f := w.inFlight
+	if f == nil {
 		return Settled{}, ErrNotLeader
 	}
-	if a.Term != 0 && a.Term != o.term {
+	if a.Term != 0 && a.Term != f.term {
 		return Settled{}, ErrStale
 	}
-	h := o.lookup(a.Consumer)
+
+	h := f.lookup(a.Consumer)
 	if h == nil || h.held == 0 {
 		return Settled{}, ErrStale
 	}
+
 	if a.Acquisition == 0 {
-		a.Acquisition = o.acquisition
+		a.Acquisition = f.acquisition
 	}
-	if a.Exact && !o.holdsAll(h, &a) {
+	if a.Exact && !f.holdsAll(h, &a) {
 		return Settled{}, ErrStale
 	}
-	o.wrote = false
+
+	f.wrote = false
 	n := w.settleHeld(h, &a, now)
 	if n == 0 {
 		return Settled{}, ErrStale
 	}
+
 	if a.Outcome == Release || a.Outcome.fails() || a.Outcome == Cancel {
 		w.wake()
 	}
 	res := Settled{Records: n}
-	if o.wrote {
-		res.Ticket = o.pending.Seq
+	if f.wrote {
+		res.Ticket = f.pending.Seq
 	}
 	return res, nil
 }
 
 // settleHeld walks the pages of the range.
 func (w *Window) settleHeld(h *holder, a *Ack, now int64) (n int) {
-	o := w.o
-	if p := o.dir.find(a.First); p != nil && a.Last < p.base+pageSize {
+	f := w.inFlight
+	if p := f.dir.find(a.First); p != nil && a.Last < p.base+pageSize {
 		return w.settlePage(p, h, a, now)
 	}
 	for off := a.First; off <= a.Last && h.held > 0; {
-		p := o.dir.from(off)
+		p := f.dir.from(off)
 		if p == nil || p.base > a.Last {
 			break
 		}
@@ -123,12 +127,12 @@ func (p *page) mine(h *holder, a *Ack) (mine uint32) {
 }
 
 // holdsAll reports whether h holds every record of the range.
-func (o *inFlight) holdsAll(h *holder, a *Ack) bool {
+func (f *inFlight) holdsAll(h *holder, a *Ack) bool {
 	if a.Last-a.First >= int64(h.held) {
 		return false
 	}
 	for off := a.First; off <= a.Last; {
-		p := o.dir.find(off)
+		p := f.dir.find(off)
 		if p == nil || p.mine(h, a) != p.mask(a.First, a.Last) {
 			return false
 		}
@@ -139,7 +143,7 @@ func (o *inFlight) holdsAll(h *holder, a *Ack) bool {
 
 // settlePage settles h's records in one page, which may free the page.
 func (w *Window) settlePage(p *page, h *holder, a *Ack, now int64) (n int) {
-	o := w.o
+	f := w.inFlight
 	mine := p.mine(h, a)
 	if mine == 0 {
 		return 0
@@ -148,7 +152,8 @@ func (w *Window) settlePage(p *page, h *holder, a *Ack, now int64) (n int) {
 		w.renew(p, mine, h, now)
 		return bits.OnesCount32(mine)
 	}
-	o.unhold(p, mine, h)
+
+	f.unhold(p, mine, h)
 	switch a.Outcome {
 	case Accept, Gap:
 		for todo := mine; todo != 0; {
@@ -176,57 +181,58 @@ func (w *Window) settlePage(p *page, h *holder, a *Ack, now int64) (n int) {
 			w.requeue(p, i, a.Outcome)
 		}
 	}
-	o.drain(p)
+	f.drain(p)
 	return bits.OnesCount32(mine)
 }
 
 // unhold removes records from their holder; the caller sets their new state.
-func (o *inFlight) unhold(p *page, mine uint32, h *holder) {
+func (f *inFlight) unhold(p *page, mine uint32, h *holder) {
 	p.held &^= mine
 	n := bits.OnesCount32(mine)
-	o.acquired -= n
+	f.acquired -= n
 	h.held -= n
 	if stale(len(h.log), h.held) {
-		o.sweepLog(h)
+		f.sweepLog(h)
 	}
-	if o.timed == 0 {
+	if f.timed == 0 {
 		return
 	}
+
 	for todo := mine; todo != 0; todo &= todo - 1 {
 		if p.slots[bits.TrailingZeros32(todo)].deadline != 0 {
-			o.timed--
+			f.timed--
 		}
 	}
-	o.sweepLocks()
+	f.sweepLocks()
 }
 
 // drain gives the page back if no record has a slot in it.
-func (o *inFlight) drain(p *page) {
+func (f *inFlight) drain(p *page) {
 	if p.held|p.back == 0 {
-		o.dir.free(p)
+		f.dir.free(p)
 	}
 }
 
 // accept gathers first..last as accepted.
 func (w *Window) accept(first, last int64) {
-	o := w.o
-	o.pending.Accepted = pushSpan(o.pending.Accepted, first, last)
-	o.wrote = true
+	f := w.inFlight
+	f.pending.Accepted = pushSpan(f.pending.Accepted, first, last)
+	f.wrote = true
 	w.markDirty()
 }
 
 // archive gathers first..last as archived.
 func (w *Window) archive(first, last int64) {
-	o := w.o
-	o.pending.Archived = pushSpan(o.pending.Archived, first, last)
-	o.wrote = true
+	f := w.inFlight
+	f.pending.Archived = pushSpan(f.pending.Archived, first, last)
+	f.wrote = true
 	w.markDirty()
 }
 
 // markDead lists a record as dead. With dead-lettering it awaits Archive.
 func (w *Window) markDead(d Dead) {
-	w.o.dead = append(w.o.dead, d)
-	if !w.o.policy.DeadLetter {
+	w.inFlight.dead = append(w.inFlight.dead, d)
+	if !w.inFlight.policy.DeadLetter {
 		w.archive(d.Offset, d.Offset)
 	}
 	w.markDirty()
@@ -234,44 +240,46 @@ func (w *Window) markDead(d Dead) {
 
 // requeue makes a released record available again, now or after a wait, or dead if it reached the limit.
 func (w *Window) requeue(p *page, i int, how Outcome) {
-	o := w.o
+	f := w.inFlight
 	s, offset := &p.slots[i], p.base+int64(i)
-	counted := how.fails() && (how != Nack || !o.policy.Retry.Enabled())
-	if counted && o.policy.CountsFailures() {
+	counted := how.fails() && (how != Nack || !f.policy.Retry.Enabled())
+	if counted && f.policy.CountsFailures() {
 		s.failed = bump(s.failed)
-		o.pushFailed(FailedCount{offset, s.failed})
-		o.wrote = true
+		f.pushFailed(FailedCount{offset, s.failed})
+		f.wrote = true
 		w.markDirty()
 	}
+
 	switch {
-	case o.policy.over(s.failed):
+	case f.policy.over(s.failed):
 		w.markDead(Dead{offset, s.acquired, s.failed, OverLimit})
-	case o.policy.Retry.delays(how):
+	case f.policy.Retry.delays(how):
 		w.delay(offset, p.history(i))
-	case o.keyBusy(offset): // it was delivered before ordering began
-		o.addWaiting(offset, p.history(i))
+	case f.keyBusy(offset): // it was delivered before ordering began
+		f.addWaiting(offset, p.history(i))
 	default:
-		o.addRequeued(p, i)
+		f.addRequeued(p, i)
 	}
 }
 
 // addRequeued adds a record with a slot to the requeued set.
-func (o *inFlight) addRequeued(p *page, i int) {
+func (f *inFlight) addRequeued(p *page, i int) {
 	p.back |= 1 << i
-	o.returned++
+	f.returned++
 	if !p.queued {
 		p.queued = true
-		o.backs.push(mark{key: p.base})
+		f.backs.push(mark{key: p.base})
 	}
 	if p.levels[i] > 0 {
-		o.requeueRanked(p.base+int64(i), p.levels[i])
+		f.requeueRanked(p.base+int64(i), p.levels[i])
 	}
-	if stale(len(o.backs), len(o.dir.live())) { // priorities leave entries of freed pages
-		o.backs = o.backs[:0]
-		for _, r := range o.dir.live() {
+
+	if stale(len(f.backs), len(f.dir.live())) { // priorities leave entries of freed pages
+		f.backs = f.backs[:0]
+		for _, r := range f.dir.live() {
 			r.p.queued = r.p.back != 0
 			if r.p.queued {
-				o.backs.push(mark{key: r.base})
+				f.backs.push(mark{key: r.base})
 			}
 		}
 	}
@@ -279,47 +287,52 @@ func (o *inFlight) addRequeued(p *page, i int) {
 
 // pushFailed gathers a count. A record that is refused over and over must not
 // make the list grow, so the list is compacted whenever it has doubled.
-func (o *inFlight) pushFailed(f FailedCount) {
-	list := append(o.pending.Failed, f)
-	if stale(len(list), o.failedKept) {
+func (f *inFlight) pushFailed(failedCount FailedCount) {
+	list := append(f.pending.Failed, failedCount)
+	if stale(len(list), f.failedKept) {
 		list = normalizeFailed(list)
-		o.failedKept = len(list)
+		f.failedKept = len(list)
 	}
-	o.pending.Failed = list
+	f.pending.Failed = list
 }
 
 // ReleaseAll requeues all records of a consumer that has left, removes the consumer and
 // returns the number of records. If counted is set, each counts as a failed delivery.
 func (w *Window) ReleaseAll(id ConsumerID, counted bool) (n int) {
-	o := w.o
-	if o == nil {
+	f := w.inFlight
+	if f == nil {
 		return 0
 	}
-	h := o.lookup(id)
+
+	h := f.lookup(id)
 	if h == nil {
 		return 0
 	}
+
 	if h.held > 0 {
-		o.sweepLog(h)
+		f.sweepLog(h)
 		list := h.log
 		h.log = nil
+
 		for _, offset := range list {
-			p, i, ok := o.heldBy(h, offset)
+			p, i, ok := f.heldBy(h, offset)
 			if !ok {
 				continue
 			}
+
 			n++
-			o.unhold(p, 1<<i, h)
+			f.unhold(p, 1<<i, h)
 			how := Release
 			if counted {
 				how = Fail
 			}
 			w.requeue(p, i, how)
-			o.drain(p)
+			f.drain(p)
 		}
 	}
-	delete(o.holders, id)
-	o.last = nil
+
+	delete(f.holders, id)
+	f.last = nil
 	w.wake()
 	return n
 }

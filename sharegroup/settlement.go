@@ -79,6 +79,7 @@ func (s *Settlement) AppendTo(dst []byte) []byte {
 		dst = append(dst, 1)
 		return binary.AppendUvarint(dst, uint64(s.SeekTo))
 	}
+
 	dst = append(dst, 0)
 	dst = appendSpans(dst, 0, len(s.Accepted), s.Accepted)
 	dst = appendSpans(dst, 0, len(s.Archived), s.Archived)
@@ -95,11 +96,13 @@ func DecodeSettlement(b []byte, s *Settlement) (rest []byte, err error) {
 	if v := r.byte(); r.err == nil && v != settlementVersion {
 		return nil, fmt.Errorf("%w: settlement version %d, want %d", ErrFormat, v, settlementVersion)
 	}
+
 	s.Term = r.uvarint()
 	s.Epoch = r.uint32()
 	s.Seq = r.uvarint()
 	s.DeliveryMark = r.offset(0)
 	s.Lowered = r.uvarint()
+
 	switch kind := r.byte(); {
 	case r.err != nil:
 	case kind == 1:
@@ -113,6 +116,7 @@ func DecodeSettlement(b []byte, s *Settlement) (rest []byte, err error) {
 	default:
 		r.fail("settlement kind %d", kind)
 	}
+
 	if r.err != nil {
 		s.reset()
 		return nil, r.err
@@ -124,15 +128,15 @@ func DecodeSettlement(b []byte, s *Settlement) (rest []byte, err error) {
 const keepPending = 4096
 
 func (w *Window) newPending() {
-	o := w.o
-	if cap(o.pending.Accepted)+cap(o.pending.Archived)+cap(o.pending.Failed)+cap(o.pending.Retries) > keepPending {
-		o.pending = Settlement{}
+	f := w.inFlight
+	if cap(f.pending.Accepted)+cap(f.pending.Archived)+cap(f.pending.Failed)+cap(f.pending.Retries) > keepPending {
+		f.pending = Settlement{}
 	}
-	o.pending.reset()
-	o.pending.Term, o.pending.Epoch = o.term, w.epoch
-	o.ticket++
-	o.pending.Seq = o.ticket
-	o.failedKept = 0
+	f.pending.reset()
+	f.pending.Term, f.pending.Epoch = f.term, w.epoch
+	f.ticket++
+	f.pending.Seq = f.ticket
+	f.failedKept = 0
 }
 
 // Take moves the pending settlement into s and returns false if there is none. It swaps
@@ -142,13 +146,13 @@ func (w *Window) newPending() {
 // failed, it may be repeated in any order within the term. If the outcome is unknown,
 // the caller waits for Apply or Unlead.
 func (w *Window) Take(s *Settlement) bool {
-	o := w.o
+	f := w.inFlight
 	if !w.Pending() {
 		return false
 	}
-	o.reserve(&o.pending)
-	o.pending.normalize()
-	*s, o.pending = o.pending, *s
+	f.reserve(&f.pending)
+	f.pending.normalize()
+	*s, f.pending = f.pending, *s
 	w.newPending()
 	return true
 }
@@ -157,14 +161,14 @@ func (w *Window) Take(s *Settlement) bool {
 // policy says DeadLetter the caller calls Archive when the copy is safe, else
 // they are archived already.
 func (w *Window) TakeDead(dst []Dead) []Dead {
-	o := w.o
-	if o == nil || len(o.dead) == 0 {
+	f := w.inFlight
+	if f == nil || len(f.dead) == 0 {
 		return dst
 	}
-	dst = append(dst, o.dead...)
-	o.dead = o.dead[:0]
-	if cap(o.dead) > keepPending {
-		o.dead = nil
+	dst = append(dst, f.dead...)
+	f.dead = f.dead[:0]
+	if cap(f.dead) > keepPending {
+		f.dead = nil
 	}
 	return dst
 }
@@ -173,17 +177,17 @@ func (w *Window) TakeDead(dst []Dead) []Dead {
 // archived and returns the ticket. Records that are available or held are left
 // alone.
 func (w *Window) Archive(first, last int64) (ticket uint64) {
-	o := w.o
-	if o == nil {
+	f := w.inFlight
+	if f == nil {
 		return 0
 	}
-	for off := max(first, w.ackFloor); off <= min(last, o.next-1); off++ {
-		if _, waits := o.aside.get(off); waits || o.isRanked(off) {
+	for off := max(first, w.ackFloor); off <= min(last, f.next-1); off++ {
+		if _, waits := f.aside.get(off); waits || f.isRanked(off) {
 			continue
 		}
-		if p := o.dir.find(off); p == nil || (p.held|p.back)&(1<<(off&pageMask)) == 0 {
+		if p := f.dir.find(off); p == nil || (p.held|p.back)&(1<<(off&pageMask)) == 0 {
 			w.archive(off, off)
 		}
 	}
-	return o.pending.Seq
+	return f.pending.Seq
 }

@@ -12,8 +12,8 @@ func (g *Group) Active() ConsumerID {
 
 // eligible reports whether Policy.SingleActive allows deliveries to a consumer. Pull
 // consumers are exempt.
-func (g *Group) eligible(m *consumer) bool {
-	return !g.policy.SingleActive || m.pull || m == g.active && !g.draining
+func (g *Group) eligible(c *consumer) bool {
+	return !g.policy.SingleActive || c.pull || (c == g.active && !g.draining)
 }
 
 // elect updates the single active consumer after a change of consumers or policy.
@@ -22,19 +22,21 @@ func (g *Group) elect() {
 		g.active, g.draining = nil, false
 		return
 	}
+
 	var best *consumer
-	for _, m := range g.byID {
-		if m.pull || m.stopped || g.active == nil && g.policy.DeferElection && !m.wasActive {
+	for _, c := range g.byID {
+		if c.pull || c.stopped || (g.active == nil && g.policy.DeferElection && !c.wasActive) {
 			continue
 		}
-		if best == nil || g.compareCandidates(m, best) < 0 {
-			best = m
+		if best == nil || g.compareCandidates(c, best) < 0 {
+			best = c
 		}
 	}
+
 	old := g.active
 	preempted := old != nil && g.policy.Preempt && best.priority > old.priority
 	g.draining = preempted && g.Held(old.Consumer) > 0
-	if old == nil || preempted && !g.draining {
+	if old == nil || (preempted && !g.draining) {
 		g.active = best
 	}
 	if old != nil {

@@ -33,12 +33,14 @@ func Decode(b []byte) (w *Window, rest []byte, err error) {
 	if v := r.byte(); r.err == nil && v != snapshotVersion {
 		return nil, nil, fmt.Errorf("%w: window version %d, want %d", ErrFormat, v, snapshotVersion)
 	}
+
 	w = &Window{}
 	w.ackFloor = r.offset(0)
 	w.deliveryMark = r.offset(0)
 	w.lowered = r.uvarint()
 	w.term = r.uvarint()
 	w.epoch = r.uint32()
+
 	reach := w.ackFloor
 	for _, sp := range r.spans(nil, w.ackFloor) {
 		if sp.First == reach {
@@ -48,6 +50,7 @@ func Decode(b []byte) (w *Window, rest []byte, err error) {
 		w.settled.pushBack(sp)
 		reach = sp.Last + 1
 	}
+
 	for _, f := range r.failed(nil, w.ackFloor) {
 		if w.Settled(f.Offset) {
 			r.fail("failed count on settled offset %d", f.Offset)
@@ -55,6 +58,7 @@ func Decode(b []byte) (w *Window, rest []byte, err error) {
 		}
 		w.setFailed(f.Offset, f.Count)
 	}
+
 	w.levelMarks = r.marks(nil)
 	w.applyRetries(r.retries(nil))
 	if r.err != nil {

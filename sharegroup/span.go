@@ -87,11 +87,13 @@ func (s *spanSet) add(first, last int64) int64 {
 		s.pushBack(Span{first, last})
 		return last - first + 1
 	}
+
 	at := &s.blocks[bi][i]
 	if at.First > last+1 {
 		s.insert(bi, i, Span{first, last})
 		return last - first + 1
 	}
+
 	before := s.count
 	s.count -= at.Len()
 	at.First, at.Last = min(at.First, first), max(at.Last, last)
@@ -113,11 +115,13 @@ func (s *spanSet) mergeFollowing(bi, i int) {
 		s.spans -= n
 		return n
 	}
+
 	n := absorb(s.blocks[bi][i+1:])
 	s.blocks[bi] = slices.Delete(s.blocks[bi], i+1, i+1+n)
 	if i+1 < len(s.blocks[bi]) {
 		return
 	}
+
 	whole := bi + 1
 	for whole < len(s.blocks) {
 		n := absorb(s.blocks[whole])
@@ -150,6 +154,7 @@ func (s *spanSet) insert(bi, i int, sp Span) {
 		s.blocks[bi] = slices.Insert(b, i, sp)
 		return
 	}
+
 	const half = spanBlock / 2
 	right := append(make([]Span, 0, spanBlock), b[half:]...)
 	s.blocks[bi] = b[:half]

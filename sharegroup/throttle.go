@@ -59,11 +59,11 @@ type throttleState struct {
 	fetchLimit int // lowest batch limit among them
 }
 
-func (m *consumer) client() client {
-	if m.throttle.connection == 0 {
-		return client{consumer: m.Consumer}
+func (c *consumer) client() client {
+	if c.throttle.connection == 0 {
+		return client{consumer: c.Consumer}
 	}
-	return client{connection: m.throttle.connection}
+	return client{connection: c.throttle.connection}
 }
 
 // suspect is a suspect record that was delivered to a consumer.
@@ -76,90 +76,95 @@ type suspect struct {
 
 // BeginFetch starts a new batch for a consumer with Options.Batch.
 func (g *Group) BeginFetch(id ConsumerID) {
-	if m := g.byID[id]; m != nil {
-		m.throttle.fetched = 0
-		m.throttle.fetchLimit = unlimited
+	if c := g.byID[id]; c != nil {
+		c.throttle.fetched = 0
+		c.throttle.fetchLimit = unlimited
 	}
 }
 
 // giveThrottled is give within the throttle. full reports that the throttle
 // withheld an available record.
-func (g *Group) giveThrottled(w *Window, m *consumer, n int, now int64) (got int, full bool) {
-	t := &m.throttle
+func (g *Group) giveThrottled(w *Window, c *consumer, n int, now int64) (got int, full bool) {
+	t := &c.throttle
 	if t.exempt || !g.policy.Limit.Enabled || !w.HasAvailable() { // give also notes a wait for the delivery mark
-		return g.give(w, m, n, now), false
+		return g.give(w, c, n, now), false
 	}
+
 	for got < n && w.HasAvailable() {
 		most := n - got
-		fetchLimit, heldLimit := t.fetchLimit, g.throttle.heldLimit(m)
+		fetchLimit, heldLimit := t.fetchLimit, g.throttle.heldLimit(c)
 		next := suspect{limit: unlimited}
 		if w.hasFailedRecords() {
 			most = 1 // each has its own limits
 			head, _ := w.Head()
 			var inFetch int
-			next, inFetch = w.limits(head, m.batch)
+			next, inFetch = w.limits(head, c.batch)
 			fetchLimit = min(fetchLimit, inFetch)
 			heldLimit = min(heldLimit, next.limit)
 		}
-		if m.batch {
+
+		if c.batch {
 			most = min(most, fetchLimit-t.fetched)
 		}
 		if heldLimit != unlimited {
-			most = min(most, heldLimit-g.heldByClient(m))
+			most = min(most, heldLimit-g.heldByClient(c))
 		}
+
 		if most <= 0 {
 			// A Kafka consumer's locks expire, so it cannot keep a record waiting.
-			onlyHead := !m.batch && g.heldByClient(m) < g.throttle.heldLimit(m)
+			onlyHead := !c.batch && g.heldByClient(c) < g.throttle.heldLimit(c)
 			if onlyHead && g.throttle.drain.withhold(w, next.offset, now) {
 				continue
 			}
 			return got, true
 		}
-		given := g.give(w, m, most, now)
+
+		given := g.give(w, c, most, now)
 		if given == 0 {
 			break
 		}
+
 		got += given
 		t.fetched += given
 		t.fetchLimit = fetchLimit
-		g.throttle.add(m, next)
+		g.throttle.add(c, next)
 	}
 	return got, false
 }
 
 // reacquireThrottled is Window.Reacquire within the throttle.
-func (g *Group) reacquireThrottled(w *Window, m *consumer, offset int64) bool {
-	if m.throttle.exempt || !g.policy.Limit.Enabled {
-		return w.Reacquire(m.Consumer, offset)
+func (g *Group) reacquireThrottled(w *Window, c *consumer, offset int64) bool {
+	if c.throttle.exempt || !g.policy.Limit.Enabled {
+		return w.Reacquire(c.Consumer, offset)
 	}
-	next, _ := w.limits(offset, m.batch)
-	limit := min(next.limit, g.throttle.heldLimit(m))
-	if limit != unlimited && g.heldByClient(m) >= limit || !w.Reacquire(m.Consumer, offset) {
+	next, _ := w.limits(offset, c.batch)
+	limit := min(next.limit, g.throttle.heldLimit(c))
+	if (limit != unlimited && g.heldByClient(c) >= limit) || !w.Reacquire(c.Consumer, offset) {
 		return false
 	}
-	g.throttle.add(m, next)
+	g.throttle.add(c, next)
 	return true
 }
 
 // add notes that a consumer was given a record, if that limits its client.
-func (t *throttle) add(m *consumer, s suspect) {
+func (t *throttle) add(c *consumer, s suspect) {
 	if s.limit == unlimited {
 		return
 	}
 	if t.suspects == nil {
 		t.suspects = make(map[client][]suspect)
 	}
-	s.holder = m.Consumer
-	t.suspects[m.client()] = append(t.suspects[m.client()], s)
+	s.holder = c.Consumer
+	t.suspects[c.client()] = append(t.suspects[c.client()], s)
 }
 
 // heldLimit returns the lowest limit among the suspect records that a consumer's client holds.
-func (t *throttle) heldLimit(m *consumer) int {
+func (t *throttle) heldLimit(c *consumer) int {
 	if len(t.suspects) == 0 {
 		return unlimited
 	}
 	limit := unlimited
-	for _, s := range t.prune(m.client()) {
+	for _, s := range t.prune(c.client()) {
 		limit = min(limit, s.limit)
 	}
 	return limit
@@ -177,7 +182,7 @@ func (t *throttle) prune(c client) []suspect {
 }
 
 // heldByClient returns how many records the throttled consumers of a consumer's client hold.
-func (g *Group) heldByClient(m *consumer) (n int) {
+func (g *Group) heldByClient(c *consumer) (n int) {
 	t := &g.throttle
 	if t.consumers == nil {
 		t.consumers = make(map[client][]ConsumerID)
@@ -187,7 +192,7 @@ func (g *Group) heldByClient(m *consumer) (n int) {
 			}
 		}
 	}
-	for _, id := range t.consumers[m.client()] {
+	for _, id := range t.consumers[c.client()] {
 		n += g.Held(id)
 	}
 	return n
@@ -198,23 +203,23 @@ func (w *Window) holds(id ConsumerID, offset int64) bool {
 	if w.Held(id) == 0 {
 		return false
 	}
-	_, _, ok := w.o.heldBy(w.o.lookup(id), offset)
+	_, _, ok := w.inFlight.heldBy(w.inFlight.lookup(id), offset)
 	return ok
 }
 
 // hasFailedRecords reports whether an available record may have a failure count.
 func (w *Window) hasFailedRecords() bool {
-	return w.o.returned > 0 || w.Unread() < w.o.failedBelow
+	return w.inFlight.returned > 0 || w.Unread() < w.inFlight.failedBelow
 }
 
 // limits returns an available record with its limit on the records that the client holds,
 // and its limit on the size of a fetch.
 func (w *Window) limits(offset int64, batch bool) (next suspect, inFetch int) {
 	failed := w.failed[offset]
-	if p, i := w.o.dir.find(offset), offset&pageMask; p != nil && p.back&(1<<i) != 0 {
+	if p, i := w.inFlight.dir.find(offset), offset&pageMask; p != nil && p.back&(1<<i) != 0 {
 		failed = p.slots[i].failed
 	}
-	limit := w.o.policy.Limit.batchLimit(failed)
+	limit := w.inFlight.policy.Limit.batchLimit(failed)
 	next = suspect{window: w, offset: offset, limit: limit}
 	if batch && limit > 1 {
 		next.limit = unlimited
@@ -227,17 +232,17 @@ func (w *Window) limits(offset int64, batch bool) (next suspect, inFetch int) {
 
 // pause takes a consumer whose throttle is full out of its ring. Its credit then does not
 // count as demand.
-func (g *Group) pause(m *consumer) {
-	m.throttle.paused = true
-	g.throttle.paused = append(g.throttle.paused, m)
-	g.updateRing(m)
+func (g *Group) pause(c *consumer) {
+	c.throttle.paused = true
+	g.throttle.paused = append(g.throttle.paused, c)
+	g.updateRing(c)
 }
 
 // resumePaused returns the paused consumers to their rings.
 func (g *Group) resumePaused() {
-	for _, m := range g.throttle.paused {
-		m.throttle.paused = false
-		g.updateRing(m)
+	for _, c := range g.throttle.paused {
+		c.throttle.paused = false
+		g.updateRing(c)
 	}
 	g.throttle.paused = nil
 }

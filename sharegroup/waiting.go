@@ -30,94 +30,96 @@ func (p *page) history(i int) waitingRecord {
 }
 
 // addWaiting adds a record that has no slot.
-func (o *inFlight) addWaiting(offset int64, r waitingRecord) {
-	o.aside.set(offset, r)
+func (f *inFlight) addWaiting(offset int64, r waitingRecord) {
+	f.aside.set(offset, r)
 	if r.due != 0 {
-		o.aside.delayed++
-		o.schedule(offset, r.due)
+		f.aside.delayed++
+		f.schedule(offset, r.due)
 	}
-	if offset >= o.next {
-		o.aside.ahead++
+	if offset >= f.next {
+		f.aside.ahead++
 	} else {
-		o.aside.measure(offset, 1)
+		f.aside.measure(offset, 1)
 	}
 }
 
 // removeWaiting removes the waiting records of first..last. Those at or above next become unread.
 // The others are passed to fn, unless that is nil.
-func (o *inFlight) removeWaiting(first, last int64, fn func(int64, waitingRecord)) {
-	if o.aside.len == 0 {
+func (f *inFlight) removeWaiting(first, last int64, fn func(int64, waitingRecord)) {
+	if f.aside.len == 0 {
 		return
 	}
-	o.aside.remove(first, last, func(offset int64, r waitingRecord) {
+
+	f.aside.remove(first, last, func(offset int64, r waitingRecord) {
 		if r.due != 0 {
-			o.aside.delayed--
+			f.aside.delayed--
 		}
-		if offset >= o.next {
-			o.aside.ahead--
+		if offset >= f.next {
+			f.aside.ahead--
 			return
 		}
-		o.aside.measure(offset, -1)
+		f.aside.measure(offset, -1)
 		if fn != nil {
 			fn(offset, r)
 		}
 	})
-	if o.aside.delayed == 0 {
-		o.retries = nil
+
+	if f.aside.delayed == 0 {
+		f.retries = nil
 	}
 }
 
 // endWait ends the wait of a record, which may then have to wait for its key.
 func (w *Window) endWait(offset int64, r waitingRecord) {
-	w.o.removeWaiting(offset, offset, nil)
-	if offset < w.o.next {
+	w.inFlight.removeWaiting(offset, offset, nil)
+	if offset < w.inFlight.next {
 		w.offer(offset, r)
 	}
 }
 
 // offer makes a record without a slot available, unless an earlier one has its key.
 func (w *Window) offer(offset int64, r waitingRecord) {
-	o := w.o
-	if o.keyBusy(offset) {
+	f := w.inFlight
+	if f.keyBusy(offset) {
 		r.due = 0
-		o.addWaiting(offset, r)
+		f.addWaiting(offset, r)
 		return
 	}
-	o.requeueFrom(offset, r)
+	f.requeueFrom(offset, r)
 }
 
 // requeueFrom gives a record a slot in the requeued set.
-func (o *inFlight) requeueFrom(offset int64, r waitingRecord) {
-	if r.level > 0 && o.ranked == nil {
-		o.ranked = new(priorities)
+func (f *inFlight) requeueFrom(offset int64, r waitingRecord) {
+	if r.level > 0 && f.ranked == nil {
+		f.ranked = new(priorities)
 	}
-	p := o.dir.ensure(offset)
+	p := f.dir.ensure(offset)
 	i := int(offset & pageMask)
 	p.slots[i] = slot{acquired: r.acquired, failed: r.failed}
 	p.levels[i] = r.level
-	o.addRequeued(p, i)
+	f.addRequeued(p, i)
 }
 
 // takeRequeued frees the slot of a requeued record and returns its history.
-func (o *inFlight) takeRequeued(offset int64) (r waitingRecord, ok bool) {
-	p := o.dir.find(offset)
+func (f *inFlight) takeRequeued(offset int64) (r waitingRecord, ok bool) {
+	p := f.dir.find(offset)
 	i := int(offset & pageMask)
 	if p == nil || p.back&(1<<i) == 0 {
 		return r, false
 	}
 	r = p.history(i)
-	o.removeRequeued(p, i)
-	o.drain(p)
+	f.removeRequeued(p, i)
+	f.drain(p)
 	return r, true
 }
 
 // Oldest returns the lowest offset that is available or waiting.
 func (w *Window) Oldest() (offset int64, ok bool) {
-	if w.o == nil {
+	if w.inFlight == nil {
 		return 0, false
 	}
 	offset, ok = w.Peek()
-	if e, waits := w.o.aside.from(0); waits && (!ok || e.offset < offset) {
+	if e, waits := w.inFlight.aside.from(0); waits && (!ok || e.offset < offset) {
 		return e.offset, true
 	}
 	return offset, ok
@@ -125,22 +127,22 @@ func (w *Window) Oldest() (offset int64, ok bool) {
 
 // Waiting returns the number of records that are delayed or wait for their keys.
 func (w *Window) Waiting() int64 {
-	if w.o == nil {
+	if w.inFlight == nil {
 		return 0
 	}
-	return int64(w.o.aside.len)
+	return int64(w.inFlight.aside.len)
 }
 
 // Deliverable returns how many of the Ready records need not wait for their keys. Records whose
 // keys are not known yet count as long as the look-ahead has room for them.
 func (w *Window) Deliverable() int64 {
-	o := w.o
-	if o == nil {
+	f := w.inFlight
+	if f == nil {
 		return 0
 	}
-	n := int64(o.returned) + o.rankedCount()
-	if o.aside.forKey() < LookAhead {
-		n += o.unread()
+	n := int64(f.returned) + f.rankedCount()
+	if f.aside.forKey() < LookAhead {
+		n += f.unread()
 	}
 	return n
 }
@@ -148,12 +150,12 @@ func (w *Window) Deliverable() int64 {
 // WaitingBytes returns the size of the waiting records that Available omits. The first call of a term
 // sums size over them. The window then keeps size to maintain the sum, until ForgetSizes.
 func (w *Window) WaitingBytes(size func(offset int64) int64) int64 {
-	s := &w.o.aside
+	s := &w.inFlight.aside
 	if s.size == nil {
 		s.size = size
 		s.bytes = 0
 		for offset := range s.all() {
-			if offset < w.o.next {
+			if offset < w.inFlight.next {
 				s.measure(offset, 1)
 			}
 		}
@@ -163,8 +165,8 @@ func (w *Window) WaitingBytes(size func(offset int64) int64) int64 {
 
 // ForgetSizes makes the next WaitingBytes start over.
 func (w *Window) ForgetSizes() {
-	if w.o != nil {
-		w.o.aside.size = nil
+	if w.inFlight != nil {
+		w.inFlight.aside.size = nil
 	}
 }
 
@@ -178,10 +180,10 @@ func (s *waitingSet) measure(offset, sign int64) {
 // NextEvicted returns the offset of the record that EvictHead removes first, and false if there is
 // none or ranking is incomplete.
 func (w *Window) NextEvicted() (offset int64, ok bool) {
-	if w.o == nil || w.o.ranking() {
+	if w.inFlight == nil || w.inFlight.ranking() {
 		return 0, false
 	}
-	if c, ok := w.o.choose(); ok {
+	if c, ok := w.inFlight.choose(); ok {
 		return c.offset, true
 	}
 	return w.Oldest()

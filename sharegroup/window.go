@@ -21,7 +21,7 @@ type Window struct {
 	partition int32
 	runnable  bool         // listed by the host as available
 	dirty     bool         // listed by the host as dirty
-	o         *inFlight    // nil: this replica does not lead
+	inFlight  *inFlight    // nil: this replica does not lead
 	clock     func() int64 // see Group.SetClock
 	host      host         // nil: no Group drives the window
 }
@@ -52,11 +52,13 @@ func (w *Window) Apply(s *Settlement) bool {
 	if s.Epoch != w.epoch {
 		return false
 	}
+
 	w.term = s.Term
 	w.mark(s)
 	for _, sp := range s.Accepted {
 		w.settle(sp.First, sp.Last)
 	}
+
 	for _, sp := range s.Archived {
 		w.settle(sp.First, sp.Last)
 	}
@@ -65,13 +67,14 @@ func (w *Window) Apply(s *Settlement) bool {
 			w.setFailed(f.Offset, f.Count)
 		}
 	}
+
 	w.applyRetries(s.Retries)
-	if o := w.o; o != nil {
-		if o.blocked() && w.covered() > o.next {
-			o.waiting = noneWaiting
+	if f := w.inFlight; f != nil {
+		if f.blocked() && w.covered() > f.next {
+			f.waiting = noneWaiting
 		}
-		if o.ranked != nil {
-			o.ranked.blocked = false // the next delivery checks its level's mark again
+		if f.ranked != nil {
+			f.ranked.blocked = false // the next delivery checks its level's mark again
 		}
 		w.wake()
 	}
@@ -100,18 +103,20 @@ func (w *Window) applySeek(s *Settlement) bool {
 	if s.Epoch != w.epoch+1 {
 		return false
 	}
+
 	w.term, w.epoch = s.Term, s.Epoch
 	var ranked int64 // the level marks are folded into the delivery mark
 	for _, mark := range w.levelMarks {
 		ranked = max(ranked, mark)
 	}
+
 	w.mark(s)
 	w.deliveryMark, w.levelMarks = max(w.deliveryMark, ranked), nil
 	w.ackFloor = s.SeekTo
 	w.settled = spanSet{}
 	w.failed = nil
 	w.retryTimes = offsetMap[retryTime]{}
-	if w.o != nil {
+	if w.inFlight != nil {
 		w.restart()
 		if w.host != nil {
 			w.host.moved()
@@ -142,21 +147,23 @@ func (w *Window) settle(first, last int64) {
 	if first > last {
 		return
 	}
-	if w.o != nil {
-		w.o.removeWaiting(first, last, nil)
+
+	if w.inFlight != nil {
+		w.inFlight.removeWaiting(first, last, nil)
 	}
-	if w.o != nil && last >= w.o.next {
+	if w.inFlight != nil && last >= w.inFlight.next {
 		w.settleAhead(first, last)
 	} else {
 		w.settleSpan(first, last)
 	}
+
 	w.clearFailed(first, last)
 	if w.HasRetries() {
 		w.retryTimes.remove(first, last, nil)
 	}
-	if w.o != nil {
+	if w.inFlight != nil {
 		w.dropTracked(first, last, false)
-		w.o.releaseKeys(first, last)
+		w.inFlight.releaseKeys(first, last)
 	}
 }
 
@@ -189,6 +196,7 @@ func (w *Window) clearFailed(first, last int64) {
 	if len(w.failed) == 0 {
 		return
 	}
+
 	if last-first < int64(len(w.failed)) {
 		for o := first; o <= last; o++ {
 			delete(w.failed, o)
@@ -200,6 +208,7 @@ func (w *Window) clearFailed(first, last int64) {
 			}
 		}
 	}
+
 	if len(w.failed) == 0 {
 		w.failed = nil // a map does not shrink
 	}

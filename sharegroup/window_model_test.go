@@ -429,8 +429,8 @@ func (h *history) checkMemory() {
 			timed++
 		}
 	}
-	if h.w.o.timed != timed {
-		h.t.Fatalf("%d timed locks, want %d", h.w.o.timed, timed)
+	if h.w.inFlight.timed != timed {
+		h.t.Fatalf("%d timed locks, want %d", h.w.inFlight.timed, timed)
 	}
 	switch {
 	case f.Slots != tracked, f.Pages > tracked:

@@ -231,10 +231,10 @@ func TestMemoryShrinks(t *testing.T) {
 	if f.Slots != 1 || f.Pages != 1 || f.Spans > 1 || f.Logged > 4+slack || f.Locks > 4+slack {
 		t.Fatalf("Footprint = %+v, want that of one record in flight", f)
 	}
-	if c := cap(w.o.holders[1].log); c > keepCap {
+	if c := cap(w.inFlight.holders[1].log); c > keepCap {
 		t.Fatalf("capacity of the consumer's log = %d, want at most keepCap", c)
 	}
-	if c := cap(w.o.locks); c > keepCap {
+	if c := cap(w.inFlight.locks); c > keepCap {
 		t.Fatalf("capacity of the lock heap = %d, want at most keepCap", c)
 	}
 }

@@ -3,7 +3,7 @@ package sharegroup
 // IsAvailable reports whether a record waits for a consumer, now or after its retry delay. It is
 // false if the window does not lead.
 func (w *Window) IsAvailable(offset int64) bool {
-	if o := w.o; o == nil || offset >= o.end || o.closing.contains(offset) {
+	if f := w.inFlight; f == nil || offset >= f.end || f.closing.contains(offset) {
 		return false
 	}
 	state := w.State(offset)

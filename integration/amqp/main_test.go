@@ -1,7 +1,7 @@
 // Package amqp tests the AMQP front-end from outside: real clients, real
 // sockets, the real binary.
 //
-// With TRIVIUM_AMQP_ADDR=host:port the tests run against that broker instead,
+// With TEST_AMQP_ADDR=host:port the tests run against that broker instead,
 // but for those of what is ours alone; which is how the table of errors was
 // compared with RabbitMQ.
 package amqp
@@ -16,7 +16,7 @@ import (
 )
 
 // shared is the node that most tests use together, with names of their own.
-var shared = harness.Addresses{AMQP: os.Getenv("TRIVIUM_AMQP_ADDR")}
+var shared = harness.Addresses{AMQP: os.Getenv("TEST_AMQP_ADDR")}
 
 // external reports whether the tests run against some other broker.
 var external = shared.AMQP != ""

@@ -115,7 +115,7 @@ func awaitFile(t *testing.T, name string) {
 
 // A backup of a cluster whose group IDs have a gap restores, and the restored node splits again.
 func TestBackupAfterADeletedGroup(t *testing.T) {
-	if os.Getenv("TRIVIUM_NEMESES") == "" {
+	if os.Getenv("TEST_NEMESES") == "" {
 		t.Skip("make test-cluster runs this, because a group is deleted only after it has been empty for some time")
 	}
 	cluster, c := splitCluster(t)

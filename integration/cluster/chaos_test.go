@@ -53,10 +53,10 @@ func TestBits(t *testing.T) {
 	a.verify()
 }
 
-// TestChaos injects random faults for TRIVIUM_CHAOS minutes, with a new cluster every
+// TestChaos injects random faults for TEST_CHAOS minutes, with a new cluster every
 // five. Every other fault, up to maxSplits, meets a split. In alternate rounds a kill discards unsynced writes.
 func TestChaos(t *testing.T) {
-	minutes, err := strconv.ParseFloat(os.Getenv("TRIVIUM_CHAOS"), 64)
+	minutes, err := strconv.ParseFloat(os.Getenv("TEST_CHAOS"), 64)
 	if err != nil {
 		t.Skip("make chaos runs this")
 	}
@@ -66,7 +66,7 @@ func TestChaos(t *testing.T) {
 		length := min(left, 5*time.Minute)
 		left -= length
 		if !t.Run(strconv.FormatUint(s+round, 10), func(t *testing.T) {
-			t.Logf("replay with TRIVIUM_SEED=%d", s+round)
+			t.Logf("replay with TEST_SEED=%d", s+round)
 			a := newSplittingCluster(t, harness.ClusterConfig{Nodes: 3, Network: true, Faults: true, LoseUnsynced: (s+round)%2 == 1}, s+round)
 			rng, end := rand.New(rand.NewPCG(s+round, 7)), time.Now().Add(length)
 			for i := 0; time.Now().Before(end) && !t.Failed(); i++ {

@@ -18,7 +18,7 @@ const recoveryTimeout = 30 * time.Second
 // requireNemeses skips the test unless the full fault suite is enabled.
 func requireNemeses(t testing.TB) {
 	t.Helper()
-	if os.Getenv("TRIVIUM_NEMESES") == "" && os.Getenv("TRIVIUM_CHAOS") == "" {
+	if os.Getenv("TEST_NEMESES") == "" && os.Getenv("TEST_CHAOS") == "" {
 		t.Skip("make test-cluster or make chaos runs this")
 	}
 }

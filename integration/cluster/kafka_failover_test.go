@@ -135,7 +135,7 @@ func TestKafkaDuringLeaderTransfers(t *testing.T) {
 	s.once = true
 	const group = "readers"
 	rounds := 3
-	if os.Getenv("TRIVIUM_NEMESES") != "" {
+	if os.Getenv("TEST_NEMESES") != "" {
 		rounds = 6
 	}
 	patient := []kgo.Opt{kgo.RequestTimeoutOverhead(recoveryTimeout), kgo.ConnIdleTimeout(10 * time.Minute)}

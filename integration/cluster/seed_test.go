@@ -9,13 +9,13 @@ import (
 	"time"
 )
 
-// seed is TRIVIUM_SEED, or one that is printed: the schedule of faults and the
+// seed is TEST_SEED, or one that is printed: the schedule of faults and the
 // choices of the clients follow from it, up to timing.
 func seed(t testing.TB) uint64 {
 	s := uint64(time.Now().UnixNano())
-	if n, err := strconv.ParseUint(os.Getenv("TRIVIUM_SEED"), 10, 64); err == nil {
+	if n, err := strconv.ParseUint(os.Getenv("TEST_SEED"), 10, 64); err == nil {
 		s = n
 	}
-	t.Logf("seed %d (TRIVIUM_SEED)", s)
+	t.Logf("seed %d (TEST_SEED)", s)
 	return s
 }

@@ -81,7 +81,7 @@ func (r *retrier) publish(ctx context.Context, b *harness.Broker) {
 func TestRetriesAreStoredOnce(t *testing.T) {
 	slow.Skip(t)
 	s := seed()
-	t.Logf("seed %d (TRIVIUM_SEED)", s)
+	t.Logf("seed %d (TEST_SEED)", s)
 	rng := rand.New(rand.NewPCG(s, 2))
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)

@@ -111,14 +111,14 @@ func (h *history) check(t *testing.T, topic string, log map[string]int) {
 }
 
 func rounds() int {
-	if n, err := strconv.Atoi(os.Getenv("TRIVIUM_CRASH_ROUNDS")); err == nil {
+	if n, err := strconv.Atoi(os.Getenv("TEST_CRASH_ROUNDS")); err == nil {
 		return n
 	}
 	return 20
 }
 
 func seed() uint64 {
-	if n, err := strconv.ParseUint(os.Getenv("TRIVIUM_SEED"), 10, 64); err == nil {
+	if n, err := strconv.ParseUint(os.Getenv("TEST_SEED"), 10, 64); err == nil {
 		return n
 	}
 	return uint64(time.Now().UnixNano())
@@ -129,7 +129,7 @@ func seed() uint64 {
 func TestKillUnderLoad(t *testing.T) {
 	slow.Skip(t)
 	s := seed()
-	t.Logf("seed %d (TRIVIUM_SEED)", s)
+	t.Logf("seed %d (TEST_SEED)", s)
 	rng := rand.New(rand.NewPCG(s, 1))
 	b := harness.Start(t)
 	overAMQP := newHistory()

@@ -379,7 +379,7 @@ func TestExactlyOnceOnThreeNodes(t *testing.T) {
 
 func exactlyOnce(t *testing.T, at func() harness.Addresses, kill func()) {
 	s := seed()
-	t.Logf("seed %d (TRIVIUM_SEED)", s)
+	t.Logf("seed %d (TEST_SEED)", s)
 	rng := rand.New(rand.NewPCG(s, 2))
 	private, group := &tally{count: map[string]int{}}, &tally{count: map[string]int{}}
 	point := func(id string, version byte) endpoint {

@@ -54,7 +54,7 @@ func (c *client) publishDiffers() bool {
 	// With a TTL of 0 and no dead-letter exchange, a message is dropped at once even
 	// behind a backlog.
 	immediate := slices.Contains(c.values("message-ttl"), any(0)) && !c.has("dead-letter-exchange")
-	return tight && rejects && c.consumer != nil || immediate && c.ready > 0
+	return (tight && rejects && c.consumer != nil) || (immediate && c.ready > 0)
 }
 
 func (c *client) policyDiffers(definition amqp.Table) bool {
@@ -89,7 +89,7 @@ func (c *client) isolationDiffers(number, further int) bool {
 // nackDiffers reports whether nacking the deliveries together shows a known difference.
 func (c *client) nackDiffers(deliveries []delivery, requeue bool) bool {
 	isolated := func(d delivery) bool { return d.queue == workQueue && c.isolationDiffers(d.number, 0) }
-	return requeue && slices.ContainsFunc(deliveries, isolated) || c.nackOrderDiffers(deliveries, requeue)
+	return (requeue && slices.ContainsFunc(deliveries, isolated)) || c.nackOrderDiffers(deliveries, requeue)
 }
 
 // nackOrderDiffers is nackDiffers without isolationDiffers.

@@ -96,7 +96,7 @@ func (r *kafkaRun) adminSequence() {
 		name := someName()
 		key, value, _ := strings.Cut(oneOf(r, topicConfigs...), "=")
 		op := oneOf[kmsg.IncrementalAlterConfigOp](r, 0, 0, 0, 0, 1, 2, 3)
-		if !exists[name] || op == kmsg.IncrementalAlterConfigOpSubtract && value == "never" {
+		if !exists[name] || (op == kmsg.IncrementalAlterConfigOpSubtract && value == "never") {
 			key, value, op = "retention.ms", "1", kmsg.IncrementalAlterConfigOpSet
 		}
 		code := r.alterConfig(kmsg.ConfigResourceTypeTopic, name, op, key, value)

@@ -145,7 +145,7 @@ func (g *generator) settleWorker(i int) {
 	requeue := g.chance(30)
 	g.add(fmt.Sprintf("worker %d settles requeue=%t", i, requeue), func(c *client) (string, error) {
 		w := c.workers[i]
-		if w == nil || len(w.unacked) == 0 || requeue && c.workerRequeueDiffers(w.unacked[:1]) {
+		if w == nil || len(w.unacked) == 0 || (requeue && c.workerRequeueDiffers(w.unacked[:1])) {
 			return skipped, nil
 		}
 		d := w.unacked[0]

@@ -148,9 +148,9 @@ func (c *Cluster) add() *Node {
 	return n
 }
 
-// logs returns the log directory, which is temporary unless TRIVIUM_LOGS is set.
+// logs returns the log directory, which is temporary unless TEST_LOGS is set.
 func (c *Cluster) logs() string {
-	dir := os.Getenv("TRIVIUM_LOGS")
+	dir := os.Getenv("TEST_LOGS")
 	if dir == "" {
 		return c.t.TempDir()
 	}
@@ -191,7 +191,7 @@ func (n *Node) Run() error {
 		argv = n.cluster.Net.Command(n.ID, argv...)
 	}
 	n.Argv = argv
-	n.Env = slices.DeleteFunc(os.Environ(), func(kv string) bool { return strings.HasPrefix(kv, "TRIVIUM_") }) // these variables configure the tests
+	n.Env = slices.DeleteFunc(os.Environ(), func(kv string) bool { return strings.HasPrefix(kv, "TRIVIUM_") }) // the settings of the caller must not reach the nodes
 	user, password := n.login()
 	n.Env = append(n.Env, "TRIVIUM_ADMIN_USER="+user, "TRIVIUM_ADMIN_PASSWORD="+password)
 	if n.cluster.config.Faults {
@@ -232,7 +232,7 @@ func (n *Node) peerArguments() (argv []string) {
 	}
 	var seeds []string
 	for _, other := range n.cluster.Nodes {
-		if (n.cluster.config.Seeded || other != n && other.began.Load()) && !other.Removed {
+		if (n.cluster.config.Seeded || (other != n && other.began.Load())) && !other.Removed {
 			seeds = append(seeds, other.Peers)
 		}
 	}

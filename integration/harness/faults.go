@@ -33,7 +33,7 @@ type Rule struct {
 }
 
 // FaultyBinary returns a binary that supports file system and clock fault injection.
-// It is TRIVIUM_FAULTY_BIN, or else each test process builds it once.
+// It is TEST_FAULTY_BIN, or else each test process builds it once.
 func FaultyBinary(t testing.TB) string {
 	t.Helper()
 	path, err := faultyBinary()
@@ -42,7 +42,7 @@ func FaultyBinary(t testing.TB) string {
 }
 
 var faultyBinary = sync.OnceValues(func() (string, error) {
-	if p := os.Getenv("TRIVIUM_FAULTY_BIN"); p != "" {
+	if p := os.Getenv("TEST_FAULTY_BIN"); p != "" {
 		return p, nil
 	}
 	root, err := moduleRoot()

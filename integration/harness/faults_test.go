@@ -12,7 +12,7 @@ import (
 // TestFaultyBinary checks clock steps, fsync failures, and that confirmed messages
 // survive a kill that discards unsynced writes.
 func TestFaultyBinary(t *testing.T) {
-	if os.Getenv("TRIVIUM_NEMESES") == "" {
+	if os.Getenv("TEST_NEMESES") == "" {
 		t.Skip("make test-cluster runs this: it builds another binary")
 	}
 	c := StartCluster(t, ClusterConfig{Nodes: 1, Faults: true, LoseUnsynced: true})

@@ -59,7 +59,7 @@ func Start(t testing.TB, config Config) *Ledger {
 	ctx, stop := context.WithCancel(t.Context())
 	l := &Ledger{t: t, config: config, stop: stop}
 	for _, k := range kinds {
-		if config.RabbitMQ && k.triviumOnly || config.Victim == nil && k.needsVictim {
+		if (config.RabbitMQ && k.triviumOnly) || (config.Victim == nil && k.needsVictim) {
 			continue
 		}
 		for i := range config.Nodes {

@@ -43,7 +43,7 @@ func (f *flow) holdQueue() (awaitRelease func() error) {
 			err = f.declareExclusive(ch)
 			// RabbitMQ answers 404 while it knows the queue and cannot reach it.
 			refusal, ok := errors.AsType[*amqp.Error](err)
-			if !ok || refusal.Code != amqp.ResourceLocked && refusal.Code != amqp.NotFound {
+			if !ok || (refusal.Code != amqp.ResourceLocked && refusal.Code != amqp.NotFound) {
 				return err
 			}
 			<-time.After(f.pace)

@@ -224,7 +224,7 @@ func (c *orderChecker) processed() int {
 func TestOrderByKeyAcrossLeaderKill(t *testing.T) {
 	slow.Skip(t)
 	messages := 20_000
-	if os.Getenv("TRIVIUM_NEMESES") != "" {
+	if os.Getenv("TEST_NEMESES") != "" {
 		messages = 100_000
 	}
 	cluster := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 1, Guest: true})

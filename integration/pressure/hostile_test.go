@@ -84,11 +84,11 @@ func (v *victim) serveQuietTenant(after string) {
 // run repeats each request of each protocol for as long as that takes more memory.
 func (v *victim) run() {
 	t := v.t
-	seed, err := strconv.ParseUint(os.Getenv("TRIVIUM_SEED"), 10, 64)
+	seed, err := strconv.ParseUint(os.Getenv("TEST_SEED"), 10, 64)
 	if err != nil {
 		seed = rand.Uint64()
 	}
-	t.Logf("seed %d (TRIVIUM_SEED)", seed)
+	t.Logf("seed %d (TEST_SEED)", seed)
 	a := &attacker{at: v.at, rand: rand.New(rand.NewPCG(seed, 0))}
 	defer a.hangUp()
 	v.at.API().Must(t, "PUT", "users/noisy", `{"password":"pw","tags":"policymaker"}`)
@@ -139,8 +139,8 @@ func TestHostileTenant(t *testing.T) {
 }
 
 func TestHostileTenantInACluster(t *testing.T) {
-	if os.Getenv("TRIVIUM_NEMESES") == "" {
-		t.Skip("set TRIVIUM_NEMESES, or run make test-cluster")
+	if os.Getenv("TEST_NEMESES") == "" {
+		t.Skip("set TEST_NEMESES, or run make test-cluster")
 	}
 	for name, quota := range map[string]int64{"without a quota": -1, "with a quota": 16 << 20} {
 		t.Run(name, func(t *testing.T) {

@@ -9,11 +9,11 @@ import (
 	"testing"
 )
 
-// Each runs one subtest per seed until one fails. TRIVIUM_SEED sets the first seed, which is
-// otherwise 1, and TRIVIUM_HISTORIES overrides count.
+// Each runs one subtest per seed until one fails. TEST_SEED sets the first seed, which is
+// otherwise 1, and TEST_HISTORIES overrides count.
 func Each(t *testing.T, count uint64, run func(*testing.T, *rand.Rand)) {
-	first := setting("TRIVIUM_SEED", 1)
-	for seed := first; seed < first+setting("TRIVIUM_HISTORIES", count) && !t.Failed(); seed++ {
+	first := setting("TEST_SEED", 1)
+	for seed := first; seed < first+setting("TEST_HISTORIES", count) && !t.Failed(); seed++ {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { run(t, rand.New(rand.NewPCG(seed, 0))) })
 	}
 }

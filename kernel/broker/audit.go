@@ -13,6 +13,7 @@ func (b *Broker) auditLogin(id kernel.Identity, info *kernel.ConnectionInfo) {
 	if info.Request || !b.cfg.Audit.Records(audit.Login) {
 		return
 	}
+
 	details := make(map[string]any)
 	if info.Mechanism != "" {
 		details["mechanism"] = info.Mechanism
@@ -24,6 +25,7 @@ func (b *Broker) auditLogin(id kernel.Identity, info *kernel.ConnectionInfo) {
 		details["subject"] = info.TLS.PeerSubject
 		details["issuer"] = info.TLS.PeerIssuer
 	}
+
 	b.cfg.Audit.Write(audit.Entry{
 		Event: audit.Login, Action: "login", By: audit.Actor{User: id.User, Peer: info.Remote, Protocol: info.Protocol},
 		Tenant: id.Tenant, Client: info.ClientID, Details: details,

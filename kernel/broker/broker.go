@@ -127,6 +127,7 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 			return err
 		},
 	})
+
 	var err error
 	b.Node, err = node.Open(ctx, node.Config{
 		DataDir: cfg.DataDir, FS: cfg.FS, KV: cfg.KV, ObjectStore: cfg.ObjectStore, NodeID: cfg.NodeID, Version: cfg.Version, Starting: cfg.Starting, Cluster: cfg.Cluster,
@@ -143,6 +144,7 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	b.cfg.Cluster.Heartbeat = b.Node.Heartbeat()
 	b.ctx, b.cancel = context.WithCancel(context.Background())
 	b.startServices()
@@ -182,12 +184,14 @@ func (b *Broker) startServices() {
 			return b.Transactions.WriteOffsets(ctx, l, tenant, created, group, entries) // it is created below
 		},
 	})
+
 	b.Topology = topology.New(topology.Config{
 		Controller: b.Controller, View: b.View, Groups: b.Groups, Host: b.Host, Alarms: n.Alarms, Traffic: b.traffic, Standalone: n.Alone,
 		Audit: cfg.Audit, Loads: n.Loads,
 		AutoCreateTopics: b.settings.AutoCreateTopics, AutoCreatePartitions: b.settings.AutoCreatePartitions, HasConsumerGroup: b.ConsumerGroups.Reads,
 		SpreadByDefault: b.settings.SpreadByDefault, AutoCreateQueues: b.settings.AutoCreateQueues, Limits: cfg.Limits.Topology, Discards: discards, Now: cfg.Now, Logger: b.log,
 	})
+
 	b.Transactions = transaction.New(transaction.Config{
 		Router: router, View: b.View, Host: b.Host, Groups: b.Groups, NewProducerID: b.Topology.NewProducerID,
 		ClusterID: n.Identity.Cluster, Limits: cfg.Limits.Transactions, Now: cfg.Now, Logger: b.log,
@@ -269,7 +273,7 @@ type locator struct {
 
 // Locate implements rpc.Cluster.
 func (l locator) Locate(at kernel.Location) (raftID string, gone bool) {
-	if at.Process == 0 {
+	if !at.IsProcess() {
 		if g, ok := l.view.State().DataGroup(at.Group); ok && g.Deleted() {
 			return "", true
 		}
@@ -287,7 +291,7 @@ func (l locator) Conn(ctx context.Context, raftID string) (grpc.ClientConnInterf
 }
 
 // errNoLease is the reason of the alarm that is on while the node has had no lease for seconds.
-var errNoLease = kernel.Errorf(kernel.CodeUnavailable, "", "", "this node cannot reach a majority of the cluster")
+var errNoLease = kernel.NewError(kernel.CodeUnavailable, "this node cannot reach a majority of the cluster")
 
 func (b *Broker) onAvailable(available bool) {
 	if available {
@@ -300,7 +304,7 @@ func (b *Broker) onAvailable(available bool) {
 // onEnded closes all clients after the cluster has given up on this node, because their
 // exclusive queues and session attachments no longer exist.
 func (b *Broker) onEnded(id kernel.ProcessID) {
-	reason := kernel.Errorf(kernel.CodeUnavailable, "", "", "the node was unreachable for too long; reconnect")
+	reason := kernel.NewError(kernel.CodeUnavailable, "the node was unreachable for too long; reconnect")
 	for _, c := range b.Connections() {
 		if c.ID().Process() != id {
 			c.askToEnd(reason)
@@ -328,10 +332,12 @@ func (b *Broker) bootstrap() {
 			b.workers.Go(func() { b.Backups.Run(b.ctx) })
 			return
 		}
-		if !kernel.Unserved(err) && b.ctx.Err() == nil {
+
+		if !kernel.UnavailableOrUnknown(err) && b.ctx.Err() == nil {
 			b.Node.Fail(fmt.Errorf("create the default vhost and user: %w", err))
 			return
 		}
+
 		select {
 		case <-time.After(bootstrapRetry):
 		case <-b.ctx.Done():
@@ -402,11 +408,12 @@ func (b *Broker) Ready() error {
 	if !b.Controller.Available() {
 		return errNoLease
 	}
+
 	select {
 	case <-b.started:
 		return nil
 	default:
-		return kernel.Errorf(kernel.CodeUnavailable, "", "", "the node is starting")
+		return kernel.NewError(kernel.CodeUnavailable, "the node is starting")
 	}
 }
 
@@ -416,8 +423,10 @@ func (b *Broker) WaitReady(ctx context.Context) error {
 	if b.Ready() == nil {
 		return nil
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	go func() {
 		select {
 		case <-b.failed:
@@ -426,6 +435,7 @@ func (b *Broker) WaitReady(ctx context.Context) error {
 		}
 		cancel()
 	}()
+
 	select {
 	case <-b.started:
 		_ = b.Controller.AwaitLease(ctx) // Ready reports it
@@ -512,12 +522,14 @@ func (b *Broker) close(ctx context.Context) error {
 	for _, c := range conns {
 		c.askToEnd(node.StoppingError())
 	}
+
 	for _, c := range conns {
 		select {
 		case <-c.closeDone():
 		case <-ctx.Done():
 		}
 	}
+
 	if b.Controller.Available() && !b.Node.Alone() {
 		b.closeClients()
 	}
@@ -526,6 +538,7 @@ func (b *Broker) close(ctx context.Context) error {
 	b.Routes.Close()
 	leave, cancel := context.WithTimeout(context.Background(), leaveTimeout)
 	defer cancel()
+
 	if b.Controller.Available() {
 		b.Node.TransferLeadership(leave)
 	}
@@ -550,6 +563,7 @@ func (b *Broker) close(ctx context.Context) error {
 	for _, c := range b.Connections() {
 		c.Close()
 	}
+
 	b.workers.Wait()
 	if b.cfg.Registerer != nil {
 		b.cfg.Registerer.Unregister(b.Backups)

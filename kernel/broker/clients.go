@@ -28,60 +28,62 @@ type clients struct {
 	withChannels map[string]map[*Conn]struct{} // those of them that can have channels, by user
 }
 
-func (s *clients) init(log zerolog.Logger) {
-	s.log, s.closing = log, make(chan struct{})
-	s.byID = map[kernel.ConnectionID]*Conn{}
-	s.byTenant = map[string]int64{}
-	s.byUser = map[quota.Subject]int64{}
-	s.withChannels = map[string]map[*Conn]struct{}{}
+func (cs *clients) init(log zerolog.Logger) {
+	cs.log, cs.closing = log, make(chan struct{})
+	cs.byID = map[kernel.ConnectionID]*Conn{}
+	cs.byTenant = map[string]int64{}
+	cs.byUser = map[quota.Subject]int64{}
+	cs.withChannels = map[string]map[*Conn]struct{}{}
 }
 
 // nextID returns an unused connection ID. The sequence number wraps around.
-func (s *clients) nextID(process kernel.ProcessID) kernel.ConnectionID {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (cs *clients) nextID(process kernel.ProcessID) kernel.ConnectionID {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
 	for {
-		if id := kernel.ConnectionID(process)<<32 | kernel.ConnectionID(s.last.Add(1)); s.byID[id] == nil {
+		if id := kernel.ConnectionID(process)<<32 | kernel.ConnectionID(cs.last.Add(1)); cs.byID[id] == nil {
 			return id
 		}
 	}
 }
 
-func (s *clients) add(c *Conn) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.isClosing() {
+func (cs *clients) add(c *Conn) error {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+
+	if cs.isClosing() {
 		return node.StoppingError()
 	}
-	s.byID[c.ID()] = c
+	cs.byID[c.ID()] = c
 	if c.Info().Request {
 		return nil
 	}
+
 	id := c.Identity()
-	s.byTenant[id.Tenant]++
-	s.byUser[quota.Subject{Tenant: id.Tenant, User: id.User}]++
+	cs.byTenant[id.Tenant]++
+	cs.byUser[quota.Subject{Tenant: id.Tenant, User: id.User}]++
 	if c.Info().Channels != nil {
-		if s.withChannels[id.User] == nil {
-			s.withChannels[id.User] = map[*Conn]struct{}{}
+		if cs.withChannels[id.User] == nil {
+			cs.withChannels[id.User] = map[*Conn]struct{}{}
 		}
-		s.withChannels[id.User][c] = struct{}{}
+		cs.withChannels[id.User][c] = struct{}{}
 	}
 	return nil
 }
 
-func (s *clients) remove(c *Conn) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	delete(s.byID, c.ID())
+func (cs *clients) remove(c *Conn) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	delete(cs.byID, c.ID())
 	if c.Info().Request {
 		return
 	}
 	id := c.Identity()
-	decrement(s.byTenant, id.Tenant)
-	decrement(s.byUser, quota.Subject{Tenant: id.Tenant, User: id.User})
-	delete(s.withChannels[id.User], c)
-	if len(s.withChannels[id.User]) == 0 {
-		delete(s.withChannels, id.User)
+	decrement(cs.byTenant, id.Tenant)
+	decrement(cs.byUser, quota.Subject{Tenant: id.Tenant, User: id.User})
+	delete(cs.withChannels[id.User], c)
+	if len(cs.withChannels[id.User]) == 0 {
+		delete(cs.withChannels, id.User)
 	}
 }
 
@@ -93,27 +95,27 @@ func decrement[K comparable](counts map[K]int64, key K) {
 }
 
 // Count implements status.Clients.
-func (s *clients) Count() (n int64) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, count := range s.byTenant {
+func (cs *clients) Count() (n int64) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	for _, count := range cs.byTenant {
 		n += count
 	}
 	return n
 }
 
 // refuse makes add fail from now on.
-func (s *clients) refuse() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if !s.isClosing() {
-		close(s.closing)
+func (cs *clients) refuse() {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	if !cs.isClosing() {
+		close(cs.closing)
 	}
 }
 
-func (s *clients) isClosing() bool {
+func (cs *clients) isClosing() bool {
 	select {
-	case <-s.closing:
+	case <-cs.closing:
 		return true
 	default:
 		return false
@@ -121,21 +123,21 @@ func (s *clients) isClosing() bool {
 }
 
 // find returns a connection, or nil.
-func (s *clients) find(id kernel.ConnectionID) *Conn {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.byID[id]
+func (cs *clients) find(id kernel.ConnectionID) *Conn {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	return cs.byID[id]
 }
 
-func (s *clients) list() []*Conn {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return slices.Collect(maps.Values(s.byID))
+func (cs *clients) list() []*Conn {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	return slices.Collect(maps.Values(cs.byID))
 }
 
 // Connections implements status.Clients.
-func (s *clients) Connections() (list []status.Connection) {
-	for _, c := range s.list() {
+func (cs *clients) Connections() (list []status.Connection) {
+	for _, c := range cs.list() {
 		c.mu.Lock()
 		list = append(list, status.Connection{Client: c.Client, Consumers: c.consumers, Connected: c.since, Closing: c.closed})
 		c.mu.Unlock()
@@ -144,27 +146,28 @@ func (s *clients) Connections() (list []status.Connection) {
 }
 
 // CloseConnection implements status.Clients.
-func (s *clients) CloseConnection(id kernel.ConnectionID, reason string) error {
-	c := s.find(id)
+func (cs *clients) CloseConnection(id kernel.ConnectionID, reason string) error {
+	c := cs.find(id)
 	if c == nil {
 		return kernel.Errorf(kernel.CodeNotFound, "connection", "", "there is no such connection")
 	}
-	s.log.Info().Uint64("connection", uint64(id)).Str("user", c.Identity().User).Str("reason", reason).Msg("connection closed by an operator")
-	c.askToEnd(kernel.Errorf(kernel.CodeNotAllowed, "", "", "%s", reason))
+	cs.log.Info().Uint64("connection", uint64(id)).Str("user", c.Identity().User).Str("reason", reason).Msg("connection closed by an operator")
+	c.askToEnd(kernel.NewError(kernel.CodeNotAllowed, "%s", reason))
 	return nil
 }
 
 // Usage implements status.Clients.
-func (s *clients) Usage(tenant, user string, withinTenant bool) *statuspb.UsageCounts {
-	s.mu.Lock()
-	conns := slices.Collect(maps.Keys(s.withChannels[user]))
-	counts := &statuspb.UsageCounts{TenantConnections: s.byTenant[tenant]}
-	for name := range s.byTenant {
+func (cs *clients) Usage(tenant, user string, withinTenant bool) *statuspb.UsageCounts {
+	cs.mu.Lock()
+	conns := slices.Collect(maps.Keys(cs.withChannels[user]))
+	counts := &statuspb.UsageCounts{TenantConnections: cs.byTenant[tenant]}
+	for name := range cs.byTenant {
 		if !withinTenant || name == tenant {
-			counts.UserConnections += s.byUser[quota.Subject{Tenant: name, User: user}]
+			counts.UserConnections += cs.byUser[quota.Subject{Tenant: name, User: user}]
 		}
 	}
-	s.mu.Unlock()
+	cs.mu.Unlock()
+
 	for _, c := range conns {
 		if !withinTenant || c.Identity().Tenant == tenant {
 			counts.UserChannels += int64(len(c.Info().Channels.Channels()))

@@ -72,11 +72,13 @@ func (b *Broker) connect(id kernel.Identity, info kernel.ConnectionInfo, end fun
 	if process == 0 {
 		return nil, errNoLease
 	}
+
 	info.Node = b.Node.Identity.Node
 	client, err := b.Topology.NewClient(id, info, b.clients.nextID(process), operator)
 	if err != nil {
 		return nil, err
 	}
+
 	c := &Conn{Client: client, b: b, consumers: consume.NewSet(client, b.Groups, b.Host, b.Quotas.Meter(client)), since: b.cfg.Now(), ended: end}
 	if err := b.clients.add(c); err != nil {
 		return nil, err
@@ -86,8 +88,10 @@ func (b *Broker) connect(id kernel.Identity, info kernel.ConnectionInfo, end fun
 		c.finish()
 		return nil, err
 	}
+
 	c.Counters().Opened.Add(1)
 	c.scheduleExpiry()
+
 	// A change that came before the connection was listed has not reached it.
 	if b.Controller.Process() != process {
 		c.askToEnd(errNoLease)
@@ -191,7 +195,7 @@ func (c *Conn) AttachSession(ctx context.Context, req session.Request, taken fun
 	c.mu.Unlock()
 	if closed {
 		s.Close()
-		return nil, false, kernel.Errorf(kernel.CodeUnavailable, "", "", "the connection is closed")
+		return nil, false, kernel.NewError(kernel.CodeUnavailable, "the connection is closed")
 	}
 	return s, present, nil
 }
@@ -206,10 +210,12 @@ func (c *Conn) Close() {
 		c.expiry.Stop()
 	}
 	c.mu.Unlock()
+
 	if again {
 		<-c.closeDone()
 		return
 	}
+
 	for _, s := range sessions {
 		s.Close()
 	}

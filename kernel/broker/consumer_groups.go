@@ -74,6 +74,7 @@ func (c *Conn) ResetOffsets(ctx context.Context, group, only string, to kernel.P
 	if to.Value < 0 {
 		return kernel.Errorf(kernel.CodeInvalid, "position", "", "the position must be start, end, or a non-negative offset or time")
 	}
+
 	current, err := c.Offsets(ctx, group)
 	if err != nil {
 		return err
@@ -81,10 +82,11 @@ func (c *Conn) ResetOffsets(ctx context.Context, group, only string, to kernel.P
 	if len(current) == 0 {
 		return kernel.Errorf(kernel.CodeNotFound, topology.KindGroup, group, "no queue or group '%s' in vhost '%s'", group, c.Tenant().Name())
 	}
+
 	var commits []consumergroup.Offset
 	for i, o := range current {
 		topic, ok := c.TopicByID(o.Topic)
-		if !ok || i > 0 && current[i-1].Topic == o.Topic || only != "" && topic.Name != only {
+		if !ok || (i > 0 && current[i-1].Topic == o.Topic) || (only != "" && topic.Name != only) {
 			continue
 		}
 		offsets, err := c.offsetsAt(ctx, topic, to)

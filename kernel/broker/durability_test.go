@@ -377,11 +377,11 @@ func churn(t *testing.T, c *broker.Conn, p *publish.Publisher, w, i int) {
 		_, err = p.ToExchange(x.Name, "a.b", &kernel.Record{Value: []byte("v")}, kernel.PublishOptions{}, uint64(i*10+n))
 		check(err)
 	}
-	m, err := c.Join(ctx, kernel.QueueAddress("/", q), kernel.ConsumerOptions{AutoSettle: true}, brokertest.NewInbox())
+	consumer, err := c.Join(ctx, kernel.QueueAddress("/", q), kernel.ConsumerOptions{AutoSettle: true}, brokertest.NewInbox())
 	check(err)
 	if err == nil {
-		m.Credit(3)
-		defer m.Leave()
+		consumer.Credit(3)
+		defer consumer.Leave()
 	}
 	switch (w + i) % 4 {
 	case 0:

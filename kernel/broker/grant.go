@@ -9,7 +9,7 @@ import (
 )
 
 // ErrExpired is the reason for closing a connection whose grant has expired.
-var ErrExpired = kernel.Errorf(kernel.CodeAccessRefused, "", "", "the credentials have expired")
+var ErrExpired = kernel.NewError(kernel.CodeAccessRefused, "the credentials have expired")
 
 // renewTimeout bounds the update of a will after a renewal.
 const renewTimeout = 30 * time.Second
@@ -44,22 +44,27 @@ func (c *Conn) Adopt(id kernel.Identity) error {
 	if id.User != old.User {
 		return kernel.Errorf(kernel.CodeAccessRefused, "user", id.User, "the new credentials belong to a different user")
 	}
+
 	id.Tenant = old.Tenant
 	c.SetGrant(id.Grant)
 	c.scheduleExpiry()
 	if auth.Subject(id) == auth.Subject(old) {
 		return nil
 	}
+
 	c.mu.Lock()
 	sessions := c.sessions
 	c.mu.Unlock()
+
 	ctx, cancel := context.WithTimeout(c.b.ctx, renewTimeout)
 	defer cancel()
+
 	for _, s := range sessions {
 		if err := s.RenewWill(ctx); err != nil {
-			return kernel.Errorf(kernel.CodeUnavailable, "", "", "cannot store the new permissions of the will: %v", err)
+			return kernel.NewError(kernel.CodeUnavailable, "cannot store the new permissions of the will: %v", err)
 		}
 	}
+
 	if err := c.CheckAccess(); err != nil {
 		return err
 	}

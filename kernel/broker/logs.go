@@ -33,6 +33,7 @@ func (c *Conn) ReadLogs(ctx context.Context, r *datagroup.LogRead) {
 		_, err := c.readableLog(p.Topic, p.Index)
 		return err
 	}
+
 	remote := false
 	for i := range r.Parts {
 		p := &r.Parts[i]
@@ -40,6 +41,7 @@ func (c *Conn) ReadLogs(ctx context.Context, r *datagroup.LogRead) {
 		_, leads := c.b.Host.Leader(p.Location)
 		remote = remote || !leads
 	}
+
 	// A fetch does not depend on the catalog's leader. After a failure the next one tries again.
 	_ = c.markFetched(func(yield func(kernel.TopicID) bool) {
 		for i := range r.Parts {
@@ -48,6 +50,7 @@ func (c *Conn) ReadLogs(ctx context.Context, r *datagroup.LogRead) {
 			}
 		}
 	})
+
 	r.Revision = c.b.View.State().Revision()
 	if !remote || !leader.ReadReplica(ctx, r, c.b.Node.Replica) {
 		c.b.Groups.Fetch(ctx, r)
@@ -97,10 +100,12 @@ func (c *Conn) offsetsAt(ctx context.Context, t *kernel.Topic, at kernel.Positio
 			queries = append(queries, datagroup.LogQuery{Topic: t.ID, Index: index, Point: point, Time: at.Value})
 		}
 	}
+
 	answers := c.LogOffsets(ctx, queries)
 	if i := slices.IndexFunc(answers, func(a datagroup.LogAnswer) bool { return a.Err != nil }); i >= 0 {
 		return nil, answers[i].Err
 	}
+
 	var offsets []int64
 	for a := range slices.Chunk(answers, len(points)) {
 		start, end := a[0].Offset, a[1].Offset

@@ -24,10 +24,12 @@ func (c *Conn) admit() error {
 	if err := c.checkConnectionQuotas(); err != nil {
 		return err
 	}
+
 	info := c.Info()
 	if info.Request || c.IsOperator() {
 		return nil
 	}
+
 	size := int64(connectionBytes)
 	if info.Protocol == kernel.ProtocolMQTT {
 		size = mqttConnectionBytes
@@ -47,17 +49,19 @@ func (c *Conn) checkConnectionQuotas() error {
 	if !ok || c.Info().Request {
 		return nil
 	}
+
 	tenantLimit, byTenant := t.Quotas.Limit(kernel.QuotaConnections)
 	userLimit, subject, byUser := c.b.Quotas.OfUser(id.Tenant, id.User, kernel.QuotaConnections)
 	if !byTenant && !byUser {
 		return nil
 	}
+
 	switch used := c.b.Status.Usage(c.b.ctx, id.Tenant, id.User, subject.Tenant != ""); {
 	case byTenant && used.TenantConnections > tenantLimit:
-		return kernel.Errorf(kernel.CodeLimit, "", "", "access to vhost '%s' refused for user '%s': connection limit (%d) is reached (vhost limit %s)",
+		return kernel.NewError(kernel.CodeLimit, "access to vhost '%s' refused for user '%s': connection limit (%d) is reached (vhost limit %s)",
 			id.Tenant, id.User, tenantLimit, kernel.QuotaConnections)
 	case byUser && used.UserConnections > userLimit:
-		return kernel.Errorf(kernel.CodeLimit, "", "", "connection refused for user '%s': user connection limit (%d) is reached (user limit %s)",
+		return kernel.NewError(kernel.CodeLimit, "connection refused for user '%s': user connection limit (%d) is reached (user limit %s)",
 			id.User, userLimit, kernel.QuotaConnections)
 	}
 	return nil
@@ -69,7 +73,7 @@ func (c *Conn) AdmitChannel(ctx context.Context) error {
 	id := c.Identity()
 	limit, subject, ok := c.b.Quotas.OfUser(id.Tenant, id.User, kernel.QuotaChannels)
 	if ok && c.b.Status.Usage(ctx, id.Tenant, id.User, subject.Tenant != "").UserChannels > limit {
-		return kernel.Errorf(kernel.CodeLimit, "", "", "number of channels opened for user '%s' has reached the maximum allowed user limit of (%d) (user limit %s)",
+		return kernel.NewError(kernel.CodeLimit, "number of channels opened for user '%s' has reached the maximum allowed user limit of (%d) (user limit %s)",
 			id.User, limit, kernel.QuotaChannels)
 	}
 	return nil

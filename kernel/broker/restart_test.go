@@ -56,10 +56,10 @@ func fillNode(t *testing.T, b *broker.Broker) (consumergroup.Offset, int64) {
 	p.ToExchange("x", "a.b", "1")
 	p.ToExchange("amq.direct", "k", "2")
 	p.ToExchange("", "waiting", "w")
-	m, in := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 1)
+	consumer, in := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 1)
 	in.Wait(t, 1)
 	// Settle does not wait for the disk, so a power loss could undo it.
-	if err := m.Commit(brokertest.Soon(t), []kernel.Ack{{Outcome: kernel.Accept}}); err != nil {
+	if err := consumer.Commit(brokertest.Soon(t), []kernel.Ack{{Outcome: kernel.Accept}}); err != nil {
 		t.Fatal(err)
 	}
 	kt, err := c.CreateTopic(brokertest.Soon(t), topology.TopicSpec{Name: "log", Partitions: 2, Retention: kernel.RetainWeek})

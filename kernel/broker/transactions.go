@@ -40,6 +40,7 @@ func (c *Conn) AddToTransaction(ctx context.Context, id string, p transaction.Pr
 	if err != nil {
 		return datagroup.Transaction{}, err
 	}
+
 	var unmarked []kernel.TopicID
 	for _, part := range partitions {
 		if t, ok := c.TopicByID(part.Topic); ok && !t.Transactional && !slices.Contains(unmarked, t.ID) {
@@ -48,7 +49,7 @@ func (c *Conn) AddToTransaction(ctx context.Context, id string, p transaction.Pr
 	}
 	if unmarked != nil {
 		if err := c.MarkTransactional(unmarked); err != nil {
-			return datagroup.Transaction{}, kernel.Errorf(kernel.CodeUnavailable, "", "", "%v", err)
+			return datagroup.Transaction{}, kernel.NewError(kernel.CodeUnavailable, "%v", err)
 		}
 	}
 	return c.b.Transactions.AddPartitions(ctx, by, partitions, verify)
@@ -78,6 +79,7 @@ func (c *Conn) CommitInTransaction(ctx context.Context, id string, p transaction
 	if err != nil {
 		return err
 	}
+
 	writes, err := c.b.ConsumerGroups.OffsetWrites(by.Tenant, commit.Group, commit.Offsets)
 	if err != nil {
 		return err
@@ -85,6 +87,7 @@ func (c *Conn) CommitInTransaction(ctx context.Context, id string, p transaction
 	if err := c.markCommitted(commit.Offsets); err != nil {
 		return err
 	}
+
 	offsets := make([]transaction.Offset, len(writes))
 	for i, o := range commit.Offsets {
 		offsets[i] = transaction.Offset{Partition: datagroup.Partition{Topic: o.Topic, Index: o.Partition}, Write: writes[i]}

@@ -23,9 +23,9 @@ const (
 	stallTime = time.Second
 )
 
-var errQueueLimit = kernel.Errorf(kernel.CodeLimit, "", "", "more than %d MiB are waiting for the leader of the data group", maxQueueBytes>>20)
+var errQueueLimit = kernel.NewError(kernel.CodeLimit, "more than %d MiB are waiting for the leader of the data group", maxQueueBytes>>20)
 
-var errProcessEnded = kernel.Errorf(kernel.CodeUnavailable, "", "", "the node was unreachable for too long")
+var errProcessEnded = kernel.NewError(kernel.CodeUnavailable, "the node was unreachable for too long")
 
 // appendQueue holds a group's appends in order until they have a final outcome, except those that were
 // direct calls. group.mu guards it.
@@ -76,16 +76,19 @@ func (g *group) Wait(stop <-chan struct{}) error {
 		}
 		return nil // the append will wait for the next leader
 	}
+
 	room := g.awaitRoom()
 	if room == nil {
 		return nil
 	}
+
 	limit := maxWait
-	if g.loc.Process != 0 {
+	if g.loc.IsProcess() {
 		limit = stallTime
 	}
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
+
 	for ; room != nil; room = g.awaitRoom() {
 		select {
 		case <-room:
@@ -104,8 +107,8 @@ func (g *group) awaitRoom() <-chan struct{} {
 	defer g.mu.Unlock()
 	q := &g.queue
 	// A local leader is called directly again only once the queue is empty.
-	full := q.bytes >= queueBytes || q.bytes > 0 && g.local != nil && g.local.group.Alone() && g.admitting() != nil
-	if !full || g.loc.Process != 0 && time.Since(q.progress) >= stallTime && q.bytes < maxQueueBytes/2 {
+	full := q.bytes >= queueBytes || (q.bytes > 0 && g.local != nil && g.local.group.Alone() && g.admitting() != nil)
+	if !full || (g.loc.IsProcess() && time.Since(q.progress) >= stallTime && q.bytes < maxQueueBytes/2) {
 		return nil
 	}
 	return q.room.Wait()
@@ -125,7 +128,7 @@ func (g *group) Append(a *Append, done kernel.Completion, token uint64) error {
 	e := &entry{targets: a.Targets, done: done, token: token, queued: time.Now(), process: g.client.process.Load(), failFast: a.FailFast, sequence: a.Sequence}
 	e.size = encodeAppend(&e.msg, a)
 	if e.size > maxAppendBytes {
-		return kernel.Errorf(kernel.CodeTooLarge, "", "", "the message is larger than the %d MiB that can be sent to another node", maxAppendBytes>>20)
+		return kernel.NewError(kernel.CodeTooLarge, "the message is larger than the %d MiB that can be sent to another node", maxAppendBytes>>20)
 	}
 	return g.enqueue(e)
 }
@@ -139,6 +142,7 @@ func (g *group) enqueue(e *entry) error {
 		return g.client.enqueueAll(g.divide(e, parts))
 	}
 	defer g.mu.Unlock()
+
 	q := &g.queue
 	switch {
 	case g.client.ctx.Err() != nil:
@@ -148,6 +152,7 @@ func (g *group) enqueue(e *entry) error {
 	case q.bytes >= maxQueueBytes:
 		return errQueueLimit
 	}
+
 	q.entries = append(q.entries, e)
 	g.queued(e.size, e.queued)
 	return nil
@@ -227,13 +232,15 @@ func (g *group) completeQueued(upTo time.Time, err error) {
 		if e.complete {
 			continue
 		}
+
 		res := kernel.Result{Offset: -1, Err: err}
 		if err != nil && i < g.queue.sent {
-			res.Err = kernel.Errorf(kernel.CodeUnknown, "", "", "the outcome is unknown: %v", err)
+			res.Err = kernel.NewError(kernel.CodeUnknown, "the outcome is unknown: %v", err)
 		}
 		g.queue.finish(e, res)
 		list = append(list, e)
 	}
+
 	g.queue.trim()
 	g.mu.Unlock()
 	if len(list) > 0 && err != nil && err != error(errClosed) {
@@ -287,6 +294,7 @@ func (g *group) failQueued(err error, selected func(*entry) bool) {
 		}
 		return e.complete
 	})
+
 	q.entries = q.entries[:q.sent+len(kept)]
 	q.trim()
 	g.mu.Unlock()
@@ -319,6 +327,7 @@ func (q *appendQueue) trim() {
 		q.entries[n] = nil
 		n++
 	}
+
 	q.entries = q.entries[n:]
 	numbered := min(n, q.sent)
 	q.base += uint64(numbered)
@@ -347,6 +356,7 @@ func (g *group) report(list []*entry) {
 			flush = append(flush, e.done)
 		}
 	}
+
 	for _, done := range flush {
 		done.Flush()
 	}

@@ -20,7 +20,9 @@ const pressureWait = 2 * stallTime
 func underPressure(err error) bool { return err != nil && kernel.CodeOf(err) == kernel.CodePressure }
 
 // endsStream reports whether an outcome is not final. No later append of its stream is applied.
-func endsStream(err error) bool { return err != nil && (kernel.Unserved(err) || underPressure(err)) }
+func endsStream(err error) bool {
+	return err != nil && (kernel.UnavailableOrUnknown(err) || underPressure(err))
+}
 
 // Append implements datagrouppb.StreamsServer.
 func (s *server) Append(stream datagrouppb.Streams_AppendServer) error {
@@ -28,10 +30,12 @@ func (s *server) Append(stream datagrouppb.Streams_AppendServer) error {
 	if err != nil {
 		return err
 	}
+
 	a, outcomes, err := s.openAppends(stream.Context(), hello)
 	if err != nil {
 		return err
 	}
+
 	go func() {
 		defer a.stop()
 		for {
@@ -41,6 +45,7 @@ func (s *server) Append(stream datagrouppb.Streams_AppendServer) error {
 			}
 		}
 	}()
+
 	for err == nil {
 		if err = stream.Send(outcomes); err == nil {
 			outcomes, err = a.Recv()
@@ -74,8 +79,9 @@ type appendServer struct {
 // noticed yet.
 func (s *server) openAppends(ctx context.Context, hello *datagrouppb.AppendBatch) (*appendServer, *datagrouppb.AppendOutcomes, error) {
 	if hello.Floor == 0 || hello.Floor > hello.First {
-		return nil, nil, kernel.Errorf(kernel.CodeInvalid, "", "", "invalid append numbers %d and %d", hello.Floor, hello.First)
+		return nil, nil, kernel.NewError(kernel.CodeInvalid, "invalid append numbers %d and %d", hello.Floor, hello.First)
 	}
+
 	a := &appendServer{server: s, stream: ctx, wake: make(chan struct{}, 1), slots: make(map[uint32]*Targets), number: hello.First}
 	a.sender = s.group.NewSender(hello.Client, hello.First, a)
 	s.mu.Lock()
@@ -83,13 +89,16 @@ func (s *server) openAppends(ctx context.Context, hello *datagrouppb.AppendBatch
 	if previous := s.appenders[hello.Client]; previous != nil {
 		previous.close()
 	}
+
 	s.appenders[hello.Client] = a
 	s.appending++
 	s.mu.Unlock()
+
 	context.AfterFunc(ctx, func() { s.removeAppender(hello.Client, a) })
 	if a.ctx.Err() != nil {
 		return nil, nil, rpc.ErrNotLeader
 	}
+
 	var recalled outcomeRuns
 	if hello.Floor < hello.First {
 		results, err := a.sender.Recall(a.ctx, hello.Floor)
@@ -130,12 +139,15 @@ func (a *appendServer) Send(batch *datagrouppb.AppendBatch) error {
 		if a.ctx.Err() != nil {
 			break
 		}
+
 		if msg.Targets != nil {
 			a.slots[msg.Slot] = decodeTargets(msg.Targets)
 		}
+
 		a.mu.Lock()
 		a.pending++ // before apply checks ctx, so that the stream cannot end in between
 		a.mu.Unlock()
+
 		next, err := a.decoded.decode(msg, a.slots[msg.Slot])
 		if err == nil {
 			err = a.apply(next)
@@ -146,6 +158,7 @@ func (a *appendServer) Send(batch *datagrouppb.AppendBatch) error {
 		}
 		a.number++
 	}
+
 	return a.ctx.Err()
 }
 
@@ -180,12 +193,14 @@ func (a *appendServer) Recv() (*datagrouppb.AppendOutcomes, error) {
 		runs, finished := a.outcomes.runs, a.ctx.Err() != nil && a.pending == 0
 		a.outcomes.runs = nil
 		a.mu.Unlock()
+
 		if len(runs) > 0 {
 			return &datagrouppb.AppendOutcomes{Runs: runs}, nil
 		}
 		if finished {
 			return nil, rpc.ErrNotLeader
 		}
+
 		select {
 		case <-a.wake:
 		case <-stopped:

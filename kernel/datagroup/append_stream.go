@@ -44,11 +44,14 @@ func (g *group) openAppends(local *server) (*appendStream, error) {
 	if !g.collect() {
 		return nil, g.errNoLeader()
 	}
+
 	g.mu.Lock()
 	hello := &datagrouppb.AppendBatch{Client: g.client.id, Floor: g.queue.base, First: g.queue.base + uint64(g.queue.sent)}
 	g.mu.Unlock()
+
 	ctx, cancel := context.WithCancel(g.client.ctx)
 	defer time.AfterFunc(openTimeout, cancel).Stop()
+
 	s := &appendStream{group: g, cancel: cancel, local: local, slots: make(map[*Targets]uint32)}
 	var recalled *datagrouppb.AppendOutcomes
 	var err error
@@ -58,14 +61,17 @@ func (g *group) openAppends(local *server) (*appendStream, error) {
 		_ = s.conn.Send(hello) // Recv gets the cause
 		recalled, err = s.conn.Recv()
 	}
+
 	if err != nil {
 		cancel()
 		return nil, rpc.Error(err)
 	}
+
 	g.mu.Lock()
 	list := s.record(recalled, func(error) bool { return false }, nil)
 	g.queue.unsend()
 	g.mu.Unlock()
+
 	g.report(list)
 	g.failBrokenSequences()
 	g.reroute()
@@ -78,12 +84,14 @@ func (s *appendStream) run() error {
 	defer s.cancel()
 	ended := make(chan error, 1)
 	go func() { ended <- s.receive() }()
+
 	for sendErr := error(nil); ; {
 		located := s.client.cfg.Router.Changed()
 		if batch := s.next(sendErr == nil); batch != nil {
 			sendErr = s.conn.Send(batch) // receive gets the cause
 			continue
 		}
+
 		if s.local != nil && s.localIsNeedless() {
 			s.cancel()
 		}
@@ -115,16 +123,19 @@ func (s *appendStream) localIsNeedless() bool {
 func (s *appendStream) next(open bool) *datagrouppb.AppendBatch {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	q := &s.queue
 	unsent, size := q.entries[q.sent:], 0
 	if !open || len(unsent) == 0 {
 		return nil
 	}
+
 	batch := make([]*datagrouppb.Append, 0, min(len(unsent), batchBytes/entryOverhead))
 	for _, e := range unsent {
 		if size >= batchBytes {
 			break
 		}
+
 		size += e.size
 		e.msg.Slot, e.msg.Targets = s.slots[e.targets], nil
 		if e.targets != nil && e.msg.Slot == 0 {
@@ -151,10 +162,12 @@ func (s *appendStream) receive() error {
 		if err != nil {
 			return rpc.Error(err)
 		}
+
 		s.mu.Lock()
 		list = s.record(msg, endsStream, list[:0])
 		empty := len(s.queue.entries) == 0
 		s.mu.Unlock()
+
 		s.report(list)
 		clear(list)
 		if empty && s.local != nil && s.local.group.Alone() {
@@ -173,6 +186,7 @@ func (s *appendStream) record(msg *datagrouppb.AppendOutcomes, again func(error)
 		if repeat && underPressure(res.Err) {
 			s.pressure = res.Err
 		}
+
 		first := run.First - q.base
 		for i := first; i < first+uint64(run.Count) && i < uint64(q.sent); i++ {
 			if e := q.entries[i]; repeat {
@@ -186,6 +200,7 @@ func (s *appendStream) record(msg *datagrouppb.AppendOutcomes, again func(error)
 			}
 		}
 	}
+
 	s.answered = s.answered || len(list) > 0
 	q.trim()
 	return list

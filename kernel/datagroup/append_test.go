@@ -69,7 +69,7 @@ func TestCloseFailsWaitingAppends(t *testing.T) {
 func TestAppendsWaitOutPressure(t *testing.T) {
 	c := newCluster(t)
 	q := c.newQueue(group1, 0)
-	refusals := []error{kernel.Errorf(kernel.CodePressure, "", "", "low disk"), kernel.ErrBusy}
+	refusals := []error{kernel.NewError(kernel.CodePressure, "low disk"), kernel.ErrBusy}
 	c.leadWith(group1, 0, func(a *Append, done kernel.Completion, token uint64) (err error) {
 		if len(refusals) > 0 {
 			err, refusals = refusals[0], refusals[1:]
@@ -108,7 +108,7 @@ func TestFailFastAppendsAreRefusedUnderPressure(t *testing.T) {
 			var stored atomic.Int64
 			c.leadWith(group1, 0, func(_ *Append, done kernel.Completion, token uint64) error {
 				if !relieved.Load() {
-					return kernel.Errorf(kernel.CodePressure, "", "", "low disk")
+					return kernel.NewError(kernel.CodePressure, "low disk")
 				}
 				done.Completed(token, kernel.Result{Offset: stored.Add(1) - 1})
 				done.Flush()

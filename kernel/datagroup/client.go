@@ -28,7 +28,7 @@ const (
 	batchBytes = 1 << 20
 )
 
-var errClosed = kernel.Errorf(kernel.CodeUnavailable, "", "", "the node is stopping")
+var errClosed = kernel.NewError(kernel.CodeUnavailable, "the node is stopping")
 
 // Config holds the dependencies of a Client.
 type Config struct {
@@ -99,11 +99,14 @@ func (c *Client) group(loc kernel.Location) *group {
 	c.mu.RLock()
 	g := c.groups[loc]
 	c.mu.RUnlock()
+
 	if g != nil {
 		return g
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	g = c.groups[loc]
 	if g == nil {
 		maps.DeleteFunc(c.groups, func(_ kernel.Location, g *group) bool { return g.gone() })
@@ -156,12 +159,14 @@ func (c opsConn) Invoke(ctx context.Context, method string, req, reply any, opts
 
 // SetLocal makes local serve loc, for this node and the others, until ctx ends. It does not block.
 func (c *Client) SetLocal(ctx context.Context, loc kernel.Location, local Leader) {
-	if loc.Process != 0 {
+	if loc.IsProcess() {
 		c.process.Store(uint32(loc.Process))
 	}
 	g := c.group(loc)
+
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	if ctx.Err() != nil { // it must not replace a later term
 		return
 	}
@@ -255,7 +260,7 @@ func (g *group) gone() bool {
 }
 
 func (g *group) errNoLeader() error {
-	return kernel.Errorf(kernel.CodeUnavailable, "", "", "%v has no leader", g.loc)
+	return kernel.NewError(kernel.CodeUnavailable, "%v has no leader", g.loc)
 }
 
 func (g *group) streams() datagrouppb.StreamsClient {

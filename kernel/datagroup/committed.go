@@ -67,6 +67,7 @@ func (part *LogPart) AbortedTransactions(data []byte) (list []AbortedTransaction
 	if len(part.aborted) == 0 {
 		return nil
 	}
+
 	listed := make(map[int64]bool) // producers that are inside a listed transaction
 	for _, chunk := range part.Chunks {
 		for batch := range batches(data[chunk[0]:chunk[1]]) {

@@ -16,8 +16,8 @@ import (
 const qos2Linger = time.Minute
 
 var (
-	errFailover = kernel.Errorf(kernel.CodeUnavailable, "", "", "the message was requeued because this node lost contact with the leader of the queue")
-	errLeft     = kernel.Errorf(kernel.CodeDropped, "", "", "the consumer has ended")
+	errFailover = kernel.NewError(kernel.CodeUnavailable, "the message was requeued because this node lost contact with the leader of the queue")
+	errLeft     = kernel.NewError(kernel.CodeDropped, "the consumer has ended")
 )
 
 // consumer implements Consumer across leaders. It joins at each one with the credit that is left
@@ -38,18 +38,18 @@ type consumer struct {
 	op  sync.Mutex
 	req JoinRequest
 
-	mu       sync.Mutex
-	at       *attachment     // nil without a leader
-	last     *link           // where the roster counts it; nil before it has joined and once it is done
-	attached kernel.Notifier // at, its pause or stopped has changed
-	stopped  bool            // it gets no more deliveries
-	left     bool
-	reason   error        // why the leader has ended it, or nil
-	credit   int          // granted and not delivered
-	resume   []int64      // next offset by partition if it replays, else nil
-	acks     []kernel.Ack // wait for a leader
-	calls    *qos2State   // nil before the first QoS 2 call
-	ledger   ledger
+	mu         sync.Mutex
+	attachment *attachment     // nil without a leader
+	lastLink   *link           // where the roster counts it; nil before it has joined and once it is done
+	changed    kernel.Notifier // at, its pause or stopped has changed
+	stopped    bool            // it gets no more deliveries
+	left       bool
+	reason     error        // why the leader has ended it, or nil
+	credit     int          // granted and not delivered
+	resume     []int64      // next offset by partition if it replays, else nil
+	acks       []kernel.Ack // wait for a leader
+	calls      *qos2State   // nil before the first QoS 2 call
+	ledger     ledger
 
 	topic     *kernel.Topic // says which partitions a member expects; nil for other consumers
 	inherited bool          // last is a link of the data group from which its partitions came
@@ -77,79 +77,85 @@ func (g *group) Join(ctx context.Context, req *JoinRequest, to kernel.Receiver) 
 		}
 		return nil, rpc.ErrNotLeader
 	}
-	m := g.newConsumer(req, to)
-	if err := m.join(ctx); err != nil {
+	c := g.newConsumer(req, to)
+	if err := c.join(ctx); err != nil {
 		return nil, err
 	}
-	return m, nil
+	return c, nil
 }
 
 func (g *group) newConsumer(req *JoinRequest, to kernel.Receiver) *consumer {
-	m := &consumer{group: g, to: to, req: *req, auto: req.Options.AutoSettle, exclusive: req.Options.Exclusive, inbox: req.IsInbox()}
-	m.qos2Methods.caller = m
-	return m
+	c := &consumer{group: g, to: to, req: *req, auto: req.Options.AutoSettle, exclusive: req.Options.Exclusive, inbox: req.IsInbox()}
+	c.qos2Methods.caller = c
+	return c
 }
 
 // join makes the first attachment.
-func (m *consumer) join(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, m.group.client.leaderWait)
+func (c *consumer) join(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, c.group.client.leaderWait)
 	defer cancel()
-	err := m.attach(ctx)
+	err := c.attach(ctx)
 	if err == rpc.ErrGone {
-		return kernel.Errorf(kernel.CodeNotFound, "", "", "the queue was deleted with its node")
+		return kernel.NewError(kernel.CodeNotFound, "the queue was deleted with its node")
 	}
 	return err
 }
 
 // attach joins at the current leader and waits for one until ctx ends.
-func (m *consumer) attach(ctx context.Context) error {
+func (c *consumer) attach(ctx context.Context) error {
 	for retry := (backoff{}); ; {
-		m.followSlot()
-		l, err := m.currentGroup().awaitLink(ctx)
+		c.followSlot()
+		l, err := c.currentGroup().awaitLink(ctx)
 		if err != nil {
 			return err
 		}
-		if err = m.joinAt(ctx, l); err == nil {
+		if err = c.joinAt(ctx, l); err == nil {
 			return nil
 		}
+
 		// A join that was cut short by the end of a term or of ctx may fail with any error.
 		if ctx.Err() != nil {
-			return m.group.errNoLeader()
+			return c.group.errNoLeader()
 		}
-		if !kernel.Unserved(err) && l.ctx.Err() == nil || errors.Is(err, rpc.ErrMoved) && !m.inbox {
+		if (!kernel.UnavailableOrUnknown(err) && l.ctx.Err() == nil) || (errors.Is(err, rpc.ErrMoved) && !c.inbox) {
 			return err
 		}
 		retry.wait(ctx, l.ctx.Done(), nil)
 	}
 }
 
-func (m *consumer) joinAt(ctx context.Context, l *link) error {
-	m.op.Lock()
-	defer m.op.Unlock()
-	m.mu.Lock()
-	done := m.done()
-	outdated := m.outdatedAt(l)
-	req := m.request(l)
-	a := &attachment{consumer: m, link: l, acksOnly: m.left}
-	m.mu.Unlock()
+func (c *consumer) joinAt(ctx context.Context, l *link) error {
+	c.op.Lock()
+	defer c.op.Unlock()
+
+	c.mu.Lock()
+	done := c.done()
+	outdated := c.outdatedAt(l)
+	req := c.request(l)
+	a := &attachment{consumer: c, link: l, acksOnly: c.left}
+	c.mu.Unlock()
+
 	if done {
 		return nil
 	}
 	if outdated {
 		return errRecovered
 	}
+
 	if req.Prepare != nil && !a.acksOnly {
-		if err := req.Prepare(ctx, m.currentGroup().loc); err != nil {
+		if err := req.Prepare(ctx, c.currentGroup().loc); err != nil {
 			return err
 		}
 	}
+
 	inner, err := l.join(ctx, &req, a)
 	if err != nil {
 		return err
 	}
+
 	a.inner = inner
-	if m.since == 0 {
-		m.since = time.Now().UnixNano()
+	if c.since == 0 {
+		c.since = time.Now().UnixNano()
 	}
 	a.start()
 	if a.acksOnly {
@@ -159,44 +165,46 @@ func (m *consumer) joinAt(ctx context.Context, l *link) error {
 	return nil
 }
 
-var errRecovered = kernel.Errorf(kernel.CodeFenced, "", "", "consumer cancelled: its data group was recovered from a replica that may lack its messages")
+var errRecovered = kernel.NewError(kernel.CodeFenced, "consumer cancelled: its data group was recovered from a replica that may lack its messages")
 
 // outdatedAt reports whether the consumer refers to offsets of an earlier epoch than l's. Its acks
 // could then settle other records, or it could skip them. The caller holds mu.
-func (m *consumer) outdatedAt(l *link) bool {
-	if m.last == nil || m.inherited || m.last.epoch == l.epoch {
+func (c *consumer) outdatedAt(l *link) bool {
+	if c.lastLink == nil || c.inherited || c.lastLink.epoch == l.epoch {
 		return false
 	}
-	return m.resume != nil || len(m.acks) > 0 || !m.ledger.empty() || m.calls != nil && m.calls.repeats > 0
+	return c.resume != nil || len(c.acks) > 0 || !c.ledger.empty() || (c.calls != nil && c.calls.repeats > 0)
 }
 
 // request returns the request with which the consumer joins at l. The caller holds op and mu.
-func (m *consumer) request(l *link) JoinRequest {
-	req := m.req
-	if m.topic != nil {
-		req.Partitions = m.topic.PartitionsAt(m.group.loc)
+func (c *consumer) request(l *link) JoinRequest {
+	req := c.req
+	if c.topic != nil {
+		req.Partitions = c.topic.PartitionsAt(c.group.loc)
 	}
-	if m.last == nil {
+	if c.lastLink == nil {
 		return req
 	}
+
 	req.Rejoin = NewLeader
-	if m.last.leader == l.leader {
+	if c.lastLink.leader == l.leader {
 		req.Rejoin = SameLeader
 	}
-	req.Held = m.ledger.claims(m.calls.repeatedBinds())
+	req.Held = c.ledger.claims(c.calls.repeatedBinds())
 	o := &req.Options
-	o.Since = m.since
-	if m.resume != nil {
+	o.Since = c.since
+	if c.resume != nil {
 		replay := *o.Replay
-		replay.Resume = slices.Clone(m.resume)
+		replay.Resume = slices.Clone(c.resume)
 		o.Replay = &replay
 	}
-	if m.stopped { // it only holds records
+
+	if c.stopped { // it only holds records
 		o.Pull = true
 		o.Exclusive = false
 		o.SharedPrefetch = nil
 	}
-	if m.left && !req.IsInbox() { // the session may have a newer connection
+	if c.left && !req.IsInbox() { // the session may have a newer connection
 		o.Session = ""
 	}
 	return req
@@ -204,58 +212,62 @@ func (m *consumer) request(l *link) JoinRequest {
 
 // start makes a the consumer's attachment, and passes on what has waited for a leader.
 func (a *attachment) start() {
-	m := a.consumer
+	c := a.consumer
 	resume := slices.Clone(a.inner.ReplayStart())
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.at = a
-	m.inherited = false
-	m.resume = resume
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	c.attachment = a
+	c.inherited = false
+	c.resume = resume
 	a.link.add(a)
-	if m.reason == nil {
-		m.enroll(a.link)
+	if c.reason == nil {
+		c.enroll(a.link)
 	}
+
 	// The acks precede the credit, so they can settle only records that were reclaimed.
-	m.ledger.confirming = 0
-	for _, ack := range m.ledger.unconfirmed {
+	c.ledger.confirming = 0
+	for _, ack := range c.ledger.unconfirmed {
 		a.inner.Settle(ack.Outcome, ack.Partition, ack.First, ack.Last)
 	}
-	m.requestConfirm()
-	m.flush()
-	if !m.stopped {
-		a.inner.Credit(m.credit)
+
+	c.requestConfirm()
+	c.flush()
+	if !c.stopped {
+		a.inner.Credit(c.credit)
 	}
-	m.attached.Broadcast()
+
+	c.changed.Broadcast()
 	if a.broken {
 		go a.rejoin()
 	}
 }
 
 // enroll moves the consumer to l in the roster, or removes it if l is nil. The caller holds mu.
-func (m *consumer) enroll(l *link) {
-	m.currentGroup().consumers.move(m.last, l)
-	if m.exclusive {
-		m.group.exclusive.move(m.last, l)
+func (c *consumer) enroll(l *link) {
+	c.currentGroup().consumers.move(c.lastLink, l)
+	if c.exclusive {
+		c.group.exclusive.move(c.lastLink, l)
 	}
-	m.last = l
+	c.lastLink = l
 }
 
 // done reports whether the consumer has no reason to join again, and then removes it from the
 // roster. The caller holds mu.
-func (m *consumer) done() bool {
-	done := m.reason != nil || m.stopped && m.resume != nil || m.left && len(m.acks)+len(m.ledger.unconfirmed) == 0
-	if done && m.last != nil {
-		m.enroll(nil)
+func (c *consumer) done() bool {
+	done := c.reason != nil || (c.stopped && c.resume != nil) || (c.left && len(c.acks)+len(c.ledger.unconfirmed) == 0)
+	if done && c.lastLink != nil {
+		c.enroll(nil)
 	}
-	if done && !m.finished && m.member != nil {
-		m.finished = true
-		m.group.client.consumers.count(m.member.owner, -1)
+	if done && !c.finished && c.member != nil {
+		c.finished = true
+		c.group.client.consumers.count(c.member.owner, -1)
 	}
 	return done
 }
 
 // claims reports whether the consumer keeps a ledger. The caller holds mu.
-func (m *consumer) claims() bool { return m.resume == nil && m.group.loc.Process == 0 }
+func (c *consumer) claims() bool { return c.resume == nil && !c.group.loc.IsProcess() }
 
 // detach ends the attachment and reports whether it was the consumer's current one. No delivery
 // follows.
@@ -267,30 +279,31 @@ func (a *attachment) detach() bool {
 
 // detachLocked is detach with consumer.op held.
 func (a *attachment) detachLocked() bool {
-	m := a.consumer
-	m.mu.Lock()
-	current := m.at == a
+	c := a.consumer
+	c.mu.Lock()
+	current := c.attachment == a
 	if current {
-		m.at = nil
-		m.repeatQoS2()
+		c.attachment = nil
+		c.repeatQoS2()
 	}
-	m.mu.Unlock()
+	c.mu.Unlock()
+
 	if !current {
 		return false
 	}
 	a.link.remove(a)
 	abandon(a.inner)
-	m.req.Options.WasActive = a.active.Load()
+	c.req.Options.WasActive = a.active.Load()
 	return true
 }
 
 // retire ends the attachment of a consumer that has left, once its acks are confirmed.
 func (a *attachment) retire() {
-	m := a.consumer
-	m.mu.Lock()
-	done := m.left && m.done()
-	linger := m.calls.unfinished()
-	m.mu.Unlock()
+	c := a.consumer
+	c.mu.Lock()
+	done := c.left && c.done()
+	linger := c.calls.unfinished()
+	c.mu.Unlock()
 	switch {
 	case !done:
 	case linger:
@@ -316,40 +329,41 @@ func (a *attachment) rejoin() {
 }
 
 // reconnect attaches a consumer that has no attachment, unless it is done first.
-func (m *consumer) reconnect() {
-	c := m.group.client
-	for retry := (backoff{}); !m.isDone(); {
-		ctx, cancel := context.WithTimeout(c.ctx, c.leaderWait)
-		err := m.attach(ctx)
+func (c *consumer) reconnect() {
+	client := c.group.client
+	for retry := (backoff{}); !c.isDone(); {
+		ctx, cancel := context.WithTimeout(client.ctx, client.leaderWait)
+		err := c.attach(ctx)
 		cancel()
 		if err == nil {
 			return
 		}
-		if c.ctx.Err() == nil && m.member.awaitsMove(err) {
-			retry.wait(c.ctx, nil, nil)
-		} else if !kernel.Unserved(err) || c.ctx.Err() != nil {
-			m.op.Lock() // Ended must not follow Leave
-			m.end(err)
-			m.op.Unlock()
+
+		if client.ctx.Err() == nil && c.member.awaitsMove(err) {
+			retry.wait(client.ctx, nil, nil)
+		} else if !kernel.UnavailableOrUnknown(err) || client.ctx.Err() != nil {
+			c.op.Lock() // Ended must not follow Leave
+			c.end(err)
+			c.op.Unlock()
 		}
 	}
 }
 
 // end tells the consumer that it has ended, unless it knows.
-func (m *consumer) end(reason error) {
-	m.mu.Lock()
-	report := !m.left && reportsEnd(!m.stopped, reason)
-	if m.reason == nil {
-		m.reason = reason
+func (c *consumer) end(reason error) {
+	c.mu.Lock()
+	report := !c.left && reportsEnd(!c.stopped, reason)
+	if c.reason == nil {
+		c.reason = reason
 	}
-	m.stopped = true
-	m.mu.Unlock()
-	if report && m.to != nil {
-		m.to.Ended(reason)
+	c.stopped = true
+	c.mu.Unlock()
+	if report && c.to != nil {
+		c.to.Ended(reason)
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.stop() // after Ended, because operations may wait for the roster
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.stop() // after Ended, because operations may wait for the roster
 }
 
 // reportsEnd reports whether a consumer is told that it has ended. One that has stopped is told
@@ -359,23 +373,23 @@ func reportsEnd(running bool, reason error) bool {
 }
 
 // stop reacts to Stop, Leave or the consumer's end. The caller holds mu.
-func (m *consumer) stop() {
-	m.stopped = true
-	m.flush()
-	m.done()
-	m.attached.Broadcast()
+func (c *consumer) stop() {
+	c.stopped = true
+	c.flush()
+	c.done()
+	c.changed.Broadcast()
 }
 
-func (m *consumer) isDone() bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.done()
+func (c *consumer) isDone() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.done()
 }
 
-func (m *consumer) current() *attachment {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.at
+func (c *consumer) current() *attachment {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.attachment
 }
 
 // Deliver implements kernel.Receiver.
@@ -385,22 +399,24 @@ func (a *attachment) Deliver(batch []kernel.Delivery) {
 }
 
 // delivered accounts for records that used so much credit.
-func (m *consumer) delivered(batch []kernel.Delivery, credit int) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.credit -= credit
-	if m.claims() {
-		m.ledger.delivered(batch, m.auto)
-		m.requestConfirm()
+func (c *consumer) delivered(batch []kernel.Delivery, credit int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	c.credit -= credit
+	if c.claims() {
+		c.ledger.delivered(batch, c.auto)
+		c.requestConfirm()
 	}
-	if m.resume == nil {
+	if c.resume == nil {
 		return
 	}
+
 	for _, d := range batch {
-		for int(d.Partition) >= len(m.resume) { // a partition was added
-			m.resume = append(m.resume, 0)
+		for int(d.Partition) >= len(c.resume) { // a partition was added
+			c.resume = append(c.resume, 0)
 		}
-		m.resume[d.Partition] = d.Offset + 1
+		c.resume[d.Partition] = d.Offset + 1
 	}
 }
 
@@ -415,122 +431,127 @@ func (a *attachment) SetActive(active bool) { a.active.Store(active) }
 
 // Lost implements kernel.Holder.
 func (a *attachment) Lost(records []kernel.RecordID) {
-	m := a.consumer
-	m.mu.Lock()
-	records = m.ledger.refused(records)
-	m.mu.Unlock()
-	if to, ok := m.to.(kernel.Holder); ok && len(records) > 0 && !a.acksOnly {
+	c := a.consumer
+	c.mu.Lock()
+	records = c.ledger.refused(records)
+	c.mu.Unlock()
+	if to, ok := c.to.(kernel.Holder); ok && len(records) > 0 && !a.acksOnly {
 		to.Lost(records)
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		m.dropBinds(records)
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.dropBinds(records)
 	}
 }
 
 // Ended implements kernel.Receiver. The loss of a leader does not end the consumer.
 func (a *attachment) Ended(reason error) {
-	m := a.consumer
-	if !kernel.Unserved(reason) {
-		m.end(reason)
+	c := a.consumer
+	if !kernel.UnavailableOrUnknown(reason) {
+		c.end(reason)
 		return
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	a.broken = true
-	if m.at == a {
+	if c.attachment == a {
 		go a.rejoin()
 	}
 }
 
 // Credit implements Consumer.
-func (m *consumer) Credit(n int) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.credit += n
-	if m.at != nil {
-		m.at.inner.Credit(n)
+func (c *consumer) Credit(n int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.credit += n
+	if c.attachment != nil {
+		c.attachment.inner.Credit(n)
 	}
 }
 
 // Settle implements Consumer.
-func (m *consumer) Settle(o kernel.Outcome, partition int32, first, last int64) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
+func (c *consumer) Settle(o kernel.Outcome, partition int32, first, last int64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	ack := kernel.Ack{Outcome: o, Partition: partition, First: first, Last: last}
 	switch {
-	case m.left || first > last:
-	case m.waits():
-		m.acks = append(m.acks, ack)
+	case c.left || first > last:
+	case c.waits():
+		c.acks = append(c.acks, ack)
 	default:
-		m.send(ack)
+		c.send(ack)
 	}
 }
 
 // send passes an ack to the leader, if there is one. The caller holds mu.
-func (m *consumer) send(ack kernel.Ack) {
-	m.ledger.settled(ack)
-	if m.at != nil {
-		m.at.inner.Settle(ack.Outcome, ack.Partition, ack.First, ack.Last)
-		m.requestConfirm()
+func (c *consumer) send(ack kernel.Ack) {
+	c.ledger.settled(ack)
+	if c.attachment != nil {
+		c.attachment.inner.Settle(ack.Outcome, ack.Partition, ack.First, ack.Last)
+		c.requestConfirm()
 	}
 }
 
 // sendQueued passes on the acks that have waited. The caller holds mu.
-func (m *consumer) sendQueued() {
-	for _, ack := range m.acks {
-		m.send(ack)
+func (c *consumer) sendQueued() {
+	for _, ack := range c.acks {
+		c.send(ack)
 	}
-	m.acks = nil
+	c.acks = nil
 }
 
 // waits reports whether acks and QoS 2 calls are kept for the next leader. The caller holds mu.
-func (m *consumer) waits() bool {
-	return m.reason == nil && m.resume == nil && (m.at == nil || m.at.broken || m.at.link.paused.Load())
+func (c *consumer) waits() bool {
+	return c.reason == nil && c.resume == nil && (c.attachment == nil || c.attachment.broken || c.attachment.link.paused.Load())
 }
 
 // flush passes on the acks and QoS 2 calls that no longer wait. The QoS 2 calls of a consumer that
 // has left never wait, because no later leader knows its session. The caller holds mu.
-func (m *consumer) flush() {
-	waits := m.waits()
+func (c *consumer) flush() {
+	waits := c.waits()
 	if !waits {
-		m.sendQueued()
+		c.sendQueued()
 	}
-	if !waits || m.left {
-		m.flushQoS2()
+	if !waits || c.left {
+		c.flushQoS2()
 	}
 }
 
 // Commit implements Consumer.
-func (m *consumer) Commit(ctx context.Context, acks []kernel.Ack) error {
-	m.mu.Lock()
-	if err := m.awaitLeader(ctx); err != nil {
-		m.mu.Unlock()
+func (c *consumer) Commit(ctx context.Context, acks []kernel.Ack) error {
+	c.mu.Lock()
+	if err := c.awaitLeader(ctx); err != nil {
+		c.mu.Unlock()
 		return err
 	}
-	if m.reason == errReplaced {
-		m.mu.Unlock()
+	if c.reason == errReplaced {
+		c.mu.Unlock()
 		return errReplaced
 	}
-	a, replays := m.at, m.resume != nil
+
+	a, replays := c.attachment, c.resume != nil
 	lost := false
 	for _, ack := range acks {
-		lost = m.ledger.settled(ack) || lost
+		lost = c.ledger.settled(ack) || lost
 	}
-	refusals := m.ledger.refusals
-	m.requestConfirm()
-	m.mu.Unlock()
+
+	refusals := c.ledger.refusals
+	c.requestConfirm()
+	c.mu.Unlock()
+
 	switch {
 	case a == nil && replays:
 		return nil // nothing is persisted
 	case a == nil:
 		return errFailover
 	}
+
 	err := a.inner.Commit(ctx, acks)
 	if replays {
 		return nil
 	}
-	if err != nil && kernel.Unserved(err) {
-		err = m.commitAtNextLeader(ctx, a, refusals)
+
+	if err != nil && kernel.UnavailableOrUnknown(err) {
+		err = c.commitAtNextLeader(ctx, a, refusals)
 	}
 	if err == nil && lost {
 		return errFailover
@@ -540,22 +561,25 @@ func (m *consumer) Commit(ctx context.Context, acks []kernel.Ack) error {
 
 // commitAtNextLeader finishes a Commit whose attachment has failed. The consumer claims the records
 // and repeats the acks when it joins again. refusals is ledger.refusals at the start of the Commit.
-func (m *consumer) commitAtNextLeader(ctx context.Context, failed *attachment, refusals int) error {
-	ctx, cancel := context.WithTimeout(ctx, m.group.client.leaderWait)
+func (c *consumer) commitAtNextLeader(ctx context.Context, failed *attachment, refusals int) error {
+	ctx, cancel := context.WithTimeout(ctx, c.group.client.leaderWait)
 	defer cancel()
+
 	for ctx.Err() == nil {
-		m.mu.Lock()
-		a := m.at
-		replaced := m.reason == errReplaced
-		lost := m.reason != nil || m.left || m.ledger.refusals != refusals
-		attached := m.attached.Wait()
-		m.mu.Unlock()
+		c.mu.Lock()
+		a := c.attachment
+		replaced := c.reason == errReplaced
+		lost := c.reason != nil || c.left || c.ledger.refusals != refusals
+		attached := c.changed.Wait()
+		c.mu.Unlock()
+
 		if replaced {
 			return errAcksInherited
 		}
 		if lost {
 			return errFailover
 		}
+
 		if a == nil || a == failed {
 			select {
 			case <-attached:
@@ -563,55 +587,60 @@ func (m *consumer) commitAtNextLeader(ctx context.Context, failed *attachment, r
 			}
 			continue
 		}
-		if err := a.inner.Commit(ctx, nil); err == nil || !kernel.Unserved(err) {
+
+		if err := a.inner.Commit(ctx, nil); err == nil || !kernel.UnavailableOrUnknown(err) {
 			return err
 		}
 		failed = a
 	}
-	return kernel.Errorf(kernel.CodeUnknown, "", "", "the outcome is unknown: %v", m.group.errNoLeader())
+
+	return kernel.NewError(kernel.CodeUnknown, "the outcome is unknown: %v", c.group.errNoLeader())
 }
 
 // awaitLeader waits until acks no longer wait. The caller holds mu, which is released meanwhile.
-func (m *consumer) awaitLeader(ctx context.Context) error {
-	if !m.waits() {
+func (c *consumer) awaitLeader(ctx context.Context) error {
+	if !c.waits() {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, m.group.client.leaderWait)
+
+	ctx, cancel := context.WithTimeout(ctx, c.group.client.leaderWait)
 	defer cancel()
-	for m.waits() {
-		if ctx.Err() != nil || m.left {
-			return m.group.errNoLeader()
+
+	for c.waits() {
+		if ctx.Err() != nil || c.left {
+			return c.group.errNoLeader()
 		}
-		changed := m.attached.Wait()
-		m.mu.Unlock()
+		changed := c.changed.Wait()
+		c.mu.Unlock()
 		select {
 		case <-changed:
 		case <-ctx.Done():
 		}
-		m.mu.Lock()
+		c.mu.Lock()
 	}
 	return nil
 }
 
 // Acquire implements Consumer. It waits for a leader.
-func (m *consumer) Acquire(max int, fn func(batch []kernel.Delivery, ready int64)) error {
+func (c *consumer) Acquire(max int, fn func(batch []kernel.Delivery, ready int64)) error {
 	var retry backoff
-	for start := time.Now(); time.Since(start) < m.group.client.leaderWait; {
-		m.mu.Lock()
-		a := m.at
-		stopped := m.stopped
-		reason := m.reason
-		attached := m.attached.Wait()
-		m.mu.Unlock()
+	for start := time.Now(); time.Since(start) < c.group.client.leaderWait; {
+		c.mu.Lock()
+		a := c.attachment
+		stopped := c.stopped
+		reason := c.reason
+		attached := c.changed.Wait()
+		c.mu.Unlock()
+
 		switch {
 		case reason != nil:
 			return reason
 		case a != nil:
 			err := a.inner.Acquire(max, func(batch []kernel.Delivery, ready int64) {
-				m.delivered(batch, 0)
+				c.delivered(batch, 0)
 				fn(batch, ready)
 			})
-			if err == nil || stopped || !kernel.Unserved(err) {
+			if err == nil || stopped || !kernel.UnavailableOrUnknown(err) {
 				return err
 			}
 		case stopped:
@@ -619,61 +648,64 @@ func (m *consumer) Acquire(max int, fn func(batch []kernel.Delivery, ready int64
 		}
 		retry.wait(context.Background(), attached, nil)
 	}
-	return m.group.errNoLeader()
+
+	return c.group.errNoLeader()
 }
 
 // SetSharedPrefetch implements Consumer.
-func (m *consumer) SetSharedPrefetch(pool *kernel.SharedPrefetch, held func() int) {
-	m.op.Lock()
-	defer m.op.Unlock()
-	if m.req.Options.SharedPrefetch != nil {
+func (c *consumer) SetSharedPrefetch(pool *kernel.SharedPrefetch, held func() int) {
+	c.op.Lock()
+	defer c.op.Unlock()
+
+	if c.req.Options.SharedPrefetch != nil {
 		return
 	}
-	m.req.Options.SharedPrefetch = pool
+	c.req.Options.SharedPrefetch = pool
 	counted := false
-	if a := m.current(); a != nil {
+	if a := c.current(); a != nil {
 		a.inner.SetSharedPrefetch(pool, func() int {
 			counted = true
 			return held()
 		})
 	}
+
 	if !counted { // there is no leader that could deliver
 		pool.Add(held())
 	}
 }
 
 // ReplayStart implements Consumer. After deliveries it returns the next offsets.
-func (m *consumer) ReplayStart() []int64 {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return slices.Clone(m.resume)
+func (c *consumer) ReplayStart() []int64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Clone(c.resume)
 }
 
 // Stop implements Consumer.
-func (m *consumer) Stop() {
-	m.op.Lock()
-	defer m.op.Unlock()
-	m.mu.Lock()
-	m.stop()
-	a := m.at
-	m.mu.Unlock()
+func (c *consumer) Stop() {
+	c.op.Lock()
+	defer c.op.Unlock()
+	c.mu.Lock()
+	c.stop()
+	a := c.attachment
+	c.mu.Unlock()
 	if a != nil {
 		a.inner.Stop()
 	}
 }
 
 // Leave implements Consumer.
-func (m *consumer) Leave() {
-	m.op.Lock()
-	m.mu.Lock()
-	m.left = true
-	m.stop()
-	a := m.at
-	m.mu.Unlock()
+func (c *consumer) Leave() {
+	c.op.Lock()
+	c.mu.Lock()
+	c.left = true
+	c.stop()
+	a := c.attachment
+	c.mu.Unlock()
 	if a != nil {
 		a.sendLeave()
 	}
-	m.op.Unlock()
+	c.op.Unlock()
 	if a != nil {
 		a.retire()
 	}
@@ -682,37 +714,37 @@ func (m *consumer) Leave() {
 // sendLeave leaves the share group after all acks, which requeues the other records. The caller
 // holds consumer.op.
 func (a *attachment) sendLeave() {
-	m := a.consumer
-	m.mu.Lock()
-	m.sendQueued()
-	m.mu.Unlock()
+	c := a.consumer
+	c.mu.Lock()
+	c.sendQueued()
+	c.mu.Unlock()
 	a.inner.Leave()
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.ledger.held = recordSet{}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.ledger.held = recordSet{}
 }
 
 // Reacquire implements Consumer. Without a leader it takes nothing back.
-func (m *consumer) Reacquire(records []kernel.RecordID) []bool {
-	a := m.current()
+func (c *consumer) Reacquire(records []kernel.RecordID) []bool {
+	a := c.current()
 	if a == nil {
 		return make([]bool, len(records))
 	}
 	held := a.inner.Reacquire(records)
-	m.mu.Lock()
-	defer m.mu.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	for i, r := range records {
-		if held[i] && m.claims() {
-			m.ledger.held.add(r)
+		if held[i] && c.claims() {
+			c.ledger.held.add(r)
 		}
 	}
 	return held
 }
 
 // Read implements Consumer. It does not wait for a leader.
-func (m *consumer) Read(r kernel.RecordID, fn func(*kernel.View)) (bool, error) {
-	if a := m.current(); a != nil {
+func (c *consumer) Read(r kernel.RecordID, fn func(*kernel.View)) (bool, error) {
+	if a := c.current(); a != nil {
 		return a.inner.Read(r, fn)
 	}
-	return false, m.group.errNoLeader()
+	return false, c.group.errNoLeader()
 }

@@ -72,6 +72,7 @@ func (s *server) Consume(stream datagrouppb.Streams_ConsumeServer) error {
 		if ended {
 			return rpc.ErrNotLeader
 		}
+
 		select {
 		case <-c.wake:
 		case <-c.ctx.Done():
@@ -95,17 +96,21 @@ func (c *consumerServer) watch(client uint64) {
 		case <-c.ctx.Done():
 		}
 	}
+
 	c.mu.Lock()
 	consumers := c.consumers
 	c.consumers = nil
 	c.mu.Unlock()
-	for _, m := range consumers {
-		go m.forget()
+
+	for _, c := range consumers {
+		go c.forget()
 	}
 	c.joined.Wait()
 	close(c.done)
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.consumerServers[client] == c {
 		delete(s.consumerServers, client)
 		s.changed.Broadcast()
@@ -140,17 +145,20 @@ func (c *consumerServer) emitLocked(e *datagrouppb.ConsumerEvent) {
 func (c *consumerServer) next() []*datagrouppb.ConsumerEvent {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	n, size := 0, 0
 	for ; n < len(c.out) && size < batchBytes; n++ {
 		size += eventSize(c.out[n])
 	}
+
 	events := append([]*datagrouppb.ConsumerEvent(nil), c.out[:n]...)
 	clear(c.out[:n])
 	c.out, c.bytes = c.out[n:], c.bytes-size
+
 	if c.bytes <= outboxBytes/2 {
-		for _, m := range c.throttled {
-			m.throttled = false
-			m.grant()
+		for _, served := range c.throttled {
+			served.throttled = false
+			served.grant()
 		}
 		c.throttled = nil
 	}
@@ -174,21 +182,21 @@ func (c *consumerServer) receive(stream datagrouppb.Streams_ConsumeServer) {
 // handle applies a request in stream order. Only calls that wait get a goroutine.
 func (c *consumerServer) handle(r *datagrouppb.ConsumerRequest) {
 	c.mu.Lock()
-	m := c.consumers[r.Consumer]
+	served := c.consumers[r.Consumer]
 	switch {
-	case r.GetJoin() != nil && m == nil && c.consumers != nil:
-		m = &servedConsumer{stream: c, id: r.Consumer, pull: r.GetJoin().Pull}
-		m.joining.Lock()
-		c.consumers[m.id] = m
+	case r.GetJoin() != nil && served == nil && c.consumers != nil:
+		served = &servedConsumer{stream: c, id: r.Consumer, pull: r.GetJoin().Pull}
+		served.joining.Lock()
+		c.consumers[served.id] = served
 		c.joined.Add(1)
 	case r.GetAction() == datagrouppb.ConsumerAction_CONSUMER_ACTION_FORGET:
 		delete(c.consumers, r.Consumer)
 	}
-	joined := m != nil && m.inner != nil
+	joined := served != nil && served.inner != nil
 	c.mu.Unlock()
 
 	if joined {
-		m.update(r)
+		served.update(r)
 	}
 	if r.GetAction() == datagrouppb.ConsumerAction_CONSUMER_ACTION_PAUSED {
 		c.server.mu.Lock()
@@ -202,10 +210,10 @@ func (c *consumerServer) handle(r *datagrouppb.ConsumerRequest) {
 		go func() {
 			c.reply(r, &datagrouppb.ConsumerReply{Error: kernelpb.NewError(c.server.group.SyncAcks(c.ctx))})
 		}()
-	case m == nil:
+	case served == nil:
 		c.reply(r, &datagrouppb.ConsumerReply{})
 	default:
-		go m.call(r)
+		go served.call(r)
 	}
 }
 
@@ -234,38 +242,41 @@ type servedConsumer struct {
 }
 
 // grant gives inner the credit that it should have. The caller holds stream.mu.
-func (m *servedConsumer) grant() {
-	want := m.credit
-	if m.throttled {
+func (c *servedConsumer) grant() {
+	want := c.credit
+	if c.throttled {
 		want = min(want, 0)
 	}
-	m.inner.Credit(want - m.given)
-	m.given = want
+	c.inner.Credit(want - c.given)
+	c.given = want
 }
 
-func (m *servedConsumer) update(r *datagrouppb.ConsumerRequest) {
-	c := m.stream
+func (served *servedConsumer) update(r *datagrouppb.ConsumerRequest) {
+	c := served.stream
 	c.mu.Lock()
-	proxy := m.proxy
+	proxy := served.proxy
+
 	// Withdrawn credit precedes the acks, which may requeue records; new credit follows them.
-	m.credit += int(r.Credit)
+	served.credit += int(r.Credit)
 	if r.GetRecall() != nil {
-		m.credit = 0
+		served.credit = 0
 	}
-	if m.credit < m.given {
-		m.grant()
+	if served.credit < served.given {
+		served.grant()
 	}
 	c.mu.Unlock()
+
 	for _, a := range r.Acks {
-		m.inner.Settle(kernel.Outcome(a.Outcome), a.Partition, a.First, a.Last)
+		served.inner.Settle(kernel.Outcome(a.Outcome), a.Partition, a.First, a.Last)
 	}
 	for _, q := range r.Qos2 {
 		id := kernel.QoS2ID{PacketID: uint16(q.PacketId), Count: q.Count}
-		callQoS2(m.inner, qos2Call{q.Kind, id, kernel.RecordID{Partition: q.Partition, Offset: q.Offset}})
+		callQoS2(served.inner, qos2Call{q.Kind, id, kernel.RecordID{Partition: q.Partition, Offset: q.Offset}})
 	}
+
 	if r.Credit > 0 {
 		c.mu.Lock()
-		m.grant()
+		served.grant()
 		c.mu.Unlock()
 	}
 	if r.Prefetch > 0 && proxy != nil {
@@ -274,14 +285,14 @@ func (m *servedConsumer) update(r *datagrouppb.ConsumerRequest) {
 }
 
 // call runs the call of r and replies.
-func (m *servedConsumer) call(r *datagrouppb.ConsumerRequest) {
-	c, reply := m.stream, &datagrouppb.ConsumerReply{}
+func (served *servedConsumer) call(r *datagrouppb.ConsumerRequest) {
+	c, reply := served.stream, &datagrouppb.ConsumerReply{}
 	var err error
 	switch call := r.Call.(type) {
 	case *datagrouppb.ConsumerRequest_Join:
-		err = m.join(call.Join, reply)
+		err = served.join(call.Join, reply)
 	case *datagrouppb.ConsumerRequest_Acquire:
-		err = m.inner.Acquire(int(call.Acquire), func(batch []kernel.Delivery, ready int64) {
+		err = served.inner.Acquire(int(call.Acquire), func(batch []kernel.Delivery, ready int64) {
 			reply.Deliveries, reply.Ready = encodeDeliveries(batch), ready
 		})
 	case *datagrouppb.ConsumerRequest_Commit:
@@ -289,35 +300,36 @@ func (m *servedConsumer) call(r *datagrouppb.ConsumerRequest) {
 		for _, a := range call.Commit.GetAcks() {
 			acks = append(acks, kernel.Ack{Outcome: kernel.Outcome(a.Outcome), Partition: a.Partition, First: a.First, Last: a.Last})
 		}
-		err = m.inner.Commit(c.ctx, acks)
+		err = served.inner.Commit(c.ctx, acks)
 	case *datagrouppb.ConsumerRequest_Reacquire:
-		reply.Held = m.inner.Reacquire(decodeIDs(call.Reacquire))
+		reply.Held = served.inner.Reacquire(decodeIDs(call.Reacquire))
 	case *datagrouppb.ConsumerRequest_Recall:
-		m.inner.Reacquire(nil) // waits for a delivery in progress
+		served.inner.Reacquire(nil) // waits for a delivery in progress
 		c.mu.Lock()
-		m.credit = 0 // that delivery is returned too
-		m.grant()
+		served.credit = 0 // that delivery is returned too
+		served.grant()
 		c.mu.Unlock()
 	case *datagrouppb.ConsumerRequest_Read:
 		for _, id := range decodeIDs(call.Read) {
-			_, err = m.inner.Read(id, func(v *kernel.View) { reply.Deliveries = encodeDeliveries([]kernel.Delivery{{Record: v}}) })
+			_, err = served.inner.Read(id, func(v *kernel.View) { reply.Deliveries = encodeDeliveries([]kernel.Delivery{{Record: v}}) })
 		}
 	case *datagrouppb.ConsumerRequest_Action:
 		switch call.Action {
 		case datagrouppb.ConsumerAction_CONSUMER_ACTION_STOP:
-			m.inner.Stop()
+			served.inner.Stop()
 		case datagrouppb.ConsumerAction_CONSUMER_ACTION_LEAVE:
-			m.inner.Leave()
+			served.inner.Leave()
 		case datagrouppb.ConsumerAction_CONSUMER_ACTION_FORGET:
-			m.forget()
+			served.forget()
 		case datagrouppb.ConsumerAction_CONSUMER_ACTION_SHARE_PREFETCH:
 			// The client ignores the second reply.
-			m.inner.SetSharedPrefetch(m.newProxy(), func() int {
+			served.inner.SetSharedPrefetch(served.newProxy(), func() int {
 				c.reply(r, &datagrouppb.ConsumerReply{})
 				return 0
 			})
 		}
 	}
+
 	if err != nil && c.ctx.Err() != nil {
 		err = errStreamEnded
 	}
@@ -325,108 +337,110 @@ func (m *servedConsumer) call(r *datagrouppb.ConsumerRequest) {
 	c.reply(r, reply)
 }
 
-func (m *servedConsumer) join(msg *datagrouppb.ConsumerJoin, reply *datagrouppb.ConsumerReply) error {
-	defer m.joining.Unlock()
-	c, req := m.stream, decodeJoin(msg)
+func (served *servedConsumer) join(msg *datagrouppb.ConsumerJoin, reply *datagrouppb.ConsumerReply) error {
+	defer served.joining.Unlock()
+
+	c, req := served.stream, decodeJoin(msg)
 	if msg.SharedPrefetch {
-		req.Options.SharedPrefetch = m.newProxy()
+		req.Options.SharedPrefetch = served.newProxy()
 	}
-	inner, err := c.server.group.Join(c.ctx, req, m)
+	inner, err := c.server.group.Join(c.ctx, req, served)
 	if err != nil {
 		return err
 	}
-	reply.Lost, reply.ReplayStart = encodeIDs(m.lost), inner.ReplayStart()
+
+	reply.Lost, reply.ReplayStart = encodeIDs(served.lost), inner.ReplayStart()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	m.inner, m.lost = inner, nil
+	served.inner, served.lost = inner, nil
 	return nil
 }
 
 // forget abandons the consumer. It is called once, by the goroutine that removes it from the stream.
-func (m *servedConsumer) forget() {
-	defer m.stream.joined.Done()
-	m.joining.Lock()
-	defer m.joining.Unlock()
-	if m.inner != nil {
-		abandon(m.inner)
+func (c *servedConsumer) forget() {
+	defer c.stream.joined.Done()
+	c.joining.Lock()
+	defer c.joining.Unlock()
+	if c.inner != nil {
+		abandon(c.inner)
 	}
 }
 
-func (m *servedConsumer) newProxy() *kernel.SharedPrefetch {
-	c := m.stream
+func (served *servedConsumer) newProxy() *kernel.SharedPrefetch {
+	c := served.stream
 	proxy := kernel.NewPrefetchProxy(func(unused, wanted int) {
 		if unused > 0 {
-			c.emit(&datagrouppb.ConsumerEvent{Consumer: m.id, Event: &datagrouppb.ConsumerEvent_PrefetchUnused{PrefetchUnused: uint32(unused)}})
+			c.emit(&datagrouppb.ConsumerEvent{Consumer: served.id, Event: &datagrouppb.ConsumerEvent_PrefetchUnused{PrefetchUnused: uint32(unused)}})
 		} else {
-			c.emit(&datagrouppb.ConsumerEvent{Consumer: m.id, Event: &datagrouppb.ConsumerEvent_PrefetchWanted{PrefetchWanted: uint32(wanted)}})
+			c.emit(&datagrouppb.ConsumerEvent{Consumer: served.id, Event: &datagrouppb.ConsumerEvent_PrefetchWanted{PrefetchWanted: uint32(wanted)}})
 		}
 	})
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	m.proxy = proxy
+	served.proxy = proxy
 	return proxy
 }
 
 // Deliver implements kernel.Receiver.
-func (m *servedConsumer) Deliver(batch []kernel.Delivery) {
-	c, msg := m.stream, encodeDeliveries(batch)
+func (served *servedConsumer) Deliver(batch []kernel.Delivery) {
+	c, msg := served.stream, encodeDeliveries(batch)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	m.credit -= len(batch)
-	m.given -= len(batch)
-	c.emitLocked(&datagrouppb.ConsumerEvent{Consumer: m.id, Event: &datagrouppb.ConsumerEvent_Deliveries{Deliveries: msg}})
-	m.throttle()
+	served.credit -= len(batch)
+	served.given -= len(batch)
+	c.emitLocked(&datagrouppb.ConsumerEvent{Consumer: served.id, Event: &datagrouppb.ConsumerEvent_Deliveries{Deliveries: msg}})
+	served.throttle()
 }
 
 // Admit implements kernel.FlowController.
-func (m *servedConsumer) Admit(int, int) bool {
-	m.stream.mu.Lock()
-	defer m.stream.mu.Unlock()
-	return m.pull || !m.throttle()
+func (c *servedConsumer) Admit(int, int) bool {
+	c.stream.mu.Lock()
+	defer c.stream.mu.Unlock()
+	return c.pull || !c.throttle()
 }
 
 // throttle withdraws the consumer's credit if the stream is behind, and reports that. The caller
 // holds stream.mu.
-func (m *servedConsumer) throttle() bool {
-	c := m.stream
+func (served *servedConsumer) throttle() bool {
+	c := served.stream
 	if c.bytes < outboxBytes {
 		return false
 	}
-	if !m.throttled {
-		m.throttled = true
-		c.throttled = append(c.throttled, m)
-		m.grant()
+	if !served.throttled {
+		served.throttled = true
+		c.throttled = append(c.throttled, served)
+		served.grant()
 	}
 	return true
 }
 
 // Ended implements kernel.Receiver.
-func (m *servedConsumer) Ended(reason error) {
-	m.stream.emit(&datagrouppb.ConsumerEvent{Consumer: m.id, Event: &datagrouppb.ConsumerEvent_Ended{Ended: kernelpb.NewError(reason)}})
+func (c *servedConsumer) Ended(reason error) {
+	c.stream.emit(&datagrouppb.ConsumerEvent{Consumer: c.id, Event: &datagrouppb.ConsumerEvent_Ended{Ended: kernelpb.NewError(reason)}})
 }
 
 // SetActive implements kernel.RoleReceiver.
-func (m *servedConsumer) SetActive(active bool) {
-	m.stream.emit(&datagrouppb.ConsumerEvent{Consumer: m.id, Event: &datagrouppb.ConsumerEvent_Active{Active: active}})
+func (c *servedConsumer) SetActive(active bool) {
+	c.stream.emit(&datagrouppb.ConsumerEvent{Consumer: c.id, Event: &datagrouppb.ConsumerEvent_Active{Active: active}})
 }
 
 // Lost implements kernel.Holder.
-func (m *servedConsumer) Lost(records []kernel.RecordID) { m.lost = append(m.lost, records...) }
+func (c *servedConsumer) Lost(records []kernel.RecordID) { c.lost = append(c.lost, records...) }
 
 // Bound implements kernel.QoS2Receiver.
-func (m *servedConsumer) Bound(ids []uint16, err error) {
-	m.outcome(datagrouppb.QoS2Call_BIND, ids, err)
+func (c *servedConsumer) Bound(ids []uint16, err error) {
+	c.outcome(datagrouppb.QoS2Call_BIND, ids, err)
 }
 
 // Received implements kernel.QoS2Receiver.
-func (m *servedConsumer) Received(ids []uint16, err error) {
-	m.outcome(datagrouppb.QoS2Call_ACCEPT, ids, err)
+func (c *servedConsumer) Received(ids []uint16, err error) {
+	c.outcome(datagrouppb.QoS2Call_ACCEPT, ids, err)
 }
 
-func (m *servedConsumer) outcome(kind datagrouppb.QoS2Call_Kind, ids []uint16, err error) {
+func (c *servedConsumer) outcome(kind datagrouppb.QoS2Call_Kind, ids []uint16, err error) {
 	msg := &datagrouppb.QoS2Outcome{Kind: kind, Error: kernelpb.NewError(err)}
 	for _, id := range ids {
 		msg.PacketIds = append(msg.PacketIds, uint32(id))
 	}
-	m.stream.emit(&datagrouppb.ConsumerEvent{Consumer: m.id, Event: &datagrouppb.ConsumerEvent_Qos2{Qos2: msg}})
+	c.stream.emit(&datagrouppb.ConsumerEvent{Consumer: c.id, Event: &datagrouppb.ConsumerEvent_Qos2{Qos2: msg}})
 }

@@ -13,7 +13,7 @@ import (
 // maxRequests is the number of requests in one message on a consumer stream.
 const maxRequests = 1024
 
-var errStreamEnded = kernel.Errorf(kernel.CodeUnknown, "", "", "the outcome is unknown: the connection to the leader of the data group was lost")
+var errStreamEnded = kernel.NewError(kernel.CodeUnknown, "the outcome is unknown: the connection to the leader of the data group was lost")
 
 // consumerStream is the client's side of a consumer stream. One goroutine receives its events and
 // calls all Receivers, which never block, so a slow consumer delays no other.
@@ -37,6 +37,7 @@ func (g *group) openConsumers() (*consumerStream, error) {
 	c := g.client
 	ctx, cancel := context.WithCancel(c.ctx)
 	defer time.AfterFunc(openTimeout, cancel).Stop()
+
 	var hello *datagrouppb.ConsumerEvents
 	stream, err := g.streams().Consume(ctx)
 	if err == nil {
@@ -47,6 +48,7 @@ func (g *group) openConsumers() (*consumerStream, error) {
 		cancel()
 		return nil, rpc.Error(err)
 	}
+
 	s := &consumerStream{
 		cancel: cancel, wake: make(chan struct{}, 1),
 		consumers: make(map[uint64]*remoteConsumer), calls: make(map[uint64]func(*datagrouppb.ConsumerReply)),
@@ -77,12 +79,14 @@ func (s *consumerStream) send(stream datagrouppb.Streams_ConsumeClient, c *Clien
 			s.out = nil
 		}
 		s.mu.Unlock()
+
 		if n > 0 {
 			if stream.Send(&datagrouppb.ConsumerRequests{Process: c.process.Load(), Requests: requests}) != nil {
 				return // receive gets the cause
 			}
 			continue
 		}
+
 		select {
 		case <-s.wake:
 		case <-s.link.ctx.Done():
@@ -129,15 +133,18 @@ func (s *consumerStream) call(ctx context.Context, req *datagrouppb.ConsumerRequ
 		done <- err
 	})
 	s.mu.Unlock()
+
 	// Only the end of the stream guarantees that no delivery follows an unanswered call.
 	defer time.AfterFunc(rpc.Timeout+openTimeout, s.cancel).Stop()
+
 	select {
 	case err := <-done:
 		return err
 	case <-ctx.Done():
-		return kernel.Errorf(kernel.CodeUnknown, "", "", "the outcome is unknown: %v", ctx.Err())
+		return kernel.NewError(kernel.CodeUnknown, "the outcome is unknown: %v", ctx.Err())
 	case <-s.link.ctx.Done():
 	}
+
 	select {
 	case err := <-done:
 		return err
@@ -179,9 +186,10 @@ func (s *consumerStream) receive(stream datagrouppb.Streams_ConsumeClient) error
 
 func (s *consumerStream) handle(e *datagrouppb.ConsumerEvent) error {
 	s.mu.Lock()
-	m, onReply := s.consumers[e.Consumer], s.calls[e.GetReply().GetCallId()]
+	c, onReply := s.consumers[e.Consumer], s.calls[e.GetReply().GetCallId()]
 	delete(s.calls, e.GetReply().GetCallId())
 	s.mu.Unlock()
+
 	if onReply != nil {
 		onReply(e.GetReply())
 	} else if e, ok := e.Event.(*datagrouppb.ConsumerEvent_Paused); ok {
@@ -192,20 +200,22 @@ func (s *consumerStream) handle(e *datagrouppb.ConsumerEvent) error {
 			s.mu.Unlock()
 		}
 	}
-	if m == nil {
+
+	if c == nil {
 		return nil
 	}
+
 	switch e := e.Event.(type) {
 	case *datagrouppb.ConsumerEvent_Deliveries:
 		batch, err := s.decoded.decode(e.Deliveries)
 		if err != nil {
 			return err
 		}
-		m.deliver(batch)
+		c.deliver(batch)
 	case *datagrouppb.ConsumerEvent_Ended:
-		m.end(e.Ended.Err())
+		c.end(e.Ended.Err())
 	case *datagrouppb.ConsumerEvent_Active:
-		if to, ok := m.to.(kernel.RoleReceiver); ok {
+		if to, ok := c.to.(kernel.RoleReceiver); ok {
 			to.SetActive(e.Active)
 		}
 	case *datagrouppb.ConsumerEvent_Qos2:
@@ -213,14 +223,14 @@ func (s *consumerStream) handle(e *datagrouppb.ConsumerEvent) error {
 		for i, id := range e.Qos2.PacketIds {
 			ids[i] = uint16(id)
 		}
-		reportQoS2(m.to, e.Qos2.Kind, ids, e.Qos2.Error.Err())
+		reportQoS2(c.to, e.Qos2.Kind, ids, e.Qos2.Error.Err())
 	case *datagrouppb.ConsumerEvent_PrefetchWanted:
 		s.mu.Lock()
-		m.wanted = int(e.PrefetchWanted)
+		c.wanted = int(e.PrefetchWanted)
 		s.mu.Unlock()
-		m.borrow()
+		c.borrow()
 	case *datagrouppb.ConsumerEvent_PrefetchUnused:
-		m.repay(int(e.PrefetchUnused))
+		c.repay(int(e.PrefetchUnused))
 	}
 	return nil
 }
@@ -234,41 +244,41 @@ func (s *consumerStream) end() {
 	s.calls = nil
 	s.out = nil
 	s.mu.Unlock()
-	for _, m := range consumers {
-		m.close()
-		m.repay(allUnits)
+	for _, c := range consumers {
+		c.close()
+		c.repay(allUnits)
 	}
 }
 
 // join implements Group.Join at the stream's leader.
 func (s *consumerStream) join(ctx context.Context, req *JoinRequest, to kernel.Receiver) (Consumer, error) {
-	m := &remoteConsumer{stream: s, to: to, auto: req.Options.AutoSettle, pool: req.Options.SharedPrefetch}
-	m.qos2Methods.caller = m
+	c := &remoteConsumer{stream: s, to: to, auto: req.Options.AutoSettle, pool: req.Options.SharedPrefetch}
+	c.qos2Methods.caller = c
 	s.mu.Lock()
 	if s.ended {
 		s.mu.Unlock()
 		return nil, errStreamEnded
 	}
 	s.lastID++
-	m.id, s.consumers[s.lastID] = s.lastID, m
+	c.id, s.consumers[s.lastID] = s.lastID, c
 	s.mu.Unlock()
 
 	var lost []kernel.RecordID
-	call := &datagrouppb.ConsumerRequest{Consumer: m.id, Call: &datagrouppb.ConsumerRequest_Join{Join: encodeJoin(req)}}
+	call := &datagrouppb.ConsumerRequest{Consumer: c.id, Call: &datagrouppb.ConsumerRequest_Join{Join: encodeJoin(req)}}
 	err := s.call(ctx, call, func(reply *datagrouppb.ConsumerReply) error {
-		m.replayStart, lost = reply.ReplayStart, decodeIDs(reply.Lost)
+		c.replayStart, lost = reply.ReplayStart, decodeIDs(reply.Lost)
 		return nil
 	})
 	if err != nil {
-		m.close()
+		c.close()
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		delete(s.consumers, m.id)
-		s.start(action(m.id, datagrouppb.ConsumerAction_CONSUMER_ACTION_FORGET), nil)
+		delete(s.consumers, c.id)
+		s.start(action(c.id, datagrouppb.ConsumerAction_CONSUMER_ACTION_FORGET), nil)
 		return nil, err
 	}
 	if to, ok := to.(kernel.Holder); ok && len(lost) > 0 {
 		to.Lost(lost)
 	}
-	return m, nil
+	return c, nil
 }

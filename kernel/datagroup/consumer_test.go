@@ -63,7 +63,7 @@ func TestAcksOfLostRecords(t *testing.T) {
 		c.expect(0, 1, 2)
 
 		c.Settle(kernel.Accept, 0, 0, 0)
-		if err := c.Commit(t.Context(), []kernel.Ack{{First: 1, Last: 1}}); !kernel.Unserved(err) {
+		if err := c.Commit(t.Context(), []kernel.Ack{{First: 1, Last: 1}}); !kernel.UnavailableOrUnknown(err) {
 			t.Errorf("Commit of a lost record = %v, want CodeUnavailable", err)
 		}
 		if err := c.Commit(t.Context(), []kernel.Ack{{First: 2, Last: 2}}); err != nil {
@@ -145,10 +145,10 @@ func TestCommitContinuesAtTheNextLeader(t *testing.T) {
 	result := make(chan error, 1)
 	go func() { result <- c.Commit(t.Context(), []kernel.Ack{{}}) }()
 	eventually(t, "the commit has begun", func() bool {
-		m := c.Consumer.(*consumer)
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		return len(m.ledger.unconfirmed) > 0
+		cons := c.Consumer.(*consumer)
+		cons.mu.Lock()
+		defer cons.mu.Unlock()
+		return len(cons.ledger.unconfirmed) > 0
 	})
 	q.fail(c)
 	q.moveTo(2)

@@ -36,6 +36,7 @@ func encodeAppend(msg *datagrouppb.Append, a *Append) (size int) {
 		}
 		size += len(msg.Record)
 	}
+
 	if len(msg.Names) < len(names) {
 		msg.Names = append([]byte(nil), names...)
 	}
@@ -43,6 +44,7 @@ func encodeAppend(msg *datagrouppb.Append, a *Append) (size int) {
 		msg.Forward = append(msg.Forward, a.Forward[i][:])
 		size += len(a.Forward[i])
 	}
+
 	if t := &a.Transaction; t.Number != 0 {
 		msg.TransactionNumber = t.Number
 		msg.TransactionalId = []byte(t.ID)
@@ -54,6 +56,7 @@ func encodeAppend(msg *datagrouppb.Append, a *Append) (size int) {
 		}
 		size += len(k.Session)
 	}
+
 	for _, kv := range a.Puts {
 		msg.Puts = append(msg.Puts, &datagrouppb.AppendPut{Key: bytes.Clone(kv.Key), Value: bytes.Clone(kv.Value)})
 		size += entryOverhead/2 + len(kv.Key) + len(kv.Value)
@@ -78,11 +81,12 @@ func (d *decodedAppend) decode(msg *datagrouppb.Append, targets *Targets) (*Appe
 	*a = Append{Targets: targets, Batch: msg.Batch, More: msg.More}
 	if msg.Record != nil {
 		if err := d.iter.Reset(msg.Record, nil); err != nil || !d.iter.Next() {
-			return nil, kernel.Errorf(kernel.CodeCorrupt, "", "", "failed to decode a forwarded record: %v", d.iter.Err())
+			return nil, kernel.NewError(kernel.CodeCorrupt, "failed to decode a forwarded record: %v", d.iter.Err())
 		}
 		d.record = d.iter.View().Record()
 		a.Record = &d.record
 	}
+
 	if len(msg.Names) > 0 {
 		if !bytes.Equal(msg.Names, d.encodedNames) {
 			names, err := DecodeNames(msg.Names)
@@ -94,6 +98,7 @@ func (d *decodedAppend) decode(msg *datagrouppb.Append, targets *Targets) (*Appe
 		}
 		a.Names = d.names
 	}
+
 	for _, id := range msg.Forward {
 		a.Forward = append(a.Forward, kernelpb.TopicID(id))
 	}
@@ -104,6 +109,7 @@ func (d *decodedAppend) decode(msg *datagrouppb.Append, targets *Targets) (*Appe
 		a.Key = kernel.IdempotencyKey{Session: string(k.Session), PacketID: uint16(k.PacketId), Part: uint8(k.Part), Epoch: k.Epoch, Atomic: k.Atomic, Retried: k.Retried}
 		copy(a.Key.ID[:], k.Id)
 	}
+
 	for _, kv := range msg.Puts {
 		a.Puts = append(a.Puts, kernel.KV{Key: kv.Key, Value: kv.Value})
 	}
@@ -136,6 +142,7 @@ func encodeJoin(req *JoinRequest) *datagrouppb.ConsumerJoin {
 		WasActive: o.WasActive, Session: []byte(o.Session), Tag: []byte(o.Tag), OneCopy: o.OneCopy,
 		Channel: int64(o.Channel), Prefetch: int64(o.Prefetch), Rejoin: uint32(req.Rejoin), Since: o.Since, Partitions: req.Partitions,
 	}
+
 	if r := o.Replay; r != nil {
 		msg.Replay = &datagrouppb.ConsumerReplay{From: kernelpb.NewPosition(r.From), Resume: r.Resume, Unfiltered: r.Unfiltered}
 		for _, value := range r.Filter {
@@ -157,6 +164,7 @@ func decodeJoin(msg *datagrouppb.ConsumerJoin) *JoinRequest {
 			Tag: string(msg.Tag), Channel: int(msg.Channel), Prefetch: int(msg.Prefetch), Since: msg.Since,
 		},
 	}
+
 	if r := msg.Replay; r != nil {
 		replay := &kernel.Replay{From: r.From.Kernel(), Resume: r.Resume, Unfiltered: r.Unfiltered}
 		for _, value := range r.Filter {
@@ -188,6 +196,7 @@ func encodeDeliveries(batch []kernel.Delivery) *datagrouppb.Deliveries {
 	for i := range batch {
 		size += batch[i].Record.WireSize()
 	}
+
 	ints := make([]int32, 3*n)
 	msg := &datagrouppb.Deliveries{
 		Records: make([]byte, 0, size), Partitions: ints[:n], Acquired: ints[n : 2*n], Failed: ints[2*n:], Redelivered: make([]bool, n),
@@ -212,8 +221,9 @@ type decodedDeliveries struct {
 func (d *decodedDeliveries) decode(msg *datagrouppb.Deliveries) (_ []kernel.Delivery, err error) {
 	n := len(msg.GetPartitions())
 	if len(msg.GetAcquired()) != n || len(msg.GetFailed()) != n || len(msg.GetRedelivered()) != n {
-		return nil, kernel.Errorf(kernel.CodeInternal, "", "", "malformed deliveries")
+		return nil, kernel.NewError(kernel.CodeInternal, "malformed deliveries")
 	}
+
 	clear(d.views)
 	d.views, d.batch = slices.Grow(d.views[:0], n)[:n], d.batch[:0]
 	rest := msg.GetRecords()

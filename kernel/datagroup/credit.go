@@ -76,6 +76,7 @@ func (t *topicConsumer) divide() {
 	if t.credit <= 0 || t.paused || t.stopped {
 		return
 	}
+
 	free, busy := t.credit, 0
 	for _, m := range t.members {
 		switch {
@@ -89,6 +90,7 @@ func (t *topicConsumer) divide() {
 	if busy == 0 {
 		return
 	}
+
 	part, first := (t.credit+busy-1)/busy, t.turn
 	for i := first; i < first+len(t.members) && free > 0; i++ {
 		m := t.members[i%len(t.members)]
@@ -117,6 +119,7 @@ func (t *topicConsumer) startTicking() {
 func (t *topicConsumer) tick() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	t.ticking = false
 	for _, m := range t.members {
 		if !m.busy() || m.credit <= 0 {
@@ -156,17 +159,21 @@ func (m *member) Admit(records, bytes int) bool {
 	if t.pulls.Load() > 0 {
 		return !controls || to.Admit(records, bytes)
 	}
+
 	t.delivering.Lock()
 	t.mu.Lock()
 	fits := t.room(m, records) == records
 	t.mu.Unlock()
+
 	m.admitted = fits && (!controls || to.Admit(records, bytes))
 	if m.admitted {
 		return true
 	}
 	defer t.delivering.Unlock()
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if len(t.members) > 1 {
 		m.suspend()
 		t.divide()
@@ -181,11 +188,13 @@ func (m *member) Deliver(batch []kernel.Delivery) {
 		t.delivering.Lock()
 	}
 	defer t.delivering.Unlock()
+
 	t.mu.Lock()
 	n := len(batch)
 	if !m.admitted {
 		n = t.room(m, n)
 	}
+
 	m.admitted = false
 	t.noteAdded(m, batch)
 	t.credit -= n
@@ -198,6 +207,7 @@ func (m *member) Deliver(batch []kernel.Delivery) {
 	if n < len(batch) {
 		m.giveBack(batch[n:])
 	}
+
 	t.divide()
 	t.mu.Unlock()
 	if n > 0 {
@@ -225,6 +235,7 @@ func (m *member) suspend() {
 	if m.returning {
 		return
 	}
+
 	m.returning = true
 	m.patience = min(max(2*m.patience, 2), maxCreditTicks)
 	go func() {

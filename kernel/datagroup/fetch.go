@@ -157,6 +157,7 @@ func (l *logReader) open(ctx context.Context, sourceOf func(kernel.Location) Log
 			l.logs[i], part.Epoch, part.Err = source.OpenLog(ctx, Partition{part.Topic, part.Index}, l.r.Revision)
 			continue
 		}
+
 		if l.remote == nil {
 			l.remote = make(map[kernel.Location][]*LogPart)
 		}
@@ -177,6 +178,7 @@ func (l *logReader) await(ctx context.Context) bool {
 			defer log.Watch(l.r.Parts[i].Offset, ready)()
 		}
 	}
+
 	for loc, parts := range l.remote {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
@@ -189,6 +191,7 @@ func (l *logReader) await(ctx context.Context) bool {
 			}
 		}()
 	}
+
 	select {
 	case <-ready:
 	case <-ctx.Done():
@@ -211,6 +214,7 @@ func (l *logReader) read(ctx context.Context) (enough bool) {
 			enough = true
 		}
 	}
+
 	for loc, parts := range l.remote {
 		enough = l.readRemote(ctx, loc, parts) || enough
 	}
@@ -238,10 +242,12 @@ func (l *logReader) readPart(part *LogPart, p Log) (more bool) {
 	if l.r.limit(part) <= part.Offset && part.Start <= part.Offset && part.Offset <= part.End {
 		return false
 	}
+
 	room := min(part.MaxBytes-part.Bytes, l.r.MaxBytes-l.total)
 	if room <= 0 && l.strict {
 		return true
 	}
+
 	at := len(l.r.Data)
 	data, err := l.r.readLog(p, part.Offset, max(room, 1))
 	for err != nil && kernel.CodeOf(err) == kernel.CodeCorrupt {
@@ -255,29 +261,35 @@ func (l *logReader) readPart(part *LogPart, p Log) (more bool) {
 	if log.AsPending(err) != nil {
 		return false // like a partition without new records; Watch waits for the object store
 	}
+
 	if err != nil {
 		part.fail(err)
 		return false
 	}
+
 	if l.r.Committed {
 		data = data[:at+stableSize(data[at:], stable)]
 		if len(data) == at { // compaction has removed the stable records
 			part.Offset = max(part.Offset, stable)
 		}
 	}
+
 	if l.strict && len(data)-at > room { // only the first batch of a fetch may exceed the limits (KIP-74)
 		l.r.Data = data[:at]
 		return true
 	}
+
 	l.r.Data = data
 	if len(data) == at {
 		return false
 	}
+
 	next, records, ok := stampRun(data[at:], part.Epoch)
 	if !ok || next <= part.Offset {
 		part.fail(kernel.Errorf(kernel.CodeCorrupt, "topic", part.Topic.String(), "partition %d: malformed record batches after offset %d", part.Index, part.Offset))
 		return false
 	}
+
 	if l.r.Committed && isAborted != nil {
 		part.aborted = appendAborted(part.aborted, data[at:], isAborted)
 	}
@@ -345,20 +357,23 @@ func (l *logReader) readRemote(ctx context.Context, loc kernel.Location, parts [
 	parts = slices.DeleteFunc(slices.Clone(parts), func(p *LogPart) bool { return p.Err != nil })
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
+
 	res, err := l.client.Ops(loc).Read(ctx, l.request(parts))
-	if kernel.Unserved(err) { // a read has no effect, so its outcome does not matter
-		err = kernel.Errorf(kernel.CodeUnavailable, "", "", "failed to read from %v: %v", loc, err)
+	if kernel.UnavailableOrUnknown(err) { // a read has no effect, so its outcome does not matter
+		err = kernel.NewError(kernel.CodeUnavailable, "failed to read from %v: %v", loc, err)
 	}
 	for i, part := range parts {
 		if err != nil {
 			part.fail(err)
 			continue
 		}
+
 		got := res.Parts[i]
 		if got.Error != nil {
 			part.fail(got.Error.Err())
 			continue
 		}
+
 		part.Epoch = res.Epoch
 		part.Offset = got.Next
 		part.Start = got.Start
@@ -371,7 +386,7 @@ func (l *logReader) readRemote(ctx context.Context, loc kernel.Location, parts [
 			part.Bytes, part.Records = part.Bytes+n, part.Records+int(got.Records)
 			l.total, l.strict = l.total+n, true
 		}
-		more = more || l.strict && part.Offset < l.r.limit(part)
+		more = more || (l.strict && part.Offset < l.r.limit(part))
 	}
 	return more
 }
@@ -419,6 +434,7 @@ func ReadReplicas(ctx context.Context, r *LogRead, sourceOf func(kernel.Location
 	r.Parts = slices.Clone(r.Parts)
 	l := &logReader{r: r}
 	l.open(ctx, sourceOf)
+
 	behind := len(r.Parts) > 0
 	for i, log := range l.logs {
 		behind = behind && log != nil
@@ -434,6 +450,7 @@ func ReadReplicas(ctx context.Context, r *LogRead, sourceOf func(kernel.Location
 		l.read(ctx)
 		behind = l.total > 0 && !slices.ContainsFunc(r.Parts, func(p LogPart) bool { return p.Err != nil || p.Offset >= r.limit(&p) })
 	}
+
 	if behind {
 		r.Parts = append(before.Parts[:0], r.Parts...)
 	} else {

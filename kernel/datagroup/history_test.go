@@ -16,7 +16,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
-// eachSeed runs TRIVIUM_HISTORIES histories from TRIVIUM_SEED on. A seed decides the faults and
+// eachSeed runs TEST_HISTORIES histories from TEST_SEED on. A seed decides the faults and
 // their order; the scheduler adds the timing.
 func eachSeed(t *testing.T, run func(*testing.T, *rand.Rand)) { seeds.Each(t, 6, run) }
 
@@ -44,7 +44,7 @@ type logTerm struct {
 }
 
 // errModelRefusal is the outcome of the appends for which refusedByModel is true.
-var errModelRefusal = kernel.Errorf(kernel.CodeLimit, "", "", "refused")
+var errModelRefusal = kernel.NewError(kernel.CodeLimit, "refused")
 
 func refusedByModel(id uint64) bool { return id%37 == 5 }
 
@@ -87,7 +87,7 @@ func (o *modelOutcomes) Completed(token uint64, res kernel.Result) {
 	o.Completion.Completed(token, res)
 }
 
-var errModelUnknown = kernel.Errorf(kernel.CodeUnknown, "", "", "lost the leadership")
+var errModelUnknown = kernel.NewError(kernel.CodeUnknown, "lost the leadership")
 
 // resolve passes the appends in flight to the store, except those for which fate returns an error at
 // their fraction of the list. If the leader fails, it does not learn which ones are stored.
@@ -374,9 +374,9 @@ func consumerHistory(t *testing.T, rng *rand.Rand) {
 
 func TestMutants(t *testing.T) {
 	slow.Skip(t)
-	histories := []string{"TRIVIUM_HISTORIES=100"}
+	histories := []string{"TEST_HISTORIES=100"}
 	mutants.Check(t, mutants.Run{Test: "TestAppendHistories", Env: histories, Finding: "violation: .*"},
 		"confirm-on-broken-link", "resend-unknown", "resend-out-of-order", "sender-confirms-refusals")
-	mutants.Check(t, mutants.Run{Test: "(TestConsumerHistories|TestReclaimHistories)", Env: []string{"TRIVIUM_HISTORIES=3"}, Finding: "violation: .*"},
+	mutants.Check(t, mutants.Run{Test: "(TestConsumerHistories|TestReclaimHistories)", Env: []string{"TEST_HISTORIES=3"}, Finding: "violation: .*"},
 		"credit-twice", "lost-acks", "acks-not-resent", "acks-confirmed-early", "rejoins-not-awaited", "stopped-consumer-claims-nothing")
 }

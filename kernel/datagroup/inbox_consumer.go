@@ -10,33 +10,37 @@ import (
 )
 
 // currentGroup returns the group at whose leaders the consumer joins.
-func (m *consumer) currentGroup() *group {
-	if g := m.moved.Load(); g != nil {
+func (c *consumer) currentGroup() *group {
+	if g := c.moved.Load(); g != nil {
 		return g
 	}
-	return m.group
+	return c.group
 }
 
 // followSlot makes the consumer of an inbox join where the view has the slot of its session. The new
 // group of a split has the same offsets under another topic ID, so the ledger stays valid.
-func (m *consumer) followSlot() {
-	c := m.group.client
-	if !m.inbox || c.cfg.View == nil {
+func (c *consumer) followSlot() {
+	client := c.group.client
+	if !c.inbox || client.cfg.View == nil {
 		return
 	}
-	m.op.Lock()
-	defer m.op.Unlock()
-	topic := inboxOf(c.cfg.View.State(), m.req.Topic, m.req.Options.Session)
-	if topic == nil || topic.ID == m.req.Topic && topic.Location == m.currentGroup().loc {
+
+	c.op.Lock()
+	defer c.op.Unlock()
+
+	topic := inboxOf(client.cfg.View.State(), c.req.Topic, c.req.Options.Session)
+	if topic == nil || (topic.ID == c.req.Topic && topic.Location == c.currentGroup().loc) {
 		return
 	}
-	m.req.Topic = topic.ID
-	to := c.group(topic.Location)
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	to.consumers.move(nil, m.last) // first; see awaitInboxConsumers
-	m.currentGroup().consumers.move(m.last, nil)
-	m.moved.Store(to)
+
+	c.req.Topic = topic.ID
+	to := client.group(topic.Location)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	to.consumers.move(nil, c.lastLink) // first; see awaitInboxConsumers
+	c.currentGroup().consumers.move(c.lastLink, nil)
+	c.moved.Store(to)
 }
 
 // inboxOf returns the inbox topic that has a session which once was in the inbox topic id, or nil.
@@ -64,7 +68,7 @@ func (g *group) awaitInboxConsumers(ctx context.Context) bool {
 	for retry := (backoff{}); !ok && ctx.Err() == nil; d, ok = c.cfg.View.State().DataGroup(g.loc.Group) {
 		retry.wait(ctx, nil, nil)
 	}
-	if !ok || d.Source != 0 && !c.group(kernel.Location{Group: d.Source}).consumers.await(ctx, (*link).ended) {
+	if !ok || (d.Source != 0 && !c.group(kernel.Location{Group: d.Source}).consumers.await(ctx, (*link).ended)) {
 		return false
 	}
 	g.inboxesFollowed.Store(true)

@@ -130,10 +130,12 @@ func (c *confirmer) run() {
 	if c.link.ctx.Err() != nil { // the consumers send their acks to the next leader
 		return
 	}
+
 	c.mu.Lock()
 	round := c.waiting
 	c.waiting = nil
 	c.mu.Unlock()
+
 	for _, a := range round {
 		a.beginConfirm()
 	}
@@ -141,8 +143,10 @@ func (c *confirmer) run() {
 	for _, a := range round {
 		a.endConfirm(committed)
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.scheduled = len(c.waiting) > 0
 	if c.scheduled {
 		time.AfterFunc(c.wait, c.run)
@@ -150,30 +154,30 @@ func (c *confirmer) run() {
 }
 
 // requestConfirm has the consumer's unconfirmed acks confirmed. The caller holds mu.
-func (m *consumer) requestConfirm() {
-	if a := m.at; a != nil && !a.confirming && len(m.ledger.unconfirmed) > 0 {
+func (c *consumer) requestConfirm() {
+	if a := c.attachment; a != nil && !a.confirming && len(c.ledger.unconfirmed) > 0 {
 		a.confirming = true
 		a.link.confirmer.add(a)
 	}
 }
 
 func (a *attachment) beginConfirm() {
-	m := a.consumer
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.at == a {
-		m.ledger.confirming = len(m.ledger.unconfirmed)
+	c := a.consumer
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.attachment == a {
+		c.ledger.confirming = len(c.ledger.unconfirmed)
 	}
 }
 
 func (a *attachment) endConfirm(committed bool) {
-	m := a.consumer
-	m.mu.Lock()
+	c := a.consumer
+	c.mu.Lock()
 	a.confirming = false
-	if m.at == a && committed && !a.broken { // the leader ignores the acks of a consumer that it has ended
-		m.ledger.confirmed()
+	if c.attachment == a && committed && !a.broken { // the leader ignores the acks of a consumer that it has ended
+		c.ledger.confirmed()
 	}
-	m.requestConfirm()
-	m.mu.Unlock()
+	c.requestConfirm()
+	c.mu.Unlock()
 	a.retire()
 }

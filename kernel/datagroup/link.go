@@ -70,7 +70,7 @@ func (l *link) setPaused(paused bool) {
 	for _, a := range l.attachments() {
 		a.consumer.mu.Lock()
 		a.consumer.flush()
-		a.consumer.attached.Broadcast()
+		a.consumer.changed.Broadcast()
 		a.consumer.mu.Unlock()
 	}
 }
@@ -79,6 +79,7 @@ func (l *link) setPaused(paused bool) {
 func (g *group) awaitLink(ctx context.Context) (*link, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	for {
 		switch l := g.link(); {
 		case l != nil:
@@ -93,13 +94,16 @@ func (g *group) awaitLink(ctx context.Context) (*link, error) {
 			g.dialing = true
 			go g.dial()
 		}
+
 		changed := g.changed.Wait()
 		g.waiters++
 		g.mu.Unlock()
+
 		select {
 		case <-changed:
 		case <-ctx.Done():
 		}
+
 		g.mu.Lock()
 		g.waiters--
 	}
@@ -132,6 +136,7 @@ func (g *group) dial() {
 			g.mu.Unlock()
 			return
 		}
+
 		changed := g.changed.Wait()
 		g.mu.Unlock()
 		retry.wait(g.client.ctx, located, changed)

@@ -24,7 +24,7 @@ func DecodeNames(b []byte) (names []kernel.InboxName, err error) {
 	for len(b) > 0 {
 		head, n := binary.Uvarint(b)
 		if n <= 0 || head>>1 > uint64(len(b)-n) {
-			return nil, kernel.Errorf(kernel.CodeCorrupt, "", "", "failed to decode the topic names of a forwarded message")
+			return nil, kernel.NewError(kernel.CodeCorrupt, "failed to decode the topic names of a forwarded message")
 		}
 		end := n + int(head>>1)
 		names = append(names, kernel.InboxName{Name: string(b[n:end]), Plain: head&1 != 0})

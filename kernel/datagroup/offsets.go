@@ -48,8 +48,10 @@ func (c *Client) Offsets(ctx context.Context, revision uint64, queries []LogQuer
 	if c.cfg.View == nil || !slices.ContainsFunc(answers, moved) {
 		return answers
 	}
+
 	waiting, cancel := context.WithTimeout(ctx, readTimeout) // for the view to show the move
 	defer cancel()
+
 	queries = slices.Clone(queries)
 	for retry := (backoff{}); slices.ContainsFunc(answers, moved) && waiting.Err() == nil; {
 		retry.wait(waiting, nil, nil)
@@ -67,6 +69,7 @@ func (c *Client) offsetsOnce(ctx context.Context, revision uint64, queries []Log
 	for i, q := range queries {
 		byLocation[q.Location] = append(byLocation[q.Location], i)
 	}
+
 	answers := make([]LogAnswer, len(queries))
 	for loc, indexes := range byLocation {
 		req := &datagrouppb.OffsetsRequest{Revision: revision}
@@ -76,6 +79,7 @@ func (c *Client) offsetsOnce(ctx context.Context, revision uint64, queries []Log
 				Partition: Partition{q.Topic, q.Index}.Proto(), Point: uint32(q.Point), Time: q.Time, Committed: q.Committed,
 			})
 		}
+
 		res, err := c.Ops(loc).Offsets(ctx, req)
 		for n, i := range indexes {
 			answers[i] = (LogAnswer{Offset: -1, Timestamp: -1, Err: err})
@@ -100,6 +104,7 @@ func (c *Client) Browse(ctx context.Context, loc kernel.Location, p Partition, r
 		}
 		return a.Offset
 	}
+
 	end := resolve(LogEnd)
 	switch from.Kind {
 	case kernel.AtEnd:
@@ -114,10 +119,12 @@ func (c *Client) Browse(ctx context.Context, loc kernel.Location, p Partition, r
 			next = end
 		}
 	}
+
 	next = min(max(next, resolve(LogStart)), end)
 	if err != nil {
 		return 0, err
 	}
+
 	scan := Scan{Location: loc, Partition: p, Revision: revision, Next: next, End: end}
 	err = c.Scan(ctx, &scan, fn)
 	return scan.Next, err

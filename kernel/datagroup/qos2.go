@@ -14,7 +14,7 @@ import (
 // QoS 2 calls. The call is repeated if the term ends meanwhile, and otherwise fails.
 const termEndWait = 5 * time.Second
 
-var errQoS2Unknown = kernel.Errorf(kernel.CodeUnknown, "", "", "the outcome is unknown: the leader of the data group has changed")
+var errQoS2Unknown = kernel.NewError(kernel.CodeUnknown, "the outcome is unknown: the leader of the data group has changed")
 
 // qos2Call is a call of one of Consumer's QoS 2 methods.
 type qos2Call struct {
@@ -68,34 +68,35 @@ func (q *qos2State) unfinished() bool {
 	return q != nil && q.bound+len(q.queued)+len(q.pending[0])+len(q.pending[1]) > 0
 }
 
-func (m *consumer) qos2(c qos2Call) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.calls == nil {
-		m.calls = &qos2State{}
+func (cons *consumer) qos2(c qos2Call) {
+	cons.mu.Lock()
+	defer cons.mu.Unlock()
+	if cons.calls == nil {
+		cons.calls = &qos2State{}
 	}
-	switch q := m.calls; c.kind {
+	switch q := cons.calls; c.kind {
 	case datagrouppb.QoS2Call_BIND:
 		q.bound++
 	case datagrouppb.QoS2Call_ACCEPT, datagrouppb.QoS2Call_REJECT:
 		q.bound = max(q.bound-1, 0)
 	}
-	m.calls.queued = append(m.calls.queued, c)
-	m.flush()
+	cons.calls.queued = append(cons.calls.queued, c)
+	cons.flush()
 }
 
 // flushQoS2 passes the queued calls to the leader, or fails them if there is none. The caller holds mu.
-func (m *consumer) flushQoS2() {
-	q, a := m.calls, m.at
+func (cons *consumer) flushQoS2() {
+	q, a := cons.calls, cons.attachment
 	if q == nil {
 		return
 	}
+
 	if a != nil && a.acksOnly {
 		a = nil
 	}
 	for _, c := range q.queued {
 		if c.kind == datagrouppb.QoS2Call_BIND { // the session holds the record from here on
-			m.ledger.held.remove(c.record)
+			cons.ledger.held.remove(c.record)
 		}
 		if c.kind <= datagrouppb.QoS2Call_ACCEPT {
 			if q.pending[c.kind] == nil {
@@ -104,30 +105,34 @@ func (m *consumer) flushQoS2() {
 			q.sent++
 			q.pending[c.kind][c.id.PacketID] = pendingCall{c, q.sent}
 		}
+
 		if a != nil {
 			callQoS2(a.inner, c)
 		}
 	}
+
 	q.queued = q.queued[:0]
 	q.repeats = 0
 	if a == nil {
-		m.failQoS2()
+		cons.failQoS2()
 	}
 }
 
 // repeatQoS2 queues the pending calls for the next leader, which accepts a call that was committed
 // before. If the consumer does not join again, they fail. The caller holds mu.
-func (m *consumer) repeatQoS2() {
-	q := m.calls
-	if q == nil || m.left || m.reason != nil {
-		m.failQoS2()
+func (c *consumer) repeatQoS2() {
+	q := c.calls
+	if q == nil || c.left || c.reason != nil {
+		c.failQoS2()
 		return
 	}
+
 	var pending []pendingCall
 	for _, calls := range q.pending {
 		pending = slices.AppendSeq(pending, maps.Values(calls))
 		clear(calls)
 	}
+
 	slices.SortFunc(pending, func(a, b pendingCall) int { return cmp.Compare(a.number, b.number) })
 	calls := make([]qos2Call, len(pending), len(pending)+len(q.queued))
 	for i, c := range pending {
@@ -153,25 +158,25 @@ func (q *qos2State) repeatedBinds() (records []kernel.RecordID) {
 
 // failQoS2 reports that the pending calls will get no outcome. The caller holds mu, and may be
 // the Receiver.
-func (m *consumer) failQoS2() {
-	if m.calls == nil {
+func (c *consumer) failQoS2() {
+	if c.calls == nil {
 		return
 	}
-	for kind, pending := range m.calls.pending {
+	for kind, pending := range c.calls.pending {
 		var ids []uint16
 		for id := range pending {
 			ids = append(ids, id)
 		}
 		clear(pending)
 		if len(ids) > 0 {
-			go reportQoS2(m.to, datagrouppb.QoS2Call_Kind(kind), ids, errQoS2Unknown)
+			go reportQoS2(c.to, datagrouppb.QoS2Call_Kind(kind), ids, errQoS2Unknown)
 		}
 	}
 }
 
 // dropBinds forgets the queued binds of records that the consumer has lost. The caller holds mu.
-func (m *consumer) dropBinds(lost []kernel.RecordID) {
-	if q := m.calls; q != nil {
+func (c *consumer) dropBinds(lost []kernel.RecordID) {
+	if q := c.calls; q != nil {
 		before := len(q.queued)
 		kept := slices.DeleteFunc(q.queued[q.repeats:], func(c qos2Call) bool {
 			return c.kind == datagrouppb.QoS2Call_BIND && slices.Contains(lost, c.record)
@@ -190,7 +195,7 @@ func (a *attachment) Received(ids []uint16, err error) {
 }
 
 func (a *attachment) outcome(kind datagrouppb.QoS2Call_Kind, ids []uint16, err error) {
-	if err != nil && kernel.Unserved(err) {
+	if err != nil && kernel.UnavailableOrUnknown(err) {
 		ids := slices.Clone(ids)
 		time.AfterFunc(termEndWait, func() { a.report(kind, ids, err) })
 		return
@@ -199,17 +204,17 @@ func (a *attachment) outcome(kind datagrouppb.QoS2Call_Kind, ids []uint16, err e
 }
 
 func (a *attachment) report(kind datagrouppb.QoS2Call_Kind, ids []uint16, err error) {
-	m := a.consumer
-	m.mu.Lock()
-	current := m.at == a && m.calls != nil // otherwise the calls have failed or are repeated
+	c := a.consumer
+	c.mu.Lock()
+	current := c.attachment == a && c.calls != nil // otherwise the calls have failed or are repeated
 	if current {
 		for _, id := range ids {
-			delete(m.calls.pending[kind], id)
+			delete(c.calls.pending[kind], id)
 		}
 	}
-	m.mu.Unlock()
+	c.mu.Unlock()
 	if current {
-		reportQoS2(m.to, kind, ids, err)
+		reportQoS2(c.to, kind, ids, err)
 	}
 }
 

@@ -128,10 +128,10 @@ type worker struct {
 }
 
 func (w *worker) unconfirmed() bool {
-	m := w.Consumer.(*consumer)
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return len(m.ledger.unconfirmed) > 0
+	c := w.Consumer.(*consumer)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.ledger.unconfirmed) > 0
 }
 
 // TestReclaimHistories checks that no record is delivered again that a consumer holds or has

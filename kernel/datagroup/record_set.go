@@ -75,6 +75,7 @@ func (s *recordSet) removeRange(partition int32, first, last int64, fn func(firs
 		} else {
 			s.words[id] = word &^ found
 		}
+
 		for found != 0 {
 			from := bits.TrailingZeros64(found)
 			n := bits.TrailingZeros64(^(found >> from))

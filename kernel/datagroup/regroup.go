@@ -20,8 +20,8 @@ import (
 
 // These are the results of a call to a member that was replaced. They do not leave the package.
 var (
-	errReplaced      = kernel.Errorf(kernel.CodeUnavailable, "", "", "partitions of the queue have moved")
-	errAcksInherited = kernel.Errorf(kernel.CodeUnknown, "", "", "partitions of the queue have moved during a commit")
+	errReplaced      = kernel.NewError(kernel.CodeUnavailable, "partitions of the queue have moved")
+	errAcksInherited = kernel.NewError(kernel.CodeUnknown, "partitions of the queue have moved during a commit")
 )
 
 // regrouping stands in a data group's roster for the consumers that are about to get a member there.
@@ -33,45 +33,45 @@ type topicConsumers struct {
 	byTopic map[kernel.TopicID]map[*topicConsumer]struct{}
 }
 
-func (r *topicConsumers) add(t *topicConsumer) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+func (ts *topicConsumers) add(t *topicConsumer) {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
 	if t.open == 0 {
 		return
 	}
-	if r.byTopic == nil {
-		r.byTopic = make(map[kernel.TopicID]map[*topicConsumer]struct{})
+	if ts.byTopic == nil {
+		ts.byTopic = make(map[kernel.TopicID]map[*topicConsumer]struct{})
 	}
 	id := t.req.Topic
-	if r.byTopic[id] == nil {
-		r.byTopic[id] = make(map[*topicConsumer]struct{})
+	if ts.byTopic[id] == nil {
+		ts.byTopic[id] = make(map[*topicConsumer]struct{})
 	}
-	r.byTopic[id][t] = struct{}{}
+	ts.byTopic[id][t] = struct{}{}
 }
 
 // count changes the number of a consumer's open members, and removes a consumer that has none.
-func (r *topicConsumers) count(t *topicConsumer, n int) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+func (ts *topicConsumers) count(t *topicConsumer, n int) {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
 	t.open += n
 	if id := t.req.Topic; t.open == 0 {
-		delete(r.byTopic[id], t)
-		if len(r.byTopic[id]) == 0 {
-			delete(r.byTopic, id)
+		delete(ts.byTopic[id], t)
+		if len(ts.byTopic[id]) == 0 {
+			delete(ts.byTopic, id)
 		}
 	}
 }
 
-func (r *topicConsumers) topics() []kernel.TopicID {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return slices.Collect(maps.Keys(r.byTopic))
+func (ts *topicConsumers) topics() []kernel.TopicID {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	return slices.Collect(maps.Keys(ts.byTopic))
 }
 
-func (r *topicConsumers) of(topic kernel.TopicID) []*topicConsumer {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return slices.Collect(maps.Keys(r.byTopic[topic]))
+func (ts *topicConsumers) of(topic kernel.TopicID) []*topicConsumer {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	return slices.Collect(maps.Keys(ts.byTopic[topic]))
 }
 
 // followTopics is a watcher of the view. It regroups the consumers of the topics whose placement has changed.
@@ -85,6 +85,7 @@ func (c *Client) followTopics(before, after *catalog.State, changes []catalog.Op
 			ids = append(ids, put.Topic.ID)
 		}
 	}
+
 	for _, id := range ids {
 		old, existed := before.TopicByID(id)
 		topic, exists := after.TopicByID(id)
@@ -124,12 +125,14 @@ func (c *Client) regroupAll(topic *kernel.Topic) {
 	if len(consumers) == 0 {
 		return
 	}
+
 	var groups []*group
 	for _, loc := range topic.Locations() {
 		g := c.group(loc)
 		g.consumers.move(nil, regrouping)
 		groups = append(groups, g)
 	}
+
 	go func() {
 		_ = each(consumers, func(_ int, t *topicConsumer) error {
 			t.regroup()
@@ -145,17 +148,21 @@ func (c *Client) regroupAll(topic *kernel.Topic) {
 func (t *topicConsumer) regroup() {
 	t.op.Lock()
 	defer t.op.Unlock()
+
 	topic, ok := t.client.cfg.View.State().TopicByID(t.req.Topic)
 	if !ok {
 		return
 	}
+
 	t.mu.Lock()
 	unchanged := samePlacement(t.topic, topic)
 	replaced := t.affectedBy(topic)
 	t.mu.Unlock()
+
 	if unchanged {
 		return
 	}
+
 	for _, m := range replaced {
 		m.consumer.op.Lock() // it does not join again
 		defer m.consumer.op.Unlock()
@@ -163,8 +170,10 @@ func (t *topicConsumer) regroup() {
 			a.detachLocked()
 		}
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	for _, m := range t.replaceMembers(replaced, topic) {
 		go m.consumer.reconnect()
 	}
@@ -201,11 +210,13 @@ func (t *topicConsumer) replaceMembers(replaced []*member, topic *kernel.Topic) 
 			m.consumer.reason = t.reason
 			added = append(added, m)
 		}
+
 		m.consumer.mu.Lock()
 		m.consumer.topic = topic
 		m.consumer.mu.Unlock()
 		members = append(members, m)
 	}
+
 	for _, old := range replaced {
 		var heirs []*consumer
 		for p := range topic.Partitions {
@@ -216,6 +227,7 @@ func (t *topicConsumer) replaceMembers(replaced []*member, topic *kernel.Topic) 
 		}
 		old.consumer.handOver(heirs, topic)
 	}
+
 	t.topic = topic
 	t.members = members
 	t.turn = 0
@@ -226,30 +238,32 @@ func (t *topicConsumer) replaceMembers(replaced []*member, topic *kernel.Topic) 
 
 // handOver divides the state of a detached consumer among consumers that have not started, and ends
 // it. The caller holds op.
-func (m *consumer) handOver(heirs []*consumer, topic *kernel.Topic) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
+func (c *consumer) handOver(heirs []*consumer, topic *kernel.Topic) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
 	for _, heir := range heirs {
 		owns := func(partition int32) bool { return topic.LocationOf(partition) == heir.group.loc }
-		heir.req.Options.WasActive = m.req.Options.WasActive
-		heir.since = m.since
-		heir.stopped = m.stopped
-		heir.left = m.left
-		heir.reason = cmp.Or(m.reason, heir.reason)
-		heir.resume = slices.Clone(m.resume)
-		heir.acks = appendAcks(heir.acks, m.acks, owns)
-		heir.ledger.inherit(&m.ledger, owns)
-		heir.inheritCalls(m.calls, owns)
-		if m.last != nil {
-			heir.enroll(m.last)
-			heir.inherited = heir.group != m.group
+		heir.req.Options.WasActive = c.req.Options.WasActive
+		heir.since = c.since
+		heir.stopped = c.stopped
+		heir.left = c.left
+		heir.reason = cmp.Or(c.reason, heir.reason)
+		heir.resume = slices.Clone(c.resume)
+		heir.acks = appendAcks(heir.acks, c.acks, owns)
+		heir.ledger.inherit(&c.ledger, owns)
+		heir.inheritCalls(c.calls, owns)
+		if c.lastLink != nil {
+			heir.enroll(c.lastLink)
+			heir.inherited = heir.group != c.group
 		}
 	}
-	m.acks = nil
-	m.calls = nil
-	m.ledger = ledger{}
-	m.reason = errReplaced
-	m.stop()
+
+	c.acks = nil
+	c.calls = nil
+	c.ledger = ledger{}
+	c.reason = errReplaced
+	c.stop()
 }
 
 func appendAcks(dst, acks []kernel.Ack, owns func(partition int32) bool) []kernel.Ack {
@@ -270,15 +284,17 @@ func (l *ledger) inherit(from *ledger, owns func(partition int32) bool) {
 
 // inheritCalls adds the queued QoS 2 calls for some partitions, and those that name no record. from
 // may be nil.
-func (m *consumer) inheritCalls(from *qos2State, owns func(partition int32) bool) {
+func (c *consumer) inheritCalls(from *qos2State, owns func(partition int32) bool) {
 	if from == nil {
 		return
 	}
-	if m.calls == nil {
-		m.calls = &qos2State{}
+
+	if c.calls == nil {
+		c.calls = &qos2State{}
 	}
-	q := m.calls
+	q := c.calls
 	q.bound += from.bound
+
 	for i, c := range from.queued {
 		switch {
 		case c.kind != datagrouppb.QoS2Call_COMPLETE && !owns(c.record.Partition):
@@ -292,10 +308,10 @@ func (m *consumer) inheritCalls(from *qos2State, owns func(partition int32) bool
 }
 
 // lostInheritedAcks reports whether a leader has refused the claim of a record that was acked.
-func (m *consumer) lostInheritedAcks() bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.ledger.refusals > 0
+func (c *consumer) lostInheritedAcks() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.ledger.refusals > 0
 }
 
 // awaitsMove reports whether a join has failed only because partitions have moved, which the view
@@ -304,7 +320,7 @@ func (m *member) awaitsMove(err error) bool {
 	if errors.Is(err, rpc.ErrMoved) {
 		return true
 	}
-	if m == nil || m.location().Process != 0 || kernel.CodeOf(err) != kernel.CodeNotFound && !errors.Is(err, rpc.ErrGone) {
+	if m == nil || m.location().IsProcess() || (kernel.CodeOf(err) != kernel.CodeNotFound && !errors.Is(err, rpc.ErrGone)) {
 		return false
 	}
 	req := &m.owner.req

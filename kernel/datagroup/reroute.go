@@ -33,7 +33,7 @@ type part struct {
 
 // maybeSplitOff reports whether a split may have created the group at loc.
 func (c *Client) maybeSplitOff(loc kernel.Location) bool {
-	if c.cfg.View == nil || loc.Process != 0 {
+	if c.cfg.View == nil || loc.IsProcess() {
 		return false
 	}
 	g, ok := c.cfg.View.State().DataGroup(loc.Group)
@@ -44,7 +44,7 @@ func (c *Client) maybeSplitOff(loc kernel.Location) bool {
 // they are all in this group or t is nil.
 func (g *group) moved(t *Targets) []part {
 	view := g.client.cfg.View
-	if t == nil || view == nil || g.loc.Process != 0 {
+	if t == nil || view == nil || g.loc.IsProcess() {
 		return nil
 	}
 	state := view.State()
@@ -75,6 +75,7 @@ func locate(state *catalog.State, from kernel.Location, t *Targets) (parts []par
 		}
 		return from // its leader decides
 	}
+
 	if len(t.Partitions) == 1 {
 		if topic, ok := state.TopicByID(t.Partitions[0].Topic); ok && len(topic.Copies) > t.Copies {
 			return appendInboxes(nil, state, topic, t.Copies)
@@ -83,6 +84,7 @@ func locate(state *catalog.State, from kernel.Location, t *Targets) (parts []par
 	if !slices.ContainsFunc(t.Partitions, func(p Partition) bool { return locationOf(p) != from }) {
 		return nil
 	}
+
 	for _, p := range t.Partitions {
 		at := locationOf(p)
 		i := slices.IndexFunc(parts, func(other part) bool { return other.location == at })
@@ -121,6 +123,7 @@ func (g *group) divide(e *entry, parts []part) []routed {
 	if len(parts) == 1 {
 		return []routed{{parts[0].location, e.copyFor(parts[0].targets, e.msg.Puts, e.done, e.token)}}
 	}
+
 	outcome := &dividedAppend{client: g.client, done: e.done, token: e.token, qos2: len(e.msg.Key.GetSession()) > 0, pending: len(parts)}
 	outcome.result = kernel.Result{Offset: -1, Unmatched: true}
 	list := make([]routed, len(parts))
@@ -131,9 +134,11 @@ func (g *group) divide(e *entry, parts []part) []routed {
 		}
 		list[i] = routed{p.location, e.copyFor(p.targets, puts, outcome, uint64(i))}
 	}
+
 	if e.msg.Batch == nil || record.ProducerID(e.msg.Batch) < 0 {
 		return list
 	}
+
 	// Only the first target knows the producer's sequence, so the others get the batch if that one does.
 	batch := bytes.Clone(e.msg.Batch)
 	record.ClearProducer(batch)
@@ -203,6 +208,7 @@ func (g *group) rerouteLocked() {
 			kept = append(kept, e)
 			continue
 		}
+
 		q.bytes -= e.size
 		for _, r := range g.divide(e, parts) {
 			if r.location == g.loc { // at most one part does
@@ -213,10 +219,12 @@ func (g *group) rerouteLocked() {
 			}
 		}
 	}
+
 	clear(q.entries[len(kept):])
 	q.entries = kept
 	q.trim()
 	g.mu.Unlock()
+
 	for loc, list := range leaving {
 		g.client.group(loc).insert(list)
 	}
@@ -242,12 +250,15 @@ func (g *group) collect() bool {
 	if g.collected.Load() {
 		return true
 	}
+
 	c := g.client
 	c.rerouting.Lock()
 	defer c.rerouting.Unlock()
+
 	c.mu.RLock()
 	groups := slices.Collect(maps.Values(c.groups))
 	c.mu.RUnlock()
+
 	for _, other := range groups {
 		if other == g {
 			continue
@@ -293,6 +304,7 @@ func (d *dividedAppend) Completed(index uint64, res kernel.Result) {
 	} else if index == 0 {
 		finished += len(d.afterFirst)
 	}
+
 	res, last := d.add(index, res, finished)
 	switch {
 	case !last:
@@ -307,6 +319,7 @@ func (d *dividedAppend) Completed(index uint64, res kernel.Result) {
 func (d *dividedAppend) add(index uint64, res kernel.Result, finished int) (_ kernel.Result, last bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	d.pending -= finished
 	d.stored = d.stored || res.Err == nil
 	d.result.Unmatched = d.result.Unmatched && res.Unmatched
@@ -316,13 +329,15 @@ func (d *dividedAppend) add(index uint64, res kernel.Result, finished int) (_ ke
 	if res.Err != nil && (d.result.Err == nil || kernel.CodeOf(res.Err) == kernel.CodeUnknown) {
 		d.result.Err = res.Err
 	}
+
 	err := d.result.Err
 	if err == nil {
 		return d.result, d.pending == 0
 	}
+
 	// A refusal would let the client take the message for unstored, and reuse a QoS 2 packet ID.
 	if d.stored && (d.qos2 || !errors.Is(err, kernel.ErrQueueFull)) {
-		err = kernel.Errorf(kernel.CodeUnknown, "", "", "the message was stored in only some of its topics: %v", err)
+		err = kernel.NewError(kernel.CodeUnknown, "the message was stored in only some of its topics: %v", err)
 	}
 	return kernel.Result{Offset: -1, Err: err}, d.pending == 0
 }
@@ -336,7 +351,7 @@ func (d *dividedAppend) Flush() {
 
 // locationOf returns where the view has a partition that was at from.
 func (c *Client) locationOf(p Partition, from kernel.Location) kernel.Location {
-	if c.cfg.View == nil || from.Process != 0 {
+	if c.cfg.View == nil || from.IsProcess() {
 		return from
 	}
 	if t, ok := c.cfg.View.State().TopicByID(p.Topic); ok && p.Index < t.Partitions {

@@ -22,12 +22,14 @@ type roster struct {
 func (r *roster) move(from, to *link) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if to != nil {
 		if r.counts == nil {
 			r.counts = make(map[*link]int)
 		}
 		r.counts[to]++
 	}
+
 	if from != nil {
 		r.counts[from]--
 		if r.counts[from] == 0 {
@@ -48,9 +50,11 @@ func (r *roster) await(ctx context.Context, stale func(*link) bool) bool {
 			}
 		}
 		r.mu.Unlock()
+
 		if emptied == nil {
 			return true
 		}
+
 		select {
 		case <-emptied:
 		case <-ctx.Done():

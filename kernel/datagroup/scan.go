@@ -53,9 +53,11 @@ func (c *Client) Scan(ctx context.Context, s *Scan, fn func(*kernel.View) bool) 
 			r.Wait = scanWait
 			c.Fetch(ctx, r)
 		}
+
 		if r.loading() {
 			return kernel.Errorf(kernel.CodeUnavailable, "topic", p.Topic.String(), "partition %d, offset %d: the records are in the object store and cannot be read now", p.Index, part.Offset)
 		}
+
 		if part.Err != nil {
 			start := c.Offsets(ctx, s.Revision, []LogQuery{{Location: s.Location, Topic: p.Topic, Index: p.Index, Point: LogStart}})[0]
 			if at := c.locationOf(p, s.Location); at != s.Location {
@@ -68,14 +70,16 @@ func (c *Client) Scan(ctx context.Context, s *Scan, fn func(*kernel.View) bool) 
 			s.Next = start.Offset
 			continue
 		}
+
 		if len(r.Data) == 0 { // the remaining records were compacted or are lost
 			s.Next = max(s.Next, part.Offset)
 			break
 		}
-		if more, err := s.visit(part, r.Data, fn); !more || s.Proceed != nil && !s.Proceed() {
+		if more, err := s.visit(part, r.Data, fn); !more || (s.Proceed != nil && !s.Proceed()) {
 			return err
 		}
 	}
+
 	return ctx.Err()
 }
 
@@ -87,6 +91,7 @@ func (s *Scan) visit(part *LogPart, run []byte, fn func(*kernel.View) bool) (mor
 		if batch, run, err = kernel.SplitBatch(run); err != nil {
 			return false, err
 		}
+
 		if !record.IsControl(batch) && !part.isAborted(batch) {
 			_ = records.Reset(batch, nil) // Err reports a failure
 			for records.SkipTo(s.Next); records.Next(); {

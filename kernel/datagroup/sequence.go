@@ -7,7 +7,7 @@ import (
 )
 
 // errSequenceBroken has CodeUnknown, so that the publisher treats it like the failure that caused it.
-var errSequenceBroken = kernel.Errorf(kernel.CodeUnknown, "", "", "the outcome of an earlier publish is unknown")
+var errSequenceBroken = kernel.NewError(kernel.CodeUnknown, "the outcome of an earlier publish is unknown")
 
 // Sequence ties together the appends of a client that reconnects and repeats them in order if one
 // gets no answer from a leader. Once that has happened to a queued append, those that were not sent
@@ -20,7 +20,7 @@ func (s *Sequence) isBroken() bool { return s != nil && s.broken.Load() }
 
 // record notes the outcome of an append. s may be nil.
 func (s *Sequence) record(err error) {
-	if s != nil && err != nil && kernel.Unserved(err) {
+	if s != nil && err != nil && kernel.UnavailableOrUnknown(err) {
 		s.broken.Store(true)
 	}
 }

@@ -64,6 +64,7 @@ func (s *server) pause() {
 func (s *server) drain(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, drainTimeout)
 	defer cancel()
+
 	for ctx.Err() == nil {
 		s.mu.Lock()
 		busy, changed := s.appending > 0, s.changed.Wait()
@@ -71,9 +72,11 @@ func (s *server) drain(ctx context.Context) {
 			busy = busy || !c.paused
 		}
 		s.mu.Unlock()
+
 		if !busy {
 			return
 		}
+
 		select {
 		case <-changed:
 		case <-ctx.Done():

@@ -87,10 +87,12 @@ func (g ShareGroup) Close(ctx context.Context, ifUnused, ifEmpty bool) (*datagro
 			return res, nil
 		}
 	}
+
 	res, err := g.client.Ops(locations[0]).Close(ctx, &datagrouppb.CloseRequest{Group: g.At(locations[0]), IfUnused: ifUnused, IfEmpty: ifEmpty})
 	if err != nil || res.InUse || res.NotEmpty {
 		return res, err
 	}
+
 	others, err := g.CloseOthers(ctx)
 	addCounts(res.Counts, others)
 	return res, err

@@ -64,12 +64,14 @@ func (c *Client) Join(ctx context.Context, req *JoinRequest, to kernel.Receiver)
 	if !ok {
 		return nil, kernel.Errorf(kernel.CodeNotFound, "group", req.Group, "the share group does not exist")
 	}
+
 	t := &topicConsumer{client: c, to: to, req: *req, topic: topic}
 	t.qos2Methods.caller = t
 	t.exact = !req.Options.AutoSettle
 	for _, loc := range topic.Locations() {
 		t.members = append(t.members, t.newMember(loc, topic))
 	}
+
 	// The first data group deletes an auto-delete queue whose last consumer leaves, so it is joined last.
 	join := func(_ int, m *member) error { return m.consumer.join(ctx) }
 	err := each(t.members[1:], join)
@@ -80,6 +82,7 @@ func (c *Client) Join(ctx context.Context, req *JoinRequest, to kernel.Receiver)
 		t.Leave()
 		return nil, err
 	}
+
 	c.consumers.add(t)
 	t.regroup()
 	return t, nil
@@ -154,6 +157,7 @@ func (t *topicConsumer) Commit(ctx context.Context, acks []kernel.Ack) error {
 			own[i] = append(own[i], a)
 		}
 		t.mu.Unlock()
+
 		errs := make([]error, len(members))
 		err := each(members, func(i int, m *member) error {
 			errs[i] = m.consumer.Commit(ctx, own[i])
@@ -168,6 +172,7 @@ func (t *topicConsumer) Commit(ctx context.Context, acks []kernel.Ack) error {
 		if err != nil || cmp.Or(errs...) == nil {
 			return err
 		}
+
 		acks = nil
 		for i, err := range errs {
 			if err == errReplaced {
@@ -181,12 +186,14 @@ func (t *topicConsumer) Commit(ctx context.Context, acks []kernel.Ack) error {
 func (t *topicConsumer) Acquire(max int, fn func(batch []kernel.Delivery, ready int64)) error {
 	t.pulls.Add(1)
 	defer t.pulls.Add(-1)
+
 	for {
 		t.mu.Lock()
 		members, topic, reason := t.members, t.topic, t.reason
 		t.turn++
 		first := t.turn % len(members)
 		t.mu.Unlock()
+
 		var err error
 		switch {
 		case len(members) == 1:
@@ -207,6 +214,7 @@ func (t *topicConsumer) Acquire(max int, fn func(batch []kernel.Delivery, ready 
 func (t *topicConsumer) acquireFrom(members []*member, topic *kernel.Topic, max int, fn func([]kernel.Delivery, int64)) error {
 	ctx, cancel := context.WithTimeout(t.client.ctx, countWait)
 	defer cancel()
+
 	counts := make([]*datagrouppb.Counts, len(members))
 	_ = each(members, func(i int, m *member) error { // a member's own Acquire reports what is wrong
 		g := t.client.ShareGroup(topic, t.req.Group, 0, t.req.Revision)
@@ -215,6 +223,7 @@ func (t *topicConsumer) acquireFrom(members []*member, topic *kernel.Topic, max 
 		}
 		return nil
 	})
+
 	var total int64
 	var candidates, unknown []int
 	for i, n := range counts {
@@ -225,6 +234,7 @@ func (t *topicConsumer) acquireFrom(members []*member, topic *kernel.Topic, max 
 			candidates = append(candidates, i)
 		}
 	}
+
 	for _, i := range append(candidates, unknown...) {
 		total -= counts[i].GetReady()
 		empty := false
@@ -263,12 +273,14 @@ func (t *topicConsumer) noteAdded(from *member, batch []kernel.Delivery) {
 func (t *topicConsumer) SetSharedPrefetch(pool *kernel.SharedPrefetch, held func() int) {
 	t.op.Lock()
 	defer t.op.Unlock()
+
 	if t.req.Options.SharedPrefetch != nil {
 		return
 	}
 	t.req.Options.SharedPrefetch = pool
 	t.setPaused(true) // so that held counts all the deliveries that took no unit
 	defer t.setPaused(false)
+
 	for i, m := range t.current() {
 		m.consumer.SetSharedPrefetch(pool, func() int {
 			t.mu.Lock()
@@ -317,6 +329,7 @@ func (t *topicConsumer) Reacquire(records []kernel.RecordID) []bool {
 		indexes[at] = append(indexes[at], i)
 	}
 	t.mu.Unlock()
+
 	held := make([]bool, len(records))
 	_ = each(members, func(at int, m *member) error {
 		own := make([]kernel.RecordID, len(indexes[at]))
@@ -344,6 +357,7 @@ func (t *topicConsumer) Read(r kernel.RecordID, fn func(*kernel.View)) (bool, er
 func (t *topicConsumer) qos2(c qos2Call) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	id := c.id.PacketID
 	to := t.bound[id]
 	switch c.kind {
@@ -363,6 +377,7 @@ func (t *topicConsumer) qos2(c qos2Call) {
 	default:
 		delete(t.bound, id)
 	}
+
 	for _, m := range t.members {
 		if to == nil || m == to {
 			m.consumer.qos2(c)
@@ -375,11 +390,13 @@ func (m *member) Ended(reason error) {
 	t := m.owner
 	t.delivering.Lock()
 	defer t.delivering.Unlock()
+
 	t.mu.Lock()
 	first := t.reason == nil
 	t.reason = cmp.Or(t.reason, reason)
 	several := len(t.members) > 1
 	t.mu.Unlock()
+
 	if t.to != nil && reportsEnd(first, reason) {
 		t.to.Ended(reason)
 	}

@@ -18,17 +18,20 @@ func (n *Node) Checksums(ctx context.Context) ([]kernel.ReplicaChecksum, error) 
 	if err != nil {
 		return nil, err
 	}
+
 	out := []kernel.ReplicaChecksum{{Catalog: true, Index: index, Records: sum}}
 	var topics []*kernel.Topic
 	n.Catalog.State().Topics(func(t *kernel.Topic) { topics = append(topics, t) })
 	slices.SortFunc(topics, func(a, b *kernel.Topic) int {
 		return cmp.Or(cmp.Compare(a.Tenant, b.Tenant), cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Name, b.Name))
 	})
+
 	for _, r := range n.Replicas() {
 		state, err := r.Store.StateChecksum(ctx)
 		if err != nil {
 			return nil, err
 		}
+
 		out = append(out, checksumOf(r.ID, &kernel.Topic{}, 0, state))
 		for _, t := range topics {
 			if !t.StoredAt(kernel.Location{Group: r.ID}) {

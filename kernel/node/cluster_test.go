@@ -348,8 +348,8 @@ func TestBackupFetchesOtherGroups(t *testing.T) {
 	if _, err := datadir.ForceNewCluster(vfs.OS(), dir, false, time.Now()); !errors.Is(err, datadir.ErrIncomplete) {
 		t.Fatalf("ForceNewCluster without a replica of every group = %v, want ErrIncomplete", err)
 	}
-	if out, err := datadir.ForceNewCluster(vfs.OS(), dir, true, time.Now()); err != nil || len(out.Lacks) != 1 {
-		t.Fatalf("ForceNewCluster = %+v, %v; want one missing group", out, err)
+	if c, err := datadir.ForceNewCluster(vfs.OS(), dir, true, time.Now()); err != nil || len(c.Lacks) != 1 {
+		t.Fatalf("ForceNewCluster = %+v, %v; want one missing group", c, err)
 	}
 	alone[0] = openNode(t, testConfig(t, "1", dir))
 	put(t, alone, 4, "new")

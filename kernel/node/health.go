@@ -28,6 +28,7 @@ func (n *Node) watchAlarms() {
 	memory.Accounts = n.cfg.Accounts
 	tick := beat.NewTicker(alarm.MemoryInterval)
 	defer tick.Stop()
+
 	for {
 		memory.Check(n.Alarms)
 		if n.Cluster != nil {

@@ -77,6 +77,7 @@ func (c replicaCollector) Collect(ch chan<- prometheus.Metric) {
 	if t := n.cfg.Traffic; t != nil {
 		t.Collect(ch)
 	}
+
 	for reason, count := range n.Discards.All() {
 		ch <- prometheus.MustNewConstMetric(descDiscards, prometheus.CounterValue, float64(count), reason.String())
 	}
@@ -94,11 +95,13 @@ func (c replicaCollector) Collect(ch chan<- prometheus.Metric) {
 			gauge(descExpiry, float64(until.Unix()))
 		}
 	}
+
 	n.collectWAL(ch)
 	n.collectTier(ch, gauge)
 	n.collectCluster(gauge)
 	gauge(descRelayed, float64(n.relayedPeers()))
 	collectRaft(ch, strconv.Itoa(metasvc.CatalogGroup), n.Catalog.Raft())
+
 	for _, r := range n.Replicas() {
 		id, m := strconv.Itoa(int(r.ID)), r.Store.Metrics()
 		collectRaft(ch, id, r.Store.Raft())
@@ -126,6 +129,7 @@ func (n *Node) collectCluster(gauge func(*prometheus.Desc, float64, ...string)) 
 		if m.Name != s.Node {
 			continue
 		}
+
 		for kind, name := range loadNames {
 			gauge(descLoad, m.Led[kind], name)
 		}
@@ -135,11 +139,13 @@ func (n *Node) collectCluster(gauge func(*prometheus.Desc, float64, ...string)) 
 			gauge(descMissing, float64(r.MissingBytes), strconv.Itoa(int(r.Group)))
 		}
 	}
+
 	gauge(descMembers, float64(len(s.Nodes))-missing, "reachable")
 	gauge(descMembers, missing, "missing")
 	gauge(descLeaving, leaving)
 	gauge(descRebalancing, flag(s.Rebalancing.Active))
 	gauge(descPaused, flag(s.Rebalancing.Paused))
+
 	for _, g := range s.Groups {
 		if g.Serves() {
 			gauge(descQuorum, flag(g.Quorum), strconv.Itoa(int(g.Group)))

@@ -171,6 +171,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	if n.now == nil {
 		n.now = kernel.Now
 	}
+
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	err := n.openReplicas(ctx)
 	if err == nil {
@@ -243,10 +244,12 @@ func (n *Node) Close() error {
 		n.mu.Unlock()
 		return nil
 	}
+
 	n.closed = true
 	n.mu.Unlock()
 	n.cancel()
 	n.Notify()
+
 	n.backupMu.Lock() // wait for a running backup and block new ones
 	n.background.Wait()
 	if n.onClose != nil {
@@ -268,17 +271,20 @@ func (n *Node) Close() error {
 // that of backup.Summary.Incomplete.
 func (n *Node) Backup(ctx context.Context, request backup.Request) (backup.Report, error) {
 	if !n.backupMu.TryLock() {
-		return backup.Report{}, kernel.Errorf(kernel.CodeLimit, "", "", "another backup of this node is in progress")
+		return backup.Report{}, kernel.NewError(kernel.CodeLimit, "another backup of this node is in progress")
 	}
 	defer n.backupMu.Unlock()
+
 	if request.Bucket && n.bucket != nil {
 		if err := n.bucket.CheckLocation(); err != nil {
-			return backup.Report{}, kernel.Errorf(kernel.CodePrecondition, "", "", "%v", err)
+			return backup.Report{}, kernel.NewError(kernel.CodePrecondition, "%v", err)
 		}
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(n.ctx, cancel)()
+
 	source := &backup.Source{
 		FS: n.fs, DataDir: n.cfg.DataDir, Version: n.cfg.Version, Identity: n.Identity, Objects: n.cfg.ObjectStore, DeleteDelay: n.cfg.Tier.DeleteDelay,
 		Catalog: n.Catalog, Replica: n.Replica, Fetch: n.fetchBackup, Barrier: n.barrier, Now: n.now, Log: n.log,
@@ -288,12 +294,12 @@ func (n *Node) Backup(ctx context.Context, request backup.Request) (backup.Repor
 
 // FailedError returns the error for requests to a node that has failed with err.
 func FailedError(err error) error {
-	return kernel.Errorf(kernel.CodeInternal, "", "", "the node has failed: %v", err)
+	return kernel.NewError(kernel.CodeInternal, "the node has failed: %v", err)
 }
 
 // StoppingError returns the error for requests to a node that is stopping.
 func StoppingError() error {
-	return kernel.Errorf(kernel.CodeUnavailable, "", "", "the node is stopping")
+	return kernel.NewError(kernel.CodeUnavailable, "the node is stopping")
 }
 
 // Notify wakes everything that waits on Changed.

@@ -48,6 +48,7 @@ func (n *Node) openDir(ctx context.Context, fsys vfs.FS) (err error) {
 	if err := n.resumeRejoin(fsys, dir); err != nil {
 		return err
 	}
+
 	if n.clustered() {
 		err = n.openCluster(ctx, fsys, dir)
 	} else if n.Identity.Cluster == "" { // the first start ended before joining, and clustering is now off
@@ -56,18 +57,21 @@ func (n *Node) openDir(ctx context.Context, fsys vfs.FS) (err error) {
 	if err != nil {
 		return err
 	}
+
 	unit := datadir.LogUnit(fsys, dir)
 	n.logUnit, n.cache = unit, log.NewCache(n.cfg.CacheBytes)
 	n.bucket = n.openBucket()
 	if n.WAL, err = datadir.OpenLog(fsys, dir, n.Identity, wal.Options{FileSize: unit, OnFailure: n.Fail, SlowWrite: 2 * n.Heartbeat() / 5}); err != nil {
 		return err
 	}
+
 	n.walRef.Store(n.WAL)
 	for _, t := range n.WAL.Recovery().Truncations {
 		n.log.Warn().Str("file", t.File).Int64("offset", t.Offset).Int64("bytes", t.Bytes).
 			Str("saved_as", t.SavedAs).AnErr("save_error", t.SaveErr).
 			Msg("truncated the write-ahead log at an incomplete or corrupt frame; confirmed messages may be lost if the cause is disk corruption")
 	}
+
 	if err := n.openKV(fsys, dir, unit); err != nil {
 		return err
 	}
@@ -79,6 +83,7 @@ func (n *Node) openDir(ctx context.Context, fsys vfs.FS) (err error) {
 	if err != nil {
 		return err
 	}
+
 	groups, err := n.openStored()
 	if err != nil {
 		return err
@@ -118,10 +123,12 @@ func (n *Node) closeResources() error {
 	if n.bucket != nil {
 		n.bucket.Close() // a compaction may be waiting for it
 	}
+
 	var closing sync.WaitGroup
 	for _, r := range n.Replicas() {
 		closing.Go(r.Store.Close)
 	}
+
 	closing.Wait()
 	var errs []error
 	r := &n.resources
@@ -134,6 +141,7 @@ func (n *Node) closeResources() error {
 	if r.Cluster != nil {
 		errs = append(errs, r.Cluster.Close())
 	}
+
 	if r.WAL != nil {
 		errs = append(errs, r.WAL.Close())
 	}
@@ -162,6 +170,7 @@ func (n *Node) openKV(fsys vfs.FS, dir string, unit int64) (err error) {
 	if n.kv != nil {
 		return nil
 	}
+
 	n.ownKV = true
 	free, err := fsys.Free(dir)
 	if low := err == nil && free < kv.MinFreeBytes+unit; n.cfg.FS != nil || low {
@@ -171,6 +180,7 @@ func (n *Node) openKV(fsys vfs.FS, dir string, unit int64) (err error) {
 		n.kv, err = kv.OpenMemory()
 		return err
 	}
+
 	space := &freeSpace{measure: func() (int64, error) { return fsys.Free(dir) }}
 	n.kv, err = kv.Open(path.Join(dir, datadir.KVDir), space.bytes)
 	return err
@@ -181,12 +191,13 @@ func (n *Node) openKV(fsys vfs.FS, dir string, unit int64) (err error) {
 func (n *Node) openReplicas(ctx context.Context) error {
 	fsys := n.fs
 	err := n.openDir(ctx, fsys)
-	if err == nil || !n.shouldRejoin(fsys, err) && !n.removedEarlier(err) {
+	if err == nil || (!n.shouldRejoin(fsys, err) && !n.removedEarlier(err)) {
 		return err
 	}
 	if perr := datadir.PlanRejoin(fsys, n.cfg.DataDir, n.Identity, err, n.now()); perr != nil {
 		return errors.Join(err, perr)
 	}
+
 	if cerr := n.closeResources(); cerr != nil {
 		n.log.Warn().Err(cerr).Msg("failed to close the former replicas cleanly; continuing with the rejoin")
 	}
@@ -209,6 +220,7 @@ func (n *Node) resumeRejoin(fsys vfs.FS, dir string) error {
 	if !n.clustered() {
 		return nil
 	}
+
 	r, err := datadir.ReadRejoin(fsys, dir)
 	switch {
 	case err != nil || r == nil:
@@ -226,6 +238,7 @@ func (n *Node) resumeRejoin(fsys vfs.FS, dir string) error {
 		n.log.Warn().Str("corruption", r.Found).Str("was", r.Former.Raft).Str("is", r.Raft).Msg("local data is corrupt; rejoining the cluster as an empty node; " +
 			"local files stay untouched until the node is admitted")
 	}
+
 	n.rejoin = r
 	n.Identity = datadir.Identity{ClusterVersion: n.Identity.ClusterVersion, Node: n.Identity.Node, Raft: r.Raft, Incarnation: r.Incarnation}
 	return nil

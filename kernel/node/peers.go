@@ -100,7 +100,7 @@ func (n *Node) checkClusterListener() error {
 		return nil
 	}
 	members := len(n.Catalog.Raft().Servers())
-	if members > 1 || members == 0 && n.Identity.Joined() {
+	if members > 1 || (members == 0 && n.Identity.Joined()) {
 		return fmt.Errorf("%w: %s belongs to a cluster with other nodes, but cluster.listen is off: "+
 			"start with --cluster HOST:PORT, or run `trivium recover --force-new-cluster` if the other nodes are permanently lost", datadir.ErrCluster, n.cfg.DataDir)
 	}
@@ -114,6 +114,7 @@ func (n *Node) openCluster(ctx context.Context, fsys vfs.FS, dir string) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", datadir.ErrCluster, err)
 	}
+
 	f, seeds := &n.Identity, c.Join
 	if n.rejoin != nil {
 		seeds = append(slices.Clone(seeds), cluster.Addresses(fsys, dir, n.rejoin.Former.Cluster)...)
@@ -131,6 +132,7 @@ func (n *Node) openCluster(ctx context.Context, fsys vfs.FS, dir string) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", datadir.ErrCluster, err)
 	}
+
 	if f.Cluster != "" {
 		return n.Cluster.Announce(ctx)
 	}
@@ -145,12 +147,14 @@ func (n *Node) openCluster(ctx context.Context, fsys vfs.FS, dir string) error {
 		f.Cluster, f.Secret = w.Cluster, w.Secret
 		f.ClusterVersion = w.Version
 	}
+
 	if r := n.rejoin; r != nil {
 		n.log.Warn().Str("dir", r.Aside).Msg("rejoined the cluster; the former data was moved to this directory and can be deleted")
 		err = r.Complete(fsys, dir, *f)
 	} else {
 		err = datadir.WriteIdentity(fsys, dir, *f)
 	}
+
 	if err == nil {
 		n.recordInstance()
 	}
@@ -256,12 +260,12 @@ func (n *Node) fetchBackup(ctx context.Context, group uint32) (io.ReadCloser, er
 	return n.Cluster.Backup(ctx, group)
 }
 
-var errNoPeers = kernel.Errorf(kernel.CodeUnavailable, "", "", "the node has no peers")
+var errNoPeers = kernel.NewError(kernel.CodeUnavailable, "the node has no peers")
 
 func (n *Node) catalogBarrier(ctx context.Context) (uint64, error) {
 	g := n.Catalog.Raft()
 	if err := g.VerifyLeader(ctx); err != nil {
-		return 0, kernel.Errorf(kernel.CodeUnavailable, "", "", "this node is not the catalog leader: %v", err)
+		return 0, kernel.NewError(kernel.CodeUnavailable, "this node is not the catalog leader: %v", err)
 	}
 	return g.DispatchedIndex(), nil
 }

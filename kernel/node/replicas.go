@@ -51,6 +51,7 @@ func (n *Node) openStored() (groups []cluster.Replica, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	alone := n.Catalog.Raft().Alone()
 	n.Catalog.State().DataGroups(func(g *catalog.DataGroup) {
 		if alone && g.Ready && !slices.Contains(ids, g.ID) {
@@ -60,16 +61,18 @@ func (n *Node) openStored() (groups []cluster.Replica, err error) {
 			err = errors.Join(err, raftgroup.SetEpoch(n.WAL.Group(g.ID), g.Epoch))
 		}
 	})
+
 	if err != nil {
 		return nil, err
 	}
 	slices.Sort(ids)
+
 	for _, id := range ids {
-		g, err := n.openReplica(id, alone)
+		r, err := n.openReplica(id, alone)
 		if err != nil {
 			return nil, err
 		}
-		groups = append(groups, *g)
+		groups = append(groups, *r)
 	}
 	return groups, nil
 }
@@ -80,14 +83,17 @@ func (n *Node) openReplica(id uint32, bootstrap bool) (*cluster.Replica, error) 
 	if err := datadir.FinishDrop(n.fs, n.cfg.DataDir, n.WAL.Group(id)); err != nil {
 		return nil, err
 	}
+
 	if g, ok := n.Catalog.State().DataGroup(id); ok {
 		if err := datadir.AdoptEpoch(n.fs, n.cfg.DataDir, n.WAL.Group(id), g.Epoch); err != nil {
 			return nil, err
 		}
 	}
+
 	var replica *store.Replica
 	opened := make(chan struct{})
 	defer close(opened)
+
 	cfg := n.storeConfig(id, bootstrap)
 	var term uint64 // in which this node leads
 	cfg.OnLead = func(l raftgroup.Leadership) {
@@ -102,19 +108,21 @@ func (n *Node) openReplica(id uint32, bootstrap bool) (*cluster.Replica, error) 
 		}
 		n.leaders.SetLocal(id, l) // after OnLead, which registers the leader's services
 	}
+
 	replica, err := store.Open(cfg)
 	if err != nil {
 		return nil, err
 	}
+
 	n.setReplica(id, replica)
-	g := n.clusterGroup(Replica{id, replica})
-	g.Close = func() {
+	r := n.clusterGroup(Replica{id, replica})
+	r.Close = func() {
 		n.setReplica(id, nil)
 		replica.Close()
 		cfg.OnLead(raftgroup.Leadership{})
 		cfg.OnDisk(false, 0, 0)
 	}
-	return g, nil
+	return r, nil
 }
 
 // setReplica adds a replica, or removes it if store is nil.

@@ -58,9 +58,11 @@ func (n *Node) awaitsSplit(d *catalog.DataGroup) bool {
 	if last, _, pending := source.LastSplit(); last >= d.ID && !pending {
 		return false
 	}
+
 	g := &n.newGroups
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	if g.awaited == nil {
 		g.awaited = make(map[uint32]time.Time)
 	}

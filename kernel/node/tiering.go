@@ -74,19 +74,20 @@ func (h objectHome) record(ctx context.Context, location string, replace bool) e
 // CodePrecondition, CodeUnavailable.
 func (n *Node) RelocateObjects(ctx context.Context, force bool) (location string, err error) {
 	if n.bucket == nil {
-		return "", kernel.Errorf(kernel.CodePrecondition, "", "", "this node has no object store; set object_store.bucket")
+		return "", kernel.NewError(kernel.CodePrecondition, "this node has no object store; set object_store.bucket")
 	}
+
 	location = n.cfg.ObjectStore.Location()
 	var absent []string
 	for _, r := range n.Replicas() {
 		keys, err := r.Store.AbsentObjects(ctx)
 		if err != nil {
-			return "", kernel.Errorf(kernel.CodeUnavailable, "", "", "%v", err)
+			return "", kernel.NewError(kernel.CodeUnavailable, "%v", err)
 		}
 		absent = append(absent, keys...)
 	}
 	if len(absent) > 0 && !force {
-		return "", kernel.Errorf(kernel.CodePrecondition, "", "", "%s lacks %d objects, such as %s; copy them first", location, len(absent), absent[0])
+		return "", kernel.NewError(kernel.CodePrecondition, "%s lacks %d objects, such as %s; copy them first", location, len(absent), absent[0])
 	}
 	return location, objectHome{n}.record(ctx, location, true)
 }
@@ -143,6 +144,7 @@ func (n *Node) collectTier(ch chan<- prometheus.Metric, gauge func(*prometheus.D
 	if n.bucket == nil {
 		return
 	}
+
 	m := &n.bucket.Metrics
 	for d, v := range map[*prometheus.Desc]uint64{
 		descTierErrors: m.Errors.Load(), descTierUploaded: m.UploadedBytes.Load(), descTierDownloaded: m.DownloadedBytes.Load(),
@@ -150,9 +152,11 @@ func (n *Node) collectTier(ch chan<- prometheus.Metric, gauge func(*prometheus.D
 	} {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(v))
 	}
+
 	s := n.TierStatus()
 	gauge(descTierUp, flag(s.Outage == nil))
 	gauge(descTierCache, float64(s.CacheBytes))
+
 	for _, r := range s.Replicas {
 		id := strconv.Itoa(int(r.Group))
 		gauge(descTierRemote, float64(r.RemoteBytes), id)

@@ -29,7 +29,7 @@ type DropDataGroup struct{ ID uint32 }
 func (op DropDataGroup) apply(s *State, res *Result) error {
 	old, ok := s.DataGroup(op.ID)
 	if !ok || s.NamesDataGroup(op.ID) {
-		return kernel.Errorf(kernel.CodePrecondition, "", "", "data group %d is in use or does not exist", op.ID)
+		return kernel.NewError(kernel.CodePrecondition, "data group %d is in use or does not exist", op.ID)
 	}
 	g := *old
 	g.Replicas = nil
@@ -65,7 +65,7 @@ func slotGroups(slots []byte) (ids []uint32) {
 func (s *State) checkNotDeleted(ids ...uint32) error {
 	for _, id := range ids {
 		if g, ok := s.DataGroup(id); ok && g.Deleted() {
-			return kernel.Errorf(kernel.CodePrecondition, "", "", "data group %d was deleted", id)
+			return kernel.NewError(kernel.CodePrecondition, "data group %d was deleted", id)
 		}
 	}
 	return nil

@@ -34,7 +34,7 @@ type Command struct {
 // Apply applies a command that was logged in the given term. See State.Apply.
 func (c *Command) Apply(s *State, term uint64) (*State, Result, error) {
 	if c.Term != 0 && c.Term != term {
-		return s, Result{Revision: s.revision}, kernel.Errorf(kernel.CodeUnavailable, "", "", "the catalog's leader has changed")
+		return s, Result{Revision: s.revision}, kernel.NewError(kernel.CodeUnavailable, "the catalog's leader has changed")
 	}
 	return s.Apply(c.Ops)
 }
@@ -57,12 +57,14 @@ func DecodeCommand(data []byte) (Command, error) {
 	if data[0] != Version {
 		return Command{}, fmt.Errorf("%w %d of a command", ErrVersion, data[0])
 	}
+
 	var m catalogpb.Command
 	if err := kernelpb.UnmarshalKnown(data[1:], &m); errors.Is(err, kernelpb.ErrUnknownField) {
 		return Command{}, fmt.Errorf("%w of a command: %w", ErrVersion, err)
 	} else if err != nil {
 		return Command{}, fmt.Errorf("catalog command: %w: %w", codec.ErrCorrupt, err)
 	}
+
 	c := Command{ID: CommandID{m.Boot, m.Seq}, Origin: CommandID{m.OriginBoot, m.OriginSeq}, Term: m.Term, Ops: convert(m.Ops, decodeOp)}
 	for i, op := range c.Ops {
 		if op == nil {

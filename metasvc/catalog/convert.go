@@ -254,6 +254,7 @@ func encodeTopic(v *kernel.Topic) *pb.Topic {
 		DataGroup: v.Location.Group, Process: uint32(v.Location.Process), Spread: v.Spread, Filters: v.Filters,
 		Copies: convert(v.Copies, func(id kernel.TopicID) []byte { return id[:] }),
 	}
+
 	if !v.ExpiresAt.IsZero() {
 		m.ExpiresAt = v.ExpiresAt.UnixMilli()
 	}
@@ -271,12 +272,14 @@ func decodeTopic(m *pb.Topic) kernel.Topic {
 		Location: kernel.Location{Group: m.DataGroup, Process: kernel.ProcessID(m.Process)}, Spread: m.Spread,
 		Filters: m.Filters, Copies: convert(m.Copies, kernelpb.TopicID),
 	}
+
 	if m.ExpiresAt != 0 {
 		v.ExpiresAt = time.UnixMilli(m.ExpiresAt)
 	}
 	if len(m.Config) > 0 {
 		v.Config = make(kernel.TopicConfig, len(m.Config))
 	}
+
 	for _, s := range m.Config {
 		v.Config[string(s.Key)] = string(s.Value)
 	}
@@ -338,6 +341,7 @@ func decodeGroup(m *pb.Group) ShareGroup {
 		Paused: m.Paused, Arguments: pb.KernelArguments(m.Arguments),
 		Address: m.Address.Kernel(), Start: m.Start.Kernel(),
 	}
+
 	if r := m.Route; r != nil {
 		name, _ := v.Address.Route()
 		v.Route = &kernel.TopicRoute{

@@ -77,6 +77,7 @@ func (op PutNode) apply(s *State, res *Result) error {
 	if n.Supports.Max < s.raised.Version {
 		return kernel.Errorf(kernel.CodePrecondition, "node", n.ID, "%v", n.Supports.Check("node "+n.ID, s.raised.Version, s.raised.Release))
 	}
+
 	old, ok := s.nodes.Get(n.ID)
 	switch {
 	case ok && old.Raft != n.Raft:

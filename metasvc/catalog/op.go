@@ -153,6 +153,7 @@ func (op PutTopic) apply(s *State, res *Result) error {
 	if _, ok := s.Process(t.Location.Process); t.Volatile() && !ok {
 		return kernel.Errorf(kernel.CodeNotFound, "topic", t.Name, "the node that declared it has restarted or left the cluster")
 	}
+
 	e := &topicEntry{Topic: &t, created: s.revision}
 	if old, ok := s.topics.Get(string(t.ID[:])); ok {
 		e.created, e.groups = old.created, old.groups
@@ -279,6 +280,7 @@ func (op PutBinding) apply(s *State, res *Result) error {
 	if !s.hasExchange(b.Tenant, b.Exchange) {
 		return kernel.Errorf(kernel.CodeNotFound, "exchange", b.Exchange, "not found")
 	}
+
 	if b.ToExchange {
 		if !s.hasExchange(b.Tenant, b.Queue) {
 			return kernel.Errorf(kernel.CodeNotFound, "exchange", b.Queue, "not found")
@@ -286,6 +288,7 @@ func (op PutBinding) apply(s *State, res *Result) error {
 	} else if _, ok := s.Topic(b.Tenant, kernel.Plain, b.Queue); !ok {
 		return kernel.Errorf(kernel.CodeNotFound, "queue", b.Queue, "not found")
 	}
+
 	if s.HasBinding(&b) {
 		return nil
 	}

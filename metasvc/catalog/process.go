@@ -50,7 +50,7 @@ func (p Process) apply(s *State, _ *Result) error {
 
 func (op FenceProcess) apply(s *State, res *Result) error {
 	p, ok := s.processes.Get(numberKey(uint32(op.ID)))
-	if !ok || p.Fenced == op.Fenced && p.Slow == op.Slow {
+	if !ok || (p.Fenced == op.Fenced && p.Slow == op.Slow) {
 		return nil
 	}
 	p.Fenced = op.Fenced

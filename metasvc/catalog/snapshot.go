@@ -42,6 +42,7 @@ func (s *State) Write(w io.Writer) error {
 	if s.settings != nil {
 		put(PutSettings{*s.settings})
 	}
+
 	// Each object follows those that it refers to.
 	s.Nodes(func(n *Node) { put(PutNode{*n}) })
 	s.RemovedNodes(func(r *RemovedNode) { put(putRemoved{*r}) })
@@ -87,6 +88,7 @@ func read(r *bufio.Reader) (*State, error) {
 	} else if v != Version {
 		return nil, fmt.Errorf("%w %d", ErrVersion, v)
 	}
+
 	messages := messageReader{r: r}
 	var head pb.SnapshotHeader
 	err := messages.next(&head)
@@ -94,6 +96,7 @@ func read(r *bufio.Reader) (*State, error) {
 	if err := cmp.Or(s.CheckSupported(), err); err != nil { // a later version explains an unknown field
 		return nil, err
 	}
+
 	var res Result
 	for {
 		var m pb.Op
@@ -103,10 +106,12 @@ func read(r *bufio.Reader) (*State, error) {
 		if m.GetEnd() != nil {
 			break
 		}
+
 		op := decodeOp(&m)
 		if op == nil {
 			return nil, fmt.Errorf("%w of an op", ErrVersion)
 		}
+
 		// New objects take their creation revision from the state.
 		s.revision = m.Created
 		res.Changes = res.Changes[:0]
@@ -114,6 +119,7 @@ func read(r *bufio.Reader) (*State, error) {
 			return nil, err
 		}
 	}
+
 	if _, err := r.ReadByte(); err != io.EOF {
 		return nil, errors.Join(errors.New("bytes left over"), err)
 	}
@@ -135,10 +141,12 @@ func (r *messageReader) next(m proto.Message) error {
 	if size > maxOp {
 		return fmt.Errorf("op of %d bytes", size)
 	}
+
 	r.buf = slices.Grow(r.buf[:0], int(size))[:size]
 	if _, err := io.ReadFull(r.r, r.buf); err != nil {
 		return err
 	}
+
 	err = kernelpb.UnmarshalKnown(r.buf, m)
 	if errors.Is(err, kernelpb.ErrUnknownField) {
 		return fmt.Errorf("%w: %w", ErrVersion, err)

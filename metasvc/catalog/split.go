@@ -106,6 +106,7 @@ func (s *State) withLinked(split *Split) []SplitTopic {
 			topics = append(topics, SplitTopic{ID: linked.ID})
 			continue
 		}
+
 		partitions := slices.DeleteFunc(linked.PartitionsAt(at), func(i int32) bool { return !leaving.Includes(i) })
 		if linked.Spread != nil && len(partitions) > 0 {
 			topics = append(topics, SplitTopic{ID: linked.ID, Partitions: partitions})
@@ -124,14 +125,15 @@ func (s *State) checkSplit(split *Split) error {
 	_, pending := s.PendingSplit(split.Source)
 	switch {
 	case !ok || !source.Ready || len(source.Replicas) == 0:
-		return kernel.Errorf(kernel.CodePrecondition, "", "", "data group %d is not ready", split.Source)
+		return kernel.NewError(kernel.CodePrecondition, "data group %d is not ready", split.Source)
 	case pending:
-		return kernel.Errorf(kernel.CodePrecondition, "", "", "data group %d is already being split", split.Source)
+		return kernel.NewError(kernel.CodePrecondition, "data group %d is already being split", split.Source)
 	case split.Group != s.NextDataGroupID():
-		return kernel.Errorf(kernel.CodePrecondition, "", "", "the next data group is %d, not %d", s.NextDataGroupID(), split.Group)
+		return kernel.NewError(kernel.CodePrecondition, "the next data group is %d, not %d", s.NextDataGroupID(), split.Group)
 	case len(split.Topics)+len(split.Slots) == 0:
-		return kernel.Errorf(kernel.CodeInvalid, "", "", "the split of data group %d moves nothing", split.Source)
+		return kernel.NewError(kernel.CodeInvalid, "the split of data group %d moves nothing", split.Source)
 	}
+
 	topics := make(map[kernel.TopicID]bool)
 	for _, t := range split.Topics {
 		if topics[t.ID] {
@@ -142,6 +144,7 @@ func (s *State) checkSplit(split *Split) error {
 			return err
 		}
 	}
+
 	tenants := make(map[string]bool)
 	for _, slots := range split.Slots {
 		if tenants[slots.Tenant] || len(slots.Slots) == 0 {
@@ -171,6 +174,7 @@ func (s *State) checkSplitTopic(source uint32, leaving SplitTopic) error {
 	case !t.StoredAt(at):
 		return kernel.Errorf(kernel.CodePrecondition, "topic", t.Name, "not in %v", at)
 	}
+
 	for _, i := range leaving.Partitions {
 		if i < 0 || i >= t.Partitions || t.LocationOf(i) != at {
 			return kernel.Errorf(kernel.CodePrecondition, "topic", t.Name, "partition %d is not in %v", i, at)
@@ -190,6 +194,7 @@ func (op FinishSplit) apply(s *State, res *Result) error {
 	if s.SplitDone(split.Group) {
 		return nil
 	}
+
 	if pending, ok := s.PendingSplit(split.Source); ok && pending.Group == split.Group {
 		s.splits = s.splits.Delete(numberKey(split.Source))
 	}
@@ -200,12 +205,14 @@ func (op FinishSplit) apply(s *State, res *Result) error {
 	if err := (PutDataGroup{g}).apply(s, res); err != nil {
 		return err
 	}
+
 	for _, t := range split.Topics {
 		s.moveTopic(split, t, res)
 	}
 	for _, slots := range split.Slots {
 		s.moveSlots(split, slots, res)
 	}
+
 	for _, c := range op.Inboxes {
 		s.copyInbox(split.Group, c, res)
 	}
@@ -224,6 +231,7 @@ func (s *State) moveTopic(split *Split, leaving SplitTopic, res *Result) {
 	if !ok {
 		return
 	}
+
 	groups := make([]uint32, old.Partitions)
 	for i := range old.Partitions {
 		groups[i] = old.LocationOf(i).Group
@@ -231,6 +239,7 @@ func (s *State) moveTopic(split *Split, leaving SplitTopic, res *Result) {
 			groups[i] = split.Group
 		}
 	}
+
 	t := *old
 	setGroups(&t, groups)
 	s.replaceTopic(t, res)
@@ -250,10 +259,11 @@ func keepPlacement(t, old *kernel.Topic) {
 	if t.Volatile() || old.Volatile() {
 		return
 	}
-	if t.Spread == nil && old.Spread == nil || t.Partitions == 0 {
+	if (t.Spread == nil && old.Spread == nil) || t.Partitions == 0 {
 		t.Location = old.Location
 		return
 	}
+
 	groups := make([]uint32, t.Partitions)
 	for i := range t.Partitions {
 		groups[i] = old.LocationOf(i).Group

@@ -19,6 +19,7 @@ func (op RaiseVersion) apply(s *State, res *Result) error {
 	if op.Version <= s.Version() {
 		return nil
 	}
+
 	var behind []string
 	s.Nodes(func(n *Node) {
 		if n.Supports.Max < op.Version {
@@ -26,7 +27,7 @@ func (op RaiseVersion) apply(s *State, res *Result) error {
 		}
 	})
 	if len(behind) > 0 {
-		return kernel.Errorf(kernel.CodePrecondition, "", "", "not all nodes support cluster version %d: %s; upgrade or remove them first",
+		return kernel.NewError(kernel.CodePrecondition, "not all nodes support cluster version %d: %s; upgrade or remove them first",
 			op.Version, strings.Join(behind, ", "))
 	}
 	s.raised = op
@@ -69,10 +70,12 @@ func (s *State) Finalize(current ...Node) ([]Op, error) {
 	for _, n := range current {
 		ops = append(ops, PutNode{n})
 	}
+
 	next, _, err := s.Apply(ops)
 	if err != nil {
 		return nil, err
 	}
+
 	target, some := next.CommonVersion()
 	if target <= next.Version() {
 		target = some

@@ -42,6 +42,7 @@ func (mgr *Manager) drain(ctx context.Context, op *clusterpb.Operation) error {
 			return err
 		}
 	}
+
 	_, err := c.Do(ctx, catalog.DrainNode{ID: node, Draining: !op.Undo})
 	mgr.wakeReconciler()
 	return err
@@ -69,11 +70,13 @@ func (mgr *Manager) Move(ctx context.Context, group uint32, node string) error {
 	if d, ok := r.Catalog.State().DataGroup(group); group != metasvc.CatalogGroup && (!ok || d.Deleted()) {
 		return kernel.Errorf(kernel.CodeNotFound, "data group", fmt.Sprint(group), "no such data group")
 	}
+
 	// Transfer first, so that a refused transfer leaves no pin.
 	_, err := mgr.operate(ctx, &clusterpb.Operation{Kind: clusterpb.Operation_MOVE, Group: group, Node: []byte(node)})
 	if err != nil || group == metasvc.CatalogGroup {
 		return err
 	}
+
 	out, err := mgr.operate(ctx, &clusterpb.Operation{Kind: clusterpb.Operation_PIN, Target: group, Node: []byte(node)})
 	if err != nil {
 		return err
@@ -91,6 +94,7 @@ func (mgr *Manager) Rebalance(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	asked := time.Now()
 	mgr.askAll(ctx, mgr.reachable(), askTime)
 	v := mgr.viewSince(asked)
@@ -112,7 +116,7 @@ func (mgr *Manager) awaitRevision(ctx context.Context, revision uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, leaderTime)
 	defer cancel()
 	if !mgr.await(ctx, func(s *catalog.State) bool { return s.Revision() >= revision }) {
-		return kernel.Errorf(kernel.CodeUnavailable, "", "", "the change was committed, but this node has not applied it yet")
+		return kernel.NewError(kernel.CodeUnavailable, "the change was committed, but this node has not applied it yet")
 	}
 	return nil
 }
@@ -121,7 +125,7 @@ func (mgr *Manager) awaitRevision(ctx context.Context, revision uint64) error {
 func (v *view) pin(group uint32, node string) []catalog.DataGroup {
 	d, exists := v.state.DataGroup(group)
 	c, member := v.state.Node(node)
-	if !exists || !member || !slices.Contains(d.Replicas, c.Raft) || d.Pinned && d.Replicas[0] == c.Raft {
+	if !exists || !member || !slices.Contains(d.Replicas, c.Raft) || (d.Pinned && d.Replicas[0] == c.Raft) {
 		return nil
 	}
 	g := *d
@@ -143,7 +147,7 @@ func (mgr *Manager) unpin(v *view) (list []catalog.DataGroup) {
 }
 
 // move transfers a group that this node leads.
-func (mgr *Manager) move(ctx context.Context, g *Replica, node string) error {
+func (mgr *Manager) move(ctx context.Context, r *Replica, node string) error {
 	m, ok := mgr.replicas.Load().Catalog.State().Node(node)
 	switch {
 	case !ok:
@@ -154,19 +158,21 @@ func (mgr *Manager) move(ctx context.Context, g *Replica, node string) error {
 		return kernel.Errorf(kernel.CodePrecondition, "node", node, "node is being removed")
 	case m.Draining:
 		return kernel.Errorf(kernel.CodePrecondition, "node", node, "node is draining: undo the drain first")
-	case !slices.Contains(mgr.groupInfo(g).Voters, m.Raft):
-		return kernel.Errorf(kernel.CodePrecondition, "node", node, "node is not a voter in %s", kernel.Location{Group: g.ID})
+	case !slices.Contains(mgr.groupInfo(r).Voters, m.Raft):
+		return kernel.Errorf(kernel.CodePrecondition, "node", node, "node is not a voter in %s", kernel.Location{Group: r.ID})
 	}
+
 	mgr.askAll(ctx, []peer{{Raft: m.Raft}}, askTime) // the cached status may be stale
 	switch v := mgr.view(); {
 	case !v.up(m.Raft):
 		return kernel.Errorf(kernel.CodeUnavailable, "node", node, "node is unreachable")
-	case !v.caughtUp(m.Raft, g.ID, nil):
+	case !v.caughtUp(m.Raft, r.ID, nil):
 		return kernel.Errorf(kernel.CodePrecondition, "node", node, "node is missing segments or has just started")
 	case healthOf(v.infos[m.Raft]) > mgr.diskHealth(): // the target would transfer leadership back
 		return kernel.Errorf(kernel.CodePrecondition, "node", node, "node's disk is %v", healthOf(v.infos[m.Raft]))
 	}
-	if err := g.handOver(ctx, m.Raft); err != nil {
+
+	if err := r.handOver(ctx, m.Raft); err != nil {
 		return kernel.Errorf(kernel.CodeUnavailable, "node", node, "leadership transfer failed: %v", err)
 	}
 	return nil

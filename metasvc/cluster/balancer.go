@@ -52,18 +52,21 @@ func (b *balancer) run() {
 	mgr := b.mgr
 	tick := beat.NewTicker(balanceEvery)
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-tick.C:
 		case <-mgr.ctx.Done():
 			return
 		}
+
 		b.observeMembers()
 		leader, _ := mgr.cfg.Leaders.Get(metasvc.CatalogGroup)
 		if leader != mgr.Self().Raft || mgr.stopping.Load() {
 			b.follow(mgr.peers.get(leader).info.GetRebalancing())
 			continue
 		}
+
 		if err := b.round(); err != nil && mgr.ctx.Err() == nil && b.logged.due(err) {
 			mgr.log.Warn().Err(err).Msg("failed to balance the cluster; retrying")
 		}
@@ -111,6 +114,7 @@ func (b *balancer) round() error {
 		active := b.moves != nil || b.step != nil || b.due.Load()
 		b.status.Store(&clusterpb.Rebalancing{Active: active, Waiting: waiting, Step: b.step, Steps: b.steps})
 	}()
+
 	b.observeDisks(p)
 	if p.Idle() { // load that arrives later is not a reason to hurry
 		b.due.Store(false)
@@ -118,14 +122,17 @@ func (b *balancer) round() error {
 	if waiting != "" {
 		return nil
 	}
+
 	b.step = nil
 	if p.Paused {
 		return nil
 	}
+
 	b.startRun(p.Imbalance(), time.Now())
 	for _, g := range p.Groups {
 		g.Resting = b.moves[g.ID] >= maxMoves*p.Factor
 	}
+
 	failed := b.mgr.prepare(b.mgr.ctx, v, p)
 	change, ok := p.Next(b.moves != nil)
 	switch {
@@ -152,10 +159,11 @@ func (b *balancer) startRun(uneven placement.Imbalance, now time.Time) {
 		}
 		return !since.IsZero() && now.Sub(*since) >= d
 	}
+
 	objects, traffic := lasted(&b.objects, uneven.Objects, objectsTime), lasted(&b.traffic, uneven.Traffic, trafficTime)
 	due := b.due.Swap(false) && (uneven.Any || uneven.Partitions > 0)
 	b.crowded = min(b.crowded, uneven.Partitions)
-	if due || b.moves == nil && (objects || traffic || uneven.Partitions > b.crowded) {
+	if due || (b.moves == nil && (objects || traffic || uneven.Partitions > b.crowded)) {
 		b.moves = map[uint32]int{}
 	}
 }
@@ -165,8 +173,10 @@ func (b *balancer) start(v *view, c placement.Change) error {
 	mgr := b.mgr
 	ctx, cancel := context.WithTimeout(mgr.ctx, changeTime)
 	defer cancel()
+
 	mgr.planning.Lock()
 	defer mgr.planning.Unlock()
+
 	cat := mgr.replicas.Load().Catalog
 	state := cat.State()
 	planned, _ := v.state.DataGroup(c.Group)
@@ -174,11 +184,13 @@ func (b *balancer) start(v *view, c placement.Change) error {
 	if _, splitting := state.PendingSplit(c.Group); now != planned || splitting || state.RebalancePaused() {
 		return nil
 	}
+
 	mgr.log.Info().Str("kind", string(c.Kind)).Uint32("data_group", c.Group).Uint32("new_data_group", c.NewGroup).
 		Str("from", c.From).Str("to", c.To).Msg("balancing the cluster")
 	if _, err := cat.Do(ctx, changeOp(state, planned, c)); err != nil {
 		return fmt.Errorf("start a change of data group %d: %w", c.Group, err)
 	}
+
 	if b.moves != nil && c.Kind != kernel.RebalanceSplit {
 		b.moves[c.Group]++
 	}
@@ -199,7 +211,7 @@ func (mgr *Manager) prepare(ctx context.Context, v *view, p *placement.Planner) 
 	p.Units = func(group uint32) []placement.Unit {
 		units, err := mgr.units(ctx, group)
 		if err != nil {
-			*failed = cmp.Or[error](*failed, kernel.Errorf(kernel.CodeUnavailable, "", "", "failed to list the topics and sessions of data group %d: %v", group, err))
+			*failed = cmp.Or[error](*failed, kernel.NewError(kernel.CodeUnavailable, "failed to list the topics and sessions of data group %d: %v", group, err))
 		}
 		return units
 	}
@@ -220,6 +232,7 @@ func (v *view) obstacle(p *placement.Planner) string {
 			return fmt.Sprintf("node %s is drained", c.ID)
 		}
 	}
+
 	for _, g := range p.Groups {
 		if reason := v.groupObstacle(g); reason != "" {
 			return fmt.Sprintf("data group %d %s", g.ID, reason)

@@ -76,6 +76,7 @@ func (mgr *Manager) BrokerConn(ctx context.Context, raftID string) (grpc.ClientC
 	if err != nil {
 		return nil, err
 	}
+
 	b := mgr.brokers
 	if k := b.links.known(raftID, address); k != nil {
 		if s := k.conn.GetState(); s == connectivity.Ready || s == connectivity.Connecting {
@@ -83,15 +84,18 @@ func (mgr *Manager) BrokerConn(ctx context.Context, raftID string) (grpc.ClientC
 		}
 		b.links.forget(raftID, k)
 	}
+
 	d := b.dial(raftID, address)
 	if d == nil {
 		return nil, ErrClosed
 	}
+
 	select {
 	case <-d.done:
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
+
 	if d.err != nil {
 		return nil, d.err
 	}
@@ -104,6 +108,7 @@ func (mgr *Manager) BrokerConn(ctx context.Context, raftID string) (grpc.ClientC
 func (b *brokerConns) dial(raftID, address string) *brokerDial {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	if d := b.dials[raftID]; d != nil || b.node.ctx.Err() != nil {
 		return d
 	}

@@ -49,8 +49,10 @@ func (b *brokerConns) connect(ctx context.Context, raftID, address string) (net.
 func (k *pathKeeper) run(ctx context.Context) {
 	defer k.node.brokers.relayed.Delete(k)
 	defer func() { _ = k.conn.Close() }()
+
 	tick := beat.NewTicker(pathCheckInterval)
 	defer tick.Stop()
+
 	var stalledSince time.Time
 	for tried := time.Now(); ; {
 		select {
@@ -60,6 +62,7 @@ func (k *pathKeeper) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
+
 		if !k.conn.Check() {
 			stalledSince = time.Time{}
 			if k.via != "" && time.Since(tried) >= directRetry {
@@ -68,6 +71,7 @@ func (k *pathKeeper) run(ctx context.Context) {
 			}
 			continue
 		}
+
 		if stalledSince.IsZero() {
 			stalledSince = time.Now()
 		} else if time.Since(stalledSince) > maxStall {

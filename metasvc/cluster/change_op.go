@@ -34,6 +34,7 @@ func splitOf(state *catalog.State, c placement.Change) catalog.Split {
 			split.Slots[i].Slots = append(append(split.Slots[i].Slots, uint8(u.Index)), u.Empty...)
 			continue
 		}
+
 		if _, exists := state.TopicByID(u.Topic); !exists {
 			continue
 		}

@@ -134,14 +134,14 @@ type Replicas struct {
 	AwaitsSplit func(*catalog.DataGroup) bool
 }
 
-func (g *Replica) fullyReplicated() bool { return g.FullyReplicated == nil || g.FullyReplicated() }
+func (r *Replica) fullyReplicated() bool { return r.FullyReplicated == nil || r.FullyReplicated() }
 
 // handOver transfers leadership to the node with the given Raft ID.
-func (g *Replica) handOver(ctx context.Context, to string) error {
-	if g.HandOver != nil {
-		return g.HandOver(ctx, to)
+func (r *Replica) handOver(ctx context.Context, to string) error {
+	if r.HandOver != nil {
+		return r.HandOver(ctx, to)
 	}
-	return g.Raft.TransferLeadershipTo(ctx, to)
+	return r.Raft.TransferLeadershipTo(ctx, to)
 }
 
 // group returns a group by number.

@@ -33,25 +33,29 @@ func (mgr *Manager) Recover(ctx context.Context, group uint32, acceptLoss bool) 
 		return none, errStarting
 	}
 	if group == metasvc.CatalogGroup {
-		return none, kernel.Errorf(kernel.CodePrecondition, "", "", "the catalog cannot be recovered in a running cluster: use trivium recover --force-new-cluster")
+		return none, kernel.NewError(kernel.CodePrecondition, "the catalog cannot be recovered in a running cluster: use trivium recover --force-new-cluster")
 	}
+
 	d, ok := r.Catalog.State().DataGroup(group)
 	if !ok || !d.Ready {
 		return none, kernel.Errorf(kernel.CodeNotFound, "data group", fmt.Sprint(group), "no such data group")
 	}
+
 	epoch := d.Epoch + 1
 	out, err := mgr.operate(ctx, &clusterpb.Operation{Kind: clusterpb.Operation_RECOVER, Target: group, Epoch: epoch, AcceptLoss: acceptLoss})
 	if err != nil {
 		return none, err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, operateTime)
 	defer cancel()
+
 	led := func(*catalog.State) bool {
 		g, leader := mgr.view().group(group)
 		return leader != "" && g.Epoch >= epoch
 	}
 	if !mgr.await(ctx, led) {
-		return none, kernel.Errorf(kernel.CodeUnavailable, "", "", "data group %d continues from node %s, but has no leader yet; see that node's log", group, out.Node)
+		return none, kernel.NewError(kernel.CodeUnavailable, "data group %d continues from node %s, but has no leader yet; see that node's log", group, out.Node)
 	}
 	return kernel.GroupRecovery{Node: string(out.Node), Index: out.Index}, nil
 }
@@ -62,30 +66,36 @@ func (mgr *Manager) recoverGroup(ctx context.Context, op *clusterpb.Operation) (
 	mgr.heartbeatAll()
 	mgr.planning.Lock()
 	defer mgr.planning.Unlock()
+
 	v := mgr.viewSince(asked)
 	d, ok := v.state.DataGroup(op.Target)
 	if !ok || !d.Ready {
 		return nil, kernel.Errorf(kernel.CodeNotFound, "data group", fmt.Sprint(op.Target), "no such data group")
 	}
+
 	outcome := func(raftID string) *clusterpb.Outcome {
 		return &clusterpb.Outcome{Node: []byte(v.name(raftID)), Index: v.anyReplica(raftID, d.ID).GetLast()}
 	}
 	if d.Epoch >= op.Epoch && op.AcceptLoss { // an earlier attempt has succeeded
 		return outcome(d.Survivor), nil
 	}
+
 	survivor, err := v.survivor(d)
 	if err != nil {
 		return nil, err
 	}
+
 	out := outcome(survivor)
 	if !op.AcceptLoss {
-		return nil, kernel.Errorf(kernel.CodePrecondition, "", "", "data group %d would continue from node %s, whose log ends at index %d; "+
+		return nil, kernel.NewError(kernel.CodePrecondition, "data group %d would continue from node %s, whose log ends at index %d; "+
 			"confirmed messages that it lacks would be lost, even if the other replicas return; pass --accept-loss to proceed", d.ID, out.Node, out.Index)
 	}
+
 	next := catalog.DataGroup{ID: d.ID, Replicas: []string{survivor}, Bootstrap: d.Bootstrap, Ready: true, Epoch: d.Epoch + 1, Survivor: survivor}
 	if _, err := mgr.replicas.Load().Catalog.Do(ctx, catalog.PutDataGroup{Group: next}); err != nil {
 		return nil, err
 	}
+
 	mgr.log.Warn().Uint32("data_group", d.ID).Bytes("node", out.Node).Uint64("index", out.Index).
 		Msg("recovering a data group from one replica; writes that it lacks are lost")
 	mgr.wakeReconciler()
@@ -98,11 +108,12 @@ func (v *view) survivor(d *catalog.DataGroup) (string, error) {
 	g, leader := v.group(d.ID)
 	alive := 0
 	for _, id := range g.GetVoters() {
-		alive += count(v.replica(id, d.ID) != nil || v.up(id) && !v.infos[id].Attached)
+		alive += count(v.replica(id, d.ID) != nil || (v.up(id) && !v.infos[id].Attached))
 	}
 	if leader != "" || 2*alive > len(g.GetVoters()) {
-		return "", kernel.Errorf(kernel.CodePrecondition, "", "", "data group %d has a quorum and needs no recovery", d.ID)
+		return "", kernel.NewError(kernel.CodePrecondition, "data group %d has a quorum and needs no recovery", d.ID)
 	}
+
 	var holders []string
 	for _, c := range v.nodes {
 		if v.anyReplica(c.Raft, d.ID).GetLast() > 0 {
@@ -110,8 +121,9 @@ func (v *view) survivor(d *catalog.DataGroup) (string, error) {
 		}
 	}
 	if len(holders) == 0 {
-		return "", kernel.Errorf(kernel.CodePrecondition, "", "", "no reachable node has a replica of data group %d", d.ID)
+		return "", kernel.NewError(kernel.CodePrecondition, "no reachable node has a replica of data group %d", d.ID)
 	}
+
 	return slices.MaxFunc(holders, func(x, y string) int {
 		a, b := v.anyReplica(x, d.ID), v.anyReplica(y, d.ID)
 		return cmp.Or(cmp.Compare(a.Epoch, b.Epoch), count(a.FullyReplicated)-count(b.FullyReplicated),
@@ -138,24 +150,26 @@ func currentReplicas(info *Info, epochs map[uint32]uint32) []*GroupInfo {
 }
 
 // staleStep returns the step that recovers or deletes a local replica of an earlier epoch, or nil.
-func (mgr *Manager) staleStep(v *view, d *catalog.DataGroup, g *Replica) step {
+func (mgr *Manager) staleStep(v *view, d *catalog.DataGroup, r *Replica) step {
 	if d.Epoch < v.infos[v.self].Epochs[d.ID] {
 		return nil // the local catalog lacks a later recovery
 	}
+
 	if d.Survivor == v.self {
 		return func(context.Context) error {
-			mgr.log.Warn().Uint32("data_group", d.ID).Uint64("index", g.Raft.LastIndex()).Msg("continuing a data group from this node's replica")
-			g.Close()
+			mgr.log.Warn().Uint32("data_group", d.ID).Uint64("index", r.Raft.LastIndex()).Msg("continuing a data group from this node's replica")
+			r.Close()
 			err := mgr.replicas.Load().StartEpoch(d.ID, d.Epoch)
 			return errors.Join(err, mgr.openReplica(d.ID, false))
 		}
 	}
+
 	if _, leader := v.group(d.ID); leader == "" {
 		return nil // if the survivor fails, another recovery needs this replica
 	}
 	return func(ctx context.Context) error {
-		mgr.log.Warn().Uint32("data_group", d.ID).Uint64("index", g.Raft.LastIndex()).
+		mgr.log.Warn().Uint32("data_group", d.ID).Uint64("index", r.Raft.LastIndex()).
 			Msg("the data group was recovered from another replica; deleting this one, with any writes that only it has")
-		return mgr.releaseReplica(ctx, g)
+		return mgr.releaseReplica(ctx, r)
 	}
 }

@@ -46,8 +46,8 @@ type peerStatus struct {
 
 // reportedSince reports whether the peer has sent a status since the given time and was not
 // refused.
-func (a *peerStatus) reportedSince(since time.Time) bool {
-	return a.info != nil && a.refused == nil && !a.at.Before(since)
+func (s *peerStatus) reportedSince(since time.Time) bool {
+	return s.info != nil && s.refused == nil && !s.at.Before(since)
 }
 
 // peerTable holds the status of each peer, by Raft ID.
@@ -59,10 +59,10 @@ type peerTable struct {
 func newPeerTable() *peerTable { return &peerTable{list: map[string]*peerStatus{}} }
 
 // get returns a copy of a peer's status.
-func (a *peerTable) get(raftID string) peerStatus {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if one := a.list[raftID]; one != nil {
+func (t *peerTable) get(raftID string) peerStatus {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if one := t.list[raftID]; one != nil {
 		return *one
 	}
 	return peerStatus{}
@@ -70,15 +70,15 @@ func (a *peerTable) get(raftID string) peerStatus {
 
 // register records a peer process. If a different process was known under the same Raft
 // ID, it returns that process's identity and changes nothing.
-func (a *peerTable) register(id Identity) (before Identity, err error) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	one := a.list[id.Raft]
+func (t *peerTable) register(id Identity) (before Identity, err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	one := t.list[id.Raft]
 	switch {
-	case one == nil && len(a.list) >= maxPeerStatuses && !a.forget():
+	case one == nil && len(t.list) >= maxPeerStatuses && !t.forget():
 		return before, &Refusal{Code: transport.CodeOther, Reason: "the peer table is full"}
 	case one == nil:
-		a.list[id.Raft] = &peerStatus{id: id}
+		t.list[id.Raft] = &peerStatus{id: id}
 	case one.id.Boot != id.Boot:
 		return one.id, nil
 	}
@@ -86,35 +86,37 @@ func (a *peerTable) register(id Identity) (before Identity, err error) {
 }
 
 // forget evicts the stale peer that has been silent longest. The caller holds mu.
-func (a *peerTable) forget() bool {
+func (t *peerTable) forget() bool {
 	oldest := ""
-	for name, one := range a.list {
-		if time.Since(one.at) > statusTTL && (oldest == "" || one.at.Before(a.list[oldest].at)) {
+	for name, one := range t.list {
+		if time.Since(one.at) > statusTTL && (oldest == "" || one.at.Before(t.list[oldest].at)) {
 			oldest = name
 		}
 	}
-	delete(a.list, oldest)
+	delete(t.list, oldest)
 	return oldest != ""
 }
 
 // replace replaces the process before with id.
-func (a *peerTable) replace(before, id Identity) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if one := a.list[id.Raft]; one != nil && one.id.Boot == before.Boot {
+func (t *peerTable) replace(before, id Identity) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if one := t.list[id.Raft]; one != nil && one.id.Boot == before.Boot {
 		*one = peerStatus{id: id, seen: one.seen}
 	}
 }
 
 // recordInfo stores the status that a process has reported. It returns false if a later one
 // has overtaken it.
-func (a *peerTable) recordInfo(info *Info, checked bool, refused *Refusal) (newest bool) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	one := a.list[info.Raft]
+func (t *peerTable) recordInfo(info *Info, checked bool, refused *Refusal) (newest bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	one := t.list[info.Raft]
 	if one == nil || one.id.Boot != info.Boot {
 		return false
 	}
+
 	newest = info.Sequence >= one.info.GetSequence()
 	if newest {
 		one.info = info
@@ -129,19 +131,19 @@ func (a *peerTable) recordInfo(info *Info, checked bool, refused *Refusal) (newe
 }
 
 // note updates the status of a known peer.
-func (a *peerTable) note(raftID string, change func(*peerStatus)) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if one := a.list[raftID]; one != nil {
+func (t *peerTable) note(raftID string, change func(*peerStatus)) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if one := t.list[raftID]; one != nil {
 		change(one)
 	}
 }
 
 // anyLow reports whether any peer's last status reported low disk space.
-func (a *peerTable) anyLow() bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	for _, one := range a.list {
+func (t *peerTable) anyLow() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, one := range t.list {
 		if one.info.GetLow() {
 			return true
 		}
@@ -150,8 +152,8 @@ func (a *peerTable) anyLow() bool {
 }
 
 // markUnreachable expires a peer's status immediately.
-func (a *peerTable) markUnreachable(raftID string) {
-	a.note(raftID, func(one *peerStatus) { one.at = time.Time{} })
+func (t *peerTable) markUnreachable(raftID string) {
+	t.note(raftID, func(one *peerStatus) { one.at = time.Time{} })
 }
 
 // admit implements transport.MuxConfig.Admit.
@@ -163,11 +165,13 @@ func (mgr *Manager) admit(ctx context.Context, c net.Conn, h transport.Hello) er
 	if err := checkRaftID(h.From); err != nil {
 		return err
 	}
+
 	mgr.noteForeignHello(h)
 	self := mgr.Self()
 	if err := checkVersions(self, h.From); err != nil && (h.To == "" || h.To == self.Raft) {
 		return err
 	}
+
 	switch {
 	case h.From.Raft == self.Raft && h.From.Boot == self.Boot:
 		return &Refusal{Code: transport.CodeTarget, Reason: "the node connected to itself"}
@@ -187,6 +191,7 @@ func (mgr *Manager) admit(ctx context.Context, c net.Conn, h transport.Hello) er
 	case h.Kind == transport.KindBroker && mgr.brokers.handler.Load() == nil:
 		return &Refusal{Code: transport.CodeStarting, Reason: "the node is still starting"}
 	}
+
 	return mgr.admitPeer(ctx, h.From, h.Kind)
 }
 
@@ -195,6 +200,7 @@ func (mgr *Manager) verify(ctx context.Context, c net.Conn, h transport.Hello, w
 	if err := mgr.checkPeerCert(c, who.Node); err != nil {
 		return err
 	}
+
 	if refused != nil {
 		// A directory from before the first peer cache sends no heartbeats, so only Raft is told.
 		if h.Kind == transport.KindGroup && refused.Code == transport.CodeRolledBack {
@@ -202,6 +208,7 @@ func (mgr *Manager) verify(ctx context.Context, c net.Conn, h transport.Hello, w
 		}
 		return nil
 	}
+
 	if err := checkRaftID(who); err != nil {
 		return err
 	}
@@ -216,6 +223,7 @@ func (mgr *Manager) verify(ctx context.Context, c net.Conn, h transport.Hello, w
 	case who.Cluster == "" || self.Cluster == "" || who.Raft == self.Raft:
 		return nil
 	}
+
 	return mgr.admitPeer(ctx, who, h.Kind)
 }
 
@@ -245,10 +253,12 @@ func (mgr *Manager) admitPeer(ctx context.Context, id Identity, kind transport.K
 	if err := mgr.checkMembership(id); err != nil {
 		return err
 	}
+
 	before, err := mgr.peers.register(id)
 	if err != nil {
 		return err
 	}
+
 	if before.Boot != 0 {
 		if mgr.stillRunning(ctx, before, id) {
 			return errDuplicateNode(before, id)
@@ -257,11 +267,12 @@ func (mgr *Manager) admitPeer(ctx context.Context, id Identity, kind transport.K
 		mgr.links.drop(id.Raft)
 		mgr.brokers.links.drop(id.Raft)
 	}
+
 	if kind != transport.KindGroup {
 		return nil
 	}
-	a := mgr.peers.get(id.Raft)
-	if !a.checked && a.refused == nil {
+	s := mgr.peers.get(id.Raft)
+	if !s.checked && s.refused == nil {
 		err := mgr.exchange(ctx, id.Raft, id.Address)
 		if r, ok := errors.AsType[*Refusal](err); ok && r.From != "" && expelled(r) {
 			// The peer refuses this node. Returning its code would make the peer stop.
@@ -270,12 +281,13 @@ func (mgr *Manager) admitPeer(ctx context.Context, id Identity, kind transport.K
 		} else if err != nil {
 			return err
 		}
-		a = mgr.peers.get(id.Raft)
+		s = mgr.peers.get(id.Raft)
 	}
+
 	switch {
-	case a.refused != nil:
-		return a.refused
-	case !a.checked:
+	case s.refused != nil:
+		return s.refused
+	case !s.checked:
 		return &Refusal{Code: transport.CodeStarting, Reason: "one of the two nodes is still starting"}
 	}
 	return nil
@@ -290,15 +302,18 @@ func (mgr *Manager) checkMembership(id Identity) error {
 	if r == nil {
 		return nil
 	}
+
 	s := r.Catalog.State()
 	if s.Removed(id.Raft) {
 		return &Refusal{Code: transport.CodeRemoved, Reason: fmt.Sprintf("node %s was removed from the cluster: it can join again with an empty data directory", id.Node)}
 	}
+
 	if m, ok := s.Node(id.Node); ok && (m.Raft != id.Raft || m.Incarnation != id.Incarnation) {
 		if leads, _ := r.group(metasvc.CatalogGroup).Raft.Leader(); leads || m.Raft == id.Raft {
 			return errIncarnation(m, id)
 		}
 	}
+
 	var taken *Refusal
 	s.Nodes(func(m *catalog.Node) {
 		if m.Raft == id.Raft && m.ID != id.Node {
@@ -351,9 +366,10 @@ func (mgr *Manager) stillRunning(ctx context.Context, before, now Identity) bool
 
 // resolve returns the address of the node with the given Raft ID.
 func (mgr *Manager) resolve(raftID string) (string, error) {
-	if a := mgr.peers.get(raftID); a.id.Address != "" {
-		return a.id.Address, nil
+	if s := mgr.peers.get(raftID); s.id.Address != "" {
+		return s.id.Address, nil
 	}
+
 	if r := mgr.replicas.Load(); r != nil {
 		address := ""
 		r.Catalog.State().Nodes(func(m *catalog.Node) {
@@ -365,6 +381,7 @@ func (mgr *Manager) resolve(raftID string) (string, error) {
 			return address, nil
 		}
 	}
+
 	if address, ok := mgr.peerCache.address(raftID); ok {
 		return address, nil
 	}
@@ -392,6 +409,7 @@ func (mgr *Manager) recordInfo(who Identity, info *Info) error {
 	if info.GetRaft() != who.Raft || info.Boot != who.Boot {
 		return errors.New("cluster: status heartbeat does not match the peer's identity")
 	}
+
 	for group, epoch := range info.Epochs { // the local catalog may be stale
 		mgr.fence(group, epoch)
 	}
@@ -402,6 +420,7 @@ func (mgr *Manager) recordInfo(who Identity, info *Info) error {
 	if ready && !mgr.peers.get(info.Raft).checked {
 		refused = mgr.rollback.check(info)
 	}
+
 	newest := mgr.peers.recordInfo(info, ready && refused == nil, refused)
 	if refused != nil {
 		return refused
@@ -409,6 +428,7 @@ func (mgr *Manager) recordInfo(who Identity, info *Info) error {
 	if !newest {
 		return nil
 	}
+
 	mgr.cfg.Leaders.report(info.Raft, currentReplicas(info, mgr.mux.Epochs()))
 	if info.Joining || !mgr.joinDone() { // other changes can wait for the next tick
 		mgr.wakeReconciler()
@@ -423,6 +443,7 @@ func (mgr *Manager) recordInfo(who Identity, info *Info) error {
 func (mgr *Manager) info() *Info {
 	mgr.infoMu.Lock()
 	defer mgr.infoMu.Unlock()
+
 	mgr.sequence++
 	self := mgr.Self()
 	info := &Info{Node: self.Node, Raft: self.Raft, Incarnation: self.Incarnation, Address: self.Address, Boot: self.Boot, Sequence: mgr.sequence,
@@ -437,10 +458,12 @@ func (mgr *Manager) info() *Info {
 	if mgr.cfg.Clock != nil {
 		info.Clock = mgr.cfg.Clock()
 	}
+
 	r := mgr.replicas.Load()
 	if r == nil {
 		return info
 	}
+
 	info.Attached, info.Reach = true, int32(mgr.reached())
 	info.Reaches = mgr.reaches()
 	for i := range r.Groups {
@@ -451,6 +474,7 @@ func (mgr *Manager) info() *Info {
 		}
 		info.Groups = append(info.Groups, one)
 	}
+
 	for _, id := range r.WAL.Groups() {
 		if r.group(id) == nil {
 			term, last := raftgroup.Retired(r.WAL.Group(id))
@@ -461,12 +485,12 @@ func (mgr *Manager) info() *Info {
 }
 
 // groupInfo returns the status of a local replica.
-func (mgr *Manager) groupInfo(g *Replica) *GroupInfo {
-	term := g.Raft.Term() // read first, so that a leader never claims a later term
-	leads, _ := g.Raft.Leader()
-	servers, committed := g.Raft.Configuration() // before the commit index, which then covers it
-	one := &GroupInfo{Group: g.ID, Epoch: g.Epoch, Leads: leads && term == g.Raft.Leadership().Term, Term: term, Last: g.Raft.LastIndex(), Commit: g.Raft.CommitIndex(),
-		Applied: g.Raft.AppliedIndex(), FullyReplicated: g.fullyReplicated(), Floor: g.Raft.Floor(), Committed: committed}
+func (mgr *Manager) groupInfo(r *Replica) *GroupInfo {
+	term := r.Raft.Term() // read first, so that a leader never claims a later term
+	leads, _ := r.Raft.Leader()
+	servers, committed := r.Raft.Configuration() // before the commit index, which then covers it
+	one := &GroupInfo{Group: r.ID, Epoch: r.Epoch, Leads: leads && term == r.Raft.Leadership().Term, Term: term, Last: r.Raft.LastIndex(), Commit: r.Raft.CommitIndex(),
+		Applied: r.Raft.AppliedIndex(), FullyReplicated: r.fullyReplicated(), Floor: r.Raft.Floor(), Committed: committed}
 	for _, s := range servers {
 		if s.Learner {
 			one.Learners = append(one.Learners, s.ID)
@@ -474,12 +498,13 @@ func (mgr *Manager) groupInfo(g *Replica) *GroupInfo {
 			one.Voters = append(one.Voters, s.ID)
 		}
 	}
-	if g.MissingBytes != nil {
-		one.MissingBytes = g.MissingBytes()
+
+	if r.MissingBytes != nil {
+		one.MissingBytes = r.MissingBytes()
 	}
 	if one.Leads {
-		one.Behind = mgr.rollback.behind(g.ID, g.Raft)
-		one.Load = mgr.loadReport(g.ID)
+		one.Behind = mgr.rollback.behind(r.ID, r.Raft)
+		one.Load = mgr.loadReport(r.ID)
 	}
 	return one
 }

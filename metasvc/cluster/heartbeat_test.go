@@ -106,9 +106,9 @@ func TestFullyReplicatedTimeoutKeepsConnection(t *testing.T) {
 // TestLaggingVoterIsNotCaughtUp checks that a reachable voter does not count as caught
 // up while it lacks much of the log.
 func TestLaggingVoterIsNotCaughtUp(t *testing.T) {
-	w := newRollbackDetector(nil)
-	w.Acknowledged(1, "b", 4, 9000, true)
-	p := w.of[watermarkKey{1, 0, "b"}]
+	d := newRollbackDetector(nil)
+	d.Acknowledged(1, "b", 4, 9000, true)
+	w := d.of[watermarkKey{1, 0, "b"}]
 	for _, c := range []struct {
 		term, last uint64
 		near       bool
@@ -118,13 +118,13 @@ func TestLaggingVoterIsNotCaughtUp(t *testing.T) {
 		{4, 9001 + maxLag, false},
 		{5, 9000, false}, // no entry acknowledged in this term yet
 	} {
-		if got := p.near(c.term, c.last); got != c.near {
+		if got := w.near(c.term, c.last); got != c.near {
 			t.Errorf("term %d, last index %d: caught up = %v, want %v", c.term, c.last, got, c.near)
 		}
 	}
-	w.Acknowledged(1, "b", 5, 9000, true)
-	p = w.of[watermarkKey{1, 0, "b"}]
-	if !p.near(5, 9100) {
+	d.Acknowledged(1, "b", 5, 9000, true)
+	w = d.of[watermarkKey{1, 0, "b"}]
+	if !w.near(5, 9100) {
 		t.Error("voter is not caught up after acknowledging entries of the new term")
 	}
 }

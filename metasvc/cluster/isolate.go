@@ -14,11 +14,13 @@ import (
 func (mgr *Manager) Isolate(ctx context.Context, topic kernel.TopicID) (group uint32, err error) {
 	ctx, cancel := context.WithTimeout(ctx, operateTime)
 	defer cancel()
+
 	for {
 		out, err := mgr.operate(ctx, &clusterpb.Operation{Kind: clusterpb.Operation_ISOLATE, Topic: topic[:]})
 		if err != nil {
 			return 0, err
 		}
+
 		// The pending split may be another one, after which the request is repeated.
 		done := mgr.await(ctx, func(s *catalog.State) bool {
 			t, ok := s.TopicByID(topic)
@@ -29,9 +31,10 @@ func (mgr *Manager) Isolate(ctx context.Context, topic kernel.TopicID) (group ui
 			group = dedicatedGroup(s, t)
 			return s.Revision() >= out.Index && !pending
 		})
+
 		switch {
 		case !done:
-			return 0, kernel.Errorf(kernel.CodeUnknown, "", "", "the split is not finished and continues; check trivium cluster status")
+			return 0, kernel.NewError(kernel.CodeUnknown, "the split is not finished and continues; check trivium cluster status")
 		case group != 0:
 			_, _ = mgr.awaitLeader(ctx, group) // the split is done even if the election takes longer
 			return group, nil
@@ -52,12 +55,14 @@ func dedicatedGroup(s *catalog.State, t *kernel.Topic) uint32 {
 func (mgr *Manager) requestIsolation(ctx context.Context, topic kernel.TopicID) (uint64, error) {
 	mgr.planning.Lock()
 	defer mgr.planning.Unlock()
+
 	cat := mgr.replicas.Load().Catalog
 	state := cat.State()
 	t, ok := state.TopicByID(topic)
 	if !ok {
 		return 0, kernel.Errorf(kernel.CodeNotFound, "topic", topic.String(), "the topic does not exist")
 	}
+
 	_, pending := state.PendingSplit(t.Location.Group)
 	switch {
 	case !state.CanLeave(t):
@@ -67,6 +72,7 @@ func (mgr *Manager) requestIsolation(ctx context.Context, topic kernel.TopicID) 
 	case pending || dedicatedGroup(state, t) != 0:
 		return state.Revision(), nil
 	}
+
 	split := catalog.Split{Source: t.Location.Group, Group: state.NextDataGroupID(), Topics: []catalog.SplitTopic{{ID: topic}}, Dedicated: true}
 	res, err := cat.Do(ctx, catalog.BeginSplit{Split: split})
 	return res.Revision, err

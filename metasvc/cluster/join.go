@@ -52,6 +52,7 @@ func (mgr *Manager) Join(ctx context.Context) (JoinResponse, error) {
 	if len(others) == 0 && mgr.cfg.Former != nil {
 		return JoinResponse{}, errors.New("cluster: cannot rejoin: no seeds are configured (cluster.join)")
 	}
+
 	if len(others) == 0 {
 		members, err := mgr.awaitExistingCluster(ctx)
 		if err != nil {
@@ -59,6 +60,7 @@ func (mgr *Manager) Join(ctx context.Context) (JoinResponse, error) {
 		}
 		others, first = members, false
 	}
+
 	start, logged := time.Now(), lastLogged{}
 	for {
 		w, err := mgr.askToJoin(ctx, others)
@@ -71,6 +73,7 @@ func (mgr *Manager) Join(ctx context.Context) (JoinResponse, error) {
 		if mgr.final(err) {
 			return JoinResponse{}, err
 		}
+
 		select {
 		case p := <-mgr.contacted:
 			if err := mgr.peerCache.meet(p); err != nil {
@@ -78,15 +81,17 @@ func (mgr *Manager) Join(ctx context.Context) (JoinResponse, error) {
 			}
 		default:
 		}
+
 		if mgr.peerCache.hasMet() {
 			err = fmt.Errorf("%w; this node has met a member of an existing cluster and waits for it; to start a new cluster instead, empty its data directory", err)
 		} else if first && !memberAnswered(err) {
 			n := countNonMembers(err)
 			most := n+1 > (len(others)+1)/2
-			if n == len(others) || most && time.Since(start) >= bootstrapAfter {
+			if n == len(others) || (most && time.Since(start) >= bootstrapAfter) {
 				return JoinResponse{}, ErrBootstrap
 			}
 		}
+
 		if time.Since(start) >= joinQuiet && logged.due(err) {
 			mgr.log.Warn().Err(err).Msg("failed to join the cluster; retrying")
 		}
@@ -168,6 +173,7 @@ func (mgr *Manager) askToJoin(ctx context.Context, seeds []string) (JoinResponse
 		if asked[address] || len(asked) > catalog.MaxNodes {
 			continue
 		}
+
 		asked[address] = true
 		w, leader, err := mgr.askOne(ctx, address)
 		switch {
@@ -181,12 +187,14 @@ func (mgr *Manager) askToJoin(ctx context.Context, seeds []string) (JoinResponse
 		}
 		errs = append(errs, err)
 	}
+
 	return JoinResponse{}, errors.Join(errs...)
 }
 
 func (mgr *Manager) askOne(ctx context.Context, address string) (w JoinResponse, leader string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*heartbeatTimeout)
 	defer cancel()
+
 	req := &clusterpb.JoinRequest{Listeners: mgr.cfg.Listeners, Version: mgr.cfg.Version, Zone: mgr.cfg.Zone}
 	if f := mgr.cfg.Former; f != nil {
 		req.Former = &clusterpb.Former{Raft: f.Raft, Incarnation: f.Incarnation, Cluster: f.Cluster}
@@ -197,6 +205,7 @@ func (mgr *Manager) askOne(ctx context.Context, address string) (w JoinResponse,
 			return JoinResponse{}, "", errMember{err}
 		}
 	}
+
 	switch {
 	case err == nil && reply.Refused != nil:
 		err = decodeRefusal(reply.Refused, "")
@@ -207,6 +216,7 @@ func (mgr *Manager) askOne(ctx context.Context, address string) (w JoinResponse,
 		mgr.settings.heartbeat.Store(reply.Heartbeat)
 		return JoinResponse{Cluster: reply.Cluster, Secret: reply.Secret, Version: version.Number(reply.ClusterVersion)}, "", err
 	}
+
 	switch {
 	case who.Cluster != "" || reply.GetMetMember():
 		err = errMember{err}
@@ -222,6 +232,7 @@ func (s service) Join(ctx context.Context, req *clusterpb.JoinRequest) (*cluster
 	if err != nil {
 		return nil, err
 	}
+
 	leader, err := s.answerJoin(ctx, from, req)
 	switch {
 	case err != nil:
@@ -229,6 +240,7 @@ func (s service) Join(ctx context.Context, req *clusterpb.JoinRequest) (*cluster
 	case leader != "":
 		return &clusterpb.JoinReply{Leader: leader}, nil
 	}
+
 	settings := s.settings.effective(s.replicas.Load().Catalog.State())
 	self := s.Self()
 	return &clusterpb.JoinReply{Cluster: self.Cluster, Secret: s.sharedSecret(), Heartbeat: int64(settings.Heartbeat), ClusterVersion: self.Versions.Current}, nil
@@ -247,6 +259,7 @@ func (mgr *Manager) answerJoin(ctx context.Context, from Identity, req *clusterp
 	if err := checkVersions(self, from); err != nil {
 		return "", err
 	}
+
 	if leads, leader := r.group(metasvc.CatalogGroup).Raft.Leader(); !leads {
 		address, err := mgr.resolve(leader)
 		if leader == "" || leader == self.Raft || err != nil {
@@ -254,12 +267,14 @@ func (mgr *Manager) answerJoin(ctx context.Context, from Identity, req *clusterp
 		}
 		return address, nil
 	}
+
 	if from.Node == "" || from.Raft == "" || from.Incarnation == "" || strings.ContainsAny(from.Node+from.Raft, "\x00/") {
 		return "", errors.New("missing or invalid node name")
 	}
 	if err := checkJoin(req, from); err != nil {
 		return "", err
 	}
+
 	if req.Former != nil {
 		if err := mgr.replace(ctx, from, req.Former); err != nil {
 			return "", err
@@ -271,6 +286,7 @@ func (mgr *Manager) answerJoin(ctx context.Context, from Identity, req *clusterp
 	if err := mgr.reach(ctx, from); err != nil {
 		return "", unreachable(from, err)
 	}
+
 	_, err = r.Catalog.Do(ctx, catalog.PutNode{Node: catalog.Node{ID: from.Node, Raft: from.Raft, Incarnation: from.Incarnation,
 		Address: from.Address, Listeners: sortedListeners(req.Listeners), Version: req.Version, Supports: supported(from), Zone: req.Zone}})
 	return "", err
@@ -342,26 +358,30 @@ func unreachable(id Identity, err error) *Refusal {
 func (mgr *Manager) Announce(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, announceTime)
 	defer cancel()
+
 	type target struct{ raft, address string }
 	var targets []target
 	for _, p := range mgr.peerCache.list() {
 		targets = append(targets, target{p.Raft, p.Address})
 	}
+
 	seeds, _ := mgr.seeds()
 	for _, s := range seeds {
 		targets = append(targets, target{"", s})
 	}
+
 	answers := make(chan error, len(targets))
 	for _, t := range targets {
 		mgr.work.Go(func() {
 			err := mgr.exchange(ctx, t.raft, t.address)
 			r, ok := errors.AsType[*Refusal](err)
-			if !ok || !(expelled(r) && r.From != "") && !(Final(r) && t.raft == "") {
+			if !ok || (!(expelled(r) && r.From != "") && !(Final(r) && t.raft == "")) {
 				err = nil // another cluster at a cached address is irrelevant; at a seed address it may matter
 			}
 			answers <- err
 		})
 	}
+
 	var refused error
 	var foreign []error
 	for range targets {
@@ -409,7 +429,7 @@ func (mgr *Manager) observeJoin(v *view) {
 		return
 	}
 	own := v.replica(v.self, metasvc.CatalogGroup)
-	inCatalog := slices.Contains(own.Voters, v.self) || isMember(own, v.self) && len(own.Voters) >= catalogVoters
+	inCatalog := slices.Contains(own.Voters, v.self) || (isMember(own, v.self) && len(own.Voters) >= catalogVoters)
 	if inCatalog && (!mgr.joined.Load() || v.placed()) {
 		close(mgr.joinComplete)
 	}
@@ -423,6 +443,7 @@ func (v *view) placed() bool {
 	if !slices.Contains(p.GetNodes(), v.self) {
 		return false
 	}
+
 	for _, d := range v.dataGroups() {
 		g, leader := v.group(d.ID)
 		switch {
@@ -435,6 +456,7 @@ func (v *view) placed() bool {
 			return false
 		}
 	}
+
 	return v.state.Revision() >= p.Revision
 }
 
@@ -450,9 +472,10 @@ const bootstrapGuardTime = 3 * heartbeatInterval / 2
 // this node does not belong to.
 func (mgr *Manager) noteForeignHello(h transport.Hello) {
 	self := mgr.Self()
-	if h.From.Cluster == "" || h.From.Cluster == self.Cluster || h.To != self.Node && !strings.HasPrefix(h.To, self.Node+"-") {
+	if h.From.Cluster == "" || h.From.Cluster == self.Cluster || (h.To != self.Node && !strings.HasPrefix(h.To, self.Node+"-")) {
 		return
 	}
+
 	if self.Cluster == "" {
 		select {
 		case mgr.contacted <- peer{Node: h.From.Node, Raft: h.From.Raft, Address: h.From.Address}:
@@ -460,6 +483,7 @@ func (mgr *Manager) noteForeignHello(h transport.Hello) {
 		}
 		return
 	}
+
 	if mgr.mayLog(self.Raft) {
 		mgr.log.Error().Str("peer", h.From.Node).Str("address", h.From.Address).Str("cluster", h.From.Cluster).
 			Msg("a node of another cluster considers this node a member, probably after a start with an empty data directory; stop one of the two and check which data is current")
@@ -481,6 +505,7 @@ func (mgr *Manager) awaitExistingCluster(ctx context.Context) (addresses []strin
 			err = fmt.Errorf("cluster: join: %w", ctx.Err())
 		}
 	}
+
 	for _, p := range mgr.peerCache.list() {
 		addresses = append(addresses, p.Address)
 	}

@@ -32,7 +32,7 @@ const (
 // leader that reaches a quorum, but every node's clients must reach it.
 func (mgr *Manager) reached() (members int) {
 	for _, p := range mgr.others() {
-		if a := mgr.peers.get(p.Raft); time.Since(a.asked) < reachTime && time.Since(a.answered) < reachTime {
+		if s := mgr.peers.get(p.Raft); time.Since(s.asked) < reachTime && time.Since(s.answered) < reachTime {
 			members++
 		}
 	}
@@ -47,11 +47,11 @@ type transferCandidate struct {
 
 // lasts records the current candidate, as reported at the given time, and returns whether
 // it has been the candidate for d.
-func (o *transferCandidate) lasts(raftID string, reported time.Time, d time.Duration) bool {
-	if o.raft != raftID {
-		*o = transferCandidate{raftID, reported}
+func (c *transferCandidate) lasts(raftID string, reported time.Time, d time.Duration) bool {
+	if c.raft != raftID {
+		*c = transferCandidate{raftID, reported}
 	}
-	return raftID != "" && reported.Sub(o.since) >= d
+	return raftID != "" && reported.Sub(c.since) >= d
 }
 
 // handBack is the last transfer to a preferred leader.
@@ -61,45 +61,49 @@ type handBack struct {
 }
 
 // transferStep returns the step that moves leadership to a more suitable voter, or nil.
-func (mgr *Manager) transferStep(v *view, g *Replica, l *leadership) step {
+func (mgr *Manager) transferStep(v *view, r *Replica, l *leadership) step {
 	own := v.infos[v.self]
 	// A node that cannot reach the catalog leader loses its lease, and the groups that it leads
 	// miss all changes. For the catalog, connectivity therefore outranks a drain.
-	isCatalog := g.ID == metasvc.CatalogGroup
+	isCatalog := r.ID == metasvc.CatalogGroup
 	if c := v.node(v.self); c.Draining || c.Leaving {
-		if isCatalog && !c.Leaving && !slices.ContainsFunc(v.successors(g.ID), func(id string) bool { return v.infos[id].Reach >= own.Reach }) {
+		if isCatalog && !c.Leaving && !slices.ContainsFunc(v.successors(r.ID), func(id string) bool { return v.infos[id].Reach >= own.Reach }) {
 			return nil
 		}
-		return func(ctx context.Context) error { return mgr.transferAway(ctx, v, g) }
+		return func(ctx context.Context) error { return mgr.transferAway(ctx, v, r) }
 	}
+
 	transfer := func(to, reason string) step {
 		l.better, l.preferred = transferCandidate{}, transferCandidate{} // each attempt pauses clients
 		return func(ctx context.Context) error {
-			mgr.log.Info().Uint32("data_group", g.ID).Str("to", to).Msg("transferring leadership " + reason)
-			return g.handOver(ctx, to)
+			mgr.log.Info().Uint32("data_group", r.ID).Str("to", to).Msg("transferring leadership " + reason)
+			return r.handOver(ctx, to)
 		}
 	}
+
 	better := ""
 	most := own.Reach
 	preferred := ""
-	health := v.healthIn(g.ID)
-	for _, id := range v.successors(g.ID) {
+	health := v.healthIn(r.ID)
+	for _, id := range v.successors(r.ID) {
 		switch i := v.infos[id]; {
-		case slices.Contains(v.replica(v.self, g.ID).Behind, id):
+		case slices.Contains(v.replica(v.self, r.ID).Behind, id):
 		case health(i) < health(own): // such a leader blocks or refuses every publish
 			return transfer(id, "because the disk is "+health(own).String())
 		case health(i) > health(own) || time.Since(v.at[id]) > reachTime:
-		case id == v.preferred(g.ID) && i.Reach >= own.Reach:
+		case id == v.preferred(r.ID) && i.Reach >= own.Reach:
 			preferred = id
 		case i.Reach > most:
 			better, most = id, i.Reach
 		}
 	}
-	for _, id := range v.replica(v.self, g.ID).Voters {
-		if c := v.node(id); isCatalog && c != nil && c.Draining && v.caughtUp(id, g.ID, nil) && v.infos[id].Reach > most {
+
+	for _, id := range v.replica(v.self, r.ID).Voters {
+		if c := v.node(id); isCatalog && c != nil && c.Draining && v.caughtUp(id, r.ID, nil) && v.infos[id].Reach > most {
 			better, most = id, v.infos[id].Reach
 		}
 	}
+
 	wait, boot := handBackTime, v.infos[preferred].GetBoot()
 	if boot == l.returned.boot && time.Since(l.returned.at) < handBackMemory {
 		wait = handBackAgain
@@ -147,12 +151,12 @@ func (v *view) successors(group uint32) []string {
 var errNoSuccessor = errors.New("no other voter can take over leadership")
 
 // transferAway transfers leadership to the best other voter that accepts it.
-func (mgr *Manager) transferAway(ctx context.Context, v *view, g *Replica) error {
+func (mgr *Manager) transferAway(ctx context.Context, v *view, r *Replica) error {
 	err := errNoSuccessor
-	for _, to := range v.successors(g.ID) {
-		mgr.log.Info().Uint32("data_group", g.ID).Str("to", to).Msg("transferring leadership")
-		err = g.handOver(ctx, to)
-		if leads, _ := g.Raft.Leader(); err == nil || !leads || ctx.Err() != nil {
+	for _, to := range v.successors(r.ID) {
+		mgr.log.Info().Uint32("data_group", r.ID).Str("to", to).Msg("transferring leadership")
+		err = r.handOver(ctx, to)
+		if leads, _ := r.Raft.Leader(); err == nil || !leads || ctx.Err() != nil {
 			break
 		}
 	}
@@ -167,18 +171,20 @@ func (mgr *Manager) Resign(ctx context.Context) {
 	if r == nil {
 		return
 	}
+
 	mgr.askAll(ctx, mgr.reachable(), resignPollTime) // tells the peers, and refreshes their status
 	v := mgr.view()
 	var transfers sync.WaitGroup
 	defer transfers.Wait()
+
 	for i := range r.Groups {
-		g := &r.Groups[i]
-		if status := v.replica(v.self, g.ID); !status.GetLeads() || len(status.Voters) < 2 {
+		replica := &r.Groups[i]
+		if status := v.replica(v.self, replica.ID); !status.GetLeads() || len(status.Voters) < 2 {
 			continue
 		}
 		transfers.Go(func() {
-			if err := mgr.transferAway(ctx, v, g); err != nil {
-				mgr.log.Warn().Err(err).Uint32("data_group", g.ID).Msg("failed to transfer leadership; the other nodes will hold an election")
+			if err := mgr.transferAway(ctx, v, replica); err != nil {
+				mgr.log.Warn().Err(err).Uint32("data_group", replica.ID).Msg("failed to transfer leadership; the other nodes will hold an election")
 			}
 		})
 	}
@@ -194,7 +200,7 @@ const (
 )
 
 // String returns the name used in logs and errors.
-func (s diskHealth) String() string { return [...]string{"healthy", "slow", "low"}[s] }
+func (h diskHealth) String() string { return [...]string{"healthy", "slow", "low"}[h] }
 
 func (mgr *Manager) low() bool  { return mgr.cfg.Low != nil && mgr.cfg.Low() }
 func (mgr *Manager) slow() bool { return mgr.cfg.Slow != nil && mgr.cfg.Slow() }

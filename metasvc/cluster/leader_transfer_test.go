@@ -62,7 +62,7 @@ func TestUnreachableLeaderTransfersLeadership(t *testing.T) {
 // TestTransferCandidateMustBeStable checks that a voter must stay better connected for
 // some time to receive leadership. It may just be slower to detect a failed member.
 func TestTransferCandidateMustBeStable(t *testing.T) {
-	var o transferCandidate
+	var c transferCandidate
 	begin := time.Now()
 	for _, step := range []struct {
 		raft     string
@@ -77,7 +77,7 @@ func TestTransferCandidateMustBeStable(t *testing.T) {
 		{"3", 5 * candidateTime, false},
 		{"3", 6 * candidateTime, true},
 	} {
-		if got := o.lasts(step.raft, begin.Add(step.reported), candidateTime); got != step.want {
+		if got := c.lasts(step.raft, begin.Add(step.reported), candidateTime); got != step.want {
 			t.Errorf("step %+v: got %v", step, got)
 		}
 	}

@@ -27,7 +27,7 @@ type groupLeader struct{ local, reported leader }
 
 // current prefers the later term. A replica that is being added or was removed knows no leader.
 func (g groupLeader) current() leader {
-	if g.local.term > g.reported.term || g.local.term == g.reported.term && g.local.raft != "" {
+	if g.local.term > g.reported.term || (g.local.term == g.reported.term && g.local.raft != "") {
 		return g.local
 	}
 	return g.reported
@@ -35,68 +35,68 @@ func (g groupLeader) current() leader {
 
 // Get returns the Raft ID of a group's leader, or "" if it is unknown, and the highest known
 // term. It names this node only once the local replica is ready to lead.
-func (t *Leaders) Get(group uint32) (raftID string, term uint64) {
-	t.mu.RLock()
-	defer t.mu.RUnlock()
-	l := t.groups[group].current()
+func (leaders *Leaders) Get(group uint32) (raftID string, term uint64) {
+	leaders.mu.RLock()
+	defer leaders.mu.RUnlock()
+	l := leaders.groups[group].current()
 	return l.raft, l.term
 }
 
 // Changed returns a channel that is closed when a result of Get changes or Notify is called.
-func (t *Leaders) Changed() <-chan struct{} {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.changed == nil {
-		t.changed = make(chan struct{})
+func (l *Leaders) Changed() <-chan struct{} {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.changed == nil {
+		l.changed = make(chan struct{})
 	}
-	return t.changed
+	return l.changed
 }
 
 // Notify closes the channel that Changed has returned.
-func (t *Leaders) Notify() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.notifyLocked()
+func (l *Leaders) Notify() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.notifyLocked()
 }
 
-func (t *Leaders) notifyLocked() {
-	if t.changed != nil {
-		close(t.changed)
-		t.changed = nil
+func (l *Leaders) notifyLocked() {
+	if l.changed != nil {
+		close(l.changed)
+		l.changed = nil
 	}
 }
 
 // SetLocal records a leadership change of the local replica. The zero value means that there
 // is no local replica.
-func (t *Leaders) SetLocal(group uint32, l raftgroup.Leadership) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.setLocked(group, groupLeader{leader{l.LeaderID, l.Term}, t.groups[group].reported})
+func (leaders *Leaders) SetLocal(group uint32, l raftgroup.Leadership) {
+	leaders.mu.Lock()
+	defer leaders.mu.Unlock()
+	leaders.setLocked(group, groupLeader{leader{l.LeaderID, l.Term}, leaders.groups[group].reported})
 }
 
 // report records which groups a peer leads, given the status of all its replicas. groups is
 // nil for a peer that is unreachable.
-func (t *Leaders) report(raftID string, groups []*GroupInfo) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for id, g := range t.groups {
+func (l *Leaders) report(raftID string, groups []*GroupInfo) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for id, g := range l.groups {
 		if g.reported.raft == raftID && !slices.ContainsFunc(groups, func(i *GroupInfo) bool { return i.Group == id && i.Leads }) {
-			t.setLocked(id, groupLeader{g.local, leader{term: g.reported.term}})
+			l.setLocked(id, groupLeader{g.local, leader{term: g.reported.term}})
 		}
 	}
 	for _, i := range groups {
-		if g := t.groups[i.Group]; i.Leads && i.Term >= g.reported.term {
-			t.setLocked(i.Group, groupLeader{g.local, leader{raftID, i.Term}})
+		if g := l.groups[i.Group]; i.Leads && i.Term >= g.reported.term {
+			l.setLocked(i.Group, groupLeader{g.local, leader{raftID, i.Term}})
 		}
 	}
 }
 
-func (t *Leaders) setLocked(group uint32, g groupLeader) {
-	if g.current() != t.groups[group].current() {
-		t.notifyLocked()
+func (l *Leaders) setLocked(group uint32, g groupLeader) {
+	if g.current() != l.groups[group].current() {
+		l.notifyLocked()
 	}
-	if t.groups == nil {
-		t.groups = map[uint32]groupLeader{}
+	if l.groups == nil {
+		l.groups = map[uint32]groupLeader{}
 	}
-	t.groups[group] = g
+	l.groups[group] = g
 }

@@ -91,17 +91,20 @@ func (mgr *Manager) measure(v *view, p *placement.Planner) {
 		if g.Deleted() {
 			continue
 		}
+
 		byID[g.ID] = g
 		status, _ := v.group(g.ID)
 		report, load := status.GetLoad(), loads[g.ID]
 		if report != nil {
 			load = decodeLoad(report.Values)
 		}
+
 		g.Load = v.state.WithCounts(g.ID, load)
 		g.Unmeasured = int(report.GetGroupRecords()) != records && (g.Load != kernel.Load{} || v.state.HasTopics(g.ID))
 		g.Unused = report.GetVacant()
 		g.Spread = map[kernel.TopicID]int{}
 	}
+
 	v.state.SpreadTopics(func(t *kernel.Topic) {
 		for _, id := range t.Spread {
 			if g := byID[id]; g != nil {
@@ -115,6 +118,7 @@ func (mgr *Manager) measure(v *view, p *placement.Planner) {
 func (mgr *Manager) units(ctx context.Context, group uint32) ([]placement.Unit, error) {
 	ctx, cancel := context.WithTimeout(ctx, unitsTime)
 	defer cancel()
+
 	leader, err := mgr.awaitLeader(ctx, group)
 	if err != nil {
 		return nil, err
@@ -122,10 +126,12 @@ func (mgr *Manager) units(ctx context.Context, group uint32) ([]placement.Unit, 
 	if leader == mgr.Self().Raft {
 		return mgr.localUnits(group), nil
 	}
+
 	client, err := mgr.peerClient(ctx, leader)
 	if err != nil {
 		return nil, err
 	}
+
 	reply, err := client.Units(ctx, &clusterpb.UnitsRequest{Group: group})
 	var units []placement.Unit
 	for _, u := range reply.GetUnits() {
@@ -160,6 +166,7 @@ func (mgr *Manager) describeLoads(v *view, s *kernel.ClusterStatus) {
 	for i := range s.Nodes {
 		byName[s.Nodes[i].Name] = &s.Nodes[i]
 	}
+
 	for i := range s.Groups {
 		g := &s.Groups[i]
 		g.Load = v.state.WithCounts(g.Group, loads[g.Group])

@@ -81,11 +81,13 @@ func Open(cfg Config) (*Manager, error) {
 	if err != nil {
 		return nil, errors.Join(err, cfg.Listener.Close())
 	}
+
 	l := cfg.Listener
 	enableUserTimeout(l)
 	if n.keys != nil {
 		l = n.keys.listen(l)
 	}
+
 	n.mux = transport.NewMux(transport.MuxConfig{
 		Listener: l, Advertise: n.Self().Address, Dial: n.dial, Self: n.Self,
 		Admit: n.admit, Verify: n.verify, Resolve: n.resolve, AckObserver: n.rollback, Timeout: callTime, Logger: n.log,
@@ -99,6 +101,7 @@ func newNode(cfg Config) (*Manager, error) {
 	if cfg.TLS == nil && !kernel.Loopback(cfg.Listener.Addr()) {
 		return nil, fmt.Errorf("%w: %s", ErrInsecure, cfg.Listener.Addr())
 	}
+
 	n := &Manager{cfg: cfg, log: cfg.Logger, peers: newPeerTable(), wake: make(chan struct{}, 1), heartbeatNow: make(chan struct{}, 1),
 		contacted: make(chan peer, 1), joinComplete: make(chan struct{}), sending: make(chan struct{}, maxSegmentStreams), stall: segmentStall}
 	n.rollback, n.links = newRollbackDetector(n), newLinks(n.dialRPC, newCaller)
@@ -108,6 +111,7 @@ func newNode(cfg Config) (*Manager, error) {
 	if cfg.Leaders == nil {
 		n.cfg.Leaders = new(Leaders)
 	}
+
 	var err error
 	if cfg.TLS != nil {
 		if n.keys, err = openKeys(*cfg.TLS, cfg.Identity.Node); err != nil {
@@ -115,6 +119,7 @@ func newNode(cfg Config) (*Manager, error) {
 		}
 		n.keys.log = n.log
 	}
+
 	if n.peerCache, err = openPeerCache(cfg.FS, cfg.Dir, cfg.Identity.Cluster); err != nil {
 		return nil, err
 	}
@@ -124,11 +129,13 @@ func newNode(cfg Config) (*Manager, error) {
 	if err := n.rollback.load(cfg.FS, cfg.Dir, cfg.Identity.Cluster); err != nil {
 		return nil, err
 	}
+
 	self := cfg.Identity
 	self.Versions = versions(0)
 	if self.Cluster != "" {
 		self.Versions = versions(cfg.ClusterVersion)
 	}
+
 	self.Address = cfg.Advertise
 	if self.Address == "" {
 		self.Address = cfg.Listener.Addr().String()
@@ -138,6 +145,7 @@ func newNode(cfg Config) (*Manager, error) {
 		_, _ = rand.Read(b[:]) // never fails
 		self.Boot = binary.LittleEndian.Uint64(b[:])
 	}
+
 	n.self.Store(&self)
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	return n, nil

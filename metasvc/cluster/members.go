@@ -69,8 +69,8 @@ func (v *view) member(c *catalog.Node) Member {
 
 // fresh returns a peer's status if it is younger than statusTTL, and nil otherwise.
 func (mgr *Manager) fresh(raftID string) *Info {
-	if a := mgr.peers.get(raftID); a.reportedSince(time.Now().Add(-statusTTL)) {
-		return a.info
+	if s := mgr.peers.get(raftID); s.reportedSince(time.Now().Add(-statusTTL)) {
+		return s.info
 	}
 	return nil
 }
@@ -93,8 +93,10 @@ func (mgr *Manager) sharedSecret() []byte {
 func (mgr *Manager) heartbeatLoop() {
 	tick := beat.NewTicker(heartbeatInterval)
 	defer tick.Stop()
+
 	var work sync.WaitGroup
 	defer work.Wait()
+
 	var rounds sync.Map // Raft ID to *atomic.Int32: exchanges requested and not finished
 	for begun := time.Now(); ; {
 		for _, p := range mgr.others() {
@@ -107,6 +109,7 @@ func (mgr *Manager) heartbeatLoop() {
 				})
 			}
 		}
+
 		var soon <-chan time.Time
 		if !mgr.joinDone() && time.Since(begun) < joinHeartbeatTime {
 			soon = time.After(joinHeartbeatInterval)
@@ -135,11 +138,13 @@ func (mgr *Manager) heartbeat(p peer) {
 	if err != nil {
 		return
 	}
+
 	err = mgr.exchange(mgr.ctx, p.Raft, address)
 	r, refused := errors.AsType[*Refusal](err)
 	if refused && r.From != "" && expelled(r) {
 		mgr.expel(r)
 	}
+
 	if mgr.ctx.Err() == nil {
 		// A timeout may only mean a busy machine (statusTTL covers it), and a starting
 		// peer is reachable.

@@ -48,24 +48,27 @@ func (w *wanted) next(have []raftgroup.Server) change {
 			up += count(w.up(s.ID))
 		}
 	}
+
 	kept := 0 // voters that stay
 	for _, m := range w.members {
 		s, ok := known[m.ID]
 		kept += count(ok && !s.Learner && !w.lost(s.ID))
 	}
+
 	spare := func(s raftgroup.Server) bool { return 2*(up-count(w.up(s.ID))) > voters-1 }
 	for _, s := range have {
 		member := slices.ContainsFunc(w.members, func(m raftgroup.Server) bool { return m.ID == s.ID })
 		switch {
 		case member && !s.Learner && w.lost(s.ID) && voters > w.maxVoters:
 			return change{demote, s}
-		case member, !s.Learner && (!spare(s) || !w.gone(s.ID) && kept < min(w.maxVoters, len(w.members))):
+		case member, !s.Learner && (!spare(s) || (!w.gone(s.ID) && kept < min(w.maxVoters, len(w.members)))):
 		case s.ID == w.self:
 			return change{stepDown, s}
 		default:
 			return change{remove, s}
 		}
 	}
+
 	for _, m := range w.members {
 		s, ok := known[m.ID]
 		switch {
@@ -77,6 +80,7 @@ func (w *wanted) next(have []raftgroup.Server) change {
 			return change{put, m}
 		}
 	}
+
 	if s, ok := w.bestLearner(have); ok && kept < w.maxVoters {
 		s.Learner = false
 		return change{put, s}

@@ -9,10 +9,10 @@ import (
 
 // leaderOf returns this node's view of a group's leader, or the zero value if the leader
 // is changing.
-func leaderOf(g *Replica, self string) leader {
-	leads, id := g.Raft.Leader()
-	l := leader{id, g.Raft.Term()}
-	if _, again := g.Raft.Leader(); again != id || id == self && !leads {
+func leaderOf(r *Replica, self string) leader {
+	leads, id := r.Raft.Leader()
+	l := leader{id, r.Raft.Term()}
+	if _, again := r.Raft.Leader(); again != id || (id == self && !leads) {
 		return leader{}
 	}
 	return l
@@ -23,9 +23,11 @@ func leaderOf(g *Replica, self string) leader {
 func (mgr *Manager) observe() {
 	tick := beat.NewTicker(reconcileEvery)
 	defer tick.Stop()
+
 	seen, disk := map[uint32]leader{}, healthy
 	watermarks := watermarkStore{node: mgr, at: time.Now()}
 	defer watermarks.write(true)
+
 	for {
 		changed := mgr.cfg.Leaders.Changed()
 		r, self := mgr.replicas.Load(), mgr.Self()
@@ -40,16 +42,19 @@ func (mgr *Manager) observe() {
 			}
 			seen[id] = l
 		}
+
 		mgr.observeSelf(self)
 		if now := mgr.diskHealth(); now != disk {
 			disk = now
 			mgr.triggerHeartbeat()
 		}
+
 		mgr.rollback.advanceFloors(r)
 		watermarks.write(false)
 		if mgr.keys != nil {
 			mgr.keys.warn(time.Now())
 		}
+
 		peers, lone := mgr.others(), mgr.lone(r, self)
 		if lone {
 			peers = nil // the cached peers have been removed
@@ -59,6 +64,7 @@ func (mgr *Manager) observe() {
 				mgr.log.Warn().Err(err).Msg("failed to persist the peer cache; a restart may depend on the seeds")
 			}
 		}
+
 		select {
 		case <-tick.C:
 		case <-changed:
@@ -89,7 +95,7 @@ func (mgr *Manager) lone(r *Replicas, self Identity) bool {
 // to check, because a single node may have a new node file.
 func (mgr *Manager) observeSelf(self Identity) {
 	s := mgr.replicas.Load().Catalog.State()
-	if m, ok := s.Node(self.Node); s.Removed(self.Raft) || ok && m.Raft != self.Raft {
+	if m, ok := s.Node(self.Node); s.Removed(self.Raft) || (ok && m.Raft != self.Raft) {
 		if err := mgr.checkMembership(self); err != nil {
 			mgr.expel(asRefusal(err))
 		}

@@ -29,8 +29,8 @@ const (
 )
 
 var (
-	errLeaderChanged = kernel.Errorf(kernel.CodeUnavailable, "", "", "the leader has changed")
-	errStarting      = kernel.Errorf(kernel.CodeUnavailable, "", "", "the node is starting")
+	errLeaderChanged = kernel.NewError(kernel.CodeUnavailable, "the leader has changed")
+	errStarting      = kernel.NewError(kernel.CodeUnavailable, "the node is starting")
 )
 
 // Barrier asks the leader of a group for a log index that covers every write confirmed
@@ -38,7 +38,7 @@ var (
 func (mgr *Manager) Barrier(ctx context.Context, group uint32) (uint64, error) {
 	out, err := mgr.operateAt(ctx, &clusterpb.Operation{Kind: clusterpb.Operation_BARRIER, Group: group})
 	if kernel.CodeOf(err) == kernel.CodeUnknown { // a barrier changes nothing
-		err = kernel.Errorf(kernel.CodeUnavailable, "", "", "%v", err)
+		err = kernel.NewError(kernel.CodeUnavailable, "%v", err)
 	}
 	return out.GetIndex(), err
 }
@@ -48,21 +48,24 @@ func (mgr *Manager) Barrier(ctx context.Context, group uint32) (uint64, error) {
 func (mgr *Manager) operate(ctx context.Context, op *clusterpb.Operation) (*clusterpb.Outcome, error) {
 	ctx, cancel := context.WithTimeout(ctx, operateTime)
 	defer cancel()
+
 	unknown := false
 	for try, begun := 1, time.Now(); ; try++ {
 		out, err := mgr.operateAt(ctx, op)
-		if !kernel.Unserved(err) {
+		if !kernel.UnavailableOrUnknown(err) {
 			return out, err
 		}
+
 		unanswered := kernel.CodeOf(err) == kernel.CodeUnknown
 		unknown = unknown || unanswered
 		_, noLeader := errors.AsType[leaderless](err)
-		retry := !noLeader && (try < minTries || unanswered && time.Since(begun) < leaderTime)
+
+		retry := !noLeader && (try < minTries || (unanswered && time.Since(begun) < leaderTime))
 		switch {
 		case retry && kernel.Sleep(ctx, operatePause):
 			op.Again = true
 		case unknown:
-			return nil, kernel.Errorf(kernel.CodeUnknown, "", "", "the outcome is unknown, and the operation may still complete; check trivium cluster status: %v", err)
+			return nil, kernel.NewError(kernel.CodeUnknown, "the outcome is unknown, and the operation may still complete; check trivium cluster status: %v", err)
 		default:
 			return nil, err
 		}
@@ -78,13 +81,15 @@ func (mgr *Manager) operateAt(ctx context.Context, op *clusterpb.Operation) (*cl
 	if leader == mgr.Self().Raft {
 		return mgr.execute(ctx, leader, op)
 	}
+
 	address, err := mgr.resolve(leader)
 	if err != nil {
 		return nil, kernel.Errorf(kernel.CodeUnavailable, "node", leader, "%v", err)
 	}
+
 	out, _, err := call(ctx, mgr, leader, address, clusterpb.NodeClient.Operate, op)
 	if err != nil {
-		return nil, kernel.Errorf(kernel.CodeUnknown, "", "", "no response from the leader of %s: %v", kernel.Location{Group: op.Group}, err)
+		return nil, kernel.NewError(kernel.CodeUnknown, "no response from the leader of %s: %v", kernel.Location{Group: op.Group}, err)
 	}
 	return out, out.Error.Err()
 }
@@ -92,7 +97,7 @@ func (mgr *Manager) operateAt(ctx context.Context, op *clusterpb.Operation) (*cl
 // leaderless wraps the error of an operation that timed out waiting for an election.
 type leaderless struct{ error }
 
-func (e leaderless) Unwrap() error { return e.error }
+func (l leaderless) Unwrap() error { return l.error }
 
 // leaderless returns an error that reports how many voters of a group are reachable.
 func (v *view) leaderless(group uint32) error {
@@ -104,11 +109,12 @@ func (v *view) leaderless(group uint32) error {
 			including = ", including this node"
 		}
 	}
+
 	remedy := "trivium recover --force-new-cluster continues with one node"
 	if group != metasvc.CatalogGroup {
 		remedy = fmt.Sprintf("trivium cluster recover %d continues with one replica", group)
 	}
-	return leaderless{kernel.Errorf(kernel.CodeUnavailable, "", "", "%s has no leader: of its %d voters, %d are reachable%s; "+
+	return leaderless{kernel.NewError(kernel.CodeUnavailable, "%s has no leader: of its %d voters, %d are reachable%s; "+
 		"changes require a quorum; if the quorum is lost permanently, %s", kernel.Location{Group: group}, len(g.GetVoters()), up, including, remedy)}
 }
 
@@ -117,6 +123,7 @@ func (mgr *Manager) awaitLeader(ctx context.Context, group uint32) (string, erro
 	if mgr.replicas.Load() == nil {
 		return "", errStarting
 	}
+
 	timeout := time.After(leaderTime)
 	for {
 		changed := mgr.cfg.Leaders.Changed()
@@ -149,16 +156,17 @@ func (s service) Operate(ctx context.Context, op *clusterpb.Operation) (*cluster
 // execute runs an operation of the node with Raft ID from, if this node leads its group.
 func (mgr *Manager) execute(ctx context.Context, from string, op *clusterpb.Operation) (*clusterpb.Outcome, error) {
 	r := mgr.replicas.Load()
-	g := r.group(op.Group)
-	if g == nil {
+	replica := r.group(op.Group)
+	if replica == nil {
 		return nil, errLeaderChanged
 	}
-	if leads, _ := g.Raft.Leader(); !leads {
+	if leads, _ := replica.Raft.Leader(); !leads {
 		return nil, errLeaderChanged
 	}
 	if from != mgr.Self().Raft && mgr.view().node(from) == nil {
-		return nil, kernel.Errorf(kernel.CodeAccessRefused, "", "", "%v", errNotMember(Identity{Node: from}))
+		return nil, kernel.NewError(kernel.CodeAccessRefused, "%v", errNotMember(Identity{Node: from}))
 	}
+
 	out, err := new(clusterpb.Outcome), error(nil)
 	switch op.Kind {
 	case clusterpb.Operation_REMOVE:
@@ -178,9 +186,9 @@ func (mgr *Manager) execute(ctx context.Context, from string, op *clusterpb.Oper
 	case clusterpb.Operation_ISOLATE:
 		out.Index, err = mgr.requestIsolation(ctx, kernelpb.TopicID(op.Topic))
 	case clusterpb.Operation_MOVE:
-		err = mgr.move(ctx, g, string(op.Node))
+		err = mgr.move(ctx, replica, string(op.Node))
 	case clusterpb.Operation_BARRIER:
-		out.Index, err = g.Barrier(ctx)
+		out.Index, err = replica.Barrier(ctx)
 	case clusterpb.Operation_CONFIGURE:
 		out.Index, err = mgr.configure(ctx, op.Settings)
 	case clusterpb.Operation_FINALIZE:
@@ -188,7 +196,7 @@ func (mgr *Manager) execute(ctx context.Context, from string, op *clusterpb.Oper
 	case clusterpb.Operation_RECOVER:
 		return mgr.recoverGroup(ctx, op)
 	case clusterpb.Operation_RELEASE:
-		return mgr.release(ctx, g, from)
+		return mgr.release(ctx, replica, from)
 	default:
 		err = kernel.Errorf(kernel.CodeNotImplemented, "operation", op.Kind.String(), "unknown operation")
 	}

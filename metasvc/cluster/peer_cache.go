@@ -49,18 +49,18 @@ type peerCacheFile struct {
 // ignored: the seeds and the Raft configurations also provide addresses. A node that belongs to
 // no cluster keeps any peers, because it may have stopped in the middle of a join.
 func openPeerCache(fsys vfs.FS, dir, cluster string) (*peerCache, error) {
-	b := &peerCache{fs: fsys, dir: dir, cluster: cluster}
+	c := &peerCache{fs: fsys, dir: dir, cluster: cluster}
 	if fsys == nil {
-		return b, nil
+		return c, nil
 	}
 	file, err := readPeerCache(fsys, dir)
 	if err != nil {
 		return nil, fmt.Errorf("cluster: %s: %w", peerCacheName, err)
 	}
 	if file.Cluster == cluster || cluster == "" {
-		b.peers = file.Peers
+		c.peers = file.Peers
 	}
-	return b, nil
+	return c, nil
 }
 
 // readPeerCache reads peers.json. A missing or malformed file yields an empty result.
@@ -82,16 +82,16 @@ func Others(fsys vfs.FS, dir string) (names []string) {
 	return names
 }
 
-func (b *peerCache) list() []peer {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return slices.Clone(b.peers)
+func (c *peerCache) list() []peer {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Clone(c.peers)
 }
 
-func (b *peerCache) address(raftID string) (string, bool) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	for _, p := range b.peers {
+func (c *peerCache) address(raftID string) (string, bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, p := range c.peers {
 		if p.Raft == raftID && p.Address != "" {
 			return p.Address, true
 		}
@@ -100,36 +100,37 @@ func (b *peerCache) address(raftID string) (string, bool) {
 }
 
 // set replaces the peer list and persists it if it changed.
-func (b *peerCache) set(cluster string, peers []peer) error {
+func (c *peerCache) set(cluster string, peers []peer) error {
 	slices.SortFunc(peers, func(x, y peer) int { return strings.Compare(x.Node, y.Node) })
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.cluster == cluster && slices.Equal(b.peers, peers) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if c.cluster == cluster && slices.Equal(c.peers, peers) {
 		return nil
 	}
-	b.cluster, b.peers = cluster, peers
-	if b.fs == nil {
+	c.cluster, c.peers = cluster, peers
+	if c.fs == nil {
 		return nil
 	}
-	if err := b.write(); err != nil {
+	if err := c.write(); err != nil {
 		return fmt.Errorf("cluster: write %s: %w", peerCacheName, err)
 	}
 	return nil
 }
 
 // meet records a member of an existing cluster, unless one is known.
-func (b *peerCache) meet(p peer) error {
-	if b.hasMet() {
+func (c *peerCache) meet(p peer) error {
+	if c.hasMet() {
 		return nil
 	}
-	return b.set("", []peer{p})
+	return c.set("", []peer{p})
 }
 
 // hasMet reports whether any member is known.
-func (b *peerCache) hasMet() bool { return len(b.list()) > 0 }
+func (c *peerCache) hasMet() bool { return len(c.list()) > 0 }
 
-func (b *peerCache) write() error {
-	return writeFile(b.fs, b.dir, peerCacheName, peerCacheFile{b.cluster, b.peers})
+func (c *peerCache) write() error {
+	return writeFile(c.fs, c.dir, peerCacheName, peerCacheFile{c.cluster, c.peers})
 }
 
 // writeFile atomically replaces a file with the JSON encoding of v.
@@ -149,10 +150,12 @@ func readFile(fsys vfs.FS, dir, base string, v any) error {
 	} else if err != nil {
 		return err
 	}
+
 	data, err := io.ReadAll(io.NewSectionReader(f, 0, maxFileBytes))
 	if err = errors.Join(err, f.Close()); err != nil {
 		return err
 	}
+
 	if json.Valid(data) {
 		_ = json.Unmarshal(data, v) // fields of the wrong type are skipped
 	}

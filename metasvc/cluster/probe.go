@@ -17,13 +17,16 @@ func (mgr *Manager) PortClosed(ctx context.Context, raftID string) bool {
 	if !mgr.refuses(ctx, raftID) {
 		return false
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	others := mgr.others()
 	answers := make(chan bool, len(others))
 	for _, p := range others {
 		go func() { answers <- p.Raft != raftID && mgr.findsClosed(ctx, p.Raft, raftID) }()
 	}
+
 	closed := 1
 	for range others {
 		if <-answers {

@@ -56,14 +56,16 @@ func (v *view) lag(raftID string, group uint32) uint64 {
 func (v *view) checkStoppable(m *catalog.Node) error {
 	for _, d := range v.groups() {
 		voters := v.voters(d)
-		if d.ID != metasvc.CatalogGroup && !d.Ready || !slices.Contains(voters, m.Raft) {
+		if (d.ID != metasvc.CatalogGroup && !d.Ready) || !slices.Contains(voters, m.Raft) {
 			continue
 		}
+
 		lagging := slices.DeleteFunc(v.lagging(d), func(id string) bool { return id == m.Raft })
 		left, needed := len(voters)-len(lagging)-1, len(voters)/2+1
 		if left >= needed {
 			continue
 		}
+
 		cause := ""
 		if len(lagging) > 0 {
 			cause = "; unreachable or not caught up: " + strings.Join(v.names(lagging), ", ")

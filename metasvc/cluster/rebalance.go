@@ -44,7 +44,7 @@ func (mgr *Manager) awaitPlanner(ctx context.Context, met func(*placement.Group)
 			return v, p, nil
 		}
 		if time.Since(begun) > leaderTime || !kernel.Sleep(ctx, operatePause) {
-			return nil, nil, kernel.Errorf(kernel.CodePrecondition, "", "", "the cluster cannot be balanced now: %s", v.obstacle(p))
+			return nil, nil, kernel.NewError(kernel.CodePrecondition, "the cluster cannot be balanced now: %s", v.obstacle(p))
 		}
 	}
 }

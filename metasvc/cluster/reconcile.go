@@ -92,6 +92,7 @@ func (m *mark) note(commit uint64) {
 func (mgr *Manager) reconcile() {
 	tick := beat.NewTicker(reconcileEvery)
 	defer tick.Stop()
+
 	var records task // the catalog leader's node and data group records
 	groups := map[uint32]*groupTasks{}
 	for {
@@ -113,6 +114,7 @@ func (mgr *Manager) reconcileOnce(records *task, groups map[uint32]*groupTasks) 
 	for id, t := range groups {
 		idle[id] = !t.busy.Load()
 	}
+
 	recordsIdle := !records.busy.Load()
 	v := mgr.view()
 	mgr.observeJoin(v)
@@ -125,6 +127,7 @@ func (mgr *Manager) reconcileOnce(records *task, groups map[uint32]*groupTasks) 
 		if !idle[id] {
 			return
 		}
+
 		t, next := groups[id], step(nil)
 		if d != nil {
 			next = mgr.replicaStep(v, d)
@@ -134,6 +137,7 @@ func (mgr *Manager) reconcileOnce(records *task, groups map[uint32]*groupTasks) 
 		}
 		mgr.start(&t.task, id, next)
 	}
+
 	run(metasvc.CatalogGroup, nil)
 	v.state.DataGroups(func(d *catalog.DataGroup) { run(d.ID, d) })
 	switch {
@@ -156,6 +160,7 @@ func (mgr *Manager) start(t *task, group uint32, do step) {
 	if do == nil {
 		return
 	}
+
 	t.busy.Store(true)
 	mgr.work.Go(func() {
 		ctx, cancel := context.WithTimeout(mgr.ctx, changeTime)
@@ -175,33 +180,35 @@ func (mgr *Manager) start(t *task, group uint32, do step) {
 // leaderStep returns the next change to a group that this node leads, or nil. d is nil for
 // the catalog.
 func (mgr *Manager) leaderStep(v *view, status *GroupInfo, d *catalog.DataGroup, l *leadership) step {
-	g := mgr.replicas.Load().group(status.Group)
+	r := mgr.replicas.Load().group(status.Group)
 	if l.term != status.Term {
 		*l = leadership{term: status.Term, since: time.Now(), returned: l.returned}
 	}
 	l.mark.note(status.Commit)
-	if g == nil || v.node(v.self) == nil || d != nil && len(d.Replicas) == 0 {
+	if r == nil || v.node(v.self) == nil || (d != nil && len(d.Replicas) == 0) {
 		return nil // the catalog does not describe this node or group yet
 	}
-	c := mgr.wanted(v, g.ID, d, l).next(g.Raft.Servers())
+
+	c := mgr.wanted(v, r.ID, d, l).next(r.Raft.Servers())
 	if c.act == nothing {
-		return mgr.transferStep(v, g, l)
+		return mgr.transferStep(v, r, l)
 	}
+
 	l.mark = mark{} // a learner must reach an index after its addition
 	return func(ctx context.Context) error {
-		log := mgr.log.Info().Uint32("data_group", g.ID).Str("node", c.server.ID)
+		log := mgr.log.Info().Uint32("data_group", r.ID).Str("node", c.server.ID)
 		switch c.act {
 		case stepDown:
-			return mgr.transferAway(ctx, v, g)
+			return mgr.transferAway(ctx, v, r)
 		case remove:
 			log.Msg("removing node from Raft group")
-			return g.Raft.RemoveServer(ctx, c.server.ID)
+			return r.Raft.RemoveServer(ctx, c.server.ID)
 		case demote:
 			log.Msg("making a voter a learner, because it is unreachable or its zone has too many voters")
-			return g.Raft.DemoteServer(ctx, c.server.ID)
+			return r.Raft.DemoteServer(ctx, c.server.ID)
 		}
 		log.Str("address", c.server.Address).Bool("learner", c.server.Learner).Msg("adding or updating node in Raft group")
-		return g.Raft.AddServer(ctx, c.server)
+		return r.Raft.AddServer(ctx, c.server)
 	}
 }
 
@@ -214,15 +221,17 @@ func (mgr *Manager) wanted(v *view, group uint32, d *catalog.DataGroup, l *leade
 		lost:  func(id string) bool { return d == nil && mgr.lost(id, l.since) },
 		gone: func(id string) bool {
 			c := v.node(id)
-			return d == nil || v.state.Removed(id) || c != nil && c.Leaving && !v.up(id)
+			return d == nil || v.state.Removed(id) || (c != nil && c.Leaving && !v.up(id))
 		},
 	}
+
 	for _, c := range v.nodes {
 		// A leaving node needs the catalog until it has handed over its replicas.
-		if d == nil && (!c.Leaving || v.up(c.Raft) && v.inDataGroups(c.Raft)) || d != nil && slices.Contains(d.Replicas, c.Raft) {
+		if (d == nil && (!c.Leaving || (v.up(c.Raft) && v.inDataGroups(c.Raft)))) || (d != nil && slices.Contains(d.Replicas, c.Raft)) {
 			w.members = append(w.members, raftgroup.Server{ID: c.Raft, Address: c.Address})
 		}
 	}
+
 	if d != nil {
 		w.maxVoters = len(d.Replicas)
 	} else {
@@ -236,7 +245,7 @@ func (mgr *Manager) wanted(v *view, group uint32, d *catalog.DataGroup, l *leade
 // mark only the segments are checked.
 func (v *view) caughtUp(raftID string, group uint32, m *mark) bool {
 	g := v.replica(raftID, group)
-	return g.GetFullyReplicated() && (m == nil || g.Last >= m.index && !v.at[raftID].Before(m.at))
+	return g.GetFullyReplicated() && (m == nil || (g.Last >= m.index && !v.at[raftID].Before(m.at)))
 }
 
 // recordsStep returns the step that updates the catalog's node records from the status
@@ -246,10 +255,11 @@ func (mgr *Manager) recordsStep(v *view) step {
 	for _, i := range v.infos {
 		now := recordOf(i)
 		old, ok := v.state.Node(i.Node)
-		if !ok && i.Raft == v.self && !v.state.Removed(i.Raft) || ok && old.Raft == i.Raft && !sameRecord(old, &now) {
+		if (!ok && i.Raft == v.self && !v.state.Removed(i.Raft)) || (ok && old.Raft == i.Raft && !sameRecord(old, &now)) {
 			ops = append(ops, catalog.PutNode{Node: now})
 		}
 	}
+
 	members := v.replica(v.self, metasvc.CatalogGroup)
 	for _, c := range v.nodes {
 		// Mark it removed only now: it stops on seeing the mark, and the groups needed it until here.
@@ -257,6 +267,7 @@ func (mgr *Manager) recordsStep(v *view) step {
 			return func(ctx context.Context) error { return mgr.finishRemoval(ctx, c.ID) }
 		}
 	}
+
 	if len(ops) == 0 {
 		return nil
 	}

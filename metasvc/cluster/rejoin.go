@@ -26,8 +26,10 @@ func (mgr *Manager) replace(ctx context.Context, from Identity, f *clusterpb.For
 	if self := mgr.Self(); f.Cluster != self.Cluster {
 		return errClusterMismatch(self, Identity{Node: from.Node, Cluster: f.Cluster})
 	}
+
 	mgr.replacing.Lock() // two copies of a directory must not remove each other
 	defer mgr.replacing.Unlock()
+
 	m, ok := mgr.replicas.Load().Catalog.State().Node(from.Node)
 	if !ok || m.Raft != f.Raft || m.Incarnation != f.Incarnation {
 		return nil
@@ -38,6 +40,7 @@ func (mgr *Manager) replace(ctx context.Context, from Identity, f *clusterpb.For
 	if err := mgr.reach(ctx, from); err != nil {
 		return unreachable(from, err)
 	}
+
 	mgr.log.Warn().Str("node", from.Node).Str("was", m.Raft).Str("is", from.Raft).
 		Msg("node reported data corruption; removing it so that it can rejoin as a new member")
 	_, err := mgr.startRemoval(ctx, &clusterpb.Operation{Node: []byte(from.Node)})

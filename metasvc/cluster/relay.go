@@ -75,12 +75,14 @@ func (mgr *Manager) dialRelayed(ctx context.Context, raftID string, relay peer) 
 func (mgr *Manager) dialAnyPath(ctx context.Context, raftID, address string) (brokerPath, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	type outcome struct {
 		path brokerPath
 		err  error
 	}
 	outcomes, returned := make(chan outcome), make(chan struct{})
 	defer close(returned)
+
 	report := func(path brokerPath, err error) {
 		select {
 		case outcomes <- outcome{path, err}:
@@ -90,9 +92,11 @@ func (mgr *Manager) dialAnyPath(ctx context.Context, raftID, address string) (br
 			}
 		}
 	}
+
 	go func() { report(mgr.dialDirect(ctx, raftID, address)) }()
 	headStart := time.NewTimer(directHeadStart)
 	defer headStart.Stop()
+
 	var directErr error
 	for running, relaying := 1, false; running > 0; {
 		select {
@@ -109,6 +113,7 @@ func (mgr *Manager) dialAnyPath(ctx context.Context, raftID, address string) (br
 				return brokerPath{}, o.err
 			}
 		}
+
 		if relaying {
 			continue
 		}
@@ -132,18 +137,22 @@ func (mgr *Manager) serveTunnel(near *transport.Conn) {
 		}
 		return
 	}
+
 	defer closeSocket(near)
 	address, err := mgr.resolve(target)
 	if err != nil {
 		return
 	}
+
 	far, _, err := mgr.mux.Dial(mgr.ctx, address, transport.Hello{Kind: transport.KindTunnel, To: target, Target: target})
 	if err != nil {
 		return
 	}
+
 	defer closeSocket(far)
 	ctx, cancel := context.WithCancel(mgr.brokers.open)
 	defer cancel()
+
 	forward := func(to, from net.Conn) {
 		defer cancel()
 		_, _ = io.Copy(to, from) // the two ends see the tunnel close

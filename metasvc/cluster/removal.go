@@ -42,6 +42,7 @@ func (mgr *Manager) Remove(ctx context.Context, node string, force bool, report 
 	if err != nil {
 		return nil, err
 	}
+
 	last := new(kernel.NodeRemoval)
 	for advanced := time.Now(); ; {
 		v := mgr.view()
@@ -65,6 +66,7 @@ func (mgr *Manager) Remove(ctx context.Context, node string, force bool, report 
 				report(now)
 			}
 		}
+
 		if time.Since(advanced) > removalStall || mgr.ctx.Err() != nil || !kernel.Sleep(ctx, pollInterval) {
 			return last, nil
 		}
@@ -92,6 +94,7 @@ func (mgr *Manager) startRemoval(ctx context.Context, op *clusterpb.Operation) (
 	case m.Leaving: // a refusal now would not stop it
 		return &clusterpb.Outcome{Index: r.Catalog.State().Revision(), Raft: m.Raft}, nil
 	}
+
 	asked := time.Now()
 	mgr.heartbeatAll() // a node that has just failed or does not respond must not count toward the quorum
 	v := mgr.viewSince(asked)
@@ -101,6 +104,7 @@ func (mgr *Manager) startRemoval(ctx context.Context, op *clusterpb.Operation) (
 			errs = append(errs, v.checkRemovable(d.ID, m, op.Force))
 		}
 	}
+
 	if err := cmp.Or(errs...); err != nil {
 		return nil, err
 	}
@@ -154,6 +158,7 @@ func (v *view) removal(m *catalog.Node) *kernel.NodeRemoval {
 		if !isMember(g, m.Raft) && !slices.Contains(d.Replicas, m.Raft) {
 			continue
 		}
+
 		out.Groups = append(out.Groups, d.ID)
 		for _, id := range d.Replicas {
 			if !slices.Contains(g.GetVoters(), id) {
@@ -161,6 +166,7 @@ func (v *view) removal(m *catalog.Node) *kernel.NodeRemoval {
 				out.MissingBytes += v.replica(id, d.ID).GetMissingBytes()
 			}
 		}
+
 		for _, id := range slices.Concat(g.GetVoters(), d.Replicas) {
 			if id != m.Raft && !v.answers(id) {
 				out.Blocked = cmp.Or(out.Blocked, fmt.Sprintf("node %s of %s is unreachable", v.name(id), kernel.Location{Group: d.ID}))
@@ -198,6 +204,7 @@ func (v *view) checkRemovable(group uint32, m *catalog.Node, force bool) error {
 			whole += count(v.answers(id) && v.caughtUp(id, group, nil))
 		}
 	}
+
 	switch {
 	case g == nil:
 		return v.leaderless(group)

@@ -39,6 +39,7 @@ func (mgr *Manager) newPlanner(v *view, leadSince time.Time) *placement.Planner 
 		}
 		p.Nodes = append(p.Nodes, one)
 	}
+
 	v.state.DataGroups(func(d *catalog.DataGroup) {
 		one := &placement.Group{DataGroup: *d}
 		_, one.Splitting = v.state.PendingSplit(d.ID)
@@ -57,6 +58,7 @@ func (mgr *Manager) planStep(v *view, leadSince time.Time) step {
 	if v.node(v.self) == nil {
 		return nil // the node records come first
 	}
+
 	p := mgr.newPlanner(v, leadSince)
 	if len(p.Plan()) > 0 {
 		return func(ctx context.Context) error {
@@ -64,12 +66,14 @@ func (mgr *Manager) planStep(v *view, leadSince time.Time) step {
 			return err
 		}
 	}
+
 	placed := &clusterpb.Placed{Revision: v.state.Revision()}
 	for _, one := range p.Nodes {
 		if one.State == placement.Up {
 			placed.Nodes = append(placed.Nodes, one.ID)
 		}
 	}
+
 	if old := mgr.placed.Load(); old == nil || !slices.Equal(old.Nodes, placed.Nodes) { // a joining node must be able to reach the revision
 		mgr.placed.Store(placed)
 	}
@@ -96,60 +100,61 @@ func (mgr *Manager) changeGroups(ctx context.Context, change func(*view) []catal
 
 // replicaStep returns the step that opens, recovers or deletes this node's replica of a group, or nil.
 func (mgr *Manager) replicaStep(v *view, d *catalog.DataGroup) step {
-	g := mgr.replicas.Load().group(d.ID)
+	r := mgr.replicas.Load().group(d.ID)
 	switch assigned := slices.Contains(d.Replicas, v.self); {
-	case assigned && g == nil && mgr.awaitsSplit(d):
+	case assigned && r == nil && mgr.awaitsSplit(d):
 		return nil
-	case assigned && g != nil && g.Epoch == d.Epoch && mayCampaign(v, d, g):
-		return func(context.Context) error { return campaign(g) }
-	case assigned && g == nil:
+	case assigned && r != nil && r.Epoch == d.Epoch && mayCampaign(v, d, r):
+		return func(context.Context) error { return campaign(r) }
+	case assigned && r == nil:
 		return func(context.Context) error {
 			mgr.log.Info().Uint32("data_group", d.ID).Msg("opening a replica")
 			return mgr.openReplica(d.ID, d.Bootstrap == v.self && !d.Ready)
 		}
-	case g != nil && g.Epoch < d.Epoch:
-		return mgr.staleStep(v, d, g)
-	case assigned || g == nil:
+	case r != nil && r.Epoch < d.Epoch:
+		return mgr.staleStep(v, d, r)
+	case assigned || r == nil:
 		return nil
 	case d.Deleted():
 		return func(context.Context) error {
-			g.Close()
-			return mgr.dropReplica(d.ID, g.Epoch, g.Raft.Term()+1, math.MaxUint64)
+			r.Close()
+			return mgr.dropReplica(d.ID, r.Epoch, r.Raft.Term()+1, math.MaxUint64)
 		}
 	}
+
 	if status, leader := v.group(d.ID); leader == "" || leader == v.self || isMember(status, v.self) || !status.Committed {
 		return nil
 	}
-	return func(ctx context.Context) error { return mgr.releaseReplica(ctx, g) }
+	return func(ctx context.Context) error { return mgr.releaseReplica(ctx, r) }
 }
 
 // releaseReplica deletes a replica that its group no longer needs. It closes the replica
 // before it asks the leader, so that nothing is acknowledged after the leader's answer.
-func (mgr *Manager) releaseReplica(ctx context.Context, g *Replica) error {
-	g.Close()
-	out, err := mgr.operateAt(ctx, &clusterpb.Operation{Kind: clusterpb.Operation_RELEASE, Group: g.ID})
+func (mgr *Manager) releaseReplica(ctx context.Context, r *Replica) error {
+	r.Close()
+	out, err := mgr.operateAt(ctx, &clusterpb.Operation{Kind: clusterpb.Operation_RELEASE, Group: r.ID})
 	if err != nil {
-		return errors.Join(err, mgr.openReplica(g.ID, false))
+		return errors.Join(err, mgr.openReplica(r.ID, false))
 	}
-	return mgr.dropReplica(g.ID, out.Epoch, max(out.Term, g.Raft.Term()), out.Index)
+	return mgr.dropReplica(r.ID, out.Epoch, max(out.Term, r.Raft.Term()), out.Index)
 }
 
 // release runs on the leader. It confirms that a node is not a member of the group, and
 // returns an index that covers its removal.
-func (mgr *Manager) release(ctx context.Context, g *Replica, raftID string) (*clusterpb.Outcome, error) {
-	if err := g.Raft.Barrier(ctx); err != nil { // commits everything that the node may have acknowledged
+func (mgr *Manager) release(ctx context.Context, r *Replica, raftID string) (*clusterpb.Outcome, error) {
+	if err := r.Raft.Barrier(ctx); err != nil { // commits everything that the node may have acknowledged
 		return nil, errLeaderChanged
 	}
-	status := mgr.groupInfo(g)
+	status := mgr.groupInfo(r)
 	if !status.Leads || isMember(status, raftID) || !status.Committed {
-		return nil, kernel.Errorf(kernel.CodePrecondition, "node", raftID, "node is still a member of data group %d", g.ID)
+		return nil, kernel.Errorf(kernel.CodePrecondition, "node", raftID, "node is still a member of data group %d", r.ID)
 	}
-	return &clusterpb.Outcome{Index: status.Commit, Term: status.Term, Epoch: g.Epoch}, nil
+	return &clusterpb.Outcome{Index: status.Commit, Term: status.Term, Epoch: r.Epoch}, nil
 }
 
 func (mgr *Manager) openReplica(id uint32, bootstrap bool) error {
-	g, err := mgr.replicas.Load().Open(id, bootstrap)
-	mgr.setReplica(id, g)
+	r, err := mgr.replicas.Load().Open(id, bootstrap)
+	mgr.setReplica(id, r)
 	return err
 }
 
@@ -162,14 +167,14 @@ func (mgr *Manager) dropReplica(id, epoch uint32, term, index uint64) error {
 	return nil
 }
 
-// setReplica replaces the replica of a group, or removes it if g is nil.
-func (mgr *Manager) setReplica(id uint32, g *Replica) {
+// setReplica replaces the replica of a group, or removes it if replica is nil.
+func (mgr *Manager) setReplica(id uint32, replica *Replica) {
 	mgr.replicasMu.Lock()
 	defer mgr.replicasMu.Unlock()
 	r := *mgr.replicas.Load()
 	r.Groups = slices.DeleteFunc(slices.Clone(r.Groups), func(old Replica) bool { return old.ID == id })
-	if g != nil {
-		r.Groups = append(r.Groups, *g)
+	if replica != nil {
+		r.Groups = append(r.Groups, *replica)
 		slices.SortFunc(r.Groups, func(a, b Replica) int { return cmp.Compare(a.ID, b.ID) })
 	}
 	mgr.replicas.Store(&r)

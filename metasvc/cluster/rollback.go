@@ -48,77 +48,79 @@ func newRollbackDetector(n *Manager) *rollbackDetector {
 }
 
 // setEpoch records the epoch of the local replica of a group.
-func (w *rollbackDetector) setEpoch(group, epoch uint32) { w.epochs.Store(group, epoch) }
+func (d *rollbackDetector) setEpoch(group, epoch uint32) { d.epochs.Store(group, epoch) }
 
 // epoch returns what was passed to setEpoch, or 0.
-func (w *rollbackDetector) epoch(group uint32) uint32 {
-	value, _ := w.epochs.Load(group)
+func (d *rollbackDetector) epoch(group uint32) uint32 {
+	value, _ := d.epochs.Load(group)
 	epoch, _ := value.(uint32)
 	return epoch
 }
 
 // Acknowledged implements transport.AckObserver.
-func (w *rollbackDetector) Acknowledged(group uint32, raftID string, term, index uint64, stored bool) {
-	w.note(group, raftID, func(p *watermark) {
+func (d *rollbackDetector) Acknowledged(group uint32, raftID string, term, index uint64, stored bool) {
+	d.note(group, raftID, func(w *watermark) {
 		if stored {
-			p.term = max(p.term, term)
+			w.term = max(w.term, term)
 		}
-		p.heard = time.Now()
-		if term > p.in || term == p.in && index > p.index {
-			p.in, p.index = term, index
-			p.current = p.heard
+		w.heard = time.Now()
+		if term > w.in || (term == w.in && index > w.index) {
+			w.in, w.index = term, index
+			w.current = w.heard
 		}
 	})
 }
 
 // Voted implements transport.AckObserver.
-func (w *rollbackDetector) Voted(group uint32, raftID string, term uint64) {
-	w.note(group, raftID, func(p *watermark) { p.term = max(p.term, term) })
+func (d *rollbackDetector) Voted(group uint32, raftID string, term uint64) {
+	d.note(group, raftID, func(w *watermark) { w.term = max(w.term, term) })
 }
 
 // led records that a peer leads a group in a term.
-func (w *rollbackDetector) led(group uint32, raftID string, term uint64) {
-	w.note(group, raftID, func(p *watermark) { p.led = max(p.led, term) })
+func (d *rollbackDetector) led(group uint32, raftID string, term uint64) {
+	d.note(group, raftID, func(w *watermark) { w.led = max(w.led, term) })
 }
 
-func (w *rollbackDetector) note(group uint32, raftID string, fn func(*watermark)) {
-	w.update(watermarkKey{group, w.epoch(group), raftID}, fn)
+func (d *rollbackDetector) note(group uint32, raftID string, fn func(*watermark)) {
+	d.update(watermarkKey{group, d.epoch(group), raftID}, fn)
 }
 
-func (w *rollbackDetector) update(k watermarkKey, fn func(*watermark)) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	p := w.of[k]
-	fn(&p)
-	w.of[k] = p
+func (d *rollbackDetector) update(k watermarkKey, fn func(*watermark)) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	w := d.of[k]
+	fn(&w)
+	d.of[k] = w
 }
 
 // committed returns the index up to which the peer must still have the log. Only committed
 // entries count, because uncommitted ones may have been overwritten.
-func (p *watermark) committed(g *raftgroup.Group) uint64 {
-	return max(p.floor, g.CommittedIn(p.in, p.index), g.CommittedIn(p.led, math.MaxUint64))
+func (w *watermark) committed(g *raftgroup.Group) uint64 {
+	return max(w.floor, g.CommittedIn(w.in, w.index), g.CommittedIn(w.led, math.MaxUint64))
 }
 
 // check returns a refusal if a peer's logs are behind its watermarks. A replica that the peer
 // has deleted with its leader's consent counts as having reached the index of that consent.
-func (w *rollbackDetector) check(info *Info) *Refusal {
-	for _, mine := range w.node.replicas.Load().Groups {
+func (d *rollbackDetector) check(info *Info) *Refusal {
+	for _, mine := range d.node.replicas.Load().Groups {
 		if mine.Epoch < info.Epochs[mine.ID] {
 			continue // the peer may have deleted its replica of that epoch
 		}
-		w.mu.Lock()
-		p := w.of[watermarkKey{mine.ID, mine.Epoch, info.Raft}]
-		w.mu.Unlock()
+
+		d.mu.Lock()
+		w := d.of[watermarkKey{mine.ID, mine.Epoch, info.Raft}]
+		d.mu.Unlock()
+
 		var term, last uint64
 		for _, g := range slices.Concat(info.Groups, info.Dropped) {
 			if g.Group == mine.ID {
 				term, last = g.Term, max(g.Last, g.Floor)
 			}
 		}
-		if want := p.committed(mine.Raft); term < p.term || last < want {
+		if want := w.committed(mine.Raft); term < w.term || last < want {
 			return &Refusal{Code: transport.CodeRolledBack, Reason: fmt.Sprintf("the data directory of node %s is older than the state that node %s last saw "+
 				"(%s: term %d, last index %d; previously term %d, index %d): it was rolled back. Remove the node and let it join with an empty directory",
-				info.Raft, w.node.Self().Node, kernel.Location{Group: mine.ID}, term, last, max(p.term, p.led), want)}
+				info.Raft, d.node.Self().Node, kernel.Location{Group: mine.ID}, term, last, max(w.term, w.led), want)}
 		}
 	}
 	return nil
@@ -130,25 +132,27 @@ const maxLag = 1000
 
 // near reports whether a member is within maxLag of this leader's last index, in the
 // current term.
-func (p *watermark) near(term, last uint64) bool { return p.in == term && p.index+maxLag >= last }
+func (w *watermark) near(term, last uint64) bool { return w.in == term && w.index+maxLag >= last }
 
 // behind lists the lagging members of a group that this node leads. A member also lags if it has
 // not answered, or has not stored a pending entry, for several seconds.
-func (w *rollbackDetector) behind(group uint32, g *raftgroup.Group) (list []string) {
+func (d *rollbackDetector) behind(group uint32, g *raftgroup.Group) (list []string) {
 	term := g.Term()
 	last := g.LastIndex()
-	self := w.node.Self().Raft
-	patience := max(statusTTL, w.node.Heartbeat())
-	w.mu.Lock()
-	defer w.mu.Unlock()
+	self := d.node.Self().Raft
+	patience := max(statusTTL, d.node.Heartbeat())
+
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
 	for _, s := range g.Servers() {
-		k := watermarkKey{group, w.epoch(group), s.ID}
-		p, known := w.of[k]
-		if known && p.index >= last {
-			p.current = p.heard
-			w.of[k] = p
+		k := watermarkKey{group, d.epoch(group), s.ID}
+		w, known := d.of[k]
+		if known && w.index >= last {
+			w.current = w.heard
+			d.of[k] = w
 		}
-		if s.ID != self && (!p.near(term, last) || time.Since(p.current) > patience) {
+		if s.ID != self && (!w.near(term, last) || time.Since(w.current) > patience) {
 			list = append(list, s.ID)
 		}
 	}
@@ -178,10 +182,11 @@ type watermarkEntry struct {
 }
 
 // load reads the persisted watermarks. A file from another cluster is ignored.
-func (w *rollbackDetector) load(fsys vfs.FS, dir, cluster string) error {
+func (d *rollbackDetector) load(fsys vfs.FS, dir, cluster string) error {
 	if fsys == nil {
 		return nil
 	}
+
 	var file watermarkFile
 	if err := readFile(fsys, dir, watermarkFileName, &file); err != nil {
 		return fmt.Errorf("cluster: %s: %w", watermarkFileName, err)
@@ -189,40 +194,43 @@ func (w *rollbackDetector) load(fsys vfs.FS, dir, cluster string) error {
 	if file.Cluster != cluster {
 		return nil
 	}
+
 	for _, e := range file.Watermarks {
-		w.update(watermarkKey{e.Group, e.Epoch, e.Raft}, func(p *watermark) { p.term, p.floor = max(p.term, e.Term), max(p.floor, e.Floor) })
+		d.update(watermarkKey{e.Group, e.Epoch, e.Raft}, func(w *watermark) { w.term, w.floor = max(w.term, e.Term), max(w.floor, e.Floor) })
 	}
 	return nil
 }
 
 // advanceFloors raises each watermark's floor to the index committed by now.
-func (w *rollbackDetector) advanceFloors(r *Replicas) {
-	w.mu.Lock()
-	keys := make(map[watermarkKey]watermark, len(w.of))
-	for k, p := range w.of {
-		keys[k] = p
+func (d *rollbackDetector) advanceFloors(r *Replicas) {
+	d.mu.Lock()
+	keys := make(map[watermarkKey]watermark, len(d.of))
+	for k, w := range d.of {
+		keys[k] = w
 	}
-	w.mu.Unlock()
-	for k, p := range keys {
-		if g := r.group(k.group); g != nil && g.Epoch == k.epoch {
-			floor := p.committed(g.Raft)
-			w.update(k, func(p *watermark) { p.floor = max(p.floor, floor) })
+	d.mu.Unlock()
+	for k, w := range keys {
+		if replica := r.group(k.group); replica != nil && replica.Epoch == k.epoch {
+			floor := w.committed(replica.Raft)
+			d.update(k, func(w *watermark) { w.floor = max(w.floor, floor) })
 		}
 	}
 }
 
 // entries returns the watermarks of current members in sorted order and drops all others.
-func (w *rollbackDetector) entries(member func(raftID string) bool) []watermarkEntry {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+func (d *rollbackDetector) entries(member func(raftID string) bool) []watermarkEntry {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
 	var out []watermarkEntry
-	for k, p := range w.of {
-		if !member(k.raft) || k.epoch < w.epoch(k.group) {
-			delete(w.of, k)
+	for k, w := range d.of {
+		if !member(k.raft) || k.epoch < d.epoch(k.group) {
+			delete(d.of, k)
 			continue
 		}
-		out = append(out, watermarkEntry{Raft: k.raft, Group: k.group, Epoch: k.epoch, Term: p.term, Floor: p.floor})
+		out = append(out, watermarkEntry{Raft: k.raft, Group: k.group, Epoch: k.epoch, Term: w.term, Floor: w.floor})
 	}
+
 	slices.SortFunc(out, func(a, b watermarkEntry) int {
 		return cmp.Or(cmp.Compare(a.Raft, b.Raft), cmp.Compare(a.Group, b.Group))
 	})
@@ -237,21 +245,24 @@ type watermarkStore struct {
 }
 
 // write persists changed watermarks if the interval has passed or now is set.
-func (l *watermarkStore) write(now bool) {
-	n := l.node
-	if n.cfg.FS == nil || !now && time.Since(l.at) < watermarkInterval {
+func (s *watermarkStore) write(now bool) {
+	n := s.node
+	if n.cfg.FS == nil || (!now && time.Since(s.at) < watermarkInterval) {
 		return
 	}
-	l.at = time.Now()
+
+	s.at = time.Now()
 	members := map[string]bool{}
 	for _, p := range n.others() {
 		members[p.Raft] = true
 	}
+
 	entries := n.rollback.entries(func(raftID string) bool { return members[raftID] })
-	if slices.Equal(entries, l.last) {
+	if slices.Equal(entries, s.last) {
 		return
 	}
-	l.last = entries
+
+	s.last = entries
 	if err := writeFile(n.cfg.FS, n.cfg.Dir, watermarkFileName, watermarkFile{n.Self().Cluster, entries}); err != nil {
 		n.log.Warn().Err(err).Msg("failed to persist peer watermarks; a rolled-back peer may go undetected after a restart")
 	}

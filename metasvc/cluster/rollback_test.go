@@ -35,17 +35,17 @@ func TestDelayedStatusIsNotRollback(t *testing.T) {
 // peer's recorded term. A peer with a failing disk may answer in a term it could not
 // persist, and restart without it.
 func TestHeartbeatDoesNotRaiseTermWatermark(t *testing.T) {
-	w := newRollbackDetector(&Manager{})
+	d := newRollbackDetector(&Manager{})
 	key := watermarkKey{1, 0, "2-a"}
-	w.Acknowledged(1, "2-a", 4, 10, true)
-	w.Acknowledged(1, "2-a", 5, 10, false)
-	if p := w.of[key]; p.term != 4 {
-		t.Errorf("recorded term = %d, want 4", p.term)
+	d.Acknowledged(1, "2-a", 4, 10, true)
+	d.Acknowledged(1, "2-a", 5, 10, false)
+	if w := d.of[key]; w.term != 4 {
+		t.Errorf("recorded term = %d, want 4", w.term)
 	}
-	w.Acknowledged(1, "2-a", 5, 11, true)
-	w.Voted(1, "2-a", 6)
-	if p := w.of[key]; p.term != 6 || p.index != 11 {
-		t.Errorf("high-water mark = %+v, want term 6, index 11", p)
+	d.Acknowledged(1, "2-a", 5, 11, true)
+	d.Voted(1, "2-a", 6)
+	if w := d.of[key]; w.term != 6 || w.index != 11 {
+		t.Errorf("high-water mark = %+v, want term 6, index 11", w)
 	}
 }
 

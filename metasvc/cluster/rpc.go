@@ -161,6 +161,7 @@ func call[Req, Reply any](ctx context.Context, n *Manager, raftID, address strin
 	if err != nil {
 		return nil, Identity{}, err
 	}
+
 	reply, err := method(clusterpb.NewNodeClient(k.conn), ctx, req)
 	if raftID == "" {
 		_ = k.conn.Close()
@@ -178,6 +179,7 @@ func (l *links) get(ctx context.Context, raftID, address string) (*link, error) 
 	if k := l.known(raftID, address); k != nil {
 		return k, nil
 	}
+
 	c, who, err := l.dial(ctx, raftID, address)
 	if err != nil {
 		return nil, err
@@ -186,6 +188,7 @@ func (l *links) get(ctx context.Context, raftID, address string) (*link, error) 
 		_ = c.Close()
 		return nil, &Refusal{Code: transport.CodeStarting, Reason: "the node has not joined a cluster yet"}
 	}
+
 	k := &link{who: who, address: address}
 	if k.conn, err = l.open(c); err != nil {
 		_ = c.Close()
@@ -194,12 +197,15 @@ func (l *links) get(ctx context.Context, raftID, address string) (*link, error) 
 	if raftID == "" {
 		return k, nil
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if l.closed {
 		_ = k.conn.Close()
 		return nil, ErrClosed
 	}
+
 	if old := l.list[raftID]; old != nil {
 		if old.address == address && old.who.Boot == who.Boot { // a concurrent dial finished first
 			_ = k.conn.Close()
@@ -243,6 +249,7 @@ func newClient(c net.Conn, more ...grpc.DialOption) (*grpc.ClientConn, error) {
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: keepaliveTime, Timeout: keepaliveTime / 2}),
 		grpc.WithIdleTimeout(0), grpc.WithDisableServiceConfig(), grpc.WithNoProxy(),
 	)...)
+
 	if err == nil {
 		conn.Connect()
 	}

@@ -51,6 +51,7 @@ func (mgr *Manager) Segment(ctx context.Context, group uint32, id uint64, from i
 	if without == len(list) && without > 0 {
 		errs = append(errs, fs.ErrNotExist)
 	}
+
 	return nil, errors.Join(errs...)
 }
 
@@ -85,10 +86,12 @@ func openStream[Req any](ctx context.Context, n *Manager, raftID string,
 	if err != nil {
 		return nil, err
 	}
+
 	link, err := n.links.get(ctx, raftID, address)
 	if err != nil {
 		return nil, err
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	r := &streamReader{cancel: cancel}
 	if r.stream, err = method(clusterpb.NewNodeClient(link.conn), ctx, req); err == nil {
@@ -146,11 +149,11 @@ func (s service) Backup(req *clusterpb.BackupRequest, stream chunkSender) error 
 	if _, err := s.memberCaller(stream.Context()); err != nil {
 		return err
 	}
-	g := s.replicas.Load().group(req.Group)
-	if g == nil || g.Backup == nil {
+	r := s.replicas.Load().group(req.Group)
+	if r == nil || r.Backup == nil {
 		return fmt.Errorf("cluster: data group %d is not available on this node", req.Group)
 	}
-	return g.Backup(stream.Context(), chunkWriter{s: stream})
+	return r.Backup(stream.Context(), chunkWriter{s: stream})
 }
 
 // Segment implements clusterpb.NodeServer.
@@ -159,29 +162,34 @@ func (s service) Segment(req *clusterpb.SegmentRequest, stream chunkSender) erro
 	if err != nil {
 		return err // the local catalog may be stale; the caller tries other peers and then retries
 	}
-	g := s.replicas.Load().group(req.Group)
-	if g == nil || g.Segment == nil || g.Epoch != req.Epoch || req.From < 0 {
+
+	r := s.replicas.Load().group(req.Group)
+	if r == nil || r.Segment == nil || r.Epoch != req.Epoch || req.From < 0 {
 		return fmt.Errorf("cluster: segment %d of data group %d is not available on this node", req.Id, req.Group)
 	}
+
 	select {
 	case s.sending <- struct{}{}:
 		defer func() { <-s.sending }()
 	case <-stream.Context().Done():
 		return stream.Context().Err()
 	}
-	file, size, err := g.Segment(req.Id)
+
+	file, size, err := r.Segment(req.Id)
 	if errors.Is(err, fs.ErrNotExist) {
 		return status.Error(codes.NotFound, err.Error())
 	}
 	if err != nil {
 		return err
 	}
+
 	sent, done := make(chan struct{}, 1), make(chan error, 1)
 	w := s.throttled(stream.Context(), chunkWriter{stream, sent}, req.Group, from.Node)
 	s.sends.Go(func() {
 		_, err := io.CopyBuffer(w, io.NewSectionReader(file, req.From, max(size-req.From, 0)), make([]byte, segmentChunk))
 		done <- errors.Join(err, file.Close())
 	})
+
 	for {
 		select {
 		case <-sent:

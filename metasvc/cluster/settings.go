@@ -109,17 +109,20 @@ func openSettings(cfg *Config, hasPeers bool) (*nodeSettings, error) {
 	s := &nodeSettings{cfg: cfg, own: cfg.Settings, configured: map[string]string{}}
 	s.own.ReplicationFactor = cmp.Or(s.own.ReplicationFactor, defaultFactor)
 	s.own.ReplaceAfter = cmp.Or(s.own.ReplaceAfter, defaultReplaceAfter)
+
 	for _, one := range settings {
 		if !slices.Contains(cfg.Defaulted, one.name) {
 			s.configured[one.name] = one.format(s.own)
 		}
 	}
+
 	var file heartbeatFile
 	if cfg.FS != nil {
 		if err := readFile(cfg.FS, cfg.Dir, heartbeatFileName, &file); err != nil {
 			return nil, fmt.Errorf("cluster: %s: %w", heartbeatFileName, err)
 		}
 	}
+
 	s.cached = file.Heartbeat
 	s.heartbeat.Store(int64(s.own.Heartbeat))
 	if s.cached > 0 && (hasPeers || s.configured[settingHeartbeat] == "") {
@@ -167,12 +170,14 @@ func (s *nodeSettings) observe(v *view) {
 	if _, ok := v.state.Settings(); !ok {
 		return
 	}
+
 	cluster := s.effective(v.state)
 	if err := s.cache(cluster.Heartbeat); err != nil && s.logged.due(err) {
 		s.cfg.Logger.Warn().Err(err).Msg("failed to persist cluster.heartbeat; the next start may use an outdated value")
 	}
 	list := v.mismatches(v.self, cluster)
 	before := s.mismatches.Swap(&list)
+
 	for _, text := range list {
 		if before == nil || !slices.Contains(*before, text) {
 			s.cfg.Logger.Warn().Str("mismatch", text).Msg("a setting of this node differs from the cluster's")
@@ -186,11 +191,13 @@ func (v *view) mismatches(raftID string, cluster catalog.Settings) (list []strin
 	if info == nil {
 		return nil
 	}
+
 	for _, one := range settings {
 		if text, ok := info.Configured[one.name]; ok && text != one.format(cluster) {
 			list = append(list, fmt.Sprintf("%s is configured as %s, which is ignored: the cluster has %s", one.name, text, one.format(cluster)))
 		}
 	}
+
 	if running := time.Duration(info.Heartbeat); running != cluster.Heartbeat {
 		list = append(list, fmt.Sprintf("%s is %v until the node restarts: the cluster has %v", settingHeartbeat, running, cluster.Heartbeat))
 	}
@@ -199,6 +206,7 @@ func (v *view) mismatches(raftID string, cluster catalog.Settings) (list []strin
 	}) {
 		return list
 	}
+
 	var compared []string
 	for name, text := range info.Compared {
 		if other := v.prevailing(name); other != nil && other.Compared[name] != text {
@@ -275,20 +283,22 @@ func (mgr *Manager) settingsStep(v *view) step {
 func (mgr *Manager) configure(ctx context.Context, values map[string]string) (uint64, error) {
 	mgr.planning.Lock()
 	defer mgr.planning.Unlock()
+
 	v, c := mgr.view(), mgr.replicas.Load().Catalog
 	before := mgr.settings.effective(v.state)
 	next := before
 	for _, name := range slices.Sorted(maps.Keys(values)) {
 		i := slices.IndexFunc(settings, func(one setting) bool { return one.name == name })
 		if i < 0 {
-			return 0, kernel.Errorf(kernel.CodeInvalid, "", "", "%.64q is not a cluster-wide setting", name)
+			return 0, kernel.NewError(kernel.CodeInvalid, "%.64q is not a cluster-wide setting", name)
 		}
 		if err := settings[i].parse(&next, values[name]); err != nil {
-			return 0, kernel.Errorf(kernel.CodeInvalid, "", "", "invalid value %.64q of %s: %v", values[name], name, err)
+			return 0, kernel.NewError(kernel.CodeInvalid, "invalid value %.64q of %s: %v", values[name], name, err)
 		}
 	}
+
 	if have := len(v.dataGroups()); next.DataGroups != before.DataGroups && next.DataGroups != 0 && next.DataGroups < have {
-		return 0, kernel.Errorf(kernel.CodePrecondition, "", "", "the cluster has %d data groups, and groups are never merged", have)
+		return 0, kernel.NewError(kernel.CodePrecondition, "the cluster has %d data groups, and groups are never merged", have)
 	}
 	if stored, ok := v.state.Settings(); !ok || stored != next {
 		if _, err := c.Do(ctx, catalog.PutSettings{Settings: next}); err != nil {

@@ -14,8 +14,8 @@ func (mgr *Manager) awaitsSplit(d *catalog.DataGroup) bool {
 
 // mayCampaign reports whether this node should start the first election of a group that was split off. Its
 // clients then do not wait for an election timeout. A majority of the replicas must be open to vote.
-func mayCampaign(v *view, d *catalog.DataGroup, g *Replica) bool {
-	if d.Source == 0 || d.Replicas[0] != v.self || !g.Raft.AwaitsFirstElection() {
+func mayCampaign(v *view, d *catalog.DataGroup, r *Replica) bool {
+	if d.Source == 0 || d.Replicas[0] != v.self || !r.Raft.AwaitsFirstElection() {
 		return false
 	}
 	open := 0
@@ -25,8 +25,8 @@ func mayCampaign(v *view, d *catalog.DataGroup, g *Replica) bool {
 	return open > len(d.Replicas)/2
 }
 
-func campaign(g *Replica) error {
-	if err := g.Raft.Campaign(0); !errors.Is(err, raftgroup.ErrNotLeader) { // else an election has begun
+func campaign(r *Replica) error {
+	if err := r.Raft.Campaign(0); !errors.Is(err, raftgroup.ErrNotLeader) { // else an election has begun
 		return err
 	}
 	return nil

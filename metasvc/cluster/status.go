@@ -36,11 +36,13 @@ func (mgr *Manager) status(since time.Time) kernel.ClusterStatus {
 	if mgr.replicas.Load() == nil {
 		return out
 	}
+
 	v := mgr.viewSince(since)
 	groups := v.groups()
 	for _, d := range groups {
 		out.Groups = append(out.Groups, v.describeGroup(d))
 	}
+
 	for _, c := range v.nodes {
 		one := v.describe(c, groups)
 		one.Mismatches = v.mismatches(c.Raft, mgr.settings.effective(v.state))
@@ -49,6 +51,7 @@ func (mgr *Manager) status(since time.Time) kernel.ClusterStatus {
 		}
 		out.Nodes = append(out.Nodes, one)
 	}
+
 	out.Rebalancing = v.rebalancing()
 	mgr.describeLoads(v, &out)
 	return out
@@ -65,6 +68,7 @@ func (v *view) describeGroup(d *catalog.DataGroup) kernel.ClusterGroup {
 	for _, id := range voters {
 		storing += count(v.stores(id, d.ID))
 	}
+
 	out.Quorum = leader != "" && 2*storing > len(voters)
 	slices.Sort(out.Voters)
 	slices.Sort(out.Learners)
@@ -88,6 +92,7 @@ func (v *view) describe(c *catalog.Node, groups []*catalog.DataGroup) kernel.Clu
 	if c.Leaving {
 		out.Removal = v.removal(c)
 	}
+
 	var leads, votes, lags bool
 	for _, d := range groups {
 		g, leader := v.group(d.ID)
@@ -96,14 +101,16 @@ func (v *view) describe(c *catalog.Node, groups []*catalog.DataGroup) kernel.Clu
 		if d.ID != metasvc.CatalogGroup && !assigned && own == nil && !isMember(g, c.Raft) {
 			continue
 		}
+
 		r := kernel.ClusterReplica{Group: d.ID, Leads: leader == c.Raft, Votes: slices.Contains(g.GetVoters(), c.Raft),
 			FullyReplicated: own.GetFullyReplicated(), Behind: slices.Contains(g.GetBehind(), c.Raft), Applied: own.GetApplied(),
 			Lag: v.lag(c.Raft, d.ID), MissingBytes: own.GetMissingBytes()}
 		leads = leads || r.Leads
 		votes = votes || r.Votes
-		lags = lags || !r.FullyReplicated || r.Behind || assigned && !r.Votes
+		lags = lags || !r.FullyReplicated || r.Behind || (assigned && !r.Votes)
 		out.Replicas = append(out.Replicas, r)
 	}
+
 	switch {
 	case !v.answers(c.Raft):
 		out.State = kernel.NodeUnreachable
@@ -133,7 +140,7 @@ type DiskShortage struct {
 
 // DiskShortage evaluates the latest heartbeats. It is cheap while no node is low.
 func (mgr *Manager) DiskShortage() (s DiskShortage) {
-	if mgr.replicas.Load() == nil || !mgr.low() && !mgr.peers.anyLow() {
+	if mgr.replicas.Load() == nil || (!mgr.low() && !mgr.peers.anyLow()) {
 		return s
 	}
 	return mgr.view().diskShortage()
@@ -145,11 +152,13 @@ func (v *view) diskShortage() (s DiskShortage) {
 			s.Leader = max(s.Leader, v.name(id)) // the same one on every call
 		}
 	}
+
 	for _, d := range v.dataGroups() {
 		g, leader := v.group(d.ID)
 		if leader != v.self && v.infos[leader].GetLow() {
 			s.Leader = v.name(leader)
 		}
+
 		// At least one voter must be low: unreachable ones alone are not a disk problem.
 		voters := len(g.GetVoters())
 		low := 0

@@ -73,10 +73,12 @@ func (k *keys) load() error {
 	if err != nil {
 		return fmt.Errorf("certificate %s with key %s: %w", k.files.Cert, k.files.Key, err)
 	}
+
 	rootsPEM, err := os.ReadFile(k.files.CA)
 	if err != nil {
 		return fmt.Errorf("cluster CA: %w", err)
 	}
+
 	roots := x509.NewCertPool()
 	if !roots.AppendCertsFromPEM(rootsPEM) {
 		return fmt.Errorf("cluster CA: %s contains no certificate", k.files.CA)
@@ -87,6 +89,7 @@ func (k *keys) load() error {
 	if err := verifyChain([]*x509.Certificate{cert.Leaf}, cert.Certificate[1:], roots); err != nil {
 		return fmt.Errorf("%s is invalid or not signed by the CA in %s: %w", k.files.Cert, k.files.CA, err)
 	}
+
 	k.cert, k.roots = &cert, roots
 	k.rootsPEM = rootsPEM
 	return nil
@@ -113,11 +116,13 @@ func verifyChain(chain []*x509.Certificate, rest [][]byte, roots *x509.CertPool)
 	for _, c := range chain[1:] {
 		between.AddCert(c)
 	}
+
 	for _, der := range rest {
 		if c, err := x509.ParseCertificate(der); err == nil {
 			between.AddCert(c)
 		}
 	}
+
 	for _, usage := range []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth} {
 		_, err := chain[0].Verify(x509.VerifyOptions{Roots: roots, Intermediates: between, KeyUsages: []x509.ExtKeyUsage{usage}})
 		if err != nil {
@@ -156,12 +161,12 @@ func (k *keys) listen(l net.Listener) net.Listener {
 }
 
 func (k *keys) client(ctx context.Context, c net.Conn) (net.Conn, error) {
-	s := &handshakeConn{Conn: c, slots: k.outgoing}
-	defer s.finish()
-	s.acquire()
-	t := tls.Client(s, k.config())
+	conn := &handshakeConn{Conn: c, slots: k.outgoing}
+	defer conn.finish()
+	conn.acquire()
+	t := tls.Client(conn, k.config())
 	if err := t.HandshakeContext(ctx); err != nil {
-		_ = s.Close()
+		_ = conn.Close()
 		return nil, fmt.Errorf("TLS with %s: %w", c.RemoteAddr(), err)
 	}
 	return t, nil
@@ -229,6 +234,7 @@ func (k *keys) warn(now time.Time) {
 	until := cert.Leaf.NotAfter
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	left := until.Sub(now)
 	if left >= expiryWarning {
 		k.lastWarning = time.Time{}
@@ -237,6 +243,7 @@ func (k *keys) warn(now time.Time) {
 	if now.Sub(k.lastWarning) < expiryEvery {
 		return
 	}
+
 	k.lastWarning = now
 	if left <= 0 {
 		k.log.Error().Time("until", until).Str("file", k.files.Cert).Msg("cluster TLS certificate has expired; new connections between nodes will fail")
@@ -263,55 +270,55 @@ type handshakeConn struct {
 }
 
 // NetConn returns the socket.
-func (s *handshakeConn) NetConn() net.Conn { return s.Conn }
+func (c *handshakeConn) NetConn() net.Conn { return c.Conn }
 
 // Read implements net.Conn.
-func (s *handshakeConn) Read(b []byte) (int, error) {
-	if s.done.Load() {
-		return s.Conn.Read(b)
+func (c *handshakeConn) Read(b []byte) (int, error) {
+	if c.done.Load() {
+		return c.Conn.Read(b)
 	}
-	s.release()
-	n, err := s.Conn.Read(b)
-	if err == nil && !s.done.Load() {
-		s.acquire()
+	c.release()
+	n, err := c.Conn.Read(b)
+	if err == nil && !c.done.Load() {
+		c.acquire()
 	}
 	return n, err
 }
 
 // acquire waits for a slot.
-func (s *handshakeConn) acquire() {
-	s.slots <- struct{}{}
-	s.held.Store(true)
-	if s.done.Load() {
-		s.release()
+func (c *handshakeConn) acquire() {
+	c.slots <- struct{}{}
+	c.held.Store(true)
+	if c.done.Load() {
+		c.release()
 	}
 }
 
 // release releases the slot, if it is held.
-func (s *handshakeConn) release() {
-	if s.held.CompareAndSwap(true, false) {
-		<-s.slots
+func (c *handshakeConn) release() {
+	if c.held.CompareAndSwap(true, false) {
+		<-c.slots
 	}
 }
 
 // Close implements net.Conn.
-func (s *handshakeConn) Close() error {
-	err := s.Conn.Close()
-	s.finish()
+func (c *handshakeConn) Close() error {
+	err := c.Conn.Close()
+	c.finish()
 	return err
 }
 
 // finish marks the handshake as complete.
-func (s *handshakeConn) finish() {
-	s.done.Store(true)
-	s.release()
+func (c *handshakeConn) finish() {
+	c.done.Store(true)
+	c.release()
 }
 
 // finishHandshake marks a connection's handshake as complete.
 func finishHandshake(c net.Conn) {
 	if t, ok := c.(*tls.Conn); ok {
-		if s, ok := t.NetConn().(*handshakeConn); ok {
-			s.finish()
+		if c, ok := t.NetConn().(*handshakeConn); ok {
+			c.finish()
 		}
 	}
 }

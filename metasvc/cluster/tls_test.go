@@ -281,15 +281,15 @@ func TestHandshakeReleasesSlotOnClose(t *testing.T) {
 	slots := make(handshakeLimiter, 1)
 	here, there := net.Pipe()
 	defer there.Close()
-	s := &handshakeConn{Conn: here, slots: slots}
-	s.acquire()
-	s.release()
-	s.release()
-	s.acquire()
-	if err := s.Close(); err != nil || len(slots) != 0 {
+	c := &handshakeConn{Conn: here, slots: slots}
+	c.acquire()
+	c.release()
+	c.release()
+	c.acquire()
+	if err := c.Close(); err != nil || len(slots) != 0 {
 		t.Errorf("Close() = %v with %d slots held, want nil and 0", err, len(slots))
 	}
-	s.acquire() // as if it had been waiting for a slot during Close
+	c.acquire() // as if it had been waiting for a slot during Close
 	if len(slots) != 0 {
 		t.Error("a slot is held after Close")
 	}

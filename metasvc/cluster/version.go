@@ -37,6 +37,7 @@ func checkVersions(self, peer Identity) error {
 	if self.Cluster != "" && peer.Cluster != "" && self.Cluster != peer.Cluster {
 		return nil // another cluster's version says nothing about this one
 	}
+
 	known := self.Versions
 	if peer.Versions.Current > known.Current {
 		known = peer.Versions
@@ -76,6 +77,7 @@ func (mgr *Manager) finalize(ctx context.Context) (uint64, error) {
 			current = append(current, recordOf(info))
 		}
 	}
+
 	ops, err := v.state.Finalize(current...)
 	if err != nil {
 		return 0, err

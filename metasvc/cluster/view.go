@@ -28,9 +28,9 @@ func (mgr *Manager) viewSince(since time.Time) *view {
 		infos: map[string]*Info{own.Raft: own}, at: map[string]time.Time{own.Raft: time.Now()}, mute: map[string]bool{}}
 	v.state.Nodes(func(c *catalog.Node) {
 		v.nodes = append(v.nodes, c)
-		if a := mgr.peers.get(c.Raft); a.reportedSince(since) {
-			v.infos[c.Raft], v.at[c.Raft] = a.info, a.at
-			v.mute[c.Raft] = a.answered.Before(since)
+		if s := mgr.peers.get(c.Raft); s.reportedSince(since) {
+			v.infos[c.Raft], v.at[c.Raft] = s.info, s.at
+			v.mute[c.Raft] = s.answered.Before(since)
 		}
 	})
 	return v
@@ -89,7 +89,7 @@ func (v *view) anyReplica(raftID string, group uint32) *GroupInfo {
 func (v *view) group(id uint32) (best *GroupInfo, leader string) {
 	for raftID := range v.infos {
 		g := v.replica(raftID, id)
-		if g == nil || best != nil && (g.Term < best.Term || g.Term == best.Term && (best.Leads || !g.Leads && g.Last <= best.Last)) {
+		if g == nil || (best != nil && (g.Term < best.Term || (g.Term == best.Term && (best.Leads || (!g.Leads && g.Last <= best.Last))))) {
 			continue
 		}
 		best, leader = g, ""
@@ -120,6 +120,6 @@ func isMember(g *GroupInfo, raftID string) bool {
 func (v *view) inDataGroups(raftID string) bool {
 	return slices.ContainsFunc(v.dataGroups(), func(d *catalog.DataGroup) bool {
 		g, leader := v.group(d.ID)
-		return slices.Contains(d.Replicas, raftID) || isMember(g, raftID) || d.Ready && (leader == "" || !g.Committed)
+		return slices.Contains(d.Replicas, raftID) || isMember(g, raftID) || (d.Ready && (leader == "" || !g.Committed))
 	})
 }

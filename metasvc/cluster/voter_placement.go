@@ -10,7 +10,7 @@ import (
 // catalogVoterCount returns how many voters the catalog should have. More voters tolerate more
 // failed nodes, but are not used if only the smaller number survives the loss of a zone.
 func (w *wanted) catalogVoterCount() int {
-	if len(w.members) < maxCatalogVoters || w.survivesZoneLoss(catalogVoters) && !w.survivesZoneLoss(maxCatalogVoters) {
+	if len(w.members) < maxCatalogVoters || (w.survivesZoneLoss(catalogVoters) && !w.survivesZoneLoss(maxCatalogVoters)) {
 		return catalogVoters
 	}
 	return maxCatalogVoters
@@ -47,6 +47,7 @@ func (w *wanted) spreadVotes(have []raftgroup.Server, spare func(raftgroup.Serve
 	if len(others) == 0 {
 		return change{}
 	}
+
 	crowded := slices.MaxFunc(others, func(a, b raftgroup.Server) int {
 		return cmp.Or(w.votersBeside(a.ID, have)-w.votersBeside(b.ID, have), count(w.up(b.ID))-count(w.up(a.ID)))
 	})

@@ -27,7 +27,7 @@ const maxCatchUps = 64
 
 // add queues a renewal. Replacing the last one only makes its requests wait for this one.
 func (c *catchUps) add(next catchUp) {
-	if n := len(c.pending); n == maxCatchUps || n > 0 && c.pending[n-1].revision == next.revision {
+	if n := len(c.pending); n == maxCatchUps || (n > 0 && c.pending[n-1].revision == next.revision) {
 		c.pending = c.pending[:n-1]
 	}
 	c.pending = append(c.pending, next)

@@ -148,7 +148,7 @@ func (c *Client) AwaitRevision(ctx context.Context, revision uint64) error {
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return kernel.Errorf(kernel.CodeUnavailable, "", "", "this node's copy of the catalog is out of date")
+			return kernel.NewError(kernel.CodeUnavailable, "this node's copy of the catalog is out of date")
 		}
 	}
 	return nil

@@ -191,7 +191,7 @@ func (n *testNode) rejoin() {
 
 // Locate implements rpc.Cluster. Like a real node, it also learns the leader without replication.
 func (n *testNode) Locate(l kernel.Location) (node string, gone bool) {
-	if state := n.catalog.State(); l.Process != 0 {
+	if state := n.catalog.State(); l.IsProcess() {
 		node, _ = state.Process(l.Process)
 		return node, state.ProcessEnded(l.Process)
 	}

@@ -63,27 +63,32 @@ func (g *grants) track() (revision uint64, now time.Time) {
 		g.expired = g.commits[0].revision
 		g.commits = g.commits[1:]
 	}
-	if n := len(g.commits); revision == g.expired || n > 0 && revision == g.commits[n-1].revision {
+
+	if n := len(g.commits); revision == g.expired || (n > 0 && revision == g.commits[n-1].revision) {
 		return revision, now
 	}
 	g.commits = append(g.commits, commit{revision, now})
+
 	for id := range g.all {
 		if state.ProcessEnded(id) {
 			delete(g.all, id)
 		}
 	}
+
 	state.Processes(func(id kernel.ProcessID, node string) {
 		p := g.all[id]
 		if p == nil {
 			p = &grant{node: node, local: node == g.cfg.Node, renewed: now, heard: now}
 			g.all[id] = p
 		}
+
 		switch {
 		case !state.LeaseLost(id):
 			p.leaseless = time.Time{}
 		case p.leaseless.IsZero():
 			p.leaseless = now
 		}
+
 		switch {
 		case !state.ProcessFenced(id):
 			p.fenced = time.Time{}
@@ -127,11 +132,13 @@ func (g *grants) raise(synced uint64) {
 func (g *grants) renew(req *controllerpb.RenewRequest) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	revision, now := g.track()
 	p := g.all[kernel.ProcessID(req.Process)]
 	if p == nil {
 		return
 	}
+
 	p.closed = false
 	p.heard = now
 	if !p.reported || p.slow != req.Slow {
@@ -139,11 +146,13 @@ func (g *grants) renew(req *controllerpb.RenewRequest) {
 		p.slow = req.Slow
 		kernel.Signal(g.wake)
 	}
+
 	progressed := req.Applied > p.applied
 	p.applied = max(p.applied, req.Applied)
+
 	// A process whose replica is stuck must be fenced, or it would delay all changes. One that is marked
 	// as slow delays none, so any progress counts.
-	if p.applied >= p.due || progressed && g.cfg.Catalog.State().ProcessSlow(kernel.ProcessID(req.Process)) {
+	if p.applied >= p.due || (progressed && g.cfg.Catalog.State().ProcessSlow(kernel.ProcessID(req.Process))) {
 		p.renewed = now
 		p.due = revision
 		if !p.fenced.IsZero() {
@@ -164,9 +173,11 @@ func (g *grants) await(ctx context.Context, revision uint64) error {
 		}
 		synced, advanced := g.synced, g.advanced
 		g.mu.Unlock()
+
 		if synced >= revision {
 			return nil
 		}
+
 		select {
 		case <-advanced:
 		case <-ctx.Done():
@@ -192,6 +203,7 @@ func (g *grants) progress() *controllerpb.Progress {
 func (g *grants) run(ctx context.Context, commit func(catalog.Op)) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
+
 	for due := time.Now(); ctx.Err() == nil; {
 		changed := g.cfg.Catalog.Changed()
 		ops, next := g.expire(time.Since(due))
@@ -200,6 +212,7 @@ func (g *grants) run(ctx context.Context, commit func(catalog.Op)) {
 		for _, op := range ops {
 			commit(op)
 		}
+
 		select {
 		case <-changed:
 		case <-g.wake:
@@ -214,6 +227,7 @@ func (g *grants) run(ctx context.Context, commit func(catalog.Op)) {
 func (g *grants) expire(late time.Duration) (ops []catalog.Op, next time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	now := g.advance()
 	next = time.Hour
 	pending := func(since time.Time, wait time.Duration) bool {
@@ -223,11 +237,13 @@ func (g *grants) expire(late time.Duration) (ops []catalog.Op, next time.Duratio
 		}
 		return left > 0
 	}
+
 	for _, c := range g.commits {
 		if c.revision > g.synced && pending(c.at, g.cfg.longestLease()) {
 			break
 		}
 	}
+
 	state := g.cfg.Catalog.State()
 	fewSlow := g.slowAreMinority()
 	for id, p := range g.all {
@@ -241,6 +257,7 @@ func (g *grants) expire(late time.Duration) (ops []catalog.Op, next time.Duratio
 			}
 			return !pending(p.renewed, leasesUntilFence*g.cfg.longestLease())
 		}
+
 		switch fenced := !p.fenced.IsZero(); {
 		case fenced && p.returned:
 			ops = append(ops, catalog.FenceProcess{ID: id, Slow: slow})
@@ -255,6 +272,7 @@ func (g *grants) expire(late time.Duration) (ops []catalog.Op, next time.Duratio
 			ops = append(ops, catalog.EndProcess{ID: id})
 		}
 	}
+
 	if len(ops) > 0 {
 		next = min(next, g.cfg.longestLease()/retriesPerLease) // in case a commit fails
 	}

@@ -117,8 +117,8 @@ func (h *leaseHistory) round() {
 // TestLeaseHistories checks that a node with a lease has every completed change and is not fenced,
 // and that all nodes get a lease again after a fault.
 func TestLeaseHistories(t *testing.T) {
-	first, _ := strconv.ParseUint(os.Getenv("TRIVIUM_SEED"), 10, 64)
-	count, err := strconv.ParseUint(os.Getenv("TRIVIUM_HISTORIES"), 10, 64)
+	first, _ := strconv.ParseUint(os.Getenv("TEST_SEED"), 10, 64)
+	count, err := strconv.ParseUint(os.Getenv("TEST_HISTORIES"), 10, 64)
 	if err != nil {
 		count = 8
 		if testing.Short() {
@@ -142,7 +142,7 @@ func TestLeaseHistories(t *testing.T) {
 
 func TestLeaseHistoriesCatchMutants(t *testing.T) {
 	slow.Skip(t)
-	mutants.Check(t, mutants.Run{Test: "TestLeaseHistories", Env: []string{"TRIVIUM_HISTORIES=200"}, Finding: `stale lease: .*`},
+	mutants.Check(t, mutants.Run{Test: "TestLeaseHistories", Env: []string{"TEST_HISTORIES=200"}, Finding: `stale lease: .*`},
 		"controller-no-lease-check", "controller-no-sync", "controller-short-wait", "controller-stale-grant", "controller-lease-from-response",
 		"controller-minority-lease", "controller-unapplied-entry", "controller-early-fence", "controller-fenced-lease")
 }

@@ -69,6 +69,7 @@ func (l *lease) available() bool { return l.now() < time.Duration(l.outage.Load(
 func (l *lease) extend(id kernel.ProcessID, start time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	length := l.cfg.ownLease()
 	until, outage := forever, forever
 	if start != forever {
@@ -78,6 +79,7 @@ func (l *lease) extend(id kernel.ProcessID, start time.Duration) {
 	if l.cfg.Catalog.State().LeaseLost(id) || until <= time.Duration(l.until.Load()) {
 		return
 	}
+
 	l.until.Store(int64(until))
 	l.outage.Store(int64(outage))
 	l.low.Reset(until - l.now() - length/2)
@@ -105,6 +107,7 @@ func (l *lease) report() {
 	if available == l.reported {
 		return
 	}
+
 	l.reported = available
 	for _, fn := range l.watchers {
 		fn(available)
@@ -123,6 +126,7 @@ func (l *lease) await(stop <-chan struct{}, brief bool) bool {
 		if brief && !l.available() {
 			return false
 		}
+
 		if l.until.Load() == int64(forever) || l.catchUps.needed.Load() { // forever: another voter has joined
 			kernel.Signal(l.wanted)
 		}
@@ -151,7 +155,7 @@ func (c *Client) AwaitRenewal(stop <-chan struct{}) bool { return c.lease.await(
 // lease or, on a node with a slow disk, a call to the controller. The error is CodeUnavailable.
 func (c *Client) AwaitLease(ctx context.Context) error {
 	if !c.lease.await(ctx.Done(), false) {
-		return kernel.Errorf(kernel.CodeUnavailable, "", "", "this node cannot reach a majority of the cluster")
+		return kernel.NewError(kernel.CodeUnavailable, "this node cannot reach a majority of the cluster")
 	}
 	return nil
 }

@@ -32,12 +32,14 @@ func (q *lockQueue) acquire(ctx context.Context, set lockSet) (release func(), w
 		if t.previous == nil {
 			continue
 		}
+
 		select {
 		case <-t.previous:
 			continue
 		default:
 			waited = true
 		}
+
 		select {
 		case <-t.previous:
 		case <-ctx.Done():
@@ -45,12 +47,14 @@ func (q *lockQueue) acquire(ctx context.Context, set lockSet) (release func(), w
 			return nil, true, errBusy
 		}
 	}
+
 	return func() { q.release(turns) }, waited, nil
 }
 
 func (q *lockQueue) enqueue(set lockSet) []*lockTurn {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	if q.last == nil {
 		q.last = make(map[uint64]*lockTurn)
 	}
@@ -78,8 +82,10 @@ func (q *lockQueue) release(turns []*lockTurn) {
 			<-t.previous
 		}
 	}
+
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	for _, t := range turns {
 		t.holders--
 		if t.holders == 0 {
@@ -117,7 +123,7 @@ func (h *lockHistory) conflicts(set lockSet, base uint64) bool {
 	defer h.mu.Unlock()
 	for key, exclusive := range set {
 		for _, use := range [...]lockUse{h.current[key], h.previous[key]} {
-			if use.exclusive > base || exclusive && use.any > base {
+			if use.exclusive > base || (exclusive && use.any > base) {
 				return true
 			}
 		}
@@ -129,6 +135,7 @@ func (h *lockHistory) conflicts(set lockSet, base uint64) bool {
 func (h *lockHistory) record(set lockSet, revision uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	h.latest = max(h.latest, revision)
 	for key, exclusive := range set {
 		use := h.current[key]
@@ -138,6 +145,7 @@ func (h *lockHistory) record(set lockSet, revision uint64) {
 		}
 		h.current[key] = use
 	}
+
 	if len(h.current) >= historySize {
 		h.previous, h.current = h.current, make(map[uint64]lockUse)
 		h.floor, h.rotated = h.rotated, h.latest

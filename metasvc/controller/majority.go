@@ -75,7 +75,7 @@ func (c *Client) lastChangeOf(ctx context.Context, node string) (index uint64, o
 			at.Process = id
 		}
 	})
-	if at.Process == 0 {
+	if !at.IsProcess() {
 		return 0, false
 	}
 	resp, err := controllerpb.NewReplicaClient(c.cfg.Router.At(at)).LastChange(ctx, &kernelpb.Empty{})

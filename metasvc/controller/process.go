@@ -37,6 +37,7 @@ func (c *Client) runProcesses(ctx context.Context) {
 		if !ok {
 			return
 		}
+
 		processCtx, cancel := context.WithCancel(ctx)
 		c.cfg.Router.Register(processCtx, kernel.Location{Process: id}, &controllerpb.Replica_ServiceDesc, replicaServer{c})
 		c.mu.Lock()
@@ -46,6 +47,7 @@ func (c *Client) runProcesses(ctx context.Context) {
 			fn(processCtx, id)
 		}
 		c.mu.Unlock()
+
 		if previous != 0 && c.cfg.OnEnded != nil {
 			c.cfg.OnEnded(id)
 		}
@@ -72,11 +74,13 @@ func (c *Client) register(ctx context.Context) (kernel.ProcessID, bool) {
 			}
 			continue
 		}
+
 		res, err := c.do(ctx, false, catalog.RegisterProcess{Node: c.cfg.Node})
 		if err == nil {
 			c.registered.Store(res.Revision)
 			return res.Process, true
 		}
+
 		if !logged && ctx.Err() == nil {
 			logged = true
 			c.cfg.Logger.Warn().Err(err).Msg("failed to register with the catalog; clients are refused until a retry succeeds")
@@ -94,12 +98,14 @@ func (c *Client) register(ctx context.Context) (kernel.ProcessID, bool) {
 func (c *Client) keepLease(ctx context.Context, id kernel.ProcessID) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
+
 	for due := true; ctx.Err() == nil; {
 		changed := c.Changed()
 		lead, leadChanged := c.cfg.Catalog.Leadership()
 		if c.State().ProcessEnded(id) {
 			return
 		}
+
 		c.lease.applied(c.State().Revision())
 		// The controller knows the revision of its own node.
 		if due || !lead.Leader || !c.HasLease() {
@@ -109,6 +115,7 @@ func (c *Client) keepLease(ctx context.Context, id kernel.ProcessID) {
 			}
 			timer.Reset(next)
 		}
+
 		select {
 		case <-changed:
 			due = false
@@ -131,14 +138,17 @@ func (c *Client) renew(ctx context.Context, id kernel.ProcessID) (next time.Dura
 	c.lease.catchUps.needed.Store(state.ProcessSlow(id))
 	sole := c.lease.sole()
 	// A fence is complete once the process reports it, so the lease must end first.
-	if state.LeaseLost(id) || !sole && c.lease.until.Load() == int64(forever) {
+	if state.LeaseLost(id) || (!sole && c.lease.until.Load() == int64(forever)) {
 		c.lease.drop(c.cfg.outage())
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Lease)
 	defer cancel()
+
 	slow := c.cfg.Slow != nil && c.cfg.Slow()
 	resp, err := c.remote.Renew(ctx, &controllerpb.RenewRequest{Process: uint32(id), Applied: state.Revision(), Synced: c.Synced(), Slow: slow})
 	c.observe(resp.GetProgress().GetSynced())
+
 	switch {
 	case err != nil || resp.Ended:
 	case state.ProcessSlow(id):
@@ -155,5 +165,6 @@ func (c *Client) renew(ctx context.Context, id kernel.ProcessID) (next time.Dura
 	default:
 		c.lease.extend(id, start)
 	}
+
 	return start + c.cfg.ownLease()/renewalsPerLease - c.lease.now(), resp.GetEnded()
 }

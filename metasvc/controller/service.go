@@ -55,6 +55,7 @@ func (s *service) changeProcess(op catalog.Op) {
 	if _, err := s.cfg.Catalog.Commit(s.ctx, catalog.Command{Term: s.term, Ops: []catalog.Op{op}}); err != nil {
 		return // it is repeated, unless the term has ended
 	}
+
 	log := func(e *zerolog.Event, id kernel.ProcessID, message string) {
 		node, _ := before.Process(id)
 		e.Str("raft_id", node).Uint32("process", uint32(id)).Msg(message)
@@ -96,31 +97,37 @@ func (s *service) commit(ctx context.Context, req *controllerpb.CommitRequest) (
 	if err != nil {
 		return res, nil, err
 	}
+
 	// The command locks its own ID, so that a repeated request conflicts with the first.
 	set := lockSet(req.Locks)
 	if set == nil {
 		set = lockSet{}
 	}
+
 	set[cmd.Origin.Boot+cmd.Origin.Seq] = true
 	release, _, err := s.locks.acquire(ctx, set)
 	if err != nil {
 		return res, nil, err
 	}
+
 	defer release()
 	if s.history.conflicts(set, req.Base) {
 		return res, nil, nil
 	}
+
 	// The locks must be held until the outcome is known, even if the caller gives up. The
 	// outcome stays unknown only if the term ends, and then Term refuses all later commands.
 	cmd.Term = s.term
+
 	res, err = s.cfg.Catalog.Commit(s.ctx, cmd)
 	switch {
 	case err == nil:
 		s.history.record(set, res.Revision)
 		return res, nil, nil
-	case kernel.CodeOf(err) == kernel.CodeInternal, kernel.Unserved(err):
+	case kernel.CodeOf(err) == kernel.CodeInternal, kernel.UnavailableOrUnknown(err):
 		return res, nil, err
 	}
+
 	// A repeated request must not succeed after the client has seen the refusal.
 	s.history.record(lockSet{cmd.Origin.Boot + cmd.Origin.Seq: true}, req.Base+1)
 	return catalog.Result{}, err, nil

@@ -50,16 +50,19 @@ func (tx *Tx) Add(ops ...catalog.Op) { tx.ops = append(tx.ops, ops...) }
 func (c *Client) Update(ctx context.Context, fn func(tx *Tx) error) (revision uint64, err error) {
 	ctx, cancel := withDeadline(ctx)
 	defer cancel()
+
 	if !c.HasLease() { // the replica may lack completed changes
 		if err := c.refresh(ctx); err != nil {
 			return 0, err
 		}
 	}
+
 	// Catalog watchers are notified of a change before State includes it. Wait for that change,
 	// because the caller may be reacting to it.
 	if err := c.AwaitRevision(ctx, c.cfg.Catalog.Notified()); err != nil {
 		return 0, err
 	}
+
 	for locked := false; ; {
 		tx := &Tx{State: c.State(), locks: lockSet{}}
 		if err := fn(tx); err != nil {
@@ -68,6 +71,7 @@ func (c *Client) Update(ctx context.Context, fn func(tx *Tx) error) (revision ui
 		if len(tx.ops) == 0 {
 			return tx.State.Revision(), c.AwaitComplete(ctx, min(cmp.Or(tx.found, math.MaxUint64), tx.State.Revision()))
 		}
+
 		if !locked {
 			release, waited, err := c.locks.acquire(ctx, tx.locks)
 			if err != nil {
@@ -79,6 +83,7 @@ func (c *Client) Update(ctx context.Context, fn func(tx *Tx) error) (revision ui
 				continue
 			}
 		}
+
 		res, refused, err := c.commit(ctx, tx, true)
 		switch {
 		case err != nil:
@@ -127,8 +132,10 @@ func (c *Client) commit(ctx context.Context, tx *Tx, sync bool) (res *catalog.Re
 	if ctx.Err() != nil {
 		return nil, nil, errBusy
 	}
+
 	tracker := c.cfg.Catalog.Track()
 	defer tracker.Close()
+
 	cmd := catalog.Command{Origin: tracker.ID, Ops: tx.ops}
 	resp, err := c.remote.Commit(ctx, &controllerpb.CommitRequest{
 		Command: cmd.Append(nil), Base: tx.State.Revision(), Locks: tx.locks, Sync: sync,
@@ -136,10 +143,12 @@ func (c *Client) commit(ctx context.Context, tx *Tx, sync bool) (res *catalog.Re
 	if err != nil {
 		return nil, nil, err
 	}
+
 	c.observe(resp.Progress.GetSynced())
 	if c.AwaitRevision(ctx, resp.Progress.GetRevision()) != nil {
 		return nil, nil, errUnconfirmed
 	}
+
 	// The response may be to a repeated request, so only the replica knows the outcome.
 	res, err = tracker.Result()
 	if res != nil && sync && c.AwaitComplete(ctx, res.Revision) != nil {
@@ -149,8 +158,8 @@ func (c *Client) commit(ctx context.Context, tx *Tx, sync bool) (res *catalog.Re
 }
 
 var (
-	errBusy        = kernel.Errorf(kernel.CodeUnavailable, "", "", "timed out waiting for other changes to the same object")
-	errUnconfirmed = kernel.Errorf(kernel.CodeUnknown, "", "", "timed out waiting for the catalog; the change may still be applied")
+	errBusy        = kernel.NewError(kernel.CodeUnavailable, "timed out waiting for other changes to the same object")
+	errUnconfirmed = kernel.NewError(kernel.CodeUnknown, "timed out waiting for the catalog; the change may still be applied")
 )
 
 // AwaitComplete waits until every process with a lease has applied a revision. The error is
@@ -175,7 +184,7 @@ func (c *Client) refresh(ctx context.Context) error {
 func (c *Client) progress(ctx context.Context, revision uint64) (*controllerpb.Progress, error) {
 	p, err := c.remote.Sync(ctx, &controllerpb.SyncRequest{Revision: revision})
 	if err != nil { // never CodeUnknown, because the call changes nothing
-		return nil, kernel.Errorf(kernel.CodeUnavailable, "", "", "the catalog has no leader")
+		return nil, kernel.NewError(kernel.CodeUnavailable, "the catalog has no leader")
 	}
 	c.observe(p.Synced)
 	return p, nil

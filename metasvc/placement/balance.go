@@ -32,6 +32,7 @@ func (p *Planner) Next(byLoad bool) (_ Change, ok bool) {
 	if p.Paused || len(p.up) < len(p.Nodes) || slices.ContainsFunc(p.Groups, unsettled) {
 		return Change{}, false
 	}
+
 	if byLoad {
 		// A group that is too large for any node is split before it is copied.
 		fits := func(g *Group) bool { return g.Load[kernel.LoadBytes] <= p.led.limit[kernel.LoadBytes] }
@@ -45,6 +46,7 @@ func (p *Planner) Next(byLoad bool) (_ Change, ok bool) {
 			return m.change(), true
 		}
 	}
+
 	if g := p.unusedGroup(); g != nil {
 		return Change{RebalanceStep: kernel.RebalanceStep{Kind: kernel.RebalanceDelete, Group: g.ID}}, true
 	}
@@ -103,7 +105,7 @@ func (p *Planner) offer(best *choice, m move) {
 		c.score /= 1.1 + m.group.Load[kernel.LoadBytes]/p.led.scale[kernel.LoadBytes]
 		c.count = p.member(to).replicas - p.member(from).replicas
 	}
-	if best.group == nil || c.score > best.score+negligible || c.score > best.score-negligible && c.count < best.count {
+	if best.group == nil || c.score > best.score+negligible || (c.score > best.score-negligible && c.count < best.count) {
 		*best = c
 	}
 }
@@ -123,6 +125,7 @@ func (p *Planner) offerLeader(best *choice, g *Group, to *member, mayCopy bool) 
 	if p.ledChange(to, g, 1) > -maxPassedOn*p.ledChange(p.member(g.Replicas[0]), g, -1) {
 		return
 	}
+
 	for i, id := range g.Replicas {
 		switch {
 		case id == to.ID && i > 0:
@@ -146,6 +149,7 @@ func (p *Planner) offerMoves(best *choice, g *Group, i int, mayCopy bool) {
 	if led < minGain && stored < minGain {
 		return
 	}
+
 	for _, to := range p.up {
 		// The first conditions only save most of the search.
 		if i == 0 && p.led.growth(&to.led, &g.Load, 1) <= maxPassedOn*led {
@@ -225,6 +229,7 @@ func (p *Planner) Preview(limit int, byLoad bool) (changes []Change) {
 		p.Apply(c)
 		changes = append(changes, c)
 	}
+
 	return changes[:min(len(changes), limit)]
 }
 

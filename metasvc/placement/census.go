@@ -112,6 +112,7 @@ func (p *Planner) takeCensus() {
 			p.staying++
 		}
 	}
+
 	var led, stored kernel.Load
 	for _, g := range p.Groups {
 		p.count(g, 1)
@@ -124,6 +125,7 @@ func (p *Planner) takeCensus() {
 			p.shares[topic] += n
 		}
 	}
+
 	p.led, p.stored = newLimits(led, serving), newLimits(stored, serving)
 	for topic, n := range p.shares {
 		p.shares[topic] = int(math.Ceil(float64(n) / float64(max(serving, 1))))
@@ -151,6 +153,7 @@ func (c *census) count(g *Group, sign int) {
 		} else {
 			m.groups = slices.DeleteFunc(m.groups, func(other *Group) bool { return other == g })
 		}
+
 		m.stored = m.stored.Plus(Stored(load))
 		switch {
 		case i > 0:
@@ -259,10 +262,11 @@ func (p *Planner) Imbalance() (out Imbalance) {
 			}
 			much := over > startTolerance*mean[k]
 			out.Any = out.Any || over > tolerance*mean[k]
-			out.Objects = out.Objects || much && kernel.LoadKind(k) < kernel.LoadBytes
-			out.Traffic = out.Traffic || much && kernel.LoadKind(k) >= kernel.LoadBytes
+			out.Objects = out.Objects || (much && kernel.LoadKind(k) < kernel.LoadBytes)
+			out.Traffic = out.Traffic || (much && kernel.LoadKind(k) >= kernel.LoadBytes)
 		}
 	}
+
 	for _, m := range p.up {
 		compare(m.led, p.led.mean)
 		compare(m.stored, p.stored.mean)

@@ -33,6 +33,7 @@ func (p *Planner) bestCountMove(evenOut func(*Group) bool) move {
 	if len(p.up) == 0 {
 		return move{}
 	}
+
 	fewest := slices.MinFunc(p.up, func(a, b *member) int { return a.replicas - b.replicas }).replicas
 	var best countMove
 	for _, g := range p.Groups {
@@ -59,11 +60,11 @@ func (p *Planner) bestCountMove(evenOut func(*Group) bool) move {
 func (p *Planner) countMoveOf(g *Group, i int) countMove {
 	from := p.member(g.Replicas[i])
 	to := p.candidate(g, from.ID)
-	if to == nil || to.Low || i == 0 && g.Pinned {
+	if to == nil || to.Low || (i == 0 && g.Pinned) {
 		return countMove{}
 	}
 	m := countMove{move{g, replaced(g.Replicas, i, to.ID)}, p.neighbors(g, from.ID) - p.inZone(g, to.Zone, from.ID), from.replicas - to.replicas}
-	if m.zones < 0 || m.zones == 0 && (m.balance < 2 || p.gain(m.move) < -negligible) {
+	if m.zones < 0 || (m.zones == 0 && (m.balance < 2 || p.gain(m.move) < -negligible)) {
 		return countMove{}
 	}
 	if i == 0 {
@@ -79,6 +80,7 @@ func (p *Planner) moveLeader() bool {
 	if len(p.up) == 0 {
 		return false
 	}
+
 	fewest := slices.MinFunc(p.up, func(a, b *member) int { return a.leaders - b.leaders }).leaders
 	seen := map[string]bool{} // a search that has failed would fail for a node with fewer leaders too
 	for _, n := range slices.SortedStableFunc(slices.Values(p.up), func(a, b *member) int { return b.leaders - a.leaders }) {
@@ -102,7 +104,7 @@ func (p *Planner) passLeader(from string, limit int, seen map[string]bool) bool 
 			before := g.Replicas
 			for i, to := range before {
 				m := move{g, ledBy(before, i)}
-				if seen[to] || p.member(to).State != Up || direct && p.member(to).leaders > limit || p.gain(m) < -negligible {
+				if seen[to] || p.member(to).State != Up || (direct && p.member(to).leaders > limit) || p.gain(m) < -negligible {
 					continue
 				}
 				p.applyMove(m)

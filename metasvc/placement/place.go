@@ -53,6 +53,7 @@ func newCandidates(groups []*Group, placed []uint32) (list []candidate, busiest 
 	for _, id := range placed {
 		partitions[id]++
 	}
+
 	leaders := map[string]*placedLoad{}
 	busiest = floors.Times(startFloors)
 	for _, g := range groups {
@@ -62,6 +63,7 @@ func newCandidates(groups []*Group, placed []uint32) (list []candidate, busiest 
 		} else if len(g.Replicas) > 0 {
 			name = g.Replicas[0]
 		}
+
 		leader := cmp.Or(leaders[name], &placedLoad{})
 		leaders[name] = leader
 		leader.load = leader.load.Plus(g.Load)

@@ -75,16 +75,19 @@ func (p *Planner) Plan() (changed []catalog.DataGroup) {
 	for _, g := range p.Groups {
 		before[g.ID] = g.DataGroup
 	}
+
 	for _, g := range p.Groups {
 		p.repair(g)
 	}
 	for p.addGroup() {
 	}
+
 	even := p.mayEvenOut()
 	for p.applyMove(p.bestCountMove(func(g *Group) bool { return even && g.light() })) {
 	}
 	for even && p.moveLeader() {
 	}
+
 	for _, g := range p.Groups {
 		old, existed := before[g.ID]
 		if !existed {
@@ -174,6 +177,7 @@ func (p *Planner) repair(g *Group) {
 	case len(g.Replicas) == 0:
 		p.assign(g, slices.Clone(g.Voters)) // the first group of a new cluster
 	}
+
 	for i := len(g.Replicas) - 1; i >= 0; i-- {
 		s := p.member(g.Replicas[i]).State
 		if s < Lost {
@@ -185,6 +189,7 @@ func (p *Planner) repair(g *Group) {
 			p.assign(g, slices.Delete(slices.Clone(g.Replicas), i, i+1))
 		}
 	}
+
 	p.fill(g)
 	if len(g.Replicas) > p.Factor && p.movable(g) {
 		busiest := slices.MaxFunc(g.Replicas[1:], func(a, b string) int {

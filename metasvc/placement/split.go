@@ -88,17 +88,19 @@ func (p *Planner) bestSplit() (_ Change, ok bool) {
 	if p.Units == nil || p.Count != 0 || groups >= 2*limit {
 		return Change{}, false
 	}
+
 	for _, from := range p.overloaded(p.ledExcess) {
 		var best choice
 		var source *Group
 		for _, g := range from.sortedGroups() {
-			if g.Replicas[0] != from.ID || g.Pinned || g.Resting || groups >= limit && !p.crowded(from, g) {
+			if g.Replicas[0] != from.ID || g.Pinned || g.Resting || (groups >= limit && !p.crowded(from, g)) {
 				continue
 			}
 			if c := p.bestSplitOf(g, from); c.group != nil && highestFirst(c.gain, best.gain) < 0 {
 				best, source = c, g
 			}
 		}
+
 		if part := best.group; part != nil {
 			return Change{RebalanceStep: kernel.RebalanceStep{Kind: kernel.RebalanceSplit, Group: source.ID, NewGroup: part.ID, Load: part.Load}, Units: part.units}, true
 		}
@@ -121,6 +123,7 @@ func (p *Planner) bestSplitOf(g *Group, from *member) (best choice) {
 	if p.ledChange(from, g, -1) > -minGain {
 		return best
 	}
+
 	targets, units := p.targets(g, from), p.largestFirst(p.unitsOf(g))
 	for _, aim := range []aim{upToMean, halfDifference} {
 		for _, to := range targets {
@@ -153,21 +156,25 @@ func (p *Planner) targets(g *Group, from *member) (best []*member) {
 	for k, scale := range p.led.scale {
 		weights[k] = (max(from.led[k]-p.led.limit[k], 0)/scale + tolerance) / scale
 	}
+
 	var crowded []kernel.TopicID
 	for topic := range g.Spread {
 		if p.spreadExcess(topic, from.spread[topic]) > 0 {
 			crowded = append(crowded, topic)
 		}
 	}
+
 	var costs []float64 // of best
 	for _, to := range p.up {
 		if to == from || to.Low || to.Slow {
 			continue
 		}
+
 		cost := 0.0
 		for k := range weights {
 			cost += weights[k] * to.led[k]
 		}
+
 		for _, topic := range crowded {
 			cost += p.spreadExcess(topic, from.spread[topic]) * float64(to.spread[topic]) / float64(max(p.shares[topic], 1))
 		}
@@ -199,10 +206,12 @@ func (p *Planner) divide(units []Unit, from, to *member, aim aim) (taken []Unit)
 	for k := range missing {
 		missing[k] = aim(from.led[k], to.led[k], p.led.mean[k])
 	}
+
 	missingPartitions := map[kernel.TopicID]float64{}
 	for topic, n := range from.spread {
 		missingPartitions[topic] = aim(float64(n), float64(to.spread[topic]), float64(p.shares[topic]))
 	}
+
 	// closer returns by how much the squared distance from an aim falls.
 	closer := func(missing, amount, scale float64) float64 {
 		return square(missing/scale) - square((missing-amount)/scale)
@@ -212,12 +221,14 @@ func (p *Planner) divide(units []Unit, from, to *member, aim aim) (taken []Unit)
 		for k := range missing {
 			gain += closer(missing[k], u.Load[k], p.led.scale[k])
 		}
+
 		if u.Kind == Partition {
 			gain += closer(missingPartitions[u.Topic], 1, float64(max(p.shares[u.Topic], 1)))
 		}
 		if gain <= 0 {
 			continue
 		}
+
 		taken = append(taken, u)
 		missing = missing.Plus(u.Load.Times(-1))
 		if u.Kind == Partition {
@@ -240,6 +251,7 @@ func (p *Planner) largestFirst(units []Unit) []Unit {
 			sizes[i] += square(1 / float64(max(p.shares[u.Topic], 1)))
 		}
 	}
+
 	slices.SortFunc(order, func(a, b int) int { return cmp.Or(cmp.Compare(sizes[b], sizes[a]), a-b) })
 	sorted := make([]Unit, len(units))
 	for i, from := range order {

@@ -60,12 +60,14 @@ func (n *node) put(e entry) split {
 		c := &node{items: inserted(n.items, i, e)}
 		return c.halve(i, true)
 	}
+
 	s := n.children[i].put(e)
 	if s.right == nil {
 		c := &node{n.items, slices.Clone(n.children)}
 		c.children[i] = s.left
 		return split{left: c, added: s.added}
 	}
+
 	c := &node{inserted(n.items, i, s.mid), inserted(n.children, i+1, s.right)}
 	c.children[i] = s.left
 	return c.halve(i, s.added)
@@ -102,6 +104,7 @@ func (n *node) remove(k string) (*node, bool) {
 		}
 		return &node{items: without(n.items, i)}, true
 	}
+
 	c := &node{n.items, slices.Clone(n.children)}
 	if found {
 		var last entry
@@ -137,6 +140,7 @@ func (n *node) rebalance(i int) {
 	if len(n.children[i].items) >= maxItems/2 {
 		return
 	}
+
 	if i == len(n.items) {
 		i--
 	}
@@ -150,6 +154,7 @@ func (n *node) rebalance(i int) {
 		n.children[i] = both
 		return
 	}
+
 	at := len(both.items) / 2
 	n.items = slices.Clone(n.items)
 	n.items[i] = both.items[at]
@@ -164,7 +169,7 @@ func (n *node) walk(from string, fn func(e *entry) bool) bool {
 		return false
 	}
 	for ; i < len(n.items); i++ {
-		if !fn(&n.items[i]) || n.children != nil && !n.children[i+1].walk("", fn) {
+		if !fn(&n.items[i]) || (n.children != nil && !n.children[i+1].walk("", fn)) {
 			return false
 		}
 	}

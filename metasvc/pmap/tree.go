@@ -42,10 +42,12 @@ func (t tree) remove(k string) tree {
 	if t.root == nil {
 		return t
 	}
+
 	root, found := t.root.remove(k)
 	if !found {
 		return t
 	}
+
 	if len(root.items) == 0 {
 		if root.children == nil {
 			return tree{}

@@ -90,6 +90,7 @@ func (r *Router) Register(ctx context.Context, l kernel.Location, desc *grpc.Ser
 	key, s := serviceKey{l, desc.ServiceName}, &service{ctx, desc, impl}
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if ctx.Err() != nil { // it must not replace the service of a later term
 		return
 	}
@@ -128,7 +129,7 @@ func (s *service) call(ctx context.Context, method string, decode func(any) erro
 			return reply, err
 		}
 	}
-	return nil, kernel.Errorf(kernel.CodeNotImplemented, "", "", "unknown method %s of %s", method, s.desc.ServiceName)
+	return nil, kernel.NewError(kernel.CodeNotImplemented, "unknown method %s of %s", method, s.desc.ServiceName)
 }
 
 // Handle serves a call from another node. It is the unknown-service handler of the gRPC server.
@@ -141,21 +142,25 @@ func (r *Router) handle(stream grpc.ServerStream) error {
 	full, _ := grpc.MethodFromServerStream(stream)
 	values := metadata.ValueFromIncomingContext(ctx, locationKey)
 	if len(values) != 1 {
-		return kernel.Errorf(kernel.CodeInvalid, "", "", "the call names no location")
+		return kernel.NewError(kernel.CodeInvalid, "the call names no location")
 	}
+
 	n, err := strconv.ParseUint(values[0], 16, 64)
 	if err != nil {
-		return kernel.Errorf(kernel.CodeInvalid, "", "", "invalid location: %v", err)
+		return kernel.NewError(kernel.CodeInvalid, "invalid location: %v", err)
 	}
+
 	s, method := r.find(kernel.Location{Group: uint32(n >> 32), Process: kernel.ProcessID(n)}, full)
 	if s == nil {
 		return ErrNotLeader
 	}
+
 	for i := range s.desc.Streams {
 		if d := &s.desc.Streams[i]; d.StreamName == method {
 			return d.Handler(s.impl, stream)
 		}
 	}
+
 	reply, err := s.call(ctx, method, stream.RecvMsg)
 	if err != nil {
 		return err
@@ -199,14 +204,16 @@ func (c conn) Invoke(ctx context.Context, method string, req, reply any, opts ..
 		ctx, cancel = context.WithTimeout(ctx, Timeout)
 		defer cancel()
 	}
+
 	var uncertain error
 	retry := kernel.Backoff{Min: retryMin, Max: retryMax}
 	for {
 		changed := c.Changed()
 		err := c.attempt(ctx, method, req.(proto.Message), reply.(proto.Message))
-		if err == nil || !kernel.Unserved(err) || errors.Is(err, ErrMoved) {
+		if err == nil || !kernel.UnavailableOrUnknown(err) || errors.Is(err, ErrMoved) {
 			return err
 		}
+
 		if kernel.CodeOf(err) == kernel.CodeUnknown {
 			uncertain = err
 			for _, o := range opts {
@@ -215,17 +222,19 @@ func (c conn) Invoke(ctx context.Context, method string, req, reply any, opts ..
 				}
 			}
 		}
+
 		select {
 		case <-changed:
 		case <-time.After(retry.Next()):
 		case <-ctx.Done():
 		}
+
 		switch {
 		case ctx.Err() == nil:
 		case uncertain != nil:
 			return uncertain
 		case err == ErrNotLeader:
-			return kernel.Errorf(kernel.CodeUnavailable, "", "", "%v has no leader", c.location)
+			return kernel.NewError(kernel.CodeUnavailable, "%v has no leader", c.location)
 		default:
 			return err
 		}
@@ -243,8 +252,10 @@ func (c conn) attempt(ctx context.Context, method string, req, reply proto.Messa
 		}
 		return err
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	ctx, remote, err := c.dial(ctx)
 	if err != nil {
 		return err
@@ -260,7 +271,7 @@ func (c conn) NewStream(ctx context.Context, desc *grpc.StreamDesc, method strin
 	}
 	s, err := remote.NewStream(ctx, desc, method, opts...)
 	if err != nil {
-		return nil, kernel.Errorf(kernel.CodeUnavailable, "", "", "failed to reach %v: %v", c.location, err)
+		return nil, kernel.NewError(kernel.CodeUnavailable, "failed to reach %v: %v", c.location, err)
 	}
 	return s, nil
 }
@@ -280,6 +291,7 @@ func (c conn) dial(ctx context.Context) (context.Context, grpc.ClientConnInterfa
 	case local || node == "":
 		return nil, nil, ErrNotLeader
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	go func() {
 		defer cancel()
@@ -291,16 +303,18 @@ func (c conn) dial(ctx context.Context) (context.Context, grpc.ClientConnInterfa
 			}
 			changed = c.Changed()
 			now, gone := c.cluster.Locate(c.location)
-			moved = gone || now != "" && now != node
+			moved = gone || (now != "" && now != node)
 		}
+
 		select {
 		case <-time.After(handoverWait):
 		case <-ctx.Done():
 		}
 	}()
+
 	remote, err := c.cluster.Conn(ctx, node)
 	if err != nil {
-		return nil, nil, kernel.Errorf(kernel.CodeUnavailable, "", "", "failed to reach %v: %v", c.location, err)
+		return nil, nil, kernel.NewError(kernel.CodeUnavailable, "failed to reach %v: %v", c.location, err)
 	}
 	n := uint64(c.location.Group)<<32 | uint64(c.location.Process)
 	return metadata.NewOutgoingContext(ctx, metadata.Pairs(locationKey, strconv.FormatUint(n, 16))), remote, nil
@@ -328,17 +342,19 @@ func Error(err error) error {
 	if _, ok := errors.AsType[*kernel.Error](err); ok || err == nil {
 		return err
 	}
+
 	s := status.Convert(err)
 	for _, d := range s.Details() {
 		if e, ok := d.(*kernelpb.Error); ok {
 			return e.Err()
 		}
 	}
+
 	switch s.Code() {
 	case codes.FailedPrecondition:
 		return ErrNotLeader
 	case codes.ResourceExhausted:
-		return kernel.Errorf(kernel.CodeTooLarge, "", "", "%s", s.Message())
+		return kernel.NewError(kernel.CodeTooLarge, "%s", s.Message())
 	}
 	return unknown(s.Message())
 }

@@ -52,7 +52,7 @@ func newCluster(t *testing.T) *testCluster {
 func (c *testCluster) Locate(l kernel.Location) (string, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.leader, l.Process != 0
+	return c.leader, l.IsProcess()
 }
 
 func (c *testCluster) Changed() <-chan struct{} {

@@ -64,6 +64,7 @@ func (r Range) Check(program string, n Number, release string) error {
 	if n == 0 {
 		return ErrDevelopment
 	}
+
 	advice := fmt.Sprintf("install a release that supports cluster version %d", n)
 	if release != "" {
 		advice += fmt.Sprintf(", such as Trivium %.32s", release)

@@ -48,6 +48,7 @@ func getAllowed(c *call) error {
 	if len(texts) > maxPermissionChecks {
 		return badRequest(fmt.Sprintf("a request can have at most %d checks", maxPermissionChecks))
 	}
+
 	answers := make([]bool, len(texts))
 	checks := make([]permissionCheck, len(texts))
 	byVHost := map[string][]int{}
@@ -58,10 +59,12 @@ func getAllowed(c *call) error {
 		}
 		byVHost[checks[i].vhost] = append(byVHost[checks[i].vhost], i)
 	}
+
 	for vhost, indexes := range byVHost {
 		if !c.hasAccess(vhost) {
 			continue
 		}
+
 		err := c.withConn(vhost, func(conn *broker.Conn) error {
 			for _, i := range indexes {
 				answers[i] = c.r.Context().Err() == nil && c.isAllowed(conn, checks[i])
@@ -72,6 +75,7 @@ func getAllowed(c *call) error {
 			return err
 		}
 	}
+
 	return c.writeJSON(answers)
 }
 

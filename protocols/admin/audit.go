@@ -34,6 +34,7 @@ func withAudit(next http.Handler, log *audit.Log) http.Handler {
 			next.ServeHTTP(w, r)
 			return
 		}
+
 		e := &auditEntry{ResponseWriter: w, log: log, actor: audit.Actor{Peer: remoteOf(r), Protocol: protocol}, status: http.StatusOK, details: fields{}}
 		defer func() { // also when the handler aborts its response
 			if e.actor.User != "" {
@@ -54,6 +55,7 @@ func auditEvent(r *http.Request) (event audit.Event, ok bool) {
 	var path [4]string
 	segments, _ := splitPath(r.URL)
 	copy(path[:], segments)
+
 	switch {
 	case path[0] == "exchanges" && path[3] == "publish":
 		return 0, false
@@ -71,7 +73,7 @@ func auditEvent(r *http.Request) (event audit.Event, ok bool) {
 // auditLogin records the result of login. Every request carries its credentials, so accepted ones
 // are recorded once a minute for each user and address. A console session is not a new login.
 func (c *call) auditLogin(err error) {
-	if errors.Is(err, errNoCredentials) || c.r.Header.Get("Authorization") == "" && c.r.Header.Get(csrfHeader) != "" {
+	if errors.Is(err, errNoCredentials) || (c.r.Header.Get("Authorization") == "" && c.r.Header.Get(csrfHeader) != "") {
 		return
 	}
 	c.recordLogin(err)

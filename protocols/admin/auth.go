@@ -61,6 +61,7 @@ func (c *call) login() error {
 	if err != nil {
 		return err
 	}
+
 	auditOf(c.r).setUser(u.Name)
 	markAuthenticated(c.r)
 	c.user = u
@@ -167,7 +168,7 @@ func (c *call) checkVHost(vhost string) error {
 		}
 		return &apiError{http.StatusNotFound, "not_found", "vhost_not_found"}
 	}
-	if c.hasAccess(vhost) || reads && c.hasRole(roleMonitoring) {
+	if c.hasAccess(vhost) || (reads && c.hasRole(roleMonitoring)) {
 		return nil
 	}
 	return c.deny(users.Denial{Tenant: vhost, Permission: "any", Kind: "vhost", Name: vhost}, "User not authorised to access virtual host")

@@ -69,16 +69,19 @@ func postBackup(c *call) error {
 	if (body.Directory != "") == body.Bucket {
 		return badRequest(`expected a body of the form {"directory": "..."} or {"bucket": true}`)
 	}
+
 	auditOf(c.r).add(fields{"directory": body.Directory, "bucket": body.Bucket})
 	if err := c.removeDeadlines(); err != nil {
 		return err
 	}
+
 	r, err := c.s.writeBackup(c.r.Context(), backup.Request{
 		Dir: body.Directory, Bucket: body.Bucket, Full: body.Full, Rate: body.Rate, Progress: progressReporter(c.w, c.r),
 	})
 	if err != nil {
 		return err
 	}
+
 	writeJSON(c.w, http.StatusOK, struct {
 		backupInfo
 		Directory string `json:"directory,omitempty"`
@@ -119,11 +122,13 @@ func postBackupArchive(c *call) error {
 	if err := c.removeDeadlines(); err != nil {
 		return err
 	}
+
 	out := &archiveResponse{w: c.w}
 	_, err := c.s.writeBackup(c.r.Context(), backup.Request{Archive: out, Rate: body.Rate, Progress: func(_, total int64) { out.total = total }})
 	if err == nil || !out.started {
 		return err
 	}
+
 	// The status has been sent. Without the last chunk, every HTTP client sees that the body is incomplete.
 	auditOf(c.r).add(fields{"error": err.Error()})
 	conn := http.NewResponseController(c.w)

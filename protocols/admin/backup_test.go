@@ -12,7 +12,7 @@ import (
 
 func (f *fakeCluster) Backup(ctx context.Context, request backup.Request) (backup.Report, error) {
 	if request.Dir == "/full" {
-		return backup.Report{}, kernel.Errorf(kernel.CodePressure, "", "", "no space left")
+		return backup.Report{}, kernel.NewError(kernel.CodePressure, "no space left")
 	}
 	f.backup = request
 	return backup.Report{Summary: backup.Summary{Node: "1", Took: time.Second, Files: 3, Bytes: 9}, Linked: 4}, ctx.Err()

@@ -196,6 +196,7 @@ func (c *call) bindingsBetween(toExchange bool) (rows []bindingRow, err error) {
 	if _, ok := c.s.status.Exchange(vhost, source); !ok {
 		return nil, errNotFound
 	}
+
 	if toExchange {
 		target = definitions.ExchangeName(target)
 		if _, ok := c.s.status.Exchange(vhost, target); !ok {
@@ -234,16 +235,19 @@ func postBinding(toExchange bool) handler {
 		if err := c.read(&body); err != nil {
 			return err
 		}
+
 		args, err := body.Arguments.Arguments()
 		if err != nil {
 			return err
 		}
+
 		b := kernel.Binding{
 			Exchange: definitions.ExchangeName(c.args[1]), Queue: c.args[2], Key: body.Key, Arguments: args, ToExchange: toExchange,
 		}
 		if toExchange {
 			b.Queue = definitions.ExchangeName(b.Queue)
 		}
+
 		err = c.withConn(c.args[0], func(conn *broker.Conn) error {
 			b = conn.BindingFor(b)
 			return conn.Bind(c.r.Context(), b)
@@ -251,6 +255,7 @@ func postBinding(toExchange bool) handler {
 		if err != nil {
 			return err
 		}
+
 		kind := "q"
 		if toExchange {
 			kind = "e"

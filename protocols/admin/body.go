@@ -95,6 +95,7 @@ func (c *call) readBody(limit, decoded int64) ([]byte, error) {
 	if length > limit {
 		return nil, bodyError(&http.MaxBytesError{Limit: limit})
 	}
+
 	body := http.MaxBytesReader(c.w, c.r.Body, limit)
 	var raw bytes.Buffer
 	if length > smallBody {
@@ -114,6 +115,7 @@ func (c *call) readBody(limit, decoded int64) ([]byte, error) {
 			return nil, err
 		}
 	}
+
 	if err := c.copyBody(&raw, body); err != nil {
 		return nil, bodyError(err)
 	}
@@ -132,6 +134,7 @@ func (c *call) copyBody(to io.Writer, body io.Reader) error {
 		if err := control.SetReadDeadline(step); err != nil {
 			return err
 		}
+
 		_, err := io.CopyN(to, body, smallBody)
 		if err == io.EOF {
 			// Extend both deadlines, which started with the request. net/http keeps

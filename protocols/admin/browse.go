@@ -109,6 +109,7 @@ func browsePositions(q url.Values, partitions int32, count int) (map[int32]kerne
 		}
 		return positions, nil
 	}
+
 	from := kernel.Position{Kind: kernel.AtLast, Value: int64(count)}
 	if text := cmp.Or(q.Get("from"), "last"); text != "last" {
 		var err error
@@ -116,6 +117,7 @@ func browsePositions(q url.Values, partitions int32, count int) (map[int32]kerne
 			return nil, badRequest("from must be last, start, end, an offset or an RFC 3339 time")
 		}
 	}
+
 	only, err := intParameter(q, "partition", -1, 0, int(partitions)-1)
 	for p := range partitions {
 		if only < 0 || int(p) == only {
@@ -132,16 +134,19 @@ func browseMessages(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	q := c.r.URL.Query()
 	limits, err := parseBrowseLimits(q)
 	if err != nil {
 		return err
 	}
+
 	return c.withConn(addr.Tenant, func(conn *broker.Conn) error {
 		b, err := c.s.status.Browse(conn.Client, addr)
 		if err != nil {
 			return err
 		}
+
 		positions, err := browsePositions(q, b.Partitions(), limits.count)
 		if err != nil {
 			return err
@@ -149,6 +154,7 @@ func browseMessages(c *call) error {
 		if err := c.reserve(messagesMemory); err != nil {
 			return err
 		}
+
 		messages, next := []browsedMessage{}, map[int32]int64{}
 		partitions := slices.Sorted(maps.Keys(positions))
 		for _, p := range partitions {
@@ -156,21 +162,25 @@ func browseMessages(c *call) error {
 			if read, next[p], err = c.readPartition(b, addr.Topic, p, positions[p], limits); err != nil {
 				return err
 			}
+
 			// Trimming after each partition bounds memory.
 			messages = mergeByTime(messages, read)
 			if positions[p].Kind == kernel.AtLast {
 				messages = keepNewest(messages, limits.count)
 				continue
 			}
+
 			messages, excess = keepOldest(messages, limits.count)
 			for i := range excess {
 				next[excess[i].Partition] = min(next[excess[i].Partition], excess[i].Offset)
 			}
 		}
+
 		cursor := make([]string, len(partitions))
 		for i, p := range partitions {
 			cursor[i] = fmt.Sprintf("%d:%d", p, next[p])
 		}
+
 		// The copy frees the messages that were trimmed.
 		return writeMessages(c, slices.Clone(messages), fields{"cursor": strings.Join(cursor, ",")})
 	})

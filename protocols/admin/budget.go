@@ -69,8 +69,10 @@ func (p *memoryPool) acquire(ctx context.Context, user string, n int64) (reserva
 	if r.own == nil {
 		return reservation{}, errNoMemory
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, memoryTimeout)
 	defer cancel()
+
 	n = min(n, p.share)
 	// The user's share comes first, so that a user's backlog does not queue ahead of other users.
 	if r.own.free.Acquire(ctx, n) == nil {

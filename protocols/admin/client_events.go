@@ -41,6 +41,7 @@ func listClientEvents(c *call) error {
 		}
 		req.Limit = uint32(n)
 	}
+
 	list := []clientEventInfo{}
 	if own := c.visibleUser(); own != "" {
 		if len(req.User) > 0 && string(req.User) != own {
@@ -48,6 +49,7 @@ func listClientEvents(c *call) error {
 		}
 		req.User = []byte(own)
 	}
+
 	events, missing := c.s.status.ClientEvents(c.r.Context(), req)
 	c.markMissing(missing)
 	for _, e := range events {

@@ -37,11 +37,13 @@ func clusterRemove(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	// A removal may take longer than the server's timeouts.
 	conn := http.NewResponseController(c.w)
 	if err := errors.Join(conn.SetReadDeadline(time.Time{}), conn.SetWriteDeadline(time.Time{})); err != nil {
 		return err
 	}
+
 	report, groups := progressReporter(c.w, c.r), 0
 	pending, err := c.s.cluster.Remove(c.r.Context(), c.args[0], force, func(r *kernel.NodeRemoval) {
 		groups = max(groups, len(r.Groups))
@@ -54,6 +56,7 @@ func clusterRemove(c *call) error {
 		writeJSON(c.w, http.StatusAccepted, newRemovalInfo(pending))
 		return nil
 	}
+
 	return c.noContent()
 }
 
@@ -102,6 +105,7 @@ func clusterMove(c *call) error {
 	if err != nil {
 		return badRequest("group must be a number")
 	}
+
 	var body struct {
 		Node string `json:"node"`
 	}
@@ -111,6 +115,7 @@ func clusterMove(c *call) error {
 	if body.Node == "" {
 		return badRequest(`expected a body of the form {"node": "..."}`)
 	}
+
 	auditOf(c.r).add(fields{"to": body.Node})
 	if err := c.s.cluster.Move(c.r.Context(), uint32(group), body.Node); err != nil {
 		return err
@@ -124,12 +129,14 @@ func clusterRecover(c *call) error {
 	if err != nil {
 		return badRequest("group must be a number")
 	}
+
 	var body struct {
 		AcceptLoss bool `json:"accept_loss"`
 	}
 	if err := c.read(&body); err != nil {
 		return err
 	}
+
 	auditOf(c.r).add(fields{"accept_loss": body.AcceptLoss})
 	from, err := c.s.cluster.Recover(c.r.Context(), uint32(group), body.AcceptLoss)
 	if err != nil {
@@ -150,10 +157,12 @@ func clusterConfigure(c *call) error {
 	if len(body) == 0 {
 		return badRequest(`expected a body such as {"cluster.replication_factor": 5}`)
 	}
+
 	values := map[string]string{}
 	for name, value := range body {
 		values[name] = fmt.Sprint(value)
 	}
+
 	if err := c.s.cluster.Configure(c.r.Context(), values); err != nil {
 		return err
 	}
@@ -239,6 +248,7 @@ func clusterStatus(c *call) error {
 	s := c.s.cluster.Status()
 	out := clusterInfo{Cluster: s.Cluster, Node: s.Node, Refused: s.Refused, Version: c.clusterVersion(), Nodes: []clusterNodeInfo{}, Groups: []clusterGroupInfo{}}
 	out.Rebalance = newRebalanceInfo(s.Rebalancing)
+
 	for _, n := range s.Nodes {
 		info := clusterNodeInfo{Name: n.Name, State: n.State, Address: n.Address, Draining: n.Draining, Low: n.Low, Slow: n.Slow, Version: n.Version,
 			Zone: n.Zone, Mismatches: n.Mismatches, Listeners: n.Listeners, Leads: []uint32{}, Replicas: []clusterReplicaInfo{}, Removal: newRemovalInfo(n.Removal),
@@ -251,6 +261,7 @@ func clusterStatus(c *call) error {
 		}
 		out.Nodes = append(out.Nodes, info)
 	}
+
 	for _, g := range s.Groups {
 		out.Groups = append(out.Groups, clusterGroupInfo{Group: g.Group, Leader: g.Leader, Term: g.Term, Commit: g.Commit, Lagging: nonNil(g.Lagging), Quorum: g.Quorum,
 			Voters: nonNil(g.Voters), Learners: nonNil(g.Learners), Replicas: nonNil(g.Replicas), Pinned: g.Pinned, Ready: g.Ready,

@@ -69,6 +69,7 @@ func clusterIsolate(c *call) error {
 	if body.VHost == "" || body.Name == "" {
 		return badRequest(`expected a body of the form {"vhost": "...", "name": "..."}`)
 	}
+
 	auditOf(c.r).add(fields{"vhost": body.VHost, "name": body.Name})
 	topic, err := c.s.topology.UnpinnedTopic(body.VHost, body.Name)
 	if err != nil {
@@ -77,6 +78,7 @@ func clusterIsolate(c *call) error {
 	if err := c.removeDeadlines(); err != nil {
 		return err
 	}
+
 	group, err := c.s.cluster.Isolate(c.r.Context(), topic.ID)
 	if err != nil {
 		return err

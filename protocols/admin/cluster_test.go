@@ -39,7 +39,7 @@ func startWithoutQuorum(t *testing.T, f *fakeCluster) *testNode {
 func (f *fakeCluster) Login(_ context.Context, c auth.Credentials) (users.Account, error) {
 	user := c.User
 	if user == "later" {
-		return users.Account{}, kernel.Errorf(kernel.CodeUnavailable, "", "", "users may be missing here")
+		return users.Account{}, kernel.NewError(kernel.CodeUnavailable, "users may be missing here")
 	}
 	if c.Password != "secret" || c.Remote == nil {
 		return users.Account{}, kernel.Errorf(kernel.CodeAccessRefused, "user", user, "wrong")
@@ -119,7 +119,7 @@ func (f *fakeCluster) PauseRebalance(_ context.Context, paused bool) error {
 
 func (f *fakeCluster) Recover(_ context.Context, _ uint32, acceptLoss bool) (kernel.GroupRecovery, error) {
 	if !acceptLoss {
-		return kernel.GroupRecovery{}, kernel.Errorf(kernel.CodePrecondition, "", "", "messages would be lost")
+		return kernel.GroupRecovery{}, kernel.NewError(kernel.CodePrecondition, "messages would be lost")
 	}
 	f.lastOp = "recover"
 	return kernel.GroupRecovery{Node: "3", Index: 7}, nil

@@ -56,12 +56,14 @@ func (s *Server) connectionInfo(x *statuspb.Connection) connectionInfo {
 		Channels: len(x.Channels), Consumers: int(x.ConsumerCount), At: x.Connected, Timeout: int(x.Heartbeat),
 		SSL: x.Tls != nil, Client: fieldtable.ObjectOf(x.KernelProperties()), Protocol: cmp.Or(protocolNames[x.Protocol], x.Protocol),
 	}
+
 	if x.Version != "" {
 		info.Protocol += " " + x.Version
 	}
 	if x.Closing {
 		info.State = "closing"
 	}
+
 	info.PeerHost, info.PeerPort = hostPort(x.Remote)
 	info.Host, info.Port = hostPort(x.Local)
 	if tls := x.Tls; tls != nil {
@@ -187,7 +189,7 @@ func (c *call) closeConnection(x *statuspb.Connection) error {
 		return c.denyTag(kernel.TagAdministrator, "User not authorised to access object")
 	}
 	err := c.s.status.CloseConnection(c.r.Context(), kernel.ConnectionID(x.Id), c.reason())
-	if err != nil && !kernel.Unserved(err) {
+	if err != nil && !kernel.UnavailableOrUnknown(err) {
 		return errNotFound // the connection closed meanwhile
 	}
 	return err

@@ -91,5 +91,5 @@ func listConsumers(c *call) error {
 // canSee reports whether the user may see a connection of owner, or its consumers.
 // Monitoring users see all; other users see their own in their virtual hosts.
 func (c *call) canSee(owner, vhost string) bool {
-	return c.hasRole(roleMonitoring) || owner == c.user.Name && c.hasAccess(vhost)
+	return c.hasRole(roleMonitoring) || (owner == c.user.Name && c.hasAccess(vhost))
 }

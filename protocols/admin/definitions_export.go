@@ -32,6 +32,7 @@ func exportDefinitions(c *call) error {
 	if err := c.reserve(exportMemory); err != nil {
 		return err
 	}
+
 	e := c.exporter()
 	e.versions()
 	e.array("users", func(add func(any)) {
@@ -41,6 +42,7 @@ func exportDefinitions(c *call) error {
 			add(exportUser(&u))
 		}
 	})
+
 	e.array("vhosts", func(add func(any)) {
 		for _, t := range c.s.topology.Tenants() {
 			add(vhostDefinition{t.Name, t.Description, nonNil(t.Tags), metadataOf(&t)})
@@ -71,6 +73,7 @@ func exportDefinitions(c *call) error {
 	for _, t := range c.s.topology.Tenants() {
 		vhosts = append(vhosts, t.Name)
 	}
+
 	e.value("quotas", c.s.exportQuotas(""))
 	e.topology(vhosts, true)
 	return e.end()
@@ -86,6 +89,7 @@ func exportVHost(c *call) error {
 	if err := c.reserve(exportMemory); err != nil {
 		return err
 	}
+
 	e := c.exporter()
 	e.versions()
 	e.value("metadata", metadataOf(&t))
@@ -223,6 +227,7 @@ func (e *exporter) topology(vhosts []string, named bool) {
 		}
 		return ""
 	}
+
 	s := e.c.s
 	e.policies(vhosts, tag)
 	queues, topics := map[destinationKey]bool{}, map[destinationKey]bool{}
@@ -232,6 +237,7 @@ func (e *exporter) topology(vhosts []string, named bool) {
 			add(s.exportTopic(t.Topic, tag(t.Tenant)))
 		}
 	})
+
 	e.array("queues", func(add func(any)) {
 		for _, q := range s.status.Queues(vhosts...) {
 			if d := q.Queue(); d != nil && !d.Exclusive && !definitions.ServerNamed(q.Name) {
@@ -242,6 +248,7 @@ func (e *exporter) topology(vhosts []string, named bool) {
 			}
 		}
 	})
+
 	e.array("exchanges", func(add func(any)) {
 		for _, vhost := range vhosts {
 			for _, x := range s.status.Exchanges(vhost) {
@@ -252,6 +259,7 @@ func (e *exporter) topology(vhosts []string, named bool) {
 			}
 		}
 	})
+
 	var topicBindings []bindingDefinition
 	e.array("bindings", func(add func(any)) {
 		for _, vhost := range vhosts {
@@ -268,6 +276,7 @@ func (e *exporter) topology(vhosts []string, named bool) {
 			}
 		}
 	})
+
 	e.array("topic_bindings", func(add func(any)) {
 		for _, b := range topicBindings {
 			add(b)
@@ -304,6 +313,7 @@ func (e *exporter) policies(vhosts []string, tag func(string) string) {
 		if !slices.Contains(vhosts, p.Tenant) {
 			continue
 		}
+
 		info := s.policyInfo(&p)
 		info.VHost = tag(p.Tenant)
 		if p.Operator {
@@ -311,11 +321,13 @@ func (e *exporter) policies(vhosts []string, tag func(string) string) {
 			parameters = append(parameters, definitions.Parameter{VHost: info.VHost, Component: definitions.ComponentOperatorPolicy, Name: p.Name, Value: value})
 			continue
 		}
+
 		reduced := info
 		reduced.Definition = maps.Clone(info.Definition)
 		for _, key := range ownPolicyKeys {
 			delete(reduced.Definition, key)
 		}
+
 		if len(reduced.Definition) > 0 {
 			portable = append(portable, reduced)
 		}
@@ -323,17 +335,20 @@ func (e *exporter) policies(vhosts []string, tag func(string) string) {
 			own = append(own, info)
 		}
 	}
+
 	for _, vhost := range vhosts {
 		t, _ := s.topology.Tenant(vhost)
 		if limits, _ := splitQuotas(t.Quotas); len(limits) > 0 {
 			parameters = append(parameters, definitions.Parameter{VHost: tag(vhost), Component: definitions.ComponentVHostLimits, Name: "limits", Value: limits})
 		}
 	}
+
 	for _, spec := range s.definedShovels(vhosts...) {
 		if spec.Result == nil {
 			parameters = append(parameters, definitions.DescribeShovel(spec, tag(spec.Tenant)))
 		}
 	}
+
 	e.value("parameters", parameters)
 	e.value("policies", portable)
 	e.value("trivium_policies", own)
@@ -362,7 +377,8 @@ func (s *Server) exportQuotas(vhost string) []definitions.Quotas {
 		if vhost != "" && scope.Tenant != vhost {
 			return
 		}
-		if scope.NeedsUser() || scope.User == "" && !scope.EachUser {
+
+		if scope.NeedsUser() || (scope.User == "" && !scope.EachUser) {
 			_, q = splitQuotas(q)
 		}
 		if vhost != "" {

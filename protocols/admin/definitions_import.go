@@ -26,27 +26,31 @@ func importDefinitions(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	select {
 	case c.s.importing <- struct{}{}:
 		defer func() { <-c.s.importing }()
 	case <-time.After(memoryTimeout):
 		return &apiError{http.StatusServiceUnavailable, "unavailable", "another import of definitions is in progress"}
 	}
-	var d definitions.File
+
+	var f definitions.File
 	if raw, err = uploadedFile(c.r.Header.Get("Content-Type"), raw); err == nil {
-		err = c.decode(raw, maxValues, &d)
+		err = c.decode(raw, maxValues, &f)
 	}
 	if err != nil {
 		return err
 	}
+
 	c.keep(0) // the turn bounds the rest, and a long import must not block the user's other requests
 	if len(c.args) > 0 {
 		t, err := c.s.topology.Tenant(c.args[0])
 		if err != nil {
 			return err
 		}
-		d.RestrictTo(&t)
+		f.RestrictTo(&t)
 	}
+
 	var dryRun, skip definitions.Bool
 	for name, flag := range map[string]*definitions.Bool{"dry_run": &dryRun, "skip_unsupported": &skip} {
 		// A misread dry_run would import the file.
@@ -54,10 +58,11 @@ func importDefinitions(c *call) error {
 			return badRequest(name + " must be true or false")
 		}
 	}
-	p := definitions.NewPlan(c.s.broker, &d)
+
+	p := definitions.NewPlan(c.s.broker, &f)
 	report := p.Report()
 	auditOf(c.r).add(fields{
-		"vhosts": len(d.VHosts), "queues": len(d.Queues), "exchanges": len(d.Exchanges), "bindings": len(d.Bindings),
+		"vhosts": len(f.VHosts), "queues": len(f.Queues), "exchanges": len(f.Exchanges), "bindings": len(f.Bindings),
 		"dry_run": bool(dryRun), "problems": len(report.Problems),
 	})
 	if p.Overflowed() {
@@ -66,10 +71,12 @@ func importDefinitions(c *call) error {
 	if dryRun {
 		return c.writeJSON(report)
 	}
+
 	if len(report.Problems) > 0 && !skip {
 		writeJSON(c.w, http.StatusBadRequest, fields{"error": "bad_request", "reason": p.Refusal().Error(), "problems": report.Problems})
 		return nil
 	}
+
 	// Neither a timeout nor a disconnect may leave the file half applied. The deadlines fail only
 	// on a closed connection.
 	control := http.NewResponseController(c.w)
@@ -82,6 +89,7 @@ func importDefinitions(c *call) error {
 			progress(done, total)
 		},
 	})
+
 	_ = control.SetWriteDeadline(time.Now().Add(writeTimeout))
 	if err != nil {
 		return err
@@ -99,6 +107,7 @@ func uploadedFile(contentType string, body []byte) ([]byte, error) {
 	if kind != "multipart/form-data" {
 		return body, nil
 	}
+
 	form := multipart.NewReader(bytes.NewReader(body), params["boundary"])
 	for {
 		part, err := form.NextPart()
@@ -108,6 +117,7 @@ func uploadedFile(contentType string, body []byte) ([]byte, error) {
 		if err == nil && part.FormName() != "file" {
 			continue
 		}
+
 		if err == nil {
 			body, err = io.ReadAll(part)
 		}

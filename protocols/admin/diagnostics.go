@@ -31,6 +31,7 @@ func postDiagnostics(c *call) error {
 	if err := c.reserve(diagnosticsMemory); err != nil {
 		return err
 	}
+
 	if err := c.removeDeadlines(); err != nil {
 		return err
 	}

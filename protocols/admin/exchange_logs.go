@@ -28,6 +28,7 @@ func (s *Server) exchangeLog(vhost, exchange string) *exchangeLogInfo {
 	if !ok {
 		return nil
 	}
+
 	info := &exchangeLogInfo{ExchangeLog: definitions.ExchangeLog{Exchange: l.Exchange, VHost: l.Tenant, Topic: l.Topic, User: l.User}, State: "running"}
 	if t, ok := state.Topic(vhost, kernel.Plain, l.Topic); ok {
 		info.Partitions = t.Partitions
@@ -58,6 +59,7 @@ func putExchangeLog(c *call) error {
 		Retention  *int64           `json:"retention_ms"`
 		User       string           `json:"user"`
 	}
+
 	if err := c.read(&body); err != nil {
 		return err
 	}
@@ -65,11 +67,13 @@ func putExchangeLog(c *call) error {
 	if old := c.s.exchangeLog(vhost, exchange); old != nil {
 		body.Topic = cmp.Or(body.Topic, old.Topic)
 	}
+
 	spec := topology.TopicSpec{Name: cmp.Or(body.Topic, topology.DefaultLogTopic(exchange)), Partitions: 1}
 	var err error
 	if spec.Retention, err = topicRetention(body.Retention); err != nil {
 		return err
 	}
+
 	if body.Partitions != nil {
 		spec.Partitions = body.Partitions.Int32()
 	}
@@ -86,6 +90,7 @@ func putExchangeLog(c *call) error {
 		if created, err = conn.PutExchangeLog(topology.ExchangeLogSpec{Exchange: exchange, Topic: spec, User: body.User}); err != nil {
 			return err
 		}
+
 		if grow {
 			if err := conn.AddPartitions(spec.Name, spec.Partitions, false); err != nil {
 				return err

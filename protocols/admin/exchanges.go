@@ -102,10 +102,12 @@ func putExchange(c *call) error {
 	if err := c.read(&body); err != nil {
 		return err
 	}
+
 	x, err := body.Exchange(definitions.ExchangeName(c.args[1]))
 	if err != nil {
 		return err
 	}
+
 	_, present := c.s.status.Exchange(c.args[0], x.Name)
 	err = c.withConn(c.args[0], func(conn *broker.Conn) error { return conn.DeclareExchange(c.r.Context(), x) })
 	if err != nil {

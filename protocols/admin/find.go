@@ -61,8 +61,8 @@ type skippedPlace struct {
 	Reason string `json:"reason"`
 }
 
-func (m foundCopy) memory() int {
-	return m.browsedMessage.memory() + len(m.Name) + len(m.Groups)*messageBytes
+func (fc foundCopy) memory() int {
+	return fc.browsedMessage.memory() + len(fc.Name) + len(fc.Groups)*messageBytes
 }
 
 // findMessages is GET /api/find/{vhost}. It does a limited amount of work, and returns a cursor unless
@@ -73,10 +73,12 @@ func findMessages(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	query, err := parseFindQuery(q, limits)
 	if err != nil {
 		return err
 	}
+
 	if !c.hasRole(roleMonitoring) {
 		query.SessionOwner = c.user.Name
 	}
@@ -86,15 +88,18 @@ func findMessages(c *call) error {
 			return err
 		}
 		defer result.Release()
+
 		copies := make([]foundCopy, len(result.Copies))
 		for i := range copies {
 			copies[i] = c.describeCopy(&result.Copies[i], limits.truncate)
 		}
+
 		c.addCopyStates(copies, result.Copies)
 		skipped := make([]skippedPlace, len(result.Skipped))
 		for i, s := range result.Skipped {
 			skipped[i] = skippedPlace{placeOf(s.Topic), s.Err.Error()}
 		}
+
 		others := fields{
 			"scanned": result.Records, "scanned_bytes": result.Bytes, "skipped": skipped,
 			"position": float64(result.Position) + result.Fraction, "total": result.Total,
@@ -124,11 +129,13 @@ func parseFindQuery(q url.Values, limits browseLimits) (query status.FindQuery, 
 	if err != nil {
 		return query, err
 	}
+
 	for parameter, header := range map[string]string{"message_id": kernel.HeaderMessageID, "correlation_id": kernel.HeaderCorrelationID} {
 		if id := q.Get(parameter); id != "" {
 			query.Predicate.Headers = append(query.Predicate.Headers, predicate.Condition{Name: header, Value: &id})
 		}
 	}
+
 	if query.Predicate.IsZero() {
 		return query, badRequest("give at least one of text, message_id, correlation_id, key, traceparent, header, field, since and until")
 	}
@@ -154,33 +161,37 @@ func placeOf(t *kernel.Topic) place {
 // describeCopy describes a copy, except for its groups.
 func (c *call) describeCopy(found *status.Copy, truncate int) foundCopy {
 	v := &found.Record
-	m := foundCopy{place: placeOf(found.Topic), Arrived: cmp.Or(found.Arrived, v.Timestamp), Groups: []copyState{}, Incomplete: found.Incomplete}
+	fc := foundCopy{place: placeOf(found.Topic), Arrived: cmp.Or(found.Arrived, v.Timestamp), Groups: []copyState{}, Incomplete: found.Incomplete}
 	if found.Delayed != nil {
-		m.Name = found.Delayed.Exchange
-		m.Due = found.Delayed.Due
+		fc.Name = found.Delayed.Exchange
+		fc.Due = found.Delayed.Due
 	}
 	if len(found.Names) > 0 {
-		m.Name = found.Names[0].Name
+		fc.Name = found.Names[0].Name
 	}
-	m.browsedMessage = c.describeBrowsed(v, m.Name, found.Partition, truncate)
-	m.Bytes = found.PayloadBytes
+
+	fc.browsedMessage = c.describeBrowsed(v, fc.Name, found.Partition, truncate)
+	fc.Bytes = found.PayloadBytes
+
 	// An inbox stores a Kafka record as the broker's own, under the name of its topic.
-	if m.Protocol == "mqtt" && len(found.Names) > 0 && !slices.ContainsFunc(found.Names, func(n kernel.InboxName) bool { return !n.Plain }) {
-		m.Protocol = "kafka"
+	if fc.Protocol == "mqtt" && len(found.Names) > 0 && !slices.ContainsFunc(found.Names, func(n kernel.InboxName) bool { return !n.Plain }) {
+		fc.Protocol = "kafka"
 	}
 	var deaths []kernel.Death
 	if header, ok := v.Header(kernel.HeaderDeath); ok && v.IsBrokerEncoded() {
 		deaths = kernel.ReadDeaths(header)
 	}
+
 	var died int64
 	for _, d := range deaths {
 		died += d.Count
 	}
-	m.Fingerprint = fingerprint(found, died)
+
+	fc.Fingerprint = fingerprint(found, died)
 	if len(deaths) > 0 && !deaths[0].Moved {
-		m.DeadLetter = &deadLetterInfo{deaths[0].Queue, deaths[0].Reason, deaths[0].Count, fingerprint(found, died-1)}
+		fc.DeadLetter = &deadLetterInfo{deaths[0].Queue, deaths[0].Reason, deaths[0].Count, fingerprint(found, died-1)}
 	}
-	return m
+	return fc
 }
 
 // fingerprint hashes what a dead letter has in common with its original, and a number of deaths.

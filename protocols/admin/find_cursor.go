@@ -21,14 +21,17 @@ func parseFindCursor(text string) (at status.FindCursor, err error) {
 	if text == "" {
 		return at, nil
 	}
+
 	var encoded string
 	if _, err := fmt.Sscan(strings.ReplaceAll(text, ".", " "), &at.Kind, &at.Partition, &at.Offset, &at.End, &encoded); err != nil {
 		return at, errFindCursor
 	}
+
 	topic, err := base64.RawURLEncoding.DecodeString(encoded)
 	if err != nil || len(topic) < len(at.Topic) {
 		return at, errFindCursor
 	}
+
 	n := copy(at.Topic[:], topic)
 	at.Name = string(topic[n:])
 	return at, nil

@@ -35,6 +35,7 @@ func (c *call) addCopyStates(copies []foundCopy, found []status.Copy) {
 			}
 		}
 	}
+
 	slices.Sort(ids)
 	conns := c.s.status.ConnectionsByID(c.r.Context(), slices.Compact(ids), false)
 	var kafkaGroups []kafkaGroupDetails
@@ -42,19 +43,21 @@ func (c *call) addCopyStates(copies []foundCopy, found []status.Copy) {
 	if slices.ContainsFunc(found, hasKafkaReaders) {
 		kafkaGroups, kafkaErr = c.kafkaGroups(c.args[0], "")
 	}
+
 	for i := range found {
-		m := &copies[i]
+		fc := &copies[i]
 		for _, g := range found[i].Groups {
 			if s, visible := c.shareGroupState(found[i].Topic, g, conns[g.Connection]); visible {
-				m.Groups = append(m.Groups, s)
+				fc.Groups = append(fc.Groups, s)
 			}
 		}
+
 		for _, s := range found[i].Sessions {
-			m.Groups = append(m.Groups, copyState{Kind: "session", Name: string(s.ClientId), State: s.State, Filter: string(s.Filter), Offline: !s.Connected})
+			fc.Groups = append(fc.Groups, copyState{Kind: "session", Name: string(s.ClientId), State: s.State, Filter: string(s.Filter), Offline: !s.Connected})
 		}
 		if hasKafkaReaders(found[i]) {
-			m.Incomplete = m.Incomplete || kafkaErr != nil
-			m.addKafkaStates(kafkaGroups)
+			fc.Incomplete = fc.Incomplete || kafkaErr != nil
+			fc.addKafkaStates(kafkaGroups)
 		}
 	}
 }
@@ -76,6 +79,7 @@ func (c *call) shareGroupState(t *kernel.Topic, g *statuspb.RecordState, conn *s
 		s.Name = string(g.Tag)
 		return s, s.Consumer != nil
 	}
+
 	group, exists := c.s.status.ShareGroup(kernel.ShareGroupAddress{Tenant: t.Tenant, Kind: t.Kind, Topic: t.Name, Group: string(g.Group)})
 	if exists {
 		info := describeGroup(&group)
@@ -86,27 +90,28 @@ func (c *call) shareGroupState(t *kernel.Topic, g *statuspb.RecordState, conn *s
 }
 
 // addKafkaStates adds the consumer groups that have an offset in the copy's topic, or a member on it.
-func (m *foundCopy) addKafkaStates(groups []kafkaGroupDetails) {
+func (fc *foundCopy) addKafkaStates(groups []kafkaGroupDetails) {
 	added := 0
 	for i := range groups {
 		g := &groups[i]
-		if _, reads := slices.BinarySearch(g.Topics, m.Name); !reads {
+		if _, reads := slices.BinarySearch(g.Topics, fc.Name); !reads {
 			continue
 		}
 		if added == maxLogGroups {
-			m.Incomplete = true
+			fc.Incomplete = true
 			return
 		}
+
 		added++
 		committed := slices.ContainsFunc(g.offsets, func(o kafkaOffset) bool {
-			return o.topic.Name == m.Name && o.partition == m.Partition && o.offset > m.Offset
+			return o.topic.Name == fc.Name && o.partition == fc.Partition && o.offset > fc.Offset
 		})
 		s := copyState{Kind: "kafka", Name: g.Name, State: status.StateSettled}
 		if !committed {
 			s.State = status.StateReady
-			s.Consumer = g.assignee(m.Name, m.Partition)
+			s.Consumer = g.assignee(fc.Name, fc.Partition)
 		}
-		m.Groups = append(m.Groups, s)
+		fc.Groups = append(fc.Groups, s)
 	}
 }
 

@@ -17,13 +17,13 @@ func FuzzPolicy(f *testing.F) {
 		f.Add([]byte(s))
 	}
 	f.Fuzz(func(t *testing.T, in []byte) {
-		var v fieldtable.Object
-		if json.Unmarshal(in, &v) != nil {
+		var o fieldtable.Object
+		if json.Unmarshal(in, &o) != nil {
 			return
 		}
-		once, err := json.Marshal(v)
+		once, err := json.Marshal(o)
 		if err != nil {
-			t.Fatalf("%v cannot be written: %v", v, err)
+			t.Fatalf("%v cannot be written: %v", o, err)
 		}
 		var again fieldtable.Object
 		if err := json.Unmarshal(once, &again); err != nil {

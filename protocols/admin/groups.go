@@ -61,6 +61,7 @@ func describeGroup(g *status.ShareGroup) groupInfo {
 	case g.Address.IsPrivate():
 		info.Kind, info.Name = "route", g.Address.Group
 	}
+
 	if g.Stats != nil {
 		ready, held := g.Count(statuspb.Ready), g.Count(statuspb.Unacked)
 		info.groupStats = &groupStats{int(g.Stats.ConsumerCount), ready, held, g.Count(statuspb.Delivered), g.Count(statuspb.Settled), unsettled(g)}
@@ -79,12 +80,14 @@ func listGroups(c *call) error {
 		if err != nil {
 			return err
 		}
+
 		for i := range groups {
 			if len(groups[i].offsets) > 0 {
 				rows = append(rows, groups[i].asGroup())
 			}
 		}
 	}
+
 	return list(c, rows, func(g *groupInfo) string { return g.Name }, func(g *groupInfo) any { return g })
 }
 
@@ -105,6 +108,7 @@ func getGroup(c *call) error {
 			}
 		}
 	}
+
 	if !ok {
 		return getKafkaGroup(c)
 	}
@@ -120,6 +124,7 @@ func getKafkaGroup(c *call) error {
 			return err
 		}
 	}
+
 	groups, err := c.kafkaGroups(vhost, name)
 	if err != nil {
 		return err
@@ -158,6 +163,7 @@ func (b *rewindBody) position() (p kernel.Position, err error) {
 	case "end", "latest", "next":
 		return kernel.Position{Kind: kernel.AtEnd}, nil
 	}
+
 	if n, err := strconv.ParseInt(to, 10, 64); err == nil {
 		return kernel.Position{Kind: kernel.AtOffset, Value: n}, nil
 	}
@@ -175,10 +181,12 @@ func rewindGroup(c *call) error {
 	if err := c.read(&body); err != nil {
 		return err
 	}
+
 	to, err := body.position()
 	if err != nil {
 		return err
 	}
+
 	auditOf(c.r).add(fields{"to": string(body.To)})
 	err = c.withConn(c.args[0], func(conn *broker.Conn) error {
 		vhost, name := c.args[0], c.args[1]
@@ -186,6 +194,7 @@ func rewindGroup(c *call) error {
 		if _, isQueue := c.s.status.Queue(vhost, name); !isKafka && (isQueue || kernel.IsShare(name)) {
 			return conn.RewindGroup(c.r.Context(), name, to)
 		}
+
 		groups, err := c.kafkaGroups(vhost, name)
 		if err != nil {
 			return err

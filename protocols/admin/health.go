@@ -85,6 +85,7 @@ func checkAlarms(c *call) error {
 	for _, n := range c.s.status.Nodes(c.r.Context()) {
 		answered[n.Name], on = true, append(on, describeAlarms(n.Name, n.Alarms)...)
 	}
+
 	for _, n := range c.s.node.Nodes() {
 		if n.Low && !answered[n.Name] {
 			on = append(on, alarmInfo{nodeName(n.Name), "disk", "the node reports low disk space"})
@@ -137,6 +138,7 @@ func checkQuorumCritical(c *call) error {
 	if len(s.Nodes) <= 1 {
 		return c.checkResult("", map[string]any{"reason": "single node cluster"})
 	}
+
 	var critical []uint32
 	var details []string
 	for _, g := range s.Groups {
@@ -198,26 +200,31 @@ func checkAliveness(c *call) error {
 		if _, err := conn.DeclareQueue(c.r.Context(), topology.QueueSpec{Name: alivenessQueue}); err != nil {
 			return err
 		}
+
 		r, _, err := amqpmessage.FromJSON("", alivenessQueue, nil, []byte("test_message"), c.bareName())
 		if err != nil {
 			return err
 		}
+
 		out := make(publishResult, 1)
 		p := conn.Publisher(out).Essential() // a full vhost is no failure of the node
 		defer p.Close()
+
 		if _, err := p.ToExchange("", alivenessQueue, r, kernel.PublishOptions{Mandatory: true}, 0); err != nil {
 			return err
 		}
 		if err := out.wait(c); err != nil {
 			return err
 		}
-		m, err := conn.Join(c.r.Context(), kernel.QueueAddress(c.args[0], alivenessQueue), kernel.ConsumerOptions{Pull: true, AutoSettle: true}, nil)
+
+		consumer, err := conn.Join(c.r.Context(), kernel.QueueAddress(c.args[0], alivenessQueue), kernel.ConsumerOptions{Pull: true, AutoSettle: true}, nil)
 		if err != nil {
 			return err
 		}
-		defer m.Leave()
+		defer consumer.Leave()
+
 		got := 0
-		if err := m.Acquire(1, func(batch []kernel.Delivery, _ int64) { got = len(batch) }); err != nil {
+		if err := consumer.Acquire(1, func(batch []kernel.Delivery, _ int64) { got = len(batch) }); err != nil {
 			return err
 		}
 		if got == 0 {

@@ -41,16 +41,19 @@ func checkCertificateExpiry(c *call) error {
 	if err != nil && !errors.Is(err, strconv.ErrRange) {
 		return badRequest("Invalid expiration value.")
 	}
+
 	unit, ok := unitDays[strings.ToLower(c.args[1])]
 	if !ok {
 		return badRequest("Time unit not recognised. Supported units: days, weeks, months, years.")
 	}
+
 	var listeners []TLSListener
 	if c.s.cfg.TLSListeners != nil {
 		listeners = c.s.cfg.TLSListeners()
 	}
 	days := float64(within) * unit
 	var expiring []expiringListener
+
 	for _, l := range listeners {
 		e := expiringListener{
 			Node: nodeName(c.s.id), Protocol: l.Protocol, CertFile: l.CertFile, CAFile: l.CAFile,

@@ -50,11 +50,13 @@ func listIdentities(c *call) error {
 		info.Revoked = true
 		info.RevokedAt = time.UnixMilli(r.Time).UTC()
 	}
+
 	if c.r.URL.Query().Get("revoked") != "true" {
 		if err := c.addActiveIdentities(all); err != nil {
 			return err
 		}
 	}
+
 	var rows []identityInfo
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		rows = append(rows, *all[name])
@@ -75,6 +77,7 @@ func (c *call) addActiveIdentities(all identityTable) error {
 	if err != nil {
 		return err
 	}
+
 	for seen := 0; !l.done() && seen < maxIdentitySessions; {
 		sessions, err := l.next(maxIdentitySessions - seen)
 		if err != nil {

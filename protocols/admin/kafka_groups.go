@@ -55,11 +55,13 @@ func (c *call) kafkaGroups(vhost, name string) ([]kafkaGroupDetails, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	defer cancel()
 	stored, err := c.s.broker.ConsumerGroups.List(ctx, vhost, name)
 	if err != nil {
 		return nil, err
 	}
+
 	var topics []status.Topic
 	index := map[kernel.TopicID]int{}
 	for _, g := range stored {
@@ -70,6 +72,7 @@ func (c *call) kafkaGroups(vhost, name string) ([]kafkaGroupDetails, error) {
 			}
 		}
 	}
+
 	c.measureTopics(topics)
 	var groups []kafkaGroupDetails
 	for _, g := range stored {
@@ -79,6 +82,7 @@ func (c *call) kafkaGroups(vhost, name string) ([]kafkaGroupDetails, error) {
 				d.offsets = append(d.offsets, kafkaOffset{&topics[i], o.Partition, o.Offset})
 			}
 		}
+
 		if c.s.cfg.KafkaGroupType != nil {
 			d.Type = c.s.cfg.KafkaGroupType(g.Metadata)
 		}
@@ -91,10 +95,12 @@ func (c *call) kafkaGroups(vhost, name string) ([]kafkaGroupDetails, error) {
 			groups = append(groups, d)
 		}
 	}
+
 	slices.SortFunc(groups, func(a, b kafkaGroupDetails) int { return strings.Compare(a.Name, b.Name) })
 	if len(groups) == 0 || c.hasRole(roleMonitoring) {
 		return groups, nil
 	}
+
 	err = c.withConn(vhost, func(conn *broker.Conn) error {
 		groups = slices.DeleteFunc(groups, func(g kafkaGroupDetails) bool { return !conn.May(kernel.Read, topology.KindGroup, g.Name) })
 		return nil
@@ -118,9 +124,11 @@ func (g *kafkaGroupDetails) fill(members []kernel.GroupMember) {
 			topics[topic] = true
 		}
 	}
+
 	slices.SortFunc(g.offsets, func(x, y kafkaOffset) int {
 		return cmp.Or(cmp.Compare(x.topic.Name, y.topic.Name), cmp.Compare(x.partition, y.partition))
 	})
+
 	for _, o := range g.offsets {
 		topics[o.topic.Name] = true
 		if p, ok := o.progress(); ok {

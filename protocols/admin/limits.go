@@ -74,6 +74,7 @@ func putLimit(set setQuotas) handler {
 		if err := definitions.RequireKeys("value", body.Value == nil); err != nil {
 			return err
 		}
+
 		auditOf(c.r).add(fields{"value": *body.Value})
 		if err := set(c, func(q kernel.Quotas) kernel.Quotas { return q.With(kernel.Quotas{c.args[1]: *body.Value}) }); err != nil {
 			return err

@@ -55,15 +55,18 @@ func (l *listing[T]) respond(c *call) error {
 	if err := c.chargeResponse(l.memory()); err != nil {
 		return err
 	}
+
 	p.total = len(l.rows)
 	if err := l.filter(q); err != nil {
 		return err
 	}
+
 	p.filtered = len(l.rows)
 	l.sort(q)
 	if err := p.setCount(); err != nil {
 		return err
 	}
+
 	if p.requested {
 		l.rows = slices.Clone(l.rows[(p.number-1)*p.size : min(p.number*p.size, p.filtered)])
 	}
@@ -94,10 +97,12 @@ func pageOf(q url.Values) (page, error) {
 	if !p.requested {
 		return p, nil
 	}
+
 	var err error
 	if p.number, err = strconv.Atoi(q.Get("page")); err != nil {
 		return p, badRequest("Pagination parameters are invalid")
 	}
+
 	if q.Has("page_size") {
 		if p.size, err = strconv.Atoi(q.Get("page_size")); err != nil {
 			return p, badRequest("Pagination parameters are invalid")
@@ -142,6 +147,7 @@ func nameFilter(q url.Values) (func(name string) bool, error) {
 	if len(want) > maxPattern {
 		return nil, badRequest(fmt.Sprintf("name exceeds the limit of %d bytes for a regular expression", maxPattern))
 	}
+
 	re, err := pattern.CompileLinear("(?i)" + want)
 	if errors.Is(err, pattern.ErrTooLarge) {
 		return nil, badRequest("name: " + err.Error())
@@ -149,6 +155,7 @@ func nameFilter(q url.Values) (func(name string) bool, error) {
 	if err != nil {
 		return nil, badRequest("name is not a valid regular expression")
 	}
+
 	return func(name string) bool {
 		matched, _ := re.Match(name)
 		return matched
@@ -174,6 +181,7 @@ func (l *listing[T]) sort(q url.Values) {
 			keys[i].row = i
 			keys[i].set(lookup(reflect.ValueOf(row), path))
 		}
+
 		slices.SortFunc(keys, sortKey.compare)
 		sorted := make([]T, len(keys))
 		for i := range keys {
@@ -243,6 +251,7 @@ func jsonFields(t reflect.Type) map[string][]int {
 	if cached, ok := jsonFieldCache.Load(t); ok {
 		return cached.(map[string][]int)
 	}
+
 	indexes := map[string][]int{}
 	for i := range t.NumField() {
 		field := t.Field(i)
@@ -281,6 +290,7 @@ func (l *listing[T]) send(to http.ResponseWriter, q url.Values, p page) error {
 	if p.requested {
 		fmt.Fprintf(w, `{"filtered_count":%d,"item_count":%d,"items":`, p.filtered, len(l.rows))
 	}
+
 	w.WriteByte('[')
 	var buf bytes.Buffer
 	for i := range l.rows {
@@ -295,6 +305,7 @@ func (l *listing[T]) send(to http.ResponseWriter, q url.Values, p page) error {
 			return nil // the client has disconnected
 		}
 	}
+
 	w.WriteByte(']')
 	if p.requested {
 		fmt.Fprintf(w, `,"page":%d,"page_count":%d,"page_size":%d,"total_count":%d}`, p.number, p.count, p.size, p.total)
@@ -313,10 +324,12 @@ func encodeRow(buf *bytes.Buffer, row any, columns [][]string) ([]byte, error) {
 		}
 		return bytes.TrimSuffix(buf.Bytes(), []byte("\n")), nil
 	}
+
 	all, err := toMap(buf, row)
 	if err != nil {
 		return nil, err
 	}
+
 	kept := map[string]any{}
 	for _, path := range columns {
 		pick(kept, all, path)
@@ -346,10 +359,12 @@ func pick(to, from map[string]any, path []string) {
 		to[path[0]] = v
 		return
 	}
+
 	inner, ok := v.(map[string]any)
 	if !ok {
 		return
 	}
+
 	sub, ok := to[path[0]].(map[string]any)
 	if !ok {
 		sub = map[string]any{}

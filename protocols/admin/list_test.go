@@ -150,17 +150,17 @@ func TestLenientJSONTypes(t *testing.T) {
 			t.Errorf("%s was accepted as a boolean", text)
 		}
 	}
-	var v fieldtable.Object
-	if err := json.Unmarshal([]byte(`{"a":1,"b":1.5,"c":[2,{"d":9007199254740993}],"e":"x","f":1e400}`), &v); err != nil {
+	var o fieldtable.Object
+	if err := json.Unmarshal([]byte(`{"a":1,"b":1.5,"c":[2,{"d":9007199254740993}],"e":"x","f":1e400}`), &o); err != nil {
 		t.Fatal(err)
 	}
-	if got, want := fmt.Sprintf("%#v", v), `fieldtable.Object{"a":1, "b":1.5, "c":[]interface {}{2, map[string]interface {}{"d":9007199254740993}}, "e":"x", "f":"1e400"}`; got != want {
+	if got, want := fmt.Sprintf("%#v", o), `fieldtable.Object{"a":1, "b":1.5, "c":[]interface {}{2, map[string]interface {}{"d":9007199254740993}}, "e":"x", "f":"1e400"}`; got != want {
 		t.Errorf("%s\nwant\n%s", got, want)
 	}
-	var w definitions.Tags
+	var tags definitions.Tags
 	for text, want := range map[string]string{`"a, b,,"`: "a b", `["a","b"]`: "a b", `""`: "", `[]`: ""} {
-		if err := json.Unmarshal([]byte(text), &w); err != nil || strings.Join(w, " ") != want {
-			t.Errorf("%s: %q %v", text, w, err)
+		if err := json.Unmarshal([]byte(text), &tags); err != nil || strings.Join(tags, " ") != want {
+			t.Errorf("%s: %q %v", text, tags, err)
 		}
 	}
 }
@@ -197,8 +197,8 @@ func TestPropertiesKey(t *testing.T) {
 // Every kernel error code maps to an HTTP status.
 func TestKernelErrorStatuses(t *testing.T) {
 	for code := kernel.CodeInternal; code <= kernel.CodeDropped; code++ {
-		if r := kernelErrors[code]; r.status < 400 || r.kind == "" {
-			t.Errorf("code %d: %+v", code, r)
+		if e := kernelErrors[code]; e.status < 400 || e.kind == "" {
+			t.Errorf("code %d: %+v", code, e)
 		}
 	}
 }

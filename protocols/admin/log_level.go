@@ -51,14 +51,17 @@ func putLogLevel(c *call) error {
 	if body.Level == "" {
 		return badRequest(`expected a body such as {"level": "debug"}`)
 	}
+
 	_, missing, err := c.s.status.LogLevels(c.r.Context(), c.pathNode(), body.Level)
 	if err != nil {
 		return err
 	}
+
 	auditOf(c.r).add(fields{"log_level": body.Level})
 	if len(missing) == 0 {
 		return c.noContent()
 	}
+
 	reason := "these nodes did not answer and may have their old log level: " + strings.Join(missing, ", ")
 	if c.pathNode() == "" {
 		reason += "; the others have the new one"

@@ -62,10 +62,12 @@ func (c *call) logAddress() (kernel.ShareGroupAddress, error) {
 		q, err := c.queue()
 		return q.Address, err
 	}
+
 	addr, want := kernel.QueueAddress(c.args[0], c.args[1]), c.r.URL.Query().Get("kind")
 	if want != "" && !slices.Contains(topicKinds, want) {
 		return addr, badRequest("kind must be plain, linked or filter")
 	}
+
 	for _, addr.Kind = range []kernel.TopicKind{kernel.Plain, kernel.Linked, kernel.Filter} {
 		if want != "" && want != topicKinds[addr.Kind] {
 			continue
@@ -83,16 +85,19 @@ func getLog(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	t, ok := c.s.status.Topic(addr.Tenant, addr.Kind, addr.Topic)
 	if !ok || t.Internal {
 		return errNotFound
 	}
+
 	t = c.measureTopics([]status.Topic{t})[0]
 	info := logInfo{topicInfo: c.describeTopic(&t), Bounds: c.describePartitions(&t), Groups: []logGroupInfo{}}
 	groups := slices.DeleteFunc(c.s.status.ShareGroupsOfTopic(addr.Tenant, addr.Topic), func(g status.ShareGroup) bool {
 		return addr.Kind != kernel.Plain && g.Address.Kind != addr.Kind
 	})
 	info.Omitted = max(len(groups)-maxLogGroups, 0)
+
 	groups = c.measure(groups[:len(groups)-info.Omitted], &statuspb.Detail{Progress: true, Consumers: maxLogGroups})
 	for i, consumers := range c.s.status.ConsumersOf(c.r.Context(), groups) {
 		if groups[i].Stats == nil {
@@ -101,6 +106,7 @@ func getLog(c *call) error {
 		}
 		info.Groups = append(info.Groups, c.describeShareGroup(&groups[i], consumers)...)
 	}
+
 	if addr.Kind == kernel.Plain && !t.Volatile() && t.Stats != nil {
 		kafkaGroups, err := c.availableKafkaGroups(addr.Tenant)
 		if err != nil {
@@ -128,12 +134,14 @@ func (c *call) describeShareGroup(g *status.ShareGroup, consumers []status.Consu
 		if !c.canSeeConnection(m.Connection) {
 			continue
 		}
+
 		consumer := describeLogConsumer(m)
 		if len(m.State.Replay) == 0 {
 			consumer.Unacked = new(int(m.State.Unacked))
 			list[0].Consumers = append(list[0].Consumers, consumer)
 			continue
 		}
+
 		replay := logGroupInfo{
 			Name: consumer.Name, Kind: "replay", TopicKind: list[0].TopicKind, Members: 1,
 			Partitions: describeProgress(g.Address.Topic, m.State.Replay), Consumers: []logConsumerInfo{consumer},
@@ -144,6 +152,7 @@ func (c *call) describeShareGroup(g *status.ShareGroup, consumers []status.Consu
 		list[0].Members-- // it is listed separately
 		list = append(list, replay)
 	}
+
 	if metacache.QueueType(g.Topic, g.Spec) == kernel.Stream && len(list[0].Consumers) == 0 {
 		return list[1:]
 	}

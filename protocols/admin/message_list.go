@@ -42,6 +42,7 @@ func writeMessages[M listedMessage](c *call, messages []M, others fields) error 
 	for _, m := range messages {
 		size += m.memory()
 	}
+
 	c.keep(int64(size))
 	setJSONHeaders(c.w)
 	w := bufio.NewWriterSize(c.w, 32<<10)
@@ -50,6 +51,7 @@ func writeMessages[M listedMessage](c *call, messages []M, others fields) error 
 			return err
 		}
 	}
+
 	w.WriteByte('[')
 	for i, m := range messages {
 		if i > 0 {
@@ -63,6 +65,7 @@ func writeMessages[M listedMessage](c *call, messages []M, others fields) error 
 		}
 		w.WriteByte('}')
 	}
+
 	w.WriteByte(']')
 	if others != nil {
 		w.WriteByte('}')

@@ -51,6 +51,7 @@ func publish(c *call) error {
 		return err
 	}
 	defer conn.Close()
+
 	if err := conn.Allow(kernel.Write, topology.KindExchange, definitions.ExchangeName(c.args[1])); err != nil {
 		return err
 	}
@@ -58,22 +59,27 @@ func publish(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	var b publishBody
 	if err := c.decode(raw, maxDecoded, &b); err != nil {
 		return err
 	}
+
 	err = definitions.RequireKeys("properties", b.Properties == nil, "routing_key", b.Key == nil, "payload", b.Payload == nil, "payload_encoding", b.Encoding == nil)
 	if err != nil {
 		return err
 	}
+
 	x, err := c.exchange()
 	if err != nil {
 		return badRequest(fmt.Sprintf("404 NOT_FOUND - no exchange '%s' in vhost '%s'", c.args[1], c.args[0]))
 	}
+
 	payload, err := b.body()
 	if err != nil {
 		return err
 	}
+
 	r, opt, err := amqpmessage.FromJSON(x.Name, *b.Key, *b.Properties, payload, c.bareName())
 	if err != nil {
 		return err
@@ -81,10 +87,12 @@ func publish(c *call) error {
 	if err := c.awaitTurn(conn, topology.ExchangePublish{Exchange: x.Name, Key: *b.Key, MoreKeys: opt.Keys}, len(raw)); err != nil {
 		return err
 	}
+
 	opt.Mandatory = true
 	out := make(publishResult, 1)
 	p := conn.Publisher(out)
 	defer p.Close()
+
 	matched, err := p.ToExchange(x.Name, *b.Key, r, opt, 0)
 	if err == nil && matched > 0 {
 		err = out.wait(c)
@@ -92,6 +100,7 @@ func publish(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	return c.writeJSON(struct {
 		Routed bool `json:"routed"`
 	}{matched > 0})
@@ -101,21 +110,21 @@ func publish(c *call) error {
 type publishResult chan error
 
 // Completed implements kernel.Completion.
-func (o publishResult) Completed(_ uint64, res kernel.Result) { o <- res.Err }
+func (r publishResult) Completed(_ uint64, res kernel.Result) { r <- res.Err }
 
 // Flush implements kernel.Completion.
-func (o publishResult) Flush() {}
+func (r publishResult) Flush() {}
 
-func (o publishResult) wait(c *call) error {
+func (r publishResult) wait(c *call) error {
 	limit := time.NewTimer(publishTimeout)
 	defer limit.Stop()
 	select {
-	case err := <-o:
+	case err := <-r:
 		return err
 	case <-limit.C:
 	case <-c.r.Context().Done():
 	}
-	return kernel.Errorf(kernel.CodeUnknown, "", "", "timed out waiting for the publish to be confirmed; the message may have been stored")
+	return kernel.NewError(kernel.CodeUnknown, "timed out waiting for the publish to be confirmed; the message may have been stored")
 }
 
 // ackModes maps the ackmode parameter to the outcome of the fetched messages.
@@ -170,6 +179,7 @@ func getMessages(c *call) error {
 	if err := definitions.RequireKeys("count", b.Count == nil, "ackmode", b.AckMode == nil, "encoding", b.Encoding == nil); err != nil {
 		return err
 	}
+
 	mode, ok := ackModes[*b.AckMode]
 	switch {
 	case !ok:
@@ -181,6 +191,7 @@ func getMessages(c *call) error {
 	case b.Truncate != nil && *b.Truncate < 0:
 		return badRequest("truncate must not be negative")
 	}
+
 	auditOf(c.r).add(fields{"ackmode": *b.AckMode, "count": *b.Count})
 	q, ok := c.s.status.Queue(c.args[0], c.args[1])
 	if !ok {
@@ -192,16 +203,17 @@ func getMessages(c *call) error {
 	if err := c.reserve(messagesMemory); err != nil {
 		return err
 	}
+
 	list := []message{}
 	err := c.withConn(c.args[0], func(conn *broker.Conn) error {
-		m, err := conn.Join(c.r.Context(), q.Address, kernel.ConsumerOptions{Pull: true}, nil)
+		consumer, err := conn.Join(c.r.Context(), q.Address, kernel.ConsumerOptions{Pull: true}, nil)
 		if err != nil {
 			return err
 		}
-		defer m.Leave()
-		list, err = c.acquireMessages(m, &b, q.Address.Topic)
+		defer consumer.Leave()
+		list, err = c.acquireMessages(consumer, &b, q.Address.Topic)
 		for i := range list {
-			m.Settle(mode.outcome, list[i].partition, list[i].offset, list[i].offset)
+			consumer.Settle(mode.outcome, list[i].partition, list[i].offset, list[i].offset)
 		}
 		return err
 	})
@@ -213,11 +225,11 @@ func getMessages(c *call) error {
 
 // acquireMessages acquires messages one at a time, so that messages beyond the size limit
 // are not marked as delivered.
-func (c *call) acquireMessages(m *consume.Consumer, b *getBody, topic string) ([]message, error) {
+func (c *call) acquireMessages(consumer *consume.Consumer, b *getBody, topic string) ([]message, error) {
 	list, bytes := []message{}, 0
 	for len(list) < int(*b.Count) && bytes < maxGetBytes {
 		before := len(list)
-		err := m.Acquire(1, func(batch []kernel.Delivery, ready int64) {
+		err := consumer.Acquire(1, func(batch []kernel.Delivery, ready int64) {
 			for i := range batch {
 				msg := c.s.message(&batch[i], ready, b, topic)
 				bytes += msg.memory()

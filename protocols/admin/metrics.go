@@ -70,6 +70,7 @@ func perObjectMetrics(c *call) error {
 	if err := c.admit(); err != nil {
 		return err
 	}
+
 	page := &metricsPage{lines: map[*objectMetric][]byte{}}
 	if err := page.fill(c); err != nil {
 		return err
@@ -77,6 +78,7 @@ func perObjectMetrics(c *call) error {
 	if err := c.chargeResponse(page.memory()); err != nil {
 		return err
 	}
+
 	w, r := c.w, c.r
 	w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
 	w.Header().Set("Vary", "Accept-Encoding")
@@ -84,6 +86,7 @@ func perObjectMetrics(c *call) error {
 		page.write(w)
 		return nil
 	}
+
 	w.Header().Set("Content-Encoding", "gzip")
 	zw, _ := gzip.NewWriterLevel(w, gzip.BestSpeed) // the level is valid
 	page.write(zw)
@@ -150,6 +153,7 @@ func (p *metricsPage) fill(c *call) error {
 			p.addExchange(x)
 		}
 	}
+
 	sessions := c.s.status.LocalSessionTotals()
 	for _, vhost := range vhosts {
 		if t, ok := sessions[vhost]; ok {
@@ -158,14 +162,17 @@ func (p *metricsPage) fill(c *call) error {
 		if t, ok := c.s.broker.View.Tenant(vhost); !ok || !c.s.status.Leads(t.Home()) {
 			continue
 		}
+
 		groups, err := c.availableKafkaGroups(vhost)
 		if err != nil {
 			return err
 		}
+
 		for i := range groups {
 			p.addConsumerGroup(c, &groups[i])
 		}
 	}
+
 	p.addShovels(c, vhosts)
 	queues := c.s.status.Queues(vhosts...)
 	targets := c.s.status.DeadLetterTargets(queues)
@@ -190,6 +197,7 @@ func (p *metricsPage) addQueue(q *status.ShareGroup, deadLetterTarget bool) {
 	if deadLetterTarget {
 		p.add(metricDeadLetters, 1, labels)
 	}
+
 	p.add(metricReady, float64(q.Count(statuspb.Ready)), labels)
 	p.add(metricUnacked, float64(q.Count(statuspb.Unacked)), labels)
 	p.add(metricConsumers, float64(q.Stats.ConsumerCount), labels)
@@ -223,6 +231,7 @@ func (p *metricsPage) addConsumerGroup(c *call, g *kafkaGroupDetails) {
 	if len(g.offsets) == 0 {
 		return
 	}
+
 	p.add(metricMembers, float64(g.Members), labelSet("group", g.Name, "vhost", g.VHost))
 	for _, o := range g.offsets {
 		labels := labelSet("group", g.Name, "partition", strconv.Itoa(int(o.partition)), "topic", o.topic.Name, "vhost", g.VHost)
@@ -231,6 +240,7 @@ func (p *metricsPage) addConsumerGroup(c *call, g *kafkaGroupDetails) {
 		if !ok {
 			continue
 		}
+
 		p.add(metricLag, float64(progress.Lag), labels)
 		if progress.Lag == 0 {
 			p.add(metricLagAge, 0, labels)

@@ -51,15 +51,18 @@ func putMQTTPermission(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	var body definitions.MQTTPermission
 	if err := c.decode(raw, maxDecoded, &body); err != nil {
 		return err
 	}
+
 	body.VHost, body.User = c.args[0], c.args[1]
 	p, err := body.Parse()
 	if err != nil {
 		return err
 	}
+
 	auditOf(c.r).add(definitions.MQTTPermissionFields(&p))
 	_, absent := c.s.broker.MQTTPermission(p.Tenant, p.User)
 	if err := c.s.broker.PutMQTTPermissions(c.r.Context(), []kernel.MQTTPermission{p}); err != nil {
@@ -97,6 +100,7 @@ func testMQTTPermission(c *call) error {
 	if kernel.CheckFilter(topic) != nil {
 		return badRequest("topic must be an MQTT topic name or filter")
 	}
+
 	id := kernel.Identity{Tenant: c.args[0], User: c.args[1]}
 	if kernel.IsExternal(id.User) {
 		id.Grant = &kernel.Grant{Roles: query["role"], Tenants: []string{"*"}}
@@ -106,6 +110,7 @@ func testMQTTPermission(c *call) error {
 	if !c.s.topology.HasTenant(id.Tenant) {
 		return errNotFound
 	}
+
 	return c.writeJSON([]mqttCheck{
 		c.checkMQTT(id, query.Get("client_id"), kernel.Read, topic), c.checkMQTT(id, query.Get("client_id"), kernel.Write, topic),
 	})
@@ -136,6 +141,7 @@ func (c *call) checkMQTT(id kernel.Identity, clientID string, act kernel.Action,
 			out.Reason += " of the role " + out.Role
 		}
 	}
+
 	if act == kernel.Read && result.HasRules && !result.Allowed && kernel.HasWildcard(topic) {
 		out.Reason += "; a private subscription gets the permitted topics, and a shared one is refused"
 	}

@@ -17,7 +17,7 @@ type retainedInfo struct {
 	payloadInfo
 }
 
-func (m retainedInfo) memory() int { return messageBytes + len(m.Topic) + len(m.Payload) }
+func (info retainedInfo) memory() int { return messageBytes + len(info.Topic) + len(info.Payload) }
 
 // listRetained is GET /api/mqtt/retained/{vhost}. There may be millions of retained
 // messages, so it pages by topic name: after is the last topic of the previous page.
@@ -30,6 +30,7 @@ func listRetained(c *call) error {
 	if err := c.reserve(messagesMemory); err != nil {
 		return err
 	}
+
 	messages := []retainedInfo{}
 	bytes := 0
 	more := false
@@ -39,18 +40,20 @@ func listRetained(c *call) error {
 			if more {
 				return false
 			}
-			m := retainedInfo{Topic: topic, QoS: 1, Timestamp: max(r.Timestamp, 0), payloadInfo: describePayload(r.Value, limits.truncate)}
+
+			info := retainedInfo{Topic: topic, QoS: 1, Timestamp: max(r.Timestamp, 0), payloadInfo: describePayload(r.Value, limits.truncate)}
 			for _, h := range r.Headers {
 				switch n, err := strconv.ParseInt(string(h.Value), 10, 64); {
 				case err != nil:
 				case h.Key == kernel.HeaderQoS:
-					m.QoS = int(n)
+					info.QoS = int(n)
 				case h.Key == kernel.HeaderExpiresAt:
-					m.ExpiresAt = n
+					info.ExpiresAt = n
 				}
 			}
-			messages = append(messages, m)
-			bytes += m.memory()
+
+			messages = append(messages, info)
+			bytes += info.memory()
 			return true
 		})
 	})

@@ -54,11 +54,13 @@ func listMQTTSessions(c *call) error {
 	if err := c.reserve(sessionListMemory); err != nil {
 		return err
 	}
+
 	l, err := newSessionList(c, q)
 	if err != nil {
 		return err
 	}
-	inKeyOrder := q.Get("sort") == "" || q.Get("sort") == "client_id" && len(l.vhosts) <= 1
+
+	inKeyOrder := q.Get("sort") == "" || (q.Get("sort") == "client_id" && len(l.vhosts) <= 1)
 	switch {
 	case !inKeyOrder || q.Get("sort_reverse") == "true":
 		return l.sendSorted(q)
@@ -73,6 +75,7 @@ func newSessionList(c *call, q url.Values) (*sessionList, error) {
 	if _, err := nameFilter(q); err != nil {
 		return nil, err
 	}
+
 	if name := q.Get("name"); name != "" && q.Get("use_regex") == "true" {
 		selector.Pattern = []byte("(?i)" + name)
 	} else {
@@ -81,16 +84,19 @@ func newSessionList(c *call, q url.Values) (*sessionList, error) {
 	if user := q.Get("user"); user != "" {
 		selector.Owner = []byte(user)
 	}
+
 	vhosts := slices.Sorted(slices.Values(c.selectedVHosts()))
 	if !c.hasRole(roleMonitoring) {
 		owner := cmp.Or(q.Get("user"), c.user.Name)
 		selector.Owner = []byte(owner)
 		vhosts = slices.DeleteFunc(vhosts, func(vhost string) bool { return !c.canSee(owner, vhost) })
 	}
+
 	position, err := base64.RawURLEncoding.DecodeString(q.Get("cursor"))
 	if err != nil {
 		return nil, badRequest("cursor must be the cursor of an earlier response")
 	}
+
 	l := &sessionList{c: c, counts: c.s.status.CountSessions(c.r.Context(), vhosts...)}
 	l.scan = status.SessionScan{Selector: selector, Missing: l.counts.Missing}
 	vhost, clientID, _ := strings.Cut(string(position), "\x00")
@@ -146,6 +152,7 @@ func (l *sessionList) sendSorted(q url.Values) error {
 	if q.Get("cursor") != "" {
 		return badRequest("cursor cannot be combined with sort or sort_reverse")
 	}
+
 	var sessions []status.Session
 	for !l.done() {
 		more, err := l.next(maxSortedSessions + 1 - len(sessions))
@@ -157,6 +164,7 @@ func (l *sessionList) sendSorted(q url.Values) error {
 			return tooMany
 		}
 	}
+
 	l.markMissing()
 	rows := l.c.describeSessions(sessions, false)
 	return list(l.c, rows, func(s *mqttSessionInfo) string { return s.ClientID }, func(s *mqttSessionInfo) any { return s })
@@ -193,6 +201,7 @@ func (l *sessionList) readPage(p page, count bool) (sessions []status.Session, c
 		if err != nil {
 			return nil, "", 0, err
 		}
+
 		for _, s := range more {
 			if seen >= first && seen < end {
 				sessions = append(sessions, s)
@@ -201,6 +210,7 @@ func (l *sessionList) readPage(p page, count bool) (sessions []status.Session, c
 			}
 			seen++
 		}
+
 		// The end of a virtual host is no reason to stop: it may have had few sessions.
 		if l.filtered() && !l.done() && l.vhosts[0] == vhost && time.Now().After(deadline) {
 			return sessions, cmp.Or(cursor, sessionCursor(vhost, l.scan.From)), seen, nil
@@ -213,10 +223,12 @@ func (l *sessionList) sendPage(q url.Values, p page) error {
 	if (p.number-1)*p.size > maxSkippedSessions {
 		return badRequest(fmt.Sprintf("a page number can skip at most %d sessions; follow the cursor of each page instead", maxSkippedSessions))
 	}
+
 	sessions, cursor, seen, err := l.readPage(p, l.filtered() && q.Has("page"))
 	if err != nil {
 		return err
 	}
+
 	out := sessionPage{Items: []json.RawMessage{}, Page: p.number, PageSize: p.size, Cursor: cursor, MissingGroups: l.markMissing()}
 	p.filtered = seen
 	p.total = seen
@@ -226,10 +238,12 @@ func (l *sessionList) sendPage(q url.Values, p page) error {
 	if !l.filtered() && (!l.done() || q.Get("cursor") != "") {
 		p.filtered = p.total
 	}
-	out.Partial = len(out.MissingGroups) > 0 || !l.done() && (l.filtered() || l.counts.Incomplete)
+
+	out.Partial = len(out.MissingGroups) > 0 || (!l.done() && (l.filtered() || l.counts.Incomplete))
 	if err := p.setCount(); err != nil && !out.Partial {
 		return err
 	}
+
 	columns := columnsOf(q)
 	var buf bytes.Buffer
 	for _, s := range l.c.describeSessions(sessions, false) {
@@ -239,6 +253,7 @@ func (l *sessionList) sendPage(q url.Values, p page) error {
 		}
 		out.Items = append(out.Items, bytes.Clone(row))
 	}
+
 	out.Filtered = p.filtered
 	out.ItemCount = len(out.Items)
 	out.PageCount = p.count
@@ -257,10 +272,12 @@ func (l *sessionList) stream(q url.Values) error {
 		}
 		sessions = append(sessions, more...)
 	}
+
 	missing := len(l.markMissing())
 	setJSONHeaders(l.c.w)
 	w := bufio.NewWriterSize(l.c.w, 32<<10)
 	w.WriteByte('[')
+
 	columns := columnsOf(q)
 	separator := ""
 	var buf bytes.Buffer
@@ -269,6 +286,7 @@ func (l *sessionList) stream(q url.Values) error {
 		control := http.NewResponseController(l.c.w)
 		_ = control.SetReadDeadline(time.Now().Add(writeTimeout))
 		_ = control.SetWriteDeadline(time.Now().Add(writeTimeout))
+
 		for _, s := range l.c.describeSessions(sessions, false) {
 			row, err := encodeRow(&buf, &s, columns)
 			if err != nil {
@@ -280,6 +298,7 @@ func (l *sessionList) stream(q url.Values) error {
 			}
 			separator = ","
 		}
+
 		if l.done() {
 			break
 		}
@@ -289,6 +308,7 @@ func (l *sessionList) stream(q url.Values) error {
 			panic(http.ErrAbortHandler)
 		}
 	}
+
 	w.WriteByte(']')
 	_ = w.Flush() // the client has disconnected
 	return nil

@@ -44,7 +44,7 @@ type mqttSubscriptionInfo struct {
 // canSeeSession applies the rule for connections: users without the monitoring tag see only their
 // own. A session whose leader did not answer was selected by its owner before.
 func (c *call) canSeeSession(s *status.Session) bool {
-	return s.Err != nil || s.Description != nil && c.canSee(string(s.Description.Owner), s.Tenant)
+	return s.Err != nil || (s.Description != nil && c.canSee(string(s.Description.Owner), s.Tenant))
 }
 
 // describeSessions loads sessions from their leaders. It omits those that have ended, and those that
@@ -57,6 +57,7 @@ func (c *call) describeSessions(sessions []status.Session, subscriptions bool) [
 			ids = append(ids, id)
 		}
 	}
+
 	conns := c.s.status.ConnectionsByID(c.r.Context(), ids, false)
 	list := make([]mqttSessionInfo, 0, len(sessions))
 	for i := range sessions {
@@ -99,6 +100,7 @@ func (c *call) describeSubscriptions(subs []*sessionpb.SubscriptionDescription) 
 			}
 		}
 	}
+
 	for i, g := range c.measure(groups, nil) {
 		shared[i].Topic = g.Address.Topic
 		shared[i].TopicKind = topicKinds[g.Address.Kind]
@@ -147,6 +149,7 @@ func deleteMQTTSession(c *call) error {
 	if _, _, err := c.mqttSession(); err != nil {
 		return err
 	}
+
 	err := c.withConn(c.args[0], func(conn *broker.Conn) error {
 		s, _, err := conn.AttachSession(c.r.Context(), session.Request{ClientID: c.args[1], Clean: true}, nil)
 		if err == nil {

@@ -77,6 +77,7 @@ func (s *Server) figures() *statuspb.NodeFigures {
 		MemoryUsed: int64(memory[0].Value.Uint64() - memory[1].Value.Uint64()), MemoryLimit: debug.SetMemoryLimit(-1),
 		Alarms: s.activeAlarms(), Listeners: s.listeners(),
 	}
+
 	_, _, f.DiskFree = s.broker.Node.DiskUsage()
 	if replicas := s.broker.Node.Replicas(); len(replicas) > 0 {
 		_, f.DiskLimit = replicas[0].Store.Disk()

@@ -117,6 +117,7 @@ func getOverview(c *call) error {
 		ExchangeTypes: exchangeTypes, Listeners: []listenerInfo{}, Contexts: []contextInfo{},
 		Uptime: s.status.Uptime().Milliseconds(),
 	}
+
 	var t status.Totals
 	if c.hasRole(roleMonitoring) {
 		t = s.status.Totals(c.r.Context())
@@ -124,6 +125,7 @@ func getOverview(c *call) error {
 	} else {
 		t = c.visibleTotals()
 	}
+
 	out.MessageStats, out.QueueTotals = newTotalStats(t.Measure), newDepth(t.Measure)
 	out.ChurnRates = churn{t.Measure.Count(statuspb.Opened), t.Measure.Count(statuspb.Closed)}
 	out.ObjectTotals = objects{Channels: t.Channels, Connections: t.Connections, Consumers: t.Consumers, Exchanges: t.Exchanges, Queues: t.Queues}
@@ -157,10 +159,12 @@ func (c *call) visibleTotals() status.Totals {
 	for _, vhost := range vhosts {
 		t.Exchanges += int64(len(c.s.status.Exchanges(vhost)))
 	}
+
 	for _, conn := range c.connections(&statuspb.ConnectionsRequest{Traffic: true}) {
 		t.Connections++
 		t.Channels += int64(len(conn.Channels))
 	}
+
 	for _, q := range c.measure(c.s.status.Queues(vhosts...), nil) {
 		t.Queues++
 		t.Consumers += int64(q.Stats.GetConsumerCount())

@@ -52,6 +52,7 @@ func putPermission(c *call) error {
 	if err := definitions.RequireKeys("configure", body.Configure == nil, "write", body.Write == nil, "read", body.Read == nil); err != nil {
 		return err
 	}
+
 	_, absent := c.s.broker.Permission(c.args[0], c.args[1])
 	p := kernel.Permission{Tenant: c.args[0], User: c.args[1], Configure: *body.Configure, Write: *body.Write, Read: *body.Read}
 	auditOf(c.r).add(definitions.PermissionFields(&p))
@@ -140,12 +141,14 @@ func putTopicPermission(c *call) error {
 	if err := definitions.RequireKeys("exchange", body.Exchange == nil, "write", body.Write == nil, "read", body.Read == nil); err != nil {
 		return err
 	}
+
 	p := kernel.TopicPermission{Tenant: c.args[0], User: c.args[1], Exchange: *body.Exchange, Write: *body.Write, Read: *body.Read}
 	auditOf(c.r).add(definitions.TopicPermissionFields(&p))
 	created := true
 	for _, old := range c.topicPermissions(topicPermissionBetween) {
 		created = created && old.Exchange != p.Exchange
 	}
+
 	if err := c.s.broker.PutTopicPermission(c.r.Context(), p); err != nil {
 		return permissionError(err)
 	}

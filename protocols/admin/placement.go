@@ -57,6 +57,7 @@ func (c *call) placement(loc kernel.Location, answered bool) placementInfo {
 				members = slices.DeleteFunc(members, func(id string) bool { return id == n.Name })
 			}
 		}
+
 		info.Online = nodeNames(members)
 		if leader != "" {
 			info.Leader, info.Node = nodeName(leader), nodeName(leader)
@@ -68,6 +69,7 @@ func (c *call) placement(loc kernel.Location, answered bool) placementInfo {
 		}
 		c.placements[loc] = info
 	}
+
 	info.State = stateOf(answered)
 	if !answered {
 		info.Leader = ""
@@ -93,7 +95,7 @@ func (c *call) atHome(vhost string) (context.Context, context.CancelFunc, error)
 func (c *call) tolerateDown(vhost string, err error) error {
 	switch {
 	case err == nil || err == errNotFound: // the virtual host was deleted meanwhile
-	case kernel.Unserved(err):
+	case kernel.UnavailableOrUnknown(err):
 		c.w.Header().Add(missingVHostsHeader, url.PathEscape(vhost))
 	default:
 		return err

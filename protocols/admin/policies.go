@@ -56,10 +56,12 @@ func putPolicy(operator bool) handler {
 		if err := c.read(&body); err != nil {
 			return err
 		}
+
 		p, err := body.Policy(c.args[0], operator, c.args[1])
 		if err != nil {
 			return err
 		}
+
 		if !c.hasRole(roleAdministrator) { // an administrator could grant itself any permission
 			p.Author = auth.Subject(c.user.Identity(p.Tenant))
 		}

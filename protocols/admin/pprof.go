@@ -22,9 +22,11 @@ func profile(c *call) error {
 	if err := c.admit(); err != nil {
 		return err
 	}
+
 	w, r := c.w, c.r
 	// The read timeout would cancel a long profile. pprof extends the write timeout itself.
 	_ = http.NewResponseController(w).SetReadDeadline(time.Time{})
+
 	switch strings.TrimPrefix(r.URL.Path, pprofPath) {
 	case "profile":
 		pprof.Profile(w, r)

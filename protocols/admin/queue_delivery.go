@@ -25,6 +25,7 @@ func (s *Server) describeDelivery(q *status.ShareGroup) (info deliveryInfo) {
 	if l == nil {
 		return info
 	}
+
 	info.Paused = l.Paused
 	info.OrderBy = l.OrderBy
 	retry := func(kind string) *retryInfo {

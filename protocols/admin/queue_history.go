@@ -29,10 +29,12 @@ func getQueueHistory(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	stats := c.measure([]status.ShareGroup{q}, &statuspb.Detail{History: true})[0].Stats
 	if stats == nil {
 		return kernel.Errorf(kernel.CodeUnavailable, "queue", q.Name, "the leader of queue '%s' is not available", q.Name)
 	}
+
 	list := make([]queuePointInfo, len(stats.History))
 	for i, p := range stats.History {
 		from := max(i-1, 0)

@@ -123,6 +123,7 @@ func getQueue(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	measured := c.measure([]status.ShareGroup{q}, &statuspb.Detail{Backlog: true, Consumers: math.MaxInt32})
 	out := queueDetails{queueInfo: c.describeQueue(&measured[0]), Consumers: []consumerInfo{}, Deliveries: []struct{}{}, Incoming: []struct{}{}}
 	for _, m := range c.s.status.ConsumersOf(c.r.Context(), measured)[0] {
@@ -130,6 +131,7 @@ func getQueue(c *call) error {
 			out.Consumers = append(out.Consumers, c.s.consumerInfo(&m))
 		}
 	}
+
 	if d := q.Queue(); d != nil && d.Exclusive {
 		for _, owner := range c.s.status.ConnectionsByID(c.r.Context(), []uint64{uint64(d.Owner)}, false) {
 			out.Owner = new(newConnectionRef(owner))
@@ -144,10 +146,12 @@ func putQueue(c *call) error {
 	if err := c.read(&body); err != nil {
 		return err
 	}
+
 	spec, err := body.Spec(c.args[1])
 	if err != nil {
 		return err
 	}
+
 	_, present := c.s.status.Queue(c.args[0], spec.Name)
 	err = c.withConn(c.args[0], func(conn *broker.Conn) error {
 		_, err := conn.DeclareQueue(c.r.Context(), spec)
@@ -191,11 +195,13 @@ func previewQueueDeletion(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	q = c.measure([]status.ShareGroup{q}, nil)[0]
 	t := c.measureTopics([]status.Topic{{Topic: q.Topic}})[0]
 	if q.Stats == nil || t.Stats == nil {
 		return kernel.Errorf(kernel.CodeUnavailable, "queue", q.Name, "the leader of queue '%s' is not available", q.Name)
 	}
+
 	deletes := c.s.topology.PreviewDeletion(c.r.Context(), q.Address)
 	d := queueDeletion{
 		Topic: t.Name, DeletesTopic: deletes.Topic, LogMessages: t.Length(),
@@ -238,10 +244,12 @@ func (c *call) describeQueue(q *status.ShareGroup) queueInfo {
 		info.OperatorPol = policyName(p.Operator)
 		info.EffectivePol = fieldtable.ObjectOf(p.Definition())
 	}
+
 	g := q.Stats
 	if g == nil {
 		return info
 	}
+
 	if g.Blocked {
 		info.State = "blocked"
 	}
@@ -251,6 +259,7 @@ func (c *call) describeQueue(q *status.ShareGroup) queueInfo {
 		Consumers: int(g.ConsumerCount), depth: newDepth(g.Measure), MessageStats: newMessageStats(g.Measure), backlog: newBacklog(q),
 		Utilisation: utilisation(g), Capacity: utilisation(g),
 	}
+
 	if g.ActiveTag != nil {
 		info.SingleActive = new(string(g.ActiveTag))
 	}

@@ -35,6 +35,7 @@ func listQuotas(c *call) error {
 		}
 		return monitors || s.EachUser || s.User == c.user.Name
 	})
+
 	return list(c, rows, func(q *quota.Quota) string { return q.Tenant + q.User + " " + q.Name }, func(q *quota.Quota) any {
 		info := quotaInfo{QuotaScope: definitions.DescribeScope(q.Scope), Name: q.Name, Limit: q.Limit}
 		if q.Usage >= 0 {
@@ -71,6 +72,7 @@ func putQuotas(c *call) error {
 	if err := c.requireRole(roleAdministrator); err != nil {
 		return err
 	}
+
 	var body struct {
 		definitions.QuotaScope
 		Limits map[string]*int64 `json:"limits"`
@@ -81,6 +83,7 @@ func putQuotas(c *call) error {
 	if err := definitions.RequireKeys("limits", body.Limits == nil); err != nil {
 		return err
 	}
+
 	scope := body.Scope()
 	named := kernel.Quotas{}
 	for name, limit := range body.Limits {
@@ -89,6 +92,7 @@ func putQuotas(c *call) error {
 			named[name] = *limit
 		}
 	}
+
 	if err := scope.Check(named); err != nil {
 		return err
 	}

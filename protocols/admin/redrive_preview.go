@@ -23,15 +23,18 @@ func previewRedrive(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	return c.withConn(c.args[0], func(conn *broker.Conn) error {
 		b, err := c.s.status.Browse(conn.Client, q.Address)
 		if err != nil {
 			return err
 		}
+
 		found, err := c.beginsWithDeadLetters(b, q)
 		if err != nil {
 			return err
 		}
+
 		if !found {
 			targets := c.s.status.DeadLetterTargets(c.s.status.Queues(c.args[0]))
 			found = targets[status.QueueName{Tenant: c.args[0], Name: q.Address.Topic}]
@@ -50,6 +53,7 @@ func (c *call) beginsWithDeadLetters(b *status.Browser, q status.ShareGroup) (fo
 	if err := c.reserve(messagesMemory); err != nil {
 		return false, err
 	}
+
 	records, bytes := 0, 0
 	_, err = b.Read(c.r.Context(), progress[i].Partition, kernel.Position{Kind: kernel.AtOffset, Value: progress[i].Floor}, func(v *kernel.View) bool {
 		_, died := v.Header(kernel.HeaderDeath)

@@ -19,7 +19,7 @@ type apiError struct {
 }
 
 // Error implements error.
-func (r *apiError) Error() string { return r.reason }
+func (e *apiError) Error() string { return e.reason }
 
 var errNotFound = &apiError{http.StatusNotFound, "Object Not Found", "Not Found"}
 
@@ -56,25 +56,27 @@ var kernelErrors = map[kernel.Code]apiError{
 // writeError sends err as the response. An error without a kernel code is a bug; its text
 // is logged but not sent.
 func (c *call) writeError(err error) {
-	if r, ok := errors.AsType[*apiError](err); ok {
-		writeError(c.w, r.status, r.kind, r.reason)
+	if e, ok := errors.AsType[*apiError](err); ok {
+		writeError(c.w, e.status, e.kind, e.reason)
 		return
 	}
+
 	e, ok := errors.AsType[*kernel.Error](err)
 	if !ok {
 		c.s.cfg.Log.Error().Err(err).Str("method", c.r.Method).Str("path", c.r.URL.Path).Msg("HTTP request failed with an internal error")
 		writeError(c.w, http.StatusInternalServerError, "internal_error", "internal error; see the node's log")
 		return
 	}
-	r := kernelErrors[e.Code]
+
+	apiErr := kernelErrors[e.Code]
 	if quota.IsFull(err) {
-		r = apiError{status: http.StatusInsufficientStorage, kind: "quota_exceeded"}
+		apiErr = apiError{status: http.StatusInsufficientStorage, kind: "quota_exceeded"}
 	}
 	reason := e.Detail
-	if reason == "" || e.Name != "" && !strings.Contains(reason, e.Name) {
+	if reason == "" || (e.Name != "" && !strings.Contains(reason, e.Name)) {
 		reason = e.Error()
 	}
-	writeError(c.w, r.status, r.kind, reason)
+	writeError(c.w, apiErr.status, apiErr.kind, reason)
 }
 
 // maxErrorReason limits the bytes of an error's reason, which may quote the request.

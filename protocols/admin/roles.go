@@ -25,11 +25,13 @@ func putRole(c *call) error {
 	if err := c.read(&body); err != nil {
 		return err
 	}
+
 	body.Name = c.args[0]
 	r, err := body.Parse()
 	if err != nil {
 		return err
 	}
+
 	auditOf(c.r).add(definitions.RoleFields(&r))
 	_, missing := c.s.broker.Role(r.Name)
 	if err := c.s.broker.PutRoles(c.r.Context(), []kernel.Role{r}); err != nil {

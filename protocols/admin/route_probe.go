@@ -68,13 +68,16 @@ func testRoute(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	x, err := c.s.broker.Publish.Explain(vhost, probe)
 	if err != nil {
 		return err
 	}
+
 	info := routeTestInfo{Steps: []routeStepInfo{}, Destinations: c.probeDestinations(x), Subscriptions: []routeSubscriberInfo{}}
 	info.Incomplete = max(len(x.Steps), len(info.Destinations)) > maxProbeRows
 	info.Destinations = info.Destinations[:min(len(info.Destinations), maxProbeRows)]
+
 	for _, step := range x.Steps[:min(len(x.Steps), maxProbeRows)] {
 		kind := "queue"
 		if step.ToExchange {
@@ -82,11 +85,13 @@ func testRoute(c *call) error {
 		}
 		info.Steps = append(info.Steps, routeStepInfo{step.Exchange, step.Queue, kind, step.Key, fieldtable.ObjectOf(step.Arguments), step.Alternate})
 	}
+
 	x.Names = x.Names[:min(len(x.Names), maxProbeRows)]
 	list := c.s.status.Subscribers(c.r.Context(), x, &sessionpb.SubscribersRequest{
 		Tenant: []byte(vhost), User: []byte(c.visibleUser()), ClientId: []byte(q.Get("client_id")), Limit: maxProbeSubscribers,
 	})
 	info.Incomplete = info.Incomplete || list.Incomplete
+
 	for _, sub := range list.Subscribers {
 		storage := "memory"
 		if sub.Stored {
@@ -102,10 +107,12 @@ func (c *call) newProbe(q url.Values) (p publishing.Probe, err error) {
 	if q.Has("mqtt_topic") == (q.Has("exchange") || q.Has("routing_key")) {
 		return p, badRequest("give either mqtt_topic, or exchange and routing_key")
 	}
+
 	p = publishing.Probe{Name: q.Get("mqtt_topic"), Exchange: definitions.ExchangeName(q.Get("exchange")), Key: q.Get("routing_key")}
 	if q.Has("mqtt_topic") && (kernel.CheckFilter(p.Name) != nil || kernel.HasWildcard(p.Name)) {
 		return p, badRequest("mqtt_topic must be a topic name without wildcards")
 	}
+
 	headers := fieldtable.Object{}
 	if text := q.Get("headers"); text != "" && (len(text) > maxProbeHeaders || json.Unmarshal([]byte(text), &headers) != nil) {
 		return p, badRequest("headers must be a JSON object of at most 16 KiB")
@@ -114,6 +121,7 @@ func (c *call) newProbe(q url.Values) (p publishing.Probe, err error) {
 		p.Record, p.Options, err = amqpmessage.FromJSON(p.Exchange, p.Key, map[string]any{"headers": map[string]any(headers)}, nil, c.bareName())
 		return p, err
 	}
+
 	p.Record = &kernel.Record{Key: []byte(p.Name)}
 	for name, value := range headers { // user properties are texts
 		text, ok := value.(string)
@@ -133,14 +141,17 @@ func (c *call) probeDestinations(x *publishing.Explanation) []routeDestinationIn
 	for _, l := range x.Logs {
 		list = append(list, routeDestinationInfo{Kind: "exchange_log", Name: l.Topic, Via: l.Exchange, Withheld: l.Withheld})
 	}
+
 	bound := map[string]bool{}
 	for _, step := range x.Steps {
 		bound[step.Queue] = bound[step.Queue] || !step.ToExchange
 	}
+
 	for _, t := range x.Topics {
 		if len(list) > maxProbeRows {
 			break
 		}
+
 		via := "filter"
 		if t.Kind == kernel.Plain {
 			via = "name"
@@ -148,6 +159,7 @@ func (c *call) probeDestinations(x *publishing.Explanation) []routeDestinationIn
 				via = "binding"
 			}
 		}
+
 		groups := c.s.status.ShareGroupsOfTopic(t.Tenant, t.Name)
 		first := len(list)
 		for _, g := range groups {

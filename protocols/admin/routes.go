@@ -236,6 +236,7 @@ func newTable() (t routeTable) {
 				allow = append(allow, http.MethodHead)
 			}
 		}
+
 		slices.Sort(allow)
 		e.allow = strings.Join(allow, ", ")
 		t = append(t, e)
@@ -263,6 +264,7 @@ func (t routeTable) find(path []string) (*entry, []string) {
 		if len(e.segments) != len(path) {
 			continue
 		}
+
 		var args []string
 		match := true
 		for j, s := range e.segments {
@@ -320,10 +322,12 @@ func dispatch(c *call) error {
 	if !ok {
 		return errNotFound
 	}
+
 	e, args := c.s.table.find(path)
 	if e == nil {
 		return errNotFound
 	}
+
 	method := c.r.Method
 	if method == http.MethodHead {
 		method = http.MethodGet
@@ -333,10 +337,12 @@ func dispatch(c *call) error {
 		c.writeStatus(http.StatusOK)
 		return nil
 	}
+
 	fn, ok := e.methods[method]
 	if !ok {
 		return &apiError{http.StatusMethodNotAllowed, "method_not_allowed", "allowed methods: " + e.allow}
 	}
+
 	c.w.Header().Del("Allow")
 	c.args = args
 	c.largest = e.largest
@@ -348,6 +354,7 @@ func dispatch(c *call) error {
 	if err := c.authorize(e.need); err != nil {
 		return err
 	}
+
 	if vhost, ok := e.vhost(args); ok {
 		if err := c.checkVHost(vhost); err != nil {
 			return err

@@ -61,19 +61,23 @@ func searchMessages(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	return c.withConn(addr.Tenant, func(conn *broker.Conn) error {
 		b, err := c.s.status.Browse(conn.Client, addr)
 		if err != nil {
 			return err
 		}
+
 		limits, err := parseBrowseLimits(c.r.URL.Query())
 		if err != nil {
 			return err
 		}
+
 		result, err := c.search(b, limits)
 		if err != nil {
 			return err
 		}
+
 		others := fields{"scanned": result.Records, "scanned_bytes": result.Bytes, "position": result.Position, "total": result.Total}
 		messages, next := c.describeMatches(b, addr.Topic, result.Matches, limits.truncate), result.Next
 		if !result.Done {
@@ -89,6 +93,7 @@ func (c *call) search(b *status.Browser, limits browseLimits) (*status.SearchRes
 	if err != nil {
 		return nil, err
 	}
+
 	// describePayload needs more than it keeps, to tell that it cuts a payload or a character.
 	query := status.SearchQuery{Predicate: spec, MaxMatches: limits.count, PayloadBytes: limits.truncate + utf8.UTFMax}
 	if cursor := q.Get("cursor"); cursor != "" {
@@ -100,6 +105,7 @@ func (c *call) search(b *status.Browser, limits browseLimits) (*status.SearchRes
 		return nil, err
 	}
 	defer c.s.searches.finish(c.user.Name)
+
 	if err := c.reserve(messagesMemory); err != nil {
 		return nil, err
 	}

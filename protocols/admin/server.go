@@ -111,6 +111,7 @@ func NewServer(cfg Config) *Server {
 		ssoLog:      cfg.Log.Sample(&zerolog.BurstSampler{Burst: originWarnings, Period: time.Minute}),
 		ssoThrottle: auth.NewThrottle(auth.ThrottleLimits{Floor: time.Millisecond}), // the cause of a refusal is no secret
 	}
+
 	s.http = &http.Server{
 		Handler:           withForwarding(withOriginCheck(withAudit(s.routes(), cfg.Audit), cfg.Log), cfg.Forwarding),
 		ReadHeaderTimeout: headerTimeout, ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout,
@@ -142,6 +143,7 @@ func (s *Server) routes() http.Handler {
 	s.registerSSO(mux)
 	mux.HandleFunc("/", notFound)
 	api := s.handle(dispatch)
+
 	// API paths bypass ServeMux, which treats an encoded slash (%2F) as a separator and
 	// would redirect.
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -159,6 +161,7 @@ func (s *Server) handle(fn handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		c := &call{s: s, w: w, r: r, largest: largest}
 		defer c.memory.release()
+
 		if r.Header.Get(csrfHeader) != "" {
 			c.w = noChallenge{w}
 		}

@@ -111,15 +111,15 @@ func startWithQueues(t *testing.T) *testNode {
 		t.Fatal(err)
 	}
 	got := make(deliveries, 3)
-	m, err := conn.Join(t.Context(), kernel.QueueAddress("/", "b/c"), kernel.ConsumerOptions{}, got)
+	c, err := conn.Join(t.Context(), kernel.QueueAddress("/", "b/c"), kernel.ConsumerOptions{}, got)
 	if err != nil {
 		t.Fatal(err)
 	}
-	m.Credit(cap(got))
+	c.Credit(cap(got))
 	for range cap(got) {
 		<-got
 	}
-	if err := m.Commit(t.Context(), []kernel.Ack{{Outcome: kernel.Accept}}); err != nil {
+	if err := c.Commit(t.Context(), []kernel.Ack{{Outcome: kernel.Accept}}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := conn.Queue("b/c"); err != nil { // waits for the shard

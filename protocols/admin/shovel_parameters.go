@@ -55,6 +55,7 @@ func putShovelParameter(c *call) error {
 	if err := definitions.RequireKeys("value", body.Value == nil); err != nil {
 		return err
 	}
+
 	spec, err := definitions.ParseShovel(c.args[0], c.args[1], body.Value)
 	if err != nil {
 		return badRequest(err.Error())
@@ -62,13 +63,15 @@ func putShovelParameter(c *call) error {
 	if spec.User, err = c.runAs("shovel", body.User); err != nil {
 		return err
 	}
+
 	spec.Stopped = bool(body.Stopped)
 	auditOf(c.r).add(definitions.ShovelFields(&spec))
-	if old, ok := c.s.broker.Shovels.Get(spec.Tenant, spec.Name); spec.Remote() || ok && old.Remote() {
+	if old, ok := c.s.broker.Shovels.Get(spec.Tenant, spec.Name); spec.Remote() || (ok && old.Remote()) {
 		if err := c.requireRemoteShovels(); err != nil {
 			return err
 		}
 	}
+
 	created, err := c.s.broker.Shovels.Put(c.r.Context(), spec, true)
 	if err != nil {
 		return err

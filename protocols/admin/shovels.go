@@ -93,6 +93,7 @@ func (c *call) describeShovels(specs []*shovel.Spec) []shovelInfo {
 			State: status.State, Reason: status.Reason, LastError: status.LastError, Moved: status.Moved, Refused: status.Refused, Looped: status.Looped,
 			Created: spec.Created.UTC().Format(time.DateTime), Unroutable: status.Unroutable, DeadLettered: status.DeadLettered, Warning: spec.Warning,
 		}
+
 		if vhost, queue := spec.DeadLetters(); queue != "" {
 			info.DeadLetterVHost, info.DeadLetterQueue = vhost, queue
 		}
@@ -104,6 +105,7 @@ func (c *call) describeShovels(specs []*shovel.Spec) []shovelInfo {
 		if status.Lag >= 0 {
 			info.Lag = &status.Lag
 		}
+
 		if leader, _ := c.s.status.Placement(c.s.broker.Shovels.Location(spec)); leader != "" && spec.Result == nil {
 			info.Node = nodeName(leader)
 		}
@@ -115,7 +117,7 @@ func (c *call) describeShovels(specs []*shovel.Spec) []shovelInfo {
 // canSeeShovel reports whether the user may see a shovel of a visible virtual host. Its filter and
 // its errors may quote messages.
 func (c *call) canSeeShovel(spec *shovel.Spec) bool {
-	return c.canSee(spec.User, spec.Tenant) || c.hasRole(rolePolicymaker) && spec.Parameters != nil
+	return c.canSee(spec.User, spec.Tenant) || (c.hasRole(rolePolicymaker) && spec.Parameters != nil)
 }
 
 // listShovels is GET /api/shovels[/{vhost}].
@@ -210,6 +212,7 @@ func startMove(redrive bool) handler {
 			VHost    string         `json:"vhost"`
 			Filter   predicate.Spec `json:"filter"`
 		}
+
 		if err := c.read(&body); err != nil {
 			return err
 		}
@@ -217,9 +220,10 @@ func startMove(redrive bool) handler {
 		if redrive {
 			kind = "redrive"
 		}
-		if named := body.Queue != "" || body.Exchange != nil; named == redrive || redrive && body.VHost != "" {
+		if named := body.Queue != "" || body.Exchange != nil; named == redrive || (redrive && body.VHost != "") {
 			return badRequest("a move needs a queue or an exchange as its target, and a redrive takes none")
 		}
+
 		spec := shovel.Spec{
 			Tenant: c.args[0], Name: kind + "-" + strings.ToLower(rand.Text()[:10]), User: c.user.Name,
 			Source: shovel.Endpoint{Protocol: shovel.AMQP, Tenant: c.args[0], Queue: c.args[1], Predeclared: true},
@@ -228,12 +232,14 @@ func startMove(redrive bool) handler {
 			},
 			Until: shovel.QueueLength, Redrive: redrive, KeepAddress: true, WaitForRoom: true,
 		}
+
 		if c.user.Grant != nil { // a move ends by itself, so it may keep the caller's grant
 			spec.Subject = auth.Subject(c.user.Identity(spec.Tenant))
 		}
 		if !body.Filter.IsZero() {
 			spec.Filter = &body.Filter
 		}
+
 		auditOf(c.r).add(fields{"shovel": spec.Name, "target": spec.Target, "filtered": spec.Filter != nil})
 		if _, err := c.s.broker.Shovels.Put(c.r.Context(), spec, true); err != nil {
 			return err

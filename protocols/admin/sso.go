@@ -87,11 +87,13 @@ func finishSSO(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	c.user, err = c.redeem(issuer, req)
 	c.recordLogin(err)
 	if err != nil {
 		return err
 	}
+
 	markAuthenticated(c.r)
 	if err := c.requireRole(roleManagement); err != nil {
 		return err
@@ -122,6 +124,7 @@ func (c *call) exchangeCode(issuer *oidc.Issuer, req ssoRequest) (string, error)
 	if err != nil {
 		return "", errTooManyLogins
 	}
+
 	flow := oidc.Flow{Secret: req.Secret, RedirectURI: req.RedirectURI}
 	token, err := issuer.Exchange(ctx, flow, oidc.Callback{Code: req.Code, State: req.State, Issuer: req.Issuer})
 	switch {

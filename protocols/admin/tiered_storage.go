@@ -62,6 +62,7 @@ func getTieredStorage(c *call) error {
 	if s.Outage != nil {
 		info.Outage = s.Outage.Error()
 	}
+
 	for _, r := range s.Replicas {
 		info.Replicas = append(info.Replicas, tierReplicaInfo{
 			Group: r.Group, RemoteSegments: r.RemoteSegments, RemoteBytes: r.RemoteBytes, LocalBytes: r.LocalBytes,
@@ -77,11 +78,13 @@ func acceptLoss(c *call) error {
 	if err := c.removeDeadlines(); err != nil {
 		return err
 	}
+
 	losses, err := c.s.status.AcceptLosses(c.r.Context())
 	var messages int64
 	for _, l := range losses {
 		messages += l.Count
 	}
+
 	auditOf(c.r).add(fields{"messages": messages})
 	if err != nil {
 		return err
@@ -101,10 +104,12 @@ func relocateObjects(c *call) error {
 	if err := c.removeDeadlines(); err != nil {
 		return err
 	}
+
 	location, err := c.s.broker.Node.RelocateObjects(c.r.Context(), body.Force)
 	if err != nil {
 		return err
 	}
+
 	auditOf(c.r).add(fields{"location": location, "force": body.Force})
 	writeJSON(c.w, http.StatusOK, map[string]string{"location": location})
 	return nil

@@ -27,6 +27,7 @@ func getTopicConfig(c *call) error {
 	if !ok || !topology.IsLog(t.Topic) {
 		return errNotFound
 	}
+
 	// Queues and their policies set these without the setting.
 	limits := c.s.broker.View.RetentionLimits(t.Topic)
 	effective := map[string]int64{kernel.RetentionMs: retentionMillis(limits), kernel.RetentionBytes: cmp.Or(limits.Bytes, -1)}
@@ -40,6 +41,7 @@ func getTopicConfig(c *call) error {
 			list = append(list, info)
 		}
 	}
+
 	return c.writeJSON(list)
 }
 
@@ -53,6 +55,7 @@ func putTopicConfig(c *call) error {
 	if err := c.read(&body); err != nil {
 		return err
 	}
+
 	var update kernel.ConfigUpdate
 	for _, name := range slices.Sorted(maps.Keys(body.Config)) {
 		change := kernel.ConfigChange{Name: name}
@@ -63,6 +66,7 @@ func putTopicConfig(c *call) error {
 		}
 		update.Changes = append(update.Changes, change)
 	}
+
 	name := c.args[1]
 	err := c.withConn(c.args[0], func(conn *broker.Conn) error {
 		t, ok := conn.Topic(name)

@@ -93,12 +93,14 @@ func putTopicRoute(c *call) error {
 	if err := definitions.RequireKeys("topic", body.Topic == ""); err != nil {
 		return err
 	}
+
 	body.VHost = c.args[0]
 	body.Name = c.args[1]
 	user, err := c.runAs("route", body.User)
 	if err != nil {
 		return err
 	}
+
 	body.User = user
 	r := body.Parse()
 	auditOf(c.r).add(definitions.RouteFields(&r))

@@ -135,10 +135,12 @@ func putTopic(c *call) error {
 	if err := c.read(&body); err != nil {
 		return err
 	}
+
 	keep, err := topicRetention(body.Retention)
 	if err != nil {
 		return err
 	}
+
 	spec := topology.TopicSpec{Name: c.args[1], Partitions: 1, Retention: keep}
 	if body.Partitions != nil {
 		spec.Partitions = body.Partitions.Int32()
@@ -148,12 +150,14 @@ func putTopic(c *call) error {
 			return err
 		}
 	}
+
 	created := true
 	err = c.withConn(c.args[0], func(conn *broker.Conn) error {
 		_, err := conn.CreateTopic(c.r.Context(), spec)
 		if kernel.CodeOf(err) != kernel.CodeExists || c.r.Header.Get("If-None-Match") == "*" {
 			return err
 		}
+
 		created = false
 		t, ok := c.s.status.Topic(c.args[0], kernel.Plain, c.args[1])
 		if !ok {
@@ -166,6 +170,7 @@ func putTopic(c *call) error {
 		if body.Placement != "" && t.Config.Spreads() != spec.Config.Spreads() {
 			return kernel.Errorf(kernel.CodePrecondition, "topic", t.Name, "topic '%s' has %s=%s", t.Name, kernel.Placement, t.Config.Get(kernel.Placement))
 		}
+
 		if !topology.IsLog(t.Topic) {
 			return kernel.Errorf(kernel.CodePrecondition, "topic", t.Name, "'%s' is a non-durable or exclusive queue", t.Name)
 		}

@@ -43,6 +43,7 @@ func postTrace(c *call) error {
 		ClientID string `json:"client_id"`
 		Seconds  int32  `json:"seconds"`
 	}{Seconds: defaultTraceSeconds}
+
 	if err := c.read(&body); err != nil {
 		return err
 	}
@@ -74,21 +75,25 @@ func getTrace(c *call) error {
 	if err := c.reserve(traceMemory * int64(len(c.s.status.NodeNames()))); err != nil {
 		return err
 	}
+
 	req := &statuspb.ReadTraceRequest{Id: url.PathEscape(c.args[0]), Owner: []byte(c.user.Name), From: from}
 	parts, missing, err := c.s.status.ReadTrace(c.r.Context(), req)
 	if err != nil {
 		return err
 	}
+
 	ended, skipped := true, uint64(0)
 	for _, part := range parts {
 		from[part.Node] = part.Next
 		ended = ended && part.Ended
 		skipped += part.Skipped
 	}
+
 	cursor := url.Values{}
 	for node, position := range from {
 		cursor.Set(node, strconv.FormatUint(position, 10))
 	}
+
 	return c.writeJSON(fields{
 		"packets": c.describePackets(parts), "cursor": cursor.Encode(), "ended": ended, "skipped": skipped, "missing_nodes": append([]string{}, missing...),
 	})

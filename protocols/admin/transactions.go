@@ -76,6 +76,7 @@ func (c *call) describeTransaction(vhost string, d *transaction.Description) tra
 		info.StartedAt = d.Started.UnixMilli()
 		info.Age = max(kernel.Millis()-info.StartedAt, 0)
 	}
+
 	state := c.s.broker.View.State()
 	for _, p := range d.Partitions {
 		t, ok := state.TopicByID(p.Topic)

@@ -34,6 +34,7 @@ func listUsersWithoutPermissions(c *call) error {
 	for _, p := range c.s.broker.Permissions() {
 		has[p.User] = true
 	}
+
 	for _, p := range c.s.broker.MQTTPermissions() {
 		has[p.User] = true
 	}
@@ -68,10 +69,12 @@ func putUser(c *call) error {
 	if err := c.read(&body); err != nil {
 		return err
 	}
+
 	spec, err := body.Spec(c.args[0])
 	if err != nil {
 		return err
 	}
+
 	if spec.Password == nil && spec.PasswordHash == nil {
 		spec.NoPassword = !bool(body.Keep)
 	}

@@ -43,11 +43,13 @@ func (c *call) measureVHosts(vhosts ...string) map[string]*vhostTotals {
 	for _, vhost := range vhosts {
 		all[vhost] = &vhostTotals{}
 	}
+
 	for _, q := range c.measure(c.s.status.Queues(vhosts...), nil) {
 		sum := all[q.Address.Tenant]
 		sum.queues.Add(q.Stats.GetMeasure())
 		sum.incomplete = sum.incomplete || q.Stats == nil
 	}
+
 	for _, t := range c.measureTopics(c.s.status.Topics(func(t *kernel.Topic) bool { return t.Kind == kernel.Delay && all[t.Tenant] != nil })) {
 		sum := all[t.Tenant]
 		sum.delayed, sum.incomplete = sum.delayed+t.Length(), sum.incomplete || t.Stats == nil
@@ -107,15 +109,18 @@ func putVHost(c *call) error {
 	if err := c.read(&body); err != nil {
 		return err
 	}
+
 	name, ctx := c.args[0], c.r.Context()
 	t, err := body.Tenant(c.s.topology, name)
 	if err != nil {
 		return err
 	}
+
 	created := !c.s.topology.HasTenant(name)
 	if err := c.s.topology.PutTenant(ctx, t); err != nil {
 		return err
 	}
+
 	if created && c.user.Grant == nil {
 		err := c.s.broker.PutPermission(ctx, kernel.Permission{Tenant: name, User: c.user.Name, Configure: ".*", Write: ".*", Read: ".*"})
 		if err != nil {

@@ -35,21 +35,24 @@ func (ch *channel) settle(tag uint64, multiple bool, how kernel.Outcome) error {
 		}
 		return nil
 	}
+
 	if !multiple {
-		o := ch.c.out
-		o.mu.Lock()
+		out := ch.c.out
+		out.mu.Lock()
 		e, ok := ch.unacked.remove(tag)
 		if ok {
 			e.consumer.held--
 			ch.settled++
 		}
-		o.mu.Unlock()
+		out.mu.Unlock()
+
 		if !ok {
 			return unknownTag(tag)
 		}
 		ch.c.batchSettle(&e, how)
 		return nil
 	}
+
 	if !ch.settleTo(tag, how) {
 		return unknownTag(tag)
 	}
@@ -69,11 +72,13 @@ func (ch *channel) settleTo(tag uint64, how kernel.Outcome) bool {
 	for i := range entries {
 		entries[i].consumer.held--
 	}
+
 	ch.settled += uint64(len(entries))
 	c.out.mu.Unlock()
 	for i := range entries {
 		c.batchSettle(&entries[i], how)
 	}
+
 	clear(entries)
 	c.entries = entries[:0]
 	if cap(entries) > keepBuffer/32 {
@@ -85,30 +90,31 @@ func (ch *channel) settleTo(tag uint64, how kernel.Outcome) bool {
 // batchSettle adds a settle to the consumer's current run, so that consecutive offsets
 // take one kernel call.
 func (c *conn) batchSettle(e *unackedEntry, how kernel.Outcome) {
-	k := e.consumer
-	if k.pooled {
-		k.freed++
+	cons := e.consumer
+	if cons.pooled {
+		cons.freed++
 	}
-	if !k.listed {
-		k.listed = true
-		c.settling = append(c.settling, k)
+	if !cons.listed {
+		cons.listed = true
+		c.settling = append(c.settling, cons)
 	}
-	if k.hasRun && k.runOutcome == how && k.runPartition == e.partition && k.runLast+1 == e.offset {
-		k.runLast++
+	if cons.hasRun && cons.runOutcome == how && cons.runPartition == e.partition && cons.runLast+1 == e.offset {
+		cons.runLast++
 		return
 	}
-	k.flushRun()
-	k.hasRun = true
-	k.runOutcome = how
-	k.runPartition = e.partition
-	k.runFirst = e.offset
-	k.runLast = e.offset
+
+	cons.flushRun()
+	cons.hasRun = true
+	cons.runOutcome = how
+	cons.runPartition = e.partition
+	cons.runFirst = e.offset
+	cons.runLast = e.offset
 }
 
-func (k *consumer) flushRun() {
-	if k.hasRun {
-		k.hasRun = false
-		k.m.Settle(k.runOutcome, k.runPartition, k.runFirst, k.runLast)
+func (c *consumer) flushRun() {
+	if c.hasRun {
+		c.hasRun = false
+		c.handle.Settle(c.runOutcome, c.runPartition, c.runFirst, c.runLast)
 	}
 }
 
@@ -118,23 +124,26 @@ func (c *conn) flushSettles() {
 	if len(c.settling) == 0 {
 		return
 	}
-	for i, k := range c.settling {
-		k.listed = false
-		k.flushRun()
-		if k.freed > 0 {
-			k.ch.pool.Put(k.freed)
-			k.freed = 0
+
+	for i, cons := range c.settling {
+		cons.listed = false
+		cons.flushRun()
+		if cons.freed > 0 {
+			cons.ch.pool.Put(cons.freed)
+			cons.freed = 0
 		}
-		o := c.out
-		o.mu.Lock()
-		n := k.grant()
-		leave := k.shouldLeave()
-		o.mu.Unlock()
+
+		out := c.out
+		out.mu.Lock()
+		n := cons.grant()
+		leave := cons.shouldLeave()
+		out.mu.Unlock()
+
 		if n > 0 {
-			k.m.Credit(n)
+			cons.handle.Credit(n)
 		}
 		if leave {
-			k.m.Leave()
+			cons.handle.Leave()
 		}
 		c.settling[i] = nil
 	}
@@ -225,6 +234,7 @@ func (u *unacked) removeTo(tag uint64, dst []unackedEntry) ([]unackedEntry, bool
 		}
 		end = i + 1
 	}
+
 	for i := u.head; i < end; i++ {
 		if u.entries[i].consumer == nil {
 			u.settled--
@@ -233,6 +243,7 @@ func (u *unacked) removeTo(tag uint64, dst []unackedEntry) ([]unackedEntry, bool
 		dst = append(dst, u.entries[i])
 		u.entries[i].consumer = nil
 	}
+
 	u.head = end
 	u.trim()
 	return dst, true
@@ -245,6 +256,7 @@ func (u *unacked) trim() {
 		u.head++
 		u.settled--
 	}
+
 	if u.head == len(u.entries) {
 		u.entries = u.entries[:0]
 		u.head = 0
@@ -254,12 +266,14 @@ func (u *unacked) trim() {
 	if u.settled < compactThreshold || u.settled*2 < len(u.entries)-u.head {
 		return
 	}
+
 	kept := u.entries[:0]
 	for _, e := range u.entries[u.head:] {
 		if e.consumer != nil {
 			kept = append(kept, e)
 		}
 	}
+
 	clear(u.entries[len(kept):])
 	u.entries = kept
 	u.head = 0

@@ -31,6 +31,7 @@ func (ch *channel) consumerArguments(args wire.Table, queue string, opt *kernel.
 			}
 		}
 	}
+
 	opt.Arguments, opt.Replay = fieldtable.Arguments(args), replayOptions(args)
 	for _, a := range opt.Arguments {
 		switch n, _ := a.Value.(int64); a.Name {

@@ -122,8 +122,8 @@ func BenchmarkDeliverAck(b *testing.B) {
 	c := benchConn(&loop{})
 	ch := &channel{c: c, id: 1, consumers: map[string]*consumer{}}
 	m := &nullConsumer{}
-	k := &consumer{ch: ch, tag: "amq.ctag-0123456789abcdef", topic: "q", m: m, prefetch: 1000, avgBytes: 200, credit: 1 << 40, started: true}
-	ch.consumers[k.tag] = k
+	cons := &consumer{ch: ch, tag: "amq.ctag-0123456789abcdef", topic: "q", handle: m, prefetch: 1000, avgBytes: 200, credit: 1 << 40, started: true}
+	ch.consumers[cons.tag] = cons
 	deliveries := make([]kernel.Delivery, batch)
 	var bld record.Builder
 	bld.Reset()
@@ -147,7 +147,7 @@ func BenchmarkDeliverAck(b *testing.B) {
 			deliveries[j] = kernel.Delivery{Record: it.View(), Offset: offset, Acquired: 1}
 			offset++
 		}
-		k.Deliver(deliveries)
+		cons.Deliver(deliveries)
 		c.out.buf = c.out.buf[:0]
 		for range deliveries {
 			tag++

@@ -78,21 +78,22 @@ func (c *conn) mustHoldPublish() bool {
 // connection.unblocked if it changed. Safe to call from any goroutine.
 func (c *conn) notifyBlocked() {
 	b := &c.blocked
-	o := c.out
-	o.mu.Lock()
-	before := len(o.buf)
+	out := c.out
+	out.mu.Lock()
+	before := len(out.buf)
 	alarms := b.client.alarms.Alarms() // read under the mutex, so that notifications stay in order
 	on := alarms.Any()
 	b.alarm.Store(on)
-	if on != b.notified && c.supportsBlocked && b.publisher.Load() && !o.closing && !o.ended {
+
+	if on != b.notified && c.supportsBlocked && b.publisher.Load() && !out.closing && !out.ended {
 		b.notified = on
 		if on {
-			o.buf = wire.AppendMethod(o.buf, 0, &wire.ConnectionBlocked{Reason: "low on " + alarms.Resources()})
+			out.buf = wire.AppendMethod(out.buf, 0, &wire.ConnectionBlocked{Reason: "low on " + alarms.Resources()})
 		} else {
-			o.buf = wire.AppendMethod(o.buf, 0, &wire.ConnectionUnblocked{})
+			out.buf = wire.AppendMethod(out.buf, 0, &wire.ConnectionUnblocked{})
 		}
 	}
-	o.done(before)
+	out.unlockAndWake(before)
 }
 
 // interruptReader wakes the reader goroutine so that it runs handleInterrupt. Safe to
@@ -124,6 +125,7 @@ func (c *conn) hold(h heldPublish) error {
 	if !b.client.alarms.Alarms().Any() {
 		return c.holdForTurn(h, size)
 	}
+
 	fits := len(b.list) == 0 || b.bytes+size <= c.srv.cfg.BlockedBuffer
 	fits = fits && c.in.Take(size, 0, nil)
 	if !fits {
@@ -134,9 +136,11 @@ func (c *conn) hold(h heldPublish) error {
 		}
 		c.in.Add(size) // already in memory; nothing more is read
 	}
+
 	b.bytes += size
 	b.list = append(b.list, h)
 	b.holding.Store(true)
+
 	switch {
 	case !b.client.alarms.Alarms().Any(): // the alarm cleared before holding was set
 		return c.publishHeld()
@@ -171,7 +175,7 @@ func (c *conn) holdsDeliveries() bool {
 		return true
 	}
 	for _, ch := range c.channels {
-		if ch.unacked.len() > 0 || ch.tx != nil && len(ch.tx.open.acks) > 0 {
+		if ch.unacked.len() > 0 || (ch.tx != nil && len(ch.tx.open.acks) > 0) {
 			return true
 		}
 	}
@@ -187,14 +191,17 @@ func (c *conn) publishHeld() error {
 		if c.blocked.client.alarms.Alarms().Any() {
 			break
 		}
+
 		h := &b.list[0]
 		if !c.admitHeld(h) {
 			break
 		}
+
 		err := h.publish()
 		if err == error(errBlocked) {
 			continue // check the alarms again
 		}
+
 		size := len(h.body) + len(h.header) + heldOverhead
 		b.bytes -= size
 		c.in.Add(-size)
@@ -204,15 +211,18 @@ func (c *conn) publishHeld() error {
 		if err == nil {
 			continue
 		}
-		f := asException(err)
-		f.id = wire.IDBasicPublish
-		if f.code.Hard() {
-			return f
+
+		e := asException(err)
+		e.id = wire.IDBasicPublish
+		if e.code.Hard() {
+			return e
 		}
+
 		if c.channels[ch.id] == ch && !ch.closing {
-			ch.fail(f)
+			ch.fail(e)
 		}
 	}
+
 	if b.closeRequested && b.closeOverdue.Load() {
 		c.nackHeld()
 	}
@@ -220,6 +230,7 @@ func (c *conn) publishHeld() error {
 		b.list = nil
 		b.holding.Store(false)
 	}
+
 	c.flush()
 	if b.closeRequested && len(b.list) == 0 {
 		return c.closeGracefully()
@@ -253,8 +264,8 @@ func (c *conn) deferClose() {
 func (c *conn) nackHeld() {
 	b := &c.blocked
 	for i := range b.list {
-		w := b.list[i].confirms
-		w.resolve(w.begin(), nacked)
+		cf := b.list[i].confirms
+		cf.resolve(cf.begin(), nacked)
 	}
 	c.in.Add(-b.bytes)
 	b.list, b.bytes = nil, 0
@@ -280,6 +291,7 @@ func (c *conn) discardHeld() {
 	if b.turnTimer != nil {
 		b.turnTimer.Stop()
 	}
+
 	c.throttle.Cancel()
 	if n := len(b.list); n > 0 {
 		c.counters.Discards.Add(kernel.DiscardPublishFailed, int64(n), kernel.DiscardSource{Tenant: c.vhost})
@@ -292,10 +304,10 @@ func (c *conn) discardHeld() {
 }
 
 // copyPublish copies the current publish out of the read buffer.
-func (t *content) copyPublish(body []byte) heldPublish {
-	h := heldPublish{ch: t.ch, pub: t.ch.pub, confirms: t.ch.confirms, method: t.method, admitted: t.admitted}
-	h.method.Exchange, h.method.RoutingKey = strings.Clone(t.method.Exchange), strings.Clone(t.method.RoutingKey)
-	h.header = append([]byte(nil), t.rawHeader...)
+func (ct *content) copyPublish(body []byte) heldPublish {
+	h := heldPublish{ch: ct.ch, pub: ct.ch.pub, confirms: ct.ch.confirms, method: ct.method, admitted: ct.admitted}
+	h.method.Exchange, h.method.RoutingKey = strings.Clone(ct.method.Exchange), strings.Clone(ct.method.RoutingKey)
+	h.header = append([]byte(nil), ct.rawHeader...)
 	h.body = append(make([]byte, 0, len(body)), body...)
 	return h
 }
@@ -308,6 +320,7 @@ func (c *conn) handleInterrupt() error {
 	if err == nil {
 		err = c.publishHeld()
 	}
+
 	c.out.mu.Lock()
 	if !c.closing.Load() && !c.blocked.interrupted.Load() {
 		var at time.Time

@@ -93,9 +93,9 @@ func TestCloseWhileBlocked(t *testing.T) {
 
 // alarm turns an alarm of the disk on or off.
 func (n *fakeNode) alarm(on bool) {
-	a := &alarm.Snapshot{}
-	a.Disk.On = on
-	n.alarms.Store(a)
+	s := &alarm.Snapshot{}
+	s.Disk.On = on
+	n.alarms.Store(s)
 	n.mu.Lock()
 	watchers := n.watchers
 	n.mu.Unlock()

@@ -62,6 +62,7 @@ func (c *conn) openChannel(fr wire.Frame) error {
 	if err := c.account.Admit(account.Connections, channelBytes); err != nil {
 		return refuse("%v", err)
 	}
+
 	ch := &channel{c: c, id: fr.Channel, consumers: make(map[string]*consumer)}
 	ch.content.ch = ch
 	ch.pub = c.client.publishers.Publisher(unconfirmed{ch})
@@ -83,16 +84,16 @@ func (ch *channel) respond(noWait bool, m wire.Method) {
 }
 
 // fail closes the channel with an error.
-func (ch *channel) fail(f *exception) {
-	ch.c.recordException(f)
-	ch.c.log.Info().Str("error", f.Error()).Uint16("channel", ch.id).Stringer("peer", ch.c.nc.RemoteAddr()).
+func (ch *channel) fail(e *exception) {
+	ch.c.recordException(e)
+	ch.c.log.Info().Str("error", e.Error()).Uint16("channel", ch.id).Stringer("peer", ch.c.nc.RemoteAddr()).
 		Str("user", ch.c.user).Msg("AMQP channel closed with an error")
 	ch.c.flush() // earlier acks and confirms still take effect
 	_ = ch.pub.Settle(ch.c.ctx)
 	ch.release()
 	ch.closing = true
 	ch.send(&wire.ChannelClose{
-		ReplyCode: uint16(f.code), ReplyText: f.Error(), ClassID: f.id.Class(), MethodID: f.id.Method(),
+		ReplyCode: uint16(e.code), ReplyText: e.Error(), ClassID: e.id.Class(), MethodID: e.id.Method(),
 	})
 }
 
@@ -104,36 +105,41 @@ func (ch *channel) release() {
 		ch.tx = nil
 	}
 	ch.cancelReplyConsumer()
-	o := ch.c.out
-	o.mu.Lock()
+	out := ch.c.out
+
+	out.mu.Lock()
 	var leaving []kernelConsumer
-	for tag, k := range ch.consumers {
-		k.stop()
-		leaving = append(leaving, k.m)
+	for tag, c := range ch.consumers {
+		c.stop()
+		leaving = append(leaving, c.handle)
 		delete(ch.consumers, tag)
 	}
-	for _, k := range ch.getters {
-		leaving = append(leaving, k.m)
+
+	for _, c := range ch.getters {
+		leaving = append(leaving, c.handle)
 	}
 	oldest := make(map[kernelConsumer]int64) // lowest unacknowledged offset
 	for e := range ch.unacked.all() {
-		if offset, ok := oldest[e.consumer.m]; !ok || e.offset < offset {
-			oldest[e.consumer.m] = e.offset
+		if offset, ok := oldest[e.consumer.handle]; !ok || e.offset < offset {
+			oldest[e.consumer.handle] = e.offset
 		}
 		// Include cancelled consumers that still have unacked deliveries.
-		if k := e.consumer; k.cancelled && !k.left {
-			k.left = true
-			leaving = append(leaving, k.m)
+		if c := e.consumer; c.cancelled && !c.left {
+			c.left = true
+			leaving = append(leaving, c.handle)
 		}
 	}
+
 	ch.unacked.reset()
 	ch.getters = nil
-	o.mu.Unlock()
+	out.mu.Unlock()
+
 	// Each consumer requeues its deliveries as it leaves, so the oldest go first.
 	slices.SortFunc(leaving, func(a, b kernelConsumer) int { return cmp.Compare(oldest[a], oldest[b]) })
 	for _, m := range leaving {
 		m.Leave()
 	}
+
 	if ch.confirms != nil {
 		ch.confirms.close()
 	}
@@ -181,6 +187,7 @@ func (ch *channel) method(payload []byte) error {
 	if err != nil {
 		return err
 	}
+
 	switch id {
 	case wire.IDBasicPublish:
 		return ch.content.begin(payload)
@@ -200,10 +207,12 @@ func (ch *channel) method(payload []byte) error {
 		}
 		return ch.onReject(&ch.reject)
 	}
+
 	m, err := wire.ReadMethod(payload)
 	if err != nil {
 		return err
 	}
+
 	if len(ch.c.blocked.list) > 0 {
 		if err := ch.c.awaitHeld(0); err != nil {
 			return err
@@ -212,6 +221,7 @@ func (ch *channel) method(payload []byte) error {
 			return ch.discard(wire.Frame{Type: wire.FrameMethod, Channel: ch.id, Payload: payload})
 		}
 	}
+
 	ch.c.flush()
 	if id == wire.IDChannelClose && ch.tx != nil && ch.c.blocked.alarm.Load() {
 		ch.tx.cancel() // a commit would wait for the alarm to clear
@@ -219,6 +229,7 @@ func (ch *channel) method(payload []byte) error {
 	if err := ch.awaitPublishes(); err != nil {
 		return err
 	}
+
 	if ch.asyncErr.Load() != nil {
 		if err := ch.raiseAsyncError(); err != nil {
 			return err
@@ -336,6 +347,7 @@ func (c *conn) dropChannel(id uint16) {
 func (c *conn) Channels() []kernel.ChannelStatus {
 	c.out.mu.Lock()
 	defer c.out.mu.Unlock()
+
 	list := make([]kernel.ChannelStatus, 0, len(c.channels))
 	for _, ch := range c.channels {
 		s := kernel.ChannelStatus{
@@ -345,8 +357,8 @@ func (c *conn) Channels() []kernel.ChannelStatus {
 		if s.Confirms {
 			s.Unconfirmed = int(max(int64(ch.sequenced.Load()-ch.confirmed), 0))
 		}
-		for _, k := range ch.consumers {
-			s.Prefetch = max(s.Prefetch, k.prefetch)
+		for _, c := range ch.consumers {
+			s.Prefetch = max(s.Prefetch, c.prefetch)
 		}
 		list = append(list, s)
 	}

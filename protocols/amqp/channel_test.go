@@ -167,7 +167,7 @@ func TestPublishNotStoredInTime(t *testing.T) {
 	leaving := dial(t, addr)
 	openChannel(t, leaving)
 	n.mu.Lock()
-	n.unsure = kernel.Errorf(kernel.CodeUnavailable, "", "", "earlier publishes are not yet persisted")
+	n.unsure = kernel.NewError(kernel.CodeUnavailable, "earlier publishes are not yet persisted")
 	n.mu.Unlock()
 	if _, err := ch.QueuePurge("q", false); err == nil {
 		t.Error("queue.purge succeeded, want an error")
@@ -180,7 +180,7 @@ func TestPublishNotStoredInTime(t *testing.T) {
 
 func TestPublishNotStored(t *testing.T) {
 	n, addr := startServer(t, Config{})
-	n.refuse = kernel.Errorf(kernel.CodeUnavailable, "", "", "no leader")
+	n.refuse = kernel.NewError(kernel.CodeUnavailable, "no leader")
 	r := rawOpen(t, addr, 0)
 	r.bytes(wire.AppendPublish(nil, 1, &wire.BasicPublish{RoutingKey: "q"}, &wire.Properties{}, nil, 4096))
 	if m := want[wire.ConnectionClose](r); m.ReplyCode != 506 || m.ReplyText != "RESOURCE_ERROR - the message was not stored: no leader" {
@@ -192,7 +192,7 @@ func TestPublishNotStored(t *testing.T) {
 // confirms is closed with the reason.
 func TestLowDisk(t *testing.T) {
 	n, addr := startServer(t, Config{})
-	n.refuse = kernel.Errorf(kernel.CodeLimit, "", "", "the disk is low")
+	n.refuse = kernel.NewError(kernel.CodeLimit, "the disk is low")
 	r := rawOpen(t, addr, 0)
 	publish := func() {
 		r.bytes(wire.AppendPublish(nil, 1, &wire.BasicPublish{RoutingKey: "q"}, &wire.Properties{}, nil, 4096))
@@ -213,7 +213,7 @@ func TestLowDisk(t *testing.T) {
 		t.Errorf("confirm = %+v, want tag 3", m)
 	}
 	n.mu.Lock()
-	n.refuse = kernel.Errorf(kernel.CodeLimit, "", "", "the disk is low")
+	n.refuse = kernel.NewError(kernel.CodeLimit, "the disk is low")
 	n.mu.Unlock()
 	r = rawOpen(t, addr, 0)
 	publish()

@@ -42,48 +42,48 @@ func newConfirms(ch *channel) *confirms {
 	return &confirms{ch: ch, ring: make([]outcome, minConfirmRing), base: 1, next: 1, front: 1}
 }
 
-func (w *confirms) at(seq uint64) *outcome { return &w.ring[seq&uint64(len(w.ring)-1)] }
+func (cf *confirms) at(seq uint64) *outcome { return &cf.ring[seq&uint64(len(cf.ring)-1)] }
 
 // begin assigns the next sequence number.
-func (w *confirms) begin() uint64 {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.next-w.base == uint64(len(w.ring)) {
-		w.grow()
+func (cf *confirms) begin() uint64 {
+	cf.mu.Lock()
+	defer cf.mu.Unlock()
+	if cf.next-cf.base == uint64(len(cf.ring)) {
+		cf.grow()
 	}
-	seq := w.next
-	w.next++
-	*w.at(seq) = pending
+	seq := cf.next
+	cf.next++
+	*cf.at(seq) = pending
 	return seq
 }
 
 // undo reverts the last begin, for a publish that will be retried or that closes the
 // channel.
-func (w *confirms) undo(seq uint64) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if seq+1 == w.next {
-		w.next--
+func (cf *confirms) undo(seq uint64) {
+	cf.mu.Lock()
+	defer cf.mu.Unlock()
+	if seq+1 == cf.next {
+		cf.next--
 	}
 }
 
-func (w *confirms) grow() {
-	old := w.ring
-	w.ring = make([]outcome, 2*len(old))
-	for seq := w.base; seq < w.next; seq++ {
-		*w.at(seq) = old[seq&uint64(len(old)-1)]
+func (cf *confirms) grow() {
+	old := cf.ring
+	cf.ring = make([]outcome, 2*len(old))
+	for seq := cf.base; seq < cf.next; seq++ {
+		*cf.at(seq) = old[seq&uint64(len(old)-1)]
 	}
 }
 
 // Completed implements kernel.Completion. Every error becomes a nack: the client must
 // assume that the message was not stored.
-func (w *confirms) Completed(seq uint64, res kernel.Result) {
+func (cf *confirms) Completed(seq uint64, res kernel.Result) {
 	if res.Err != nil {
-		w.ch.c.record(clientevent.PublishRefused, res.Err.Error())
-		w.finish(seq, nacked)
+		cf.ch.c.record(clientevent.PublishRefused, res.Err.Error())
+		cf.finish(seq, nacked)
 		return
 	}
-	w.finish(seq, acked)
+	cf.finish(seq, acked)
 }
 
 // unconfirmed is the kernel.Completion of a channel without confirms.
@@ -98,7 +98,7 @@ func (u unconfirmed) Completed(_ uint64, res kernel.Result) {
 	c := u.ch.c
 	c.counters.Discards.Add(kernel.DiscardPublishFailed, 1, kernel.DiscardSource{Tenant: c.vhost, Client: c.nc.RemoteAddr().String(), Err: res.Err})
 	switch {
-	case kernel.Unserved(res.Err):
+	case kernel.UnavailableOrUnknown(res.Err):
 		u.ch.reportAsyncError(exceptionf(wire.ConnectionForced, "the leader failed; messages published without confirms may be lost"))
 	case !errors.Is(res.Err, kernel.ErrQueueFull):
 		u.ch.reportAsyncError(res.Err)
@@ -110,88 +110,91 @@ func (u unconfirmed) Completed(_ uint64, res kernel.Result) {
 // Flush implements kernel.Completion.
 func (unconfirmed) Flush() {}
 
-func (w *confirms) finish(seq uint64, o outcome) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	*w.at(seq) = o
-	if seq == w.front {
-		w.front++
+func (cf *confirms) finish(seq uint64, o outcome) {
+	cf.mu.Lock()
+	defer cf.mu.Unlock()
+	*cf.at(seq) = o
+	if seq == cf.front {
+		cf.front++
 	} else {
-		w.late = append(w.late, seq)
+		cf.late = append(cf.late, seq)
 	}
 }
 
 // Flush implements kernel.Completion and sends the confirms. Each run of equal
 // outcomes at the start of the window becomes one frame with multiple set. Outcomes
 // beyond a pending publish are sent individually.
-func (w *confirms) Flush() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	o := w.ch.c.out
-	o.mu.Lock()
-	before := len(o.buf)
-	w.flushRuns()
-	for _, seq := range w.late {
-		if at := w.at(seq); seq >= w.base && *at != sent {
-			w.appendConfirm(seq, *at, false)
+func (cf *confirms) Flush() {
+	cf.mu.Lock()
+	defer cf.mu.Unlock()
+
+	out := cf.ch.c.out
+	out.mu.Lock()
+	before := len(out.buf)
+	cf.flushRuns()
+
+	for _, seq := range cf.late {
+		if at := cf.at(seq); seq >= cf.base && *at != sent {
+			cf.appendConfirm(seq, *at, false)
 			*at = sent
 		}
 	}
-	w.late = w.late[:0]
-	w.ch.confirmed = w.base - 1
-	o.done(before)
+
+	cf.late = cf.late[:0]
+	cf.ch.confirmed = cf.base - 1
+	out.unlockAndWake(before)
 }
 
 // flushRuns confirms the completed prefix of the window and advances base.
-func (w *confirms) flushRuns() {
+func (cf *confirms) flushRuns() {
 	// appendConfirm skips sent
 	first := uint64(0)
 	last := uint64(0)
 	run := sent
-	for ; w.base < w.next; w.base++ {
-		o := *w.at(w.base)
+	for ; cf.base < cf.next; cf.base++ {
+		o := *cf.at(cf.base)
 		if o == pending {
 			break
 		}
 		if o != run { // a multiple confirm must not span one already sent
-			w.appendConfirm(last, run, last != first)
-			first, run = w.base, o
+			cf.appendConfirm(last, run, last != first)
+			first, run = cf.base, o
 		}
-		last = w.base
+		last = cf.base
 	}
-	w.appendConfirm(last, run, last != first)
-	w.front = max(w.front, w.base)
+	cf.appendConfirm(last, run, last != first)
+	cf.front = max(cf.front, cf.base)
 }
 
 // appendConfirm appends the ack or nack for seq. The caller holds both mutexes.
-func (w *confirms) appendConfirm(seq uint64, o outcome, multiple bool) {
-	out := w.ch.c.out
-	if w.closed || out.closing || out.ended {
+func (cf *confirms) appendConfirm(seq uint64, o outcome, multiple bool) {
+	out := cf.ch.c.out
+	if cf.closed || out.closing || out.ended {
 		return
 	}
 	switch o {
 	case acked:
-		w.ack = wire.BasicAck{DeliveryTag: seq, Multiple: multiple}
-		out.buf = wire.AppendMethod(out.buf, w.ch.id, &w.ack)
+		cf.ack = wire.BasicAck{DeliveryTag: seq, Multiple: multiple}
+		out.buf = wire.AppendMethod(out.buf, cf.ch.id, &cf.ack)
 	case nacked:
-		w.nack = wire.BasicNack{DeliveryTag: seq, Multiple: multiple}
-		out.buf = wire.AppendMethod(out.buf, w.ch.id, &w.nack)
+		cf.nack = wire.BasicNack{DeliveryTag: seq, Multiple: multiple}
+		out.buf = wire.AppendMethod(out.buf, cf.ch.id, &cf.nack)
 	}
 }
 
 // close suppresses all further confirms.
-func (w *confirms) close() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.closed = true
+func (cf *confirms) close() {
+	cf.mu.Lock()
+	defer cf.mu.Unlock()
+	cf.closed = true
 }
 
 // resolve records an outcome decided by the reader goroutine. conn.flush sends it.
-func (w *confirms) resolve(seq uint64, o outcome) {
-	w.finish(seq, o)
-	if !w.queued {
-		w.queued = true
-		w.ch.c.pendingConfirms = append(w.ch.c.pendingConfirms, w)
+func (cf *confirms) resolve(seq uint64, o outcome) {
+	cf.finish(seq, o)
+	if !cf.queued {
+		cf.queued = true
+		cf.ch.c.pendingConfirms = append(cf.ch.c.pendingConfirms, cf)
 	}
 }
 

@@ -28,19 +28,19 @@ func TestNoNackBeforeClose(t *testing.T) {
 // outcome.
 func TestConfirmsDoNotSpan(t *testing.T) {
 	ch := &channel{id: 1, c: &conn{out: newOutbox((&account.Pool{Limit: 1 << 20}).Of(nil))}}
-	w := newConfirms(ch)
+	cf := newConfirms(ch)
 	for range 8 {
-		w.begin()
+		cf.begin()
 	}
-	w.finish(3, nacked)
-	w.finish(6, acked)
-	w.Flush()
+	cf.finish(3, nacked)
+	cf.finish(6, acked)
+	cf.Flush()
 	for _, seq := range []uint64{1, 2, 4, 5, 7} {
-		w.finish(seq, acked)
+		cf.finish(seq, acked)
 	}
-	w.Flush()
-	w.finish(8, nacked)
-	w.Flush()
+	cf.Flush()
+	cf.finish(8, nacked)
+	cf.Flush()
 	var got []string
 	frames := wire.NewFrameReader(bytes.NewReader(ch.c.out.buf), 4096)
 	for {
@@ -120,7 +120,7 @@ func TestPublishError(t *testing.T) {
 func TestAsyncTransientPublishError(t *testing.T) {
 	n, addr := startServer(t, Config{})
 	n.later = true
-	n.refuse = kernel.Errorf(kernel.CodeLimit, "", "", "the disk is low")
+	n.refuse = kernel.NewError(kernel.CodeLimit, "the disk is low")
 	r := rawOpen(t, addr, 0)
 	r.send(1, &wire.ConfirmSelect{})
 	want[wire.ConfirmSelectOk](r)

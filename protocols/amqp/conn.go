@@ -100,7 +100,7 @@ func (c *conn) run() {
 	c.out.tap.Init(c.srv.backend.Tracer())
 	var writer sync.WaitGroup
 	writer.Go(func() {
-		if err := c.out.run(c.nc, c.refillCredit); err != nil {
+		if err := c.out.run(c.nc, c.unlockAndRefillCredit); err != nil {
 			if errors.Is(err, errStalled) {
 				c.log.Warn().Stringer("peer", c.nc.RemoteAddr()).Str("user", c.user).Msg("AMQP client stopped reading while output memory is exhausted (max-memory); closing the connection")
 			}
@@ -111,12 +111,14 @@ func (c *conn) run() {
 			_ = w.CloseWrite() // send FIN, so that unread input does not reset the connection
 		}
 	})
+
 	c.nc.SetReadDeadline(time.Now().Add(c.srv.cfg.HandshakeTimeout))
 	c.events.log = c.srv.backend.ClientEvents()
 	err := c.handshake()
 	if err == nil {
 		err = c.serve()
 	}
+
 	c.release()
 	c.recordEnd(err)
 	c.closeWithError(err)
@@ -144,20 +146,22 @@ var (
 // closeWithError logs why the connection ends. If err is an exception, it sends
 // connection.close and waits for close-ok.
 func (c *conn) closeWithError(err error) {
-	f, ok := errors.AsType[*exception](err)
+	e, ok := errors.AsType[*exception](err)
 	if !ok {
 		if !errors.Is(err, errClosed) && !errors.Is(err, io.EOF) && !errors.Is(err, errSilent) && !errors.Is(err, errForced) {
 			c.log.Debug().Err(err).Stringer("peer", c.nc.RemoteAddr()).Msg("AMQP connection lost")
 		}
 		return
 	}
+
 	if c.counters == nil { // the handshake did not complete
-		c.logRefused(f.Error())
+		c.logRefused(e.Error())
 	} else {
-		c.log.Info().Str("error", f.Error()).Stringer("peer", c.nc.RemoteAddr()).Str("user", c.user).Msg("AMQP connection closed with an error")
+		c.log.Info().Str("error", e.Error()).Stringer("peer", c.nc.RemoteAddr()).Str("user", c.user).Msg("AMQP connection closed with an error")
 	}
+
 	c.setClosing(&wire.ConnectionClose{
-		ReplyCode: uint16(f.code), ReplyText: f.Error(), ClassID: f.id.Class(), MethodID: f.id.Method(),
+		ReplyCode: uint16(e.code), ReplyText: e.Error(), ClassID: e.id.Class(), MethodID: e.id.Method(),
 	})
 	if !errors.Is(err, errLostSync) {
 		c.awaitCloseOk()
@@ -172,6 +176,7 @@ func (c *conn) awaitCloseOk() {
 		if err != nil {
 			return
 		}
+
 		if id, err := wire.MethodID(fr.Payload); fr.Type != wire.FrameMethod || err != nil {
 			continue
 		} else if id == wire.IDConnectionCloseOk {
@@ -202,9 +207,9 @@ func (c *conn) forceClose(text string) {
 	c.force(exceptionf(wire.ConnectionForced, "%s", text))
 }
 
-func (c *conn) force(f *exception) {
-	c.events.forced.CompareAndSwap(nil, f)
-	c.setClosing(&wire.ConnectionClose{ReplyCode: uint16(f.code), ReplyText: f.Error()})
+func (c *conn) force(e *exception) {
+	c.events.forced.CompareAndSwap(nil, e)
+	c.setClosing(&wire.ConnectionClose{ReplyCode: uint16(e.code), ReplyText: e.Error()})
 }
 
 // Read implements io.Reader for the frame reader. It handles interrupts and extends
@@ -247,6 +252,7 @@ func (c *conn) serve() error {
 			c.detach()
 			c.out.waitDrained()
 		}
+
 		fr, err := c.nextFrame()
 		if err != nil {
 			return c.readError(err)
@@ -292,6 +298,7 @@ func (c *conn) frame(fr wire.Frame) error {
 	if fr.Channel == 0 {
 		return c.control(fr)
 	}
+
 	ch := c.last
 	if ch == nil || ch.id != fr.Channel {
 		ch = c.channels[fr.Channel]
@@ -300,18 +307,20 @@ func (c *conn) frame(fr wire.Frame) error {
 		}
 		c.last = ch
 	}
+
 	err := ch.frame(fr)
 	if err == nil {
 		return nil
 	}
-	f := asException(err)
-	if fr.Type == wire.FrameMethod && f.id == 0 {
-		f.id, _ = wire.MethodID(fr.Payload)
+
+	e := asException(err)
+	if fr.Type == wire.FrameMethod && e.id == 0 {
+		e.id, _ = wire.MethodID(fr.Payload)
 	}
-	if f.code.Hard() {
-		return f
+	if e.code.Hard() {
+		return e
 	}
-	ch.fail(f)
+	ch.fail(e)
 	return nil
 }
 
@@ -328,8 +337,8 @@ func checkHeartbeat(fr wire.Frame) error {
 
 // asException converts a handler's error to an exception.
 func asException(err error) *exception {
-	if f, ok := errors.AsType[*exception](err); ok {
-		return f
+	if e, ok := errors.AsType[*exception](err); ok {
+		return e
 	}
 	switch {
 	case errors.Is(err, wire.ErrUnknownMethod):
@@ -345,10 +354,12 @@ func (c *conn) control(fr wire.Frame) error {
 	if fr.Type != wire.FrameMethod {
 		return exceptionf(wire.UnexpectedFrame, "expected method frame, got non method frame instead")
 	}
+
 	m, err := wire.ReadMethod(fr.Payload)
 	if err != nil {
 		return asException(err)
 	}
+
 	switch m := m.(type) {
 	case *wire.ConnectionClose:
 		if err := c.awaitHeld(0); err != nil {
@@ -362,6 +373,7 @@ func (c *conn) control(fr wire.Frame) error {
 	case *wire.ConnectionUpdateSecret:
 		return c.updateSecret(m)
 	}
+
 	return &exception{code: wire.ChannelErrorCode, text: "unexpected method in connection state running", id: m.ID()}
 }
 

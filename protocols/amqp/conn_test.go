@@ -250,7 +250,7 @@ func TestConfirmsOutOfOrder(t *testing.T) {
 	}
 	wait(t, n, func() bool { return len(n.held) == 6 })
 	n.held[2](nil)
-	n.held[4](kernel.Errorf(kernel.CodeUnknown, "", "", "unknown"))
+	n.held[4](kernel.NewError(kernel.CodeUnknown, "unknown"))
 	n.held[0](nil)
 	for _, i := range []int{1, 3, 5} {
 		n.held[i](nil)
@@ -277,7 +277,7 @@ func TestNackWhenUnavailable(t *testing.T) {
 	ch := openChannel(t, dial(t, addr))
 	must(t, ch.Confirm(false))
 	n.mu.Lock()
-	n.refuse = kernel.Errorf(kernel.CodeUnavailable, "", "", "no leader")
+	n.refuse = kernel.NewError(kernel.CodeUnavailable, "no leader")
 	n.mu.Unlock()
 	c, err := ch.PublishWithDeferredConfirm("", "q", false, false, amqp.Publishing{})
 	must(t, err)
@@ -405,7 +405,7 @@ func TestForcedClose(t *testing.T) {
 	n.mu.Lock()
 	end := n.end
 	n.mu.Unlock()
-	end(kernel.Errorf(kernel.CodeUnavailable, "", "", "operator"))
+	end(kernel.NewError(kernel.CodeUnavailable, "operator"))
 	if e := receive(t, closed); e.Code != 320 || e.Reason != "CONNECTION_FORCED - broker forced connection closure with reason 'operator'" {
 		t.Errorf("close = %v, want 320 with the reason", e)
 	}

@@ -24,7 +24,7 @@ type consumer struct {
 	topic  string // name of the topic it reads
 	noAck  bool
 	replay bool           // reads the log; see stream.go
-	m      kernelConsumer // nil in a replyConsumer
+	handle kernelConsumer // nil in a replyConsumer
 
 	// Owned by the reader: a run of settled offsets not yet passed to the kernel.
 	runOutcome   kernel.Outcome
@@ -53,69 +53,71 @@ type consumer struct {
 }
 
 // stop ends deliveries to the consumer. The caller holds out.mu.
-func (k *consumer) stop() {
-	if k.started && !k.stopped {
-		k.ch.c.consuming--
+func (c *consumer) stop() {
+	if c.started && !c.stopped {
+		c.ch.c.consuming--
 	}
-	k.stopped = true
+	c.stopped = true
 }
 
 // finish marks the consumer as cancelled and returns shouldLeave. The caller holds
 // out.mu.
-func (k *consumer) finish() bool {
-	k.cancelled = true
-	return k.shouldLeave()
+func (c *consumer) finish() bool {
+	c.cancelled = true
+	return c.shouldLeave()
 }
 
 // shouldLeave reports whether the caller must call Leave: the consumer is cancelled
 // and has no unacked deliveries. It returns true at most once. The caller holds
 // out.mu.
-func (k *consumer) shouldLeave() bool {
-	leave := k.cancelled && !k.left && k.held == 0
-	k.left = k.left || leave
+func (c *consumer) shouldLeave() bool {
+	leave := c.cancelled && !c.left && c.held == 0
+	c.left = c.left || leave
 	return leave
 }
 
 // creditWanted returns the credit to grant now, limited by the prefetch and by the
 // consumer's share of the connection's buffer. The caller holds out.mu.
-func (k *consumer) creditWanted() int {
-	if k.stopped {
+func (c *consumer) creditWanted() int {
+	if c.stopped {
 		return 0
 	}
-	chunk := k.creditWindow()
-	if k.credit > chunk/2 {
+
+	chunk := c.creditWindow()
+	if c.credit > chunk/2 {
 		return 0
 	}
-	room := chunk - k.credit
+
+	room := chunk - c.credit
 	switch {
-	case k.noAck:
-	case k.prefetch > 0:
-		room = min(room, k.prefetch-k.held-k.credit)
+	case c.noAck:
+	case c.prefetch > 0:
+		room = min(room, c.prefetch-c.held-c.credit)
 	default:
-		room = min(room, maxUnacked-k.held-k.credit)
+		room = min(room, maxUnacked-c.held-c.credit)
 	}
 	return max(room, 0)
 }
 
 // creditWindow returns the maximum outstanding credit. The caller holds out.mu.
-func (k *consumer) creditWindow() int {
-	c := k.ch.c
+func (cons *consumer) creditWindow() int {
+	c := cons.ch.c
 	bytes := creditBytes
 	if c.out.total.Over() {
 		bytes = lowMemoryBuffer
 	}
-	return min(max(bytes/(k.avgBytes*max(c.consuming, 1)), 1), maxCredit)
+	return min(max(bytes/(cons.avgBytes*max(c.consuming, 1)), 1), maxCredit)
 }
 
 // excessCredit returns the credit to revoke because messages have become much larger,
 // or because memory is low and the client is not reading. The caller holds out.mu.
-func (k *consumer) excessCredit() int {
-	o := k.ch.c.out
-	if o.total.Over() && o.full() {
-		return max(k.credit, 0)
+func (c *consumer) excessCredit() int {
+	out := c.ch.c.out
+	if out.total.Over() && out.full() {
+		return max(c.credit, 0)
 	}
-	if chunk := k.creditWindow(); k.credit > 2*chunk {
-		return k.credit - chunk
+	if chunk := c.creditWindow(); c.credit > 2*chunk {
+		return c.credit - chunk
 	}
 	return 0
 }
@@ -123,17 +125,17 @@ func (k *consumer) excessCredit() int {
 // grant records and returns credit that the caller must pass to the kernel. If the
 // buffer is full, it defers the grant to the writer and returns 0. The caller holds
 // out.mu.
-func (k *consumer) grant() int {
-	n := k.creditWanted()
+func (cons *consumer) grant() int {
+	n := cons.creditWanted()
 	if n == 0 {
 		return 0
 	}
-	c := k.ch.c
-	if c.out.full() || k.waitsForMemory() {
-		k.markStarved()
+	c := cons.ch.c
+	if c.out.full() || cons.waitsForMemory() {
+		cons.markStarved()
 		return 0
 	}
-	k.credit += n
+	cons.credit += n
 	return n
 }
 
@@ -141,153 +143,161 @@ func (k *consumer) grant() int {
 // remaining output budget, and makes the writer poll the budget if so. A fast reader
 // still gets them one at a time. A consumer that has had no message yet never waits
 // here; Admit checks the actual size. The caller holds out.mu.
-func (k *consumer) waitsForMemory() bool {
-	o := k.ch.c.out
-	if k.avgBytes <= assumedBytes || o.total.CanReserve(o.overdraft(k.avgBytes)) {
+func (c *consumer) waitsForMemory() bool {
+	out := c.ch.c.out
+	if c.avgBytes <= assumedBytes || out.total.CanReserve(out.overdraft(c.avgBytes)) {
 		return false
 	}
-	o.pollMemory()
+	out.pollMemory()
 	return true
 }
 
 // Admit implements kernel.FlowController. It reserves output budget for a large batch before
 // it is encoded. Without budget, the batch stays in the queue.
-func (k *consumer) Admit(records, bytes int) bool {
-	o := k.ch.c.out
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if k.pull {
-		return k.admitGet(bytes)
+func (c *consumer) Admit(records, bytes int) bool {
+	out := c.ch.c.out
+	out.mu.Lock()
+	defer out.mu.Unlock()
+
+	if c.pull {
+		return c.admitGet(bytes)
 	}
-	if k.stopped || o.closing || o.ended { // Deliver drops it
+	if c.stopped || out.closing || out.ended { // Deliver drops it
 		return true
 	}
-	if o.reserve(bytes) {
-		k.reserved = bytes
+	if out.reserve(bytes) {
+		c.reserved = bytes
 		return true
 	}
-	k.avgBytes = max(k.avgBytes, bytes/records, assumedBytes+1)
-	n := max(k.credit, records)
-	k.credit -= n
-	k.m.Credit(-n)
-	k.markStarved()
-	o.pollMemory()
+
+	c.avgBytes = max(c.avgBytes, bytes/records, assumedBytes+1)
+	n := max(c.credit, records)
+	c.credit -= n
+	c.handle.Credit(-n)
+	c.markStarved()
+	out.pollMemory()
 	return false
 }
 
-// markStarved queues the consumer for refillCredit. The caller holds out.mu.
-func (k *consumer) markStarved() {
-	if !k.starved {
-		k.starved = true
-		k.ch.c.starved = append(k.ch.c.starved, k)
+// markStarved queues the consumer for unlockAndRefillCredit. The caller holds out.mu.
+func (c *consumer) markStarved() {
+	if !c.starved {
+		c.starved = true
+		c.ch.c.starved = append(c.ch.c.starved, c)
 	}
 }
 
-// refillCredit grants credit to starved consumers. The writer calls it after each
-// write with out.mu held; refillCredit unlocks it.
-func (c *conn) refillCredit() {
-	o := c.out
+// unlockAndRefillCredit grants credit to starved consumers. The writer calls it after each
+// write with out.mu held; unlockAndRefillCredit unlocks it.
+func (c *conn) unlockAndRefillCredit() {
+	out := c.out
 	starved := c.starved
 	c.starved = c.starvedSpare[:0]
 	c.starvedSpare = nil // starved is in use until the loop ends
-	o.memoryWanted = false
-	for i, k := range starved {
-		k.starved = false
-		n := k.grant()
+	out.memoryWanted = false
+
+	for i, c := range starved {
+		c.starved = false
+		n := c.grant()
 		if n == 0 {
 			continue
 		}
-		m := k.m
-		o.mu.Unlock()
+		m := c.handle
+		out.mu.Unlock()
 		m.Credit(n)
-		o.mu.Lock()
+		out.mu.Lock()
 		starved[i] = nil
 	}
+
 	clear(starved)
 	c.starvedSpare = starved[:0]
-	o.poll = o.memoryWanted
-	o.mu.Unlock()
+	out.poll = out.memoryWanted
+	out.mu.Unlock()
 }
 
 // Deliver implements kernel.Receiver: it encodes into the connection's buffer.
-func (k *consumer) Deliver(batch []kernel.Delivery) {
-	c := k.ch.c
-	o := c.out
-	o.mu.Lock()
-	before := len(o.buf)
-	k.credit -= len(batch)
-	o.reserved -= k.reserved // replaced by the encoded bytes
-	k.reserved = 0
-	if !k.stopped && !o.closing && !o.ended {
+func (cons *consumer) Deliver(batch []kernel.Delivery) {
+	c := cons.ch.c
+	out := c.out
+	out.mu.Lock()
+	before := len(out.buf)
+	cons.credit -= len(batch)
+	out.reserved -= cons.reserved // replaced by the encoded bytes
+	cons.reserved = 0
+
+	if !cons.stopped && !out.closing && !out.ended {
 		for i := range batch {
-			o.grow(&batch[i], c.frameMax)
-			o.buf = c.enc.appendDelivery(o.buf, k, k.assignTag(&batch[i]), &batch[i])
+			out.grow(&batch[i], c.frameMax)
+			out.buf = c.enc.appendDelivery(out.buf, cons, cons.assignTag(&batch[i]), &batch[i])
 		}
-		k.observeSize((len(o.buf) - before) / len(batch))
-		if n := k.excessCredit(); n > 0 {
-			k.credit -= n
-			k.m.Credit(-n)
+
+		cons.observeSize((len(out.buf) - before) / len(batch))
+		if n := cons.excessCredit(); n > 0 {
+			cons.credit -= n
+			cons.handle.Credit(-n)
 		}
-		if k.creditWanted() > 0 {
-			k.markStarved()
+		if cons.creditWanted() > 0 {
+			cons.markStarved()
 		}
 	}
-	settled := k.noAck && k.pooled
-	o.done(before)
+
+	settled := cons.noAck && cons.pooled
+	out.unlockAndWake(before)
 	if settled {
 		// As in RabbitMQ, a no-ack consumer waits while the global prefetch is full but
 		// does not fill it.
-		k.ch.pool.Put(len(batch))
+		cons.ch.pool.Put(len(batch))
 	}
 }
 
 // assignTag assigns the next delivery tag and tracks the delivery as unacked. The
 // caller holds out.mu.
-func (k *consumer) assignTag(d *kernel.Delivery) uint64 {
-	ch := k.ch
+func (c *consumer) assignTag(d *kernel.Delivery) uint64 {
+	ch := c.ch
 	ch.lastTag++
-	if !k.noAck {
-		k.held++
-		ch.unacked.push(unackedEntry{tag: ch.lastTag, consumer: k, partition: d.Partition, offset: d.Offset})
+	if !c.noAck {
+		c.held++
+		ch.unacked.push(unackedEntry{tag: ch.lastTag, consumer: c, partition: d.Partition, offset: d.Offset})
 	}
 	return ch.lastTag
 }
 
 // observeSize updates the message size estimate, which rises at once and decays
 // slowly.
-func (k *consumer) observeSize(bytes int) {
-	k.avgBytes = max(bytes, k.avgBytes-k.avgBytes/4, 1)
+func (c *consumer) observeSize(bytes int) {
+	c.avgBytes = max(bytes, c.avgBytes-c.avgBytes/4, 1)
 }
 
 // Ended implements kernel.Receiver. It sends basic.cancel if the client has the
 // consumer_cancel_notify capability. A consumer timeout closes the channel instead.
-func (k *consumer) Ended(reason error) {
+func (cons *consumer) Ended(reason error) {
 	if kernel.CodeOf(reason) == kernel.CodeTimeout {
-		k.ch.reportAsyncError(exceptionf(wire.PreconditionFailed, "delivery acknowledgement on channel %d timed out: %v", k.ch.id, reason))
+		cons.ch.reportAsyncError(exceptionf(wire.PreconditionFailed, "delivery acknowledgement on channel %d timed out: %v", cons.ch.id, reason))
 		return
 	}
-	c := k.ch.c
-	o := c.out
-	o.mu.Lock()
-	before := len(o.buf)
-	k.ended = true
-	if k.started && !k.stopped {
-		k.stop()
-		delete(k.ch.consumers, k.tag)
-		k.ch.appendCancel(k.tag)
+
+	c := cons.ch.c
+	out := c.out
+	out.mu.Lock()
+	before := len(out.buf)
+	cons.ended = true
+	if cons.started && !cons.stopped {
+		cons.stop()
+		delete(cons.ch.consumers, cons.tag)
+		cons.ch.appendCancel(cons.tag)
 	}
-	o.done(before)
+	out.unlockAndWake(before)
 }
 
 // appendCancel tells a client with the consumer_cancel_notify capability that a consumer
 // has ended. The caller holds out.mu.
 func (ch *channel) appendCancel(tag string) {
-	switch o := ch.c.out; {
-	case !ch.c.supportsCancel || o.closing || o.ended:
+	switch out := ch.c.out; {
+	case !ch.c.supportsCancel || out.closing || out.ended:
 	case ch.cancelsDeferred:
 		ch.deferredCancels = append(ch.deferredCancels, tag)
 	default:
-		o.buf = wire.AppendMethod(o.buf, ch.id, &wire.BasicCancel{ConsumerTag: tag, NoWait: true})
+		out.buf = wire.AppendMethod(out.buf, ch.id, &wire.BasicCancel{ConsumerTag: tag, NoWait: true})
 	}
 }
 
@@ -299,15 +309,15 @@ func (ch *channel) deferCancels() {
 }
 
 func (ch *channel) sendDeferredCancels() {
-	o := ch.c.out
-	o.mu.Lock()
-	before := len(o.buf)
+	out := ch.c.out
+	out.mu.Lock()
+	before := len(out.buf)
 	ch.cancelsDeferred = false
 	for _, tag := range ch.deferredCancels {
 		ch.appendCancel(tag)
 	}
 	ch.deferredCancels = nil
-	o.done(before)
+	out.unlockAndWake(before)
 }
 
 func (ch *channel) onQos(m *wire.BasicQos) error {
@@ -328,20 +338,21 @@ func (ch *channel) onQos(m *wire.BasicQos) error {
 
 // updatePrefetch applies the channel's per-consumer prefetch to its running consumers.
 func (ch *channel) updatePrefetch() {
-	o := ch.c.out
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	for _, k := range ch.consumers {
-		if k.noAck {
+	out := ch.c.out
+	out.mu.Lock()
+	defer out.mu.Unlock()
+
+	for _, c := range ch.consumers {
+		if c.noAck {
 			continue
 		}
-		k.prefetch = ch.prefetch
-		k.m.SetPrefetch(k.prefetch)
-		if excess := min(k.credit, k.credit+k.held-k.prefetch); k.prefetch > 0 && excess > 0 {
-			k.credit -= excess
-			k.m.Credit(-excess)
-		} else if n := k.grant(); n > 0 {
-			k.m.Credit(n)
+		c.prefetch = ch.prefetch
+		c.handle.SetPrefetch(c.prefetch)
+		if excess := min(c.credit, c.credit+c.held-c.prefetch); c.prefetch > 0 && excess > 0 {
+			c.credit -= excess
+			c.handle.Credit(-excess)
+		} else if n := c.grant(); n > 0 {
+			c.handle.Credit(n)
 		}
 	}
 }
@@ -356,20 +367,22 @@ func (ch *channel) setGlobalPrefetch(limit int) {
 	if limit == 0 {
 		return
 	}
+
 	ch.pool = kernel.NewSharedPrefetch(limit)
-	o := ch.c.out
-	o.mu.Lock()
+	out := ch.c.out
+	out.mu.Lock()
 	var all []*consumer
-	for _, k := range ch.consumers {
-		all = append(all, k)
+	for _, c := range ch.consumers {
+		all = append(all, c)
 	}
-	o.mu.Unlock()
-	for _, k := range all {
-		k.m.SetSharedPrefetch(ch.pool, func() int {
-			o.mu.Lock()
-			defer o.mu.Unlock()
-			k.pooled = true // safe: the reader is blocked in SetSharedPrefetch
-			return k.held
+	out.mu.Unlock()
+
+	for _, c := range all {
+		c.handle.SetSharedPrefetch(ch.pool, func() int {
+			out.mu.Lock()
+			defer out.mu.Unlock()
+			c.pooled = true // safe: the reader is blocked in SetSharedPrefetch
+			return c.held
 		})
 	}
 }
@@ -385,6 +398,7 @@ func (ch *channel) onConsume(m *wire.BasicConsume) error {
 	if err := ch.checkNotReplyQueue(name); err != nil {
 		return err
 	}
+
 	tag := m.ConsumerTag
 	if tag == "" {
 		tag = newTag()
@@ -392,35 +406,39 @@ func (ch *channel) onConsume(m *wire.BasicConsume) error {
 	if err := ch.checkTag(tag); err != nil {
 		return err
 	}
-	k := &consumer{ch: ch, tag: tag, noAck: m.NoAck, prefetch: ch.prefetch, avgBytes: assumedBytes}
+
+	c := &consumer{ch: ch, tag: tag, noAck: m.NoAck, prefetch: ch.prefetch, avgBytes: assumedBytes}
 	opt := kernel.ConsumerOptions{AutoSettle: m.NoAck, Exclusive: m.Exclusive, Tag: tag, Channel: int(ch.id), Prefetch: ch.prefetch}
 	if err := ch.consumerArguments(m.Arguments, name, &opt); err != nil {
 		return err
 	}
+
 	opt.SharedPrefetch = ch.pool
-	k.pooled = ch.pool != nil
-	if err := ch.join(k, name, opt); err != nil {
+	c.pooled = ch.pool != nil
+	if err := ch.join(c, name, opt); err != nil {
 		return err
 	}
-	k.replay = opt.Replay.Applies(k.m.Type())
-	if err := ch.checkReplay(k, opt.Replay, name); err != nil {
-		k.m.Leave()
+
+	c.replay = opt.Replay.Applies(c.handle.Type())
+	if err := ch.checkReplay(c, opt.Replay, name); err != nil {
+		c.handle.Leave()
 		return err
 	}
+
 	ch.respond(m.NoWait, &wire.BasicConsumeOk{ConsumerTag: tag}) // before any delivery: there is no credit yet
-	ch.start(k)
+	ch.start(c)
 	return nil
 }
 
-// join adds k to the share group of a queue.
-func (ch *channel) join(k *consumer, queue string, opt kernel.ConsumerOptions) error {
+// join adds c to the share group of a queue.
+func (ch *channel) join(c *consumer, queue string, opt kernel.ConsumerOptions) error {
 	addr, err := ch.c.client.consumers.Address(queue)
 	if err != nil {
 		return ch.c.kernelException(err)
 	}
 	opt.Create = createsGroup(queue)
-	k.topic = addr.Topic
-	k.m, err = ch.c.client.consumers.Join(ch.c.ctx, addr, opt, k)
+	c.topic = addr.Topic
+	c.handle, err = ch.c.client.consumers.Join(ch.c.ctx, addr, opt, c)
 	if err != nil {
 		return ch.c.kernelException(err)
 	}
@@ -438,22 +456,24 @@ func createsGroup(queue string) bool {
 }
 
 // start registers the consumer on the channel and grants its initial credit.
-func (ch *channel) start(k *consumer) {
-	o := ch.c.out
-	o.mu.Lock()
-	if k.ended { // the queue was deleted before the consumer started
-		before := len(o.buf)
-		ch.appendCancel(k.tag)
-		o.done(before)
+func (ch *channel) start(c *consumer) {
+	out := ch.c.out
+	out.mu.Lock()
+	if c.ended { // the queue was deleted before the consumer started
+		before := len(out.buf)
+		ch.appendCancel(c.tag)
+		out.unlockAndWake(before)
 		return
 	}
-	k.started = true
+
+	c.started = true
 	ch.c.consuming++
-	ch.consumers[k.tag] = k
-	n := k.grant()
-	o.mu.Unlock()
+	ch.consumers[c.tag] = c
+	n := c.grant()
+	out.mu.Unlock()
+
 	if n > 0 {
-		k.m.Credit(n)
+		c.handle.Credit(n)
 	}
 }
 
@@ -478,19 +498,21 @@ func (ch *channel) onCancel(m *wire.BasicCancel) error {
 	if ch.isReplyTag(m.ConsumerTag) {
 		ch.cancelReplyConsumer()
 	}
-	o := ch.c.out
-	o.mu.Lock()
-	k := ch.consumers[m.ConsumerTag]
+	out := ch.c.out
+
+	out.mu.Lock()
+	c := ch.consumers[m.ConsumerTag]
 	delete(ch.consumers, m.ConsumerTag)
-	o.mu.Unlock()
-	if k != nil {
-		k.m.Stop() // deliveries made until Stop returns precede cancel-ok
-		o.mu.Lock()
-		k.stop()
-		leave := k.finish()
-		o.mu.Unlock()
+	out.mu.Unlock()
+
+	if c != nil {
+		c.handle.Stop() // deliveries made until Stop returns precede cancel-ok
+		out.mu.Lock()
+		c.stop()
+		leave := c.finish()
+		out.mu.Unlock()
 		if leave {
-			k.m.Leave()
+			c.handle.Leave()
 		}
 	}
 	ch.respond(m.NoWait, &wire.BasicCancelOk{ConsumerTag: m.ConsumerTag})

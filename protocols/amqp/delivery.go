@@ -14,45 +14,46 @@ type encoder struct {
 }
 
 // appendDelivery appends all frames of a delivery.
-func (e *encoder) appendDelivery(b []byte, k *consumer, tag uint64, d *kernel.Delivery) []byte {
-	e.Read(d.Record, k.topic)
-	e.finish(k, d)
+func (e *encoder) appendDelivery(b []byte, c *consumer, tag uint64, d *kernel.Delivery) []byte {
+	e.Read(d.Record, c.topic)
+	e.finish(c, d)
 	e.deliver = wire.BasicDeliver{
-		ConsumerTag: k.tag, DeliveryTag: tag, Redelivered: d.Redelivered, Exchange: e.Exchange, RoutingKey: e.Key,
+		ConsumerTag: c.tag, DeliveryTag: tag, Redelivered: d.Redelivered, Exchange: e.Exchange, RoutingKey: e.Key,
 	}
-	b = wire.AppendMethod(b, k.ch.id, &e.deliver)
-	b = wire.AppendContent(b, k.ch.id, &e.Properties, d.Record.Value, k.ch.c.frameMax)
+	b = wire.AppendMethod(b, c.ch.id, &e.deliver)
+	b = wire.AppendContent(b, c.ch.id, &e.Properties, d.Record.Value, c.ch.c.frameMax)
 	e.Trim()
 	return b
 }
 
 // appendGetOk appends basic.get-ok and its content frames.
-func (e *encoder) appendGetOk(b []byte, k *consumer, tag uint64, d *kernel.Delivery, ready int64) []byte {
-	e.Read(d.Record, k.topic)
-	e.finish(k, d)
+func (e *encoder) appendGetOk(b []byte, c *consumer, tag uint64, d *kernel.Delivery, ready int64) []byte {
+	e.Read(d.Record, c.topic)
+	e.finish(c, d)
 	e.getOk = wire.BasicGetOk{
 		DeliveryTag: tag, Redelivered: d.Redelivered, Exchange: e.Exchange, RoutingKey: e.Key, MessageCount: count32(ready),
 	}
-	b = wire.AppendMethod(b, k.ch.id, &e.getOk)
-	b = wire.AppendContent(b, k.ch.id, &e.Properties, d.Record.Value, k.ch.c.frameMax)
+	b = wire.AppendMethod(b, c.ch.id, &e.getOk)
+	b = wire.AppendContent(b, c.ch.id, &e.Properties, d.Record.Value, c.ch.c.frameMax)
 	e.Trim()
 	return b
 }
 
 // finish applies the consumer-specific changes to the message decoded by Read.
-func (e *encoder) finish(k *consumer, d *kernel.Delivery) {
+func (e *encoder) finish(c *consumer, d *kernel.Delivery) {
 	var added amqpmessage.Counter
 	switch {
-	case k.replay:
+	case c.replay:
 		added = amqpmessage.Counter{Name: argStreamOffset, Value: d.Offset}
 		e.ReplaceHeader(argStreamOffset, added)
-	case k.m != nil && k.m.Type() == kernel.Quorum:
+	case c.handle != nil && c.handle.Type() == kernel.Quorum:
 		if d.Failed > 0 {
 			added = amqpmessage.Counter{Name: amqpmessage.HeaderDeliveryCount, Value: int64(d.Failed)}
 		}
 		e.ReplaceHeader(amqpmessage.HeaderDeliveryCount, added)
 	}
-	if over := k.ch.c.excess(&e.Properties); over > 0 {
+
+	if over := c.ch.c.excess(&e.Properties); over > 0 {
 		e.Truncate(over, added)
 	}
 }

@@ -18,8 +18,8 @@ import (
 // frame_max receives for a record.
 func delivered(t *testing.T, c *conn, r *kernel.Record, failed int32) (size int, names string) {
 	t.Helper()
-	k := &consumer{ch: &channel{c: c, id: 1}, tag: "tag", topic: "q", m: &nullConsumer{}} // a quorum queue's
-	b := c.enc.appendDelivery(nil, k, 1, &kernel.Delivery{Record: stored(t, r), Failed: failed, Redelivered: failed > 0})
+	cons := &consumer{ch: &channel{c: c, id: 1}, tag: "tag", topic: "q", handle: &nullConsumer{}} // a quorum queue's
+	b := c.enc.appendDelivery(nil, cons, 1, &kernel.Delivery{Record: stored(t, r), Failed: failed, Redelivered: failed > 0})
 	f := wire.NewFrameReader(bytes.NewReader(b), 1<<30)
 	if fr, err := f.Next(); err != nil || fr.Type != wire.FrameMethod {
 		t.Fatal(fr.Type, err)

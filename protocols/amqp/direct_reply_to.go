@@ -26,23 +26,25 @@ type replyConsumer struct {
 }
 
 // Reply implements directreply.Receiver.
-func (k *replyConsumer) Reply(v *kernel.View) bool {
-	c := k.ch.c
-	o := c.out
-	o.mu.Lock()
-	defer o.done(len(o.buf))
-	if k.stopped || o.closing || o.ended || o.backlog() >= maxReplyBacklog {
+func (r *replyConsumer) Reply(v *kernel.View) bool {
+	c := r.ch.c
+	out := c.out
+	out.mu.Lock()
+	defer out.unlockAndWake(len(out.buf))
+
+	if r.stopped || out.closing || out.ended || out.backlog() >= maxReplyBacklog {
 		return false
 	}
-	if o.full() || v.Size >= kernel.LargeDelivery {
-		if !o.reserveWithin(v.Size, o.replyOverdraft(v.Size)) {
+	if out.full() || v.Size >= kernel.LargeDelivery {
+		if !out.reserveWithin(v.Size, out.replyOverdraft(v.Size)) {
 			return false
 		}
-		o.reserved -= v.Size // replaced by the encoded bytes
+		out.reserved -= v.Size // replaced by the encoded bytes
 	}
+
 	d := kernel.Delivery{Record: v, Acquired: 1}
-	o.grow(&d, c.frameMax)
-	o.buf = c.enc.appendDelivery(o.buf, &k.consumer, k.assignTag(&d), &d)
+	out.grow(&d, c.frameMax)
+	out.buf = c.enc.appendDelivery(out.buf, &r.consumer, r.assignTag(&d), &d)
 	return true
 }
 
@@ -59,18 +61,21 @@ func (ch *channel) consumeReplyQueue(m *wire.BasicConsume) error {
 	if err := ch.checkTag(tag); err != nil {
 		return err
 	}
+
 	switch {
 	case !m.NoAck:
 		return exceptionf(wire.PreconditionFailed, "reply consumer cannot acknowledge")
 	case ch.reply != nil:
 		return exceptionf(wire.PreconditionFailed, "reply consumer already set")
 	}
-	k := &replyConsumer{consumer: consumer{ch: ch, tag: tag, noAck: true}}
-	k.address = ch.c.client.replies.ListenForReplies(k) // no reply comes before a request has the name
+
+	r := &replyConsumer{consumer: consumer{ch: ch, tag: tag, noAck: true}}
+	r.address = ch.c.client.replies.ListenForReplies(r) // no reply comes before a request has the name
 	ch.c.out.mu.Lock()
-	k.topic = k.address.Name()
+	r.topic = r.address.Name()
 	ch.c.out.mu.Unlock()
-	ch.reply = k
+
+	ch.reply = r
 	ch.respond(m.NoWait, &wire.BasicConsumeOk{ConsumerTag: tag})
 	return nil
 }

@@ -29,32 +29,33 @@ func (c *conn) record(kind clientevent.Kind, reason string) {
 }
 
 // recordException records the refusal that closes a channel.
-func (c *conn) recordException(f *exception) {
+func (c *conn) recordException(e *exception) {
 	kind := clientevent.RequestRefused
-	switch f.id {
+	switch e.id {
 	case wire.IDBasicPublish:
 		kind = clientevent.PublishRefused
 	case wire.IDBasicConsume, wire.IDBasicGet, wire.IDQueueBind:
 		kind = clientevent.SubscribeRefused
 	}
-	c.record(kind, f.Error())
+	c.record(kind, e.Error())
 }
 
 // recordEnd records why the connection ends. A peer that only opens a socket leaves no event.
 func (c *conn) recordEnd(err error) {
-	f, isException := errors.AsType[*exception](err)
+	e, isException := errors.AsType[*exception](err)
 	if c.counters == nil { // the handshake did not complete
 		if isException && !c.events.loginRefused {
-			c.record(clientevent.LoginRefused, f.Error())
+			c.record(clientevent.LoginRefused, e.Error())
 		}
 		return
 	}
+
 	reason := "connection lost"
 	switch forced := c.events.forced.Load(); {
 	case forced != nil:
 		reason = forced.Error()
 	case isException:
-		reason = f.Error()
+		reason = e.Error()
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		reason = "missed heartbeats"
 	case err != nil && !errors.Is(err, io.EOF):

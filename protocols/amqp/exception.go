@@ -18,7 +18,7 @@ type exception struct {
 }
 
 // Error returns the reply text.
-func (f *exception) Error() string { return f.code.String() + " - " + f.text }
+func (e *exception) Error() string { return e.code.String() + " - " + e.text }
 
 var sprintf = fmt.Sprintf
 
@@ -58,6 +58,7 @@ func fromKernelError(vhost string, err error) *exception {
 	if !ok {
 		return exceptionf(wire.InternalError, "%v", err)
 	}
+
 	code := wire.InternalError
 	if int(e.Code) < len(replyCodes) {
 		code = replyCodes[e.Code]

@@ -39,6 +39,7 @@ func (ch *channel) onExchangeDeclare(m *wire.ExchangeDeclare) error {
 	if err := checkNotDefault(name); err != nil {
 		return err
 	}
+
 	if m.Passive {
 		if _, err := ch.c.client.exchanges.Exchange(name); err != nil {
 			return ch.c.kernelException(err)
@@ -46,6 +47,7 @@ func (ch *channel) onExchangeDeclare(m *wire.ExchangeDeclare) error {
 		ch.respond(m.NoWait, &wire.ExchangeDeclareOk{})
 		return nil
 	}
+
 	kind, ok := exchangeTypes[m.Type]
 	if !ok && unsupportedExchangeTypes[m.Type] {
 		return exceptionf(wire.PreconditionFailed, "exchange type '%s' is not supported yet", m.Type)
@@ -53,6 +55,7 @@ func (ch *channel) onExchangeDeclare(m *wire.ExchangeDeclare) error {
 	if !ok {
 		return exceptionf(wire.PreconditionFailed, "unknown exchange type '%s'", m.Type)
 	}
+
 	err := ch.c.client.exchanges.DeclareExchange(ch.c.ctx, kernel.Exchange{
 		Name: name, Type: kind, Durable: m.Durable, AutoDelete: m.AutoDelete, Internal: m.Internal,
 		Arguments: fieldtable.Arguments(m.Arguments),

@@ -85,7 +85,7 @@ func (n *fakeNode) Authenticate(_ context.Context, tenant, user, password string
 }
 
 func (n *fakeNode) Identify(context.Context, auth.Credentials) (kernel.Identity, error) {
-	return kernel.Identity{}, kernel.Errorf(kernel.CodeAccessRefused, "", "", "no authenticator")
+	return kernel.Identity{}, kernel.NewError(kernel.CodeAccessRefused, "no authenticator")
 }
 
 func (n *fakeNode) Anonymous(context.Context, string, net.Addr) (kernel.Identity, error) {
@@ -130,8 +130,8 @@ func (l *fakeClient) Close() {
 func (l *fakeClient) HasTag(string) bool { return false }
 
 func (l *fakeClient) Alarms() *alarm.Snapshot {
-	if a := l.n.alarms.Load(); a != nil {
-		return a
+	if s := l.n.alarms.Load(); s != nil {
+		return s
 	}
 	return &alarm.Snapshot{}
 }

@@ -25,30 +25,33 @@ func (ch *channel) onGet(m *wire.BasicGet) error {
 	if err := ch.checkNotReplyQueue(name); err != nil {
 		return err
 	}
+
 	ch.c.out.waitDrained() // small requests can produce unbounded output
-	k, err := ch.getter(getterKey{queue: name, noAck: m.NoAck})
+	c, err := ch.getter(getterKey{queue: name, noAck: m.NoAck})
 	if err != nil {
 		return err
 	}
-	if k.m.Type() == kernel.Stream {
+	if c.handle.Type() == kernel.Stream {
 		ch.dropGetter(getterKey{queue: name, noAck: m.NoAck})
 		return ch.notOnStream("basic.get", name)
 	}
+
 	for {
 		found := false
-		err = k.m.Acquire(1, func(batch []kernel.Delivery, ready int64) {
-			found = k.sendGetOk(batch, ready)
+		err = c.handle.Acquire(1, func(batch []kernel.Delivery, ready int64) {
+			found = c.sendGetOk(batch, ready)
 		})
 		if err != nil {
-			k.releaseReservation()
+			c.releaseReservation()
 			ch.dropGetter(getterKey{queue: name, noAck: m.NoAck})
 			return ch.c.kernelException(err)
 		}
-		switch more := k.releaseReservation(); {
+
+		switch more := c.releaseReservation(); {
 		case found:
 		case more == 0:
 			ch.send(&wire.BasicGetEmpty{})
-		case k.awaitMemory(more):
+		case c.awaitMemory(more):
 			continue
 		}
 		return nil
@@ -56,109 +59,114 @@ func (ch *channel) onGet(m *wire.BasicGet) error {
 }
 
 // admitGet reserves output budget for a large get-ok. The caller holds out.mu.
-func (k *consumer) admitGet(bytes int) bool {
-	o := k.ch.c.out
-	if bytes <= k.reserved || o.closing || o.ended {
+func (c *consumer) admitGet(bytes int) bool {
+	out := c.ch.c.out
+	if bytes <= c.reserved || out.closing || out.ended {
 		return true
 	}
-	if o.reserve(bytes - k.reserved) {
-		k.reserved = bytes
+	if out.reserve(bytes - c.reserved) {
+		c.reserved = bytes
 		return true
 	}
-	k.deniedBytes = bytes
+	c.deniedBytes = bytes
 	return false
 }
 
 // releaseReservation returns unused output budget. Its result is the size of a
 // reservation that was denied, or 0.
-func (k *consumer) releaseReservation() (refused int) {
-	o := k.ch.c.out
-	o.mu.Lock()
-	o.reserved -= k.reserved
-	refused = k.deniedBytes
-	k.reserved = 0
-	k.deniedBytes = 0
-	o.account()
-	o.mu.Unlock()
+func (c *consumer) releaseReservation() (refused int) {
+	out := c.ch.c.out
+	out.mu.Lock()
+	out.reserved -= c.reserved
+	refused = c.deniedBytes
+	c.reserved = 0
+	c.deniedBytes = 0
+	out.account()
+	out.mu.Unlock()
 	return refused
 }
 
 // awaitMemory polls until it can reserve bytes of output budget. It returns false if
 // the connection ends first.
-func (k *consumer) awaitMemory(bytes int) bool {
-	o := k.ch.c.out
+func (c *consumer) awaitMemory(bytes int) bool {
+	out := c.ch.c.out
 	timer := time.NewTimer(0)
 	defer timer.Stop()
+
 	for {
 		select {
-		case <-k.ch.c.ctx.Done():
+		case <-c.ch.c.ctx.Done():
 			return false
 		case <-timer.C:
 		}
-		o.mu.Lock()
-		if o.reserve(bytes) {
-			k.reserved = bytes
-			o.mu.Unlock()
+
+		out.mu.Lock()
+		if out.reserve(bytes) {
+			c.reserved = bytes
+			out.mu.Unlock()
 			return true
 		}
-		o.mu.Unlock()
+		out.mu.Unlock()
 		timer.Reset(pollTime + rand.N(pollTime)) // jitter
 	}
 }
 
 // sendGetOk encodes the acquired message and reports whether there was one. It runs on
 // a kernel goroutine.
-func (k *consumer) sendGetOk(batch []kernel.Delivery, ready int64) bool {
+func (cons *consumer) sendGetOk(batch []kernel.Delivery, ready int64) bool {
 	if len(batch) == 0 {
 		return false
 	}
-	c := k.ch.c
-	o := c.out
-	o.mu.Lock()
-	before := len(o.buf)
-	o.reserved -= k.reserved // replaced by the encoded bytes
-	k.reserved = 0
-	if !o.closing && !o.ended {
-		o.grow(&batch[0], c.frameMax)
-		o.buf = c.enc.appendGetOk(o.buf, k, k.assignTag(&batch[0]), &batch[0], ready)
+
+	c := cons.ch.c
+	out := c.out
+	out.mu.Lock()
+	before := len(out.buf)
+	out.reserved -= cons.reserved // replaced by the encoded bytes
+	cons.reserved = 0
+	if !out.closing && !out.ended {
+		out.grow(&batch[0], c.frameMax)
+		out.buf = c.enc.appendGetOk(out.buf, cons, cons.assignTag(&batch[0]), &batch[0], ready)
 	}
-	o.done(before)
+	out.unlockAndWake(before)
 	return true
 }
 
 // getter returns the consumer that serves basic.get, joining the group if needed.
 func (ch *channel) getter(key getterKey) (*consumer, error) {
-	if k := ch.getters[key]; k != nil {
+	if c := ch.getters[key]; c != nil {
 		ch.c.out.mu.Lock()
-		ended := k.ended
+		ended := c.ended
 		ch.c.out.mu.Unlock()
 		if !ended {
-			return k, nil
+			return c, nil
 		}
 		ch.dropGetter(key)
 	}
+
 	ch.evictGetter()
-	k := &consumer{ch: ch, noAck: key.noAck, stopped: true, pull: true}
-	if err := ch.join(k, key.queue, kernel.ConsumerOptions{AutoSettle: key.noAck, Pull: true}); err != nil {
+	c := &consumer{ch: ch, noAck: key.noAck, stopped: true, pull: true}
+	if err := ch.join(c, key.queue, kernel.ConsumerOptions{AutoSettle: key.noAck, Pull: true}); err != nil {
 		return nil, err
 	}
+
 	if ch.getters == nil {
 		ch.getters = make(map[getterKey]*consumer)
 	}
-	ch.getters[key] = k
-	return k, nil
+	ch.getters[key] = c
+	return c, nil
 }
 
 // dropGetter removes a cached consumer. It leaves the group once its deliveries are
 // settled.
 func (ch *channel) dropGetter(key getterKey) {
-	k := ch.getters[key]
+	c := ch.getters[key]
 	delete(ch.getters, key)
 	ch.c.out.mu.Lock()
-	leave := k.finish()
+	leave := c.finish()
 	ch.c.out.mu.Unlock()
 	if leave {
-		k.m.Leave()
+		c.handle.Leave()
 	}
 }
 

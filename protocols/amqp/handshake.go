@@ -39,6 +39,7 @@ func (c *conn) handshake() error {
 	if err := c.protocolHeader(); err != nil {
 		return err
 	}
+
 	c.out.send(0, &wire.ConnectionStart{
 		VersionMinor: 9, Mechanisms: c.mechanisms(), Locales: "en_US",
 		ServerProperties: wire.Table{
@@ -51,10 +52,12 @@ func (c *conn) handshake() error {
 			{Name: "information", Value: "AMQP 0-9-1, MQTT and Kafka on one log"},
 		},
 	})
+
 	startOk, err := await[wire.ConnectionStartOk](c)
 	if err != nil {
 		return err
 	}
+
 	id, err := c.logIn(startOk)
 	if err != nil {
 		return err
@@ -62,6 +65,7 @@ func (c *conn) handshake() error {
 	if err := c.tune(); err != nil {
 		return err
 	}
+
 	open, err := await[wire.ConnectionOpen](c)
 	if err != nil {
 		return err
@@ -80,12 +84,13 @@ func (c *conn) protocolHeader() error {
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		return errSilent
 	}
+
 	if len(got) > 0 {
 		c.logRefused(sprintf("unsupported protocol header %q, expected AMQP 0-9-1", got))
 		c.out.mu.Lock()
 		before := len(c.out.buf)
 		c.out.buf = append(c.out.buf, wire.ProtocolHeader...)
-		c.out.done(before)
+		c.out.unlockAndWake(before)
 	}
 	return errors.Join(errSilent, errLostSync)
 }
@@ -120,6 +125,7 @@ func await[M any, P interface {
 		case fr.Type != wire.FrameMethod:
 			return nil, exceptionf(wire.UnexpectedFrame, "expected method frame, got non method frame instead")
 		}
+
 		m, err := wire.ReadMethod(fr.Payload)
 		if err != nil {
 			return nil, asException(err)
@@ -128,6 +134,7 @@ func await[M any, P interface {
 			c.out.sendLast(0, &wire.ConnectionCloseOk{})
 			return nil, errClosed
 		}
+
 		got, ok := m.(P)
 		if !ok || fr.Channel != 0 {
 			return nil, &exception{code: wire.ChannelErrorCode, text: "expected '" + want.ID().String() + "'", id: m.ID()}
@@ -141,6 +148,7 @@ func (c *conn) readClientProperties(t wire.Table) {
 	if v, ok := t.Get("connection_name"); ok {
 		c.clientName, _ = v.(string)
 	}
+
 	// Celery and Kombu use py-amqp. Unless the server calls itself RabbitMQ, they expect
 	// basic.qos with global=false to change running consumers too. A worker raises its
 	// prefetch for each task with an ETA.
@@ -174,6 +182,7 @@ func (c *conn) tune() error {
 	if err := checkTuned("frame_max", m.FrameMax, wire.MinFrameMax, uint32(cfg.FrameMax)); err != nil {
 		return err
 	}
+
 	c.channelMax, c.frameMax = int(m.ChannelMax), int(m.FrameMax)
 	c.frames.SetFrameMax(c.frameMax)
 	if beat := time.Duration(m.Heartbeat) * time.Second; beat > 0 {
@@ -207,6 +216,7 @@ func (c *conn) open(m *wire.ConnectionOpen, id kernel.Identity) error {
 		}
 		return refuse("%v", err)
 	}
+
 	if !c.srv.backend.HasTenant(m.VirtualHost) {
 		return refuse("vhost %s not found", m.VirtualHost)
 	}
@@ -218,6 +228,7 @@ func (c *conn) open(m *wire.ConnectionOpen, id kernel.Identity) error {
 	} else if err != nil {
 		return fail(err)
 	}
+
 	c.client, c.counters = l, c.srv.backend.Counters(protocol)
 	c.account = l.account
 	c.in = c.srv.in.Of(l.account)
@@ -227,6 +238,7 @@ func (c *conn) open(m *wire.ConnectionOpen, id kernel.Identity) error {
 	c.watchAlarms()
 	listener.Authenticated(c.nc)
 	c.readTimeout = c.heartbeatTimeout
+
 	if c.readTimeout == 0 {
 		c.out.mu.Lock()
 		if !c.closing.Load() {
@@ -300,6 +312,7 @@ func (c *conn) authenticate(mechanism string, response []byte) (kernel.Identity,
 	default:
 		return kernel.Identity{}, unknownMechanism(mechanism)
 	}
+
 	if !ok {
 		return kernel.Identity{}, exceptionf(wire.SyntaxErrorCode, "response for mechanism %s is malformed", mechanism)
 	}
@@ -315,7 +328,7 @@ func unknownMechanism(name string) error {
 // empty or equal to the user.
 func parsePlain(response []byte) (user, password string, ok bool) {
 	parts := bytes.Split(response, []byte{0})
-	if len(parts) != 3 || len(parts[0]) > 0 && !bytes.Equal(parts[0], parts[1]) {
+	if len(parts) != 3 || (len(parts[0]) > 0 && !bytes.Equal(parts[0], parts[1])) {
 		return "", "", false
 	}
 	return string(parts[1]), string(parts[2]), true
@@ -337,7 +350,7 @@ func parseAMQPlain(response []byte) (user, password string, ok bool) {
 // isUnavailable reports whether err means that the broker could not decide. This must
 // not be reported as 403, because client libraries do not retry after that.
 func isUnavailable(err error) bool {
-	return kernel.Unserved(err) || errors.Is(err, context.DeadlineExceeded)
+	return kernel.UnavailableOrUnknown(err) || errors.Is(err, context.DeadlineExceeded)
 }
 
 // loginRefused answers a failed login. Clients with the authentication_failure_close

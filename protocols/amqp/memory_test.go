@@ -109,11 +109,11 @@ func TestStalledClientIsDisconnected(t *testing.T) {
 	for _, over := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			total := (&account.Pool{Limit: 1000}).Of(nil)
-			o := newOutbox(total)
+			out := newOutbox(total)
 			server, client := net.Pipe()
 			defer client.Close()
 			done := make(chan error, 1)
-			go func() { done <- o.write(server, make([]byte, 100)) }()
+			go func() { done <- out.write(server, make([]byte, 100)) }()
 			one := make([]byte, 1)
 			for range 3 {
 				time.Sleep(stallTime - time.Second)
@@ -135,7 +135,7 @@ func TestStalledClientIsDisconnected(t *testing.T) {
 				if over {
 					t.Error("the client is still waited for")
 				}
-				o.setFinalDeadline(server)
+				out.setFinalDeadline(server)
 				if err := <-done; err == nil || err == errStalled {
 					t.Errorf("at the end: %v", err)
 				}

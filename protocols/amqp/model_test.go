@@ -17,13 +17,13 @@ func TestUnackedModel(t *testing.T) {
 		var u unacked
 		var model []uint64
 		last := uint64(0)
-		k := &consumer{}
+		c := &consumer{}
 		for range rapid.IntRange(1, 400).Draw(t, "steps") {
 			switch rapid.IntRange(0, 9).Draw(t, "step") {
 			case 0, 1, 2, 3:
 				for range rapid.IntRange(1, 50).Draw(t, "deliveries") {
 					last++
-					u.push(unackedEntry{tag: last, consumer: k, offset: int64(last) * 10})
+					u.push(unackedEntry{tag: last, consumer: c, offset: int64(last) * 10})
 					model = append(model, last)
 				}
 			case 4, 5, 6, 7:
@@ -77,7 +77,7 @@ func TestConfirmsModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		c := newConn(newServer(Config{}, newFakeNode()), nil)
 		ch := &channel{c: c, id: 1}
-		w := newConfirms(ch)
+		cf := newConfirms(ch)
 		truth := map[uint64]outcome{} // outcomes of completed publishes
 		known := map[uint64]outcome{}
 		var open []uint64
@@ -87,7 +87,7 @@ func TestConfirmsModel(t *testing.T) {
 			case 0:
 				for range rapid.IntRange(1, 100).Draw(t, "publishes") {
 					last++
-					if seq := w.begin(); seq != last {
+					if seq := cf.begin(); seq != last {
 						t.Fatalf("sequence number %d, want %d", seq, last)
 					}
 					open = append(open, last)
@@ -101,14 +101,14 @@ func TestConfirmsModel(t *testing.T) {
 					var res kernel.Result
 					truth[open[i]] = acked
 					if rapid.IntRange(0, 5).Draw(t, "fails") == 0 {
-						res.Err = kernel.Errorf(kernel.CodeUnknown, "", "", "unknown")
+						res.Err = kernel.NewError(kernel.CodeUnknown, "unknown")
 						truth[open[i]] = nacked
 					}
-					w.Completed(open[i], res)
+					cf.Completed(open[i], res)
 					open = slices.Delete(open, i, i+1)
 				}
 			case 2:
-				w.Flush()
+				cf.Flush()
 				told(t, c, truth, known)
 				if len(known) != len(truth) {
 					t.Fatalf("%d known of %d done", len(known), len(truth))
@@ -167,35 +167,35 @@ func TestCreditModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		c := newConn(newServer(Config{}, newFakeNode()), nil)
 		ch := &channel{c: c, id: 1}
-		k := &consumer{ch: ch, prefetch: rapid.IntRange(0, 2000).Draw(t, "prefetch"), avgBytes: assumedBytes, started: true}
-		k.noAck = rapid.Bool().Draw(t, "noAck")
+		cons := &consumer{ch: ch, prefetch: rapid.IntRange(0, 2000).Draw(t, "prefetch"), avgBytes: assumedBytes, started: true}
+		cons.noAck = rapid.Bool().Draw(t, "noAck")
 		c.consuming = rapid.IntRange(1, 50).Draw(t, "consumers")
 		for range 100 {
-			k.grant()
-			if k.credit < 0 || k.credit > maxCredit {
-				t.Fatalf("credit %d", k.credit)
+			cons.grant()
+			if cons.credit < 0 || cons.credit > maxCredit {
+				t.Fatalf("credit %d", cons.credit)
 			}
-			if !k.noAck && k.prefetch > 0 && k.credit+k.held > k.prefetch {
-				t.Fatalf("credit %d and %d held, prefetch %d", k.credit, k.held, k.prefetch)
+			if !cons.noAck && cons.prefetch > 0 && cons.credit+cons.held > cons.prefetch {
+				t.Fatalf("credit %d and %d held, prefetch %d", cons.credit, cons.held, cons.prefetch)
 			}
-			if k.credit > 1 && k.credit*k.avgBytes*c.consuming > 2*creditBytes && k.avgBytes <= assumedBytes {
-				t.Fatalf("credit %d for %d bytes each, %d consumers", k.credit, k.avgBytes, c.consuming)
+			if cons.credit > 1 && cons.credit*cons.avgBytes*c.consuming > 2*creditBytes && cons.avgBytes <= assumedBytes {
+				t.Fatalf("credit %d for %d bytes each, %d consumers", cons.credit, cons.avgBytes, c.consuming)
 			}
-			if k.credit == 0 && !c.out.full() && (k.noAck || k.prefetch == 0 || k.held < k.prefetch) {
+			if cons.credit == 0 && !c.out.full() && (cons.noAck || cons.prefetch == 0 || cons.held < cons.prefetch) {
 				t.Fatal("consumer has no credit although prefetch and buffer allow it")
 			}
-			n := rapid.IntRange(0, k.credit).Draw(t, "delivered")
-			k.credit -= n
-			if !k.noAck {
-				k.held += n
+			n := rapid.IntRange(0, cons.credit).Draw(t, "delivered")
+			cons.credit -= n
+			if !cons.noAck {
+				cons.held += n
 			}
 			if n > 0 {
-				k.observeSize(rapid.IntRange(1, assumedBytes).Draw(t, "size"))
-				for k.credit > 0 && k.credit*k.avgBytes*c.consuming > 2*creditBytes {
-					k.credit-- // granted for smaller ones; they come
+				cons.observeSize(rapid.IntRange(1, assumedBytes).Draw(t, "size"))
+				for cons.credit > 0 && cons.credit*cons.avgBytes*c.consuming > 2*creditBytes {
+					cons.credit-- // granted for smaller ones; they come
 				}
 			}
-			k.held -= rapid.IntRange(0, k.held).Draw(t, "settled")
+			cons.held -= rapid.IntRange(0, cons.held).Draw(t, "settled")
 		}
 	})
 }

@@ -65,246 +65,251 @@ type outbox struct {
 }
 
 func newOutbox(total *account.Buffer) *outbox {
-	o := &outbox{wake: make(chan struct{}, 1), total: total}
-	o.drained.L = &o.mu
-	return o
+	out := &outbox{wake: make(chan struct{}, 1), total: total}
+	out.drained.L = &out.mu
+	return out
 }
 
-// done unlocks mu and wakes the writer if the buffer is no longer empty. before is
+// unlockAndWake unlocks mu and wakes the writer if the buffer is no longer empty. before is
 // len(buf) at the time mu was locked.
-func (o *outbox) done(before int) {
-	wake := before == 0 && len(o.buf) > 0
-	o.account()
-	o.mu.Unlock()
+func (out *outbox) unlockAndWake(before int) {
+	wake := before == 0 && len(out.buf) > 0
+	out.account()
+	out.mu.Unlock()
 	if wake {
-		o.wakeWriter()
+		out.wakeWriter()
 	}
 }
 
-func (o *outbox) wakeWriter() {
+func (out *outbox) wakeWriter() {
 	select {
-	case o.wake <- struct{}{}:
+	case out.wake <- struct{}{}:
 	default:
 	}
 }
 
 // send appends one method.
-func (o *outbox) send(channel uint16, m wire.Method) {
-	o.mu.Lock()
-	before := len(o.buf)
-	if !o.closing && !o.ended {
-		o.buf = wire.AppendMethod(o.buf, channel, m)
+func (out *outbox) send(channel uint16, m wire.Method) {
+	out.mu.Lock()
+	before := len(out.buf)
+	if !out.closing && !out.ended {
+		out.buf = wire.AppendMethod(out.buf, channel, m)
 	}
-	o.done(before)
+	out.unlockAndWake(before)
 }
 
 // sendLast appends a final method. Later calls to send are dropped.
-func (o *outbox) sendLast(channel uint16, m wire.Method) {
-	o.mu.Lock()
-	before := len(o.buf)
-	if !o.ended {
-		o.buf = wire.AppendMethod(o.buf, channel, m)
+func (out *outbox) sendLast(channel uint16, m wire.Method) {
+	out.mu.Lock()
+	before := len(out.buf)
+	if !out.ended {
+		out.buf = wire.AppendMethod(out.buf, channel, m)
 	}
-	o.closing = true
-	o.done(before)
+	out.closing = true
+	out.unlockAndWake(before)
 }
 
 // backlog returns the number of bytes not yet written to the socket.
-func (o *outbox) backlog() int { return len(o.buf) + o.writing }
+func (out *outbox) backlog() int { return len(out.buf) + out.writing }
 
 // account reports the backlog to the shared budget. The caller holds mu.
-func (o *outbox) account() {
-	if d := o.backlog() + o.reserved - o.counted; d >= accountStep || d <= -accountStep || d < 0 && o.backlog() == 0 {
-		o.total.Add(d)
-		o.counted += d
+func (out *outbox) account() {
+	if d := out.backlog() + out.reserved - out.counted; d >= accountStep || d <= -accountStep || (d < 0 && out.backlog() == 0) {
+		out.total.Add(d)
+		out.counted += d
 	}
 }
 
 // overdraft returns how far the shared budget may be exceeded for a message of n
 // bytes. Only an idle fast reader gets an overdraft, so that stalled clients cannot
 // block it and the excess stays bounded. The caller holds mu.
-func (o *outbox) overdraft(n int) int {
-	if o.fastReader && o.backlog() == 0 {
-		return max(o.total.Limit()/4, n)
+func (out *outbox) overdraft(n int) int {
+	if out.fastReader && out.backlog() == 0 {
+		return max(out.total.Limit()/4, n)
 	}
 	return 0
 }
 
 // replyOverdraft is overdraft for a direct reply, which cannot wait for the budget. Every client
 // that keeps up gets it, so that clients which do not read cost others no replies.
-func (o *outbox) replyOverdraft(n int) int {
-	if o.backlog() < fullBuffer {
-		return max(o.total.Limit()/4, n)
+func (out *outbox) replyOverdraft(n int) int {
+	if out.backlog() < fullBuffer {
+		return max(out.total.Limit()/4, n)
 	}
 	return 0
 }
 
 // reserve takes n bytes of the shared budget for the next append and reports whether
 // it succeeded. The caller holds mu.
-func (o *outbox) reserve(n int) bool { return o.reserveWithin(n, o.overdraft(n)) }
+func (out *outbox) reserve(n int) bool { return out.reserveWithin(n, out.overdraft(n)) }
 
 // reserveWithin is reserve with a given overdraft.
-func (o *outbox) reserveWithin(n, overdraft int) bool {
-	if !o.total.Reserve(n, overdraft) {
+func (out *outbox) reserveWithin(n, overdraft int) bool {
+	if !out.total.Reserve(n, overdraft) {
 		return false
 	}
-	o.reserved += n
-	o.counted += n
+	out.reserved += n
+	out.counted += n
 	return true
 }
 
 // grow enlarges the buffer for a large message in one step. The caller holds mu.
-func (o *outbox) grow(d *kernel.Delivery, frameMax int) {
+func (out *outbox) grow(d *kernel.Delivery, frameMax int) {
 	size := d.Record.Size
 	if size < largeMessage {
 		return
 	}
 	frames := size/(frameMax-wire.FrameOverhead) + 4
 	size += frames*wire.FrameOverhead + d.Record.HeaderCount()*8 + 1024
-	switch need := len(o.buf) + size; {
-	case need <= cap(o.buf):
+	switch need := len(out.buf) + size; {
+	case need <= cap(out.buf):
 	case need > minPooled/2 && need <= maxPooled:
-		o.buf = resize(o.buf, need)
+		out.buf = resize(out.buf, need)
 	default:
-		o.buf = slices.Grow(o.buf, size)
+		out.buf = slices.Grow(out.buf, size)
 	}
 }
 
 // chargeTo moves the connection to another output budget.
-func (o *outbox) chargeTo(total *account.Buffer) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.total.Add(-o.counted)
-	o.total = total
-	total.Add(o.counted)
+func (out *outbox) chargeTo(total *account.Buffer) {
+	out.mu.Lock()
+	defer out.mu.Unlock()
+	out.total.Add(-out.counted)
+	out.total = total
+	total.Add(out.counted)
 }
 
 // isOver reports whether the output budget is used up. The caller does not hold mu.
-func (o *outbox) isOver() bool {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.total.Over()
+func (out *outbox) isOver() bool {
+	out.mu.Lock()
+	defer out.mu.Unlock()
+	return out.total.Over()
 }
 
 // full reports whether the backlog has reached its limit.
-func (o *outbox) full() bool {
-	return o.backlog() >= fullBuffer || o.backlog() >= lowMemoryBuffer && o.total.Over()
+func (out *outbox) full() bool {
+	return out.backlog() >= fullBuffer || (out.backlog() >= lowMemoryBuffer && out.total.Over())
 }
 
 // waitDrained blocks while the buffer is full.
-func (o *outbox) waitDrained() {
-	o.mu.Lock()
-	for o.full() && !o.ended {
-		o.drained.Wait()
+func (out *outbox) waitDrained() {
+	out.mu.Lock()
+	for out.full() && !out.ended {
+		out.drained.Wait()
 	}
-	o.mu.Unlock()
+	out.mu.Unlock()
 }
 
 // setInterval sets the time between heartbeats.
-func (o *outbox) setInterval(d time.Duration) {
-	o.mu.Lock()
-	o.interval = d
-	o.mu.Unlock()
-	o.wakeWriter() // let the writer see it
+func (out *outbox) setInterval(d time.Duration) {
+	out.mu.Lock()
+	out.interval = d
+	out.mu.Unlock()
+	out.wakeWriter() // let the writer see it
 }
 
 // end stops the writer after what is buffered has been written.
-func (o *outbox) end() {
-	o.mu.Lock()
-	o.ended = true
-	o.drained.Broadcast()
-	o.mu.Unlock()
-	o.wakeWriter()
+func (out *outbox) end() {
+	out.mu.Lock()
+	out.ended = true
+	out.drained.Broadcast()
+	out.mu.Unlock()
+	out.wakeWriter()
 }
 
 // take returns the buffered bytes and installs empty as the new buffer.
-func (o *outbox) take(empty []byte) (b []byte, interval time.Duration, last bool) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if len(o.buf) > 0 {
-		b, o.buf = o.buf, empty[:0]
-		o.writing = len(b)
+func (out *outbox) take(empty []byte) (b []byte, interval time.Duration, last bool) {
+	out.mu.Lock()
+	defer out.mu.Unlock()
+	if len(out.buf) > 0 {
+		b, out.buf = out.buf, empty[:0]
+		out.writing = len(b)
 	}
-	return b, o.interval, o.ended
+	return b, out.interval, out.ended
 }
 
 // written records that the taken bytes were written. It returns with mu held, so that
 // the caller can refill credit atomically.
-func (o *outbox) written() {
-	o.mu.Lock()
-	o.writing = 0
-	o.account()
-	o.drained.Broadcast()
+func (out *outbox) written() {
+	out.mu.Lock()
+	out.writing = 0
+	out.account()
+	out.drained.Broadcast()
 }
 
 // run is the writer loop. It returns after end or when a write fails. It calls after
 // with mu held following each write; after must unlock mu.
-func (o *outbox) run(nc net.Conn, after func()) error {
-	defer o.discard()
+func (out *outbox) run(nc net.Conn, after func()) error {
+	defer out.discard()
 	var spare []byte
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
+
 	silent := time.Duration(0)
 	for {
-		b, interval, last := o.take(spare)
+		b, interval, last := out.take(spare)
 		if len(b) > 0 {
 			silent = 0
-			if o.tap.On() {
-				traceOutput(&o.tap, b)
+			if out.tap.On() {
+				traceOutput(&out.tap, b)
 			}
 			begin := time.Now()
-			err := o.write(nc, b)
+			err := out.write(nc, b)
 			fast := len(b) < lowMemoryBuffer || time.Since(begin) < fastWriteTime
 			spare = b
 			if cap(spare) > keepBuffer {
 				recycle(spare)
 				spare = nil
 			}
-			o.written()
-			o.fastReader = fast && (o.fastReader || len(b) >= lowMemoryBuffer)
+
+			out.written()
+			out.fastReader = fast && (out.fastReader || len(b) >= lowMemoryBuffer)
 			after()
 			if err != nil {
-				o.end()
+				out.end()
 				return err
 			}
 			if !last {
 				continue // more output may have arrived
 			}
 		}
+
 		if last {
 			return nil
 		}
-		if wait := o.pollIn(interval - silent); wait > 0 {
-			if o.idle(timer, wait) {
+
+		if wait := out.pollIn(interval - silent); wait > 0 {
+			if out.idle(timer, wait) {
 				silent += wait
 			}
-			o.mu.Lock()
+			out.mu.Lock()
 			after()
 			continue
 		}
-		if o.idle(timer, interval-silent) {
-			o.heartbeat()
+
+		if out.idle(timer, interval-silent) {
+			out.heartbeat()
 		}
 		silent = 0
 	}
 }
 
 // pollMemory makes the writer poll the shared budget. The caller holds mu.
-func (o *outbox) pollMemory() {
-	o.memoryWanted = true
-	if !o.poll {
-		o.poll = true
-		o.wakeWriter()
+func (out *outbox) pollMemory() {
+	out.memoryWanted = true
+	if !out.poll {
+		out.poll = true
+		out.wakeWriter()
 	}
 }
 
 // pollIn returns the time until the next poll of the shared budget, or 0 if no
 // consumer is waiting or a heartbeat is due first.
-func (o *outbox) pollIn(heartbeat time.Duration) time.Duration {
-	o.mu.Lock()
-	defer o.mu.Unlock()
+func (out *outbox) pollIn(heartbeat time.Duration) time.Duration {
+	out.mu.Lock()
+	defer out.mu.Unlock()
 	wait := pollTime + rand.N(pollTime) // jitter
-	if !o.poll || heartbeat > 0 && heartbeat <= wait {
+	if !out.poll || (heartbeat > 0 && heartbeat <= wait) {
 		return 0
 	}
 	return wait
@@ -312,66 +317,69 @@ func (o *outbox) pollIn(heartbeat time.Duration) time.Duration {
 
 // write writes b. It waits indefinitely for a slow client unless the connection is
 // closing or the client stalls while memory is low.
-func (o *outbox) write(nc net.Conn, b []byte) error {
+func (out *outbox) write(nc net.Conn, b []byte) error {
 	for {
-		o.mu.Lock()
-		if !o.finalDeadline {
+		out.mu.Lock()
+		if !out.finalDeadline {
 			nc.SetWriteDeadline(time.Now().Add(stallTime))
 		}
-		o.mu.Unlock()
+		out.mu.Unlock()
+
 		n, err := nc.Write(b)
 		if err == nil {
 			return nil
 		}
-		o.mu.Lock()
-		final := o.finalDeadline
-		o.mu.Unlock()
+
+		out.mu.Lock()
+		final := out.finalDeadline
+		out.mu.Unlock()
+
 		if final || !errors.Is(err, os.ErrDeadlineExceeded) {
 			return err
 		}
 		b = b[n:]
-		if n < stallBytes && o.isOver() {
+		if n < stallBytes && out.isOver() {
 			return errStalled
 		}
 	}
 }
 
 // setFinalDeadline gives the client closeTimeout to read the remaining output.
-func (o *outbox) setFinalDeadline(nc net.Conn) {
-	o.mu.Lock()
-	o.finalDeadline = true
+func (out *outbox) setFinalDeadline(nc net.Conn) {
+	out.mu.Lock()
+	out.finalDeadline = true
 	nc.SetWriteDeadline(time.Now().Add(closeTimeout))
-	o.mu.Unlock()
+	out.mu.Unlock()
 }
 
 // discard drops unwritten output.
-func (o *outbox) discard() {
-	o.mu.Lock()
-	o.buf, o.writing = nil, 0
-	o.account()
-	o.mu.Unlock()
+func (out *outbox) discard() {
+	out.mu.Lock()
+	out.buf, out.writing = nil, 0
+	out.account()
+	out.mu.Unlock()
 }
 
 // idle waits for output and reports whether limit elapsed first. A limit of 0 or less
 // means no timeout.
-func (o *outbox) idle(timer *time.Timer, limit time.Duration) bool {
+func (out *outbox) idle(timer *time.Timer, limit time.Duration) bool {
 	if limit <= 0 {
-		<-o.wake
+		<-out.wake
 		return false
 	}
 	timer.Reset(limit)
 	select {
-	case <-o.wake:
+	case <-out.wake:
 		return false
 	case <-timer.C:
 		return true
 	}
 }
 
-func (o *outbox) heartbeat() {
-	o.mu.Lock()
-	if len(o.buf) == 0 && !o.closing {
-		o.buf = wire.AppendHeartbeat(o.buf)
+func (out *outbox) heartbeat() {
+	out.mu.Lock()
+	if len(out.buf) == 0 && !out.closing {
+		out.buf = wire.AppendHeartbeat(out.buf)
 	}
-	o.mu.Unlock()
+	out.mu.Unlock()
 }

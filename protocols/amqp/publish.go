@@ -55,183 +55,191 @@ type content struct {
 }
 
 // begin handles the basic.publish method frame.
-func (t *content) begin(payload []byte) error {
-	if err := t.ch.c.decoder.Decode(&t.method, payload); err != nil {
+func (ct *content) begin(payload []byte) error {
+	if err := ct.ch.c.decoder.Decode(&ct.method, payload); err != nil {
 		return err
 	}
-	if t.method.Immediate {
+	if ct.method.Immediate {
 		return exceptionf(wire.NotImplemented, "immediate=true")
 	}
-	t.state = contentHeader
-	t.empty = 0
-	t.rawHeader = nil
-	t.alias()
+	ct.state = contentHeader
+	ct.empty = 0
+	ct.rawHeader = nil
+	ct.alias()
 	return nil
 }
 
 // alias records that the content refers to the read buffer.
-func (t *content) alias() {
-	if !t.partial {
-		t.partial = true
-		t.ch.c.partial = append(t.ch.c.partial, t.ch)
+func (ct *content) alias() {
+	if !ct.partial {
+		ct.partial = true
+		ct.ch.c.partial = append(ct.ch.c.partial, ct.ch)
 	}
 }
 
 // headerFrame handles the content header. It checks the announced size before anything
 // is allocated.
-func (t *content) headerFrame(payload []byte) error {
-	class, size, err := wire.ParseHeader(payload, &t.props)
+func (ct *content) headerFrame(payload []byte) error {
+	class, size, err := wire.ParseHeader(payload, &ct.props)
 	if err != nil {
 		return err
 	}
 	if class != wire.ClassBasic {
-		return t.abort(exceptionf(wire.UnexpectedFrame, "expected content header for class %d, got one for class %d instead", wire.ClassBasic, class))
+		return ct.abort(exceptionf(wire.UnexpectedFrame, "expected content header for class %d, got one for class %d instead", wire.ClassBasic, class))
 	}
 	if size > hardMaxMessage {
-		return t.abort(exceptionf(wire.FrameErrorCode, "announced body size %d exceeds the limit of %d bytes", size, hardMaxMessage))
+		return ct.abort(exceptionf(wire.FrameErrorCode, "announced body size %d exceeds the limit of %d bytes", size, hardMaxMessage))
 	}
-	if limit := t.ch.c.srv.cfg.MaxMessage; size > uint64(limit) {
-		return t.abort(exceptionf(wire.PreconditionFailed, "message size %d is larger than configured max size %d", size, limit))
+	if limit := ct.ch.c.srv.cfg.MaxMessage; size > uint64(limit) {
+		return ct.abort(exceptionf(wire.PreconditionFailed, "message size %d is larger than configured max size %d", size, limit))
 	}
-	t.size = int(size)
-	t.rawHeader = payload
-	t.state = contentBody
-	t.alias()
-	if t.admitted, err = t.ch.c.admitPublish(t.ch, &t.method, &t.props, len(payload)+t.size); err != nil {
+
+	ct.size = int(size)
+	ct.rawHeader = payload
+	ct.state = contentBody
+	ct.alias()
+	if ct.admitted, err = ct.ch.c.admitPublish(ct.ch, &ct.method, &ct.props, len(payload)+ct.size); err != nil {
 		return err
 	}
-	if t.ch.closing { // a held publish has failed
-		t.drop()
+	if ct.ch.closing { // a held publish has failed
+		ct.drop()
 		return nil
 	}
-	if t.size == 0 {
-		return t.complete([]byte{})
+	if ct.size == 0 {
+		return ct.complete([]byte{})
 	}
 	return nil
 }
 
 // bodyFrame handles a content body frame.
-func (t *content) bodyFrame(payload []byte) error {
-	if len(payload) > t.size-len(t.body) {
-		return t.abort(exceptionf(wire.FrameErrorCode, "the body is longer than the %d bytes announced", t.size))
+func (ct *content) bodyFrame(payload []byte) error {
+	if len(payload) > ct.size-len(ct.body) {
+		return ct.abort(exceptionf(wire.FrameErrorCode, "the body is longer than the %d bytes announced", ct.size))
 	}
-	if len(payload) == t.size {
-		return t.complete(payload)
+	if len(payload) == ct.size {
+		return ct.complete(payload)
 	}
+
 	if len(payload) == 0 {
-		t.empty++
-		if t.empty > maxEmptyFrames {
-			return t.abort(exceptionf(wire.FrameErrorCode, "more than %d empty body frames", maxEmptyFrames))
+		ct.empty++
+		if ct.empty > maxEmptyFrames {
+			return ct.abort(exceptionf(wire.FrameErrorCode, "more than %d empty body frames", maxEmptyFrames))
 		}
 	}
-	if t.ch.c.partialBytes+len(payload) > maxPartialBytes {
-		return t.abort(exceptionf(wire.ResourceError, "incomplete messages on this connection exceed the limit of %d bytes", maxPartialBytes))
+
+	if ct.ch.c.partialBytes+len(payload) > maxPartialBytes {
+		return ct.abort(exceptionf(wire.ResourceError, "incomplete messages on this connection exceed the limit of %d bytes", maxPartialBytes))
 	}
-	if !t.growBody(len(payload)) {
-		return t.abort(exceptionf(wire.ResourceError, "incomplete messages of the vhost exceed the limit of %d bytes (vhost limit max-memory)", t.ch.c.in.Limit()))
+	if !ct.growBody(len(payload)) {
+		return ct.abort(exceptionf(wire.ResourceError, "incomplete messages of the vhost exceed the limit of %d bytes (vhost limit max-memory)", ct.ch.c.in.Limit()))
 	}
-	t.body = append(t.body, payload...)
-	t.ch.c.partialBytes += len(payload)
-	if len(t.body) == t.size {
-		return t.complete(t.body)
+
+	ct.body = append(ct.body, payload...)
+	ct.ch.c.partialBytes += len(payload)
+	if len(ct.body) == ct.size {
+		return ct.complete(ct.body)
 	}
 	return nil
 }
 
 // growBody makes space for n more body bytes within the server's input budget, and may
 // wait for it. Memory follows the bytes received, not the announced size.
-func (t *content) growBody(n int) bool {
-	if len(t.body)+n <= cmp.Or(t.reserved, cap(t.body)) { // a pooled buffer may be larger than its reservation
+func (ct *content) growBody(n int) bool {
+	if len(ct.body)+n <= cmp.Or(ct.reserved, cap(ct.body)) { // a pooled buffer may be larger than its reservation
 		return true
 	}
-	c := t.ch.c
-	size := min(t.size, max(len(t.body)+n, 4*len(t.body), keepBody))
+
+	c := ct.ch.c
+	size := min(ct.size, max(len(ct.body)+n, 4*len(ct.body), keepBody))
 	if c.in.Over() {
 		c.flush() // do not delay acks and confirms while waiting
 	}
-	if !c.in.Take(size-t.reserved, inputBudgetWait, c.ctx.Done()) {
+	if !c.in.Take(size-ct.reserved, inputBudgetWait, c.ctx.Done()) {
 		return false
 	}
-	t.reserved = size
-	t.body = resize(t.body, size)
+
+	ct.reserved = size
+	ct.body = resize(ct.body, size)
 	return true
 }
 
 // complete publishes the assembled message, or holds it during an alarm.
-func (t *content) complete(body []byte) error {
-	ch := t.ch
-	err, reply := error(errBlocked), ch.replyTo(&t.props)
+func (ct *content) complete(body []byte) error {
+	ch := ct.ch
+	err, reply := error(errBlocked), ch.replyTo(&ct.props)
 	if reply != nil {
-		t.props.ReplyTo = reply
+		ct.props.ReplyTo = reply
 	}
 	if ch.tx != nil {
-		err = ch.tx.addPublish(t, reply, body)
-	} else if !ch.c.mustHoldPublish() && t.admitted {
-		err = ch.publish(ch.pub, ch.confirms, &t.method, &t.props, body)
+		err = ch.tx.addPublish(ct, reply, body)
+	} else if !ch.c.mustHoldPublish() && ct.admitted {
+		err = ch.publish(ch.pub, ch.confirms, &ct.method, &ct.props, body)
 	}
+
 	if err == error(errBlocked) {
-		h := t.copyPublish(body)
+		h := ct.copyPublish(body)
 		h.reply = reply
-		t.drop()
+		ct.drop()
 		err = ch.c.hold(h)
 	}
-	t.ch.c.rec.Trim()
-	t.drop()
+
+	ct.ch.c.rec.Trim()
+	ct.drop()
 	if err != nil {
-		return t.abort(asException(err))
+		return ct.abort(asException(err))
 	}
 	return nil
 }
 
 // drop resets the content and frees large buffers.
-func (t *content) drop() {
-	t.state = contentNone
-	t.ch.c.partialBytes -= len(t.body)
-	t.ch.c.in.Add(-t.reserved)
-	t.reserved = 0
-	t.body = t.body[:0]
-	if cap(t.body) > keepBody {
-		recycle(t.body)
-		t.body = nil
+func (ct *content) drop() {
+	ct.state = contentNone
+	ct.ch.c.partialBytes -= len(ct.body)
+	ct.ch.c.in.Add(-ct.reserved)
+	ct.reserved = 0
+	ct.body = ct.body[:0]
+	if cap(ct.body) > keepBody {
+		recycle(ct.body)
+		ct.body = nil
 	}
-	if cap(t.header) > keepBody {
-		t.header = nil
+	if cap(ct.header) > keepBody {
+		ct.header = nil
 	}
 }
 
 // detach copies the aliased parts out of the read buffer.
-func (t *content) detach() {
-	t.partial = false
-	if t.state == contentNone {
+func (ct *content) detach() {
+	ct.partial = false
+	if ct.state == contentNone {
 		return
 	}
-	t.names = append(t.names[:0], t.method.Exchange...)
-	n := len(t.names)
-	t.names = append(t.names, t.method.RoutingKey...)
-	t.method.Exchange, t.method.RoutingKey = alias(t.names[:n]), alias(t.names[n:])
-	if t.state == contentBody {
-		t.header = append(t.header[:0], t.rawHeader...)
-		t.rawHeader = t.header
-		_, _, _ = wire.ParseHeader(t.header, &t.props) // validated on arrival
+	ct.names = append(ct.names[:0], ct.method.Exchange...)
+	n := len(ct.names)
+	ct.names = append(ct.names, ct.method.RoutingKey...)
+	ct.method.Exchange, ct.method.RoutingKey = alias(ct.names[:n]), alias(ct.names[n:])
+	if ct.state == contentBody {
+		ct.header = append(ct.header[:0], ct.rawHeader...)
+		ct.rawHeader = ct.header
+		_, _, _ = wire.ParseHeader(ct.header, &ct.props) // validated on arrival
 	}
 }
 
 // unexpected returns the exception for a frame that does not match the state.
-func (t *content) unexpected(fr wire.Frame) error {
-	switch t.state {
+func (ct *content) unexpected(fr wire.Frame) error {
+	switch ct.state {
 	case contentHeader:
-		return t.abort(exceptionf(wire.UnexpectedFrame, "expected content header for class %d, got non content header frame instead", wire.ClassBasic))
+		return ct.abort(exceptionf(wire.UnexpectedFrame, "expected content header for class %d, got non content header frame instead", wire.ClassBasic))
 	case contentBody:
-		return t.abort(exceptionf(wire.UnexpectedFrame, "expected content body, got non content body frame instead"))
+		return ct.abort(exceptionf(wire.UnexpectedFrame, "expected content body, got non content body frame instead"))
 	}
 	return exceptionf(wire.UnexpectedFrame, "expected method frame, got non method frame instead")
 }
 
 // abort drops the content and attributes the exception to basic.publish.
-func (t *content) abort(f *exception) error {
-	t.drop()
-	f.id = wire.IDBasicPublish
-	return f
+func (ct *content) abort(e *exception) error {
+	ct.drop()
+	e.id = wire.IDBasicPublish
+	return e
 }
 
 // publish passes a complete message to the kernel. m, p and body may alias the read
@@ -243,11 +251,13 @@ func (ch *channel) publish(pub publisher, confirms *confirms, m *wire.BasicPubli
 	if err := rec.build(m, p, body, ch.allowedUserID(p)); err != nil {
 		return ch.firstPublishError(m, err)
 	}
+
 	var seq uint64
 	if confirms != nil {
 		seq = confirms.begin()
 		ch.sequenced.Store(seq)
 	}
+
 	matched, err := rec.publish(pub, m, kernel.PublishOptions{Confirm: confirms != nil, Returned: &rec.returned}, seq)
 	switch {
 	case err != nil && kernel.CodeOf(err) == kernel.CodePressure:
@@ -337,6 +347,7 @@ func (ch *channel) publishFailed(confirms *confirms, seq uint64, err error) erro
 	case confirms == nil:
 		return exceptionf(wire.ResourceError, "the message was not stored: %v", err)
 	}
+
 	ch.c.record(clientevent.PublishRefused, err.Error())
 	confirms.resolve(seq, nacked)
 	return nil
@@ -366,15 +377,16 @@ func (ch *channel) raiseAsyncError() error {
 	if err == nil || ch.closing {
 		return nil
 	}
-	f, ok := errors.AsType[*exception](*err)
+
+	e, ok := errors.AsType[*exception](*err)
 	if !ok {
-		f = asException(ch.publishFailed(nil, 0, *err))
-		f.id = wire.IDBasicPublish
+		e = asException(ch.publishFailed(nil, 0, *err))
+		e.id = wire.IDBasicPublish
 	}
-	if f.code.Hard() {
-		return f
+	if e.code.Hard() {
+		return e
 	}
-	ch.fail(f)
+	ch.fail(e)
 	return nil
 }
 
@@ -390,18 +402,19 @@ func (c *conn) raiseAsyncErrors() error {
 
 // returnMessage sends a mandatory message back to its publisher.
 func (ch *channel) returnMessage(m *wire.BasicPublish, p *wire.Properties, body []byte) {
-	o := ch.c.out
-	o.mu.Lock()
-	before := len(o.buf)
-	if !o.closing && !o.ended {
+	out := ch.c.out
+	out.mu.Lock()
+	before := len(out.buf)
+
+	if !out.closing && !out.ended {
 		props := *p // the publisher may not have counted frame overhead
 		if ch.c.excess(&props) > 0 {
 			props.Headers = fieldtable.AppendBoolField(nil, amqpmessage.HeaderDropped, true)
 		}
-		o.buf = wire.AppendMethod(o.buf, ch.id, &wire.BasicReturn{
+		out.buf = wire.AppendMethod(out.buf, ch.id, &wire.BasicReturn{
 			ReplyCode: uint16(wire.NoRoute), ReplyText: wire.NoRoute.String(), Exchange: m.Exchange, RoutingKey: m.RoutingKey,
 		})
-		o.buf = wire.AppendContent(o.buf, ch.id, &props, body, ch.c.frameMax)
+		out.buf = wire.AppendContent(out.buf, ch.id, &props, body, ch.c.frameMax)
 	}
-	o.done(before)
+	out.unlockAndWake(before)
 }

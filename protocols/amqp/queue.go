@@ -26,6 +26,7 @@ func (ch *channel) onQueueDeclare(m *wire.QueueDeclare) error {
 	if isReplyQueue(name) {
 		return ch.declareReplyQueue(m, name)
 	}
+
 	if m.Passive {
 		info, err := ch.c.client.queues.Queue(name)
 		if err != nil {
@@ -34,6 +35,7 @@ func (ch *channel) onQueueDeclare(m *wire.QueueDeclare) error {
 		ch.declared(m.NoWait, name, info)
 		return nil
 	}
+
 	spec := topology.QueueSpec{Name: name, Durable: m.Durable, Exclusive: m.Exclusive, AutoDelete: m.AutoDelete, Arguments: m.Arguments}
 	info, err := ch.c.client.queues.DeclareQueue(ch.c.ctx, spec)
 	if err != nil {
@@ -128,9 +130,11 @@ func (ch *channel) onQueueDelete(m *wire.QueueDelete) error {
 		ch.respond(m.NoWait, &wire.QueueDeleteOk{})
 		return nil
 	}
+
 	// A client that closes the channel when its consumer is cancelled must get delete-ok first.
 	ch.deferCancels()
 	defer ch.sendDeferredCancels()
+
 	n, err := ch.c.client.queues.DeleteQueue(ch.c.ctx, name, m.IfUnused, m.IfEmpty)
 	if err != nil {
 		return ch.c.kernelException(err)

@@ -266,11 +266,11 @@ func (b brokerBackend) Connect(id kernel.Identity, info kernel.ConnectionInfo, e
 type brokerClient struct{ *broker.Conn }
 
 func (c brokerClient) Join(ctx context.Context, addr kernel.ShareGroupAddress, opt kernel.ConsumerOptions, to kernel.Receiver) (kernelConsumer, error) {
-	m, err := c.Conn.Join(ctx, addr, opt, to)
+	consumer, err := c.Conn.Join(ctx, addr, opt, to)
 	if err != nil {
 		return nil, err
 	}
-	return m, nil
+	return consumer, nil
 }
 
 func (c brokerClient) ListenForReplies(to directreply.Receiver) replyAddress {

@@ -56,14 +56,14 @@ func streamFilter(v any) (values []string, problem string) {
 
 // checkReplay rejects the consume options that RabbitMQ does not allow on streams, and a
 // filter on a consumer that competes for messages.
-func (ch *channel) checkReplay(k *consumer, replay *kernel.Replay, queue string) error {
-	switch kind := k.m.Type(); {
-	case !k.replay && len(replay.Filter) > 0:
+func (ch *channel) checkReplay(c *consumer, replay *kernel.Replay, queue string) error {
+	switch kind := c.handle.Type(); {
+	case !c.replay && len(replay.Filter) > 0:
 		return ch.c.kernelException(queuesettings.NotOfType(argStreamFilter, queue, ch.c.vhost, kind))
 	case kind != kernel.Stream:
-	case k.noAck:
+	case c.noAck:
 		return ch.notOnStream("automatic acknowledgement", queue)
-	case k.prefetch == 0:
+	case c.prefetch == 0:
 		return exceptionf(wire.PreconditionFailed, "consumer prefetch count is not set for stream queue '%s' in vhost '%s'", queue, ch.c.vhost)
 	}
 	return nil

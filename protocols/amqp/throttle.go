@@ -30,14 +30,17 @@ func (c *conn) admitPublish(ch *channel, m *wire.BasicPublish, props *wire.Prope
 	if err := c.awaitHeld(0); err != nil { // a transaction follows the held publishes
 		return false, err
 	}
+
 	p := describePublish(m, props, size)
 	if !c.awaitTurn(ch, p) || ch.closing {
 		return false, nil
 	}
+
 	refusal := c.throttle.Refusal(p.To) // it cannot wait for the body or for tx.commit
 	if refusal == nil {
 		return true, nil
 	}
+
 	if ch.confirms == nil && ch.tx == nil {
 		source := kernel.DiscardSource{Tenant: c.vhost, Exchange: strings.Clone(m.Exchange), Topic: strings.Clone(m.RoutingKey), Err: refusal}
 		c.counters.Discards.Add(kernel.DiscardPublishFailed, 1, source)
@@ -58,7 +61,7 @@ func (c *conn) awaitTurn(ch *channel, p quota.Publish) bool {
 		if pause == 0 {
 			return true
 		}
-		if ch.tx == nil && c.holdsDeliveries() || !c.sleep(pause) {
+		if (ch.tx == nil && c.holdsDeliveries()) || !c.sleep(pause) {
 			return false
 		}
 	}
@@ -85,6 +88,7 @@ func (c *conn) admitHeld(h *heldPublish) bool {
 		b.pause = c.throttle.Delay(describePublish(&h.method, &props, len(h.header)+len(h.body)))
 		h.admitted = b.pause == 0
 	}
+
 	switch {
 	case h.admitted:
 	case b.turnTimer == nil:
@@ -119,6 +123,7 @@ func (c *conn) holdForTurn(h heldPublish, size int) error {
 		c.in.Add(size) // already in memory
 		keep = 0
 	}
+
 	b.bytes += size
 	b.list = append(b.list, h)
 	b.holding.Store(true)

@@ -54,6 +54,7 @@ func describeMethod(d *packettrace.Description, payload []byte) {
 		d.Name = "invalid method"
 		return
 	}
+
 	d.Name = m.ID().String()
 	d.Fields.Struct(m, func(name string, value reflect.Value) bool {
 		if name == "response" || name == "challenge" || name == "new_secret" {
@@ -76,6 +77,7 @@ func describeHeader(d *packettrace.Description, payload []byte) {
 		d.Name = "invalid header"
 		return
 	}
+
 	d.Fields.Value("body_size", size)
 	d.Content.Struct(&p, func(name string, value reflect.Value) bool {
 		text, isText := value.Interface().([]byte)

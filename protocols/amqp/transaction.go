@@ -120,6 +120,7 @@ func (ch *channel) onTxCommit() error {
 	if tx == nil {
 		return notTransactional()
 	}
+
 	work, done := tx.open, make(chan struct{})
 	tx.open, tx.done = txBuffer{}, done
 	work.followsHeld = ch.c.blocked.holding.Load()
@@ -141,28 +142,30 @@ func (ch *channel) onTxCommit() error {
 func (tx *transaction) failure(err error) *exception {
 	c := tx.ch.c
 	if !isTransient(err) || quota.IsFull(err) {
-		f := fromKernelError(c.vhost, err)
-		f.id = wire.IDBasicPublish
-		return f
+		e := fromKernelError(c.vhost, err)
+		e.id = wire.IDBasicPublish
+		return e
 	}
 	c.log.Info().Err(err).Stringer("peer", c.nc.RemoteAddr()).Str("user", c.user).Msg("AMQP transaction failed to commit; part of it may have taken effect")
 	return &exception{code: wire.PreconditionFailed, text: "partial tx completion", id: wire.IDTxCommit}
 }
 
 // addPublish validates the properties of a complete publish and buffers it.
-func (tx *transaction) addPublish(t *content, reply, body []byte) error {
+func (tx *transaction) addPublish(ct *content, reply, body []byte) error {
 	c, b := tx.ch.c, &tx.open
 	c.mustHoldPublish() // enables connection.blocked; the commit waits for alarms
-	if err := c.rec.build(&t.method, &t.props, body, tx.ch.allowedUserID(&t.props)); err != nil {
-		return tx.ch.firstPublishError(&t.method, err)
+	if err := c.rec.build(&ct.method, &ct.props, body, tx.ch.allowedUserID(&ct.props)); err != nil {
+		return tx.ch.firstPublishError(&ct.method, err)
 	}
-	size := len(t.method.Exchange) + len(t.method.RoutingKey) + len(t.rawHeader) + len(body) + txOverhead
+
+	size := len(ct.method.Exchange) + len(ct.method.RoutingKey) + len(ct.rawHeader) + len(body) + txOverhead
 	if err := c.account.Charge(account.Transactions, int64(size)); err != nil {
 		return exceptionf(wire.PreconditionFailed, "%v", err)
 	}
+
 	b.bytes += size
-	p := txPublish{method: t.method, reply: reply, header: b.copyBytes(t.rawHeader), body: b.copyBytes(body), copies: len(c.rec.Keys()) > 0}
-	p.method.Exchange, p.method.RoutingKey = alias(b.copyBytes(bytesOf(t.method.Exchange))), alias(b.copyBytes(bytesOf(t.method.RoutingKey)))
+	p := txPublish{method: ct.method, reply: reply, header: b.copyBytes(ct.rawHeader), body: b.copyBytes(body), copies: len(c.rec.Keys()) > 0}
+	p.method.Exchange, p.method.RoutingKey = alias(b.copyBytes(bytesOf(ct.method.Exchange))), alias(b.copyBytes(bytesOf(ct.method.RoutingKey)))
 	b.publishes = append(b.publishes, p)
 	return nil
 }
@@ -173,6 +176,7 @@ func (tx *transaction) addAcks(tag uint64, multiple bool, outcome kernel.Outcome
 	ch := tx.ch
 	ch.c.out.mu.Lock()
 	defer ch.c.out.mu.Unlock()
+
 	if !multiple {
 		e, ok := ch.unacked.remove(tag)
 		if ok {
@@ -180,6 +184,7 @@ func (tx *transaction) addAcks(tag uint64, multiple bool, outcome kernel.Outcome
 		}
 		return ok
 	}
+
 	entries, ok := ch.unacked.removeTo(tag, nil)
 	for _, e := range entries {
 		tx.open.acks = append(tx.open.acks, txAck{e, outcome})
@@ -233,6 +238,7 @@ func (tx *transaction) commit(b *txBuffer) error {
 	if err := tx.checkDestinations(b.publishes); err != nil {
 		return err
 	}
+
 	for i := range b.publishes {
 		p := &b.publishes[i]
 		more := i+1 < len(b.publishes) && b.publishes[i+1].method == p.method
@@ -240,6 +246,7 @@ func (tx *transaction) commit(b *txBuffer) error {
 			return err
 		}
 	}
+
 	tx.rec = builder{} // it refers to the buffer
 	if err := tx.results.wait(tx.ctx); err != nil {
 		return err
@@ -271,9 +278,11 @@ func (tx *transaction) checkDestinations(publishes []txPublish) error {
 			}
 		}
 	}
+
 	if len(set) < 2 {
 		return nil
 	}
+
 	for list := range slices.Chunk(slices.Collect(maps.Keys(set)), 1024) {
 		if err := tx.client.publishers.CheckDestinations(list); err != nil {
 			return err
@@ -314,11 +323,11 @@ func (tx *transaction) publish(p *txPublish, more, followsHeld bool) error {
 // commitAcks durably applies the acks of b, consumer by consumer, and frees their prefetch.
 func (tx *transaction) commitAcks(b *txBuffer) error {
 	for len(b.acks) > 0 {
-		k, before := b.acks[0].consumer, len(b.acks)
+		c, before := b.acks[0].consumer, len(b.acks)
 		var runs []kernel.Ack
 		b.acks = slices.DeleteFunc(b.acks, func(a txAck) bool {
 			switch last := len(runs) - 1; {
-			case a.consumer != k:
+			case a.consumer != c:
 				return false
 			case last >= 0 && runs[last].Outcome == a.outcome && runs[last].Partition == a.partition && runs[last].Last+1 == a.offset:
 				runs[last].Last++
@@ -327,8 +336,9 @@ func (tx *transaction) commitAcks(b *txBuffer) error {
 			}
 			return true
 		})
-		err := k.m.Commit(tx.ctx, runs)
-		if ended := k.releaseHeld(before - len(b.acks)); err != nil && !ended {
+
+		err := c.handle.Commit(tx.ctx, runs)
+		if ended := c.releaseHeld(before - len(b.acks)); err != nil && !ended {
 			return err
 		}
 	}
@@ -337,24 +347,25 @@ func (tx *transaction) commitAcks(b *txBuffer) error {
 
 // releaseHeld frees the prefetch of n settled deliveries, and reports whether the kernel
 // has ended the consumer. It is safe to call from any goroutine.
-func (k *consumer) releaseHeld(n int) (ended bool) {
-	o := k.ch.c.out
-	o.mu.Lock()
-	k.held -= n
-	k.ch.settled += uint64(n)
-	credit := k.grant()
-	leave := k.shouldLeave()
-	pooled := k.pooled
-	ended = k.ended
-	o.mu.Unlock()
+func (c *consumer) releaseHeld(n int) (ended bool) {
+	out := c.ch.c.out
+	out.mu.Lock()
+	c.held -= n
+	c.ch.settled += uint64(n)
+	credit := c.grant()
+	leave := c.shouldLeave()
+	pooled := c.pooled
+	ended = c.ended
+	out.mu.Unlock()
+
 	if pooled {
-		k.ch.pool.Put(n)
+		c.ch.pool.Put(n)
 	}
 	if credit > 0 {
-		k.m.Credit(credit)
+		c.handle.Credit(credit)
 	}
 	if leave {
-		k.m.Leave()
+		c.handle.Leave()
 	}
 	return ended
 }

@@ -46,6 +46,7 @@ func (c *conn) handleProduce(req *kmsg.ProduceRequest, r *reply) {
 	limited := c.throttle.Limited()
 	overRate := limited && !c.awaitTurn(req)
 	begin := time.Now()
+
 	var transactional []producedBatch
 	for i := range req.Topics {
 		qt, rt := &req.Topics[i], &call.resp.Topics[i]
@@ -67,6 +68,7 @@ func (c *conn) handleProduce(req *kmsg.ProduceRequest, r *reply) {
 				call.failed(rp, code, err)
 				continue
 			}
+
 			if b := (producedBatch{t, qp, rp}); b.needsVerification() {
 				transactional = append(transactional, b)
 			} else {
@@ -74,6 +76,7 @@ func (c *conn) handleProduce(req *kmsg.ProduceRequest, r *reply) {
 			}
 		}
 	}
+
 	if transactional != nil {
 		c.produceInTransaction(req, call, transactional)
 	}
@@ -106,6 +109,7 @@ func checkProduce(version int16, body []byte) error {
 	} else {
 		b.UnsafeNullableString()
 	}
+
 	b.Int16()
 	b.Int32()
 	parts := int64(0)
@@ -118,11 +122,13 @@ func checkProduce(version int16, body []byte) error {
 		default:
 			b.UnsafeString()
 		}
+
 		n := length()
 		parts += 1 + int64(max(n, 0))
 		if parts > maxProduceParts {
 			return fmt.Errorf("%w: produce to more than %d partitions", errFrame, maxProduceParts)
 		}
+
 		for ; n > 0 && b.Ok(); n-- {
 			b.Int32()
 			if flexible {
@@ -134,6 +140,7 @@ func checkProduce(version int16, body []byte) error {
 		}
 		skip()
 	}
+
 	if !b.Ok() {
 		return fmt.Errorf("%w: produce request of %d bytes", errFrame, len(body))
 	}
@@ -156,10 +163,12 @@ func (call *produceCall) prepareBatch(version int16, config kernel.TopicConfig, 
 	if limit := c.srv.maxBatchBytes(config); len(batch) > limit {
 		return kerr.MessageTooLarge.Code, fmt.Errorf("batch of %d bytes exceeds the limit of %d (%s)", len(batch), limit, kernel.MaxMessageBytes)
 	}
+
 	sum, code, err := c.validateBatch(version, batch)
 	if code != 0 {
 		return code, err
 	}
+
 	now := time.Now().UnixMilli()
 	if rules := newRecordRules(config, now); !rules.allow(sum) {
 		return call.refuseRecords(&rules, sum, batch, rp)
@@ -184,6 +193,7 @@ func (call *produceCall) refuseRecords(rules *recordRules, sum kernel.BatchSumma
 		return kerr.UnknownServerError.Code, nil
 	}
 	defer call.conn.endDecode(batch)
+
 	err := batch.EachRecord(func(v *kernel.View) bool {
 		if reason := rules.violation(v); reason != nil && call.recordErrors < maxRecordErrors {
 			call.recordErrors++
@@ -209,6 +219,7 @@ func (c *conn) validateBatch(version int16, batch kernel.Batch) (sum kernel.Batc
 		return sum, kerr.UnknownServerError.Code, nil
 	}
 	defer c.endDecode(batch)
+
 	if sum, err = batch.ValidateRecords(); err != nil {
 		return sum, batchCode(err), err
 	}
@@ -283,6 +294,7 @@ func (p *producer) begin(req *kmsg.ProduceRequest, r *reply) *produceCall {
 	resp.Topics = make([]kmsg.ProduceResponseTopic, len(req.Topics))
 	call := &produceCall{conn: p.conn, reply: r, resp: resp, acksZero: req.Acks == 0}
 	call.left.Store(1)
+
 	for i := range req.Topics {
 		qt, rt := &req.Topics[i], &resp.Topics[i]
 		rt.Default()
@@ -332,7 +344,7 @@ func (p *producer) publish(t *kernel.Topic, q *kmsg.ProduceRequestTopicPartition
 }
 
 // errAfterUnknownOutcome refuses the batches that follow one with an unknown outcome.
-var errAfterUnknownOutcome = kernel.Errorf(kernel.CodeUnavailable, "", "", "outcome of an earlier batch is unknown; closing the connection")
+var errAfterUnknownOutcome = kernel.NewError(kernel.CodeUnavailable, "outcome of an earlier batch is unknown; closing the connection")
 
 // Completed implements kernel.Completion. It records the result of one batch.
 func (p *producer) Completed(token uint64, res kernel.Result) {
@@ -420,6 +432,7 @@ func (call *produceCall) release(n int32) {
 		call.reply.send(call.resp)
 		return
 	}
+
 	call.reply.noResponse(false)
 	if call.errors.Load() {
 		call.conn.end(errAcksZeroFailed)

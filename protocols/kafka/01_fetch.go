@@ -51,6 +51,7 @@ func (c *conn) handleFetch(req *kmsg.FetchRequest, r *reply) {
 		r.send(resp)
 		return
 	}
+
 	f.read.MinBytes = int(req.MinBytes)
 	f.read.Committed = req.IsolationLevel == readCommitted
 	f.read.MaxBytes = min(max(int(req.MaxBytes), 1), c.srv.cfg.MaxFetchBytes) // admit takes 0 for a release
@@ -102,6 +103,7 @@ func (f *fetch) add(q *kmsg.FetchRequestTopic) {
 	if code == kerr.InvalidTopicException.Code {
 		code = kerr.UnknownTopicOrPartition.Code
 	}
+
 	for i := range q.Partitions {
 		qp := &q.Partitions[i]
 		p := fetchPart{index: qp.Partition, code: code, read: -1, start: -1, end: -1, stable: -1}
@@ -129,6 +131,7 @@ func (f *fetch) respond(ctx context.Context, w *writer) error {
 	if err := f.readAll(ctx); err != nil {
 		return err
 	}
+
 	f.count()
 	if f.session != nil {
 		f.session.trim(f)
@@ -162,10 +165,12 @@ func (f *fetch) awaitRate(ctx context.Context) bool {
 	if meter.Pause() == 0 {
 		return true
 	}
+
 	begin := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, max(f.read.Wait, minRateWait))
 	defer cancel()
 	defer context.AfterFunc(f.conn.drain, cancel)()
+
 	if !meter.Wait(ctx) {
 		f.throttle = max(meter.Charge(0), time.Millisecond)
 		return false
@@ -180,18 +185,22 @@ func (f *fetch) readAll(ctx context.Context) error {
 	if len(f.read.Parts) == 0 {
 		return f.waitEmpty(ctx)
 	}
+
 	calling, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(f.conn.drain, cancel)()
+
 	f.conn.client.reads.ReadLogs(calling, &f.read)
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
+
 	for i := range f.parts {
 		p := &f.parts[i]
 		if p.read < 0 {
 			continue
 		}
+
 		part := &f.read.Parts[p.read]
 		if part.Err != nil {
 			p.code = fetchCode(part.Err)
@@ -242,6 +251,7 @@ func (f *fetch) encode() net.Buffers {
 		e.dst = kbin.AppendInt16(e.dst, 0) // error
 		e.dst = kbin.AppendInt32(e.dst, sessionID(f.session))
 	}
+
 	e.arrayLen(len(f.topics))
 	parts := f.parts
 	for _, t := range f.topics {
@@ -253,6 +263,7 @@ func (f *fetch) encode() net.Buffers {
 		default:
 			e.dst = kbin.AppendString(e.dst, t.name)
 		}
+
 		e.arrayLen(t.parts)
 		for i := range parts[:t.parts] {
 			e.part(f, &parts[i])
@@ -286,6 +297,7 @@ func (e *fetchEncoder) part(f *fetch, p *fetchPart) {
 	if f.version >= 5 {
 		e.dst = kbin.AppendInt64(e.dst, p.start)
 	}
+
 	e.aborted(f, p)
 	if f.version >= 11 {
 		e.dst = kbin.AppendInt32(e.dst, -1) // preferred replica
@@ -294,11 +306,13 @@ func (e *fetchEncoder) part(f *fetch, p *fetchPart) {
 	for _, at := range p.chunks {
 		n += at[1] - at[0]
 	}
+
 	if e.flexible {
 		e.dst = kbin.AppendUvarint(e.dst, uint32(n)+1)
 	} else {
 		e.dst = kbin.AppendInt32(e.dst, int32(n))
 	}
+
 	for _, at := range p.chunks {
 		e.splices = append(e.splices, fetchSplice{at: len(e.dst), data: f.read.Data[at[0]:at[1]]})
 	}

@@ -40,11 +40,13 @@ func (c *conn) handleListOffsets(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOf
 			named[topicPartition{qt.Topic, qt.Partitions[i].Partition}]++
 		}
 	}
+
 	queries := offsetQueries{committed: req.IsolationLevel == readCommitted}
 	for _, qt := range req.Topics {
 		rt := kmsg.NewListOffsetsResponseTopic()
 		rt.Topic = qt.Topic
 		rt.Partitions = make([]kmsg.ListOffsetsResponseTopicPartition, len(qt.Partitions))
+
 		t, code := c.topicFor(kernel.Read, false, kernel.TopicID{}, qt.Topic)
 		for i := range qt.Partitions {
 			q, rp := &qt.Partitions[i], &rt.Partitions[i]
@@ -52,6 +54,7 @@ func (c *conn) handleListOffsets(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOf
 			if code != 0 {
 				continue
 			}
+
 			rp.ErrorCode = c.srv.checkEpoch(t, q.Partition, q.CurrentLeaderEpoch)
 			if rp.ErrorCode != 0 {
 				continue
@@ -60,6 +63,7 @@ func (c *conn) handleListOffsets(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOf
 				rp.ErrorCode = kerr.InvalidRequest.Code
 				continue
 			}
+
 			point, code := pointAt(req.Version, q.Timestamp)
 			if code != 0 || point == noPoint {
 				rp.ErrorCode = code
@@ -142,7 +146,7 @@ func (q *offsetQueries) run(c *conn) {
 	ctx, cancel := context.WithTimeout(c.ctx, leaderWaitTimeout)
 	defer cancel()
 	for i, a := range c.client.reads.LogOffsets(ctx, q.list) {
-		if kernel.Unserved(a.Err) { // a lookup has no effect, so its outcome does not matter
+		if kernel.UnavailableOrUnknown(a.Err) { // a lookup has no effect, so its outcome does not matter
 			a.Err = errNotLeader
 		}
 		q.fill[i](&a)

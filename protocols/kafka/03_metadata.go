@@ -37,6 +37,7 @@ func (c *conn) handleMetadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResp
 		b.Rack = one.nullableRack()
 		resp.Brokers = append(resp.Brokers, b)
 	}
+
 	resp.ClusterID, resp.ControllerID = &c.srv.cfg.ClusterID, view.controller()
 	if req.IncludeClusterAuthorizedOperations {
 		resp.AuthorizedOperations = c.clusterOperations()
@@ -49,6 +50,7 @@ func (c *conn) handleMetadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResp
 		if found.name == nil && req.Version < 12 {
 			out.Topic = new("") // not nullable yet
 		}
+
 		if t := found.topic; t != nil {
 			out.Partitions = make([]kmsg.MetadataResponseTopicPartition, t.Partitions)
 			for i := range out.Partitions {
@@ -63,6 +65,7 @@ func (c *conn) handleMetadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResp
 				p.OfflineReplicas = g.offline
 			}
 		}
+
 		if req.IncludeTopicAuthorizedOperations && found.hasOperations() {
 			out.AuthorizedOperations = c.topicOperations(*found.name)
 		}
@@ -90,14 +93,16 @@ func (f *foundTopic) hasOperations() bool {
 
 // metadataTopics looks up the topics of a request, each once.
 func (c *conn) metadataTopics(req *kmsg.MetadataRequest) (list []foundTopic) {
-	if req.Topics == nil || req.Version == 0 && len(req.Topics) == 0 {
+	if req.Topics == nil || (req.Version == 0 && len(req.Topics) == 0) {
 		return c.allTopics()
 	}
+
 	create := (req.Version < 4 || req.AllowAutoTopicCreation) && c.srv.auto.AutoCreateTopics
 	type key struct {
 		name string
 		id   kernel.TopicID
 	}
+
 	seen := make(map[key]bool, len(req.Topics))
 	for i := range req.Topics {
 		q := &req.Topics[i]

@@ -32,19 +32,23 @@ func (c *conn) handleOffsetCommit(req *kmsg.OffsetCommitRequest, resp *kmsg.Offs
 	if refused == 0 {
 		notMember = c.checkCommitter(req, generation)
 	}
+
 	var commits []consumergroup.Offset
 	var stored []*int16 // error code fields of the partitions in commits
 	resp.Topics = make([]kmsg.OffsetCommitResponseTopic, len(req.Topics))
+
 	for i := range req.Topics {
 		qt, rt := &req.Topics[i], &resp.Topics[i]
 		rt.Default()
 		rt.Topic, rt.TopicID = qt.Topic, qt.TopicID
 		rt.Partitions = make([]kmsg.OffsetCommitResponseTopicPartition, len(qt.Partitions))
+
 		t, code := c.topicFor(kernel.Read, req.Version >= 10, qt.TopicID, qt.Topic)
 		for j := range qt.Partitions {
 			qp, rp := &qt.Partitions[j], &rt.Partitions[j]
 			rp.Default()
 			rp.Partition = qp.Partition
+
 			switch {
 			case refused != 0:
 				rp.ErrorCode = refused
@@ -64,6 +68,7 @@ func (c *conn) handleOffsetCommit(req *kmsg.OffsetCommitRequest, resp *kmsg.Offs
 			}
 		}
 	}
+
 	if len(commits) == 0 {
 		return
 	}

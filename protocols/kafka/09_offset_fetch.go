@@ -32,6 +32,7 @@ func (c *conn) handleOffsetFetch(req *kmsg.OffsetFetchRequest, resp *kmsg.Offset
 		}
 		return
 	}
+
 	// Convert the single-group form to the multi-group form and back.
 	q := kmsg.NewOffsetFetchRequestGroup()
 	q.Group = req.Group
@@ -41,6 +42,7 @@ func (c *conn) handleOffsetFetch(req *kmsg.OffsetFetchRequest, resp *kmsg.Offset
 			q.Topics[i].Topic, q.Topics[i].Partitions = t.Topic, t.Partitions
 		}
 	}
+
 	g := c.fetchStable(req, &q)
 	resp.ErrorCode = g.ErrorCode
 	for _, gt := range g.Topics {
@@ -69,6 +71,7 @@ func (c *conn) fetchGroup(version int16, q *kmsg.OffsetFetchRequestGroup) kmsg.O
 	if out.ErrorCode != 0 {
 		return out
 	}
+
 	offsets, err := c.committedOffsets(q.Group)
 	if err != nil && kernel.CodeOf(err) != kernel.CodeNotFound {
 		out.ErrorCode = groupCode(err)
@@ -78,10 +81,12 @@ func (c *conn) fetchGroup(version int16, q *kmsg.OffsetFetchRequestGroup) kmsg.O
 		out.Topics = c.allOffsets(offsets)
 		return out
 	}
+
 	for i := range q.Topics {
 		qt := &q.Topics[i]
 		rt := kmsg.NewOffsetFetchResponseGroupTopic()
 		rt.Topic, rt.TopicID = qt.Topic, qt.TopicID
+
 		t, code := c.topicByIDOrName(version >= 10, qt.TopicID, qt.Topic)
 		for _, index := range qt.Partitions {
 			rp := kmsg.NewOffsetFetchResponseGroupTopicPartition()
@@ -153,6 +158,7 @@ func (c *conn) allOffsets(offsets []consumergroup.Offset) []kmsg.OffsetFetchResp
 			rt.Topic, rt.TopicID = name, o.Topic
 			topics = append(topics, rt)
 		}
+
 		rp := kmsg.NewOffsetFetchResponseGroupTopicPartition()
 		fillOffset(&rp, o)
 		last := &topics[len(topics)-1]

@@ -41,12 +41,14 @@ func (c *conn) handleFindCoordinator(req *kmsg.FindCoordinatorRequest, resp *kms
 		one.NodeID = -1
 		one.Port = -1
 		one.ErrorCode, one.ErrorMessage = checkCoordinatorType(req.CoordinatorType)
+
 		switch req.CoordinatorType {
 		case groupCoordinator:
 			one.ErrorCode = c.authorizeGroup(key)
 		case transactionCoordinator:
 			one.ErrorCode = c.authorizeTransaction(key)
 		}
+
 		if one.ErrorCode != 0 {
 			return one
 		}
@@ -55,11 +57,13 @@ func (c *conn) handleFindCoordinator(req *kmsg.FindCoordinatorRequest, resp *kms
 			one.ErrorCode = kerr.CoordinatorNotAvailable.Code
 			return one
 		}
+
 		one.NodeID = to.id
 		one.Host = to.host
 		one.Port = to.port
 		return one
 	}
+
 	if req.Version < 4 {
 		one := find(req.CoordinatorKey)
 		resp.ErrorCode, resp.ErrorMessage = one.ErrorCode, one.ErrorMessage
@@ -68,6 +72,7 @@ func (c *conn) handleFindCoordinator(req *kmsg.FindCoordinatorRequest, resp *kms
 		resp.Port = one.Port
 		return
 	}
+
 	for _, key := range req.CoordinatorKeys {
 		resp.Coordinators = append(resp.Coordinators, find(key))
 	}
@@ -87,6 +92,7 @@ func (c *conn) awaitCoordinator() (advertisedBroker, bool) {
 			c.coordinatorMissed = time.Now()
 			return to, false
 		}
+
 		select {
 		case <-time.After(coordinatorPoll):
 		case <-c.drain.Done():

@@ -27,6 +27,7 @@ func (c *conn) handleJoinGroup(req *kmsg.JoinGroupRequest, r *reply) {
 		// Clients below version 4 do not understand MEMBER_ID_REQUIRED (KIP-394).
 		RequireKnownID: req.Version >= 4, CanSkip: req.Version >= 9, Lookup: c.lookupPermitted,
 	}
+
 	q.Rebalance = time.Duration(req.RebalanceTimeoutMillis) * time.Millisecond
 	if req.RebalanceTimeoutMillis < 0 {
 		q.Rebalance = q.Session
@@ -36,11 +37,13 @@ func (c *conn) handleJoinGroup(req *kmsg.JoinGroupRequest, r *reply) {
 	if req.InstanceID != nil {
 		q.Instance, prefix = *req.InstanceID, *req.InstanceID
 	}
+
 	q.NewID = newMemberID(prefix)
 	for _, p := range req.Protocols {
 		// The metadata outlives the request's frame.
 		q.Protocols = append(q.Protocols, coordinator.Protocol{Name: p.Name, Metadata: bytes.Clone(p.Metadata)})
 	}
+
 	resp := req.ResponseKind().(*kmsg.JoinGroupResponse)
 	resp.ErrorCode = c.checkCoordinator(req.Group)
 	if resp.ErrorCode != 0 {
@@ -48,6 +51,7 @@ func (c *conn) handleJoinGroup(req *kmsg.JoinGroupRequest, r *reply) {
 		r.send(resp)
 		return
 	}
+
 	if g := c.client.Identity().Grant; g != nil && g.Delegated && len(q.Protocols) > 0 { // its permission checks may block
 		q.Lookup = q.Lookup.Prefetch(q.Protocols[0].Metadata)
 	}
@@ -66,6 +70,7 @@ func fillJoined(resp *kmsg.JoinGroupResponse, j *coordinator.Joined) {
 	if j.Err == coordinator.OK || resp.Version < 7 {
 		resp.ProtocolType, resp.Protocol = &j.ProtocolType, &j.Protocol
 	}
+
 	for _, m := range j.Members {
 		rm := kmsg.NewJoinGroupResponseMember()
 		rm.MemberID = m.ID

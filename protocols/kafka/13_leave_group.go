@@ -14,11 +14,13 @@ func (c *conn) handleLeaveGroup(req *kmsg.LeaveGroupRequest, resp *kmsg.LeaveGro
 	if resp.ErrorCode != 0 {
 		return
 	}
+
 	key := c.groupKey(req.Group)
 	if req.Version < 3 {
 		resp.ErrorCode = int16(c.srv.groups.Leave(key, req.MemberID, ""))
 		return
 	}
+
 	for _, m := range req.Members {
 		rm := kmsg.NewLeaveGroupResponseMember()
 		rm.MemberID, rm.InstanceID = m.MemberID, m.InstanceID

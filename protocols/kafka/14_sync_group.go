@@ -24,6 +24,7 @@ func (c *conn) handleSyncGroup(req *kmsg.SyncGroupRequest, r *reply) {
 			q.Assignments[a.MemberID] = bytes.Clone(a.MemberAssignment) // outlives the request's frame
 		}
 	}
+
 	resp := req.ResponseKind().(*kmsg.SyncGroupResponse)
 	resp.ErrorCode = c.checkCoordinator(req.Group)
 	if resp.ErrorCode != 0 {
@@ -31,6 +32,7 @@ func (c *conn) handleSyncGroup(req *kmsg.SyncGroupRequest, r *reply) {
 		r.send(resp)
 		return
 	}
+
 	c.srv.groups.Sync(c.client.Identity().Tenant, q, func(s coordinator.Synced) {
 		resp.ErrorCode, resp.MemberAssignment = int16(s.Err), s.Assignment
 		if resp.MemberAssignment == nil {

@@ -25,23 +25,27 @@ func (c *conn) handleDescribeGroups(req *kmsg.DescribeGroupsRequest, resp *kmsg.
 			resp.Groups = append(resp.Groups, out)
 			continue
 		}
+
 		d, code := c.describeGroup(name)
 		text := "the group does not exist"
 		if d.Type == coordinator.ConsumerType {
 			d = coordinator.Description{State: coordinator.Dead}
 			code, text = kerr.GroupIDNotFound.Code, "the group is not a classic group"
 		}
+
 		switch {
 		case code != kerr.GroupIDNotFound.Code:
 			out.ErrorCode = code
 		case req.Version >= 6:
 			out.ErrorCode, out.ErrorMessage = code, &text
 		}
+
 		out.State, out.ProtocolType = d.State.String(), d.ProtocolType
 		stable := d.State == coordinator.Stable // Kafka hides the protocol during a rebalance
 		if stable {
 			out.Protocol = d.Protocol
 		}
+
 		for _, m := range d.Members {
 			rm := kmsg.NewDescribeGroupsResponseGroupMember()
 			rm.MemberID = m.ID
@@ -53,6 +57,7 @@ func (c *conn) handleDescribeGroups(req *kmsg.DescribeGroupsRequest, resp *kmsg.
 			}
 			out.Members = append(out.Members, rm)
 		}
+
 		if req.IncludeAuthorizedOperations {
 			out.AuthorizedOperations = groupOperations
 		}

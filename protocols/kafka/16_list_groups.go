@@ -34,21 +34,25 @@ func (c *conn) listConsumerGroups(epoch uint64, req *kmsg.ListGroupsRequest, res
 	if !matchesFilter(req.TypesFilter, coordinator.ClassicType) && !matchesFilter(req.TypesFilter, coordinator.ConsumerType) {
 		return
 	}
+
 	withOffsets, err := c.loadGroups(epoch)
 	if err != nil {
 		resp.ErrorCode = kerr.CoordinatorNotAvailable.Code
 		return
 	}
+
 	list := c.srv.groups.List(c.client.Identity().Tenant)
 	listed := make(map[string]bool, len(list))
 	for _, d := range list {
 		listed[d.Group] = true
 	}
+
 	for _, name := range withOffsets {
 		if !listed[name] { // a group that never had members has no protocol type
 			list = append(list, coordinator.Description{Key: c.groupKey(name), Type: coordinator.ClassicType, State: coordinator.Empty})
 		}
 	}
+
 	for _, d := range list {
 		if !matchesFilter(req.StatesFilter, d.State.String()) || !matchesFilter(req.TypesFilter, d.Type) || !c.may(kernel.Read, topology.KindGroup, d.Group) {
 			continue

@@ -34,7 +34,7 @@ func (c *conn) handleSASLHandshake(req *kmsg.SASLHandshakeRequest, resp *kmsg.SA
 	resp.SupportedMechanisms = c.srv.mechanisms()
 	renews := c.sessionLifetime() > 0 && req.Mechanism == c.mechanism && req.Version > 0
 	switch {
-	case c.client != nil && !renews || c.auth.scram != nil || c.auth.refusal != nil:
+	case (c.client != nil && !renews) || c.auth.scram != nil || c.auth.refusal != nil:
 		resp.ErrorCode = kerr.IllegalSaslState.Code
 	case !slices.Contains(resp.SupportedMechanisms, req.Mechanism):
 		resp.ErrorCode = kerr.UnsupportedSaslMechanism.Code

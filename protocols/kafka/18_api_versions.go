@@ -25,6 +25,7 @@ func (c *conn) handleApiVersions(_ *kmsg.ApiVersionsRequest, resp *kmsg.ApiVersi
 		k.MaxVersion = a.max
 		resp.ApiKeys = append(resp.ApiKeys, k)
 	}
+
 	slices.SortFunc(resp.ApiKeys, func(a, b kmsg.ApiVersionsResponseApiKey) int { return int(a.ApiKey) - int(b.ApiKey) })
 	resp.SupportedFeatures = []kmsg.ApiVersionsResponseSupportedFeature{{Name: "share.version", MinVersion: 1, MaxVersion: 1}}
 	resp.FinalizedFeatures = []kmsg.ApiVersionsResponseFinalizedFeature{{Name: "share.version", MinVersionLevel: 1, MaxVersionLevel: 1}}

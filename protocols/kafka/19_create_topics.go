@@ -28,12 +28,14 @@ func (c *conn) handleCreateTopics(req *kmsg.CreateTopicsRequest, resp *kmsg.Crea
 	for i := range req.Topics {
 		seen[req.Topics[i].Topic]++
 	}
+
 	for i := range req.Topics {
 		q := &req.Topics[i]
 		out := kmsg.NewCreateTopicsResponseTopic()
 		out.Topic = q.Topic
 		t, code, text := c.create(q, req.ValidateOnly, seen[q.Topic] > 1)
 		out.ErrorCode = forController(code)
+
 		if code != 0 {
 			out.ErrorMessage = optional(text)
 		} else {
@@ -58,6 +60,7 @@ func (c *conn) create(q *kmsg.CreateTopicsRequestTopic, validate, twice bool) (t
 	if twice {
 		return nil, kerr.InvalidRequest.Code, "duplicate topic name in the request"
 	}
+
 	name, ok := topicName(q.Topic)
 	if !ok {
 		return nil, kerr.InvalidTopicException.Code, "a topic name must have 1 to 249 characters from a-z A-Z 0-9 . _ -"
@@ -65,6 +68,7 @@ func (c *conn) create(q *kmsg.CreateTopicsRequestTopic, validate, twice bool) (t
 	if isKafkaInternal(name) {
 		return nil, kerr.InvalidTopicException.Code, fmt.Sprintf("the name '%s' is reserved for an internal topic of Kafka", name)
 	}
+
 	switch code := c.authorize(kernel.Configure, topology.KindTopic, name); code {
 	case 0:
 	case kerr.TopicAuthorizationFailed.Code:
@@ -72,11 +76,13 @@ func (c *conn) create(q *kmsg.CreateTopicsRequestTopic, validate, twice bool) (t
 	default:
 		return nil, code, "no leader is available"
 	}
+
 	spec := topology.TopicSpec{Name: name, Retention: kernel.RetainWeek}
 	spec.Partitions, code, text = c.partitionCount(q)
 	if code != 0 {
 		return nil, code, text
 	}
+
 	changes := make([]kernel.ConfigChange, len(q.Configs))
 	for i, config := range q.Configs {
 		if config.Value == nil {
@@ -87,15 +93,18 @@ func (c *conn) create(q *kmsg.CreateTopicsRequestTopic, validate, twice bool) (t
 		}
 		changes[i] = kernel.ConfigChange{Name: config.Name, Value: *config.Value}
 	}
+
 	if len(q.ReplicaAssignment) > 0 {
 		changes = append(changes, setReplicationFactor(len(q.ReplicaAssignment[0].Replicas)))
 	} else if q.ReplicationFactor > 0 {
 		changes = append(changes, setReplicationFactor(int(q.ReplicationFactor)))
 	}
+
 	config, err := kernel.TopicConfig(nil).With(changes)
 	if err != nil {
 		return nil, kerr.InvalidConfig.Code, err.Error()
 	}
+
 	t = &kernel.Topic{Name: name, Partitions: spec.Partitions, Retention: spec.Retention, Location: c.client.Home()}
 	t.Configure(config)
 	spec.Retention, spec.Config = t.Retention, t.Config
@@ -105,6 +114,7 @@ func (c *conn) create(q *kmsg.CreateTopicsRequestTopic, validate, twice bool) (t
 	if validate {
 		return t, 0, ""
 	}
+
 	t, err = c.client.admin.CreateTopic(c.ctx, spec)
 	switch {
 	case err == nil:
@@ -137,6 +147,7 @@ func (c *conn) partitionCount(q *kmsg.CreateTopicsRequestTopic) (n int32, code i
 		if n != -1 || q.ReplicationFactor != -1 {
 			return 0, kerr.InvalidRequest.Code, "with an assignment, partition count and replication factor must be -1"
 		}
+
 		n = int32(len(q.ReplicaAssignment))
 		given := make(map[int32]bool, n)
 		for _, a := range q.ReplicaAssignment {
@@ -145,12 +156,14 @@ func (c *conn) partitionCount(q *kmsg.CreateTopicsRequestTopic) (n int32, code i
 				return 0, kerr.InvalidReplicaAssignment.Code, "partitions must be numbered from 0 and assigned to distinct, existing brokers"
 			}
 		}
+
 		if len(given) != int(n) {
 			return 0, kerr.InvalidReplicaAssignment.Code, "duplicate partition in the replica assignment"
 		}
 	} else if r := int(q.ReplicationFactor); r != -1 && (r < 1 || r > len(nodes)) {
 		return 0, kerr.InvalidReplicationFactor.Code, fmt.Sprintf("replication factor %d is not between 1 and the number of brokers, %d", r, len(nodes))
 	}
+
 	if n == -1 {
 		n = c.srv.auto.AutoCreatePartitions
 	}

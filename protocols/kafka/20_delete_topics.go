@@ -24,6 +24,7 @@ func (c *conn) handleDeleteTopics(req *kmsg.DeleteTopicsRequest, resp *kmsg.Dele
 			topics[i].Topic = &req.TopicNames[i]
 		}
 	}
+
 	for i := range topics {
 		q := &topics[i]
 		out := kmsg.NewDeleteTopicsResponseTopic()
@@ -33,6 +34,7 @@ func (c *conn) handleDeleteTopics(req *kmsg.DeleteTopicsRequest, resp *kmsg.Dele
 			resp.Topics = append(resp.Topics, out)
 			continue
 		}
+
 		t, code := c.topicFor(kernel.Configure, byID(q.Topic, q.TopicID), q.TopicID, value(q.Topic))
 		if code == 0 {
 			err := c.client.admin.DeleteTopic(c.ctx, t.Name)

@@ -29,6 +29,7 @@ func (c *conn) handleDeleteRecords(req *kmsg.DeleteRecordsRequest, resp *kmsg.De
 			if code == 0 && qp.Offset < -1 {
 				rp.ErrorCode = kerr.OffsetOutOfRange.Code
 			}
+
 			if rp.ErrorCode == 0 {
 				start, err := c.client.admin.DeleteRecords(c.ctx, t.ID, qp.Partition, qp.Offset)
 				rp.ErrorCode = topicCode(err)

@@ -26,16 +26,19 @@ func (c *conn) handleInitProducerID(req *kmsg.InitProducerIDRequest, resp *kmsg.
 		c.initTransactions(req, resp)
 		return
 	}
+
 	// Bumping the epoch needs no coordination: an ID belongs to a single producer, and
 	// a partition accepts a higher epoch whose sequence starts at 0.
 	if req.ProducerID >= 0 && req.ProducerEpoch >= 0 && req.ProducerEpoch < math.MaxInt16-1 && !transaction.IsTransactional(req.ProducerID) {
 		resp.ProducerID, resp.ProducerEpoch = req.ProducerID, req.ProducerEpoch+1
 		return
 	}
+
 	resp.ErrorCode = groupCode(c.awaitLease())
 	if resp.ErrorCode != 0 {
 		return
 	}
+
 	id, err := c.client.writes.NewProducerID(c.ctx)
 	if err != nil {
 		resp.ErrorCode = groupCode(err)
@@ -53,6 +56,7 @@ func (c *conn) initTransactions(req *kmsg.InitProducerIDRequest, resp *kmsg.Init
 		resp.ErrorCode = kerr.InvalidRequest.Code
 		return
 	}
+
 	err := c.callCoordinator(func(ctx context.Context) (err error) {
 		p, err = c.client.transactions.InitTransactions(ctx, *req.TransactionalID, p, time.Duration(req.TransactionTimeoutMillis)*time.Millisecond)
 		return err
@@ -61,6 +65,7 @@ func (c *conn) initTransactions(req *kmsg.InitProducerIDRequest, resp *kmsg.Init
 		resp.ProducerID, resp.ProducerEpoch = p.ID, p.Epoch
 		return
 	}
+
 	resp.ErrorCode = transactionCode(err, req.Version >= 4)
 	if code := kernel.CodeOf(err); code == kernel.CodeLimit || code == kernel.CodeInvalid || code == kernel.CodeAccessRefused { // the response has no message
 		c.srv.clientLog.Info().Err(err).Str("client", c.clientID).Msg("refused to start a transactional producer")

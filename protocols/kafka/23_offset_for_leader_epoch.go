@@ -22,6 +22,7 @@ func (c *conn) handleOffsetForLeaderEpoch(req *kmsg.OffsetForLeaderEpochRequest,
 		rt := kmsg.NewOffsetForLeaderEpochResponseTopic()
 		rt.Topic = qt.Topic
 		rt.Partitions = make([]kmsg.OffsetForLeaderEpochResponseTopicPartition, len(qt.Partitions))
+
 		t, code := c.topicFor(kernel.Read, false, kernel.TopicID{}, qt.Topic)
 		for i := range qt.Partitions {
 			q, rp := &qt.Partitions[i], &rt.Partitions[i]
@@ -33,6 +34,7 @@ func (c *conn) handleOffsetForLeaderEpoch(req *kmsg.OffsetForLeaderEpochRequest,
 			if rp.ErrorCode != 0 {
 				continue
 			}
+
 			queries.add(t, q.Partition, datagroup.LogEnd, 0, func(a *datagroup.LogAnswer) {
 				rp.ErrorCode = topicCode(a.Err)
 				if rp.ErrorCode == 0 && q.LeaderEpoch >= 0 && q.LeaderEpoch <= a.Epoch {

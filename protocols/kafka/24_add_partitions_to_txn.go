@@ -24,10 +24,12 @@ func (c *conn) handleAddPartitionsToTxn(req *kmsg.AddPartitionsToTxnRequest, res
 	var added []*int16 // error code fields of partitions
 	allValid := true
 	resp.Topics = make([]kmsg.AddPartitionsToTxnResponseTopic, len(req.Topics))
+
 	for i, qt := range req.Topics {
 		rt := &resp.Topics[i]
 		rt.Topic = qt.Topic
 		rt.Partitions = make([]kmsg.AddPartitionsToTxnResponseTopicPartition, len(qt.Partitions))
+
 		t, code := c.topicFor(kernel.Write, false, kernel.TopicID{}, qt.Topic)
 		for j, index := range qt.Partitions {
 			rp := &rt.Partitions[j]
@@ -46,6 +48,7 @@ func (c *conn) handleAddPartitionsToTxn(req *kmsg.AddPartitionsToTxnRequest, res
 			allValid = allValid && rp.ErrorCode == 0
 		}
 	}
+
 	code := kerr.OperationNotAttempted.Code
 	if allValid && len(partitions) > 0 {
 		code = transactionCode(c.callCoordinator(func(ctx context.Context) error {

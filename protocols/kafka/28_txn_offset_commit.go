@@ -26,10 +26,12 @@ func (c *conn) handleTxnOffsetCommit(req *kmsg.TxnOffsetCommitRequest, resp *kms
 	var offsets []consumergroup.Offset
 	var stored []*int16 // error code fields of the partitions in offsets
 	resp.Topics = make([]kmsg.TxnOffsetCommitResponseTopic, len(req.Topics))
+
 	for i, qt := range req.Topics {
 		rt := &resp.Topics[i]
 		rt.Topic = qt.Topic
 		rt.Partitions = make([]kmsg.TxnOffsetCommitResponseTopicPartition, len(qt.Partitions))
+
 		t, code := c.topicFor(kernel.Read, false, kernel.TopicID{}, qt.Topic)
 		for j, qp := range qt.Partitions {
 			rp := &rt.Partitions[j]
@@ -51,6 +53,7 @@ func (c *conn) handleTxnOffsetCommit(req *kmsg.TxnOffsetCommitRequest, resp *kms
 			}
 		}
 	}
+
 	if len(offsets) == 0 {
 		return
 	}
@@ -64,6 +67,7 @@ func (c *conn) commitInTransaction(req *kmsg.TxnOffsetCommitRequest, offsets []c
 	if code := c.checkCoordinator(req.Group); code != 0 {
 		return code
 	}
+
 	var refused int16
 	commit := broker.OffsetCommit{Group: req.Group, Offsets: offsets, Verify: req.Version < 5, IsMember: func() error {
 		refused = c.checkTransactionalMember(req)
@@ -72,6 +76,7 @@ func (c *conn) commitInTransaction(req *kmsg.TxnOffsetCommitRequest, offsets []c
 	code := transactionCode(c.callCoordinator(func(ctx context.Context) error {
 		return c.client.transactions.CommitInTransaction(ctx, req.TransactionalID, transaction.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch}, commit)
 	}), false)
+
 	switch {
 	case refused != 0:
 		return refused
@@ -84,12 +89,13 @@ func (c *conn) commitInTransaction(req *kmsg.TxnOffsetCommitRequest, offsets []c
 // checkTransactionalMember returns 0 if the consumer that a request names may commit offsets, or if
 // it names none.
 func (c *conn) checkTransactionalMember(req *kmsg.TxnOffsetCommitRequest) int16 {
-	if req.Version < 3 || req.Generation < 0 && req.MemberID == "" && req.InstanceID == nil {
+	if req.Version < 3 || (req.Generation < 0 && req.MemberID == "" && req.InstanceID == nil) {
 		return 0
 	}
 	if code := c.checkCoordinator(req.Group); code != 0 { // the term may have changed
 		return code
 	}
+
 	switch code := int16(c.srv.groups.Commit(c.groupKey(req.Group), req.MemberID, value(req.InstanceID), req.Generation)); code {
 	case kerr.RebalanceInProgress.Code: // the generation is current, which is all that Kafka checks
 		return 0

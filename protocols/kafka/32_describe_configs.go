@@ -23,6 +23,7 @@ func (c *conn) handleDescribeConfigs(req *kmsg.DescribeConfigsRequest, resp *kms
 		out.ResourceType, out.ResourceName = q.ResourceType, q.ResourceName
 		settings, code, text := c.settingsOf(q)
 		out.ErrorCode, out.ErrorMessage = code, optional(text)
+
 		for _, s := range settings {
 			if len(q.ConfigNames) == 0 || slices.Contains(q.ConfigNames, s.name) {
 				config := s.describe(req.IncludeSynonyms)
@@ -84,6 +85,7 @@ func (s *setting) describe(synonyms bool) kmsg.DescribeConfigsResponseResourceCo
 	if !synonyms {
 		return out
 	}
+
 	add := func(s *setting) {
 		syn := kmsg.NewDescribeConfigsResponseResourceConfigConfigSynonym()
 		syn.Name = s.name
@@ -91,6 +93,7 @@ func (s *setting) describe(synonyms bool) kmsg.DescribeConfigsResponseResourceCo
 		syn.Source = s.source
 		out.ConfigSynonyms = append(out.ConfigSynonyms, syn)
 	}
+
 	if !out.IsDefault || s.inherited == nil {
 		add(s)
 	}

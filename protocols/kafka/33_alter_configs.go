@@ -24,6 +24,7 @@ func (c *conn) handleAlterConfigs(req *kmsg.AlterConfigsRequest, resp *kmsg.Alte
 	for _, q := range req.Resources {
 		named[configResource{q.ResourceType, q.ResourceName}]++
 	}
+
 	for _, q := range req.Resources {
 		a := alteration{ConfigUpdate: kernel.ConfigUpdate{Replace: true, ValidateOnly: req.ValidateOnly}}
 		for _, config := range q.Configs {
@@ -99,11 +100,13 @@ func (c *conn) alterTopic(kafkaName string, update kernel.ConfigUpdate) (code in
 	if !ok {
 		return kerr.InvalidTopicException.Code, "invalid topic name"
 	}
+
 	for _, change := range update.Changes {
 		if change.Name == kernel.ReplicationFactor {
 			return kerr.InvalidConfig.Code, factorIsNoConfig
 		}
 	}
+
 	update.Changes = slices.DeleteFunc(update.Changes, deletesUnknownConfig)
 	switch err := c.client.configs.AlterConfig(c.ctx, topology.KindTopic, name, update); {
 	case err == nil:

@@ -25,12 +25,14 @@ func (c *conn) handleDescribeLogDirs(req *kmsg.DescribeLogDirsRequest, resp *kms
 		resp.ErrorCode = kerr.ClusterAuthorizationFailed.Code
 		return
 	}
+
 	wanted := make(map[topicPartition]bool)
 	for _, qt := range req.Topics {
 		for _, index := range qt.Partitions {
 			wanted[topicPartition{qt.Topic, index}] = true
 		}
 	}
+
 	dir := kmsg.NewDescribeLogDirsResponseDir()
 	dir.Dir, dir.TotalBytes, dir.UsableBytes = c.srv.node.disk.DiskUsage()
 	for _, found := range c.allTopics() {
@@ -46,6 +48,7 @@ func (c *conn) handleDescribeLogDirs(req *kmsg.DescribeLogDirsRequest, resp *kms
 				rt.Partitions = append(rt.Partitions, rp)
 			}
 		}
+
 		if len(rt.Partitions) > 0 {
 			dir.Topics = append(dir.Topics, rt)
 		}

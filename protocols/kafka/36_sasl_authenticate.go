@@ -41,6 +41,7 @@ func (c *conn) handleSASLAuthenticate(req *kmsg.SASLAuthenticateRequest, r *repl
 		r.send(resp)
 		return
 	}
+
 	mechanism := c.auth.mechanism
 	challenge, err := c.sasl(req.SASLAuthBytes)
 	if isTransient(err) {
@@ -48,6 +49,7 @@ func (c *conn) handleSASLAuthenticate(req *kmsg.SASLAuthenticateRequest, r *repl
 		r.noResponse(true)
 		return
 	}
+
 	if err != nil {
 		text := fmt.Sprintf("Authentication failed with SASL mechanism %s: invalid credentials or too many failed attempts", mechanism)
 		if kernel.CodeOf(err) == kernel.CodeNotFound || kernel.CodeOf(err) == kernel.CodeInvalid {
@@ -56,6 +58,7 @@ func (c *conn) handleSASLAuthenticate(req *kmsg.SASLAuthenticateRequest, r *repl
 		resp.ErrorCode, resp.ErrorMessage = kerr.SaslAuthenticationFailed.Code, &text
 		c.logRefused(err)
 	}
+
 	resp.SASLAuthBytes = challenge
 	if resp.SASLAuthBytes == nil {
 		resp.SASLAuthBytes = []byte{}
@@ -117,6 +120,7 @@ func (c *conn) sasl(msg []byte) (challenge []byte, err error) {
 	ctx, cancel := context.WithCancel(c.ctx)
 	defer cancel()
 	defer context.AfterFunc(c.drain, cancel)()
+
 	id, done := kernel.Identity{}, true
 	err = c.awaitReady(ctx)
 	switch {
@@ -135,6 +139,7 @@ func (c *conn) sasl(msg []byte) (challenge []byte, err error) {
 	if err == nil && !done {
 		return challenge, nil
 	}
+
 	mechanism := c.auth.mechanism
 	c.auth = saslState{}
 	if err == nil && c.client != nil {
@@ -142,6 +147,7 @@ func (c *conn) sasl(msg []byte) (challenge []byte, err error) {
 	} else if err == nil {
 		err = c.login(id, mechanism)
 	}
+
 	if err != nil {
 		c.srv.node.monitor.Counters(protocol).Refused.Add(1)
 		if c.client != nil {
@@ -155,8 +161,8 @@ func (c *conn) sasl(msg []byte) (challenge []byte, err error) {
 // plain checks a PLAIN message.
 func (c *conn) plain(ctx context.Context, msg []byte) (kernel.Identity, error) {
 	parts := bytes.Split(msg, []byte{0})
-	if len(parts) != 3 || len(parts[0]) > 0 && !bytes.Equal(parts[0], parts[1]) {
-		return kernel.Identity{}, kernel.Errorf(kernel.CodeInvalid, "", "", "the PLAIN message is malformed")
+	if len(parts) != 3 || (len(parts[0]) > 0 && !bytes.Equal(parts[0], parts[1])) {
+		return kernel.Identity{}, kernel.NewError(kernel.CodeInvalid, "the PLAIN message is malformed")
 	}
 	c.identifyAs(users.Claimed(string(parts[1])))
 	return c.srv.node.logins.Authenticate(ctx, "", string(parts[1]), string(parts[2]), c.net.RemoteAddr())

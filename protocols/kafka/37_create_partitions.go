@@ -22,10 +22,12 @@ func (c *conn) handleCreatePartitions(req *kmsg.CreatePartitionsRequest, resp *k
 	for i := range req.Topics {
 		named[req.Topics[i].Topic]++
 	}
+
 	for i := range req.Topics {
 		q := &req.Topics[i]
 		out := kmsg.NewCreatePartitionsResponseTopic()
 		out.Topic = q.Topic
+
 		switch named[q.Topic] {
 		case 0:
 			continue // a duplicate that has been reported
@@ -45,6 +47,7 @@ func (c *conn) createPartitions(q *kmsg.CreatePartitionsRequestTopic, validate b
 	if code != 0 {
 		return forController(code), nil
 	}
+
 	if len(q.Assignment) > 0 && q.Count > t.Partitions {
 		if added := int(q.Count - t.Partitions); len(q.Assignment) != added {
 			return kerr.InvalidReplicaAssignment.Code, new(fmt.Sprintf("%d partitions are added, but %d are assigned", added, len(q.Assignment)))
@@ -56,6 +59,7 @@ func (c *conn) createPartitions(q *kmsg.CreatePartitionsRequestTopic, validate b
 			}
 		}
 	}
+
 	err := c.client.admin.AddPartitions(t.Name, q.Count, validate)
 	if err != nil && kernel.CodeOf(err) == kernel.CodeInvalid {
 		return kerr.InvalidPartitions.Code, message(err)

@@ -28,6 +28,7 @@ func (c *conn) handleElectLeaders(req *kmsg.ElectLeadersRequest, resp *kmsg.Elec
 	case req.ElectionType != preferredElection && req.ElectionType != uncleanElection:
 		resp.ErrorCode = kerr.InvalidRequest.Code
 	}
+
 	view := c.clusterView()
 	if req.Topics == nil && resp.ErrorCode == 0 {
 		for _, found := range c.allTopics() {
@@ -40,6 +41,7 @@ func (c *conn) handleElectLeaders(req *kmsg.ElectLeadersRequest, resp *kmsg.Elec
 			resp.Topics = append(resp.Topics, rt)
 		}
 	}
+
 	for _, qt := range req.Topics {
 		rt := kmsg.ElectLeadersResponseTopic{Topic: qt.Topic}
 		var t *kernel.Topic
@@ -47,6 +49,7 @@ func (c *conn) handleElectLeaders(req *kmsg.ElectLeadersRequest, resp *kmsg.Elec
 		if code == 0 {
 			t, code = c.topic(qt.Topic)
 		}
+
 		for _, index := range qt.Partitions {
 			rp := kmsg.ElectLeadersResponseTopicPartition{Partition: index, ErrorCode: forController(code)}
 			if code == 0 {

@@ -18,6 +18,7 @@ func (c *conn) handleIncrementalAlterConfigs(req *kmsg.IncrementalAlterConfigsRe
 	for _, q := range req.Resources {
 		named[configResource{q.ResourceType, q.ResourceName}]++
 	}
+
 	for _, q := range req.Resources {
 		a := alteration{ConfigUpdate: kernel.ConfigUpdate{ValidateOnly: req.ValidateOnly}}
 		for _, config := range q.Configs {

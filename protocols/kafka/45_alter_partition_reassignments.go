@@ -36,6 +36,7 @@ func (c *conn) reassign(q *kmsg.AlterPartitionAssignmentsRequestTopic, mayChange
 	nodes := view.nodeIDs()
 	var accepted []*kmsg.AlterPartitionAssignmentsResponseTopicPartition
 	factor, mixed := 0, false
+
 	for i, qp := range q.Partitions {
 		rp := &out.Partitions[i]
 		rp.Partition = qp.Partition
@@ -55,11 +56,12 @@ func (c *conn) reassign(q *kmsg.AlterPartitionAssignmentsRequestTopic, mayChange
 				view.listed(t, qp.Partition, len(qp.Replicas)))
 			rp.ErrorCode, rp.ErrorMessage = kerr.InvalidReplicaAssignment.Code, &text
 		default:
-			mixed = mixed || factor != 0 && factor != len(qp.Replicas)
+			mixed = mixed || (factor != 0 && factor != len(qp.Replicas))
 			factor = len(qp.Replicas)
 			accepted = append(accepted, rp)
 		}
 	}
+
 	var text *string
 	switch {
 	case mixed:
@@ -68,6 +70,7 @@ func (c *conn) reassign(q *kmsg.AlterPartitionAssignmentsRequestTopic, mayChange
 		err := c.client.configs.AlterConfig(c.ctx, topology.KindTopic, t.Name, kernel.ConfigUpdate{Changes: []kernel.ConfigChange{setReplicationFactor(factor)}})
 		code, text = controllerCode(err), message(err)
 	}
+
 	for _, rp := range accepted {
 		rp.ErrorCode, rp.ErrorMessage = code, text
 	}

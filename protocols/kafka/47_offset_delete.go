@@ -22,6 +22,7 @@ func (c *conn) handleOffsetDelete(req *kmsg.OffsetDeleteRequest, resp *kmsg.Offs
 	if code != 0 {
 		return
 	}
+
 	d, code := c.describeGroup(req.Group)
 	switch {
 	case code != 0:
@@ -31,6 +32,7 @@ func (c *conn) handleOffsetDelete(req *kmsg.OffsetDeleteRequest, resp *kmsg.Offs
 		resp.ErrorCode = kerr.NonEmptyGroup.Code
 		return
 	}
+
 	subscribed := subscribedTopics(d.Members)
 	if g, ok := c.srv.groups.DescribeConsumers(c.groupKey(req.Group)); ok {
 		subscribed = consumedTopics(g.Members)
@@ -57,6 +59,7 @@ func (c *conn) handleOffsetDelete(req *kmsg.OffsetDeleteRequest, resp *kmsg.Offs
 		}
 		resp.Topics = append(resp.Topics, rt)
 	}
+
 	if len(list) == 0 {
 		return
 	}

@@ -42,6 +42,7 @@ func (c *conn) handleDescribeClientQuotas(req *kmsg.DescribeClientQuotasRequest,
 		resp.ErrorCode, resp.ErrorMessage = code, message(err)
 		return
 	}
+
 	resp.Entries = []kmsg.DescribeClientQuotasResponseEntry{}
 	c.client.quotas.EachQuota(func(scope quota.Scope, quotas kernel.Quotas) {
 		var values []kmsg.DescribeClientQuotasResponseEntryValue
@@ -53,6 +54,7 @@ func (c *conn) handleDescribeClientQuotas(req *kmsg.DescribeClientQuotasRequest,
 		if values == nil || scope.Tenant != "" || !matchesQuotaFilter(req, scope) {
 			return
 		}
+
 		entity := kmsg.DescribeClientQuotasResponseEntryEntity{Type: entityUser}
 		if !scope.EachUser {
 			entity.Name = &scope.User

@@ -54,6 +54,7 @@ func (c *conn) alterQuota(entry *kmsg.AlterClientQuotasRequestEntry, validateOnl
 	if len(entry.Entity) != 1 || entry.Entity[0].Type != entityUser {
 		return invalidQuota("quotas can be set only for a user or the default user, not for a client ID or an IP address")
 	}
+
 	scope := quota.Scope{EachUser: true}
 	if name := entry.Entity[0].Name; name != nil {
 		scope = quota.Scope{User: *name}
@@ -70,6 +71,7 @@ func (c *conn) alterQuota(entry *kmsg.AlterClientQuotasRequestEntry, validateOnl
 		}
 		seen[op.Key] = true
 	}
+
 	if err := scope.Check(nil); err != nil || validateOnly || len(entry.Ops) == 0 {
 		return err
 	}

@@ -32,6 +32,7 @@ func (c *conn) handleDescribeQuorum(req *kmsg.DescribeQuorumRequest, resp *kmsg.
 		resp.ErrorCode, resp.ErrorMessage = kerr.InvalidRequest.Code, new("the request must name one partition")
 		return
 	}
+
 	rp := kmsg.NewDescribeQuorumResponseTopicPartition()
 	rp.Partition = req.Topics[0].Partitions[0].Partition
 	if req.Topics[0].Topic == quorumTopic && rp.Partition == 0 {
@@ -39,11 +40,13 @@ func (c *conn) handleDescribeQuorum(req *kmsg.DescribeQuorumRequest, resp *kmsg.
 	} else {
 		rp.ErrorCode = kerr.UnknownTopicOrPartition.Code
 	}
+
 	resp.Topics = []kmsg.DescribeQuorumResponseTopic{{Topic: req.Topics[0].Topic, Partitions: []kmsg.DescribeQuorumResponseTopicPartition{rp}}}
 	name := "PLAINTEXT"
 	if listener.Secure(c.net) {
 		name = "SSL"
 	}
+
 	for _, b := range c.knownBrokers() {
 		resp.Nodes = append(resp.Nodes, kmsg.DescribeQuorumResponseNode{
 			NodeID: b.id, Listeners: []kmsg.DescribeQuorumResponseNodeListener{{Name: name, Host: b.host, Port: uint16(b.port)}},
@@ -59,6 +62,7 @@ func (c *conn) describeQuorum(out *kmsg.DescribeQuorumResponseTopicPartition) {
 		out.ErrorCode = kerr.NotLeaderForPartition.Code
 		return
 	}
+
 	out.HighWatermark = int64(c.srv.cfg.Revision())
 	now := time.Now().UnixMilli()
 	for _, b := range view.nodes {

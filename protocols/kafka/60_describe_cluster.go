@@ -17,6 +17,7 @@ func (c *conn) handleDescribeCluster(req *kmsg.DescribeClusterRequest, resp *kms
 		resp.ErrorCode, resp.ErrorMessage = kerr.UnsupportedEndpointType.Code, &text
 		return
 	}
+
 	resp.ClusterID, resp.ControllerID = c.srv.cfg.ClusterID, c.clusterView().controller()
 	for _, one := range c.knownBrokers() {
 		if one.down && !req.IncludeFencedBrokers {
@@ -30,6 +31,7 @@ func (c *conn) handleDescribeCluster(req *kmsg.DescribeClusterRequest, resp *kms
 		b.IsFenced = one.down
 		resp.Brokers = append(resp.Brokers, b)
 	}
+
 	if req.IncludeClusterAuthorizedOperations {
 		resp.ClusterAuthorizedOperations = c.clusterOperations()
 	}

@@ -13,10 +13,12 @@ import (
 func (c *conn) handleDescribeProducers(req *kmsg.DescribeProducersRequest, resp *kmsg.DescribeProducersResponse) {
 	ctx, cancel := context.WithTimeout(c.drain, leaderWaitTimeout)
 	defer cancel()
+
 	type named struct {
 		topic     string
 		partition int32
 	}
+
 	seen := make(map[named]bool) // a repeated partition would multiply the size of the response
 	for _, qt := range req.Topics {
 		rt := kmsg.DescribeProducersResponseTopic{Topic: qt.Topic}

@@ -19,16 +19,19 @@ func (c *conn) handleDescribeTransactions(req *kmsg.DescribeTransactionsRequest,
 	if len(req.TransactionalIDs) == 0 {
 		return
 	}
+
 	list, failed := c.listTransactions(transaction.Query{IDs: req.TransactionalIDs})
 	seen := make(map[string]bool)
 	for _, id := range req.TransactionalIDs {
 		if seen[id] {
 			continue
 		}
+
 		seen[id] = true
 		out := kmsg.NewDescribeTransactionsResponseTransactionState()
 		out.TransactionalID = id
 		out.ErrorCode = cmp.Or(c.authorizeTransaction(id), failed)
+
 		i, found := slices.BinarySearchFunc(list, id, func(d transaction.Description, id string) int { return cmp.Compare(d.ID, id) })
 		switch {
 		case out.ErrorCode != 0:
@@ -58,6 +61,7 @@ func (c *conn) describeTransaction(d *transaction.Description, out *kmsg.Describ
 	if !d.Started.IsZero() {
 		out.StartTimestamp = d.Started.UnixMilli()
 	}
+
 	for i, p := range d.Partitions {
 		t, ok := c.client.topics.TopicByID(p.Topic)
 		if !ok || !c.client.access.MayAny(topology.KindTopic, t.Name) {

@@ -30,11 +30,13 @@ func (c *conn) handleListTransactions(req *kmsg.ListTransactionsRequest, resp *k
 			resp.UnknownStateFilters = append(resp.UnknownStateFilters, state)
 		}
 	}
+
 	matches, ok := idFilter(value(req.TransactionalIDPattern))
 	if !ok {
 		resp.ErrorCode = kerr.InvalidRegularExpression.Code
 		return
 	}
+
 	switch c.coordinatorNode() {
 	case c.srv.cfg.Node:
 	case "":
@@ -43,10 +45,12 @@ func (c *conn) handleListTransactions(req *kmsg.ListTransactionsRequest, resp *k
 	default: // clients ask every broker and join the lists
 		return
 	}
+
 	byDuration := req.Version >= 1 && req.DurationFilterMillis >= 0
 	list, code := c.listTransactions(transaction.Query{Unfinished: byDuration})
 	resp.ErrorCode = code
 	slices.Sort(req.ProducerIDFilters)
+
 	for _, d := range list {
 		_, hasProducer := slices.BinarySearch(req.ProducerIDFilters, d.Producer.ID)
 		switch {

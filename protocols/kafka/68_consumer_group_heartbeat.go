@@ -34,12 +34,14 @@ func (c *conn) handleConsumerGroupHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequ
 		r.send(resp)
 		return
 	}
+
 	c.srv.groups.ConsumerHeartbeat(c.groupKey(req.Group), q, func(s coordinator.ConsumerState) {
 		resp.ErrorCode, resp.ErrorMessage = int16(s.Err), optional(consumerErrorText[s.Err])
 		if s.Err == coordinator.OK {
 			resp.MemberID, resp.MemberEpoch = &q.Member, s.Epoch
 			resp.HeartbeatIntervalMillis = int32(interval.Milliseconds())
 		}
+
 		if s.HasAssignment {
 			resp.Assignment = &kmsg.ConsumerGroupHeartbeatResponseAssignment{}
 			for _, t := range coordinator.ByTopic(s.Assignment) {
@@ -71,6 +73,7 @@ func (c *conn) consumerHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest) (q coo
 	if a := req.ServerAssignor; a != nil && *a != coordinator.UniformAssignor && *a != coordinator.RangeAssignor {
 		return q, 0, kerr.UnsupportedAssignor.Code, fmt.Sprintf("assignor %.100q is not supported; use uniform or range", *a)
 	}
+
 	q = coordinator.ConsumerHeartbeat{
 		Member: req.MemberID, Instance: value(req.InstanceID), Epoch: req.MemberEpoch, ClientID: c.clientID, ClientHost: c.host,
 		Rebalance: time.Duration(req.RebalanceTimeoutMillis) * time.Millisecond, Rack: req.RackID, Assignor: req.ServerAssignor,
@@ -80,11 +83,13 @@ func (c *conn) consumerHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest) (q coo
 	if q.Epoch < 0 {
 		return q, 0, 0, ""
 	}
+
 	q.Member = cmp.Or(q.Member, rand.Text())
 	stored, err := c.client.configs.GroupConfig(req.Group)
 	if err != nil {
 		return q, 0, groupCode(err), err.Error()
 	}
+
 	config := groupConfig(stored)
 	q.Session = config.duration(configConsumerSession)
 	q.Subscription, code = c.subscriptionOf(req)
@@ -134,6 +139,7 @@ func (c *conn) subscriptionOf(req *kmsg.ConsumerGroupHeartbeatRequest) (s coordi
 	if req.SubscribedTopicNames != nil {
 		s.Names = slices.Compact(slices.Sorted(slices.Values(req.SubscribedTopicNames)))
 	}
+
 	for _, k := range req.SubscribedTopicNames {
 		if name, ok := topicName(k); ok && c.client.access.AllowAny(topology.KindTopic, name) != nil {
 			return s, kerr.TopicAuthorizationFailed.Code

@@ -38,6 +38,7 @@ func (c *conn) describeConsumers(out *kmsg.ConsumerGroupDescribeResponseGroup) {
 		out.ErrorCode, out.ErrorMessage = kerr.GroupIDNotFound.Code, new("the group does not exist, or is a classic group")
 		return
 	}
+
 	hidden := func(t coordinator.TopicPartitions) bool {
 		name, ok := topicName(t.Name)
 		return ok && !c.client.access.MayAny(topology.KindTopic, name)
@@ -48,9 +49,11 @@ func (c *conn) describeConsumers(out *kmsg.ConsumerGroupDescribeResponseGroup) {
 			return
 		}
 	}
+
 	out.State = d.State.String()
 	out.Epoch, out.AssignmentEpoch = d.Epoch, d.Epoch
 	out.AssignorName = d.Assignor
+
 	for _, m := range d.Members {
 		rm := kmsg.NewConsumerGroupDescribeResponseGroupMember()
 		rm.MemberID = m.ID

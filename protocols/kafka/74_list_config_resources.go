@@ -25,12 +25,14 @@ func (c *conn) handleListConfigResources(req *kmsg.ListConfigResourcesRequest, r
 	if req.Version == 0 {
 		return
 	}
+
 	for _, kind := range req.ResourceTypes {
 		if !slices.Contains(configResourceTypes, kmsg.ConfigResourceType(kind)) {
 			resp.ErrorCode = kerr.UnsupportedVersion.Code // as in Kafka
 			return
 		}
 	}
+
 	for _, kind := range configResourceTypes {
 		if len(req.ResourceTypes) > 0 && !slices.Contains(req.ResourceTypes, int8(kind)) {
 			continue

@@ -25,11 +25,13 @@ func (c *conn) handleDescribeTopicPartitions(req *kmsg.DescribeTopicPartitionsRe
 	topics := c.topicsFromCursor(req, cursor)
 	view := c.clusterView()
 	left := min(max(req.ResponsePartitionLimit, 1), maxDescribedPartitions)
+
 	for _, found := range topics {
 		if left == 0 {
 			resp.NextCursor = &kmsg.DescribeTopicPartitionsResponseNextCursor{Topic: *found.name}
 			return
 		}
+
 		out := kmsg.NewDescribeTopicPartitionsResponseTopic()
 		out.Topic = found.name
 		out.TopicID = found.id
@@ -41,6 +43,7 @@ func (c *conn) handleDescribeTopicPartitions(req *kmsg.DescribeTopicPartitionsRe
 			resp.Topics = append(resp.Topics, out)
 			continue
 		}
+
 		index := int32(0)
 		if *found.name == cursor.Topic {
 			index = cursor.Partition
@@ -57,6 +60,7 @@ func (c *conn) handleDescribeTopicPartitions(req *kmsg.DescribeTopicPartitionsRe
 			p.EligibleLeaderReplicas, p.LastKnownELR = []int32{}, []int32{} // Java fails on null
 			out.Partitions = append(out.Partitions, p)
 		}
+
 		resp.Topics = append(resp.Topics, out)
 		if index < found.topic.Partitions {
 			resp.NextCursor = &kmsg.DescribeTopicPartitionsResponseNextCursor{Topic: *found.name, Partition: index}
@@ -76,10 +80,12 @@ func (c *conn) topicsFromCursor(req *kmsg.DescribeTopicPartitionsRequest, cursor
 		slices.SortFunc(list, func(a, b foundTopic) int { return cmp.Compare(*a.name, *b.name) }) // escaping changes the order
 		return list
 	}
+
 	names := make([]string, len(req.Topics))
 	for i := range req.Topics {
 		names[i] = req.Topics[i].Topic
 	}
+
 	slices.Sort(names)
 	invalid := req.Cursor != nil && (cursor.Partition < 0 || !slices.Contains(names, cursor.Topic))
 	for _, name := range slices.Compact(names) {

@@ -29,10 +29,12 @@ func (c *conn) handleShareGroupHeartbeat(req *kmsg.ShareGroupHeartbeatRequest, r
 		resp.ErrorCode, resp.ErrorMessage = kerr.InvalidRequest.Code, &problem
 		return
 	}
+
 	resp.ErrorCode = c.checkShareCoordinator(req.GroupID)
 	if resp.ErrorCode != 0 {
 		return
 	}
+
 	key, now := c.groupKey(req.GroupID), time.Now()
 	if req.MemberEpoch == -1 {
 		if !c.srv.shareMembers.leave(key, req.MemberID) {
@@ -42,6 +44,7 @@ func (c *conn) handleShareGroupHeartbeat(req *kmsg.ShareGroupHeartbeatRequest, r
 		resp.MemberID, resp.MemberEpoch = &req.MemberID, -1
 		return
 	}
+
 	var old shareMember
 	if req.MemberEpoch > 0 {
 		var refused *kerr.Error
@@ -51,11 +54,13 @@ func (c *conn) handleShareGroupHeartbeat(req *kmsg.ShareGroupHeartbeatRequest, r
 			return
 		}
 	}
+
 	stored, err := c.client.configs.GroupConfig(req.GroupID)
 	if err != nil {
 		resp.ErrorCode, resp.ErrorMessage = groupCode(err), message(err)
 		return
 	}
+
 	config, m := groupConfig(stored), old
 	m.id = req.MemberID
 	m.clientID = c.clientID
@@ -67,6 +72,7 @@ func (c *conn) handleShareGroupHeartbeat(req *kmsg.ShareGroupHeartbeatRequest, r
 	if req.SubscribedTopicNames != nil {
 		m.topics = slices.Compact(slices.Sorted(slices.Values(req.SubscribedTopicNames)))
 	}
+
 	if m.assignment, err = c.assignShareTopics(req.GroupID, config, m.topics); err != nil {
 		resp.ErrorCode, resp.ErrorMessage = shareAdminCode(err), message(err)
 		if kernel.CodeOf(err) == kernel.CodePrecondition { // its config does not suit a topic
@@ -74,6 +80,7 @@ func (c *conn) handleShareGroupHeartbeat(req *kmsg.ShareGroupHeartbeatRequest, r
 		}
 		return
 	}
+
 	changed := !slices.Equal(m.topics, old.topics) || !slices.Equal(m.assignment, old.assignment)
 	epoch, err := c.srv.shareMembers.put(key, m, changed, now)
 	if err != nil {
@@ -81,6 +88,7 @@ func (c *conn) handleShareGroupHeartbeat(req *kmsg.ShareGroupHeartbeatRequest, r
 		resp.ErrorMessage = message(err)
 		return
 	}
+
 	resp.MemberID, resp.MemberEpoch = &req.MemberID, epoch
 	resp.HeartbeatIntervalMillis = int32(min(config.number(configHeartbeat), config.number(configSessionTimeout)/2))
 	if epoch != req.MemberEpoch || req.SubscribedTopicNames != nil {

@@ -35,12 +35,14 @@ func (c *conn) describeShareGroup(out *kmsg.ShareGroupDescribeResponseGroup) (co
 	if code := c.checkShareCoordinator(out.GroupID); code != 0 {
 		return code
 	}
+
 	topics := c.shareTopics(out.GroupID)
 	epoch, members := c.srv.shareMembers.describe(c.groupKey(out.GroupID))
 	if len(topics) == 0 && len(members) == 0 {
 		out.ErrorMessage = optional("the share group does not exist")
 		return kerr.GroupIDNotFound.Code
 	}
+
 	refused := func(k string) bool {
 		_, err := c.readableTopic(k)
 		return kernel.CodeOf(err) == kernel.CodeAccessRefused
@@ -50,6 +52,7 @@ func (c *conn) describeShareGroup(out *kmsg.ShareGroupDescribeResponseGroup) (co
 			out.Members, out.ErrorMessage = nil, optional("the group subscribes to a topic that the user may not read")
 			return kerr.TopicAuthorizationFailed.Code
 		}
+
 		member := kmsg.NewShareGroupDescribeResponseGroupMember()
 		member.MemberID = m.id
 		member.RackID = m.rack
@@ -63,6 +66,7 @@ func (c *conn) describeShareGroup(out *kmsg.ShareGroupDescribeResponseGroup) (co
 		}
 		out.Members = append(out.Members, member)
 	}
+
 	out.GroupState = shareGroupState(c.shareGroupInUse(out.GroupID, topics))
 	out.GroupEpoch = epoch
 	out.AssignmentEpoch = epoch

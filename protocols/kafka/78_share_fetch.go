@@ -73,12 +73,14 @@ func (f *shareFetch) run(ctx context.Context, c *conn, clientID string) shareErr
 	if e.code != 0 {
 		return e
 	}
+
 	s := f.session
 	f.resp.AcquisitionLockTimeoutMillis = int32(s.config.number(configLockDuration))
 	if !f.updateSession() {
 		s.close()
 		return tooManySharePartitions()
 	}
+
 	wait := s.acknowledge(acks, req.IsRenewAck)
 	if req.ShareSessionEpoch == closeSessionEpoch {
 		s.close()
@@ -90,6 +92,7 @@ func (f *shareFetch) run(ctx context.Context, c *conn, clientID string) shareErr
 			f.addRecords()
 		}
 	}
+
 	wait(ctx)
 	for _, a := range acks {
 		if p := f.partition(a.topic, a.partition); p.AcknowledgeErrorCode == 0 {
@@ -105,11 +108,13 @@ func (f *shareFetch) parse() (acks []partitionAcks, _ shareError) {
 	if req.IsRenewAck && (req.MaxWaitMillis != 0 || req.MinBytes != 0 || req.MaxBytes != 0 || req.MaxRecords != 0) {
 		return nil, newShareError(kerr.InvalidRequest, "a request with IsRenewAck cannot fetch records")
 	}
+
 	for _, t := range req.Topics {
 		partitions += len(t.Partitions)
 		if partitions > maxSharePartitions {
 			return nil, tooManySharePartitions()
 		}
+
 		for _, p := range t.Partitions {
 			one := partitionAcks{topic: t.TopicID, partition: p.Partition}
 			for _, b := range p.AcknowledgementBatches {
@@ -120,6 +125,7 @@ func (f *shareFetch) parse() (acks []partitionAcks, _ shareError) {
 			}
 		}
 	}
+
 	if len(acks) > 0 && req.ShareSessionEpoch == openSessionEpoch {
 		return nil, newShareError(kerr.InvalidRequest, "the request that opens a share session cannot acknowledge records")
 	}
@@ -152,6 +158,7 @@ func (f *shareFetch) partition(topic kernel.TopicID, index int32) *kmsg.ShareFet
 		i = len(f.resp.Topics)
 		f.topicAt[topic], f.resp.Topics = i, append(f.resp.Topics, kmsg.ShareFetchResponseTopic{TopicID: topic})
 	}
+
 	t, key := &f.resp.Topics[i], sharePartition{topic, index}
 	j, ok := f.partitionAt[key]
 	if !ok {
@@ -178,6 +185,7 @@ func (f *shareFetch) prepare() {
 		if len(t.partitions) == 0 {
 			continue
 		}
+
 		e := s.join(t)
 		for _, index := range t.partitions {
 			switch {
@@ -189,6 +197,7 @@ func (f *shareFetch) prepare() {
 				f.partition(t.id, index) // the first response lists all partitions
 			}
 		}
+
 		if e.code == 0 {
 			f.topics = append(f.topics, &topicFetch{shareTopic: t, reservation: datagroup.FetchReservation{Of: s.conn.srv.fetches}})
 		}
@@ -207,14 +216,17 @@ func (f *shareFetch) acquire(ctx context.Context) {
 	if f.failed || records <= 0 {
 		wait = 0
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	defer context.AfterFunc(s.conn.drain, cancel)()
+
 	n := min(len(f.topics), records)
 	if n <= 0 || !meter.Wait(ctx) {
 		<-ctx.Done()
 		return
 	}
+
 	for tried := n; ; tried += n {
 		s.turn = (s.turn + n) % len(f.topics)
 		round := slices.Concat(f.topics[s.turn:], f.topics[:s.turn])[:n]
@@ -225,6 +237,7 @@ func (f *shareFetch) acquire(ctx context.Context) {
 				timeout = 0 // look at all topics before waiting on any
 			}
 		}
+
 		f.fetchRound(ctx, round, records/n, bytes/n, timeout)
 		if slices.ContainsFunc(round, func(t *topicFetch) bool { return t.records > 0 || t.err != nil }) {
 			f.topUp(ctx, round, records, bytes)
@@ -262,8 +275,10 @@ func (f *shareFetch) fetchRound(ctx context.Context, topics []*topicFetch, recor
 			},
 		})
 	}
+
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()
+
 	pending := len(topics)
 	select {
 	case <-done:
@@ -339,6 +354,7 @@ func (t *topicFetch) take(batch []kernel.Delivery) (n int) {
 	for i := range batch {
 		size += batch[i].Record.Size
 	}
+
 	limit := t.reservation.Set(max(0, min(size, t.maxBytes)))
 	var p *acquiredRecords
 	for ; n < len(batch); n++ {
@@ -346,12 +362,14 @@ func (t *topicFetch) take(batch []kernel.Delivery) (n int) {
 		if t.records > 0 && t.bytes+d.Record.Size > limit {
 			break
 		}
+
 		if p == nil || p.index != d.Partition {
 			p = t.partition(d.Partition)
 		}
 		if !p.batches.Append(d.Record) {
 			break
 		}
+
 		t.records, t.bytes = t.records+1, t.bytes+d.Record.Size
 		count := int16(min(d.Acquired, math.MaxInt16))
 		if last := len(p.ranges) - 1; last >= 0 && p.ranges[last].LastOffset+1 == d.Offset && p.ranges[last].DeliveryCount == count {

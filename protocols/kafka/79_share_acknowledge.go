@@ -29,6 +29,7 @@ func (c *conn) shareAcknowledge(ctx context.Context, req *kmsg.ShareAcknowledgeR
 	if req.ShareSessionEpoch == openSessionEpoch {
 		return newShareError(kerr.InvalidShareSessionEpoch, "only ShareFetch can open a share session")
 	}
+
 	var acks []partitionAcks
 	for _, t := range req.Topics {
 		if len(acks)+len(t.Partitions) > maxSharePartitions {
@@ -42,16 +43,19 @@ func (c *conn) shareAcknowledge(ctx context.Context, req *kmsg.ShareAcknowledgeR
 			acks = append(acks, one)
 		}
 	}
+
 	s, e := c.shareSession(req.GroupID, req.MemberID, req.ShareSessionEpoch, clientID)
 	if e.code != 0 {
 		return e
 	}
+
 	s.acknowledge(acks, req.IsRenewAck)(ctx)
 	if req.ShareSessionEpoch == closeSessionEpoch {
 		s.close()
 	} else {
 		s.dropIdleTopics()
 	}
+
 	resp.AcquisitionLockTimeoutMillis = int32(s.config.number(configLockDuration))
 	for i, a := range acks {
 		if i == 0 || acks[i-1].topic != a.topic {

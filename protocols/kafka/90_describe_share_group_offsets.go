@@ -20,9 +20,11 @@ func (c *conn) handleDescribeShareGroupOffsets(req *kmsg.DescribeShareGroupOffse
 		if q.Topics == nil && describedAll[q.GroupID] {
 			continue
 		}
+
 		out := kmsg.NewDescribeShareGroupOffsetsResponseGroup()
 		out.GroupID = q.GroupID
 		out.ErrorCode = c.checkShareCoordinator(q.GroupID)
+
 		if out.ErrorCode == 0 {
 			if q.Topics == nil {
 				describedAll[q.GroupID] = true
@@ -48,6 +50,7 @@ func (c *conn) describeShareOffsets(group, topic string, partitions []int32) kms
 		out.TopicID = t.ID
 		progress, err = c.client.shares.ShareGroupOffsets(group, t.ID)
 	}
+
 	for _, index := range partitions {
 		p := kmsg.NewDescribeShareGroupOffsetsResponseGroupTopicPartition()
 		p.Partition = index

@@ -19,11 +19,13 @@ func (c *conn) handleAlterShareGroupOffsets(req *kmsg.AlterShareGroupOffsetsRequ
 	if code != 0 {
 		return
 	}
+
 	config, err := c.client.configs.GroupConfig(req.GroupID)
 	if err != nil {
 		resp.ErrorCode, resp.ErrorMessage = groupCode(err), message(err)
 		return
 	}
+
 	for i := range req.Topics {
 		resp.Topics = append(resp.Topics, c.alterShareOffsets(req.GroupID, config, &req.Topics[i]))
 	}
@@ -48,12 +50,14 @@ func (c *conn) alterShareOffsets(group string, config groupConfig, q *kmsg.Alter
 		}
 		out.Partitions = append(out.Partitions, p)
 	}
+
 	if err == nil {
 		out.TopicID = t.ID
 	}
 	if len(offsets) > 0 {
 		err = c.client.shares.SetShareGroupOffsets(config.spec(group, t.ID), offsets)
 	}
+
 	for i := range out.Partitions {
 		if p := &out.Partitions[i]; err != nil && p.ErrorCode == 0 {
 			p.ErrorCode, p.ErrorMessage = shareAdminCode(err), message(err)

@@ -15,6 +15,7 @@ func (c *conn) handleDeleteShareGroupOffsets(req *kmsg.DeleteShareGroupOffsetsRe
 	if resp.ErrorCode != 0 {
 		return
 	}
+
 	switch topics := c.shareTopics(req.GroupID); {
 	case c.shareGroupInUse(req.GroupID, topics):
 		resp.ErrorCode = kerr.NonEmptyGroup.Code
@@ -23,6 +24,7 @@ func (c *conn) handleDeleteShareGroupOffsets(req *kmsg.DeleteShareGroupOffsetsRe
 		resp.ErrorCode = kerr.GroupIDNotFound.Code
 		return
 	}
+
 	for _, q := range req.Topics {
 		out := kmsg.NewDeleteShareGroupOffsetsResponseTopic()
 		out.Topic = q.Topic

@@ -153,6 +153,7 @@ func (v *clusterView) placement(key placementKey) *groupView {
 	if g := v.groups[key]; g != nil {
 		return g
 	}
+
 	leader, term := v.cfg.Leader(key.Group)
 	g := &groupView{leader: v.cfg.NodeID, epoch: int32(term)}
 	if leader == "" {
@@ -160,17 +161,19 @@ func (v *clusterView) placement(key placementKey) *groupView {
 	} else if b, ok := brokerByNode(v.brokers, leader); ok {
 		g.leader = b.id
 	}
+
 	nodes, holders := v.rankNodes(key.Group, leader)
 	count := min(cmp.Or(key.factor, holders), len(nodes))
 	if i := slices.IndexFunc(nodes, func(b Broker) bool { return b.Node == leader }); i >= count {
 		nodes[count-1] = nodes[i]
 	}
+
 	for i, b := range nodes[:count] {
 		g.replicas = append(g.replicas, b.ID)
 		switch {
 		case b.Down:
 			g.offline = append(g.offline, b.ID)
-		case i < holders && !b.Lagging || b.Node == leader:
+		case (i < holders && !b.Lagging) || b.Node == leader:
 			g.isr = append(g.isr, b.ID)
 		}
 	}

@@ -110,7 +110,7 @@ func (s *Server) serveConn(nc net.Conn, external bool) {
 	}()
 	err := c.read()
 	close(c.pending)
-	if c.client == nil && (errors.Is(err, errStopping) || kernel.Unserved(err)) {
+	if c.client == nil && (errors.Is(err, errStopping) || kernel.UnavailableOrUnknown(err)) {
 		listener.Reset(nc) // franz-go takes an orderly close before its first response for missing SASL, and gives up
 	}
 	if !errors.Is(err, errStopping) {
@@ -166,22 +166,26 @@ func (c *conn) read() error {
 		if c.drain.Err() != nil {
 			return errStopping
 		}
+
 		size, err := c.awaitFrame()
 		if err != nil {
 			return err
 		}
+
 		if c.client == nil && size > maxPreAuthFrame {
 			// franz-go's first request on a connection may be a large Produce.
 			if err := c.allowLargeFrame(size); err != nil {
 				return err
 			}
 		}
+
 		release := func() {}
 		if size > maxRetainedBuffer {
 			if release, err = c.acquireMemory(int64(size)); err != nil {
 				return err
 			}
 		}
+
 		frame, err := c.frames.body(size)
 		if err == nil {
 			err = c.handle(frame)
@@ -249,10 +253,12 @@ func (c *conn) handle(frame []byte) error {
 	if c.auth.bare {
 		return c.bareSASL(frame)
 	}
+
 	h, rest, err := parseHeader(frame)
 	if err != nil {
 		return err
 	}
+
 	c.clientID = h.clientID
 	a, known := apis[h.key]
 	if h.key == keyApiVersions && h.version > a.max {
@@ -267,6 +273,7 @@ func (c *conn) handle(frame []byte) error {
 	if err := c.requireLogin(h.key); err != nil {
 		return err
 	}
+
 	r, err := c.queue(h)
 	if err != nil {
 		return err
@@ -274,16 +281,19 @@ func (c *conn) handle(frame []byte) error {
 	if forwarded(h.key) && c.forward(h.key, frame, r) {
 		return nil
 	}
+
 	if cost := decodedSize(h.key, len(frame)); cost > 0 {
 		if err := c.srv.decoded.Acquire(c.ctx, cost); err != nil {
 			return fmt.Errorf("wait for request memory: %w", err)
 		}
 		defer c.srv.decoded.Release(cost)
 	}
+
 	req, err := decode(h, rest)
 	if err != nil {
 		return err
 	}
+
 	c.validRequest = true
 	a.handle(c, req, r)
 	return nil
@@ -304,6 +314,7 @@ func decode(h header, rest []byte) (kmsg.Request, error) {
 			return nil, err
 		}
 	}
+
 	if err := req.ReadFrom(rest); err != nil {
 		return nil, fmt.Errorf("%w: %s version %d: %w", errFrame, apiName(h.key), h.version, err)
 	}
@@ -327,6 +338,7 @@ func (c *conn) requireLogin(key int16) error {
 	if c.auth.mechanism != "" {
 		return fmt.Errorf("%w: %s during a SASL exchange", errFrame, apiName(key))
 	}
+
 	id, how, err := c.identify()
 	if err == nil {
 		err = c.login(id, how)
@@ -384,11 +396,13 @@ func (c *conn) login(id kernel.Identity, mechanism string) error {
 		Mechanism: mechanism, Secure: listener.Secure(c.net),
 		TLS: kernel.TLSInfo(listener.TLSInfoOf(c.net)), Socket: listener.Traffic{Conn: c.net},
 	}
+
 	c.identifyAs(id)
 	client, err := c.srv.node.logins.Connect(id, info, c.closeGracefully)
 	if err != nil {
 		return fmt.Errorf("connect: %w", err)
 	}
+
 	c.client = client
 	c.mechanism = mechanism
 	c.throttle = client.writes.Throttle()

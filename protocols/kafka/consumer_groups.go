@@ -80,19 +80,19 @@ func epochOf(key coordinator.Key, epoch uint64) consumergroup.Epoch {
 }
 
 // Load implements coordinator.Store.
-func (m groupStore) Load(_ context.Context, epoch uint64, key coordinator.Key) ([]byte, coordinator.Error) {
-	value, err := m.srv.node.groups.Metadata(epochOf(key, epoch), key.Group)
+func (gs groupStore) Load(_ context.Context, epoch uint64, key coordinator.Key) ([]byte, coordinator.Error) {
+	value, err := gs.srv.node.groups.Metadata(epochOf(key, epoch), key.Group)
 	return value, groupError(err)
 }
 
 // Save implements coordinator.Store.
-func (m groupStore) Save(ctx context.Context, epoch uint64, key coordinator.Key, value []byte) coordinator.Error {
-	return groupError(m.srv.node.groups.PutMetadata(ctx, epochOf(key, epoch), key.Group, value))
+func (gs groupStore) Save(ctx context.Context, epoch uint64, key coordinator.Key, value []byte) coordinator.Error {
+	return groupError(gs.srv.node.groups.PutMetadata(ctx, epochOf(key, epoch), key.Group, value))
 }
 
 // HasOffsets implements coordinator.Store.
-func (m groupStore) HasOffsets(epoch uint64, key coordinator.Key) bool {
-	return m.srv.node.groups.HasOffsets(epochOf(key, epoch), key.Group)
+func (gs groupStore) HasOffsets(epoch uint64, key coordinator.Key) bool {
+	return gs.srv.node.groups.HasOffsets(epochOf(key, epoch), key.Group)
 }
 
 // groupError maps a kernel error to a group error.
@@ -113,8 +113,8 @@ func groupError(err error) coordinator.Error {
 }
 
 // Unreadable implements coordinator.Store.
-func (m groupStore) Unreadable(key coordinator.Key, err error) {
-	m.srv.cfg.Log.Error().Err(err).Str("tenant", key.Tenant).Str("group", key.Group).
+func (gs groupStore) Unreadable(key coordinator.Key, err error) {
+	gs.srv.cfg.Log.Error().Err(err).Str("tenant", key.Tenant).Str("group", key.Group).
 		Msg("failed to read consumer group metadata; members must rejoin")
 }
 

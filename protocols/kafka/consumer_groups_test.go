@@ -261,7 +261,7 @@ func TestNextCoordinatorLoadsGroups(t *testing.T) {
 // continues in memory.
 func TestGroupStoreFailures(t *testing.T) {
 	n := newFake()
-	n.storeErr = kernel.Errorf(kernel.CodeInternal, "", "", "broken")
+	n.storeErr = kernel.NewError(kernel.CodeInternal, "broken")
 	addr, _ := start(t, n, nil)
 	p := dial(t, addr)
 	p.createTopic("t", 1)
@@ -272,7 +272,7 @@ func TestGroupStoreFailures(t *testing.T) {
 		t.Errorf("commit: error %d", got)
 	}
 	n.mu.Lock()
-	n.storeErr = kernel.Errorf(kernel.CodePressure, "", "", "disk full")
+	n.storeErr = kernel.NewError(kernel.CodePressure, "disk full")
 	n.mu.Unlock()
 	if as := stableGroup(t, p, "g"); heartbeat(p, "g", as) != 0 || len(n.stored) != 0 {
 		t.Errorf("got %d stored groups or a failed heartbeat, want a working group in memory only", len(n.stored))

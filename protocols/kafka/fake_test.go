@@ -111,7 +111,7 @@ func (n *fakeNode) Authenticate(_ context.Context, _, user, password string, _ n
 }
 
 func (n *fakeNode) Identify(context.Context, auth.Credentials) (kernel.Identity, error) {
-	return kernel.Identity{}, kernel.Errorf(kernel.CodeAccessRefused, "", "", "no authenticator")
+	return kernel.Identity{}, kernel.NewError(kernel.CodeAccessRefused, "no authenticator")
 }
 
 func (c *fakeClient) Adopt(kernel.Identity) error { return nil }
@@ -160,7 +160,7 @@ func (n *fakeNode) StoredGroups(by consumergroup.Epoch) (withOffsets, withMetada
 // fenced checks an epoch as the kernel does. n.mu must be held.
 func (n *fakeNode) fenced(by consumergroup.Epoch) error {
 	if n.storeErr == nil && by.Number != n.coordinating {
-		return kernel.Errorf(kernel.CodeFenced, "", "", "stale coordinator epoch")
+		return kernel.NewError(kernel.CodeFenced, "stale coordinator epoch")
 	}
 	return n.storeErr
 }
@@ -443,7 +443,7 @@ func (p *fakePublisher) ToPartition(t *kernel.Topic, index int32, batch []byte, 
 	}
 	batch = bytes.Clone(batch)
 	if p.c.unknown {
-		p.done.Completed(token, kernel.Result{Offset: -1, Err: kernel.Errorf(kernel.CodeUnknown, "", "", "lost")})
+		p.done.Completed(token, kernel.Result{Offset: -1, Err: kernel.NewError(kernel.CodeUnknown, "lost")})
 		p.done.Flush()
 		return nil
 	}
@@ -588,7 +588,7 @@ func (l *fakeLog) Watch(offset int64, ready chan<- struct{}) (cancel func()) {
 
 // Forward fails as it does while the coordinator is unreachable.
 func (n *fakeNode) Forward(context.Context, kernel.Identity, string, []byte) ([]byte, error) {
-	return nil, kernel.Errorf(kernel.CodeUnavailable, "", "", "no coordinator")
+	return nil, kernel.NewError(kernel.CodeUnavailable, "no coordinator")
 }
 
 func (c *fakeClient) Throttle() quota.Throttle                   { return quota.Throttle{} }

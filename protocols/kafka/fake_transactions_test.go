@@ -14,7 +14,7 @@ import (
 // noTransactions has no transactional IDs; integration/kafka tests transactions.
 type noTransactions struct{}
 
-var errNoTransactions = kernel.Errorf(kernel.CodeNotFound, "", "", "no such transactional ID")
+var errNoTransactions = kernel.NewError(kernel.CodeNotFound, "no such transactional ID")
 
 func (noTransactions) InitTransactions(context.Context, string, transaction.Producer, time.Duration) (transaction.Producer, error) {
 	return transaction.Producer{}, errNoTransactions

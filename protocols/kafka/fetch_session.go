@@ -72,88 +72,99 @@ type fetchBounds struct{ start, stable, end int64 }
 
 // open returns the session of a request, which is nil if it has none, or an error code. It adds the
 // partitions that an incremental request omits to req.Topics.
-func (c *fetchSessions) open(owner kernel.Identity, req *kmsg.FetchRequest, now time.Time) (*fetchSession, int16) {
+func (fs *fetchSessions) open(owner kernel.Identity, req *kmsg.FetchRequest, now time.Time) (*fetchSession, int16) {
 	owner.Grant = nil // it differs between connections and after a renewal
-	if req.Version < 7 || req.SessionID == 0 && req.SessionEpoch == -1 {
+	if req.Version < 7 || (req.SessionID == 0 && req.SessionEpoch == -1) {
 		return nil, 0
 	}
-	s := c.find(owner, req.SessionID)
+
+	s := fs.find(owner, req.SessionID)
 	if req.SessionEpoch == 0 || req.SessionEpoch == -1 { // a full request, which closes its session
 		if s != nil {
-			c.close(s)
+			fs.close(s)
 		}
 		if req.SessionEpoch == -1 {
 			return nil, 0
 		}
-		return c.create(owner, req, now), 0
+		return fs.create(owner, req, now), 0
 	}
+
 	if s == nil {
 		return nil, kerr.FetchSessionIDNotFound.Code
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	switch {
 	case s.topicIDs != (req.Version >= 13):
 		return nil, kerr.FetchSessionTopicIDError.Code
 	case req.SessionEpoch != s.epoch:
 		return nil, kerr.InvalidFetchSessionEpoch.Code
 	}
-	if !s.update(req) || !c.resize(s, len(s.order), now) {
-		c.close(s)
+
+	if !s.update(req) || !fs.resize(s, len(s.order), now) {
+		fs.close(s)
 		return nil, kerr.FetchSessionIDNotFound.Code
 	}
+
 	req.Topics = s.topics()
 	if len(s.order) == 0 { // as in Kafka, a session ends with its last partition
-		c.close(s)
+		fs.close(s)
 		return nil, 0
 	}
 	return s, 0
 }
 
 // find returns a session if it belongs to owner, and nil otherwise.
-func (c *fetchSessions) find(owner kernel.Identity, id int32) *fetchSession {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if s := c.byID[id]; s != nil && s.owner == owner {
+func (fs *fetchSessions) find(owner kernel.Identity, id int32) *fetchSession {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	if s := fs.byID[id]; s != nil && s.owner == owner {
 		return s
 	}
 	return nil
 }
 
 // create returns a new session with the partitions of a full request, or nil if there is no room.
-func (c *fetchSessions) create(owner kernel.Identity, req *kmsg.FetchRequest, now time.Time) *fetchSession {
+func (fs *fetchSessions) create(owner kernel.Identity, req *kmsg.FetchRequest, now time.Time) *fetchSession {
 	size := 0
 	for i := range req.Topics {
 		size += len(req.Topics[i].Partitions)
 	}
+
 	s := &fetchSession{owner: owner, topicIDs: req.Version >= 13, byKey: map[sessionKey]*sessionPartition{}}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if size == 0 || !c.add(s, size, now) {
+
+	if size == 0 || !fs.add(s, size, now) {
 		return nil
 	}
 	if !s.update(req) {
-		c.close(s)
+		fs.close(s)
 		return nil
 	}
 	return s
 }
 
 // add gives a session of size partitions an ID, and reports whether there is room for it.
-func (c *fetchSessions) add(s *fetchSession, size int, now time.Time) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if !c.makeRoom(1, size, now) {
+func (fs *fetchSessions) add(s *fetchSession, size int, now time.Time) bool {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+
+	if !fs.makeRoom(1, size, now) {
 		return false
 	}
-	for s.id == 0 || c.byID[s.id] != nil {
+
+	for s.id == 0 || fs.byID[s.id] != nil {
 		s.id = rand.Int32()
 	}
-	if c.byID == nil {
-		c.byID = map[int32]*fetchSession{}
+	if fs.byID == nil {
+		fs.byID = map[int32]*fetchSession{}
 	}
-	c.byID[s.id] = s
-	c.partitions += size
+
+	fs.byID[s.id] = s
+	fs.partitions += size
 	s.counted = size
 	s.used = now
 	return true
@@ -161,44 +172,45 @@ func (c *fetchSessions) add(s *fetchSession, size int, now time.Time) bool {
 
 // resize records the use of a session and its new size. It reports whether the session is open and
 // has room.
-func (c *fetchSessions) resize(s *fetchSession, size int, now time.Time) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+func (fs *fetchSessions) resize(s *fetchSession, size int, now time.Time) bool {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
 	s.used = now
-	if c.byID[s.id] != s || !c.makeRoom(0, size-s.counted, now) {
+	if fs.byID[s.id] != s || !fs.makeRoom(0, size-s.counted, now) {
 		return false
 	}
-	c.partitions += size - s.counted
+	fs.partitions += size - s.counted
 	s.counted = size
 	return true
 }
 
 // makeRoom reports whether more sessions and partitions fit. If they do not, it evicts the idle
 // sessions, at most once per second. The caller holds mu.
-func (c *fetchSessions) makeRoom(sessions, partitions int, now time.Time) bool {
+func (fs *fetchSessions) makeRoom(sessions, partitions int, now time.Time) bool {
 	fits := func() bool {
-		return len(c.byID)+sessions <= maxFetchSessions && c.partitions+partitions <= maxSessionPartitions
+		return len(fs.byID)+sessions <= maxFetchSessions && fs.partitions+partitions <= maxSessionPartitions
 	}
-	if fits() || now.Sub(c.swept) < time.Second {
+	if fits() || now.Sub(fs.swept) < time.Second {
 		return fits()
 	}
-	c.swept = now
-	for id, s := range c.byID {
+
+	fs.swept = now
+	for id, s := range fs.byID {
 		if now.Sub(s.used) >= sessionIdleTime {
-			c.partitions -= s.counted
-			delete(c.byID, id)
+			fs.partitions -= s.counted
+			delete(fs.byID, id)
 		}
 	}
 	return fits()
 }
 
 // close removes a session unless it is gone already.
-func (c *fetchSessions) close(s *fetchSession) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.byID[s.id] == s {
-		c.partitions -= s.counted
-		delete(c.byID, s.id)
+func (fs *fetchSessions) close(s *fetchSession) {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	if fs.byID[s.id] == s {
+		fs.partitions -= s.counted
+		delete(fs.byID, s.id)
 	}
 }
 
@@ -224,11 +236,13 @@ func (s *fetchSession) update(req *kmsg.FetchRequest) bool {
 			p.maxBytes = q.PartitionMaxBytes
 		}
 	}
+
 	for _, t := range req.ForgottenTopics {
 		for _, index := range t.Partitions {
 			delete(s.byKey, sessionKey{t.Topic, t.TopicID, index})
 		}
 	}
+
 	if len(s.byKey) < len(s.order) {
 		s.order = slices.DeleteFunc(s.order, func(p *sessionPartition) bool { return s.byKey[p.sessionKey] == nil })
 	}
@@ -255,6 +269,7 @@ func (s *fetchSession) topics() (topics []kmsg.FetchRequestTopic) {
 func (s *fetchSession) trim(f *fetch) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	rest, topics, parts := f.parts, f.topics[:0], f.parts[:0]
 	for _, t := range f.topics {
 		before := len(parts)
@@ -264,12 +279,14 @@ func (s *fetchSession) trim(f *fetch) {
 				parts = append(parts, part)
 			}
 		}
+
 		rest = rest[t.parts:]
 		t.parts = len(parts) - before
 		if t.parts > 0 {
 			topics = append(topics, t)
 		}
 	}
+
 	f.topics, f.parts = topics, parts
 	var served []*sessionPartition
 	s.order = slices.DeleteFunc(s.order, func(p *sessionPartition) bool {
@@ -278,6 +295,7 @@ func (s *fetchSession) trim(f *fetch) {
 		}
 		return p.served
 	})
+
 	for _, p := range served {
 		p.served = false
 	}

@@ -28,12 +28,14 @@ func (c *conn) forward(key int16, frame []byte, r *reply) bool {
 	if _, code := c.coordinate(); code == 0 {
 		return false
 	}
+
 	timeout := 2 * leaderWaitTimeout
 	if key == keyJoinGroup || key == keySyncGroup {
 		timeout = idleTimeout // the coordinator enforces the rebalance timeout
 	}
 	ctx, cancel := context.WithTimeout(c.drain, timeout)
 	defer cancel()
+
 	response, err := c.srv.node.groups.Forward(ctx, c.client.Identity(), c.host, frame)
 	if err == nil {
 		r.sendRaw(response)
@@ -56,23 +58,28 @@ func (s *Server) handleForwarded(ctx context.Context, client *client, host strin
 	if err != nil {
 		return nil, err
 	}
+
 	a := apis[h.key]
 	if !forwarded(h.key) || h.version > a.max {
-		return nil, kernel.Errorf(kernel.CodePrecondition, "", "", "%s version %d cannot be forwarded", apiName(h.key), h.version)
+		return nil, kernel.NewError(kernel.CodePrecondition, "%s version %d cannot be forwarded", apiName(h.key), h.version)
 	}
+
 	cost := decodedSize(h.key, len(frame))
 	if err := s.decoded.Acquire(ctx, cost); err != nil {
 		return nil, err
 	}
+
 	r := newReply(h.correlation)
 	req, err := decode(h, rest)
 	if err == nil {
 		a.handle(&conn{srv: s, log: s.cfg.Log, ctx: ctx, drain: ctx, client: client, clientID: h.clientID, host: host}, req, r)
 	}
+
 	s.decoded.Release(cost)
 	if err != nil {
 		return nil, err
 	}
+
 	select {
 	case <-r.ready:
 		return r.resp.AppendTo(appendHeader(nil, h.correlation, r.resp.IsFlexible()))[4:], nil // without the size

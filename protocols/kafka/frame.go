@@ -69,12 +69,14 @@ func (f *frameReader) body(size int) ([]byte, error) {
 	if cap(buf) == 0 {
 		buf = make([]byte, 0, min(size, firstChunk))
 	}
+
 	for len(buf) < size {
 		if len(buf) == cap(buf) {
 			grown := make([]byte, len(buf), min(size, 2*cap(buf)))
 			copy(grown, buf)
 			buf = grown
 		}
+
 		at, end := len(buf), min(size, cap(buf))
 		f.beforeRead()
 		n, err := io.ReadFull(f.src, buf[at:end])

@@ -80,6 +80,7 @@ func queueConfigDefs() (defs []groupConfigDef) {
 		if s.Kafka == nil {
 			continue
 		}
+
 		def := groupConfigDef{s.Kafka.Name, s.Kafka.Default, kmsg.ConfigTypeString, func(value string) string {
 			return strings.TrimPrefix(s.Type.CheckPolicy(value), "must be ")
 		}}
@@ -136,11 +137,13 @@ func parseOffsetReset(value string, now int64) (kernel.Position, bool) {
 	case "latest":
 		return kernel.Position{Kind: kernel.AtEnd}, true
 	}
+
 	duration, ok := strings.CutPrefix(value, "by_duration:")
 	fields := isoDuration.FindStringSubmatch(duration)
 	if !ok || fields == nil || duration == "p" || strings.HasSuffix(duration, "t") {
 		return kernel.Position{}, false
 	}
+
 	ago := 0.0
 	for i, seconds := range []float64{86400, 3600, 60, 1} {
 		n, _ := strconv.ParseFloat(fields[i+1], 64) // an absent field is 0
@@ -180,6 +183,7 @@ func (g groupConfig) arguments() (list []kernel.Argument) {
 		if s.Kafka == nil {
 			continue
 		}
+
 		text, ok := g[s.Kafka.Name]
 		switch {
 		case !ok:
@@ -201,6 +205,7 @@ func (c *conn) groupSettings(group string) (settings []setting, code int16, text
 	if err != nil {
 		return nil, groupCode(err), err.Error()
 	}
+
 	for _, def := range groupConfigDefs {
 		s := setting{name: def.name, value: def.fallback, kind: def.kind, source: kmsg.ConfigSourceDefaultConfig}
 		if value, ok := config[def.name]; ok {
@@ -219,6 +224,7 @@ func (c *conn) alterGroup(group string, update kernel.ConfigUpdate) (code int16,
 	if code := c.authorize(kernel.Configure, topology.KindGroup, group); code != 0 {
 		return code, ""
 	}
+
 	for _, change := range update.Changes {
 		def := findGroupConfigDef(change.Name)
 		if def == nil {
@@ -228,13 +234,14 @@ func (c *conn) alterGroup(group string, update kernel.ConfigUpdate) (code int16,
 			return kerr.InvalidConfig.Code, fmt.Sprintf("%s must be %s", def.name, want)
 		}
 	}
+
 	err := c.client.configs.AlterConfig(c.ctx, topology.KindGroup, group, update)
 	switch {
 	case err == nil:
 		return 0, ""
 	case kernel.CodeOf(err) == kernel.CodeInvalid, kernel.CodeOf(err) == kernel.CodePrecondition:
 		return kerr.InvalidConfig.Code, err.Error()
-	case kernel.Unserved(err):
+	case kernel.UnavailableOrUnknown(err):
 		return controllerCode(err), err.Error()
 	}
 	return groupCode(err), err.Error()

@@ -108,12 +108,12 @@ func TestTransientLoginFailureClosesConnection(t *testing.T) {
 		err   error
 		final bool
 	}{
-		{kernel.Errorf(kernel.CodeUnavailable, "", "", "no leader is available"), false},
-		{kernel.Errorf(kernel.CodeUnknown, "", "", "leader was lost"), false},
-		{kernel.Errorf(kernel.CodePressure, "", "", "too many requests in flight"), false},
+		{kernel.NewError(kernel.CodeUnavailable, "no leader is available"), false},
+		{kernel.NewError(kernel.CodeUnknown, "leader was lost"), false},
+		{kernel.NewError(kernel.CodePressure, "too many requests in flight"), false},
 		{errors.New("the stream has ended"), false},
 		{kernel.Errorf(kernel.CodeAccessRefused, "user", "guest", "wrong password"), true},
-		{kernel.Errorf(kernel.CodeLimit, "", "", "too many logins"), true},
+		{kernel.NewError(kernel.CodeLimit, "too many logins"), true},
 		{kernel.Errorf(kernel.CodeNotFound, "tenant", "t", "it does not exist"), true},
 	} {
 		t.Run(test.err.Error(), func(t *testing.T) {
@@ -141,7 +141,7 @@ type leaderless struct{ *fakeNode }
 
 func (leaderless) WaitReady(ctx context.Context) error {
 	<-ctx.Done()
-	return kernel.Errorf(kernel.CodeUnavailable, "", "", "no leader is available")
+	return kernel.NewError(kernel.CodeUnavailable, "no leader is available")
 }
 
 // Anonymous waits for a leader, as the broker does.

@@ -18,13 +18,15 @@ func (c *conn) oauthBearer(ctx context.Context, msg []byte) (id kernel.Identity,
 	if c.auth.refusal != nil {
 		return id, nil, c.auth.refusal
 	}
-	m, err := users.ParseOAuthBearer(msg)
+
+	o, err := users.ParseOAuthBearer(msg)
 	if err != nil {
 		return id, nil, err
 	}
-	id, err = c.srv.node.logins.Identify(ctx, auth.Credentials{Tenant: m.Tenant, Token: m.Token, Remote: c.net.RemoteAddr()})
+
+	id, err = c.srv.node.logins.Identify(ctx, auth.Credentials{Tenant: o.Tenant, Token: o.Token, Remote: c.net.RemoteAddr()})
 	if err == nil {
-		err = m.Check(id)
+		err = o.Check(id)
 	}
 	if kernel.CodeOf(err) != kernel.CodeAccessRefused {
 		return id, nil, err

@@ -275,8 +275,8 @@ func TestLowDisk(t *testing.T) {
 		err  *kernel.Error
 		want int16
 	}{
-		{kernel.Errorf(kernel.CodeLimit, "", "", "the disk is low"), kerr.KafkaStorageError.Code},
-		{kernel.Errorf(kernel.CodeUnavailable, "", "", "no leader"), kerr.NotLeaderForPartition.Code},
+		{kernel.NewError(kernel.CodeLimit, "the disk is low"), kerr.KafkaStorageError.Code},
+		{kernel.NewError(kernel.CodeUnavailable, "no leader"), kerr.NotLeaderForPartition.Code},
 	} {
 		n.refuse = c.err
 		r := p.produce("t", makeBatch("x"))

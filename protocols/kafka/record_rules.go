@@ -29,12 +29,14 @@ func newRecordRules(config kernel.TopicConfig, now int64) recordRules {
 	if config.UsesLogAppendTime() {
 		return r
 	}
+
 	limit := func(name string) int64 {
 		if !config.Has(name) && config.Has(kernel.TimestampDiffMs) {
 			name = kernel.TimestampDiffMs
 		}
 		return config.Int(name)
 	}
+
 	if before := limit(kernel.TimestampBeforeMs); before < math.MaxInt64 {
 		r.earliest = now - before
 	}
@@ -48,7 +50,7 @@ func (r *recordRules) allow(sum kernel.BatchSummary) bool {
 }
 
 func (r *recordRules) allowTimestamps(sum kernel.BatchSummary) bool {
-	return sum.MinTimestamp == kernel.NoTimestamp || r.earliest <= sum.MinTimestamp && sum.MaxTimestamp <= r.latest
+	return sum.MinTimestamp == kernel.NoTimestamp || (r.earliest <= sum.MinTimestamp && sum.MaxTimestamp <= r.latest)
 }
 
 // violation returns the reason for refusing a record, or nil.

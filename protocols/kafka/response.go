@@ -113,14 +113,17 @@ func (w *writer) next(ctx context.Context) (*reply, error) {
 	if !open {
 		return nil, w.flush()
 	}
+
 	select {
 	case <-r.ready:
 		return r, nil
 	default:
 	}
+
 	if err := w.flush(); err != nil {
 		return nil, err
 	}
+
 	select {
 	case <-r.ready:
 		return r, nil
@@ -147,6 +150,7 @@ func (w *writer) respond(ctx context.Context, r *reply) error {
 		w.out = r.resp.AppendTo(w.out)
 		patchSize(w.out, start, 0)
 	}
+
 	if w.traced.tap.On() && len(w.out) > start {
 		w.traced.traceResponse(w.request, w.out[start:])
 	}
@@ -180,6 +184,7 @@ func (w *writer) flush() error {
 	if len(w.out) == 0 {
 		return nil
 	}
+
 	err := w.conn.SetWriteDeadline(time.Now().Add(writeTimeout))
 	if err == nil {
 		_, err = w.conn.Write(w.out)
@@ -187,6 +192,7 @@ func (w *writer) flush() error {
 	if err != nil {
 		return fmt.Errorf("write response: %w", err)
 	}
+
 	if cap(w.out) > maxRetainedBuffer {
 		w.out = nil
 	}

@@ -83,6 +83,7 @@ func (cfg *Config) defaults() {
 	if cfg.RequestMemory <= 0 {
 		cfg.RequestMemory = 256 << 20
 	}
+
 	if cfg.FetchMemory <= 0 {
 		cfg.FetchMemory = 256 << 20
 	}
@@ -95,6 +96,7 @@ func (cfg *Config) defaults() {
 	if cfg.Leader == nil {
 		cfg.Leader = func(uint32) (string, uint64) { return cfg.Node, 0 }
 	}
+
 	if cfg.Replicas == nil {
 		cfg.Replicas = func(uint32) []string { return nil }
 	}
@@ -141,6 +143,7 @@ func NewServer(b *broker.Broker, cfg Config) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	b.ConsumerGroups.SetGroupSize(s.groupSize)
 	b.ConsumerGroups.SetHandler(func(ctx context.Context, id kernel.Identity, host string, frame []byte) ([]byte, error) {
 		c, err := b.Proxy(id, kernel.ConnectionInfo{Protocol: protocol, Remote: hostAddr(host)})
@@ -165,6 +168,7 @@ func newServer(n node, cfg Config) (*Server, error) {
 	if s.external, err = parseAdvertise(cfg.AdvertiseExternal); err != nil {
 		return nil, err
 	}
+
 	s.clientLog = cfg.Log.Sample(&zerolog.BurstSampler{Burst: maxClientLogsPerMinute, Period: time.Minute})
 	s.requests = &account.Pool{Limit: int(cfg.RequestMemory)}
 	s.memory = semaphore.NewWeighted(2 * cfg.RequestMemory) // one tenant cannot take it all
@@ -188,15 +192,17 @@ func parseAdvertise(addr string) (e endpoint, err error) {
 	if addr == "" {
 		return e, nil
 	}
+
 	host, p, err := net.SplitHostPort(addr)
 	if err != nil {
 		return e, fmt.Errorf("kafka advertise %q: %w", addr, err)
 	}
+
 	n, err := strconv.ParseUint(p, 10, 16)
 	if err != nil || n == 0 {
 		return e, fmt.Errorf("kafka advertise %q: port must be 1 to 65535", addr)
 	}
-	if ip := net.ParseIP(host); host == "" || ip != nil && ip.IsUnspecified() {
+	if ip := net.ParseIP(host); host == "" || (ip != nil && ip.IsUnspecified()) {
 		return e, fmt.Errorf("kafka advertise %q: a wildcard address cannot be advertised", addr)
 	}
 	return endpoint{host, int32(n)}, nil

@@ -71,9 +71,10 @@ func topicSettings(srv *Server, t *kernel.Topic) []setting {
 	for _, def := range kernel.TopicSettings {
 		own, isSet := t.Config[def.Name]
 		placement := def.Name == kernel.Placement // Kafka does not have it, so tools must not copy it
-		if (def.Legacy || placement) && !isSet || def.Name == kernel.ReplicationFactor {
+		if ((def.Legacy || placement) && !isSet) || def.Name == kernel.ReplicationFactor {
 			continue
 		}
+
 		s := setting{name: def.Name, value: def.Default, kind: configTypes[def.Type], source: kmsg.ConfigSourceDefaultConfig}
 		if def.Name == kernel.MaxMessageBytes {
 			s.value = strconv.Itoa(srv.cfg.MaxBatchBytes)
@@ -84,6 +85,7 @@ func topicSettings(srv *Server, t *kernel.Topic) []setting {
 		if declared, ok := declaredRetention(t, def.Name); ok {
 			own, isSet = declared, true
 		}
+
 		if isSet {
 			s.value, s.source = own, kmsg.ConfigSourceDynamicTopicConfig
 		}
@@ -153,6 +155,7 @@ func brokerSettings(c *conn) []setting {
 		{name: "offset.metadata.max.bytes", value: strconv.Itoa(consumergroup.MaxOffsetMetadata), kind: integer},
 		{name: "socket.request.max.bytes", value: strconv.Itoa(maxFrame), kind: integer},
 	}
+
 	for i := range out {
 		out[i].source, out[i].fixed = kmsg.ConfigSourceStaticBrokerConfig, true
 	}

@@ -71,17 +71,20 @@ func (c *conn) listShareGroups(req *kmsg.ListGroupsRequest, resp *kmsg.ListGroup
 	if resp.ErrorCode != 0 || !matchesFilter(req.TypesFilter, shareGroupType) {
 		return
 	}
+
 	inUse := map[string]bool{}
 	for _, name := range c.srv.shareMembers.active(c.client.Identity().Tenant) {
 		if c.client.access.May(kernel.Read, topology.KindGroup, name) {
 			inUse[name] = true
 		}
 	}
+
 	for _, g := range c.shareTopics("") {
 		if g.CreatedByKafka || len(req.TypesFilter) > 0 {
 			inUse[g.Group] = inUse[g.Group] || g.Consumers > 0
 		}
 	}
+
 	for _, g := range resp.Groups {
 		delete(inUse, g.Group) // clients key the response by group ID
 	}
@@ -103,6 +106,7 @@ func (c *conn) deleteShareGroup(name string) int16 {
 	if code := c.checkShareCoordinator(name); code != 0 {
 		return code
 	}
+
 	topics := c.shareTopics(name)
 	switch {
 	case c.shareGroupInUse(name, topics):
@@ -112,6 +116,7 @@ func (c *conn) deleteShareGroup(name string) int16 {
 	case slices.ContainsFunc(topics, func(g topology.ShareGroupInfo) bool { return !g.CreatedByKafka }):
 		return kerr.PolicyViolation.Code
 	}
+
 	for _, g := range topics {
 		if err := c.client.shares.DeleteShareGroup(name, g.Topic.ID); err != nil && kernel.CodeOf(err) != kernel.CodeNotFound {
 			return groupCode(err)

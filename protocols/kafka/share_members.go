@@ -109,10 +109,12 @@ func (s *shareMembers) remove(key coordinator.Key, id string) {
 func (s *shareMembers) member(key coordinator.Key, id string, epoch int32, now time.Time) (shareMember, *kerr.Error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	g := s.live(key, now)
 	if g == nil {
 		return shareMember{}, kerr.UnknownMemberID
 	}
+
 	m, ok := g.members[id]
 	switch {
 	case !ok:
@@ -128,12 +130,14 @@ func (s *shareMembers) member(key coordinator.Key, id string, epoch int32, now t
 func (s *shareMembers) put(key coordinator.Key, m shareMember, changed bool, now time.Time) (epoch int32, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if now.Sub(s.swept) > shareSweepInterval {
 		s.swept = now
 		for key := range s.groups {
 			s.live(key, now)
 		}
 	}
+
 	g := s.groups[key]
 	if g == nil {
 		g = &shareMembership{account: s.accounts.Of(key.Tenant), members: map[string]shareMember{}}
@@ -144,8 +148,9 @@ func (s *shareMembers) put(key coordinator.Key, m shareMember, changed bool, now
 		bytes -= old.size()
 	}
 	if !known && len(g.members) >= maxShareMembers {
-		return 0, kernel.Errorf(kernel.CodeLimit, "", "", "too many share group members (limit %d per group)", maxShareMembers)
+		return 0, kernel.NewError(kernel.CodeLimit, "too many share group members (limit %d per group)", maxShareMembers)
 	}
+
 	if err := g.account.Charge(account.Groups, int64(bytes)); err != nil {
 		return 0, err
 	}

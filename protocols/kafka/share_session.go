@@ -91,6 +91,7 @@ func (c *conn) shareSession(group, member *string, epoch int32, clientID string)
 	if c.client.access.Allow(kernel.Read, topology.KindGroup, *group) != nil {
 		return nil, newShareError(kerr.GroupAuthorizationFailed, "access to group '%s' refused", *group)
 	}
+
 	key := shareSessionKey{*group, *member}
 	s := c.shareSessions[key]
 	switch {
@@ -111,6 +112,7 @@ func (c *conn) shareSession(group, member *string, epoch int32, clientID string)
 	case epoch != closeSessionEpoch && epoch != s.epoch:
 		return nil, newShareError(kerr.InvalidShareSessionEpoch, "got share session epoch %d, want %d", epoch, s.epoch)
 	}
+
 	s.epoch = s.epoch%math.MaxInt32 + 1
 	s.refresh()
 	return s, shareError{}
@@ -128,6 +130,7 @@ func (s *shareSession) refresh() {
 			t.leave()
 		}
 	}
+
 	for _, t := range s.topics { // add appends only those whose partitions are in place
 		topic, ok := s.conn.client.topics.TopicByID(t.id)
 		if !ok {
@@ -239,7 +242,7 @@ func (s *shareSession) partitionCount() (n int) {
 // left to acknowledge.
 func (s *shareSession) dropIdleTopics() {
 	s.topics = slices.DeleteFunc(s.topics, func(t *shareTopic) bool {
-		if len(t.partitions) > 0 || t.consumer != nil && t.consumer.Held() > 0 {
+		if len(t.partitions) > 0 || (t.consumer != nil && t.consumer.Held() > 0) {
 			return false
 		}
 		t.leave()
@@ -255,6 +258,7 @@ func (s *shareSession) join(t *shareTopic) shareError {
 	if t.consumer != nil && t.partitions[len(t.partitions)-1] < t.count {
 		return shareError{}
 	}
+
 	topic, epoch, e := s.ledTopic(t.id, t.partitions[0])
 	if e.code != 0 {
 		return e
@@ -262,6 +266,7 @@ func (s *shareSession) join(t *shareTopic) shareError {
 	if topic.LocationOf(t.partitions[0]) != t.location { // it has just moved
 		return sharePartitionError(errNotLeader)
 	}
+
 	t.count = topic.Partitions
 	var err error
 	if t.consumer == nil {
@@ -292,18 +297,21 @@ var ackOutcomes = [...]kernel.Outcome{kernel.Accept, kernel.Accept, kernel.Relea
 func (p *partitionAcks) appendTo(acks []kernel.Ack, mayRenew bool) ([]kernel.Ack, shareError) {
 	before, previous := len(acks), int64(-1)
 	for _, b := range p.batches {
-		if b.first <= previous || b.last < b.first || len(b.types) != 1 && int64(len(b.types))-1 != b.last-b.first {
+		if b.first <= previous || b.last < b.first || (len(b.types) != 1 && int64(len(b.types))-1 != b.last-b.first) {
 			return acks[:before], newShareError(kerr.InvalidRequest, "acknowledgement batches must be ascending, with one type or one type per offset")
 		}
+
 		previous = b.last
 		for i, kind := range b.types {
 			if kind < 0 || int(kind) >= len(ackOutcomes) {
 				return acks[:before], newShareError(kerr.InvalidRequest, "unknown acknowledgement type %d", kind)
 			}
+
 			a := kernel.Ack{Partition: p.partition, First: b.first + int64(i), Last: b.first + int64(i), Outcome: ackOutcomes[kind]}
 			if a.Outcome == kernel.Renew && !mayRenew {
 				return acks[:before], newShareError(kerr.InvalidRequest, "renewing requires IsRenewAck and %s", configRenew)
 			}
+
 			if len(b.types) == 1 {
 				a.Last = b.last
 			}
@@ -332,6 +340,7 @@ func (s *shareSession) acknowledge(list []partitionAcks, isRenew bool) (wait fun
 		}
 		list = list[n:]
 	}
+
 	return func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, leaderWaitTimeout)
 		defer cancel()
@@ -352,12 +361,14 @@ func (s *shareSession) acknowledgeTopic(list []partitionAcks, loc kernel.Locatio
 			}
 		}
 	}
+
 	var acks []kernel.Ack
 	ends := make([]int, len(list)) // of each partition's ranges in acks
 	for i := range list {
 		acks, list[i].err = list[i].appendTo(acks, mayRenew)
 		ends[i] = len(acks)
 	}
+
 	t := s.topic(list[0].topic, loc)
 	if t == nil || t.consumer == nil {
 		_, _, e := s.ledTopic(list[0].topic, list[0].partition)
@@ -365,12 +376,14 @@ func (s *shareSession) acknowledgeTopic(list []partitionAcks, loc kernel.Locatio
 		fail(stale)
 		return nil
 	}
+
 	wait, err := t.consumer.Acknowledge(acks)
 	if err != nil {
 		t.leave()
 		fail(sharePartitionError(err))
 		return nil
 	}
+
 	from := 0
 	for i, to := range ends {
 		if slices.ContainsFunc(acks[from:to], func(a kernel.Ack) bool { return a.Stale }) {

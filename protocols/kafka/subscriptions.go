@@ -60,6 +60,7 @@ func (c *conn) resolve(s coordinator.Subscription) ([]coordinator.Topic, error) 
 		if err != nil {
 			return nil, err
 		}
+
 		names = slices.Clone(names)
 		for _, k := range matched {
 			if name, _ := topicName(k); c.client.access.May(kernel.Read, topology.KindTopic, name) {
@@ -69,6 +70,7 @@ func (c *conn) resolve(s coordinator.Subscription) ([]coordinator.Topic, error) 
 		slices.Sort(names)
 		names = slices.Compact(names)
 	}
+
 	return coordinator.Lookup(c.lookupPermitted).Resolve(names), nil
 }
 
@@ -130,6 +132,7 @@ func (c *regexCache) result(key regexKey) *regexResult {
 func (c *regexCache) account(key regexKey, r *regexResult, names int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.results[key] == r {
 		c.names += names - r.counted
 		r.counted = names
@@ -151,14 +154,17 @@ func matchTopics(pattern string, topics []*kernel.Topic) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	size := instructions(parsed)
 	if size > maxRegexInstructions {
 		return nil, fmt.Errorf("the regular expression is too complex (limit %d instructions)", maxRegexInstructions)
 	}
+
 	re, err := regexp.Compile(`^(?:` + parsed.String() + `)$`)
 	if err != nil {
 		return nil, err
 	}
+
 	var names []string
 	work := int64(0)
 	for _, t := range topics {

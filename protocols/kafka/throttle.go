@@ -20,7 +20,7 @@ import (
 const maxThrottle = 10 * time.Second
 
 // errOverRate refuses a request whose client would give up before its turn.
-var errOverRate = kernel.Errorf(kernel.CodeLimit, "", "", "the publish rate quota is exceeded (%s or %s)", kernel.QuotaMessageRate, kernel.QuotaByteRate)
+var errOverRate = kernel.NewError(kernel.CodeLimit, "the publish rate quota is exceeded (%s or %s)", kernel.QuotaMessageRate, kernel.QuotaByteRate)
 
 // awaitTurn applies the rate quotas to a request. It reports false if the request must be refused.
 func (c *conn) awaitTurn(req *kmsg.ProduceRequest) bool {
@@ -47,6 +47,7 @@ func (c *conn) describeProduce(version int16, qt *kmsg.ProduceRequestTopic) quot
 	} else if t, ok := c.client.topics.TopicByID(qt.TopicID); ok {
 		p.To = quota.ToTopic(t.Name)
 	}
+
 	for _, part := range qt.Partitions {
 		records, _ := kernel.BatchPayload(part.Records)
 		// The count is not checked yet, and a wrong one must not stop the tenant's other clients.
@@ -88,10 +89,12 @@ func (c *conn) acquireMemory(size int64) (release func(), err error) {
 			return nil, fmt.Errorf("wait for request memory: %w", err)
 		}
 	}
+
 	if err := c.srv.memory.Acquire(c.ctx, size); err != nil {
 		share.Add(-int(size))
 		return nil, fmt.Errorf("wait for request memory: %w", err)
 	}
+
 	return func() {
 		c.srv.memory.Release(size)
 		share.Add(-int(size))

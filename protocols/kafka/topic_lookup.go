@@ -17,6 +17,7 @@ func (c *conn) topic(k string) (t *kernel.Topic, code int16) {
 	if code := c.authorizeAny(topology.KindTopic, name); code != 0 {
 		return nil, code
 	}
+
 	if t, ok = c.client.topics.Topic(name); ok {
 		_, ok = visible(t)
 	}
@@ -43,6 +44,7 @@ func (c *conn) topicFor(act kernel.Action, useID bool, id kernel.TopicID, k stri
 			return nil, code
 		}
 	}
+
 	t, code = c.topicByIDOrName(useID, id, k)
 	if code == 0 && useID {
 		code = c.authorize(act, topology.KindTopic, t.Name)
@@ -58,6 +60,7 @@ func (c *conn) topicByID(id kernel.TopicID) (t *kernel.Topic, code int16) {
 	if err := c.awaitLease(); err != nil {
 		return nil, topicCode(err)
 	}
+
 	t, ok := c.client.topics.TopicByID(id)
 	if ok {
 		_, ok = visible(t)

@@ -109,7 +109,7 @@ func legalName(name string) bool {
 func dots(name string) bool { return name == "." || name == ".." }
 
 func legal(c byte) bool {
-	return c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || c == '.' || c == '_' || c == '-'
+	return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') || c == '.' || c == '_' || c == '-'
 }
 
 // isEscape reports whether s starts with _xHH in upper-case hex.
@@ -117,7 +117,7 @@ func isEscape(s string) bool {
 	return len(s) >= 4 && s[0] == '_' && s[1] == 'x' && upperHex(s[2]) && upperHex(s[3])
 }
 
-func upperHex(c byte) bool { return c >= '0' && c <= '9' || c >= 'A' && c <= 'F' }
+func upperHex(c byte) bool { return (c >= '0' && c <= '9') || (c >= 'A' && c <= 'F') }
 
 func unhex(c byte) byte {
 	if c <= '9' {

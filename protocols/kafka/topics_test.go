@@ -86,7 +86,7 @@ func TestMetadataWithoutLeader(t *testing.T) {
 		addr, _ := start(t, n, nil)
 		p := dial(t, addr)
 		id, name := p.createTopic("orders", 3), "orders"
-		n.loseLease(kernel.Errorf(code, "", "", "no leader is available"), nil)
+		n.loseLease(kernel.NewError(code, "no leader is available"), nil)
 		req := kmsg.NewPtrMetadataRequest()
 		req.Version = 12
 		byName, byID := kmsg.NewMetadataRequestTopic(), kmsg.NewMetadataRequestTopic()

@@ -27,16 +27,19 @@ func (c *conn) traceRequest(frame []byte) {
 			d.Name = bareSASLName
 			return
 		}
+
 		h, rest, err := parseHeader(frame)
 		if err != nil {
 			d.Name = "invalid request"
 			return
 		}
+
 		describeHeader(d, h)
 		a, known := apis[h.key]
-		if !known || h.version < a.min || h.version > a.max || decodedSize(h.key, len(frame)) > 0 || c.client == nil && len(frame) > smallFrame {
+		if !known || h.version < a.min || h.version > a.max || decodedSize(h.key, len(frame)) > 0 || (c.client == nil && len(frame) > smallFrame) {
 			return
 		}
+
 		if req, err := decode(h, rest); err == nil {
 			c.describeBody(d, h.key, req)
 		}
@@ -49,15 +52,18 @@ func (c *conn) traceResponse(h header, bufs ...[]byte) {
 	for _, b := range bufs {
 		size += len(b)
 	}
+
 	c.tap.Add(packettrace.Out, size, func(d *packettrace.Description) {
 		if h.key == keyBareSASL {
 			d.Name = bareSASLName
 			return
 		}
+
 		describeHeader(d, h)
 		if size > maxTracedResponse || h.version > apis[h.key].max {
 			return
 		}
+
 		resp := kmsg.ResponseForKey(h.key)
 		resp.SetVersion(h.version)
 		start := len(appendHeader(nil, 0, resp.IsFlexible() && h.key != keyApiVersions))

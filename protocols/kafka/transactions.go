@@ -86,6 +86,7 @@ func (c *conn) produceInTransaction(req *kmsg.ProduceRequest, call *produceCall,
 	producer := batches[0].producer()
 	valid := batches[:0]
 	var partitions []datagroup.Partition
+
 	for _, b := range batches {
 		switch index := b.request.Partition; {
 		case !kernel.Batch(b.request.Records).Transactional():
@@ -101,6 +102,7 @@ func (c *conn) produceInTransaction(req *kmsg.ProduceRequest, call *produceCall,
 			partitions = append(partitions, datagroup.Partition{Topic: b.topic.ID, Index: index})
 		}
 	}
+
 	if len(valid) == 0 {
 		return
 	}
@@ -112,6 +114,7 @@ func (c *conn) produceInTransaction(req *kmsg.ProduceRequest, call *produceCall,
 		txn, err = c.client.transactions.AddToTransaction(ctx, *req.TransactionID, producer, partitions, req.Version < 12)
 		return err
 	})
+
 	code := transactionCode(err, false)
 	if code == kerr.CoordinatorNotAvailable.Code || code == kerr.ConcurrentTransactions.Code {
 		// All producers retry this code. A later batch must not overtake the retry, because a
@@ -120,6 +123,7 @@ func (c *conn) produceInTransaction(req *kmsg.ProduceRequest, call *produceCall,
 		c.produce.broken.Store(true)
 		c.finish()
 	}
+
 	for _, b := range valid {
 		if err != nil {
 			refuse(b, code, err)
@@ -131,9 +135,9 @@ func (c *conn) produceInTransaction(req *kmsg.ProduceRequest, call *produceCall,
 
 // Reasons for refusing a batch before its verification.
 var (
-	errOutsideTransaction = kernel.Errorf(kernel.CodePrecondition, "", "", "the producer ID is reserved for transactional batches")
-	errNoTransactionalID  = kernel.Errorf(kernel.CodeAccessRefused, "", "", "the batch is transactional, but the request has no transactional ID")
-	errSeveralProducers   = kernel.Errorf(kernel.CodeFenced, "", "", "the transactional batches of a request must have one producer ID and epoch")
+	errOutsideTransaction = kernel.NewError(kernel.CodePrecondition, "the producer ID is reserved for transactional batches")
+	errNoTransactionalID  = kernel.NewError(kernel.CodeAccessRefused, "the batch is transactional, but the request has no transactional ID")
+	errSeveralProducers   = kernel.NewError(kernel.CodeFenced, "the transactional batches of a request must have one producer ID and epoch")
 )
 
 // fetchStable is fetchGroup that withholds the offsets which a transaction may change, if the
@@ -142,6 +146,7 @@ func (c *conn) fetchStable(req *kmsg.OffsetFetchRequest, q *kmsg.OffsetFetchRequ
 	if !req.RequireStable {
 		return c.fetchGroup(req.Version, q)
 	}
+
 	var pending map[datagroup.Partition]bool
 	err := c.callCoordinator(func(ctx context.Context) (err error) {
 		pending, err = c.client.transactions.PendingOffsets(ctx, q.Group)
@@ -153,12 +158,14 @@ func (c *conn) fetchStable(req *kmsg.OffsetFetchRequest, q *kmsg.OffsetFetchRequ
 		out.ErrorCode = groupCode(err)
 		return out
 	}
+
 	out := c.fetchGroup(req.Version, q)
 	for i := 0; i < len(out.Topics) && len(pending) > 0; i++ {
 		rt := &out.Topics[i]
 		if rt.Partitions == nil || rt.Partitions[0].ErrorCode != 0 {
 			continue
 		}
+
 		t, _ := c.topicByIDOrName(req.Version >= 10, rt.TopicID, rt.Topic)
 		for j := range rt.Partitions {
 			if rp := &rt.Partitions[j]; t != nil && pending[datagroup.Partition{Topic: t.ID, Index: rp.Partition}] {

@@ -96,15 +96,15 @@ func newAcceptLimiter(perSecond int) *acceptLimiter {
 }
 
 // delay reserves one accept and returns how long the caller must wait for it.
-func (p *acceptLimiter) delay(now time.Time) time.Duration {
-	if p.interval == 0 {
+func (l *acceptLimiter) delay(now time.Time) time.Duration {
+	if l.interval == 0 {
 		return 0
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if saved := now.Add(-time.Second); p.reservedUntil.Before(saved) {
-		p.reservedUntil = saved // idle time earns at most one second of burst
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if saved := now.Add(-time.Second); l.reservedUntil.Before(saved) {
+		l.reservedUntil = saved // idle time earns at most one second of burst
 	}
-	p.reservedUntil = p.reservedUntil.Add(p.interval)
-	return max(p.reservedUntil.Sub(now), 0)
+	l.reservedUntil = l.reservedUntil.Add(l.interval)
+	return max(l.reservedUntil.Sub(now), 0)
 }

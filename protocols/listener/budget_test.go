@@ -12,10 +12,10 @@ import (
 
 func TestAcceptLimiter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := newAcceptLimiter(10)
+		l := newAcceptLimiter(10)
 		begin := time.Now()
 		for range 30 {
-			time.Sleep(p.delay(time.Now()))
+			time.Sleep(l.delay(time.Now()))
 		}
 		if took := time.Since(begin); took != 2*time.Second { // the first ten are the burst
 			t.Errorf("accepting 30 connections took %v, want 2s", took)
@@ -23,7 +23,7 @@ func TestAcceptLimiter(t *testing.T) {
 		time.Sleep(time.Hour)
 		begin = time.Now()
 		for range 11 {
-			time.Sleep(p.delay(time.Now()))
+			time.Sleep(l.delay(time.Now()))
 		}
 		if took := time.Since(begin); took != time.Second/10 {
 			t.Errorf("accepting 11 connections after an idle hour took %v, want 100ms", took)

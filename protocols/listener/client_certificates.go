@@ -47,52 +47,52 @@ func NewClientCertificates(a Authorities, onRejection func(Rejection)) *ClientCe
 
 // track lists a connection with verified chains and then checks it, so that no change of the
 // authorities can fall between the two.
-func (v *ClientCertificates) track(c *conn) error {
-	v.mu.Lock()
-	v.conns[c] = struct{}{}
+func (cc *ClientCertificates) track(c *conn) error {
+	cc.mu.Lock()
+	cc.conns[c] = struct{}{}
 	c.tracked.Store(true)
-	v.mu.Unlock()
-	return v.check(c)
+	cc.mu.Unlock()
+	return cc.check(c)
 }
 
-func (v *ClientCertificates) check(c *conn) error {
-	until, err := v.authorities.Check(c.chains)
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	if err == nil && (v.expires.IsZero() || until.Before(v.expires)) {
-		v.expires = until
+func (cc *ClientCertificates) check(c *conn) error {
+	until, err := cc.authorities.Check(c.chains)
+	cc.mu.Lock()
+	defer cc.mu.Unlock()
+	if err == nil && (cc.expires.IsZero() || until.Before(cc.expires)) {
+		cc.expires = until
 	}
 	return err
 }
 
-func (v *ClientCertificates) forget(c *conn) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	delete(v.conns, c)
+func (cc *ClientCertificates) forget(c *conn) {
+	cc.mu.Lock()
+	defer cc.mu.Unlock()
+	delete(cc.conns, c)
 }
 
 // Sweep closes the connections whose certificates are no longer valid. It costs little unless the
 // authorities have changed or a certificate has expired.
-func (v *ClientCertificates) Sweep() {
-	for _, c := range v.due() {
-		if err := v.check(c); err != nil {
+func (cc *ClientCertificates) Sweep() {
+	for _, c := range cc.due() {
+		if err := cc.check(c); err != nil {
 			_ = c.Close() // the protocol server sees a lost connection
-			v.onRejection(Rejection{Protocol: c.opt.TLS.opt.Protocol, Remote: c.RemoteAddr(), Certificate: c.chains[0][0], Open: true, Err: err})
+			cc.onRejection(Rejection{Protocol: c.opt.TLS.opt.Protocol, Remote: c.RemoteAddr(), Certificate: c.chains[0][0], Open: true, Err: err})
 		}
 	}
 }
 
 // due returns the connections if they must be checked again.
-func (v *ClientCertificates) due() []*conn {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	pool := v.authorities.Pool()
-	if pool == v.checked && (v.expires.IsZero() || time.Now().Before(v.expires)) {
+func (cc *ClientCertificates) due() []*conn {
+	cc.mu.Lock()
+	defer cc.mu.Unlock()
+	pool := cc.authorities.Pool()
+	if pool == cc.checked && (cc.expires.IsZero() || time.Now().Before(cc.expires)) {
 		return nil
 	}
-	v.checked = pool
-	v.expires = time.Time{}
-	return slices.Collect(maps.Keys(v.conns))
+	cc.checked = pool
+	cc.expires = time.Time{}
+	return slices.Collect(maps.Keys(cc.conns))
 }
 
 // PeerChains returns the verified chains of the client's certificate, each with the leaf first, or

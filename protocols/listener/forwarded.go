@@ -24,6 +24,7 @@ func (f Forwarding) Client(peer net.Addr, header http.Header) net.Addr {
 	if !trusts(f.Trusted, peer) {
 		return peer
 	}
+
 	if f.Header == "" {
 		// Any line counts, because a proxy may add its own after an empty one from the client.
 		if isLoopback(peer) && len(header.Values("X-Forwarded-For"))+len(header.Values("Forwarded")) > 0 {
@@ -31,6 +32,7 @@ func (f Forwarding) Client(peer net.Addr, header http.Header) net.Addr {
 		}
 		return peer
 	}
+
 	client := peer
 	for _, line := range slices.Backward(header.Values(f.Header)) {
 		for _, element := range slices.Backward(strings.Split(line, ",")) {
@@ -66,6 +68,7 @@ func (f Forwarding) parse(element string) (netip.AddrPort, bool) {
 			}
 		}
 	}
+
 	hop, err := netip.ParseAddrPort(text)
 	if err != nil {
 		var ip netip.Addr

@@ -35,6 +35,7 @@ func (g *Group) ServeDetached(l net.Listener, handle func(c net.Conn, done func(
 		return nil
 	}
 	defer g.dropListener(l)
+
 	for {
 		c, err := l.Accept()
 		if err != nil {
@@ -61,16 +62,19 @@ func (g *Group) Shutdown(ctx context.Context) error {
 		_ = l.Close() // its Serve reports a failure
 	}
 	g.mu.Unlock()
+
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		g.running.Wait()
 	}()
+
 	select {
 	case <-done:
 		return nil
 	case <-ctx.Done():
 	}
+
 	g.mu.Lock()
 	for c := range g.conns {
 		_ = c.Close() // handlers see it as their read or write error

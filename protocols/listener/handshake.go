@@ -36,103 +36,107 @@ type handshaker struct {
 }
 
 func newHandshaker(l *Listener) *handshaker {
-	s := &handshaker{l: l, ready: make(chan net.Conn), broken: make(chan struct{}), conns: map[*conn]struct{}{}}
-	s.run.Go(s.accept)
-	return s
+	h := &handshaker{l: l, ready: make(chan net.Conn), broken: make(chan struct{}), conns: map[*conn]struct{}{}}
+	h.run.Go(h.accept)
+	return h
 }
 
 // next returns the next connection that completed its handshakes.
-func (s *handshaker) next() (net.Conn, error) {
+func (h *handshaker) next() (net.Conn, error) {
 	select {
-	case c := <-s.ready:
+	case c := <-h.ready:
 		return c, nil
-	case <-s.broken:
-		return nil, s.err
-	case <-s.l.closed:
+	case <-h.broken:
+		return nil, h.err
+	case <-h.l.closed:
 		return nil, net.ErrClosed
 	}
 }
 
-func (s *handshaker) accept() {
+func (h *handshaker) accept() {
 	for {
-		c, err := s.l.accept()
+		c, err := h.l.accept()
 		if err != nil {
-			s.err = err
-			close(s.broken)
+			h.err = err
+			close(h.broken)
 			return
 		}
-		switch u := s.l.opt.Unauthenticated; {
-		case !s.add(c):
+
+		switch u := h.l.opt.Unauthenticated; {
+		case !h.add(c):
 			_ = c.Close() // the listener is closed
 		case u == nil:
-			s.start(c)
+			h.start(c)
 		default:
-			if err := u.add(c, func() { s.start(c) }); err != nil {
-				s.remove(c)
-				s.l.refuse(c, err)
+			if err := u.add(c, func() { h.start(c) }); err != nil {
+				h.remove(c)
+				h.l.refuse(c, err)
 			}
 		}
 	}
 }
 
 // add registers a connection. It reports false if the listener is closed.
-func (s *handshaker) add(c *conn) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.ended {
+func (h *handshaker) add(c *conn) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.ended {
 		return false
 	}
-	s.conns[c] = struct{}{}
-	s.l.stats.Handshaking.Store(int64(len(s.conns)))
+	h.conns[c] = struct{}{}
+	h.l.stats.Handshaking.Store(int64(len(h.conns)))
 	return true
 }
 
 // start begins the handshakes of a registered connection.
-func (s *handshaker) start(c *conn) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if !s.ended {
-		s.run.Go(func() { s.prepare(c) })
+func (h *handshaker) start(c *conn) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if !h.ended {
+		h.run.Go(func() { h.prepare(c) })
 	}
 }
 
-func (s *handshaker) remove(c *conn) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	delete(s.conns, c)
-	s.l.stats.Handshaking.Store(int64(len(s.conns)))
+func (h *handshaker) remove(c *conn) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	delete(h.conns, c)
+	h.l.stats.Handshaking.Store(int64(len(h.conns)))
 }
 
 // prepare runs the handshakes of one connection and passes it to Accept.
-func (s *handshaker) prepare(c *conn) {
-	nc, err := s.handshake(c)
-	s.remove(c)
+func (h *handshaker) prepare(c *conn) {
+	nc, err := h.handshake(c)
+	h.remove(c)
 	if err != nil {
-		s.l.stats.Failed.Add(1)
+		h.l.stats.Failed.Add(1)
 		_ = c.Close()
 		if !errors.Is(err, net.ErrClosed) {
-			s.l.report(fmt.Errorf("%s -> %s: %w", c.RemoteAddr(), s.l.Addr(), classify(err)))
+			h.l.report(fmt.Errorf("%s -> %s: %w", c.RemoteAddr(), h.l.Addr(), classify(err)))
 		}
 		return
 	}
+
 	select {
-	case s.ready <- nc:
-	case <-s.l.closed:
+	case h.ready <- nc:
+	case <-h.l.closed:
 		_ = nc.Close()
 	}
 }
 
-func (s *handshaker) handshake(c *conn) (nc net.Conn, err error) {
-	opt := &s.l.opt
+func (h *handshaker) handshake(c *conn) (nc net.Conn, err error) {
+	opt := &h.l.opt
 	if err := c.SetDeadline(time.Now().Add(opt.HandshakeTimeout)); err != nil {
 		return nil, err
 	}
+
 	if opt.Proxy != nil {
 		if err := opt.Proxy.read(c); err != nil {
 			return nil, fmt.Errorf("PROXY: %w", err)
 		}
 		c.clientChanged()
 	}
+
 	nc = c
 	if opt.TLS != nil {
 		if nc, err = opt.TLS.handshake(c); err != nil {
@@ -144,6 +148,7 @@ func (s *handshaker) handshake(c *conn) (nc net.Conn, err error) {
 			return nil, fmt.Errorf("WebSocket: %w", err)
 		}
 	}
+
 	if c.chains != nil {
 		if err := opt.TLS.opt.Clients.track(c); err != nil {
 			return nil, fmt.Errorf("TLS: %w", err)
@@ -154,15 +159,15 @@ func (s *handshaker) handshake(c *conn) (nc net.Conn, err error) {
 
 // end closes the connections that are still in a handshake and waits for all goroutines.
 // The listener must be closed. end is idempotent.
-func (s *handshaker) end() {
-	s.mu.Lock()
-	s.ended = true
-	conns := slices.Collect(maps.Keys(s.conns))
-	s.mu.Unlock()
+func (h *handshaker) end() {
+	h.mu.Lock()
+	h.ended = true
+	conns := slices.Collect(maps.Keys(h.conns))
+	h.mu.Unlock()
 	for _, c := range conns {
 		_ = c.Close() // its handshake fails
 	}
-	s.run.Wait()
+	h.run.Wait()
 	for _, c := range conns {
 		c.markAuthenticated() // in case it entered the budget after it was closed
 	}

@@ -105,6 +105,7 @@ func Listen(addr string, opt Options) (*Listener, error) {
 	if err != nil {
 		return nil, fmt.Errorf("listen on %s: %w", addr, unwrapOpError(err))
 	}
+
 	l := &Listener{tcp: tcp.(*net.TCPListener), opt: opt, acceptLimiter: newAcceptLimiter(opt.PerSecond), closed: make(chan struct{})}
 	if opt.Proxy != nil || opt.TLS != nil || opt.WebSocket != nil || opt.Unauthenticated != nil {
 		l.handshaker = newHandshaker(l)
@@ -161,6 +162,7 @@ func (l *Listener) accept() (*conn, error) {
 		if !l.wait(l.acceptLimiter.delay(time.Now())) {
 			return nil, net.ErrClosed
 		}
+
 		tcp, err := l.tcp.AcceptTCP()
 		if err != nil {
 			if !temporary(err) {
@@ -173,6 +175,7 @@ func (l *Listener) accept() (*conn, error) {
 			pause = min(2*pause, maxPause)
 			continue
 		}
+
 		pause = minPause
 		if err := acquireAll(l.opt.Budgets, l.opt.Unauthenticated); err != nil {
 			l.stats.Refused.Add(1)
@@ -180,6 +183,7 @@ func (l *Listener) accept() (*conn, error) {
 			l.report(fmt.Errorf("%s -> %s: %w", tcp.RemoteAddr(), l.Addr(), err))
 			continue
 		}
+
 		l.stats.Accepted.Add(1)
 		l.stats.Open.Add(1)
 		return &conn{TCPConn: tcp, opt: &l.opt, listener: l}, nil

@@ -49,12 +49,14 @@ func (p *poller) open() bool {
 	if err != nil {
 		return false
 	}
+
 	err = unix.SetNonblock(fd, true)
 	set := os.NewFile(uintptr(fd), "epoll")
 	if err != nil || set.SetReadDeadline(time.Time{}) != nil { // the runtime cannot wait for it
 		_ = set.Close()
 		return false
 	}
+
 	p.set = set
 	p.fd = fd
 	p.waits = make(map[int32]*inputWait)
@@ -76,12 +78,14 @@ func (p *poller) run(set *os.File) {
 	if err != nil {
 		return
 	}
+
 	var events [128]unix.EpollEvent
 	var n int
 	poll := func(fd uintptr) bool {
 		n, err = unix.EpollWait(int(fd), events[:], 0)
 		return n > 0 || err == unix.EINTR
 	}
+
 	// The waits end outside Read, because closing the set waits for Read to return.
 	for raw.Read(poll) == nil {
 		for _, e := range events[:max(n, 0)] {

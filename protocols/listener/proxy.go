@@ -52,10 +52,12 @@ func (p *Proxy) read(c *conn) error {
 		}
 		return nil
 	}
+
 	head, version, err := proxyStart(c.TCPConn)
 	if err != nil {
 		return err
 	}
+
 	var from, to netip.AddrPort
 	switch version {
 	case 1:
@@ -72,6 +74,7 @@ func (p *Proxy) read(c *conn) error {
 	if err != nil {
 		return err
 	}
+
 	if from.Addr().IsLoopback() && !isLoopback(c.TCPConn.RemoteAddr()) {
 		return nil // a remote proxy's loopback client must not get local privileges
 	}
@@ -112,6 +115,7 @@ func proxyStart(r io.Reader) (head []byte, version int, err error) {
 		}
 		n, err := r.Read(head[len(head):want])
 		head = head[:len(head)+n]
+
 		switch {
 		case string(head) == proxyV1Start:
 			return head, 1, nil
@@ -148,17 +152,20 @@ func proxyV2(r io.Reader, head []byte) (from, to netip.AddrPort, err error) {
 	if _, err := io.ReadFull(r, head[len(proxyV2Start):]); err != nil {
 		return from, to, err
 	}
+
 	size := int(binary.BigEndian.Uint16(head[14:]))
 	if version, command := head[12]>>4, head[12]&15; version != 2 || command > 1 || size > maxProxyBody {
 		return from, to, fmt.Errorf("%w: version %d, command %d, %d bytes", errBadProxy, version, command, size)
 	}
+
 	body := make([]byte, size)
 	if _, err := io.ReadFull(r, body); err != nil {
 		return from, to, err
 	}
+
 	// The addresses of LOCAL connections and of non-TCP transports must be ignored.
 	transport := proxyproto.AddressFamilyAndProtocol(head[13])
-	if proxyproto.ProtocolVersionAndCommand(head[12]).IsLocal() || transport != proxyproto.TCPv4 && transport != proxyproto.TCPv6 {
+	if proxyproto.ProtocolVersionAndCommand(head[12]).IsLocal() || (transport != proxyproto.TCPv4 && transport != proxyproto.TCPv6) {
 		return from, to, nil
 	}
 	return parseProxy(append(head, body...))

@@ -69,14 +69,17 @@ func (c *conn) watch(fn func()) bool {
 	w := &c.wait
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	raw, err := c.SyscallConn()
 	if w.closed || err != nil || raw.Control(func(fd uintptr) { w.fd = int32(fd) }) != nil {
 		return false
 	}
+
 	// The descriptor stays valid, because Close ends the wait before it closes the socket.
 	if !idleSockets.add(w) {
 		return false
 	}
+
 	w.fn = fn
 	if !w.deadline.IsZero() {
 		w.timer = time.AfterFunc(time.Until(w.deadline), w.end)

@@ -72,6 +72,7 @@ func (t *TLS) configFor(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 			return nil, err
 		}
 	}
+
 	m := t.certificates.current.Load()
 	var clients *x509.CertPool
 	if t.requestsClientCert() {
@@ -80,6 +81,7 @@ func (t *TLS) configFor(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	if d := t.cachedConfig.Load(); d != nil && d.from == m && d.clients == clients {
 		return d.config, nil
 	}
+
 	d := &cachedConfig{from: m, clients: clients, config: &tls.Config{
 		Certificates: []tls.Certificate{m.pair}, MinVersion: t.opt.MinVersion,
 		DynamicRecordSizingDisabled: true, // records are batched into one write anyway
@@ -88,6 +90,7 @@ func (t *TLS) configFor(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		SessionTicketsDisabled: t.requestsClientCert(),
 		VerifyConnection:       t.verify,
 	}}
+
 	switch t.opt.ClientAuth {
 	case ClientAuthRequest:
 		d.config.ClientAuth, d.config.ClientCAs = tls.VerifyClientCertIfGiven, clients
@@ -115,6 +118,7 @@ func (t *TLS) handshake(c *conn) (net.Conn, error) {
 	inner := tls.Server(s, t.outer)
 	ctx, cancel := context.WithTimeout(context.Background(), c.opt.HandshakeTimeout)
 	defer cancel()
+
 	err := inner.HandshakeContext(ctx)
 	s.finish()
 	if bad, ok := errors.AsType[*tls.CertificateVerificationError](err); ok && len(bad.UnverifiedCertificates) > 0 {
@@ -123,6 +127,7 @@ func (t *TLS) handshake(c *conn) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	c.secure = true
 	state := inner.ConnectionState()
 	c.tls = TLSInfo{Version: tls.VersionName(state.Version), Cipher: tls.CipherSuiteName(state.CipherSuite)}

@@ -28,23 +28,25 @@ type tlsConn struct {
 	mu   sync.Mutex // serializes Write
 }
 
-func (s *tlsConn) socket() *conn { return s.wire.conn }
+func (c *tlsConn) socket() *conn { return c.wire.conn }
 
 // Write returns the number of bytes of b that the caller need not write again. After an
 // error, some of them may still be buffered.
-func (s *tlsConn) Write(b []byte) (n int, err error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (c *tlsConn) Write(b []byte) (n int, err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
 	for {
-		if err := s.wire.flush(); err != nil {
+		if err := c.wire.flush(); err != nil {
 			return n, err
 		}
 		if n == len(b) {
 			return n, nil
 		}
-		s.wire.cork(true)
-		m, err := s.Conn.Write(b[n:min(len(b), n+encryptChunk)])
-		s.wire.cork(false)
+
+		c.wire.cork(true)
+		m, err := c.Conn.Write(b[n:min(len(b), n+encryptChunk)])
+		c.wire.cork(false)
 		n += m
 		if err != nil {
 			return n, err
@@ -53,10 +55,10 @@ func (s *tlsConn) Write(b []byte) (n int, err error) {
 }
 
 // Close sends close_notify, waiting at most closeTimeout, and closes the socket.
-func (s *tlsConn) Close() error {
-	s.wire.beginClose()
-	err := s.Conn.Close()
-	_ = s.wire.conn.Close() // releases the connection limits even if tls.Conn was already closed
+func (c *tlsConn) Close() error {
+	c.wire.beginClose()
+	err := c.Conn.Close()
+	_ = c.wire.conn.Close() // releases the connection limits even if tls.Conn was already closed
 	return err
 }
 
@@ -120,6 +122,7 @@ func (s *tlsSocket) flushLocked() (err error) {
 		out := s.pending
 		s.pending = nil
 		s.mu.Unlock()
+
 		var n int
 		n, err = s.conn.TCPConn.Write(out.b)
 		s.mu.Lock()
@@ -134,6 +137,7 @@ func (s *tlsSocket) flushLocked() (err error) {
 			chunks.Put(out)
 		}
 	}
+
 	s.flushing = false
 	s.flushed.Broadcast()
 	return err

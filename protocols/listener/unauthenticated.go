@@ -90,10 +90,12 @@ func (u *Unauthenticated) unlock(e *effects) {
 		u.endWait(p)
 		u.serve(p, e)
 	}
+
 	if u.waiting > 0 && u.timer == nil {
 		u.timer = time.AfterFunc(maxSilence/8, u.displaceStale)
 	}
 	u.mu.Unlock()
+
 	for _, p := range e.displaced {
 		p.conn.displace()
 	}
@@ -109,6 +111,7 @@ func (u *Unauthenticated) add(c *conn, start func()) error {
 	var e effects
 	u.mu.Lock()
 	defer u.unlock(&e)
+
 	p := &pending{conn: c, start: start, source: u.sourceOf(c)}
 	s := p.source
 	for !u.hasRoom() && s.turn == nil {
@@ -118,6 +121,7 @@ func (u *Unauthenticated) add(c *conn, start func()) error {
 		}
 		u.displace(victim, &e)
 	}
+
 	switch {
 	case u.hasRoom():
 		u.serve(p, &e)

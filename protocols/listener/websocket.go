@@ -63,11 +63,13 @@ func (w *WebSocket) upgrade(nc net.Conn) (net.Conn, error) {
 		}
 		return nil, fmt.Errorf("%w: %w", errNotHTTP, err)
 	}
+
 	answer := &response{conn: nc, in: in, header: http.Header{}}
 	if w.Path != "" && req.URL.Path != w.Path {
 		http.NotFound(answer, req)
 		return nil, fmt.Errorf("%w: unknown path %.100q", errNotHTTP, req.URL.Path)
 	}
+
 	offered := websocket.Subprotocols(req)
 	if !slices.ContainsFunc(offered, func(p string) bool { return slices.Contains(w.Subprotocols, p) }) {
 		http.Error(answer, "the subprotocol must be one of: "+strings.Join(w.Subprotocols, ", "), http.StatusBadRequest)
@@ -76,6 +78,7 @@ func (w *WebSocket) upgrade(nc net.Conn) (net.Conn, error) {
 		}
 		return nil, fmt.Errorf("client offers subprotocols %.100q, want one of %q", offered, w.Subprotocols)
 	}
+
 	up := websocket.Upgrader{
 		WriteBufferSize: wsBuffer, WriteBufferPool: wsWriteBuffers, // the request's read buffer is reused
 		Subprotocols: w.Subprotocols, CheckOrigin: w.allows,
@@ -86,6 +89,7 @@ func (w *WebSocket) upgrade(nc net.Conn) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	limit := w.MaxMessage
 	if limit <= 0 {
 		limit = DefaultMaxMessage
@@ -231,6 +235,7 @@ func (c *wsConn) Read(b []byte) (int, error) {
 	if c.writeClosed.Load() {
 		return c.Conn.Read(b)
 	}
+
 	for c.readErr == nil {
 		if err := c.awaitInput(); err != nil {
 			return 0, err
@@ -239,6 +244,7 @@ func (c *wsConn) Read(b []byte) (int, error) {
 			c.readErr = c.nextMessage()
 			continue
 		}
+
 		n, err := c.message.Read(b)
 		if err == io.EOF {
 			c.message, err = nil, nil
@@ -337,12 +343,14 @@ func (c *wsConn) awaitInput() error {
 		if len(b) < 2 {
 			return err
 		}
+
 		size := int(b[1] &^ maskedFrame)
-		if kind := b[0] & frameKind; kind != pingFrame && kind != pongFrame || b[0]&finalFrame == 0 ||
+		if kind := b[0] & frameKind; (kind != pingFrame && kind != pongFrame) || b[0]&finalFrame == 0 ||
 			b[1]&maskedFrame == 0 || size > maxControl {
 			_, err = c.peek(headSize(b[1]))
 			return err
 		}
+
 		b, err = c.peek(smallHead + size)
 		if len(b) < smallHead+size {
 			return err

@@ -70,6 +70,7 @@ func (a *ackQueue) init(limit int) {
 func (a *ackQueue) add(m *wire.Message) (token uint64, duplicate bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	e := ack{id: m.ID, pt: wire.Puback, retained: m.Retain}
 	if m.QoS == 2 {
 		e.first = a.pending[m.ID]
@@ -82,16 +83,19 @@ func (a *ackQueue) add(m *wire.Message) (token uint64, duplicate bool) {
 		e.resent = m.Dup
 		e.duplicate = e.done || e.first != noToken
 	}
+
 	n := int(a.next - a.head)
-	if n >= a.limit || a.strict && !e.duplicate && n-a.duplicates+len(a.received) >= a.limit {
+	if n >= a.limit || (a.strict && !e.duplicate && n-a.duplicates+len(a.received) >= a.limit) {
 		return noToken, false
 	}
+
 	if n == len(a.ring) {
 		a.grow()
 	}
 	token = a.next
 	a.next++
 	*a.at(token) = e
+
 	switch {
 	case e.duplicate:
 		a.duplicates++
@@ -138,7 +142,7 @@ func (a *ackQueue) complete(token uint64, err error, lost bool) {
 	if e := a.at(token); !e.done {
 		e.done = true
 		if err != nil {
-			e.code, e.outcomeUnknown = publishReason(err), lost || e.resent && failedBeforeDedup(err)
+			e.code, e.outcomeUnknown = publishReason(err), lost || (e.resent && failedBeforeDedup(err))
 		}
 	}
 }
@@ -246,9 +250,11 @@ func (a *ackQueue) wait(ctx context.Context, n int) error {
 			a.space = make(chan struct{}, 1)
 		}
 		a.mu.Unlock()
+
 		if pending < n {
 			return nil
 		}
+
 		select {
 		case <-a.space:
 		case <-ctx.Done():

@@ -20,11 +20,13 @@ func (s *sender) alias(fr *wire.Frame) {
 	if len(s.aliases) >= s.maxAliases || len(fr.Topic) <= aliasProperty || len(fr.Topic) > maxAliasedTopic {
 		return
 	}
+
 	fr.Alias = uint16(len(s.aliases) + 1)
 	if s.tooLarge(fr.Size()) {
 		fr.Alias = 0
 		return
 	}
+
 	if s.aliases == nil {
 		s.aliases = make(map[string]uint16)
 	}

@@ -23,13 +23,14 @@ type enhancedAuth struct {
 
 // login authenticates the client. It may block for seconds.
 func (c *conn) login(ctx context.Context, req *wire.ConnectRequest) (err error) {
-	given := req.User != "" || len(req.Password) > 0 || req.HasPassword && !req.HasUser // some clients always send both fields
+	given := req.User != "" || len(req.Password) > 0 || (req.HasPassword && !req.HasUser) // some clients always send both fields
 	certified, shown := listener.PeerUser(c.net)
 	remote := c.net.RemoteAddr()
 	if err = c.server.node.WaitReady(ctx); err != nil {
 		c.server.node.Counters(protocol).Refused.Add(1)
 		return err
 	}
+
 	switch {
 	case isTokenMethod(req.AuthMethod):
 		err = c.loginWithToken(req)
@@ -46,6 +47,7 @@ func (c *conn) login(ctx context.Context, req *wire.ConnectRequest) (err error) 
 	default:
 		c.identity, err = c.server.node.Anonymous(ctx, kernel.DefaultTenant, remote)
 	}
+
 	if err == nil && listener.Rebindable(c.net) && users.LoopbackOnly(c.identity.User) {
 		err = kernel.Errorf(kernel.CodeAccessRefused, "user", c.identity.User, "may connect only from localhost: the host name is not in mqtt.ws_origins")
 	}
@@ -78,6 +80,7 @@ func (c *conn) exchange(req *wire.ConnectRequest) error {
 	if err := c.beginExchange(req.AuthMethod); err != nil {
 		return err
 	}
+
 	e.method, c.mechanism = req.AuthMethod, req.AuthMethod
 	data, first := req.AuthData, true
 	for {
@@ -91,11 +94,13 @@ func (c *conn) exchange(req *wire.ConnectRequest) error {
 			e.scram = nil
 			break
 		}
+
 		first = false
 		if data, err = c.awaitAuth(); err != nil {
 			return err
 		}
 	}
+
 	if id := c.identity; req.User != "" && req.User != id.User && req.User != id.Tenant+":"+id.User {
 		return newError(wire.BadCredentials, "the user name in CONNECT differs from the authenticated user")
 	}
@@ -137,6 +142,7 @@ func (c *conn) awaitAuth() ([]byte, error) {
 	case first != wire.Auth<<4:
 		return nil, newError(wire.ProtocolError, "expected AUTH before CONNACK")
 	}
+
 	a, err := wire.ParseAuth(body)
 	switch {
 	case err != nil:
@@ -155,10 +161,12 @@ func (c *conn) auth(body []byte) error {
 	if c.version != wire.V5 {
 		return newError(wire.ProtocolError, "AUTH in MQTT 3.1.1")
 	}
+
 	a, err := wire.ParseAuth(body)
 	if err != nil {
 		return err
 	}
+
 	e := &c.enhanced
 	first := a.Code == wire.ReAuthenticate
 	switch {
@@ -177,6 +185,7 @@ func (c *conn) auth(body []byte) error {
 	default:
 		err = newError(wire.ProtocolError, "unexpected AUTH reason code")
 	}
+
 	if err != nil {
 		return err
 	}
@@ -189,6 +198,7 @@ func (c *conn) auth(body []byte) error {
 	if !done {
 		return nil
 	}
+
 	id := e.scram.Identity()
 	e.scram = nil
 	if id != c.identity {

@@ -88,8 +88,8 @@ func BenchmarkDeliver(b *testing.B) {
 	for name, v := range map[string]byte{"311": wire.V311, "5": wire.V5} {
 		b.Run(name, func(b *testing.B) {
 			c := benchConn(b, v)
-			f := newSubscriber(c, kernel.Subscription{Filter: "t", QoS: 1})
-			f.activate(session.Subscribed{Consumer: &countingConsumer{}})
+			s := newSubscriber(c, kernel.Subscription{Filter: "t", QoS: 1})
+			s.activate(session.Subscribed{Consumer: &countingConsumer{}})
 			r := rec("sensors/room/1/temp", string(make([]byte, 128)), "mq.qos", "1", "content-type", "text/plain", "k", "v")
 			view := viewOf(b, r)
 			batch := make([]kernel.Delivery, 64)
@@ -103,7 +103,7 @@ func BenchmarkDeliver(b *testing.B) {
 				if next%64 != 0 {
 					continue
 				}
-				f.Deliver(batch)
+				s.Deliver(batch)
 				ids = ids[:0]
 				for i := range c.out.win.slots {
 					if id := c.out.win.slots[i].id; id != 0 {
@@ -143,8 +143,8 @@ func BenchmarkFanOut(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		lm := kernel.TransientMessage{Name: "sensors/room/1/temp", Record: &r}
-		for _, f := range subscribers {
-			f.Offer(&lm, 0)
+		for _, s := range subscribers {
+			s.Offer(&lm, 0)
 		}
 	}
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/100, "ns/subscriber")

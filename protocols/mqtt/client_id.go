@@ -49,6 +49,7 @@ func (r ClientIDRule) apply(requested, user, certified string, persistent bool) 
 		}
 		return own, nil
 	}
+
 	switch {
 	case requested == "" && !persistent:
 		return user + userSeparator + randomClientID(), nil

@@ -154,6 +154,7 @@ func (c *conn) loop() error {
 		if err != nil {
 			return err
 		}
+
 		if ok {
 			c.alive = true
 			if err := c.handle(first, body); err != nil {
@@ -161,6 +162,7 @@ func (c *conn) loop() error {
 			}
 			continue
 		}
+
 		c.flush()
 		if err := c.checkControl(); err != nil {
 			return err
@@ -196,12 +198,14 @@ func (c *conn) handle(first byte, body []byte) error {
 	if first>>4 == wire.Publish {
 		return c.publish(first, body)
 	}
+
 	if c.legacy {
 		first &^= 8 // MQTT 3.1 sets DUP on any packet that it resends
 	}
 	if err := wire.CheckFlags(first); err != nil {
 		return err
 	}
+
 	switch first >> 4 {
 	case wire.Puback:
 		return c.puback(body)
@@ -252,6 +256,7 @@ func (c *conn) grow(n int) bool {
 		c.partialBytes += n
 		return true
 	}
+
 	begin := time.Now()
 	ok := c.partial.Take(n, inboundWait, c.ctx.Done())
 	if ok {
@@ -284,6 +289,7 @@ func (c *conn) finish(err error) {
 		c.end(wire.ServerShuttingDown, "server shutting down", errEnded)
 		return
 	}
+
 	if err == errTakenOver {
 		_ = c.session.publisher.Drain(c.ctx) // so that the client need not publish again; takeOver bounds it
 		c.Flush()
@@ -306,6 +312,7 @@ func (c *conn) end(code wire.Code, text string, err error) {
 	if !c.reason.CompareAndSwap(nil, &reason) {
 		return
 	}
+
 	c.ended.Store(true)
 	text = shorten(text)
 	if e, ok := errors.AsType[*wire.Error](err); ok && isLimit(e.Code) {
@@ -314,6 +321,7 @@ func (c *conn) end(code wire.Code, text string, err error) {
 		c.server.log.Debug().Err(err).Str("client", c.clientID).Stringer("remote", c.net.RemoteAddr()).
 			Hex("code", []byte{byte(code)}).Msg("MQTT connection closed")
 	}
+
 	c.cancel()
 	s := &c.out
 	s.mu.Lock()
@@ -324,8 +332,9 @@ func (c *conn) end(code wire.Code, text string, err error) {
 			s.buf = wire.AppendDisconnect(s.buf[:n], wire.V5, code, "")
 		}
 	}
+
 	s.closed = true
-	s.dead = s.dead || code == wire.Success && !errors.Is(err, errRefused)
+	s.dead = s.dead || (code == wire.Success && !errors.Is(err, errRefused))
 	s.wakePublishersLocked()
 	dead := s.dead
 	s.unlock()
@@ -363,12 +372,14 @@ func (c *conn) teardown() {
 		}
 		c.session.Detach(e)
 	}
+
 	if c.connected {
 		c.recordDisconnect()
 	}
 	if c.client != nil {
 		c.client.Close()
 	}
+
 	c.writer.Wait()
 	c.out.unaccount()
 	c.reader.Release()
@@ -424,12 +435,14 @@ func (c *conn) disconnect(body []byte) error {
 	if err != nil {
 		return err
 	}
+
 	if d.HasExpiry {
 		if c.expiry == 0 && d.SessionExpiry != 0 {
 			return newError(wire.ProtocolError, "session expiry raised from 0")
 		}
 		c.expiry = seconds(d.SessionExpiry)
 	}
+
 	if d.Code == wire.Success {
 		c.cleanDisconnect = true
 		return io.EOF

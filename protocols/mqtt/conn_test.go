@@ -201,7 +201,7 @@ func TestPubackOrder(t *testing.T) {
 	ms := r.node.messages()
 	done := ms[0].done
 	done.Completed(ms[2].token, kernel.Result{})
-	done.Completed(ms[1].token, kernel.Result{Err: kernel.Errorf(kernel.CodeLimit, "", "", "full")})
+	done.Completed(ms[1].token, kernel.Result{Err: kernel.NewError(kernel.CodeLimit, "full")})
 	done.Flush()
 	p.send(wiretest.AppendPingreq(nil))
 	p.want(wire.Pingresp)
@@ -221,7 +221,7 @@ func TestPubackReasons(t *testing.T) {
 	}
 	later := func(c kernel.Code) func(published) (int, error) {
 		return func(p published) (int, error) {
-			p.done.Completed(p.token, kernel.Result{Err: kernel.Errorf(c, "", "", "?")})
+			p.done.Completed(p.token, kernel.Result{Err: kernel.NewError(c, "?")})
 			p.done.Flush()
 			return 1, nil
 		}

@@ -31,10 +31,12 @@ func (c *conn) handshake() error {
 	if err := c.net.SetReadDeadline(time.Now().Add(c.server.limits.ConnectTimeout)); err != nil {
 		return err
 	}
+
 	body, err := c.firstPacket()
 	if err != nil {
 		return err
 	}
+
 	req, err := wire.ParseConnect(body, c.server.limits.UserProperties)
 	c.version = req.Version
 	c.legacy = req.Legacy
@@ -46,6 +48,7 @@ func (c *conn) handshake() error {
 	if err := c.accept(req); err != nil {
 		return c.refuseConnect(req, err)
 	}
+
 	c.reader.SetLimit(c.server.limits.MaximumPacketSize)
 	c.reader.Setting = "mqtt.max_packet"
 	return c.net.SetReadDeadline(time.Time{}) // arm sets the next one
@@ -98,6 +101,7 @@ func (c *conn) refuseConnect(req *wire.ConnectRequest, err error) error {
 	if errors.Is(err, io.EOF) {
 		return err // the client is gone
 	}
+
 	e, ok := errors.AsType[*wire.Error](err)
 	if !ok {
 		e = &wire.Error{Code: connectReason(err), Text: reasonString(err)}
@@ -108,6 +112,7 @@ func (c *conn) refuseConnect(req *wire.ConnectRequest, err error) error {
 	if c.connected {
 		return e // after CONNACK the reason is sent in DISCONNECT
 	}
+
 	c.recordRefusedConnect(req, err)
 	c.server.refusals.Warn().Err(err).Str("client", c.clientID).Stringer("remote", c.net.RemoteAddr()).Msg("MQTT connection refused")
 	answer := wire.ConnectAnswer{Version: c.version, Code: e.Code, Reason: e.Text}
@@ -144,45 +149,55 @@ func (c *conn) accept(req *wire.ConnectRequest) error {
 	if err := c.negotiate(req); err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(c.ctx, c.server.limits.ConnectTimeout) // bounds the wait for a leader
 	defer cancel()
+
 	if err := c.login(ctx, req); err != nil {
 		return err
 	}
 	if err := c.chooseClientID(req.ClientID); err != nil {
 		return err
 	}
+
 	info := kernel.ConnectionInfo{
 		Protocol: protocol, Name: fmt.Sprintf("%v -> %v", c.net.RemoteAddr(), c.net.LocalAddr()),
 		ClientID: c.clientID, Remote: c.net.RemoteAddr(), Local: c.net.LocalAddr(),
 		Version: "3.1.1", Mechanism: c.mechanism, Secure: listener.Secure(c.net), Heartbeat: c.keepAlive,
 		TLS: kernel.TLSInfo(listener.TLSInfoOf(c.net)), Socket: listener.Traffic{Conn: c.net},
 	}
+
 	if c.version == wire.V5 {
 		info.Version = "5.0"
 	} else if c.legacy {
 		info.Version = "3.1"
 	}
+
 	client, err := c.server.node.Connect(c.identity, info, c.evict)
 	if err != nil {
 		return err
 	}
+
 	c.client = client
 	c.throttle = client.Throttle()
 	c.chargeTo(client.Account())
+
 	c.out.mu.Lock()
 	c.out.discards, c.out.tenant = client.Counters().Discards, c.identity.Tenant
 	c.out.mu.Unlock()
+
 	listener.Authenticated(c.net)
 	client.WatchAlarms(c.onAlarm)
 	c.onAlarm()
 	if c.abandoned(req) {
 		return newError(wire.ServerUnavailable, "the client closed the connection before its CONNECT was processed")
 	}
+
 	will, err := c.convertWill(req.Will)
 	if err != nil {
 		return err
 	}
+
 	if will != nil && will.Retain {
 		c.retainedWill = strings.Clone(will.Topic)
 	}
@@ -193,9 +208,11 @@ func (c *conn) accept(req *wire.ConnectRequest) error {
 	} else if err != nil {
 		return err
 	}
+
 	c.out.mu.Lock()
 	c.out.win.resuming = present
 	c.out.mu.Unlock()
+
 	c.sendConnack(req, present)
 	if present {
 		return c.resume()
@@ -208,16 +225,19 @@ func (c *conn) negotiate(req *wire.ConnectRequest) error {
 	if limit := c.server.limits.ClientID; len(req.ClientID) > limit {
 		return newError(wire.ClientIDNotValid, fmt.Sprintf("the client ID is too long (limit %d bytes, mqtt.max_client_id)", limit))
 	}
+
 	c.clientID = req.ClientID
 	if c.clientID == "" && c.version == wire.V311 && !req.Clean {
 		return newError(wire.ClientIDNotValid, "an empty client identifier needs a clean session")
 	}
+
 	l := &c.server.limits
 	c.reasonStrings = req.RequestProblem
 	c.keepAlive = time.Duration(req.KeepAlive) * time.Second
 	if l.KeepAlive != 0 && (req.KeepAlive == 0 || req.KeepAlive > l.KeepAlive) {
 		c.keepAlive = time.Duration(l.KeepAlive) * time.Second
 	}
+
 	c.acks.strict = c.version == wire.V5
 	quota := min(l.InFlight, int(req.ReceiveMaximum))
 	if c.version == wire.V311 {
@@ -228,6 +248,7 @@ func (c *conn) negotiate(req *wire.ConnectRequest) error {
 	} else {
 		c.expiry = seconds(req.SessionExpiry)
 	}
+
 	s := &c.out
 	s.mu.Lock()
 	s.init(c.version, int(req.MaximumPacketSize), quota, l)
@@ -264,6 +285,7 @@ func (c *conn) sendConnack(req *wire.ConnectRequest, present bool) {
 		TopicAliasMaximum: uint16(l.TopicAliases),
 		AuthMethod:        c.enhanced.method, AuthData: c.enhanced.proof,
 	}
+
 	if req.ClientID == "" {
 		a.AssignedClientID = c.clientID
 	}
@@ -273,14 +295,17 @@ func (c *conn) sendConnack(req *wire.ConnectRequest, present bool) {
 	if k := uint16(c.keepAlive / time.Second); k != req.KeepAlive {
 		a.KeepAlive = &k
 	}
+
 	c.enhanced.proof = nil
 	b := a.Append(nil)
 	s := &c.out
+
 	s.mu.Lock()
 	if !s.closed {
 		s.buf = append(s.buf, b...)
 		s.connackSent = true
 	}
+
 	s.unlock()
 	c.connected = true
 	c.record(clientevent.Connected, "")

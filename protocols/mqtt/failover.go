@@ -37,8 +37,8 @@ func (c *conn) onAlarm() {
 
 // diskAlarm reports whether a leader or a majority of some group's voters lacks disk space.
 func (c *conn) diskAlarm() bool {
-	a := c.client.Alarms()
-	return a.Disk.On || a.Replicas.On
+	s := c.client.Alarms()
+	return s.Disk.On || s.Replicas.On
 }
 
 // endIfStalled closes the connection if the disk alarm lasts and a publish with a token below
@@ -60,11 +60,13 @@ func (c *conn) send(topic string, m *wire.Message, token uint64) (matched int, e
 	if !isRetriable(err) || !c.mayWait() {
 		return matched, err
 	}
+
 	c.flush()
 	c.in.clone() // the read buffer is reused while waiting
 	limit := time.NewTimer(leaderWaitTimeout)
 	defer limit.Stop()
 	defer c.restartKeepAlive()
+
 	for isRetriable(err) && c.mayWait() && c.pause(limit.C) {
 		matched, err = c.try(topic, m, token)
 	}
@@ -95,8 +97,8 @@ func (c *conn) try(topic string, m *wire.Message, token uint64) (matched int, er
 // mayWait reports whether a refused publish should wait: only before the timeout and
 // without a disk, memory or replica alarm.
 func (c *conn) mayWait() bool {
-	a := c.client.Alarms()
-	return !c.waitTimedOut && !a.Disk.On && !a.Memory.On && !a.Replicas.On
+	s := c.client.Alarms()
+	return !c.waitTimedOut && !s.Disk.On && !s.Memory.On && !s.Replicas.On
 }
 
 // pause waits for one poll interval. It returns false on timeout or
@@ -111,11 +113,13 @@ func (c *conn) pause(over <-chan time.Time) bool {
 		return false
 	default:
 	}
+
 	if c.reader.Buffered() < maxReadAhead {
 		return c.answerPings()
 	}
 	poll := time.NewTimer(leaderPoll)
 	defer poll.Stop()
+
 	select {
 	case <-poll.C:
 	case <-c.ctx.Done():
@@ -138,7 +142,7 @@ func (c *conn) answerPings() bool {
 		c.out.packet(pingresp)
 	}
 	ne, ok := errors.AsType[net.Error](err)
-	return err == nil || ok && ne.Timeout()
+	return err == nil || (ok && ne.Timeout())
 }
 
 // restartKeepAlive restarts the keep alive timer after a wait.
@@ -167,12 +171,12 @@ func (c *conn) awaitLeader() bool {
 var errNoLeader = publish.ErrNoLease
 
 // Lost implements kernel.Holder.
-func (f *subscriber) Lost(records []kernel.RecordID) {
+func (sub *subscriber) Lost(records []kernel.RecordID) {
 	lost := recordSet(records)
-	s := &f.conn.out
+	s := &sub.conn.out
 	s.mu.Lock()
 	defer s.unlock()
-	s.dropUnsent(f.is, lost)
+	s.dropUnsent(sub.is, lost)
 }
 
 func recordSet(records []kernel.RecordID) map[kernel.RecordID]bool {

@@ -43,9 +43,9 @@ func TestLostRecordsAreNotSent(t *testing.T) {
 func TestDropQueued(t *testing.T) {
 	var w window
 	w.init(1)
-	f, other := &subscriber{qos: 1, consumer: &fakeConsumer{}}, &subscriber{qos: 1, consumer: &fakeConsumer{}}
+	s, other := &subscriber{qos: 1, consumer: &fakeConsumer{}}, &subscriber{qos: 1, consumer: &fakeConsumer{}}
 	for i := range int64(6) {
-		to := f
+		to := s
 		if i%2 == 1 {
 			to = other
 		}
@@ -54,7 +54,7 @@ func TestDropQueued(t *testing.T) {
 	if _, ok := w.dequeue(); !ok {
 		t.Fatal("no delivery is queued")
 	}
-	w.dropQueued(func(p *queued) bool { return p.subscriber == f && p.offset < 4 })
+	w.dropQueued(func(p *queued) bool { return p.subscriber == s && p.offset < 4 })
 	var left []int64
 	for p, ok := w.dequeue(); ok; p, ok = w.dequeue() {
 		left = append(left, p.offset)
@@ -71,9 +71,9 @@ func TestEvictions(t *testing.T) {
 		code   wire.Code
 	}{
 		{errors.New("shutdown"), wire.ServerShuttingDown},
-		{kernel.Errorf(kernel.CodeUnknown, "", "", "the outcome of a publish is unknown"), wire.ServerBusy},
-		{kernel.Errorf(kernel.CodeAccessRefused, "", "", "no more"), wire.NotAuthorized},
-		{kernel.Errorf(kernel.CodeFenced, "", "", "closed by hand"), wire.AdministrativeAction},
+		{kernel.NewError(kernel.CodeUnknown, "the outcome of a publish is unknown"), wire.ServerBusy},
+		{kernel.NewError(kernel.CodeAccessRefused, "no more"), wire.NotAuthorized},
+		{kernel.NewError(kernel.CodeFenced, "closed by hand"), wire.AdministrativeAction},
 	} {
 		r := newRig(t, Limits{})
 		p, _ := r.connect(wiretest.ConnectRequest{Version: wire.V5, ClientID: "c"})
@@ -173,7 +173,7 @@ func TestPublishesSurviveStepDown(t *testing.T) {
 			var serves atomic.Bool
 			r.node.onPublish = func(p published) (int, error) {
 				if !serves.Load() {
-					return 0, kernel.Errorf(kernel.CodeUnavailable, "", "", "the data group does not lead here")
+					return 0, kernel.NewError(kernel.CodeUnavailable, "the data group does not lead here")
 				}
 				p.done.Completed(p.token, kernel.Result{})
 				p.done.Flush()

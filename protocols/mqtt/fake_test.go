@@ -72,7 +72,7 @@ func (n *fakeNode) Authenticate(_ context.Context, _, user, password string, _ n
 }
 
 func (n *fakeNode) Identify(context.Context, auth.Credentials) (kernel.Identity, error) {
-	return kernel.Identity{}, kernel.Errorf(kernel.CodeAccessRefused, "", "", "no authenticator")
+	return kernel.Identity{}, kernel.NewError(kernel.CodeAccessRefused, "no authenticator")
 }
 
 func (c *fakeClient) Adopt(kernel.Identity) error { return nil }

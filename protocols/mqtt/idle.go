@@ -64,6 +64,7 @@ func (c *conn) arm() error {
 		c.lastInput = time.Now()
 		wasBusy := c.reads.busy()
 		c.reads.record(c.lastInput)
+
 		if !wasBusy || c.lastInput.Sub(c.renewed) >= idleAfter/4 {
 			c.renewed = c.lastInput
 			deadline := c.renewed.Add(quietIdleAfter)
@@ -105,16 +106,19 @@ func (c *conn) readTimedOut() error {
 	if c.taken.Load() {
 		return nil
 	}
+
 	deadline := c.keepAliveDeadline(0)
 	if !deadline.IsZero() && !time.Now().Before(deadline) {
 		return newError(wire.KeepAliveTimeout, "keep alive timeout")
 	}
+
 	canAwait := listener.CanAwaitInput(c.net)
 	if canAwait && !c.session.publisher.Trim() { // try again once the publishes have completed
 		if again := time.Now().Add(idleAfter); deadline.IsZero() || again.Before(deadline) {
 			deadline = again
 		}
 	}
+
 	c.renewed = time.Time{}
 	if err := c.net.SetReadDeadline(deadline); err != nil {
 		return err
@@ -122,6 +126,7 @@ func (c *conn) readTimedOut() error {
 	if err := c.checkOpen(); err != nil || c.taken.Load() || c.reader.Buffered() > 0 || !canAwait {
 		return err
 	}
+
 	c.reader.Release()
 	c.readerState = nil
 	c.cancelReader.Store(nil)

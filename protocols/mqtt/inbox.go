@@ -66,16 +66,16 @@ func (c *conn) joinInbox() error {
 }
 
 func (in *inbox) search(number int32) (int, bool) {
-	return slices.BinarySearchFunc(in.subscribers, number, func(f *subscriber, n int32) int { return cmp.Compare(f.number, n) })
+	return slices.BinarySearchFunc(in.subscribers, number, func(s *subscriber, n int32) int { return cmp.Compare(s.number, n) })
 }
 
 // put adds a subscriber, or replaces the one with its number.
-func (in *inbox) put(f *subscriber) {
-	if i, ok := in.search(f.number); ok {
-		in.subscribers[i] = f
-		in.returnWithheld(func(number int32) bool { return number == f.number })
+func (in *inbox) put(s *subscriber) {
+	if i, ok := in.search(s.number); ok {
+		in.subscribers[i] = s
+		in.returnWithheld(func(number int32) bool { return number == s.number })
 	} else {
-		in.subscribers = slices.Insert(in.subscribers, i, f)
+		in.subscribers = slices.Insert(in.subscribers, i, s)
 	}
 }
 
@@ -90,8 +90,8 @@ func (in *inbox) returnWithheld(selected func(number int32) bool) {
 	})
 }
 
-func (in *inbox) remove(f *subscriber) {
-	if i, ok := in.search(f.number); ok {
+func (in *inbox) remove(s *subscriber) {
+	if i, ok := in.search(s.number); ok {
 		in.subscribers = slices.Delete(in.subscribers, i, i+1)
 	}
 }
@@ -110,6 +110,7 @@ func (in *inbox) Deliver(batch []kernel.Delivery) {
 	s := &in.conn.out
 	s.mu.Lock()
 	defer s.unlock()
+
 	s.memory.reserved -= in.reserved // the batch replaces the reservation
 	in.reserved = 0
 	in.credit -= len(batch)
@@ -118,6 +119,7 @@ func (in *inbox) Deliver(batch []kernel.Delivery) {
 		s.win.observe(batch[i].Record.Size)
 		in.deliver(&batch[i], now)
 	}
+
 	if wasOpen && !s.closed {
 		for _, r := range s.win.recallIfFull() {
 			r.to.Credit(r.n)
@@ -128,20 +130,20 @@ func (in *inbox) Deliver(batch []kernel.Delivery) {
 
 func (in *inbox) deliver(d *kernel.Delivery, now int64) {
 	s := &in.conn.out
-	switch f := in.find(d.Partition); {
+	switch sub := in.find(d.Partition); {
 	case s.closed:
 		in.cancel(d.Partition, d.Offset)
-	case s.win.subscribing && (f == nil || !f.gone):
+	case s.win.subscribing && (sub == nil || !sub.gone):
 		later := *d
 		later.Record = d.Record.Clone()
 		in.deferred = append(in.deferred, later)
 		s.win.durableBytes += d.Record.Size
-	case f != nil && f.gone && len(in.withheld) < maxWithheld:
+	case sub != nil && sub.gone && len(in.withheld) < maxWithheld:
 		in.withheld = append(in.withheld, kernel.RecordID{Partition: d.Partition, Offset: d.Offset})
-	case f == nil || f.gone: // removed, or no longer permitted
+	case sub == nil || sub.gone: // removed, or no longer permitted
 		in.consumer.Settle(kernel.Reject, d.Partition, d.Offset, d.Offset)
 	default:
-		s.deliver(f, d, now)
+		s.deliver(sub, d, now)
 	}
 }
 
@@ -169,10 +171,12 @@ func (in *inbox) cancel(partition int32, offset int64) {
 func (s *sender) returnUnsent() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	in := s.inbox
 	if in == nil {
 		return
 	}
+
 	in.setCredit(0)
 	in.returnWithheld(func(int32) bool { return true })
 	s.win.dropQueued(func(p *queued) bool {
@@ -197,11 +201,12 @@ func (in *inbox) adjustCredit() {
 	if in == nil {
 		return
 	}
+
 	s := &in.conn.out
 	w := &s.win
 	congested := s.backlog() >= s.capped(lowMark)
 	switch bySize := w.creditBySize(); {
-	case s.closed || congested && s.total.Over():
+	case s.closed || (congested && s.total.Over()):
 		in.setCredit(min(in.credit, 0))
 	case in.credit > 2*bySize:
 		in.setCredit(bySize)
@@ -217,7 +222,7 @@ func (in *inbox) adjustCredit() {
 // readsAhead reports whether the connection may take more than the window has room for.
 func (in *inbox) readsAhead() bool {
 	w := &in.conn.out.win
-	return in.hasQoS0 || w.exhausted() && in.stalledAt == w.count
+	return in.hasQoS0 || (w.exhausted() && in.stalledAt == w.count)
 }
 
 // watchStall starts the look-ahead after stallTime, unless the window moves meanwhile.

@@ -77,26 +77,29 @@ func (s *sender) startPolling() { s.memory.poll = true }
 
 // Admit implements kernel.FlowController. It reserves memory for a large batch before it
 // is encoded. If the shared budget is exhausted, the batch stays in the log.
-func (f *subscriber) Admit(records, bytes int) bool {
-	s := &f.conn.out
+func (sub *subscriber) Admit(records, bytes int) bool {
+	s := &sub.conn.out
 	s.mu.Lock()
 	defer s.unlock()
-	if s.closed || f.gone || f.consumer == nil { // Deliver drops it
+
+	if s.closed || sub.gone || sub.consumer == nil { // Deliver drops it
 		return true
 	}
 	if s.admit(records, bytes) {
-		f.reserved = bytes
+		sub.reserved = bytes
 		return true
 	}
-	n := max(f.credit, records)
-	f.credit -= n
-	if f.usesWindow() {
+
+	n := max(sub.credit, records)
+	sub.credit -= n
+	if sub.usesWindow() {
 		s.win.credit -= n
 	}
-	f.consumer.Credit(-n)
-	if !f.throttled {
-		f.throttled = true
-		s.memory.subscribers = append(s.memory.subscribers, f)
+
+	sub.consumer.Credit(-n)
+	if !sub.throttled {
+		sub.throttled = true
+		s.memory.subscribers = append(s.memory.subscribers, sub)
 	}
 	return false
 }
@@ -124,10 +127,12 @@ func (s *sender) unthrottle() {
 		s.startPolling()
 		return
 	}
-	for _, f := range w.subscribers {
-		f.throttled = false
-		s.win.requestCredit(f)
+
+	for _, sub := range w.subscribers {
+		sub.throttled = false
+		s.win.requestCredit(sub)
 	}
+
 	if s.inbox != nil {
 		s.inbox.throttled = false
 	}
@@ -167,6 +172,7 @@ func (c *conn) awaitOutput(timer *lazyTimer) bool {
 	if !s.writes.busy() && s.stopWriter() {
 		return false
 	}
+
 	for {
 		wait, poll := idleAfter, s.polls()
 		if poll {
@@ -177,6 +183,7 @@ func (c *conn) awaitOutput(timer *lazyTimer) bool {
 			return true
 		case <-timer.after(wait):
 		}
+
 		if poll {
 			c.retry()
 		} else if s.stopWriter() {

@@ -89,6 +89,7 @@ func (m *message) header(name, value []byte) {
 	if !m.v5 {
 		return
 	}
+
 	var id byte
 	switch string(name) {
 	case kernel.HeaderContentType:
@@ -113,6 +114,7 @@ func (m *message) header(name, value []byte) {
 			return
 		}
 	}
+
 	if id == wire.PropResponseTopic && (len(value) == 0 || bytes.ContainsAny(value, "+#")) {
 		id = 0
 	}
@@ -129,6 +131,7 @@ func (m *message) dropCopiedIDs() {
 	if !m.hasID || len(m.copiedIDs) == 0 {
 		return
 	}
+
 	kept := m.props[:0]
 	next := 0
 	expiryAt := m.expiryAt
@@ -144,7 +147,7 @@ func (m *message) dropCopiedIDs() {
 
 // offerReply derives a Response Topic from the reply_to of a request from another protocol.
 func (m *message) offerReply() {
-	if m.replyTo == nil || m.hasQoS && !m.hasExchange && !m.fromKafka {
+	if m.replyTo == nil || (m.hasQoS && !m.hasExchange && !m.fromKafka) {
 		return
 	}
 	if topic, ok := kernel.ResponseTopic(stringOf(m.replyTo)); ok && wire.ValidText(bytesOf(topic)) && m.once(wire.PropResponseTopic) {
@@ -250,6 +253,7 @@ func (m *message) setTopic(addr []byte, fallback string) {
 		m.topic = addr
 		return
 	}
+
 	m.name = append(m.name[:0], addr...)
 	for i, b := range m.name {
 		if b == '+' || b == '#' {

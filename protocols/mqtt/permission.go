@@ -8,8 +8,8 @@ import (
 
 // withholds reports whether the user may not read a message that matches a subscription, and counts
 // it if so. The caller holds mu.
-func (s *sender) withholds(f *subscriber, topic string) bool {
-	if s.conn.client.MayReceive(&f.readCheck, f.filter, topic) {
+func (s *sender) withholds(sub *subscriber, topic string) bool {
+	if s.conn.client.MayReceive(&sub.readCheck, sub.filter, topic) {
 		return false
 	}
 	s.discard(kernel.DiscardReadDenied, topic)
@@ -20,7 +20,7 @@ func (s *sender) withholds(f *subscriber, topic string) bool {
 // so that a retry would fail too.
 func (c *conn) isDenial(topic string, err error) bool {
 	code := kernel.CodeOf(err)
-	refused := code == kernel.CodeAccessRefused || code == kernel.CodeInvalidName && reservedTopic(topic)
+	refused := code == kernel.CodeAccessRefused || (code == kernel.CodeInvalidName && reservedTopic(topic))
 	return c.version != wire.V5 && refused && c.client.IsDeniedName(topic)
 }
 

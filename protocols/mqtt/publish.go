@@ -17,6 +17,7 @@ func (c *conn) publish(first byte, body []byte) error {
 	if err := m.Parse(c.version, first, body); err != nil {
 		return err
 	}
+
 	in := &c.in
 	in.begin(m.Payload, m.QoS)
 	if m.Retain {
@@ -28,6 +29,7 @@ func (c *conn) publish(first byte, body []byte) error {
 			return err
 		}
 	}
+
 	topic, err := c.topicOf(m)
 	if err != nil {
 		return err
@@ -35,10 +37,12 @@ func (c *conn) publish(first byte, body []byte) error {
 	if err := c.admitPublish(topic, len(body)); err != nil {
 		return err
 	}
+
 	if c.noLocals > 0 {
 		in.add(kernel.HeaderOrigin, bytesOf(c.clientID))
 	}
 	in.finish(topic)
+
 	if m.QoS == 0 {
 		if _, err := c.send(topic, m, noToken); err != nil {
 			c.discardPublish(topic, err)
@@ -48,6 +52,7 @@ func (c *conn) publish(first byte, body []byte) error {
 		}
 		return nil // QoS 0 has no ack that could carry the error
 	}
+
 	token, duplicate, err := c.queueAck(m)
 	if err != nil {
 		return err
@@ -57,6 +62,7 @@ func (c *conn) publish(first byte, body []byte) error {
 		c.Flush() // before the PUBCOMP of a PUBREL that follows
 		return nil
 	}
+
 	matched, err := c.send(topic, m, token)
 	switch {
 	case err != nil && !c.server.closeOnDenial && c.isDenial(topic, err):
@@ -80,6 +86,7 @@ func (c *conn) topicOf(m *wire.Message) (string, error) {
 		}
 		return c.names.of(m.Topic), nil
 	}
+
 	alias := int(c.in.alias)
 	if alias == 0 || alias > c.server.limits.TopicAliases {
 		return "", newError(wire.TopicAliasInvalid, fmt.Sprintf("topic alias %d is not between 1 and %d (mqtt.topic_aliases)", alias, c.server.limits.TopicAliases))
@@ -90,6 +97,7 @@ func (c *conn) topicOf(m *wire.Message) (string, error) {
 		}
 		return c.aliases[alias], nil
 	}
+
 	for len(c.aliases) <= alias {
 		c.aliases = append(c.aliases, "")
 	}
@@ -105,6 +113,7 @@ func (c *conn) queueAck(m *wire.Message) (token uint64, duplicate bool, err erro
 		if token != noToken {
 			return token, duplicate, nil
 		}
+
 		c.Flush() // completed publishes no longer count as in flight
 		token, duplicate = c.acks.add(m)
 		if token != noToken {
@@ -167,7 +176,7 @@ func (c *conn) discardPublish(topic string, err error) {
 // certainly not stored, because most clients treat every PUBACK as success. Closing the
 // connection makes them publish again.
 func outcomeUnknown(err error) bool {
-	return err != nil && (kernel.Unserved(err) || kernel.CodeOf(err) == kernel.CodeFenced)
+	return err != nil && (kernel.UnavailableOrUnknown(err) || kernel.CodeOf(err) == kernel.CodeFenced)
 }
 
 // Reasons for closing a connection instead of acknowledging a publish.
@@ -207,10 +216,12 @@ func (c *conn) releaseAcks() (bad ack) {
 	a, s := &c.acks, &c.out
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	s.mu.Lock()
 	defer s.unlock()
+
 	for e := a.due(); e != nil; e = a.due() {
-		if e.outcomeUnknown || c.version != wire.V5 && e.code >= wire.UnspecifiedError {
+		if e.outcomeUnknown || (c.version != wire.V5 && e.code >= wire.UnspecifiedError) {
 			return *e
 		}
 		if !a.outdated(e) {
@@ -238,6 +249,7 @@ func (n *names) of(topic []byte) string {
 	if s, ok := n.seen[string(topic)]; ok {
 		return s
 	}
+
 	s := string(topic)
 	if len(s) > 1024 {
 		return s
@@ -246,6 +258,7 @@ func (n *names) of(topic []byte) string {
 		n.first = s
 		return s
 	}
+
 	if n.seen == nil || len(n.seen) >= maxNames {
 		n.seen = make(map[string]string, 8)
 	}

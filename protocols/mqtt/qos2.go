@@ -42,10 +42,12 @@ func (c *conn) completed(ids, unknown []uint16, err error) {
 		c.end(commitReason(err), "failed to release a QoS 2 packet ID", err)
 		return
 	}
+
 	c.acks.completed(ids)
 	s := &c.out
 	s.mu.Lock()
 	defer s.unlock()
+
 	for _, id := range ids {
 		code := wire.Success
 		if slices.Contains(unknown, id) {
@@ -108,6 +110,7 @@ func (s *sender) sendBound() {
 			}
 			e.held = false
 		}
+
 		s.heldBytes -= len(p.bytes)
 		if !s.closed {
 			s.write(&p.queued, p.id, now)
@@ -151,10 +154,10 @@ func (s *sender) sendPubrels() {
 }
 
 // Bound implements kernel.QoS2Receiver.
-func (f *subscriber) Bound(ids []uint16, err error) { f.conn.bound(f.is, ids, err) }
+func (s *subscriber) Bound(ids []uint16, err error) { s.conn.bound(s.is, ids, err) }
 
 // Received implements kernel.QoS2Receiver.
-func (f *subscriber) Received(ids []uint16, err error) { f.conn.received(ids, err) }
+func (s *subscriber) Received(ids []uint16, err error) { s.conn.received(ids, err) }
 
 // bound sends the PUBLISH packets whose packet IDs were committed by the consumer of the
 // subscribers for which owns is true.
@@ -167,12 +170,13 @@ func (c *conn) bound(owns func(*subscriber) bool, ids []uint16, err error) {
 		case e == nil || e.stage != binding || !owns(e.subscriber):
 		case err == nil:
 			e.stage = sent
-		case e.subscriber.ended() || e.subscriber.gone && !e.subscriber.inInbox():
+		case e.subscriber.ended() || (e.subscriber.gone && !e.subscriber.inInbox()):
 			s.dropHeld(func(p *heldPublish) bool { return p.id == id })
 		default: // it stays held, so that later messages cannot overtake the redelivery
 			fatal = true
 		}
 	}
+
 	s.sendBound()
 	s.unlock()
 	if fatal {
@@ -194,6 +198,7 @@ func (c *conn) received(ids []uint16, err error) {
 		return
 	}
 	defer s.unlock()
+
 	for _, id := range ids {
 		if e := s.win.get(id); e != nil && e.stage == accepting {
 			e.stage = released
@@ -208,6 +213,7 @@ func (c *conn) pubrec(body []byte) error {
 	if err != nil {
 		return err
 	}
+
 	refused := code >= wire.UnspecifiedError
 	s := &c.out
 	s.mu.Lock()
@@ -219,6 +225,7 @@ func (c *conn) pubrec(body []byte) error {
 		s.unlock()
 		return nil
 	}
+
 	s.win.markSent(e) // the client received it on an earlier connection
 	d := *e
 	switch {
@@ -232,6 +239,7 @@ func (c *conn) pubrec(body []byte) error {
 		e.stage = released
 		s.ackLocked(wire.Pubrel, id, wire.Success)
 	}
+
 	if d.stage == sent && !d.persisted && d.subscriber.consumer != nil {
 		s.batchAck(d.subscriber, refused, d.partition, d.offset)
 	}
@@ -265,6 +273,7 @@ func (c *conn) pubcomp(body []byte) error {
 	if err != nil {
 		return err
 	}
+
 	s := &c.out
 	s.mu.Lock()
 	var d slot
@@ -272,9 +281,11 @@ func (c *conn) pubcomp(body []byte) error {
 		d, _ = s.win.free(id)
 	}
 	s.mu.Unlock()
+
 	if d.id == 0 {
 		return nil // from an earlier connection, or a duplicate
 	}
+
 	switch {
 	case !d.persisted:
 	case d.subscriber == nil, d.subscriber.consumer == nil, d.subscriber.ended():

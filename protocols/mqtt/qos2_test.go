@@ -275,7 +275,7 @@ func TestLeaderChangeDuringQoS2CommitIsNotAnExceededQuota(t *testing.T) {
 		{"unknown outcome", kernel.CodeUnknown, wire.UnspecifiedError},
 		{"alarm", kernel.CodePressure, wire.QuotaExceeded},
 	} {
-		err := kernel.Errorf(c.cause, "", "", "the commit failed")
+		err := kernel.NewError(c.cause, "the commit failed")
 		deliver := func(t *testing.T) (*peer, *fakeConsumer) {
 			r := newRig(t, Limits{})
 			p := r.durable("a", 1)

@@ -40,7 +40,7 @@ func (q *queue) remove(i int) queued {
 	copy(front[1:], front)
 	front[0] = queued{}
 	q.head++
-	if q.len() == 0 || q.head >= 64 && q.head >= q.len() {
+	if q.len() == 0 || (q.head >= 64 && q.head >= q.len()) {
 		n := copy(q.items, q.items[q.head:])
 		clear(q.items[n:])
 		q.items, q.head = q.items[:n], 0
@@ -75,11 +75,11 @@ func (w *window) enqueue(p queued) {
 
 // countQueued adds a delivery to the totals of the queues, or subtracts it.
 func (w *window) countQueued(p *queued, sign int) {
-	switch f := p.subscriber; {
-	case f.inInbox():
+	switch s := p.subscriber; {
+	case s.inInbox():
 		w.queuedInbox += sign
 		w.durableBytes += sign * len(p.bytes)
-	case f.usesWindow():
+	case s.usesWindow():
 		w.queuedShared += sign
 		w.durableBytes += sign * len(p.bytes)
 	default:
@@ -91,7 +91,7 @@ func (w *window) countQueued(p *queued, sign int) {
 func (w *window) dequeue() (p queued, ok bool) {
 	q := w.oldest()
 	first := q.first()
-	if first == nil || first.paused && w.pauses > 0 || w.resending() || first.qos > 0 && w.inFlight >= w.quota {
+	if first == nil || (first.paused && w.pauses > 0) || w.resending() || (first.qos > 0 && w.inFlight >= w.quota) {
 		return queued{}, false
 	}
 	p = q.remove(0)

@@ -119,6 +119,7 @@ func disconnectReason(code wire.Code, err error) string {
 	case isLimit(code):
 		return "limit_exceeded"
 	}
+
 	switch code {
 	case wire.Success:
 		return session.ReasonConnectionLost

@@ -27,19 +27,21 @@ func (c *conn) resumeState() []byte {
 		s.mu.Unlock()
 		return nil
 	}
-	k := &resumeState{streams: c.streams.unfinished(), last: s.win.last, count: s.win.count}
+
+	r := &resumeState{streams: c.streams.unfinished(), last: s.win.last, count: s.win.count}
 	for _, e := range s.win.slots {
 		if as, ok := s.win.kept[e.id]; ok && e.id != 0 {
-			k.retained = append(k.retained, savedRetained{savedSlot{e, e.subscriber.filter}, as, e.subscriber.identifier})
-			k.retained[len(k.retained)-1].subscriber = nil
+			r.retained = append(r.retained, savedRetained{savedSlot{e, e.subscriber.filter}, as, e.subscriber.identifier})
+			r.retained[len(r.retained)-1].subscriber = nil
 		} else if e.id != 0 && e.qos == 1 && e.subscriber.settles() && !e.subscriber.ended() {
 			filter := e.subscriber.filter
 			e.subscriber = nil // do not keep the connection reachable
-			k.slots = append(k.slots, savedSlot{e, filter})
+			r.slots = append(r.slots, savedSlot{e, filter})
 		}
 	}
 	s.mu.Unlock()
-	state, complete := k.encode(maxResumeState)
+
+	state, complete := r.encode(maxResumeState)
 	if !complete {
 		c.warnLimit(fmt.Sprintf("session resume state is too large (limit %d bytes)", maxResumeState),
 			"the excess queued messages are resent with new packet IDs, and other excess messages are not resent")
@@ -61,6 +63,7 @@ func (c *conn) abandon() {
 		}
 	}
 	defer s.mu.Unlock()
+
 	slices.SortFunc(list, func(a, b slot) int { return cmp.Compare(a.count, b.count) })
 	for i := range list {
 		s.batchAck(list[i].subscriber, true, list[i].partition, list[i].offset)
@@ -76,9 +79,10 @@ func (c *conn) resume() error {
 	r := c.session.Resume()
 	specs := make([]session.Spec, len(r.Subscriptions))
 	for i, sub := range r.Subscriptions {
-		f := newSubscriber(c, sub)
-		specs[i] = session.Spec{Subscription: sub, To: f, Live: f}
+		s := newSubscriber(c, sub)
+		specs[i] = session.Spec{Subscription: sub, To: s, Live: s}
 	}
+
 	results, err := c.session.filters.Resubscribe(c.ctx, specs)
 	if err == nil {
 		err = c.joinInbox()
@@ -86,30 +90,35 @@ func (c *conn) resume() error {
 	if err != nil {
 		return c.sessionError("failed to resume the subscriptions", err)
 	}
+
 	for i, res := range results {
-		f := specs[i].To.(*subscriber)
+		s := specs[i].To.(*subscriber)
 		if res.Err != nil {
-			c.server.log.Warn().Err(res.Err).Str("client", c.clientID).Str("filter", f.filter).Msg("failed to resume MQTT subscription; it receives no messages on this connection")
-			f.activate(res)
+			c.server.log.Warn().Err(res.Err).Str("client", c.clientID).Str("filter", s.filter).Msg("failed to resume MQTT subscription; it receives no messages on this connection")
+			s.activate(res)
 			continue
 		}
-		c.addSubscriber(f, res)
+		c.addSubscriber(s, res)
 	}
+
 	slots := c.reacquire(r.State, r.Deliveries)
 	for _, p := range r.Deliveries {
 		if !slices.ContainsFunc(slots, func(d slot) bool { return d.id == p.PacketID }) {
 			slots = append(slots, c.qos2Slot(p))
 		}
 	}
+
 	slices.SortFunc(slots, func(a, b slot) int { return cmp.Compare(a.count, b.count) })
 	s := &c.out
 	s.mu.Lock()
 	for _, d := range slots {
 		s.win.reserve(d)
 	}
+
 	s.win.resuming = false
 	s.win.pauses--
 	s.mu.Unlock()
+
 	c.resend()
 	s.mu.Lock()
 	for _, d := range slots {
@@ -117,6 +126,7 @@ func (c *conn) resume() error {
 			s.ackLocked(wire.Pubrel, d.id, wire.Success)
 		}
 	}
+
 	s.unlock()
 	c.replenish()
 	return nil
@@ -125,29 +135,33 @@ func (c *conn) resume() error {
 // reacquire restores the previous connection's retained deliveries, and those of its QoS 1
 // deliveries that no other consumer has received since.
 func (c *conn) reacquire(state []byte, qos2s []session.Delivery) (slots []slot) {
-	k, err := decodeResumeState(state)
+	r, err := decodeResumeState(state)
 	if err != nil {
 		c.server.log.Warn().Err(err).Str("client", c.clientID).Msg("failed to decode MQTT resume state; in-flight messages get new packet IDs")
 	}
-	if err != nil || k == nil {
+	if err != nil || r == nil {
 		return nil
 	}
+
 	c.out.mu.Lock()
-	c.out.win.last, c.out.win.count = k.last, k.count
-	slots = k.reacquire(c, qos2s)
+	c.out.win.last, c.out.win.count = r.last, r.count
+	slots = r.reacquire(c, qos2s)
 	c.out.mu.Unlock()
-	for _, st := range k.streams {
-		if f := c.subscribers[st.filter]; f != nil {
-			c.startRetained(f, st.last)
+
+	for _, st := range r.streams {
+		if s := c.subscribers[st.filter]; s != nil {
+			c.startRetained(s, st.last)
 		}
 	}
+
 	byConsumer := make(map[consumer][]slot)
-	for _, d := range k.slots {
-		if f := c.subscribers[d.filter]; f != nil && f.settles() {
-			d.subscriber, d.stage = f, due
-			byConsumer[f.consumer] = append(byConsumer[f.consumer], d.slot)
+	for _, d := range r.slots {
+		if s := c.subscribers[d.filter]; s != nil && s.settles() {
+			d.subscriber, d.stage = s, due
+			byConsumer[s.consumer] = append(byConsumer[s.consumer], d.slot)
 		}
 	}
+
 	for m, list := range byConsumer {
 		records := make([]kernel.RecordID, len(list))
 		for i, d := range list {
@@ -185,12 +199,14 @@ func (c *conn) qos2Slot(p session.Delivery) slot {
 func (c *conn) resend() {
 	c.resuming.Lock()
 	defer c.resuming.Unlock()
+
 	s := &c.out
 	defer func() {
 		s.mu.Lock()
 		s.win.reading = false
 		s.mu.Unlock()
 	}()
+
 	for {
 		s.mu.Lock()
 		var d slot
@@ -198,6 +214,7 @@ func (c *conn) resend() {
 			d = s.win.nextDue()
 			s.win.reading = d.id != 0
 		}
+
 		s.unlock()
 		if d.id == 0 {
 			return
@@ -208,6 +225,7 @@ func (c *conn) resend() {
 			}
 			continue
 		}
+
 		wait := false
 		ok, err := d.subscriber.consumer.Read(kernel.RecordID{Partition: d.partition, Offset: d.offset}, func(v *kernel.View) {
 			wait = !s.resendRecord(&d, v)
@@ -255,6 +273,7 @@ func (s *sender) resendLocked(d, e *slot, retain bool) bool {
 		s.skip(d)
 		return true
 	}
+
 	fr := s.frameOf(d.subscriber, m)
 	fr.QoS = d.qos
 	fr.ID = d.id
@@ -270,6 +289,7 @@ func (s *sender) resendLocked(d, e *slot, retain bool) bool {
 		s.skip(d)
 		return true
 	}
+
 	if !s.reserveBytes(fr.Size()) {
 		s.win.requeue(e)
 		s.memory.resend = fr.Size()
@@ -327,10 +347,10 @@ var errResumeState = errors.New("malformed session resume state")
 
 // encode encodes the distinct filters, followed by as many deliveries as fit in limit bytes.
 // complete reports whether all did.
-func (k *resumeState) encode(limit int) (b []byte, complete bool) {
+func (state *resumeState) encode(limit int) (b []byte, complete bool) {
 	b = append(b, resumeStateVersion)
-	b = binary.AppendUvarint(b, uint64(k.last))
-	b = binary.AppendUvarint(b, k.count)
+	b = binary.AppendUvarint(b, uint64(state.last))
+	b = binary.AppendUvarint(b, state.count)
 	index := make(map[string]int)
 	var filters []string
 	n, size := 0, 0
@@ -341,6 +361,7 @@ func (k *resumeState) encode(limit int) (b []byte, complete bool) {
 		size += more + maxSlotSize
 		return size <= limit
 	}
+
 	number := func(filter string) uint64 {
 		i, ok := index[filter]
 		if !ok {
@@ -349,9 +370,10 @@ func (k *resumeState) encode(limit int) (b []byte, complete bool) {
 		}
 		return uint64(i)
 	}
+
 	var slots []byte
-	for i := range k.retained {
-		r := &k.retained[i]
+	for i := range state.retained {
+		r := &state.retained[i]
 		if !fits(r.filter, len(r.as.name)+len(r.as.message)) {
 			break
 		}
@@ -361,21 +383,24 @@ func (k *resumeState) encode(limit int) (b []byte, complete bool) {
 		slots = binary.AppendUvarint(slots, uint64(r.identifier))
 		n++
 	}
-	for i := range k.slots {
-		s := &k.slots[i]
+
+	for i := range state.slots {
+		s := &state.slots[i]
 		if !fits(s.filter, 0) {
 			break
 		}
 		slots = s.append(append(slots, 0), number(s.filter))
 		n++
 	}
-	for _, st := range k.streams {
+
+	for _, st := range state.streams {
 		if !fits("", len(st.filter)+len(st.last)) {
 			break
 		}
 		slots = appendText(appendText(append(slots, 2), st.filter), st.last)
 		n++
 	}
+
 	b = binary.AppendUvarint(b, uint64(len(filters)))
 	for _, f := range filters {
 		b = appendText(b, f)
@@ -409,32 +434,36 @@ func decodeResumeState(b []byte) (*resumeState, error) {
 	if len(b) == 0 {
 		return nil, nil
 	}
+
 	r := stateReader{rest: b}
 	if r.byte() != resumeStateVersion {
 		return nil, errResumeState
 	}
-	k := &resumeState{last: uint16(r.number(1<<16 - 1)), count: r.number(1<<64 - 1)}
+
+	state := &resumeState{last: uint16(r.number(1<<16 - 1)), count: r.number(1<<64 - 1)}
 	filters := make([]string, r.number(uint64(len(r.rest))))
 	for i := range filters {
 		filters[i] = r.text()
 	}
+
 	for n := r.number(uint64(len(r.rest))); n > 0 && r.err == nil; n-- {
 		switch r.byte() {
 		case 0:
-			k.slots = append(k.slots, r.slot(filters))
+			state.slots = append(state.slots, r.slot(filters))
 		case 2:
-			k.streams = append(k.streams, savedStream{r.text(), r.text()})
+			state.streams = append(state.streams, savedStream{r.text(), r.text()})
 		case 1:
 			s, as := r.slot(filters), retainedRef{r.text(), r.number(1<<64 - 1), r.text()}
-			k.retained = append(k.retained, savedRetained{s, as, uint32(r.number(1<<32 - 1))})
+			state.retained = append(state.retained, savedRetained{s, as, uint32(r.number(1<<32 - 1))})
 		default:
 			r.err = errResumeState
 		}
 	}
+
 	if r.err == nil && len(r.rest) > 0 {
 		r.err = errResumeState
 	}
-	return k, r.err
+	return state, r.err
 }
 
 // stateReader decodes a resumeState. After an error it returns zero values.
@@ -479,6 +508,7 @@ func (r *stateReader) slot(filters []string) (s savedSlot) {
 	} else {
 		r.fail()
 	}
+
 	s.id = uint16(r.number(1<<16 - 1))
 	s.qos, s.stage = r.byte(), stage(r.byte())
 	persisted := r.byte()

@@ -74,29 +74,29 @@ func wantsRetained(sub *kernel.Subscription, existed bool) bool {
 
 // expectRetained starts tracking retained messages that are replaced while the initial
 // ones are sent. It must be called before the subscription receives messages.
-func (f *subscriber) expectRetained(sub *kernel.Subscription) {
-	f.awaitsRetained = wantsRetained(sub, false)
+func (s *subscriber) expectRetained(sub *kernel.Subscription) {
+	s.awaitsRetained = wantsRetained(sub, false)
 }
 
 // maySupersede reports whether a message for the subscription may replace a retained message that
 // is still to be sent. The caller holds mu.
-func (f *subscriber) maySupersede() bool {
-	c := f.conn
-	return f.awaitsRetained || c.out.win.pauses > 0 && c.getsOneCopy() && !kernel.IsShare(f.filter)
+func (s *subscriber) maySupersede() bool {
+	c := s.conn
+	return s.awaitsRetained || (c.out.win.pauses > 0 && c.getsOneCopy() && !kernel.IsShare(s.filter))
 }
 
 // supersededTopics returns the set in which supersede records topics. The caller holds mu.
-func (f *subscriber) supersededTopics() *map[string]struct{} {
-	if f.conn.getsOneCopy() {
-		return &f.conn.streams.superseded
+func (s *subscriber) supersededTopics() *map[string]struct{} {
+	if s.conn.getsOneCopy() {
+		return &s.conn.streams.superseded
 	}
-	return &f.superseded
+	return &s.superseded
 }
 
 // supersede records that the subscription received a newer retained message on topic, so
 // the older one must not be sent. The caller holds mu.
-func (f *subscriber) supersede(topic []byte) {
-	topics := f.supersededTopics()
+func (s *subscriber) supersede(topic []byte) {
+	topics := s.supersededTopics()
 	if *topics == nil {
 		*topics = make(map[string]struct{})
 	}
@@ -114,19 +114,19 @@ func (s *sender) pause() {
 
 // startRetained queues the retained messages that match a subscription and whose topics
 // sort after last.
-func (c *conn) startRetained(f *subscriber, last string) {
+func (c *conn) startRetained(s *subscriber, last string) {
 	c.out.mu.Lock()
 	defer c.out.mu.Unlock()
 	c.out.win.pauses++
-	q := &c.streams
-	q.list = append(q.list, &retainedStream{parent: f, subscriber: f.withoutConsumer(), after: last, last: last, more: true})
-	q.some.Store(true)
+	rs := &c.streams
+	rs.list = append(rs.list, &retainedStream{parent: s, subscriber: s.withoutConsumer(), after: last, last: last, more: true})
+	rs.some.Store(true)
 }
 
 // pending reports whether a retained message on a topic may remain to be sent. The caller holds
 // sender.mu.
-func (q *retainedStreams) pending(topic string) bool {
-	return len(q.list) > maxStreams || slices.ContainsFunc(q.list, func(st *retainedStream) bool { return st.pending(topic) })
+func (rs *retainedStreams) pending(topic string) bool {
+	return len(rs.list) > maxStreams || slices.ContainsFunc(rs.list, func(st *retainedStream) bool { return st.pending(topic) })
 }
 
 func (st *retainedStream) pending(topic string) bool {
@@ -138,7 +138,7 @@ func (st *retainedStream) pending(topic string) bool {
 	}
 	rest := st.page[st.at:]
 	i, found := slices.BinarySearchFunc(rest, topic, func(r kernel.Retained, name string) int { return kernel.CompareTopics(r.Name, name) })
-	return found || i == len(rest) && st.more
+	return found || (i == len(rest) && st.more)
 }
 
 // isRetained reports whether a record was published to be retained.
@@ -153,47 +153,50 @@ func isRetained(r *kernel.Record) bool {
 
 // endStream removes a finished stream, which has i others before it.
 func (c *conn) endStream(i int) {
-	s, q := &c.out, &c.streams
+	s, rs := &c.out, &c.streams
 	s.mu.Lock()
 	defer s.unlock()
-	st := q.list[i]
-	copy(q.list[1:], q.list[:i])
-	q.list[0] = nil
-	q.list = q.list[1:]
-	if len(q.list) == 0 {
-		q.list = nil
+
+	st := rs.list[i]
+	copy(rs.list[1:], rs.list[:i])
+	rs.list[0] = nil
+	rs.list = rs.list[1:]
+
+	if len(rs.list) == 0 {
+		rs.list = nil
 		if !s.win.subscribing {
-			q.superseded = nil
+			rs.superseded = nil
 		}
-		q.some.Store(false)
+		rs.some.Store(false)
 	}
+
 	s.releasePage(st)
 	st.parent.awaitsRetained = false
 	st.parent.superseded = nil
 	s.win.pauses--
 }
 
-func (f *subscriber) clearSuperseded() {
-	s := &f.conn.out
+func (sub *subscriber) clearSuperseded() {
+	s := &sub.conn.out
 	s.mu.Lock()
-	f.awaitsRetained = false
-	f.superseded = nil
+	sub.awaitsRetained = false
+	sub.superseded = nil
 	s.mu.Unlock()
 }
 
 // sendRetained sends retained messages as far as the buffer and the window allow. It
 // reports whether a stream has ended, which may let other deliveries continue.
 func (c *conn) sendRetained() (ended bool) {
-	q := &c.streams
-	for q.some.Load() {
-		q.again.Store(true)
-		if !q.working.TryLock() {
+	rs := &c.streams
+	for rs.some.Load() {
+		rs.again.Store(true)
+		if !rs.working.TryLock() {
 			break // the sending goroutine will see again
 		}
-		q.again.Store(false)
+		rs.again.Store(false)
 		ended = c.streamAll() || ended
-		q.working.Unlock()
-		if !q.again.Load() {
+		rs.working.Unlock()
+		if !rs.again.Load() {
 			break
 		}
 	}
@@ -217,6 +220,7 @@ func (c *conn) streamAll() (ended bool) {
 		waiting++
 		bytes += st.bytes
 	}
+
 	s.mu.Lock()
 	s.overtake()
 	s.unlock()
@@ -228,7 +232,7 @@ func (c *conn) nextStream(waiting int) *retainedStream {
 	s := &c.out
 	s.mu.Lock()
 	list := c.streams.list[waiting:]
-	stop := len(list) == 0 || s.win.subscribing || waiting > 0 && (!s.win.exhausted() || s.memory.poll)
+	stop := len(list) == 0 || s.win.subscribing || (waiting > 0 && (!s.win.exhausted() || s.memory.poll))
 	prefetch := waiting == 0 && s.hasSpace()
 	s.mu.Unlock()
 	if stop {
@@ -270,6 +274,7 @@ func (c *conn) streamSome(st *retainedStream) (ended bool) {
 			if ended, space := s.streamState(st); ended || !space {
 				return ended
 			}
+
 			refused := false
 			err := c.readPage(st, retainedPage, retainedBytes, func(bytes int) bool {
 				refused = !s.admitPage(st, bytes)
@@ -284,12 +289,14 @@ func (c *conn) streamSome(st *retainedStream) (ended bool) {
 			if err == nil && refused && len(st.page) == 0 {
 				return false
 			}
+
 			if err != nil {
 				c.end(wire.UnspecifiedError, "failed to read retained messages: "+reasonString(err), err)
 				return false
 			}
 			continue
 		}
+
 		now := kernel.Millis()
 		s.mu.Lock()
 		space := true
@@ -301,6 +308,7 @@ func (c *conn) streamSome(st *retainedStream) (ended bool) {
 				st.at++
 			}
 		}
+
 		ended, closed := st.parent.gone, s.closed
 		if st.at == len(st.page) {
 			s.releasePage(st)
@@ -323,8 +331,10 @@ func (c *conn) readPage(st *retainedStream, maxMessages, maxBytes int, admit fun
 	for i := range page {
 		st.bytes += len(page[i].Name) + len(page[i].Record.Value)
 	}
+
 	c.out.mu.Lock()
 	defer c.out.mu.Unlock()
+
 	st.at = 0
 	st.page, st.more = page, more
 	for st.at < len(st.page) && kernel.CompareTopics(st.page[st.at].Name, st.after) <= 0 {
@@ -350,12 +360,14 @@ func (s *sender) retained(st *retainedStream, r *kernel.Retained, now int64) boo
 	if _, outdated := (*st.parent.supersededTopics())[r.Name]; outdated || s.withholds(st.parent, r.Name) {
 		return true
 	}
-	m, f := s.scratch(), st.subscriber
+
+	m, sub := s.scratch(), st.subscriber
 	m.fromRecord(&r.Record, r.Name, s.version == wire.V5)
-	if m.expired(now) || f.noLocal && len(m.origin) > 0 && string(m.origin) == s.clientID {
+	if m.expired(now) || (sub.noLocal && len(m.origin) > 0 && string(m.origin) == s.clientID) {
 		return true
 	}
-	fr := s.frameOf(f, m)
+
+	fr := s.frameOf(sub, m)
 	fr.Retain = true
 	if s.tooLarge(fr.Size()) {
 		s.discard(kernel.DiscardTooLarge, r.Name)
@@ -364,18 +376,21 @@ func (s *sender) retained(st *retainedStream, r *kernel.Retained, now int64) boo
 	if !s.win.openRetained(fr.QoS) {
 		return false
 	}
+
 	if fr.QoS > 0 {
-		fr.ID = s.win.take(f, fr.QoS, 0, 0)
+		fr.ID = s.win.take(sub, fr.QoS, 0, 0)
 		if s.qos2s {
 			s.win.keep(fr.ID, retainedRef{name: r.Name, version: r.Version})
 		}
 	}
+
 	binds := s.qos2s && fr.QoS == 2
 	if !binds && len(s.held) == 0 {
 		s.append(&fr, m, now)
 		return true
 	}
-	p := queued{frame: encode(&fr, m), subscriber: f, qos: fr.QoS, expires: m.expires}
+
+	p := queued{frame: encode(&fr, m), subscriber: sub, qos: fr.QoS, expires: m.expires}
 	if binds {
 		s.holdUntilBound(&p, fr.ID)
 		st.qos2s = append(st.qos2s, s.win.at(fr.ID).qos2ID())
@@ -422,8 +437,8 @@ func (c *conn) persistPacketIDs(st *retainedStream) {
 type savedStream struct{ filter, last string }
 
 // unfinished returns the streams of a closed connection. The caller holds sender.mu.
-func (q *retainedStreams) unfinished() (list []savedStream) {
-	for _, st := range q.list {
+func (rs *retainedStreams) unfinished() (list []savedStream) {
+	for _, st := range rs.list {
 		if !st.parent.gone {
 			list = append(list, savedStream{st.parent.filter, st.last})
 		}
@@ -439,9 +454,9 @@ type savedRetained struct {
 }
 
 // slotOf returns the delivery's slot on c. It is resent unless its PUBREC has arrived.
-func (k *savedRetained) slotOf(c *conn) slot {
-	d := k.slot
-	d.subscriber = &subscriber{conn: c, filter: k.filter, topic: k.filter, qos: d.qos, identifier: k.identifier}
+func (s *savedRetained) slotOf(c *conn) slot {
+	d := s.slot
+	d.subscriber = &subscriber{conn: c, filter: s.filter, topic: s.filter, qos: d.qos, identifier: s.identifier}
 	if d.stage != released {
 		d.stage = due
 	}
@@ -450,13 +465,13 @@ func (k *savedRetained) slotOf(c *conn) slot {
 
 // reacquire restores the previous connection's retained deliveries. QoS 2 deliveries whose
 // packet ID was never committed are skipped.
-func (k *resumeState) reacquire(c *conn, qos2s []session.Delivery) (slots []slot) {
+func (state *resumeState) reacquire(c *conn, qos2s []session.Delivery) (slots []slot) {
 	counts := make(map[uint16]uint64)
 	for _, p := range qos2s {
 		counts[p.PacketID] = p.Count
 	}
-	for i := range k.retained {
-		r := &k.retained[i]
+	for i := range state.retained {
+		r := &state.retained[i]
 		if r.qos == 2 && counts[r.id] != r.count {
 			continue
 		}
@@ -472,6 +487,7 @@ func (c *conn) resendRetained(d *slot) bool {
 	s.mu.Lock()
 	as := s.win.kept[d.id]
 	s.mu.Unlock()
+
 	if as.message != "" {
 		return s.resendCopy(d, as)
 	}
@@ -480,11 +496,14 @@ func (c *conn) resendRetained(d *slot) bool {
 		s.resendLater(d)
 		return false
 	}
+
 	if err != nil {
 		c.server.log.Warn().Err(err).Str("client", c.clientID).Str("topic", as.name).Msg("failed to read retained message; it is not resent")
 	}
+
 	s.mu.Lock()
 	defer s.unlock()
+
 	e := s.win.get(d.id)
 	if s.closed || e == nil {
 		return true
@@ -493,6 +512,7 @@ func (c *conn) resendRetained(d *slot) bool {
 		s.skip(d)
 		return true
 	}
+
 	m := s.scratch()
 	m.fromRecord(&r, as.name, s.version == wire.V5)
 	return s.resendLocked(d, e, true)

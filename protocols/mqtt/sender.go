@@ -82,7 +82,7 @@ func (s *sender) unlock() {
 		s.msg.props = nil
 	}
 	var wake chan struct{}
-	if s.idle && (len(s.buf) > 0 || len(s.settles) > 0 || s.closed || s.dead || s.memory.poll && !s.memory.seen) {
+	if s.idle && (len(s.buf) > 0 || len(s.settles) > 0 || s.closed || s.dead || (s.memory.poll && !s.memory.seen)) {
 		s.idle = false
 		wake = s.wake
 		if wake == nil {
@@ -91,6 +91,7 @@ func (s *sender) unlock() {
 		}
 	}
 	s.mu.Unlock()
+
 	if wake != nil {
 		wake <- struct{}{} // capacity 1, and idle says it is empty
 	}
@@ -158,49 +159,51 @@ func (s *sender) ackLocked(pt byte, id uint16, code wire.Code) {
 }
 
 // deliver writes one record of a durable subscription, or queues it if the window is full.
-func (s *sender) deliver(f *subscriber, d *kernel.Delivery, now int64) {
+func (s *sender) deliver(sub *subscriber, d *kernel.Delivery, now int64) {
 	m := s.scratch()
-	m.fromView(d.Record, f.topic, s.version == wire.V5)
-	if s.withholds(f, stringOf(m.topic)) {
-		s.settleOnWrite(f, d.Partition, d.Offset)
+	m.fromView(d.Record, sub.topic, s.version == wire.V5)
+	if s.withholds(sub, stringOf(m.topic)) {
+		s.settleOnWrite(sub, d.Partition, d.Offset)
 		return
 	}
-	if m.retain && f.maySupersede() {
-		f.supersede(m.topic)
+
+	if m.retain && sub.maySupersede() {
+		sub.supersede(m.topic)
 	}
 	if m.expired(now) {
-		s.discard(kernel.DiscardExpired, f.topic)
-		s.settleOnWrite(f, d.Partition, d.Offset)
+		s.discard(kernel.DiscardExpired, sub.topic)
+		s.settleOnWrite(sub, d.Partition, d.Offset)
 		return
 	}
-	if f.noLocal && len(m.origin) > 0 && string(m.origin) == s.clientID {
-		s.settleOnWrite(f, d.Partition, d.Offset)
+	if sub.noLocal && len(m.origin) > 0 && string(m.origin) == s.clientID {
+		s.settleOnWrite(sub, d.Partition, d.Offset)
 		return
 	}
-	fr := s.frameOf(f, m)
+
+	fr := s.frameOf(sub, m)
 	fr.Dup = d.Redelivered && fr.QoS > 0
-	if fr.QoS == 0 && f.inInbox() {
+	if fr.QoS == 0 && sub.inInbox() {
 		s.inbox.hasQoS0 = true
 	}
 	if s.tooLarge(fr.Size()) {
 		s.discard(kernel.DiscardTooLarge, string(m.topic))
-		s.settleOnWrite(f, d.Partition, d.Offset)
+		s.settleOnWrite(sub, d.Partition, d.Offset)
 		return
 	}
-	s.send(f, &fr, m, d.Partition, d.Offset, now)
+	s.send(sub, &fr, m, d.Partition, d.Offset, now)
 }
 
 // send writes a message, or queues it if it must wait. partition and offset name its record, if it
 // has one.
-func (s *sender) send(f *subscriber, fr *wire.Frame, m *message, partition int32, offset, now int64) {
-	if !s.isOpen(fr.QoS) || len(s.held) > 0 || s.persists(f, fr.QoS) {
-		s.sendEncoded(&queued{frame: encode(fr, m), subscriber: f, qos: fr.QoS, partition: partition, offset: offset, expires: m.expires}, now)
+func (s *sender) send(sub *subscriber, fr *wire.Frame, m *message, partition int32, offset, now int64) {
+	if !s.isOpen(fr.QoS) || len(s.held) > 0 || s.persists(sub, fr.QoS) {
+		s.sendEncoded(&queued{frame: encode(fr, m), subscriber: sub, qos: fr.QoS, partition: partition, offset: offset, expires: m.expires}, now)
 		return
 	}
 	if fr.QoS > 0 {
-		fr.ID = s.win.take(f, fr.QoS, partition, offset)
+		fr.ID = s.win.take(sub, fr.QoS, partition, offset)
 	} else {
-		s.settleOnWrite(f, partition, offset)
+		s.settleOnWrite(sub, partition, offset)
 	}
 	s.append(fr, m, now)
 }
@@ -225,8 +228,8 @@ func (s *sender) isOpen(qos byte) bool {
 }
 
 // persists reports whether a delivery must be bound to its packet ID before it is sent.
-func (s *sender) persists(f *subscriber, qos byte) bool {
-	return qos == 2 && s.qos2s && f.consumer != nil
+func (s *sender) persists(sub *subscriber, qos byte) bool {
+	return qos == 2 && s.qos2s && sub.consumer != nil
 }
 
 // transmit writes a delivery whose turn has come, or holds it for the commit of its own packet ID
@@ -261,26 +264,26 @@ func (s *sender) discard(reason kernel.DiscardReason, topic string) {
 }
 
 // discardUnsent counts a message whose subscription or connection has ended.
-func (s *sender) discardUnsent(f *subscriber) {
+func (s *sender) discardUnsent(sub *subscriber) {
 	switch {
-	case f.settles(): // it stays in the log
+	case sub.settles(): // it stays in the log
 	case s.overflowed.Load():
-		s.discard(kernel.DiscardSlowSubscriber, f.topic)
+		s.discard(kernel.DiscardSlowSubscriber, sub.topic)
 	default:
-		s.discard(kernel.DiscardDeleted, f.topic)
+		s.discard(kernel.DiscardDeleted, sub.topic)
 	}
 }
 
 func (s *sender) tooLarge(size int) bool { return s.maxPacket > 0 && size > s.maxPacket }
 
 // frameOf returns the PUBLISH packet for m on a subscription.
-func (s *sender) frameOf(f *subscriber, m *message) wire.Frame {
+func (s *sender) frameOf(sub *subscriber, m *message) wire.Frame {
 	fr := wire.Frame{
-		Version: s.version, QoS: min(f.qos, m.qos), Retain: m.retain && f.asRetained,
+		Version: s.version, QoS: min(sub.qos, m.qos), Retain: m.retain && sub.asRetained,
 		Topic: m.topic, Properties: m.props, Payload: m.payload,
 	}
 	if m.v5 {
-		fr.Identifier = f.identifier
+		fr.Identifier = sub.identifier
 	}
 	return fr
 }
@@ -330,6 +333,7 @@ func (s *sender) copyFrame(f *frame, id uint16, expires, now int64) {
 		s.appendFrame(&fr, f.expiryAt-props, expires, now)
 		return
 	}
+
 	s.growFor(len(f.bytes))
 	start := len(s.buf)
 	s.buf = append(s.buf, f.bytes...)
@@ -343,14 +347,14 @@ func (s *sender) copyFrame(f *frame, id uint16, expires, now int64) {
 
 // settleOnWrite accepts a delivery that needs no client ack once the output before it has
 // been written.
-func (s *sender) settleOnWrite(f *subscriber, partition int32, offset int64) {
-	if !f.settles() {
+func (s *sender) settleOnWrite(sub *subscriber, partition int32, offset int64) {
+	if !sub.settles() {
 		return
 	}
-	if n := len(s.settles); n > 0 && s.settles[n-1].extend(f, false, partition, offset) {
+	if n := len(s.settles); n > 0 && s.settles[n-1].extend(sub, false, partition, offset) {
 		return
 	}
-	s.settles = append(s.settles, settlement{subscriber: f, partition: partition, first: offset, last: offset})
+	s.settles = append(s.settles, settlement{subscriber: sub, partition: partition, first: offset, last: offset})
 }
 
 // dequeueLocked sends queued deliveries as far as the window allows.
@@ -395,7 +399,7 @@ func (s *sender) overtake() {
 // wakePublishersLocked wakes the publishers blocked on this connection if its buffer has
 // space again.
 func (s *sender) wakePublishersLocked() {
-	if s.space != nil && (s.closed || s.fits(max(s.memory.size, min(s.bufferLimit(), baseBuffer)/2)) && s.canReserve(s.memory.live)) {
+	if s.space != nil && (s.closed || (s.fits(max(s.memory.size, min(s.bufferLimit(), baseBuffer)/2)) && s.canReserve(s.memory.live))) {
 		s.memory.live, s.memory.size = 0, 0
 		close(s.space)
 		s.space = nil
@@ -412,6 +416,7 @@ func (c *conn) puback(body []byte) error {
 	if err != nil {
 		return err
 	}
+
 	s := &c.out
 	s.mu.Lock()
 	var d slot
@@ -423,6 +428,7 @@ func (c *conn) puback(body []byte) error {
 		}
 	}
 	s.mu.Unlock()
+
 	if d.id != 0 { // otherwise from an earlier connection, or a duplicate
 		c.slotFreed()
 	}
@@ -430,10 +436,10 @@ func (c *conn) puback(body []byte) error {
 }
 
 // batchAck adds a delivery to the current range or starts a new one. The caller holds mu.
-func (s *sender) batchAck(f *subscriber, reject bool, partition int32, offset int64) {
-	if !s.acked.extend(f, reject, partition, offset) {
+func (s *sender) batchAck(sub *subscriber, reject bool, partition int32, offset int64) {
+	if !s.acked.extend(sub, reject, partition, offset) {
 		s.flushSettlement()
-		s.acked = settlement{subscriber: f, reject: reject, partition: partition, first: offset, last: offset}
+		s.acked = settlement{subscriber: sub, reject: reject, partition: partition, first: offset, last: offset}
 	}
 }
 
@@ -446,14 +452,14 @@ func (c *conn) flushSettlement() {
 
 // flushSettlement is conn.flushSettlement with mu held.
 func (s *sender) flushSettlement() {
-	r := &s.acked
-	if r.subscriber == nil {
+	st := &s.acked
+	if st.subscriber == nil {
 		return
 	}
 	outcome := kernel.Accept
-	if r.reject {
+	if st.reject {
 		outcome = kernel.Reject
 	}
-	r.subscriber.consumer.Settle(outcome, r.partition, r.first, r.last)
-	*r = settlement{}
+	st.subscriber.consumer.Settle(outcome, st.partition, st.first, st.last)
+	*st = settlement{}
 }

@@ -84,6 +84,7 @@ func (l Limits) withDefaults() Limits {
 	if l.WriteTimeout <= 0 {
 		l.WriteTimeout = 30 * time.Second
 	}
+
 	set(&l.MaximumPacketSize, 16<<20)
 	set(&l.ConnectSize, 256<<10)
 	set(&l.ClientID, 8192)
@@ -95,6 +96,7 @@ func (l Limits) withDefaults() Limits {
 	if l.TopicAliases == 0 {
 		l.TopicAliases = 64
 	}
+
 	set(&l.OutTotal, 256<<20)
 	set(&l.InTotal, 256<<20)
 	set(&l.SubscriberBuffer, min(32<<20, l.OutTotal/2))

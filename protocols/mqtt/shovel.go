@@ -34,6 +34,7 @@ func (p *Publication) Record() (*kernel.Record, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	in := &inbound{now: kernel.Millis()}
 	in.begin(p.Payload, p.QoS)
 	if p.Retain {

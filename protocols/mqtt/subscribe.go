@@ -44,6 +44,7 @@ func (c *conn) subscribe(body []byte) error {
 		if err != nil {
 			return cmp.Or(c.subscribeBatch(batch), err)
 		}
+
 		// A subscription must start its retained messages before it is replaced.
 		if slices.ContainsFunc(req.subs, func(s kernel.Subscription) bool { return filters[s.Filter] }) {
 			if err := c.subscribeBatch(batch); err != nil {
@@ -52,15 +53,18 @@ func (c *conn) subscribe(body []byte) error {
 			batch = nil
 			clear(filters)
 		}
+
 		batch = append(batch, req)
 		for i := range req.subs {
 			filters[req.subs[i].Filter] = true
 		}
+
 		if len(filters) >= pipelinedFilters {
 			break
 		}
 		body, more = c.takeNext(wire.Subscribe)
 	}
+
 	return c.subscribeBatch(batch)
 }
 
@@ -69,6 +73,7 @@ func (c *conn) parseSubscribe(body []byte) (subscribeRequest, error) {
 	if err != nil {
 		return subscribeRequest{}, err
 	}
+
 	subs := make([]kernel.Subscription, len(req.Filters))
 	for i, flt := range req.Filters {
 		if err := c.checkFilter(&flt); err != nil {
@@ -89,36 +94,40 @@ func (c *conn) subscribeBatch(batch []subscribeRequest) error {
 	for _, req := range batch {
 		specs = slices.Grow(specs, len(req.subs))
 		for _, sub := range req.subs {
-			f := newSubscriber(c, sub)
-			f.expectRetained(&sub)
-			specs = append(specs, session.Spec{Subscription: sub, To: f, Live: f, SkipsRetained: !f.awaitsRetained})
+			s := newSubscriber(c, sub)
+			s.expectRetained(&sub)
+			specs = append(specs, session.Spec{Subscription: sub, To: s, Live: s, SkipsRetained: !s.awaitsRetained})
 		}
 	}
 	if len(specs) == 0 {
 		return nil
 	}
+
 	c.out.beginSubscribe()
 	results, err := c.subscribeAll(specs)
 	if err != nil || c.ctx.Err() != nil {
 		return c.sessionError("failed to subscribe", err)
 	}
+
 	rest := results
 	for _, req := range batch {
 		c.sendSuback(req.id, req.subs, rest[:len(req.subs)])
 		rest = rest[len(req.subs):]
 	}
+
 	for i, r := range results {
 		if r.Err != nil {
 			continue
 		}
-		f := specs[i].To.(*subscriber)
-		c.addSubscriber(f, r)
+		s := specs[i].To.(*subscriber)
+		c.addSubscriber(s, r)
 		if !r.NoRetained && wantsRetained(&specs[i].Subscription, r.Existed) {
-			c.startRetained(f, "")
+			c.startRetained(s, "")
 		} else {
-			f.clearSuperseded()
+			s.clearSuperseded()
 		}
 	}
+
 	c.out.endSubscribe()
 	c.replenish()
 	return nil
@@ -187,6 +196,7 @@ func (c *conn) sendSuback(id uint16, subs []kernel.Subscription, results []sessi
 			reason = reasonString(r.Err)
 		}
 	}
+
 	p := wire.AppendSuback(nil, c.version, id, codes, reason)
 	if c.out.tooLarge(len(p)) {
 		p = wire.AppendSuback(nil, c.version, id, codes, "")
@@ -195,23 +205,23 @@ func (c *conn) sendSuback(id uint16, subs []kernel.Subscription, results []sessi
 }
 
 // addSubscriber activates a subscriber, replacing any earlier one with the same filter.
-func (c *conn) addSubscriber(f *subscriber, r session.Subscribed) {
-	if old := c.subscribers[f.filter]; old != nil {
+func (c *conn) addSubscriber(s *subscriber, r session.Subscribed) {
+	if old := c.subscribers[s.filter]; old != nil {
 		c.removeSubscriber(old, true)
 	}
-	c.subscribers[f.filter] = f
-	f.activate(r)
-	if f.consumer != nil && f.noLocal {
+	c.subscribers[s.filter] = s
+	s.activate(r)
+	if s.consumer != nil && s.noLocal {
 		c.noLocals++
 	}
 }
 
-func (c *conn) removeSubscriber(f *subscriber, replaced bool) {
-	delete(c.subscribers, f.filter)
-	if f.consumer != nil && f.noLocal {
+func (c *conn) removeSubscriber(s *subscriber, replaced bool) {
+	delete(c.subscribers, s.filter)
+	if s.consumer != nil && s.noLocal {
 		c.noLocals--
 	}
-	f.deactivate(replaced)
+	s.deactivate(replaced)
 }
 
 // checkFilter validates a topic filter and its options. An error closes the connection
@@ -236,6 +246,7 @@ func checkFilterName(name string) error {
 		}
 		filter = addr.Topic
 	}
+
 	if err := kernel.CheckFilter(filter); err != nil {
 		return newError(wire.TopicFilterInvalid, reasonString(err))
 	}
@@ -260,6 +271,7 @@ func (c *conn) unsubscribe(body []byte) error {
 		if err != nil {
 			return cmp.Or(c.unsubscribeBatch(batch, filters), err)
 		}
+
 		batch = append(batch, unsubscribeRequest{req.ID, len(req.Filters)})
 		filters = append(filters, req.Filters...)
 		if len(filters) >= pipelinedFilters {
@@ -267,6 +279,7 @@ func (c *conn) unsubscribe(body []byte) error {
 		}
 		body, more = c.takeNext(wire.Unsubscribe)
 	}
+
 	return c.unsubscribeBatch(batch, filters)
 }
 
@@ -275,6 +288,7 @@ func (c *conn) unsubscribeBatch(batch []unsubscribeRequest, all []string) error 
 	if len(batch) == 0 {
 		return nil
 	}
+
 	hasLeader := c.awaitLeader()
 	c.flushSettlement() // settle pending acks before the backlog is discarded
 	codes := make([]wire.Code, 0, len(all))
@@ -284,9 +298,10 @@ func (c *conn) unsubscribeBatch(batch []unsubscribeRequest, all []string) error 
 		if hasLeader {
 			existed, err = c.unsubscribeAll(filters)
 		}
-		if c.ctx.Err() != nil || err != nil && (hasLeader || c.version != wire.V5) { // a 3.1.1 UNSUBACK has no reason code
+		if c.ctx.Err() != nil || (err != nil && (hasLeader || c.version != wire.V5)) { // a 3.1.1 UNSUBACK has no reason code
 			return c.sessionError("failed to unsubscribe", err)
 		}
+
 		for i := range filters {
 			switch {
 			case err != nil:
@@ -298,6 +313,7 @@ func (c *conn) unsubscribeBatch(batch []unsubscribeRequest, all []string) error 
 			}
 		}
 	}
+
 	for _, req := range batch {
 		c.out.packet(wire.AppendUnsuback(nil, c.version, req.id, codes[:req.filters]))
 		codes = codes[req.filters:]
@@ -313,10 +329,10 @@ func (c *conn) unsubscribeAll(filters []string) (existed []bool, err error) {
 		return nil, err
 	}
 	for _, name := range filters {
-		if f := c.subscribers[name]; f != nil {
+		if s := c.subscribers[name]; s != nil {
 			// The queue may hold the only copy of a message that another subscription matches.
-			c.removeSubscriber(f, c.getsOneCopy() && f.consumer == nil && len(c.subscribers) > 1)
-			c.out.finishInFlight(f, copies)
+			c.removeSubscriber(s, c.getsOneCopy() && s.consumer == nil && len(c.subscribers) > 1)
+			c.out.finishInFlight(s, copies)
 		}
 	}
 	return existed, nil
@@ -332,34 +348,38 @@ func (c *conn) unsubscribeAll(filters []string) (existed []bool, err error) {
 func (c *conn) copyInFlight(filters []string) map[uint16]retainedRef {
 	deleted := make(map[string]bool)
 	for _, name := range filters {
-		if f := c.subscribers[name]; f != nil && f.settles() && !kernel.IsShare(name) {
+		if s := c.subscribers[name]; s != nil && s.settles() && !kernel.IsShare(name) {
 			deleted[name] = true
 		}
 	}
+
 	s := &c.out
 	var slots []slot
 	space, exceeded := maxUnsubscribedCopies, false
+
 	s.mu.Lock()
 	for _, e := range s.win.slots {
 		if e.awaitsAck() && deleted[e.subscriber.filter] {
 			slots = append(slots, e)
 		}
 	}
+
 	for _, ref := range s.win.kept {
 		space -= len(ref.message)
 	}
 	s.mu.Unlock()
+
 	copies := make(map[uint16]retainedRef, len(slots))
 	var m message
 	for _, e := range slots {
-		f := e.subscriber
-		_, _ = f.consumer.Read(kernel.RecordID{Partition: e.partition, Offset: e.offset}, func(v *kernel.View) { // without a copy it is not resent
+		s := e.subscriber
+		_, _ = s.consumer.Read(kernel.RecordID{Partition: e.partition, Offset: e.offset}, func(v *kernel.View) { // without a copy it is not resent
 			if v.Size > space {
 				exceeded = true
 				return
 			}
-			m.fromView(v, f.topic, true)
-			m.retain = m.retain && f.asRetained
+			m.fromView(v, s.topic, true)
+			m.retain = m.retain && s.asRetained
 			ref := retainedRef{name: string(m.topic), message: string(m.appendCopy(nil))}
 			copies[e.id], space = ref, space-len(ref.message)
 		})
@@ -413,34 +433,39 @@ func (s *slot) awaitsAck() bool {
 
 // finishInFlight takes over the deliveries of a removed subscription. Those that were not sent
 // yet are discarded, or go to another consumer of a shared one.
-func (s *sender) finishInFlight(f *subscriber, copies map[uint16]retainedRef) {
-	if !f.settles() {
+func (s *sender) finishInFlight(sub *subscriber, copies map[uint16]retainedRef) {
+	if !sub.settles() {
 		return
 	}
+
 	s.mu.Lock()
 	defer s.unlock()
-	shared := kernel.IsShare(f.filter)
+
+	shared := kernel.IsShare(sub.filter)
 	outcome := kernel.Reject
 	if shared {
 		outcome = kernel.Release
 	}
+
 	s.win.dropQueued(func(p *queued) bool {
-		if p.subscriber != f && (!f.inInbox() || p.subscriber.number != f.number) {
+		if p.subscriber != sub && (!sub.inInbox() || p.subscriber.number != sub.number) {
 			return false
 		}
-		f.consumer.Settle(outcome, p.partition, p.offset, p.offset)
+		sub.consumer.Settle(outcome, p.partition, p.offset, p.offset)
 		return true
 	})
+
 	if shared {
 		return
 	}
+
 	for i := range s.win.slots {
 		e := &s.win.slots[i]
-		if !e.awaitsAck() || e.subscriber.filter != f.filter {
+		if !e.awaitsAck() || e.subscriber.filter != sub.filter {
 			continue
 		}
-		if f.inInbox() && !e.persisted {
-			f.consumer.Settle(kernel.Accept, e.partition, e.offset, e.offset) // the consumer no longer claims it
+		if sub.inInbox() && !e.persisted {
+			sub.consumer.Settle(kernel.Accept, e.partition, e.offset, e.offset) // the consumer no longer claims it
 		}
 		e.subscriber = e.subscriber.withoutConsumer()
 		if ref, ok := copies[e.id]; ok {

@@ -40,54 +40,55 @@ type subscriber struct {
 }
 
 func newSubscriber(c *conn, sub kernel.Subscription) *subscriber {
-	f := &subscriber{
+	s := &subscriber{
 		conn: c, filter: sub.Filter, topic: sub.Filter, qos: sub.QoS, identifier: sub.Identifier,
 		noLocal:    sub.Options&wire.OptionNoLocal != 0,
 		asRetained: sub.Options&wire.OptionRetainAsPublished != 0,
 	}
 	if kernel.IsShare(sub.Filter) {
 		if addr, _, err := kernel.ParseShare("", sub.Filter); err == nil {
-			f.topic = addr.Topic
+			s.topic = addr.Topic
 		}
 	}
-	return f
+	return s
 }
 
-// withoutConsumer returns a stand-in for f in the window, for deliveries that need no
+// withoutConsumer returns a stand-in for s in the window, for deliveries that need no
 // settlement.
-func (f *subscriber) withoutConsumer() *subscriber {
-	return &subscriber{conn: f.conn, filter: f.filter, topic: f.topic, qos: f.qos, noLocal: f.noLocal, identifier: f.identifier}
+func (s *subscriber) withoutConsumer() *subscriber {
+	return &subscriber{conn: s.conn, filter: s.filter, topic: s.topic, qos: s.qos, noLocal: s.noLocal, identifier: s.identifier}
 }
 
-func (f *subscriber) inInbox() bool { return f.number > 0 }
+func (s *subscriber) inInbox() bool { return s.number > 0 }
 
-// is reports whether other is f.
-func (f *subscriber) is(other *subscriber) bool { return f == other }
+// is reports whether other is s.
+func (s *subscriber) is(other *subscriber) bool { return s == other }
 
 // usesWindow reports whether the subscriber has its own consumer, which takes credit from the
 // in-flight window.
-func (f *subscriber) usesWindow() bool { return f.consumer != nil && f.qos > 0 && !f.inInbox() }
+func (s *subscriber) usesWindow() bool { return s.consumer != nil && s.qos > 0 && !s.inInbox() }
 
 // settles reports whether the connection must settle the subscriber's deliveries. The consumer of
 // a shared subscription with QoS 0 does that itself.
-func (f *subscriber) settles() bool { return f.inInbox() || f.usesWindow() }
+func (s *subscriber) settles() bool { return s.inInbox() || s.usesWindow() }
 
 // ended reports whether the subscriber's unsent messages must be dropped.
-func (f *subscriber) ended() bool { return f.gone && !f.replaced }
+func (s *subscriber) ended() bool { return s.gone && !s.replaced }
 
 // Deliver implements kernel.Receiver.
-func (f *subscriber) Deliver(batch []kernel.Delivery) {
+func (sub *subscriber) Deliver(batch []kernel.Delivery) {
 	now := kernel.Millis()
-	s := &f.conn.out
+	s := &sub.conn.out
 	s.mu.Lock()
-	s.memory.reserved -= f.reserved // the batch replaces the reservation
-	f.reserved = 0
-	for i := 0; i < len(batch) && !s.closed && !f.ended(); i++ { // a consumer that closes releases its records
-		s.win.delivered(f, batch[i].Record.Size)
-		s.deliver(f, &batch[i], now)
+	s.memory.reserved -= sub.reserved // the batch replaces the reservation
+	sub.reserved = 0
+	for i := 0; i < len(batch) && !s.closed && !sub.ended(); i++ { // a consumer that closes releases its records
+		s.win.delivered(sub, batch[i].Record.Size)
+		s.deliver(sub, &batch[i], now)
 	}
-	if f.consumer != nil && !s.closed {
-		for _, r := range s.win.recall(f, s.total.Over() && s.backlog() >= s.capped(lowMark)) {
+
+	if sub.consumer != nil && !s.closed {
+		for _, r := range s.win.recall(sub, s.total.Over() && s.backlog() >= s.capped(lowMark)) {
 			r.to.Credit(r.n)
 		}
 	}
@@ -95,8 +96,8 @@ func (f *subscriber) Deliver(batch []kernel.Delivery) {
 }
 
 // Ended implements kernel.Receiver.
-func (f *subscriber) Ended(reason error) {
-	f.conn.endSubscription("subscription "+f.filter+" ended", reason)
+func (s *subscriber) Ended(reason error) {
+	s.conn.endSubscription("subscription "+s.filter+" ended", reason)
 }
 
 // endSubscription closes the connection, because an MQTT server cannot cancel a single
@@ -113,29 +114,32 @@ func (c *conn) endSubscription(what string, reason error) {
 }
 
 // Offer implements kernel.TransientSubscriber.
-func (f *subscriber) Offer(m *kernel.TransientMessage, _ uint64) bool {
-	if f.noLocal && m.Origin == f.conn.client.ID() {
+func (sub *subscriber) Offer(m *kernel.TransientMessage, _ uint64) bool {
+	if sub.noLocal && m.Origin == sub.conn.client.ID() {
 		return true
 	}
-	s := &f.conn.out
+
+	s := &sub.conn.out
 	s.mu.Lock()
 	defer s.unlock()
+
 	if s.closed || s.overflowed.Load() {
-		s.discardUnsent(f)
+		s.discardUnsent(sub)
 		return true
 	}
-	if s.withholds(f, m.Name) {
+	if s.withholds(sub, m.Name) {
 		return true
 	}
-	if f.maySupersede() && isRetained(m.Record) {
-		f.supersede(bytesOf(m.Name))
+
+	if sub.maySupersede() && isRetained(m.Record) {
+		sub.supersede(bytesOf(m.Name))
 	}
-	return s.sendTransient(f, m)
+	return s.sendTransient(sub, m)
 }
 
 // Writable implements kernel.TransientSubscriber.
-func (f *subscriber) Writable() <-chan struct{} {
-	s := &f.conn.out
+func (sub *subscriber) Writable() <-chan struct{} {
+	s := &sub.conn.out
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.space == nil {
@@ -145,11 +149,11 @@ func (f *subscriber) Writable() <-chan struct{} {
 }
 
 // Overflow implements kernel.TransientSubscriber.
-func (f *subscriber) Overflow() {
-	s := &f.conn.out
+func (sub *subscriber) Overflow() {
+	s := &sub.conn.out
 	s.overflowed.Store(true)
 	text := fmt.Sprintf("subscriber too slow: buffer full (mqtt.subscriber_buffer is %d bytes, max-memory leaves the vhost %d bytes)", s.bufferBytes, s.total.Limit())
-	f.conn.end(wire.QuotaExceeded, text, newError(wire.QuotaExceeded, text))
+	sub.conn.end(wire.QuotaExceeded, text, newError(wire.QuotaExceeded, text))
 }
 
 var alwaysWritable = func() chan struct{} {
@@ -159,32 +163,32 @@ var alwaysWritable = func() chan struct{} {
 }()
 
 // activate connects the subscriber to the source of its messages.
-func (f *subscriber) activate(r session.Subscribed) {
-	s := &f.conn.out
+func (sub *subscriber) activate(r session.Subscribed) {
+	s := &sub.conn.out
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
 	case r.Number > 0:
-		f.number = r.Number
-		f.consumer = s.inbox.consumer
-		f.gone = r.Err != nil
-		s.inbox.put(f)
+		sub.number = r.Number
+		sub.consumer = s.inbox.consumer
+		sub.gone = r.Err != nil
+		s.inbox.put(sub)
 	case r.Consumer != nil:
-		f.consumer = r.Consumer
-		s.win.join(f)
+		sub.consumer = r.Consumer
+		s.win.join(sub)
 	}
 }
 
 // deactivate returns the subscriber's credit. In-flight deliveries can still be
 // acknowledged.
-func (f *subscriber) deactivate(replaced bool) {
-	s := &f.conn.out
+func (sub *subscriber) deactivate(replaced bool) {
+	s := &sub.conn.out
 	s.mu.Lock()
-	if !f.gone {
-		s.win.leave(f)
-		f.gone, f.replaced = true, replaced
-		if f.inInbox() {
-			s.inbox.remove(f)
+	if !sub.gone {
+		s.win.leave(sub)
+		sub.gone, sub.replaced = true, replaced
+		if sub.inInbox() {
+			s.inbox.remove(sub)
 		}
 	}
 	s.mu.Unlock()

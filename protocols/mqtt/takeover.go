@@ -50,6 +50,7 @@ func (c *conn) readRemaining() error {
 		if err := c.checkOpen(); err != nil {
 			return err
 		}
+
 		n, err := c.reader.Fill()
 		c.readAfterTakeover += n
 		if !errors.Is(err, os.ErrDeadlineExceeded) {

@@ -34,6 +34,7 @@ func (c *conn) awaitTurn(topic string, size int) error {
 	if pause == 0 {
 		return nil
 	}
+
 	c.flush()
 	for ; pause > 0; pause = c.throttle.Delay(p) {
 		select {
@@ -44,6 +45,7 @@ func (c *conn) awaitTurn(topic string, size int) error {
 		}
 		c.answerUnreadPing()
 	}
+
 	c.in.now = kernel.Millis()
 	c.restartKeepAlive()
 	return nil
@@ -57,10 +59,12 @@ func (c *conn) admitLargePublish() error {
 	if size == 0 || first>>4 != wire.Publish || c.examined {
 		return nil
 	}
+
 	c.examined = true
 	if !c.throttle.Limited() {
 		return nil
 	}
+
 	name, alias := c.reader.PendingTopic(c.version)
 	topic := string(name)
 	if alias > 0 && alias < len(c.aliases) {
@@ -77,7 +81,7 @@ func (c *conn) admitLargePublish() error {
 // minutes of publishes, and the client would close the connection without an answer.
 func (c *conn) answerUnreadPing() {
 	now := time.Now()
-	if c.keepAlive == 0 || now.Sub(c.pingedAt) < pingInterval || c.reader.Buffered() == 0 && !listener.HasInput(c.net) {
+	if c.keepAlive == 0 || now.Sub(c.pingedAt) < pingInterval || (c.reader.Buffered() == 0 && !listener.HasInput(c.net)) {
 		return
 	}
 	if !c.pingedAt.IsZero() { // a short wait needs none

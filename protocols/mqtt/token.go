@@ -21,20 +21,21 @@ func isTokenMethod(method string) bool {
 // identifyToken authenticates the data of CONNECT or AUTH, which is a token or an OAUTHBEARER
 // message. tenant applies unless the data names one.
 func (c *conn) identifyToken(data []byte, tenant string) (id kernel.Identity, err error) {
-	m := users.OAuthBearer{Token: string(data)}
+	o := users.OAuthBearer{Token: string(data)}
 	if bytes.IndexByte(data, 1) >= 0 {
-		if m, err = users.ParseOAuthBearer(data); err != nil {
+		if o, err = users.ParseOAuthBearer(data); err != nil {
 			return id, err
 		}
 	}
-	if m.Token == "" {
+	if o.Token == "" {
 		return id, newError(wire.BadCredentials, "the authentication data has no token")
 	}
-	id, err = c.server.node.Identify(c.ctx, auth.Credentials{Tenant: cmp.Or(m.Tenant, tenant), Token: m.Token, Remote: c.net.RemoteAddr()})
+
+	id, err = c.server.node.Identify(c.ctx, auth.Credentials{Tenant: cmp.Or(o.Tenant, tenant), Token: o.Token, Remote: c.net.RemoteAddr()})
 	if err != nil {
 		return id, err
 	}
-	return id, m.Check(id)
+	return id, o.Check(id)
 }
 
 // loginWithToken handles a CONNECT with a token method. The token may also be the password. Of the
@@ -64,9 +65,10 @@ func (c *conn) renewToken(data []byte) error {
 		c.out.packet((&wire.AuthExchange{Code: wire.Success, Method: c.enhanced.method}).Append(nil))
 		return nil
 	}
+
 	c.server.node.Counters(protocol).Refused.Add(1)
 	c.record(clientevent.LoginRefused, "re-authentication: "+err.Error())
-	if kernel.Unserved(err) {
+	if kernel.UnavailableOrUnknown(err) {
 		return newError(wire.ServerBusy, reasonString(err))
 	}
 	return newError(wire.NotAuthorized, "the new token was refused, or is for another user")

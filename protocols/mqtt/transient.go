@@ -29,12 +29,13 @@ var seenOnce = new(frameCache)
 
 // sendTransient queues a message for a transient subscription. If the buffer is full, it
 // drops a QoS 0 message and returns false for QoS 1 or 2.
-func (s *sender) sendTransient(f *subscriber, lm *kernel.TransientMessage) bool {
+func (s *sender) sendTransient(sub *subscriber, lm *kernel.TransientMessage) bool {
 	now := lm.Record.Timestamp
 	sh, _ := lm.Frame.(*frameCache)
 	if sh == nil {
-		return s.sendTransientFirst(f, lm)
+		return s.sendTransientFirst(sub, lm)
 	}
+
 	if sh == seenOnce {
 		sh = s.newFrameCache(lm)
 		lm.Frame = sh
@@ -42,7 +43,8 @@ func (s *sender) sendTransient(f *subscriber, lm *kernel.TransientMessage) bool 
 	if sh.expires != 0 {
 		now = kernel.Millis()
 	}
-	fm := s.encoding(sh, f, lm)
+
+	fm := s.encoding(sh, sub, lm)
 	if s.tooLarge(len(fm.bytes)) {
 		s.discard(kernel.DiscardTooLarge, lm.Name)
 		return true
@@ -53,19 +55,20 @@ func (s *sender) sendTransient(f *subscriber, lm *kernel.TransientMessage) bool 
 	if fm.qos > 0 && s.fullLocked(len(fm.bytes)) {
 		return false
 	}
-	s.sendEncoded(&queued{frame: fm.frame, subscriber: f, qos: fm.qos, expires: sh.expires}, now)
+	s.sendEncoded(&queued{frame: fm.frame, subscriber: sub, qos: fm.qos, expires: sh.expires}, now)
 	return true
 }
 
-func (s *sender) sendTransientFirst(f *subscriber, lm *kernel.TransientMessage) bool {
+func (s *sender) sendTransientFirst(sub *subscriber, lm *kernel.TransientMessage) bool {
 	m := s.scratch()
 	m.fromRecord(lm.Record, lm.Name, s.version == wire.V5)
-	fr := s.frameOf(f, m)
+	fr := s.frameOf(sub, m)
 	size := fr.Size()
 	if s.tooLarge(size) {
 		s.discard(kernel.DiscardTooLarge, lm.Name)
 		return true
 	}
+
 	var now int64
 	if m.expires != 0 {
 		now = kernel.Millis()
@@ -76,7 +79,8 @@ func (s *sender) sendTransientFirst(f *subscriber, lm *kernel.TransientMessage) 
 	if fr.QoS > 0 && s.fullLocked(size) {
 		return false
 	}
-	s.send(f, &fr, m, 0, 0, now)
+
+	s.send(sub, &fr, m, 0, 0, now)
 	lm.Frame = seenOnce
 	return true
 }
@@ -89,19 +93,20 @@ func (s *sender) newFrameCache(lm *kernel.TransientMessage) *frameCache {
 }
 
 // encoding returns the encoded message for a subscriber, encoding it on first use.
-func (s *sender) encoding(sh *frameCache, f *subscriber, lm *kernel.TransientMessage) *encoding {
-	want := encoding{version: s.version, qos: min(f.qos, sh.qos), retain: sh.retain && f.asRetained}
+func (s *sender) encoding(sh *frameCache, sub *subscriber, lm *kernel.TransientMessage) *encoding {
+	want := encoding{version: s.version, qos: min(sub.qos, sh.qos), retain: sh.retain && sub.asRetained}
 	if s.version == wire.V5 {
-		want.identifier = f.identifier
+		want.identifier = sub.identifier
 	}
 	for i := range sh.encodings {
 		if h := &sh.encodings[i]; h.version == want.version && h.qos == want.qos && h.retain == want.retain && h.identifier == want.identifier {
 			return h
 		}
 	}
+
 	m := s.scratch()
 	m.fromRecord(lm.Record, lm.Name, s.version == wire.V5)
-	fr := s.frameOf(f, m)
+	fr := s.frameOf(sub, m)
 	want.frame = encode(&fr, m)
 	sh.encodings = append(sh.encodings, want)
 	return &sh.encodings[len(sh.encodings)-1]

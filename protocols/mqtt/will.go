@@ -15,16 +15,19 @@ func (c *conn) convertWill(m *wire.Will) (*kernel.Will, error) {
 	if m == nil {
 		return nil, nil
 	}
+
 	w := &kernel.Will{Topic: m.Topic, Delay: time.Duration(m.Delay) * time.Second, Retain: m.Retain}
 	in := inbound{will: true, now: c.in.now}
 	in.begin(m.Payload, m.QoS)
 	if m.Retain {
 		in.add(kernel.HeaderRetain, value1)
 	}
+
 	p := m.Properties()
 	if err := in.properties(&p, c.identity.Name()); err != nil {
 		return nil, err
 	}
+
 	in.finish(m.Topic)
 	w.Record, w.Expiry = in.rec, in.expiry
 	return w, nil

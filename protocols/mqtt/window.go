@@ -95,7 +95,7 @@ func (w *window) exhausted() bool { return w.inFlight >= w.quota && !w.resending
 
 // openQoS0 is open for a QoS 0 packet, which needs no slot.
 func (w *window) openQoS0() bool {
-	return w.clear() || w.exhausted() && w.pauses == 0 && w.queuedQoS0.len() == 0
+	return w.clear() || (w.exhausted() && w.pauses == 0 && w.queuedQoS0.len() == 0)
 }
 
 // openRetained reports whether a retained message may be sent now. It precedes the deliveries
@@ -107,11 +107,11 @@ func (w *window) openRetained(qos byte) bool {
 		return next && w.inFlight < w.quota
 	}
 	first = w.queuedQoS0.first()
-	return next || w.exhausted() && (first == nil || first.paused)
+	return next || (w.exhausted() && (first == nil || first.paused))
 }
 
 // take gives a free packet identifier to a delivery. inFlight is below quota.
-func (w *window) take(f *subscriber, qos byte, partition int32, offset int64) uint16 {
+func (w *window) take(sub *subscriber, qos byte, partition int32, offset int64) uint16 {
 	if w.inFlight >= len(w.slots) {
 		w.grow()
 	}
@@ -122,7 +122,7 @@ func (w *window) take(f *subscriber, qos byte, partition int32, offset int64) ui
 		}
 		if s := w.at(w.last); s.id == 0 {
 			w.count++
-			*s = slot{subscriber: f, id: w.last, qos: qos, count: w.count, partition: partition, offset: offset}
+			*s = slot{subscriber: sub, id: w.last, qos: qos, count: w.count, partition: partition, offset: offset}
 			w.inFlight++
 			return w.last
 		}
@@ -142,7 +142,7 @@ func (w *window) grow() {
 // reserve restores a delivery of an earlier connection. Calls must be in delivery order
 // and precede new deliveries.
 func (w *window) reserve(d slot) {
-	for len(w.slots) == 0 || w.at(d.id).id != 0 && w.at(d.id).id != d.id {
+	for len(w.slots) == 0 || (w.at(d.id).id != 0 && w.at(d.id).id != d.id) {
 		w.grow() // terminates: with 65,536 slots no IDs collide
 	}
 	if w.at(d.id).id != 0 {
@@ -221,31 +221,31 @@ func (w *window) free(id uint16) (s slot, ok bool) {
 }
 
 // join makes a consumer eligible for credit.
-func (w *window) join(f *subscriber) {
-	if f.usesWindow() {
+func (w *window) join(s *subscriber) {
+	if s.usesWindow() {
 		w.subscribers++
 	}
-	w.requestCredit(f)
+	w.requestCredit(s)
 }
 
 // leave returns the credit of a consumer that has left.
-func (w *window) leave(f *subscriber) {
-	if f.usesWindow() {
+func (w *window) leave(s *subscriber) {
+	if s.usesWindow() {
 		w.subscribers--
-		w.credit -= f.credit
+		w.credit -= s.credit
 	}
-	f.credit = 0
+	s.credit = 0
 }
 
-// delivered consumes one credit of f and updates the size estimate.
-func (w *window) delivered(f *subscriber, size int) {
-	f.credit--
-	if f.usesWindow() {
+// delivered consumes one credit of s and updates the size estimate.
+func (w *window) delivered(s *subscriber, size int) {
+	s.credit--
+	if s.usesWindow() {
 		w.credit--
 	}
 	w.observe(size)
-	if 2*f.credit <= w.target(f) {
-		w.requestCredit(f)
+	if 2*s.credit <= w.target(s) {
+		w.requestCredit(s)
 	}
 }
 
@@ -256,15 +256,15 @@ func (w *window) observe(size int) { w.sizeHint = max(size, w.sizeHint-w.sizeHin
 func (w *window) creditBySize() int { return max(1, creditBytes/w.sizeHint) }
 
 // recall revokes unusable credit: all credit if the window is full, and otherwise the part
-// above f's target, which shrinks as messages grow. tight revokes all of f's credit. The
+// above s's target, which shrinks as messages grow. tight revokes all of s's credit. The
 // result is valid until the next call.
-func (w *window) recall(f *subscriber, tight bool) []grant {
+func (w *window) recall(s *subscriber, tight bool) []grant {
 	w.recalls = w.recalls[:0]
-	if n := f.credit; n > 0 && !f.gone && (tight || n > 2*w.target(f)) {
+	if n := s.credit; n > 0 && !s.gone && (tight || n > 2*w.target(s)) {
 		if !tight {
-			n -= w.target(f)
+			n -= w.target(s)
 		}
-		w.revoke(f, n)
+		w.revoke(s, n)
 	}
 	return w.addRecalls()
 }
@@ -293,43 +293,43 @@ func (w *window) addRecalls() []grant {
 }
 
 // addHolder records that a consumer holds credit.
-func (w *window) addHolder(f *subscriber) {
-	if f.isHolder {
+func (w *window) addHolder(s *subscriber) {
+	if s.isHolder {
 		return
 	}
 	if len(w.holders) > 64+2*w.subscribers {
 		w.holders = slices.DeleteFunc(w.holders, func(h *subscriber) bool { return h.gone })
 	}
-	f.isHolder = true
-	w.holders = append(w.holders, f)
+	s.isHolder = true
+	w.holders = append(w.holders, s)
 }
 
 // revoke takes n credits from a consumer.
-func (w *window) revoke(f *subscriber, n int) {
-	f.credit -= n
-	if f.usesWindow() {
+func (w *window) revoke(s *subscriber, n int) {
+	s.credit -= n
+	if s.usesWindow() {
 		w.credit -= n
 	}
-	w.recalls = append(w.recalls, grant{f.consumer, -n})
-	w.requestCredit(f)
+	w.recalls = append(w.recalls, grant{s.consumer, -n})
+	w.requestCredit(s)
 }
 
-func (w *window) requestCredit(f *subscriber) {
-	if f.needsCredit || f.gone || f.throttled {
+func (w *window) requestCredit(s *subscriber) {
+	if s.needsCredit || s.gone || s.throttled {
 		return
 	}
-	f.needsCredit = true
-	if f.usesWindow() {
-		w.needsCredit = append(w.needsCredit, f)
+	s.needsCredit = true
+	if s.usesWindow() {
+		w.needsCredit = append(w.needsCredit, s)
 	} else {
-		w.needsCreditQoS0 = append(w.needsCreditQoS0, f)
+		w.needsCreditQoS0 = append(w.needsCreditQoS0, s)
 	}
 }
 
-// target returns the credit that f should have after a grant.
-func (w *window) target(f *subscriber) int {
+// target returns the credit that s should have after a grant.
+func (w *window) target(s *subscriber) int {
 	bySize := w.creditBySize()
-	if !f.usesWindow() {
+	if !s.usesWindow() {
 		return min(creditQoS0, bySize)
 	}
 	return min(max(1, w.quota/max(1, w.subscribers)), bySize)
@@ -337,48 +337,53 @@ func (w *window) target(f *subscriber) int {
 
 // grant returns the next consumer to receive credit and the amount, or nil.
 func (w *window) grant() (*subscriber, int) {
-	if w.resending() || w.pauses > 0 && !w.exhausted() {
+	if w.resending() || (w.pauses > 0 && !w.exhausted()) {
 		return nil, 0
 	}
+
 	for len(w.needsCreditQoS0) > 0 && w.queuedQoS0.len() == 0 {
-		f := pop(&w.needsCreditQoS0)
-		if n := w.target(f) - f.credit; n > 0 && !f.gone {
-			f.credit += n
-			return f, n
+		s := pop(&w.needsCreditQoS0)
+		if n := w.target(s) - s.credit; n > 0 && !s.gone {
+			s.credit += n
+			return s, n
 		}
 	}
+
 	// A full window opens with the next acknowledgement, and grants then.
-	if w.pauses > 0 || w.inFlight+w.queuedShared >= w.quota && w.transientBytes == 0 {
+	if w.pauses > 0 || (w.inFlight+w.queuedShared >= w.quota && w.transientBytes == 0) {
 		return nil, 0
 	}
+
 	for range len(w.needsCredit) {
-		f := pop(&w.needsCredit)
-		want := w.target(f) - f.credit
-		if f.gone || want <= 0 {
+		s := pop(&w.needsCredit)
+		want := w.target(s) - s.credit
+		if s.gone || want <= 0 {
 			continue
 		}
-		n := min(want, w.allowance(f))
+
+		n := min(want, w.allowance(s))
 		if n == 0 {
-			w.requestCredit(f) // keep it queued
+			w.requestCredit(s) // keep it queued
 			continue
 		}
-		f.credit += n
+
+		s.credit += n
 		w.credit += n
-		w.addHolder(f)
-		if f.credit <= 0 {
-			w.requestCredit(f) // it received more than its remaining credit
+		w.addHolder(s)
+		if s.credit <= 0 {
+			w.requestCredit(s) // it received more than its remaining credit
 		}
-		return f, n
+		return s, n
 	}
 	return nil, 0
 }
 
 // allowance returns how much credit a QoS 1 or 2 consumer may get now.
-func (w *window) allowance(f *subscriber) int {
+func (w *window) allowance(s *subscriber) int {
 	if space := w.quota - w.inFlight - w.queuedShared - w.credit; space > 0 {
 		return space
 	}
-	if f.credit > 0 || w.queuedShared >= w.quota {
+	if s.credit > 0 || w.queuedShared >= w.quota {
 		return 0
 	}
 	idle := w.credit > 0 && w.inFlight+w.queuedShared < w.quota
@@ -390,14 +395,14 @@ func (w *window) allowance(f *subscriber) int {
 
 // pop removes the first subscriber from a non-empty queue.
 func pop(line *[]*subscriber) *subscriber {
-	f := (*line)[0]
+	s := (*line)[0]
 	(*line)[0] = nil
 	*line = (*line)[1:]
 	if len(*line) == 0 {
 		*line = nil
 	}
-	f.needsCredit = false
-	return f
+	s.needsCredit = false
+	return s
 }
 
 // settlement is a range of consecutive offsets with the same outcome.
@@ -409,11 +414,11 @@ type settlement struct {
 }
 
 // extend adds a delivery to the range if it is the next offset.
-func (r *settlement) extend(f *subscriber, reject bool, partition int32, offset int64) bool {
-	if r.subscriber != f || r.reject != reject || r.partition != partition || offset != r.last+1 {
+func (st *settlement) extend(s *subscriber, reject bool, partition int32, offset int64) bool {
+	if st.subscriber != s || st.reject != reject || st.partition != partition || offset != st.last+1 {
 		return false
 	}
-	r.last = offset
+	st.last = offset
 	return true
 }
 

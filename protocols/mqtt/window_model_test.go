@@ -26,22 +26,22 @@ func TestWindowModel(t *testing.T) {
 		var next int64
 		pumpGrants := func() {
 			for {
-				f, n := w.grant()
-				if f == nil {
+				s, n := w.grant()
+				if s == nil {
 					return
 				}
 				if n <= 0 {
 					t.Fatalf("granted %d", n)
 				}
-				credits[f] += n
+				credits[s] += n
 			}
 		}
-		send := func(f *subscriber, n int64) {
-			id := w.take(f, 1, 0, n)
+		send := func(s *subscriber, n int64) {
+			id := w.take(s, 1, 0, n)
 			if _, dup := wire2[id]; dup || id == 0 {
 				t.Fatalf("identifier %d twice", id)
 			}
-			wire2[id] = item{f, n}
+			wire2[id] = item{s, n}
 			if len(wire2) > w.quota {
 				t.Fatalf("%d in flight of %d", len(wire2), w.quota)
 			}
@@ -49,10 +49,10 @@ func TestWindowModel(t *testing.T) {
 		t.Repeat(map[string]func(*rapid.T){
 			"join": func(t *rapid.T) {
 				if len(subscribers) < 10 {
-					f := &subscriber{qos: 1, consumer: &fakeConsumer{}}
-					subscribers = append(subscribers, f)
-					feedOf[f.consumer] = f
-					w.join(f)
+					s := &subscriber{qos: 1, consumer: &fakeConsumer{}}
+					subscribers = append(subscribers, s)
+					feedOf[s.consumer] = s
+					w.join(s)
 					pumpGrants()
 				}
 			},
@@ -60,27 +60,27 @@ func TestWindowModel(t *testing.T) {
 				if len(subscribers) == 0 {
 					return
 				}
-				f := rapid.SampledFrom(subscribers).Draw(t, "feed")
-				deliver := func(f *subscriber, n int) {
+				s := rapid.SampledFrom(subscribers).Draw(t, "feed")
+				deliver := func(s *subscriber, n int) {
 					for range n {
-						credits[f]--
+						credits[s]--
 						next++
-						w.delivered(f, 100)
+						w.delivered(s, 100)
 						if w.open() {
-							send(f, next)
+							send(s, next)
 						} else {
-							w.enqueue(queued{qos: 1, subscriber: f, offset: next})
-							queuedItems = append(queuedItems, item{f, next})
+							w.enqueue(queued{qos: 1, subscriber: s, offset: next})
+							queuedItems = append(queuedItems, item{s, next})
 						}
 					}
 				}
-				deliver(f, min(credits[f], rapid.IntRange(1, 50).Draw(t, "n")))
-				for open := slices.Clone(w.recall(f, false)); len(open) > 0; open = open[1:] {
-					r, f := open[0], feedOf[open[0].to]
-					credits[f] += r.n
+				deliver(s, min(credits[s], rapid.IntRange(1, 50).Draw(t, "n")))
+				for open := slices.Clone(w.recall(s, false)); len(open) > 0; open = open[1:] {
+					r, s := open[0], feedOf[open[0].to]
+					credits[s] += r.n
 					if rapid.IntRange(0, 9).Draw(t, "late") == 0 {
-						deliver(f, -r.n) // delivered before the revocation took effect
-						open = append(open, w.recall(f, false)...)
+						deliver(s, -r.n) // delivered before the revocation took effect
+						open = append(open, w.recall(s, false)...)
 					}
 				}
 				if w.inFlight+w.queuedShared >= w.quota && w.credit > 0 {
@@ -122,26 +122,26 @@ func TestWindowModel(t *testing.T) {
 					return
 				}
 				i := rapid.IntRange(0, len(subscribers)-1).Draw(t, "i")
-				f := subscribers[i]
+				s := subscribers[i]
 				subscribers = slices.Delete(subscribers, i, i+1)
-				w.leave(f)
-				f.gone = true
-				delete(credits, f)
+				w.leave(s)
+				s.gone = true
+				delete(credits, s)
 				pumpGrants()
 			},
 			"": func(t *rapid.T) {
 				sum := 0
-				for _, f := range subscribers {
-					if f.credit != credits[f] {
-						t.Fatalf("model has %d credit, window has %d", credits[f], f.credit)
+				for _, s := range subscribers {
+					if s.credit != credits[s] {
+						t.Fatalf("model has %d credit, window has %d", credits[s], s.credit)
 					}
-					sum += f.credit
+					sum += s.credit
 				}
 				if sum != w.credit || w.inFlight != len(wire2) || w.queuedShared != len(queuedItems) {
 					t.Fatalf("window/model mismatch: credit %d/%d, in flight %d/%d, queued %d/%d", w.credit, sum, w.inFlight, len(wire2), w.queuedShared, len(queuedItems))
 				}
-				for _, f := range subscribers { // a consumer may lack credit only while the window is full
-					if f.credit <= 0 && w.inFlight+w.queuedShared < w.quota {
+				for _, s := range subscribers { // a consumer may lack credit only while the window is full
+					if s.credit <= 0 && w.inFlight+w.queuedShared < w.quota {
 						t.Fatalf("consumer has no credit while only %d of %d are in flight", w.inFlight, w.quota)
 					}
 				}

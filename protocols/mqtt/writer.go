@@ -25,6 +25,7 @@ func (c *conn) write() {
 		if buf, settles, ok = c.takeOut(buf, settles, &timer); !ok {
 			return
 		}
+
 		if c.tap.On() {
 			c.traceOutput(buf)
 		}
@@ -35,12 +36,13 @@ func (c *conn) write() {
 		if errors.Is(err, os.ErrDeadlineExceeded) && !c.ended.Load() {
 			c.warnLimit(fmt.Sprintf("client read less than %d bytes in %v (mqtt.write_timeout)", writeChunk, c.server.limits.WriteTimeout), "the connection is closed")
 		}
+
 		if errors.Is(err, syscall.EPIPE) || errors.Is(err, syscall.ECONNRESET) {
 			c.dropOutput(err)
 		} else if err != nil {
 			c.end(wire.Success, "", err)
 		}
-		if cap(buf) > maxReusedBuffer || cap(buf) > smallBuffer && len(buf) < cap(buf)/4 {
+		if cap(buf) > maxReusedBuffer || (cap(buf) > smallBuffer && len(buf) < cap(buf)/4) {
 			buf = nil // it was sized for a large message or a past burst
 		}
 	}
@@ -76,6 +78,7 @@ func (c *conn) takeOut(buf []byte, settles []settlement, timer *lazyTimer) (_ []
 			s.mu.Unlock()
 			return buf, settles, true
 		}
+
 		s.idle = true
 		s.mu.Unlock()
 		if !c.awaitOutput(timer) {
@@ -97,6 +100,7 @@ func (c *conn) writeAll(b []byte) error {
 		if _, err := c.net.Write(b[:n]); err != nil {
 			return err
 		}
+
 		b = b[n:]
 		if len(b) > 0 {
 			c.out.progress(n)
@@ -132,12 +136,14 @@ func (c *conn) afterWrite(settles []settlement, n int, took time.Duration, err e
 	s.account()
 	s.wakePublishersLocked()
 	s.mu.Unlock()
+
 	if err != nil {
 		return
 	}
+
 	for i := range settles {
-		r := &settles[i]
-		r.subscriber.consumer.Settle(kernel.Accept, r.partition, r.first, r.last)
+		st := &settles[i]
+		st.subscriber.consumer.Settle(kernel.Accept, st.partition, st.first, st.last)
 	}
 	c.replenish()
 }
@@ -156,6 +162,7 @@ func (c *conn) replenish() {
 	if resume {
 		c.resend()
 	}
+
 	for {
 		var grants [grantBatch]grant
 		n := 0
@@ -165,12 +172,14 @@ func (c *conn) replenish() {
 			s.dequeueLocked(kernel.Millis())
 			s.wakePublishersLocked()
 		}
+
 		n = s.grant(&grants, n)
 		s.inbox.adjustCredit()
 		s.unlock()
 		for _, g := range grants[:n] {
 			g.to.Credit(g.n)
 		}
+
 		if n < grantBatch && !c.sendRetained() {
 			return
 		}
@@ -180,11 +189,11 @@ func (c *conn) replenish() {
 // grant adds credit for shared subscriptions to the first n grants, and returns their new number.
 func (s *sender) grant(grants *[grantBatch]grant, n int) int {
 	for ; n < grantBatch && !s.closed && s.backlog() < s.capped(lowMark); n++ {
-		f, credit := s.win.grant()
-		if f == nil {
+		sub, credit := s.win.grant()
+		if sub == nil {
 			break
 		}
-		grants[n] = grant{f.consumer, credit}
+		grants[n] = grant{sub.consumer, credit}
 	}
 	return n
 }

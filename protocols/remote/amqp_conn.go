@@ -30,16 +30,20 @@ func dialAMQP(ctx context.Context, spec *shovel.Spec, u *url.URL, buffer *prefet
 	if err != nil {
 		return err
 	}
+
 	uri, err := amqp091.ParseURI(u.String())
 	if err != nil {
 		return errors.New("invalid AMQP URI") // err may quote it
 	}
+
 	socket, err := new(net.Dialer).DialContext(ctx, "tcp", hostPort(u, "5672", "5671"))
 	if err != nil {
 		return err
 	}
+
 	c := &amqpConn{user: uri.Username, socket: buffer.limit(socket, func() {})}
 	defer c.interruptAfter(ctx)()
+
 	config := amqp091.Config{
 		Heartbeat: heartbeat, TLSClientConfig: secure, Properties: amqp091.NewConnectionProperties(),
 		Dial: func(_, _ string) (net.Conn, error) { return c.socket, nil },
@@ -49,6 +53,7 @@ func dialAMQP(ctx context.Context, spec *shovel.Spec, u *url.URL, buffer *prefet
 		_ = c.socket.Close() // the library may have closed it
 		return err
 	}
+
 	if err = setUp(c); err != nil {
 		c.Close()
 	}
@@ -83,6 +88,7 @@ func (c *amqpConn) ensureQueue(e *shovel.Endpoint) error {
 	if e.Predeclared {
 		return nil
 	}
+
 	err := c.withChannel(func(ch *amqp091.Channel) error {
 		_, err := ch.QueueDeclarePassive(e.Queue, true, false, false, false, nil)
 		return err
@@ -90,10 +96,12 @@ func (c *amqpConn) ensureQueue(e *shovel.Endpoint) error {
 	if failure, ok := errors.AsType[*amqp091.Error](err); !ok || failure.Code != amqp091.NotFound {
 		return err
 	}
+
 	arguments, err := tableOf(e.QueueArguments)
 	if err != nil {
 		return err
 	}
+
 	return c.withChannel(func(ch *amqp091.Channel) error {
 		_, err := ch.QueueDeclare(e.Queue, true, false, false, false, arguments)
 		return err

@@ -44,6 +44,7 @@ func viewOfAMQP(exchange, key string, m *amqp091.Publishing) (*kernel.View, erro
 			*t.wire = []byte(*t.client)
 		}
 	}
+
 	if m.DeliveryMode != 0 {
 		p.Flags |= amqpmessage.HasDeliveryMode
 	}
@@ -54,6 +55,7 @@ func viewOfAMQP(exchange, key string, m *amqp091.Publishing) (*kernel.View, erro
 		p.Flags |= amqpmessage.HasTimestamp
 		p.Timestamp = uint64(m.Timestamp.Unix())
 	}
+
 	if len(m.Headers) > 0 {
 		p.Flags |= amqpmessage.HasHeaders
 		p.Headers = fieldtable.Encode(wireValue(m.Headers).(fieldtable.Table)) // without its length
@@ -61,6 +63,7 @@ func viewOfAMQP(exchange, key string, m *amqp091.Publishing) (*kernel.View, erro
 			return nil, fmt.Errorf("invalid headers: %w", err)
 		}
 	}
+
 	r, err := amqpmessage.FromBroker(exchange, key, &p, m.Body)
 	if err != nil {
 		return nil, err
@@ -77,6 +80,7 @@ func amqpOf(from *shovel.Message) (exchange, key string, m amqp091.Publishing, e
 	for _, t := range textProperties(&m, &p) {
 		*t.client = string(*t.wire)
 	}
+
 	if p.Has(amqpmessage.HasDeliveryMode) {
 		m.DeliveryMode = p.DeliveryMode
 	}

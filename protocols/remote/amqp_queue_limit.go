@@ -39,7 +39,7 @@ func (t *amqpTarget) rejection(m *shovel.Message) error {
 		return errNack
 	}
 	size, age := int64(len(m.View.Value)), time.Since(t.limit.asked)
-	if t.limit.queue != m.Key || age > limitLifetime || size > t.limit.bytes && age > refusalLifetime {
+	if t.limit.queue != m.Key || age > limitLifetime || (size > t.limit.bytes && age > refusalLifetime) {
 		t.limit = queueLimit{queue: m.Key, bytes: t.conn.maxBytes(m.Key), asked: time.Now()}
 	}
 	if size <= t.limit.bytes {
@@ -61,10 +61,12 @@ func (c *amqpConn) maxBytes(queue string) int64 {
 		if !ok {
 			break
 		}
+
 		match := difference.FindStringSubmatch(refusal.Reason)
 		if match == nil {
 			break
 		}
+
 		name, value, kind := match[1], match[2], match[3]
 		number, err := strconv.ParseInt(value, 10, 64)
 		switch isNumber := err == nil && kind != "longstr"; {

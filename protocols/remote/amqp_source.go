@@ -69,6 +69,7 @@ func openAMQPSource(ctx context.Context, spec *shovel.Spec, u *url.URL, from sho
 	if err != nil {
 		return nil, err
 	}
+
 	next, resumes := from.Position[0]
 	if e.Stream && resumes {
 		arguments[headerStreamOffset] = next
@@ -81,15 +82,18 @@ func openAMQPSource(ctx context.Context, spec *shovel.Spec, u *url.URL, from sho
 	if e.Poll && spec.Consumes() {
 		s.polls, s.lifetime = true, lasting // no consumer keeps the queue
 	}
+
 	err = dialAMQP(ctx, spec, u, s.buffer, func(c *amqpConn) (err error) {
 		s.conn = c
 		if s.channel, err = c.Channel(); err != nil {
 			return err
 		}
+
 		s.closed = s.channel.NotifyClose(make(chan *amqp091.Error, 1))
 		if err := s.declare(spec); err != nil {
 			return err
 		}
+
 		if !e.Stream { // its consumers hold no messages
 			if s.alone, err = s.awaitNoConsumers(ctx, from.Alone); err != nil {
 				return err
@@ -103,6 +107,7 @@ func openAMQPSource(ctx context.Context, spec *shovel.Spec, u *url.URL, from sho
 	if err != nil {
 		return nil, err
 	}
+
 	if e.Stream {
 		stream := &streamSource{amqpSource: s}
 		stream.next.Store(next)
@@ -118,10 +123,12 @@ func (s *amqpSource) declare(spec *shovel.Spec) error {
 	if e.Exchange == nil {
 		return s.conn.ensureQueue(e)
 	}
+
 	s.queue = s.name
 	if _, err := s.channel.QueueDeclare(s.queue, true, false, false, false, amqp091.Table{"x-expires": subscriptionExpiry.Milliseconds()}); err != nil {
 		return err
 	}
+
 	s.bind = func() error {
 		s.bound = time.Now()
 		return s.channel.QueueBind(s.queue, *cmp.Or(e.Key, new("")), *e.Exchange, false, nil)
@@ -129,6 +136,7 @@ func (s *amqpSource) declare(spec *shovel.Spec) error {
 	if err := s.bind(); err != nil {
 		return err
 	}
+
 	for _, old := range spec.Cancelled {
 		if old.Exchange == "" {
 			continue
@@ -156,6 +164,7 @@ func (s *amqpSource) awaitNoConsumers(ctx context.Context, wait bool) (bool, err
 			s.ready.Store(int64(queue.Messages))
 			return queue.Consumers == 0, nil
 		}
+
 		select {
 		case <-time.After(consumerInterval):
 		case <-ctx.Done():
@@ -187,6 +196,7 @@ func (s *amqpSource) message(d *amqp091.Delivery) *shovel.Message {
 		m.Offset = offset
 		delete(d.Headers, headerStreamOffset)
 	}
+
 	m.View, m.Invalid = viewOfAMQP(d.Exchange, d.RoutingKey, &amqp091.Publishing{
 		Headers: d.Headers, ContentType: d.ContentType, ContentEncoding: d.ContentEncoding, DeliveryMode: d.DeliveryMode, Priority: d.Priority,
 		CorrelationId: d.CorrelationId, ReplyTo: d.ReplyTo, Expiration: d.Expiration, MessageId: d.MessageId, Timestamp: d.Timestamp,
@@ -207,6 +217,7 @@ func (s *amqpSource) Receive(ctx context.Context) ([]*shovel.Message, error) {
 	if s.bind == nil {
 		return s.buffer.receive(ctx, s.lost, reason)
 	}
+
 	for {
 		idle, cancel := context.WithDeadline(ctx, s.bound.Add(rebindInterval))
 		batch, err := s.buffer.receive(idle, s.lost, reason)
@@ -257,6 +268,7 @@ func (s *amqpSource) length(ctx context.Context) (int64, error) {
 	case <-ctx.Done():
 		return 0, ctx.Err()
 	}
+
 	var queue amqp091.Queue
 	answered := make(chan error, 1)
 	go func() {
@@ -269,6 +281,7 @@ func (s *amqpSource) length(ctx context.Context) (int64, error) {
 			return err
 		})
 	}()
+
 	select {
 	case err := <-answered:
 		return int64(queue.Messages), err

@@ -57,10 +57,12 @@ func (s *amqpSource) subscribe(window int) error {
 	if err := s.channel.Qos(window, 0, false); err != nil {
 		return err
 	}
+
 	deliveries, err := s.channel.Consume(s.queue, sub.tag, false, false, false, false, s.arguments)
 	if err != nil {
 		return err
 	}
+
 	s.current = sub
 	s.lastSeen.Store(time.Now().UnixNano())
 	go s.convert(sub, deliveries)
@@ -97,6 +99,7 @@ func (s *amqpSource) poll(sub *subscription) {
 		}
 		time.Sleep(pause.Next())
 	}
+
 	if s.channel.IsClosed() {
 		s.fail(cmp.Or[error](closeReason(s.closed), amqp091.ErrClosed))
 	}
@@ -125,13 +128,15 @@ func (s *amqpSource) Limit(ctx context.Context, n int) error {
 	if sub != nil && isClosed(sub.asked) && sub.cancelled.Load() && s.unsettled.Load() == 0 {
 		s.current, sub = nil, nil
 	}
+
 	window := min(max(n/2, 1), s.prefetch)
 	if sub != nil {
-		if sub.asked == nil && (n < sub.window || window >= min(2*sub.window, s.prefetch) && window > sub.window) {
+		if sub.asked == nil && (n < sub.window || (window >= min(2*sub.window, s.prefetch) && window > sub.window)) {
 			s.cancel(sub)
 		}
 		return nil
 	}
+
 	if window < s.prefetch || n == 0 {
 		s.probe()
 	}
@@ -154,6 +159,7 @@ func (s *amqpSource) cancel(sub *subscription) {
 		if s.lifetime != lasting {
 			return
 		}
+
 		sub.cancelled.Store(true)
 		if !s.polls {
 			if err := s.channel.Cancel(sub.tag, false); err != nil {
@@ -162,6 +168,7 @@ func (s *amqpSource) cancel(sub *subscription) {
 		}
 		<-sub.ended
 	}()
+
 	select {
 	case <-sub.asked:
 	case <-s.buffer.full():

@@ -43,6 +43,7 @@ func openAMQPTarget(ctx context.Context, spec *shovel.Spec, u *url.URL) (shovel.
 		if t.channel, err = c.Channel(); err != nil {
 			return err
 		}
+
 		t.channel.NotifyClose(t.closed)
 		t.channel.NotifyReturn(t.returned)
 		return t.channel.Confirm(false)
@@ -78,6 +79,7 @@ func (t *amqpTarget) send(batch []*shovel.Message) error {
 		}
 		confirms = append(confirms, confirm)
 	}
+
 	for i, confirm := range confirms {
 		if confirm.Wait() { // a close of the channel ends the wait too
 			batch[i].Err = nil
@@ -85,6 +87,7 @@ func (t *amqpTarget) send(batch []*shovel.Message) error {
 			batch[i].Err = t.rejection(batch[i])
 		}
 	}
+
 	t.markReturned(batch[:len(confirms)])
 	if t.channel.IsClosed() {
 		broken = amqp091.ErrClosed
@@ -92,6 +95,7 @@ func (t *amqpTarget) send(batch []*shovel.Message) error {
 			broken = reason
 		}
 	}
+
 	// The broker refuses a message by closing the channel, which names it only if it was alone.
 	if e, ok := errors.AsType[*amqp091.Error](broken); ok && len(confirms) == 1 && batch[0].Err != nil &&
 		(e.Code == amqp091.PreconditionFailed || e.Code == amqp091.ContentTooLarge) {

@@ -42,6 +42,7 @@ func dialKafka(spec *shovel.Spec, u *url.URL, topic string, options ...kgo.Opt) 
 	if err != nil {
 		return nil, err
 	}
+
 	options = append(options, kgo.SeedBrokers(hostPort(u, "9092", "9093")), kgo.ClientID(clientName(spec, "")), kgo.MetadataMinAge(time.Second))
 	if secure != nil {
 		options = append(options, kgo.DialTLSConfig(secure))
@@ -53,6 +54,7 @@ func dialKafka(spec *shovel.Spec, u *url.URL, topic string, options ...kgo.Opt) 
 		if tenant, _, ok := strings.Cut(user, ":"); ok { // as Trivium reads a user name
 			c.tenant = tenant
 		}
+
 		switch mechanism := cmp.Or(strings.ToLower(u.Query().Get("mechanism")), "plain"); mechanism {
 		case "plain":
 			options = append(options, kgo.SASL(plain.Auth{User: user, Pass: password}.AsMechanism()))
@@ -107,6 +109,7 @@ func openKafkaSource(ctx context.Context, spec *shovel.Spec, u *url.URL, positio
 	if err != nil {
 		return nil, err
 	}
+
 	s := &kafkaSource{kafkaConn: conn, next: map[int32]int64{}}
 	maps.Copy(s.next, position)
 	if err := s.assign(ctx); err != nil {
@@ -122,6 +125,7 @@ func (s *kafkaSource) assign(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	offsets, position := map[int32]kgo.Offset{}, s.Position()
 	for ; s.assigned < n; s.assigned++ {
 		offsets[s.assigned] = kgo.NewOffset().AtStart()
@@ -129,6 +133,7 @@ func (s *kafkaSource) assign(ctx context.Context) error {
 			offsets[s.assigned] = kgo.NewOffset().At(next)
 		}
 	}
+
 	if len(offsets) > 0 {
 		s.client.AddConsumePartitions(map[string]map[int32]kgo.Offset{s.topic: offsets})
 	}
@@ -144,14 +149,17 @@ func (s *kafkaSource) Receive(ctx context.Context) ([]*shovel.Message, error) {
 				return nil, cmp.Or(ctx.Err(), err)
 			}
 		}
+
 		poll, cancel := context.WithDeadline(ctx, s.refreshed.Add(metadataInterval))
 		fetches := s.client.PollRecords(poll, shovel.MaxBatch)
 		cancel()
+
 		for _, failure := range fetches.Errors() {
 			if failure.Topic != "" || errors.Is(failure.Err, kgo.ErrClientClosed) { // the others are the end of the poll
 				return nil, fmt.Errorf("partition %d: %w", failure.Partition, failure.Err)
 			}
 		}
+
 		var batch []*shovel.Message
 		for r := range fetches.RecordsAll() {
 			batch = append(batch, s.message(r))
@@ -177,12 +185,15 @@ func (s *kafkaSource) countMissed(ctx context.Context, batch []*shovel.Message) 
 	if len(afterGap) == 0 {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), metadataInterval) // the end of ctx must not lose the batch
 	defer cancel()
+
 	starts, err := kadm.NewClient(s.client).ListStartOffsets(ctx, s.topic)
 	if err = cmp.Or(err, starts.Error()); err != nil {
 		return fmt.Errorf("list the start offsets: %w", err)
 	}
+
 	for _, m := range afterGap {
 		m.Missed = max(min(starts[s.topic][m.Partition].Offset, m.Offset)-position[m.Partition], 0)
 	}
@@ -223,10 +234,12 @@ func (s *kafkaSource) Lag(ctx context.Context) (lag int64, _ error) {
 	if err = cmp.Or(err, starts.Error()); err != nil {
 		return 0, err
 	}
+
 	ends, err := admin.ListCommittedOffsets(ctx, s.topic)
 	if err = cmp.Or(err, ends.Error()); err != nil {
 		return 0, err
 	}
+
 	position := s.Position()
 	for partition, end := range ends[s.topic] {
 		lag += max(end.Offset-max(position[partition], starts[s.topic][partition].Offset), 0)
@@ -248,6 +261,7 @@ func openKafkaTarget(ctx context.Context, spec *shovel.Spec, u *url.URL) (shovel
 		return nil, err
 	}
 	defer probe.Close()
+
 	if _, err := probe.partitions(ctx); err != nil && !errors.Is(err, kerr.UnknownTopicOrPartition) {
 		return nil, err
 	}
@@ -291,15 +305,18 @@ func (t *kafkaTarget) refresh(ctx context.Context, first *shovel.Message) (err e
 func (t *kafkaTarget) Send(ctx context.Context, batch []*shovel.Message) error {
 	ctx, cancel := context.WithTimeout(ctx, produceTimeout)
 	defer cancel()
+
 	if time.Since(t.refreshed) >= metadataInterval {
 		if err := t.refresh(ctx, batch[0]); err != nil {
 			return err
 		}
 	}
+
 	type outcome struct {
 		message *shovel.Message
 		err     error
 	}
+
 	outcomes := make(chan outcome, len(batch))
 	for _, m := range batch {
 		v := m.View
@@ -310,6 +327,7 @@ func (t *kafkaTarget) Send(ctx context.Context, batch []*shovel.Message) error {
 		}
 		t.client.Produce(ctx, r, func(_ *kgo.Record, err error) { outcomes <- outcome{m, err} })
 	}
+
 	for range batch {
 		select {
 		case o := <-outcomes:

@@ -48,10 +48,10 @@ type failure struct {
 	reason error // set before lost is closed
 }
 
-func (c *failure) fail(reason error) {
-	c.lose.Do(func() {
-		c.reason = reason
-		close(c.lost)
+func (f *failure) fail(reason error) {
+	f.lose.Do(func() {
+		f.reason = reason
+		close(f.lost)
 	})
 }
 
@@ -107,6 +107,7 @@ func (c *mqttConn) dial(ctx context.Context, u *url.URL, buffer *prefetch, confi
 	if err != nil {
 		return err
 	}
+
 	watch := &connackWatch{Conn: socket}
 	config.PingHandler = paho.NewDefaultPinger()
 	socket = buffer.limit(watch, config.PingHandler.PingResp) // a PINGRESP cannot be read during a pause
@@ -119,11 +120,13 @@ func (c *mqttConn) dial(ctx context.Context, u *url.URL, buffer *prefetch, confi
 	if id := u.Query().Get("client_id"); id != "" {
 		connect.ClientID = id
 	}
+
 	connect.KeepAlive = keepAliveSeconds
 	connect.Username, connect.UsernameFlag = u.User.Username(), u.User != nil
 	if password, ok := u.User.Password(); ok {
 		connect.Password, connect.PasswordFlag = []byte(password), true
 	}
+
 	c.client = paho.NewClient(config)
 	ack, err := c.client.Connect(ctx, connect)
 	if err != nil {
@@ -170,6 +173,7 @@ func openMQTTSource(ctx context.Context, spec *shovel.Spec, u *url.URL) (shovel.
 	if err := s.dial(ctx, u, s.buffer, config, connect); err != nil {
 		return nil, err
 	}
+
 	// The SUBACK may follow more messages of the session than the buffer holds.
 	subscribed := make(chan struct{})
 	go func() {
@@ -186,6 +190,7 @@ func openMQTTSource(ctx context.Context, spec *shovel.Spec, u *url.URL) (shovel.
 		}
 		close(subscribed)
 	}()
+
 	select {
 	case <-subscribed:
 	case <-time.After(subscribeWait):
@@ -277,6 +282,7 @@ func (t *mqttTarget) Send(ctx context.Context, batch []*shovel.Message) error {
 			m.Err = shovel.Refusal(err)
 			break
 		}
+
 		ack := make(chan packets.ControlPacket, 1)
 		if err = t.session.AddToSession(ctx, p, ack); err == nil {
 			_, err = p.WriteTo(t.socket)
@@ -287,6 +293,7 @@ func (t *mqttTarget) Send(ctx context.Context, batch []*shovel.Message) error {
 		}
 		packetsSent, acks = append(packetsSent, p), append(acks, ack)
 	}
+
 	for i, ack := range acks {
 		var answer packets.ControlPacket
 		select {
@@ -296,6 +303,7 @@ func (t *mqttTarget) Send(ctx context.Context, batch []*shovel.Message) error {
 				answer = <-ack
 			}
 		}
+
 		puback, ok := answer.Content.(*packets.Puback)
 		if !ok {
 			t.fail(errors.New("the connection was lost"))
@@ -303,6 +311,7 @@ func (t *mqttTarget) Send(ctx context.Context, batch []*shovel.Message) error {
 		}
 		batch[i].Err = t.outcome(puback.ReasonCode, packetsSent[i].Retain)
 	}
+
 	select {
 	case <-t.lost:
 		return t.reason

@@ -61,6 +61,7 @@ func (c *mqtt3Conn) dial(ctx context.Context, u *url.URL, level byte, clientID s
 	if err != nil {
 		return err
 	}
+
 	defer context.AfterFunc(ctx, func() { _ = socket.Close() })()
 	c.socket = buffer.limit(watchedConn{socket}, func() {})
 	c.in = bufio.NewReader(c.socket)
@@ -74,6 +75,7 @@ func (c *mqtt3Conn) dial(ctx context.Context, u *url.URL, level byte, clientID s
 	if err == nil {
 		err = c.readConnack()
 	}
+
 	if err != nil {
 		_ = socket.Close() // err says more
 	}
@@ -171,6 +173,7 @@ func openMQTT3Source(ctx context.Context, spec *shovel.Spec, u *url.URL) (shovel
 	if err != nil {
 		return nil, err
 	}
+
 	go s.serve(s.handle)
 	requests := []packets.ControlPacket{&packets.SubscribePacket{
 		FixedHeader: packets.FixedHeader{MessageType: packets.Subscribe, Qos: 1}, MessageID: 1, Topics: []string{s.filter}, Qoss: []byte{bridgeQoS},
@@ -182,10 +185,12 @@ func openMQTT3Source(ctx context.Context, spec *shovel.Spec, u *url.URL) (shovel
 			})
 		}
 	}
+
 	if err := s.write(requests...); err != nil {
 		s.Close()
 		return nil, err
 	}
+
 	select {
 	case <-s.subscribed:
 	case <-s.lost: // Receive reports it
@@ -285,6 +290,7 @@ func (t *mqtt3Target) Send(ctx context.Context, batch []*shovel.Message) error {
 			m.Err = shovel.Refusal(errors.New("the message exceeds the maximum packet size of MQTT"))
 			break
 		}
+
 		t.lastID = max(t.lastID+1, 1)
 		waiting[t.lastID] = m
 		list = append(list, &packets.PublishPacket{
@@ -292,6 +298,7 @@ func (t *mqtt3Target) Send(ctx context.Context, batch []*shovel.Message) error {
 			TopicName:   m.Key, MessageID: t.lastID, Payload: from.Payload,
 		})
 	}
+
 	if err := t.write(list...); err != nil {
 		t.fail(err)
 	}

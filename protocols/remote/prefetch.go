@@ -48,6 +48,7 @@ func (p *prefetch) add(m *shovel.Message, extra int) {
 		return
 	default:
 	}
+
 	entry := prefetched{m, extra}
 	if m.View != nil {
 		entry.bytes += m.View.Size
@@ -96,11 +97,13 @@ func (p *prefetch) receive(ctx context.Context, lost <-chan struct{}, reason fun
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
+
 	select {
 	case <-lost: // the broker delivers them again
 		return nil, reason()
 	default:
 	}
+
 	batch := []*shovel.Message{first.message}
 	bytes := first.bytes
 	for len(p.messages) > 0 && len(batch) < shovel.MaxBatch && bytes < shovel.MaxBatchBytes {
@@ -143,6 +146,7 @@ func (c *limitedConn) pause(drained <-chan struct{}) {
 	defer func() { _ = c.SetReadDeadline(time.Time{}) }()
 	tick := time.NewTicker(pausedInterval)
 	defer tick.Stop()
+
 	for {
 		c.paused()
 		select {

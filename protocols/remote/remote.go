@@ -35,12 +35,14 @@ func (Dialer) OpenSource(ctx context.Context, spec *shovel.Spec, uri string, fro
 	if err != nil {
 		return nil, err
 	}
+
 	timeout := openTimeout
 	if from.Alone {
 		timeout += lostConsumerWait
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+
 	switch spec.Source.Protocol {
 	case shovel.MQTT:
 		return openMQTT(ctx, spec, u, openMQTTSource, openMQTT3Source)
@@ -90,11 +92,13 @@ func tlsConfig(u *url.URL) (*tls.Config, error) {
 	if !usesTLS(u) {
 		return nil, nil
 	}
+
 	query := u.Query()
 	config := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: u.Hostname(), InsecureSkipVerify: query.Get("verify") == "verify_none"}
 	if name := query.Get("server_name_indication"); name != "" && name != "disable" {
 		config.ServerName = name
 	}
+
 	if file := query.Get("cacertfile"); file != "" {
 		pem, err := os.ReadFile(file)
 		if err != nil {
@@ -105,6 +109,7 @@ func tlsConfig(u *url.URL) (*tls.Config, error) {
 			return nil, errors.New("cacertfile contains no certificate")
 		}
 	}
+
 	if file := query.Get("certfile"); file != "" {
 		pair, err := tls.LoadX509KeyPair(file, query.Get("keyfile"))
 		if err != nil {

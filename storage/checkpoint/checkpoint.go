@@ -66,10 +66,12 @@ func Open(fsys vfs.FS, dir string) (*Store, error) {
 	if err := fsys.MkdirAll(dir); err != nil {
 		return nil, fmt.Errorf("checkpoint: %w", err)
 	}
+
 	names, err := fsys.List(dir)
 	if err != nil {
 		return nil, fmt.Errorf("checkpoint: %w", err)
 	}
+
 	for _, name := range names {
 		switch {
 		case strings.HasSuffix(name, tmpSuffix):
@@ -94,6 +96,7 @@ func (s *Store) adopt(name string) error {
 	if err != nil {
 		return fmt.Errorf("checkpoint: %w", err)
 	}
+
 	m, err := readMeta(f)
 	err = errors.Join(err, f.Close())
 	if err == nil && m.ID()+suffix != name {
@@ -145,6 +148,7 @@ func (s *Store) Quarantined() []error {
 func (s *Store) Latest() (Meta, io.ReadCloser, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for len(s.files) > 0 {
 		m := s.files[0]
 		r, err := s.open(m)
@@ -154,11 +158,13 @@ func (s *Store) Latest() (Meta, io.ReadCloser, error) {
 		if !errors.Is(err, ErrCorrupt) {
 			return Meta{}, nil, fmt.Errorf("checkpoint %s: %w", s.name(m), err)
 		}
+
 		s.files = s.files[1:]
 		if err := s.quarantine(m.ID()+suffix, err); err != nil {
 			return Meta{}, nil, err
 		}
 	}
+
 	if len(s.quarantined) > 0 {
 		return Meta{}, nil, errors.Join(s.quarantined...)
 	}
@@ -174,9 +180,11 @@ func (s *Store) Read(id string) (Meta, io.ReadCloser, error) {
 		s.mu.Unlock()
 		return Meta{}, nil, fmt.Errorf("checkpoint %s: %w", id, fs.ErrNotExist)
 	}
+
 	m := s.files[i]
 	release := s.pin(id)
 	s.mu.Unlock()
+
 	defer release()
 	r, err := s.open(m)
 	if err != nil {

@@ -37,12 +37,14 @@ func (s *Store) Create(m Meta) (*Writer, error) {
 	if len(m.Configuration) > maxConfiguration {
 		return nil, fmt.Errorf("checkpoint %s: configuration of %d bytes exceeds the limit of %d", m.ID(), len(m.Configuration), maxConfiguration)
 	}
+
 	m.Configuration = append([]byte(nil), m.Configuration...)
 	m.Size = 0
 	s.mu.Lock()
 	s.tmp++
 	tmp := path.Join(s.dir, fmt.Sprintf("%s.%d%s", m.ID(), s.tmp, tmpSuffix))
 	s.mu.Unlock()
+
 	f, err := s.fs.Create(tmp)
 	if err != nil {
 		return nil, fmt.Errorf("checkpoint: %w", err)
@@ -55,6 +57,7 @@ func (w *Writer) Write(p []byte) (int, error) {
 	if w.err != nil {
 		return 0, w.err
 	}
+
 	w.meta.Size += int64(len(p))
 	for rest := p; len(rest) > 0; { // copy in chunks to keep the buffer small
 		n := min(len(rest), chunk)
@@ -64,6 +67,7 @@ func (w *Writer) Write(p []byte) (int, error) {
 			w.flush()
 		}
 	}
+
 	if w.err != nil {
 		return 0, w.err
 	}
@@ -74,11 +78,13 @@ func (w *Writer) flush() {
 	if w.err != nil || len(w.buf) == 0 {
 		return
 	}
+
 	w.sum = crc32.Update(w.sum, castagnoli, w.buf)
 	if _, err := w.file.WriteAt(w.buf, w.off); err != nil {
 		w.err = fmt.Errorf("checkpoint %s: %w", w.tmp, err)
 		return
 	}
+
 	w.off += int64(len(w.buf))
 	w.dirty += len(w.buf)
 	w.buf = w.buf[:0]
@@ -105,6 +111,7 @@ func (w *Writer) Commit() error {
 	if w.file == nil {
 		return errors.New("checkpoint: writer is already committed or aborted")
 	}
+
 	w.flush()
 	w.buf = append(w.buf, encodeFooter(w.meta.Size, w.sum)...)
 	w.flush()
@@ -112,6 +119,7 @@ func (w *Writer) Commit() error {
 	if w.err != nil {
 		return errors.Join(w.err, w.Abort())
 	}
+
 	err := w.file.Close()
 	w.file = nil
 	if err != nil {
@@ -140,10 +148,12 @@ func readMeta(f vfs.File) (Meta, error) {
 	if size < headerSize+footerSize {
 		return Meta{}, fmt.Errorf("%w: only %d bytes", ErrCorrupt, size)
 	}
+
 	head := make([]byte, headerSize)
 	if _, err := f.ReadAt(head, 0); err != nil {
 		return Meta{}, err
 	}
+
 	m, configuration, err := decodeFixed(head)
 	if errors.Is(err, ErrVersion) && onlyVersionCorrupt(f, head, size) {
 		err = fmt.Errorf("%w: corrupt version byte", ErrCorrupt)
@@ -154,15 +164,18 @@ func readMeta(f vfs.File) (Meta, error) {
 	if size < int64(headerSize+configuration+footerSize) {
 		return Meta{}, fmt.Errorf("%w: truncated header", ErrCorrupt)
 	}
+
 	all := make([]byte, headerSize+configuration)
 	if _, err := f.ReadAt(all, 0); err != nil {
 		return Meta{}, err
 	}
+
 	want := encodeHeader(Meta{Index: m.Index, Term: m.Term, ConfigurationIndex: m.ConfigurationIndex,
 		Configuration: all[headerSize:]})
 	if string(want) != string(all) {
 		return Meta{}, fmt.Errorf("%w: header checksum mismatch", ErrCorrupt)
 	}
+
 	m.Configuration = all[headerSize:]
 	m.Size, _, err = readFooter(f, size)
 	if err != nil {
@@ -209,10 +222,12 @@ func verify(f vfs.File, start, payload int64) error {
 	if size != end+footerSize {
 		return fmt.Errorf("%w: %d bytes, want %d", ErrCorrupt, size, end+footerSize)
 	}
+
 	n, want, err := readFooter(f, size)
 	if err != nil {
 		return err
 	}
+
 	var sum uint32
 	buf := make([]byte, min(chunk, end))
 	for off := int64(0); off < end; {

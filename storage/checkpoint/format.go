@@ -65,10 +65,12 @@ func decodeFixed(b []byte) (m Meta, configuration int, err error) {
 	if b[4] != version {
 		return m, 0, fmt.Errorf("%w %d", ErrVersion, b[4])
 	}
+
 	n := binary.LittleEndian.Uint32(b[32:])
 	if n > maxConfiguration {
 		return m, 0, fmt.Errorf("%w: configuration of %d bytes", ErrCorrupt, n)
 	}
+
 	m.Index = binary.LittleEndian.Uint64(b[8:])
 	m.Term = binary.LittleEndian.Uint64(b[16:])
 	m.ConfigurationIndex = binary.LittleEndian.Uint64(b[24:])

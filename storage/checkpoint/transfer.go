@@ -26,13 +26,16 @@ func (s *Store) Send() (*Transfer, error) {
 	if len(list) == 0 {
 		return nil, ErrNone
 	}
+
 	m, r, err := s.Export(list[0].ID())
 	if err != nil {
 		return nil, err
 	}
+
 	out := &Transfer{closers: []io.Closer{r}}
 	head := append(binary.LittleEndian.AppendUint64(nil, uint64(m.Size)), encodeHeader(m)...)
 	out.add(io.NewSectionReader(bytes.NewReader(head), 0, int64(len(head))))
+
 	switch r := r.(type) {
 	case *payload:
 		out.add(r.SectionReader)
@@ -44,21 +47,22 @@ func (s *Store) Send() (*Transfer, error) {
 	return out, nil
 }
 
-func (s *Transfer) add(r *io.SectionReader) {
-	s.parts = append(s.parts, r)
-	s.size += r.Size()
+func (t *Transfer) add(r *io.SectionReader) {
+	t.parts = append(t.parts, r)
+	t.size += r.Size()
 }
 
 // Size returns the total size in bytes.
-func (s *Transfer) Size() int64 { return s.size }
+func (t *Transfer) Size() int64 { return t.size }
 
 // ReadAt implements io.ReaderAt.
-func (s *Transfer) ReadAt(b []byte, off int64) (n int, err error) {
-	for _, r := range s.parts {
+func (t *Transfer) ReadAt(b []byte, off int64) (n int, err error) {
+	for _, r := range t.parts {
 		if off >= r.Size() {
 			off -= r.Size()
 			continue
 		}
+
 		k, err := r.ReadAt(b[n:min(len(b), n+int(min(r.Size()-off, int64(len(b)))))], off)
 		n, off = n+k, 0
 		if n == len(b) {
@@ -72,9 +76,9 @@ func (s *Transfer) ReadAt(b []byte, off int64) (n int, err error) {
 }
 
 // Close closes the underlying files.
-func (s *Transfer) Close() error {
+func (t *Transfer) Close() error {
 	var errs []error
-	for _, c := range s.closers {
+	for _, c := range t.closers {
 		errs = append(errs, c.Close())
 	}
 	return errors.Join(errs...)
@@ -93,6 +97,7 @@ func (s *Store) Receive(r io.Reader) (*Writer, error) {
 	if list := s.List(); len(list) > 0 && list[0].Index > m.Index {
 		return nil, fmt.Errorf("checkpoint: receive %s: %w", m.ID(), ErrStale)
 	}
+
 	w, err := s.Create(m)
 	if err != nil {
 		return nil, err
@@ -108,6 +113,7 @@ func receiveHeader(r io.Reader) (Meta, error) {
 	if _, err := io.ReadFull(r, head); err != nil {
 		return Meta{}, err
 	}
+
 	size := binary.LittleEndian.Uint64(head)
 	m, n, err := decodeFixed(head[8:])
 	if err != nil {
@@ -116,6 +122,7 @@ func receiveHeader(r io.Reader) (Meta, error) {
 	if size > 1<<62 {
 		return Meta{}, fmt.Errorf("%w: %d bytes", ErrCorrupt, size)
 	}
+
 	m.Configuration, m.Size = make([]byte, n), int64(size)
 	if _, err := io.ReadFull(r, m.Configuration); err != nil {
 		return Meta{}, err
@@ -149,6 +156,7 @@ func (s *Store) export(ex *export, m *Meta, r *payload) error {
 	if err != nil {
 		return err
 	}
+
 	ex.parts = []*io.SectionReader{io.NewSectionReader(r.SectionReader, 0, m.Size)}
 	for _, name := range names {
 		f, size, err := openSized(s.fs, name)
@@ -159,6 +167,7 @@ func (s *Store) export(ex *export, m *Meta, r *payload) error {
 		ex.parts = append(ex.parts, io.NewSectionReader(f, 0, size))
 		m.Size += size
 	}
+
 	readers := make([]io.Reader, len(ex.parts))
 	for i, part := range ex.parts {
 		readers[i] = part

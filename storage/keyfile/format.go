@@ -149,15 +149,18 @@ func takeEntry(b []byte) (e Entry, rest []byte, err error) {
 		b = b[w+int(n):]
 		return v, true
 	}
+
 	index, w := binary.Uvarint(b)
 	if w <= 0 {
 		return e, nil, errEntry
 	}
+
 	e.Index, b = index, b[w:]
 	var ok bool
 	if e.Key, ok = field(MaxKey); !ok || len(b) == 0 || b[0] > 1 {
 		return e, nil, errEntry
 	}
+
 	e.Deleted, b = b[0] == 0, b[1:]
 	if !e.Deleted {
 		if e.Value, ok = field(MaxValue); !ok {

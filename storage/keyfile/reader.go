@@ -41,6 +41,7 @@ func Open(fsys vfs.FS, dir string, m Meta) (*Reader, error) {
 	if err != nil {
 		return nil, fmt.Errorf("keyfile: %w", err)
 	}
+
 	size, err := f.Size()
 	if err == nil && size != m.Size {
 		err = fmt.Errorf("%w: %d bytes, want %d", ErrCorrupt, size, m.Size)
@@ -48,6 +49,7 @@ func Open(fsys vfs.FS, dir string, m Meta) (*Reader, error) {
 	if err != nil {
 		return nil, fmt.Errorf("keyfile %s: %w", name, errors.Join(err, f.Close()))
 	}
+
 	r := NewReader(io.NewSectionReader(f, 0, size), m)
 	r.name, r.file = name, f
 	return r, nil
@@ -88,6 +90,7 @@ func (r *Reader) next() (e Entry, ok bool, err error) {
 			return e, false, err
 		}
 	}
+
 	if len(r.block) == 0 {
 		if more, err := r.nextBlock(); err != nil || !more {
 			return e, false, err
@@ -99,6 +102,7 @@ func (r *Reader) next() (e Entry, ok bool, err error) {
 	if r.count > 0 && bytes.Compare(e.Key, r.last) <= 0 {
 		return e, false, fmt.Errorf("%w: keys are not in order", ErrCorrupt)
 	}
+
 	r.last = append(r.last[:0], e.Key...)
 	r.count++
 	return e, true, nil
@@ -110,6 +114,7 @@ func (r *Reader) nextBlock() (more bool, err error) {
 	if err != nil {
 		return false, err
 	}
+
 	n, sum := binary.BigEndian.Uint32(head), binary.BigEndian.Uint32(head[4:])
 	if n == 0 {
 		return false, r.end()
@@ -117,6 +122,7 @@ func (r *Reader) nextBlock() (more bool, err error) {
 	if int64(n) > maxBlock || int64(n) > r.meta.Size-r.size {
 		return false, fmt.Errorf("%w: invalid block size %d", ErrCorrupt, n)
 	}
+
 	block, err := r.take(int(n))
 	if err != nil {
 		return false, err
@@ -124,6 +130,7 @@ func (r *Reader) nextBlock() (more bool, err error) {
 	if crc32.Checksum(block, castagnoli) != sum {
 		return false, fmt.Errorf("%w: block checksum mismatch", ErrCorrupt)
 	}
+
 	r.bytes += uint64(n)
 	r.block = block
 	return true, nil
@@ -164,6 +171,7 @@ func (r *Reader) take(n int) ([]byte, error) {
 func ReadChain(fs vfs.FS, dir string, chain []Meta, fn func(Entry) error) (err error) {
 	c := &chainReader{}
 	defer func() { err = errors.Join(err, c.close()) }()
+
 	for _, m := range chain {
 		r, err := Open(fs, dir, m)
 		if err != nil {
@@ -175,11 +183,13 @@ func ReadChain(fs vfs.FS, dir string, chain []Meta, fn func(Entry) error) (err e
 			return err
 		}
 	}
+
 	for {
 		f := c.lowest()
 		if f == nil {
 			return nil
 		}
+
 		if !f.entry.Deleted {
 			if err := fn(f.entry); err != nil {
 				return err

@@ -113,6 +113,7 @@ func (w *Writer) Finish() (Meta, error) {
 	if w.err != nil {
 		return Meta{}, errors.Join(w.err, w.Abort())
 	}
+
 	err := w.file.Close()
 	w.file = nil
 	if err == nil {

@@ -70,11 +70,13 @@ func (s *Store) Delete(key []byte, index uint64) error {
 func (s *Store) Commit(b *Batch) error {
 	s.write.Lock()
 	defer s.write.Unlock()
+
 	if err := s.CheckSpace(b.Size()); err != nil {
 		return err
 	}
 	tx := s.begin()
 	defer func() { tx.discard() }()
+
 	for i := range b.ops {
 		o := &b.ops[i]
 		err := o.apply(tx)
@@ -137,6 +139,7 @@ func (tx *txn) remove(storedKey []byte, o *op) error {
 			return err
 		}
 	}
+
 	if err := tx.Delete(storedKey); err != nil {
 		return err
 	}

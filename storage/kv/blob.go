@@ -52,12 +52,14 @@ func (b *blobs) encode(value []byte, index uint64) (raw []byte, meta byte, id bl
 	if b.dir == "" || indexSize+len(value) < valueThreshold {
 		return encode(value, index), 0, 0, nil
 	}
+
 	b.last++
 	id = b.last
 	f, err := vfs.OS().Create(b.path(id))
 	if err != nil {
 		return nil, 0, 0, err
 	}
+
 	_, err = f.WriteAt(value, 0)
 	if err = errors.Join(err, f.Close()); err != nil {
 		b.remove(id)
@@ -76,6 +78,7 @@ func (b *blobs) resolve(stored []byte, meta byte) ([]byte, error) {
 	if len(stored) != 16 {
 		return nil, fmt.Errorf("%w: blob reference of %d bytes", ErrCorrupt, len(stored))
 	}
+
 	name := b.path(blobID(binary.BigEndian.Uint64(stored)))
 	value, err := os.ReadFile(name)
 	if err != nil {
@@ -140,13 +143,16 @@ func (b *blobs) sweep() {
 	for epoch := range b.readers {
 		oldest = min(oldest, epoch)
 	}
+
 	n := 0
 	for n < len(b.obsolete) && b.obsolete[n].epoch < oldest {
 		n++
 	}
+
 	unused := b.obsolete[:n]
 	b.obsolete = b.obsolete[n:]
 	b.mu.Unlock()
+
 	for _, o := range unused {
 		b.remove(o.id)
 	}

@@ -110,6 +110,7 @@ func (s *Store) open(opts badger.Options) (_ *Store, err error) {
 	if opts.InMemory { // there are no blobs: the threshold is the limit
 		memTable, threshold = 2*memTableBytes, 1<<20
 	}
+
 	opts = opts.WithLogger(nil).WithMetricsEnabled(false).WithSyncWrites(false).WithDetectConflicts(false).
 		WithMemTableSize(memTable).WithNumMemtables(2).WithBaseTableSize(tableBytes).
 		WithBlockCacheSize(blockCacheBytes).WithIndexCacheSize(0).
@@ -163,8 +164,10 @@ func (s *Store) Close() error {
 func (s *Store) close() error {
 	s.compacting.Lock()
 	defer s.compacting.Unlock()
+
 	s.reading.Lock()
 	defer s.reading.Unlock()
+
 	if s.CheckSpace(0) != nil {
 		// Badger would flush its memtables, which are no longer needed and may not fit
 		// on the disk.
@@ -172,6 +175,7 @@ func (s *Store) close() error {
 			return errors.Join(fmt.Errorf("kv: close: %w", err), s.db.Close())
 		}
 	}
+
 	if err := s.db.Close(); err != nil {
 		return fmt.Errorf("kv: close: %w", err)
 	}
@@ -199,10 +203,12 @@ func (s *Store) Get(key []byte) (value []byte, index uint64, ok bool, err error)
 		if err != nil {
 			return err
 		}
+
 		raw, err := item.ValueCopy(nil)
 		if err != nil {
 			return err
 		}
+
 		if value, index, err = decode(raw); err == nil {
 			value, err = s.blobs.resolve(value, item.UserMeta())
 		}
@@ -228,6 +234,7 @@ func (s *Store) IterateFrom(prefix, from []byte, fn func(key, value []byte, inde
 		from = prefix
 	}
 	defer s.blobs.unpin(s.blobs.pin())
+
 	err := s.eachFrom(stored(kindValue, prefix), stored(kindValue, from), func(item *badger.Item) error {
 		return item.Value(func(raw []byte) error {
 			value, index, err := decode(raw)
@@ -300,8 +307,10 @@ func (s *Store) remove(prefix []byte) error {
 	if err := s.CheckSpace(0); err != nil {
 		return err
 	}
+
 	wb := s.db.NewWriteBatch()
 	defer wb.Cancel()
+
 	var deleted int64
 	err := s.each(stored(kindValue, prefix), func(item *badger.Item) error {
 		deleted += item.EstimatedSize()

@@ -38,8 +38,10 @@ func (s *Store) Load(bytes int64, sorted bool) (*Loader, error) {
 	if err := s.CheckSpace(int(bytes / 2)); err != nil { // tables are written once or twice
 		return nil, err
 	}
+
 	s.compacting.Lock()
 	defer s.compacting.Unlock() // no compaction starts while the loader holds write
+
 	s.write.Lock()
 	l := &Loader{store: s}
 	if sorted && !s.db.Opts().InMemory && s.isEmpty() {
@@ -69,10 +71,12 @@ func (l *Loader) Put(key, value []byte, index uint64) error {
 	if l.last != nil && bytes.Compare(key, l.last) <= 0 {
 		return fmt.Errorf("%w: %q after %q", ErrUnsorted, key, l.last)
 	}
+
 	raw, meta, id, err := l.store.blobs.encode(value, index)
 	if err != nil {
 		return fmt.Errorf("kv: load %q: %w", key, err)
 	}
+
 	l.store.blobs.assign(key, id) // there are no readers during a load
 	if l.stream == nil {
 		if err := l.batch.SetEntry(badger.NewEntry(stored(kindValue, key), raw).WithMeta(meta)); err != nil {
@@ -80,6 +84,7 @@ func (l *Loader) Put(key, value []byte, index uint64) error {
 		}
 		return nil
 	}
+
 	l.last = append(l.last[:0], key...)
 	kv := &l.item
 	kv.Key = append(append(kv.Key[:0], kindValue), key...)
@@ -115,12 +120,14 @@ func (l *Loader) Delete(key []byte) error {
 // Finish makes the loaded keys visible.
 func (l *Loader) Finish() error {
 	defer l.store.write.Unlock()
+
 	if l.stream == nil {
 		if err := l.batch.Flush(); err != nil {
 			return fmt.Errorf("kv: load: %w", err)
 		}
 		return nil
 	}
+
 	err := l.flush()
 	if err == nil {
 		err = l.stream.Flush()

@@ -29,7 +29,7 @@ func (p *Partition) AppendBoundary(time int64) (AppendBoundary, error) {
 		w := walker{p: p, snapshot: p.snapshot()}
 		b, err := w.appendBoundary(time)
 		b.Offset = max(b.Offset, w.start)
-		if err == nil || errors.Is(err, ErrCorrupt) && p.SoleReplica() {
+		if err == nil || (errors.Is(err, ErrCorrupt) && p.SoleReplica()) {
 			return b, nil
 		}
 		if !stale(err) || try == maxTries {
@@ -43,6 +43,7 @@ func (w *walker) appendBoundary(time int64) (AppendBoundary, error) {
 	if w.dropped {
 		return b, ErrDropped
 	}
+
 	if i := sort.Search(len(w.head), func(i int) bool { return w.head[i].body.time >= time }); i > 0 {
 		b.Offset = w.head[i-1].last() + 1
 		if i < len(w.head) {
@@ -50,6 +51,7 @@ func (w *walker) appendBoundary(time int64) (AppendBoundary, error) {
 		}
 		return b, nil
 	}
+
 	w.run = sort.Search(len(w.runs), func(i int) bool { return w.runs[i].LastAppended >= time })
 	if w.run > 0 {
 		b.Offset = w.runs[w.run-1].End
@@ -77,10 +79,12 @@ func (w *walker) searchRun(b AppendBoundary, time int64) (AppendBoundary, error)
 	if err := w.open(page); err != nil {
 		return b, err
 	}
+
 	i := sort.Search(segment.PageLen(w.buf), func(i int) bool { return segment.PageAppended(w.buf, i) >= time })
 	if err := w.setEntry(max(i-1, 0)); err != nil {
 		return b, err
 	}
+
 	b.Offset = w.entry.Last() + 1
 	if err := w.next(); err != nil {
 		return b, err

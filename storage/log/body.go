@@ -93,8 +93,10 @@ func (b *Body) load() ([]byte, error) {
 	if b.log.source == nil {
 		return nil, errGone
 	}
+
 	b.loading.Lock()
 	defer b.loading.Unlock()
+
 	if data := b.get(); data != nil {
 		return data, nil
 	}

@@ -146,12 +146,15 @@ func (c *Cache) block(key blockKey, read func() ([]byte, error)) ([]byte, error)
 		return data, nil
 	}
 	c.mu.Unlock()
+
 	data, err := read()
 	if err != nil {
 		return nil, err
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.blocks[key] == nil {
 		it := &item{key: key}
 		c.blocks[key] = it

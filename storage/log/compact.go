@@ -86,11 +86,13 @@ func (p *Partition) NextCompaction(policy CompactionPolicy) (due DueCompaction, 
 	if len(s.runs) == 0 || s.absent {
 		return due, false
 	}
+
 	limit, clean := min(policy.Limit, s.runs[len(s.runs)-1].End), cleanOffset(s.runs, s.start)
 	target := min(s.runs[0].Compacted, limit) // above clean while a pass is in progress
 	if target <= clean && limit > clean {
 		target = p.passTarget(s, clean, limit, &policy)
 	}
+
 	first := slices.IndexFunc(s.runs, func(r run) bool { return max(r.Compacted, s.start) < target })
 	end := target
 	if first < 0 { // no pass is due, but tombstones may have expired
@@ -103,9 +105,11 @@ func (p *Partition) NextCompaction(policy CompactionPolicy) (due DueCompaction, 
 		}
 		end = s.runs[first].End
 	}
+
 	due.CompactionStep = CompactionStep{
 		Partition: p.id, First: s.runs[first].Base, Limit: target, Now: policy.Now, Horizon: policy.Now + policy.TombstoneAge,
 	}
+
 	batches := 0
 	for i, r := range s.runs[first:] {
 		if r.Base >= end {
@@ -147,6 +151,7 @@ func (p *Partition) passTarget(s snapshot, clean, limit int64, policy *Compactio
 	if dirtyBytes >= policy.DirtyRatio*(dirtyBytes+cleanBytes) {
 		return target
 	}
+
 	if w := (walker{p: p, snapshot: s}); policy.Overdue >= 0 && w.seek(clean) == nil && !w.done && min(w.entry.MaxTime, w.entry.Appended) <= policy.Overdue {
 		return target
 	}
@@ -191,15 +196,18 @@ func (p *Plan) prepareCompaction() error {
 	if p.Empty() {
 		return nil
 	}
+
 	c, step := &p.parts[0], p.compaction
 	runs, err := p.runsAtIndex(c)
 	if err != nil {
 		return err
 	}
+
 	c.runs, step.clean = runs, cleanOffset(runs, c.start)
 	for _, r := range step.selected(runs) {
 		p.sources = append(p.sources, r.seg)
 	}
+
 	if len(p.sources) == 0 {
 		p.parts = nil
 	}
@@ -217,6 +225,7 @@ func (p *Plan) runsAtIndex(c *capture) ([]run, error) {
 	if err := p.checkOlderInstalled(); err != nil {
 		return nil, err
 	}
+
 	now := c.p.snapshot()
 	if now.absent {
 		return nil, fmt.Errorf("%w: compaction needs all segments", ErrMissing)
@@ -224,6 +233,7 @@ func (p *Plan) runsAtIndex(c *capture) ([]run, error) {
 	if now.start == c.start && !now.dropped {
 		return now.runs, nil
 	}
+
 	var runs []run
 	for _, s := range p.listed() {
 		table, err := s.file().Runs()
@@ -250,6 +260,7 @@ func (p *Plan) offsets(c *capture, from int64) (*offsetMap, error) {
 	if m := l.offsets; m != nil && m.partition == c.p.id && m.from <= from && m.to == limit {
 		return m, nil
 	}
+
 	l.offsets = nil
 	m := newOffsetMap(int(min(max(limit-from, 0), int64(l.compactionKeys))))
 	m.partition = c.p.id
@@ -261,6 +272,7 @@ func (p *Plan) offsets(c *capture, from int64) (*offsetMap, error) {
 		if p.compaction.isAborted(e.Base, batch) {
 			return nil
 		}
+
 		if it.Reset(batch, l.decomp) == nil {
 			it.SkipTo(from)
 		}
@@ -297,6 +309,7 @@ func scanRuns(runs []run, from, to int64, pace func(int) error, fn func(*run, *s
 		if buf, err = r.seg.waitingFile().Batches(buf[:0], pending...); err != nil {
 			return err
 		}
+
 		for i, rest := 0, buf; i < len(pending); i++ {
 			e := &pending[i]
 			applyAppendTime(rest[:e.Length], e)
@@ -305,17 +318,20 @@ func scanRuns(runs []run, from, to int64, pace func(int) error, fn func(*run, *s
 			}
 			rest = rest[e.Length:]
 		}
+
 		pending = pending[:0]
 		if pace != nil {
 			return pace(0) // lets the caller cancel
 		}
 		return nil
 	}
+
 	for i := range runs {
 		r := &runs[i]
 		if r.End <= from || r.Base >= to {
 			continue
 		}
+
 		one := capture{start: from, runs: runs[i : i+1]}
 		err := one.each(func(_ source, e segment.Entry) error {
 			if e.Base >= to {
@@ -329,6 +345,7 @@ func scanRuns(runs []run, from, to int64, pace func(int) error, fn func(*run, *s
 			pending = append(pending, e)
 			return nil
 		})
+
 		if err == nil {
 			err = read(r)
 		}
@@ -345,12 +362,14 @@ func (p *Plan) fillCompacted(file vfs.File) error {
 	if step.ByOffset {
 		return p.fillRetained(file)
 	}
+
 	runs := step.selected(c.runs)
 	from, end := cleanOffset(runs, c.start), runs[len(runs)-1].End
 	keys, err := p.offsets(c, from)
 	if err != nil {
 		return err
 	}
+
 	p.log.offsets = nil
 	if end < keys.to {
 		p.log.offsets = keys // for the next step of the pass
@@ -362,6 +381,7 @@ func (p *Plan) fillCompacted(file vfs.File) error {
 		expired bool  // the horizon of the current batch has passed
 		aborted bool  // the current batch was aborted
 	)
+
 	// A tombstone may go only when no older record of its key remains: below step.clean.
 	// As in Kafka, the partition's last record stays. Some clients start again from the
 	// beginning when a log ends in an empty batch.
@@ -374,6 +394,7 @@ func (p *Plan) fillCompacted(file vfs.File) error {
 		}
 		return !(expired && v.IsTombstone() && v.Offset < step.clean) && !keys.supersedes(v.Key, v.Offset)
 	}
+
 	compacted := max(from, keys.to)
 	err = scanRuns(runs, c.start, end, p.pace, func(r *run, e *segment.Entry, batch []byte) error {
 		if record.IsControl(batch) {
@@ -382,20 +403,24 @@ func (p *Plan) fillCompacted(file vfs.File) error {
 			}
 			return w.add(e, batch)
 		}
+
 		aborted = step.isAborted(e.Base, batch)
 		old, fresh := record.DeleteHorizon(batch), int64(0)
 		expired = old != 0 && old <= step.Now
 		if e.Last() < keys.to {
 			fresh = step.Horizon
 		}
+
 		out, tombstones, err := filter.Apply(batch, fresh, keep)
 		if err != nil {
 			return r.malformed(e, err)
 		}
+
 		// The step's last batch stays even if it is empty, so that the run keeps its end.
 		if record.Count(out) == 0 && e.Last()+1 < end {
 			return nil
 		}
+
 		// An expired tombstone that stays as the last record waits for the next pass.
 		waits := expired && e.Last() == step.last && e.Last() < step.clean
 		if tombstones && e.Last() < compacted && !waits {
@@ -434,10 +459,12 @@ func (w *runWriter) add(e *segment.Entry, batch []byte) error {
 	if err := w.Append(batch, 1); err != nil {
 		return err
 	}
+
 	w.unpaced += len(batch)
 	if w.unpaced < windowBytes || w.pace == nil {
 		return nil
 	}
+
 	n := w.unpaced
 	w.unpaced = 0
 	return w.pace(n)
@@ -459,7 +486,7 @@ func (w *runWriter) finish(partition uint64, compacted, horizon int64) error {
 
 // earlierHorizon returns the earlier of two delete horizons, where 0 is none.
 func earlierHorizon(a, b int64) int64 {
-	if a == 0 || b != 0 && b < a {
+	if a == 0 || (b != 0 && b < a) {
 		return b
 	}
 	return a

@@ -38,13 +38,13 @@ func readSkippingCorruption(t *testing.T, p *Partition) (got []rec, lost []Corru
 	t.Helper()
 	for from := p.Start(); from < p.End(); {
 		raw, err := p.Read(from, 1000, nil)
-		var d *CorruptionError
-		if errors.As(err, &d) {
-			if !errors.Is(err, ErrCorrupt) || from < d.First || from > d.Last {
+		var e *CorruptionError
+		if errors.As(err, &e) {
+			if !errors.Is(err, ErrCorrupt) || from < e.First || from > e.Last {
 				t.Fatalf("Read(%d) = %v, want a corruption error that covers the offset", from, err)
 			}
-			lost = append(lost, *d)
-			from = d.Last + 1
+			lost = append(lost, *e)
+			from = e.Last + 1
 			continue
 		}
 		if err != nil {
@@ -66,12 +66,12 @@ func readSkippingCorruption(t *testing.T, p *Partition) (got []rec, lost []Corru
 	var same []rec
 	for {
 		v, err := c.Next()
-		var d *CorruptionError
-		if errors.As(err, &d) {
-			if _, again := c.Next(); !errors.As(again, &d) {
+		var e *CorruptionError
+		if errors.As(err, &e) {
+			if _, again := c.Next(); !errors.As(again, &e) {
 				t.Fatalf("second Next at a corrupt range = %v, want the corruption error again", again)
 			}
-			c.SeekTo(d.Last + 1)
+			c.SeekTo(e.Last + 1)
 			continue
 		}
 		if err != nil {
@@ -176,10 +176,10 @@ func TestCorruptRecordsWithValidCRC(t *testing.T) {
 		var lost []string
 		for len(got) < len(want) {
 			v, err := c.Next()
-			var d *CorruptionError
-			if errors.As(err, &d) {
-				lost = append(lost, fmt.Sprint(d.First, "-", d.Last))
-				c.SeekTo(d.Last + 1)
+			var e *CorruptionError
+			if errors.As(err, &e) {
+				lost = append(lost, fmt.Sprint(e.First, "-", e.Last))
+				c.SeekTo(e.Last + 1)
 				continue
 			}
 			if err != nil || v == nil {

@@ -74,12 +74,13 @@ func (c *Cursor) advance() (*record.View, error) {
 	for try := 1; ; {
 		if c.open {
 			if err := c.it.Err(); err != nil {
-				d := c.w.corruption(err)
-				d.First = c.next // earlier records were already returned
-				return nil, fmt.Errorf("log: partition %d: %w", c.w.p.id, d)
+				e := c.w.corruption(err)
+				e.First = c.next // earlier records were already returned
+				return nil, fmt.Errorf("log: partition %d: %w", c.w.p.id, e)
 			}
 			c.next = max(c.next, c.w.entry.Last()+1)
 		}
+
 		more, err := c.enter()
 		if err != nil {
 			c.Release()
@@ -89,6 +90,7 @@ func (c *Cursor) advance() (*record.View, error) {
 			}
 			return nil, fmt.Errorf("log: partition %d at %d: %w", c.w.p.id, c.next, err)
 		}
+
 		if !more {
 			c.Release()
 			return nil, nil
@@ -113,6 +115,7 @@ func (c *Cursor) enter() (bool, error) {
 		c.sequential = true
 		err = w.next()
 	}
+
 	if err == nil && (!c.open || w.done) {
 		if w.p.end.Load() <= c.next && !w.p.dropped.Load() {
 			return false, nil
@@ -123,6 +126,7 @@ func (c *Cursor) enter() (bool, error) {
 		}
 		err = w.seek(c.next)
 	}
+
 	if err != nil {
 		return false, err
 	}
@@ -130,6 +134,7 @@ func (c *Cursor) enter() (bool, error) {
 		c.next = max(c.next, w.end) // no records remain before the end
 		return false, nil
 	}
+
 	header, records, err := w.records()
 	if c.sequential && w.dueForReadAhead() {
 		w.readAhead()
@@ -137,6 +142,7 @@ func (c *Cursor) enter() (bool, error) {
 	if err != nil {
 		return false, err
 	}
+
 	c.open = true
 	c.it.ResetRecords(header, records)
 	c.it.Rebase(w.entry.Base)

@@ -33,6 +33,7 @@ func (l *Log) Fetch(id uint64) (*Fetch, error) {
 	if s == nil {
 		return nil, fmt.Errorf("log: fetch segment %x: %w", id, fs.ErrNotExist)
 	}
+
 	f := &Fetch{log: l, meta: s.meta, name: l.partPath(id)}
 	file, err := l.fs.OpenFile(f.name)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -41,6 +42,7 @@ func (l *Log) Fetch(id uint64) (*Fetch, error) {
 	if err != nil {
 		return nil, fmt.Errorf("log: fetch: %w", err)
 	}
+
 	f.file = file
 	if f.at, err = file.Size(); err == nil && f.at > f.meta.Size {
 		f.at, err = 0, file.Truncate(0)
@@ -86,6 +88,7 @@ func (f *Fetch) Write(b []byte) (int, error) {
 	if int64(len(b)) > f.meta.Size-f.at {
 		return 0, fmt.Errorf("log: fetch %s: %w: more than %d bytes", f.name, ErrCorrupt, f.meta.Size)
 	}
+
 	n, err := f.file.WriteAt(b, f.at)
 	f.at += int64(n)
 	f.unsynced += n
@@ -106,6 +109,7 @@ func (f *Fetch) Finish() error {
 	if err = errors.Join(err, f.file.Close()); err != nil {
 		return fmt.Errorf("log: fetch %s: %w", f.name, err)
 	}
+
 	l := f.log
 	if err := f.check(); err != nil {
 		if errors.Is(err, ErrCorrupt) || errors.Is(err, segment.ErrVersion) {
@@ -119,6 +123,7 @@ func (f *Fetch) Finish() error {
 	if err := l.fs.SyncDir(l.dir); err != nil {
 		return fmt.Errorf("log: fetch: %w", err)
 	}
+
 	if err := segment.RemoveLinks(l.fs, l.path(f.meta.ID)); err != nil { // of the replaced file
 		return fmt.Errorf("log: fetch: %w", err)
 	}
@@ -162,15 +167,18 @@ func (l *Log) reopen(s *segmentFile) error {
 	if err := s.meta.match(file); err != nil {
 		return errors.Join(fmt.Errorf("log: adopt: %w", err), file.Close())
 	}
+
 	file.TakeRuns()
 	l.mu.Lock()
 	if !slices.Contains(l.segments, s) { // removed by a concurrent Sweep
 		l.mu.Unlock()
 		return errors.Join(fmt.Errorf("log: adopt segment %x: %w", s.meta.ID, fs.ErrNotExist), file.Close(), l.fs.Remove(l.path(s.meta.ID)))
 	}
+
 	old := s.open.Swap(file)
 	s.evicted.Store(false)
 	l.mu.Unlock()
+
 	if err := old.Close(); err != nil {
 		return fmt.Errorf("log: adopt: %w", err)
 	}

@@ -49,6 +49,7 @@ func (r *evictedReader) ReadAt(b []byte, pos int64) (int, error) {
 		}
 		return len(b), nil
 	}
+
 	if pos >= r.tablePos {
 		pos -= r.tablePos - segment.HeaderSize
 	}
@@ -67,10 +68,12 @@ func openSummary(fsys vfs.FS, dir string, meta SegmentMeta, remote Remote) (*seg
 	if err != nil {
 		return nil, err
 	}
+
 	r := &evictedReader{fs: fsys, summary: name, remote: remote, meta: meta, tablePos: meta.Size - size + segment.HeaderSize}
 	if size < segment.HeaderSize+segment.FooterSize || size > meta.Size {
 		return nil, fmt.Errorf("%w: %s has %d bytes", ErrCorrupt, name, size)
 	}
+
 	file, err := segment.OpenReader(name, r, meta.Size)
 	if err != nil {
 		return nil, err
@@ -92,6 +95,7 @@ func SummaryRuns(fsys vfs.FS, dir string, meta SegmentMeta) ([]segment.Run, erro
 func (l *Log) SaveSummary(meta SegmentMeta, r io.ReaderAt) error {
 	l.summaryMu.Lock()
 	defer l.summaryMu.Unlock()
+
 	if _, err := openSummary(l.fs, l.dir, meta, l.remote); err == nil {
 		return nil
 	}
@@ -103,6 +107,7 @@ func (l *Log) SaveSummary(meta SegmentMeta, r io.ReaderAt) error {
 		defer release()
 		r = local
 	}
+
 	summary, err := segment.ReadSummary(r, meta.Size)
 	if err == nil {
 		err = vfs.ReplaceFile(l.fs, l.summaryPath(meta.ID), summary)
@@ -123,16 +128,19 @@ func (l *Log) Evict(meta SegmentMeta) (remove func() error, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("log: evict %s: %w", SegmentName(meta.ID), err)
 	}
+
 	file.TakeRuns()
 	s, missing := l.wanted(meta.ID)
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	switch {
 	case s == nil || missing || s.evicted.Load() || !l.isRemote(s) || !slices.Contains(l.segments, s):
 		return nil, fmt.Errorf("log: evict %s: %w", SegmentName(meta.ID), fs.ErrNotExist)
 	case s.localPins > 0 || slices.ContainsFunc(l.plans, func(p *Plan) bool { return p.merge }):
 		return nil, ErrInUse
 	}
+
 	s.evicted.Store(true)
 	old := s.open.Swap(file) // its readers get vfs.ErrClosed and retry
 	return func() error { return errors.Join(l.removeIfExists(l.path(meta.ID)), old.Close()) }, nil
@@ -197,8 +205,8 @@ func (p *Plan) rewriteError(err error) error {
 	if pending := AsPending(err); pending != nil {
 		return pending
 	}
-	if d, ok := errors.AsType[*CorruptionError](err); ok {
-		name, evicted := segmentOfSummary(path.Base(d.File))
+	if e, ok := errors.AsType[*CorruptionError](err); ok {
+		name, evicted := segmentOfSummary(path.Base(e.File))
 		id, _ := SegmentID(name)
 		if s, _ := p.log.wanted(id); evicted && s != nil {
 			return p.log.readError(s, err)

@@ -93,10 +93,12 @@ func (p *Plan) retain(refs []ref) {
 func (l *Log) begin(plan *Plan) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	plan.manifest.Partitions = make([]PartitionMeta, 0, len(l.parts))
 	for id, p := range l.parts {
 		plan.manifest.Partitions = append(plan.manifest.Partitions, PartitionMeta{id, p.start.Load(), p.end.Load()})
 	}
+
 	if !plan.merge {
 		plan.manifest.Remote = l.remoteSegments()
 	}
@@ -105,6 +107,7 @@ func (l *Log) begin(plan *Plan) {
 			plan.addSegment(s, nil)
 		}
 	}
+
 	for _, older := range l.plans {
 		if older.live() {
 			plan.needs = append(plan.needs, older)
@@ -133,6 +136,7 @@ func (p *Plan) Write() error {
 	if p.written {
 		return nil
 	}
+
 	if p.merge {
 		if err := p.prepare(); err != nil {
 			return fmt.Errorf("log: write segment %s: %w", SegmentName(p.index), err)
@@ -162,6 +166,7 @@ func (p *Plan) writeFile() error {
 	if err != nil {
 		return err
 	}
+
 	if p.compaction != nil {
 		err = p.fillCompacted(file)
 	} else {
@@ -176,6 +181,7 @@ func (p *Plan) writeFile() error {
 	if err := l.fs.Rename(temp, l.path(p.index)); err != nil {
 		return err
 	}
+
 	if err := l.fs.SyncDir(l.dir); err != nil {
 		return err
 	}
@@ -183,6 +189,7 @@ func (p *Plan) writeFile() error {
 	if err != nil {
 		return err
 	}
+
 	p.runs = opened.TakeRuns()
 	p.seg = &segmentFile{meta: SegmentMeta{p.index, opened.Size(), opened.Checksum()}}
 	p.seg.open.Store(opened)
@@ -205,6 +212,7 @@ func (l *Log) Install(p *Plan) error {
 	if !p.written || len(l.plans) == 0 || l.plans[0] != p {
 		return fmt.Errorf("%w: install of plan %d", ErrOrder, p.index)
 	}
+
 	l.plans = slices.Delete(l.plans, 0, 1)
 	runs := p.runs
 	for i := range p.parts {
@@ -219,6 +227,7 @@ func (l *Log) Install(p *Plan) error {
 			p.gone = append(p.gone, c.p.install(c.end, r))
 		}
 	}
+
 	l.dirty = slices.DeleteFunc(l.dirty, func(q *Partition) bool {
 		q.dirty = len(q.head) > 0 // only the writer changes head
 		return !q.dirty
@@ -245,6 +254,7 @@ func (l *Log) AbortAll() error {
 				c.p.captured = c.refs[0].base
 			}
 		}
+
 		if plan.seg != nil {
 			errs = append(errs, plan.seg.file().Close(), segment.Remove(l.fs, l.path(plan.index)))
 		}
@@ -254,6 +264,7 @@ func (l *Log) AbortAll() error {
 		plan.sources = nil
 		plan.seg = nil
 	}
+
 	l.plans = nil
 	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("log: abort flushes: %w", err)
@@ -270,6 +281,7 @@ func (p *Plan) complete() {
 	l := p.log
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	p.installed = true
 	for _, s := range p.sources {
 		if p.compaction != nil {
@@ -278,18 +290,21 @@ func (p *Plan) complete() {
 			s.replaced = true
 		}
 	}
+
 	if !p.merge { // exactly the older plans are installed, as on every replica
 		p.manifest.Superseded = supersededRuns(p.listed())
 	}
 	if p.seg == nil {
 		return
 	}
+
 	at := len(l.segments) // a flush goes last; a merge follows its sources
 	for i, s := range l.segments {
 		if slices.Contains(p.sources, s) {
 			at = i + 1
 		}
 	}
+
 	l.segments = slices.Insert(slices.Clone(l.segments), at, p.seg)
 	for _, q := range append([]*Plan{p}, l.plans...) {
 		switch {

@@ -54,14 +54,17 @@ func (p *Plan) link() (map[*Body]linkedBody, error) {
 	if !ok || p.merge || !vfs.CanLink(l.fs) {
 		return nil, nil
 	}
+
 	name := l.path(p.index)
 	if err := segment.RemoveLinks(l.fs, name); err != nil { // of an earlier attempt
 		return nil, err
 	}
+
 	files, total := p.sourceFiles(source)
 	if total < source.FileSize()/4*3 {
 		return nil, nil
 	}
+
 	bodies := make(map[*Body]linkedBody)
 	links := 0
 	for _, f := range files {
@@ -86,17 +89,20 @@ func (p *Plan) sourceFiles(source FileSource) (files []*sourceFile, total int64)
 		body *Body
 		off  uint32
 	}
+
 	counted := make(map[batch]bool) // a batch may have several targets
 	for i := range p.parts {
 		for _, r := range p.parts[i].refs {
 			if r.length < minLinkedBatch || counted[batch{r.body, r.off}] {
 				continue
 			}
+
 			counted[batch{r.body, r.off}] = true
 			name, offset, ok := source.Locate(r.body.index)
 			if !ok {
 				continue
 			}
+
 			at, found := slices.BinarySearchFunc(files, name, func(f *sourceFile, name string) int { return strings.Compare(f.name, name) })
 			if !found {
 				files = slices.Insert(files, at, &sourceFile{name: name, offsets: make(map[*Body]int64)})
@@ -131,6 +137,7 @@ func (lay *layout) linkedRange(from source, pos int64, length int) segment.Linke
 func (l *Log) LinkOverhead() (overhead map[uint64]int64) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
+
 	owners := make(map[uint64]uint64) // by LinkUse.File
 	for _, s := range slices.Backward(l.segments) {
 		if s.file() == nil || s.runs.Load() == 0 {

@@ -46,11 +46,11 @@ type MissingError struct {
 	First, Last int64
 }
 
-func (g *MissingError) Error() string {
-	return fmt.Sprintf("%v: offsets %d to %d", ErrMissing, g.First, g.Last)
+func (e *MissingError) Error() string {
+	return fmt.Sprintf("%v: offsets %d to %d", ErrMissing, e.First, e.Last)
 }
 
-func (g *MissingError) Unwrap() error { return ErrMissing }
+func (e *MissingError) Unwrap() error { return ErrMissing }
 
 // Options configures a Log.
 type Options struct {
@@ -122,6 +122,7 @@ func Open(fs vfs.FS, dir string, opts Options, m *Manifest) (*Log, error) {
 	if err := fs.MkdirAll(dir); err != nil {
 		return nil, fmt.Errorf("log: open %s: %w", dir, err)
 	}
+
 	for _, pm := range m.Partitions {
 		if _, err := l.Create(pm.ID, pm.Start); err != nil {
 			return nil, fmt.Errorf("log: open %s: partition %d: %w", dir, pm.ID, err)
@@ -129,6 +130,7 @@ func Open(fs vfs.FS, dir string, opts Options, m *Manifest) (*Log, error) {
 		l.parts[pm.ID].end.Store(pm.End)
 		l.parts[pm.ID].captured = pm.End
 	}
+
 	for _, r := range m.Remote {
 		l.AddRemote(r)
 	}
@@ -200,12 +202,14 @@ func (l *Log) Close() error {
 	l.segments = nil
 	segments = slices.Clip(segments)
 	l.mu.Unlock()
+
 	var errs []error
 	for _, plan := range l.plans {
 		if plan.seg != nil {
 			segments = append(segments, plan.seg)
 		}
 	}
+
 	l.plans = nil
 	for _, s := range segments {
 		if s.file() != nil {

@@ -26,18 +26,18 @@ type Loss struct {
 	Pages     []int         // unreadable index pages, ascending
 }
 
-// covers reports whether first to last are lost. s may be nil.
-func (s *Loss) covers(first, last int64) bool {
-	if s == nil {
+// covers reports whether first to last are lost. l may be nil.
+func (l *Loss) covers(first, last int64) bool {
+	if l == nil {
 		return false
 	}
-	ranges := overlapping(s.Ranges, first, last+1)
+	ranges := overlapping(l.Ranges, first, last+1)
 	return len(ranges) == 1 && ranges[0].First <= first && last <= ranges[0].Last
 }
 
-// skipsPage reports whether an index page of r must not be read. s may be nil.
-func (s *Loss) skipsPage(r *segment.Run, page int) bool {
-	return s != nil && (slices.Contains(s.Pages, page) || s.covers(r.Base, r.End-1))
+// skipsPage reports whether an index page of r must not be read. l may be nil.
+func (l *Loss) skipsPage(r *segment.Run, page int) bool {
+	return l != nil && (slices.Contains(l.Pages, page) || l.covers(r.Base, r.End-1))
 }
 
 // FindLosses reads a segment and returns the unreadable parts of its live runs. It reads the local
@@ -49,14 +49,17 @@ func (l *Log) FindLosses(id uint64, object io.ReaderAt) (losses []Loss, err erro
 	if err != nil || s == nil {
 		return nil, err
 	}
+
 	l.mu.Lock()
 	release := l.pinLocal(s)
 	l.mu.Unlock()
+
 	defer release()
 	file, evicted := s.file(), s.evicted.Load()
 	if evicted && object != nil {
 		file = file.WithReader(object)
 	}
+
 	for _, r := range runs {
 		loss := Loss{Partition: r.Partition, Ranges: []OffsetRange{{r.Base, r.End - 1}}}
 		if !evicted || object != nil {
@@ -66,6 +69,7 @@ func (l *Log) FindLosses(id uint64, object io.ReaderAt) (losses []Loss, err erro
 			losses = append(losses, loss)
 		}
 	}
+
 	if s.file() != file && !evicted {
 		return nil, fmt.Errorf("log: segment %x was replaced while it was read: %w", id, ErrInUse)
 	}
@@ -79,6 +83,7 @@ func findLoss(file *segment.File, r *segment.Run) Loss {
 	for n := range pages {
 		pages[n], _ = file.Page(r, n) // nil if it is lost
 	}
+
 	next, lost := r.Base, false // the offset after the last intact batch, and whether some are lost since
 	var buf []byte
 	for n, page := range pages {
@@ -95,12 +100,14 @@ func findLoss(file *segment.File, r *segment.Run) Loss {
 				lost = true
 				continue
 			}
+
 			if lost {
 				loss.Ranges = append(loss.Ranges, OffsetRange{next, e.Base - 1})
 			}
 			next, lost = e.Last()+1, false
 		}
 	}
+
 	if lost {
 		loss.Ranges = append(loss.Ranges, OffsetRange{next, r.End - 1})
 	}

@@ -54,12 +54,14 @@ func (m *Manifest) Append(dst []byte) []byte {
 		dst = binary.BigEndian.AppendUint64(dst, uint64(s.Size))
 		dst = binary.BigEndian.AppendUint64(dst, s.Checksum)
 	}
+
 	dst = binary.BigEndian.AppendUint32(dst, uint32(len(m.Partitions)))
 	for _, p := range m.Partitions {
 		dst = binary.BigEndian.AppendUint64(dst, p.ID)
 		dst = binary.BigEndian.AppendUint64(dst, uint64(p.Start))
 		dst = binary.BigEndian.AppendUint64(dst, uint64(p.End))
 	}
+
 	dst = binary.BigEndian.AppendUint32(dst, uint32(len(m.Superseded)))
 	for _, r := range m.Superseded {
 		dst = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(dst, r.Segment), r.Partition)
@@ -107,17 +109,20 @@ func DecodeManifest(b []byte) (m *Manifest, rest []byte, err error) {
 	if b[0] != ManifestVersion {
 		return nil, nil, fmt.Errorf("%w: version %d", ErrManifest, b[0])
 	}
+
 	m = &Manifest{Index: binary.BigEndian.Uint64(b[1:])}
 	b = b[9:]
 	items := func(size int64, add func(a, b, c uint64)) error {
 		if len(b) < 4 {
 			return fmt.Errorf("%w: truncated", ErrManifest)
 		}
+
 		n := int64(binary.BigEndian.Uint32(b))
 		b = b[4:]
 		if n*size > int64(len(b)) {
 			return fmt.Errorf("%w: %d items in %d bytes", ErrManifest, n, len(b))
 		}
+
 		for range n {
 			var item [manifestItem]byte
 			b = b[copy(item[:size], b):]
@@ -125,16 +130,19 @@ func DecodeManifest(b []byte) (m *Manifest, rest []byte, err error) {
 		}
 		return nil
 	}
+
 	err = items(manifestItem, func(id, size, sum uint64) { m.Segments = append(m.Segments, SegmentMeta{id, int64(size), sum}) })
 	if err != nil {
 		return nil, nil, err
 	}
+
 	err = items(manifestItem, func(id, start, end uint64) {
 		m.Partitions = append(m.Partitions, PartitionMeta{id, int64(start), int64(end)})
 	})
 	if err != nil {
 		return nil, nil, err
 	}
+
 	err = items(runIDSize, func(segment, partition, _ uint64) { m.Superseded = append(m.Superseded, RunID{segment, partition}) })
 	if err != nil {
 		return nil, nil, err
@@ -144,7 +152,7 @@ func DecodeManifest(b []byte) (m *Manifest, rest []byte, err error) {
 
 func (m *Manifest) check() error {
 	for i, p := range m.Partitions {
-		if p.Start < 0 || p.End < p.Start || p.End == math.MaxInt64 || i > 0 && p.ID <= m.Partitions[i-1].ID {
+		if p.Start < 0 || p.End < p.Start || p.End == math.MaxInt64 || (i > 0 && p.ID <= m.Partitions[i-1].ID) {
 			return fmt.Errorf("%w: partition %d, [%d, %d)", ErrManifest, p.ID, p.Start, p.End)
 		}
 	}

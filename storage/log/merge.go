@@ -42,19 +42,23 @@ func (p *Plan) prepare() error {
 		p.prepared = err == nil
 		return err
 	}
+
 	sources, err := p.adjacentSources()
 	if err != nil {
 		return err
 	}
+
 	at := make(map[uint64]int, len(p.parts))
 	for i := range p.parts {
 		at[p.parts[i].p.id] = i
 	}
+
 	for _, s := range sources {
 		runs, err := s.file().Runs()
 		if err != nil {
 			return err
 		}
+
 		for _, r := range runs {
 			i, ok := at[r.Partition]
 			if !ok || r.End <= p.parts[i].start || s.superseded[r.Partition] {
@@ -64,6 +68,7 @@ func (p *Plan) prepare() error {
 			p.parts[i].end = r.End
 		}
 	}
+
 	p.parts = slices.DeleteFunc(p.parts, func(c capture) bool { return len(c.runs) == 0 })
 	p.sources, p.prepared = sources, true
 	return nil
@@ -85,9 +90,11 @@ func (p *Plan) adjacentSources() ([]*segmentFile, error) {
 	if err := p.checkOlderInstalled(); err != nil {
 		return nil, err
 	}
+
 	l := p.log
 	l.mu.RLock()
 	defer l.mu.RUnlock()
+
 	var found []*segmentFile
 	between, absent := false, false
 	for _, s := range l.segments {

@@ -184,6 +184,7 @@ func (p *Partition) release(runs []run, refs []ref) {
 	for i := range refs {
 		bytes += int64(refs[i].length)
 	}
+
 	p.log.headBytes.Add(-bytes)
 	if p.log.source == nil {
 		p.log.bytes.Add(-refOverhead * int64(len(refs)))
@@ -258,6 +259,7 @@ func (p *Partition) BytesFrom(offset int64) (n int64) {
 	p.mu.Lock()
 	runs, head := p.runs, p.head
 	p.mu.Unlock()
+
 	for i := len(runs) - 1; i >= 0 && runs[i].End > offset; i-- {
 		r := &runs[i]
 		if r.Base >= offset {
@@ -266,6 +268,7 @@ func (p *Partition) BytesFrom(offset int64) (n int64) {
 			n += int64(float64(r.Bytes) * float64(r.End-offset) / float64(r.End-r.Base))
 		}
 	}
+
 	at := sort.Search(len(head), func(i int) bool { return head[i].last() >= offset })
 	for i := range head[at:] {
 		n += int64(head[at+i].length)

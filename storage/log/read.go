@@ -53,6 +53,7 @@ func (w *walker) read(offset int64, maxBytes int, dst []byte) ([]byte, error) {
 	if err := w.check(offset); err != nil || offset == w.end {
 		return dst, err
 	}
+
 	err := w.seek(offset)
 	limit := len(dst) + maxBytes
 	begin := len(dst)
@@ -95,6 +96,7 @@ func (w *walker) readRun(dst []byte, limit int) ([]byte, error) {
 		limit = min(limit, len(dst)+remoteRead)
 		defer w.readAhead() // after the read, which has priority
 	}
+
 	var room [segment.PageEntries]segment.Entry
 	entries := append(room[:0], w.entry)
 	size := len(dst) + int(w.entry.Length)
@@ -103,6 +105,7 @@ func (w *walker) readRun(dst []byte, limit int) ([]byte, error) {
 		if err := w.setEntry(w.i + 1); err != nil {
 			return dst, err
 		}
+
 		size += int(w.entry.Length)
 		if size > limit || w.entry.Pos != before.Pos+int64(before.Length) {
 			if err := w.setEntry(w.i - 1); err != nil {
@@ -112,6 +115,7 @@ func (w *walker) readRun(dst []byte, limit int) ([]byte, error) {
 		}
 		entries = append(entries, w.entry)
 	}
+
 	at := len(dst)
 	dst, err := seg.file().Batches(dst, entries...)
 	for i := 0; at < len(dst); i++ { // after an error, dst has the batches before it
@@ -143,20 +147,22 @@ func (w *walker) timeOffset(ts int64) (offset, timestamp int64, err error) {
 	if w.dropped {
 		return 0, 0, ErrDropped
 	}
+
 	from := w.start
 	for i := 0; i < len(w.runs) && w.runs[i].MaxTime < ts; i++ {
 		from = max(from, w.runs[i].End)
 	}
+
 	for {
 		offset, timestamp, err = w.timeFrom(from, ts)
 		if AsPending(err) != nil {
 			return from, -1, err
 		}
-		d, lost := errors.AsType[*CorruptionError](err)
-		if !lost || !w.p.log.soleReplica.Load() || d.Last < from {
+		e, lost := errors.AsType[*CorruptionError](err)
+		if !lost || !w.p.log.soleReplica.Load() || e.Last < from {
 			return offset, timestamp, err
 		}
-		from = d.Last + 1 // no replica can supply these records
+		from = e.Last + 1 // no replica can supply these records
 	}
 }
 
@@ -166,19 +172,23 @@ func (w *walker) timeFrom(from, ts int64) (offset, timestamp int64, err error) {
 		if w.entry.MaxTime < ts {
 			continue
 		}
+
 		header, records, err := w.records()
 		if err != nil {
 			return 0, 0, err
 		}
+
 		var it record.Iter
 		it.ResetRecords(header, records)
 		it.Rebase(w.entry.Base)
 		it.SkipTo(w.start)
+
 		for it.Next() {
 			if v := it.View(); v.Timestamp >= ts && !v.IsControl() {
 				return v.Offset, v.Timestamp, nil
 			}
 		}
+
 		if err := it.Err(); err != nil {
 			return 0, 0, w.corruption(err)
 		}
@@ -204,6 +214,7 @@ func (w *walker) batchExceeding(size int64) (base int64, err error) {
 	if w.dropped {
 		return 0, ErrDropped
 	}
+
 	var total int64
 	for i := len(w.head) - 1; i >= 0; i-- {
 		r := &w.head[i]
@@ -212,6 +223,7 @@ func (w *walker) batchExceeding(size int64) (base int64, err error) {
 			return r.base, nil
 		}
 	}
+
 	for i := len(w.runs) - 1; i >= 0; i-- {
 		total += w.runs[i].Bytes
 		if total <= size {
@@ -220,6 +232,7 @@ func (w *walker) batchExceeding(size int64) (base int64, err error) {
 		if w.runs[i].seg.evicted.Load() {
 			return w.runs[i].Base, nil // not worth a read from the object store
 		}
+
 		for err = w.seek(w.runs[i].Base); err == nil && w.run == i; err = w.next() {
 			total -= int64(w.entry.Length)
 			if total <= size {

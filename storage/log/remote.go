@@ -186,12 +186,15 @@ func (l *Log) LiveRuns(id uint64) ([]segment.Run, error) {
 	if s == nil || missing {
 		return nil, fmt.Errorf("log: segment %x: %w", id, fs.ErrNotExist)
 	}
+
 	runs, err := s.file().Runs()
 	if err != nil {
 		return nil, fmt.Errorf("log: segment %x: %w", id, err)
 	}
+
 	l.mu.RLock()
 	defer l.mu.RUnlock()
+
 	return slices.DeleteFunc(runs, func(r segment.Run) bool {
 		p := l.parts[r.Partition]
 		return p == nil || r.End <= p.Start() || s.superseded[r.Partition]
@@ -253,9 +256,9 @@ func (l *Log) readError(s *segmentFile, err error) error {
 	if pending := AsPending(err); pending != nil {
 		return pending
 	}
-	d, ok := errors.AsType[*CorruptionError](err)
-	if _, none := l.remote.(noRemote); ok && (s.evicted.Load() || !none && l.hasObject(s)) {
-		return l.remote.Damaged(s.meta, d)
+	e, ok := errors.AsType[*CorruptionError](err)
+	if _, none := l.remote.(noRemote); ok && (s.evicted.Load() || (!none && l.hasObject(s))) {
+		return l.remote.Damaged(s.meta, e)
 	}
 	return err
 }
@@ -279,6 +282,7 @@ func (w *walker) readAhead() {
 			_, _ = w.load(w.page + 1) // only starts the load
 		}
 	}
+
 	left := readAheadBytes - rest
 	for i := w.run + 1; i < len(w.runs) && i <= w.run+readAheadRuns && left > 0; i++ {
 		next := walker{p: w.p, snapshot: w.snapshot, run: i, uncached: w.uncached}

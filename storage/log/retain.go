@@ -52,12 +52,13 @@ type measurement struct {
 // Next returns the next step for p; ok is false if none is due. A run is due once half of its
 // bytes are dead. Next reads runs from disk and calls stop between reads; an error from stop
 // is returned. It skips unreadable runs, and returns nothing while a segment is missing.
-func (t *Retainer) Next(p *Partition, policy RetainPolicy, stop func() error) (due DueCompaction, ok bool, err error) {
+func (rt *Retainer) Next(p *Partition, policy RetainPolicy, stop func() error) (due DueCompaction, ok bool, err error) {
 	s := p.snapshot()
 	if s.absent {
 		return due, false, nil
 	}
-	t.forgetReplaced(s.runs)
+
+	rt.forgetReplaced(s.runs)
 	var dead int64
 	var batches, ranges int
 	for i := range s.runs {
@@ -65,23 +66,27 @@ func (t *Retainer) Next(p *Partition, policy RetainPolicy, stop func() error) (d
 		if r.Base >= policy.Limit {
 			break
 		}
+
 		live := joinRanges(overlapping(policy.Live, r.Base, r.End), stepRanges)
 		full := due.Bytes+r.Bytes > policy.StepBytes || batches+int(r.Entries) > stepBatches || ranges+len(live) > stepRanges
 		if full && dead >= policy.MinBytes && dead > 0 {
 			due.More = true
 			break
 		}
+
 		var m measurement
 		if !p.log.hasObject(r.seg) { // a step must not depend on the object store
-			m = t.measure(p, s.runs[i:i+1], liveSet{s.start, policy.Limit, live}, policy.Now, stop)
+			m = rt.measure(p, s.runs[i:i+1], liveSet{s.start, policy.Limit, live}, policy.Now, stop)
 		}
 		if err := stop(); err != nil {
 			return DueCompaction{}, false, err
 		}
+
 		sparse := 2*m.deadBytes >= r.Bytes
 		if !sparse && dead >= policy.MinBytes && dead > 0 {
 			break
 		}
+
 		if !sparse || full {
 			due = DueCompaction{}
 			dead, batches, ranges = 0, 0, 0
@@ -89,6 +94,7 @@ func (t *Retainer) Next(p *Partition, policy RetainPolicy, stop func() error) (d
 		if !sparse {
 			continue
 		}
+
 		if due.Bytes == 0 {
 			due.First = r.Base
 		}
@@ -98,6 +104,7 @@ func (t *Retainer) Next(p *Partition, policy RetainPolicy, stop func() error) (d
 		batches += int(r.Entries)
 		ranges += len(live)
 	}
+
 	if dead == 0 || dead < policy.MinBytes {
 		return DueCompaction{}, false, nil
 	}
@@ -109,31 +116,33 @@ func (t *Retainer) Next(p *Partition, policy RetainPolicy, stop func() error) (d
 }
 
 // forgetReplaced drops the measurements of runs that were rewritten or trimmed.
-func (t *Retainer) forgetReplaced(runs []run) {
-	current := make(map[uint64]measurement, len(t.measured))
+func (rt *Retainer) forgetReplaced(runs []run) {
+	current := make(map[uint64]measurement, len(rt.measured))
 	for i := range runs {
 		id := runs[i].seg.meta.ID
-		if m, ok := t.measured[id]; ok {
+		if m, ok := rt.measured[id]; ok {
 			current[id] = m
 		}
 	}
-	t.measured = current
+	rt.measured = current
 }
 
 // measure returns the dead part of the one run in runs. It reuses the last measurement if
 // little has changed since.
-func (t *Retainer) measure(p *Partition, runs []run, live liveSet, now int64, stop func() error) measurement {
+func (rt *Retainer) measure(p *Partition, runs []run, live liveSet, now int64, stop func() error) measurement {
 	r := &runs[0]
 	m := measurement{at: now, liveOffsets: live.count(r.Base, r.End)}
 	if m.liveOffsets == r.End-r.Base {
 		return m
 	}
-	if old, ok := t.measured[r.seg.meta.ID]; ok {
+
+	if old, ok := rt.measured[r.seg.meta.ID]; ok {
 		gone := old.liveOffsets - m.liveOffsets
-		if gone == 0 || gone > 0 && 8*gone < old.liveOffsets && now-old.at < remeasureAfter {
+		if gone == 0 || (gone > 0 && 8*gone < old.liveOffsets && now-old.at < remeasureAfter) {
 			return old
 		}
 	}
+
 	var kept int64
 	var it record.Iter
 	pace := func(int) error { return stop() }
@@ -148,6 +157,7 @@ func (t *Retainer) measure(p *Partition, runs []run, live liveSet, now int64, st
 			if err := it.Reset(batch, p.log.decomp); err != nil {
 				return err
 			}
+
 			var needed, all int64
 			for v := it.View(); it.Next(); {
 				all += int64(v.Size)
@@ -155,6 +165,7 @@ func (t *Retainer) measure(p *Partition, runs []run, live liveSet, now int64, st
 					needed += int64(v.Size)
 				}
 			}
+
 			// The batch may be compressed, so sizes count only as a fraction.
 			kept += record.HeaderSize + int64(len(batch)-record.HeaderSize)*needed/max(all, 1)
 			return it.Err()
@@ -164,8 +175,9 @@ func (t *Retainer) measure(p *Partition, runs []run, live liveSet, now int64, st
 	if err != nil {
 		return m // readers and the scrubber report unreadable records
 	}
+
 	m.deadBytes = r.Bytes - kept
-	t.measured[r.seg.meta.ID] = m
+	rt.measured[r.seg.meta.ID] = m
 	return m
 }
 
@@ -203,13 +215,16 @@ func joinRanges(ranges []OffsetRange, limit int) []OffsetRange {
 	if excess <= 0 {
 		return ranges
 	}
+
 	gaps := make([]int64, len(ranges)-1)
 	for i := range gaps {
 		gaps[i] = ranges[i+1].First - ranges[i].Last
 	}
+
 	slices.Sort(gaps)
 	longest := gaps[excess-1]
 	shorter, _ := slices.BinarySearch(gaps, longest)
+
 	ties := excess - shorter // gaps of exactly that length to close
 	joined := append(make([]OffsetRange, 0, limit), ranges[0])
 	for _, r := range ranges[1:] {
@@ -232,6 +247,7 @@ func (p *Plan) fillRetained(file vfs.File) error {
 	c, step := &p.parts[0], p.compaction
 	runs := step.selected(c.runs)
 	end := runs[len(runs)-1].End
+
 	// A merge since the step was chosen may have extended the runs beyond what Live describes.
 	live := liveSet{c.start, min(step.Limit, step.End), step.Live}
 	if runs[0].Base < step.First {
@@ -241,6 +257,7 @@ func (p *Plan) fillRetained(file vfs.File) error {
 		}
 		live.ranges = slices.Insert(after, 0, OffsetRange{0, step.First - 1})
 	}
+
 	keep := func(v *record.View) bool { return live.has(v.Offset) }
 	w := runWriter{Writer: segment.NewWriter(file, p.index), pace: p.pace}
 	filter := record.Filter{Decompressor: p.log.decomp}
@@ -250,6 +267,7 @@ func (p *Plan) fillRetained(file vfs.File) error {
 		if !last && live.count(e.Base, e.Last()+1) == 0 {
 			return nil
 		}
+
 		out, _, err := filter.Apply(batch, 0, keep)
 		if err != nil {
 			return r.malformed(e, err)

@@ -19,10 +19,12 @@ func (l *Log) CheckPaced(id uint64, pace func(bytes int) error) error {
 		meta = l.segments[at].meta
 	}
 	l.mu.RUnlock()
+
 	file, err := segment.Open(l.fs, l.path(id))
 	if err != nil {
 		return fmt.Errorf("log: check: %w", err)
 	}
+
 	err = file.VerifyPaced(pace)
 	if err == nil && at >= 0 && (file.Checksum() != meta.Checksum || file.Size() != meta.Size) {
 		err = fmt.Errorf("log: check %s: %w: content does not match the manifest", file.Name(), ErrCorrupt)
@@ -44,12 +46,14 @@ func (l *Log) Extents(id uint64) []Extent {
 		parts = append(parts, p)
 	}
 	l.mu.RUnlock()
+
 	slices.SortFunc(parts, func(a, b *Partition) int {
 		if a.id < b.id {
 			return -1
 		}
 		return 1
 	})
+
 	var out []Extent
 	for _, p := range parts {
 		s := p.snapshot()
@@ -67,10 +71,10 @@ const scrubRead = 256 << 10
 
 // FindCorruption reads the extent and calls found for each unreadable range. It ignores
 // records that are trimmed meanwhile. pace is as in CheckPaced.
-func (h Extent) FindCorruption(pace func(bytes int) error, found func(*CorruptionError)) error {
+func (e Extent) FindCorruption(pace func(bytes int) error, found func(*CorruptionError)) error {
 	var buf []byte
-	for at := h.Base; at < h.End; {
-		data, err := h.Partition.Read(at, scrubRead, buf[:0])
+	for at := e.Base; at < e.End; {
+		data, err := e.Partition.Read(at, scrubRead, buf[:0])
 		d, corrupt := errors.AsType[*CorruptionError](err)
 		switch {
 		case corrupt:
@@ -81,7 +85,7 @@ func (h Extent) FindCorruption(pace func(bytes int) error, found func(*Corruptio
 			at = bad.Last + 1
 			continue
 		case errors.Is(err, ErrOutOfRange):
-			start := h.Partition.Start()
+			start := e.Partition.Start()
 			if at >= start {
 				return nil
 			}
@@ -94,6 +98,7 @@ func (h Extent) FindCorruption(pace func(bytes int) error, found func(*Corruptio
 		case len(data) == 0:
 			return nil
 		}
+
 		for rest := data; len(rest) > 0; {
 			batch, more, err := record.Split(rest)
 			if err != nil {
@@ -101,6 +106,7 @@ func (h Extent) FindCorruption(pace func(bytes int) error, found func(*Corruptio
 			}
 			at, rest = record.LastOffset(batch)+1, more
 		}
+
 		buf = data
 		if pace != nil {
 			if err := pace(len(data)); err != nil {

@@ -32,16 +32,19 @@ func (c *capture) each(fn func(source, segment.Entry) error) error {
 			return err
 		}
 	}
+
 	for i := range c.runs {
 		r := &c.runs[i]
 		for n := range r.seg.file().Pages(&r.Run) {
 			if c.loss.skipsPage(&r.Run, n) {
 				continue
 			}
+
 			page, err := r.seg.waitingFile().Page(&r.Run, n)
 			if err != nil {
 				return err
 			}
+
 			for j := range segment.PageLen(page) {
 				e, err := r.seg.file().PageEntry(&r.Run, page, j)
 				if err == nil && e.Last() >= c.start && !c.loss.covers(e.Base, e.Base) {
@@ -52,6 +55,7 @@ func (c *capture) each(fn func(source, segment.Entry) error) error {
 				}
 			}
 		}
+
 		if c.loss.covers(r.End-1, r.End-1) {
 			if err := fn(source{seg: r.seg, pos: emptyPos}, emptyEntry(&r.Run)); err != nil {
 				return err
@@ -90,6 +94,7 @@ func (p *Plan) fill(file vfs.File) error {
 	if err != nil {
 		return err
 	}
+
 	lay := layout{w: segment.NewWriter(file, p.index), pace: p.pace, shared: make(map[source]int64), linked: linked}
 	for i := range p.parts {
 		var at []int64
@@ -103,9 +108,11 @@ func (p *Plan) fill(file vfs.File) error {
 		}
 		lay.at = append(lay.at, at)
 	}
+
 	if err := lay.flush(); err != nil {
 		return err
 	}
+
 	for i := range p.parts {
 		at := lay.at[i]
 		lay.w.BeginRun(p.parts[i].p.id)
@@ -116,6 +123,7 @@ func (p *Plan) fill(file vfs.File) error {
 			}
 			lay.w.SetCompacted(cleanOffset(runs, 0), horizon)
 		}
+
 		err := p.parts[i].each(func(_ source, e segment.Entry) error {
 			e.Pos, at = at[0], at[1:]
 			lay.w.Add(e)
@@ -136,6 +144,7 @@ func (lay *layout) place(from source, e segment.Entry) (int64, error) {
 			return pos, nil
 		}
 	}
+
 	size, length := len(lay.window), int(e.Length)
 	// Only one batch can be most of its body, so this too reads an evicted body once.
 	direct := lay.isLinked(from, length) && length > from.body.size/2
@@ -145,6 +154,7 @@ func (lay *layout) place(from source, e segment.Entry) (int64, error) {
 		}
 		size = 0
 	}
+
 	pos := lay.w.Pos() + int64(size)
 	if e.Shared {
 		lay.shared[from] = pos
@@ -152,6 +162,7 @@ func (lay *layout) place(from source, e segment.Entry) (int64, error) {
 	if direct {
 		return pos, lay.appendLinked(from, e)
 	}
+
 	if size+length > cap(lay.window) {
 		lay.window = slices.Grow(lay.window, max(length, min(7*size, windowBytes-size))) // few steps, because each is a copy
 	}
@@ -169,6 +180,7 @@ func (lay *layout) appendLinked(from source, e segment.Entry) error {
 	if err != nil {
 		return err
 	}
+
 	batch := data[from.pos:][:e.Length]
 	linked := lay.linkedRange(from, lay.w.Pos(), len(batch))
 	err = lay.w.Append(binary.BigEndian.AppendUint64(nil, uint64(e.Base)), 0)
@@ -190,6 +202,7 @@ func (lay *layout) flush() error {
 		}
 		return cmp.Or(cmp.Compare(a.from.seg.meta.ID, b.from.seg.meta.ID), cmp.Compare(a.from.pos, b.from.pos))
 	})
+
 	var body *Body
 	var data []byte
 	for _, pc := range lay.pieces {
@@ -204,6 +217,7 @@ func (lay *layout) flush() error {
 			}
 			continue
 		}
+
 		if pc.from.body != body {
 			body = pc.from.body
 			var err error
@@ -214,6 +228,7 @@ func (lay *layout) flush() error {
 		copy(batch, data[pc.from.pos:])
 		record.Stamp(batch, pc.entry.Base, record.LeaderEpoch(batch))
 	}
+
 	err := lay.w.Append(lay.window, len(lay.pieces), lay.ranges...)
 	if err == nil && lay.pace != nil {
 		err = lay.pace(len(lay.window))

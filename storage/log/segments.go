@@ -87,10 +87,12 @@ func (l *Log) openSegments(m *Manifest, kept []*Manifest) error {
 			spare[SegmentName(meta.ID)] = meta.ID
 		}
 	}
+
 	superseded := make(map[uint64][]uint64)
 	for _, r := range m.Superseded {
 		superseded[r.Segment] = append(superseded[r.Segment], r.Partition)
 	}
+
 	known := make(map[string]bool, len(m.Segments))
 	for _, meta := range m.Segments {
 		known[SegmentName(meta.ID)] = true
@@ -98,6 +100,7 @@ func (l *Log) openSegments(m *Manifest, kept []*Manifest) error {
 		for _, partition := range superseded[meta.ID] {
 			s.supersede(partition)
 		}
+
 		l.segments = append(l.segments, s)
 		if err := l.openSegment(s); err != nil {
 			if errors.Is(err, segment.ErrVersion) || refused(err) {
@@ -108,10 +111,12 @@ func (l *Log) openSegments(m *Manifest, kept []*Manifest) error {
 			l.absent.Add(1)
 		}
 	}
+
 	names, err := l.fs.List(l.dir)
 	if err != nil {
 		return err
 	}
+
 	for _, file := range names {
 		name := file
 		if whole, ok := segmentOfSummary(file); ok {
@@ -119,6 +124,7 @@ func (l *Log) openSegments(m *Manifest, kept []*Manifest) error {
 		} else if whole, ok := segmentOfSummary(strings.TrimSuffix(file, ".tmp")); ok {
 			name = whole + ".tmp"
 		}
+
 		if id, ok := spare[name]; ok && !known[name] {
 			l.spare = append(l.spare, id)
 		} else if whole, ok := strings.CutSuffix(name, partSuffix); ok && l.wants(whole+suffix) {
@@ -129,6 +135,7 @@ func (l *Log) openSegments(m *Manifest, kept []*Manifest) error {
 			}
 		}
 	}
+
 	return errors.Join(l.readLostMarks(names), l.removeOrphanLinks(names))
 }
 
@@ -145,6 +152,7 @@ func (l *Log) openSegment(s *segmentFile) error {
 			_ = file.Close()
 		}
 	}
+
 	evicted := err != nil
 	if evicted {
 		if refused(err) {
@@ -156,11 +164,13 @@ func (l *Log) openSegment(s *segmentFile) error {
 		}
 		l.tiered.Store(true)
 	}
+
 	l.mu.Lock()
 	s.evicted.Store(evicted)
 	s.open.Store(file)
 	s.err = nil
 	l.mu.Unlock()
+
 	for _, r := range file.TakeRuns() {
 		if p := l.parts[r.Partition]; p != nil && !s.superseded[r.Partition] {
 			p.addRun(run{r, s})
@@ -247,11 +257,14 @@ func (l *Log) Adopt(id uint64) error {
 	case !missing:
 		return l.reopen(s)
 	}
+
 	if err := l.openSegment(s); err != nil {
 		return fmt.Errorf("log: adopt: %w", err)
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	delete(l.missing, id)
 	l.absent.Add(-1)
 	return nil
@@ -307,6 +320,7 @@ func (l *Log) Sweep(kept ...*Manifest) error {
 			named[s.ID] = true
 		}
 	}
+
 	var dead []*segmentFile
 	l.mu.Lock()
 	l.segments = slices.DeleteFunc(slices.Clone(l.segments), func(s *segmentFile) bool {
@@ -316,6 +330,7 @@ func (l *Log) Sweep(kept ...*Manifest) error {
 		dead = append(dead, s)
 		return true
 	})
+
 	var remove []uint64
 	l.spare = slices.DeleteFunc(l.spare, func(id uint64) bool {
 		if !named[id] {
@@ -324,11 +339,13 @@ func (l *Log) Sweep(kept ...*Manifest) error {
 		return !named[id]
 	})
 	l.mu.Unlock()
+
 	var errs []error
 	for _, s := range dead {
 		errs = append(errs, s.file().Close())
 		remove = append(remove, s.meta.ID)
 	}
+
 	for _, id := range remove {
 		errs = append(errs, l.removeFiles(id))
 	}

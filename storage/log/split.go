@@ -24,8 +24,10 @@ func (l *Log) SegmentsOf(partitions []uint64) (used []SegmentMeta, unused []uint
 			}
 		}
 	}
+
 	l.mu.RLock()
 	defer l.mu.RUnlock()
+
 	known := make(map[uint64]bool)
 	for _, s := range l.segments {
 		known[s.meta.ID] = true
@@ -35,6 +37,7 @@ func (l *Log) SegmentsOf(partitions []uint64) (used []SegmentMeta, unused []uint
 			unused = append(unused, s.meta.ID)
 		}
 	}
+
 	for _, plan := range l.plans {
 		known[plan.index] = true
 	}
@@ -71,16 +74,19 @@ func (l *Log) holding(m *Manifest, among map[uint64]bool, partitions []uint64) m
 			starts[id] = m.Partitions[i].Start
 		}
 	}
+
 	superseded := make(map[RunID]bool, len(m.Superseded))
 	for _, r := range m.Superseded {
 		superseded[r] = true
 	}
+
 	files := make(map[uint64]*segment.File)
 	l.mu.RLock()
 	for _, s := range l.segments {
 		files[s.meta.ID] = s.file()
 	}
 	l.mu.RUnlock()
+
 	holds := func(id uint64) bool {
 		if files[id] == nil {
 			return true
@@ -91,6 +97,7 @@ func (l *Log) holding(m *Manifest, among map[uint64]bool, partitions []uint64) m
 			return ok && r.End > start && !superseded[RunID{id, r.Partition}]
 		})
 	}
+
 	found := make(map[uint64]bool)
 	for _, s := range m.Segments {
 		found[s.ID] = among[s.ID] && holds(s.ID)
@@ -107,10 +114,12 @@ func (l *Log) LinkSegments(dir string, m *Manifest) error {
 	for _, r := range m.Remote { // a summary without an object would keep a segment from being fetched
 		wanted[SummaryName(r.ID)] = true
 	}
+
 	for _, s := range m.Segments {
 		wanted[SegmentName(s.ID)] = true
 		wanted[LostName(s.ID)] = true
 	}
+
 	if err := l.fs.MkdirAll(dir); err != nil {
 		return err
 	}
@@ -118,10 +127,12 @@ func (l *Log) LinkSegments(dir string, m *Manifest) error {
 	if err != nil {
 		return err
 	}
+
 	for _, name := range names {
 		if owner, isLink := segment.LinkOwner(name); !wanted[name] && !(isLink && wanted[owner]) {
 			continue
 		}
+
 		from, to := path.Join(l.dir, name), path.Join(dir, name)
 		// A link of an earlier attempt would fail this one, and the copy would then truncate the original.
 		if err := l.fs.Remove(to); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -134,6 +145,7 @@ func (l *Log) LinkSegments(dir string, m *Manifest) error {
 			return fmt.Errorf("log: copy %s: %w", from, err)
 		}
 	}
+
 	return l.fs.SyncDir(dir)
 }
 
@@ -143,14 +155,17 @@ func copyFile(fsys vfs.FS, from, to string) error {
 		return err
 	}
 	defer in.Close()
+
 	size, err := in.Size()
 	if err != nil {
 		return err
 	}
+
 	out, err := fsys.Create(to)
 	if err != nil {
 		return err
 	}
+
 	_, err = io.Copy(io.NewOffsetWriter(out, 0), io.NewSectionReader(in, 0, size))
 	if err == nil {
 		err = out.Sync()

@@ -64,7 +64,7 @@ func (w *walker) seek(offset int64) error {
 // checkMissing returns an error if the walker skipped offsets that may be in a missing
 // segment.
 func (w *walker) checkMissing(offset int64) error {
-	if !w.absent || !w.done && w.entry.Base <= offset || w.done && offset >= w.end {
+	if !w.absent || (!w.done && w.entry.Base <= offset) || (w.done && offset >= w.end) {
 		return nil
 	}
 	gap := &MissingError{First: offset, Last: w.end - 1}
@@ -144,27 +144,27 @@ func (w *walker) load(page int) ([]byte, error) {
 func (w *walker) open(page int) (err error) {
 	w.page = page
 	w.buf, err = w.load(page)
-	var d *CorruptionError
-	if errors.As(err, &d) {
-		w.narrow(page, d)
+	var e *CorruptionError
+	if errors.As(err, &e) {
+		w.narrow(page, e)
 	}
 	return err
 }
 
 // narrow limits the offset range of a corrupt page to the range between the adjacent
 // readable pages.
-func (w *walker) narrow(page int, d *CorruptionError) {
+func (w *walker) narrow(page int, corrupt *CorruptionError) {
 	r := &w.runs[w.run]
 	for i := page - 1; i >= 0; i-- {
 		if buf, err := w.load(i); err == nil {
 			if e, err := r.seg.file().PageEntry(&r.Run, buf, segment.PageLen(buf)-1); err == nil {
-				d.First = e.Last() + 1
+				corrupt.First = e.Last() + 1
 			}
 			break
 		}
 	}
 	if _, buf, err := w.readable(page+1, w.pages()); err == nil && buf != nil {
-		d.Last = segment.PageBase(buf, 0) - 1
+		corrupt.Last = segment.PageBase(buf, 0) - 1
 	}
 }
 
@@ -188,6 +188,7 @@ func (w *walker) next() error {
 	if w.done {
 		return nil
 	}
+
 	w.i++
 	if w.inHead() {
 		w.setHead()
@@ -196,6 +197,7 @@ func (w *walker) next() error {
 	if w.i < segment.PageLen(w.buf) {
 		return w.setEntry(w.i)
 	}
+
 	if w.page+1 < w.pages() {
 		if err := w.open(w.page + 1); err != nil {
 			w.i-- // restore the position for a retry
@@ -222,6 +224,7 @@ func (w *walker) enterRun(i int) error {
 			return err
 		}
 	}
+
 	return w.checkMissing(from)
 }
 
@@ -283,6 +286,7 @@ func (w *walker) storedRecords() (header, records []byte, err error) {
 		if record.BatchCodec(batch) == record.None {
 			return batch, batch[record.HeaderSize:], nil
 		}
+
 		r := &w.head[w.i]
 		records, err = l.cache.block(blockKey{l, blockRecords, r.body.index, int64(r.off)}, func() ([]byte, error) {
 			return record.Records(batch, l.decomp)
@@ -292,6 +296,7 @@ func (w *walker) storedRecords() (header, records []byte, err error) {
 		}
 		return batch, records, nil
 	}
+
 	r := &w.runs[w.run]
 	e := w.entry
 	block, err := l.cache.block(blockKey{l, blockBatch, r.seg.meta.ID, e.Pos}, func() ([]byte, error) {
@@ -313,11 +318,11 @@ func (w *walker) storedRecords() (header, records []byte, err error) {
 
 // corruption wraps an error in the current batch.
 func (w *walker) corruption(err error) *CorruptionError {
-	d := &CorruptionError{File: "log head", Pos: w.entry.Pos, Length: int64(w.entry.Length), First: w.entry.Base, Last: w.entry.Last(), Err: err}
+	e := &CorruptionError{File: "log head", Pos: w.entry.Pos, Length: int64(w.entry.Length), First: w.entry.Base, Last: w.entry.Last(), Err: err}
 	if !w.inHead() {
-		d.File = w.runs[w.run].seg.file().Name()
+		e.File = w.runs[w.run].seg.file().Name()
 	}
-	return d
+	return e
 }
 
 // stale reports whether a read failed because the batch was flushed, trimmed or merged

@@ -61,53 +61,57 @@ var (
 	_ raft.WithClose   = (*catchUpTransport)(nil)
 )
 
-func newCatchUpTransport(w *leaseTransport, last func() uint64, extendBatch func(*raft.AppendEntriesRequest, int), cfg *Config) *catchUpTransport {
-	return &catchUpTransport{leaseTransport: w, last: last, extendBatch: extendBatch, most: uint64(cfg.MaxAppendEntries), period: cfg.Timing.Heartbeat / heartbeatDivisor,
+func newCatchUpTransport(t *leaseTransport, last func() uint64, extendBatch func(*raft.AppendEntriesRequest, int), cfg *Config) *catchUpTransport {
+	return &catchUpTransport{leaseTransport: t, last: last, extendBatch: extendBatch, most: uint64(cfg.MaxAppendEntries), period: cfg.Timing.Heartbeat / heartbeatDivisor,
 		timeout: cfg.Timing.Heartbeat, peers: map[raft.ServerID]*followerState{}, released: make(chan struct{})}
 }
 
 // of returns a follower's state, creating it if needed. The caller holds mu.
-func (s *catchUpTransport) of(id raft.ServerID) *followerState {
-	p := s.peers[id]
+func (t *catchUpTransport) of(id raft.ServerID) *followerState {
+	p := t.peers[id]
 	if p == nil {
 		p = &followerState{}
-		s.peers[id] = p
+		t.peers[id] = p
 	}
 	return p
 }
 
 // known returns a copy of a follower's state.
-func (s *catchUpTransport) known(id raft.ServerID) followerState {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return *s.of(id)
+func (t *catchUpTransport) known(id raft.ServerID) followerState {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return *t.of(id)
 }
 
 // AppendEntries implements raft.Transport.
-func (s *catchUpTransport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (t *catchUpTransport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	beat := isHeartbeat(req)
 	if beat {
-		s.pace(id)
-	} else if !s.awaitReachable(id) {
+		t.pace(id)
+	} else if !t.awaitReachable(id) {
 		return errUnreachable
 	}
-	s.extendBatch(req, s.known(id).batchLimit)
+
+	t.extendBatch(req, t.known(id).batchLimit)
 	begin := time.Now()
-	err := s.leaseTransport.AppendEntries(id, addr, req, resp)
+	err := t.leaseTransport.AppendEntries(id, addr, req, resp)
 	took := time.Since(begin)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	p := s.of(id)
+
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	p := t.of(id)
 	if err != nil {
 		p.failures++
 	} else {
 		p.answered = begin.Add(took)
 	}
 	if beat {
-		p.beat, p.fast = begin, err == nil && took <= s.period/fastDivisor
+		p.beat, p.fast = begin, err == nil && took <= t.period/fastDivisor
 	} else {
-		p.batchLimit = s.nextBatchLimit(len(req.Entries), err == nil && resp.Success, took)
+		p.batchLimit = t.nextBatchLimit(len(req.Entries), err == nil && resp.Success, took)
 	}
+
 	switch {
 	case err != nil && p.back == nil:
 		p.back = make(chan struct{})
@@ -115,9 +119,10 @@ func (s *catchUpTransport) AppendEntries(id raft.ServerID, addr raft.ServerAddre
 		close(p.back)
 		p.back = nil
 	}
+
 	if err == nil && resp.Success && !beat {
 		p.has = req.PrevLogEntry + uint64(len(req.Entries))
-		if uint64(len(req.Entries)) < s.most { // a full append means that more entries remain
+		if uint64(len(req.Entries)) < t.most { // a full append means that more entries remain
 			p.lastSent, p.upTo = p.answered, p.has
 		}
 	}
@@ -126,21 +131,23 @@ func (s *catchUpTransport) AppendEntries(id raft.ServerID, addr raft.ServerAddre
 
 // awaitReachable waits until a heartbeat reaches the follower. It returns false on timeout
 // or shutdown.
-func (s *catchUpTransport) awaitReachable(id raft.ServerID) bool {
-	s.mu.Lock()
-	p := s.of(id)
-	back, over := p.back, s.over
-	s.mu.Unlock()
+func (t *catchUpTransport) awaitReachable(id raft.ServerID) bool {
+	t.mu.Lock()
+	p := t.of(id)
+	back, over := p.back, t.over
+	t.mu.Unlock()
+
 	if back == nil || over {
 		return true // let the append succeed or fail by itself
 	}
 	timer := time.NewTimer(unreachableWait)
 	defer timer.Stop()
+
 	select {
 	case <-back:
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		return !s.over
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		return !t.over
 	case <-timer.C:
 		return false
 	}
@@ -148,13 +155,13 @@ func (s *catchUpTransport) awaitReachable(id raft.ServerID) bool {
 
 // release unblocks all waiting sends after a loss of leadership. With over set, later
 // sends do not wait either.
-func (s *catchUpTransport) release(over bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.over = s.over || over
-	close(s.released)
-	s.released = make(chan struct{})
-	for _, p := range s.peers {
+func (t *catchUpTransport) release(over bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.over = t.over || over
+	close(t.released)
+	t.released = make(chan struct{})
+	for _, p := range t.peers {
 		p.fast = false
 		if p.back != nil {
 			close(p.back)
@@ -164,26 +171,26 @@ func (s *catchUpTransport) release(over bool) {
 }
 
 // InstallSnapshot implements raft.Transport.
-func (s *catchUpTransport) InstallSnapshot(id raft.ServerID, addr raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
-	if !s.awaitReachable(id) {
+func (t *catchUpTransport) InstallSnapshot(id raft.ServerID, addr raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+	if !t.awaitReachable(id) {
 		return errUnreachable
 	}
-	return s.leaseTransport.InstallSnapshot(id, addr, req, resp, data)
+	return t.leaseTransport.InstallSnapshot(id, addr, req, resp, data)
 }
 
 // AppendEntriesPipeline implements raft.Transport.
-func (s *catchUpTransport) AppendEntriesPipeline(id raft.ServerID, addr raft.ServerAddress) (raft.AppendPipeline, error) {
-	s.mu.Lock()
-	has := s.of(id).has
-	s.mu.Unlock()
-	if s.last() > has+2*s.most {
+func (t *catchUpTransport) AppendEntriesPipeline(id raft.ServerID, addr raft.ServerAddress) (raft.AppendPipeline, error) {
+	t.mu.Lock()
+	has := t.of(id).has
+	t.mu.Unlock()
+	if t.last() > has+2*t.most {
 		return nil, raft.ErrPipelineReplicationNotSupported // the library continues with synchronous appends
 	}
-	p, err := s.leaseTransport.AppendEntriesPipeline(id, addr)
+	p, err := t.leaseTransport.AppendEntriesPipeline(id, addr)
 	if err != nil {
 		return nil, err
 	}
-	return &pipeline{AppendPipeline: p, s: s, id: id}, nil
+	return &pipeline{AppendPipeline: p, s: t, id: id}, nil
 }
 
 // pipeline fails when its follower falls behind, and suppresses redundant empty appends.
@@ -200,14 +207,17 @@ func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.Appe
 	if n >= p.s.most && p.s.last() > req.PrevLogEntry+n+8*p.s.most {
 		return nil, errBehind
 	}
+
 	// The library ignores the returned future and reads responses from Consumer.
 	if !p.lastAppend.redundant(req, p.s.known(p.id)) {
 		if f, err = p.AppendPipeline.AppendEntries(req, resp); err != nil {
 			return nil, err
 		}
 	}
+
 	p.s.mu.Lock()
 	defer p.s.mu.Unlock()
+
 	m := p.s.of(p.id)
 	m.lastSent, m.upTo = time.Now(), req.PrevLogEntry+n
 	return f, nil
@@ -230,6 +240,7 @@ func (g *Group) extendBatch(req *raft.AppendEntriesRequest, limit int) {
 	if len(entries) < g.cfg.MaxAppendEntries {
 		return
 	}
+
 	for _, e := range entries {
 		size += len(e.Data)
 	}
@@ -240,6 +251,7 @@ func (g *Group) extendBatch(req *raft.AppendEntriesRequest, limit int) {
 		}
 		entries, size = append(entries, e), size+len(e.Data)
 	}
+
 	if g.Term() == req.Term { // otherwise the log may hold another leader's entries by now
 		req.Entries = entries
 	}
@@ -249,8 +261,8 @@ func (g *Group) extendBatch(req *raft.AppendEntriesRequest, limit int) {
 // limit grows only while the follower accepts appends quickly, because its heartbeats
 // queue behind them. It resets after a rejection, when the library may probe backwards
 // with one append per entry.
-func (s *catchUpTransport) nextBatchLimit(entries int, taken bool, took time.Duration) int {
-	if !taken || took > s.period {
+func (t *catchUpTransport) nextBatchLimit(entries int, taken bool, took time.Duration) int {
+	if !taken || took > t.period {
 		return 0
 	}
 	return min(2*entries, catchUpEntries)

@@ -49,8 +49,8 @@ func (p noPipeline) AppendEntries(*raft.AppendEntriesRequest, *raft.AppendEntrie
 func newFaulty(last *uint64) (*faulty, *catchUpTransport) {
 	f := &faulty{}
 	cfg := Config{Timing: Timing{Lease: time.Second, Heartbeat: time.Second}, MaxAppendEntries: 16}
-	w := &leaseTransport{f, f, NewLease(&cfg)}
-	return f, newCatchUpTransport(w, func() uint64 { return *last }, func(*raft.AppendEntriesRequest, int) {}, &cfg)
+	t := &leaseTransport{f, f, NewLease(&cfg)}
+	return f, newCatchUpTransport(t, func() uint64 { return *last }, func(*raft.AppendEntriesRequest, int) {}, &cfg)
 }
 
 func entries(after uint64, n int) *raft.AppendEntriesRequest {
@@ -59,8 +59,8 @@ func entries(after uint64, n int) *raft.AppendEntriesRequest {
 
 var heartbeatRequest = &raft.AppendEntriesRequest{Term: 1}
 
-func (s *catchUpTransport) send(req *raft.AppendEntriesRequest) error {
-	return s.AppendEntries("b", "b", req, &raft.AppendEntriesResponse{})
+func (t *catchUpTransport) send(req *raft.AppendEntriesRequest) error {
+	return t.AppendEntries("b", "b", req, &raft.AppendEntriesResponse{})
 }
 
 // TestLaggingFollowerIsNotPipelined checks that a lagging follower uses synchronous
@@ -68,20 +68,20 @@ func (s *catchUpTransport) send(req *raft.AppendEntriesRequest) error {
 // when it falls behind.
 func TestLaggingFollowerIsNotPipelined(t *testing.T) {
 	last := uint64(5000)
-	_, s := newFaulty(&last)
-	if err := s.send(entries(100, 16)); err != nil {
+	_, tr := newFaulty(&last)
+	if err := tr.send(entries(100, 16)); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.AppendEntriesPipeline("b", "b"); !errors.Is(err, raft.ErrPipelineReplicationNotSupported) {
+	if _, err := tr.AppendEntriesPipeline("b", "b"); !errors.Is(err, raft.ErrPipelineReplicationNotSupported) {
 		t.Fatalf("pipeline for a follower at 116 of 5000: got %v, want ErrPipelineReplicationNotSupported", err)
 	}
-	if err := s.send(heartbeatRequest); err != nil { // a heartbeat carries no log position
+	if err := tr.send(heartbeatRequest); err != nil { // a heartbeat carries no log position
 		t.Fatal(err)
 	}
-	if err := s.send(entries(4970, 16)); err != nil {
+	if err := tr.send(entries(4970, 16)); err != nil {
 		t.Fatal(err)
 	}
-	p, err := s.AppendEntriesPipeline("b", "b")
+	p, err := tr.AppendEntriesPipeline("b", "b")
 	if err != nil {
 		t.Fatalf("pipeline for a follower at 4986 of 5000 failed: %v", err)
 	}
@@ -105,23 +105,23 @@ func TestAppendsWaitForUnreachableFollower(t *testing.T) {
 
 func testAppendsWaitForUnreachableFollower(t *testing.T) {
 	last := uint64(100)
-	f, s := newFaulty(&last)
+	f, tr := newFaulty(&last)
 	f.away = true
-	if s.send(entries(1, 1)) == nil {
+	if tr.send(entries(1, 1)) == nil {
 		t.Fatal("append to an unreachable follower succeeded")
 	}
 	begin := time.Now()
-	if err := s.send(entries(1, 1)); !errors.Is(err, errUnreachable) || time.Since(begin) != unreachableWait || f.sent != 1 {
+	if err := tr.send(entries(1, 1)); !errors.Is(err, errUnreachable) || time.Since(begin) != unreachableWait || f.sent != 1 {
 		t.Fatalf("append returned after %v with %d requests sent and error %v; want a timeout with 1 sent", time.Since(begin), f.sent, err)
 	}
 	got := make(chan error, 1)
-	go func() { got <- s.send(entries(1, 1)) }()
+	go func() { got <- tr.send(entries(1, 1)) }()
 	synctest.Wait()
-	if s.send(heartbeatRequest) == nil {
+	if tr.send(heartbeatRequest) == nil {
 		t.Fatal("heartbeat to an unreachable follower succeeded")
 	}
 	f.away = false
-	if err := s.send(heartbeatRequest); err != nil {
+	if err := tr.send(heartbeatRequest); err != nil {
 		t.Fatal(err)
 	}
 	if err := <-got; err != nil || f.sent != 4 {
@@ -129,15 +129,15 @@ func testAppendsWaitForUnreachableFollower(t *testing.T) {
 	}
 
 	f.away = true
-	_ = s.send(heartbeatRequest)
-	go func() { got <- s.send(entries(2, 1)) }()
+	_ = tr.send(heartbeatRequest)
+	go func() { got <- tr.send(entries(2, 1)) }()
 	synctest.Wait()
-	s.release(true)
+	tr.release(true)
 	if err := <-got; !errors.Is(err, errUnreachable) {
 		t.Fatalf("waiting append at shutdown: got %v, want the unreachable error", err)
 	}
-	_ = s.send(heartbeatRequest)
-	if err := s.send(entries(2, 1)); errors.Is(err, errUnreachable) {
+	_ = tr.send(heartbeatRequest)
+	if err := tr.send(entries(2, 1)); errors.Is(err, errUnreachable) {
 		t.Fatal("an append waited for the follower after shutdown")
 	}
 }
@@ -201,12 +201,12 @@ func TestCatchUpBatchLimits(t *testing.T) {
 // Large batches would delay a slow follower's heartbeat responses and be resent for
 // every conflicting entry of a divergent one.
 func TestCatchUpBatchGrowth(t *testing.T) {
-	_, s := newFaulty(new(uint64))
+	_, tr := newFaulty(new(uint64))
 	for name, c := range map[string][2]int{
-		"quick":   {s.nextBatchLimit(16, true, 0), 32},
-		"most":    {s.nextBatchLimit(catchUpEntries, true, 0), catchUpEntries},
-		"slow":    {s.nextBatchLimit(64, true, 2*s.period), 0},
-		"refused": {s.nextBatchLimit(64, false, 0), 0},
+		"quick":   {tr.nextBatchLimit(16, true, 0), 32},
+		"most":    {tr.nextBatchLimit(catchUpEntries, true, 0), catchUpEntries},
+		"slow":    {tr.nextBatchLimit(64, true, 2*tr.period), 0},
+		"refused": {tr.nextBatchLimit(64, false, 0), 0},
 	} {
 		if c[0] != c[1] {
 			t.Errorf("%s: got %d entries, want %d", name, c[0], c[1])

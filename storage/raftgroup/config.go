@@ -75,12 +75,14 @@ func (c Config) withDefaults() (Config, error) {
 	if c.Group == nil || c.Checkpoints == nil || c.Machine == nil || c.NodeID == "" {
 		return c, errors.New("raftgroup: Group, Checkpoints, Machine and NodeID are required")
 	}
+
 	if c.KeepBytes == 0 {
 		c.KeepBytes = 64 << 20
 	}
 	if c.KeepPeers == 0 {
 		c.KeepPeers = 64 << 20
 	}
+
 	c.KeepPeers = max(c.KeepPeers, c.KeepBytes)
 	if c.MaxAppendEntries == 0 {
 		c.MaxAppendEntries = 16
@@ -92,6 +94,7 @@ func (c Config) withDefaults() (Config, error) {
 	if t.Lease == 0 {
 		t.Lease = t.Heartbeat * 3 / 4
 	}
+
 	if t.Commit == 0 {
 		t.Commit = 150 * time.Millisecond
 	}

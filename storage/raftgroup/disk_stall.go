@@ -60,8 +60,10 @@ func (g *Group) firstBarrier(r *raft.Raft) (index uint64, err error) {
 			index = f.(raft.IndexFuture).Index()
 		}
 	}()
+
 	disk := time.NewTicker(g.cfg.Timing.Heartbeat)
 	defer disk.Stop()
+
 	for {
 		select {
 		case <-done:
@@ -91,34 +93,34 @@ func (g *Group) withMute(t raft.Transport) raft.Transport {
 }
 
 // AppendEntries implements raft.Transport.
-func (s *muteTransport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	if s.now() {
+func (t *muteTransport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	if t.now() {
 		return errDiskStalled
 	}
-	return s.Transport.AppendEntries(id, addr, req, resp)
+	return t.Transport.AppendEntries(id, addr, req, resp)
 }
 
 // AppendEntriesPipeline implements raft.Transport. Pipelines are muted too, because Raft
 // also sends empty appends through them.
-func (s *muteTransport) AppendEntriesPipeline(id raft.ServerID, addr raft.ServerAddress) (raft.AppendPipeline, error) {
-	if s.now() {
+func (t *muteTransport) AppendEntriesPipeline(id raft.ServerID, addr raft.ServerAddress) (raft.AppendPipeline, error) {
+	if t.now() {
 		return nil, errDiskStalled
 	}
-	p, err := s.Transport.AppendEntriesPipeline(id, addr)
+	p, err := t.Transport.AppendEntriesPipeline(id, addr)
 	if err != nil {
 		return nil, err
 	}
-	return &mutePipeline{p, s.now}, nil
+	return &mutePipeline{p, t.now}, nil
 }
 
 // RequestPreVote implements raft.WithPreVote.
-func (s *muteTransport) RequestPreVote(id raft.ServerID, addr raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
-	return s.pre.RequestPreVote(id, addr, req, resp)
+func (t *muteTransport) RequestPreVote(id raft.ServerID, addr raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+	return t.pre.RequestPreVote(id, addr, req, resp)
 }
 
 // Close implements raft.WithClose.
-func (s *muteTransport) Close() error {
-	if c, ok := s.Transport.(raft.WithClose); ok {
+func (t *muteTransport) Close() error {
+	if c, ok := t.Transport.(raft.WithClose); ok {
 		return c.Close()
 	}
 	return nil

@@ -47,6 +47,7 @@ func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 		if l.Index <= applied {
 			continue
 		}
+
 		applied = l.Index
 		switch l.Type {
 		case raft.LogCommand:
@@ -60,11 +61,13 @@ func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 			f.configured(c)
 		}
 	}
+
 	f.dispatched.Store(applied)
 	if len(f.entries) > 0 {
 		f.machine.Apply(f.entries)
 		clear(f.entries)
 	}
+
 	f.applied.Store(applied)
 	if n := len(logs); n > len(f.responses) {
 		f.responses = make([]any, n)
@@ -88,6 +91,7 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 		}
 		inner = w.WrappedReadCloser()
 	}
+
 	stream, ok := inner.(*snapshotStream)
 	if !ok {
 		return fmt.Errorf("raftgroup: restore from %T", inner)
@@ -95,6 +99,7 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 	if err := f.machine.Restore(stream.meta, r); err != nil {
 		return fmt.Errorf("raftgroup: restore checkpoint %s: %w", stream.meta.ID(), err)
 	}
+
 	f.begin(stream.meta)
 	select {
 	case f.restored <- struct{}{}:

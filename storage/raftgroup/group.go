@@ -60,6 +60,7 @@ func Open(cfg Config) (*Group, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	g := &Group{
 		cfg:      cfg,
 		logger:   newLogger(cfg.Logger.With().Uint32("data_group", cfg.Group.ID()).Logger()),
@@ -70,6 +71,7 @@ func Open(cfg Config) (*Group, error) {
 		stop:     make(chan struct{}),
 		done:     make(chan struct{}),
 	}
+
 	g.leadership.Store(&Leadership{})
 	g.lease = NewLease(&cfg)
 	g.resume.heartbeat = cfg.Timing.Heartbeat
@@ -80,11 +82,13 @@ func Open(cfg Config) (*Group, error) {
 		return nil, fmt.Errorf("raftgroup: group %d: the state machine is at checkpoint %d, but the newest checkpoint is at %d",
 			cfg.Group.ID(), cfg.Restored, c.Index)
 	}
+
 	g.fsm = &fsm{machine: cfg.Machine, restored: g.restored, configured: g.lease.configure}
 	g.fsm.begin(c)
 	if err := g.start(c); err != nil {
 		return nil, fmt.Errorf("raftgroup: group %d: %w", cfg.Group.ID(), err)
 	}
+
 	g.collector.start(&g.inflight)
 	g.verifier.start(g)
 	go g.supervise()
@@ -99,10 +103,12 @@ func (g *Group) start(c checkpoint.Meta) error {
 	if err := bootstrap(g.store, c, g.cfg.Bootstrap); err != nil {
 		return err
 	}
+
 	trans, err := g.transport()
 	if err != nil {
 		return err
 	}
+
 	g.current.Store(&trans)
 	if term, _ := Retired(g.cfg.Group); (term > 0 || c.Index > 0) && !g.AwaitsFirstElection() { // a new replica has supported no lease
 		g.store.quiet.Store(g.lease.now() + g.lease.length)
@@ -138,17 +144,20 @@ func (g *Group) transport() (raft.Transport, error) {
 	if g.cfg.Transport == nil {
 		return transport.NewSolo(g.cfg.NodeID), nil
 	}
+
 	t, err := g.cfg.Transport()
 	if err != nil {
 		return nil, err
 	}
-	w, err := g.lease.observe(g.withMute(t))
+
+	tr, err := g.lease.observe(g.withMute(t))
 	if err != nil {
 		closeTransport(t)
 		return nil, err
 	}
-	w.pre = guardedPreVote{w.pre, &g.resume}
-	sent := newCatchUpTransport(w, g.LastIndex, g.extendBatch, &g.cfg)
+
+	tr.pre = guardedPreVote{tr.pre, &g.resume}
+	sent := newCatchUpTransport(tr, g.LastIndex, g.extendBatch, &g.cfg)
 	g.sent.Store(sent)
 	return sent, nil
 }
@@ -156,8 +165,8 @@ func (g *Group) transport() (raft.Transport, error) {
 // release unblocks the sends that wait for unreachable followers. With over set, later
 // sends do not wait either.
 func (g *Group) release(over bool) {
-	if s := g.sent.Load(); s != nil {
-		s.release(over)
+	if t := g.sent.Load(); t != nil {
+		t.release(over)
 	}
 }
 
@@ -189,6 +198,7 @@ func (g *Group) supervise() {
 	defer close(g.done)
 	disk := beat.NewTicker(g.cfg.Timing.Heartbeat)
 	defer disk.Stop()
+
 	again := false // a won leadership has not been announced yet
 	for {
 		select {
@@ -230,6 +240,7 @@ func (g *Group) lead() (again bool) {
 			g.failStop(r)
 		}
 	}
+
 	if err != nil {
 		return r.State() == raft.Leader // otherwise leadership is lost and a notification follows
 	}
@@ -237,6 +248,7 @@ func (g *Group) lead() (again bool) {
 	if leads := r.State() == raft.Leader; err != nil || !leads {
 		return leads // retry with a new barrier entry
 	}
+
 	g.lease.Begin(term, r.GetConfiguration().Configuration())
 	g.announce(Leadership{Leader: true, LeaderID: g.cfg.NodeID, Term: term})
 	return false
@@ -281,8 +293,10 @@ func (g *Group) announce(l Leadership) {
 func (g *Group) restart() {
 	g.gate.Lock()
 	defer g.gate.Unlock()
+
 	g.inflight.Wait()
 	old := g.raft.Load()
+
 	// The goroutine that installs the checkpoint also answers this request, so the
 	// response means that the installation is complete. Stopping the library earlier would
 	// report a failure to the leader.

@@ -86,7 +86,7 @@ func (l *Lease) setVoters(c raft.Configuration) {
 // Acked records that a member has accepted an append sent at the given time.
 func (l *Lease) Acked(id string, term uint64, sent int64) {
 	l.mu.Lock()
-	if a := l.accepted[id]; term < a.term || term == a.term && sent <= a.sent {
+	if a := l.accepted[id]; term < a.term || (term == a.term && sent <= a.sent) {
 		l.mu.Unlock()
 		return
 	}
@@ -126,21 +126,25 @@ func (l *Lease) end() int64 {
 	if l.term == 0 || l.suspended > 0 {
 		return 0
 	}
+
 	need, voters := 0, len(l.others)
 	if l.voter {
 		voters++
 		need--
 	}
+
 	need += voters/2 + 1
 	if need <= 0 {
 		return Forever
 	}
+
 	l.times = l.times[:0]
 	for _, id := range l.others {
 		if a := l.accepted[id]; a.term == l.term {
 			l.times = append(l.times, a.sent)
 		}
 	}
+
 	if len(l.times) < need {
 		return 0
 	}
@@ -162,23 +166,23 @@ var (
 )
 
 // AppendEntries implements raft.Transport.
-func (w *leaseTransport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	sent := w.lease.now()
-	err := w.Transport.AppendEntries(id, addr, req, resp)
+func (t *leaseTransport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	sent := t.lease.now()
+	err := t.Transport.AppendEntries(id, addr, req, resp)
 	if err == nil && resp.Success && resp.Term == req.Term {
-		w.lease.Acked(string(id), req.Term, sent)
+		t.lease.Acked(string(id), req.Term, sent)
 	}
 	return err
 }
 
 // RequestPreVote implements raft.WithPreVote.
-func (w *leaseTransport) RequestPreVote(id raft.ServerID, addr raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
-	return w.pre.RequestPreVote(id, addr, req, resp)
+func (t *leaseTransport) RequestPreVote(id raft.ServerID, addr raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+	return t.pre.RequestPreVote(id, addr, req, resp)
 }
 
 // Close implements raft.WithClose.
-func (w *leaseTransport) Close() error {
-	if c, ok := w.Transport.(raft.WithClose); ok {
+func (t *leaseTransport) Close() error {
+	if c, ok := t.Transport.(raft.WithClose); ok {
 		return c.Close()
 	}
 	return nil

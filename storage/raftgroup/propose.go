@@ -71,11 +71,13 @@ func (c *collector) run(inflight *sync.WaitGroup) {
 		for len(c.queue) == 0 && !c.closed {
 			c.cond.Wait()
 		}
+
 		batch, c.queue = c.queue, batch[:0]
 		c.mu.Unlock()
 		if len(batch) == 0 {
 			return
 		}
+
 		for _, o := range batch {
 			if o.future == nil {
 				o.failed(ErrNotApplied)
@@ -122,10 +124,12 @@ func (g *Group) call(ctx context.Context, begin func(*raft.Raft) raft.Future) er
 		g.gate.RUnlock()
 		return ErrClosed
 	}
+
 	f := begin(g.raft.Load())
 	result := make(chan error, 1)
 	g.inflight.Go(func() { result <- f.Error() })
 	g.gate.RUnlock()
+
 	select {
 	case err := <-result:
 		return ClassifyError(err)
@@ -191,9 +195,11 @@ func (v *verifier) run(g *Group) {
 		for len(v.waiting) == 0 && !v.closed {
 			v.cond.Wait()
 		}
+
 		waiting := v.waiting
 		v.waiting = nil
 		v.mu.Unlock()
+
 		if len(waiting) == 0 {
 			return
 		}

@@ -35,17 +35,19 @@ func isHeartbeat(req *raft.AppendEntriesRequest) bool {
 
 // pace delays a heartbeat so that it goes out with those to other followers and groups,
 // unless the gap since the previous one would be too long.
-func (s *catchUpTransport) pace(id raft.ServerID) {
+func (t *catchUpTransport) pace(id raft.ServerID) {
 	now := time.Now()
-	d := beat.Hold(now, s.period)
-	s.mu.Lock()
-	m, released := *s.of(id), s.released
-	s.mu.Unlock()
-	if d == 0 || !m.fast || now.Add(d).Sub(m.beat) > s.period+s.period/5 {
+	d := beat.Hold(now, t.period)
+	t.mu.Lock()
+	m, released := *t.of(id), t.released
+	t.mu.Unlock()
+
+	if d == 0 || !m.fast || now.Add(d).Sub(m.beat) > t.period+t.period/5 {
 		return
 	}
 	timer := time.NewTimer(d)
 	defer timer.Stop()
+
 	select {
 	case <-timer.C:
 	case <-released:

@@ -17,13 +17,13 @@ func testHeartbeatsAreCoalesced(t *testing.T) {
 	done := make(chan struct{})
 	for i := range at {
 		last := uint64(0)
-		_, s := newFaulty(&last)
-		period := s.period
+		_, t := newFaulty(&last)
+		period := t.period
 		go func() {
 			defer func() { done <- struct{}{} }()
 			for k := range 20 {
 				time.Sleep(period/2 + time.Duration(17*i+31*k)*time.Millisecond%(period/2)) // jitter, as in hashicorp/raft
-				_ = s.send(heartbeatRequest)
+				_ = t.send(heartbeatRequest)
 				at[i] = append(at[i], time.Now())
 			}
 		}()
@@ -50,18 +50,18 @@ func testHeartbeatsAreCoalesced(t *testing.T) {
 func TestShutdownReleasesHeartbeats(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		last := uint64(0)
-		_, s := newFaulty(&last)
-		_ = s.send(heartbeatRequest)
-		time.Sleep(s.period / 2)
+		_, tr := newFaulty(&last)
+		_ = tr.send(heartbeatRequest)
+		time.Sleep(tr.period / 2)
 		begin := time.Now()
 		go func() {
-			_ = s.send(heartbeatRequest)
+			_ = tr.send(heartbeatRequest)
 			if d := time.Since(begin); d != 0 {
 				t.Errorf("heartbeat was delayed by %v, want 0", d)
 			}
 		}()
 		synctest.Wait()
-		s.release(true)
+		tr.release(true)
 	})
 }
 
@@ -71,17 +71,17 @@ func TestShutdownReleasesHeartbeats(t *testing.T) {
 func TestNoQuiescenceForSlowFollower(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		last := uint64(0)
-		f, s := newFaulty(&last)
-		p, err := s.AppendEntriesPipeline("b", "b")
+		f, tr := newFaulty(&last)
+		p, err := tr.AppendEntriesPipeline("b", "b")
 		if err != nil {
 			t.Fatal(err)
 		}
-		f.takes = s.period / 3
-		_ = s.send(heartbeatRequest)
-		time.Sleep(s.period/2 - f.takes)
+		f.takes = tr.period / 3
+		_ = tr.send(heartbeatRequest)
+		time.Sleep(tr.period/2 - f.takes)
 		for range 3 {
 			begin := time.Now()
-			_ = s.send(heartbeatRequest)
+			_ = tr.send(heartbeatRequest)
 			if time.Since(begin) != f.takes {
 				t.Errorf("heartbeat took %v, want only the follower's response time", time.Since(begin))
 			}
@@ -102,12 +102,12 @@ func TestPipelineSuppressesIdleAppends(t *testing.T) {
 
 func testPipelineSuppressesIdleAppends(t *testing.T) {
 	last := uint64(100)
-	f, s := newFaulty(&last)
-	_ = s.send(heartbeatRequest)
-	if err := s.send(entries(99, 1)); err != nil {
+	f, tr := newFaulty(&last)
+	_ = tr.send(heartbeatRequest)
+	if err := tr.send(entries(99, 1)); err != nil {
 		t.Fatal(err)
 	}
-	p, err := s.AppendEntriesPipeline("b", "b")
+	p, err := tr.AppendEntriesPipeline("b", "b")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -144,14 +144,14 @@ func testPipelineSuppressesIdleAppends(t *testing.T) {
 		t.Error("want exactly one empty append after the suppression period")
 	}
 	f.away = true
-	_ = s.send(heartbeatRequest)
+	_ = tr.send(heartbeatRequest)
 	f.away = false
 	for range 2 {
 		if !said() {
 			t.Error("an append to an unreachable follower was suppressed")
 		}
 	}
-	_ = s.send(heartbeatRequest)
+	_ = tr.send(heartbeatRequest)
 	if said() {
 		t.Error("a redundant append was sent after the follower became reachable")
 	}

@@ -29,6 +29,7 @@ func ReconcileLog(g *wal.Group, c checkpoint.Meta) error {
 	if err != nil {
 		return err
 	}
+
 	last, err := g.LastIndex()
 	if err != nil || last == 0 {
 		return err
@@ -40,6 +41,7 @@ func ReconcileLog(g *wal.Group, c checkpoint.Meta) error {
 	if c.Index == 0 || first == c.Index+1 {
 		return nil
 	}
+
 	if last >= c.Index {
 		term, err := g.Term(c.Index)
 		if err != nil {
@@ -59,6 +61,7 @@ func bootstrap(s *store, c checkpoint.Meta, servers []Server) error {
 	if err != nil || last > 0 || c.Index > 0 || len(servers) == 0 {
 		return err
 	}
+
 	term, err := s.GetUint64([]byte(KeyCurrentTerm))
 	if err != nil && !errors.Is(err, wal.ErrKeyNotFound) {
 		return err
@@ -137,6 +140,7 @@ func End(log *wal.Group, newest checkpoint.Meta) (index, last, current uint64, e
 	if err = ReconcileLog(log, newest); err != nil {
 		return 0, 0, 0, err
 	}
+
 	index, last = newest.Index, newest.Term
 	end, err := log.LastIndex()
 	if err == nil && end > 0 {
@@ -146,6 +150,7 @@ func End(log *wal.Group, newest checkpoint.Meta) (index, last, current uint64, e
 	if err != nil {
 		return 0, 0, 0, err
 	}
+
 	current, err = log.GetUint64([]byte(KeyCurrentTerm))
 	if err != nil && !errors.Is(err, wal.ErrKeyNotFound) {
 		return 0, 0, 0, err
@@ -165,15 +170,18 @@ func Isolate(log *wal.Group, newest checkpoint.Meta, nodeID string, commands ...
 	if index == 0 {
 		return checkpoint.Meta{}, fmt.Errorf("%w: group %d is empty", ErrCorrupt, log.ID())
 	}
+
 	term++
 	if err := Retire(log, term, 0); err != nil {
 		return checkpoint.Meta{}, err
 	}
+
 	var entries []*raft.Log
 	for _, data := range commands {
 		index++
 		entries = append(entries, &raft.Log{Index: index, Term: term, Type: raft.LogCommand, Data: data})
 	}
+
 	index++
 	conf := SoleConfiguration(nodeID)
 	entries = append(entries, &raft.Log{Index: index, Term: term, Type: raft.LogConfiguration, Data: conf})
@@ -187,10 +195,12 @@ func Commands(log *wal.Group, after uint64, fn func(Entry) error) error {
 	if err != nil {
 		return err
 	}
+
 	last, err := log.LastIndex()
 	if err != nil || last == 0 {
 		return err
 	}
+
 	for i := max(first, after+1); i <= last; i++ {
 		var l raft.Log
 		if err := log.GetLog(i, &l); err != nil {
@@ -214,15 +224,18 @@ func Members(log *wal.Group, newest checkpoint.Meta) (names []string, err error)
 			err = fmt.Errorf("%w: configuration of group %d: %v", ErrCorrupt, log.ID(), p)
 		}
 	}()
+
 	data := newest.Configuration
 	first, err := log.FirstIndex()
 	if err != nil {
 		return nil, err
 	}
+
 	last, err := log.LastIndex()
 	if err != nil {
 		return nil, err
 	}
+
 	for i := last; i > newest.Index && i >= first; i-- {
 		var l raft.Log
 		if err := log.GetLog(i, &l); err != nil {
@@ -236,6 +249,7 @@ func Members(log *wal.Group, newest checkpoint.Meta) (names []string, err error)
 	if len(data) == 0 {
 		return nil, nil
 	}
+
 	for _, s := range raft.DecodeConfiguration(data).Servers {
 		names = append(names, string(s.ID))
 	}

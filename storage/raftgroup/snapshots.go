@@ -88,6 +88,7 @@ func (s sink) Cancel() error { return s.Abort() }
 func (g *Group) Install(w *checkpoint.Writer) error {
 	g.gate.Lock()
 	defer g.gate.Unlock()
+
 	if g.stopped {
 		return errors.Join(ErrClosed, w.Abort())
 	}
@@ -100,6 +101,7 @@ func (g *Group) Install(w *checkpoint.Writer) error {
 	if err := old.Shutdown().Error(); err != nil {
 		return g.broken(errors.Join(err, w.Abort()))
 	}
+
 	err := w.Commit()
 	if err == nil {
 		err = g.restoreCheckpoint(meta.ID())

@@ -67,16 +67,19 @@ func (g *Group) CheckpointMeta(index uint64) (checkpoint.Meta, error) {
 	if dispatched := g.fsm.dispatched.Load(); index > dispatched {
 		return checkpoint.Meta{}, fmt.Errorf("raftgroup: checkpoint at %d is beyond the last dispatched index %d", index, dispatched)
 	}
+
 	for _, m := range g.cfg.Checkpoints.List() {
 		if m.Index == index { // a checkpoint sent by a leader has no local log entry
 			m.Size = 0
 			return m, nil
 		}
 	}
+
 	term, err := g.cfg.Group.Term(index)
 	if err != nil {
 		return checkpoint.Meta{}, fmt.Errorf("raftgroup: checkpoint at %d: %w", index, err)
 	}
+
 	c, err := g.fsm.configurationAt(index)
 	if err != nil {
 		return checkpoint.Meta{}, fmt.Errorf("raftgroup: checkpoint at %d: %w", index, err)
@@ -142,12 +145,14 @@ func (g *Group) CommittedIn(term, limit uint64) uint64 {
 	if first == 0 || end < first || term == 0 {
 		return 0
 	}
+
 	switch t, err := g.cfg.Group.Term(end); { // the common case
 	case err == nil && t == term:
 		return end
 	case err == nil && t < term:
 		return 0
 	}
+
 	n := sort.Search(int(end-first)+1, func(i int) bool {
 		t, err := g.cfg.Group.Term(first + uint64(i))
 		return err == nil && t > term // concurrently truncated entries are older than all remaining ones
@@ -155,6 +160,7 @@ func (g *Group) CommittedIn(term, limit uint64) uint64 {
 	if n == 0 {
 		return 0
 	}
+
 	last := first + uint64(n) - 1
 	if t, err := g.cfg.Group.Term(last); err != nil || t != term {
 		return 0

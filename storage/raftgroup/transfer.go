@@ -56,11 +56,13 @@ func (g *Group) keepsUp(m followerState) bool {
 func (g *Group) awaitFit(ctx context.Context, some []Server, fit func(followerState) bool) (Server, error) {
 	tick := time.NewTicker(g.cfg.Timing.Heartbeat / pollsPerTimeout)
 	defer tick.Stop()
+
 	sent := g.sent.Load()
 	for look := 0; look < pollsPerTimeout && sent != nil; look++ {
 		if g.raft.Load().State() != raft.Leader {
 			return Server{}, ClassifyError(raft.ErrNotLeader)
 		}
+
 		best, upTo := -1, uint64(0)
 		for i, s := range some {
 			if m := sent.known(raft.ServerID(s.ID)); fit(m) && m.upTo >= upTo {
@@ -70,6 +72,7 @@ func (g *Group) awaitFit(ctx context.Context, some []Server, fit func(followerSt
 		if best >= 0 {
 			return some[best], nil
 		}
+
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
@@ -107,25 +110,27 @@ func (h handover) Error() error {
 }
 
 // resetProgress requires a follower to show again that it is keeping up.
-func (s *catchUpTransport) resetProgress(id raft.ServerID) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.of(id).lastSent = time.Time{}
+func (t *catchUpTransport) resetProgress(id raft.ServerID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.of(id).lastSent = time.Time{}
 }
 
 // TimeoutNow implements raft.Transport. After a timeout the call continues in the
 // background, at most until Close.
-func (s *catchUpTransport) TimeoutNow(id raft.ServerID, addr raft.ServerAddress, req *raft.TimeoutNowRequest, _ *raft.TimeoutNowResponse) error {
+func (t *catchUpTransport) TimeoutNow(id raft.ServerID, addr raft.ServerAddress, req *raft.TimeoutNowRequest, _ *raft.TimeoutNowResponse) error {
 	answer := make(chan error, 1)
-	s.mu.Lock()
-	late := time.NewTimer(s.timeout)
+	t.mu.Lock()
+	late := time.NewTimer(t.timeout)
 	defer late.Stop()
-	if s.over {
+
+	if t.over {
 		answer <- errUnreachable
 	} else {
-		s.calls.Go(func() { answer <- s.leaseTransport.TimeoutNow(id, addr, req, &raft.TimeoutNowResponse{}) }) // the response is empty
+		t.calls.Go(func() { answer <- t.leaseTransport.TimeoutNow(id, addr, req, &raft.TimeoutNowResponse{}) }) // the response is empty
 	}
-	s.mu.Unlock()
+	t.mu.Unlock()
+
 	select {
 	case err := <-answer:
 		return err
@@ -135,7 +140,7 @@ func (s *catchUpTransport) TimeoutNow(id raft.ServerID, addr raft.ServerAddress,
 }
 
 // Close implements raft.WithClose.
-func (s *catchUpTransport) Close() error {
-	defer s.calls.Wait()
-	return s.leaseTransport.Close()
+func (t *catchUpTransport) Close() error {
+	defer t.calls.Wait()
+	return t.leaseTransport.Close()
 }

@@ -60,6 +60,7 @@ func (b *Builder) Append(r *Record) (delta int32) {
 		h := &r.Headers[i]
 		headers += varintLen(int64(len(h.Key))) + len(h.Key) + bytesLen(h.Value)
 	}
+
 	buf, n := b.begin(delta, r.Timestamp, r.Key, r.Value, headers)
 	n += putVarint(buf[n:], int64(len(r.Headers)))
 	for i := range r.Headers {
@@ -116,6 +117,7 @@ func (b *Builder) Bytes() []byte {
 	if b.count == 0 {
 		return nil
 	}
+
 	h := b.buf[:HeaderSize]
 	clear(h)
 	id := int64(-1)
@@ -126,6 +128,7 @@ func (b *Builder) Bytes() []byte {
 		epoch = b.producerEpoch
 		seq = b.baseSequence
 	}
+
 	binary.BigEndian.PutUint32(h[posLength:], uint32(len(b.buf)-lengthOverhead))
 	h[posMagic] = Magic
 	binary.BigEndian.PutUint16(h[posAttributes:], uint16(b.attributes))

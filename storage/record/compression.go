@@ -88,6 +88,7 @@ func (d *Decompressor) Decompress(codec Codec, src []byte) ([]byte, error) {
 	default:
 		err = fmt.Errorf("%w: unknown codec", ErrInvalid)
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("decompress %d bytes of %v: %w", len(src), codec, err)
 	}
@@ -121,6 +122,7 @@ func readAll(r io.Reader, src, limit int) ([]byte, error) {
 			copy(grown, out)
 			out = grown
 		}
+
 		n, err := r.Read(out[len(out):cap(out)])
 		out = out[:len(out)+n]
 		if err == io.EOF {
@@ -227,16 +229,19 @@ func unsnappy(src []byte, limit int) ([]byte, error) {
 	if len(src) < xerialHeader {
 		return nil, fmt.Errorf("%w: truncated snappy frame", ErrInvalid)
 	}
+
 	var out []byte
 	for rest := src[xerialHeader:]; len(rest) > 0; {
 		if len(rest) < 4 {
 			return nil, fmt.Errorf("%w: truncated snappy block", ErrInvalid)
 		}
+
 		n := binary.BigEndian.Uint32(rest)
 		rest = rest[4:]
 		if uint64(n) > uint64(len(rest)) {
 			return nil, fmt.Errorf("%w: snappy block of %d bytes in %d", ErrInvalid, n, len(rest))
 		}
+
 		var err error
 		if out, err = unsnappyBlock(out, rest[:n], limit); err != nil {
 			return nil, err
@@ -258,11 +263,13 @@ func unsnappyBlock(dst, block []byte, limit int) ([]byte, error) {
 	case size > 22*len(block):
 		return nil, fmt.Errorf("%w: %d bytes of snappy cannot hold %d", ErrInvalid, len(block), size)
 	}
+
 	if cap(dst)-len(dst) < size {
 		grown := make([]byte, len(dst), min(limit, max(2*cap(dst), len(dst)+size)))
 		copy(grown, dst)
 		dst = grown
 	}
+
 	end := len(dst) + size
 	if _, err := s2.Decode(dst[len(dst):end:end], block); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrInvalid, err)

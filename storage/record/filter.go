@@ -51,6 +51,7 @@ func (f *Filter) Apply(batch []byte, horizon int64, keep func(*View) bool) (out 
 	if err := it.Reset(batch, f.Decompressor); err != nil {
 		return nil, false, err
 	}
+
 	f.kept = f.kept[:0]
 	count, maxTS := int32(0), int64(NoTimestamp)
 	for v := it.View(); it.Next(); {
@@ -61,12 +62,14 @@ func (f *Filter) Apply(batch []byte, horizon int64, keep func(*View) bool) (out 
 			tombstones = tombstones || v.IsTombstone()
 		}
 	}
+
 	if err := it.Err(); err != nil {
 		return nil, false, err
 	}
 	records := f.kept
 	attributes := Attributes(batch)
 	first := FirstTimestamp(batch)
+
 	if tombstones && horizon != 0 && attributes&AttrDeleteHorizon == 0 {
 		// Longer deltas could push a huge batch over the limits. It then keeps its tombstones.
 		f.rebased = appendRebased(f.rebased[:0], records, first-horizon)
@@ -76,6 +79,7 @@ func (f *Filter) Apply(batch []byte, horizon int64, keep func(*View) bool) (out 
 			first = horizon
 		}
 	}
+
 	if count == Count(batch) && attributes == Attributes(batch) {
 		return batch, tombstones, nil
 	}
@@ -85,6 +89,7 @@ func (f *Filter) Apply(batch []byte, horizon int64, keep func(*View) bool) (out 
 	if err != nil {
 		return nil, false, fmt.Errorf("record: recompress a filtered batch: %w", err)
 	}
+
 	out = f.out.Bytes()
 	binary.BigEndian.PutUint32(out[posLength:], uint32(len(out)-lengthOverhead))
 	binary.BigEndian.PutUint16(out[posAttributes:], uint16(attributes&^AttrCodecMask|int16(codec)))
@@ -119,6 +124,7 @@ func (f *Filter) compress(records []byte, codec Codec) (Codec, error) {
 		if err != nil {
 			return None, err
 		}
+
 		_, err = w.Write(records)
 		if err = errors.Join(err, w.Close()); err != nil {
 			return None, err

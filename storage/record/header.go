@@ -162,6 +162,7 @@ func Split(b []byte) (batch, rest []byte, err error) {
 	if len(b) < HeaderSize {
 		return nil, nil, fmt.Errorf("%w: %d bytes are too few for a batch", ErrCorrupt, len(b))
 	}
+
 	size := int64(Length(b)) + lengthOverhead
 	switch {
 	case size < HeaderSize:

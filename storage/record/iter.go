@@ -74,11 +74,13 @@ func (it *Iter) Next() bool {
 	if it.left <= 0 {
 		return it.end()
 	}
+
 	start, b := it.pos, it.data
 	n, pos := varint(b, start)
 	if pos < 0 || n < 0 || n > int64(len(b)-pos) {
 		return it.fail("length")
 	}
+
 	end := pos + int(n)
 	b = b[:end:end]
 	pos++ // skip the unused attributes; the next read detects a missing byte
@@ -86,23 +88,28 @@ func (it *Iter) Next() bool {
 	if pos < 0 {
 		return it.fail("timestamp")
 	}
+
 	delta, pos := varint(b, pos)
 	if pos < 0 || delta <= int64(it.prev) || delta > int64(it.last) {
 		return it.fail("offset delta")
 	}
+
 	v := &it.view
 	v.Key, pos = field(b, pos)
 	if pos < 0 {
 		return it.fail("key")
 	}
+
 	v.Value, pos = field(b, pos)
 	if pos < 0 {
 		return it.fail("value")
 	}
+
 	count, pos := varint(b, pos)
 	if pos < 0 || count < 0 || count > int64(end-pos)/2 {
 		return it.fail("header count") // a header takes two bytes or more
 	}
+
 	v.headers, v.headerCount = b[pos:], int32(count)
 	v.Offset = it.base + delta
 	v.Size = end - start
@@ -125,11 +132,13 @@ func (it *Iter) SkipTo(offset int64) {
 		if pos < 0 || n < 0 || n > int64(len(b)-pos) {
 			return // Next reports it
 		}
+
 		end := pos + int(n)
 		_, pos = varint(b[:end], pos+1)
 		if pos < 0 {
 			return
 		}
+
 		delta, pos := varint(b[:end], pos)
 		if pos < 0 || delta <= int64(it.prev) || delta > int64(it.last) || it.base+delta >= offset {
 			return

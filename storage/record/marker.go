@@ -40,10 +40,12 @@ func ParseMarker(batch []byte) (_ Marker, ok bool) {
 	if !IsControl(batch) || LastOffsetDelta(batch) != 0 || it.Reset(batch, nil) != nil || !it.Next() {
 		return Marker{}, false
 	}
+
 	v := it.View()
 	if len(v.Key) != markerKeySize || len(v.Value) != markerValueSize {
 		return Marker{}, false
 	}
+
 	kind := binary.BigEndian.Uint16(v.Key[2:])
 	return Marker{
 		ProducerID:       ProducerID(batch),

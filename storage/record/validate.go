@@ -34,6 +34,7 @@ func ValidateRecords(batch []byte, d *Decompressor) (Summary, error) {
 	if err != nil {
 		return sum, err
 	}
+
 	var it Iter
 	it.ResetRecords(batch, data)
 	for v := it.View(); it.Next(); {
@@ -43,6 +44,7 @@ func ValidateRecords(batch []byte, d *Decompressor) (Summary, error) {
 		if err := v.Headers().check(); err != nil {
 			return sum, err
 		}
+
 		if v.Timestamp != NoTimestamp {
 			sum.MinTimestamp, sum.MaxTimestamp = min(sum.MinTimestamp, v.Timestamp), max(sum.MaxTimestamp, v.Timestamp)
 		}
@@ -50,6 +52,7 @@ func ValidateRecords(batch []byte, d *Decompressor) (Summary, error) {
 			sum.NullKey = true
 		}
 	}
+
 	if sum.MinTimestamp > sum.MaxTimestamp {
 		sum.MinTimestamp, sum.MaxTimestamp = NoTimestamp, NoTimestamp
 	}

@@ -48,11 +48,13 @@ func longVarint(b []byte, pos int) (int64, int) {
 		if uint(pos) >= uint(len(b)) {
 			return 0, -1
 		}
+
 		c := b[pos]
 		pos++
 		if shift == 63 && c > 1 {
 			return 0, -1 // more than 64 bits
 		}
+
 		u |= uint64(c&0x7f) << shift
 		if c < 0x80 {
 			return unzigzag(u), pos

@@ -85,14 +85,17 @@ func (it *HeaderIter) Next() (key, value []byte, ok bool) {
 	if it.left <= 0 {
 		return nil, nil, false
 	}
+
 	key, pos := field(it.rest, 0)
 	if pos < 0 || key == nil {
 		return it.fail()
 	}
+
 	value, pos = field(it.rest, pos)
 	if pos < 0 {
 		return it.fail()
 	}
+
 	it.rest = it.rest[pos:]
 	it.left--
 	return key, value, true

@@ -34,6 +34,7 @@ func (v *View) ReadWire(b []byte) (rest []byte, err error) {
 	if len(b) < wireFixedSize {
 		return nil, fmt.Errorf("%w: truncated forwarded record", ErrInvalid)
 	}
+
 	*v = View{
 		Offset:     int64(binary.LittleEndian.Uint64(b)),
 		Timestamp:  int64(binary.LittleEndian.Uint64(b[8:])),
@@ -41,11 +42,13 @@ func (v *View) ReadWire(b []byte) (rest []byte, err error) {
 		Size:       int(int32(binary.LittleEndian.Uint32(b[24:]))),
 		Attributes: int16(binary.LittleEndian.Uint16(b[28:])),
 	}
+
 	pos := wireFixedSize
 	v.Key, pos = field(b, pos)
 	if pos >= 0 {
 		v.Value, pos = field(b, pos)
 	}
+
 	count := int64(-1)
 	if pos >= 0 {
 		count, pos = varint(b, pos)

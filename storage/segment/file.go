@@ -47,6 +47,7 @@ func (f *File) load() (err error) {
 	if f.size < HeaderSize+FooterSize {
 		return fmt.Errorf("%w: file of %d bytes is too short", ErrCorrupt, f.size)
 	}
+
 	head, err := f.read(0, HeaderSize)
 	if err != nil {
 		return err
@@ -54,6 +55,7 @@ func (f *File) load() (err error) {
 	if f.id, err = decodeHeader(head); err != nil {
 		return err
 	}
+
 	tail, err := f.read(f.size-FooterSize, FooterSize)
 	if err != nil {
 		return err
@@ -74,6 +76,7 @@ func (f *File) Runs() ([]Run, error) {
 	if crc(table) != f.foot.tableCRC {
 		return nil, fmt.Errorf("%w: run table checksum mismatch", ErrCorrupt)
 	}
+
 	runs := make([]Run, f.foot.runs)
 	for i := range runs {
 		runs[i] = decodeRun(table[i*RunSize:])
@@ -175,6 +178,7 @@ func (f *File) Batches(dst []byte, entries ...Entry) ([]byte, error) {
 	if len(entries) == 0 {
 		return dst, nil
 	}
+
 	first, last := &entries[0], &entries[len(entries)-1]
 	n := last.Pos + int64(last.Length) - first.Pos
 	start := len(dst)
@@ -187,9 +191,11 @@ func (f *File) Batches(dst []byte, entries ...Entry) ([]byte, error) {
 	if err != nil && len(entries) > 1 {
 		return f.oneByOne(dst[:start], entries)
 	}
+
 	if err != nil {
 		return dst[:start], f.corruption(first, noEOF(err), false)
 	}
+
 	for i := range entries {
 		e := &entries[i]
 		at := e.Pos - first.Pos
@@ -238,6 +244,7 @@ func (f *File) VerifyPaced(pace func(bytes int) error) error {
 			return err
 		}
 	}
+
 	if got := h.Sum64(); got != f.foot.checksum {
 		return &CorruptionError{File: f.name, Length: f.size, First: math.MaxInt64, Last: math.MinInt64, Err: fmt.Errorf("checksum %016x, want %016x", got, f.foot.checksum)}
 	}

@@ -60,12 +60,12 @@ type CorruptionError struct {
 	Permanent bool
 }
 
-func (d *CorruptionError) Error() string {
-	return fmt.Sprintf("%v: %s at %d, %d bytes, offsets %d to %d: %v", ErrCorrupt, d.File, d.Pos, d.Length, d.First, d.Last, d.Err)
+func (e *CorruptionError) Error() string {
+	return fmt.Sprintf("%v: %s at %d, %d bytes, offsets %d to %d: %v", ErrCorrupt, e.File, e.Pos, e.Length, e.First, e.Last, e.Err)
 }
 
 // Unwrap makes errors.Is match ErrCorrupt and the cause.
-func (d *CorruptionError) Unwrap() []error { return []error{ErrCorrupt, d.Err} }
+func (e *CorruptionError) Unwrap() []error { return []error{ErrCorrupt, e.Err} }
 
 // Entry is the index entry of one batch in a run.
 type Entry struct {
@@ -235,6 +235,7 @@ func decodeFooter(b []byte, size int64) (footer, error) {
 	if binary.BigEndian.Uint32(b[crcPos:]) != crc(b[:crcPos]) {
 		return footer{}, fmt.Errorf("%w: footer checksum mismatch", ErrCorrupt)
 	}
+
 	f := footer{
 		tablePos: int64(binary.BigEndian.Uint64(b)),
 		dataEnd:  int64(binary.BigEndian.Uint64(b[8:])),

@@ -112,6 +112,7 @@ func openContent(fsys vfs.FS, name string, open func(string) (vfs.File, error)) 
 	if err != nil {
 		return nil, err
 	}
+
 	f := &linkedFile{File: file}
 	if err = f.readTable(); err == nil {
 		err = f.openLinks(fsys, name)
@@ -161,6 +162,7 @@ func (f *linkedFile) readTable() error {
 	if err != nil || size < linkTrailerSize {
 		return err
 	}
+
 	trailer := make([]byte, linkTrailerSize)
 	if _, err := f.File.ReadAt(trailer, size-linkTrailerSize); err != nil {
 		return fmt.Errorf("read the last %d bytes: %w", linkTrailerSize, noEOF(err))
@@ -168,11 +170,13 @@ func (f *linkedFile) readTable() error {
 	if string(trailer[8:]) != linkMagic {
 		return nil
 	}
+
 	tableSize := int64(binary.BigEndian.Uint32(trailer)) * linkedRangeSize
 	own := size - linkTrailerSize - tableSize
 	if own < 0 {
 		return fmt.Errorf("%w: the link table is larger than the file", ErrCorrupt)
 	}
+
 	table := make([]byte, tableSize+4) // with the count
 	if _, err := f.File.ReadAt(table, own); err != nil {
 		return fmt.Errorf("read the link table: %w", noEOF(err))
@@ -197,6 +201,7 @@ func (f *linkedFile) decodeTable(table []byte, own int64) error {
 		if r.Pos < end || r.Pos-omitted > own || r.Offset < 0 || r.Link >= MaxLinks {
 			return fmt.Errorf("%w: invalid linked range at %d", ErrCorrupt, r.Pos)
 		}
+
 		end = r.end()
 		omitted += int64(r.Length)
 		f.ranges = append(f.ranges, placedRange{r, omitted})
@@ -210,10 +215,12 @@ func (f *linkedFile) openLinks(fsys vfs.FS, name string) error {
 		if f.links[r.Link] != nil {
 			continue
 		}
+
 		link, err := fsys.Open(LinkName(name, int(r.Link)))
 		if err != nil {
 			return err
 		}
+
 		f.links[r.Link] = link
 		use, err := f.measure(r.Link)
 		if err != nil {
@@ -269,6 +276,7 @@ func (f *linkedFile) locate(pos int64) (file vfs.File, offset, length int64) {
 		}
 		end = r.Pos
 	}
+
 	offset = pos
 	if i > 0 {
 		offset -= f.ranges[i-1].omitted
@@ -283,6 +291,7 @@ func (f *linkedFile) ReadAt(p []byte, pos int64) (n int, err error) {
 		if at >= f.size {
 			return n, io.EOF
 		}
+
 		file, offset, length := f.locate(at)
 		part := p[n:][:min(int64(len(p)-n), length)]
 		got, err := file.ReadAt(part, offset)

@@ -30,6 +30,7 @@ func (f *File) repair(file vfs.File, head []byte) error {
 	if n, err := f.file.Size(); err != nil || n != f.size || n < HeaderSize+RunSize+FooterSize {
 		return errors.Join(err, fmt.Errorf("%w: %d bytes, want %d", ErrCorrupt, n, f.size))
 	}
+
 	h := xxhash.New()
 	_, _ = h.Write(head) // never fails
 	if _, err := io.Copy(h, io.NewSectionReader(f.file, HeaderSize, f.size-HeaderSize-FooterSize)); err != nil {
@@ -44,6 +45,7 @@ func (f *File) repair(file vfs.File, head []byte) error {
 	if _, err := file.WriteAt(head, 0); err != nil {
 		return err
 	}
+
 	if _, err := file.WriteAt(f.foot.encode(), f.size-FooterSize); err != nil {
 		return err
 	}
@@ -57,20 +59,24 @@ func (f *File) findFooter() error {
 	if err != nil {
 		return err
 	}
+
 	last := decodeRun(b) // its index ends where the run table begins
 	at := last.IndexPos + int64(last.Entries)*EntrySize + int64(last.pages())*crcSize
 	if at < HeaderSize || at > end-RunSize || (end-at)%RunSize != 0 {
 		return fmt.Errorf("%w: invalid run of partition %d", ErrCorrupt, last.Partition)
 	}
+
 	table, err := f.read(at, end-at)
 	if err != nil {
 		return err
 	}
+
 	first := decodeRun(table) // its index begins where the batches end
 	f.foot.tablePos = at
 	f.foot.runs = uint32(len(table) / RunSize)
 	f.foot.tableCRC = crc(table)
 	f.foot.dataEnd = first.IndexPos
+
 	for pos := int64(HeaderSize); pos < f.foot.dataEnd; f.foot.batches++ {
 		b, err := f.read(pos, batchPrefix)
 		if err != nil {

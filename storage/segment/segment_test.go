@@ -225,8 +225,8 @@ func TestBatchesStopsAtCorruption(t *testing.T) {
 		t.Fatal(err)
 	}
 	out, err := g.Batches(nil, entries...)
-	var d *CorruptionError
-	if !errors.As(err, &d) || d.First != 30 || d.Last != 31 || d.Pos != entries[3].Pos || !errors.Is(err, record.ErrCorrupt) {
+	var e *CorruptionError
+	if !errors.As(err, &e) || e.First != 30 || e.Last != 31 || e.Pos != entries[3].Pos || !errors.Is(err, record.ErrCorrupt) {
 		t.Fatalf("Batches = %v, want corruption at offsets 30 to 31", err)
 	}
 	if int64(len(out)) != entries[3].Pos-entries[0].Pos {

@@ -12,19 +12,23 @@ func ReadSummary(r io.ReaderAt, size int64) ([]byte, error) {
 	if size < HeaderSize+FooterSize {
 		return nil, fmt.Errorf("%w: file of %d bytes is too short", ErrCorrupt, size)
 	}
+
 	f := &File{file: sizedReader{r, size}}
 	tail, err := f.read(size-FooterSize, FooterSize)
 	if err != nil {
 		return nil, err
 	}
+
 	foot, err := decodeFooter(tail, size)
 	if err != nil {
 		return nil, err
 	}
+
 	table, err := f.read(foot.tablePos, int64(foot.runs)*RunSize)
 	if err != nil {
 		return nil, err
 	}
+
 	head, err := f.read(0, HeaderSize)
 	if err != nil {
 		return nil, err

@@ -84,6 +84,7 @@ func (w *Writer) Add(e Entry) {
 		r.Compacted = max(r.Compacted, e.Base)
 		r.FirstAppended = e.Appended
 	}
+
 	if e.Last() < r.Compacted {
 		r.CleanBytes += int64(e.Length)
 	}
@@ -156,6 +157,7 @@ func (w *Writer) put(b []byte) {
 		w.err = fmt.Errorf("segment: write %d bytes at %d, wrote %d: %w", len(b), w.written, n, err)
 		return
 	}
+
 	w.written += int64(len(b))
 	w.unsynced += len(b)
 	if w.unsynced >= syncBytes {

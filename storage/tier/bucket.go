@@ -125,7 +125,7 @@ func (b *Bucket) probe(ctx context.Context) {
 	b.logLocation()
 	due := b.nextProbe.Load()
 	now := time.Now()
-	if now.UnixNano() < due && b.Outage() == nil || !b.nextProbe.CompareAndSwap(due, now.Add(probeEvery).UnixNano()) {
+	if (now.UnixNano() < due && b.Outage() == nil) || !b.nextProbe.CompareAndSwap(due, now.Add(probeEvery).UnixNano()) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
@@ -180,13 +180,16 @@ func (b *Bucket) readFull(ctx context.Context, key string, pos int64, buffers ..
 	for _, buf := range buffers {
 		size += int64(len(buf))
 	}
+
 	ctx, cancel := transferContext(ctx, size)
 	defer cancel()
+
 	body, err := b.cfg.Store.Get(ctx, key, pos, size)
 	if err != nil {
 		return err
 	}
 	defer body.Close()
+
 	for _, buf := range buffers {
 		n, err := io.ReadFull(body, buf)
 		b.Metrics.DownloadedBytes.Add(uint64(n))

@@ -110,13 +110,16 @@ func (c *cache) read(o *object, buf []byte, pos int64) *log.PendingError {
 	if len(buf) == 0 {
 		return nil
 	}
+
 	c.mu.Lock() // also during the copy, because an evicted block's buffer is reused
 	defer c.mu.Unlock()
+
 	var room [8][]byte
 	parts, pending := c.get(o, pos/blockSize, (pos+int64(len(buf))-1)/blockSize, room[:0])
 	if pending != nil {
 		return pending
 	}
+
 	parts[0] = parts[0][pos%blockSize:]
 	for _, part := range parts {
 		buf = buf[copy(buf, part):]
@@ -132,6 +135,7 @@ func (c *cache) get(o *object, first, last int64, parts [][]byte) ([][]byte, *lo
 		b := c.blocks[blockID{o.key, i}]
 		complete = b != nil && b.load == nil
 	}
+
 	to := &c.used
 	if !complete {
 		to = &c.unread // the reader will be back for them
@@ -146,9 +150,11 @@ func (c *cache) get(o *object, first, last int64, parts [][]byte) ([][]byte, *lo
 			parts = append(parts, b.data)
 		}
 	}
+
 	if complete {
 		return parts, nil
 	}
+
 	// A batch that is larger than the cache exceeds the limit, because it could not be read otherwise.
 	limit := max(c.limit, (last-first+1)*blockSize)
 	for need := c.absentBytes(o, first, last); c.makeRoom(need, limit, unreadGrace); {
@@ -159,11 +165,13 @@ func (c *cache) get(o *object, first, last int64, parts [][]byte) ([][]byte, *lo
 		}
 		need = absent
 	}
+
 	for i := first; i <= last; i++ {
 		if b := c.blocks[blockID{o.key, i}]; b != nil && b.load != nil {
 			return nil, &log.PendingError{Segment: o.meta.ID, Ready: b.load.ready, Err: b.load.err}
 		}
 	}
+
 	ready := make(chan struct{})
 	time.AfterFunc(roomDelay, func() { close(ready) })
 	return nil, &log.PendingError{Segment: o.meta.ID, Ready: ready, Err: c.bucket.Outage()}
@@ -175,9 +183,11 @@ func (c *cache) readAhead(o *object, pos, n int64) {
 	if c.bucket.Outage() != nil {
 		return
 	}
+
 	end := (min(pos+n, o.meta.Size) - 1) / blockSize
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	for b := oldest(&c.unread, unreadAge); b != nil; b = oldest(&c.unread, unreadAge) {
 		c.moveTo(&c.used, b)
 	}
@@ -233,12 +243,14 @@ func (c *cache) moveTo(to *list.List, b *block) {
 		to.MoveToBack(b.element)
 		return
 	}
+
 	if b.list == &c.used {
 		c.usedBytes -= b.size
 	}
 	if b.list != nil {
 		b.list.Remove(b.element)
 	}
+
 	b.list = to
 	if to != nil {
 		b.element = to.PushBack(b)
@@ -292,19 +304,23 @@ func (c *cache) run(o object, l *load, blocks []*block) {
 	for i, b := range blocks {
 		buffers[i] = newBuffer(b.size)
 	}
+
 	c.watch(l)
 	err := c.bucket.readFull(c.ctx, o.key, blocks[0].id.index*blockSize, buffers...)
 	c.bucket.observe(err)
 	if isDamage(err) {
 		o.damaged(o.meta, err)
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if err != nil {
 		l.notify(err)
 		time.AfterFunc(retryDelay, func() { c.discard(l, blocks) }) // no goroutine outlives the Bucket
 		return
 	}
+
 	for i, b := range blocks {
 		b.data = buffers[i]
 		b.load = nil
@@ -341,6 +357,7 @@ func (c *cache) expire(key string, pos, n int64) <-chan struct{} {
 	first := blockID{key, pos / blockSize}
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if ready := c.expiring[first]; ready != nil {
 		return ready
 	}

@@ -60,6 +60,7 @@ func (m *Manager) collect(ctx context.Context, l *log.Log, term uint64) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
+
 	now := m.replica.Now()
 	var auditErr error
 	if !now.Before(c.nextAudit) {
@@ -68,6 +69,7 @@ func (m *Manager) collect(ctx context.Context, l *log.Log, term uint64) error {
 			c.nextAudit = now.Add(auditRetry)
 		}
 	}
+
 	referenced, _ := m.referenced(l)
 	dead := make(map[uint64]time.Time)
 	var due []garbage
@@ -84,6 +86,7 @@ func (m *Manager) collect(ctx context.Context, l *log.Log, term uint64) error {
 			due = append(due, garbage{r.ID, m.Key(r.SegmentMeta)})
 		}
 	}
+
 	c.dead = dead
 	n := min(len(c.orphans), maxDeleted-len(due))
 	due = append(due, c.orphans[:n]...)
@@ -97,10 +100,12 @@ func (m *Manager) deleteObjects(ctx context.Context, l *log.Log, term uint64, li
 	if len(list) == 0 {
 		return nil
 	}
+
 	ids := make([]uint64, len(list))
 	for i, g := range list {
 		ids[i] = g.id
 	}
+
 	if err := m.replica.ForgetRemote(ctx, term, ids); err != nil {
 		return err
 	}
@@ -108,6 +113,7 @@ func (m *Manager) deleteObjects(ctx context.Context, l *log.Log, term uint64, li
 	if !current {
 		return ErrNotLeader
 	}
+
 	for i, g := range list {
 		if referenced[g.id] {
 			continue
@@ -130,6 +136,7 @@ func (m *Manager) audit(ctx context.Context, l *log.Log) error {
 		expected[m.Key(r.SegmentMeta)] = r.SegmentMeta
 		recorded[r.ID] = true
 	}
+
 	var orphans []garbage
 	now := m.replica.Now()
 	unrecorded := make(map[string]time.Time)
@@ -142,11 +149,13 @@ func (m *Manager) audit(ctx context.Context, l *log.Log) error {
 		if !ok || recorded[id] {
 			return nil
 		}
+
 		since, known := m.collector.unrecorded[o.Key]
 		if !known {
 			since = now
 			found++
 		}
+
 		unrecorded[o.Key] = since
 		if now.Sub(since) >= orphanAge && now.Sub(o.Modified) >= orphanAge {
 			orphans = append(orphans, garbage{id, o.Key})
@@ -156,6 +165,7 @@ func (m *Manager) audit(ctx context.Context, l *log.Log) error {
 	if err != nil {
 		return err
 	}
+
 	if found > 0 {
 		m.logger.Warn().Int("objects", found).Str("folder", m.prefix).Stringer("after", orphanAge).
 			Msg("found objects that the log does not record, such as interrupted uploads; they will be deleted")

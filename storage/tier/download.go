@@ -19,10 +19,12 @@ func (m *Manager) Download(ctx context.Context, l *log.Log, meta log.SegmentMeta
 	if !slices.ContainsFunc(l.Segments(), func(st log.SegmentStat) bool { return st.SegmentMeta == meta && st.Evicted }) {
 		return nil
 	}
+
 	f, err := l.Fetch(meta.ID)
 	if err != nil {
 		return err
 	}
+
 	if err = m.receive(ctx, meta, f); err != nil {
 		err = errors.Join(err, f.Stop())
 	} else {
@@ -34,8 +36,10 @@ func (m *Manager) Download(ctx context.Context, l *log.Log, meta log.SegmentMeta
 	if err != nil {
 		return err
 	}
+
 	m.replica.Lock()
 	defer m.replica.Unlock()
+
 	if m.replica.Log() != l {
 		return fs.ErrNotExist
 	}

@@ -59,6 +59,7 @@ func (m *Manager) Absent(ctx context.Context) (keys []string, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for _, st := range m.replica.Log().Segments() {
 		if key := m.Key(st.SegmentMeta); st.Remote && isLive(st) && sizes[key] != st.Size {
 			keys = append(keys, key)

@@ -30,6 +30,7 @@ func (m *Manager) Damage() (list []Damage) {
 		}
 	}
 	m.mu.Unlock()
+
 	if len(list) == 0 {
 		return nil
 	}
@@ -47,6 +48,7 @@ func (m *Manager) noteLoss(ctx context.Context, l *log.Log, meta log.SegmentMeta
 	d := m.damage[meta.ID]
 	known := d.lost != nil
 	m.mu.Unlock()
+
 	if known {
 		return nil
 	}
@@ -55,6 +57,7 @@ func (m *Manager) noteLoss(ctx context.Context, l *log.Log, meta log.SegmentMeta
 	if err != nil && !lost.Unknown {
 		return err
 	}
+
 	m.replica.Lost(lost)
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -90,14 +93,14 @@ type bufferedObject struct {
 
 const scanChunk = 1 << 20
 
-func (r *bufferedObject) ReadAt(b []byte, pos int64) (int, error) {
-	if r.err == nil && (pos < r.pos || pos+int64(len(b)) > r.pos+int64(len(r.buf))) {
-		n := max(len(b), int(min(scanChunk, r.size-pos)))
-		r.pos, r.buf = pos, slices.Grow(r.buf[:0], n)[:n]
-		_, r.err = r.object.ReadAt(r.buf, pos)
+func (o *bufferedObject) ReadAt(b []byte, pos int64) (int, error) {
+	if o.err == nil && (pos < o.pos || pos+int64(len(b)) > o.pos+int64(len(o.buf))) {
+		n := max(len(b), int(min(scanChunk, o.size-pos)))
+		o.pos, o.buf = pos, slices.Grow(o.buf[:0], n)[:n]
+		_, o.err = o.object.ReadAt(o.buf, pos)
 	}
-	if r.err != nil {
-		return 0, r.err
+	if o.err != nil {
+		return 0, o.err
 	}
-	return copy(b, r.buf[pos-r.pos:]), nil
+	return copy(b, o.buf[pos-o.pos:]), nil
 }

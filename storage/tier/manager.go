@@ -167,6 +167,7 @@ func (m *Manager) Step(ctx context.Context) (progress bool) {
 	if !m.active() {
 		return false
 	}
+
 	m.forgetOld()
 	l := m.replica.Log()
 	progress = m.fetchSummaries(ctx, l)
@@ -174,10 +175,12 @@ func (m *Manager) Step(ctx context.Context) (progress bool) {
 	if term != 0 {
 		m.report(m.collect(ctx, l, term), "failed to delete or list objects; will retry")
 	}
+
 	m.repairAll(ctx, l)
 	if !m.bucket.cfg.Enabled {
 		return progress
 	}
+
 	progress = m.evictDue(ctx, l) || progress
 	if term != 0 {
 		progress = m.uploadDue(ctx, l, term) || progress
@@ -221,6 +224,7 @@ func (m *Manager) each(list []log.SegmentMeta, limit int, failure string, fn fun
 	var succeeded atomic.Bool
 	var workers errgroup.Group
 	workers.SetLimit(limit)
+
 	for _, meta := range list {
 		workers.Go(func() error {
 			err := fn(meta)
@@ -266,10 +270,12 @@ func (m *Manager) Status() Status {
 	for _, d := range m.Damage() {
 		s.Damaged = append(s.Damaged, d.Key)
 	}
+
 	for _, st := range m.replica.Log().Segments() {
 		if !isLive(st) {
 			continue
 		}
+
 		if st.Remote {
 			s.RemoteSegments++
 			s.RemoteBytes += st.Size
@@ -277,6 +283,7 @@ func (m *Manager) Status() Status {
 		if !isLocal(st) {
 			continue
 		}
+
 		s.LocalBytes += st.Size
 		if !st.Remote {
 			s.LocalOnlyBytes += st.Size

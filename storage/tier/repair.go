@@ -58,6 +58,7 @@ func (m *Manager) repairAll(ctx context.Context, l *log.Log) {
 		}
 	}
 	m.mu.Unlock()
+
 	m.each(due, transfers, "failed to repair a remote segment; its readers wait", func(meta log.SegmentMeta) error {
 		err := m.repair(ctx, l, meta)
 		m.repairEnded(meta, err)
@@ -88,6 +89,7 @@ func (m *Manager) repair(ctx context.Context, l *log.Log, meta log.SegmentMeta) 
 	if !remote || i < 0 || !isLive(segments[i]) {
 		return nil
 	}
+
 	local := isLocal(segments[i])
 	corrupt := local && l.Check(meta.ID) != nil
 	err := m.verify(ctx, r)
@@ -115,6 +117,7 @@ func (m *Manager) replace(ctx context.Context, l *log.Log, r log.RemoteSegment, 
 	if local {
 		_, err = m.upload(ctx, l, r.SegmentMeta)
 	}
+
 	if err != nil {
 		return err
 	}
@@ -130,12 +133,14 @@ func (m *Manager) copyObject(ctx context.Context, r log.RemoteSegment) (source s
 	for _, former := range cfg.Former {
 		sources = append(sources, groupPrefix(former, m.group)+objectName(r.SegmentMeta), objectstore.BackupFileKey(former, r.SHA256))
 	}
+
 	for _, source := range sources {
 		if err := m.bucket.verify(ctx, source, r); isDamage(err) {
 			continue
 		} else if err != nil {
 			return "", err
 		}
+
 		copying, cancel := transferContext(ctx, r.Size)
 		err := cfg.Store.Copy(copying, source, m.Key(r.SegmentMeta))
 		cancel()

@@ -38,6 +38,7 @@ func (m *Manager) rewriteDue(ctx context.Context, l *log.Log, term uint64) (prog
 			due = &st
 		}
 	}
+
 	m.sparse = sparse
 	if due == nil {
 		return false

@@ -37,6 +37,7 @@ func (m *Manager) copyTo(ctx context.Context, group uint32, meta log.SegmentMeta
 	if info, err := cfg.Store.Stat(ctx, key); err == nil && info.Size == meta.Size {
 		return nil
 	}
+
 	for _, cluster := range append([]string{cfg.Cluster}, cfg.Former...) {
 		source := groupPrefix(cluster, m.group) + objectName(meta)
 		switch err := cfg.Store.Copy(ctx, source, key); {

@@ -42,6 +42,7 @@ func (m *Manager) candidates(l *log.Log, remote bool, due func(log.SegmentStat, 
 		if m.isWaiting(st.ID) || m.isDamaged(st.ID) {
 			continue
 		}
+
 		runs, err := l.LiveRuns(st.ID)
 		if err == nil && due(st, runs) {
 			list = append(list, st.SegmentMeta)
@@ -108,6 +109,7 @@ func (m *Manager) uploadDue(ctx context.Context, l *log.Log, term uint64) (progr
 		if 2*compactedBytes >= st.LiveBytes {
 			return false // compaction moves those runs out soon
 		}
+
 		mergeable := st.Size < smallSegment || 2*st.LiveBytes < st.Size
 		if mergeable && !low && m.replica.Now().Sub(time.UnixMilli(newest)) < mergeDelay && !m.expired(l, others) {
 			return false
@@ -115,6 +117,7 @@ func (m *Manager) uploadDue(ctx context.Context, l *log.Log, term uint64) (progr
 		if len(compacted) > maxSeparated {
 			return low
 		}
+
 		for _, r := range compacted {
 			if !m.replica.Separate(ctx, term, r) {
 				return low
@@ -122,6 +125,7 @@ func (m *Manager) uploadDue(ctx context.Context, l *log.Log, term uint64) (progr
 		}
 		return true
 	})
+
 	return m.each(list, transfers, "failed to upload a segment; its local copies stay", func(meta log.SegmentMeta) error {
 		r, err := m.upload(ctx, l, meta)
 		if errors.Is(err, log.ErrCorrupt) && m.replica.FetchFromPeer(ctx, meta.ID) != nil {
@@ -139,10 +143,12 @@ func (m *Manager) upload(ctx context.Context, l *log.Log, meta log.SegmentMeta) 
 	if err := m.bucket.claimLocation(ctx); err != nil {
 		return r, err
 	}
+
 	file, release, err := l.Send(meta.ID)
 	if err != nil {
 		return r, err
 	}
+
 	defer release()
 	sum, _, err := objectstore.Sum(io.NewSectionReader(file, 0, meta.Size))
 	if err != nil {
@@ -151,8 +157,10 @@ func (m *Manager) upload(ctx context.Context, l *log.Log, meta log.SegmentMeta) 
 	if err := l.Check(meta.ID); err != nil { // after Sum, so that it vouches for those bytes
 		return r, err
 	}
+
 	put, cancel := transferContext(ctx, meta.Size)
 	defer cancel()
+
 	if err := m.bucket.cfg.Store.Put(put, m.Key(meta), file, meta.Size, sum); err != nil {
 		return r, err
 	}
@@ -181,13 +189,16 @@ func (m *Manager) evictDue(ctx context.Context, l *log.Log) (progress bool) {
 			m.postpone(meta.ID, stepEvery)
 			return log.ErrInUse
 		}
+
 		r, ok := l.RemoteSegment(meta.ID)
 		if !ok {
 			return fs.ErrNotExist
 		}
+
 		m.mu.Lock()
 		_, intact := m.verified[meta.ID]
 		m.mu.Unlock()
+
 		if !intact { // this is the last chance to repair the object from this copy
 			if err := m.verify(ctx, r); isDamage(err) {
 				m.suspect(meta, err)

@@ -45,6 +45,7 @@ func (fs osFS) MkdirAll(dir string) error {
 		}
 		return nil
 	}
+
 	parent := filepath.Dir(dir)
 	if parent != dir {
 		if err := fs.MkdirAll(parent); err != nil {

@@ -17,6 +17,7 @@ func writevAt(f *os.File, bufs [][]byte, off int64) (int, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	total := 0
 	var werr error
 	err = conn.Write(func(fd uintptr) bool {
@@ -42,6 +43,7 @@ func pwritevAll(fd int, bufs [][]byte, off int64) (int, error) {
 		if len(bufs) == 0 {
 			return total, nil
 		}
+
 		n, err := pwritevOnce(fd, bufs, skip, off+int64(total))
 		if errors.Is(err, unix.EINTR) || errors.Is(err, unix.EAGAIN) {
 			continue
@@ -52,6 +54,7 @@ func pwritevAll(fd int, bufs [][]byte, off int64) (int, error) {
 		if n == 0 {
 			return total, io.ErrShortWrite
 		}
+
 		total += n
 		for n > 0 {
 			rest := len(bufs[0]) - skip
@@ -93,6 +96,7 @@ func control(f *os.File, op string, call func(fd int) error) error {
 	if err != nil {
 		return err
 	}
+
 	var cerr error
 	err = conn.Control(func(fd uintptr) {
 		for {

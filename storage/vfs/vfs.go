@@ -109,6 +109,7 @@ func ReplaceFile(fsys FS, name string, data []byte) error {
 	if err != nil {
 		return err
 	}
+
 	_, err = f.WriteAt(data, 0)
 	if err == nil {
 		err = f.Sync()

@@ -120,6 +120,7 @@ take:
 		if n > 0 && bytes+size > w.opts.MaxSyncBytes {
 			break
 		}
+
 		for _, earlier := range w.queue[:n] {
 			if earlier.group == r.group {
 				break take
@@ -128,6 +129,7 @@ take:
 		bytes += size
 		n++
 	}
+
 	w.round.batch = append(w.round.batch[:0], w.queue[:n]...)
 	rest := copy(w.queue, w.queue[n:])
 	clear(w.queue[rest:])
@@ -143,6 +145,7 @@ func (w *WAL) write(batch []*request) {
 		return
 	}
 	defer w.endWrite(w.beginWrite(), int64(total))
+
 	target, err := w.fileFor(total, accepted)
 	if full(err) {
 		// Votes and truncations may still use the reserve of the current file.
@@ -152,6 +155,7 @@ func (w *WAL) write(batch []*request) {
 		}
 		target, err = w.fileFor(total, accepted)
 	}
+
 	if err != nil {
 		if !full(err) && !errors.Is(err, ErrFailed) {
 			err = w.fail(err)
@@ -159,6 +163,7 @@ func (w *WAL) write(batch []*request) {
 		w.round.refuseAll(accepted, err)
 		return
 	}
+
 	w.round.begin(target)
 	if target.end == fileHeaderSize {
 		w.preamble(target)
@@ -166,6 +171,7 @@ func (w *WAL) write(batch []*request) {
 	for _, r := range accepted {
 		w.round.add(r)
 	}
+
 	if err := w.flush(target, accepted); err != nil {
 		if target != w.cur {
 			_ = target.release()
@@ -191,6 +197,7 @@ func (w *WAL) fileFor(total int64, accepted []*request) (*file, error) {
 			reserve = w.opts.reserve()
 		}
 	}
+
 	begin := int64(0)
 	if cur.end == fileHeaderSize {
 		begin = w.preambleSize()
@@ -198,6 +205,7 @@ func (w *WAL) fileFor(total int64, accepted []*request) (*file, error) {
 	if cur.end+begin+total+reserve <= cur.limit {
 		return cur, nil
 	}
+
 	if cur.durable < cur.end { // SkipSync: only the last file may be torn
 		if err := w.sync(cur); err != nil {
 			return nil, w.fail(err)
@@ -360,6 +368,7 @@ func (r *round) put(h *frame, data, ext []byte) {
 		r.cutVec()
 		r.vec = append(r.vec, data)
 	}
+
 	r.arena = append(r.arena, ext...)
 	size := h.size()
 	pad := size - frameHeaderSize - int64(len(data)) - int64(len(ext))

@@ -52,6 +52,7 @@ func createFile(fs vfs.FS, dir string, seq uint64, size int64, salt uint32) (*fi
 	if err != nil {
 		return nil, fmt.Errorf("wal: new file: %w", err)
 	}
+
 	err = f.Preallocate(size)
 	if err == nil {
 		_, err = f.WriteAt(putFileHeader(seq, salt), 0)
@@ -62,12 +63,14 @@ func createFile(fs vfs.FS, dir string, seq uint64, size int64, salt uint32) (*fi
 	if err == nil {
 		err = fs.SyncDir(dir)
 	}
+
 	if err != nil {
 		// The file holds no frames; recovery removes it if this fails.
 		_ = f.Close()
 		_ = fs.Remove(name)
 		return nil, fmt.Errorf("wal: new file %s: %w", name, err)
 	}
+
 	out := &file{File: f, name: name, seq: seq, salt: salt,
 		end: fileHeaderSize, durable: fileHeaderSize, limit: size}
 	out.refs.Store(1)
@@ -82,11 +85,13 @@ func openFile(fs vfs.FS, dir string, seq uint64) (f *file, blank bool, err error
 	if err != nil {
 		return nil, false, fmt.Errorf("wal: %w", err)
 	}
+
 	defer func() {
 		if f == nil {
 			_ = h.Close()
 		}
 	}()
+
 	size, err := h.Size()
 	if err != nil {
 		return nil, false, fmt.Errorf("wal: %s: %w", name, err)
@@ -94,14 +99,17 @@ func openFile(fs vfs.FS, dir string, seq uint64) (f *file, blank bool, err error
 	if size > maxFileSize {
 		return nil, false, corrupt(name, maxFileSize, "file too large")
 	}
+
 	head := make([]byte, fileHeaderSize)
 	if _, err := h.ReadAt(head, 0); err != nil && !errors.Is(err, io.EOF) {
 		return nil, false, fmt.Errorf("wal: %s: %w", name, err)
 	}
+
 	salt, err := getFileHeader(head, seq)
 	if errors.Is(err, errVersion) {
 		return nil, false, fmt.Errorf("wal: %s: %w %d", name, ErrVersion, head[4])
 	}
+
 	if err != nil {
 		zero, zerr := isZero(h, 0, size)
 		if zerr != nil {
@@ -112,6 +120,7 @@ func openFile(fs vfs.FS, dir string, seq uint64) (f *file, blank bool, err error
 		}
 		return nil, false, corrupt(name, 0, err.Error())
 	}
+
 	f = &file{File: h, name: name, seq: seq, salt: salt, limit: size}
 	f.refs.Store(1)
 	return f, false, nil
@@ -159,10 +168,12 @@ func (f *file) read(off int64, size int64) (h frame, data, ext []byte, err error
 	if _, err := f.ReadAt(buf, off); err != nil {
 		return h, nil, nil, fmt.Errorf("wal: %s: %w", f.name, err)
 	}
+
 	h, ok := getFrame(buf, f.salt)
 	if !ok || h.size() != size {
 		return h, nil, nil, corrupt(f.name, off, "invalid frame header")
 	}
+
 	end := frameHeaderSize + int(h.length)
 	data = buf[frameHeaderSize:end:end]
 	if h.ext > 0 {

@@ -85,6 +85,7 @@ func getFrame(b []byte, salt uint32) (f frame, ok bool) {
 	if binary.LittleEndian.Uint32(b) != crc32.Update(salt, castagnoli, b[4:frameHeaderSize]) {
 		return f, false
 	}
+
 	return frame{
 		dataSum: binary.LittleEndian.Uint32(b[4:]),
 		length:  binary.LittleEndian.Uint32(b[8:]),
@@ -123,6 +124,7 @@ func getFileHeader(b []byte, seq uint64) (salt uint32, err error) {
 	if len(b) < fileHeaderSize || string(b[:4]) != fileMagic {
 		return 0, errHeader
 	}
+
 	if v := b[4]; v != fileVersion {
 		b[4] = fileVersion
 		sum := crc32.Checksum(b[:20], castagnoli)
@@ -132,6 +134,7 @@ func getFileHeader(b []byte, seq uint64) (salt uint32, err error) {
 		}
 		return 0, errVersion
 	}
+
 	if binary.LittleEndian.Uint32(b[20:]) != crc32.Checksum(b[:20], castagnoli) ||
 		binary.LittleEndian.Uint64(b[8:]) != seq {
 		return 0, errHeader

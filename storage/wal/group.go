@@ -139,12 +139,15 @@ func (g *Group) StoreLogs(logs []*raft.Log) error {
 	if len(logs) == 0 {
 		return nil
 	}
+
 	r := newRequest(g, kindEntry)
 	defer r.free()
+
 	r.logs = logs
 	if n := r.size(); n > maxAppend {
 		return fmt.Errorf("wal: append of %d bytes to group %d exceeds the limit of %d", n, g.id, maxAppend)
 	}
+
 	for _, l := range logs {
 		if len(l.Extensions) > maxExtension {
 			return fmt.Errorf("wal: entry %d of group %d: extension of %d bytes exceeds the limit of %d", l.Index, g.id, len(l.Extensions), maxExtension)
@@ -160,6 +163,7 @@ func (g *Group) DeleteRange(lo, hi uint64) error {
 	g.mu.RLock()
 	first, next := g.first, g.next
 	g.mu.RUnlock()
+
 	if first == next || hi < first || lo >= next || lo > hi {
 		return nil
 	}
@@ -174,6 +178,7 @@ func (g *Group) DeleteRange(lo, hi uint64) error {
 	default:
 		return fmt.Errorf("wal: cannot delete %d..%d from the middle of %d..%d", lo, hi, first, next-1)
 	}
+
 	err := g.w.submit(r)
 	r.free()
 	if err != nil {
@@ -228,6 +233,7 @@ func (g *Group) check(r *request) (proceed bool, err error) {
 func (g *Group) publish(r *request, locs []loc) int {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	switch r.kind {
 	case kindEntry:
 		if g.first == g.next {

@@ -28,23 +28,26 @@ func (w *WAL) reclaim() error {
 		return nil // another goroutine is reclaiming
 	}
 	defer w.reclaiming.Unlock()
+
 	for {
 		w.mu.Lock()
 		if w.closed || len(w.files) < 2 {
 			w.mu.Unlock()
 			return nil
 		}
+
 		oldest := w.files[0]
 		n := len(w.files)
 		wasteful := w.wasteful()
 		w.mu.Unlock()
+
 		if oldest.live.Load() == 0 {
 			if err := w.removeOldest(oldest); err != nil {
 				return err
 			}
 			continue
 		}
-		if n < pinnedFiles || oldest.liveBytes.Load() > w.opts.FileSize/copyFraction && !wasteful {
+		if n < pinnedFiles || (oldest.liveBytes.Load() > w.opts.FileSize/copyFraction && !wasteful) {
 			return nil
 		}
 		if err := w.copyForward(oldest); err != nil {
@@ -53,6 +56,7 @@ func (w *WAL) reclaim() error {
 			}
 			return err
 		}
+
 		if oldest.live.Load() != 0 {
 			return nil // the log changed meanwhile; the next call retries
 		}
@@ -80,13 +84,16 @@ func (w *WAL) removeOldest(f *file) error {
 		}
 		w.dirDirty = false
 	}
+
 	if err := w.fs.Remove(f.name); err != nil {
 		return fmt.Errorf("wal: remove file: %w", err)
 	}
 	w.dirDirty = true
+
 	w.mu.Lock()
 	w.files = append(w.files[:0:0], w.files[1:]...)
 	w.mu.Unlock()
+
 	err := w.fs.SyncDir(w.dir)
 	w.dirDirty = err != nil
 	if err = errors.Join(err, f.release()); err != nil {
@@ -115,6 +122,7 @@ func (w *WAL) copyForward(f *file) error {
 func (w *WAL) copyEntries(g *Group, locs []loc) error {
 	r := newRequest(g, kindCopy)
 	defer r.free()
+
 	r.from = append(r.from, locs...)
 	for _, l := range locs {
 		h, data, ext, err := l.file.read(int64(l.off), int64(l.size))

@@ -28,6 +28,7 @@ func (w *WAL) recover() error {
 	if len(w.files) == 0 {
 		return w.begin()
 	}
+
 	rp := &replay{w: w, moved: map[uint32]map[uint64]loc{}}
 	for i, f := range w.files {
 		end, empty, err := rp.file(f, i)
@@ -37,6 +38,7 @@ func (w *WAL) recover() error {
 		if empty && i == 0 && f.seq != 1 {
 			return corrupt(f.name, fileHeaderSize, "file has no frames and earlier files are missing")
 		}
+
 		if empty && i > 0 {
 			// The file was precreated, or its first write is torn or corrupt.
 			if i != len(w.files)-1 {
@@ -49,6 +51,7 @@ func (w *WAL) recover() error {
 		}
 		f.end, f.durable = end, end
 	}
+
 	w.cur = w.files[len(w.files)-1]
 	w.recovery.Files, w.recovery.Entries = len(w.files), rp.entries
 	if err := rp.finish(); err != nil {
@@ -97,6 +100,7 @@ func (w *WAL) openFiles(seqs []uint64) error {
 			w.files = append(w.files, f)
 			continue
 		}
+
 		name := fileName(w.dir, seq)
 		if i != len(seqs)-1 {
 			return corrupt(name, 0, "file has no header but is not the last")
@@ -147,6 +151,7 @@ func (w *WAL) prepareAppend() error {
 	if err != nil {
 		return err
 	}
+
 	proven, dirty, err := s.provenAfter(f.end)
 	if err != nil {
 		return err
@@ -154,6 +159,7 @@ func (w *WAL) prepareAppend() error {
 	if proven {
 		return corrupt(f.name, f.end, "invalid frame followed by frames that were synced later")
 	}
+
 	if dirty {
 		if err := w.saveTail(f, f.end); err != nil {
 			return err
@@ -162,6 +168,7 @@ func (w *WAL) prepareAppend() error {
 			return fmt.Errorf("wal: truncate %s: %w", f.name, err)
 		}
 	}
+
 	if err := syncFile(f); err != nil {
 		return fmt.Errorf("wal: sync %s: %w", f.name, err)
 	}
@@ -174,6 +181,7 @@ func (w *WAL) prepareAppend() error {
 		f.limit = f.end // the disk is full; the next append needs a new file and reports it
 		return nil
 	}
+
 	if err != nil {
 		return fmt.Errorf("wal: reserve %s: %w", f.name, err)
 	}
@@ -196,6 +204,7 @@ func (rp *replay) file(f *file, i int) (end int64, empty bool, err error) {
 	if err != nil {
 		return 0, false, err
 	}
+
 	missing := int64(1) // preamble frames still expected
 	for {
 		h, data, off, ok, err := s.next()
@@ -211,6 +220,7 @@ func (rp *replay) file(f *file, i int) (end int64, empty bool, err error) {
 		if (off == fileHeaderSize) != (h.kind == kindRoll) {
 			return 0, false, corrupt(f.name, off, "misplaced roll frame")
 		}
+
 		if h.kind == kindRoll {
 			if i > 0 {
 				prev := rp.w.files[i-1]
@@ -221,12 +231,14 @@ func (rp *replay) file(f *file, i int) (end int64, empty bool, err error) {
 			missing = h.time
 			continue
 		}
+
 		if missing > 0 {
 			if h.kind != kindState {
 				return 0, false, corrupt(f.name, off, "group state frames are missing")
 			}
 			missing--
 		}
+
 		if what := rp.apply(f, &h, data, off, i); what != "" {
 			return 0, false, corrupt(f.name, off, what)
 		}
@@ -359,14 +371,17 @@ func (rp *replay) finish() error {
 		if g.first == base {
 			continue
 		}
+
 		moved := rp.moved[g.id]
 		if base-g.first > uint64(len(moved)) {
 			return fmt.Errorf("%w: entries %d..%d of group %d are missing", ErrCorrupt, g.first, base-1, g.id)
 		}
+
 		rest := g.locs
 		g.locs = nil
 		g.next = g.first
 		g.bytes = 0
+
 		for i := g.first; i < base; i++ {
 			at, ok := moved[i]
 			if !ok {
@@ -374,6 +389,7 @@ func (rp *replay) finish() error {
 			}
 			g.addLoc(at)
 		}
+
 		for _, l := range rest {
 			l.file.hold(-1, int64(l.size)) // addLoc counts it again
 			g.addLoc(l)
@@ -418,6 +434,7 @@ func (s *scanner) window(off, n int64) ([]byte, error) {
 	if off >= s.at && off+n <= s.at+int64(len(s.buf)) {
 		return s.buf[off-s.at:][:n], nil
 	}
+
 	want := min(max(n, scanWindow), s.size-off)
 	if int64(cap(s.buf)) < want {
 		s.buf = make([]byte, want)
@@ -438,18 +455,22 @@ func (s *scanner) next() (f frame, data []byte, off int64, ok bool, err error) {
 	if err != nil {
 		return f, nil, 0, false, err
 	}
+
 	f, ok = getFrame(b, s.file.salt)
 	if !ok || f.size() > s.size-s.off {
 		return f, nil, s.off, false, nil
 	}
+
 	b, err = s.window(s.off, f.size())
 	if err != nil {
 		return f, nil, 0, false, err
 	}
+
 	body := b[frameHeaderSize:][:int64(f.length)+int64(f.ext)]
 	if dataSum(body[:f.length], body[f.length:]) != f.dataSum {
 		return f, nil, s.off, false, nil
 	}
+
 	off = s.off
 	s.off += f.size()
 	return f, body[:f.length], off, true, nil
@@ -479,6 +500,7 @@ func (s *scanner) search(b []byte, from, bad int64) (proven, dirty bool, err err
 		if isZeroWord(word) {
 			continue // the two checksums of a frame are never both zero
 		}
+
 		dirty = true
 		head := b[i:]
 		if len(head) < frameHeaderSize {
@@ -488,6 +510,7 @@ func (s *scanner) search(b []byte, from, bad int64) (proven, dirty bool, err err
 				return false, true, err
 			}
 		}
+
 		if f, ok := getFrame(head, s.file.salt); ok && int64(f.durable) > bad {
 			return true, true, nil
 		}

@@ -29,10 +29,12 @@ func (w *WAL) nextFile(seq uint64, size int64) (*file, error) {
 		}
 		// Precreation failed, or the file is too small.
 	}
+
 	salt, err := w.salt()
 	if err != nil {
 		return nil, err
 	}
+
 	f, err := createFile(w.fs, w.dir, seq, size, salt)
 	w.noteCreate(err)
 	return f, err
@@ -65,12 +67,14 @@ func (w *WAL) RetrySpace() error {
 	if w.CheckSpace() == nil {
 		return nil
 	}
+
 	w.mu.Lock()
 	free := !w.busy && !w.closed && w.failed == nil
 	if free {
 		w.busy = true // become the writer
 	}
 	w.mu.Unlock()
+
 	if free {
 		w.retryPrecreate()
 		w.mu.Lock()

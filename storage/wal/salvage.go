@@ -62,10 +62,12 @@ func Salvage(fs vfs.FS, dir string, base map[uint32]uint64, opts Options) (Loss,
 	if !errors.Is(err, ErrCorrupt) {
 		return Loss{}, err
 	}
+
 	lock, err := fs.Lock(path.Join(dir, "LOCK"))
 	if err != nil {
 		return Loss{}, fmt.Errorf("wal: salvage: %w", err)
 	}
+
 	s := salvage{fs: fs, dir: dir, base: base, groups: map[uint32]*salvagedGroup{}}
 	err = s.run(opts)
 	for _, f := range s.files {
@@ -92,6 +94,7 @@ func (s *salvage) run(opts Options) error {
 	if err != nil {
 		return err
 	}
+
 	for i, seq := range seqs {
 		if i > 0 && seq != seqs[i-1]+1 {
 			s.note(fileName(s.dir, seqs[i-1]+1), 0)
@@ -103,6 +106,7 @@ func (s *salvage) run(opts Options) error {
 		if f == nil {
 			continue
 		}
+
 		s.files = append(s.files, f)
 		if err := s.read(f); err != nil {
 			return err
@@ -126,12 +130,14 @@ func (s *salvage) open(seq uint64) (*file, error) {
 	if !errors.Is(err, ErrCorrupt) {
 		return f, err
 	}
+
 	name := fileName(s.dir, seq)
 	s.note(name, 0)
 	h, err := s.fs.OpenFile(name)
 	if err != nil {
 		return nil, err
 	}
+
 	size, err := h.Size()
 	head := make([]byte, fileHeaderSize)
 	if err == nil && size >= fileHeaderSize && size <= maxFileSize {
@@ -142,6 +148,7 @@ func (s *salvage) open(seq uint64) (*file, error) {
 	if err != nil {
 		return nil, errors.Join(err, h.Close())
 	}
+
 	f = &file{File: h, name: name, seq: seq, salt: saltOf(head, seq), limit: size}
 	f.refs.Store(1)
 	return f, nil
@@ -166,6 +173,7 @@ func (s *salvage) read(f *file) error {
 	if err != nil {
 		return err
 	}
+
 	bad := int64(-1)
 	f.end = fileHeaderSize
 	for sc.off < sc.size {
@@ -173,6 +181,7 @@ func (s *salvage) read(f *file) error {
 		if err != nil {
 			return err
 		}
+
 		if !ok {
 			if bad < 0 {
 				bad = off
@@ -180,6 +189,7 @@ func (s *salvage) read(f *file) error {
 			sc.off = off + frameAlign
 			continue
 		}
+
 		if bad >= 0 {
 			s.note(f.name, bad)
 			bad = -1
@@ -189,6 +199,7 @@ func (s *salvage) read(f *file) error {
 				s.note(prev.name, min(prev.end, int64(h.term)))
 			}
 		}
+
 		f.end = sc.off
 		if err := s.apply(f, &h, data, off); err != nil {
 			return err
@@ -201,12 +212,12 @@ func (s *salvage) apply(f *file, h *frame, data []byte, off int64) error {
 	if h.kind == kindRoll {
 		return nil
 	}
-	r := s.groups[h.group]
-	if r == nil || h.kind == kindDrop {
-		r = &salvagedGroup{at: map[uint64]loc{}, kv: map[string][]byte{}}
-		s.groups[h.group] = r
+	g := s.groups[h.group]
+	if g == nil || h.kind == kindDrop {
+		g = &salvagedGroup{at: map[uint64]loc{}, kv: map[string][]byte{}}
+		s.groups[h.group] = g
 	}
-	if err := r.apply(h, data, loc{file: f, off: uint32(off), size: uint32(h.size())}); err != nil {
+	if err := g.apply(h, data, loc{file: f, off: uint32(off), size: uint32(h.size())}); err != nil {
 		return corrupt(f.name, off, err.Error())
 	}
 	return nil
@@ -220,47 +231,47 @@ type salvagedGroup struct {
 	kv    map[string][]byte
 }
 
-func (r *salvagedGroup) apply(h *frame, data []byte, at loc) error {
+func (g *salvagedGroup) apply(h *frame, data []byte, at loc) error {
 	switch h.kind {
 	case kindState:
-		r.truncate(h.term)
-		r.floor, r.next = h.index, h.term
-		clear(r.kv)
-		return readPairs(data, r.kv)
+		g.truncate(h.term)
+		g.floor, g.next = h.index, h.term
+		clear(g.kv)
+		return readPairs(data, g.kv)
 	case kindEntry:
-		if r.floor >= r.next || h.index < r.floor {
-			clear(r.at)
-			r.floor = h.index
+		if g.floor >= g.next || h.index < g.floor {
+			clear(g.at)
+			g.floor = h.index
 		}
-		r.truncate(h.index)
-		r.at[h.index], r.next = at, h.index+1
+		g.truncate(h.index)
+		g.at[h.index], g.next = at, h.index+1
 	case kindCopy:
-		r.at[h.index], r.next = at, max(r.next, h.index+1)
+		g.at[h.index], g.next = at, max(g.next, h.index+1)
 	case kindTruncatePrefix:
-		r.floor, r.next = max(r.floor, h.index), max(r.next, h.index)
+		g.floor, g.next = max(g.floor, h.index), max(g.next, h.index)
 	case kindTruncateSuffix:
-		r.truncate(h.index)
+		g.truncate(h.index)
 	case kindStable:
-		return readPairs(data, r.kv)
+		return readPairs(data, g.kv)
 	}
 	return nil
 }
 
 // truncate forgets the entries from index on.
-func (r *salvagedGroup) truncate(index uint64) {
-	if index >= r.next {
+func (g *salvagedGroup) truncate(index uint64) {
+	if index >= g.next {
 		return
 	}
-	maps.DeleteFunc(r.at, func(i uint64, _ loc) bool { return i >= index })
-	r.next = index
+	maps.DeleteFunc(g.at, func(i uint64, _ loc) bool { return i >= index })
+	g.next = index
 }
 
 // usable returns the gapless range first..next-1 of entries around the checkpoint index
 // base. It is empty if first == next.
-func (r *salvagedGroup) usable(base uint64) (first, next uint64) {
+func (g *salvagedGroup) usable(base uint64) (first, next uint64) {
 	has := func(i uint64) bool {
-		_, ok := r.at[i]
-		return ok && i >= max(r.floor, 1)
+		_, ok := g.at[i]
+		return ok && i >= max(g.floor, 1)
 	}
 	first, next = base+1, base+1
 	for has(next) {
@@ -282,6 +293,7 @@ func (s *salvage) rebuild(seqs []uint64, opts Options) error {
 	if err := s.clear(dir); err != nil {
 		return err
 	}
+
 	opts.NoPrecreate = true
 	opts.MustExist = false
 	opts.firstSeq = seqs[len(seqs)-1] + 1
@@ -289,20 +301,22 @@ func (s *salvage) rebuild(seqs []uint64, opts Options) error {
 	if err != nil {
 		return err
 	}
+
 	empty := true
 	for _, id := range slices.Sorted(maps.Keys(s.groups)) {
-		r, base := s.groups[id], s.base[id]
-		first, next := r.usable(base)
+		g, base := s.groups[id], s.base[id]
+		first, next := g.usable(base)
 		if base > 0 || first < next {
 			empty = false
-			if err := r.writeTo(w.Group(id), first, next); err != nil {
+			if err := g.writeTo(w.Group(id), first, next); err != nil {
 				return errors.Join(err, w.Close())
 			}
 		}
-		if last := max(base, next-1); r.next > r.floor && r.next-1 > last {
-			s.loss.Groups = append(s.loss.Groups, GroupLoss{Group: id, Last: last, Seen: r.next - 1})
+		if last := max(base, next-1); g.next > g.floor && g.next-1 > last {
+			s.loss.Groups = append(s.loss.Groups, GroupLoss{Group: id, Last: last, Seen: g.next - 1})
 		}
 	}
+
 	if err := w.Close(); err != nil {
 		return err
 	}
@@ -320,36 +334,39 @@ func (s *salvage) rebuild(seqs []uint64, opts Options) error {
 
 // writeTo writes the stable store and the entries first..next-1. The store comes first,
 // because the first file must not stay empty if an entry is too large for it.
-func (r *salvagedGroup) writeTo(g *Group, first, next uint64) error {
-	if err := g.setPairs(appendPairs(nil, r.kv)); err != nil {
+func (g *salvagedGroup) writeTo(group *Group, first, next uint64) error {
+	if err := group.setPairs(appendPairs(nil, g.kv)); err != nil {
 		return err
 	}
+
 	var logs []*raft.Log
 	var size int64
 	var term uint64
 	for i := first; i < next; i++ {
-		at := r.at[i]
+		at := g.at[i]
 		h, data, ext, err := at.file.read(int64(at.off), int64(at.size))
 		if err != nil {
 			return err
 		}
+
 		l := &raft.Log{}
 		h.toLog(data, ext, l)
 		logs = append(logs, l)
 		size = size + int64(at.size)
 		term = max(term, l.Term)
-		if size >= min(salvageBatch, g.w.opts.FileSize/8) || i == next-1 {
-			if err := g.StoreLogs(logs); err != nil {
+		if size >= min(salvageBatch, group.w.opts.FileSize/8) || i == next-1 {
+			if err := group.StoreLogs(logs); err != nil {
 				return err
 			}
 			logs, size = nil, 0
 		}
 	}
+
 	// The frame with the newest term may have been lost.
-	if v := r.kv[keyTerm]; first == next || len(v) == 8 && binary.BigEndian.Uint64(v) >= term {
+	if v := g.kv[keyTerm]; first == next || (len(v) == 8 && binary.BigEndian.Uint64(v) >= term) {
 		return nil
 	}
-	return g.SetUint64([]byte(keyTerm), term)
+	return group.SetUint64([]byte(keyTerm), term)
 }
 
 // moveIn moves the new files into the log directory in reverse order, so that the

@@ -27,6 +27,7 @@ func (g *Group) Set(key, value []byte) error {
 	if len(key) > maxKey || len(value) > maxValue {
 		return fmt.Errorf("wal: stable value %q of %d bytes is too large", key, len(value))
 	}
+
 	var data []byte
 	g.mu.Lock()
 	switch string(key) {
@@ -116,11 +117,13 @@ func readPairs(b []byte, kv map[string][]byte) error {
 		if len(b) < 2 {
 			return errPairs
 		}
+
 		n := int(binary.LittleEndian.Uint16(b))
 		b = b[2:]
 		if len(b) < n+4 {
 			return errPairs
 		}
+
 		key := string(b[:n])
 		v := int64(binary.LittleEndian.Uint32(b[n:]))
 		b = b[n+4:]

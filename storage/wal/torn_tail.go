@@ -47,6 +47,7 @@ func dataEnd(f *file, off int64) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	end := off
 	for ; off < s.size; off += scanWindow {
 		b, err := s.window(off, scanWindow)
@@ -73,10 +74,12 @@ func (w *WAL) copyTail(f *file, off, n int64) (string, error) {
 			return "", err
 		}
 	}
+
 	out, err := w.fs.Create(name)
 	if err != nil {
 		return "", err
 	}
+
 	if _, err = io.Copy(io.NewOffsetWriter(out, 0), io.NewSectionReader(f, off, n)); err == nil {
 		err = out.Sync()
 	}

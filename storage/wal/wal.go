@@ -110,6 +110,7 @@ func (o Options) withDefaults() Options {
 	if o.MaxSyncBytes == 0 {
 		o.MaxSyncBytes = 8 << 20
 	}
+
 	o.MaxSyncBytes = min(o.MaxSyncBytes, maxAppend)
 	if o.TailCacheBytes == 0 {
 		o.TailCacheBytes = 8 << 20
@@ -184,10 +185,12 @@ func Open(fs vfs.FS, dir string, opts Options) (*WAL, error) {
 	if err := fs.MkdirAll(dir); err != nil {
 		return nil, fmt.Errorf("wal: %w", err)
 	}
+
 	lock, err := fs.Lock(path.Join(dir, "LOCK"))
 	if err != nil {
 		return nil, fmt.Errorf("wal: %w", err)
 	}
+
 	w := &WAL{
 		fs: fs, dir: dir, opts: opts.withDefaults(), lock: lock,
 		groups: map[uint32]*Group{},

@@ -122,11 +122,13 @@ func (c *amqpClient) frame() (kind byte, payload []byte, err error) {
 		if err != nil {
 			return 0, nil, err
 		}
+
 		kind, size := head[0], int(binary.BigEndian.Uint32(head[3:]))
 		_, _ = c.r.Discard(7)
 		if size+1 > 1<<24 {
 			return 0, nil, fmt.Errorf("frame of %d bytes", size)
 		}
+
 		if cap(c.buf) < size+1 {
 			c.buf = make([]byte, size+1)
 		}
@@ -189,6 +191,7 @@ func (c *amqpClient) declare(name, queueType string, priorities int) error {
 	if err := c.remove(name); err != nil {
 		return err
 	}
+
 	args := append(shortstr([]byte{0, 0}, name), 0b00010) // durable
 	var table []byte
 	if queueType != "" {
@@ -246,6 +249,7 @@ func newPublication(queues []string, size, priorities, frameMax int) *publicatio
 		args := append(shortstr(shortstr([]byte{0, 0}, ""), queue), 0)
 		p.methods = append(p.methods, appendMethod(nil, 1, basicPublish, args))
 	}
+
 	properties := []byte{0x10, 0x00, 2} // delivery-mode 2
 	if priorities > 0 {
 		properties = []byte{0x18, 0x00, 2, 0} // and a priority
@@ -286,6 +290,7 @@ func (c *amqpClient) readConfirms(w *window) error {
 		if kind != frameMethod || len(p) < 4 {
 			continue
 		}
+
 		switch binary.BigEndian.Uint32(p) {
 		case basicAck:
 			w.confirm(binary.BigEndian.Uint64(p[4:])-1, p[12]&1 != 0)
@@ -313,16 +318,19 @@ func (c *amqpClient) readDeliveries(ackEvery int, got func(payload []byte) (more
 		unacked = 0
 		return c.send(1, basicAck, append(binary.BigEndian.AppendUint64(nil, tag), 1))
 	}
+
 	for {
 		if unacked >= ackEvery || c.r.Buffered() == 0 {
 			if err := ack(); err != nil {
 				return err
 			}
 		}
+
 		kind, p, err := c.frame()
 		if err != nil {
 			return err
 		}
+
 		switch kind {
 		case frameMethod:
 			if err := closeError(p); err != nil {
@@ -339,6 +347,7 @@ func (c *amqpClient) readDeliveries(ackEvery int, got func(payload []byte) (more
 			left -= len(p)
 			body = append(body, p[:min(len(p), headerSize-len(body))]...)
 		}
+
 		if left > 0 {
 			continue
 		}

@@ -26,6 +26,7 @@ func fillAndDrain(ctx context.Context, o Options, timeDrain bool) (Result, error
 		return Result{}, err
 	}
 	defer setup.close()
+
 	if err := setup.declare(o.Name, o.QueueType, o.Priorities); err != nil {
 		return Result{}, err
 	}
@@ -35,17 +36,20 @@ func fillAndDrain(ctx context.Context, o Options, timeDrain bool) (Result, error
 		return Result{}, err
 	}
 	defer publishers.close()
+
 	cpu, start := startClock(o)
 	err = publishers.run(ctx, o, []string{o.Name})
 	elapsed, used, cerr := stopClock(o, cpu, start)
 	if err = errors.Join(err, cerr); err != nil {
 		return Result{}, err
 	}
+
 	res, confirmed := countWindows(publishers.windows)
-	l := newReceivedSet(o.Publishers)
-	if err := drainQueue(ctx, o, l, res.Published); err != nil {
+	s := newReceivedSet(o.Publishers)
+	if err := drainQueue(ctx, o, s, res.Published); err != nil {
 		return res, err
 	}
+
 	if timeDrain {
 		filled := elapsed
 		if elapsed, used, err = stopClock(o, cpu, start); err != nil {
@@ -54,7 +58,8 @@ func fillAndDrain(ctx context.Context, o Options, timeDrain bool) (Result, error
 		n := float64(res.Confirmed)
 		res.Note = fmt.Sprintf("published %.0f msg/s, consumed %.0f msg/s", n/filled.Seconds(), n/(elapsed-filled).Seconds())
 	}
-	res.Received, res.Duplicates, res.Lost = l.result(confirmed)
+
+	res.Received, res.Duplicates, res.Lost = s.result(confirmed)
 	res.Checked = true
 	res.finish(res.Confirmed, o, elapsed, &h, used)
 	return res, setup.remove(o.Name)
@@ -140,15 +145,18 @@ func publish(ctx context.Context, o Options, w *window, conn net.Conn, read func
 		if n == 0 {
 			break
 		}
+
 		for n > 0 {
 			seq, took := w.take(n)
 			if took == 0 {
 				return fmt.Errorf("publisher stopped: %w", w.closed)
 			}
+
 			buf = buf[:0]
 			for i := range took {
 				buf = encode(buf, seq+uint64(i))
 			}
+
 			if _, err := conn.Write(buf); err != nil {
 				return err
 			}
@@ -161,15 +169,17 @@ func publish(ctx context.Context, o Options, w *window, conn net.Conn, read func
 
 // drainQueue consumes until count distinct messages have arrived or the queue has been
 // idle for a few seconds.
-func drainQueue(ctx context.Context, o Options, l *receivedSet, count uint64) error {
+func drainQueue(ctx context.Context, o Options, s *receivedSet, count uint64) error {
 	if count == 0 {
 		return nil
 	}
+
 	c, err := dialAMQP(o.Target, o.User, o.Password)
 	if err != nil {
 		return err
 	}
 	defer c.close()
+
 	if err := c.consume(2000, o.Name); err != nil {
 		return err
 	}
@@ -183,9 +193,10 @@ func drainQueue(ctx context.Context, o Options, l *receivedSet, count uint64) er
 			if err != nil {
 				return false, err
 			}
-			return !stop.arrived(l.receive(pub, seq)), nil
+			return !stop.arrived(s.receive(pub, seq)), nil
 		})
 	}()
+
 	awaitReader(ctx, &stop, finished, c.close)
 	<-finished
 	if errors.Is(err, net.ErrClosed) {

@@ -17,6 +17,7 @@ func amqpLive(ctx context.Context, o Options) (Result, error) {
 		return Result{}, err
 	}
 	defer setup.close()
+
 	queues := make([]string, max(o.Queues, 1))
 	for i := range queues {
 		queues[i] = fmt.Sprintf("%s-%d", o.Name, i)
@@ -24,6 +25,7 @@ func amqpLive(ctx context.Context, o Options) (Result, error) {
 			return Result{}, err
 		}
 	}
+
 	res, err := publishAndConsume(ctx, o, queues)
 	for _, queue := range queues {
 		if err == nil {
@@ -83,6 +85,7 @@ func dialAMQPConsumers(o Options, queues []string) (cs amqpConsumers, err error)
 		for j := i; j < max(len(queues), n); j += n {
 			own = append(own, queues[j%len(queues)])
 		}
+
 		c, err := dialAMQP(o.Target, o.User, o.Password)
 		if err == nil {
 			cs = append(cs, c)

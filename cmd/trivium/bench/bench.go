@@ -96,10 +96,12 @@ func Run(ctx context.Context, name string, o Options) (Result, error) {
 	if o.Priorities < 0 || o.Priorities > 256 {
 		return Result{}, fmt.Errorf("priorities %d is not between 0 and 256", o.Priorities)
 	}
+
 	res, err := s.run(ctx, o)
 	if err != nil {
 		return res, fmt.Errorf("%s against %s: %w", name, o.Target, err)
 	}
+
 	res.Scenario = name
 	res.Target = o.Target
 	res.Size = o.Size
@@ -143,6 +145,7 @@ func (r *Result) finish(done uint64, o Options, elapsed time.Duration, h *histog
 func parallel(ctx context.Context, n int, f func(ctx context.Context, worker int) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+
 	var wg sync.WaitGroup
 	for i := range n {
 		wg.Go(func() {
@@ -151,6 +154,7 @@ func parallel(ctx context.Context, n int, f func(ctx context.Context, worker int
 			}
 		})
 	}
+
 	wg.Wait()
 	if err := context.Cause(ctx); err != nil && ctx.Err() != nil {
 		return err

@@ -22,18 +22,18 @@ func TestHistogramQuantiles(t *testing.T) {
 }
 
 func TestLostAndDuplicateMessagesAreCounted(t *testing.T) {
-	l := newReceivedSet(2)
+	s := newReceivedSet(2)
 	for _, seq := range []uint64{0, 1, 3, 3, 200} {
-		l.receive(0, seq)
+		s.receive(0, seq)
 	}
-	l.receive(1, 0)
-	l.receive(7, 0) // no such publisher
-	received, duplicates, lost := l.result([]uint64{5, 2})
+	s.receive(1, 0)
+	s.receive(7, 0) // no such publisher
+	received, duplicates, lost := s.result([]uint64{5, 2})
 	if received != 6 || duplicates != 1 || lost != 3 { // publisher 0 lost messages 2 and 4; publisher 1 lost message 1
 		t.Errorf("got %d received, %d duplicates, %d lost; want 6, 1, 3", received, duplicates, lost)
 	}
-	if l.total() != 5 {
-		t.Errorf("got %d distinct messages, want 5", l.total())
+	if s.total() != 5 {
+		t.Errorf("got %d distinct messages, want 5", s.total())
 	}
 }
 

@@ -26,11 +26,13 @@ func freshTopic(ctx context.Context, c *kgo.Client, o Options) error {
 	if err != nil {
 		return fmt.Errorf("delete topic: %w", err)
 	}
+
 	for _, t := range gone.Topics {
 		if err := kerr.ErrorForCode(t.ErrorCode); err != nil && !errors.Is(err, kerr.UnknownTopicOrPartition) {
 			return fmt.Errorf("delete topic %s: %w", o.Name, err)
 		}
 	}
+
 	create := kmsg.NewPtrCreateTopicsRequest()
 	create.TimeoutMillis = 5000
 	t := kmsg.NewCreateTopicsRequestTopic()
@@ -52,6 +54,7 @@ func kafkaProduce(ctx context.Context, o Options) (Result, error) {
 		return Result{}, err
 	}
 	defer c.Close()
+
 	if err := freshTopic(ctx, c, o); err != nil {
 		return Result{}, err
 	}
@@ -73,8 +76,10 @@ func produceAll(ctx context.Context, o Options, h *histogram) (Result, error) {
 			return err
 		}
 		defer c.Close()
+
 		run, cancel := context.WithTimeout(ctx, o.Duration)
 		defer cancel()
+
 		var failed atomic.Pointer[error]
 		pace := newPacer(o.Rate, o.Publishers)
 		for seq := 0; (share == 0 || seq < share) && failed.Load() == nil && pace.wait(run, 1) > 0; seq++ {
@@ -90,6 +95,7 @@ func produceAll(ctx context.Context, o Options, h *histogram) (Result, error) {
 				h.add(time.Duration(now() - sent))
 			})
 		}
+
 		if err := c.Flush(ctx); err != nil {
 			return err
 		}
@@ -109,6 +115,7 @@ func kafkaConsume(ctx context.Context, o Options) (Result, error) {
 		return Result{}, err
 	}
 	defer admin.Close()
+
 	if err := freshTopic(ctx, admin, o); err != nil {
 		return Result{}, err
 	}
@@ -117,31 +124,35 @@ func kafkaConsume(ctx context.Context, o Options) (Result, error) {
 	if err != nil {
 		return res, err
 	}
+
 	c, err := kafkaClient(o, kgo.ConsumeTopics(o.Name), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	if err != nil {
 		return res, err
 	}
 	defer c.Close()
-	l := newReceivedSet(o.Publishers)
+
+	s := newReceivedSet(o.Publishers)
 	cpu, start := startClock(o)
 	deadline, cancel := context.WithTimeout(ctx, 30*time.Second+o.Duration)
 	defer cancel()
-	for l.total() < res.Confirmed && deadline.Err() == nil {
+
+	for s.total() < res.Confirmed && deadline.Err() == nil {
 		fetches := c.PollFetches(deadline)
 		if err := fetches.Err0(); err != nil && deadline.Err() == nil {
 			return res, err
 		}
 		fetches.EachRecord(func(r *kgo.Record) {
 			if pub, seq, _, err := parse(r.Value); err == nil {
-				l.receive(pub, seq)
+				s.receive(pub, seq)
 			}
 		})
 	}
+
 	elapsed, used, cerr := stopClock(o, cpu, start)
-	res.Received, res.Duplicates, _ = l.result(nil)
-	res.Lost = res.Confirmed - min(res.Confirmed, l.total())
+	res.Received, res.Duplicates, _ = s.result(nil)
+	res.Lost = res.Confirmed - min(res.Confirmed, s.total())
 	res.Checked = true
-	res.finish(l.total(), o, elapsed, &h, used)
+	res.finish(s.total(), o, elapsed, &h, used)
 	res.Note = "latency is that of producing; the rate is that of reading"
 	return res, cerr
 }

@@ -47,45 +47,47 @@ func newReceivedSet(publishers int) *receivedSet {
 }
 
 // receive records a message and returns the number of distinct messages so far.
-func (l *receivedSet) receive(publisher uint32, seq uint64) (total uint64) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if int(publisher) >= len(l.seen) || seq > 1<<36 {
-		return l.received - l.duplicates
+func (s *receivedSet) receive(publisher uint32, seq uint64) (total uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if int(publisher) >= len(s.seen) || seq > 1<<36 {
+		return s.received - s.duplicates
 	}
-	l.received++
-	set := l.seen[publisher]
+	s.received++
+	set := s.seen[publisher]
 	for uint64(len(set)) <= seq/64 {
 		set = append(set, 0)
 	}
-	l.seen[publisher] = set
+
+	s.seen[publisher] = set
 	bit := uint64(1) << (seq % 64)
 	if set[seq/64]&bit != 0 {
-		l.duplicates++
+		s.duplicates++
 	}
 	set[seq/64] |= bit
-	return l.received - l.duplicates
+	return s.received - s.duplicates
 }
 
 // total returns how many different messages have arrived.
-func (l *receivedSet) total() uint64 {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.received - l.duplicates
+func (s *receivedSet) total() uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.received - s.duplicates
 }
 
 // result returns the numbers of received, duplicate and lost messages. confirmed holds the
 // number of confirmed messages of each publisher.
-func (l *receivedSet) result(confirmed []uint64) (received, duplicates, lost uint64) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+func (s *receivedSet) result(confirmed []uint64) (received, duplicates, lost uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	for p, n := range confirmed {
 		for seq := range n {
-			set := l.seen[p]
+			set := s.seen[p]
 			if seq/64 >= uint64(len(set)) || set[seq/64]&(1<<(seq%64)) == 0 {
 				lost++
 			}
 		}
 	}
-	return l.received, l.duplicates, lost
+	return s.received, s.duplicates, lost
 }

@@ -14,6 +14,7 @@ func mixed(ctx context.Context, o Options) (Result, error) {
 		return Result{}, err
 	}
 	defer c.close()
+
 	if err := c.declare(o.Name, o.QueueType, 0); err != nil {
 		return Result{}, err
 	}
@@ -23,16 +24,17 @@ func mixed(ctx context.Context, o Options) (Result, error) {
 	if err := c.consume(o.Prefetch, o.Name); err != nil {
 		return Result{}, err
 	}
+
 	var latency histogram
-	l := newReceivedSet(o.Publishers)
-	return publishMQTT(ctx, o, o.MQTTTarget, l, &latency, func(stop *completion) error {
+	s := newReceivedSet(o.Publishers)
+	return publishMQTT(ctx, o, o.MQTTTarget, s, &latency, func(stop *completion) error {
 		return c.readDeliveries(max(o.Prefetch/4, 1), func(p []byte) (bool, error) {
 			pub, seq, sent, err := parse(p)
 			if err != nil {
 				return false, err
 			}
 			latency.add(time.Duration(now() - sent))
-			return !stop.arrived(l.receive(pub, seq)), nil
+			return !stop.arrived(s.receive(pub, seq)), nil
 		})
 	}, c.close)
 }

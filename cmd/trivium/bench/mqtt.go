@@ -33,6 +33,7 @@ func dialMQTT(addr, clientID, user, password string, clean bool) (*mqttClient, e
 	if err != nil {
 		return nil, err
 	}
+
 	c := &mqttClient{conn: conn, r: bufio.NewReaderSize(conn, 256<<10)}
 	var flags byte
 	body := mqttString(nil, clientID)
@@ -43,9 +44,11 @@ func dialMQTT(addr, clientID, user, password string, clean bool) (*mqttClient, e
 		flags |= 0xC0
 		body = mqttString(mqttString(body, user), password)
 	}
+
 	head := append(mqttString(nil, "MQTT"), 4, flags, 0, 0) // keep alive off
 	conn.SetDeadline(time.Now().Add(10 * time.Second))
 	defer conn.SetDeadline(time.Time{})
+
 	p, err := c.call(mqttConnect, append(head, body...), mqttConnack)
 	if err == nil && (len(p) < 2 || p[1] != 0) {
 		err = fmt.Errorf("connection refused by CONNACK: % x", p)
@@ -153,12 +156,14 @@ func (c *mqttClient) readPublishes(got func(payload []byte) (bool, error)) error
 		acks = acks[:0]
 		return err
 	}
+
 	for {
 		if len(acks) > 0 && (c.r.Buffered() == 0 || len(acks) >= 4096) {
 			if err := flush(); err != nil {
 				return err
 			}
 		}
+
 		first, p, err := c.packet()
 		if err != nil {
 			return err
@@ -166,11 +171,13 @@ func (c *mqttClient) readPublishes(got func(payload []byte) (bool, error)) error
 		if first&0xF0 != mqttPublish || len(p) < 2 {
 			continue
 		}
+
 		at := 2 + int(binary.BigEndian.Uint16(p))
 		if first&0x06 != 0 {
 			acks = append(acks, mqttPuback, 2, p[at], p[at+1])
 			at += 2
 		}
+
 		more, err := got(p[at:])
 		if err != nil {
 			return err

@@ -19,22 +19,24 @@ func mqttQoS1(ctx context.Context, o Options) (Result, error) {
 	if err := clearSession(o, id); err != nil {
 		return Result{}, err
 	}
+
 	sub, err := dialMQTT(o.Target, id, o.User, o.Password, false)
 	if err != nil {
 		return Result{}, err
 	}
 	defer sub.close()
+
 	if err := sub.subscribe(o.Name, 1); err != nil {
 		return Result{}, err
 	}
-	l := newReceivedSet(o.Publishers)
-	res, err := publishMQTT(ctx, o, o.Target, l, nil, func(stop *completion) error {
+	s := newReceivedSet(o.Publishers)
+	res, err := publishMQTT(ctx, o, o.Target, s, nil, func(stop *completion) error {
 		return sub.readPublishes(func(p []byte) (bool, error) {
 			pub, seq, _, err := parse(p)
 			if err != nil {
 				return false, err
 			}
-			return !stop.arrived(l.receive(pub, seq)), nil
+			return !stop.arrived(s.receive(pub, seq)), nil
 		})
 	}, sub.close)
 	sub.close()
@@ -59,16 +61,16 @@ type completion struct {
 	last atomic.Int64
 }
 
-func (a *completion) arrived(total uint64) bool {
-	a.last.Store(now())
-	want := a.want.Load()
+func (c *completion) arrived(total uint64) bool {
+	c.last.Store(now())
+	want := c.want.Load()
 	return want > 0 && total >= want
 }
 
 // publishMQTT runs the publishers and one subscriber, and measures until the subscriber
 // has all messages. latency, if not nil, replaces the PUBACK latency. hangUp closes the
 // subscriber's connection.
-func publishMQTT(ctx context.Context, o Options, target string, l *receivedSet, latency *histogram, read func(*completion) error, hangUp func()) (Result, error) {
+func publishMQTT(ctx context.Context, o Options, target string, s *receivedSet, latency *histogram, read func(*completion) error, hangUp func()) (Result, error) {
 	var h histogram
 	windows := make([]*window, o.Publishers)
 	clients := make([]*mqttClient, o.Publishers)
@@ -80,6 +82,7 @@ func publishMQTT(ctx context.Context, o Options, target string, l *receivedSet, 
 		}
 		defer clients[i].close()
 	}
+
 	var stop completion
 	var readErr error
 	var reading sync.WaitGroup
@@ -93,16 +96,18 @@ func publishMQTT(ctx context.Context, o Options, target string, l *receivedSet, 
 	})
 	res, confirmed := countWindows(windows)
 	stop.want.Store(max(res.Confirmed, 1))
-	if err != nil || l.total() >= res.Confirmed {
+	if err != nil || s.total() >= res.Confirmed {
 		hangUp()
 	}
+
 	awaitReader(ctx, &stop, finished, hangUp)
 	reading.Wait()
 	elapsed, used, cerr := stopClock(o, cpu, start)
 	if errors.Is(readErr, net.ErrClosed) {
 		readErr = nil
 	}
-	res.Received, res.Duplicates, res.Lost = l.result(confirmed)
+
+	res.Received, res.Duplicates, res.Lost = s.result(confirmed)
 	res.Checked = true
 	if latency == nil {
 		latency = &h
@@ -117,6 +122,7 @@ func awaitReader(ctx context.Context, stop *completion, finished <-chan struct{}
 	stop.last.Store(now())
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-finished:

@@ -30,17 +30,20 @@ func newWindow(outstanding int, h *histogram) *window {
 func (w *window) take(limit int) (seq uint64, n int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	for w.closed == nil && w.next-w.first >= uint64(len(w.sent)) {
 		w.wake.Wait()
 	}
 	if w.closed != nil {
 		return 0, 0
 	}
+
 	n = min(limit, len(w.sent)-int(w.next-w.first))
 	t := now()
 	for i := range n {
 		w.sent[(w.next+uint64(i))%uint64(len(w.sent))] = t
 	}
+
 	seq = w.next
 	w.next += uint64(n)
 	return seq, n
@@ -51,6 +54,7 @@ func (w *window) take(limit int) (seq uint64, n int) {
 func (w *window) confirm(seq uint64, multiple bool) (oldest uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	from := seq
 	if multiple {
 		from = w.first
@@ -64,6 +68,7 @@ func (w *window) confirm(seq uint64, multiple bool) (oldest uint64) {
 			w.confirmed++
 		}
 	}
+
 	for w.first < w.next && w.sent[w.first%uint64(len(w.sent))] == 0 {
 		w.first++
 	}
@@ -121,6 +126,7 @@ func (p *pacer) wait(ctx context.Context, limit int) int {
 	if p.perSecond <= 0 {
 		return limit
 	}
+
 	for {
 		due := int(time.Since(p.start).Seconds()*p.perSecond) - p.sent
 		if due > 0 {
@@ -128,6 +134,7 @@ func (p *pacer) wait(ctx context.Context, limit int) int {
 			p.sent += n
 			return n
 		}
+
 		next := time.Duration(float64(p.sent+1) / p.perSecond * float64(time.Second))
 		p.timer.Reset(max(next-time.Since(p.start), 50*time.Microsecond))
 		select {

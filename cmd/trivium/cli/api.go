@@ -79,12 +79,12 @@ type apiError struct {
 	reason string
 }
 
-func (r *apiError) Error() string { return r.reason }
+func (e *apiError) Error() string { return e.reason }
 
 // isNotFound reports whether err is a 404 response.
 func isNotFound(err error) bool {
-	r, ok := errors.AsType[*apiError](err)
-	return ok && r.status == http.StatusNotFound
+	e, ok := errors.AsType[*apiError](err)
+	return ok && e.status == http.StatusNotFound
 }
 
 func (c *client) get(path string, out any) error  { return c.do(http.MethodGet, path, nil, out, nil) }
@@ -101,6 +101,7 @@ func (c *client) do(method, path string, body, out any, header http.Header) erro
 		return err
 	}
 	defer resp.Body.Close()
+
 	payload, err := io.ReadAll(io.LimitReader(resp.Body, maxResponse))
 	if err != nil {
 		return ConnectError{fmt.Errorf("%s %s: %w", method, resp.Request.URL, err)}
@@ -128,10 +129,12 @@ func (c *client) send(method, path string, body any, header http.Header) (*http.
 		}
 		content = bytes.NewReader(raw)
 	}
+
 	req, err := http.NewRequestWithContext(c.ctx, method, c.base+path, content)
 	if err != nil {
 		return nil, UsageError{err}
 	}
+
 	for k, v := range header {
 		req.Header[k] = v
 	}
@@ -143,6 +146,7 @@ func (c *client) send(method, path string, body any, header http.Header) (*http.
 	} else {
 		req.SetBasicAuth(c.user, c.password)
 	}
+
 	resp, err := c.http.Do(req)
 	if err != nil {
 		return nil, ConnectError{err}
@@ -208,6 +212,7 @@ func describeNotFound(at *url.URL) string {
 			parts[i] = text
 		}
 	}
+
 	list, known := resourceKinds[parts[0]]
 	switch {
 	case strings.HasPrefix(below, sessionsPath+"/") && len(parts) > 3:

@@ -54,8 +54,10 @@ func (a *app) backupCommand() *cobra.Command {
 		default:
 			body["directory"] = to
 		}
+
 		return a.writeBackup(c, body)
 	})
+
 	cmd.Long = "Back up a running cluster. The backup contains every message confirmed before it started.\n" +
 		"Use `trivium restore` to restore it. There are three destinations:\n" +
 		"\n" +
@@ -63,6 +65,7 @@ func (a *app) backupCommand() *cobra.Command {
 		"  --file    a tar archive on this machine, which the node sends over HTTP\n" +
 		"  --to      a directory on the node's machine; on the volume of the data directory, files\n" +
 		"            are hard-linked, which does not protect against the loss of that disk"
+
 	f := cmd.Flags()
 	f.BoolVar(&bucket, "bucket", false, "write to the cluster's object store")
 	f.BoolVar(&full, "full", false, "with --bucket, store all files again, which replaces damaged ones")
@@ -118,6 +121,7 @@ func (a *app) verifyBackup(c *client, args []string) error {
 	if err == nil && b.Error != "" {
 		err = errors.New(cell(b.Error))
 	}
+
 	if err == nil && a.format == "table" {
 		fmt.Fprintf(a.out, "backup %s is intact: %d files, %d bytes\n", cell(b.ID), b.Files, b.Bytes)
 	}
@@ -143,6 +147,7 @@ func (a *app) backupStatus(c *client, _ []string) error {
 	if a.format != "table" {
 		return a.printOne(raw)
 	}
+
 	type run struct {
 		ID, Node, Error string
 		Begun           time.Time `json:"started_at"`
@@ -156,6 +161,7 @@ func (a *app) backupStatus(c *client, _ []string) error {
 		Success  *run `json:"last_success"`
 		Failure  *run `json:"last_failure"`
 	}
+
 	if err := json.Unmarshal(raw, &s); err != nil {
 		return fmt.Errorf("unexpected response from the node: %w", err)
 	}
@@ -168,6 +174,7 @@ func (a *app) backupStatus(c *client, _ []string) error {
 	default:
 		fmt.Fprintf(w, "schedule\tevery %v, keeping %d\nnext\t%s\n", time.Duration(s.Interval*float64(time.Second)), s.Keep, s.Next.Format(time.RFC3339))
 	}
+
 	line := func(title string, r *run) {
 		if r == nil {
 			fmt.Fprintf(w, "%s\tnone\n", title)
@@ -179,6 +186,7 @@ func (a *app) backupStatus(c *client, _ []string) error {
 		}
 		fmt.Fprintln(w)
 	}
+
 	line("running", s.Running)
 	line("last success", s.Success)
 	line("last failure", s.Failure)

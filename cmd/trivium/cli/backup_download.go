@@ -24,13 +24,16 @@ func (a *app) downloadBackup(c *client, body any, name string) error {
 	if _, err := os.Lstat(name); err == nil {
 		return usage("--file %s exists", name)
 	}
+
 	var stop func()
 	c.ctx, stop = signal.NotifyContext(c.ctx, os.Interrupt, syscall.SIGTERM) // so that the partial file is removed
 	defer stop()
+
 	f, err := os.CreateTemp(filepath.Dir(name), filepath.Base(name)+".*.partial")
 	if err != nil {
 		return err
 	}
+
 	s, err := c.receiveArchive(body, f)
 	if err == nil {
 		err = f.Sync()
@@ -54,8 +57,10 @@ func (c *client) receiveArchive(body any, w io.Writer) (backup.Summary, error) {
 		return backup.Summary{}, err
 	}
 	defer resp.Body.Close()
+
 	counter := &progressWriter{progress: newProgress("backing up", mebibytes)}
 	defer counter.progress.finish()
+
 	_, _ = fmt.Sscanf(resp.Header.Get(admin.ProgressHeader), "0/%d", &counter.total) // without it, no progress is shown
 	s, err := backup.VerifyArchive(io.TeeReader(resp.Body, io.MultiWriter(w, counter)))
 	if s.Incomplete() != nil {

@@ -26,14 +26,17 @@ func benchCommand() *cobra.Command {
 			if len(args) != 1 {
 				return UsageError{fmt.Errorf("bench takes one scenario; see --help")}
 			}
+
 			if o.Name == "" {
 				o.Name = "trivium-bench-" + args[0]
 			}
 			if o.Target == "" {
 				o.Target = defaultTarget(args[0])
 			}
+
 			ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 			defer stop()
+
 			res, err := bench.Run(ctx, args[0], o)
 			if err != nil {
 				return err
@@ -45,6 +48,7 @@ func benchCommand() *cobra.Command {
 			return nil
 		},
 	}
+
 	f := cmd.Flags()
 	f.StringVar(&o.Target, "target", "", "broker's host:port (default: the protocol's port on 127.0.0.1; AMQP for mixed)")
 	f.StringVar(&o.MQTTTarget, "mqtt-target", "127.0.0.1:1883", "MQTT host:port for mixed")

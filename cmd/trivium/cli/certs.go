@@ -51,6 +51,7 @@ func (a *app) clusterCerts() *cobra.Command {
 			return a.makeCerts(out, cmp.Or(caDir, out), args, time.Duration(days)*24*time.Hour, time.Duration(caDays)*24*time.Hour, renew, keep)
 		},
 	}
+
 	cmd.Flags().StringVar(&out, "out", "", "`directory` to write to")
 	cmd.Flags().StringVar(&caDir, "ca-dir", "", "`directory` of the CA, if not --out; --out then gets ca.pem but not ca-key.pem")
 	cmd.Flags().IntVar(&days, "days", 825, "validity of the node certificates, in days")
@@ -64,6 +65,7 @@ func (a *app) makeCerts(dir, caDir string, args []string, life, caLife time.Dura
 	if life <= 0 || caLife <= 0 {
 		return usage("--days and --ca-days must be positive")
 	}
+
 	nodes := map[string][]string{}
 	var order []string
 	for _, arg := range args {
@@ -82,22 +84,26 @@ func (a *app) makeCerts(dir, caDir string, args []string, life, caLife time.Dura
 		}
 		nodes[node], order = names, append(order, node)
 	}
+
 	if _, err := os.Stat(filepath.Join(caDir, caFileName)); renew && errors.Is(err, fs.ErrNotExist) {
 		return usage("%s does not exist; --renew needs the CA that signed the node certificates", filepath.Join(caDir, caFileName))
 	}
 	if err := errors.Join(os.MkdirAll(dir, 0o700), os.MkdirAll(caDir, 0o700)); err != nil {
 		return fmt.Errorf("create the directory: %w", err)
 	}
+
 	ca, key, err := loadOrCreateCA(caDir, caLife)
 	if err != nil {
 		return err
 	}
+
 	// An existing file may also hold a second CA, during a replacement.
 	if _, err := os.Stat(filepath.Join(dir, caFileName)); errors.Is(err, fs.ErrNotExist) {
 		if err := writePEM(filepath.Join(dir, caFileName), "CERTIFICATE", ca.Raw, 0o644); err != nil {
 			return err
 		}
 	}
+
 	for _, node := range order {
 		if err := issue(dir, node, nodes[node], ca, key, life); err != nil {
 			return err
@@ -118,10 +124,12 @@ func loadOrCreateCA(dir string, life time.Duration) (*x509.Certificate, *ecdsa.P
 	if err != nil {
 		return nil, nil, fmt.Errorf("read the CA certificate: %w", err)
 	}
+
 	block, _ := pem.Decode(raw)
 	if block == nil {
 		return nil, nil, usage("%s contains no certificate", certFile)
 	}
+
 	ca, err := x509.ParseCertificate(block.Bytes)
 	if err != nil {
 		return nil, nil, UsageError{fmt.Errorf("%s: %w", certFile, err)}
@@ -129,10 +137,12 @@ func loadOrCreateCA(dir string, life time.Duration) (*x509.Certificate, *ecdsa.P
 	if raw, err = os.ReadFile(keyFile); err != nil {
 		return nil, nil, UsageError{fmt.Errorf("read the CA key: %w", err)}
 	}
+
 	block, _ = pem.Decode(raw)
 	if block == nil {
 		return nil, nil, usage("%s contains no key", keyFile)
 	}
+
 	parsed, err := x509.ParsePKCS8PrivateKey(block.Bytes)
 	key, ok := parsed.(*ecdsa.PrivateKey)
 	if err != nil || !ok || !key.PublicKey.Equal(ca.PublicKey) {
@@ -146,6 +156,7 @@ func createCA(certFile, keyFile string, life time.Duration) (*x509.Certificate, 
 	if err != nil {
 		return nil, nil, err
 	}
+
 	t := template("trivium cluster", life)
 	t.IsCA = true
 	t.BasicConstraintsValid = true
@@ -159,6 +170,7 @@ func createCA(certFile, keyFile string, life time.Duration) (*x509.Certificate, 
 	if err := writeKey(keyFile, key); err != nil {
 		return nil, nil, err
 	}
+
 	if err := writePEM(certFile, "CERTIFICATE", der, 0o644); err != nil {
 		return nil, nil, err
 	}
@@ -172,11 +184,13 @@ func issue(dir, node string, names []string, ca *x509.Certificate, caKey *ecdsa.
 	if err != nil {
 		return err
 	}
+
 	name := cluster.CertificateName(node)
 	t := template(name, life)
 	if t.NotAfter.After(ca.NotAfter) {
 		t.NotAfter = ca.NotAfter
 	}
+
 	t.DNSNames = []string{name}
 	for _, h := range names {
 		if ip := net.ParseIP(h); ip != nil {
@@ -185,6 +199,7 @@ func issue(dir, node string, names []string, ca *x509.Certificate, caKey *ecdsa.
 			t.DNSNames = append(t.DNSNames, h)
 		}
 	}
+
 	der, err := x509.CreateCertificate(rand.Reader, t, ca, &key.PublicKey, caKey)
 	if err != nil {
 		return fmt.Errorf("create the certificate of node %s: %w", node, err)

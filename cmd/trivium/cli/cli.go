@@ -117,6 +117,7 @@ func noun(use, short string, subcommands ...*cobra.Command) *cobra.Command {
 			return usage("%s: missing subcommand; see --help", cmd.CommandPath())
 		},
 	}
+
 	for _, sub := range subcommands {
 		if slices.Contains(createVerbs, sub.Name()) {
 			sub.Aliases = slices.DeleteFunc(slices.Clone(createVerbs), func(verb string) bool { return verb == sub.Name() })
@@ -221,13 +222,15 @@ func (a *app) resolveFlags() error {
 	default:
 		return usage("--output must be table, json or yaml, not %q", a.format)
 	}
+
 	u, err := url.Parse(a.url)
-	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
+	if err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") {
 		return usage("--url %q is not an http:// or https:// URL", a.url)
 	}
 	if u.User != nil {
 		return UsageError{errors.New("--url must not contain credentials; use --user or " + envUser)}
 	}
+
 	a.host = u.Hostname()
 	a.token = chooseToken(a.token, a.user, a.password)
 	a.user, a.password = chooseLogin(a.user, a.password, a.local, a.host)

@@ -196,7 +196,7 @@ func TestBindingDelete(t *testing.T) {
 
 func TestErrors(t *testing.T) {
 	_, _, err := run(t, 400, `{"error":"bad_request","reason":"why not"}`, "", "queue", "declare", "q")
-	if r, ok := errors.AsType[*apiError](err); !ok || r.Error() != "why not" || r.status != 400 {
+	if e, ok := errors.AsType[*apiError](err); !ok || e.Error() != "why not" || e.status != 400 {
 		t.Errorf("rejected request: got error %v, want status 400 with the server's reason", err)
 	}
 	for _, line := range []string{

@@ -82,6 +82,7 @@ func (a *app) clusterStatus() *cobra.Command {
 		if err != nil {
 			return err
 		}
+
 		print := a.printCluster
 		if a.format != "table" {
 			print = a.printOne
@@ -109,15 +110,17 @@ func (a *app) printSingleNode(c *client, notFound error) error {
 // checkQuorum returns an error if the queried node cannot reach a majority of the voters
 // of some Raft group. No write can be confirmed then, whatever the node states are.
 func checkQuorum(raw json.RawMessage) error {
-	var s clusterInfo
-	if err := json.Unmarshal(raw, &s); err != nil {
+	var info clusterInfo
+	if err := json.Unmarshal(raw, &info); err != nil {
 		return fmt.Errorf("unexpected response from the node: %w", err)
 	}
+
 	reached := map[string]bool{}
-	for _, n := range s.Nodes {
+	for _, n := range info.Nodes {
 		reached[n.Name] = n.State != kernel.NodeUnreachable && n.State != kernel.NodeRefused
 	}
-	for _, g := range s.Groups {
+
+	for _, g := range info.Groups {
 		var down []string
 		for _, voter := range g.Voters {
 			if !reached[voter] {
@@ -126,7 +129,7 @@ func checkQuorum(raw json.RawMessage) error {
 		}
 		if up, need := len(g.Voters)-len(down), len(g.Voters)/2+1; len(g.Voters) > 0 && up < need {
 			return fmt.Errorf("quorum lost in %s: node %s reaches %d of %d voters, %d needed; unreachable: %s",
-				kernel.Location{Group: g.Group}, s.Node, up, len(g.Voters), need, strings.Join(down, ", "))
+				kernel.Location{Group: g.Group}, info.Node, up, len(g.Voters), need, strings.Join(down, ", "))
 		}
 	}
 	return nil
@@ -134,55 +137,61 @@ func checkQuorum(raw json.RawMessage) error {
 
 // printCluster prints a status as tables.
 func (a *app) printCluster(raw json.RawMessage) error {
-	var s clusterInfo
+	var info clusterInfo
 	var lists struct{ Nodes, Groups rawList }
-	if err := json.Unmarshal(raw, &s); err != nil {
+	if err := json.Unmarshal(raw, &info); err != nil {
 		return fmt.Errorf("unexpected response from the node: %w", err)
 	}
 	if err := json.Unmarshal(raw, &lists); err != nil {
 		return fmt.Errorf("unexpected response from the node: %w", err)
 	}
-	fmt.Fprintf(a.out, "cluster %s, as seen by node %s\n", cell(s.Cluster), cell(s.Node))
-	if s.Version != nil {
-		fmt.Fprintln(a.out, s.Version)
+
+	fmt.Fprintf(a.out, "cluster %s, as seen by node %s\n", cell(info.Cluster), cell(info.Node))
+	if info.Version != nil {
+		fmt.Fprintln(a.out, info.Version)
 	}
-	if s.Refused != "" {
-		fmt.Fprintf(a.out, "node %s is no longer a member: %s\n", cell(s.Node), cell(s.Refused))
+	if info.Refused != "" {
+		fmt.Fprintf(a.out, "node %s is no longer a member: %s\n", cell(info.Node), cell(info.Refused))
 	}
-	for _, n := range s.Nodes {
+
+	for _, n := range info.Nodes {
 		for _, text := range n.Mismatches {
 			fmt.Fprintf(a.out, "settings mismatch on node %s: %s\n", cell(n.Name), cell(text))
 		}
 	}
+
 	fmt.Fprintln(a.out)
 	columns := []column{{"node", "name"}, {"state", "state"}, {"leads", "leads"}, {"draining", "draining"},
 		{"disk low", "disk_low"}, {"disk slow", "disk_slow"}, {"address", "address"}, {"version", "version"}}
-	if slices.ContainsFunc(s.Nodes, func(n nodeInfo) bool { return n.Zone != "" }) {
+	if slices.ContainsFunc(info.Nodes, func(n nodeInfo) bool { return n.Zone != "" }) {
 		columns = slices.Insert(columns, 1, column{"zone", "zone"})
 	}
+
 	err := a.print(lists.Nodes, columns)
 	if err != nil {
 		return err
 	}
-	if slices.ContainsFunc(s.Nodes, func(n nodeInfo) bool { return n.Load != loadInfo{} }) {
+
+	if slices.ContainsFunc(info.Nodes, func(n nodeInfo) bool { return n.Load != loadInfo{} }) {
 		fmt.Fprintln(a.out)
-		if err := a.printLoads(s.Nodes); err != nil {
+		if err := a.printLoads(info.Nodes); err != nil {
 			return err
 		}
 	}
+
 	fmt.Fprintln(a.out)
 	err = a.print(lists.Groups, []column{{"data group", "data_group"}, {"leader", "leader"}, {"term", "term"}, {"commit", "commit"},
 		{"voters", "voters"}, {"lagging", "lagging"}, {"learners", "learners"}, {"replicas", "replicas"}})
-	if lines := s.progress(); err == nil && len(lines) > 0 {
+	if lines := info.progress(); err == nil && len(lines) > 0 {
 		_, err = fmt.Fprintf(a.out, "\n%s\n", strings.Join(lines, "\n"))
 	}
 	return err
 }
 
 // progress describes the balancing, the removals and the replicas that are catching up, one per line.
-func (s *clusterInfo) progress() (lines []string) {
-	lines = s.Rebalance.progress()
-	for _, n := range s.Nodes {
+func (info *clusterInfo) progress() (lines []string) {
+	lines = info.Rebalance.progress()
+	for _, n := range info.Nodes {
 		if n.Removal != nil {
 			lines = append(lines, fmt.Sprintf("node %s is being removed: %v", cell(n.Name), n.Removal))
 		}
@@ -214,6 +223,7 @@ func (a *app) clusterDrain() *cobra.Command {
 			}
 			return a.report(start, result, "node %s can become leader again", cell(args[0]))
 		}
+
 		if wait {
 			if err := checkSuccessor(c, args[0]); err != nil {
 				return err
@@ -231,12 +241,14 @@ func (a *app) clusterDrain() *cobra.Command {
 		result["leads"] = []uint32{}
 		return a.report(start, result, "node %s is drained", cell(args[0]))
 	})
+
 	cmd.Long = "Move leadership away from a node, for example before maintenance. The node does not become\n" +
 		"leader again until --undo. Its clients stay connected. Publishes to the groups that it led\n" +
 		"pause briefly.\n" +
 		"\n" +
 		"The drain is refused if stopping the node would leave a Raft group without a majority of voters\n" +
 		"that are reachable and caught up."
+
 	cmd.Flags().BoolVar(&force, "force", false, "drain the node even if a Raft group needs it for its quorum")
 	cmd.Flags().BoolVar(&wait, "wait", false, "wait until the node leads no Raft group and other nodes have taken over")
 	cmd.Flags().BoolVar(&undo, "undo", false, "allow the node to become leader again")
@@ -258,10 +270,12 @@ func (a *app) clusterMove() *cobra.Command {
 		if err != nil {
 			return usage("%q is not the number of a data group, or 0 for the catalog", args[0])
 		}
+
 		start := time.Now()
 		if err := c.put(path("cluster", "groups", args[0], "leader"), map[string]string{"node": args[1]}); err != nil {
 			return err
 		}
+
 		if wait {
 			if err := awaitLeader(c, uint32(group), args[1]); err != nil {
 				return err
@@ -269,6 +283,7 @@ func (a *app) clusterMove() *cobra.Command {
 		}
 		return a.report(start, map[string]any{"data_group": group, "leader": args[1]}, "node %s is the leader of %s", cell(args[1]), kernel.Location{Group: uint32(group)})
 	})
+
 	cmd.Long = "Transfer the leadership of a Raft group to one of its voters. The node stays the preferred\n" +
 		"leader of a data group until `trivium cluster rebalance`."
 	cmd.Flags().BoolVar(&wait, "wait", false, "wait until the queried node knows the new leader")
@@ -297,6 +312,7 @@ func parseNodeHosts(arg string) (node string, names []string, err error) {
 	if n, err := strconv.ParseInt(node, 10, 32); err != nil || n < 1 || node != strconv.FormatInt(n, 10) {
 		return "", nil, usage("%q is not NODE[=HOST,...]: NODE is a node ID of at least 1", arg)
 	}
+
 	for _, h := range strings.Split(list, ",") {
 		h = strings.TrimSpace(h)
 		if h != "" {

@@ -76,7 +76,7 @@ func (a *app) clusterRebalance() *cobra.Command {
 		const at = "cluster/rebalance/pause"
 		start := time.Now()
 		switch {
-		case dryRun && (pause || resume || wait) || pause && (resume || wait) || resume && wait:
+		case (dryRun && (pause || resume || wait)) || (pause && (resume || wait)) || (resume && wait):
 			return usage("give only one of --dry-run, --pause, --resume and --wait")
 		case dryRun:
 			return a.printPlan(c)
@@ -91,8 +91,10 @@ func (a *app) clusterRebalance() *cobra.Command {
 			}
 			return a.report(start, map[string]any{"paused": false}, "balancing is resumed")
 		}
+
 		return a.rebalance(c, wait)
 	})
+
 	cmd.Long = "Undo `trivium cluster move`, and balance the nodes now if their load is uneven. The cluster does\n" +
 		"that by itself when nodes are added or removed, and when an imbalance lasts. It splits or moves\n" +
 		"one data group at a time. Repairs and removals go on while balancing is paused."
@@ -121,47 +123,49 @@ func (a *app) clusterIsolate() *cobra.Command {
 
 func (a *app) rebalance(c *client, wait bool) error {
 	start := time.Now()
-	var s clusterInfo
-	if err := c.do(http.MethodPost, "cluster/rebalance", nil, &s, nil); err != nil {
+	var info clusterInfo
+	if err := c.do(http.MethodPost, "cluster/rebalance", nil, &info, nil); err != nil {
 		return err
 	}
+
 	if wait {
-		if err := awaitRest(c, &s); err != nil {
+		if err := awaitRest(c, &info); err != nil {
 			return err
 		}
 	}
+
 	leaders, text := map[uint32]string{}, []string{}
-	for _, g := range s.Groups {
+	for _, g := range info.Groups {
 		leaders[g.Group], text = g.Leader, append(text, fmt.Sprintf("%d=%s", g.Group, cell(g.Leader)))
 	}
-	lines := append(s.Rebalance.progress(), "leaders by data group: "+strings.Join(text, " "))
+	lines := append(info.Rebalance.progress(), "leaders by data group: "+strings.Join(text, " "))
 	return a.report(start, map[string]any{"leaders": leaders}, "%s", strings.Join(lines, "\n"))
 }
 
-// awaitRest polls the status into s until all groups have leaders and balancing has ended, is paused, or
+// awaitRest polls the status into info until all groups have leaders and balancing has ended, is paused, or
 // waits for a drained node. It gives up after moveTimeout without a step in progress.
-func awaitRest(c *client, s *clusterInfo) error {
+func awaitRest(c *client, info *clusterInfo) error {
 	late := errors.New("late")
 	for {
 		err := await(c, late, func(now *clusterInfo) bool {
-			*s = *now
-			r := &s.Rebalance
-			return s.led("") == 0 && (!r.Active || r.Step == nil && (r.Paused || s.drained()))
+			*info = *now
+			r := &info.Rebalance
+			return info.led("") == 0 && (!r.Active || (r.Step == nil && (r.Paused || info.drained())))
 		})
 		switch {
 		case err != late:
 			return err
-		case s.led("") > 0:
+		case info.led("") > 0:
 			return fmt.Errorf("a Raft group has no leader after %v", moveTimeout)
-		case s.Rebalance.Step == nil && s.Rebalance.Waiting != "":
-			return fmt.Errorf("balancing still waits after %v: %s", moveTimeout, cell(s.Rebalance.Waiting))
+		case info.Rebalance.Step == nil && info.Rebalance.Waiting != "":
+			return fmt.Errorf("balancing still waits after %v: %s", moveTimeout, cell(info.Rebalance.Waiting))
 		}
 	}
 }
 
 // drained reports whether a node is drained.
-func (s *clusterInfo) drained() bool {
-	for _, n := range s.Nodes {
+func (info *clusterInfo) drained() bool {
+	for _, n := range info.Nodes {
 		if n.Draining {
 			return true
 		}
@@ -177,10 +181,12 @@ func (a *app) printPlan(c *client) error {
 	if a.format != "table" {
 		return a.printOne(raw)
 	}
+
 	var plan struct{ Steps []*stepInfo }
 	if err := json.Unmarshal(raw, &plan); err != nil {
 		return fmt.Errorf("unexpected response from the node: %w", err)
 	}
+
 	if len(plan.Steps) == 0 {
 		fmt.Fprintln(a.out, "no change would balance the cluster better")
 	}

@@ -15,6 +15,7 @@ func (a *app) clusterRecover() *cobra.Command {
 		if err != nil {
 			return usage("%q is not the number of a data group", args[0])
 		}
+
 		start := time.Now()
 		var from struct {
 			Node  string
@@ -26,6 +27,7 @@ func (a *app) clusterRecover() *cobra.Command {
 		return a.report(start, map[string]any{"data_group": group, "node": from.Node, "index": from.Index},
 			"data group %d continues from node %s at index %d", group, cell(from.Node), from.Index)
 	})
+
 	cmd.Long = "Continue a data group that has lost its quorum from the reachable replica with the most data. The\n" +
 		"other groups keep serving. Confirmed messages that this replica lacks are lost, even if the other\n" +
 		"replicas return. Without --accept-loss the command names the replica and changes nothing."

@@ -32,6 +32,7 @@ func (r *removalInfo) String() string {
 	if r.Lag > 0 || r.MissingBytes > 0 {
 		parts = append(parts, remaining(r.Lag, r.MissingBytes)+" to be copied")
 	}
+
 	if r.Blocked != "" {
 		parts = append(parts, cell(r.Blocked))
 	}
@@ -58,11 +59,13 @@ func (a *app) clusterRemove() *cobra.Command {
 			}
 			return a.report(start, map[string]any{"node": node, "removing": true}, "node %s is being removed", cell(node))
 		}
+
 		if err := removeAndWait(c, node, force); err != nil {
 			return err
 		}
 		return a.report(start, map[string]any{"node": node, "removed": true}, "node %s removed", cell(node))
 	})
+
 	cmd.Long = "Permanently remove a running or stopped node. Its replicas move to other nodes first. A running\n" +
 		"node then stops and logs the reason. The node can rejoin only with an empty data directory.\n" +
 		"\n" +
@@ -71,6 +74,7 @@ func (a *app) clusterRemove() *cobra.Command {
 		"\n" +
 		"The removal is refused, even with --force, unless the remaining reachable nodes form a quorum.\n" +
 		"Remove failed nodes one at a time. If the quorum is already lost, use `trivium recover`."
+
 	cmd.Flags().BoolVar(&force, "force", false, "remove the node even if no other reachable node has all data")
 	cmd.Flags().BoolVar(&wait, "wait", true, "wait until the node has left all Raft groups, or the removal has made no progress for 30 s")
 	cmd.Flags().BoolVar(&cancel, "cancel", false, "cancel the removal; the node gets replicas again")

@@ -31,6 +31,7 @@ func (a *app) clusterSet() *cobra.Command {
 		}
 		return a.report(start, map[string]any{name: args[1]}, text, name, cell(args[1]))
 	})
+
 	cmd.Long = "Change a setting of the whole cluster: data_groups, replication_factor, replace_after, node_timeout or heartbeat.\n" +
 		"The cluster's values take precedence over the configuration of its nodes. A node applies a new\n" +
 		"heartbeat when it restarts. Data groups are never removed."

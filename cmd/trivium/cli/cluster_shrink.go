@@ -34,23 +34,26 @@ func (a *app) clusterShrink() *cobra.Command {
 		if err != nil || size < 1 {
 			return usage("SIZE must be a number above 0, not %q", args[0])
 		}
+
 		if ifReachable {
-			var s clusterInfo
-			switch err := c.get("cluster", &s); {
+			var info clusterInfo
+			switch err := c.get("cluster", &info); {
 			case refusesLogin(err) && !hasAtMost(c, size):
 				return err
 			case err != nil:
 				return a.report(start, map[string]any{"removed": []string{}}, "no node removed, because the status is not available: %v", err)
-			case len(s.surplus(size)) == 0: // a quorum is not needed for that
+			case len(info.surplus(size)) == 0: // a quorum is not needed for that
 				return a.report(start, map[string]any{"removed": []string{}}, "the cluster has no node above %d", size)
 			}
 		}
+
 		removed, err := shrink(c, size)
 		if err != nil {
 			return err
 		}
 		return a.report(start, map[string]any{"removed": removed}, "the cluster has no node above %d", size)
 	})
+
 	cmd.Long = "Remove all nodes whose ID is above SIZE, one at a time and as `trivium cluster remove` does.\n" +
 		"Unreachable nodes go first. The Helm chart runs this before it deletes pods."
 	cmd.Flags().BoolVar(&ifReachable, "if-reachable", false, "succeed if the cluster's status cannot be read, unless a cluster of more than SIZE nodes refuses the login")
@@ -69,11 +72,13 @@ func hasAtMost(c *client, size int) bool {
 	if err != nil {
 		return false
 	}
+
 	resp, err := c.http.Do(req)
 	if err != nil {
 		return false
 	}
 	defer resp.Body.Close()
+
 	parser := expfmt.NewTextParser(model.UTF8Validation)
 	families, err := parser.TextToMetricFamilies(io.LimitReader(resp.Body, maxResponse))
 	members := 0
@@ -110,18 +115,19 @@ func shrink(c *client, size int) ([]string, error) {
 
 // removeNext removes one node above size. It returns "" if there is none.
 func removeNext(c *client, size int) (node string, err error) {
-	var s clusterInfo
-	if err := c.get("cluster", &s); err != nil {
+	var info clusterInfo
+	if err := c.get("cluster", &info); err != nil {
 		return "", err
 	}
-	if !slices.ContainsFunc(s.Groups, func(g raftGroupInfo) bool { return g.Group == 0 && g.Leader != "" }) {
+	if !slices.ContainsFunc(info.Groups, func(g raftGroupInfo) bool { return g.Group == 0 && g.Leader != "" }) {
 		return "", errors.New("the catalog has no leader, so nodes cannot be removed; see `trivium cluster status`")
 	}
-	surplus := s.surplus(size)
+
+	surplus := info.surplus(size)
 	switch len(surplus) {
 	case 0:
 		return "", nil
-	case len(s.Nodes):
+	case len(info.Nodes):
 		return "", usage("no node would remain: all have an ID above %d", size)
 	}
 	return surplus[0].Name, removeAndWait(c, surplus[0].Name, false)
@@ -129,7 +135,7 @@ func removeNext(c *client, size int) (node string, err error) {
 
 // surplus returns the nodes above size in the order of their removal: those that are being removed,
 // those that are down, and then the highest first.
-func (s *clusterInfo) surplus(size int) []nodeInfo {
+func (info *clusterInfo) surplus(size int) []nodeInfo {
 	id := func(n nodeInfo) int {
 		id, _ := strconv.Atoi(n.Name) // node.id is a number
 		return id
@@ -143,7 +149,8 @@ func (s *clusterInfo) surplus(size int) []nodeInfo {
 		}
 		return 2
 	}
-	nodes := slices.DeleteFunc(slices.Clone(s.Nodes), func(n nodeInfo) bool { return id(n) <= size })
+
+	nodes := slices.DeleteFunc(slices.Clone(info.Nodes), func(n nodeInfo) bool { return id(n) <= size })
 	slices.SortFunc(nodes, func(a, b nodeInfo) int { return cmp.Or(rank(a)-rank(b), id(b)-id(a)) })
 	return nodes
 }

@@ -27,6 +27,7 @@ func (v *versionInfo) String() string {
 			upgraded++
 		}
 	}
+
 	text := fmt.Sprintf("cluster version %d", v.Current)
 	switch {
 	case v.Available > v.Current:
@@ -46,6 +47,7 @@ func (a *app) clusterVersion() *cobra.Command {
 		if a.format != "table" {
 			return a.printOne(raw)
 		}
+
 		var info versionInfo
 		var lists struct{ Nodes rawList }
 		if err := errors.Join(json.Unmarshal(raw, &info), json.Unmarshal(raw, &lists)); err != nil {
@@ -65,6 +67,7 @@ func (a *app) clusterFinalize() *cobra.Command {
 		}
 		return a.report(start, map[string]any{"cluster_version": info.Current}, "the cluster version is %d", info.Current)
 	})
+
 	cmd.Long = "Raise the cluster version to the highest that all nodes support, which enables the features and\n" +
 		"formats of the new release. It cannot be undone: afterwards no node can return to the previous release.\n" +
 		"\n" +

@@ -18,16 +18,16 @@ const (
 // checkSuccessor returns an error if no other node could take over from node, because all
 // are drained or there is none. Unreachable nodes count, as they may return.
 func checkSuccessor(c *client, node string) error {
-	var s clusterInfo
-	if err := c.get("cluster", &s); err != nil {
+	var info clusterInfo
+	if err := c.get("cluster", &info); err != nil {
 		return err
 	}
-	for _, n := range s.Nodes {
+	for _, n := range info.Nodes {
 		if n.Name != node && !n.Draining {
 			return nil
 		}
 	}
-	if len(s.Nodes) > 1 {
+	if len(info.Nodes) > 1 {
 		return fmt.Errorf("no node can take over from node %s: all other nodes are drained", node)
 	}
 	return fmt.Errorf("no node can take over from node %s: the cluster has no other node", node)
@@ -36,15 +36,15 @@ func checkSuccessor(c *client, node string) error {
 // awaitDrained waits until other nodes lead all Raft groups.
 func awaitDrained(c *client, node string) error {
 	late := fmt.Errorf("node %s still leads a Raft group after %v, or no other node has taken over", node, moveTimeout)
-	return await(c, late, func(s *clusterInfo) bool {
-		return s.led(node) == 0 && slices.ContainsFunc(s.Nodes, func(n nodeInfo) bool { return n.Name == node && n.Draining && len(n.Leads) == 0 })
+	return await(c, late, func(info *clusterInfo) bool {
+		return info.led(node) == 0 && slices.ContainsFunc(info.Nodes, func(n nodeInfo) bool { return n.Name == node && n.Draining && len(n.Leads) == 0 })
 	})
 }
 
 // awaitLeader waits until node leads a Raft group.
 func awaitLeader(c *client, group uint32, node string) error {
-	return await(c, fmt.Errorf("node %s does not lead %s after %v", node, kernel.Location{Group: group}, moveTimeout), func(s *clusterInfo) bool {
-		return slices.ContainsFunc(s.Groups, func(g raftGroupInfo) bool { return g.Group == group && g.Leader == node })
+	return await(c, fmt.Errorf("node %s does not lead %s after %v", node, kernel.Location{Group: group}, moveTimeout), func(info *clusterInfo) bool {
+		return slices.ContainsFunc(info.Groups, func(g raftGroupInfo) bool { return g.Group == group && g.Leader == node })
 	})
 }
 
@@ -58,36 +58,39 @@ func awaitHealthy(c *client) error {
 const minCatalogVoters = 3
 
 // healthy reports whether all nodes are caught up, and every group has a leader and its voters.
-func (s *clusterInfo) healthy() bool {
-	for _, n := range s.Nodes {
+func (info *clusterInfo) healthy() bool {
+	for _, n := range info.Nodes {
 		if n.State != kernel.NodeLeader && n.State != kernel.NodeFollower && n.State != kernel.NodeLearner {
 			return false
 		}
 	}
-	for _, g := range s.Groups {
+
+	for _, g := range info.Groups {
 		settled := g.Ready && len(g.Learners) == 0 && slices.Equal(slices.Sorted(slices.Values(g.Voters)), slices.Sorted(slices.Values(g.Replicas)))
 		if g.Group == 0 {
-			settled = len(g.Voters) >= min(len(s.Nodes), minCatalogVoters)
+			settled = len(g.Voters) >= min(len(info.Nodes), minCatalogVoters)
 		}
 		if g.Leader == "" || len(g.Lagging) > 0 || !settled {
 			return false
 		}
 	}
-	return len(s.Groups) > 0
+	return len(info.Groups) > 0
 }
 
 // await polls the cluster status until wanted holds. It returns late after moveTimeout.
 func await(c *client, late error, wanted func(*clusterInfo) bool) error {
 	tick := time.NewTicker(statusPoll)
 	defer tick.Stop()
+
 	for end := time.After(moveTimeout); ; {
-		var s clusterInfo
-		if err := c.get("cluster", &s); err != nil {
+		var info clusterInfo
+		if err := c.get("cluster", &info); err != nil {
 			return err
 		}
-		if wanted(&s) {
+		if wanted(&info) {
 			return nil
 		}
+
 		select {
 		case <-tick.C:
 		case <-end:
@@ -99,8 +102,8 @@ func await(c *client, late error, wanted func(*clusterInfo) bool) error {
 }
 
 // led counts the Raft groups that node leads or that have no leader.
-func (s *clusterInfo) led(node string) (n int) {
-	for _, g := range s.Groups {
+func (info *clusterInfo) led(node string) (n int) {
+	for _, g := range info.Groups {
 		if g.Leader == node || g.Leader == "" {
 			n++
 		}

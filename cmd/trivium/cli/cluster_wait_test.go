@@ -44,24 +44,24 @@ func TestStatusWaitCondition(t *testing.T) {
 		want   bool
 	}{
 		"settled":              {func(*clusterInfo) {}, true},
-		"spare learner":        {func(s *clusterInfo) { s.Nodes = append(s.Nodes, nodeInfo{State: kernel.NodeLearner}) }, true},
-		"node catching up":     {func(s *clusterInfo) { s.Nodes[2].State = kernel.NodeCatchingUp }, false},
-		"node unreachable":     {func(s *clusterInfo) { s.Nodes[2].State = kernel.NodeUnreachable }, false},
-		"two catalog voters":   {func(s *clusterInfo) { s.Groups[0].Voters = []string{"1", "2"} }, false},
-		"group without leader": {func(s *clusterInfo) { s.Groups[1].Leader = "" }, false},
-		"lagging voter":        {func(s *clusterInfo) { s.Groups[1].Lagging = []string{"1"} }, false},
-		"group not ready":      {func(s *clusterInfo) { s.Groups[1].Ready = false }, false},
-		"replica moving":       {func(s *clusterInfo) { s.Groups[1].Replicas = []string{"1", "2", "4"} }, false},
+		"spare learner":        {func(info *clusterInfo) { info.Nodes = append(info.Nodes, nodeInfo{State: kernel.NodeLearner}) }, true},
+		"node catching up":     {func(info *clusterInfo) { info.Nodes[2].State = kernel.NodeCatchingUp }, false},
+		"node unreachable":     {func(info *clusterInfo) { info.Nodes[2].State = kernel.NodeUnreachable }, false},
+		"two catalog voters":   {func(info *clusterInfo) { info.Groups[0].Voters = []string{"1", "2"} }, false},
+		"group without leader": {func(info *clusterInfo) { info.Groups[1].Leader = "" }, false},
+		"lagging voter":        {func(info *clusterInfo) { info.Groups[1].Lagging = []string{"1"} }, false},
+		"group not ready":      {func(info *clusterInfo) { info.Groups[1].Ready = false }, false},
+		"replica moving":       {func(info *clusterInfo) { info.Groups[1].Replicas = []string{"1", "2", "4"} }, false},
 	} {
 		all := []string{"1", "2", "3"}
-		s := clusterInfo{
+		info := clusterInfo{
 			Nodes: []nodeInfo{{State: kernel.NodeLeader}, {State: kernel.NodeLeader}, {State: kernel.NodeFollower}},
 			Groups: []raftGroupInfo{
 				{Group: 0, Leader: "1", Voters: all}, {Group: 1, Leader: "2", Voters: all, Replicas: []string{"2", "3", "1"}, Ready: true},
 			},
 		}
-		tt.change(&s)
-		if s.healthy() != tt.want {
+		tt.change(&info)
+		if info.healthy() != tt.want {
 			t.Errorf("%s: got healthy = %t, want %t", name, !tt.want, tt.want)
 		}
 	}

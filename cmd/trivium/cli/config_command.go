@@ -36,6 +36,7 @@ func configCheckCommand() *cobra.Command {
 			return printProblems(cmd.OutOrStdout(), err, allowWarnings)
 		},
 	}
+
 	flags.Register(cmd.Flags())
 	cmd.Flags().BoolVar(&allowWarnings, "allow-warnings", false, "succeed if the node would start despite the problems")
 	return cmd
@@ -48,11 +49,13 @@ func printProblems(w io.Writer, err error, allowWarnings bool) error {
 		_, err := fmt.Fprintln(w, "ok")
 		return err
 	}
+
 	for _, p := range problems {
 		if _, err := fmt.Fprintln(w, p); err != nil {
 			return err
 		}
 	}
+
 	if allowWarnings && problems.Fatal() == nil {
 		return nil
 	}
@@ -77,6 +80,7 @@ func configShowCommand() *cobra.Command {
 			return errors.Join(loaded.WriteYAML(cmd.OutOrStdout()), err)
 		},
 	}
+
 	flags.Register(cmd.Flags())
 	cmd.Flags().StringVarP(&output, "output", "o", output, "output `format`: yaml or json")
 	return cmd

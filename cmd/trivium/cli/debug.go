@@ -41,17 +41,20 @@ func (a *app) debugCommand() *cobra.Command {
 		if cpu < 0 || cpu > 30*time.Second || cpu%time.Second != 0 {
 			return usage("--cpu must be whole seconds, from 0s to 30s")
 		}
+
 		start := time.Now()
 		name := "trivium-debug-" + start.UTC().Format("20060102T150405Z")
 		var nodes []string
 		if err := c.get("diagnostics", &nodes); err != nil {
 			return err
 		}
+
 		b := &bundle{files: map[string][]byte{}}
 		b.collect(c, nodes, cpu)
 		for _, problem := range b.problems {
 			fmt.Fprintln(os.Stderr, "trivium: missing from the bundle: "+problem)
 		}
+
 		if file == "-" {
 			return b.write(a.out, name)
 		}
@@ -61,6 +64,7 @@ func (a *app) debugCommand() *cobra.Command {
 		}
 		return a.report(start, map[string]any{"file": file, "nodes": b.nodes, "missing": b.problems}, "wrote %s with %d of %d nodes", file, b.nodes, len(nodes))
 	})
+
 	cmd.Long = "Write an archive for a bug report: the status of the cluster, and the settings, metrics, recent log and\n" +
 		"profiles of each node. It has no passwords, keys or message content, but it has the names of users,\n" +
 		"queues and topics, and the addresses of clients. What cannot be collected is listed in errors.txt."
@@ -83,15 +87,18 @@ func (b *bundle) collect(c *client, nodes []string, cpu time.Duration) {
 	for name, at := range bundleStatus {
 		status.Go(func() { b.addStatus(c, "status/"+name+".json", at) })
 	}
+
 	status.Wait()
 	var running errgroup.Group
 	running.SetLimit(bundleNodes)
+
 	for _, node := range nodes {
 		running.Go(func() error {
 			b.addNode(c, node, cpu)
 			return nil
 		})
 	}
+
 	_ = running.Wait()
 	slices.Sort(b.problems)
 	if len(b.problems) > 0 {

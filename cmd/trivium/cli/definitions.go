@@ -17,6 +17,7 @@ func (a *app) definitionsCommand() *cobra.Command {
 		}
 		return "definitions"
 	}
+
 	export := a.verb("export [FILE]", "Export users, tenants, permissions, queues, topics, exchanges, bindings, routes and policies", 0, 1, func(c *client, args []string) error {
 		var all json.RawMessage
 		if err := c.get(at(), &all); err != nil {
@@ -33,6 +34,7 @@ func (a *app) definitionsCommand() *cobra.Command {
 		}
 		return nil
 	})
+
 	var dryRun, skip bool
 	restore := a.verb("import FILE", "Import definitions from Trivium or RabbitMQ; - reads standard input", 1, 1, func(c *client, args []string) error {
 		var raw []byte
@@ -48,10 +50,12 @@ func (a *app) definitionsCommand() *cobra.Command {
 		if !json.Valid(raw) {
 			return usage("%s is not JSON", args[0])
 		}
+
 		p := newProgress("importing", objectCount)
 		if !dryRun && !skip {
 			return c.doWithProgress(http.MethodPost, at(), raw, nil, p)
 		}
+
 		var report json.RawMessage
 		query := fmt.Sprintf("?dry_run=%t&skip_unsupported=%t", dryRun, skip)
 		if err := c.doWithProgress(http.MethodPost, at()+query, raw, &report, p); err != nil {
@@ -59,6 +63,7 @@ func (a *app) definitionsCommand() *cobra.Command {
 		}
 		return a.printImportReport(report, dryRun, skip)
 	})
+
 	restore.Flags().BoolVar(&dryRun, "dry-run", false, "list every problem in the file and import nothing")
 	restore.Flags().BoolVar(&skip, "skip-unsupported", false, "import the rest of a file that has problems, and list what is left out")
 	return noun("definitions", "Export and import definitions", export, restore)
@@ -74,16 +79,19 @@ func (a *app) printImportReport(raw json.RawMessage, dryRun, skip bool) error {
 	if err := json.Unmarshal(raw, &report); err != nil {
 		return fmt.Errorf("unexpected response from the node: %w", err)
 	}
+
 	objects, problems := 0, len(report.Problems)
 	for _, n := range report.Objects {
 		objects += n
 	}
+
 	var err error
 	if a.format != "table" {
 		err = a.printOne(raw)
 	} else if problems > 0 {
 		err = a.print(report.Problems, []column{{"kind", "kind"}, {"tenant", "vhost"}, {"name", "name"}, {"problem", "reason"}})
 	}
+
 	switch {
 	case err != nil:
 	case dryRun && !skip && problems > 0:

@@ -21,10 +21,12 @@ func (a *app) testRoute() *cobra.Command {
 		if err != nil {
 			return usage("--header must be NAME=VALUE")
 		}
+
 		encoded, err := json.Marshal(headers)
 		if err != nil {
 			return fmt.Errorf("encode the headers: %w", err)
 		}
+
 		query := url.Values{"client_id": {clientID}, "headers": {string(encoded)}}
 		if cmd.Flags().Changed("exchange") {
 			query.Set("exchange", exchange)
@@ -32,12 +34,14 @@ func (a *app) testRoute() *cobra.Command {
 		} else {
 			query.Set("mqtt_topic", args[0])
 		}
+
 		var result json.RawMessage
 		if err := c.get(a.tenantPath("route-test")+"?"+query.Encode(), &result); err != nil {
 			return err
 		}
 		return a.printRouteTest(result)
 	})
+
 	cmd.Example = "  trivium route test dev/42/cmd\n  trivium route test order.created --exchange events --header region=eu"
 	f := cmd.Flags()
 	f.StringVarP(&exchange, "exchange", "e", "", "route KEY through this `exchange`")
@@ -50,6 +54,7 @@ func (a *app) printRouteTest(raw json.RawMessage) error {
 	if a.format != "table" {
 		return a.printOne(raw)
 	}
+
 	var result struct {
 		Steps, Destinations, Subscriptions rawList
 		Incomplete                         bool
@@ -57,6 +62,7 @@ func (a *app) printRouteTest(raw json.RawMessage) error {
 	if err := json.Unmarshal(raw, &result); err != nil {
 		return fmt.Errorf("unexpected response from the node: %w", err)
 	}
+
 	for _, table := range []struct {
 		rows    rawList
 		columns []column
@@ -73,6 +79,7 @@ func (a *app) printRouteTest(raw json.RawMessage) error {
 		}
 		fmt.Fprintln(a.out)
 	}
+
 	if result.Incomplete {
 		fmt.Fprintln(a.out, "The result is incomplete. Use --client to look for one client's subscriptions.")
 	} else if len(result.Destinations)+len(result.Subscriptions) == 0 {
@@ -90,6 +97,7 @@ func (a *app) clientEvents() *cobra.Command {
 		if err := c.get("client-events?"+query.Encode(), &events); err != nil {
 			return err
 		}
+
 		rows := make(rawList, len(events))
 		for i, e := range events {
 			ms, err := strconv.ParseInt(string(e["timestamp"]), 10, 64)
@@ -101,11 +109,13 @@ func (a *app) clientEvents() *cobra.Command {
 				return fmt.Errorf("unexpected response from the node: %w", err)
 			}
 		}
+
 		return a.print(rows, []column{
 			{"time", "time"}, {"event", "event"}, {"count", "count"}, {"protocol", "protocol"}, {"client", "client_id"}, {"user", "user"},
 			{"address", "peer_host"}, {"reason", "reason"},
 		})
 	})
+
 	f := cmd.Flags()
 	f.StringVar(&owner, "owner", "", "list only the events of this `user`")
 	f.StringVar(&address, "address", "", "list only the events of this `IP` address")
@@ -122,6 +132,7 @@ func (a *app) describeQueue() *cobra.Command {
 		if a.format != "table" {
 			return a.printOne(row)
 		}
+
 		var queue struct {
 			Consumers rawList `json:"consumer_details"`
 		}
@@ -129,6 +140,7 @@ func (a *app) describeQueue() *cobra.Command {
 		if err := errors.Join(err, json.Unmarshal(row, &queue)); err != nil {
 			return err
 		}
+
 		// The other fields exist for RabbitMQ's tools, or repeat these.
 		fields, _ := decoded.(map[string]any)
 		for name := range fields {
@@ -137,6 +149,7 @@ func (a *app) describeQueue() *cobra.Command {
 				delete(fields, name)
 			}
 		}
+
 		summary, err := json.Marshal(fields)
 		if err != nil {
 			return fmt.Errorf("print: %w", err)
@@ -144,6 +157,7 @@ func (a *app) describeQueue() *cobra.Command {
 		if err := a.printOne(summary); err != nil {
 			return err
 		}
+
 		fmt.Fprintln(a.out)
 		return a.print(queue.Consumers, []column{
 			{"consumer", "consumer_tag"}, {"protocol", "protocol"}, {"client", "channel_details.client_name"}, {"connection", "channel_details.connection_name"},

@@ -23,6 +23,7 @@ func (a *app) logExchange() *cobra.Command {
 		if cmd.Flags().Changed("partitions") {
 			body["partitions"] = partitions
 		}
+
 		if err := setRetention(body, retention); err != nil {
 			return err
 		}
@@ -35,12 +36,14 @@ func (a *app) logExchange() *cobra.Command {
 		if err := c.put(at, body); err != nil {
 			return err
 		}
+
 		var row json.RawMessage
 		if err := c.get(at, &row); err != nil {
 			return err
 		}
 		return a.printOne(row)
 	})
+
 	cmd.Example = "  trivium exchange log events\n  trivium exchange log events --topic history --partitions 6 --retention 30d\n  trivium exchange log events --off"
 	f := cmd.Flags()
 	f.StringVar(&topic, "topic", "", "`name` of the topic (default: the current one, or EXCHANGE.log)")

@@ -35,6 +35,7 @@ func (a *app) findCommand() *cobra.Command {
 		query.Set("correlation_id", correlationID)
 		return a.find(c, query, s.limit)
 	})
+
 	cmd.Example = "  trivium find 4711\n  trivium find --message-id order-4711 --since 2h\n  trivium find --traceparent 4bf92f3577b34da6a3ce929d0e0e4736 -o json"
 	s.register(cmd, "arrived")
 	cmd.Flags().StringVar(&messageID, "message-id", "", "message `ID`")
@@ -50,6 +51,7 @@ func (a *app) find(c *client, query url.Values, limit int) error {
 	if err != nil && len(rows) == 0 {
 		return err
 	}
+
 	printCursor(query)
 	copies := make([]foundCopy, len(rows))
 	for i, row := range rows {
@@ -58,10 +60,12 @@ func (a *app) find(c *client, query url.Values, limit int) error {
 			return fmt.Errorf("decode a message: %w", err)
 		}
 	}
+
 	slices.SortStableFunc(copies, compareArrival)
 	if a.format == "table" {
 		return errors.Join(err, printCopies(a.out, copies))
 	}
+
 	for i := range copies {
 		rows[i] = copies[i].row
 	}
@@ -76,6 +80,7 @@ func (c *client) collectCopies(at string, query url.Values, limit int) (found ra
 		return fmt.Sprintf("%d of %d queues and topics, %d messages, %d found", done/steps, total/steps, scanned, len(found))
 	})
 	defer p.finish()
+
 	var skipped []error
 	for limit == 0 || len(found) < limit {
 		setPageSize(query, limit, len(found))
@@ -83,16 +88,19 @@ func (c *client) collectCopies(at string, query url.Values, limit int) (found ra
 		if err := c.getSearchPage(at+query.Encode(), &page); err != nil {
 			return found, errors.Join(append(skipped, err)...)
 		}
+
 		found = append(found, page.Messages...)
 		scanned += page.Scanned
 		for _, s := range page.Skipped {
 			skipped = append(skipped, fmt.Errorf("failed to search %v, so copies may be missing: %s", s.foundPlace, s.Reason))
 		}
+
 		query.Set("cursor", page.Cursor)
 		if page.Cursor == "" {
 			break
 		}
 		p.update(int64(page.Position*steps), int64(page.Total*steps))
 	}
+
 	return found, errors.Join(skipped...)
 }

@@ -68,24 +68,26 @@ func printCopies(w io.Writer, copies []foundCopy) error {
 		b.WriteString("No copy found. Messages that retention has deleted cannot be found, nor those that you may not read.\n")
 	}
 	for i := range copies {
-		m := &copies[i]
+		c := &copies[i]
 		if i > 0 {
 			b.WriteByte('\n')
 		}
-		fmt.Fprintf(&b, "%s  %v", localTime(m.Arrived), m.foundPlace)
-		if m.Kind != "delayed" && m.Kind != "sessions" {
-			fmt.Fprintf(&b, ", partition %d, offset %d", m.Partition, m.Offset)
+		fmt.Fprintf(&b, "%s  %v", localTime(c.Arrived), c.foundPlace)
+		if c.Kind != "delayed" && c.Kind != "sessions" {
+			fmt.Fprintf(&b, ", partition %d, offset %d", c.Partition, c.Offset)
 		}
-		fmt.Fprintf(&b, "\n  %s\n  payload: %s\n", m.origin(), m.preview())
-		for _, g := range m.Groups {
-			fmt.Fprintf(&b, "  %v: %s\n", foundPlace{g.Kind, g.Name}, g.describe(m, copies))
+
+		fmt.Fprintf(&b, "\n  %s\n  payload: %s\n", c.origin(), c.preview())
+		for _, s := range c.Groups {
+			fmt.Fprintf(&b, "  %v: %s\n", foundPlace{s.Kind, s.Name}, s.describe(c, copies))
 		}
+
 		switch {
-		case m.Due != 0:
-			fmt.Fprintf(&b, "  waits until %s\n", localTime(m.Due))
-		case m.Incomplete:
+		case c.Due != 0:
+			fmt.Fprintf(&b, "  waits until %s\n", localTime(c.Due))
+		case c.Incomplete:
 			b.WriteString("  there may be more groups\n")
-		case len(m.Groups) == 0:
+		case len(c.Groups) == 0:
 			b.WriteString("  no group reads it\n")
 		}
 	}
@@ -93,64 +95,66 @@ func printCopies(w io.Writer, copies []foundCopy) error {
 	return err
 }
 
-func (m *foundCopy) origin() string {
-	if d := m.DeadLetter; d != nil {
+func (c *foundCopy) origin() string {
+	if d := c.DeadLetter; d != nil {
 		return fmt.Sprintf("dead letter from %s (%s)", cell(d.Queue), cell(d.Reason))
 	}
-	return "published over " + map[string]string{"amqp": "AMQP", "mqtt": "MQTT", "kafka": "Kafka"}[m.Protocol]
+	return "published over " + map[string]string{"amqp": "AMQP", "mqtt": "MQTT", "kafka": "Kafka"}[c.Protocol]
 }
 
-func (m *foundCopy) preview() string {
+func (c *foundCopy) preview() string {
 	switch {
-	case m.Encoding != "string":
-		return fmt.Sprintf("%d bytes, not text", m.Bytes)
-	case m.Truncated:
-		return fmt.Sprintf("%s... (%d bytes)", cell(m.Payload), m.Bytes)
+	case c.Encoding != "string":
+		return fmt.Sprintf("%d bytes, not text", c.Bytes)
+	case c.Truncated:
+		return fmt.Sprintf("%s... (%d bytes)", cell(c.Payload), c.Bytes)
 	}
-	return cell(m.Payload)
+	return cell(c.Payload)
 }
 
-// describe returns the state of m in words. all may hold its dead letter.
-func (g *copyState) describe(m *foundCopy, all []foundCopy) string {
+// describe returns the state of c in words. all may hold its dead letter.
+func (s *copyState) describe(c *foundCopy, all []foundCopy) string {
 	text := "waiting"
-	switch g.State {
+	switch s.State {
 	case "settled":
-		if letter := deadLetterOf(m, g.Name, all); letter != nil {
+		if letter := deadLetterOf(c, s.Name, all); letter != nil {
 			return fmt.Sprintf("dead-lettered (%s) to %v", cell(letter.DeadLetter.Reason), letter.foundPlace)
 		}
 		return "settled"
 	case "delayed":
-		text = "waiting for a retry at " + localTime(g.RetryAt)
+		text = "waiting for a retry at " + localTime(s.RetryAt)
 	case "unacked":
 		text = "held"
 	}
-	if c := g.Consumer; c != nil && g.Kind != "replay" {
+
+	if c := s.Consumer; c != nil && s.Kind != "replay" {
 		relation := " by"
-		if g.State != "unacked" {
+		if s.State != "unacked" {
 			relation = ", assigned to"
 		}
 		text += fmt.Sprintf("%s %s (%s)", relation, cell(c.Name), cell(strings.Join(strings.Fields(c.Protocol+" "+c.User+" "+c.Host), ", ")))
 	}
-	if g.Offline {
+
+	if s.Offline {
 		text += ", offline"
 	}
-	if g.Failures > 0 {
-		text += fmt.Sprintf(", failed deliveries: %d", g.Failures)
+	if s.Failures > 0 {
+		text += fmt.Sprintf(", failed deliveries: %d", s.Failures)
 	}
 	return text
 }
 
-// deadLetterOf returns the dead letter that a group made of m. It returns nil if that was not found,
+// deadLetterOf returns the dead letter that a group made of c. It returns nil if that was not found,
 // or if it could be that of an identical message.
-func deadLetterOf(m *foundCopy, group string, all []foundCopy) *foundCopy {
+func deadLetterOf(c *foundCopy, group string, all []foundCopy) *foundCopy {
 	var letter *foundCopy
 	for i := range all {
 		other := &all[i]
-		if d := other.DeadLetter; letter == nil && d != nil && d.Queue == group && d.Fingerprint == m.Fingerprint {
+		if d := other.DeadLetter; letter == nil && d != nil && d.Queue == group && d.Fingerprint == c.Fingerprint {
 			letter = other
 		}
-		settled := slices.ContainsFunc(other.Groups, func(g copyState) bool { return g.Name == group && g.State == "settled" })
-		if other != m && other.Fingerprint == m.Fingerprint && settled {
+		settled := slices.ContainsFunc(other.Groups, func(s copyState) bool { return s.Name == group && s.State == "settled" })
+		if other != c && other.Fingerprint == c.Fingerprint && settled {
 			return nil
 		}
 	}

@@ -35,10 +35,12 @@ func hashCommand() *cobra.Command {
 			if form != formatBcrypt && form != formatRabbit {
 				return UsageError{fmt.Errorf("format %q is not one of %s, %s", form, formatBcrypt, formatRabbit)}
 			}
+
 			password, err := readPassword(cmd.InOrStdin(), cmd.ErrOrStderr())
 			if err != nil {
 				return err
 			}
+
 			text, err := hashPassword(form, password)
 			if err != nil {
 				return UsageError{err}
@@ -78,6 +80,7 @@ func readPassword(in io.Reader, out io.Writer) (string, error) {
 		}
 		return strings.TrimRight(line, "\r\n"), nil
 	}
+
 	var typed [2]string
 	for i, prompt := range []string{"Password: ", "Repeat password: "} {
 		fmt.Fprint(out, prompt)
@@ -88,6 +91,7 @@ func readPassword(in io.Reader, out io.Writer) (string, error) {
 		}
 		typed[i] = string(b)
 	}
+
 	if typed[0] != typed[1] {
 		return "", UsageError{errors.New("the passwords do not match")}
 	}

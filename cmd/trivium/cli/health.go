@@ -45,6 +45,7 @@ func healthCommand() *cobra.Command {
 			return err
 		},
 	}
+
 	var all pflag.FlagSet
 	h.settings.Register(&all)
 	f := cmd.Flags()
@@ -63,6 +64,7 @@ func (h *healthCheck) run(ctx context.Context) error {
 	if base == "" {
 		return errors.New("the health check needs http.listen or http.tls_listen, which are off")
 	}
+
 	check := "/health/ready"
 	if h.live {
 		check = "/health/live"
@@ -71,19 +73,23 @@ func (h *healthCheck) run(ctx context.Context) error {
 	if err != nil || at.Host == "" {
 		return usage("--url %q is not an http:// or https:// URL", base)
 	}
+
 	transport, err := newTransport(local, at.Hostname(), h.caFile)
 	if err != nil {
 		return err
 	}
+
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, at.String(), nil)
 	if err != nil {
 		return UsageError{err}
 	}
+
 	resp, err := (&http.Client{Transport: transport, Timeout: h.timeout}).Do(req)
 	if err != nil {
 		return fmt.Errorf("the node does not respond: %w", err)
 	}
 	defer resp.Body.Close()
+
 	var health struct{ Status, Reason string }
 	_ = json.NewDecoder(io.LimitReader(resp.Body, maxHealthResponse)).Decode(&health) // the status is then empty
 	switch {

@@ -45,7 +45,7 @@ func (n localNode) administrator(host string) (user, password string) {
 	local := isLoopback(host)
 	for _, s := range n.config.Sockets() {
 		own, _, err := net.SplitHostPort(string(s.Address))
-		local = local || err == nil && own == host
+		local = local || (err == nil && own == host)
 	}
 	if admin := n.config.Admin; local && admin.User != "" && admin.Password != "" {
 		return admin.User, admin.Password
@@ -67,6 +67,7 @@ func (n localNode) clientTLS(host string) *tls.Config {
 	if own == nil {
 		return c
 	}
+
 	c.InsecureSkipVerify = true // VerifyConnection takes its place
 	c.VerifyConnection = func(state tls.ConnectionState) error {
 		leaf := state.PeerCertificates[0]

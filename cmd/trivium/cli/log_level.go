@@ -16,6 +16,7 @@ func (a *app) logLevelCommand() *cobra.Command {
 			at = path(at, node)
 			target = "node " + cell(node)
 		}
+
 		if len(args) == 0 {
 			var rows rawList
 			if err := c.get(at, &rows); err != nil {
@@ -23,6 +24,7 @@ func (a *app) logLevelCommand() *cobra.Command {
 			}
 			return a.print(rows, []column{{"node", "node"}, {"level", "level"}})
 		}
+
 		level := args[0]
 		if _, err := loglevel.Parse(level); err != nil {
 			return UsageError{err}
@@ -32,6 +34,7 @@ func (a *app) logLevelCommand() *cobra.Command {
 		}
 		return a.report(start, map[string]any{"level": level}, "the log level of %s is %s", target, level)
 	})
+
 	cmd.Long = "Show the log level of each node, or set it to debug, info, warn or error. A node returns to its\n" +
 		"log.level setting when it restarts or receives SIGHUP."
 	cmd.Flags().StringVar(&node, "node", "", "`ID` of one node (default all)")

@@ -12,6 +12,7 @@ import (
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
 	"github.com/spf13/cobra"
+	"github.com/trivium-mq/trivium/kernel"
 )
 
 const (
@@ -54,6 +55,7 @@ func (a *app) migrateCommand() *cobra.Command {
 		m.c = c
 		return m.run()
 	})
+
 	cmd.Long = cmd.Short + `.
 URL is that of its management API, with an administrator. The password may be in $` + envSourcePassword + ` instead.
 Run the command again to resume, and with --finish when all clients have switched.`
@@ -79,6 +81,7 @@ func (m *migration) run() error {
 	if err != nil {
 		return err
 	}
+
 	first := len(shovels) == 0 && !m.finish
 	if !first {
 		m.printf("resuming with %d shovels; only the definitions that Trivium lacks are imported", len(shovels))
@@ -86,6 +89,7 @@ func (m *migration) run() error {
 	if _, err := m.importDefinitions(first); err != nil {
 		return err
 	}
+
 	switch {
 	case m.dryRun:
 		_, err := m.check()
@@ -93,6 +97,7 @@ func (m *migration) run() error {
 	case m.finish:
 		return m.runFinish()
 	}
+
 	// A message in transit is in no count, so one check is not enough.
 	for ready := false; ; {
 		now, err := m.checkWithRetries()
@@ -103,10 +108,11 @@ func (m *migration) run() error {
 			break
 		}
 		ready = len(now.pending) == 0
-		if err := sleep(m.c.ctx, migrationInterval); err != nil {
-			return err
+		if !kernel.Sleep(m.c.ctx, migrationInterval) {
+			return m.c.ctx.Err()
 		}
 	}
+
 	m.printf("Clients can switch to Trivium now. The shovels keep pulling what is still published to RabbitMQ.")
 	m.printf("When all clients have switched, run this command again with --finish.")
 	return nil
@@ -120,8 +126,8 @@ func (m *migration) checkWithRetries() (survey, error) {
 			return now, err
 		}
 		m.report(queueName{}, "retrying: "+err.Error())
-		if err := sleep(m.c.ctx, migrationInterval); err != nil {
-			return now, err
+		if !kernel.Sleep(m.c.ctx, migrationInterval) {
+			return now, m.c.ctx.Err()
 		}
 	}
 }
@@ -132,7 +138,7 @@ func isTemporary(err error) bool {
 		return refusal.status >= http.StatusInternalServerError
 	}
 	failure, ok := errors.AsType[*amqp091.Error](err)
-	return !ok || failure.Code != amqp091.AccessRefused && failure.Code != amqp091.NotAllowed
+	return !ok || (failure.Code != amqp091.AccessRefused && failure.Code != amqp091.NotAllowed)
 }
 
 // shovelName returns the name of the shovel that pulls a queue.
@@ -183,15 +189,18 @@ func (m *migration) check() (now survey, err error) {
 	if err != nil {
 		return now, err
 	}
+
 	shovels, err := m.shovels()
 	if err != nil {
 		return now, err
 	}
+
 	now.streams = map[queueName]bool{}
 	for _, q := range queues {
 		if !m.selects(q.VHost) {
 			continue
 		}
+
 		name, shovel := queueName{q.VHost, q.Name}, queueName{q.VHost, shovelName(q.Name)}
 		now.streams[shovel] = q.isStream()
 		var status *shovelStatus
@@ -199,6 +208,7 @@ func (m *migration) check() (now survey, err error) {
 			status = &s
 			now.moved += s.Moved
 		}
+
 		var state queueState
 		switch {
 		case m.finish:
@@ -211,6 +221,7 @@ func (m *migration) check() (now survey, err error) {
 		if err != nil {
 			return now, err
 		}
+
 		m.report(name, state.text)
 		now.left += state.left
 		now.starting = now.starting || state.starting
@@ -218,6 +229,7 @@ func (m *migration) check() (now survey, err error) {
 			now.pending = append(now.pending, fmt.Sprintf("%s: %s", name, state.text))
 		}
 	}
+
 	if totals := fmt.Sprintf("moved %d messages, %d left, waiting for %d queues", now.moved, now.left, len(now.pending)); totals != m.totals && !m.dryRun {
 		m.totals = totals
 		m.printf("%s", totals)
@@ -264,10 +276,12 @@ func (m *migration) decide(q *sourceQueue) (queueState, error) {
 		// Pulling restarts the TTL. A retry would be late, and dead-lettered where its consumers are not yet.
 		return queueState{text: "left for --finish: it has a message TTL, so its messages may expire there; --pull pulls it now", done: true}, nil
 	}
+
 	counts, found, err := m.source.count(q)
 	if err != nil || !found {
 		return queueState{text: "it is deleted or unavailable"}, err
 	}
+
 	ready := int64(counts.Messages)
 	if counts.Consumers > 0 && !m.force && !named && !q.isStream() {
 		return queueState{text: "left to its consumers, and pulled once they leave; --force pulls it now", left: ready, done: ready <= switchLag}, nil
@@ -294,6 +308,7 @@ func (m *migration) startShovel(q *sourceQueue) error {
 	if q.isStream() {
 		value["src-consumer-args"] = map[string]any{"x-stream-offset": "first"}
 	}
+
 	if err := m.c.put(path("parameters", "shovel", q.VHost, shovelName(q.Name)), map[string]any{"value": value}); err != nil {
 		return fmt.Errorf("create the shovel for queue '%s' in vhost '%s': %w", q.Name, q.VHost, err)
 	}

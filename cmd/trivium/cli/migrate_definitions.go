@@ -75,6 +75,7 @@ func (m *migration) importDefinitions(overwrite bool) (skipped int, err error) {
 	if err != nil {
 		return 0, fmt.Errorf("export the definitions of RabbitMQ: %w", err)
 	}
+
 	if !overwrite {
 		if file, err = m.missing(file); err != nil {
 			return 0, err
@@ -86,6 +87,7 @@ func (m *migration) importDefinitions(overwrite bool) (skipped int, err error) {
 	if !overwrite && !m.listNew(file) {
 		return 0, nil
 	}
+
 	var report json.RawMessage
 	query := fmt.Sprintf("definitions?skip_unsupported=true&dry_run=%t", m.dryRun)
 	if err := m.c.doWithProgress(http.MethodPost, query, file, &report, newProgress("importing", objectCount)); err != nil {
@@ -94,6 +96,7 @@ func (m *migration) importDefinitions(overwrite bool) (skipped int, err error) {
 	if err := m.a.printImportReport(report, m.dryRun, true); err != nil {
 		return 0, err
 	}
+
 	var outcome struct{ Problems rawList }
 	err = json.Unmarshal(report, &outcome)
 	return len(outcome.Problems), err
@@ -105,6 +108,7 @@ func (m *migration) missing(file definitionsFile) (definitionsFile, error) {
 	if err != nil {
 		return nil, fmt.Errorf("export the definitions of Trivium: %w", err)
 	}
+
 	result := definitionsFile{}
 	for section := range identityKeys {
 		known := map[string]bool{}
@@ -134,10 +138,12 @@ func (m *migration) adapt(file definitionsFile) error {
 	if err := m.c.get(path("users", m.c.user, "permissions"), &own); err != nil {
 		return err
 	}
+
 	granted := map[string]bool{}
 	for _, p := range own {
 		granted[p.VHost] = true
 	}
+
 	selected := func(d definition) bool { return m.selects(d.text("vhost")) }
 	file.edit("users", func(d definition) bool {
 		if d.text("name") == m.c.user {
@@ -145,6 +151,7 @@ func (m *migration) adapt(file definitionsFile) error {
 		}
 		return d.text("name") != m.c.user
 	})
+
 	file.edit("permissions", func(d definition) bool {
 		granted[d.text("vhost")] = granted[d.text("vhost")] || d.text("user") == m.c.user
 		return selected(d)
@@ -158,6 +165,7 @@ func (m *migration) adapt(file definitionsFile) error {
 		}
 		return m.selects(d.text("name"))
 	})
+
 	file.edit("queues", func(d definition) bool { return selected(d) && !isSubscription(d.text("name")) })
 	file.edit("bindings", func(d definition) bool {
 		return selected(d) && (d.text("destination_type") != "queue" || !isSubscription(d.text("destination")))
@@ -170,6 +178,7 @@ func (m *migration) adapt(file definitionsFile) error {
 		}
 		return selected(d) && d.text("component") != "shovel"
 	})
+
 	for _, section := range []string{"exchanges", "policies", "topic_permissions"} {
 		file.edit(section, selected)
 	}

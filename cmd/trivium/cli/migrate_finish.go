@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
 )
 
@@ -19,20 +20,24 @@ func (m *migration) runFinish() error {
 	if err != nil {
 		return err
 	}
+
 	// The clients may have declared objects meanwhile. What remains is what Trivium cannot import.
 	skipped, err := m.importDefinitions(false)
 	if err != nil {
 		return err
 	}
+
 	dead, err := m.deadLetters()
 	if err != nil {
 		return err
 	}
+
 	if len(last.pending) == 0 {
 		if err := m.retireShovels(last.streams); err != nil {
 			return err
 		}
 	}
+
 	left := append(last.pending, dead...)
 	if skipped > 0 {
 		left = append(left, fmt.Sprintf("%d definitions that Trivium does not support, which are listed above; delete them at RabbitMQ once nothing needs them", skipped))
@@ -40,6 +45,7 @@ func (m *migration) runFinish() error {
 	for _, line := range left {
 		m.printf("left behind: %s", line)
 	}
+
 	if len(left) > 0 {
 		return fmt.Errorf("the migration is not complete (problems: %d); keep RabbitMQ running, and run the command again when they are solved", len(left))
 	}
@@ -56,11 +62,13 @@ func (m *migration) drain() (last survey, err error) {
 		if err != nil {
 			return last, err
 		}
+
 		empty, moving := len(now.pending) == 0, now.moved != last.moved
 		if empty && settled && !moving {
 			return now, nil
 		}
-		if now.starting || now.left < least || moving && now.left > switchLag {
+
+		if now.starting || now.left < least || (moving && now.left > switchLag) {
 			least, improved = min(least, now.left), time.Now()
 		}
 		if time.Since(improved) > finishWait && (!empty || settled) {
@@ -69,9 +77,10 @@ func (m *migration) drain() (last survey, err error) {
 			}
 			return now, nil
 		}
+
 		last, settled = now, empty
-		if err := sleep(m.c.ctx, migrationInterval); err != nil {
-			return last, err
+		if !kernel.Sleep(m.c.ctx, migrationInterval) {
+			return last, m.c.ctx.Err()
 		}
 	}
 }
@@ -81,10 +90,12 @@ func (m *migration) compare(q *sourceQueue, s *shovelStatus) (queueState, error)
 	if q.Exclusive { // only its owner may ask for its length
 		return unpulled("it is exclusive", q.Messages), nil
 	}
+
 	counts, found, err := m.source.count(q)
 	if err != nil || !found {
 		return queueState{text: "it is deleted or unavailable"}, err
 	}
+
 	ready, others := int64(counts.Messages), counts.Consumers
 	switch {
 	case isSubscription(q.Name):
@@ -105,6 +116,7 @@ func (m *migration) compare(q *sourceQueue, s *shovelStatus) (queueState, error)
 	case !q.AutoDelete: // the shovel is a consumer unless it polls
 		others--
 	}
+
 	switch {
 	case others > 0:
 		return queueState{text: "it still has consumers, which may hold messages", left: q.Messages}, nil
@@ -144,6 +156,7 @@ func (m *migration) retireShovels(streams map[queueName]bool) error {
 	if err != nil {
 		return err
 	}
+
 	stopped := 0
 	for name := range shovels {
 		at := shovelPath(name.vhost, name.name)
@@ -157,6 +170,7 @@ func (m *migration) retireShovels(streams map[queueName]bool) error {
 			return err
 		}
 	}
+
 	m.printf("deleted %d shovels", len(shovels)-stopped)
 	if stopped > 0 {
 		m.printf("stopped the shovels of %d streams, which keep their positions for another run; delete them when RabbitMQ is gone", stopped)

@@ -67,6 +67,7 @@ func (a *app) migrateMosquittoCommand() *cobra.Command {
 		}
 		return m.compareRetained(compare, caFile)
 	})
+
 	cmd.Long = cmd.Short + `.
 Users keep their passwords and get the access that the ACL file gives them. What cannot be imported is listed.
 Run the command again to resume, or to apply a changed ACL file.
@@ -96,6 +97,7 @@ func (m *mosquittoImport) run() error {
 	if strings.Contains(m.tenant, "*") {
 		return usage("--tenant must not contain *, which is a wildcard in roles")
 	}
+
 	list, err := m.read()
 	if err != nil {
 		return UsageError{err}
@@ -103,6 +105,7 @@ func (m *mosquittoImport) run() error {
 	if list, err = m.reconcile(list); err != nil {
 		return err
 	}
+
 	patterns := mosquitto.Translate(nil, m.acl.Patterns)
 	if err := auth.CheckMQTTRules(patterns); err != nil {
 		return fmt.Errorf("%s: %w", m.aclFile, err)
@@ -110,6 +113,7 @@ func (m *mosquittoImport) run() error {
 	if err := m.sendRole(patterns); err != nil {
 		return err
 	}
+
 	for rest := list; len(rest) > 0; {
 		n := batchLength(rest)
 		if err := m.sendUsers(rest[:n]); err != nil {
@@ -117,6 +121,7 @@ func (m *mosquittoImport) run() error {
 		}
 		rest = rest[n:]
 	}
+
 	verb := "imported"
 	if m.dryRun {
 		verb = "would import"
@@ -163,12 +168,14 @@ func (m *mosquittoImport) read() (list []importedUser, err error) {
 			return nil, err
 		}
 	}
+
 	var passwords []mosquitto.Password
 	if m.passwordFile != "" {
 		if passwords, err = parseFile(m.passwordFile, mosquitto.ParsePasswords); err != nil {
 			return nil, err
 		}
 	}
+
 	seen := make(map[string]bool)
 	add := func(name, hash string, lines []mosquitto.Rule) {
 		if err := checkImportedUser(name, hash); err != nil {
@@ -180,6 +187,7 @@ func (m *mosquittoImport) read() (list []importedUser, err error) {
 		}
 		seen[name] = true
 	}
+
 	for _, p := range passwords {
 		add(p.User, cmp.Or(p.Hash, "none"), m.acl.Users[p.User])
 	}
@@ -189,6 +197,7 @@ func (m *mosquittoImport) read() (list []importedUser, err error) {
 			add(name, "", m.acl.Users[name])
 		}
 	}
+
 	switch {
 	case seen[m.anonymous]:
 		return nil, fmt.Errorf("--anonymous-user: the files have a user %s already", m.anonymous)
@@ -230,18 +239,22 @@ func (m *mosquittoImport) reconcile(list []importedUser) ([]importedUser, error)
 	if err != nil {
 		return nil, err
 	}
+
 	hasRules, err := m.permitted("mqtt-permissions")
 	if err != nil {
 		return nil, err
 	}
+
 	var existing []importedUser
 	if err := m.c.get("users?columns=name,password_hash,tags,roles", &existing); err != nil {
 		return nil, err
 	}
+
 	byName := make(map[string]*importedUser, len(existing))
 	for i := range existing {
 		byName[existing[i].Name] = &existing[i]
 	}
+
 	kept := list[:0]
 	for _, u := range list {
 		switch old := byName[u.Name]; {
@@ -264,7 +277,7 @@ func (m *mosquittoImport) reconcile(list []importedUser) ([]importedUser, error)
 // user's lines override their denials.
 func (m *mosquittoImport) translate(u *importedUser) error {
 	patterns := m.patternsOf(u.Name)
-	if m.noACL || len(u.lines) == 0 && len(patterns) > 0 && len(patterns) == len(m.acl.Patterns) {
+	if m.noACL || (len(u.lines) == 0 && len(patterns) > 0 && len(patterns) == len(m.acl.Patterns)) {
 		u.Roles = []string{m.role()}
 		return nil
 	}
@@ -305,9 +318,11 @@ func (m *mosquittoImport) sendUsers(batch []importedUser) error {
 			rules = append(rules, definitions.MQTTPermission{User: u.Name, VHost: m.tenant, Rules: definitions.DescribeMQTTRules(u.rules)})
 		}
 	}
+
 	if err := m.send(map[string]any{"users": batch, "permissions": permissions, "mqtt_permissions": rules}); err != nil {
 		return err
 	}
+
 	for _, u := range batch {
 		if !u.hadRules || len(u.Roles) == 0 || m.dryRun {
 			continue

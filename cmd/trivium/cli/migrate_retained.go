@@ -47,6 +47,7 @@ func (m *mosquittoImport) compareRetained(uri, caFile string) error {
 	if err != nil {
 		return err
 	}
+
 	total, differing := len(theirs), map[string]bool{}
 	err = m.eachRetained(func(topic string, ours payloadDigest) {
 		if digest, ok := theirs[topic]; ok && digest == ours {
@@ -58,6 +59,7 @@ func (m *mosquittoImport) compareRetained(uri, caFile string) error {
 	if err != nil {
 		return err
 	}
+
 	for _, topic := range slices.Sorted(maps.Keys(theirs))[:min(len(theirs), maxListedTopics)] {
 		if differing[topic] {
 			m.report("%s: Trivium has another payload", topic)
@@ -65,6 +67,7 @@ func (m *mosquittoImport) compareRetained(uri, caFile string) error {
 			m.report("%s: missing in Trivium", topic)
 		}
 	}
+
 	if len(theirs) > 0 {
 		return fmt.Errorf("%d of Mosquitto's %d retained messages are left behind; the bridge needs max_queued_messages 0, and may still be copying", len(theirs), total)
 	}
@@ -83,11 +86,13 @@ func (m *mosquittoImport) eachRetained(fn func(topic string, payload payloadDige
 				Bytes          int    `json:"payload_bytes"`
 			}
 		}
+
 		query := fmt.Sprintf("?count=%d&truncate=%d&after=%s", retainedPage, retainedBytes, url.QueryEscape(after))
 		err := m.c.get(path("mqtt", "retained", m.tenant)+query, &page)
 		if err != nil {
 			return err
 		}
+
 		for _, r := range page.Messages {
 			payload := []byte(r.Payload)
 			if r.Encoding == "base64" {
@@ -107,11 +112,13 @@ func (m *mosquittoImport) eachRetained(fn func(topic string, payload payloadDige
 func readRetained(ctx context.Context, uri, caFile string) (map[string]payloadDigest, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+
 	socket, connect, err := dialMosquitto(ctx, uri, caFile)
 	if err != nil {
 		return nil, err
 	}
 	defer socket.Close()
+
 	received := make(chan *paho.Publish)
 	c := paho.NewClient(paho.ClientConfig{
 		Conn: packets.NewThreadSafeConn(socket), PacketTimeout: retryLimit, OnClientError: cancel,
@@ -126,9 +133,11 @@ func readRetained(ctx context.Context, uri, caFile string) (map[string]payloadDi
 			return true, nil
 		}},
 	})
+
 	if _, err := c.Connect(ctx, connect); err != nil {
 		return nil, fmt.Errorf("log in to Mosquitto: %w", err)
 	}
+
 	// Mosquitto answers the UNSUBSCRIBE once it has queued all retained messages.
 	queued := make(chan struct{})
 	go func() {
@@ -142,6 +151,7 @@ func readRetained(ctx context.Context, uri, caFile string) (map[string]payloadDi
 		}
 		close(queued)
 	}()
+
 	messages := map[string]payloadDigest{}
 	var idle <-chan time.Time
 	for waiting := queued; ; {
@@ -167,11 +177,13 @@ func dialMosquitto(ctx context.Context, uri, caFile string) (socket net.Conn, co
 	if err != nil || !slices.Contains([]string{"mqtt", "mqtts", "unix"}, u.Scheme) || strings.Contains(u.EscapedPath()+u.RawQuery+u.Fragment, "@") {
 		return nil, nil, usage("--compare needs a URL such as mqtt://admin@mosquitto:1883, with special characters percent-encoded")
 	}
+
 	password, _ := u.User.Password()
 	password = firstOf(password, os.Getenv(envMosquittoPassword))
 	connect = &paho.Connect{
 		CleanStart: true, KeepAlive: 60, Username: u.User.Username(), UsernameFlag: u.User != nil, Password: []byte(password), PasswordFlag: u.User != nil && password != "",
 	}
+
 	dialer := &net.Dialer{Timeout: requestTimeout}
 	switch u.Scheme {
 	case "unix":

@@ -54,9 +54,10 @@ func isSubscription(queue string) bool { return strings.HasPrefix(queue, "mqtt-s
 // openRabbitMQ checks the URL of the management API, and finds the AMQP listener unless amqpURL is set.
 func openRabbitMQ(ctx context.Context, apiURL, amqpURL, caFile string) (*rabbitMQ, error) {
 	u, err := url.Parse(apiURL)
-	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" || strings.Contains(u.EscapedPath()+u.RawQuery+u.Fragment, "@") {
+	if err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") || strings.Contains(u.EscapedPath()+u.RawQuery+u.Fragment, "@") {
 		return nil, usage("URL must be that of RabbitMQ's management API, such as http://admin:password@rabbitmq:15672, with special characters percent-encoded")
 	}
+
 	user := firstOf(u.User.Username(), defaultUser)
 	password, _ := u.User.Password()
 	password = firstOf(password, os.Getenv(envSourcePassword), defaultUser)
@@ -65,6 +66,7 @@ func openRabbitMQ(ctx context.Context, apiURL, amqpURL, caFile string) (*rabbitM
 	if transport.TLSClientConfig, err = clientTLS(caFile); err != nil {
 		return nil, err
 	}
+
 	r := &rabbitMQ{caFile: caFile, conns: map[string]*amqp091.Connection{}, api: &client{
 		ctx: ctx, base: strings.TrimSuffix(strings.TrimSuffix(u.String(), "/"), "/api") + "/api/", user: user, password: password,
 		http: &http.Client{Transport: transport, Timeout: requestTimeout},
@@ -74,10 +76,12 @@ func openRabbitMQ(ctx context.Context, apiURL, amqpURL, caFile string) (*rabbitM
 			return nil, err
 		}
 	}
+
 	listener, err := url.Parse(amqpURL)
-	if err != nil || listener.Host == "" || listener.Scheme != "amqp" && listener.Scheme != "amqps" {
+	if err != nil || listener.Host == "" || (listener.Scheme != "amqp" && listener.Scheme != "amqps") {
 		return nil, usage("--amqp-url is not an amqp:// or amqps:// URL")
 	}
+
 	if listener.User == nil {
 		listener.User = url.UserPassword(user, password)
 	}
@@ -93,6 +97,7 @@ func (r *rabbitMQ) findListener(api *url.URL) (string, error) {
 			Port     int
 		}
 	}
+
 	if err := r.api.get("overview", &overview); err != nil {
 		return "", fmt.Errorf("RabbitMQ: %w", err)
 	}
@@ -100,11 +105,13 @@ func (r *rabbitMQ) findListener(api *url.URL) (string, error) {
 	if api.Scheme == "https" {
 		scheme, protocol = "amqps", "amqp/ssl"
 	}
+
 	for _, l := range overview.Listeners {
 		if l.Protocol == protocol {
 			return scheme + "://" + net.JoinHostPort(api.Hostname(), strconv.Itoa(l.Port)), nil
 		}
 	}
+
 	for _, port := range r.listenerPorts() {
 		listener := url.URL{Scheme: scheme, Host: net.JoinHostPort(api.Hostname(), strconv.Itoa(port)), User: url.UserPassword(r.api.user, r.api.password)}
 		config, _ := clientTLS(r.caFile) // it has been read before
@@ -176,6 +183,7 @@ func (r *rabbitMQ) declarePassive(q *sourceQueue) (amqp091.Queue, error) {
 		}
 		r.conns[q.VHost] = conn
 	}
+
 	ch, err := conn.Channel()
 	if err != nil {
 		return amqp091.Queue{}, err

@@ -50,15 +50,18 @@ func (e *mqttRulesEditor) change(c *client, name string, create bool, change fun
 		}
 		return c.put(at, p)
 	}
+
 	var r role
 	err := c.get(path("roles", name), &r)
 	if err != nil && (!create || !isNotFound(err)) {
 		return err
 	}
+
 	p := r.in(cmp.Or(e.a.tenant, defaultTenant))
 	if p.MQTT, err = change(p.MQTT); err != nil {
 		return err
 	}
+
 	// An entry that only had rules must not go on giving access to the tenant.
 	if len(p.MQTT)+len(p.Topics) == 0 && p.Configure+p.Write+p.Read == "" {
 		tenant := p.VHost
@@ -82,6 +85,7 @@ func (e *mqttRulesEditor) add(effect, verb string) *cobra.Command {
 			return rules, nil
 		})
 	})
+
 	if effect == "deny" {
 		cmd.Flags().StringArrayVar(&except, "except", nil, "`filter` of topics to which the denial does not apply; may be repeated")
 	}
@@ -122,6 +126,7 @@ func (a *app) listMQTTRules() *cobra.Command {
 		if err := cmp.Or(c.get("mqtt-permissions", &users), c.get("roles", &roles)); err != nil {
 			return err
 		}
+
 		var rows rawList
 		add := func(owner row, rules mqttRules) {
 			for _, owner.MQTTRule = range rules {
@@ -131,17 +136,20 @@ func (a *app) listMQTTRules() *cobra.Command {
 				}
 			}
 		}
+
 		for _, p := range users {
 			if len(p.Rules) == 0 { // the user is restricted all the same
 				p.Rules = mqttRules{{}}
 			}
 			add(row{VHost: p.VHost, User: p.User}, p.Rules)
 		}
+
 		for _, r := range roles {
 			for _, p := range r.Permissions {
 				add(row{VHost: p.VHost, Role: r.Name}, p.MQTT)
 			}
 		}
+
 		return a.print(rows, []column{
 			{"tenant", "vhost"}, {"user", "user"}, {"role", "role"}, {"effect", "effect"}, {"access", "access"}, {"filter", "filter"}, {"except", "except"},
 		})

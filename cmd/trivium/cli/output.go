@@ -37,10 +37,12 @@ func (a *app) print(rows rawList, columns []column) error {
 		}
 		return a.printYAML(list)
 	}
+
 	w := tabwriter.NewWriter(a.out, 0, 0, 2, ' ', 0)
 	for i, c := range columns {
 		fmt.Fprint(w, separator(i), strings.ToUpper(c.title))
 	}
+
 	fmt.Fprintln(w)
 	for _, row := range rows {
 		v, err := decode(row)
@@ -74,18 +76,22 @@ func (a *app) printOne(row json.RawMessage) error {
 		}
 		return a.printYAML(v)
 	}
+
 	v, err := decode(row)
 	if err != nil {
 		return err
 	}
+
 	m, ok := v.(map[string]any)
 	if !ok {
 		return fmt.Errorf("unexpected response: not a JSON object")
 	}
+
 	names := make([]string, 0, len(m))
 	for name := range m {
 		names = append(names, name)
 	}
+
 	sort.Strings(names)
 	w := tabwriter.NewWriter(a.out, 0, 0, 2, ' ', 0)
 	for _, name := range names {
@@ -186,8 +192,9 @@ func cell(v any) string {
 	default:
 		text = fmt.Sprint(v)
 	}
+
 	return strings.Map(func(r rune) rune {
-		if r < ' ' || r >= 0x7f && r < 0xa0 {
+		if r < ' ' || (r >= 0x7f && r < 0xa0) {
 			return '?'
 		}
 		return r

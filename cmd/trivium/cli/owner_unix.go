@@ -24,6 +24,7 @@ func keepOwner(dir string, change func() error) error {
 	if err != nil || os.Geteuid() != 0 || ownerOf(info).Uid == 0 {
 		return change()
 	}
+
 	changeErr := change()
 	if err := giveTo(ownerOf(info), parent, top); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return errors.Join(changeErr, fmt.Errorf("give the files in %s to user %d: %w", dir, ownerOf(info).Uid, err))
@@ -41,6 +42,7 @@ func giveTo(owner *syscall.Stat_t, parent, top string) error {
 		return err
 	}
 	defer root.Close()
+
 	return fs.WalkDir(root.FS(), top, func(name string, entry fs.DirEntry, err error) error {
 		if err != nil {
 			return err

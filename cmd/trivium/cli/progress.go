@@ -51,10 +51,12 @@ func objectCount(done, total int64) string { return fmt.Sprintf("%d of %d object
 func (p *progress) update(done, total int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	now := time.Now()
 	if now.Before(p.next) || total <= 0 {
 		return
 	}
+
 	line := fmt.Sprintf("%s: %d%% (%s)", p.action, min(done, total)*100/total, p.amount(done, total))
 	if p.terminal {
 		fmt.Fprint(p.out, "\r\x1b[K", line)

@@ -55,11 +55,13 @@ func (s *serverFlags) resolve(cmd *cobra.Command, qos uint8) (err error) {
 	if address == "" {
 		return usage("--protocol must be amqp, mqtt or kafka, not %q", s.Protocol)
 	}
+
 	for _, f := range protocolFlags {
 		if cmd.Flags().Changed(f.flag) && !strings.Contains(f.protocols, s.Protocol) {
 			return usage("--%s needs --protocol %s", f.flag, f.protocols)
 		}
 	}
+
 	if token := chooseToken(s.token, s.User, s.Password); token != "" {
 		s.User = firstOf(s.User, "token") // the broker ignores the name
 		s.Password = token
@@ -67,6 +69,7 @@ func (s *serverFlags) resolve(cmd *cobra.Command, qos uint8) (err error) {
 	if qos > 2 {
 		return usage("--qos must be 0, 1 or 2")
 	}
+
 	s.Address = firstOf(s.Address, address)
 	local := loadLocalNode(&config.Flags{})
 	host, _, _ := net.SplitHostPort(s.Address) // the dial reports an invalid address
@@ -77,6 +80,7 @@ func (s *serverFlags) resolve(cmd *cobra.Command, qos uint8) (err error) {
 	if s.User == defaultUser && s.Password == "" {
 		s.Password = defaultUser
 	}
+
 	switch {
 	case s.caFile != "":
 		s.TLS, err = clientTLS(s.caFile)
@@ -125,10 +129,12 @@ func pubCommand() *cobra.Command {
 			if err := server.resolve(cmd, to.QoS); err != nil {
 				return err
 			}
+
 			to.Name = args[0]
 			to.QueueCreated = func() {
 				fmt.Fprintf(cmd.ErrOrStderr(), "Created the queue %q. It is deleted after 24 hours unless it is declared or read.\n", to.Name)
 			}
+
 			for _, h := range headers {
 				name, value, ok := strings.Cut(h, "=")
 				if !ok || name == "" {
@@ -136,8 +142,10 @@ func pubCommand() *cobra.Command {
 				}
 				to.Headers = append(to.Headers, [2]string{name, value})
 			}
+
 			ctx, cancel := context.WithCancelCause(cmd.Context())
 			defer cancel(nil)
+
 			payloads := make(chan []byte, 100)
 			switch {
 			case len(args) == 2 && file != "":
@@ -155,6 +163,7 @@ func pubCommand() *cobra.Command {
 			default:
 				go readLines(ctx, cancel, cmd.InOrStdin(), payloads)
 			}
+
 			confirmed, err := pubsub.Publish(ctx, &server.Server, &to, payloads)
 			if ctx.Err() != nil {
 				err = context.Cause(ctx)
@@ -165,6 +174,7 @@ func pubCommand() *cobra.Command {
 			return clientError(err)
 		},
 	}
+
 	server.register(cmd)
 	f := cmd.Flags()
 	f.StringVarP(&file, "file", "f", "", "publish this `file` as one message")
@@ -223,11 +233,14 @@ func subCommand() *cobra.Command {
 			if from.Limit < 0 || idle < 0 {
 				return usage("--count and --timeout must not be negative")
 			}
+
 			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
 			defer stop()
+
 			timer := time.AfterFunc(time.Hour, stop)
 			timer.Stop() // started once subscribed
 			defer timer.Stop()
+
 			restartTimer := func() {
 				if idle > 0 {
 					timer.Reset(idle)
@@ -239,6 +252,7 @@ func subCommand() *cobra.Command {
 				}
 				restartTimer()
 			}
+
 			received := 0
 			err := pubsub.Subscribe(ctx, &server.Server, &from, func(m *pubsub.Message) error {
 				timer.Stop() // a slow reader of the output is not an idle broker
@@ -252,6 +266,7 @@ func subCommand() *cobra.Command {
 			return clientError(err)
 		},
 	}
+
 	server.register(cmd)
 	f := cmd.Flags()
 	f.IntVarP(&from.Limit, "count", "n", 0, "exit after this many messages, and fail if fewer arrive; 0 = no limit")
@@ -278,6 +293,7 @@ func printMessage(w io.Writer, m *pubsub.Message, format string, verbose bool) (
 			Payload   string         `json:"payload"`
 			Encoding  string         `json:"payload_encoding,omitempty"`
 		}{m.Topic, m.Partition, m.Offset, m.Key, m.Headers, string(m.Payload), ""}
+
 		if !utf8.Valid(m.Payload) {
 			line.Payload, line.Encoding = base64.StdEncoding.EncodeToString(m.Payload), "base64"
 		}

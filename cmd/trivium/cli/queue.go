@@ -30,6 +30,7 @@ func (a *app) declareQueue() *cobra.Command {
 		}
 		return c.put(a.tenantPath("queues", args[0]), map[string]any{"durable": durable, "auto_delete": autoDelete, "arguments": values})
 	})
+
 	f := cmd.Flags()
 	f.BoolVar(&durable, "durable", true, "survive broker restarts")
 	f.BoolVar(&autoDelete, "auto-delete", false, "delete the queue when its last consumer leaves")
@@ -48,12 +49,14 @@ func (a *app) deleteQueue() *cobra.Command {
 		if empty {
 			q = append(q, "if-empty=true")
 		}
+
 		at := a.tenantPath("queues", args[0])
 		if len(q) > 0 {
 			at += "?" + strings.Join(q, "&")
 		}
 		return c.remove(at)
 	})
+
 	cmd.Flags().BoolVar(&unused, "if-unused", false, "delete only if the queue has no consumers")
 	cmd.Flags().BoolVar(&empty, "if-empty", false, "delete only if the queue has no messages")
 	return cmd
@@ -78,6 +81,7 @@ func (a *app) exchangeCommand() *cobra.Command {
 			"type": kind, "durable": durable, "auto_delete": autoDelete, "internal": internal, "arguments": values,
 		})
 	})
+
 	f := declare.Flags()
 	f.StringVar(&kind, "type", "direct", "exchange type, such as direct, fanout, topic or headers")
 	f.BoolVar(&durable, "durable", true, "survive broker restarts")
@@ -91,6 +95,7 @@ func (a *app) exchangeCommand() *cobra.Command {
 		}
 		return c.remove(at)
 	})
+
 	remove.Flags().BoolVar(&unused, "if-unused", false, "delete only if the exchange has no bindings")
 	return noun("exchange", "Manage exchanges", a.listCommand("List exchanges", "exchanges", true,
 		column{"tenant", "vhost"}, column{"name", "name"}, column{"type", "type"}, column{"durable", "durable"},
@@ -109,6 +114,7 @@ func (a *app) bindingCommand() *cobra.Command {
 		}
 		return a.tenantPath("bindings", "e", args[0], kind, args[1])
 	}
+
 	create := a.verb("create EXCHANGE QUEUE", "Bind a queue, or an exchange, to an exchange", 2, 2, func(c *client, args []string) error {
 		values, err := arguments(pairs)
 		if err != nil {
@@ -116,6 +122,7 @@ func (a *app) bindingCommand() *cobra.Command {
 		}
 		return c.post(between(args), map[string]any{"routing_key": key, "arguments": values})
 	})
+
 	create.Flags().StringArrayVar(&pairs, "argument", nil, "`NAME=VALUE`; may be repeated")
 	remove := a.verb("delete EXCHANGE QUEUE", "Remove a binding", 2, 2, func(c *client, args []string) error {
 		at := between(args)
@@ -127,11 +134,13 @@ func (a *app) bindingCommand() *cobra.Command {
 		}
 		return c.remove(at + "/" + path(propertiesKey))
 	})
+
 	remove.Flags().StringVar(&propertiesKey, "properties-key", "", "select one of several bindings with the same routing key; see binding list")
 	for _, cmd := range []*cobra.Command{create, remove} {
 		cmd.Flags().StringVar(&key, "key", "", "routing `key`")
 		cmd.Flags().BoolVar(&toExchange, "to-exchange", false, "the destination is an exchange instead of a queue")
 	}
+
 	return noun("binding", "Manage bindings", a.listCommand("List bindings", "bindings", true,
 		column{"tenant", "vhost"}, column{"source", "source"}, column{"destination", "destination"}, column{"to", "destination_type"},
 		column{"key", "routing_key"}, column{"properties-key", "properties_key"}, column{"arguments", "arguments"},
@@ -147,12 +156,14 @@ func (c *client) findBinding(at, key string) (string, error) {
 	if err := c.get(at, &found); err != nil {
 		return "", err
 	}
+
 	var keys []string
 	for _, b := range found {
 		if b.Key == key {
 			keys = append(keys, b.PropertiesKey)
 		}
 	}
+
 	switch len(keys) {
 	case 0:
 		return "", fmt.Errorf("no binding has routing key %q", key)

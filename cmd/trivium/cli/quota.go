@@ -43,6 +43,7 @@ func (a *app) quotaCommand() *cobra.Command {
 		}
 		return c.put("quotas", body)
 	}
+
 	set := a.verb("set QUOTA=VALUE...", "Set quotas of a tenant, a user or each user", 1, maxQuotaArguments, func(c *client, args []string) error {
 		limits, err := parseQuotas(args)
 		if err != nil {
@@ -50,6 +51,7 @@ func (a *app) quotaCommand() *cobra.Command {
 		}
 		return put(c, limits)
 	})
+
 	set.Long = set.Short + ".\n\n" + quotaHelp + "\n\nA value is a number, a size such as 10MiB, or unlimited, which exempts a user from a default."
 	set.Example = "  trivium quota set --tenant shop max-stored-bytes=50GiB max-byte-rate=20MiB\n" +
 		"  trivium quota set --tenant shop --each-user max-message-rate=100\n  trivium quota set --for-user importer max-message-rate=unlimited"
@@ -60,10 +62,12 @@ func (a *app) quotaCommand() *cobra.Command {
 		}
 		return put(c, limits)
 	})
+
 	for _, cmd := range []*cobra.Command{set, clearCmd} {
 		cmd.Flags().StringVar(&user, "for-user", "", "change the quotas of the user with this `name`, in all tenants")
 		cmd.Flags().BoolVar(&eachUser, "each-user", false, "change the default for each user: in --tenant, or in all tenants without it")
 	}
+
 	cmd := noun("quota", "Manage the quotas of tenants and users", a.verb("list", "List quotas with their usage", 0, 0, a.listQuotas), set, clearCmd)
 	cmd.Long = quotaHelp
 	return cmd
@@ -105,6 +109,7 @@ func (a *app) listQuotas(c *client, _ []string) error {
 	if a.format == "json" || a.format == "yaml" {
 		return a.print(rows, nil)
 	}
+
 	for i := range rows {
 		var err error
 		if rows[i], err = quotaRow(rows[i]); err != nil {
@@ -122,6 +127,7 @@ func quotaRow(raw json.RawMessage) (json.RawMessage, error) {
 		Limit             int64
 		Usage             *int64
 	}
+
 	if err := json.Unmarshal(raw, &q); err != nil {
 		return nil, err
 	}
@@ -134,6 +140,7 @@ func quotaRow(raw json.RawMessage) (json.RawMessage, error) {
 		}
 		return strconv.FormatInt(n, 10)
 	}
+
 	row := map[string]string{"vhost": firstOf(q.VHost, "(all)"), "user": firstOf(q.User, "(all)"), "name": q.Name, "limit": format(q.Limit), "usage": "-"}
 	if q.EachUser {
 		row["user"] = "(each)"

@@ -36,9 +36,10 @@ func recoverCommand(out io.Writer) *cobra.Command {
 			"single-node cluster. Data that only the other nodes had is lost. Requires --yes.",
 		Args: noArgs,
 		RunE: func(*cobra.Command, []string) error {
-			if check && (accept || force) || !check && !accept && !force {
+			if (check && (accept || force)) || (!check && !accept && !force) {
 				return UsageError{fmt.Errorf("specify either --check, or one or both of --accept-loss and --force-new-cluster")}
 			}
+
 			dir, err := filepath.Abs(data)
 			if err != nil {
 				return err
@@ -49,12 +50,14 @@ func recoverCommand(out io.Writer) *cobra.Command {
 			if force {
 				return keepOwner(dir, func() error { return forceNewCluster(out, dir, accept, yes) })
 			}
+
 			var found datadir.Recovery
 			err = keepOwner(dir, func() (err error) {
 				found, err = datadir.Recover(vfs.OS(), dir, strconv.Itoa(node), accept, time.Now())
 				return err
 			})
 			printFindings(out, found.Findings)
+
 			switch {
 			case err != nil:
 				return server.Classify(err)
@@ -66,6 +69,7 @@ func recoverCommand(out io.Writer) *cobra.Command {
 			return nil
 		},
 	}
+
 	cmd.Flags().StringVar(&data, "data", "./data", "data `directory`")
 	cmd.Flags().IntVar(&node, "node-id", 1, "node ID, used if node.json is lost")
 	cmd.Flags().BoolVar(&check, "check", false, "report only; exit with code 1 if there is corruption")
@@ -107,6 +111,7 @@ func forceNewCluster(out io.Writer, dir string, accept, yes bool) error {
 		return UsageError{fmt.Errorf("--force-new-cluster loses confirmed data that this node lacks, and the other nodes can never rejoin; " +
 			"if a majority of the voters can still be started, start them instead; otherwise add --yes")}
 	}
+
 	r, err := datadir.ForceNewCluster(vfs.OS(), dir, accept, time.Now())
 	printFindings(out, r.Findings)
 	if r.Aside != "" {
@@ -115,12 +120,14 @@ func forceNewCluster(out io.Writer, dir string, accept, yes bool) error {
 	if err != nil {
 		return server.Classify(err)
 	}
+
 	printFindings(out, r.Lacks)
 	fmt.Fprintf(out, "node %s is now the only member of the new cluster %s; it left cluster %s with nodes %s\n", r.Node, r.Cluster, r.Former, strings.Join(r.Others, ", "))
 	fmt.Fprintf(out, "it has metadata up to Raft index %d\n", r.Catalog)
 	for _, id := range slices.Sorted(maps.Keys(r.Messages)) {
 		fmt.Fprintf(out, "it has the messages and sessions of data group %d up to Raft index %d\n", id, r.Messages[id])
 	}
+
 	fmt.Fprintln(out, "Writes confirmed after these indexes are lost. Unconfirmed writes that were in flight may be present.")
 	fmt.Fprintln(out, "Never start the other nodes on their old data directories: they would form a second cluster with the same messages. Join new nodes with empty directories.")
 	return nil

@@ -56,6 +56,7 @@ func restoreCommand(out io.Writer) *cobra.Command {
 			return r.run(ctx)
 		},
 	}
+
 	f := cmd.Flags()
 	var all pflag.FlagSet
 	r.settings.Register(&all)
@@ -92,10 +93,12 @@ func (r *restorer) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	store, err := c.ObjectStore.Open()
 	if err != nil {
 		return UsageError{err}
 	}
+
 	var origin backup.Origin
 	switch {
 	case r.list == (r.from != "" || r.name != ""), r.from != "" && r.name != "":
@@ -109,6 +112,7 @@ func (r *restorer) run(ctx context.Context) error {
 	default:
 		origin = backup.FromBucket(store, r.name)
 	}
+
 	if r.check {
 		return r.verify(ctx, origin)
 	}
@@ -125,6 +129,7 @@ func (r *restorer) printList(ctx context.Context, store objectstore.Store) error
 	if err != nil {
 		return err
 	}
+
 	w := tabwriter.NewWriter(r.out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(w, "BACKUP\tNODE\tFILES\tBYTES")
 	for _, b := range list {
@@ -137,6 +142,7 @@ func (r *restorer) printList(ctx context.Context, store objectstore.Store) error
 		}
 		fmt.Fprintf(w, "%s/%s\t%s\t%d\t%d\n", cell(b.Cluster), cell(b.ID), cell(b.Node), b.Files, b.Bytes)
 	}
+
 	return w.Flush()
 }
 
@@ -159,6 +165,7 @@ func (r *restorer) restore(ctx context.Context, origin backup.Origin, to backup.
 		fmt.Fprintf(r.out, "%s already belongs to a node; nothing was restored\n", to.Dir)
 		return nil
 	}
+
 	p := newProgress("restoring", mebibytes)
 	to.Progress = p.update
 	var stopped []*shovel.Spec
@@ -171,6 +178,7 @@ func (r *restorer) restore(ctx context.Context, origin backup.Origin, to backup.
 	if err != nil {
 		return server.Classify(err)
 	}
+
 	for _, name := range s.Corrupt {
 		fmt.Fprintf(os.Stderr, "trivium: warning: segment %s was corrupt or missing when the backup was taken; its unreadable records are lost\n", cell(name))
 	}
@@ -179,6 +187,7 @@ func (r *restorer) restore(ctx context.Context, origin backup.Origin, to backup.
 	if len(stopped) > 0 {
 		fmt.Fprintln(r.out, "shovels that connect to other brokers are stopped; once the original cluster no longer runs them, start them with:")
 	}
+
 	for _, spec := range stopped {
 		fmt.Fprintf(r.out, "  trivium shovel start --tenant %s -- %s\n", shellWord(spec.Tenant), shellWord(spec.Name))
 	}

@@ -59,6 +59,7 @@ func (a *app) roleCommand() *cobra.Command {
 		}
 		return a.printOne(row)
 	})
+
 	tags := a.verb("tags NAME [TAG...]", "Replace the tags that a role confers, creating the role if necessary", 1, many, func(c *client, args []string) error {
 		return changeRole(c, args[0], true, func(r *role) { r.Tags = args[1:] })
 	})
@@ -80,9 +81,10 @@ func (a *app) setRole() *cobra.Command {
 	var cmd *cobra.Command
 	cmd = a.verb("set NAME CONFIGURE WRITE READ", "Set a role's permissions in the tenant, creating the role if necessary", 4, 4, func(c *client, args []string) error {
 		changed := cmd.Flags().Changed
-		if changed("topic-write") != changed("topic-read") || changed("exchange") && !changed("topic-read") {
+		if changed("topic-write") != changed("topic-read") || (changed("exchange") && !changed("topic-read")) {
 			return usage("a topic permission needs both --topic-write and --topic-read")
 		}
+
 		return changeRole(c, args[0], true, func(r *role) {
 			r.Description = cmp.Or(description, r.Description)
 			p := r.in(cmp.Or(a.tenant, defaultTenant))
@@ -92,6 +94,7 @@ func (a *app) setRole() *cobra.Command {
 			}
 		})
 	})
+
 	cmd.Long = cmd.Short + ".\nThe patterns may contain {username}, {vhost} and {client_id}. In the tenant's name, * matches any text."
 	cmd.Example = `  trivium role set device '^$' '^amq\.topic$' '^amq\.topic$' --topic-write '^dev\.{username}\.' --topic-read '^dev\.{username}\.'`
 	f := cmd.Flags()

@@ -34,7 +34,7 @@ func Run() int {
 func describe(err error) string {
 	text := err.Error()
 	// The problems of a configuration keep only the text of their causes.
-	if errors.Is(err, fs.ErrPermission) || exitCode(err) == exitUsage && strings.Contains(text, syscall.EACCES.Error()) {
+	if errors.Is(err, fs.ErrPermission) || (exitCode(err) == exitUsage && strings.Contains(text, syscall.EACCES.Error())) {
 		text += fmt.Sprintf("; this process runs with user ID %d and group ID %d, which need access", os.Geteuid(), os.Getegid())
 	}
 	return text

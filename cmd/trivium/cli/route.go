@@ -26,6 +26,7 @@ func (a *app) setRoute() *cobra.Command {
 		}
 		return c.put(a.tenantPath("routes", args[0]), body)
 	})
+
 	cmd.Example = "  trivium route set commands commands 'dev/{key}/cmd'\n  trivium route set orders orders 'order.{header.type}' --exchange events"
 	f := cmd.Flags()
 	f.StringVar(&exchange, "exchange", "", "publish to this `exchange` instead of MQTT; TEMPLATE gives the routing key")

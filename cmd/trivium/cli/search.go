@@ -80,6 +80,7 @@ func (s *searchFlags) query(args []string, now time.Time) (url.Values, error) {
 		}
 		s.text = args[0]
 	}
+
 	if s.limit < 0 {
 		return nil, usage("--limit must not be negative")
 	}
@@ -87,6 +88,7 @@ func (s *searchFlags) query(args []string, now time.Time) (url.Values, error) {
 		"text": {s.text}, "ignore_case": {strconv.FormatBool(s.ignoreCase)}, "key": {s.key}, "traceparent": {s.trace},
 		"header": s.headers, "field": s.fields, "cursor": {s.cursor},
 	}
+
 	for name, text := range map[string]string{"since": s.since, "until": s.until} {
 		if text == "" {
 			continue
@@ -145,6 +147,7 @@ func (c *client) collectMatches(at string, query url.Values, limit int) (found r
 		return fmt.Sprintf("%d of %d messages, %d found", done, total, len(found))
 	})
 	defer p.finish()
+
 	for limit == 0 || len(found) < limit {
 		setPageSize(query, limit, len(found))
 		var page searchPage

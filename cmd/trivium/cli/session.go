@@ -42,6 +42,7 @@ func (a *app) listSessions() *cobra.Command {
 		if limit < 0 {
 			return usage("--limit must not be negative")
 		}
+
 		at := sessionsPath
 		if a.tenant != "" {
 			at += "/" + path(a.tenant)
@@ -50,6 +51,7 @@ func (a *app) listSessions() *cobra.Command {
 		if err != nil {
 			return err
 		}
+
 		err = a.print(rows, []column{
 			{"tenant", "vhost"}, {"client", "client_id"}, {"user", "user"}, {"connected", "connected"}, {"subscriptions", "subscriptions"},
 			{"ready", "messages_ready"}, {"unacked", "messages_unacknowledged"}, {"expiry-s", "expiry_seconds"}, {"data-group", "data_group"},
@@ -59,6 +61,7 @@ func (a *app) listSessions() *cobra.Command {
 		}
 		return err
 	})
+
 	cmd.Flags().StringVar(&prefix, "prefix", "", "list only the client IDs that begin with this `text`")
 	cmd.Flags().StringVar(&owner, "owner", "", "list only the sessions of this `user`")
 	cmd.Flags().IntVar(&limit, "limit", 0, "list at most this many sessions (default: all)")
@@ -82,11 +85,12 @@ func readSessions(c *client, at string, query url.Values, limit int) (rows rawLi
 		if err := c.get(at+"?"+query.Encode(), &page); err != nil {
 			return nil, nil, err
 		}
+
 		rows = append(rows, page.Items...)
 		if len(page.Missing) > 0 {
 			missing = page.Missing
 		}
-		if page.Cursor == "" || limit > 0 && len(rows) >= limit {
+		if page.Cursor == "" || (limit > 0 && len(rows) >= limit) {
 			return rows, missing, nil
 		}
 		query.Set("cursor", page.Cursor)
@@ -98,6 +102,7 @@ func (a *app) printSession(row json.RawMessage) error {
 	if a.format != "table" {
 		return a.printOne(row)
 	}
+
 	var fields map[string]json.RawMessage
 	var details struct {
 		Subscriptions rawList `json:"subscription_details"`
@@ -105,6 +110,7 @@ func (a *app) printSession(row json.RawMessage) error {
 	if err := errors.Join(json.Unmarshal(row, &fields), json.Unmarshal(row, &details)); err != nil {
 		return fmt.Errorf("unexpected response from the node: %w", err)
 	}
+
 	delete(fields, "subscription_details")
 	summary, err := json.Marshal(fields)
 	if err != nil {
@@ -113,6 +119,7 @@ func (a *app) printSession(row json.RawMessage) error {
 	if err := a.printOne(summary); err != nil {
 		return err
 	}
+
 	fmt.Fprintln(a.out)
 	return a.print(details.Subscriptions, []column{
 		{"filter", "filter"}, {"qos", "qos"}, {"storage", "storage"}, {"ready", "messages_ready"}, {"unacked", "messages_unacknowledged"},

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -10,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/predicate"
 )
 
@@ -48,6 +48,7 @@ func (a *app) shovelCommand() *cobra.Command {
 		}
 		return a.printOne(row)
 	})
+
 	change := func(verb, short string) *cobra.Command {
 		return a.verb(verb+" NAME", short, 1, 1, func(c *client, args []string) error {
 			return a.findShovel(args[0], c.post(a.shovelPath(args[0])+"/"+verb, nil))
@@ -68,6 +69,7 @@ func (a *app) setShovel() *cobra.Command {
 		if err != nil {
 			return usage("each setting must be KEY=VALUE") // err would quote a password
 		}
+
 		tenant := firstOf(a.tenant, defaultTenant)
 		if raw, ok := value["dead-letter-queue"].(json.RawMessage); ok && raw[0] != '"' {
 			value["dead-letter-queue"] = string(raw)
@@ -86,6 +88,7 @@ func (a *app) setShovel() *cobra.Command {
 				value[side+"-uri"] = scheme + ":///" + path(tenant)
 			}
 		}
+
 		if err := c.put(path("parameters", "shovel", tenant, args[0]), map[string]any{"value": value, "stopped": stopped, "user": user}); err != nil {
 			return err
 		}
@@ -96,6 +99,7 @@ func (a *app) setShovel() *cobra.Command {
 		}
 		return nil
 	})
+
 	cmd.Long = cmd.Short + ".\nAn endpoint without a URI is in the shovel's tenant."
 	cmd.Example = `  trivium shovel set orders src-uri=amqp://app:secret@rabbitmq/shop src-queue=orders dest-queue=orders
   trivium shovel set sensors src-uri=mqtt://mosquitto 'src-topic=sensors/#' dest-protocol=mqtt
@@ -137,6 +141,7 @@ func (a *app) moveMessages() *cobra.Command {
 		}
 		return a.runMove(c, a.tenantPath("queues", args[0], "move"), body, &flags)
 	})
+
 	flags.addTo(cmd)
 	cmd.Flags().BoolVar(&toExchange, "to-exchange", false, "TARGET is an exchange")
 	cmd.Flags().StringVar(&key, "routing-key", "", "routing `key` for the exchange (default: that of each message)")
@@ -164,28 +169,33 @@ func (a *app) runMove(c *client, at string, body map[string]any, flags *moveFlag
 	if err := c.do(http.MethodPost, at, body, &move, nil); err != nil {
 		return err
 	}
+
 	name := move.Name
 	if flags.detach {
 		_, err := fmt.Fprintln(a.out, name)
 		return err
 	}
+
 	var row json.RawMessage
 	for reason := ""; move.State != "finished"; {
-		if err := sleep(c.ctx, pollInterval); err != nil {
-			return err
+		if !kernel.Sleep(c.ctx, pollInterval) {
+			return c.ctx.Err()
 		}
 		if err := c.get(a.shovelPath(name), &row); err != nil {
 			return fmt.Errorf("follow shovel '%s': %w", name, a.findShovel(name, err))
 		}
+
 		move = shovelStatus{}
 		if err := json.Unmarshal(row, &move); err != nil {
 			return fmt.Errorf("unexpected response from the node: %w", err)
 		}
+
 		if move.Reason != reason && move.Reason != "" && a.format == "table" {
 			reason = move.Reason
 			fmt.Fprintf(a.out, "waiting: %s; `trivium shovel delete %s` cancels the move\n", cell(reason), name)
 		}
 	}
+
 	if a.format == "table" {
 		fmt.Fprintf(a.out, "moved %s\n", messageCount(move.Moved))
 	} else if err := a.printOne(row); err != nil {
@@ -202,13 +212,4 @@ func messageCount(n int64) string {
 		return "1 message"
 	}
 	return fmt.Sprintf("%d messages", n)
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }

@@ -40,12 +40,14 @@ func (a *app) tierStatus(c *client, _ []string) error {
 		Replicas []json.RawMessage
 		Lost     []lostRecords
 	}
+
 	if err := c.get("tiered-storage", &info); err != nil {
 		return err
 	}
 	if !info.Enabled && len(info.Replicas) == 0 {
 		return errors.New("tiered storage is off; set object_store.bucket and tiered_storage.enabled")
 	}
+
 	err := a.print(info.Replicas, []column{
 		{"data-group", "data_group"}, {"remote-segments", "remote_segments"}, {"remote-bytes", "remote_bytes"},
 		{"local-bytes", "local_bytes"}, {"local-only-bytes", "local_only_bytes"}, {"damaged", "damaged_objects"},
@@ -53,6 +55,7 @@ func (a *app) tierStatus(c *client, _ []string) error {
 	for _, l := range info.Lost {
 		fmt.Fprintln(os.Stderr, "trivium: lost:", l)
 	}
+
 	switch {
 	case err != nil:
 		return err

@@ -21,6 +21,7 @@ func (a *app) topicCommand() *cobra.Command {
 		}
 		return c.put(a.tenantPath("topics", args[0]), body)
 	})
+
 	create.Flags().IntVar(&partitions, "partitions", 1, "number of partitions")
 	create.Flags().StringVar(&retention, "retention", "", "how long to keep acknowledged records: a `duration`, 0 or forever (default 168h)")
 	create.Flags().StringVar(&placement, "placement", "", "single keeps all partitions in one data group; spread distributes them (default: topics.placement)")

@@ -18,12 +18,14 @@ func (a *app) alterTopic() *cobra.Command {
 		if err := setRetention(limits, retention); err != nil {
 			return err
 		}
+
 		if ms, ok := limits["retention_ms"]; ok {
 			config[kernel.RetentionMs] = ms
 		}
 		if placement != "" {
 			config[kernel.Placement] = placement
 		}
+
 		for _, pair := range set {
 			name, value, ok := strings.Cut(pair, "=")
 			if !ok {
@@ -31,6 +33,7 @@ func (a *app) alterTopic() *cobra.Command {
 			}
 			config[name] = value
 		}
+
 		for _, name := range unset {
 			config[name] = nil
 		}
@@ -42,6 +45,7 @@ func (a *app) alterTopic() *cobra.Command {
 		}
 		return c.put(a.tenantPath("topics", args[0], "config"), body)
 	})
+
 	cmd.Example = "  trivium topic alter events --partitions 6 --retention 30d\n  trivium topic alter state --config cleanup.policy=compact"
 	f := cmd.Flags()
 	f.IntVar(&partitions, "partitions", 0, "new number of partitions; it can only grow")

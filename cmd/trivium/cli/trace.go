@@ -29,8 +29,10 @@ func (a *app) traceCommand() *cobra.Command {
 		if a.format != "table" && a.format != "json" {
 			return usage("trace: --output must be table or json")
 		}
+
 		interrupted, stop := signal.NotifyContext(c.ctx, os.Interrupt, syscall.SIGTERM)
 		defer stop()
+
 		context.AfterFunc(interrupted, stop) // a second signal ends the process
 		var started struct {
 			ID      string   `json:"id"`
@@ -40,11 +42,13 @@ func (a *app) traceCommand() *cobra.Command {
 		if err := c.do(http.MethodPost, "packet-traces", body, &started, nil); err != nil {
 			return err
 		}
+
 		fmt.Fprintf(os.Stderr, "tracing for %v; press Ctrl-C to stop\n", duration)
 		p := &tracePrinter{app: a, peers: map[string]bool{}, warned: map[string]bool{}}
 		p.warnMissing(started.Missing)
 		return p.follow(interrupted, c, path("packet-traces", started.ID))
 	})
+
 	cmd.Long = "Show the AMQP, MQTT or Kafka packets of one client or user on all nodes, including those of connections\n" +
 		"that are open already and of refused logins. --tenant narrows the trace to one tenant.\n\n" +
 		"This needs the administrator tag and is audited. Credentials are never shown. The content of messages is\n" +
@@ -74,15 +78,18 @@ func (p *tracePrinter) follow(interrupted context.Context, c *client, at string)
 			Skipped uint64   `json:"skipped"`
 			Missing []string `json:"missing_nodes"`
 		}
+
 		if err := c.get(at+"?cursor="+url.QueryEscape(cursor), &page); err != nil {
 			return err
 		}
+
 		for _, packet := range page.Packets {
 			if err := p.printPacket(packet); err != nil {
 				_ = c.remove(at) // it ends by itself otherwise
 				return err
 			}
 		}
+
 		if page.Skipped > p.skipped {
 			fmt.Fprintf(os.Stderr, "trivium: skipped %d packets that came faster than they could be shown\n", page.Skipped-p.skipped)
 			p.skipped = page.Skipped
@@ -91,6 +98,7 @@ func (p *tracePrinter) follow(interrupted context.Context, c *client, at string)
 		if page.Ended {
 			return nil
 		}
+
 		cursor = page.Cursor
 		select {
 		case <-stop:
@@ -121,6 +129,7 @@ func (p *tracePrinter) printPacket(raw json.RawMessage) error {
 		_, err := fmt.Fprintf(p.out, "%s\n", raw)
 		return err
 	}
+
 	var packet struct {
 		Time                                      time.Time
 		Node, Protocol, VHost, User, Peer, Packet string
@@ -128,6 +137,7 @@ func (p *tracePrinter) printPacket(raw json.RawMessage) error {
 		ClientID                                  string `json:"client_id"`
 		Hidden                                    bool   `json:"content_hidden"`
 	}
+
 	if err := json.Unmarshal(raw, &packet); err != nil {
 		return err
 	}
@@ -139,6 +149,7 @@ func (p *tracePrinter) printPacket(raw json.RawMessage) error {
 	if packet.Hidden {
 		p.warnOnce(fmt.Sprintf("the content of messages is hidden, because you may not read everything in tenant %q", packet.VHost))
 	}
+
 	arrow := map[string]string{"in": "->", "out": "<-", "event": "--"}[packet.Direction]
 	line := slices.DeleteFunc([]string{prefix, arrow, packet.Packet, packet.Fields, packet.Content}, func(s string) bool { return s == "" })
 	_, err := fmt.Fprintln(p.out, strings.Join(line, " "))

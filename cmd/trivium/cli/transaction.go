@@ -18,11 +18,13 @@ func (a *app) transactionCommand() *cobra.Command {
 		if err := c.get(fmt.Sprint(at, "?all=", all), &rows); err != nil {
 			return err
 		}
+
 		return a.print(rows, []column{
 			{"tenant", "vhost"}, {"id", "transactional_id"}, {"user", "user"}, {"state", "state"}, {"age-ms", "age_ms"},
 			{"timeout-ms", "timeout_ms"}, {"topics", "topics"},
 		})
 	})
+
 	list.Flags().BoolVar(&all, "all", false, "also list the transactional IDs without such a transaction")
 	show := a.verb("show ID", "Show a transactional ID and its transaction", 1, 1, func(c *client, args []string) error {
 		var row json.RawMessage
@@ -31,6 +33,7 @@ func (a *app) transactionCommand() *cobra.Command {
 		}
 		return a.printOne(row)
 	})
+
 	show.Aliases = []string{"describe"}
 	abort := a.verb("abort ID", "Abort an open transaction in all its partitions, and fence its producer", 1, 1, func(c *client, args []string) error {
 		return c.post(a.transactionPath(args[0])+"/abort", nil)

@@ -25,6 +25,7 @@ func (a *app) userCommand() *cobra.Command {
 		}
 		return c.put(path("users", args[0]), map[string]any{"password": password, "tags": tags, "roles": roles})
 	})
+
 	add.Flags().StringSliceVar(&tags, "tags", []string{}, "comma-separated tags, such as administrator, monitoring, policymaker or management")
 	add.Flags().StringSliceVar(&roles, "roles", nil, "comma-separated roles")
 	return noun("user", "Manage users", a.listCommand("List users", "users", false, column{"name", "name"}, column{"tags", "tags"}, column{"roles", "roles"}),
@@ -71,10 +72,12 @@ func (a *app) passwordArg(args []string) (string, error) {
 	if len(args) > 1 {
 		return args[1], nil
 	}
+
 	line, err := bufio.NewReader(a.in).ReadString('\n')
 	if err != nil && !errors.Is(err, io.EOF) {
 		return "", fmt.Errorf("read the password: %w", err)
 	}
+
 	line = strings.TrimRight(line, "\r\n")
 	if line == "" {
 		return "", usage("the password is empty")
@@ -91,6 +94,7 @@ func (a *app) tenantCommand() *cobra.Command {
 		}
 		return c.put(path("vhosts", args[0]), body)
 	})
+
 	add.Flags().StringVar(&about, "description", "", "description of the tenant")
 	add.Flags().StringVar(&queueType, "default-queue-type", "", "type of durable queues declared without one: classic, quorum or stream")
 	var yes bool
@@ -100,6 +104,7 @@ func (a *app) tenantCommand() *cobra.Command {
 		}
 		return c.remove(path("vhosts", args[0]))
 	})
+
 	remove.Flags().BoolVar(&yes, "yes", false, "allow deleting the default tenant "+defaultTenant)
 	cmd := noun("tenant", "Manage tenants (virtual hosts)", a.listCommand("List tenants", "vhosts", false,
 		column{"name", "name"}, column{"description", "description"}, column{"tags", "tags"},
@@ -142,6 +147,7 @@ func (a *app) policyCommand() *cobra.Command {
 		}
 		return "policies"
 	}
+
 	set := a.verb("set NAME PATTERN DEFINITION", "Create or update a policy; DEFINITION is a JSON object", 3, 3, func(c *client, args []string) error {
 		var definition map[string]json.RawMessage
 		if err := json.Unmarshal([]byte(args[2]), &definition); err != nil {
@@ -151,6 +157,7 @@ func (a *app) policyCommand() *cobra.Command {
 			"pattern": args[1], "definition": definition, "priority": priority, "apply-to": applyTo,
 		})
 	})
+
 	set.Flags().StringVar(&applyTo, "apply-to", "all", "all, queues, classic_queues, quorum_queues, streams or exchanges")
 	set.Flags().IntVar(&priority, "priority", 0, "priority; the matching policy with the highest priority applies")
 	clearCmd := a.verb("clear NAME", "Delete a policy", 1, 1, func(c *client, args []string) error {
@@ -168,6 +175,7 @@ func (a *app) policyCommand() *cobra.Command {
 		return a.print(rows, []column{{"tenant", "vhost"}, {"name", "name"}, {"pattern", "pattern"}, {"apply-to", "apply-to"},
 			{"priority", "priority"}, {"definition", "definition"}})
 	})
+
 	cmd := noun("policy", "Manage policies for queues and exchanges", list, set, clearCmd)
 	cmd.PersistentFlags().BoolVar(&operator, "operator", false, "manage operator policies, which cap the values of arguments and ordinary policies")
 	return cmd

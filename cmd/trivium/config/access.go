@@ -56,6 +56,7 @@ func (c *Config) Settings() *broker.Settings {
 	if c.Access.BanAfter == 0 {
 		s.Logins.BanAfter = -1
 	}
+
 	s.AutoCreateTopics = c.Topics.AutoCreate
 	s.AutoCreatePartitions = int32(c.Topics.Partitions)
 	s.SpreadByDefault = c.Topics.Placement == kernel.PlacementSpread
@@ -75,11 +76,13 @@ func (c *Config) checkAccess(p *problems) {
 	case a.User != "" && a.Password+a.PasswordHash == "":
 		p.add("admin.user", "needs admin.password or admin.password_hash")
 	}
+
 	if a.PasswordHash != "" {
 		if _, err := auth.ParseHash(a.PasswordHash, kernel.HashNone); err != nil {
 			p.add("admin.password_hash", "not a valid password hash; create one with trivium hash-password")
 		}
 	}
+
 	if file := c.Definitions.File; file != "" {
 		if raw, err := os.ReadFile(file); err != nil {
 			p.add("definitions.file", "%v", err)
@@ -87,6 +90,7 @@ func (c *Config) checkAccess(p *problems) {
 			p.add("definitions.file", "%s is not valid JSON", file)
 		}
 	}
+
 	if c.Access.AnonymousUser != "" && !c.Access.Anonymous {
 		p.add("access.anonymous_user", "has no effect without access.anonymous")
 	}

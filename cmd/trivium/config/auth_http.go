@@ -40,10 +40,12 @@ func (a *AuthHTTP) Load() (httpauth.Config, error) {
 	if a.CAFile == "" {
 		return cfg, nil
 	}
+
 	text, err := os.ReadFile(a.CAFile)
 	if err != nil {
 		return cfg, err
 	}
+
 	cfg.Roots = x509.NewCertPool()
 	if !cfg.Roots.AppendCertsFromPEM(text) {
 		return cfg, fmt.Errorf("%s contains no certificate", a.CAFile)
@@ -56,10 +58,11 @@ func (c *Config) checkAuthHTTP(p *problems) {
 	if a.UserPath+a.VHostPath+a.ResourcePath+a.TopicPath == "" {
 		return
 	}
+
 	for _, s := range [][2]string{{"user_path", a.UserPath}, {"vhost_path", a.VHostPath}, {"resource_path", a.ResourcePath}, {"topic_path", a.TopicPath}} {
 		u, err := url.Parse(s[1])
 		switch {
-		case err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https":
+		case err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https"):
 			p.add("auth_http."+s[0], "must be an http or https URL; the HTTP backend needs all four paths")
 		case u.User != nil:
 			p.add("auth_http."+s[0], "must not contain credentials")
@@ -67,12 +70,14 @@ func (c *Config) checkAuthHTTP(p *problems) {
 			p.warn("auth_http.user_path", "sends passwords over the network without TLS")
 		}
 	}
+
 	if err := auth.CheckAuthenticatorName(a.Name); err != nil {
 		p.add("auth_http.name", "%v", err)
 	}
 	if _, err := a.Load(); err != nil {
 		p.add("auth_http.ca_file", "%v", err)
 	}
+
 	checkTags(p, "auth_http", a.Tenants, a.Tags)
 	if len(a.Tenants) == 0 {
 		p.warn("auth_http.tenants", "is empty, so the users of the HTTP backend cannot enter any tenant")

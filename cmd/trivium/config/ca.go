@@ -54,11 +54,12 @@ func (c *Config) ClientCAs() clientca.Config {
 	if c.TLS.ClientCA != "" {
 		cfg.Authorities = []clientca.Authority{{Name: "tls.client_ca", File: c.TLS.ClientCA, CRLs: c.TLS.ClientCRL, LocalUsers: []string{"*"}}}
 	}
-	for _, s := range c.caSections() {
-		if s.File != "" {
+
+	for _, n := range c.caSections() {
+		if n.File != "" {
 			cfg.Authorities = append(cfg.Authorities, clientca.Authority{
-				Name: s.Name, File: s.File, CRLs: s.CRL, RolesFromOU: s.RolesFromOU, LocalUsers: s.LocalUsers,
-				Allow: auth.Allowed{Tenants: s.Tenants, Roles: s.Roles, Tags: s.Tags},
+				Name: n.Name, File: n.File, CRLs: n.CRL, RolesFromOU: n.RolesFromOU, LocalUsers: n.LocalUsers,
+				Allow: auth.Allowed{Tenants: n.Tenants, Roles: n.Roles, Tags: n.Tags},
 			})
 		}
 	}
@@ -71,21 +72,24 @@ func (c *Config) checkCAs(p *problems) {
 		p.add("tls.client_crl", "needs tls.client_ca")
 	}
 	setting := "tls.client_ca" // under which problems with files are listed
-	for _, s := range slices.Backward(c.caSections()) {
-		s.check(p)
-		if s.File != "" && c.TLS.ClientCA == "" {
-			setting = s.section + ".file"
+	for _, n := range slices.Backward(c.caSections()) {
+		n.check(p)
+		if n.File != "" && c.TLS.ClientCA == "" {
+			setting = n.section + ".file"
 		}
 	}
+
 	cfg := c.ClientCAs()
 	if cfg.Authorities == nil {
 		return
 	}
+
 	store, err := clientca.Open(cfg)
 	if err != nil {
 		p.add(setting, "%s", oneLine(err))
 		return
 	}
+
 	for _, warning := range store.Warnings() {
 		p.warn(setting, "%s", warning)
 	}
@@ -96,18 +100,18 @@ func (c *Config) checkCAs(p *problems) {
 	}
 }
 
-func (s namedCA) check(p *problems) {
-	checkTags(p, s.section, s.Tenants, s.Tags)
+func (n namedCA) check(p *problems) {
+	checkTags(p, n.section, n.Tenants, n.Tags)
 	switch {
-	case s.File == "":
-		if s.section != caSection || len(s.CRL)+len(s.Tenants)+len(s.Roles)+len(s.Tags)+len(s.LocalUsers) > 0 {
-			p.add(s.section+".file", "must be set when other settings of %s are set", s.section)
+	case n.File == "":
+		if n.section != caSection || len(n.CRL)+len(n.Tenants)+len(n.Roles)+len(n.Tags)+len(n.LocalUsers) > 0 {
+			p.add(n.section+".file", "must be set when other settings of %s are set", n.section)
 		}
-	case auth.CheckAuthenticatorName(s.Name) != nil:
-		p.add(s.section+".name", "must consist of up to 32 lower-case letters, digits, - and _, and must not be local")
-	case !s.RolesFromOU && strings.Contains(strings.Join(s.Roles, ""), "*"):
-		p.add(s.section+".roles", "may contain * only with %s.roles_from_ou", s.section)
-	case len(s.Roles) > 0 && len(s.Tenants)+len(s.Tags) == 0:
-		p.warn(s.section+".tenants", "is empty, so the roles of this CA grant nothing")
+	case auth.CheckAuthenticatorName(n.Name) != nil:
+		p.add(n.section+".name", "must consist of up to 32 lower-case letters, digits, - and _, and must not be local")
+	case !n.RolesFromOU && strings.Contains(strings.Join(n.Roles, ""), "*"):
+		p.add(n.section+".roles", "may contain * only with %s.roles_from_ou", n.section)
+	case len(n.Roles) > 0 && len(n.Tenants)+len(n.Tags) == 0:
+		p.warn(n.section+".tenants", "is empty, so the roles of this CA grant nothing")
 	}
 }

@@ -132,6 +132,7 @@ func (c *Config) Sockets() []Socket {
 		{"http.tls_listen", "http", "https", c.HTTP.TLSListen, true, false, c.HTTP.ProxyProtocol, c.HTTP.ClientAuth},
 		{"cluster.listen", "cluster", "clustering", c.Cluster.Listen, false, false, "off", listener.ClientAuthOff},
 	}
+
 	for i := range all {
 		if all[i].ClientAuth == "" {
 			all[i].ClientAuth = c.TLS.ClientAuth
@@ -148,11 +149,13 @@ func (c *Config) checkSockets(p *problems) {
 		if s.Address.Off() {
 			continue
 		}
+
 		for _, other := range on {
 			if collide(string(s.Address), string(other.Address)) {
 				p.add(s.Setting, "%s is already used by %s", s.Address, other.Setting)
 			}
 		}
+
 		on = append(on, s)
 		if s.Proxy != "off" && len(c.Proxy.Trusted) == 0 {
 			p.add("proxy.trusted", "must be set because %s.proxy_protocol is %s", s.Protocol, s.Proxy)
@@ -172,5 +175,5 @@ func collide(a, b string) bool {
 
 func wildcard(host string) bool {
 	ip := net.ParseIP(host)
-	return host == "" || ip != nil && ip.IsUnspecified()
+	return host == "" || (ip != nil && ip.IsUnspecified())
 }

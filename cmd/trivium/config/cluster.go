@@ -68,23 +68,27 @@ func (c *Config) checkCluster(p *problems) {
 		}
 		return
 	}
+
 	for _, seed := range k.Join {
 		if err := checkPeerAddress(seed); err != nil {
 			p.add("cluster.join", "%v", err)
 		}
 	}
+
 	if k.Advertise != "" {
 		if err := checkPeerAddress(k.Advertise); err != nil {
 			p.add("cluster.advertise", "%v", err)
 		}
 	}
+
 	host, _, _ := net.SplitHostPort(string(k.Listen))
 	ip := net.ParseIP(host)
 	if k.Advertise == "" && wildcard(host) {
 		p.add("cluster.listen", "other nodes cannot connect to %s; set cluster.advertise", k.Listen)
 	}
+
 	switch files := k.Certificates(); {
-	case files == nil && (wildcard(host) || ip != nil && !ip.IsLoopback()):
+	case files == nil && (wildcard(host) || (ip != nil && !ip.IsLoopback())):
 		p.add("cluster.listen", "%s is not a loopback address, so cluster.ca, cluster.cert and cluster.key are required (create them with trivium cluster certs)", k.Listen)
 	case files == nil && isRemoteIP(k.Advertise):
 		p.add("cluster.advertise", "%s is not a loopback address, so cluster.ca, cluster.cert and cluster.key are required (create them with trivium cluster certs)", k.Advertise)

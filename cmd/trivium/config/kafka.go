@@ -41,15 +41,17 @@ func checkAdvertised(p *problems, name, addr string) {
 	if addr == "" {
 		return
 	}
+
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
 		p.add(name, "%q is not host:port", addr)
 		return
 	}
+
 	if n, err := strconv.Atoi(port); err != nil || n < 1 || n > 65535 {
 		p.add(name, "%q has no valid port", addr)
 	}
-	if ip := net.ParseIP(host); host == "" || ip != nil && ip.IsUnspecified() {
+	if ip := net.ParseIP(host); host == "" || (ip != nil && ip.IsUnspecified()) {
 		p.add(name, "clients cannot connect to %s", addr)
 	}
 }

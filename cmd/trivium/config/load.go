@@ -16,9 +16,9 @@ import (
 
 const envPrefix = "TRIVIUM_"
 
-// reservedEnv lists the TRIVIUM_ variables that are not settings. The CLI, tests and
-// scripts use them.
-var reservedEnv = map[string]bool{"CONFIG": true, "BIN": true, "FAULTY_BIN": true, "CRASH_ROUNDS": true, "HISTORIES": true, "SEED": true, "NEMESES": true, "CHAOS": true, "LOGS": true, "AMQP_ADDR": true, "URL": true, "USER": true, "PASSWORD": true, "TOKEN": true}
+// reservedEnv lists the TRIVIUM_ variables that are not settings. The CLI reads them, except
+// TRIVIUM_BIN, which names this program for the scripts that start it.
+var reservedEnv = map[string]bool{"CONFIG": true, "BIN": true, "URL": true, "USER": true, "PASSWORD": true, "TOKEN": true}
 
 // Loaded is a configuration together with the origin of each value.
 type Loaded struct {
@@ -114,6 +114,7 @@ func Load(f *Flags, environ []string) (*Loaded, error) {
 	if file := f.path(environ); file != "" {
 		l.loadFile(file, p)
 	}
+
 	l.loadEnv(environ, p)
 	for _, g := range f.set {
 		s := l.byName[g.name]
@@ -121,6 +122,7 @@ func Load(f *Flags, environ []string) (*Loaded, error) {
 			p.at("--"+s.Flag, s.Name, "%v", err)
 		}
 	}
+
 	l.defaultClusterListen()
 	l.Config.check(p)
 	return l, p.err()
@@ -148,6 +150,7 @@ func (l *Loaded) loadFile(path string, p *problems) {
 		return
 	}
 	defer f.Close()
+
 	var doc, more yaml.Node
 	dec := yaml.NewDecoder(f)
 	if err := dec.Decode(&doc); errors.Is(err, io.EOF) {
@@ -156,6 +159,7 @@ func (l *Loaded) loadFile(path string, p *problems) {
 		p.at(path, "", "%s", oneLine(err))
 		return
 	}
+
 	if dec.Decode(&more) == nil {
 		p.at(fmt.Sprintf("%s:%d", path, more.Line), "", "the file must contain only one YAML document")
 	}
@@ -170,6 +174,7 @@ func (l *Loaded) loadFile(path string, p *problems) {
 			p.at(section.where, "", "unknown section %s", section.name)
 			continue
 		}
+
 		for key := range pairs(path, section.name, section.value, p) {
 			l.fileSetting(section.name, key, p)
 		}
@@ -220,6 +225,7 @@ func pairs(path, name string, n *yaml.Node, p *problems) func(func(entry) bool) 
 			p.at(fmt.Sprintf("%s:%d", path, n.Line), name, "must be a mapping of keys to values")
 			return
 		}
+
 		seen := map[string]bool{}
 		for i := 0; i+1 < len(n.Content); i += 2 {
 			e := entry{name: n.Content[i].Value, where: fmt.Sprintf("%s:%d", path, n.Content[i].Line), value: n.Content[i+1]}
@@ -256,6 +262,7 @@ func scalar(n *yaml.Node) (string, error) {
 		}
 		return strings.Join(parts, ","), nil
 	}
+
 	return "", errors.New("must be a value or a list")
 }
 
@@ -270,12 +277,14 @@ func (l *Loaded) loadEnv(environ []string, p *problems) {
 	for _, s := range l.Settings {
 		byEnv[s.Env] = s
 	}
+
 	for _, kv := range environ {
 		name, value, _ := strings.Cut(kv, "=")
 		rest, ok := strings.CutPrefix(name, envPrefix)
 		if !ok || reservedEnv[rest] {
 			continue
 		}
+
 		s, ok := byEnv[name]
 		if !ok {
 			if !serviceVariable.MatchString(kv) {
@@ -283,6 +292,7 @@ func (l *Loaded) loadEnv(environ []string, p *problems) {
 			}
 			continue
 		}
+
 		if err := s.set(value, FromEnv, name); err != nil {
 			p.at(name, s.Name, "%v", err)
 		}

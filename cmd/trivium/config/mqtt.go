@@ -68,6 +68,7 @@ func originProblem(origin string) string {
 	if origin == "*" || origin == "null" {
 		return ""
 	}
+
 	u, err := url.Parse(strings.TrimSuffix(origin, "/"))
 	switch {
 	case err != nil || u.Scheme == "" || u.Hostname() == "":

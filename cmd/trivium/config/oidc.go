@@ -68,9 +68,9 @@ func (c *Config) issuerSections() []namedIssuer {
 // Issuers returns the configured issuers.
 func (c *Config) Issuers() []*OIDC {
 	var all []*OIDC
-	for _, s := range c.issuerSections() {
-		if s.Issuer != "" {
-			all = append(all, s.OIDC)
+	for _, n := range c.issuerSections() {
+		if n.Issuer != "" {
+			all = append(all, n.OIDC)
 		}
 	}
 	return all
@@ -98,6 +98,7 @@ func (o *OIDC) load() (cfg oidc.Config, key string, err error) {
 			Label: cmp.Or(o.LoginLabel, o.defaultLabel()),
 		},
 	}
+
 	for _, parameter := range o.LoginParameters {
 		name, value, ok := strings.Cut(parameter, "=")
 		if !ok {
@@ -105,12 +106,14 @@ func (o *OIDC) load() (cfg oidc.Config, key string, err error) {
 		}
 		cfg.Client.Parameters[name] = value
 	}
+
 	if o.KeysFile != "" {
 		cfg.Keys, err = oidc.ReadKeys(o.KeysFile)
 		if err != nil {
 			return cfg, "keys_file", err
 		}
 	}
+
 	if o.CAFile != "" {
 		text, err := os.ReadFile(o.CAFile)
 		if err != nil {
@@ -134,49 +137,52 @@ func (o *OIDC) defaultLabel() string {
 func (c *Config) checkIssuers(p *problems) {
 	names := map[string]bool{}
 	urls := map[string]bool{}
-	for _, s := range c.issuerSections() {
-		if s.Issuer == "" {
-			if s.section != oidcSection || s.KeysFile+s.JWKSURL+s.ClientID != "" {
-				p.add(s.section+".issuer", "must be set when other settings of %s are set", s.section)
+	for _, n := range c.issuerSections() {
+		if n.Issuer == "" {
+			if n.section != oidcSection || n.KeysFile+n.JWKSURL+n.ClientID != "" {
+				p.add(n.section+".issuer", "must be set when other settings of %s are set", n.section)
 			}
 			continue
 		}
-		if names[s.Name] {
-			p.add(s.section+".name", "another issuer has the name %s", s.Name)
+
+		if names[n.Name] {
+			p.add(n.section+".name", "another issuer has the name %s", n.Name)
 		}
-		if urls[s.Issuer] {
-			p.add(s.section+".issuer", "%s is configured twice", s.Issuer)
+		if urls[n.Issuer] {
+			p.add(n.section+".issuer", "%s is configured twice", n.Issuer)
 		}
-		names[s.Name] = true
-		urls[s.Issuer] = true
-		s.check(p)
+		names[n.Name] = true
+		urls[n.Issuer] = true
+		n.check(p)
 	}
 }
 
-func (s namedIssuer) check(p *problems) {
-	if err := auth.CheckAuthenticatorName(s.Name); err != nil {
-		p.add(s.section+".name", "%v", err)
+func (n namedIssuer) check(p *problems) {
+	if err := auth.CheckAuthenticatorName(n.Name); err != nil {
+		p.add(n.section+".name", "%v", err)
 	}
-	if s.Audience == "" {
-		p.add(s.section+".audience", "must not be empty")
+	if n.Audience == "" {
+		p.add(n.section+".audience", "must not be empty")
 	}
-	if s.UsernameClaim == "" {
-		p.add(s.section+".username_claim", "must not be empty")
+	if n.UsernameClaim == "" {
+		p.add(n.section+".username_claim", "must not be empty")
 	}
-	if err := oidc.CheckURL(s.Issuer); err != nil && (s.KeysFile+s.JWKSURL == "" || s.ClientID != "") {
-		p.add(s.section+".issuer", "%v", err)
+	if err := oidc.CheckURL(n.Issuer); err != nil && (n.KeysFile+n.JWKSURL == "" || n.ClientID != "") {
+		p.add(n.section+".issuer", "%v", err)
 	}
-	if err := oidc.CheckURL(s.JWKSURL); err != nil && s.JWKSURL != "" {
-		p.add(s.section+".jwks_url", "%v", err)
+
+	if err := oidc.CheckURL(n.JWKSURL); err != nil && n.JWKSURL != "" {
+		p.add(n.section+".jwks_url", "%v", err)
 	}
-	if s.KeysFile != "" && s.JWKSURL != "" {
-		p.add(s.section+".keys_file", "cannot be combined with %s.jwks_url", s.section)
+	if n.KeysFile != "" && n.JWKSURL != "" {
+		p.add(n.section+".keys_file", "cannot be combined with %s.jwks_url", n.section)
 	}
-	if _, key, err := s.load(); err != nil {
-		p.add(s.section+"."+key, "%v", err)
+	if _, key, err := n.load(); err != nil {
+		p.add(n.section+"."+key, "%v", err)
 	}
-	checkTags(p, s.section, s.Tenants, s.Tags)
-	if len(s.Tenants)+len(s.Tags) == 0 {
-		p.warn(s.section+".tenants", "is empty, so the tokens of this issuer grant nothing")
+
+	checkTags(p, n.section, n.Tenants, n.Tags)
+	if len(n.Tenants)+len(n.Tags) == 0 {
+		p.warn(n.section+".tenants", "is empty, so the tokens of this issuer grant nothing")
 	}
 }

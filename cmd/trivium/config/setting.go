@@ -65,7 +65,7 @@ func (s *Setting) validate(text string) error {
 	if s.choice != nil && !slices.Contains(s.choice, text) {
 		return fmt.Errorf("%q is not one of %s", text, strings.Join(slices.DeleteFunc(slices.Clone(s.choice), func(c string) bool { return c == "" }), ", "))
 	}
-	if s.lo != "" && compare(s.field, s.lo) < 0 || s.hi != "" && compare(s.field, s.hi) > 0 {
+	if (s.lo != "" && compare(s.field, s.lo) < 0) || (s.hi != "" && compare(s.field, s.hi) > 0) {
 		if s.hi == "" {
 			return fmt.Errorf("%s is less than %s", text, s.lo)
 		}
@@ -113,6 +113,7 @@ func newSetting(section string, tag reflect.StructTag, field reflect.Value) *Set
 	if s.Flag == "" {
 		s.Flag = strings.ReplaceAll(section+"-"+key, "_", "-")
 	}
+
 	if c, ok := tag.Lookup("choice"); ok {
 		s.choice = strings.Split(c, "|")
 	}
@@ -120,6 +121,7 @@ func newSetting(section string, tag reflect.StructTag, field reflect.Value) *Set
 	if _, rest, ok := strings.Cut(about, "''"); ok {
 		s.Arg, _, _ = strings.Cut(rest, "''")
 	}
+
 	s.About = strings.ReplaceAll(about, "''", "")
 	if len(s.choice) > 0 {
 		s.Arg = strings.Join(slices.DeleteFunc(slices.Clone(s.choice), func(c string) bool { return c == "" }), "|")

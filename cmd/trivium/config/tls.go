@@ -37,12 +37,14 @@ func (c *Config) checkTLS(p *problems) {
 			p.add(s.Setting, "needs tls.cert and tls.key")
 		}
 	}
+
 	if c.TLS.Cert == "" || c.TLS.Key == "" {
 		if !used && c.TLS.Cert+c.TLS.Key != "" {
 			p.add("tls.cert", "tls.cert and tls.key must be set together")
 		}
 		return
 	}
+
 	certs, err := listener.LoadCertificates(c.TLS.Files())
 	if err != nil {
 		p.add("tls.cert", "%s", oneLine(err))

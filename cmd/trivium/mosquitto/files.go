@@ -91,12 +91,13 @@ func parseRule(text string) (Rule, error) {
 	default:
 		return r, fmt.Errorf("access %q is not read, write, readwrite or deny", r.Access)
 	}
+
 	if r.Filter == "" {
 		return r, errors.New("the topic is missing")
 	}
 	levels := strings.Split(r.Filter, "/")
 	for i, level := range levels {
-		if len(level) > 1 && strings.ContainsAny(level, "+#") || level == "#" && i < len(levels)-1 {
+		if (len(level) > 1 && strings.ContainsAny(level, "+#")) || (level == "#" && i < len(levels)-1) {
 			return r, fmt.Errorf("%q is not a valid topic filter", r.Filter)
 		}
 	}

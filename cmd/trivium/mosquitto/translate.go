@@ -40,12 +40,13 @@ func (r Rule) appendTo(rules []kernel.MQTTRule) []kernel.MQTTRule {
 	// Mosquitto reserves every name with one of these prefixes, not only those with such a first level.
 	shared := strings.HasPrefix(r.Filter, "$share")
 	system := strings.HasPrefix(r.Filter, kernel.SystemRoot) && !strings.HasPrefix(r.Filter, kernel.SystemRoot+"/")
-	if rule.Deny || r.Access != "write" && !shared {
+	if rule.Deny || (r.Access != "write" && !shared) {
 		rule.Actions = rule.Actions.With(kernel.Read)
 	}
-	if rule.Deny || r.Access != "read" && !shared && !system {
+	if rule.Deny || (r.Access != "read" && !shared && !system) {
 		rule.Actions = rule.Actions.With(kernel.Write)
 	}
+
 	if rule.Actions == 0 {
 		return rules
 	}

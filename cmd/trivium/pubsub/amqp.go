@@ -23,6 +23,7 @@ func dialAMQP(ctx context.Context, s *Server) (*amqpClient, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	_ = socket.SetDeadline(time.Now().Add(connectTimeout)) // the library clears it after the handshake
 	conn, err := amqp.DialConfig("amqp://", amqp.Config{
 		Dial:       func(string, string) (net.Conn, error) { return socket, nil },
@@ -34,6 +35,7 @@ func dialAMQP(ctx context.Context, s *Server) (*amqpClient, error) {
 		_ = socket.Close()
 		return nil, fmt.Errorf("log in: %w", err)
 	}
+
 	c := &amqpClient{conn: conn}
 	if c.Channel, err = conn.Channel(); err != nil {
 		c.close()
@@ -82,6 +84,7 @@ func publishAMQP(ctx context.Context, s *Server, to *Target, payloads <-chan []b
 		return 0, err
 	}
 	defer c.close()
+
 	if err := c.Confirm(false); err != nil {
 		return 0, err
 	}
@@ -90,6 +93,7 @@ func publishAMQP(ctx context.Context, s *Server, to *Target, payloads <-chan []b
 	for _, h := range to.Headers {
 		headers[h[0]] = h[1]
 	}
+
 	mayCreate := to.QueueCreated != nil && to.Exchange == "" && c.lacksQueue(to.Name)
 	var pending []*amqp.DeferredConfirmation
 	flush := func() error {
@@ -105,6 +109,7 @@ func publishAMQP(ctx context.Context, s *Server, to *Target, payloads <-chan []b
 			}
 			confirmed++
 		}
+
 		pending = pending[:0]
 		if mayCreate && confirmed > 0 {
 			mayCreate = false
@@ -114,17 +119,20 @@ func publishAMQP(ctx context.Context, s *Server, to *Target, payloads <-chan []b
 		}
 		return nil
 	}
+
 	for {
 		payload, ok := next(ctx, payloads)
 		if !ok {
 			err := flush()
 			return confirmed, err
 		}
+
 		m := amqp.Publishing{Body: payload, Headers: headers, DeliveryMode: amqp.Persistent}
 		confirm, err := c.PublishWithDeferredConfirm(to.Exchange, to.Name, to.Exchange != "", false, m)
 		if err != nil {
 			return confirmed, c.explain(err)
 		}
+
 		pending = append(pending, confirm)
 		if len(pending) == window || len(payloads) == 0 {
 			if err := flush(); err != nil {
@@ -140,6 +148,7 @@ func subscribeAMQP(ctx context.Context, s *Server, from *Source, handle func(*Me
 		return err
 	}
 	defer c.close()
+
 	queue := from.Name
 	if from.Exchange != "" {
 		q, err := c.QueueDeclare("", false, true, true, false, nil)
@@ -151,6 +160,7 @@ func subscribeAMQP(ctx context.Context, s *Server, from *Source, handle func(*Me
 			return err
 		}
 	}
+
 	if err := c.Qos(from.prefetch(), 0, false); err != nil {
 		return err
 	}
@@ -158,10 +168,12 @@ func subscribeAMQP(ctx context.Context, s *Server, from *Source, handle func(*Me
 	if from.FromBeginning {
 		args = amqp.Table{"x-stream-offset": "first"}
 	}
+
 	deliveries, err := c.Consume(queue, clientName, false, false, false, false, args)
 	if err != nil {
 		return err
 	}
+
 	from.Subscribed()
 	// Every ack lets the broker send another message. The acks of the last window are held
 	// back until the consumer is canceled, so that no message beyond the limit is delivered
@@ -173,6 +185,7 @@ func subscribeAMQP(ctx context.Context, s *Server, from *Source, handle func(*Me
 			_ = c.Ack(heldBack, true) // on failure the messages are redelivered
 		}
 	}()
+
 	for n := 0; !from.reached(n); n++ {
 		select {
 		case <-ctx.Done():

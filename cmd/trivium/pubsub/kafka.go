@@ -19,13 +19,16 @@ func dialKafka(ctx context.Context, s *Server, opts ...kgo.Opt) (*kgo.Client, er
 	if s.User != "" {
 		opts = append(opts, kgo.SASL(plain.Auth{User: s.login(), Pass: s.Password}.AsMechanism()))
 	}
+
 	c, err := kgo.NewClient(opts...)
 	if err != nil {
 		return nil, err
 	}
+
 	// Later calls would retry an unreachable broker or a wrong password without end.
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
+
 	if err := c.Ping(ctx); err != nil {
 		c.Close()
 		return nil, err
@@ -39,8 +42,10 @@ func publishKafka(ctx context.Context, s *Server, to *Target, payloads <-chan []
 		return 0, err
 	}
 	defer c.Close()
+
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
+
 	template := kgo.Record{Topic: to.Name}
 	if to.Key != "" {
 		template.Key = []byte(to.Key)
@@ -48,6 +53,7 @@ func publishKafka(ctx context.Context, s *Server, to *Target, payloads <-chan []
 	for _, h := range to.Headers {
 		template.Headers = append(template.Headers, kgo.RecordHeader{Key: h[0], Value: []byte(h[1])})
 	}
+
 	var confirmed atomic.Int64
 	for payload, ok := next(ctx, payloads); ok; payload, ok = next(ctx, payloads) {
 		r := template
@@ -69,11 +75,13 @@ func subscribeKafka(ctx context.Context, s *Server, from *Source, handle func(*M
 	if err != nil {
 		return err
 	}
+
 	c, err := dialKafka(ctx, s, opts...)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
+
 	from.Subscribed()
 	err = pollKafka(ctx, c, from, handle)
 	if from.Group != "" {
@@ -95,6 +103,7 @@ func kafkaConsumerOptions(ctx context.Context, s *Server, from *Source) ([]kgo.O
 		return nil, err
 	}
 	defer c.Close()
+
 	ends, err := kadm.NewClient(c).ListEndOffsets(ctx, from.Name)
 	if err == nil {
 		err = ends.Error()
@@ -105,6 +114,7 @@ func kafkaConsumerOptions(ctx context.Context, s *Server, from *Source) ([]kgo.O
 	if from.Group == "" && !from.FromBeginning {
 		return []kgo.Opt{kgo.ConsumePartitions(ends.KOffsets())}, nil
 	}
+
 	start := kgo.NewOffset().AtEnd()
 	if from.FromBeginning {
 		start = kgo.NewOffset().AtStart()
@@ -122,11 +132,13 @@ func pollKafka(ctx context.Context, c *kgo.Client, from *Source, handle func(*Me
 		if ctx.Err() != nil {
 			return nil
 		}
+
 		for r := range fetches.RecordsAll() {
 			m := &Message{Topic: r.Topic, Key: string(r.Key), Payload: r.Value, Partition: &r.Partition, Offset: &r.Offset, Headers: map[string]any{}}
 			for _, h := range r.Headers {
 				m.Headers[h.Key] = string(h.Value)
 			}
+
 			if err := handle(m); err != nil {
 				return err
 			}
@@ -136,6 +148,7 @@ func pollKafka(ctx context.Context, c *kgo.Client, from *Source, handle func(*Me
 				return nil
 			}
 		}
+
 		if err := fetches.Err(); err != nil {
 			return err
 		}

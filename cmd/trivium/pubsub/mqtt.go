@@ -32,6 +32,7 @@ func dialMQTT(ctx context.Context, s *Server, receiveMaximum int, received chan<
 	if err != nil {
 		return nil, err
 	}
+
 	c := &mqttClient{session: state.NewInMemory()}
 	c.ctx, c.cancel = context.WithCancelCause(ctx)
 	c.Client = paho.NewClient(paho.ClientConfig{
@@ -48,8 +49,10 @@ func dialMQTT(ctx context.Context, s *Server, receiveMaximum int, received chan<
 			return true, nil
 		}},
 	})
+
 	login, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
+
 	ack, err := c.Connect(login, &paho.Connect{
 		CleanStart: true, KeepAlive: 30, // the broker assigns a client ID, which works with every mqtt.client_id
 		Username: s.login(), UsernameFlag: s.User != "", Password: []byte(s.Password), PasswordFlag: s.Password != "",
@@ -88,15 +91,18 @@ func publishMQTT(ctx context.Context, s *Server, to *Target, payloads <-chan []b
 		return 0, err
 	}
 	defer c.close()
+
 	properties := &paho.PublishProperties{}
 	for _, h := range to.Headers {
 		properties.User.Add(h[0], h[1])
 	}
+
 	for {
 		payload, ok := next(c.ctx, payloads)
 		if !ok {
 			return confirmed, c.explain(nil)
 		}
+
 		reply, err := c.Publish(c.ctx, &paho.Publish{Topic: to.Name, QoS: to.QoS, Retain: to.Retain, Payload: payload, Properties: properties})
 		if err == nil && reply != nil && reply.ReasonCode >= 0x80 { // the library reports this only for QoS 1
 			err = fmt.Errorf("the broker rejected the message with reason code %#x", reply.ReasonCode)
@@ -115,6 +121,7 @@ func subscribeMQTT(ctx context.Context, s *Server, from *Source, handle func(*Me
 		return err
 	}
 	defer c.close()
+
 	ack, err := c.Subscribe(c.ctx, &paho.Subscribe{Subscriptions: []paho.SubscribeOptions{{Topic: from.Name, QoS: from.QoS}}})
 	if err != nil {
 		if ack != nil && len(ack.Reasons) > 0 {
@@ -122,6 +129,7 @@ func subscribeMQTT(ctx context.Context, s *Server, from *Source, handle func(*Me
 		}
 		return c.explain(err)
 	}
+
 	from.Subscribed()
 	for n := 0; !from.reached(n); n++ {
 		select {
@@ -142,6 +150,7 @@ func subscribeMQTT(ctx context.Context, s *Server, from *Source, handle func(*Me
 			}
 		}
 	}
+
 	// Closing a socket with unread input discards its unsent output, so wait until the broker
 	// has read the acks. Further messages stay unacknowledged.
 	go func() {
@@ -153,6 +162,7 @@ func subscribeMQTT(ctx context.Context, s *Server, from *Source, handle func(*Me
 			}
 		}
 	}()
+
 	if _, err := c.Unsubscribe(c.ctx, &paho.Unsubscribe{Topics: []string{from.Name}}); err != nil {
 		return c.explain(err)
 	}

@@ -137,15 +137,15 @@ type Source struct {
 }
 
 // prefetch avoids taking more messages from a queue than the limit needs.
-func (f *Source) prefetch() int {
-	if f.Limit > 0 {
-		return min(f.Limit, window)
+func (s *Source) prefetch() int {
+	if s.Limit > 0 {
+		return min(s.Limit, window)
 	}
 	return window
 }
 
 // reached reports whether n messages are enough.
-func (f *Source) reached(n int) bool { return f.Limit > 0 && n >= f.Limit }
+func (s *Source) reached(n int) bool { return s.Limit > 0 && n >= s.Limit }
 
 // Subscribe calls handle for each message, and acknowledges it if handle succeeds. It
 // returns nil when the limit is reached or ctx is done. Other messages stay unacknowledged.

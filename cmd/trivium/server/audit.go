@@ -97,12 +97,12 @@ func (f *auditFile) Write(line []byte) (int, error) {
 type auditToLog struct{ log zerolog.Logger }
 
 // Write implements io.Writer.
-func (w auditToLog) Write(line []byte) (int, error) {
+func (a auditToLog) Write(line []byte) (int, error) {
 	var fields map[string]any
 	if err := json.Unmarshal(line, &fields); err != nil {
 		return 0, err
 	}
 	delete(fields, "time")
-	loglevel.Always(w.log).Fields(fields).Msg("audit")
+	loglevel.Always(a.log).Fields(fields).Msg("audit")
 	return len(line), nil
 }

@@ -10,18 +10,20 @@ import (
 
 // appendHTTPBackend appends the HTTP backend to a chain, if it is configured. It claims every
 // password, so it must be last.
-func (n *process) appendHTTPBackend(chain []auth.Link) ([]auth.Link, error) {
-	settings := &n.config.AuthHTTP
+func (p *process) appendHTTPBackend(chain []auth.Link) ([]auth.Link, error) {
+	settings := &p.config.AuthHTTP
 	if settings.UserPath == "" {
 		return chain, nil
 	}
+
 	cfg, err := settings.Load()
 	if err != nil {
 		return nil, fmt.Errorf("auth_http.ca_file: %w", err)
 	}
-	cfg.Log = n.log
+
+	cfg.Log = p.log
 	// Clients keep working while the node drains, and must not be refused because of that.
-	backend, err := httpauth.New(context.WithoutCancel(n.ctx), cfg)
+	backend, err := httpauth.New(context.WithoutCancel(p.ctx), cfg)
 	if err != nil {
 		return nil, fmt.Errorf("auth_http: %w", err)
 	}

@@ -8,14 +8,14 @@ import (
 
 // authenticators returns the chain of external authenticators, in the order in which they may
 // claim credentials.
-func (n *process) authenticators() (chain []auth.Link, err error) {
-	if chain, err = n.startIssuers(); err != nil {
+func (p *process) authenticators() (chain []auth.Link, err error) {
+	if chain, err = p.startIssuers(); err != nil {
 		return nil, err
 	}
-	if n.clientCAs != nil { // first, so that no other authenticator sees a certificate
-		chain = append(n.clientCAs.store.Links(), chain...)
+	if p.clientCAs != nil { // first, so that no other authenticator sees a certificate
+		chain = append(p.clientCAs.store.Links(), chain...)
 	}
-	if chain, err = n.appendHTTPBackend(chain); err != nil {
+	if chain, err = p.appendHTTPBackend(chain); err != nil {
 		return nil, err
 	}
 	return chain, checkChain(chain)

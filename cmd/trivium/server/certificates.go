@@ -56,24 +56,26 @@ func (r certReloader) warnIfExpired() {
 }
 
 // tlsListeners describes the certificates in use for the management API. The broker must be open.
-func (n *process) tlsListeners() (list []admin.TLSListener) {
-	for _, b := range n.bound {
+func (p *process) tlsListeners() (list []admin.TLSListener) {
+	for _, b := range p.bound {
 		if !b.TLS {
 			continue
 		}
-		l := admin.TLSListener{Protocol: b.Name, Address: b.l.Addr().String(), CertFile: n.config.TLS.Cert, Chain: n.binder.certificates.Chain()}
-		if b.ClientAuth != listener.ClientAuthOff && n.clientCAs != nil {
+
+		l := admin.TLSListener{Protocol: b.Name, Address: b.l.Addr().String(), CertFile: p.config.TLS.Cert, Chain: p.binder.certificates.Chain()}
+		if b.ClientAuth != listener.ClientAuthOff && p.clientCAs != nil {
 			var files []string
-			for _, a := range n.clientCAs.cfg.Authorities {
+			for _, a := range p.clientCAs.cfg.Authorities {
 				files = append(files, a.File)
 			}
 			l.CAFile = strings.Join(files, ",")
-			l.CAs = n.clientCAs.store.Certificates()
+			l.CAs = p.clientCAs.store.Certificates()
 		}
 		list = append(list, l)
 	}
-	if files, cluster := n.config.Cluster.Certificates(), n.broker.Node.Cluster; files != nil && cluster != nil {
-		l := admin.TLSListener{Protocol: "clustering", Address: string(n.config.Cluster.Listen), CertFile: files.Cert, CAFile: files.CA}
+
+	if files, cluster := p.config.Cluster.Certificates(), p.broker.Node.Cluster; files != nil && cluster != nil {
+		l := admin.TLSListener{Protocol: "clustering", Address: string(p.config.Cluster.Listen), CertFile: files.Cert, CAFile: files.CA}
 		l.Chain, l.CAs = cluster.Certificates()
 		list = append(list, l)
 	}

@@ -52,6 +52,7 @@ func openClientCAs(cfg clientca.Config, auditLog *audit.Log, log zerolog.Logger)
 func (c *clientCAs) run(ctx context.Context) {
 	tick := time.NewTicker(certPollInterval)
 	defer tick.Stop()
+
 	c.logWarnings()
 	overdue := make(map[string]bool) // by path
 	for {
@@ -65,6 +66,7 @@ func (c *clientCAs) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
+
 		c.verifier.Sweep()
 		for _, f := range c.store.Status() {
 			late := f.Overdue(time.Now())

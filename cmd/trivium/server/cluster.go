@@ -11,21 +11,21 @@ import (
 )
 
 // cluster returns the node's cluster configuration.
-func (n *process) cluster(loaded *config.Loaded) node.Cluster {
-	c := &n.config.Cluster
+func (p *process) cluster(loaded *config.Loaded) node.Cluster {
+	c := &p.config.Cluster
 	return node.Cluster{
-		Listen: string(c.Listen), Advertise: c.Advertise, Join: c.Join, TLS: c.Certificates(), Listeners: n.advertisedListeners(), Heartbeat: c.Heartbeat,
-		Rejoin: c.Rejoin == "auto", Instance: c.Instance, MultiNode: loaded.MultiNode(), Zone: n.config.Node.Zone, Defaulted: loaded.Defaulted(), Compared: loaded.Compared(),
+		Listen: string(c.Listen), Advertise: c.Advertise, Join: c.Join, TLS: c.Certificates(), Listeners: p.advertisedListeners(), Heartbeat: c.Heartbeat,
+		Rejoin: c.Rejoin == "auto", Instance: c.Instance, MultiNode: loaded.MultiNode(), Zone: p.config.Node.Zone, Defaulted: loaded.Defaulted(), Compared: loaded.Compared(),
 		DataGroups: c.DataGroups, ReplicationFactor: c.ReplicationFactor, ReplaceAfter: c.ReplaceAfter, NodeTimeout: c.NodeTimeout,
 	}
 }
 
 // advertisedListeners returns the client addresses that other nodes advertise for this
 // node, by listener name. A wildcard listener uses the host at which other nodes reach this one.
-func (n *process) advertisedListeners() map[string]string {
+func (p *process) advertisedListeners() map[string]string {
 	out := map[string]string{}
-	peerAddress := cmp.Or(n.config.Cluster.Advertise, string(n.config.Cluster.Listen))
-	for _, f := range n.bound {
+	peerAddress := cmp.Or(p.config.Cluster.Advertise, string(p.config.Cluster.Listen))
+	for _, f := range p.bound {
 		host, port, err := net.SplitHostPort(f.l.Addr().String())
 		if err != nil {
 			continue
@@ -37,7 +37,8 @@ func (n *process) advertisedListeners() map[string]string {
 		}
 		out[f.Name] = net.JoinHostPort(host, port)
 	}
-	k := &n.config.Kafka
+
+	k := &p.config.Kafka
 	for name, address := range map[string]string{"kafka": k.Advertise, "kafka/ssl": k.TLSAdvertise, config.KafkaExternal: k.ExternalAdvertise} {
 		if _, on := out[name]; on && address != "" {
 			out[name] = address
@@ -47,9 +48,9 @@ func (n *process) advertisedListeners() map[string]string {
 }
 
 // brokers returns the cluster's nodes for Kafka metadata, including those that are down.
-func (n *process) brokers() []kafka.Broker {
+func (p *process) brokers() []kafka.Broker {
 	var out []kafka.Broker
-	for _, m := range n.broker.Node.Members() {
+	for _, m := range p.broker.Node.Members() {
 		id, err := strconv.ParseInt(m.Node, 10, 32)
 		if err != nil {
 			continue

@@ -26,11 +26,11 @@ func TestWildcardListenerIsAdvertised(t *testing.T) {
 		{config.Cluster{Listen: "10.0.0.2:7420"}, "kafka2:9092", "kafka2:9092"},
 		{config.Cluster{Listen: "off"}, "", ""},
 	} {
-		n := &process{
+		p := &process{
 			config: &config.Config{Cluster: tt.cluster, Kafka: config.Kafka{Advertise: tt.kafka}},
 			bound:  []boundListener{{config.Socket{Name: "kafka"}, l}},
 		}
-		if got := n.advertisedListeners()["kafka"]; got != tt.want {
+		if got := p.advertisedListeners()["kafka"]; got != tt.want {
 			t.Errorf("cluster.listen %q, cluster.advertise %q, kafka.advertise %q: got %q, want %q", tt.cluster.Listen, tt.cluster.Advertise, tt.kafka, got, tt.want)
 		}
 	}

@@ -18,8 +18,8 @@ import (
 const definitionsMark = "definitions"
 
 // administrator returns the first administrator of the configuration.
-func (n *process) administrator() users.Admin {
-	c := n.config
+func (p *process) administrator() users.Admin {
+	c := p.config
 	admin := users.Admin{User: c.Admin.User, Password: c.Admin.Password, PasswordHash: c.Admin.PasswordHash}
 	if admin.User == "" && c.Definitions.File != "" {
 		file, _ := os.ReadFile(c.Definitions.File) // loadDefinitions reports the error
@@ -31,34 +31,38 @@ func (n *process) administrator() users.Admin {
 // loadDefinitions imports definitions.file when the node starts. A single node does so at every
 // start. A cluster does so only if the file has changed, so that the restart of one node does not
 // undo changes made through the API.
-func (n *process) loadDefinitions() error {
-	c := n.config.Definitions
+func (p *process) loadDefinitions() error {
+	c := p.config.Definitions
 	if c.File == "" {
 		return nil
 	}
+
 	file, err := os.ReadFile(c.File)
 	if err != nil {
 		return ConfigError{fmt.Errorf("definitions.file: %w", err)}
 	}
-	if n.broker.Node.Cluster != nil && !n.imported() {
-		n.awaitFirstImport()
+
+	if p.broker.Node.Cluster != nil && !p.imported() {
+		p.awaitFirstImport()
 	}
 	sum := sha256.Sum256(file)
-	if bytes.Equal(n.broker.Topology.Mark(definitionsMark), sum[:]) && !n.broker.Node.Alone() {
+	if bytes.Equal(p.broker.Topology.Mark(definitionsMark), sum[:]) && !p.broker.Node.Alone() {
 		return nil
 	}
-	skipped, err := definitions.Load(n.ctx, n.broker, n.audit.Log, file, c.SkipUnsupported)
+
+	skipped, err := definitions.Load(p.ctx, p.broker, p.audit.Log, file, c.SkipUnsupported)
 	if errors.Is(err, definitions.ErrInvalid) {
 		return ConfigError{fmt.Errorf("definitions.file %s: %w", c.File, err)}
 	}
 	if err != nil {
 		return fmt.Errorf("definitions.file %s: %w", c.File, err)
 	}
-	for _, p := range skipped {
-		n.log.Warn().Stringer("problem", p).Msg("skipped an unsupported definition")
+
+	for _, problem := range skipped {
+		p.log.Warn().Stringer("problem", problem).Msg("skipped an unsupported definition")
 	}
-	n.log.Info().Str("file", c.File).Int("skipped", len(skipped)).Msg("loaded definitions")
-	return n.broker.Topology.SetMark(definitionsMark, sum[:])
+	p.log.Info().Str("file", c.File).Int("skipped", len(skipped)).Msg("loaded definitions")
+	return p.broker.Topology.SetMark(definitionsMark, sum[:])
 }
 
 // Limits of the wait before a cluster's first import.
@@ -70,25 +74,26 @@ const (
 )
 
 // imported reports whether the cluster has loaded a definitions file.
-func (n *process) imported() bool { return n.broker.Topology.Mark(definitionsMark) != nil }
+func (p *process) imported() bool { return p.broker.Topology.Mark(definitionsMark) != nil }
 
 // awaitFirstImport waits until a new cluster has its data groups, because it would otherwise
 // have to split them at once. It then lets the catalog leader go first: nodes that import at the
 // same time do not see each other's choices, and spread the topics unevenly.
-func (n *process) awaitFirstImport() {
-	node := n.broker.Node
-	ctx, cancel := context.WithTimeout(n.ctx, dataGroupsTimeout)
+func (p *process) awaitFirstImport() {
+	node := p.broker.Node
+	ctx, cancel := context.WithTimeout(p.ctx, dataGroupsTimeout)
 	defer cancel()
-	if !node.Cluster.AwaitDataGroups(ctx, seedTimeout) && n.ctx.Err() == nil {
-		n.log.Warn().Msg("some data groups are not ready; importing definitions into the others")
+
+	if !node.Cluster.AwaitDataGroups(ctx, seedTimeout) && p.ctx.Err() == nil {
+		p.log.Warn().Msg("some data groups are not ready; importing definitions into the others")
 	}
-	for end := time.Now().Add(leaderImportTimeout); time.Now().Before(end) && !n.imported(); {
+	for end := time.Now().Add(leaderImportTimeout); time.Now().Before(end) && !p.imported(); {
 		if leader, _ := node.Leader(metasvc.CatalogGroup); leader == node.ID() {
 			return
 		}
 		select {
 		case <-time.After(importPoll):
-		case <-n.ctx.Done():
+		case <-p.ctx.Done():
 			return
 		}
 	}

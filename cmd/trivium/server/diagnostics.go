@@ -71,12 +71,14 @@ func (d *diagnostics) collect(ctx context.Context, cpu time.Duration) map[string
 			files[name] = b.Bytes()
 		}
 	}
+
 	// Level 1 groups equal stacks and omits the arguments of functions.
 	add("goroutines.txt", func(w io.Writer) error { return pprof.Lookup("goroutine").WriteTo(w, 1) })
 	add("heap.pprof", func(w io.Writer) error { return pprof.Lookup("heap").WriteTo(w, 0) })
 	if cpu > 0 {
 		add("cpu.pprof", func(w io.Writer) error { return profileCPU(ctx, w, cpu) })
 	}
+
 	add("process.txt", describeProcess)
 	add("metrics.txt", d.writeMetrics)
 	add("config.yaml", d.settings.WriteYAML)

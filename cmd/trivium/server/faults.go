@@ -49,12 +49,14 @@ func init() {
 	if path == "" {
 		return
 	}
+
 	_ = os.Remove(path) // left by a previous process
 	l, err := net.Listen("unix", path)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "faults:", err)
 		os.Exit(exitFaults)
 	}
+
 	go func() { // lives as long as the process
 		for {
 			c, err := l.Accept()
@@ -88,6 +90,7 @@ func applyFault(line []byte) error {
 	if err := json.Unmarshal(line, &o); err != nil {
 		return err
 	}
+
 	if o.Clear {
 		faultyFS.Clear()
 	}
@@ -100,6 +103,7 @@ func applyFault(line []byte) error {
 		}
 		setClock(o.Step)
 	}
+
 	if o.Op == "" {
 		return nil
 	}

@@ -23,6 +23,7 @@ type keysReloader struct {
 func (r *keysReloader) run(ctx context.Context) {
 	tick := time.NewTicker(certPollInterval)
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-tick.C:

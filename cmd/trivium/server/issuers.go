@@ -10,23 +10,25 @@ import (
 
 // startIssuers starts to fetch the keys of the configured issuers of tokens, without waiting for them.
 // It returns their authenticators.
-func (n *process) startIssuers() ([]auth.Link, error) {
+func (p *process) startIssuers() ([]auth.Link, error) {
 	var links []auth.Link
-	for _, section := range n.config.Issuers() {
+	for _, section := range p.config.Issuers() {
 		stamp := filestamp.Of(section.KeysFile)
 		cfg, err := section.Load()
 		if err != nil {
 			return nil, err
 		}
-		cfg.Log = n.log
+
+		cfg.Log = p.log
 		issuer := oidc.NewIssuer(cfg)
-		n.issuers = append(n.issuers, issuer)
-		n.wg.Go(func() { issuer.Run(n.ctx) })
+		p.issuers = append(p.issuers, issuer)
+		p.wg.Go(func() { issuer.Run(p.ctx) })
 		if section.KeysFile != "" {
-			r := &keysReloader{issuer: issuer, path: section.KeysFile, stamp: stamp, log: n.log, hangup: make(chan struct{}, 1)}
-			n.keyFiles = append(n.keyFiles, r)
-			n.wg.Go(func() { r.run(n.ctx) })
+			r := &keysReloader{issuer: issuer, path: section.KeysFile, stamp: stamp, log: p.log, hangup: make(chan struct{}, 1)}
+			p.keyFiles = append(p.keyFiles, r)
+			p.wg.Go(func() { r.run(p.ctx) })
 		}
+
 		links = append(links, auth.Link{
 			Name: cfg.Name, Authenticator: issuer, Signed: true,
 			Allow: auth.Allowed{Tenants: section.Tenants, Roles: section.Roles, Tags: section.Tags},
@@ -36,8 +38,8 @@ func (n *process) startIssuers() ([]auth.Link, error) {
 }
 
 // issuerMetrics returns the metrics of the issuers.
-func (n *process) issuerMetrics() (metrics []prometheus.Collector) {
-	for _, issuer := range n.issuers {
+func (p *process) issuerMetrics() (metrics []prometheus.Collector) {
+	for _, issuer := range p.issuers {
 		metrics = append(metrics, prometheus.NewCounterFunc(prometheus.CounterOpts{
 			Name: "trivium_oidc_fetch_failures_total", Help: "Failed attempts to fetch the keys of an issuer of tokens.",
 			ConstLabels: prometheus.Labels{"authenticator": issuer.Name()},

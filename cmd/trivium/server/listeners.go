@@ -42,10 +42,10 @@ type binder struct {
 // newBinder returns a binder for a node whose memory limit is memory bytes, or 0 if it has none.
 func newBinder(c *config.Config, memory int64, log zerolog.Logger) (*binder, error) {
 	limit := c.Connections.Max
-	if files := connectionBudget(openFileLimit()); limit == 0 || files > 0 && files < limit {
+	if files := connectionBudget(openFileLimit()); limit == 0 || (files > 0 && files < limit) {
 		limit = files
 	}
-	s := &binder{
+	b := &binder{
 		config: c, log: log, node: listener.NewBudget(limit), clients: listener.NewBudget(clientBudget(limit)),
 		unauthenticated: listener.NewUnauthenticated(loginBudget(memory)),
 		handshakes:      listener.NewHandshakes(0), protocols: map[string]*listener.Budget{
@@ -53,40 +53,44 @@ func newBinder(c *config.Config, memory int64, log zerolog.Logger) (*binder, err
 			"kafka": listener.NewBudget(c.Kafka.MaxConnections), "http": listener.NewBudget(c.HTTP.MaxConnections),
 		},
 	}
+
 	for _, socket := range c.Sockets() {
-		if socket.TLS && !socket.Address.Off() && s.certificates == nil {
+		if socket.TLS && !socket.Address.Off() && b.certificates == nil {
 			var err error
-			if s.certificates, err = listener.LoadCertificates(c.TLS.Files()); err != nil {
+			if b.certificates, err = listener.LoadCertificates(c.TLS.Files()); err != nil {
 				return nil, fmt.Errorf("tls: %w", err)
 			}
 		}
 	}
-	return s, nil
+	return b, nil
 }
 
 // bind binds socket listener.
-func (s *binder) bind(socket config.Socket) (*listener.Listener, error) {
+func (b *binder) bind(socket config.Socket) (*listener.Listener, error) {
 	opt := listener.Options{
-		Budgets: s.limits(socket.Protocol), Unauthenticated: s.unauthenticated,
-		PerSecond: s.config.Connections.PerSecond, HandshakeTimeout: s.config.Connections.HandshakeTimeout,
-		OnError: newAcceptLog(s.log.With().Str("listener", socket.Name).Logger()).report,
+		Budgets: b.limits(socket.Protocol), Unauthenticated: b.unauthenticated,
+		PerSecond: b.config.Connections.PerSecond, HandshakeTimeout: b.config.Connections.HandshakeTimeout,
+		OnError: newAcceptLog(b.log.With().Str("listener", socket.Name).Logger()).report,
 	}
 	if socket.Proxy != "off" {
-		opt.Proxy = &listener.Proxy{Trusted: s.config.Proxy.Trusted, Required: socket.Proxy == "required"}
+		opt.Proxy = &listener.Proxy{Trusted: b.config.Proxy.Trusted, Required: socket.Proxy == "required"}
 	}
+
 	if socket.TLS {
-		secure, err := s.tlsOptions(socket)
+		secure, err := b.tlsOptions(socket)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", socket.Name, err)
 		}
 		opt.TLS = secure
 	}
+
 	if socket.Web {
 		opt.WebSocket = &listener.WebSocket{
-			Path: s.config.MQTT.WSPath, Subprotocols: []string{"mqtt", "mqttv3.1"}, Origins: s.config.MQTT.WSOrigins,
-			MaxMessage: int64(s.config.MQTT.MaxPacket) + webSocketOverhead, Forwarding: s.config.Proxy.Forwarding(),
+			Path: b.config.MQTT.WSPath, Subprotocols: []string{"mqtt", "mqttv3.1"}, Origins: b.config.MQTT.WSOrigins,
+			MaxMessage: int64(b.config.MQTT.MaxPacket) + webSocketOverhead, Forwarding: b.config.Proxy.Forwarding(),
 		}
 	}
+
 	l, err := listener.Listen(string(socket.Address), opt)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", socket.Name, err)
@@ -94,24 +98,24 @@ func (s *binder) bind(socket config.Socket) (*listener.Listener, error) {
 	return l, nil
 }
 
-func (s *binder) tlsOptions(socket config.Socket) (*listener.TLS, error) {
+func (b *binder) tlsOptions(socket config.Socket) (*listener.TLS, error) {
 	opt := listener.TLSOptions{
-		ClientAuth: socket.ClientAuth, PeerName: s.config.TLS.PeerName, MinVersion: tls.VersionTLS12, Handshakes: s.handshakes,
-		Clients: s.clientCertificates, Protocol: socket.Protocol,
+		ClientAuth: socket.ClientAuth, PeerName: b.config.TLS.PeerName, MinVersion: tls.VersionTLS12, Handshakes: b.handshakes,
+		Clients: b.clientCertificates, Protocol: socket.Protocol,
 	}
-	if s.config.TLS.MinVersion == "1.3" {
+	if b.config.TLS.MinVersion == "1.3" {
 		opt.MinVersion = tls.VersionTLS13
 	}
-	return listener.NewTLS(s.certificates, opt)
+	return listener.NewTLS(b.certificates, opt)
 }
 
 // limits returns the connection limits of a protocol.
-func (s *binder) limits(protocol string) []*listener.Budget {
+func (b *binder) limits(protocol string) []*listener.Budget {
 	// The narrowest comes first, because a connection that gives way in it makes room in all.
 	if protocol == "http" {
-		return []*listener.Budget{s.protocols[protocol], s.node}
+		return []*listener.Budget{b.protocols[protocol], b.node}
 	}
-	return []*listener.Budget{s.protocols[protocol], s.clients, s.node}
+	return []*listener.Budget{b.protocols[protocol], b.clients, b.node}
 }
 
 // connectionBudget returns the connection limit for an open file limit, or 0 for no limit.
@@ -167,8 +171,10 @@ func (a *acceptLog) report(err error) {
 		a.log.Debug().Err(err).Msg("connection rejected")
 		return
 	}
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	var kind error
 	for _, k := range rejectionKinds {
 		if errors.Is(err, k) {
@@ -176,6 +182,7 @@ func (a *acceptLog) report(err error) {
 			break
 		}
 	}
+
 	now := a.now()
 	if last, ok := a.last[kind]; ok && now.Sub(last) < acceptLogInterval {
 		a.suppressed[kind]++
@@ -223,6 +230,7 @@ func (m *listenerMetrics) Collect(out chan<- prometheus.Metric) {
 		send(descDisplaced, prometheus.CounterValue, float64(s.Displaced.Load()), f.Name)
 		send(descFailed, prometheus.CounterValue, float64(s.Failed.Load()), f.Name)
 	}
+
 	if m.certificates == nil {
 		return
 	}

@@ -40,22 +40,26 @@ func availableMemory(root fs.FS) int64 {
 			least = min(least, n)
 		}
 	}
+
 	for line := range lines(root, "proc/meminfo") {
 		if f := strings.Fields(line); len(f) == 3 && f[0] == "MemTotal:" {
 			take(number(f[1]) * 1024)
 		}
 	}
+
 	for line := range lines(root, "proc/self/cgroup") {
 		f := strings.SplitN(line, ":", 3) // cgroups(7): number:controllers:path
 		if len(f) != 3 {
 			continue
 		}
+
 		base, file := "sys/fs/cgroup", "memory.max"
 		if f[1] == "memory" { // version 1
 			base, file = "sys/fs/cgroup/memory", "memory.limit_in_bytes"
 		} else if f[1] != "" {
 			continue
 		}
+
 		for dir := path.Clean("/" + f[2]); ; dir = path.Dir(dir) {
 			for line := range lines(root, path.Join(base, dir, file)) {
 				take(number(line))
@@ -65,6 +69,7 @@ func availableMemory(root fs.FS) int64 {
 			}
 		}
 	}
+
 	if least == math.MaxInt64 {
 		return 0
 	}
@@ -104,6 +109,7 @@ const (
 func trimWhenIdle(ctx context.Context) {
 	tick := time.NewTicker(trimCheck)
 	defer tick.Stop()
+
 	sample := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}}
 	var previous, trimmed uint64
 	for {
@@ -112,6 +118,7 @@ func trimWhenIdle(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
+
 		metrics.Read(sample)
 		allocated := sample[0].Value.Uint64()
 		if allocated-previous < trimQuiet && allocated-trimmed >= trimAfter {

@@ -72,76 +72,83 @@ type process struct {
 // openNode returns.
 func openNode(ctx context.Context, loaded *config.Loaded, memory int64, log zerolog.Logger, recent *recentLog) (_ *process, err error) {
 	c := &loaded.Config
-	n := &process{config: c, memory: c.Memory.WithDefaults(memory), log: log, failed: make(chan error, 1)}
-	n.ctx, n.stop = context.WithCancel(context.Background())
+	p := &process{config: c, memory: c.Memory.WithDefaults(memory), log: log, failed: make(chan error, 1)}
+	p.ctx, p.stop = context.WithCancel(context.Background())
 	defer func() {
 		if err != nil {
-			n.abortStart()
+			p.abortStart()
 		}
 	}()
-	if n.audit, err = openAuditLog(c, log); err != nil {
-		return n, ConfigError{err}
+
+	if p.audit, err = openAuditLog(c, log); err != nil {
+		return p, ConfigError{err}
 	}
-	if err := n.bind(); addressMissing(err) {
-		return n, err
+	if err := p.bind(); addressMissing(err) {
+		return p, err
 	} else if err != nil {
-		return n, ConfigError{err}
+		return p, ConfigError{err}
 	}
+
 	bucket, err := c.ObjectStore.Open()
 	if err != nil {
-		return n, ConfigError{err}
+		return p, ConfigError{err}
 	}
-	chain, err := n.authenticators()
+
+	chain, err := p.authenticators()
 	if err != nil {
-		return n, ConfigError{err}
+		return p, ConfigError{err}
 	}
-	n.registry = prometheus.NewRegistry()
-	n.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
-		&listenerMetrics{n.bound, n.binder.certificates}, n.readyMetric(), n.audit)
-	n.registry.MustRegister(n.issuerMetrics()...)
-	if n.clientCAs != nil {
-		n.registry.MustRegister(n.clientCAs)
+
+	p.registry = prometheus.NewRegistry()
+	p.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
+		&listenerMetrics{p.bound, p.binder.certificates}, p.readyMetric(), p.audit)
+	p.registry.MustRegister(p.issuerMetrics()...)
+	if p.clientCAs != nil {
+		p.registry.MustRegister(p.clientCAs)
 	}
-	n.http = n.newHTTP()
-	n.acceptClients("http") // health checks must work while the node waits to join
-	n.broker, err = broker.Open(ctx, broker.Config{
-		Limits: n.limits(memory), ObjectStore: bucket, Backups: c.Backup.Schedule(),
-		Audit:   n.audit.Log,
+
+	p.http = p.newHTTP()
+	p.acceptClients("http") // health checks must work while the node waits to join
+	p.broker, err = broker.Open(ctx, broker.Config{
+		Limits: p.limits(memory), ObjectStore: bucket, Backups: c.Backup.Schedule(),
+		Audit:   p.audit.Log,
 		Tier:    c.TieredStorage.Settings(),
-		DataDir: c.Node.Data, NodeID: strconv.Itoa(c.Node.ID), Version: Version, Starting: n.starting, Logger: log,
-		Registerer: n.registry, Cluster: n.cluster(loaded), Settings: c.Settings(),
-		Admin:        n.administrator(),
+		DataDir: c.Node.Data, NodeID: strconv.Itoa(c.Node.ID), Version: Version, Starting: p.starting, Logger: log,
+		Registerer: p.registry, Cluster: p.cluster(loaded), Settings: c.Settings(),
+		Admin:        p.administrator(),
 		GroupMembers: kafka.GroupMembers, Remote: remote.Dialer{}, Authenticators: chain,
-		Diagnose: (&diagnostics{settings: loaded, metrics: n.registry, log: recent}).collect,
+		Diagnose: (&diagnostics{settings: loaded, metrics: p.registry, log: recent}).collect,
 	})
 	if err != nil {
-		return n, Classify(err)
+		return p, Classify(err)
 	}
-	if err := n.openServers(); err != nil {
-		return n, ConfigError{err}
+
+	if err := p.openServers(); err != nil {
+		return p, ConfigError{err}
 	}
-	if err := n.start(ctx); err != nil {
-		if n.broker.Node.Refused() != nil { // the cluster rejected this node during startup
-			return n, ConfigError{err}
+	if err := p.start(ctx); err != nil {
+		if p.broker.Node.Refused() != nil { // the cluster rejected this node during startup
+			return p, ConfigError{err}
 		}
-		return n, err
+		return p, err
 	}
-	n.awaitPromotion(ctx)
-	n.warnOpenAccess()
-	return n, nil
+
+	p.awaitPromotion(ctx)
+	p.warnOpenAccess()
+	return p, nil
 }
 
 // warnOpenAccess logs each way in which the node can be used without a secret.
-func (n *process) warnOpenAccess() {
-	defaultPassword, anonymous := n.broker.GuestAccess()
+func (p *process) warnOpenAccess() {
+	defaultPassword, anonymous := p.broker.GuestAccess()
 	if defaultPassword {
-		n.log.Warn().Msg("user guest has the default password; any local process or client of a local proxy can log in; set admin.user to disable guest")
+		p.log.Warn().Msg("user guest has the default password; any local process or client of a local proxy can log in; set admin.user to disable guest")
 	}
 	if anonymous {
-		n.log.Warn().Msg("local clients without credentials, including clients of a local proxy, act as guest; set access.anonymous to false to refuse them")
+		p.log.Warn().Msg("local clients without credentials, including clients of a local proxy, act as guest; set access.anonymous to false to refuse them")
 	}
-	if c := &n.config.Cluster; !c.Listen.Off() && c.Certificates() == nil {
-		n.log.Warn().Msg("cluster listener has no certificates; any local process can join and read all data; set cluster.ca, cluster.cert and cluster.key")
+	if c := &p.config.Cluster; !c.Listen.Off() && c.Certificates() == nil {
+		p.log.Warn().Msg("cluster listener has no certificates; any local process can join and read all data; set cluster.ca, cluster.cert and cluster.key")
 	}
 }
 
@@ -151,49 +158,50 @@ const promotionTimeout = 5 * time.Second
 
 // awaitPromotion waits until the node has finished joining. That takes about a second
 // unless there is much data to replicate.
-func (n *process) awaitPromotion(ctx context.Context) {
+func (p *process) awaitPromotion(ctx context.Context) {
 	select {
-	case <-n.broker.Node.Joined():
+	case <-p.broker.Node.Joined():
 	case <-ctx.Done():
 	case <-time.After(promotionTimeout):
-		n.log.Warn().Err(n.ready()).Msg("node is not ready yet; continuing to catch up in the background")
+		p.log.Warn().Err(p.ready()).Msg("node is not ready yet; continuing to catch up in the background")
 	}
 }
 
 // limits returns the broker's memory and disk limits.
-func (n *process) limits(memory int64) broker.Limits {
-	l := n.config.Limits()
+func (p *process) limits(memory int64) broker.Limits {
+	l := p.config.Limits()
 	l.MemoryBytes = memory
-	l.CacheBytes = int64(n.memory.Cache)
-	l.Retained.Memory = int64(n.memory.Retained)
-	l.Store.InFlightBytes, l.Store.VolatileBytes = int64(n.memory.InFlight), int64(n.memory.Volatile)
-	l.Store.DiskFloor = int64(n.config.Disk.Low)
-	l.Store.FlushBytes = int64(n.config.Storage.FlushSize)
-	l.Store.ScrubEvery, l.Store.ScrubRate = n.config.Storage.ScrubInterval, int64(n.config.Storage.ScrubRate)
+	l.CacheBytes = int64(p.memory.Cache)
+	l.Retained.Memory = int64(p.memory.Retained)
+	l.Store.InFlightBytes, l.Store.VolatileBytes = int64(p.memory.InFlight), int64(p.memory.Volatile)
+	l.Store.DiskFloor = int64(p.config.Disk.Low)
+	l.Store.FlushBytes = int64(p.config.Storage.FlushSize)
+	l.Store.ScrubEvery, l.Store.ScrubRate = p.config.Storage.ScrubInterval, int64(p.config.Storage.ScrubRate)
 	return l
 }
 
 // bind binds the enabled client listeners. The broker binds the cluster listener.
-func (n *process) bind() (err error) {
-	if n.binder, err = newBinder(n.config, limitMemory(int64(n.config.Memory.Limit)), n.log); err != nil {
+func (p *process) bind() (err error) {
+	if p.binder, err = newBinder(p.config, limitMemory(int64(p.config.Memory.Limit)), p.log); err != nil {
 		return err
 	}
-	if n.clientCAs, err = openClientCAs(n.config.ClientCAs(), n.audit.Log, n.log); err != nil {
+	if p.clientCAs, err = openClientCAs(p.config.ClientCAs(), p.audit.Log, p.log); err != nil {
 		return err
 	}
-	if n.clientCAs != nil {
-		n.binder.clientCertificates = n.clientCAs.verifier
-		n.wg.Go(func() { n.clientCAs.run(n.ctx) })
+
+	if p.clientCAs != nil {
+		p.binder.clientCertificates = p.clientCAs.verifier
+		p.wg.Go(func() { p.clientCAs.run(p.ctx) })
 	}
-	for _, s := range n.config.Sockets() {
+	for _, s := range p.config.Sockets() {
 		if s.Address.Off() || s.Protocol == "cluster" {
 			continue
 		}
-		l, err := n.binder.bind(s)
+		l, err := p.binder.bind(s)
 		if err != nil {
 			return err
 		}
-		n.bound = append(n.bound, boundListener{Socket: s, l: l})
+		p.bound = append(p.bound, boundListener{Socket: s, l: l})
 	}
 	return nil
 }
@@ -203,17 +211,18 @@ func (n *process) bind() (err error) {
 const startTimeout = 3 * time.Second
 
 // start waits for the broker and accepts clients.
-func (n *process) start(ctx context.Context) error {
-	if n.binder.certificates != nil {
-		n.wg.Go(func() { n.certReloader().run(n.ctx) })
+func (p *process) start(ctx context.Context) error {
+	if p.binder.certificates != nil {
+		p.wg.Go(func() { p.certReloader().run(p.ctx) })
 	}
 	prepared := make(chan error, 1)
-	n.importing.Store(n.config.Definitions.File != "")
-	n.wg.Go(func() { prepared <- n.prepare() })
+	p.importing.Store(p.config.Definitions.File != "")
+	p.wg.Go(func() { prepared <- p.prepare() })
 	var timeout <-chan time.Time
-	if !n.broker.Node.Alone() {
+	if !p.broker.Node.Alone() {
 		timeout = time.After(startTimeout)
 	}
+
 	for waiting := true; waiting; {
 		select {
 		case err := <-prepared:
@@ -224,31 +233,32 @@ func (n *process) start(ctx context.Context) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-timeout:
-			err := n.broker.Ready()
+			err := p.broker.Ready()
 			waiting = err == nil // the definitions come before the clients
 			timeout = time.After(startTimeout)
 			if err != nil {
-				n.log.Warn().Err(err).Msg("no leader yet; clients cannot be served until a quorum of nodes is reachable")
+				p.log.Warn().Err(err).Msg("no leader yet; clients cannot be served until a quorum of nodes is reachable")
 			}
 		}
 	}
-	n.started.Store(true)
-	n.http.Open(n.broker)
-	n.acceptClients("amqp", "mqtt", "kafka")
+
+	p.started.Store(true)
+	p.http.Open(p.broker)
+	p.acceptClients("amqp", "mqtt", "kafka")
 	return nil
 }
 
 // prepare waits until the broker is ready and loads the definitions file.
-func (n *process) prepare() error {
-	for n.broker.WaitReady(n.ctx) != nil {
-		if err := cmp.Or(n.broker.Node.Failed(), n.ctx.Err()); err != nil {
+func (p *process) prepare() error {
+	for p.broker.WaitReady(p.ctx) != nil {
+		if err := cmp.Or(p.broker.Node.Failed(), p.ctx.Err()); err != nil {
 			return err
 		}
 	}
-	defer n.importing.Store(false)
-	err := n.loadDefinitions()
-	if err != nil && !n.broker.Node.Alone() { // a cluster must not lose a node to a bad file
-		n.log.Error().Err(err).Msg("failed to load definitions; serving without them")
+	defer p.importing.Store(false)
+	err := p.loadDefinitions()
+	if err != nil && !p.broker.Node.Alone() { // a cluster must not lose a node to a bad file
+		p.log.Error().Err(err).Msg("failed to load definitions; serving without them")
 		return nil
 	}
 	return err
@@ -263,18 +273,19 @@ var (
 
 // ready returns nil if the node serves clients and has finished joining. Once all nodes are
 // ready, the cluster tolerates the loss of any one.
-func (n *process) ready() error {
-	if !n.started.Load() {
+func (p *process) ready() error {
+	if !p.started.Load() {
 		return errStarting
 	}
-	if err := n.broker.Ready(); err != nil {
+	if err := p.broker.Ready(); err != nil {
 		return err
 	}
-	if n.importing.Load() {
+	if p.importing.Load() {
 		return errImporting
 	}
+
 	select {
-	case <-n.broker.Node.Joined():
+	case <-p.broker.Node.Joined():
 		return nil
 	default:
 		return errCatchingUp
@@ -282,17 +293,17 @@ func (n *process) ready() error {
 }
 
 // starting reports whether the node has not been ready yet.
-func (n *process) starting() bool {
-	if !n.wasReady.Load() && n.ready() == nil {
-		n.wasReady.Store(true)
+func (p *process) starting() bool {
+	if !p.wasReady.Load() && p.ready() == nil {
+		p.wasReady.Store(true)
 	}
-	return !n.wasReady.Load()
+	return !p.wasReady.Load()
 }
 
 // readyMetric exports the result of ready.
-func (n *process) readyMetric() prometheus.Collector {
+func (p *process) readyMetric() prometheus.Collector {
 	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "trivium_ready", Help: "1 while /health/ready succeeds."}, func() float64 {
-		if n.ready() != nil {
+		if p.ready() != nil {
 			return 0
 		}
 		return 1
@@ -300,29 +311,29 @@ func (n *process) readyMetric() prometheus.Collector {
 }
 
 // acceptClients starts accepting on the listeners of the given protocols.
-func (n *process) acceptClients(protocols ...string) {
-	for i := range n.bound {
-		f := &n.bound[i]
+func (p *process) acceptClients(protocols ...string) {
+	for i := range p.bound {
+		f := &p.bound[i]
 		if !slices.Contains(protocols, f.Protocol) {
 			continue
 		}
-		n.wg.Go(func() {
-			if err := n.accept(f); err != nil && !errors.Is(err, net.ErrClosed) {
-				n.fail(fmt.Errorf("%s: %w", f.Name, err))
+		p.wg.Go(func() {
+			if err := p.accept(f); err != nil && !errors.Is(err, net.ErrClosed) {
+				p.fail(fmt.Errorf("%s: %w", f.Name, err))
 			}
 		})
 	}
 }
 
 // fail records the first fatal error, which stops the process.
-func (n *process) fail(err error) {
+func (p *process) fail(err error) {
 	select {
-	case n.failed <- err:
+	case p.failed <- err:
 	default:
 	}
 }
 
-func (n *process) certReloader() certReloader { return certReloader{n.binder.certificates, n.log} }
+func (p *process) certReloader() certReloader { return certReloader{p.binder.certificates, p.log} }
 
 // Classify wraps errors that the operator must fix in a ConfigError.
 func Classify(err error) error {
@@ -348,75 +359,79 @@ func addressMissing(err error) bool {
 }
 
 // newHTTP creates the node's HTTP server.
-func (n *process) newHTTP() *admin.Server {
+func (p *process) newHTTP() *admin.Server {
 	return admin.NewServer(admin.Config{
-		Cluster: clusterName, Version: Version, Ready: n.ready, Listeners: n.listeners, Gatherer: n.registry,
+		Cluster: clusterName, Version: Version, Ready: p.ready, Listeners: p.listeners, Gatherer: p.registry,
 		OpenFiles: openFiles, KafkaMembers: kafka.GroupMembers, KafkaGroupType: kafka.GroupType,
-		Audit: n.audit.Log, Forwarding: n.config.Proxy.Forwarding(), Issuers: n.issuers, TLSListeners: n.tlsListeners,
-		Memory: int64(n.memory.HTTP), Log: n.log.With().Str("listener", "http").Logger(),
+		Audit: p.audit.Log, Forwarding: p.config.Proxy.Forwarding(), Issuers: p.issuers, TLSListeners: p.tlsListeners,
+		Memory: int64(p.memory.HTTP), Log: p.log.With().Str("listener", "http").Logger(),
 	})
 }
 
 // listeners describes the client listeners for the management API.
-func (n *process) listeners() []admin.Listener {
+func (p *process) listeners() []admin.Listener {
 	var out []admin.Listener
-	for _, f := range n.bound {
+	for _, f := range p.bound {
 		out = append(out, admin.Listener{Protocol: f.Name, Address: f.l.Addr()})
 	}
 	return out
 }
 
 // addresses returns the address of every listener by name.
-func (n *process) addresses() map[string]string {
+func (p *process) addresses() map[string]string {
 	out := map[string]string{}
-	for _, f := range n.bound {
+	for _, f := range p.bound {
 		out[f.Name] = f.l.Addr().String()
 	}
-	if listen := n.config.Cluster.Listen; !listen.Off() {
+	if listen := p.config.Cluster.Listen; !listen.Off() {
 		out["clustering"] = string(listen)
 	}
 	return out
 }
 
 // abortStart releases the resources of a failed start.
-func (n *process) abortStart() {
-	n.stop()
-	for _, f := range n.bound {
+func (p *process) abortStart() {
+	p.stop()
+	for _, f := range p.bound {
 		_ = f.l.Close()
 	}
+
 	now, cancel := context.WithCancel(context.Background())
 	cancel()
-	if n.http != nil {
-		_ = n.http.Shutdown(now)
+	if p.http != nil {
+		_ = p.http.Shutdown(now)
 	}
-	for _, s := range n.servers {
+
+	for _, s := range p.servers {
 		_ = s.Shutdown(now)
 	}
-	if n.broker != nil {
-		_ = n.broker.Close(now)
+	if p.broker != nil {
+		_ = p.broker.Close(now)
 	}
-	n.wg.Wait()
-	if n.audit != nil {
-		n.audit.close()
+
+	p.wg.Wait()
+	if p.audit != nil {
+		p.audit.close()
 	}
 }
 
 // close disconnects the clients, transfers leadership if there is another node, and closes the
 // broker.
-func (n *process) close(ctx context.Context) error {
-	drain, cancel := context.WithTimeout(ctx, n.config.Node.DrainTimeout)
+func (p *process) close(ctx context.Context) error {
+	drain, cancel := context.WithTimeout(ctx, p.config.Node.DrainTimeout)
 	defer cancel()
-	for _, f := range n.bound {
+
+	for _, f := range p.bound {
 		_ = f.l.Close()
 	}
-	n.stop()
-	n.broker.Drain()
-	waitForClients := n.shutdownServers(drain)
+	p.stop()
+	p.broker.Drain()
+	waitForClients := p.shutdownServers(drain)
 	now, expire := context.WithCancel(drain)
 	expire() // shutdownServers has waited for the clients that matter
-	err := n.broker.Close(now)
+	err := p.broker.Close(now)
 	waitForClients()
-	n.wg.Wait()
-	n.audit.close()
+	p.wg.Wait()
+	p.audit.close()
 	return err
 }

@@ -15,33 +15,33 @@ import (
 )
 
 // openServers creates the protocol servers.
-func (n *process) openServers() (err error) {
-	logger := func(protocol string) zerolog.Logger { return n.log.With().Str("listener", protocol).Logger() }
-	if n.kafka, err = n.openKafka(logger("kafka")); err != nil {
+func (p *process) openServers() (err error) {
+	logger := func(protocol string) zerolog.Logger { return p.log.With().Str("listener", protocol).Logger() }
+	if p.kafka, err = p.openKafka(logger("kafka")); err != nil {
 		return err
 	}
-	n.servers = map[string]protocolServer{"amqp": n.openAMQP(logger("amqp")), "mqtt": n.openMQTT(logger("mqtt")), "kafka": n.kafka}
+	p.servers = map[string]protocolServer{"amqp": p.openAMQP(logger("amqp")), "mqtt": p.openMQTT(logger("mqtt")), "kafka": p.kafka}
 	return nil
 }
 
-func (n *process) bufferLimit(ceiling int) int {
-	return config.BufferLimit(int64(n.memory.Limit), ceiling)
+func (p *process) bufferLimit(ceiling int) int {
+	return config.BufferLimit(int64(p.memory.Limit), ceiling)
 }
 
-func (n *process) openAMQP(log zerolog.Logger) protocolServer {
-	c := n.config
+func (p *process) openAMQP(log zerolog.Logger) protocolServer {
+	c := p.config
 	return amqp.NewServer(amqp.Config{
-		Broker: n.broker, Logger: log, Version: Version, HandshakeTimeout: c.Connections.HandshakeTimeout,
+		Broker: p.broker, Logger: log, Version: Version, HandshakeTimeout: c.Connections.HandshakeTimeout,
 		Heartbeat: c.AMQP.Heartbeat, FrameMax: int(c.AMQP.FrameMax), ChannelMax: c.AMQP.ChannelMax, Product: c.AMQP.Product,
-		OutTotal: n.bufferLimit(256 << 20), InTotal: n.bufferLimit(512 << 20), BlockedBuffer: int(c.AMQP.BlockedBuffer),
+		OutTotal: p.bufferLimit(256 << 20), InTotal: p.bufferLimit(512 << 20), BlockedBuffer: int(c.AMQP.BlockedBuffer),
 	})
 }
 
-func (n *process) openMQTT(log zerolog.Logger) protocolServer {
-	c := n.config
-	return mqtt.NewServer(mqtt.Config{Broker: n.broker, Logger: log, CertificateFirst: c.MQTT.CertificateFirst, ClientIDs: mqtt.ClientIDRule(c.MQTT.ClientID), CloseOnDenial: c.MQTT.CloseOnDenial, AllowDuplicates: c.MQTT.AllowDuplicateMessages, Limits: mqtt.Limits{
+func (p *process) openMQTT(log zerolog.Logger) protocolServer {
+	c := p.config
+	return mqtt.NewServer(mqtt.Config{Broker: p.broker, Logger: log, CertificateFirst: c.MQTT.CertificateFirst, ClientIDs: mqtt.ClientIDRule(c.MQTT.ClientID), CloseOnDenial: c.MQTT.CloseOnDenial, AllowDuplicates: c.MQTT.AllowDuplicateMessages, Limits: mqtt.Limits{
 		ConnectTimeout: c.Connections.HandshakeTimeout, MaximumPacketSize: int(c.MQTT.MaxPacket), ReceiveMaximum: c.MQTT.ReceiveMaximum,
-		KeepAlive: uint16(c.MQTT.MaxKeepAlive / time.Second), OutTotal: n.bufferLimit(256 << 20), InTotal: n.bufferLimit(256 << 20),
+		KeepAlive: uint16(c.MQTT.MaxKeepAlive / time.Second), OutTotal: p.bufferLimit(256 << 20), InTotal: p.bufferLimit(256 << 20),
 		SubscriberBuffer: int(c.MQTT.SubscriberBuffer), TopicAliases: cmp.Or(c.MQTT.TopicAliases, -1),
 		InFlight: c.MQTT.MaxInFlight, InFlight311: c.MQTT.MaxInFlightV3,
 		ConnectSize: int(c.MQTT.MaxConnectPacket), ClientID: int(c.MQTT.MaxClientID), Filters: c.MQTT.MaxSubscriptions,
@@ -49,21 +49,21 @@ func (n *process) openMQTT(log zerolog.Logger) protocolServer {
 	}})
 }
 
-func (n *process) openKafka(log zerolog.Logger) (*kafka.Server, error) {
-	c := n.config
-	return kafka.NewServer(n.broker, kafka.Config{
-		NodeID: int32(c.Node.ID), Rack: c.Node.Zone, Node: n.broker.Node.ID(), ClusterID: n.broker.Node.ClusterID(), Log: log, MaxBatchBytes: int(c.Kafka.MaxBatch),
+func (p *process) openKafka(log zerolog.Logger) (*kafka.Server, error) {
+	c := p.config
+	return kafka.NewServer(p.broker, kafka.Config{
+		NodeID: int32(c.Node.ID), Rack: c.Node.Zone, Node: p.broker.Node.ID(), ClusterID: p.broker.Node.ClusterID(), Log: log, MaxBatchBytes: int(c.Kafka.MaxBatch),
 		LoginTimeout: c.Connections.HandshakeTimeout, Advertise: c.Kafka.Advertise, AdvertiseTLS: c.Kafka.TLSAdvertise, AdvertiseExternal: c.Kafka.ExternalAdvertise,
-		Brokers: n.brokers, Leader: n.broker.Node.Leader, Replicas: n.replicasOf, Settings: c.Settings(),
-		OAuthBearer:   len(n.issuers) > 0,
-		Revision:      func() uint64 { return n.broker.View.State().Revision() },
-		RequestMemory: int64(n.bufferLimit(256 << 20)), FetchMemory: int64(n.bufferLimit(256 << 20)),
+		Brokers: p.brokers, Leader: p.broker.Node.Leader, Replicas: p.replicasOf, Settings: c.Settings(),
+		OAuthBearer:   len(p.issuers) > 0,
+		Revision:      func() uint64 { return p.broker.View.State().Revision() },
+		RequestMemory: int64(p.bufferLimit(256 << 20)), FetchMemory: int64(p.bufferLimit(256 << 20)),
 	})
 }
 
 // replicasOf returns the Raft IDs of a data group's replicas.
-func (n *process) replicasOf(group uint32) []string {
-	if g, ok := n.broker.View.State().DataGroup(group); ok {
+func (p *process) replicasOf(group uint32) []string {
+	if g, ok := p.broker.View.State().DataGroup(group); ok {
 		return g.Replicas
 	}
 	return nil
@@ -75,7 +75,7 @@ const amqpCloseWait = 300 * time.Millisecond
 
 // shutdownServers disconnects all clients, forcibly once ctx is done. It returns as soon as the
 // broker may close. The returned function waits for the remaining clients.
-func (n *process) shutdownServers(ctx context.Context) (wait func()) {
+func (p *process) shutdownServers(ctx context.Context) (wait func()) {
 	var shutdowns sync.WaitGroup
 	shutdown := func(s protocolServer) <-chan struct{} {
 		done := make(chan struct{})
@@ -85,23 +85,27 @@ func (n *process) shutdownServers(ctx context.Context) (wait func()) {
 		})
 		return done
 	}
-	amqp := shutdown(n.servers["amqp"])
-	mqtt := shutdown(n.servers["mqtt"])
-	kafka := shutdown(n.servers["kafka"])
-	http := shutdown(n.http)
+
+	amqp := shutdown(p.servers["amqp"])
+	mqtt := shutdown(p.servers["mqtt"])
+	kafka := shutdown(p.servers["kafka"])
+	http := shutdown(p.http)
 	closing := ctx
-	if !n.broker.Node.Alone() {
+	if !p.broker.Node.Alone() {
 		var cancel context.CancelFunc
 		closing, cancel = context.WithTimeout(ctx, amqpCloseWait)
 		defer cancel()
 	}
+
 	select {
 	case <-amqp:
 	case <-closing.Done():
 	}
-	if !n.broker.Controller.Available() { // wills and requests would wait for a quorum
+
+	if !p.broker.Controller.Available() { // wills and requests would wait for a quorum
 		return shutdowns.Wait
 	}
+
 	for _, done := range []<-chan struct{}{mqtt, kafka, http} {
 		select {
 		case <-done:
@@ -112,12 +116,12 @@ func (n *process) shutdownServers(ctx context.Context) (wait func()) {
 }
 
 // accept serves the connections of a listener until it is closed.
-func (n *process) accept(f *boundListener) error {
+func (p *process) accept(f *boundListener) error {
 	if f.Protocol == "http" {
-		return n.http.Serve(f.l)
+		return p.http.Serve(f.l)
 	}
 	if f.Name == config.KafkaExternal {
-		return n.kafka.ServeExternal(f.l)
+		return p.kafka.ServeExternal(f.l)
 	}
-	return n.servers[f.Protocol].Serve(f.l)
+	return p.servers[f.Protocol].Serve(f.l)
 }

@@ -9,33 +9,34 @@ import (
 )
 
 // reloadFiles reopens the audit file and reloads the TLS certificates, revocation lists and keys of issuers.
-func (n *process) reloadFiles() {
-	n.audit.reopen()
-	if n.clientCAs != nil {
-		n.clientCAs.requestReload()
+func (p *process) reloadFiles() {
+	p.audit.reopen()
+	if p.clientCAs != nil {
+		p.clientCAs.requestReload()
 	}
-	for _, r := range n.keyFiles {
+	for _, r := range p.keyFiles {
 		kernel.Signal(r.hangup)
 	}
-	if n.binder.certificates != nil {
-		n.certReloader().reload()
+	if p.binder.certificates != nil {
+		p.certReloader().reload()
 	}
 }
 
 // reloadSettings reads the configuration again and applies log.level. It logs the other settings that
 // differ from those with which the node runs.
-func (n *process) reloadSettings(running *config.Loaded) {
+func (p *process) reloadSettings(running *config.Loaded) {
 	loaded, err := running.Reload()
 	if problems, ok := errors.AsType[config.Problems](err); ok {
 		err = problems.Fatal()
 	}
 	if err == nil {
-		err = loglevel.Set(n.log, loaded.Config.Log.Level)
+		err = loglevel.Set(p.log, loaded.Config.Log.Level)
 	}
 	if err != nil {
-		n.log.Error().Err(err).Msg("failed to reload the configuration; the log level is unchanged, and a restart would fail")
+		p.log.Error().Err(err).Msg("failed to reload the configuration; the log level is unchanged, and a restart would fail")
 		return
 	}
+
 	var pending []string
 	for _, name := range running.Differences(loaded) {
 		if name != "log.level" {
@@ -43,8 +44,8 @@ func (n *process) reloadSettings(running *config.Loaded) {
 		}
 	}
 	if len(pending) > 0 {
-		n.log.Warn().Strs("settings", pending).Msg("reloaded the configuration; these changes need a restart")
+		p.log.Warn().Strs("settings", pending).Msg("reloaded the configuration; these changes need a restart")
 		return
 	}
-	n.log.Info().Msg("reloaded the configuration")
+	p.log.Info().Msg("reloaded the configuration")
 }

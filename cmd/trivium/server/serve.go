@@ -38,14 +38,16 @@ func Run(loaded *config.Loaded) error {
 	c := &loaded.Config
 	signals, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
+
 	context.AfterFunc(signals, stop) // a second signal kills the process, even during startup
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP)
 	defer signal.Stop(hangups)
+
 	recent := &recentLog{}
 	log := c.Log.Logger(io.MultiWriter(recent, os.Stderr))
 	memory := limitMemory(int64(c.Memory.Limit))
-	n, err := openNode(signals, loaded, memory, log, recent)
+	p, err := openNode(signals, loaded, memory, log, recent)
 	if err != nil && signals.Err() != nil && errors.Is(err, context.Canceled) {
 		log.Info().Msg("stopped during startup")
 		return nil
@@ -53,32 +55,35 @@ func Run(loaded *config.Loaded) error {
 	if err != nil {
 		return err
 	}
-	log.Info().Str("version", Version).Int("node", c.Node.ID).Str("data", c.Node.Data).Int64("memory_limit", memory).Any("listeners", n.addresses()).Msg("Server startup complete")
+
+	log.Info().Str("version", Version).Int("node", c.Node.ID).Str("data", c.Node.Data).Int64("memory_limit", memory).Any("listeners", p.addresses()).Msg("Server startup complete")
 	notifySystemd(daemon.SdNotifyReady, log)
 	go trimWhenIdle(signals)
+
 	var failure error
 	for running := true; running; {
 		select {
 		case <-signals.Done():
 			log.Info().Msg("stopping")
 			running = false
-		case <-n.broker.Failed():
-			failure = n.broker.Node.Failed()
+		case <-p.broker.Failed():
+			failure = p.broker.Node.Failed()
 			log.Error().Err(failure).Msg("stopping after a failure")
 			running = false
-		case failure = <-n.failed:
+		case failure = <-p.failed:
 			log.Error().Err(failure).Msg("stopping after a failure")
 			running = false
 		case <-hangups:
-			n.reloadSettings(loaded)
-			n.reloadFiles()
+			p.reloadSettings(loaded)
+			p.reloadFiles()
 		}
 	}
+
 	stop() // after a failure, the first signal kills the process
 	notifySystemd(daemon.SdNotifyStopping, log)
-	if err := errors.Join(failure, closeWithin(c.Node.DrainTimeout+storageStopTimeout, n.close, log)); err != nil {
+	if err := errors.Join(failure, closeWithin(c.Node.DrainTimeout+storageStopTimeout, p.close, log)); err != nil {
 		stopped := fmt.Errorf("stopped: %s", oneLine(err))
-		if n.broker.Node.Refused() != nil {
+		if p.broker.Node.Refused() != nil {
 			return ConfigError{stopped} // same exit code as a rejection at startup
 		}
 		return stopped

@@ -163,7 +163,7 @@ func (t *Topic) Undelivered(group string) (payloads []string) {
 		}
 		accepted := false
 		for _, h := range m.held {
-			accepted = accepted || h.Group == group && !h.Settled.IsZero()
+			accepted = accepted || (h.Group == group && !h.Settled.IsZero())
 		}
 		if !accepted {
 			payloads = append(payloads, payload)

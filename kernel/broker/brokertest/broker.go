@@ -38,6 +38,7 @@ func Open(t testing.TB, dir string, change ...func(*broker.Config)) *broker.Brok
 	for _, fn := range change {
 		fn(&cfg)
 	}
+
 	b, err := broker.Open(Soon(t), cfg)
 	if err != nil {
 		t.Fatal(err)

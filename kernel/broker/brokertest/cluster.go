@@ -31,6 +31,7 @@ func OpenPeer(t *testing.T, dir, id, address, join string) *Peer {
 			cfg.Cluster.Join = []string{join}
 		}
 	})
+
 	select {
 	case <-b.Node.Joined():
 	case <-Soon(t).Done():

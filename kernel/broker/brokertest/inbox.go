@@ -89,12 +89,14 @@ func (in *Inbox) Wait(t testing.TB, n int) []string {
 		in.mu.Lock()
 		got := append([]string(nil), in.values...)
 		in.mu.Unlock()
+
 		if len(got) >= n {
 			if len(got) > n {
 				t.Fatalf("got %d: %.20q, want %d", len(got), got, n)
 			}
 			return got
 		}
+
 		select {
 		case <-in.wake:
 		case <-limit:
@@ -111,12 +113,12 @@ func Consume(t testing.TB, c *broker.Conn, name string, opt kernel.ConsumerOptio
 		t.Fatal(err)
 	}
 	in := NewInbox()
-	m, err := c.Join(Soon(t), addr, opt, in)
+	consumer, err := c.Join(Soon(t), addr, opt, in)
 	if err != nil {
 		t.Fatalf("join %s: %v", name, err)
 	}
-	m.Credit(credit)
-	return m, in
+	consumer.Credit(credit)
+	return consumer, in
 }
 
 // AttachSession attaches an MQTT session and reports whether it existed.

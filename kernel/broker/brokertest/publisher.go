@@ -99,6 +99,7 @@ func (p *Publisher) ToTopic(name, value string) int {
 	if err != nil {
 		p.t.Fatalf("publish %s to %s: %v", value, name, err)
 	}
+
 	res := p.Outcomes.Wait(p.t, p.Token)
 	if res.Err != nil {
 		p.t.Fatalf("publish %s to %s: %v", value, name, res.Err)

@@ -27,10 +27,12 @@ func TrySubscribe(t testing.TB, s *session.Session, filter string, qos byte) (se
 	if err != nil {
 		return session.Subscribed{}, in, err
 	}
+
 	out := all[0]
 	if out.Err != nil || out.Number == 0 {
 		return out, in, out.Err
 	}
+
 	to, loaded := splitters.LoadOrStore(s, &splitter{inboxes: make(map[int32]*Inbox)})
 	if !loaded {
 		t.Cleanup(func() { splitters.Delete(s) })

@@ -71,6 +71,7 @@ func (l *Log) Add(c Client, remote net.Addr, kind Kind, reason string) {
 	if l == nil {
 		return
 	}
+
 	c = Client{Protocol: c.Protocol, Tenant: cut(c.Tenant, maxName), User: cut(c.User, maxName), ID: cut(c.ID, maxName)}
 	if kind == LoginRefused && l.OnRefusedLogin != nil {
 		l.OnRefusedLogin(c, remote, reason)

@@ -25,21 +25,22 @@ type UserSettings struct {
 }
 
 // Spec converts the settings of a user.
-func (b *UserSettings) Spec(name string) (users.UserSpec, error) {
-	if b.Tags == nil {
+func (s *UserSettings) Spec(name string) (users.UserSpec, error) {
+	if s.Tags == nil {
 		return users.UserSpec{}, invalid("tags_not_present")
 	}
-	spec := users.UserSpec{Name: name, Tags: *b.Tags, Roles: b.Roles, HashAlgorithm: kernel.HashAlgorithm(b.Algorithm)}
+
+	spec := users.UserSpec{Name: name, Tags: *s.Tags, Roles: s.Roles, HashAlgorithm: kernel.HashAlgorithm(s.Algorithm)}
 	switch {
-	case b.Password != nil && *b.Password != "": // it may have been added to an export, which has a hash
-		spec.Password = b.Password
-	case b.Hash != nil && *b.Hash == "":
+	case s.Password != nil && *s.Password != "": // it may have been added to an export, which has a hash
+		spec.Password = s.Password
+	case s.Hash != nil && *s.Hash == "":
 		spec.NoPassword = true
-	case b.Hash != nil:
-		spec.PasswordHash = b.Hash
-		spec.Scram = b.ExportedScram
+	case s.Hash != nil:
+		spec.PasswordHash = s.Hash
+		spec.Scram = s.ExportedScram
 	default:
-		spec.Password = b.Password
+		spec.Password = s.Password
 	}
 	return spec, nil
 }
@@ -54,6 +55,7 @@ func HasAdministrator(text []byte) bool {
 	if json.Unmarshal(text, &f) != nil {
 		return false
 	}
+
 	for _, u := range f.Users {
 		if slices.Contains(u.Tags, kernel.TagAdministrator) {
 			return true
@@ -93,15 +95,15 @@ type VHostSettings struct {
 
 // Tenant converts and validates the body. Without a default queue type, an existing
 // virtual host keeps its own.
-func (b *VHostSettings) Tenant(s *topology.Service, name string) (kernel.Tenant, error) {
-	old, _ := s.Tenant(name)
-	t := kernel.Tenant{Name: name, Description: b.Description, Tags: b.Tags, DefaultQueueType: old.DefaultQueueType}
-	if b.Tracing {
+func (s *VHostSettings) Tenant(service *topology.Service, name string) (kernel.Tenant, error) {
+	old, _ := service.Tenant(name)
+	t := kernel.Tenant{Name: name, Description: s.Description, Tags: s.Tags, DefaultQueueType: old.DefaultQueueType}
+	if s.Tracing {
 		return t, invalid("tracing is not supported")
 	}
-	if b.DefaultType != "" && b.DefaultType != undefined {
+	if s.DefaultType != "" && s.DefaultType != undefined {
 		var ok bool
-		if t.DefaultQueueType, ok = kernel.ParseQueueType(b.DefaultType); !ok {
+		if t.DefaultQueueType, ok = kernel.ParseQueueType(s.DefaultType); !ok {
 			return t, invalid("default_queue_type must be classic, quorum or stream")
 		}
 	}

@@ -37,7 +37,7 @@ func Load(ctx context.Context, b *broker.Broker, log *audit.Log, text []byte, sk
 		return nil, fmt.Errorf("%w: %w", ErrInvalid, err)
 	}
 	p := NewPlan(b, &f)
-	if len(p.problems) > 0 && !skipUnsupported || p.Overflowed() {
+	if (len(p.problems) > 0 && !skipUnsupported) || p.Overflowed() {
 		return nil, fmt.Errorf("%w: %w", ErrInvalid, p.Refusal())
 	}
 	return p.problems, p.Apply(ctx, Importer{Audit: log, Actor: audit.Configuration, Connect: func(vhost string) (*broker.Conn, error) {
@@ -60,16 +60,16 @@ type Importer struct {
 	done, total int64
 }
 
-func (by *Importer) step() {
-	by.done++
-	if by.Progress != nil {
-		by.Progress(by.done, by.total)
+func (importer *Importer) step() {
+	importer.done++
+	if importer.Progress != nil {
+		importer.Progress(importer.done, importer.total)
 	}
 }
 
 // record writes an audit entry.
-func (by *Importer) record(action string, details fields) {
-	by.Audit.Write(audit.Entry{Event: audit.Change, Action: action, By: by.Actor, Details: details})
+func (importer *Importer) record(action string, details fields) {
+	importer.Audit.Write(audit.Entry{Event: audit.Change, Action: action, By: importer.Actor, Details: details})
 }
 
 // Overflowed reports whether the file has too many problems to list. It must then be refused.
@@ -109,11 +109,12 @@ func withObject(kind, name string, err error) error {
 }
 
 // Apply writes the planned objects in dependency order. After an error some may have been written.
-func (p *Plan) Apply(ctx context.Context, by Importer) error {
-	p.by = by
+func (p *Plan) Apply(ctx context.Context, importer Importer) error {
+	p.by = importer
 	for _, n := range p.Report().Objects {
 		p.by.total += int64(n)
 	}
+
 	if err := p.applyAccess(ctx); err != nil {
 		return err
 	}
@@ -123,6 +124,7 @@ func (p *Plan) Apply(ctx context.Context, by Importer) error {
 	if err := p.applyPolicies(ctx); err != nil {
 		return err
 	}
+
 	// The file may have more queues than its own limit allows, so that limit comes last.
 	for vhost, limits := range p.vhostLimits {
 		if _, ok := limits[kernel.QuotaQueues]; ok {
@@ -131,6 +133,7 @@ func (p *Plan) Apply(ctx context.Context, by Importer) error {
 			}
 		}
 	}
+
 	err := p.applyTopology(ctx)
 	for vhost, limits := range p.vhostLimits {
 		// Also after a failure or a shutdown, so that the limit does not stay lifted.
@@ -149,6 +152,7 @@ func (p *Plan) applyAccess(ctx context.Context) error {
 	if err := p.applyRoles(ctx); err != nil {
 		return err
 	}
+
 	node := p.b
 	err := putAll(ctx, p.users, node.PutUsers, func(u *users.UserSpec) {
 		p.by.record("user.set", UserFields(u))
@@ -160,10 +164,12 @@ func (p *Plan) applyAccess(ctx context.Context) error {
 	if err := putAll(ctx, p.vhosts, p.b.Topology.PutTenants, func(*kernel.Tenant) { p.by.step() }); err != nil {
 		return err
 	}
+
 	// MQTT rules and topic permissions precede the permissions that they restrict.
 	if err := p.applyMQTTPermissions(ctx); err != nil {
 		return err
 	}
+
 	err = putAll(ctx, p.topicPermissions, node.PutTopicPermissions, func(v *kernel.TopicPermission) {
 		p.by.record("topic_permission.set", TopicPermissionFields(v))
 		p.by.step()
@@ -171,6 +177,7 @@ func (p *Plan) applyAccess(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	return putAll(ctx, p.permissions, node.PutPermissions, func(v *kernel.Permission) {
 		p.by.record("permission.set", PermissionFields(v))
 		p.by.step()
@@ -182,6 +189,7 @@ func (p *Plan) applyPolicies(ctx context.Context) error {
 	for _, policy := range p.policies {
 		byVHost[policy.Tenant] = append(byVHost[policy.Tenant], policy)
 	}
+
 	for _, vhost := range slices.Sorted(maps.Keys(byVHost)) {
 		put := func(ctx context.Context, list []kernel.Policy) error {
 			return p.b.Topology.PutPolicies(ctx, vhost, list)
@@ -233,10 +241,12 @@ func retry(ctx context.Context, change func() error) error {
 func (p *Plan) applyTopology(ctx context.Context) error {
 	conns := importConns{by: &p.by, open: map[string]*broker.Conn{}}
 	defer conns.close()
+
 	err := declareAll(ctx, &conns, p.topics, func(c *broker.Conn, t topology.TopicSpec) error {
 		_, err := c.CreateTopic(ctx, t)
 		return withObject("topic", t.Name, err)
 	})
+
 	// A share group's name resolves differently once its queue exists, so queues go first.
 	for _, shares := range []bool{false, true} {
 		if err == nil {
@@ -252,11 +262,13 @@ func (p *Plan) applyTopology(ctx context.Context) error {
 			return withObject("queue", name, c.PauseQueue(name, true))
 		})
 	}
+
 	if err == nil {
 		err = declareAll(ctx, &conns, p.exchanges, func(c *broker.Conn, x kernel.Exchange) error {
 			return withObject("exchange", x.Name, c.DeclareExchange(ctx, x))
 		})
 	}
+
 	if err == nil {
 		err = declareAll(ctx, &conns, p.exchangeLogs, func(c *broker.Conn, l topology.ExchangeLogSpec) error {
 			_, err := c.PutExchangeLog(l)
@@ -266,11 +278,13 @@ func (p *Plan) applyTopology(ctx context.Context) error {
 			return withObject("exchange log", l.Exchange, err)
 		})
 	}
+
 	if err == nil {
 		err = declareAll(ctx, &conns, p.bindings, func(c *broker.Conn, b kernel.Binding) error {
 			return withObject("binding", b.Queue, c.Bind(ctx, b))
 		})
 	}
+
 	if err == nil {
 		err = declareAll(ctx, &conns, p.routes, func(c *broker.Conn, r kernel.TopicRoute) error {
 			_, err := c.PutRoute(r, false)
@@ -280,6 +294,7 @@ func (p *Plan) applyTopology(ctx context.Context) error {
 			return withObject("route", r.Name, err)
 		})
 	}
+
 	if err == nil {
 		err = declareAll(ctx, &conns, p.shovels, func(c *broker.Conn, spec shovel.Spec) error {
 			spec.User = cmp.Or(spec.User, c.Identity().User) // the importer, or the operator for the configuration's file
@@ -316,6 +331,7 @@ func declareAll[T any](ctx context.Context, conns *importConns, objects []inVHos
 		if failed.Err() != nil {
 			break
 		}
+
 		conn := conns.open[o.vhost]
 		if conn == nil {
 			var err error
@@ -327,5 +343,6 @@ func declareAll[T any](ctx context.Context, conns *importConns, objects []inVHos
 		g.Go(func() error { return retry(ctx, func() error { return declare(conn, o.object) }) })
 		conns.by.step()
 	}
+
 	return g.Wait()
 }

@@ -15,12 +15,12 @@ type QueueSettings struct {
 }
 
 // Spec converts the settings of a queue. The declaration validates them.
-func (b *QueueSettings) Spec(name string) (spec topology.QueueSpec, err error) {
-	if b.Exclusive {
+func (s *QueueSettings) Spec(name string) (spec topology.QueueSpec, err error) {
+	if s.Exclusive {
 		return spec, invalid("exclusive queues cannot be declared over HTTP")
 	}
-	spec = topology.QueueSpec{Name: name, Durable: bool(b.Durable), AutoDelete: bool(b.AutoDelete)}
-	spec.Arguments, err = b.Arguments.Table()
+	spec = topology.QueueSpec{Name: name, Durable: bool(s.Durable), AutoDelete: bool(s.AutoDelete)}
+	spec.Arguments, err = s.Arguments.Table()
 	return spec, err
 }
 
@@ -34,17 +34,17 @@ type ExchangeSettings struct {
 }
 
 // Exchange converts the settings of an exchange.
-func (b *ExchangeSettings) Exchange(name string) (kernel.Exchange, error) {
-	args, err := b.Arguments.Arguments()
+func (s *ExchangeSettings) Exchange(name string) (kernel.Exchange, error) {
+	args, err := s.Arguments.Arguments()
 	if err != nil {
 		return kernel.Exchange{}, err
 	}
-	if b.Type == "" {
-		b.Type = string(kernel.Direct)
+	if s.Type == "" {
+		s.Type = string(kernel.Direct)
 	}
 	return kernel.Exchange{
-		Name: name, Type: kernel.ExchangeType(b.Type), Durable: bool(b.Durable), AutoDelete: bool(b.AutoDelete),
-		Internal: bool(b.Internal), Arguments: args,
+		Name: name, Type: kernel.ExchangeType(s.Type), Durable: bool(s.Durable), AutoDelete: bool(s.AutoDelete),
+		Internal: bool(s.Internal), Arguments: args,
 	}, nil
 }
 
@@ -65,17 +65,18 @@ type PolicySettings struct {
 }
 
 // Policy converts and validates a PolicySettings.
-func (b *PolicySettings) Policy(vhost string, operator bool, name string) (kernel.Policy, error) {
-	p := kernel.Policy{Tenant: vhost, Name: name, Operator: operator, ApplyTo: kernel.PolicyTarget(b.ApplyTo), Priority: int(b.Priority)}
-	if err := RequireKeys("pattern", b.Pattern == nil, "definition", b.Definition == nil); err != nil {
+func (s *PolicySettings) Policy(vhost string, operator bool, name string) (kernel.Policy, error) {
+	p := kernel.Policy{Tenant: vhost, Name: name, Operator: operator, ApplyTo: kernel.PolicyTarget(s.ApplyTo), Priority: int(s.Priority)}
+	if err := RequireKeys("pattern", s.Pattern == nil, "definition", s.Definition == nil); err != nil {
 		return p, err
 	}
-	if b.ApplyTo == "" {
+
+	if s.ApplyTo == "" {
 		p.ApplyTo = kernel.PolicyAll
 	}
-	p.Pattern = *b.Pattern
+	p.Pattern = *s.Pattern
 	var err error
-	if p.Definition, err = b.Definition.Arguments(); err != nil {
+	if p.Definition, err = s.Definition.Arguments(); err != nil {
 		return p, err
 	}
 	if err := topology.CheckPolicy(&p); err != nil {

@@ -24,6 +24,7 @@ func (p *Plan) addExchangeLog(d *ExchangeLog) error {
 	if err := cmp.Or(p.needVHost(d.VHost), topology.CheckExchangeLog(exchange, name)); err != nil {
 		return err
 	}
+
 	if d.User != "" {
 		if err := p.checkGrant(d.User, d.VHost); err != nil {
 			return err
@@ -38,6 +39,7 @@ func (p *Plan) addExchangeLog(d *ExchangeLog) error {
 	if err := p.addDestination(d.VHost, name); err != nil {
 		return err
 	}
+
 	spec := topology.ExchangeLogSpec{Exchange: exchange, User: d.User, Topic: topology.TopicSpec{Name: name, Partitions: 1, Retention: kernel.RetainWeek}}
 	p.exchangeLogs = append(p.exchangeLogs, inVHost[topology.ExchangeLogSpec]{d.VHost, spec})
 	return nil

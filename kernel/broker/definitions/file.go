@@ -66,14 +66,14 @@ type ignored struct{}
 func (*ignored) UnmarshalJSON([]byte) error { return nil }
 
 // UnmarshalJSON implements json.Unmarshaler. It records unknown sections.
-func (d *File) UnmarshalJSON(b []byte) error {
+func (f *File) UnmarshalJSON(b []byte) error {
 	var members map[string]ignored
 	if err := json.Unmarshal(b, &members); err != nil {
 		return err
 	}
-	d.unknown = slices.DeleteFunc(slices.Sorted(maps.Keys(members)), func(name string) bool { return slices.Contains(sections, name) })
+	f.unknown = slices.DeleteFunc(slices.Sorted(maps.Keys(members)), func(name string) bool { return slices.Contains(sections, name) })
 	type plain File
-	return json.Unmarshal(b, (*plain)(d))
+	return json.Unmarshal(b, (*plain)(f))
 }
 
 type userImport struct {
@@ -166,45 +166,50 @@ func (l *Limits) UnmarshalJSON(b []byte) error {
 
 // RestrictTo moves all objects to an existing virtual host and drops those that are not
 // specific to one. The virtual host takes the file's limits and default queue type.
-func (d *File) RestrictTo(t *kernel.Tenant) {
-	d.restrictQuotas(t.Name)
-	d.Users = nil
-	d.Roles = nil
-	d.Revoked = nil
-	d.Permissions = nil
-	d.TopicPermissions = nil
-	d.MQTTPermissions = nil
-	d.Globals = nil
-	d.VHosts = []vhostImport{{
-		Name: t.Name, Limits: d.Limits, VHostSettings: VHostSettings{Description: t.Description, Tags: t.Tags, DefaultType: d.Metadata.DefaultType},
+func (f *File) RestrictTo(t *kernel.Tenant) {
+	f.restrictQuotas(t.Name)
+	f.Users = nil
+	f.Roles = nil
+	f.Revoked = nil
+	f.Permissions = nil
+	f.TopicPermissions = nil
+	f.MQTTPermissions = nil
+	f.Globals = nil
+	f.VHosts = []vhostImport{{
+		Name: t.Name, Limits: f.Limits, VHostSettings: VHostSettings{Description: t.Description, Tags: t.Tags, DefaultType: f.Metadata.DefaultType},
 	}}
-	for i := range d.Queues {
-		d.Queues[i].VHost = t.Name
+	for i := range f.Queues {
+		f.Queues[i].VHost = t.Name
 	}
-	for i := range d.Topics {
-		d.Topics[i].VHost = t.Name
+
+	for i := range f.Topics {
+		f.Topics[i].VHost = t.Name
 	}
-	for i := range d.Exchanges {
-		d.Exchanges[i].VHost = t.Name
+	for i := range f.Exchanges {
+		f.Exchanges[i].VHost = t.Name
 	}
-	for _, list := range [][]bindingImport{d.Bindings, d.TopicBindings} {
+
+	for _, list := range [][]bindingImport{f.Bindings, f.TopicBindings} {
 		for i := range list {
 			list[i].VHost = t.Name
 		}
 	}
-	for _, list := range [][]policyImport{d.Policies, d.OwnPolicies} {
+
+	for _, list := range [][]policyImport{f.Policies, f.OwnPolicies} {
 		for i := range list {
 			list[i].VHost = t.Name
 		}
 	}
-	for i := range d.ExchangeLogs {
-		d.ExchangeLogs[i].VHost = t.Name
+
+	for i := range f.ExchangeLogs {
+		f.ExchangeLogs[i].VHost = t.Name
 	}
-	for i := range d.Routes {
-		d.Routes[i].VHost = t.Name
+	for i := range f.Routes {
+		f.Routes[i].VHost = t.Name
 	}
-	for i := range d.Parameters {
-		d.Parameters[i].VHost = t.Name
+
+	for i := range f.Parameters {
+		f.Parameters[i].VHost = t.Name
 	}
 }
 

@@ -100,12 +100,13 @@ const maxTags = 32
 type Tags []string
 
 // UnmarshalJSON implements json.Unmarshaler.
-func (w *Tags) UnmarshalJSON(b []byte) error {
+func (t *Tags) UnmarshalJSON(b []byte) error {
 	var list []string
 	if err := json.Unmarshal(b, &list); err == nil {
-		*w = list
+		*t = list
 		return nil
 	}
+
 	var text string
 	if err := json.Unmarshal(b, &text); err != nil {
 		return fmt.Errorf("tags must be an array or a string: %w", err)
@@ -113,17 +114,18 @@ func (w *Tags) UnmarshalJSON(b []byte) error {
 	if strings.Count(text, ",") >= maxTags {
 		return fmt.Errorf("more than %d tags must be given as an array", maxTags)
 	}
-	*w = Tags{}
+
+	*t = Tags{}
 	for _, tag := range strings.Split(text, ",") {
 		tag = strings.TrimSpace(tag)
 		if tag != "" {
-			*w = append(*w, tag)
+			*t = append(*t, tag)
 		}
 	}
 	return nil
 }
 
-func invalid(reason string) error { return kernel.Errorf(kernel.CodeInvalid, "", "", "%s", reason) }
+func invalid(reason string) error { return kernel.NewError(kernel.CodeInvalid, "%s", reason) }
 
 // orEmpty returns a slice that encodes as a JSON array even if it is empty.
 func orEmpty(list []string) []string {

@@ -78,9 +78,9 @@ func MQTTPermissionFields(p *kernel.MQTTPermission) fields {
 
 // addMQTTPermissions plans the users' MQTT rules. Invalid ones are replaced by a denial of all topics:
 // leaving them out would give the user all that its roles and permissions allow.
-func (p *Plan) addMQTTPermissions(d *File) {
-	for i := range d.MQTTPermissions {
-		v := &d.MQTTPermissions[i]
+func (p *Plan) addMQTTPermissions(f *File) {
+	for i := range f.MQTTPermissions {
+		v := &f.MQTTPermissions[i]
 		if err := p.checkGrant(v.User, v.VHost); err != nil {
 			p.check("MQTT permission", v.VHost, v.User, err)
 			continue
@@ -104,6 +104,7 @@ func (p *Plan) applyMQTTPermissions(ctx context.Context) error {
 				size += ruleOverhead + auth.MQTTRuleBytes(&rest[n].Rules[i])
 			}
 		}
+
 		err := putAll(ctx, rest[:n], p.b.PutMQTTPermissions, func(v *kernel.MQTTPermission) {
 			p.by.record("mqtt_permission.set", MQTTPermissionFields(v))
 			p.by.step()

@@ -82,60 +82,68 @@ type Plan struct {
 	policyTotals  map[string]*topology.PolicyTotals // by virtual host
 }
 
-// NewPlan validates a file against the broker's current state, and changes nothing there. It may change d.
-func NewPlan(b *broker.Broker, d *File) *Plan {
+// NewPlan validates a file against the broker's current state, and changes nothing there. It may change f.
+func NewPlan(b *broker.Broker, f *File) *Plan {
 	p := &Plan{
 		b: b, problems: []Problem{}, policyTotals: map[string]*topology.PolicyTotals{}, vhostLimits: map[string]kernel.Quotas{},
 		userNames: map[string]bool{}, roleNames: map[string]bool{}, defaultTypes: map[string]kernel.QueueType{}, destinations: map[objectKey]bool{},
 		queueNames: map[objectKey]bool{}, newQueues: map[string]int64{}, exchangeTypes: map[objectKey]kernel.ExchangeType{},
 	}
-	for _, name := range d.unknown {
+	for _, name := range f.unknown {
 		p.check("section", "", name, errUnsupported)
 	}
-	for _, g := range d.Globals {
+
+	for _, g := range f.Globals {
 		if !slices.Contains(identityParameters, g.Name) {
 			p.check("global parameter", "", g.Name, errUnsupported)
 		}
 	}
-	p.addRoles(d)
-	for _, u := range d.Users {
+
+	p.addRoles(f)
+	for _, u := range f.Users {
 		p.check("user", "", u.Name, p.addUser(&u))
 	}
-	for _, v := range d.VHosts {
+
+	for _, v := range f.VHosts {
 		p.check("vhost", "", v.Name, p.addVHost(&v))
 	}
-	p.addPermissions(d)
-	p.addMQTTPermissions(d)
-	for _, v := range d.Parameters {
+	p.addPermissions(f)
+	p.addMQTTPermissions(f)
+	for _, v := range f.Parameters {
 		p.check(cmp.Or(v.Component, "parameter"), v.VHost, v.Name, p.addParameter(&v))
 	}
-	for _, q := range d.Quotas {
+
+	for _, q := range f.Quotas {
 		p.check("quotas", q.VHost, q.Scope().String(), p.addQuotas(&q))
 	}
 	own := map[objectKey]bool{}
-	for _, v := range d.OwnPolicies {
+	for _, v := range f.OwnPolicies {
 		own[objectKey{v.VHost, v.Name}] = true
 	}
-	portable := slices.DeleteFunc(d.Policies, func(v policyImport) bool { return own[objectKey{v.VHost, v.Name}] })
-	for _, v := range slices.Concat(portable, d.OwnPolicies) {
+
+	portable := slices.DeleteFunc(f.Policies, func(v policyImport) bool { return own[objectKey{v.VHost, v.Name}] })
+	for _, v := range slices.Concat(portable, f.OwnPolicies) {
 		p.check("policy", v.VHost, v.Name, p.addPolicy(v.VHost, false, v.Name, v.PolicySettings))
 	}
-	for _, t := range d.Topics {
+
+	for _, t := range f.Topics {
 		p.check("topic", t.VHost, t.Name, p.addTopic(&t))
 	}
-	for _, q := range d.Queues {
+	for _, q := range f.Queues {
 		p.check("queue", q.VHost, q.Name, p.addQueue(&q))
 	}
-	for _, x := range d.Exchanges {
+
+	for _, x := range f.Exchanges {
 		p.check("exchange", x.VHost, x.Name, p.addExchange(&x))
 	}
-	for _, l := range d.ExchangeLogs {
+	for _, l := range f.ExchangeLogs {
 		p.check("exchange log", l.VHost, l.Exchange, p.addExchangeLog(&l))
 	}
-	for _, b := range slices.Concat(d.Bindings, d.TopicBindings) {
+
+	for _, b := range slices.Concat(f.Bindings, f.TopicBindings) {
 		p.check("binding", b.VHost, b.Source+" -> "+b.Destination, p.addBinding(&b))
 	}
-	for _, r := range d.Routes {
+	for _, r := range f.Routes {
 		p.check("route", r.VHost, r.Name, p.addRoute(&r))
 	}
 	return p
@@ -172,12 +180,13 @@ func (p *Plan) check(kind, vhost, name string, err error) {
 
 func (p *Plan) addUser(u *userImport) error {
 	switch {
-	case u.Password != nil || u.Hash != nil && *u.Hash != "":
+	case u.Password != nil || (u.Hash != nil && *u.Hash != ""):
 	case u.Bcrypt != "":
 		u.Hash, u.Algorithm = &u.Bcrypt, string(kernel.HashBcrypt)
 	case u.Mosquitto != "":
 		u.Hash, u.Algorithm = &u.Mosquitto, string(auth.HashMosquitto)
 	}
+
 	spec, err := u.Spec(u.Name)
 	if err == nil {
 		err = cmp.Or(spec.Check(), p.needRoles(spec.Roles), kernel.Quotas(u.Limits).Check(kernel.UserQuotas))
@@ -185,6 +194,7 @@ func (p *Plan) addUser(u *userImport) error {
 	if err != nil {
 		return err
 	}
+
 	spec.Quotas = kernel.Quotas(u.Limits)
 	p.users = append(p.users, spec)
 	p.userNames[u.Name] = true
@@ -198,11 +208,13 @@ func (p *Plan) addVHost(v *vhostImport) error {
 	if body.DefaultType == "" || body.DefaultType == undefined {
 		body.DefaultType = v.Metadata.DefaultType
 	}
+
 	for _, tags := range [][]string{v.Metadata.Tags, old.Tags} {
 		if len(body.Tags) == 0 {
 			body.Tags = tags
 		}
 	}
+
 	t, err := body.Tenant(p.b.Topology, v.Name)
 	if err == nil {
 		err = p.addVHostLimits(v.Name, v.Limits)
@@ -243,9 +255,9 @@ func (p *Plan) checkGrant(user, vhost string, patterns ...string) error {
 
 // addPermissions plans permissions and topic permissions. A topic permission restricts a
 // permission, so skipping only the former would widen the user's access.
-func (p *Plan) addPermissions(d *File) {
+func (p *Plan) addPermissions(f *File) {
 	unrestricted := map[objectKey]error{}
-	for _, v := range d.TopicPermissions {
+	for _, v := range f.TopicPermissions {
 		err := cmp.Or(p.checkGrant(v.User, v.VHost, v.Write, v.Read), kernel.CheckName("exchange", v.Exchange))
 		p.check("topic permission", v.VHost, v.User, err)
 		if err != nil {
@@ -254,7 +266,8 @@ func (p *Plan) addPermissions(d *File) {
 		}
 		p.topicPermissions = append(p.topicPermissions, kernel.TopicPermission{Tenant: v.VHost, User: v.User, Exchange: v.Exchange, Write: v.Write, Read: v.Read})
 	}
-	for _, v := range d.Permissions {
+
+	for _, v := range f.Permissions {
 		err := cmp.Or(p.checkGrant(v.User, v.VHost, v.Configure, v.Write, v.Read), unrestricted[objectKey{v.VHost, v.User}])
 		p.check("permission", v.VHost, v.User, err)
 		if err == nil {
@@ -288,6 +301,7 @@ func (p *Plan) addPolicy(vhost string, operator bool, name string, body PolicySe
 	if err := p.needVHost(vhost); err != nil {
 		return err
 	}
+
 	if body.Definition != nil && len(*body.Definition) > 0 {
 		valid := fieldtable.Object{}
 		for _, key := range slices.Sorted(maps.Keys(*body.Definition)) {
@@ -301,15 +315,18 @@ func (p *Plan) addPolicy(vhost string, operator bool, name string, body PolicySe
 				p.check("key of policy", vhost, name, errors.New(cmp.Or(reason, err.Error())))
 			}
 		}
+
 		body.Definition = &valid
 		if len(valid) == 0 {
 			return nil
 		}
 	}
+
 	policy, err := body.Policy(vhost, operator, name)
 	if err != nil {
 		return errors.New(strings.Join(strings.Fields(err.Error()), " "))
 	}
+
 	if p.policyTotals[vhost] == nil {
 		p.policyTotals[vhost] = p.b.Topology.PolicyTotals(vhost)
 	}
@@ -369,14 +386,17 @@ func (t *Topic) spec() (topology.TopicSpec, error) {
 	if spec.Partitions < 1 || spec.Partitions > topology.MaxPartitions {
 		return spec, fmt.Errorf("partitions must be between 1 and %d", topology.MaxPartitions)
 	}
+
 	var changes []kernel.ConfigChange
 	for _, name := range slices.Sorted(maps.Keys(t.Config)) {
 		changes = append(changes, kernel.ConfigChange{Name: name, Value: t.Config[name]})
 	}
+
 	config, err := spec.Config.With(changes)
 	if err != nil {
 		return spec, err
 	}
+
 	topic := kernel.Topic{Retention: spec.Retention}
 	topic.Configure(config)
 	spec.Retention, spec.Config = topic.Retention, config
@@ -395,6 +415,7 @@ func (p *Plan) addQueue(q *queueImport) error {
 	if old, ok := p.b.Status.Queue(q.VHost, q.Name); ok && old.Queue() != nil {
 		return nil
 	}
+
 	defaultType, planned := p.defaultTypes[q.VHost]
 	if !planned {
 		defaultType = p.b.Topology.DefaultQueueType(q.VHost, q.Name)
@@ -402,6 +423,7 @@ func (p *Plan) addQueue(q *queueImport) error {
 	if named, ok := kernel.ParseQueueType(q.Type); ok {
 		defaultType = named
 	}
+
 	spec, err := q.Spec(q.Name)
 	if err == nil {
 		err = spec.Resolve(q.VHost, defaultType)
@@ -444,6 +466,7 @@ func (p *Plan) addExchange(v *exchangeImport) error {
 	if _, exists := p.routingType(v.VHost, v.Name); exists {
 		return nil
 	}
+
 	x, err := v.Exchange(v.Name)
 	if err == nil {
 		err = topology.CheckExchange(&x)
@@ -456,16 +479,18 @@ func (p *Plan) addExchange(v *exchangeImport) error {
 }
 
 func (p *Plan) addBinding(v *bindingImport) error {
-	if err := p.needVHost(v.VHost); err != nil || v.Type == "queue" && ServerNamed(v.Destination) {
+	if err := p.needVHost(v.VHost); err != nil || (v.Type == "queue" && ServerNamed(v.Destination)) {
 		return err
 	}
 	if v.Type != "queue" && v.Type != "exchange" {
 		return errors.New("destination_type must be queue or exchange")
 	}
+
 	args, err := v.Arguments.Arguments()
 	if err != nil {
 		return err
 	}
+
 	b := kernel.Binding{Exchange: v.Source, Queue: v.Destination, Key: v.Key, Arguments: args, ToExchange: v.Type == "exchange"}
 	kind, ok := p.routingType(v.VHost, b.Exchange)
 	if !ok {
@@ -474,6 +499,7 @@ func (p *Plan) addBinding(v *bindingImport) error {
 	if err := topology.CheckBinding(kind, &b); err != nil {
 		return err
 	}
+
 	_, ok = p.routingType(v.VHost, b.Queue)
 	if !b.ToExchange {
 		ok = p.hasDestination(v.VHost, b.Queue)

@@ -17,11 +17,11 @@ type Quotas struct {
 }
 
 // restrictQuotas is RestrictTo for the section "quotas".
-func (d *File) restrictQuotas(vhost string) {
-	wholeBroker := d.VHosts != nil
-	d.Quotas = slices.DeleteFunc(d.Quotas, func(q Quotas) bool { return q.User != "" || wholeBroker && q.VHost == "" })
-	for i := range d.Quotas {
-		d.Quotas[i].VHost = vhost
+func (f *File) restrictQuotas(vhost string) {
+	wholeBroker := f.VHosts != nil
+	f.Quotas = slices.DeleteFunc(f.Quotas, func(q Quotas) bool { return q.User != "" || (wholeBroker && q.VHost == "") })
+	for i := range f.Quotas {
+		f.Quotas[i].VHost = vhost
 	}
 }
 

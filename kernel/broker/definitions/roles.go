@@ -79,16 +79,16 @@ type Revocation struct {
 }
 
 // addRoles plans the roles and revoked identities of a definitions file.
-func (p *Plan) addRoles(d *File) {
-	for i := range d.Roles {
-		r, err := d.Roles[i].Parse()
+func (p *Plan) addRoles(f *File) {
+	for i := range f.Roles {
+		r, err := f.Roles[i].Parse()
 		p.check("role", "", r.Name, err)
 		if err == nil {
 			p.roles = append(p.roles, r)
 			p.roleNames[r.Name] = true
 		}
 	}
-	for _, r := range d.Revoked {
+	for _, r := range f.Revoked {
 		err := users.CheckExternalUser(r.Name)
 		p.check("revoked identity", "", r.Name, err)
 		if err == nil {

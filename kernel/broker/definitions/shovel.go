@@ -85,6 +85,7 @@ func (r *shovelReader) endpoint(side, vhost string) (e shovel.Endpoint) {
 	var uris uriList
 	var protocol shovel.Protocol
 	r.read(side+"-protocol", &protocol)
+
 	given := r.read(side+"-uri", &uris)
 	switch {
 	case !given && (protocol == shovel.MQTT || protocol == shovel.Kafka):
@@ -95,11 +96,13 @@ func (r *shovelReader) endpoint(side, vhost string) (e shovel.Endpoint) {
 		r.fail("'%s-uri' is empty", side)
 		return e
 	}
+
 	u, err := shovel.ParseURI(uris[0])
 	if err != nil {
 		r.fail("'%s-uri': %v", side, err)
 		return e
 	}
+
 	e.Protocol = shovel.Protocol(strings.TrimSuffix(u.Scheme, "s"))
 	if e.Protocol == "amqp" {
 		e.Protocol = shovel.AMQP
@@ -107,6 +110,7 @@ func (r *shovelReader) endpoint(side, vhost string) (e shovel.Endpoint) {
 	if protocol != "" && protocol != "local" && protocol != e.Protocol {
 		r.fail("'%s-protocol' must be amqp091, local, mqtt or kafka, and agree with the scheme of the URI", side)
 	}
+
 	switch {
 	case !given:
 		e.Tenant = vhost
@@ -115,6 +119,7 @@ func (r *shovelReader) endpoint(side, vhost string) (e shovel.Endpoint) {
 	default:
 		e.URIs = uris
 	}
+
 	r.read(side+"-queue", &e.Queue)
 	r.read(side+"-exchange", &e.Exchange)
 	r.read(side+"-exchange-key", &e.Key)
@@ -136,7 +141,7 @@ func (r *shovelReader) end(spec *shovel.Spec) {
 	switch {
 	case count.UnmarshalJSON(raw) == nil:
 		spec.Until, spec.Count = shovel.Counted, int64(count)
-	case json.Unmarshal(raw, &spec.Until) != nil || spec.Until != shovel.QueueLength && spec.Until != shovel.Empty:
+	case json.Unmarshal(raw, &spec.Until) != nil || (spec.Until != shovel.QueueLength && spec.Until != shovel.Empty):
 		r.fail("'src-delete-after' must be never, queue-length, empty or a number")
 	}
 }
@@ -154,21 +159,25 @@ func ParseShovel(vhost, name string, value json.RawMessage) (shovel.Spec, error)
 	if json.Unmarshal(value, &given) != nil || given == nil {
 		return spec, errors.New("the value must be an object")
 	}
+
 	r := &shovelReader{values: map[string]json.RawMessage{}}
 	for key, raw := range given {
 		r.values[cmp.Or(shovelAliases[key], key)] = raw
 	}
+
 	spec.Source, spec.Target = r.endpoint("src", vhost), r.endpoint("dest", vhost)
 	r.end(&spec)
 	var arguments, properties fieldtable.Object
 	spec.Source.ConsumerArguments, arguments = r.object("src-consumer-args")
 	_, spec.Source.Stream = arguments["x-stream-offset"]
+
 	spec.Properties, properties = r.object("dest-publish-properties")
 	for key, v := range properties {
 		if _, _, err := amqpmessage.FromJSON("", "", fields{key: v}, nil, fmt.Sprint(v)); err != nil || !slices.Contains(publishProperties, key) {
 			r.fail("'dest-publish-properties' has an unknown or invalid property '%.64s'", key)
 		}
 	}
+
 	var prefetch, delay Int
 	r.read("src-prefetch-count", &prefetch)
 	r.read("reconnect-delay", &delay)
@@ -185,6 +194,7 @@ func ParseShovel(vhost, name string, value json.RawMessage) (shovel.Spec, error)
 	if r.read("ack-mode", &mode) && !slices.Contains([]string{"on-confirm", "on-publish", "no-ack"}, mode) { // all wait for the confirm
 		r.fail("'ack-mode' must be on-confirm, on-publish or no-ack")
 	}
+
 	r.read("src-consumer-name", new(string))
 	if len(r.values) > 0 {
 		r.fail("unknown key '%.64s'", slices.Min(slices.Collect(maps.Keys(r.values))))
@@ -212,6 +222,7 @@ func withURIs(value map[string]json.RawMessage, spec *shovel.Spec, show func(uri
 		if len(uris) == 0 {
 			continue
 		}
+
 		for i := range uris {
 			uris[i] = show(uris[i])
 		}

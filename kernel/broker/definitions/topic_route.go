@@ -24,41 +24,43 @@ type Route struct {
 
 // DescribeRoute returns the JSON form of a route, with vhost in place of its tenant.
 func DescribeRoute(r *kernel.TopicRoute, vhost string) Route {
-	d := Route{r.Name, vhost, r.Topic, nil, r.Template, &r.QoS, r.Retain, r.DeadLetter, r.User}
+	route := Route{r.Name, vhost, r.Topic, nil, r.Template, &r.QoS, r.Retain, r.DeadLetter, r.User}
 	if r.ToExchange {
-		d.Exchange = &r.Exchange
+		route.Exchange = &r.Exchange
 	}
-	return d
+	return route
 }
 
-// Parse returns the route that d describes. It does not validate it.
-func (d *Route) Parse() kernel.TopicRoute {
-	r := kernel.TopicRoute{
-		Tenant: d.VHost, Name: d.Name, Topic: d.Topic, Template: d.Template, QoS: 1, Retain: d.Retain, DeadLetter: d.DeadLetter, User: d.User,
+// Parse returns the route that r describes. It does not validate it.
+func (r *Route) Parse() kernel.TopicRoute {
+	topicRoute := kernel.TopicRoute{
+		Tenant: r.VHost, Name: r.Name, Topic: r.Topic, Template: r.Template, QoS: 1, Retain: r.Retain, DeadLetter: r.DeadLetter, User: r.User,
 	}
-	if d.Exchange != nil {
-		r.ToExchange, r.Exchange = true, *d.Exchange
+	if r.Exchange != nil {
+		topicRoute.ToExchange, topicRoute.Exchange = true, *r.Exchange
 	}
-	if r.Exchange == kernel.DefaultExchangeResource {
-		r.Exchange = kernel.ExchangeDefault
+	if topicRoute.Exchange == kernel.DefaultExchangeResource {
+		topicRoute.Exchange = kernel.ExchangeDefault
 	}
-	if d.QoS != nil {
-		r.QoS = *d.QoS
+	if r.QoS != nil {
+		topicRoute.QoS = *r.QoS
 	}
-	return r
+	return topicRoute
 }
 
 // addRoute plans a route of a definitions file.
-func (p *Plan) addRoute(d *Route) error {
-	r := d.Parse()
+func (p *Plan) addRoute(route *Route) error {
+	r := route.Parse()
 	if err := cmp.Or(topology.CheckRoute(&r), p.checkGrant(r.User, r.Tenant)); err != nil {
 		return err
 	}
+
 	for _, name := range []string{r.Topic, r.DeadLetter} {
 		if name != "" && !p.hasDestination(r.Tenant, name) {
 			return fmt.Errorf("no topic or queue '%s' in vhost '%s'", name, r.Tenant)
 		}
 	}
+
 	if _, ok := p.routingType(r.Tenant, r.Exchange); r.Exchange != kernel.ExchangeDefault && !ok {
 		return fmt.Errorf("no exchange '%s' in vhost '%s'", r.Exchange, r.Tenant)
 	}

@@ -66,6 +66,7 @@ func New(cfg Config) *Meter {
 	if cfg.Node.Cluster == nil {
 		return nil
 	}
+
 	m := &Meter{cfg: cfg, wake: make(chan struct{}, 1)}
 	leader.NewTerms(cfg.Host, leader.TermConfig[struct{}]{
 		Open: func(context.Context, *leader.Leader) struct{} { return struct{}{} },
@@ -113,6 +114,7 @@ func (m *Meter) run(ctx context.Context) {
 		if !kernel.Sleep(ctx, min(took*maxSamplingShare/10, sampleEvery)) { // even if it is woken
 			return
 		}
+
 		select {
 		case <-time.After(max(pause, min(took*maxSamplingShare, time.Minute))):
 		case <-m.wake:
@@ -134,6 +136,7 @@ func (m *Meter) sample(now time.Time) (complete bool) {
 		if raft := r.Store.Raft(); !leads && (!r.Store.FullyReplicated() || raft.AppliedIndex() == 0 || raft.AppliedIndex()+maxLag < raft.CommitIndex()) {
 			continue // catching up is not load
 		}
+
 		o := m.observe(r, now)
 		observed[r.ID] = o
 		report := &cluster.LoadReport{GroupRecords: state.DataGroupRecords(), Vacant: !o.vacant.IsZero() && now.Sub(o.vacant) >= vacantTime}
@@ -146,19 +149,22 @@ func (m *Meter) sample(now time.Time) (complete bool) {
 				}
 			}
 		})
+
 		if !leads {
 			continue
 		}
 		slots, counted := m.cfg.Sessions.SlotSizes(l)
-		if !counted || now.Sub(o.since) < minInterval && report.Load != (kernel.Load{}) {
+		if !counted || (now.Sub(o.since) < minInterval && report.Load != (kernel.Load{})) {
 			complete = false
 			continue
 		}
+
 		for _, s := range slots {
 			report.Load[kernel.LoadSessions] += float64(s.Sessions)
 		}
 		reports[r.ID] = report
 	}
+
 	m.observed = observed
 	m.publish(rates, reports)
 	return complete
@@ -204,14 +210,17 @@ func (m *Meter) Units(group uint32) (units []placement.Unit) {
 	if !leads {
 		return nil
 	}
+
 	m.mu.Lock()
 	rates := m.rates
 	m.mu.Unlock()
+
 	state.TopicsAt(loc, func(t *kernel.Topic) {
 		tenant, ok := m.cfg.View.Tenant(t.Tenant)
-		if !ok || !leavesAlone(state, t) || t.Spread == nil && topology.Pinned(tenant, t) {
+		if !ok || !leavesAlone(state, t) || (t.Spread == nil && topology.Pinned(tenant, t)) {
 			return
 		}
+
 		kind, _ := t.CountsAs()
 		whole := placement.Unit{Topic: t.ID}
 		for _, index := range t.PartitionsAt(loc) {
@@ -222,10 +231,12 @@ func (m *Meter) Units(group uint32) (units []placement.Unit) {
 				units = append(units, placement.Unit{Kind: placement.Partition, Topic: t.ID, Index: index, Load: load})
 			}
 		}
+
 		if t.Spread == nil {
 			units = append(units, whole)
 		}
 	})
+
 	slots, _ := m.cfg.Sessions.SlotSizes(l)
 	for _, s := range slots {
 		units = append(units, placement.Unit{Kind: placement.Slot, Tenant: s.Tenant, Index: int32(s.Slot), Empty: s.Empty, Load: kernel.Load{kernel.LoadSessions: float64(s.Sessions)}})

@@ -159,12 +159,14 @@ func (p *Pairs) begin(name string) bool {
 	if p.Full() {
 		return false
 	}
+
 	if n := len(p.b); n > 0 && p.b[n-1] != '{' && p.b[n-1] != '[' {
 		p.b = append(p.b, ' ')
 	}
 	if name == "" {
 		return true
 	}
+
 	if len(name) > maxValue || strings.ContainsFunc(name, needsQuotes) {
 		p.quote(name)
 	} else {
@@ -175,7 +177,7 @@ func (p *Pairs) begin(name string) bool {
 }
 
 func needsQuotes(r rune) bool {
-	return r > unicode.MaxASCII || !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("_-.", r)
+	return r > unicode.MaxASCII || (!unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("_-.", r))
 }
 
 func (p *Pairs) quote(s string) {

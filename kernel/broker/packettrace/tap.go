@@ -73,12 +73,14 @@ func (t *Tap) admit() bool {
 		defer t.tracer.mu.Unlock()
 		return t.early == nil || len(*t.early) < maxEarly || t.peer.Load() != nil
 	}
+
 	traces := t.tracer.list()
 	for _, trace := range traces {
 		if trace.filter.selects(&from.Client) && !trace.full() {
 			return true
 		}
 	}
+
 	for _, trace := range traces {
 		if trace.filter.selects(&from.Client) {
 			trace.skipped.Add(1)

@@ -88,47 +88,52 @@ type Tracer struct {
 
 // Start starts a trace that only owner can read and stop. It does nothing if the ID is in use.
 // Errors: CodeInvalid, CodeLimit.
-func (r *Tracer) Start(id, owner string, f Filter, d time.Duration) error {
+func (tr *Tracer) Start(id, owner string, f Filter, d time.Duration) error {
 	if f.User == "" && f.ClientID == "" {
-		return kernel.Errorf(kernel.CodeInvalid, "", "", "a trace needs a user or a client ID")
+		return kernel.NewError(kernel.CodeInvalid, "a trace needs a user or a client ID")
 	}
 	if d <= 0 || d > MaxDuration {
-		return kernel.Errorf(kernel.CodeInvalid, "", "", "a trace lasts between 1 and %.0f seconds", MaxDuration.Seconds())
+		return kernel.NewError(kernel.CodeInvalid, "a trace lasts between 1 and %.0f seconds", MaxDuration.Seconds())
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.find(id, owner) != nil {
+
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
+
+	if tr.find(id, owner) != nil {
 		return nil
 	}
-	if len(r.list()) == maxTraces {
-		return kernel.Errorf(kernel.CodeLimit, "", "", "%d traces are running, which is the limit", maxTraces)
+	if len(tr.list()) == maxTraces {
+		return kernel.NewError(kernel.CodeLimit, "%d traces are running, which is the limit", maxTraces)
 	}
-	if len(r.traces) == 2*maxTraces {
-		r.remove(r.traces[slices.IndexFunc(r.traces, func(t *trace) bool { return t.ended })])
+
+	if len(tr.traces) == 2*maxTraces {
+		tr.remove(tr.traces[slices.IndexFunc(tr.traces, func(t *trace) bool { return t.ended })])
 	}
 	t := &trace{id: id, owner: owner, filter: f}
-	t.timer = time.AfterFunc(d, func() { r.Stop(id, owner) })
-	r.traces = append(r.traces, t)
-	r.publish()
+	t.timer = time.AfterFunc(d, func() { tr.Stop(id, owner) })
+	tr.traces = append(tr.traces, t)
+	tr.publish()
 	return nil
 }
 
 // Stop ends a trace, and reports whether it exists. Its packets can be read for another minute.
-func (r *Tracer) Stop(id, owner string) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	t := r.find(id, owner)
+func (tr *Tracer) Stop(id, owner string) bool {
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
+
+	t := tr.find(id, owner)
 	if t == nil || t.ended {
 		return t != nil
 	}
+
 	t.ended = true
 	t.timer.Stop()
 	t.timer = time.AfterFunc(keepEnded, func() {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		r.remove(t)
+		tr.mu.Lock()
+		defer tr.mu.Unlock()
+		tr.remove(t)
 	})
-	r.publish()
+	tr.publish()
 	return true
 }
 
@@ -141,10 +146,10 @@ type Batch struct {
 }
 
 // Read frees the packets before a position and returns the others. The first position is 0.
-func (r *Tracer) Read(id, owner string, from uint64) (_ Batch, ok bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	t := r.find(id, owner)
+func (tr *Tracer) Read(id, owner string, from uint64) (_ Batch, ok bool) {
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
+	t := tr.find(id, owner)
 	if t == nil {
 		return Batch{}, false
 	}
@@ -157,8 +162,8 @@ func (r *Tracer) Read(id, owner string, from uint64) (_ Batch, ok bool) {
 	return Batch{Packets: slices.Clone(t.unread), Next: t.first + uint64(len(t.unread)), Skipped: t.skipped.Load(), Ended: t.ended}, true
 }
 
-func (r *Tracer) find(id, owner string) *trace {
-	for _, t := range r.traces {
+func (tr *Tracer) find(id, owner string) *trace {
+	for _, t := range tr.traces {
 		if t.id == id && t.owner == owner {
 			return t
 		}
@@ -166,33 +171,33 @@ func (r *Tracer) find(id, owner string) *trace {
 	return nil
 }
 
-func (r *Tracer) remove(gone *trace) {
+func (tr *Tracer) remove(gone *trace) {
 	gone.timer.Stop()
-	r.traces = slices.DeleteFunc(r.traces, func(t *trace) bool { return t == gone })
+	tr.traces = slices.DeleteFunc(tr.traces, func(t *trace) bool { return t == gone })
 }
 
-// publish updates r.running.
-func (r *Tracer) publish() {
-	running := slices.DeleteFunc(slices.Clone(r.traces), func(t *trace) bool { return t.ended })
+// publish updates tr.running.
+func (tr *Tracer) publish() {
+	running := slices.DeleteFunc(slices.Clone(tr.traces), func(t *trace) bool { return t.ended })
 	if len(running) == 0 {
-		r.running.Store(nil)
+		tr.running.Store(nil)
 		return
 	}
-	r.running.Store(&running)
+	tr.running.Store(&running)
 }
 
 // list returns the running traces. It needs no lock.
-func (r *Tracer) list() []*trace {
-	if running := r.running.Load(); running != nil {
+func (tr *Tracer) list() []*trace {
+	if running := tr.running.Load(); running != nil {
 		return *running
 	}
 	return nil
 }
 
 // add passes a packet to the traces that select its client. The caller holds mu.
-func (r *Tracer) add(from *peer, p Packet) {
+func (tr *Tracer) add(from *peer, p Packet) {
 	cut := func(s string) string { return s[:min(len(s), maxName)] }
-	for _, t := range r.list() {
+	for _, t := range tr.list() {
 		switch {
 		case !t.filter.selects(&from.Client):
 		case t.full():

@@ -13,9 +13,9 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
 )
 
-func start(t *testing.T, r *Tracer, id string, f Filter) {
+func start(t *testing.T, tr *Tracer, id string, f Filter) {
 	t.Helper()
-	if err := r.Start(id, "admin", f, time.Minute); err != nil {
+	if err := tr.Start(id, "admin", f, time.Minute); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -26,20 +26,20 @@ func send(tap *Tap, name string) {
 	}
 }
 
-func connect(r *Tracer, user string) *Tap {
+func connect(tr *Tracer, user string) *Tap {
 	tap := &Tap{}
-	tap.Init(r)
+	tap.Init(tr)
 	send(tap, "CONNECT")
 	tap.Event(clientevent.Client{Tenant: "/", User: user}, &net.TCPAddr{}, clientevent.Connected, "")
 	return tap
 }
 
 func TestTraceHasTheLoginOfItsClientOnly(t *testing.T) {
-	var r Tracer
-	start(t, &r, "1", Filter{User: "anna"})
-	send(connect(&r, "ben"), "PUBLISH")
-	send(connect(&r, "anna"), "SUBSCRIBE")
-	b, _ := r.Read("1", "admin", 0)
+	var tr Tracer
+	start(t, &tr, "1", Filter{User: "anna"})
+	send(connect(&tr, "ben"), "PUBLISH")
+	send(connect(&tr, "anna"), "SUBSCRIBE")
+	b, _ := tr.Read("1", "admin", 0)
 	var got []string
 	for _, p := range b.Packets {
 		got = append(got, p.User+" "+p.Name)
@@ -47,26 +47,26 @@ func TestTraceHasTheLoginOfItsClientOnly(t *testing.T) {
 	if want := []string{"anna CONNECT", "anna connected", "anna SUBSCRIBE"}; !slices.Equal(got, want) {
 		t.Errorf("packets: got %q, want %q", got, want)
 	}
-	if _, ok := r.Read("1", "another", 0); ok {
+	if _, ok := tr.Read("1", "another", 0); ok {
 		t.Error("another user can read the trace")
 	}
 }
 
 func TestUnreadPacketsAreBoundedAndCounted(t *testing.T) {
-	var r Tracer
-	tap := connect(&r, "anna")
-	start(t, &r, "1", Filter{User: "anna"})
+	var tr Tracer
+	tap := connect(&tr, "anna")
+	start(t, &tr, "1", Filter{User: "anna"})
 	const sent = 10000
 	for range sent {
 		send(tap, "PUBLISH")
 	}
-	b, _ := r.Read("1", "admin", 0)
+	b, _ := tr.Read("1", "admin", 0)
 	if b.Skipped == 0 || uint64(len(b.Packets))+b.Skipped != sent {
 		t.Fatalf("got %d packets and %d skipped, want some skipped and %d in all", len(b.Packets), b.Skipped, sent)
 	}
-	r.Read("1", "admin", b.Next)
+	tr.Read("1", "admin", b.Next)
 	send(tap, "PUBLISH")
-	b, _ = r.Read("1", "admin", b.Next)
+	b, _ = tr.Read("1", "admin", b.Next)
 	if len(b.Packets) != 1 {
 		t.Errorf("after a read: got %d packets, want 1", len(b.Packets))
 	}
@@ -74,23 +74,23 @@ func TestUnreadPacketsAreBoundedAndCounted(t *testing.T) {
 
 func TestTracesAreLimitedAndEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var r Tracer
-		tap := connect(&r, "anna")
+		var tr Tracer
+		tap := connect(&tr, "anna")
 		for i := range 3 * maxTraces {
-			start(t, &r, strconv.Itoa(i), Filter{User: "anna"})
+			start(t, &tr, strconv.Itoa(i), Filter{User: "anna"})
 			if i < 2*maxTraces {
-				r.Stop(strconv.Itoa(i), "admin")
+				tr.Stop(strconv.Itoa(i), "admin")
 			}
 		}
-		if err := r.Start("more", "admin", Filter{User: "anna"}, time.Minute); kernel.CodeOf(err) != kernel.CodeLimit {
+		if err := tr.Start("more", "admin", Filter{User: "anna"}, time.Minute); kernel.CodeOf(err) != kernel.CodeLimit {
 			t.Errorf("one trace too many: got %v, want CodeLimit", err)
 		}
 		time.Sleep(time.Minute + time.Second)
-		if b, _ := r.Read("20", "admin", 0); tap.On() || !b.Ended {
+		if b, _ := tr.Read("20", "admin", 0); tap.On() || !b.Ended {
 			t.Errorf("after the duration: got on = %v and ended = %v, want false and true", tap.On(), b.Ended)
 		}
 		time.Sleep(keepEnded)
-		if _, ok := r.Read("20", "admin", 0); ok {
+		if _, ok := tr.Read("20", "admin", 0); ok {
 			t.Error("an ended trace is still kept")
 		}
 	})

@@ -101,6 +101,7 @@ func (s *Service) Consumers(ctx context.Context, tenant, user string) (list []Co
 			}
 		}
 	}
+
 	s.MeasureShareGroups(ctx, groups, &statuspb.Detail{Consumers: math.MaxInt32})
 	states := map[consumerKey]*statuspb.ConsumerState{}
 	for _, g := range groups {
@@ -108,6 +109,7 @@ func (s *Service) Consumers(ctx context.Context, tenant, user string) (list []Co
 			states[consumerKey{g.Address, m.Connection, m.Channel, string(m.Tag)}] = m
 		}
 	}
+
 	for i, m := range list {
 		list[i].State = states[consumerKey{m.Address.Kernel(), m.Connection.Id, m.Channel, string(m.Tag)}]
 	}
@@ -123,12 +125,14 @@ func (s *Service) ConsumersOf(ctx context.Context, groups []ShareGroup) [][]Cons
 			ids = append(ids, m.Connection)
 		}
 	}
+
 	known := map[consumerKey]Consumer{}
 	for _, c := range s.ConnectionsByID(ctx, ids, true) {
 		for _, m := range c.Consumers {
 			known[consumerKey{m.Address.Kernel(), c.Id, m.Channel, string(m.Tag)}] = Consumer{Consumer: m, Connection: c}
 		}
 	}
+
 	lists := make([][]Consumer, len(groups))
 	for i, g := range groups {
 		for _, m := range g.Stats.GetConsumers() {

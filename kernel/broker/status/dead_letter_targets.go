@@ -41,6 +41,7 @@ func (f *targetFinder) visit(table *routing.Table, to deadLetterAddress) {
 	if f.visited[to] {
 		return
 	}
+
 	f.visited[to] = true
 	if to.keyed {
 		match, _ := table.Key(to.exchange, to.key) // a missing exchange matches nothing
@@ -52,6 +53,7 @@ func (f *targetFinder) visit(table *routing.Table, to deadLetterAddress) {
 		}
 		return
 	}
+
 	for _, b := range table.BindingsFrom(to.exchange) {
 		if b.ToExchange {
 			f.visit(table, deadLetterAddress{tenant: to.tenant, exchange: b.Queue})

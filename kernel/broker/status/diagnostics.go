@@ -31,20 +31,23 @@ func (s *Service) Diagnostics(ctx context.Context, node string, cpu time.Duratio
 	if !slices.Contains(s.NodeNames(), node) {
 		return nil, kernel.Errorf(kernel.CodeNotFound, "node", node, "no such node")
 	}
+
 	req := &statuspb.DiagnosticsRequest{Cpu: int64(cpu)}
 	if node == s.name {
 		resp, err := s.process.Diagnostics(ctx, req)
 		return resp.GetFiles(), err
 	}
+
 	var loc kernel.Location
 	s.cfg.View.State().Processes(func(id kernel.ProcessID, raftID string) {
 		if s.cfg.Node.NodeName(raftID) == node {
 			loc.Process = max(loc.Process, id)
 		}
 	})
-	if loc.Process == 0 {
+	if !loc.IsProcess() {
 		return nil, kernel.Errorf(kernel.CodeUnavailable, "node", node, "node %s is down", node)
 	}
+
 	resp, err := call(waitFor(ctx, cpu+diagnosticsTimeout), s, loc, req, statuspb.NewProcessClient(s.cfg.Router.At(loc)).Diagnostics)
 	if err != nil {
 		return nil, kernel.Errorf(kernel.CodeUnavailable, "node", node, "node %s did not answer: %v", node, err)
@@ -53,10 +56,10 @@ func (s *Service) Diagnostics(ctx context.Context, node string, cpu time.Duratio
 }
 
 // Diagnostics implements statuspb.ProcessServer.
-func (v *processServer) Diagnostics(ctx context.Context, req *statuspb.DiagnosticsRequest) (*statuspb.DiagnosticFiles, error) {
+func (s *processServer) Diagnostics(ctx context.Context, req *statuspb.DiagnosticsRequest) (*statuspb.DiagnosticFiles, error) {
 	resp := &statuspb.DiagnosticFiles{}
-	if v.s.cfg.Diagnose != nil {
-		resp.Files = v.s.cfg.Diagnose(ctx, time.Duration(req.Cpu))
+	if s.s.cfg.Diagnose != nil {
+		resp.Files = s.s.cfg.Diagnose(ctx, time.Duration(req.Cpu))
 	}
 	return resp, nil
 }

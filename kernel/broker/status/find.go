@@ -98,14 +98,16 @@ func (s *Service) Find(ctx context.Context, c *topology.Client, q FindQuery) (*F
 		return nil, err
 	}
 	if q.From.Partition < 0 || q.From.Offset < 0 || q.From.End < 0 {
-		return nil, kernel.Errorf(kernel.CodeInvalid, "", "", "the cursor is outside the topic")
+		return nil, kernel.NewError(kernel.CodeInvalid, "the cursor is outside the topic")
 	}
+
 	f := &finder{
 		s: s, client: c, query: q, revision: s.cfg.View.Revision(), deadline: time.Now().Add(searchTime),
 		describe: &statuspb.Describe{Since: q.Predicate.Since, Until: q.Predicate.Until},
 		result:   &FindResult{Next: q.From, account: c.Tenant().Account()},
 		down:     map[kernel.Location]error{},
 	}
+
 	q.Predicate.Since = 0
 	q.Predicate.Until = 0
 	f.predicate, _ = json.Marshal(q.Predicate) // it has only strings and numbers
@@ -152,9 +154,10 @@ func (f *finder) run(ctx context.Context) error {
 			if r.Next.Topic != t.ID {
 				r.Next = FindCursor{Kind: t.Kind, Name: t.Name, Topic: t.ID}
 			}
-			if started && (f.exhausted() || len(topics) == 1 && r.Position+1 < r.Total) {
+			if started && (f.exhausted() || (len(topics) == 1 && r.Position+1 < r.Total)) {
 				return ctx.Err() // the last listed topic serves as the cursor
 			}
+
 			started = true
 			if done, err := f.searchTopic(ctx, &t); !done {
 				r.Fraction = t.fraction(r.Next.SearchCursor)
@@ -174,7 +177,7 @@ func (f *finder) listTopics() (topics []*kernel.Topic) {
 	f.s.cfg.View.State().TopicsOf(f.client.Tenant().Name(), func(t *kernel.Topic) {
 		r.Total++
 		switch {
-		case t.Kind < r.Next.Kind || t.Kind == r.Next.Kind && t.Name < r.Next.Name:
+		case t.Kind < r.Next.Kind || (t.Kind == r.Next.Kind && t.Name < r.Next.Name):
 			r.Position++
 		case len(topics) < findTopics:
 			topics = append(topics, t)
@@ -189,22 +192,26 @@ func (f *finder) nextTargets(ctx context.Context, topics []*kernel.Topic) (targe
 		target int
 		index  int32
 	}
+
 	byLocation := map[kernel.Location][]partition{}
 	partitions := 0
 	for i, t := range topics {
 		if i > 0 && (partitions >= findBatch || f.exhausted()) { // an external authorizer takes time
 			break
 		}
+
 		targets = append(targets, findTarget{Topic: t})
 		if !f.mayReadTopic(t) {
 			continue
 		}
+
 		targets[i].bounds = make([]offsetBounds, t.Partitions)
 		partitions += int(t.Partitions)
 		for p := range t.Partitions {
 			byLocation[t.LocationOf(p)] = append(byLocation[t.LocationOf(p)], partition{i, p})
 		}
 	}
+
 	for loc, list := range byLocation {
 		var queries []datagroup.LogQuery
 		for _, p := range list {
@@ -212,6 +219,7 @@ func (f *finder) nextTargets(ctx context.Context, topics []*kernel.Topic) (targe
 				queries = append(queries, datagroup.LogQuery{Location: loc, Topic: targets[p.target].ID, Index: p.index, Point: point, Committed: true})
 			}
 		}
+
 		answers := f.offsets(ctx, loc, queries)
 		for i, p := range list {
 			start, end := answers[2*i], answers[2*i+1]
@@ -237,7 +245,7 @@ func (f *finder) offsets(ctx context.Context, loc kernel.Location, queries []dat
 	defer cancel()
 	answers := f.s.cfg.Groups.Offsets(ctx, f.revision, queries)
 	if err := answers[0].Err; err != nil && ctx.Err() != nil {
-		f.down[loc] = kernel.Errorf(kernel.CodeUnavailable, "", "", "the leader of %v did not answer", loc)
+		f.down[loc] = kernel.NewError(kernel.CodeUnavailable, "the leader of %v did not answer", loc)
 		return f.offsets(ctx, loc, queries)
 	}
 	return answers
@@ -261,9 +269,10 @@ func (f *finder) searchTopic(ctx context.Context, t *findTarget) (done bool, err
 			*at = SearchCursor{Partition: at.Partition + 1}
 			continue
 		}
-		if f.full || stepped && f.exhausted() && !f.inBlock {
+		if f.full || (stepped && f.exhausted() && !f.inBlock) {
 			return false, nil
 		}
+
 		stepped = true
 		err := f.step(ctx, t.Topic)
 		switch {
@@ -277,6 +286,7 @@ func (f *finder) searchTopic(ctx context.Context, t *findTarget) (done bool, err
 			t.err = err
 			at.Offset = at.End
 		}
+
 		if t.err != nil { // now, because the call may end within the topic
 			f.skip(t)
 		}
@@ -288,7 +298,7 @@ func (f *finder) searchTopic(ctx context.Context, t *findTarget) (done bool, err
 // skip reports the error of a topic once, unless the topic has been deleted.
 func (f *finder) skip(t *findTarget) {
 	r := f.result
-	if n := len(r.Skipped); t.err == nil || n > 0 && r.Skipped[n-1].Topic == t.Topic {
+	if n := len(r.Skipped); t.err == nil || (n > 0 && r.Skipped[n-1].Topic == t.Topic) {
 		return
 	}
 	if _, exists := f.s.cfg.View.State().TopicByID(t.ID); exists && kernel.CodeOf(t.err) != kernel.CodeNotFound {
@@ -309,12 +319,15 @@ func (f *finder) step(ctx context.Context, t *kernel.Topic) error {
 		req.End = min(at.End, (at.Offset/sharedBlock+1)*sharedBlock)
 		req.MaxMatches = sharedBlock
 	}
+
 	limited, cancel := context.WithTimeout(ctx, findStepTimeout)
 	defer cancel()
+
 	res, err := statuspb.NewSearchClient(f.s.cfg.Router.At(t.LocationOf(at.Partition))).Step(limited, req)
 	if err != nil {
 		return err
 	}
+
 	if !isShared(t) {
 		r.Records += res.Records
 		r.Bytes += res.Bytes
@@ -324,6 +337,7 @@ func (f *finder) step(ctx context.Context, t *kernel.Topic) error {
 			return err
 		}
 	}
+
 	at.Offset = res.Next
 	f.inBlock = isShared(t) && res.Next < req.End
 	return nil

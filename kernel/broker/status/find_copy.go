@@ -94,6 +94,7 @@ func (f *finder) add(ctx context.Context, t *kernel.Topic, m *statuspb.StepRespo
 	if _, err := c.Record.ReadWire(m.Record); err != nil {
 		return kernel.Errorf(kernel.CodeCorrupt, "topic", t.Name, "partition %d: %v", c.Partition, err)
 	}
+
 	size := proto.Size(m)
 	switch t.Kind {
 	case kernel.Delay:
@@ -111,13 +112,14 @@ func (f *finder) add(ctx context.Context, t *kernel.Topic, m *statuspb.StepRespo
 		c.Incomplete = list.Incomplete
 		size += proto.Size(list)
 	}
+
 	if err := r.charge(int64(size) * copyMemoryFactor); err != nil {
 		return err
 	}
 	r.Copies = append(r.Copies, c)
 	r.Next.Offset = c.Record.Offset + 1
 	f.matchBytes += size
-	f.full = len(r.Copies) >= f.query.MaxCopies || f.matchBytes >= searchMatchBytes || t.Kind == kernel.Inbox && time.Now().After(f.deadline)
+	f.full = len(r.Copies) >= f.query.MaxCopies || f.matchBytes >= searchMatchBytes || (t.Kind == kernel.Inbox && time.Now().After(f.deadline))
 	return nil
 }
 

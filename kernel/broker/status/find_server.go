@@ -26,7 +26,7 @@ type stepDescriber struct {
 func (s *searchServer) newDescriber(req *statuspb.StepRequest) (*stepDescriber, error) {
 	p, err := s.leader.Store().PartitionOf(kernelpb.TopicID(req.Partition.GetTopic()), req.Partition.GetIndex())
 	if err != nil {
-		return nil, kernel.Errorf(kernel.CodeUnavailable, "", "", "%v does not store the partition", s.location)
+		return nil, kernel.NewError(kernel.CodeUnavailable, "%v does not store the partition", s.location)
 	}
 	return &stepDescriber{leader: s.leader, view: s.view, req: req, partition: p}, nil
 }
@@ -41,6 +41,7 @@ func (d *stepDescriber) offsets() (first, end int64, err error) {
 		}
 		first = max(first, offset)
 	}
+
 	if until := d.req.Describe.Until; until != 0 {
 		offset, err := d.partition.AppendedSince(until)
 		if err != nil {
@@ -56,6 +57,7 @@ func (d *stepDescriber) describe(matches []*statuspb.StepResponse_Match, offsets
 	if len(matches) == 0 {
 		return nil
 	}
+
 	for i, m := range matches {
 		m.Arrived, _ = d.partition.AppendTime(offsets[i]) // 0 if the record has just been deleted
 	}
@@ -64,6 +66,7 @@ func (d *stepDescriber) describe(matches []*statuspb.StepResponse_Match, offsets
 	if !ok {
 		return nil
 	}
+
 	groups := 0
 	state.AnyShareGroup(topic.ID, func(spec *catalog.ShareGroup) bool {
 		d.addStates(topic, spec, matches, offsets)
@@ -73,6 +76,7 @@ func (d *stepDescriber) describe(matches []*statuspb.StepResponse_Match, offsets
 	for _, m := range matches {
 		m.MoreGroups = groups < state.ShareGroupCount(topic.ID)
 	}
+
 	if d.leader.Context().Err() != nil { // a follower does not know who holds a record
 		return rpc.ErrNotLeader
 	}
@@ -84,6 +88,7 @@ func (d *stepDescriber) addStates(topic *kernel.Topic, spec *catalog.ShareGroup,
 	if !ok {
 		return
 	}
+
 	isStream := spec.Address.IsOwn() && metacache.QueueType(topic, spec) == kernel.Stream
 	maxReplays := max(maxCopyGroups-len(matches[0].Groups), 0)
 	for i, states := range d.leader.RecordStates(g.ID, d.req.Partition.GetIndex(), offsets, maxReplays) {

@@ -61,8 +61,10 @@ func (h *history) add(now time.Time, t *Totals) {
 		rate := func(c statuspb.Counter) float64 { return math.Round(m.Rate(c)*10) / 10 }
 		point.Protocols[p] = ProtocolPoint{rate(statuspb.Published), rate(statuspb.Delivered), max(m.Count(statuspb.Opened)-m.Count(statuspb.Closed), 0)}
 	}
+
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	h.points = append(h.points, point)
 	for h.points[0].Time <= now.Add(-historyLength).UnixMilli() {
 		h.points = h.points[1:]

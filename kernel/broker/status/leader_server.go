@@ -26,8 +26,8 @@ type leaderServer struct {
 }
 
 // ShareGroups implements statuspb.LeaderServer. An unknown share group is reported as empty.
-func (v *leaderServer) ShareGroups(_ context.Context, req *statuspb.ShareGroupsRequest) (*statuspb.ShareGroupList, error) {
-	state, now := v.s.cfg.View.State(), time.Now()
+func (s *leaderServer) ShareGroups(_ context.Context, req *statuspb.ShareGroupsRequest) (*statuspb.ShareGroupList, error) {
+	state, now := s.s.cfg.View.State(), time.Now()
 	out := &statuspb.ShareGroupList{Groups: make([]*statuspb.ShareGroup, len(req.Groups))}
 	for i, key := range req.Groups {
 		out.Groups[i] = &statuspb.ShareGroup{}
@@ -36,53 +36,57 @@ func (v *leaderServer) ShareGroups(_ context.Context, req *statuspb.ShareGroupsR
 			continue
 		}
 		addr := kernel.ShareGroupAddress{Tenant: topic.Tenant, Kind: topic.Kind, Group: string(key.Group), Topic: topic.Name}
-		if g, ok := v.l.Store().ShareGroupByName(topic.ID, addr.Group); ok {
-			v.describe(out.Groups[i], g.ID, addr, topic, req.Detail, now)
+		if g, ok := s.l.Store().ShareGroupByName(topic.ID, addr.Group); ok {
+			s.describe(out.Groups[i], g.ID, addr, topic, req.Detail, now)
 		}
 	}
-	return out, v.checkTerm()
+
+	return out, s.checkTerm()
 }
 
 // checkTerm fails once the term has ended, because the store of a follower counts no consumers.
-func (v *leaderServer) checkTerm() error {
-	if v.l.Context().Err() != nil {
+func (s *leaderServer) checkTerm() error {
+	if s.l.Context().Err() != nil {
 		return rpc.ErrNotLeader
 	}
 	return nil
 }
 
-func (v *leaderServer) describe(g *statuspb.ShareGroup, id store.ShareGroupID, addr kernel.ShareGroupAddress, topic *kernel.Topic, detail *statuspb.Detail, now time.Time) {
-	store := v.l.Store()
-	current, consumers := v.counts(id, addr, topic)
+func (s *leaderServer) describe(g *statuspb.ShareGroup, id store.ShareGroupID, addr kernel.ShareGroupAddress, topic *kernel.Topic, detail *statuspb.Detail, now time.Time) {
+	store := s.l.Store()
+	current, consumers := s.counts(id, addr, topic)
 	if addr.IsPrivate() { // no listing shows the rates of a route
 		g.Measure = current.measure()
 	} else {
-		g.Measure = v.queues.measure(id, now, current)
+		g.Measure = s.queues.measure(id, now, current)
 	}
+
 	limits, _ := store.Limits(id)
 	g.ConsumerCount, g.DeliveryLimit = int32(consumers), int64(limits.DeliveryLimit)
-	g.Transaction = v.oldestTransaction(topic.ID)
+	g.Transaction = s.oldestTransaction(topic.ID)
 	g.Blocked = store.Losses().Blocks(id)
 	if tag, ok := store.ActiveTag(id); ok {
 		g.ActiveTag = []byte(tag)
 	}
 	if name, ok := addr.Route(); ok {
-		r := v.s.cfg.Routes.Status(addr.Tenant, name, v.l.Location()) // zero until the route runs
+		r := s.s.cfg.Routes.Status(addr.Tenant, name, s.l.Location()) // zero until the route runs
 		g.Route = &statuspb.Route{Routed: r.Routed, Rejected: r.Rejected, Blocked: kernelpb.NewError(r.Blocked), LastRejection: kernelpb.NewError(r.LastRejection)}
 	}
+
 	if detail.GetBacklog() && current[statuspb.Ready]+current[statuspb.Unacked]+current[statuspb.Delayed] > 0 {
 		b := store.Backlog(id)
 		g.Backlog = &statuspb.BacklogSize{Bytes: b.Bytes, Oldest: b.Oldest}
 	}
 	if detail.GetHistory() {
-		g.History = v.history.points(id, now, newQueueCounts(&current))
+		g.History = s.history.points(id, now, newQueueCounts(&current))
 	}
 	if detail.GetProgress() {
 		progress, _ := store.Progress(id) // empty if it was deleted meanwhile
 		g.Progress = newProgress(progress)
 	}
+
 	if limit := int(detail.GetConsumers()); limit > 0 {
-		consumers := v.l.Consumers(id)
+		consumers := s.l.Consumers(id)
 		for _, m := range consumers[:min(len(consumers), limit)] {
 			g.Consumers = append(g.Consumers, &statuspb.ConsumerState{
 				Connection: uint64(m.Connection), Channel: int32(m.Channel), Tag: []byte(m.Tag), Activity: uint32(m.Activity),
@@ -100,30 +104,32 @@ func newProgress(progress []store.Progress) (list []*datagrouppb.Progress) {
 }
 
 // counts returns the counters of a share group, including those of its replay consumers.
-func (v *leaderServer) counts(id store.ShareGroupID, addr kernel.ShareGroupAddress, topic *kernel.Topic) (_ counts, consumers int) {
-	store := v.l.Store()
+func (s *leaderServer) counts(id store.ShareGroupID, addr kernel.ShareGroupAddress, topic *kernel.Topic) (_ counts, consumers int) {
+	store := s.l.Store()
 	waiting := store.BehindTransactions(topic.ID)
-	ready, held, consumers, delivered, settled := store.Stats(id)
-	readers, replayed, replaySettled := v.l.ReplayStats(id)
+	stats := store.Stats(id)
+	ready, held := stats.Ready, stats.Held
+	readers, replayed, replaySettled := s.l.ReplayStats(id)
 	if addr.IsOwn() && topic.Queue != nil && topic.Queue.Type == kernel.Stream {
 		// The group's counts would miss the records that shared subscriptions acked.
 		ready, held = store.Length(topic.ID), 0
 	}
+
 	activity := store.Activity(id)
 	delayed := min(store.Delayed(id), held)
 	return counts{
 		statuspb.Ready: ready + waiting, statuspb.Unacked: held - delayed, statuspb.Delayed: delayed, statuspb.Published: int64(store.Published(topic.ID)),
-		statuspb.Delivered: int64(delivered + replayed), statuspb.Settled: int64(settled + replaySettled),
+		statuspb.Delivered: int64(stats.Delivered + replayed), statuspb.Settled: int64(stats.Settled + replaySettled),
 		statuspb.Redelivered: int64(activity.Redelivered), statuspb.Saturated: int64(activity.Saturated),
-	}, consumers + readers
+	}, stats.Consumers + readers
 }
 
 // bounds returns the bounds of a topic's partitions. One that this group does not store is empty.
-func (v *leaderServer) bounds(topic *kernel.Topic) []*statuspb.Bounds {
+func (s *leaderServer) bounds(topic *kernel.Topic) []*statuspb.Bounds {
 	list := make([]*statuspb.Bounds, topic.Partitions)
 	for i := range list {
 		list[i] = &statuspb.Bounds{}
-		if p, err := v.l.Store().PartitionOf(topic.ID, int32(i)); err == nil {
+		if p, err := s.l.Store().PartitionOf(topic.ID, int32(i)); err == nil {
 			list[i].Start, list[i].End = p.Bounds()
 		}
 	}
@@ -131,16 +137,16 @@ func (v *leaderServer) bounds(topic *kernel.Topic) []*statuspb.Bounds {
 }
 
 // Topics implements statuspb.LeaderServer. An unknown topic is reported as empty.
-func (v *leaderServer) Topics(_ context.Context, req *statuspb.TopicsRequest) (*statuspb.TopicList, error) {
-	state, now := v.s.cfg.View.State(), time.Now()
+func (s *leaderServer) Topics(_ context.Context, req *statuspb.TopicsRequest) (*statuspb.TopicList, error) {
+	state, now := s.s.cfg.View.State(), time.Now()
 	out := &statuspb.TopicList{Topics: make([]*statuspb.Topic, len(req.Ids))}
 	for i, id := range req.Ids {
 		out.Topics[i] = &statuspb.Topic{}
 		if topic, ok := state.TopicByID(kernelpb.TopicID(id)); ok {
-			out.Topics[i].Partitions = v.bounds(topic)
-			out.Topics[i].Transaction = v.oldestTransaction(topic.ID)
-			if n := v.l.Store().Published(topic.ID); n > 0 { // unused topics take no memory
-				out.Topics[i].Measure = v.topics.measure(topic.ID, now, counts{statuspb.Published: int64(n)})
+			out.Topics[i].Partitions = s.bounds(topic)
+			out.Topics[i].Transaction = s.oldestTransaction(topic.ID)
+			if n := s.l.Store().Published(topic.ID); n > 0 { // unused topics take no memory
+				out.Topics[i].Measure = s.topics.measure(topic.ID, now, counts{statuspb.Published: int64(n)})
 			}
 		}
 	}
@@ -148,8 +154,8 @@ func (v *leaderServer) Topics(_ context.Context, req *statuspb.TopicsRequest) (*
 }
 
 // Backlog implements statuspb.LeaderServer.
-func (v *leaderServer) Backlog(_ context.Context, req *statuspb.BacklogRequest) (*statuspb.BacklogSize, error) {
-	p, err := v.l.Store().PartitionOf(kernelpb.TopicID(req.Topic), req.Partition)
+func (s *leaderServer) Backlog(_ context.Context, req *statuspb.BacklogRequest) (*statuspb.BacklogSize, error) {
+	p, err := s.l.Store().PartitionOf(kernelpb.TopicID(req.Topic), req.Partition)
 	if err != nil {
 		return nil, err
 	}
@@ -159,29 +165,32 @@ func (v *leaderServer) Backlog(_ context.Context, req *statuspb.BacklogRequest) 
 
 // totals sums the MQTT sessions and the share groups other than routes. It calls each, unless it is
 // nil, for those share groups.
-func (v *leaderServer) totals(each func(store.ShareGroupInfo)) *statuspb.GroupTotals {
-	loc, store, state := v.l.Location(), v.l.Store(), v.s.cfg.View.State()
+func (s *leaderServer) totals(each func(store.ShareGroupInfo)) *statuspb.GroupTotals {
+	loc, store, state := s.l.Location(), s.l.Store(), s.s.cfg.View.State()
 	sum := &statuspb.GroupTotals{Group: loc.Group, Process: uint32(loc.Process)}
 	for _, g := range store.ShareGroups() {
 		addr := g.Spec.Address
 		if _, isRoute := addr.Route(); isRoute {
 			continue
 		}
-		ready, held, consumers, _, _ := store.Stats(g.ID)
-		sum.Ready += ready + store.BehindTransactions(g.Spec.Topic)
-		delayed := min(store.Delayed(g.ID), held)
-		sum.Unacked += held - delayed
+
+		stats := store.Stats(g.ID)
+		sum.Ready += stats.Ready + store.BehindTransactions(g.Spec.Topic)
+		delayed := min(store.Delayed(g.ID), stats.Held)
+		sum.Unacked += stats.Held - delayed
 		sum.Delayed += delayed
 		if topic, ok := state.TopicByID(g.Spec.Topic); !ok || topic.Location == loc { // the other data groups have the same consumers
-			readers, _, _ := v.l.ReplayStats(g.ID)
+			readers, _, _ := s.l.ReplayStats(g.ID)
 			sum.Queues++
-			sum.Consumers += int64(consumers + readers)
+			sum.Consumers += int64(stats.Consumers + readers)
 		}
+
 		if each != nil {
 			each(g)
 		}
 	}
-	for _, t := range v.s.cfg.Sessions.GroupTotals(v.l).GetTenants() {
+
+	for _, t := range s.s.cfg.Sessions.GroupTotals(s.l).GetTenants() {
 		sum.Ready += t.Ready
 		sum.Unacked += t.Unacked
 	}
@@ -189,21 +198,23 @@ func (v *leaderServer) totals(each func(store.ShareGroupInfo)) *statuspb.GroupTo
 }
 
 // sample samples the share groups and topics. historySpans is its part of queueHistorySpans.
-func (v *leaderServer) sample(now time.Time, historySpans int) {
-	state, replica := v.s.cfg.View.State(), v.l.Store()
-	v.sampled.Store(v.totals(func(g store.ShareGroupInfo) {
+func (s *leaderServer) sample(now time.Time, historySpans int) {
+	state, replica := s.s.cfg.View.State(), s.l.Store()
+	s.sampled.Store(s.totals(func(g store.ShareGroupInfo) {
 		if topic, ok := state.TopicByID(g.Spec.Topic); ok {
-			current, _ := v.counts(g.ID, g.Spec.Address, topic)
-			v.queues.record(g.ID, now, current)
-			v.history.record(g.ID, now, newQueueCounts(&current))
+			current, _ := s.counts(g.ID, g.Spec.Address, topic)
+			s.queues.record(g.ID, now, current)
+			s.history.record(g.ID, now, newQueueCounts(&current))
 		}
 	}))
+
 	for _, id := range replica.TopicIDs() {
 		if n := replica.Published(id); n > 0 {
-			v.topics.record(id, now, counts{statuspb.Published: int64(n)})
+			s.topics.record(id, now, counts{statuspb.Published: int64(n)})
 		}
 	}
-	v.history.finishRound(now, historySpans)
-	v.queues.prune(now.Add(-sampleEvery))
-	v.topics.prune(now.Add(-sampleEvery))
+
+	s.history.finishRound(now, historySpans)
+	s.queues.prune(now.Add(-sampleEvery))
+	s.topics.prune(now.Add(-sampleEvery))
 }

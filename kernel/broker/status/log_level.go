@@ -43,11 +43,11 @@ func (s *Service) LogLevels(ctx context.Context, node, level string) (levels []*
 }
 
 // LogLevel implements statuspb.ProcessServer.
-func (v *processServer) LogLevel(_ context.Context, req *statuspb.LogLevelRequest) (*statuspb.NodeLogLevel, error) {
-	if req.Level != "" && (req.Node == "" || req.Node == v.s.name) {
-		if err := loglevel.Set(v.s.cfg.Logger, req.Level); err != nil {
+func (s *processServer) LogLevel(_ context.Context, req *statuspb.LogLevelRequest) (*statuspb.NodeLogLevel, error) {
+	if req.Level != "" && (req.Node == "" || req.Node == s.s.name) {
+		if err := loglevel.Set(s.s.cfg.Logger, req.Level); err != nil {
 			return nil, err
 		}
 	}
-	return &statuspb.NodeLogLevel{Node: v.s.name, Level: loglevel.Get()}, nil
+	return &statuspb.NodeLogLevel{Node: s.s.name, Level: loglevel.Get()}, nil
 }

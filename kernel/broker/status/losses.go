@@ -13,8 +13,8 @@ import (
 )
 
 // Losses implements statuspb.LeaderServer.
-func (v *leaderServer) Losses(ctx context.Context, req *statuspb.LossesRequest) (*statuspb.LossList, error) {
-	losses := v.l.Store().Losses()
+func (s *leaderServer) Losses(ctx context.Context, req *statuspb.LossesRequest) (*statuspb.LossList, error) {
+	losses := s.l.Store().Losses()
 	list := losses.List()
 	if req.Accept {
 		var err error
@@ -22,6 +22,7 @@ func (v *leaderServer) Losses(ctx context.Context, req *statuspb.LossesRequest) 
 			return nil, err
 		}
 	}
+
 	out := &statuspb.LossList{}
 	for _, r := range list {
 		out.Losses = append(out.Losses, &statuspb.Loss{
@@ -66,6 +67,7 @@ func (s *Service) collectLosses(ask func(kernel.Location) (*statuspb.LossList, e
 			err = cmp.Or(err, failure)
 		})
 	})
+
 	calls.Wait()
 	slices.SortStableFunc(list, func(a, b *statuspb.Loss) int { return slices.Compare(a.Object, b.Object) })
 	return list, err

@@ -92,6 +92,7 @@ func (s *Service) Collect(ch chan<- prometheus.Metric) {
 	} {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(v))
 	}
+
 	s.cfg.Users.LoginCounts(func(authenticator, result string, n uint64) {
 		ch <- prometheus.MustNewConstMetric(descLogins, prometheus.CounterValue, float64(n), authenticator, result)
 	})
@@ -101,6 +102,7 @@ func (s *Service) Collect(ch chan<- prometheus.Metric) {
 	for d, v := range gauges {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, float64(v))
 	}
+
 	s.collectOpenTransactions(ch)
 	for label, store := range s.stores() {
 		collectStore(ch, label, store.Metrics())
@@ -119,6 +121,7 @@ func (s *Service) ledGauges() map[*prometheus.Desc]int64 {
 		gauges[descSubscriptions] += t.Subscriptions
 		gauges[descSessionMessages] += t.Ready + t.Unacked
 	}
+
 	state := s.cfg.View.State()
 	for _, l := range s.leaders() {
 		sum := l.totals(nil)
@@ -129,12 +132,14 @@ func (s *Service) ledGauges() map[*prometheus.Desc]int64 {
 		if sum.Group != 0 {
 			gauges[descLed]++
 		}
+
 		state.TopicsAt(l.l.Location(), func(t *kernel.Topic) {
 			if t.Kind == kernel.Delay {
 				gauges[descDelayed] += l.l.Store().Length(t.ID)
 			}
 		})
 	}
+
 	if s.Leads(kernel.Location{}) {
 		gauges[descExchanges] = s.exchangeCount()
 	}
@@ -148,7 +153,7 @@ func (s *Service) stores() map[string]*store.Replica {
 		stores[strconv.Itoa(int(r.ID))] = r.Store
 	}
 	for _, l := range s.leaders() {
-		if l.l.Location().Process != 0 {
+		if l.l.Location().IsProcess() {
 			stores["memory"] = l.l.Store()
 		}
 	}

@@ -28,8 +28,8 @@ var (
 )
 
 // oldestTransaction returns nil if the topic has no open transaction.
-func (v *leaderServer) oldestTransaction(topic kernel.TopicID) *statuspb.Transaction {
-	t, ok := v.l.Store().OldestTransaction(topic)
+func (s *leaderServer) oldestTransaction(topic kernel.TopicID) *statuspb.Transaction {
+	t, ok := s.l.Store().OldestTransaction(topic)
 	if !ok {
 		return nil
 	}
@@ -41,7 +41,7 @@ func (v *leaderServer) oldestTransaction(topic kernel.TopicID) *statuspb.Transac
 
 // olderTransaction combines what two data groups report about a topic. Both may be nil.
 func olderTransaction(a, b *statuspb.Transaction) *statuspb.Transaction {
-	if a == nil || b != nil && b.Start < a.Start {
+	if a == nil || (b != nil && b.Start < a.Start) {
 		a, b = b, a
 	}
 	if a != nil {
@@ -56,12 +56,14 @@ func (s *Service) collectOpenTransactions(ch chan<- prometheus.Metric) {
 	for _, l := range s.leaders() {
 		list = append(list, l.l.Store().OpenTransactions()...)
 	}
+
 	waiting := make(map[kernel.TopicID]int64)
 	for i, t := range list {
 		if i == 0 || t.Topic != list[i-1].Topic || t.Partition != list[i-1].Partition {
 			waiting[t.Topic] += t.Waiting
 		}
 	}
+
 	slices.SortFunc(list, func(a, b store.OpenTransaction) int { return cmp.Compare(a.Start, b.Start) })
 	state := s.cfg.View.State()
 	reported := make(map[kernel.TopicID]bool)
@@ -70,10 +72,12 @@ func (s *Service) collectOpenTransactions(ch chan<- prometheus.Metric) {
 		if age < minTransactionAge || len(reported) == maxTransactionSeries {
 			return
 		}
+
 		topic, ok := state.TopicByID(t.Topic)
 		if !ok || reported[t.Topic] {
 			continue
 		}
+
 		reported[t.Topic] = true
 		labels := []string{topic.Tenant, topic.Name, t.ID}
 		for i := range labels {

@@ -33,29 +33,33 @@ type clientKey struct {
 }
 
 // Connections implements statuspb.ProcessServer. It omits the connections of API requests.
-func (v *processServer) Connections(_ context.Context, req *statuspb.ConnectionsRequest) (*statuspb.ConnectionList, error) {
+func (s *processServer) Connections(_ context.Context, req *statuspb.ConnectionsRequest) (*statuspb.ConnectionList, error) {
 	ids := map[kernel.ConnectionID]bool{}
 	for _, id := range req.Ids {
 		ids[kernel.ConnectionID(id)] = true
 	}
+
 	matches := func(want []byte, got string) bool { return len(want) == 0 || string(want) == got }
 	out, now := &statuspb.ConnectionList{}, time.Now()
-	for _, c := range v.s.cfg.Clients.Connections() {
+	for _, c := range s.s.cfg.Clients.Connections() {
 		identity, info := c.Identity(), c.Info()
-		if info.Request || len(ids) > 0 && !ids[c.ID()] || !matches(req.Tenant, identity.Tenant) || !matches(req.User, identity.User) {
+		if info.Request || (len(ids) > 0 && !ids[c.ID()]) || !matches(req.Tenant, identity.Tenant) || !matches(req.User, identity.User) {
 			continue
 		}
+
 		name := fmt.Sprintf("%v -> %v", info.Remote, info.Local)
 		if !matches(req.Name, name) {
 			continue
 		}
+
 		consumers := c.Consumers.List()
 		x := &statuspb.Connection{
-			Id: uint64(c.ID()), Node: v.s.name, Tenant: []byte(identity.Tenant), User: []byte(identity.User), Protocol: string(info.Protocol),
+			Id: uint64(c.ID()), Node: s.s.name, Tenant: []byte(identity.Tenant), User: []byte(identity.User), Protocol: string(info.Protocol),
 			Version: info.Version, Name: name, ClientId: []byte(info.ClientID), Remote: NewAddress(info.Remote), Local: NewAddress(info.Local),
 			Mechanism: []byte(info.Mechanism), Heartbeat: int32(info.Heartbeat / time.Second), Connected: c.Connected.UnixMilli(),
 			Closing: c.Closing, ConsumerCount: int32(len(consumers)),
 		}
+
 		if info.Name != name {
 			x.GivenName = []byte(info.Name)
 		}
@@ -64,11 +68,12 @@ func (v *processServer) Connections(_ context.Context, req *statuspb.Connections
 		}
 		if req.Traffic {
 			x.Properties = catalogpb.NewArguments(info.Properties)
-			v.addTraffic(x, info.Socket, info.Channels, now)
+			s.addTraffic(x, info.Socket, info.Channels, now)
 		}
+
 		if req.Consumers {
-			for _, m := range consumers {
-				addr, opt := m.Address(), m.Options()
+			for _, c := range consumers {
+				addr, opt := c.Address(), c.Options()
 				x.Consumers = append(x.Consumers, &statuspb.Consumer{
 					Address: kernelpb.NewGroupAddress(addr), Tag: []byte(opt.Tag), Channel: int32(opt.Channel), Prefetch: int32(opt.Prefetch),
 					AutoSettle: opt.AutoSettle, Exclusive: opt.Exclusive, Pull: opt.Pull, Arguments: catalogpb.NewArguments(opt.Arguments),
@@ -81,20 +86,21 @@ func (v *processServer) Connections(_ context.Context, req *statuspb.Connections
 }
 
 // addTraffic adds the counters of a connection's socket and channels. Both may be nil.
-func (v *processServer) addTraffic(x *statuspb.Connection, socket kernel.Socket, channels kernel.ChannelLister, now time.Time) {
+func (s *processServer) addTraffic(x *statuspb.Connection, socket kernel.Socket, channels kernel.ChannelLister, now time.Time) {
 	id := kernel.ConnectionID(x.Id)
 	if socket != nil {
 		received, sent := socket.Bytes()
-		x.Traffic = v.clients.measure(clientKey{id, 0}, now, counts{statuspb.BytesIn: int64(received), statuspb.BytesOut: int64(sent)})
+		x.Traffic = s.clients.measure(clientKey{id, 0}, now, counts{statuspb.BytesIn: int64(received), statuspb.BytesOut: int64(sent)})
 	}
 	if channels == nil {
 		return
 	}
+
 	for _, ch := range channels.Channels() {
 		x.Channels = append(x.Channels, &statuspb.Channel{
 			Number: int32(ch.Number), Consumers: int32(ch.Consumers), Unsettled: int32(ch.Unsettled), Prefetch: int32(ch.Prefetch),
 			Confirms: ch.Confirms, Unconfirmed: int32(ch.Unconfirmed),
-			Measure: v.clients.measure(clientKey{id, ch.Number}, now, counts{
+			Measure: s.clients.measure(clientKey{id, ch.Number}, now, counts{
 				statuspb.Published: int64(ch.Published), statuspb.Confirmed: int64(ch.Confirmed),
 				statuspb.Delivered: int64(ch.Delivered), statuspb.Settled: int64(ch.Settled),
 			}),
@@ -114,49 +120,51 @@ func NewAddress(a net.Addr) *statuspb.Address {
 }
 
 // CloseConnection implements statuspb.ProcessServer.
-func (v *processServer) CloseConnection(_ context.Context, req *statuspb.CloseRequest) (*kernelpb.Empty, error) {
-	return &kernelpb.Empty{}, v.s.cfg.Clients.CloseConnection(kernel.ConnectionID(req.Id), string(req.Reason))
+func (s *processServer) CloseConnection(_ context.Context, req *statuspb.CloseRequest) (*kernelpb.Empty, error) {
+	return &kernelpb.Empty{}, s.s.cfg.Clients.CloseConnection(kernel.ConnectionID(req.Id), string(req.Reason))
 }
 
 // Usage implements statuspb.ProcessServer.
-func (v *processServer) Usage(_ context.Context, req *statuspb.UsageRequest) (*statuspb.UsageCounts, error) {
-	return v.s.cfg.Clients.Usage(string(req.Tenant), string(req.User), req.WithinTenant), nil
+func (s *processServer) Usage(_ context.Context, req *statuspb.UsageRequest) (*statuspb.UsageCounts, error) {
+	return s.s.cfg.Clients.Usage(string(req.Tenant), string(req.User), req.WithinTenant), nil
 }
 
 // Exchanges implements statuspb.ProcessServer.
-func (v *processServer) Exchanges(context.Context, *kernelpb.Empty) (*statuspb.ExchangeList, error) {
-	return &statuspb.ExchangeList{Exchanges: v.s.LocalExchangeTraffic()}, nil
+func (s *processServer) Exchanges(context.Context, *kernelpb.Empty) (*statuspb.ExchangeList, error) {
+	return &statuspb.ExchangeList{Exchanges: s.s.LocalExchangeTraffic()}, nil
 }
 
 // Node implements statuspb.ProcessServer.
-func (v *processServer) Node(context.Context, *kernelpb.Empty) (*statuspb.NodeFigures, error) {
+func (s *processServer) Node(context.Context, *kernelpb.Empty) (*statuspb.NodeFigures, error) {
 	figures := &statuspb.NodeFigures{}
-	if fn := v.s.figures.Load(); fn != nil {
+	if fn := s.s.figures.Load(); fn != nil {
 		figures = (*fn)()
 	}
-	figures.Name, figures.Uptime = v.s.name, time.Since(v.started).Milliseconds()
-	figures.Connections = v.s.cfg.Clients.Count()
+	figures.Name, figures.Uptime = s.s.name, time.Since(s.started).Milliseconds()
+	figures.Connections = s.s.cfg.Clients.Count()
 	return figures, nil
 }
 
 // Totals implements statuspb.ProcessServer.
-func (v *processServer) Totals(_ context.Context, req *statuspb.TotalsRequest) (*statuspb.NodeTotals, error) {
-	out := &statuspb.NodeTotals{Traffic: []*statuspb.Traffic{v.traffic(time.Now())}}
+func (s *processServer) Totals(_ context.Context, req *statuspb.TotalsRequest) (*statuspb.NodeTotals, error) {
+	out := &statuspb.NodeTotals{Traffic: []*statuspb.Traffic{s.traffic(time.Now())}}
 	if req.Past {
-		out.Traffic = append(out.Traffic, v.s.totals.pastTraffic()...)
+		out.Traffic = append(out.Traffic, s.s.totals.pastTraffic()...)
 	}
-	for _, l := range v.s.leaders() {
+	for _, l := range s.s.leaders() {
 		if req.Exact {
 			out.Groups = append(out.Groups, l.totals(nil))
 		} else if sum := l.sampled.Load(); sum != nil {
 			out.Groups = append(out.Groups, sum)
 		}
 	}
+
 	if !req.Exact {
 		return out, nil
 	}
-	out.Connections = v.s.cfg.Clients.Count()
-	for _, c := range v.s.cfg.Clients.Connections() {
+	out.Connections = s.s.cfg.Clients.Count()
+
+	for _, c := range s.s.cfg.Clients.Connections() {
 		if info := c.Info(); info.Channels != nil {
 			out.Channels += int64(len(info.Channels.Channels()))
 		}
@@ -165,26 +173,27 @@ func (v *processServer) Totals(_ context.Context, req *statuspb.TotalsRequest) (
 }
 
 // traffic returns the counters of this node's clients.
-func (v *processServer) traffic(now time.Time) *statuspb.Traffic {
-	t := &statuspb.Traffic{Node: v.s.name, Started: v.started.UnixNano(), Measured: int64(now.Sub(v.started)), Protocols: map[string]*statuspb.Measure{}}
-	for p, c := range v.s.cfg.Traffic.All() {
-		if !v.protocols.has(p) { // its first client connected since the last sample
-			v.protocols.record(p, now.Add(-min(sampleEvery/2, now.Sub(v.started))), counts{})
+func (s *processServer) traffic(now time.Time) *statuspb.Traffic {
+	t := &statuspb.Traffic{Node: s.s.name, Started: s.started.UnixNano(), Measured: int64(now.Sub(s.started)), Protocols: map[string]*statuspb.Measure{}}
+	for p, c := range s.s.cfg.Traffic.All() {
+		if !s.protocols.has(p) { // its first client connected since the last sample
+			s.protocols.record(p, now.Add(-min(sampleEvery/2, now.Sub(s.started))), counts{})
 		}
-		t.Protocols[string(p)] = v.protocols.measure(p, now, counts{
+		t.Protocols[string(p)] = s.protocols.measure(p, now, counts{
 			statuspb.Published: int64(c.In.Load()), statuspb.Delivered: int64(c.Out.Load()), statuspb.Settled: int64(c.Settled.Load()),
 			statuspb.Confirmed: int64(c.Confirmed.Load()), statuspb.Returned: int64(c.Returned.Load()),
 			statuspb.Opened: int64(c.Opened.Load()), statuspb.Closed: int64(c.Closed.Load()),
 		})
 	}
-	t.Protocols[""] = v.protocols.measure("", now, counts{
-		statuspb.Redelivered: int64(v.s.redelivered()), statuspb.Dropped: int64(v.s.cfg.Node.Discards.Count(kernel.DiscardUnroutable)),
+
+	t.Protocols[""] = s.protocols.measure("", now, counts{
+		statuspb.Redelivered: int64(s.s.redelivered()), statuspb.Dropped: int64(s.s.cfg.Node.Discards.Count(kernel.DiscardUnroutable)),
 	})
 	return t
 }
 
-func (v *processServer) sample(now time.Time) {
-	v.s.LocalExchangeTraffic()
-	v.exchanges.prune(now.Add(-sampleEvery))
-	v.clients.prune(now.Add(-clientSampleAge))
+func (s *processServer) sample(now time.Time) {
+	s.s.LocalExchangeTraffic()
+	s.exchanges.prune(now.Add(-sampleEvery))
+	s.clients.prune(now.Add(-clientSampleAge))
 }

@@ -40,7 +40,7 @@ func (s *Service) WithTimeout(ctx context.Context, loc kernel.Location) (context
 	_, failing := s.failing.Load(node)
 	failing = failing || s.cfg.View.State().ProcessFenced(loc.Process)
 	timeout, _ := ctx.Value(timeoutKey{}).(time.Duration)
-	if node == "" && !s.expectsLeader(loc) || failing && timeout == 0 {
+	if (node == "" && !s.expectsLeader(loc)) || (failing && timeout == 0) {
 		return context.WithTimeout(ctx, retryTimeout)
 	}
 	return context.WithTimeout(ctx, cmp.Or(timeout, queryTimeout))
@@ -52,7 +52,7 @@ func (s *Service) expectsLeader(loc kernel.Location) bool {
 	down := func(n kernel.ClusterNode) bool {
 		return n.State == kernel.NodeUnreachable || n.State == kernel.NodeRefused
 	}
-	return loc.Process == 0 && !slices.ContainsFunc(s.cfg.Node.Nodes(), down)
+	return !loc.IsProcess() && !slices.ContainsFunc(s.cfg.Node.Nodes(), down)
 }
 
 // acrossSplits calls measure. If a split has meanwhile moved the topic of a row, its former leader may have
@@ -80,7 +80,7 @@ func call[Req, Resp any](ctx context.Context, s *Service, loc kernel.Location, r
 	switch {
 	case err == nil:
 		s.failing.Delete(node)
-	case !local && node != "" && ctx.Err() == nil && kernel.Unserved(err):
+	case !local && node != "" && ctx.Err() == nil && kernel.UnavailableOrUnknown(err):
 		s.failing.Store(node, true)
 	}
 	return resp, err
@@ -98,6 +98,7 @@ func askLeaders[T any](rows []T, locate func(*T) kernel.Location, ask func(kerne
 		loc := locate(&rows[i])
 		split[loc] = append(split[loc], &rows[i])
 	}
+
 	var calls sync.WaitGroup
 	for loc, rows := range split {
 		calls.Go(func() {
@@ -122,9 +123,10 @@ func askProcesses[Req, Resp any](ctx context.Context, s *Service, req Req, want 
 	var calls sync.WaitGroup
 	s.cfg.View.State().Processes(func(id kernel.ProcessID, node string) {
 		name, loc := s.cfg.Node.NodeName(node), kernel.Location{Process: id}
-		if node == s.cfg.Node.ID() || name == s.name || want != nil && !want(id) {
+		if node == s.cfg.Node.ID() || name == s.name || (want != nil && !want(id)) {
 			return
 		}
+
 		calls.Go(func() {
 			resp, err := call(ctx, s, loc, req, func(ctx context.Context, req Req, opts ...grpc.CallOption) (Resp, error) {
 				return remote(statuspb.NewProcessClient(s.cfg.Router.At(loc)), ctx, req, opts...)
@@ -138,6 +140,7 @@ func askProcesses[Req, Resp any](ctx context.Context, s *Service, req Req, want 
 			}
 		})
 	})
+
 	own, _ := local(ctx, req) // the listing methods never fail
 	calls.Wait()
 	slices.Sort(missing)

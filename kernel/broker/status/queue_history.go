@@ -45,6 +45,7 @@ type queueHistory struct {
 func (h *queueHistory) record(id store.ShareGroupID, now time.Time, current queueCounts) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	at := uint32(now.Unix())
 	spans := h.queues[id]
 	n := len(spans)
@@ -61,6 +62,7 @@ func (h *queueHistory) record(id store.ShareGroupID, now time.Time, current queu
 	default:
 		spans = append(spans, span{at, at, current})
 	}
+
 	if h.queues == nil {
 		h.queues = map[store.ShareGroupID][]span{}
 	}
@@ -74,6 +76,7 @@ func trimSpans(spans []span, now uint32, limit int) []span {
 	for spans[old].last+historySeconds < now {
 		old++
 	}
+
 	spans = slices.Delete(spans, 0, old)
 	for len(spans) > limit {
 		kept := 0
@@ -117,8 +120,10 @@ func (h *queueHistory) points(id store.ShareGroupID, now time.Time, current queu
 			points = append(points, &statuspb.QueuePoint{Time: ms, Ready: c.ready, Unacked: c.unacked, Published: c.published, Delivered: c.delivered, Settled: c.settled})
 		}
 	}
+
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	spans := h.queues[id]
 	if len(spans) == 0 && h.previous != 0 {
 		add(int64(h.previous)*1000, queueCounts{})

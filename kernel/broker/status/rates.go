@@ -62,6 +62,7 @@ type sample struct {
 func (s *series[K]) record(key K, now time.Time, current counts) samples {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	o := s.objects[key]
 	if o == nil || wasReset(&o.last.counts, &current) {
 		if s.objects == nil {
@@ -71,11 +72,13 @@ func (s *series[K]) record(key K, now time.Time, current counts) samples {
 		o = &samples{previous: first, last: first, changed: now}
 		s.objects[key] = o
 	}
+
 	before := o.last.counts
 	before[statuspb.Saturated] = current[statuspb.Saturated] // grows while a stalled queue is idle
 	if current != before {
 		o.changed = now
 	}
+
 	// The margin keeps timer jitter from skipping a sample.
 	if now.Sub(o.last.at) >= sampleEvery*9/10 {
 		o.previous, o.last = o.last, sample{now, current}

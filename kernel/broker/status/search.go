@@ -67,10 +67,12 @@ func (b *Browser) Search(ctx context.Context, q SearchQuery) (*SearchResult, err
 	if q.From.Partition < 0 || q.From.Partition >= b.Partitions() || q.From.Offset < 0 || q.From.End < 0 {
 		return nil, kernel.Errorf(kernel.CodeInvalid, "topic", b.topic.Name, "the cursor is outside the topic")
 	}
+
 	bounds, err := b.bounds(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	s := &search{Browser: b, query: q, result: SearchResult{Next: q.From}}
 	r := &s.result
 	deadline := time.Now().Add(searchTime)
@@ -82,6 +84,7 @@ func (b *Browser) Search(ctx context.Context, q SearchQuery) (*SearchResult, err
 			break
 		}
 	}
+
 	for i, p := range bounds {
 		r.Total += p.end - p.start
 		if int32(i) < r.Next.Partition {
@@ -99,12 +102,14 @@ func (b *Browser) bounds(ctx context.Context) ([]offsetBounds, error) {
 	for p := range b.Partitions() {
 		queries = append(queries, b.logQuery(p, datagroup.LogStart, 0), b.logQuery(p, datagroup.LogEnd, 0))
 	}
+
 	answers := b.groups.Offsets(ctx, b.revision, queries)
 	for _, a := range answers {
 		if a.Err != nil {
 			return nil, a.Err
 		}
 	}
+
 	bounds := make([]offsetBounds, b.Partitions())
 	for p := range bounds {
 		start := answers[2*p].Offset
@@ -133,6 +138,7 @@ func (s *search) advance(ctx context.Context, bounds offsetBounds) error {
 			return err
 		}
 	}
+
 	at.Offset = max(at.Offset, bounds.start)
 	at.End = min(at.End, bounds.end)
 	if at.Offset < at.End {
@@ -172,12 +178,13 @@ func (s *search) step(ctx context.Context) error {
 		Partition: datagroup.Partition{Topic: s.topic.ID, Index: partition}.Proto(), Revision: s.revision, Offset: r.Next.Offset, End: r.Next.End,
 		Predicate: spec, MaxMatches: int32(s.query.MaxMatches - len(r.Matches)), PayloadBytes: int32(s.query.PayloadBytes),
 	})
-	if kernel.Unserved(err) { // a search has no effect, so its outcome does not matter
+	if kernel.UnavailableOrUnknown(err) { // a search has no effect, so its outcome does not matter
 		return kernel.Errorf(kernel.CodeUnavailable, "topic", s.topic.Name, "failed to search partition %d: %v", partition, err)
 	}
 	if err != nil {
 		return err
 	}
+
 	for _, found := range res.Matches {
 		m := Match{Partition: partition, PayloadBytes: int(found.PayloadBytes)}
 		if _, err := m.Record.ReadWire(found.Record); err != nil {
@@ -186,6 +193,7 @@ func (s *search) step(ctx context.Context) error {
 		r.Matches = append(r.Matches, m)
 		s.matchBytes += len(found.Record)
 	}
+
 	r.Next.Offset = res.Next
 	r.Records += res.Records
 	r.Bytes += res.Bytes

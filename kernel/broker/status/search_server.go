@@ -47,14 +47,14 @@ type searchServer struct {
 func (s *searchServer) Step(ctx context.Context, req *statuspb.StepRequest) (*statuspb.StepResponse, error) {
 	var spec predicate.Spec
 	if err := json.Unmarshal(req.Predicate, &spec); err != nil {
-		return nil, kernel.Errorf(kernel.CodeInvalid, "", "", "failed to decode the search conditions: %v", err)
+		return nil, kernel.NewError(kernel.CodeInvalid, "failed to decode the search conditions: %v", err)
 	}
 	p, err := predicate.Compile(spec)
 	if err != nil {
 		return nil, err
 	}
 	if s.slots.Acquire(ctx, 1) != nil {
-		return nil, kernel.Errorf(kernel.CodeUnavailable, "", "", "the leader of %v is busy with other searches", s.location)
+		return nil, kernel.NewError(kernel.CodeUnavailable, "the leader of %v is busy with other searches", s.location)
 	}
 	defer s.slots.Release(1)
 
@@ -119,6 +119,7 @@ func (s *searchStep) examine(ctx context.Context, v *kernel.View) bool {
 	if res.Bytes-s.checked >= stepCheckBytes && !s.hasTime(ctx) {
 		return false
 	}
+
 	res.Records++
 	res.Bytes += int64(v.Size)
 	if s.predicate.Match(v) {

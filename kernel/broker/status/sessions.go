@@ -46,16 +46,19 @@ func (s *Service) DescribeSessions(ctx context.Context, sessions []Session, subs
 		for _, x := range sessions {
 			byTenant[x.Tenant] = append(byTenant[x.Tenant], x)
 		}
+
 		for tenant, sessions := range byTenant {
 			req := &sessionpb.DescribeRequest{Tenant: []byte(tenant), Subscriptions: subscriptions}
 			for _, x := range sessions {
 				req.ClientIds = append(req.ClientIds, []byte(x.ClientID))
 			}
+
 			resp, err := call(ctx, s, loc, req, s.listingAt(loc).Describe)
 			found := map[string]*sessionpb.Description{}
 			for _, d := range resp.GetSessions() {
 				found[string(d.ClientId)] = d
 			}
+
 			for _, x := range sessions {
 				x.Description = found[x.ClientID]
 				x.Err = err
@@ -84,6 +87,7 @@ func (s *Service) CountSessions(ctx context.Context, tenants ...string) SessionC
 			locations[loc] = true
 		}
 	}
+
 	sum := SessionCounts{Missing: map[kernel.Location]bool{}}
 	var mu sync.Mutex
 	var calls sync.WaitGroup
@@ -92,10 +96,12 @@ func (s *Service) CountSessions(ctx context.Context, tenants ...string) SessionC
 			resp, err := call(ctx, s, loc, &kernelpb.Empty{}, s.listingAt(loc).Totals)
 			mu.Lock()
 			defer mu.Unlock()
+
 			if err != nil {
 				sum.Missing[loc] = true
 				return
 			}
+
 			sum.Incomplete = sum.Incomplete || resp.Incomplete
 			for _, t := range resp.Tenants {
 				if wanted[string(t.Tenant)] {
@@ -166,18 +172,21 @@ func (s *Service) ScanSessions(ctx context.Context, scan *SessionScan, n int) ([
 		}
 		calls.Go(func() { responses[i], errs[i] = call(ctx, s, loc, req, s.listingAt(loc).Scan) })
 	}
+
 	calls.Wait()
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
+
 	for i, err := range errs {
-		if err != nil && !kernel.Unserved(err) {
+		if err != nil && !kernel.UnavailableOrUnknown(err) {
 			return nil, err
 		}
 		if err != nil {
 			scan.Missing[groups[i]] = true
 		}
 	}
+
 	var sessions []Session
 	sessions, scan.From = mergeScans(tenant, groups, responses)
 	scan.Done = scan.From == ""
@@ -192,6 +201,7 @@ func mergeScans(tenant string, groups []kernel.Location, responses []*sessionpb.
 			next = id
 		}
 	}
+
 	for i, resp := range responses {
 		for _, id := range resp.GetClientIds() {
 			if next == "" || string(id) < next {

@@ -23,6 +23,7 @@ func addShareGroup(sum, part *statuspb.ShareGroup, maxConsumers int) {
 		oldest := min(cmp.Or(b.Oldest, sum.Backlog.GetOldest()), cmp.Or(sum.Backlog.GetOldest(), b.Oldest))
 		sum.Backlog = &statuspb.BacklogSize{Bytes: sum.Backlog.GetBytes() + b.Bytes, Oldest: oldest}
 	}
+
 	if r := part.Route; r != nil {
 		sum.Route = &statuspb.Route{
 			Routed: sum.Route.GetRouted() + r.Routed, Rejected: sum.Route.GetRejected() + r.Rejected,
@@ -56,6 +57,7 @@ func addConsumers(list, more []*statuspb.ConsumerState, limit int) []*statuspb.C
 	for _, c := range list {
 		known[key{c.Connection, c.Channel, string(c.Tag)}] = c
 	}
+
 	for _, c := range more {
 		if same := known[key{c.Connection, c.Channel, string(c.Tag)}]; same != nil {
 			same.Unacked += c.Unacked
@@ -74,6 +76,7 @@ func addHistories(a, b []*statuspb.QueuePoint) (sum []*statuspb.QueuePoint) {
 		if len(b) == 0 {
 			return a
 		}
+
 		at := min(p.Time, b[len(b)-1].Time)
 		if i == len(a)-1 {
 			at = b[len(b)-1].Time
@@ -81,6 +84,7 @@ func addHistories(a, b []*statuspb.QueuePoint) (sum []*statuspb.QueuePoint) {
 		if at < b[0].Time {
 			continue
 		}
+
 		for b[next].Time < at {
 			next++
 		}

@@ -108,6 +108,7 @@ func (s *Service) ShareGroupsOfTopic(tenant, name string) []ShareGroup {
 			list = append(list, newGroup(g, topic.Topic))
 		})
 	}
+
 	slices.SortFunc(list, func(x, y ShareGroup) int {
 		return cmp.Or(cmp.Compare(x.Address.Kind, y.Address.Kind), cmp.Compare(x.Address.Group, y.Address.Group))
 	})
@@ -133,20 +134,24 @@ func (s *Service) measureShareGroups(ctx context.Context, groups []ShareGroup, d
 			parts = append(parts, shareGroupPart{group: &groups[i], location: loc})
 		}
 	}
+
 	askLeaders(parts, func(p *shareGroupPart) kernel.Location { return p.location }, func(loc kernel.Location, parts []*shareGroupPart) bool {
 		req := &statuspb.ShareGroupsRequest{Detail: detail, Groups: make([]*datagrouppb.ShareGroup, len(parts))}
 		for i, p := range parts {
 			req.Groups[i] = &datagrouppb.ShareGroup{Topic: p.group.Topic.ID[:], Group: []byte(p.group.Address.Group)}
 		}
+
 		resp, err := call(ctx, s, loc, req, s.leaderAt(loc).ShareGroups)
 		if err != nil || len(resp.Groups) != len(parts) {
 			return false
 		}
+
 		for i, p := range parts {
 			p.stats = resp.Groups[i]
 		}
 		return true
 	})
+
 	for _, p := range parts {
 		switch g := p.group; {
 		case p.location == g.Topic.Location || p.stats == nil:

@@ -128,7 +128,7 @@ func (s *Service) open(ctx context.Context, l *leader.Leader) *leaderServer {
 	server, loc := &leaderServer{s: s, l: l}, l.Location()
 	s.cfg.Router.Register(ctx, loc, &statuspb.Leader_ServiceDesc, server)
 	s.cfg.Router.Register(ctx, loc, &statuspb.Search_ServiceDesc, &searchServer{groups: s.cfg.Groups, view: s.cfg.View, leader: l, location: loc, slots: s.searchSlots})
-	if loc.Process != 0 {
+	if loc.IsProcess() {
 		s.cfg.Router.Register(ctx, loc, &statuspb.Process_ServiceDesc, s.process)
 	}
 	return server

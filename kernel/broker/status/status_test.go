@@ -39,7 +39,7 @@ func TestListings(t *testing.T) {
 	for range 3 {
 		p.ToExchange("", "q", "x")
 	}
-	m, in := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{Tag: "tag", Channel: 4, Prefetch: 2}, 2)
+	consumer, in := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{Tag: "tag", Channel: 4, Prefetch: 2}, 2)
 	in.Wait(t, 2)
 
 	if x, ok := b.Status.Exchange("/", "amq.topic"); !ok || x.Type != kernel.Topics {
@@ -73,7 +73,7 @@ func TestListings(t *testing.T) {
 		!m.Address.Kernel().IsOwn() || m.State.GetUnacked() != 2 {
 		t.Errorf("consumer: %+v", m)
 	}
-	m.Settle(kernel.Accept, 0, 0, 0)
+	consumer.Settle(kernel.Accept, 0, 0, 0)
 	soon := brokertest.Soon(t)
 	for {
 		b.Status.MeasureShareGroups(t.Context(), queues, &statuspb.Detail{Progress: true})
@@ -119,7 +119,7 @@ func TestStatus(t *testing.T) {
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "$share/g/q", Durable: true})
 	p := brokertest.NewPublisher(t, c)
 	p.ToExchange("", "q", "1")
-	m, in := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 1)
+	consumer, in := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 1)
 	in.Wait(t, 1)
 	var o status.Totals
 	brokertest.Until(t, "what is held is counted", func() bool { o = b.Status.Totals(brokertest.Soon(t)); return o.Measure.Count(statuspb.Unacked) > 0 })
@@ -133,7 +133,7 @@ func TestStatus(t *testing.T) {
 	if !slices.Equal(names, []string{"$share/g/q", "m", "q"}) {
 		t.Errorf("%q", names)
 	}
-	m.Settle(kernel.Accept, 0, 0, 0)
+	consumer.Settle(kernel.Accept, 0, 0, 0)
 	var values map[string]float64
 	brokertest.Until(t, "what was settled is counted", func() bool {
 		values = gathered(t, reg)

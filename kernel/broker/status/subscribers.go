@@ -19,6 +19,7 @@ func (s *Service) Subscribers(ctx context.Context, x *publish.Explanation, req *
 	if len(x.Names) == 0 {
 		return &sessionpb.SubscriberList{}
 	}
+
 	for _, n := range x.Names {
 		req.Names = append(req.Names, &sessionpb.TopicName{Name: []byte(n.Name), Plain: n.Plain})
 	}
@@ -30,6 +31,7 @@ func (s *Service) Subscribers(ctx context.Context, x *publish.Explanation, req *
 	for i, t := range x.Inboxes {
 		inboxes[i].location = t.Location
 	}
+
 	askLeaders(inboxes, func(b *inbox) kernel.Location { return b.location }, func(loc kernel.Location, at []*inbox) bool {
 		list, err := call(ctx, s, loc, req, s.listingAt(loc).Subscribers)
 		if err != nil {
@@ -38,10 +40,12 @@ func (s *Service) Subscribers(ctx context.Context, x *publish.Explanation, req *
 		at[0].list = list // a tenant has one inbox in each data group
 		return true
 	})
+
 	lists, missing := askProcesses(ctx, s, req, nil, s.process.Subscribers, statuspb.ProcessClient.Subscribers)
 	for _, b := range inboxes {
 		lists = append(lists, b.list)
 	}
+
 	all := &sessionpb.SubscriberList{Incomplete: len(missing) > 0}
 	for _, list := range lists {
 		all.Incomplete = all.Incomplete || list.GetIncomplete()
@@ -49,6 +53,7 @@ func (s *Service) Subscribers(ctx context.Context, x *publish.Explanation, req *
 			all.Add(req, sub)
 		}
 	}
+
 	slices.SortFunc(all.Subscribers, func(a, b *sessionpb.Subscriber) int {
 		return cmp.Or(bytes.Compare(a.ClientId, b.ClientId), bytes.Compare(a.Filter, b.Filter))
 	})
@@ -56,14 +61,14 @@ func (s *Service) Subscribers(ctx context.Context, x *publish.Explanation, req *
 }
 
 // Subscribers implements statuspb.ProcessServer.
-func (v *processServer) Subscribers(_ context.Context, req *sessionpb.SubscribersRequest) (*sessionpb.SubscriberList, error) {
+func (s *processServer) Subscribers(_ context.Context, req *sessionpb.SubscribersRequest) (*sessionpb.SubscriberList, error) {
 	list := &sessionpb.SubscriberList{}
-	t, ok := v.s.cfg.View.Tenant(string(req.Tenant))
+	t, ok := s.s.cfg.View.Tenant(string(req.Tenant))
 	if !ok {
 		return list, nil
 	}
-	for _, l := range t.Table().LocalSubscriptions(req.KernelNames()) {
-		sub := &sessionpb.Subscriber{ClientId: []byte(l.Feed.Client), User: []byte(l.Feed.User), Filter: []byte(l.Filter), Qos: uint32(l.QoS), Connected: true}
+	for _, s := range t.Table().LocalSubscriptions(req.KernelNames()) {
+		sub := &sessionpb.Subscriber{ClientId: []byte(s.Feed.Client), User: []byte(s.Feed.User), Filter: []byte(s.Filter), Qos: uint32(s.QoS), Connected: true}
 		if !list.Add(req, sub) {
 			break
 		}

@@ -68,20 +68,24 @@ func (s *Service) measureTopics(ctx context.Context, topics []Topic) {
 			parts = append(parts, topicPart{topic: &topics[i], location: loc})
 		}
 	}
+
 	askLeaders(parts, func(p *topicPart) kernel.Location { return p.location }, func(loc kernel.Location, parts []*topicPart) bool {
 		req := &statuspb.TopicsRequest{Ids: make([][]byte, len(parts))}
 		for i, p := range parts {
 			req.Ids[i] = p.topic.ID[:]
 		}
+
 		resp, err := call(ctx, s, loc, req, s.leaderAt(loc).Topics)
 		if err != nil || len(resp.Topics) != len(parts) {
 			return false
 		}
+
 		for i, p := range parts {
 			p.stats = resp.Topics[i]
 		}
 		return true
 	})
+
 	for i := range parts {
 		parts[i].addToTopic()
 	}
@@ -98,6 +102,7 @@ func (p *topicPart) addToTopic() {
 	if t.Stats == nil {
 		return
 	}
+
 	t.Stats.Measure = addMeasures(t.Stats.Measure, p.stats.Measure)
 	// The leaders report different numbers of partitions while some are being added.
 	for i := range min(len(t.Stats.Partitions), len(p.stats.Partitions)) {

@@ -94,6 +94,7 @@ func (c *totalsCache) merge(now time.Time, responses []*statuspb.NodeTotals, loc
 		for _, g := range r.Groups {
 			groups[kernel.Location{Group: g.Group, Process: kernel.ProcessID(g.Process)}] = g
 		}
+
 		c.remember(r.Traffic)
 		for name, m := range r.Traffic[0].Protocols {
 			t.Measure.Add(&statuspb.Measure{Rates: m.Rates})
@@ -146,6 +147,7 @@ func (c *totalsCache) forgetOldRuns() {
 	if len(c.runs) <= maxPastRuns {
 		return
 	}
+
 	hasLater, past := map[string]bool{}, 0
 	for _, key := range slices.SortedFunc(maps.Keys(c.runs), func(x, y runKey) int { return cmp.Compare(y.started, x.started) }) {
 		if !hasLater[key.node] {

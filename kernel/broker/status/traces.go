@@ -41,19 +41,19 @@ func (s *Service) ReadTrace(ctx context.Context, req *statuspb.ReadTraceRequest)
 }
 
 // StartTrace implements statuspb.ProcessServer.
-func (v *processServer) StartTrace(_ context.Context, req *statuspb.StartTraceRequest) (*kernelpb.Empty, error) {
+func (s *processServer) StartTrace(_ context.Context, req *statuspb.StartTraceRequest) (*kernelpb.Empty, error) {
 	f := packettrace.Filter{Tenant: string(req.Tenant), User: string(req.User), ClientID: string(req.ClientId)}
-	return &kernelpb.Empty{}, v.s.cfg.Tracer.Start(req.Id, string(req.Owner), f, time.Duration(req.Duration))
+	return &kernelpb.Empty{}, s.s.cfg.Tracer.Start(req.Id, string(req.Owner), f, time.Duration(req.Duration))
 }
 
 // ReadTrace implements statuspb.ProcessServer.
-func (v *processServer) ReadTrace(_ context.Context, req *statuspb.ReadTraceRequest) (*statuspb.TracePart, error) {
-	tracer := v.s.cfg.Tracer
+func (s *processServer) ReadTrace(_ context.Context, req *statuspb.ReadTraceRequest) (*statuspb.TracePart, error) {
+	tracer := s.s.cfg.Tracer
 	if req.Stop {
-		return &statuspb.TracePart{Node: v.s.name, Found: tracer.Stop(req.Id, string(req.Owner))}, nil
+		return &statuspb.TracePart{Node: s.s.name, Found: tracer.Stop(req.Id, string(req.Owner))}, nil
 	}
-	batch, found := tracer.Read(req.Id, string(req.Owner), req.From[v.s.name])
-	part := &statuspb.TracePart{Node: v.s.name, Found: found, Next: batch.Next, Skipped: batch.Skipped, Ended: batch.Ended}
+	batch, found := tracer.Read(req.Id, string(req.Owner), req.From[s.s.name])
+	part := &statuspb.TracePart{Node: s.s.name, Found: found, Next: batch.Next, Skipped: batch.Skipped, Ended: batch.Ended}
 	for _, p := range batch.Packets {
 		part.Packets = append(part.Packets, &statuspb.TracedPacket{
 			Time: p.Time, Protocol: string(p.Protocol), Tenant: []byte(p.Tenant), User: []byte(p.User), ClientId: []byte(p.ID), Remote: p.Remote,

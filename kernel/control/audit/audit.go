@@ -101,6 +101,7 @@ func (e *Entry) encode(node string, now time.Time) []byte {
 	if e.By.Peer != nil {
 		add("peer", e.By.Peer.String())
 	}
+
 	add("protocol", string(e.By.Protocol))
 	add("tenant", e.Tenant)
 	add("client", e.Client)

@@ -39,7 +39,7 @@ func (l *limiter) admit(e *Entry, now time.Time) bool {
 	source := e.source()
 	kind := e.kind()
 	n := l.sources[source]
-	if n == 0 && len(l.sources) == maxSources || n == perSource || l.kinds[kind] == perKind {
+	if (n == 0 && len(l.sources) == maxSources) || n == perSource || l.kinds[kind] == perKind {
 		return false
 	}
 	l.sources[source]++

@@ -148,6 +148,7 @@ func (l *Log) flush() {
 	batch := l.queue
 	l.queue = nil
 	l.mu.Unlock()
+
 	for _, q := range batch {
 		ok := l.output(q.line)
 		l.mu.Lock()
@@ -194,6 +195,7 @@ func (l *Log) reportDrops() {
 			if dropped == s.reported[reason] {
 				continue
 			}
+
 			e := Entry{
 				Event: Event(event), Action: "audit.dropped", Failed: true, Reason: reasonNames[reason],
 				Details: map[string]any{"count": dropped - s.reported[reason]},
@@ -201,6 +203,7 @@ func (l *Log) reportDrops() {
 			if !l.output(e.encode(l.cfg.Node, time.Now())) {
 				return
 			}
+
 			l.mu.Lock()
 			l.events[event].reported[reason] = dropped
 			l.mu.Unlock()

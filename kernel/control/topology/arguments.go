@@ -29,6 +29,7 @@ func (c *Client) sameQueue(q *QueueSpec, old *kernel.Queue) error {
 	case q.Type != old.Type:
 		return differ("x-queue-type", "'"+q.Type.String()+"'", "'"+old.Type.String()+"'")
 	}
+
 	for _, s := range queuesettings.All() {
 		a, b := queuesettings.Find(q.Arguments, s.Name), queuesettings.Find(old.Arguments, s.Name)
 		if s.Compared() && !sameArgument(a, b) {
@@ -99,6 +100,7 @@ func beside(a, other *kernel.Argument) string {
 	if a == nil {
 		return "none"
 	}
+
 	kind, text := "", ""
 	switch v := a.Value.(type) {
 	case string:
@@ -118,6 +120,7 @@ func beside(a, other *kernel.Argument) string {
 	default:
 		return "a value of another type"
 	}
+
 	if other != nil && reflect.TypeOf(other.Value) == reflect.TypeOf(a.Value) {
 		return "'" + text + "'"
 	}

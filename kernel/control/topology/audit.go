@@ -14,7 +14,7 @@ func (c *Client) Audited(action, name string, err error) error {
 
 // auditCreation records a declaration that found no such object, unless it was refused.
 func (c *Client) auditCreation(action, name string, details map[string]any, err error) {
-	if err == nil || kernel.Unserved(err) {
+	if err == nil || kernel.UnavailableOrUnknown(err) {
 		c.audit(audit.Entry{Event: audit.Declare, Action: action, Name: name, Details: details, Failed: err != nil})
 	}
 }

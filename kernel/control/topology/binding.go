@@ -45,11 +45,13 @@ func (c *Client) Bind(_ context.Context, b kernel.Binding) error {
 		if err := routing.CheckBinding(x.RoutingType(), &b); err != nil {
 			return err
 		}
+
 		author, exists := ch.state.BindingAuthor(&binding)
 		if exists && !c.isNarrowed(b, author) {
 			ch.found(bindingKey(&binding))
 			return nil
 		}
+
 		if exists { // this user may read all that it matches, and takes it over
 			ch.add(catalog.DropBinding{Binding: binding})
 		}
@@ -58,6 +60,7 @@ func (c *Client) Bind(_ context.Context, b kernel.Binding) error {
 		added = true
 		return nil
 	})
+
 	if added {
 		c.auditBinding("binding.create", &b, err)
 	}
@@ -79,6 +82,7 @@ func (c *Client) Unbind(_ context.Context, b kernel.Binding) error {
 		ch.tx.Add(catalog.DropBinding{Binding: binding})
 		return err
 	})
+
 	if found {
 		c.auditBinding("binding.delete", &b, err)
 	}
@@ -118,6 +122,7 @@ func (c *Client) bindingSource(ch *change, b *kernel.Binding) (*kernel.Exchange,
 		}
 		return x, nil
 	}
+
 	t, ok := ch.state.Topic(tenant, kernel.Plain, b.Queue)
 	if !ok {
 		return nil, NoQueue(tenant, b.Queue)

@@ -61,6 +61,7 @@ func (s *Service) updateAt(ctx context.Context, tenant *metacache.Tenant, fn fun
 		tenant.Account().Add(account.Catalog, -ch.reserved)
 	}
 	defer release()
+
 	return s.cfg.Controller.Update(ctx, func(tx *controller.Tx) error {
 		release()
 		ch = change{s: s, ctx: ctx, tx: tx, tenant: tenant, state: tx.State}
@@ -74,6 +75,7 @@ func (s *Service) updateAt(ctx context.Context, tenant *metacache.Tenant, fn fun
 		if err := ch.updateLinked(); err != nil {
 			return err
 		}
+
 		if err := cmp.Or(ch.unknown, ch.checkSpread()); err != nil {
 			return err
 		}
@@ -146,7 +148,7 @@ func (s *Service) confirmMissing(ctx context.Context, lookup func() bool) error 
 
 // errClosed means that a share group or topic was deleted, closed for deletion or moved after the
 // request looked it up.
-var errClosed = kernel.Errorf(kernel.CodeUnavailable, "", "", "the queue is being deleted or moved")
+var errClosed = kernel.NewError(kernel.CodeUnavailable, "the queue is being deleted or moved")
 
 // closedIfMissing converts a leader's CodeNotFound and rpc.ErrMoved to errClosed.
 func closedIfMissing(err error) error {

@@ -58,6 +58,7 @@ func (c *cleanupState) watch(_, _ *catalog.State, changes []catalog.Op) {
 	if ended {
 		c.scan.Store(true)
 	}
+
 	if ended || c.tombstones >= maxTombstones/10 {
 		c.tombstones = 0
 		kernel.Signal(c.wake)
@@ -86,24 +87,29 @@ func (s *Service) clean() (err error) {
 	if s.cfg.Controller.AwaitLease(s.ctx) != nil {
 		return nil // the node is stopping
 	}
+
 	ctx, cancel := s.changeContext()
 	defer cancel()
+
 	c := &s.cleanup
 	c.mu.Lock()
 	orphans := c.orphans
 	c.orphans = nil
 	c.mu.Unlock()
+
 	for _, o := range orphans {
 		if err = cmp.Or(err, s.dropExclusive(ctx, o)); err != nil {
 			c.addOrphan(o)
 		}
 	}
+
 	// The rest concerns the whole cluster, so only the oldest process does it.
 	oldest := true
 	s.view.State().Processes(func(id kernel.ProcessID, _ string) { oldest = oldest && id >= s.cfg.Controller.Process() })
 	if err != nil || !oldest {
 		return err
 	}
+
 	scan := c.scan.Swap(false)
 	for _, tenant := range s.view.Tenants() {
 		if err = s.dropTombstones(ctx, tenant, maxTombstones); err == nil && scan {
@@ -120,7 +126,7 @@ func (s *Service) clean() (err error) {
 // abandoned reports whether a topic was left behind by a process that ended: an automatic topic
 // without readers, or an exclusive queue that was declared on a topic in a data group.
 func abandoned(s *catalog.State, t *kernel.Topic) bool {
-	return unread(s, t) && !t.Fetched || t.Queue != nil && t.Queue.Exclusive && s.ProcessEnded(t.Queue.Owner.Process())
+	return (unread(s, t) && !t.Fetched) || (t.Queue != nil && t.Queue.Exclusive && s.ProcessEnded(t.Queue.Owner.Process()))
 }
 
 // updateEach calls fn for each item, in transactions of batchSize items.
@@ -169,6 +175,7 @@ func (s *Service) dropExclusive(ctx context.Context, o orphan) error {
 		}
 		queues = append(queues, g)
 	}
+
 	return updateEach(ctx, s, o.tenant, queues, func(ch *change, g shareGroup) {
 		if _, ok := ch.current(g); ok {
 			ch.addTombstone(g.topic.Name)
@@ -186,6 +193,7 @@ func (s *Service) DropNonDurable(ctx context.Context) error {
 	if err := s.cfg.Controller.AwaitLease(ctx); err != nil {
 		return err
 	}
+
 	for _, tenant := range s.view.Tenants() {
 		var exchanges []string
 		tenant.Table().Exchanges(func(x kernel.Exchange) {
@@ -199,6 +207,7 @@ func (s *Service) DropNonDurable(ctx context.Context) error {
 		if err == nil {
 			err = s.dropTopics(ctx, tenant, func(s *catalog.State, t *kernel.Topic) bool { return !durable(t) || abandoned(s, t) })
 		}
+
 		if err != nil {
 			return err
 		}

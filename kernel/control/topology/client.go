@@ -51,6 +51,7 @@ func (s *Service) NewClient(identity kernel.Identity, info kernel.ConnectionInfo
 	if !ok {
 		return nil, NoTenant(identity.Tenant)
 	}
+
 	c := &Client{
 		s: s, id: id, identity: identity, info: info, tenant: tenant, operator: operator,
 		counters: s.cfg.Traffic.Of(info.Protocol), done: make(chan struct{}),
@@ -110,7 +111,7 @@ func (c *Client) call(fn func(context.Context) error) error {
 	c.mu.Lock()
 	if c.closed {
 		c.mu.Unlock()
-		return kernel.Errorf(kernel.CodeUnavailable, "", "", "the connection is closed")
+		return kernel.NewError(kernel.CodeUnavailable, "the connection is closed")
 	}
 	c.calls.Add(1)
 	c.mu.Unlock()

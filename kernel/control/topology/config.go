@@ -42,10 +42,12 @@ func (c *Client) alterTopic(name string, update kernel.ConfigUpdate) error {
 			config = maps.Clone(config)
 			maps.DeleteFunc(config, func(name, _ string) bool { return name != kernel.Placement && name != kernel.ReplicationFactor })
 		}
+
 		config, err := config.With(update.Changes)
 		if err != nil || maps.Equal(config, t.Config) {
 			return nil, err
 		}
+
 		next := keptAsLog(t) // a configured topic must not vanish with its last subscriber
 		next.Configure(config)
 		if err := ch.applyPlacement(&next); err != nil || update.ValidateOnly {
@@ -72,6 +74,7 @@ func (c *Client) UpdateTopic(name string, retentionMs *int64) error {
 			delete(next.Config, kernel.RetentionMs)
 			next.Configure(config)
 		}
+
 		if t.Log && next.Retention == t.Retention && maps.Equal(next.Config, t.Config) {
 			return nil, nil
 		}
@@ -116,6 +119,7 @@ func (c *Client) alterGroupConfig(group string, update kernel.ConfigUpdate) erro
 	if err := cmp.Or(c.Allow(kernel.Configure, KindGroup, group), kernel.CheckName(KindGroup, group)); err != nil {
 		return err
 	}
+
 	writing := false
 	err := c.change(func(ch *change) error {
 		ch.lock(lockTenant, "group configs")
@@ -129,6 +133,7 @@ func (c *Client) alterGroupConfig(group string, update kernel.ConfigUpdate) erro
 		}
 		return err
 	})
+
 	if writing {
 		return c.Audited("group.configure", group, err)
 	}
@@ -141,6 +146,7 @@ func (c *Client) nextGroupConfig(s *catalog.State, group string, update kernel.C
 	if err != nil {
 		return nil, err
 	}
+
 	if update.Replace {
 		clear(config)
 	}
@@ -154,6 +160,7 @@ func (c *Client) nextGroupConfig(s *catalog.State, group string, update kernel.C
 			return nil, kernel.Errorf(kernel.CodeInvalid, "setting", change.Name, "the value is not a list")
 		}
 	}
+
 	if len(config) == 0 {
 		return nil, nil
 	}

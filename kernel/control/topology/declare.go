@@ -22,7 +22,7 @@ type QueueSpec = queuesettings.Declaration
 func (s *Service) DefaultQueueType(tenant, queue string) kernel.QueueType {
 	state := s.view.State()
 	settings, ok := state.Tenant(tenant)
-	if t, exists := state.Topic(tenant, kernel.Plain, queue); !ok || exists && t.Queue != nil && t.Queue.Type == kernel.Classic {
+	if t, exists := state.Topic(tenant, kernel.Plain, queue); !ok || (exists && t.Queue != nil && t.Queue.Type == kernel.Classic) {
 		return kernel.Classic
 	}
 	return settings.DefaultQueueType
@@ -38,6 +38,7 @@ func (c *Client) DeclareQueue(_ context.Context, q QueueSpec) (info QueueInfo, e
 	if err := checkArgumentSize(KindQueue, q.Name, q.Arguments); err != nil {
 		return info, err
 	}
+
 	q.Arguments = sortedArguments(q.Arguments)
 	if q.Type == kernel.Stream && q.Retention == nil {
 		q.Retention = &kernel.Retention{} // unlimited, as in RabbitMQ
@@ -46,6 +47,7 @@ func (c *Client) DeclareQueue(_ context.Context, q QueueSpec) (info QueueInfo, e
 	if generated {
 		q.Name = generateName()
 	}
+
 	name, addr := q.Name, kernel.QueueAddress(c.tenant.Name(), q.Name)
 	if kernel.IsShare(name) {
 		if addr, err = c.parseDeclaredShare(&q); err != nil {
@@ -55,6 +57,7 @@ func (c *Client) DeclareQueue(_ context.Context, q QueueSpec) (info QueueInfo, e
 	if addr.IsOwn() {
 		q.Name = addr.Topic
 	}
+
 	err = c.call(func(ctx context.Context) (err error) {
 		info, err = c.declare(ctx, name, addr, &q, generated)
 		return err
@@ -80,7 +83,8 @@ func (c *Client) declare(ctx context.Context, name string, addr kernel.ShareGrou
 		}
 		return c.declareShare(ch, addr, q)
 	})
-	if q.Exclusive && (err == nil || kernel.Unserved(err)) {
+
+	if q.Exclusive && (err == nil || kernel.UnavailableOrUnknown(err)) {
 		c.own(q.Name)
 	}
 	if !existed && !q.Exclusive {
@@ -89,13 +93,15 @@ func (c *Client) declare(ctx context.Context, name string, addr kernel.ShareGrou
 	if err != nil {
 		return QueueInfo{}, err
 	}
+
 	if empty {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, newQueueWait)
 		defer cancel()
 	}
+
 	info, err := c.queueInfo(ctx, name, addr)
-	if err = closedIfMissing(err); err == errClosed && !existed || empty && kernel.Unserved(err) {
+	if err = closedIfMissing(err); (err == errClosed && !existed) || (empty && kernel.UnavailableOrUnknown(err)) {
 		// After errClosed the queue was created and deleted since. Another attempt would undo that.
 		return QueueInfo{Name: name, Type: q.Type}, nil
 	}
@@ -136,12 +142,14 @@ func (c *Client) declareOwn(ch *change, q *QueueSpec, generated bool) error {
 	if exists && t.Queue != nil {
 		return c.redeclareOwn(ch, t, q)
 	}
+
 	if err := c.allowDeadLetters(q); err != nil {
 		return err
 	}
 	if exists {
 		return c.adoptTopic(ch, t, q)
 	}
+
 	t = &kernel.Topic{Name: q.Name, Partitions: 1, Retention: kernel.RetainDay, Queue: c.queue(q), Isolated: ch.isolates(c, q.Name)}
 	if q.Retention != nil {
 		t.Retention = *q.Retention
@@ -198,12 +206,14 @@ func (c *Client) adoptTopic(ch *change, t *kernel.Topic, q *QueueSpec) error {
 	if err := c.allowKeeping(t); err != nil {
 		return err
 	}
+
 	// Its dead letters would carry what the MQTT topic of that name has put into the log.
 	if namesDeadLetterExchange(q.Arguments) && c.isGuardedAsMQTT(t.Name) {
 		if err := c.AllowMQTTName(kernel.Read, t.Name); err != nil {
 			return err
 		}
 	}
+
 	if t.ExpiresAt.IsZero() {
 		current := &kernel.Queue{Durable: !t.Volatile(), Type: q.Type, AutoDelete: q.AutoDelete, Arguments: q.Arguments}
 		if keptForReaders(t) && !q.Durable {
@@ -213,6 +223,7 @@ func (c *Client) adoptTopic(ch *change, t *kernel.Topic, q *QueueSpec) error {
 			return err
 		}
 	}
+
 	next := *t
 	next.Queue = c.queue(q)
 	next.ExpiresAt = time.Time{}
@@ -223,6 +234,7 @@ func (c *Client) adoptTopic(ch *change, t *kernel.Topic, q *QueueSpec) error {
 	if q.Retention != nil {
 		next.Retention = *q.Retention
 	}
+
 	if t.Log {
 		next.Retention = policy.LongerRetention(next.Retention, t.Retention)
 	}
@@ -251,6 +263,7 @@ func (c *Client) declareShare(ch *change, addr kernel.ShareGroupAddress, q *Queu
 	if err := c.AllowTopic(addr.Kind, addr.Topic); err != nil {
 		return err
 	}
+
 	ch.lock(lockTopic, addr.Topic)
 	g, ok := findGroup(ch.state, addr)
 	if !ok || g.Queue == nil {
@@ -265,6 +278,7 @@ func (c *Client) declareShare(ch *change, addr kernel.ShareGroupAddress, q *Queu
 	if err := c.checkOwner(g.topic); err != nil {
 		return err
 	}
+
 	switch {
 	case g.Queue != nil:
 		return c.redeclareShare(ch, *g.ShareGroup, q)

@@ -28,8 +28,10 @@ func (s *Service) keptForKafka(ctx context.Context, t *kernel.Topic) bool {
 	if !t.Fetched {
 		return false
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, syncTimeout)
 	defer cancel()
+
 	read, err := s.cfg.HasConsumerGroup(ctx, t)
 	if err != nil {
 		s.limitLog.Warn().Err(err).Str("vhost", t.Tenant).Str("topic", t.Name).
@@ -48,7 +50,7 @@ type Deletion struct {
 func (s *Service) PreviewDeletion(ctx context.Context, addr kernel.ShareGroupAddress) Deletion {
 	state := s.view.State()
 	g, ok := findGroup(state, addr)
-	if !ok || !g.topic.Auto && !g.isOwnQueue() || s.keptForKafka(ctx, g.topic) {
+	if !ok || (!g.topic.Auto && !g.isOwnQueue()) || s.keptForKafka(ctx, g.topic) {
 		return Deletion{}
 	}
 	last := state.ShareGroupCount(g.Topic) == 1
@@ -67,12 +69,14 @@ func (ch *change) dropQueue(g shareGroup) {
 		ch.dropGroup(g)
 		return
 	}
+
 	next := *g.topic
 	next.Log = ch.s.keptForKafka(ch.ctx, g.topic)
 	if !next.Log && ch.state.ShareGroupCount(next.ID) == 1 {
 		ch.add(catalog.DropTopic{ID: next.ID})
 		return
 	}
+
 	next.Auto = !next.Log
 	next.Queue = nil
 	next.QueueDeleted = true
@@ -89,11 +93,13 @@ func (ch *change) dropQueue(g shareGroup) {
 // topic's new kernel.Topic.Log.
 func (ch *change) retentionWithoutQueue(g shareGroup, log bool) kernel.Retention {
 	t := g.topic
-	if t.Log && !t.Retention.Evictable || t.Config.Has(kernel.RetentionMs) {
+	if (t.Log && !t.Retention.Evictable) || t.Config.Has(kernel.RetentionMs) {
 		return t.Retention
 	}
+
 	r := ch.s.view.RetentionLimits(t) // the queue's policies stop applying
 	r.Dedup = t.Retention.Dedup
+
 	// The retention of a queue covers only settled records. Kafka readers do not hold records
 	// back, so they would lose their backlog with the queue's.
 	kafkaReads := log
@@ -154,11 +160,13 @@ func (s *Service) deleteIdle(ctx context.Context, addr kernel.ShareGroupAddress,
 	if !ok {
 		return nil
 	}
+
 	if g, ok := findGroup(s.view.State(), addr); ok && g.Created == created && (why == leader.Deleted || why == leader.Unused) {
 		if _, err := s.ops(g).CloseOthers(ctx); err != nil { // they may have dead letters to store
 			return err
 		}
 	}
+
 	return s.update(ctx, tenant, func(ch *change) error {
 		ch.lock(lockTopic, addr.Topic)
 		g, ok := findGroup(ch.state, addr)

@@ -181,8 +181,8 @@ func TestDeletedQueueLeavesTopicToItsOtherUsers(t *testing.T) {
 				case "x-expires":
 					clock.Pass(t, b, 2*time.Hour)
 				default:
-					m, _ := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 0)
-					m.Leave()
+					consumer, _ := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 0)
+					consumer.Leave()
 				}
 				brokertest.Until(t, "the queue is deleted", func() bool {
 					_, ok := b.Status.Queue("/", "q")
@@ -241,8 +241,8 @@ func TestAutomaticDeletionsLogDiscardedMessages(t *testing.T) {
 
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "auto", Durable: true, AutoDelete: true})
 	p.ToExchange("", "auto", "1")
-	m, _ := brokertest.Consume(t, c, "auto", kernel.ConsumerOptions{}, 0)
-	m.Leave()
+	consumer, _ := brokertest.Consume(t, c, "auto", kernel.ConsumerOptions{}, 0)
+	consumer.Leave()
 	log.await(t, `"queue":"auto","messages":1`)
 
 	brokertest.DeclareQueue(t, c, expiring("expires", hour))

@@ -33,4 +33,4 @@ func errDefaultExchange() error {
 	return kernel.Errorf(kernel.CodeAccessRefused, "exchange", "", "operation not permitted on the default exchange")
 }
 
-var errLowDisk = kernel.Errorf(kernel.CodePressure, "", "", "free disk space is below disk.low")
+var errLowDisk = kernel.NewError(kernel.CodePressure, "free disk space is below disk.low")

@@ -45,10 +45,12 @@ func (c *Client) DeclareExchange(_ context.Context, x kernel.Exchange) error {
 	if err := checkArgumentSize(KindExchange, x.Name, x.Arguments); err != nil {
 		return err
 	}
+
 	x.Arguments = sortedArguments(x.Arguments)
 	if err := cmp.Or(routing.CheckExchange(&x), c.Allow(kernel.Configure, KindExchange, x.Name)); err != nil {
 		return err
 	}
+
 	var existed bool
 	err := c.change(func(ch *change) error {
 		ch.lock(lockExchange, x.Name)
@@ -61,6 +63,7 @@ func (c *Client) DeclareExchange(_ context.Context, x kernel.Exchange) error {
 		if err := cmp.Or(kernel.CheckNewName("exchange", x.Name), c.allowAlternate(&x)); err != nil {
 			return err
 		}
+
 		// The topic for delayed messages is created on first use and deleted only with the tenant.
 		if _, ok := ch.state.Topic(x.Tenant, kernel.Delay, routing.DelayTopic); !ok && x.Type == kernel.Delayed {
 			t := &kernel.Topic{Name: routing.DelayTopic, Kind: kernel.Delay, Partitions: int32(len(routing.DelayLevels)), Internal: true}
@@ -71,6 +74,7 @@ func (c *Client) DeclareExchange(_ context.Context, x kernel.Exchange) error {
 		ch.add(catalog.PutExchange{Exchange: x})
 		return nil
 	})
+
 	if !existed {
 		c.auditCreation("exchange.create", x.Name, nil, err)
 	}
@@ -86,6 +90,7 @@ func (c *Client) Exchange(name string) (kernel.Exchange, error) {
 	if name == kernel.ExchangeDefault {
 		return kernel.Exchange{Tenant: c.tenant.Name(), Type: kernel.Direct, Durable: true}, nil
 	}
+
 	var x kernel.Exchange
 	var found bool
 	err := c.call(func(ctx context.Context) error {
@@ -101,6 +106,7 @@ func (c *Client) Exchange(name string) (kernel.Exchange, error) {
 		predeclared := c.s.recent.revision(exchangeKey(c.tenant.Name(), kernel.ExchangeDefault))
 		return c.s.cfg.Controller.AwaitComplete(ctx, max(declared, predeclared))
 	})
+
 	if err == nil && !found {
 		err = NoExchange(c.tenant.Name(), name)
 	}
@@ -119,6 +125,7 @@ func (c *Client) DeleteExchange(_ context.Context, name string, ifUnused bool) e
 	if err := c.Allow(kernel.Configure, KindExchange, name); err != nil {
 		return err
 	}
+
 	tenant, deleting := c.tenant.Name(), false
 	err := c.change(func(ch *change) error {
 		ch.lock(lockExchange, name)
@@ -132,6 +139,7 @@ func (c *Client) DeleteExchange(_ context.Context, name string, ifUnused bool) e
 		}
 		return nil
 	})
+
 	if deleting {
 		return c.Audited("exchange.delete", name, err)
 	}
@@ -157,6 +165,7 @@ func sameExchange(old, x *kernel.Exchange) error {
 	case old.Internal != x.Internal:
 		return differ("internal", flag(x.Internal), flag(old.Internal))
 	}
+
 	a, b := findArgument(x.Arguments, kernel.ArgAlternate), findArgument(old.Arguments, kernel.ArgAlternate)
 	if !sameArgument(a, b) {
 		return kernel.Errorf(kernel.CodePrecondition, "exchange", x.Name,

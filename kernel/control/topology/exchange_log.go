@@ -37,7 +37,7 @@ func ExchangeLogRights(dir *auth.Directory, tenant, exchange, topic, user string
 		return dir.AllRights()
 	}
 	r := dir.Rights(user, tenant, "")
-	if !r.MayExchange(kernel.Read, exchange) || !r.May(kernel.Write, topic) || hasLevels(topic) && !r.MayName(kernel.Write, topic) {
+	if !r.MayExchange(kernel.Read, exchange) || !r.May(kernel.Write, topic) || (hasLevels(topic) && !r.MayName(kernel.Write, topic)) {
 		return nil
 	}
 	return r
@@ -67,18 +67,21 @@ func (c *Client) PutExchangeLog(spec ExchangeLogSpec) (created bool, err error) 
 		}
 		l.User = spec.User
 	}
+
 	if err := cmp.Or(users.CheckRunsAs("exchange log", l.User), CheckExchangeLog(l.Exchange, l.Topic), c.checkPartitions(spec.Topic)); err != nil {
 		return false, err
 	}
 	if err := c.allowExchangeLog(l.Exchange, l.Topic); err != nil {
 		return false, err
 	}
+
 	var topic *kernel.Topic
 	err = c.change(func(ch *change) (err error) {
 		ch.lock(lockExchange, l.Exchange)
 		if _, ok := ch.exchange(l.Exchange); !ok {
 			return NoExchange(l.Tenant, l.Exchange)
 		}
+
 		old, exists := ch.state.ExchangeLog(l.Tenant, l.Exchange)
 		created = !exists
 		sameTopic := exists && old.Topic == l.Topic
@@ -108,13 +111,15 @@ func (c *Client) logTopic(ch *change, spec TopicSpec, inUse bool) (*kernel.Topic
 		t = &kernel.Topic{Name: spec.Name, Partitions: spec.Partitions, Retention: spec.Retention, Config: spec.Config, Log: true, Isolated: ch.isolates(c, spec.Name)}
 		return t, ch.createTopic(t)
 	}
+
 	// A queue may be declared on a log's topic later, and an operator imports the result.
-	if IsQueue(ch.state, t) && !inUse && (!c.operator || !t.Log) || !IsLog(t) {
+	if (IsQueue(ch.state, t) && !inUse && (!c.operator || !t.Log)) || !IsLog(t) {
 		return nil, kernel.Errorf(kernel.CodePrecondition, KindTopic, t.Name, "'%s' is a queue; an exchange log needs a topic of its own", t.Name)
 	}
 	if err := c.allowKeeping(t); err != nil {
 		return nil, err
 	}
+
 	if !t.Log {
 		next := keptAsLog(t)
 		next.Log = true
@@ -127,7 +132,7 @@ func (c *Client) logTopic(ch *change, spec TopicSpec, inUse bool) (*kernel.Topic
 // a subscription.
 func IsQueue(s *catalog.State, t *kernel.Topic) bool {
 	g, ok := findGroup(s, kernel.QueueAddress(t.Tenant, t.Name))
-	return t.Queue != nil || ok && g.isOwnQueue()
+	return t.Queue != nil || (ok && g.isOwnQueue())
 }
 
 // DeleteExchangeLog ends the log of an exchange and keeps its topic. It needs the permissions of
@@ -136,6 +141,7 @@ func (c *Client) DeleteExchangeLog(exchange string) error {
 	if err := c.Allow(kernel.Read, KindExchange, exchange); err != nil {
 		return err
 	}
+
 	tenant := c.tenant.Name()
 	return c.change(func(ch *change) error {
 		ch.lock(lockExchange, exchange)

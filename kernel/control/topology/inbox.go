@@ -21,8 +21,10 @@ func (s *Service) SetInboxFilters(ctx context.Context, tenant string, group uint
 	if !ok {
 		return nil, 0, NoTenant(tenant)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
+
 	name := routing.InboxTopic(group)
 	filters = slices.Sorted(slices.Values(filters))
 	var topic kernel.Topic
@@ -30,6 +32,7 @@ func (s *Service) SetInboxFilters(ctx context.Context, tenant string, group uint
 		if !leads() { // checked after ch.state was read, so later changes conflict with this one
 			return rpc.ErrNotLeader
 		}
+
 		ch.lock(lockTopic, name)
 		old, exists := ch.state.Topic(tenant, kernel.Inbox, name)
 		if exists {
@@ -40,10 +43,12 @@ func (s *Service) SetInboxFilters(ctx context.Context, tenant string, group uint
 				Location: kernel.Location{Group: group}, Internal: true,
 			}
 		}
+
 		if exists && slices.Equal(old.Filters, filters) {
 			ch.found(topicKey(tenant, name))
 			return nil
 		}
+
 		topic.Filters = filters
 		ch.add(catalog.PutTopic{Topic: topic})
 		return nil

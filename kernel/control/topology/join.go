@@ -62,12 +62,14 @@ func (c *Client) prepareJoin(ctx context.Context, spec JoinSpec) (shareGroup, er
 	if spec.Kafka != nil {
 		return c.openShareGroup(ctx, *spec.Kafka, true)
 	}
+
 	addr := spec.Address
 	g, err := c.group(ctx, addr.Topic, addr)
 	create := spec.Create && kernel.CodeOf(err) == kernel.CodeNotFound
 	if !create && (err != nil || g.topic.ExpiresAt.IsZero()) {
 		return g, err
 	}
+
 	err = c.s.update(ctx, c.tenant, func(ch *change) error {
 		ch.lock(lockTopic, addr.Topic)
 		if create {
@@ -76,6 +78,7 @@ func (c *Client) prepareJoin(ctx context.Context, spec JoinSpec) (shareGroup, er
 				return err
 			}
 		}
+
 		g, ok := findGroup(ch.state, addr)
 		if g.topic != nil {
 			ch.keep(g.topic.ID)

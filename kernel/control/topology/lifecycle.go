@@ -55,6 +55,7 @@ func (ch *change) createTopic(t *kernel.Topic, groups ...catalog.ShareGroup) err
 	if err := ch.checkQueueQuota(t); err != nil {
 		return err
 	}
+
 	ch.created = append(ch.created, t)
 	ch.applyDefaultPlacement(t)
 	if err := ch.locate(t); err != nil {
@@ -63,6 +64,7 @@ func (ch *change) createTopic(t *kernel.Topic, groups ...catalog.ShareGroup) err
 	if err := ch.checkDisk(t); err != nil {
 		return err
 	}
+
 	ops := []catalog.Op{catalog.PutTopic{Topic: *t}}
 	for _, g := range groups {
 		g.Topic = t.ID
@@ -79,10 +81,12 @@ func (ch *change) checkQueueQuota(t *kernel.Topic) error {
 	if !ok {
 		return NoTenant(t.Tenant)
 	}
+
 	limit, limited := tenant.Quotas.Limit(kernel.QuotaQueues)
 	if !limited || !routing.CountsAsQueue(t) {
 		return nil
 	}
+
 	ch.lock(lockTenant, kernel.QuotaQueues)
 	queues := int64(table.Queues())
 	for _, other := range ch.created {
@@ -173,6 +177,7 @@ func (c *Client) Provision(name string) error {
 	if !s.cfg.AutoCreateQueues || kernel.CheckNewName("queue", name) != nil || refused(s.view.State()) {
 		return nil
 	}
+
 	name = strings.Clone(name) // it may alias a network buffer
 	err := c.change(func(ch *change) error {
 		if _, ok := ch.topic(name); ok || refused(ch.state) {

@@ -48,7 +48,7 @@ func placementOf(plain *kernel.Topic) kernel.TopicConfig {
 func (ch *change) placePlain(t *kernel.Topic) {
 	linked, ok := ch.partner(t)
 	switch {
-	case !ok || len(linked.Locations()) > 1 && !t.Config.Spreads():
+	case !ok || (len(linked.Locations()) > 1 && !t.Config.Spreads()):
 		ch.s.placer.place(ch.state, t)
 	case t.Config.Spreads():
 		var groups []uint32
@@ -83,9 +83,10 @@ func (ch *change) updateLinked() error {
 // block a change of the plain topic.
 func (ch *change) updateLinkedOf(plain *kernel.Topic) error {
 	linked, ok := ch.partner(plain)
-	if !ok || linked.Partitions >= plain.Partitions && linked.Config.Spreads() == plain.Config.Spreads() {
+	if !ok || (linked.Partitions >= plain.Partitions && linked.Config.Spreads() == plain.Config.Spreads()) {
 		return nil
 	}
+
 	ch.lock(lockTopic, plain.Name)
 	next := *linked
 	next.Config = placementOf(plain)

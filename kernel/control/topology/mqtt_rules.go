@@ -46,15 +46,17 @@ func (c *Client) MayReceive(check *ReadCheck, filter, topic string) bool {
 	if !c.hadMQTTRules.Load() && !c.Rights().HasMQTTRules() {
 		return true // the whole filter was authorized, and losing that ends the subscription
 	}
+
 	p := c.Permissions()
 	r := p.rights
 	if check.serial != p.serial {
 		check.serial = p.serial
-		check.whole = kernel.IsShare(filter) || r.Delegated() || r.HasMQTTRules() && r.MayName(kernel.Read, filter)
+		check.whole = kernel.IsShare(filter) || r.Delegated() || (r.HasMQTTRules() && r.MayName(kernel.Read, filter))
 	}
 	if check.whole {
 		return true
 	}
+
 	// A message from the queue of the filter's name carries its own routing key as the topic.
 	if !kernel.HasWildcard(filter) {
 		topic = filter
@@ -75,7 +77,7 @@ func (c *Client) IsDeniedName(name string) bool {
 	r := p.rights
 	allowed := !kernel.IsSystem(name) && !kernel.IsShare(name) && mayPublish(r, name)
 	if queue, ok := strings.CutPrefix(name, kernel.QueueAddressPrefix); ok && allowed {
-		allowed = r.May(kernel.Write, queue) && (!hasLevels(queue) || r.MayName(kernel.Write, queue)) ||
+		allowed = (r.May(kernel.Write, queue) && (!hasLevels(queue) || r.MayName(kernel.Write, queue))) ||
 			r.MayExchange(kernel.Write, kernel.DefaultExchangeResource)
 	}
 	return !allowed && r.Definite()
@@ -102,7 +104,7 @@ func (c *Client) rulesWithhold(name string) bool {
 func (s *Service) AuthorMayRead(tenant *metacache.Tenant, author string, addr kernel.ShareGroupAddress) bool {
 	c := s.StoredActor(tenant, author)
 	r := c.Rights()
-	return !r.HasMQTTRules() || addr.Kind == kernel.Plain && !c.isGuardedAsMQTT(addr.Topic) || r.MayName(kernel.Read, addr.Topic)
+	return !r.HasMQTTRules() || (addr.Kind == kernel.Plain && !c.isGuardedAsMQTT(addr.Topic)) || r.MayName(kernel.Read, addr.Topic)
 }
 
 // DeclarerMayRead is AuthorMayRead for the declarer of a queue whose own arguments name a
@@ -147,7 +149,7 @@ func (c *Client) exactBinding(b kernel.Binding) (_ kernel.Binding, ok bool) {
 // bindingAuthor returns catalog.Binding.Author for a binding that c makes. It is empty if the MQTT
 // rules that have authorized the binding cannot change.
 func (c *Client) bindingAuthor(b *kernel.Binding) string {
-	if g := c.Identity().Grant; b.Exchange != kernel.ExchangeTopic || g != nil && len(g.Roles) == 0 {
+	if g := c.Identity().Grant; b.Exchange != kernel.ExchangeTopic || (g != nil && len(g.Roles) == 0) {
 		return ""
 	}
 	return c.declarer()

@@ -17,6 +17,7 @@ func (c *Client) PauseQueue(name string, paused bool) error {
 	if err = cmp.Or(err, c.Allow(kernel.Configure, KindQueue, name)); err != nil {
 		return err
 	}
+
 	return c.call(func(ctx context.Context) error {
 		g, err := c.group(ctx, name, addr)
 		if err != nil {
@@ -25,6 +26,7 @@ func (c *Client) PauseQueue(name string, paused bool) error {
 		if paused && metacache.QueueType(g.topic, g.ShareGroup) == kernel.Stream {
 			return kernel.Errorf(kernel.CodeInvalid, "queue", name, "stream '%s' cannot be paused, because its consumers read the log on their own", name)
 		}
+
 		err = c.s.update(ctx, c.tenant, func(ch *change) error {
 			current, ok := ch.current(g)
 			if !ok {
@@ -36,6 +38,7 @@ func (c *Client) PauseQueue(name string, paused bool) error {
 			}
 			return nil
 		})
+
 		if err == nil {
 			c.s.syncTopic(ctx, g.topic)
 		}

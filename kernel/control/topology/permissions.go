@@ -36,6 +36,7 @@ func (c *Client) Permissions() *Permissions {
 	if h := c.rights.Load(); h != nil && h.dir == d && h.grant == c.grant.Load() && !h.rights.Stale() {
 		return h
 	}
+
 	id := c.Identity()
 	h := &Permissions{dir: d, grant: id.Grant, serial: c.s.permissionSerial.Add(1)}
 	switch {
@@ -46,6 +47,7 @@ func (c *Client) Permissions() *Permissions {
 	default:
 		h.rights = d.RightsOf(id, c.info.ClientID)
 	}
+
 	if h.rights.HasMQTTRules() {
 		c.hadMQTTRules.Store(true)
 	}
@@ -73,6 +75,7 @@ func (c *Client) May(act kernel.Action, kind, name string) bool {
 	if !hasLevels(name) {
 		return act != kernel.Read || !c.rulesWithhold(name)
 	}
+
 	if act == kernel.Configure {
 		return r.MayName(kernel.Read, name) || r.MayName(kernel.Write, name)
 	}
@@ -243,6 +246,7 @@ func (c *Client) checkKeys(table *routing.Table, exchange string, keys ...string
 	if x, _, ok := table.Exchange(exchange); !ok || x.RoutingType() != kernel.Topics {
 		return nil
 	}
+
 	for _, key := range keys {
 		if err := checkNotSystem(exchange, key); err != nil {
 			return err
@@ -257,10 +261,10 @@ func (c *Client) checkKeys(table *routing.Table, exchange string, keys ...string
 	return nil
 }
 
-// AllowName checks a publish to an MQTT topic, which counts as one to ExchangeTopic.
-func (c *Client) AllowName(name string) error { return c.denied(c.checkName(name)) }
+// AllowMQTTPublish checks a publish to an MQTT topic, which counts as one to ExchangeTopic.
+func (c *Client) AllowMQTTPublish(name string) error { return c.denied(c.checkName(name)) }
 
-// MayPublishName reports whether AllowName would succeed, and for the address of a queue AllowReply too.
+// MayPublishName reports whether AllowMQTTPublish would succeed, and for the address of a queue AllowReply too.
 func (c *Client) MayPublishName(name string) bool {
 	queue, isReply := strings.CutPrefix(name, kernel.QueueAddressPrefix)
 	return c.checkName(name) == nil && (!isReply || c.checkReply(queue) == nil)
@@ -372,6 +376,7 @@ func (c *Client) allowBinding(b *kernel.Binding) error {
 	if err := c.Allow(kernel.Read, KindExchange, b.Exchange); err != nil {
 		return err
 	}
+
 	r := c.Rights()
 	// The binding would carry the messages of others to any topic, so MQTT rules do not imply this right.
 	if b.ToExchange && b.Queue == kernel.ExchangeTopic && r.HasMQTTRules() && !r.May(kernel.Write, b.Queue) {

@@ -32,6 +32,7 @@ func (s *Service) UnpinnedTopic(tenantName, name string) (*kernel.Topic, error) 
 			t, ok = s.cfg.View.State().Topic(tenantName, kind, name)
 		}
 	}
+
 	switch {
 	case !known || !ok:
 		return nil, kernel.Errorf(kernel.CodeNotFound, "topic", name, "no queue or topic '%s' in vhost '%s'", name, tenantName)

@@ -54,6 +54,7 @@ func (p *placer) groups(s *catalog.State) (groups []*placement.Group) {
 			groups = append(groups, &placement.Group{DataGroup: *d, Load: s.WithCounts(d.ID, loads[d.ID])})
 		}
 	})
+
 	for t := range p.pending {
 		if _, committed := s.TopicByID(t.ID); committed {
 			continue

@@ -63,6 +63,7 @@ func (s *Service) PutPolicies(ctx context.Context, tenant string, policies []ker
 		}
 		ops[i] = catalog.PutPolicy{Policy: p}
 	}
+
 	return s.changePolicies(ctx, tenant, ops, func(state *catalog.State) error {
 		totals := policyTotals(state, tenant)
 		for i := range policies {
@@ -106,16 +107,19 @@ func (s *Service) changePolicies(ctx context.Context, tenant string, ops []catal
 		if t == nil {
 			return NoTenant(tenant)
 		}
+
 		tx.Add(ops...)
 		if err := check(tx.State); err != nil {
 			return err
 		}
+
 		after, res, _ := tx.State.Apply(ops) // the controller reports an operation that is refused
 		if err := checkSpreadPolicies(after, tenant); err != nil {
 			return err
 		}
 		return s.view.Accounts().Of(tenant).Admit(account.Catalog, metacache.Growth(tx.State, after, res.Changes))
 	})
+
 	if err == nil {
 		s.syncAll(ctx)
 	}

@@ -37,6 +37,7 @@ func (c *Client) checkPublish(table *routing.Table, p *ExchangePublish) error {
 	if err := c.checkKeys(table, p.Exchange, p.MoreKeys...); err != nil {
 		return err
 	}
+
 	if p.Retain {
 		return c.checkRetain(p.Key)
 	}

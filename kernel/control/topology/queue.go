@@ -63,6 +63,7 @@ func (c *Client) Queue(name string) (info QueueInfo, err error) {
 	if err := c.AllowAny(KindQueue, name); err != nil {
 		return info, err
 	}
+
 	err = c.call(func(ctx context.Context) error {
 		addr, err := c.Address(name)
 		if err != nil {
@@ -99,6 +100,7 @@ func (c *Client) DeleteQueue(_ context.Context, name string, ifUnused, ifEmpty b
 	if err = cmp.Or(err, c.Allow(kernel.Configure, KindQueue, name)); err != nil {
 		return 0, err
 	}
+
 	err = c.call(func(ctx context.Context) error {
 		g, ok, err := c.s.currentGroup(ctx, addr)
 		if err != nil {
@@ -110,6 +112,7 @@ func (c *Client) DeleteQueue(_ context.Context, name string, ifUnused, ifEmpty b
 		if err := c.checkOwner(g.topic); err != nil {
 			return err
 		}
+
 		resp, err := c.s.closeGroup(ctx, g, ifUnused, ifEmpty)
 		switch {
 		case err != nil:
@@ -119,6 +122,7 @@ func (c *Client) DeleteQueue(_ context.Context, name string, ifUnused, ifEmpty b
 		case resp.NotEmpty:
 			return kernel.Errorf(kernel.CodePrecondition, "queue", name, "queue '%s' in vhost '%s' not empty", name, addr.Tenant)
 		}
+
 		ready = resp.Counts.GetReady()
 		err = c.s.drop(ctx, c.tenant, g, func(ch *change, g shareGroup) {
 			if addr.IsOwn() {
@@ -126,6 +130,7 @@ func (c *Client) DeleteQueue(_ context.Context, name string, ifUnused, ifEmpty b
 			}
 			ch.dropQueue(g)
 		})
+
 		if ownedBy(g.topic, c.id) {
 			return err // not audited: an exclusive queue is private and often serves a single request
 		}
@@ -198,6 +203,7 @@ func (c *Client) purgeLimits(ctx context.Context, name string, g shareGroup) (ma
 		if err != nil {
 			return nil, err
 		}
+
 		stable := true
 		for _, p := range progress {
 			if _, ok := below[p.Partition]; !ok {

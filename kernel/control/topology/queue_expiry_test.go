@@ -45,14 +45,14 @@ func TestUnusedQueuesExpire(t *testing.T) {
 			},
 		},
 		{name: "get from the empty queue", spec: expiring("q", hour), stays: true, use: func(t *testing.T, c *broker.Conn) {
-			m, _ := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{Pull: true}, 0)
-			if err := m.Acquire(1, func([]kernel.Delivery, int64) {}); err != nil {
+			consumer, _ := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{Pull: true}, 0)
+			if err := consumer.Acquire(1, func([]kernel.Delivery, int64) {}); err != nil {
 				t.Error(err)
 			}
 		}},
 		{name: "consumer that has left", spec: expiring("q", hour), stays: true, use: func(t *testing.T, c *broker.Conn) {
-			m, _ := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 1)
-			m.Leave()
+			consumer, _ := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 1)
+			consumer.Leave()
 		}},
 		{name: "exclusive", spec: topology.QueueSpec{Name: "q", Exclusive: true, Arguments: expiring("q", hour).Arguments}},
 		{name: "auto-delete, never used", spec: topology.QueueSpec{Name: "q", AutoDelete: true, Arguments: expiring("q", hour).Arguments}},
@@ -109,11 +109,11 @@ func TestConsumersKeepQueues(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir(), func(c *broker.Config) { c.Now = now.Now })
 	c := brokertest.Connect(t, b)
 	brokertest.DeclareQueue(t, c, expiring("q", hour))
-	m, in := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 5)
+	consumer, in := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 5)
 	now.Pass(t, b, 3*time.Hour)
 	brokertest.NewPublisher(t, c).ToExchange("", "q", "1")
 	in.Wait(t, 1)
-	m.Leave()
+	consumer.Leave()
 	now.Pass(t, b, 59*time.Minute)
 	if !hasQueue(b, "q") {
 		t.Error("the expiry period started before the consumer left")

@@ -31,12 +31,12 @@ func TestDefaultExchange(t *testing.T) {
 			if info, err := c.Queue("q"); err != nil || info.Ready != 2 {
 				t.Errorf("%+v, %v", info, err)
 			}
-			m, in := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 10)
+			consumer, in := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 10)
 			if got := in.Wait(t, 2); !slices.Equal(got, []string{"one", "two"}) {
 				t.Errorf("got %q", got)
 			}
-			m.Settle(kernel.Accept, 0, 0, 1)
-			m.Leave()
+			consumer.Settle(kernel.Accept, 0, 0, 1)
+			consumer.Leave()
 			if n, err := c.DeleteQueue(brokertest.Soon(t), "q", false, false); err != nil || n != 0 {
 				t.Errorf("delete: %d, %v", n, err)
 			}
@@ -272,17 +272,17 @@ func TestDeleteConditions(t *testing.T) {
 	if n, err := c.PurgeQueue(brokertest.Soon(t), "q"); n != 1 || err != nil {
 		t.Errorf("purge: %d, %v", n, err)
 	}
-	m, _ := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 0)
+	consumer, _ := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 0)
 	_, err = c.DeleteQueue(brokertest.Soon(t), "q", true, true)
 	brokertest.WantCode(t, err, kernel.CodePrecondition)
-	m.Leave()
-	m, in := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 0)
+	consumer.Leave()
+	consumer, in := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 0)
 	if _, err = c.DeleteQueue(brokertest.Soon(t), "q", false, false); err != nil {
 		t.Error(err)
 	}
 	in.Wait(t, 1)
 	brokertest.WantCode(t, in.Reason, kernel.CodeDropped)
-	m.Leave()
+	consumer.Leave()
 	if n := p.ToExchange("amq.direct", "k", "two"); n != 0 {
 		t.Errorf("the binding survived its queue: %d", n)
 	}
@@ -487,9 +487,9 @@ func TestRewind(t *testing.T) {
 	for i := range 10 {
 		p.ToExchange("", "q", fmt.Sprint(i))
 	}
-	m, in := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 100)
+	consumer, in := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 100)
 	in.Wait(t, 10)
-	m.Settle(kernel.Accept, 0, 0, 4) // the others stay in flight
+	consumer.Settle(kernel.Accept, 0, 0, 4) // the others stay in flight
 	move := func(c *broker.Conn, kind kernel.PositionKind, value int64) {
 		t.Helper()
 		if err := c.RewindGroup(brokertest.Soon(t), "q", kernel.Position{Kind: kind, Value: value}); err != nil {
@@ -497,11 +497,11 @@ func TestRewind(t *testing.T) {
 		}
 	}
 	move(c, kernel.AtOffset, 3)
-	m.Credit(100)
+	consumer.Credit(100)
 	if got := in.Wait(t, 17)[10:]; !slices.Equal(got, []string{"3", "4", "5", "6", "7", "8", "9"}) {
 		t.Fatalf("after a rewind: %q", got)
 	}
-	m.Leave()
+	consumer.Leave()
 	move(c, kernel.AtEnd, 0)
 	if info := brokertest.DeclareQueue(t, c, spec); info.Ready != 0 {
 		t.Fatalf("at the end: %+v", info)

@@ -51,6 +51,7 @@ func (r *recentChanges) watch(_, after *catalog.State, changes []catalog.Op) {
 	revision := after.Revision()
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	r.watched = max(r.watched, revision)
 	if changes == nil {
 		r.floor = max(r.floor, revision)
@@ -69,6 +70,7 @@ func (r *recentChanges) watch(_, after *catalog.State, changes []catalog.Op) {
 			r.revisions[exchangeKey(op.Tenant.Name, kernel.ExchangeDefault)] = revision
 		}
 	}
+
 	if len(r.revisions) > max(r.pruneAt, minRecent) {
 		r.floor = max(r.floor, r.synced())
 		maps.DeleteFunc(r.revisions, func(_ objectKey, at uint64) bool { return at <= r.floor })

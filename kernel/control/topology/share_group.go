@@ -87,17 +87,20 @@ func (c *Client) openShareGroup(ctx context.Context, spec ShareGroupSpec, keep b
 	if err != nil {
 		return shareGroup{}, err
 	}
+
 	stale := func(g shareGroup) bool {
 		return metacache.CreatedByKafka(g.ShareGroup) && (g.AcquiredLimit != spec.MaxDeliveries || !slices.Equal(g.Arguments, spec.Arguments))
 	}
 	if g, ok := findGroup(state, addr); ok && !stale(g) && (!keep || g.topic.ExpiresAt.IsZero()) {
 		return g, nil
 	}
+
 	err = c.s.update(ctx, c.tenant, func(ch *change) (err error) {
 		ch.lock(lockTopic, addr.Topic)
 		if addr, err = c.shareGroupAddress(ch.state, spec.Group, spec.Topic); err != nil {
 			return err
 		}
+
 		g, ok := findGroup(ch.state, addr)
 		if keep {
 			ch.keep(g.topic.ID)
@@ -118,6 +121,7 @@ func (c *Client) openShareGroup(ctx context.Context, spec ShareGroupSpec, keep b
 	if err != nil {
 		return shareGroup{}, err
 	}
+
 	g, ok := findGroup(c.s.view.State(), addr)
 	if !ok {
 		return g, errClosed
@@ -159,6 +163,7 @@ func (c *Client) ShareGroups(name string) (list []ShareGroupInfo) {
 		if !ok || t.Kind == kernel.Filter {
 			return
 		}
+
 		state.ShareGroupsOf(t.ID, func(g *catalog.ShareGroup) {
 			if name != "" && g.Address.Group != name {
 				return
@@ -173,8 +178,10 @@ func (c *Client) ShareGroups(name string) (list []ShareGroupInfo) {
 			}
 		})
 	})
+
 	ctx, cancel := context.WithTimeout(c.s.ctx, syncTimeout)
 	defer cancel()
+
 	var wg sync.WaitGroup
 	for loc, q := range queries {
 		wg.Go(func() {
@@ -184,6 +191,7 @@ func (c *Client) ShareGroups(name string) (list []ShareGroupInfo) {
 			}
 		})
 	}
+
 	wg.Wait()
 	slices.SortFunc(list, func(x, y ShareGroupInfo) int {
 		return cmp.Or(cmp.Compare(x.Group, y.Group), cmp.Compare(x.Topic.Name, y.Topic.Name))
@@ -215,6 +223,7 @@ func (c *Client) SetShareGroupOffsets(spec ShareGroupSpec, offsets map[int32]int
 		if _, err := c.movableShareGroup(c.s.view.State(), spec.Group, spec.Topic); err != nil {
 			return err
 		}
+
 		g, err := c.openShareGroup(ctx, spec, false)
 		if err != nil {
 			return err
@@ -239,10 +248,12 @@ func (c *Client) DeleteShareGroup(name string, id kernel.TopicID) error {
 		if err != nil {
 			return err
 		}
+
 		g, ok := findGroup(state, addr)
 		if !ok {
 			return kernel.Errorf(kernel.CodeNotFound, KindGroup, name, "share group '%s' does not exist", addr)
 		}
+
 		inUse := func(n *datagrouppb.Counts) error {
 			return kernel.Errorf(kernel.CodePrecondition, KindGroup, name, "share group '%s' has %d consumers", addr, n.GetConsumers())
 		}
@@ -252,6 +263,7 @@ func (c *Client) DeleteShareGroup(name string, id kernel.TopicID) error {
 			}
 			return kernel.Errorf(kernel.CodeNotAllowed, KindGroup, name, "share group '%s' is a queue or an MQTT subscription and cannot be deleted over Kafka", addr)
 		}
+
 		resp, err := c.s.closeGroup(ctx, g, true, false)
 		if err != nil {
 			return err
@@ -259,6 +271,7 @@ func (c *Client) DeleteShareGroup(name string, id kernel.TopicID) error {
 		if resp.InUse {
 			return inUse(resp.Counts)
 		}
+
 		// The group may have been declared as a queue just before it was closed.
 		return c.Audited("group.delete", addr.String(), c.s.drop(ctx, c.tenant, g, (*change).dropQueue))
 	})

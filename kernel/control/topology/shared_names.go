@@ -111,7 +111,7 @@ func (c *Client) declarer() string {
 // itself if its grant has changed.
 func (c *Client) succeed(q *kernel.Queue) *kernel.Queue {
 	regranted := !c.operator && auth.UserOf(q.Declarer) == c.identity.User && q.Declarer != c.declarer()
-	if q.Declarer == "" || !regranted && c.s.view.Directory().StoredRights(q.Declarer, c.tenant.Name(), "") != nil {
+	if q.Declarer == "" || (!regranted && c.s.view.Directory().StoredRights(q.Declarer, c.tenant.Name(), "") != nil) {
 		return nil
 	}
 	next := *q
@@ -127,6 +127,7 @@ func (s *Service) DeadLetterSender(addr kernel.ShareGroupAddress) Sender {
 	if !ok {
 		return Sender{DeadLetter: true}
 	}
+
 	user := g.Creator
 	if g.Route != nil {
 		user = g.Route.User

@@ -38,11 +38,11 @@ func TestQueueDoesNotShortenLogTopic(t *testing.T) {
 		t.Fatal(err)
 	}
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "log", Durable: true, AutoDelete: true, Retention: &kernel.RetainUsed})
-	m, err := c.Join(brokertest.Soon(t), kernel.QueueAddress("/", "log"), kernel.ConsumerOptions{}, brokertest.NewInbox())
+	consumer, err := c.Join(brokertest.Soon(t), kernel.QueueAddress("/", "log"), kernel.ConsumerOptions{}, brokertest.NewInbox())
 	if err != nil {
 		t.Fatal(err)
 	}
-	m.Leave()
+	consumer.Leave()
 	if got, ok := c.Topic("log"); !ok || got.Queue != nil || got.Retention != kernel.RetainWeek {
 		t.Errorf("topic after its queue auto-deleted = %+v, want no queue and retention %+v", got, kernel.RetainWeek)
 	}

@@ -25,6 +25,7 @@ func ReadyGroups(s *catalog.State) (ids []uint32) {
 func (s *Service) AssignSlots(ctx context.Context, t *metacache.Tenant) error {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
+
 	return s.update(ctx, t, func(ch *change) error {
 		ch.lock(lockTenant, lockSlots)
 		if metacache.SlotsOf(ch.state, t.Name()) != nil {

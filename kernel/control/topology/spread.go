@@ -144,6 +144,7 @@ func (ch *change) applyPlacement(t *kernel.Topic) error {
 		return kernel.Errorf(kernel.CodeInvalid, "setting", kernel.Placement,
 			"topic '%s' must keep %s=%s, because its partitions are in several data groups", t.Name, kernel.Placement, kernel.PlacementSpread)
 	}
+
 	if split, ok := ch.state.PendingSplit(t.Location.Group); ok && split.Lists(t.ID) {
 		return kernel.Errorf(kernel.CodeInvalid, "setting", kernel.Placement,
 			"topic '%s' must keep %s=%s, because its partitions are moving to another data group", t.Name, kernel.Placement, kernel.PlacementSpread)

@@ -211,9 +211,9 @@ func TestWhatNeedsOneLeaderIsRefusedWhicheverIsSetFirst(t *testing.T) {
 	for feature, opt := range map[string]kernel.ConsumerOptions{
 		"exclusive": {Exclusive: true}, "x-stream-offset": {Replay: &kernel.Replay{From: kernel.Position{Kind: kernel.AtStart}}},
 	} {
-		m, _ := brokertest.Consume(t, r.c, "consumed", opt, 1)
+		c, _ := brokertest.Consume(t, r.c, "consumed", opt, 1)
 		r.refused(r.place("consumed", kernel.PlacementSpread), feature)
-		m.Leave()
+		c.Leave()
 		brokertest.Must(t, r.place("consumed", kernel.PlacementSpread))
 		_, err := r.c.Join(brokertest.Soon(t), kernel.QueueAddress(kernel.DefaultTenant, "consumed"), opt, brokertest.NewInbox())
 		r.refused(err, feature)

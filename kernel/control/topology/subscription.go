@@ -70,6 +70,7 @@ func (ch *change) subscribe(holder string, sub SubscriptionGroup) error {
 		}
 		g, _ = findGroup(ch.state, addr)
 	}
+
 	ch.found(topicKey(addr.Tenant, addr.Topic), groupKey(addr))
 	ch.keep(g.Topic)
 	if !ch.state.Holds(g.Topic, addr.Group, holder) {
@@ -101,6 +102,7 @@ func (s *Service) Unsubscribe(ctx context.Context, holder string, groups []Subsc
 	if err != nil {
 		return err
 	}
+
 	// Concurrent commands may have removed the other groups or holders.
 	var topics []kernel.TopicID
 	state := s.view.State()
@@ -117,6 +119,7 @@ func (s *Service) Unsubscribe(ctx context.Context, holder string, groups []Subsc
 	if len(topics) == 0 {
 		return nil
 	}
+
 	return s.updateGroups(ctx, groups, func(ch *change) error {
 		for _, id := range topics {
 			ch.dropIfUnread(id)

@@ -73,8 +73,10 @@ func (s *Service) PutTenants(ctx context.Context, tenants []kernel.Tenant) error
 			return err
 		}
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
+
 	_, err := s.cfg.Controller.Update(ctx, func(tx *controller.Tx) error {
 		homes := make(map[uint32]int)
 		tx.State.Tenants(func(t *kernel.Tenant) { homes[t.Home]++ })
@@ -141,6 +143,7 @@ func (s *Service) DropTenant(ctx context.Context, name string) error {
 			return err
 		}
 	}
+
 	err := s.updateTenant(ctx, name, func(tx *controller.Tx, old *kernel.Tenant) error {
 		if old == nil {
 			return NoTenant(name)
@@ -151,6 +154,7 @@ func (s *Service) DropTenant(ctx context.Context, name string) error {
 		}
 		return nil
 	})
+
 	if err == nil {
 		s.syncAll(ctx)
 	}

@@ -56,6 +56,7 @@ func (s *Service) dropTombstones(ctx context.Context, tenant *metacache.Tenant, 
 			expired++
 		}
 	})
+
 	slices.SortFunc(all, func(a, b tombstone) int { return cmp.Compare(a.expiry, b.expiry) })
 	return updateEach(ctx, s, tenant, all[:max(expired, len(all)-keep)], func(ch *change, t tombstone) {
 		ch.rlock(lockTopic, t.queue)

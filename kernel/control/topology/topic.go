@@ -31,6 +31,7 @@ func (c *Client) CreateTopic(_ context.Context, spec TopicSpec) (t *kernel.Topic
 	if err := c.checkPartitions(spec); err != nil {
 		return nil, err
 	}
+
 	err = c.change(func(ch *change) error {
 		if _, ok := ch.topic(spec.Name); ok {
 			return kernel.Errorf(kernel.CodeExists, "topic", spec.Name, "the topic exists")
@@ -42,6 +43,7 @@ func (c *Client) CreateTopic(_ context.Context, spec TopicSpec) (t *kernel.Topic
 		}
 		return ch.createTopic(t)
 	})
+
 	c.auditCreation("topic.create", spec.Name, nil, err)
 	if err != nil {
 		return nil, err
@@ -63,10 +65,12 @@ func (c *Client) AutoCreateTopic(ctx context.Context, name string) (*kernel.Topi
 	if t, ok := c.Topic(name); ok {
 		return t, nil
 	}
+
 	s := &c.s.cfg
 	if !s.AutoCreateTopics {
 		return nil, NoTopic(name)
 	}
+
 	t, err := c.CreateTopic(ctx, TopicSpec{Name: name, Partitions: s.AutoCreatePartitions, Retention: kernel.RetainWeek})
 	if kernel.CodeOf(err) == kernel.CodeExists {
 		if t, ok := c.Topic(name); ok {
@@ -82,6 +86,7 @@ func (c *Client) changeTopic(name, action string, fn func(*change, *kernel.Topic
 	if err := c.Allow(kernel.Configure, KindTopic, name); err != nil {
 		return err
 	}
+
 	var next *kernel.Topic
 	err := c.change(func(ch *change) (err error) {
 		next = nil
@@ -92,12 +97,14 @@ func (c *Client) changeTopic(name, action string, fn func(*change, *kernel.Topic
 		if err := c.allowKeeping(t); err != nil {
 			return err
 		}
+
 		next, err = fn(ch, t)
 		if next != nil {
 			ch.add(catalog.PutTopic{Topic: *next})
 		}
 		return err
 	})
+
 	if next == nil {
 		return err
 	}
@@ -123,6 +130,7 @@ func (c *Client) AddPartitions(name string, count int32, dryRun bool) error {
 		case dryRun:
 			return nil, nil
 		}
+
 		next := *t
 		next.Partitions = count
 		if t.Spread != nil {
@@ -147,10 +155,12 @@ func (c *Client) DeleteTopic(_ context.Context, name string) error {
 		if err := cmp.Or(c.checkOwner(t), checkUnowned(state, t, nil, false)); err != nil {
 			return err
 		}
+
 		closed, err := c.closeTopic(ctx, state, t)
 		if err != nil {
 			return err
 		}
+
 		err = c.s.update(ctx, c.tenant, func(ch *change) error {
 			ch.lock(lockTopic, name)
 			ch.tx.Add(catalog.DropTopic{ID: t.ID})
@@ -201,6 +211,7 @@ func (c *Client) closeTopic(ctx context.Context, s *catalog.State, t *kernel.Top
 			err = c.s.flushDeadLetters(ctx, shareGroup{g, t, s.Revision()})
 		}
 	})
+
 	if own == nil || err != nil {
 		return nil, err
 	}
@@ -232,6 +243,7 @@ func (c *Client) DeleteRecords(ctx context.Context, id kernel.TopicID, partition
 	if !t.Config.Deletes() {
 		return 0, kernel.Errorf(kernel.CodeNotAllowed, "topic", t.Name, "%s does not include delete", kernel.CleanupPolicy)
 	}
+
 	resp, err := c.s.cfg.Groups.Ops(t.LocationOf(partition)).DeleteRecords(ctx, &datagrouppb.DeleteRecordsRequest{
 		Partition: &datagrouppb.TopicPartition{Topic: id[:], Index: partition}, Revision: c.s.view.State().Revision(), Offset: offset,
 	}, rpc.Once)
@@ -291,8 +303,10 @@ func (s *Service) NewProducerID(context.Context) (int64, error) {
 	p := &s.producers
 	ctx, cancel := s.changeContext()
 	defer cancel()
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if p.next == p.end {
 		res, err := s.cfg.Controller.Do(ctx, catalog.TakeProducers{Count: producerBlock})
 		if err != nil {

@@ -25,6 +25,7 @@ func (ch *change) locate(t *kernel.Topic) error {
 		t.Location.Process = ch.s.cfg.Controller.Process()
 		return nil
 	}
+
 	id, err := ch.requestedGroup(t)
 	t.Location.Group = id
 	if id == 0 && err == nil {
@@ -47,6 +48,7 @@ func (ch *change) requestedGroup(t *kernel.Topic) (uint32, error) {
 		}
 		return 0
 	}
+
 	kind := kernel.Classic
 	if t.Queue != nil {
 		kind = t.Queue.Type

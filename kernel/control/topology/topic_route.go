@@ -25,6 +25,7 @@ func CheckRoute(r *kernel.TopicRoute) error {
 	if err := cmp.Or(kernel.CheckName(kindRoute, r.Name), kernel.CheckName(KindTopic, r.Topic)); err != nil {
 		return err
 	}
+
 	var problem string
 	switch _, err := routing.ParseTemplate(r.Template, !r.ToExchange); {
 	case err != nil:
@@ -42,6 +43,7 @@ func CheckRoute(r *kernel.TopicRoute) error {
 	default:
 		return nil
 	}
+
 	return kernel.Errorf(kernel.CodeInvalid, kindRoute, r.Name, "%s", problem)
 }
 
@@ -55,6 +57,7 @@ func (c *Client) AllowRoute(r *kernel.TopicRoute) error {
 	if err := cmp.Or(c.Allow(kernel.Read, KindTopic, r.Topic), c.Allow(kernel.Write, KindExchange, exchange)); err != nil {
 		return err
 	}
+
 	table := c.tenant.Table()
 	if x, _, ok := table.Exchange(exchange); !ok && exchange != kernel.ExchangeDefault {
 		return NoExchange(c.tenant.Name(), exchange)
@@ -67,6 +70,7 @@ func (c *Client) AllowRoute(r *kernel.TopicRoute) error {
 	if err := c.Allow(kernel.Write, KindTopic, r.DeadLetter); err != nil {
 		return err
 	}
+
 	topic, ok := table.Topic(kernel.Plain, r.DeadLetter)
 	if !ok {
 		return NoQueue(c.tenant.Name(), r.DeadLetter)
@@ -89,6 +93,7 @@ func (c *Client) PutRoute(r kernel.TopicRoute, fromStart bool) (created bool, er
 	if err != nil {
 		return false, err
 	}
+
 	var t *kernel.Topic
 	err = c.change(func(ch *change) error {
 		ch.lock(lockTenant, "routes")
@@ -96,6 +101,7 @@ func (c *Client) PutRoute(r kernel.TopicRoute, fromStart bool) (created bool, er
 		if t, ok = ch.topic(r.Topic); !ok || !durable(t) || t.Internal {
 			return NoTopic(r.Topic)
 		}
+
 		routes := c.tenant.Routes()
 		old, exists := routes.Get(r.Name)
 		switch limit := c.s.cfg.Limits.Routes; {
@@ -106,10 +112,12 @@ func (c *Client) PutRoute(r kernel.TopicRoute, fromStart bool) (created bool, er
 			c.s.limitLog.Warn().Err(err).Str("vhost", r.Tenant).Msg("refused to create a route")
 			return err
 		}
+
 		created = !exists
 		if created {
 			return ch.createGroup(t, catalog.ShareGroup{Address: r.Address(), Owner: true, FromStart: fromStart, Route: &r})
 		}
+
 		next := *old
 		next.Route = &r
 		ch.add(catalog.PutShareGroup{Group: next})

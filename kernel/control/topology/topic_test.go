@@ -51,11 +51,11 @@ func TestDeleteTopicInUse(t *testing.T) {
 	s, _ = brokertest.AttachSession(t, brokertest.Connect(t, b), "reader", false, time.Hour)
 	gone("$share/news/news", s)
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "news", Durable: true})
-	m, in := brokertest.Consume(t, c, "news", kernel.ConsumerOptions{}, 10)
+	consumer, in := brokertest.Consume(t, c, "news", kernel.ConsumerOptions{}, 10)
 	refused("a queue with consumers")
 	brokertest.NewPublisher(t, c).ToTopic("news", "x")
 	in.Wait(t, 1)
-	m.Leave()
+	consumer.Leave()
 	refused("unacknowledged messages")
 	if _, err := c.PurgeQueue(brokertest.Soon(t), "news"); err != nil {
 		t.Fatal(err)

@@ -65,12 +65,14 @@ func (m *Manager) Identify(ctx context.Context, c auth.Credentials) (kernel.Iden
 	if err := m.awaitLease(ctx); err != nil {
 		return kernel.Identity{}, err
 	}
+
 	if c.Tenant == "" && strings.Contains(c.User, ":") {
 		// A certificate's name selects a tenant only for a local user.
 		if l, _ := m.claim(&c); len(c.Chains) == 0 || l == nil {
 			c.Tenant, c.User = splitUser("", c.User)
 		}
 	}
+
 	a, tenant, err := m.identify(ctx, &c)
 	if err != nil {
 		return kernel.Identity{}, err
@@ -97,6 +99,7 @@ func (m *Manager) Login(ctx context.Context, c auth.Credentials) (Account, error
 func (m *Manager) identify(ctx context.Context, c *auth.Credentials) (a Account, tenant string, err error) {
 	ctx, cancel := m.untilStop(ctx)
 	defer cancel()
+
 	if l, name := m.claim(c); l != nil {
 		id, err := m.loginExternal(ctx, l, name, c)
 		l.counts.add(err)
@@ -105,6 +108,7 @@ func (m *Manager) identify(ctx context.Context, c *auth.Credentials) (a Account,
 		}
 		return m.AccountOf(id), id.Tenant, nil
 	}
+
 	var u *kernel.User
 	switch {
 	case len(c.Chains) > 0:
@@ -114,6 +118,7 @@ func (m *Manager) identify(ctx context.Context, c *auth.Credentials) (a Account,
 	default:
 		u, err = m.checkPassword(ctx, c.User, c.Password, c.Remote)
 	}
+
 	m.logins.counts.add(err)
 	if err != nil {
 		return Account{}, "", err
@@ -126,6 +131,7 @@ func (m *Manager) claim(c *auth.Credentials) (l *link, name string) {
 	if len(m.chain) == 0 {
 		return nil, ""
 	}
+
 	_, local := m.Directory().User(c.User)
 	localPassword := local && c.Token == "" && len(c.Chains) == 0
 	for _, l := range m.chain {
@@ -146,8 +152,10 @@ func (m *Manager) loginExternal(ctx context.Context, l *link, name string, c *au
 		id, err := m.verify(ctx, l, c)
 		return id, m.externalError(err, user, c.Remote)
 	}
+
 	ctx, late := context.WithTimeoutCause(ctx, l.throttle.Timeout(), errTooManyLogins)
 	defer late()
+
 	if l.Signed {
 		return m.loginSigned(ctx, l, user, c)
 	}
@@ -155,6 +163,7 @@ func (m *Manager) loginExternal(ctx context.Context, l *link, name string, c *au
 	if err != nil {
 		return kernel.Identity{}, err
 	}
+
 	id, err := m.verify(ctx, l, c)
 	switch {
 	case err == nil:
@@ -186,7 +195,7 @@ func (m *Manager) externalError(err error, user string, remote net.Addr) error {
 	}
 	m.logins.refusals.Info().Str("reason", shownName(err.Error())).Str("user", user).Str("peer", peerText(remote)).Msg("login refused")
 	if kernel.CodeOf(err) == kernel.CodeUnavailable {
-		return kernel.Errorf(kernel.CodeUnavailable, "", "", "cannot verify the login: the identity provider is unavailable")
+		return kernel.NewError(kernel.CodeUnavailable, "cannot verify the login: the identity provider is unavailable")
 	}
 	return refusedLogin(user)
 }
@@ -197,17 +206,20 @@ func (m *Manager) verify(ctx context.Context, l *link, c *auth.Credentials) (ker
 	if err != nil {
 		return kernel.Identity{}, err
 	}
+
 	id := kernel.Identity{User: kernel.ExternalUser(l.Name, claims.Name), Tenant: claims.Tenant, Grant: l.Grant(claims, addressOf(c.Remote))}
 	if err := cmp.Or(kernel.CheckName("user", claims.Name), kernel.CheckName("user", id.User)); err != nil {
 		return kernel.Identity{}, err
 	}
+
 	if r, ok := m.cfg.View.State().Revocation(id.User); ok {
 		// Issue times have whole seconds.
-		if !r.Lifted || !claims.Issued.IsZero() && claims.Issued.Unix() <= time.UnixMilli(r.Time).Unix() {
+		if !r.Lifted || (!claims.Issued.IsZero() && claims.Issued.Unix() <= time.UnixMilli(r.Time).Unix()) {
 			return kernel.Identity{}, errors.New("the identity was revoked")
 		}
 		id.Grant.Generation = r.Revision
 	}
+
 	if n := len(auth.Subject(id)); n > maxSubject {
 		return kernel.Identity{}, fmt.Errorf("the roles and permissions take %d bytes (limit %d)", n, maxSubject)
 	}

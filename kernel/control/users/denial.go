@@ -64,12 +64,13 @@ func (l *DenialLog) Admit(d *Denial) bool {
 	what := maphash.Comparable(l.seed, [...]string{d.Tenant, string(d.By.Protocol), d.Permission, d.Kind, d.Name})
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if time.Since(l.since) >= denialInterval {
 		l.since = time.Now()
 		clear(l.logged)
 	}
 	logged, known := l.logged[user]
-	if !known && len(l.logged) == denialUsers || len(logged) == denialsPerUser || slices.Contains(logged, what) {
+	if (!known && len(l.logged) == denialUsers) || len(logged) == denialsPerUser || slices.Contains(logged, what) {
 		return false
 	}
 	l.logged[user] = append(logged, what)

@@ -24,10 +24,13 @@ func (m *Manager) awaitLease(ctx context.Context) error {
 	if m.current() {
 		return nil
 	}
+
 	ctx, stop := m.untilStop(ctx)
 	defer stop()
+
 	ctx, cancel := context.WithTimeout(ctx, leaseTimeout)
 	defer cancel()
+
 	select {
 	case <-m.bootstrapped:
 		if m.cfg.Controller.AwaitLease(ctx) == nil {
@@ -48,7 +51,7 @@ func (m *Manager) current() bool {
 	}
 }
 
-var errNoLease = kernel.Errorf(kernel.CodeUnavailable, "", "", "cannot verify the login: this node is starting or cannot reach a majority of the cluster")
+var errNoLease = kernel.NewError(kernel.CodeUnavailable, "cannot verify the login: this node is starting or cannot reach a majority of the cluster")
 
 // splitUser takes the tenant out of "tenant:user", at the last colon, as
 // RabbitMQ does.
@@ -68,10 +71,12 @@ func (m *Manager) checkPassword(ctx context.Context, user, password string, remo
 	a := m.logins
 	ctx, late := context.WithTimeoutCause(ctx, a.throttle.Timeout(), errTooManyLogins)
 	defer late()
+
 	attempt, err := beginAttempt(ctx, a.throttle, user, remote)
 	if err != nil {
 		return nil, err
 	}
+
 	var u *kernel.User
 	if mayComeFrom(user, remote) {
 		u, _ = m.Directory().User(user)
@@ -89,6 +94,7 @@ func (m *Manager) checkPassword(ctx context.Context, user, password string, remo
 		attempt.Succeed()
 		return u, nil
 	}
+
 	if !m.current() && mayComeFrom(user, remote) {
 		if u == nil {
 			attempt.Cancel()
@@ -121,9 +127,9 @@ var errTooManyLogins = errors.New("too many concurrent logins")
 
 func errLoginCut(ctx context.Context, err error) error {
 	if errors.Is(context.Cause(ctx), errTooManyLogins) {
-		return kernel.Errorf(kernel.CodeLimit, "", "", "%v", errTooManyLogins)
+		return kernel.NewError(kernel.CodeLimit, "%v", errTooManyLogins)
 	}
-	return kernel.Errorf(kernel.CodeUnavailable, "", "", "login canceled: %v", err)
+	return kernel.NewError(kernel.CodeUnavailable, "login canceled: %v", err)
 }
 
 // failed records a failed attempt and waits until the refusal may be sent.
@@ -175,12 +181,13 @@ func (m *Manager) Anonymous(tenant string, remote net.Addr) (kernel.Identity, er
 	if err := m.awaitLease(m.ctx); err != nil {
 		return kernel.Identity{}, err
 	}
+
 	user, near := m.cfg.AnonymousUser, false
 	if user == "" {
 		user, near = auth.DefaultUser, true
 	}
 	_, known := m.Directory().User(user)
-	if !m.cfg.Anonymous || !known || near && !kernel.Loopback(remote) {
+	if !m.cfg.Anonymous || !known || (near && !kernel.Loopback(remote)) {
 		return kernel.Identity{}, kernel.Errorf(kernel.CodeAccessRefused, "user", "", "credentials are required")
 	}
 	return kernel.Identity{User: user, Tenant: tenant, Anonymous: true}, nil

@@ -129,6 +129,7 @@ func (m *Manager) Bootstrap(ctx context.Context, admin Admin) error {
 		if u, err = firstUser(tx.State, admin, first); err != nil {
 			return err
 		}
+
 		if u != nil {
 			tx.Add(catalog.PutUser{User: *u})
 			if _, known := tx.State.User(u.Name); !known && (first || hasTenant(tx.State, kernel.DefaultTenant)) {
@@ -143,6 +144,7 @@ func (m *Manager) Bootstrap(ctx context.Context, admin Admin) error {
 	if err != nil {
 		return err
 	}
+
 	if u != nil && admin.User != "" {
 		m.cfg.Audit.Write(audit.Entry{Action: "user.set", By: audit.Configuration, Name: u.Name, Details: map[string]any{"tags": u.Tags}})
 	}
@@ -182,25 +184,29 @@ func configuredAdmin(state *catalog.State, admin Admin) (*kernel.User, error) {
 	if err := checkLocalName(admin.User); err != nil {
 		return nil, err
 	}
+
 	if admin.Password != "" {
 		spec.Password = &admin.Password
 	}
 	if admin.PasswordHash != "" {
 		spec.PasswordHash = &admin.PasswordHash
 	}
+
 	old, known := state.User(admin.User)
 	if !known && spec.Password == nil && spec.PasswordHash == nil {
 		return nil, kernel.Errorf(kernel.CodeInvalid, "user", admin.User, "admin.user requires admin.password or admin.password_hash")
 	}
 	if known && old.HasTag(kernel.TagAdministrator) && spec.PasswordHash == nil &&
-		(spec.Password == nil || len(old.Scram) > 0 && auth.CheckPassword(old.Password, admin.Password)) {
+		(spec.Password == nil || (len(old.Scram) > 0 && auth.CheckPassword(old.Password, admin.Password))) {
 		return nil, nil
 	}
+
 	u := kernel.User{Name: admin.User, Tags: []string{kernel.TagAdministrator}}
 	keep, err := spec.secret(&u)
 	if err != nil {
 		return nil, err
 	}
+
 	if known {
 		u.Tags, u.Quotas = old.Tags, old.Quotas
 		u.Roles = old.Roles

@@ -20,7 +20,7 @@ type OAuthBearer struct {
 }
 
 var (
-	errMalformedOAuthBearer = kernel.Errorf(kernel.CodeInvalid, "", "", "the OAUTHBEARER message is malformed")
+	errMalformedOAuthBearer = kernel.NewError(kernel.CodeInvalid, "the OAUTHBEARER message is malformed")
 	saslNameEscapes         = strings.NewReplacer("=2C", ",", "=3D", "=")
 )
 
@@ -30,37 +30,40 @@ func ParseOAuthBearer(message []byte) (OAuthBearer, error) {
 	text, complete := strings.CutSuffix(string(message), "\x01\x01")
 	header, pairs, _ := strings.Cut(text, "\x01")
 	gs2 := strings.SplitN(header, ",", 3)
-	if !complete || len(gs2) != 3 || gs2[0] != "n" && gs2[0] != "y" || gs2[2] != "" {
+	if !complete || len(gs2) != 3 || (gs2[0] != "n" && gs2[0] != "y") || gs2[2] != "" {
 		return OAuthBearer{}, errMalformedOAuthBearer
 	}
+
 	name, named := strings.CutPrefix(gs2[1], "a=")
 	if !named && name != "" {
 		return OAuthBearer{}, errMalformedOAuthBearer
 	}
-	m := OAuthBearer{User: saslNameEscapes.Replace(name)}
-	if strings.Contains(m.User, ":") {
-		m.Tenant, m.User = splitUser("", m.User)
+
+	o := OAuthBearer{User: saslNameEscapes.Replace(name)}
+	if strings.Contains(o.User, ":") {
+		o.Tenant, o.User = splitUser("", o.User)
 	}
 	for pair := range strings.SplitSeq(pairs, "\x01") {
 		switch key, value, _ := strings.Cut(pair, "="); key {
 		case "tenant":
-			m.Tenant = value
+			o.Tenant = value
 		case "auth":
 			if scheme, token, _ := strings.Cut(value, " "); strings.EqualFold(scheme, "Bearer") {
-				m.Token = strings.TrimSpace(token)
+				o.Token = strings.TrimSpace(token)
 			}
 		}
 	}
-	if m.Token == "" {
+
+	if o.Token == "" {
 		return OAuthBearer{}, errMalformedOAuthBearer
 	}
-	return m, nil
+	return o, nil
 }
 
 // Check returns CodeAccessRefused if the client asked to act as someone other than id.
-func (m OAuthBearer) Check(id kernel.Identity) error {
-	if m.User != "" && m.User != id.Name() {
-		return kernel.Errorf(kernel.CodeAccessRefused, "", "", "the authorization identity is not the user of the token")
+func (o OAuthBearer) Check(id kernel.Identity) error {
+	if o.User != "" && o.User != id.Name() {
+		return kernel.NewError(kernel.CodeAccessRefused, "the authorization identity is not the user of the token")
 	}
 	return nil
 }

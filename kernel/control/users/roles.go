@@ -65,23 +65,27 @@ func CheckRole(r *kernel.Role) error {
 	if err := kernel.CheckName("role", r.Name); err != nil {
 		return err
 	}
+
 	entries := len(r.Rules)
 	var mqtt []kernel.MQTTRule
 	for _, rule := range r.Rules {
 		entries += len(rule.Topics)
 		mqtt = append(mqtt, rule.MQTT...)
 	}
+
 	if err := auth.CheckMQTTRules(mqtt); err != nil {
 		return err
 	}
 	if entries > maxRoleEntries || len(r.Tags) > maxRoleEntries || len(r.Description) > maxDescription {
 		return kernel.Errorf(kernel.CodeInvalid, "role", r.Name, "a role has at most %d permissions, %[1]d tags and a description of %d bytes", maxRoleEntries, maxDescription)
 	}
+
 	for _, tag := range r.Tags {
 		if err := kernel.CheckName("tag", tag); err != nil {
 			return err
 		}
 	}
+
 	for i := range r.Rules {
 		if err := checkRule(&r.Rules[i]); err != nil {
 			return err
@@ -94,6 +98,7 @@ func checkRule(r *kernel.Rule) error {
 	if err := cmp.Or(kernel.CheckName("tenant", r.Tenant), CheckPatterns(r.Configure, r.Write, r.Read)); err != nil {
 		return err
 	}
+
 	seen := make(map[string]bool)
 	for _, t := range r.Topics {
 		if err := cmp.Or(kernel.CheckName("exchange", t.Exchange), CheckPatterns(t.Write, t.Read)); err != nil {
@@ -110,7 +115,7 @@ func checkRule(r *kernel.Rule) error {
 // checkRoles returns CodeInvalid unless a user can be given the named roles.
 func checkRoles(state *catalog.State, names []string) error {
 	if len(names) > maxRoleEntries {
-		return kernel.Errorf(kernel.CodeInvalid, "", "", "a user has at most %d roles", maxRoleEntries)
+		return kernel.NewError(kernel.CodeInvalid, "a user has at most %d roles", maxRoleEntries)
 	}
 	for _, name := range names {
 		if _, ok := state.Role(name); !ok {

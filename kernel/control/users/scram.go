@@ -38,6 +38,7 @@ func (m *Manager) BeginScram(mechanism, tenant string, remote net.Addr) (s *Scra
 func (s *Scram) Step(ctx context.Context, msg []byte) (answer []byte, done bool, err error) {
 	ctx, cancel := s.m.untilStop(ctx)
 	defer cancel()
+
 	if !s.asked {
 		s.asked = true
 		if err := s.m.awaitLease(ctx); err != nil {
@@ -45,25 +46,29 @@ func (s *Scram) Step(ctx context.Context, msg []byte) (answer []byte, done bool,
 		}
 		answer, err = s.exchange.First(msg, s.key)
 		if err != nil {
-			err = kernel.Errorf(kernel.CodeInvalid, "", "", "%v", err)
+			err = kernel.NewError(kernel.CodeInvalid, "%v", err)
 		}
 		return answer, false, err
 	}
+
 	ctx, late := context.WithTimeoutCause(ctx, s.m.logins.throttle.Timeout(), errTooManyLogins)
 	defer late()
 	defer func() { s.m.logins.counts.add(err) }()
+
 	attempt, err := beginAttempt(ctx, s.m.logins.throttle, s.user, s.remote)
 	if err != nil {
 		return nil, false, err
 	}
+
 	answer, ok, err := s.exchange.Final(msg)
 	switch {
 	case err != nil:
 		_ = s.m.logins.failed(ctx, attempt, s.user, s.remote)
-		return nil, false, kernel.Errorf(kernel.CodeInvalid, "", "", "%v", err)
+		return nil, false, kernel.NewError(kernel.CodeInvalid, "%v", err)
 	case !ok || !s.stillAllowed():
 		return nil, false, s.m.logins.failed(ctx, attempt, s.user, s.remote)
 	}
+
 	attempt.Succeed()
 	s.id = kernel.Identity{User: s.user, Tenant: s.tenant}
 	return answer, true, nil

@@ -53,15 +53,18 @@ func VerifyToken(secret []byte, token, proof string, remote net.Addr, now time.T
 	if err != nil {
 		return Token{}, nil, errInvalidToken
 	}
+
 	r := codec.Reader{B: claims}
 	t := Token{User: r.String(), Issued: r.Int(), ID: r.String()}
 	if r.Done() != nil || now.Sub(time.UnixMilli(t.Issued)) > TokenLifetime || !mayComeFrom(t.User, remote) {
 		return Token{}, nil, errInvalidToken
 	}
+
 	u, ok := find(t.User)
 	if !ok {
 		return Token{}, nil, errInvalidToken
 	}
+
 	first, second := signToken(secret, text, u)
 	if !hmac.Equal([]byte(signature+"."+proof), []byte(first+"."+second)) {
 		return Token{}, nil, errInvalidToken
@@ -94,49 +97,52 @@ type Revocations struct {
 }
 
 // Check returns CodeAccessRefused if t was revoked.
-func (v *Revocations) Check(t Token) error {
-	if t.Issued <= v.upTo || slices.ContainsFunc(v.tokens, func(o Token) bool { return o.ID == t.ID }) {
+func (rs *Revocations) Check(t Token) error {
+	if t.Issued <= rs.upTo || slices.ContainsFunc(rs.tokens, func(o Token) bool { return o.ID == t.ID }) {
 		return errInvalidToken
 	}
 	return nil
 }
 
 // Add revokes t and forgets tokens that have expired.
-func (v *Revocations) Add(t Token, now time.Time) {
-	v.tokens = slices.DeleteFunc(v.tokens, func(o Token) bool { return now.Sub(time.UnixMilli(o.Issued)) > TokenLifetime })
-	if len(v.tokens) >= maxRevoked {
-		v.upTo, v.tokens = max(v.upTo, v.tokens[0].Issued), v.tokens[1:]
+func (rs *Revocations) Add(t Token, now time.Time) {
+	rs.tokens = slices.DeleteFunc(rs.tokens, func(o Token) bool { return now.Sub(time.UnixMilli(o.Issued)) > TokenLifetime })
+	if len(rs.tokens) >= maxRevoked {
+		rs.upTo, rs.tokens = max(rs.upTo, rs.tokens[0].Issued), rs.tokens[1:]
 	}
-	v.tokens = append(v.tokens, t)
+	rs.tokens = append(rs.tokens, t)
 }
 
-// Append appends the encoding of v: a version byte, upTo, a count, and the issue time
+// Append appends the encoding of rs: a version byte, upTo, a count, and the issue time
 // and ID of each token.
-func (v *Revocations) Append(b []byte) []byte {
-	b = codec.AppendUint(codec.AppendInt(append(b, revocationsVersion), v.upTo), uint64(len(v.tokens)))
-	for _, t := range v.tokens {
+func (rs *Revocations) Append(b []byte) []byte {
+	b = codec.AppendUint(codec.AppendInt(append(b, revocationsVersion), rs.upTo), uint64(len(rs.tokens)))
+	for _, t := range rs.tokens {
 		b = codec.AppendString(codec.AppendInt(b, t.Issued), t.ID)
 	}
 	return b
 }
 
 // ReadRevocations decodes the output of Append. Empty input means no revocations.
-func ReadRevocations(b []byte) (v Revocations, err error) {
+func ReadRevocations(b []byte) (rs Revocations, err error) {
 	if len(b) == 0 {
-		return v, nil
+		return rs, nil
 	}
+
 	r := codec.Reader{B: b}
 	if r.Byte() != revocationsVersion {
-		return v, errors.New("revoked logins: unknown version")
+		return rs, errors.New("revoked logins: unknown version")
 	}
-	v.upTo = r.Int()
+
+	rs.upTo = r.Int()
 	for n := r.Count(); n > 0 && r.Err() == nil; n-- {
-		v.tokens = append(v.tokens, Token{Issued: r.Int(), ID: r.String()})
+		rs.tokens = append(rs.tokens, Token{Issued: r.Int(), ID: r.String()})
 	}
+
 	if err := r.Done(); err != nil {
-		return v, fmt.Errorf("revoked logins: %w", err)
+		return rs, fmt.Errorf("revoked logins: %w", err)
 	}
-	return v, nil
+	return rs, nil
 }
 
 // revocationsKey is the catalog key of a user's Revocations.
@@ -162,6 +168,7 @@ func (m *Manager) IssueToken(a *Account) (token, proof string, err error) {
 		}
 		u = &kernel.User{Name: fmt.Sprintf("%s\x00%d", auth.Subject(a.Identity("")), expires.UnixMilli())}
 	}
+
 	token, proof = IssueToken(m.cfg.Secret, u, now)
 	if len(token) > maxToken {
 		return "", "", kernel.Errorf(kernel.CodeTooLarge, "user", a.Name, "the permissions of '%s' are too large for a console session; grant them through a role", a.Name)
@@ -207,6 +214,7 @@ func (m *Manager) verifyToken(s *catalog.State, token, proof string, remote net.
 	if err != nil {
 		return t, Account{}, revoked, err
 	}
+
 	t.User = a.Name
 	value, _ := s.Value(revocationsKey(t.User))
 	if revoked, err = ReadRevocations(value); err == nil {

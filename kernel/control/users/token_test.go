@@ -53,21 +53,21 @@ func TestRevocationsAreBounded(t *testing.T) {
 	token := func(n int) users.Token {
 		return users.Token{Issued: now.UnixMilli() + int64(n), ID: fmt.Sprintf("%03d", n)}
 	}
-	var v users.Revocations
+	var rs users.Revocations
 	var fullSize int
 	for n := range 3 * listed {
-		v.Add(token(n), now)
+		rs.Add(token(n), now)
 		if n == listed {
-			fullSize = len(v.Append(nil))
+			fullSize = len(rs.Append(nil))
 		}
 	}
-	encoded := v.Append(nil)
-	v, err := users.ReadRevocations(encoded)
+	encoded := rs.Append(nil)
+	rs, err := users.ReadRevocations(encoded)
 	if err != nil || len(encoded) != fullSize {
 		t.Fatalf("encoded revocations: got %d bytes, error %v; want %d, as at the first overflow", len(encoded), err, fullSize)
 	}
 	for n := range 3*listed + 1 {
-		if got, want := v.Check(token(n)) != nil, n < 3*listed; got != want {
+		if got, want := rs.Check(token(n)) != nil, n < 3*listed; got != want {
 			t.Errorf("token %d: got revoked=%v, want %v", n, got, want)
 		}
 	}

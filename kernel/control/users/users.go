@@ -67,9 +67,11 @@ func (m *Manager) PutUser(ctx context.Context, spec UserSpec) error {
 func (m *Manager) PutUsers(ctx context.Context, specs []UserSpec) error {
 	users := make([]kernel.User, len(specs))
 	keep := make([]bool, len(specs))
+
 	// Hashing is slow, so it runs outside the transaction and leaves half the CPUs to clients.
 	var hashing errgroup.Group
 	hashing.SetLimit(max(runtime.GOMAXPROCS(0)/2, 1))
+
 	for i := range specs {
 		hashing.Go(func() (err error) {
 			spec := &specs[i]
@@ -86,6 +88,7 @@ func (m *Manager) PutUsers(ctx context.Context, specs []UserSpec) error {
 	if err := hashing.Wait(); err != nil {
 		return err
 	}
+
 	return m.update(ctx, func(tx *controller.Tx) error {
 		added := make(map[string]*kernel.User, len(users)) // tx.State does not show them
 		for i, u := range users {
@@ -93,19 +96,22 @@ func (m *Manager) PutUsers(ctx context.Context, specs []UserSpec) error {
 			if !ok {
 				old, ok = tx.State.User(u.Name)
 			}
+
 			if ok {
 				u.Quotas = old.Quotas
 				u.Roles = old.Roles
-				if keep[i] || u.Password == old.Password && len(u.Scram) == 0 { // an unchanged hash keeps its SCRAM keys
+				if keep[i] || (u.Password == old.Password && len(u.Scram) == 0) { // an unchanged hash keeps its SCRAM keys
 					u.Password, u.Scram = old.Password, old.Scram
 				}
 			}
+
 			if roles := specs[i].Roles; roles != nil {
 				if err := checkRoles(tx.State, *roles); err != nil {
 					return err
 				}
 				u.Roles = slices.Compact(slices.Sorted(slices.Values(*roles)))
 			}
+
 			if len(specs[i].Quotas) > 0 {
 				u.Quotas = u.Quotas.With(specs[i].Quotas)
 			}
@@ -139,6 +145,7 @@ func (spec *UserSpec) secret(u *kernel.User) (keep bool, err error) {
 			given++
 		}
 	}
+
 	switch {
 	case given > 1:
 		return false, kernel.Errorf(kernel.CodeInvalid, "user", spec.Name, "password, password hash and no password exclude each other")
@@ -182,11 +189,13 @@ func (spec *UserSpec) Check() error {
 	if err := checkLocalName(spec.Name); err != nil {
 		return err
 	}
+
 	for _, tag := range spec.Tags {
 		if err := kernel.CheckName("tag", tag); err != nil {
 			return err
 		}
 	}
+
 	switch {
 	case spec.Password != nil:
 		return auth.ValidatePassword(*spec.Password)
@@ -252,12 +261,14 @@ func (m *Manager) disableGuest(tx *controller.Tx, admin Admin) (disabled bool) {
 	if admin.User == "" || admin.User == auth.DefaultUser || !guestHasDefaultPassword(tx.State) {
 		return false
 	}
+
 	// A guest created or imported after the administrator is deliberate and must survive
 	// a restart.
 	guest, _ := tx.State.User(auth.DefaultUser)
 	if _, adminExisted := tx.State.User(admin.User); adminExisted && !isBuiltInGuest(guest) {
 		return false
 	}
+
 	tx.Add(catalog.PutUser{User: kernel.User{Name: auth.DefaultUser, Quotas: guest.Quotas}})
 	if m.cfg.AnonymousUser != auth.DefaultUser { // otherwise the configuration relies on them
 		for _, tenant := range guestTenants(tx.State) {

@@ -58,10 +58,10 @@ type delayedAppend struct {
 }
 
 // await waits until the list is empty or stop is closed, for at most maxPublishDelay.
-func (q *delayedAppends) await(stop <-chan struct{}) {
-	q.mu.Lock()
-	drained := q.drained
-	q.mu.Unlock()
+func (d *delayedAppends) await(stop <-chan struct{}) {
+	d.mu.Lock()
+	drained := d.drained
+	d.mu.Unlock()
 	if drained != nil {
 		select {
 		case <-drained:
@@ -100,6 +100,7 @@ func (l *Leader) Append(a *datagroup.Append, done kernel.Completion, token uint6
 			}
 		}
 	}
+
 	if l.delayed.bytes.Load() == 0 {
 		if r, ok := l.resolve(a.Targets); ok {
 			return l.write(a, r, done, token)
@@ -114,6 +115,7 @@ func (l *Leader) resolve(targets *datagroup.Targets) (_ *resolved, ok bool) {
 	if targets == nil || len(targets.Partitions) == 0 {
 		return nil, true
 	}
+
 	r, _ := targets.Resolved.Load().(*resolved)
 	if r != nil && r.leader == l && r.generation.Load() == l.generation.Load() {
 		return r, true
@@ -121,12 +123,14 @@ func (l *Leader) resolve(targets *datagroup.Targets) (_ *resolved, ok bool) {
 	if l.host.revision.Load() < targets.Revision {
 		return nil, false
 	}
+
 	l.mu.Lock()
 	generation, ok := l.generation.Load(), true
 	for _, p := range targets.Partitions {
 		ok = l.outstanding(p.Topic) == nil && ok
 	}
 	l.mu.Unlock()
+
 	if !ok {
 		return nil, false
 	}
@@ -200,6 +204,7 @@ func (l *Leader) write(a *datagroup.Append, r *resolved, done kernel.Completion,
 	case a.Transaction.Number != 0:
 		return l.store.AppendTransactional(r.parts[0], a.Batch, store.Transaction(a.Transaction), done, token)
 	}
+
 	set := r.set
 	if len(a.Forward) > 0 {
 		set = l.forwardingSet(a, r)
@@ -216,6 +221,7 @@ func (l *Leader) write(a *datagroup.Append, r *resolved, done kernel.Completion,
 	case a.More:
 		return l.store.AppendMore(set, a.Record, done, token)
 	}
+
 	return l.store.Append(set, a.Record, done, token)
 }
 
@@ -235,6 +241,7 @@ func (l *Leader) delay(a *datagroup.Append, done kernel.Completion, token uint64
 	if l.ctx.Err() != nil {
 		return rpc.ErrNotLeader
 	}
+
 	d := &delayedAppend{Append: *a, done: done, token: token, size: delayedOverhead}
 	clone := func(b []byte) []byte {
 		d.size += int64(len(b))
@@ -244,15 +251,18 @@ func (l *Leader) delay(a *datagroup.Append, done kernel.Completion, token uint64
 	for i, kv := range a.Puts {
 		d.Puts[i] = kernel.KV{Key: clone(kv.Key), Value: clone(kv.Value)}
 	}
+
 	if r := a.Record; r != nil {
 		d.Record = &kernel.Record{Key: clone(r.Key), Value: clone(r.Value), Timestamp: r.Timestamp, Headers: make([]kernel.Header, len(r.Headers))}
 		for i, h := range r.Headers { // a key may alias the caller's buffer too
 			d.Record.Headers[i] = kernel.Header{Key: string(clone([]byte(h.Key))), Value: clone(h.Value)}
 		}
 	}
+
 	q := &l.delayed
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	if q.bytes.Load() > 4*delayedBytes {
 		return errDelayed
 	}
@@ -266,12 +276,13 @@ func (l *Leader) delay(a *datagroup.Append, done kernel.Completion, token uint64
 
 // drain stores the delayed appends in order, until none is left.
 func (l *Leader) drain() {
-	q := &l.delayed
+	d := &l.delayed
 	for more := true; more; {
-		q.mu.Lock()
-		list := q.list
-		q.list = nil
-		q.mu.Unlock()
+		d.mu.Lock()
+		list := d.list
+		d.list = nil
+		d.mu.Unlock()
+
 		var size int64
 		failed := l.awaitTopics(list)
 		for _, d := range list {
@@ -287,12 +298,13 @@ func (l *Leader) drain() {
 				d.done.Flush()
 			}
 		}
-		q.mu.Lock()
-		more = q.bytes.Add(-size) > 0
+
+		d.mu.Lock()
+		more = d.bytes.Add(-size) > 0
 		if !more {
-			close(q.drained)
+			close(d.drained)
 		}
-		q.mu.Unlock()
+		d.mu.Unlock()
 	}
 }
 
@@ -310,8 +322,10 @@ func (l *Leader) awaitTopics(list []*delayedAppend) error {
 			}
 		}
 	}
+
 	ctx, cancel := context.WithTimeout(l.ctx, delayedTimeout)
 	defer cancel()
+
 	for {
 		err := l.sync(ctx, revision, slices.Collect(maps.Keys(topics))...)
 		switch {
@@ -320,8 +334,9 @@ func (l *Leader) awaitTopics(list []*delayedAppend) error {
 		case l.ctx.Err() != nil:
 			return rpc.ErrNotLeader
 		case ctx.Err() != nil: // after CodeUnavailable they would be sent again, behind later ones
-			return kernel.Errorf(kernel.CodeUnknown, "", "", "%v", err)
+			return kernel.NewError(kernel.CodeUnknown, "%v", err)
 		}
+
 		select {
 		case <-time.After(delayedRetry):
 		case <-ctx.Done():

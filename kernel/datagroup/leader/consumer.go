@@ -55,11 +55,11 @@ func (l *Leader) Join(ctx context.Context, req *datagroup.JoinRequest, to kernel
 	g.joining++
 	l.mu.Unlock()
 
-	m := &consumer{l: l, g: g, req: *req, counted: !req.Options.Pull}
-	m.req.Held = nil
-	m.req.Partitions = nil
-	holder := len(req.Held) > 0 && m.isHolder()
-	replaced, err := m.enterAndLog(to)
+	c := &consumer{l: l, g: g, req: *req, counted: !req.Options.Pull}
+	c.req.Held = nil
+	c.req.Partitions = nil
+	holder := len(req.Held) > 0 && c.isHolder()
+	replaced, err := c.enterAndLog(to)
 	for _, old := range replaced {
 		old.End(errFenced)
 		old.Leave()
@@ -67,19 +67,20 @@ func (l *Leader) Join(ctx context.Context, req *datagroup.JoinRequest, to kernel
 	if err != nil {
 		return nil, err
 	}
-	m.reclaim(req.Held, holder, to)
-	return m, nil
+	c.reclaim(req.Held, holder, to)
+	return c, nil
 }
 
 // enter joins the store and ends the join that g.joining counts. It returns the consumers of the
 // session's earlier epochs.
-func (m *consumer) enter(to kernel.Receiver) (replaced []*consumer, err error) {
-	l := m.l
-	g := m.g
-	session := m.req.Options.Session
-	options := m.req.Options
-	options.AutoSettle = options.AutoSettle && !m.req.Remote
-	m.Consumer, err = l.store.JoinFrom(m.req.Connection, g.id, options, to)
+func (c *consumer) enter(to kernel.Receiver) (replaced []*consumer, err error) {
+	l := c.l
+	g := c.g
+	session := c.req.Options.Session
+	options := c.req.Options
+	options.AutoSettle = options.AutoSettle && !c.req.Remote
+
+	c.Consumer, err = l.store.JoinFrom(c.req.Connection, g.id, options, to)
 	switch {
 	case kernel.CodeOf(err) == kernel.CodeAccessRefused:
 		err = errExclusiveUse(g)
@@ -88,70 +89,76 @@ func (m *consumer) enter(to kernel.Receiver) (replaced []*consumer, err error) {
 	case err == nil && l.ctx.Err() != nil: // the store may be in a later term
 		err = rpc.ErrNotLeader
 	case err == nil && session != "":
-		m.SetEpoch(m.req.Epoch)
+		c.SetEpoch(c.req.Epoch)
 	}
+
 	l.mu.Lock()
 	for other := range g.sessions[session] {
-		if other.req.Epoch < m.req.Epoch {
+		if other.req.Epoch < c.req.Epoch {
 			replaced = append(replaced, other)
-		} else if other.req.Epoch > m.req.Epoch {
+		} else if other.req.Epoch > c.req.Epoch {
 			err = errFenced
 		}
 	}
+
 	g.joining--
 	if err == nil {
-		g.add(m)
+		g.add(c)
 	} else {
 		l.schedule(g)
 	}
 	l.mu.Unlock()
-	if err != nil && m.Consumer != nil {
-		m.Consumer.Leave()
+
+	if err != nil && c.Consumer != nil {
+		c.Consumer.Leave()
 	}
 	return replaced, err
 }
 
 // add registers a consumer. Leader.mu is held.
-func (g *shareGroup) add(m *consumer) {
+func (g *shareGroup) add(c *consumer) {
 	if g.consumers == nil {
 		g.consumers = make(map[*consumer]struct{})
 	}
-	g.consumers[m] = struct{}{}
-	if id := m.process(); id != 0 {
+	g.consumers[c] = struct{}{}
+	if id := c.process(); id != 0 {
 		if g.processes == nil {
 			g.processes = make(map[kernel.ProcessID]int)
 		}
 		g.processes[id]++
 	}
-	if session := m.req.Options.Session; session != "" {
+
+	if session := c.req.Options.Session; session != "" {
 		if g.sessions == nil {
 			g.sessions = make(map[string]map[*consumer]struct{})
 		}
 		if g.sessions[session] == nil {
 			g.sessions[session] = make(map[*consumer]struct{})
 		}
-		g.sessions[session][m] = struct{}{}
+		g.sessions[session][c] = struct{}{}
 	}
+
 	g.joined = true
-	if m.counted {
+	if c.counted {
 		g.active++
 		g.consumed = true
 	}
 }
 
 // remove reverses add, except for the consumer count. Leader.mu is held.
-func (g *shareGroup) remove(m *consumer) {
-	delete(g.consumers, m)
-	if id := m.process(); g.processes[id] > 1 {
+func (g *shareGroup) remove(c *consumer) {
+	delete(g.consumers, c)
+	if id := c.process(); g.processes[id] > 1 {
 		g.processes[id]--
 	} else if id != 0 {
 		delete(g.processes, id)
-		if len(m.l.holders(g)) > 1 { // the only holder stays, so that its next consumer needs no commit
-			m.l.updateHolders(g)
+		if len(c.l.holders(g)) > 1 { // the only holder stays, so that its next consumer needs no commit
+			c.l.updateHolders(g)
 		}
 	}
-	session := m.req.Options.Session
-	delete(g.sessions[session], m)
+
+	session := c.req.Options.Session
+	delete(g.sessions[session], c)
 	if len(g.sessions[session]) == 0 {
 		delete(g.sessions, session)
 	}
@@ -159,33 +166,33 @@ func (g *shareGroup) remove(m *consumer) {
 
 // markConsumed logs that an auto-delete queue has had a consumer, so that a later leader deletes
 // it if no consumer rejoins. A node without peers keeps such a queue over a restart.
-func (l *Leader) markConsumed(m *consumer) error {
-	if q := l.declaration(m.g); q == nil || !q.AutoDelete || !l.host.hasPeers(l.store) {
+func (l *Leader) markConsumed(c *consumer) error {
+	if q := l.declaration(c.g); q == nil || !q.AutoDelete || !l.host.hasPeers(l.store) {
 		return nil
 	}
-	return l.mark(m.g, markConsumed, l.store.Mark)
+	return l.mark(c.g, markConsumed, l.store.Mark)
 }
 
 // Commit implements datagroup.Consumer.
-func (m *consumer) Commit(ctx context.Context, acks []kernel.Ack) error {
+func (c *consumer) Commit(ctx context.Context, acks []kernel.Ack) error {
 	for _, a := range acks {
-		m.Settle(a.Outcome, a.Partition, a.First, a.Last)
+		c.Settle(a.Outcome, a.Partition, a.First, a.Last)
 	}
-	return m.l.store.SyncAcks(ctx, m.Consumer)
+	return c.l.store.SyncAcks(ctx, c.Consumer)
 }
 
 // Acquire implements datagroup.Consumer.
-func (m *consumer) Acquire(max int, fn func(batch []kernel.Delivery, ready int64)) error {
-	m.l.mu.Lock()
-	m.l.touch(m.g)
-	m.l.mu.Unlock()
-	return m.Consumer.Acquire(max, fn)
+func (c *consumer) Acquire(max int, fn func(batch []kernel.Delivery, ready int64)) error {
+	c.l.mu.Lock()
+	c.l.touch(c.g)
+	c.l.mu.Unlock()
+	return c.Consumer.Acquire(max, fn)
 }
 
 // Read implements datagroup.Consumer.
-func (m *consumer) Read(r kernel.RecordID, fn func(*kernel.View)) (ok bool, err error) {
-	ok, err = m.Consumer.Read(r, fn)
-	if !ok && m.l.ctx.Err() != nil {
+func (c *consumer) Read(r kernel.RecordID, fn func(*kernel.View)) (ok bool, err error) {
+	ok, err = c.Consumer.Read(r, fn)
+	if !ok && c.l.ctx.Err() != nil {
 		err = rpc.ErrNotLeader
 	}
 	return ok, err
@@ -195,37 +202,38 @@ func (m *consumer) Read(r kernel.RecordID, fn func(*kernel.View)) (ok bool, err 
 func (*consumer) ReplayStart() []int64 { return nil }
 
 // Stop implements datagroup.Consumer.
-func (m *consumer) Stop() {
-	m.Consumer.Stop()
-	m.release(false, false)
+func (c *consumer) Stop() {
+	c.Consumer.Stop()
+	c.release(false, false)
 }
 
 // Leave implements datagroup.Consumer. The queue of a fetching consumer is deleted only after a
 // delay, because Kafka clients close and reopen their share sessions after errors.
-func (m *consumer) Leave() { m.leave(m.req.Options.Fetches) }
+func (c *consumer) Leave() { c.leave(c.req.Options.Fetches) }
 
 // Abandon implements datagroup.Abandoner.
-func (m *consumer) Abandon() { m.leave(true) }
+func (c *consumer) Abandon() { c.leave(true) }
 
-func (m *consumer) leave(mayRejoin bool) {
-	m.left.Do(func() {
-		m.Consumer.Leave()
-		m.release(true, mayRejoin)
+func (c *consumer) leave(mayRejoin bool) {
+	c.left.Do(func() {
+		c.Consumer.Leave()
+		c.release(true, mayRejoin)
 	})
 }
 
 // release stops counting the consumer, and deletes its share group if that is idle.
-func (m *consumer) release(left, mayRejoin bool) {
-	l, g := m.l, m.g
+func (c *consumer) release(left, mayRejoin bool) {
+	l, g := c.l, c.g
 	l.mu.Lock()
-	if m.counted {
-		m.counted = false
+	if c.counted {
+		c.counted = false
 		g.active--
 		l.touch(g)
 	}
 	if left {
-		g.remove(m)
+		g.remove(c)
 	}
+
 	if mayRejoin {
 		g.rejoinBy = l.host.cfg.Now().Add(l.host.cfg.RejoinWait)
 	}

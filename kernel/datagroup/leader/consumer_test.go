@@ -118,7 +118,7 @@ func TestJoinWaitsForLease(t *testing.T) {
 	f.lapsed.Store(true)
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	if _, err := f.leader.Join(ctx, &req, &inbox{}); !kernel.Unserved(err) {
+	if _, err := f.leader.Join(ctx, &req, &inbox{}); !kernel.UnavailableOrUnknown(err) {
 		t.Fatalf("Join without a lease: got %v, want an error that the caller retries", err)
 	}
 	f.lapsed.Store(false)

@@ -56,28 +56,30 @@ type corruptRanges struct {
 
 // record logs a corrupt range and reports whether consumers should skip it. sure means
 // that it was already retried.
-func (d *corruptRanges) record(log *zerolog.Logger, t *kernel.Topic, partition int32, bad store.CorruptRange, sure bool) (lost bool) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
+func (c *corruptRanges) record(log *zerolog.Logger, t *kernel.Topic, partition int32, bad store.CorruptRange, sure bool) (lost bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
 	now := time.Now()
-	if d.now != nil {
-		now = d.now()
+	if c.now != nil {
+		now = c.now()
 	}
-	r, fresh := d.find(t, partition, bad, now)
+	r, fresh := c.find(t, partition, bad, now)
 	grown := r.lost && (bad.First < r.first || bad.Last > r.last)
 	r.first, r.last = min(r.first, bad.First), max(r.last, bad.Last)
 	if now.Sub(r.at) >= corruptReadPause {
 		r.tries, r.at = r.tries+1, now
 	}
-	lose := sure || !fresh && r.permanent && bad.Permanent || r.tries >= corruptReadTries
+
+	lose := sure || (!fresh && r.permanent && bad.Permanent) || r.tries >= corruptReadTries
 	var text string
 	switch {
 	case lose && bad.Alone && !r.lost:
 		r.lost, text = true, "records lost to disk corruption; consumers will skip them"
 	case fresh:
 		text = "failed to read records because of disk corruption; will retry"
-	case grown && now.Sub(d.loggedAt) >= corruptReadPause:
-		d.loggedAt, text = now, "more records lost to disk corruption"
+	case grown && now.Sub(c.loggedAt) >= corruptReadPause:
+		c.loggedAt, text = now, "more records lost to disk corruption"
 	}
 	if text != "" {
 		log.Error().Str("topic", r.name).Stringer("topic_id", r.topic).Int32("partition", r.partition).Int64("first", r.first).Int64("last", r.last).Msg(text)
@@ -87,32 +89,33 @@ func (d *corruptRanges) record(log *zerolog.Logger, t *kernel.Topic, partition i
 
 // find returns the range that contains bad, a skipped range directly before it, or a new
 // one.
-func (d *corruptRanges) find(t *kernel.Topic, partition int32, bad store.CorruptRange, now time.Time) (r *corruptRange, fresh bool) {
-	i := slices.IndexFunc(d.list, func(r *corruptRange) bool {
+func (c *corruptRanges) find(t *kernel.Topic, partition int32, bad store.CorruptRange, now time.Time) (r *corruptRange, fresh bool) {
+	i := slices.IndexFunc(c.list, func(r *corruptRange) bool {
 		if r.topic != t.ID || r.partition != partition {
 			return false
 		}
-		return r.last == bad.Last || r.lost && r.first <= bad.First && bad.Last <= r.last ||
-			r.lost && r.permanent && bad.Permanent && r.last+1 == bad.First
+		return r.last == bad.Last || (r.lost && r.first <= bad.First && bad.Last <= r.last) ||
+			(r.lost && r.permanent && bad.Permanent && r.last+1 == bad.First)
 	})
 	if i >= 0 {
-		return d.list[i], false
+		return c.list[i], false
 	}
-	if len(d.list) == maxCorruptRanges {
-		d.list = slices.Delete(d.list, 0, 1)
+
+	if len(c.list) == maxCorruptRanges {
+		c.list = slices.Delete(c.list, 0, 1)
 	}
 	r = &corruptRange{topic: t.ID, name: t.Name, partition: partition, first: bad.First, last: bad.Last, permanent: bad.Permanent, tries: 1, at: now}
-	d.list = append(d.list, r)
+	c.list = append(c.list, r)
 	return r, true
 }
 
 // collect labels ranges by topic ID, not name, because /metrics is unauthenticated.
-func (d *corruptRanges) collect(ch chan<- prometheus.Metric) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for _, r := range d.list {
+func (c *corruptRanges) collect(ch chan<- prometheus.Metric) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, r := range c.list {
 		ch <- prometheus.MustNewConstMetric(descCorrupt, prometheus.GaugeValue, float64(r.last-r.first+1),
 			r.topic.String(), strconv.Itoa(int(r.partition)), strconv.FormatInt(r.first, 10), strconv.FormatInt(r.last, 10))
 	}
-	ch <- prometheus.MustNewConstMetric(descSkips, prometheus.CounterValue, float64(d.skipped.Load()))
+	ch <- prometheus.MustNewConstMetric(descSkips, prometheus.CounterValue, float64(c.skipped.Load()))
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 )
 
-var errLateExclusive = kernel.Errorf(kernel.CodeFenced, "", "",
+var errLateExclusive = kernel.NewError(kernel.CodeFenced,
 	"exclusive consumer cancelled: its node was cut off from the queue's leader, and other consumers may have received messages")
 
 func errExclusiveUse(g *shareGroup) error {
@@ -45,14 +45,15 @@ func (l *Leader) lastConsumer(g *shareGroup) uint64 {
 // rejoin only if no other one can have received records in between.
 func (l *Leader) admit(ctx context.Context, g *shareGroup, req *datagroup.JoinRequest) error {
 	o := &req.Options
-	if o.Pull || l.location.Process != 0 || o.Replay.Applies(l.queueType(g)) {
+	if o.Pull || l.location.IsProcess() || o.Replay.Applies(l.queueType(g)) {
 		return nil
 	}
+
 	last := l.lastConsumer(g)
 	hadExclusive := last > sharedConsumer
 	switch {
 	case req.Rejoin == datagroup.FirstJoin:
-		if hadExclusive || o.Exclusive && g.created <= l.inherited {
+		if hadExclusive || (o.Exclusive && g.created <= l.inherited) {
 			return l.awaitHolders(ctx, g)
 		}
 	case !o.Exclusive:
@@ -70,52 +71,54 @@ func (l *Leader) admit(ctx context.Context, g *shareGroup, req *datagroup.JoinRe
 
 // enterAndLog is enter followed by the commits of the join. A join that could conflict waits for
 // them, because a consumer whose commit fails must not have caused another one to be refused.
-func (m *consumer) enterAndLog(to kernel.Receiver) (replaced []*consumer, err error) {
-	switch o := &m.req.Options; {
+func (c *consumer) enterAndLog(to kernel.Receiver) (replaced []*consumer, err error) {
+	switch o := &c.req.Options; {
 	case o.Pull: // it conflicts with no consumer
 	case o.Exclusive:
-		m.g.entering.Lock()
-		defer m.g.entering.Unlock()
+		c.g.entering.Lock()
+		defer c.g.entering.Unlock()
 	default:
-		m.g.entering.RLock()
-		defer m.g.entering.RUnlock()
+		c.g.entering.RLock()
+		defer c.g.entering.RUnlock()
 	}
-	replaced, err = m.enter(to)
+
+	replaced, err = c.enter(to)
 	if err != nil {
 		return nil, err
 	}
-	if err = m.logJoin(); err != nil {
-		m.Abandon()
+
+	if err = c.logJoin(); err != nil {
+		c.Abandon()
 	}
 	return replaced, err
 }
 
 // logJoin makes all commits that a consumer needs after it has entered.
-func (m *consumer) logJoin() error {
-	if !m.req.Options.Pull {
-		if err := m.l.markConsumed(m); err != nil {
+func (c *consumer) logJoin() error {
+	if !c.req.Options.Pull {
+		if err := c.l.markConsumed(c); err != nil {
 			return err
 		}
-		if err := m.l.logLastConsumer(m); err != nil {
+		if err := c.l.logLastConsumer(c); err != nil {
 			return err
 		}
 	}
-	return m.l.logHolder(m)
+	return c.l.logHolder(c)
 }
 
 // logLastConsumer logs a consumer that takes or ends exclusive use, before it receives records.
 // Later leaders reserve the share group for that consumer, and refuse those that it has replaced.
 // The consumer has entered the store, so no conflicting one is logged meanwhile.
-func (l *Leader) logLastConsumer(m *consumer) error {
-	if l.location.Process != 0 {
+func (l *Leader) logLastConsumer(c *consumer) error {
+	if l.location.IsProcess() {
 		return nil
 	}
-	id, last := consumerID(&m.req), l.lastConsumer(m.g)
+	id, last := consumerID(&c.req), l.lastConsumer(c.g)
 	switch {
 	case id == last, id == sharedConsumer && last == neverExclusive:
 		return nil
-	case id != sharedConsumer && m.req.Rejoin != datagroup.FirstJoin: // it was replaced since admit
+	case id != sharedConsumer && c.req.Rejoin != datagroup.FirstJoin: // it was replaced since admit
 		return errLateExclusive
 	}
-	return l.store.SetLastConsumer(l.ctx, l.term, m.g.id, id)
+	return l.store.SetLastConsumer(l.ctx, l.term, c.g.id, id)
 }

@@ -74,7 +74,7 @@ func TestUncommittedJoinDoesNotRefuseAnotherConsumer(t *testing.T) {
 			if err := <-first; err == nil {
 				t.Error("first Join without a commit = nil, want an error")
 			}
-			if err := <-second; !kernel.Unserved(err) {
+			if err := <-second; !kernel.UnavailableOrUnknown(err) {
 				t.Errorf("second Join = %v, want an error that lets it retry at the next leader", err)
 			}
 			if _, _, consumers := f.store.Count(id); consumers != 0 {
@@ -124,7 +124,7 @@ func TestUncommittedHolderDoesNotRefuseAnotherConsumer(t *testing.T) {
 	if err := <-first; err == nil {
 		t.Error("first Join without a commit = nil, want an error")
 	}
-	if err := <-second; !kernel.Unserved(err) {
+	if err := <-second; !kernel.UnavailableOrUnknown(err) {
 		t.Errorf("second Join = %v, want an error that lets it retry at the next leader", err)
 	}
 }

@@ -58,7 +58,7 @@ func newForwardSlots() *forwardSlots {
 
 // take reports whether a partition gets a worker, which must call release.
 func (s *forwardSlots) take(id store.PartitionID, tenant string) bool {
-	if _, busy := s.tenants[id]; busy || len(s.tenants) >= forwardWorkers && s.workers[tenant] > 0 {
+	if _, busy := s.tenants[id]; busy || (len(s.tenants) >= forwardWorkers && s.workers[tenant] > 0) {
 		return false
 	}
 	s.tenants[id] = tenant
@@ -86,9 +86,11 @@ func (f *forwarding) run() {
 		}
 		return slots.take(id, tenant)
 	}
+
 	finished := make(chan store.PartitionID, forwardWorkers)
 	var workers sync.WaitGroup
 	defer workers.Wait()
+
 	for {
 		due := l.store.ForwardDue()
 		for _, u := range l.store.Unforwarded(take) {
@@ -102,6 +104,7 @@ func (f *forwarding) run() {
 				}
 			})
 		}
+
 		select {
 		case <-due:
 		case id := <-finished:
@@ -122,6 +125,7 @@ func (f *forwarding) forward(u store.Unforwarded) error {
 	if err != nil {
 		return err
 	}
+
 	var next int64
 	for _, r := range u.Ranges {
 		if next, err = f.forwardRange(p, r); err != nil {
@@ -147,12 +151,14 @@ func (f *forwarding) forwardRange(p *partitionLog, r store.ForwardRange) (next i
 				continue
 			}
 		}
+
 		if err != nil {
 			return next, err
 		}
 		if len(buf) == 0 {
 			break
 		}
+
 		for rest := buf; len(rest) > 0 && next <= r.Last; {
 			var batch kernel.Batch
 			if batch, rest, err = kernel.SplitBatch(rest); err != nil {
@@ -177,18 +183,20 @@ func (f *forwarding) await(ctx context.Context, logs []*partitionLog) error {
 	for i, p := range logs {
 		ends[i], _ = p.Stable()
 	}
+
 	for i := 0; i < len(logs); {
 		released := f.released.Wait()
 		if logs[i].Needed() >= ends[i] {
 			i++
 			continue
 		}
+
 		select {
 		case <-released:
 		case <-f.leader.ctx.Done():
 			return rpc.ErrNotLeader
 		case <-ctx.Done():
-			return kernel.Errorf(kernel.CodeUnavailable, "", "", "the committed records have not reached all MQTT subscribers yet")
+			return kernel.NewError(kernel.CodeUnavailable, "the committed records have not reached all MQTT subscribers yet")
 		}
 	}
 	return nil

@@ -375,7 +375,7 @@ func (h *history) claimLate(m *member) {
 
 func TestMutants(t *testing.T) {
 	slow.Skip(t)
-	run := mutants.Run{Test: "TestClaimPeriodHistories", Env: []string{"TRIVIUM_HISTORIES=30"}, Finding: "violation: .*"}
+	run := mutants.Run{Test: "TestClaimPeriodHistories", Env: []string{"TEST_HISTORIES=30"}, Finding: "violation: .*"}
 	mutants.Check(t, run, "nodes-not-awaited", "exclusive-not-reserved", "exclusive-rejoins", "active-not-reserved",
 		"limits-before-claims", "claim-counts-delivery", "claims-end-at-stop", "fence-ends-claims", "ended-process-claims")
 }

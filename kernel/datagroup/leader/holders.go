@@ -64,45 +64,48 @@ func (l *Leader) awaitHolders(ctx context.Context, g *shareGroup) error {
 
 // process returns the process of the consumer's client, or 0 for a consumer that is not logged: it
 // has no client, or ends with the term.
-func (m *consumer) process() kernel.ProcessID {
-	if m.req.Options.Fetches || m.l.location.Process != 0 {
+func (c *consumer) process() kernel.ProcessID {
+	if c.req.Options.Fetches || c.l.location.IsProcess() {
 		return 0
 	}
-	return m.req.Connection.Process()
+	return c.req.Connection.Process()
 }
 
 // isHolder reports whether the consumer may claim records that it got from an earlier leader.
-func (m *consumer) isHolder() bool {
-	id := m.process()
-	return id == 0 || slices.Contains(m.l.holders(m.g), id) && !m.l.host.cfg.View.State().ProcessEnded(id)
+func (c *consumer) isHolder() bool {
+	id := c.process()
+	return id == 0 || (slices.Contains(c.l.holders(c.g), id) && !c.l.host.cfg.View.State().ProcessEnded(id))
 }
 
 // logHolder makes sure that the process of a consumer that has entered is logged as a holder. A
 // group without other replicas needs that only for the consumers of other nodes.
-func (l *Leader) logHolder(m *consumer) error {
-	id := m.process()
-	if id == 0 || !m.req.Remote && l.Alone() && !l.host.hasPeers(l.store) {
+func (l *Leader) logHolder(c *consumer) error {
+	id := c.process()
+	if id == 0 || (!c.req.Remote && l.Alone() && !l.host.hasPeers(l.store)) {
 		return nil
 	}
-	m.g.logging.RLock()
-	logged := slices.Contains(l.holders(m.g), id)
-	m.g.logging.RUnlock()
+	c.g.logging.RLock()
+	logged := slices.Contains(l.holders(c.g), id)
+	c.g.logging.RUnlock()
 	if logged {
 		return nil
 	}
-	return l.logHolders(m.g)
+	return l.logHolders(c.g)
 }
 
 // logHolders logs the processes that have consumers, and those that may still rejoin.
 func (l *Leader) logHolders(g *shareGroup) error {
 	g.logging.Lock()
 	defer g.logging.Unlock()
+
 	logged := l.holders(g)
 	// A process stops being awaited after its consumers have entered, so this comes first.
 	holders := slices.DeleteFunc(slices.Clone(logged), func(id kernel.ProcessID) bool { return !l.awaits(id) })
+
 	l.mu.Lock()
 	holders = slices.AppendSeq(holders, maps.Keys(g.processes))
 	l.mu.Unlock()
+
 	slices.Sort(holders)
 	holders = slices.Compact(holders)
 	if l.ctx.Err() != nil { // the consumers have left with the term, and the store may still lead
@@ -111,6 +114,7 @@ func (l *Leader) logHolders(g *shareGroup) error {
 	if slices.Equal(holders, logged) {
 		return nil
 	}
+
 	// A process that is removed can no longer repeat its acks at the next leader.
 	if slices.ContainsFunc(logged, func(id kernel.ProcessID) bool { return !slices.Contains(holders, id) }) {
 		if err := l.store.SyncAllAcks(l.ctx, l.term); err != nil {

@@ -91,6 +91,7 @@ func NewHost(cfg Config) *Host {
 	if cfg.RejoinWait <= 0 {
 		cfg.RejoinWait = 10 * time.Second
 	}
+
 	h := &Host{
 		cfg: cfg, hasPeers: hasPeers, hasLease: (*store.Replica).HasLease,
 		leaders: make(map[kernel.Location]*Leader), advanced: make(chan struct{}), starts: make(map[uint32]*sync.RWMutex),
@@ -198,6 +199,7 @@ func (h *Host) beginDeadLetters(group uint32, b *store.DeadLetterBatch) bool {
 func (h *Host) OpenProcess(ctx context.Context, id kernel.ProcessID, cfg store.Config) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	if h.ctx.Err() != nil {
 		return
 	}
@@ -209,6 +211,7 @@ func (h *Host) OpenProcess(ctx context.Context, id kernel.ProcessID, cfg store.C
 			return
 		}
 		defer replica.Close()
+
 		loc := kernel.Location{Process: id}
 		h.lead(loc, replica, store.VolatileTerm)
 		select {

@@ -100,7 +100,7 @@ func (s *idleState) stopTimer() {
 
 // mayBecomeIdle reports whether time or the loss of a holder can cause a share group's deletion.
 func mayBecomeIdle(topic *kernel.Topic, spec *catalog.ShareGroup, limits *kernel.Limits) bool {
-	return spec.Auto || !topic.ExpiresAt.IsZero() || limits != nil && limits.Expires > 0
+	return spec.Auto || !topic.ExpiresAt.IsZero() || (limits != nil && limits.Expires > 0)
 }
 
 // touch restarts the countdown of x-expires. The timer is corrected when it fires. l.mu is held.
@@ -120,23 +120,27 @@ func (l *Leader) deadline(g *shareGroup) (at time.Time, why Reason) {
 	if topic.Location != l.location { // see datagroup.ShareGroup
 		return at, 0
 	}
+
 	why = g.closedFor()
 	if why != 0 {
 		return g.retryAt, why
 	}
+
 	limits, _ := l.store.Limits(g.id)
 	held := l.host.cfg.View.State().Holders(g.topic, g.addr.Group) > 0
 	var use Use
 	if l.host.usedAs != nil {
 		use = l.host.usedAs(g.addr)
 	}
-	if limits.Expires != g.expires || g.held && !held || g.used || use != 0 {
+	if limits.Expires != g.expires || (g.held && !held) || g.used || use != 0 {
 		g.lastUse = l.host.cfg.Now()
 	}
+
 	g.expires, g.held, g.used = limits.Expires, held, use != 0
 	if g.active+g.joining > 0 {
 		return at, 0
 	}
+
 	if l.awaited.ids.Load() != nil && l.awaitsHolders(g) { // its consumers are on a silent node
 		g.lastUse = l.host.cfg.Now()
 		g.rejoinBy = later(g.rejoinBy, g.lastUse.Add(retryWait))
@@ -146,6 +150,7 @@ func (l *Leader) deadline(g *shareGroup) (at time.Time, why Reason) {
 			at, why = t, reason
 		}
 	}
+
 	// Nothing reports the end of a Use, so its deadline is the next check, which moves it again.
 	recheck := l.host.cfg.Now().Add(max(g.expires/4, minUseInterval))
 	q := metacache.Declaration(topic, spec)
@@ -160,11 +165,13 @@ func (l *Leader) deadline(g *shareGroup) (at time.Time, why Reason) {
 	case q == nil && spec.Auto && !held && len(g.consumers) == 0:
 		consider(later(g.rejoinBy, g.joinBy), Unsubscribed)
 	}
+
 	if g.expires > 0 && g.used {
 		consider(recheck, Unused)
 	} else if g.expires > 0 && !held {
 		consider(g.lastUse.Add(g.expires), Unused)
 	}
+
 	switch {
 	case topic.ExpiresAt.IsZero() || !g.addr.IsOwn():
 	case g.used:
@@ -172,6 +179,7 @@ func (l *Leader) deadline(g *shareGroup) (at time.Time, why Reason) {
 	default:
 		consider(topic.ExpiresAt, Provisional)
 	}
+
 	if why == Unused && !g.consumed {
 		at = later(at, l.keptAfterRestore(g))
 	}
@@ -218,13 +226,15 @@ func (l *Leader) deleteIfIdle(ctx context.Context, g *shareGroup) error {
 	if err := l.lock(ctx, g); err != nil {
 		return err
 	}
+
 	at, why := l.deadline(g)
 	if why == 0 || at.After(l.host.cfg.Now()) || l.ctx.Err() != nil {
 		l.schedule(g)
 		l.mu.Unlock()
 		return nil
 	}
-	done := l.beginClosing(g)
+
+	done := l.beginClosingAndUnlock(g)
 	err := l.delete(g, why)
 	if kernel.CodeOf(err) == kernel.CodePrecondition {
 		err = nil
@@ -236,9 +246,9 @@ func (l *Leader) deleteIfIdle(ctx context.Context, g *shareGroup) error {
 	return err
 }
 
-// beginClosing makes joins and counts of a share group wait until done is called. It releases
+// beginClosingAndUnlock makes joins and counts of a share group wait until done is called. It releases
 // l.mu.
-func (l *Leader) beginClosing(g *shareGroup) (done func()) {
+func (l *Leader) beginClosingAndUnlock(g *shareGroup) (done func()) {
 	g.closing = make(chan struct{})
 	l.mu.Unlock()
 	return func() {
@@ -263,9 +273,11 @@ func (l *Leader) delete(g *shareGroup, why Reason) error {
 	if why != Provisional && why != Unsubscribed { // the hook may keep those
 		l.flushDeadLetters(g.id, g.addr)
 	}
+
 	counts := l.count(g)
 	ctx, cancel := context.WithTimeout(l.ctx, rpc.Timeout)
 	defer cancel()
+
 	if err := l.host.onIdle(ctx, g.addr, g.created, why); err != nil {
 		return err
 	}
@@ -280,6 +292,7 @@ func (l *Leader) logDeletion(g *shareGroup, why Reason, messages int64) {
 	if messages == 0 || why == Deleted {
 		return
 	}
+
 	log := &l.host.deletionLog
 	cause := "it is auto-delete and lost its last consumer, or x-expires elapsed"
 	switch why {
@@ -322,17 +335,21 @@ func (l *Leader) closeIf(ctx context.Context, g *shareGroup, ifUnused, ifEmpty b
 	if err := l.lock(ctx, g); err != nil {
 		return nil, err
 	}
+
 	closed, joining := g.closedFor() != 0, g.joining > 0
-	defer l.beginClosing(g)()
+	defer l.beginClosingAndUnlock(g)()
+
 	res := &datagrouppb.CloseResponse{Counts: l.count(g)}
 	if closed { // a retry; later publishes came after the deletion
 		return res, nil
 	}
+
 	res.InUse = ifUnused && (joining || res.Counts.Consumers > 0)
 	res.NotEmpty = ifEmpty && res.Counts.Ready+res.Counts.Held > 0
 	if res.InUse || res.NotEmpty {
 		return res, nil
 	}
+
 	set := l.store.Mark
 	if ifEmpty {
 		set = l.store.MarkIfEmpty

@@ -62,6 +62,7 @@ func (l *Leader) run() {
 	if l.store.WaitReady(l.ctx) != nil || !l.finishSplit() {
 		return
 	}
+
 	h := l.host
 	start := h.startLock(l.location.Group)
 	start.Lock()
@@ -69,6 +70,7 @@ func (l *Leader) run() {
 		start.Unlock()
 		return
 	}
+
 	if h.hasPeers(l.store) {
 		l.inherited, l.rejoinBy = h.revision.Load(), h.cfg.Now().Add(h.cfg.RejoinWait)
 	}
@@ -78,20 +80,24 @@ func (l *Leader) run() {
 	for _, fn := range h.onLead {
 		fn(l)
 	}
+
 	h.router.Register(l.ctx, l.location, &datagrouppb.Group_ServiceDesc, service{l})
 	h.groups.SetLocal(l.ctx, l.location, l)
 	start.Unlock()
+
 	h.workers.Go(l.collectClaims)
 	h.workers.Go(l.forgetProducers)
-	if l.location.Process == 0 {
+	if !l.location.IsProcess() {
 		h.workers.Go(l.runSplits)
 	}
 	if h.forwarder != nil {
 		h.workers.Go(l.forwarding.run)
 	}
+
 	l.verify()
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	for _, g := range l.groups {
 		g.stopTimer()
 	}
@@ -178,7 +184,7 @@ func (l *Leader) await(ctx context.Context, ch <-chan struct{}, what string) err
 	if l.ctx.Err() != nil {
 		return rpc.ErrNotLeader
 	}
-	return kernel.Errorf(kernel.CodeUnavailable, "", "", "%v timed out waiting for %s", l.location, what)
+	return kernel.NewError(kernel.CodeUnavailable, "%v timed out waiting for %s", l.location, what)
 }
 
 // SyncCatalog waits until the node's view has all catalog changes that were committed before the call.
@@ -204,6 +210,7 @@ func (l *Leader) awaitRevision(ctx context.Context, revision uint64) error {
 			return err
 		}
 	}
+
 	if l.ctx.Err() != nil {
 		return rpc.ErrNotLeader
 	}

@@ -32,6 +32,7 @@ func (l *Leader) openPartition(ctx context.Context, id datagroup.Partition, revi
 	if err := l.Sync(ctx, id.Topic, revision); err != nil {
 		return nil, err
 	}
+
 	topic, ok := l.host.cfg.View.State().TopicByID(id.Topic)
 	if !ok {
 		return nil, kernel.Errorf(kernel.CodeNotFound, "topic", id.Topic.String(), "no such topic")
@@ -39,6 +40,7 @@ func (l *Leader) openPartition(ctx context.Context, id datagroup.Partition, revi
 	if err := l.checkMoved(id); err != nil {
 		return nil, err
 	}
+
 	p, err := l.store.PartitionOf(id.Topic, id.Index)
 	if err != nil {
 		return nil, kernel.Errorf(kernel.CodeNotFound, "topic", topic.Name, "partition %d does not exist", id.Index)
@@ -74,7 +76,7 @@ func (p *partitionLog) resolve(point datagroup.LogPoint, time int64, committed b
 	default:
 		err = kernel.Errorf(kernel.CodeInvalid, "topic", p.topic.Name, "unknown offset query")
 	}
-	if err != nil || timestamp < 0 || committed && offset >= end {
+	if err != nil || timestamp < 0 || (committed && offset >= end) {
 		return -1, -1, err
 	}
 	return offset, timestamp, nil
@@ -86,6 +88,7 @@ func newest(p *store.Partition) (offset, timestamp int64, err error) {
 	if err != nil || timestamp < 0 {
 		return -1, -1, err
 	}
+
 	for top := int64(math.MaxInt64); timestamp < top; {
 		ts := top - (top-timestamp)/2
 		switch o, t, err := p.TimeOffset(ts); {

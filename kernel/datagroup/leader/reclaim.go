@@ -16,7 +16,7 @@ const maxClaimPeriod = 28 * time.Second
 // collectClaims runs the claim period: it waits until each process has rejoined its consumers or
 // has ended.
 func (l *Leader) collectClaims() {
-	if l.location.Process == 0 {
+	if !l.location.IsProcess() {
 		ctx, cancel := context.WithTimeout(l.ctx, maxClaimPeriod)
 		defer cancel()
 		if missing := l.awaitNodes(ctx); len(missing) > 0 && l.ctx.Err() == nil {
@@ -24,6 +24,7 @@ func (l *Leader) collectClaims() {
 				Msg("nodes did not reclaim their deliveries after a leader change; those messages are delivered again")
 		}
 	}
+
 	if l.ctx.Err() != nil { // the store of a stopping node may still lead, and would drop unclaimed records
 		return
 	}
@@ -42,6 +43,7 @@ func (l *Leader) awaitNodes(ctx context.Context) (missing []string) {
 		if done, asked := answered[id]; asked {
 			return done
 		}
+
 		answered[id] = false
 		go func() {
 			h.awaitRejoins(ctx, l.location, id)
@@ -52,10 +54,12 @@ func (l *Leader) awaitNodes(ctx context.Context) (missing []string) {
 		}()
 		return false
 	}
+
 	for {
 		h.mu.Lock()
 		advanced := h.advanced
 		h.mu.Unlock()
+
 		missing = nil
 		if !hasAnswered(0) {
 			missing = append(missing, "this node")
@@ -70,12 +74,14 @@ func (l *Leader) awaitNodes(ctx context.Context) (missing []string) {
 				silent = silent && state.ProcessFenced(id)
 			}
 		})
+
 		if len(missing) == 0 || ctx.Err() != nil {
 			return missing
 		}
 		if answered[0] {
 			l.narrowClaims(awaited, silent)
 		}
+
 		select {
 		case id := <-answers:
 			answered[id] = ctx.Err() == nil
@@ -107,18 +113,19 @@ func (l *Leader) ClaimPeriodOver() bool {
 
 // reclaim gives a consumer that rejoins the records that it holds, and tells it which it has lost.
 // holder is the result of isHolder before the join.
-func (m *consumer) reclaim(held []kernel.RecordID, holder bool, to kernel.Receiver) {
+func (c *consumer) reclaim(held []kernel.RecordID, holder bool, to kernel.Receiver) {
 	if len(held) == 0 {
 		return
 	}
+
 	lost := held
 	switch {
-	case m.req.Rejoin == datagroup.SameLeader: // they were requeued when the consumer was abandoned
-		lost = except(held, m.Reacquire(held))
+	case c.req.Rejoin == datagroup.SameLeader: // they were requeued when the consumer was abandoned
+		lost = except(held, c.Reacquire(held))
 	case holder:
-		lost = except(held, m.Reclaim(held))
-		if len(lost) > 0 && m.l.awaits(m.process()) { // nobody else has had them, so its own acks have settled them
-			lost = except(lost, m.Settled(lost))
+		lost = except(held, c.Reclaim(held))
+		if len(lost) > 0 && c.l.awaits(c.process()) { // nobody else has had them, so its own acks have settled them
+			lost = except(lost, c.Settled(lost))
 		}
 	}
 	if to, ok := to.(kernel.Holder); ok && len(lost) > 0 {

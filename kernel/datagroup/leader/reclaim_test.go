@@ -219,7 +219,7 @@ func TestClaimsKeepTheExclusiveConsumer(t *testing.T) {
 	f.sync()
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	if _, err := f.leader.Join(ctx, &datagroup.JoinRequest{Topic: q.topic.ID, Group: q.name}, &inbox{}); !kernel.Unserved(err) {
+	if _, err := f.leader.Join(ctx, &datagroup.JoinRequest{Topic: q.topic.ID, Group: q.name}, &inbox{}); !kernel.UnavailableOrUnknown(err) {
 		t.Fatalf("Join of a new consumer = %v, want it to wait", err)
 	}
 	q.rejoin(exclusive)

@@ -84,6 +84,7 @@ func (l *Leader) request(id kernel.TopicID) *comparison {
 			go l.reconcile(id)
 		}
 	}
+
 	if l.unverified(id) {
 		c.all = true
 		delete(l.failed, id)
@@ -95,7 +96,7 @@ func (l *Leader) request(id kernel.TopicID) *comparison {
 }
 
 func (r *reconciler) unverified(id kernel.TopicID) bool {
-	return r.failed[id] || r.visited != nil && !r.visited[id]
+	return r.failed[id] || (r.visited != nil && !r.visited[id])
 }
 
 // outstanding returns the comparison after which a topic matches the view, and requests one if
@@ -111,6 +112,7 @@ func (l *Leader) outstanding(id kernel.TopicID) *comparison {
 func (l *Leader) observe(before, after *catalog.State, changes []catalog.Op) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if !l.ready.Load() { // the first pass is still to come
 		return
 	}
@@ -123,6 +125,7 @@ func (l *Leader) observe(before, after *catalog.State, changes []catalog.Op) {
 		if !ok || !t.StoredAt(l.location) {
 			return
 		}
+
 		l.generation.Add(1)
 		c := l.request(id)
 		c.all = c.all || all
@@ -130,6 +133,7 @@ func (l *Leader) observe(before, after *catalog.State, changes []catalog.Op) {
 			c.groups = append(c.groups, group)
 		}
 	}
+
 	if changes == nil {
 		l.startPass()
 	}
@@ -163,6 +167,7 @@ func (l *Leader) sync(ctx context.Context, revision uint64, topics ...kernel.Top
 	if err := l.awaitRevision(ctx, revision); err != nil {
 		return err
 	}
+
 	var list []*comparison
 	l.mu.Lock()
 	for _, id := range topics {
@@ -171,12 +176,13 @@ func (l *Leader) sync(ctx context.Context, revision uint64, topics ...kernel.Top
 		}
 	}
 	l.mu.Unlock()
+
 	for _, c := range list {
 		if err := l.await(ctx, c.done, "a change to a topic"); err != nil {
 			return err
 		}
 		if c.err != nil {
-			return kernel.Errorf(kernel.CodeUnavailable, "", "", "failed to update a topic in %v: %v", l.location, c.err)
+			return kernel.NewError(kernel.CodeUnavailable, "failed to update a topic in %v: %v", l.location, c.err)
 		}
 	}
 	return nil
@@ -190,11 +196,13 @@ func (l *Leader) verify() {
 		case <-l.ctx.Done():
 			return
 		}
+
 		var ids []kernel.TopicID
 		l.host.cfg.View.State().TopicsAt(l.location, func(t *kernel.Topic) { ids = append(ids, t.ID) })
 		for chunk := range slices.Chunk(append(ids, l.store.TopicIDs()...), verifyChunk) {
 			_ = l.sync(l.ctx, 0, chunk...) // a topic that fails is retried separately
 		}
+
 		l.mu.Lock()
 		if len(l.restart) == 0 && l.ctx.Err() == nil {
 			l.visited = nil
@@ -246,6 +254,7 @@ func (l *Leader) apply(id kernel.TopicID, c *comparison) error {
 func (l *Leader) catchUp(c *comparison) error {
 	ctx, cancel := context.WithTimeout(l.ctx, catchUpWait)
 	defer cancel()
+
 	if l.barrier.Load() == 0 {
 		if l.awaitRevision(ctx, c.needs) == nil {
 			return nil
@@ -270,11 +279,13 @@ func (l *Leader) finish(id kernel.TopicID, c *comparison) {
 			close(g.dropped)
 		}
 	}
+
 	for _, name := range c.changed {
 		if g := l.track(id, name); g != nil {
 			l.schedule(g)
 		}
 	}
+
 	if c.err == nil {
 		return
 	}
@@ -285,7 +296,8 @@ func (l *Leader) finish(id kernel.TopicID, c *comparison) {
 	if l.ctx.Err() != nil {
 		return
 	}
-	if !kernel.Unserved(c.err) {
+
+	if !kernel.UnavailableOrUnknown(c.err) {
 		l.host.cfg.Logger.Error().Err(c.err).Stringer("topic_id", id).Msg("failed to apply a catalog change to a topic; will retry")
 	}
 	time.AfterFunc(retryWait, func() {
@@ -310,6 +322,7 @@ func (l *Leader) compareTopic(state *catalog.State, id kernel.TopicID, c *compar
 		}
 		return
 	}
+
 	retention := l.host.cfg.View.Retention(topic)
 	if exists && stored.Partitions[0].Retention != retention {
 		c.needs = stored.Revision
@@ -318,6 +331,7 @@ func (l *Leader) compareTopic(state *catalog.State, id kernel.TopicID, c *compar
 	if missing := missingPartitions(topic.PartitionsAt(l.location), stored); len(missing) > 0 {
 		c.batch.CreatePartitions(topic, missing, retention, revision)
 	}
+
 	if !c.all {
 		slices.Sort(c.groups)
 		for _, name := range slices.Compact(c.groups) {
@@ -326,6 +340,7 @@ func (l *Leader) compareTopic(state *catalog.State, id kernel.TopicID, c *compar
 		}
 		return
 	}
+
 	// Creations precede drops, so that a new owner keeps the records that an old one held back.
 	state.ShareGroupsOf(id, func(spec *catalog.ShareGroup) { l.compareGroup(revision, topic, spec.Address.Group, spec, c) })
 	for _, info := range l.store.ShareGroupsOf(id) {
@@ -355,6 +370,7 @@ func (l *Leader) compareGroup(revision uint64, topic *kernel.Topic, name string,
 	if spec == nil {
 		return
 	}
+
 	limits := l.host.cfg.View.Limits(topic, spec)
 	switch {
 	case !exists:
@@ -365,6 +381,7 @@ func (l *Leader) compareGroup(revision uint64, topic *kernel.Topic, name string,
 		c.needs = max(c.needs, info.LimitsRevision)
 		c.batch.Configure(info, spec.Owner, orNoLimits(limits), max(revision, info.LimitsRevision))
 	}
+
 	if !spec.Address.IsPrivate() && (info.Marks != 0 || mayBecomeIdle(topic, spec, limits)) {
 		c.changed = append(c.changed, name)
 	}

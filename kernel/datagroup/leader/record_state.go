@@ -32,9 +32,9 @@ func (l *Leader) RecordStates(id store.ShareGroupID, partition int32, offsets []
 	l.mu.Lock()
 	g := l.groups[id]
 	if g != nil {
-		for m := range g.consumers {
-			if _, holds := holders[m.Consumer]; holds {
-				holders[m.Consumer] = m
+		for c := range g.consumers {
+			if _, holds := holders[c.Consumer]; holds {
+				holders[c.Consumer] = c
 			}
 		}
 		for r := range g.readers {
@@ -48,10 +48,10 @@ func (l *Leader) RecordStates(id store.ShareGroupID, partition int32, offsets []
 	states := make([][]RecordState, len(offsets))
 	for i, d := range details {
 		s := RecordState{RecordDetail: d.RecordDetail}
-		if m := holders[d.Consumer]; m != nil {
-			s.Connection = m.req.Connection
-			s.Tag = m.req.Options.Tag
-			s.Pull = m.req.Options.Pull
+		if c := holders[d.Consumer]; c != nil {
+			s.Connection = c.req.Connection
+			s.Tag = c.req.Options.Tag
+			s.Pull = c.req.Options.Pull
 		}
 		states[i] = append(states[i], s)
 	}

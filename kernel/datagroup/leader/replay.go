@@ -63,10 +63,11 @@ type replayPartition struct {
 
 // startReplay starts a reader for a consumer.
 func (l *Leader) startReplay(g *shareGroup, req *datagroup.JoinRequest, to kernel.Receiver) (datagroup.Consumer, error) {
-	if name := metacache.QueueName(g.addr); l.location.Process != 0 || req.Options.Pull || to == nil {
+	if name := metacache.QueueName(g.addr); l.location.IsProcess() || req.Options.Pull || to == nil {
 		return nil, kernel.Errorf(kernel.CodePrecondition, "queue", name,
 			"queue '%s' in vhost '%s' cannot be replayed: that needs a push consumer on a durable, non-exclusive queue", name, g.addr.Tenant)
 	}
+
 	r := &replayReader{
 		l: l, g: g, req: *req, options: *req.Options.Replay, stream: l.queueType(g) == kernel.Stream, to: to, prefetch: req.Options.SharedPrefetch,
 		wake: make(chan struct{}, 1), stop: make(chan struct{}), done: make(chan struct{}),
@@ -74,6 +75,7 @@ func (l *Leader) startReplay(g *shareGroup, req *datagroup.JoinRequest, to kerne
 	if err := r.open(); err != nil {
 		return nil, err
 	}
+
 	for i, p := range r.parts {
 		from := r.options.From
 		switch resume := r.options.Resume; {
@@ -84,6 +86,7 @@ func (l *Leader) startReplay(g *shareGroup, req *datagroup.JoinRequest, to kerne
 		case from.Kind == 0:
 			from.Kind = kernel.AtEnd
 		}
+
 		offset, err := p.Offset(from)
 		if log.AsPending(err) != nil {
 			r.parts[i].from = from
@@ -96,6 +99,7 @@ func (l *Leader) startReplay(g *shareGroup, req *datagroup.JoinRequest, to kerne
 		p.cursor.SeekTo(offset)
 		r.start = append(r.start, offset)
 	}
+
 	l.mu.Lock()
 	if g.readers == nil {
 		g.readers = make(map[*replayReader]struct{})
@@ -168,7 +172,7 @@ func (r *replayReader) Commit(_ context.Context, acks []kernel.Ack) error {
 
 // Acquire implements datagroup.Consumer.
 func (r *replayReader) Acquire(int, func([]kernel.Delivery, int64)) error {
-	return kernel.Errorf(kernel.CodeInvalid, "", "", "a replaying consumer cannot pull")
+	return kernel.NewError(kernel.CodeInvalid, "a replaying consumer cannot pull")
 }
 
 // ReplayStart implements datagroup.Consumer.
@@ -234,6 +238,7 @@ func (r *replayReader) run() {
 			r.g.stream.consumers.Add(-1)
 		}
 	}()
+
 	var unwatch []func()
 	for {
 		var retry <-chan time.Time
@@ -247,6 +252,7 @@ func (r *replayReader) run() {
 				unwatch = append(unwatch, p.WatchStable(p.cursor.Offset(), r.wake))
 			}
 		}
+
 		select {
 		case <-r.wake:
 		case <-retry:
@@ -254,10 +260,12 @@ func (r *replayReader) run() {
 		case <-r.g.dropped:
 		case <-r.l.ctx.Done():
 		}
+
 		for _, cancel := range unwatch {
 			cancel()
 		}
 		unwatch = unwatch[:0]
+
 		select {
 		case <-r.stop:
 			return
@@ -276,6 +284,7 @@ func (r *replayReader) run() {
 func (r *replayReader) round() replayWait {
 	r.busy.Lock()
 	defer r.busy.Unlock()
+
 	limit := int(min(r.credit.Load(), replayRecords))
 	delivered, wait := 0, waitAppend
 	if r.prefetch != nil {
@@ -288,6 +297,7 @@ func (r *replayReader) round() replayWait {
 	if r.open() != nil {
 		return waitRetry
 	}
+
 	for range r.parts {
 		p := &r.parts[r.first]
 		r.first = (r.first + 1) % len(r.parts)
@@ -325,6 +335,7 @@ func (r *replayReader) read(p *replayPartition, limit int) (bytes int, next repl
 			r.views, bytes = append(r.views, *v), bytes+v.Size
 		}
 	}
+
 	r.batch = r.batch[:0]
 	for i := range r.views {
 		r.batch = append(r.batch, kernel.Delivery{Record: &r.views[i], Partition: p.Index(), Offset: r.views[i].Offset, Acquired: 1})

@@ -36,9 +36,11 @@ func (s service) Sync(ctx context.Context, req *datagrouppb.SyncRequest) (*kerne
 	for i, id := range req.Topics {
 		topics[i] = kernelpb.TopicID(id)
 	}
+
 	if err := l.sync(ctx, req.Revision, topics...); err != nil || len(topics) > 0 {
 		return empty(err)
 	}
+
 	l.mu.Lock()
 	passed := l.passed
 	for _, comparisons := range []map[kernel.TopicID]*comparison{l.pending, l.running} {
@@ -47,6 +49,7 @@ func (s service) Sync(ctx context.Context, req *datagrouppb.SyncRequest) (*kerne
 		}
 	}
 	l.mu.Unlock()
+
 	if err := l.await(ctx, passed, "changes to its topics"); err != nil {
 		return nil, err
 	}
@@ -73,8 +76,7 @@ func (s service) CountConsumers(ctx context.Context, req *datagrouppb.CountConsu
 	res := &datagrouppb.CountConsumersResponse{Consumers: make([]int32, len(req.Groups))}
 	for i, ref := range req.Groups {
 		if info, ok := s.l.store.ShareGroupByName(kernelpb.TopicID(ref.Topic), string(ref.Group)); ok {
-			_, _, consumers, _, _ := s.l.store.Stats(info.ID)
-			res.Consumers[i] = int32(consumers)
+			res.Consumers[i] = int32(s.l.store.Stats(info.ID).Consumers)
 		}
 	}
 	return res, nil
@@ -92,10 +94,12 @@ func (s service) Close(ctx context.Context, req *datagrouppb.CloseRequest) (*dat
 		}
 		return &datagrouppb.CloseResponse{Counts: &datagrouppb.Counts{}}, l.store.Ready()
 	}
+
 	g, err := s.group(ctx, req.Group)
 	if err != nil {
 		return nil, err
 	}
+
 	res := &datagrouppb.CloseResponse{}
 	if !req.IfUnused && !req.IfEmpty {
 		res.Counts = l.count(g)
@@ -144,8 +148,10 @@ func (s service) Rewind(ctx context.Context, req *datagrouppb.RewindRequest) (*k
 	if err != nil {
 		return nil, err
 	}
+
 	consumers := g.active + g.joining
-	defer l.beginClosing(g)() // no consumer joins between the check and the rewind
+	defer l.beginClosingAndUnlock(g)() // no consumer joins between the check and the rewind
+
 	switch {
 	case req.IfUnused && consumers > 0:
 		return nil, kernel.Errorf(kernel.CodePrecondition, "group", g.addr.Group, "share group '%s' has %d consumers", g.addr, consumers)
@@ -232,6 +238,7 @@ func (s service) MatchInbox(ctx context.Context, req *datagrouppb.MatchInboxRequ
 	if err != nil {
 		return nil, err
 	}
+
 	topic := kernelpb.TopicID(req.Topic)
 	if err := s.l.sync(ctx, req.Revision, topic); err != nil {
 		return nil, err
@@ -239,6 +246,7 @@ func (s service) MatchInbox(ctx context.Context, req *datagrouppb.MatchInboxRequ
 	if t, ok := s.l.host.cfg.View.State().TopicByID(topic); ok && len(t.Copies) > int(req.Copies) {
 		return &datagrouppb.MatchInboxResponse{Matched: true}, nil // the session may have left in a split
 	}
+
 	matched, err := s.l.MatchInbox(ctx, topic, names)
 	if err != nil {
 		return nil, err
@@ -251,7 +259,7 @@ func (s service) Offsets(ctx context.Context, req *datagrouppb.OffsetsRequest) (
 	for _, q := range req.Queries {
 		a := &datagrouppb.OffsetsResponse_Answer{Offset: -1, Timestamp: -1}
 		p, err := s.l.openPartition(ctx, datagroup.PartitionOf(q.Partition), req.Revision)
-		if kernel.Unserved(err) {
+		if kernel.UnavailableOrUnknown(err) {
 			return nil, err
 		}
 		if err == nil {

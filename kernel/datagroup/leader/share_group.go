@@ -105,6 +105,7 @@ func (l *Leader) track(topic kernel.TopicID, name string) *shareGroup {
 	if !ok {
 		return nil
 	}
+
 	g := l.groups[info.ID]
 	if g == nil {
 		g = &shareGroup{id: info.ID, topic: topic, addr: info.Spec.Address, created: info.Revision, dropped: make(chan struct{})}
@@ -228,25 +229,27 @@ func (l *Leader) Consumers(id store.ShareGroupID) (list []ConsumerInfo) {
 	var readers []*replayReader
 	l.mu.Lock()
 	if g := l.groups[id]; g != nil {
-		for m := range g.consumers {
-			consumers = append(consumers, m)
+		for c := range g.consumers {
+			consumers = append(consumers, c)
 		}
 		for r := range g.readers {
 			readers = append(readers, r)
 		}
 	}
 	l.mu.Unlock()
-	for _, m := range consumers {
-		o := &m.req.Options
+
+	for _, c := range consumers {
+		o := &c.req.Options
 		info := ConsumerInfo{
-			Connection: m.req.Connection, Channel: o.Channel, Tag: o.Tag, Pull: o.Pull,
-			Activity: m.Activity(), Unacked: m.Unacked(), Timeout: m.GroupTimeout(),
+			Connection: c.req.Connection, Channel: o.Channel, Tag: o.Tag, Pull: o.Pull,
+			Activity: c.Activity(), Unacked: c.Unacked(), Timeout: c.GroupTimeout(),
 		}
 		if o.Timeout > 0 {
 			info.Timeout = o.Timeout
 		}
 		list = append(list, info)
 	}
+
 	for _, r := range readers {
 		o := &r.req.Options
 		list = append(list, ConsumerInfo{Connection: r.req.Connection, Channel: o.Channel, Tag: o.Tag, Replay: r.progress()})
@@ -266,16 +269,17 @@ func (l *Leader) awaitAcks(ctx context.Context) {
 	var ids []store.ShareGroupID
 	l.mu.Lock()
 	for id, g := range l.groups {
-		for m := range g.consumers {
-			if m.req.Options.Fetches {
+		for c := range g.consumers {
+			if c.req.Options.Fetches {
 				ids = append(ids, id)
 				break
 			}
 		}
 	}
 	l.mu.Unlock()
+
 	for deadline := time.Now().Add(ackWait); len(ids) > 0 && ctx.Err() == nil && time.Now().Before(deadline); {
-		if _, held, _, _, _ := l.store.Stats(ids[0]); held <= l.store.Delayed(ids[0]) {
+		if l.store.Stats(ids[0]).Held <= l.store.Delayed(ids[0]) {
 			ids = ids[1:]
 		} else {
 			time.Sleep(ackPoll)

@@ -44,6 +44,7 @@ func (l *Leader) finishSplit() bool {
 	for pending && kernel.Sleep(l.ctx, splitPoll) {
 		_, _, pending = l.store.LastSplit()
 	}
+
 	for l.ctx.Err() == nil && group != 0 && !h.cfg.View.State().SplitDone(group) {
 		command, err := catalog.DecodeCommand(note)
 		if err == nil {
@@ -65,6 +66,7 @@ func (l *Leader) runSplits() {
 		h.mu.Lock()
 		advanced, retryAt := h.advanced, h.splitRetries[l.location.Group]
 		h.mu.Unlock()
+
 		request, ok := h.cfg.View.State().PendingSplit(l.location.Group)
 		if !ok {
 			select {
@@ -74,6 +76,7 @@ func (l *Leader) runSplits() {
 				return
 			}
 		}
+
 		if !kernel.Sleep(l.ctx, time.Until(retryAt)) {
 			return
 		}
@@ -119,13 +122,16 @@ func (l *Leader) describeSplit(request *catalog.Split, s *store.Split) {
 	for _, m := range s.Members {
 		change.Replicas = append(change.Replicas, m.ID)
 	}
+
 	s.Topics = nil
 	for _, t := range request.Topics {
 		s.Topics = append(s.Topics, store.SplitTopic{ID: t.ID, Partitions: t.Partitions})
 	}
+
 	change.Split.Slots = slices.DeleteFunc(slices.Clone(request.Slots), func(slots catalog.SplitSlots) bool {
 		return state.TenantCreated(slots.Tenant) != slots.Created
 	})
+
 	for _, slots := range change.Split.Slots {
 		if t, ok := state.Topic(slots.Tenant, kernel.Inbox, routing.InboxTopic(request.Source)); ok {
 			inbox := catalog.InboxCopy{From: t.ID, ID: kernel.NewTopicID(), Name: routing.InboxTopic(request.Group)}
@@ -133,6 +139,7 @@ func (l *Leader) describeSplit(request *catalog.Split, s *store.Split) {
 			s.Topics = append(s.Topics, store.SplitTopic{ID: inbox.From, CopyID: inbox.ID})
 		}
 	}
+
 	s.Keys = nil
 	for _, fn := range h.onSplit {
 		s.Keys = append(s.Keys, fn(state, &change)...)
@@ -154,6 +161,7 @@ func (l *Leader) split(request *catalog.Split, s *store.Split) {
 			l.splitFailed(request, err)
 		}
 	}
+
 	resume()
 	for resigned && !errors.Is(l.store.Raft().Campaign(l.term), raftgroup.ErrNotLeader) {
 		resigned = kernel.Sleep(h.ctx, campaignRetry)

@@ -36,9 +36,9 @@ func (l *Leader) checkSpread(g *shareGroup, o *kernel.ConsumerOptions) error {
 func (l *Leader) needsOneLeader(g *shareGroup) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for m := range g.consumers { // an exclusive consumer is the only one that is counted
-		if m.counted {
-			return m.req.Options.Exclusive || len(g.readers) > 0
+	for c := range g.consumers { // an exclusive consumer is the only one that is counted
+		if c.counted {
+			return c.req.Options.Exclusive || len(g.readers) > 0
 		}
 	}
 	return len(g.readers) > 0

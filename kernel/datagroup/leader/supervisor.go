@@ -125,6 +125,7 @@ func (s *Supervisor[K]) run(ctx context.Context) {
 func (s *Supervisor[K]) update() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for _, w := range s.workers {
 		w.wanted = false
 	}
@@ -139,6 +140,7 @@ func (s *Supervisor[K]) update() {
 		}
 		s.start(job, t)
 	})
+
 	for _, w := range s.workers {
 		if !w.wanted {
 			w.cancel() // its successor starts when it has returned
@@ -152,6 +154,7 @@ func (s *Supervisor[K]) start(job Job[K], t jobTerm) {
 	if !ok {
 		return
 	}
+
 	ctx, cancel := context.WithCancel(t.ctx)
 	w := &supervised{Worker: job.New(t.leader), leader: t.leader, version: job.Version, cancel: cancel, wanted: true}
 	s.workers[job.Key] = w
@@ -166,6 +169,7 @@ func (s *Supervisor[K]) start(job Job[K], t jobTerm) {
 		delete(s.workers, job.Key)
 		s.Wake()
 	})
+
 	if !started {
 		t.leader.work.end()
 	}

@@ -41,6 +41,7 @@ func (l *Leader) DeleteKeys(ctx context.Context, prefix []byte, match func(key, 
 		if err != nil || len(deletions) == 0 {
 			return err
 		}
+
 		commit, cancel := context.WithTimeout(ctx, rpc.Timeout)
 		err = l.Put(commit, deletions)
 		cancel()
@@ -79,11 +80,13 @@ func NewSweeper(h *Host, what string, pause time.Duration, sweep func(context.Co
 				h.cfg.Logger.Warn().Err(err).Uint32("data_group", t.leader.location.Group).
 					Msgf("failed to delete %s, which use disk space; trying again", what)
 			}
+
 			retry.Reset()
 			select {
 			case <-t.due:
 			case <-t.ctx.Done():
 			}
+
 			if !kernel.Sleep(t.ctx, pause) {
 				return
 			}

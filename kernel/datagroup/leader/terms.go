@@ -49,7 +49,7 @@ func NewTerms[T any](h *Host, cfg TermConfig[T]) *Terms[T] {
 }
 
 func (ts *Terms[T]) begin(l *Leader) {
-	if l.location.Process != 0 && !ts.cfg.InMemory {
+	if l.location.IsProcess() && !ts.cfg.InMemory {
 		return
 	}
 	t := new(term[T])

@@ -14,8 +14,9 @@ import (
 func (s service) WriteMarkers(ctx context.Context, req *datagrouppb.WriteMarkersRequest) (*kernelpb.Empty, error) {
 	l := s.l
 	if req.Number == 0 || req.ProducerId < 0 {
-		return nil, kernel.Errorf(kernel.CodeInvalid, "", "", "a marker needs a producer ID and a transaction number")
+		return nil, kernel.NewError(kernel.CodeInvalid, "a marker needs a producer ID and a transaction number")
 	}
+
 	var logs []*partitionLog
 	var targets []store.MarkerTarget
 	for _, id := range req.Partitions {
@@ -26,6 +27,7 @@ func (s service) WriteMarkers(ctx context.Context, req *datagrouppb.WriteMarkers
 		if err != nil {
 			return nil, err
 		}
+
 		target := store.MarkerTarget{Partition: p.ID()}
 		if f := l.host.forwarder; f != nil && req.Commit {
 			found, certain, err := f.HasSubscribers(ctx, p.topic, req.User)
@@ -40,6 +42,7 @@ func (s service) WriteMarkers(ctx context.Context, req *datagrouppb.WriteMarkers
 		logs = append(logs, p)
 		targets = append(targets, target)
 	}
+
 	marker := record.Marker{
 		ProducerID: req.ProducerId, ProducerEpoch: int16(req.ProducerEpoch), Commit: req.Commit,
 		CoordinatorEpoch: req.CoordinatorEpoch, Timestamp: l.host.cfg.Now().UnixMilli(),
@@ -55,7 +58,7 @@ func (s service) DescribeProducers(ctx context.Context, req *datagrouppb.Describ
 	ids := make([]store.PartitionID, len(req.Partitions))
 	for i, id := range req.Partitions {
 		p, err := s.l.openPartition(ctx, datagroup.PartitionOf(id), req.Revision)
-		if kernel.Unserved(err) {
+		if kernel.UnavailableOrUnknown(err) {
 			return nil, err
 		}
 		if err == nil {
@@ -63,6 +66,7 @@ func (s service) DescribeProducers(ctx context.Context, req *datagrouppb.Describ
 		}
 		res.Partitions = append(res.Partitions, &datagrouppb.DescribeProducersResponse_Partition{Error: kernelpb.NewError(err)})
 	}
+
 	for i, producers := range s.l.store.Producers(ids) {
 		for _, p := range producers {
 			res.Partitions[i].Producers = append(res.Partitions[i].Producers, newProducer(p))

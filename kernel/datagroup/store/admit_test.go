@@ -76,10 +76,10 @@ func TestAcquireIsAdmitted(t *testing.T) {
 		}
 		done.wait(t, 2)
 		u := &unwilling{sink: newSink()}
-		m := join(t, g, id, kernel.ConsumerOptions{Pull: true}, u)
+		c := join(t, g, id, kernel.ConsumerOptions{Pull: true}, u)
 		take := func() (got []kernel.Delivery) {
 			t.Helper()
-			must(t, m.Acquire(1, func(batch []kernel.Delivery, _ int64) { got = append(got, batch...) }))
+			must(t, c.Acquire(1, func(batch []kernel.Delivery, _ int64) { got = append(got, batch...) }))
 			return got
 		}
 		if got := take(); got != nil {

@@ -18,15 +18,17 @@ type Backlog struct {
 // Backlog measures a share group's backlog. It does not wait for the shard, but may read
 // one record per partition from disk.
 func (rep *Replica) Backlog(id ShareGroupID) (b Backlog) {
-	sh := rep.shareGroup(id)
-	ready, held, _, _, _ := rep.Stats(id)
-	if sh == nil || ready+held == 0 {
+	sg := rep.shareGroup(id)
+	stats := rep.Stats(id)
+	if sg == nil || stats.Ready+stats.Held == 0 {
 		return b
 	}
-	windows := sh.stat.windows.Load()
+
+	windows := sg.stat.windows.Load()
 	if windows == nil {
 		return b
 	}
+
 	var span int64 // records from the ack floors on, settled or not
 	for _, w := range *windows {
 		floor := max(w.stat.floor.Load(), w.part.Log.Start())
@@ -40,7 +42,7 @@ func (rep *Replica) Backlog(id ShareGroupID) (b Backlog) {
 			b.Oldest = at
 		}
 	}
-	if unsettled := ready + held; unsettled < span {
+	if unsettled := stats.Ready + stats.Held; unsettled < span {
 		b.Bytes = int64(float64(b.Bytes) * float64(unsettled) / float64(span))
 	}
 	return b
@@ -95,11 +97,11 @@ type Activity struct {
 
 // Activity returns a share group's statistics since the process started. It is cheap.
 func (rep *Replica) Activity(id ShareGroupID) Activity {
-	sh := rep.shareGroup(id)
-	if sh == nil {
+	sg := rep.shareGroup(id)
+	if sg == nil {
 		return Activity{}
 	}
-	return Activity{Redelivered: sh.stat.redelivered.Load(), Saturated: sh.stat.saturated.elapsed()}
+	return Activity{Redelivered: sg.stat.redelivered.Load(), Saturated: sg.stat.saturated.elapsed()}
 }
 
 // stopwatch sums the time during which a condition holds. One goroutine calls set, and

@@ -68,10 +68,12 @@ func (rep *Replica) Checkpoint(ctx context.Context) (uint64, error) {
 // CodePressure (no disk space).
 func (rep *Replica) Backup(ctx context.Context, index uint64) (*Backup, error) {
 	if rep.snapshots == nil {
-		return nil, kernel.Errorf(kernel.CodeNotAllowed, "", "", "a volatile group has nothing to back up")
+		return nil, kernel.NewError(kernel.CodeNotAllowed, "a volatile group has nothing to back up")
 	}
+
 	tick := time.NewTicker(backupPoll)
 	defer tick.Stop()
+
 	for rep.Raft().AppliedIndex() < index {
 		select {
 		case <-tick.C:
@@ -79,6 +81,7 @@ func (rep *Replica) Backup(ctx context.Context, index uint64) (*Backup, error) {
 			return nil, ctx.Err()
 		}
 	}
+
 	if err := rep.awaitFlush(ctx); err != nil {
 		return nil, err
 	}
@@ -86,6 +89,7 @@ func (rep *Replica) Backup(ctx context.Context, index uint64) (*Backup, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	meta := h.Checkpoint
 	b := &Backup{Checkpoint: meta, group: rep, hold: h,
 		First: meta.Index + 1, Last: max(index, meta.Index, rep.Raft().CommitIndex())}
@@ -93,6 +97,7 @@ func (rep *Replica) Backup(ctx context.Context, index uint64) (*Backup, error) {
 		b.Close()
 		return nil, err
 	}
+
 	b.Last = max(b.Last, rep.Raft().CommitIndex()) // includes the commands that made the listed segments remote
 	if err := b.findSplit(); err != nil {
 		b.Close()
@@ -124,19 +129,23 @@ func (b *Backup) list() error {
 	if err != nil {
 		return fmt.Errorf("store: backup: %w", err)
 	}
+
 	keys, sv, err := snapshot.Attached(b.group.kv, meta, r)
 	if err = errors.Join(err, r.Close()); err != nil {
 		return fmt.Errorf("store: backup: checkpoint %s: %w", meta.ID(), err)
 	}
+
 	add(0, "checkpoints", b.Checkpoint.ID()+".ckpt")
 	for _, name := range keys {
 		add(0, "keys", path.Base(name))
 	}
+
 	missing := records.Missing()
 	local, remote, err := b.listRemote(records, sv.Manifest)
 	if err != nil {
 		return err
 	}
+
 	b.Files = append(b.Files, remote...)
 	for _, s := range local {
 		if !slices.ContainsFunc(missing, func(m log.MissingSegment) bool { return m.ID == s.ID }) {

@@ -92,22 +92,26 @@ func (b *Batch) Commit(ctx context.Context) error {
 	if len(b.commands) == 0 {
 		return b.err
 	}
+
 	p := b.g.prop
 	p.mu.Lock()
 	if p.stopped || p.term == 0 || p.term != b.term {
 		p.mu.Unlock()
 		return errNotLeading
 	}
+
 	for i := range b.commands {
 		c := &b.commands[i]
 		c.result = p.request(p.entryFor(len(c.body)), c.body, c.topics...)
 	}
 	p.mu.Unlock()
+
 	p.SendDue()
 	for _, c := range b.commands {
 		_, err := result(ctx, c.result)
 		b.err = cmp.Or(b.err, err)
 	}
+
 	var last *shard
 	for _, id := range b.limited {
 		if t := b.g.topic(id); t != nil && t.shard != last {
@@ -126,6 +130,7 @@ func (rep *Replica) createCommand(spec ShareGroupSpec, revision uint64) ([]byte,
 			return nil, err
 		}
 	}
+
 	t := rep.topic(spec.Topic)
 	switch kind := spec.Start.Kind; {
 	case kind == kernel.AtStart, kind == kernel.AtEnd: // the state machine resolves these exactly
@@ -133,9 +138,11 @@ func (rep *Replica) createCommand(spec ShareGroupSpec, revision uint64) ([]byte,
 	case t == nil: // the same batch creates the topic, so it is empty
 		spec.Start.Kind = 0
 	}
+
 	if spec.Start.Kind == 0 {
 		return fsm.CreateShareGroupCommand(spec, revision), nil
 	}
+
 	// While the object store fails, the group starts early. An error would make the whole topic
 	// unavailable, because it would not match the catalog.
 	offsets, err := rep.positions(t, spec.Start)

@@ -43,6 +43,7 @@ func (rep *Replica) checksum(ctx context.Context, id PartitionID) (c Checksum, e
 	if err != nil {
 		return c, err
 	}
+
 	p, m := part.p, rep.fsm
 	windows := make(chan uint64, 1)
 	m.Lock()
@@ -51,6 +52,7 @@ func (rep *Replica) checksum(ctx context.Context, id PartitionID) (c Checksum, e
 	c.End = p.Log.End()
 	asked := p.topic.shard.ask(func() { windows <- windowSum(p.topic.state.shares, p) })
 	m.Unlock()
+
 	if !asked {
 		return c, errStopped
 	}
@@ -64,6 +66,7 @@ func (rep *Replica) checksum(ctx context.Context, id PartitionID) (c Checksum, e
 		if err != nil {
 			return c, err
 		}
+
 		for rest := buf; len(rest) > 0 && at < c.End; {
 			batch, more, err := record.Split(rest)
 			if err != nil {
@@ -72,10 +75,12 @@ func (rep *Replica) checksum(ctx context.Context, id PartitionID) (c Checksum, e
 			_, _ = sum.Write(batch) // never fails
 			at, rest = record.LastOffset(batch)+1, more
 		}
+
 		if len(buf) == 0 {
 			break // a hole up to the end
 		}
 	}
+
 	c.Records = sum.Sum64()
 	c.Windows, err = receive(ctx, windows)
 	return c, err
@@ -88,9 +93,11 @@ func (rep *Replica) StateChecksum(ctx context.Context) (c Checksum, err error) {
 	keys := make(chan uint64, 1)
 	sums := make([]chan uint64, len(rep.shards))
 	parts := make([][]snapshot.Window, len(rep.shards))
+
 	m.Lock()
 	c.Index = m.Index()
 	tables := m.Snapshot().AppendTo(nil)
+
 	for i, s := range rep.shards {
 		sums[i] = make(chan uint64, 1)
 		s.ask(func() {
@@ -98,6 +105,7 @@ func (rep *Replica) StateChecksum(ctx context.Context) (c Checksum, err error) {
 			sums[i] <- 0
 		})
 	}
+
 	rep.out.box.post(task{call: func() { keys <- rep.kv.Sum() }})
 	m.Unlock()
 	for _, ch := range sums {
@@ -105,6 +113,7 @@ func (rep *Replica) StateChecksum(ctx context.Context) (c Checksum, err error) {
 			return c, err
 		}
 	}
+
 	c.Windows = xxhash.Sum64(snapshot.AppendWindows(nil, parts))
 	kv, err := receive(ctx, keys)
 	c.Records = xxhash.Sum64(binary.BigEndian.AppendUint64(tables, kv))
@@ -125,9 +134,9 @@ func windowSum(shares []*shareGroup, p *partition) uint64 {
 	shares = slices.Clone(shares)
 	slices.SortFunc(shares, func(a, b *shareGroup) int { return cmp.Compare(a.ID, b.ID) })
 	var b []byte
-	for _, sh := range shares {
-		if w := sh.window(p.Index); w != nil {
-			b = binary.BigEndian.AppendUint64(b, uint64(sh.ID))
+	for _, sg := range shares {
+		if w := sg.window(p.Index); w != nil {
+			b = binary.BigEndian.AppendUint64(b, uint64(sg.ID))
 			b = w.AppendTo(b)
 		}
 	}

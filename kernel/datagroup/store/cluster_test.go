@@ -25,10 +25,10 @@ func TestLeaderChange(t *testing.T) {
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	publish(t, g, g.Targets(parts...), 0, 500)
 	s := newSink()
-	m := join(t, g, id, kernel.ConsumerOptions{}, s)
-	m.Credit(100)
+	consumer := join(t, g, id, kernel.ConsumerOptions{}, s)
+	consumer.Credit(100)
 	s.wait(t, 100)
-	m.Settle(kernel.Accept, 0, 0, 49)
+	consumer.Settle(kernel.Accept, 0, 0, 49)
 	g.finish()
 	must(t, g.Put(soon(t), []kernel.KV{{Key: []byte("k"), Value: []byte("v")}}))
 
@@ -92,7 +92,7 @@ func TestRestore(t *testing.T) {
 	defer other.close(f)
 	oldParts, oldID := queue(t, f, 9, 1, kernel.RetainDay)
 	s := newSink()
-	m := join(t, f, oldID, kernel.ConsumerOptions{}, s)
+	c := join(t, f, oldID, kernel.ConsumerOptions{}, s)
 	old, err := f.Partition(oldParts[0])
 	must(t, err)
 	must(t, f.Put(soon(t), []kernel.KV{{Key: []byte("other"), Value: []byte("x")}}))
@@ -107,7 +107,7 @@ func TestRestore(t *testing.T) {
 	must(t, r.Close())
 	sameKeys(t, f, map[string]string{"k": "v", "l": "w"})
 	code(t, s.waitEnded(t), kernel.CodeUnavailable) // not CodeDropped: the queue was not deleted
-	m.Leave()
+	c.Leave()
 	_, err = old.Read(0, 1, nil)
 	code(t, err, kernel.CodeUnavailable)
 	if got := f.ShareGroups(); fmt.Sprint(got) != fmt.Sprint(want) {
@@ -120,7 +120,7 @@ func TestRestore(t *testing.T) {
 	}
 	_, err = p.Read(0, 1, nil)
 	code(t, err, kernel.CodeUnavailable) // the segment has not been fetched yet
-	if ready, _, _, _, _ := f.Stats(id); ready == 0 {
+	if stats := f.Stats(id); stats.Ready == 0 {
 		t.Fatal("restored group has no ready records, want some")
 	}
 	if err := f.fsm.Restore(meta, &bad{}); err == nil {

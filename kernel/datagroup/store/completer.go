@@ -54,8 +54,8 @@ func newCompleter(c clock, h prometheus.Observer) *completer {
 }
 
 func (c *completer) post(proposals ...*proposal) {
-	for _, f := range proposals {
-		c.box.post(task{proposal: f})
+	for _, pr := range proposals {
+		c.box.post(task{proposal: pr})
 	}
 }
 
@@ -93,15 +93,18 @@ func (c *completer) step() bool {
 		c.box.recycle(tasks)
 		return false
 	}
+
 	for i := 0; i < len(tasks); {
 		if call := tasks[i].call; call != nil {
 			call()
 			i++
 			continue
 		}
+
 		c.rest = tasks[i:]
 		n, err := c.writeKV(c.rest)
 		c.rest = nil
+
 		now := c.clock.mono()
 		for _, e := range tasks[i : i+n] {
 			if err != nil && len(e.proposal.Puts) > 0 {
@@ -112,6 +115,7 @@ func (c *completer) step() bool {
 		}
 		i += n
 	}
+
 	c.flushMarked()
 	c.onCompleted(c.done)
 	clear(c.done)
@@ -136,18 +140,19 @@ func (c *completer) flushMarked() {
 func (c *completer) answerEarly(cause error) {
 	c.overtaking.mu.Lock()
 	defer c.overtaking.mu.Unlock()
+
 	queued := c.box.peek(c.peeked)
 	c.peeked += len(queued)
 	now := c.clock.mono()
 	for _, t := range slices.Concat(c.rest, queued) {
-		f := t.proposal
-		if f == nil || f.answered {
+		pr := t.proposal
+		if pr == nil || pr.answered {
 			continue
 		}
-		if len(f.Puts) > 0 {
-			f.Err = kernel.Errorf(kernel.CodeUnknown, "", "", "KV state: %v", cause)
+		if len(pr.Puts) > 0 {
+			pr.Err = kernel.NewError(kernel.CodeUnknown, "KV state: %v", cause)
 		}
-		c.answer(f, now)
+		c.answer(pr, now)
 	}
 	c.flushMarked()
 }
@@ -157,16 +162,17 @@ func (c *completer) answerEarly(cause error) {
 func (c *completer) writeKV(list []task) (n int, err error) {
 	size := 0
 	for n < len(list) && list[n].call == nil && size < maxKVWrite {
-		f := list[n].proposal
+		pr := list[n].proposal
 		n++
-		if len(f.Puts) == 0 {
+		if len(pr.Puts) == 0 {
 			continue
 		}
-		for _, put := range f.Puts {
+		for _, put := range pr.Puts {
 			size += len(put)
 		}
-		c.writes = append(c.writes, kvstate.Write{Index: f.Index, Puts: f.Puts})
+		c.writes = append(c.writes, kvstate.Write{Index: pr.Index, Puts: pr.Puts})
 	}
+
 	if len(c.writes) == 0 {
 		return n, nil
 	}
@@ -178,42 +184,46 @@ func (c *completer) writeKV(list []task) (n int, err error) {
 	if err == nil {
 		return n, nil
 	}
+
 	if !errors.Is(err, vfs.ErrNoSpace) { // else the group stops anyway
 		c.failed(err)
 	}
-	return n, kernel.Errorf(kernel.CodeUnknown, "", "", "KV state: %v", err)
+	return n, kernel.NewError(kernel.CodeUnknown, "KV state: %v", err)
 }
 
-func (c *completer) answer(f *proposal, now int64) {
-	if f.answered {
+func (c *completer) answer(pr *proposal, now int64) {
+	if pr.answered {
 		return
 	}
-	f.answered = true
-	if f.proposedAt != 0 && f.Err == nil {
-		c.commit.Observe(time.Duration(now - f.proposedAt).Seconds())
+
+	pr.answered = true
+	if pr.proposedAt != 0 && pr.Err == nil {
+		c.commit.Observe(time.Duration(now - pr.proposedAt).Seconds())
 	}
 	var last kernel.Completion
-	for i := range f.pend {
-		p := &f.pend[i]
+	for i := range pr.pend {
+		p := &pr.pend[i]
 		if p.answered {
 			continue
 		}
-		if f.examined {
+
+		if pr.examined {
 			c.overtaking.release(p.done)
 		}
-		p.done.Completed(p.token, f.result(p))
+		p.done.Completed(p.token, pr.result(p))
 		if p.done != last {
 			last = p.done
 			c.mark(last)
 		}
 	}
-	for i, ch := range f.commands {
+
+	for i, ch := range pr.commands {
 		if ch == nil {
 			continue // reported through a completion
 		}
-		res := fsm.CommandResult{Err: f.Err}
-		if f.Err == nil {
-			res = f.Answers[i]
+		res := fsm.CommandResult{Err: pr.Err}
+		if pr.Err == nil {
+			res = pr.Answers[i]
 		}
 		ch <- res
 	}

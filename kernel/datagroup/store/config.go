@@ -128,6 +128,7 @@ func (l Limits) withDefaults() Limits {
 	if l.RecordBytes <= 0 {
 		l.RecordBytes = 16<<20 + 512<<10
 	}
+
 	def(&l.InFlightBytes, 16<<20)
 	def(&l.VolatileBytes, 64<<20)
 	def(&l.FlushBytes, 64<<20)

@@ -51,45 +51,50 @@ type Consumer struct {
 }
 
 // Tag returns the tag the consumer joined with.
-func (m *Consumer) Tag() string { return m.tag }
+func (c *Consumer) Tag() string { return c.tag }
 
 // Credit allows n more deliveries and never blocks. A negative n withdraws credit and
 // cancels deliveries in progress; any that still arrive are deducted from later credit.
 // A withdrawal inside Deliver takes effect before the next call.
-func (m *Consumer) Credit(n int) {
+func (c *Consumer) Credit(n int) {
 	if n == 0 {
 		return
 	}
-	m.mu.Lock()
-	m.credit += n
-	enlist := !m.queued
-	m.queued = true
-	m.mu.Unlock()
+
+	c.mu.Lock()
+	c.credit += n
+	enlist := !c.queued
+	c.queued = true
+	c.mu.Unlock()
+
 	if enlist {
-		m.shard.enlist(m)
+		c.shard.enlist(c)
 	}
 	if n < 0 {
-		m.shard.recalled.Store(true)
+		c.shard.recalled.Store(true)
 	}
 }
 
 // Settle settles the records first..last of a partition that the consumer holds;
 // any it does not hold are ignored. Never blocks.
-func (m *Consumer) Settle(o kernel.Outcome, partition int32, first, last int64) {
+func (c *Consumer) Settle(o kernel.Outcome, partition int32, first, last int64) {
 	if first > last {
 		return
 	}
-	m.mu.Lock()
-	if n := len(m.acks); n > 0 && continues(&m.acks[n-1], o, partition, first) {
-		m.acks[n-1].Last = last
+
+	c.mu.Lock()
+	if n := len(c.acks); n > 0 && continues(&c.acks[n-1], o, partition, first) {
+		c.acks[n-1].Last = last
 	} else {
-		m.acks = append(m.acks, kernel.Ack{Outcome: o, Partition: partition, First: first, Last: last})
+		c.acks = append(c.acks, kernel.Ack{Outcome: o, Partition: partition, First: first, Last: last})
 	}
-	enlist := !m.queued
-	m.queued = true
-	m.mu.Unlock()
+
+	enlist := !c.queued
+	c.queued = true
+	c.mu.Unlock()
+
 	if enlist {
-		m.shard.enlist(m)
+		c.shard.enlist(c)
 	}
 }
 
@@ -99,35 +104,35 @@ func continues(a *kernel.Ack, o kernel.Outcome, partition int32, first int64) bo
 }
 
 // fetch takes the queued requests. The acks are valid until the next fetch.
-func (m *Consumer) fetch() (credit int, acks []kernel.Ack, qos2Requests []qos2Request) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	credit = m.credit
-	acks = m.acks
-	qos2Requests = m.qos2Requests
-	m.qos2Requests = nil
-	m.acks, m.spare = m.spare[:0], m.acks
-	m.credit, m.queued = 0, false
+func (c *Consumer) fetch() (credit int, acks []kernel.Ack, qos2Requests []qos2Request) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	credit = c.credit
+	acks = c.acks
+	qos2Requests = c.qos2Requests
+	c.qos2Requests = nil
+	c.acks, c.spare = c.spare[:0], c.acks
+	c.credit, c.queued = 0, false
 	return credit, acks, qos2Requests
 }
 
 // addDebt records that n of the withdrawn credit was already used.
-func (m *Consumer) addDebt(n int) {
-	m.mu.Lock()
-	m.credit -= n
-	m.mu.Unlock()
+func (c *Consumer) addDebt(n int) {
+	c.mu.Lock()
+	c.credit -= n
+	c.mu.Unlock()
 }
 
 // withdrawn returns how many of max deliveries to cancel for withdrawn credit, and
 // clears that debt.
-func (m *Consumer) withdrawn(max int) int {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	n := min(max, -m.credit)
+func (c *Consumer) withdrawn(max int) int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	n := min(max, -c.credit)
 	if n <= 0 {
 		return 0
 	}
-	m.credit += n
+	c.credit += n
 	return n
 }
 
@@ -141,71 +146,71 @@ const (
 )
 
 // deliver calls the receiver, which may defer a large batch.
-func (m *Consumer) deliver(batch []kernel.Delivery, bytes int) deliverResult {
-	m.busy.Lock()
-	defer m.busy.Unlock()
-	if m.stopped {
+func (c *Consumer) deliver(batch []kernel.Delivery, bytes int) deliverResult {
+	c.busy.Lock()
+	defer c.busy.Unlock()
+	if c.stopped {
 		return deliverStopped
 	}
-	if bytes >= kernel.LargeDelivery && !m.admits(len(batch), bytes) {
+	if bytes >= kernel.LargeDelivery && !c.admits(len(batch), bytes) {
 		return deliverDeferred
 	}
-	m.to.Deliver(batch)
+	c.to.Deliver(batch)
 	return deliverTaken
 }
 
 // admits consults the receiver if it is a kernel.FlowController.
-func (m *Consumer) admits(records, bytes int) bool {
-	a, ok := m.to.(kernel.FlowController)
+func (c *Consumer) admits(records, bytes int) bool {
+	a, ok := c.to.(kernel.FlowController)
 	return !ok || a.Admit(records, bytes)
 }
 
 // End stops delivery and calls Ended, unless the consumer has stopped or left. It keeps its
 // records until Leave.
-func (m *Consumer) End(reason error) {
-	m.busy.Lock()
-	defer m.busy.Unlock()
-	if m.stopped {
+func (c *Consumer) End(reason error) {
+	c.busy.Lock()
+	defer c.busy.Unlock()
+	if c.stopped {
 		return
 	}
-	m.stopped = true
-	if m.to != nil {
-		m.to.Ended(reason)
+	c.stopped = true
+	if c.to != nil {
+		c.to.Ended(reason)
 	}
 }
 
 // Acquire takes up to max records without credit and passes them, with the remaining
 // ready count, to fn on the shard's goroutine. It waits for fn. If a
 // kernel.FlowController defers the records, none are taken and fn is not called.
-func (m *Consumer) Acquire(max int, fn func(batch []kernel.Delivery, ready int64)) error {
+func (c *Consumer) Acquire(max int, fn func(batch []kernel.Delivery, ready int64)) error {
 	done := make(chan error, 1)
-	a := &acquisition{consumer: m, max: max, fn: fn, done: done}
-	if !m.shard.ask(func() { m.shard.acquire(a) }) {
+	a := &acquisition{consumer: c, max: max, fn: fn, done: done}
+	if !c.shard.ask(func() { c.shard.acquire(a) }) {
 		return errStopped
 	}
-	return m.shard.await(done)
+	return c.shard.await(done)
 }
 
 // Stop ends delivery: on return no Deliver call is running or will start. Unacked
 // records stay until Settle or Leave.
-func (m *Consumer) Stop() {
-	m.busy.Lock()
-	m.stopped = true
-	m.busy.Unlock()
-	m.shard.call(func() { m.shard.stopMember(m) })
+func (c *Consumer) Stop() {
+	c.busy.Lock()
+	c.stopped = true
+	c.busy.Unlock()
+	c.shard.call(func() { c.shard.stopMember(c) })
 }
 
 // Leave removes the consumer, requeues its records as failed deliveries, and returns the
 // number of remaining active push consumers. No Deliver call follows. Leave is
 // idempotent.
-func (m *Consumer) Leave() (remaining int) {
-	m.leaving.Do(func() {
-		m.busy.Lock()
-		m.stopped = true
-		m.busy.Unlock()
-		m.shard.call(func() { m.shard.leave(m) })
+func (c *Consumer) Leave() (remaining int) {
+	c.leaving.Do(func() {
+		c.busy.Lock()
+		c.stopped = true
+		c.busy.Unlock()
+		c.shard.call(func() { c.shard.leave(c) })
 	})
-	return int(m.share.stat.consumers.Load())
+	return int(c.share.stat.consumers.Load())
 }
 
 // A consumer with a shared prefetch keeps its credit here, not in the share group.
@@ -222,114 +227,118 @@ type prefetchState struct {
 }
 
 // Wake implements kernel.PrefetchWaiter.
-func (m *Consumer) Wake() {
-	m.mu.Lock()
-	enlist := !m.queued
-	m.queued = true
-	m.mu.Unlock()
+func (c *Consumer) Wake() {
+	c.mu.Lock()
+	enlist := !c.queued
+	c.queued = true
+	c.mu.Unlock()
 	if enlist {
-		m.shard.enlist(m)
+		c.shard.enlist(c)
 	}
 }
 
 // SetSharedPrefetch adds the consumer to a shared limit, unless it has one. held returns
 // its unacked count and is called while delivery is paused. It waits for the shard.
-func (m *Consumer) SetSharedPrefetch(pool *kernel.SharedPrefetch, held func() int) {
-	m.shard.call(func() {
-		sh := m.share
-		if m.units != nil || sh.gone || sh.consumers[m.id] != m {
+func (c *Consumer) SetSharedPrefetch(pool *kernel.SharedPrefetch, held func() int) {
+	c.shard.call(func() {
+		sg := c.share
+		if c.units != nil || sg.gone || sg.consumers[c.id] != c {
 			return
 		}
-		m.remaining = sh.group.Credit(m.id)
-		sh.group.Grant(m.id, -m.remaining) //nolint:errcheck // the consumer is known to the group
-		m.shard.joinPrefetch(m, pool)
+		c.remaining = sg.group.Credit(c.id)
+		sg.group.Grant(c.id, -c.remaining) //nolint:errcheck // the consumer is known to the group
+		c.shard.joinPrefetch(c, pool)
 		pool.Add(held())
-		m.shard.queue(sh)
+		c.shard.queue(sg)
 	})
 }
 
 // joinPrefetch registers the consumer's shared prefetch, if any.
-func (s *shard) joinPrefetch(m *Consumer, pool *kernel.SharedPrefetch) {
+func (s *shard) joinPrefetch(c *Consumer, pool *kernel.SharedPrefetch) {
 	if pool != nil {
-		m.units = pool
-		m.share.prefetchers = append(m.share.prefetchers, m)
+		c.units = pool
+		c.share.prefetchers = append(c.share.prefetchers, c)
 	}
 }
 
 // credited accounts for granted or withdrawn credit. A woken consumer that cannot be
 // served yields to the others.
-func (s *shard) credited(m *Consumer, credit int) {
-	sh := m.share
-	m.remaining += credit
-	if m.remaining < 0 {
-		m.addDebt(-m.remaining)
-		m.remaining = 0
+func (s *shard) credited(c *Consumer, credit int) {
+	sg := c.share
+	c.remaining += credit
+	if c.remaining < 0 {
+		c.addDebt(-c.remaining)
+		c.remaining = 0
 	}
-	s.queue(sh)
-	if !sh.queued {
-		m.units.Forget(m)
+	s.queue(sg)
+	if !sg.queued {
+		c.units.Forget(c)
 	}
 }
 
 // lend grants the group the available units, shared evenly among consumers of equal
 // priority.
-func (s *shard) lend(sh *shareGroup) {
-	if len(sh.prefetchers) == 0 {
+func (s *shard) lend(sg *shareGroup) {
+	if len(sg.prefetchers) == 0 {
 		return
 	}
-	first := sh.prefetchers[0]
-	copy(sh.prefetchers, sh.prefetchers[1:])
-	sh.prefetchers[len(sh.prefetchers)-1] = first
-	ready := int(min(sh.deliverable(), pumpBudget))
-	if sh.policy.Paused {
+
+	first := sg.prefetchers[0]
+	copy(sg.prefetchers, sg.prefetchers[1:])
+	sg.prefetchers[len(sg.prefetchers)-1] = first
+	ready := int(min(sg.deliverable(), pumpBudget))
+	if sg.policy.Paused {
 		ready = 0
 	}
-	each := (ready + len(sh.prefetchers) - 1) / len(sh.prefetchers)
-	if slices.ContainsFunc(sh.prefetchers, func(m *Consumer) bool { return m.priority != first.priority }) {
-		slices.SortStableFunc(sh.prefetchers, func(a, b *Consumer) int { return cmp.Compare(b.priority, a.priority) })
+
+	each := (ready + len(sg.prefetchers) - 1) / len(sg.prefetchers)
+	if slices.ContainsFunc(sg.prefetchers, func(c *Consumer) bool { return c.priority != first.priority }) {
+		slices.SortStableFunc(sg.prefetchers, func(a, b *Consumer) int { return cmp.Compare(b.priority, a.priority) })
 		each = ready
 	}
-	for _, m := range sh.prefetchers {
-		m.got, m.canceled = 0, 0
-		want := min(m.remaining, each)
-		if sh.policy.SingleActive {
+
+	for _, c := range sg.prefetchers {
+		c.got, c.canceled = 0, 0
+		want := min(c.remaining, each)
+		if sg.policy.SingleActive {
 			want = 0
-			if sh.group.Active() == m.id {
-				want = min(m.remaining, ready)
+			if sg.group.Active() == c.id {
+				want = min(c.remaining, ready)
 			}
 		}
-		m.lent = m.units.Take(m, want)
-		if m.remaining > 0 {
-			m.rampUp.lent(sh.group, m.id, m.lent == m.remaining)
+
+		c.lent = c.units.Take(c, want)
+		if c.remaining > 0 {
+			c.rampUp.lent(sg.group, c.id, c.lent == c.remaining)
 		}
-		if m.lent > 0 {
-			sh.group.Grant(m.id, m.lent) //nolint:errcheck // the consumer is known to the group
+		if c.lent > 0 {
+			sg.group.Grant(c.id, c.lent) //nolint:errcheck // the consumer is known to the group
 		}
 	}
 }
 
 // repay returns unused units and queues consumers that need more.
-func (s *shard) repay(sh *shareGroup) {
-	for _, m := range sh.prefetchers {
-		if left := sh.group.Credit(m.id); left > 0 {
-			sh.group.Grant(m.id, -left) //nolint:errcheck // the consumer is known to the group
+func (s *shard) repay(sg *shareGroup) {
+	for _, c := range sg.prefetchers {
+		if left := sg.group.Credit(c.id); left > 0 {
+			sg.group.Grant(c.id, -left) //nolint:errcheck // the consumer is known to the group
 		}
-		m.remaining -= m.got + m.canceled
-		more := m.lent > 0 && m.got == m.lent && m.remaining > 0 && sh.deliverable() > 0
-		if m.lent > m.got && sh.reserving() {
-			m.units.Defer(m) // its records only await a commit
+		c.remaining -= c.got + c.canceled
+		more := c.lent > 0 && c.got == c.lent && c.remaining > 0 && sg.deliverable() > 0
+		if c.lent > c.got && sg.reserving() {
+			c.units.Defer(c) // its records only await a commit
 		}
-		m.units.Return(m, m.lent-m.got, more)
-		m.lent = 0
+		c.units.Return(c, c.lent-c.got, more)
+		c.lent = 0
 	}
 }
 
 // leavePrefetch removes an ended consumer from the wait queue.
-func (s *shard) leavePrefetch(m *Consumer) {
-	if m.units == nil {
+func (s *shard) leavePrefetch(c *Consumer) {
+	if c.units == nil {
 		return
 	}
-	sh := m.share
-	sh.prefetchers = slices.DeleteFunc(sh.prefetchers, func(o *Consumer) bool { return o == m })
-	m.units.Forget(m)
+	sg := c.share
+	sg.prefetchers = slices.DeleteFunc(sg.prefetchers, func(o *Consumer) bool { return o == c })
+	c.units.Forget(c)
 }

@@ -174,7 +174,7 @@ func TestSharedPrefetchUnderLoad(t *testing.T) {
 		for n := byte(1); n <= queues; n++ {
 			parts, id := queue(t, g, n, 1, kernel.RetainDay)
 			s := newSink()
-			m := join(t, g, id, kernel.ConsumerOptions{SharedPrefetch: pool}, s)
+			c := join(t, g, id, kernel.ConsumerOptions{SharedPrefetch: pool}, s)
 			s.each = func(d kernel.Delivery) {
 				if held := out.Add(1); held > most.Load() {
 					most.Store(held)
@@ -184,12 +184,12 @@ func TestSharedPrefetchUnderLoad(t *testing.T) {
 				}
 				offset := d.Offset
 				todo <- func() {
-					m.Settle(kernel.Accept, 0, offset, offset)
+					c.Settle(kernel.Accept, 0, offset, offset)
 					out.Add(-1)
 					pool.Put(1)
 				}
 			}
-			m.Credit(each)
+			c.Credit(each)
 			wg.Go(func() {
 				publish(t, g, g.Targets(parts[0]), 0, each)
 				s.wait(t, each)

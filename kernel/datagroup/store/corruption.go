@@ -36,11 +36,12 @@ type badRange struct {
 // corruption is skipped and logged. After other errors the records are requeued until
 // the next tick, and skipped on the third attempt, so a transient error loses nothing.
 // Records in the object store are never skipped.
-func (s *shard) unreadable(sh *shareGroup, m *Consumer, w *window, next, last int64, cause error, now int64) int64 {
-	if sh.stallForRemote(w, cause) {
-		s.cancelDelivery(sh, m, []sharegroup.Run{{Partition: w.part.Index, First: next, Last: last}}, now)
+func (s *shard) unreadable(sg *shareGroup, c *Consumer, w *window, next, last int64, cause error, now int64) int64 {
+	if sg.stallForRemote(w, cause) {
+		s.cancelDelivery(sg, c, []sharegroup.Run{{Partition: w.part.Index, First: next, Last: last}}, now)
 		return last + 1
 	}
+
 	end, corrupt := badEnd(cause, next)
 	if corrupt && s.fetcher.Repair(cause) {
 		corrupt = false // it comes from another replica
@@ -48,43 +49,45 @@ func (s *shard) unreadable(sh *shareGroup, m *Consumer, w *window, next, last in
 	if errors.Is(cause, log.ErrMissing) {
 		s.fetcher.Prioritize()
 	}
+
 	b := w.failing(end)
 	if b.tries == 0 || b.tick != s.ticks {
 		b.tries, b.tick = b.tries+1, s.ticks
 	}
-	if corrupt && (b.from <= b.last || b.tries >= corruptionRetries || isPermanent(cause) && w.part.Log.SoleReplica()) {
-		s.skip(sh, w, b, next, cause)
+	if corrupt && (b.from <= b.last || b.tries >= corruptionRetries || (isPermanent(cause) && w.part.Log.SoleReplica())) {
+		s.skip(sg, w, b, next, cause)
 		return end + 1
 	}
-	w.Settle(sharegroup.Ack{Consumer: m.id, First: next, Last: last, Outcome: sharegroup.Release}, now) //nolint:errcheck
-	if !m.pull {
-		sh.group.Grant(m.id, int(last-next+1)) //nolint:errcheck
+
+	w.Settle(sharegroup.Ack{Consumer: c.id, First: next, Last: last, Outcome: sharegroup.Release}, now) //nolint:errcheck
+	if !c.pull {
+		sg.group.Grant(c.id, int(last-next+1)) //nolint:errcheck
 	}
 	if b.tries == 1 && !errors.Is(cause, log.ErrDropped) {
 		s.log.Warn().Err(cause).Uint64("partition", uint64(w.part.ID)).Int64("offset", next).Msg("failed to read records; delivery is paused and will be retried")
 	}
-	sh.blocked = b.tries <= corruptionRetries
-	s.stall(sh)
+	sg.holdsOrder = b.tries <= corruptionRetries
+	s.stall(sg)
 	return last + 1
 }
 
 // stall pauses a group's deliveries until the next tick.
-func (s *shard) stall(sh *shareGroup) {
-	if !sh.stalled {
-		sh.stalled = true
-		s.stalled = append(s.stalled, sh)
+func (s *shard) stall(sg *shareGroup) {
+	if !sg.readFailed {
+		sg.readFailed = true
+		s.stalled = append(s.stalled, sg)
 	}
 }
 
 // skip archives a lost range from next on. Parts held by other consumers are skipped
 // when they are read.
-func (s *shard) skip(sh *shareGroup, w *window, b *badRange, next int64, cause error) {
+func (s *shard) skip(sg *shareGroup, w *window, b *badRange, next int64, cause error) {
 	if b.from > b.last {
 		s.log.Error().Err(cause).Uint64("partition", uint64(w.part.ID)).
 			Int64("first", next).Int64("last", b.last).Msg("skipping records lost to disk corruption")
 	}
 	if next < b.from {
-		s.countDiscarded(sh, kernel.DiscardCorrupt, w.Unsettled(b.from)-w.Unsettled(next))
+		s.countDiscarded(sg, kernel.DiscardCorrupt, w.Unsettled(b.from)-w.Unsettled(next))
 		b.from = next
 	}
 	w.Hole(next, b.last)
@@ -93,19 +96,19 @@ func (s *shard) skip(sh *shareGroup, w *window, b *badRange, next int64, cause e
 // badEnd returns the last offset affected by a read error, and whether the data is
 // corrupt rather than missing.
 func badEnd(cause error, next int64) (end int64, corrupt bool) {
-	if d, ok := errors.AsType[*log.CorruptionError](cause); ok {
-		return max(d.Last, next), true
+	if e, ok := errors.AsType[*log.CorruptionError](cause); ok {
+		return max(e.Last, next), true
 	}
-	if g, ok := errors.AsType[*log.MissingError](cause); ok {
-		return max(g.Last, next), false
+	if e, ok := errors.AsType[*log.MissingError](cause); ok {
+		return max(e.Last, next), false
 	}
 	return next, false
 }
 
 // isPermanent reports whether a reread would fail the same way.
 func isPermanent(cause error) bool {
-	d, ok := errors.AsType[*log.CorruptionError](cause)
-	return ok && d.Permanent
+	e, ok := errors.AsType[*log.CorruptionError](cause)
+	return ok && e.Permanent
 }
 
 // failing returns the range that ends at last. It is valid until the next call.

@@ -125,16 +125,16 @@ func TestReadRetriesCountPerRange(t *testing.T) {
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	publish(t, g, g.Targets(parts...), 0, 100)
 	s := newSink()
-	m := join(t, g, id, kernel.ConsumerOptions{}, s)
-	sh := g.shareGroup(id)
-	sh.topic.shard.call(func() {
-		s, w := sh.topic.shard, sh.window(0)
+	c := join(t, g, id, kernel.ConsumerOptions{}, s)
+	sg := g.shareGroup(id)
+	sg.topic.shard.call(func() {
+		s, w := sg.topic.shard, sg.window(0)
 		for try := 1; try <= corruptionRetries; try++ {
 			s.ticks++
 			for range 2 {
 				for _, r := range [][2]int64{{10, 19}, {50, 59}} {
 					cause := &log.CorruptionError{First: r[0], Last: r[1], Err: errors.New("flipped")}
-					next := s.unreadable(sh, m, w, r[0], r[1]-5, cause, 0)
+					next := s.unreadable(sg, c, w, r[0], r[1]-5, cause, 0)
 					if want := r[1] - 4; try < corruptionRetries && next != want {
 						t.Errorf("attempt %d: next offset = %d, want %d", try, next, want)
 					} else if try == corruptionRetries && next != r[1]+1 {
@@ -157,12 +157,12 @@ func TestPermanentCorruptionIsNotRetried(t *testing.T) {
 	defer n.close(g)
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	publish(t, g, g.Targets(parts...), 0, 100)
-	m := join(t, g, id, kernel.ConsumerOptions{}, newSink())
-	sh := g.shareGroup(id)
-	sh.topic.shard.call(func() {
+	c := join(t, g, id, kernel.ConsumerOptions{}, newSink())
+	sg := g.shareGroup(id)
+	sg.topic.shard.call(func() {
 		cause := &log.CorruptionError{First: 10, Last: 19, Err: errors.New("flipped"), Permanent: true}
-		if next := sh.topic.shard.unreadable(sh, m, sh.window(0), 10, 14, cause, 0); next != 20 || sh.stalled {
-			t.Errorf("next offset = %d, stalled = %v, want 20 and false", next, sh.stalled)
+		if next := sg.topic.shard.unreadable(sg, c, sg.window(0), 10, 14, cause, 0); next != 20 || sg.readFailed {
+			t.Errorf("next offset = %d, stalled = %v, want 20 and false", next, sg.readFailed)
 		}
 	})
 	if lost := g.cfg.Discards.Count(kernel.DiscardCorrupt); lost != 10 {

@@ -19,7 +19,7 @@ func setting(name string, def int64) int64 {
 }
 
 // TestHistories runs seeded histories with power losses on a simulated disk and log.
-// TRIVIUM_HISTORIES sets their number and TRIVIUM_SEED the first seed.
+// TEST_HISTORIES sets their number and TEST_SEED the first seed.
 func TestHistories(t *testing.T) {
 	keys, err := kv.OpenMemory()
 	if err != nil {
@@ -30,14 +30,14 @@ func TestHistories(t *testing.T) {
 	if testing.Short() {
 		usual = 200
 	}
-	n, first := setting("TRIVIUM_HISTORIES", usual), setting("TRIVIUM_SEED", 1)
+	n, first := setting("TEST_HISTORIES", usual), setting("TEST_SEED", 1)
 	var all seen
 	for seed := first; seed < first+n; seed++ {
 		h := newHistory(seed, keys)
 		err := h.run()
 		all.add(h.seen)
 		if err != nil {
-			t.Fatalf("TRIVIUM_SEED=%d TRIVIUM_HISTORIES=1: %v\n%s", seed, err, h.disk)
+			t.Fatalf("TEST_SEED=%d TEST_HISTORIES=1: %v\n%s", seed, err, h.disk)
 		}
 		if seed%50 == 0 { // check that the run is deterministic
 			again := newHistory(seed, keys)
@@ -61,7 +61,7 @@ func TestHistoriesCatch(t *testing.T) {
 	slow.Skip(t)
 	mutants.Check(t, mutants.Run{
 		Test:    "TestHistories",
-		Env:     []string{"TRIVIUM_HISTORIES=500", "TRIVIUM_SEED=1"},
+		Env:     []string{"TEST_HISTORIES=500", "TEST_SEED=1"},
 		Finding: `--- FAIL: TestHistories.*\n.*`,
 	}, "no-fsync", "confirm-before-commit", "flush-mid-entry")
 }

@@ -7,9 +7,9 @@ import (
 )
 
 // settleDown waits until the consumer's shard has processed all pending requests.
-func settleDown(m *Consumer) {
+func settleDown(c *Consumer) {
 	for range 3 {
-		m.shard.call(func() {})
+		c.shard.call(func() {})
 	}
 }
 
@@ -32,18 +32,18 @@ func TestCreditRevokedDuringDelivery(t *testing.T) {
 		}
 		done.wait(t, 8)
 		a, b := newSink(), newSink()
-		m := join(t, g, id, kernel.ConsumerOptions{}, a)
+		c := join(t, g, id, kernel.ConsumerOptions{}, a)
 		a.each = func(d kernel.Delivery) {
 			if d.Offset == 0 {
-				m.Credit(-8)
+				c.Credit(-8)
 			}
 		}
-		m.Credit(10)
+		c.Credit(10)
 		a.wait(t, 2)
-		settleDown(m)
-		m.Credit(1)
+		settleDown(c)
+		c.Credit(1)
 		a.wait(t, 3)
-		settleDown(m)
+		settleDown(c)
 		if n := len(a.wait(t, 0)); n != 3 {
 			t.Errorf("got %d records with a credit of 3, want 3", n)
 		}
@@ -62,18 +62,18 @@ func TestCreditRevokedAfterUse(t *testing.T) {
 		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 		publish(t, g, g.Targets(parts[0]), 0, 20)
 		a := newSink()
-		m := join(t, g, id, kernel.ConsumerOptions{}, a)
+		c := join(t, g, id, kernel.ConsumerOptions{}, a)
 		for _, step := range []struct{ credit, total int }{
 			{5, 5}, {-3, 5}, {2, 5}, {2, 6}, {-1, 6}, {-1, 6}, {12, 16}, {10, 20}, {-6, 20},
 		} {
-			m.Credit(step.credit)
-			settleDown(m)
+			c.Credit(step.credit)
+			settleDown(c)
 			if n := len(a.wait(t, step.total)); n != step.total {
 				t.Fatalf("after credit %+d: got %d records in total, want %d", step.credit, n, step.total)
 			}
 		}
 		publish(t, g, g.Targets(parts[0]), 20, 21) // the 6 unused credits were revoked
-		settleDown(m)
+		settleDown(c)
 		if n := len(a.wait(t, 0)); n != 20 {
 			t.Errorf("got %d records, want 20", n)
 		}

@@ -82,8 +82,8 @@ func (b *DeadLetterBatch) Hold(i int) {
 	b.Done(i, true)
 }
 
-func newDeadLetterBatch(sh *shareGroup, letters []DeadLetter, pending []pendingDeadLetter, over func(*DeadLetterBatch)) *DeadLetterBatch {
-	b := &DeadLetterBatch{Address: *sh.Address(), Letters: letters, pending: pending, over: over}
+func newDeadLetterBatch(sg *shareGroup, letters []DeadLetter, pending []pendingDeadLetter, over func(*DeadLetterBatch)) *DeadLetterBatch {
+	b := &DeadLetterBatch{Address: *sg.Address(), Letters: letters, pending: pending, over: over}
 	b.keep = make([]bool, len(letters))
 	b.hold = make([]bool, len(letters))
 	b.left.Store(int32(len(letters)))
@@ -118,157 +118,168 @@ func newDeadLetterWorker(onDeadLetters func(*DeadLetterBatch)) *deadLetterWorker
 }
 
 // step passes on all queued batches and reports whether there were any.
-func (u *deadLetterWorker) step() bool {
-	list := u.box.take()
+func (w *deadLetterWorker) step() bool {
+	list := w.box.take()
 	for _, b := range list {
-		u.onDeadLetters(b)
+		w.onDeadLetters(b)
 	}
 	busy := len(list) > 0
-	u.box.recycle(list)
+	w.box.recycle(list)
 	return busy
 }
 
 // collectDead queues a group's newly dead records.
-func (s *shard) collectDead(sh *shareGroup, partition int32) {
+func (s *shard) collectDead(sg *shareGroup, partition int32) {
 	for _, d := range s.dead {
-		s.countFailed(sh, partition, d)
-		if sh.policy.DeadLetter {
-			sh.enqueueDeadLetter(pendingDeadLetter{offset: d.Offset, partition: partition, reason: d.Reason})
+		s.countFailed(sg, partition, d)
+		if sg.policy.DeadLetter {
+			sg.enqueueDeadLetter(pendingDeadLetter{offset: d.Offset, partition: partition, reason: d.Reason})
 		}
 	}
 }
 
 // sendDeadLetters starts the group's next batch unless one is in flight.
-func (s *shard) sendDeadLetters(sh *shareGroup) {
-	if sh.deadLetterBatch != nil || len(sh.deadLetters) == 0 || s.finished || sh.postponed {
+func (s *shard) sendDeadLetters(sg *shareGroup) {
+	if sg.deadLetterBatch != nil || len(sg.deadLetters) == 0 || s.finished || sg.postponed {
 		return
 	}
-	if !sh.policy.DeadLetter { // dead-lettering was turned off
-		s.countDiscarded(sh, kernel.DiscardDeadLetter, int64(len(sh.deadLetters)))
-		s.archiveAll(sh, sh.deadLetters)
-		sh.deadLetters, sh.deadLetterBytes = nil, 0
+	if !sg.policy.DeadLetter { // dead-lettering was turned off
+		s.countDiscarded(sg, kernel.DiscardDeadLetter, int64(len(sg.deadLetters)))
+		s.archiveAll(sg, sg.deadLetters)
+		sg.deadLetters, sg.deadLetterBytes = nil, 0
 		return
 	}
-	letters, pending := s.readDeadLetters(sh)
+
+	letters, pending := s.readDeadLetters(sg)
 	if len(letters) == 0 {
-		if len(sh.deadLetters) == 0 {
-			s.postpone(sh) // delivery may resume
+		if len(sg.deadLetters) == 0 {
+			s.postpone(sg) // delivery may resume
 		}
 		return
 	}
+
 	term := s.term
-	b := newDeadLetterBatch(sh, letters, pending, func(b *DeadLetterBatch) {
-		s.ask(func() { s.finishDeadLetters(sh, b, term) })
+	b := newDeadLetterBatch(sg, letters, pending, func(b *DeadLetterBatch) {
+		s.ask(func() { s.finishDeadLetters(sg, b, term) })
 	})
-	b.Limits, b.Last = sh.limits, len(sh.deadLetterWaiters) > 0
-	sh.deadLetterBatch = b
+	b.Limits, b.Last = sg.limits, len(sg.deadLetterWaiters) > 0
+	sg.deadLetterBatch = b
 	if !s.deadLetters.box.post(b) {
-		sh.deadLetterBatch = nil
+		sg.deadLetterBatch = nil
 	}
 }
 
 // readDeadLetters reads the next batch. Deleted records are archived; an unreadable one
 // ends the batch until the next tick.
-func (s *shard) readDeadLetters(sh *shareGroup) (letters []DeadLetter, pending []pendingDeadLetter) {
+func (s *shard) readDeadLetters(sg *shareGroup) (letters []DeadLetter, pending []pendingDeadLetter) {
 	bytes, taken := 0, 0
-	for _, g := range sh.deadLetters {
+	for _, g := range sg.deadLetters {
 		if len(letters) == deadLetterBatchLength || bytes >= deadLetterBatchBytes {
 			break
 		}
-		w := sh.window(g.partition)
+
+		w := sg.window(g.partition)
 		if w == nil || w.Settled(g.offset) {
 			taken++
-			sh.deadLetterBytes -= g.size
+			sg.deadLetterBytes -= g.size
 			continue
 		}
+
 		if w.peekCursor == nil {
 			w.peekCursor = w.part.Log.Cursor()
 		}
 		w.peekCursor.SeekTo(g.offset)
+
 		v, err := w.peekCursor.Next()
 		if err != nil {
 			if _, corrupt := badEnd(err, g.offset); !corrupt {
 				w.part.awaitRemote(err)
-				s.postpone(sh)
+				s.postpone(sg)
 				break
 			}
-			s.countDiscarded(sh, kernel.DiscardCorrupt, 1)
+			s.countDiscarded(sg, kernel.DiscardCorrupt, 1)
 		}
+
 		taken++
 		if err != nil || v == nil || v.Offset != g.offset {
-			sh.deadLetterBytes -= g.size
-			s.archiveAll(sh, []pendingDeadLetter{g})
+			sg.deadLetterBytes -= g.size
+			s.archiveAll(sg, []pendingDeadLetter{g})
 			continue
 		}
+
 		letters = append(letters, DeadLetter{Record: v.Clone(), Reason: deathReasons[g.reason], Held: g.held, Offered: g.offered, Reached: g.reached, Logs: g.logs})
 		g.stored = int32(v.Size)
 		pending = append(pending, g)
 		bytes += v.Size
 	}
-	for _, w := range sh.windows {
+
+	for _, w := range sg.windows {
 		w.releasePeek()
 	}
-	sh.deadLetters = slices.Delete(sh.deadLetters, 0, taken)
+	sg.deadLetters = slices.Delete(sg.deadLetters, 0, taken)
 	return letters, pending
 }
 
 // finishDeadLetters archives the records whose dead letters are stored.
-func (s *shard) finishDeadLetters(sh *shareGroup, b *DeadLetterBatch, term uint64) {
-	if sh.gone || sh.group == nil || s.term != term || sh.deadLetterBatch != b {
+func (s *shard) finishDeadLetters(sg *shareGroup, b *DeadLetterBatch, term uint64) {
+	if sg.gone || sg.group == nil || s.term != term || sg.deadLetterBatch != b {
 		return
 	}
-	sh.deadLetterBatch = nil
+
+	sg.deadLetterBatch = nil
 	var again []pendingDeadLetter
 	released := false
 	for i, g := range b.pending {
 		g.offered = b.Letters[i].Offered
 		g.reached = b.Letters[i].Reached
 		g.logs = b.Letters[i].Logs
+
 		switch {
 		case b.hold[i]:
-			s.holdDeadLetter(sh, g)
+			s.holdDeadLetter(sg, g)
 		case b.keep[i]:
 			again = append(again, g)
 		default:
 			released = released || g.held
-			sh.deadLetterBytes -= g.size
-			s.archiveAll(sh, b.pending[i:i+1])
+			sg.deadLetterBytes -= g.size
+			s.archiveAll(sg, b.pending[i:i+1])
 		}
 	}
+
 	if released { // a permission was granted, so the next ones may have a target too
-		sh.retryHeldDeadLetters()
+		sg.retryHeldDeadLetters()
 	}
 	if len(again) > 0 {
-		sh.deadLetters = append(again, sh.deadLetters...)
-		if b.Last || len(sh.deadLetterWaiters) == 0 { // else the last try comes now
-			s.postpone(sh)
+		sg.deadLetters = append(again, sg.deadLetters...)
+		if b.Last || len(sg.deadLetterWaiters) == 0 { // else the last try comes now
+			s.postpone(sg)
 		}
 	}
-	s.queue(sh)
+	s.queue(sg)
 }
 
-func (s *shard) archiveAll(sh *shareGroup, list []pendingDeadLetter) {
+func (s *shard) archiveAll(sg *shareGroup, list []pendingDeadLetter) {
 	for _, g := range list {
-		if w := sh.window(g.partition); w != nil {
+		if w := sg.window(g.partition); w != nil {
 			w.Archive(g.offset, g.offset)
 		}
 	}
 }
 
 // postpone delays a group's dead letters until the next tick.
-func (s *shard) postpone(sh *shareGroup) {
-	if !sh.postponed {
-		sh.postponed = true
-		s.deadLetterRetries = append(s.deadLetterRetries, sh)
+func (s *shard) postpone(sg *shareGroup) {
+	if !sg.postponed {
+		sg.postponed = true
+		s.deadLetterRetries = append(s.deadLetterRetries, sg)
 	}
 }
 
 // retryDeadLetters retries postponed dead letters.
 func (s *shard) retryDeadLetters() {
-	for _, sh := range s.deadLetterRetries {
-		sh.postponed = false
-		if !sh.gone && sh.group != nil {
-			s.queue(sh)
+	for _, sg := range s.deadLetterRetries {
+		sg.postponed = false
+		if !sg.gone && sg.group != nil {
+			s.queue(sg)
 		}
 	}
 	clear(s.deadLetterRetries)
@@ -278,17 +289,18 @@ func (s *shard) retryDeadLetters() {
 
 // deadLetterRejected dead-letters a publish that a full queue rejected, without waiting.
 // It drops the record if too many are in flight.
-func (rep *Replica) deadLetterRejected(sh *shareGroup, r *kernel.Record) {
-	limits, ok := rep.Limits(sh.ID)
+func (rep *Replica) deadLetterRejected(sg *shareGroup, r *kernel.Record) {
+	limits, ok := rep.Limits(sg.ID)
 	if !ok || !limits.DeadLetter {
 		return
 	}
 	if rep.deadLetters.refused.Add(1) > maxRefused {
-		rep.cfg.Discards.Add(kernel.DiscardDeadLetter, 1, sh.Address().DiscardSource())
+		rep.cfg.Discards.Add(kernel.DiscardDeadLetter, 1, sg.Address().DiscardSource())
 		rep.deadLetters.refused.Add(-1)
 		return
 	}
-	b := newDeadLetterBatch(sh, []DeadLetter{{Record: viewOf(r), Reason: kernel.DiedMaxLen}}, nil, func(*DeadLetterBatch) { rep.deadLetters.refused.Add(-1) })
+
+	b := newDeadLetterBatch(sg, []DeadLetter{{Record: viewOf(r), Reason: kernel.DiedMaxLen}}, nil, func(*DeadLetterBatch) { rep.deadLetters.refused.Add(-1) })
 	b.Limits = limits
 	b.Refused = true
 	if !rep.deadLetters.box.post(b) {
@@ -323,67 +335,69 @@ type pendingDeadLetter struct {
 }
 
 // enqueueDeadLetter adds a record that awaits dead-lettering.
-func (sh *shareGroup) enqueueDeadLetter(g pendingDeadLetter) {
-	sh.accountBytes(&g)
-	sh.deadLetters = append(sh.deadLetters, g)
+func (sg *shareGroup) enqueueDeadLetter(g pendingDeadLetter) {
+	sg.accountBytes(&g)
+	sg.deadLetters = append(sg.deadLetters, g)
 }
 
 // accountBytes adds a pending dead letter's size, if the group limits bytes.
-func (sh *shareGroup) accountBytes(g *pendingDeadLetter) {
+func (sg *shareGroup) accountBytes(g *pendingDeadLetter) {
 	g.size = 0
-	if w := sh.window(g.partition); w != nil && sh.limits.AtLeastOnce && sh.limits.MaxBytes >= 0 {
+	if w := sg.window(g.partition); w != nil && sg.limits.AtLeastOnce && sg.limits.MaxBytes >= 0 {
 		g.size = w.measured(max(g.offset+1, w.known)).size(g.offset, g.offset)
 	}
-	sh.deadLetterBytes += g.size
+	sg.deadLetterBytes += g.size
 }
 
 // recountBytes recomputes the sizes after a limit change.
-func (sh *shareGroup) recountBytes() {
-	sh.deadLetterBytes = 0
-	for i := range sh.deadLetters {
-		sh.accountBytes(&sh.deadLetters[i])
+func (sg *shareGroup) recountBytes() {
+	sg.deadLetterBytes = 0
+	for i := range sg.deadLetters {
+		sg.accountBytes(&sg.deadLetters[i])
 	}
-	for i := range sh.heldDeadLetters {
-		sh.accountBytes(&sh.heldDeadLetters[i])
+	for i := range sg.heldDeadLetters {
+		sg.accountBytes(&sg.heldDeadLetters[i])
 	}
-	if sh.deadLetterBatch != nil {
-		for i := range sh.deadLetterBatch.pending {
-			sh.accountBytes(&sh.deadLetterBatch.pending[i])
+	if sg.deadLetterBatch != nil {
+		for i := range sg.deadLetterBatch.pending {
+			sg.accountBytes(&sg.deadLetterBatch.pending[i])
 		}
 	}
 }
 
 // waitingDead is how many dead records wait for their dead letters.
-func (sh *shareGroup) waitingDead() int64 {
-	n := int64(len(sh.deadLetters) + len(sh.heldDeadLetters))
-	if sh.deadLetterBatch != nil {
-		n += int64(len(sh.deadLetterBatch.pending))
+func (sg *shareGroup) waitingDead() int64 {
+	n := int64(len(sg.deadLetters) + len(sg.heldDeadLetters))
+	if sg.deadLetterBatch != nil {
+		n += int64(len(sg.deadLetterBatch.pending))
 	}
 	return n
 }
 
 // deadLetterCapacity returns how many more dead letters may be pending. At zero,
 // delivery pauses, because a consumer could reject more.
-func (sh *shareGroup) deadLetterCapacity() int64 {
-	if !sh.policy.DeadLetter {
+func (sg *shareGroup) deadLetterCapacity() int64 {
+	if !sg.policy.DeadLetter {
 		return math.MaxInt64
 	}
-	return max(0, maxPendingDeadLetters-sh.waitingDead())
+	return max(0, maxPendingDeadLetters-sg.waitingDead())
 }
 
 // FlushDeadLetters waits for a group's pending dead letters before its deletion,
 // dropping those that no queue accepts. Held ones stay in the queue. It returns the number of the
 // others that are still pending when ctx ends, which is 0 for a missing group or on a follower.
 func (rep *Replica) FlushDeadLetters(ctx context.Context, id ShareGroupID) (left int64) {
-	sh := rep.shareGroup(id)
-	if sh == nil {
+	sg := rep.shareGroup(id)
+	if sg == nil {
 		return 0
 	}
-	s := sh.topic.shard
+
+	s := sg.topic.shard
 	over := make(chan struct{})
-	if !s.call(func() { s.beginFinalDeadLetters(sh, over) }) {
+	if !s.call(func() { s.beginFinalDeadLetters(sg, over) }) {
 		return 0
 	}
+
 	if s.manual {
 		for s.step() {
 		}
@@ -393,41 +407,42 @@ func (rep *Replica) FlushDeadLetters(ctx context.Context, id ShareGroupID) (left
 		return 0
 	case <-ctx.Done():
 	}
+
 	s.call(func() {
-		left = sh.activeDeadLetters()
-		s.endFinalDeadLetters(sh, over)
+		left = sg.activeDeadLetters()
+		s.endFinalDeadLetters(sg, over)
 	})
 	return left
 }
 
 // beginFinalDeadLetters starts the last attempts and closes over when they finish.
-func (s *shard) beginFinalDeadLetters(sh *shareGroup, over chan struct{}) {
-	if sh.gone || sh.group == nil || s.finished {
+func (s *shard) beginFinalDeadLetters(sg *shareGroup, over chan struct{}) {
+	if sg.gone || sg.group == nil || s.finished {
 		close(over)
 		return
 	}
-	sh.deadLetterWaiters = append(sh.deadLetterWaiters, over)
-	sh.postponed = false // do not wait for the next tick
-	s.touch(sh)
+	sg.deadLetterWaiters = append(sg.deadLetterWaiters, over)
+	sg.postponed = false // do not wait for the next tick
+	s.touch(sg)
 }
 
 // endFinalDeadLetters removes a FlushDeadLetters waiter.
-func (s *shard) endFinalDeadLetters(sh *shareGroup, over chan struct{}) {
-	for i, c := range sh.deadLetterWaiters {
+func (s *shard) endFinalDeadLetters(sg *shareGroup, over chan struct{}) {
+	for i, c := range sg.deadLetterWaiters {
 		if c == over {
-			sh.deadLetterWaiters = append(sh.deadLetterWaiters[:i:i], sh.deadLetterWaiters[i+1:]...)
+			sg.deadLetterWaiters = append(sg.deadLetterWaiters[:i:i], sg.deadLetterWaiters[i+1:]...)
 			return
 		}
 	}
 }
 
 // notifyDeadLettersDone wakes FlushDeadLetters if nothing is pending.
-func (sh *shareGroup) notifyDeadLettersDone() {
-	if len(sh.deadLetterWaiters) == 0 || sh.group != nil && sh.activeDeadLetters() > 0 {
+func (sg *shareGroup) notifyDeadLettersDone() {
+	if len(sg.deadLetterWaiters) == 0 || (sg.group != nil && sg.activeDeadLetters() > 0) {
 		return
 	}
-	for _, c := range sh.deadLetterWaiters {
+	for _, c := range sg.deadLetterWaiters {
 		close(c)
 	}
-	sh.deadLetterWaiters = nil
+	sg.deadLetterWaiters = nil
 }

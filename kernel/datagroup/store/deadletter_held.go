@@ -7,42 +7,42 @@ import "slices"
 // held dead letters, in rotation, which bounds the work however many there are.
 
 // holdDeadLetter sets a dead letter aside until a later tick.
-func (s *shard) holdDeadLetter(sh *shareGroup, g pendingDeadLetter) {
+func (s *shard) holdDeadLetter(sg *shareGroup, g pendingDeadLetter) {
 	g.held = true
-	sh.heldDeadLetters = append(sh.heldDeadLetters, g)
-	if !sh.holding {
-		sh.holding = true
-		s.holding = append(s.holding, sh)
+	sg.heldDeadLetters = append(sg.heldDeadLetters, g)
+	if !sg.holding {
+		sg.holding = true
+		s.holding = append(s.holding, sg)
 	}
 }
 
 // retryHeldDeadLetters retries one batch of each group that holds dead letters.
 func (s *shard) retryHeldDeadLetters() {
-	s.holding = slices.DeleteFunc(s.holding, func(sh *shareGroup) bool {
-		sh.holding = len(sh.heldDeadLetters) > 0
-		if sh.holding {
-			sh.retryHeldDeadLetters()
-			s.queue(sh)
+	s.holding = slices.DeleteFunc(s.holding, func(sg *shareGroup) bool {
+		sg.holding = len(sg.heldDeadLetters) > 0
+		if sg.holding {
+			sg.retryHeldDeadLetters()
+			s.queue(sg)
 		}
-		return !sh.holding
+		return !sg.holding
 	})
 }
 
 // retryHeldDeadLetters moves the next batch of held dead letters behind the other pending ones.
-func (sh *shareGroup) retryHeldDeadLetters() {
+func (sg *shareGroup) retryHeldDeadLetters() {
 	n, bytes := 0, 0
-	for n < min(len(sh.heldDeadLetters), deadLetterBatchLength) && bytes < deadLetterBatchBytes {
-		bytes += int(sh.heldDeadLetters[n].stored)
+	for n < min(len(sg.heldDeadLetters), deadLetterBatchLength) && bytes < deadLetterBatchBytes {
+		bytes += int(sg.heldDeadLetters[n].stored)
 		n++
 	}
-	sh.deadLetters = append(sh.deadLetters, sh.heldDeadLetters[:n]...)
-	sh.heldDeadLetters = sh.heldDeadLetters[n:]
-	if len(sh.heldDeadLetters) == 0 {
-		sh.heldDeadLetters = nil
+	sg.deadLetters = append(sg.deadLetters, sg.heldDeadLetters[:n]...)
+	sg.heldDeadLetters = sg.heldDeadLetters[n:]
+	if len(sg.heldDeadLetters) == 0 {
+		sg.heldDeadLetters = nil
 	}
 }
 
 // activeDeadLetters returns the number of pending dead letters that are not set aside.
-func (sh *shareGroup) activeDeadLetters() int64 {
-	return sh.waitingDead() - int64(len(sh.heldDeadLetters))
+func (sg *shareGroup) activeDeadLetters() int64 {
+	return sg.waitingDead() - int64(len(sg.heldDeadLetters))
 }

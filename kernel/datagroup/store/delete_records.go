@@ -22,12 +22,14 @@ func (rep *Replica) DeleteRecords(ctx context.Context, id PartitionID, offset in
 	if err != nil {
 		return 0, err
 	}
+
 	p, s := part.p, part.p.topic.shard
 	if end := p.Log.End(); offset > end {
 		return 0, kernel.Errorf(kernel.CodeOutOfRange, "partition", fmt.Sprint(p.Index), "offset %d is beyond the end, %d", offset, end)
 	} else if offset < 0 {
 		offset = end
 	}
+
 	offset = min(offset, p.Needed())
 	for try := 0; p.Log.Start() < offset; try++ {
 		if try == deleteRecordsTries {
@@ -42,6 +44,7 @@ func (rep *Replica) DeleteRecords(ctx context.Context, id PartitionID, offset in
 			err = kernel.Errorf(kernel.CodeUnavailable, "partition", fmt.Sprint(p.Index), "the topic's groups are being changed; try again")
 		}
 	}
+
 	return p.Log.Start(), nil
 }
 

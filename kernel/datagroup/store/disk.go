@@ -60,6 +60,7 @@ func (d *disk) check() {
 	if d.free == nil {
 		return
 	}
+
 	free, err := d.free()
 	if err != nil {
 		if !d.statFailed.Swap(true) {
@@ -67,10 +68,12 @@ func (d *disk) check() {
 		}
 		return
 	}
+
 	d.statFailed.Store(false)
 	d.freeBytes.Store(free)
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	cramped := d.writeFailed != nil && d.writeFailed()
 	unused := d.unused != nil && d.unused()
 	switch {

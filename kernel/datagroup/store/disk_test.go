@@ -18,10 +18,10 @@ import (
 func consume(t *testing.T, g *Replica, id ShareGroupID, n int) {
 	t.Helper()
 	s := newSink()
-	m := join(t, g, id, kernel.ConsumerOptions{AutoSettle: true}, s)
-	m.Credit(n)
+	c := join(t, g, id, kernel.ConsumerOptions{AutoSettle: true}, s)
+	c.Credit(n)
 	s.wait(t, n)
-	m.Leave()
+	c.Leave()
 }
 
 // offer is like publish but stops at the first backpressure error. It returns the next

@@ -34,11 +34,11 @@ func (d *dispatcher) NewPartition(t *fsm.Topic, spec PartitionSpec) *fsm.Partiti
 }
 
 func (d *dispatcher) NewShareGroup(t *fsm.Topic, spec ShareGroupSpec) *fsm.ShareGroup {
-	sh := &shareGroup{topic: topicOf(t), owner: spec.Owner}
-	sh.Dispatch = sh
-	sh.stat.seen.Store(-1)
-	sh.setLimits(spec.Limits)
-	return &sh.ShareGroup
+	sg := &shareGroup{topic: topicOf(t), owner: spec.Owner}
+	sg.Dispatch = sg
+	sg.stat.seen.Store(-1)
+	sg.setLimits(spec.Limits)
+	return &sg.ShareGroup
 }
 
 func (d *dispatcher) Shards() int { return len(d.shards) }
@@ -50,6 +50,7 @@ func (d *dispatcher) Notify(e fsm.Event) {
 		}
 		return
 	}
+
 	if e.Kind == fsm.EventWindow { // unsettled records count as ready until the shard has the window
 		stat := &shareGroupOf(e.Group).stat
 		end, _ := e.Partition.Stable()
@@ -71,7 +72,7 @@ func (d *dispatcher) Post() {
 	}
 }
 
-// event is an item in a shard's inbox: a function to run, or else a state machine event.
+// event is an item in a shard's eventQueue: a function to run, or else a state machine event.
 type event struct {
 	fsm.Event
 	call func()
@@ -83,15 +84,16 @@ func (s *shard) handle(e *event) {
 		e.call()
 		return
 	}
+
 	t := topicOf(e.Topic)
 	p := partitionOf(e.Partition)
-	sh := shareGroupOf(e.Group)
+	sg := shareGroupOf(e.Group)
 	switch e.Kind {
 	case fsm.EventExtended:
 		s.extended(p, e.Offset)
 	case fsm.EventSettled:
-		if err := s.settled(sh, p, e.Data); err != nil {
-			s.log.Error().Err(err).Uint64("share_group", uint64(sh.ID)).Msg("failed to decode a settlement in the log; messages may be redelivered")
+		if err := s.settled(sg, p, e.Data); err != nil {
+			s.log.Error().Err(err).Uint64("share_group", uint64(sg.ID)).Msg("failed to decode a settlement in the log; messages may be redelivered")
 		}
 	case fsm.EventOutcomes:
 		s.applyOutcomes(p, e.Outcomes, e.Offset)
@@ -100,25 +102,25 @@ func (s *shard) handle(e *event) {
 	case fsm.EventPartition:
 		s.addPartition(p)
 	case fsm.EventGroup:
-		s.addShare(sh)
+		s.addShare(sg)
 	case fsm.EventWindow:
-		s.addWindow(sh, &window{Window: e.Window, part: p})
+		s.addWindow(sg, &window{Window: e.Window, part: p})
 	case fsm.EventOwner:
-		sh.owner = e.Owner
+		sg.owner = e.Owner
 		s.floorsMoved(t)
 	case fsm.EventRetention:
 		p.trim.retention = e.Retention
 		s.floorMoved(p)
 	case fsm.EventLimits:
-		s.applyLimits(sh, e.Limits)
+		s.applyLimits(sg, e.Limits)
 	case fsm.EventGroupDropped:
-		s.dropShare(sh)
+		s.dropShare(sg)
 	case fsm.EventPartitionLeft:
 		s.dropPartition(p)
 	case fsm.EventTopicDropped:
 		s.dropTopic(t)
 	case fsm.EventBound, fsm.EventUnbound, fsm.EventForgotten:
-		s.onQoS2Event(sh, e)
+		s.onQoS2Event(sg, e)
 	case fsm.EventFlush:
 		e.Job.AddWindows(s.index, s.durable())
 	case fsm.EventMerge:
@@ -132,9 +134,9 @@ func (s *shard) handle(e *event) {
 func (s *shard) durable() []snapshot.Window {
 	var list snapshot.WindowList
 	for _, t := range s.topics {
-		for _, sh := range t.state.shares {
-			for _, w := range sh.windows {
-				list.Add(sh.ID, w.part.ID, w.Window)
+		for _, sg := range t.state.shares {
+			for _, w := range sg.windows {
+				list.Add(sg.ID, w.part.ID, w.Window)
 			}
 		}
 	}

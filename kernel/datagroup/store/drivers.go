@@ -37,10 +37,12 @@ func (d *drivers) start(rep *Replica) {
 	for _, s := range rep.shards {
 		d.wg.Go(func() { d.shard(s) })
 	}
+
 	d.run(rep.deadLetters.box.wake, rep.deadLetters.step)
 	rep.out.overtaking.timed = true
 	d.run(rep.out.box.wake, rep.out.step)
 	d.wg.Go(func() { d.time(rep) })
+
 	if rep.snapshots != nil {
 		rep.snapshots.Pause, rep.fetcher.Pause = d.sleep, d.sleep
 		d.wg.Go(func() { d.pull(rep.fetcher) })
@@ -48,6 +50,7 @@ func (d *drivers) start(rep *Replica) {
 		d.wg.Go(func() { d.compact(rep.compactor) })
 		d.wg.Go(func() { newScrubber(rep, d.sleep).run(rep.limits.ScrubEvery) })
 	}
+
 	if rep.tier != nil {
 		d.wg.Go(func() { rep.tier.Run(d.ctx) })
 	}
@@ -78,15 +81,17 @@ func (d *drivers) shard(s *shard) {
 	timer := time.NewTimer(time.Hour)
 	timer.Stop()
 	defer timer.Stop()
+
 	for {
 		select {
-		case <-s.box.wake:
+		case <-s.events.wake:
 		case <-timer.C:
 		case <-d.ctx.Done():
 			for s.step() {
 			}
 			return
 		}
+
 		for s.step() {
 		}
 		if wait, ok := s.nextDue(); ok {
@@ -101,9 +106,11 @@ func (d *drivers) shard(s *shard) {
 func (d *drivers) time(rep *Replica) {
 	tick := beat.NewTicker(tickEvery)
 	defer tick.Stop()
+
 	delay := time.NewTimer(time.Hour)
 	delay.Stop()
 	defer delay.Stop()
+
 	armed := false
 	for {
 		select {
@@ -143,24 +150,27 @@ const (
 )
 
 // pull brings segments as they are found to be missing.
-func (d *drivers) pull(p *repair.Fetcher) {
+func (d *drivers) pull(f *repair.Fetcher) {
 	pause := pullRetry
 	retry := time.NewTimer(0) // fetch segments missing at startup
 	defer retry.Stop()
+
 	for {
 		select {
-		case <-p.Wake:
+		case <-f.Wake:
 		case <-retry.C:
 		case <-d.ctx.Done():
 			return
 		}
-		err := p.Step(d.ctx)
+
+		err := f.Step(d.ctx)
 		if err == nil || d.ctx.Err() != nil {
 			pause = pullRetry
 			continue
 		}
+
 		if pause > time.Second {
-			p.Logger.Warn().Err(err).Uint32("data_group", p.Group).Msg("failed to fetch segments from other replicas; will retry")
+			f.Logger.Warn().Err(err).Uint32("data_group", f.Group).Msg("failed to fetch segments from other replicas; will retry")
 		}
 		retry.Reset(pause)
 		pause = min(2*pause, pullRetryMax)
@@ -213,13 +223,15 @@ func (d *drivers) stop(rep *Replica) {
 	rep.prop.abandon()
 	for _, s := range rep.shards {
 		s.ask(func() { s.stepDown(errStopped) })
-		s.box.close()
+		s.events.close()
 	}
+
 	rep.out.box.close()
 	rep.deadLetters.box.close()
 	d.mu.Lock()
 	d.stopped = true
 	d.mu.Unlock()
+
 	if d.started {
 		d.cancel()
 	}
@@ -237,6 +249,7 @@ func (rep *Replica) tick() {
 	if rep.tier != nil {
 		rep.compactor.releaseInputs(rep.clock.mono())
 	}
+
 	switch {
 	case rep.spiller != nil:
 		kernel.Signal(rep.spiller.wake)
@@ -247,6 +260,7 @@ func (rep *Replica) tick() {
 		rep.snapshots.Reclaim(rep.clock.mono(), rep.disk.freeBytes.Load(), rep.disk.floor)
 		kernel.Signal(rep.compactor.wake)
 	}
+
 	for _, s := range rep.shards {
 		s.ask(s.tick)
 	}

@@ -24,38 +24,40 @@ type pendingFetch struct {
 }
 
 // StartFetch starts a fetch without blocking. The previous one must have ended.
-func (m *Consumer) StartFetch(f *kernel.Fetch) {
-	if !m.shard.ask(func() { m.shard.startFetch(m, f) }) {
+func (c *Consumer) StartFetch(f *kernel.Fetch) {
+	if !c.shard.ask(func() { c.shard.startFetch(c, f) }) {
 		f.Done(errStopped)
 	}
 }
 
 // StopFetch ends the pending fetch, if any, without blocking. The caller must still wait
 // for Fetch.Done.
-func (m *Consumer) StopFetch() {
-	m.shard.ask(func() { m.shard.endFetch(m, nil) }) // a stopping shard ends all fetches
+func (c *Consumer) StopFetch() {
+	c.shard.ask(func() { c.shard.endFetch(c, nil) }) // a stopping shard ends all fetches
 }
 
-func (s *shard) startFetch(m *Consumer, f *kernel.Fetch) {
-	if err := s.checkConsumer(m); err != nil {
+func (s *shard) startFetch(c *Consumer, f *kernel.Fetch) {
+	if err := s.checkConsumer(c); err != nil {
 		f.Done(err)
 		return
 	}
-	sh := m.share
-	p := &pendingFetch{Fetch: f, left: max(0, min(f.MaxRecords, f.MaxHeld-sh.group.Held(m.id)))}
-	p.partial = slices.ContainsFunc(sh.windows, func(w *window) bool { return !p.reads(w) })
-	m.fetching = p
-	sh.fetchers = append(sh.fetchers, m)
-	sh.group.SetLock(m.id, int64(f.Lock))
-	sh.group.BeginFetch(m.id)
+
+	sg := c.share
+	p := &pendingFetch{Fetch: f, left: max(0, min(f.MaxRecords, f.MaxHeld-sg.group.Held(c.id)))}
+	p.partial = slices.ContainsFunc(sg.windows, func(w *window) bool { return !p.reads(w) })
+	c.fetching = p
+	sg.fetchers = append(sg.fetchers, c)
+	sg.group.SetLock(c.id, int64(f.Lock))
+	sg.group.BeginFetch(c.id)
 	if !p.partial {
-		sh.group.Grant(m.id, p.left) //nolint:errcheck // it is a consumer
+		sg.group.Grant(c.id, p.left) //nolint:errcheck // it is a consumer
 	}
+
 	// Deliver now, because the StopFetch of a fetch without a wait is the next event.
-	if !sh.stalled && s.hasLease() {
-		s.pump(sh, s.clock.mono())
+	if !sg.readFailed && s.hasLease() {
+		s.pump(sg, s.clock.mono())
 	} else {
-		s.queue(sh)
+		s.queue(sg)
 	}
 }
 
@@ -65,102 +67,104 @@ func (p *pendingFetch) reads(w *window) bool {
 }
 
 // endFetch completes the consumer's pending fetch, if it has one.
-func (s *shard) endFetch(m *Consumer, err error) {
-	p, sh := m.fetching, m.share
+func (s *shard) endFetch(c *Consumer, err error) {
+	p, sg := c.fetching, c.share
 	if p == nil {
 		return
 	}
-	m.fetching = nil
-	sh.fetchers = slices.DeleteFunc(sh.fetchers, func(o *Consumer) bool { return o == m })
-	sh.withdrawCredit(m)
+	c.fetching = nil
+	sg.fetchers = slices.DeleteFunc(sg.fetchers, func(o *Consumer) bool { return o == c })
+	sg.withdrawCredit(c)
 	p.Done(err)
 }
 
 // endFetches completes all pending fetches of a group.
-func (s *shard) endFetches(sh *shareGroup, err error) {
-	for len(sh.fetchers) > 0 {
-		s.endFetch(sh.fetchers[len(sh.fetchers)-1], err)
+func (s *shard) endFetches(sg *shareGroup, err error) {
+	for len(sg.fetchers) > 0 {
+		s.endFetch(sg.fetchers[len(sg.fetchers)-1], err)
 	}
 }
 
-func (sh *shareGroup) withdrawCredit(m *Consumer) {
-	sh.group.Grant(m.id, -sh.group.Credit(m.id)) //nolint:errcheck // fails only if it has left
+func (sg *shareGroup) withdrawCredit(c *Consumer) {
+	sg.group.Grant(c.id, -sg.group.Credit(c.id)) //nolint:errcheck // fails only if it has left
 }
 
 // serveFetches runs after each dispatch round and completes the fetches that are done.
 // more means that another round follows at once.
-func (s *shard) serveFetches(sh *shareGroup, more bool, now int64) {
-	for i := len(sh.fetchers) - 1; i >= 0; i-- { // endFetch removes the current one
-		m := sh.fetchers[i]
-		p := m.fetching
+func (s *shard) serveFetches(sg *shareGroup, more bool, now int64) {
+	for i := len(sg.fetchers) - 1; i >= 0; i-- { // endFetch removes the current one
+		c := sg.fetchers[i]
+		p := c.fetching
 		if p.partial {
-			s.acquirePartial(sh, m, now)
+			s.acquirePartial(sg, c, now)
 		}
 		if p.taken && (p.left == 0 || !more || p.partial) {
-			s.endFetch(m, nil)
+			s.endFetch(c, nil)
 		}
 	}
 }
 
 // acquirePartial serves a fetch that excludes some partitions, starting at a different
 // one each time.
-func (s *shard) acquirePartial(sh *shareGroup, m *Consumer, now int64) {
-	p := m.fetching
-	m.firstWindow++
-	for i := range sh.windows {
-		w := sh.windows[(m.firstWindow+i)%len(sh.windows)]
+func (s *shard) acquirePartial(sg *shareGroup, c *Consumer, now int64) {
+	p := c.fetching
+	c.firstWindow++
+	for i := range sg.windows {
+		w := sg.windows[(c.firstWindow+i)%len(sg.windows)]
 		if p.left == 0 || !p.reads(w) {
 			continue
 		}
-		if runs, _ := sh.group.AcquireFrom(m.id, w.part.Index, p.left, now); len(runs) > 0 {
-			s.deliverFetched(sh, m, runs, now)
-			sh.withdrawCredit(m) // missing and expired records are refunded as credit
-			s.queue(sh)
+		if runs, _ := sg.group.AcquireFrom(c.id, w.part.Index, p.left, now); len(runs) > 0 {
+			s.deliverFetched(sg, c, runs, now)
+			sg.withdrawCredit(c) // missing and expired records are refunded as credit
+			s.queue(sg)
 		}
 	}
 }
 
 // deliverFetched reads assigned records and offers them to the pending fetch.
-func (s *shard) deliverFetched(sh *shareGroup, m *Consumer, runs []sharegroup.Run, now int64) {
-	p := m.fetching
+func (s *shard) deliverFetched(sg *shareGroup, c *Consumer, runs []sharegroup.Run, now int64) {
+	p := c.fetching
 	if p == nil { // a record that it held was found missing, which refunds credit
-		sh.withdrawCredit(m)
+		sg.withdrawCredit(c)
 	}
-	for p != nil && len(runs) > 0 && p.left > 0 && !(sh.stalled && sh.blocked) {
+	for p != nil && len(runs) > 0 && p.left > 0 && !(sg.readFailed && sg.holdsOrder) {
 		var part []sharegroup.Run
-		part, runs = s.read(sh, m, runs, deliverBytes, now)
+		part, runs = s.read(sg, c, runs, deliverBytes, now)
 		batch, n := s.batch, 0
 		if len(batch) > 0 && s.hasLease() {
-			sh.setDeliveryCounts(batch)
+			sg.setDeliveryCounts(batch)
 			n = p.Take(batch)
 		}
 		if n > 0 {
 			p.left, p.taken = max(0, p.left-n), true
 			s.batch = batch[:n]
-			s.delivered(sh, m, nil, now)
-			s.watchLocks(sh)
+			s.delivered(sg, c, nil, now)
+			s.watchLocks(sg)
 		}
+
 		if n < len(batch) {
 			s.batch = batch[n:]
-			s.settleRuns(sh, m, s.unread(part), sharegroup.Cancel, now)
+			s.settleRuns(sg, c, s.unread(part), sharegroup.Cancel, now)
 			p.left = 0
-			sh.withdrawCredit(m)
-			s.queue(sh)
+			sg.withdrawCredit(c)
+			s.queue(sg)
 		}
 		s.batch = batch
 	}
+
 	if len(runs) > 0 {
-		s.settleRuns(sh, m, runs, sharegroup.Cancel, now)
-		sh.withdrawCredit(m)
-		s.queue(sh)
+		s.settleRuns(sg, c, runs, sharegroup.Cancel, now)
+		sg.withdrawCredit(c)
+		s.queue(sg)
 	}
 }
 
 // setDeliveryCounts derives delivery counts from the failure counts, if the group keeps
 // them. Those are what the delivery limit applies to: they survive a failover and
 // exclude deliveries that were canceled before they reached a client.
-func (sh *shareGroup) setDeliveryCounts(batch []kernel.Delivery) {
-	if sh.policy.CountsFailures() {
+func (sg *shareGroup) setDeliveryCounts(batch []kernel.Delivery) {
+	if sg.policy.CountsFailures() {
 		for i := range batch {
 			batch[i].Acquired = batch[i].Failed + 1
 		}
@@ -168,34 +172,34 @@ func (sh *shareGroup) setDeliveryCounts(batch []kernel.Delivery) {
 }
 
 // watchLocks tracks a group that has records with a lock timeout.
-func (s *shard) watchLocks(sh *shareGroup) {
-	if !sh.locksWatched {
-		sh.locksWatched = true
-		s.locked = append(s.locked, sh)
+func (s *shard) watchLocks(sg *shareGroup) {
+	if !sg.locksWatched {
+		sg.locksWatched = true
+		s.locked = append(s.locked, sg)
 	}
 }
 
 // expireLocks releases the records whose locks have expired. It runs once per tick.
 func (s *shard) expireLocks() {
 	now := s.clock.mono()
-	s.locked = slices.DeleteFunc(s.locked, func(sh *shareGroup) bool {
-		sh.locksWatched = false
-		if sh.group != nil {
-			if sh.group.Expire(now) > 0 {
-				s.queue(sh)
+	s.locked = slices.DeleteFunc(s.locked, func(sg *shareGroup) bool {
+		sg.locksWatched = false
+		if sg.group != nil {
+			if sg.group.Expire(now) > 0 {
+				s.queue(sg)
 			}
-			_, sh.locksWatched = sh.group.NextDeadline()
+			_, sg.locksWatched = sg.group.NextDeadline()
 		}
-		return !sh.locksWatched
+		return !sg.locksWatched
 	})
 }
 
 // Held returns the number of records that the consumer has not settled. It waits for the
 // shard.
-func (m *Consumer) Held() (n int) {
-	m.shard.call(func() {
-		if m.shard.checkConsumer(m) == nil {
-			n = m.share.group.Held(m.id)
+func (c *Consumer) Held() (n int) {
+	c.shard.call(func() {
+		if c.shard.checkConsumer(c) == nil {
+			n = c.share.group.Held(c.id)
 		}
 	})
 	return n
@@ -204,10 +208,10 @@ func (m *Consumer) Held() (n int) {
 // Acknowledge applies acks, sets their Stale fields and returns the number of accepted
 // and rejected records. It waits for the shard, but not for the commit: wait does that.
 // A rejected record with a dead letter is archived later, once that is committed.
-func (m *Consumer) Acknowledge(acks []kernel.Ack) (settled int, wait func(context.Context) error, err error) {
+func (c *Consumer) Acknowledge(acks []kernel.Ack) (settled int, wait func(context.Context) error, err error) {
 	var committed <-chan fsm.CommandResult
 	err = errStopped
-	m.shard.call(func() { settled, committed, err = m.shard.acknowledge(m, acks) })
+	c.shard.call(func() { settled, committed, err = c.shard.acknowledge(c, acks) })
 	return settled, func(ctx context.Context) error {
 		if committed == nil {
 			return nil
@@ -217,35 +221,39 @@ func (m *Consumer) Acknowledge(acks []kernel.Ack) (settled int, wait func(contex
 	}, err
 }
 
-func (s *shard) acknowledge(m *Consumer, acks []kernel.Ack) (settled int, committed <-chan fsm.CommandResult, err error) {
-	if err := s.checkConsumer(m); err != nil {
+func (s *shard) acknowledge(c *Consumer, acks []kernel.Ack) (settled int, committed <-chan fsm.CommandResult, err error) {
+	if err := s.checkConsumer(c); err != nil {
 		return 0, nil, err
 	}
-	sh := m.share
+
+	sg := c.share
 	now := s.clock.mono()
 	changed := false
 	for i := range acks {
 		a := &acks[i]
-		w := sh.window(a.Partition)
+		w := sg.window(a.Partition)
 		if w == nil {
 			a.Stale = true
 			continue
 		}
+
 		// As in Kafka, records below the ack floor are ignored without an error.
 		first := max(a.First, w.AckFloor())
 		if first > a.Last {
 			continue
 		}
-		res, _ := w.Settle(sharegroup.Ack{Consumer: m.id, First: first, Last: a.Last, Outcome: outcomes[a.Outcome]}, now)
+
+		res, _ := w.Settle(sharegroup.Ack{Consumer: c.id, First: first, Last: a.Last, Outcome: outcomes[a.Outcome]}, now)
 		a.Stale = int64(res.Records) <= a.Last-first
 		changed = changed || res.Ticket != 0
 		if a.Outcome == kernel.Accept || a.Outcome == kernel.Reject {
 			settled += res.Records
 		}
 	}
-	sh.stat.settled.Add(uint64(settled))
+
+	sg.stat.settled.Add(uint64(settled))
 	s.metrics.Settled.Add(uint64(settled))
-	s.queue(sh)
+	s.queue(sg)
 	if changed {
 		s.collect() // the barrier is ordered after the settlements
 		committed, err = s.prop.commandIn(s.term, fsm.BarrierCommand())

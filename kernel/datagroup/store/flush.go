@@ -58,8 +58,10 @@ func (rep *Replica) finalFlush() {
 	if rep.fsm.Unflushed() < finalFlushBytes && !s.Pending() {
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), finalFlushWait)
 	defer cancel()
+
 	_, err := rep.do(ctx, fsm.FlushCommand())
 	if err == nil {
 		err = rep.awaitFlush(ctx)

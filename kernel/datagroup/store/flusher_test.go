@@ -22,10 +22,10 @@ func TestCleanStopLeavesNothingToReplay(t *testing.T) {
 		must(t, g.Put(soon(t), []kernel.KV{{Key: fmt.Append(nil, "k/", i), Value: value}}))
 	}
 	s := newSink()
-	m := join(t, g, id, kernel.ConsumerOptions{}, s)
-	m.Credit(10)
+	c := join(t, g, id, kernel.ConsumerOptions{}, s)
+	c.Credit(10)
 	s.wait(t, 10)
-	m.Settle(kernel.Accept, 0, 0, 3)
+	c.Settle(kernel.Accept, 0, 0, 3)
 	if made := g.Metrics().Checkpoints.Load(); made != 0 {
 		t.Fatalf("checkpoints before Close = %d, want 0", made)
 	}
@@ -55,8 +55,8 @@ func TestCleanStopLeavesNothingToReplay(t *testing.T) {
 
 func holds(t *testing.T, g *Replica, id ShareGroupID, want int64, value []byte) {
 	t.Helper()
-	if ready, _, _, _, _ := g.Stats(id); ready != want {
-		t.Errorf("%d ready, want %d", ready, want)
+	if stats := g.Stats(id); stats.Ready != want {
+		t.Errorf("%d ready, want %d", stats.Ready, want)
 	}
 	if v, err := g.Get([]byte("k/0")); err != nil || !bytes.Equal(v, value) {
 		t.Errorf("Get(k/0) = %d bytes, %v, want the value written", len(v), err)
@@ -73,18 +73,18 @@ func TestCommitAcks(t *testing.T) {
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	publish(t, g, g.Targets(parts...), 0, 100)
 	s := newSink()
-	m := join(t, g, id, kernel.ConsumerOptions{}, s)
-	m.Credit(10)
+	c := join(t, g, id, kernel.ConsumerOptions{}, s)
+	c.Credit(10)
 	s.wait(t, 10)
-	m.Settle(kernel.Accept, 0, 0, 3)
+	c.Settle(kernel.Accept, 0, 0, 3)
 	g.CommitAcks(soon(t))
 	crashed := newNode(t, fs.CrashClone(nil), "data")
-	m.Credit(5)
+	c.Credit(5)
 	s.wait(t, 15)
 
 	g2 := crashed.open()
 	defer crashed.close(g2)
-	if ready, _, _, _, _ := g2.Stats(id); ready != 96 {
-		t.Errorf("%d ready, want 96", ready)
+	if stats := g2.Stats(id); stats.Ready != 96 {
+		t.Errorf("%d ready, want 96", stats.Ready)
 	}
 }

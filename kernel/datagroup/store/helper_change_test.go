@@ -68,12 +68,12 @@ func (rep *Replica) Purge(ctx context.Context, id ShareGroupID) (int64, error) {
 }
 
 // purge proposes that all ready records are archived.
-func (s *shard) purge(sh *shareGroup) (int64, error) {
+func (s *shard) purge(sg *shareGroup) (int64, error) {
 	below := make(map[PartitionID]int64)
-	for _, w := range sh.windows {
+	for _, w := range sg.windows {
 		below[w.part.ID] = math.MaxInt64
 	}
-	return s.purgeBelow(sh, below)
+	return s.purgeBelow(sg, below)
 }
 
 func IsQueueFull(err error) bool { return err == error(errQueueFull) }

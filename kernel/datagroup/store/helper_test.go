@@ -280,9 +280,9 @@ func publish(t testing.TB, g *Replica, set *TargetSet, from, to uint64) map[uint
 
 func join(t testing.TB, g *Replica, id ShareGroupID, opt kernel.ConsumerOptions, to kernel.Receiver) *Consumer {
 	t.Helper()
-	m, err := g.Join(id, opt, to)
+	c, err := g.Join(id, opt, to)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return m
+	return c
 }

@@ -181,13 +181,13 @@ func (d *simRelease) Flush() {}
 
 // join attaches the consuming session.
 func (p *qos2Sim) join() {
-	m, err := p.h.g.Join(p.group, kernel.ConsumerOptions{Session: "c"}, (*simQoS2Receiver)(p))
+	c, err := p.h.g.Join(p.group, kernel.ConsumerOptions{Session: "c"}, (*simQoS2Receiver)(p))
 	if err != nil {
 		p.h.failf("join: %v", err)
 		return
 	}
-	p.m = m
-	m.Credit(3)
+	p.m = c
+	c.Credit(3)
 }
 
 func (p *qos2Sim) leave() {
@@ -246,12 +246,12 @@ func (p *qos2Sim) forget() {
 
 // other adds an ordinary consumer with credit n.
 func (p *qos2Sim) other(n int) {
-	m, err := p.h.g.Join(p.group, kernel.ConsumerOptions{AutoSettle: true}, (*simOther)(p))
+	c, err := p.h.g.Join(p.group, kernel.ConsumerOptions{AutoSettle: true}, (*simOther)(p))
 	if err != nil {
 		p.h.failf("join: %v", err)
 		return
 	}
-	m.Credit(n)
+	c.Credit(n)
 }
 
 type simQoS2Receiver qos2Sim

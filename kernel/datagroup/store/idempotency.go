@@ -66,21 +66,21 @@ func (rep *Replica) QoS2Deliveries(session string) []kernel.QoS2Delivery {
 }
 
 // post adds a command that reports to a completion.
-func (d *pendingEntry) post(body []byte, done kernel.Completion, token uint64) {
-	d.commands = append(d.commands, body)
-	d.proposal.commands = append(d.proposal.commands, nil) // keeps the answers in step
+func (e *pendingEntry) post(body []byte, done kernel.Completion, token uint64) {
+	e.commands = append(e.commands, body)
+	e.proposal.commands = append(e.proposal.commands, nil) // keeps the answers in step
 	if done != nil {
-		d.number(done, token, nil)
-		d.proposal.pend = append(d.proposal.pend, pending{done: done, token: token, batch: noBatch, needsKV: true})
+		e.number(done, token, nil)
+		e.proposal.pend = append(e.proposal.pend, pending{done: done, token: token, batch: noBatch, needsKV: true})
 	}
 }
 
 // keySectionSize is an upper bound on the encoded idempotency key.
-func keySectionSize(o *kernel.IdempotencyKey) (n int) {
-	if o.Session != "" {
-		n = 1 + 3 + len(o.Session) + 3 + 1 + binary.MaxVarintLen64
+func keySectionSize(k *kernel.IdempotencyKey) (n int) {
+	if k.Session != "" {
+		n = 1 + 3 + len(k.Session) + 3 + 1 + binary.MaxVarintLen64
 	}
-	if o.ID != (kernel.DedupID{}) {
+	if k.ID != (kernel.DedupID{}) {
 		n += entry.IDSize
 	}
 	return n

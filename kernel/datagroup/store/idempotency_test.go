@@ -185,8 +185,8 @@ func TestIdempotentAppendKeepsOrder(t *testing.T) {
 		}
 	}
 	to := newSink()
-	m := join(t, g, group, kernel.ConsumerOptions{AutoSettle: true}, to)
-	m.Credit(1000)
+	c := join(t, g, group, kernel.ConsumerOptions{AutoSettle: true}, to)
+	c.Credit(1000)
 	for i, d := range to.wait(t, 300) {
 		if d.packetID != uint64(i) {
 			t.Fatalf("delivery %d is record %d, want publish order", i, d.packetID)

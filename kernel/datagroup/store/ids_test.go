@@ -58,8 +58,8 @@ func TestDedup(t *testing.T) {
 			t.Errorf("duplicates = %d, want 6", n)
 		}
 		must(t, g.DropTopic(soon(t), topicN(1), 2))
-		if x := g.fsm.DedupIDs(); x.Len != 0 || len(x.Snapshot()) != 0 {
-			t.Errorf("%d IDs remain after DropTopic, want empty deduplication state", x.Len)
+		if table := g.fsm.DedupIDs(); table.Len != 0 || len(table.Snapshot()) != 0 {
+			t.Errorf("%d IDs remain after DropTopic, want empty deduplication state", table.Len)
 		}
 	})
 }
@@ -191,8 +191,8 @@ func TestDedupWindow(t *testing.T) {
 // partition does not evict the IDs of others.
 func TestDedupBounds(t *testing.T) {
 	s := newStepped(t)
-	x := s.fsm.DedupIDs()
-	x.MaxPerPartition, x.MaxTotal = 100, 150
+	table := s.fsm.DedupIDs()
+	table.MaxPerPartition, table.MaxTotal = 100, 150
 	parts := s.topic(t, 3)
 	send := func(part PartitionID, id string, stored bool) {
 		t.Helper()
@@ -217,15 +217,15 @@ func TestDedupBounds(t *testing.T) {
 	send(parts[1], "12", false)
 	send(parts[0], "3", false)
 	send(parts[2], "0", true) // evicts an ID of another partition
-	if x.Len != 150 || len(parts) != 3 {
-		t.Fatalf("got %d IDs, want 150", x.Len)
+	if table.Len != 150 || len(parts) != 3 {
+		t.Fatalf("got %d IDs, want 150", table.Len)
 	}
 	s.now = s.now.Add(kernel.DefaultDedup + time.Second)
 	for range 20 { // any entry evicts expired IDs
 		s.command(t, fsm.BarrierCommand())
 	}
-	if x.Len != 0 || len(x.Snapshot()) != 0 {
-		t.Fatalf("%d IDs remain after the window, want empty deduplication state", x.Len)
+	if table.Len != 0 || len(table.Snapshot()) != 0 {
+		t.Fatalf("%d IDs remain after the window, want empty deduplication state", table.Len)
 	}
 }
 

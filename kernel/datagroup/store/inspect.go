@@ -47,6 +47,7 @@ func Inspect(fsys vfs.FS, group uint32, dir, segments string) (*Inspection, erro
 	if err != nil {
 		return nil, fmt.Errorf("store: inspect: %w", err)
 	}
+
 	in := new(Inspection)
 	var sv *snapshot.State
 	for sv == nil {
@@ -57,6 +58,7 @@ func Inspect(fsys vfs.FS, group uint32, dir, segments string) (*Inspection, erro
 		if err != nil {
 			return nil, fmt.Errorf("store: inspect: %w", err)
 		}
+
 		s, rest, err := snapshot.Read(r, meta.Size)
 		if err == nil {
 			err = readKeys(fsys, path.Join(dir, "keys"), s, rest)
@@ -72,6 +74,7 @@ func Inspect(fsys vfs.FS, group uint32, dir, segments string) (*Inspection, erro
 			return nil, err
 		}
 	}
+
 	in.Aside = store.Quarantined()
 	if sv == nil {
 		return in, nil
@@ -93,6 +96,7 @@ func (in *Inspection) verifySegments(fsys vfs.FS, group uint32, dir string, sv *
 	if err != nil {
 		return err
 	}
+
 	covered := make(map[uint64][]segment.Run)
 	var bad []*BadSegment
 	for _, meta := range sv.Manifest.Segments {
@@ -103,6 +107,7 @@ func (in *Inspection) verifySegments(fsys vfs.FS, group uint32, dir string, sv *
 				b, runs = nil, summary // it is in the object store
 			}
 		}
+
 		for _, r := range runs {
 			covered[r.Partition] = append(covered[r.Partition], r)
 		}
@@ -113,6 +118,7 @@ func (in *Inspection) verifySegments(fsys vfs.FS, group uint32, dir string, sv *
 			bad = append(bad, b)
 			continue
 		}
+
 		for _, r := range runs { // of the corrupt file itself
 			if at, ok := names[r.Partition]; ok {
 				b.Lost = append(b.Lost, LostRange{at.Topic, at.Partition, r.Base, r.End - 1})
@@ -120,6 +126,7 @@ func (in *Inspection) verifySegments(fsys vfs.FS, group uint32, dir string, sv *
 		}
 		in.Segments = append(in.Segments, *b)
 	}
+
 	for _, b := range bad { // offsets that no other file has
 		for _, p := range sv.Manifest.Partitions {
 			at, ok := names[p.ID]
@@ -182,17 +189,20 @@ func partitionNames(group uint32, sv *snapshot.State) (map[uint64]LostRange, err
 	if sv.Tables == nil {
 		return names, nil
 	}
+
 	records := log.NewVolatile()
 	for _, p := range sv.Manifest.Partitions {
 		if _, err := records.Create(p.ID, p.Start); err != nil {
 			return nil, err
 		}
 	}
+
 	m := newReplica(Config{ID: group, Shards: 1}).fsm
 	m.SetLog(records)
 	if err := m.Load(sv); err != nil {
 		return nil, err
 	}
+
 	for _, t := range m.TopicInfos() {
 		for _, p := range t.Partitions {
 			names[uint64(p.ID)] = LostRange{Topic: t.ID, Partition: p.Index}

@@ -59,6 +59,7 @@ func (c *compactor) step(ctx context.Context) {
 	if g.leading.Load() == 0 || s.Full() {
 		return
 	}
+
 	list := g.fsm.CompactedFrom(c.next)
 	if now >= c.nextFlush && s.Queued() == 0 && (c.flushDue.Load() || slices.ContainsFunc(list, c.needsFlush)) {
 		c.nextFlush = now + int64(compactFlushEvery)
@@ -68,6 +69,7 @@ func (c *compactor) step(ctx context.Context) {
 			return
 		}
 	}
+
 	if len(list) == 0 || s.MergePending(now) {
 		return
 	}
@@ -75,6 +77,7 @@ func (c *compactor) step(ctx context.Context) {
 		c.logPause(now, "another node recently fetched a checkpoint")
 		return
 	}
+
 	if !g.FullyReplicated() { // NextCompaction finds no work
 		c.logPause(now, "a segment file is missing")
 	}
@@ -83,6 +86,7 @@ func (c *compactor) step(ctx context.Context) {
 	if now-started > int64(compactBurst) {
 		return
 	}
+
 	for _, p := range list {
 		if !c.failedRecently(p.Partition.ID, now) && c.compact(ctx, partitionOf(p.Partition), p.Settings) {
 			c.burstStart = started
@@ -116,6 +120,7 @@ func (c *compactor) compact(ctx context.Context, p *partition, settings kernel.C
 	if _, ok := p.Log.NextCompaction(policy); !ok { // the usual case, before the costlier limits
 		return false
 	}
+
 	if lag := settings.MinLag; lag > 0 {
 		young := now - lag.Milliseconds() + 1
 		stamped, _, err := p.Log.TimeOffset(young)
@@ -126,11 +131,13 @@ func (c *compactor) compact(ctx context.Context, p *partition, settings kernel.C
 		appended, _ := p.Log.AppendBoundary(young)
 		policy.Limit = max(stamped, appended.Offset)
 	}
+
 	s := p.topic.shard
 	s.call(func() {
 		_, owned := s.floors(p)
 		policy.Limit = min(policy.Limit, owned)
 	})
+
 	due, ok := p.Log.NextCompaction(policy)
 	if run, in, remote := p.Log.FirstRemote(); ok && remote && run.Base < due.Limit {
 		// The step must not read remote records. It waits until the local ones have doubled, so that
@@ -142,6 +149,7 @@ func (c *compactor) compact(ctx context.Context, p *partition, settings kernel.C
 			return c.readBack(ctx, run, in)
 		}
 	}
+
 	if !ok || !c.hasRoom(due.Bytes) || !g.snapshots.ClaimMerge(g.clock.mono()) {
 		return false
 	}
@@ -151,6 +159,7 @@ func (c *compactor) compact(ctx context.Context, p *partition, settings kernel.C
 		g.snapshots.ReleaseMerge()
 		return false
 	}
+
 	if _, err := result(ctx, applied); err != nil {
 		g.snapshots.ReleaseMerge()
 	}
@@ -195,9 +204,9 @@ func (c *compactor) failedRecently(id PartitionID, now int64) bool {
 }
 
 // skipGap archives the offsets first..last, which hold no records.
-func (s *shard) skipGap(sh *shareGroup, w *window, first, last int64) {
+func (s *shard) skipGap(sg *shareGroup, w *window, first, last int64) {
 	if w.part.trim.retention.Compaction.Enabled {
-		s.countDiscarded(sh, kernel.DiscardCompacted, w.Unsettled(last+1)-w.Unsettled(max(first, w.part.Log.Start())))
+		s.countDiscarded(sg, kernel.DiscardCompacted, w.Unsettled(last+1)-w.Unsettled(max(first, w.part.Log.Start())))
 	}
 	w.Hole(first, last)
 }

@@ -30,11 +30,13 @@ func orderingKey(v *record.View, orderBy string) []byte {
 		}
 		return value
 	}
+
 	if !v.IsBrokerEncoded() {
 		return v.Key
 	}
+
 	// The routing key of the default exchange is the name of the queue.
-	if exchange, ok := v.Header(kernel.HeaderExchange); byHeader || ok && len(exchange) == 0 {
+	if exchange, ok := v.Header(kernel.HeaderExchange); byHeader || (ok && len(exchange) == 0) {
 		if _, keyed := v.Header(kernel.HeaderRoute); !keyed {
 			return typedHeader(v, kernel.HeaderKey) // only a string becomes the record key
 		}
@@ -62,11 +64,11 @@ func hashKey(key []byte) sharegroup.Key {
 
 // needsKeys reports whether readKeys has work. During the claim period it has none, so that all
 // claimed records are known to be held when their keys are read.
-func (sh *shareGroup) needsKeys() bool {
-	if sh.policy.OrderBy == "" || sh.policy.Paused || sh.withheld || len(sh.consumers) == 0 {
+func (sg *shareGroup) needsKeys() bool {
+	if sg.policy.OrderBy == "" || sg.policy.Paused || sg.withheld || len(sg.consumers) == 0 {
 		return false
 	}
-	return slices.ContainsFunc(sh.windows, func(w *window) bool {
+	return slices.ContainsFunc(sg.windows, func(w *window) bool {
 		_, ok := w.Unkeyed()
 		return ok
 	})
@@ -74,15 +76,15 @@ func (sh *shareGroup) needsKeys() bool {
 
 // readKeys passes the keys of further records to a group, within the step's budget, and queues the
 // group again if it needs more.
-func (s *shard) readKeys(sh *shareGroup) (progressed bool) {
-	if sh.stalled || !sh.needsKeys() {
+func (s *shard) readKeys(sg *shareGroup) (progressed bool) {
+	if sg.readFailed || !sg.needsKeys() {
 		return false
 	}
-	for _, w := range sh.windows {
-		s.readWindowKeys(sh, w, keyBudget/len(sh.windows))
+	for _, w := range sg.windows {
+		s.readWindowKeys(sg, w, keyBudget/len(sg.windows))
 	}
-	if sh.needsKeys() {
-		s.queue(sh)
+	if sg.needsKeys() {
+		s.queue(sg)
 	}
 	return true
 }
@@ -90,32 +92,34 @@ func (s *shard) readKeys(sh *shareGroup) (progressed bool) {
 // keyBudget is rankBudget for keys. It is smaller because deliveries wait meanwhile.
 const keyBudget = 512 << 10
 
-func (s *shard) readWindowKeys(sh *shareGroup, w *window, budget int) {
-	for ; budget >= 0 && !sh.stalled; budget -= rankOverhead {
+func (s *shard) readWindowKeys(sg *shareGroup, w *window, budget int) {
+	for ; budget >= 0 && !sg.readFailed; budget -= rankOverhead {
 		next, ok := w.Unkeyed()
 		if !ok {
 			break
 		}
+
 		if w.keyCursor == nil {
 			w.keyCursor = w.part.Log.Cursor()
 		}
 		w.keyCursor.SeekTo(next)
+
 		switch v, err := w.keyCursor.Next(); {
 		case err != nil: // no record may overtake one whose key is unknown
-			s.unreadable(sh, &Consumer{pull: true}, w, next, next, err, s.clock.mono())
+			s.unreadable(sg, &Consumer{pull: true}, w, next, next, err, s.clock.mono())
 		case v != nil && v.Offset == next:
 			level := 0
-			if sh.mayPrioritize(w) {
-				level = sh.levelOf(v)
+			if sg.mayPrioritize(w) {
+				level = sg.levelOf(v)
 			}
-			w.AddKey(hashKey(orderingKey(v, sh.policy.OrderBy)), level)
+			w.AddKey(hashKey(orderingKey(v, sg.policy.OrderBy)), level)
 			budget -= v.Size
 		case next < w.Unread(): // a consumer may hold the removed record
 			w.AddKey(sharegroup.NoKey, 0)
 		case v != nil:
-			s.skipGap(sh, w, next, min(v.Offset, w.known)-1)
+			s.skipGap(sg, w, next, min(v.Offset, w.known)-1)
 		default:
-			s.skipGap(sh, w, next, w.known-1)
+			s.skipGap(sg, w, next, w.known-1)
 		}
 	}
 	if w.keyCursor != nil && w.keyCursor.Offset() >= w.known {
@@ -125,20 +129,20 @@ func (s *shard) readWindowKeys(sh *shareGroup, w *window, budget int) {
 
 // releasingKeys reports whether records wait for their keys while acks are being committed. A pull
 // waits for that, or a client that has just acked would find the queue empty.
-func (sh *shareGroup) releasingKeys() bool {
-	if sh.group.WaitingForKeys() == 0 {
+func (sg *shareGroup) releasingKeys() bool {
+	if sg.group.WaitingForKeys() == 0 {
 		return false
 	}
 	var settling int64
-	for _, w := range sh.windows {
+	for _, w := range sg.windows {
 		settling += w.Settling()
 	}
-	return settling > sh.waitingDead()
+	return settling > sg.waitingDead()
 }
 
 // deliverable returns the number of ready records that need not wait for their keys.
-func (sh *shareGroup) deliverable() (n int64) {
-	for _, w := range sh.windows {
+func (sg *shareGroup) deliverable() (n int64) {
+	for _, w := range sg.windows {
 		n += w.Deliverable()
 	}
 	return n

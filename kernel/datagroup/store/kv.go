@@ -50,6 +50,7 @@ func (rep *Replica) checkPut(entries []kernel.KV) error {
 	if rep.kv.DB == nil {
 		return kvstate.ErrNoKeys
 	}
+
 	size := 0
 	for _, e := range entries {
 		if len(e.Key) == 0 || len(e.Key) > maxKey {
@@ -61,7 +62,7 @@ func (rep *Replica) checkPut(entries []kernel.KV) error {
 		return errTooLarge
 	}
 	if err := rep.kv.DB.CheckSpace(size); err != nil {
-		return kernel.Errorf(kernel.CodeUnavailable, "", "", "%v", err)
+		return kernel.NewError(kernel.CodeUnavailable, "%v", err)
 	}
 	return nil
 }
@@ -123,10 +124,12 @@ func (rep *Replica) AppendWithKV(set *TargetSet, r *kernel.Record, puts []kernel
 	if rep.kv.DB == nil {
 		return kvstate.ErrNoKeys
 	}
+
 	size, err := rep.putSize(puts)
 	if err != nil {
 		return err
 	}
+
 	if set == nil && key.Session != "" { // a batch without targets carries the packet ID
 		set, r = rep.Targets(), &kernel.Record{}
 	}
@@ -136,6 +139,7 @@ func (rep *Replica) AppendWithKV(set *TargetSet, r *kernel.Record, puts []kernel
 	if size > 2*rep.limits.RecordBytes {
 		return errTooLarge
 	}
+
 	if err := rep.kv.DB.CheckSpace(size); err != nil {
 		// CodeUnavailable would queue this append and all later ones for another leader.
 		rep.disk.check()
@@ -143,7 +147,7 @@ func (rep *Replica) AppendWithKV(set *TargetSet, r *kernel.Record, puts []kernel
 			rep.metrics.Refused.Add(1)
 			return errLowDisk
 		}
-		return kernel.Errorf(kernel.CodeLimit, "", "", "%v", err)
+		return kernel.NewError(kernel.CodeLimit, "%v", err)
 	}
 	return rep.publish(&publication{set: set, r: r, key: key, command: fsm.PutCommand(puts), done: done, token: token})
 }

@@ -26,7 +26,7 @@ func BenchmarkKVStart(b *testing.B) {
 		if cfg.KV, err = kv.Open(b.TempDir(), nil); err != nil {
 			b.Fatal(err)
 		}
-		k := kvstate.New(cfg.KV, cfg.ID, cfg.FS, cfg.Dir)
+		s := kvstate.New(cfg.KV, cfg.ID, cfg.FS, cfg.Dir)
 		index := uint64(1)
 		put := func(from, to int) {
 			for i := from; i < to; index++ {
@@ -39,18 +39,18 @@ func BenchmarkKVStart(b *testing.B) {
 					}
 					list = append(list, kernel.KV{Key: key, Value: value})
 				}
-				if err := k.Write([]kvstate.Write{{Index: index, Puts: [][]byte{fsm.PutCommand(list)[1:]}}}); err != nil {
+				if err := s.Write([]kvstate.Write{{Index: index, Puts: [][]byte{fsm.PutCommand(list)[1:]}}}); err != nil {
 					b.Fatal(err)
 				}
 			}
 		}
 		save := func(name string) kvstate.Chain {
 			begin := time.Now()
-			chain, err := k.Save(index)
+			chain, err := s.Save(index)
 			if err != nil {
 				b.Fatal(err)
 			}
-			k.Saved(chain, index)
+			s.Saved(chain, index)
 			index++
 			b.ReportMetric(time.Since(begin).Seconds(), name+"-s")
 			b.ReportMetric(float64(chain[len(chain)-1].Size)/(1<<20), name+"-MiB")
@@ -68,14 +68,14 @@ func BenchmarkKVStart(b *testing.B) {
 		if cfg.KV, err = kv.Open(b.TempDir(), nil); err != nil {
 			b.Fatal(err)
 		}
-		k = kvstate.New(cfg.KV, cfg.ID, cfg.FS, cfg.Dir)
+		s = kvstate.New(cfg.KV, cfg.ID, cfg.FS, cfg.Dir)
 		begin := time.Now()
-		if err := k.Load(chain, bufio.NewReader(strings.NewReader("")), index); err != nil {
+		if err := s.Load(chain, bufio.NewReader(strings.NewReader("")), index); err != nil {
 			b.Fatal(err)
 		}
 		b.ReportMetric(time.Since(begin).Seconds(), "start-s")
 		n := 0
-		if err := cfg.KV.Iterate(k.Prefix, func(_, _ []byte, _ uint64) error { n++; return nil }); err != nil || n != keys {
+		if err := cfg.KV.Iterate(s.Prefix, func(_, _ []byte, _ uint64) error { n++; return nil }); err != nil || n != keys {
 			b.Fatalf("loaded %d keys (error %v), want 1000000", n, err)
 		}
 		if err := cfg.KV.Close(); err != nil {

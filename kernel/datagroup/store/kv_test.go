@@ -58,8 +58,8 @@ func TestAppendWithKV(t *testing.T) {
 		t.Errorf("Get(k) after restart = %x, %v, want the last value written", value, err)
 	}
 	s := newSink()
-	m := join(t, g, id, kernel.ConsumerOptions{}, s)
-	m.Credit(2 * count)
+	c := join(t, g, id, kernel.ConsumerOptions{}, s)
+	c.Credit(2 * count)
 	if got := s.wait(t, count); got[count-1].packetID != count-1 {
 		t.Errorf("last record = %d, want 99", got[count-1].packetID)
 	}

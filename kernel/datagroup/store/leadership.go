@@ -89,12 +89,14 @@ func (rep *Replica) setLeader(l raftgroup.Leadership) {
 func (rep *Replica) transferToComplete() bool {
 	ctx, cancel := context.WithTimeout(rep.drivers.ctx, transferTimeout)
 	defer cancel()
+
 	rg := rep.raft.Load()
 	log := rep.cfg.Logger.With().Uint32("data_group", rep.cfg.ID).Logger()
 	for _, id := range rep.transferCandidates(ctx) {
 		if rep.FullyReplicated() {
 			return false // the segments arrived meanwhile
 		}
+
 		err := rg.TransferLeadershipTo(ctx, id)
 		if err == nil {
 			log.Info().Str("to", id).Msg("transferred leadership because this replica lacks segments")
@@ -118,12 +120,15 @@ func (rep *Replica) transferCandidates(ctx context.Context) []string {
 			voters = append(voters, s.ID)
 		}
 	}
+
 	if c, ok := rep.cfg.Raft.Source.(ReplicaStatus); ok {
 		whole := c.FullyReplicated(ctx, rep.cfg.ID)
 		return slices.DeleteFunc(voters, func(id string) bool { return !slices.Contains(whole, id) })
 	}
+
 	rep.leadership.mu.Lock()
 	defer rep.leadership.mu.Unlock()
+
 	if now := rep.clock.mono(); rep.leadership.passed == 0 || now-rep.leadership.passed > int64(10*transferTimeout) {
 		rep.leadership.passed = max(now, 1)
 		return voters
@@ -203,10 +208,10 @@ func (rep *Replica) lease() int64 {
 }
 
 // cancelDelivery requeues records that were about to be delivered.
-func (s *shard) cancelDelivery(sh *shareGroup, m *Consumer, runs []sharegroup.Run, now int64) {
-	s.settleRuns(sh, m, runs, sh.requeueOutcome(), now)
-	if !m.pull {
-		sh.group.Grant(m.id, records(runs)) //nolint:errcheck // the consumer is known to the group
+func (s *shard) cancelDelivery(sg *shareGroup, c *Consumer, runs []sharegroup.Run, now int64) {
+	s.settleRuns(sg, c, runs, sg.requeueOutcome(), now)
+	if !c.pull {
+		sg.group.Grant(c.id, records(runs)) //nolint:errcheck // the consumer is known to the group
 	}
 }
 

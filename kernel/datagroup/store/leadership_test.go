@@ -30,8 +30,8 @@ func TestNoDeliveryWithoutLease(t *testing.T) {
 	publish(t, g, g.Targets(parts...), 0, 100)
 
 	s := newSink()
-	m := join(t, g, id, kernel.ConsumerOptions{}, s)
-	m.Credit(50)
+	c := join(t, g, id, kernel.ConsumerOptions{}, s)
+	c.Credit(50)
 	puller := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
 	pulled := make(chan uint64, 10)
 	acquired := make(chan error, 1)
@@ -62,7 +62,7 @@ func TestNoDeliveryWithoutLease(t *testing.T) {
 
 	// The lease expires while the consumer is active.
 	until.Store(0)
-	m.Credit(10)
+	c.Credit(10)
 	if _, held, _ := g.Count(id); held != 51 {
 		t.Fatalf("unacked after lease expiry = %d, want 51", held)
 	}

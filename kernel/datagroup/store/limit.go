@@ -19,7 +19,7 @@ func (rep *Replica) Limits(id ShareGroupID) (kernel.Limits, bool) {
 }
 
 func checkLimits(l *kernel.Limits) error {
-	if len(l.DeadLetterExchange) > fsm.MaxName || l.DeadLetterKey != nil && len(*l.DeadLetterKey) > fsm.MaxName {
+	if len(l.DeadLetterExchange) > fsm.MaxName || (l.DeadLetterKey != nil && len(*l.DeadLetterKey) > fsm.MaxName) {
 		return kernel.Errorf(kernel.CodeInvalidName, "exchange", "", "the name or key of the dead letter exchange is too long")
 	}
 	if l.Overflow > kernel.RejectPublishDeadLetter {
@@ -29,120 +29,131 @@ func checkLimits(l *kernel.Limits) error {
 }
 
 // setLimits applies limits to a share; nil means none.
-func (sh *shareGroup) setLimits(l *kernel.Limits) {
-	sh.limits = kernel.NoLimits()
-	p := &sh.policy
+func (sg *shareGroup) setLimits(l *kernel.Limits) {
+	sg.limits = kernel.NoLimits()
+	p := &sg.policy
 	p.Limit = sharegroup.Limit{}
 	if l != nil {
-		sh.limits = *l
+		sg.limits = *l
 	}
-	if sh.limits.DeliveryLimit >= 0 {
+	if sg.limits.DeliveryLimit >= 0 {
 		// The count saturates at MaxUint16, so a limit from there on is never exceeded.
-		p.Limit = sharegroup.Limit{Enabled: true, Max: uint32(min(sh.limits.DeliveryLimit, math.MaxUint16))}
+		p.Limit = sharegroup.Limit{Enabled: true, Max: uint32(min(sg.limits.DeliveryLimit, math.MaxUint16))}
 	}
-	p.DeadLetter, p.CountFailed = sh.limits.DeadLetter, sh.limits.CountReturns
-	p.Levels, p.Weighted = fsm.PriorityLevels(l), sh.limits.Quorum
-	p.SingleActive, p.Preempt = sh.limits.SingleActive, sh.limits.Quorum
-	p.Retry = retryPolicy(sh.limits.Retry)
-	p.OrderBy = sh.limits.OrderBy
-	p.Paused = sh.limits.Paused
-	p.ConsumerTimeout = int64(sh.limits.ConsumerTimeout)
-	sh.stat.consumerTimeout.Store(p.ConsumerTimeout)
+
+	p.DeadLetter, p.CountFailed = sg.limits.DeadLetter, sg.limits.CountReturns
+	p.Levels, p.Weighted = fsm.PriorityLevels(l), sg.limits.Quorum
+	p.SingleActive, p.Preempt = sg.limits.SingleActive, sg.limits.Quorum
+	p.Retry = retryPolicy(sg.limits.Retry)
+	p.OrderBy = sg.limits.OrderBy
+	p.Paused = sg.limits.Paused
+	p.ConsumerTimeout = int64(sg.limits.ConsumerTimeout)
+	sg.stat.consumerTimeout.Store(p.ConsumerTimeout)
 }
 
 // applyLimits updates a group after a limit change.
-func (s *shard) applyLimits(sh *shareGroup, change *fsm.LimitsChange) {
-	if sh.gone {
+func (s *shard) applyLimits(sg *shareGroup, change *fsm.LimitsChange) {
+	if sg.gone {
 		return
 	}
-	sh.setLimits(change.Limits)
-	sh.earlierTTLs = change.EarlierTTLs
-	if sh.group != nil {
-		sh.group.SetPolicy(sh.policy)
-		sh.extend()
-		if sh.limits.ConsumerTimeout > 0 {
-			s.watchTimeouts(sh)
+
+	sg.setLimits(change.Limits)
+	sg.earlierTTLs = change.EarlierTTLs
+	if sg.group != nil {
+		sg.group.SetPolicy(sg.policy)
+		sg.extend()
+		if sg.limits.ConsumerTimeout > 0 {
+			s.watchTimeouts(sg)
 		}
 	}
-	for _, w := range sh.windows {
+
+	for _, w := range sg.windows {
 		w.sizes = nil // rebuilt if they are needed
 		w.ForgetSizes()
 	}
-	sh.recountBytes()
-	s.updateEnforcement(sh)
-	s.guard(sh)
-	s.queue(sh)
-	s.retry(sh)
+
+	sg.recountBytes()
+	s.updateEnforcement(sg)
+	s.guard(sg)
+	s.queue(sg)
+	s.retry(sg)
 }
 
 // bounded reports whether the group's limits need enforcing, its retries releasing or its priorities indexing,
 // even without consumers.
-func (sh *shareGroup) bounded() bool {
-	l := &sh.limits
-	return l.MessageTTL >= 0 || l.MaxLength >= 0 || l.MaxBytes >= 0 || len(sh.abandoned) > 0 || sh.mayDelay() ||
-		slices.ContainsFunc(sh.windows, sh.mayExpire) || slices.ContainsFunc(sh.windows, sh.mayPrioritize)
+func (sg *shareGroup) bounded() bool {
+	l := &sg.limits
+	return l.MessageTTL >= 0 || l.MaxLength >= 0 || l.MaxBytes >= 0 || len(sg.abandoned) > 0 || sg.mayDelay() ||
+		slices.ContainsFunc(sg.windows, sg.mayExpire) || slices.ContainsFunc(sg.windows, sg.mayPrioritize)
 }
 
 // updateEnforcement starts or stops enforcing a group's limits.
-func (s *shard) updateEnforcement(sh *shareGroup) {
-	if s.term == 0 || sh.gone {
+func (s *shard) updateEnforcement(sg *shareGroup) {
+	if s.term == 0 || sg.gone {
 		return
 	}
-	need := sh.bounded()
-	if need == sh.enforced {
+
+	need := sg.bounded()
+	if need == sg.enforced {
 		return
 	}
-	sh.enforced = need
+
+	sg.enforced = need
 	if need {
-		s.activate(sh)
-		s.subscribe(sh)
-		s.queue(sh)
+		s.activate(sg)
+		s.subscribe(sg)
+		s.queue(sg)
 		return
 	}
-	s.dues.remove(sh)
-	if len(sh.consumers) == 0 {
-		s.deactivate(sh)
+
+	s.dues.remove(sg)
+	if len(sg.consumers) == 0 {
+		s.deactivate(sg)
 	}
 }
 
 // enforceLimits applies length limits and TTLs after delivery.
-func (s *shard) enforceLimits(sh *shareGroup) {
-	if sh.group == nil || sh.withheld || s.finished {
+func (s *shard) enforceLimits(sg *shareGroup) {
+	if sg.group == nil || sg.withheld || s.finished {
 		return
 	}
-	if sh.group.Demand() == 0 || sh.policy.OrderBy != "" && sh.deliverable() == 0 {
-		for _, w := range sh.windows {
+
+	if sg.group.Demand() == 0 || (sg.policy.OrderBy != "" && sg.deliverable() == 0) {
+		for _, w := range sg.windows {
 			w.reservedTo = 0
 		}
 	}
-	s.enforceLength(sh) // first, because it changes which record expires next
-	now, due := s.clock.wall(), sh.nextRetry()
-	for _, w := range sh.windows {
-		due = min(due, s.expireHead(sh, w, now))
+
+	s.enforceLength(sg) // first, because it changes which record expires next
+	now, due := s.clock.wall(), sg.nextRetry()
+	for _, w := range sg.windows {
+		due = min(due, s.expireHead(sg, w, now))
 	}
-	s.dues.set(sh, due)
+	s.dues.set(sg, due)
 }
 
 // enforceLength drops the head of an overlong queue. Records that waiting
 // consumers will take do not count; delayed ones do.
-func (s *shard) enforceLength(sh *shareGroup) {
-	l := &sh.limits
-	if l.Overflow != kernel.DropHead || l.MaxLength < 0 && l.MaxBytes < 0 || sh.group.Demand() > 0 && !sh.stalled && sh.deliverable() > 0 {
+func (s *shard) enforceLength(sg *shareGroup) {
+	l := &sg.limits
+	if l.Overflow != kernel.DropHead || (l.MaxLength < 0 && l.MaxBytes < 0) || (sg.group.Demand() > 0 && !sg.readFailed && sg.deliverable() > 0) {
 		return
 	}
+
 	if l.MaxLength >= 0 {
-		for excess := sh.group.Ready() + sh.group.Delayed() - l.MaxLength; excess > 0; {
-			n := s.dropOldest(sh, excess)
+		for excess := sg.group.Ready() + sg.group.Delayed() - l.MaxLength; excess > 0; {
+			n := s.dropOldest(sg, excess)
 			if n == 0 {
 				break
 			}
 			excess -= n
 		}
 	}
+
 	if l.MaxBytes >= 0 {
-		for bytes := sh.readyBytes(); bytes > l.MaxBytes && !sh.measuring(); bytes = sh.readyBytes() {
-			w := sh.longest()
-			if w == nil || s.dropBytes(sh, w, bytes-l.MaxBytes) == 0 {
+		for bytes := sg.readyBytes(); bytes > l.MaxBytes && !sg.measuring(); bytes = sg.readyBytes() {
+			w := sg.longest()
+			if w == nil || s.dropBytes(sg, w, bytes-l.MaxBytes) == 0 {
 				break
 			}
 		}
@@ -150,39 +161,39 @@ func (s *shard) enforceLength(sh *shareGroup) {
 }
 
 // dropOldest drops up to n records from the longest partition.
-func (s *shard) dropOldest(sh *shareGroup, n int64) int64 {
-	w := sh.longest()
+func (s *shard) dropOldest(sg *shareGroup, n int64) int64 {
+	w := sg.longest()
 	if w == nil {
 		return 0
 	}
-	return s.drop(sh, w, min(n, w.Ready()+w.Delayed()))
+	return s.drop(sg, w, min(n, w.Ready()+w.Delayed()))
 }
 
 // dropBytes drops records with at least that many bytes from the head of a window.
-func (s *shard) dropBytes(sh *shareGroup, w *window, bytes int64) (n int64) {
-	if !sh.mayPrioritize(w) && w.Waiting() == 0 {
-		return s.drop(sh, w, w.over(bytes))
+func (s *shard) dropBytes(sg *shareGroup, w *window, bytes int64) (n int64) {
+	if !sg.mayPrioritize(w) && w.Waiting() == 0 {
+		return s.drop(sg, w, w.over(bytes))
 	}
-	for z := w.measured(w.known); bytes > 0; n++ {
+	for sz := w.measured(w.known); bytes > 0; n++ {
 		head, ok := w.NextEvicted()
-		if !ok || s.drop(sh, w, 1) == 0 {
+		if !ok || s.drop(sg, w, 1) == 0 {
 			break
 		}
-		bytes -= z.size(head, head)
+		bytes -= sz.size(head, head)
 	}
 	return n
 }
 
-func (s *shard) drop(sh *shareGroup, w *window, n int64) int64 {
-	n = w.EvictHead(min(n, sh.deadLetterCapacity()), sharegroup.MaxLen)
-	s.countDead(sh, kernel.DiscardMaxLength, n)
+func (s *shard) drop(sg *shareGroup, w *window, n int64) int64 {
+	n = w.EvictHead(min(n, sg.deadLetterCapacity()), sharegroup.MaxLen)
+	s.countDead(sg, kernel.DiscardMaxLength, n)
 	return n
 }
 
 // longest returns the window that has most ready, nil if none has anything.
-func (sh *shareGroup) longest() (longest *window) {
+func (sg *shareGroup) longest() (longest *window) {
 	most := int64(0)
-	for _, w := range sh.windows {
+	for _, w := range sg.windows {
 		if n := w.Ready() + w.Delayed(); n > most {
 			most, longest = n, w
 		}

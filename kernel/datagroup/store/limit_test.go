@@ -35,7 +35,7 @@ func limitedQueue(t testing.TB, g *Replica, n byte, l *kernel.Limits) (Partition
 func readySoon(t testing.TB, g *Replica, id ShareGroupID, n int64) {
 	t.Helper()
 	var ready int64
-	if !comesTrue(func() bool { ready, _, _, _, _ = g.Stats(id); return ready == n }) {
+	if !comesTrue(func() bool { ready = g.Stats(id).Ready; return ready == n }) {
 		t.Fatalf("%d ready, want %d", ready, n)
 	}
 }
@@ -61,9 +61,9 @@ func comesTrue(ok func() bool) bool {
 	return true
 }
 
-func take(t testing.TB, m *Consumer, n int) (list []uint64) {
+func take(t testing.TB, c *Consumer, n int) (list []uint64) {
 	t.Helper()
-	must(t, m.Acquire(n, func(batch []kernel.Delivery, _ int64) {
+	must(t, c.Acquire(n, func(batch []kernel.Delivery, _ int64) {
 		for _, d := range batch {
 			list = append(list, numberOf(d.Record))
 		}
@@ -97,15 +97,15 @@ func TestRequeueKeepsTTL(t *testing.T) {
 	both(t, func(t *testing.T, g *Replica) {
 		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 		s := newSink()
-		m := join(t, g, id, kernel.ConsumerOptions{}, s)
-		m.Credit(2)
+		c := join(t, g, id, kernel.ConsumerOptions{}, s)
+		c.Credit(2)
 		const ttl = 50 * time.Millisecond
 		must(t, g.SetLimits(soon(t), id, *limited(func(l *kernel.Limits) { l.MessageTTL = ttl }), 2))
 		publish(t, g, g.Targets(parts...), 0, 1)
 		s.wait(t, 1)
 		came := time.Now() // no earlier than the append time
 		comesTrue(func() bool { return time.Since(came) > 2*ttl })
-		m.Settle(kernel.Release, 0, 0, 0)
+		c.Settle(kernel.Release, 0, 0, 0)
 		if !comesTrue(func() bool { return g.cfg.Discards.Count(kernel.DiscardExpired) > 0 }) {
 			t.Error("requeued record did not expire")
 		}
@@ -154,8 +154,8 @@ func TestTTLZero(t *testing.T) {
 			send(0)
 			readySoon(t, g, id, 0)
 			s := newSink()
-			m := join(t, g, id, kernel.ConsumerOptions{}, s)
-			m.Credit(2)
+			c := join(t, g, id, kernel.ConsumerOptions{}, s)
+			c.Credit(2)
 			send(1)
 			send(2)
 			send(3) // beyond the credit
@@ -164,8 +164,8 @@ func TestTTLZero(t *testing.T) {
 				t.Fatalf("deliveries = %+v, want records 1 and 2", got)
 			}
 			readySoon(t, g, id, 0)
-			m.Settle(kernel.Release, 0, 1, 1)
-			m.Credit(1)
+			c.Settle(kernel.Release, 0, 1, 1)
+			c.Credit(1)
 			send(4)
 			if got := s.wait(t, 3); got[2].packetID != 4 {
 				t.Fatalf("deliveries = %+v, want record 4 third", got)
@@ -190,8 +190,8 @@ func TestPerMessageTTLWithoutConsumer(t *testing.T) {
 		}
 		a.wait(t, 3)
 		readySoon(t, g, id, 2) // the expired third record is not at the head
-		m := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
-		if got := take(t, m, 3); !slices.Equal(got, []uint64{1}) {
+		c := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
+		if got := take(t, c, 3); !slices.Equal(got, []uint64{1}) {
 			t.Fatalf("acquired %v, want [1]", got)
 		}
 	})
@@ -228,20 +228,20 @@ func TestSetLimits(t *testing.T) {
 func TestDropHead(t *testing.T) {
 	both(t, func(t *testing.T, g *Replica) {
 		part, id := limitedQueue(t, g, 1, limited(func(l *kernel.Limits) { l.MaxLength = 3 }))
-		m := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
+		c := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
 		publish(t, g, g.Targets(part), 0, 2)
-		if got := take(t, m, 2); len(got) != 2 {
+		if got := take(t, c, 2); len(got) != 2 {
 			t.Fatalf("acquired %v, want 2 records", got)
 		}
 		publish(t, g, g.Targets(part), 2, 10)
 		if ready, held, _ := g.Count(id); ready != 3 || held != 2 {
 			t.Fatalf("got %d ready and %d unacked, want 3 and 2", ready, held)
 		}
-		m.Settle(kernel.Release, 0, 0, 1) // these are the oldest, so they are dropped
+		c.Settle(kernel.Release, 0, 0, 1) // these are the oldest, so they are dropped
 		if ready, _, _ := g.Count(id); ready != 3 {
 			t.Fatalf("ready after requeue = %d, want 3", ready)
 		}
-		if got := take(t, m, 10); !slices.Equal(got, []uint64{7, 8, 9}) {
+		if got := take(t, c, 10); !slices.Equal(got, []uint64{7, 8, 9}) {
 			t.Fatalf("acquired %v, want [7 8 9]", got)
 		}
 		if n := g.cfg.Discards.Count(kernel.DiscardMaxLength); n != 7 {
@@ -263,11 +263,11 @@ func TestMaxBytes(t *testing.T) {
 	n.close(g)
 	g = n.open()
 	publish(t, g, g.Targets(part), 10, 11)
-	m := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
-	if got := take(t, m, 10); !slices.Equal(got, []uint64{8, 9, 10}) {
+	c := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
+	if got := take(t, c, 10); !slices.Equal(got, []uint64{8, 9, 10}) {
 		t.Fatalf("acquired %v, want [8 9 10]", got)
 	}
-	m.Leave()
+	c.Leave()
 	n.close(g)
 }
 
@@ -299,8 +299,8 @@ func TestRejectPublish(t *testing.T) {
 				if ready, _, _ := g.Count(other); ready != 1 {
 					t.Fatal("queue without a limit did not store the record")
 				}
-				m := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
-				if got := take(t, m, 10); !slices.Equal(got, []uint64{0, 1, 2}) {
+				c := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
+				if got := take(t, c, 10); !slices.Equal(got, []uint64{0, 1, 2}) {
 					t.Fatalf("acquired %v, want [0 1 2]", got)
 				}
 				g.Count(id)                        // waits for the shard to update the length
@@ -368,13 +368,13 @@ func TestDeadLetters(t *testing.T) {
 	}))
 	publish(t, g, g.Targets(part), 0, 3)
 	c.wait(t, "0 maxlen")
-	m := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
-	if got := take(t, m, 10); len(got) != 2 {
+	consumer := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
+	if got := take(t, consumer, 10); len(got) != 2 {
 		t.Fatalf("acquired %v, want 2 records", got)
 	}
-	m.Settle(kernel.Reject, 0, 1, 1)
+	consumer.Settle(kernel.Reject, 0, 1, 1)
 	c.wait(t, "0 maxlen", "1 rejected")
-	m.Settle(kernel.Release, 0, 2, 2)
+	consumer.Settle(kernel.Release, 0, 2, 2)
 	c.wait(t, "0 maxlen", "1 rejected", "2 delivery_limit")
 	must(t, g.SetLimits(soon(t), id, *limited(func(l *kernel.Limits) { l.MessageTTL, l.DeadLetter = 50*time.Millisecond, true }), 2))
 	publish(t, g, g.Targets(part), 3, 4)
@@ -415,12 +415,12 @@ func TestLimitsSurviveRestart(t *testing.T) {
 	}
 	before, _, _ := g.Count(id)
 	pass(11 * time.Minute)
-	m := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
-	take(t, m, 0)
+	c := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
+	take(t, c, 0)
 	if ready, _, _ := g.Count(id); ready != before-10 {
 		t.Fatalf("ready = %d, want 10 fewer than %d", ready, before)
 	}
-	m.Leave()
+	c.Leave()
 	n.close(g)
 }
 

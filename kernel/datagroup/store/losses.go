@@ -57,11 +57,13 @@ func (l *Losses) describe(key string, losses []log.Loss) (list []LostRecords) {
 		if p == nil {
 			continue
 		}
+
 		start := p.Log.Start()
 		r := LostRecords{Object: key, Partition: p.Index, First: max(loss.Ranges[0].First, start), Last: loss.Ranges[len(loss.Ranges)-1].Last}
 		for _, lost := range loss.Ranges {
 			r.Count += max(lost.Last+1-max(lost.First, start), 0)
 		}
+
 		if name := l.rep.cfg.TopicName; name != nil {
 			r.Tenant, r.Topic = name(p.topic.ID)
 		}
@@ -69,6 +71,7 @@ func (l *Losses) describe(key string, losses []log.Loss) (list []LostRecords) {
 			list = append(list, r)
 		}
 	}
+
 	if len(list) == 0 {
 		return []LostRecords{{Object: key}}
 	}
@@ -77,11 +80,12 @@ func (l *Losses) describe(key string, losses []log.Loss) (list []LostRecords) {
 
 // Blocks reports whether a share group has lost records ahead of it, at which it waits.
 func (l *Losses) Blocks(id ShareGroupID) bool {
-	damage, sh := l.damage(), l.rep.shareGroup(id)
-	if len(damage) == 0 || sh == nil || sh.stat.windows.Load() == nil {
+	damage, sg := l.damage(), l.rep.shareGroup(id)
+	if len(damage) == 0 || sg == nil || sg.stat.windows.Load() == nil {
 		return false
 	}
-	for _, w := range *sh.stat.windows.Load() {
+
+	for _, w := range *sg.stat.windows.Load() {
 		for _, d := range damage {
 			for _, loss := range d.Losses {
 				if PartitionID(loss.Partition) == w.part.ID && loss.Ranges[len(loss.Ranges)-1].Last >= w.stat.floor.Load() {
@@ -127,12 +131,14 @@ func (l *Losses) acceptMarked(ctx context.Context) {
 		return
 	}
 	defer l.mu.Unlock()
+
 	l.marked = slices.DeleteFunc(l.marked, func(id uint64) (done bool) {
 		segments := l.rep.fsm.Log().Segments()
 		i := slices.IndexFunc(segments, func(st log.SegmentStat) bool { return st.ID == id })
 		if i < 0 {
 			return true
 		}
+
 		st := segments[i]
 		if st.Runs == 0 && !(st.Missing && st.Remote) { // readers skip a missing local file
 			return true
@@ -152,6 +158,7 @@ func (l *Losses) accept(ctx context.Context, meta log.SegmentMeta) ([]LostRecord
 	if term == 0 {
 		return nil, errNotLeading
 	}
+
 	var losses []log.Loss
 	var err error
 	if _, remote := records.RemoteSegment(meta.ID); remote && rep.tier != nil {
@@ -160,6 +167,7 @@ func (l *Losses) accept(ctx context.Context, meta log.SegmentMeta) ([]LostRecord
 	} else {
 		losses, err = records.FindLosses(meta.ID, nil)
 	}
+
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && rep.alone(): // it becomes a missing local file, which readers skip
 		_, err = rep.do(ctx, fsm.ForgetRemoteCommand([]uint64{meta.ID}))
@@ -169,6 +177,7 @@ func (l *Losses) accept(ctx context.Context, meta log.SegmentMeta) ([]LostRecord
 	case err != nil:
 		return nil, kernel.Errorf(kernel.CodeUnavailable, "object", name, "%v", err)
 	}
+
 	// The share groups count first, because they would pass the gaps without counting.
 	var unread []log.Loss
 	for _, loss := range losses {
@@ -180,9 +189,11 @@ func (l *Losses) accept(ctx context.Context, meta log.SegmentMeta) ([]LostRecord
 			unread = append(unread, loss)
 		}
 	}
+
 	if err := rep.compactor.rewrite(ctx, term, meta.ID, losses); err != nil {
 		return nil, err
 	}
+
 	for _, r := range l.describe(name, unread) {
 		rep.cfg.Discards.Add(kernel.DiscardLost, r.Count, kernel.DiscardSource{Tenant: r.Tenant, Topic: r.Topic})
 	}
@@ -201,26 +212,29 @@ func (l *Losses) archive(loss log.Loss) (counted bool, err error) {
 	if p == nil {
 		return true, nil
 	}
+
 	s := p.topic.shard
 	err = errNotLeading
 	s.call(func() {
 		if s.term == 0 {
 			return
 		}
+
 		err = nil
-		for _, sh := range p.topic.state.shares {
-			w := sh.window(p.Index)
-			if w == nil || sh.limits.Stream {
+		for _, sg := range p.topic.state.shares {
+			w := sg.window(p.Index)
+			if w == nil || sg.limits.Stream {
 				continue
 			}
+
 			counted = true
-			s.activate(sh)
-			sh.extend()
+			s.activate(sg)
+			sg.extend()
 			for _, r := range loss.Ranges {
-				s.countDiscarded(sh, kernel.DiscardLost, w.Unsettled(r.Last+1)-w.Unsettled(r.First))
+				s.countDiscarded(sg, kernel.DiscardLost, w.Unsettled(r.Last+1)-w.Unsettled(r.First))
 				w.Hole(r.First, r.Last)
 			}
-			s.touch(sh)
+			s.touch(sg)
 		}
 		s.collect()
 	})

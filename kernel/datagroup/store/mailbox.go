@@ -25,14 +25,17 @@ func (m *mailbox[T]) post(items ...T) bool {
 	if len(items) == 0 {
 		return true
 	}
+
 	m.mu.Lock()
 	if m.closed {
 		m.mu.Unlock()
 		return false
 	}
+
 	was := len(m.items)
 	m.items = append(m.items, items...)
 	m.mu.Unlock()
+
 	if was == 0 {
 		kernel.Signal(m.wake)
 	}

@@ -35,13 +35,15 @@ func (rep *Replica) SetLastConsumer(ctx context.Context, term uint64, id ShareGr
 // publishes are seen.
 func (rep *Replica) MarkIfEmpty(ctx context.Context, id ShareGroupID, mark Mark) error {
 	for range markTries {
-		sh := rep.shareGroup(id)
-		if sh == nil {
+		sg := rep.shareGroup(id)
+		if sg == nil {
 			return fsm.ShareGroupNotFound(id)
 		}
+
 		var done <-chan fsm.CommandResult
 		err := error(errStopped)
-		sh.topic.shard.call(func() { done, err = sh.topic.shard.markIfEmpty(sh, mark) })
+		sg.topic.shard.call(func() { done, err = sg.topic.shard.markIfEmpty(sg, mark) })
+
 		switch err {
 		case nil:
 			if _, err = result(ctx, done); kernel.CodeOf(err) != kernel.CodePrecondition {
@@ -59,24 +61,24 @@ func (rep *Replica) MarkIfEmpty(ctx context.Context, id ShareGroupID, mark Mark)
 }
 
 // markIfEmpty proposes the mark if the group is empty and returns the result channel.
-func (s *shard) markIfEmpty(sh *shareGroup, mark Mark) (<-chan fsm.CommandResult, error) {
-	ends, empty := sh.emptyAt()
+func (s *shard) markIfEmpty(sg *shareGroup, mark Mark) (<-chan fsm.CommandResult, error) {
+	ends, empty := sg.emptyAt()
 	if !empty {
 		return nil, fsm.ErrNotEmpty
 	}
-	return s.prop.unlessChanging(0, fsm.MarkCommand(sh.ID, mark, ends), sh.topic.ID)
+	return s.prop.unlessChanging(0, fsm.MarkCommand(sg.ID, mark, ends), sg.topic.ID)
 }
 
 // emptyAt returns the end offsets at which the group is empty. It runs on the shard.
-func (s *shareGroup) emptyAt() ([]fsm.PartitionEnd, bool) {
-	if s.gone {
+func (sg *shareGroup) emptyAt() ([]fsm.PartitionEnd, bool) {
+	if sg.gone {
 		return nil, false
 	}
-	s.extend()
-	s.publish()
-	ends := make([]fsm.PartitionEnd, len(s.windows))
-	for i, w := range s.windows {
+	sg.extend()
+	sg.publish()
+	ends := make([]fsm.PartitionEnd, len(sg.windows))
+	for i, w := range sg.windows {
 		ends[i] = fsm.PartitionEnd{Partition: w.part.ID, Offset: w.known}
 	}
-	return ends, s.stat.ready.Load()+s.stat.held.Load() == 0
+	return ends, sg.stat.ready.Load()+sg.stat.held.Load() == 0
 }

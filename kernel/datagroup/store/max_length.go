@@ -45,70 +45,74 @@ func (g *maxLengthGuard) full(n, bytes int64) bool {
 }
 
 // guard creates, updates or removes a group's length guard.
-func (s *shard) guard(sh *shareGroup) {
-	l := &sh.limits
-	if s.term == 0 || sh.gone || sh.group == nil || l.Overflow == kernel.DropHead || l.MaxLength < 0 && l.MaxBytes < 0 {
-		s.unguard(sh)
+func (s *shard) guard(sg *shareGroup) {
+	l := &sg.limits
+	if s.term == 0 || sg.gone || sg.group == nil || l.Overflow == kernel.DropHead || (l.MaxLength < 0 && l.MaxBytes < 0) {
+		s.unguard(sg)
 		return
 	}
-	old := sh.guard
-	sh.guard = &maxLengthGuard{
-		share: sh, max: l.MaxLength, maxBytes: l.MaxBytes,
+	old := sg.guard
+	sg.guard = &maxLengthGuard{
+		share: sg, max: l.MaxLength, maxBytes: l.MaxBytes,
 		deadLetters: l.Overflow == kernel.RejectPublishDeadLetter && l.DeadLetter,
 	}
-	sh.extend()
-	sh.updateGuard(sh.guard)
-	s.prop.guard(sh.topic.state.parts, old, sh.guard)
+	sg.extend()
+	sg.updateGuard(sg.guard)
+	s.prop.guard(sg.topic.state.parts, old, sg.guard)
 }
 
-func (s *shard) unguard(sh *shareGroup) {
-	if sh.guard != nil {
-		s.prop.guard(sh.topic.state.parts, sh.guard, nil)
-		sh.guard = nil
+func (s *shard) unguard(sg *shareGroup) {
+	if sg.guard != nil {
+		s.prop.guard(sg.topic.state.parts, sg.guard, nil)
+		sg.guard = nil
 	}
 }
 
 // updateGuard reports the group's current counts to its guard.
-func (sh *shareGroup) updateGuard(g *maxLengthGuard) {
-	if sh.group == nil {
+func (sg *shareGroup) updateGuard(g *maxLengthGuard) {
+	if sg.group == nil {
 		return
 	}
+
 	var ends int64
-	for _, w := range sh.windows {
+	for _, w := range sg.windows {
 		ends += w.known + w.part.excludedAhead() // open transactions count, so that they cannot exceed the limit
 	}
-	ready := sh.group.Ready()
-	wanted := max(0, sh.group.Demand()-ready) // consumers will take so many more at once
-	if sh.group.WaitingForKeys() > 0 {
+
+	ready := sg.group.Ready()
+	wanted := max(0, sg.group.Demand()-ready) // consumers will take so many more at once
+	if sg.group.WaitingForKeys() > 0 {
 		wanted = 0
 	}
-	ready += sh.group.Delayed()
+
+	ready += sg.group.Delayed()
 	dead := int64(0)
-	if sh.limits.AtLeastOnce { // pending dead letters count until stored
-		dead = sh.waitingDead()
+	if sg.limits.AtLeastOnce { // pending dead letters count until stored
+		dead = sg.waitingDead()
 	}
-	if sh.deadLetterCapacity() == 0 || dead > 0 && g.max >= 0 && dead >= g.max || g.maxBytes >= 0 && sh.deadLetterBytes > 0 && sh.deadLetterBytes >= g.maxBytes {
+	if sg.deadLetterCapacity() == 0 || (dead > 0 && g.max >= 0 && dead >= g.max) || (g.maxBytes >= 0 && sg.deadLetterBytes > 0 && sg.deadLetterBytes >= g.maxBytes) {
 		wanted = 0
 	}
+
 	g.gone.Store(ends - ready - dead + wanted)
 	if g.maxBytes >= 0 {
-		g.goneBytes.Store(sh.goneBytes(wanted > 0 && sh.group.Delayed() == 0))
+		g.goneBytes.Store(sg.goneBytes(wanted > 0 && sg.group.Delayed() == 0))
 	}
 }
 
 // goneBytes returns how many of the bytes that the topic has counted are not
 // ready.
-func (sh *shareGroup) goneBytes(wanted bool) int64 {
-	at := make([]int64, len(sh.windows))
-	gone := sh.topic.Bytes.Counted(at, func(i int) *fsm.Partition { return &sh.windows[i].part.Partition })
-	for i, w := range sh.windows {
-		z := w.measured(max(at[i], w.known))
-		gone -= w.readyBytes() + z.to(at[i]) - z.to(w.known)
+func (sg *shareGroup) goneBytes(wanted bool) int64 {
+	at := make([]int64, len(sg.windows))
+	gone := sg.topic.Bytes.Counted(at, func(i int) *fsm.Partition { return &sg.windows[i].part.Partition })
+	for i, w := range sg.windows {
+		s := w.measured(max(at[i], w.known))
+		gone -= w.readyBytes() + s.to(at[i]) - s.to(w.known)
 	}
 	if wanted {
-		gone += sh.limits.MaxBytes
+		gone += sg.limits.MaxBytes
 	}
-	return gone - sh.deadLetterBytes
+	return gone - sg.deadLetterBytes
 }
 
 // guard replaces a guard on its partitions. In-flight amounts stay with the old one
@@ -116,6 +120,7 @@ func (sh *shareGroup) goneBytes(wanted bool) int64 {
 func (p *proposer) guard(parts []*partition, old, new *maxLengthGuard) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if old != nil && new != nil {
 		new.pending, new.pendingBytes = old.pending, old.pendingBytes
 	}
@@ -126,14 +131,16 @@ func (p *proposer) guard(parts []*partition, old, new *maxLengthGuard) {
 			}
 		}
 	}
+
 	if old != nil {
-		for _, f := range p.proposals {
-			replace(f.guards)
+		for _, pr := range p.proposals {
+			replace(pr.guards)
 		}
-		for _, d := range append(p.full, p.open) {
-			replace(d.proposal.guards)
+		for _, e := range append(p.full, p.open) {
+			replace(e.proposal.guards)
 		}
 	}
+
 	for _, part := range parts {
 		t := p.tailOf(part.ID)
 		t.guards = slices.DeleteFunc(slices.Clone(t.guards), func(g *maxLengthGuard) bool { return g == old || g == new })
@@ -156,30 +163,30 @@ func (p *proposer) refuses(set *TargetSet, n, bytes int64) bool {
 }
 
 // enter counts an accepted publish against its guards. The mutex must be held.
-func (p *proposer) enter(set *TargetSet, f *proposal, n, bytes int64) {
+func (p *proposer) enter(set *TargetSet, pr *proposal, n, bytes int64) {
 	for _, t := range set.tails {
 		for _, g := range t.guards {
 			g.pending += n
 			g.pendingBytes += bytes
-			i := slices.IndexFunc(f.guards, func(x guarded) bool { return x.guard == g })
+			i := slices.IndexFunc(pr.guards, func(x guarded) bool { return x.guard == g })
 			if i < 0 {
-				i = len(f.guards)
-				f.guards = append(f.guards, guarded{guard: g})
+				i = len(pr.guards)
+				pr.guards = append(pr.guards, guarded{guard: g})
 			}
-			f.guards[i].n += n
-			f.guards[i].bytes += bytes
+			pr.guards[i].n += n
+			pr.guards[i].bytes += bytes
 		}
 	}
 }
 
 // release subtracts a resolved proposal from its guards. The mutex must be held.
-func (p *proposer) release(f *proposal) {
-	for _, x := range f.guards {
+func (p *proposer) release(pr *proposal) {
+	for _, x := range pr.guards {
 		x.guard.pending -= x.n
 		x.guard.pendingBytes -= x.bytes
 	}
-	clear(f.guards)
-	f.guards = f.guards[:0]
+	clear(pr.guards)
+	pr.guards = pr.guards[:0]
 }
 
 // sizeOf returns the amount that an encoded batch counts against guards.
@@ -205,6 +212,7 @@ func (rep *Replica) appendPartly(p *publication) error {
 			p.done = &Amended{To: p.done, Err: errQueueFull}
 		}
 		rep.refused(full, p.r)
+
 		switch {
 		case len(open) > 0:
 			p.set = rep.Forwarding(rep.Targets(open...), p.set.forward)
@@ -217,6 +225,7 @@ func (rep *Replica) appendPartly(p *publication) error {
 			}
 			return nil
 		}
+
 		if err := rep.prop.append(p, rep.limits.RecordBytes); err != error(errQueueFull) {
 			return err
 		}
@@ -270,46 +279,50 @@ type sizes struct {
 }
 
 // to returns the bytes of the records below offset, from base on.
-func (z *sizes) to(offset int64) int64 {
-	i := min(offset-z.base, int64(len(z.sums)))
+func (s *sizes) to(offset int64) int64 {
+	i := min(offset-s.base, int64(len(s.sums)))
 	if i <= 0 {
 		return 0
 	}
-	return z.sums[i-1]
+	return s.sums[i-1]
 }
 
 // size returns the bytes of first..last.
-func (z *sizes) size(first, last int64) int64 { return z.to(last+1) - z.to(first) }
+func (s *sizes) size(first, last int64) int64 { return s.to(last+1) - s.to(first) }
 
 // measured returns the sizes of the records below end.
 func (w *window) measured(end int64) *sizes {
 	if w.sizes == nil {
 		w.sizes = &sizes{base: w.AckFloor()}
 	}
-	z := w.sizes
-	if gone := w.AckFloor() - z.base; gone > 1024 && gone > int64(len(z.sums))/2 {
-		z.forget(min(gone, int64(len(z.sums))))
+	s := w.sizes
+	if gone := w.AckFloor() - s.base; gone > 1024 && gone > int64(len(s.sums))/2 {
+		s.forget(min(gone, int64(len(s.sums))))
 	}
-	next := z.base + int64(len(z.sums))
-	if z.partial && next < w.AckFloor() { // they were settled meanwhile
-		*z = sizes{base: w.AckFloor()}
-		next = z.base
+
+	next := s.base + int64(len(s.sums))
+	if s.partial && next < w.AckFloor() { // they were settled meanwhile
+		*s = sizes{base: w.AckFloor()}
+		next = s.base
 	}
 	if next >= end {
-		return z
+		return s
 	}
+
 	if w.peekCursor == nil {
 		w.peekCursor = w.part.Log.Cursor()
 	}
-	sum := z.to(next)
-	z.partial = false
+	sum := s.to(next)
+	s.partial = false
+
 	for next < end {
 		w.peekCursor.SeekTo(next)
 		v, err := w.peekCursor.Next()
 		if w.part.awaitRemote(err) {
-			z.partial = true
+			s.partial = true
 			break
 		}
+
 		reach, size := end, int64(0) // unreadable records count as empty
 		switch {
 		case err != nil:
@@ -319,32 +332,33 @@ func (w *window) measured(end int64) *sizes {
 			reach = min(end, v.Offset)
 			size = int64(len(v.Value))
 		}
+
 		for ; next < reach; next++ {
-			z.sums = append(z.sums, sum)
+			s.sums = append(s.sums, sum)
 		}
 		if err == nil && v != nil && next < end {
 			sum += size
-			z.sums = append(z.sums, sum)
+			s.sums = append(s.sums, sum)
 			next++
 		}
 	}
 	w.releasePeek()
-	return z
+	return s
 }
 
 // measuring reports whether the sizes of some records are not known yet.
-func (sh *shareGroup) measuring() bool {
-	return slices.ContainsFunc(sh.windows, func(w *window) bool { return w.sizes != nil && w.sizes.partial })
+func (sg *shareGroup) measuring() bool {
+	return slices.ContainsFunc(sg.windows, func(w *window) bool { return w.sizes != nil && w.sizes.partial })
 }
 
 // forget drops the first n.
-func (z *sizes) forget(n int64) {
-	gone := z.sums[n-1]
-	sums := make([]int64, len(z.sums)-int(n))
+func (s *sizes) forget(n int64) {
+	gone := s.sums[n-1]
+	sums := make([]int64, len(s.sums)-int(n))
 	for i := range sums {
-		sums[i] = z.sums[int(n)+i] - gone
+		sums[i] = s.sums[int(n)+i] - gone
 	}
-	z.base, z.sums = z.base+n, sums
+	s.base, s.sums = s.base+n, sums
 }
 
 // readyBytes returns the payload size of a window's available and waiting records.
@@ -355,15 +369,15 @@ func (w *window) readyBytes() (n int64) {
 	if w.Waiting() > 0 {
 		n = w.WaitingBytes(func(offset int64) int64 { return w.measured(w.known).size(offset, offset) })
 	}
-	z := w.measured(w.known)
+	s := w.measured(w.known)
 	for sp := range w.Available() {
-		n += z.size(sp.First, sp.Last)
+		n += s.size(sp.First, sp.Last)
 	}
 	return n
 }
 
-func (sh *shareGroup) readyBytes() (n int64) {
-	for _, w := range sh.windows {
+func (sg *shareGroup) readyBytes() (n int64) {
+	for _, w := range sg.windows {
 		n += w.readyBytes()
 	}
 	return n
@@ -372,11 +386,11 @@ func (sh *shareGroup) readyBytes() (n int64) {
 // over returns how many of the oldest available records have at least that many
 // bytes together.
 func (w *window) over(bytes int64) (n int64) {
-	z := w.measured(w.known)
+	s := w.measured(w.known)
 	for sp := range w.Available() {
 		for off := sp.First; off <= sp.Last; off++ {
 			n++
-			bytes -= z.size(off, off)
+			bytes -= s.size(off, off)
 			if bytes <= 0 {
 				return n
 			}

@@ -50,7 +50,7 @@ func (o *namedOutcome) Completed(_ uint64, res kernel.Result) {
 		o.s.answered, o.s.result = true, kernel.Result{Offset: -1}
 	case !o.s.answered:
 		o.s.answered = true
-		o.s.result = kernel.Result{Offset: -1, Err: kernel.Errorf(kernel.CodeUnknown, "", "", "%v", res.Err)}
+		o.s.result = kernel.Result{Offset: -1, Err: kernel.NewError(kernel.CodeUnknown, "%v", res.Err)}
 	}
 }
 

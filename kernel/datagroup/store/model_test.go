@@ -176,8 +176,8 @@ func (m *model) remember() {
 
 func (m *model) eachWindow(fn func(g *groupModel, w *window)) {
 	for _, g := range m.groups {
-		if sh := m.h.g.shareGroup(g.id); sh != nil {
-			for _, w := range sh.windows {
+		if sg := m.h.g.shareGroup(g.id); sg != nil {
+			for _, w := range sg.windows {
 				fn(g, w)
 			}
 		}
@@ -345,7 +345,7 @@ func (m *model) trimmable(part PartitionID, offset int64) bool {
 		return false // kept for a day
 	}
 	for _, g := range m.groups {
-		if sh := m.h.g.shareGroup(g.id); g.owner && sh.topic == m.h.g.partition(part).topic && !g.acked[place{part, offset}] {
+		if sg := m.h.g.shareGroup(g.id); g.owner && sg.topic == m.h.g.partition(part).topic && !g.acked[place{part, offset}] {
 			return false
 		}
 	}
@@ -418,8 +418,8 @@ func (m *model) allSettled() {
 // purge archives the ready records of a random group.
 func (m *model) purge() {
 	g := m.groups[m.h.rng.Intn(len(m.groups))]
-	sh := m.h.g.shareGroup(g.id)
-	s := sh.topic.shard
+	sg := m.h.g.shareGroup(g.id)
+	s := sg.topic.shard
 	for s.step() { // process pending requeues
 	}
 	s.call(func() {
@@ -430,7 +430,7 @@ func (m *model) purge() {
 				}
 			}
 		})
-		if _, err := s.purge(sh); err != nil {
+		if _, err := s.purge(sg); err != nil {
 			m.h.failf("purge: %v", err)
 		}
 	})

@@ -29,18 +29,22 @@ func (b *NodeBudget) retention(group *budget, live, total int64) int64 {
 	if b == nil {
 		return total
 	}
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	if b.live == nil {
 		b.live = map[*budget]int64{}
 	}
 	b.live[group] = live
+
 	var others []int64
 	for g, bytes := range b.live {
 		if g != group {
 			others = append(others, bytes)
 		}
 	}
+
 	slices.Sort(others)
 	for len(others) > 0 && others[0] < total/int64(len(others)+1) {
 		total, others = total-others[0], others[1:]

@@ -23,10 +23,12 @@ func Open(cfg Config) (*Replica, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for _, s := range g.shards {
 		s.lease = g.lease
 	}
 	g.drivers.start(g)
+
 	// Raft may call back before the proposer has the log, so the callbacks wait.
 	wired := make(chan struct{})
 	rg, err := raftgroup.Open(raftgroup.Config{
@@ -46,6 +48,7 @@ func Open(cfg Config) (*Replica, error) {
 		g.Close()
 		return nil, fmt.Errorf("store: open data group %d: %w", cfg.ID, err)
 	}
+
 	g.prop.log, g.snapshots.Raft = rg, rg
 	g.fetcher.SetInstall(g.installer(rg))
 	g.raft.Store(rg)
@@ -63,11 +66,13 @@ func openState(cfg Config) (*Replica, *checkpoint.Store, checkpoint.Meta, error)
 	if err != nil {
 		return nil, nil, none, fmt.Errorf("store: open data group %d: %w", cfg.ID, err)
 	}
+
 	keys := kvstate.New(cfg.KV, cfg.ID, cfg.FS, cfg.Dir)
 	meta, sv, kept, err := snapshot.Load(store, keys)
 	if err != nil {
 		return nil, nil, none, fmt.Errorf("store: open data group %d: %w", cfg.ID, err)
 	}
+
 	for _, cause := range store.Quarantined() {
 		cfg.Logger.Error().Err(cause).Msg("set a corrupt checkpoint aside; recovering from the previous one")
 	}
@@ -78,6 +83,7 @@ func openState(cfg Config) (*Replica, *checkpoint.Store, checkpoint.Meta, error)
 	if err := keys.Sweep(snapshot.KVFiles(kept)); err != nil {
 		return nil, nil, none, fmt.Errorf("store: open data group %d: %w", cfg.ID, err)
 	}
+
 	rep := newReplica(cfg)
 	rep.kv, rep.sole = keys, sole
 	store.Attach(rep.attached)
@@ -85,11 +91,13 @@ func openState(cfg Config) (*Replica, *checkpoint.Store, checkpoint.Meta, error)
 		s.ahead = readAhead
 		s.restores = cfg.Restores
 	}
+
 	var remote log.Remote
 	if cfg.Bucket != nil {
 		rep.tier = cfg.Bucket.NewManager(cfg.ID, tierReplica{rep})
 		remote = rep.tier
 	}
+
 	// open opens the log as of the last manifest. The others are those of retained checkpoints.
 	open := func(alone bool, kept ...*log.Manifest) (*log.Log, error) {
 		newest := kept[len(kept)-1]
@@ -100,6 +108,7 @@ func openState(cfg Config) (*Replica, *checkpoint.Store, checkpoint.Meta, error)
 	if err != nil {
 		return nil, nil, none, fmt.Errorf("store: open data group %d: %w", cfg.ID, err)
 	}
+
 	rep.fsm.SetLog(records)
 	rep.losses.marked = slices.Clone(records.MarkedLost())
 	for _, missing := range records.Missing() {
@@ -112,12 +121,14 @@ func openState(cfg Config) (*Replica, *checkpoint.Store, checkpoint.Meta, error)
 		}
 		cfg.Logger.Error().Err(missing.Err).Str("segment", log.SegmentName(missing.ID)).Msg(text)
 	}
+
 	if remote == nil && slices.ContainsFunc(records.Segments(), func(s log.SegmentStat) bool { return s.Evicted }) {
 		cfg.Logger.Error().Uint32("data_group", cfg.ID).Msg("some segments are only in the object store, but none is configured; their readers wait; set object_store.bucket")
 	}
 	for _, id := range records.Repaired() {
 		cfg.Logger.Error().Str("segment", log.SegmentName(id)).Msg("repaired a corrupt segment file without data loss; check the disk")
 	}
+
 	rep.fetcher = repair.NewFetcher(cfg.ID, cfg.Raft.Source, rep.fsm, &rep.metrics.Repair, cfg.Logger)
 	rep.fetcher.HasBucket = remote != nil
 	rep.fetcher.Peers = func() bool { return !rep.alone() }
@@ -131,6 +142,7 @@ func openState(cfg Config) (*Replica, *checkpoint.Store, checkpoint.Meta, error)
 	for _, s := range rep.shards {
 		s.fetcher = rep.fetcher
 	}
+
 	rep.disk.writeFailed = func() bool { return cfg.WAL.RetrySpace() != nil || rep.snapshots.Full() }
 	rep.disk.leads = func() bool { return rep.leading.Load() != 0 }
 	rep.disk.open(cfg, cfg.Dir, rep.limits.DiskFloor)
@@ -150,9 +162,10 @@ func checkLogContinues(log *wal.Group, index uint64, corrupt, alone bool) error 
 	if err != nil {
 		return err
 	}
-	if first > index+1 || first == 0 && index == 0 && corrupt {
+	if first > index+1 || (first == 0 && index == 0 && corrupt) {
 		return fmt.Errorf("%w: the newest readable checkpoint is at %d, the log begins at %d", raftgroup.ErrCorrupt, index, first)
 	}
+
 	last, err := log.LastIndex()
 	if err != nil {
 		return err
@@ -191,7 +204,7 @@ type deferredFSM struct {
 	*fsm.Machine
 }
 
-func (l deferredFSM) Apply(entries []raftgroup.Entry) {
-	<-l.wired
-	l.Machine.Apply(entries)
+func (d deferredFSM) Apply(entries []raftgroup.Entry) {
+	<-d.wired
+	d.Machine.Apply(entries)
 }

@@ -23,28 +23,29 @@ func result(ctx context.Context, ch <-chan fsm.CommandResult) (fsm.CommandResult
 	case res := <-ch:
 		return res, res.Err
 	case <-ctx.Done():
-		return fsm.CommandResult{}, kernel.Errorf(kernel.CodeUnknown, "", "", "stopped waiting for the commit; the outcome is unknown: %v", ctx.Err())
+		return fsm.CommandResult{}, kernel.NewError(kernel.CodeUnknown, "stopped waiting for the commit; the outcome is unknown: %v", ctx.Err())
 	}
 }
 
 // SyncAcks waits until the consumer's earlier settlements are committed. A rejected record
 // that needs a dead letter is not waited for. If the consumer's term has ended, it returns
 // CodeUnavailable, because the settlements may have been dropped.
-func (rep *Replica) SyncAcks(ctx context.Context, m *Consumer) error {
+func (rep *Replica) SyncAcks(ctx context.Context, c *Consumer) error {
 	var committed <-chan fsm.CommandResult
 	err := error(errStopped)
-	s := m.shard
+	s := c.shard
 	s.call(func() {
 		switch {
-		case m.share.gone:
+		case c.share.gone:
 			err = nil // nothing can be redelivered
-		case m.share.consumers[m.id] != m:
+		case c.share.consumers[c.id] != c:
 			err = errNotLeading
 		default:
 			s.collect()
 			committed, err = s.prop.commandIn(s.term, fsm.BarrierCommand())
 		}
 	})
+
 	if committed != nil {
 		_, err = result(ctx, committed)
 	}
@@ -93,23 +94,25 @@ func (rep *Replica) partitions(id kernel.TopicID) []*fsm.Partition {
 // number. In-flight records stay, and nothing is dead-lettered. Errors: CodeNotFound, and
 // CodeUnavailable while a new leader does not know which records are in flight.
 func (rep *Replica) PurgeBelow(ctx context.Context, id ShareGroupID, below map[PartitionID]int64) (int64, error) {
-	sh := rep.shareGroup(id)
-	if sh == nil {
+	sg := rep.shareGroup(id)
+	if sg == nil {
 		return 0, fsm.ShareGroupNotFound(id)
 	}
+
 	var n int64
 	var settling bool // possibly from an earlier purge that was not awaited
 	err := error(errStopped)
-	s := sh.topic.shard
+	s := sg.topic.shard
 	s.call(func() {
-		if n, err = s.purgeBelow(sh, below); err != nil {
+		if n, err = s.purgeBelow(sg, below); err != nil {
 			return
 		}
-		for _, w := range sh.windows {
-			settling = settling || w.AckFloor() < below[w.part.ID] && w.Settling() > 0
+		for _, w := range sg.windows {
+			settling = settling || (w.AckFloor() < below[w.part.ID] && w.Settling() > 0)
 		}
 	})
-	if err != nil || n == 0 && !settling {
+
+	if err != nil || (n == 0 && !settling) {
 		return 0, err
 	}
 	if _, err := rep.do(ctx, fsm.BarrierCommand()); err != nil { // ordered after the settlements
@@ -118,29 +121,33 @@ func (rep *Replica) PurgeBelow(ctx context.Context, id ShareGroupID, below map[P
 	return n, nil
 }
 
-func (s *shard) purgeBelow(sh *shareGroup, below map[PartitionID]int64) (n int64, err error) {
-	if sh.gone {
-		return 0, fsm.ShareGroupNotFound(sh.ID)
+func (s *shard) purgeBelow(sg *shareGroup, below map[PartitionID]int64) (n int64, err error) {
+	if sg.gone {
+		return 0, fsm.ShareGroupNotFound(sg.ID)
 	}
 	if s.term == 0 {
 		return 0, errNotLeading
 	}
+
 	behind := false
-	for _, w := range sh.windows {
+	for _, w := range sg.windows {
 		behind = behind || w.AckFloor() < below[w.part.ID]
 	}
 	if !behind {
 		return 0, nil
 	}
-	s.activate(sh)
-	if sh.withheld {
+
+	s.activate(sg)
+	if sg.withheld {
 		return 0, errWithheld
 	}
-	sh.extend()
-	for _, w := range sh.windows {
+
+	sg.extend()
+	for _, w := range sg.windows {
 		n += w.PurgeBelow(below[w.part.ID])
 	}
-	s.touch(sh)
+
+	s.touch(sg)
 	s.collect()
 	return n, nil
 }
@@ -158,19 +165,20 @@ type Progress struct {
 // Progress asks the shard for a group's position in each partition. Errors:
 // CodeNotFound.
 func (rep *Replica) Progress(id ShareGroupID) ([]Progress, error) {
-	sh := rep.shareGroup(id)
-	if sh == nil {
+	sg := rep.shareGroup(id)
+	if sg == nil {
 		return nil, fsm.ShareGroupNotFound(id)
 	}
-	waiting := rep.fsm.Waiting(&sh.topic.Topic)
+
+	waiting := rep.fsm.Waiting(&sg.topic.Topic)
 	var list []Progress
 	err := error(fsm.ShareGroupNotFound(id))
-	sh.topic.shard.call(func() {
-		if sh.gone {
+	sg.topic.shard.call(func() {
+		if sg.gone {
 			return
 		}
-		err, list = nil, make([]Progress, 0, len(sh.windows))
-		for _, w := range sh.windows {
+		err, list = nil, make([]Progress, 0, len(sg.windows))
+		for _, w := range sg.windows {
 			end := w.part.visibleEnd()
 			list = append(list, Progress{
 				Partition: w.part.Index, Start: w.part.Log.Start(), End: end, Floor: w.AckFloor(), Unsettled: w.Unsettled(end),
@@ -178,6 +186,7 @@ func (rep *Replica) Progress(id ShareGroupID) ([]Progress, error) {
 			})
 		}
 	})
+
 	if err != nil {
 		return nil, err
 	}

@@ -13,10 +13,10 @@ import (
 func TestMarkIfEmpty(t *testing.T) {
 	both(t, func(t *testing.T, g *Replica) {
 		parts, id := queue(t, g, 1, 2, kernel.RetainDay)
-		sh := g.shareGroup(id)
+		sg := g.shareGroup(id)
 		var ends []fsm.PartitionEnd
 		empty := false
-		look := func() { sh.topic.shard.call(func() { ends, empty = sh.emptyAt() }) }
+		look := func() { sg.topic.shard.call(func() { ends, empty = sg.emptyAt() }) }
 		look()
 		if !empty || len(ends) != 2 {
 			t.Fatalf("emptyAt = %v, %v, want 2 end offsets and true", ends, empty)
@@ -28,11 +28,11 @@ func TestMarkIfEmpty(t *testing.T) {
 		}
 		code(t, g.MarkIfEmpty(soon(t), id, 1), kernel.CodePrecondition)
 		s := newSink()
-		m := join(t, g, id, kernel.ConsumerOptions{}, s)
-		m.Credit(1)
+		c := join(t, g, id, kernel.ConsumerOptions{}, s)
+		c.Credit(1)
 		s.wait(t, 1)
 		code(t, g.MarkIfEmpty(soon(t), id, 1), kernel.CodePrecondition) // the record is unacked
-		m.Settle(kernel.Accept, s.list[0].partition, 0, 0)
+		c.Settle(kernel.Accept, s.list[0].partition, 0, 0)
 		must(t, g.MarkIfEmpty(soon(t), id, 1))
 		must(t, g.Mark(soon(t), id, 4))
 		if got := g.ShareGroups()[0].Marks; got != 5 {

@@ -85,14 +85,15 @@ func (c *completer) overtakeQueued() {
 func (c *completer) overtake(tasks []task) {
 	o := &c.overtaking
 	for _, t := range tasks {
-		f := t.proposal
-		if f == nil || f.examined || f.answered {
+		pr := t.proposal
+		if pr == nil || pr.examined || pr.answered {
 			continue
 		}
-		f.examined = true
-		for i := range f.pend {
-			p := &f.pend[i]
-			if p.needsKV || f.Err != nil || o.waiting[p.done] > 0 {
+
+		pr.examined = true
+		for i := range pr.pend {
+			p := &pr.pend[i]
+			if p.needsKV || pr.Err != nil || o.waiting[p.done] > 0 {
 				if o.waiting == nil {
 					o.waiting = make(map[kernel.Completion]int)
 				}
@@ -100,7 +101,7 @@ func (c *completer) overtake(tasks []task) {
 				continue
 			}
 			p.answered = true
-			p.done.Completed(p.token, f.result(p))
+			p.done.Completed(p.token, pr.result(p))
 			c.mark(p.done)
 		}
 	}

@@ -78,6 +78,7 @@ func (p *Partition) translate(err error) error {
 	if pending := log.AsPending(err); pending != nil {
 		return fmt.Errorf("%w: %w", kernel.Errorf(kernel.CodeUnavailable, "partition", fmt.Sprint(p.p.ID), "the records are in the object store and cannot be read now"), pending)
 	}
+
 	code := kernel.CodeInternal
 	switch {
 	case errors.Is(err, log.ErrOutOfRange):
@@ -96,6 +97,7 @@ func (p *Partition) translate(err error) error {
 		code = kernel.CodeUnavailable
 		p.puller().Prioritize()
 	}
+
 	return kernel.Errorf(code, "partition", fmt.Sprint(p.p.ID), "%v", err)
 }
 

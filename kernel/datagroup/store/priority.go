@@ -26,11 +26,11 @@ const (
 )
 
 // levelOf returns a record's priority level in a group.
-func (sh *shareGroup) levelOf(v *record.View) int {
+func (sg *shareGroup) levelOf(v *record.View) int {
 	value, _ := v.Header(kernel.HeaderPriority)
 	priority := parsePriority(value)
 	switch {
-	case !sh.limits.Quorum:
+	case !sg.limits.Quorum:
 		return priority
 	case priority > highestNormal:
 		return 1
@@ -50,44 +50,46 @@ func parsePriority(value []byte) (n int) {
 }
 
 // mayPrioritize reports whether unsettled records of a window can have priorities.
-func (sh *shareGroup) mayPrioritize(w *window) bool {
-	return sh.policy.Levels > 0 && w.part.Prioritized.Load() > w.AckFloor()
+func (sg *shareGroup) mayPrioritize(w *window) bool {
+	return sg.policy.Levels > 0 && w.part.Prioritized.Load() > w.AckFloor()
 }
 
 // rank extends a group's priority index within the step's budget, and queues the group
 // again if records remain.
-func (s *shard) rank(sh *shareGroup) (progressed bool) {
-	for _, w := range sh.windows {
+func (s *shard) rank(sg *shareGroup) (progressed bool) {
+	for _, w := range sg.windows {
 		if _, unranked := w.Unranked(); !unranked {
 			continue
 		}
 		progressed = true
-		s.rankBelow(sh, w, math.MaxInt64, rankBudget)
+		s.rankBelow(sg, w, math.MaxInt64, rankBudget)
 		if _, unranked := w.Unranked(); unranked {
-			s.queue(sh)
+			s.queue(sg)
 		}
 	}
 	return progressed
 }
 
 // rankBelow indexes a window's records below an offset, reading up to budget bytes.
-func (s *shard) rankBelow(sh *shareGroup, w *window, below int64, budget int) {
+func (s *shard) rankBelow(sg *shareGroup, w *window, below int64, budget int) {
 	defer w.releasePeek()
 	for ; budget > 0; budget -= rankOverhead {
 		next, unranked := w.Unranked()
 		if !unranked || next >= below {
 			return
 		}
+
 		if w.peekCursor == nil {
 			w.peekCursor = w.part.Log.Cursor()
 		}
 		w.peekCursor.SeekTo(next)
+
 		switch v, err := w.peekCursor.Next(); {
-		case sh.stallForRemote(w, err):
+		case sg.stallForRemote(w, err):
 			return
 		case errors.Is(err, log.ErrMissing):
 			s.fetcher.Prioritize()
-			s.stall(sh)
+			s.stall(sg)
 			return
 		case err != nil: // delivery retries or skips the records and reports the error
 			last, _ := badEnd(err, next)
@@ -99,7 +101,7 @@ func (s *shard) rankBelow(sh *shareGroup, w *window, below int64, budget int) {
 		case v.Offset > next:
 			w.Hole(next, v.Offset-1)
 		default:
-			w.Rank(sh.levelOf(v))
+			w.Rank(sg.levelOf(v))
 			budget -= v.Size
 		}
 	}
@@ -107,11 +109,11 @@ func (s *shard) rankBelow(sh *shareGroup, w *window, below int64, budget int) {
 
 // reacquire is sharegroup.Group.Reacquire. It first indexes the earlier records, which
 // would otherwise lose their priorities.
-func (s *shard) reacquire(sh *shareGroup, id sharegroup.ConsumerID, at kernel.RecordID) bool {
-	if w := sh.window(at.Partition); w != nil {
-		s.rankBelow(sh, w, at.Offset+1, math.MaxInt)
+func (s *shard) reacquire(sg *shareGroup, id sharegroup.ConsumerID, at kernel.RecordID) bool {
+	if w := sg.window(at.Partition); w != nil {
+		s.rankBelow(sg, w, at.Offset+1, math.MaxInt)
 	}
-	return sh.group.Reacquire(id, at.Partition, at.Offset)
+	return sg.group.Reacquire(id, at.Partition, at.Offset)
 }
 
 // cursorFor returns the cursor that reaches an offset fastest. Weighted priorities

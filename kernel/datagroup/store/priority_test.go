@@ -34,15 +34,15 @@ func TestPriorityIndexIsRebuilt(t *testing.T) {
 	slices.SortStableFunc(want, func(a, b uint64) int { return int(b%levels) - int(a%levels) })
 	var got []uint64
 	for _, total := range []int{consumed, count} {
-		m := join(t, g, id, kernel.ConsumerOptions{Pull: true, AutoSettle: true}, nil)
+		c := join(t, g, id, kernel.ConsumerOptions{Pull: true, AutoSettle: true}, nil)
 		for len(got) < total {
-			batch := take(t, m, total-len(got))
+			batch := take(t, c, total-len(got))
 			if len(batch) == 0 {
 				t.Fatalf("the queue is empty after %d records, want %d", len(got), count)
 			}
 			got = append(got, batch...)
 		}
-		m.Leave()
+		c.Leave()
 		n.close(g)
 		g = n.open()
 	}

@@ -52,18 +52,20 @@ type proposal struct {
 }
 
 // result returns the outcome of one publish.
-func (f *proposal) result(p *pending) kernel.Result {
-	if f.Err != nil {
-		return kernel.Result{Offset: -1, Err: f.Err}
+func (pr *proposal) result(p *pending) kernel.Result {
+	if pr.Err != nil {
+		return kernel.Result{Offset: -1, Err: pr.Err}
 	}
+
 	switch {
-	case int(p.batch) < len(f.Results):
-	case f.Outdated:
+	case int(p.batch) < len(pr.Results):
+	case pr.Outdated:
 		return kernel.Result{Offset: -1, Err: errUnknown}
 	default:
 		return kernel.Result{Offset: -1}
 	}
-	r := f.Results[p.batch]
+
+	r := pr.Results[p.batch]
 	if r.Err != nil || r.Base < 0 {
 		return kernel.Result{Offset: -1, Err: r.Err}
 	}
@@ -71,24 +73,25 @@ func (f *proposal) result(p *pending) kernel.Result {
 }
 
 // reset empties the proposal, keeping slices of normal size.
-func (f *proposal) reset() {
+func (pr *proposal) reset() {
 	const keep = 1 << 14
-	clear(f.pend) // lets go of the completions
-	clear(f.commands)
-	clear(f.Results)
-	clear(f.Answers)
-	clear(f.Puts)
-	old := *f
-	*f = proposal{commands: old.commands[:0], changes: old.changes[:0]}
-	f.Answers, f.Puts = old.Answers[:0], old.Puts[:0]
+	clear(pr.pend) // lets go of the completions
+	clear(pr.commands)
+	clear(pr.Results)
+	clear(pr.Answers)
+	clear(pr.Puts)
+	old := *pr
+	*pr = proposal{commands: old.commands[:0], changes: old.changes[:0]}
+	pr.Answers, pr.Puts = old.Answers[:0], old.Puts[:0]
 	if cap(old.pend) <= keep {
-		f.pend = old.pend[:0]
+		pr.pend = old.pend[:0]
 	}
+
 	if cap(old.settles) <= 4*keep {
-		f.settles = old.settles[:0]
+		pr.settles = old.settles[:0]
 	}
 	if cap(old.Results) <= keep {
-		f.Results = old.Results[:0]
+		pr.Results = old.Results[:0]
 	}
 }
 
@@ -161,24 +164,24 @@ type pendingEntry struct {
 	parts   [][]byte
 }
 
-func (d *pendingEntry) empty() bool {
-	return len(d.batches) == 0 && len(d.trims) == 0 && len(d.settles) == 0 && len(d.commands) == 0
+func (e *pendingEntry) empty() bool {
+	return len(e.batches) == 0 && len(e.trims) == 0 && len(e.settles) == 0 && len(e.commands) == 0
 }
 
 // open adds a batch for a set.
-func (d *pendingEntry) open(set *TargetSet, b *batch) *batch {
+func (e *pendingEntry) open(set *TargetSet, b *batch) *batch {
 	b.set = set
 	b.targets = set.parts
 	b.forward = set.forward
-	b.pendingEntry = d
-	b.index = int32(len(d.batches))
+	b.pendingEntry = e
+	b.index = int32(len(e.batches))
 	b.builder.Reset()
 	b.builder.SetAttributes(record.AttrBrokerEncoded)
 	b.attributes = 0
 	b.transaction = Transaction{}
 	b.raw, b.key = b.raw[:0], kernel.IdempotencyKey{}
-	d.batches = append(d.batches, b)
-	d.size += entry.BatchSectionSize(len(set.parts), record.HeaderSize) + entry.ForwardSectionSize(len(b.forward))
+	e.batches = append(e.batches, b)
+	e.size += entry.BatchSectionSize(len(set.parts), record.HeaderSize) + entry.ForwardSectionSize(len(b.forward))
 	set.batch = b
 	for _, t := range set.tails {
 		t.newest = b
@@ -187,9 +190,9 @@ func (d *pendingEntry) open(set *TargetSet, b *batch) *batch {
 }
 
 // joinable returns the batch of set that the next record may join, or nil.
-func (d *pendingEntry) joinable(set *TargetSet) *batch {
+func (e *pendingEntry) joinable(set *TargetSet) *batch {
 	b := set.batch
-	if b == nil || b.set != set || b.pendingEntry != d {
+	if b == nil || b.set != set || b.pendingEntry != e {
 		return nil
 	}
 	for _, t := range set.tails {
@@ -217,22 +220,23 @@ func (b *batch) flag(r *kernel.Record) {
 }
 
 // addCompletion registers a completion for a record of b.
-func (d *pendingEntry) addCompletion(done kernel.Completion, token uint64, b *batch, delta int32, needsKV bool) {
+func (e *pendingEntry) addCompletion(done kernel.Completion, token uint64, b *batch, delta int32, needsKV bool) {
 	if done != nil {
-		d.number(done, token, b)
-		d.proposal.pend = append(d.proposal.pend, pending{done: done, token: token, batch: b.index, delta: delta, needsKV: needsKV})
+		e.number(done, token, b)
+		e.proposal.pend = append(e.proposal.pend, pending{done: done, token: token, batch: b.index, delta: delta, needsKV: needsKV})
 	}
 }
 
 // encode makes the entry. The slice is new: the log keeps it. Unlike make, bytes.Join does not clear
 // the memory first.
-func (d *pendingEntry) encode(h entry.Header) []byte {
-	framing := h.Append(d.framing[:0])
-	for i := range d.senders {
-		framing = entry.AppendSenderSection(framing, &d.senders[i].Appends)
+func (e *pendingEntry) encode(h entry.Header) []byte {
+	framing := h.Append(e.framing[:0])
+	for i := range e.senders {
+		framing = entry.AppendSenderSection(framing, &e.senders[i].Appends)
 	}
-	parts, joined := d.parts[:0], 0 // framing[:joined] is in parts
-	for _, b := range d.batches {
+
+	parts, joined := e.parts[:0], 0 // framing[:joined] is in parts
+	for _, b := range e.batches {
 		if b.key.Session != "" {
 			framing = entry.AppendQoS2Section(framing, &b.key)
 		}
@@ -245,21 +249,24 @@ func (d *pendingEntry) encode(h entry.Header) []byte {
 		if len(b.forward) > 0 {
 			framing = entry.AppendForwardSection(framing, b.forward)
 		}
+
 		batch := b.bytes()
 		record.Stamp(batch, 0, 0)
 		framing = entry.AppendBatchPrefix(framing, b.targets, len(batch))
 		parts, joined = append(parts, framing[joined:], batch), len(framing)
 	}
-	framing = append(framing, d.trims...) // before any seeks in the settlements
-	framing = append(framing, d.settles...)
-	for _, c := range d.commands {
+
+	framing = append(framing, e.trims...) // before any seeks in the settlements
+	framing = append(framing, e.settles...)
+	for _, c := range e.commands {
 		framing = entry.AppendCommandSection(framing, c)
 	}
+
 	parts = append(parts, framing[joined:])
 	data := bytes.Join(parts, nil)
 	clear(parts)
 	if cap(framing) <= keepFraming {
-		d.framing, d.parts = framing, parts
+		e.framing, e.parts = framing, parts
 	}
 	return data
 }
@@ -288,6 +295,7 @@ func (rep *Replica) Targets(parts ...PartitionID) *TargetSet {
 	if len(parts) == 1 {
 		return rep.sets.single(rep, parts[0])
 	}
+
 	parts = slices.Clone(parts)
 	slices.Sort(parts)
 	parts = slices.Compact(parts)
@@ -295,9 +303,11 @@ func (rep *Replica) Targets(parts ...PartitionID) *TargetSet {
 	for _, p := range parts {
 		key = binary.BigEndian.AppendUint64(key, uint64(p))
 	}
+
 	t := &rep.sets
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if s := t.sets[string(key)].Value(); s != nil {
 		return s
 	}
@@ -315,11 +325,14 @@ func (t *setTable) single(rep *Replica, id PartitionID) *TargetSet {
 	t.mu.RLock()
 	s := t.one[id].Value()
 	t.mu.RUnlock()
+
 	if s != nil {
 		return s
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if s := t.one[id].Value(); s != nil {
 		return s
 	}

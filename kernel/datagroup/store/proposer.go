@@ -89,6 +89,7 @@ func (p *proposer) appendBatch(set *TargetSet, e *encodedBatch, done kernel.Comp
 	raw := e.raw
 	first := e.first
 	n, size := p.sizeOf(set, raw)
+
 	p.mu.Lock()
 	if err := p.admitAppend(done); err != nil {
 		p.mu.Unlock()
@@ -98,21 +99,24 @@ func (p *proposer) appendBatch(set *TargetSet, e *encodedBatch, done kernel.Comp
 		p.mu.Unlock()
 		return errQueueFull
 	}
-	d := p.entryFor(len(raw))
-	p.enter(set, d.proposal, n, size)
-	b := d.open(set, p.newBatch())
+
+	pending := p.entryFor(len(raw))
+	p.enter(set, pending.proposal, n, size)
+	b := pending.open(set, p.newBatch())
 	b.set = nil // nothing joins it
 	if i := slices.Index(b.targets, first); i > 0 {
 		b.targets = slices.Clone(b.targets)
 		b.targets[0], b.targets[i] = first, b.targets[0]
 	}
+
 	b.raw = append(b.raw, raw...)
 	b.key.ID = e.id
 	b.transaction = e.transaction
-	p.added(d, len(raw)+keySectionSize(&b.key)+b.transaction.SectionSize())
-	d.addCompletion(done, token, b, 0, false)
+	p.added(pending, len(raw)+keySectionSize(&b.key)+b.transaction.SectionSize())
+	pending.addCompletion(done, token, b, 0, false)
 	due := p.due()
 	p.mu.Unlock()
+
 	if due {
 		p.SendDue()
 	}
@@ -134,19 +138,19 @@ func (p *proposer) admit() error {
 
 // entryFor returns the open entry, or a new one if it is full.
 func (p *proposer) entryFor(size int) *pendingEntry {
-	if d := p.open; d.size+size > entryCap && !d.empty() {
-		p.full = append(p.full, d)
+	if e := p.open; e.size+size > entryCap && !e.empty() {
+		p.full = append(p.full, e)
 		p.open = p.newEntry()
 	}
 	return p.open
 }
 
 // added accounts for something of size bytes that waits for its commit.
-func (p *proposer) added(d *pendingEntry, size int) {
-	d.size += size
-	d.urgent = true
+func (p *proposer) added(e *pendingEntry, size int) {
+	e.size += size
+	e.urgent = true
 	held := int64(size) + pendingBytes
-	d.proposal.bytes += held
+	e.proposal.bytes += held
 	p.bytes.Add(held)
 }
 
@@ -158,17 +162,17 @@ func (p *proposer) settle(term uint64, section []byte, urgent bool) {
 		p.mu.Unlock() // the term and its in-flight state are over
 		return
 	}
-	d := p.entryFor(len(section))
-	d.settles = append(d.settles, section...)
-	d.size += len(section)
-	d.urgent = d.urgent || urgent || len(d.settles) >= settleCap
-	p.leave(d)
+	e := p.entryFor(len(section))
+	e.settles = append(e.settles, section...)
+	e.size += len(section)
+	e.urgent = e.urgent || urgent || len(e.settles) >= settleCap
+	p.unlockAndSchedule(e)
 }
 
-// leave unlocks mu after adding non-urgent content to d, and sends or schedules it.
-func (p *proposer) leave(d *pendingEntry) {
+// unlockAndSchedule unlocks mu after adding non-urgent content to e, and sends or schedules it.
+func (p *proposer) unlockAndSchedule(e *pendingEntry) {
 	due := p.due()
-	wait := !due && !d.urgent && p.later() // also behind an in-flight entry, whose completion does not send them
+	wait := !due && !e.urgent && p.later() // also behind an in-flight entry, whose completion does not send them
 	p.mu.Unlock()
 	switch {
 	case due:
@@ -201,7 +205,7 @@ func (p *proposer) command(body []byte, topics ...kernel.TopicID) (<-chan fsm.Co
 // commandIn is command in one term only, unless that is 0.
 func (p *proposer) commandIn(term uint64, body []byte, topics ...kernel.TopicID) (<-chan fsm.CommandResult, error) {
 	p.mu.Lock()
-	if p.stopped || p.term == 0 || term != 0 && term != p.term {
+	if p.stopped || p.term == 0 || (term != 0 && term != p.term) {
 		err := errNotLeading
 		if p.stopped {
 			err = errStopped
@@ -209,9 +213,11 @@ func (p *proposer) commandIn(term uint64, body []byte, topics ...kernel.TopicID)
 		p.mu.Unlock()
 		return nil, err
 	}
+
 	ch := p.request(p.entryFor(len(body)), body, topics...)
 	due := p.due()
 	p.mu.Unlock()
+
 	if due {
 		p.SendDue()
 	}
@@ -219,13 +225,13 @@ func (p *proposer) commandIn(term uint64, body []byte, topics ...kernel.TopicID)
 }
 
 // request adds a command to a pending entry. The caller holds mu.
-func (p *proposer) request(d *pendingEntry, body []byte, topics ...kernel.TopicID) <-chan fsm.CommandResult {
+func (p *proposer) request(e *pendingEntry, body []byte, topics ...kernel.TopicID) <-chan fsm.CommandResult {
 	ch := make(chan fsm.CommandResult, 1)
-	d.commands = append(d.commands, body)
-	d.proposal.commands = append(d.proposal.commands, ch)
-	d.proposal.changes = append(d.proposal.changes, topics...)
+	e.commands = append(e.commands, body)
+	e.proposal.commands = append(e.proposal.commands, ch)
+	e.proposal.changes = append(e.proposal.changes, topics...)
 	p.changes.begin(topics...)
-	p.added(d, len(body))
+	p.added(e, len(body))
 	return ch
 }
 
@@ -250,67 +256,69 @@ func (p *proposer) SendDue() {
 			p.mu.Unlock()
 			return
 		}
-		d := p.take()
-		h := entry.Header{Time: p.clock.wall(), Boot: p.boot, Counter: d.proposal.counter, Term: d.proposal.term}
+		e := p.take()
+		h := entry.Header{Time: p.clock.wall(), Boot: p.boot, Counter: e.proposal.counter, Term: e.proposal.term}
 		p.mu.Unlock()
-		p.send(d, h)
+		p.send(e, h)
 	}
 }
 
 // take marks the due entry as in flight and returns it.
 func (p *proposer) take() *pendingEntry {
-	d := p.open
+	e := p.open
 	if len(p.full) > 0 {
-		d = p.full[0]
+		e = p.full[0]
 		p.full = slices.Delete(p.full, 0, 1)
 	} else {
 		p.open = p.newEntry()
 		p.lapsed = false
 	}
-	p.start(d, p.term)
-	return d
+	p.start(e, p.term)
+	return e
 }
 
 // start marks an entry of a term as in flight. The caller holds mu.
-func (p *proposer) start(d *pendingEntry, term uint64) {
+func (p *proposer) start(e *pendingEntry, term uint64) {
 	p.counter++
-	f := d.proposal
-	f.counter = p.counter
-	f.term = term
-	f.proposedAt = p.clock.mono()
-	f.settles = append(f.settles, d.settles...)
-	p.proposals = append(p.proposals, f)
+	pr := e.proposal
+	pr.counter = p.counter
+	pr.term = term
+	pr.proposedAt = p.clock.mono()
+	pr.settles = append(pr.settles, e.settles...)
+	p.proposals = append(p.proposals, pr)
 	p.running++
 }
 
 // send encodes and proposes an entry. The caller holds sendMu.
-func (p *proposer) send(d *pendingEntry, h entry.Header) {
-	data := d.encode(h)
-	f := d.proposal
-	p.recycle(d)
-	counter := f.counter
+func (p *proposer) send(e *pendingEntry, h entry.Header) {
+	data := e.encode(h)
+	pr := e.proposal
+	p.recycle(e)
+	counter := pr.counter
 	p.log.Propose(data, func(err error) { p.failed(counter, err) })
 }
 
 // failed handles an entry that will not, or may not, be applied.
 func (p *proposer) failed(counter uint64, cause error) {
 	p.mu.Lock()
-	f := p.find(counter)
-	if f == nil || f.unknown {
+	pr := p.find(counter)
+	if pr == nil || pr.unknown {
 		p.mu.Unlock()
 		return
 	}
+
 	p.running--
 	if errors.Is(cause, raftgroup.ErrNotApplied) {
-		p.remove(f)
-		p.release(f)
-		p.notApplied(f)
-		p.out.post(f)
+		p.remove(pr)
+		p.release(pr)
+		p.notApplied(pr)
+		p.out.post(pr)
 	} else {
-		f.unknown = true
-		f.suspect = max(p.log.Candidacy(), f.term)
-		f.deadline = p.clock.mono() + int64(unknownTimeout)
+		pr.unknown = true
+		pr.suspect = max(p.log.Candidacy(), pr.term)
+		pr.deadline = p.clock.mono() + int64(unknownTimeout)
 	}
+
 	wait, came := p.later(), p.reachedTerm
 	p.mu.Unlock()
 	p.missing(came) // the term may have been reached before this call
@@ -320,11 +328,11 @@ func (p *proposer) failed(counter uint64, cause error) {
 }
 
 // notApplied gives a proposal that outcome, and repeats its settlements. The caller holds mu.
-func (p *proposer) notApplied(f *proposal) {
-	if f.term == p.term && len(f.settles) > 0 {
-		p.retry(f)
+func (p *proposer) notApplied(pr *proposal) {
+	if pr.term == p.term && len(pr.settles) > 0 {
+		p.retry(pr)
 	}
-	f.Err = errNotApplied
+	pr.Err = errNotApplied
 }
 
 // Reject implements fsm.Proposer.
@@ -343,18 +351,21 @@ func (p *proposer) Take(boot, counter uint64) fsm.Proposal {
 	if boot != p.boot {
 		return nil
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	f := p.find(counter)
-	if f == nil {
+
+	pr := p.find(counter)
+	if pr == nil {
 		return nil
 	}
-	if !f.unknown {
+
+	if !pr.unknown {
 		p.running--
 	}
-	p.remove(f)
-	p.release(f)
-	return f
+	p.remove(pr)
+	p.release(pr)
+	return pr
 }
 
 // Reached records that all entries before term are applied, so missing ones of lower
@@ -368,7 +379,7 @@ func (p *proposer) Reached(term uint64) {
 
 // missing fails the proposals that can no longer be applied.
 func (p *proposer) missing(term uint64) {
-	p.resolve(func(f *proposal) bool { return f.unknown && !f.skipped && f.suspect < term }, errNotApplied)
+	p.resolve(func(pr *proposal) bool { return pr.unknown && !pr.skipped && pr.suspect < term }, errNotApplied)
 }
 
 // Skip records that a checkpoint replaced unapplied entries, possibly including
@@ -376,15 +387,15 @@ func (p *proposer) missing(term uint64) {
 func (p *proposer) Skip() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, f := range p.proposals {
-		f.skipped = true
+	for _, pr := range p.proposals {
+		pr.skipped = true
 	}
 }
 
 // tick fails proposals whose outcome has been unknown for too long.
 func (p *proposer) tick() {
 	now := p.clock.mono()
-	p.resolve(func(f *proposal) bool { return f.unknown && now >= f.deadline }, errUnknown)
+	p.resolve(func(pr *proposal) bool { return pr.unknown && now >= pr.deadline }, errUnknown)
 }
 
 // abandon answers everything in flight: the log has ended.
@@ -395,16 +406,16 @@ func (p *proposer) abandon() {
 func (p *proposer) resolve(which func(*proposal) bool, err *kernel.Error) {
 	var gone []*proposal
 	p.mu.Lock()
-	p.proposals = slices.DeleteFunc(p.proposals, func(f *proposal) bool {
-		if !which(f) {
+	p.proposals = slices.DeleteFunc(p.proposals, func(pr *proposal) bool {
+		if !which(pr) {
 			return false
 		}
-		if !f.unknown {
+		if !pr.unknown {
 			p.running--
 		}
-		f.Err = err
-		p.release(f)
-		gone = append(gone, f)
+		pr.Err = err
+		p.release(pr)
+		gone = append(gone, pr)
 		return true
 	})
 	p.mu.Unlock()
@@ -412,16 +423,16 @@ func (p *proposer) resolve(which func(*proposal) bool, err *kernel.Error) {
 }
 
 func (p *proposer) find(counter uint64) *proposal {
-	for _, f := range p.proposals {
-		if f.counter == counter {
-			return f
+	for _, pr := range p.proposals {
+		if pr.counter == counter {
+			return pr
 		}
 	}
 	return nil
 }
 
-func (p *proposer) remove(f *proposal) {
-	p.proposals = slices.DeleteFunc(p.proposals, func(x *proposal) bool { return x == f })
+func (p *proposer) remove(pr *proposal) {
+	p.proposals = slices.DeleteFunc(p.proposals, func(x *proposal) bool { return x == pr })
 }
 
 // lead starts accepting proposals in term.
@@ -443,18 +454,21 @@ func (p *proposer) drop(err *kernel.Error, stop bool) {
 	// A batch that was taken but not yet proposed is sent first, which keeps the order.
 	p.sendMu.Lock()
 	defer p.sendMu.Unlock()
+
 	p.mu.Lock()
 	p.term, p.stopped = 0, p.stopped || stop
 	var gone []*proposal
-	for _, d := range append(p.full, p.open) {
-		d.proposal.Err = err
-		p.release(d.proposal)
-		gone = append(gone, d.proposal)
+	for _, e := range append(p.full, p.open) {
+		e.proposal.Err = err
+		p.release(e.proposal)
+		gone = append(gone, e.proposal)
 	}
+
 	clear(p.full)
 	p.full, p.open = p.full[:0], p.newEntry()
 	stopped := p.stopped
 	p.mu.Unlock()
+
 	p.out.post(gone...)
 	if stopped {
 		p.unblocked.Broadcast()
@@ -494,6 +508,7 @@ func (rep *Replica) appendLacking(p *publication) error {
 	if p.key.ID == (kernel.DedupID{}) {
 		return rep.appendPartly(p)
 	}
+
 	missing := rep.fsm.MissingTargets(p.set.parts, p.key.ID, rep.prop.clock.wall())
 	switch {
 	case len(missing) > 0:
@@ -506,6 +521,7 @@ func (rep *Replica) appendLacking(p *publication) error {
 		p.set = nil // only the KV writes remain
 		return rep.prop.append(p, rep.limits.RecordBytes)
 	}
+
 	if p.done != nil {
 		p.done.Completed(p.token, kernel.Result{Offset: -1})
 		p.done.Flush()
@@ -524,6 +540,7 @@ func (p *proposer) append(pub *publication, most int) error {
 		}
 		size += n
 	}
+
 	p.mu.Lock()
 	if err := p.admitAppend(pub.done); err != nil {
 		p.mu.Unlock()
@@ -533,28 +550,31 @@ func (p *proposer) append(pub *publication, most int) error {
 		p.mu.Unlock()
 		return errQueueFull
 	}
-	d := p.entryFor(size)
+
+	e := p.entryFor(size)
 	if pub.more {
-		urgent := d.urgent
-		p.addRecord(d, pub)
-		d.urgent = urgent
-		p.leave(d)
+		urgent := e.urgent
+		p.addRecord(e, pub)
+		e.urgent = urgent
+		p.unlockAndSchedule(e)
 		return nil
 	}
+
 	if pub.set != nil {
-		p.addRecord(d, pub)
+		p.addRecord(e, pub)
 	}
 	if pub.command != nil {
 		switch { // the completion of a record covers both
 		case pub.key.Session != "":
-			d.post(fsm.PutIfStoredCommand(int32(len(d.batches)-1), pub.command), nil, 0)
+			e.post(fsm.PutIfStoredCommand(int32(len(e.batches)-1), pub.command), nil, 0)
 		case pub.set != nil:
-			d.post(pub.command, nil, 0)
+			e.post(pub.command, nil, 0)
 		default:
-			d.post(pub.command, pub.done, pub.token)
+			e.post(pub.command, pub.done, pub.token)
 		}
-		p.added(d, len(pub.command))
+		p.added(e, len(pub.command))
 	}
+
 	due := p.due()
 	p.mu.Unlock()
 	if due {
@@ -565,25 +585,26 @@ func (p *proposer) append(pub *publication, most int) error {
 
 // addRecord adds a record to an entry. An idempotent one gets its own batch so that it
 // can be dropped alone. The caller holds mu.
-func (p *proposer) addRecord(d *pendingEntry, pub *publication) {
+func (p *proposer) addRecord(e *pendingEntry, pub *publication) {
 	var b *batch
 	idempotent, extra := !pub.key.IsZero(), 0
 	if !idempotent {
-		b = d.joinable(pub.set)
+		b = e.joinable(pub.set)
 	}
 	if b == nil {
-		b = d.open(pub.set, p.newBatch())
+		b = e.open(pub.set, p.newBatch())
 	}
 	if idempotent {
 		b.set, b.key = nil, pub.key // nothing joins it
 		extra = keySectionSize(&b.key)
 	}
+
 	before := b.builder.Size()
 	delta := b.builder.Append(pub.r)
 	b.flag(pub.r)
-	p.enter(pub.set, d.proposal, 1, int64(len(pub.r.Value)))
-	p.added(d, b.builder.Size()-before+extra)
-	d.addCompletion(pub.done, pub.token, b, delta, pub.command != nil)
+	p.enter(pub.set, e.proposal, 1, int64(len(pub.r.Value)))
+	p.added(e, b.builder.Size()-before+extra)
+	e.addCompletion(pub.done, pub.token, b, delta, pub.command != nil)
 }
 
 // How much a proposer keeps for reuse.
@@ -603,28 +624,30 @@ func (p *proposer) newBatch() *batch {
 }
 
 func (p *proposer) newEntry() *pendingEntry {
-	var d *pendingEntry
+	var e *pendingEntry
 	if n := len(p.spareEntries); n > 0 {
-		d = p.spareEntries[n-1]
+		e = p.spareEntries[n-1]
 		p.spareEntries = p.spareEntries[:n-1]
 	} else {
-		d = new(pendingEntry)
+		e = new(pendingEntry)
 	}
+
 	if n := len(p.spare); n > 0 {
-		d.proposal = p.spare[n-1]
+		e.proposal = p.spare[n-1]
 		p.spare = p.spare[:n-1]
 	} else {
-		d.proposal = new(proposal)
+		e.proposal = new(proposal)
 	}
-	d.size = entry.HeaderSize
-	return d
+	e.size = entry.HeaderSize
+	return e
 }
 
 // recycle takes back a pending entry that has been encoded.
-func (p *proposer) recycle(d *pendingEntry) {
+func (p *proposer) recycle(e *pendingEntry) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, b := range d.batches {
+
+	for _, b := range e.batches {
 		b.set = nil
 		b.pendingEntry = nil
 		b.targets = nil
@@ -634,16 +657,18 @@ func (p *proposer) recycle(d *pendingEntry) {
 			p.batches = append(p.batches, b)
 		}
 	}
-	clear(d.batches)
-	clear(d.commands)
-	clear(d.senders)
-	settles := d.settles[:0]
+
+	clear(e.batches)
+	clear(e.commands)
+	clear(e.senders)
+	settles := e.settles[:0]
 	if cap(settles) > 2*settleCap {
 		settles = nil
 	}
-	*d = pendingEntry{batches: d.batches[:0], commands: d.commands[:0], senders: d.senders[:0], settles: settles, trims: d.trims[:0], framing: d.framing, parts: d.parts}
+
+	*e = pendingEntry{batches: e.batches[:0], commands: e.commands[:0], senders: e.senders[:0], settles: settles, trims: e.trims[:0], framing: e.framing, parts: e.parts}
 	if len(p.spareEntries) < keepSpareEntries {
-		p.spareEntries = append(p.spareEntries, d)
+		p.spareEntries = append(p.spareEntries, e)
 	}
 }
 
@@ -651,11 +676,11 @@ func (p *proposer) recycle(d *pendingEntry) {
 func (p *proposer) completed(proposals []*proposal) {
 	var bytes int64
 	p.mu.Lock()
-	for _, f := range proposals {
-		bytes += f.bytes
-		f.reset()
+	for _, pr := range proposals {
+		bytes += pr.bytes
+		pr.reset()
 		if len(p.spare) < keepSpareEntries {
-			p.spare = append(p.spare, f)
+			p.spare = append(p.spare, pr)
 		}
 	}
 	p.mu.Unlock()
@@ -694,19 +719,24 @@ func (p *proposer) wait(stop <-chan struct{}) error {
 	if !p.congested() {
 		return nil
 	}
+
 	timer := time.NewTimer(maxPublishDelay)
 	defer timer.Stop()
+
 	for {
 		opened := p.unblocked.Wait()
 		if !p.congested() {
 			return nil
 		}
+
 		p.mu.Lock()
 		stopped := p.stopped
 		p.mu.Unlock()
+
 		if stopped {
 			return errStopped
 		}
+
 		select {
 		case <-opened:
 		case <-stop:

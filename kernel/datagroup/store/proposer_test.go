@@ -247,15 +247,15 @@ func TestSettlementsAreBatched(t *testing.T) {
 	must(t, s.Append(set, numbered(1), nil, 0))
 	s.commit(len(s.log.entries)-1, 1)
 	s.commit(len(s.log.entries)-1, 1)
-	m, err := s.Join(id, kernel.ConsumerOptions{}, newSink())
+	c, err := s.Join(id, kernel.ConsumerOptions{}, newSink())
 	must(t, err)
-	m.Credit(10)
+	c.Credit(10)
 	s.step()
 	if s.delayed != 1 { // deliveries are persisted lazily
 		t.Fatalf("settlement timer started %d times, want 1", s.delayed)
 	}
 	before := len(s.log.entries)
-	m.Settle(kernel.Accept, 0, 0, 0)
+	c.Settle(kernel.Accept, 0, 0, 0)
 	s.step()
 	if len(s.log.entries) != before {
 		t.Fatal("settlement was proposed before the delay")
@@ -269,7 +269,7 @@ func TestSettlementsAreBatched(t *testing.T) {
 	if w.Settled(0) {
 		t.Fatal("settlement from an earlier term was applied")
 	}
-	m.Settle(kernel.Accept, 0, 1, 1)
+	c.Settle(kernel.Accept, 0, 1, 1)
 	s.step()
 	must(t, s.Append(set, numbered(2), nil, 0))
 	if len(s.log.entries) != before+2 {

@@ -25,55 +25,55 @@ type qos2Request struct {
 
 // SetEpoch names the consumer's attachment to its session. BindQoS2 fails with CodeFenced
 // once FenceSession has replaced it.
-func (m *Consumer) SetEpoch(epoch uint64) { m.epoch.Store(epoch) }
+func (c *Consumer) SetEpoch(epoch uint64) { c.epoch.Store(epoch) }
 
 // BindQoS2 binds an acquired record to the consumer's session. The binding is durable
 // once kernel.QoS2Receiver.Bound is called. The consumer must have joined with a
 // Session. None of the QoS 2 methods blocks.
-func (m *Consumer) BindQoS2(id kernel.QoS2ID, partition int32, offset int64) {
-	m.qos2Action(qos2Request{op: fsm.OpBind, id: id, partition: partition, offset: offset})
+func (c *Consumer) BindQoS2(id kernel.QoS2ID, partition int32, offset int64) {
+	c.qos2Action(qos2Request{op: fsm.OpBind, id: id, partition: partition, offset: offset})
 }
 
 // AcceptQoS2 acks a bound record; Received is called when that is durable.
-func (m *Consumer) AcceptQoS2(id kernel.QoS2ID, partition int32, offset int64) {
-	m.qos2Action(qos2Request{op: fsm.OpAccept, id: id, partition: partition, offset: offset})
+func (c *Consumer) AcceptQoS2(id kernel.QoS2ID, partition int32, offset int64) {
+	c.qos2Action(qos2Request{op: fsm.OpAccept, id: id, partition: partition, offset: offset})
 }
 
 // RejectQoS2 rejects a bound record and frees its packet ID.
-func (m *Consumer) RejectQoS2(id kernel.QoS2ID, partition int32, offset int64) {
-	m.qos2Action(qos2Request{op: fsm.OpAccept, reject: true, id: id, partition: partition, offset: offset})
+func (c *Consumer) RejectQoS2(id kernel.QoS2ID, partition int32, offset int64) {
+	c.qos2Action(qos2Request{op: fsm.OpAccept, reject: true, id: id, partition: partition, offset: offset})
 }
 
 // CompleteQoS2 frees the packet ID of an accepted record.
-func (m *Consumer) CompleteQoS2(id kernel.QoS2ID) {
-	m.qos2Action(qos2Request{op: fsm.OpComplete, id: id})
+func (c *Consumer) CompleteQoS2(id kernel.QoS2ID) {
+	c.qos2Action(qos2Request{op: fsm.OpComplete, id: id})
 }
 
-func (m *Consumer) qos2Action(a qos2Request) {
-	m.mu.Lock()
-	m.qos2Requests = append(m.qos2Requests, a)
-	enlist := !m.queued
-	m.queued = true
-	m.mu.Unlock()
+func (c *Consumer) qos2Action(a qos2Request) {
+	c.mu.Lock()
+	c.qos2Requests = append(c.qos2Requests, a)
+	enlist := !c.queued
+	c.queued = true
+	c.mu.Unlock()
 	if enlist {
-		m.shard.enlist(m)
+		c.shard.enlist(c)
 	}
 }
 
 // Reacquire takes back records that the session held before, unless another consumer has
 // them. It waits for the shard.
-func (m *Consumer) Reacquire(places []kernel.RecordID) []bool {
+func (c *Consumer) Reacquire(places []kernel.RecordID) []bool {
 	held := make([]bool, len(places))
-	m.shard.call(func() {
-		sh := m.share
-		if sh.gone || sh.consumers[m.id] != m {
+	c.shard.call(func() {
+		sg := c.share
+		if sg.gone || sg.consumers[c.id] != c {
 			return
 		}
 		for i, p := range places {
-			held[i] = m.shard.reacquire(sh, m.id, p)
+			held[i] = c.shard.reacquire(sg, c.id, p)
 		}
-		m.shard.resumeIfClaimed(sh)
-		m.shard.queue(sh)
+		c.shard.resumeIfClaimed(sg)
+		c.shard.queue(sg)
 	})
 	return held
 }
@@ -81,14 +81,16 @@ func (m *Consumer) Reacquire(places []kernel.RecordID) []bool {
 // Read calls fn with one record of the group's topic, and reports whether it was
 // there. It waits for the group's goroutine, on which fn runs. The error is
 // CodeUnavailable while the record is in the object store and not loaded.
-func (m *Consumer) Read(p kernel.RecordID, fn func(*kernel.View)) (ok bool, err error) {
-	m.shard.call(func() {
-		w := m.share.window(p.Partition)
-		if m.share.gone || w == nil {
+func (c *Consumer) Read(p kernel.RecordID, fn func(*kernel.View)) (ok bool, err error) {
+	c.shard.call(func() {
+		w := c.share.window(p.Partition)
+		if c.share.gone || w == nil {
 			return
 		}
+
 		c := w.part.Log.Cursor()
 		defer c.Release()
+
 		c.SeekTo(p.Offset)
 		switch v, readErr := c.Next(); {
 		case log.AsPending(readErr) != nil:
@@ -109,44 +111,48 @@ type qos2Wait struct {
 }
 
 // handleQoS2 processes a consumer's QoS 2 requests.
-func (s *shard) handleQoS2(m *Consumer, acts []qos2Request, now int64) {
-	if m.session == "" || len(acts) == 0 || s.term == 0 {
+func (s *shard) handleQoS2(c *Consumer, acts []qos2Request, now int64) {
+	if c.session == "" || len(acts) == 0 || s.term == 0 {
 		return
 	}
+
 	// Consumer requests precede events, so the group may be deleted without the shard
 	// knowing yet.
-	if m.share.group == nil || m.share.Deleted.Load() {
-		s.handleQoS2Deleted(m, acts)
+	if c.share.group == nil || c.share.Deleted.Load() {
+		s.handleQoS2Deleted(c, acts)
 		return
 	}
-	sh, wait := m.share, qos2Wait{consumer: m}
+
+	sg, wait := c.share, qos2Wait{consumer: c}
 	changes, n := s.changes[:0], 0
 	for i := range acts {
 		a := &acts[i]
 		switch a.op {
 		case fsm.OpBind:
-			w := sh.window(a.partition)
-			repeat := sh.bound[kernel.RecordID{Partition: a.partition, Offset: a.offset}] == m.session // after a leader change
-			if w == nil || sh.takeStale(m, a.partition, a.offset) || !repeat && !sh.group.Pass(m.id, s.sessionHolder(sh, m.session), a.partition, a.offset) {
-				m.notifyBound([]uint16{a.id.PacketID}, errNotHeld)
+			w := sg.window(a.partition)
+			repeat := sg.bound[kernel.RecordID{Partition: a.partition, Offset: a.offset}] == c.session // after a leader change
+			if w == nil || sg.takeStale(c, a.partition, a.offset) || (!repeat && !sg.group.Pass(c.id, s.sessionHolder(sg, c.session), a.partition, a.offset)) {
+				c.notifyBound([]uint16{a.id.PacketID}, errNotHeld)
 				continue
 			}
-			changes = fsm.AppendBind(changes, a.id, m.epoch.Load(), sh.ID, w.part.ID, a.offset)
+			changes = fsm.AppendBind(changes, a.id, c.epoch.Load(), sg.ID, w.part.ID, a.offset)
 			wait.bound = append(wait.bound, a.id.PacketID)
 			wait.offsets = append(wait.offsets, kernel.RecordID{Partition: a.partition, Offset: a.offset})
 		case fsm.OpAccept:
-			changes = s.settleBound(m, a, changes, &wait, now)
+			changes = s.settleBound(c, a, changes, &wait, now)
 		default:
 			changes = fsm.AppendQoS2Op(changes, fsm.OpComplete, a.id)
 		}
 		n++
 	}
+
 	s.changes = changes
-	s.touch(sh)
+	s.touch(sg)
 	if n == 0 {
 		return
 	}
-	s.qos2Ops = fsm.AppendQoS2Run(s.qos2Ops, m.session, n, changes)
+
+	s.qos2Ops = fsm.AppendQoS2Run(s.qos2Ops, c.session, n, changes)
 	if len(wait.bound)+len(wait.taken) > 0 {
 		s.waits = append(s.waits, wait)
 	}
@@ -154,13 +160,13 @@ func (s *shard) handleQoS2(m *Consumer, acts []qos2Request, now int64) {
 
 // handleQoS2Deleted processes requests for a deleted group, whose deliveries count as
 // received.
-func (s *shard) handleQoS2Deleted(m *Consumer, acts []qos2Request) {
+func (s *shard) handleQoS2Deleted(c *Consumer, acts []qos2Request) {
 	for i := range acts {
 		a := &acts[i]
 		packetID := []uint16{a.id.PacketID}
-		switch to, _ := m.to.(kernel.QoS2Receiver); {
+		switch to, _ := c.to.(kernel.QoS2Receiver); {
 		case a.op == fsm.OpComplete || a.reject:
-			s.qos2Ops = fsm.AppendQoS2Run(s.qos2Ops, m.session, 1, fsm.AppendQoS2Op(nil, fsm.OpComplete, a.id))
+			s.qos2Ops = fsm.AppendQoS2Run(s.qos2Ops, c.session, 1, fsm.AppendQoS2Op(nil, fsm.OpComplete, a.id))
 		case to == nil:
 		case a.op == fsm.OpBind:
 			to.Bound(packetID, errNotHeld)
@@ -171,86 +177,88 @@ func (s *shard) handleQoS2Deleted(m *Consumer, acts []qos2Request) {
 }
 
 // settleBound settles a bound record, unless an earlier connection did.
-func (s *shard) settleBound(m *Consumer, a *qos2Request, changes []byte, wait *qos2Wait, now int64) []byte {
+func (s *shard) settleBound(c *Consumer, a *qos2Request, changes []byte, wait *qos2Wait, now int64) []byte {
 	outcome, op := sharegroup.Accept, byte(fsm.OpAccept)
 	if a.reject {
 		outcome, op = sharegroup.Reject, fsm.OpComplete
 	} else {
 		wait.taken = append(wait.taken, a.id.PacketID)
 	}
-	res, err := m.share.group.Settle(a.partition, sharegroup.Ack{
-		Consumer: s.sessionHolder(m.share, m.session), First: a.offset, Last: a.offset, Outcome: outcome,
+
+	res, err := c.share.group.Settle(a.partition, sharegroup.Ack{
+		Consumer: s.sessionHolder(c.share, c.session), First: a.offset, Last: a.offset, Outcome: outcome,
 	}, now)
 	if err == nil {
-		m.share.stat.settled.Add(uint64(res.Records))
+		c.share.stat.settled.Add(uint64(res.Records))
 		s.metrics.Settled.Add(uint64(res.Records))
 	}
 	return fsm.AppendQoS2Op(changes, op, a.id)
 }
 
 // sessionHolder returns the consumer that holds a session's bound records.
-func (s *shard) sessionHolder(sh *shareGroup, session string) sharegroup.ConsumerID {
-	if id, ok := sh.sessionHolders[session]; ok {
+func (s *shard) sessionHolder(sg *shareGroup, session string) sharegroup.ConsumerID {
+	if id, ok := sg.sessionHolders[session]; ok {
 		return id
 	}
-	id, err := sh.group.Join(sharegroup.Options{Pull: true, Unthrottled: true, Timeout: kernel.Unlimited})
+	id, err := sg.group.Join(sharegroup.Options{Pull: true, Unthrottled: true, Timeout: kernel.Unlimited})
 	if err != nil {
 		return 0 // unreachable: a pull consumer can always join
 	}
-	if sh.sessionHolders == nil {
-		sh.sessionHolders = make(map[string]sharegroup.ConsumerID)
+	if sg.sessionHolders == nil {
+		sg.sessionHolders = make(map[string]sharegroup.ConsumerID)
 	}
-	sh.sessionHolders[session] = id
+	sg.sessionHolders[session] = id
 	return id
 }
 
 // closeSessionHolder removes a session's holder if it is empty or the session ended.
-func (s *shard) closeSessionHolder(sh *shareGroup, session string, always bool) {
-	id, ok := sh.sessionHolders[session]
-	if !ok || sh.group == nil || !always && sh.group.Held(id) > 0 {
+func (s *shard) closeSessionHolder(sg *shareGroup, session string, always bool) {
+	id, ok := sg.sessionHolders[session]
+	if !ok || sg.group == nil || (!always && sg.group.Held(id) > 0) {
 		return
 	}
-	delete(sh.sessionHolders, session)
-	sh.group.Leave(id, true) //nolint:errcheck // the consumer is known to the group
-	if len(sh.consumers) == 0 {
-		sh.group.Exact()
+	delete(sg.sessionHolders, session)
+	sg.group.Leave(id, true) //nolint:errcheck // the consumer is known to the group
+	if len(sg.consumers) == 0 {
+		sg.group.Exact()
 	}
-	s.queue(sh)
-	s.touch(sh)
+	s.queue(sg)
+	s.touch(sg)
 }
 
 // reacquireBound gives bound records to their holders at the start of a term.
-func (s *shard) reacquireBound(sh *shareGroup) {
-	sh.sessionHolders = nil
-	for _, p := range sortedIDs(sh.bound) {
-		s.reacquire(sh, s.sessionHolder(sh, sh.bound[p]), p)
+func (s *shard) reacquireBound(sg *shareGroup) {
+	sg.sessionHolders = nil
+	for _, p := range sortedIDs(sg.bound) {
+		s.reacquire(sg, s.sessionHolder(sg, sg.bound[p]), p)
 	}
-	s.rejectAllAbandoned(sh)
+	s.rejectAllAbandoned(sg)
 }
 
 // onQoS2Event applies a binding event from the state machine.
-func (s *shard) onQoS2Event(sh *shareGroup, e *event) {
+func (s *shard) onQoS2Event(sg *shareGroup, e *event) {
 	if e.Kind == fsm.EventForgotten {
-		if !sh.gone {
-			s.closeSessionHolder(sh, e.Session, true)
+		if !sg.gone {
+			s.closeSessionHolder(sg, e.Session, true)
 		}
 		return
 	}
+
 	at := kernel.RecordID{Partition: e.Partition.Index, Offset: e.Offset}
 	switch {
 	case e.Kind == fsm.EventUnbound:
-		delete(sh.bound, at)
-		if _, ok := sh.abandoned[at]; ok {
-			delete(sh.abandoned, at)
-			s.updateEnforcement(sh)
+		delete(sg.bound, at)
+		if _, ok := sg.abandoned[at]; ok {
+			delete(sg.abandoned, at)
+			s.updateEnforcement(sg)
 		}
 	case fsm.IsAbandonedName(e.Session):
-		s.onAbandoned(sh, at, &abandonedDelivery{name: e.Session, id: e.QoS2ID})
+		s.onAbandoned(sg, at, &abandonedDelivery{name: e.Session, id: e.QoS2ID})
 	default:
-		if sh.bound == nil {
-			sh.bound = make(map[kernel.RecordID]string)
+		if sg.bound == nil {
+			sg.bound = make(map[kernel.RecordID]string)
 		}
-		sh.bound[at] = e.Session
+		sg.bound[at] = e.Session
 	}
 }
 
@@ -261,11 +269,11 @@ func (s *shard) commitQoS2() {
 	}
 	body := fsm.QoS2Command(s.qos2Ops)
 	s.qos2Ops = s.qos2Ops[:0]
-	f := &qos2Proposal{shard: s, waits: slices.Clone(s.waits)}
+	pr := &qos2Proposal{shard: s, waits: slices.Clone(s.waits)}
 	clear(s.waits)
 	s.waits = s.waits[:0]
-	if err := s.prop.settleWith(s.term, s.section, body, f, len(f.waits) > 0 || s.urgent); err != nil {
-		f.Completed(0, kernel.Result{Err: err})
+	if err := s.prop.settleWith(s.term, s.section, body, pr, len(pr.waits) > 0 || s.urgent); err != nil {
+		pr.Completed(0, kernel.Result{Err: err})
 		return
 	}
 	s.section, s.urgent = s.section[:0], false
@@ -278,33 +286,35 @@ type qos2Proposal struct {
 }
 
 // Completed implements kernel.Completion.
-func (f *qos2Proposal) Completed(_ uint64, res kernel.Result) {
+func (pr *qos2Proposal) Completed(_ uint64, res kernel.Result) {
 	failed := res.Err != nil
-	for i := range f.waits {
-		w := &f.waits[i]
-		if m := w.consumer; len(w.bound) > 0 {
+	for i := range pr.waits {
+		w := &pr.waits[i]
+		if c := w.consumer; len(w.bound) > 0 {
 			err := res.Err
-			if err == nil && f.shard.isFenced(m.session, m.epoch.Load()) {
+			if err == nil && pr.shard.isFenced(c.session, c.epoch.Load()) {
 				err, failed = fsm.ErrFenced, true
 			}
-			m.notifyBound(w.bound, err)
+			c.notifyBound(w.bound, err)
 		}
+
 		if len(w.taken) > 0 {
 			if to, ok := w.consumer.to.(kernel.QoS2Receiver); ok {
 				to.Received(w.taken, res.Err)
 			}
 		}
 	}
+
 	if failed {
-		f.shard.ask(func() { f.shard.undoBinds(f.waits) })
+		pr.shard.ask(func() { pr.shard.undoBinds(pr.waits) })
 	}
 }
 
 // Flush implements kernel.Completion.
-func (f *qos2Proposal) Flush() {}
+func (pr *qos2Proposal) Flush() {}
 
-func (m *Consumer) notifyBound(packetIDs []uint16, err error) {
-	if to, ok := m.to.(kernel.QoS2Receiver); ok {
+func (c *Consumer) notifyBound(packetIDs []uint16, err error) {
+	if to, ok := c.to.(kernel.QoS2Receiver); ok {
 		to.Bound(packetIDs, err)
 	}
 }
@@ -313,19 +323,20 @@ func (m *Consumer) notifyBound(packetIDs []uint16, err error) {
 func (s *shard) undoBinds(waits []qos2Wait) {
 	for i := range waits {
 		w := &waits[i]
-		sh := w.consumer.share
-		id, ok := sh.sessionHolders[w.consumer.session]
-		if sh.gone || sh.group == nil || !ok {
+		sg := w.consumer.share
+		id, ok := sg.sessionHolders[w.consumer.session]
+		if sg.gone || sg.group == nil || !ok {
 			continue
 		}
+
 		for _, p := range w.offsets {
-			if _, bound := sh.bound[p]; !bound {
-				sh.group.Settle(p.Partition, sharegroup.Ack{ //nolint:errcheck // a stale ack is harmless
+			if _, bound := sg.bound[p]; !bound {
+				sg.group.Settle(p.Partition, sharegroup.Ack{ //nolint:errcheck // a stale ack is harmless
 					Consumer: id, First: p.Offset, Last: p.Offset, Outcome: sharegroup.Release,
 				}, s.clock.mono())
 			}
 		}
-		s.queue(sh)
+		s.queue(sg)
 	}
 }
 
@@ -336,14 +347,15 @@ func (p *proposer) settleWith(term uint64, section, command []byte, done kernel.
 		p.mu.Unlock()
 		return errNotLeading
 	}
-	d := p.entryFor(len(section) + len(command))
-	d.settles = append(d.settles, section...)
-	d.size += len(section)
-	wasUrgent := d.urgent
-	d.post(command, done, 0)
-	p.added(d, len(command))
-	d.urgent = wasUrgent || urgent || len(d.settles) >= settleCap
-	p.leave(d)
+
+	e := p.entryFor(len(section) + len(command))
+	e.settles = append(e.settles, section...)
+	e.size += len(section)
+	wasUrgent := e.urgent
+	e.post(command, done, 0)
+	p.added(e, len(command))
+	e.urgent = wasUrgent || urgent || len(e.settles) >= settleCap
+	p.unlockAndSchedule(e)
 	return nil
 }
 
@@ -355,38 +367,40 @@ type abandonedDelivery struct {
 }
 
 // onAbandoned handles a newly abandoned delivery.
-func (s *shard) onAbandoned(sh *shareGroup, at kernel.RecordID, o *abandonedDelivery) {
-	if sh.abandoned == nil {
-		sh.abandoned = make(map[kernel.RecordID]*abandonedDelivery)
+func (s *shard) onAbandoned(sg *shareGroup, at kernel.RecordID, o *abandonedDelivery) {
+	if sg.abandoned == nil {
+		sg.abandoned = make(map[kernel.RecordID]*abandonedDelivery)
 	}
-	sh.abandoned[at] = o
-	if s.term == 0 || sh.gone {
+	sg.abandoned[at] = o
+	if s.term == 0 || sg.gone {
 		return
 	}
-	served := sh.group != nil
-	s.updateEnforcement(sh)
+	served := sg.group != nil
+	s.updateEnforcement(sg)
 	if served {
-		s.rejectAbandoned(sh, at, o)
+		s.rejectAbandoned(sg, at, o)
 	}
-	s.queue(sh)
+	s.queue(sg)
 }
 
 // rejectAbandoned acquires an abandoned record and rejects it.
-func (s *shard) rejectAbandoned(sh *shareGroup, at kernel.RecordID, o *abandonedDelivery) {
-	w := sh.window(at.Partition)
+func (s *shard) rejectAbandoned(sg *shareGroup, at kernel.RecordID, o *abandonedDelivery) {
+	w := sg.window(at.Partition)
 	if w == nil || w.Settled(at.Offset) {
 		s.endAbandoned(o)
 		return
 	}
-	to := s.sessionHolder(sh, "") // the holder for abandoned records
-	if from, ok := sh.sessionHolders[fsm.AbandonedSession(o.name)]; !ok || !sh.group.Pass(from, to, at.Partition, at.Offset) {
-		s.reacquire(sh, to, at)
+
+	to := s.sessionHolder(sg, "") // the holder for abandoned records
+	if from, ok := sg.sessionHolders[fsm.AbandonedSession(o.name)]; !ok || !sg.group.Pass(from, to, at.Partition, at.Offset) {
+		s.reacquire(sg, to, at)
 	}
+
 	// This fails only if the client has already rejected the record.
-	_, _ = sh.group.Settle(at.Partition, sharegroup.Ack{
+	_, _ = sg.group.Settle(at.Partition, sharegroup.Ack{
 		Consumer: to, First: at.Offset, Last: at.Offset, Outcome: sharegroup.Reject,
 	}, s.clock.mono())
-	s.closeSessionHolder(sh, "", false)
+	s.closeSessionHolder(sg, "", false)
 }
 
 func (s *shard) endAbandoned(o *abandonedDelivery) {
@@ -397,23 +411,23 @@ func (s *shard) endAbandoned(o *abandonedDelivery) {
 }
 
 // endSettledAbandoned unbinds a window's settled abandoned records.
-func (s *shard) endSettledAbandoned(sh *shareGroup, w *window) {
-	if len(sh.abandoned) == 0 || s.term == 0 {
+func (s *shard) endSettledAbandoned(sg *shareGroup, w *window) {
+	if len(sg.abandoned) == 0 || s.term == 0 {
 		return
 	}
-	for _, at := range sortedIDs(sh.abandoned) {
+	for _, at := range sortedIDs(sg.abandoned) {
 		if at.Partition == w.part.Index && w.Settled(at.Offset) {
-			s.endAbandoned(sh.abandoned[at])
+			s.endAbandoned(sg.abandoned[at])
 		}
 	}
 }
 
 // rejectAllAbandoned runs at the start of a term.
-func (s *shard) rejectAllAbandoned(sh *shareGroup) {
-	for _, at := range sortedIDs(sh.abandoned) {
-		o := sh.abandoned[at]
+func (s *shard) rejectAllAbandoned(sg *shareGroup) {
+	for _, at := range sortedIDs(sg.abandoned) {
+		o := sg.abandoned[at]
 		o.rejected = false
-		s.rejectAbandoned(sh, at, o)
+		s.rejectAbandoned(sg, at, o)
 	}
 }
 

@@ -24,18 +24,18 @@ func TestAbandonedQoS2Deliveries(t *testing.T) {
 				part, id := limitedQueue(t, g, 1, limited(func(l *kernel.Limits) { l.DeadLetter = deadLetter }))
 				publish(t, g, g.Targets(part), 0, 6)
 				to := newQoS2Receiver()
-				m := join(t, g, id, kernel.ConsumerOptions{Session: "c"}, to)
-				m.Credit(5)
+				c := join(t, g, id, kernel.ConsumerOptions{Session: "c"}, to)
+				c.Credit(5)
 				to.sink.wait(t, 5)
 				for i := range uint16(4) {
-					m.BindQoS2(pid(i), 0, int64(i))
+					c.BindQoS2(pid(i), 0, int64(i))
 				}
 				to.waitCallbacks(t, 4, 0)
-				m.AcceptQoS2(pid(0), 0, 0)
+				c.AcceptQoS2(pid(0), 0, 0)
 				to.waitCallbacks(t, 4, 1)
 				name := kernel.SessionName("/", "c")
 				must(t, completeQoS2(g, name, pid(1)))
-				m.Leave()
+				c.Leave()
 				if away {
 					n.close(g)
 					g = n.open()

@@ -86,23 +86,23 @@ func TestQoS2Deliveries(t *testing.T) {
 			parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 			publish(t, g, g.Targets(parts...), 0, 10)
 			to := newQoS2Receiver()
-			m := join(t, g, id, kernel.ConsumerOptions{Session: "c"}, to)
-			m.Credit(6)
+			c := join(t, g, id, kernel.ConsumerOptions{Session: "c"}, to)
+			c.Credit(6)
 			to.sink.wait(t, 6)
 			for i := range uint16(5) { // bind 0-4 but not 5
-				m.BindQoS2(pid(100+i), 0, int64(i))
+				c.BindQoS2(pid(100+i), 0, int64(i))
 			}
-			m.BindQoS2(pid(99), 0, 9) // not delivered to m
+			c.BindQoS2(pid(99), 0, 9) // not delivered to c
 			to.waitCallbacks(t, 6, 0)
 			if len(to.errs) != 1 {
 				t.Fatalf("bind errors = %v, want one", to.errs)
 			}
-			m.AcceptQoS2(pid(101), 0, 1)
-			m.AcceptQoS2(pid(102), 0, 2)
-			m.RejectQoS2(pid(103), 0, 3)
+			c.AcceptQoS2(pid(101), 0, 1)
+			c.AcceptQoS2(pid(102), 0, 2)
+			c.RejectQoS2(pid(103), 0, 3)
 			to.waitCallbacks(t, 6, 2)
-			m.CompleteQoS2(pid(102))
-			m.Leave()
+			c.CompleteQoS2(pid(102))
+			c.Leave()
 			barrier(t, g)
 
 			want := fmt.Sprint([]kernel.QoS2Delivery{
@@ -142,19 +142,19 @@ func TestQoS2Deliveries(t *testing.T) {
 
 			// The session resumes.
 			to = newQoS2Receiver()
-			m = join(t, g, id, kernel.ConsumerOptions{Session: "c"}, to)
+			c = join(t, g, id, kernel.ConsumerOptions{Session: "c"}, to)
 			var value uint64
-			if ok, _ := m.Read(kernel.RecordID{Offset: 4}, func(v *kernel.View) { value = numberOf(v) }); !ok || value != 4 {
+			if ok, _ := c.Read(kernel.RecordID{Offset: 4}, func(v *kernel.View) { value = numberOf(v) }); !ok || value != 4 {
 				t.Fatalf("Read at offset 4 = record %d, want 4", value)
 			}
-			if ok, _ := m.Read(kernel.RecordID{Offset: 10}, func(*kernel.View) {}); ok {
+			if ok, _ := c.Read(kernel.RecordID{Offset: 10}, func(*kernel.View) {}); ok {
 				t.Fatal("Read past the end offset succeeded")
 			}
-			m.AcceptQoS2(pid(104), 0, 4)
+			c.AcceptQoS2(pid(104), 0, 4)
 			to.waitCallbacks(t, 0, 1)
-			m.CompleteQoS2(pid(104))
-			m.CompleteQoS2(pid(101))
-			m.Leave()
+			c.CompleteQoS2(pid(104))
+			c.CompleteQoS2(pid(101))
+			c.Leave()
 			restart()
 			if got := g.QoS2Deliveries(name); len(got) != 1 || got[0].PacketID != 100 || got[0].Received {
 				t.Fatalf("QoS2Deliveries = %v, want only packet ID 100, not received", got)
@@ -186,17 +186,17 @@ func TestQoS2DeliveriesOfDroppedGroup(t *testing.T) {
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	publish(t, g, g.Targets(parts...), 0, 3)
 	to := newQoS2Receiver()
-	m := join(t, g, id, kernel.ConsumerOptions{Session: "c"}, to)
-	m.Credit(3)
+	c := join(t, g, id, kernel.ConsumerOptions{Session: "c"}, to)
+	c.Credit(3)
 	to.sink.wait(t, 3)
-	m.BindQoS2(pid(1), 0, 0)
-	m.BindQoS2(pid(2), 0, 1)
+	c.BindQoS2(pid(1), 0, 0)
+	c.BindQoS2(pid(2), 0, 1)
 	to.waitCallbacks(t, 2, 0)
 	must(t, g.DropTopic(soon(t), topicN(1), 2))
-	m.BindQoS2(pid(3), 0, 2)
-	m.AcceptQoS2(pid(1), 0, 0)
+	c.BindQoS2(pid(3), 0, 2)
+	c.AcceptQoS2(pid(1), 0, 0)
 	to.waitCallbacks(t, 3, 1)
-	m.CompleteQoS2(pid(1))
+	c.CompleteQoS2(pid(1))
 	barrier(t, g)
 	name := kernel.SessionName("/", "c")
 	for range 2 {
@@ -222,15 +222,15 @@ func TestBindQoS2AfterDrop(t *testing.T) {
 	must(t, s.Append(s.Targets(part), numbered(1), nil, 0))
 	s.commit(len(s.log.entries)-1, 1)
 	to := newQoS2Receiver()
-	m := join(t, s.Replica, id, kernel.ConsumerOptions{Session: "c"}, to)
-	m.Credit(1)
+	c := join(t, s.Replica, id, kernel.ConsumerOptions{Session: "c"}, to)
+	c.Credit(1)
 	s.step()
 	_, err := s.prop.command(fsm.DropTopicCommand(topicN(1), 2))
 	must(t, err)
 	s.index++
 	s.fsm.Apply([]raftgroup.Entry{{Index: s.index, Term: 1, Data: s.log.entries[len(s.log.entries)-1].data}})
 	logged := len(s.log.entries)
-	m.BindQoS2(pid(3), 0, 0)
+	c.BindQoS2(pid(3), 0, 0)
 	s.step()
 	if !slices.Equal(to.bound, []uint16{3}) || len(to.errs) != 1 || len(s.log.entries) != logged {
 		t.Fatalf("got bind results for %v, errors %v and %d new entries, want [3], one error and 0", to.bound, to.errs, len(s.log.entries)-logged)
@@ -246,10 +246,10 @@ func TestAcceptQoS2IsAtomic(t *testing.T) {
 	must(t, s.Append(s.Targets(part), numbered(1), nil, 0))
 	s.commit(len(s.log.entries)-1, 1)
 	to := newQoS2Receiver()
-	m := join(t, s.Replica, id, kernel.ConsumerOptions{Session: "c"}, to)
-	m.Credit(1)
+	c := join(t, s.Replica, id, kernel.ConsumerOptions{Session: "c"}, to)
+	c.Credit(1)
 	s.step()
-	m.BindQoS2(pid(7), 0, 0)
+	c.BindQoS2(pid(7), 0, 0)
 	s.step()
 	if len(to.bound) > 0 {
 		t.Fatal("Bound was called before the commit")
@@ -258,7 +258,7 @@ func TestAcceptQoS2IsAtomic(t *testing.T) {
 	if !slices.Equal(to.bound, []uint16{7}) {
 		t.Fatalf("bound packet IDs = %v, want [7]", to.bound)
 	}
-	m.AcceptQoS2(pid(7), 0, 0)
+	c.AcceptQoS2(pid(7), 0, 0)
 	s.step()
 	var r entry.Reader
 	must(t, r.Reset(s.log.entries[len(s.log.entries)-1].data))
@@ -285,16 +285,16 @@ func TestBindOfFencedConsumer(t *testing.T) {
 	_, err := g.FenceSession(soon(t), name, 2, 0)
 	must(t, err)
 	to := newQoS2Receiver()
-	m := join(t, g, id, kernel.ConsumerOptions{Session: "c"}, to)
-	m.SetEpoch(1)
-	m.Credit(1)
+	c := join(t, g, id, kernel.ConsumerOptions{Session: "c"}, to)
+	c.SetEpoch(1)
+	c.Credit(1)
 	to.wait(t, 1)
-	m.BindQoS2(pid(1), 0, 0)
+	c.BindQoS2(pid(1), 0, 0)
 	to.waitCallbacks(t, 1, 0)
 	code(t, errors.Join(to.errs...), kernel.CodeFenced)
 	if got := g.QoS2Deliveries(name); len(got) > 0 {
 		t.Errorf("QoS2Deliveries = %v, want none", got)
 	}
-	m.Credit(1)
+	c.Credit(1)
 	to.wait(t, 2)
 }

@@ -64,19 +64,19 @@ func (r *rampUp) lent(g *sharegroup.Group, id sharegroup.ConsumerID, all bool) {
 // behind a suspect one. Each tick serves them again, so that the wait can time out.
 type refillWaits []*shareGroup
 
-func (l *refillWaits) add(sh *shareGroup) {
-	if !sh.refillWatched {
-		sh.refillWatched = true
-		*l = append(*l, sh)
+func (w *refillWaits) add(sg *shareGroup) {
+	if !sg.refillWatched {
+		sg.refillWatched = true
+		*w = append(*w, sg)
 	}
 }
 
 // take empties the list and returns its groups.
-func (l *refillWaits) take() []*shareGroup {
-	groups := *l
-	*l = nil
-	for _, sh := range groups {
-		sh.refillWatched = false
+func (w *refillWaits) take() []*shareGroup {
+	groups := *w
+	*w = nil
+	for _, sg := range groups {
+		sg.refillWatched = false
 	}
 	return groups
 }

@@ -52,6 +52,7 @@ func (c *compactor) readBack(ctx context.Context, run segment.Run, in log.Segmen
 	g := c.g
 	id := PartitionID(run.Partition)
 	term := g.leading.Load()
+
 	if err := c.download(ctx, in, run.Bytes); err != nil {
 		if !errors.Is(err, errNoRoom) && ctx.Err() == nil && g.cfg.Bucket.Outage() == nil && !errors.Is(err, fs.ErrNotExist) { // the Bucket logs an outage
 			g.cfg.Logger.Warn().Err(err).Uint64("partition", run.Partition).
@@ -60,6 +61,7 @@ func (c *compactor) readBack(ctx context.Context, run segment.Run, in log.Segmen
 		}
 		return false
 	}
+
 	if g.sent.Any() || !g.snapshots.ClaimMerge(g.clock.mono()) {
 		return false
 	}
@@ -67,6 +69,7 @@ func (c *compactor) readBack(ctx context.Context, run segment.Run, in log.Segmen
 		g.snapshots.ReleaseMerge()
 		return false
 	}
+
 	c.flushDue.Store(true)
 	c.next = id + 1 // the other partitions may need the same segment
 	return true
@@ -79,6 +82,7 @@ func (c *compactor) rewrite(ctx context.Context, term, id uint64, losses []log.L
 	if g.sent.Any() || !c.awaitMerge(ctx) || !g.snapshots.ClaimMerge(g.clock.mono()) {
 		return kernel.Errorf(kernel.CodeUnavailable, "segment", log.SegmentName(id), "the data group is compacting or sending other segments; try again")
 	}
+
 	applied, err := g.prop.commandIn(term, fsm.MergeCommand([]uint64{id}, losses...))
 	if err == nil {
 		_, err = result(ctx, applied)
@@ -88,6 +92,7 @@ func (c *compactor) rewrite(ctx context.Context, term, id uint64, losses []log.L
 		return err
 	}
 	defer c.flushDue.Store(true)
+
 	for {
 		pending := g.snapshots.MergePending(g.clock.mono())
 		if !slices.ContainsFunc(g.fsm.Log().Segments(), func(st log.SegmentStat) bool { return st.ID == id && st.Runs > 0 }) {

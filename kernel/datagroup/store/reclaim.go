@@ -10,7 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/sharegroup"
 )
 
-var errWithheld = kernel.Errorf(kernel.CodeUnavailable, "", "", "the new leader waits for consumers to reclaim their messages")
+var errWithheld = kernel.NewError(kernel.CodeUnavailable, "the new leader waits for consumers to reclaim their messages")
 
 // maxReserved bounds the records that one share group reserves. With more it stays withheld.
 const maxReserved = 1 << 16
@@ -37,17 +37,17 @@ func (c *claimPeriod) awaits(id kernel.ProcessID) bool {
 }
 
 // add makes a share group that is first used in this term wait for claims, if it can get any.
-func (c *claimPeriod) add(sh *shareGroup) {
+func (c *claimPeriod) add(sg *shareGroup) {
 	if !c.open {
 		return
 	}
-	sh.withheld = sh.group.Unclaimed()
-	if sh.policy.SingleActive {
-		sh.policy.DeferElection = true
-		sh.group.SetPolicy(sh.policy)
+	sg.withheld = sg.group.Unclaimed()
+	if sg.policy.SingleActive {
+		sg.policy.DeferElection = true
+		sg.group.SetPolicy(sg.policy)
 	}
-	if sh.withheld || sh.policy.DeferElection {
-		c.waiting = append(c.waiting, sh)
+	if sg.withheld || sg.policy.DeferElection {
+		c.waiting = append(c.waiting, sg)
 	}
 }
 
@@ -62,10 +62,10 @@ func (c *claimPeriod) close() []*shareGroup {
 }
 
 // stopWaiting ends the share group's part in the claim period.
-func (sh *shareGroup) stopWaiting() {
-	sh.withheld = false
-	sh.policy.DeferElection = false
-	sh.reserver = 0
+func (sg *shareGroup) stopWaiting() {
+	sg.withheld = false
+	sg.policy.DeferElection = false
+	sg.reserver = 0
 }
 
 // SetHolders replaces ShareGroupInfo.Holders. Errors: CodeNotFound, and CodeUnavailable if this node
@@ -78,9 +78,9 @@ func (rep *Replica) SetHolders(ctx context.Context, term uint64, id ShareGroupID
 	if _, err := result(ctx, committed); err != nil {
 		return err
 	}
-	if sh := rep.shareGroup(id); sh != nil {
-		s := sh.topic.shard
-		s.ask(func() { s.reviewClaims(sh) })
+	if sg := rep.shareGroup(id); sg != nil {
+		s := sg.topic.shard
+		s.ask(func() { s.reviewClaims(sg) })
 	}
 	return nil
 }
@@ -95,69 +95,69 @@ func (rep *Replica) NarrowClaims(term uint64, awaited []kernel.ProcessID, silent
 			}
 			s.claims.awaited = awaited
 			s.claims.silent = silent
-			for _, sh := range s.claims.waiting {
-				s.reviewClaims(sh)
+			for _, sg := range s.claims.waiting {
+				s.reviewClaims(sg)
 			}
 		})
 	}
 }
 
 // reviewClaims lets a share group deliver as far as the processes that are still awaited allow.
-func (s *shard) reviewClaims(sh *shareGroup) {
+func (s *shard) reviewClaims(sg *shareGroup) {
 	c := &s.claims
-	if c.awaited == nil || sh.gone || !sh.withheld && sh.reserver == 0 && !sh.policy.DeferElection {
+	if c.awaited == nil || sg.gone || (!sg.withheld && sg.reserver == 0 && !sg.policy.DeferElection) {
 		return
 	}
-	info, _ := s.shareGroupInfo(sh.ID)
+	info, _ := s.shareGroupInfo(sg.ID)
 	switch {
 	case !slices.ContainsFunc(info.Holders, c.awaits):
-		s.resumeUnclaimed(sh)
-	case !c.silent || !sh.withheld || sh.reserver != 0 || sh.keepsOrder():
+		s.resumeUnclaimed(sg)
+	case !c.silent || !sg.withheld || sg.reserver != 0 || sg.keepsOrder():
 	case slices.ContainsFunc(info.Holders, func(id kernel.ProcessID) bool { return !c.awaits(id) }):
-		s.reserveUnclaimed(sh)
+		s.reserveUnclaimed(sg)
 	}
 }
 
 // keepsOrder reports whether later records must wait for the unclaimed ones. Under a retry policy,
 // reserving a record would end its delay.
-func (sh *shareGroup) keepsOrder() bool {
-	return sh.policy.SingleActive || sh.policy.OrderBy != "" || sh.policy.Retry.Enabled()
+func (sg *shareGroup) keepsOrder() bool {
+	return sg.policy.SingleActive || sg.policy.OrderBy != "" || sg.policy.Retry.Enabled()
 }
 
 // reserveUnclaimed gives the unclaimed records to a consumer that stands in for the silent ones.
-func (s *shard) reserveUnclaimed(sh *shareGroup) {
-	sh.reserver, _ = sh.group.Join(sharegroup.Options{Pull: true, Unthrottled: true, Timeout: kernel.Unlimited}) // a pull is never refused
+func (s *shard) reserveUnclaimed(sg *shareGroup) {
+	sg.reserver, _ = sg.group.Join(sharegroup.Options{Pull: true, Unthrottled: true, Timeout: kernel.Unlimited}) // a pull is never refused
 	left := maxReserved
-	for _, w := range sh.windows {
+	for _, w := range sg.windows {
 		for ; left > 0; left-- {
 			offset, ok := w.Unclaimed()
 			if !ok {
 				break
 			}
-			s.rankBelow(sh, w, offset+1, math.MaxInt)
-			if !sh.group.Reclaim(sh.reserver, w.part.Index, offset) {
+			s.rankBelow(sg, w, offset+1, math.MaxInt)
+			if !sg.group.Reclaim(sg.reserver, w.part.Index, offset) {
 				break
 			}
 		}
 	}
-	s.touch(sh)
-	s.resumeIfClaimed(sh)
+	s.touch(sg)
+	s.resumeIfClaimed(sg)
 }
 
 // resumeUnclaimed makes the unclaimed records of a share group available, and refuses later claims.
-func (s *shard) resumeUnclaimed(sh *shareGroup) {
-	reserver := sh.reserver
-	sh.stopWaiting()
-	if sh.gone {
+func (s *shard) resumeUnclaimed(sg *shareGroup) {
+	reserver := sg.reserver
+	sg.stopWaiting()
+	if sg.gone {
 		return
 	}
 	if reserver != 0 {
-		_, _ = sh.group.Leave(reserver, false) // it has joined
-		s.touch(sh)
+		_, _ = sg.group.Leave(reserver, false) // it has joined
+		s.touch(sg)
 	}
-	sh.group.SetPolicy(sh.policy)
-	s.queue(sh)
-	s.retry(sh)
+	sg.group.SetPolicy(sg.policy)
+	s.queue(sg)
+	s.retry(sg)
 }
 
 // EndClaims ends the claim period of a term. Unclaimed records become available, and later claims
@@ -173,41 +173,42 @@ func (rep *Replica) EndClaims(term uint64) {
 }
 
 func (s *shard) endClaims() {
-	for _, sh := range s.claims.close() {
-		s.resumeUnclaimed(sh)
+	for _, sg := range s.claims.close() {
+		s.resumeUnclaimed(sg)
 	}
 }
 
 // Reclaim continues the deliveries that the consumer got from an earlier leader, and reports for
 // each record whether the consumer holds it now. It waits for the shard.
-func (m *Consumer) Reclaim(records []kernel.RecordID) []bool {
+func (c *Consumer) Reclaim(records []kernel.RecordID) []bool {
 	held := make([]bool, len(records))
-	s, sh := m.shard, m.share
+	s, sg := c.shard, c.share
 	s.call(func() {
-		if sh.gone || sh.consumers[m.id] != m {
+		if sg.gone || sg.consumers[c.id] != c {
 			return
 		}
+
 		for i, at := range records {
-			w := sh.window(at.Partition)
-			held[i] = sh.reserver != 0 && sh.group.Pass(sh.reserver, m.id, at.Partition, at.Offset)
-			if !held[i] && w != nil && sh.withheld {
-				s.rankBelow(sh, w, at.Offset+1, math.MaxInt)
-				held[i] = sh.group.Reclaim(m.id, at.Partition, at.Offset)
+			w := sg.window(at.Partition)
+			held[i] = sg.reserver != 0 && sg.group.Pass(sg.reserver, c.id, at.Partition, at.Offset)
+			if !held[i] && w != nil && sg.withheld {
+				s.rankBelow(sg, w, at.Offset+1, math.MaxInt)
+				held[i] = sg.group.Reclaim(c.id, at.Partition, at.Offset)
 			}
 		}
-		s.touch(sh)
-		s.resumeIfClaimed(sh)
+		s.touch(sg)
+		s.resumeIfClaimed(sg)
 	})
 	return held
 }
 
 // Settled reports for each record whether its settlement is committed. It waits for the shard.
-func (m *Consumer) Settled(records []kernel.RecordID) []bool {
+func (c *Consumer) Settled(records []kernel.RecordID) []bool {
 	settled := make([]bool, len(records))
-	sh := m.share
-	m.shard.call(func() {
+	sg := c.share
+	c.shard.call(func() {
 		for i, at := range records {
-			w := sh.window(at.Partition)
+			w := sg.window(at.Partition)
 			settled[i] = w != nil && w.Settled(at.Offset)
 		}
 	})
@@ -215,10 +216,10 @@ func (m *Consumer) Settled(records []kernel.RecordID) []bool {
 }
 
 // resumeIfClaimed stops withholding a share group that has nothing left to claim.
-func (s *shard) resumeIfClaimed(sh *shareGroup) {
-	if sh.withheld && !sh.group.Unclaimed() {
-		sh.withheld = false
-		s.queue(sh)
-		s.retry(sh)
+func (s *shard) resumeIfClaimed(sg *shareGroup) {
+	if sg.withheld && !sg.group.Unclaimed() {
+		sg.withheld = false
+		s.queue(sg)
+		s.retry(sg)
 	}
 }

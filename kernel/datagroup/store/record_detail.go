@@ -13,19 +13,20 @@ type RecordDetail struct {
 // Details returns the state of each offset of a partition in a share group, at now in Unix
 // milliseconds. It returns nil if the group or partition does not exist. It waits for the shard.
 func (rep *Replica) Details(id ShareGroupID, partition int32, offsets []int64, now int64) (details []RecordDetail) {
-	sh := rep.shareGroup(id)
-	if sh == nil {
+	sg := rep.shareGroup(id)
+	if sg == nil {
 		return nil
 	}
-	sh.topic.shard.call(func() {
-		for _, w := range sh.windows {
-			if sh.gone || w.part.Index != partition {
+
+	sg.topic.shard.call(func() {
+		for _, w := range sg.windows {
+			if sg.gone || w.part.Index != partition {
 				continue
 			}
 			for _, offset := range offsets {
 				d := RecordDetail{RecordDetail: w.Detail(offset, now)}
 				if d.Held {
-					d.Consumer = sh.consumers[d.Holder]
+					d.Consumer = sg.consumers[d.Holder]
 				}
 				details = append(details, d)
 			}

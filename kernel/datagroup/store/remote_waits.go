@@ -31,23 +31,23 @@ func (p *partition) awaitRemote(err error) bool {
 }
 
 // stallForRemote is awaitRemote for a read that delivery depends on. It stalls the group.
-func (sh *shareGroup) stallForRemote(w *window, err error) bool {
+func (sg *shareGroup) stallForRemote(w *window, err error) bool {
 	if !w.part.awaitRemote(err) {
 		return false
 	}
-	sh.remote = remoteLoading
+	sg.remote = remoteLoading
 	if log.AsPending(err).Err != nil {
-		sh.remote = remoteFailing
+		sg.remote = remoteFailing
 	}
-	sh.blocked = true
-	sh.topic.shard.stall(sh)
+	sg.holdsOrder = true
+	sg.topic.shard.stall(sg)
 	return true
 }
 
 // requeueOutcome returns the outcome for assigned records that are not delivered after all. A wait for
 // the object store is routine, and must not mark them as redelivered.
-func (sh *shareGroup) requeueOutcome() sharegroup.Outcome {
-	if sh.stalled && sh.remote != remoteNone {
+func (sg *shareGroup) requeueOutcome() sharegroup.Outcome {
+	if sg.readFailed && sg.remote != remoteNone {
 		return sharegroup.Cancel
 	}
 	return sharegroup.Release
@@ -71,22 +71,23 @@ func (r *remoteWaits) resume(ready <-chan struct{}) {
 	topics := r.topics[ready]
 	delete(r.topics, ready)
 	for t := range topics {
-		for _, sh := range t.state.shares {
-			if sh.remote != remoteNone {
-				sh.remote = remoteNone
-				sh.stalled = false
+		for _, sg := range t.state.shares {
+			if sg.remote != remoteNone {
+				sg.remote = remoteNone
+				sg.readFailed = false
 			}
-			sh.postponed = false
-			if sh.group == nil {
+			sg.postponed = false
+			if sg.group == nil {
 				continue
 			}
-			if sh.measuring() {
-				for _, w := range sh.windows {
+
+			if sg.measuring() {
+				for _, w := range sg.windows {
 					w.ForgetSizes()
 				}
 			}
-			t.shard.queue(sh)
-			t.shard.retry(sh)
+			t.shard.queue(sg)
+			t.shard.retry(sg)
 		}
 	}
 }

@@ -65,12 +65,14 @@ func newReplica(cfg Config) *Replica {
 	if cfg.Boot == 0 {
 		cfg.Boot = randomBoot()
 	}
+
 	rep := &Replica{cfg: cfg, limits: cfg.Limits.withDefaults(), clock: newClock(cfg.Now), deadLetters: newDeadLetterWorker(cfg.OnDeadLetters)}
 	rep.losses.rep = rep
 	rep.metrics.CommitTime = newCommitHistogram(cfg.ID)
 	rep.out = newCompleter(rep.clock, rep.metrics.CommitTime)
 	rep.prop = newProposer(cfg.Boot, rep.limits.InFlightBytes, rep.out, rep.clock)
 	rep.prop.shared = cfg.Budget
+
 	for i := range cfg.Shards {
 		s := newShard(i, rep.clock, rep.prop, &rep.metrics)
 		s.budget = &rep.budget
@@ -80,6 +82,7 @@ func newReplica(cfg Config) *Replica {
 		s.claims.enabled = cfg.AwaitClaims
 		rep.shards = append(rep.shards, s)
 	}
+
 	rep.fsm = fsm.New(fsm.Config{
 		Group: cfg.ID, Dispatcher: newDispatcher(rep.shards), Proposer: rep.prop, Completer: rep.out,
 		FlushBytes: rep.limits.FlushBytes, Metrics: &rep.metrics.machineMetrics, Discards: cfg.Discards, Fail: rep.fail, Account: cfg.Account,
@@ -88,6 +91,7 @@ func newReplica(cfg Config) *Replica {
 		s.isFenced = rep.fsm.IsFenced
 		s.shareGroupInfo = rep.fsm.ShareGroupInfo
 	}
+
 	rep.out.failed = rep.fail
 	rep.out.onCompleted = func(proposals []*proposal) {
 		rep.changed(proposals)
@@ -97,12 +101,14 @@ func newReplica(cfg Config) *Replica {
 			kernel.Signal(rep.spiller.wake)
 		}
 	}
+
 	rep.out.write = func(list []kvstate.Write) error {
 		if err := rep.kv.Write(list); err != nil {
 			return err
 		}
 		return rep.notifyKV(list)
 	}
+
 	rep.kv = &kvstate.State{}
 	rep.ready.init(rep.leading.Load)
 	return rep
@@ -117,6 +123,7 @@ func (rep *Replica) onLead(term uint64) {
 	rep.disk.led()
 	rep.prop.Reached(term)
 	rep.prop.lead(term)
+
 	// Report readiness once the shards and the KV state have caught up.
 	left := new(atomic.Int32)
 	left.Store(int32(len(rep.shards)) + 1)
@@ -125,6 +132,7 @@ func (rep *Replica) onLead(term uint64) {
 			rep.ready.set(term)
 		}
 	}
+
 	for _, s := range rep.shards {
 		s.ask(func() {
 			s.lead(term)
@@ -171,6 +179,7 @@ func (rep *Replica) Close() {
 		if err := rep.closing(); err != nil {
 			rep.cfg.Logger.Warn().Err(err).Uint32("data_group", rep.cfg.ID).Msg("failed to close the Raft log")
 		}
+
 		rep.drivers.stop(rep)
 		rep.setLeading(0)
 		rep.cfg.Budget.leave(&rep.budget)
@@ -304,43 +313,57 @@ func (rep *Replica) Published(id kernel.TopicID) uint64 {
 	return 0
 }
 
-// Stats returns the state of a share group: records available, records held,
-// consumers (pull consumers not counted), and how many records were delivered
-// and settled since the process started. Zeros if it does not exist. It is
-// cheap.
-// Delayed records count as held.
-func (rep *Replica) Stats(id ShareGroupID) (ready, held int64, consumers int, delivered, settled uint64) {
-	sh := rep.shareGroup(id)
-	if sh == nil {
-		return 0, 0, 0, 0, 0
+// ShareGroupStats holds the counters of a share group at its leader.
+type ShareGroupStats struct {
+	Ready     int64  // records that wait for a consumer
+	Held      int64  // records that consumers hold, and delayed records
+	Consumers int    // without pull consumers
+	Delivered uint64 // records delivered since the process started
+	Settled   uint64 // records settled since the process started
+}
+
+// Stats returns the counters of a share group, or zeros if it does not exist. It does not wait for
+// the shard, so it may miss recent publishes and acks.
+func (rep *Replica) Stats(id ShareGroupID) ShareGroupStats {
+	sg := rep.shareGroup(id)
+	if sg == nil {
+		return ShareGroupStats{}
 	}
-	st := &sh.stat
-	ready = st.ready.Load()
+
+	st := &sg.stat
+	ready := st.ready.Load()
 	if seen := st.seen.Load(); seen >= 0 {
-		ready += max(0, sh.topic.stableEnds()-seen)
+		ready += max(0, sg.topic.stableEnds()-seen)
 	}
-	return ready, st.held.Load(), int(st.consumers.Load()), st.delivered.Load(), st.settled.Load()
+	return ShareGroupStats{
+		Ready:     ready,
+		Held:      st.held.Load(),
+		Consumers: int(st.consumers.Load()),
+		Delivered: st.delivered.Load(),
+		Settled:   st.settled.Load(),
+	}
 }
 
 // Count is an exact Stats. It asks the shard, so it includes all completed publishes and
 // earlier acks.
 func (rep *Replica) Count(id ShareGroupID) (ready, held int64, consumers int) {
-	sh := rep.shareGroup(id)
-	if sh == nil {
+	sg := rep.shareGroup(id)
+	if sg == nil {
 		return 0, 0, 0
 	}
-	s := sh.topic.shard
+
+	s := sg.topic.shard
 	s.call(func() { // earlier acks are processed first
-		if !sh.gone {
-			sh.extend()
-			s.touch(sh)
-			if sh.enforced {
-				s.enforceLimits(sh)
+		if !sg.gone {
+			sg.extend()
+			s.touch(sg)
+			if sg.enforced {
+				s.enforceLimits(sg)
 			}
-			sh.publish()
+			sg.publish()
 		}
 	})
-	return sh.stat.ready.Load(), sh.stat.held.Load(), int(sh.stat.consumers.Load())
+	return sg.stat.ready.Load(), sg.stat.held.Load(), int(sg.stat.consumers.Load())
 }
 
 // Join adds a consumer to a share group. to may be nil for a pull consumer. Errors:
@@ -352,18 +375,18 @@ func (rep *Replica) Join(id ShareGroupID, opt kernel.ConsumerOptions, to kernel.
 // JoinFrom is Join for a consumer that ends with a client's connection, as do the connection's
 // other consumers.
 func (rep *Replica) JoinFrom(conn kernel.ConnectionID, id ShareGroupID, opt kernel.ConsumerOptions, to kernel.Receiver) (*Consumer, error) {
-	sh := rep.shareGroup(id)
-	if sh == nil {
+	sg := rep.shareGroup(id)
+	if sg == nil {
 		return nil, fsm.ShareGroupNotFound(id)
 	}
 	if to == nil && !opt.Pull && !opt.Fetches {
-		return nil, kernel.Errorf(kernel.CodeInvalid, "group", sh.Address().Group, "a push consumer needs a receiver")
+		return nil, kernel.Errorf(kernel.CodeInvalid, "group", sg.Address().Group, "a push consumer needs a receiver")
 	}
-	var m *Consumer
+	var c *Consumer
 	err := error(errStopped)
-	s := sh.topic.shard
-	s.call(func() { m, err = s.join(sh, conn, opt, to) })
-	return m, err
+	s := sg.topic.shard
+	s.call(func() { c, err = s.join(sg, conn, opt, to) })
+	return c, err
 }
 
 // Partition opens a partition for reading: CodeNotFound.

@@ -3,10 +3,10 @@ package store
 import "github.com/trivium-mq/trivium/sharegroup"
 
 // Unacked returns the number of records that the consumer holds. It waits for the shard.
-func (m *Consumer) Unacked() (n int) {
-	m.shard.call(func() {
-		if g := m.share.group; g != nil && m.share.consumers[m.id] == m {
-			n = g.Held(m.id)
+func (c *Consumer) Unacked() (n int) {
+	c.shard.call(func() {
+		if g := c.share.group; g != nil && c.share.consumers[c.id] == c {
+			n = g.Held(c.id)
 		}
 	})
 	return n
@@ -15,13 +15,14 @@ func (m *Consumer) Unacked() (n int) {
 // States returns the state of each offset of a partition in a share group.
 // It returns nil if the group or partition does not exist.
 func (rep *Replica) States(id ShareGroupID, partition int32, offsets []int64) (states []sharegroup.RecordState) {
-	sh := rep.shareGroup(id)
-	if sh == nil {
+	sg := rep.shareGroup(id)
+	if sg == nil {
 		return nil
 	}
-	sh.topic.shard.call(func() {
-		for _, w := range sh.windows {
-			if sh.gone || w.part.Index != partition {
+
+	sg.topic.shard.call(func() {
+		for _, w := range sg.windows {
+			if sg.gone || w.part.Index != partition {
 				continue
 			}
 			for _, offset := range offsets {

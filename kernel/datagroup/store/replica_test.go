@@ -27,26 +27,26 @@ func TestPublishDeliverSettle(t *testing.T) {
 				t.Fatalf("publish %d = %+v, want success at that offset", n, res)
 			}
 		}
-		if ready, held, consumers, _, _ := g.Stats(id); ready != 100 || held != 0 || consumers != 0 {
-			t.Fatalf("before Join: %d ready, %d unacked, %d consumers, want 100, 0, 0", ready, held, consumers)
+		if stats := g.Stats(id); stats.Ready != 100 || stats.Held != 0 || stats.Consumers != 0 {
+			t.Fatalf("before Join: %d ready, %d unacked, %d consumers, want 100, 0, 0", stats.Ready, stats.Held, stats.Consumers)
 		}
 		s := newSink()
-		m := join(t, g, id, kernel.ConsumerOptions{}, s)
-		m.Credit(60)
+		c := join(t, g, id, kernel.ConsumerOptions{}, s)
+		c.Credit(60)
 		for i, d := range s.wait(t, 60) {
 			if d.packetID != uint64(i) || d.offset != int64(i) || d.acquired != 1 || d.redelivered {
 				t.Fatalf("delivery %d = %+v, want the first delivery of that record", i, d)
 			}
 		}
-		m.Settle(kernel.Accept, 0, 0, 49)
-		m.Credit(50)
+		c.Settle(kernel.Accept, 0, 0, 49)
+		c.Credit(50)
 		s.wait(t, 100)
-		if left := m.Leave(); left != 0 {
+		if left := c.Leave(); left != 0 {
 			t.Fatalf("Leave = %d remaining consumers, want 0", left)
 		}
-		ready, held, _, delivered, settled := g.Stats(id)
-		if ready != 50 || held != 0 || delivered != 100 || settled != 50 {
-			t.Fatalf("after Leave: %d ready, %d unacked, %d delivered, %d settled, want 50, 0, 100, 50", ready, held, delivered, settled)
+		stats := g.Stats(id)
+		if stats.Ready != 50 || stats.Held != 0 || stats.Delivered != 100 || stats.Settled != 50 {
+			t.Fatalf("after Leave: %d ready, %d unacked, %d delivered, %d settled, want 50, 0, 100, 50", stats.Ready, stats.Held, stats.Delivered, stats.Settled)
 		}
 		s2 := newSink()
 		m2 := join(t, g, id, kernel.ConsumerOptions{}, s2)

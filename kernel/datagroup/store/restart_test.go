@@ -18,11 +18,11 @@ func TestRestart(t *testing.T) {
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	publish(t, g, g.Targets(parts...), 0, 100)
 	s := newSink()
-	m := join(t, g, id, kernel.ConsumerOptions{}, s)
-	m.Credit(10)
+	c := join(t, g, id, kernel.ConsumerOptions{}, s)
+	c.Credit(10)
 	s.wait(t, 10)
-	m.Settle(kernel.Accept, 0, 0, 3)
-	m.Settle(kernel.Accept, 0, 6, 6)
+	c.Settle(kernel.Accept, 0, 0, 3)
+	c.Settle(kernel.Accept, 0, 6, 6)
 	must(t, g.Put(soon(t), []kernel.KV{{Key: []byte("a"), Value: []byte("1")}, {Key: []byte("b"), Value: []byte{}}}))
 	n.close(g)
 	if s.waitEnded(t) == nil {
@@ -31,16 +31,16 @@ func TestRestart(t *testing.T) {
 	code(t, g.Append(g.Targets(parts...), numbered(1), nil, 0), kernel.CodeUnavailable)
 	_, err := g.Join(id, kernel.ConsumerOptions{}, s)
 	code(t, err, kernel.CodeUnavailable)
-	m.Leave()
+	c.Leave()
 
 	g = n.open()
 	defer n.close(g)
-	if ready, _, _, _, _ := g.Stats(id); ready != 95 {
-		t.Fatalf("ready after restart = %d, want 95", ready)
+	if stats := g.Stats(id); stats.Ready != 95 {
+		t.Fatalf("ready after restart = %d, want 95", stats.Ready)
 	}
 	s = newSink()
-	m = join(t, g, id, kernel.ConsumerOptions{}, s)
-	m.Credit(1000)
+	c = join(t, g, id, kernel.ConsumerOptions{}, s)
+	c.Credit(1000)
 	want := []uint64{4, 5, 7, 8, 9, 10, 11}
 	for i, d := range s.wait(t, 95)[:len(want)] {
 		if d.packetID != want[i] || !d.redelivered && d.packetID < 10 {
@@ -50,7 +50,7 @@ func TestRestart(t *testing.T) {
 	if last := s.list[94]; last.packetID != 99 || last.redelivered {
 		t.Fatalf("last delivery = %+v, want record 99, not redelivered", last)
 	}
-	m.Leave()
+	c.Leave()
 	for key, want := range map[string][]byte{"a": []byte("1"), "b": {}, "c": nil} {
 		if v, err := g.Get([]byte(key)); err != nil || !bytes.Equal(v, want) || (v == nil) != (want == nil) {
 			t.Fatalf("Get(%s) = %q, %v, want %q", key, v, err, want)
@@ -67,8 +67,8 @@ func TestRedeliveredFlagAfterRestart(t *testing.T) {
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	publish(t, g, g.Targets(parts...), 0, 10)
 	s := newSink()
-	m := join(t, g, id, kernel.ConsumerOptions{}, s)
-	m.Credit(3)
+	c := join(t, g, id, kernel.ConsumerOptions{}, s)
+	c.Credit(3)
 	s.wait(t, 3)
 	image := fs.CrashClone(nil)
 	n.close(g)
@@ -77,16 +77,16 @@ func TestRedeliveredFlagAfterRestart(t *testing.T) {
 	// A consumer leaves with unused credit.
 	g = n.open()
 	s = newSink()
-	m = join(t, g, id, kernel.ConsumerOptions{}, s)
-	m.Credit(1000)
+	c = join(t, g, id, kernel.ConsumerOptions{}, s)
+	c.Credit(1000)
 	s.wait(t, 10)
-	m.Settle(kernel.Accept, 0, 0, 9)
-	s.each = func(d kernel.Delivery) { m.Settle(kernel.Accept, 0, d.Offset, d.Offset) }
+	c.Settle(kernel.Accept, 0, 0, 9)
+	s.each = func(d kernel.Delivery) { c.Settle(kernel.Accept, 0, d.Offset, d.Offset) }
 	for i := range uint64(100) { // one at a time, until the reservation runs ahead of delivery
 		publish(t, g, g.Targets(parts...), 10+i, 11+i)
 		s.wait(t, 11+int(i))
 	}
-	m.Leave()
+	c.Leave()
 	publish(t, g, g.Targets(parts...), 110, 120)
 	n.close(g)
 	marks(t, n, id, 0, 10)
@@ -100,8 +100,8 @@ func TestReservationOfWaitingConsumerEndsWithItsTerm(t *testing.T) {
 	g := n.open()
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	s := newSink()
-	m := join(t, g, id, kernel.ConsumerOptions{}, s)
-	m.Credit(10)
+	c := join(t, g, id, kernel.ConsumerOptions{}, s)
+	c.Credit(10)
 	publish(t, g, g.Targets(parts...), 0, 2)
 	s.wait(t, 2)
 	second := fs.CrashClone(nil)
@@ -122,9 +122,9 @@ func marks(t *testing.T, n *node, id ShareGroupID, redelivered, all int) {
 	g := n.open()
 	defer n.close(g)
 	s := newSink()
-	m := join(t, g, id, kernel.ConsumerOptions{}, s)
-	defer m.Leave()
-	m.Credit(1000)
+	c := join(t, g, id, kernel.ConsumerOptions{}, s)
+	defer c.Leave()
+	c.Credit(1000)
 	for i, d := range s.wait(t, all) {
 		if d.redelivered != (i < redelivered) {
 			t.Errorf("delivery %d of %d = %+v, want only the first %d redelivered", i, all, d, redelivered)
@@ -140,13 +140,13 @@ func TestFlushUnderLoad(t *testing.T) {
 	g := n.open()
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	s := newSink()
-	m := join(t, g, id, kernel.ConsumerOptions{}, s)
+	c := join(t, g, id, kernel.ConsumerOptions{}, s)
 	s.each = func(d kernel.Delivery) {
 		if d.Offset%10 != 0 { // every tenth record stays unacked
-			m.Settle(kernel.Accept, 0, d.Offset, d.Offset)
+			c.Settle(kernel.Accept, 0, d.Offset, d.Offset)
 		}
 	}
-	m.Credit(1 << 20)
+	c.Credit(1 << 20)
 	records := 0
 	for ctx := soon(t); g.Metrics().Checkpoints.Load() < 3; records += 1000 {
 		if ctx.Err() != nil {
@@ -163,18 +163,18 @@ func TestFlushUnderLoad(t *testing.T) {
 
 	g = n.open()
 	defer n.close(g)
-	if ready, _, _, _, _ := g.Stats(id); ready != int64(records/10) {
-		t.Fatalf("ready after restart = %d, want a tenth of the records", ready)
+	if stats := g.Stats(id); stats.Ready != int64(records/10) {
+		t.Fatalf("ready after restart = %d, want a tenth of the records", stats.Ready)
 	}
 	s = newSink()
-	m = join(t, g, id, kernel.ConsumerOptions{}, s)
-	m.Credit(1 << 20)
+	c = join(t, g, id, kernel.ConsumerOptions{}, s)
+	c.Credit(1 << 20)
 	for i, d := range s.wait(t, records/10) {
 		if d.packetID != uint64(10*i) || !d.redelivered {
 			t.Fatalf("delivery %d = %+v, want every tenth record, redelivered", i, d)
 		}
 	}
-	m.Leave()
+	c.Leave()
 	p, err := g.Partition(parts[0])
 	must(t, err)
 	if start, end := p.Bounds(); start != 0 || end != int64(records) {
@@ -191,11 +191,11 @@ func TestRetentionUsed(t *testing.T) {
 		publish(t, g, g.Targets(parts...), 0, 2000)
 		take := func(id ShareGroupID) {
 			s := newSink()
-			m := join(t, g, id, kernel.ConsumerOptions{}, s)
-			m.Credit(2000)
+			c := join(t, g, id, kernel.ConsumerOptions{}, s)
+			c.Credit(2000)
 			s.wait(t, 2000)
-			m.Settle(kernel.Accept, 0, 0, 1989)
-			m.Leave()
+			c.Settle(kernel.Accept, 0, 0, 1989)
+			c.Leave()
 		}
 		p, err := g.Partition(parts[0])
 		must(t, err)
@@ -235,8 +235,8 @@ func TestRetentionAge(t *testing.T) {
 		ms.Add(6 * time.Hour.Milliseconds())
 	}
 	s := newSink()
-	m := join(t, g, id, kernel.ConsumerOptions{}, s)
-	m.Credit(100)
+	c := join(t, g, id, kernel.ConsumerOptions{}, s)
+	c.Credit(100)
 	s.wait(t, 100)
 	wait := func(part PartitionID, want int64) {
 		t.Helper()
@@ -265,8 +265,8 @@ func TestRetentionAge(t *testing.T) {
 	if start, _ := p.Bounds(); start != 0 {
 		t.Fatalf("start offset with unsettled records = %d, want 0", start)
 	}
-	m.Settle(kernel.Accept, 0, 0, 99)
-	m.Leave()
+	c.Settle(kernel.Accept, 0, 0, 99)
+	c.Leave()
 	wait(parts[0], 70) // the seventh round is 24 hours old
 }
 
@@ -357,8 +357,8 @@ func TestCloseWhilePublishing(t *testing.T) {
 			g = volatileGroup(t, n.limits)
 		}
 		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
-		m := join(t, g, id, kernel.ConsumerOptions{}, newSink())
-		m.Credit(1 << 30)
+		c := join(t, g, id, kernel.ConsumerOptions{}, newSink())
+		c.Credit(1 << 30)
 		a := newAnswers()
 		var accepted atomic.Int64
 		var wg sync.WaitGroup
@@ -391,8 +391,8 @@ func TestCloseWhilePublishing(t *testing.T) {
 			t.Fatalf("%d publishes were accepted but %d completed", accepted.Load(), len(res))
 		}
 		g.Close()
-		m.Leave()
-		code(t, m.Acquire(1, nil), kernel.CodeUnavailable)
+		c.Leave()
+		code(t, c.Acquire(1, nil), kernel.CodeUnavailable)
 		code(t, g.Ready(), kernel.CodeUnavailable)
 	}
 }
@@ -426,8 +426,8 @@ func TestCorruptRecordsAreSkipped(t *testing.T) {
 	g = n.open()
 	defer n.close(g)
 	s := newSink()
-	m := join(t, g, id, kernel.ConsumerOptions{}, s)
-	m.Credit(int(count))
+	c := join(t, g, id, kernel.ConsumerOptions{}, s)
+	c.Credit(int(count))
 	for g.cfg.Discards.Count(kernel.DiscardCorrupt) == 0 { // each tick retries the read
 		g.tick()
 		g.shareGroup(id).topic.shard.call(func() {})
@@ -437,8 +437,8 @@ func TestCorruptRecordsAreSkipped(t *testing.T) {
 	if lost == 0 || lost > 20 || uint64(len(s.list))+lost != count {
 		t.Fatalf("%d of %d delivered and %d lost, want 1 to 20 lost and the rest delivered", len(s.list), count, lost)
 	}
-	m.Settle(kernel.Accept, 0, 0, int64(count))
-	m.Leave()
+	c.Settle(kernel.Accept, 0, 0, int64(count))
+	c.Leave()
 	if ready, held, _ := g.Count(id); ready != 0 || held != 0 {
 		t.Fatalf("got %d ready and %d unacked, want 0 and 0", ready, held)
 	}

@@ -29,6 +29,7 @@ func (rep *Replica) Retain(ctx context.Context, term uint64, id PartitionID, end
 	if err != nil || rep.compactor == nil {
 		return err
 	}
+
 	policy := log.RetainPolicy{
 		Limit: end, Live: make([]log.OffsetRange, len(live)),
 		MinBytes: rep.limits.FlushBytes / 256, StepBytes: 2 * rep.limits.FlushBytes,
@@ -36,11 +37,12 @@ func (rep *Replica) Retain(ctx context.Context, term uint64, id PartitionID, end
 	last := int64(-1)
 	for i, r := range live {
 		if r.First <= last || r.Last < r.First {
-			return kernel.Errorf(kernel.CodeInvalid, "", "", "the live range %d to %d is empty or out of order", r.First, r.Last)
+			return kernel.NewError(kernel.CodeInvalid, "the live range %d to %d is empty or out of order", r.First, r.Last)
 		}
 		policy.Live[i] = log.OffsetRange(r)
 		last = r.Last
 	}
+
 	return rep.compactor.retain(ctx, term, part.p, policy)
 }
 
@@ -48,9 +50,11 @@ func (rep *Replica) Retain(ctx context.Context, term uint64, id PartitionID, end
 func (c *compactor) retain(ctx context.Context, term uint64, p *partition, policy log.RetainPolicy) error {
 	c.retainMu.Lock()
 	defer c.retainMu.Unlock()
+
 	g := c.g
 	burst, cancel := context.WithTimeout(ctx, compactBurst)
 	defer cancel()
+
 	for burst.Err() == nil {
 		now := g.clock.mono()
 		if term == 0 || g.leading.Load() != term {
@@ -59,12 +63,14 @@ func (c *compactor) retain(ctx context.Context, term uint64, p *partition, polic
 		if g.snapshots.Full() || g.sent.Any() || c.failedRecently(p.ID, now) {
 			return nil
 		}
+
 		policy.Now = time.Duration(now).Milliseconds()
 		due, ok, err := c.retainer(p.ID).Next(p.Log, policy, burst.Err)
 		free := g.disk.freeBytes.Load()
 		if err != nil || !ok || due.Bytes/2 > max(free-g.disk.floor, free/4) {
 			break
 		}
+
 		// If a compaction is pending, the step is chosen again from the runs that it leaves.
 		if g.snapshots.ClaimMerge(g.clock.mono()) {
 			if err := c.propose(ctx, term, due.CompactionStep); err != nil {
@@ -90,8 +96,8 @@ func (c *compactor) propose(ctx context.Context, term uint64, step log.Compactio
 
 // retainer returns the Retainer of a partition. The caller holds retainMu.
 func (c *compactor) retainer(id PartitionID) *log.Retainer {
-	if t := c.retainers[id]; t != nil {
-		return t
+	if rt := c.retainers[id]; rt != nil {
+		return rt
 	}
 	if c.retainers == nil {
 		c.retainers = make(map[PartitionID]*log.Retainer)

@@ -52,7 +52,7 @@ const (
 func (a *ageSearch) olderThan(p *log.Partition, age time.Duration, now int64, restores kernel.Restores) int64 {
 	cutoff := restores.Cutoff(now-age.Milliseconds()) + 1
 	interval := min(age/ageSearchFraction, maxAgeSearchInterval).Milliseconds()
-	if cutoff < a.cutoff || cutoff > a.Next && cutoff-a.cutoff >= interval {
+	if cutoff < a.cutoff || (cutoff > a.Next && cutoff-a.cutoff >= interval) {
 		a.AppendBoundary, _ = p.AppendBoundary(cutoff) // an error only lowers it; the scrubber reports the cause
 		a.cutoff = cutoff
 	}
@@ -103,6 +103,7 @@ func (s *shard) sweep() {
 	if s.term == 0 {
 		return
 	}
+
 	kept := s.trims[:0]
 	for _, p := range s.trims {
 		if len(p.topic.state.parts) > 0 { // else it was dropped, with the groups that held it back
@@ -113,22 +114,26 @@ func (s *shard) sweep() {
 			kept = append(kept, p)
 		}
 	}
+
 	clear(s.trims[len(kept):])
 	s.trims = kept
 	var usage *budgetUsage
 	if s.budget.over.Load() {
 		usage = &budgetUsage{segments: make(map[uint64]int64)}
 	}
+
 	for _, t := range s.topics {
 		for _, p := range t.state.parts {
 			r := &p.trim.retention
 			if p.Log.Start() == p.Log.End() {
 				continue
 			}
+
 			count := usage != nil && r.Evictable
 			if r.Age <= 0 && r.Bytes <= 0 && !count {
 				continue
 			}
+
 			start := s.deletable(p)
 			s.trim(p, start)
 			if count {
@@ -148,10 +153,12 @@ func (s *shard) deletable(p *partition) int64 {
 	if r.Age > 0 {
 		old = p.trim.age.olderThan(p.Log, r.Age, s.clock.wall(), s.restores)
 	}
-	bounded := r.Bytes > 0 && p.Log.Bytes() > r.Bytes || r.Evictable && s.budget.cut.Load() != nil
+
+	bounded := (r.Bytes > 0 && p.Log.Bytes() > r.Bytes) || (r.Evictable && s.budget.cut.Load() != nil)
 	if !r.Delete && old <= start && !bounded {
 		return start // the usual case of the tick
 	}
+
 	used, owned := s.floors(p)
 	if bounded {
 		old = max(old, s.keepWithin(p, owned))
@@ -167,19 +174,20 @@ func (s *shard) deletable(p *partition) int64 {
 // hold records back as owners do.
 func (s *shard) floors(p *partition) (used, owned int64) {
 	used, owned = math.MaxInt64, math.MaxInt64
-	for _, sh := range p.topic.state.shares {
-		w := sh.window(p.Index)
+	for _, sg := range p.topic.state.shares {
+		w := sg.window(p.Index)
 		if w == nil {
 			continue
 		}
 		used = min(used, w.AckFloor())
-		if sh.owner {
+		if sg.owner {
 			owned = min(owned, w.AckFloor())
 		}
 	}
 	if owned < math.MaxInt64 {
 		used = owned
 	}
+
 	needed := p.Needed()
 	if used < math.MaxInt64 {
 		used = min(used, needed)
@@ -190,7 +198,7 @@ func (s *shard) floors(p *partition) (used, owned int64) {
 // trim proposes that a partition starts at start.
 func (s *shard) trim(p *partition, start int64) {
 	c := &p.trim
-	if start <= p.Log.Start() || start <= c.asked && s.ticks-c.askedAt < trimRetryTicks {
+	if start <= p.Log.Start() || (start <= c.asked && s.ticks-c.askedAt < trimRetryTicks) {
 		return
 	}
 	c.asked, c.askedAt = start, s.ticks
@@ -200,13 +208,13 @@ func (s *shard) trim(p *partition, start int64) {
 
 // trimmed marks trimmed records as settled.
 func (s *shard) trimmed(p *partition, start int64) {
-	for _, sh := range p.topic.state.shares {
-		if w := sh.window(p.Index); w != nil && w.AckFloor() < start {
-			if !sh.limits.Stream {
-				s.countDiscarded(sh, kernel.DiscardRetention, w.Unsettled(start))
+	for _, sg := range p.topic.state.shares {
+		if w := sg.window(p.Index); w != nil && w.AckFloor() < start {
+			if !sg.limits.Stream {
+				s.countDiscarded(sg, kernel.DiscardRetention, w.Unsettled(start))
 			}
 			w.TrimTo(start)
-			s.touch(sh)
+			s.touch(sg)
 		}
 	}
 }
@@ -232,7 +240,7 @@ const (
 func (b *budget) open(cfg *Config, bytes int64) {
 	b.shared = cfg.Budget
 	b.bytes = bytes
-	if bytes > 0 || cfg.Bucket != nil && cfg.Bucket.Settings().Enabled { // eviction frees the disk instead
+	if bytes > 0 || (cfg.Bucket != nil && cfg.Bucket.Settings().Enabled) { // eviction frees the disk instead
 		return
 	}
 	b.bytes = budgetMost
@@ -248,6 +256,7 @@ func (b *budget) update(segments []log.SegmentStat, overhead map[uint64]int64, s
 	for _, st := range segments {
 		live += st.LiveBytes + overhead[st.ID]
 	}
+
 	limit := b.shared.retention(b, live, b.bytes)
 	b.over.Store(b.bytes > 0 && live > limit)
 	evictable, excess := make([]int64, len(segments)), -limit
@@ -265,6 +274,7 @@ func (b *budget) update(segments []log.SegmentStat, overhead map[uint64]int64, s
 		b.cut.Store(nil)
 		return
 	}
+
 	cut := make(map[uint64]bool)
 	for i := 0; i < len(segments) && excess > 0; i++ {
 		cut[segments[i].ID] = true
@@ -299,6 +309,7 @@ func (s *shard) keepWithin(p *partition, owned int64) int64 {
 	if keep == kernel.RetainNoBytes {
 		return p.Log.End()
 	}
+
 	if owned < p.Log.End() { // unsettled records do not count
 		keep += p.Log.BytesFrom(owned)
 	}
@@ -340,8 +351,8 @@ func (p *proposer) changed(id kernel.TopicID) {
 // changed ends the changes of resolved proposals in their shards, which have already
 // received the events.
 func (rep *Replica) changed(proposals []*proposal) {
-	for _, f := range proposals {
-		for _, id := range f.changes {
+	for _, pr := range proposals {
+		for _, id := range pr.changes {
 			t := rep.topic(id)
 			if t == nil || !t.shard.ask(func() { t.shard.changed(id) }) {
 				rep.prop.changed(id)
@@ -363,13 +374,15 @@ func (p *proposer) move(term uint64, section []byte, topic kernel.TopicID) (<-ch
 		p.mu.Unlock()
 		return nil, errNotLeading
 	}
+
 	barrier := fsm.BarrierCommand()
-	d := p.entryFor(len(section) + len(barrier))
-	d.settles = append(d.settles, section...)
-	d.size += len(section)
-	ch := p.request(d, barrier, topic)
+	e := p.entryFor(len(section) + len(barrier))
+	e.settles = append(e.settles, section...)
+	e.size += len(section)
+	ch := p.request(e, barrier, topic)
 	due := p.due()
 	p.mu.Unlock()
+
 	if due {
 		p.SendDue()
 	}
@@ -402,33 +415,35 @@ func (p *proposer) trim(term uint64, cuts []trimRequest) (left []trimRequest) {
 		p.mu.Unlock() // its leadership is over
 		return nil
 	}
-	d := p.entryFor(len(cuts) * entry.TrimSectionSize)
-	before := len(d.trims)
+
+	e := p.entryFor(len(cuts) * entry.TrimSectionSize)
+	before := len(e.trims)
 	for _, c := range cuts {
 		if p.changes[c.part.topic.ID] > 0 {
 			left = append(left, c)
 			continue
 		}
-		d.trims = entry.AppendTrimSection(d.trims, c.part.ID, c.start)
+		e.trims = entry.AppendTrimSection(e.trims, c.part.ID, c.start)
 	}
-	d.size += len(d.trims) - before
-	p.leave(d)
+
+	e.size += len(e.trims) - before
+	p.unlockAndSchedule(e)
 	return left
 }
 
 // retry adds a rejected proposal's settlements to the open entry. Trims are dropped,
 // because changes may have overtaken them.
-func (p *proposer) retry(f *proposal) {
-	d := p.entryFor(len(f.settles))
-	d.settles = append(d.settles, f.settles...)
-	d.size += len(f.settles)
-	d.proposal.changes = append(d.proposal.changes, f.changes...) // seeks are settlements
-	f.changes = f.changes[:0]
+func (p *proposer) retry(pr *proposal) {
+	e := p.entryFor(len(pr.settles))
+	e.settles = append(e.settles, pr.settles...)
+	e.size += len(pr.settles)
+	e.proposal.changes = append(e.proposal.changes, pr.changes...) // seeks are settlements
+	pr.changes = pr.changes[:0]
 }
 
 // belowEnd reports whether a new group may start before the log end.
 func belowEnd(s *ShareGroupSpec) bool {
-	return s.FromStart && s.Start.Kind == 0 || s.Start.Kind != 0 && s.Start.Kind != kernel.AtEnd
+	return (s.FromStart && s.Start.Kind == 0) || (s.Start.Kind != 0 && s.Start.Kind != kernel.AtEnd)
 }
 
 // changedTopics lists the topics that a new group changes.

@@ -465,15 +465,15 @@ func TestChangesInOneStep(t *testing.T) {
 // as empty.
 func TestMarkIfEmptyDuringRewind(t *testing.T) {
 	g := newChanging(t, true)
-	s, sh := g.shards[0], g.shareGroup(1)
-	_, _, err := s.rewind(sh, map[int32]int64{0: 0})
+	s, sg := g.shards[0], g.shareGroup(1)
+	_, _, err := s.rewind(sg, map[int32]int64{0: 0})
 	must(t, err)
-	_, err = s.markIfEmpty(sh, 2)
+	_, err = s.markIfEmpty(sg, 2)
 	if err != errChanging {
 		t.Fatalf("markIfEmpty during rewind = %v, want %v", err, errChanging)
 	}
 	g.all()
-	if _, err = s.markIfEmpty(sh, 2); err != fsm.ErrNotEmpty {
+	if _, err = s.markIfEmpty(sg, 2); err != fsm.ErrNotEmpty {
 		t.Errorf("markIfEmpty after rewind = %v, want %v", err, fsm.ErrNotEmpty)
 	}
 }

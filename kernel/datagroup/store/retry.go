@@ -18,20 +18,20 @@ func retryPolicy(r kernel.DelayedRetry) sharegroup.RetryPolicy {
 }
 
 // mayDelay reports whether the group can have delayed records. They remain after their policy is removed.
-func (sh *shareGroup) mayDelay() bool {
-	return sh.policy.Retry.Enabled() || slices.ContainsFunc(sh.windows, func(w *window) bool { return w.HasRetries() || w.Delayed() > 0 })
+func (sg *shareGroup) mayDelay() bool {
+	return sg.policy.Retry.Enabled() || slices.ContainsFunc(sg.windows, func(w *window) bool { return w.HasRetries() || w.Delayed() > 0 })
 }
 
 // releaseRetries makes the delayed records that are due available. It must not be called from collect.
-func (s *shard) releaseRetries(sh *shareGroup) {
-	if sh.group != nil && sh.group.Delayed() > 0 && sh.group.ReleaseDue(s.clock.wall(), retryBudget) > 0 {
-		s.queue(sh)
+func (s *shard) releaseRetries(sg *shareGroup) {
+	if sg.group != nil && sg.group.Delayed() > 0 && sg.group.ReleaseDue(s.clock.wall(), retryBudget) > 0 {
+		s.queue(sg)
 	}
 }
 
 // nextRetry returns the time at which releaseRetries has work, or never.
-func (sh *shareGroup) nextRetry() int64 {
-	if due, ok := sh.group.NextRetry(); ok {
+func (sg *shareGroup) nextRetry() int64 {
+	if due, ok := sg.group.NextRetry(); ok {
 		return due
 	}
 	return never
@@ -39,8 +39,8 @@ func (sh *shareGroup) nextRetry() int64 {
 
 // Delayed returns how many of the records that Stats reports as held wait for a retry. It is cheap.
 func (rep *Replica) Delayed(id ShareGroupID) int64 {
-	if sh := rep.shareGroup(id); sh != nil {
-		return sh.stat.delayed.Load()
+	if sg := rep.shareGroup(id); sg != nil {
+		return sg.stat.delayed.Load()
 	}
 	return 0
 }

@@ -15,45 +15,46 @@ import (
 // ones unsettled, and delivery counts reset. Consumers stay, but acks of in-flight
 // deliveries are ignored. Errors: CodeNotFound, CodeUnavailable (concurrent rewind).
 func (rep *Replica) Rewind(ctx context.Context, id ShareGroupID, to kernel.Position) error {
-	sh := rep.shareGroup(id)
-	if sh == nil {
+	sg := rep.shareGroup(id)
+	if sg == nil {
 		return fsm.ShareGroupNotFound(id)
 	}
-	offsets, err := rep.positions(sh.topic, to)
+	offsets, err := rep.positions(sg.topic, to)
 	if err != nil {
 		return err
 	}
-	return rep.seek(ctx, sh, offsets)
+	return rep.seek(ctx, sg, offsets)
 }
 
 // RewindPartitions is Rewind for the given partitions only. Offsets are clamped to the
 // bounds of the log.
 func (rep *Replica) RewindPartitions(ctx context.Context, id ShareGroupID, offsets map[int32]int64) error {
-	sh := rep.shareGroup(id)
-	if sh == nil {
+	sg := rep.shareGroup(id)
+	if sg == nil {
 		return fsm.ShareGroupNotFound(id)
 	}
-	return rep.seek(ctx, sh, offsets)
+	return rep.seek(ctx, sg, offsets)
 }
 
-func (rep *Replica) seek(ctx context.Context, sh *shareGroup, offsets map[int32]int64) error {
-	s := sh.topic.shard
+func (rep *Replica) seek(ctx context.Context, sg *shareGroup, offsets map[int32]int64) error {
+	s := sg.topic.shard
 	var want []uint64
 	var moved <-chan fsm.CommandResult
 	err := error(errStopped)
-	s.call(func() { want, moved, err = s.rewind(sh, offsets) })
+	s.call(func() { want, moved, err = s.rewind(sg, offsets) })
 	if err != nil {
 		return err
 	}
 	if _, err := result(ctx, moved); err != nil {
 		return err
 	}
+
 	err = errStopped
 	s.call(func() {
 		err = nil
-		for i, w := range sh.windows {
+		for i, w := range sg.windows {
 			if i < len(want) && w.seeks < want[i] {
-				err = kernel.Errorf(kernel.CodeUnavailable, "group", sh.Address().Group, "the group was rewound concurrently; try again")
+				err = kernel.Errorf(kernel.CodeUnavailable, "group", sg.Address().Group, "the group was rewound concurrently; try again")
 			}
 		}
 	})
@@ -80,24 +81,27 @@ func (rep *Replica) positions(t *topic, to kernel.Position) (map[int32]int64, er
 
 // rewind proposes seeks after all pending settlements and returns each window's expected
 // seek count.
-func (s *shard) rewind(sh *shareGroup, to map[int32]int64) (want []uint64, moved <-chan fsm.CommandResult, err error) {
-	if sh.gone {
-		return nil, nil, fsm.ShareGroupNotFound(sh.ID)
+func (s *shard) rewind(sg *shareGroup, to map[int32]int64) (want []uint64, moved <-chan fsm.CommandResult, err error) {
+	if sg.gone {
+		return nil, nil, fsm.ShareGroupNotFound(sg.ID)
 	}
 	if s.term == 0 {
 		return nil, nil, errNotLeading
 	}
-	s.activate(sh)
-	sh.extend()
-	s.touch(sh)
+
+	s.activate(sg)
+	sg.extend()
+	s.touch(sg)
 	s.collect()
+
 	var section []byte
-	for _, w := range sh.windows {
+	for _, w := range sg.windows {
 		at, ok := to[w.part.Index]
 		if !ok {
 			want = append(want, 0)
 			continue
 		}
+
 		want = append(want, w.seeks+1)
 		at = min(at, w.known)
 		st, err := w.SeekTo(max(at, w.part.Log.Start(), w.part.trim.asked)) // a proposed trim applies first
@@ -105,12 +109,13 @@ func (s *shard) rewind(sh *shareGroup, to map[int32]int64) (want []uint64, moved
 			return nil, nil, errNotLeading
 		}
 		s.encoded = st.AppendTo(s.encoded[:0])
-		section = entry.AppendSettlementSection(section, sh.ID, w.part.ID, s.encoded)
+		section = entry.AppendSettlementSection(section, sg.ID, w.part.ID, s.encoded)
 	}
+
 	if section == nil {
-		return nil, nil, kernel.Errorf(kernel.CodeNotFound, "group", sh.Address().Group, "the group has none of these partitions")
+		return nil, nil, kernel.Errorf(kernel.CodeNotFound, "group", sg.Address().Group, "the group has none of these partitions")
 	}
-	moved, err = s.prop.move(s.term, section, sh.topic.ID)
+	moved, err = s.prop.move(s.term, section, sg.topic.ID)
 	return want, moved, err
 }
 
@@ -129,52 +134,54 @@ type staleDeliveries map[kernel.RecordID]uint32
 
 // markStale records all unacked deliveries before a rewind, so that a late ack cannot
 // settle a redelivery of the same offset.
-func (sh *shareGroup) markStale(w *window) {
+func (sg *shareGroup) markStale(w *window) {
 	at := kernel.RecordID{Partition: w.part.Index}
 	var held []int64
-	for id := range sh.consumers {
+	for id := range sg.consumers {
 		held = w.HeldBy(held[:0], id)
 		if len(held) == 0 {
 			continue
 		}
-		if sh.stale == nil {
-			sh.stale = make(map[sharegroup.ConsumerID]staleDeliveries)
+
+		if sg.stale == nil {
+			sg.stale = make(map[sharegroup.ConsumerID]staleDeliveries)
 		}
-		g := sh.stale[id]
-		if g == nil {
-			g = make(staleDeliveries, len(held))
-			sh.stale[id] = g
+		stale := sg.stale[id]
+		if stale == nil {
+			stale = make(staleDeliveries, len(held))
+			sg.stale[id] = stale
 		}
 		for _, at.Offset = range held {
-			g[at]++
+			stale[at]++
 		}
 	}
 }
 
 // filterAcks consumes one stale delivery per acked record and calls rest with the
 // remaining ranges. Its cost is linear in the smaller of the range and the set.
-func (g staleDeliveries) filterAcks(a *kernel.Ack, rest func(*kernel.Ack)) {
+func (stale staleDeliveries) filterAcks(a *kernel.Ack, rest func(*kernel.Ack)) {
 	var gone []int64
 	at := kernel.RecordID{Partition: a.Partition}
-	if a.Last-a.First < int64(len(g)) {
+	if a.Last-a.First < int64(len(stale)) {
 		for at.Offset = a.First; at.Offset <= a.Last; at.Offset++ {
-			if g[at] > 0 {
+			if stale[at] > 0 {
 				gone = append(gone, at.Offset)
 			}
 		}
 	} else {
-		for p := range g {
+		for p := range stale {
 			if p.Partition == a.Partition && a.First <= p.Offset && p.Offset <= a.Last {
 				gone = append(gone, p.Offset)
 			}
 		}
 		slices.Sort(gone)
 	}
+
 	part := *a
 	for _, at.Offset = range gone {
-		g[at]--
-		if g[at] == 0 {
-			delete(g, at)
+		stale[at]--
+		if stale[at] == 0 {
+			delete(stale, at)
 		}
 		part.Last = at.Offset - 1
 		if part.First <= part.Last {
@@ -182,6 +189,7 @@ func (g staleDeliveries) filterAcks(a *kernel.Ack, rest func(*kernel.Ack)) {
 		}
 		part.First = at.Offset + 1
 	}
+
 	part.Last = a.Last
 	if part.First <= part.Last {
 		rest(&part)
@@ -189,12 +197,12 @@ func (g staleDeliveries) filterAcks(a *kernel.Ack, rest func(*kernel.Ack)) {
 }
 
 // takeStale consumes a stale delivery of the record and reports whether there was one.
-func (sh *shareGroup) takeStale(m *Consumer, partition int32, offset int64) bool {
-	g := sh.stale[m.id]
-	if len(g) == 0 {
+func (sg *shareGroup) takeStale(c *Consumer, partition int32, offset int64) bool {
+	stale := sg.stale[c.id]
+	if len(stale) == 0 {
 		return false
 	}
 	old := true
-	g.filterAcks(&kernel.Ack{Partition: partition, First: offset, Last: offset}, func(*kernel.Ack) { old = false })
+	stale.filterAcks(&kernel.Ack{Partition: partition, First: offset, Last: offset}, func(*kernel.Ack) { old = false })
 	return old
 }

@@ -18,10 +18,10 @@ func TestStaleAckAfterRewind(t *testing.T) {
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	publish(t, g, g.Targets(parts...), 0, 6)
 	to := newSink()
-	m := join(t, g, id, kernel.ConsumerOptions{}, to)
-	m.Credit(100)
+	c := join(t, g, id, kernel.ConsumerOptions{}, to)
+	c.Credit(100)
 	to.wait(t, 6)
-	m.Settle(kernel.Accept, 0, 0, 1) // 2-5 stay unacked
+	c.Settle(kernel.Accept, 0, 0, 1) // 2-5 stay unacked
 	want := func(step string, ready, held int64) {
 		t.Helper()
 		barrier(t, g)
@@ -33,15 +33,15 @@ func TestStaleAckAfterRewind(t *testing.T) {
 	must(t, g.Rewind(soon(t), id, kernel.Position{Kind: kernel.AtStart}))
 	to.wait(t, 12)
 	want("moved", 0, 6)
-	m.Settle(kernel.Accept, 0, 2, 3)
+	c.Settle(kernel.Accept, 0, 2, 3)
 	want("stale deliveries acked", 0, 6)
-	m.Settle(kernel.Release, 0, 4, 4)
+	c.Settle(kernel.Release, 0, 4, 4)
 	want("stale delivery released", 0, 6)
-	m.Settle(kernel.Accept, 0, 0, 3) // current deliveries
+	c.Settle(kernel.Accept, 0, 0, 3) // current deliveries
 	want("current deliveries acked", 0, 2)
-	m.Settle(kernel.Accept, 0, 4, 5) // 4 is current, 5 is stale
+	c.Settle(kernel.Accept, 0, 4, 5) // 4 is current, 5 is stale
 	want("one current and one stale delivery acked", 0, 1)
-	m.Settle(kernel.Accept, 0, 5, 5)
+	c.Settle(kernel.Accept, 0, 5, 5)
 	want("last delivery acked", 0, 0)
 
 	// Three rewinds without acks leave two stale deliveries per record.
@@ -49,30 +49,30 @@ func TestStaleAckAfterRewind(t *testing.T) {
 		must(t, g.Rewind(soon(t), id, kernel.Position{Kind: kernel.AtStart}))
 		to.wait(t, 18+6*i)
 	}
-	m.Settle(kernel.Accept, 0, 0, 5)
-	m.Settle(kernel.Accept, 0, 0, 5)
+	c.Settle(kernel.Accept, 0, 0, 5)
+	c.Settle(kernel.Accept, 0, 0, 5)
 	want("stale deliveries of two rewinds acked", 0, 6)
-	m.Settle(kernel.Accept, 0, 0, 5)
+	c.Settle(kernel.Accept, 0, 0, 5)
 	want("all", 0, 0)
-	m.Leave()
+	c.Leave()
 }
 
 // TestStaleDeliveries compares filterAcks with a per-offset counter.
 func TestStaleDeliveries(t *testing.T) {
 	rng := rand.New(rand.NewSource(1))
 	for range 2000 {
-		g := staleDeliveries{}
+		stale := staleDeliveries{}
 		count := make(map[int64]uint32)
 		for range rng.Intn(12) {
 			off := rng.Int63n(20)
-			g[kernel.RecordID{Offset: off}]++
-			g[kernel.RecordID{Partition: 1, Offset: off}]++
+			stale[kernel.RecordID{Offset: off}]++
+			stale[kernel.RecordID{Partition: 1, Offset: off}]++
 			count[off]++
 		}
 		first := rng.Int63n(20)
 		a := kernel.Ack{First: first, Last: first + rng.Int63n(20)}
 		var got, want []int64
-		g.filterAcks(&a, func(r *kernel.Ack) {
+		stale.filterAcks(&a, func(r *kernel.Ack) {
 			for off := r.First; off <= r.Last; off++ {
 				got = append(got, off)
 			}
@@ -88,8 +88,8 @@ func TestStaleDeliveries(t *testing.T) {
 			t.Fatalf("filterAcks(%d-%d) = %d, want %d", a.First, a.Last, got, want)
 		}
 		for off := range int64(40) {
-			if g[kernel.RecordID{Offset: off}] != count[off] {
-				t.Fatalf("offset %d: %d stale deliveries, want %d", off, g[kernel.RecordID{Offset: off}], count[off])
+			if stale[kernel.RecordID{Offset: off}] != count[off] {
+				t.Fatalf("offset %d: %d stale deliveries, want %d", off, stale[kernel.RecordID{Offset: off}], count[off])
 			}
 		}
 	}

@@ -72,24 +72,28 @@ func (s *scrubber) pass() error {
 	if len(list) > 0 {
 		first = rand.IntN(len(list))
 	}
+
 	for i := range list {
 		st := list[(first+i)%len(list)]
-		if st.Evicted || st.Missing && st.Remote {
+		if st.Evicted || (st.Missing && st.Remote) {
 			continue
 		}
 		if st.Missing {
 			corrupt++ // already logged at startup
 			continue
 		}
+
 		bad, err := s.segment(records, st.ID)
 		if err != nil {
 			return err
 		}
+
 		if bad {
 			corrupt++
 			s.metrics.ScrubCorrupt.Store(max(corrupt, s.metrics.ScrubCorrupt.Load()))
 		}
 	}
+
 	s.metrics.ScrubCorrupt.Store(corrupt)
 	s.metrics.ScrubPasses.Add(1)
 	return nil
@@ -106,24 +110,28 @@ func (s *scrubber) segment(records *log.Log, id uint64) (bad bool, err error) {
 	case errors.Is(err, fs.ErrNotExist): // compacted or deleted
 		return false, nil
 	}
+
 	s.logger.Error().Err(err).Str("segment", log.SegmentName(id)).Msg("scrub found a corrupt segment; check the disk")
 	if s.repair(id, err) {
 		return true, nil // it comes from another replica
 	}
+
 	for _, held := range records.Extents(id) {
 		p := s.part(PartitionID(held.Partition.ID()))
 		if p == nil {
 			continue
 		}
+
 		var list []CorruptRange
-		err := held.FindCorruption(s.pace, func(d *log.CorruptionError) {
-			list = append(list, CorruptRange{d.First, d.Last, d.Permanent, held.Partition.SoleReplica()})
+		err := held.FindCorruption(s.pace, func(e *log.CorruptionError) {
+			list = append(list, CorruptRange{e.First, e.Last, e.Permanent, held.Partition.SoleReplica()})
 		})
 		if errors.Is(err, errScrubStopped) {
 			return true, err
 		} else if err != nil {
 			s.logger.Error().Err(err).Str("segment", log.SegmentName(id)).Msg("failed to read a corrupt segment; the affected offsets are unknown")
 		}
+
 		for _, d := range list {
 			if d, err = s.confirm(p, d); err != nil {
 				return true, err

@@ -55,14 +55,14 @@ func (rep *Replica) openCheckpoint() (SegmentFile, int64, error) {
 	if rep.snapshots == nil {
 		return nil, 0, fmt.Errorf("store: a volatile group has no checkpoint: %w", fs.ErrNotExist)
 	}
-	s, err := rep.snapshots.Store.Send()
+	t, err := rep.snapshots.Store.Send()
 	if errors.Is(err, checkpoint.ErrNone) {
 		err = fs.ErrNotExist
 	}
 	if err != nil {
 		return nil, 0, fmt.Errorf("store: send checkpoint: %w", err)
 	}
-	return s, s.Size(), nil
+	return t, t.Size(), nil
 }
 
 // sentSegment releases its segment when it is closed.

@@ -37,11 +37,11 @@ func TestLaggingReplica(t *testing.T) {
 	must(t, g.Put(soon(t), []kernel.KV{{Key: []byte("k"), Value: []byte("v")}}))
 	publish(t, g, g.Targets(parts...), 0, 100)
 	s := newSink()
-	m := join(t, g, id, kernel.ConsumerOptions{}, s)
-	m.Credit(60)
+	consumer := join(t, g, id, kernel.ConsumerOptions{}, s)
+	consumer.Credit(60)
 	s.wait(t, 60)
-	m.Settle(kernel.Accept, 0, 0, 39)
-	m.Leave()
+	consumer.Settle(kernel.Accept, 0, 0, 39)
+	consumer.Leave()
 
 	c.source.set(func() { c.source.block = true })
 	lead, away, other := c.lag(parts, 100)
@@ -112,8 +112,8 @@ func TestIncompleteReplicaTransfersLeadership(t *testing.T) {
 	c.waitApplied(next, away)
 	c.pass(away)
 	s := newSink()
-	m := join(t, late, id, kernel.ConsumerOptions{}, s)
-	m.Credit(1000)
+	consumer := join(t, late, id, kernel.ConsumerOptions{}, s)
+	consumer.Credit(1000)
 	waitFor(t, "the fetch to be prioritized", late.fetcher.Urgent.Load)
 	_, _, _ = late.Count(id)
 	if len(s.list) > 0 || late.cfg.Discards.Count(kernel.DiscardCorrupt) > 0 {
@@ -125,7 +125,7 @@ func TestIncompleteReplicaTransfersLeadership(t *testing.T) {
 			t.Fatalf("delivery %d is record %d, want publish order", i, d.packetID)
 		}
 	}
-	m.Leave()
+	consumer.Leave()
 }
 
 // corrupt overwrites part of a segment of replica i.
@@ -170,8 +170,8 @@ func TestCorruptSegmentIsRefetched(t *testing.T) {
 	segments := g.fsm.Log().Segments()
 	c.corrupt(lead, segments[0].ID)
 	s := newSink()
-	m := join(t, g, id, kernel.ConsumerOptions{}, s)
-	m.Credit(100)
+	consumer := join(t, g, id, kernel.ConsumerOptions{}, s)
+	consumer.Credit(100)
 	for i, d := range s.wait(t, 100) {
 		if d.packetID != uint64(i) {
 			t.Fatalf("delivery %d is record %d, want publish order", i, d.packetID)
@@ -215,7 +215,7 @@ func TestCorruptSegmentIsRefetched(t *testing.T) {
 	if d, ok := q.CheckCorrupt(at); !ok || !d.Alone || !d.Permanent {
 		t.Fatalf("CheckCorrupt = %+v, %v, want permanent corruption with no other copy", d, ok)
 	}
-	m.Leave()
+	consumer.Leave()
 }
 
 // TestMissingSegmentsDeletedOnPeers checks that a replica installs a newer checkpoint
@@ -247,8 +247,8 @@ func goneSegments(t *testing.T) bool {
 
 	g = c.nodes[lead]
 	s := newSink()
-	m := join(t, g, id, kernel.ConsumerOptions{AutoSettle: true}, s)
-	m.Credit(1 << 20)
+	consumer := join(t, g, id, kernel.ConsumerOptions{AutoSettle: true}, s)
+	consumer.Credit(1 << 20)
 	p, err := g.Partition(parts[0])
 	must(t, err)
 	records := uint64(1 << 32)

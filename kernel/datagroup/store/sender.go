@@ -77,7 +77,7 @@ func (s *Sender) Close() {
 // Completed implements kernel.Completion.
 func (s *Sender) Completed(number uint64, res kernel.Result) {
 	switch {
-	case res.Err != nil && (kernel.Unserved(res.Err) || kernel.CodeOf(res.Err) == kernel.CodePressure):
+	case res.Err != nil && (kernel.UnavailableOrUnknown(res.Err) || kernel.CodeOf(res.Err) == kernel.CodePressure):
 		s.Close()
 	case number > s.last.Load():
 		p := s.rep.prop
@@ -156,19 +156,19 @@ type senderSection struct {
 
 // number logs an append's number if done is a Sender. b is its batch, or nil. The caller holds
 // proposer.mu.
-func (d *pendingEntry) number(done kernel.Completion, number uint64, b *batch) {
+func (e *pendingEntry) number(done kernel.Completion, number uint64, b *batch) {
 	s, amended := senderOf(done)
 	if s == nil {
 		return
 	}
 	first := s.last.Load() + 1
 	s.last.Store(number)
-	at := slices.IndexFunc(d.senders, func(section senderSection) bool { return section.sender == s })
+	at := slices.IndexFunc(e.senders, func(section senderSection) bool { return section.sender == s })
 	if at < 0 {
-		at = len(d.senders)
-		d.senders = append(d.senders, senderSection{entry.Appends{Sender: s.id, First: first}, s})
+		at = len(e.senders)
+		e.senders = append(e.senders, senderSection{entry.Appends{Sender: s.id, First: first}, s})
 	}
-	section := &d.senders[at]
+	section := &e.senders[at]
 	section.Last = number
 	section.Floor = s.floor
 	if first < number {
@@ -203,6 +203,7 @@ func (section *senderSection) addSkipped(first, end uint64) {
 		}
 		return true
 	})
+
 	if first+known < end { // an append that was divided into several has no number in the log
 		unknown := entry.Outcome{First: first, Count: end - first, Result: kernel.Result{Offset: -1, Err: errUnknown}}
 		section.Outcomes = slices.Insert(section.Outcomes, at, unknown)

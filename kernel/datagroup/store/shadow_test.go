@@ -364,7 +364,7 @@ func TestReplicasAreEqual(t *testing.T) {
 	keys, err := kv.OpenMemory()
 	must(t, err)
 	defer keys.Close()
-	n, first := setting("TRIVIUM_HISTORIES", 30), setting("TRIVIUM_SEED", 1)
+	n, first := setting("TEST_HISTORIES", 30), setting("TEST_SEED", 1)
 	var sent, pulls, digests int
 	var merges uint64
 	var full int
@@ -376,7 +376,7 @@ func TestReplicasAreEqual(t *testing.T) {
 		h := newHistory(seed, keys)
 		h.record = &recording{digests: make(map[uint64]digest), rng: rand.New(rand.NewSource(seed))}
 		if err := errors.Join(h.run(), h.record.err); err != nil {
-			t.Fatalf("TRIVIUM_SEED=%d TRIVIUM_HISTORIES=1: %v", seed, err)
+			t.Fatalf("TEST_SEED=%d TEST_HISTORIES=1: %v", seed, err)
 		}
 		a := newShadow(t, h, seed, 1, nil)
 		b := newShadow(t, h, seed, 3, a)
@@ -394,7 +394,7 @@ func TestReplicasAreEqual(t *testing.T) {
 		b.check()
 		one, two := a.segments(), b.segments()
 		if !slices.Equal(one, two) {
-			t.Fatalf("TRIVIUM_SEED=%d: replicas have different segments: %v and %v", seed, one, two)
+			t.Fatalf("TEST_SEED=%d: replicas have different segments: %v and %v", seed, one, two)
 		}
 		full += a.full + b.full
 		sent = sent + b.sent

@@ -42,7 +42,7 @@ type shard struct {
 	ahead  int // policies' ReadAhead
 	manual bool
 
-	box inbox
+	events eventQueue
 
 	term              uint64 // 0 while not leading
 	topics            []*topic
@@ -96,80 +96,82 @@ type shard struct {
 func newShard(index int, c clock, p *proposer, m *Metrics) *shard {
 	return &shard{
 		index: index, clock: c, prop: p, metrics: m,
-		box: inbox{wake: make(chan struct{}, 1)},
+		events: eventQueue{wake: make(chan struct{}, 1)},
 	}
 }
 
-// inbox queues a shard's events and consumers with pending requests.
-type inbox struct {
-	mu        sync.Mutex
-	events    []event
-	consumers []*Consumer
-	spareE    []event
-	spareM    []*Consumer
-	closed    bool
-	wake      chan struct{} // capacity 1
+// eventQueue holds a shard's events and consumers with pending requests.
+type eventQueue struct {
+	mu             sync.Mutex
+	events         []event
+	consumers      []*Consumer
+	spareEvents    []event
+	spareConsumers []*Consumer
+	closed         bool
+	wake           chan struct{} // capacity 1
 }
 
-func (b *inbox) add(events []event, m *Consumer) bool {
-	b.mu.Lock()
-	if b.closed {
-		b.mu.Unlock()
+func (q *eventQueue) add(events []event, c *Consumer) bool {
+	q.mu.Lock()
+	if q.closed {
+		q.mu.Unlock()
 		return false
 	}
-	was := len(b.events) + len(b.consumers)
-	b.events = append(b.events, events...)
-	if m != nil {
-		b.consumers = append(b.consumers, m)
+
+	was := len(q.events) + len(q.consumers)
+	q.events = append(q.events, events...)
+	if c != nil {
+		q.consumers = append(q.consumers, c)
 	}
-	b.mu.Unlock()
+	q.mu.Unlock()
+
 	if was == 0 {
-		kernel.Signal(b.wake)
+		kernel.Signal(q.wake)
 	}
 	return true
 }
 
-func (b *inbox) take() ([]event, []*Consumer) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	events, consumers := b.events, b.consumers
-	b.events, b.consumers = b.spareE[:0], b.spareM[:0]
-	b.spareE, b.spareM = nil, nil
+func (q *eventQueue) take() ([]event, []*Consumer) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	events, consumers := q.events, q.consumers
+	q.events, q.consumers = q.spareEvents[:0], q.spareConsumers[:0]
+	q.spareEvents, q.spareConsumers = nil, nil
 	return events, consumers
 }
 
-func (b *inbox) give(events []event, consumers []*Consumer) {
+func (q *eventQueue) give(events []event, consumers []*Consumer) {
 	const keep = 1 << 13
 	clear(events)
 	clear(consumers)
-	b.mu.Lock()
-	defer b.mu.Unlock()
+	q.mu.Lock()
+	defer q.mu.Unlock()
 	if cap(events) <= keep {
-		b.spareE = events[:0]
+		q.spareEvents = events[:0]
 	}
 	if cap(consumers) <= keep {
-		b.spareM = consumers[:0]
+		q.spareConsumers = consumers[:0]
 	}
 }
 
-func (b *inbox) close() {
-	b.mu.Lock()
-	b.closed = true
-	b.mu.Unlock()
-	kernel.Signal(b.wake)
+func (q *eventQueue) close() {
+	q.mu.Lock()
+	q.closed = true
+	q.mu.Unlock()
+	kernel.Signal(q.wake)
 }
 
 func (s *shard) post(events []event) {
 	if len(events) > 0 {
-		s.box.add(events, nil)
+		s.events.add(events, nil)
 	}
 }
 
-func (s *shard) enlist(m *Consumer) { s.box.add(nil, m) }
+func (s *shard) enlist(c *Consumer) { s.events.add(nil, c) }
 
 // ask posts a function to be run by the shard; false if it has ended.
 func (s *shard) ask(fn func()) bool {
-	return s.box.add([]event{{call: fn}}, nil)
+	return s.events.add([]event{{call: fn}}, nil)
 }
 
 // call runs a function on the shard and waits for it; false if it has ended.
@@ -196,10 +198,10 @@ func (s *shard) await(done <-chan error) error {
 	return <-done
 }
 
-// step processes the inbox and part of the run queue. It returns false if idle.
+// step processes the queued events and part of the run queue. It returns false if idle.
 func (s *shard) step() bool {
 	now := s.clock.mono()
-	busy := s.drainInbox(now) || len(s.runQueue) > 0 && !s.lapsed
+	busy := s.drainInbox(now) || (len(s.runQueue) > 0 && !s.lapsed)
 	busy = s.expireDue() || busy
 	s.serve(now)
 	s.collect()
@@ -208,58 +210,60 @@ func (s *shard) step() bool {
 
 // drainInbox processes all queued items and reports whether there were any.
 func (s *shard) drainInbox(now int64) bool {
-	events, consumers := s.box.take()
-	for _, m := range consumers { // first, so that acks precede the same consumer's calls
-		s.processRequests(m, now)
+	events, consumers := s.events.take()
+	for _, c := range consumers { // first, so that acks precede the same consumer's calls
+		s.processRequests(c, now)
 	}
 	for i := range events {
 		s.handle(&events[i])
 	}
-	s.box.give(events, consumers)
+	s.events.give(events, consumers)
 	return len(events)+len(consumers) > 0
 }
 
 // touch notes that a share has changed in this step.
-func (s *shard) touch(sh *shareGroup) {
-	if !sh.touched {
-		sh.touched = true
-		s.touched = append(s.touched, sh)
+func (s *shard) touch(sg *shareGroup) {
+	if !sg.touched {
+		sg.touched = true
+		s.touched = append(s.touched, sg)
 	}
 }
 
 // queue adds a group to the run queue.
-func (s *shard) queue(sh *shareGroup) {
-	s.touch(sh)
-	if !sh.queued && !sh.stalled && sh.active && !s.finished {
-		sh.queued = true
-		s.runQueue = append(s.runQueue, sh)
+func (s *shard) queue(sg *shareGroup) {
+	s.touch(sg)
+	if !sg.queued && !sg.readFailed && sg.active && !s.finished {
+		sg.queued = true
+		s.runQueue = append(s.runQueue, sg)
 	}
 }
 
 // processRequests applies a consumer's queued credit and acks.
-func (s *shard) processRequests(m *Consumer, now int64) {
-	credit, acks, qos2Requests := m.fetch()
-	sh := m.share
-	if sh.gone || sh.consumers[m.id] != m {
-		s.handleQoS2(m, qos2Requests, now) // finish started QoS 2 exchanges
-		s.leavePrefetch(m)
+func (s *shard) processRequests(c *Consumer, now int64) {
+	credit, acks, qos2Requests := c.fetch()
+	sg := c.share
+	if sg.gone || sg.consumers[c.id] != c {
+		s.handleQoS2(c, qos2Requests, now) // finish started QoS 2 exchanges
+		s.leavePrefetch(c)
 		return
 	}
+
 	for i := range acks {
-		s.settle(m, &acks[i], now)
+		s.settle(c, &acks[i], now)
 	}
-	s.handleQoS2(m, qos2Requests, now)
-	if m.units != nil {
-		s.credited(m, credit)
+	s.handleQoS2(c, qos2Requests, now)
+	if c.units != nil {
+		s.credited(c, credit)
 		return
 	}
-	if left := sh.group.Credit(m.id) + credit; left < 0 {
-		m.addDebt(-left)
+
+	if left := sg.group.Credit(c.id) + credit; left < 0 {
+		c.addDebt(-left)
 	}
 	if credit != 0 {
-		sh.group.Grant(m.id, credit) //nolint:errcheck // the consumer is known to the group
+		sg.group.Grant(c.id, credit) //nolint:errcheck // the consumer is known to the group
 	}
-	s.queue(sh)
+	s.queue(sg)
 }
 
 // outcomes maps kernel outcomes to sharegroup's. A requeue counts as a failure.
@@ -273,23 +277,23 @@ var outcomes = [...]sharegroup.Outcome{
 	kernel.Cancel:  sharegroup.Cancel,
 }
 
-func (s *shard) settle(m *Consumer, a *kernel.Ack, now int64) {
+func (s *shard) settle(c *Consumer, a *kernel.Ack, now int64) {
 	if int(a.Outcome) >= len(outcomes) {
 		return
 	}
-	if g := m.share.stale[m.id]; len(g) > 0 {
-		g.filterAcks(a, func(rest *kernel.Ack) { s.settleHeld(m, rest, now) })
+	if stale := c.share.stale[c.id]; len(stale) > 0 {
+		stale.filterAcks(a, func(rest *kernel.Ack) { s.settleHeld(c, rest, now) })
 		return
 	}
-	s.settleHeld(m, a, now)
+	s.settleHeld(c, a, now)
 }
 
-func (s *shard) settleHeld(m *Consumer, a *kernel.Ack, now int64) {
-	res, err := m.share.group.Settle(a.Partition, sharegroup.Ack{
-		Consumer: m.id, First: a.First, Last: a.Last, Outcome: outcomes[a.Outcome],
+func (s *shard) settleHeld(c *Consumer, a *kernel.Ack, now int64) {
+	res, err := c.share.group.Settle(a.Partition, sharegroup.Ack{
+		Consumer: c.id, First: a.First, Last: a.Last, Outcome: outcomes[a.Outcome],
 	}, now)
 	if err == nil && (a.Outcome == kernel.Accept || a.Outcome == kernel.Reject) {
-		m.share.stat.settled.Add(uint64(res.Records))
+		c.share.stat.settled.Add(uint64(res.Records))
 		s.metrics.Settled.Add(uint64(res.Records))
 	}
 }
@@ -297,16 +301,18 @@ func (s *shard) settleHeld(m *Consumer, a *kernel.Ack, now int64) {
 // serve delivers for the queued groups in round-robin order.
 func (s *shard) serve(now int64) {
 	line := s.runQueue
-	if len(line) == 0 && len(s.held) == 0 || !s.hasLease() {
+	if (len(line) == 0 && len(s.held) == 0) || !s.hasLease() {
 		return
 	}
+
 	s.resume()
 	n := min(len(line), pumpShares)
 	s.runQueue = append(s.spare[:0], line[n:]...)
-	for _, sh := range line[:n] {
-		sh.queued = false
-		if sh.active {
-			s.pump(sh, now)
+
+	for _, sg := range line[:n] {
+		sg.queued = false
+		if sg.active {
+			s.pump(sg, now)
 		}
 		if s.recalled.Swap(false) {
 			s.drainInbox(now) // apply withdrawn credit before the next group
@@ -317,54 +323,58 @@ func (s *shard) serve(now int64) {
 }
 
 // pump hands out records of one share.
-func (s *shard) pump(sh *shareGroup, now int64) {
-	s.releaseRetries(sh)
-	if s.rank(sh) || s.readKeys(sh) {
-		s.retry(sh)
+func (s *shard) pump(sg *shareGroup, now int64) {
+	s.releaseRetries(sg)
+	if s.rank(sg) || s.readKeys(sg) {
+		s.retry(sg)
 	}
-	if sh.withheld || sh.deadLetterCapacity() == 0 { // resumes when the claims end or a dead-letter batch completes
-		s.touch(sh)
+	if sg.withheld || sg.deadLetterCapacity() == 0 { // resumes when the claims end or a dead-letter batch completes
+		s.touch(sg)
 		return
 	}
-	active := sh.group.Active()
-	s.lend(sh)
-	outs, more := sh.group.Pump(now, pumpBudget)
+
+	active := sg.group.Active()
+	s.lend(sg)
+	outs, more := sg.group.Pump(now, pumpBudget)
 	for i := range outs {
-		s.deliver(sh, sh.consumers[outs[i].Consumer], outs[i].Runs, now)
+		s.deliver(sg, sg.consumers[outs[i].Consumer], outs[i].Runs, now)
 	}
-	s.repay(sh)
-	s.serveFetches(sh, more, now)
-	if sh.group.AwaitsRefill() || sh.group.AwaitsDrain() {
-		s.refilling.add(sh)
+
+	s.repay(sg)
+	s.serveFetches(sg, more, now)
+	if sg.group.AwaitsRefill() || sg.group.AwaitsDrain() {
+		s.refilling.add(sg)
 	}
 	if len(outs) > 0 {
-		s.releaseBuffers(sh)
+		s.releaseBuffers(sg)
 	}
-	if more || sh.needsKeys() || sh.group.Active() != active { // a new active consumer may need shared prefetch
-		s.queue(sh)
+	if more || sg.needsKeys() || sg.group.Active() != active { // a new active consumer may need shared prefetch
+		s.queue(sg)
 	}
-	s.touch(sh)
+	s.touch(sg)
 }
 
 // collect proposes the changed groups' settlements and publishes their statistics.
 func (s *shard) collect() {
-	for _, sh := range s.touched {
-		sh.touched = false
-		if sh.gone {
+	for _, sg := range s.touched {
+		sg.touched = false
+		if sg.gone {
 			continue
 		}
-		if sh.enforced {
-			s.enforceLimits(sh)
+
+		if sg.enforced {
+			s.enforceLimits(sg)
 		}
-		if sh.group != nil && sh.group.IsDirty() {
-			s.encodeSettlements(sh)
+		if sg.group != nil && sg.group.IsDirty() {
+			s.encodeSettlements(sg)
 		}
-		if len(sh.deadLetters) > 0 {
-			s.sendDeadLetters(sh)
+		if len(sg.deadLetters) > 0 {
+			s.sendDeadLetters(sg)
 		}
-		sh.notifyDeadLettersDone()
-		sh.publish()
+		sg.notifyDeadLettersDone()
+		sg.publish()
 	}
+
 	clear(s.touched)
 	s.touched = s.touched[:0]
 	s.commitQoS2()
@@ -376,31 +386,34 @@ func (s *shard) collect() {
 }
 
 // encodeSettlements encodes the settlements of a share.
-func (s *shard) encodeSettlements(sh *shareGroup) {
-	for w := range sh.group.Dirty() {
+func (s *shard) encodeSettlements(sg *shareGroup) {
+	for w := range sg.group.Dirty() {
 		s.dead = w.TakeDead(s.dead[:0])
-		s.collectDead(sh, w.Partition())
+		s.collectDead(sg, w.Partition())
+
 		// The mark that blocks delivery may be in this settlement or in a delayed one.
 		s.urgent = s.urgent || w.Blocked() || w.ReleasesKeys() || w.Delays()
 		taken := w.Take(&s.settlement)
 		if w.Ahead() {
-			s.watch(sh)
+			s.watch(sg)
 		}
 		if !taken {
 			continue
 		}
-		part := sh.window(w.Partition()).part
+
+		part := sg.window(w.Partition()).part
 		s.encoded = s.settlement.AppendTo(s.encoded[:0])
-		s.section = entry.AppendSettlementSection(s.section, sh.ID, part.ID, s.encoded)
+		s.section = entry.AppendSettlementSection(s.section, sg.ID, part.ID, s.encoded)
 	}
 }
 
 // settled applies a settlement of the log to the durable layer.
-func (s *shard) settled(sh *shareGroup, p *partition, data []byte) error {
-	w := sh.window(p.Index)
-	if sh.gone || w == nil {
+func (s *shard) settled(sg *shareGroup, p *partition, data []byte) error {
+	w := sg.window(p.Index)
+	if sg.gone || w == nil {
 		return nil
 	}
+
 	st := &s.applied // windows swap slices with s.settlement
 	rest, err := sharegroup.DecodeSettlement(data, st)
 	if err == nil && len(rest) > 0 {
@@ -409,23 +422,25 @@ func (s *shard) settled(sh *shareGroup, p *partition, data []byte) error {
 	if err != nil {
 		return err
 	}
+
 	floor := w.AckFloor()
 	var skipped int64 // unsettled records that a seek moves past
 	if st.Seek && st.Epoch == w.Epoch()+1 {
-		sh.markStale(w)
+		sg.markStale(w)
 		skipped = w.Unsettled(st.SeekTo)
 	}
 	if w.Apply(st) && st.Seek {
-		s.countDiscarded(sh, kernel.DiscardPurged, skipped)
+		s.countDiscarded(sg, kernel.DiscardPurged, skipped)
 		w.onSeek()
 		w.exclude(0)
 	}
-	s.endSettledAbandoned(sh, w)
+
+	s.endSettledAbandoned(sg, w)
 	if w.AckFloor() != floor {
 		s.floorMoved(w.part)
 	}
-	s.queue(sh)
-	s.retry(sh)
+	s.queue(sg)
+	s.retry(sg)
 	return nil
 }
 
@@ -433,17 +448,17 @@ func (s *shard) settled(sh *shareGroup, p *partition, data []byte) error {
 func (s *shard) extended(p *partition, expiring int64) {
 	if prioritized := p.Prioritized.Load(); expiring > p.trim.expiring || prioritized > p.trim.prioritized {
 		p.trim.expiring, p.trim.prioritized = max(p.trim.expiring, expiring), prioritized
-		for _, sh := range p.topic.state.shares {
-			s.updateEnforcement(sh)
+		for _, sg := range p.topic.state.shares {
+			s.updateEnforcement(sg)
 		}
 	}
-	for _, sh := range p.topic.state.active {
-		if w := sh.window(p.Index); w != nil {
-			if sh.enforced {
-				s.reserveForWaiting(sh, w, p.visibleEnd())
+	for _, sg := range p.topic.state.active {
+		if w := sg.window(p.Index); w != nil {
+			if sg.enforced {
+				s.reserveForWaiting(sg, w, p.visibleEnd())
 			}
 			w.extend()
-			s.queue(sh)
+			s.queue(sg)
 		}
 	}
 }
@@ -467,91 +482,94 @@ func (s *shard) dropTopic(t *topic) {
 	t.state = topicState{}
 }
 
-func (s *shard) addShare(sh *shareGroup) {
+func (s *shard) addShare(sg *shareGroup) {
 	if s.ahead > 0 {
-		sh.policy.ReadAhead = s.ahead
+		sg.policy.ReadAhead = s.ahead
 	}
-	sh.topic.state.shares = addShare(sh.topic.state.shares, sh)
+	sg.topic.state.shares = addShare(sg.topic.state.shares, sg)
 }
 
-func (s *shard) addWindow(sh *shareGroup, w *window) {
+func (s *shard) addWindow(sg *shareGroup, w *window) {
 	w.known = w.part.visibleEnd()
 	w.exclude(0)
-	s.endFetches(sh, nil) // they did not ask for this partition
-	sh.add(w)
-	if sh.group != nil {
-		sh.group.Lead(w.part.Index, w.Window, s.term, w.known)
+	s.endFetches(sg, nil) // they did not ask for this partition
+	sg.add(w)
+	if sg.group != nil {
+		sg.group.Lead(w.part.Index, w.Window, s.term, w.known)
 		w.extend()
 	}
-	s.updateEnforcement(sh)
-	s.guard(sh)
-	s.touch(sh)
+	s.updateEnforcement(sg)
+	s.guard(sg)
+	s.touch(sg)
 }
 
 // dropShare ends a share for good.
-func (s *shard) dropShare(sh *shareGroup) {
-	if sh.gone {
+func (s *shard) dropShare(sg *shareGroup) {
+	if sg.gone {
 		return
 	}
-	s.countDeleted(sh)
-	s.endConsumers(sh, kernel.Errorf(kernel.CodeDropped, "group", sh.Address().Group, "the queue or group was deleted"))
-	sh.gone = true
-	sh.windows = nil
-	sh.group = nil
-	sh.deadLetters = nil
-	sh.deadLetterBatch = nil
-	sh.heldDeadLetters = nil
-	sh.notifyDeadLettersDone()
-	sh.sessionHolders = nil
-	sh.bound = nil
-	sh.abandoned = nil
-	l := &sh.topic.state
-	l.shares = removeShare(l.shares, sh)
-	s.floorsMoved(sh.topic)
-	sh.stat.ready.Store(0)
-	sh.stat.held.Store(0)
-	sh.stat.delayed.Store(0)
-	sh.stat.seen.Store(-1)
-	sh.stat.consumers.Store(0)
+
+	s.countDeleted(sg)
+	s.endConsumers(sg, kernel.Errorf(kernel.CodeDropped, "group", sg.Address().Group, "the queue or group was deleted"))
+	sg.gone = true
+	sg.windows = nil
+	sg.group = nil
+	sg.deadLetters = nil
+	sg.deadLetterBatch = nil
+	sg.heldDeadLetters = nil
+	sg.notifyDeadLettersDone()
+	sg.sessionHolders = nil
+	sg.bound = nil
+	sg.abandoned = nil
+	l := &sg.topic.state
+	l.shares = removeShare(l.shares, sg)
+	s.floorsMoved(sg.topic)
+	sg.stat.ready.Store(0)
+	sg.stat.held.Store(0)
+	sg.stat.delayed.Store(0)
+	sg.stat.seen.Store(-1)
+	sg.stat.consumers.Store(0)
 }
 
 // endConsumers ends all consumers of a group.
-func (s *shard) endConsumers(sh *shareGroup, reason error) {
-	s.endFetches(sh, reason)
-	ids := make([]sharegroup.ConsumerID, 0, len(sh.consumers))
-	for id := range sh.consumers {
+func (s *shard) endConsumers(sg *shareGroup, reason error) {
+	s.endFetches(sg, reason)
+	ids := make([]sharegroup.ConsumerID, 0, len(sg.consumers))
+	for id := range sg.consumers {
 		ids = append(ids, id)
 	}
+
 	slices.Sort(ids) // histories replay in the same order
 	for _, id := range ids {
-		s.leavePrefetch(sh.consumers[id])
-		sh.consumers[id].End(reason)
+		s.leavePrefetch(sg.consumers[id])
+		sg.consumers[id].End(reason)
 	}
-	for _, a := range sh.parked {
+
+	for _, a := range sg.parked {
 		a.done <- reason
 	}
-	sh.consumers = nil
-	sh.stale = nil
-	sh.parked = nil
-	s.unguard(sh)
-	s.dues.remove(sh)
-	sh.enforced = false
-	s.deactivate(sh)
+	sg.consumers = nil
+	sg.stale = nil
+	sg.parked = nil
+	s.unguard(sg)
+	s.dues.remove(sg)
+	sg.enforced = false
+	s.deactivate(sg)
 }
 
 // subscribe notifies the group of future appends.
-func (s *shard) subscribe(sh *shareGroup) {
-	if !sh.active {
-		sh.active = true
-		sh.topic.state.active = addShare(sh.topic.state.active, sh)
-		sh.extend()
+func (s *shard) subscribe(sg *shareGroup) {
+	if !sg.active {
+		sg.active = true
+		sg.topic.state.active = addShare(sg.topic.state.active, sg)
+		sg.extend()
 	}
 }
 
-func (s *shard) deactivate(sh *shareGroup) {
-	sh.active = false
-	l := &sh.topic.state
-	l.active = removeShare(l.active, sh)
+func (s *shard) deactivate(sg *shareGroup) {
+	sg.active = false
+	l := &sg.topic.state
+	l.active = removeShare(l.active, sg)
 }
 
 // lead starts serving, after all earlier entries are applied. Unused groups stay in
@@ -560,35 +578,36 @@ func (s *shard) lead(term uint64) {
 	s.stepDown(errNotLeading)
 	s.term = term
 	s.claims.open = s.claims.enabled
+
 	for _, t := range s.topics {
 		for _, p := range t.state.parts {
 			p.trim.asked = 0 // an earlier term's trim may have been lost
 		}
 		s.floorsMoved(t)
-		for _, sh := range t.state.shares {
-			s.releaseInheritedMarks(sh)
-			s.updateEnforcement(sh)
-			s.guard(sh)
+		for _, sg := range t.state.shares {
+			s.releaseInheritedMarks(sg)
+			s.updateEnforcement(sg)
+			s.guard(sg)
 		}
 	}
 	s.collect() // publish ready counts before announcing leadership
 }
 
 // activate switches a group's windows to leader state.
-func (s *shard) activate(sh *shareGroup) {
-	if sh.group != nil {
+func (s *shard) activate(sg *shareGroup) {
+	if sg.group != nil {
 		return
 	}
-	sh.group = sharegroup.NewGroup(sh.policy)
-	sh.group.SetClock(s.clock.wall)
-	for _, w := range sh.windows {
+	sg.group = sharegroup.NewGroup(sg.policy)
+	sg.group.SetClock(s.clock.wall)
+	for _, w := range sg.windows {
 		w.known = w.part.visibleEnd()
-		sh.group.Lead(w.part.Index, w.Window, s.term, w.known)
+		sg.group.Lead(w.part.Index, w.Window, s.term, w.known)
 		w.extend()
 	}
-	s.reacquireBound(sh)
-	s.claims.add(sh)
-	s.reviewClaims(sh)
+	s.reacquireBound(sg)
+	s.claims.add(sg)
+	s.reviewClaims(sg)
 }
 
 // stepDown drops all in-flight state and ends all consumers.
@@ -596,130 +615,141 @@ func (s *shard) stepDown(reason error) {
 	if s.term == 0 {
 		return
 	}
+
 	s.term = 0
 	s.lapsed, s.paused = false, false
-	for _, sh := range s.claims.close() {
-		sh.stopWaiting()
+	for _, sg := range s.claims.close() {
+		sg.stopWaiting()
 	}
+
 	s.section = s.section[:0]
 	s.urgent = false
 	s.cuts = s.cuts[:0]
 	s.clearTrimQueue()
 	s.commitQoS2() // fails, which notifies the waiters
+
 	for _, t := range s.topics {
-		for _, sh := range t.state.shares {
-			if sh.group == nil {
+		for _, sg := range t.state.shares {
+			if sg.group == nil {
 				continue
 			}
-			s.endConsumers(sh, reason)
-			for _, w := range sh.windows {
-				sh.group.Unlead(w.part.Index)
+
+			s.endConsumers(sg, reason)
+			for _, w := range sg.windows {
+				sg.group.Unlead(w.part.Index)
 				w.reservedTo = 0
 				w.keyCursor = nil
 			}
-			sh.group = nil
-			sh.deadLetters = nil
-			sh.deadLetterBatch = nil
-			sh.sessionHolders = nil
-			sh.heldDeadLetters = nil
-			sh.deadLetterBytes = 0
-			sh.notifyDeadLettersDone()
-			s.touch(sh)
+
+			sg.group = nil
+			sg.deadLetters = nil
+			sg.deadLetterBatch = nil
+			sg.sessionHolders = nil
+			sg.heldDeadLetters = nil
+			sg.deadLetterBytes = 0
+			sg.notifyDeadLettersDone()
+			s.touch(sg)
 		}
 	}
 	s.resume() // fails the waiting acquires
 }
 
 // join adds a consumer.
-func (s *shard) join(sh *shareGroup, conn kernel.ConnectionID, opt kernel.ConsumerOptions, to kernel.Receiver) (*Consumer, error) {
-	if sh.gone {
-		return nil, fsm.ShareGroupNotFound(sh.ID)
+func (s *shard) join(sg *shareGroup, conn kernel.ConnectionID, opt kernel.ConsumerOptions, to kernel.Receiver) (*Consumer, error) {
+	if sg.gone {
+		return nil, fsm.ShareGroupNotFound(sg.ID)
 	}
 	if s.term == 0 {
 		return nil, errNotLeading
 	}
-	s.activate(sh)
-	id, err := sh.group.Join(sharegroup.Options{
+
+	s.activate(sg)
+	id, err := sg.group.Join(sharegroup.Options{
 		Exclusive: opt.Exclusive, Pull: opt.Pull, Batch: opt.Fetches, Unthrottled: opt.AutoSettle, Connection: uint64(conn),
 		Priority: opt.Priority, WasActive: opt.WasActive, Since: opt.Since, Timeout: int64(max(opt.Timeout, 0)),
 	})
 	if errors.Is(err, sharegroup.ErrExclusive) {
-		return nil, kernel.Errorf(kernel.CodeAccessRefused, "group", sh.Address().Group, "conflict with an exclusive consumer")
+		return nil, kernel.Errorf(kernel.CodeAccessRefused, "group", sg.Address().Group, "conflict with an exclusive consumer")
 	}
 	if err != nil {
-		return nil, kernel.Errorf(kernel.CodeInternal, "group", sh.Address().Group, "%v", err)
+		return nil, kernel.Errorf(kernel.CodeInternal, "group", sg.Address().Group, "%v", err)
 	}
-	m := &Consumer{share: sh, shard: s, id: id, to: to, auto: opt.AutoSettle, pull: opt.Pull, fetches: opt.Fetches, tag: opt.Tag, priority: opt.Priority}
+
+	c := &Consumer{share: sg, shard: s, id: id, to: to, auto: opt.AutoSettle, pull: opt.Pull, fetches: opt.Fetches, tag: opt.Tag, priority: opt.Priority}
 	if opt.Session != "" {
-		m.session = kernel.SessionName(sh.Address().Tenant, opt.Session)
+		c.session = kernel.SessionName(sg.Address().Tenant, opt.Session)
 	}
-	if sh.consumers == nil {
-		sh.consumers = make(map[sharegroup.ConsumerID]*Consumer)
+	if sg.consumers == nil {
+		sg.consumers = make(map[sharegroup.ConsumerID]*Consumer)
 	}
-	sh.consumers[id] = m
-	if sh.group.Timeout(id) > 0 {
-		s.watchTimeouts(sh)
+
+	sg.consumers[id] = c
+	if sg.group.Timeout(id) > 0 {
+		s.watchTimeouts(sg)
 	}
-	m.rampUp.start(sh.group, id, &opt)
-	s.joinPrefetch(m, opt.SharedPrefetch)
-	s.subscribe(sh)
-	s.queue(sh)
-	sh.publish() // Leave and Stats count it from now on
-	return m, nil
+	c.rampUp.start(sg.group, id, &opt)
+	s.joinPrefetch(c, opt.SharedPrefetch)
+	s.subscribe(sg)
+	s.queue(sg)
+	sg.publish() // Leave and Stats count it from now on
+	return c, nil
 }
 
 // leave removes a consumer after processing its queued acks.
-func (s *shard) leave(m *Consumer) {
-	sh := m.share
-	if sh.gone || sh.consumers[m.id] != m {
+func (s *shard) leave(c *Consumer) {
+	sg := c.share
+	if sg.gone || sg.consumers[c.id] != c {
 		return
 	}
-	s.processRequests(m, s.clock.mono()) // it may have acked since this step began
-	s.leavePrefetch(m)
-	s.endFetch(m, errNotLeading)
-	sh.group.Leave(m.id, true) //nolint:errcheck // the consumer is known to the group
-	delete(sh.consumers, m.id)
-	delete(sh.stale, m.id)
-	s.closeSessionHolder(sh, m.session, false)
+
+	s.processRequests(c, s.clock.mono()) // it may have acked since this step began
+	s.leavePrefetch(c)
+	s.endFetch(c, errNotLeading)
+	sg.group.Leave(c.id, true) //nolint:errcheck // the consumer is known to the group
+	delete(sg.consumers, c.id)
+	delete(sg.stale, c.id)
+	s.closeSessionHolder(sg, c.session, false)
 	if len(s.qos2Ops) > 0 {
 		s.collect() // its session may be forgotten next
 	}
-	if len(sh.consumers) == 0 && len(sh.sessionHolders) > 0 {
-		sh.group.Exact()
+
+	if len(sg.consumers) == 0 && len(sg.sessionHolders) > 0 {
+		sg.group.Exact()
 	}
-	s.queue(sh)
-	sh.publish()
-	if len(sh.consumers) == 0 && !sh.enforced {
-		s.deactivate(sh)
+	s.queue(sg)
+	sg.publish()
+	if len(sg.consumers) == 0 && !sg.enforced {
+		s.deactivate(sg)
 	}
 }
 
-func (s *shard) stopMember(m *Consumer) {
-	if sh := m.share; !sh.gone && sh.consumers[m.id] == m {
-		s.processRequests(m, s.clock.mono())
-		s.leavePrefetch(m)
-		sh.group.Stop(m.id) //nolint:errcheck // the consumer is known to the group
-		s.queue(sh)
-		sh.publish()
+func (s *shard) stopMember(c *Consumer) {
+	if sg := c.share; !sg.gone && sg.consumers[c.id] == c {
+		s.processRequests(c, s.clock.mono())
+		s.leavePrefetch(c)
+		sg.group.Stop(c.id) //nolint:errcheck // the consumer is known to the group
+		s.queue(sg)
+		sg.publish()
 	}
 }
 
 // tick does periodic work.
 func (s *shard) tick() {
 	s.ticks++
-	for _, sh := range s.stalled {
-		sh.stalled = false
-		if !sh.gone {
-			s.queue(sh)
+	for _, sg := range s.stalled {
+		sg.readFailed = false
+		if !sg.gone {
+			s.queue(sg)
 		}
 	}
+
 	clear(s.stalled)
 	s.stalled = s.stalled[:0]
 	s.retryDeadLetters()
 	s.checkTimeouts()
 	s.expireLocks()
-	for _, sh := range s.refilling.take() {
-		s.queue(sh)
+	for _, sg := range s.refilling.take() {
+		s.queue(sg)
 	}
 	s.lowerMarks()
 	s.sweep()

@@ -53,10 +53,10 @@ type shareGroup struct {
 	active         bool                                   // notified of appends
 	queued         bool                                   // in the shard's run queue
 	touched        bool                                   // changed in this step
-	watched        bool                                   // in the shard's list of those that have reserved ahead
-	timed          bool                                   // in the shard's list of those with a consumer timeout
-	stalled        bool                                   // its records cannot be read now
-	blocked        bool                                   // later records wait for them
+	markAhead      bool                                   // in the shard's list of those that have reserved ahead
+	hasTimeout     bool                                   // in the shard's list of those with a consumer timeout
+	readFailed     bool                                   // its records cannot be read now
+	holdsOrder     bool                                   // later records wait for them
 	remote         remoteWait                             // they are in the object store
 	withheld       bool                                   // see claimPeriod
 	reserver       sharegroup.ConsumerID                  // holds the unclaimed records, or 0; see claimPeriod
@@ -120,45 +120,46 @@ func (rep *Replica) shareGroup(id ShareGroupID) *shareGroup {
 }
 
 // window returns the window on a partition, or nil.
-func (s *shareGroup) window(index int32) *window {
-	if len(s.windows) == 1 && s.windows[0].part.Index == index {
-		return s.windows[0]
+func (sg *shareGroup) window(index int32) *window {
+	if len(sg.windows) == 1 && sg.windows[0].part.Index == index {
+		return sg.windows[0]
 	}
-	i, ok := s.search(index)
+	i, ok := sg.search(index)
 	if !ok {
 		return nil
 	}
-	return s.windows[i]
+	return sg.windows[i]
 }
 
-func (s *shareGroup) search(index int32) (int, bool) {
-	return slices.BinarySearchFunc(s.windows, index, func(w *window, x int32) int { return cmp.Compare(w.part.Index, x) })
+func (sg *shareGroup) search(index int32) (int, bool) {
+	return slices.BinarySearchFunc(sg.windows, index, func(w *window, x int32) int { return cmp.Compare(w.part.Index, x) })
 }
 
-func (s *shareGroup) add(w *window) {
-	i, _ := s.search(w.part.Index)
-	windows := slices.Insert(slices.Clip(s.windows), i, w) // copies, because stat.windows shares the old slice
-	s.windows = windows
-	s.stat.windows.Store(&windows)
+func (sg *shareGroup) add(w *window) {
+	i, _ := sg.search(w.part.Index)
+	windows := slices.Insert(slices.Clip(sg.windows), i, w) // copies, because stat.windows shares the old slice
+	sg.windows = windows
+	sg.stat.windows.Store(&windows)
 }
 
 // extend extends all windows.
-func (s *shareGroup) extend() {
-	for _, w := range s.windows {
+func (sg *shareGroup) extend() {
+	for _, w := range sg.windows {
 		w.extend()
 	}
 }
 
 // publish makes the state of the share visible to others.
-func (s *shareGroup) publish() {
+func (sg *shareGroup) publish() {
 	var ready, held, delayed, seen int64
 	consumers := 0
-	if s.group != nil {
-		ready, held = s.group.Ready(), int64(s.group.InFlight())+s.waitingDead()
-		delayed = s.group.Delayed()
-		_, consumers = s.group.Consumers()
+	if sg.group != nil {
+		ready, held = sg.group.Ready(), int64(sg.group.InFlight())+sg.waitingDead()
+		delayed = sg.group.Delayed()
+		_, consumers = sg.group.Consumers()
 	}
-	for _, w := range s.windows {
+
+	for _, w := range sg.windows {
 		if !w.Leading() {
 			w.known = w.part.visibleEnd()
 			ready += w.Unsettled(w.known)
@@ -166,28 +167,29 @@ func (s *shareGroup) publish() {
 		seen += w.known
 		w.stat.floor.Store(w.AckFloor())
 	}
-	s.stat.saturated.set(consumers > 0 && ready > 0 && !s.policy.Paused && s.group.Demand() == 0)
-	s.stat.ready.Store(ready)
-	s.stat.seen.Store(seen)
-	s.stat.held.Store(held + delayed)
-	s.stat.delayed.Store(delayed)
-	s.stat.consumers.Store(int64(consumers))
-	s.publishActive()
-	if s.guard != nil {
-		s.updateGuard(s.guard)
+
+	sg.stat.saturated.set(consumers > 0 && ready > 0 && !sg.policy.Paused && sg.group.Demand() == 0)
+	sg.stat.ready.Store(ready)
+	sg.stat.seen.Store(seen)
+	sg.stat.held.Store(held + delayed)
+	sg.stat.delayed.Store(delayed)
+	sg.stat.consumers.Store(int64(consumers))
+	sg.publishActive()
+	if sg.guard != nil {
+		sg.updateGuard(sg.guard)
 	}
 }
 
 // reserving reports whether any delivery waits for a delivery mark to commit or for the
 // priority index or keys; waiting reports whether all do.
-func (s *shareGroup) reserving() bool {
-	if s.policy.Paused || s.group == nil {
+func (sg *shareGroup) reserving() bool {
+	if sg.policy.Paused || sg.group == nil {
 		return false
 	}
-	if s.group.AwaitsKeys() || s.releasingKeys() {
+	if sg.group.AwaitsKeys() || sg.releasingKeys() {
 		return true
 	}
-	for _, w := range s.windows {
+	for _, w := range sg.windows {
 		if w.Deliverable() > 0 && !w.HasAvailable() {
 			return true
 		}
@@ -195,29 +197,29 @@ func (s *shareGroup) reserving() bool {
 	return false
 }
 
-func (s *shareGroup) waiting() bool {
-	for _, w := range s.windows {
+func (sg *shareGroup) waiting() bool {
+	for _, w := range sg.windows {
 		if w.HasAvailable() {
 			return false
 		}
 	}
-	return s.reserving()
+	return sg.reserving()
 }
 
 // addShare and removeShare keep a list of shares in the order of their ids.
-func addShare(list []*shareGroup, s *shareGroup) []*shareGroup {
-	i, _ := searchShare(list, s)
-	return slices.Insert(list, i, s)
+func addShare(list []*shareGroup, sg *shareGroup) []*shareGroup {
+	i, _ := searchShare(list, sg)
+	return slices.Insert(list, i, sg)
 }
 
-func removeShare(list []*shareGroup, s *shareGroup) []*shareGroup {
-	i, ok := searchShare(list, s)
+func removeShare(list []*shareGroup, sg *shareGroup) []*shareGroup {
+	i, ok := searchShare(list, sg)
 	if !ok {
 		return list
 	}
 	return slices.Delete(list, i, i+1)
 }
 
-func searchShare(list []*shareGroup, s *shareGroup) (int, bool) {
-	return slices.BinarySearchFunc(list, s.ID, func(x *shareGroup, id ShareGroupID) int { return cmp.Compare(x.ID, id) })
+func searchShare(list []*shareGroup, sg *shareGroup) (int, bool) {
+	return slices.BinarySearchFunc(list, sg.ID, func(x *shareGroup, id ShareGroupID) int { return cmp.Compare(x.ID, id) })
 }

@@ -52,8 +52,8 @@ func TestConsumersShareRecords(t *testing.T) {
 			}
 			seen[d.packetID] = true
 		}
-		if _, _, consumers, _, _ := g.Stats(id); consumers != 2 {
-			t.Errorf("consumers = %d, want 2", consumers)
+		if stats := g.Stats(id); stats.Consumers != 2 {
+			t.Errorf("consumers = %d, want 2", stats.Consumers)
 		}
 		if left := ma.Leave(); left != 1 {
 			t.Errorf("Leave = %d remaining consumers, want 1", left)
@@ -68,15 +68,15 @@ func TestConsumersShareRecords(t *testing.T) {
 func TestExclusive(t *testing.T) {
 	g := volatileGroup(t, Limits{})
 	_, id := queue(t, g, 1, 1, kernel.RetainUsed)
-	m := join(t, g, id, kernel.ConsumerOptions{Exclusive: true}, newSink())
+	c := join(t, g, id, kernel.ConsumerOptions{Exclusive: true}, newSink())
 	_, err := g.Join(id, kernel.ConsumerOptions{}, newSink())
 	code(t, err, kernel.CodeAccessRefused)
 	join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil).Leave()
-	m.Leave()
-	m = join(t, g, id, kernel.ConsumerOptions{}, newSink())
+	c.Leave()
+	c = join(t, g, id, kernel.ConsumerOptions{}, newSink())
 	_, err = g.Join(id, kernel.ConsumerOptions{Exclusive: true}, newSink())
 	code(t, err, kernel.CodeAccessRefused)
-	m.Leave()
+	c.Leave()
 	_, err = g.Join(99, kernel.ConsumerOptions{}, newSink())
 	code(t, err, kernel.CodeNotFound)
 }
@@ -84,10 +84,10 @@ func TestExclusive(t *testing.T) {
 func TestAcquire(t *testing.T) {
 	both(t, func(t *testing.T, g *Replica) {
 		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
-		m := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
+		c := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
 		take := func(n int) (list []got, ready int64) {
 			t.Helper()
-			err := m.Acquire(n, func(batch []kernel.Delivery, r int64) {
+			err := c.Acquire(n, func(batch []kernel.Delivery, r int64) {
 				for _, d := range batch {
 					list = append(list, got{packetID: numberOf(d.Record), offset: d.Offset, redelivered: d.Redelivered})
 				}
@@ -106,8 +106,8 @@ func TestAcquire(t *testing.T) {
 		if len(list) != 2 || list[1].packetID != 1 || ready != 3 {
 			t.Fatalf("Acquire = %+v, %d ready, want records 0 and 1, 3 ready", list, ready)
 		}
-		m.Settle(kernel.Accept, 0, 0, 0)
-		m.Settle(kernel.Release, 0, 1, 1)
+		c.Settle(kernel.Accept, 0, 0, 0)
+		c.Settle(kernel.Release, 0, 1, 1)
 		list, ready = take(10)
 		if len(list) == 1 { // Acquire returns early if the other records are not reserved yet
 			var more []got
@@ -117,10 +117,10 @@ func TestAcquire(t *testing.T) {
 		if len(list) != 4 || list[0].packetID != 1 || !list[0].redelivered || list[1].redelivered || ready != 0 {
 			t.Fatalf("Acquire = %+v, %d ready, want redelivered record 1 and 3 new ones, 0 ready", list, ready)
 		}
-		if _, _, consumers, _, _ := g.Stats(id); consumers != 0 {
+		if stats := g.Stats(id); stats.Consumers != 0 {
 			t.Errorf("Stats counts a pull consumer, want 0 consumers")
 		}
-		m.Leave()
+		c.Leave()
 	})
 }
 
@@ -128,22 +128,22 @@ func TestStopKeepsUnackedDeliveries(t *testing.T) {
 	both(t, func(t *testing.T, g *Replica) {
 		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 		s := newSink()
-		m := join(t, g, id, kernel.ConsumerOptions{}, s)
-		m.Credit(100)
+		c := join(t, g, id, kernel.ConsumerOptions{}, s)
+		c.Credit(100)
 		publish(t, g, g.Targets(parts...), 0, 10)
 		s.wait(t, 10)
-		m.Stop()
+		c.Stop()
 		publish(t, g, g.Targets(parts...), 10, 20)
-		if ready, held, consumers, _, _ := g.Stats(id); held != 10 || consumers != 0 || ready != 10 {
-			t.Fatalf("after Stop: %d ready, %d unacked, %d consumers, want 10, 10, 0", ready, held, consumers)
+		if stats := g.Stats(id); stats.Held != 10 || stats.Consumers != 0 || stats.Ready != 10 {
+			t.Fatalf("after Stop: %d ready, %d unacked, %d consumers, want 10, 10, 0", stats.Ready, stats.Held, stats.Consumers)
 		}
-		m.Settle(kernel.Accept, 0, 0, 4)
-		m.Leave()
+		c.Settle(kernel.Accept, 0, 0, 4)
+		c.Leave()
 		s.mu.Lock()
 		n := len(s.list)
 		s.mu.Unlock()
-		if ready, held, _, _, _ := g.Stats(id); n != 10 || held != 0 || ready != 15 {
-			t.Fatalf("after Leave: %d deliveries, %d ready, %d unacked, want 10, 15, 0", n, ready, held)
+		if stats := g.Stats(id); n != 10 || stats.Held != 0 || stats.Ready != 15 {
+			t.Fatalf("after Leave: %d deliveries, %d ready, %d unacked, want 10, 15, 0", n, stats.Ready, stats.Held)
 		}
 	})
 }
@@ -152,13 +152,13 @@ func TestAutoSettle(t *testing.T) {
 	both(t, func(t *testing.T, g *Replica) {
 		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 		s := newSink()
-		m := join(t, g, id, kernel.ConsumerOptions{AutoSettle: true}, s)
-		m.Credit(1 << 30)
+		c := join(t, g, id, kernel.ConsumerOptions{AutoSettle: true}, s)
+		c.Credit(1 << 30)
 		publish(t, g, g.Targets(parts...), 0, 50)
 		s.wait(t, 50)
-		m.Leave()
-		if ready, held, _, _, settled := g.Stats(id); ready != 0 || held != 0 || settled != 50 {
-			t.Fatalf("got %d ready, %d unacked, %d settled, want 0, 0, 50", ready, held, settled)
+		c.Leave()
+		if stats := g.Stats(id); stats.Ready != 0 || stats.Held != 0 || stats.Settled != 50 {
+			t.Fatalf("got %d ready, %d unacked, %d settled, want 0, 0, 50", stats.Ready, stats.Held, stats.Settled)
 		}
 	})
 }
@@ -172,19 +172,19 @@ func TestDeliveryLimit(t *testing.T) {
 		})
 		publish(t, g, g.Targets(parts...), 0, 1)
 		s := newSink()
-		m := join(t, g, id, kernel.ConsumerOptions{}, s)
+		c := join(t, g, id, kernel.ConsumerOptions{}, s)
 		for i := range 3 {
-			m.Credit(1)
+			c.Credit(1)
 			list := s.wait(t, i+1)
 			if d := list[i]; d.failed != int32(i) || d.acquired != int32(i)+1 {
 				t.Fatalf("delivery %d = %+v, want each earlier delivery counted as failed", i, d)
 			}
-			m.Settle(kernel.Release, 0, 0, 0)
+			c.Settle(kernel.Release, 0, 0, 0)
 		}
-		m.Leave()
+		c.Leave()
 		eventually(t, g, "the delivery-limit discard", func() bool { return g.cfg.Discards.Count(kernel.DiscardDeliveryLimit) > 0 })
-		if ready, held, _, _, _ := g.Stats(id); ready != 0 || held != 0 || g.cfg.Discards.Count(kernel.DiscardDeliveryLimit) != 1 {
-			t.Fatalf("got %d ready, %d unacked, %d discarded, want 0, 0, 1", ready, held, g.cfg.Discards.Count(kernel.DiscardDeliveryLimit))
+		if stats := g.Stats(id); stats.Ready != 0 || stats.Held != 0 || g.cfg.Discards.Count(kernel.DiscardDeliveryLimit) != 1 {
+			t.Fatalf("got %d ready, %d unacked, %d discarded, want 0, 0, 1", stats.Ready, stats.Held, g.cfg.Discards.Count(kernel.DiscardDeliveryLimit))
 		}
 	})
 }
@@ -207,17 +207,17 @@ func TestExpiry(t *testing.T) {
 		}
 		a.wait(t, 10)
 		s := newSink()
-		m := join(t, g, id, kernel.ConsumerOptions{}, s)
-		m.Credit(5) // expired records use no credit
+		c := join(t, g, id, kernel.ConsumerOptions{}, s)
+		c.Credit(5) // expired records use no credit
 		for i, d := range s.wait(t, 5) {
 			if d.packetID != uint64(2*i+1) {
 				t.Fatalf("delivery %d = %+v, want odd records in order", i, d)
 			}
 		}
-		m.Settle(kernel.Accept, 0, 0, 9)
-		m.Leave()
-		if ready, _, _, _, _ := g.Stats(id); ready != 0 || g.cfg.Discards.Count(kernel.DiscardExpired) != 5 {
-			t.Fatalf("got %d ready and %d expired, want 0 and 5", ready, g.cfg.Discards.Count(kernel.DiscardExpired))
+		c.Settle(kernel.Accept, 0, 0, 9)
+		c.Leave()
+		if stats := g.Stats(id); stats.Ready != 0 || g.cfg.Discards.Count(kernel.DiscardExpired) != 5 {
+			t.Fatalf("got %d ready and %d expired, want 0 and 5", stats.Ready, g.cfg.Discards.Count(kernel.DiscardExpired))
 		}
 	})
 }
@@ -227,18 +227,18 @@ func TestPurge(t *testing.T) {
 		parts, id := queue(t, g, 1, 2, kernel.RetainDay)
 		publish(t, g, g.Targets(parts[0]), 0, 30)
 		s := newSink()
-		m := join(t, g, id, kernel.ConsumerOptions{}, s)
-		m.Credit(10)
+		c := join(t, g, id, kernel.ConsumerOptions{}, s)
+		c.Credit(10)
 		s.wait(t, 10)
 		publish(t, g, g.Targets(parts[1]), 30, 50)
 		n, err := g.Purge(soon(t), id)
 		if err != nil || n != 40 {
 			t.Fatalf("Purge = %d, %v, want 40", n, err)
 		}
-		if ready, held, _, _, _ := g.Stats(id); ready != 0 || held != 10 {
-			t.Fatalf("got %d ready and %d unacked, want 0 and 10", ready, held)
+		if stats := g.Stats(id); stats.Ready != 0 || stats.Held != 10 {
+			t.Fatalf("got %d ready and %d unacked, want 0 and 10", stats.Ready, stats.Held)
 		}
-		m.Leave() // requeues ten records
+		c.Leave() // requeues ten records
 		if n, err := g.Purge(soon(t), id); err != nil || n != 10 {
 			t.Fatalf("Purge = %d, %v, want 10", n, err)
 		}
@@ -260,8 +260,8 @@ func TestDropWhileDelivering(t *testing.T) {
 			parts, id := queue(t, g, 1+i, 1, kernel.RetainDay)
 			set := g.Targets(parts...)
 			s := newSink()
-			m := join(t, g, id, kernel.ConsumerOptions{}, s)
-			m.Credit(1 << 20)
+			c := join(t, g, id, kernel.ConsumerOptions{}, s)
+			c.Credit(1 << 20)
 			a := newAnswers()
 			for n := range uint64(2000) {
 				if err := g.Append(set, numbered(n), a, n); err != nil {
@@ -285,9 +285,9 @@ func TestDropWhileDelivering(t *testing.T) {
 				}
 			}
 			code(t, s.waitEnded(t), kernel.CodeDropped)
-			m.Settle(kernel.Accept, 0, 0, 100)
-			m.Credit(1)
-			m.Leave()
+			c.Settle(kernel.Accept, 0, 0, 100)
+			c.Credit(1)
+			c.Leave()
 			if _, err := g.Join(id, kernel.ConsumerOptions{}, s); kernel.CodeOf(err) != kernel.CodeNotFound {
 				t.Fatalf("Join of a dropped group = %v, want CodeNotFound", err)
 			}
@@ -306,12 +306,12 @@ func TestGroupStartsAtEnd(t *testing.T) {
 		}
 		publish(t, g, g.Targets(parts...), 10, 20)
 		s := newSink()
-		m := join(t, g, id, kernel.ConsumerOptions{}, s)
-		m.Credit(100)
+		c := join(t, g, id, kernel.ConsumerOptions{}, s)
+		c.Credit(100)
 		if d := s.wait(t, 10)[0]; d.packetID != 10 {
 			t.Fatalf("first delivery = %+v, want record 10", d)
 		}
-		m.Leave()
+		c.Leave()
 		spec.Topic = topicN(77)
 		_, err := g.CreateGroup(soon(t), spec, 1)
 		code(t, err, kernel.CodeNotFound)
@@ -340,16 +340,16 @@ func TestBatchWithGapAndControlRecord(t *testing.T) {
 		}
 		code(t, g.AppendBatch(parts[0], []byte("nonsense"), a, 4), kernel.CodeCorrupt)
 		s := newSink()
-		m := join(t, g, id, kernel.ConsumerOptions{}, s)
-		m.Credit(3)
+		c := join(t, g, id, kernel.ConsumerOptions{}, s)
+		c.Credit(3)
 		list := s.wait(t, 3)
 		if len(list) != 3 || list[1].packetID != 1 || list[2].packetID != 6 || list[2].offset != 6 {
 			t.Fatalf("deliveries = %+v, want records 0, 1 and 6", list)
 		}
-		m.Settle(kernel.Accept, 0, 0, 6)
-		m.Leave()
-		if ready, held, _, _, _ := g.Stats(id); ready != 0 || held != 0 {
-			t.Fatalf("got %d ready and %d unacked, want 0 and 0", ready, held)
+		c.Settle(kernel.Accept, 0, 0, 6)
+		c.Leave()
+		if stats := g.Stats(id); stats.Ready != 0 || stats.Held != 0 {
+			t.Fatalf("got %d ready and %d unacked, want 0 and 0", stats.Ready, stats.Held)
 		}
 	})
 }

@@ -3,11 +3,11 @@ package store
 import "github.com/trivium-mq/trivium/kernel"
 
 // Activity returns the consumer's role in its group.
-func (m *Consumer) Activity() kernel.Activity {
-	switch stat := &m.share.stat; {
+func (c *Consumer) Activity() kernel.Activity {
+	switch stat := &c.share.stat; {
 	case !stat.singleActive.Load():
 		return kernel.Competing
-	case stat.active.Load() == m:
+	case stat.active.Load() == c:
 		return kernel.SingleActive
 	}
 	return kernel.Standby
@@ -15,36 +15,38 @@ func (m *Consumer) Activity() kernel.Activity {
 
 // ActiveTag returns the tag of a group's single active consumer, and false if it has none.
 func (rep *Replica) ActiveTag(id ShareGroupID) (tag string, ok bool) {
-	if sh := rep.shareGroup(id); sh != nil {
-		if m := sh.stat.active.Load(); m != nil {
-			return m.tag, true
+	if sg := rep.shareGroup(id); sg != nil {
+		if c := sg.stat.active.Load(); c != nil {
+			return c.tag, true
 		}
 	}
 	return "", false
 }
 
 // publishActive makes the single active consumer visible to other goroutines.
-func (sh *shareGroup) publishActive() {
-	var m *Consumer
-	if sh.group != nil && sh.policy.SingleActive {
-		m = sh.consumers[sh.group.Active()]
+func (sg *shareGroup) publishActive() {
+	var c *Consumer
+	if sg.group != nil && sg.policy.SingleActive {
+		c = sg.consumers[sg.group.Active()]
 	}
-	if old := sh.stat.active.Load(); old != m {
-		sh.stat.active.Store(m)
-		if old != nil && sh.consumers[old.id] == old { // it keeps the role if the term has ended
+
+	if old := sg.stat.active.Load(); old != c {
+		sg.stat.active.Store(c)
+		if old != nil && sg.consumers[old.id] == old { // it keeps the role if the term has ended
 			old.setActive(false)
 		}
-		if m != nil {
-			m.setActive(true)
+		if c != nil {
+			c.setActive(true)
 		}
 	}
-	if sh.stat.singleActive.Load() != sh.policy.SingleActive {
-		sh.stat.singleActive.Store(sh.policy.SingleActive)
+
+	if sg.stat.singleActive.Load() != sg.policy.SingleActive {
+		sg.stat.singleActive.Store(sg.policy.SingleActive)
 	}
 }
 
-func (m *Consumer) setActive(active bool) {
-	if to, ok := m.to.(kernel.RoleReceiver); ok {
+func (c *Consumer) setActive(active bool) {
+	if to, ok := c.to.(kernel.RoleReceiver); ok {
 		to.SetActive(active)
 	}
 }

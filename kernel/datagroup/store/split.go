@@ -22,10 +22,12 @@ func (rep *Replica) PrepareSplit(ctx context.Context, term uint64, s *Split) err
 	if rep.disk.low.Load() {
 		return errLowDisk
 	}
+
 	err := rep.copySegments(ctx, s) // most objects are copied while uploads go on
 	if err != nil {
 		return err
 	}
+
 	rep.tierHeld.Store(true)
 	// The flush leaves little for that of the split to write, and follows the uploads that were logged.
 	flushed, err := rep.prop.commandIn(term, fsm.FlushCommand())
@@ -49,6 +51,7 @@ func (rep *Replica) copySegments(ctx context.Context, s *Split) error {
 	if !complete {
 		return errIncomplete
 	}
+
 	copied := setOf(s.Copied)
 	remote := slices.DeleteFunc(used, func(meta log.SegmentMeta) bool {
 		_, uploaded := records.RemoteSegment(meta.ID)
@@ -58,11 +61,12 @@ func (rep *Replica) copySegments(ctx context.Context, s *Split) error {
 		return nil
 	}
 	if rep.tier == nil {
-		return kernel.Errorf(kernel.CodePrecondition, "", "", "some segments are in the object store, but none is configured; set object_store.bucket")
+		return kernel.NewError(kernel.CodePrecondition, "some segments are in the object store, but none is configured; set object_store.bucket")
 	}
 	if err := rep.tier.CopyTo(ctx, s.Group, remote); err != nil {
 		return err
 	}
+
 	for _, meta := range remote {
 		s.Copied = append(s.Copied, meta.ID)
 	}
@@ -129,17 +133,19 @@ func (rep *Replica) proposeSplit(term uint64, s *Split) (<-chan fsm.CommandResul
 func (p *proposer) lastCommand(term uint64, body []byte) (<-chan fsm.CommandResult, error) {
 	p.sendMu.Lock()
 	defer p.sendMu.Unlock()
+
 	p.mu.Lock()
 	if p.stopped || p.term != 0 {
 		p.mu.Unlock()
 		return nil, errNotLeading
 	}
-	d := p.newEntry()
-	applied := p.request(d, body)
-	p.start(d, term)
-	h := entry.Header{Time: p.clock.wall(), Boot: p.boot, Counter: d.proposal.counter, Term: term}
+
+	e := p.newEntry()
+	applied := p.request(e, body)
+	p.start(e, term)
+	h := entry.Header{Time: p.clock.wall(), Boot: p.boot, Counter: e.proposal.counter, Term: term}
 	p.mu.Unlock()
-	p.send(d, h)
+	p.send(e, h)
 	return applied, nil
 }
 
@@ -156,10 +162,10 @@ func (rep *Replica) SessionCopies(session string) []uint32 { return rep.fsm.Sess
 func (s *shard) dropPartition(p *partition) {
 	state := &p.topic.state
 	state.parts = slices.DeleteFunc(slices.Clone(state.parts), func(other *partition) bool { return other == p })
-	for _, sh := range state.shares {
-		windows := slices.DeleteFunc(slices.Clone(sh.windows), func(w *window) bool { return w.part == p })
-		sh.windows = windows
-		sh.stat.windows.Store(&windows)
-		s.touch(sh)
+	for _, sg := range state.shares {
+		windows := slices.DeleteFunc(slices.Clone(sg.windows), func(w *window) bool { return w.part == p })
+		sg.windows = windows
+		sg.stat.windows.Store(&windows)
+		s.touch(sg)
 	}
 }

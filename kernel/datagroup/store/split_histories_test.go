@@ -19,8 +19,8 @@ func TestSplitHistoriesCatch(t *testing.T) {
 	slow.Skip(t)
 	mutants.Check(t, mutants.Run{
 		Test:    "TestSplitHistories",
-		Env:     []string{"TRIVIUM_HISTORIES=500", "TRIVIUM_SEED=1"},
-		Finding: `--- FAIL: TestSplitHistories.*\n.*TRIVIUM_SEED.*`,
+		Env:     []string{"TEST_HISTORIES=500", "TEST_SEED=1"},
+		Finding: `--- FAIL: TestSplitHistories.*\n.*TEST_SEED.*`,
 	}, "split-no-fence", "split-early-drop", "split-early-key-drop", "split-resets-term", "split-replaces-replica", "split-keeps-partial-replica",
 		"split-keeps-senders", "split-omits-segments")
 }

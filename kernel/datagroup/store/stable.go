@@ -44,21 +44,24 @@ func (s *shard) applyOutcomes(p *partition, o *fsm.Outcomes, stabilized int64) {
 	from := p.seenOutcomes().Below
 	p.outcomes = o
 	p.FirstOutcomes.Store(nil)
-	for _, sh := range p.topic.state.shares {
-		w := sh.window(p.Index)
+
+	for _, sg := range p.topic.state.shares {
+		w := sg.window(p.Index)
 		if w == nil {
 			continue
 		}
+
 		if w.Leading() {
-			if sh.enforced {
-				s.reserveForWaiting(sh, w, p.visibleEnd())
+			if sg.enforced {
+				s.reserveForWaiting(sg, w, p.visibleEnd())
 			}
 			w.extend()
 		}
+
 		w.exclude(from)
-		sh.publish()
-		s.queue(sh)
-		s.retry(sh)
+		sg.publish()
+		s.queue(sg)
+		s.retry(sg)
 	}
 	p.topic.Unstable.Add(-stabilized)
 	s.floorMoved(p)
@@ -115,6 +118,7 @@ func (c CommittedCursor) Next() (*kernel.View, error) {
 		if o != nil && from >= stable {
 			return nil, nil
 		}
+
 		v, err := c.Cursor.Next()
 		if err != nil || v == nil {
 			return nil, err
@@ -123,6 +127,7 @@ func (c CommittedCursor) Next() (*kernel.View, error) {
 			c.SeekTo(max(from, stable))
 			return nil, nil
 		}
+
 		aborted, ok := o.AbortedRange(v.Offset)
 		if !ok {
 			return v, nil

@@ -18,6 +18,7 @@ func (rep *Replica) StoredBytes(sets [][]kernel.TopicID) (stored []StoredBytes, 
 		p           *partition
 		start, kept int64 // offsets
 	}
+
 	var extents []extent
 	for s, topics := range rep.byShard(sets) {
 		ran := s.call(func() {
@@ -33,6 +34,7 @@ func (rep *Replica) StoredBytes(sets [][]kernel.TopicID) (stored []StoredBytes, 
 			return nil, false
 		}
 	}
+
 	stored = make([]StoredBytes, len(sets))
 	for _, e := range extents { // outside the shards, because it visits every unflushed batch
 		kept := e.p.Log.BytesFrom(e.kept)

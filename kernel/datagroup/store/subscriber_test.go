@@ -27,12 +27,12 @@ func (h *history) subscribe() {
 func (h *history) subscribeTo(i int, opt kernel.ConsumerOptions) *subscriber {
 	g := h.model.groups[i]
 	s := &subscriber{h: h, group: g, sh: h.g.shareGroup(g.id), auto: opt.AutoSettle}
-	m, err := h.g.Join(g.id, opt, s)
+	c, err := h.g.Join(g.id, opt, s)
 	if err != nil {
 		h.failf("join: %v", err)
 		return nil
 	}
-	s.m = m
+	s.m = c
 	h.subs = append(h.subs, s)
 	return s
 }

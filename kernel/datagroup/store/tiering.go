@@ -32,12 +32,15 @@ func (b *Backup) listRemote(records *log.Log, m *log.Manifest) (local []log.Segm
 	if rep.tier == nil && !records.Tiered() {
 		return m.Segments, nil, nil
 	}
+
 	unpin := records.PinLocal(m) // until it is known which of them are remote
 	defer unpin()
+
 	stats := make(map[uint64]log.SegmentStat)
 	for _, st := range records.Segments() {
 		stats[st.ID] = st
 	}
+
 	file := func(name string) BackupFile {
 		return BackupFile{Name: path.Join("segments", name), Path: path.Join(rep.cfg.Dir, "segments", name)}
 	}
@@ -51,6 +54,7 @@ func (b *Backup) listRemote(records *log.Log, m *log.Manifest) (local []log.Segm
 			local = append(local, meta)
 			continue
 		}
+
 		f := file(log.SegmentName(meta.ID))
 		f.segment = meta.ID
 		f.Key = rep.tier.Key(meta)
@@ -60,6 +64,7 @@ func (b *Backup) listRemote(records *log.Log, m *log.Manifest) (local []log.Segm
 		if st.Evicted || st.Missing {
 			f.Path = ""
 		}
+
 		files = append(files, f)
 		if records.SaveSummary(meta, nil) == nil { // otherwise the restored node reads it from the object
 			files = append(files, file(log.SummaryName(meta.ID)))
@@ -133,7 +138,7 @@ func (t tierReplica) commit(ctx context.Context, term uint64, command []byte) er
 	if err == nil {
 		_, err = result(ctx, applied)
 	}
-	if kernel.Unserved(err) {
+	if kernel.UnavailableOrUnknown(err) {
 		return fmt.Errorf("%w: %w", tier.ErrNotLeader, err)
 	}
 	return err

@@ -165,10 +165,10 @@ func TestRestartReadsNothingFromTheStore(t *testing.T) {
 func TestPullWaitsForRemoteRecords(t *testing.T) {
 	x := newTiered(t, 0)
 	_, id := x.evictedQueue()
-	m := join(t, x.g, id, kernel.ConsumerOptions{Pull: true}, nil)
+	c := join(t, x.g, id, kernel.ConsumerOptions{Pull: true}, nil)
 	for want := range uint64(3 * segmentRecords) {
 		var numbers []uint64
-		must(t, m.Acquire(1, func(batch []kernel.Delivery, _ int64) {
+		must(t, c.Acquire(1, func(batch []kernel.Delivery, _ int64) {
 			for _, d := range batch {
 				numbers = append(numbers, numberOf(d.Record))
 			}
@@ -314,10 +314,10 @@ func TestRemoteRecordsKeepTheirPrioritiesKeysAndExpiry(t *testing.T) {
 			var got []uint64
 			to := newSink()
 			to.each = func(d kernel.Delivery) { got = append(got, numberOf(d.Record)) }
-			m := join(t, x.g, id, kernel.ConsumerOptions{}, to)
-			m.Credit(6)
+			consumer := join(t, x.g, id, kernel.ConsumerOptions{}, to)
+			consumer.Credit(6)
 			to.wait(t, len(c.want))
-			m.Leave()
+			consumer.Leave()
 			if !slices.Equal(got, c.want) {
 				t.Errorf("the deliveries are %v, want %v", got, c.want)
 			}

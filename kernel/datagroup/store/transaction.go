@@ -88,6 +88,7 @@ func (rep *Replica) OldestTransaction(id kernel.TopicID) (oldest OpenTransaction
 	if t == nil || t.Unstable.Load() == 0 {
 		return oldest, false
 	}
+
 	var waiting int64
 	list := rep.fsm.OpenTransactionsOf(t)
 	for i, open := range list {

@@ -92,17 +92,17 @@ func committedValues(t *testing.T, g *Replica, id PartitionID) (values []uint64)
 // drainValues consumes and accepts all ready records of a share group.
 func drainValues(t *testing.T, g *Replica, id ShareGroupID) (values []uint64) {
 	t.Helper()
-	m := join(t, g, id, kernel.ConsumerOptions{Pull: true, AutoSettle: true}, nil)
-	defer m.Leave()
+	c := join(t, g, id, kernel.ConsumerOptions{Pull: true, AutoSettle: true}, nil)
+	defer c.Leave()
 	for more := true; more; {
-		must(t, m.Acquire(100, func(batch []kernel.Delivery, _ int64) {
+		must(t, c.Acquire(100, func(batch []kernel.Delivery, _ int64) {
 			more = len(batch) > 0
 			for _, d := range batch {
 				values = append(values, numberOf(d.Record))
 			}
 		}))
 	}
-	must(t, g.SyncAcks(soon(t), m))
+	must(t, g.SyncAcks(soon(t), c))
 	return values
 }
 
@@ -118,8 +118,8 @@ func wantReadyCount(t *testing.T, g *Replica, id ShareGroupID, want int) {
 	if ready, _, _ := g.Count(id); ready != int64(want) {
 		t.Fatalf("exact count of ready messages = %d, want %d", ready, want)
 	}
-	if ready, _, _, _, _ := g.Stats(id); ready != int64(want) {
-		t.Fatalf("ready messages in the statistics = %d, want %d", ready, want)
+	if stats := g.Stats(id); stats.Ready != int64(want) {
+		t.Fatalf("ready messages in the statistics = %d, want %d", stats.Ready, want)
 	}
 }
 

@@ -21,44 +21,49 @@ const expireSteps = 256
 // expireHead expires records at the head of a window and returns the next expiry time.
 // Records behind the head wait until they reach it. A priority queue has two heads: its
 // oldest record and the one that is delivered next.
-func (s *shard) expireHead(sh *shareGroup, w *window, now int64) (due int64) {
-	if !sh.mayExpire(w) {
+func (s *shard) expireHead(sg *shareGroup, w *window, now int64) (due int64) {
+	if !sg.mayExpire(w) {
 		return never
 	}
+
 	reach := int64(sharegroup.MaxOffset)
 	if w.reservedTo > w.Unread() {
 		reach = w.Unread() // consumers are about to get the others
 	}
-	if sh.policy.OrderBy != "" && w.reservedTo > 0 && (w.Blocked() || w.HasAvailable()) {
+	if sg.policy.OrderBy != "" && w.reservedTo > 0 && (w.Blocked() || w.HasAvailable()) {
 		return never // reading their keys has moved Unread past the reserved records
 	}
 	defer w.releasePeek()
+
 	for range expireSteps {
 		head, ok := w.Oldest()
 		if !ok || head >= reach {
 			return never
 		}
+
 		due = never
 		below := head + 1
-		if ttl, end := sh.ttlAt(w, head); ttl >= 0 {
+		if ttl, end := sg.ttlAt(w, head); ttl >= 0 {
 			due = s.restores.Since(w.part.Arrivals.At(head)) + ttl.Milliseconds()
 			below = max(below, min(w.part.Arrivals.Before(s.restores.Cutoff(now-ttl.Milliseconds())), end, reach))
 		}
-		if due > now && head < w.part.trim.expiring && !sh.limits.KeepExpired {
+		if due > now && head < w.part.trim.expiring && !sg.limits.KeepExpired {
 			due = min(due, w.expiry(head, &w.head))
 		}
+
 		var n int64
 		if due <= now {
-			n = w.EvictOldest(below, sh.deadLetterCapacity(), sharegroup.Expired)
+			n = w.EvictOldest(below, sg.deadLetterCapacity(), sharegroup.Expired)
 		} else if at := w.nextExpiry(head, reach); at <= now {
-			n = w.EvictHead(min(1, sh.deadLetterCapacity()), sharegroup.Expired)
+			n = w.EvictHead(min(1, sg.deadLetterCapacity()), sharegroup.Expired)
 		} else {
 			return min(due, at)
 		}
+
 		if n == 0 {
 			return never // resumes when dead letters have drained
 		}
-		s.countDead(sh, kernel.DiscardExpired, n)
+		s.countDead(sg, kernel.DiscardExpired, n)
 	}
 	return now // continues in the next step
 }
@@ -119,14 +124,17 @@ func ExpiryOf(v *record.View, restores kernel.Restores, keepExpired bool) int64 
 	if !v.IsBrokerEncoded() || v.HeaderCount() == 0 {
 		return never
 	}
+
 	value, ok := v.Header(kernel.HeaderExpiresAt)
 	if !ok {
 		return never
 	}
+
 	at, err := strconv.ParseInt(string(value), 10, 64)
 	if err != nil {
 		return never
 	}
+
 	if len(restores) > 0 || keepExpired {
 		value, _ = v.Header(kernel.HeaderTTL)
 		switch ttl, err := strconv.ParseInt(string(value), 10, 64); {
@@ -142,14 +150,14 @@ func ExpiryOf(v *record.View, restores kernel.Restores, keepExpired bool) int64 
 
 // reserveForWaiting exempts new records from expiry as far as waiting consumers have
 // credit. They are delivered once the delivery mark commits.
-func (s *shard) reserveForWaiting(sh *shareGroup, w *window, end int64) {
-	if sh.group.Demand() == 0 {
+func (s *shard) reserveForWaiting(sg *shareGroup, w *window, end int64) {
+	if sg.group.Demand() == 0 {
 		return
 	}
-	if sh.group.Ready() > 0 && !sh.withheld {
-		s.expireHead(sh, w, s.clock.wall()) // they use up no credit
+	if sg.group.Ready() > 0 && !sg.withheld {
+		s.expireHead(sg, w, s.clock.wall()) // they use up no credit
 	}
-	if spare := sh.group.Demand() - sh.group.Ready(); spare > 0 {
+	if spare := sg.group.Demand() - sg.group.Ready(); spare > 0 {
 		w.reservedTo = max(w.reservedTo, min(end, w.known+spare))
 	}
 }
@@ -164,8 +172,8 @@ type ageLimit struct {
 	reservedTo int64 // records below it are delivered regardless
 }
 
-func (s *shard) ageLimit(sh *shareGroup, w *window, r *sharegroup.Run) (l ageLimit) {
-	l.share, l.window = sh, w
+func (s *shard) ageLimit(sg *shareGroup, w *window, r *sharegroup.Run) (l ageLimit) {
+	l.share, l.window = sg, w
 	if r.Acquired == 1 {
 		l.reservedTo = w.reservedTo
 	}
@@ -177,6 +185,7 @@ func (l *ageLimit) expired(s *shard, v *record.View) bool {
 	if v.Offset < l.reservedTo || l.share.limits.Stream {
 		return false
 	}
+
 	if v.Offset >= l.end {
 		ttl, end := l.share.ttlAt(l.window, v.Offset)
 		l.below, l.end = 0, end
@@ -185,6 +194,7 @@ func (l *ageLimit) expired(s *shard, v *record.View) bool {
 			l.below = l.window.part.Arrivals.Before(s.restores.Cutoff(l.now - ttl.Milliseconds()))
 		}
 	}
+
 	if v.Offset < l.below {
 		return true
 	}
@@ -192,6 +202,7 @@ func (l *ageLimit) expired(s *shard, v *record.View) bool {
 	if at == never {
 		return false
 	}
+
 	if l.now == 0 {
 		l.now = s.clock.wall()
 	}
@@ -209,36 +220,36 @@ func (h *dueHeap) Swap(i, j int) {
 	h.list[i].dueAt, h.list[j].dueAt = i+1, j+1
 }
 func (h *dueHeap) Push(x any) {
-	sh := x.(*shareGroup)
-	h.list = append(h.list, sh)
-	sh.dueAt = len(h.list)
+	sg := x.(*shareGroup)
+	h.list = append(h.list, sg)
+	sg.dueAt = len(h.list)
 }
 func (h *dueHeap) Pop() any {
 	n := len(h.list) - 1
-	sh := h.list[n]
+	sg := h.list[n]
 	h.list[n] = nil
 	h.list = h.list[:n]
-	sh.dueAt = 0
-	return sh
+	sg.dueAt = 0
+	return sg
 }
 
 // set says when a share is due, in milliseconds of the shard's clock.
-func (h *dueHeap) set(sh *shareGroup, due int64) {
+func (h *dueHeap) set(sg *shareGroup, due int64) {
 	switch {
 	case due == never:
-		h.remove(sh)
-	case sh.dueAt == 0:
-		sh.due = due
-		heap.Push(h, sh)
-	case sh.due != due:
-		sh.due = due
-		heap.Fix(h, sh.dueAt-1)
+		h.remove(sg)
+	case sg.dueAt == 0:
+		sg.due = due
+		heap.Push(h, sg)
+	case sg.due != due:
+		sg.due = due
+		heap.Fix(h, sg.dueAt-1)
 	}
 }
 
-func (h *dueHeap) remove(sh *shareGroup) {
-	if sh.dueAt > 0 {
-		heap.Remove(h, sh.dueAt-1)
+func (h *dueHeap) remove(sg *shareGroup) {
+	if sg.dueAt > 0 {
+		heap.Remove(h, sg.dueAt-1)
 	}
 }
 
@@ -250,10 +261,10 @@ func (s *shard) expireDue() bool {
 	}
 	now, any := s.clock.wall(), false
 	for len(s.dues.list) > 0 && s.dues.list[0].due <= now {
-		sh := s.dues.list[0]
-		s.dues.remove(sh)
-		s.releaseRetries(sh)
-		s.touch(sh)
+		sg := s.dues.list[0]
+		s.dues.remove(sg)
+		s.releaseRetries(sg)
+		s.touch(sg)
 		any = true
 	}
 	return any
@@ -270,25 +281,25 @@ func (s *shard) nextDue() (wait time.Duration, ok bool) {
 
 // ttlAt returns the group's TTL for the records from offset up to end; it is
 // negative if they have none.
-func (sh *shareGroup) ttlAt(w *window, offset int64) (ttl time.Duration, end int64) {
-	for _, s := range sh.earlierTTLs {
+func (sg *shareGroup) ttlAt(w *window, offset int64) (ttl time.Duration, end int64) {
+	for _, s := range sg.earlierTTLs {
 		if s.Partition == w.part.ID && offset < s.End {
 			return s.TTL, s.End
 		}
 	}
-	return sh.limits.MessageTTL, math.MaxInt64
+	return sg.limits.MessageTTL, math.MaxInt64
 }
 
 // mayExpire reports whether unsettled records of a window can have a TTL, the
 // group's or their own.
-func (sh *shareGroup) mayExpire(w *window) bool {
-	if sh.limits.Stream {
+func (sg *shareGroup) mayExpire(w *window) bool {
+	if sg.limits.Stream {
 		return false
 	}
-	for _, s := range sh.earlierTTLs {
+	for _, s := range sg.earlierTTLs {
 		if s.Partition == w.part.ID && s.TTL >= 0 && s.End > w.AckFloor() {
 			return true
 		}
 	}
-	return sh.limits.MessageTTL >= 0 || w.part.trim.expiring > w.AckFloor() && !sh.limits.KeepExpired
+	return sg.limits.MessageTTL >= 0 || (w.part.trim.expiring > w.AckFloor() && !sg.limits.KeepExpired)
 }

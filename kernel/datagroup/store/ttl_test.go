@@ -32,15 +32,15 @@ func TestRecordsKeepTheirTTL(t *testing.T) {
 	n.close(g)
 	elapsed.Store(int64(10 * time.Minute))
 	g = n.open()
-	m := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
+	c := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
 	var got []uint64
 	for range 5 {
-		got = append(got, take(t, m, 5)...)
+		got = append(got, take(t, c, 5)...)
 	}
 	if want := []uint64{0, 2, 4}; !slices.Equal(got, want) {
 		t.Errorf("records left after 10 minutes: got %v, want %v", got, want)
 	}
-	m.Leave()
+	c.Leave()
 	n.close(g)
 }
 
@@ -57,12 +57,12 @@ func TestManyTTLChangesKeepBacklog(t *testing.T) {
 		}
 		published := time.Now()
 		comesTrue(func() bool { return time.Since(published) > 20*time.Millisecond })
-		m := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
-		if got := take(t, m, 1); !slices.Equal(got, []uint64{0}) {
+		c := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
+		if got := take(t, c, 1); !slices.Equal(got, []uint64{0}) {
 			t.Fatalf("first record: got %v, want [0]", got)
 		}
 		// Record 1 lost its TTL when its span was merged with that of record 0.
-		must(t, m.Acquire(1, func(batch []kernel.Delivery, ready int64) {
+		must(t, c.Acquire(1, func(batch []kernel.Delivery, ready int64) {
 			if len(batch) != 1 || ready != 0 {
 				t.Errorf("got %d records and %d ready, want 1 and 0", len(batch), ready)
 			}
@@ -86,9 +86,9 @@ func TestTTLCountsFromAppend(t *testing.T) {
 				n.close(g)
 				g = n.open()
 			}
-			m := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
-			defer m.Leave()
-			take(t, m, 0)
+			c := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
+			defer c.Leave()
+			take(t, c, 0)
 			if ready, _, _ := g.Count(id); ready != want {
 				t.Fatalf("restart %v, at %v: %d ready, want %d", restart, time.Duration(elapsed.Load()), ready, want)
 			}

@@ -35,6 +35,7 @@ func OpenVolatile(cfg Config) (*Replica, error) {
 		rep.disk.unused = func() bool { return !rep.spiller.due() }
 		rep.disk.open(cfg, path.Dir(cfg.Dir), rep.limits.DiskFloor)
 	}
+
 	l := newMemLog(rep.fsm)
 	rep.prop.log = l
 	rep.closing = l.Close
@@ -122,14 +123,17 @@ func (s *spiller) step(ctx context.Context) bool {
 		s.merge(ctx)
 		return true
 	}
+
 	s.g.disk.check()
 	if free, floor := s.g.Disk(); s.g.disk.low.Load() && free < floor {
 		return false // the remaining space is reserved for the durable groups' acks
 	}
+
 	err := s.write(ctx, s.log.BeginFlush)
 	if ctx.Err() != nil {
 		return false
 	}
+
 	s.full.Store(errors.Is(err, vfs.ErrNoSpace))
 	s.g.disk.check()
 	s.failing.Store(err != nil)
@@ -149,12 +153,14 @@ func (s *spiller) merge(ctx context.Context) {
 	if len(ids) == 0 {
 		return
 	}
+
 	err := s.write(ctx, func(id uint64) *log.Plan { return s.log.Merge(id, ids...) })
 	if err == nil {
 		s.g.metrics.Merges.Add(1)
 		kernel.Signal(s.wake) // to delete the sources
 		return
 	}
+
 	if errors.Is(err, log.ErrCorrupt) {
 		for _, id := range ids {
 			s.excluded[id] = true
@@ -200,6 +206,7 @@ func (s *spiller) close() {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		cfg.Logger.Warn().Err(err).Msg("failed to delete the files of non-durable queues; the next start deletes them")
 	}
+
 	if s.g.disk.low.Load() {
 		s.g.disk.change(false, s.g.disk.freeBytes.Load())
 	}

@@ -70,18 +70,18 @@ func (s *spilling) sendUntilRefused(parts []PartitionID) (int, error) {
 func (s *spilling) drain(id ShareGroupID, n int) {
 	s.t.Helper()
 	to := newSink()
-	m := join(s.t, s.Replica, id, kernel.ConsumerOptions{}, to)
-	defer m.Leave()
+	c := join(s.t, s.Replica, id, kernel.ConsumerOptions{}, to)
+	defer c.Leave()
 	var numbers []uint64
 	to.each = func(d kernel.Delivery) { numbers = append(numbers, numberOf(d.Record)) }
-	m.Credit(n)
+	c.Credit(n)
 	to.wait(s.t, n)
 	for i, got := range numbers {
 		if got != uint64(i) {
 			s.t.Fatalf("delivery %d has the number %d", i, got)
 		}
 	}
-	m.Settle(kernel.Accept, 0, 0, int64(n-1))
+	c.Settle(kernel.Accept, 0, 0, int64(n-1))
 }
 
 // diskBytes returns the size of the scratch files.

@@ -12,9 +12,9 @@ import (
 // CodeNotFound, and CodeUnavailable while a new leader does not know which records are in flight.
 func (rep *Replica) Available(id ShareGroupID, records []kernel.RecordID) ([]bool, error) {
 	available := make([]bool, len(records))
-	return available, rep.withLeadingGroup(id, func(_ *shard, sh *shareGroup) {
+	return available, rep.withLeadingGroup(id, func(_ *shard, sg *shareGroup) {
 		for i, r := range records {
-			w := sh.window(r.Partition)
+			w := sg.window(r.Partition)
 			available[i] = w != nil && w.IsAvailable(r.Offset)
 		}
 	})
@@ -26,19 +26,20 @@ func (rep *Replica) Available(id ShareGroupID, records []kernel.RecordID) ([]boo
 func (rep *Replica) Withdraw(ctx context.Context, id ShareGroupID, records []kernel.RecordID) error {
 	var committed <-chan fsm.CommandResult
 	var refused error
-	err := rep.withLeadingGroup(id, func(s *shard, sh *shareGroup) {
+	err := rep.withLeadingGroup(id, func(s *shard, sg *shareGroup) {
 		for _, r := range records {
-			if w := sh.window(r.Partition); w != nil {
+			if w := sg.window(r.Partition); w != nil {
 				w.Withdraw(r.Offset)
 			}
 		}
-		s.touch(sh)
+		s.touch(sg)
 		s.collect()
 		committed, refused = s.prop.commandIn(s.term, fsm.BarrierCommand())
 	})
 	if err != nil {
 		return err
 	}
+
 	if refused != nil {
 		return refused
 	}
@@ -50,12 +51,12 @@ func (rep *Replica) Withdraw(ctx context.Context, id ShareGroupID, records []ker
 // Without a limit the figure is math.MaxInt64. Errors are those of Available.
 func (rep *Replica) Room(id ShareGroupID) (records, bytes int64, err error) {
 	records, bytes = math.MaxInt64, math.MaxInt64
-	err = rep.withLeadingGroup(id, func(_ *shard, sh *shareGroup) {
-		if limit := sh.limits.MaxLength; limit >= 0 {
-			records = max(limit-sh.group.Ready(), 0)
+	err = rep.withLeadingGroup(id, func(_ *shard, sg *shareGroup) {
+		if limit := sg.limits.MaxLength; limit >= 0 {
+			records = max(limit-sg.group.Ready(), 0)
 		}
-		if limit := sh.limits.MaxBytes; limit >= 0 {
-			bytes = max(limit-sh.readyBytes(), 0)
+		if limit := sg.limits.MaxBytes; limit >= 0 {
+			bytes = max(limit-sg.readyBytes(), 0)
 		}
 	})
 	return records, bytes, err
@@ -63,28 +64,31 @@ func (rep *Replica) Room(id ShareGroupID) (records, bytes int64, err error) {
 
 // withLeadingGroup calls fn on a group's shard, when its windows lead and reach the end of the log.
 func (rep *Replica) withLeadingGroup(id ShareGroupID, fn func(*shard, *shareGroup)) error {
-	sh := rep.shareGroup(id)
-	if sh == nil {
+	sg := rep.shareGroup(id)
+	if sg == nil {
 		return fsm.ShareGroupNotFound(id)
 	}
+
 	err := error(errStopped)
-	s := sh.topic.shard
+	s := sg.topic.shard
 	s.call(func() {
 		switch {
-		case sh.gone:
+		case sg.gone:
 			err = fsm.ShareGroupNotFound(id)
 			return
 		case s.term == 0:
 			err = errNotLeading
 			return
 		}
-		s.activate(sh)
-		if sh.withheld {
+
+		s.activate(sg)
+		if sg.withheld {
 			err = errWithheld
 			return
 		}
-		sh.extend()
-		fn(s, sh)
+
+		sg.extend()
+		fn(s, sg)
 		err = nil
 	})
 	return err

@@ -72,14 +72,14 @@ func (n *wlife) churn() {
 
 // purge archives the ready records of g.
 func (n *wlife) purge(g *wgroup) {
-	sh := n.g.shareGroup(g.id)
-	if sh == nil || g.dying {
+	sg := n.g.shareGroup(g.id)
+	if sg == nil || g.dying {
 		return // the model expects a dead letter, and a purge creates none
 	}
-	sh.topic.shard.call(func() {
-		if term := sh.topic.shard.term; term != 0 {
+	sg.topic.shard.call(func() {
+		if term := sg.topic.shard.term; term != 0 {
 			g.purged[term] = true
-			sh.topic.shard.purge(sh) //nolint:errcheck // fails without leadership
+			sg.topic.shard.purge(sg) //nolint:errcheck // fails without leadership
 		}
 	})
 }

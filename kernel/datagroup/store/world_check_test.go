@@ -136,8 +136,8 @@ func (n *wlife) stuck() string {
 
 // windows returns the replica's windows of a share group.
 func (n *wlife) windows(g *wgroup) []*window {
-	if sh := n.g.shareGroup(g.id); sh != nil {
-		return sh.windows
+	if sg := n.g.shareGroup(g.id); sg != nil {
+		return sg.windows
 	}
 	return nil
 }

@@ -7,22 +7,22 @@ func (n *wlife) endClaims() { n.g.EndClaims(n.g.leading.Load()) }
 
 // unclaimed reports whether an earlier leader has delivered a record that nobody has settled,
 // claimed or rewound since.
-func (g *wgroup) unclaimed(sh *shareGroup, at place) bool {
-	for _, w := range sh.windows {
+func (g *wgroup) unclaimed(sg *shareGroup, at place) bool {
+	for _, w := range sg.windows {
 		if w.part.ID == at.part {
-			return g.handed[at] < sh.topic.shard.term && g.heldIn[at] == w.Epoch() && !w.Settled(at.offset)
+			return g.handed[at] < sg.topic.shard.term && g.heldIn[at] == w.Epoch() && !w.Settled(at.offset)
 		}
 	}
 	return false
 }
 
 // checkWithheld checks that a group delivers nothing while a consumer can still claim a record.
-func (g *wgroup) checkWithheld(w *world, sh *shareGroup) {
-	if !sh.topic.shard.claims.open || g.qos2Requests {
+func (g *wgroup) checkWithheld(w *world, sg *shareGroup) {
+	if !sg.topic.shard.claims.open || g.qos2Requests {
 		return
 	}
 	for at := range g.handed {
-		if g.unclaimed(sh, at) {
+		if g.unclaimed(sg, at) {
 			w.failf("group %d delivered a record during the claim period while others are unclaimed", g.id)
 			return
 		}

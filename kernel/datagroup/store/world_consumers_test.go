@@ -40,10 +40,10 @@ func (s *wmember) leave() {
 		s.group.release(s, &s.held[i])
 	}
 	s.held = nil
-	m, life := s.m, s.life
+	c, life := s.m, s.life
 	s.m, s.life = nil, nil
-	if m != nil && !life.gone && life.left == nil {
-		m.Leave()
+	if c != nil && !life.gone && life.left == nil {
+		c.Leave()
 	}
 }
 
@@ -80,7 +80,7 @@ func (s *wmember) join() bool {
 	now := *s
 	now.ended, now.held = false, nil
 	fresh := &now
-	m, err := s.life.g.Join(s.group.id, kernel.ConsumerOptions{AutoSettle: s.auto}, fresh)
+	c, err := s.life.g.Join(s.group.id, kernel.ConsumerOptions{AutoSettle: s.auto}, fresh)
 	if err != nil {
 		if kernel.CodeOf(err) != kernel.CodeUnavailable && s.life.data.owns().has(s.part) {
 			s.w.failf("join: %v", err)
@@ -88,10 +88,10 @@ func (s *wmember) join() bool {
 		s.leave()
 		return false
 	}
-	fresh.m, fresh.sh = m, m.share
+	fresh.m, fresh.sh = c, c.share
 	s.w.clients[slices.Index(s.w.clients, client(s))] = fresh
 	fresh.reclaim()
-	m.Credit(2)
+	c.Credit(2)
 	return true
 }
 
@@ -115,14 +115,14 @@ func (s *wmember) Deliver(batch []kernel.Delivery) {
 }
 
 // handOut checks and records a delivery.
-func (g *wgroup) handOut(w *world, sh *shareGroup, d *kernel.Delivery) wheld {
-	term := sh.topic.shard.term
-	at := place{sh.window(d.Partition).part.ID, d.Offset}
-	epoch := sh.window(d.Partition).Epoch()
+func (g *wgroup) handOut(w *world, sg *shareGroup, d *kernel.Delivery) wheld {
+	term := sg.topic.shard.term
+	at := place{sg.window(d.Partition).part.ID, d.Offset}
+	epoch := sg.window(d.Partition).Epoch()
 	w.seen.delivered++
 	w.note(int(g.id), int(at.part), int(d.Offset), int(d.Acquired))
 	said := g.said[at]
-	g.checkWithheld(w, sh)
+	g.checkWithheld(w, sg)
 	w.truth.is(at, numberOf(d.Record))
 	switch {
 	case g.handed[at] > term:

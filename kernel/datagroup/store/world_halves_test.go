@@ -151,9 +151,9 @@ func (n *wlife) describePartition(state wstate, p *partition) {
 		}
 	}
 	for _, info := range g.fsm.ShareGroupsOf(p.topic.ID) {
-		sh := g.shareGroup(info.ID)
+		sg := g.shareGroup(info.ID)
 		add("share groups", info.ID, info.Spec.Address, info.Spec.Owner, info.Spec.Limits != nil, info.LimitsRevision, info.Revision, info.Marks)
-		add("windows", sh.window(p.Index).AppendTo(nil))
+		add("windows", sg.window(p.Index).AppendTo(nil))
 		for _, d := range g.QoS2Deliveries(simReader) {
 			if d.Group == info.Spec.Address {
 				add("QoS 2 deliveries", d)

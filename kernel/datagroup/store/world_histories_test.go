@@ -8,7 +8,7 @@ import (
 )
 
 // TestClusterHistories runs seeded histories of three or five replicas on simulated
-// networks, disks and clocks. TRIVIUM_HISTORIES sets their number and TRIVIUM_SEED the
+// networks, disks and clocks. TEST_HISTORIES sets their number and TEST_SEED the
 // first seed.
 func TestClusterHistories(t *testing.T) {
 	usual := int64(2000)
@@ -29,11 +29,11 @@ func runHistories(t *testing.T, usual int64, prepare func(*world)) (count int, a
 		w := newWorld(seed, keys)
 		prepare(w)
 		if err := w.run(); err != nil {
-			t.Fatalf("TRIVIUM_SEED=%d TRIVIUM_HISTORIES=1: %v", seed, err)
+			t.Fatalf("TEST_SEED=%d TEST_HISTORIES=1: %v", seed, err)
 		}
 		return w
 	}
-	n, first := setting("TRIVIUM_HISTORIES", usual), setting("TRIVIUM_SEED", 1)
+	n, first := setting("TEST_HISTORIES", usual), setting("TEST_SEED", 1)
 	for seed := first; seed < first+n; seed++ {
 		w := run(seed)
 		all.add(&w.seen)
@@ -77,7 +77,7 @@ func TestClusterHistoriesCatch(t *testing.T) {
 	slow.Skip(t)
 	mutants.Check(t, mutants.Run{
 		Test:    "TestClusterHistories",
-		Env:     []string{"TRIVIUM_HISTORIES=1000", "TRIVIUM_SEED=1"},
+		Env:     []string{"TEST_HISTORIES=1000", "TEST_SEED=1"},
 		Finding: `--- FAIL: TestClusterHistories.*\n.*`,
 	}, "stale-settlements", "wall-clock", "lost-dead-letters", "confirm-unknown", "no-lease", "stale-trims", "local-catalog", "no-fsync",
 		"claims-not-withheld", "claims-end-at-first", "late-claims", "sender-forgets-appends")

@@ -16,18 +16,18 @@ type wheld struct {
 func (n *wlife) move() {
 	t := &n.w.truth
 	g := t.groups[n.w.rng.Intn(len(t.groups))]
-	sh := n.g.shareGroup(g.id)
-	if sh == nil || g.dying || g.qos2Requests || !n.serves() {
+	sg := n.g.shareGroup(g.id)
+	if sg == nil || g.dying || g.qos2Requests || !n.serves() {
 		return // the model cannot rewind dead letters or QoS 2 deliveries
 	}
 	to := make(map[int32]int64)
-	for _, p := range n.g.fsm.PartitionsOf(&sh.topic.Topic) {
+	for _, p := range n.g.fsm.PartitionsOf(&sg.topic.Topic) {
 		to[p.Index] = n.w.rng.Int63n(p.Log.End() + 1)
 	}
-	s := sh.topic.shard
+	s := sg.topic.shard
 	s.call(func() {
 		if s.term != 0 {
-			_, _, _ = s.rewind(sh, to) // fails if leadership was lost
+			_, _, _ = s.rewind(sg, to) // fails if leadership was lost
 		}
 	})
 }

@@ -62,13 +62,13 @@ func (p *worldQoS2Reader) here() bool {
 	}
 	if p.link == nil {
 		l := &wlink{p: p}
-		m, err := p.life.g.Join(p.g.id, kernel.ConsumerOptions{Session: "c"}, l)
+		c, err := p.life.g.Join(p.g.id, kernel.ConsumerOptions{Session: "c"}, l)
 		if err != nil {
 			p.leave()
 			return false
 		}
-		l.m = m
-		l.sh = m.share
+		l.m = c
+		l.sh = c.share
 		p.link = l
 		p.ask()
 	}

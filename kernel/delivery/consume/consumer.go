@@ -31,7 +31,7 @@ func (c *Consumer) Type() kernel.QueueType { return c.kind }
 func (c *Consumer) Location() kernel.Location { return c.location }
 
 // Volatile reports whether the records of the consumer's queue end with their process.
-func (c *Consumer) Volatile() bool { return c.location.Process != 0 }
+func (c *Consumer) Volatile() bool { return c.location.IsProcess() }
 
 // Address returns the address of the consumer's share group.
 func (c *Consumer) Address() kernel.ShareGroupAddress { return c.address }

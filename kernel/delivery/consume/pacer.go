@@ -67,6 +67,7 @@ func (p *pacer) allowed() int {
 	if p.paused {
 		return 0
 	}
+
 	rate := p.meter.Cap(math.MaxInt)
 	if rate == math.MaxInt {
 		return rate

@@ -18,47 +18,47 @@ type countingReceiver struct {
 }
 
 // Ended implements kernel.Receiver: the first reason counts.
-func (t *countingReceiver) Ended(reason error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if !t.over {
-		t.over = true
-		t.Receiver.Ended(reason)
+func (r *countingReceiver) Ended(reason error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.over {
+		r.over = true
+		r.Receiver.Ended(reason)
 	}
 }
 
-// close records that the consumer has left. t may be nil.
-func (t *countingReceiver) close() {
-	if t != nil {
-		t.mu.Lock()
-		t.over = true
-		t.mu.Unlock()
+// close records that the consumer has left. r may be nil.
+func (r *countingReceiver) close() {
+	if r != nil {
+		r.mu.Lock()
+		r.over = true
+		r.mu.Unlock()
 	}
 }
 
 // Deliver implements kernel.Receiver.
-func (t *countingReceiver) Deliver(batch []kernel.Delivery) {
-	t.counters.Delivered(batch, t.settles)
-	t.pacer.delivered(batch)
-	t.Receiver.Deliver(batch)
+func (r *countingReceiver) Deliver(batch []kernel.Delivery) {
+	r.counters.Delivered(batch, r.settles)
+	r.pacer.delivered(batch)
+	r.Receiver.Deliver(batch)
 }
 
 // Admit implements kernel.FlowController.
-func (t *countingReceiver) Admit(records, bytes int) bool {
-	a, ok := t.Receiver.(kernel.FlowController)
+func (r *countingReceiver) Admit(records, bytes int) bool {
+	a, ok := r.Receiver.(kernel.FlowController)
 	return !ok || a.Admit(records, bytes)
 }
 
 // Bound implements kernel.QoS2Receiver.
-func (t *countingReceiver) Bound(packetIDs []uint16, err error) {
-	if to, ok := t.Receiver.(kernel.QoS2Receiver); ok {
+func (r *countingReceiver) Bound(packetIDs []uint16, err error) {
+	if to, ok := r.Receiver.(kernel.QoS2Receiver); ok {
 		to.Bound(packetIDs, err)
 	}
 }
 
 // Received implements kernel.QoS2Receiver.
-func (t *countingReceiver) Received(packetIDs []uint16, err error) {
-	if to, ok := t.Receiver.(kernel.QoS2Receiver); ok {
+func (r *countingReceiver) Received(packetIDs []uint16, err error) {
+	if to, ok := r.Receiver.(kernel.QoS2Receiver); ok {
 		to.Received(packetIDs, err)
 	}
 }

@@ -81,6 +81,7 @@ func (s *Set) JoinInbox(ctx context.Context, t topology.JoinTarget, opt kernel.C
 	if h, ok := c.receiver.Receiver.(kernel.Holder); ok {
 		to = countingHolder{&c.receiver, h}
 	}
+
 	var err error
 	c.Consumer, err = s.groups.Group(t.Location).Join(ctx, &datagroup.JoinRequest{
 		Topic: t.Topic, Revision: t.Revision, Options: opt, Connection: s.client.ID(), Epoch: epoch,
@@ -122,6 +123,7 @@ func (s *Set) join(ctx context.Context, join joinFunc, t topology.JoinTarget, re
 	if err := memory.Charge(account.Consumers, size); err != nil {
 		return nil, err
 	}
+
 	c.charged = size
 	c.SetPrefetch(opt.Prefetch)
 	if to != nil {
@@ -132,6 +134,7 @@ func (s *Set) join(ctx context.Context, join joinFunc, t topology.JoinTarget, re
 			to = c.receiver
 		}
 	}
+
 	var err error
 	c.Consumer, err = join(ctx, &req, to)
 	if err != nil {
@@ -144,9 +147,11 @@ func (s *Set) join(ctx context.Context, join joinFunc, t topology.JoinTarget, re
 	if err != nil {
 		return nil, err
 	}
+
 	if c.receiver != nil {
 		c.receiver.pacer.consumer = c.Consumer
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.consumers.Add(c)

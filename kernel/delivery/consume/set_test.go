@@ -23,9 +23,9 @@ func TestQueueType(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		m, err := c.Join(brokertest.Soon(t), addr, kernel.ConsumerOptions{Pull: true}, nil)
-		if err != nil || m.Type() != tc.kind {
-			t.Errorf("a consumer of %s: %v, type %d", tc.name, err, m.Type())
+		consumer, err := c.Join(brokertest.Soon(t), addr, kernel.ConsumerOptions{Pull: true}, nil)
+		if err != nil || consumer.Type() != tc.kind {
+			t.Errorf("a consumer of %s: %v, type %d", tc.name, err, consumer.Type())
 		}
 	}
 }
@@ -34,14 +34,14 @@ func TestExclusiveConsumer(t *testing.T) {
 	b := brokertest.Open(t, t.TempDir())
 	c := brokertest.Connect(t, b)
 	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true})
-	m, _ := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{Exclusive: true}, 1)
+	consumer, _ := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{Exclusive: true}, 1)
 	addr, _ := c.Address("q")
 	_, err := c.Join(brokertest.Soon(t), addr, kernel.ConsumerOptions{}, brokertest.NewInbox())
 	brokertest.WantCode(t, err, kernel.CodeAccessRefused)
 	if err.(*kernel.Error).Detail != "queue 'q' in vhost '/' in exclusive use" {
 		t.Error(err)
 	}
-	m.Leave()
+	consumer.Leave()
 	brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 1)
 }
 
@@ -51,11 +51,11 @@ func TestJoinCreates(t *testing.T) {
 	addr, _ := c.Address("$share/w/in/+")
 	_, err := c.Join(brokertest.Soon(t), addr, kernel.ConsumerOptions{}, brokertest.NewInbox())
 	brokertest.WantCode(t, err, kernel.CodeNotFound)
-	m, in := brokertest.Consume(t, c, "$share/w/in/+", kernel.ConsumerOptions{Create: true, AutoSettle: true}, 10)
+	consumer, in := brokertest.Consume(t, c, "$share/w/in/+", kernel.ConsumerOptions{Create: true, AutoSettle: true}, 10)
 	p := brokertest.NewPublisher(t, c)
 	p.ToTopic("in/1", "1")
 	in.Wait(t, 1)
-	m.Leave()
+	consumer.Leave()
 	_, err = c.Queue("$share/w/in/+")
 	brokertest.WantCode(t, err, kernel.CodeNotFound)
 	if n := p.ToTopic("in/1", "2"); n != 0 {

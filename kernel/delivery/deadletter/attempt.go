@@ -56,14 +56,15 @@ func (a *attempt) withhold(from topology.Sender) {
 }
 
 // publish routes the letter, and stores it in the targets that earlier attempts did not reach.
-func (a *attempt) publish(p *publish.Republisher, t *metacache.Tenant, from topology.Sender) {
+func (a *attempt) publish(r *publish.Republisher, t *metacache.Tenant, from topology.Sender) {
 	b, state := a.batch, a.state()
 	m := newLetter(b, state, a.s.cfg.Now().Unix()).message(from)
-	route := p.Route(t, m)
+	route := r.Route(t, m)
 	if route.Err != nil && !b.Last && !b.Refused {
 		a.retry()
 		return
 	}
+
 	if route.Live && !state.Offered {
 		state.Offered = true
 		route.Offer()
@@ -72,12 +73,13 @@ func (a *attempt) publish(p *publish.Republisher, t *metacache.Tenant, from topo
 		state.Logs = new(store.DeadLetterLogs)
 		route.OfferToLogs()
 	}
+
 	switch {
 	case route.Routed:
 		a.routed = route.Live || len(state.Reached) > 0
 	case state.Held: // even if the subscriber that it was denied has since disconnected
 		a.unrouted = a.hold
-	case !b.Refused && p.Denied(t, m):
+	case !b.Refused && r.Denied(t, m):
 		a.s.ReportDenied(t.Name(), from.Declarer, from.Authors, metacache.QueueName(b.Address), m.Exchange, m.Keys[0])
 		a.unrouted = a.hold
 	case !route.Cycle && b.Limits.AtLeastOnce && !b.Last:
@@ -85,6 +87,7 @@ func (a *attempt) publish(p *publish.Republisher, t *metacache.Tenant, from topo
 	default:
 		a.unrouted = a.drop
 	}
+
 	// A topic must not share an append with one that may get the letter again.
 	separate := b.Limits.AtLeastOnce || len(state.Reached) > 0
 	list := slices.DeleteFunc(route.Appends(separate), func(to publish.Append) bool {
@@ -92,7 +95,7 @@ func (a *attempt) publish(p *publish.Republisher, t *metacache.Tenant, from topo
 	})
 	switch canWait := !b.Last && !b.Refused; {
 	case route.Admit(list, canWait):
-		p.Store(list, func(results []kernel.Result) { a.finish(list, results) })
+		r.Store(list, func(results []kernel.Result) { a.finish(list, results) })
 	case canWait:
 		a.retry()
 	default:
@@ -128,6 +131,7 @@ func (a *attempt) finish(list []publish.Append, results []kernel.Result) {
 			retry = true
 		}
 	}
+
 	switch {
 	case retry:
 		a.retry()

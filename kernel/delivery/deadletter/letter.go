@@ -33,6 +33,7 @@ func newLetter(f *store.DeadLetterBatch, from *store.DeadLetter, now int64) *let
 	if a.table != nil {
 		l.more = amqpmessage.CC(a.table)
 	}
+
 	death := kernel.Death{
 		Queue: metacache.QueueName(f.Address), Reason: from.Reason, Time: now,
 		Exchange: a.exchange, RoutingKeys: append([]string{a.key}, l.more...), Expiration: a.ttl(v),
@@ -43,6 +44,7 @@ func newLetter(f *store.DeadLetterBatch, from *store.DeadLetter, now int64) *let
 			l.table, l.more = amqpmessage.WithoutCC(a.table), nil
 		}
 	}
+
 	l.record = kernel.Record{Key: v.Key, Value: v.Value, Timestamp: v.Timestamp}
 	l.add(kernel.HeaderExchange, []byte(l.exchange))
 	if a.ownKey {
@@ -53,6 +55,7 @@ func newLetter(f *store.DeadLetterBatch, from *store.DeadLetter, now int64) *let
 	if l.table != nil {
 		l.add(kernel.HeaderTable, l.table)
 	}
+
 	if !v.IsBrokerEncoded() {
 		l.add(kernel.HeaderFromKafka, []byte("1"))
 	}
@@ -64,6 +67,7 @@ func newLetter(f *store.DeadLetterBatch, from *store.DeadLetter, now int64) *let
 		l.add(kernel.HeaderFirstDeathReason, []byte(death.Reason))
 		l.add(kernel.HeaderFirstDeathExchange, []byte(death.Exchange))
 	}
+
 	l.add(kernel.HeaderLastDeathQueue, []byte(death.Queue))
 	l.add(kernel.HeaderLastDeathReason, []byte(death.Reason))
 	l.add(kernel.HeaderLastDeathExchange, []byte(death.Exchange))
@@ -131,6 +135,7 @@ func addressOf(v *kernel.View, topic string) (a address) {
 			}
 		}
 	}
+
 	a.key, a.ownKey = string(v.Key), rk != nil
 	if rk != nil {
 		a.key = string(rk)
@@ -175,6 +180,7 @@ func (d *deadFields) AppendFields(dst []kernel.Field) []kernel.Field {
 			kept = append(kept, f)
 		}
 	}
+
 	for i := range d.death {
 		if h := &d.death[i]; h.Key != kernel.HeaderDeath && kernel.IsDeathHeader(h.Key) {
 			kept = append(kept, kernel.Field{Name: h.Key, Kind: kernel.FieldText, Text: string(h.Value)})

@@ -71,13 +71,15 @@ func (s *Service) publishBatch(b *store.DeadLetterBatch) {
 	t, ok := s.cfg.View.Tenant(b.Address.Tenant)
 	from := s.cfg.Topology.DeadLetterSender(b.Address)
 	readable := !ok || s.cfg.Topology.DeclarerMayRead(t, b.Address)
+
 	// The author comes from the batch, like the exchange: the view may have another policy by now.
 	if author := b.Limits.DeadLetterAuthor; author != "" {
 		from.Tenant = b.Address.Tenant
 		from.Authors = []string{author}
 		readable = readable && (!ok || s.cfg.Topology.AuthorMayRead(t, author, b.Address))
 	}
-	p := s.cfg.Publish.NewRepublisher(s.ctx.Done(), publish.Eager)
+
+	r := s.cfg.Publish.NewRepublisher(s.ctx.Done(), publish.Eager)
 	for i := range b.Letters {
 		a := attempt{s: s, batch: b, index: i}
 		switch {
@@ -88,7 +90,7 @@ func (s *Service) publishBatch(b *store.DeadLetterBatch) {
 		case !readable:
 			a.withhold(from)
 		default:
-			a.publish(p, t, from)
+			a.publish(r, t, from)
 		}
 	}
 }

@@ -88,13 +88,16 @@ func (d *delayer) Run(ctx context.Context) {
 		}
 		d.levels[i].part = part
 	}
+
 	defer func() {
 		for i := range d.levels {
 			d.levels[i].stopWatching()
 		}
 	}()
+
 	timer := time.NewTimer(0)
 	defer timer.Stop()
+
 	for {
 		select {
 		case <-timer.C:
@@ -125,11 +128,12 @@ func (d *delayer) collect(now int64) (list []message) {
 		l := &d.levels[i]
 		start, end := l.part.Bounds()
 		l.next = max(l.next, start)
-		if l.next < end && (l.leave <= now || l.head.created != 0 && d.deleted(l.head)) {
+		if l.next < end && (l.leave <= now || (l.head.created != 0 && d.deleted(l.head))) {
 			l.stopWatching()
 			ready = append(ready, l)
 		}
 	}
+
 	// Large messages can use up the round, so the longest wait goes first.
 	slices.SortStableFunc(ready, func(a, b *level) int { return cmp.Compare(a.leave, b.leave) })
 	budget := roundBytes
@@ -160,6 +164,7 @@ func (d *delayer) read(l *level, now int64, limit int, list []message) (_ []mess
 			l.leave = 0
 			break
 		}
+
 		for err == nil && len(run) > 0 {
 			var batch kernel.Batch
 			var it record.Iter
@@ -170,6 +175,7 @@ func (d *delayer) read(l *level, now int64, limit int, list []message) (_ []mess
 			if err != nil {
 				break
 			}
+
 			for it.SkipTo(l.next); it.Next(); {
 				v := it.View()
 				e, ok := envelope.Read(v)
@@ -183,6 +189,7 @@ func (d *delayer) read(l *level, now int64, limit int, list []message) (_ []mess
 					}
 					return list, size
 				}
+
 				l.next, size = v.Offset+1, size+v.Size
 				switch {
 				case orphan:
@@ -195,6 +202,7 @@ func (d *delayer) read(l *level, now int64, limit int, list []message) (_ []mess
 			}
 			err = it.Err()
 		}
+
 		if err != nil {
 			d.unreadable(l, now, err)
 			break
@@ -232,6 +240,7 @@ func (d *delayer) trim() (wait time.Duration, ok bool) {
 			l.part.Trim(l.next)
 			ok = true // check that the trim was applied
 		}
+
 		if l.next < end {
 			next, ok = min(next, l.leave), true
 		} else if l.unwatch == nil || start != l.watched { // a trim fires the watch too
@@ -241,5 +250,6 @@ func (d *delayer) trim() (wait time.Duration, ok bool) {
 			l.unwatch = l.part.Watch(l.next, d.wake)
 		}
 	}
+
 	return time.Duration(min(max(next-now, 0), maxSleep.Milliseconds())) * time.Millisecond, ok
 }

@@ -42,8 +42,9 @@ func (d *delayer) move(list []message) bool {
 			r.release(m)
 		}
 	}
+
 	for len(r.appends) > 0 {
-		if !r.store() || len(r.appends) > 0 && !kernel.Sleep(d.ctx, retryPause) {
+		if !r.store() || (len(r.appends) > 0 && !kernel.Sleep(d.ctx, retryPause)) {
 			return false
 		}
 	}
@@ -88,11 +89,13 @@ func (r *round) release(m *message) {
 	case !route.Routed && !route.Logged:
 		r.discard(kernel.DiscardDelayed, 1, m.Exchange, nil)
 	}
+
 	appends := route.Appends(false)
 	if !route.Admit(appends, true) {
 		r.postpone(m, deniedDelay)
 		return
 	}
+
 	route.Offer()
 	route.OfferToLogs()
 	for _, a := range appends {
@@ -151,6 +154,7 @@ func (r *round) store() bool {
 			return false
 		}
 	}
+
 	kept := 0
 	for i, res := range results {
 		if publish.Rejected(res.Err) {

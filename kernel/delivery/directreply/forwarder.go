@@ -64,6 +64,7 @@ func (s *Service) start(fn func()) bool {
 func (f *forwarder) send(r *directreplypb.Reply, receipt transient.Receipt, stop <-chan struct{}) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	for waiting := true; waiting && f.bytes >= forwarderBytes && !f.stalled; {
 		space := f.space.Wait()
 		f.mu.Unlock()
@@ -74,10 +75,12 @@ func (f *forwarder) send(r *directreplypb.Reply, receipt transient.Receipt, stop
 		}
 		f.mu.Lock()
 	}
-	if f.bytes >= forwarderBytes || len(f.queue) == 0 && !f.s.start(f.run) {
+
+	if f.bytes >= forwarderBytes || (len(f.queue) == 0 && !f.s.start(f.run)) {
 		f.s.discard(kernel.DiscardUnreachable, string(r.To.Tenant))
 		return
 	}
+
 	q := queued{reply: r}
 	if receipt != nil && !f.stalled {
 		receipt.Hold()

@@ -138,7 +138,7 @@ func (s *Service) Exists(tenant, name string) bool {
 	ctx, cancel := context.WithTimeout(s.ctx, stallTime)
 	defer cancel()
 	resp, err := s.at(id).Find(ctx, &directreplypb.Address{Tenant: []byte(tenant), Name: []byte(name)})
-	return resp.GetFound() || kernel.Unserved(err)
+	return resp.GetFound() || kernel.UnavailableOrUnknown(err)
 }
 
 func (s *Service) at(id kernel.ProcessID) directreplypb.RepliesClient {
@@ -167,6 +167,7 @@ func (s *Service) deliver(tenant, name string, batch kernel.Batch) {
 		s.discard(kernel.DiscardUnroutable, tenant)
 		return
 	}
+
 	err := batch.EachRecord(func(v *kernel.View) bool {
 		if l.to.Reply(v) {
 			l.counters.Out.Add(1)
@@ -176,6 +177,7 @@ func (s *Service) deliver(tenant, name string, batch kernel.Batch) {
 		}
 		return true
 	})
+
 	if err != nil {
 		s.discard(kernel.DiscardCorrupt, tenant)
 	}
@@ -195,25 +197,25 @@ type server struct {
 }
 
 // Deliver implements directreplypb.RepliesServer.
-func (v *server) Deliver(_ context.Context, b *directreplypb.Batch) (*kernelpb.Empty, error) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	last, known := v.delivered[kernel.ProcessID(b.Sender)]
+func (s *server) Deliver(_ context.Context, b *directreplypb.Batch) (*kernelpb.Empty, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	last, known := s.delivered[kernel.ProcessID(b.Sender)]
 	if !known {
-		deleteEnded(v.s, v.delivered)
+		deleteEnded(s.s, s.delivered)
 	}
 	if b.Sequence > last {
-		v.delivered[kernel.ProcessID(b.Sender)] = b.Sequence
+		s.delivered[kernel.ProcessID(b.Sender)] = b.Sequence
 		for _, r := range b.Replies {
-			v.s.deliver(string(r.To.GetTenant()), string(r.To.GetName()), r.Record)
+			s.s.deliver(string(r.To.GetTenant()), string(r.To.GetName()), r.Record)
 		}
 	}
 	return &kernelpb.Empty{}, nil
 }
 
 // Find implements directreplypb.RepliesServer.
-func (v *server) Find(_ context.Context, a *directreplypb.Address) (*directreplypb.FindResponse, error) {
-	return &directreplypb.FindResponse{Found: v.s.listener(string(a.Tenant), string(a.Name)) != nil}, nil
+func (s *server) Find(_ context.Context, a *directreplypb.Address) (*directreplypb.FindResponse, error) {
+	return &directreplypb.FindResponse{Found: s.s.listener(string(a.Tenant), string(a.Name)) != nil}, nil
 }
 
 // deleteEnded deletes the entries of processes that have ended.

@@ -26,23 +26,25 @@ func (a *Append) ForLog() bool { return a.forLog }
 
 // appends adds to list the appends that store r, whose deduplication ID is id. It decides the
 // partitions for the records of every source.
-func (to *resolvedRoute) appends(list []Append, s *Service, r *kernel.Record, id kernel.DedupID) []Append {
-	targets := to.targets
+func (route *resolvedRoute) appends(list []Append, s *Service, r *kernel.Record, id kernel.DedupID) []Append {
+	targets := route.targets
 	switch {
-	case to.partitioned == nil:
+	case route.partitioned == nil:
 	case len(r.Key) == 0:
-		targets = to.keylessTargets(s, r, id)
-	case string(r.Key) != to.key:
-		targets = to.targetsFor(s, r.Key)
+		targets = route.keylessTargets(s, r, id)
+	case string(r.Key) != route.key:
+		targets = route.targetsFor(s, r.Key)
 	}
+
 	for i := range targets {
-		list = append(list, Append{target: &targets[i], record: r, key: kernel.IdempotencyKey{ID: id}, forward: to.forward})
+		list = append(list, Append{target: &targets[i], record: r, key: kernel.IdempotencyKey{ID: id}, forward: route.forward})
 	}
-	if len(to.delayed) > 0 {
-		list = append(list, to.delayed...) // they are deduplicated when they are due
+	if len(route.delayed) > 0 {
+		list = append(list, route.delayed...) // they are deduplicated when they are due
 	}
-	for i := range to.logs.inboxes {
-		list = append(list, Append{target: &to.logs.inboxes[i], record: r, key: kernel.IdempotencyKey{ID: id}})
+
+	for i := range route.logs.inboxes {
+		list = append(list, Append{target: &route.logs.inboxes[i], record: r, key: kernel.IdempotencyKey{ID: id}})
 	}
 	return list
 }
@@ -82,19 +84,20 @@ type appender struct {
 
 // append makes one append, with the binding options of its target. An error means that nothing was
 // stored. Otherwise done gets the outcome.
-func (w *appender) append(a *Append, done kernel.Completion, token uint64) error {
+func (app *appender) append(a *Append, done kernel.Completion, token uint64) error {
 	r := a.record
 	if a.rewrite != nil {
-		if w.rewritten == nil {
-			w.rewritten = new(kernel.Record)
+		if app.rewritten == nil {
+			app.rewritten = new(kernel.Record)
 		}
-		r = a.rewrite.apply(w.rewritten, r)
+		r = a.rewrite.apply(app.rewritten, r)
 		defer releaseRecord(r)
 	}
+
 	if a.forLog {
 		done = logInboxOutcome{done}
 	}
-	req := &w.request
+	req := &app.request
 	req.Targets = a.set
 	req.Names = a.names
 	req.Record = r
@@ -112,22 +115,23 @@ func (w *appender) append(a *Append, done kernel.Completion, token uint64) error
 
 // appendAll makes each append a part of j, with its index as the token. A refusal is the outcome of
 // its part.
-func (w *appender) appendAll(list []Append, j *joint) {
+func (app *appender) appendAll(list []Append, j *joint) {
 	var blocked error
 	for i := range list {
 		a, err := &list[i], blocked
-		if err == nil && (w.pacing == InOrder || w.pacing == Eager && a.location.Process != 0) {
-			err = a.group.Wait(w.stop)
+		if err == nil && (app.pacing == InOrder || (app.pacing == Eager && a.location.IsProcess())) {
+			err = a.group.Wait(app.stop)
 		}
 		j.Hold()
 		if err == nil {
-			err = w.append(a, j, uint64(i))
+			err = app.append(a, j, uint64(i))
 		}
 		if err == nil {
 			continue
 		}
+
 		j.Completed(uint64(i), kernel.Result{Offset: -1, Err: err})
-		if w.pacing == InOrder && (kernel.Unserved(err) || kernel.CodeOf(err) == kernel.CodePressure) {
+		if app.pacing == InOrder && (kernel.UnavailableOrUnknown(err) || kernel.CodeOf(err) == kernel.CodePressure) {
 			blocked = err
 		}
 	}
@@ -135,9 +139,9 @@ func (w *appender) appendAll(list []Append, j *joint) {
 
 // store makes the appends and passes their outcomes, in the same order, to finished. That is called
 // once, like kernel.Completion.Completed.
-func (w *appender) store(list []Append, finished func([]kernel.Result)) {
+func (a *appender) store(list []Append, finished func([]kernel.Result)) {
 	results := make([]kernel.Result, len(list))
 	j := &joint{to: completionFunc(func(kernel.Result) { finished(results) }), pending: 1, results: results}
-	w.appendAll(list, j)
+	a.appendAll(list, j)
 	j.Release()
 }

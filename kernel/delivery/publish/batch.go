@@ -50,10 +50,12 @@ func (p *Publisher) InTransaction(kt *kernel.Topic, partition int32, batch []byt
 	if err := p.s.admit(p.stop); err != nil {
 		return err
 	}
+
 	to := p.byPartition(kt, partition)
 	if to.err != nil {
 		return to.err
 	}
+
 	name := to.topic.Name
 	if to.identified {
 		if err := checkNoIdentity(name, batch); err != nil {
@@ -65,6 +67,7 @@ func (p *Publisher) InTransaction(kt *kernel.Topic, partition int32, batch []byt
 			return err
 		}
 	}
+
 	if topology.IsTemporary(to.topic.Topic) {
 		if err := p.client.KeepAsLog(name); err != nil {
 			return err
@@ -73,6 +76,7 @@ func (p *Publisher) InTransaction(kt *kernel.Topic, partition int32, batch []byt
 	if err := to.target.group.Wait(p.stop); err != nil {
 		return err
 	}
+
 	var done kernel.Completion = p.sink
 	a := Append{target: &to.target, batch: batch, transaction: txn, forward: to.forward}
 	if txn.Number != 0 {
@@ -90,10 +94,12 @@ func (p *Publisher) InTransaction(kt *kernel.Topic, partition int32, batch []byt
 		}
 		done = &batchCopy{copier: p.copier, from: to.target.set.Partitions[0], to: to.copies, live: to.live, name: name, batch: bytes.Clone(batch)}
 	}
+
 	p.request.Sequence = nil
 	if err := p.append(&a, done, token); err != nil {
 		return err
 	}
+
 	p.sent++
 	p.counters.Received(kernel.BatchPayload(batch))
 	return nil
@@ -107,6 +113,7 @@ func (p *Publisher) byPartition(kt *kernel.Topic, partition int32) *logRoute {
 	if c.table != table || c.permissions != permissions || len(c.routes) > maxLogRoutes {
 		*c = logCache{table, permissions, make(map[datagroup.Partition]*logRoute)}
 	}
+
 	part := datagroup.Partition{Topic: kt.ID, Index: partition}
 	to := c.routes[part]
 	if to == nil {
@@ -122,10 +129,12 @@ func (p *Publisher) resolvePartition(table *routing.Table, name string, part dat
 	if err := p.client.Allow(kernel.Write, topology.KindTopic, name); err != nil {
 		return &logRoute{err: err}
 	}
+
 	topic, ok := table.TopicByID(part.Topic)
 	if !ok || !topic.Visible() || topic.Volatile() || topic.Kind != kernel.Plain || part.Index < 0 || part.Index >= topic.Partitions {
 		return &logRoute{err: kernel.Errorf(kernel.CodeNotFound, "topic", name, "partition %d does not exist", part.Index)}
 	}
+
 	from := p.client.Sender()
 	var m routing.Match
 	if !topic.Transactional {
@@ -136,9 +145,11 @@ func (p *Publisher) resolvePartition(table *routing.Table, name string, part dat
 	if err := from.Rights.Err(); err != nil {
 		return &logRoute{err: err}
 	}
+
 	loc := topic.LocationOf(part.Index)
 	to := &logRoute{topic: topic, target: p.s.newTarget(loc, table.Revision(), part), live: m.Live, forward: m.Forward, identified: table.RecordsIdentity(topic.Name)}
 	to.alone = p.s.newTarget(loc, table.Revision(), part)
+
 	for _, t := range p.s.subscriberTargets(table.Revision(), &m, part.Index) {
 		if t.location == loc && t.names == nil {
 			to.target.set.Partitions = append(to.target.set.Partitions, t.set.Partitions...)
@@ -179,11 +190,13 @@ func (f *batchFeed) send(list []*routing.Subscription, name string, batch []byte
 	if len(list) == 0 {
 		return
 	}
+
 	var it record.Iter
 	if err := it.Reset(batch, decompressor); err != nil {
 		f.discards.Add(kernel.DiscardCorrupt, int64(record.Count(batch)), kernel.DiscardSource{Tenant: f.tenant, Topic: name, Err: err})
 		return
 	}
+
 	for it.Next() {
 		if it.View().IsControl() {
 			continue
@@ -251,11 +264,13 @@ func (b *batchCopy) appendCopies() {
 		b.Flush()
 		return
 	}
+
 	b.feed.send(b.live, b.name, b.batch)
 	var id kernel.DedupID
 	if outcome.idempotent {
 		id = copyID(outcome.id, b.batch)
 	}
+
 	record.ClearProducer(b.batch)
 	j := &joint{to: outcome, token: b.token, pending: 1}
 	b.appendAll(batchAppends(b.to, b.batch, id), j)

@@ -25,11 +25,11 @@ func BenchmarkPublish(b *testing.B) {
 			if _, err := c.DeclareQueue(context.Background(), topology.QueueSpec{Name: "q", Durable: durable}); err != nil {
 				b.Fatal(err)
 			}
-			m, err := c.Join(context.Background(), kernel.QueueAddress("/", "q"), kernel.ConsumerOptions{AutoSettle: true}, sinkConsumer{})
+			consumer, err := c.Join(context.Background(), kernel.QueueAddress("/", "q"), kernel.ConsumerOptions{AutoSettle: true}, sinkConsumer{})
 			if err != nil {
 				b.Fatal(err)
 			}
-			m.Credit(1 << 30)
+			consumer.Credit(1 << 30)
 			done := &counter{}
 			p := c.Publisher(done)
 			r := &kernel.Record{Key: []byte("q"), Value: make([]byte, 100), Timestamp: 1}

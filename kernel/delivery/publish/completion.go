@@ -75,18 +75,21 @@ func (s *sink) await(ctx context.Context, n uint64) error {
 	if s.done.Load() >= n {
 		return nil
 	}
+
 	// Set the flag first, so that an outcome the loop misses sends a wakeup.
 	s.waiting.Store(true)
 	defer s.waiting.Store(false)
+
 	timer := time.NewTimer(settleTime)
 	defer timer.Stop()
+
 	for s.done.Load() < n {
 		select {
 		case <-s.wake:
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-timer.C:
-			return kernel.Errorf(kernel.CodeUnavailable, "", "", "earlier publishes are not stored yet")
+			return kernel.NewError(kernel.CodeUnavailable, "earlier publishes are not stored yet")
 		}
 	}
 	return nil
@@ -137,7 +140,7 @@ func (j *joint) Hold() {
 // Release implements transient.Receipt.
 func (j *joint) Release() {
 	j.mu.Lock()
-	if j.finishPart() {
+	if j.finishPartAndUnlock() {
 		j.to.Flush()
 	}
 }
@@ -156,20 +159,21 @@ func (j *joint) Completed(token uint64, res kernel.Result) {
 	} else if j.err == nil || severity(res.Err) > severity(j.err) {
 		j.err = res.Err
 	}
-	j.finishPart()
+	j.finishPartAndUnlock()
 }
 
 // Flush implements kernel.Completion.
 func (j *joint) Flush() { j.to.Flush() }
 
-// finishPart unlocks j.mu and reports the outcome if no part is left.
-func (j *joint) finishPart() (last bool) {
+// finishPartAndUnlock unlocks j.mu and reports the outcome if no part is left.
+func (j *joint) finishPartAndUnlock() (last bool) {
 	j.pending--
 	pending := j.pending
 	err := j.err
 	stored := j.stored
 	unmatched := j.inboxes > 0 && j.unmatched == j.inboxes
 	j.mu.Unlock()
+
 	if pending > 0 {
 		return false
 	}
@@ -190,7 +194,7 @@ func severity(err error) int {
 
 // partlyStored is the outcome of a publish that the client must repeat to complete it.
 func partlyStored(cause error) error {
-	return kernel.Errorf(kernel.CodeUnknown, "", "", "the message was stored in only some of its topics: %v", cause)
+	return kernel.NewError(kernel.CodeUnknown, "the message was stored in only some of its topics: %v", cause)
 }
 
 // Rejected reports whether an append failed because a queue is full or the message too large for it.

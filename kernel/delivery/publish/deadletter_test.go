@@ -48,19 +48,19 @@ func atLeastOnce(exchange string, max int64) []kernel.Argument {
 // before their queue is deleted, for every cause of deletion.
 func TestDeadLettersPrecedeQueueDeletion(t *testing.T) {
 	const n = 1500
-	ways := map[string]func(t *testing.T, c *broker.Conn, m *consume.Consumer){
-		"delete": func(t *testing.T, c *broker.Conn, m *consume.Consumer) {
+	ways := map[string]func(t *testing.T, c *broker.Conn, consumer *consume.Consumer){
+		"delete": func(t *testing.T, c *broker.Conn, consumer *consume.Consumer) {
 			if _, err := c.DeleteQueue(brokertest.Soon(t), "q", false, false); err != nil {
 				t.Error(err)
 			}
 		},
-		"if-empty": func(t *testing.T, c *broker.Conn, m *consume.Consumer) {
+		"if-empty": func(t *testing.T, c *broker.Conn, consumer *consume.Consumer) {
 			if _, err := c.DeleteQueue(brokertest.Soon(t), "q", false, true); err != nil {
 				t.Error(err)
 			}
 		},
-		"auto-delete": func(t *testing.T, c *broker.Conn, m *consume.Consumer) { m.Leave() },
-		"exclusive":   func(t *testing.T, c *broker.Conn, m *consume.Consumer) { c.Close() },
+		"auto-delete": func(t *testing.T, c *broker.Conn, consumer *consume.Consumer) { consumer.Leave() },
+		"exclusive":   func(t *testing.T, c *broker.Conn, consumer *consume.Consumer) { c.Close() },
 	}
 	for way, drop := range ways {
 		t.Run(way, func(t *testing.T) {
@@ -78,10 +78,10 @@ func TestDeadLettersPrecedeQueueDeletion(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			m, in := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, n)
+			consumer, in := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, n)
 			in.Wait(t, n)
-			m.Settle(kernel.Reject, 0, 0, n-1)
-			drop(t, c, m)
+			consumer.Settle(kernel.Reject, 0, 0, n-1)
+			drop(t, c, consumer)
 			awaitCounts(t, other, "dead", n, 0)
 		})
 	}
@@ -109,9 +109,9 @@ func TestDeadLetterOncePerTarget(t *testing.T) {
 	p := brokertest.NewPublisher(t, c)
 	p.ToExchange("", "full", "first")
 	p.ToExchange("", "q", "dies")
-	m, in := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 1)
+	consumer, in := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 1)
 	in.Wait(t, 1)
-	m.Settle(kernel.Reject, 0, 0, 0)
+	consumer.Settle(kernel.Reject, 0, 0, 0)
 	awaitCounts(t, c, "free", 1, 0)
 	brokertest.Until(t, "the dead letter was retried three times", func() bool {
 		_, retries := b.DeadLetters.Counts()
@@ -138,12 +138,12 @@ func TestPendingDeadLettersCountTowardsLimit(t *testing.T) {
 			c := brokertest.Connect(t, b)
 			brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Type: kernel.Quorum, Durable: true, Arguments: args})
 			p := brokertest.NewPublisher(t, c)
-			m, in := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 10*most) // more than the limit
+			consumer, in := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 10*most) // more than the limit
 			for i := range most {
 				p.ToExchange("", "q", fmt.Sprint(i))
 			}
 			in.Wait(t, most)
-			m.Settle(kernel.Reject, 0, 0, most-1)
+			consumer.Settle(kernel.Reject, 0, 0, most-1)
 			awaitCounts(t, c, "q", 0, most)
 			p.Token++
 			_, err := p.Raw.ToExchange("", "q", &kernel.Record{Value: []byte("x")}, kernel.PublishOptions{}, p.Token)
@@ -180,8 +180,8 @@ func TestDeadLetterWithMalformedHeaderTableIsStored(t *testing.T) {
 	if _, err := p.Raw.ToExchange("", "q", r, kernel.PublishOptions{}, p.Token); err != nil {
 		t.Fatal(err)
 	}
-	m, in := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 1)
+	consumer, in := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 1)
 	in.Wait(t, 1)
-	m.Settle(kernel.Reject, 0, 0, 0)
+	consumer.Settle(kernel.Reject, 0, 0, 0)
 	awaitCounts(t, c, "dead", 1, 0)
 }

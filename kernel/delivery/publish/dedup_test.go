@@ -76,9 +76,9 @@ func TestDedupDeadLetter(t *testing.T) {
 	p := brokertest.NewPublisher(t, c)
 	p.WithDedupID("1", "", "work", "x")
 	p.WithDedupID("1", "", "retry", "y")
-	m, in := brokertest.Consume(t, c, "work", kernel.ConsumerOptions{}, 10)
+	consumer, in := brokertest.Consume(t, c, "work", kernel.ConsumerOptions{}, 10)
 	in.Wait(t, 1)
-	m.Settle(kernel.Reject, 0, 0, 0)
+	consumer.Settle(kernel.Reject, 0, 0, 0)
 	r, out := brokertest.Consume(t, c, "retry", kernel.ConsumerOptions{}, 10)
 	if got := out.Wait(t, 2); !slices.Equal(got, []string{"y", "x"}) {
 		t.Fatalf("retry: %q", got)

@@ -36,13 +36,13 @@ type exchangeLogs struct {
 	withheld atomic.Uint64
 }
 
-func (x *exchangeLogs) accessOf(dir *auth.Directory, l *routing.ExchangeLog) *logAccess {
-	if v, ok := x.access.Load(l); ok && v.(*logAccess).dir == dir {
+func (logs *exchangeLogs) accessOf(dir *auth.Directory, l *routing.ExchangeLog) *logAccess {
+	if v, ok := logs.access.Load(l); ok && v.(*logAccess).dir == dir {
 		return v.(*logAccess)
 	}
 	a := &logAccess{dir: dir, rights: topology.ExchangeLogRights(dir, l.Tenant, l.Exchange, l.Topic, l.User)}
 	a.publishes = topology.Sender{Rights: a.rights}.MayPublish(l.Topic)
-	x.access.Store(l, a)
+	logs.access.Store(l, a)
 	return a
 }
 
@@ -56,18 +56,21 @@ func (s *Service) matchLogs(dst *logMatch, table *routing.Table, m *routing.Matc
 		if !ok || slices.Contains(m.Topics, topic) || slices.Contains(dst.Topics, topic) {
 			continue
 		}
+
 		a := s.logs.accessOf(dir, l.ExchangeLog)
 		if a.rights == nil || !l.Readable(msg, a.rights) {
 			dst.withheld = append(dst.withheld, l.ExchangeLog)
 			continue
 		}
+
 		dst.Topics = append(dst.Topics, topic)
 		if a.publishes {
 			table.AddLogSubscribers(&dst.Match, l, topic, msg)
 		}
 	}
+
 	dst.Topics = slices.DeleteFunc(dst.Topics, func(t *routing.Topic) bool { return slices.Contains(m.Topics, t) })
-	dst.Live = slices.DeleteFunc(dst.Live, func(l *routing.Subscription) bool { return slices.Contains(m.Live, l) })
+	dst.Live = slices.DeleteFunc(dst.Live, func(s *routing.Subscription) bool { return slices.Contains(m.Live, s) })
 	dst.Names = slices.DeleteFunc(dst.Names, func(n kernel.InboxName) bool {
 		return slices.ContainsFunc(m.Names, func(other kernel.InboxName) bool { return other.Name == n.Name })
 	})
@@ -109,14 +112,14 @@ func (s *Service) addLogs(buffer *logMatch, table *routing.Table, m *routing.Mat
 }
 
 // setLogs completes a route whose match addLogs has extended.
-func (to *resolvedRoute) setLogs(logs routeLogs) {
-	to.logs = logs
-	to.matched -= logs.logged
+func (route *resolvedRoute) setLogs(logs routeLogs) {
+	route.logs = logs
+	route.matched -= logs.logged
 }
 
 // discards reports whether the current publish stores its message nowhere.
-func (p *Publisher) discards(to *resolvedRoute) bool {
-	return to.matched == 0 && !p.opt.Retain && to.logs.logged == 0
+func (p *Publisher) discards(route *resolvedRoute) bool {
+	return route.matched == 0 && !p.opt.Retain && route.logs.logged == 0
 }
 
 // WithheldFromLogs returns how often this node has left a message out of an exchange log because of
@@ -146,38 +149,41 @@ func (o logInboxOutcome) Completed(token uint64, res kernel.Result) {
 
 // logReturned stores a mandatory message without matches in its exchange logs. returned is
 // kernel.PublishOptions.Returned. If it is nil, logReturned waits for the outcome.
-func (p *Publisher) logReturned(to *resolvedRoute, r *kernel.Record, returned *func(), token uint64) error {
-	if to.logs.logged == 0 {
-		p.s.reportWithheld(to.logs.withheld)
+func (p *Publisher) logReturned(route *resolvedRoute, r *kernel.Record, returned *func(), token uint64) error {
+	if route.logs.logged == 0 {
+		p.s.reportWithheld(route.logs.withheld)
 		return nil
 	}
+
 	if returned != nil {
 		j := &joint{to: p.sink, token: token, pending: 2} // the logs and the return
-		if err := p.sendReturned(to, r, j); err != nil {
+		if err := p.sendReturned(route, r, j); err != nil {
 			return err
 		}
 		*returned = j.Release
 		return nil
 	}
+
 	outcome := make(chan error, 1)
 	p.request.More = false
-	if err := p.sendReturned(to, r, completionFunc(func(res kernel.Result) { outcome <- res.Err })); err != nil {
+	if err := p.sendReturned(route, r, completionFunc(func(res kernel.Result) { outcome <- res.Err })); err != nil {
 		return err
 	}
+
 	p.sent--
 	select {
 	case err := <-outcome:
 		return err
 	case <-p.stop:
-		return kernel.Errorf(kernel.CodeUnknown, "", "", "the connection closed before the exchange log stored the message")
+		return kernel.NewError(kernel.CodeUnknown, "the connection closed before the exchange log stored the message")
 	}
 }
 
 // sendReturned is send for a mandatory message without matches, which is not retained.
-func (p *Publisher) sendReturned(to *resolvedRoute, r *kernel.Record, done kernel.Completion) error {
+func (p *Publisher) sendReturned(route *resolvedRoute, r *kernel.Record, done kernel.Completion) error {
 	retain := p.opt.Retain
 	p.opt.Retain = false
-	_, err := p.send(to, r, done, 0)
+	_, err := p.send(route, r, done, 0)
 	p.opt.Retain = retain
 	return err
 }

@@ -40,9 +40,11 @@ func (s *Service) Explain(tenant string, p Probe) (*Explanation, error) {
 	if !ok {
 		return nil, topology.NoTenant(tenant)
 	}
+
 	table := t.Table()
 	r := *p.Record
 	r.Headers = slices.DeleteFunc(slices.Clone(r.Headers), func(h kernel.Header) bool { return h.Key == kernel.HeaderDelay })
+
 	x := &Explanation{}
 	m := routing.Match{Trace: &x.Trace}
 	msg := routing.Message{Key: p.Key, More: p.Options.Keys, Record: &r, Fields: p.Options.Fields, Draw: rand.Uint64(), System: kernel.IsSystem(p.Name)}
@@ -56,11 +58,13 @@ func (s *Service) Explain(tenant string, p Probe) (*Explanation, error) {
 	case !table.Route(&m, p.Exchange, &msg):
 		return nil, topology.NoExchange(tenant, p.Exchange)
 	}
+
 	logs := logMatch{Match: routing.Match{Trace: &x.Trace}}
 	s.matchLogs(&logs, table, &m, &msg)
 	for _, l := range m.Logs {
 		x.Logs = append(x.Logs, ExplainedLog{l.ExchangeLog, slices.Contains(logs.withheld, l.ExchangeLog)})
 	}
+
 	x.Topics = append(m.Topics, slices.DeleteFunc(logs.Topics, func(t *routing.Topic) bool { return t.Kind == kernel.Plain })...)
 	x.Inboxes = m.Inboxes
 	for _, inbox := range logs.Inboxes {

@@ -60,8 +60,8 @@ func (f forwarder) Forward(ctx context.Context, topic *kernel.Topic, partition i
 	record.Stamp(batch, 0, 0)
 
 	outcomes := make(chan []kernel.Result, 1)
-	w := appender{stop: ctx.Done(), pacing: InOrder}
-	w.store(batchAppends(f.s.subscriberTargets(table.Revision(), &m, partition), batch, dedup), func(list []kernel.Result) { outcomes <- list })
+	a := appender{stop: ctx.Done(), pacing: InOrder}
+	a.store(batchAppends(f.s.subscriberTargets(table.Revision(), &m, partition), batch, dedup), func(list []kernel.Result) { outcomes <- list })
 	var results []kernel.Result
 	select {
 	case results = <-outcomes:

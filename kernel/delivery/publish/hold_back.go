@@ -17,12 +17,14 @@ func (s *Service) holdBack(table *routing.Table, m *routing.Match, msg *routing.
 	if !ok { // it is created with the first delayed exchange, and deleted only with the tenant
 		return nil
 	}
+
 	now := kernel.Millis() + 1 // rounded up
 	e := envelope.Envelope{Due: now + m.Delay, Keys: append([]string{msg.Key}, msg.More...), Publisher: from.User, PublisherClient: from.ClientID}
 	level := e.Enter(now)
 	for _, l := range m.Logs {
 		e.Logged = append(e.Logged, l.Topic)
 	}
+
 	r := msg.Record
 	headers := e.Strip(r.Headers, now, m.Delay)
 	for i, exchange := range m.Delayed {

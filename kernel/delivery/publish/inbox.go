@@ -60,10 +60,12 @@ const checkTime = 5 * time.Second
 func (s *Service) askInboxes(inboxes []target) (matched bool, err error) {
 	ctx, cancel := context.WithTimeout(s.ctx, checkTime)
 	defer cancel()
+
 	type answer struct {
 		matched bool
 		err     error
 	}
+
 	answers := make(chan answer, len(inboxes))
 	for _, to := range inboxes {
 		ask := func() {
@@ -79,12 +81,13 @@ func (s *Service) askInboxes(inboxes []target) (matched bool, err error) {
 			go ask()
 		}
 	}
+
 	for range inboxes {
 		switch a := <-answers; {
 		case a.matched:
 			return true, nil
 		case a.err != nil:
-			err = kernel.Errorf(kernel.CodeUnavailable, "", "", "failed to look up the subscriptions of persistent sessions: %v", a.err)
+			err = kernel.NewError(kernel.CodeUnavailable, "failed to look up the subscriptions of persistent sessions: %v", a.err)
 		}
 	}
 	return false, err
@@ -100,10 +103,12 @@ func (s *Service) hasTarget(m *routing.Match) bool {
 	if len(m.Inboxes) == 0 {
 		return false
 	}
+
 	first := s.inboxOf(m.Inboxes[0])
 	if time.Since(time.Unix(0, first.failed.Load())) < checkTime {
 		return true
 	}
+
 	matched, err := s.askInboxes(s.appendInboxes(nil, m.Inboxes, m.Names))
 	if err != nil {
 		first.failed.Store(time.Now().UnixNano())
@@ -141,17 +146,18 @@ func (o *inboxOutcome) Completed(token uint64, res kernel.Result) {
 
 // completion returns what gets the outcome of the current publish. reason counts the message if
 // no inbox wants it and it has no other target.
-func (p *Publisher) completion(to *resolvedRoute, traffic *exchangeCounters, reason kernel.DiscardReason, exchange string) kernel.Completion {
+func (p *Publisher) completion(route *resolvedRoute, traffic *exchangeCounters, reason kernel.DiscardReason, exchange string) kernel.Completion {
 	var done kernel.Completion = p.sink
 	if p.opt.QoS2 != nil {
 		done = p.opt.QoS2
 	}
-	if len(to.inboxes) == 0 {
+	if len(route.inboxes) == 0 {
 		return done
 	}
+
 	var discards *kernel.Discards
-	alone := to.onlyInboxes() && !p.opt.Retain
-	if alone && to.logs.logged == 0 {
+	alone := route.onlyInboxes() && !p.opt.Retain
+	if alone && route.logs.logged == 0 {
 		discards = p.s.cfg.Discards
 	}
 	if o := p.outcome; o == nil || o.Completion != done || o.traffic != traffic || o.alone != alone || o.discards != discards || o.reason != reason {

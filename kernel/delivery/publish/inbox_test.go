@@ -28,14 +28,14 @@ func TestUnmatchedOnlyWithoutOtherTargets(t *testing.T) {
 			groups = append(groups, &fakeGroup{})
 		}
 		got := &outcomes{}
-		p, to := fanOut(got, groups...)
-		to.inboxes = to.targets[len(groups)-tc.inboxes:]
+		p, route := fanOut(got, groups...)
+		route.inboxes = route.targets[len(groups)-tc.inboxes:]
 		o := &inboxOutcome{Completion: p.sink, traffic: new(exchangeCounters), reason: kernel.DiscardNoSubscribers}
-		if to.onlyInboxes() {
+		if route.onlyInboxes() {
 			o.alone = true
 			o.discards = new(kernel.Discards)
 		}
-		if _, err := p.send(to, &kernel.Record{}, o, 1); err != nil {
+		if _, err := p.send(route, &kernel.Record{}, o, 1); err != nil {
 			t.Fatal(err)
 		}
 		for i, g := range groups {

@@ -44,6 +44,7 @@ func (c *overflowCache) slot(k routeKey) *cacheSlot {
 		runtime.AddCleanup(routes, func(count *atomic.Int32) { count.Add(-1) }, &overflowCaches)
 		c.routes = weak.Make(routes)
 	}
+
 	s := routes.slots[k]
 	if s == nil {
 		if len(routes.slots) >= maxOverflowRoutes {

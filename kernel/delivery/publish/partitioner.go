@@ -21,15 +21,15 @@ type keylessTargets struct {
 	left    int // bytes until others are chosen
 }
 
-// keylessTargets returns to.targets for a record without a key. A deduplication ID takes the place
+// keylessTargets returns route.targets for a record without a key. A deduplication ID takes the place
 // of the key, because only one partition remembers it.
-func (to *resolvedRoute) keylessTargets(s *Service, r *kernel.Record, id kernel.DedupID) []target {
+func (route *resolvedRoute) keylessTargets(s *Service, r *kernel.Record, id kernel.DedupID) []target {
 	if id != (kernel.DedupID{}) {
-		return to.targetsFor(s, bytes.Clone(id[:]))
+		return route.targetsFor(s, bytes.Clone(id[:]))
 	}
-	k := &to.keyless
+	k := &route.keyless
 	if k.left <= 0 {
-		*k = keylessTargets{targets: to.targetsFor(s, nil), left: stickyBytes}
+		*k = keylessTargets{targets: route.targetsFor(s, nil), left: stickyBytes}
 	}
 	k.left -= len(r.Value) + recordOverhead
 	return k.targets
@@ -58,6 +58,7 @@ func murmur2(data []byte) uint32 {
 		k *= m
 		h = h*m ^ k
 	}
+
 	switch len(data) {
 	case 3:
 		h ^= uint32(data[2]) << 16
@@ -69,6 +70,7 @@ func murmur2(data []byte) uint32 {
 		h ^= uint32(data[0])
 		h *= m
 	}
+
 	h ^= h >> 13
 	h *= m
 	return h ^ h>>15

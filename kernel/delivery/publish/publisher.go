@@ -146,59 +146,66 @@ func (p *Publisher) toExchange(exchange, key string, r *kernel.Record, opt *kern
 	if err := p.s.admit(p.stop); err != nil {
 		return 0, err
 	}
+
 	table := p.tenant.Table()
-	to := p.byKey(table, exchange, key)
-	if to.err != nil {
-		return 0, to.err
+	route := p.byKey(table, exchange, key)
+	if route.err != nil {
+		return 0, route.err
 	}
-	traffic := to.traffic
+
+	traffic := route.traffic
 	if opt.Confirm && p.sink.confirmed.Load() == nil {
 		p.sink.confirmed.Store(&p.counters.Confirmed)
 	}
-	if to.dynamic || len(opt.Keys) > 0 {
+
+	if route.dynamic || len(opt.Keys) > 0 {
 		if err := p.client.AllowKeys(table, exchange, opt.Keys...); err != nil {
 			return 0, err
 		}
-		to = p.dynamic().toExchange(table, exchange, key, r, opt)
-		if to.err != nil {
-			return 0, to.err
+		route = p.dynamic().toExchange(table, exchange, key, r, opt)
+		if route.err != nil {
+			return 0, route.err
 		}
 	}
-	if len(to.replies) > 0 {
-		to = p.existingReplies(to, opt.Mandatory)
+
+	if len(route.replies) > 0 {
+		route = p.existingReplies(route, opt.Mandatory)
 	}
-	routed := to.matched > 0
-	if opt.Mandatory && to.onlyInboxes() {
-		if routed, err = p.s.askInboxes(to.inboxes); err != nil {
+	routed := route.matched > 0
+	if opt.Mandatory && route.onlyInboxes() {
+		if routed, err = p.s.askInboxes(route.inboxes); err != nil {
 			return 0, err
 		}
 	}
+
 	if opt.Mandatory && !routed {
-		if err := p.logReturned(to, r, opt.Returned, token); err != nil {
+		if err := p.logReturned(route, r, opt.Returned, token); err != nil {
 			return 0, err
 		}
 		traffic.count(0)
 		p.counters.Returned.Add(1)
 		return 0, nil
 	}
-	if to.noQueue && !opt.Mandatory && p.client.May(kernel.Configure, topology.KindQueue, key) {
+
+	if route.noQueue && !opt.Mandatory && p.client.May(kernel.Configure, topology.KindQueue, key) {
 		if err := p.client.Provision(key); err != nil {
 			return 0, err
 		}
 		table = p.tenant.Table()
-		to = p.byKey(table, exchange, key)
-		if to.err == nil && (to.dynamic || len(opt.Keys) > 0) {
-			to = p.dynamic().toExchange(table, exchange, key, r, opt)
+		route = p.byKey(table, exchange, key)
+		if route.err == nil && (route.dynamic || len(opt.Keys) > 0) {
+			route = p.dynamic().toExchange(table, exchange, key, r, opt)
 		}
-		if to.err != nil {
-			return 0, to.err
+		if route.err != nil {
+			return 0, route.err
 		}
 	}
-	if p.discards(to) {
+
+	if p.discards(route) {
 		p.s.cfg.Discards.Add(kernel.DiscardUnroutable, 1, kernel.DiscardSource{Tenant: p.tenant.Name(), Exchange: exchange, Topic: key})
 	}
-	if matched, err = p.send(to, r, p.completion(to, traffic, kernel.DiscardUnroutable, exchange), token); err == nil {
-		traffic.count(matched - len(to.inboxes))
+	if matched, err = p.send(route, r, p.completion(route, traffic, kernel.DiscardUnroutable, exchange), token); err == nil {
+		traffic.count(matched - len(route.inboxes))
 	}
 	return matched, err
 }
@@ -226,29 +233,33 @@ func (p *Publisher) ToTopic(name string, r *kernel.Record, token uint64) (matche
 	if err := p.s.admit(p.stop); err != nil {
 		return 0, err
 	}
+
 	table := p.tenant.Table()
 	if p.client == nil {
 		return p.send(p.dynamic().toName(table, name, r), r, p.sink, token)
 	}
-	to := p.byName(table, name)
-	if to.err != nil {
-		return 0, to.err
+
+	route := p.byName(table, name)
+	if route.err != nil {
+		return 0, route.err
 	}
-	traffic := to.traffic
-	if to.dynamic {
-		to = p.dynamic().toName(table, name, r)
-		if to.err != nil {
-			return 0, to.err
+
+	traffic := route.traffic
+	if route.dynamic {
+		route = p.dynamic().toName(table, name, r)
+		if route.err != nil {
+			return 0, route.err
 		}
 	}
-	if len(to.replies) > 0 {
-		to = p.existingReplies(to, false)
+
+	if len(route.replies) > 0 {
+		route = p.existingReplies(route, false)
 	}
-	if p.discards(to) {
+	if p.discards(route) {
 		p.s.cfg.Discards.Add(kernel.DiscardNoSubscribers, 1, kernel.DiscardSource{})
 	}
-	if matched, err = p.send(to, r, p.completion(to, traffic, kernel.DiscardNoSubscribers, ""), token); err == nil {
-		traffic.count(matched - len(to.inboxes))
+	if matched, err = p.send(route, r, p.completion(route, traffic, kernel.DiscardNoSubscribers, ""), token); err == nil {
+		traffic.count(matched - len(route.inboxes))
 	}
 	return matched, err
 }

@@ -66,9 +66,9 @@ type Route struct {
 
 // Route routes a message by the current bindings. A missing exchange matches nothing. The node must
 // hold a lease. The result aliases m, and is valid until the next call.
-func (p *Republisher) Route(t *metacache.Tenant, m *Message) *Route {
-	d, table := &p.router, t.Table()
-	cycle := p.match(table, m, m.Sender)
+func (r *Republisher) Route(t *metacache.Tenant, m *Message) *Route {
+	d, table := &r.router, t.Table()
+	cycle := r.match(table, m, m.Sender)
 	match := &d.match
 	match.Replies = slices.DeleteFunc(match.Replies, func(name string) bool { return !d.s.cfg.Replies.MayExist(t.Name(), name) })
 	live := len(match.Live)+len(match.Replies) > 0
@@ -76,20 +76,21 @@ func (p *Republisher) Route(t *metacache.Tenant, m *Message) *Route {
 	if !routed {
 		match.Inboxes = match.Inboxes[:0]
 	}
-	to := d.resolve(table, m.Exchange, m.Keys[0])
-	p.route = Route{
-		Routed: routed, Live: live, Logged: to.logs.logged > 0, Withheld: len(to.logs.withheld) > 0, Cycle: cycle, Err: to.err,
-		s: d.s, tenant: t, msg: m, to: to,
+
+	route := d.resolve(table, m.Exchange, m.Keys[0])
+	r.route = Route{
+		Routed: routed, Live: live, Logged: route.logs.logged > 0, Withheld: len(route.logs.withheld) > 0, Cycle: cycle, Err: route.err,
+		s: d.s, tenant: t, msg: m, to: route,
 	}
-	if p.route.Logged {
-		p.route.logs = routing.Match{Topics: d.logs.Topics, Live: d.logs.Live}
+	if r.route.Logged {
+		r.route.logs = routing.Match{Topics: d.logs.Topics, Live: d.logs.Live}
 	}
-	return &p.route
+	return &r.route
 }
 
 // match sets the router's message and match, and reports whether it left out a cycle. from may be nil.
-func (p *Republisher) match(table *routing.Table, m *Message, from routing.Sender) (cycle bool) {
-	d := &p.router
+func (r *Republisher) match(table *routing.Table, m *Message, from routing.Sender) (cycle bool) {
+	d := &r.router
 	d.from = m.Publisher
 	d.msg.Reset()
 	d.msg.Key = m.Keys[0]
@@ -105,6 +106,7 @@ func (p *Republisher) match(table *routing.Table, m *Message, from routing.Sende
 			return l.Exchange == m.Exchange || slices.Contains(m.Logged, l.Topic)
 		})
 	}
+
 	return removeCycles(&d.match, m.Deaths)
 }
 
@@ -125,16 +127,16 @@ func removeCycles(m *routing.Match, deaths []kernel.Death) bool {
 }
 
 // Denied reports whether a message without a route would have one if its sender had all permissions.
-func (p *Republisher) Denied(t *metacache.Tenant, m *Message) bool {
-	probe := Republisher{router: dynamic{s: p.router.s}} // the last Route stays valid
+func (r *Republisher) Denied(t *metacache.Tenant, m *Message) bool {
+	probe := Republisher{router: dynamic{s: r.router.s}} // the last Route stays valid
 	probe.match(t.Table(), m, nil)
-	return p.router.s.hasTarget(&probe.router.match)
+	return r.router.s.hasTarget(&probe.router.match)
 }
 
 // Store makes the appends and passes their outcomes, in the same order, to finished. That is called
 // once, possibly within the call or on a kernel goroutine, and must not block.
-func (p *Republisher) Store(list []Append, finished func([]kernel.Result)) {
-	p.writer.store(list, finished)
+func (r *Republisher) Store(list []Append, finished func([]kernel.Result)) {
+	r.writer.store(list, finished)
 }
 
 // Appends returns the appends that store the message. They alias its record and stay valid. The topic
@@ -143,10 +145,11 @@ func (p *Republisher) Store(list []Append, finished func([]kernel.Result)) {
 func (r *Route) Appends(separate bool) (list []Append) {
 	for _, a := range r.to.appends(nil, r.s, r.msg.Record, r.msg.ID) {
 		a.target = new(*a.target) // the router reuses it
-		if !r.Logged && (!separate || len(a.set.Partitions) == 1) || a.names != nil {
+		if (!r.Logged && (!separate || len(a.set.Partitions) == 1)) || a.names != nil {
 			list = append(list, a)
 			continue
 		}
+
 		shared := &datagroup.Targets{Revision: a.set.Revision}
 		for _, part := range a.set.Partitions {
 			forLog := slices.ContainsFunc(r.logs.Topics, func(t *routing.Topic) bool { return t.ID == part.Topic })
@@ -160,6 +163,7 @@ func (r *Route) Appends(separate bool) (list []Append) {
 			own.forLog = forLog
 			list = append(list, own)
 		}
+
 		if len(shared.Partitions) > 0 {
 			a.set = shared
 			list = append(list, a)

@@ -9,14 +9,15 @@ import (
 
 // checkRetry reports whether this node has confirmed the current publish before. Non-durable
 // subscribers and the retained store have then had it. It returns what must get the outcome in place of done.
-func (p *Publisher) checkRetry(to *resolvedRoute, done kernel.Completion) (retry bool, _ kernel.Completion) {
-	if p.opt.ID == (kernel.DedupID{}) || len(to.live) == 0 && !p.opt.Retain {
+func (p *Publisher) checkRetry(route *resolvedRoute, done kernel.Completion) (retry bool, _ kernel.Completion) {
+	if p.opt.ID == (kernel.DedupID{}) || (len(route.live) == 0 && !p.opt.Retain) {
 		return false, done
 	}
 	if p.class == quota.Essential { // a will's ID is the broker's own, and is unique only in its data group
 		return false, done
 	}
-	topic := retained.Key(retained.Scope(p.tenant), to.name)
+
+	topic := retained.Key(retained.Scope(p.tenant), route.name)
 	if p.opt.Retain { // an earlier attempt without the flag has not retained it
 		topic = append(topic, 0)
 	}

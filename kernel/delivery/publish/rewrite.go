@@ -31,67 +31,69 @@ func (s *Service) compileFor(from Identity, table *routing.Table, m routing.Matc
 	if len(m.Options) == 0 {
 		return s.compile(table, m, key, name)
 	}
+
 	m.Topics = slices.DeleteFunc(slices.Clone(m.Topics), func(t *routing.Topic) bool {
 		return slices.ContainsFunc(m.Options, func(o routing.TopicOptions) bool { return o.Topic == t })
 	})
-	to := s.compile(table, m, key, name)
-	to.matched += len(m.Options)
-	to.partitioned = m.Topics // not nil, so that appends honors a key that the publisher set
+	route := s.compile(table, m, key, name)
+	route.matched += len(m.Options)
+	route.partitioned = m.Topics // not nil, so that appends honors a key that the publisher set
 	for _, o := range m.Options {
-		to.rewrites = append(to.rewrites, newRewrite(from, o, name))
+		route.rewrites = append(route.rewrites, newRewrite(from, o, name))
 	}
-	to.targets = s.appendRewrites(to.revision, to.targets, to.rewrites, []byte(key))
-	return to
+	route.targets = s.appendRewrites(route.revision, route.targets, route.rewrites, []byte(key))
+	return route
 }
 
 func newRewrite(from Identity, o routing.TopicOptions, name string) rewrite {
-	w := rewrite{topic: o.Topic}
+	rw := rewrite{topic: o.Topic}
 	user, client := from.User, from.ClientID
 	switch levels := strings.Split(name, "/"); {
 	case o.Key == routing.KeyClientID && client != "":
-		w.key = []byte(client)
+		rw.key = []byte(client)
 	case o.Key == routing.KeyUser && user != "":
-		w.key = []byte(user)
+		rw.key = []byte(user)
 	case o.Key > 0 && int(o.Key) <= len(levels):
-		w.key = []byte(levels[o.Key-1])
+		rw.key = []byte(levels[o.Key-1])
 	}
+
 	if o.Identity && user != "" { // the broker's own messages have no user
-		w.headers = append(w.headers, kernel.Header{Key: kernel.HeaderPublisherUser, Value: []byte(user)})
+		rw.headers = append(rw.headers, kernel.Header{Key: kernel.HeaderPublisherUser, Value: []byte(user)})
 		if client != "" {
-			w.headers = append(w.headers, kernel.Header{Key: kernel.HeaderPublisherClient, Value: []byte(client)})
+			rw.headers = append(rw.headers, kernel.Header{Key: kernel.HeaderPublisherClient, Value: []byte(client)})
 		}
 	}
-	return w
+	return rw
 }
 
 // appendRewrites appends one target for each rewrite. key is the publisher's record key.
 func (s *Service) appendRewrites(revision uint64, targets []target, rewrites []rewrite, key []byte) []target {
 	for i := range rewrites {
-		w, partitionKey := &rewrites[i], key
-		if w.key != nil {
-			partitionKey = w.key
+		rw, partitionKey := &rewrites[i], key
+		if rw.key != nil {
+			partitionKey = rw.key
 		}
-		to := s.targets(revision, []*routing.Topic{w.topic}, partitionKey)[0]
-		to.rewrite = w
+		to := s.targets(revision, []*routing.Topic{rw.topic}, partitionKey)[0]
+		to.rewrite = rw
 		targets = append(targets, to)
 	}
 	return targets
 }
 
 // apply writes the changed r to dst, reusing its header slice. dst aliases r.
-func (w *rewrite) apply(dst, r *kernel.Record) *kernel.Record {
+func (rw *rewrite) apply(dst, r *kernel.Record) *kernel.Record {
 	headers := append(dst.Headers[:0], r.Headers...)
-	if w.headers != nil { // a routed record may have the identity of an earlier publisher
+	if rw.headers != nil { // a routed record may have the identity of an earlier publisher
 		headers = slices.DeleteFunc(headers, func(h kernel.Header) bool { return kernel.IsPublisherHeader(h.Key) })
 	}
 	*dst = *r
-	if w.key != nil {
-		dst.Key = w.key
+	if rw.key != nil {
+		dst.Key = rw.key
 		if !slices.ContainsFunc(headers, func(h kernel.Header) bool { return h.Key == kernel.HeaderRoute }) {
 			headers = append(headers, kernel.Header{Key: kernel.HeaderRoute, Value: r.Key})
 		}
 	}
-	dst.Headers = append(headers, w.headers...)
+	dst.Headers = append(headers, rw.headers...)
 	return dst
 }
 

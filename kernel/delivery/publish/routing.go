@@ -36,43 +36,45 @@ type resolvedRoute struct {
 	keyless      keylessTargets
 }
 
-// targetsFor returns to.targets for the partitions that key selects.
-func (to *resolvedRoute) targetsFor(s *Service, key []byte) []target {
-	targets := s.appendRewrites(to.revision, s.targets(to.revision, to.partitioned, key), to.rewrites, key)
-	return append(targets, to.inboxes...)
+// targetsFor returns route.targets for the partitions that key selects.
+func (route *resolvedRoute) targetsFor(s *Service, key []byte) []target {
+	targets := s.appendRewrites(route.revision, s.targets(route.revision, route.partitioned, key), route.rewrites, key)
+	return append(targets, route.inboxes...)
 }
 
-// addInboxes adds the inbox topics of a match. It may use the spare capacity of to.targets.
-func (to *resolvedRoute) addInboxes(s *Service, topics []*routing.Topic, names []kernel.InboxName) {
-	n := len(to.targets)
-	to.targets = s.appendInboxes(to.targets, topics, names)
-	to.inboxes = to.targets[n:]
-	to.matched += len(topics)
+// addInboxes adds the inbox topics of a match. It may use the spare capacity of route.targets.
+func (route *resolvedRoute) addInboxes(s *Service, topics []*routing.Topic, names []kernel.InboxName) {
+	n := len(route.targets)
+	route.targets = s.appendInboxes(route.targets, topics, names)
+	route.inboxes = route.targets[n:]
+	route.matched += len(topics)
 }
 
 // onlyInboxes reports whether it depends on the inboxes whether the message has a target.
-func (to *resolvedRoute) onlyInboxes() bool { return to.matched > 0 && to.matched == len(to.inboxes) }
+func (route *resolvedRoute) onlyInboxes() bool {
+	return route.matched > 0 && route.matched == len(route.inboxes)
+}
 
-func (to *resolvedRoute) addReplies(names []string) {
-	to.replies = names
-	to.matched += len(names)
-	to.reliableLink = to.reliableLink || len(names) > 0
+func (route *resolvedRoute) addReplies(names []string) {
+	route.replies = names
+	route.matched += len(names)
+	route.reliableLink = route.reliableLink || len(names) > 0
 }
 
 // existingReplies returns a route without the reply addresses that have gone. Only with ask does it
 // wait for the answers of other nodes.
-func (p *Publisher) existingReplies(to *resolvedRoute, ask bool) *resolvedRoute {
+func (p *Publisher) existingReplies(route *resolvedRoute, ask bool) *resolvedRoute {
 	tenant, replies := p.tenant.Name(), p.s.cfg.Replies
-	for _, name := range to.replies {
-		if ask && replies.Exists(tenant, name) || !ask && replies.MayExist(tenant, name) {
+	for _, name := range route.replies {
+		if (ask && replies.Exists(tenant, name)) || (!ask && replies.MayExist(tenant, name)) {
 			continue
 		}
-		rest := *to
-		rest.replies = slices.DeleteFunc(slices.Clone(to.replies), func(other string) bool { return other == name })
+		rest := *route
+		rest.replies = slices.DeleteFunc(slices.Clone(route.replies), func(other string) bool { return other == name })
 		rest.matched--
-		to = &rest
+		route = &rest
 	}
-	return to
+	return route
 }
 
 // compile builds a route from a match, without its inboxes. key selects the partition unless the
@@ -126,6 +128,7 @@ func (c *routeCache) slot(table *routing.Table, permissions *topology.Permission
 		clear(c.slots)
 		c.overflow.reset()
 	}
+
 	hash := maphash.String(cacheSeed, key)
 	s := &c.slots[hash&uint64(len(c.slots)-1)]
 	if s.resolved != nil && (s.key != key || s.exchange != exchange || s.byName != byName) {
@@ -170,17 +173,20 @@ func (s *Service) resolveKey(c *topology.Client, table *routing.Table, exchange,
 	if err := c.AllowPublish(table, &topology.ExchangePublish{Exchange: exchange, Key: key}); err != nil {
 		return &resolvedRoute{err: err}
 	}
+
 	var m routing.Match
 	from := c.Sender()
 	msg := routing.Message{Key: key, Sender: from}
 	if !table.Route(&m, exchange, &msg) {
 		return &resolvedRoute{err: topology.NoExchange(c.Tenant().Name(), exchange)}
 	}
+
 	noQueue := missesQueue(exchange, &m)
 	logs := s.addLogs(nil, table, &m, &msg)
 	if err := from.Rights.Err(); err != nil {
 		return &resolvedRoute{err: err}
 	}
+
 	p := s.compileFor(identityOf(c), table, m, key, nameAt(exchange, key))
 	p.setLogs(logs)
 	p.addInboxes(s, m.Inboxes, m.Names)
@@ -208,9 +214,10 @@ func missesQueue(exchange string, m *routing.Match) bool {
 
 // resolveName resolves a publish to an MQTT topic.
 func (s *Service) resolveName(c *topology.Client, table *routing.Table, name string) *resolvedRoute {
-	if err := c.AllowName(name); err != nil {
+	if err := c.AllowMQTTPublish(name); err != nil {
 		return &resolvedRoute{err: err}
 	}
+
 	var m routing.Match
 	from := c.Sender()
 	msg := routing.Message{Sender: from}
@@ -226,6 +233,7 @@ func (s *Service) resolveName(c *topology.Client, table *routing.Table, name str
 	} else {
 		table.RouteName(&m, name, &msg)
 	}
+
 	if len(name) > maxCachedName { // the caller has not copied it
 		m.Names = cloneNames(m.Names)
 	}
@@ -233,6 +241,7 @@ func (s *Service) resolveName(c *topology.Client, table *routing.Table, name str
 	if err := from.Rights.Err(); err != nil {
 		return &resolvedRoute{err: err}
 	}
+
 	p := s.compileFor(identityOf(c), table, m, name, name)
 	p.setLogs(logs)
 	p.addInboxes(s, m.Inboxes, m.Names)
@@ -326,6 +335,7 @@ func (d *dynamic) resolve(table *routing.Table, exchange, key string) *resolvedR
 	if from, ok := d.msg.Sender.(topology.Sender); ok {
 		d.to.err = from.Rights.Err()
 	}
+
 	d.to.setLogs(logs)
 	d.to.revision, d.to.reliableLink = table.Revision(), transient.HasReliableLink(m.Live)
 	d.to.forward = slices.Clone(m.Forward)
@@ -333,6 +343,7 @@ func (d *dynamic) resolve(table *routing.Table, exchange, key string) *resolvedR
 	if len(m.Delayed) > 0 {
 		d.to.delayed = d.s.holdBack(table, m, &d.msg, d.from)
 	}
+
 	d.msg.Release()
 	// A publish to ExchangeTopic may be retained under its name.
 	d.to.name = d.name
@@ -342,6 +353,7 @@ func (d *dynamic) resolve(table *routing.Table, exchange, key string) *resolvedR
 	if len(m.Topics) > 0 {
 		d.resolveTopics(table, key)
 	}
+
 	if len(m.Inboxes) > 0 {
 		if !slices.Equal(d.names, m.Names) {
 			d.names = cloneNames(m.Names)
@@ -357,12 +369,13 @@ func (d *dynamic) resolve(table *routing.Table, exchange, key string) *resolvedR
 func (d *dynamic) resolveTopics(table *routing.Table, key string) {
 	m := &d.match
 	if len(m.Options) > 0 {
-		to := d.s.compileFor(d.from, table, *m, key, d.to.name)
-		d.to.targets = to.targets
-		d.to.partitioned = to.partitioned
-		d.to.rewrites = to.rewrites
+		route := d.s.compileFor(d.from, table, *m, key, d.to.name)
+		d.to.targets = route.targets
+		d.to.partitioned = route.partitioned
+		d.to.rewrites = route.rewrites
 		return
 	}
+
 	if d.table != table {
 		d.table = table
 		if d.known == nil {
@@ -370,11 +383,13 @@ func (d *dynamic) resolveTopics(table *routing.Table, key string) {
 		}
 		clear(d.known)
 	}
+
 	at := &d.known[hashTopics(m.Topics)%dynamicSlots]
 	if !slices.Equal(at.topics, m.Topics) {
 		topics := slices.Clone(m.Topics)
 		*at = dynamicRoute{topics, d.s.compile(table, routing.Match{Topics: topics}, "", "")}
 	}
+
 	d.to.targets, d.to.partitioned = at.resolved.targets, at.resolved.partitioned
 	if d.to.partitioned != nil && key != "" { // see appends
 		d.to.targets = d.s.targets(d.to.revision, d.to.partitioned, []byte(key))

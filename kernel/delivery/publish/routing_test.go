@@ -142,11 +142,11 @@ func BenchmarkDynamic(b *testing.B) {
 		q := string(rune('a' + i))
 		brokertest.DeclareQueue(b, c, topology.QueueSpec{Name: q})
 		brokertest.Bind(b, c, "x", q, "1")
-		m, err := c.Join(brokertest.Soon(b), kernel.QueueAddress("/", q), kernel.ConsumerOptions{AutoSettle: true}, sinkConsumer{})
+		consumer, err := c.Join(brokertest.Soon(b), kernel.QueueAddress("/", q), kernel.ConsumerOptions{AutoSettle: true}, sinkConsumer{})
 		if err != nil {
 			b.Fatal(err)
 		}
-		m.Credit(1 << 30)
+		consumer.Credit(1 << 30)
 	}
 	p := c.Publisher(&counter{})
 	keys := []string{"k1", "k2", "k3", "k4", "k5", "k6", "k7"}

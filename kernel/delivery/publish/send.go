@@ -11,11 +11,11 @@ import (
 )
 
 // send stores a record in a route's targets and offers it to non-durable subscribers.
-func (p *Publisher) send(to *resolvedRoute, r *kernel.Record, done kernel.Completion, token uint64) (matched int, err error) {
-	p.retry, done = p.checkRetry(to, done)
-	p.appends = to.appends(p.appends, p.s, r, p.opt.ID)
-	awaitsNodes := to.reliableLink && p.sink.confirms && !transient.AtMostOnce(r)
-	j, err := p.store(to, r, awaitsNodes, done, token)
+func (p *Publisher) send(route *resolvedRoute, r *kernel.Record, done kernel.Completion, token uint64) (matched int, err error) {
+	p.retry, done = p.checkRetry(route, done)
+	p.appends = route.appends(p.appends, p.s, r, p.opt.ID)
+	awaitsNodes := route.reliableLink && p.sink.confirms && !transient.AtMostOnce(r)
+	j, err := p.store(route, r, awaitsNodes, done, token)
 	appends := len(p.appends)
 	clear(p.appends)
 	p.appends = p.appends[:0]
@@ -24,20 +24,20 @@ func (p *Publisher) send(to *resolvedRoute, r *kernel.Record, done kernel.Comple
 	}
 
 	p.counters.Received(1, len(r.Value))
-	if len(to.logs.withheld) > 0 {
-		p.s.reportWithheld(to.logs.withheld)
+	if len(route.logs.withheld) > 0 {
+		p.s.reportWithheld(route.logs.withheld)
 	}
-	if len(to.live)+len(to.replies) > 0 && (p.opt.QoS2 == nil || !p.opt.QoS2.Repeat()) {
+	if len(route.live)+len(route.replies) > 0 && (p.opt.QoS2 == nil || !p.opt.QoS2.Repeat()) {
 		var receipt transient.Receipt
 		if awaitsNodes {
 			receipt = j
 		}
 		if !p.retry {
-			p.message = kernel.TransientMessage{Name: to.name, Record: r, Origin: p.origin}
-			p.feeder.Feed(p.tenant.Name(), to.live, &p.message, receipt)
+			p.message = kernel.TransientMessage{Name: route.name, Record: r, Origin: p.origin}
+			p.feeder.Feed(p.tenant.Name(), route.live, &p.message, receipt)
 			p.message = kernel.TransientMessage{}
 		}
-		for _, name := range to.replies {
+		for _, name := range route.replies {
 			p.s.cfg.Replies.Send(p.tenant.Name(), name, r, receipt, p.stop)
 		}
 	}
@@ -50,30 +50,32 @@ func (p *Publisher) send(to *resolvedRoute, r *kernel.Record, done kernel.Comple
 	if p.opt.QoS2 == nil {
 		p.sent++
 	}
-	return to.matched, nil
+	return route.matched, nil
 }
 
 // store makes p.appends. If the publish has several parts, it returns their joint, which the caller
 // must release. With awaitsNodes, it always does.
-func (p *Publisher) store(to *resolvedRoute, r *kernel.Record, awaitsNodes bool, done kernel.Completion, token uint64) (*joint, error) {
+func (p *Publisher) store(route *resolvedRoute, r *kernel.Record, awaitsNodes bool, done kernel.Completion, token uint64) (*joint, error) {
 	if st := p.s.cfg.Quotas.Storage(p.tenant.Name()); st != nil {
 		if err := p.admitRecord(st, r); err != nil {
 			return nil, err
 		}
 	}
+
 	p.request.Sequence = nil
 	if p.opt.Ordered {
 		p.request.Sequence = &p.sequence
 	}
-	skipped, err := p.plan(to.name, r)
+	skipped, err := p.plan(route.name, r)
 	if err == nil {
-		err = p.prepare(r, len(to.inboxes)+len(to.logs.inboxes) > 0)
+		err = p.prepare(r, len(route.inboxes)+len(route.logs.inboxes) > 0)
 	}
+
 	switch {
 	case err != nil:
 		return nil, err
 	case len(p.appends) > 1 || p.opt.Retain || awaitsNodes || skipped:
-		j := &joint{to: done, token: token, pending: 1, stored: skipped, qos2: p.opt.QoS2 != nil, inboxes: len(to.inboxes)}
+		j := &joint{to: done, token: token, pending: 1, stored: skipped, qos2: p.opt.QoS2 != nil, inboxes: len(route.inboxes)}
 		return j, p.appendParts(j)
 	case len(p.appends) == 1:
 		return nil, p.append(&p.appends[0], done, token)
@@ -105,6 +107,7 @@ func (p *Publisher) plan(name string, r *kernel.Record) (skipped bool, err error
 	if p.opt.QoS2 == nil && !p.atomic {
 		return false, nil
 	}
+
 	kept := 0
 	for _, a := range p.appends {
 		id, skip := a.key.ID, false
@@ -114,6 +117,7 @@ func (p *Publisher) plan(name string, r *kernel.Record) (skipped bool, err error
 				return false, err
 			}
 		}
+
 		a.key.Atomic, a.key.Retried = true, p.atomic
 		a.key.ID = id
 		if !skip {
@@ -136,6 +140,7 @@ func (p *Publisher) planRetain(name string, r *kernel.Record) error {
 	if err != nil {
 		return err
 	}
+
 	home := p.tenant.Home()
 	i := slices.IndexFunc(p.appends, func(a Append) bool {
 		return a.location == home && a.record == r && a.rewrite == nil && a.names == nil
@@ -156,11 +161,13 @@ func (p *Publisher) prepare(r *kernel.Record, hasInboxes bool) error {
 		if err := a.group.Wait(p.stop); err != nil {
 			return err
 		}
+
 		// The first append checks for itself. A route must not send on, and no inbox may store the
 		// message, before the answer is known, which only a direct call gives at once.
-		if !a.key.Atomic || i == 0 && !p.atomic && !hasInboxes || a.set == nil || a.names != nil || !a.isBounded(p.s.cfg.View) {
+		if !a.key.Atomic || (i == 0 && !p.atomic && !hasInboxes) || a.set == nil || a.names != nil || !a.isBounded(p.s.cfg.View) {
 			continue
 		}
+
 		direct := p.s.cfg.Groups.Direct(a.location)
 		if i == 0 && direct {
 			continue
@@ -180,10 +187,12 @@ func (p *Publisher) checkCapacity(t *target, r *kernel.Record, settle bool) erro
 			return err
 		}
 	}
+
 	req := &datagrouppb.CheckCapacityRequest{Revision: t.set.Revision, Record: kernelpb.NewRecord(r), Retried: p.atomic}
 	for _, part := range t.set.Partitions {
 		req.Partitions = append(req.Partitions, &datagrouppb.TopicPartition{Topic: part.Topic[:], Index: part.Index})
 	}
+
 	_, err := p.s.cfg.Groups.Ops(t.location).CheckCapacity(p.s.ctx, req)
 	if kernel.CodeOf(err) == kernel.CodeDropped { // the queues have ended with their process
 		return nil
@@ -202,6 +211,7 @@ func (p *Publisher) appendParts(j *joint) error {
 		}
 		rest = rest[1:]
 	}
+
 	p.appendAll(rest, j)
 	if p.opt.Retain {
 		j.barrier = &p.s.cfg.Transient.Retains

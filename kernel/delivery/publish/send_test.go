@@ -49,15 +49,15 @@ func (o *outcomes) Flush()                                { o.flushed, o.pending
 
 // fanOut returns a publisher and a route to the groups.
 func fanOut(done kernel.Completion, groups ...*fakeGroup) (*Publisher, *resolvedRoute) {
-	to := &resolvedRoute{matched: len(groups)}
+	route := &resolvedRoute{matched: len(groups)}
 	for _, g := range groups {
-		to.targets = append(to.targets, target{group: g, set: &datagroup.Targets{}})
+		route.targets = append(route.targets, target{group: g, set: &datagroup.Targets{}})
 	}
 	s := &Service{cfg: Config{Quotas: quota.New(quota.Config{View: metacache.New()})}}
-	return &Publisher{s: s, tenant: new(metacache.Tenant), counters: new(kernel.TrafficCounters), sink: newSink(done)}, to
+	return &Publisher{s: s, tenant: new(metacache.Tenant), counters: new(kernel.TrafficCounters), sink: newSink(done)}, route
 }
 
-var errUnknown = kernel.Errorf(kernel.CodeUnknown, "", "", "the leader failed")
+var errUnknown = kernel.NewError(kernel.CodeUnknown, "the leader failed")
 
 func TestFanOutConfirmsAfterLastGroup(t *testing.T) {
 	for _, tc := range []struct{ first, last, want error }{
@@ -69,8 +69,8 @@ func TestFanOutConfirmsAfterLastGroup(t *testing.T) {
 		a := &fakeGroup{}
 		b := &fakeGroup{}
 		got := &outcomes{}
-		p, to := fanOut(got, a, b)
-		if _, err := p.send(to, &kernel.Record{}, p.sink, 1); err != nil {
+		p, route := fanOut(got, a, b)
+		if _, err := p.send(route, &kernel.Record{}, p.sink, 1); err != nil {
 			t.Fatal(err)
 		}
 		a.complete(kernel.Result{Err: tc.first})
@@ -93,12 +93,12 @@ func TestFanOutRefusals(t *testing.T) {
 	accepts := &fakeGroup{}
 	refuses := &fakeGroup{refusal: kernel.ErrBusy}
 	got := &outcomes{}
-	p, to := fanOut(got, refuses, accepts)
-	if _, err := p.send(to, &kernel.Record{}, p.sink, 1); err != refuses.refusal || accepts.done != nil {
+	p, route := fanOut(got, refuses, accepts)
+	if _, err := p.send(route, &kernel.Record{}, p.sink, 1); err != refuses.refusal || accepts.done != nil {
 		t.Errorf("refusal by the first group: got %v, appended %v; want the refusal and no append", err, accepts.done != nil)
 	}
-	p, to = fanOut(got, accepts, refuses)
-	if _, err := p.send(to, &kernel.Record{}, p.sink, 1); err != nil {
+	p, route = fanOut(got, accepts, refuses)
+	if _, err := p.send(route, &kernel.Record{}, p.sink, 1); err != nil {
 		t.Fatal(err)
 	}
 	accepts.complete(kernel.Result{})
@@ -108,15 +108,15 @@ func TestFanOutRefusals(t *testing.T) {
 }
 
 func TestSendDoesNotAllocate(t *testing.T) {
-	p, to := fanOut(nil, &fakeGroup{})
+	p, route := fanOut(nil, &fakeGroup{})
 	r := &kernel.Record{}
-	if n := testing.AllocsPerRun(100, func() { _, _ = p.send(to, r, p.sink, 1) }); n != 0 {
+	if n := testing.AllocsPerRun(100, func() { _, _ = p.send(route, r, p.sink, 1) }); n != 0 {
 		t.Errorf("a publish to one group made %v allocations, want 0", n)
 	}
 }
 
 func TestBatchCopy(t *testing.T) {
-	gap := kernel.Errorf(kernel.CodeSequenceGap, "", "", "gap")
+	gap := kernel.NewError(kernel.CodeSequenceGap, "gap")
 	for _, tc := range []struct {
 		partition, copy error
 		want            kernel.Code

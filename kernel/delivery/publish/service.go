@@ -90,6 +90,7 @@ func (s *Service) watch(_, after *catalog.State, changes []catalog.Op) {
 			tenantDropped = true
 		}
 	}
+
 	if tenantDropped {
 		s.delayTargets.Clear()
 		s.inboxes.Clear()
@@ -107,6 +108,7 @@ func (s *Service) admit(stop <-chan struct{}) error {
 	if !s.cfg.Controller.AwaitRenewal(stop) {
 		return ErrNoLease
 	}
+
 	s.cfg.Transient.AwaitFilters(stop)
 	if !s.cfg.Alarms.Load().Any() {
 		return nil

@@ -27,11 +27,13 @@ func (p *Publisher) ToQueue(name string, r *kernel.Record, token uint64) error {
 	if err := p.client.AllowReply(name); err != nil {
 		return err
 	}
+
 	table := p.tenant.Table()
 	topic, ok := table.Topic(kernel.Plain, name)
 	if !ok || !topic.Visible() {
 		return topology.NoQueue(p.tenant.Name(), name)
 	}
+
 	if !p.client.May(kernel.Write, topology.KindTopic, name) {
 		var m routing.Match
 		table.Route(&m, kernel.ExchangeDefault, &routing.Message{Key: name, Sender: p.client.Sender()})
@@ -39,6 +41,7 @@ func (p *Publisher) ToQueue(name string, r *kernel.Record, token uint64) error {
 			return p.client.Allow(kernel.Write, topology.KindTopic, name)
 		}
 	}
+
 	if p.queue == nil || p.queue.key != name || p.queue.revision != table.Revision() {
 		p.queue = p.s.compile(table, routing.Match{Topics: []*routing.Topic{topic}}, name, name)
 	}
@@ -52,6 +55,6 @@ func PartitionOf(key []byte, n int32) int32 { return int32(choose(key, int(n))) 
 // HasSubscribers reports whether ToTopic may have a target for a topic name. It is also true if
 // ToTopic would fail.
 func (p *Publisher) HasSubscribers(name string) bool {
-	to := p.byName(p.tenant.Table(), name)
-	return to.err != nil || to.dynamic || to.matched > 0
+	route := p.byName(p.tenant.Table(), name)
+	return route.err != nil || route.dynamic || route.matched > 0
 }

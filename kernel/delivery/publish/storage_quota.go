@@ -28,6 +28,7 @@ func (p *Publisher) admitRecord(st *quota.Storage, r *kernel.Record) error {
 	if copies == 0 {
 		return nil
 	}
+
 	class := p.class.ForCopies(copies)
 	mayBeStored := p.opt.QoS2 != nil && p.opt.QoS2.Repeat()
 	if deletesRetained || mayBeStored {

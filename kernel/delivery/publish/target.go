@@ -57,6 +57,7 @@ func (t *target) isBounded(v *metacache.View) bool {
 	if t.checked == revision {
 		return t.bounded
 	}
+
 	t.checked, t.bounded = revision, false
 	state := v.State()
 	for _, part := range t.set.Partitions {
@@ -66,7 +67,7 @@ func (t *target) isBounded(v *metacache.View) bool {
 		}
 		state.ShareGroupsOf(part.Topic, func(g *catalog.ShareGroup) {
 			l := v.Limits(topic, g)
-			t.bounded = t.bounded || l != nil && l.Overflow != kernel.DropHead && (l.MaxLength >= 0 || l.MaxBytes >= 0)
+			t.bounded = t.bounded || (l != nil && l.Overflow != kernel.DropHead && (l.MaxLength >= 0 || l.MaxBytes >= 0))
 		})
 	}
 	return t.bounded

@@ -32,7 +32,7 @@ func (s *Service) pruneTraffic(state *catalog.State) {
 		_, hasTenant := state.Tenant(tenant)
 		_, declared := state.Exchange(tenant, exchange)
 		_, predeclared := routing.PredeclaredType(exchange)
-		if !hasTenant || !declared && !predeclared && exchange != "" {
+		if !hasTenant || (!declared && !predeclared && exchange != "") {
 			s.traffic.Delete(exchangeKey{tenant, exchange})
 		}
 	})

@@ -79,6 +79,7 @@ func (b *bucket) fill(now time.Time) {
 func (b *bucket) take(n float64, now time.Time) (ticket float64, ready, ok bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	if b.retired {
 		return 0, false, false
 	}
@@ -157,6 +158,7 @@ func (b *bucket) setLimit(limit float64, now time.Time) {
 func (b *bucket) share(others competition, now time.Time) (demand, part float64, retired bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	b.fill(now)
 	elapsed := max(now.Sub(b.sharedAt), interval).Seconds()
 	b.average += smoothing * (b.used/elapsed - b.average)
@@ -167,6 +169,7 @@ func (b *bucket) share(others competition, now time.Time) (demand, part float64,
 	if b.starved || b.used > 0 {
 		b.usedAt = now
 	}
+
 	b.used = 0
 	b.starved = b.taken > b.earned
 	b.sharedAt = now

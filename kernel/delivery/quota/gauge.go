@@ -47,6 +47,7 @@ func (g *gauge) listTopics(state *catalog.State) {
 	if state == g.state {
 		return
 	}
+
 	g.state = state
 	g.topicCount = 0
 	g.topics = make(map[string]map[kernel.Location][]kernel.TopicID)
@@ -70,17 +71,20 @@ func (s *Service) measure() *quotapb.Measurement {
 	g := &s.gauge
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	if time.Now().Before(g.expires) {
 		return &quotapb.Measurement{Groups: g.last.Groups, Reused: true}
 	}
 	g.listTopics(s.cfg.View.State())
 	g.last = &quotapb.Measurement{}
 	g.trimmed = false
+
 	for _, l := range s.leaders() {
 		if group, ok := s.measureGroup(l); ok {
 			g.last.Groups = append(g.last.Groups, group)
 		}
 	}
+
 	if rest := time.Duration(g.topicCount) * restPerTopic; rest > minPollPause {
 		g.expires = time.Now().Add(min(rest, maxRest))
 	}
@@ -96,6 +100,7 @@ func (s *Service) measureGroup(l *leader.Leader) (group *quotapb.GroupBytes, ok 
 		tenants = append(tenants, name)
 		sets = append(sets, topics[loc])
 	}
+
 	sizes, ok := l.Store().StoredBytes(sets)
 	group = &quotapb.GroupBytes{Group: loc.Group}
 	for i, stored := range sizes {

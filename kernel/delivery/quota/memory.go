@@ -33,6 +33,7 @@ func (s *Service) Memory(ctx context.Context, tenants []string) []account.Usage 
 		req.Subjects = append(req.Subjects, Subject{Tenant: name}.proto())
 		list[i].Tenant = name
 	}
+
 	for _, answer := range s.count(ctx, req) {
 		for i, usage := range answer.Usage {
 			u, figures := &list[i], usage.GetByQuota()

@@ -36,6 +36,7 @@ func (m *Meter) resolve(now time.Time) {
 	if version == m.version {
 		return
 	}
+
 	m.version = version
 	m.buckets = nil
 	m.limit = 0
@@ -45,6 +46,7 @@ func (m *Meter) resolve(now time.Time) {
 			m.limit = limit
 		}
 	}
+
 	id := m.client.Identity()
 	if limit, by, ok := m.s.OfUser(id.Tenant, id.User, kernel.QuotaConsumeByteRate); ok {
 		add(by, limit)
@@ -59,8 +61,10 @@ func (m *Meter) Charge(n int) (debt time.Duration) {
 	if !m.Active() {
 		return 0
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	now := time.Now()
 	m.resolve(now)
 	for i := 0; i < len(m.buckets); {

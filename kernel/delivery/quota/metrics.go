@@ -49,6 +49,7 @@ func (s *Service) Collect(ch chan<- prometheus.Metric) {
 				ch <- prometheus.MustNewConstMetric(descMemory, prometheus.GaugeValue, float64(bytes), label, account.Kind(kind).String())
 			}
 		}
+
 		if memory.Refused > 0 {
 			ch <- prometheus.MustNewConstMetric(descNoMemory, prometheus.CounterValue, float64(memory.Refused), label)
 		}
@@ -58,6 +59,7 @@ func (s *Service) Collect(ch chan<- prometheus.Metric) {
 			ch <- prometheus.MustNewConstMetric(descDelayedReads, prometheus.CounterValue, float64(c.delayedReads.Load()), label)
 			ch <- prometheus.MustNewConstMetric(descRefused, prometheus.CounterValue, float64(c.refused.Load()), label)
 		}
+
 		if len(t.Quotas) == 0 {
 			return
 		}

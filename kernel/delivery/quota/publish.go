@@ -67,6 +67,7 @@ func (l *lastPermitted) permits(c *topology.Client, to *Destination) bool {
 	if len(to.moreKeys) > 0 || to.retain {
 		return to.permits(c)
 	}
+
 	permissions, revision := c.Permissions(), c.Tenant().Table().Revision()
 	if l.permissions == permissions && l.revision == revision && l.kind == to.kind && string(l.name) == to.name && string(l.exchange) == to.exchange {
 		return true
@@ -74,6 +75,7 @@ func (l *lastPermitted) permits(c *topology.Client, to *Destination) bool {
 	if !to.permits(c) {
 		return false
 	}
+
 	if len(to.name) <= maxRemembered {
 		*l = lastPermitted{permissions, revision, to.kind, append(l.exchange[:0], to.exchange...), append(l.name[:0], to.name...)}
 	}

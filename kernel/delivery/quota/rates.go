@@ -95,9 +95,11 @@ func (r *rates) share(now time.Time) (demands []*quotapb.Demand, active bool) {
 		rate, part float64
 	}
 	var list []wanted
+
 	r.mu.Lock()
 	keys := slices.Collect(maps.Keys(r.buckets))
 	r.mu.Unlock()
+
 	for _, key := range keys {
 		r.mu.Lock() // for each bucket, so that a publisher does not wait for all of them
 		rate, part, retired := r.buckets[key].share(r.competitionFor(key, now), now)
@@ -110,6 +112,7 @@ func (r *rates) share(now time.Time) (demands []*quotapb.Demand, active bool) {
 			list = append(list, wanted{key, rate, part})
 		}
 	}
+
 	slices.SortFunc(list, func(a, b wanted) int { return cmp.Compare(b.part, a.part) })
 	for _, w := range list[:min(len(list), maxDemands)] {
 		demands = append(demands, &quotapb.Demand{Subject: w.key.proto(), Unit: quotapb.Demand_Unit(w.key.unit), Rate: w.rate})

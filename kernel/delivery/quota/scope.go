@@ -54,12 +54,12 @@ func (s Scope) String() string {
 func (s Scope) Check(q kernel.Quotas) error {
 	switch {
 	case s.User != "" && (s.Tenant != "" || s.EachUser), s == Scope{}:
-		return kernel.Errorf(kernel.CodeInvalid, "", "", "quotas belong to a vhost, to a user, or to each user of one or all vhosts")
+		return kernel.NewError(kernel.CodeInvalid, "quotas belong to a vhost, to a user, or to each user of one or all vhosts")
 	case s.EachUser:
 		return q.Check(kernel.EachUserQuotas)
 	case s.inTable():
 		if len(s.User) > maxExternalName {
-			return kernel.Errorf(kernel.CodeInvalidName, "", "", "the user name is longer than %d bytes", maxExternalName)
+			return kernel.NewError(kernel.CodeInvalidName, "the user name is longer than %d bytes", maxExternalName)
 		}
 		return q.Check(kernel.EachUserQuotas)
 	case s.User != "":
@@ -141,14 +141,17 @@ func (s *Service) Set(ctx context.Context, scope Scope, change func(kernel.Quota
 	if err := scope.Check(nil); err != nil {
 		return err
 	}
+
 	switch {
 	case scope.NeedsUser():
 		return s.cfg.Users.SetUserQuotas(ctx, scope.User, change)
 	case !scope.inTable():
 		return s.cfg.Topology.SetTenantQuotas(ctx, scope.Tenant, change)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, setTimeout)
 	defer cancel()
+
 	_, err := s.cfg.Controller.Update(ctx, func(tx *controller.Tx) (err error) {
 		if scope.Tenant == "" {
 			tx.Lock(scope.key())
@@ -158,10 +161,12 @@ func (s *Service) Set(ctx context.Context, scope Scope, change func(kernel.Quota
 				return topology.NoTenant(scope.Tenant)
 			}
 		}
+
 		quotas := change(quotasOf(tx.State, scope))
 		if err := scope.Check(quotas); err != nil {
 			return err
 		}
+
 		op := catalog.PutValue{Key: scope.key()}
 		if len(quotas) > 0 {
 			op.Value, err = proto.MarshalOptions{Deterministic: true}.Marshal(&quotapb.UserQuotas{Quotas: quotas})

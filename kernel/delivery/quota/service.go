@@ -125,6 +125,7 @@ func (s *Service) watch(_, after *catalog.State, changes []catalog.Op) {
 		clear(s.withRate)
 		eachScope(after, func(scope Scope, _ kernel.Quotas) { scopes = append(scopes, scope) })
 	}
+
 	tenants := changes == nil
 	processes := changes == nil
 	for _, op := range changes {
@@ -148,6 +149,7 @@ func (s *Service) watch(_, after *catalog.State, changes []catalog.Op) {
 			}
 		}
 	}
+
 	if processes {
 		s.rates.nodes.Store(int32(len(leased(after))))
 	}
@@ -157,6 +159,7 @@ func (s *Service) watch(_, after *catalog.State, changes []catalog.Op) {
 	if len(scopes) == 0 && changes != nil {
 		return
 	}
+
 	for _, scope := range scopes {
 		if quotasOf(after, scope).HasRate() {
 			s.withRate[scope] = struct{}{}
@@ -164,6 +167,7 @@ func (s *Service) watch(_, after *catalog.State, changes []catalog.Op) {
 			delete(s.withRate, scope)
 		}
 	}
+
 	if len(s.withRate) == 0 {
 		s.rateVersion.Store(nil)
 	} else {
@@ -224,21 +228,21 @@ func (s *Service) announce(demands []*quotapb.Demand) {
 type server struct{ s *Service }
 
 // Announce implements quotapb.QuotasServer.
-func (v server) Announce(_ context.Context, a *quotapb.Announcement) (*kernelpb.Empty, error) {
-	v.s.rates.receive(a, time.Now())
+func (s server) Announce(_ context.Context, a *quotapb.Announcement) (*kernelpb.Empty, error) {
+	s.s.rates.receive(a, time.Now())
 	return &kernelpb.Empty{}, nil
 }
 
 // Measure implements quotapb.QuotasServer.
-func (v server) Measure(context.Context, *kernelpb.Empty) (*quotapb.Measurement, error) {
-	return v.s.measure(), nil
+func (s server) Measure(context.Context, *kernelpb.Empty) (*quotapb.Measurement, error) {
+	return s.s.measure(), nil
 }
 
 // Count implements quotapb.QuotasServer.
-func (v server) Count(_ context.Context, req *quotapb.CountRequest) (*quotapb.CountResponse, error) {
+func (s server) Count(_ context.Context, req *quotapb.CountRequest) (*quotapb.CountResponse, error) {
 	resp := &quotapb.CountResponse{}
 	for _, subject := range req.Subjects {
-		resp.Usage = append(resp.Usage, &quotapb.Usage{ByQuota: v.s.localUsage(subjectOf(subject))})
+		resp.Usage = append(resp.Usage, &quotapb.Usage{ByQuota: s.s.localUsage(subjectOf(subject))})
 	}
 	return resp, nil
 }

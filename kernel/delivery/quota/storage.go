@@ -139,10 +139,12 @@ func (st *Storage) Admit(n int, c Class, stop <-chan struct{}) error {
 			st.admitted.Add(int64(n))
 			return nil
 		}
+
 		if giveUp == nil {
 			giveUp = time.After(pollWait)
 		}
 		kernel.Signal(st.poller.wake)
+
 		select {
 		case <-polled:
 			if st.poller.s.Storage(st.tenant) != st { // the quota has changed

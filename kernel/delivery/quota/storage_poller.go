@@ -67,6 +67,7 @@ func (p *storagePoller) configure(state *catalog.State) {
 		if !ok {
 			return
 		}
+
 		st := old[t.Name]
 		if st == nil || st.limit != limit {
 			next := newStorage(p, t.Name, limit)
@@ -77,6 +78,7 @@ func (p *storagePoller) configure(state *catalog.State) {
 		}
 		tenants[t.Name] = st
 	})
+
 	if len(tenants) == 0 {
 		p.tenants.Store(nil)
 	} else {
@@ -112,16 +114,19 @@ func (p *storagePoller) poll() {
 		clear(p.groups)
 		return
 	}
+
 	covered := make(map[string]int64, len(tenants))
 	for name, st := range tenants {
 		covered[name] = st.admitted.Load()
 	}
+
 	peers := p.s.peers()
 	if p.ask(peers) || time.Since(p.renewed) >= renewalTime {
 		p.renewed = time.Now()
 	} else {
 		clear(covered) // the figures may lack what this node has admitted
 	}
+
 	totals := p.totals()
 	excess := make(map[string]float64)
 	for name, st := range tenants {
@@ -152,6 +157,7 @@ func (p *storagePoller) ask(peers []kernel.ProcessID) (current bool) {
 		if !p.setAsking(id, true) {
 			continue
 		}
+
 		asked++
 		p.s.running.Go(func() {
 			ctx, cancel := context.WithTimeout(p.s.ctx, measureTimeout)
@@ -162,6 +168,7 @@ func (p *storagePoller) ask(peers []kernel.ProcessID) (current bool) {
 			answered <- m != nil && !m.Reused
 		})
 	}
+
 	own := p.s.measure()
 	p.receive(p.s.cfg.Controller.Process(), own)
 	current = !own.Reused && asked == len(peers)
@@ -211,9 +218,11 @@ func (p *storagePoller) totals() map[string]size {
 	state := p.s.cfg.View.State()
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	maps.DeleteFunc(p.groups, func(loc kernel.Location, _ *quotapb.GroupBytes) bool {
 		return loc.Group == 0 && state.ProcessEnded(loc.Process)
 	})
+
 	totals := make(map[string]size)
 	for _, g := range p.groups {
 		for _, t := range g.Tenants {

@@ -88,12 +88,14 @@ func (t *Throttle) resolve() {
 			stages = append(stages, stage{t.s.rates.bucket(rateKey{by, unit}, limit, now), unit})
 		}
 	}
+
 	tenant := quotasOf(t.s.cfg.View.State(), Scope{Tenant: t.limits.subject.Tenant})
 	for unit, name := range rateQuotas {
 		if limit, ok := tenant.Limit(name); ok {
 			stages = append(stages, stage{t.tenantBucket(unit, limit, now), unit})
 		}
 	}
+
 	if t.limits.slowed == t.client.Tenant().Account() {
 		stages = append(stages, stage{t.s.slowed, int(quotapb.Demand_BYTES)})
 	}
@@ -156,11 +158,13 @@ func (t *Throttle) delay(cost [units]float64) time.Duration {
 	if !t.refresh() {
 		return 0
 	}
+
 	l := t.limits
 	if l.cost != cost {
 		t.Cancel()
 		l.cost = cost
 	}
+
 	now := time.Now()
 	for l.passed < len(l.stages) {
 		st := l.stages[l.passed]
@@ -173,6 +177,7 @@ func (t *Throttle) delay(cost [units]float64) time.Duration {
 			l.ticket = ticket
 			l.hasTicket = !ready
 		}
+
 		if l.hasTicket {
 			if wait := st.bucket.poll(l.ticket, cost[st.unit], now); wait > 0 {
 				if !l.waiting {
@@ -185,6 +190,7 @@ func (t *Throttle) delay(cost [units]float64) time.Duration {
 		l.hasTicket = false
 		l.passed++
 	}
+
 	l.passed = 0
 	l.waiting = false
 	return 0
@@ -196,6 +202,7 @@ func (t *Throttle) Wait(stop <-chan struct{}, request ...Publish) bool {
 	if !t.Limited() {
 		return true
 	}
+
 	var permitted, refused Publish
 	refusals := 0
 	for i := range request {

@@ -42,6 +42,7 @@ func (s *Service) List(ctx context.Context, match func(Scope) bool) (list []Quot
 			req.Subjects = append(req.Subjects, Subject{Tenant: scope.Tenant, User: scope.User}.proto())
 		}
 	})
+
 	answers := s.count(ctx, req)
 	for i := range list {
 		q := &list[i]
@@ -53,6 +54,7 @@ func (s *Service) List(ctx context.Context, match func(Scope) bool) (list []Quot
 			q.Usage = st.stored.Load() // the figure by which this node refuses publishes
 			continue
 		}
+
 		for _, answer := range answers {
 			part := answer.Usage[subjectIndex[i]].GetByQuota()[q.Name]
 			if q.Name == kernel.QuotaMemory {
@@ -70,14 +72,17 @@ func (s *Service) count(ctx context.Context, req *quotapb.CountRequest) []*quota
 	if len(req.Subjects) == 0 {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, countTimeout)
 	defer cancel()
+
 	peers := s.peers()
 	answers := make([]*quotapb.CountResponse, len(peers))
 	var calls sync.WaitGroup
 	for i, id := range peers {
 		calls.Go(func() { answers[i], _ = s.at(id).Count(ctx, req, rpc.Once) })
 	}
+
 	own, _ := server{s}.Count(ctx, req) // it never fails
 	calls.Wait()
 	return slices.DeleteFunc(append(answers, own), func(a *quotapb.CountResponse) bool { return len(a.GetUsage()) != len(req.Subjects) })

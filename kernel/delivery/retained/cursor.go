@@ -42,11 +42,13 @@ func (c *Cursor) Next(max, bytes int, admit func(bytes int) bool) (list []kernel
 	if c.done {
 		return nil, false, nil
 	}
+
 	c.next.MaxMessages, c.next.MaxBytes = uint32(max), int64(bytes)
 	page, err := c.page()
 	if err != nil {
 		return nil, true, unavailable(err)
 	}
+
 	c.next.Newest, list = &page.Newest, make([]kernel.Retained, 0, len(page.Messages))
 	for _, m := range page.Messages {
 		r, ok := kernel.Retained{Name: string(m.Name), Record: m.Record.Kernel(), Version: m.Version}, true
@@ -59,6 +61,7 @@ func (c *Cursor) Next(max, bytes int, admit func(bytes int) bool) (list []kernel
 				return list, true, err
 			}
 		}
+
 		if ok {
 			list = append(list, r)
 		}
@@ -70,8 +73,8 @@ func (c *Cursor) Next(max, bytes int, admit func(bytes int) bool) (list []kernel
 func (c *Cursor) page() (*retainedpb.PageResponse, error) {
 	ctx, cancel := context.WithTimeout(c.s.ctx, readTimeout)
 	defer cancel()
-	if st := c.s.store(c.tenant.Home().Group); st != nil { // a direct call saves a copy of the page
-		if page, err := st.Page(ctx, &c.next); st.checkTerm() == nil {
+	if ix := c.s.store(c.tenant.Home().Group); ix != nil { // a direct call saves a copy of the page
+		if page, err := ix.Page(ctx, &c.next); ix.checkTerm() == nil {
 			return page, err
 		}
 	}
@@ -86,11 +89,12 @@ const probeTimeout = 250 * time.Millisecond
 func (s *Service) Probe(ctx context.Context, t *metacache.Tenant, filters [][]byte) (empty []bool) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
+
 	req := &retainedpb.ProbeRequest{Scope: []byte(Scope(t)), Filters: filters}
 	var res *retainedpb.ProbeResponse
 	var err error
-	if st := s.store(t.Home().Group); st != nil {
-		res, err = st.Probe(ctx, req)
+	if ix := s.store(t.Home().Group); ix != nil {
+		res, err = ix.Probe(ctx, req)
 	} else {
 		res, err = s.home(t).Probe(ctx, req)
 	}
@@ -118,7 +122,7 @@ func (s *Service) Count(ctx context.Context, t *metacache.Tenant) (int, error) {
 // unavailable turns CodeUnknown into CodeUnavailable, because a read has no effect.
 func unavailable(err error) error {
 	if kernel.CodeOf(err) == kernel.CodeUnknown {
-		return kernel.Errorf(kernel.CodeUnavailable, "", "", "failed to read retained messages: %v", err)
+		return kernel.NewError(kernel.CodeUnavailable, "failed to read retained messages: %v", err)
 	}
 	return err
 }
@@ -133,9 +137,11 @@ func (s *Service) Browse(ctx context.Context, c *topology.Client, filter, after 
 	if err := c.Allow(kernel.Read, topology.KindExchange, kernel.ExchangeTopic); err != nil {
 		return err
 	}
+
 	const pageMessages, pageBytes = 256, 1 << 20
 	cursor := s.Open(c.Tenant(), filter)
 	cursor.next.From = []byte(after)
+
 	for !cursor.done && ctx.Err() == nil {
 		cursor.next.Newest = nil // there is no subscription to receive later messages
 		list, _, err := cursor.Next(pageMessages, pageBytes, func(int) bool { return true })
@@ -148,5 +154,6 @@ func (s *Service) Browse(ctx context.Context, c *topology.Client, filter, after 
 			}
 		}
 	}
+
 	return ctx.Err()
 }

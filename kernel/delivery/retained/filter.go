@@ -44,6 +44,7 @@ func (f *Filter) match(name string) verdict {
 		f.target = append(f.target[:0], '$'+1)
 		return seek
 	}
+
 	pos := 0 // where in the name the level begins
 	for _, level := range f.levels {
 		if level == "#" {
@@ -52,10 +53,12 @@ func (f *Filter) match(name string) verdict {
 		if pos > len(name) {
 			return next
 		}
+
 		end := len(name)
 		if i := strings.IndexByte(name[pos:], '/'); i >= 0 {
 			end = pos + i
 		}
+
 		if word := name[pos:end]; level != "+" && word != level {
 			if word < level {
 				f.target = append(append(f.target[:0], name[:pos]...), level...)
@@ -65,6 +68,7 @@ func (f *Filter) match(name string) verdict {
 		}
 		pos = end + 1
 	}
+
 	if pos <= len(name) {
 		return f.leave(name, pos)
 	}

@@ -124,6 +124,7 @@ func found(it *item) Found {
 func (x *Index) Put(name string, value []byte, index uint64) (expires int64) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
+
 	b, i, ok := x.find(name)
 	if ok {
 		old := x.blocks[b].item(i)
@@ -132,6 +133,7 @@ func (x *Index) Put(name string, value []byte, index uint64) (expires int64) {
 		}
 		x.account(&old, -1)
 	}
+
 	x.newest = max(x.newest, index)
 	it := item{name: name, expires: max(expiry(value), 0), index: index, size: uint32(min(len(value), math.MaxUint32))}
 	if len(value) <= maxKept && x.budget.take(len(value)) {
@@ -142,6 +144,7 @@ func (x *Index) Put(name string, value []byte, index uint64) (expires int64) {
 	} else {
 		x.insert(b, i, &it)
 	}
+
 	x.account(&it, +1)
 	if it.expires != 0 {
 		x.due.push(due{it.expires, strings.Clone(name)})
@@ -156,15 +159,18 @@ func (x *Index) Put(name string, value []byte, index uint64) (expires int64) {
 func (x *Index) Delete(name string, upTo uint64) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
+
 	b, i, ok := x.find(name)
 	if !ok {
 		return
 	}
+
 	bl := x.blocks[b]
 	it := bl.item(i)
 	if it.index > upTo {
 		return
 	}
+
 	x.account(&it, -1)
 	bl.remove(i)
 	if len(bl.at) == 0 {
@@ -233,26 +239,29 @@ func (x *Index) insert(b, i int, it *item) {
 func (x *Index) Page(f *Filter, from string, max int, out []Found) (_ []Found, nextName string, more bool) {
 	x.mu.RLock()
 	defer x.mu.RUnlock()
+
 	if from == "" {
 		from = f.first
 	}
-	c := position{x: x}
-	c.seek(from)
-	for looked := 0; c.valid(); looked++ {
-		name := c.name()
+	p := position{x: x}
+	p.seek(from)
+
+	for looked := 0; p.valid(); looked++ {
+		name := p.name()
 		if max == 0 || looked == maxScan {
 			return out, name, true
 		}
+
 		switch f.match(name) {
 		case matches:
-			it := c.item()
+			it := p.item()
 			out = append(out, found(&it))
 			max--
-			c.next()
+			p.next()
 		case next:
-			c.next()
+			p.next()
 		case seek:
-			c.skip(unsafe.String(unsafe.SliceData(f.target), len(f.target)))
+			p.skip(unsafe.String(unsafe.SliceData(f.target), len(f.target)))
 		case ended:
 			return out, "", false
 		}
@@ -266,41 +275,41 @@ type position struct {
 	b, i int
 }
 
-func (c *position) valid() bool { return c.b < len(c.x.blocks) }
+func (p *position) valid() bool { return p.b < len(p.x.blocks) }
 
-func (c *position) item() item { return c.x.blocks[c.b].item(c.i) }
+func (p *position) item() item { return p.x.blocks[p.b].item(p.i) }
 
-func (c *position) name() string { return c.x.blocks[c.b].name(c.i) }
+func (p *position) name() string { return p.x.blocks[p.b].name(p.i) }
 
-func (c *position) next() {
-	c.i++
-	if c.i == len(c.x.blocks[c.b].at) {
-		c.b, c.i = c.b+1, 0
+func (p *position) next() {
+	p.i++
+	if p.i == len(p.x.blocks[p.b].at) {
+		p.b, p.i = p.b+1, 0
 	}
 }
 
 // seek goes to the first name that is not before the given one.
-func (c *position) seek(name string) {
-	c.b, c.i, _ = c.x.find(name)
-	if c.valid() && c.i == len(c.x.blocks[c.b].at) {
-		c.b, c.i = c.b+1, 0
+func (p *position) seek(name string) {
+	p.b, p.i, _ = p.x.find(name)
+	if p.valid() && p.i == len(p.x.blocks[p.b].at) {
+		p.b, p.i = p.b+1, 0
 	}
 }
 
 // skip is seek of a name after the present one, which is often close.
-func (c *position) skip(name string) {
+func (p *position) skip(name string) {
 	const near = 4
 	for range near {
-		c.next()
-		if !c.valid() || kernel.CompareTopics(c.name(), name) >= 0 {
+		p.next()
+		if !p.valid() || kernel.CompareTopics(p.name(), name) >= 0 {
 			return
 		}
 	}
-	if bl := c.x.blocks[c.b]; kernel.CompareTopics(bl.name(len(bl.at)-1), name) >= 0 {
-		c.i, _ = bl.search(name)
+	if bl := p.x.blocks[p.b]; kernel.CompareTopics(bl.name(len(bl.at)-1), name) >= 0 {
+		p.i, _ = bl.search(name)
 		return
 	}
-	c.seek(name)
+	p.seek(name)
 }
 
 // due is when a message expires. The message of that name may have another
@@ -333,6 +342,7 @@ func (h *dueHeap) pop() due {
 	s[last] = due{}
 	s = s[:last]
 	*h = s
+
 	for i := 0; ; {
 		least := i
 		for c := 2*i + 1; c <= 2*i+2 && c < last; c++ {
@@ -372,6 +382,7 @@ type Expired struct {
 func (x *Index) Expire(now int64, max int) (list []Expired, wait int64) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
+
 	for len(x.due) > 0 && len(list) < max && x.due[0].at <= now {
 		d := x.due.pop()
 		if b, i, ok := x.find(d.name); ok {
@@ -380,6 +391,7 @@ func (x *Index) Expire(now int64, max int) (list []Expired, wait int64) {
 			}
 		}
 	}
+
 	if len(x.due) > 0 {
 		wait = x.due[0].at
 	}

@@ -38,109 +38,113 @@ func newIndexer(ctx context.Context, s *Service, l *leader.Leader) *indexer {
 }
 
 // run loads the indexes and then sweeps until the term ends.
-func (st *indexer) run() {
-	defer st.release()
-	for err := st.load(); err != nil; err = st.load() {
-		if st.ctx.Err() == nil {
-			st.s.cfg.Logger.Error().Err(err).Msg("failed to load retained messages; subscribers wait for them until a retry succeeds")
+func (ix *indexer) run() {
+	defer ix.release()
+	for err := ix.load(); err != nil; err = ix.load() {
+		if ix.ctx.Err() == nil {
+			ix.s.cfg.Logger.Error().Err(err).Msg("failed to load retained messages; subscribers wait for them until a retry succeeds")
 		}
-		if !kernel.Sleep(st.ctx, sweepRetry) {
+		if !kernel.Sleep(ix.ctx, sweepRetry) {
 			return
 		}
 	}
-	st.mu.Lock()
-	st.deleted = nil
-	st.mu.Unlock()
-	close(st.loaded)
-	st.sweepAt(1)
-	st.runSweeps()
+
+	ix.mu.Lock()
+	ix.deleted = nil
+	ix.mu.Unlock()
+
+	close(ix.loaded)
+	ix.sweepAt(1)
+	ix.runSweeps()
 }
 
 // load adds the stored messages to the indexes, while apply adds later writes.
-func (st *indexer) load() error {
-	return st.leader.Store().IterateAt(Prefix(), func(key, value []byte, index uint64) error {
-		st.mu.Lock()
-		defer st.mu.Unlock()
-		if _, deleted := st.deleted[string(key)]; !deleted {
-			st.write(index, kernel.KV{Key: key, Value: value})
+func (ix *indexer) load() error {
+	return ix.leader.Store().IterateAt(Prefix(), func(key, value []byte, index uint64) error {
+		ix.mu.Lock()
+		defer ix.mu.Unlock()
+		if _, deleted := ix.deleted[string(key)]; !deleted {
+			ix.write(index, kernel.KV{Key: key, Value: value})
 		}
-		return st.ctx.Err()
+		return ix.ctx.Err()
 	})
 }
 
 // release returns the cached messages to the node's budget.
-func (st *indexer) release() {
-	st.mu.Lock()
-	indexes := st.indexes
-	st.indexes = nil
-	st.mu.Unlock()
+func (ix *indexer) release() {
+	ix.mu.Lock()
+	indexes := ix.indexes
+	ix.indexes = nil
+	ix.mu.Unlock()
 	for _, x := range indexes {
 		x.Clear()
 	}
 }
 
 // index returns the index of a tenant, for reading.
-func (st *indexer) index(scope string) *Index {
-	st.mu.Lock()
-	defer st.mu.Unlock()
-	if x := st.indexes[scope]; x != nil {
+func (ix *indexer) index(scope string) *Index {
+	ix.mu.Lock()
+	defer ix.mu.Unlock()
+	if x := ix.indexes[scope]; x != nil {
 		return x
 	}
-	return st.empty
+	return ix.empty
 }
 
 // all returns the indexes by Scope.
-func (st *indexer) all() map[string]*Index {
-	st.mu.Lock()
-	defer st.mu.Unlock()
-	return maps.Clone(st.indexes)
+func (ix *indexer) all() map[string]*Index {
+	ix.mu.Lock()
+	defer ix.mu.Unlock()
+	return maps.Clone(ix.indexes)
 }
 
 // apply updates the indexes from writes in log order.
-func (st *indexer) apply(index uint64, written []kernel.KV) {
+func (ix *indexer) apply(index uint64, written []kernel.KV) {
 	for _, kv := range written {
 		if IsKey(kv.Key) {
-			st.mu.Lock()
-			st.write(index, kv)
-			st.mu.Unlock()
+			ix.mu.Lock()
+			ix.write(index, kv)
+			ix.mu.Unlock()
 		}
 	}
 }
 
-// write indexes one write. st.mu is held.
-func (st *indexer) write(index uint64, kv kernel.KV) {
+// write indexes one write. ix.mu is held.
+func (ix *indexer) write(index uint64, kv kernel.KV) {
 	scope, topic, message, err := ParseEntry(kv.Key, kv.Value)
 	if err != nil {
-		st.s.cfg.Discards.Add(kernel.DiscardCorrupt, 1, kernel.DiscardSource{Err: err})
+		ix.s.cfg.Discards.Add(kernel.DiscardCorrupt, 1, kernel.DiscardSource{Err: err})
 		return
 	}
-	x := st.indexes[scope]
+
+	x := ix.indexes[scope]
 	switch {
-	case st.indexes == nil:
+	case ix.indexes == nil:
 	case kv.Value == nil:
-		st.delete(x, topic, kv)
+		ix.delete(x, topic, kv)
 	default:
 		if x == nil {
-			x = NewIndex(st.s.budget)
-			st.indexes[strings.Clone(scope)] = x
+			x = NewIndex(ix.s.budget)
+			ix.indexes[strings.Clone(scope)] = x
 		}
 		if IsHashed(topic) {
-			st.hashed[string(kv.Key)] = topic
+			ix.hashed[string(kv.Key)] = topic
 		}
-		st.schedule(x.Put(topic, message, index))
+		ix.schedule(x.Put(topic, message, index))
 	}
 }
 
-// delete removes a topic from x, which may be nil. topic is empty if the key is hashed. st.mu
+// delete removes a topic from x, which may be nil. topic is empty if the key is hashed. ix.mu
 // is held.
-func (st *indexer) delete(x *Index, topic string, kv kernel.KV) {
+func (ix *indexer) delete(x *Index, topic string, kv kernel.KV) {
 	upTo := kv.UpTo
 	if upTo == 0 {
 		upTo = math.MaxUint64
-		if st.deleted != nil {
-			st.deleted[string(kv.Key)] = struct{}{}
+		if ix.deleted != nil {
+			ix.deleted[string(kv.Key)] = struct{}{}
 		}
 	}
+
 	if x == nil {
 		return
 	}
@@ -148,26 +152,29 @@ func (st *indexer) delete(x *Index, topic string, kv kernel.KV) {
 		x.Delete(topic, upTo)
 		return
 	}
-	topic = st.hashed[string(kv.Key)]
+
+	topic = ix.hashed[string(kv.Key)]
 	x.Delete(topic, upTo)
 	if _, kept := x.Size(topic); !kept {
-		delete(st.hashed, string(kv.Key))
+		delete(ix.hashed, string(kv.Key))
 	}
 }
 
 // checkLimits returns CodeLimit if a write would take its tenant beyond the limits. Writes in
 // flight do not count, nor do messages that are not loaded yet.
-func (st *indexer) checkLimits(puts []kernel.KV) error {
-	limits := &st.s.cfg.Limits
+func (ix *indexer) checkLimits(puts []kernel.KV) error {
+	limits := &ix.s.cfg.Limits
 	for _, kv := range puts {
 		if kv.Value == nil || !IsKey(kv.Key) {
 			continue
 		}
+
 		scope, name, message, err := ParseEntry(kv.Key, kv.Value)
 		if err != nil {
 			return err
 		}
-		x := st.index(scope)
+
+		x := ix.index(scope)
 		old, exists := x.Size(name)
 		if !exists && x.Len() >= limits.Messages {
 			return kernel.Errorf(kernel.CodeLimit, "topic", name, "too many retained messages in the vhost (limit %d, retained.messages)", limits.Messages)

@@ -46,6 +46,7 @@ func ParseEntry(key, value []byte) (tenant, topic string, message []byte, err er
 	case value == nil:
 		return tenant, "", nil, nil
 	}
+
 	rd := &codec.Reader{B: value}
 	topic = rd.String()
 	if rd.Err() != nil {
@@ -129,6 +130,7 @@ func ReadMessage(b []byte) (r kernel.Record, err error) {
 	if v := rd.Byte(); rd.Err() == nil && v != FormatVersion {
 		return r, fmt.Errorf("%w %d", ErrVersion, v)
 	}
+
 	rd.Int() // the expiry is among the headers, too
 	r.Timestamp = rd.Int()
 	r.Key, r.Value = readBytes(rd), readBytes(rd)
@@ -137,6 +139,7 @@ func ReadMessage(b []byte) (r kernel.Record, err error) {
 	for ; n > 0 && rd.Err() == nil; n-- {
 		r.Headers = append(r.Headers, kernel.Header{Key: rd.String(), Value: readBytes(rd)})
 	}
+
 	if err := rd.Done(); err != nil {
 		return kernel.Record{}, fmt.Errorf("retained message: %w", err)
 	}

@@ -67,22 +67,24 @@ func New(cfg Config) *Service {
 	if cfg.Now == nil {
 		cfg.Now = time.Now
 	}
+
 	s := &Service{cfg: cfg, budget: NewBudget(l.Memory), started: cfg.Now().UnixMilli()}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.stores = leader.NewTerms(cfg.Host, leader.TermConfig[*indexer]{Open: s.open, Run: (*indexer).run})
 	s.unwatch = cfg.View.Watch(s.watch)
 	cfg.Host.OnKV(func(group uint32, index uint64, written []kernel.KV) {
 		s.noteIDs(written)
-		if st := s.store(group); st != nil {
-			st.apply(index, written)
+		if ix := s.store(group); ix != nil {
+			ix.apply(index, written)
 		}
 	})
+
 	cfg.Host.OnPut(func(loc kernel.Location, puts []kernel.KV, id kernel.DedupID) (omit bool, err error) {
 		if s.isRetry(puts, id) {
 			return true, nil
 		}
-		if st := s.store(loc.Group); st != nil {
-			return false, st.checkLimits(puts)
+		if ix := s.store(loc.Group); ix != nil {
+			return false, ix.checkLimits(puts)
 		}
 		return false, nil
 	})
@@ -97,15 +99,15 @@ func (s *Service) Close() {
 }
 
 func (s *Service) open(ctx context.Context, l *leader.Leader) *indexer {
-	st := newIndexer(ctx, s, l)
-	s.cfg.Router.Register(ctx, l.Location(), &retainedpb.Retained_ServiceDesc, st)
-	return st
+	ix := newIndexer(ctx, s, l)
+	s.cfg.Router.Register(ctx, l.Location(), &retainedpb.Retained_ServiceDesc, ix)
+	return ix
 }
 
 // store returns the store of a data group, or nil if this node does not lead it.
 func (s *Service) store(group uint32) *indexer {
-	st, _ := s.stores.At(kernel.Location{Group: group})
-	return st
+	ix, _ := s.stores.At(kernel.Location{Group: group})
+	return ix
 }
 
 // watch starts a sweep when a tenant may have been deleted.
@@ -118,16 +120,16 @@ func (s *Service) watch(_, _ *catalog.State, changes []catalog.Op) {
 	if !dropped {
 		return
 	}
-	for st := range s.stores.All() {
-		st.sweepAt(1)
+	for ix := range s.stores.All() {
+		ix.sweepAt(1)
 	}
 }
 
 // Len returns the number of retained messages in the data groups that this node leads.
 func (s *Service) Len() (n int) {
 	for _, t := range s.cfg.View.Tenants() {
-		if st := s.store(t.Home().Group); st != nil {
-			n += st.index(Scope(t)).Len()
+		if ix := s.store(t.Home().Group); ix != nil {
+			n += ix.index(Scope(t)).Len()
 		}
 	}
 	return n
@@ -136,8 +138,8 @@ func (s *Service) Len() (n int) {
 // Bytes returns the size of a tenant's retained messages and their names, or 0 unless this node
 // leads its home group.
 func (s *Service) Bytes(t *metacache.Tenant) int64 {
-	if st := s.store(t.Home().Group); st != nil {
-		return st.index(Scope(t)).Bytes()
+	if ix := s.store(t.Home().Group); ix != nil {
+		return ix.index(Scope(t)).Bytes()
 	}
 	return 0
 }

@@ -17,14 +17,17 @@ func (s *Service) noteIDs(written []kernel.KV) {
 		if !IsKey(kv.Key) || !bytes.Contains(kv.Value, []byte(kernel.HeaderDedup)) {
 			continue
 		}
+
 		_, _, message, err := ParseEntry(kv.Key, kv.Value)
 		if err != nil {
 			continue // the indexer reports it
 		}
+
 		r, _ := ReadMessage(message) // a corrupt one has no headers
 		if r.Timestamp < s.started {
 			continue
 		}
+
 		for _, h := range r.Headers {
 			if h.Key == kernel.HeaderDedup {
 				s.written.Succeeded(duplicate.NewKey(kv.Key, kernel.NewDedupID(h.Value)), r.Timestamp)

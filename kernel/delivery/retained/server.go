@@ -10,49 +10,52 @@ import (
 )
 
 // loadedIndex returns a tenant's index once it is complete.
-func (st *indexer) loadedIndex(ctx context.Context, scope []byte) (*Index, error) {
+func (ix *indexer) loadedIndex(ctx context.Context, scope []byte) (*Index, error) {
 	select {
-	case <-st.loaded:
-		return st.index(string(scope)), nil
+	case <-ix.loaded:
+		return ix.index(string(scope)), nil
 	case <-ctx.Done():
-		return nil, kernel.Errorf(kernel.CodeUnavailable, "", "", "retained messages are still being loaded")
+		return nil, kernel.NewError(kernel.CodeUnavailable, "retained messages are still being loaded")
 	}
 }
 
 // checkTerm must follow a read, because the indexes are emptied when the term ends.
-func (st *indexer) checkTerm() error {
-	if st.ctx.Err() != nil {
+func (ix *indexer) checkTerm() error {
+	if ix.ctx.Err() != nil {
 		return rpc.ErrNotLeader
 	}
 	return nil
 }
 
 // Page implements retainedpb.RetainedServer.
-func (st *indexer) Page(ctx context.Context, req *retainedpb.PageRequest) (*retainedpb.PageResponse, error) {
-	x, err := st.loadedIndex(ctx, req.Scope)
+func (ix *indexer) Page(ctx context.Context, req *retainedpb.PageRequest) (*retainedpb.PageResponse, error) {
+	x, err := ix.loadedIndex(ctx, req.Scope)
 	if err != nil {
 		return nil, err
 	}
+
 	page := &retainedpb.PageResponse{Newest: x.Newest()}
 	if req.Newest != nil {
 		page.Newest = *req.Newest
 	}
 	found, next, more := x.Page(NewFilter(string(req.Filter)), string(req.From), int(req.MaxMessages), nil)
 	scope := string(req.Scope)
-	now := st.s.cfg.Now().UnixMilli()
+	now := ix.s.cfg.Now().UnixMilli()
 	bytes := req.MaxBytes
+
 	for i := range found {
 		f := &found[i]
 		if bytes <= 0 {
 			next, more = f.Name, true
 			break
 		}
-		if f.Index > page.Newest || f.Expires != 0 && f.Expires <= now {
+		if f.Index > page.Newest || (f.Expires != 0 && f.Expires <= now) {
 			continue
 		}
+
 		m := &retainedpb.Message{Name: []byte(f.Name), Version: f.Index, Size: int64(f.Size)}
 		if f.Size < kernel.LargeDelivery {
-			if m.Record, err = st.read(scope, f); err != nil {
+			if m.Record, err = ix.read(scope, f); err != nil {
 				return nil, err
 			} else if m.Record == nil {
 				continue
@@ -61,12 +64,12 @@ func (st *indexer) Page(ctx context.Context, req *retainedpb.PageRequest) (*reta
 		page.Messages, bytes = append(page.Messages, m), bytes-m.Size
 	}
 	page.Next, page.More = []byte(next), more
-	return page, st.checkTerm()
+	return page, ix.checkTerm()
 }
 
 // Probe implements retainedpb.RetainedServer.
-func (st *indexer) Probe(ctx context.Context, req *retainedpb.ProbeRequest) (*retainedpb.ProbeResponse, error) {
-	x, err := st.loadedIndex(ctx, req.Scope)
+func (ix *indexer) Probe(ctx context.Context, req *retainedpb.ProbeRequest) (*retainedpb.ProbeResponse, error) {
+	x, err := ix.loadedIndex(ctx, req.Scope)
 	if err != nil {
 		return nil, err
 	}
@@ -76,52 +79,53 @@ func (st *indexer) Probe(ctx context.Context, req *retainedpb.ProbeRequest) (*re
 		found, _, more := x.Page(NewFilter(string(req.Filters[i])), "", 1, first[:0])
 		res.Empty[i] = len(found) == 0 && !more
 	}
-	return res, st.checkTerm()
+	return res, ix.checkTerm()
 }
 
 // Get implements retainedpb.RetainedServer.
-func (st *indexer) Get(ctx context.Context, req *retainedpb.GetRequest) (*retainedpb.Message, error) {
-	x, err := st.loadedIndex(ctx, req.Scope)
+func (ix *indexer) Get(ctx context.Context, req *retainedpb.GetRequest) (*retainedpb.Message, error) {
+	x, err := ix.loadedIndex(ctx, req.Scope)
 	if err != nil {
 		return nil, err
 	}
 	m := &retainedpb.Message{}
 	if f, ok := x.Find(string(req.Name)); ok && f.Index == req.Version {
-		if m.Record, err = st.read(string(req.Scope), &f); err != nil {
+		if m.Record, err = ix.read(string(req.Scope), &f); err != nil {
 			return nil, err
 		}
 	}
-	return m, st.checkTerm()
+	return m, ix.checkTerm()
 }
 
 // Count implements retainedpb.RetainedServer.
-func (st *indexer) Count(ctx context.Context, req *retainedpb.CountRequest) (*retainedpb.CountResponse, error) {
-	x, err := st.loadedIndex(ctx, req.Scope)
+func (ix *indexer) Count(ctx context.Context, req *retainedpb.CountRequest) (*retainedpb.CountResponse, error) {
+	x, err := ix.loadedIndex(ctx, req.Scope)
 	if err != nil {
 		return nil, err
 	}
-	return &retainedpb.CountResponse{Messages: int64(x.Len())}, st.checkTerm()
+	return &retainedpb.CountResponse{Messages: int64(x.Len())}, ix.checkTerm()
 }
 
 // read returns a message, or nil if it is corrupt or has been deleted or expired meanwhile.
-func (st *indexer) read(scope string, f *Found) (_ *kernelpb.Record, err error) {
+func (ix *indexer) read(scope string, f *Found) (_ *kernelpb.Record, err error) {
 	value := []byte(f.Value)
 	if f.Value == "" {
 		key := Key(scope, f.Name)
-		if value, err = st.leader.Store().Get(key); err != nil || value == nil {
+		if value, err = ix.leader.Store().Get(key); err != nil || value == nil {
 			return nil, err
 		}
 		_, _, value, err = ParseEntry(key, value)
 	}
+
 	var r kernel.Record
 	if err == nil {
 		r, err = ReadMessage(value)
 	}
 	if err != nil {
-		st.s.cfg.Discards.Add(kernel.DiscardCorrupt, 1, kernel.DiscardSource{Tenant: tenantOf(scope), Topic: f.Name, Err: err})
+		ix.s.cfg.Discards.Add(kernel.DiscardCorrupt, 1, kernel.DiscardSource{Tenant: tenantOf(scope), Topic: f.Name, Err: err})
 		return nil, nil
 	}
-	if at := ExpiresAt(&r); at != 0 && at <= st.s.cfg.Now().UnixMilli() {
+	if at := ExpiresAt(&r); at != 0 && at <= ix.s.cfg.Now().UnixMilli() {
 		return nil, nil
 	}
 	return kernelpb.NewRecord(&r), nil

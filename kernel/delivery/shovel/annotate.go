@@ -23,10 +23,12 @@ func annotate(spec *Spec, cluster string, m *Message) error {
 	if err := setProperties(p, spec); err != nil {
 		return err
 	}
+
 	headers, err := fieldtable.Read(p.Headers)
 	if err != nil {
 		return err
 	}
+
 	if spec.TimestampHeader {
 		headers = setField(headers, headerShovelledAt, kernel.Now().Unix())
 	}
@@ -39,10 +41,12 @@ func annotate(spec *Spec, cluster string, m *Message) error {
 		p.Flags |= amqpmessage.HasHeaders
 		p.Headers = fieldtable.Encode(headers)
 	}
+
 	r, err := amqpmessage.FromBroker(from.Exchange, from.Key, p, m.View.Value)
 	if err != nil {
 		return err
 	}
+
 	if _, died := reserved(m.View, kernel.HeaderDeath); !died { // any x-death is a client's
 		for i, h := range r.Headers {
 			if kernel.IsDeathHeader(h.Key) {
@@ -73,6 +77,7 @@ func forwardEntry(spec *Spec, cluster string) fieldtable.Table {
 			entry = setField(entry, side+"-exchange", *e.Exchange)
 		}
 	}
+
 	add("src", &spec.Source)
 	add("dest", &spec.Target)
 	return entry

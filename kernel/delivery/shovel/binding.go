@@ -21,10 +21,12 @@ func bindingChanges(state *catalog.State, spec *Spec) (missing *catalog.Binding,
 		if e.Exchange == nil || e.Remote() {
 			continue
 		}
+
 		name := ownName(source)
 		if _, g := findQueue(state, e.Tenant, name); g == nil {
 			continue
 		}
+
 		if i == 0 {
 			missing = &catalog.Binding{Tenant: e.Tenant, Binding: kernel.Binding{Exchange: *e.Exchange, Queue: name, Key: orElse(e.Key, "")}}
 		}
@@ -59,7 +61,7 @@ func (s *Service) hasExchange(tenant, name string) bool {
 // mustRebind reports whether rebind has work.
 func (s *Service) mustRebind(state *catalog.State, spec *Spec) bool {
 	missing, stale := bindingChanges(state, spec)
-	return len(stale) > 0 || missing != nil && s.hasExchange(missing.Tenant, missing.Exchange)
+	return len(stale) > 0 || (missing != nil && s.hasExchange(missing.Tenant, missing.Exchange))
 }
 
 // rebind corrects the bindings of a shovel, as it is defined now. It adds before it removes, so that no
@@ -70,6 +72,7 @@ func (s *Service) rebind(ctx context.Context, tenant, name string) (err error) {
 	if !ok {
 		return nil
 	}
+
 	missing, stale := bindingChanges(state, spec)
 	if missing != nil {
 		c, failure := s.client(spec, missing.Tenant)
@@ -78,6 +81,7 @@ func (s *Service) rebind(ctx context.Context, tenant, name string) (err error) {
 		}
 		err = failure
 	}
+
 	for _, b := range stale {
 		c, failure := s.client(spec, b.Tenant)
 		if failure == nil {

@@ -30,6 +30,7 @@ func (s *boundedSource) Receive(ctx context.Context) ([]*Message, error) {
 		if !s.whenEmpty {
 			continue
 		}
+
 		lag, err := s.Lag(ctx)
 		if err != nil {
 			return nil, err

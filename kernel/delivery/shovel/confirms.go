@@ -29,6 +29,7 @@ func (c *Confirms) Send(ctx context.Context, batch []*Message, publish func(m *M
 	c.mu.Lock()
 	c.results = make([]kernel.Result, len(batch))
 	c.mu.Unlock()
+
 	started := 0
 	var accepted []int
 	for i, m := range batch {
@@ -43,6 +44,7 @@ func (c *Confirms) Send(ctx context.Context, batch []*Message, publish func(m *M
 			break
 		}
 	}
+
 	for c.add(started) > 0 {
 		started = 0
 		select {
@@ -51,6 +53,7 @@ func (c *Confirms) Send(ctx context.Context, batch []*Message, publish func(m *M
 			return ctx.Err()
 		}
 	}
+
 	for _, i := range accepted {
 		switch res := c.results[i]; {
 		case res.Err != nil:

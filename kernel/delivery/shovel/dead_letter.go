@@ -44,6 +44,7 @@ func (t *shovelTask) Refuse(ctx context.Context, refused []*Message) (int, error
 	if t.spec.IsMove() {
 		return len(refused), nil
 	}
+
 	n, failure := len(refused), error(nil)
 	var letters []*Message
 	var positions []int
@@ -56,6 +57,7 @@ func (t *shovelTask) Refuse(ctx context.Context, refused []*Message) (int, error
 		if t.spec.discards(m) {
 			continue
 		}
+
 		letter, err := t.deadLetter(m)
 		if err != nil {
 			n, failure = i, err
@@ -63,6 +65,7 @@ func (t *shovelTask) Refuse(ctx context.Context, refused []*Message) (int, error
 		}
 		letters, positions = append(letters, letter), append(positions, i)
 	}
+
 	if len(letters) == 0 {
 		return n, failure
 	}
@@ -72,6 +75,7 @@ func (t *shovelTask) Refuse(ctx context.Context, refused []*Message) (int, error
 			m.Err = Refusal(fmt.Errorf("%w; the message is in queue '%s' at the source's broker", m.Err, letter.Key))
 		}
 	}
+
 	if err != nil {
 		return positions[stored], fmt.Errorf("dead-letter queue: %w; the message was refused: %v", err, refused[positions[stored]].Err)
 	}
@@ -85,6 +89,7 @@ func (t *shovelTask) deadLetter(m *Message) (*Message, error) {
 	if letter.View == nil {
 		return nil, m.Err
 	}
+
 	_, letter.Key = t.spec.DeadLetters()
 	from := letter.address()
 	var r kernel.Record
@@ -92,11 +97,13 @@ func (t *shovelTask) deadLetter(m *Message) (*Message, error) {
 	if _, ok := reserved(letter.View, kernel.HeaderExchange); !ok {
 		setAddress(&r, from.exchange, from.key, from.ownKey)
 	}
+
 	removeHeaders(&r, kernel.HeaderExpiresAt, kernel.HeaderTTL)
 	setText(&r, HeaderError, strings.ToValidUTF8(fmt.Sprintf("%.*s", maxErrorRunes, m.Err.Error()), "?"))
 	if errors.Is(m.Err, errLoop) {
 		setText(&r, HeaderPath, "")
 	}
+
 	if !t.spec.Source.Remote() {
 		queue, _ := sourceQueue(t.s.cfg.View.State(), t.spec)
 		ttl, _ := reserved(letter.View, kernel.HeaderTTL)
@@ -139,13 +146,16 @@ func (t *shovelTask) storeDeadLetters(ctx context.Context, letters []*Message) (
 		return 0, err
 	}
 	defer target.Close()
+
 	if err := target.Send(ctx, letters); err != nil {
 		return 0, err
 	}
+
 	// The queue is deleted after its shovel, if it is empty, and may drop what arrives from then on.
 	if current, ok := t.s.Get(spec.Tenant, spec.Name); !ok || !sameDeadLetters(current, t.definition) {
 		return 0, errReplaced
 	}
+
 	source := &spec.Source
 	for i, letter := range letters {
 		if kernel.CodeOf(letter.Err) == kernel.CodeTooLarge && source.Remote() && source.Protocol == AMQP && source.Queue != queue {
@@ -166,15 +176,18 @@ func (t *shovelTask) storeAtSource(ctx context.Context, letter *Message) error {
 	from := letter.address()
 	setText(&r, headerExchange, from.exchange)
 	setText(&r, headerRoutingKey, from.key)
+
 	for i := range r.Headers {
 		if h := &r.Headers[i]; h.Key == kernel.HeaderTable { // CC could route it back to the source
 			h.Value = amqpmessage.WithoutCC(h.Value)
 		}
 	}
+
 	view, err := NewView(&r, true)
 	if err != nil {
 		return err
 	}
+
 	spec := *t.spec
 	spec.Target = Endpoint{Protocol: AMQP, URIs: spec.Source.URIs, Queue: letter.Key, QueueArguments: classicQueue, Predeclared: spec.Source.Predeclared}
 	m := &Message{View: view, Topic: letter.Topic, Key: letter.Key, Err: errNotSent}

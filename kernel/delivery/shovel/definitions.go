@@ -79,16 +79,19 @@ func noShovel(tenant, name string) error {
 func (s *Service) change(ctx context.Context, tenant, name string, edit func(tx *controller.Tx, old *Spec) (*Spec, error)) (old, next *Spec, err error) {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
+
 	_, err = s.cfg.Controller.Update(ctx, func(tx *controller.Tx) (err error) {
 		tx.RLock(tenant)
 		tx.Lock(topology.ShovelKey(tenant, ""))
 		if _, ok := tx.State.Tenant(tenant); !ok {
 			return topology.NoTenant(tenant)
 		}
+
 		old, _ = specIn(tx.State, tenant, name)
 		if next, err = edit(tx, old); err != nil || next == old {
 			return err
 		}
+
 		op := catalog.PutValue{Key: topology.ShovelKey(tenant, name)}
 		if next != nil {
 			if op.Value, err = json.Marshal(next); err != nil {
@@ -101,13 +104,15 @@ func (s *Service) change(ctx context.Context, tenant, name string, edit func(tx 
 	if err != nil || next == old {
 		return old, next, err
 	}
+
 	if next != nil && next.Result == nil && !next.Source.Remote() {
 		// A subscription is then in force when the call returns, and begins before the one that it
 		// replaces ends. The shovel repeats this and reports a failure.
-		if !next.Stopped || old != nil && old.Source.collects() && next.Source.collects() && old.ID != next.ID {
+		if !next.Stopped || (old != nil && old.Source.collects() && next.Source.collects() && old.ID != next.ID) {
 			_ = s.declareSource(ctx, next)
 		}
 	}
+
 	if old != nil {
 		s.deleteUnusedQueues(ctx, old, next)
 	}
@@ -128,6 +133,7 @@ func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created b
 	if err := users.CheckRunsAs(kindShovel, spec.User); err != nil && spec.Subject == "" {
 		return false, err
 	}
+
 	encoded, err := json.Marshal(&spec)
 	if err != nil || len(encoded) > maxSpecBytes {
 		return false, kernel.Errorf(kernel.CodeInvalid, kindShovel, spec.Name, "the definition must be valid JSON of at most %d bytes", maxSpecBytes)
@@ -135,28 +141,33 @@ func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created b
 	if s.cfg.Remote == nil {
 		return false, kernel.Errorf(kernel.CodeNotImplemented, kindShovel, spec.Name, "this broker has no shovels")
 	}
+
 	if authorize {
 		if err := s.authorize(&spec); err != nil {
 			return false, err
 		}
 	}
+
 	old, stored, err := s.change(ctx, spec.Tenant, spec.Name, func(tx *controller.Tx, old *Spec) (*Spec, error) {
 		replaced, _ := tx.State.Value(topology.ShovelKey(spec.Tenant, spec.Name))
 		growth := metacache.ShovelBytes(encoded) - metacache.ShovelBytes(replaced)
 		if err := s.cfg.View.Accounts().Of(spec.Tenant).Admit(account.Catalog, growth); err != nil {
 			return nil, err
 		}
+
 		next := spec
 		next.ID, next.Created = strings.ToLower(rand.Text()[:14]), kernel.Now()
 		if old == nil {
 			next.Stopped = next.Stopped || next.LacksPassword()
 			return &next, s.makeRoom(tx, &next)
 		}
+
 		next.Source.restorePasswords(&old.Source)
 		next.Target.restorePasswords(&old.Target)
 		next.Stopped = next.Stopped || next.LacksPassword()
 		return &next, next.inherit(old)
 	})
+
 	if err == nil && stored.Warning != "" {
 		s.cfg.Logger.Warn().Str("vhost", spec.Tenant).Str("shovel", spec.Name).Msg("changed the source of a shovel; " + stored.Warning)
 	}
@@ -177,12 +188,14 @@ func (s *Service) makeRoom(tx *controller.Tx, spec *Spec) error {
 			moves++
 		}
 	}
+
 	switch {
 	case len(all) >= maxShovels:
 		return kernel.Errorf(kernel.CodeLimit, kindShovel, spec.Name, "too many shovels in the vhost (limit %d)", maxShovels)
 	case spec.Parameters == nil && moves >= maxUserMoves:
-		return kernel.Errorf(kernel.CodeLimit, "", "", "too many unfinished moves of user '%s' in the vhost (limit %d)", spec.User, maxUserMoves)
+		return kernel.NewError(kernel.CodeLimit, "too many unfinished moves of user '%s' in the vhost (limit %d)", spec.User, maxUserMoves)
 	}
+
 	slices.SortFunc(finished, func(a, b *Spec) int { return a.Created.Compare(b.Created) })
 	for _, old := range finished[:max(len(finished)-keptMoves, 0)] {
 		tx.Add(catalog.PutValue{Key: topology.ShovelKey(old.Tenant, old.Name)})

@@ -56,6 +56,7 @@ func (s *Spec) inherit(old *Spec) error {
 	}
 	s.Subscriber = old.SubscriberID()
 	s.Former, s.Cancelled = slices.Clone(old.Former), slices.Clone(old.Cancelled)
+
 	switch e := old.Source; {
 	case !e.collects():
 	case e.Remote():
@@ -66,6 +67,7 @@ func (s *Spec) inherit(old *Spec) error {
 	default:
 		s.Former = append(s.Former, e)
 	}
+
 	s.Former = slices.DeleteFunc(s.Former, func(e Endpoint) bool { return e.sameQueue(&s.Source) })
 	s.Cancelled = slices.DeleteFunc(s.Cancelled, func(c Subscription) bool { return s.Source.Remote() && c == s.Source.subscription() })
 	s.Cancelled = s.Cancelled[max(len(s.Cancelled)-maxFormer, 0):]
@@ -116,6 +118,7 @@ func (s *Service) deleteUnusedQueues(ctx context.Context, old, next *Spec) {
 			s.deleteOwnQueue(ctx, source, at > 0)
 		}
 	}
+
 	if next == nil || !sameDeadLetters(old, next) {
 		s.deleteDeadLetterQueue(ctx, old)
 	}

@@ -75,6 +75,7 @@ func (s *Service) joinSpread(ctx context.Context, t *kernel.Topic, g *catalog.Sh
 		n, err := s.cfg.Groups.ShareGroup(current, g.Address.Group, g.Created, state.Revision()).Count(ctx, false)
 		return n.Ready + n.Held, err
 	}
+
 	req := joinRequest(g, tag)
 	req.Connection = kernel.ConnectionID(s.cfg.Controller.Process()) << 32 // so that new leaders wait for its claims
 	source.consumer, err = s.cfg.Groups.Join(ctx, req, source)
@@ -86,12 +87,14 @@ func (s *GroupSource) Deliver(batch []kernel.Delivery) {
 	messages := make([]Message, len(batch))
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for i := range batch {
 		d := &batch[i]
 		messages[i] = Message{View: d.Record.Clone(), Topic: s.topic, Partition: d.Partition, Partitions: s.partitions, Offset: d.Offset}
 		s.next = append(s.next, &messages[i])
 		s.nextBytes += d.Record.Size
 	}
+
 	s.credit -= len(batch)
 	if s.nextBytes >= MaxBatchBytes && s.credit > 0 {
 		s.consumer.Credit(-s.credit)
@@ -117,16 +120,19 @@ func (s *GroupSource) Receive(ctx context.Context) ([]*Message, error) {
 		s.next, s.nextBytes = nil, 0
 		s.credit += more
 		s.mu.Unlock()
+
 		s.out = append(s.out, batch...)
 		if ended != nil {
 			return nil, ended
 		}
+
 		if more > 0 {
 			s.consumer.Credit(more)
 		}
 		if len(batch) > 0 {
 			return batch, nil
 		}
+
 		select {
 		case <-s.arrived:
 		case <-ctx.Done():

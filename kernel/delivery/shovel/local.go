@@ -113,10 +113,12 @@ func (s *Service) authorize(spec *Spec) error {
 			return err
 		}
 	}
+
 	e := &spec.Target
 	if e.Remote() {
 		return nil
 	}
+
 	c, err := s.client(spec, e.Tenant)
 	switch {
 	case err != nil:
@@ -144,16 +146,19 @@ func (s *Service) authorizeSource(spec *Spec) error {
 	if err != nil {
 		return err
 	}
+
 	state := s.cfg.View.State()
 	name, own := sourceQueue(state, spec)
 	if err := c.Allow(kernel.Read, topology.KindQueue, name); err != nil {
 		return err
 	}
+
 	if e.Exchange != nil {
 		if err := c.Allow(kernel.Read, topology.KindExchange, *e.Exchange); err != nil {
 			return err
 		}
 	}
+
 	topic, g := findQueue(state, e.Tenant, name)
 	switch {
 	case spec.Parameters == nil && own:
@@ -173,6 +178,7 @@ func (s *Service) declareSource(ctx context.Context, spec *Spec) error {
 	if err != nil {
 		return err
 	}
+
 	state := s.cfg.View.State()
 	name, own := sourceQueue(state, spec)
 	if _, g := findQueue(state, e.Tenant, name); g == nil {
@@ -188,10 +194,12 @@ func (s *Service) declareSource(ctx context.Context, spec *Spec) error {
 		case e.Protocol != MQTT && e.Exchange == nil:
 			q.Start = kernel.Position{Kind: kernel.AtStart}
 		}
+
 		if _, err := c.DeclareQueue(ctx, q); err != nil {
 			return err
 		}
 	}
+
 	if e.Exchange != nil {
 		_ = s.rebind(ctx, spec.Tenant, spec.Name) // the status shows a failure, and the backlog need not wait
 	}
@@ -256,7 +264,7 @@ func (s *Service) queueFor(c *topology.Client, name string) (*kernel.Topic, *cat
 	state := s.cfg.View.State()
 	topic, g := findQueue(state, c.Tenant().Name(), name)
 	switch {
-	case topic == nil || !topic.Visible() || g == nil && kernel.IsShare(name):
+	case topic == nil || !topic.Visible() || (g == nil && kernel.IsShare(name)):
 		return nil, nil, topology.NoQueue(c.Tenant().Name(), name)
 	case kernel.IsShare(name) && !g.Address.IsOwn() && (topic.Kind != kernel.Plain || state.ShareGroupCount(topic.ID) > 1):
 		return nil, nil, kernel.Errorf(kernel.CodePrecondition, topology.KindQueue, name, "a message cannot be added to this share group alone")

@@ -36,13 +36,16 @@ func (s *Service) openLocalTarget(ctx context.Context, spec *Spec) (*localTarget
 	if err != nil {
 		return nil, err
 	}
+
 	t := &localTarget{s: s, spec: spec, client: c, room: map[kernel.TopicID]*shovelpb.RoomResponse{}}
 	if err := s.declareTarget(ctx, c, &spec.Target, nil); err != nil {
 		return nil, err
 	}
+
 	t.confirms = NewConfirms(t.classify)
 	t.publisher = s.cfg.Publish.NewShovelPublisher(c, ctx.Done(), t.confirms, true)
 	t.throttle = s.cfg.Quotas.Throttle(c)
+
 	switch {
 	case spec.Source.Remote() || spec.Source.Tenant != spec.Target.Tenant: // the messages are new to the tenant
 	case spec.Consumes():
@@ -61,6 +64,7 @@ func (t *localTarget) Send(ctx context.Context, batch []*Message) error {
 	if err := t.s.declareTarget(ctx, t.client, &t.spec.Target, batch[0]); err != nil {
 		return err
 	}
+
 	clear(t.room)
 	err := t.confirms.Send(ctx, batch, func(m *Message, token uint64) error {
 		if !t.throttle.Wait(ctx.Done(), quota.Publish{Messages: 1, Bytes: m.View.Size}) {
@@ -102,7 +106,7 @@ func (t *localTarget) classify(err error) error {
 func (t *localTarget) toExchange(m *Message, token uint64, keepKey bool) error {
 	copyRecord(&t.record, m.View)
 	from := m.address()
-	setAddress(&t.record, m.Exchange, m.Key, from.ownKey || keepKey && from.exchange != kernel.ExchangeDefault)
+	setAddress(&t.record, m.Exchange, m.Key, from.ownKey || (keepKey && from.exchange != kernel.ExchangeDefault))
 	opt := kernel.PublishOptions{Mandatory: true}
 	if table, ok := reserved(m.View, kernel.HeaderTable); ok {
 		opt.Fields = fieldtable.FieldsOf(table)
@@ -121,6 +125,7 @@ func (t *localTarget) toMQTT(m *Message, token uint64) error {
 	if !slices.ContainsFunc(r.Headers, func(h kernel.Header) bool { return h.Key == kernel.HeaderQoS }) {
 		addHeader(r, kernel.HeaderQoS, headerOne)
 	}
+
 	setKey(r, m.Key, m.address().ownKey)
 	_, retain := reserved(m.View, kernel.HeaderRetain)
 	// A copy that nobody wants is as good as delivered, but a message from a queue would be lost.
@@ -136,6 +141,7 @@ func (t *localTarget) toQueue(ctx context.Context, m *Message, token uint64) err
 	if err := t.client.AllowReply(m.Key); err != nil { // first, so that a refusal reveals nothing
 		return err
 	}
+
 	topic, g, err := t.s.queueFor(t.client, m.Key)
 	if err != nil {
 		return err
@@ -146,6 +152,7 @@ func (t *localTarget) toQueue(ctx context.Context, m *Message, token uint64) err
 	if err := t.reserve(ctx, topic, g, int64(len(m.View.Value))); err != nil {
 		return err
 	}
+
 	isTopic := t.spec.Target.Protocol == Kafka
 	switch {
 	case isTopic && !m.View.IsBrokerEncoded():
@@ -155,6 +162,7 @@ func (t *localTarget) toQueue(ctx context.Context, m *Message, token uint64) err
 	case !isTopic && !t.spec.KeepAddress && !kernel.IsShare(m.Key):
 		return t.toExchange(m, token, t.ordersByKey(topic, g))
 	}
+
 	copyRecord(&t.record, m.View)
 	if t.spec.Redrive {
 		t.restoreAddress(m)
@@ -194,6 +202,7 @@ func (t *localTarget) reserve(ctx context.Context, topic *kernel.Topic, g *catal
 	if err := q.checkSize(size); err != nil {
 		return err
 	}
+
 	room := t.room[topic.ID]
 	if room == nil {
 		var err error
@@ -202,6 +211,7 @@ func (t *localTarget) reserve(ctx context.Context, topic *kernel.Topic, g *catal
 		}
 		t.room[topic.ID] = room
 	}
+
 	if room.Messages < 1 || room.Bytes < size {
 		return q.errFull()
 	}

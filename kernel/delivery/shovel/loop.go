@@ -59,9 +59,10 @@ func (s *Service) extendPath(m *Message, from, to string, mayReturn bool) (loop 
 	if value, ok := m.View.Header(HeaderPath); ok && len(value) > 0 {
 		path = strings.SplitN(string(value), ",", maxPlaces)
 	}
-	if len(path) == maxPlaces || !mayReturn && slices.Contains(path, to) {
+	if len(path) == maxPlaces || (!mayReturn && slices.Contains(path, to)) {
 		return true, nil
 	}
+
 	if len(path) == 0 || path[len(path)-1] != from {
 		path = append(path, from)
 	}

@@ -112,6 +112,7 @@ func (m *Message) address() address {
 		}
 		return a
 	}
+
 	if _, ok := reserved(m.View, kernel.HeaderQoS); ok {
 		a.exchange, a.key = kernel.ExchangeTopic, kernel.KeyOfName(a.name)
 		return a
@@ -144,6 +145,7 @@ func copyRecord(r *kernel.Record, v *kernel.View) {
 		}
 		addHeader(r, name, value)
 	}
+
 	if !own {
 		addHeader(r, kernel.HeaderFromKafka, headerOne)
 	}

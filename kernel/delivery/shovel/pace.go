@@ -57,6 +57,7 @@ func (p *pacedSource) Receive(ctx context.Context) ([]*Message, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		wait := roomInterval
 		if full != nil {
 			wait = p.full.Next()
@@ -81,6 +82,7 @@ func (p *pacedSource) report(full error) error {
 			return err
 		}
 	}
+
 	p.waiting = full != nil
 	if full == nil {
 		p.full.Reset()

@@ -30,6 +30,7 @@ func (l *queueLocks) lock(ctx context.Context, key queueKey) (release func(), er
 				close(released)
 			}, nil
 		}
+
 		select {
 		case <-other.(chan struct{}):
 		case <-ctx.Done():

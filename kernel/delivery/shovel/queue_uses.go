@@ -20,6 +20,7 @@ func usesOf(spec *Spec) (list []queueUse) {
 	if spec.Result != nil {
 		return nil
 	}
+
 	for _, source := range spec.sources() {
 		if e := &source.Source; !e.Remote() {
 			for _, queue := range []string{e.Queue, ownName(source), ownGroup(source, e.Queue+e.Topic)} {
@@ -27,6 +28,7 @@ func usesOf(spec *Spec) (list []queueUse) {
 			}
 		}
 	}
+
 	if e := &spec.Target; !e.Remote() && e.Protocol != MQTT {
 		list = append(list, queueUse{e.Tenant, e.queueName() + e.Topic, leader.Written})
 	}

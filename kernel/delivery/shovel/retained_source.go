@@ -22,6 +22,7 @@ func (s *retainedSource) Receive(ctx context.Context) ([]*Message, error) {
 	if s.done {
 		return s.Source.Receive(ctx)
 	}
+
 	batch, err := s.read(ctx)
 	if len(batch) > 0 {
 		s.after = batch[len(batch)-1].Topic
@@ -30,6 +31,7 @@ func (s *retainedSource) Receive(ctx context.Context) ([]*Message, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	s.done = true // Receive follows the settling of the previous batch
 	t := s.task
 	t.update(func() { t.progress.RetainedSent = true })
@@ -46,6 +48,7 @@ func (s *retainedSource) read(ctx context.Context) (batch []*Message, err error)
 	if err != nil {
 		return nil, err
 	}
+
 	size := 0
 	err = service.cfg.Retained.Browse(ctx, c, spec.Source.Topic, s.after, func(topic string, r *kernel.Record) bool {
 		m := &Message{Topic: topic}
@@ -62,7 +65,7 @@ func viewOfRetained(topic string, r kernel.Record) (*kernel.View, error) {
 	has := func(name string) bool {
 		return slices.ContainsFunc(r.Headers, func(h kernel.Header) bool { return h.Key == name })
 	}
-	ownKey := has(kernel.HeaderRoute) || !has(kernel.HeaderQoS) && !has(kernel.HeaderExchange) && r.Key != nil
+	ownKey := has(kernel.HeaderRoute) || (!has(kernel.HeaderQoS) && !has(kernel.HeaderExchange) && r.Key != nil)
 	r.Headers = slices.Clone(r.Headers)
 	removeHeaders(&r, kernel.HeaderExchange)
 	setKey(&r, topic, ownKey)

@@ -27,7 +27,7 @@ func bounded(view *metacache.View, topic *kernel.Topic, g *catalog.ShareGroup, w
 		return boundedQueue{}, false
 	}
 	limits := view.Limits(topic, g)
-	if limits == nil || limits.MaxLength < 0 && limits.MaxBytes < 0 || limits.Overflow == kernel.DropHead && !waitForRoom {
+	if limits == nil || (limits.MaxLength < 0 && limits.MaxBytes < 0) || (limits.Overflow == kernel.DropHead && !waitForRoom) {
 		return boundedQueue{}, false
 	}
 	return boundedQueue{topic, g, limits.MaxBytes}, true
@@ -89,12 +89,14 @@ func (s *Service) room(ctx context.Context, spec *Spec, sample *shovelpb.Sample)
 	if err != nil {
 		return 0, err
 	}
+
 	n := int64(math.MaxInt64)
 	for _, q := range queues {
 		room, err := s.roomIn(ctx, q)
 		if err != nil {
 			return 0, err
 		}
+
 		n = min(n, room.Messages)
 		switch size := sample.GetSize(); {
 		case q.maxBytes < 0:
@@ -107,6 +109,7 @@ func (s *Service) room(ctx context.Context, spec *Spec, sample *shovelpb.Sample)
 			return 0, q.errFull()
 		}
 	}
+
 	return max(n, 1), nil
 }
 
@@ -117,6 +120,7 @@ func (s *Service) boundedTargets(ctx context.Context, spec *Spec, sample *shovel
 	if err := s.authorize(spec); err != nil {
 		return nil, false, err
 	}
+
 	e := &spec.Target
 	c, err := s.client(spec, e.Tenant)
 	if err != nil || e.Protocol == MQTT {
@@ -125,6 +129,7 @@ func (s *Service) boundedTargets(ctx context.Context, spec *Spec, sample *shovel
 	if err := s.declareTarget(ctx, c, e, nil); err != nil {
 		return nil, false, err
 	}
+
 	if e.Queue != "" || e.Protocol == Kafka {
 		topic, g := findQueue(s.cfg.View.State(), e.Tenant, e.Queue+e.Topic)
 		if q, ok := bounded(s.cfg.View, topic, g, spec.WaitForRoom); ok {
@@ -132,6 +137,7 @@ func (s *Service) boundedTargets(ctx context.Context, spec *Spec, sample *shovel
 		}
 		return queues, true, nil
 	}
+
 	if e.Exchange != nil {
 		x, _, ok := c.Tenant().Table().Exchange(*e.Exchange)
 		if !ok && *e.Exchange != kernel.ExchangeDefault {
@@ -141,6 +147,7 @@ func (s *Service) boundedTargets(ctx context.Context, spec *Spec, sample *shovel
 			return boundedBehind(s.cfg.View, c, *e.Exchange, orElse(e.Key, "")), true, nil
 		}
 	}
+
 	if !sample.GetRefused() {
 		return nil, false, nil
 	}

@@ -169,23 +169,28 @@ func (r *Runner) consume(ctx, grace context.Context) error {
 	if err := r.ready(ctx); err != nil {
 		return err
 	}
+
 	source, err := r.task.OpenSource(ctx)
 	if err != nil {
 		return err
 	}
+
 	r.setSource(source)
 	defer source.Close()
 	defer r.setSource(nil)
+
 	for {
 		batch, err := source.Receive(ctx)
 		if err != nil {
 			return err
 		}
+
 		for _, m := range batch {
 			if !m.Omit && m.Invalid == nil {
 				r.task.Prepare(m)
 			}
 		}
+
 		if err := r.forward(ctx, grace, source, batch); err != nil {
 			return err
 		}
@@ -200,6 +205,7 @@ func (r *Runner) forward(ctx, grace context.Context, source Source, batch []*Mes
 		if err != nil {
 			return err
 		}
+
 		if failure == nil {
 			r.window = min(2*r.window, MaxBatch)
 		} else {
@@ -242,6 +248,7 @@ func (r *Runner) attempt(ctx, grace context.Context, batch []*Message) (int, err
 	if err := r.ready(ctx); err != nil {
 		return 0, err
 	}
+
 	send := make([]*Message, 0, len(batch))
 	for _, m := range batch {
 		switch {
@@ -254,6 +261,7 @@ func (r *Runner) attempt(ctx, grace context.Context, batch []*Message) (int, err
 			send = append(send, m)
 		}
 	}
+
 	var broken error
 	if len(send) > 0 {
 		broken = r.target.Send(grace, send)
@@ -261,6 +269,7 @@ func (r *Runner) attempt(ctx, grace context.Context, batch []*Message) (int, err
 	if broken != nil {
 		r.CloseTarget()
 	}
+
 	n, failure := len(batch), error(nil)
 	if i := slices.IndexFunc(batch, func(m *Message) bool { return m.Err != nil && !isRefusal(m.Err) }); i >= 0 {
 		n, failure = i, batch[i].Err
@@ -286,10 +295,12 @@ func (r *Runner) refuse(ctx context.Context, batch []*Message) (int, error) {
 	if len(refused) == 0 {
 		return len(batch), nil
 	}
+
 	accepted, err := r.task.Refuse(ctx, refused)
 	if err == nil {
 		return len(batch), nil
 	}
+
 	n := slices.Index(batch, refused[accepted])
 	for _, m := range batch[n:] {
 		m.stored = m.Err == nil

@@ -38,6 +38,7 @@ func (s *scanSource) start(ctx context.Context, next, end map[int32]int64) error
 	if err != nil {
 		return err
 	}
+
 	s.read, s.end = map[int32]int64{}, map[int32]int64{}
 	for _, p := range partitions {
 		s.read[p.Partition] = max(p.Floor, next[p.Partition])
@@ -84,6 +85,7 @@ func (s *scanSource) scan(ctx context.Context, partition int32) ([]*Message, err
 	if err = cmp.Or(err, ctx.Err()); err != nil {
 		return nil, err
 	}
+
 	if err := s.omitTaken(ctx, batch); err != nil {
 		return nil, err
 	}

@@ -135,9 +135,9 @@ func (s *Service) watch(_, _ *catalog.State, changes []catalog.Op) {
 
 // serve answers the calls to a data group for one term.
 func (s *Service) serve(ctx context.Context, l *leader.Leader) *server {
-	v := &server{s, l}
-	s.cfg.Router.Register(ctx, l.Location(), &shovelpb.Shovels_ServiceDesc, v)
-	return v
+	srv := &server{s, l}
+	s.cfg.Router.Register(ctx, l.Location(), &shovelpb.Shovels_ServiceDesc, srv)
+	return srv
 }
 
 // plan asks for a worker for each shovel that has not ended, and for each whose bindings are wrong.
@@ -147,6 +147,7 @@ func (s *Service) plan(add func(leader.Job[workerKey])) {
 		if spec.Result != nil || s.cfg.Remote == nil {
 			continue
 		}
+
 		at := locate(state, spec)
 		if s.mustRebind(state, spec) {
 			add(leader.Job[workerKey]{
@@ -154,6 +155,7 @@ func (s *Service) plan(add func(leader.Job[workerKey])) {
 				New: func(*leader.Leader) leader.Worker { return &binder{s, spec} },
 			})
 		}
+
 		if spec.Stopped {
 			continue
 		}
@@ -196,6 +198,7 @@ func (s *Service) sweepProgress(ctx context.Context, l *leader.Leader) error {
 			}
 		}
 	}
+
 	keepUsed()
 	if err != nil || len(unused) == 0 {
 		return err

@@ -67,8 +67,10 @@ func (t *shovelTask) runToEnd(ctx context.Context) {
 	if t.progress == nil {
 		return
 	}
+
 	last, cancel := context.WithTimeout(t.leader.Context(), stopWait)
 	defer cancel()
+
 	_ = t.save(last) // it adds only counts, and fails if the term has ended
 	for finished && t.readsFormer() && ctx.Err() == nil {
 		err := t.s.forgetFormer(context.WithoutCancel(ctx), t.definition)
@@ -77,6 +79,7 @@ func (t *shovelTask) runToEnd(ctx context.Context) {
 		}
 		t.pause(ctx, err)
 	}
+
 	for finished && ctx.Err() == nil {
 		result := statusOf(counts(t.progress))
 		result.State, result.Lag = Finished, 0
@@ -105,6 +108,7 @@ func (t *shovelTask) Admit(ctx context.Context) error {
 	if !t.s.isCurrent(t.definition) { // it must not declare the queues that are being deleted
 		return errReplaced
 	}
+
 	if t.progress == nil {
 		progress, err := loadProgress(t.leader, t.spec.ID)
 		if err != nil {
@@ -112,6 +116,7 @@ func (t *shovelTask) Admit(ctx context.Context) error {
 		}
 		t.update(func() { t.progress = progress })
 	}
+
 	if t.spec.Source.Remote() {
 		return nil
 	}
@@ -157,6 +162,7 @@ func (t *shovelTask) OpenSource(ctx context.Context) (source Source, err error) 
 	if _, g := findSource(t.s.cfg.View.State(), t.spec); g == nil && t.readsFormer() {
 		return nil, io.EOF
 	}
+
 	if e.Remote() {
 		source, err = dial(e, func(uri string) (Source, error) {
 			return t.s.cfg.Remote.OpenSource(ctx, t.spec, uri, Resume{Position: t.progress.Next, Alone: t.progress.Alone})
@@ -164,6 +170,7 @@ func (t *shovelTask) OpenSource(ctx context.Context) (source Source, err error) 
 	} else {
 		source, err = t.openLocalSource(ctx)
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("source: %w", err)
 	}
@@ -174,6 +181,7 @@ func (t *shovelTask) OpenSource(ctx context.Context) (source Source, err error) 
 			return nil, err
 		}
 	}
+
 	t.sourceBroker = t.s.brokerOf(e, source)
 	t.position, _ = source.(Log)
 	limited, err := t.limitSource(ctx, source)
@@ -194,16 +202,19 @@ func (t *shovelTask) limitSource(ctx context.Context, source Source) (Source, er
 		}
 		source = t.paced
 	}
+
 	if t.readsFormer() { // what arrives from now on was published after the edit
 		n, err := source.Lag(ctx)
 		return &boundedSource{Source: source, remaining: n, whenEmpty: true}, err
 	}
+
 	if e := &t.spec.Source; e.Retained && !e.Remote() && !t.progress.RetainedSent {
 		if err := t.s.cfg.Transient.SyncRetained(ctx); err != nil {
 			return nil, err
 		}
 		source = &retainedSource{Source: source, task: t}
 	}
+
 	if t.spec.Until == Never || t.spec.IsMove() {
 		return source, nil
 	}
@@ -244,11 +255,13 @@ func (t *shovelTask) openLocalSource(ctx context.Context) (Source, error) {
 	if err := t.s.authorizeSource(t.spec); err != nil {
 		return nil, err
 	}
+
 	state := t.s.cfg.View.State()
 	topic, g := findSource(state, t.spec)
 	if g == nil || topic.Location != t.leader.Location() {
 		return nil, errors.New("the queue has changed, and the shovel follows it to its leader")
 	}
+
 	switch {
 	case t.spec.IsMove():
 	case topic.Spread != nil:
@@ -256,6 +269,7 @@ func (t *shovelTask) openLocalSource(ctx context.Context) (Source, error) {
 	default:
 		return JoinAtLeader(ctx, t.leader, topic, g, ownPrefix+t.spec.Name, t.spec.PrefetchCount())
 	}
+
 	scan := &scanSource{
 		groups: t.s.cfg.Groups, queue: t.s.cfg.Groups.ShareGroup(topic, g.Address.Group, g.Created, state.Revision()),
 		locks: &t.s.moves, key: queueKey{topic.ID, g.Address.Group}, topic: topic, revision: state.Revision(),
@@ -265,6 +279,7 @@ func (t *shovelTask) openLocalSource(ctx context.Context) (Source, error) {
 	scan.expired = func(v *kernel.View) bool {
 		return store.ExpiryOf(v, restores, limits != nil && limits.KeepExpired) <= kernel.Millis()
 	}
+
 	if t.spec.Filter != nil {
 		f, err := predicate.Compile(*t.spec.Filter)
 		if err != nil {
@@ -272,6 +287,7 @@ func (t *shovelTask) openLocalSource(ctx context.Context) (Source, error) {
 		}
 		scan.match = f.Match
 	}
+
 	if err := scan.start(ctx, t.progress.Next, t.progress.End); err != nil {
 		return nil, err
 	}
@@ -290,11 +306,13 @@ func (t *shovelTask) Prepare(m *Message) {
 	if m.Invalid != nil || !spec.PreventLoops || spec.IsMove() {
 		return
 	}
+
 	key := from.key
 	if spec.Source.Protocol == MQTT {
 		key = from.name
 	}
 	source, target := place(t.sourceBroker, &spec.Source, from.exchange, key), place(t.targetBroker, &spec.Target, m.Exchange, m.Key)
+
 	// A queue has the only copy of its messages, so they may return and are never omitted.
 	var loop bool
 	loop, m.Invalid = t.s.extendPath(m, source, target, spec.Consumes())
@@ -376,6 +394,7 @@ func (t *shovelTask) Settled(ctx context.Context, batch []*Message) error {
 			refusal = append(refusal[:0], m.Err.Error()...)
 		}
 	}
+
 	for outcome := range n {
 		t.s.outcomes[outcome].Add(n[outcome])
 	}
@@ -386,6 +405,7 @@ func (t *shovelTask) Settled(ctx context.Context, batch []*Message) error {
 	if refusal != nil {
 		t.forgetFailure() // the status shows the refusal, which is later
 	}
+
 	p := t.progress
 	t.update(func() {
 		p.Moved += n[outcomeMoved]
@@ -399,10 +419,12 @@ func (t *shovelTask) Settled(ctx context.Context, batch []*Message) error {
 		if p.Remaining != nil && !t.readsFormer() {
 			*p.Remaining -= int64(len(batch))
 		}
+
 		if t.position != nil {
 			p.Next = t.position.Position()
 		}
 	})
+
 	if t.position == nil && p.Remaining == nil && time.Since(t.saved) < saveInterval {
 		return nil
 	}
@@ -414,7 +436,7 @@ const progressPrefix = "shovel/"
 
 // hasKV reports whether a data group has KV state. An in-memory group has none, and its queues
 // do not outlive it.
-func hasKV(l *leader.Leader) bool { return l.Location().Process == 0 }
+func hasKV(l *leader.Leader) bool { return !l.Location().IsProcess() }
 
 func (t *shovelTask) save(ctx context.Context) error {
 	if !hasKV(t.leader) {

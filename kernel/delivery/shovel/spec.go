@@ -249,11 +249,13 @@ func (e *Endpoint) check(side string) error {
 	case isAMQP && e.Protocol != AMQP, e.Topic != "" && e.Protocol == AMQP, e.Prefix != "" && e.Protocol != MQTT:
 		return fmt.Errorf("the %s has a setting of another protocol than %s", side, e.Protocol)
 	}
+
 	for _, name := range []*string{&e.Queue, e.Exchange, e.Key} {
 		if name != nil && len(*name) > kernel.MaxName {
 			return fmt.Errorf("a name of the %s is longer than %d bytes", side, kernel.MaxName)
 		}
 	}
+
 	for _, uri := range e.URIs {
 		u, err := ParseURI(uri)
 		if err != nil {
@@ -288,11 +290,13 @@ func Redact(uri string) string {
 	if err != nil {
 		return Redacted
 	}
+
 	_, hasPassword := u.User.Password()
 	query := u.Query()
 	if !hasPassword && !query.Has("password") {
 		return uri
 	}
+
 	if hasPassword {
 		u.User = url.UserPassword(u.User.Username(), Redacted)
 	}

@@ -97,8 +97,10 @@ func (s *Service) Describe(ctx context.Context, specs []*Spec) []Status {
 		loc := s.Location(spec)
 		indexes[loc] = append(indexes[loc], i)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
 	defer cancel()
+
 	var calls sync.WaitGroup
 	for loc, indexes := range indexes {
 		calls.Go(func() {
@@ -112,6 +114,7 @@ func (s *Service) Describe(ctx context.Context, specs []*Spec) []Status {
 			}
 		})
 	}
+
 	calls.Wait()
 	for i, spec := range specs {
 		if spec.Stopped && spec.Result == nil {
@@ -133,9 +136,11 @@ func (t *shovelTask) status(ctx context.Context) *shovelpb.Status {
 			lag = n
 		}
 	}
+
 	t.progressMu.Lock()
 	status := counts(t.progress)
 	t.progressMu.Unlock()
+
 	status.Lag = lag
 	if last != nil {
 		status.LastError = []byte(last.Error())
@@ -163,19 +168,21 @@ type server struct {
 }
 
 // Describe implements shovelpb.ShovelsServer.
-func (v *server) Describe(ctx context.Context, req *shovelpb.DescribeRequest) (*shovelpb.DescribeResponse, error) {
+func (s *server) Describe(ctx context.Context, req *shovelpb.DescribeRequest) (*shovelpb.DescribeResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, lagTimeout)
 	defer cancel()
+
 	resp := &shovelpb.DescribeResponse{Shovels: make([]*shovelpb.Status, len(req.Ids))}
 	var calls errgroup.Group
 	calls.SetLimit(lagConcurrency)
+
 	for i, id := range req.Ids {
 		calls.Go(func() error {
-			if task, ok := v.s.workers.Worker(workerKey{shovel: id}).(*shovelTask); ok {
+			if task, ok := s.s.workers.Worker(workerKey{shovel: id}).(*shovelTask); ok {
 				resp.Shovels[i] = task.status(ctx)
 				return nil
 			}
-			progress, err := loadProgress(v.l, id)
+			progress, err := loadProgress(s.l, id)
 			resp.Shovels[i] = counts(progress)
 			return err
 		})
@@ -184,15 +191,15 @@ func (v *server) Describe(ctx context.Context, req *shovelpb.DescribeRequest) (*
 }
 
 // Room implements shovelpb.ShovelsServer.
-func (v *server) Room(_ context.Context, req *shovelpb.RoomRequest) (*shovelpb.RoomResponse, error) {
+func (s *server) Room(_ context.Context, req *shovelpb.RoomRequest) (*shovelpb.RoomResponse, error) {
 	var topic kernel.TopicID
 	copy(topic[:], req.Topic)
-	id, err := v.l.ShareGroup(topic, string(req.Group))
+	id, err := s.l.ShareGroup(topic, string(req.Group))
 	if err != nil {
 		return nil, err
 	}
 	resp := &shovelpb.RoomResponse{}
-	resp.Messages, resp.Bytes, err = v.l.Store().Room(id)
+	resp.Messages, resp.Bytes, err = s.l.Store().Room(id)
 	return resp, err
 }
 
@@ -219,6 +226,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	for outcome, label := range outcomeLabels {
 		ch <- prometheus.MustNewConstMetric(descMessages, prometheus.CounterValue, float64(s.outcomes[outcome].Load()), label)
 	}
+
 	states := map[State]int{Running: 0, Blocked: 0}
 	for _, w := range s.workers.Workers() {
 		task, ok := w.(*shovelTask)
@@ -231,6 +239,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 			states[Running]++
 		}
 	}
+
 	for state, n := range states {
 		ch <- prometheus.MustNewConstMetric(descShovels, prometheus.GaugeValue, float64(n), string(state))
 	}

@@ -32,16 +32,20 @@ func (s *Service) announceVersion(ctx context.Context, version uint64) (revision
 	case <-ctx.Done():
 		return 0, ctx.Err()
 	}
+
 	defer func() { <-a.turn }()
 	if a.version >= version {
 		return a.revision, nil
 	}
+
 	s.mu.Lock()
 	version = s.version
 	s.mu.Unlock()
+
 	id := s.cfg.Controller.Process()
 	node, _ := s.cfg.Controller.State().Process(id)
 	value := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32(nil, uint32(id)), version)
+
 	// It does not end with ctx, because an abandoned command could overwrite a later one.
 	res, err := s.cfg.Controller.Submit(s.ctx, catalog.PutValue{Key: announcementPrefix + node, Value: value})
 	if err != nil {
@@ -84,8 +88,10 @@ func (s *Service) fetchFilters(wanted uint64) {
 	if s.cfg.Controller.AwaitRevision(s.ctx, s.announcedAt.Load()) != nil {
 		return
 	}
+
 	timeout := time.NewTimer(syncTimeout)
 	defer timeout.Stop()
+
 	for giveUp := false; ; {
 		linkChanged, catalogChanged := s.changed.Wait(), s.cfg.Controller.Changed()
 		if !s.lacksFilters(giveUp) {
@@ -95,6 +101,7 @@ func (s *Service) fetchFilters(wanted uint64) {
 			s.cfg.Logger.Warn().Msg("failed to fetch the non-durable subscriptions of another node; they miss this node's messages until it is reachable")
 			break
 		}
+
 		select {
 		case <-linkChanged:
 		case <-catalogChanged:
@@ -104,6 +111,7 @@ func (s *Service) fetchFilters(wanted uint64) {
 			return
 		}
 	}
+
 	for old := s.ready.Load(); old < wanted && !s.ready.CompareAndSwap(old, wanted); {
 		old = s.ready.Load()
 	}
@@ -117,11 +125,13 @@ func (s *Service) lacksFilters(giveUp bool) (lacks bool) {
 	if _, registered := state.Process(self); !registered {
 		return false // there is no lease, and the next process fetches them
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	state.Processes(func(id kernel.ProcessID, node string) {
 		version := announcedVersion(state, id, node)
-		if id == self || id > self && version == 0 || state.ProcessFenced(id) {
+		if id == self || (id > self && version == 0) || state.ProcessFenced(id) {
 			return
 		}
 		l := s.links[id]

@@ -32,7 +32,7 @@ type Receipt interface {
 
 // HasReliableLink reports whether Feed may hold a Receipt for these subscriptions.
 func HasReliableLink(list []*routing.Subscription) bool {
-	return slices.ContainsFunc(list, func(l *routing.Subscription) bool { return l.Link != nil && l.QoS > 0 })
+	return slices.ContainsFunc(list, func(s *routing.Subscription) bool { return s.Link != nil && s.QoS > 0 })
 }
 
 // Feeder delivers the messages of one publisher. It is not safe for concurrent use.
@@ -64,23 +64,25 @@ func NewFeeder(stop <-chan struct{}) Feeder { return Feeder{stop: stop} }
 // reference to it. At a full buffer an at-most-once delivery is discarded. For any other, Feed
 // waits briefly, and a subscriber that is still full is disconnected. receipt may be nil.
 func (f *Feeder) Feed(tenant string, list []*routing.Subscription, m *kernel.TransientMessage, receipt Receipt) {
-	for _, l := range list {
-		if l.Link == nil {
-			f.offer(l, m)
+	for _, s := range list {
+		if s.Link == nil {
+			f.offer(s, m)
 			continue
 		}
-		to := l.Link.(*link)
+		to := s.Link.(*link)
 		i := slices.IndexFunc(f.copies, func(c remoteCopy) bool { return c.link == to })
 		if i < 0 {
 			i, f.copies = len(f.copies), append(f.copies, remoteCopy{link: to, message: &transientpb.Message{}})
 		}
 		c := &f.copies[i]
-		c.message.Filters, c.reliable = append(c.message.Filters, l.Handle), c.reliable || mustDeliver(l, m)
+		c.message.Filters, c.reliable = append(c.message.Filters, s.Handle), c.reliable || mustDeliver(s, m)
 	}
+
 	f.deliverChosen(m)
 	if len(f.copies) == 0 {
 		return
 	}
+
 	record, _ := proto.Marshal(kernelpb.NewRecord(m.Record)) // it has no string that could be invalid
 	name := []byte(m.Name)
 	for _, c := range f.copies {
@@ -127,35 +129,37 @@ func (f *Feeder) Drain(ctx context.Context) error {
 }
 
 // deliver hands a message to a subscriber of this node.
-func (f *Feeder) deliver(l *routing.Subscription, m *kernel.TransientMessage) {
-	if l.Feed.Offer(m, l.Handle) {
+func (f *Feeder) deliver(s *routing.Subscription, m *kernel.TransientMessage) {
+	if s.Feed.Offer(m, s.Handle) {
 		return
 	}
-	reliable := mustDeliver(l, m)
-	if !reliable || l.Feed.Overflowed() || !f.awaitSpace(l, m) {
-		l.Feed.Drop(m, reliable)
+	reliable := mustDeliver(s, m)
+	if !reliable || s.Feed.Overflowed() || !f.awaitSpace(s, m) {
+		s.Feed.Drop(m, reliable)
 	}
 }
 
 // mustDeliver reports whether both subscriber and publisher asked for reliable delivery.
-func mustDeliver(l *routing.Subscription, m *kernel.TransientMessage) bool {
-	return l.QoS > 0 && !AtMostOnce(m.Record)
+func mustDeliver(s *routing.Subscription, m *kernel.TransientMessage) bool {
+	return s.QoS > 0 && !AtMostOnce(m.Record)
 }
 
 // awaitSpace waits for buffer space and delivers the message. It reports false if the wait
 // budget or the attempts run out.
-func (f *Feeder) awaitSpace(l *routing.Subscription, m *kernel.TransientMessage) bool {
+func (f *Feeder) awaitSpace(s *routing.Subscription, m *kernel.TransientMessage) bool {
 	begin := time.Now()
 	left := f.stalls.left(begin)
 	if left < freeWait {
 		return false
 	}
+
 	limit := time.NewTimer(left)
 	defer limit.Stop()
+
 	for range maxOfferAttempts {
 		select {
-		case <-l.Feed.To.Writable():
-			if !l.Feed.Offer(m, l.Handle) {
+		case <-s.Feed.To.Writable():
+			if !s.Feed.Offer(m, s.Handle) {
 				continue
 			}
 			if now := time.Now(); now.Sub(begin) > freeWait {
@@ -184,15 +188,15 @@ type stallTracker struct {
 }
 
 // left returns the remaining budget.
-func (p *stallTracker) left(now time.Time) time.Duration {
-	p.spent = max(0, p.spent-now.Sub(p.at)/(stallRefill/stallBudget))
-	p.at = now
-	return stallBudget - p.spent
+func (t *stallTracker) left(now time.Time) time.Duration {
+	t.spent = max(0, t.spent-now.Sub(t.at)/(stallRefill/stallBudget))
+	t.at = now
+	return stallBudget - t.spent
 }
 
 // spend deducts a wait that ended now. The budget does not refill during a wait.
-func (p *stallTracker) spend(d time.Duration, now time.Time) {
-	p.spent, p.at = p.spent+d, now
+func (t *stallTracker) spend(d time.Duration, now time.Time) {
+	t.spent, t.at = t.spent+d, now
 }
 
 // AtMostOnce reports whether a message was published with the lowest delivery

@@ -73,22 +73,22 @@ func TestSlowNonDurableSubscriber(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := new(Feeder)
 		in := fullInbox(1)
-		l := slowFeed(in)
-		offer := feeder(c, l)
+		s := slowFeed(in)
+		offer := feeder(c, s)
 		if d := offer(); d != 0 {
 			t.Errorf("waited %v with room", d)
 		}
-		if d := offer(kernel.Header{Key: kernel.HeaderQoS, Value: []byte("0")}); d != 0 || l.Feed.Overflowed() {
+		if d := offer(kernel.Header{Key: kernel.HeaderQoS, Value: []byte("0")}); d != 0 || s.Feed.Overflowed() {
 			t.Errorf("waited %v for an at-most-once message", d)
 		}
 		go func() { // drain while the publisher waits
 			time.Sleep(time.Second)
 			in.drain()
 		}()
-		if d := offer(); d != time.Second || l.Feed.Overflowed() {
+		if d := offer(); d != time.Second || s.Feed.Overflowed() {
 			t.Errorf("waited %v", d)
 		}
-		if d := offer(); d != stallBudget-time.Second || !l.Feed.Overflowed() {
+		if d := offer(); d != stallBudget-time.Second || !s.Feed.Overflowed() {
 			t.Errorf("waited %v, in all more or less than %v", d, stallBudget)
 		}
 		time.Sleep(stallRefill)
@@ -96,7 +96,7 @@ func TestSlowNonDurableSubscriber(t *testing.T) {
 		if d := offer(); d != 0 {
 			t.Errorf("waited %v for a slow one", d)
 		}
-		if n := l.Feed.Discards.Count(kernel.DiscardSlowSubscriber); n != 3 {
+		if n := s.Feed.Discards.Count(kernel.DiscardSlowSubscriber); n != 3 {
 			t.Errorf("dropped %d", n)
 		}
 	})

@@ -145,6 +145,7 @@ func (l *link) tail() *batch {
 func (l *link) send(m *transientpb.Message, n note, receipt Receipt, stop <-chan struct{}) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	for waiting := n.reliable; waiting && l.up && l.bytes >= linkBytes; {
 		space := l.space.Wait()
 		l.mu.Unlock()
@@ -155,10 +156,12 @@ func (l *link) send(m *transientpb.Message, n note, receipt Receipt, stop <-chan
 		}
 		l.mu.Lock()
 	}
+
 	if l.closed || l.bytes >= linkBytes {
 		l.discard(m, n)
 		return 0
 	}
+
 	m.Version = l.version
 	b, size := l.tail(), messageOverhead+len(m.Name)+len(m.Record)+8*len(m.Filters)
 	b.Messages, b.notes = append(b.Messages, m), append(b.notes, n)
@@ -224,17 +227,20 @@ func (l *link) write(ctx context.Context, stream transientpb.Transient_FeedClien
 func (l *link) next() *batch {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if len(l.lost) > 0 {
 		l.tail()
 	}
 	if l.sent == len(l.queue) {
 		return nil
 	}
+
 	b := l.queue[l.sent]
 	l.sent++
 	if b.Number != 0 { // it is sent again, and precedes the new losses
 		return b
 	}
+
 	b.Number = l.finished + uint64(l.sent)
 	for id := range l.lost {
 		b.Lost = append(b.Lost, id)
@@ -256,16 +262,19 @@ func (l *link) read(ctx context.Context, stream transientpb.Transient_FeedClient
 		if err := l.s.cfg.Controller.AwaitRevision(ctx, u.Revision); err != nil {
 			return err
 		}
+
 		// A message that is routed by the new filters must carry the new version.
 		l.mu.Lock()
 		l.up, l.version = true, max(l.version, u.Version)
 		l.mu.Unlock()
+
 		for _, f := range u.Put {
 			l.putFilter(f)
 		}
 		for _, id := range u.Dropped {
 			l.dropFilter(id)
 		}
+
 		if u.More {
 			continue
 		}
@@ -273,6 +282,7 @@ func (l *link) read(ctx context.Context, stream transientpb.Transient_FeedClient
 			l.dropStaleFilters()
 			first = false
 		}
+
 		l.setRouted(u.Version)
 		l.acknowledge(int(u.Delivered))
 		if u.Version > answered {
@@ -308,6 +318,7 @@ func (l *link) putFilter(f *transientpb.Filter) {
 	if !ok {
 		return
 	}
+
 	entry := &routing.Subscription{ID: l.s.ids.Add(1), Filter: string(f.Text), Handle: f.Id, Link: l}
 	if old := l.filters[f.Id]; old != nil {
 		t, entry.ID = old.tenant, old.entry.ID
@@ -347,12 +358,14 @@ func (l *link) acknowledge(n int) {
 		l.mu.Unlock()
 		return
 	}
+
 	done := l.queue[:n]
 	l.finished += uint64(n)
 	l.queue, l.sent = l.queue[n:], l.sent-n
 	for _, b := range done {
 		l.bytes -= b.bytes
 	}
+
 	l.watchdog.Stop()
 	if len(l.queue) > 0 {
 		l.watchdog.Reset(ackTimeout)
@@ -423,6 +436,6 @@ func (l *link) lacks(version uint64, giveUp bool) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	lacks := !l.overdue && (!l.fetched || l.routed < version)
-	l.overdue = l.overdue || lacks && giveUp
+	l.overdue = l.overdue || (lacks && giveUp)
 	return lacks
 }

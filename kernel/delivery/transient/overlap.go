@@ -21,21 +21,22 @@ var choices = sync.Pool{New: func() any { return &choice{index: make(map[*Overla
 
 // offer delivers a message to a subscriber of this node, or leaves that to deliverChosen if another
 // subscription of its client may match too.
-func (f *Feeder) offer(l *routing.Subscription, m *kernel.TransientMessage) {
-	if !l.Feed.Overlap.Possible() {
-		f.deliver(l, m)
+func (f *Feeder) offer(s *routing.Subscription, m *kernel.TransientMessage) {
+	if !s.Feed.Overlap.Possible() {
+		f.deliver(s, m)
 		return
 	}
+
 	if f.choice == nil {
 		f.choice = choices.Get().(*choice)
 	}
 	c := f.choice
-	switch i, ok := c.index[l.Feed.Overlap]; {
+	switch i, ok := c.index[s.Feed.Overlap]; {
 	case !ok:
-		c.index[l.Feed.Overlap] = len(c.best)
-		c.best = append(c.best, l)
-	case l.QoS > c.best[i].QoS:
-		c.best[i] = l
+		c.index[s.Feed.Overlap] = len(c.best)
+		c.best = append(c.best, s)
+	case s.QoS > c.best[i].QoS:
+		c.best[i] = s
 	}
 }
 
@@ -46,9 +47,9 @@ func (f *Feeder) deliverChosen(m *kernel.TransientMessage) {
 		return
 	}
 	f.choice = nil
-	for _, l := range c.best {
-		delete(c.index, l.Feed.Overlap)
-		f.deliver(l, m)
+	for _, s := range c.best {
+		delete(c.index, s.Feed.Overlap)
+		f.deliver(s, m)
 	}
 	clear(c.best)
 	c.best = c.best[:0]

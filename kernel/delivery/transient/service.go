@@ -144,14 +144,17 @@ func (s *Service) updateLinks() {
 	if self == "" {
 		return
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for id, l := range s.links {
 		if others[id] == "" || l.owner != owner {
 			l.cancel()
 			delete(s.links, id)
 		}
 	}
+
 	for id := range others {
 		if s.links[id] == nil {
 			s.links[id] = s.startLink(self, owner, id)

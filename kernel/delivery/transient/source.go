@@ -130,6 +130,7 @@ func (s *Service) removeSource(node string, src *source) {
 func (s *Service) nextUpdate(src *source) *transientpb.Update {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	u, size := &transientpb.Update{}, 0
 	for f := range src.unsent {
 		if size >= batchBytes {
@@ -137,6 +138,7 @@ func (s *Service) nextUpdate(src *source) *transientpb.Update {
 			kernel.Signal(src.wake)
 			return u
 		}
+
 		delete(src.unsent, f)
 		size += messageOverhead + len(f.text)
 		if len(f.subs) == 0 {
@@ -146,6 +148,7 @@ func (s *Service) nextUpdate(src *source) *transientpb.Update {
 		u.Put = append(u.Put, &transientpb.Filter{Id: f.id, Tenant: []byte(f.tenant.Name()), Text: []byte(f.text), Reliable: f.reliable > 0})
 		u.Revision = s.cfg.View.State().Revision()
 	}
+
 	u.Version = s.version
 	u.Delivered = src.delivered
 	src.delivered = 0
@@ -160,10 +163,12 @@ func (s *Service) receive(src *source, feeder *Feeder, b *transientpb.Batch) {
 		s.deliverBatch(feeder, b)
 	}
 	src.origin.mu.Unlock()
+
 	s.mu.Lock()
 	src.delivered++
 	src.synced = max(src.synced, b.Synced)
 	s.mu.Unlock()
+
 	kernel.Signal(src.wake)
 	if b.Synced != 0 {
 		s.changed.Broadcast()
@@ -185,6 +190,7 @@ func (s *Service) deliverBatch(feeder *Feeder, b *transientpb.Batch) {
 			s.cfg.Discards.Add(kernel.DiscardCorrupt, 1, kernel.DiscardSource{Err: err})
 			continue
 		}
+
 		r := encoded.Kernel()
 		// Origin stays zero, because the publisher's connection is on another node.
 		msg := kernel.TransientMessage{Name: string(m.Name), Record: &r}
@@ -194,8 +200,8 @@ func (s *Service) deliverBatch(feeder *Feeder, b *transientpb.Batch) {
 				continue
 			}
 			for _, sub := range s.subscribers(id) {
-				if l := &sub.entry; sub.since <= m.Version && (!plain || l.MayRead(l.Filter)) {
-					feeder.offer(l, &msg)
+				if s := &sub.entry; sub.since <= m.Version && (!plain || s.MayRead(s.Filter)) {
+					feeder.offer(s, &msg)
 				}
 			}
 		}

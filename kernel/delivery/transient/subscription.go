@@ -66,17 +66,21 @@ func (s *Service) Subscribe(c *topology.Client, spec Spec) *Subscription {
 			Discards: s.cfg.Discards, Tenant: t.Name(), Client: c.Info().ClientID, User: c.Identity().User, Overlap: spec.Overlap,
 		},
 	}}
+
 	if spec.Overlap != nil && spec.Replaces == nil {
 		spec.Overlap.Add()
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	key := filterKey{t, spec.Filter}
 	f := s.filters[key]
 	if f == nil {
 		f = &filter{filterKey: key, id: s.ids.Add(1) << 1}
 		s.filters[key], s.byID[f.id] = f, f
 	}
+
 	wasUsed, wasReliable := len(f.subs) > 0, f.reliable > 0
 	sub.filter = f
 	sub.entry.ID = s.ids.Add(1)
@@ -84,6 +88,7 @@ func (s *Service) Subscribe(c *topology.Client, spec Spec) *Subscription {
 	if old := spec.Replaces; old != nil && f.remove(old) {
 		sub.entry.ID, sub.since = old.entry.ID, old.since // the same ID replaces the table's entry
 	}
+
 	t.Account().Add(account.Subscriptions, SubscriptionBytes(spec.Filter))
 	sub.index = len(f.subs)
 	f.subs = append(f.subs, sub)
@@ -91,6 +96,7 @@ func (s *Service) Subscribe(c *topology.Client, spec Spec) *Subscription {
 	if spec.QoS > 0 {
 		f.reliable++
 	}
+
 	t.PutSubscription(&sub.entry)
 	if !wasUsed || wasReliable != (f.reliable > 0) {
 		s.announce(f, !wasUsed)
@@ -103,16 +109,18 @@ func (s *Service) Subscribe(c *topology.Client, spec Spec) *Subscription {
 func (s *Service) Unsubscribe(sub *Subscription) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	f := sub.filter
 	if !f.remove(sub) {
 		return
 	}
+
 	f.tenant.DropSubscription(&sub.entry)
 	if len(f.subs) == 0 {
 		delete(s.filters, f.filterKey)
 		delete(s.byID, f.id)
 	}
-	if len(f.subs) == 0 || sub.entry.QoS > 0 && f.reliable == 0 {
+	if len(f.subs) == 0 || (sub.entry.QoS > 0 && f.reliable == 0) {
 		s.announce(f, false)
 	}
 }
@@ -123,6 +131,7 @@ func (f *filter) remove(sub *Subscription) bool {
 	if sub.index > last || f.subs[sub.index] != sub {
 		return false
 	}
+
 	f.subs[sub.index] = f.subs[last]
 	f.subs[sub.index].index = sub.index
 	f.subs[last] = nil

@@ -44,6 +44,7 @@ func (s *Service) sync(ctx context.Context, filters bool) error {
 		kernel.Signal(src.wake)
 	}
 	s.mu.Unlock()
+
 	if err := s.Retains.wait(ctx); err != nil {
 		return err
 	}
@@ -51,33 +52,38 @@ func (s *Service) sync(ctx context.Context, filters bool) error {
 	if len(waiting) == 0 {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, syncTimeout)
 	defer cancel()
+
 	// The search for failed nodes runs beside the wait, because the nodes may answer meanwhile.
 	failed := make(chan []kernel.ProcessID)
 	late := time.AfterFunc(latePoll, func() { s.findFailed(ctx, version, filters, failed) })
 	defer late.Stop()
+
 	for {
 		changed := s.changed.Wait()
 		state := s.cfg.Controller.State()
 		s.mu.Lock()
 		maps.DeleteFunc(waiting, func(id kernel.ProcessID, node string) bool {
 			src := s.sources[node]
-			return src != nil && src.synced >= version || state.ProcessEnded(id)
+			return (src != nil && src.synced >= version) || state.ProcessEnded(id)
 		})
 		s.mu.Unlock()
+
 		if len(waiting) == 0 {
 			return nil
 		}
 		if allFenced(state, waiting) && late.Stop() {
 			late.Reset(0)
 		}
+
 		select {
 		case <-changed:
 		case ids := <-failed:
 			maps.DeleteFunc(waiting, func(id kernel.ProcessID, _ string) bool { return slices.Contains(ids, id) })
 		case <-ctx.Done():
-			return kernel.Errorf(kernel.CodeUnavailable, "", "", "node %s did not respond", slices.Min(slices.Collect(maps.Values(waiting))))
+			return kernel.NewError(kernel.CodeUnavailable, "node %s did not respond", slices.Min(slices.Collect(maps.Values(waiting))))
 		}
 	}
 }
@@ -105,11 +111,13 @@ func (s *Service) findFailed(ctx context.Context, version uint64, filters bool, 
 		if err == nil {
 			ids, _ = s.cfg.Controller.Lagging(ctx, revision) // none after an error
 		}
+
 		select {
 		case failed <- ids:
 		case <-ctx.Done():
 			return
 		}
+
 		select {
 		case <-time.After(latePoll):
 		case <-ctx.Done():
@@ -159,6 +167,7 @@ func (b *Barrier) wait(ctx context.Context) error {
 	last := b.generation
 	b.generation++
 	b.mu.Unlock()
+
 	var timeout <-chan time.Time
 	for changed := b.pending(last); changed != nil; changed = b.pending(last) {
 		if timeout == nil {

@@ -35,19 +35,19 @@ type Snapshot struct {
 }
 
 // Any reports whether an alarm is on.
-func (a *Snapshot) Any() bool { return a.Disk.On || a.Memory.On || a.Replicas.On || a.Leader.On }
+func (s *Snapshot) Any() bool { return s.Disk.On || s.Memory.On || s.Replicas.On || s.Leader.On }
 
 // Resources names the exhausted resources, such as "memory & disk". It is empty if no
 // alarm is on.
-func (a *Snapshot) Resources() string {
+func (s *Snapshot) Resources() string {
 	var short []string
-	if a.Leader.On {
+	if s.Leader.On {
 		short = append(short, "nodes")
 	}
-	if a.Memory.On {
+	if s.Memory.On {
 		short = append(short, "memory")
 	}
-	if a.Disk.On || a.Replicas.On {
+	if s.Disk.On || s.Replicas.On {
 		short = append(short, "disk")
 	}
 	return strings.Join(short, " & ")
@@ -74,108 +74,109 @@ type Monitor struct {
 
 // NewMonitor returns a monitor with all alarms off.
 func NewMonitor(log zerolog.Logger) *Monitor {
-	a := &Monitor{log: log, changed: make(chan struct{}, 1)}
-	a.now.Store(&Snapshot{})
-	return a
+	m := &Monitor{log: log, changed: make(chan struct{}, 1)}
+	m.now.Store(&Snapshot{})
+	return m
 }
 
 // Update publishes a new snapshot and signals the change.
-func (a *Monitor) Update(fn func(*Snapshot)) {
-	a.mu.Lock()
-	next := *a.now.Load()
+func (m *Monitor) Update(fn func(*Snapshot)) {
+	m.mu.Lock()
+	next := *m.now.Load()
 	fn(&next)
-	a.now.Store(&next)
-	a.mu.Unlock()
+	m.now.Store(&next)
+	m.mu.Unlock()
 	select {
-	case a.changed <- struct{}{}:
+	case m.changed <- struct{}{}:
 	default:
 	}
 }
 
 // SetDisk raises or clears the alarm for this node's disk, which the store logs. leads says
 // whether the node leads a data group.
-func (a *Monitor) SetDisk(low, leads bool, free, floor int64) {
-	a.Update(func(now *Snapshot) {
+func (m *Monitor) SetDisk(low, leads bool, free, floor int64) {
+	m.Update(func(now *Snapshot) {
 		switch {
 		case !low:
 			now.LowDisk = State{}
 		case !now.LowDisk.On:
-			a.raised[0].Add(1)
-			a.writeFailed.Store(free >= floor)
-			now.LowDisk = State{On: true, Since: time.Now(), Reason: a.diskReason(free, floor)}
+			m.raised[0].Add(1)
+			m.writeFailed.Store(free >= floor)
+			now.LowDisk = State{On: true, Since: time.Now(), Reason: m.diskReason(free, floor)}
 		}
-		a.leads = leads
-		a.deriveDisk(now)
+		m.leads = leads
+		m.deriveDisk(now)
 	})
 }
 
 // SetLowLeader records the name of another node that leads a data group and is low on disk
 // space, or "" if there is none.
-func (a *Monitor) SetLowLeader(node string) {
-	a.mu.Lock()
-	same := a.lowLeader == node
-	a.lowLeader = node
-	a.mu.Unlock()
+func (m *Monitor) SetLowLeader(node string) {
+	m.mu.Lock()
+	same := m.lowLeader == node
+	m.lowLeader = node
+	m.mu.Unlock()
 	if !same {
-		a.Update(a.deriveDisk)
+		m.Update(m.deriveDisk)
 	}
 }
 
 // deriveDisk sets the alarm that blocks publishers. The caller holds mu.
-func (a *Monitor) deriveDisk(now *Snapshot) {
+func (m *Monitor) deriveDisk(now *Snapshot) {
 	switch {
-	case now.LowDisk.On && a.leads:
+	case now.LowDisk.On && m.leads:
 		now.Disk = now.LowDisk
-	case a.lowLeader != "":
-		now.Disk = State{On: true, Since: time.Now(), Reason: fmt.Sprintf("node %s leads a data group or holds a backlog of in-memory queues, and is low on disk space", a.lowLeader)}
+	case m.lowLeader != "":
+		now.Disk = State{On: true, Since: time.Now(), Reason: fmt.Sprintf("node %s leads a data group or holds a backlog of in-memory queues, and is low on disk space", m.lowLeader)}
 	default:
 		now.Disk = State{}
 	}
 }
 
 // diskReason describes the disk alarm for the given free bytes.
-func (a *Monitor) diskReason(free, floor int64) string {
+func (m *Monitor) diskReason(free, floor int64) string {
 	switch {
 	case free < floor:
 		return fmt.Sprintf("%d MiB of disk space free, publishing requires %d MiB (disk.low)", free>>20, floor>>20)
-	case a.writeFailed.Load():
+	case m.writeFailed.Load():
 		return fmt.Sprintf("%d MiB of disk space free, but a write failed with no space left", free>>20)
 	}
 	return fmt.Sprintf("%d MiB of disk space free, publishing resumes a margin above %d MiB (disk.low)", free>>20, floor>>20)
 }
 
-func (a *Monitor) memoryReason() string {
-	reason := fmt.Sprintf("%d MiB of memory are in use, the limit is %d MiB", a.used.Load()>>20, a.limit.Load()>>20)
-	if largest, _ := a.largest.Load().(string); largest != "" {
+func (m *Monitor) memoryReason() string {
+	reason := fmt.Sprintf("%d MiB of memory are in use, the limit is %d MiB", m.used.Load()>>20, m.limit.Load()>>20)
+	if largest, _ := m.largest.Load().(string); largest != "" {
 		reason += "; " + largest
 	}
 	return reason
 }
 
 // SetMemory raises or clears the memory alarm.
-func (a *Monitor) SetMemory(on bool, used, limit int64) {
-	a.used.Store(used)
-	a.limit.Store(limit)
-	a.Update(func(now *Snapshot) {
+func (m *Monitor) SetMemory(on bool, used, limit int64) {
+	m.used.Store(used)
+	m.limit.Store(limit)
+	m.Update(func(now *Snapshot) {
 		now.Memory = State{}
 		if on {
-			a.raised[1].Add(1)
-			now.Memory = State{On: true, Since: time.Now(), Reason: a.memoryReason()}
+			m.raised[1].Add(1)
+			now.Memory = State{On: true, Since: time.Now(), Reason: m.memoryReason()}
 		}
 	})
+
 	if on {
-		a.log.Error().Int64("used", used).Int64("limit", limit).Str("reason", a.memoryReason()).Msg("memory alarm raised; publishers are blocked")
+		m.log.Error().Int64("used", used).Int64("limit", limit).Str("reason", m.memoryReason()).Msg("memory alarm raised; publishers are blocked")
 		return
 	}
-	a.log.Info().Int64("used", used).Int64("limit", limit).Msg("memory alarm cleared; publishers are unblocked")
+	m.log.Info().Int64("used", used).Int64("limit", limit).Msg("memory alarm cleared; publishers are unblocked")
 }
 
 // SetLeader raises the leader alarm with a reason, or clears it if reason is empty.
-func (a *Monitor) SetLeader(reason string) {
-	if a.Load().Leader.Reason == reason {
+func (m *Monitor) SetLeader(reason string) {
+	if m.Load().Leader.Reason == reason {
 		return
 	}
-	a.Update(func(now *Snapshot) {
+	m.Update(func(now *Snapshot) {
 		now.Leader = State{}
 		if reason != "" {
 			now.Leader = State{On: true, Since: time.Now(), Reason: reason}
@@ -185,22 +186,24 @@ func (a *Monitor) SetLeader(reason string) {
 
 // SetReplicas raises or clears the replica disk alarm. low counts the voters that are low
 // on disk or down.
-func (a *Monitor) SetReplicas(on bool, low, voters int) {
-	if a.now.Load().Replicas.On == on {
+func (m *Monitor) SetReplicas(on bool, low, voters int) {
+	if m.now.Load().Replicas.On == on {
 		return
 	}
-	a.Update(func(now *Snapshot) {
+
+	m.Update(func(now *Snapshot) {
 		now.Replicas = State{}
 		if on {
-			a.raised[2].Add(1)
+			m.raised[2].Add(1)
 			now.Replicas = State{On: true, Since: time.Now(), Reason: fmt.Sprintf("%d of %d nodes are low on disk or down", low, voters)}
 		}
 	})
+
 	if on {
-		a.log.Error().Int("low", low).Int("voters", voters).Msg("too few replicas have free disk space; publishers are blocked")
+		m.log.Error().Int("low", low).Int("voters", voters).Msg("too few replicas have free disk space; publishers are blocked")
 		return
 	}
-	a.log.Info().Msg("replica disk alarm cleared; publishers are unblocked")
+	m.log.Info().Msg("replica disk alarm cleared; publishers are unblocked")
 }
 
 var errLowReplicas = &kernel.Error{Code: kernel.CodePressure, Detail: "too few replicas have free disk space"}
@@ -209,8 +212,8 @@ var errLowMemory = &kernel.Error{Code: kernel.CodePressure, Detail: "the node is
 
 // PublishError returns the error for publishes during a memory or replica alarm. The store
 // checks its own disk.
-func (a *Monitor) PublishError() error {
-	switch now := a.now.Load(); {
+func (m *Monitor) PublishError() error {
+	switch now := m.now.Load(); {
 	case now.Memory.On:
 		return errLowMemory
 	case now.Replicas.On:
@@ -220,31 +223,31 @@ func (a *Monitor) PublishError() error {
 }
 
 // Load returns the current snapshot. It costs one atomic load.
-func (a *Monitor) Load() *Snapshot { return a.now.Load() }
+func (m *Monitor) Load() *Snapshot { return m.now.Load() }
 
 // Changed is signalled after each change. It supports one receiver.
-func (a *Monitor) Changed() <-chan struct{} { return a.changed }
+func (m *Monitor) Changed() <-chan struct{} { return m.changed }
 
 // Current returns the snapshot with up-to-date figures in the reasons. disk returns
 // the free bytes and the alarm threshold.
-func (a *Monitor) Current(disk func() (free, threshold int64)) *Snapshot {
-	now := *a.Load()
+func (m *Monitor) Current(disk func() (free, threshold int64)) *Snapshot {
+	now := *m.Load()
 	if local := now.Disk == now.LowDisk; now.LowDisk.On {
-		now.LowDisk.Reason = a.diskReason(disk())
+		now.LowDisk.Reason = m.diskReason(disk())
 		if local {
 			now.Disk = now.LowDisk
 		}
 	}
 	if now.Memory.On {
-		now.Memory.Reason = a.memoryReason()
+		now.Memory.Reason = m.memoryReason()
 	}
 	return &now
 }
 
 // Each calls fn with the state of every resource alarm and how often it was raised.
-func (a *Monitor) Each(fn func(resource string, on bool, raised uint64)) {
-	now := a.Load()
-	fn("disk", now.Disk.On || now.LowDisk.On, a.raised[0].Load())
-	fn("memory", now.Memory.On, a.raised[1].Load())
-	fn("replicas", now.Replicas.On, a.raised[2].Load())
+func (m *Monitor) Each(fn func(resource string, on bool, raised uint64)) {
+	now := m.Load()
+	fn("disk", now.Disk.On || now.LowDisk.On, m.raised[0].Load())
+	fn("memory", now.Memory.On, m.raised[1].Load())
+	fn("replicas", now.Replicas.On, m.raised[2].Load())
 }

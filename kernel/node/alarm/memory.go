@@ -62,11 +62,12 @@ func NewMemoryGauge(limit int64) *MemoryGauge {
 
 // Check raises or clears the memory alarm. While the alarm is on, or tenants are refused or slowed,
 // it forces collections, because an idle process would never notice freed memory.
-func (m *MemoryGauge) Check(a *Monitor) {
-	short := m.checkAccounts(a)
+func (m *MemoryGauge) Check(monitor *Monitor) {
+	short := m.checkAccounts(monitor)
 	if m.limit <= 0 {
 		return
 	}
+
 	use := m.read()
 	if (m.on || short) && use.cycles == m.last && !m.now().Before(m.after) {
 		begin := m.now()
@@ -75,40 +76,44 @@ func (m *MemoryGauge) Check(a *Monitor) {
 		m.after = end.Add(gcRest * end.Sub(begin))
 		use = m.read()
 	}
+
 	if m.Accounts != nil && use.cycles != m.last {
 		m.Accounts.SetHeap(use.live)
 	}
 	m.last = use.cycles
+
 	percent := m.limit / 100
 	switch {
 	case !m.on && (use.live >= memoryHigh*percent || use.total >= memoryFull*percent):
 		m.on = true
-		m.nameLargest(a)
-		a.SetMemory(true, use.over(memoryHigh*percent), m.limit)
+		m.nameLargest(monitor)
+		monitor.SetMemory(true, use.over(memoryHigh*percent), m.limit)
 	case m.on && use.live < memoryLow*percent && use.total < memoryFull*percent:
 		m.on = false
-		a.SetMemory(false, use.live, m.limit)
+		monitor.SetMemory(false, use.live, m.limit)
 	case m.on:
-		m.nameLargest(a)
-		a.used.Store(use.over(memoryLow * percent))
+		m.nameLargest(monitor)
+		monitor.used.Store(use.over(memoryLow * percent))
 	}
 }
 
 // checkAccounts logs refusals and chooses the tenant to slow. It reports whether there was either.
-func (m *MemoryGauge) checkAccounts(a *Monitor) bool {
+func (m *MemoryGauge) checkAccounts(monitor *Monitor) bool {
 	if m.Accounts == nil {
 		return false
 	}
+
 	before := m.Accounts.Slowed()
 	m.Accounts.UpdateSlowed()
 	slowed := m.Accounts.Slowed()
 	switch {
 	case slowed == before:
 	case slowed != nil:
-		a.log.Warn().Stringer("usage", slowed.Usage()).Msg("memory is low; the publishers of the vhost that holds the most are slowed")
+		monitor.log.Warn().Stringer("usage", slowed.Usage()).Msg("memory is low; the publishers of the vhost that holds the most are slowed")
 	default:
-		a.log.Info().Stringer("usage", before.Usage()).Msg("the publishers of a vhost are no longer slowed for its memory")
+		monitor.log.Info().Stringer("usage", before.Usage()).Msg("the publishers of a vhost are no longer slowed for its memory")
 	}
+
 	if m.now().Sub(m.reported) < refusalInterval {
 		return slowed != nil
 	}
@@ -116,19 +121,20 @@ func (m *MemoryGauge) checkAccounts(a *Monitor) bool {
 	if refused == nil {
 		return slowed != nil
 	}
+
 	m.reported = m.now()
 	u := refused.Usage()
-	a.log.Warn().Stringer("usage", u).Uint64("refused", u.Refused).Msg("a vhost has reached its memory limit (max-memory); its new objects are refused")
+	monitor.log.Warn().Stringer("usage", u).Uint64("refused", u.Refused).Msg("a vhost has reached its memory limit (max-memory); its new objects are refused")
 	return true
 }
 
 // nameLargest gives the alarm the tenant that holds the most.
-func (m *MemoryGauge) nameLargest(a *Monitor) {
+func (m *MemoryGauge) nameLargest(monitor *Monitor) {
 	var largest string
 	if list := m.Accounts.List(); len(list) > 0 {
 		largest = list[0].String()
 	}
-	a.largest.Store(largest)
+	monitor.largest.Store(largest)
 }
 
 // over returns the figure to report: the live heap if it exceeds mark, otherwise the

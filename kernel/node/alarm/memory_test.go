@@ -13,7 +13,7 @@ import (
 // TestMemoryAlarm: it is raised by what is in use after a collection, or by garbage
 // that is not collected in time, and ends lower, for which it has to collect.
 func TestMemoryAlarm(t *testing.T) {
-	a := NewMonitor(zerolog.Nop())
+	monitor := NewMonitor(zerolog.Nop())
 	use := memoryUse{}
 	collected := 0
 	now := time.Unix(0, 0)
@@ -31,25 +31,25 @@ func TestMemoryAlarm(t *testing.T) {
 		{599, 1080, true}, {599, 1080, true}, {599, 1079, false},
 	} {
 		use.live, use.total = step.live, step.total
-		m.Check(a)
-		if on := a.now.Load().Memory.On; on != step.on {
+		m.Check(monitor)
+		if on := monitor.now.Load().Memory.On; on != step.on {
 			t.Errorf("step %d: %v, want %v", i, on, step.on)
 		}
-		if err := a.PublishError(); kernel.CodeOf(err) == kernel.CodePressure != step.on && step.on {
+		if err := monitor.PublishError(); kernel.CodeOf(err) == kernel.CodePressure != step.on && step.on {
 			t.Errorf("step %d: %v", i, err)
 		}
 	}
 	use.live = 900
-	m.Check(a)
+	m.Check(monitor)
 	collected, m.after = 0, now
 	for range 5 { // one collection takes a second, so the next comes ten seconds later
-		m.Check(a)
+		m.Check(monitor)
 		now = now.Add(time.Second)
 	}
 	if collected != 1 {
 		t.Errorf("%d collections", collected)
 	}
-	if got := a.raised[1].Load(); got != 3 {
+	if got := monitor.raised[1].Load(); got != 3 {
 		t.Errorf("raised %d times", got)
 	}
 }
@@ -67,24 +67,24 @@ func TestAlarmsShort(t *testing.T) {
 
 // TestAlarmsTellTheFiguresOfNow: what is free goes on changing while the disk is low.
 func TestAlarmsTellTheFiguresOfNow(t *testing.T) {
-	a := NewMonitor(zerolog.Nop())
-	a.SetDisk(true, true, 100<<20, 200<<20)
+	monitor := NewMonitor(zerolog.Nop())
+	monitor.SetDisk(true, true, 100<<20, 200<<20)
 	for free, want := range map[int64]string{0: "0 MiB of", 200 << 20: "200 MiB of disk space free, publishing resumes"} {
-		if got := a.diskReason(free, 200<<20); !strings.HasPrefix(got, want) {
+		if got := monitor.diskReason(free, 200<<20); !strings.HasPrefix(got, want) {
 			t.Error(got)
 		}
 	}
-	a.SetDisk(false, true, 0, 0)
-	a.SetDisk(true, true, 300<<20, 200<<20)
-	if got := a.diskReason(300<<20, 200<<20); !strings.Contains(got, "write failed") {
+	monitor.SetDisk(false, true, 0, 0)
+	monitor.SetDisk(true, true, 300<<20, 200<<20)
+	if got := monitor.diskReason(300<<20, 200<<20); !strings.Contains(got, "write failed") {
 		t.Error(got)
 	}
 	use := memoryUse{live: 80 << 20}
 	m := &MemoryGauge{limit: 100 << 20, read: func() memoryUse { return use }, now: time.Now, collect: func() {}}
-	m.Check(a)
+	m.Check(monitor)
 	use.live = 90 << 20
-	m.Check(a)
-	if got := a.memoryReason(); !strings.HasPrefix(got, "90 MiB") {
+	m.Check(monitor)
+	if got := monitor.memoryReason(); !strings.HasPrefix(got, "90 MiB") {
 		t.Error(got)
 	}
 }
@@ -92,20 +92,20 @@ func TestAlarmsTellTheFiguresOfNow(t *testing.T) {
 // TestDiskAlarmBlocksOnlyForLeaders checks that a low disk blocks publishers only while its
 // node leads a data group.
 func TestDiskAlarmBlocksOnlyForLeaders(t *testing.T) {
-	a := NewMonitor(zerolog.Nop())
+	m := NewMonitor(zerolog.Nop())
 	for _, step := range []struct {
 		name   string
 		do     func()
 		blocks bool
 	}{
-		{"low follower", func() { a.SetDisk(true, false, 1, 2) }, false},
-		{"low leader", func() { a.SetDisk(true, true, 1, 2) }, true},
-		{"recovered", func() { a.SetDisk(false, true, 3, 2) }, false},
-		{"another leader is low", func() { a.SetLowLeader("2") }, true},
-		{"it has recovered", func() { a.SetLowLeader("") }, false},
+		{"low follower", func() { m.SetDisk(true, false, 1, 2) }, false},
+		{"low leader", func() { m.SetDisk(true, true, 1, 2) }, true},
+		{"recovered", func() { m.SetDisk(false, true, 3, 2) }, false},
+		{"another leader is low", func() { m.SetLowLeader("2") }, true},
+		{"it has recovered", func() { m.SetLowLeader("") }, false},
 	} {
 		step.do()
-		if a.Load().Any() != step.blocks {
+		if m.Load().Any() != step.blocks {
 			t.Errorf("%s: blocked = %v, want %v", step.name, !step.blocks, step.blocks)
 		}
 	}

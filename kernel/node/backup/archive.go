@@ -25,8 +25,8 @@ type archiveWriter struct {
 	started bool
 }
 
-func newArchiveWriter(b *job) *archiveWriter {
-	return &archiveWriter{job: b, tar: tar.NewWriter(b.request.Archive)}
+func newArchiveWriter(j *job) *archiveWriter {
+	return &archiveWriter{job: j, tar: tar.NewWriter(j.request.Archive)}
 }
 
 func (a *archiveWriter) String() string { return "an archive" }
@@ -84,6 +84,7 @@ func scanArchive(r io.Reader, fn func(h *tar.Header, content io.Reader) error) (
 		default:
 			err = fn(h, archive)
 		}
+
 		switch {
 		case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
 			return nil, errInterrupted
@@ -93,6 +94,7 @@ func scanArchive(r io.Reader, fn func(h *tar.Header, content io.Reader) error) (
 			return nil, err
 		}
 	}
+
 	return nil, fmt.Errorf("%w: the archive has too many files", ErrBackup)
 }
 
@@ -108,6 +110,7 @@ func VerifyArchive(r io.Reader) (Summary, error) {
 	if err != nil {
 		return Summary{}, err
 	}
+
 	for _, f := range m.Files {
 		if sums[f.Name] != f.Sum {
 			return Summary{}, fmt.Errorf("%w: %s is missing or corrupt", ErrBackup, f.Name)
@@ -123,6 +126,7 @@ func openArchive(fsys vfs.FS, name string) (*contents, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	whole := io.NewSectionReader(f, 0, math.MaxInt64)
 	files := map[string]*io.SectionReader{}
 	m, err := scanArchive(whole, func(h *tar.Header, _ io.Reader) error {
@@ -133,6 +137,7 @@ func openArchive(fsys vfs.FS, name string) (*contents, error) {
 	if err == nil {
 		err = m.check()
 	}
+
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("%s: %w", name, err), f.Close())
 	}

@@ -75,7 +75,7 @@ func (s Summary) Incomplete() error {
 	if len(s.Corrupt) == 0 {
 		return nil
 	}
-	return kernel.Errorf(kernel.CodeCorrupt, "", "", "the backup is incomplete: %d segments, such as %s, were already corrupt or missing in the cluster; "+
+	return kernel.NewError(kernel.CodeCorrupt, "the backup is incomplete: %d segments, such as %s, were already corrupt or missing in the cluster; "+
 		"`trivium restore --accept-loss` restores the rest", len(s.Corrupt), path.Base(s.Corrupt[0]))
 }
 
@@ -141,33 +141,37 @@ type job struct {
 
 // Write creates a backup. Errors have a kernel code. A backup that lacks records is kept, and returned
 // with the error of Summary.Incomplete.
-func (n *Source) Write(ctx context.Context, request Request) (Report, error) {
-	b := &job{ctx: ctx, node: n, fs: n.FS, request: request, meter: meter{ctx: ctx, rate: request.Rate, report: request.Progress}}
-	b.manifest = backupManifest{
-		Format: manifestFormat, Version: n.Version, Cluster: n.Identity.Cluster, Node: n.Identity.Node, Begun: n.Now().UTC(),
+func (s *Source) Write(ctx context.Context, request Request) (Report, error) {
+	j := &job{ctx: ctx, node: s, fs: s.FS, request: request, meter: meter{ctx: ctx, rate: request.Rate, report: request.Progress}}
+	j.manifest = backupManifest{
+		Format: manifestFormat, Version: s.Version, Cluster: s.Identity.Cluster, Node: s.Identity.Node, Begun: s.Now().UTC(),
 	}
 	defer func() {
-		if err := datadir.RemoveBackupDir(n.FS, n.DataDir); err != nil {
-			n.Log.Warn().Err(err).Msg("failed to remove the temporary files of a backup; they use disk space until the next backup or start")
+		if err := datadir.RemoveBackupDir(s.FS, s.DataDir); err != nil {
+			s.Log.Warn().Err(err).Msg("failed to remove the temporary files of a backup; they use disk space until the next backup or start")
 		}
 	}()
-	if err := b.prepare(); err != nil {
-		n.Log.Error().Err(err).Msg("failed to open the destination; no backup was made")
+
+	if err := j.prepare(); err != nil {
+		s.Log.Error().Err(err).Msg("failed to open the destination; no backup was made")
 		return Report{}, backupError(err)
 	}
-	n.Log.Info().Stringer("to", b.to).Msg("backup started")
-	if err := b.run(); err != nil {
-		err = errors.Join(backupError(err), b.to.abort(err))
-		n.Log.Error().Err(err).Stringer("to", b.to).Msg("backup failed and cannot be restored")
+
+	s.Log.Info().Stringer("to", j.to).Msg("backup started")
+	if err := j.run(); err != nil {
+		err = errors.Join(backupError(err), j.to.abort(err))
+		s.Log.Error().Err(err).Stringer("to", j.to).Msg("backup failed and cannot be restored")
 		return Report{}, err
 	}
-	r := b.report
-	r.Summary = b.manifest.summary()
+
+	r := j.report
+	r.Summary = j.manifest.summary()
 	if err := r.Incomplete(); err != nil {
-		n.Log.Error().Stringer("to", b.to).Strs("segments", r.Corrupt).Msg("backup lacks segments that are corrupt or missing; it is kept, but counts as failed")
+		s.Log.Error().Stringer("to", j.to).Strs("segments", r.Corrupt).Msg("backup lacks segments that are corrupt or missing; it is kept, but counts as failed")
 		return r, err
 	}
-	n.Log.Info().Stringer("to", b.to).Int("files", r.Files).Int64("bytes", r.Bytes).Int64("linked", r.Linked).Int64("stored", r.Stored).
+
+	s.Log.Info().Stringer("to", j.to).Int("files", r.Files).Int64("bytes", r.Bytes).Int64("linked", r.Linked).Int64("stored", r.Stored).
 		Stringer("took", r.Took).Msg("backup complete")
 	return r, nil
 }
@@ -178,28 +182,29 @@ func backupError(err error) error {
 	case said:
 		return err
 	case errors.Is(err, vfs.ErrNoSpace):
-		return kernel.Errorf(kernel.CodePressure, "", "", "%v", err)
+		return kernel.NewError(kernel.CodePressure, "%v", err)
 	default:
-		return kernel.Errorf(kernel.CodeUnavailable, "", "", "the backup has failed: %v", err)
+		return kernel.NewError(kernel.CodeUnavailable, "the backup has failed: %v", err)
 	}
 }
 
 // prepare opens the destination.
-func (b *job) prepare() (err error) {
-	if err := datadir.RemoveBackupDir(b.fs, b.node.DataDir); err != nil {
+func (j *job) prepare() (err error) {
+	if err := datadir.RemoveBackupDir(j.fs, j.node.DataDir); err != nil {
 		return err
 	}
-	b.scratch = path.Join(b.node.DataDir, datadir.BackupDir)
-	switch r := b.request; {
+
+	j.scratch = path.Join(j.node.DataDir, datadir.BackupDir)
+	switch r := j.request; {
 	case r.Rate < 0:
-		err = kernel.Errorf(kernel.CodeInvalid, "", "", "the rate must not be negative")
+		err = kernel.NewError(kernel.CodeInvalid, "the rate must not be negative")
 	case r.Archive != nil:
-		b.to = newArchiveWriter(b)
+		j.to = newArchiveWriter(j)
 	case r.Bucket:
-		b.to, err = newBucketWriter(b)
+		j.to, err = newBucketWriter(j)
 	default:
-		b.scratch = r.Dir // a node with a full disk can still be backed up
-		b.to, err = newDirectoryWriter(b)
+		j.scratch = r.Dir // a node with a full disk can still be backed up
+		j.to, err = newDirectoryWriter(j)
 	}
 	return err
 }
@@ -207,81 +212,93 @@ func (b *job) prepare() (err error) {
 // run fixes the last indexes of the data groups together, before any slow copy, and exports the
 // catalog afterwards: a leader can bring its group in line with a newer catalog, but would drop
 // the topics that an older one lacks.
-func (b *job) run() error {
-	ctx, cancel := context.WithTimeout(b.ctx, backupBarrier)
+func (j *job) run() error {
+	ctx, cancel := context.WithTimeout(j.ctx, backupBarrier)
 	defer cancel()
-	ids, replicas, err := b.openBetweenSplits(ctx)
+
+	ids, replicas, err := j.openBetweenSplits(ctx)
 	if err != nil {
 		return err
 	}
+
 	defer closeAll(replicas)
-	if err := b.log(ids, replicas); err != nil {
+	if err := j.log(ids, replicas); err != nil {
 		return err
 	}
-	created, err := b.createdFiles()
+
+	created, err := j.createdFiles()
 	if err != nil {
 		return err
 	}
-	m := &b.manifest
+
+	m := &j.manifest
 	for i, r := range replicas {
 		h := r.header()
 		m.Groups = append(m.Groups, backupGroup{ids[i], h.Checkpoint, h.Last, h.Term})
 		for _, name := range h.Missing {
 			m.Corrupt = append(m.Corrupt, path.Join(datadir.GroupDir(ids[i]), "segments", name))
 		}
-		b.meter.total += h.Bytes
+		j.meter.total += h.Bytes
 	}
+
 	for _, in := range created {
-		b.meter.total += in.Size
+		j.meter.total += in.Size
 	}
-	b.meter.advance(0)
+	j.meter.advance(0)
+
 	for _, in := range created {
-		if err := b.add(in); err != nil {
+		if err := j.add(in); err != nil {
 			return err
 		}
 	}
+
 	for i, r := range replicas {
-		if err := r.copyFiles(b, datadir.GroupDir(ids[i])); err != nil {
+		if err := r.copyFiles(j, datadir.GroupDir(ids[i])); err != nil {
 			return err
 		}
 	}
-	m.Ended = b.node.Now().UTC()
+
+	m.Ended = j.node.Now().UTC()
 	encoded, err := m.encode()
 	if err != nil {
 		return err
 	}
-	return b.to.commit(encoded)
+	return j.to.commit(encoded)
 }
 
 // openBetweenSplits opens the data groups and exports the catalog. It repeats that until no group is split
 // or deleted meanwhile, because the records that leave in a split would be in no group of the backup.
-func (b *job) openBetweenSplits(ctx context.Context) (ids []uint32, _ []replica, _ error) {
+func (j *job) openBetweenSplits(ctx context.Context) (ids []uint32, _ []replica, _ error) {
 	for {
-		if err := b.awaitCatalog(ctx); err != nil {
+		if err := j.awaitCatalog(ctx); err != nil {
 			return nil, nil, err
 		}
-		before := b.node.Catalog.State()
+
+		before := j.node.Catalog.State()
 		ids = readyGroups(before)
-		replicas, err := b.openBetweenCommits(ctx, ids)
+		replicas, err := j.openBetweenCommits(ctx, ids)
 		if err == nil {
-			err = b.catalog(ctx)
+			err = j.catalog(ctx)
 		}
-		after := b.node.Catalog.State()
+
+		after := j.node.Catalog.State()
 		again := !slices.Equal(ids, readyGroups(after))
 		if err != nil { // a split ends the term of a leader that was sending its replica
 			after.PendingSplits(func(*catalog.Split) { again = true })
 		}
+
 		for _, r := range replicas {
-			again = again || r.header().Split != 0 && !before.SplitDone(r.header().Split)
+			again = again || (r.header().Split != 0 && !before.SplitDone(r.header().Split))
 		}
 		if err == nil && !again {
 			return ids, replicas, nil
 		}
+
 		closeAll(replicas)
 		if !again {
 			return nil, nil, err
 		}
-		if err := b.discardCatalog(); err != nil {
+		if err := j.discardCatalog(); err != nil {
 			return nil, nil, err
 		}
 		if !kernel.Sleep(ctx, splitPause) {
@@ -302,33 +319,33 @@ func readyGroups(state *catalog.State) (ids []uint32) {
 }
 
 // discardCatalog undoes catalog.
-func (b *job) discardCatalog() error {
-	b.manifest.Groups = nil
-	dir := path.Join(b.scratch, datadir.CatalogDir)
-	names, err := b.fs.List(dir)
+func (j *job) discardCatalog() error {
+	j.manifest.Groups = nil
+	dir := path.Join(j.scratch, datadir.CatalogDir)
+	names, err := j.fs.List(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	for _, name := range names {
-		err = errors.Join(err, b.fs.Remove(path.Join(dir, name)))
+		err = errors.Join(err, j.fs.Remove(path.Join(dir, name)))
 	}
 	return err
 }
 
 // openBetweenCommits opens the data groups while no transaction commits, so that the backup has
 // each transaction in all of its groups or in none.
-func (b *job) openBetweenCommits(ctx context.Context, ids []uint32) ([]replica, error) {
-	if len(ids) == 1 || b.request.holdCommits == nil {
-		return b.openAll(ctx, ids)
+func (j *job) openBetweenCommits(ctx context.Context, ids []uint32) ([]replica, error) {
+	if len(ids) == 1 || j.request.holdCommits == nil {
+		return j.openAll(ctx, ids)
 	}
 	for attempt := 1; ; attempt++ {
-		release := b.request.holdCommits(ctx, ids)
-		replicas, err := b.openAll(ctx, ids)
+		release := j.request.holdCommits(ctx, ids)
+		replicas, err := j.openAll(ctx, ids)
 		if held := release(); held || err != nil {
 			return replicas, err
 		}
 		if attempt == openAttempts {
-			b.node.Log.Warn().Msg("failed to delay the commits of Kafka transactions; one that commits now may be incomplete in the backup")
+			j.node.Log.Warn().Msg("failed to delay the commits of Kafka transactions; one that commits now may be incomplete in the backup")
 			return replicas, nil
 		}
 		closeAll(replicas)
@@ -336,19 +353,20 @@ func (b *job) openBetweenCommits(ctx context.Context, ids []uint32) ([]replica, 
 }
 
 // openAll opens the data groups concurrently.
-func (b *job) openAll(ctx context.Context, ids []uint32) ([]replica, error) {
+func (j *job) openAll(ctx context.Context, ids []uint32) ([]replica, error) {
 	replicas := make([]replica, len(ids))
 	errs := make([]error, len(ids))
 	var opening sync.WaitGroup
 	for i, id := range ids {
 		opening.Go(func() {
-			if r, err := b.open(ctx, id); err != nil {
+			if r, err := j.open(ctx, id); err != nil {
 				errs[i] = err
 			} else {
 				replicas[i] = r
 			}
 		})
 	}
+
 	opening.Wait()
 	if err := cmp.Or(errs...); err != nil {
 		closeAll(replicas)
@@ -366,39 +384,39 @@ func closeAll(replicas []replica) {
 }
 
 // awaitCatalog waits until the local catalog has applied all confirmed changes.
-func (b *job) awaitCatalog(ctx context.Context) error {
-	index, err := b.barrier(ctx, metasvc.CatalogGroup)
+func (j *job) awaitCatalog(ctx context.Context) error {
+	index, err := j.barrier(ctx, metasvc.CatalogGroup)
 	if err != nil {
 		return err
 	}
-	return b.node.Catalog.Raft().AwaitApplied(ctx, index)
+	return j.node.Catalog.Raft().AwaitApplied(ctx, index)
 }
 
 // catalog writes a checkpoint of the catalog.
-func (b *job) catalog(ctx context.Context) error {
-	n := b.node
-	if err := b.awaitCatalog(ctx); err != nil {
+func (j *job) catalog(ctx context.Context) error {
+	s := j.node
+	if err := j.awaitCatalog(ctx); err != nil {
 		return err
 	}
-	meta, err := n.Catalog.Export(b.fs, path.Join(b.scratch, datadir.CatalogDir))
+	meta, err := s.Catalog.Export(j.fs, path.Join(j.scratch, datadir.CatalogDir))
 	if err != nil {
 		return err
 	}
-	v := n.Catalog.State().Version() // read last, so that no copied file is of a later one
-	b.manifest.ClusterVersion, b.manifest.Release = v, v.Release()
-	b.manifest.Groups = append(b.manifest.Groups, backupGroup{metasvc.CatalogGroup, meta.Index, meta.Index, n.Catalog.Raft().Term()})
+	v := s.Catalog.State().Version() // read last, so that no copied file is of a later one
+	j.manifest.ClusterVersion, j.manifest.Release = v, v.Release()
+	j.manifest.Groups = append(j.manifest.Groups, backupGroup{metasvc.CatalogGroup, meta.Index, meta.Index, s.Catalog.Raft().Term()})
 	return nil
 }
 
 // createdFiles returns the files that log has written.
-func (b *job) createdFiles() (files []input, err error) {
+func (j *job) createdFiles() (files []input, err error) {
 	for _, dir := range []string{datadir.CatalogDir, datadir.WALDir} {
-		names, err := b.fs.List(path.Join(b.scratch, dir))
+		names, err := j.fs.List(path.Join(j.scratch, dir))
 		if err != nil {
 			return nil, err
 		}
 		for _, name := range names {
-			in, err := localInput(b.fs, path.Join(dir, name), path.Join(b.scratch, dir, name))
+			in, err := localInput(j.fs, path.Join(dir, name), path.Join(j.scratch, dir, name))
 			if err != nil {
 				return nil, err
 			}
@@ -416,40 +434,40 @@ func localInput(fsys vfs.FS, name, at string) (input, error) {
 }
 
 // reuse adds a segment to the manifest if the destination has it already, and reports whether it did.
-func (b *job) reuse(f backupFile) bool {
-	old, ok := b.unchanged[f.Name]
+func (j *job) reuse(f backupFile) bool {
+	old, ok := j.unchanged[f.Name]
 	if !ok || old.Size != f.Size || old.Segment != f.Segment {
 		return false
 	}
 	f.Sum = old.Sum
-	b.manifest.Files = append(b.manifest.Files, f)
-	b.meter.advance(f.Size)
+	j.manifest.Files = append(j.manifest.Files, f)
+	j.meter.advance(f.Size)
 	return true
 }
 
 // markCorrupt records that the content of a segment is not what its checkpoint says, so that
 // later backups do not reuse it.
-func (b *job) markCorrupt(f *backupFile) {
+func (j *job) markCorrupt(f *backupFile) {
 	f.Segment = 0
-	b.manifest.Corrupt = append(b.manifest.Corrupt, f.Name)
+	j.manifest.Corrupt = append(j.manifest.Corrupt, f.Name)
 }
 
 // add stores a file and adds it to the manifest.
-func (b *job) add(in input) (err error) {
-	if in.Sum, err = b.to.put(in); err != nil {
+func (j *job) add(in input) (err error) {
+	if in.Sum, err = j.to.put(in); err != nil {
 		return fmt.Errorf("copy %s: %w", in.Name, err)
 	}
-	b.manifest.Files = append(b.manifest.Files, in.backupFile)
+	j.manifest.Files = append(j.manifest.Files, in.backupFile)
 	return nil
 }
 
 // read copies a file to w at the backup's rate and returns its checksum.
-func (b *job) read(w io.Writer, in input) (objectstore.Checksum, error) {
+func (j *job) read(w io.Writer, in input) (objectstore.Checksum, error) {
 	r, err := in.open()
 	if err != nil {
 		return objectstore.Checksum{}, err
 	}
-	sum, size, err := b.meter.copy(w, r)
+	sum, size, err := j.meter.copy(w, r)
 	if err == nil && size != in.Size {
 		err = fmt.Errorf("read %d bytes, want %d", size, in.Size)
 	}
@@ -457,12 +475,12 @@ func (b *job) read(w io.Writer, in input) (objectstore.Checksum, error) {
 }
 
 // readToFile is read for a new file.
-func (b *job) readToFile(name string, in input) (objectstore.Checksum, error) {
-	w, err := createFile(b.fs, name)
+func (j *job) readToFile(name string, in input) (objectstore.Checksum, error) {
+	w, err := createFile(j.fs, name)
 	if err != nil {
 		return objectstore.Checksum{}, err
 	}
-	sum, err := b.read(w, in)
+	sum, err := j.read(w, in)
 	return sum, errors.Join(err, w.Close())
 }
 
@@ -472,38 +490,41 @@ const tailBatch = 1 << 20
 // log writes the backup's WAL: each data group's entries after its checkpoint, and all
 // groups' terms. It is not rate-limited, because the replicas cannot truncate their logs
 // meanwhile.
-func (b *job) log(ids []uint32, replicas []replica) error {
-	dir := path.Join(b.scratch, datadir.WALDir)
-	w, err := wal.Open(b.fs, dir, wal.Options{FileSize: tailBatch, SkipSync: true, NoPrecreate: true})
+func (j *job) log(ids []uint32, replicas []replica) error {
+	dir := path.Join(j.scratch, datadir.WALDir)
+	w, err := wal.Open(j.fs, dir, wal.Options{FileSize: tailBatch, SkipSync: true, NoPrecreate: true})
 	if err != nil {
 		return err
 	}
+
 	for i, r := range replicas {
 		if err == nil {
-			err = b.tail(w.Group(ids[i]), r)
+			err = j.tail(w.Group(ids[i]), r)
 		}
 	}
 	if err == nil {
-		err = raftgroup.Begin(w.Group(metasvc.CatalogGroup), b.node.Catalog.Raft().Term())
+		err = raftgroup.Begin(w.Group(metasvc.CatalogGroup), j.node.Catalog.Raft().Term())
 	}
 	if err = errors.Join(err, w.Close()); err != nil {
 		return err
 	}
+
 	// The WAL's lock file does not belong in a backup.
-	return b.fs.Remove(path.Join(dir, "LOCK"))
+	return j.fs.Remove(path.Join(dir, "LOCK"))
 }
 
-func (b *job) tail(log *wal.Group, r replica) error {
+func (j *job) tail(log *wal.Group, r replica) error {
 	err := raftgroup.Begin(log, r.header().Term)
 	if err != nil {
 		return err
 	}
+
 	var logs []*raft.Log
 	size := 0
 	flush := func() error {
 		err := log.StoreLogs(logs)
 		logs, size = nil, 0
-		return errors.Join(err, b.ctx.Err())
+		return errors.Join(err, j.ctx.Err())
 	}
 	err = r.entries(func(l *raft.Log) error {
 		logs = append(logs, l)

@@ -98,14 +98,17 @@ func (b bucket) prune(ctx context.Context, keep int, checkLock func(context.Cont
 		}
 		return b.store.Delete(ctx, key)
 	}
+
 	unused, err := b.files(ctx)
 	if err != nil {
 		return err
 	}
+
 	backups, err := locate(ctx, b.store, b.cluster)
 	if err != nil {
 		return err
 	}
+
 	complete := false // among the kept backups
 	var invalid error
 	for i, at := range slices.Backward(backups) {
@@ -127,13 +130,16 @@ func (b bucket) prune(ctx context.Context, keep int, checkLock func(context.Cont
 				continue
 			}
 		}
+
 		if err := remove(b.manifestKey(at.id)); err != nil {
 			return err
 		}
 	}
+
 	if invalid != nil {
 		return invalid
 	}
+
 	for sum := range unused {
 		if err := remove(b.fileKey(sum)); err != nil {
 			return err
@@ -155,6 +161,7 @@ func List(ctx context.Context, store objectstore.Store, cluster string) ([]Liste
 	if err != nil {
 		return nil, err
 	}
+
 	var list []Listed
 	for _, at := range found {
 		switch m, err := (bucket{store, at.cluster}).manifest(ctx, at.id); {
@@ -177,6 +184,7 @@ func FromBucket(store objectstore.Store, name string) Origin {
 		if err != nil {
 			return nil, err
 		}
+
 		b := bucket{store, at.cluster}
 		c := &contents{name: at.cluster + "/" + at.id}
 		if c.manifest, err = b.manifest(ctx, at.id); err != nil {
@@ -185,6 +193,7 @@ func FromBucket(store objectstore.Store, name string) Origin {
 		if err := c.manifest.check(); err != nil {
 			return nil, fmt.Errorf("%s: %w", c.name, err)
 		}
+
 		c.key = func(f backupFile) string { return b.fileKey(f.Sum) }
 		c.open = func(f backupFile) (io.ReadCloser, error) {
 			r, err := store.Get(ctx, c.key(f), 0, -1)
@@ -204,14 +213,17 @@ func resolve(ctx context.Context, store objectstore.Store, name string) (locatio
 		cluster = ""
 		id = name
 	}
+
 	found, err := locate(ctx, store, cluster)
 	if err != nil {
 		return location{}, err
 	}
+
 	found = slices.DeleteFunc(found, func(at location) bool { return id != Latest && at.id != id })
 	if len(found) == 0 {
 		return location{}, fmt.Errorf("%s: %w", name, ErrNoBackup)
 	}
+
 	last := found[len(found)-1]
 	if first := found[0]; first.cluster != last.cluster {
 		return location{}, fmt.Errorf("the bucket has backups of several clusters; name one, such as %s/%s or %s/%s", first.cluster, id, last.cluster, id)

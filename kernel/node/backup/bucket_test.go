@@ -31,12 +31,12 @@ func startJob(t *testing.T, store objectstore.Store, request Request) *job {
 	fsys := vfstest.NewMem()
 	must(t, fsys.MkdirAll("data"))
 	source := &Source{FS: fsys, DataDir: "data", Objects: store, DeleteDelay: time.Hour, Now: time.Now}
-	b := &job{ctx: t.Context(), node: source, fs: fsys, request: request, manifest: *sampleManifest(), meter: meter{ctx: t.Context()}}
-	b.manifest.Files = nil
-	b.manifest.Begun = time.Now().UTC()
-	must(t, b.prepare())
+	j := &job{ctx: t.Context(), node: source, fs: fsys, request: request, manifest: *sampleManifest(), meter: meter{ctx: t.Context()}}
+	j.manifest.Files = nil
+	j.manifest.Begun = time.Now().UTC()
+	must(t, j.prepare())
 	must(t, fsys.MkdirAll("data/"+datadir.BackupDir))
-	return b
+	return j
 }
 
 // segmentFile describes a segment whose name is its content.
@@ -44,30 +44,30 @@ func segmentFile(content string) backupFile {
 	return backupFile{Name: "group-1/segments/" + content, Size: int64(len(content)), Segment: 1, Sum: sha256.Sum256([]byte(content))}
 }
 
-func addSegments(t *testing.T, b *job, contents ...string) {
+func addSegments(t *testing.T, j *job, contents ...string) {
 	t.Helper()
 	for _, content := range contents {
-		if f := segmentFile(content); !b.reuse(f) {
-			must(t, b.add(input{backupFile: f, open: func() (io.ReadCloser, error) { return io.NopCloser(strings.NewReader(content)), nil }}))
+		if f := segmentFile(content); !j.reuse(f) {
+			must(t, j.add(input{backupFile: f, open: func() (io.ReadCloser, error) { return io.NopCloser(strings.NewReader(content)), nil }}))
 		}
 	}
 }
 
-func commit(b *job) error {
-	encoded, err := b.manifest.encode()
+func commit(j *job) error {
+	encoded, err := j.manifest.encode()
 	if err != nil {
 		return err
 	}
-	return b.to.commit(encoded)
+	return j.to.commit(encoded)
 }
 
 // backUp writes a backup of segments to the bucket.
 func backUp(t *testing.T, store objectstore.Store, contents ...string) *job {
 	t.Helper()
-	b := startJob(t, store, Request{Bucket: true})
-	addSegments(t, b, contents...)
-	must(t, commit(b))
-	return b
+	j := startJob(t, store, Request{Bucket: true})
+	addSegments(t, j, contents...)
+	must(t, commit(j))
+	return j
 }
 
 func keyOf(content string) string { return objectstore.BackupFileKey("c", segmentFile(content).Sum) }
@@ -97,8 +97,8 @@ func TestBackupStoresOnlyWhatTheBucketLacks(t *testing.T) {
 	store := objectstoretest.NewMemory()
 	backUp(t, store, "a", "bb")
 	must(t, store.Delete(t.Context(), keyOf("a")))
-	if b := backUp(t, store, "a", "bb", "cccc"); b.report.Stored != 5 {
-		t.Errorf("stored %d bytes, want the 5 of the deleted and the new segment", b.report.Stored)
+	if j := backUp(t, store, "a", "bb", "cccc"); j.report.Stored != 5 {
+		t.Errorf("stored %d bytes, want the 5 of the deleted and the new segment", j.report.Stored)
 	}
 	wantDamaged(t, store, 0)
 
@@ -154,10 +154,10 @@ func TestIncompleteBackupsDoNotReplaceTheLastCompleteOne(t *testing.T) {
 	backUp(t, store, "old")
 	backUp(t, store, "complete")
 	for _, content := range []string{"first", "second"} {
-		b := startJob(t, store, Request{Bucket: true})
-		addSegments(t, b, content)
-		b.markCorrupt(new(segmentFile("lost")))
-		must(t, commit(b))
+		j := startJob(t, store, Request{Bucket: true})
+		addSegments(t, j, content)
+		j.markCorrupt(new(segmentFile("lost")))
+		must(t, commit(j))
 	}
 	must(t, bucket{store, "c"}.prune(t.Context(), 1, locked))
 	wantFiles(t, store, "complete", "second")
@@ -177,11 +177,11 @@ func TestScheduleRepeatsAnIncompleteBackupOnlyAfterItsInterval(t *testing.T) {
 
 func TestBackupIsNotCompletedWithoutItsFilesOrTheLock(t *testing.T) {
 	store := objectstoretest.NewMemory()
-	b := startJob(t, store, Request{Bucket: true})
-	addSegments(t, b, "a")
+	j := startJob(t, store, Request{Bucket: true})
+	addSegments(t, j, "a")
 	must(t, store.Delete(t.Context(), keyOf("a")))
 	unlocked := startJob(t, store, Request{Bucket: true, checkLock: func(context.Context) error { return errAbandoned }})
-	if commit(b) == nil || commit(unlocked) == nil || len(store.Keys("c/backups/manifests/")) > 0 {
+	if commit(j) == nil || commit(unlocked) == nil || len(store.Keys("c/backups/manifests/")) > 0 {
 		t.Errorf("got the objects %q, want two errors and no manifest", store.Keys(""))
 	}
 }
@@ -214,15 +214,15 @@ func TestRemoteSegmentsAreCopiedAndChecked(t *testing.T) {
 	store.Corrupt("c/segments/1/damaged", 0)
 	store.Corrupt("c/segments/1/local", 0)
 	for _, request := range []Request{{Bucket: true}, {Archive: io.Discard}, {Dir: "/backup"}} {
-		b := startJob(t, store, request)
+		j := startJob(t, store, request)
 		for _, name := range []string{"intact", "damaged", "lost"} {
-			must(t, b.addRemoteSegment(segmentFile(name), "c/segments/1/"+name, nil))
+			must(t, j.addRemoteSegment(segmentFile(name), "c/segments/1/"+name, nil))
 		}
 		openLocal := func() (io.ReadCloser, error) { return io.NopCloser(strings.NewReader("local")), nil }
-		must(t, b.addRemoteSegment(segmentFile("local"), "c/segments/1/local", openLocal))
-		must(t, commit(b))
-		if want := []string{"group-1/segments/damaged", "group-1/segments/lost"}; !slices.Equal(b.manifest.Corrupt, want) || len(b.manifest.Files) != 3 {
-			t.Errorf("backup to %v: got the corrupt segments %q and %d files, want %q and 3", b.to, b.manifest.Corrupt, len(b.manifest.Files), want)
+		must(t, j.addRemoteSegment(segmentFile("local"), "c/segments/1/local", openLocal))
+		must(t, commit(j))
+		if want := []string{"group-1/segments/damaged", "group-1/segments/lost"}; !slices.Equal(j.manifest.Corrupt, want) || len(j.manifest.Files) != 3 {
+			t.Errorf("backup to %v: got the corrupt segments %q and %d files, want %q and 3", j.to, j.manifest.Corrupt, len(j.manifest.Files), want)
 		}
 	}
 	late := startJob(t, store, Request{Bucket: true})
@@ -238,9 +238,9 @@ func TestRemoteSegmentsAreCopiedAndChecked(t *testing.T) {
 
 func TestTruncatedOrChangedArchiveIsRefused(t *testing.T) {
 	var archive bytes.Buffer
-	b := startJob(t, nil, Request{Archive: &archive})
-	addSegments(t, b, "first", "second")
-	must(t, commit(b))
+	j := startJob(t, nil, Request{Archive: &archive})
+	addSegments(t, j, "first", "second")
+	must(t, commit(j))
 	whole := archive.Bytes()
 	if s, err := VerifyArchive(bytes.NewReader(whole)); err != nil || s.Files != 2 {
 		t.Fatalf("VerifyArchive = %+v, %v; want two files", s, err)
@@ -258,9 +258,9 @@ func TestTruncatedOrChangedArchiveIsRefused(t *testing.T) {
 
 func TestArchiveOfAFailedBackupHasTheReason(t *testing.T) {
 	var archive bytes.Buffer
-	b := startJob(t, nil, Request{Archive: &archive})
-	addSegments(t, b, "first")
-	must(t, b.to.abort(errors.New("the reason")))
+	j := startJob(t, nil, Request{Archive: &archive})
+	addSegments(t, j, "first")
+	must(t, j.to.abort(errors.New("the reason")))
 	if _, err := VerifyArchive(&archive); !errors.Is(err, ErrBackup) || !strings.Contains(err.Error(), "the reason") {
 		t.Errorf("got %v, want ErrBackup with the node's reason", err)
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/objectstore"
 )
 
-var errNoBucket = kernel.Errorf(kernel.CodePrecondition, "", "", "this node has no object store; set object_store.bucket")
+var errNoBucket = kernel.NewError(kernel.CodePrecondition, "this node has no object store; set object_store.bucket")
 
 // bucketWriter is the destination for the cluster's bucket.
 type bucketWriter struct {
@@ -21,37 +21,41 @@ type bucketWriter struct {
 }
 
 // newBucketWriter gives the job an ID and the segments that the previous backup has stored.
-func newBucketWriter(b *job) (*bucketWriter, error) {
-	if b.node.Objects == nil {
+func newBucketWriter(j *job) (*bucketWriter, error) {
+	if j.node.Objects == nil {
 		return nil, errNoBucket
 	}
-	w := &bucketWriter{job: b, bucket: bucket{b.node.Objects, b.manifest.Cluster}, stored: map[objectstore.Checksum]int64{}}
-	earlier, err := locate(b.ctx, w.bucket.store, w.bucket.cluster)
+
+	w := &bucketWriter{job: j, bucket: bucket{j.node.Objects, j.manifest.Cluster}, stored: map[objectstore.Checksum]int64{}}
+	earlier, err := locate(j.ctx, w.bucket.store, w.bucket.cluster)
 	if err != nil {
 		return nil, err
 	}
+
 	previous := ""
 	if len(earlier) > 0 {
 		previous = earlier[len(earlier)-1].id
 	}
-	b.manifest.ID = nextID(previous, b.manifest.Begun)
-	if b.request.Full {
+	j.manifest.ID = nextID(previous, j.manifest.Begun)
+	if j.request.Full {
 		return w, nil
 	}
-	if w.stored, err = w.bucket.files(b.ctx); err != nil || previous == "" {
+	if w.stored, err = w.bucket.files(j.ctx); err != nil || previous == "" {
 		return w, err
 	}
-	m, err := w.bucket.manifest(b.ctx, previous)
+
+	m, err := w.bucket.manifest(j.ctx, previous)
 	if errors.Is(err, ErrBackup) {
-		b.node.Log.Warn().Err(err).Msg("the previous backup is invalid; reading all segments again")
+		j.node.Log.Warn().Err(err).Msg("the previous backup is invalid; reading all segments again")
 		return w, nil
 	} else if err != nil {
 		return nil, err
 	}
-	b.unchanged = map[string]backupFile{}
+
+	j.unchanged = map[string]backupFile{}
 	for _, f := range m.Files {
 		if f.Segment != 0 && has(w.stored, f) {
-			b.unchanged[f.Name] = f
+			j.unchanged[f.Name] = f
 		}
 	}
 	return w, nil
@@ -75,22 +79,24 @@ func (w *bucketWriter) String() string { return w.bucket.manifestKey(w.job.manif
 
 // put reads a file twice, because its checksum is its key.
 func (w *bucketWriter) put(in input) (sum objectstore.Checksum, err error) {
-	b := w.job
+	j := w.job
 	if in.path != "" {
-		in.Sum, err = b.read(io.Discard, in)
+		in.Sum, err = j.read(io.Discard, in)
 	} else {
-		in.path = path.Join(b.scratch, "upload")
-		in.Sum, err = b.readToFile(in.path, in)
-		defer func() { _ = b.fs.Remove(in.path) }() // the job removes the whole directory too
+		in.path = path.Join(j.scratch, "upload")
+		in.Sum, err = j.readToFile(in.path, in)
+		defer func() { _ = j.fs.Remove(in.path) }() // the job removes the whole directory too
 	}
+
 	if err != nil || has(w.stored, in.backupFile) {
 		return in.Sum, err
 	}
 	if err := w.upload(in); err != nil {
 		return sum, err
 	}
+
 	w.stored[in.Sum] = in.Size
-	b.report.Stored += in.Size
+	j.report.Stored += in.Size
 	return in.Sum, nil
 }
 
@@ -105,22 +111,24 @@ func (w *bucketWriter) upload(in input) error {
 // commit first checks that the files are still there. A node that has lost the lock may have had
 // a deletion under way, and a lifecycle rule may delete at any time.
 func (w *bucketWriter) commit(manifest []byte) error {
-	b := w.job
-	sizes, err := w.bucket.files(b.ctx)
+	j := w.job
+	sizes, err := w.bucket.files(j.ctx)
 	if err != nil {
 		return err
 	}
-	for _, f := range b.manifest.Files {
+
+	for _, f := range j.manifest.Files {
 		if !has(sizes, f) {
 			return fmt.Errorf("%s was deleted from the bucket during the backup", w.bucket.fileKey(f.Sum))
 		}
 	}
-	if check := b.request.checkLock; check != nil {
-		if err := check(b.ctx); err != nil {
+
+	if check := j.request.checkLock; check != nil {
+		if err := check(j.ctx); err != nil {
 			return err
 		}
 	}
-	return objectstore.PutBytes(b.ctx, w.bucket.store, w.bucket.manifestKey(b.manifest.ID), manifest)
+	return objectstore.PutBytes(j.ctx, w.bucket.store, w.bucket.manifestKey(j.manifest.ID), manifest)
 }
 
 // abort leaves the stored files to the next backup, which uses or prunes them.

@@ -63,11 +63,13 @@ func (m *meter) copy(w io.Writer, r io.Reader) (sum objectstore.Checksum, size i
 		if _, err := w.Write(buf[:n]); err != nil {
 			return sum, size, err
 		}
+
 		size += int64(n)
 		m.advance(int64(n))
 		if errors.Is(err, io.EOF) {
 			return objectstore.Checksum(hash.Sum(nil)), size, m.pace(n)
 		}
+
 		if err == nil {
 			err = m.pace(n)
 		}

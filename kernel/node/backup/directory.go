@@ -24,25 +24,26 @@ type directoryWriter struct {
 }
 
 // newDirectoryWriter validates and creates the directory.
-func newDirectoryWriter(b *job) (*directoryWriter, error) {
-	dir := b.request.Dir
+func newDirectoryWriter(j *job) (*directoryWriter, error) {
+	dir := j.request.Dir
 	if !filepath.IsAbs(dir) {
 		return nil, kernel.Errorf(kernel.CodeInvalid, "directory", dir, "the path must be absolute")
 	}
-	if within(b.node.DataDir, dir) {
+	if within(j.node.DataDir, dir) {
 		return nil, kernel.Errorf(kernel.CodeInvalid, "directory", dir, "the backup directory must be outside the data directory")
 	}
-	if err := b.fs.MkdirAll(dir); err != nil {
+	if err := j.fs.MkdirAll(dir); err != nil {
 		return nil, kernel.Errorf(kernel.CodeInvalid, "directory", dir, "%v", err)
 	}
-	names, err := datadir.Contents(b.fs, dir)
+
+	names, err := datadir.Contents(j.fs, dir)
 	if err != nil {
 		return nil, kernel.Errorf(kernel.CodeInvalid, "directory", dir, "%v", err)
 	}
 	if len(names) > 0 {
 		return nil, kernel.Errorf(kernel.CodePrecondition, "directory", dir, "the directory is not empty")
 	}
-	return &directoryWriter{job: b, dir: dir, folders: map[string]bool{}}, nil
+	return &directoryWriter{job: j, dir: dir, folders: map[string]bool{}}, nil
 }
 
 // within reports whether name is dir or inside it, resolving symbolic links where
@@ -53,6 +54,7 @@ func within(dir, name string) bool {
 		if err != nil {
 			return p
 		}
+
 		for rest := ""; ; {
 			if r, err := filepath.EvalSymlinks(p); err == nil {
 				return filepath.Join(r, rest)
@@ -72,22 +74,23 @@ func (d *directoryWriter) String() string { return d.dir }
 
 // put links a file if it can, and copies it otherwise.
 func (d *directoryWriter) put(in input) (objectstore.Checksum, error) {
-	b := d.job
+	j := d.job
 	to := path.Join(d.dir, in.Name)
 	if folder := path.Dir(to); !d.folders[folder] {
 		d.folders[folder] = true
-		if err := b.fs.MkdirAll(folder); err != nil {
+		if err := j.fs.MkdirAll(folder); err != nil {
 			return objectstore.Checksum{}, err
 		}
 	}
+
 	switch {
 	case in.path == to: // the backup has created it there
-	case in.path != "" && linkLocalFile(b.fs, in.path, to) == nil:
-		b.report.Linked += in.Size
+	case in.path != "" && linkLocalFile(j.fs, in.path, to) == nil:
+		j.report.Linked += in.Size
 	default:
-		return b.readToFile(to, in)
+		return j.readToFile(to, in)
 	}
-	return b.read(io.Discard, in)
+	return j.read(io.Discard, in)
 }
 
 func (d *directoryWriter) commit(manifest []byte) error {
@@ -122,6 +125,7 @@ func readManifest(fsys vfs.FS, dir string) (*backupManifest, error) {
 		return nil, err
 	}
 	defer f.Close()
+
 	m, err := decodeManifest(f)
 	if err == nil {
 		err = m.check()

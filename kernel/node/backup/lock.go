@@ -77,7 +77,7 @@ func (l *bucketLock) acquire(ctx context.Context, due func(*backuppb.State) bool
 		}
 		switch {
 		case state.Running != nil:
-			refused = kernel.Errorf(kernel.CodeLimit, "", "", "node %s is writing another backup to the bucket", state.Running.Node)
+			refused = kernel.NewError(kernel.CodeLimit, "node %s is writing another backup to the bucket", state.Running.Node)
 		case !due(state):
 			refused = errNotDue
 		default:
@@ -120,6 +120,7 @@ func (l *bucketLock) end(state *backuppb.State, stored *Report, failure error) {
 	if complete {
 		state.Success = &backuppb.Run{Node: run.Node, Begun: run.Begun, Ended: now, Id: stored.ID, Bytes: stored.Bytes, Stored: stored.Stored}
 	}
+
 	if failure != nil {
 		state.Failure = &backuppb.Run{Node: run.Node, Begun: run.Begun, Ended: now, Error: []byte(failure.Error())}
 		if stored != nil && !complete {

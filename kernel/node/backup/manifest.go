@@ -93,10 +93,12 @@ func decodeManifest(r io.Reader) (*backupManifest, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	line, rest, _ := bytes.Cut(data, []byte("\n"))
 	if string(rest) != fmt.Sprintf("%x\n", sha256.Sum256(line)) {
 		return nil, fmt.Errorf("%w: %s is corrupt", ErrBackup, manifestName)
 	}
+
 	m := new(backupManifest)
 	if err := json.Unmarshal(line, m); err != nil {
 		return nil, fmt.Errorf("%w: %s: %w", ErrBackup, manifestName, err)
@@ -118,11 +120,13 @@ func (m *backupManifest) check() error {
 	if len(m.Groups) < 2 || len(m.Files) > maxBackupFiles {
 		return fmt.Errorf("%w: the manifest has %d groups and %d files", ErrBackup, len(m.Groups), len(m.Files))
 	}
+
 	for _, f := range m.Files {
-		if !inDataDir(f.Name) || f.Size < 0 || f.Object != "" && (!fs.ValidPath(f.Object) || !strings.HasPrefix(f.Object, "segments/")) {
+		if !inDataDir(f.Name) || f.Size < 0 || (f.Object != "" && (!fs.ValidPath(f.Object) || !strings.HasPrefix(f.Object, "segments/"))) {
 			return fmt.Errorf("%w: invalid manifest entry %q of %d bytes", ErrBackup, f.Name, f.Size)
 		}
 	}
+
 	for _, name := range m.Corrupt {
 		if !inDataDir(name) {
 			return fmt.Errorf("%w: invalid name %q of a corrupt segment", ErrBackup, name)

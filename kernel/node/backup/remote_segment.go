@@ -19,81 +19,87 @@ func objectName(key string) string {
 // addRemoteSegment adds a segment that tiered storage has uploaded under key. f.Sum is its logged
 // checksum. The backup gets a copy of its own, so it does not depend on the cluster's retention.
 // openLocal, unless nil, returns an intact local copy or an error.
-func (b *job) addRemoteSegment(f backupFile, key string, openLocal func() (io.ReadCloser, error)) error {
+func (j *job) addRemoteSegment(f backupFile, key string, openLocal func() (io.ReadCloser, error)) error {
 	f.Object = objectName(key)
-	if b.reuse(f) {
+	if j.reuse(f) {
 		return nil
 	}
-	if w, ok := b.to.(*bucketWriter); ok {
+
+	if w, ok := j.to.(*bucketWriter); ok {
 		if copied, err := w.copyObject(f, key); copied || err != nil {
 			return err
 		}
 	}
-	content, size, err := b.openRemoteSegment(f, key, openLocal)
+
+	content, size, err := j.openRemoteSegment(f, key, openLocal)
 	// An object that the cluster cannot have deleted yet is lost. Otherwise the backup was too slow
 	// and fails; the next one to the bucket gets further, because it reuses the stored files.
-	if errors.Is(err, objectstore.ErrNotFound) && b.node.Now().Sub(b.manifest.Begun) < b.node.DeleteDelay/2 {
-		b.manifest.Corrupt = append(b.manifest.Corrupt, f.Name)
+	if errors.Is(err, objectstore.ErrNotFound) && j.node.Now().Sub(j.manifest.Begun) < j.node.DeleteDelay/2 {
+		j.manifest.Corrupt = append(j.manifest.Corrupt, f.Name)
 		return nil
 	} else if err != nil {
 		return fmt.Errorf("copy %s: %w", f.Name, err)
 	}
 	defer content.Close()
+
 	logged := f.Sum
 	f.Size = size
-	if f.Sum, err = b.to.put(input{backupFile: f, open: func() (io.ReadCloser, error) { return io.NopCloser(content), nil }}); err != nil {
+	if f.Sum, err = j.to.put(input{backupFile: f, open: func() (io.ReadCloser, error) { return io.NopCloser(content), nil }}); err != nil {
 		return fmt.Errorf("copy %s: %w", f.Name, err)
 	}
+
 	if f.Sum != logged {
-		b.markCorrupt(&f)
+		j.markCorrupt(&f)
 	}
-	b.manifest.Files = append(b.manifest.Files, f)
+	j.manifest.Files = append(j.manifest.Files, f)
 	return nil
 }
 
 // openRemoteSegment opens the local copy of a segment, or else its object.
-func (b *job) openRemoteSegment(f backupFile, key string, openLocal func() (io.ReadCloser, error)) (io.ReadCloser, int64, error) {
+func (j *job) openRemoteSegment(f backupFile, key string, openLocal func() (io.ReadCloser, error)) (io.ReadCloser, int64, error) {
 	if openLocal != nil {
 		if r, err := openLocal(); err == nil {
 			return r, f.Size, nil
 		}
 	}
-	if b.node.Objects == nil {
+	if j.node.Objects == nil {
 		return nil, 0, errNoBucket
 	}
-	info, err := b.node.Objects.Stat(b.ctx, key)
+
+	info, err := j.node.Objects.Stat(j.ctx, key)
 	if err != nil {
 		return nil, 0, err
 	}
-	r, err := b.node.Objects.Get(b.ctx, key, 0, -1)
+	r, err := j.node.Objects.Get(j.ctx, key, 0, -1)
 	return r, info.Size, err
 }
 
 // copyObject adds a remote segment to the backup by a copy within the bucket, and reports whether
 // it did. It reads the object first, so that a damaged one cannot replace an intact copy.
 func (w *bucketWriter) copyObject(f backupFile, key string) (bool, error) {
-	b := w.job
+	j := w.job
 	store := w.bucket.store
 	if has(w.stored, f) {
-		b.meter.advance(f.Size)
+		j.meter.advance(f.Size)
 	} else {
-		r, err := store.Get(b.ctx, key, 0, -1)
+		r, err := store.Get(j.ctx, key, 0, -1)
 		if errors.Is(err, objectstore.ErrNotFound) {
 			return false, nil
 		} else if err != nil {
 			return false, err
 		}
-		sum, _, err := b.meter.copy(io.Discard, r)
+
+		sum, _, err := j.meter.copy(io.Discard, r)
 		if err = errors.Join(err, r.Close()); err != nil || sum != f.Sum {
 			return false, err
 		}
-		if err := store.Copy(b.ctx, key, w.bucket.fileKey(f.Sum)); err != nil {
+		if err := store.Copy(j.ctx, key, w.bucket.fileKey(f.Sum)); err != nil {
 			return false, err
 		}
 		w.stored[f.Sum] = f.Size
-		b.report.Stored += f.Size
+		j.report.Stored += f.Size
 	}
-	b.manifest.Files = append(b.manifest.Files, f)
+	j.manifest.Files = append(j.manifest.Files, f)
 	return true, nil
 }
 
@@ -111,6 +117,7 @@ func (r *restoreJob) remoteSegment(f backupFile) error {
 	if err := r.file(f); err != nil {
 		return err
 	}
+
 	name := path.Join(r.Dir, f.Name)
 	local, err := r.FS.Open(name)
 	if err != nil {

@@ -61,6 +61,7 @@ func Restore(ctx context.Context, origin Origin, to Target) (s Summary, clusterI
 		return s, "", err
 	}
 	defer from.close()
+
 	if err := from.manifest.summary().Incomplete(); err != nil && !to.AcceptLoss {
 		return s, "", err
 	}
@@ -70,10 +71,12 @@ func Restore(ctx context.Context, origin Origin, to Target) (s Summary, clusterI
 	if err := to.FS.MkdirAll(to.Dir); err != nil {
 		return s, "", fmt.Errorf("data directory: %w", err)
 	}
+
 	lock, err := datadir.Lock(to.FS, to.Dir)
 	if err != nil {
 		return s, "", err
 	}
+
 	s = from.manifest.summary()
 	r := &restoreJob{
 		Target: to, from: from, meter: meter{ctx: ctx, report: to.Progress, total: s.Bytes},
@@ -122,6 +125,7 @@ func (r *restoreJob) run() error {
 			}
 			dirs[dir] = true
 		}
+
 		restore := r.file
 		if f.Object != "" && r.Objects != nil && !slices.Contains(r.from.manifest.Corrupt, f.Name) {
 			restore = r.remoteSegment
@@ -130,16 +134,19 @@ func (r *restoreJob) run() error {
 			return err
 		}
 	}
+
 	for _, name := range r.from.manifest.Corrupt {
 		if err := log.MarkLost(r.FS, path.Join(r.Dir, name)); err != nil {
 			return fmt.Errorf("data directory: %w", err)
 		}
 	}
+
 	for dir := range dirs {
 		if err := r.FS.SyncDir(dir); err != nil {
 			return fmt.Errorf("data directory: %w", err)
 		}
 	}
+
 	w, err := wal.Open(r.FS, path.Join(r.Dir, datadir.WALDir), wal.Options{MustExist: true})
 	if err != nil {
 		return r.invalid(err)
@@ -209,10 +216,12 @@ func (r *restoreJob) isolateGroup(log *wal.Group, g backupGroup) error {
 	if err != nil {
 		return err
 	}
+
 	meta, payload, err := store.Latest()
 	if err != nil {
 		return err
 	}
+
 	meta.Configuration = raftgroup.SoleConfiguration(r.node.RaftID())
 	err = store.Write(meta, func(w io.Writer) error {
 		_, err := io.Copy(w, payload)
@@ -221,6 +230,7 @@ func (r *restoreJob) isolateGroup(log *wal.Group, g backupGroup) error {
 	if err = errors.Join(err, payload.Close()); err != nil {
 		return err
 	}
+
 	last, _, _, err := raftgroup.End(log, meta)
 	if err == nil && (g.Checkpoint != meta.Index || g.Last != last) {
 		err = fmt.Errorf("%w: checkpoint %d and log to %d, not %d and %d", raftgroup.ErrCorrupt, meta.Index, last, g.Checkpoint, g.Last)

@@ -18,19 +18,19 @@ const (
 )
 
 // barrier is Source.Barrier across leader changes.
-func (b *job) barrier(ctx context.Context, group uint32) (index uint64, err error) {
+func (j *job) barrier(ctx context.Context, group uint32) (index uint64, err error) {
 	retry(ctx, func() bool {
-		index, err = b.node.Barrier(ctx, group)
-		return kernel.Unserved(err)
+		index, err = j.node.Barrier(ctx, group)
+		return kernel.UnavailableOrUnknown(err)
 	})
 	return index, err
 }
 
 // fetch is Source.Fetch across leader changes. It retries every error, because those of a stream
 // have no code. ctx ends only the retries; the stream lasts as long as the job.
-func (b *job) fetch(ctx context.Context, group uint32) (stream io.ReadCloser, err error) {
+func (j *job) fetch(ctx context.Context, group uint32) (stream io.ReadCloser, err error) {
 	retry(ctx, func() bool {
-		stream, err = b.node.Fetch(b.ctx, group)
+		stream, err = j.node.Fetch(j.ctx, group)
 		return err != nil
 	})
 	return stream, err

@@ -13,7 +13,7 @@ import (
 )
 
 func TestBarrierIsRetriedDuringAnElection(t *testing.T) {
-	changed := kernel.Errorf(kernel.CodeUnavailable, "", "", "the leader has changed")
+	changed := kernel.NewError(kernel.CodeUnavailable, "the leader has changed")
 	for _, tc := range []struct {
 		name           string
 		err            error
@@ -22,15 +22,15 @@ func TestBarrierIsRetriedDuringAnElection(t *testing.T) {
 		within         time.Duration
 	}{
 		{"leader changed", changed, 10 * time.Second, backupBarrier, false, 10*time.Second + retryMax},
-		{"outcome unknown", kernel.Errorf(kernel.CodeUnknown, "", "", "lost the leadership"), retryMin, backupBarrier, false, retryMin},
+		{"outcome unknown", kernel.NewError(kernel.CodeUnknown, "lost the leadership"), retryMin, backupBarrier, false, retryMin},
 		{"no quorum", changed, time.Hour, backupBarrier, true, leaderWait},
 		{"context ends", changed, time.Hour, time.Second, true, time.Second},
-		{"other error", kernel.Errorf(kernel.CodePressure, "", "", "the disk is full"), time.Hour, backupBarrier, true, 0},
+		{"other error", kernel.NewError(kernel.CodePressure, "the disk is full"), time.Hour, backupBarrier, true, 0},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				start := time.Now()
-				b := &job{node: &Source{Barrier: func(context.Context, uint32) (uint64, error) {
+				j := &job{node: &Source{Barrier: func(context.Context, uint32) (uint64, error) {
 					if time.Since(start) < tc.lasts {
 						return 0, tc.err
 					}
@@ -38,7 +38,7 @@ func TestBarrierIsRetriedDuringAnElection(t *testing.T) {
 				}}}
 				ctx, cancel := context.WithTimeout(t.Context(), tc.timeout)
 				defer cancel()
-				index, err := b.barrier(ctx, 1)
+				index, err := j.barrier(ctx, 1)
 				if tc.wantErr && !errors.Is(err, tc.err) || !tc.wantErr && (err != nil || index != 7) {
 					t.Errorf("barrier = %d, %v; want the leader's error = %v, and otherwise 7", index, err, tc.wantErr)
 				}
@@ -52,7 +52,7 @@ func TestBarrierIsRetriedDuringAnElection(t *testing.T) {
 
 func TestFetchIsRetriedDuringAnElection(t *testing.T) {
 	var streamCtx context.Context
-	b := &job{ctx: t.Context(), node: &Source{Fetch: func(ctx context.Context, _ uint32) (io.ReadCloser, error) {
+	j := &job{ctx: t.Context(), node: &Source{Fetch: func(ctx context.Context, _ uint32) (io.ReadCloser, error) {
 		first := streamCtx == nil
 		streamCtx = ctx
 		if first {
@@ -61,7 +61,7 @@ func TestFetchIsRetriedDuringAnElection(t *testing.T) {
 		return io.NopCloser(strings.NewReader("")), nil
 	}}}
 	ctx, cancel := context.WithCancel(t.Context())
-	_, err := b.fetch(ctx, 1)
+	_, err := j.fetch(ctx, 1)
 	cancel()
 	if err != nil || streamCtx.Err() != nil {
 		t.Errorf("fetch = %v, and the stream's context has error %v; want an open stream", err, streamCtx.Err())

@@ -63,9 +63,10 @@ func NewService(cfg Config) *Service {
 // fails with CodeLimit while another node writes one.
 func (s *Service) Write(ctx context.Context, request Request) (Report, error) {
 	if !s.running.TryLock() {
-		return Report{}, kernel.Errorf(kernel.CodeLimit, "", "", "another backup of this node is in progress")
+		return Report{}, kernel.NewError(kernel.CodeLimit, "another backup of this node is in progress")
 	}
 	defer s.running.Unlock()
+
 	request.holdCommits = s.cfg.HoldCommits
 	if !request.Bucket {
 		return s.cfg.Write(ctx, request)
@@ -93,6 +94,7 @@ func (s *Service) writeBucket(ctx, recording context.Context, request Request) (
 			s.cfg.Logger.Error().Err(err).Msg("failed to delete old backups; the next backup tries again")
 		}
 	}
+
 	if err := s.lock.release(recording, stored, failure); err != nil && recording.Err() == nil {
 		s.cfg.Logger.Warn().Err(err).Msg("failed to record the outcome of a backup; it counts as interrupted")
 	}
@@ -120,13 +122,14 @@ func (s *Service) Run(ctx context.Context) {
 func (s *Service) runIfDue(ctx context.Context) {
 	state := s.lock.state()
 	busy := state.Running != nil
-	if !s.cfg.Controller.HasLease() || busy && !s.lock.abandoned(s.cfg.Controller.State(), state) || !busy && !s.due(state) {
+	if !s.cfg.Controller.HasLease() || (busy && !s.lock.abandoned(s.cfg.Controller.State(), state)) || (!busy && !s.due(state)) {
 		return
 	}
 	if !s.running.TryLock() {
 		return
 	}
 	defer s.running.Unlock()
+
 	if s.lock.acquire(ctx, s.due) != nil {
 		return // another node was first, or the next tick tries again
 	}
@@ -183,7 +186,7 @@ func (s *Service) List(ctx context.Context) ([]Listed, error) {
 	}
 	list, err := List(ctx, s.cfg.Objects, s.cfg.Cluster)
 	if err != nil {
-		return nil, kernel.Errorf(kernel.CodeUnavailable, "", "", "%v", err)
+		return nil, kernel.NewError(kernel.CodeUnavailable, "%v", err)
 	}
 	return list, nil
 }
@@ -194,14 +197,15 @@ func (s *Service) Verify(ctx context.Context, id string, progress func(done, tot
 	if s.cfg.Objects == nil {
 		return Summary{}, nil, errNoBucket
 	}
+
 	summary, damaged, err := Verify(ctx, FromBucket(s.cfg.Objects, s.cfg.Cluster+"/"+id), progress)
 	switch {
 	case errors.Is(err, ErrNoBackup):
 		err = kernel.Errorf(kernel.CodeNotFound, "backup", id, "not found")
 	case errors.Is(err, ErrBackup):
-		err = kernel.Errorf(kernel.CodePrecondition, "", "", "%v", err)
+		err = kernel.NewError(kernel.CodePrecondition, "%v", err)
 	case err != nil:
-		err = kernel.Errorf(kernel.CodeUnavailable, "", "", "%v", err)
+		err = kernel.NewError(kernel.CodeUnavailable, "%v", err)
 	case len(damaged) > 0:
 		s.cfg.Logger.Error().Str("backup", summary.ID).Int("files", len(damaged)).Msg("a backup has damaged files and cannot be restored; make a full backup")
 	}

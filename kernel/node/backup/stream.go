@@ -25,7 +25,7 @@ const maxPart = 1 << 30
 type replica interface {
 	header() *backuppb.Header
 	entries(fn func(*raft.Log) error) error
-	copyFiles(b *job, dir string) error
+	copyFiles(j *job, dir string) error
 	close()
 }
 
@@ -41,6 +41,7 @@ func openLocal(ctx context.Context, fsys vfs.FS, store *store.Replica, index uin
 	if err != nil {
 		return nil, err
 	}
+
 	r := &localReplica{data, &backuppb.Header{Checkpoint: data.Checkpoint.Index, Last: data.Last, Term: store.Raft().Term(), Missing: data.Missing, Split: data.Split}}
 	for _, f := range data.Files {
 		size := f.Size
@@ -61,60 +62,65 @@ func (r *localReplica) close()                   { r.data.Close() }
 func (r *localReplica) entries(fn func(*raft.Log) error) error {
 	err := r.data.Entries(fn)
 	if errors.Is(err, raft.ErrLogNotFound) {
-		return kernel.Errorf(kernel.CodeUnavailable, "", "", "the log was truncated during the backup; try again")
+		return kernel.NewError(kernel.CodeUnavailable, "the log was truncated during the backup; try again")
 	}
 	return err
 }
 
-func (r *localReplica) copyFiles(b *job, dir string) error {
+func (r *localReplica) copyFiles(j *job, dir string) error {
 	for _, f := range r.data.Files {
-		if err := r.copyFile(b, f, path.Join(dir, f.Name)); err != nil {
+		if err := r.copyFile(j, f, path.Join(dir, f.Name)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (r *localReplica) copyFile(b *job, from store.BackupFile, name string) error {
+func (r *localReplica) copyFile(j *job, from store.BackupFile, name string) error {
 	if from.Key != "" {
 		f := backupFile{Name: name, Size: from.Size, Sum: from.Sum, Segment: from.Checksum}
 		if from.Path == "" {
-			return b.addRemoteSegment(f, from.Key, nil)
+			return j.addRemoteSegment(f, from.Key, nil)
 		}
-		return b.addRemoteSegment(f, from.Key, func() (io.ReadCloser, error) {
-			if err := r.data.Check(from, b.meter.pace); err != nil {
+		return j.addRemoteSegment(f, from.Key, func() (io.ReadCloser, error) {
+			if err := r.data.Check(from, j.meter.pace); err != nil {
 				return nil, err
 			}
-			return openFile(b.fs, from.Path)
+			return openFile(j.fs, from.Path)
 		})
 	}
-	in, err := localInput(b.fs, name, from.Path)
+
+	in, err := localInput(j.fs, name, from.Path)
 	in.Segment = from.Checksum
-	if err != nil || b.reuse(in.backupFile) {
+	if err != nil || j.reuse(in.backupFile) {
 		return err
 	}
-	switch err := r.data.Check(from, b.meter.pace); {
+
+	switch err := r.data.Check(from, j.meter.pace); {
 	case errors.Is(err, store.ErrCorruptSegment):
-		b.markCorrupt(&in.backupFile)
+		j.markCorrupt(&in.backupFile)
 	case err != nil:
 		return err
 	}
-	return b.add(in)
+	return j.add(in)
 }
 
 // Send writes the backup stream of a data group that this node leads; see backuppb.
 func Send(ctx context.Context, fsys vfs.FS, store *store.Replica, w io.Writer) error {
 	wait, cancel := context.WithTimeout(ctx, backupBarrier)
 	defer cancel()
+
 	index, err := store.Checkpoint(wait)
 	if err != nil {
 		return err
 	}
+
 	r, err := openLocal(wait, fsys, store, index)
 	if err != nil {
 		return err
 	}
 	defer r.close()
+
 	out := partWriter{bufio.NewWriterSize(w, backupChunk)}
 	err = out.send(&backuppb.Part{Part: &backuppb.Part_Header{Header: r.head}})
 	err = errors.Join(err, r.entries(func(l *raft.Log) error {
@@ -123,6 +129,7 @@ func Send(ctx context.Context, fsys vfs.FS, store *store.Replica, w io.Writer) e
 	if err == nil {
 		err = errors.Join(out.send(&backuppb.Part{Part: &backuppb.Part_EndOfLog{EndOfLog: true}}), out.w.Flush())
 	}
+
 	for _, f := range r.data.Files {
 		if err == nil {
 			err = out.file(ctx, fsys, r.data, f)
@@ -156,15 +163,18 @@ func (p partWriter) file(ctx context.Context, fsys vfs.FS, data *store.Backup, f
 		file.Sha256 = f.Sum[:]
 		return p.send(header)
 	}
+
 	err := data.Check(f, func(int) error { return ctx.Err() })
 	file.Corrupt = errors.Is(err, store.ErrCorruptSegment)
 	if err != nil && !file.Corrupt {
 		return err
 	}
+
 	in, err := openLocalFile(fsys, f.Path)
 	if err != nil {
 		return err
 	}
+
 	file.Size, err = in.Size()
 	if err == nil {
 		err = p.send(header)
@@ -244,12 +254,12 @@ func (r *remoteReplica) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-func (r *remoteReplica) copyFiles(b *job, dir string) error {
+func (r *remoteReplica) copyFiles(j *job, dir string) error {
 	if err := r.next(); err != nil {
 		return err
 	}
 	for !r.part.GetEnd() {
-		if err := r.copyFile(b, dir); err != nil {
+		if err := r.copyFile(j, dir); err != nil {
 			return err
 		}
 	}
@@ -257,7 +267,7 @@ func (r *remoteReplica) copyFiles(b *job, dir string) error {
 }
 
 // copyFile handles the file that the last part announces, and reads the part that follows its data.
-func (r *remoteReplica) copyFile(b *job, dir string) error {
+func (r *remoteReplica) copyFile(j *job, dir string) error {
 	from := r.part.GetFile()
 	f := backupFile{Name: dir + "/" + from.GetName(), Size: from.GetSize(), Segment: from.GetSegment()}
 	switch {
@@ -265,32 +275,33 @@ func (r *remoteReplica) copyFile(b *job, dir string) error {
 		return errStream
 	case from.Key != "":
 		copy(f.Sum[:], from.Sha256)
-		if err := b.addRemoteSegment(f, from.Key, nil); err != nil {
+		if err := j.addRemoteSegment(f, from.Key, nil); err != nil {
 			return err
 		}
 		return r.next()
-	case b.reuse(f):
+	case j.reuse(f):
 		_, err := io.Copy(io.Discard, r)
-		return cmp.Or(err, b.meter.pace(int(f.Size)))
+		return cmp.Or(err, j.meter.pace(int(f.Size)))
 	case from.Corrupt:
-		b.markCorrupt(&f)
+		j.markCorrupt(&f)
 	}
-	return b.add(input{backupFile: f, open: func() (io.ReadCloser, error) { return io.NopCloser(r), nil }})
+
+	return j.add(input{backupFile: f, open: func() (io.ReadCloser, error) { return io.NopCloser(r), nil }})
 }
 
 // open returns a copy of a data group that covers everything confirmed so far.
-func (b *job) open(ctx context.Context, id uint32) (replica, error) {
-	store, ok := b.node.Replica(id)
+func (j *job) open(ctx context.Context, id uint32) (replica, error) {
+	store, ok := j.node.Replica(id)
 	if !ok {
-		stream, err := b.fetch(ctx, id)
+		stream, err := j.fetch(ctx, id)
 		if err != nil {
 			return nil, err
 		}
 		return openRemote(stream)
 	}
-	index, err := b.barrier(ctx, id)
+	index, err := j.barrier(ctx, id)
 	if err != nil {
 		return nil, err
 	}
-	return openLocal(ctx, b.fs, store, index)
+	return openLocal(ctx, j.fs, store, index)
 }

@@ -36,6 +36,7 @@ func (c *contents) read(m *meter, w io.Writer, f backupFile) error {
 	} else if err != nil {
 		return err
 	}
+
 	sum, size, err := m.copy(w, io.LimitReader(r, f.Size+1))
 	if err = errors.Join(err, r.Close()); err != nil {
 		return fmt.Errorf("copy %s/%s: %w", c.name, f.Name, err)
@@ -65,6 +66,7 @@ func Verify(ctx context.Context, from Origin, progress func(done, total int64)) 
 		return s, nil, err
 	}
 	defer c.close()
+
 	s = c.manifest.summary()
 	m := &meter{ctx: ctx, report: progress, total: s.Bytes}
 	for _, f := range c.manifest.Files {

@@ -74,86 +74,91 @@ const (
 )
 
 // RaftID returns the node's name in its Raft groups.
-func (n *Identity) RaftID() string { return cmp.Or(n.Raft, n.Node) }
+func (id *Identity) RaftID() string { return cmp.Or(id.Raft, id.Node) }
 
 // Joined reports whether the node joined its cluster rather than bootstrapped it.
-func (n *Identity) Joined() bool { return n.Raft != "" }
+func (id *Identity) Joined() bool { return id.Raft != "" }
 
 // Open creates and locks a data directory and returns its identity. A new directory
 // bootstraps a cluster unless join is set. The error matches version.ErrUnsupported if this
 // program cannot use the directory.
-func Open(fsys vfs.FS, dir, want string, join bool) (n Identity, lock io.Closer, err error) {
+func Open(fsys vfs.FS, dir, want string, join bool) (id Identity, lock io.Closer, err error) {
 	if err := fsys.MkdirAll(dir); err != nil {
-		return n, nil, fmt.Errorf("data directory: %w", err)
+		return id, nil, fmt.Errorf("data directory: %w", err)
 	}
 	lock, err = Lock(fsys, dir)
 	if err != nil {
-		return n, nil, err
+		return id, nil, err
 	}
-	n, err = LoadIdentity(fsys, dir, want, join)
+	id, err = LoadIdentity(fsys, dir, want, join)
 	if err != nil {
-		return n, nil, errors.Join(fmt.Errorf("%s: %w", dir, err), lock.Close())
+		return id, nil, errors.Join(fmt.Errorf("%s: %w", dir, err), lock.Close())
 	}
-	return n, lock, nil
+	return id, lock, nil
 }
 
 // LoadIdentity reads the node file, or writes it in a directory that is empty.
-func LoadIdentity(fsys vfs.FS, dir, want string, join bool) (n Identity, err error) {
+func LoadIdentity(fsys vfs.FS, dir, want string, join bool) (id Identity, err error) {
 	f, err := fsys.Open(path.Join(dir, NodeFileName))
 	if errors.Is(err, fs.ErrNotExist) {
 		if err := Unused(fsys, dir); err != nil {
-			return n, err
+			return id, err
 		}
+
 		if want == "" {
 			want = newNodeID()
 		}
-		n = Identity{ClusterVersion: version.Latest, Node: want, Incarnation: cluster.NewIncarnation()}
+		id = Identity{ClusterVersion: version.Latest, Node: want, Incarnation: cluster.NewIncarnation()}
 		if join {
-			n.Raft = n.Node + "-" + n.Incarnation[:8]
+			id.Raft = id.Node + "-" + id.Incarnation[:8]
 		} else {
-			n.Bootstrap()
+			id.Bootstrap()
 		}
-		return n, WriteIdentity(fsys, dir, n)
+		return id, WriteIdentity(fsys, dir, id)
 	} else if err != nil {
-		return n, err
+		return id, err
 	}
+
 	data, err := io.ReadAll(io.NewSectionReader(f, 0, maxNodeFile))
 	if err = errors.Join(err, f.Close()); err != nil {
-		return n, err
+		return id, err
 	}
+
 	var file nodeFile
 	if err := json.Unmarshal(data, &file); err != nil {
-		return n, fmt.Errorf("%s: %w", NodeFileName, err)
+		return id, fmt.Errorf("%s: %w", NodeFileName, err)
 	}
-	n = file.Identity
-	if n.Cluster == "" && !n.Used { // it has no data, and may have been refused for its version
-		n.ClusterVersion = version.Latest
-	} else if file.Format < nodeFileFormat && n.ClusterVersion <= version.V1 {
-		return n, fmt.Errorf("%w; the directory was not changed", version.ErrDevelopment)
+
+	id = file.Identity
+	if id.Cluster == "" && !id.Used { // it has no data, and may have been refused for its version
+		id.ClusterVersion = version.Latest
+	} else if file.Format < nodeFileFormat && id.ClusterVersion <= version.V1 {
+		return id, fmt.Errorf("%w; the directory was not changed", version.ErrDevelopment)
 	}
-	if err := version.Check(n.ClusterVersion, n.Release); err != nil {
-		return n, fmt.Errorf("%w; the directory was not changed", err)
+	if err := version.Check(id.ClusterVersion, id.Release); err != nil {
+		return id, fmt.Errorf("%w; the directory was not changed", err)
 	}
+
 	switch {
-	case n.Node == "":
-		return n, fmt.Errorf("%s: node ID is missing", NodeFileName)
-	case want != "" && want != n.Node:
-		return n, fmt.Errorf("%w: %s, not %s", ErrIdentity, n.Node, want)
+	case id.Node == "":
+		return id, fmt.Errorf("%s: node ID is missing", NodeFileName)
+	case want != "" && want != id.Node:
+		return id, fmt.Errorf("%w: %s, not %s", ErrIdentity, id.Node, want)
 	}
-	return n, nil
+	return id, nil
 }
 
 // Bootstrap makes the node the first member of a new cluster.
-func (n *Identity) Bootstrap() {
-	n.Raft = ""
-	if n.Incarnation == "" {
-		n.Incarnation = cluster.NewIncarnation()
+func (id *Identity) Bootstrap() {
+	id.Raft = ""
+	if id.Incarnation == "" {
+		id.Incarnation = cluster.NewIncarnation()
 	}
-	if n.Cluster == "" {
-		n.Cluster = newClusterID()
+	if id.Cluster == "" {
+		id.Cluster = newClusterID()
 	}
-	if len(n.Secret) == 0 {
-		n.Secret = newSecret()
+	if len(id.Secret) == 0 {
+		id.Secret = newSecret()
 	}
 }
 
@@ -190,12 +195,13 @@ func Unused(fsys vfs.FS, dir string) error {
 
 // OpenLog opens the WAL of a locked directory. It creates one only if the directory was
 // never used.
-func OpenLog(fsys vfs.FS, dir string, n Identity, opts wal.Options) (*wal.WAL, error) {
+func OpenLog(fsys vfs.FS, dir string, id Identity, opts wal.Options) (*wal.WAL, error) {
 	names, err := fsys.List(path.Join(dir, CatalogDir))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("data directory: %w", err)
 	}
-	opts.MustExist = n.Used || len(names) > 0
+
+	opts.MustExist = id.Used || len(names) > 0
 	ids, err := groupDirs(fsys, dir)
 	for _, id := range ids {
 		files, ferr := hasFiles(fsys, dir, id)
@@ -204,6 +210,7 @@ func OpenLog(fsys vfs.FS, dir string, n Identity, opts wal.Options) (*wal.WAL, e
 	if err != nil {
 		return nil, fmt.Errorf("data directory: %w", err)
 	}
+
 	log, err := wal.Open(fsys, path.Join(dir, WALDir), opts)
 	if errors.Is(err, wal.ErrMissing) {
 		return nil, fmt.Errorf("%s: %w: the write-ahead log, which holds confirmed messages, is missing: %w", dir, ErrIncomplete, err)
@@ -211,9 +218,10 @@ func OpenLog(fsys vfs.FS, dir string, n Identity, opts wal.Options) (*wal.WAL, e
 	if err != nil {
 		return nil, err
 	}
-	if err = finishDrops(fsys, dir, log); err == nil && !n.Used {
-		n.Used = true
-		err = WriteIdentity(fsys, dir, n)
+
+	if err = finishDrops(fsys, dir, log); err == nil && !id.Used {
+		id.Used = true
+		err = WriteIdentity(fsys, dir, id)
 	}
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("%s: %w", dir, err), log.Close())
@@ -222,9 +230,9 @@ func OpenLog(fsys vfs.FS, dir string, n Identity, opts wal.Options) (*wal.WAL, e
 }
 
 // WriteIdentity atomically replaces node.json.
-func WriteIdentity(fsys vfs.FS, dir string, n Identity) error {
-	n.Release = cmp.Or(n.ClusterVersion.Release(), n.Release)
-	data, err := json.Marshal(nodeFile{nodeFileFormat, n})
+func WriteIdentity(fsys vfs.FS, dir string, id Identity) error {
+	id.Release = cmp.Or(id.ClusterVersion.Release(), id.Release)
+	data, err := json.Marshal(nodeFile{nodeFileFormat, id})
 	if err != nil {
 		return err
 	}
@@ -236,12 +244,12 @@ func WriteIdentity(fsys vfs.FS, dir string, n Identity) error {
 
 // RaiseVersion records a higher cluster version in node.json.
 func RaiseVersion(fsys vfs.FS, dir string, v version.Number) error {
-	n, err := LoadIdentity(fsys, dir, "", false)
-	if err != nil || n.ClusterVersion >= v {
+	id, err := LoadIdentity(fsys, dir, "", false)
+	if err != nil || id.ClusterVersion >= v {
 		return err
 	}
-	n.ClusterVersion = v
-	return WriteIdentity(fsys, dir, n)
+	id.ClusterVersion = v
+	return WriteIdentity(fsys, dir, id)
 }
 
 func newNodeID() string {

@@ -53,7 +53,7 @@ func groupDirs(fsys vfs.FS, dir string) ([]uint32, error) { return groupsWithSuf
 func hasFiles(fsys vfs.FS, dir string, id uint32) (bool, error) {
 	for _, sub := range []string{"checkpoints", "segments"} {
 		names, err := fsys.List(path.Join(dir, GroupDir(id), sub))
-		if len(names) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if len(names) > 0 || (err != nil && !errors.Is(err, fs.ErrNotExist)) {
 			return len(names) > 0, err
 		}
 	}
@@ -66,6 +66,7 @@ func StoredGroups(fsys vfs.FS, dir string, w *wal.WAL) (ids []uint32, err error)
 	if err != nil {
 		return nil, err
 	}
+
 	all = append(all, w.Groups()...)
 	slices.Sort(all)
 	for _, id := range slices.Compact(all) {
@@ -130,6 +131,7 @@ func CreateGroup(fsys vfs.FS, dir string, log *wal.Group, write func(dir string,
 	if err := writeDropMark(fsys, dir, log.ID(), dropMark{Unfinished: true}); err != nil {
 		return err
 	}
+
 	groupDir := path.Join(dir, GroupDir(log.ID()))
 	if err := write(groupDir, log); err != nil {
 		return err
@@ -149,6 +151,7 @@ func FinishDrop(fsys vfs.FS, dir string, log *wal.Group) error {
 	} else if err != nil {
 		return err
 	}
+
 	var mark dropMark
 	err = errors.Join(json.NewDecoder(io.NewSectionReader(f, 0, maxNodeFile)).Decode(&mark), f.Close())
 	for _, step := range []func() error{

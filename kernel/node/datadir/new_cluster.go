@@ -41,23 +41,26 @@ type NewCluster struct {
 // serve clients in between. Errors match ErrSingleNode, ErrLocked or ErrIncomplete, or
 // report corruption.
 func ForceNewCluster(fsys vfs.FS, dir string, accept bool, now time.Time) (NewCluster, error) {
-	var out NewCluster
+	var c NewCluster
 	if _, err := fsys.List(dir); err != nil {
-		return out, fmt.Errorf("data directory: %w", err)
+		return c, fmt.Errorf("data directory: %w", err)
 	}
+
 	lock, err := Lock(fsys, dir)
 	if err != nil {
-		return out, err
+		return c, err
 	}
+
 	if accept {
 		r := &recovery{fs: fsys, dir: dir, work: path.Join(dir, scratchDir), now: now}
 		if err = r.dryRun(); err == nil && len(r.out.Findings) > 0 {
 			err = r.repair()
 		}
-		out.Recovery = r.out
+		c.Recovery = r.out
 	}
+
 	if err == nil {
-		err = out.isolate(fsys, dir, accept)
+		err = c.isolate(fsys, dir, accept)
 	}
 	switch {
 	case err == nil:
@@ -66,20 +69,22 @@ func ForceNewCluster(fsys vfs.FS, dir string, accept bool, now time.Time) (NewCl
 	default:
 		err = fmt.Errorf("%s: %w", dir, err)
 	}
-	return out, errors.Join(err, lock.Close())
+	return c, errors.Join(err, lock.Close())
 }
 
-func (out *NewCluster) isolate(fsys vfs.FS, dir string, accept bool) error {
+func (c *NewCluster) isolate(fsys vfs.FS, dir string, accept bool) error {
 	f, err := fsys.Open(path.Join(dir, NodeFileName))
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("%w: %s is missing", ErrIncomplete, NodeFileName)
 	}
+
 	if err == nil {
 		err = f.Close()
 	}
 	if err != nil {
 		return err
 	}
+
 	file, err := LoadIdentity(fsys, dir, "", false)
 	if err != nil {
 		return err
@@ -87,54 +92,61 @@ func (out *NewCluster) isolate(fsys vfs.FS, dir string, accept bool) error {
 	if file.Cluster == "" {
 		return fmt.Errorf("%w: the node never joined a cluster", ErrIncomplete)
 	}
+
 	w, err := wal.Open(fsys, path.Join(dir, WALDir), wal.Options{FileSize: LogUnit(fsys, dir), MustExist: true})
 	if err != nil {
 		return err
 	}
-	return errors.Join(out.rewrite(fsys, dir, file, w, accept), w.Close())
+	return errors.Join(c.rewrite(fsys, dir, file, w, accept), w.Close())
 }
 
 // rewrite changes the identity first and then the Raft configurations, the catalog's last. A
 // node with the new cluster ID and the old members cannot become leader.
-func (out *NewCluster) rewrite(fsys vfs.FS, dir string, file Identity, w *wal.WAL, accept bool) error {
+func (c *NewCluster) rewrite(fsys vfs.FS, dir string, file Identity, w *wal.WAL, accept bool) error {
 	if err := finishDrops(fsys, dir, w); err != nil {
 		return err
 	}
+
 	catalogDir, catalogLog := path.Join(dir, CatalogDir), w.Group(metasvc.CatalogGroup)
 	state, err := metasvc.Replay(fsys, catalogDir, catalogLog)
 	if err != nil {
 		return err
 	}
-	if _, out.Catalog, err = out.inspect(fsys, catalogDir, catalogLog, file); err != nil {
+	if _, c.Catalog, err = c.inspect(fsys, catalogDir, catalogLog, file); err != nil {
 		return err
 	}
-	if out.Catalog == 0 {
+	if c.Catalog == 0 {
 		return fmt.Errorf("%w: no data for the %s", ErrIncomplete, groupName(metasvc.CatalogGroup))
 	}
-	kept, err := out.inspectGroups(fsys, dir, file, w, state, accept)
+
+	kept, err := c.inspectGroups(fsys, dir, file, w, state, accept)
 	if err != nil {
 		return err
 	}
-	out.Node, out.Former = file.Node, file.Cluster
+
+	c.Node, c.Former = file.Node, file.Cluster
 	file.FormerClusters = append(file.FormerClusters, file.Cluster)
 	file.Cluster, file.Incarnation = "", ""
 	file.Bootstrap()
-	file.Used, out.Cluster = true, file.Cluster
+	file.Used, c.Cluster = true, file.Cluster
 	if err := WriteIdentity(fsys, dir, file); err != nil {
 		return err
 	}
+
 	stored, err := groupDirs(fsys, dir)
 	if err != nil {
 		return err
 	}
+
 	for _, id := range append(stored, w.Groups()...) {
 		if _, ok := kept[id]; !ok && id != metasvc.CatalogGroup {
 			err = errors.Join(err, eraseGroup(fsys, dir, w.Group(id)))
 		}
 	}
+
 	for _, id := range slices.Sorted(maps.Keys(kept)) {
 		if err == nil {
-			err = raftgroup.SetFormerIndex(w.Group(id), out.Messages[id])
+			err = raftgroup.SetFormerIndex(w.Group(id), c.Messages[id])
 		}
 		if err == nil {
 			_, err = raftgroup.Isolate(w.Group(id), kept[id], file.RaftID())
@@ -146,6 +158,7 @@ func (out *NewCluster) rewrite(fsys vfs.FS, dir string, file Identity, w *wal.WA
 	if err == nil {
 		err = metasvc.Isolate(fsys, catalogDir, catalogLog, state, file.RaftID())
 	}
+
 	if err != nil {
 		return err
 	}
@@ -154,7 +167,7 @@ func (out *NewCluster) rewrite(fsys vfs.FS, dir string, file Identity, w *wal.WA
 
 // inspectGroups returns the newest checkpoint of each ready data group that this node has, and
 // records what it lacks. That includes the groups of splits that its catalog has not finished.
-func (out *NewCluster) inspectGroups(fsys vfs.FS, dir string, file Identity, w *wal.WAL, state *catalog.State, accept bool) (map[uint32]checkpoint.Meta, error) {
+func (c *NewCluster) inspectGroups(fsys vfs.FS, dir string, file Identity, w *wal.WAL, state *catalog.State, accept bool) (map[uint32]checkpoint.Meta, error) {
 	var ready, missing []uint32
 	state.DataGroups(func(g *catalog.DataGroup) {
 		if g.Ready {
@@ -165,8 +178,9 @@ func (out *NewCluster) inspectGroups(fsys vfs.FS, dir string, file Identity, w *
 	if err != nil {
 		return nil, err
 	}
+
 	ready = append(ready, slices.DeleteFunc(stored, func(id uint32) bool { return state.SplitDone(id) || !raftgroup.SplitOff(w.Group(id)) })...)
-	out.Messages = map[uint32]uint64{}
+	c.Messages = map[uint32]uint64{}
 	kept, lacks := map[uint32]checkpoint.Meta{}, &recovery{dir: dir, work: dir}
 	for _, id := range ready {
 		home := path.Join(dir, GroupDir(id))
@@ -174,7 +188,8 @@ func (out *NewCluster) inspectGroups(fsys vfs.FS, dir string, file Identity, w *
 		if err != nil {
 			return nil, err
 		}
-		newest, last, err := out.inspect(fsys, path.Join(home, "checkpoints"), w.Group(id), file)
+
+		newest, last, err := c.inspect(fsys, path.Join(home, "checkpoints"), w.Group(id), file)
 		switch {
 		case err != nil:
 			return nil, err
@@ -182,15 +197,17 @@ func (out *NewCluster) inspectGroups(fsys vfs.FS, dir string, file Identity, w *
 			missing = append(missing, id)
 			lacks.found(home, "this node has no replica of the group", groupName(id)+": everything")
 		default:
-			kept[id], out.Messages[id] = newest, last
+			kept[id], c.Messages[id] = newest, last
 		}
+
 		for _, s := range in.Segments { // they can no longer be fetched from a peer
 			lacks.found(s.File, s.Err.Error(), lostIn(s, state))
 		}
 	}
-	out.Lacks = lacks.out.Findings
+
+	c.Lacks = lacks.out.Findings
 	switch {
-	case len(out.Others) == 0:
+	case len(c.Others) == 0:
 		return nil, ErrSingleNode
 	case len(missing) > 0 && !accept:
 		return nil, fmt.Errorf("%w: this node has no replica of the data groups %v, whose queues and topics would restart empty", ErrIncomplete, missing)
@@ -200,7 +217,7 @@ func (out *NewCluster) inspectGroups(fsys vfs.FS, dir string, file Identity, w *
 
 // inspect adds the other members of a group to Others, and returns its newest checkpoint and
 // its last index.
-func (out *NewCluster) inspect(fsys vfs.FS, checkpoints string, log *wal.Group, file Identity) (newest checkpoint.Meta, last uint64, err error) {
+func (c *NewCluster) inspect(fsys vfs.FS, checkpoints string, log *wal.Group, file Identity) (newest checkpoint.Meta, last uint64, err error) {
 	if newest, err = newestCheckpoint(fsys, checkpoints); err != nil {
 		return newest, 0, err
 	}
@@ -209,8 +226,8 @@ func (out *NewCluster) inspect(fsys vfs.FS, checkpoints string, log *wal.Group, 
 	}
 	names, err := raftgroup.Members(log, newest)
 	for _, name := range names {
-		if name != file.RaftID() && !slices.Contains(out.Others, name) {
-			out.Others = append(out.Others, name)
+		if name != file.RaftID() && !slices.Contains(c.Others, name) {
+			c.Others = append(c.Others, name)
 		}
 	}
 	return newest, last, err

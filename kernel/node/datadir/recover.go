@@ -86,10 +86,12 @@ func Recover(fsys vfs.FS, dir, nodeID string, accept bool, now time.Time) (Recov
 	if _, err := fsys.List(dir); err != nil {
 		return r.out, fmt.Errorf("data directory: %w", err)
 	}
+
 	lock, err := Lock(fsys, dir)
 	if err != nil {
 		return r.out, err
 	}
+
 	err = r.dryRun()
 	switch {
 	case err != nil || len(r.out.Findings) == 0:
@@ -153,6 +155,7 @@ func (r *recovery) repair() error {
 			return fmt.Errorf("keep %s: %w", sub, err)
 		}
 	}
+
 	if err := r.report(found); err != nil {
 		return err
 	}
@@ -168,10 +171,12 @@ func (r *recovery) run() error {
 	if err := r.identity(); err != nil {
 		return err
 	}
+
 	meta, err := r.catalog()
 	if err != nil {
 		return err
 	}
+
 	base, found := map[uint32]uint64{metasvc.CatalogGroup: meta.index}, map[uint32]*store.Inspection{}
 	for _, id := range r.groups {
 		in, err := store.Inspect(r.fs, id, path.Join(r.work, GroupDir(id)), path.Join(r.dir, GroupDir(id), "segments"))
@@ -180,6 +185,7 @@ func (r *recovery) run() error {
 		}
 		base[id], found[id] = in.Index, in
 	}
+
 	if err := r.log(base); err != nil {
 		return err
 	}
@@ -192,6 +198,7 @@ func (r *recovery) run() error {
 			err = r.segments(id, found[id].Segments, meta.state)
 		}
 	}
+
 	return errors.Join(err, r.wal.Close())
 }
 
@@ -207,13 +214,15 @@ func (r *recovery) identity() error {
 			return err
 		}
 	}
+
 	r.found(path.Join(r.dir, NodeFileName), err.Error(), "")
 	if r.work != r.dir {
 		return nil
 	}
-	n := Identity{ClusterVersion: version.Oldest, Node: r.node, Used: true} // the next start takes the catalog's version
-	n.Bootstrap()
-	return WriteIdentity(r.fs, r.dir, n)
+
+	id := Identity{ClusterVersion: version.Oldest, Node: r.node, Used: true} // the next start takes the catalog's version
+	id.Bootstrap()
+	return WriteIdentity(r.fs, r.dir, id)
 }
 
 // log salvages the WAL entries that continue from the checkpoint indexes in base.
@@ -223,6 +232,7 @@ func (r *recovery) log(base map[uint32]uint64) (err error) {
 	if r.wal, err = wal.Open(r.fs, dir, wal.Options{FileSize: opts.FileSize, MustExist: true}); err == nil {
 		return nil
 	}
+
 	switch {
 	case errors.Is(err, wal.ErrMissing):
 		r.found(dir, "there is no write-ahead log", "everything since the last checkpoints")
@@ -231,6 +241,7 @@ func (r *recovery) log(base map[uint32]uint64) (err error) {
 		if serr != nil {
 			return serr
 		}
+
 		var lost []string
 		for _, g := range loss.Groups {
 			lost = append(lost, fmt.Sprintf("%s: entries %d to %d of the log", groupName(g.Group), g.Last+1, g.Seen))
@@ -260,6 +271,7 @@ func (r *recovery) catalog() (metadata, error) {
 	if err != nil {
 		return out, err
 	}
+
 	meta, payload, err := store.Latest()
 	switch {
 	case errors.Is(err, checkpoint.ErrNone) || errors.Is(err, checkpoint.ErrCorrupt):
@@ -284,11 +296,13 @@ func (r *recovery) reconcile(group uint32, index uint64, dir string, aside []err
 	if err != nil {
 		return err
 	}
+
 	last, err := g.LastIndex()
 	if err != nil {
 		return err
 	}
-	broken := first > index+1 || first == 0 && index == 0 && len(aside) > 0
+
+	broken := first > index+1 || (first == 0 && index == 0 && len(aside) > 0)
 	for _, a := range aside {
 		lost := ""
 		if broken {
@@ -296,6 +310,7 @@ func (r *recovery) reconcile(group uint32, index uint64, dir string, aside []err
 		}
 		r.found(dir, a.Error(), lost)
 	}
+
 	switch {
 	case broken:
 		if len(aside) == 0 {
@@ -304,8 +319,9 @@ func (r *recovery) reconcile(group uint32, index uint64, dir string, aside []err
 		if err := g.Drop(); err != nil {
 			return err
 		}
+
 		for _, sub := range []string{"", "checkpoints", "keys", "segments"} {
-			if group == metasvc.CatalogGroup && sub != "" || group != metasvc.CatalogGroup && sub == "" {
+			if (group == metasvc.CatalogGroup && sub != "") || (group != metasvc.CatalogGroup && sub == "") {
 				continue
 			}
 			if err := r.takeOut(path.Join(dir, sub)); err != nil {
@@ -334,11 +350,13 @@ func (r *recovery) takeOut(dir string) error {
 	if r.work != r.dir {
 		return removeAll(r.fs, dir)
 	}
+
 	to := path.Join(r.out.Aside, strings.TrimPrefix(dir, r.dir))
 	names, err := r.fs.List(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
+
 	if err == nil {
 		err = r.fs.MkdirAll(to)
 	}
@@ -397,6 +415,7 @@ func (r *recovery) clean() error {
 			}
 		}
 	}
+
 	return errors.Join(errs...)
 }
 
@@ -429,6 +448,7 @@ func copyDir(fsys vfs.FS, from, to string) error {
 	if err := fsys.MkdirAll(to); err != nil {
 		return err
 	}
+
 	names, err := fsys.List(from)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -436,6 +456,7 @@ func copyDir(fsys vfs.FS, from, to string) error {
 	if err != nil {
 		return err
 	}
+
 	for _, name := range names {
 		if strings.EqualFold(name, "lock") {
 			continue
@@ -452,14 +473,17 @@ func copyFile(fsys vfs.FS, from, to string) error {
 	if err != nil {
 		return err
 	}
+
 	size, err := src.Size()
 	if err != nil {
 		return errors.Join(err, src.Close())
 	}
+
 	dst, err := fsys.Create(to)
 	if err != nil {
 		return errors.Join(err, src.Close())
 	}
+
 	_, err = io.Copy(io.NewOffsetWriter(dst, 0), io.NewSectionReader(src, 0, size))
 	if err == nil {
 		err = dst.Sync()
@@ -476,6 +500,7 @@ func removeAll(fsys vfs.FS, dir string) error {
 	if err != nil {
 		return err
 	}
+
 	for _, name := range names {
 		full := path.Join(dir, name)
 		if _, err := fsys.List(full); err == nil {
@@ -488,6 +513,7 @@ func removeAll(fsys vfs.FS, dir string) error {
 			return err
 		}
 	}
+
 	return fsys.Remove(dir)
 }
 
@@ -498,12 +524,14 @@ func moveTree(fsys vfs.FS, from, to string) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
+
 	if err == nil {
 		err = fsys.MkdirAll(to)
 	}
 	if err != nil {
 		return err
 	}
+
 	for _, name := range names {
 		old, now := path.Join(from, name), path.Join(to, name)
 		move := fsys.Rename
@@ -514,6 +542,7 @@ func moveTree(fsys vfs.FS, from, to string) error {
 			return err
 		}
 	}
+
 	if err := errors.Join(fsys.SyncDir(to), fsys.SyncDir(from)); err != nil {
 		return err
 	}

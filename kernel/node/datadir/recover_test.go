@@ -285,14 +285,14 @@ func TestRecoverSegment(t *testing.T) {
 func TestRecoverIdentity(t *testing.T) {
 	dir := recoverable(t, 10)
 	name := filepath.Join(dir, datadir.NodeFileName)
-	n, err := datadir.LoadIdentity(vfs.OS(), dir, "", false)
+	id, err := datadir.LoadIdentity(vfs.OS(), dir, "", false)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := os.Remove(name); err != nil {
 		t.Fatal(err)
 	}
-	found, err := datadir.Recover(vfs.OS(), dir, n.Node, true, time.Now())
+	found, err := datadir.Recover(vfs.OS(), dir, id.Node, true, time.Now())
 	if err != nil || len(found.Findings) != 1 {
 		t.Fatalf("%+v, %v", found, err)
 	}

@@ -50,6 +50,7 @@ func PlanRejoin(fsys vfs.FS, dir string, was Identity, found error, now time.Tim
 	if err != nil {
 		return err
 	}
+
 	prefix := AsidePrefix
 	if cluster.Removed(found) {
 		prefix = RemovedPrefix
@@ -59,6 +60,7 @@ func PlanRejoin(fsys vfs.FS, dir string, was Identity, found error, now time.Tim
 			return fmt.Errorf("%w: check the disk, remove %s and restart", ErrRejoined, path.Join(dir, name))
 		}
 	}
+
 	text := found.Error()
 	r := Rejoin{
 		Incarnation: cluster.NewIncarnation(), Found: text[:min(len(text), maxFound)], Aside: fmt.Sprintf("%s%d", prefix, now.Unix()),
@@ -69,6 +71,7 @@ func PlanRejoin(fsys vfs.FS, dir string, was Identity, found error, now time.Tim
 	if err == nil {
 		err = vfs.ReplaceFile(fsys, path.Join(dir, RejoinName), append(data, '\n'))
 	}
+
 	if err != nil {
 		return fmt.Errorf("write %s: %w", RejoinName, err)
 	}
@@ -83,15 +86,17 @@ func ReadRejoin(fsys vfs.FS, dir string) (*Rejoin, error) {
 	} else if err != nil {
 		return nil, err
 	}
+
 	data, err := io.ReadAll(io.NewSectionReader(f, 0, maxRejoin))
 	if err = errors.Join(err, f.Close()); err != nil {
 		return nil, err
 	}
+
 	r := &Rejoin{}
 	if err := json.Unmarshal(data, r); err != nil {
 		return nil, fmt.Errorf("%s: %w", RejoinName, err)
 	}
-	if !strings.HasPrefix(r.Aside, AsidePrefix) && !r.AfterRemoval() || strings.ContainsAny(r.Aside, `/\`) {
+	if (!strings.HasPrefix(r.Aside, AsidePrefix) && !r.AfterRemoval()) || strings.ContainsAny(r.Aside, `/\`) {
 		return nil, fmt.Errorf("%s: invalid directory %q for corrupt data", RejoinName, r.Aside)
 	}
 	return r, nil
@@ -118,15 +123,18 @@ func (r *Rejoin) Complete(fsys vfs.FS, dir string, file Identity) error {
 	if err := copyFile(fsys, path.Join(dir, NodeFileName), path.Join(aside, NodeFileName)); err != nil {
 		return fmt.Errorf("quarantine corrupt data: %w", err)
 	}
+
 	subs, err := subdirs(fsys, dir)
 	if err != nil {
 		return err
 	}
+
 	for _, sub := range subs { // the WAL first: the node cannot start without it
 		if err := moveTree(fsys, path.Join(dir, sub), path.Join(aside, sub)); err != nil {
 			return fmt.Errorf("quarantine corrupt data: %w", err)
 		}
 	}
+
 	drops, err := groupsWithSuffix(fsys, dir, dropSuffix)
 	for _, id := range drops { // they belong to the former identity
 		err = errors.Join(err, fsys.Remove(path.Join(dir, GroupDir(id)+dropSuffix)))

@@ -20,7 +20,7 @@ func Get() string { return max(zerolog.GlobalLevel(), zerolog.DebugLevel).String
 // Parse returns the level with the given name. Errors: CodeInvalid.
 func Parse(name string) (zerolog.Level, error) {
 	if !slices.Contains(names, name) {
-		return 0, kernel.Errorf(kernel.CodeInvalid, "", "", "the log level %.20q is not one of %s", name, strings.Join(names, ", "))
+		return 0, kernel.NewError(kernel.CodeInvalid, "the log level %.20q is not one of %s", name, strings.Join(names, ", "))
 	}
 	return zerolog.ParseLevel(name)
 }

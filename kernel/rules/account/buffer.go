@@ -94,11 +94,13 @@ func (b *Buffer) Add(n int) {
 	if b == nil || n == 0 {
 		return
 	}
+
 	b.used.Add(int64(n))
 	b.account.Add(Buffers, int64(n))
 	if n > 0 || b.waiting.Load() == 0 {
 		return
 	}
+
 	b.mu.Lock()
 	if b.freed != nil {
 		close(b.freed)
@@ -114,10 +116,13 @@ func (b *Buffer) Take(n int, wait time.Duration, stop <-chan struct{}) bool {
 	if b == nil || b.try(n) {
 		return true
 	}
+
 	b.waiting.Add(1)
 	defer b.waiting.Add(-1)
+
 	limit := time.NewTimer(wait)
 	defer limit.Stop()
+
 	for {
 		b.mu.Lock()
 		if b.freed == nil {
@@ -125,9 +130,11 @@ func (b *Buffer) Take(n int, wait time.Duration, stop <-chan struct{}) bool {
 		}
 		freed := b.freed
 		b.mu.Unlock()
+
 		if b.try(n) { // bytes may have been released before the channel existed
 			return true
 		}
+
 		select {
 		case <-freed:
 		case <-limit.C:

@@ -32,8 +32,10 @@ func (c *Charges) Add(tenant string, n int64) {
 	if c == nil {
 		return
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.tenants == nil {
 		return
 	}
@@ -42,6 +44,7 @@ func (c *Charges) Add(tenant string, n int64) {
 		t = &charge{account: c.ledger.Of(tenant)}
 		c.tenants[tenant] = t
 	}
+
 	t.bytes += n
 	t.account.Add(c.kind, n)
 	if t.bytes == 0 {

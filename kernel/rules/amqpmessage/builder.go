@@ -153,6 +153,7 @@ func (b *Builder) Build(exchange, key string, p *Properties, body []byte, user s
 	if topic, ok := kernel.TopicOfReplyKey(address); ok && exchange == kernel.ExchangeDefault {
 		address, isReply = topic, true
 	}
+
 	b.Record = kernel.Record{Key: bytesOf(address), Value: body, Headers: b.Record.Headers[:0]}
 	if body == nil {
 		b.Record.Value = []byte{} // null would be a tombstone
@@ -161,6 +162,7 @@ func (b *Builder) Build(exchange, key string, p *Properties, body []byte, user s
 	if err := checkProperties(p, user); err != nil {
 		return err
 	}
+
 	switch {
 	case !p.Has(HasDeliveryMode):
 		b.add(kernel.HeaderQoS, []byte{})
@@ -170,11 +172,13 @@ func (b *Builder) Build(exchange, key string, p *Properties, body []byte, user s
 			b.add(kernel.HeaderDeliveryMode, b.number(int64(p.DeliveryMode)))
 		}
 	}
+
 	for i := range textProperties {
 		if t := &textProperties[i]; p.Has(t.flag) {
 			b.add(t.name, *t.of(p))
 		}
 	}
+
 	if p.Has(HasPriority) {
 		b.add(kernel.HeaderPriority, b.number(int64(p.Priority)))
 	}
@@ -182,6 +186,7 @@ func (b *Builder) Build(exchange, key string, p *Properties, body []byte, user s
 	if err := b.expiration(p); err != nil {
 		return err
 	}
+
 	if p.Has(HasHeaders) {
 		if err := b.table(p, address); err != nil {
 			return err
@@ -265,6 +270,7 @@ func (b *Builder) table(p *Properties, routingKey string) error {
 	if err != nil {
 		return err
 	}
+
 	p.Headers, b.fields = content, content
 	exact := len(content) == 0
 	for w := fieldtable.WalkTable(content); w.Next(); {
@@ -281,6 +287,7 @@ func (b *Builder) table(p *Properties, routingKey string) error {
 			b.retain, exact = true, true
 			continue
 		}
+
 		text, ok, plain := b.valueText(w.Tag, w.Value)
 		exact = exact || !plain
 		if ok {
@@ -290,6 +297,7 @@ func (b *Builder) table(p *Properties, routingKey string) error {
 			b.id = text // a number and its text are the same ID
 		}
 	}
+
 	if string(b.Record.Key) != routingKey {
 		b.add(kernel.HeaderRoute, bytesOf(routingKey))
 	}
@@ -301,7 +309,7 @@ func (b *Builder) table(p *Properties, routingKey string) error {
 
 // isTrue reports whether a field is true, "true" or "1".
 func isTrue(tag byte, v []byte) bool {
-	return tag == 't' && v[0] != 0 || tag == 'S' && (string(v) == "true" || string(v) == "1")
+	return (tag == 't' && v[0] != 0) || (tag == 'S' && (string(v) == "true" || string(v) == "1"))
 }
 
 // storedName returns the record header name for an application header.
@@ -331,6 +339,7 @@ func (b *Builder) valueText(tag byte, v []byte) (text []byte, ok, plain bool) {
 	case 'x', 'A', 'F':
 		return nil, false, false
 	}
+
 	start := len(b.text)
 	b.text = appendNumber(b.text, tag, v)
 	return b.text[start:len(b.text):len(b.text)], true, false
@@ -342,6 +351,7 @@ func appendNumber(dst []byte, tag byte, v []byte) []byte {
 	for _, octet := range v {
 		u = u<<8 | uint64(octet)
 	}
+
 	switch tag {
 	case 'b':
 		return strconv.AppendInt(dst, int64(int8(u)), 10)
@@ -363,6 +373,7 @@ func appendNumber(dst []byte, tag byte, v []byte) []byte {
 		}
 		return dst
 	}
+
 	return strconv.AppendUint(dst, u, 10)
 }
 
@@ -393,6 +404,7 @@ func (b *Builder) extractCC(content []byte) ([]byte, error) {
 	if !secret {
 		return content, nil
 	}
+
 	b.withoutBCC = fieldtable.Keep(append(b.withoutBCC[:0], content...), func(name, _ []byte) bool {
 		return string(name) != headerBCC && !kernel.IsPublisherHeader(alias(name))
 	})
@@ -408,7 +420,7 @@ func Routing(exchange string, p *Properties) (keys []string, retain bool) {
 	for w := fieldtable.WalkTable(p.Headers); w.Next(); {
 		switch name := alias(w.Name); {
 		case name == headerRetain:
-			retain = retain || exchange == kernel.ExchangeTopic && isTrue(w.Tag, w.Value)
+			retain = retain || (exchange == kernel.ExchangeTopic && isTrue(w.Tag, w.Value))
 		case (name == headerCC || name == headerBCC) && w.Tag == 'A':
 			keys = appendKeys(keys, w.Value)
 		}
@@ -450,5 +462,5 @@ func WithoutCC(table []byte) []byte {
 }
 
 func invalid(format string, args ...any) error {
-	return kernel.Errorf(kernel.CodePrecondition, "", "", format, args...)
+	return kernel.NewError(kernel.CodePrecondition, format, args...)
 }

@@ -14,14 +14,17 @@ func FromBroker(exchange, key string, p *Properties, body []byte) (*kernel.Recor
 	if err := b.Build(exchange, key, p, body, string(p.UserID)); err != nil {
 		return nil, err
 	}
+
 	deaths := Deaths(p.Headers)
 	if deaths == nil {
 		return &b.Record, nil
 	}
+
 	b.Record.Headers = slices.DeleteFunc(b.Record.Headers, func(h kernel.Header) bool {
 		return len(h.Key) > len(kernel.HeaderUser) && h.Key[:len(kernel.HeaderUser)] == kernel.HeaderUser && kernel.IsDeathHeader(h.Key[len(kernel.HeaderUser):])
 	})
 	b.add(kernel.HeaderDeath, kernel.AppendDeaths(nil, deaths))
+
 	for w := fieldtable.WalkTable(p.Headers); w.Next(); {
 		if name := string(w.Name); w.Tag == 'S' && name != kernel.HeaderDeath && kernel.IsDeathHeader(name) {
 			b.add(name, w.Value)
@@ -35,10 +38,12 @@ func Deaths(table []byte) []kernel.Death {
 	if !fieldtable.Has(table, kernel.HeaderDeath) {
 		return nil
 	}
+
 	fields, err := fieldtable.Read(table)
 	if err != nil {
 		return nil
 	}
+
 	entries := fieldAs[fieldtable.Array](fields, kernel.HeaderDeath)
 	var deaths []kernel.Death
 	for _, entry := range entries[:min(len(entries), kernel.MaxDeaths)] {
@@ -51,6 +56,7 @@ func Deaths(table []byte) []kernel.Death {
 		if d.Queue == "" {
 			return nil
 		}
+
 		for _, key := range fieldAs[fieldtable.Array](t, "routing-keys") {
 			if text, ok := key.(string); ok {
 				d.RoutingKeys = append(d.RoutingKeys, text)

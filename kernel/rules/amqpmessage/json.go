@@ -14,14 +14,16 @@ import (
 func FromJSON(exchange, key string, properties map[string]any, body []byte, user string) (*kernel.Record, kernel.PublishOptions, error) {
 	var opt kernel.PublishOptions
 	if len(exchange) > maxShort || len(key) > maxShort {
-		return nil, opt, kernel.Errorf(kernel.CodeInvalid, "", "", "the exchange name or routing key is longer than %d bytes", maxShort)
+		return nil, opt, kernel.NewError(kernel.CodeInvalid, "the exchange name or routing key is longer than %d bytes", maxShort)
 	}
+
 	var p Properties
 	for name, v := range properties {
 		if err := SetProperty(&p, name, v); err != nil {
 			return nil, opt, err
 		}
 	}
+
 	b := &Builder{}
 	if err := b.Build(exchange, key, &p, body, user); err != nil {
 		return nil, opt, err
@@ -37,15 +39,16 @@ const maxJSONHeaders = 128 << 10
 // ToJSON converts a record read from topic to a message of the HTTP API. As in a delivery, headers beyond
 // maxJSONHeaders are left out and HeaderDropped is set.
 func ToJSON(v *kernel.View, topic string) (exchange, key string, properties map[string]any) {
-	var e Reader
-	e.Read(v, topic)
-	p := &e.Properties
+	var r Reader
+	r.Read(v, topic)
+	p := &r.Properties
 	properties = map[string]any{}
 	for i := range textProperties {
 		if t := &textProperties[i]; p.Has(t.flag) {
 			properties[jsonNames[t.flag]] = fieldtable.JSONValue(*t.of(p))
 		}
 	}
+
 	if p.Has(HasExpiration) {
 		properties["expiration"] = string(p.Expiration)
 	}
@@ -58,6 +61,7 @@ func ToJSON(v *kernel.View, topic string) (exchange, key string, properties map[
 	if p.Has(HasTimestamp) {
 		properties["timestamp"] = p.Timestamp
 	}
+
 	if len(p.Headers) > maxJSONHeaders {
 		p.Headers = fieldtable.AppendBoolField(truncateTable(slices.Clone(p.Headers), maxJSONHeaders, ""), HeaderDropped, true)
 	}
@@ -66,7 +70,7 @@ func ToJSON(v *kernel.View, topic string) (exchange, key string, properties map[
 			properties["headers"] = fieldtable.ObjectOf(t)
 		}
 	}
-	return string(append([]byte{}, e.Exchange...)), string(append([]byte{}, e.Key...)), properties
+	return string(append([]byte{}, r.Exchange...)), string(append([]byte{}, r.Key...)), properties
 }
 
 // jsonNames are the names of the text properties in RabbitMQ's HTTP API.
@@ -79,7 +83,7 @@ var jsonNames = map[uint16]string{
 // SetProperty sets a property by its JSON name. Errors: CodeInvalid.
 func SetProperty(p *Properties, name string, v any) error {
 	problem := func(what string) error {
-		return kernel.Errorf(kernel.CodeInvalid, "", "", "property '%s' must be %s", name, what)
+		return kernel.NewError(kernel.CodeInvalid, "property '%s' must be %s", name, what)
 	}
 	switch name {
 	case "headers":
@@ -90,21 +94,24 @@ func SetProperty(p *Properties, name string, v any) error {
 			}
 			return problem("an object")
 		}
+
 		t, err := fieldtable.Object(m).Table()
 		if err != nil {
 			return err
 		}
+
 		p.Flags |= HasHeaders
 		p.Headers = fieldtable.Encode(t)
 		return nil
 	case "delivery_mode", "priority", "timestamp":
 		n, ok := v.(int64)
-		if !ok || n < 0 || name != "timestamp" && n > math.MaxUint8 {
+		if !ok || n < 0 || (name != "timestamp" && n > math.MaxUint8) {
 			return problem("a non-negative integer within its range")
 		}
 		setNumber(p, name, n)
 		return nil
 	}
+
 	text, ok := v.(string)
 	if n, isNumber := v.(int64); isNumber && name == "expiration" {
 		text, ok = fmt.Sprintf("%d", n), true
@@ -117,6 +124,7 @@ func SetProperty(p *Properties, name string, v any) error {
 		p.Expiration = bytesOf(text)
 		return nil
 	}
+
 	for i := range textProperties {
 		if t := &textProperties[i]; jsonNames[t.flag] == name {
 			p.Flags |= t.flag
@@ -124,7 +132,7 @@ func SetProperty(p *Properties, name string, v any) error {
 			return nil
 		}
 	}
-	return kernel.Errorf(kernel.CodeInvalid, "", "", "unknown property '%s'", name)
+	return kernel.NewError(kernel.CodeInvalid, "unknown property '%s'", name)
 }
 
 func setNumber(p *Properties, name string, n int64) {

@@ -29,11 +29,11 @@ func stored(t testing.TB, r *kernel.Record) *kernel.View {
 // shown formats the message that a client receives for a record.
 func shown(t testing.TB, r *kernel.Record) string {
 	t.Helper()
-	var e Reader
-	e.Read(stored(t, r), "the-topic")
+	var reader Reader
+	reader.Read(stored(t, r), "the-topic")
 	var s strings.Builder
-	fmt.Fprintf(&s, "exchange=%q key=%q", e.Exchange, e.Key)
-	p := &e.Properties
+	fmt.Fprintf(&s, "exchange=%q key=%q", reader.Exchange, reader.Key)
+	p := &reader.Properties
 	if p.Has(HasDeliveryMode) {
 		fmt.Fprintf(&s, " mode=%d", p.DeliveryMode)
 	}
@@ -213,10 +213,10 @@ func TestTableRoundTrip(t *testing.T) {
 		props := Properties{Flags: HasHeaders, Headers: content}
 		var b Builder
 		must(t, b.Build("", "rk", &props, []byte("x"), "guest"))
-		var e Reader
-		e.Read(stored(t, &b.Record), "q")
-		if !e.Properties.Has(HasHeaders) || !bytes.Equal(e.Properties.Headers, content) || e.Key != "rk" || e.Properties.Has(HasDeliveryMode) {
-			t.Errorf("%v came back as %x, key %q", table, e.Properties.Headers, e.Key)
+		var r Reader
+		r.Read(stored(t, &b.Record), "q")
+		if !r.Properties.Has(HasHeaders) || !bytes.Equal(r.Properties.Headers, content) || r.Key != "rk" || r.Properties.Has(HasDeliveryMode) {
+			t.Errorf("%v came back as %x, key %q", table, r.Properties.Headers, r.Key)
 		}
 	}
 }
@@ -229,16 +229,16 @@ func TestTimes(t *testing.T) {
 	if b.Record.Timestamp != 1_700_000_000_000 {
 		t.Errorf("record timestamp %d", b.Record.Timestamp)
 	}
-	var e Reader
-	e.Read(stored(t, &b.Record), "q")
-	if e.Properties.Timestamp != 1_700_000_000 || string(e.Properties.Expiration) != "60000" {
-		t.Errorf("timestamp = %d, expiration = %s; want 1700000000, 60000", e.Properties.Timestamp, e.Properties.Expiration)
+	var r Reader
+	r.Read(stored(t, &b.Record), "q")
+	if r.Properties.Timestamp != 1_700_000_000 || string(r.Properties.Expiration) != "60000" {
+		t.Errorf("timestamp = %d, expiration = %s; want 1700000000, 60000", r.Properties.Timestamp, r.Properties.Expiration)
 	}
 	props = Properties{Flags: HasTimestamp, Timestamp: 1 << 63} // kept, but not a valid record timestamp
 	must(t, b.Build("", "", &props, nil, ""))
-	e.Read(stored(t, &b.Record), "q")
-	if b.Record.Timestamp < before || e.Properties.Timestamp != 1<<63 {
-		t.Errorf("record timestamp = %d, property = %d; want the current time, 1<<63", b.Record.Timestamp, e.Properties.Timestamp)
+	r.Read(stored(t, &b.Record), "q")
+	if b.Record.Timestamp < before || r.Properties.Timestamp != 1<<63 {
+		t.Errorf("record timestamp = %d, property = %d; want the current time, 1<<63", b.Record.Timestamp, r.Properties.Timestamp)
 	}
 }
 

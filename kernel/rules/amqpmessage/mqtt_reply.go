@@ -18,29 +18,29 @@ const binaryCorrelationPrefix = "base64:"
 
 // offerReply sets reply_to and correlation_id for a request with a Response Topic. It
 // reports whether it set correlation_id.
-func (e *Reader) offerReply() bool {
+func (r *Reader) offerReply() bool {
 	// An AMQP publisher's message is delivered as published.
-	if e.responseTopic == nil || e.Properties.Has(HasReplyTo) || e.hasExchange && e.deaths == nil {
+	if r.responseTopic == nil || r.Properties.Has(HasReplyTo) || (r.hasExchange && r.deaths == nil) {
 		return false
 	}
-	key, ok := kernel.ReplyKeyOfTopic(alias(e.responseTopic))
+	key, ok := kernel.ReplyKeyOfTopic(alias(r.responseTopic))
 	if !ok {
 		return false
 	}
-	e.Properties.Flags |= HasReplyTo
-	e.Properties.ReplyTo = bytesOf(key)
+	r.Properties.Flags |= HasReplyTo
+	r.Properties.ReplyTo = bytesOf(key)
 
-	id := e.correlation
+	id := r.correlation
 	isText := utf8.Valid(id) && bytes.IndexByte(id, 0) < 0 && !bytes.HasPrefix(id, bytesOf(binaryCorrelationPrefix))
 	if isText || len(binaryCorrelationPrefix)+base64.RawURLEncoding.EncodedLen(len(id)) > maxShort {
 		return false
 	}
-	start := len(e.text)
-	e.text = base64.RawURLEncoding.AppendEncode(append(e.text, binaryCorrelationPrefix...), id)
-	e.Properties.Flags |= HasCorrelationID
-	e.Properties.CorrelationID = e.text[start:len(e.text):len(e.text)]
+	start := len(r.text)
+	r.text = base64.RawURLEncoding.AppendEncode(append(r.text, binaryCorrelationPrefix...), id)
+	r.Properties.Flags |= HasCorrelationID
+	r.Properties.CorrelationID = r.text[start:len(r.text):len(r.text)]
 	if !utf8.Valid(id) {
-		e.field(headerCorrelation, id)
+		r.field(headerCorrelation, id)
 	}
 	return true
 }

@@ -38,91 +38,92 @@ type Reader struct {
 }
 
 // Trim frees buffers that a message with many headers enlarged.
-func (e *Reader) Trim() {
-	if cap(e.table) > keptText {
-		e.table, e.Properties.Headers = nil, nil
+func (r *Reader) Trim() {
+	if cap(r.table) > keptText {
+		r.table, r.Properties.Headers = nil, nil
 	}
-	if cap(e.spare) > keptText {
-		e.spare = nil
+	if cap(r.spare) > keptText {
+		r.spare = nil
 	}
-	if cap(e.text) > keptText {
-		e.text = nil
+	if cap(r.text) > keptText {
+		r.text = nil
 	}
 }
 
 // Read converts a record of a topic.
-func (e *Reader) Read(v *kernel.View, topic string) {
-	e.Properties = Properties{Flags: HasDeliveryMode, DeliveryMode: deliveryPersistent}
-	e.table, e.text = e.table[:0], e.text[:0]
-	e.Exchange = ""
-	e.route = nil
-	e.correlation = nil
-	e.rawTable = nil
-	e.deaths = nil
-	e.deathHeaders = e.deathHeaders[:0]
-	e.responseTopic = nil
-	e.identity = e.identity[:0]
-	e.isReply = false
-	e.hasExchange = false
-	e.hasQoS = false
-	e.hasRoute = false
-	e.hasRawTable = false
+func (r *Reader) Read(v *kernel.View, topic string) {
+	r.Properties = Properties{Flags: HasDeliveryMode, DeliveryMode: deliveryPersistent}
+	r.table, r.text = r.table[:0], r.text[:0]
+	r.Exchange = ""
+	r.route = nil
+	r.correlation = nil
+	r.rawTable = nil
+	r.deaths = nil
+	r.deathHeaders = r.deathHeaders[:0]
+	r.responseTopic = nil
+	r.identity = r.identity[:0]
+	r.isReply = false
+	r.hasExchange = false
+	r.hasQoS = false
+	r.hasRoute = false
+	r.hasRawTable = false
 
 	it := v.Headers()
 	own := v.IsBrokerEncoded()
-	e.fromKafka = !own
+	r.fromKafka = !own
 	for name, value, ok := it.Next(); ok; name, value, ok = it.Next() {
 		switch {
-		case own && e.takeDeathHeader(alias(name), value):
+		case own && r.takeDeathHeader(alias(name), value):
 		case !own && alias(name) == kernel.HeaderUserID:
 			// The property is validated at publish; a Kafka producer's header is not.
-			e.field(kernel.HeaderUserID, value)
+			r.field(kernel.HeaderUserID, value)
 		case own || !bytes.HasPrefix(name, bytesOf(kernel.HeaderReserved)):
-			e.header(alias(name), value)
+			r.header(alias(name), value)
 		}
 	}
-	e.address(v, topic)
-	if !e.offerReply() {
-		e.setCorrelationID()
+	r.address(v, topic)
+	if !r.offerReply() {
+		r.setCorrelationID()
 	}
-	e.tombstone = v.Value == nil
-	if e.tombstone {
-		e.table = fieldtable.AppendBoolField(e.table, headerTombstone, true)
+	r.tombstone = v.Value == nil
+	if r.tombstone {
+		r.table = fieldtable.AppendBoolField(r.table, headerTombstone, true)
 	}
-	if e.fromKafka {
-		e.recordTimestamp(v.Timestamp)
+	if r.fromKafka {
+		r.recordTimestamp(v.Timestamp)
 	}
-	if !e.hasExchange || e.deaths != nil { // only an AMQP publisher's own duplicates are kept
-		e.table = firstFields(e.table)
+	if !r.hasExchange || r.deaths != nil { // only an AMQP publisher's own duplicates are kept
+		r.table = firstFields(r.table)
 	}
-	if e.deaths != nil {
-		e.appendDeaths()
+	if r.deaths != nil {
+		r.appendDeaths()
 	}
-	if len(e.identity) > 0 {
-		if e.hasRawTable {
-			e.table, e.hasRawTable = append(e.table[:0], e.rawTable...), false
+	if len(r.identity) > 0 {
+		if r.hasRawTable {
+			r.table, r.hasRawTable = append(r.table[:0], r.rawTable...), false
 		}
-		e.table = append(e.table, e.identity...)
+		r.table = append(r.table, r.identity...)
 	}
 	switch {
-	case e.hasRawTable:
-		e.Properties.Flags |= HasHeaders
-		e.Properties.Headers = e.rawTable
-	case len(e.table) > 0:
-		e.Properties.Flags |= HasHeaders
-		e.Properties.Headers = e.table
+	case r.hasRawTable:
+		r.Properties.Flags |= HasHeaders
+		r.Properties.Headers = r.rawTable
+	case len(r.table) > 0:
+		r.Properties.Flags |= HasHeaders
+		r.Properties.Headers = r.table
 	}
-	e.renameDedupID()
+	r.renameDedupID()
 }
 
 // renameDedupID gives kernel.HeaderDedup the name kernel.HeaderOriginalDedup. It replaces a header
 // of that name, which the publisher copied from an earlier delivery.
-func (e *Reader) renameDedupID() {
-	table := e.Properties.Headers
+func (r *Reader) renameDedupID() {
+	table := r.Properties.Headers
 	if !bytes.Contains(table, bytesOf(kernel.HeaderDedup)) || !fieldtable.Has(table, kernel.HeaderDedup) {
 		return
 	}
-	out, rest := e.spare[:0], table
+
+	out, rest := r.spare[:0], table
 	for w := fieldtable.WalkTable(table); w.Next(); rest = w.Rest() {
 		entry := rest[:len(rest)-len(w.Rest())]
 		switch alias(w.Name) {
@@ -135,181 +136,185 @@ func (e *Reader) renameDedupID() {
 			out = append(out, entry...)
 		}
 	}
-	e.table, e.spare = out, e.table
-	e.Properties.Headers = e.table
-	e.hasRawTable = false
+
+	r.table, r.spare = out, r.table
+	r.Properties.Headers = r.table
+	r.hasRawTable = false
 }
 
 // header converts one record header. Of several that map to a property, the first wins.
-func (e *Reader) header(name string, value []byte) {
+func (r *Reader) header(name string, value []byte) {
 	switch name {
 	case kernel.HeaderExchange:
-		e.Exchange, e.hasExchange = alias(value), true
+		r.Exchange, r.hasExchange = alias(value), true
 	case kernel.HeaderRoute:
-		e.route, e.hasRoute = value, true
+		r.route, r.hasRoute = value, true
 	case kernel.HeaderQoS:
-		e.qos(value)
+		r.qos(value)
 	case kernel.HeaderDeliveryMode:
 		if n, err := strconv.ParseUint(alias(value), 10, 8); err == nil {
-			e.Properties.DeliveryMode = uint8(n)
+			r.Properties.DeliveryMode = uint8(n)
 		}
 	case kernel.HeaderExpiresAt:
-		e.expiration(value)
+		r.expiration(value)
 	case kernel.HeaderTTL:
 		// It follows HeaderExpiresAt and overrides it: an AMQP publisher's
 		// expiration is delivered unchanged.
 		if len(value) <= maxShort {
-			e.Properties.Expiration = value
+			r.Properties.Expiration = value
 		}
 	case kernel.HeaderRetain:
-		e.table = fieldtable.AppendBoolField(e.table, headerRetain, true)
+		r.table = fieldtable.AppendBoolField(r.table, headerRetain, true)
 	case kernel.HeaderTable:
-		e.rawTable, e.hasRawTable = value, true
+		r.rawTable, r.hasRawTable = value, true
 	case kernel.HeaderCorrelationID:
-		if e.correlation == nil {
-			e.correlation = value
+		if r.correlation == nil {
+			r.correlation = value
 		}
 	case kernel.HeaderReplyToTopic:
-		if e.responseTopic == nil {
-			e.responseTopic = value
+		if r.responseTopic == nil {
+			r.responseTopic = value
 		}
-		e.field(name, value)
+		r.field(name, value)
 	case kernel.HeaderPublisherUser, kernel.HeaderPublisherClient:
-		e.identity = fieldtable.AppendLongstrField(e.identity, name, value)
+		r.identity = fieldtable.AppendLongstrField(r.identity, name, value)
 	case kernel.HeaderFromKafka:
-		e.fromKafka = true
+		r.fromKafka = true
 	case kernel.HeaderPriority:
-		if e.Properties.Has(HasPriority) {
+		if r.Properties.Has(HasPriority) {
 			return
 		}
 		if n, err := strconv.ParseUint(alias(value), 10, 8); err == nil {
-			e.Properties.Flags |= HasPriority
-			e.Properties.Priority = uint8(n)
+			r.Properties.Flags |= HasPriority
+			r.Properties.Priority = uint8(n)
 			return
 		}
-		e.field(name, value)
+		r.field(name, value)
 	case kernel.HeaderTimestamp:
-		if e.Properties.Has(HasTimestamp) {
+		if r.Properties.Has(HasTimestamp) {
 			return
 		}
 		if n, err := strconv.ParseUint(alias(value), 10, 64); err == nil {
-			e.Properties.Flags |= HasTimestamp
-			e.Properties.Timestamp = n
+			r.Properties.Flags |= HasTimestamp
+			r.Properties.Timestamp = n
 			return
 		}
-		e.field(name, value)
+		r.field(name, value)
 	default:
-		e.namedHeader(name, value)
+		r.namedHeader(name, value)
 	}
 }
 
 // namedHeader converts a text property or an application header.
-func (e *Reader) namedHeader(name string, value []byte) {
+func (r *Reader) namedHeader(name string, value []byte) {
 	if len(name) > len(kernel.HeaderReserved) && name[:len(kernel.HeaderReserved)] == kernel.HeaderReserved {
 		if own, ok := bytes.CutPrefix(bytesOf(name), bytesOf(kernel.HeaderUser)); ok && !kernel.IsPublisherHeader(alias(own)) {
-			e.field(alias(own), value)
+			r.field(alias(own), value)
 		}
 		return // other reserved headers are hidden
 	}
-	if isPropertyName(name) && len(value) <= maxShort && value != nil && (e.hasExchange || utf8.Valid(value)) {
+
+	if isPropertyName(name) && len(value) <= maxShort && value != nil && (r.hasExchange || utf8.Valid(value)) {
 		for i := range textProperties {
 			if t := &textProperties[i]; t.name == name {
-				if !e.Properties.Has(t.flag) {
-					e.Properties.Flags |= t.flag
-					*t.of(&e.Properties) = value
+				if !r.Properties.Has(t.flag) {
+					r.Properties.Flags |= t.flag
+					*t.of(&r.Properties) = value
 				}
 				return
 			}
 		}
 	}
-	e.field(name, value)
+	r.field(name, value)
 }
 
 const maxShort = 255 // bytes of a short string
 
 // field adds an entry to the header table.
-func (e *Reader) field(name string, value []byte) {
+func (r *Reader) field(name string, value []byte) {
 	switch {
 	case value == nil:
-		e.table = fieldtable.AppendVoidField(e.table, name)
+		r.table = fieldtable.AppendVoidField(r.table, name)
 	case utf8.Valid(value):
-		e.table = fieldtable.AppendLongstrField(e.table, name, value)
+		r.table = fieldtable.AppendLongstrField(r.table, name, value)
 	default:
-		e.table = fieldtable.AppendBytesField(e.table, name, value)
+		r.table = fieldtable.AppendBytesField(r.table, name, value)
 	}
 }
 
-func (e *Reader) qos(value []byte) {
-	e.hasQoS = true
+func (r *Reader) qos(value []byte) {
+	r.hasQoS = true
 	switch {
 	case len(value) == 0:
-		e.Properties.Flags &^= HasDeliveryMode
+		r.Properties.Flags &^= HasDeliveryMode
 	case value[0] == '0':
-		e.Properties.DeliveryMode = deliveryTransient
+		r.Properties.DeliveryMode = deliveryTransient
 	}
 }
 
 // expiration sets the expiration property to the remaining time to live.
-func (e *Reader) expiration(value []byte) {
+func (r *Reader) expiration(value []byte) {
 	at, err := strconv.ParseInt(alias(value), 10, 64)
 	if err != nil {
 		return
 	}
-	start := len(e.text)
-	e.text = strconv.AppendInt(e.text, max(at-kernel.Millis(), 0), 10)
-	e.Properties.Flags |= HasExpiration
-	e.Properties.Expiration = e.text[start:len(e.text):len(e.text)]
+	start := len(r.text)
+	r.text = strconv.AppendInt(r.text, max(at-kernel.Millis(), 0), 10)
+	r.Properties.Flags |= HasExpiration
+	r.Properties.Expiration = r.text[start:len(r.text):len(r.text)]
 }
 
 // address sets the exchange and routing key according to the publishing protocol.
-func (e *Reader) address(v *kernel.View, topic string) {
+func (r *Reader) address(v *kernel.View, topic string) {
 	switch {
-	case e.hasExchange && e.hasRoute:
-		e.Key = alias(e.route)
-		e.recordKey(v.Key)
-	case e.hasExchange:
-		e.Key = alias(v.Key)
-	case e.hasQoS:
+	case r.hasExchange && r.hasRoute:
+		r.Key = alias(r.route)
+		r.recordKey(v.Key)
+	case r.hasExchange:
+		r.Key = alias(v.Key)
+	case r.hasQoS:
 		name := v.Key
-		if e.hasRoute {
-			name = e.route
-			e.recordKey(v.Key)
+		if r.hasRoute {
+			name = r.route
+			r.recordKey(v.Key)
 		}
-		if bytes.Contains(e.table, bytesOf(headerTopic)) { // a user property must not pose as the topic name
-			e.table = fieldtable.Keep(e.table, func(name, _ []byte) bool { return string(name) != headerTopic })
+		if bytes.Contains(r.table, bytesOf(headerTopic)) { // a user property must not pose as the topic name
+			r.table = fieldtable.Keep(r.table, func(name, _ []byte) bool { return string(name) != headerTopic })
 		}
 		if queue, ok := bytes.CutPrefix(name, bytesOf(kernel.QueueAddressPrefix)); ok {
-			e.Key, e.isReply = alias(queue), true
+			r.Key, r.isReply = alias(queue), true
 			return
 		}
+
 		// The routing key may be truncated, and does not show which dots were separators.
 		if len(name) > maxShort || bytes.IndexByte(name, '.') >= 0 {
-			e.field(headerTopic, name)
+			r.field(headerTopic, name)
 		}
-		start := len(e.text)
-		e.text = append(e.text, name...)
-		made := e.text[start:]
+		start := len(r.text)
+		r.text = append(r.text, name...)
+
+		made := r.text[start:]
 		for i := range made {
 			if made[i] == '/' {
 				made[i] = '.'
 			}
 		}
-		e.Exchange, e.Key = kernel.ExchangeTopic, alias(made)
+		r.Exchange, r.Key = kernel.ExchangeTopic, alias(made)
 	default:
-		e.Key = topic
-		e.recordKey(v.Key)
+		r.Key = topic
+		r.recordKey(v.Key)
 	}
 }
 
 // recordKey exposes a record key that differs from the routing key as a header.
-func (e *Reader) recordKey(key []byte) {
+func (r *Reader) recordKey(key []byte) {
 	if key == nil {
 		return
 	}
-	if bytes.Contains(e.table, bytesOf(kernel.HeaderKey)) { // the key takes precedence over such a header
-		e.table = fieldtable.Keep(e.table, func(name, _ []byte) bool { return string(name) != kernel.HeaderKey })
+	if bytes.Contains(r.table, bytesOf(kernel.HeaderKey)) { // the key takes precedence over such a header
+		r.table = fieldtable.Keep(r.table, func(name, _ []byte) bool { return string(name) != kernel.HeaderKey })
 	}
-	e.field(kernel.HeaderKey, key)
+	r.field(kernel.HeaderKey, key)
 }
 
 // headerTimestampMillis is the header in which RabbitMQ gives a timestamp in milliseconds.
@@ -317,15 +322,15 @@ const headerTimestampMillis = "timestamp_in_ms"
 
 // recordTimestamp shows the timestamp of a Kafka record, unless it has none. Headers of
 // the producer with the same names take precedence.
-func (e *Reader) recordTimestamp(millis int64) {
+func (r *Reader) recordTimestamp(millis int64) {
 	if millis < 0 {
 		return
 	}
-	if !e.Properties.Has(HasTimestamp) {
-		e.Properties.Flags |= HasTimestamp
-		e.Properties.Timestamp = uint64(millis / 1000)
+	if !r.Properties.Has(HasTimestamp) {
+		r.Properties.Flags |= HasTimestamp
+		r.Properties.Timestamp = uint64(millis / 1000)
 	}
-	e.table = fieldtable.AppendLongField(e.table, headerTimestampMillis, millis)
+	r.table = fieldtable.AppendLongField(r.table, headerTimestampMillis, millis)
 }
 
 // firstFields removes, in place, the entries of an encoded table whose name occurred
@@ -357,17 +362,17 @@ func mayHaveDuplicates(table []byte) bool {
 
 // setCorrelationID sets the correlation-id property. An ID from another protocol that
 // is too long or not UTF-8 becomes a header instead.
-func (e *Reader) setCorrelationID() {
-	id := e.correlation
+func (r *Reader) setCorrelationID() {
+	id := r.correlation
 	if id == nil {
 		return
 	}
-	if len(id) <= maxShort && (e.hasExchange || e.isReply || utf8.Valid(id)) {
-		e.Properties.Flags |= HasCorrelationID
-		e.Properties.CorrelationID = id
+	if len(id) <= maxShort && (r.hasExchange || r.isReply || utf8.Valid(id)) {
+		r.Properties.Flags |= HasCorrelationID
+		r.Properties.CorrelationID = id
 		return
 	}
-	e.field(headerCorrelation, id)
+	r.field(headerCorrelation, id)
 }
 
 // Headers that the broker adds to deliveries.
@@ -387,23 +392,24 @@ type Counter struct {
 }
 
 // ReplaceHeader removes the publisher's headers of that name and appends added.
-func (e *Reader) ReplaceHeader(name string, added Counter) {
-	p := &e.Properties
+func (r *Reader) ReplaceHeader(name string, added Counter) {
+	p := &r.Properties
 	present := bytes.Contains(p.Headers, bytesOf(name))
 	if !present && added.Name == "" {
 		return
 	}
-	if e.hasRawTable {
-		e.table = append(e.table[:0], e.rawTable...)
+
+	if r.hasRawTable {
+		r.table = append(r.table[:0], r.rawTable...)
 	}
 	if present {
-		e.table = fieldtable.Keep(e.table, func(field, _ []byte) bool { return string(field) != name })
+		r.table = fieldtable.Keep(r.table, func(field, _ []byte) bool { return string(field) != name })
 	}
 	if added.Name != "" {
-		e.table = fieldtable.AppendLongField(e.table, added.Name, added.Value)
+		r.table = fieldtable.AppendLongField(r.table, added.Name, added.Value)
 	}
 	p.Flags |= HasHeaders
-	p.Headers = e.table
+	p.Headers = r.table
 }
 
 // truncateTable keeps the entries that fit into room bytes, leaving space for the
@@ -427,32 +433,34 @@ type deathHeader struct {
 
 // takeDeathHeader consumes a dead-letter header and reports whether name is one. These
 // headers are trusted only in records that the broker encoded.
-func (e *Reader) takeDeathHeader(name string, value []byte) bool {
+func (r *Reader) takeDeathHeader(name string, value []byte) bool {
 	if len(name) < len(kernel.HeaderDeath) || name[:2] != "x-" || !kernel.IsDeathHeader(name) {
 		return false
 	}
 	if name == kernel.HeaderDeath {
-		e.deaths = value
+		r.deaths = value
 	} else {
-		e.deathHeaders = append(e.deathHeaders, deathHeader{name, value})
+		r.deathHeaders = append(r.deathHeaders, deathHeader{name, value})
 	}
 	return true
 }
 
 // appendDeaths adds the dead-letter history to the header table in RabbitMQ's format,
 // replacing any publisher headers of the same names.
-func (e *Reader) appendDeaths() {
-	if e.hasRawTable {
-		e.table = append(e.table[:0], e.rawTable...)
-		e.hasRawTable = false
+func (r *Reader) appendDeaths() {
+	if r.hasRawTable {
+		r.table = append(r.table[:0], r.rawTable...)
+		r.hasRawTable = false
 	}
-	e.table = fieldtable.Keep(e.table, func(name, _ []byte) bool { return !kernel.IsDeathHeader(string(name)) })
+	r.table = fieldtable.Keep(r.table, func(name, _ []byte) bool { return !kernel.IsDeathHeader(string(name)) })
+
 	var list fieldtable.Array
-	for _, d := range kernel.ReadDeaths(e.deaths) {
+	for _, d := range kernel.ReadDeaths(r.deaths) {
 		keys := make(fieldtable.Array, len(d.RoutingKeys))
 		for i, k := range d.RoutingKeys {
 			keys[i] = k
 		}
+
 		t := fieldtable.Table{
 			{Name: "count", Value: d.Count},
 			{Name: "reason", Value: string(d.Reason)},
@@ -461,33 +469,36 @@ func (e *Reader) appendDeaths() {
 			{Name: "exchange", Value: d.Exchange},
 			{Name: "routing-keys", Value: keys},
 		}
+
 		if d.Expiration != "" {
 			t = append(t, fieldtable.Field{Name: "original-expiration", Value: d.Expiration})
 		}
 		list = append(list, t)
 	}
-	e.table = append(e.table, fieldtable.Encode(fieldtable.Table{{Name: kernel.HeaderDeath, Value: list}})...) // without its length
-	for _, d := range e.deathHeaders {
-		e.table = fieldtable.AppendLongstrField(e.table, d.name, d.value)
+
+	r.table = append(r.table, fieldtable.Encode(fieldtable.Table{{Name: kernel.HeaderDeath, Value: list}})...) // without its length
+	for _, d := range r.deathHeaders {
+		r.table = fieldtable.AppendLongstrField(r.table, d.name, d.value)
 	}
 }
 
 // Truncate shrinks the headers of the last message by at least over bytes, keeps the added Counter and
 // sets HeaderDropped. A message from another protocol loses only the headers that do not fit. An AMQP
 // message loses its whole table, because the application may rely on all of it.
-func (e *Reader) Truncate(over int, added Counter) {
-	p := &e.Properties
-	if e.hasExchange {
-		e.table = e.table[:0]
+func (r *Reader) Truncate(over int, added Counter) {
+	p := &r.Properties
+	if r.hasExchange {
+		r.table = r.table[:0]
 	} else {
-		e.table = truncateTable(append(e.table[:0], p.Headers...), len(p.Headers)-over, added.Name)
-		if e.tombstone {
-			e.table = fieldtable.AppendBoolField(e.table, headerTombstone, true)
+		r.table = truncateTable(append(r.table[:0], p.Headers...), len(p.Headers)-over, added.Name)
+		if r.tombstone {
+			r.table = fieldtable.AppendBoolField(r.table, headerTombstone, true)
 		}
 	}
+
 	if added.Name != "" {
-		e.table = fieldtable.AppendLongField(e.table, added.Name, added.Value)
+		r.table = fieldtable.AppendLongField(r.table, added.Name, added.Value)
 	}
-	e.table = fieldtable.AppendBoolField(e.table, HeaderDropped, true)
-	p.Headers = e.table
+	r.table = fieldtable.AppendBoolField(r.table, HeaderDropped, true)
+	p.Headers = r.table
 }

@@ -114,6 +114,7 @@ func matchWildcard(pattern, name string) bool {
 	if !more {
 		return name == prefix
 	}
+
 	name, ok := strings.CutPrefix(name, prefix)
 	for ok {
 		var part string

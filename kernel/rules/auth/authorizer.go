@@ -65,7 +65,7 @@ func (r *Rights) ask(q Question) bool {
 	return allowed
 }
 
-var errUnanswered = kernel.Errorf(kernel.CodeUnavailable, "", "", "cannot check a permission: the authentication service is unavailable")
+var errUnanswered = kernel.NewError(kernel.CodeUnavailable, "cannot check a permission: the authentication service is unavailable")
 
 // Err returns CodeUnavailable if r, or a result of Other, has denied something only because an
 // Authorizer gave no answer. A caller that skips what is denied must then fail or retry instead.
@@ -81,7 +81,7 @@ func (r *Rights) Delegated() bool { return r != nil && r.delegation != nil }
 
 // Stale reports whether results of r must no longer be cached, although its directory is current.
 func (r *Rights) Stale() bool {
-	return r.Err() != nil || r.Delegated() && time.Now().After(r.delegation.until)
+	return r.Err() != nil || (r.Delegated() && time.Now().After(r.delegation.until))
 }
 
 // WillSubject returns the subject that publishes a will to an MQTT topic, which the caller has

@@ -28,6 +28,7 @@ func (c *authorCache) get(d *Directory, key authorKey) *Rights {
 	c.mu.RLock()
 	r, ok := c.rights[key]
 	c.mu.RUnlock()
+
 	if ok {
 		return r
 	}
@@ -35,8 +36,10 @@ func (c *authorCache) get(d *Directory, key authorKey) *Rights {
 	if !r.HasMQTTRules() {
 		r = nil
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.rights == nil || len(c.rights) >= maxCachedAuthors {
 		c.rights = make(map[authorKey]*Rights)
 	}

@@ -69,6 +69,7 @@ func (d *Directory) RightsOf(id kernel.Identity, clientID string) *Rights {
 	if _, ok := d.src.Tenant(id.Tenant); !ok {
 		return nil
 	}
+
 	r := &Rights{dir: d, id: id, client: clientID}
 	switch g := id.Grant; {
 	case g == nil:
@@ -94,6 +95,7 @@ func (d *Directory) RightsOf(id kernel.Identity, clientID string) *Rights {
 		r.addRules(nil, g.Rules)
 		d.eachRole(g.Roles, func(role *kernel.Role) { r.addRules(role, role.Rules) })
 	}
+
 	if len(r.rules)+len(r.mqtt) == 0 {
 		return nil
 	}
@@ -143,6 +145,7 @@ func (d *Directory) Tags(id kernel.Identity) (tags []string) {
 	} else if u, ok := d.src.User(id.User); ok && g == nil {
 		tags, roles = u.Tags, u.Roles
 	}
+
 	d.eachRole(roles, func(role *kernel.Role) {
 		for _, tag := range role.Tags {
 			if !slices.Contains(tags, tag) && (id.Grant == nil || MatchAny(id.Grant.RoleTags, tag)) {

@@ -13,13 +13,14 @@ func Covers(outer, inner string) bool {
 	if outer == "+/#" && inner == "#" { // every topic has a first level
 		return true
 	}
+
 	for {
 		a, outerRest, outerMore := strings.Cut(outer, "/")
 		b, innerRest, innerMore := strings.Cut(inner, "/")
 		switch {
 		case a == "#":
 			return true
-		case b == "#" || a != "+" && a != b:
+		case b == "#" || (a != "+" && a != b):
 			return false
 		case !innerMore:
 			return !outerMore || outerRest == "#"

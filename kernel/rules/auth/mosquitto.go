@@ -44,6 +44,7 @@ func parseMosquitto(text string) (h mosquittoHash, ok bool) {
 	if len(f) < 4 || len(text) > 512 || f[0] != "" {
 		return h, false
 	}
+
 	var errSalt, errDigest error
 	h.salt, errSalt = base64.RawStdEncoding.DecodeString(strings.TrimRight(f[len(f)-2], "="))
 	h.digest, errDigest = base64.RawStdEncoding.DecodeString(strings.TrimRight(f[len(f)-1], "="))

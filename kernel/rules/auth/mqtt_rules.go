@@ -73,7 +73,7 @@ func CheckMQTTRules(rules []kernel.MQTTRule) error {
 		bytes += MQTTRuleBytes(&rules[i])
 	}
 	if filters > MaxMQTTFilters || bytes > MaxMQTTBytes {
-		return kernel.Errorf(kernel.CodeInvalid, "", "", "the MQTT rules of a user or role have at most %d filters and %d bytes", MaxMQTTFilters, MaxMQTTBytes)
+		return kernel.NewError(kernel.CodeInvalid, "the MQTT rules of a user or role have at most %d filters and %d bytes", MaxMQTTFilters, MaxMQTTBytes)
 	}
 	return nil
 }
@@ -94,6 +94,7 @@ func checkMQTTRule(rule *kernel.MQTTRule) error {
 	if !rule.Deny && len(rule.Except) > 0 {
 		return invalidRule(rule.Filter, "only a denial can have exceptions")
 	}
+
 	for _, filter := range append([]string{rule.Filter}, rule.Except...) {
 		if kernel.CheckFilter(filter) != nil {
 			return invalidRule(filter, "not a valid topic filter")
@@ -106,7 +107,7 @@ func checkMQTTRule(rule *kernel.MQTTRule) error {
 }
 
 func invalidRule(filter, problem string) error {
-	return kernel.Errorf(kernel.CodeInvalid, "", "", "MQTT rule '%.200s': %s", filter, problem)
+	return kernel.NewError(kernel.CodeInvalid, "MQTT rule '%.200s': %s", filter, problem)
 }
 
 // mqttRules refers to the rules of a role, or without one to those of the identity itself. They are
@@ -173,6 +174,7 @@ func (r *Rights) denies(rule *kernel.MQTTRule, name string) bool {
 	if !Overlaps(filter, name) {
 		return false
 	}
+
 	for _, except := range rule.Except {
 		if r.covers(except, name) {
 			return false
@@ -209,6 +211,7 @@ func (r *Rights) appendLevel(dst []byte, level string) (_ []byte, ok bool) {
 		if i < 0 {
 			return append(dst, level...), true
 		}
+
 		dst, level = append(dst, level[:i]...), level[i:]
 		var placeholder, value string
 		switch {

@@ -90,10 +90,12 @@ func CheckPassword(h kernel.PasswordHash, password string) bool {
 		parsed, ok := parseMosquitto(h.Hash)
 		return ok && parsed.check(password)
 	}
+
 	digest, ok := digests[h.Algorithm]
 	if !ok || len(h.Hash) <= saltBytes {
 		return false
 	}
+
 	d := digest()
 	d.Write([]byte(h.Hash[:saltBytes]))
 	d.Write([]byte(password))
@@ -107,22 +109,24 @@ func ParseHash(text string, algorithm kernel.HashAlgorithm) (kernel.PasswordHash
 	invalid := func(why string) (kernel.PasswordHash, error) {
 		return kernel.PasswordHash{}, kernel.Errorf(kernel.CodeInvalid, "user", "", "the password hash is not a valid %s", why)
 	}
-	if algorithm == kernel.HashBcrypt || algorithm == kernel.HashNone && strings.HasPrefix(text, "$2") {
+	if algorithm == kernel.HashBcrypt || (algorithm == kernel.HashNone && strings.HasPrefix(text, "$2")) {
 		if cost, err := bcrypt.Cost([]byte(text)); err != nil || len(text) != 60 || cost > maxBcryptCost {
 			return invalid(fmt.Sprintf("bcrypt hash with a cost of at most %d", maxBcryptCost))
 		}
 		return kernel.PasswordHash{Algorithm: kernel.HashBcrypt, Hash: text}, nil
 	}
-	if algorithm == HashMosquitto || algorithm == kernel.HashNone && strings.HasPrefix(text, "$") {
+	if algorithm == HashMosquitto || (algorithm == kernel.HashNone && strings.HasPrefix(text, "$")) {
 		if _, ok := parseMosquitto(text); !ok {
 			return invalid("Mosquitto hash: $6$, $7$ or $argon2id$, with a moderate cost")
 		}
 		return kernel.PasswordHash{Algorithm: HashMosquitto, Hash: text}, nil
 	}
+
 	raw, err := base64.StdEncoding.DecodeString(text)
 	if err != nil {
 		return invalid("base64")
 	}
+
 	if algorithm == kernel.HashNone {
 		for a, digest := range digests {
 			if len(raw) == saltBytes+digest().Size() {
@@ -130,6 +134,7 @@ func ParseHash(text string, algorithm kernel.HashAlgorithm) (kernel.PasswordHash
 			}
 		}
 	}
+
 	digest, ok := digests[algorithm]
 	if !ok || len(raw) != saltBytes+digest().Size() {
 		return invalid("hash of a known algorithm: 4 bytes of salt and a SHA-256, SHA-512 or MD5 digest")

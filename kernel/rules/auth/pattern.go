@@ -32,17 +32,17 @@ type matcher struct {
 }
 
 // match reports whether the pattern matches s. One that takes too long is aborted and does not.
-func (p matcher) match(s string) (matched, aborted bool) {
-	if p.deferred != nil {
-		p = p.deferred()
+func (m matcher) match(s string) (matched, aborted bool) {
+	if m.deferred != nil {
+		m = m.deferred()
 	}
-	if p.cache != nil {
-		p = p.cache.load(p.text)
+	if m.cache != nil {
+		m = m.cache.load(m.text)
 	}
-	if p.all || p.re == nil {
-		return p.all, false
+	if m.all || m.re == nil {
+		return m.all, false
 	}
-	return p.re.Match(s)
+	return m.re.Match(s)
 }
 
 // CheckPattern returns CodeInvalid unless text can be a permission.
@@ -82,49 +82,54 @@ type patterns struct {
 }
 
 // get returns a pattern that the caller may keep. An invalid one matches nothing.
-func (c *patterns) get(text string) matcher {
-	p := c.load(text)
-	if p.size() > maxHeld {
-		return matcher{cache: c, text: text}
+func (ps *patterns) get(text string) matcher {
+	m := ps.load(text)
+	if m.size() > maxHeld {
+		return matcher{cache: ps, text: text}
 	}
-	return p
+	return m
 }
 
 // load returns a compiled pattern, and evicts arbitrary others to make room for it.
-func (c *patterns) load(text string) matcher {
-	c.mu.Lock()
-	p, ok := c.kept[text]
-	c.mu.Unlock()
+func (ps *patterns) load(text string) matcher {
+	ps.mu.Lock()
+	m, ok := ps.kept[text]
+	ps.mu.Unlock()
+
 	if ok {
-		return p
+		return m
 	}
-	p, _ = compile(text) // without the lock, which all tenants need
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if other, ok := c.kept[text]; ok {
+	m, _ = compile(text) // without the lock, which all tenants need
+
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+
+	if other, ok := ps.kept[text]; ok {
 		return other
 	}
-	c.bytes += p.size()
-	for key, old := range c.kept {
-		if c.bytes <= cacheBytes {
+	ps.bytes += m.size()
+
+	for key, old := range ps.kept {
+		if ps.bytes <= cacheBytes {
 			break
 		}
-		c.bytes -= old.size()
-		delete(c.kept, key)
+		ps.bytes -= old.size()
+		delete(ps.kept, key)
 	}
-	if c.kept == nil {
-		c.kept = make(map[string]matcher)
+
+	if ps.kept == nil {
+		ps.kept = make(map[string]matcher)
 	}
-	c.kept[text] = p
-	return p
+	ps.kept[text] = m
+	return m
 }
 
 // size estimates the memory of a cached matcher in bytes.
-func (p matcher) size() int {
-	if p.re == nil {
+func (m matcher) size() int {
+	if m.re == nil {
 		return MaxPattern
 	}
-	return p.re.Size()
+	return m.re.Size()
 }
 
 // expand replaces the variables of a permission with the expressions that

@@ -6,10 +6,10 @@ import (
 )
 
 func TestLargePatternsStayWithinCache(t *testing.T) {
-	var c patterns
+	var ps patterns
 	var held []matcher
 	for i := range 200 {
-		held = append(held, c.get(fmt.Sprintf("^q%d$|(?:abcdef){1000}", i)))
+		held = append(held, ps.get(fmt.Sprintf("^q%d$|(?:abcdef){1000}", i)))
 	}
 	for i, m := range held {
 		if m.re != nil {
@@ -22,7 +22,7 @@ func TestLargePatternsStayWithinCache(t *testing.T) {
 			t.Fatalf("matcher %d: want a match of %s alone", i, name)
 		}
 	}
-	if c.bytes > cacheBytes || len(c.kept) == len(held) {
-		t.Errorf("the cache holds %d patterns of %d bytes, want at most %d bytes", len(c.kept), c.bytes, cacheBytes)
+	if ps.bytes > cacheBytes || len(ps.kept) == len(held) {
+		t.Errorf("the cache holds %d patterns of %d bytes, want at most %d bytes", len(ps.kept), ps.bytes, cacheBytes)
 	}
 }

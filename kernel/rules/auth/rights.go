@@ -51,16 +51,16 @@ func (r *Rights) matcher(text string) matcher {
 		return r.dir.compiled.get(text)
 	}
 	return matcher{deferred: sync.OnceValue(func() matcher {
-		p, _ := compile(expanded) // an invalid one matches nothing
-		if p.size() > maxHeld {
+		m, _ := compile(expanded) // an invalid one matches nothing
+		if m.size() > maxHeld {
 			return matcher{cache: r.dir.compiled, text: expanded}
 		}
-		return p
+		return m
 	})}
 }
 
-func (r *Rights) match(p matcher, s string) bool {
-	matched, aborted := p.match(s)
+func (r *Rights) match(m matcher, s string) bool {
+	matched, aborted := m.match(s)
 	if aborted {
 		r.aborted.Store(true)
 	}
@@ -109,6 +109,7 @@ func (r *Rights) may(kind Resource, act kernel.Action, name string) bool {
 	case r.delegation != nil:
 		return r.ask(Question{Resource: kind, Action: act, Name: name})
 	}
+
 	for i := range r.rules {
 		if r.match(r.rules[i].acts[act], name) {
 			return true
@@ -120,8 +121,8 @@ func (r *Rights) may(kind Resource, act kernel.Action, name string) bool {
 // MayNothing reports whether each permission for the action is empty or "^$", which are the usual
 // ways to allow no name.
 func (r *Rights) MayNothing(act kernel.Action) bool {
-	return r == nil || !r.all && r.delegation == nil && !r.allowsSomeTopic(act) &&
-		!slices.ContainsFunc(r.rules, func(p rule) bool { return !p.acts[act].empty })
+	return r == nil || (!r.all && r.delegation == nil && !r.allowsSomeTopic(act) &&
+		!slices.ContainsFunc(r.rules, func(p rule) bool { return !p.acts[act].empty }))
 }
 
 // MayReadAll reports whether one rule plainly allows reading every message of the tenant: its pattern
@@ -183,6 +184,7 @@ func (r *Rights) matchTopic(act kernel.Action, exchange, key string, quote func(
 	case r.delegation != nil:
 		return r.ask(Question{Resource: ResourceTopic, Action: act, Name: exchange, Key: key})
 	}
+
 	usable := len(r.rules) > 1 && r.MayExchange(act, exchange)
 	restricted := false
 	for i := range r.rules {
@@ -191,7 +193,7 @@ func (r *Rights) matchTopic(act kernel.Action, exchange, key string, quote func(
 			continue
 		}
 		text, ok := r.topicPattern(p, act, exchange)
-		if ok && r.matchKey(text, key, quote) || !ok && usable {
+		if (ok && r.matchKey(text, key, quote)) || (!ok && usable) {
 			return true
 		}
 		restricted = restricted || ok
@@ -204,7 +206,7 @@ func (r *Rights) matchTopic(act kernel.Action, exchange, key string, quote func(
 func (r *Rights) topicPattern(p *rule, act kernel.Action, exchange string) (text string, ok bool) {
 	var found kernel.TopicRule
 	for _, t := range p.topics {
-		if t.Exchange == exchange || t.Exchange == kernel.AnyExchange && !ok {
+		if t.Exchange == exchange || (t.Exchange == kernel.AnyExchange && !ok) {
 			found, ok = t, true
 		}
 	}
@@ -213,6 +215,7 @@ func (r *Rights) topicPattern(p *rule, act kernel.Action, exchange string) (text
 			found, ok = kernel.TopicRule{Write: own.Write, Read: own.Read}, true
 		}
 	}
+
 	if act == kernel.Write {
 		return found.Write, ok
 	}

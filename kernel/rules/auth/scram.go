@@ -82,23 +82,27 @@ func (s *Scram) First(msg []byte, find func(user string) (key kernel.ScramKey, k
 	if s.begun {
 		return nil, scramError("duplicate client-first-message")
 	}
+
 	s.begun = true
 	header, bare, err := cutHeader(msg)
 	if err != nil {
 		return nil, err
 	}
+
 	fields := strings.Split(string(bare), ",")
 	if len(fields) < 2 || !strings.HasPrefix(fields[0], "n=") || !strings.HasPrefix(fields[1], "r=") {
 		return nil, scramError("the first message has no name and nonce")
 	}
+
 	name, ok := saslName(fields[0][2:])
 	nonce := fields[1][2:]
 	if !ok || name == "" || !printable(nonce) || nonce == "" || len(nonce) > maxNonce {
 		return nil, scramError("the first message has a bad name or nonce")
 	}
-	if authz, ok := saslName(strings.TrimPrefix(authorization(header), "a=")); !ok || authz != "" && authz != name {
+	if authz, ok := saslName(strings.TrimPrefix(authorization(header), "a=")); !ok || (authz != "" && authz != name) {
 		return nil, scramError("acting for another user is not supported")
 	}
+
 	s.user = name
 	s.header = header
 	s.nonce = nonce + s.nonce
@@ -116,6 +120,7 @@ func (s *Scram) Final(msg []byte) (proof []byte, ok bool, err error) {
 	if s.transcript == "" {
 		return nil, false, scramError("client-final-message before client-first-message")
 	}
+
 	text := string(msg)
 	transcript := s.transcript
 	s.transcript = "" // one attempt
@@ -123,6 +128,7 @@ func (s *Scram) Final(msg []byte) (proof []byte, ok bool, err error) {
 	if len(msg) > maxScram || at < 0 {
 		return nil, false, scramError("the last message has no proof")
 	}
+
 	fields := strings.Split(text[:at], ",")
 	// The nonce may have something before it, as for Kafka: some librdkafka send
 	// their own part twice. The proof is over all of it.
@@ -132,10 +138,12 @@ func (s *Scram) Final(msg []byte) (proof []byte, ok bool, err error) {
 	if binding, err := base64.StdEncoding.DecodeString(fields[0][2:]); err != nil || !bytes.Equal(binding, s.header) {
 		return nil, false, scramError("channel binding mismatch in client-final-message")
 	}
+
 	given, err := base64.StdEncoding.DecodeString(text[at+3:])
 	if err != nil || len(given) != s.digest().Size() {
 		return nil, false, scramError("malformed client proof")
 	}
+
 	message := []byte(transcript + text[:at])
 	clientKey := make([]byte, len(given))
 	subtle.XORBytes(clientKey, given, scramMAC(s.digest, s.key.StoredKey, message))
@@ -162,10 +170,11 @@ func cutHeader(msg []byte) (header, bare []byte, err error) {
 	if len(msg) > maxScram || !utf8.Valid(msg) || bytes.IndexByte(msg, 0) >= 0 {
 		return nil, nil, scramError("client-first-message is too long or not valid text")
 	}
+
 	flag, rest, _ := bytes.Cut(msg, []byte{','})
 	authz, bare, ok := bytes.Cut(rest, []byte{','})
 	switch {
-	case !ok || len(authz) > 0 && !bytes.HasPrefix(authz, []byte("a=")):
+	case !ok || (len(authz) > 0 && !bytes.HasPrefix(authz, []byte("a="))):
 		return nil, nil, scramError("the first message has no GS2 header")
 	case bytes.HasPrefix(flag, []byte("p=")):
 		return nil, nil, scramError("channel binding is not supported")
@@ -193,6 +202,7 @@ func saslName(s string) (string, bool) {
 		if !ok {
 			return b.String(), true
 		}
+
 		switch {
 		case strings.HasPrefix(rest, "2C"):
 			b.WriteByte(',')
@@ -224,6 +234,7 @@ func ScramKeyOf(u *kernel.User, name, mechanism string, secret []byte) (key kern
 			}
 		}
 	}
+
 	// Always derive the fake key, so that timing reveals nothing.
 	salt := hmac.New(sha512.New, secret)
 	salt.Write(binary.LittleEndian.AppendUint32(nil, uint32(len(mechanism))))
@@ -232,6 +243,7 @@ func ScramKeyOf(u *kernel.User, name, mechanism string, secret []byte) (key kern
 	if known {
 		return key, true
 	}
+
 	size := sha256.Size
 	if mechanism == ScramSHA512 {
 		size = sha512.Size

@@ -57,6 +57,7 @@ func (e ExportedScram) KeysFor(hash kernel.PasswordHash) ([]kernel.ScramKey, err
 		}
 		keys = append(keys, key)
 	}
+
 	if e.Checksum != scramChecksum(hash, e.Keys) {
 		return nil, nil
 	}

@@ -157,14 +157,17 @@ func (t *Throttle) Begin(ctx context.Context, user string, remote net.Addr) (*At
 	if len(user) > kernel.MaxName {
 		a.pair.user = "" // not a valid user name
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	a.own, a.client = t.touch(&t.pairs, a.pair, now), t.touch(&t.clients, origin{addr: a.pair.addr}, now)
 	_, a.known = t.known.get(a.pair, now)
 	a.queue = a.client
 	if a.known {
 		a.queue = a.own
 	}
+
 	waited, err := t.admit(ctx, a)
 	if err != nil {
 		return nil, err
@@ -180,11 +183,13 @@ func (t *Throttle) admit(ctx context.Context, a *Attempt) (waited time.Duration,
 		if a.displaced || t.banned(a) {
 			break
 		}
+
 		if delay := t.delay(a); delay > waited {
 			a.release()
 			if !t.mayDelay(a) {
 				break
 			}
+
 			if waited == 0 {
 				t.stats.Delayed.Add(1)
 			}
@@ -194,6 +199,7 @@ func (t *Throttle) admit(ctx context.Context, a *Attempt) (waited time.Duration,
 			waited = delay
 			continue
 		}
+
 		if a.running || t.take(a) {
 			return waited, nil
 		}
@@ -202,6 +208,7 @@ func (t *Throttle) admit(ctx context.Context, a *Attempt) (waited time.Duration,
 		}
 		err = t.queue(ctx, a)
 	}
+
 	a.release()
 	if err == nil {
 		err = t.refuse(a.pair.user)
@@ -285,14 +292,17 @@ func (t *Throttle) wait(ctx context.Context, queue *record, d time.Duration) err
 	t.delayed++
 	queue.waiting++
 	t.mu.Unlock()
+
 	timer := time.NewTimer(d)
 	defer timer.Stop()
+
 	var err error
 	select {
 	case <-timer.C:
 	case <-ctx.Done():
 		err = ctx.Err()
 	}
+
 	t.mu.Lock()
 	t.stats.Waiting.Add(-1)
 	t.delayed--
@@ -325,12 +335,14 @@ func (a *Attempt) Fail(ctx context.Context) (banned bool) {
 	t := a.t
 	t.stats.Failed.Add(1)
 	now := time.Now()
+
 	t.mu.Lock()
 	a.own.count(now)
 	t.pairs.put(a.pair, a.own, now)
 	if a.pair.user != "" {
 		t.touch(&t.users, origin{user: a.pair.user}, now).count(now)
 	}
+
 	if r := a.client; !a.known { // a known user's failures do not count against the address
 		r.count(now)
 		t.clients.put(origin{addr: a.pair.addr}, r, now)
@@ -341,6 +353,7 @@ func (a *Attempt) Fail(ctx context.Context) (banned bool) {
 			t.stats.Bans.Add(1)
 		}
 	}
+
 	a.release() // the next attempt sees the updated counts
 	if left := a.answerBefore.Sub(now); left > 0 && t.canWait(a) {
 		_ = t.wait(ctx, a.queue, left) // the login has failed in any case
@@ -361,12 +374,14 @@ func clientAddr(remote net.Addr) netip.Addr {
 	if remote == nil {
 		return netip.Addr{}
 	}
+
 	var addr netip.Addr
 	if tcp, ok := remote.(*net.TCPAddr); ok {
 		addr, _ = netip.AddrFromSlice(tcp.IP)
 	} else if ap, err := netip.ParseAddrPort(remote.String()); err == nil {
 		addr = ap.Addr()
 	}
+
 	addr = addr.Unmap()
 	if addr.Is6() {
 		p, _ := addr.WithZone("").Prefix(64)
@@ -436,6 +451,7 @@ func (t *Throttle) makeRoom(own *record) bool {
 	if !t.full() {
 		return true
 	}
+
 	var heaviest *record
 	highest := t.weight(own) + 1
 	for r := range t.queues {
@@ -446,6 +462,7 @@ func (t *Throttle) makeRoom(own *record) bool {
 	if heaviest == nil {
 		return false
 	}
+
 	last := len(heaviest.queue) - 1
 	a := heaviest.queue[last]
 	t.dequeue(heaviest, last)
@@ -470,12 +487,14 @@ func (t *Throttle) queue(ctx context.Context, a *Attempt) error {
 	t.queued++
 	t.stats.Waiting.Add(1)
 	t.mu.Unlock()
+
 	var err error
 	select {
 	case <-a.ready:
 	case <-ctx.Done():
 		err = ctx.Err()
 	}
+
 	t.mu.Lock()
 	t.stats.Waiting.Add(-1)
 	if i := slices.Index(a.queue.queue, a); i >= 0 {

@@ -142,10 +142,12 @@ func (v *Verifier) imitateBcrypt() {
 	took := v.bcryptTime
 	current := begin.Sub(v.measured) < measurementLife
 	v.mu.Unlock()
+
 	if current {
 		time.Sleep(took)
 		return
 	}
+
 	CheckPassword(dummyHash, "dummy")
 	v.mu.Lock()
 	defer v.mu.Unlock()

@@ -11,69 +11,75 @@ import (
 // ErrSyntax is wrapped by the error for a wrong length, an unknown type tag or excessive nesting.
 var ErrSyntax = errors.New("malformed payload")
 
-// cursor reads values. After the first error, all reads return zero values.
-type cursor struct {
-	rest []byte
-	err  error
+// Cursor reads the big-endian integers and strings of AMQP 0-9-1 (section 4.2.5). After the first
+// error, all reads return zero values. Returned slices alias the input.
+type Cursor struct {
+	Rest []byte // the unread input
+	Err  error  // the first error
 }
 
-func (c *cursor) fail(what string) {
-	if c.err == nil {
-		c.err = fmt.Errorf("%w: %s", ErrSyntax, what)
+// Fail records a syntax error, unless there is one, and discards the input.
+func (c *Cursor) Fail(what string) {
+	if c.Err == nil {
+		c.Err = fmt.Errorf("%w: %s", ErrSyntax, what)
 	}
-	c.rest = nil
+	c.Rest = nil
 }
 
-// take returns the next n bytes, nil when there are fewer.
-func (c *cursor) take(n int) []byte {
-	if n > len(c.rest) {
-		c.fail("too short")
+// Take returns the next n bytes, nil when there are fewer.
+func (c *Cursor) Take(n int) []byte {
+	if n > len(c.Rest) {
+		c.Fail("too short")
 		return nil
 	}
-	b := c.rest[:n:n]
-	c.rest = c.rest[n:]
+	b := c.Rest[:n:n]
+	c.Rest = c.Rest[n:]
 	return b
 }
 
-func (c *cursor) octet() uint8 {
-	if b := c.take(1); b != nil {
+// Octet reads an unsigned integer of 8 bits.
+func (c *Cursor) Octet() uint8 {
+	if b := c.Take(1); b != nil {
 		return b[0]
 	}
 	return 0
 }
 
-func (c *cursor) short() uint16 {
-	if b := c.take(2); b != nil {
+// Short reads an unsigned integer of 16 bits.
+func (c *Cursor) Short() uint16 {
+	if b := c.Take(2); b != nil {
 		return binary.BigEndian.Uint16(b)
 	}
 	return 0
 }
 
-func (c *cursor) long() uint32 {
-	if b := c.take(4); b != nil {
+// Long reads an unsigned integer of 32 bits.
+func (c *Cursor) Long() uint32 {
+	if b := c.Take(4); b != nil {
 		return binary.BigEndian.Uint32(b)
 	}
 	return 0
 }
 
-func (c *cursor) longlong() uint64 {
-	if b := c.take(8); b != nil {
+// Longlong reads an unsigned integer of 64 bits.
+func (c *Cursor) Longlong() uint64 {
+	if b := c.Take(8); b != nil {
 		return binary.BigEndian.Uint64(b)
 	}
 	return 0
 }
 
-// shortBytes reads a short string of any bytes, aliased.
-func (c *cursor) shortBytes() []byte { return c.take(int(c.octet())) }
+// ShortBytes reads a short string of any bytes, aliased.
+func (c *Cursor) ShortBytes() []byte { return c.Take(int(c.Octet())) }
 
-// longBytes reads a long string, aliased.
-func (c *cursor) longBytes() []byte {
-	n := c.long()
-	if uint64(n) > uint64(len(c.rest)) {
-		c.fail("a length past the end")
+// LongBytes reads a long string, aliased.
+func (c *Cursor) LongBytes() []byte {
+	n := c.Long()
+	if uint64(n) > uint64(len(c.Rest)) {
+		c.Fail("a length past the end")
 		return nil
 	}
-	return c.take(int(n))
+	return c.Take(int(n))
 }
 
 // appendShortstr appends a short string, truncated to 255 bytes at a character

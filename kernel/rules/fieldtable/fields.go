@@ -15,8 +15,8 @@ type Encoded []byte
 func FieldsOf(table []byte) kernel.Fields { return new(Encoded(table)) }
 
 // AppendFields implements kernel.Fields. Names and texts alias the table.
-func (t *Encoded) AppendFields(dst []kernel.Field) []kernel.Field {
-	for w := WalkTable(*t); w.Next(); {
+func (e *Encoded) AppendFields(dst []kernel.Field) []kernel.Field {
+	for w := WalkTable(*e); w.Next(); {
 		f := kernel.Field{Name: alias(w.Name)}
 		switch w.Tag {
 		case 'V':

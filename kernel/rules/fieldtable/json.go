@@ -20,21 +20,23 @@ type Object map[string]any
 
 // UnmarshalJSON implements json.Unmarshaler. It accepts an empty array, which is how
 // RabbitMQ encodes an empty table.
-func (v *Object) UnmarshalJSON(b []byte) error {
+func (o *Object) UnmarshalJSON(b []byte) error {
 	if string(bytes.TrimSpace(b)) == "[]" {
-		*v = Object{}
+		*o = Object{}
 		return nil
 	}
+
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.UseNumber()
 	var m map[string]any
 	if err := d.Decode(&m); err != nil {
 		return fmt.Errorf("expected a JSON object: %w", err)
 	}
+
 	for name := range m {
 		m[name] = convertNumbers(m[name])
 	}
-	*v = m
+	*o = m
 	return nil
 }
 
@@ -74,11 +76,11 @@ func DecodeObject(raw json.RawMessage) (Object, error) {
 }
 
 // Table converts the object to a table sorted by name. Errors: CodeInvalid.
-func (v Object) Table() (Table, error) { return tableOf(v, 1) }
+func (o Object) Table() (Table, error) { return tableOf(o, 1) }
 
 // Arguments converts the object to the arguments of a declaration. Errors: CodeInvalid.
-func (v Object) Arguments() ([]kernel.Argument, error) {
-	t, err := v.Table()
+func (o Object) Arguments() ([]kernel.Argument, error) {
+	t, err := o.Table()
 	return Arguments(t), err
 }
 
@@ -97,12 +99,13 @@ func ObjectOf(t Table) map[string]any {
 // tableOf converts a JSON object to a table sorted by name.
 func tableOf(m map[string]any, depth int) (Table, error) {
 	if depth > MaxDepth {
-		return nil, kernel.Errorf(kernel.CodeInvalid, "", "", "table nesting exceeds the limit of %d levels", MaxDepth)
+		return nil, kernel.NewError(kernel.CodeInvalid, "table nesting exceeds the limit of %d levels", MaxDepth)
 	}
+
 	t := make(Table, 0, len(m))
 	for _, name := range slices.Sorted(maps.Keys(m)) {
 		if len(name) > MaxName {
-			return nil, kernel.Errorf(kernel.CodeInvalid, "", "", "a table field name is longer than %d bytes", MaxName)
+			return nil, kernel.NewError(kernel.CodeInvalid, "a table field name is longer than %d bytes", MaxName)
 		}
 		v, err := fieldOf(m[name], depth)
 		if err != nil {
@@ -121,7 +124,7 @@ func fieldOf(v any, depth int) (any, error) {
 		return tableOf(v, depth+1)
 	case []any:
 		if depth > MaxDepth {
-			return nil, kernel.Errorf(kernel.CodeInvalid, "", "", "array nesting exceeds the limit of %d levels", MaxDepth)
+			return nil, kernel.NewError(kernel.CodeInvalid, "array nesting exceeds the limit of %d levels", MaxDepth)
 		}
 		a := make(Array, len(v))
 		for i := range v {
@@ -132,7 +135,7 @@ func fieldOf(v any, depth int) (any, error) {
 		}
 		return a, nil
 	}
-	return nil, kernel.Errorf(kernel.CodeInvalid, "", "", "a value of type %T has no AMQP form", v)
+	return nil, kernel.NewError(kernel.CodeInvalid, "a value of type %T has no AMQP form", v)
 }
 
 // JSONValue converts a field value to a JSON value.

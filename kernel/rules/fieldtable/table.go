@@ -53,45 +53,45 @@ func (t Table) Get(name string) (any, bool) {
 // Read decodes the content of a table (what follows its length). Names
 // and strings are copied.
 func Read(content []byte) (Table, error) {
-	c := cursor{rest: content}
+	c := Cursor{Rest: content}
 	t := c.fields(1)
-	return t, c.err
+	return t, c.Err
 }
 
-func (c *cursor) tableAt(depth int) Table {
+func (c *Cursor) tableAt(depth int) Table {
 	if depth > MaxDepth {
-		c.fail("a table nested too deep")
+		c.Fail("a table nested too deep")
 		return nil
 	}
-	inner := cursor{rest: c.longBytes()}
+	inner := Cursor{Rest: c.LongBytes()}
 	t := inner.fields(depth)
-	if inner.err != nil && c.err == nil {
-		c.err, c.rest = inner.err, nil
+	if inner.Err != nil && c.Err == nil {
+		c.Err, c.Rest = inner.Err, nil
 	}
 	return t
 }
 
-func (c *cursor) fields(depth int) Table {
+func (c *Cursor) fields(depth int) Table {
 	var t Table
-	for len(c.rest) > 0 && c.err == nil {
-		name := string(c.shortBytes())
+	for len(c.Rest) > 0 && c.Err == nil {
+		name := string(c.ShortBytes())
 		t = append(t, Field{Name: name, Value: c.value(depth)})
 	}
 	return t
 }
 
-func (c *cursor) array(depth int) Array {
+func (c *Cursor) array(depth int) Array {
 	if depth > MaxDepth {
-		c.fail("an array nested too deep")
+		c.Fail("an array nested too deep")
 		return nil
 	}
-	inner := cursor{rest: c.longBytes()}
+	inner := Cursor{Rest: c.LongBytes()}
 	a := Array{}
-	for len(inner.rest) > 0 && inner.err == nil {
+	for len(inner.Rest) > 0 && inner.Err == nil {
 		a = append(a, inner.value(depth))
 	}
-	if inner.err != nil && c.err == nil {
-		c.err, c.rest = inner.err, nil
+	if inner.Err != nil && c.Err == nil {
+		c.Err, c.Rest = inner.Err, nil
 	}
 	return a
 }
@@ -99,36 +99,36 @@ func (c *cursor) array(depth int) Array {
 // value reads a tagged value. The tags are RabbitMQ's: where they differ from
 // the specification, clients follow RabbitMQ ('s' is a short, 'l' and 'L' are
 // the same signed 64 bits).
-func (c *cursor) value(depth int) any {
-	switch tag := c.octet(); tag {
+func (c *Cursor) value(depth int) any {
+	switch tag := c.Octet(); tag {
 	case 't':
-		return c.octet() != 0
+		return c.Octet() != 0
 	case 'b':
-		return int8(c.octet())
+		return int8(c.Octet())
 	case 'B':
-		return c.octet()
+		return c.Octet()
 	case 's':
-		return int16(c.short())
+		return int16(c.Short())
 	case 'u':
-		return c.short()
+		return c.Short()
 	case 'I':
-		return int32(c.long())
+		return int32(c.Long())
 	case 'i':
-		return c.long()
+		return c.Long()
 	case 'l', 'L':
-		return int64(c.longlong())
+		return int64(c.Longlong())
 	case 'f':
-		return math.Float32frombits(c.long())
+		return math.Float32frombits(c.Long())
 	case 'd':
-		return math.Float64frombits(c.longlong())
+		return math.Float64frombits(c.Longlong())
 	case 'D':
-		return Decimal{Scale: c.octet(), Value: c.long()}
+		return Decimal{Scale: c.Octet(), Value: c.Long()}
 	case 'S':
-		return string(c.longBytes())
+		return string(c.LongBytes())
 	case 'x':
-		return append([]byte{}, c.longBytes()...)
+		return append([]byte{}, c.LongBytes()...)
 	case 'T':
-		return Timestamp(c.longlong())
+		return Timestamp(c.Longlong())
 	case 'A':
 		return c.array(depth + 1)
 	case 'F':
@@ -136,7 +136,7 @@ func (c *cursor) value(depth int) any {
 	case 'V':
 		return nil
 	default:
-		c.fail(fmt.Sprintf("type tag %q", tag))
+		c.Fail(fmt.Sprintf("type tag %q", tag))
 		return nil
 	}
 }

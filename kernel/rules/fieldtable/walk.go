@@ -16,82 +16,82 @@ type Walk struct {
 	Tag   byte
 	Value []byte // after the tag; of strings, tables and arrays without the length
 
-	c       cursor
+	c       Cursor
 	unnamed bool // an array: no entry has a name
 }
 
 // WalkTable returns an iterator over an encoded table without its length prefix.
-func WalkTable(content []byte) Walk { return Walk{c: cursor{rest: content}} }
+func WalkTable(content []byte) Walk { return Walk{c: Cursor{Rest: content}} }
 
 // WalkArray returns an iterator over an encoded array. Name stays empty.
-func WalkArray(content []byte) Walk { return Walk{c: cursor{rest: content}, unnamed: true} }
+func WalkArray(content []byte) Walk { return Walk{c: Cursor{Rest: content}, unnamed: true} }
 
 // Next steps to the next entry; false at the end or at a malformed one.
 func (w *Walk) Next() bool {
-	if len(w.c.rest) == 0 || w.c.err != nil {
+	if len(w.c.Rest) == 0 || w.c.Err != nil {
 		return false
 	}
 	if !w.unnamed {
-		w.Name = w.c.shortBytes()
+		w.Name = w.c.ShortBytes()
 	}
-	w.Tag = w.c.octet()
+	w.Tag = w.c.Octet()
 	w.Value = w.c.skip(w.Tag)
-	return w.c.err == nil
+	return w.c.Err == nil
 }
 
 // Rest returns the bytes not yet visited.
-func (w *Walk) Rest() []byte { return w.c.rest }
+func (w *Walk) Rest() []byte { return w.c.Rest }
 
 // Err returns the error that ended the iteration, if any.
-func (w *Walk) Err() error { return w.c.err }
+func (w *Walk) Err() error { return w.c.Err }
 
 // skip steps over a value of that tag and returns its bytes.
-func (c *cursor) skip(tag byte) []byte {
+func (c *Cursor) skip(tag byte) []byte {
 	switch tag {
 	case 't', 'b', 'B':
-		return c.take(1)
+		return c.Take(1)
 	case 's', 'u':
-		return c.take(2)
+		return c.Take(2)
 	case 'I', 'i', 'f':
-		return c.take(4)
+		return c.Take(4)
 	case 'D':
-		return c.take(5)
+		return c.Take(5)
 	case 'l', 'L', 'd', 'T':
-		return c.take(8)
+		return c.Take(8)
 	case 'S', 'x', 'A', 'F':
-		return c.longBytes()
+		return c.LongBytes()
 	case 'V':
 		return nil
 	default:
-		c.fail(fmt.Sprintf("type tag %q", tag))
+		c.Fail(fmt.Sprintf("type tag %q", tag))
 		return nil
 	}
 }
 
 // Check validates an encoded table recursively, without allocating.
 func Check(content []byte) error {
-	c := cursor{rest: content}
+	c := Cursor{Rest: content}
 	c.check('F', 1)
-	return c.err
+	return c.Err
 }
 
 // check validates the table or array in c.
-func (c *cursor) check(kind byte, depth int) {
+func (c *Cursor) check(kind byte, depth int) {
 	if depth > MaxDepth {
-		c.fail("nested too deep")
+		c.Fail("nested too deep")
 		return
 	}
-	for len(c.rest) > 0 {
+	for len(c.Rest) > 0 {
 		if kind == 'F' {
-			c.shortBytes()
+			c.ShortBytes()
 		}
-		tag := c.octet()
+		tag := c.Octet()
 		v := c.skip(tag)
 		if tag == 'A' || tag == 'F' {
-			inner := cursor{rest: v}
+			inner := Cursor{Rest: v}
 			inner.check(tag, depth+1)
-			if inner.err != nil {
-				c.err, c.rest = inner.err, nil
+			if inner.Err != nil {
+				c.Err, c.Rest = inner.Err, nil
 			}
 		}
 	}

@@ -59,7 +59,7 @@ const ShovelPrefix = "shovel."
 // copiesLog reports whether a route or a shovel copies topic t through g. It must get every record that
 // the topic's other readers get.
 func copiesLog(t *kernel.Topic, g *catalog.ShareGroup) bool {
-	return g.Route != nil || t.Kind == kernel.Plain && !g.Address.IsOwn() && strings.HasPrefix(g.Address.Group, ShovelPrefix)
+	return g.Route != nil || (t.Kind == kernel.Plain && !g.Address.IsOwn() && strings.HasPrefix(g.Address.Group, ShovelPrefix))
 }
 
 // queuePolicies returns the policies of a share group that is declared as q. A policy for all queues
@@ -116,6 +116,7 @@ func LimitsUnder(policies *policy.Set, t *kernel.Topic, g *catalog.ShareGroup) *
 		l.Retry = p.Retry
 		l.OrderBy = p.OrderBy
 	}
+
 	l.Paused, l.KeepExpired = g.Paused, copiesLog(t, g)
 	if l == kernel.NoLimits() {
 		return nil
@@ -156,6 +157,7 @@ func (v *View) RetentionLimits(t *kernel.Topic) kernel.Retention {
 	case t.ExpiresAt.IsZero():
 		return t.Retention
 	}
+
 	if t.Kind != kernel.Plain {
 		return own
 	}

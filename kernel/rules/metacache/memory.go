@@ -174,6 +174,7 @@ func eachGrowth(before, after *catalog.State, changes []catalog.Op, fn func(tena
 			add(object{kind: valueObject, name: op.Key})
 		}
 	}
+
 	for o := range changed {
 		tenant, bytes := o.size(before)
 		fn(tenant, -bytes)
@@ -193,6 +194,7 @@ func (u *update) charge(changes []catalog.Op) {
 	growth := make(map[string]int64)
 	add := func(tenant string, bytes int64) { growth[tenant] += bytes }
 	eachGrowth(u.before, u.after, changes, add)
+
 	if s := u.after; changes == nil {
 		for name, t := range u.tenants {
 			add(name, -t.account.Held(account.Catalog))
@@ -208,6 +210,7 @@ func (u *update) charge(changes []catalog.Op) {
 			s.Values(prefix, func(key string, _ []byte) { add(object{kind: valueObject, name: key}.size(s)) })
 		}
 	}
+
 	for name, bytes := range growth {
 		if t, ok := u.tenants[name]; ok {
 			t.account.Add(account.Catalog, bytes)

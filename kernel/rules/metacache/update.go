@@ -48,6 +48,7 @@ func (u *update) rebuild() {
 			u.dropTenant(name)
 		}
 	}
+
 	u.after.Tenants(func(t *kernel.Tenant) {
 		u.putTenant(t.Name)
 		*u.draft(t.Name) = draft{table: routing.New(t.Name), policyChanged: true}
@@ -116,11 +117,13 @@ func (u *update) putTenant(name string) {
 	if !ok {
 		return
 	}
+
 	memory := u.view.accounts.Of(name)
 	memory.SetQuota(spec.Quotas)
 	if u.tenants[name] != nil {
 		return
 	}
+
 	t := &Tenant{view: u.view, name: name, account: memory, home: spec.Home, created: created(u.after, name)}
 	t.table.Store(routing.New(name))
 	t.routes.Store(&pmap.Map[*catalog.ShareGroup]{})
@@ -183,7 +186,7 @@ func (u *update) updateSubscribed(id kernel.TopicID) {
 // the other kinds, which may have very many groups.
 func subscribed(s *catalog.State, t *kernel.Topic) bool {
 	return t.Kind == kernel.Plain && s.AnyShareGroup(t.ID, func(g *catalog.ShareGroup) bool {
-		return g.Auto && Declaration(t, g) == nil || s.Holders(t.ID, g.Address.Group) > 0
+		return (g.Auto && Declaration(t, g) == nil) || s.Holders(t.ID, g.Address.Group) > 0
 	})
 }
 
@@ -209,6 +212,7 @@ func (u *update) publish() {
 			u.loadPolicies(t, d)
 		}
 	}
+
 	v.state.Store(u.after)
 	for t, d := range u.drafts {
 		routes := d.routes
@@ -217,6 +221,7 @@ func (u *update) publish() {
 			t.setTable(d.table.SetRevision(u.after.Revision()))
 		}
 	}
+
 	if tenants := u.tenants; u.access {
 		v.tenants.Store(&tenants)
 		v.directory.Store(v.Directory().Next(u.after))

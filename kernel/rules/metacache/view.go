@@ -81,6 +81,7 @@ func (v *View) Watch(fn Watcher) (stop func()) {
 func (v *View) Apply(_, after *catalog.State, changes []catalog.Op) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
+
 	u := update{view: v, before: v.State(), after: after, tenants: *v.tenants.Load(), drafts: make(map[*Tenant]*draft)}
 	if changes == nil {
 		u.rebuild()
@@ -88,6 +89,7 @@ func (v *View) Apply(_, after *catalog.State, changes []catalog.Op) {
 	for _, op := range changes {
 		u.apply(op)
 	}
+
 	u.charge(changes)
 	u.publish()
 	for _, w := range v.watchers {

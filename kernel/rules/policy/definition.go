@@ -32,6 +32,7 @@ func Check(p *kernel.Policy) error {
 	if _, err := pattern.Check(p.Pattern); err != nil {
 		return refuse("invalid pattern: %v", err)
 	}
+
 	switch p.ApplyTo {
 	case kernel.PolicyAll, kernel.PolicyQueues, kernel.PolicyClassicQueues, kernel.PolicyQuorumQueues, kernel.PolicyStreams:
 	case kernel.PolicyExchanges:
@@ -41,9 +42,11 @@ func Check(p *kernel.Policy) error {
 	default:
 		return refuse("apply-to '%s' is none of all, queues, classic_queues, quorum_queues, streams, exchanges", p.ApplyTo)
 	}
+
 	if len(p.Definition) == 0 {
 		return refuse("the definition is empty")
 	}
+
 	for _, a := range p.Definition {
 		if problem := checkEntry(a, p.Operator); problem != "" {
 			return refuse("%s", problem)

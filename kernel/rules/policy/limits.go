@@ -24,10 +24,11 @@ func (e Effective) Retention(own kernel.Retention, age, bytes bool) kernel.Reten
 			own.Dedup = Window(ms)
 		}
 	}
+
 	if v, ok := Value(e.Policy, queuesettings.RetentionAge); ok {
 		if ms, _ := v.(int64); ms == 0 {
 			return kernel.Retention{Delete: true, Dedup: own.Dedup}
-		} else if d := queuesettings.Milliseconds(ms); !age || !own.Delete && (own.Age == 0 || d < own.Age) {
+		} else if d := queuesettings.Milliseconds(ms); !age || (!own.Delete && (own.Age == 0 || d < own.Age)) {
 			if own.Evictable {
 				own.Bytes = 0 // the default size limit must not shorten the requested age
 			}
@@ -36,6 +37,7 @@ func (e Effective) Retention(own kernel.Retention, age, bytes bool) kernel.Reten
 			own.Evictable = false
 		}
 	}
+
 	if v, ok := Value(e.Policy, queuesettings.RetentionBytes); ok && !own.Delete {
 		if n, _ := v.(int64); !bytes || own.Bytes == 0 || n < own.Bytes {
 			own.Bytes, own.Evictable = n, false

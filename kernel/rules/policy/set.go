@@ -50,6 +50,7 @@ func New(policies []*kernel.Policy) *Set {
 			s.own = append(s.own, rule{p, re, new(atomic.Int32)})
 		}
 	}
+
 	order := func(a, b rule) int {
 		return cmp.Or(cmp.Compare(b.Priority, a.Priority), cmp.Compare(a.Name, b.Name))
 	}
@@ -69,6 +70,7 @@ func (s *Set) Queue(name string, t kernel.QueueType) Effective {
 	if s == nil {
 		return Effective{}
 	}
+
 	fits := func(to kernel.PolicyTarget) bool {
 		switch to {
 		case kernel.PolicyAll, kernel.PolicyQueues:
@@ -127,6 +129,7 @@ func (e Effective) Definition() []kernel.Argument {
 	if e.Operator == nil {
 		return list
 	}
+
 	for _, a := range e.Operator.Definition {
 		i := slices.IndexFunc(list, func(b kernel.Argument) bool { return b.Name == a.Name })
 		if i < 0 {
@@ -143,5 +146,5 @@ func (e Effective) Definition() []kernel.Argument {
 // no limit at all.
 func tighter(limit int64, than any) bool {
 	other, ok := than.(int64)
-	return !ok || limit >= 0 && (other < 0 || limit < other)
+	return !ok || (limit >= 0 && (other < 0 || limit < other))
 }

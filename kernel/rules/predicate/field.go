@@ -27,6 +27,7 @@ func compileField(c Condition) (field, error) {
 	if len(elements) > maxPathElements {
 		return f, invalid("the JSON path %q has more than %d elements", c.Name, maxPathElements)
 	}
+
 	for _, element := range elements {
 		last := len(f.steps) - 1
 		switch {
@@ -72,7 +73,7 @@ func unescape(element string) string {
 
 func (f *field) match(payload []byte) bool {
 	payload = bytes.TrimLeft(payload, " \t\r\n")
-	if len(payload) == 0 || payload[0] != '{' && payload[0] != '[' {
+	if len(payload) == 0 || (payload[0] != '{' && payload[0] != '[') {
 		return false
 	}
 	// The string does not outlive the call, and a stored payload never changes.
@@ -89,6 +90,7 @@ func (f *field) matchAt(node gjson.Result, steps []string) bool {
 	case steps[0] != anyElement:
 		return f.matchAt(gjson.Get(node.Raw, steps[0]), steps[1:])
 	}
+
 	found := false
 	node.ForEach(func(_, child gjson.Result) bool {
 		found = f.matchAt(child, steps[1:])

@@ -67,13 +67,14 @@ func (s Spec) IsZero() bool {
 }
 
 func invalid(format string, args ...any) error {
-	return kernel.Errorf(kernel.CodeInvalid, "", "", format, args...)
+	return kernel.NewError(kernel.CodeInvalid, format, args...)
 }
 
 func (s Spec) validate() error {
 	if s.Until != 0 && s.Until <= s.Since {
 		return invalid("the time range is empty: until must be later than since")
 	}
+
 	texts := []string{s.Text, s.Key, s.Trace}
 	for _, conditions := range [][]Condition{s.Headers, s.Fields} {
 		if len(conditions) > maxConditions {
@@ -89,6 +90,7 @@ func (s Spec) validate() error {
 			}
 		}
 	}
+
 	for _, text := range texts {
 		if len(text) > maxTextBytes || !utf8.ValidString(text) {
 			return invalid("each text of a filter must be UTF-8 of at most %d bytes", maxTextBytes)
@@ -111,6 +113,7 @@ func Compile(s Spec) (*Predicate, error) {
 	if err := s.validate(); err != nil {
 		return nil, err
 	}
+
 	p := &Predicate{spec: s, text: []byte(s.Text)}
 	if s.IgnoreCase {
 		p.text = appendLower(nil, p.text)
@@ -121,6 +124,7 @@ func Compile(s Spec) (*Predicate, error) {
 			return nil, err
 		}
 	}
+
 	for _, c := range s.Fields {
 		f, err := compileField(c)
 		if err != nil {
@@ -135,7 +139,7 @@ func Compile(s Spec) (*Predicate, error) {
 // resolve escape sequences in JSON.
 func (p *Predicate) Match(v *kernel.View) bool {
 	s := &p.spec
-	if s.Since != 0 && v.Timestamp < s.Since || s.Until != 0 && v.Timestamp >= s.Until {
+	if (s.Since != 0 && v.Timestamp < s.Since) || (s.Until != 0 && v.Timestamp >= s.Until) {
 		return false
 	}
 	if s.Key != "" && !hasKey(v, s.Key) {
@@ -144,14 +148,17 @@ func (p *Predicate) Match(v *kernel.View) bool {
 	if p.trace != nil && !hasTraceID(v, p.trace) {
 		return false
 	}
+
 	for _, c := range s.Headers {
 		if !hasHeader(v, c) {
 			return false
 		}
 	}
+
 	if len(p.text) > 0 && !p.hasText(v) {
 		return false
 	}
+
 	for i := range p.fields {
 		if !p.fields[i].match(v.Value) {
 			return false
@@ -226,6 +233,7 @@ func appendLower(dst, b []byte) []byte {
 				continue
 			}
 		}
+
 		c := b[i]
 		if c >= utf8.RuneSelf {
 			if r, n := utf8.DecodeRune(b[i:]); n > 1 {

@@ -40,6 +40,7 @@ func (d *Declaration) Resolve(tenant string, defaultType kernel.QueueType) error
 	if d.resolved {
 		return nil
 	}
+
 	given := d.Arguments
 	if Find(given, QueueType) == nil && d.Type == kernel.Classic && defaultType != kernel.Classic && d.takesDefaultType() {
 		given = append(slices.Clip(given), kernel.Argument{Name: ArgumentPrefix + QueueType, Value: defaultType.String()})
@@ -48,11 +49,12 @@ func (d *Declaration) Resolve(tenant string, defaultType kernel.QueueType) error
 	d.Arguments = slices.DeleteFunc(fieldtable.Arguments(given), func(a kernel.Argument) bool {
 		duplicate := seen[a.Name]
 		seen[a.Name] = true
-		return duplicate || a.Name == ArgumentPrefix+QueueType && a.Value == undefinedQueueType
+		return duplicate || (a.Name == ArgumentPrefix+QueueType && a.Value == undefinedQueueType)
 	})
 	if err := d.setType(tenant, Find(given, QueueType)); err != nil {
 		return err
 	}
+
 	for i := range table {
 		s := &table[i]
 		if a := Find(given, s.Name); a != nil && !s.is(policyOnly) {
@@ -61,6 +63,7 @@ func (d *Declaration) Resolve(tenant string, defaultType kernel.QueueType) error
 			}
 		}
 	}
+
 	if a := Find(given, StartOffset); a != nil {
 		d.Start, _ = ParsePosition(a.Value)
 	}
@@ -111,7 +114,7 @@ func (d *Declaration) conflict(s *Setting, v any) string {
 	switch {
 	case s.Name == DeadLetterKey && Find(d.Arguments, DeadLetterExchange) == nil:
 		return "routing_key_but_no_dlx_defined"
-	case additional && (s.is(ofLog) || stream && s.Name == MaxLengthBytes):
+	case additional && (s.is(ofLog) || (stream && s.Name == MaxLengthBytes)):
 		return "not valid for a share address; set it on the queue that owns the topic"
 	case !additional && s.Name == StartOffset:
 		return "valid only for an additional share group ($share/<group>/<queue>)"
@@ -133,6 +136,7 @@ func (d *Declaration) setRetention() {
 	if age == nil && size == nil {
 		return
 	}
+
 	r := &kernel.Retention{}
 	if age != nil {
 		r.Age, _ = parseRetention(age.Value)
@@ -140,6 +144,7 @@ func (d *Declaration) setRetention() {
 	} else if d.Durable && !d.Exclusive && d.Type != kernel.Stream {
 		r.Age = kernel.RetainDay.Age
 	}
+
 	if size != nil {
 		n, _ := size.Value.(int64)
 		r.Bytes = max(n, 1) // 0 would mean unlimited
@@ -153,6 +158,7 @@ func (d *Declaration) checkFlags(tenant string) error {
 	if d.Type == kernel.Classic {
 		return nil
 	}
+
 	property := ""
 	switch {
 	case d.Name == "":
@@ -166,6 +172,7 @@ func (d *Declaration) checkFlags(tenant string) error {
 	default:
 		return nil
 	}
+
 	return refuse("invalid property '%s' for queue '%s' in vhost '%s'", property, d.Name, tenant)
 }
 
@@ -201,5 +208,5 @@ func NotOfType(argument, queue, tenant string, t kernel.QueueType) error {
 }
 
 func refuse(format string, args ...any) error {
-	return kernel.Errorf(kernel.CodePrecondition, "", "", format, args...)
+	return kernel.NewError(kernel.CodePrecondition, format, args...)
 }

@@ -37,14 +37,17 @@ func Limits(q *kernel.Queue, definition []kernel.Argument, author string) kernel
 		l.CountReturns = true
 		l.Quorum = true
 	}
+
 	if len(q.Arguments)+len(definition) == 0 {
 		return l
 	}
+
 	for i := range table {
 		s := &table[i]
 		if s.apply == nil {
 			continue
 		}
+
 		var v value
 		chosen := Find(q.Arguments, s.Name)
 		if p := s.inPolicy(definition, q.Type); p != nil && (chosen == nil || s.tighter(p.Value, chosen.Value)) {
@@ -77,7 +80,7 @@ func (s *Setting) inPolicy(definition []kernel.Argument, t kernel.QueueType) *ke
 func (s *Setting) tighter(policy, declared any) bool {
 	limit, ok := policy.(int64)
 	own, _ := declared.(int64)
-	return ok && limit >= 0 && (own < 0 || own == 0 && s.is(zeroIsNone) || limit < own)
+	return ok && limit >= 0 && (own < 0 || (own == 0 && s.is(zeroIsNone)) || limit < own)
 }
 
 // withDefaults completes the merged settings of delayed retry. Without a maximum or a multiplier,
@@ -86,6 +89,7 @@ func withDefaults(r kernel.DelayedRetry) kernel.DelayedRetry {
 	if !r.Returned && !r.Failed {
 		return kernel.DelayedRetry{}
 	}
+
 	if r.Min == 0 {
 		r.Min = defaultRetryMin
 	}

@@ -209,6 +209,7 @@ func ParsePosition(v any) (p kernel.Position, problem string) {
 		case "last":
 			return kernel.Position{Kind: kernel.AtLast}, ""
 		}
+
 		age, ok := duration(v)
 		if !ok {
 			return p, "expected first, last, next, an offset, a timestamp or a duration such as '7D'"
@@ -220,6 +221,7 @@ func ParsePosition(v any) (p kernel.Position, problem string) {
 		}
 		return kernel.Position{Kind: kernel.AtArrival, Value: int64(v) * 1000}, ""
 	}
+
 	n, ok := fieldtable.Argument(v).(int64)
 	switch {
 	case !ok:

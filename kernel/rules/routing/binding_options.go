@@ -55,10 +55,11 @@ func optionsOf(b *kernel.Binding) (o Options, err error) {
 			continue
 		}
 		if !ok {
-			return Options{}, kernel.Errorf(kernel.CodeInvalid, "", "", "binding argument '%s' must be %s", a.Name, want)
+			return Options{}, kernel.NewError(kernel.CodeInvalid, "binding argument '%s' must be %s", a.Name, want)
 		}
+
 		if b.Exchange != kernel.ExchangeTopic || b.ToExchange {
-			return Options{}, kernel.Errorf(kernel.CodeInvalid, "", "", "binding argument '%s' needs a binding from '%s' to a queue or topic", a.Name, kernel.ExchangeTopic)
+			return Options{}, kernel.NewError(kernel.CodeInvalid, "binding argument '%s' needs a binding from '%s' to a queue or topic", a.Name, kernel.ExchangeTopic)
 		}
 	}
 	return o, nil
@@ -128,6 +129,7 @@ func AsFilterBinding(b kernel.Binding) (_ kernel.Binding, ok bool) {
 	if strings.Contains(b.Key, filterGrammar.one) {
 		return b, false
 	}
+
 	words := strings.Split(b.Key, ".")
 	if b.Key == keyGrammar.rest {
 		words = []string{keyGrammar.one, keyGrammar.rest} // a filter binding has at least two levels
@@ -137,7 +139,8 @@ func AsFilterBinding(b kernel.Binding) (_ kernel.Binding, ok bool) {
 			words[i] = filterGrammar.one
 		}
 	}
+
 	b.Key = strings.Join(words, "/")
 	// A single word without a wildcard matches only the topic of that name.
-	return b, IsFilterBinding(&b) || b.Key != "" && !kernel.KeyIsName(b.Key) && !kernel.HasWildcard(b.Key)
+	return b, IsFilterBinding(&b) || (b.Key != "" && !kernel.KeyIsName(b.Key) && !kernel.HasWildcard(b.Key))
 }

@@ -173,6 +173,7 @@ func CheckExchange(x *kernel.Exchange) error {
 			return bad("unknown exchange type '%s'", x.Type)
 		}
 	}
+
 	hashed := 0
 	for _, a := range x.Arguments {
 		text, ok := a.Value.(string)
@@ -189,10 +190,12 @@ func CheckExchange(x *kernel.Exchange) error {
 		default:
 			continue // stored, but has no effect
 		}
-		if !ok || text == "" && a.Name == kernel.ArgHashProperty { // an empty alternate exchange routes nowhere
+
+		if !ok || (text == "" && a.Name == kernel.ArgHashProperty) { // an empty alternate exchange routes nowhere
 			return bad("argument '%s' of exchange '%s' must be a string", a.Name, x.Name)
 		}
 	}
+
 	if hashed > 1 {
 		return bad("hash-header and hash-property are mutually exclusive")
 	}
@@ -205,6 +208,7 @@ func CheckBinding(kind kernel.ExchangeType, b *kernel.Binding) error {
 	if _, err := optionsOf(b); err != nil {
 		return err
 	}
+
 	switch kind {
 	case kernel.Headers:
 		_, err := newPattern(b.Arguments)
@@ -212,13 +216,13 @@ func CheckBinding(kind kernel.ExchangeType, b *kernel.Binding) error {
 	case kernel.ConsistentHash:
 		switch n, ok := weightOf(b.Key); {
 		case !ok:
-			return kernel.Errorf(kernel.CodeInvalid, "", "", "The binding key must be an integer: %q", b.Key)
+			return kernel.NewError(kernel.CodeInvalid, "The binding key must be an integer: %q", b.Key)
 		case n < 1:
-			return kernel.Errorf(kernel.CodeInvalid, "", "", "The binding key must be greater than 0")
+			return kernel.NewError(kernel.CodeInvalid, "The binding key must be greater than 0")
 		}
 	case kernel.LocalRandom:
 		if b.Key != "" || b.ToExchange {
-			return kernel.Errorf(kernel.CodeInvalid, "", "", "bindings of a '%s' exchange must target a queue and have no key", kind)
+			return kernel.NewError(kernel.CodeInvalid, "bindings of a '%s' exchange must target a queue and have no key", kind)
 		}
 	}
 	return nil

@@ -24,18 +24,20 @@ func newPattern(args []kernel.Argument) (*pattern, error) {
 		if args[i].Name != kernel.ArgMatch {
 			continue
 		}
+
 		how, ok := args[i].Value.(string)
 		switch {
 		case !ok:
-			return nil, kernel.Errorf(kernel.CodeInvalid, "", "", "Invalid x-match field type; expected longstr")
+			return nil, kernel.NewError(kernel.CodeInvalid, "Invalid x-match field type; expected longstr")
 		case how == "all" || how == "any":
 		case how == "all-with-x" || how == "any-with-x":
 			all = true
 		default:
-			return nil, kernel.Errorf(kernel.CodeInvalid, "", "", "Invalid x-match field value %q; expected all, any, all-with-x, or any-with-x", how)
+			return nil, kernel.NewError(kernel.CodeInvalid, "Invalid x-match field value %q; expected all, any, all-with-x, or any-with-x", how)
 		}
 		p.any = strings.HasPrefix(how, "any")
 	}
+
 	for i := range args {
 		if name := args[i].Name; name != kernel.ArgMatch && (all || !strings.HasPrefix(name, "x-")) {
 			p.want = append(p.want, fieldOf(&args[i]))

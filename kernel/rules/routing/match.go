@@ -88,7 +88,7 @@ func (m *Message) topicName(i int) (name string, ok bool) {
 		return m.name, true // checked by the caller of RouteName
 	}
 	key := m.key(i)
-	return kernel.NameOfKey(key), m.Sender == nil || m.Sender.MayUseKey(key) && (i == 0 || m.Sender.MayUseKey(m.Key))
+	return kernel.NameOfKey(key), m.Sender == nil || (m.Sender.MayUseKey(key) && (i == 0 || m.Sender.MayUseKey(m.Key)))
 }
 
 // barred reports whether MQTT rules keep the message out of kernel.ExchangeTopic.
@@ -147,6 +147,7 @@ func (m *Message) fields() []kernel.Field {
 	if m.read {
 		return m.scratch
 	}
+
 	m.read = true
 	if m.Fields != nil {
 		m.scratch = m.Fields.AppendFields(m.scratch)
@@ -269,6 +270,7 @@ func (t *Table) Route(m *Match, exchange string, msg *Message) bool {
 		}
 		return true
 	}
+
 	e, ok := t.exchanges.Get(exchange)
 	if !ok {
 		return false
@@ -287,6 +289,7 @@ func (t *Table) RouteName(m *Match, name string, msg *Message) {
 	if msg.forged() {
 		return
 	}
+
 	if topic, ok := t.topics.Get(name); ok && msg.mayEnter(topic) {
 		m.addTopic(topic)
 	}
@@ -307,17 +310,20 @@ func (t *Table) follow(m *Match, e *exchange, msg *Message) {
 	if m.Dynamic {
 		return
 	}
+
 	topics, _ := t.exchanges.Get(kernel.ExchangeTopic)
 	if topics == nil || !m.exchanges.has(topics) || msg.forged() {
 		return
 	}
 	defer msg.setSender(msg.Sender)
+
 	msg.Sender = atTopic
 	for i := range msg.keys() {
 		name, ok := msg.topicName(i)
 		if !ok {
 			continue
 		}
+
 		if topic, ok := t.topics.Get(name); ok {
 			if topic.Subscribed && msg.mayEnter(topic) {
 				m.addTopic(topic)
@@ -340,16 +346,19 @@ func (t *Table) traverse(m *Match, msg *Message) (atTopic Sender) {
 		if msg.hides(e, b) || !msg.readableBy(t.tenant, b.author) {
 			return
 		}
+
 		matched++
 		m.Trace.addBinding(b)
 		if b.ToExchange {
 			t.enter(m, b.Queue)
 			return
 		}
+
 		topic, ok := t.topics.Get(b.Queue)
 		if !ok {
 			return
 		}
+
 		if b.options != (Options{}) {
 			m.addOptions(topic, b.options)
 		}
@@ -357,6 +366,7 @@ func (t *Table) traverse(m *Match, msg *Message) (atTopic Sender) {
 			t.subscribersOf(m, topic, msg, msg.Sender)
 		}
 	}
+
 	for len(m.work) > 0 || t.enterRedirect(m, msg) {
 		e = m.work[len(m.work)-1]
 		m.work = m.work[:len(m.work)-1]
@@ -369,6 +379,7 @@ func (t *Table) traverse(m *Match, msg *Message) (atTopic Sender) {
 				continue
 			}
 		}
+
 		m.addLog(e, msg)
 		if e.Type == kernel.Delayed {
 			if msg.Record == nil {
@@ -382,13 +393,15 @@ func (t *Table) traverse(m *Match, msg *Message) (atTopic Sender) {
 				continue
 			}
 		}
+
 		matched = 0
 		if !e.match(msg, take) {
 			m.Dynamic = true
 			return nil
 		}
+
 		switch to := e.alternate; {
-		case matched > 0 || to.Exchange == "" || msg.System && e.Name == kernel.ExchangeTopic:
+		case matched > 0 || to.Exchange == "" || (msg.System && e.Name == kernel.ExchangeTopic):
 		case to.Author == "" || msg.Sender == nil:
 			m.Trace.addAlternate(e.Name, to.Exchange)
 			t.enter(m, to.Exchange)
@@ -429,6 +442,7 @@ func (t *Table) queuesNamed(m *Match, msg *Message) {
 			}
 			continue
 		}
+
 		topic, ok := t.topics.Get(msg.key(i))
 		if ok {
 			m.addTopic(topic)
@@ -453,7 +467,7 @@ func (t *Table) Subscribers(name string, from Sender) (m Match) {
 // HasSubscribers reports whether Subscribers may match anything.
 func (t *Table) HasSubscribers(name string, from Sender) bool {
 	_, stored := t.linked.Get(name)
-	if !stored && t.live.root == nil && t.inboxes.exact.root == nil || kernel.HasWildcard(name) || kernel.IsSystem(name) {
+	if (!stored && t.live.root == nil && t.inboxes.exact.root == nil) || kernel.HasWildcard(name) || kernel.IsSystem(name) {
 		return false
 	}
 	live := t.live.exact(&filterGrammar, name)
@@ -477,18 +491,19 @@ func (t *Table) subscribers(m *Match, name string, from Sender) {
 	if !t.HasSubscribers(name, from) {
 		return
 	}
+
 	m.Trace.addName(name, true)
 	if linked, ok := t.linked.Get(name); ok {
 		m.addTopic(linked)
 	}
 	t.addInboxes(m, kernel.InboxName{Name: name, Plain: true})
 	live := t.live.exact(&filterGrammar, name)
-	live.Each(func(l *Subscription) {
-		if l.Plain != nil {
-			l = l.Plain
+	live.Each(func(s *Subscription) {
+		if s.Plain != nil {
+			s = s.Plain
 		}
-		if (l.MayRead == nil || l.MayRead(name)) && m.live.add(l) {
-			m.Live = append(m.Live, l)
+		if (s.MayRead == nil || s.MayRead(name)) && m.live.add(s) {
+			m.Live = append(m.Live, s)
 		}
 	})
 }
@@ -515,9 +530,9 @@ func (t *Table) filtered(m *Match, name string, several bool) {
 			m.Topics = append(m.Topics, topic)
 		}
 	})
-	t.live.match(&filterGrammar, name, func(l *Subscription) {
-		if several && m.live.add(l) || !several && !m.live.has(l) {
-			m.Live = append(m.Live, l)
+	t.live.match(&filterGrammar, name, func(s *Subscription) {
+		if (several && m.live.add(s)) || (!several && !m.live.has(s)) {
+			m.Live = append(m.Live, s)
 		}
 	})
 }
@@ -533,6 +548,7 @@ func (s *set[T]) add(v T) bool {
 	if s.has(v) {
 		return false
 	}
+
 	s.list = append(s.list, v)
 	if len(s.list) == manyNodes {
 		if s.seen == nil {

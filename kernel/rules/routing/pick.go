@@ -30,6 +30,7 @@ func (p *picks) make(e *exchange) {
 	if e.kind != kernel.ConsistentHash {
 		return
 	}
+
 	at := make(map[uint32]int)
 	for _, b := range p.list {
 		i, ok := at[b.weight]
@@ -49,11 +50,13 @@ func (e *exchange) pick(msg *Message, fn func(*edge)) {
 	if p == nil {
 		return // no binding yet
 	}
+
 	p.once.Do(func() { p.make(e) })
 	n := uint64(len(p.list))
 	if n == 0 {
 		return
 	}
+
 	switch e.kind {
 	case kernel.Headers:
 		fields := msg.fields()
@@ -84,6 +87,7 @@ func (p *picks) winner(hash uint64) (best *edge) {
 				top, at = u, j
 			}
 		}
+
 		// An exponential draw with the weight as its rate is the smallest with probability
 		// proportional to that weight. Within a class the highest hash wins.
 		u := (float64(top>>11) + 0.5) / (1 << 53)
@@ -103,6 +107,7 @@ func (e *exchange) hash(msg *Message) uint64 {
 		}
 		return mix(hashText(f.Text) ^ f.Bits)
 	}
+
 	if name, ok := hashProperties[e.Text(kernel.ArgHashProperty)]; ok {
 		for i := range msg.Record.Headers {
 			if h := &msg.Record.Headers[i]; h.Key == name {

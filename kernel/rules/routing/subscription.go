@@ -81,16 +81,16 @@ type Subscription struct {
 }
 
 // PutSubscription adds a non-durable subscription.
-func (t *Table) PutSubscription(l *Subscription) *Table {
+func (t *Table) PutSubscription(s *Subscription) *Table {
 	c := *t
-	c.live = c.live.put(&filterGrammar, l.Filter, l.id(), l)
+	c.live = c.live.put(&filterGrammar, s.Filter, s.id(), s)
 	return &c
 }
 
 // DropSubscription removes a non-durable subscription.
-func (t *Table) DropSubscription(l *Subscription) *Table {
+func (t *Table) DropSubscription(s *Subscription) *Table {
 	c := *t
-	c.live = c.live.delete(&filterGrammar, l.Filter, l.id())
+	c.live = c.live.delete(&filterGrammar, s.Filter, s.id())
 	return &c
 }
 
@@ -101,4 +101,4 @@ func (t *Table) WithSubscriptionsOf(other *Table) *Table {
 	return &c
 }
 
-func (l *Subscription) id() string { return strconv.FormatUint(l.ID, 36) }
+func (s *Subscription) id() string { return strconv.FormatUint(s.ID, 36) }

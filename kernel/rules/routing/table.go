@@ -132,6 +132,7 @@ func (t *Table) PutTopic(topic *Topic) *Table {
 			c.ids = c.ids.Delete(string(old.ID[:]))
 		}
 	}
+
 	c.count(topic, 1)
 	c.ids = c.ids.Put(string(topic.ID[:]), topic)
 	switch topic.Kind {
@@ -155,9 +156,11 @@ func (t *Table) DropTopic(id kernel.TopicID) *Table {
 	if !ok {
 		return t
 	}
+
 	c := *t
 	c.count(topic, -1)
 	c.ids = c.ids.Delete(string(id[:]))
+
 	switch topic.Kind {
 	case kernel.Plain:
 		c.topics = c.topics.Delete(topic.Name)
@@ -330,12 +333,14 @@ func (t *Table) SetAlternate(exchange string, alternate Alternate) *Table {
 	if !ok {
 		return t
 	}
+
 	if own := old.Text(kernel.ArgAlternate); own != "" {
 		alternate = Alternate{Exchange: own}
 	}
 	if old.alternate == alternate {
 		return t
 	}
+
 	e := *old
 	e.alternate = alternate
 	c := *t

@@ -79,8 +79,8 @@ func (m *model) filtered(to map[string]bool, name string) {
 			to[k] = true
 		}
 	}
-	for id, l := range m.live {
-		if naive(&filterGrammar, l.Filter, name) {
+	for id, s := range m.live {
+		if naive(&filterGrammar, s.Filter, name) {
 			to[fmt.Sprint("l", id)] = true
 		}
 	}
@@ -89,8 +89,8 @@ func (m *model) filtered(to map[string]bool, name string) {
 // exact adds the non-durable subscriptions to the names of the matched plain topics.
 func (m *model) exact(to map[string]bool) {
 	for k := range maps.Clone(to) {
-		for id, l := range m.live {
-			if k[0] == 'p' && l.Filter == k[1:] && m.topics[k].Visible() {
+		for id, s := range m.live {
+			if k[0] == 'p' && s.Filter == k[1:] && m.topics[k].Visible() {
 				to[fmt.Sprint("l", id)] = true
 			}
 		}
@@ -105,8 +105,8 @@ func (m *model) key(exchange string, keys ...string) map[string]bool {
 				to["p"+key] = true
 				continue
 			}
-			for id, l := range m.live {
-				if l.Filter == key && !kernel.HasWildcard(key) {
+			for id, s := range m.live {
+				if s.Filter == key && !kernel.HasWildcard(key) {
 					to[fmt.Sprint("l", id)] = true
 				}
 			}
@@ -149,8 +149,8 @@ func reached(t *rapid.T, m Match) map[string]bool {
 	for _, topic := range m.Topics {
 		add(map[kernel.TopicKind]string{kernel.Plain: "p", kernel.Filter: "f"}[topic.Kind] + topic.Name)
 	}
-	for _, l := range m.Live {
-		add(fmt.Sprint("l", l.ID))
+	for _, s := range m.Live {
+		add(fmt.Sprint("l", s.ID))
 	}
 	return to
 }
@@ -263,8 +263,8 @@ func (tt *tableTest) unbind(t *rapid.T) {
 
 func (tt *tableTest) live(t *rapid.T) {
 	tt.nextLive++
-	l := &Subscription{ID: tt.nextLive, Filter: drawFilter.Draw(t, "f")}
-	tt.table, tt.model.live[l.ID] = tt.table.PutSubscription(l), l
+	s := &Subscription{ID: tt.nextLive, Filter: drawFilter.Draw(t, "f")}
+	tt.table, tt.model.live[s.ID] = tt.table.PutSubscription(s), s
 }
 
 func (tt *tableTest) unlive(t *rapid.T) {

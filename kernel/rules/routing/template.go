@@ -53,6 +53,7 @@ func ParseTemplate(text string, mqtt bool) (*Template, error) {
 	case mqtt && text[0] == '$':
 		return nil, errors.New("MQTT topics that begin with $ are reserved")
 	}
+
 	literals := ""
 	for rest, more := text, true; more; {
 		var literal, field string
@@ -60,6 +61,7 @@ func ParseTemplate(text string, mqtt bool) (*Template, error) {
 		if mqtt && kernel.HasWildcard(literal) {
 			return nil, errors.New("the template contains a wildcard")
 		}
+
 		closed := !strings.Contains(literal, "}")
 		if more && closed {
 			field, rest, closed = strings.Cut(rest, "}")
@@ -67,6 +69,7 @@ func ParseTemplate(text string, mqtt bool) (*Template, error) {
 		if !closed {
 			return nil, errors.New("the template has an unmatched brace")
 		}
+
 		t.parts = append(t.parts, templatePart{text: literal})
 		literals += literal
 		if more {
@@ -93,6 +96,7 @@ func (t *Template) Expand(dst []byte, r *kernel.Record) ([]byte, error) {
 			dst = append(dst, p.text...)
 			continue
 		}
+
 		value := p.valueIn(r)
 		switch {
 		case len(value) == 0:
@@ -110,6 +114,7 @@ func (t *Template) Expand(dst []byte, r *kernel.Record) ([]byte, error) {
 		}
 		dst = append(dst, value...)
 	}
+
 	if len(dst)-start > t.maxLength {
 		return dst, fmt.Errorf("the address is longer than %d bytes", t.maxLength)
 	}
@@ -132,6 +137,6 @@ func (p *templatePart) valueIn(r *kernel.Record) (value []byte) {
 // which an MQTT client may close its connection (MQTT 5, 1.5.4).
 func isText(b []byte) bool {
 	return utf8.Valid(b) && !bytes.ContainsFunc(b, func(r rune) bool {
-		return unicode.IsControl(r) || r >= utf8.RuneSelf && unicode.Is(unicode.Noncharacter_Code_Point, r)
+		return unicode.IsControl(r) || (r >= utf8.RuneSelf && unicode.Is(unicode.Noncharacter_Code_Point, r))
 	})
 }

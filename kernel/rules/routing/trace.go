@@ -50,5 +50,5 @@ func (t *Table) LocalSubscriptions(names []kernel.InboxName) []*Subscription {
 			t.filtered(&m, n.Name, len(names) > 1)
 		}
 	}
-	return slices.DeleteFunc(m.Live, func(l *Subscription) bool { return l.Feed == nil })
+	return slices.DeleteFunc(m.Live, func(s *Subscription) bool { return s.Feed == nil })
 }

@@ -64,6 +64,7 @@ func changeNode[V any](n *node[V], g *grammar, path string, more, isRest bool, f
 		c.values = fn(c.values)
 		return c
 	}
+
 	word, path, more := cut(path, g.sep)
 	switch word {
 	case g.one:
@@ -123,6 +124,7 @@ func (t trie[V]) match(g *grammar, name string, fn func(V)) {
 	if t.root == nil {
 		return
 	}
+
 	hidden := g.hidden != 0 && name != "" && name[0] == g.hidden
 	now, next := &frontier[V]{}, &frontier[V]{}
 	if hidden {
@@ -130,6 +132,7 @@ func (t trie[V]) match(g *grammar, name string, fn func(V)) {
 	} else {
 		now.add(t.root)
 	}
+
 	for more := name != ""; more && len(now.nodes) > 0; hidden = false {
 		var word string
 		word, name, more = cut(name, g.sep)
@@ -147,6 +150,7 @@ func (t trie[V]) match(g *grammar, name string, fn func(V)) {
 		now, next = next, now
 		next.reset()
 	}
+
 	for _, n := range now.nodes {
 		n.values.Each(fn)
 	}
@@ -179,6 +183,7 @@ func (f *frontier[V]) insert(n *node[V]) bool {
 		f.nodes = append(f.nodes, n)
 		return true
 	}
+
 	if f.seen == nil {
 		f.seen = make(map[*node[V]]struct{}, 4*manyNodes)
 	}
@@ -190,6 +195,7 @@ func (f *frontier[V]) insert(n *node[V]) bool {
 	if _, ok := f.seen[n]; ok {
 		return false
 	}
+
 	f.seen[n] = struct{}{}
 	f.nodes = append(f.nodes, n)
 	return true

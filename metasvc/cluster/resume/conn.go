@@ -125,7 +125,7 @@ func (c *Conn) startPath(conn net.Conn, number uint64) {
 func (c *Conn) Check() (stalled bool) {
 	c.mu.Lock()
 	c.silent++
-	if c.pinged == 0 && (c.silent >= idleChecks || c.silent >= busyChecks && c.unacked.Len() > 0) {
+	if c.pinged == 0 && (c.silent >= idleChecks || (c.silent >= busyChecks && c.unacked.Len() > 0)) {
 		c.pinged = c.silent
 		c.pingDue = true
 		c.flushSoon()
@@ -148,6 +148,7 @@ func (c *Conn) Done() <-chan struct{} { return c.done }
 func (c *Conn) Write(b []byte) (int, error) {
 	c.writeMu.Lock()
 	defer c.writeMu.Unlock()
+
 	c.mu.Lock()
 	if c.unacked.Len() > maxUnacked {
 		c.end(errUnacked)
@@ -156,6 +157,7 @@ func (c *Conn) Write(b []byte) (int, error) {
 		c.unacked.Write(b)
 	}
 	c.mu.Unlock()
+
 	if err := c.flush(); err != nil {
 		return 0, err
 	}
@@ -196,13 +198,15 @@ func (c *Conn) flush() error {
 func (c *Conn) nextFrame() (*path, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	p := c.path
 	p.sent = max(p.sent, c.acked)
 	payload := c.unacked.Bytes()[p.sent-c.acked:]
 	payload = payload[:min(len(payload), maxPayload)]
-	if c.err != nil || len(payload) == 0 && !c.ackDue && !c.pingDue {
+	if c.err != nil || (len(payload) == 0 && !c.ackDue && !c.pingDue) {
 		return nil, c.err
 	}
+
 	var flags byte
 	if c.pingDue {
 		flags = flagPing
@@ -227,6 +231,7 @@ func (c *Conn) Read(b []byte) (n int, err error) {
 		c.mu.Lock()
 		p, received, ended := c.path, c.received, c.err
 		c.mu.Unlock()
+
 		switch {
 		case ended != nil:
 			return 0, ended
@@ -241,6 +246,7 @@ func (c *Conn) Read(b []byte) (n int, err error) {
 			p.advance(n)
 			c.countReceived(n)
 		}
+
 		if err != nil {
 			c.failPath(p, err)
 		}

@@ -55,6 +55,7 @@ func serve(w http.ResponseWriter, r *http.Request, name string) {
 		http.NotFound(w, r)
 		return
 	}
+
 	h := w.Header()
 	h.Set("Content-Type", contentTypes[path.Ext(name)])
 	h.Set("Content-Security-Policy", contentSecurityPolicy)
@@ -75,10 +76,12 @@ func load(name string) (*file, error) {
 	if f, ok := files.Load(name); ok {
 		return f.(*file), nil
 	}
+
 	plain, err := static.ReadFile("static/" + name)
 	if err != nil {
 		return nil, err
 	}
+
 	var gzipped bytes.Buffer
 	z := gzip.NewWriter(&gzipped)
 	_, _ = z.Write(plain) // writing to a buffer cannot fail

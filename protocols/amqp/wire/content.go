@@ -38,47 +38,51 @@ const ClassBasic = 60
 // ParseHeader parses the payload of a content header frame into p, which then aliases
 // payload. The header table is validated recursively.
 func ParseHeader(payload []byte, p *Properties) (class uint16, bodySize uint64, err error) {
-	c := cursor{rest: payload}
-	class = c.short()
-	c.short() // weight, unused
-	bodySize = c.longlong()
+	c := cursor{Cursor: fieldtable.Cursor{Rest: payload}}
+	class = c.Short()
+	c.Short() // weight, unused
+	bodySize = c.Longlong()
 	c.properties(p)
-	if c.err == nil && len(c.rest) != 0 {
-		c.fail("bytes after the properties")
+	if c.Err == nil && len(c.Rest) != 0 {
+		c.Fail("bytes after the properties")
 	}
-	if c.err == nil && p.Has(HasHeaders) {
-		c.err = fieldtable.Check(p.Headers)
+	if c.Err == nil && p.Has(HasHeaders) {
+		c.Err = fieldtable.Check(p.Headers)
 	}
-	if c.err != nil {
-		return class, bodySize, fmt.Errorf("content header: %w", c.err)
+
+	if c.Err != nil {
+		return class, bodySize, fmt.Errorf("content header: %w", c.Err)
 	}
 	return class, bodySize, nil
 }
 
 func (c *cursor) properties(p *Properties) {
-	p.Flags = c.short()
+	p.Flags = c.Short()
 	if p.Flags&reservedFlags != 0 {
-		c.fail("reserved property flags")
+		c.Fail("reserved property flags")
 		return
 	}
+
 	c.property(p.Flags&HasContentType, &p.ContentType)
 	c.property(p.Flags&HasContentEncoding, &p.ContentEncoding)
 	if p.Has(HasHeaders) {
-		p.Headers = c.longBytes()
+		p.Headers = c.LongBytes()
 	}
 	if p.Has(HasDeliveryMode) {
-		p.DeliveryMode = c.octet()
+		p.DeliveryMode = c.Octet()
 	}
 	if p.Has(HasPriority) {
-		p.Priority = c.octet()
+		p.Priority = c.Octet()
 	}
+
 	c.property(p.Flags&HasCorrelationID, &p.CorrelationID)
 	c.property(p.Flags&HasReplyTo, &p.ReplyTo)
 	c.property(p.Flags&HasExpiration, &p.Expiration)
 	c.property(p.Flags&HasMessageID, &p.MessageID)
 	if p.Has(HasTimestamp) {
-		p.Timestamp = c.longlong()
+		p.Timestamp = c.Longlong()
 	}
+
 	c.property(p.Flags&HasType, &p.Type)
 	c.property(p.Flags&HasUserID, &p.UserID)
 	c.property(p.Flags&HasAppID, &p.AppID)
@@ -87,7 +91,7 @@ func (c *cursor) properties(p *Properties) {
 
 func (c *cursor) property(set uint16, to *[]byte) {
 	if set != 0 {
-		*to = c.shortBytes()
+		*to = c.ShortBytes()
 	}
 }
 
@@ -105,6 +109,7 @@ func appendProperties(b []byte, p *Properties) []byte {
 	if p.Has(HasPriority) {
 		b = append(b, p.Priority)
 	}
+
 	b = appendProperty(b, p.Flags&HasCorrelationID, p.CorrelationID)
 	b = appendProperty(b, p.Flags&HasReplyTo, p.ReplyTo)
 	b = appendProperty(b, p.Flags&HasExpiration, p.Expiration)
@@ -112,6 +117,7 @@ func appendProperties(b []byte, p *Properties) []byte {
 	if p.Has(HasTimestamp) {
 		b = appendLonglong(b, p.Timestamp)
 	}
+
 	b = appendProperty(b, p.Flags&HasType, p.Type)
 	b = appendProperty(b, p.Flags&HasUserID, p.UserID)
 	b = appendProperty(b, p.Flags&HasAppID, p.AppID)
@@ -141,6 +147,7 @@ func HeaderFrameSize(p *Properties) int {
 			size += 1 + min(len(t.text), math.MaxUint8)
 		}
 	}
+
 	if p.Has(HasHeaders) {
 		size += 4 + len(p.Headers)
 	}

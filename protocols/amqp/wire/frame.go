@@ -91,6 +91,7 @@ func (f *FrameReader) Next() (Frame, error) {
 	if err := f.need(frameHeadSize); err != nil {
 		return Frame{}, err
 	}
+
 	head := f.buf[f.r:]
 	fr := Frame{Type: head[0], Channel: binary.BigEndian.Uint16(head[1:])}
 	size := binary.BigEndian.Uint32(head[3:])
@@ -99,6 +100,7 @@ func (f *FrameReader) Next() (Frame, error) {
 	default:
 		return fr, &FrameError{Type: fr.Type, Octets: f.some(int64(size)), Problem: "unknown_frame"}
 	}
+
 	if uint64(size) > uint64(f.max) {
 		return fr, &FrameError{Type: fr.Type, Problem: fmt.Sprintf("{frame_too_large,%d,%d}", size, f.max-FrameOverhead)}
 	}
@@ -109,6 +111,7 @@ func (f *FrameReader) Next() (Frame, error) {
 		}
 		return fr, err
 	}
+
 	b := f.buf[f.r : f.r+n+FrameOverhead]
 	fr.Payload = b[frameHeadSize : frameHeadSize+n : frameHeadSize+n]
 	if end := b[n+frameHeadSize]; end != frameEnd {
@@ -165,6 +168,7 @@ func (f *FrameReader) makeRoom(n int) {
 		f.buf, f.r = grown, 0
 		return
 	}
+
 	if f.r > 0 {
 		f.w = copy(f.buf, f.buf[f.r:f.w])
 		f.r = 0

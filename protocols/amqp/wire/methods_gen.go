@@ -372,8 +372,8 @@ type ConnectionStart struct {
 func (*ConnectionStart) ID() ID { return IDConnectionStart }
 
 func (m *ConnectionStart) read(c *cursor) {
-	m.VersionMajor = c.octet()
-	m.VersionMinor = c.octet()
+	m.VersionMajor = c.Octet()
+	m.VersionMinor = c.Octet()
 	m.ServerProperties = c.table()
 	m.Mechanisms = c.longstr()
 	m.Locales = c.longstr()
@@ -463,9 +463,9 @@ type ConnectionTune struct {
 func (*ConnectionTune) ID() ID { return IDConnectionTune }
 
 func (m *ConnectionTune) read(c *cursor) {
-	m.ChannelMax = c.short()
-	m.FrameMax = c.long()
-	m.Heartbeat = c.short()
+	m.ChannelMax = c.Short()
+	m.FrameMax = c.Long()
+	m.Heartbeat = c.Short()
 }
 
 func (m *ConnectionTune) append(b []byte) []byte {
@@ -487,9 +487,9 @@ type ConnectionTuneOk struct {
 func (*ConnectionTuneOk) ID() ID { return IDConnectionTuneOk }
 
 func (m *ConnectionTuneOk) read(c *cursor) {
-	m.ChannelMax = c.short()
-	m.FrameMax = c.long()
-	m.Heartbeat = c.short()
+	m.ChannelMax = c.Short()
+	m.FrameMax = c.Long()
+	m.Heartbeat = c.Short()
 }
 
 func (m *ConnectionTuneOk) append(b []byte) []byte {
@@ -511,7 +511,7 @@ func (*ConnectionOpen) ID() ID { return IDConnectionOpen }
 func (m *ConnectionOpen) read(c *cursor) {
 	m.VirtualHost = c.shortstr()
 	c.shortstr()
-	c.octet()
+	c.Octet()
 }
 
 func (m *ConnectionOpen) append(b []byte) []byte {
@@ -551,10 +551,10 @@ type ConnectionClose struct {
 func (*ConnectionClose) ID() ID { return IDConnectionClose }
 
 func (m *ConnectionClose) read(c *cursor) {
-	m.ReplyCode = c.short()
+	m.ReplyCode = c.Short()
 	m.ReplyText = c.shortstr()
-	m.ClassID = c.short()
-	m.MethodID = c.short()
+	m.ClassID = c.Short()
+	m.MethodID = c.Short()
 }
 
 func (m *ConnectionClose) append(b []byte) []byte {
@@ -690,7 +690,7 @@ type ChannelFlow struct {
 func (*ChannelFlow) ID() ID { return IDChannelFlow }
 
 func (m *ChannelFlow) read(c *cursor) {
-	bits := c.octet()
+	bits := c.Octet()
 	m.Active = bits&1 != 0
 }
 
@@ -709,7 +709,7 @@ type ChannelFlowOk struct {
 func (*ChannelFlowOk) ID() ID { return IDChannelFlowOk }
 
 func (m *ChannelFlowOk) read(c *cursor) {
-	bits := c.octet()
+	bits := c.Octet()
 	m.Active = bits&1 != 0
 }
 
@@ -731,10 +731,10 @@ type ChannelClose struct {
 func (*ChannelClose) ID() ID { return IDChannelClose }
 
 func (m *ChannelClose) read(c *cursor) {
-	m.ReplyCode = c.short()
+	m.ReplyCode = c.Short()
 	m.ReplyText = c.shortstr()
-	m.ClassID = c.short()
-	m.MethodID = c.short()
+	m.ClassID = c.Short()
+	m.MethodID = c.Short()
 }
 
 func (m *ChannelClose) append(b []byte) []byte {
@@ -775,7 +775,7 @@ func (*AccessRequest) ID() ID { return IDAccessRequest }
 
 func (m *AccessRequest) read(c *cursor) {
 	m.Realm = c.shortstr()
-	bits := c.octet()
+	bits := c.Octet()
 	m.Exclusive = bits&1 != 0
 	m.Passive = bits&2 != 0
 	m.Active = bits&4 != 0
@@ -799,7 +799,7 @@ type AccessRequestOk struct {
 func (*AccessRequestOk) ID() ID { return IDAccessRequestOk }
 
 func (m *AccessRequestOk) read(c *cursor) {
-	m.Ticket = c.short()
+	m.Ticket = c.Short()
 }
 
 func (m *AccessRequestOk) append(b []byte) []byte {
@@ -824,10 +824,10 @@ type ExchangeDeclare struct {
 func (*ExchangeDeclare) ID() ID { return IDExchangeDeclare }
 
 func (m *ExchangeDeclare) read(c *cursor) {
-	c.short()
+	c.Short()
 	m.Exchange = c.shortstr()
 	m.Type = c.shortstr()
-	bits := c.octet()
+	bits := c.Octet()
 	m.Passive = bits&1 != 0
 	m.Durable = bits&2 != 0
 	m.AutoDelete = bits&4 != 0
@@ -871,9 +871,9 @@ type ExchangeDelete struct {
 func (*ExchangeDelete) ID() ID { return IDExchangeDelete }
 
 func (m *ExchangeDelete) read(c *cursor) {
-	c.short()
+	c.Short()
 	m.Exchange = c.shortstr()
-	bits := c.octet()
+	bits := c.Octet()
 	m.IfUnused = bits&1 != 0
 	m.NoWait = bits&2 != 0
 }
@@ -913,11 +913,11 @@ type ExchangeBind struct {
 func (*ExchangeBind) ID() ID { return IDExchangeBind }
 
 func (m *ExchangeBind) read(c *cursor) {
-	c.short()
+	c.Short()
 	m.Destination = c.shortstr()
 	m.Source = c.shortstr()
 	m.RoutingKey = c.shortstr()
-	bits := c.octet()
+	bits := c.Octet()
 	m.NoWait = bits&1 != 0
 	m.Arguments = c.table()
 }
@@ -960,11 +960,11 @@ type ExchangeUnbind struct {
 func (*ExchangeUnbind) ID() ID { return IDExchangeUnbind }
 
 func (m *ExchangeUnbind) read(c *cursor) {
-	c.short()
+	c.Short()
 	m.Destination = c.shortstr()
 	m.Source = c.shortstr()
 	m.RoutingKey = c.shortstr()
-	bits := c.octet()
+	bits := c.Octet()
 	m.NoWait = bits&1 != 0
 	m.Arguments = c.table()
 }
@@ -1009,9 +1009,9 @@ type QueueDeclare struct {
 func (*QueueDeclare) ID() ID { return IDQueueDeclare }
 
 func (m *QueueDeclare) read(c *cursor) {
-	c.short()
+	c.Short()
 	m.Queue = c.shortstr()
-	bits := c.octet()
+	bits := c.Octet()
 	m.Passive = bits&1 != 0
 	m.Durable = bits&2 != 0
 	m.Exclusive = bits&4 != 0
@@ -1041,8 +1041,8 @@ func (*QueueDeclareOk) ID() ID { return IDQueueDeclareOk }
 
 func (m *QueueDeclareOk) read(c *cursor) {
 	m.Queue = c.shortstr()
-	m.MessageCount = c.long()
-	m.ConsumerCount = c.long()
+	m.MessageCount = c.Long()
+	m.ConsumerCount = c.Long()
 }
 
 func (m *QueueDeclareOk) append(b []byte) []byte {
@@ -1066,11 +1066,11 @@ type QueueBind struct {
 func (*QueueBind) ID() ID { return IDQueueBind }
 
 func (m *QueueBind) read(c *cursor) {
-	c.short()
+	c.Short()
 	m.Queue = c.shortstr()
 	m.Exchange = c.shortstr()
 	m.RoutingKey = c.shortstr()
-	bits := c.octet()
+	bits := c.Octet()
 	m.NoWait = bits&1 != 0
 	m.Arguments = c.table()
 }
@@ -1110,9 +1110,9 @@ type QueuePurge struct {
 func (*QueuePurge) ID() ID { return IDQueuePurge }
 
 func (m *QueuePurge) read(c *cursor) {
-	c.short()
+	c.Short()
 	m.Queue = c.shortstr()
-	bits := c.octet()
+	bits := c.Octet()
 	m.NoWait = bits&1 != 0
 }
 
@@ -1133,7 +1133,7 @@ type QueuePurgeOk struct {
 func (*QueuePurgeOk) ID() ID { return IDQueuePurgeOk }
 
 func (m *QueuePurgeOk) read(c *cursor) {
-	m.MessageCount = c.long()
+	m.MessageCount = c.Long()
 }
 
 func (m *QueuePurgeOk) append(b []byte) []byte {
@@ -1154,9 +1154,9 @@ type QueueDelete struct {
 func (*QueueDelete) ID() ID { return IDQueueDelete }
 
 func (m *QueueDelete) read(c *cursor) {
-	c.short()
+	c.Short()
 	m.Queue = c.shortstr()
-	bits := c.octet()
+	bits := c.Octet()
 	m.IfUnused = bits&1 != 0
 	m.IfEmpty = bits&2 != 0
 	m.NoWait = bits&4 != 0
@@ -1179,7 +1179,7 @@ type QueueDeleteOk struct {
 func (*QueueDeleteOk) ID() ID { return IDQueueDeleteOk }
 
 func (m *QueueDeleteOk) read(c *cursor) {
-	m.MessageCount = c.long()
+	m.MessageCount = c.Long()
 }
 
 func (m *QueueDeleteOk) append(b []byte) []byte {
@@ -1200,7 +1200,7 @@ type QueueUnbind struct {
 func (*QueueUnbind) ID() ID { return IDQueueUnbind }
 
 func (m *QueueUnbind) read(c *cursor) {
-	c.short()
+	c.Short()
 	m.Queue = c.shortstr()
 	m.Exchange = c.shortstr()
 	m.RoutingKey = c.shortstr()
@@ -1242,9 +1242,9 @@ type BasicQos struct {
 func (*BasicQos) ID() ID { return IDBasicQos }
 
 func (m *BasicQos) read(c *cursor) {
-	m.PrefetchSize = c.long()
-	m.PrefetchCount = c.short()
-	bits := c.octet()
+	m.PrefetchSize = c.Long()
+	m.PrefetchCount = c.Short()
+	bits := c.Octet()
 	m.Global = bits&1 != 0
 }
 
@@ -1285,10 +1285,10 @@ type BasicConsume struct {
 func (*BasicConsume) ID() ID { return IDBasicConsume }
 
 func (m *BasicConsume) read(c *cursor) {
-	c.short()
+	c.Short()
 	m.Queue = c.shortstr()
 	m.ConsumerTag = c.shortstr()
-	bits := c.octet()
+	bits := c.Octet()
 	m.NoLocal = bits&1 != 0
 	m.NoAck = bits&2 != 0
 	m.Exclusive = bits&4 != 0
@@ -1335,7 +1335,7 @@ func (*BasicCancel) ID() ID { return IDBasicCancel }
 
 func (m *BasicCancel) read(c *cursor) {
 	m.ConsumerTag = c.shortstr()
-	bits := c.octet()
+	bits := c.Octet()
 	m.NoWait = bits&1 != 0
 }
 
@@ -1376,10 +1376,10 @@ type BasicPublish struct {
 func (*BasicPublish) ID() ID { return IDBasicPublish }
 
 func (m *BasicPublish) read(c *cursor) {
-	c.short()
+	c.Short()
 	m.Exchange = c.shortstr()
 	m.RoutingKey = c.shortstr()
-	bits := c.octet()
+	bits := c.Octet()
 	m.Mandatory = bits&1 != 0
 	m.Immediate = bits&2 != 0
 }
@@ -1405,7 +1405,7 @@ type BasicReturn struct {
 func (*BasicReturn) ID() ID { return IDBasicReturn }
 
 func (m *BasicReturn) read(c *cursor) {
-	m.ReplyCode = c.short()
+	m.ReplyCode = c.Short()
 	m.ReplyText = c.shortstr()
 	m.Exchange = c.shortstr()
 	m.RoutingKey = c.shortstr()
@@ -1434,8 +1434,8 @@ func (*BasicDeliver) ID() ID { return IDBasicDeliver }
 
 func (m *BasicDeliver) read(c *cursor) {
 	m.ConsumerTag = c.shortstr()
-	m.DeliveryTag = c.longlong()
-	bits := c.octet()
+	m.DeliveryTag = c.Longlong()
+	bits := c.Octet()
 	m.Redelivered = bits&1 != 0
 	m.Exchange = c.shortstr()
 	m.RoutingKey = c.shortstr()
@@ -1461,9 +1461,9 @@ type BasicGet struct {
 func (*BasicGet) ID() ID { return IDBasicGet }
 
 func (m *BasicGet) read(c *cursor) {
-	c.short()
+	c.Short()
 	m.Queue = c.shortstr()
-	bits := c.octet()
+	bits := c.Octet()
 	m.NoAck = bits&1 != 0
 }
 
@@ -1488,12 +1488,12 @@ type BasicGetOk struct {
 func (*BasicGetOk) ID() ID { return IDBasicGetOk }
 
 func (m *BasicGetOk) read(c *cursor) {
-	m.DeliveryTag = c.longlong()
-	bits := c.octet()
+	m.DeliveryTag = c.Longlong()
+	bits := c.Octet()
 	m.Redelivered = bits&1 != 0
 	m.Exchange = c.shortstr()
 	m.RoutingKey = c.shortstr()
-	m.MessageCount = c.long()
+	m.MessageCount = c.Long()
 }
 
 func (m *BasicGetOk) append(b []byte) []byte {
@@ -1533,8 +1533,8 @@ type BasicAck struct {
 func (*BasicAck) ID() ID { return IDBasicAck }
 
 func (m *BasicAck) read(c *cursor) {
-	m.DeliveryTag = c.longlong()
-	bits := c.octet()
+	m.DeliveryTag = c.Longlong()
+	bits := c.Octet()
 	m.Multiple = bits&1 != 0
 }
 
@@ -1555,8 +1555,8 @@ type BasicReject struct {
 func (*BasicReject) ID() ID { return IDBasicReject }
 
 func (m *BasicReject) read(c *cursor) {
-	m.DeliveryTag = c.longlong()
-	bits := c.octet()
+	m.DeliveryTag = c.Longlong()
+	bits := c.Octet()
 	m.Requeue = bits&1 != 0
 }
 
@@ -1576,7 +1576,7 @@ type BasicRecoverAsync struct {
 func (*BasicRecoverAsync) ID() ID { return IDBasicRecoverAsync }
 
 func (m *BasicRecoverAsync) read(c *cursor) {
-	bits := c.octet()
+	bits := c.Octet()
 	m.Requeue = bits&1 != 0
 }
 
@@ -1595,7 +1595,7 @@ type BasicRecover struct {
 func (*BasicRecover) ID() ID { return IDBasicRecover }
 
 func (m *BasicRecover) read(c *cursor) {
-	bits := c.octet()
+	bits := c.Octet()
 	m.Requeue = bits&1 != 0
 }
 
@@ -1630,8 +1630,8 @@ type BasicNack struct {
 func (*BasicNack) ID() ID { return IDBasicNack }
 
 func (m *BasicNack) read(c *cursor) {
-	m.DeliveryTag = c.longlong()
-	bits := c.octet()
+	m.DeliveryTag = c.Longlong()
+	bits := c.Octet()
 	m.Multiple = bits&1 != 0
 	m.Requeue = bits&2 != 0
 }
@@ -1652,7 +1652,7 @@ type ConfirmSelect struct {
 func (*ConfirmSelect) ID() ID { return IDConfirmSelect }
 
 func (m *ConfirmSelect) read(c *cursor) {
-	bits := c.octet()
+	bits := c.Octet()
 	m.NoWait = bits&1 != 0
 }
 

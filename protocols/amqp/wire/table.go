@@ -13,9 +13,9 @@ type (
 
 // table reads a table with its length. Its names and strings are copied.
 func (c *cursor) table() Table {
-	t, err := fieldtable.Read(c.longBytes())
-	if err != nil && c.err == nil {
-		c.err, c.rest = err, nil
+	t, err := fieldtable.Read(c.LongBytes())
+	if err != nil && c.Err == nil {
+		c.Err, c.Rest = err, nil
 	}
 	return t
 }

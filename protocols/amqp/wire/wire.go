@@ -82,13 +82,13 @@ func (d *Decoder) Decode(m Method, payload []byte) error { return d.decode(m, pa
 
 func (d *Decoder) decode(m Method, payload []byte, alias bool) error {
 	c := &d.c
-	*c = cursor{rest: payload[4:], alias: alias}
+	*c = cursor{Cursor: fieldtable.Cursor{Rest: payload[4:]}, alias: alias}
 	m.read(c)
-	if c.err != nil {
-		return fmt.Errorf("%v: %w", m.ID(), c.err)
+	if c.Err != nil {
+		return fmt.Errorf("%v: %w", m.ID(), c.Err)
 	}
-	if len(c.rest) != 0 {
-		return fmt.Errorf("%v: %w: %d trailing bytes", m.ID(), ErrSyntax, len(c.rest))
+	if len(c.Rest) != 0 {
+		return fmt.Errorf("%v: %w: %d trailing bytes", m.ID(), ErrSyntax, len(c.Rest))
 	}
 	return nil
 }
@@ -102,81 +102,21 @@ func AppendMethod(b []byte, channel uint16, m Method) []byte {
 // cursor reads fields from a payload. After the first error, all reads return zero
 // values.
 type cursor struct {
-	rest  []byte
-	alias bool // strings alias rest instead of being copied
-	err   error
-}
-
-func (c *cursor) fail(what string) {
-	if c.err == nil {
-		c.err = fmt.Errorf("%w: %s", ErrSyntax, what)
-	}
-	c.rest = nil
-}
-
-// take returns the next n bytes, nil when there are fewer.
-func (c *cursor) take(n int) []byte {
-	if n > len(c.rest) {
-		c.fail("too short")
-		return nil
-	}
-	b := c.rest[:n:n]
-	c.rest = c.rest[n:]
-	return b
-}
-
-func (c *cursor) octet() uint8 {
-	if b := c.take(1); b != nil {
-		return b[0]
-	}
-	return 0
-}
-
-func (c *cursor) short() uint16 {
-	if b := c.take(2); b != nil {
-		return binary.BigEndian.Uint16(b)
-	}
-	return 0
-}
-
-func (c *cursor) long() uint32 {
-	if b := c.take(4); b != nil {
-		return binary.BigEndian.Uint32(b)
-	}
-	return 0
-}
-
-func (c *cursor) longlong() uint64 {
-	if b := c.take(8); b != nil {
-		return binary.BigEndian.Uint64(b)
-	}
-	return 0
+	fieldtable.Cursor
+	alias bool // strings alias the payload instead of being copied
 }
 
 // shortstr reads a short string, which must be UTF-8.
 func (c *cursor) shortstr() string {
-	b := c.take(int(c.octet()))
+	b := c.Take(int(c.Octet()))
 	if !utf8.Valid(b) {
-		c.fail("a short string that is not UTF-8")
+		c.Fail("a short string that is not UTF-8")
 		return ""
 	}
 	return c.str(b)
 }
 
-// shortBytes reads a short string of any bytes, aliased.
-func (c *cursor) shortBytes() []byte { return c.take(int(c.octet())) }
-
-func (c *cursor) longstr() string { return c.str(c.longBytes()) }
-
-// longBytes reads a long string, aliased.
-func (c *cursor) longBytes() []byte {
-	n := c.long()
-	if uint64(n) > uint64(len(c.rest)) {
-		c.fail("a length past the end")
-		return nil
-	}
-	return c.take(int(n))
-}
+func (c *cursor) longstr() string { return c.str(c.LongBytes()) }
 
 func (c *cursor) str(b []byte) string {
 	if !c.alias {

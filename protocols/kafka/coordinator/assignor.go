@@ -95,6 +95,7 @@ func assignRanges(members []assignee) [][]Partition {
 			a, b := &members[i], &members[j]
 			return cmp.Or(cmp.Compare(cmp.Or(a.instance, a.id), cmp.Or(b.instance, b.id)), cmp.Compare(a.id, b.id))
 		})
+
 		n, next := int32(len(t.subscribers)), int32(0)
 		for rank, i := range t.subscribers {
 			end := next + t.Partitions/n
@@ -160,6 +161,7 @@ func (u *uniform) keep(members []assignee) map[heldPartition]bool {
 			u.members[i].subscribes[t] = true
 		}
 	}
+
 	kept := map[heldPartition]bool{}
 	for i, m := range u.members {
 		for _, p := range members[i].previous {
@@ -201,11 +203,13 @@ func (u *uniform) balance() (moved bool) {
 			order = order[:last]
 			continue
 		}
+
 		moved = true
 		u.steps += len(order)
 		for i := to; i+1 < last && compareLoad(order[i], order[i+1]) > 0; i++ {
 			order[i], order[i+1] = order[i+1], order[i]
 		}
+
 		for i := last; i > 0 && compareLoad(order[i-1], order[i]) > 0; i-- {
 			order[i], order[i-1] = order[i-1], order[i]
 		}

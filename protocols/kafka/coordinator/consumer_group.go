@@ -66,16 +66,16 @@ func (s Subscription) equal(o Subscription) bool {
 	return s.Regex == o.Regex && slices.Equal(s.Names, o.Names)
 }
 
-func (m *consumer) classic() bool { return len(m.protocols) > 0 }
+func (c *consumer) classic() bool { return len(c.protocols) > 0 }
 
 // partitionBytes estimates the memory of a partition in a target, an assignment and the owners.
 const partitionBytes = 80
 
 // size estimates the member's memory use in bytes, without its partitions.
-func (m *consumer) size() int {
-	n := 512 + len(m.id) + len(m.instance) + len(m.rack) + len(m.clientID) + len(m.subscription.Regex)
-	n += protocolsSize(m.protocols) + 40*len(m.topics)
-	for _, name := range m.subscription.Names {
+func (c *consumer) size() int {
+	n := 512 + len(c.id) + len(c.instance) + len(c.rack) + len(c.clientID) + len(c.subscription.Regex)
+	n += protocolsSize(c.protocols) + 40*len(c.topics)
+	for _, name := range c.subscription.Names {
 		n += 16 + len(name)
 	}
 	return n
@@ -92,9 +92,9 @@ func (g *consumerGroup) byInstance(instance string) *consumer {
 	if instance == "" {
 		return nil
 	}
-	for _, m := range g.members {
-		if m.instance == instance {
-			return m
+	for _, c := range g.members {
+		if c.instance == instance {
+			return c
 		}
 	}
 	return nil
@@ -102,10 +102,10 @@ func (g *consumerGroup) byInstance(instance string) *consumer {
 
 // find returns the member that sent a request. A non-empty instance ID must belong to it.
 func (g *consumerGroup) find(id, instance string) (*consumer, Error) {
-	m := g.byID[id]
+	c := g.byID[id]
 	switch {
-	case m != nil && (instance == "" || m.instance == instance):
-		return m, OK
+	case c != nil && (instance == "" || c.instance == instance):
+		return c, OK
 	case g.byInstance(instance) != nil:
 		return nil, FencedInstance
 	}
@@ -131,19 +131,19 @@ func (g *consumerGroup) heartbeat(q *ConsumerHeartbeat, fits func(bytes int) boo
 
 // depart handles a heartbeat that leaves the group.
 func (g *consumerGroup) depart(q *ConsumerHeartbeat, now time.Time) Error {
-	m, err := g.find(q.Member, q.Instance)
+	c, err := g.find(q.Member, q.Instance)
 	switch {
 	case err != OK:
 		return err
-	case q.Epoch == LeaveEpoch || m.instance == "":
-		g.remove(m)
+	case q.Epoch == LeaveEpoch || c.instance == "":
+		g.remove(c)
 		g.rebalance()
 	default:
-		m.away = true
-		m.seen = now
-		m.deadline = time.Time{}
-		g.releaseRevoked(m)
-		g.releaseUnwanted(m)
+		c.away = true
+		c.seen = now
+		c.deadline = time.Time{}
+		g.releaseRevoked(c)
+		g.releaseUnwanted(c)
 		g.dirty = true
 	}
 	return OK
@@ -151,11 +151,12 @@ func (g *consumerGroup) depart(q *ConsumerHeartbeat, now time.Time) Error {
 
 // renew handles a heartbeat that joins the group or keeps a member in it.
 func (g *consumerGroup) renew(q *ConsumerHeartbeat, fits func(bytes int) bool, now time.Time) ConsumerState {
-	m, err := g.sender(q)
+	c, err := g.sender(q)
 	if err != OK {
 		return ConsumerState{Err: err}
 	}
-	next := *m
+
+	next := *c
 	next.id = q.Member
 	next.clientID, next.clientHost = q.ClientID, q.ClientHost
 	next.session = q.Session
@@ -165,114 +166,122 @@ func (g *consumerGroup) renew(q *ConsumerHeartbeat, fits func(bytes int) bool, n
 	if q.Rebalance >= 0 {
 		next.rebalance = min(q.Rebalance, maxSession)
 	}
+
 	if q.Rack != nil {
 		next.rack = *q.Rack
 	}
 	if q.Assignor != nil {
 		next.assignor = *q.Assignor
 	}
-	if err := g.update(m, &next, fits); err != OK {
+	if err := g.update(c, &next, fits); err != OK {
 		return ConsumerState{Err: err}
 	}
+
 	if q.Epoch == 0 {
-		g.restart(m)
+		g.restart(c)
 	}
-	m.seen = now
-	g.reconcile(m, q.Owned, q.Owned != nil, now)
-	if q.Epoch > 0 && q.Epoch != m.epoch {
-		m.previousEpoch = q.Epoch // even if several responses in a row are lost
+	c.seen = now
+	g.reconcile(c, q.Owned, q.Owned != nil, now)
+	if q.Epoch > 0 && q.Epoch != c.epoch {
+		c.previousEpoch = q.Epoch // even if several responses in a row are lost
 	}
 	if q.Owned != nil {
-		m.acknowledged = slices.Equal(q.Owned, m.assigned)
+		c.acknowledged = slices.Equal(q.Owned, c.assigned)
 	}
+
 	// The assignment is repeated until it is acknowledged, in case a response was lost.
-	return ConsumerState{Epoch: m.epoch, Assignment: m.assigned, HasAssignment: q.Full || q.Epoch != m.epoch || !m.acknowledged}
+	return ConsumerState{Epoch: c.epoch, Assignment: c.assigned, HasAssignment: q.Full || q.Epoch != c.epoch || !c.acknowledged}
 }
 
 // sender returns the member that sent a heartbeat. A new member is not in the group yet.
 func (g *consumerGroup) sender(q *ConsumerHeartbeat) (*consumer, Error) {
 	if q.Epoch == 0 {
-		m, err := g.joiner(q.Member, q.Instance)
-		if err == OK && m.id != "" && m.id != q.Member && !m.away && !m.classic() {
+		c, err := g.joiner(q.Member, q.Instance)
+		if err == OK && c.id != "" && c.id != q.Member && !c.away && !c.classic() {
 			return nil, UnreleasedInstance
 		}
-		return m, err
+		return c, err
 	}
-	m, err := g.find(q.Member, q.Instance)
+
+	c, err := g.find(q.Member, q.Instance)
 	switch {
 	case err != OK:
 		return nil, err
-	case m.classic():
+	case c.classic():
 		return nil, UnknownMember
-	case m.away:
+	case c.away:
 		return nil, FencedMemberEpoch
-	case q.Epoch == m.epoch:
-		return m, OK
+	case q.Epoch == c.epoch:
+		return c, OK
 	}
+
 	// The response that raised the member's epoch may have been lost.
-	if q.Epoch != m.previousEpoch || slices.ContainsFunc(q.Owned, func(p Partition) bool { return g.owners[p] != m }) {
+	if q.Epoch != c.previousEpoch || slices.ContainsFunc(q.Owned, func(p Partition) bool { return g.owners[p] != c }) {
 		return nil, FencedMemberEpoch
 	}
-	return m, OK
+	return c, OK
 }
 
 // joiner returns the member whose place a joining client takes, or a new member without an ID.
 func (g *consumerGroup) joiner(id, instance string) (*consumer, Error) {
-	m := g.byID[id]
+	c := g.byID[id]
 	switch {
-	case m != nil && m.instance != instance:
+	case c != nil && c.instance != instance:
 		return nil, FencedInstance
-	case m == nil:
-		m = g.byInstance(instance)
+	case c == nil:
+		c = g.byInstance(instance)
 	}
-	if m == nil {
-		m = &consumer{instance: instance}
+	if c == nil {
+		c = &consumer{instance: instance}
 	}
-	return m, OK
+	return c, OK
 }
 
 // restart records that a member has joined again, and so has given up its partitions.
-func (g *consumerGroup) restart(m *consumer) {
-	m.away = false
-	m.syncing = false
-	m.deadline = time.Time{}
-	m.oldestEpoch = 0
+func (g *consumerGroup) restart(c *consumer) {
+	c.away = false
+	c.syncing = false
+	c.deadline = time.Time{}
+	c.oldestEpoch = 0
 	g.dirty = true
 }
 
-// update replaces the details and the subscription of m with those of next, a modified copy. It
-// adds m to the group if it is new, and rebalances if necessary. After an error nothing has changed.
-func (g *consumerGroup) update(m, next *consumer, fits func(bytes int) bool) Error {
-	isNew := m.id == ""
-	resubscribed := !m.subscription.equal(next.subscription)
-	moved := !slices.Equal(m.topics, next.topics)
+// update replaces the details and the subscription of c with those of next, a modified copy. It
+// adds c to the group if it is new, and rebalances if necessary. After an error nothing has changed.
+func (g *consumerGroup) update(c, next *consumer, fits func(bytes int) bool) Error {
+	isNew := c.id == ""
+	resubscribed := !c.subscription.equal(next.subscription)
+	moved := !slices.Equal(c.topics, next.topics)
 	growth := next.size()
 	if !isNew {
-		growth -= m.size()
+		growth -= c.size()
 	}
 	if moved {
 		growth += g.partitionGrowth(next.topics)
 	}
+
 	switch {
 	case isNew && len(g.members) >= g.limits.Members, growth > 0 && g.size+growth > g.limits.GroupBytes:
 		return Full
 	case growth > 0 && !fits(growth):
 		return NotAvailable
 	}
-	if moved && !isNew && !resubscribed && !slices.Equal(m.resolved, next.topics) {
-		g.predict(m, next.topics)
+
+	if moved && !isNew && !resubscribed && !slices.Equal(c.resolved, next.topics) {
+		g.predict(c, next.topics)
 	}
-	rebalance := isNew || resubscribed || moved || m.assignor != next.assignor
-	if m.id != next.id || m.rack != next.rack || m.clientID != next.clientID || m.clientHost != next.clientHost ||
-		m.session != next.session || m.rebalance != next.rebalance || !sameProtocols(m.protocols, next.protocols) {
+	rebalance := isNew || resubscribed || moved || c.assignor != next.assignor
+	if c.id != next.id || c.rack != next.rack || c.clientID != next.clientID || c.clientHost != next.clientHost ||
+		c.session != next.session || c.rebalance != next.rebalance || !sameProtocols(c.protocols, next.protocols) {
 		g.dirty = true
 	}
-	delete(g.byID, m.id)
-	*m = *next
-	m.resolved = m.topics
-	g.byID[m.id] = m
+
+	delete(g.byID, c.id)
+	*c = *next
+	c.resolved = c.topics
+	g.byID[c.id] = c
 	if isNew {
-		g.members = append(g.members, m)
+		g.members = append(g.members, c)
 	}
 	if rebalance {
 		g.rebalance()
@@ -290,30 +299,30 @@ func (g *consumerGroup) partitionGrowth(topics []Topic) (n int) {
 	return n
 }
 
-// predict gives the topics that m has just found to the members that had the same ones, so that
+// predict gives the topics that c has just found to the members that had the same ones, so that
 // a new topic causes one rebalance and not one per member. A member with other permissions
 // corrects this in its next request, before it is assigned anything.
-func (g *consumerGroup) predict(m *consumer, topics []Topic) {
+func (g *consumerGroup) predict(c *consumer, topics []Topic) {
 	for _, o := range g.members {
-		if o != m && o.subscription.equal(m.subscription) && slices.Equal(o.topics, m.topics) {
+		if o != c && o.subscription.equal(c.subscription) && slices.Equal(o.topics, c.topics) {
 			o.topics = topics
 		}
 	}
 }
 
 // remove removes a member and frees its partitions. The caller must rebalance.
-func (g *consumerGroup) remove(m *consumer) {
-	g.free(m.assigned)
-	g.free(m.revoking)
-	delete(g.byID, m.id)
-	g.members = slices.DeleteFunc(g.members, func(o *consumer) bool { return o == m })
+func (g *consumerGroup) remove(c *consumer) {
+	g.free(c.assigned)
+	g.free(c.revoking)
+	delete(g.byID, c.id)
+	g.members = slices.DeleteFunc(g.members, func(o *consumer) bool { return o == c })
 }
 
 // assignor returns the assignor that most members prefer.
 func (g *consumerGroup) assignor() string {
 	votes := map[string]int{}
-	for _, m := range g.members {
-		votes[m.assignor]++
+	for _, c := range g.members {
+		votes[c.assignor]++
 	}
 	if votes[RangeAssignor] > votes[UniformAssignor] {
 		return RangeAssignor
@@ -329,23 +338,26 @@ func (g *consumerGroup) rebalance() {
 	for p := range g.owners {
 		names[p.Topic] = g.names[p.Topic]
 	}
+
 	members := make([]assignee, len(g.members))
-	for i, m := range g.members {
-		members[i] = assignee{id: m.id, instance: m.instance, topics: m.topics, previous: m.target}
-		for _, t := range m.topics {
+	for i, c := range g.members {
+		members[i] = assignee{id: c.id, instance: c.instance, topics: c.topics, previous: c.target}
+		for _, t := range c.topics {
 			names[t.ID] = t.Name
 		}
 	}
+
 	g.names = names
 	assign := assignUniformly
 	if g.assignor() == RangeAssignor {
 		assign = assignRanges
 	}
+
 	for i, target := range assign(members) {
-		m := g.members[i]
-		m.target = target
-		if m.away {
-			g.releaseUnwanted(m)
+		c := g.members[i]
+		c.target = target
+		if c.away {
+			g.releaseUnwanted(c)
 		}
 	}
 }
@@ -356,37 +368,38 @@ func (g *consumerGroup) commit(id, instance string, epoch int32, _ time.Time) Er
 	if epoch < 0 && len(g.members) == 0 {
 		return OK
 	}
-	m, err := g.find(id, instance)
+
+	c, err := g.find(id, instance)
 	switch {
 	case err != OK:
 		return err
-	case m.away:
+	case c.away:
 		return StaleMemberEpoch
-	case epoch == m.epoch:
+	case epoch == c.epoch:
 		return OK
-	case m.classic():
+	case c.classic():
 		return IllegalGeneration
-	case m.oldestEpoch > 0 && m.oldestEpoch <= epoch && epoch < m.epoch:
+	case c.oldestEpoch > 0 && c.oldestEpoch <= epoch && epoch < c.epoch:
 		return OK
 	}
 	return StaleMemberEpoch
 }
 
 // expires returns when the member is removed unless it acts.
-func (m *consumer) expires() time.Time {
-	at := m.seen.Add(m.session)
-	if m.deadline.IsZero() {
+func (c *consumer) expires() time.Time {
+	at := c.seen.Add(c.session)
+	if c.deadline.IsZero() {
 		return at
 	}
-	return earliest(at, m.deadline)
+	return earliest(at, c.deadline)
 }
 
 // tick removes the members whose session or rebalance timeout has expired by now.
 func (g *consumerGroup) tick(now time.Time) {
 	before := len(g.members)
-	for _, m := range slices.Clone(g.members) {
-		if !now.Before(m.expires()) {
-			g.remove(m)
+	for _, c := range slices.Clone(g.members) {
+		if !now.Before(c.expires()) {
+			g.remove(c)
 		}
 	}
 	if len(g.members) < before {
@@ -398,8 +411,8 @@ func (g *consumerGroup) tick(now time.Time) {
 // next returns the earliest deadline for tick, or never.
 func (g *consumerGroup) next() time.Time {
 	at := never
-	for _, m := range g.members {
-		at = earliest(at, m.expires())
+	for _, c := range g.members {
+		at = earliest(at, c.expires())
 	}
 	return at
 }
@@ -460,8 +473,8 @@ func (g *consumerGroup) measure() {
 	for _, name := range g.names {
 		g.size += len(name)
 	}
-	for _, m := range g.members {
-		g.size += m.size() + partitionBytes*len(m.target)
+	for _, c := range g.members {
+		g.size += c.size() + partitionBytes*len(c.target)
 	}
 }
 
@@ -470,7 +483,7 @@ func (g *consumerGroup) state() State {
 	switch {
 	case g.idle():
 		return Empty
-	case slices.ContainsFunc(g.members, func(m *consumer) bool { return !g.reconciled(m) }):
+	case slices.ContainsFunc(g.members, func(c *consumer) bool { return !g.reconciled(c) }):
 		return Reconciling
 	}
 	return Stable

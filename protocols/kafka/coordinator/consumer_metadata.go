@@ -30,35 +30,38 @@ func (g *consumerGroup) appendMetadata(b []byte) []byte {
 		b = appendBytes(append(b, id[:]...), g.names[id])
 	}
 	b = appendUint(b, uint64(len(g.members)))
-	for _, m := range g.members {
-		b = m.appendMetadata(b, position)
+	for _, c := range g.members {
+		b = c.appendMetadata(b, position)
 	}
 	return b
 }
 
-func (m *consumer) appendMetadata(b []byte, position map[TopicID]uint64) []byte {
-	for _, s := range []string{m.id, m.instance, m.rack, m.clientID, m.clientHost, m.assignor, m.subscription.Regex} {
+func (c *consumer) appendMetadata(b []byte, position map[TopicID]uint64) []byte {
+	for _, s := range []string{c.id, c.instance, c.rack, c.clientID, c.clientHost, c.assignor, c.subscription.Regex} {
 		b = appendBytes(b, s)
 	}
-	for _, n := range []int64{m.session.Milliseconds(), m.rebalance.Milliseconds(), int64(m.epoch), int64(m.previousEpoch), int64(m.oldestEpoch)} {
+	for _, n := range []int64{c.session.Milliseconds(), c.rebalance.Milliseconds(), int64(c.epoch), int64(c.previousEpoch), int64(c.oldestEpoch)} {
 		b = appendUint(b, uint64(n))
 	}
-	b = kbin.AppendBool(b, m.away)
-	b = appendUint(b, uint64(len(m.subscription.Names)))
-	for _, name := range m.subscription.Names {
+
+	b = kbin.AppendBool(b, c.away)
+	b = appendUint(b, uint64(len(c.subscription.Names)))
+	for _, name := range c.subscription.Names {
 		b = appendBytes(b, name)
 	}
-	b = appendUint(b, uint64(len(m.topics)))
-	for _, t := range m.topics {
+
+	b = appendUint(b, uint64(len(c.topics)))
+	for _, t := range c.topics {
 		b = appendUint(appendUint(b, position[t.ID]), uint64(t.Partitions))
 	}
-	for _, set := range [][]Partition{m.target, m.assigned, m.revoking} {
+
+	for _, set := range [][]Partition{c.target, c.assigned, c.revoking} {
 		b = appendUint(b, uint64(len(set)))
 		for _, p := range set {
 			b = appendUint(appendUint(b, position[p.Topic]), uint64(p.Index))
 		}
 	}
-	return appendProtocols(b, m.protocols)
+	return appendProtocols(b, c.protocols)
 }
 
 // decodeConsumerGroup decodes and validates the metadata of a consumer group. The result does not
@@ -67,6 +70,7 @@ func decodeConsumerGroup(b []byte) (*consumerGroup, error) {
 	r := newReader(b[1:])
 	g := newConsumerGroup(nil, nil)
 	g.epoch = int32(r.upTo(maxRestored))
+
 	topics := make([]Topic, r.countOf(len(TopicID{})))
 	for i := range topics {
 		t := &topics[i]
@@ -74,10 +78,12 @@ func decodeConsumerGroup(b []byte) (*consumerGroup, error) {
 		t.Name = readText(r)
 		g.names[t.ID] = t.Name
 	}
+
 	const least = 19 // bytes of a member
 	for n := r.countOf(least); n > 0 && !r.failed(); n-- {
 		g.members = append(g.members, readConsumer(r, topics))
 	}
+
 	if err := r.done(); err != nil {
 		return nil, fmt.Errorf("%w: %w", errBadMetadata, err)
 	}
@@ -85,20 +91,23 @@ func decodeConsumerGroup(b []byte) (*consumerGroup, error) {
 }
 
 func readConsumer(r *reader, topics []Topic) *consumer {
-	m := &consumer{}
-	for _, s := range []*string{&m.id, &m.instance, &m.rack, &m.clientID, &m.clientHost, &m.assignor, &m.subscription.Regex} {
+	c := &consumer{}
+	for _, s := range []*string{&c.id, &c.instance, &c.rack, &c.clientID, &c.clientHost, &c.assignor, &c.subscription.Regex} {
 		*s = readText(r)
 	}
-	for _, d := range []*time.Duration{&m.session, &m.rebalance} {
+
+	for _, d := range []*time.Duration{&c.session, &c.rebalance} {
 		*d = time.Duration(r.upTo(math.MaxInt32)) * time.Millisecond
 	}
-	for _, epoch := range []*int32{&m.epoch, &m.previousEpoch, &m.oldestEpoch} {
+	for _, epoch := range []*int32{&c.epoch, &c.previousEpoch, &c.oldestEpoch} {
 		*epoch = int32(r.upTo(maxRestored))
 	}
-	m.away = r.Bool()
+
+	c.away = r.Bool()
 	for range r.countOf(1) {
-		m.subscription.Names = append(m.subscription.Names, readText(r))
+		c.subscription.Names = append(c.subscription.Names, readText(r))
 	}
+
 	readTopic := func() Topic {
 		if i := r.upTo(math.MaxInt32); i < len(topics) {
 			return topics[i]
@@ -106,39 +115,43 @@ func readConsumer(r *reader, topics []Topic) *consumer {
 		r.fail("topic index")
 		return Topic{}
 	}
+
 	const least = 2 // bytes of a topic or a partition
 	for range r.countOf(least) {
 		t := readTopic()
 		t.Partitions = int32(r.upTo(maxPartitionIndex))
-		m.topics = append(m.topics, t)
+		c.topics = append(c.topics, t)
 	}
-	m.resolved = m.topics
-	for _, set := range []*[]Partition{&m.target, &m.assigned, &m.revoking} {
+
+	c.resolved = c.topics
+	for _, set := range []*[]Partition{&c.target, &c.assigned, &c.revoking} {
 		for range r.countOf(least) {
 			*set = append(*set, Partition{readTopic().ID, int32(r.upTo(maxPartitionIndex))})
 		}
 		*set = toSet(*set)
 	}
-	m.protocols = readProtocols(r)
-	return m
+	c.protocols = readProtocols(r)
+	return c
 }
 
 // index fills the lookup tables of a decoded group. It returns an error if the group violates an
 // invariant.
 func (g *consumerGroup) index() error {
 	targeted := map[Partition]bool{}
-	for _, m := range g.members {
-		if m.id == "" || g.byID[m.id] != nil || m.epoch > g.epoch || m.session <= 0 {
-			return fmt.Errorf("%w: member %q is repeated or invalid", errBadMetadata, m.id)
+	for _, c := range g.members {
+		if c.id == "" || g.byID[c.id] != nil || c.epoch > g.epoch || c.session <= 0 {
+			return fmt.Errorf("%w: member %q is repeated or invalid", errBadMetadata, c.id)
 		}
-		g.byID[m.id] = m
-		for _, p := range slices.Concat(m.assigned, m.revoking) {
+
+		g.byID[c.id] = c
+		for _, p := range slices.Concat(c.assigned, c.revoking) {
 			if g.owners[p] != nil {
 				return fmt.Errorf("%w: partition %d of %q has two owners", errBadMetadata, p.Index, g.names[p.Topic])
 			}
-			g.owners[p] = m
+			g.owners[p] = c
 		}
-		for _, p := range m.target {
+
+		for _, p := range c.target {
 			if targeted[p] {
 				return fmt.Errorf("%w: partition %d of %q is in two targets", errBadMetadata, p.Index, g.names[p.Topic])
 			}
@@ -152,10 +165,10 @@ func (g *consumerGroup) index() error {
 func (g *consumerGroup) start(limits *Limits, out *outbox, now time.Time) {
 	g.limits = limits
 	g.outbox = out
-	for _, m := range g.members {
-		m.seen = now
-		if len(m.revoking) > 0 {
-			m.deadline = now.Add(m.rebalance)
+	for _, c := range g.members {
+		c.seen = now
+		if len(c.revoking) > 0 {
+			c.deadline = now.Add(c.rebalance)
 		}
 	}
 	g.measure()

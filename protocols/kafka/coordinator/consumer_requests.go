@@ -45,10 +45,11 @@ func (c *Coordinator) ConsumerHeartbeat(key Key, q ConsumerHeartbeat, reply func
 	case !validName(key.Group):
 		refuse(InvalidGroupID)
 		return
-	case q.Member == "" || len(q.Member) > maxID || len(q.Instance) > maxID || q.Rack != nil && len(*q.Rack) > maxID:
+	case q.Member == "" || len(q.Member) > maxID || len(q.Instance) > maxID || (q.Rack != nil && len(*q.Rack) > maxID):
 		refuse(invalidRequest)
 		return
 	}
+
 	err := c.apply(key, q.Epoch == 0, func(e *entry, now time.Time) {
 		if old, ok := e.machine.(*group); ok && q.Epoch == 0 {
 			if g := upgrade(old, q.Lookup, now); g != nil {
@@ -64,6 +65,7 @@ func (c *Coordinator) ConsumerHeartbeat(key Key, q ConsumerHeartbeat, reply func
 			e.out = append(e.out, func() { refuse(UnknownMember) })
 		}
 	})
+
 	if err != OK {
 		refuse(asMemberError(err))
 	}
@@ -162,18 +164,20 @@ func (g *consumerGroup) byTopic(set []Partition) []TopicPartitions {
 func (c *Coordinator) DescribeConsumers(key Key) (d ConsumerDescription, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	g := c.consumerGroup(key)
 	if g == nil {
 		return d, false
 	}
+
 	d = ConsumerDescription{State: g.state(), Epoch: g.epoch, Assignor: g.assignor()}
-	for _, m := range g.members {
+	for _, c := range g.members {
 		o := ConsumerMember{
-			ID: m.id, Instance: m.instance, Rack: m.rack, ClientID: m.clientID, ClientHost: m.clientHost,
-			Epoch: m.epoch, Classic: m.classic(), Subscription: m.subscription, Topics: m.topics,
-			Assignment: g.byTopic(m.assigned), Target: g.byTopic(m.target),
+			ID: c.id, Instance: c.instance, Rack: c.rack, ClientID: c.clientID, ClientHost: c.clientHost,
+			Epoch: c.epoch, Classic: c.classic(), Subscription: c.subscription, Topics: c.topics,
+			Assignment: g.byTopic(c.assigned), Target: g.byTopic(c.target),
 		}
-		if m.away {
+		if c.away {
 			o.Epoch = StaticLeaveEpoch
 		}
 		d.Members = append(d.Members, o)
@@ -184,8 +188,8 @@ func (c *Coordinator) DescribeConsumers(key Key) (d ConsumerDescription, ok bool
 // describe implements machine. The members have neither metadata nor an assignment.
 func (g *consumerGroup) describe() Description {
 	d := Description{Type: ConsumerType, State: g.state(), ProtocolType: ConsumerProtocolType, Protocol: g.assignor()}
-	for _, m := range g.members {
-		d.Members = append(d.Members, Member{ID: m.id, Instance: m.instance, ClientID: m.clientID, ClientHost: m.clientHost})
+	for _, c := range g.members {
+		d.Members = append(d.Members, Member{ID: c.id, Instance: c.instance, ClientID: c.clientID, ClientHost: c.clientHost})
 	}
 	return d
 }

@@ -129,6 +129,7 @@ func (c *Coordinator) Close() {
 		<-c.done
 		return
 	}
+
 	c.closed = true
 	close(c.stop)
 	c.cancel()
@@ -137,6 +138,7 @@ func (c *Coordinator) Close() {
 		out = append(out, c.unload(e, NotAvailable)...)
 	}
 	c.mu.Unlock()
+
 	<-c.done
 	c.work.Wait()
 	send(out)
@@ -168,11 +170,13 @@ func (c *Coordinator) tick() time.Duration {
 			c.mu.Unlock()
 			return time.Hour
 		}
+
 		e := c.timers[0]
 		if wait := e.at.Sub(now); wait > 0 {
 			c.mu.Unlock()
 			return min(wait, time.Hour)
 		}
+
 		e.tick(now)
 		out := c.finish(e)
 		c.mu.Unlock()
@@ -198,6 +202,7 @@ func (c *Coordinator) apply(key Key, create bool, fn func(e *entry, now time.Tim
 	case !ok:
 		e = c.add(key)
 	}
+
 	fn(e, time.Now())
 	out := c.finish(e)
 	c.mu.Unlock()
@@ -213,6 +218,7 @@ func (c *Coordinator) evictEmpty() {
 	if len(c.groups) < c.limits.Groups {
 		return
 	}
+
 	tries := 0
 	for _, e := range c.groups {
 		if e.idle() && e.exists() && !e.emptied && e.saving == nil {
@@ -271,6 +277,7 @@ func (c *Coordinator) finish(e *entry) (out []func()) {
 	case e.expireAt.IsZero():
 		e.expireAt = now.Add(c.limits.EmptyRetention)
 	}
+
 	c.scheduleSave(e, now)
 	out, e.out = e.out, nil
 	e.charge()
@@ -279,6 +286,7 @@ func (c *Coordinator) finish(e *entry) (out []func()) {
 		c.markAbsent(e.key)
 		return out
 	}
+
 	e.at = e.machine.next()
 	if e.idle() && e.saving == nil {
 		e.at = e.retryAt
@@ -286,6 +294,7 @@ func (c *Coordinator) finish(e *entry) (out []func()) {
 			e.at = e.expireAt
 		}
 	}
+
 	if e.index < 0 {
 		heap.Push(&c.timers, e)
 	} else {
@@ -317,6 +326,7 @@ func (c *Coordinator) Join(tenant string, q Join, reply func(Joined)) {
 		refuse(InvalidSession)
 		return
 	}
+
 	// Cap the rebalance timeout to keep timers bounded.
 	q.Rebalance = min(max(q.Rebalance, 0), c.limits.MaxSession)
 	err := c.apply(Key{tenant, q.Group}, true, func(e *entry, now time.Time) {
@@ -332,6 +342,7 @@ func (c *Coordinator) Join(tenant string, q Join, reply func(Joined)) {
 			e.out = append(e.out, func() { refuse(NotAvailable) })
 		}
 	})
+
 	if err != OK {
 		refuse(err)
 	}
@@ -343,10 +354,12 @@ func (c *Coordinator) Sync(tenant string, q Sync, reply func(Synced)) {
 		reply(Synced{Err: InvalidGroupID})
 		return
 	}
+
 	size := 0
 	for _, a := range q.Assignments {
 		size += len(a)
 	}
+
 	err := c.apply(Key{tenant, q.Group}, false, func(e *entry, now time.Time) {
 		if g, ok := e.machine.(*group); ok && size > 0 && !e.admit(size-g.assignedBytes()) {
 			e.out = append(e.out, func() { reply(Synced{Err: NotAvailable}) })
@@ -364,6 +377,7 @@ func (c *Coordinator) Heartbeat(key Key, member, instance string, generation int
 	if !validName(key.Group) {
 		return InvalidGroupID
 	}
+
 	refused := c.apply(key, false, func(e *entry, now time.Time) {
 		switch g := e.machine.(type) {
 		case *group:
@@ -421,6 +435,7 @@ func (c *Coordinator) Delete(ctx context.Context, key Key) Error {
 			done <- NotAvailable
 			return
 		}
+
 		g := newGroup(&c.limits)
 		g.outbox = e.outbox
 		g.size = 0
@@ -431,9 +446,11 @@ func (c *Coordinator) Delete(ctx context.Context, key Key) Error {
 	if err == NotFound {
 		return OK
 	}
+
 	if err != OK {
 		return err
 	}
+
 	select {
 	case err := <-done:
 		return err

@@ -93,6 +93,7 @@ func (g *group) find(id, instance string) (*member, Error) {
 		}
 		return m, OK
 	}
+
 	if m := g.byID(id); m != nil {
 		return m, OK
 	}
@@ -121,6 +122,7 @@ func (g *group) commit(id, instance string, generation int32, now time.Time) Err
 	if generation < 0 && len(g.members) == 0 {
 		return OK
 	}
+
 	m, err := g.find(id, instance)
 	switch {
 	case err != OK:
@@ -143,6 +145,7 @@ func (g *group) leave(id, instance string, now time.Time) Error {
 			return OK
 		}
 	}
+
 	var m *member
 	var err Error
 	if instance != "" && id == "" {
@@ -153,6 +156,7 @@ func (g *group) leave(id, instance string, now time.Time) Error {
 	} else {
 		m, err = g.find(id, instance)
 	}
+
 	if err != OK {
 		return err
 	}
@@ -211,11 +215,13 @@ func (g *group) tick(now time.Time) {
 			delete(g.pending, id)
 		}
 	}
+
 	for _, m := range slices.Clone(g.members) {
 		if !now.Before(m.expires()) {
 			g.remove(m, now)
 		}
 	}
+
 	if g.state == Preparing {
 		if !now.Before(g.joinBy) {
 			g.dropUnjoined(now)
@@ -225,6 +231,7 @@ func (g *group) tick(now time.Time) {
 		}
 		g.tryGeneration(now)
 	}
+
 	if !g.syncBy.IsZero() && !now.Before(g.syncBy) {
 		g.dropUnsynced(now)
 	}
@@ -256,6 +263,7 @@ func (g *group) next() time.Time {
 	for _, until := range g.pending {
 		earlier(until)
 	}
+
 	for _, m := range g.members {
 		earlier(m.expires())
 	}
@@ -265,6 +273,7 @@ func (g *group) next() time.Time {
 			earlier(g.initial)
 		}
 	}
+
 	if !g.syncBy.IsZero() {
 		earlier(g.syncBy)
 	}

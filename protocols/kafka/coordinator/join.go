@@ -23,12 +23,14 @@ func (g *group) join(q *Join, now time.Time, reply func(Joined)) {
 		g.joinNew(q, now, reply, refuse)
 		return
 	}
+
 	_, expected := g.pending[q.Member]
 	if expected && q.Instance == "" {
 		delete(g.pending, q.Member)
 		g.addMember(q, q.Member, now, reply, refuse)
 		return
 	}
+
 	m, err := g.find(q.Member, q.Instance)
 	if err != OK {
 		refuse(err, q.Member)
@@ -47,6 +49,7 @@ func (g *group) joinNew(q *Join, now time.Time, reply func(Joined), refuse func(
 		g.addMember(q, q.NewID, now, reply, refuse)
 		return
 	}
+
 	if !q.RequireKnownID {
 		g.addMember(q, q.NewID, now, reply, refuse)
 		return
@@ -70,10 +73,11 @@ func (g *group) compatible(q *Join) bool {
 	if q.ProtocolType != g.protocolType {
 		return false
 	}
+
 	return slices.ContainsFunc(q.Protocols, func(p Protocol) bool {
 		for _, m := range g.members {
 			// Skip the joining member, whose protocols are being replaced.
-			own := q.Member != "" && m.id == q.Member || q.Instance != "" && m.instance == q.Instance
+			own := (q.Member != "" && m.id == q.Member) || (q.Instance != "" && m.instance == q.Instance)
 			if !own && !m.supports(p.Name) {
 				return false
 			}
@@ -92,6 +96,7 @@ func (g *group) addMember(q *Join, id string, now time.Time, reply func(Joined),
 		refuse(Full, "")
 		return
 	}
+
 	m.joining = reply
 	first := len(g.members) == 0
 	g.members = append(g.members, m)
@@ -102,6 +107,7 @@ func (g *group) addMember(q *Join, id string, now time.Time, reply func(Joined),
 	if first {
 		g.protocolType = q.ProtocolType
 	}
+
 	if g.state == Preparing && !g.initial.IsZero() {
 		// Extend the initial delay for further members, up to the rebalance timeout.
 		g.initial = earliest(now.Add(g.limits.InitialDelay), g.joinBy)
@@ -126,6 +132,7 @@ func (g *group) rejoin(m *member, q *Join, now time.Time, reply func(Joined)) {
 		}
 	case Preparing, Empty, Dead:
 	}
+
 	g.fail(m, UnknownMember) // an older request of the same member
 	g.update(m, q)
 	m.joining = reply
@@ -156,11 +163,13 @@ func (g *group) replace(m *member, q *Join, now time.Time, reply func(Joined)) {
 	if wasLeader {
 		g.leader = m.id
 	}
+
 	if g.state != Stable || g.selectProtocol() != g.protocol {
 		m.joining = reply
 		g.rebalance(now)
 		return
 	}
+
 	result := g.joined(m)
 	if q.CanSkip {
 		result.SkipAssignment = wasLeader
@@ -169,6 +178,7 @@ func (g *group) replace(m *member, q *Join, now time.Time, reply func(Joined)) {
 		// itself as leader, so report the old leader ID.
 		result.Leader, result.Members = oldLeader, nil
 	}
+
 	g.afterSave = append(g.afterSave, func(err Error, _ time.Time) {
 		if err != OK {
 			result = Joined{Err: err, Generation: -1, Member: q.Member}

@@ -69,10 +69,12 @@ func decodeMetadata(b []byte) (*groupMetadata, error) {
 	if v := r.upTo(math.MaxUint8); v != metadataVersion {
 		return nil, fmt.Errorf("%w: unknown version %d", errBadMetadata, v)
 	}
+
 	m := &groupMetadata{generation: int32(r.upTo(maxRestored))}
 	m.protocolType = readText(r)
 	m.protocol = readText(r)
 	m.leader = readText(r)
+
 	const least = 8 // bytes of a member
 	for range r.countOf(least) {
 		m.members = append(m.members, readMember(r))
@@ -80,6 +82,7 @@ func decodeMetadata(b []byte) (*groupMetadata, error) {
 			break
 		}
 	}
+
 	if err := r.done(); err != nil {
 		return nil, fmt.Errorf("%w: %w", errBadMetadata, err)
 	}
@@ -91,16 +94,18 @@ func decodeMetadata(b []byte) (*groupMetadata, error) {
 func StoredMembers(metadata []byte, fn func(protocolType, id, clientID, host string, assignment []byte)) {
 	if isConsumerMetadata(metadata) {
 		if g, err := decodeConsumerGroup(metadata); err == nil {
-			for _, m := range g.members {
-				fn(ConsumerProtocolType, m.id, m.clientID, m.clientHost, g.classicAssignment(m))
+			for _, c := range g.members {
+				fn(ConsumerProtocolType, c.id, c.clientID, c.clientHost, g.classicAssignment(c))
 			}
 		}
 		return
 	}
+
 	m, err := decodeMetadata(metadata)
 	if err != nil {
 		return
 	}
+
 	for _, o := range m.members {
 		fn(m.protocolType, o.id, o.clientID, o.clientHost, o.assignment)
 	}
@@ -131,8 +136,9 @@ func (m *groupMetadata) check() error {
 		}
 		ids[o.id], instances[o.instance] = true, true
 	}
+
 	empty := len(m.members) == 0 && m.leader == "" && m.protocol == ""
-	if m.generation < 1 || m.protocolType == "" || !ids[m.leader] && !empty {
+	if m.generation < 1 || m.protocolType == "" || (!ids[m.leader] && !empty) {
 		return fmt.Errorf("%w: generation %d of type %q, leader %q", errBadMetadata, m.generation, m.protocolType, m.leader)
 	}
 	return nil
@@ -177,6 +183,7 @@ func (g *group) restore(m *groupMetadata, now time.Time) {
 	if len(m.members) == 0 {
 		g.state = Empty
 	}
+
 	g.protocolType = m.protocolType
 	g.protocol = m.protocol
 	g.leader = m.leader

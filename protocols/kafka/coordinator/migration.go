@@ -63,7 +63,7 @@ func (l Lookup) Prefetch(metadata []byte) Lookup {
 
 // subscribe sets a member's subscription from classic member metadata, and returns the partitions
 // that it claims to own. ok is false if the metadata is malformed.
-func (m *consumer) subscribe(metadata []byte, lookup Lookup) (owned []Partition, ok bool) {
+func (c *consumer) subscribe(metadata []byte, lookup Lookup) (owned []Partition, ok bool) {
 	// The fields after the owned partitions are not needed, and some clients omit them.
 	r := kbin.Reader{Src: metadata}
 	version := r.Int16()
@@ -74,13 +74,15 @@ func (m *consumer) subscribe(metadata []byte, lookup Lookup) (owned []Partition,
 	if !r.Ok() || len(names) > MaxSubscribedNames {
 		return nil, false
 	}
+
 	slices.Sort(names)
-	m.subscription = Subscription{Names: slices.Compact(names)}
-	m.topics = lookup.Resolve(m.subscription.Names)
+	c.subscription = Subscription{Names: slices.Compact(names)}
+	c.topics = lookup.Resolve(c.subscription.Names)
 	r.NullableBytes() // user data
 	if version < 1 {
 		return nil, true
 	}
+
 	for n := min(r.ArrayLen(), MaxSubscribedNames); n > 0 && r.Ok(); n-- {
 		name := r.String()
 		var indexes []int32
@@ -93,9 +95,9 @@ func (m *consumer) subscribe(metadata []byte, lookup Lookup) (owned []Partition,
 }
 
 // classicAssignment encodes a member's assignment for the classic protocol.
-func (g *consumerGroup) classicAssignment(m *consumer) []byte {
+func (g *consumerGroup) classicAssignment(c *consumer) []byte {
 	var a kmsg.ConsumerMemberAssignment
-	for _, t := range g.byTopic(m.assigned) {
+	for _, t := range g.byTopic(c.assigned) {
 		a.Topics = append(a.Topics, kmsg.ConsumerMemberAssignmentTopic{Topic: t.Name, Partitions: t.Partitions})
 	}
 	return a.AppendTo(nil)
@@ -108,6 +110,7 @@ func upgrade(old *group, lookup Lookup, now time.Time) *consumerGroup {
 	if len(old.members) > 0 && old.protocolType != ConsumerProtocolType {
 		return nil
 	}
+
 	g := newConsumerGroup(old.limits, old.outbox)
 	g.epoch = old.generation + old.gap
 	var assigned, claimed [][]Partition
@@ -115,31 +118,36 @@ func upgrade(old *group, lookup Lookup, now time.Time) *consumerGroup {
 		if o.isNew {
 			continue // it owns nothing and joins again
 		}
-		m := &consumer{
+
+		c := &consumer{
 			id: o.id, instance: o.instance, clientID: o.clientID, clientHost: o.clientHost, protocols: o.protocols,
 			session: o.session, rebalance: o.rebalance, epoch: old.generation, seen: now,
 		}
-		owned, ok := m.subscribe(o.protocols[max(o.find(old.protocol), 0)].Metadata, lookup)
+		owned, ok := c.subscribe(o.protocols[max(o.find(old.protocol), 0)].Metadata, lookup)
 		var a kmsg.ConsumerMemberAssignment
-		if !ok || len(o.assignment) > 0 && a.ReadFrom(o.assignment) != nil || len(a.UserData) > 0 {
+		if !ok || (len(o.assignment) > 0 && a.ReadFrom(o.assignment) != nil) || len(a.UserData) > 0 {
 			return nil
 		}
+
 		var list []Partition
 		for _, t := range a.Topics {
 			list = append(list, lookup.partitions(t.Topic, t.Partitions)...)
 		}
+
 		assigned, claimed = append(assigned, list), append(claimed, owned)
-		m.resolved = m.topics
-		g.members = append(g.members, m)
-		g.byID[m.id] = m
+		c.resolved = c.topics
+		g.members = append(g.members, c)
+		g.byID[c.id] = c
 	}
+
 	// During a cooperative rebalance, members own partitions that are in no assignment.
 	for _, lists := range [][][]Partition{assigned, claimed} {
-		for i, m := range g.members {
-			g.own(m, slices.DeleteFunc(lists[i], func(p Partition) bool { return g.owners[p] != nil }))
-			m.target = m.assigned
+		for i, c := range g.members {
+			g.own(c, slices.DeleteFunc(lists[i], func(p Partition) bool { return g.owners[p] != nil }))
+			c.target = c.assigned
 		}
 	}
+
 	old.close(RebalanceInProgress)
 	g.emptied = false
 	if g.idle() {
@@ -154,7 +162,7 @@ func upgrade(old *group, lookup Lookup, now time.Time) *consumerGroup {
 // of the group epoch. An earlier conversion would fence those with an older epoch.
 func (g *consumerGroup) canDowngrade() bool {
 	return !g.dirty && !g.saving &&
-		!slices.ContainsFunc(g.members, func(m *consumer) bool { return !m.classic() || m.syncing || !g.reconciled(m) })
+		!slices.ContainsFunc(g.members, func(c *consumer) bool { return !c.classic() || c.syncing || !g.reconciled(c) })
 }
 
 // downgrade converts a group for which canDowngrade holds.
@@ -167,14 +175,16 @@ func (g *consumerGroup) downgrade(now time.Time) *group {
 	if g.idle() {
 		return c
 	}
-	for _, m := range g.members {
+
+	for _, cons := range g.members {
 		o := &member{
-			id: m.id, instance: m.instance, clientID: m.clientID, clientHost: m.clientHost, protocols: m.protocols,
-			session: m.session, rebalance: m.rebalance, seen: m.seen, assignment: g.classicAssignment(m), synced: true,
+			id: cons.id, instance: cons.instance, clientID: cons.clientID, clientHost: cons.clientHost, protocols: cons.protocols,
+			session: cons.session, rebalance: cons.rebalance, seen: cons.seen, assignment: g.classicAssignment(cons), synced: true,
 		}
 		c.members = append(c.members, o)
 		c.size += o.size()
 	}
+
 	c.state = Stable
 	c.protocol = c.selectProtocol()
 	c.leader = c.members[0].id
@@ -210,11 +220,13 @@ func (g *consumerGroup) admit(q *Join, fits func(bytes int) bool, now time.Time)
 			return refuse(err)
 		}
 	}
-	m, err := g.joiner(id, q.Instance)
+
+	c, err := g.joiner(id, q.Instance)
 	if err != OK {
 		return refuse(err)
 	}
-	next := *m
+
+	next := *c
 	next.id = id
 	next.clientID, next.clientHost = q.ClientID, q.ClientHost
 	next.session, next.rebalance = q.Session, q.Rebalance
@@ -224,58 +236,60 @@ func (g *consumerGroup) admit(q *Join, fits func(bytes int) bool, now time.Time)
 	if !ok {
 		return refuse(InconsistentProtocol)
 	}
-	if err := g.update(m, &next, fits); err != OK {
+	if err := g.update(c, &next, fits); err != OK {
 		return refuse(err)
 	}
-	g.restart(m)
-	g.reconcile(m, owned, true, now)
-	m.seen = now
-	m.syncing = true
-	m.deadline = now.Add(max(m.rebalance, time.Second))
-	return Joined{Generation: m.epoch, ProtocolType: ConsumerProtocolType, Protocol: m.protocols[0].Name, Member: m.id}
+
+	g.restart(c)
+	g.reconcile(c, owned, true, now)
+	c.seen = now
+	c.syncing = true
+	c.deadline = now.Add(max(c.rebalance, time.Second))
+	return Joined{Generation: c.epoch, ProtocolType: ConsumerProtocolType, Protocol: c.protocols[0].Name, Member: c.id}
 }
 
 // compatible reports whether q shares a protocol with all other classic members, which they need
 // after a downgrade.
 func (g *consumerGroup) compatible(q *Join) bool {
 	return q.ProtocolType == ConsumerProtocolType && slices.ContainsFunc(q.Protocols, func(p Protocol) bool {
-		return !slices.ContainsFunc(g.members, func(m *consumer) bool {
-			own := m.id == q.Member || q.Instance != "" && m.instance == q.Instance
-			return m.classic() && !own && !slices.ContainsFunc(m.protocols, func(o Protocol) bool { return o.Name == p.Name })
+		return !slices.ContainsFunc(g.members, func(c *consumer) bool {
+			own := c.id == q.Member || (q.Instance != "" && c.instance == q.Instance)
+			return c.classic() && !own && !slices.ContainsFunc(c.protocols, func(o Protocol) bool { return o.Name == p.Name })
 		})
 	})
 }
 
 // findClassic returns the classic member that sent a request in a generation, and renews its session.
 func (g *consumerGroup) findClassic(id, instance string, generation int32, now time.Time) (*consumer, Error) {
-	m, err := g.find(id, instance)
+	c, err := g.find(id, instance)
 	switch {
 	case err != OK:
 		return nil, err
-	case !m.classic():
+	case !c.classic():
 		return nil, UnknownMember
-	case generation != m.epoch:
+	case generation != c.epoch:
 		return nil, IllegalGeneration
 	}
-	m.seen = now
-	return m, OK
+	c.seen = now
+	return c, OK
 }
 
 // sync handles the SyncGroup request of a classic member.
 func (g *consumerGroup) sync(q *Sync, now time.Time, reply func(Synced)) {
-	m, err := g.findClassic(q.Member, q.Instance, q.Generation, now)
+	c, err := g.findClassic(q.Member, q.Instance, q.Generation, now)
 	result := Synced{Err: err}
 	switch {
 	case err != OK:
 	case q.ProtocolType != nil && *q.ProtocolType != ConsumerProtocolType:
 		result.Err = InconsistentProtocol
-	case !m.syncing && !g.reconciled(m), q.Protocol != nil && *q.Protocol != m.protocols[0].Name:
+	case !c.syncing && !g.reconciled(c), q.Protocol != nil && *q.Protocol != c.protocols[0].Name:
 		result.Err = RebalanceInProgress // it joined before the upgrade or under another coordinator
 	default:
-		m.syncing = false
-		m.deadline = time.Time{}
-		result = Synced{ProtocolType: ConsumerProtocolType, Protocol: m.protocols[0].Name, Assignment: g.classicAssignment(m)}
+		c.syncing = false
+		c.deadline = time.Time{}
+		result = Synced{ProtocolType: ConsumerProtocolType, Protocol: c.protocols[0].Name, Assignment: g.classicAssignment(c)}
 	}
+
 	g.whenSaved(func(err Error) {
 		if err != OK {
 			result = Synced{Err: err}
@@ -286,12 +300,12 @@ func (g *consumerGroup) sync(q *Sync, now time.Time, reply func(Synced)) {
 
 // classicHeartbeat renews a classic member's session and reports whether it must join again.
 func (g *consumerGroup) classicHeartbeat(id, instance string, generation int32, now time.Time) Error {
-	m, err := g.findClassic(id, instance, generation, now)
-	if err != OK || m.epoch == g.epoch && len(g.available(m)) == 0 {
+	c, err := g.findClassic(id, instance, generation, now)
+	if err != OK || (c.epoch == g.epoch && len(g.available(c)) == 0) {
 		return err
 	}
-	if m.deadline.IsZero() {
-		m.deadline = now.Add(max(m.rebalance, time.Second))
+	if c.deadline.IsZero() {
+		c.deadline = now.Add(max(c.rebalance, time.Second))
 	}
 	return RebalanceInProgress
 }
@@ -299,12 +313,12 @@ func (g *consumerGroup) classicHeartbeat(id, instance string, generation int32, 
 // leave handles LeaveGroup, with which administrators also remove members of the consumer protocol.
 // A static member may be identified by its instance ID alone.
 func (g *consumerGroup) leave(id, instance string, _ time.Time) Error {
-	if m := g.byInstance(instance); m != nil && id == "" {
-		id = m.id
+	if c := g.byInstance(instance); c != nil && id == "" {
+		id = c.id
 	}
-	m, err := g.find(id, instance)
+	c, err := g.find(id, instance)
 	if err == OK {
-		g.remove(m)
+		g.remove(c)
 		g.rebalance()
 		g.flush()
 	}

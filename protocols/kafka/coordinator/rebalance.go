@@ -17,6 +17,7 @@ func (g *group) rebalance(now time.Time) {
 				m.seen = now
 			}
 		}
+
 		g.initial = time.Time{}
 		if g.state == Empty {
 			g.initial = now.Add(g.limits.InitialDelay)
@@ -48,9 +49,10 @@ func (g *group) tryGeneration(now time.Time) {
 		}
 		return
 	}
-	if !g.initial.IsZero() && now.Before(g.initial) || len(g.pending) > 0 && now.Before(g.joinBy) {
+	if (!g.initial.IsZero() && now.Before(g.initial)) || (len(g.pending) > 0 && now.Before(g.joinBy)) {
 		return
 	}
+
 	for _, m := range g.members {
 		if m.joining == nil {
 			return
@@ -82,6 +84,7 @@ func (g *group) begin(now time.Time) {
 	g.initial = time.Time{}
 	g.syncBy = time.Time{}
 	g.assigned = false
+
 	if len(g.members) == 0 {
 		g.state = Empty
 		g.protocol = ""
@@ -89,6 +92,7 @@ func (g *group) begin(now time.Time) {
 		g.emptied = true
 		return
 	}
+
 	g.state, g.protocol = Completing, g.selectProtocol()
 	if leader := g.byID(g.leader); leader == nil || leader.joining == nil {
 		for _, m := range g.members {
@@ -98,6 +102,7 @@ func (g *group) begin(now time.Time) {
 			}
 		}
 	}
+
 	g.syncBy = now.Add(g.rebalanceTimeout())
 	for _, m := range g.members {
 		g.size -= len(m.assignment)
@@ -132,6 +137,7 @@ func (g *group) selectProtocol() string {
 			}
 		}
 	}
+
 	best, most := "", 0
 	if len(g.members) > 0 {
 		for _, p := range g.members[0].protocols {
@@ -168,12 +174,14 @@ func (g *group) sync(q *Sync, now time.Time, reply func(Synced)) {
 		g.out = append(g.out, func() { reply(Synced{Err: err}) })
 		return
 	}
+
 	m.seen, m.synced = now, true
 	if g.state == Stable {
 		g.replySync(m, reply)
 		g.checkSynced()
 		return
 	}
+
 	g.fail(m, RebalanceInProgress) // an older request of the same member
 	m.syncing = reply
 	if m.id == g.leader && !g.assigned {
@@ -188,6 +196,7 @@ func (g *group) assign(assignments map[string][]byte, now time.Time) {
 	for _, m := range g.members {
 		size += len(assignments[m.id])
 	}
+
 	if size > g.limits.GroupBytes {
 		for _, m := range g.members {
 			g.fail(m, invalidRequest)
@@ -195,10 +204,12 @@ func (g *group) assign(assignments map[string][]byte, now time.Time) {
 		g.rebalance(now)
 		return
 	}
+
 	g.assigned, g.size = true, size
 	for _, m := range g.members {
 		m.assignment = assignments[m.id]
 	}
+
 	generation := g.generation
 	g.afterSave = append(g.afterSave, func(err Error, now time.Time) {
 		// A rebalance may have started during the save.

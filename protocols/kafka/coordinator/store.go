@@ -107,6 +107,7 @@ func (c *Coordinator) unload(e *entry, why Error) (out []func()) {
 			callbacks = append(callbacks, s.callbacks...)
 		}
 	}
+
 	for _, k := range callbacks {
 		k(why, time.Now())
 	}
@@ -159,6 +160,7 @@ func (c *Coordinator) Load(ctx context.Context, key Key) Error {
 		c.mu.Unlock()
 		return OK // the following request reports any error
 	}
+
 	l := c.loads[key]
 	if l == nil {
 		l = &load{done: make(chan struct{})}
@@ -167,6 +169,7 @@ func (c *Coordinator) Load(ctx context.Context, key Key) Error {
 		c.work.Go(func() { c.load(l, epoch, key) })
 	}
 	c.mu.Unlock()
+
 	select {
 	case <-l.done:
 		return l.err
@@ -183,6 +186,7 @@ func (c *Coordinator) load(l *load, epoch uint64, key Key) {
 		return err
 	})
 	var restore func(*entry)
+
 	if err == OK && value != nil {
 		var bad error
 		restore, bad = c.decode(value)
@@ -190,9 +194,11 @@ func (c *Coordinator) load(l *load, epoch uint64, key Key) {
 			c.store.Unreadable(key, bad)
 		}
 	}
+
 	c.mu.Lock()
 	out, err := c.finishLoad(l, key, restore, value != nil, err)
 	c.mu.Unlock()
+
 	l.err = err
 	close(l.done)
 	send(out)
@@ -211,6 +217,7 @@ func (c *Coordinator) decode(value []byte) (restore func(*entry), _ error) {
 			e.machine = g
 		}, nil
 	}
+
 	m, err := decodeMetadata(value)
 	if err != nil {
 		return nil, err
@@ -227,6 +234,7 @@ func (c *Coordinator) finishLoad(l *load, key Key, restore func(*entry), found b
 	case l.canceled:
 		return nil, NotCoordinator
 	}
+
 	delete(c.loads, key)
 	switch {
 	case err != OK:
@@ -235,6 +243,7 @@ func (c *Coordinator) finishLoad(l *load, key Key, restore func(*entry), found b
 		c.markAbsent(key)
 		return nil, OK
 	}
+
 	e := c.add(key)
 	e.stored = true
 	if restore != nil {
@@ -271,6 +280,7 @@ func (c *Coordinator) scheduleSave(e *entry, now time.Time) {
 		e.emptied = false
 		return
 	}
+
 	switch {
 	case len(e.afterSave) > 0:
 		s := &pendingSave{callbacks: e.afterSave}
@@ -287,6 +297,7 @@ func (c *Coordinator) scheduleSave(e *entry, now time.Time) {
 	case e.stored && e.expired(now):
 		e.next, e.emptied = &pendingSave{expiry: e.exists()}, false
 	}
+
 	if e.saving == nil && e.next != nil {
 		s, epoch := e.next, c.epochs[e.key.Tenant]
 		e.saving = s
@@ -303,11 +314,13 @@ func (c *Coordinator) save(e *entry, s *pendingSave, epoch uint64) {
 	if !retained {
 		err = c.callStore(func(ctx context.Context) Error { return c.store.Save(ctx, epoch, e.key, s.value) })
 	}
+
 	c.mu.Lock()
 	if e.unloaded || c.closed {
 		c.mu.Unlock()
 		return // unload has already run the callbacks
 	}
+
 	now := time.Now()
 	e.saving = nil
 	var out []func()

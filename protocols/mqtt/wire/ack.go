@@ -17,9 +17,10 @@ func AppendAck(dst []byte, pt, version byte, id uint16, code Code) []byte {
 
 // ParseAck reads the body of a PUBACK, PUBREC, PUBREL or PUBCOMP.
 func ParseAck(pt, version byte, body []byte) (id uint16, code Code, err error) {
-	if len(body) < 2 || version != V5 && len(body) != 2 {
+	if len(body) < 2 || (version != V5 && len(body) != 2) {
 		return 0, 0, malformed("acknowledgement of wrong length")
 	}
+
 	id = binary.BigEndian.Uint16(body)
 	if id == 0 {
 		return 0, 0, violation("packet identifier 0")
@@ -27,6 +28,7 @@ func ParseAck(pt, version byte, body []byte) (id uint16, code Code, err error) {
 	if len(body) == 2 {
 		return id, Success, nil
 	}
+
 	if len(body) > 3 {
 		_, rest, err := checkProperties(pt, body[3:], 0)
 		if err != nil {

@@ -15,12 +15,14 @@ func ParseAuth(body []byte) (AuthExchange, error) {
 	if len(body) == 0 {
 		return AuthExchange{Code: Success}, nil
 	}
+
 	a := AuthExchange{Code: Code(body[0])}
 	switch a.Code {
 	case Success, ContinueAuth, ReAuthenticate:
 	default:
 		return a, violation("invalid AUTH reason code")
 	}
+
 	if len(body) == 1 {
 		return a, nil
 	}
@@ -29,6 +31,7 @@ func ParseAuth(body []byte) (AuthExchange, error) {
 	} else if len(rest) > 0 {
 		return a, malformed("bytes after the properties")
 	}
+
 	p, _, _ := CutProperties(Auth, body[1:])
 	for p.Next() {
 		switch p.ID {

@@ -35,12 +35,14 @@ func (a *ConnectAnswer) Append(dst []byte) []byte {
 		}
 		return append(dst, Connack<<4, 2, present, byte(a.Code))
 	}
+
 	pk := &packets.Packet{
 		FixedHeader:     packets.FixedHeader{Type: Connack},
 		ProtocolVersion: V5,
 		SessionPresent:  a.SessionPresent,
 		ReasonCode:      byte(a.Code),
 	}
+
 	p := &pk.Properties
 	p.ReasonString = a.Reason
 	p.AuthenticationMethod = a.AuthMethod
@@ -57,6 +59,7 @@ func (a *ConnectAnswer) capabilities(p *packets.Properties) {
 	if a.RetainAvailable {
 		p.RetainAvailable = 1
 	}
+
 	p.WildcardSubAvailable, p.WildcardSubAvailableFlag = 1, true
 	p.SubIDAvailable, p.SubIDAvailableFlag = 1, true
 	p.SharedSubAvailable, p.SharedSubAvailableFlag = 1, true
@@ -92,11 +95,13 @@ func ParseDisconnect(version byte, body []byte) (EndRequest, error) {
 		}
 		return EndRequest{}, nil
 	}
+
 	if _, rest, err := checkProperties(Disconnect, body[1:], 0); err != nil {
 		return EndRequest{}, err
 	} else if len(rest) > 0 {
 		return EndRequest{}, malformed("bytes after the properties")
 	}
+
 	d := EndRequest{Code: Code(body[0])}
 	p, _, _ := CutProperties(Disconnect, body[1:])
 	for p.Next() {
@@ -114,7 +119,7 @@ func ParseDisconnect(version byte, body []byte) (EndRequest, error) {
 // has neither code nor reason.
 func AppendDisconnect(dst []byte, version byte, code Code, reason string) []byte {
 	switch {
-	case version != V5 || code == Success && reason == "":
+	case version != V5 || (code == Success && reason == ""):
 		return append(dst, Disconnect<<4, 0)
 	case reason == "":
 		return append(dst, Disconnect<<4, 1, byte(code))

@@ -71,6 +71,7 @@ func ParseConnect(body []byte, maxUsers int) (*ConnectRequest, error) {
 	if !ok || len(rest) < 4 {
 		return c, malformed("CONNECT cut short")
 	}
+
 	level, flags := rest[0]&^bridgeBit, rest[1]
 	c.Bridge = rest[0]&bridgeBit != 0
 	switch {
@@ -85,15 +86,18 @@ func ParseConnect(body []byte, maxUsers int) (*ConnectRequest, error) {
 		c.Version = V5
 		return c, errVersion
 	}
+
 	c.Version = level
 	if rest[0] != level { // mochi takes the version from the packet
 		body = bytes.Clone(body)
 		body[len(body)-len(rest)] = level
 	}
+
 	will, err := checkConnect(level, flags, rest[4:], maxUsers)
 	if err != nil {
 		return c, err
 	}
+
 	pk, err := decode(Connect, level, body, (*packets.Packet).ConnectDecode)
 	if err != nil {
 		return c, err
@@ -115,6 +119,7 @@ func checkConnect(level, flags byte, rest []byte, maxUsers int) (will []byte, er
 	case level != V5 && flags&flagPassword != 0 && flags&flagUser == 0:
 		return nil, malformed("password without user name")
 	}
+
 	if level == V5 {
 		if _, rest, err = checkProperties(Connect, rest, maxUsers); err != nil {
 			return nil, err
@@ -123,12 +128,14 @@ func checkConnect(level, flags byte, rest []byte, maxUsers int) (will []byte, er
 	if rest, err = skipText(rest, "client identifier", true); err != nil {
 		return nil, err
 	}
+
 	if flags&flagWill != 0 {
 		if level == V5 {
 			if will, rest, err = checkProperties(willProperties, rest, maxUsers); err != nil {
 				return nil, err
 			}
 		}
+
 		topic, _, _ := cutBytes(rest)
 		if rest, err = skipText(rest, "will topic", true); err != nil {
 			return nil, err
@@ -143,6 +150,7 @@ func checkConnect(level, flags byte, rest []byte, maxUsers int) (will []byte, er
 			return nil, err
 		}
 	}
+
 	if flags&flagUser != 0 {
 		if rest, err = skipText(rest, "user name", true); err != nil {
 			return nil, err
@@ -153,6 +161,7 @@ func checkConnect(level, flags byte, rest []byte, maxUsers int) (will []byte, er
 			return nil, err
 		}
 	}
+
 	if len(rest) > 0 {
 		return nil, malformed("bytes after the last field of CONNECT")
 	}
@@ -184,6 +193,7 @@ func (c *ConnectRequest) fill(pk *packets.Packet, will []byte) {
 			Delay: p.WillProperties.WillDelayInterval, RawProperties: append([]byte(nil), will...),
 		}
 	}
+
 	q := &pk.Properties
 	c.SessionExpiry = q.SessionExpiryInterval
 	if q.ReceiveMaximum != 0 { // 0 is refused before

@@ -129,6 +129,7 @@ func (d *description) connect() {
 	d.fields.Value("keep_alive", d.two())
 	d.properties(Connect)
 	d.fields.Bytes("client_id", d.bytes())
+
 	if flags&flagWill != 0 {
 		d.properties(willProperties)
 		d.fields.Bytes("will_topic", d.bytes())
@@ -175,12 +176,14 @@ func (d *description) properties(pt byte) {
 	if d.version != V5 {
 		return
 	}
+
 	p, rest, err := CutProperties(pt, d.rest)
 	d.rest = rest
 	if err != nil {
 		d.fail()
 		return
 	}
+
 	ofMessage := pt == Publish || pt == willProperties
 	for p.Next() {
 		name := propertyNames[p.ID]
@@ -188,6 +191,7 @@ func (d *description) properties(pt byte) {
 		if ofMessage {
 			to = d.content
 		}
+
 		switch kind := rules[p.ID].kind; {
 		case p.ID == PropAuthData, kind == pair && !ofMessage: // some clients pass tokens as user properties
 			d.fields.Value(name, "(hidden)")
@@ -199,6 +203,7 @@ func (d *description) properties(pt byte) {
 			d.fields.Value(name, p.Num)
 		}
 	}
+
 	if p.Err() != nil {
 		d.fail()
 	}

@@ -120,19 +120,23 @@ func (p *Properties) Next() bool {
 	if len(p.rest) == 0 || p.err != nil {
 		return false
 	}
+
 	id := p.rest[0] // identifiers are variable byte integers, all below 128
 	p.rest = p.rest[1:]
 	if int(id) >= len(rules) || rules[id].kind == none {
 		return p.fail(malformed("unknown property"))
 	}
+
 	r := &rules[id]
 	if r.in&(1<<p.pt) == 0 {
 		return p.fail(violation("property not allowed in this packet"))
 	}
-	many := id == PropUser || id == PropSubscriptionIdentifier && p.pt == Publish
+
+	many := id == PropUser || (id == PropSubscriptionIdentifier && p.pt == Publish)
 	if p.seen&(1<<id) != 0 && !many {
 		return p.fail(violation("property given twice"))
 	}
+
 	p.seen |= 1 << id
 	p.ID = id
 	if !p.value(r.kind) {
@@ -198,6 +202,7 @@ func (p *Properties) bytes(utf bool) []byte {
 	if p.err != nil {
 		return nil
 	}
+
 	v, rest, ok := cutBytes(p.rest)
 	if !ok {
 		p.fail(malformed("property cut short"))

@@ -29,10 +29,12 @@ func (m *Message) Parse(version, first byte, body []byte) error {
 	if m.Dup && m.QoS == 0 {
 		return malformed("DUP with QoS 0")
 	}
+
 	topic, rest, ok := cutBytes(body)
 	if !ok {
 		return malformed("topic name cut short")
 	}
+
 	m.ID = 0
 	if m.QoS > 0 {
 		if len(rest) < 2 {
@@ -44,6 +46,7 @@ func (m *Message) Parse(version, first byte, body []byte) error {
 		}
 		rest = rest[2:]
 	}
+
 	m.Properties = Properties{}
 	if version == V5 {
 		var err error
@@ -122,12 +125,14 @@ func (f *Frame) Append(dst []byte) (out []byte, idAt, propsAt int) {
 	if f.Retain {
 		first |= 1
 	}
+
 	dst = AppendVarint(append(dst, first), f.remaining())
 	dst = appendBytes(dst, f.Topic)
 	if f.QoS > 0 {
 		idAt = len(dst) - start
 		dst = binary.BigEndian.AppendUint16(dst, f.ID)
 	}
+
 	if f.Version == V5 {
 		dst = AppendVarint(dst, f.properties())
 		propsAt = len(dst) - start

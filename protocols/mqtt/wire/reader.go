@@ -56,6 +56,7 @@ func (r *Reader) Take() (first byte, body []byte, ok bool, err error) {
 		r.need = 2
 		return 0, nil, false, nil
 	}
+
 	size, n, err := varint(b[1:])
 	if err != nil {
 		return 0, nil, false, err
@@ -64,6 +65,7 @@ func (r *Reader) Take() (first byte, body []byte, ok bool, err error) {
 		r.need = len(b) + 1
 		return 0, nil, false, nil
 	}
+
 	total := 1 + n + size
 	if total > r.limit {
 		return 0, nil, false, &Error{PacketTooLarge, fmt.Sprintf("packet of %d bytes exceeds the maximum packet size of %d (%s)", total, r.limit, r.Setting)}
@@ -102,10 +104,12 @@ func (r *Reader) PendingTopic(version byte) (topic []byte, alias int) {
 	if topic, _, ok := cutBytes(body); ok && len(topic) > 0 && checkTopic(topic) == nil {
 		return topic, 0
 	}
+
 	var m Message
 	if m.Parse(version, r.buf[r.r], body) != nil {
 		return nil, 0
 	}
+
 	for m.Properties.Next() {
 		if m.Properties.ID == PropTopicAlias {
 			return nil, int(m.Properties.Num)
@@ -129,6 +133,7 @@ func (r *Reader) Pull(first byte) (n int) {
 		if err != nil || k == 0 || total > len(b) {
 			break
 		}
+
 		at += total
 		if b[0] == first && size == 0 {
 			n++
@@ -195,6 +200,7 @@ func (r *Reader) prepareBuffer() bool {
 	} else {
 		r.smallReads = 0
 	}
+
 	size := len(r.buf)
 	switch {
 	case left == 0 && size > readerLarge:
@@ -206,6 +212,7 @@ func (r *Reader) prepareBuffer() bool {
 	case full && left == size: // one packet larger than the buffer: double as it arrives
 		size = min(2*size, max(r.need, size+1))
 	}
+
 	if size != len(r.buf) {
 		if !r.account(size) {
 			return false
@@ -218,6 +225,7 @@ func (r *Reader) prepareBuffer() bool {
 		r.smallReads = 0
 		return true
 	}
+
 	if r.r > 0 {
 		copy(r.buf, r.buf[r.r:r.w])
 		r.r, r.w = 0, left

@@ -36,10 +36,12 @@ func ParseSubscribe(version byte, body []byte, maxFilters, maxUsers int) (*Subsc
 	if err := checkFilters(Subscribe, version, body, maxFilters, maxUsers); err != nil {
 		return nil, err
 	}
+
 	pk, err := decode(Subscribe, version, body, (*packets.Packet).SubscribeDecode)
 	if err != nil {
 		return nil, err
 	}
+
 	s := &SubscribeRequest{ID: pk.PacketID, Filters: make([]Filter, len(pk.Filters))}
 	if ids := pk.Properties.SubscriptionIdentifier; len(ids) > 0 {
 		s.Identifier = uint32(ids[0])
@@ -67,6 +69,7 @@ func checkFilters(pt, version byte, body []byte, maxFilters, maxUsers int) error
 	if err != nil {
 		return err
 	}
+
 	if version == V5 {
 		if _, rest, err = checkProperties(pt, rest, maxUsers); err != nil {
 			return err
@@ -75,6 +78,7 @@ func checkFilters(pt, version byte, body []byte, maxFilters, maxUsers int) error
 	if len(rest) == 0 {
 		return violation("no topic filter")
 	}
+
 	for n := 1; len(rest) > 0; n++ {
 		if n > maxFilters {
 			return &Error{QuotaExceeded, fmt.Sprintf("too many topic filters in one packet (limit %d, mqtt.max_subscriptions)", maxFilters)}
@@ -88,6 +92,7 @@ func checkFilters(pt, version byte, body []byte, maxFilters, maxUsers int) error
 		if len(rest) == 0 {
 			return malformed("subscription options missing")
 		}
+
 		if err := checkOptions(version, rest[0]); err != nil {
 			return err
 		}
@@ -156,11 +161,13 @@ func appendCodes(dst []byte, pt, version byte, id uint16, codes []Code, reason s
 		}
 		size += varintLen(len(p)) + len(p)
 	}
+
 	dst = AppendVarint(append(dst, pt<<4), size)
 	dst = binary.BigEndian.AppendUint16(dst, id)
 	if version == V5 {
 		dst = append(AppendVarint(dst, len(p)), p...)
 	}
+
 	for _, c := range codes {
 		if version != V5 && c >= UnspecifiedError {
 			c = UnspecifiedError

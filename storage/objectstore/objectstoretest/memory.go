@@ -169,6 +169,7 @@ func (m *Memory) List(ctx context.Context, prefix string, fn func(objectstore.In
 	if err := m.begin(ctx, List, prefix); err != nil {
 		return err
 	}
+
 	for _, key := range m.Keys(prefix) {
 		m.mu.Lock()
 		o, ok := m.objects[key]

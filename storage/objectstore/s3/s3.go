@@ -49,10 +49,12 @@ func New(c Config) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	transport, err := newTransport(c.CAFile)
 	if err != nil {
 		return nil, err
 	}
+
 	options := &minio.Options{
 		Creds: newCredentials(), Secure: endpoint.Scheme == "https", Transport: transport, MaxRetries: attempts,
 		Region: cmp.Or(c.Region, os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION")),
@@ -60,10 +62,12 @@ func New(c Config) (*Store, error) {
 	if c.PathStyle {
 		options.BucketLookup = minio.BucketLookupPath
 	}
+
 	client, err := minio.NewCore(endpoint.Host, options)
 	if err != nil {
 		return nil, err
 	}
+
 	s := &Store{client: client, bucket: c.Bucket}
 	if prefix := strings.Trim(c.Prefix, "/"); prefix != "" {
 		s.prefix = prefix + "/"
@@ -77,7 +81,7 @@ func (s *Store) Location() string { return s.bucket + "/" + s.prefix }
 // ParseEndpoint checks the URL of a server. The error does not repeat it, as it may hold a password.
 func ParseEndpoint(text string) (*url.URL, error) {
 	u, err := url.Parse(text)
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.User != nil || strings.Trim(u.Path, "/") != "" || u.RawQuery != "" {
+	if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" || u.User != nil || strings.Trim(u.Path, "/") != "" || u.RawQuery != "" {
 		return nil, errors.New("the endpoint must have the form http://HOST[:PORT] or https://HOST[:PORT], without credentials or a path")
 	}
 	return u, nil
@@ -99,6 +103,7 @@ func (s *Store) Get(ctx context.Context, key string, offset, length int64) (io.R
 	case offset > 0:
 		options.Set("Range", fmt.Sprintf("bytes=%d-", offset))
 	}
+
 	stream, _, header, err := s.client.GetObject(ctx, s.bucket, s.prefix+key, options)
 	if minio.ToErrorResponse(err).StatusCode == http.StatusRequestedRangeNotSatisfiable {
 		return http.NoBody, nil
@@ -110,6 +115,7 @@ func (s *Store) Get(ctx context.Context, key string, offset, length int64) (io.R
 		_ = stream.Close()
 		return nil, classify(ctx, "get", key, errors.New("the server ignored the range"))
 	}
+
 	b := &body{ctx: ctx, key: key, r: stream, Closer: stream}
 	if length >= 0 {
 		b.r = io.LimitReader(stream, length)
@@ -143,6 +149,7 @@ func (s *Store) Stat(ctx context.Context, key string) (objectstore.Info, error) 
 			err = cause
 		}
 	}
+
 	if err != nil {
 		return objectstore.Info{}, err
 	}
@@ -190,6 +197,7 @@ func classify(ctx context.Context, operation, key string, err error) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
+
 	switch answer := minio.ToErrorResponse(err); {
 	case answer.Code == "NoSuchKey":
 		return fmt.Errorf("%s %s: %w", operation, key, objectstore.ErrNotFound)
@@ -198,6 +206,7 @@ func classify(ctx context.Context, operation, key string, err error) error {
 	case answer.Code != "":
 		return fmt.Errorf("%s %s: %w: %s (HTTP %d)", operation, key, objectstore.ErrUnavailable, answer.Code, answer.StatusCode)
 	}
+
 	if request, ok := errors.AsType[*url.Error](err); ok {
 		err = request.Err // the URL only repeats the key
 	}

@@ -25,6 +25,7 @@ func newTransport(caFile string) (*http.Transport, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	dialer := net.Dialer{Timeout: dialTimeout}
 	transport.DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {
 		conn, err := dialer.DialContext(ctx, network, address)
@@ -33,6 +34,7 @@ func newTransport(caFile string) (*http.Transport, error) {
 		}
 		return deadlineConn{conn}, nil
 	}
+
 	if caFile == "" {
 		return transport, nil
 	}
@@ -40,6 +42,7 @@ func newTransport(caFile string) (*http.Transport, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	transport.TLSClientConfig.RootCAs = x509.NewCertPool()
 	if !transport.TLSClientConfig.RootCAs.AppendCertsFromPEM(pem) {
 		return nil, fmt.Errorf("%s holds no certificate", caFile)

@@ -39,18 +39,22 @@ func NewSim(log *wal.Group, machine raftgroup.Machine, restored checkpoint.Meta,
 	if err := raftgroup.ReconcileLog(log, restored); err != nil {
 		return nil, err
 	}
+
 	term, err := log.GetUint64([]byte(raftgroup.KeyCurrentTerm))
 	if err != nil && !errors.Is(err, wal.ErrKeyNotFound) {
 		return nil, err
 	}
+
 	s := &Sim{log: log, machine: machine, term: term + 1, applied: restored.Index, keep: keepBytes}
 	if err := log.SetUint64([]byte(raftgroup.KeyCurrentTerm), s.term); err != nil {
 		return nil, err
 	}
+
 	last, err := log.LastIndex()
 	if err != nil {
 		return nil, err
 	}
+
 	s.next = max(last, restored.Index) + 1
 	// Mark the start of the term, like a leader's first entry.
 	err = log.StoreLog(&raft.Log{Index: s.next, Term: s.term, Type: raft.LogNoop})
@@ -88,6 +92,7 @@ func (s *Sim) Step() (int, error) {
 	if len(entries) > 0 {
 		s.machine.Apply(entries)
 	}
+
 	return len(entries), nil
 }
 

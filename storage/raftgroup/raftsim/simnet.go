@@ -99,7 +99,9 @@ func (n *SimNet) Heal() {
 }
 
 // Connected reports whether two nodes are connected in both directions.
-func (n *SimNet) Connected(a, b int) bool { return a == b || !n.links[a][b].Cut && !n.links[b][a].Cut }
+func (n *SimNet) Connected(a, b int) bool {
+	return a == b || (!n.links[a][b].Cut && !n.links[b][a].Cut)
+}
 
 // Drop stops a node as if its process were killed.
 func (n *SimNet) Drop(i int) { n.nodes[i] = nil }
@@ -118,11 +120,13 @@ func (n *SimNet) advanceTo(now time.Duration) {
 		n.queue = n.queue[1:]
 		n.deliver(m)
 	}
+
 	for _, node := range n.nodes {
 		if node != nil && node.awake() {
 			node.tick()
 		}
 	}
+
 	for _, s := range n.splits {
 		s.advanceTo(now)
 	}

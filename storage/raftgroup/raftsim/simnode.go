@@ -106,10 +106,12 @@ func (n *SimNet) Start(i int, cfg SimConfig) (*SimNode, error) {
 	if s.term, err = cfg.Log.GetUint64([]byte(raftgroup.KeyCurrentTerm)); err != nil && !errors.Is(err, wal.ErrKeyNotFound) {
 		return nil, err
 	}
+
 	term, err := cfg.Log.GetUint64([]byte("LastVoteTerm"))
 	if err != nil && !errors.Is(err, wal.ErrKeyNotFound) {
 		return nil, err
 	}
+
 	if err == nil && term == s.term {
 		id, err := cfg.Log.Get([]byte("LastVoteCand"))
 		if err != nil {
@@ -227,6 +229,7 @@ func (n *SimNode) tick() {
 			n.stepDown() // the other nodes may have elected a new leader
 			return
 		}
+
 		if now-n.beat >= int64(simBeat) {
 			n.beat = now
 			for i := range n.peers {
@@ -344,10 +347,12 @@ func (n *SimNode) tell() bool {
 	if len(n.news) == 0 || n.Stalled() {
 		return false
 	}
+
 	news := n.news[0]
 	if news == simWon && n.state == simLeader && n.applied < n.first {
 		return false // earlier commits must be applied first
 	}
+
 	n.news = n.news[1:]
 	switch {
 	case news == simWon:
@@ -391,6 +396,7 @@ func (n *SimNode) Step(most int) (int, error) {
 	if len(entries) > 0 {
 		n.cfg.Machine.Apply(entries)
 	}
+
 	return len(entries), n.Err
 }
 
@@ -402,12 +408,14 @@ func (n *SimNode) CheckpointMeta(index uint64) (checkpoint.Meta, error) {
 	if index > n.applied {
 		return checkpoint.Meta{}, fmt.Errorf("raftgroup: checkpoint at %d is beyond the last dispatched index %d", index, n.applied)
 	}
+
 	for _, m := range n.cfg.Checkpoints.List() {
 		if m.Index == index {
 			m.Size = 0
 			return m, nil
 		}
 	}
+
 	term, ok := n.termAt(index)
 	if !ok {
 		return checkpoint.Meta{}, fmt.Errorf("raftgroup: checkpoint at %d: its term is not known", index)
@@ -448,6 +456,7 @@ func (n *SimNode) installed(m *simMessage) {
 				err = n.take(w)
 			}
 		}
+
 		if errors.Is(err, vfs.ErrNoSpace) && n.Err == nil {
 			return // the leader sends it again
 		}
@@ -474,6 +483,7 @@ func (n *SimNode) take(w *checkpoint.Writer) error {
 	if err := w.Commit(); err != nil {
 		return err
 	}
+
 	meta, r, err := n.cfg.Checkpoints.Export(id)
 	if err != nil {
 		n.ok(err)
@@ -483,6 +493,7 @@ func (n *SimNode) take(w *checkpoint.Writer) error {
 		n.ok(err)
 		return err
 	}
+
 	n.base = meta
 	n.applied = meta.Index
 	n.commit = max(n.commit, meta.Index)

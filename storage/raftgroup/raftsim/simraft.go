@@ -57,6 +57,7 @@ func (n *SimNode) receive(m *simMessage) {
 		}
 		return
 	}
+
 	switch m.kind {
 	case simVoted:
 		if n.state == simCandidate && m.ok {
@@ -91,16 +92,17 @@ func (n *SimNode) answer(m *simMessage, a simMessage) {
 // vote answers a candidate. A node with a current leader rejects it, except during a
 // leadership transfer. The lease depends on this rule.
 func (n *SimNode) vote(m *simMessage) {
-	if n.leader >= 0 && n.leader != m.from && !m.transfer || m.term < n.term {
+	if (n.leader >= 0 && n.leader != m.from && !m.transfer) || m.term < n.term {
 		n.answer(m, simMessage{kind: simVoted})
 		return
 	}
 	if m.term > n.term && !n.setTerm(m.term) {
 		return
 	}
+
 	last := n.LastIndex()
 	lastTerm, _ := n.termAt(last)
-	newer := m.logTerm > lastTerm || m.logTerm == lastTerm && m.index >= last
+	newer := m.logTerm > lastTerm || (m.logTerm == lastTerm && m.index >= last)
 	ok := n.state == simFollower && newer && (n.voted == -1 || n.voted == m.from)
 	if ok {
 		if !n.setVote(m.from) {
@@ -138,12 +140,14 @@ func (n *SimNode) count() {
 	if votes <= len(n.votes)/2 {
 		return
 	}
+
 	n.net.lead(n.term, n.self)
 	n.state, n.leader = simLeader, n.self
 	now, last := n.cfg.Mono(), n.LastIndex()
 	for i := range n.peers {
 		n.peers[i] = simPeer{next: last + 1, heard: now}
 	}
+
 	n.first, n.transfer = last+1, -1
 	if n.store(&raft.Log{Type: raft.LogNoop}) == nil {
 		n.news = append(n.news, simWon)
@@ -173,6 +177,7 @@ func (n *SimNode) replicate(to int) {
 	if to == n.self || n.Err != nil {
 		return
 	}
+
 	p.busy = true
 	first, err := n.cfg.Log.FirstIndex()
 	term, ok := n.termAt(p.next - 1)
@@ -180,6 +185,7 @@ func (n *SimNode) replicate(to int) {
 		n.sendCheckpoint(to)
 		return
 	}
+
 	m := simMessage{from: n.self, to: to, kind: simAppend, term: n.term, index: p.next - 1, logTerm: term, commit: n.commit, sent: n.cfg.Mono()}
 	for i, last := p.next, min(n.LastIndex(), p.next+simBatch-1); i <= last; i++ {
 		l := new(raft.Log)
@@ -199,6 +205,7 @@ func (n *SimNode) append(m *simMessage) {
 		m.logTerm = m.entries[0].Term
 		m.entries = m.entries[1:]
 	}
+
 	switch term, ok := n.termAt(m.index); {
 	case m.index < n.commit: // a delayed message
 		m.index = n.commit
@@ -206,15 +213,17 @@ func (n *SimNode) append(m *simMessage) {
 		n.answer(m, simMessage{kind: simAppended, sent: m.sent, index: n.commit + 1})
 		return
 	}
+
 	match := m.index
 	for i, l := range m.entries {
 		if term, ok := n.termAt(l.Index); !ok || term != l.Term {
-			if ok && !n.truncate(l.Index) || !n.ok(n.cfg.Log.StoreLogs(m.entries[i:])) {
+			if (ok && !n.truncate(l.Index)) || !n.ok(n.cfg.Log.StoreLogs(m.entries[i:])) {
 				return
 			}
 			break
 		}
 	}
+
 	match += uint64(len(m.entries))
 	n.commit = max(n.commit, min(m.commit, match))
 	n.answer(m, simMessage{kind: simAppended, sent: m.sent, index: match, ok: true})
@@ -243,6 +252,7 @@ func (n *SimNode) acknowledged(m *simMessage) {
 	default:
 		p.next = max(p.match+1, m.index)
 	}
+
 	if n.state != simLeader {
 		return
 	}

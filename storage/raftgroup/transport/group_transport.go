@@ -34,9 +34,9 @@ var _ raft.WithPreVote = (*groupTransport)(nil)
 func (*groupTransport) SetHeartbeatHandler(func(raft.RPC)) {}
 
 // target encodes a node's Raft ID and current address for layer.Dial.
-func (s *groupTransport) target(id raft.ServerID, addr raft.ServerAddress) raft.ServerAddress {
-	if s.resolve != nil {
-		if now, err := s.resolve(string(id)); err == nil {
+func (gt *groupTransport) target(id raft.ServerID, addr raft.ServerAddress) raft.ServerAddress {
+	if gt.resolve != nil {
+		if now, err := gt.resolve(string(id)); err == nil {
 			addr = raft.ServerAddress(now)
 		}
 	}
@@ -52,52 +52,52 @@ func splitTarget(addr raft.ServerAddress) (id, at string) {
 }
 
 // AppendEntriesPipeline implements raft.Transport.
-func (s *groupTransport) AppendEntriesPipeline(id raft.ServerID, addr raft.ServerAddress) (raft.AppendPipeline, error) {
-	p, err := s.NetworkTransport.AppendEntriesPipeline(id, s.target(id, addr))
+func (gt *groupTransport) AppendEntriesPipeline(id raft.ServerID, addr raft.ServerAddress) (raft.AppendPipeline, error) {
+	p, err := gt.NetworkTransport.AppendEntriesPipeline(id, gt.target(id, addr))
 	if err != nil {
 		return nil, err
 	}
-	return newObservedPipeline(p, func(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) { s.appended(id, req, resp) }), nil
+	return newObservedPipeline(p, func(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) { gt.appended(id, req, resp) }), nil
 }
 
 // AppendEntries implements raft.Transport.
-func (s *groupTransport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	err := s.NetworkTransport.AppendEntries(id, s.target(id, addr), req, resp)
+func (gt *groupTransport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	err := gt.NetworkTransport.AppendEntries(id, gt.target(id, addr), req, resp)
 	if err == nil {
-		s.appended(id, req, resp)
+		gt.appended(id, req, resp)
 	}
 	return err
 }
 
-func (s *groupTransport) appended(id raft.ServerID, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) {
-	if s.observer != nil && resp.Success {
+func (gt *groupTransport) appended(id raft.ServerID, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) {
+	if gt.observer != nil && resp.Success {
 		n := len(req.Entries)
-		s.observer.Acknowledged(s.group, string(id), resp.Term, req.PrevLogEntry+uint64(n), n > 0)
+		gt.observer.Acknowledged(gt.group, string(id), resp.Term, req.PrevLogEntry+uint64(n), n > 0)
 	}
 }
 
 // RequestVote implements raft.Transport.
-func (s *groupTransport) RequestVote(id raft.ServerID, addr raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
-	err := s.NetworkTransport.RequestVote(id, s.target(id, addr), req, resp)
-	if err == nil && resp.Granted && s.observer != nil {
-		s.observer.Voted(s.group, string(id), resp.Term)
+func (gt *groupTransport) RequestVote(id raft.ServerID, addr raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
+	err := gt.NetworkTransport.RequestVote(id, gt.target(id, addr), req, resp)
+	if err == nil && resp.Granted && gt.observer != nil {
+		gt.observer.Voted(gt.group, string(id), resp.Term)
 	}
 	return err
 }
 
 // RequestPreVote implements raft.WithPreVote.
-func (s *groupTransport) RequestPreVote(id raft.ServerID, addr raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
-	return s.NetworkTransport.RequestPreVote(id, s.target(id, addr), req, resp)
+func (gt *groupTransport) RequestPreVote(id raft.ServerID, addr raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+	return gt.NetworkTransport.RequestPreVote(id, gt.target(id, addr), req, resp)
 }
 
 // InstallSnapshot implements raft.Transport.
-func (s *groupTransport) InstallSnapshot(id raft.ServerID, addr raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
-	return s.NetworkTransport.InstallSnapshot(id, s.target(id, addr), req, resp, data)
+func (gt *groupTransport) InstallSnapshot(id raft.ServerID, addr raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+	return gt.NetworkTransport.InstallSnapshot(id, gt.target(id, addr), req, resp, data)
 }
 
 // TimeoutNow implements raft.Transport.
-func (s *groupTransport) TimeoutNow(id raft.ServerID, addr raft.ServerAddress, req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
-	return s.NetworkTransport.TimeoutNow(id, s.target(id, addr), req, resp)
+func (gt *groupTransport) TimeoutNow(id raft.ServerID, addr raft.ServerAddress, req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
+	return gt.NetworkTransport.TimeoutNow(id, gt.target(id, addr), req, resp)
 }
 
 // observedPipeline inspects responses before Raft receives them, and ends after the first that is
@@ -116,38 +116,40 @@ func newObservedPipeline(p raft.AppendPipeline, look func(*raft.AppendEntriesReq
 	return w
 }
 
-func (w *observedPipeline) pass(look func(*raft.AppendEntriesRequest, *raft.AppendEntriesResponse)) {
-	defer close(w.done)
+func (p *observedPipeline) pass(look func(*raft.AppendEntriesRequest, *raft.AppendEntriesResponse)) {
+	defer close(p.done)
 	for {
 		select {
-		case f := <-w.AppendPipeline.Consumer():
+		case f := <-p.AppendPipeline.Consumer():
 			answered := f.Error() == nil
 			if answered {
 				look(f.Request(), f.Response())
 			}
 			last := !answered || !f.Response().Success || f.Response().Term > f.Request().Term
+
 			select {
-			case w.out <- f:
-			case <-w.stop:
+			case p.out <- f:
+			case <-p.stop:
 				return
 			}
+
 			if last {
-				_ = w.AppendPipeline.Close() // fails the sends; Raft then calls Close
+				_ = p.AppendPipeline.Close() // fails the sends; Raft then calls Close
 				return
 			}
-		case <-w.stop:
+		case <-p.stop:
 			return
 		}
 	}
 }
 
 // Consumer implements raft.AppendPipeline.
-func (w *observedPipeline) Consumer() <-chan raft.AppendFuture { return w.out }
+func (p *observedPipeline) Consumer() <-chan raft.AppendFuture { return p.out }
 
 // Close implements raft.AppendPipeline. It is called once.
-func (w *observedPipeline) Close() error {
-	err := w.AppendPipeline.Close()
-	close(w.stop)
-	<-w.done
+func (p *observedPipeline) Close() error {
+	err := p.AppendPipeline.Close()
+	close(p.stop)
+	<-p.done
 	return err
 }

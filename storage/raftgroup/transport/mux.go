@@ -89,12 +89,14 @@ func NewMux(cfg MuxConfig) *Mux {
 			return d.DialContext(ctx, "tcp", address)
 		}
 	}
+
 	if cfg.Advertise == "" {
 		cfg.Advertise = cfg.Listener.Addr().String()
 	}
 	if cfg.Timeout == 0 {
 		cfg.Timeout = 10 * time.Second
 	}
+
 	m := &Mux{
 		cfg:     cfg,
 		pending: newPendingHandshakes(maxPendingHandshakes),
@@ -105,6 +107,7 @@ func NewMux(cfg MuxConfig) *Mux {
 		groups: map[uint32]*layer{},
 		epochs: map[uint32]uint32{},
 	}
+
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.work.Go(m.accept)
 	return m
@@ -132,12 +135,14 @@ func (c *Conn) NetConn() net.Conn { return c.Conn }
 func (m *Mux) Group(id, epoch uint32) (raft.Transport, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if m.closed {
 		return nil, ErrClosed
 	}
 	if m.groups[id] != nil {
 		return nil, fmt.Errorf("transport: group %d has a transport already", id)
 	}
+
 	l := &layer{chanListener: newChanListener(address(m.cfg.Advertise), groupBacklog), mux: m, id: id, epoch: epoch, conns: map[*conn]struct{}{}}
 	l.fenced = epoch < m.epochs[id]
 	m.groups[id] = l
@@ -220,6 +225,7 @@ func (m *Mux) handle(c net.Conn) {
 func (m *Mux) assign(c net.Conn) error {
 	ctx, cancel := context.WithTimeout(m.ctx, helloTimeout)
 	defer cancel()
+
 	if err := c.SetDeadline(time.Now().Add(helloTimeout)); err != nil {
 		return err
 	}
@@ -228,10 +234,12 @@ func (m *Mux) assign(c net.Conn) error {
 			return err
 		}
 	}
+
 	h, err := readHello(c)
 	if err := errors.Join(err, m.pending.authenticated(c)); err != nil {
 		return err
 	}
+
 	take, refused := m.handlerFor(h)
 	if refused == nil && m.cfg.Admit != nil {
 		refused = m.cfg.Admit(ctx, c, h)
@@ -256,11 +264,12 @@ func (m *Mux) handlerFor(h Hello) (func(*Conn) error, error) {
 		}
 		return l.take, nil
 	}
-	q := m.kinds[h.Kind]
-	if q == nil {
+
+	l := m.kinds[h.Kind]
+	if l == nil {
 		return nil, &Refusal{Code: CodeOther, Reason: fmt.Sprintf("unknown connection kind %d", h.Kind)}
 	}
-	return func(c *Conn) error { return q.put(c) }, nil
+	return func(c *Conn) error { return l.put(c) }, nil
 }
 
 func (m *Mux) self() Identity {
@@ -282,10 +291,12 @@ func (m *Mux) DialWith(ctx context.Context, dial func(context.Context, string) (
 	ctx, cancel := context.WithTimeout(ctx, helloTimeout)
 	defer cancel()
 	defer context.AfterFunc(m.ctx, cancel)()
+
 	c, err := dial(ctx, addr)
 	if err != nil {
 		return nil, Identity{}, err
 	}
+
 	stopInterrupt := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })
 	h.From = m.self()
 	err = writeHello(c, h)
@@ -298,6 +309,7 @@ func (m *Mux) DialWith(ctx context.Context, dial func(context.Context, string) (
 	} else if errors.Is(err, io.EOF) {
 		err = fmt.Errorf("connection closed without an answer; the peer may require TLS: %w", err)
 	}
+
 	refused, _ := errors.AsType[*Refusal](err)
 	if m.cfg.Verify != nil && (err == nil || refused != nil) {
 		if bad := m.cfg.Verify(ctx, c, h, who, refused); bad != nil {
@@ -319,20 +331,23 @@ func (m *Mux) Close() error {
 		m.mu.Unlock()
 		return ErrClosed
 	}
+
 	m.closed = true
 	layers := make([]*layer, 0, len(m.groups))
 	for _, l := range m.groups {
 		layers = append(layers, l)
 	}
 	m.mu.Unlock()
+
 	m.cancel()
 	err := m.cfg.Listener.Close()
 	m.pending.close()
 	for _, l := range layers {
 		_ = l.trans.Close() // closes l
 	}
-	for _, q := range m.kinds {
-		_ = q.Close()
+
+	for _, l := range m.kinds {
+		_ = l.Close()
 	}
 	m.work.Wait()
 	if err != nil && !errors.Is(err, net.ErrClosed) {

@@ -26,57 +26,58 @@ func newPendingHandshakes(limit int) *pendingHandshakes {
 
 // add registers a connection, evicting and closing another if needed. It returns false if
 // none can be evicted or the set is closed.
-func (n *pendingHandshakes) add(c net.Conn) bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.closed {
+func (p *pendingHandshakes) add(c net.Conn) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	if p.closed {
 		return false
 	}
-	if len(n.all) >= n.max {
-		oldest := n.silent.Front()
+	if len(p.all) >= p.max {
+		oldest := p.silent.Front()
 		if oldest == nil {
 			return false
 		}
-		gone := n.silent.Remove(oldest).(net.Conn)
-		delete(n.all, gone)
+		gone := p.silent.Remove(oldest).(net.Conn)
+		delete(p.all, gone)
 		_ = socketOf(gone).Close() // skip the TLS close_notify, which could block
 	}
-	n.all[c] = n.silent.PushBack(c)
+	p.all[c] = p.silent.PushBack(c)
 	return true
 }
 
 // authenticated exempts a connection from eviction. It returns net.ErrClosed if the
 // connection was already evicted.
-func (n *pendingHandshakes) authenticated(c net.Conn) error {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	e, ok := n.all[c]
+func (p *pendingHandshakes) authenticated(c net.Conn) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	e, ok := p.all[c]
 	if !ok {
 		return net.ErrClosed
 	}
 	if e != nil {
-		n.silent.Remove(e)
-		n.all[c] = nil
+		p.silent.Remove(e)
+		p.all[c] = nil
 	}
 	return nil
 }
 
 // remove unregisters a connection.
-func (n *pendingHandshakes) remove(c net.Conn) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if e := n.all[c]; e != nil {
-		n.silent.Remove(e)
+func (p *pendingHandshakes) remove(c net.Conn) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if e := p.all[c]; e != nil {
+		p.silent.Remove(e)
 	}
-	delete(n.all, c)
+	delete(p.all, c)
 }
 
 // close closes all pending connections and rejects new ones.
-func (n *pendingHandshakes) close() {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.closed = true
-	for c := range n.all {
+func (p *pendingHandshakes) close() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.closed = true
+	for c := range p.all {
 		_ = c.Close()
 	}
 }

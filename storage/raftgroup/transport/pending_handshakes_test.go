@@ -55,7 +55,7 @@ func TestIdleConnectionsAreEvicted(t *testing.T) {
 // TestAuthenticatedHandshakesAreNotEvicted checks that only unauthenticated connections
 // are evicted and that an evicted connection gets an error.
 func TestAuthenticatedHandshakesAreNotEvicted(t *testing.T) {
-	n := newPendingHandshakes(2)
+	p := newPendingHandshakes(2)
 	conn := func() net.Conn {
 		c, other := net.Pipe()
 		t.Cleanup(func() { _ = errors.Join(c.Close(), other.Close()) })
@@ -65,22 +65,22 @@ func TestAuthenticatedHandshakesAreNotEvicted(t *testing.T) {
 	b := conn()
 	c := conn()
 	d := conn()
-	if !n.add(a) || !n.add(b) || n.authenticated(a) != nil {
+	if !p.add(a) || !p.add(b) || p.authenticated(a) != nil {
 		t.Fatal("failed to admit two connections with a limit of two")
 	}
-	if !n.add(c) || !errors.Is(n.authenticated(b), net.ErrClosed) || n.authenticated(a) != nil {
+	if !p.add(c) || !errors.Is(p.authenticated(b), net.ErrClosed) || p.authenticated(a) != nil {
 		t.Error("want only the unauthenticated connection to be evicted")
 	}
-	if n.authenticated(c) != nil || n.add(d) {
+	if p.authenticated(c) != nil || p.add(d) {
 		t.Error("an authenticated connection was evicted")
 	}
-	n.remove(b)
-	n.remove(a)
-	if !n.add(d) || n.silent.Len() != 1 || len(n.all) != 2 {
+	p.remove(b)
+	p.remove(a)
+	if !p.add(d) || p.silent.Len() != 1 || len(p.all) != 2 {
 		t.Error("removing a connection did not free its slot")
 	}
-	n.close()
-	if n.add(conn()) {
+	p.close()
+	if p.add(conn()) {
 		t.Error("a connection was admitted after close")
 	}
 }

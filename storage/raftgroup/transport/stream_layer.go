@@ -27,14 +27,14 @@ func newChanListener(addr net.Addr, backlog int) *chanListener {
 var errBacklog = errors.New("transport: accept backlog is full")
 
 // put enqueues a connection without blocking.
-func (q *chanListener) put(c net.Conn) error {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if q.closed {
+func (l *chanListener) put(c net.Conn) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.closed {
 		return net.ErrClosed
 	}
 	select {
-	case q.ready <- c:
+	case l.ready <- c:
 		return nil
 	default:
 		return errBacklog
@@ -42,30 +42,32 @@ func (q *chanListener) put(c net.Conn) error {
 }
 
 // Accept implements net.Listener.
-func (q *chanListener) Accept() (net.Conn, error) {
+func (l *chanListener) Accept() (net.Conn, error) {
 	select {
-	case c := <-q.ready:
+	case c := <-l.ready:
 		return c, nil
-	case <-q.done:
+	case <-l.done:
 		return nil, net.ErrClosed
 	}
 }
 
 // Addr implements net.Listener.
-func (q *chanListener) Addr() net.Addr { return q.addr }
+func (l *chanListener) Addr() net.Addr { return l.addr }
 
 // Close implements net.Listener.
-func (q *chanListener) Close() error {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if q.closed {
+func (l *chanListener) Close() error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	if l.closed {
 		return nil
 	}
-	q.closed = true
-	close(q.done)
+	l.closed = true
+	close(l.done)
+
 	for {
 		select {
-		case c := <-q.ready:
+		case c := <-l.ready:
 			_ = c.Close()
 		default:
 			return nil
@@ -136,14 +138,17 @@ func (l *layer) take(c *Conn) error {
 func (l *layer) Dial(addr raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(l.mux.ctx, timeout)
 	defer cancel()
+
 	id, at := splitTarget(addr)
 	if id != "" && id == l.mux.self().Raft {
 		return l.dialSelf()
 	}
+
 	c, _, err := l.mux.Dial(ctx, at, Hello{Kind: KindGroup, Group: l.id, Epoch: l.epoch, To: id})
 	if err != nil {
 		return nil, err
 	}
+
 	t, err := l.track(c)
 	if err != nil {
 		_ = c.Close()

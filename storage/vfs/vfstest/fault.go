@@ -97,17 +97,20 @@ func (f *Fault) check(op Op, name string) (short int, err error) {
 		if r.Op != OpAny && r.Op != op {
 			continue
 		}
+
 		if r.Name != "" {
 			if ok, _ := path.Match(r.Name, path.Base(name)); !ok {
 				continue
 			}
 		}
+
 		r.seen++
 		if r.seen > r.After && (r.Times == 0 || r.seen <= r.After+r.Times) {
 			hit = append(hit, r.Rule)
 		}
 	}
 	f.mu.Unlock()
+
 	for _, r := range hit {
 		if r.Before != nil {
 			r.Before(op, name)
@@ -229,6 +232,7 @@ func (f *faultFile) WritevAt(bufs [][]byte, off int64) (int, error) {
 	if err == nil {
 		return f.File.WritevAt(bufs, off)
 	}
+
 	done := 0
 	for _, b := range bufs {
 		b = b[:min(len(b), short-done)]

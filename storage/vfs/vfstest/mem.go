@@ -68,6 +68,7 @@ func (m *MemFS) Create(name string) (vfs.File, error) {
 	name = path.Clean(name)
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if !m.dirs[path.Dir(name)] {
 		return nil, notExist("create", name)
 	}
@@ -120,16 +121,19 @@ func (m *MemFS) removeDir(name string) error {
 	if !m.dirs[name] {
 		return notExist("remove", name)
 	}
+
 	for other := range m.names {
 		if path.Dir(other) == name {
 			return fmt.Errorf("remove %s: directory not empty", name)
 		}
 	}
+
 	for other := range m.dirs {
 		if other != name && path.Dir(other) == name {
 			return fmt.Errorf("remove %s: directory not empty", name)
 		}
 	}
+
 	delete(m.dirs, name)
 	// The removal of a directory is durable at once, so a new one of that name has none of its files after a crash.
 	maps.DeleteFunc(m.durable, func(file string, _ *memNode) bool { return path.Dir(file) == name })
@@ -142,6 +146,7 @@ func (m *MemFS) Rename(from, to string) error {
 	from, to = path.Clean(from), path.Clean(to)
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	node := m.names[from]
 	if node == nil || !m.dirs[path.Dir(to)] {
 		return notExist("rename", from)
@@ -149,12 +154,14 @@ func (m *MemFS) Rename(from, to string) error {
 	if from == to {
 		return nil
 	}
+
 	delete(m.names, from)
 	m.names[to] = node
 	if path.Dir(from) == path.Dir(to) {
 		m.pending = append(m.pending, dirOp{dir: path.Dir(to), set: to, node: node, del: from})
 		return nil
 	}
+
 	// Each directory is synced separately, so either half may be lost.
 	m.pending = append(m.pending,
 		dirOp{dir: path.Dir(to), set: to, node: node},
@@ -198,6 +205,7 @@ func (m *MemFS) List(dir string) ([]string, error) {
 	dir = path.Clean(dir)
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if !m.dirs[dir] {
 		return nil, notExist("list", dir)
 	}
@@ -207,6 +215,7 @@ func (m *MemFS) List(dir string) ([]string, error) {
 			out = append(out, path.Base(name))
 		}
 	}
+
 	for name := range m.dirs {
 		if name != dir && path.Dir(name) == dir {
 			out = append(out, path.Base(name))
@@ -246,6 +255,7 @@ func (m *MemFS) SyncDir(dir string) error {
 	dir = path.Clean(dir)
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if !m.dirs[dir] {
 		return notExist("syncdir", dir)
 	}
@@ -257,6 +267,7 @@ func (m *MemFS) SyncDir(dir string) error {
 			rest = append(rest, op)
 		}
 	}
+
 	clear(m.pending[len(rest):])
 	m.pending = rest
 	return nil

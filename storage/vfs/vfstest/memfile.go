@@ -74,6 +74,7 @@ func (n *memNode) crash(keep func() bool) *memNode {
 			from = to
 		}
 	}
+
 	return &memNode{data: data, size: size, synced: append([]byte(nil), data...), syncedSize: size}
 }
 
@@ -121,17 +122,20 @@ func (f *memFile) ReadAt(p []byte, off int64) (int, error) {
 		return 0, err
 	}
 	defer f.fs.mu.Unlock()
+
 	if off < 0 {
 		return 0, fmt.Errorf("read %s: negative offset", f.name)
 	}
 	if off >= f.node.size {
 		return 0, io.EOF
 	}
+
 	n := int(min(int64(len(p)), f.node.size-off))
 	done := 0
 	if off < int64(len(f.node.data)) {
 		done = copy(p[:n], f.node.data[off:])
 	}
+
 	clear(p[done:n])
 	if n < len(p) {
 		return n, io.EOF
@@ -148,6 +152,7 @@ func (f *memFile) WritevAt(bufs [][]byte, off int64) (int, error) {
 		return 0, err
 	}
 	defer f.fs.mu.Unlock()
+
 	if off < 0 {
 		return 0, fmt.Errorf("write %s: negative offset", f.name)
 	}
@@ -158,14 +163,17 @@ func (f *memFile) WritevAt(bufs [][]byte, off int64) (int, error) {
 	if total == 0 {
 		return 0, nil
 	}
+
 	end := off + int64(total)
 	if err := f.fs.reserve(f.node, end); err != nil {
 		return 0, fmt.Errorf("write %s: %w", f.name, err)
 	}
+
 	joined := make([]byte, 0, total)
 	for _, b := range bufs {
 		joined = append(joined, b...)
 	}
+
 	n := f.node
 	n.data = put(n.data, joined, off)
 	if end > n.size {
@@ -183,6 +191,7 @@ func (f *memFile) Sync() error {
 		return err
 	}
 	defer f.fs.mu.Unlock()
+
 	n := f.node
 	for _, op := range n.pending {
 		if op.data == nil {
@@ -191,6 +200,7 @@ func (f *memFile) Sync() error {
 			n.synced = put(n.synced, op.data, op.off)
 		}
 	}
+
 	clear(n.pending)
 	n.pending, n.syncedSize = n.pending[:0], n.size
 	return nil

@@ -66,6 +66,7 @@ func (u *Unsynced) Create(name string) (vfs.File, error) {
 	name = path.Clean(name)
 	u.mu.Lock()
 	defer u.mu.Unlock()
+
 	n, err := u.lookup(name)
 	if err == nil {
 		n.mu.Lock()
@@ -76,12 +77,14 @@ func (u *Unsynced) Create(name string) (vfs.File, error) {
 	if !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
+
 	u.next++
 	n = &unsyncedNode{real: path.Join(path.Dir(name), fmt.Sprintf("%s%d", unlinked, u.next)), pages: map[int64][]byte{}}
 	file, err := u.fs.Create(n.real)
 	if err != nil {
 		return nil, err
 	}
+
 	u.names[name] = n
 	u.pending = append(u.pending, link{name, n})
 	return &unsyncedFile{node: n, under: file, name: name, writable: true}, nil
@@ -121,6 +124,7 @@ func (u *Unsynced) Remove(name string) error {
 	name = path.Clean(name)
 	u.mu.Lock()
 	defer u.mu.Unlock()
+
 	if _, err := u.fs.List(name); err == nil && u.names[name] == nil {
 		if err := u.settle(name); err != nil {
 			return err
@@ -130,6 +134,7 @@ func (u *Unsynced) Remove(name string) error {
 	if _, err := u.lookup(name); err != nil {
 		return err
 	}
+
 	delete(u.names, name)
 	u.gone[name] = true
 	u.pending = append(u.pending, link{name: name})
@@ -191,6 +196,7 @@ func (u *Unsynced) apply(l link) error {
 		}
 		return nil
 	}
+
 	if u.names[l.name] == nil {
 		delete(u.gone, l.name)
 	}
@@ -205,10 +211,12 @@ func (u *Unsynced) List(dir string) ([]string, error) {
 	dir = path.Clean(dir)
 	u.mu.Lock()
 	defer u.mu.Unlock()
+
 	stored, err := u.fs.List(dir)
 	if err != nil {
 		return nil, err
 	}
+
 	seen := map[string]bool{}
 	for _, base := range stored {
 		name := path.Join(dir, base)
@@ -221,12 +229,14 @@ func (u *Unsynced) List(dir string) ([]string, error) {
 			seen[base] = true
 		}
 	}
+
 	u.cleaned[dir] = true
 	for name := range u.names {
 		if path.Dir(name) == dir {
 			seen[path.Base(name)] = true
 		}
 	}
+
 	out := make([]string, 0, len(seen))
 	for base := range seen {
 		out = append(out, base)

@@ -74,6 +74,7 @@ func (n *unsyncedNode) flush(under vfs.File) error {
 		}
 		n.stored = n.cut
 	}
+
 	for _, p := range slices.Sorted(maps.Keys(n.pages)) {
 		begin := p * dirtyPage
 		b := n.pages[p][:min(dirtyPage, n.size-begin)]
@@ -82,6 +83,7 @@ func (n *unsyncedNode) flush(under vfs.File) error {
 		}
 		n.stored = max(n.stored, begin+int64(len(b)))
 	}
+
 	if n.stored != n.size {
 		if err := under.Truncate(n.size); err != nil {
 			return err
@@ -107,6 +109,7 @@ func (f *unsyncedFile) ReadAt(b []byte, off int64) (int, error) {
 	n := f.node
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	done := 0
 	for done < len(b) && off < n.size {
 		p, at := off/dirtyPage, off%dirtyPage
@@ -135,9 +138,11 @@ func (f *unsyncedFile) WritevAt(bufs [][]byte, off int64) (done int, err error) 
 	if !f.writable {
 		return 0, errors.New("vfs: " + f.name + " is open for reading")
 	}
+
 	n := f.node
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	for _, b := range bufs {
 		for len(b) > 0 {
 			page, err := n.page(f.under, off/dirtyPage)

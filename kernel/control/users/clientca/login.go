@@ -59,11 +59,13 @@ func (l roleLogin) Authenticate(_ context.Context, c *auth.Credentials) (*auth.C
 	if !ok {
 		return nil, errors.New("the CA or its revocation list changed during the login")
 	}
+
 	a := l.authority
 	claims := &auth.Claims{Name: name, Roles: a.Allow.Roles}
 	if a.RolesFromOU {
 		claims.Roles = c.Chains[0][0].Subject.OrganizationalUnit
 	}
+
 	// MQTT and Kafka clients with a certificate cannot name a tenant.
 	if i := slices.IndexFunc(a.Allow.Tenants, func(t string) bool { return !strings.Contains(t, "*") }); i >= 0 {
 		claims.Tenant = a.Allow.Tenants[i]

@@ -58,6 +58,7 @@ func (f *file) parseLists(content []byte, issuers []*x509.Certificate) error {
 	if err != nil {
 		return err
 	}
+
 	if blocks == nil {
 		blocks = [][]byte{content}
 	}
@@ -67,16 +68,19 @@ func (f *file) parseLists(content []byte, issuers []*x509.Certificate) error {
 		if err != nil {
 			return fmt.Errorf("not a version 2 revocation list in PEM or DER: %w", err)
 		}
+
 		i := slices.IndexFunc(issuers, func(c *x509.Certificate) bool { return list.CheckSignatureFrom(c) == nil })
 		if i < 0 {
 			return fmt.Errorf("the revocation list of %s is not signed by a certificate in the CA's file", list.Issuer)
 		}
+
 		key := keyOf(issuers[i])
 		if lists[key] == nil {
 			lists[key] = &revocations{serials: make(map[string]struct{}), number: new(big.Int)}
 		}
 		lists[key].add(list)
 	}
+
 	for _, c := range issuers {
 		switch old, next := f.lists[keyOf(c)], lists[keyOf(c)]; {
 		case old == nil:

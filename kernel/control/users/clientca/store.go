@@ -81,6 +81,7 @@ func (s *Store) Changed() bool {
 func (s *Store) Reload() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	var errs []error
 	load := func(path string, parse func(f *file, content []byte) error) *file {
 		f := s.files[path]
@@ -88,17 +89,20 @@ func (s *Store) Reload() error {
 			f = new(file)
 			s.files[path] = f
 		}
+
 		f.stamp = filestamp.Of(path)
 		content, err := os.ReadFile(path)
 		if err == nil {
 			err = parse(f, content)
 		}
+
 		f.err = err
 		if err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", path, err))
 		}
 		return f
 	}
+
 	t := newTrust()
 	for i := range s.cfg.Authorities {
 		a := &s.cfg.Authorities[i]
@@ -108,6 +112,7 @@ func (s *Store) Reload() error {
 			t.addLists(load(path, func(f *file, content []byte) error { return f.parseLists(content, issuers) }).lists)
 		}
 	}
+
 	if s.cfg.ClusterCA != "" {
 		for _, c := range load(s.cfg.ClusterCA, (*file).parseCertificates).certificates {
 			t.barred[keyOf(c)] = errClusterCA
@@ -147,7 +152,7 @@ func (s *Store) Status() (list []FileStatus) {
 
 // earlier returns the earlier of two times, of which zero means never.
 func earlier(a, b time.Time) time.Time {
-	if a.IsZero() || !b.IsZero() && b.Before(a) {
+	if a.IsZero() || (!b.IsZero() && b.Before(a)) {
 		return b
 	}
 	return a

@@ -106,6 +106,7 @@ func (t *trust) check(chains [][]*x509.Certificate, now time.Time) (until time.T
 	if a == nil {
 		return until, errUntrusted
 	}
+
 	for _, chain := range chains {
 		var expires time.Time
 		for i, c := range chain {
@@ -118,6 +119,7 @@ func (t *trust) check(chains [][]*x509.Certificate, now time.Time) (until time.T
 			until = expires
 		}
 	}
+
 	for range len(t.anchors) { // cross-signed CAs may form a cycle
 		if a.parent == nil {
 			break
@@ -127,6 +129,7 @@ func (t *trust) check(chains [][]*x509.Certificate, now time.Time) (until time.T
 		}
 		a = a.parent
 	}
+
 	if now.After(until) {
 		return until, errExpired
 	}
@@ -147,6 +150,7 @@ func (t *trust) authorityOf(chains [][]*x509.Certificate) (*Authority, error) {
 	if _, err := t.check(chains, time.Now()); err != nil {
 		return nil, err
 	}
+
 	a := t.anchorOf(chains)
 	for _, chain := range chains {
 		for _, c := range chain {

@@ -86,6 +86,7 @@ func New(ctx context.Context, cfg Config) (*Backend, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create the cache: %w", err)
 	}
+
 	failures, _ := lru.New(cfg.CacheEntries) // as above
 	transport := &http.Transport{
 		TLSClientConfig: &tls.Config{RootCAs: cfg.Roots, MinVersion: tls.VersionTLS12},
@@ -114,18 +115,20 @@ func (b *Backend) Authenticate(ctx context.Context, c *auth.Credentials) (*auth.
 	if err := auth.ValidatePassword(c.Password); err != nil {
 		return nil, err
 	}
+
 	r := b.newRequest(b.cfg.UserURL, url.Values{"username": {c.User}, "password": {c.Password}})
 	a, _ := b.cached(r)
 	if !a.allowed || time.Now().After(a.expires) {
 		var err error
 		if a, err = b.send(ctx, r); err != nil {
-			return nil, kernel.Errorf(kernel.CodeUnavailable, "", "", "%v", err)
+			return nil, kernel.NewError(kernel.CodeUnavailable, "%v", err)
 		}
 		if !a.allowed { // not cached, so that guesses evict nothing
 			return nil, errors.New("the authentication service denied the login")
 		}
 		b.answers.Add(r.digest, a)
 	}
+
 	return &auth.Claims{Name: c.User, Tags: strings.Fields(a.tags)}, nil
 }
 
@@ -138,6 +141,7 @@ func (b *Backend) Decide(q auth.Question, shared bool) (allowed bool, err error)
 	if ok && !shared && time.Since(failed.(time.Time)) < failureRest {
 		return false, errNoAnswer
 	}
+
 	r := b.requestFor(&q)
 	last, known := b.cached(r)
 	switch {
@@ -150,6 +154,7 @@ func (b *Backend) Decide(q auth.Question, shared bool) (allowed bool, err error)
 		}
 		return allowed, err
 	}
+
 	result := b.fetchInBackground(r)
 	if known {
 		return last.allowed, nil
@@ -157,6 +162,7 @@ func (b *Backend) Decide(q auth.Question, shared bool) (allowed bool, err error)
 	if result == nil || time.Now().UnixNano() < b.restUntil.Load() {
 		return false, errNoAnswer
 	}
+
 	select {
 	case d := <-result:
 		return d.allowed, d.err
@@ -228,6 +234,7 @@ func (b *Backend) requestFor(q *auth.Question) request {
 		}
 		return b.newRequest(b.cfg.VHostURL, v)
 	}
+
 	v.Set("resource", string(q.Resource))
 	v.Set("name", q.Name)
 	v.Set("permission", q.Action.String())
@@ -237,6 +244,7 @@ func (b *Backend) requestFor(q *auth.Question) request {
 		}
 		return b.newRequest(b.cfg.ResourceURL, v)
 	}
+
 	v.Set("routing_key", q.Key)
 	v.Set("variable_map.username", q.User)
 	v.Set("variable_map.vhost", q.Tenant)
@@ -252,6 +260,7 @@ func (b *Backend) send(ctx context.Context, r request) (answer, error) {
 	if err != nil {
 		return answer{}, err
 	}
+
 	resp, err := b.client.Do(req)
 	if withURL, ok := errors.AsType[*url.Error](err); ok {
 		err = withURL.Err
@@ -259,10 +268,12 @@ func (b *Backend) send(ctx context.Context, r request) (answer, error) {
 	if err != nil {
 		return answer{}, fmt.Errorf("request to %s: %w", req.URL.Host, err)
 	}
+
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer+1))
 	if err = cmp.Or(err, resp.Body.Close()); err != nil {
 		return answer{}, fmt.Errorf("response of %s: %w", req.URL.Host, err)
 	}
+
 	verdict, rest, _ := strings.Cut(strings.TrimSpace(string(body)), " ")
 	a := answer{expires: time.Now().Add(b.cfg.CacheTTL)}
 	switch {
@@ -275,6 +286,7 @@ func (b *Backend) send(ctx context.Context, r request) (answer, error) {
 		a.tags = strings.Clone(rest)
 		return a, nil
 	}
+
 	return answer{}, fmt.Errorf("%s responded with neither allow nor deny", req.URL.Host)
 }
 

@@ -58,15 +58,18 @@ func (i *Issuer) oauthConfig(ctx context.Context, f Flow) (*oauth2.Config, error
 			return nil, err
 		}
 	}
+
 	m := i.provider.current().metadata
 	if err := CheckURL(m.AuthorizationEndpoint); err != nil {
 		return nil, refusal("the provider's authorization endpoint is not valid: %v", err)
 	}
+
 	client := i.cfg.Client
 	endpoint := oauth2.Endpoint{AuthURL: m.AuthorizationEndpoint, TokenURL: m.TokenEndpoint, AuthStyle: oauth2.AuthStyleInParams}
 	if client.Secret != "" && (len(m.ClientAuthMethods) == 0 || slices.Contains(m.ClientAuthMethods, "client_secret_basic")) {
 		endpoint.AuthStyle = oauth2.AuthStyleInHeader
 	}
+
 	scopes := client.Scopes
 	if !slices.Contains(scopes, "openid") {
 		scopes = append([]string{"openid"}, scopes...)
@@ -96,6 +99,7 @@ func (i *Issuer) Exchange(ctx context.Context, f Flow, answer Callback) (string,
 	if f.Secret == "" || !hmac.Equal([]byte(answer.State), []byte(i.derive(f, "state"))) {
 		return "", refusal("the login was not started in this browser")
 	}
+
 	config, err := i.oauthConfig(ctx, f)
 	if err != nil {
 		return "", err
@@ -103,6 +107,7 @@ func (i *Issuer) Exchange(ctx context.Context, f Flow, answer Callback) (string,
 	if answer.Issuer != i.cfg.URL && (answer.Issuer != "" || i.provider.current().SendsIssuer) {
 		return "", refusal("the authorization code is from another provider")
 	}
+
 	tokens, err := config.Exchange(context.WithValue(ctx, oauth2.HTTPClient, i.provider.client), answer.Code, oauth2.VerifierOption(i.derive(f, "verifier")))
 	if refused, ok := errors.AsType[*oauth2.RetrieveError](err); ok {
 		if refused.Response.StatusCode < http.StatusInternalServerError {
@@ -112,6 +117,7 @@ func (i *Issuer) Exchange(ctx context.Context, f Flow, answer Callback) (string,
 	} else if err != nil {
 		return "", fmt.Errorf("%w: %w", i.provider.unavailable(), err)
 	}
+
 	idToken, _ := tokens.Extra("id_token").(string)
 	if err := i.checkIDToken(ctx, idToken, f); err != nil {
 		return "", err

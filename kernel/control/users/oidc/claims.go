@@ -31,12 +31,14 @@ func (m ClaimMapping) convert(c *claims, audience string) (*auth.Claims, error) 
 	if out.Name == "" {
 		return nil, refusal("the token has no claim '%s' with a name", m.Name)
 	}
+
 	if m.Tenant != "" {
 		out.Tenant = c.text(m.Tenant)
 	}
 	for _, name := range m.Roles {
 		out.Roles = append(out.Roles, values(lookup(c.all, name))...)
 	}
+
 	for _, scope := range m.scopes(c, audience) {
 		if tag, ok := strings.CutPrefix(scope, "tag:"); ok {
 			out.Tags = append(out.Tags, tag)

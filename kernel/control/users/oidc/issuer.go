@@ -87,7 +87,7 @@ func (i *Issuer) FetchFailures() uint64 { return i.provider.failures.Load() }
 
 // refusal returns CodeAccessRefused. The text must not quote the token.
 func refusal(format string, args ...any) error {
-	return kernel.Errorf(kernel.CodeAccessRefused, "", "", format, args...)
+	return kernel.NewError(kernel.CodeAccessRefused, format, args...)
 }
 
 // Claim implements auth.Authenticator. It claims the tokens that name this issuer, and those that
@@ -134,12 +134,14 @@ func (i *Issuer) verify(ctx context.Context, token, audience string) (*claims, e
 	if len(token) > MaxToken {
 		return nil, refusal("the token has %d bytes, the limit is %d", len(token), MaxToken)
 	}
+
 	signed, err := jose.ParseSignedCompact(token, algorithms)
 	if _, ok := errors.AsType[*jose.ErrUnexpectedSignatureAlgorithm](err); ok {
 		return nil, refusal("the token is not signed with an RSA, ECDSA or EdDSA key")
 	} else if err != nil {
 		return nil, refusal("the token is malformed")
 	}
+
 	// The claims are checked first, so that a token that is refused anyway causes no fetch.
 	c, err := parseClaims(signed.UnsafePayloadWithoutVerification())
 	if err != nil {
@@ -180,7 +182,7 @@ func checkSignature(signed *jose.JSONWebSignature, keys []jose.JSONWebKey) error
 	failure := errUnknownKey
 	for _, key := range keys {
 		named := header.KeyID != "" && key.KeyID != ""
-		if named && key.KeyID != header.KeyID || key.Algorithm != "" && key.Algorithm != header.Algorithm {
+		if (named && key.KeyID != header.KeyID) || (key.Algorithm != "" && key.Algorithm != header.Algorithm) {
 			continue
 		}
 		if _, err := signed.Verify(key.Key); err == nil {

@@ -52,6 +52,7 @@ func parseKeySet(text []byte) ([]jose.JSONWebKey, error) {
 	if set.Keys == nil {
 		return nil, errors.New(`the key set has no member "keys"`)
 	}
+
 	var keys []jose.JSONWebKey
 	for _, raw := range set.Keys {
 		var key jose.JSONWebKey

@@ -26,6 +26,7 @@ func (m ClaimMapping) parseMQTTScope(text string, c *claims) (kernel.Rule, bool)
 	if err != nil || tenant == "" || strings.Count(tenant, "*") != strings.Count(encodedTenant, "*") {
 		return kernel.Rule{}, false
 	}
+
 	filter, err := url.PathUnescape(encodedFilter)
 	ok := err == nil
 	filter = placeholder.ReplaceAllStringFunc(filter, func(element string) string {

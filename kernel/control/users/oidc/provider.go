@@ -96,6 +96,7 @@ func (p *provider) awaitFetch(ctx context.Context) error {
 	default:
 	}
 	p.mu.Unlock()
+
 	select {
 	case <-f.done:
 		if f.err == nil {
@@ -107,7 +108,7 @@ func (p *provider) awaitFetch(ctx context.Context) error {
 }
 
 func (p *provider) unavailable() error {
-	return kernel.Errorf(kernel.CodeUnavailable, "", "", "cannot verify the login: the identity provider of '%s' is not available", p.cfg.Name)
+	return kernel.NewError(kernel.CodeUnavailable, "cannot verify the login: the identity provider of '%s' is not available", p.cfg.Name)
 }
 
 func (p *provider) run(ctx context.Context) {
@@ -115,6 +116,7 @@ func (p *provider) run(ctx context.Context) {
 		return
 	}
 	defer p.client.CloseIdleConnections()
+
 	failing := false
 	for {
 		f := p.start()
@@ -123,6 +125,7 @@ func (p *provider) run(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
+
 		interval := p.cfg.Refresh
 		if f.err != nil {
 			p.failures.Add(1)
@@ -177,6 +180,7 @@ func (p *provider) update(ctx context.Context) (err error) {
 			return err
 		}
 	}
+
 	if len(p.cfg.Keys) == 0 {
 		text, err := p.get(ctx, cmp.Or(p.cfg.KeysURL, next.KeysURL))
 		if err != nil {
@@ -210,11 +214,13 @@ func (p *provider) get(ctx context.Context, address string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	resp, err := p.client.Do(req)
 	if err != nil {
 		return nil, err
 	}
 	defer resp.Body.Close()
+
 	if resp.StatusCode != http.StatusOK {
 		return nil, fmt.Errorf("GET %s: status %d", address, resp.StatusCode)
 	}
@@ -232,7 +238,7 @@ func CheckURL(address string) error {
 		return fmt.Errorf("%.200q is not a URL", address)
 	}
 	ip, _ := netip.ParseAddr(u.Hostname())
-	if u.Scheme == "https" || u.Scheme == "http" && (ip.IsLoopback() || u.Hostname() == "localhost") {
+	if u.Scheme == "https" || (u.Scheme == "http" && (ip.IsLoopback() || u.Hostname() == "localhost")) {
 		return nil
 	}
 	return errors.New("the URL must use https, unless its host is localhost or a loopback address")

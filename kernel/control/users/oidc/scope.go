@@ -39,6 +39,7 @@ func parseScope(scope string, vars variables) (kernel.Rule, bool) {
 	if len(parts) != 3 {
 		return kernel.Rule{}, false
 	}
+
 	tenant, err := url.PathUnescape(parts[0])
 	// A rule cannot express a literal "*" in a tenant.
 	validTenant := err == nil && tenant != "" && strings.Count(tenant, "*") == strings.Count(parts[0], "*")
@@ -46,6 +47,7 @@ func parseScope(scope string, vars variables) (kernel.Rule, bool) {
 	key, validKey := wildcardExpression(parts[2], vars)
 	rule := kernel.Rule{Tenant: tenant}
 	topic := kernel.TopicRule{Exchange: kernel.AnyExchange}
+
 	switch action {
 	case "configure":
 		rule.Configure = name
@@ -58,6 +60,7 @@ func parseScope(scope string, vars variables) (kernel.Rule, bool) {
 	default:
 		return kernel.Rule{}, false
 	}
+
 	if key != ".*" && action != "configure" {
 		rule.Topics = []kernel.TopicRule{topic}
 	}
@@ -72,6 +75,7 @@ func wildcardExpression(pattern string, vars variables) (expr string, ok bool) {
 	if pattern == "*" {
 		return ".*", true
 	}
+
 	ok = true
 	expr = patternElement.ReplaceAllStringFunc(pattern, func(element string) string {
 		if element[0] == '*' {

@@ -46,14 +46,17 @@ func (e *Envelope) Encode() []byte {
 	for _, key := range e.Keys {
 		b = codec.AppendString(b, key)
 	}
+
 	b = codec.AppendUint(b, uint64(len(e.Authors)))
 	for _, author := range e.Authors {
 		b = codec.AppendString(b, author)
 	}
+
 	b = codec.AppendUint(b, uint64(len(e.Logged)))
 	for _, topic := range e.Logged {
 		b = codec.AppendString(b, topic)
 	}
+
 	if e.Publisher != "" || e.PublisherClient != "" {
 		b = codec.AppendString(codec.AppendString(b, e.Publisher), e.PublisherClient)
 	}
@@ -77,12 +80,14 @@ func Read(v *kernel.View) (e Envelope, ok bool) {
 	for range r.Count() {
 		e.Keys = append(e.Keys, r.String())
 	}
+
 	for range r.Count() {
 		e.Authors = append(e.Authors, r.String())
 	}
 	for range r.Count() {
 		e.Logged = append(e.Logged, r.String())
 	}
+
 	if len(r.B) > 0 {
 		e.Publisher = r.String()
 		e.PublisherClient = r.String()
@@ -132,6 +137,7 @@ func (e *Envelope) Release(held *kernel.Record, now int64) *kernel.Record {
 	if index(kernel.HeaderTimestamp) < 0 {
 		r.Timestamp = now
 	}
+
 	if e.TTL >= 0 {
 		// The deadline must precede HeaderTTL, which overrides it in AMQP deliveries.
 		at := index(kernel.HeaderTTL)

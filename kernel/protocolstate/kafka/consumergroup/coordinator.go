@@ -38,16 +38,19 @@ type epoch struct {
 func (s *Service) Coordinate(tenant string) (Epoch, context.Context, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	e := s.epochs[tenant]
 	if e == nil || e.ctx.Err() != nil {
 		t, home, err := s.home(tenant)
 		if err != nil {
 			return Epoch{}, nil, err
 		}
+
 		st, ok := s.stores.At(home)
 		if !ok {
 			return Epoch{}, nil, rpc.ErrNotLeader
 		}
+
 		s.lastEpoch++
 		e = &epoch{number: s.lastEpoch, tenant: t, store: st}
 		e.ctx, e.end = context.WithCancel(st.leader.Context())
@@ -63,7 +66,7 @@ func (s *Service) current(by Epoch) (*epoch, error) {
 	if e := s.epochs[by.Tenant]; e != nil && e.number == by.Number && e.ctx.Err() == nil {
 		return e, nil
 	}
-	return nil, kernel.Errorf(kernel.CodeFenced, "", "", "the group coordinator has changed")
+	return nil, kernel.NewError(kernel.CodeFenced, "the group coordinator has changed")
 }
 
 // forGroup is current for a call about one group.
@@ -134,17 +137,20 @@ func (s *Service) PutMetadata(ctx context.Context, by Epoch, group string, value
 	if len(value) > maxGroupMetadata {
 		return kernel.Errorf(kernel.CodeTooLarge, kindGroup, group, "consumer group metadata exceeds %d bytes", maxGroupMetadata)
 	}
+
 	e, err := s.forGroup(by, group)
 	if err != nil {
 		return err
 	}
 	if !e.store.leader.Store().HasSpace(len(value)) {
-		return kernel.Errorf(kernel.CodePressure, "", "", "no disk space for consumer group metadata")
+		return kernel.NewError(kernel.CodePressure, "no disk space for consumer group metadata")
 	}
+
 	writes := []kernel.KV{{Key: groupPrefix(metadataPrefix, e.tenant, group), Value: value}}
 	if value != nil { // also stored when the last member leaves
 		writes = append(writes, e.store.activity(e.tenant, group))
 	}
+
 	e.store.writing.RLock()
 	defer e.store.writing.RUnlock()
 	return e.store.leader.Put(ctx, writes)
@@ -157,6 +163,7 @@ func (s *Service) StoredGroups(by Epoch) (withOffsets, withMetadata []string, er
 	if err != nil {
 		return nil, nil, err
 	}
+
 	err = e.store.offsets(e.tenant, "", func(group string, _ *pb.Offset) {
 		if len(withOffsets) == 0 || withOffsets[len(withOffsets)-1] != group {
 			withOffsets = append(withOffsets, group)
@@ -165,6 +172,7 @@ func (s *Service) StoredGroups(by Epoch) (withOffsets, withMetadata []string, er
 	if err != nil {
 		return nil, nil, err
 	}
+
 	err = e.store.scan(metadataPrefix, e.tenant, "", func(group string, _ []byte) error {
 		if len(withMetadata) < maxListedGroups {
 			withMetadata = append(withMetadata, group)

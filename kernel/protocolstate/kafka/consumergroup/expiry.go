@@ -41,6 +41,7 @@ func (st *state) activity(t *pb.Tenant, group string) kernel.KV {
 func (st *state) run() {
 	expiry := time.NewTicker(min(st.service.cfg.Retention/2, maxExpiryInterval))
 	defer expiry.Stop()
+
 	for {
 		select {
 		case <-st.sizes.due:
@@ -63,6 +64,7 @@ func (st *state) expire() error {
 		if err != nil {
 			return err
 		}
+
 		t, group, ok := parseKey(key, offsetPrefix)
 		if !ok {
 			break
@@ -73,6 +75,7 @@ func (st *state) expire() error {
 		from = groupPrefix(offsetPrefix, t, group)
 		from[len(from)-1]++ // beyond the NUL that ends the name
 	}
+
 	return st.leader.DeleteKeys(st.ctx, []byte(activityPrefix), func(key, _ []byte) bool {
 		offsets := append([]byte(offsetPrefix), key[len(activityPrefix):]...)
 		first, err := store.FirstKey(offsets, offsets)
@@ -95,14 +98,17 @@ func (st *state) expireGroup(t *pb.Tenant, group string) error {
 	if due, err := st.checkExpiry(t, group); !due {
 		return err
 	}
+
 	st.writing.Lock()
 	defer st.writing.Unlock()
+
 	if due, err := st.checkExpiry(t, group); !due {
 		return err
 	}
 	if err := st.leader.DeleteKeys(st.ctx, groupPrefix(offsetPrefix, t, group), nil); err != nil {
 		return err
 	}
+
 	st.service.expired.Inc()
 	st.service.cfg.Logger.Info().Bytes("vhost", t.Name).Str("group", group).
 		Msg("deleted the offsets of a consumer group that has been unused for kafka.offsets_retention")
@@ -115,10 +121,12 @@ func (st *state) checkExpiry(t *pb.Tenant, group string) (due bool, err error) {
 	if size := st.service.size.Load(); size != nil && (*size)(string(t.Name), group) > 0 {
 		return false, st.leader.Put(st.ctx, []kernel.KV{st.activity(t, group)})
 	}
+
 	value, err := st.leader.Store().Get(groupPrefix(activityPrefix, t, group))
 	if err != nil {
 		return false, err
 	}
+
 	last, _ := binary.Varint(value)
 	err = st.scan(offsetPrefix, t, group, func(_ string, value []byte) error {
 		var o pb.Offset
@@ -126,6 +134,7 @@ func (st *state) checkExpiry(t *pb.Tenant, group string) (due bool, err error) {
 		last = max(last, o.CommitTime)
 		return err
 	})
+
 	switch {
 	case err != nil:
 		return false, err

@@ -36,7 +36,7 @@ func (s *Service) Forward(ctx context.Context, id kernel.Identity, clientHost st
 func (st *state) Forward(ctx context.Context, req *pb.ForwardRequest) (*pb.ForwardResponse, error) {
 	handle := st.service.handler.Load()
 	if handle == nil {
-		return nil, kernel.Errorf(kernel.CodePrecondition, "", "", "the group coordinator has no Kafka listener")
+		return nil, kernel.NewError(kernel.CodePrecondition, "the group coordinator has no Kafka listener")
 	}
 	id := auth.ParseSubject(string(req.User), string(req.Tenant))
 	id.Anonymous = req.Anonymous

@@ -72,6 +72,7 @@ func (st *state) measure() {
 		if begin.Before(size.next) || !size.wanted.Swap(false) {
 			return true
 		}
+
 		change := -size.bytes.Load()
 		err := st.leader.Store().Iterate([]byte(prefix.(string)), func(key, value []byte) error {
 			change += int64(len(key) + len(value))
@@ -91,6 +92,7 @@ func (st *state) admit(t *pb.Tenant, writes []kernel.KV) error {
 	if storage == nil {
 		return nil
 	}
+
 	isNew := make([]bool, len(writes))
 	added := 0
 	for i, w := range writes {
@@ -106,6 +108,7 @@ func (st *state) admit(t *pb.Tenant, writes []kernel.KV) error {
 	if added == 0 {
 		return nil
 	}
+
 	if err := storage.Admit(added, quota.Essential, st.ctx.Done()); err != nil {
 		return &FullError{err, isNew}
 	}

@@ -94,14 +94,16 @@ func (s *Service) watch(before, after *catalog.State, changes []catalog.Op) {
 			due = true
 		case catalog.DropTopic:
 			t, ok := before.TopicByID(op.ID)
-			due = due || ok && t.Kind == kernel.Plain && !t.Volatile()
+			due = due || (ok && t.Kind == kernel.Plain && !t.Volatile())
 		}
 	}
 	if !due {
 		return
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for name, e := range s.epochs {
 		if after.TenantCreated(name) != e.tenant.Created {
 			e.end()

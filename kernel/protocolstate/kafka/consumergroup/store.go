@@ -98,6 +98,7 @@ func (st *state) commit(t *pb.Tenant, group string, offsets []*pb.Offset) error 
 	if err != nil {
 		return err
 	}
+
 	refusal := st.admit(t, entries)
 	if full, ok := errors.AsType[*FullError](refusal); ok {
 		all := entries
@@ -110,8 +111,10 @@ func (st *state) commit(t *pb.Tenant, group string, offsets []*pb.Offset) error 
 	} else if refusal != nil {
 		return refusal
 	}
+
 	st.writing.RLock()
 	defer st.writing.RUnlock()
+
 	if err := st.put(t, group, entries); err != nil {
 		return err
 	}
@@ -186,6 +189,7 @@ func (st *state) List(_ context.Context, req *pb.ListRequest) (*pb.ListResponse,
 		}
 		return groups[name]
 	}
+
 	err := st.offsets(req.Tenant, string(req.Group), func(name string, o *pb.Offset) {
 		g := named(name)
 		g.Offsets = append(g.Offsets, o)
@@ -196,6 +200,7 @@ func (st *state) List(_ context.Context, req *pb.ListRequest) (*pb.ListResponse,
 			return nil
 		})
 	}
+
 	if err != nil {
 		return nil, err
 	}

@@ -25,7 +25,7 @@ func (s *Service) sweep(ctx context.Context, l *leader.Leader) error {
 		l.DeleteKeys(ctx, []byte(metadataPrefix), func(key, _ []byte) bool { return tenantDeleted(state, key[len(metadataPrefix):]) }),
 		l.DeleteKeys(ctx, []byte(offsetPrefix), func(key, value []byte) bool {
 			var o pb.Offset
-			return tenantDeleted(state, key[len(offsetPrefix):]) || proto.Unmarshal(value, &o) == nil && topicDeleted(state, &o)
+			return tenantDeleted(state, key[len(offsetPrefix):]) || (proto.Unmarshal(value, &o) == nil && topicDeleted(state, &o))
 		}),
 	)
 }

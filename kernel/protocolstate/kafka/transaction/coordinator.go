@@ -56,16 +56,19 @@ func (c *coordinator) load() error {
 	if err != nil {
 		return err
 	}
+
 	for k, r := range records {
 		e, err := c.ids.acquire(ctx, k)
 		if err != nil {
 			return err
 		}
+
 		for _, g := range r.Groups {
 			for _, o := range g.Offsets {
 				c.order.Store(max(c.order.Load(), o.Order))
 			}
 		}
+
 		c.ids.replace(e, r, false)
 		c.ids.release(e)
 		if decided(r) {
@@ -116,7 +119,7 @@ func (c *coordinator) put(entries []kernel.KV) error {
 			return nil
 		}
 	}
-	return kernel.Errorf(kernel.CodeUnknown, "", "", "the transaction coordinator has changed")
+	return kernel.NewError(kernel.CodeUnknown, "the transaction coordinator has changed")
 }
 
 // save stores the next record of an entry together with other writes, and starts the markers of a
@@ -130,6 +133,7 @@ func (c *coordinator) save(e *entry, next *pb.Record, writes []kernel.KV, check 
 	if err := c.commits.begin(c.leader.Context(), next); err != nil {
 		return err
 	}
+
 	err = c.ids.stage(e, next)
 	if err == nil && check != nil {
 		err = check()
@@ -137,6 +141,7 @@ func (c *coordinator) save(e *entry, next *pb.Record, writes []kernel.KV, check 
 	if err == nil {
 		err = c.put(append(writes, kernel.KV{Key: e.key.encode(), Value: value}))
 	}
+
 	c.ids.settle(e, err == nil)
 	if err == nil && decided(next) {
 		go c.finish(e, next)
@@ -232,6 +237,7 @@ func (c *coordinator) Init(ctx context.Context, req *pb.InitRequest) (p *pb.Prod
 		if err := c.save(e, next, nil, nil); err != nil {
 			return err
 		}
+
 		if decided(next) {
 			c.s.ended[fenced].Add(1)
 		}
@@ -272,16 +278,19 @@ func (c *coordinator) End(ctx context.Context, req *pb.EndRequest) (p *pb.Produc
 	if err := c.ready(ctx); err != nil {
 		return nil, err
 	}
+
 	var later laterWrite
 	if req.Commit {
 		k := keyOf(req.Caller.Tenant, req.Caller.Id)
 		later = commitOf(k, c.ids.find(k))
 	}
+
 	earlier, err := c.supersede(ctx, later)
 	if err != nil {
 		return nil, err
 	}
 	defer earlier.release()
+
 	err = c.serve(ctx, req.Caller, func(e *entry, r *pb.Record) error {
 		s := c.step(ctx)
 		if req.Commit && r.GetState() == pb.State_ONGOING {
@@ -289,10 +298,12 @@ func (c *coordinator) End(ctx context.Context, req *pb.EndRequest) (p *pb.Produc
 				return err
 			}
 		}
+
 		next, offsets, err := s.end(r, req)
 		if err != nil {
 			return err
 		}
+
 		p = next.Producer
 		if next == r {
 			return nil
@@ -300,6 +311,7 @@ func (c *coordinator) End(ctx context.Context, req *pb.EndRequest) (p *pb.Produc
 		if err := c.save(e, next, append(offsets, earlier.writes...), nil); err != nil {
 			return err
 		}
+
 		earlier.stored()
 		switch next.State {
 		case pb.State_PREPARE_COMMIT:
@@ -307,6 +319,7 @@ func (c *coordinator) End(ctx context.Context, req *pb.EndRequest) (p *pb.Produc
 		case pb.State_PREPARE_ABORT:
 			c.s.ended[aborted].Add(1)
 		}
+
 		// The outcome is certain, but clients expect to read what they have committed, and the next
 		// transaction would wait anyway.
 		c.awaitMarkers(ctx, e)
@@ -322,13 +335,15 @@ func (c *coordinator) Abort(ctx context.Context, req *pb.AbortRequest) (*kernelp
 		return nil, err
 	}
 	defer c.ids.release(e)
+
 	r, _ := c.ids.read(e)
 	switch {
 	case r == nil:
 		return nil, kernel.Errorf(kernel.CodeNotFound, Kind, e.key.id, "not found in vhost '%s'", e.key.tenant.name)
-	case r.State != pb.State_ONGOING || req.Started != 0 && req.Started != r.Started:
+	case r.State != pb.State_ONGOING || (req.Started != 0 && req.Started != r.Started):
 		return nil, errNotOpen
 	}
+
 	if err := c.revoke(c.step(ctx), e, r, byAdministrator); err != nil {
 		return nil, err
 	}
@@ -341,11 +356,13 @@ func (c *coordinator) List(ctx context.Context, req *pb.ListRequest) (*pb.ListRe
 	if err := c.ready(ctx); err != nil {
 		return nil, err
 	}
+
 	tenant := tenantOf(req.Tenant)
 	wanted := make(map[string]bool)
 	for _, id := range req.Ids {
 		wanted[string(id)] = true
 	}
+
 	each := c.ids.each
 	if req.Unfinished {
 		each = c.ids.eachActive
@@ -356,6 +373,7 @@ func (c *coordinator) List(ctx context.Context, req *pb.ListRequest) (*pb.ListRe
 			resp.Items = append(resp.Items, &pb.ListResponse_Item{Id: []byte(e.key.id), Record: e.record})
 		}
 	})
+
 	for _, item := range resp.Items {
 		if len(item.Record.Groups) > 0 {
 			item.Record = proto.CloneOf(item.Record)
@@ -373,6 +391,7 @@ func (c *coordinator) Pending(ctx context.Context, req *pb.PendingRequest) (*pb.
 	if err := c.ready(ctx); err != nil {
 		return nil, err
 	}
+
 	tenant := tenantOf(req.Tenant)
 	resp := &pb.PendingResponse{}
 	c.ids.eachActive(func(e *entry) {

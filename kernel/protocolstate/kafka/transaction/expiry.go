@@ -34,6 +34,7 @@ func (c *coordinator) run() {
 		c.s.abortLog.Error().Err(err).Uint32("data_group", c.leader.Location().Group).
 			Msg("failed to read the transactional IDs; transactional producers wait")
 	}
+
 	var expired time.Time
 	for kernel.Sleep(ctx, tickInterval) {
 		c.tick(ctx)
@@ -62,6 +63,7 @@ func (c *coordinator) visit(ctx context.Context, keys []key, fn func(e *entry, r
 			return nil
 		})
 	}
+
 	if err := writes.Wait(); err != nil && ctx.Err() == nil && c.leader.Store().HasLease() {
 		c.s.abortLog.Warn().Err(err).Msg("failed to update a transactional ID; its timeout or expiry is delayed")
 	}
@@ -72,7 +74,7 @@ func (c *coordinator) tick(ctx context.Context) {
 	s := c.step(ctx)
 	state := c.s.cfg.View.State()
 	mustAbort := func(k key, r *pb.Record) bool {
-		return s.overdue(r) || r.GetState() == pb.State_ONGOING && (userDeleted(state, r) || tenantDeleted(state, k.tenant))
+		return s.overdue(r) || (r.GetState() == pb.State_ONGOING && (userDeleted(state, r) || tenantDeleted(state, k.tenant)))
 	}
 	var due []key
 	c.ids.eachActive(func(e *entry) {
@@ -113,6 +115,7 @@ func (c *coordinator) expire(ctx context.Context) {
 			due = append(due, e.key)
 		}
 	})
+
 	c.visit(ctx, due, func(e *entry, r *pb.Record) error {
 		if r != found[e.key] { // used meanwhile
 			return nil

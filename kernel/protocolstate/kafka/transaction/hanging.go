@@ -36,6 +36,7 @@ func (s *Service) endHanging(l *leader.Leader) {
 			byTenant[topic.Tenant] = append(byTenant[topic.Tenant], t)
 		}
 	}
+
 	for tenant, candidates := range byTenant {
 		ctx, cancel := context.WithTimeout(l.Context(), hangingInterval)
 		hanging, err := s.findHanging(ctx, tenant, candidates, list)
@@ -45,6 +46,7 @@ func (s *Service) endHanging(l *leader.Leader) {
 				break
 			}
 		}
+
 		cancel()
 		if err != nil && l.Context().Err() == nil {
 			s.abortLog.Warn().Err(err).Str("tenant", tenant).Msg("failed to check unfinished transactions with their coordinator; trying again later")
@@ -59,14 +61,17 @@ func (s *Service) findHanging(ctx context.Context, tenant string, candidates []s
 	if err != nil {
 		return nil, err
 	}
+
 	req := &pb.KnownRequest{Tenant: key}
 	for _, t := range candidates {
 		req.Open = append(req.Open, &pb.KnownRequest_Open{Id: []byte(t.ID), Number: t.Number, Partition: s.encodePartition(partitionOf(t))})
 	}
+
 	resp, err := s.at(home).Known(ctx, req)
 	if err != nil {
 		return nil, err
 	}
+
 	type start struct {
 		partition datagroup.Partition
 		offset    int64

@@ -40,7 +40,7 @@ func (l *commitLock) begin(ctx context.Context, r *pb.Record) error {
 		return nil
 	}
 	if err := l.shares.Acquire(ctx, 1); err != nil {
-		return kernel.Errorf(kernel.CodeUnavailable, "", "", "the transaction coordinator has changed")
+		return kernel.NewError(kernel.CodeUnavailable, "the transaction coordinator has changed")
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -59,16 +59,20 @@ func (l *commitLock) hold(ctx context.Context, id uint64) error {
 	l.mu.Lock()
 	repeated := l.holder == id
 	l.mu.Unlock()
+
 	if repeated {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, holdWait)
 	defer cancel()
+
 	if err := l.shares.Acquire(ctx, math.MaxInt64); err != nil {
-		return kernel.Errorf(kernel.CodeLocked, "", "", "a transaction is still committing")
+		return kernel.NewError(kernel.CodeLocked, "a transaction is still committing")
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	l.holder = id
 	l.unlock = sync.OnceFunc(func() { l.shares.Release(math.MaxInt64) })
 	time.AfterFunc(holdLimit, l.unlock)
@@ -108,14 +112,17 @@ func (s *Service) HoldCommits(ctx context.Context, groups []uint32) (release fun
 	req := &pb.HoldRequest{Id: rand.Uint64() | 1}
 	holding, cancel := context.WithTimeout(ctx, holdWait)
 	defer cancel()
+
 	held := true
 	for _, group := range groups { // in order, so that two backups cannot wait for each other
 		_, err := s.at(kernel.Location{Group: group}).HoldCommits(holding, req)
 		held = held && err == nil
 	}
+
 	return func() bool {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), holdWait)
 		defer cancel()
+
 		kept := make([]bool, len(groups))
 		var calls sync.WaitGroup
 		for i, group := range groups {

@@ -37,6 +37,7 @@ func (c *coordinator) tryMarkers(k key, r *pb.Record) (again bool) {
 		}
 		state = c.s.cfg.View.State()
 	}
+
 	requests := make(map[kernel.Location]*datagrouppb.WriteMarkersRequest)
 	for _, stored := range r.Partitions {
 		p := decodePartition(stored)
@@ -44,6 +45,7 @@ func (c *coordinator) tryMarkers(k key, r *pb.Record) (again bool) {
 		if !ok || p.Index >= t.Partitions {
 			continue
 		}
+
 		loc := t.LocationOf(p.Index)
 		if requests[loc] == nil {
 			requests[loc] = &datagrouppb.WriteMarkersRequest{
@@ -53,6 +55,7 @@ func (c *coordinator) tryMarkers(k key, r *pb.Record) (again bool) {
 		}
 		requests[loc].Partitions = append(requests[loc].Partitions, p.Proto())
 	}
+
 	var calls sync.WaitGroup
 	var moved atomic.Bool
 	for loc, req := range requests {

@@ -204,6 +204,7 @@ func (s *Service) AddOffsets(ctx context.Context, by Caller, group string, offse
 	if err != nil {
 		return err
 	}
+
 	c, ok := s.coordinators.At(home)
 	if !ok {
 		return rpc.ErrNotLeader
@@ -211,6 +212,7 @@ func (s *Service) AddOffsets(ctx context.Context, by Caller, group string, offse
 	if err := c.ready(ctx); err != nil {
 		return err
 	}
+
 	order := c.order.Add(1)
 	g := &pb.Group{Name: []byte(group)}
 	for _, o := range offsets {
@@ -291,10 +293,12 @@ func (s *Service) List(ctx context.Context, tenant string, q Query) ([]Descripti
 	if err != nil {
 		return nil, err
 	}
+
 	req := &pb.ListRequest{Tenant: t, Unfinished: q.Unfinished}
 	for _, id := range q.IDs {
 		req.Ids = append(req.Ids, []byte(id))
 	}
+
 	resp, err := s.at(home).List(ctx, req)
 	var list []Description
 	for _, item := range resp.GetItems() {
@@ -306,6 +310,7 @@ func (s *Service) List(ctx context.Context, tenant string, q Query) ([]Descripti
 		if unfinished(r) {
 			d.Started = time.UnixMilli(r.Started)
 		}
+
 		for _, p := range r.Partitions {
 			d.Partitions = append(d.Partitions, decodePartition(p))
 		}

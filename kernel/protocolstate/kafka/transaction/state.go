@@ -16,12 +16,12 @@ import (
 const lastEpoch = math.MaxInt16 - 1
 
 var (
-	errFenced     = kernel.Errorf(kernel.CodeFenced, "", "", "a newer producer has the transactional ID, or the broker aborted the transaction")
-	errNoProducer = kernel.Errorf(kernel.CodeNotFound, "", "", "the producer ID is not assigned to the transactional ID")
-	errEnding     = kernel.Errorf(kernel.CodeLocked, "", "", "the previous transaction is still ending")
-	errNotAdded   = kernel.Errorf(kernel.CodePrecondition, "", "", "the partition or group was not added to the transaction")
-	errOutcome    = kernel.Errorf(kernel.CodePrecondition, "", "", "no transaction is open, and the last one did not have this outcome")
-	errNotOpen    = kernel.Errorf(kernel.CodePrecondition, "", "", "the transaction has already been committed or aborted")
+	errFenced     = kernel.NewError(kernel.CodeFenced, "a newer producer has the transactional ID, or the broker aborted the transaction")
+	errNoProducer = kernel.NewError(kernel.CodeNotFound, "the producer ID is not assigned to the transactional ID")
+	errEnding     = kernel.NewError(kernel.CodeLocked, "the previous transaction is still ending")
+	errNotAdded   = kernel.NewError(kernel.CodePrecondition, "the partition or group was not added to the transaction")
+	errOutcome    = kernel.NewError(kernel.CodePrecondition, "no transaction is open, and the last one did not have this outcome")
+	errNotOpen    = kernel.NewError(kernel.CodePrecondition, "the transaction has already been committed or aborted")
 )
 
 // step is the state machine of a transactional ID, with the inputs of one transition. It does no
@@ -75,6 +75,7 @@ func (s step) nextEpoch(r *pb.Record, cause pb.Cause) (*pb.Record, error) {
 		next.Marker = next.Producer
 		next.Groups = nil
 	}
+
 	if next.Producer.Epoch > lastEpoch || s.outdated(r) {
 		id, err := s.newID()
 		if err != nil {
@@ -106,12 +107,14 @@ func (s step) init(r *pb.Record, req *pb.InitRequest) (*pb.Record, error) {
 	default:
 		return nil, errFenced
 	}
+
 	if err != nil {
 		return nil, err
 	}
 	if !decided(next) {
 		next.State = pb.State_EMPTY
 	}
+
 	next.User = req.Caller.User
 	next.Subject = req.Caller.Subject
 	next.UserCreated = req.UserCreated
@@ -126,7 +129,7 @@ func checkProducer(r *pb.Record, p *pb.Producer) error {
 		return errNoProducer
 	case sameProducer(p, r.Producer):
 		return nil
-	case p.Id == r.Producer.Id || r.Previous != nil && p.Id == r.Previous.Id:
+	case p.Id == r.Producer.Id || (r.Previous != nil && p.Id == r.Previous.Id):
 		return errFenced
 	}
 	return errNoProducer
@@ -155,6 +158,7 @@ func (s step) add(r *pb.Record, req *pb.AddRequest) (*pb.Record, error) {
 	if err := checkProducer(r, req.Caller.Producer); err != nil {
 		return nil, err
 	}
+
 	added := r.State == pb.State_ONGOING && (req.Group == nil || findGroup(r, req.Group.Name) != nil) &&
 		!slices.ContainsFunc(req.Partitions, func(p *pb.Partition) bool { return !hasPartition(r, p) })
 	switch {
@@ -165,6 +169,7 @@ func (s step) add(r *pb.Record, req *pb.AddRequest) (*pb.Record, error) {
 	case decided(r):
 		return nil, errEnding
 	}
+
 	next := s.edit(r)
 	if r.State != pb.State_ONGOING {
 		next.State = pb.State_ONGOING
@@ -173,6 +178,7 @@ func (s step) add(r *pb.Record, req *pb.AddRequest) (*pb.Record, error) {
 		next.Previous = nil
 		next.Cause = pb.Cause_NONE
 	}
+
 	next.Partitions = append(next.Partitions, req.Partitions...)
 	slices.SortFunc(next.Partitions, comparePartitions)
 	next.Partitions = slices.CompactFunc(next.Partitions, func(a, b *pb.Partition) bool { return comparePartitions(a, b) == 0 })
@@ -200,12 +206,13 @@ func addOffsets(r *pb.Record, from *pb.Group) {
 // caller must store the offsets together with the record.
 func (s step) end(r *pb.Record, req *pb.EndRequest) (next *pb.Record, offsets []kernel.KV, err error) {
 	p := req.Caller.Producer
-	if req.NewEpoch && sameProducer(p, r.GetPrevious()) && (r.Cause == pb.Cause_ENDED || r.Cause == pb.Cause_REVOKED && !req.Commit) {
+	if req.NewEpoch && sameProducer(p, r.GetPrevious()) && (r.Cause == pb.Cause_ENDED || (r.Cause == pb.Cause_REVOKED && !req.Commit)) {
 		return r, nil, checkOutcome(r, req.Commit)
 	}
 	if err := checkProducer(r, p); err != nil {
 		return nil, nil, err
 	}
+
 	switch {
 	case r.State == pb.State_ONGOING:
 		return s.decide(r, req)
@@ -216,6 +223,7 @@ func (s step) end(r *pb.Record, req *pb.EndRequest) (next *pb.Record, offsets []
 	case req.Commit:
 		return nil, nil, errOutcome
 	}
+
 	// The producer cannot know whether a failed Produce began a transaction. The new epoch keeps a
 	// delayed one from doing so.
 	if next, err = s.nextEpoch(r, pb.Cause_ENDED); err != nil {
@@ -236,10 +244,12 @@ func (s step) decide(r *pb.Record, req *pb.EndRequest) (next *pb.Record, offsets
 		next.Marker = r.Producer
 		next.Groups = nil
 	}
+
 	if !req.Commit {
 		next.State = pb.State_PREPARE_ABORT
 		return next, nil, nil
 	}
+
 	next.State = pb.State_PREPARE_COMMIT
 	next.Subject = req.Caller.Subject
 	for _, g := range r.Groups {
@@ -256,7 +266,7 @@ func (s step) decide(r *pb.Record, req *pb.EndRequest) (next *pb.Record, offsets
 func checkOutcome(r *pb.Record, commit bool) error {
 	committed := r.State == pb.State_PREPARE_COMMIT || r.State == pb.State_COMPLETE_COMMIT
 	aborted := r.State == pb.State_PREPARE_ABORT || r.State == pb.State_COMPLETE_ABORT
-	if commit && committed || !commit && aborted {
+	if (commit && committed) || (!commit && aborted) {
 		return nil
 	}
 	return errOutcome

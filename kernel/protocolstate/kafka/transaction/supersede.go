@@ -85,6 +85,7 @@ func (w laterWrite) apply(r *pb.Record) *pb.Record {
 func (t *table) affected(w laterWrite) map[key]bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	var keys map[key]bool
 	for _, g := range w.groups {
 		for e := range t.groups[g] {
@@ -115,8 +116,9 @@ func (c *coordinator) supersede(ctx context.Context, w laterWrite) (s superseded
 		return s, nil
 	}
 	if c.superseding.Acquire(ctx, 1) != nil {
-		return s, kernel.Errorf(kernel.CodeUnavailable, "", "", "an earlier commit of offsets is still running")
+		return s, kernel.NewError(kernel.CodeUnavailable, "an earlier commit of offsets is still running")
 	}
+
 	s = superseded{c: c, next: make(map[*entry]*pb.Record)}
 	for k := range keys {
 		if err := s.add(ctx, k, w); err != nil {
@@ -172,11 +174,13 @@ func (s *Service) WriteOffsets(ctx context.Context, l *leader.Leader, tenant str
 	if !ok || c.leader != l {
 		return rpc.ErrNotLeader
 	}
+
 	select {
 	case <-c.loaded:
 	case <-ctx.Done():
 		return rpc.ErrNotLeader
 	}
+
 	w := laterWrite{groups: []groupKey{{tenantKey{tenant, created}, group}}, deletes: entries == nil || entries[0].Value == nil}
 	if entries != nil {
 		w.orders = make(map[string]uint64, len(entries))
@@ -184,11 +188,13 @@ func (s *Service) WriteOffsets(ctx context.Context, l *leader.Leader, tenant str
 	for _, e := range entries {
 		w.orders[string(e.Key)] = math.MaxUint64
 	}
+
 	earlier, err := c.supersede(ctx, w)
 	if err != nil {
 		return err
 	}
 	defer earlier.release()
+
 	switch {
 	case len(earlier.writes) > 0:
 		if err = c.put(append(earlier.writes, entries...)); err == nil {

@@ -94,11 +94,13 @@ func (t *table) acquire(ctx context.Context, k key) (*entry, error) {
 			return e, nil
 		}
 		t.mu.Unlock()
+
 		select {
 		case e.turn <- struct{}{}:
 		case <-ctx.Done():
 			return nil, kernel.Errorf(kernel.CodeUnavailable, Kind, k.id, "an earlier request is still running")
 		}
+
 		if r, _ := t.read(e); r != nil {
 			return e, nil
 		}
@@ -149,6 +151,7 @@ func (t *table) count(k key, r *pb.Record, n int64) { t.memory.Add(k.tenant.name
 func (t *table) stage(e *entry, next *pb.Record) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	var refusal error
 	if e.record == nil || next.State == pb.State_ONGOING { // a transaction can always end
 		refusal = t.accounts.Of(e.key.tenant.name).Admit(account.Transactions, recordBytes(e.key, next)-recordBytes(e.key, e.record))
@@ -157,6 +160,7 @@ func (t *table) stage(e *entry, next *pb.Record) error {
 	t.count(e.key, next, 1)
 	e.staged = next
 	t.active[e] = struct{}{}
+
 	switch {
 	case next.State != pb.State_ONGOING:
 		return refusal
@@ -197,6 +201,7 @@ func (t *table) set(e *entry, r *pb.Record, unsaved bool) {
 	t.index(e, r)
 	e.record = r
 	e.unsaved = unsaved
+
 	switch {
 	case decided(r) && e.written == nil:
 		e.written = make(chan struct{})
@@ -204,6 +209,7 @@ func (t *table) set(e *entry, r *pb.Record, unsaved bool) {
 		close(e.written)
 		e.written = nil
 	}
+
 	if unfinished(r) || unsaved {
 		t.active[e] = struct{}{}
 	} else {

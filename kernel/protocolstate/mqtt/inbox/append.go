@@ -36,75 +36,81 @@ var appenders = sync.Pool{New: func() any { return new(appender) }}
 
 // wanted sets the names of a message, and reports whether a subscription may want it, and whether
 // one may match it. b is nil if the topic was deleted.
-func (p *appender) wanted(b *box, names []kernel.InboxName, qos0 bool) (wanted, matched bool) {
-	p.names = appendNames(p.names[:0], names)
+func (a *appender) wanted(b *box, names []kernel.InboxName, qos0 bool) (wanted, matched bool) {
+	a.names = appendNames(a.names[:0], names)
 	if b == nil {
 		return false, false
 	}
 	if !b.exact.Load() {
 		return true, true
 	}
+
 	l := b.lists
 	d := decision{l, l.generation.Load(), qos0, b.anyOnline()}
-	if d != p.last || !bytes.Equal(p.names, p.lastNames) {
-		p.last = d
-		p.lastNames = append(p.lastNames[:0], p.names...)
-		p.lastWanted = false
+	if d != a.last || !bytes.Equal(a.names, a.lastNames) {
+		a.last = d
+		a.lastNames = append(a.lastNames[:0], a.names...)
+		a.lastWanted = false
 		l.matchMu.RLock()
-		matches := p.matcher.match(l.index, names)
-		p.lastMatched = len(matches) > 0
+		matches := a.matcher.match(l.index, names)
+		a.lastMatched = len(matches) > 0
 		for _, m := range matches {
-			p.lastWanted = p.lastWanted || l.wants(m.filter, qos0, d.anyOnline)
+			a.lastWanted = a.lastWanted || l.wants(m.filter, qos0, d.anyOnline)
 		}
 		l.matchMu.RUnlock()
 	}
-	if p.lastWanted || !b.store.HasLease() { // another leader may have more subscriptions
+
+	if a.lastWanted || !b.store.HasLease() { // another leader may have more subscriptions
 		return true, true
 	}
-	return false, p.lastMatched
+	return false, a.lastMatched
 }
 
 // Match implements leader.Inboxes.
-func (x *Inboxes) Match(ctx context.Context, topic kernel.TopicID, names []kernel.InboxName) (bool, error) {
-	b := x.box(topic)
+func (ib *Inboxes) Match(ctx context.Context, topic kernel.TopicID, names []kernel.InboxName) (bool, error) {
+	b := ib.box(topic)
 	if b == nil {
 		return true, nil // the caller's view may be newer, and an append waits for that
 	}
 	if err := b.await(ctx, b.registered); err != nil {
 		return false, err
 	}
-	p := appenders.Get().(*appender)
-	defer appenders.Put(p)
-	_, matched := p.wanted(b, names, false)
+	a := appenders.Get().(*appender)
+	defer appenders.Put(a)
+	_, matched := a.wanted(b, names, false)
 	return matched, nil
 }
 
 // Append implements leader.Inboxes.
-func (x *Inboxes) Append(a *datagroup.Append, set *store.TargetSet, done kernel.Completion, token uint64) error {
+func (ib *Inboxes) Append(a *datagroup.Append, set *store.TargetSet, done kernel.Completion, token uint64) error {
 	p := appenders.Get().(*appender)
 	defer p.recycle()
-	replica := x.leader.Store()
-	b := x.box(a.Targets.Partitions[0].Topic)
+
+	replica := ib.leader.Store()
+	b := ib.box(a.Targets.Partitions[0].Topic)
 	wanted, matched := p.wanted(b, a.Names, isQoS0(a.Record))
 	if !wanted {
-		x.service.skipped.Add(1)
+		ib.service.skipped.Add(1)
 		// A message that only offline sessions subscribe to has subscribers nevertheless.
 		return skip(replica, a, !matched, done, token)
 	}
 	if a.Batch != nil {
-		x.service.stored.Add(uint64(kernel.Batch(a.Batch).Count()))
+		ib.service.stored.Add(uint64(kernel.Batch(a.Batch).Count()))
 		return p.appendBatch(replica, set, a.Batch, a.Key.ID, done, token)
 	}
-	x.service.stored.Add(1)
+
+	ib.service.stored.Add(1)
 	r := p.start(a.Record.Key, a.Record.Value, a.Record.Timestamp)
 	if len(a.Names) == 1 && !a.Names[0].Plain && a.Names[0].Name == string(r.Key) {
 		r.Headers[0].Value = p.names[:0] // an MQTT publish has its name as its key
 	}
+
 	r.Headers = append(r.Headers, a.Record.Headers...)
 	key := a.Key
 	if key.ID != (kernel.DedupID{}) { // equal IDs on different topics are different messages
 		key.ID = kernel.NewDedupID(append(key.ID[:len(key.ID):len(key.ID)], p.names...))
 	}
+
 	switch {
 	case len(a.Puts) > 0:
 		return replica.AppendWithKV(set, r, a.Puts, key, done, token)
@@ -117,16 +123,16 @@ func (x *Inboxes) Append(a *datagroup.Append, set *store.TargetSet, done kernel.
 }
 
 // start returns a record whose only header holds the names.
-func (p *appender) start(key, value []byte, timestamp int64) *kernel.Record {
-	headers := append(p.record.Headers[:0], kernel.Header{Key: kernel.InboxHeader, Value: p.names})
-	p.record = kernel.Record{Key: key, Value: value, Timestamp: timestamp, Headers: headers}
-	return &p.record
+func (a *appender) start(key, value []byte, timestamp int64) *kernel.Record {
+	headers := append(a.record.Headers[:0], kernel.Header{Key: kernel.InboxHeader, Value: a.names})
+	a.record = kernel.Record{Key: key, Value: value, Timestamp: timestamp, Headers: headers}
+	return &a.record
 }
 
-func (p *appender) recycle() {
-	clear(p.record.Headers)
-	p.record = kernel.Record{Headers: p.record.Headers[:0]}
-	appenders.Put(p)
+func (a *appender) recycle() {
+	clear(a.record.Headers)
+	a.record = kernel.Record{Headers: a.record.Headers[:0]}
+	appenders.Put(a)
 }
 
 // isQoS0 reports whether a record, which may be nil, was published with QoS 0.
@@ -162,7 +168,7 @@ const chunkBytes = 64 << 10
 // appendBatch stores the records of a Kafka batch, in chunks that are each stored once if id is
 // set. It omits a producer's reserved headers, which would be trusted in a record that the broker has
 // encoded.
-func (p *appender) appendBatch(replica *store.Replica, set *store.TargetSet, batch kernel.Batch, id kernel.DedupID, done kernel.Completion, token uint64) error {
+func (a *appender) appendBatch(replica *store.Replica, set *store.TargetSet, batch kernel.Batch, id kernel.DedupID, done kernel.Completion, token uint64) error {
 	all := &batchCompletion{done: done, waiting: 1}
 	stored := false
 	var chunk record.Builder
@@ -173,6 +179,7 @@ func (p *appender) appendBatch(replica *store.Replica, set *store.TargetSet, bat
 			all.add(-1, nil)
 			return err
 		}
+
 		stored = true
 		chunk.Reset()
 		if id != (kernel.DedupID{}) {
@@ -180,9 +187,10 @@ func (p *appender) appendBatch(replica *store.Replica, set *store.TargetSet, bat
 		}
 		return nil
 	}
+
 	var failed error
 	err := batch.EachRecord(func(v *kernel.View) bool {
-		r := p.start(v.Key, v.Value, v.Timestamp)
+		r := a.start(v.Key, v.Value, v.Timestamp)
 		for _, h := range v.Record().Headers {
 			if v.IsBrokerEncoded() || !strings.HasPrefix(h.Key, kernel.HeaderReserved) {
 				r.Headers = append(r.Headers, h)
@@ -194,6 +202,7 @@ func (p *appender) appendBatch(replica *store.Replica, set *store.TargetSet, bat
 		chunk.Append(r)
 		return failed == nil
 	})
+
 	err = cmp.Or(failed, err)
 	if err == nil && chunk.Count() > 0 {
 		if !stored { // with done itself, the append keeps its number; see store.Sender
@@ -202,6 +211,7 @@ func (p *appender) appendBatch(replica *store.Replica, set *store.TargetSet, bat
 		}
 		err = appendChunk()
 	}
+
 	if err != nil && !stored {
 		return err
 	}
@@ -226,10 +236,10 @@ func (c *batchCompletion) add(n int, err error) (last bool) {
 		// After CodeUnknown the node sends the batch again, ahead of its other appends to the data group.
 		// A refusal would recur, and each attempt would store the first chunks once more.
 		code := kernel.CodeLimit
-		if kernel.Unserved(err) {
+		if kernel.UnavailableOrUnknown(err) {
 			code = kernel.CodeUnknown
 		}
-		c.err = kernel.Errorf(code, "", "", "failed to store a part of the batch: %v", err)
+		c.err = kernel.NewError(code, "failed to store a part of the batch: %v", err)
 	}
 	return c.waiting == 0
 }

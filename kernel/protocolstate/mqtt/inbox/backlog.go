@@ -17,8 +17,8 @@ const (
 )
 
 // Backlogs returns the subscriptions of a session with their message counts.
-func (x *Inboxes) Backlogs(ctx context.Context, n Name) (backlogs []Backlog, err error) {
-	err = x.change(ctx, n, nil, func(b *box, s *session) error {
+func (ib *Inboxes) Backlogs(ctx context.Context, n Name) (backlogs []Backlog, err error) {
+	err = ib.change(ctx, n, nil, func(b *box, s *session) error {
 		backlogs, err = b.backlogs(ctx, s, s.subs, exact)
 		return err
 	})
@@ -30,19 +30,23 @@ func (b *box) backlogs(ctx context.Context, s *session, subs []*subscription, p 
 	if len(subs) == 0 {
 		return nil, nil
 	}
+
 	subs = slices.Clone(subs)
 	b.mu.Unlock()
 	err := b.awaitIndex(ctx)
+
 	b.mu.Lock()
 	if err != nil {
 		return nil, err
 	}
+
 	backlogs := make([]Backlog, len(subs))
 	byNumber := make(map[int32]int, len(subs))
 	for i, sub := range subs {
 		backlogs[i].Subscription = sub.Subscription
 		byNumber[sub.Number] = i
 	}
+
 	for _, d := range s.pending {
 		switch i, ok := byNumber[d.number]; {
 		case !ok || d.state == settled || d.spare:
@@ -52,6 +56,7 @@ func (b *box) backlogs(ctx context.Context, s *session, subs []*subscription, p 
 			backlogs[i].Ready++
 		}
 	}
+
 	for i, sub := range subs {
 		var all, plain, examined int64
 		next, err := b.eachEntry(sub.filter, s.unread(sub), sub.filter.end, p, func(e *entry) {
@@ -64,6 +69,7 @@ func (b *box) backlogs(ctx context.Context, s *session, subs []*subscription, p 
 		if err != nil {
 			return nil, err
 		}
+
 		if examined >= int64(p) { // the rest is taken to be like the sample
 			rest := b.lists.estimateEntries(sub.filter, next)
 			all += rest * all / examined
@@ -100,8 +106,8 @@ func (s *session) awaits(l *lists, sub *subscription, e *entry) bool {
 }
 
 // Purge discards the messages of a session that were not delivered, and returns their number.
-func (x *Inboxes) Purge(ctx context.Context, n Name) (purged int64, err error) {
-	err = x.change(ctx, n, nil, func(b *box, s *session) error {
+func (ib *Inboxes) Purge(ctx context.Context, n Name) (purged int64, err error) {
+	err = ib.change(ctx, n, nil, func(b *box, s *session) error {
 		end := b.end()
 		backlogs, err := b.backlogs(ctx, s, s.subs, exact)
 		if err == nil {
@@ -110,6 +116,7 @@ func (x *Inboxes) Purge(ctx context.Context, n Name) (purged int64, err error) {
 		if err != nil {
 			return err
 		}
+
 		for _, backlog := range backlogs {
 			purged += backlog.Ready
 		}

@@ -72,14 +72,14 @@ type box struct {
 	uncovered    atomic.Bool // the superset lacks a stored subscription
 }
 
-func newBox(x *Inboxes, topic *kernel.Topic) *box {
+func newBox(ib *Inboxes, topic *kernel.Topic) *box {
 	b := &box{
-		x: x, cfg: &x.service.cfg, store: x.leader.Store(), topic: topic.ID, tenant: topic.Tenant, keys: keysOf(topic.ID),
-		opened: make(chan struct{}), registered: make(chan struct{}), sweepNow: make(chan struct{}, 1), lists: newLists(x.service.cfg.QueueQoS0),
+		x: ib, cfg: &ib.service.cfg, store: ib.leader.Store(), topic: topic.ID, tenant: topic.Tenant, keys: keysOf(topic.ID),
+		opened: make(chan struct{}), registered: make(chan struct{}), sweepNow: make(chan struct{}, 1), lists: newLists(ib.service.cfg.QueueQoS0),
 		sessions: make(map[string]*session), moved: make(map[*session]bool),
-		loading: &loadProgress{early: make(map[string]struct{})}, indexed: -1, restores: x.service.cfg.View.State().Restores(),
+		loading: &loadProgress{early: make(map[string]struct{})}, indexed: -1, restores: ib.service.cfg.View.State().Restores(),
 	}
-	b.ctx, b.fail = context.WithCancelCause(x.leader.Context())
+	b.ctx, b.fail = context.WithCancelCause(ib.leader.Context())
 	return b
 }
 
@@ -94,9 +94,11 @@ func (b *box) run() error {
 		workers.Go((&compactor{box: b}).run)
 		(&sweeper{box: b}).run()
 	}
+
 	b.exact.Store(false)
 	workers.Wait()
 	var consumers []*consumer
+
 	b.mu.Lock()
 	for _, s := range b.sessions {
 		if s.consumer != nil {
@@ -104,6 +106,7 @@ func (b *box) run() error {
 		}
 	}
 	b.mu.Unlock()
+
 	for _, c := range consumers {
 		c.end(b.err())
 	}
@@ -192,6 +195,7 @@ func (b *box) commit(writes, more []kernel.KV) error {
 		wait, err = b.store.BeginPut(b.x.leader.Term(), chunk)
 		waits = append(waits, wait)
 	}
+
 	if err == nil {
 		b.mu.Unlock()
 		for i := 0; i < len(waits) && err == nil; i++ {
@@ -199,6 +203,7 @@ func (b *box) commit(writes, more []kernel.KV) error {
 		}
 		b.mu.Lock()
 	}
+
 	if err != nil {
 		b.fail(err)
 	}
@@ -228,12 +233,14 @@ func (b *box) use(clientID string) (*session, error) {
 	if err := b.err(); err != nil {
 		return nil, err
 	}
+
 	s := b.sessions[clientID]
 	if s == nil {
 		var err error
 		if s, err = b.readSession(clientID); err != nil {
 			return nil, err
 		}
+
 		if b.loading.take(clientID) {
 			b.register(s)
 		} else {
@@ -301,6 +308,7 @@ func (b *box) readList(f *filter, offset int64) ([]entry, error) {
 		}
 		offset = storedEnd
 	}
+
 	if t := b.lists.tails[f]; t != nil {
 		return t.next(offset), nil
 	}

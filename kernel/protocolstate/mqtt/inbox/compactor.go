@@ -41,7 +41,7 @@ func (c *compactor) run() {
 		if err == nil {
 			err = coverage.maintain(c.box)
 		}
-		if err != nil && c.ctx.Err() == nil && !kernel.Unserved(err) {
+		if err != nil && c.ctx.Err() == nil && !kernel.UnavailableOrUnknown(err) {
 			c.x.service.warnings.Warn().Err(err).Str("vhost", c.tenant).Msg("failed to free the space of MQTT session messages; will retry")
 		}
 	}
@@ -67,9 +67,10 @@ func (c *compactor) compact() (scanned time.Duration, err error) {
 	case time.Now().Before(c.next):
 		return 0, nil
 	}
+
 	c.next = time.Now().Add(c.pause)
 	c.pause = min(2*c.pause, maxCompactPause)
-	if len(c.live) == 0 || len(c.live) == 1 && c.live[0].First <= start && c.live[0].Last == end-1 {
+	if len(c.live) == 0 || (len(c.live) == 1 && c.live[0].First <= start && c.live[0].Last == end-1) {
 		return scanned, nil
 	}
 	return scanned, c.store.Retain(c.ctx, c.x.leader.Term(), c.partition.ID(), end, c.live)

@@ -41,7 +41,7 @@ func (b *box) join(req *datagroup.JoinRequest, to kernel.Receiver) (*consumer, e
 	}
 	// A consumer that has stopped joins only to send its acks, possibly after Detach.
 	stopped := req.Options.Pull
-	if !s.exists || req.Epoch != s.epoch || !stopped && !s.attached || stopped && s.consumer != nil && !s.consumer.stopped {
+	if !s.exists || req.Epoch != s.epoch || (!stopped && !s.attached) || (stopped && s.consumer != nil && !s.consumer.stopped) {
 		b.done(s)
 		b.mu.Unlock()
 		return nil, errFenced
@@ -117,9 +117,9 @@ func (c *consumer) run() {
 	b := c.box
 	for again := true; again; {
 		b.x.readers <- struct{}{}
-		r := couriers.Get().(*courier)
-		r.deliver(c, nil)
-		couriers.Put(r)
+		co := couriers.Get().(*courier)
+		co.deliver(c, nil)
+		couriers.Put(co)
 		<-b.x.readers
 		b.mu.Lock()
 		again = c.runnable()
@@ -190,7 +190,7 @@ func (c *consumer) Commit(ctx context.Context, acks []kernel.Ack) error {
 
 // Acquire implements datagroup.Consumer.
 func (c *consumer) Acquire(int, func([]kernel.Delivery, int64)) error {
-	return kernel.Errorf(kernel.CodeInvalid, "", "", "the consumer of a session cannot pull")
+	return kernel.NewError(kernel.CodeInvalid, "the consumer of a session cannot pull")
 }
 
 // SetSharedPrefetch implements datagroup.Consumer. Only AMQP channels share a limit.

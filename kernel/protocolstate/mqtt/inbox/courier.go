@@ -30,68 +30,71 @@ type courier struct {
 var couriers = sync.Pool{New: func() any { return new(courier) }}
 
 // deliver passes one batch to a consumer. recent holds records that need not be read again.
-func (r *courier) deliver(c *consumer, recent []kernel.View) {
+func (co *courier) deliver(c *consumer, recent []kernel.View) {
 	c.busy.Lock()
 	defer c.busy.Unlock()
 	b := c.box
 	b.mu.Lock()
-	r.picked = r.picked[:0]
+	co.picked = co.picked[:0]
 	var err error
 	if c.runnable() {
-		err = r.pick(c)
+		err = co.pick(c)
 	}
-	c.credit -= len(r.picked)
-	clear(r.due[:cap(r.due)])
+	c.credit -= len(co.picked)
+	clear(co.due[:cap(co.due)])
 	b.mu.Unlock()
 
-	done, size, readErr := r.read(c, recent)
+	done, size, readErr := co.read(c, recent)
 	stalled := err != nil || readErr != nil
 	switch flow, limited := c.to.(kernel.FlowController); {
-	case len(r.batch) == 0:
+	case len(co.batch) == 0:
 	case b.x.paused.Load() || !b.store.HasLease():
 		stalled = true
 		done = 0
-	case limited && size >= kernel.LargeDelivery && !flow.Admit(len(r.batch), size):
+	case limited && size >= kernel.LargeDelivery && !flow.Admit(len(co.batch), size):
 		done = 0
 	default:
-		c.to.Deliver(r.batch)
-		b.x.service.delivered.Add(uint64(len(r.batch)))
+		c.to.Deliver(co.batch)
+		b.x.service.delivered.Add(uint64(len(co.batch)))
 	}
-	clear(r.views)
-	clear(r.batch)
-	if stalled || done < len(r.picked) || len(r.gone) > 0 {
-		r.giveBack(c, r.picked[done:], stalled)
+	clear(co.views)
+	clear(co.batch)
+	if stalled || done < len(co.picked) || len(co.gone) > 0 {
+		co.giveBack(c, co.picked[done:], stalled)
 	}
 }
 
 // pick holds the next deliveries of a consumer. The caller holds box.mu, which may be released
 // meanwhile.
-func (r *courier) pick(c *consumer) error {
+func (co *courier) pick(c *consumer) error {
 	b, s := c.box, c.session
 	b.moved[s] = true
 	limit := min(c.credit, roundRecords)
 	if s.counts[released] > 0 {
-		r.pickReleased(s, limit)
+		co.pickReleased(s, limit)
 		return nil
 	}
-	for steps, size := 0, 0; len(s.ready) > 0 && len(r.picked) < limit && size < roundBytes && steps < pickSteps; steps += len(r.due) {
-		r.due = append(r.due[:0], s.ready[0])
+
+	for steps, size := 0, 0; len(s.ready) > 0 && len(co.picked) < limit && size < roundBytes && steps < pickSteps; steps += len(co.due) {
+		co.due = append(co.due[:0], s.ready[0])
 		if s.oneCopy {
-			r.due = s.ready.appendTies(r.due, 0)
+			co.due = s.ready.appendTies(co.due, 0)
 		}
-		i := slices.IndexFunc(r.due, func(sub *subscription) bool { return len(sub.buffer) == 0 })
+		i := slices.IndexFunc(co.due, func(sub *subscription) bool { return len(sub.buffer) == 0 })
 		if i < 0 {
-			size += r.pickDue(b.lists, s)
+			size += co.pickDue(b.lists, s)
 			continue
 		}
-		for _, sub := range r.due[i:] {
+
+		for _, sub := range co.due[i:] {
 			if len(sub.buffer) > 0 || sub.heapIndex == 0 {
 				continue
 			}
-			if len(r.picked) > 0 && sub.filter.bytes > 0 && sub.from < sub.filter.storedEnd {
+			if len(co.picked) > 0 && sub.filter.bytes > 0 && sub.from < sub.filter.storedEnd {
 				s.tidy()
 				return nil // do not hold deliveries while mu is released
 			}
+
 			entries, err := b.readList(sub.filter, sub.from)
 			if err != nil || !c.runnable() || s.counts[released] > 0 {
 				return err
@@ -100,6 +103,7 @@ func (r *courier) pick(c *consumer) error {
 			s.refill(sub, entries)
 		}
 	}
+
 	if len(s.ready) == 0 {
 		s.skipTo(position{offset: b.indexed})
 	}
@@ -108,37 +112,38 @@ func (r *courier) pick(c *consumer) error {
 }
 
 // pickReleased holds the deliveries that are to be made again.
-func (r *courier) pickReleased(s *session, limit int) {
-	for i := 0; i < len(s.pending) && len(r.picked) < limit; i++ {
+func (co *courier) pickReleased(s *session, limit int) {
+	for i := 0; i < len(s.pending) && len(co.picked) < limit; i++ {
 		d := &s.pending[i]
 		switch {
 		case d.state != released:
 		case s.oneCopy:
-			r.pickCopy(s, s.copies(d.offset))
+			co.pickCopy(s, s.copies(d.offset))
 		default:
 			s.set(d, held)
-			r.add(s, *d)
+			co.add(s, *d)
 		}
 	}
 }
 
 // pickDue holds the next entry of the subscriptions in due, which is the same record for all, and
 // passes it. It returns the size of what it has picked.
-func (r *courier) pickDue(l *lists, s *session) (size int) {
-	if len(r.due) > 1 {
-		slices.SortFunc(r.due, func(a, b *subscription) int { return cmp.Compare(a.Number, b.Number) })
+func (co *courier) pickDue(l *lists, s *session) (size int) {
+	if len(co.due) > 1 {
+		slices.SortFunc(co.due, func(a, b *subscription) int { return cmp.Compare(a.Number, b.Number) })
 	}
-	offset := r.due[0].from
+	offset := co.due[0].from
 	claimed := s.oneCopy && len(s.copies(offset)) > 0 // after a leader change
-	for _, sub := range r.due {
+	for _, sub := range co.due {
 		e := &sub.buffer[0]
-		d := delivery{position: position{offset, sub.Number}, qos0: e.qos0 || sub.QoS == 0 && offset >= sub.queuedEnd, plain: e.plain}
+		d := delivery{position: position{offset, sub.Number}, qos0: e.qos0 || (sub.QoS == 0 && offset >= sub.queuedEnd), plain: e.plain}
 		if !claimed && s.receives(l, sub, e) && s.hold(d) {
 			size = int(e.size)
-			if len(r.due) == 1 {
-				r.add(s, d)
+			if len(co.due) == 1 {
+				co.add(s, d)
 			}
 		}
+
 		s.pass(d.position)
 		sub.buffer = sub.buffer[1:]
 		sub.from++
@@ -147,19 +152,20 @@ func (r *courier) pickDue(l *lists, s *session) (size int) {
 		}
 		heap.Fix(&s.ready, sub.heapIndex-1)
 	}
-	if size > 0 && len(r.due) > 1 {
+
+	if size > 0 && len(co.due) > 1 {
 		copies := s.copies(offset)
 		for i := range copies {
 			s.set(&copies[i], released)
 		}
-		r.pickCopy(s, copies)
+		co.pickCopy(s, copies)
 	}
 	return size
 }
 
 // pickCopy holds the released deliveries of one offset. Unless the consumer has another, it picks the
 // one with the highest QoS. The rest are spare.
-func (r *courier) pickCopy(s *session, copies []delivery) {
+func (co *courier) pickCopy(s *session, copies []delivery) {
 	out := slices.ContainsFunc(copies, delivery.isOut)
 	var best *delivery
 	bestQoS := -1
@@ -168,6 +174,7 @@ func (r *courier) pickCopy(s *session, copies []delivery) {
 		if d.state != released {
 			continue
 		}
+
 		s.set(d, held)
 		d.spare = true
 		qos := 0
@@ -178,29 +185,32 @@ func (r *courier) pickCopy(s *session, copies []delivery) {
 			best, bestQoS = d, qos
 		}
 	}
+
 	if !out {
 		best.spare = false
-		r.add(s, *best)
+		co.add(s, *best)
 	}
 }
 
-func (r *courier) add(s *session, d delivery) {
+func (co *courier) add(s *session, d delivery) {
 	d.sent = d.sent || d.offset < s.sentEnd
-	r.picked = append(r.picked, d)
+	co.picked = append(co.picked, d)
 }
 
 // read fills batch with the records of the first done picked deliveries, and returns their size.
-func (r *courier) read(c *consumer, recent []kernel.View) (done, size int, err error) {
-	r.views = slices.Grow(r.views[:0], len(r.picked))
-	r.batch = r.batch[:0]
-	r.gone = r.gone[:0]
+func (co *courier) read(c *consumer, recent []kernel.View) (done, size int, err error) {
+	co.views = slices.Grow(co.views[:0], len(co.picked))
+	co.batch = co.batch[:0]
+	co.gone = co.gone[:0]
+
 	var cursor store.Cursor
-	for ; done < len(r.picked) && size < roundBytes; done++ {
-		d := &r.picked[done]
+	for ; done < len(co.picked) && size < roundBytes; done++ {
+		d := &co.picked[done]
 		v := findView(recent, d.offset)
-		if n := len(r.batch); v == nil && n > 0 && r.batch[n-1].Offset == d.offset {
-			v = r.batch[n-1].Record
+		if n := len(co.batch); v == nil && n > 0 && co.batch[n-1].Offset == d.offset {
+			v = co.batch[n-1].Record
 		}
+
 		if v == nil {
 			if cursor.Cursor == nil {
 				cursor = c.box.partition.Cursor(d.offset)
@@ -209,13 +219,13 @@ func (r *courier) read(c *consumer, recent []kernel.View) (done, size int, err e
 				break
 			}
 			if v == nil {
-				r.gone = append(r.gone, d.position)
+				co.gone = append(co.gone, d.position)
 				continue
 			}
-			r.views = append(r.views, *v)
-			v = &r.views[len(r.views)-1]
+			co.views = append(co.views, *v)
+			v = &co.views[len(co.views)-1]
 		}
-		r.batch = append(r.batch, kernel.Delivery{Record: v, Partition: d.number, Offset: d.offset, Acquired: 1 + int32(bit(d.sent)), Redelivered: d.sent})
+		co.batch = append(co.batch, kernel.Delivery{Record: v, Partition: d.number, Offset: d.offset, Acquired: 1 + int32(bit(d.sent)), Redelivered: d.sent})
 		size += v.Size
 	}
 	return done, size, err
@@ -250,16 +260,18 @@ func (b *box) readRecord(cursor store.Cursor, offset int64, clientID string) (*k
 }
 
 // giveBack releases the deliveries that were not made, and settles those that are gone.
-func (r *courier) giveBack(c *consumer, unsent []delivery, stalled bool) {
+func (co *courier) giveBack(c *consumer, unsent []delivery, stalled bool) {
 	b, s := c.box, c.session
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for _, p := range r.gone {
+
+	for _, p := range co.gone {
 		c.credit++
 		c.settle(kernel.Ack{Outcome: kernel.Accept, Partition: p.number, First: p.offset, Last: p.offset})
 	}
+
 	for _, d := range unsent {
-		if _, gone := slices.BinarySearchFunc(r.gone, d.position, comparePositions); gone {
+		if _, gone := slices.BinarySearchFunc(co.gone, d.position, comparePositions); gone {
 			continue
 		}
 		c.credit++
@@ -267,6 +279,7 @@ func (r *courier) giveBack(c *consumer, unsent []delivery, stalled bool) {
 			s.settle(kernel.Ack{Outcome: kernel.Cancel, Partition: d.number, First: d.offset, Last: d.offset})
 		}
 	}
+
 	if stalled {
 		b.stall(c)
 	}

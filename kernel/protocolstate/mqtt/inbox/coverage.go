@@ -38,17 +38,20 @@ type coverage struct {
 func (c *coverage) cover(ctx context.Context, filters []string) (topic kernel.TopicID, revision uint64, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	for i := 0; i < len(filters) && c.recent != nil; i++ {
 		c.recent.Add(filters[i])
 	}
 	if c.covers(filters) {
 		return c.topic, c.revision, nil
 	}
+
 	c.wanted = append(c.wanted, filters...)
 	if err := c.beginChange(ctx); err != nil {
 		return topic, 0, err
 	}
 	defer c.endChange()
+
 	if !c.covers(filters) {
 		wanted := append(c.wanted, filters...)
 		c.wanted = nil
@@ -83,11 +86,13 @@ func (c *coverage) change(ctx context.Context, next func(current []string) []str
 	l := c.x.leader
 	known := c.set != nil
 	c.mu.Unlock()
+
 	var topic *kernel.Topic
 	var revision uint64
 	if !known { // the view may lack a change by an earlier leader, or one whose outcome was unknown
 		err = l.SyncCatalog(ctx)
 	}
+
 	if err == nil {
 		var current []string
 		if old, ok := c.x.topicOf(c.tenant); ok {
@@ -96,6 +101,7 @@ func (c *coverage) change(ctx context.Context, next func(current []string) []str
 		leads := func() bool { return l.Context().Err() == nil && l.Store().HasLease() }
 		topic, revision, err = c.x.service.cfg.Topology.SetInboxFilters(ctx, c.tenant, l.Location().Group, next(current), leads)
 	}
+
 	c.mu.Lock()
 	c.set = nil
 	if err == nil {
@@ -143,11 +149,13 @@ func (c *coverage) replace(b *box, list []string) error {
 		return err
 	}
 	defer c.endChange()
+
 	list = slices.Compact(slices.Sorted(slices.Values(append(list, c.recent.List()...))))
 	old, ok := c.x.topicOf(c.tenant)
 	if !ok || old.ID != b.topic {
 		return nil
 	}
+
 	shorter := len(list) < len(old.Filters) && (len(old.Filters) < longSuperset || 2*len(list) <= len(old.Filters))
 	if !shorter && !b.uncovered.Load() {
 		return nil

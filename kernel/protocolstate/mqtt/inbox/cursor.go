@@ -16,7 +16,7 @@ type position struct {
 }
 
 func (p position) before(q position) bool {
-	return p.offset < q.offset || p.offset == q.offset && p.number < q.number
+	return p.offset < q.offset || (p.offset == q.offset && p.number < q.number)
 }
 
 type deliveryState uint8
@@ -114,7 +114,7 @@ func (c *cursor) releaseSpares() {
 }
 
 // isOut reports whether the consumer has the delivery.
-func (d delivery) isOut() bool { return d.state == bound || d.state == held && !d.spare }
+func (d delivery) isOut() bool { return d.state == bound || (d.state == held && !d.spare) }
 
 func (c *cursor) set(d *delivery, state deliveryState) {
 	d.spare = false
@@ -159,6 +159,7 @@ func (c *cursor) settle(a kernel.Ack) (n int64) {
 	if a.Outcome == kernel.Renew {
 		return 0
 	}
+
 	again := a.Outcome == kernel.Release || a.Outcome == kernel.Cancel
 	i, _ := c.search(position{a.First, a.Partition})
 	for ; i < len(c.pending) && c.pending[i].offset <= a.Last; i++ {
@@ -166,6 +167,7 @@ func (c *cursor) settle(a kernel.Ack) (n int64) {
 		if d.number != a.Partition || d.state != held || d.spare {
 			continue
 		}
+
 		n++
 		if again {
 			d.sent = d.sent || a.Outcome == kernel.Release
@@ -175,6 +177,7 @@ func (c *cursor) settle(a kernel.Ack) (n int64) {
 		}
 		c.setSpares(d)
 	}
+
 	if again && n > 0 && !c.pending[len(c.pending)-1].before(c.next) {
 		c.compact()
 	}
@@ -220,7 +223,7 @@ const idleCapacity = 16
 func (c *cursor) compact() {
 	c.pending = slices.DeleteFunc(c.pending, func(d delivery) bool {
 		passed := d.before(c.next)
-		implied := passed && d.state == settled || !passed && d.state == released
+		implied := (passed && d.state == settled) || (!passed && d.state == released)
 		if implied {
 			c.counts[d.state]--
 		}

@@ -142,6 +142,7 @@ func decodeBlock(dst []entry, value []byte) ([]entry, error) {
 		e.qos0 = flags&1 != 0
 		dst = append(dst, e)
 	}
+
 	if len(value) == 0 {
 		return dst, errMalformed
 	}
@@ -155,6 +156,7 @@ func (c *cursor) encode() []byte {
 	for _, f := range c.sortedFlows() {
 		value = appendInts(value, int64(f.PacketID), int64(f.Count), bit(f.Received), f.Offset, int64(f.Partition))
 	}
+
 	var previous int64
 	for _, d := range c.pending {
 		if d.state != settled || !d.before(c.next) {
@@ -174,6 +176,7 @@ func decodeCursor(value []byte) (cursor, error) {
 		id := kernel.QoS2ID{PacketID: uint16(d.int()), Count: uint64(d.int())}
 		c.putFlow(kernel.QoS2Delivery{QoS2ID: id, Received: d.int() != 0, Offset: d.int(), Partition: int32(d.int())})
 	}
+
 	for offset := int64(0); len(d.rest) > 0; {
 		offset += d.int()
 		at := position{offset, int32(d.int())}
@@ -182,6 +185,7 @@ func decodeCursor(value []byte) (cursor, error) {
 		c.pending = append(c.pending, delivery{position: at, state: state, sent: flags&2 != 0, qos0: flags&1 != 0, plain: flags&16 != 0})
 		c.counts[state]++
 	}
+
 	c.pending = slices.Clip(c.pending)
 	c.releaseAll()
 	return c, d.err

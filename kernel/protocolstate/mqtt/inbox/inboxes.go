@@ -53,14 +53,14 @@ func newInboxes(s *Service, l *leader.Leader) *Inboxes {
 }
 
 // start opens the boxes that have stored state, and deletes the state of deleted topics.
-func (x *Inboxes) start() {
-	ctx := x.leader.Context()
+func (ib *Inboxes) start() {
+	ctx := ib.leader.Context()
 	var unknown []kernel.TopicID
 	for {
-		topics, err := x.storedTopics()
-		unknown = slices.DeleteFunc(topics, func(id kernel.TopicID) bool { return x.box(id) != nil })
+		topics, err := ib.storedTopics()
+		unknown = slices.DeleteFunc(topics, func(id kernel.TopicID) bool { return ib.box(id) != nil })
 		if err == nil && len(unknown) > 0 {
-			err = x.leader.SyncCatalog(ctx)
+			err = ib.leader.SyncCatalog(ctx)
 		}
 		if err == nil {
 			break
@@ -69,17 +69,18 @@ func (x *Inboxes) start() {
 			return
 		}
 	}
-	close(x.current)
+
+	close(ib.current)
 	for _, id := range unknown {
-		if x.box(id) == nil {
-			x.deleteState(id)
+		if ib.box(id) == nil {
+			ib.deleteState(id)
 		}
 	}
 }
 
-func (x *Inboxes) storedTopics() (topics []kernel.TopicID, _ error) {
+func (ib *Inboxes) storedTopics() (topics []kernel.TopicID, _ error) {
 	for next := []byte(keyPrefix); ; {
-		key, err := x.leader.Store().FirstKey([]byte(keyPrefix), next)
+		key, err := ib.leader.Store().FirstKey([]byte(keyPrefix), next)
 		if len(key) < len(keyPrefix)+len(kernel.TopicID{}) {
 			return topics, err
 		}
@@ -90,9 +91,9 @@ func (x *Inboxes) storedTopics() (topics []kernel.TopicID, _ error) {
 }
 
 // deleteState deletes the keys of a deleted topic.
-func (x *Inboxes) deleteState(id kernel.TopicID) {
-	ctx := x.leader.Context()
-	for x.leader.DeleteKeys(ctx, keysOf(id), nil) != nil {
+func (ib *Inboxes) deleteState(id kernel.TopicID) {
+	ctx := ib.leader.Context()
+	for ib.leader.DeleteKeys(ctx, keysOf(id), nil) != nil {
 		if !kernel.Sleep(ctx, retryPause) {
 			return
 		}
@@ -100,24 +101,27 @@ func (x *Inboxes) deleteState(id kernel.TopicID) {
 }
 
 // box returns the box of an inbox topic of this data group, or nil if the view has no such topic.
-func (x *Inboxes) box(id kernel.TopicID) *box {
-	x.mu.RLock()
-	b := x.boxes[id]
-	x.mu.RUnlock()
+func (ib *Inboxes) box(id kernel.TopicID) *box {
+	ib.mu.RLock()
+	b := ib.boxes[id]
+	ib.mu.RUnlock()
+
 	if b != nil {
 		return b
 	}
-	topic, ok := x.service.cfg.View.State().TopicByID(id)
-	if !ok || topic.Kind != kernel.Inbox || topic.Location != x.leader.Location() {
+	topic, ok := ib.service.cfg.View.State().TopicByID(id)
+	if !ok || topic.Kind != kernel.Inbox || topic.Location != ib.leader.Location() {
 		return nil
 	}
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	b = x.boxes[id]
+
+	ib.mu.Lock()
+	defer ib.mu.Unlock()
+
+	b = ib.boxes[id]
 	if b == nil {
-		b = newBox(x, topic)
-		x.boxes[id] = b
-		if !x.service.leading.Go(func() { x.serve(b) }) {
+		b = newBox(ib, topic)
+		ib.boxes[id] = b
+		if !ib.service.leading.Go(func() { ib.serve(b) }) {
 			b.fail(rpc.ErrNotLeader)
 		}
 	}
@@ -125,93 +129,99 @@ func (x *Inboxes) box(id kernel.TopicID) *box {
 }
 
 // serve runs a box, and replaces it after a failure.
-func (x *Inboxes) serve(b *box) {
-	l := x.leader
+func (ib *Inboxes) serve(b *box) {
+	l := ib.leader
 	err := b.run()
 	if !errors.Is(err, errDropped) && kernel.Sleep(l.Context(), retryPause) {
-		x.service.warnings.Warn().Err(err).Str("vhost", b.tenant).Msg("failed to read or write the state of MQTT sessions; loading it again")
+		ib.service.warnings.Warn().Err(err).Str("vhost", b.tenant).Msg("failed to read or write the state of MQTT sessions; loading it again")
 	}
+
 	for l.Store().SyncAllAcks(l.Context(), l.Term()) != nil { // waits for the writes that b has proposed
 		if !kernel.Sleep(l.Context(), retryPause) {
 			return
 		}
 	}
+
 	if !errors.Is(err, errDropped) {
-		x.rejoining.Add(1)
-		time.AfterFunc(rejoinWait, func() { x.rejoining.Add(-1) })
+		ib.rejoining.Add(1)
+		time.AfterFunc(rejoinWait, func() { ib.rejoining.Add(-1) })
 	}
-	x.mu.Lock()
-	delete(x.boxes, b.topic)
-	x.mu.Unlock()
-	if x.box(b.topic) == nil {
-		x.deleteState(b.topic)
+
+	ib.mu.Lock()
+	delete(ib.boxes, b.topic)
+	ib.mu.Unlock()
+
+	if ib.box(b.topic) == nil {
+		ib.deleteState(b.topic)
 	}
 }
 
-func (x *Inboxes) allBoxes() []*box {
-	x.mu.RLock()
-	defer x.mu.RUnlock()
-	return slices.Collect(maps.Values(x.boxes))
+func (ib *Inboxes) allBoxes() []*box {
+	ib.mu.RLock()
+	defer ib.mu.RUnlock()
+	return slices.Collect(maps.Values(ib.boxes))
 }
 
-func (x *Inboxes) topicOf(tenant string) (*kernel.Topic, bool) {
-	return x.service.cfg.View.State().Topic(tenant, kernel.Inbox, routing.InboxTopic(x.leader.Location().Group))
+func (ib *Inboxes) topicOf(tenant string) (*kernel.Topic, bool) {
+	return ib.service.cfg.View.State().Topic(tenant, kernel.Inbox, routing.InboxTopic(ib.leader.Location().Group))
 }
 
 // tenantBox returns the open box of a tenant, or nil if it has none.
-func (x *Inboxes) tenantBox(ctx context.Context, tenant string) (*box, error) {
-	topic, ok := x.topicOf(tenant)
+func (ib *Inboxes) tenantBox(ctx context.Context, tenant string) (*box, error) {
+	topic, ok := ib.topicOf(tenant)
 	if !ok {
 		select {
-		case <-x.current:
-		case <-x.leader.Context().Done():
+		case <-ib.current:
+		case <-ib.leader.Context().Done():
 			return nil, rpc.ErrNotLeader
 		case <-ctx.Done():
 			return nil, errTimedOut
 		}
-		if topic, ok = x.topicOf(tenant); !ok {
+		if topic, ok = ib.topicOf(tenant); !ok {
 			return nil, nil
 		}
 	}
-	return x.openBox(ctx, topic.ID, 0)
+
+	return ib.openBox(ctx, topic.ID, 0)
 }
 
 // openBox returns the open box of a topic that existed at a catalog revision.
-func (x *Inboxes) openBox(ctx context.Context, id kernel.TopicID, revision uint64) (*box, error) {
-	b := x.box(id)
+func (ib *Inboxes) openBox(ctx context.Context, id kernel.TopicID, revision uint64) (*box, error) {
+	b := ib.box(id)
 	if b == nil {
-		if err := x.leader.Sync(ctx, id, revision); err != nil {
+		if err := ib.leader.Sync(ctx, id, revision); err != nil {
 			return nil, err
 		}
-		b = x.box(id)
+		b = ib.box(id)
 		if b == nil {
 			return nil, errDropped
 		}
 	}
+
 	if err := b.await(ctx, b.opened); err != nil {
 		return nil, err
 	}
 	return b, nil
 }
 
-func (x *Inboxes) coverageOf(tenant string) *coverage {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	c := x.coverages[tenant]
+func (ib *Inboxes) coverageOf(tenant string) *coverage {
+	ib.mu.Lock()
+	defer ib.mu.Unlock()
+	c := ib.coverages[tenant]
 	if c == nil {
-		c = &coverage{x: x, tenant: tenant, changing: make(chan struct{}, 1)}
-		x.coverages[tenant] = c
+		c = &coverage{x: ib, tenant: tenant, changing: make(chan struct{}, 1)}
+		ib.coverages[tenant] = c
 	}
 	return c
 }
 
 // Join implements leader.Inboxes.
-func (x *Inboxes) Join(ctx context.Context, req *datagroup.JoinRequest, to kernel.Receiver) (datagroup.Consumer, error) {
-	b, err := x.openBox(ctx, req.Topic, req.Revision)
+func (ib *Inboxes) Join(ctx context.Context, req *datagroup.JoinRequest, to kernel.Receiver) (datagroup.Consumer, error) {
+	b, err := ib.openBox(ctx, req.Topic, req.Revision)
 	if err != nil {
 		return nil, err
 	}
-	if err := x.checkSlot(b.tenant, req.Options.Session); err != nil {
+	if err := ib.checkSlot(b.tenant, req.Options.Session); err != nil {
 		return nil, err
 	}
 	c, err := b.join(req, to)
@@ -222,8 +232,8 @@ func (x *Inboxes) Join(ctx context.Context, req *datagroup.JoinRequest, to kerne
 }
 
 // SyncAcks implements leader.Inboxes.
-func (x *Inboxes) SyncAcks(ctx context.Context) error {
-	for _, b := range x.allBoxes() {
+func (ib *Inboxes) SyncAcks(ctx context.Context) error {
+	for _, b := range ib.allBoxes() {
 		if err := b.awaitSave(ctx); err != nil && !errors.Is(err, errDropped) {
 			return err
 		}
@@ -232,13 +242,13 @@ func (x *Inboxes) SyncAcks(ctx context.Context) error {
 }
 
 // PauseDelivery implements leader.Inboxes.
-func (x *Inboxes) PauseDelivery(paused bool) { x.paused.Store(paused) }
+func (ib *Inboxes) PauseDelivery(paused bool) { ib.paused.Store(paused) }
 
 // Totals returns the pending deliveries of all sessions, by tenant. It does not block. The numbers
 // are a few seconds old, and Ready is an estimate if sessions that share a filter differ in progress.
-func (x *Inboxes) Totals() map[string]Totals {
+func (ib *Inboxes) Totals() map[string]Totals {
 	totals := make(map[string]Totals)
-	for _, b := range x.allBoxes() {
+	for _, b := range ib.allBoxes() {
 		if t := b.totals.Load(); t != nil && b.ctx.Err() == nil {
 			totals[b.tenant] = *t
 		}

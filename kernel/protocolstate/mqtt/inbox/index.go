@@ -196,6 +196,7 @@ func (m *matcher) walk(node uint64, rest string, more, wild bool) {
 	if _, ok := m.enter(node, length, "#"); ok && wildcards {
 		m.confirm()
 	}
+
 	if !more {
 		if wild {
 			m.text = m.text[:length-1]
@@ -204,6 +205,7 @@ func (m *matcher) walk(node uint64, rest string, more, wild bool) {
 		}
 		return
 	}
+
 	level, rest, more := strings.Cut(rest, "/")
 	if child, ok := m.enter(node, length, level); ok && (m.literal || !kernel.HasWildcard(level)) {
 		m.text = append(m.text, '/')

@@ -41,10 +41,12 @@ func (ix *indexer) run(offset int64) {
 			ix.courier.deliver(c, ix.views)
 			c.finishRun()
 		}
+
 		clear(ix.direct)
 		ix.direct = ix.direct[:0]
 		clear(ix.views)
 		ix.awaitSweeper()
+
 		switch {
 		case err != nil:
 			kernel.Sleep(ix.ctx, retryPause)
@@ -67,6 +69,7 @@ func (ix *indexer) read(cursor store.Cursor) error {
 			ix.discard(kernel.DiscardCorrupt, next-offset, "")
 			cursor.SeekTo(next)
 		}
+
 		if v == nil {
 			return err
 		}
@@ -82,20 +85,22 @@ func (ix *indexer) index(next int64) {
 	ix.round++
 	ix.mu.Lock()
 	defer ix.mu.Unlock()
+
 	anyOnline := ix.anyOnline()
 	var previous, previousKey []byte
 	var matches []match
 	for i := range ix.views {
 		key := ix.views[i].Key
 		e, names := describe(&ix.views[i], now)
-		if !bytes.Equal(names, previous) || len(names) == 0 && !bytes.Equal(key, previousKey) {
+		if !bytes.Equal(names, previous) || (len(names) == 0 && !bytes.Equal(key, previousKey)) {
 			previous, previousKey = names, key
 			ix.names = decodeNames(ix.names[:0], names, key)
 			matches = ix.matcher.match(ix.lists.index, ix.names)
 		}
+
 		for _, m := range matches {
 			// After a leader change, a list may have records beyond the watermark.
-			if e.offset < max(m.end, m.floor) || e.qos0 && !ix.lists.wants(m.filter, true, anyOnline) {
+			if e.offset < max(m.end, m.floor) || (e.qos0 && !ix.lists.wants(m.filter, true, anyOnline)) {
 				continue
 			}
 			e.plain = m.plain
@@ -104,6 +109,7 @@ func (ix *indexer) index(next int64) {
 			}
 		}
 	}
+
 	clear(ix.names)
 	recovered := ix.indexed < ix.termStart && next >= ix.termStart
 	ix.indexed = next
@@ -124,6 +130,7 @@ func (ix *indexer) notify(f *filter, offset int64) {
 		if !c.runnable() || c.running {
 			continue
 		}
+
 		if s.counts[released] == 0 && s.ready[0].from >= ix.views[0].Offset {
 			c.running = true
 			ix.direct = append(ix.direct, c)
@@ -154,6 +161,7 @@ func describe(v *kernel.View, now int64) (e entry, names []byte) {
 	e = entry{offset: v.Offset, time: now, size: int32(max(v.Size, 1))}
 	it := v.Headers()
 	_, names, _ = it.Next() // kernel.InboxHeader is the first
+
 	for name, value, ok := it.Next(); ok; name, value, ok = it.Next() {
 		switch string(name) {
 		case kernel.HeaderQoS:

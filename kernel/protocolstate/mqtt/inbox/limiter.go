@@ -30,7 +30,7 @@ func (f *filter) usage() usage { return usage{f.entries, f.bytes} }
 
 // exceeds reports whether u is more than a session may keep.
 func (c *Config) exceeds(u usage) bool {
-	return c.BacklogBytes > 0 && u.bytes > c.BacklogBytes || c.BacklogMessages > 0 && u.entries > c.BacklogMessages
+	return (c.BacklogBytes > 0 && u.bytes > c.BacklogBytes) || (c.BacklogMessages > 0 && u.entries > c.BacklogMessages)
 }
 
 // span summarizes consecutive entries of a list, without the expired ones.
@@ -61,6 +61,7 @@ func (l *limiter) run() error {
 	l.grown = l.grown && !due
 	l.parts = int64(max(minSpans, spansPerFilter*l.widest))
 	l.mu.Unlock()
+
 	if !due {
 		return nil
 	}
@@ -71,6 +72,7 @@ func (l *limiter) run() error {
 	for i := 0; i < len(clientIDs) && err == nil; i++ {
 		err = l.with(clientIDs[i], l.limit)
 	}
+
 	l.shared = nil
 	l.next = time.Now().Add(min(limitRatio*time.Since(began), maxCompactPause))
 	l.mu.Lock()
@@ -86,6 +88,7 @@ func (l *limiter) candidates() (clientIDs []string, err error) {
 		lists := 0
 		l.mu.Lock()
 		defer l.mu.Unlock()
+
 		for _, sub := range s.subs {
 			if f := l.lists.index.find(keyOf([]byte(sub.Filter))); f != nil && f.bytes > 0 && f.storedEnd > s.unread(sub) {
 				sum = sum.plus(f.usage())
@@ -113,6 +116,7 @@ func (l *limiter) limit(s *session) error {
 		all = append(all, spans[i:]...)
 	}
 	l.mu.Unlock()
+
 	end := l.cfg.excessEnd(all)
 	l.mu.Lock()
 	if end == 0 {
@@ -147,8 +151,9 @@ func (l *limiter) spansOf(f *filter) ([]span, error) {
 	if ok || f.bytes == 0 {
 		return spans, nil
 	}
+
 	_, err := l.eachEntry(f, f.first, f.storedEnd, exact, func(e *entry) {
-		if e.expired(l.now) || e.qos0 && !l.cfg.QueueQoS0 || e.plain && !allLinked {
+		if e.expired(l.now) || (e.qos0 && !l.cfg.QueueQoS0) || (e.plain && !allLinked) {
 			return
 		}
 		one := usage{1, int64(e.size)}
@@ -160,6 +165,7 @@ func (l *limiter) spansOf(f *filter) ([]span, error) {
 		}
 		spans = append(spans, span{e.offset, one})
 	})
+
 	if shared && err == nil {
 		if l.cached > maxCachedSpans {
 			clear(l.shared)
@@ -186,14 +192,17 @@ func (l *limiter) dropBefore(s *session, subs []*subscription, end int64) error 
 			return err
 		}
 	}
+
 	if !slices.Equal(subs, s.subs) { // the next pass sees the new ones
 		return nil
 	}
+
 	for _, d := range s.pending {
 		if sub := s.subscription(d.number); sub != nil && d.state == released && d.offset < end && d.offset >= sub.filter.first {
 			excess++
 		}
 	}
+
 	s.skip(end)
 	l.discard(kernel.DiscardExpired, expired, s.clientID)
 	l.discard(kernel.DiscardSessionBacklog, excess, s.clientID)

@@ -46,7 +46,7 @@ func (l *lists) queuesAt(s *subscription, offset int64) bool {
 // wants reports whether a message must be kept for a filter. anyOnline says that every session may
 // be online.
 func (l *lists) wants(f *filter, qos0, anyOnline bool) bool {
-	return anyOnline || f.online > 0 || f.queueing > 0 && (!qos0 || l.queueQoS0)
+	return anyOnline || f.online > 0 || (f.queueing > 0 && (!qos0 || l.queueQoS0))
 }
 
 func (l *lists) count(s *subscription, delta int32) {
@@ -65,6 +65,7 @@ func (l *lists) add(s *subscription) {
 		f.floor = s.floor
 		return
 	}
+
 	if l.floors[f] == nil {
 		l.floors[f] = map[int64]int32{f.floor: 1}
 	}
@@ -84,6 +85,7 @@ func (l *lists) remove(s *subscription) {
 		f.floor = never
 		return
 	}
+
 	l.uncountFloor(f, s.floor)
 	if f.all == 1 {
 		l.refreshFloor(f)
@@ -115,6 +117,7 @@ func (l *lists) setFloor(s *subscription, floor int64) {
 	if floor == s.floor {
 		return
 	}
+
 	if f.all == 1 {
 		f.floor = floor
 	} else {
@@ -122,6 +125,7 @@ func (l *lists) setFloor(s *subscription, floor int64) {
 		l.floors[f][floor]++
 		f.floor = min(f.floor, floor)
 	}
+
 	s.floor = floor
 	if f.end > 0 {
 		l.raised[f] = struct{}{}
@@ -212,6 +216,7 @@ func (l *lists) setOffline(s *subscription) {
 	default:
 		delete(l.online, f)
 	}
+
 	s.previousOnline = nil
 	s.nextOnline = nil
 	l.lockAudiences()

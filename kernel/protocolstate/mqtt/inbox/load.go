@@ -75,6 +75,7 @@ func (b *box) eachSession(fn func(*session)) error {
 		}
 		return s.decode(suffix, value)
 	})
+
 	if s != nil && err == nil {
 		fn(s)
 	}
@@ -99,8 +100,10 @@ func (b *box) loadSessions() error {
 	if err != nil {
 		return err
 	}
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	b.loading = nil
 	b.exact.Store(true)
 	close(b.registered)
@@ -120,6 +123,7 @@ func (b *box) loadBlocks() error {
 			b.lists.raised[f] = struct{}{}
 		}
 	})
+
 	for len(orphans) > 0 && err == nil && b.writable() == nil {
 		n := chunkLength(orphans)
 		err = b.x.leader.Put(b.ctx, orphans[:n])

@@ -10,11 +10,12 @@ import (
 
 // change calls fn under box.mu with a session that has an inbox. For any other session it commits
 // only more.
-func (x *Inboxes) change(ctx context.Context, n Name, more []kernel.KV, fn func(*box, *session) error) error {
-	b, err := x.tenantBox(ctx, n.Tenant)
+func (ib *Inboxes) change(ctx context.Context, n Name, more []kernel.KV, fn func(*box, *session) error) error {
+	b, err := ib.tenantBox(ctx, n.Tenant)
 	if err != nil {
 		return err
 	}
+
 	exists := false
 	if b != nil {
 		err = b.with(n.ClientID, func(s *session) error {
@@ -25,10 +26,11 @@ func (x *Inboxes) change(ctx context.Context, n Name, more []kernel.KV, fn func(
 			return fn(b, s)
 		})
 	}
+
 	if exists || err != nil || len(more) == 0 {
 		return err
 	}
-	return x.leader.Put(ctx, more)
+	return ib.leader.Put(ctx, more)
 }
 
 // with calls fn under mu with a session.
@@ -46,15 +48,16 @@ func (b *box) with(clientID string, fn func(*session) error) error {
 // Attach ends the session's consumers of epochs below epoch, refuses later ones, and returns the
 // inbox's state. From now on QoS 0 messages are kept for the session. It commits nothing but more
 // for a session without an inbox, and does not wait for the subscriptions of other sessions to load.
-func (x *Inboxes) Attach(ctx context.Context, n Name, epoch uint64, more []kernel.KV) (state State, err error) {
+func (ib *Inboxes) Attach(ctx context.Context, n Name, epoch uint64, more []kernel.KV) (state State, err error) {
 	var replaced *consumer
-	err = x.change(ctx, n, more, func(b *box, s *session) error {
+	err = ib.change(ctx, n, more, func(b *box, s *session) error {
 		if err := b.writable(); err != nil {
 			return err
 		}
 		if replaced, err = b.attach(s, epoch); err != nil {
 			return err
 		}
+
 		state = State{Subscriptions: s.subscriptions(), Deliveries: s.sortedFlows()}
 		if len(state.Subscriptions)+len(state.Deliveries) > 0 {
 			state.Topic = b.topic
@@ -120,9 +123,9 @@ func (b *box) setOffline(s *session) {
 }
 
 // Detach ends the session's consumer, commits its acknowledgements and frees its memory.
-func (x *Inboxes) Detach(ctx context.Context, n Name, more []kernel.KV) error {
+func (ib *Inboxes) Detach(ctx context.Context, n Name, more []kernel.KV) error {
 	var ended *consumer
-	err := x.change(ctx, n, more, func(b *box, s *session) error {
+	err := ib.change(ctx, n, more, func(b *box, s *session) error {
 		ended = b.endAttachment(s)
 		b.setOffline(s)
 		if err := b.writable(); err != nil {
@@ -139,24 +142,28 @@ func (x *Inboxes) Detach(ctx context.Context, n Name, more []kernel.KV) error {
 // the same filters. A replaced one keeps its backlog, except for the messages that need Linked if it
 // loses that. On return every node with a lease routes to them. The result lists only these
 // subscriptions, in order, and no deliveries.
-func (x *Inboxes) Subscribe(ctx context.Context, n Name, epoch uint64, subs []Subscription, more []kernel.KV) (state State, err error) {
+func (ib *Inboxes) Subscribe(ctx context.Context, n Name, epoch uint64, subs []Subscription, more []kernel.KV) (state State, err error) {
 	if len(subs) == 0 {
-		return state, x.change(ctx, n, more, func(b *box, _ *session) error { return b.commit(nil, more) })
+		return state, ib.change(ctx, n, more, func(b *box, _ *session) error { return b.commit(nil, more) })
 	}
+
 	filters := make([]string, len(subs))
 	for i := range subs {
 		filters[i] = subs[i].Filter
 	}
-	c := x.coverageOf(n.Tenant)
+
+	c := ib.coverageOf(n.Tenant)
 	c.subscribing.RLock()
 	defer c.subscribing.RUnlock()
+
 	if state.Topic, state.Revision, err = c.cover(ctx, filters); err != nil {
 		return State{}, err
 	}
-	b, err := x.openBox(ctx, state.Topic, state.Revision)
+	b, err := ib.openBox(ctx, state.Topic, state.Revision)
 	if err != nil {
 		return State{}, err
 	}
+
 	var replaced *consumer
 	err = b.with(n.ClientID, func(s *session) error {
 		find := s.finder(len(subs))
@@ -166,6 +173,7 @@ func (x *Inboxes) Subscribe(ctx context.Context, n Name, epoch uint64, subs []Su
 				unlinked = append(unlinked, sub)
 			}
 		}
+
 		backlogs, err := b.backlogs(ctx, s, unlinked, estimated)
 		if err == nil {
 			err = b.writable()
@@ -176,12 +184,14 @@ func (x *Inboxes) Subscribe(ctx context.Context, n Name, epoch uint64, subs []Su
 		if replaced, err = b.attach(s, epoch); err != nil {
 			return err
 		}
+
 		for _, backlog := range backlogs {
 			b.discard(kernel.DiscardDeleted, backlog.unreadPlain, s.clientID)
 		}
 		s.exists = true
 		writes := make([]kernel.KV, 1, 1+len(subs))
 		state.Subscriptions = make([]Subscription, 0, len(subs))
+
 		for _, spec := range subs {
 			sub := find(spec.Filter)
 			if sub == nil {
@@ -192,6 +202,7 @@ func (x *Inboxes) Subscribe(ctx context.Context, n Name, epoch uint64, subs []Su
 			writes = append(writes, kernel.KV{Key: b.keys.subscription(s.clientID, sub.Number), Value: sub.encode()})
 			state.Subscriptions = append(state.Subscriptions, sub.Subscription)
 		}
+
 		writes[0] = b.cursorWrite(s) // first, because no subscription is stored without it
 		b.moved[s] = false
 		return b.commit(writes, more)
@@ -221,6 +232,7 @@ func (b *box) replaceSubscription(s *session, sub *subscription, spec Subscripti
 		b.discard(kernel.DiscardDeleted, n, s.clientID)
 		s.consumer.wake()
 	}
+
 	queued := b.lists.queues(sub)
 	if !b.lists.queuesAt(sub, sub.floor) { // it had no claim to earlier messages
 		sub.start = max(sub.start, s.since)
@@ -235,8 +247,8 @@ func (b *box) replaceSubscription(s *session, sub *subscription, spec Subscripti
 }
 
 // Unsubscribe removes subscriptions and discards their backlog. Missing ones are ignored.
-func (x *Inboxes) Unsubscribe(ctx context.Context, n Name, filters []string, more []kernel.KV) error {
-	return x.change(ctx, n, more, func(b *box, s *session) error {
+func (ib *Inboxes) Unsubscribe(ctx context.Context, n Name, filters []string, more []kernel.KV) error {
+	return ib.change(ctx, n, more, func(b *box, s *session) error {
 		removed := make(map[int32]*subscription)
 		find := s.finder(len(filters))
 		for _, filter := range filters {
@@ -244,6 +256,7 @@ func (x *Inboxes) Unsubscribe(ctx context.Context, n Name, filters []string, mor
 				removed[sub.Number] = sub
 			}
 		}
+
 		subs := slices.Collect(maps.Values(removed))
 		backlogs, err := b.backlogs(ctx, s, subs, estimated)
 		if err == nil {
@@ -252,6 +265,7 @@ func (x *Inboxes) Unsubscribe(ctx context.Context, n Name, filters []string, mor
 		if err != nil {
 			return err
 		}
+
 		var writes []kernel.KV
 		for _, sub := range subs {
 			writes = append(writes, kernel.KV{Key: b.keys.subscription(s.clientID, sub.Number)})
@@ -260,18 +274,21 @@ func (x *Inboxes) Unsubscribe(ctx context.Context, n Name, filters []string, mor
 				s.unmarkReady(sub)
 			}
 		}
+
 		s.subs = slices.DeleteFunc(s.subs, func(sub *subscription) bool { return removed[sub.Number] != nil })
 		for _, f := range s.flows {
 			if removed[f.Partition] != nil {
 				s.receive(f.QoS2ID)
 			}
 		}
+
 		s.discard(func(d *delivery) bool { return removed[d.number] != nil })
 		s.consumer.wake() // another subscription may take over a message
 		b.moved[s] = false
 		if err := b.commit(append(writes, b.cursorWrite(s)), more); err != nil {
 			return err
 		}
+
 		b.unregister(subs)
 		for _, backlog := range backlogs {
 			b.discard(kernel.DiscardDeleted, backlog.Ready, s.clientID)
@@ -294,10 +311,10 @@ func (b *box) unregister(subs []*subscription) {
 // Delete removes the inboxes of sessions, with one commit for each tenant unless they are large, and
 // more is in the last. It counts their messages as discarded, and returns their number, which is
 // an estimate for a long backlog.
-func (x *Inboxes) Delete(ctx context.Context, names []Name, more []kernel.KV) (discarded int64, err error) {
+func (ib *Inboxes) Delete(ctx context.Context, names []Name, more []kernel.KV) (discarded int64, err error) {
 	byBox := make(map[*box][]string)
 	for _, n := range names {
-		b, err := x.tenantBox(ctx, n.Tenant)
+		b, err := ib.tenantBox(ctx, n.Tenant)
 		if err != nil {
 			return 0, err
 		}
@@ -305,6 +322,7 @@ func (x *Inboxes) Delete(ctx context.Context, names []Name, more []kernel.KV) (d
 			byBox[b] = append(byBox[b], n.ClientID)
 		}
 	}
+
 	for b, clientIDs := range byBox {
 		delete(byBox, b)
 		var last []kernel.KV
@@ -318,7 +336,7 @@ func (x *Inboxes) Delete(ctx context.Context, names []Name, more []kernel.KV) (d
 		}
 	}
 	if len(more) > 0 {
-		err = x.leader.Put(ctx, more)
+		err = ib.leader.Put(ctx, more)
 	}
 	return discarded, err
 }
@@ -336,20 +354,24 @@ func (b *box) delete(ctx context.Context, clientIDs []string, more []kernel.KV) 
 			c.end(errFenced)
 		}
 	}()
+
 	for _, clientID := range clientIDs {
 		s, err := b.use(clientID)
 		if err != nil {
 			return 0, err
 		}
+
 		sessions = append(sessions, s)
 		backlogs, err := b.backlogs(ctx, s, s.subs, estimated)
 		if err != nil {
 			return 0, err
 		}
+
 		for _, backlog := range backlogs {
 			discarded += backlog.Ready + backlog.Unacked
 		}
 	}
+
 	var writes []kernel.KV
 	var subs []*subscription
 	if !slices.ContainsFunc(sessions, func(s *session) bool { return s.exists }) && len(more) == 0 {
@@ -358,24 +380,29 @@ func (b *box) delete(ctx context.Context, clientIDs []string, more []kernel.KV) 
 	if err := b.writable(); err != nil {
 		return 0, err
 	}
+
 	for _, s := range sessions {
 		if !s.exists {
 			continue
 		}
+
 		ended = append(ended, b.removeConsumer(s))
 		b.setOffline(s)
 		for _, sub := range s.subs {
 			writes = append(writes, kernel.KV{Key: b.keys.subscription(s.clientID, sub.Number)})
 		}
+
 		writes = append(writes, kernel.KV{Key: b.keys.cursor(s.clientID)})
 		subs = append(subs, s.subs...)
 		s.exists = false
 		s.subs = nil
 		delete(b.moved, s)
 	}
+
 	if err := b.commit(writes, more); err != nil {
 		return 0, err
 	}
+
 	for _, s := range sessions {
 		delete(b.sessions, s.clientID)
 	}
@@ -385,8 +412,8 @@ func (b *box) delete(ctx context.Context, clientIDs []string, more []kernel.KV) 
 }
 
 // Subscriptions returns the subscriptions of a session.
-func (x *Inboxes) Subscriptions(n Name) ([]Subscription, error) {
-	b, err := x.tenantBox(x.leader.Context(), n.Tenant)
+func (ib *Inboxes) Subscriptions(n Name) ([]Subscription, error) {
+	b, err := ib.tenantBox(ib.leader.Context(), n.Tenant)
 	if b == nil {
 		return nil, err
 	}

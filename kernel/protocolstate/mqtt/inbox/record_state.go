@@ -16,8 +16,8 @@ func NamesOf(v *kernel.View) []kernel.InboxName {
 // RecordState returns the state of the record at an offset for a session's subscription to a filter
 // that matches it. The result is empty if there is no such subscription, or if it is newer than the
 // record. A record that the session will not get is settled.
-func (x *Inboxes) RecordState(ctx context.Context, n Name, filter string, offset int64) (state sharegroup.RecordState, err error) {
-	err = x.change(ctx, n, nil, func(b *box, s *session) error {
+func (ib *Inboxes) RecordState(ctx context.Context, n Name, filter string, offset int64) (state sharegroup.RecordState, err error) {
+	err = ib.change(ctx, n, nil, func(b *box, s *session) error {
 		b.mu.Unlock()
 		err := b.awaitIndex(ctx)
 		b.mu.Lock()

@@ -76,6 +76,7 @@ func (b *box) saveAll() error {
 	v := &b.saver
 	v.round.Lock()
 	defer v.round.Unlock()
+
 	b.mu.Lock()
 	v.timed = false
 	v.urgent = false
@@ -85,6 +86,7 @@ func (b *box) saveAll() error {
 	if len(v.dirty) > 0 {
 		err = b.saveDirty()
 	}
+
 	for i := range outcomes {
 		o := &outcomes[i]
 		o.err = cmp.Or(o.err, err)
@@ -105,6 +107,7 @@ func (b *box) saveDirty() error {
 		}
 		return err
 	}
+
 	dirty := b.saver.dirty
 	b.saver.dirty = nil
 	return b.saveSessions(dirty, func(s *session) (kernel.KV, bool) {
@@ -134,10 +137,12 @@ func (b *box) saveSessions(sessions []*session, write func(*session) (kernel.KV,
 				size += len(w.Key) + len(w.Value)
 			}
 		}
+
 		err := b.commit(writes, nil)
 		for _, s := range sessions[:n] {
 			b.done(s)
 		}
+
 		if err != nil {
 			return err
 		}
@@ -156,6 +161,7 @@ func report(outcomes []outcome) {
 				continue
 			}
 		}
+
 		switch to, ok := o.consumer.to.(kernel.QoS2Receiver); {
 		case !ok:
 		case o.bind:

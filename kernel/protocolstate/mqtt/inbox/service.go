@@ -44,9 +44,9 @@ func New(cfg Config) *Service {
 }
 
 func (s *Service) open(_ context.Context, l *leader.Leader) *Inboxes {
-	x := newInboxes(s, l)
-	l.SetInboxes(x)
-	return x
+	ib := newInboxes(s, l)
+	l.SetInboxes(ib)
+	return ib
 }
 
 // Close waits for the service's goroutines. The host must be closed first.
@@ -54,8 +54,8 @@ func (s *Service) Close() { s.leading.Close() }
 
 // At returns the inboxes of a leader's term, or nil for an in-memory group.
 func (s *Service) At(l *leader.Leader) *Inboxes {
-	x, _ := l.Inboxes().(*Inboxes)
-	return x
+	ib, _ := l.Inboxes().(*Inboxes)
+	return ib
 }
 
 // Describe implements prometheus.Collector.
@@ -64,8 +64,8 @@ func (s *Service) Describe(ch chan<- *prometheus.Desc) { prometheus.DescribeByCo
 // Collect implements prometheus.Collector.
 func (s *Service) Collect(ch chan<- prometheus.Metric) {
 	var backlog int64
-	for x := range s.leading.All() {
-		for _, b := range x.allBoxes() {
+	for ib := range s.leading.All() {
+		for _, b := range ib.allBoxes() {
 			backlog += b.storedBytes.Load()
 		}
 	}

@@ -123,10 +123,10 @@ func (s *session) unread(sub *subscription) int64 {
 
 // receives reports whether an entry of its filter is for a subscription.
 func (s *session) receives(l *lists, sub *subscription, e *entry) bool {
-	if e.offset < max(sub.start, sub.filter.first) || e.plain && !sub.Linked {
+	if e.offset < max(sub.start, sub.filter.first) || (e.plain && !sub.Linked) {
 		return false
 	}
-	return l.queueQoS0 || !e.qos0 && l.queuesAt(sub, e.offset) || s.attached && e.offset >= s.since
+	return l.queueQoS0 || (!e.qos0 && l.queuesAt(sub, e.offset)) || (s.attached && e.offset >= s.since)
 }
 
 // markReady notes that a subscription may have entries, but none before an offset.

@@ -22,9 +22,9 @@ func leavingKeys(state *catalog.State, change *catalog.FinishSplit) (selectors [
 }
 
 // checkSlot returns rpc.ErrMoved if another data group has the slot of a session.
-func (x *Inboxes) checkSlot(tenant, clientID string) error {
-	slots := metacache.SlotsOf(x.service.cfg.View.State(), tenant)
-	if slots != nil && slots.Group(metacache.SlotOf(clientID)) != x.leader.Location().Group {
+func (ib *Inboxes) checkSlot(tenant, clientID string) error {
+	slots := metacache.SlotsOf(ib.service.cfg.View.State(), tenant)
+	if slots != nil && slots.Group(metacache.SlotOf(clientID)) != ib.leader.Location().Group {
 		return rpc.ErrMoved
 	}
 	return nil

@@ -27,254 +27,273 @@ type sweeper struct {
 	writes   []kernel.KV
 }
 
-func (w *sweeper) run() {
-	w.changed = true
+func (sw *sweeper) run() {
+	sw.changed = true
 	ticker := time.NewTicker(sweepInterval)
 	defer ticker.Stop()
+
 	for {
 		select {
 		case <-ticker.C:
-		case <-w.sweepNow:
-		case <-w.ctx.Done():
+		case <-sw.sweepNow:
+		case <-sw.ctx.Done():
 			return
 		}
-		if _, ok := w.cfg.View.State().TopicByID(w.topic); !ok {
-			w.fail(errDropped)
-		} else if err := w.sweep(); err != nil && err != error(errNoSpace) {
-			w.fail(err)
+		if _, ok := sw.cfg.View.State().TopicByID(sw.topic); !ok {
+			sw.fail(errDropped)
+		} else if err := sw.sweep(); err != nil && err != error(errNoSpace) {
+			sw.fail(err)
 		}
 	}
 }
 
-func (w *sweeper) sweep() error {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+func (sw *sweeper) sweep() error {
+	sw.mu.Lock()
+	defer sw.mu.Unlock()
+
 	// Most records are acknowledged within one interval, and never reach a block.
-	watermark := w.previous
-	if w.lists.unstored >= maxUnstored/2 {
-		watermark = w.indexed
+	watermark := sw.previous
+	if sw.lists.unstored >= maxUnstored/2 {
+		watermark = sw.indexed
 	}
-	w.previous = w.indexed
-	now := w.cfg.Now().UnixMilli()
-	busy := len(w.moved)+len(w.lists.raised) > 0 || watermark > w.watermark.Load()
-	if !busy && !w.changed && now < w.nextDue {
+
+	sw.previous = sw.indexed
+	now := sw.cfg.Now().UnixMilli()
+	busy := len(sw.moved)+len(sw.lists.raised) > 0 || watermark > sw.watermark.Load()
+	if !busy && !sw.changed && now < sw.nextDue {
 		return nil
 	}
-	w.changed = w.changed || busy
-	if err := w.writable(); err != nil {
+
+	sw.changed = sw.changed || busy
+	if err := sw.writable(); err != nil {
 		return err
 	}
-	if err := w.updateFloors(); err != nil {
+	if err := sw.updateFloors(); err != nil {
 		return err
 	}
-	if err := w.storeTails(watermark); err != nil {
+	if err := sw.storeTails(watermark); err != nil {
 		return err
 	}
-	if err := w.trimLists(now); err != nil || time.Now().Before(w.nextScan) {
+	if err := sw.trimLists(now); err != nil || time.Now().Before(sw.nextScan) {
 		return err
 	}
+
 	began := time.Now()
-	first, expiring := w.scan(now)
+	first, expiring := sw.scan(now)
 	for _, f := range expiring {
-		if err := w.dropExpired(f, now); err != nil {
+		if err := sw.dropExpired(f, now); err != nil {
 			return err
 		}
 	}
-	w.nextScan = time.Now().Add(min(scanRatio*time.Since(began), maxScanPause))
-	if err := w.trimLists(now); err != nil {
+
+	sw.nextScan = time.Now().Add(min(scanRatio*time.Since(began), maxScanPause))
+	if err := sw.trimLists(now); err != nil {
 		return err
 	}
-	w.mu.Unlock()
-	defer w.mu.Lock()
-	if start, _ := w.partition.Bounds(); start < first {
-		_, err := w.store.DeleteRecords(w.ctx, w.partition.ID(), first)
-		w.changed = w.changed || err != nil
+	sw.mu.Unlock()
+	defer sw.mu.Lock()
+
+	if start, _ := sw.partition.Bounds(); start < first {
+		_, err := sw.store.DeleteRecords(sw.ctx, sw.partition.ID(), first)
+		sw.changed = sw.changed || err != nil
 	}
 	return nil
 }
 
 // updateFloors stores the cursors that have moved, and raises their floors.
-func (w *sweeper) updateFloors() error {
-	return w.saveSessions(slices.Collect(maps.Keys(w.moved)), func(s *session) (kernel.KV, bool) {
-		if w.moved[s] || s.dirty {
-			return w.checkpoint(s), true
+func (sw *sweeper) updateFloors() error {
+	return sw.saveSessions(slices.Collect(maps.Keys(sw.moved)), func(s *session) (kernel.KV, bool) {
+		if sw.moved[s] || s.dirty {
+			return sw.checkpoint(s), true
 		}
-		w.raiseFloors(s)
+		sw.raiseFloors(s)
 		return kernel.KV{}, false
 	})
 }
 
 // yield lets other goroutines take mu, in step i of a long loop.
-func (w *sweeper) yield(i int) {
+func (sw *sweeper) yield(i int) {
 	if i%filterPage == filterPage-1 {
-		w.mu.Unlock()
-		w.mu.Lock() // a waiting goroutine gets the lock in between
+		sw.mu.Unlock()
+		sw.mu.Lock() // a waiting goroutine gets the lock in between
 	}
 }
 
 // storeTails moves the entries below watermark that are still needed to blocks, and then stores the
 // watermark.
-func (w *sweeper) storeTails(watermark int64) error {
-	if watermark <= w.watermark.Load() {
+func (sw *sweeper) storeTails(watermark int64) error {
+	if watermark <= sw.watermark.Load() {
 		return nil
 	}
-	for filters := range slices.Chunk(slices.Collect(maps.Keys(w.lists.tails)), commitKeys) {
+
+	for filters := range slices.Chunk(slices.Collect(maps.Keys(sw.lists.tails)), commitKeys) {
 		stored := make([][]entry, len(filters))
 		for i, f := range filters {
-			stored[i] = w.needed(f, watermark)
+			stored[i] = sw.needed(f, watermark)
 			for block := range slices.Chunk(stored[i], blockEntries) {
-				w.writes = append(w.writes, kernel.KV{Key: w.keys.block(f.key, block[len(block)-1].offset), Value: encodeBlock(block)})
+				sw.writes = append(sw.writes, kernel.KV{Key: sw.keys.block(f.key, block[len(block)-1].offset), Value: encodeBlock(block)})
 			}
 		}
-		if err := w.flush(); err != nil {
+
+		if err := sw.flush(); err != nil {
 			return err
 		}
+
 		for i, f := range filters {
 			if len(stored[i]) > 0 {
-				w.addBlock(f, stored[i])
+				sw.addBlock(f, stored[i])
 				if f.floor > f.first { // it rose during the commit
-					w.lists.raised[f] = struct{}{}
+					sw.lists.raised[f] = struct{}{}
 				}
 			}
-			w.lists.cutTail(f, watermark)
+			sw.lists.cutTail(f, watermark)
 		}
 	}
-	w.writes = append(w.writes, kernel.KV{Key: w.keys.watermark(), Value: appendInts(nil, watermark)})
-	if err := w.flush(); err != nil {
+
+	sw.writes = append(sw.writes, kernel.KV{Key: sw.keys.watermark(), Value: appendInts(nil, watermark)})
+	if err := sw.flush(); err != nil {
 		return err
 	}
-	w.watermark.Store(watermark)
+	sw.watermark.Store(watermark)
 	return nil
 }
 
 // needed returns the entries of a tail before end that a subscription may still receive.
-func (w *sweeper) needed(f *filter, end int64) []entry {
-	w.lists.refreshFloor(f)
-	entries := w.lists.tails[f].between(f.floor, end)
-	if w.cfg.QueueQoS0 || w.anyOnline() || !slices.ContainsFunc(entries, func(e entry) bool { return e.qos0 }) {
+func (sw *sweeper) needed(f *filter, end int64) []entry {
+	sw.lists.refreshFloor(f)
+	entries := sw.lists.tails[f].between(f.floor, end)
+	if sw.cfg.QueueQoS0 || sw.anyOnline() || !slices.ContainsFunc(entries, func(e entry) bool { return e.qos0 }) {
 		return entries
 	}
-	floor := w.lists.onlineFloor(f)
+	floor := sw.lists.onlineFloor(f)
 	return slices.DeleteFunc(entries, func(e entry) bool { return e.qos0 && e.offset < floor })
 }
 
 // flush commits writes. It releases mu meanwhile.
-func (w *sweeper) flush() error {
-	writes := w.writes
-	w.writes = nil
-	return w.commit(writes, nil)
+func (sw *sweeper) flush() error {
+	writes := sw.writes
+	sw.writes = nil
+	return sw.commit(writes, nil)
 }
 
 // trimLists trims the lists whose floor has risen or that are beyond a limit.
-func (w *sweeper) trimLists(now int64) error {
-	filters := w.lists.raised
+func (sw *sweeper) trimLists(now int64) error {
+	filters := sw.lists.raised
 	if len(filters) == 0 {
 		return nil
 	}
-	w.lists.raised = make(map[*filter]struct{})
-	w.changed = true
+
+	sw.lists.raised = make(map[*filter]struct{})
+	sw.changed = true
 	i := 0
 	for f := range filters {
 		i++
-		w.yield(i)
-		if err := w.trimList(f, now); err != nil {
+		sw.yield(i)
+		if err := sw.trimList(f, now); err != nil {
 			return err
 		}
-		w.lists.releaseIfUnused(f)
+		sw.lists.releaseIfUnused(f)
 	}
-	return w.flush()
+	return sw.flush()
 }
 
 // oversized reports whether a list alone exceeds the limits of a session. While it may have expired
 // entries that is not known, and the next scan removes them.
-func (w *sweeper) oversized(f *filter, now int64) bool {
-	return f.expires > now && w.cfg.exceeds(f.usage())
+func (sw *sweeper) oversized(f *filter, now int64) bool {
+	return f.expires > now && sw.cfg.exceeds(f.usage())
 }
 
 // dropExpired removes the expired entries from all blocks of a list.
-func (w *sweeper) dropExpired(f *filter, now int64) error {
+func (sw *sweeper) dropExpired(f *filter, now int64) error {
 	var writes []kernel.KV
 	expires := int64(never)
 	size := 0
 	for offset := f.first; offset < f.storedEnd; {
-		w.mu.Unlock()
-		entries, err := w.readBlock(f.key, offset)
-		w.mu.Lock()
+		sw.mu.Unlock()
+		entries, err := sw.readBlock(f.key, offset)
+		sw.mu.Lock()
 		if err != nil {
 			return err
 		}
 		if len(entries) == 0 {
 			break
 		}
+
 		last := entries[len(entries)-1].offset
 		offset = last + 1
 		var expired []int64
 		entries = slices.DeleteFunc(entries, func(e entry) bool {
 			if e.expired(now) {
 				expired = append(expired, e.offset)
-				w.account(f, -1, -int64(e.size))
+				sw.account(f, -1, -int64(e.size))
 			}
 			return e.expired(now)
 		})
+
 		expires = min(expires, firstExpiry(entries))
 		if len(expired) == 0 {
 			continue
 		}
-		w.countDiscards(f, expired, nil)
-		w.trims.Add(1)
+
+		sw.countDiscards(f, expired, nil)
+		sw.trims.Add(1)
 		if expired[len(expired)-1] == last { // the key of a block has its last offset
-			writes = append(writes, kernel.KV{Key: w.keys.block(f.key, last)})
+			writes = append(writes, kernel.KV{Key: sw.keys.block(f.key, last)})
 		}
 		if len(entries) > 0 {
 			value := encodeBlock(entries)
-			writes = append(writes, kernel.KV{Key: w.keys.block(f.key, entries[len(entries)-1].offset), Value: value})
+			writes = append(writes, kernel.KV{Key: sw.keys.block(f.key, entries[len(entries)-1].offset), Value: value})
 			size += len(value)
 		}
+
 		if len(writes) >= commitKeys || size >= commitBytes {
-			if err := w.commit(nil, writes); err != nil { // undivided, so that a block is replaced at once
+			if err := sw.commit(nil, writes); err != nil { // undivided, so that a block is replaced at once
 				return err
 			}
 			writes = nil
 			size = 0
 		}
 	}
+
 	f.expires = expires
 	f.due = 0 // the head may have changed
-	w.lists.raised[f] = struct{}{}
-	return w.commit(nil, writes)
+	sw.lists.raised[f] = struct{}{}
+	return sw.commit(nil, writes)
 }
 
 // trimList removes entries from the head of a list's blocks.
-func (w *sweeper) trimList(f *filter, now int64) error {
+func (sw *sweeper) trimList(f *filter, now int64) error {
 	if f.bytes > 0 {
-		w.lists.refreshFloor(f)
+		sw.lists.refreshFloor(f)
 	}
-	for f.bytes > 0 && (f.first < f.floor || f.due <= now || w.oversized(f, now)) {
-		w.mu.Unlock()
-		entries, err := w.readBlock(f.key, f.first)
-		w.mu.Lock()
+	for f.bytes > 0 && (f.first < f.floor || f.due <= now || sw.oversized(f, now)) {
+		sw.mu.Unlock()
+		entries, err := sw.readBlock(f.key, f.first)
+		sw.mu.Lock()
 		if err != nil {
 			return err
 		}
 		if len(entries) == 0 {
 			return errMalformed
 		}
+
 		last := entries[len(entries)-1].offset
-		write := kernel.KV{Key: w.keys.block(f.key, last)}
-		rest := w.dropHead(f, entries, now)
+		write := kernel.KV{Key: sw.keys.block(f.key, last)}
+		rest := sw.dropHead(f, entries, now)
 		if len(rest) > 0 {
 			write.Value = encodeBlock(rest)
-			w.setHead(f, &rest[0])
+			sw.setHead(f, &rest[0])
 		} else {
 			f.first = last + 1
 			f.due = 0 // unknown until the next block is read
 		}
+
 		if len(rest) < len(entries) {
-			w.writes = append(w.writes, write)
-			w.trims.Add(1)
+			sw.writes = append(sw.writes, write)
+			sw.trims.Add(1)
 		}
-		if len(w.writes) >= commitKeys {
-			if err := w.flush(); err != nil {
+		if len(sw.writes) >= commitKeys {
+			if err := sw.flush(); err != nil {
 				return err
 			}
 		}
@@ -287,77 +306,81 @@ func (w *sweeper) trimList(f *filter, now int64) error {
 
 // dropHead removes the first entries of a block that are acknowledged or beyond a limit, counts the
 // latter as discarded, and returns the others.
-func (w *sweeper) dropHead(f *filter, entries []entry, now int64) []entry {
+func (sw *sweeper) dropHead(f *filter, entries []entry, now int64) []entry {
 	var expired, excess []int64
 	for ; len(entries) > 0; entries = entries[1:] {
 		switch e := &entries[0]; {
 		case e.offset < f.floor:
-		case e.qos0 && !w.lists.wants(f, true, w.anyOnline()):
+		case e.qos0 && !sw.lists.wants(f, true, sw.anyOnline()):
 		case e.expired(now):
 			expired = append(expired, e.offset)
-		case w.oversized(f, now) || w.tooOldAt(e) <= now:
+		case sw.oversized(f, now) || sw.tooOldAt(e) <= now:
 			excess = append(excess, e.offset)
 		default:
-			w.countDiscards(f, expired, excess)
+			sw.countDiscards(f, expired, excess)
 			return entries
 		}
-		w.account(f, -1, -int64(entries[0].size))
+		sw.account(f, -1, -int64(entries[0].size))
 	}
-	w.countDiscards(f, expired, excess)
+	sw.countDiscards(f, expired, excess)
 	return nil
 }
 
 // countDiscards counts each offset once for every subscription that needed it.
-func (w *sweeper) countDiscards(f *filter, expired, excess []int64) {
+func (sw *sweeper) countDiscards(f *filter, expired, excess []int64) {
 	for reason, offsets := range map[kernel.DiscardReason][]int64{kernel.DiscardExpired: expired, kernel.DiscardSessionBacklog: excess} {
 		if len(offsets) == 0 {
 			continue
 		}
 		var n int64
-		for floor, subscriptions := range w.lists.floorCounts(f) {
+		for floor, subscriptions := range sw.lists.floorCounts(f) {
 			i, _ := slices.BinarySearch(offsets, floor)
 			n += int64(len(offsets)-i) * int64(subscriptions)
 		}
-		w.discard(reason, n, "")
+		sw.discard(reason, n, "")
 	}
 }
 
 // scan visits all filters. It marks those that are due, updates the totals, and returns the first
 // offset of the log that is needed, and the lists that exceed a limit and may have expired entries.
-func (w *sweeper) scan(now int64) (first int64, expiring []*filter) {
+func (sw *sweeper) scan(now int64) (first int64, expiring []*filter) {
 	var total, longest usage
-	w.changed = false
-	w.nextDue = never
-	first = w.watermark.Load()
+	sw.changed = false
+	sw.nextDue = never
+
+	first = sw.watermark.Load()
 	var pending, unacked int64
-	for slot := uint32(0); slot < w.lists.index.used; slot++ {
-		w.yield(int(slot))
-		f := w.lists.index.at(slot)
+	for slot := uint32(0); slot < sw.lists.index.used; slot++ {
+		sw.yield(int(slot))
+		f := sw.lists.index.at(slot)
 		if f.bytes == 0 {
 			continue
 		}
+
 		first = min(first, f.first)
-		w.nextDue = min(w.nextDue, f.due)
+		sw.nextDue = min(sw.nextDue, f.due)
 		if f.due <= now {
-			w.lists.raised[f] = struct{}{}
+			sw.lists.raised[f] = struct{}{}
 		}
-		if f.expires <= now && w.cfg.exceeds(f.usage()) {
+		if f.expires <= now && sw.cfg.exceeds(f.usage()) {
 			expiring = append(expiring, f)
 		}
 		total = total.plus(f.usage())
 		longest = longest.atLeast(f.usage())
-		pending += w.lists.estimateBacklog(f)
+		pending += sw.lists.estimateBacklog(f)
 	}
+
 	i := 0
-	for _, s := range w.sessions {
+	for _, s := range sw.sessions {
 		unacked += int64(s.counts[held] + s.counts[bound])
 		i++
-		w.yield(i)
+		sw.yield(i)
 	}
-	w.totals.Store(&Totals{Ready: max(pending-unacked, 0), Unacked: unacked})
-	w.grown = w.grown || w.added
-	w.added = false
-	widest := int64(w.widest)
-	w.largest = usage{min(total.entries, widest*longest.entries), min(total.bytes, widest*longest.bytes)}
+
+	sw.totals.Store(&Totals{Ready: max(pending-unacked, 0), Unacked: unacked})
+	sw.grown = sw.grown || sw.added
+	sw.added = false
+	widest := int64(sw.widest)
+	sw.largest = usage{min(total.entries, widest*longest.entries), min(total.bytes, widest*longest.bytes)}
 	return first, expiring
 }

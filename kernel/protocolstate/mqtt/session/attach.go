@@ -32,22 +32,26 @@ func (m *manager) Attach(ctx context.Context, req *sessionpb.AttachRequest) (*se
 	if err := m.cfg.Controller.AwaitRevision(ctx, req.Revision); err != nil {
 		return nil, err
 	}
+
 	n := nameOf(req.Holder)
 	if movedAt, err := m.checkSlot(n); movedAt != 0 || err != nil {
 		return &sessionpb.AttachResponse{MovedAt: movedAt}, err
 	}
 	defer m.unpin(n, m.pin(n)) // the entry counts takeovers, also while the holder has detached
+
 	var asked *sessionpb.Attachment
 	for {
 		r, err := m.lock(ctx, n)
 		if err != nil {
 			return nil, err
 		}
+
 		holder := r.Attachment
 		if err = r.mayAttach(req); err == nil && (holder == nil || holder.Is(asked) || holder.Is(req.Holder.Attachment)) {
 			defer r.finishLater()
 			return r.attach(ctx, req)
 		}
+
 		var delay time.Duration
 		if err == nil && asked == nil {
 			delay, err = r.throttleTakeover()
@@ -56,6 +60,7 @@ func (m *manager) Attach(ctx context.Context, req *sessionpb.AttachRequest) (*se
 		if err != nil {
 			return nil, err
 		}
+
 		asked = holder
 		if m.disconnect(ctx, holder, delay) != nil {
 			return nil, ctx.Err()
@@ -90,6 +95,7 @@ func (r *record) throttleTakeover() (time.Duration, error) {
 		return 0, kernel.Errorf(kernel.CodeLimit, "session", r.clientID, "too many session takeovers (limit %d per minute, mqtt.max_takeovers) after the first %d; several clients may be using the same client ID",
 			l.Takeovers, l.TakeoverBurst)
 	}
+
 	if delay > 0 {
 		r.m.limitLog.Warn().Str("client", r.clientID).Dur("delay", delay).
 			Msg("too many session takeovers (mqtt.max_takeovers); the connection is delayed")
@@ -105,14 +111,17 @@ func (m *manager) disconnect(ctx context.Context, holder *sessionpb.Attachment, 
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+
 	waiting, done := context.WithTimeout(ctx, takeoverWait)
 	defer done()
+
 	go func() {
 		// The call goes on until an unreachable process returns or ends. If it fails, the epoch
 		// still fences the holder.
 		_, _ = m.peerAt(holder.Process()).Disconnect(m.Service.ctx, holder)
 		done()
 	}()
+
 	if holder.Process() != m.cfg.Controller.Process() {
 		probe := time.AfterFunc(remoteTakeoverWait/4, func() {
 			if !m.answers(waiting, holder.Process()) {
@@ -144,14 +153,17 @@ func (r *record) attach(ctx context.Context, req *sessionpb.AttachRequest) (*ses
 		}
 		epoch = max(r.m.epochs.Add(1), r.Epoch+1)
 	}
+
 	subs, err := r.ownSubscriptions()
 	if err != nil {
 		return nil, err
 	}
+
 	groups, err := r.fence(ctx, epoch, r.Groups)
 	if err != nil {
 		return nil, err
 	}
+
 	if !repeated {
 		r.Epoch = epoch
 		r.Since = cmp.Or(r.Since, epoch)
@@ -170,6 +182,7 @@ func (r *record) attach(ctx context.Context, req *sessionpb.AttachRequest) (*ses
 		r.dirty = true
 		r.enqueuePresence(presenceEvent{Event: eventConnected, Protocol: req.Version})
 	}
+
 	var state inbox.State
 	if r.Durable {
 		err = r.commitWith(func(more []kernel.KV) (err error) {
@@ -179,6 +192,7 @@ func (r *record) attach(ctx context.Context, req *sessionpb.AttachRequest) (*ses
 	} else {
 		err = r.commit()
 	}
+
 	if err != nil {
 		return nil, err
 	}
@@ -190,6 +204,7 @@ func (r *record) attach(ctx context.Context, req *sessionpb.AttachRequest) (*ses
 		res.InboxTopic = state.Topic[:]
 		res.InboxRevision = state.Revision
 	}
+
 	for _, d := range state.Deliveries {
 		res.InboxDeliveries = append(res.InboxDeliveries, sessionpb.NewDelivery(d))
 	}
@@ -211,11 +226,13 @@ func (r *record) vacate(ctx context.Context, req *sessionpb.AttachRequest) error
 			return err
 		}
 	}
+
 	state := r.m.cfg.View.State()
 	r.Groups = slices.DeleteFunc(r.Groups, func(l *sessionpb.Location) bool { return l.Process != 0 && state.ProcessEnded(l.Kernel().Process) })
-	if old := r.entry.counted; r.exists() || old.sessions > 0 && old.owner == string(req.User) {
+	if old := r.entry.counted; r.exists() || (old.sessions > 0 && old.owner == string(req.User)) {
 		return nil // it resumes or replaces a session that is counted
 	}
+
 	r.count()
 	_, err := r.admit(ctx, resourceSessions, string(req.User), 1)
 	return err
@@ -228,12 +245,14 @@ func (m *manager) Detach(ctx context.Context, req *sessionpb.DetachRequest) (*ke
 	if err != nil {
 		return nil, err
 	}
+
 	if req.DropWill {
 		r.Will = nil
 		// A client that disconnects normally may reconnect before this call, which looks like a
 		// takeover. Clients that compete for the session do not disconnect normally.
 		r.entry.takeovers = nil
 	}
+
 	if req.ResumeState != nil {
 		r.ResumeState = req.ResumeState
 	}
@@ -241,6 +260,7 @@ func (m *manager) Detach(ctx context.Context, req *sessionpb.DetachRequest) (*ke
 	r.detach(req.Reason)
 	busy := m.detaching.Add(1) > maxDetaching
 	defer m.detaching.Add(-1)
+
 	if busy && len(r.Outbox) > 0 {
 		err = r.commit()
 	} else if err = r.settle(); !r.failed {

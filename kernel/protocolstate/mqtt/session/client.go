@@ -40,8 +40,8 @@ func callLocal[Req, Res any](ctx context.Context, c *managerClient, method func(
 	res, err = method(m, ctx, req)
 	switch {
 	case err != nil && ctx.Err() != nil:
-		return res, true, kernel.Errorf(kernel.CodeUnknown, "", "", "the outcome is unknown: %v", err)
-	case kernel.Unserved(err), errors.Is(err, context.Canceled):
+		return res, true, kernel.NewError(kernel.CodeUnknown, "the outcome is unknown: %v", err)
+	case kernel.UnavailableOrUnknown(err), errors.Is(err, context.Canceled):
 		return res, false, nil
 	}
 	return res, true, err
@@ -68,22 +68,23 @@ func (c *managerClient) Subscribe(ctx context.Context, req *sessionpb.SubscribeR
 	return c.ManagerClient.Subscribe(ctx, req, opts...)
 }
 
-// attachAtSlot sends req to the manager of the session's slot, and sets h.attachedAt. After an error
+// attachAtSlot sends req to the manager of the session's slot, and sets s.attachedAt. After an error
 // that is zero if no manager was called.
-func (h *Session) attachAtSlot(ctx context.Context, req *sessionpb.AttachRequest) (*sessionpb.AttachResponse, error) {
-	cfg := &h.s.cfg
-	t := h.client.Tenant()
+func (s *Session) attachAtSlot(ctx context.Context, req *sessionpb.AttachRequest) (*sessionpb.AttachResponse, error) {
+	cfg := &s.s.cfg
+	t := s.client.Tenant()
 	for !t.Dropped() {
-		location, ok := t.SessionGroup(h.clientID)
+		location, ok := t.SessionGroup(s.clientID)
 		if !ok {
 			if err := cfg.Topology.AssignSlots(ctx, t); err != nil {
 				return nil, err
 			}
 			continue
 		}
-		h.attachedAt = location
+
+		s.attachedAt = location
 		req.Revision = cfg.View.State().Revision()
-		res, err := h.s.managerAt(location).Attach(ctx, req)
+		res, err := s.s.managerAt(location).Attach(ctx, req)
 		if err != nil || res.MovedAt == 0 {
 			return res, err
 		}
@@ -91,5 +92,6 @@ func (h *Session) attachAtSlot(ctx context.Context, req *sessionpb.AttachRequest
 			return nil, err
 		}
 	}
-	return nil, topology.NoTenant(h.tenant)
+
+	return nil, topology.NoTenant(s.tenant)
 }

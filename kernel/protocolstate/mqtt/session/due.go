@@ -71,7 +71,7 @@ func newDueIndex(prefix string) *dueIndex {
 func (x *dueIndex) rewind(p position) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if p.at < x.next.at || p.at == x.next.at && bytes.Compare(p.name, x.next.name) < 0 {
+	if p.at < x.next.at || (p.at == x.next.at && bytes.Compare(p.name, x.next.name) < 0) {
 		x.next = p
 		signal(x.wake)
 	}
@@ -90,6 +90,7 @@ func (x *dueIndex) await(m *manager) (p position, ok bool) {
 			return p, true
 		}
 		x.mu.Unlock()
+
 		select {
 		case <-x.wake:
 		case <-time.After(time.Duration(min(p.at-now, maxSleep.Milliseconds())) * time.Millisecond):

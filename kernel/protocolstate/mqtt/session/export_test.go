@@ -1,10 +1,10 @@
 package session
 
 // Stall makes the attachment ignore takeovers, like one on a node that is paused.
-func (h *Session) Stall() {
-	h.s.mu.Lock()
-	defer h.s.mu.Unlock()
-	delete(h.s.attached, h.holder.Attachment.Id)
+func (s *Session) Stall() {
+	s.s.mu.Lock()
+	defer s.s.mu.Unlock()
+	delete(s.s.attached, s.holder.Attachment.Id)
 }
 
 // Entries returns the number of sessions that the node's managers keep in memory.

@@ -38,23 +38,26 @@ func (in *inboxFeed) joined() datagroup.Consumer {
 // The partition of a delivery is the number of its subscription. The caller must settle every
 // delivery that it sends, and must not send those of subscriptions that Subscribe or Resubscribe has
 // not granted. After an error it must detach.
-func (h *Session) JoinInbox(ctx context.Context, to kernel.Receiver) (Consumer, error) {
-	if err := h.lock(); err != nil {
+func (s *Session) JoinInbox(ctx context.Context, to kernel.Receiver) (Consumer, error) {
+	if err := s.lock(); err != nil {
 		return nil, err
 	}
-	defer h.mu.Unlock()
-	in := &h.inbox
+	defer s.mu.Unlock()
+
+	in := &s.inbox
 	if m := in.joined(); m != nil || in.topic == (kernel.TopicID{}) {
 		return m, nil
 	}
-	target := topology.JoinTarget{Topic: in.topic, Location: h.location(), Revision: in.revision}
-	opt := kernel.ConsumerOptions{Session: h.clientID, OneCopy: h.oneCopy != nil}
-	for sub := range h.subs.all {
+
+	target := topology.JoinTarget{Topic: in.topic, Location: s.location(), Revision: in.revision}
+	opt := kernel.ConsumerOptions{Session: s.clientID, OneCopy: s.oneCopy != nil}
+	for sub := range s.subs.all {
 		if sub.inbox && sub.to == nil { // it is not permitted, and would withhold the only copy
 			opt.OneCopy = false
 		}
 	}
-	m, err := h.consumers.JoinInbox(ctx, target, opt, h.epoch, to)
+
+	m, err := s.consumers.JoinInbox(ctx, target, opt, s.epoch, to)
 	if err != nil {
 		return nil, err
 	}

@@ -48,6 +48,7 @@ func clientIDTest(s *sessionpb.Selector) (func(id []byte) bool, error) {
 			return nil, kernel.Errorf(kernel.CodeInvalid, "pattern", string(s.Pattern), "%v", err)
 		}
 	}
+
 	return func(id []byte) bool {
 		if len(text) > 0 && !bytes.Contains(bytes.ToLower(id), text) {
 			return false
@@ -64,10 +65,12 @@ func (l listing) Scan(ctx context.Context, req *sessionpb.ScanRequest) (*session
 	if err := await(ctx, l.m.ready); err != nil {
 		return nil, err
 	}
+
 	matches, err := clientIDTest(req.Selector)
 	if err != nil {
 		return nil, err
 	}
+
 	tenant := string(req.Selector.GetTenant())
 	res := &sessionpb.ScanResponse{}
 	idStart := len(name{tenant: tenant}.key())
@@ -81,10 +84,12 @@ func (l listing) Scan(ctx context.Context, req *sessionpb.ScanRequest) (*session
 			res.Next = bytes.Clone(id)
 			return kv.ErrStop
 		}
+
 		examined++
 		if !matches(id) || decode(key, value, r.Session) != nil { // the manager logs corrupt records
 			return nil
 		}
+
 		if owner := req.Selector.Owner; (owner == nil || bytes.Equal(owner, r.Owner)) && r.listed() {
 			res.ClientIds = append(res.ClientIds, bytes.Clone(id))
 			size += len(id)
@@ -97,12 +102,14 @@ func (l listing) Describe(ctx context.Context, req *sessionpb.DescribeRequest) (
 	if err := await(ctx, l.m.ready); err != nil {
 		return nil, err
 	}
+
 	wait := backlogWait
 	if req.Subscriptions {
 		wait = singleBacklogWait
 	}
 	counting, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
+
 	res := &sessionpb.Descriptions{}
 	for _, id := range req.ClientIds {
 		r := record{m: l.m, name: name{string(req.Tenant), string(id)}, entry: &entry{}}
@@ -112,6 +119,7 @@ func (l listing) Describe(ctx context.Context, req *sessionpb.DescribeRequest) (
 		if !r.listed() {
 			continue
 		}
+
 		d := &sessionpb.Description{
 			ClientId: id, Owner: r.Owner, Connection: r.Attachment.GetConnection(), Durable: r.Durable,
 			Expiry: r.Expiry, ExpiresAt: r.ExpiresAt, SubscriptionCount: r.Subscriptions,
@@ -124,10 +132,12 @@ func (l listing) Describe(ctx context.Context, req *sessionpb.DescribeRequest) (
 			}
 			d.Incomplete = err != nil
 		}
+
 		for _, b := range backlogs {
 			d.Ready += b.Ready
 			d.Unacked += b.Unacked
 		}
+
 		if req.Subscriptions {
 			var err error
 			if d.Subscriptions, err = r.describeSubscriptions(backlogs); err != nil {
@@ -144,10 +154,12 @@ func (r *record) describeSubscriptions(backlogs []inbox.Backlog) ([]*sessionpb.S
 	if err != nil {
 		return nil, err
 	}
+
 	byFilter := make(map[string]inbox.Backlog, len(backlogs))
 	for _, b := range backlogs {
 		byFilter[b.Filter] = b
 	}
+
 	list := make([]*sessionpb.SubscriptionDescription, len(subs))
 	for i, sub := range subs {
 		b := byFilter[string(sub.Filter)]

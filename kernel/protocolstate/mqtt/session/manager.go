@@ -201,7 +201,8 @@ func (r *record) unlock() {
 	if !r.failed {
 		r.count()
 	}
-	unsettled := r.failed && !r.corrupt || len(e.unsaved) > 0
+
+	unsettled := (r.failed && !r.corrupt) || len(e.unsaved) > 0
 	m.mu.Lock()
 	e.keep = unsettled || r.Attachment != nil
 	if unsettled {
@@ -211,6 +212,7 @@ func (r *record) unlock() {
 	}
 	m.mu.Unlock()
 	e.mu.Unlock()
+
 	m.unpin(r.name, e)
 	// The sweeper skips a locked session, so it is told after the lock is free.
 	if unsettled {

@@ -80,7 +80,7 @@ func (r *record) enqueueWill() {
 
 func (r *record) enqueue(msg *sessionpb.Message) {
 	if len(r.Outbox) == maxOutbox {
-		r.dropMessage(kernel.Errorf(kernel.CodeLimit, "", "", "more than %d wills and presence events of the client are waiting to be published", maxOutbox))
+		r.dropMessage(kernel.NewError(kernel.CodeLimit, "more than %d wills and presence events of the client are waiting to be published", maxOutbox))
 	}
 	msg.Id = r.m.epochs.Add(1)
 	r.Outbox, r.dirty = append(r.Outbox, msg), true
@@ -106,6 +106,7 @@ func (r *record) flush() error {
 	if err := r.commit(); err != nil {
 		return err
 	}
+
 	for len(r.Outbox) > 0 && r.RetryAt <= r.m.cfg.Now().UnixMilli() {
 		msg := r.Outbox[0]
 		err := r.send(msg)
@@ -119,6 +120,7 @@ func (r *record) flush() error {
 		}
 		r.postpone(time.Duration(min(r.Failures, maxBackoff)) * retryPause)
 	}
+
 	return r.commit()
 }
 
@@ -133,7 +135,7 @@ func (r *record) mayRetry(msg *sessionpb.Message, err error) bool {
 	case code == kernel.CodeLimit:
 		return msg.Will != nil && r.Failures < maxWillFailures
 	default:
-		return kernel.Unserved(err) || code == kernel.CodePressure
+		return kernel.UnavailableOrUnknown(err) || code == kernel.CodePressure
 	}
 }
 
@@ -142,10 +144,12 @@ func (r *record) send(msg *sessionpb.Message) error {
 	cfg, done := &r.m.cfg, make(outcome, 1)
 	ctx, cancel := context.WithTimeout(r.m.ctx, confirmWait)
 	defer cancel()
+
 	t, ok := cfg.View.Tenant(r.tenant)
 	if cfg.Controller.AwaitLease(ctx) != nil || !ok || cfg.View.Revision() < r.Revision {
-		return kernel.Errorf(kernel.CodeUnavailable, "", "", "this node's catalog is not current")
+		return kernel.NewError(kernel.CodeUnavailable, "this node's catalog is not current")
 	}
+
 	var p *publish.Publisher
 	var rec kernel.Record
 	now := r.m.cfg.Now().UnixMilli()
@@ -160,17 +164,20 @@ func (r *record) send(msg *sessionpb.Message) error {
 		if err := r.m.checkLateWill(t, w); err != nil {
 			return err
 		}
+
 		author := auth.ParseSubject(string(w.Subject), t.Name())
 		author.Anonymous = w.Anonymous
 		if cfg.View.State().UserCreated(author.User) > r.Revision {
 			return kernel.Errorf(kernel.CodeAccessRefused, "user", author.User, "the user who set the will was deleted")
 		}
+
 		c, err := cfg.Topology.NewClient(author,
 			kernel.ConnectionInfo{Protocol: kernel.Protocol(w.Protocol), Name: "will of " + r.clientID, ClientID: r.clientID}, 0, false)
 		if err != nil {
 			return err
 		}
 		defer c.Close()
+
 		p, rec = cfg.Publish.NewPublisher(c, done).Essential(), w.Record.Kernel()
 		if w.Expiry > 0 {
 			at := strconv.AppendInt(nil, now+time.Duration(w.Expiry).Milliseconds(), 10)
@@ -178,16 +185,18 @@ func (r *record) send(msg *sessionpb.Message) error {
 		}
 	}
 	defer p.Close()
+
 	rec.Timestamp = now
 	id := kernel.NewDedupID(binary.BigEndian.AppendUint64(r.key(), msg.Id))
 	if _, err := p.Send(string(msg.Topic), &rec, publish.Options{Retain: msg.Will.GetRetain(), ID: id}, 0); err != nil {
 		return err
 	}
+
 	select {
 	case err := <-done:
 		return err
 	case <-ctx.Done():
-		return kernel.Errorf(kernel.CodeUnknown, "", "", "the publish was not confirmed within %v", confirmWait)
+		return kernel.NewError(kernel.CodeUnknown, "the publish was not confirmed within %v", confirmWait)
 	}
 }
 

@@ -41,29 +41,33 @@ func (c *overlapCheck) addShape(filter string) {
 }
 
 // watchOverlaps prepares admitOverlap for the subscriptions of a round.
-func (h *Session) watchOverlaps(specs []Spec) {
-	limit := h.s.cfg.Limits.Overlap
-	if !h.durable || h.overlaps == nil && h.subs.len()+len(specs) <= limit {
+func (s *Session) watchOverlaps(specs []Spec) {
+	limit := s.s.cfg.Limits.Overlap
+	if !s.durable || (s.overlaps == nil && s.subs.len()+len(specs) <= limit) {
 		return
 	}
-	if h.overlaps == nil {
-		h.overlaps = &overlapCheck{shapes: make(map[string]struct{})}
-		for sub := range h.subs.all {
-			h.overlaps.addShape(sub.Filter)
+
+	if s.overlaps == nil {
+		s.overlaps = &overlapCheck{shapes: make(map[string]struct{})}
+		for sub := range s.subs.all {
+			s.overlaps.addShape(sub.Filter)
 		}
 	}
-	c := h.overlaps
+
+	c := s.overlaps
 	if c.tree != nil {
 		return
 	}
+
 	for i := range specs {
 		c.addShape(specs[i].Subscription.Filter)
 	}
 	if len(c.shapes) <= limit {
 		return
 	}
+
 	*c = overlapCheck{tree: new(filterTree)}
-	for sub := range h.subs.all {
+	for sub := range s.subs.all {
 		if c.holds(sub) {
 			c.tree.add(sub.Filter, 1)
 		}
@@ -76,11 +80,11 @@ func (c *overlapCheck) holds(sub *subscription) bool {
 }
 
 // admitOverlap counts a new subscription, or returns CodeLimit.
-func (h *Session) admitOverlap(sub *subscription) error {
-	if !h.overlaps.holds(sub) {
+func (s *Session) admitOverlap(sub *subscription) error {
+	if !s.overlaps.holds(sub) {
 		return nil
 	}
-	tree, limit := h.overlaps.tree, h.s.cfg.Limits.Overlap
+	tree, limit := s.overlaps.tree, s.s.cfg.Limits.Overlap
 	allowed := max(tree.overlap, limit) // the limit may have been lowered
 	tree.add(sub.Filter, 1)
 	if tree.overlap <= allowed {
@@ -91,9 +95,9 @@ func (h *Session) admitOverlap(sub *subscription) error {
 }
 
 // forgetOverlap reverses admitOverlap.
-func (h *Session) forgetOverlap(sub *subscription) {
-	if h.overlaps.holds(sub) {
-		h.overlaps.tree.add(sub.Filter, -1)
+func (s *Session) forgetOverlap(sub *subscription) {
+	if s.overlaps.holds(sub) {
+		s.overlaps.tree.add(sub.Filter, -1)
 	}
 }
 
@@ -125,11 +129,13 @@ func (t *filterTree) change(rest string, delta int) {
 		*t = filterTree{only: rest, overlap: 1}
 		return
 	}
+
 	if rest == "" {
 		t.ends += delta
 	} else {
 		t.changeChild(rest, delta)
 	}
+
 	widest := 0
 	for overlap := range t.fixed {
 		widest = max(widest, overlap)
@@ -143,11 +149,13 @@ func (t *filterTree) changeChild(rest string, delta int) {
 		t.children = make(map[string]*filterTree)
 		t.fixed = make(map[int]int)
 	}
+
 	child := t.children[level]
 	if child == nil {
 		child = new(filterTree)
 		t.children[level] = child
 	}
+
 	t.countFixed(level, child, -1)
 	child.change(rest[1+len(level):], delta)
 	t.countFixed(level, child, 1)

@@ -84,6 +84,7 @@ func (r *record) fence(ctx context.Context, epoch uint64, groups []*sessionpb.Lo
 		if err != nil {
 			return nil, err
 		}
+
 		all = append(all, states...)
 		groups = nil
 		for _, state := range states {

@@ -62,58 +62,61 @@ type update struct {
 	done              func(error)
 }
 
-func (h *Session) restorePacketIDs(res *sessionpb.AttachResponse) {
-	q := &h.qos2
+func (s *Session) restorePacketIDs(res *sessionpb.AttachResponse) {
+	q := &s.qos2
 	find := func(id uint32) *use {
-		return cmp.Or(q.used[uint16(id)], &use{h: h, packetID: uint16(id), repeat: true, matched: 1})
+		return cmp.Or(q.used[uint16(id)], &use{h: s, packetID: uint16(id), repeat: true, matched: 1})
 	}
 	for _, id := range res.PacketIds {
 		u := find(id)
 		u.state = useStored
-		h.putUse(u)
+		s.putUse(u)
 	}
+
 	for _, g := range res.Groups {
 		q.groups = append(q.groups, g.Group.Kernel())
 		q.noteCopies(g.Group.Kernel(), g.Copies)
 		for id, parts := range g.PacketIds {
 			u := find(id)
 			u.groups = append(u.groups, useGroup{location: g.Group.Kernel(), stored: parts})
-			h.putUse(u)
+			s.putUse(u)
 		}
 	}
 }
 
 // putUse and dropUse are idempotent. The caller holds qos2.mu.
-func (h *Session) putUse(u *use) {
-	q := &h.qos2
+func (s *Session) putUse(u *use) {
+	q := &s.qos2
 	if q.used == nil {
 		q.used = make(map[uint16]*use)
 	}
 	if q.used[u.packetID] == nil {
 		q.used[u.packetID] = u
-		h.s.packetIDs.Add(1)
+		s.s.packetIDs.Add(1)
 	}
 }
 
-func (h *Session) dropUse(u *use) {
-	if h.qos2.used[u.packetID] == u {
-		delete(h.qos2.used, u.packetID)
-		h.s.packetIDs.Add(-1)
+func (s *Session) dropUse(u *use) {
+	if s.qos2.used[u.packetID] == u {
+		delete(s.qos2.used, u.packetID)
+		s.s.packetIDs.Add(-1)
 	}
 }
 
 // stopQoS2 returns a channel that is closed when the queued updates are done, and the packet IDs
 // of the completed publishes, which the next attachment need not repeat.
-func (h *Session) stopQoS2() (updated <-chan struct{}, stored []uint32) {
-	q := &h.qos2
+func (s *Session) stopQoS2() (updated <-chan struct{}, stored []uint32) {
+	q := &s.qos2
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	for id, u := range q.used {
 		if u.state == useStored {
 			stored = append(stored, uint32(id))
 		}
-		h.dropUse(u)
+		s.dropUse(u)
 	}
+
 	if q.idle == nil {
 		q.idle = make(chan struct{})
 		close(q.idle)
@@ -122,22 +125,26 @@ func (h *Session) stopQoS2() (updated <-chan struct{}, stored []uint32) {
 }
 
 // addGroup prepares a data group for the session's QoS 2 state.
-func (h *Session) addGroup(ctx context.Context, l kernel.Location) error {
-	q := &h.qos2
+func (s *Session) addGroup(ctx context.Context, l kernel.Location) error {
+	q := &s.qos2
 	q.mu.Lock()
 	known := slices.Contains(q.groups, l)
 	q.mu.Unlock()
+
 	if known {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, addGroupWait)
 	defer cancel()
-	_, err := callManager(ctx, h, sessionpb.ManagerClient.AddGroup, &sessionpb.AddGroupRequest{Holder: h.holder, Group: sessionpb.NewLocation(l)})
-	if kernel.Unserved(err) {
-		return kernel.Errorf(kernel.CodeUnavailable, "", "", "%v", err) // nothing depends on the group yet
+
+	_, err := callManager(ctx, s, sessionpb.ManagerClient.AddGroup, &sessionpb.AddGroupRequest{Holder: s.holder, Group: sessionpb.NewLocation(l)})
+	if kernel.UnavailableOrUnknown(err) {
+		return kernel.NewError(kernel.CodeUnavailable, "%v", err) // nothing depends on the group yet
 	}
+
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	if err == nil && !slices.Contains(q.groups, l) {
 		q.groups = append(q.groups, l)
 	}
@@ -150,14 +157,15 @@ func (h *Session) addGroup(ctx context.Context, l kernel.Location) error {
 //
 // After CodeUnknown or CodeFenced a data group may hold the ID, so the client must reconnect and
 // resend. After any other failure none does. Errors include CodeLimit (too many unreleased IDs).
-func (h *Session) PublishQoS2(p *publish.Publisher, packetID uint16, topic string, r *kernel.Record, opt publish.Options, done kernel.Completion, token uint64) (matched int, err error) {
-	q := &h.qos2
+func (s *Session) PublishQoS2(p *publish.Publisher, packetID uint16, topic string, r *kernel.Record, opt publish.Options, done kernel.Completion, token uint64) (matched int, err error) {
+	q := &s.qos2
 	q.mu.Lock()
-	u, err := h.findUse(packetID)
+	u, err := s.findUse(packetID)
 	if err != nil {
 		q.mu.Unlock()
 		return 0, err
 	}
+
 	state, matched := u.state, u.matched
 	switch state {
 	case usePartial:
@@ -169,6 +177,7 @@ func (h *Session) PublishQoS2(p *publish.Publisher, packetID uint16, topic strin
 		u.duplicates = append(u.duplicates, token)
 	}
 	q.mu.Unlock()
+
 	if state == usePartial {
 		opt.QoS2 = u
 		repeat := u.repeat
@@ -178,6 +187,7 @@ func (h *Session) PublishQoS2(p *publish.Publisher, packetID uint16, topic strin
 			q.mu.Unlock()
 			return matched, nil
 		}
+
 		if code := kernel.CodeOf(err); repeat && (code == kernel.CodeAccessRefused || code == kernel.CodeTooLarge) {
 			err = nil // it was allowed at the time, and no resend could succeed
 		}
@@ -185,6 +195,7 @@ func (h *Session) PublishQoS2(p *publish.Publisher, packetID uint16, topic strin
 			return 0, err
 		}
 	}
+
 	if state != useInFlight {
 		done.Completed(token, kernel.Result{Offset: -1})
 		done.Flush()
@@ -194,20 +205,21 @@ func (h *Session) PublishQoS2(p *publish.Publisher, packetID uint16, topic strin
 
 // findUse returns the use of a packet ID, which is new if the ID was free. The caller holds
 // qos2.mu.
-func (h *Session) findUse(packetID uint16) (*use, error) {
-	u, client := h.qos2.used[packetID], h.clientID
-	switch l := &h.s.cfg.Limits; {
-	case h.detached.Load():
+func (s *Session) findUse(packetID uint16) (*use, error) {
+	u, client := s.qos2.used[packetID], s.clientID
+	switch l := &s.s.cfg.Limits; {
+	case s.detached.Load():
 		return nil, errTakenOver(client)
 	case u != nil:
 		return u, nil
-	case len(h.qos2.used) >= l.PacketIDs:
+	case len(s.qos2.used) >= l.PacketIDs:
 		return nil, kernel.Errorf(kernel.CodeLimit, "session", client, "too many QoS 2 publishes awaiting PUBREL in this session (limit %d, mqtt.max_awaiting_pubrel)", l.PacketIDs)
-	case h.s.packetIDs.Load() >= int64(l.AllPacketIDs):
+	case s.s.packetIDs.Load() >= int64(l.AllPacketIDs):
 		return nil, kernel.Errorf(kernel.CodeLimit, "session", client, "too many QoS 2 publishes awaiting PUBREL on this node (limit %d, mqtt.max_awaiting_pubrel_total)", l.AllPacketIDs)
 	}
-	u = &use{h: h, packetID: packetID, matched: 1}
-	h.putUse(u)
+
+	u = &use{h: s, packetID: packetID, matched: 1}
+	s.putUse(u)
 	return u, nil
 }
 
@@ -216,19 +228,21 @@ const inboxPart = 63
 
 // Key implements publish.QoS2. In-memory groups do not log packet IDs.
 func (u *use) Key(l kernel.Location, inbox bool) (key kernel.IdempotencyKey, skip bool, err error) {
-	h := u.h
-	if !h.durable || l.Process != 0 {
+	s := u.h
+	if !s.durable || l.IsProcess() {
 		return key, false, nil
 	}
-	if err := h.addGroup(h.s.ctx, l); err != nil {
+	if err := s.addGroup(s.s.ctx, l); err != nil {
 		return key, false, err
 	}
+
 	i := slices.IndexFunc(u.groups, func(g useGroup) bool { return g.location == l })
 	if i < 0 {
 		i, u.groups = len(u.groups), append(u.groups, useGroup{location: l})
 	}
 	g := &u.groups[i]
-	key = kernel.IdempotencyKey{Session: h.logName, PacketID: u.packetID, Part: g.parts, Epoch: h.epoch}
+	key = kernel.IdempotencyKey{Session: s.logName, PacketID: u.packetID, Part: g.parts, Epoch: s.epoch}
+
 	switch {
 	case inbox:
 		key.Part = inboxPart
@@ -237,6 +251,7 @@ func (u *use) Key(l kernel.Location, inbox bool) (key kernel.IdempotencyKey, ski
 	default:
 		g.parts++
 	}
+
 	// A part that is stored is skipped, because a queue that it has filled would refuse the repeat.
 	return key, g.stored>>key.Part&1 != 0, nil
 }
@@ -249,6 +264,7 @@ func (u *use) Repeat() bool { return u.repeat }
 func (u *use) finish(err error) ([]uint64, error) {
 	u.h.qos2.mu.Lock()
 	defer u.h.qos2.mu.Unlock()
+
 	duplicates := u.duplicates
 	u.duplicates = nil
 	switch code := kernel.CodeOf(err); {
@@ -258,7 +274,7 @@ func (u *use) finish(err error) ([]uint64, error) {
 		u.state, u.repeat = usePartial, true
 	case u.repeat:
 		u.state = usePartial
-		err = kernel.Errorf(kernel.CodeUnknown, "", "", "failed to complete a resent QoS 2 publish: %v", err)
+		err = kernel.NewError(kernel.CodeUnknown, "failed to complete a resent QoS 2 publish: %v", err)
 	default:
 		u.h.dropUse(u)
 	}
@@ -281,64 +297,67 @@ func (u *use) Flush() { u.done.Flush() }
 // Release frees packet IDs on PUBREL; it is idempotent. done is called exactly once, possibly
 // within the call, and must not block. It reports the IDs that were not in use, after the release
 // is durable. After an error the client must reconnect.
-func (h *Session) Release(packetIDs []uint16, done func(unknown []uint16, err error)) {
+func (s *Session) Release(packetIDs []uint16, done func(unknown []uint16, err error)) {
 	var unknown []uint16
 	var logged []*use
-	q := &h.qos2
+	q := &s.qos2
+
 	q.mu.Lock()
 	for _, id := range packetIDs {
 		switch u := q.used[id]; {
 		case u == nil || u.state == useInFlight:
 			unknown = append(unknown, id)
 		case len(u.groups) == 0:
-			h.dropUse(u)
+			s.dropUse(u)
 		default:
 			u.state, logged = useStored, append(logged, u)
 		}
 	}
 	q.mu.Unlock()
-	if len(logged) == 0 && !h.detached.Load() {
+
+	if len(logged) == 0 && !s.detached.Load() {
 		done(unknown, nil)
 		return
 	}
-	h.enqueue(update{release: logged, done: func(err error) { done(unknown, err) }})
+	s.enqueue(update{release: logged, done: func(err error) { done(unknown, err) }})
 }
 
 // ReservePacketID durably reserves an outbound packet ID for a retained message, which belongs to
 // no share group, and then calls done. Until CompleteQoS2 it is resumed as a received Delivery.
-func (h *Session) ReservePacketID(id kernel.QoS2ID, done func(error)) {
-	h.enqueue(update{reserve: []*sessionpb.Delivery{{PacketId: uint32(id.PacketID), Count: id.Count}}, done: done})
+func (s *Session) ReservePacketID(id kernel.QoS2ID, done func(error)) {
+	s.enqueue(update{reserve: []*sessionpb.Delivery{{PacketId: uint32(id.PacketID), Count: id.Count}}, done: done})
 }
 
 // CompleteQoS2 ends an outbound delivery that has no consumer. An unsettled record is rejected,
 // because the client may have received it. If that fails, the delivery is resumed later.
-func (h *Session) CompleteQoS2(id kernel.QoS2ID) {
-	if m := h.inbox.joined(); m != nil {
+func (s *Session) CompleteQoS2(id kernel.QoS2ID) {
+	if m := s.inbox.joined(); m != nil {
 		m.CompleteQoS2(id) // it may belong to a removed subscription
 	}
-	h.enqueue(update{complete: []*sessionpb.Delivery{{PacketId: uint32(id.PacketID), Count: id.Count}}})
+	s.enqueue(update{complete: []*sessionpb.Delivery{{PacketId: uint32(id.PacketID), Count: id.Count}}})
 }
 
-func (h *Session) enqueue(u update) {
-	q := &h.qos2
+func (s *Session) enqueue(u update) {
+	q := &s.qos2
 	q.mu.Lock()
-	detached := h.detached.Load()
+	detached := s.detached.Load()
 	if !detached {
 		q.queued = append(q.queued, u)
 		if q.idle == nil {
 			q.idle = make(chan struct{})
-			go h.sendUpdates()
+			go s.sendUpdates()
 		}
 	}
 	q.mu.Unlock()
+
 	if detached && u.done != nil {
-		u.done(errTakenOver(h.clientID))
+		u.done(errTakenOver(s.clientID))
 	}
 }
 
 // sendUpdates sends the queued updates in rounds, with one call to each data group.
-func (h *Session) sendUpdates() {
-	for q := &h.qos2; ; {
+func (s *Session) sendUpdates() {
+	for q := &s.qos2; ; {
 		q.mu.Lock()
 		round := q.queued
 		q.queued = nil
@@ -349,14 +368,16 @@ func (h *Session) sendUpdates() {
 			return
 		}
 		q.mu.Unlock()
-		again, err := h.sendRound(round)
+
+		again, err := s.sendRound(round)
 		for again && err == nil {
-			again, err = h.sendRound(round)
+			again, err = s.sendRound(round)
 		}
+
 		for _, u := range round {
 			q.mu.Lock()
 			for i := 0; i < len(u.release) && err == nil; i++ {
-				h.dropUse(u.release[i])
+				s.dropUse(u.release[i])
 			}
 			q.mu.Unlock()
 			if u.done != nil {
@@ -367,45 +388,49 @@ func (h *Session) sendUpdates() {
 }
 
 // sendRound reports whether the round must be repeated, because a split has made a copy that it missed.
-func (h *Session) sendRound(round []update) (again bool, _ error) {
-	home := h.location()
+func (s *Session) sendRound(round []update) (again bool, _ error) {
+	home := s.location()
 	if slices.ContainsFunc(round, func(u update) bool { return u.reserve != nil }) {
-		if err := h.addGroup(h.s.ctx, home); err != nil {
+		if err := s.addGroup(s.s.ctx, home); err != nil {
 			return false, err
 		}
 	}
+
 	var groups []kernel.Location
 	requests := make(map[kernel.Location]*sessionpb.PacketIDRequest)
 	at := func(l kernel.Location) *sessionpb.PacketIDRequest {
 		if requests[l] == nil {
-			groups, requests[l] = append(groups, l), &sessionpb.PacketIDRequest{Session: []byte(h.logName), Epoch: h.epoch, Sequence: h.qos2.rounds}
+			groups, requests[l] = append(groups, l), &sessionpb.PacketIDRequest{Session: []byte(s.logName), Epoch: s.epoch, Sequence: s.qos2.rounds}
 		}
 		return requests[l]
 	}
-	h.qos2.mu.Lock()
-	h.qos2.rounds++
+
+	s.qos2.mu.Lock()
+	s.qos2.rounds++
 	for _, u := range round {
 		for _, use := range u.release {
 			// A repeated PUBREL must not free the ID again after PUBCOMP has let the client reuse it.
-			for i := 0; i < len(use.groups) && h.qos2.used[use.packetID] == use; i++ {
-				h.qos2.withCopies(use.groups[i].location, func(l kernel.Location) {
+			for i := 0; i < len(use.groups) && s.qos2.used[use.packetID] == use; i++ {
+				s.qos2.withCopies(use.groups[i].location, func(l kernel.Location) {
 					at(l).Release = append(at(l).Release, uint32(use.packetID))
 				})
 			}
 		}
+
 		if u.reserve != nil {
 			at(home).Reserve = append(at(home).Reserve, u.reserve...)
 		}
-		for i := 0; i < len(h.qos2.groups) && u.complete != nil; i++ {
-			h.qos2.withCopies(h.qos2.groups[i], func(l kernel.Location) { at(l).Complete = append(at(l).Complete, u.complete...) })
+		for i := 0; i < len(s.qos2.groups) && u.complete != nil; i++ {
+			s.qos2.withCopies(s.qos2.groups[i], func(l kernel.Location) { at(l).Complete = append(at(l).Complete, u.complete...) })
 		}
 	}
-	h.qos2.mu.Unlock()
+	s.qos2.mu.Unlock()
+
 	err := forEach(groups, func(_ int, l kernel.Location) error {
-		state, err := h.s.packetIDsAt(l).Update(h.s.ctx, requests[l])
-		h.qos2.mu.Lock()
-		defer h.qos2.mu.Unlock()
-		again = h.qos2.noteCopies(l, state.GetCopies()) || again
+		state, err := s.s.packetIDsAt(l).Update(s.s.ctx, requests[l])
+		s.qos2.mu.Lock()
+		defer s.qos2.mu.Unlock()
+		again = s.qos2.noteCopies(l, state.GetCopies()) || again
 		return unlessGone(err)
 	})
 	return again, err

@@ -10,10 +10,10 @@ import (
 func TestInboxDoesNotChangeOtherParts(t *testing.T) {
 	group := kernel.Location{Group: 1}
 	partsOf := func(inboxes ...bool) map[bool]uint8 {
-		h := &Session{durable: true}
-		h.qos2.groups = []kernel.Location{group}
-		h.s = &Service{}
-		u := &use{h: h, packetID: 1}
+		s := &Session{durable: true}
+		s.qos2.groups = []kernel.Location{group}
+		s.s = &Service{}
+		u := &use{h: s, packetID: 1}
 		parts := make(map[bool]uint8)
 		for _, inbox := range inboxes {
 			key, _, err := u.Key(group, inbox)

@@ -147,21 +147,21 @@ func (w *world) check(want ...string) {
 	w.t.Helper()
 	slices.Sort(want)
 	for i, q := range queues {
-		m, err := w.admin.Join(w.ctx, kernel.QueueAddress(kernel.DefaultTenant, q), kernel.ConsumerOptions{Pull: true}, nil)
+		c, err := w.admin.Join(w.ctx, kernel.QueueAddress(kernel.DefaultTenant, q), kernel.ConsumerOptions{Pull: true}, nil)
 		w.must(err)
-		if m.Location().Group != uint32(i+1) {
-			w.t.Fatalf("%s is in %v, want data group %d", q, m.Location(), i+1)
+		if c.Location().Group != uint32(i+1) {
+			w.t.Fatalf("%s is in %v, want data group %d", q, c.Location(), i+1)
 		}
 		var got []string
 		for before := -1; before < len(got); {
 			before = len(got)
-			w.must(m.Acquire(100, func(batch []kernel.Delivery, _ int64) {
+			w.must(c.Acquire(100, func(batch []kernel.Delivery, _ int64) {
 				for _, d := range batch {
 					got = append(got, string(d.Record.Value))
 				}
 			}))
 		}
-		m.Leave()
+		c.Leave()
 		slices.Sort(got)
 		if !slices.Equal(got, want) {
 			w.t.Errorf("not stored exactly once: %s has %q, want %q", q, got, want)

@@ -76,6 +76,7 @@ func (s *Service) appendQuotas(list []quota, what resource, tenant, user string)
 		ofTenant = quota{subject{tenant: tenant}, what, int64(l.TenantSubscriptions), "mqtt.max_vhost_subscriptions"}
 		ofUser = quota{subject{user: user}, what, int64(l.UserSubscriptions), "mqtt.max_user_subscriptions"}
 	}
+
 	state := s.cfg.View.State()
 	if t, ok := state.Tenant(tenant); ok {
 		if limit, ok := t.Quotas.Limit(name); ok {
@@ -83,6 +84,7 @@ func (s *Service) appendQuotas(list []quota, what resource, tenant, user string)
 			ofTenant.setting = name
 		}
 	}
+
 	list = append(list, ofTenant)
 	if u, ok := state.User(user); ok {
 		if limit, ok := u.Quotas.Limit(name); ok {
@@ -126,10 +128,12 @@ func (r *record) admit(ctx context.Context, what resource, owner string, n int64
 			return 0, err
 		}
 	}
+
 	m.awaitCount()
 	quotas := m.appendQuotas(make([]quota, 0, 2), what, r.tenant, owner)
 	m.tallyMu.Lock()
 	defer m.tallyMu.Unlock()
+
 	m.estimates.sequence++
 	arrival := m.estimates.sequence
 	for {
@@ -149,12 +153,14 @@ func (r *record) admit(ctx context.Context, what resource, owner string, n int64
 			break
 		}
 		m.tallyMu.Unlock()
+
 		err = await(ctx, pending)
 		m.tallyMu.Lock()
 		if err != nil {
-			return 0, kernel.Errorf(kernel.CodeUnavailable, "", "", "failed to check the MQTT session limits: %v", err)
+			return 0, kernel.NewError(kernel.CodeUnavailable, "failed to check the MQTT session limits: %v", err)
 		}
 	}
+
 	if admitted == 0 {
 		return 0, err
 	}
@@ -166,6 +172,7 @@ func (r *record) admit(ctx context.Context, what resource, owner string, n int64
 	} else {
 		return 0, errSlotMoving
 	}
+
 	r.countAs(s)
 	for _, q := range quotas {
 		m.estimates.subjects[q.subject].admitted[what] += admitted
@@ -191,20 +198,23 @@ func (s *Service) room(q quota, n int64, arrival uint64) (room int64, wait <-cha
 		e = &estimate{groups: make(map[uint32]counts)}
 		s.estimates.subjects[q.subject] = e
 	}
+
 	room = q.limit
 	for m := range s.managers.All() {
 		room -= max(m.tally.of(q.subject).of(q.what), 0)
 	}
+
 	for group, c := range e.groups {
 		if _, local := s.managerOf(group); !local {
 			room -= c.of(q.what)
 		}
 	}
+
 	admitted := e.admitted[q.what]
 	recent := s.cfg.Now().Sub(e.at) < estimateAge
 	switch {
 	case e.asked > arrival && (admitted == 0 || room <= 0):
-	case admitted+n > room/estimateShare || !recent && room <= ampleRoom:
+	case admitted+n > room/estimateShare || (!recent && room <= ampleRoom):
 		return 0, s.refresh(q.subject, e)
 	case !recent || admitted > room/estimateShare/2:
 		s.refresh(q.subject, e)
@@ -218,6 +228,7 @@ func (s *Service) refresh(of subject, e *estimate) <-chan struct{} {
 	if e.pending != nil {
 		return e.pending
 	}
+
 	e.pending = make(chan struct{})
 	s.estimates.sequence++
 	asked := s.estimates.sequence
@@ -228,14 +239,17 @@ func (s *Service) refresh(of subject, e *estimate) <-chan struct{} {
 	go func() {
 		ctx, cancel := context.WithTimeout(s.ctx, usageWait)
 		defer cancel()
+
 		req := &sessionpb.UsageRequest{Tenant: []byte(of.tenant), User: []byte(of.user)}
 		answers := make([]*sessionpb.Counts, len(groups))
 		_ = forEach(groups, func(i int, group uint32) (err error) { // a failure leaves nil
 			answers[i], err = s.managerAt(kernel.Location{Group: group}).Usage(ctx, req)
 			return err
 		})
+
 		s.tallyMu.Lock()
 		defer s.tallyMu.Unlock()
+
 		e.at = s.cfg.Now()
 		for i, c := range answers {
 			if c == nil {
@@ -244,6 +258,7 @@ func (s *Service) refresh(of subject, e *estimate) <-chan struct{} {
 				e.groups[groups[i]] = counts{sessions: c.Sessions, subscriptions: c.Subscriptions}
 			}
 		}
+
 		e.asked = asked
 		clear(e.admitted[:])
 		close(e.pending)

@@ -70,6 +70,7 @@ func (r *record) commitWith(write writer, more []kernel.KV) error {
 		} else if r.RetryAt == 0 {
 			r.RetryAt = r.m.cfg.Now().UnixMilli()
 		}
+
 		put := kernel.KV{Key: r.key()}
 		if r.Epoch != 0 || len(r.Outbox) > 0 {
 			put = encode(put.Key, r.Session)
@@ -82,6 +83,7 @@ func (r *record) commitWith(write writer, more []kernel.KV) error {
 		if next != r.indexed && next.at != 0 {
 			puts = append(puts, kernel.KV{Key: next.key(r.name), Value: []byte{}})
 		}
+
 		r.entry.stored = nil
 		err := r.put(write, puts)
 		switch tooLarge := kernel.CodeOf(err) == kernel.CodeTooLarge; {
@@ -134,7 +136,7 @@ func (r *record) abandoned() bool {
 // of due work.
 func (r *record) outdated() bool {
 	tenantDeleted, ownerDeleted := r.deleted()
-	return r.exists() && (tenantDeleted || r.Attachment == nil && (ownerDeleted || r.exceedsMaxExpiry()))
+	return r.exists() && (tenantDeleted || (r.Attachment == nil && (ownerDeleted || r.exceedsMaxExpiry())))
 }
 
 func (r *record) exceedsMaxExpiry() bool { return time.Duration(r.Expiry) > r.m.cfg.Limits.Expiry }
@@ -149,6 +151,7 @@ func (r *record) advance() {
 		r.Outbox = nil
 		r.end()
 	}
+
 	if r.abandoned() {
 		if r.Will != nil {
 			r.Will.LostConnection = r.Attachment.Connection
@@ -156,6 +159,7 @@ func (r *record) advance() {
 		r.dropResumeState()
 		r.detach(reasonNodeFailure)
 	}
+
 	if r.Attachment == nil && r.exists() && r.exceedsMaxExpiry() {
 		r.startDelays()
 	}
@@ -163,6 +167,7 @@ func (r *record) advance() {
 	if r.Attachment == nil && r.ExpiresAt != 0 && r.ExpiresAt <= now {
 		r.postponeExpiry()
 	}
+
 	switch {
 	case r.Attachment != nil || !r.exists():
 	case ownerDeleted:
@@ -226,10 +231,12 @@ func (r *record) remove() error {
 	if err != nil {
 		return err
 	}
+
 	grouped := slices.DeleteFunc(slices.Clone(subs), func(s *sessionpb.Subscription) bool { return !s.Grouped })
 	if tenantDeleted, _ := r.deleted(); tenantDeleted {
 		grouped = nil // their names may belong to a new tenant or session
 	}
+
 	if len(grouped)+len(r.Groups) > 0 || r.InboxSubscriptions > smallInbox {
 		// The end is stored first if the removal takes several steps. The commit also shows that
 		// this node still leads.
@@ -241,6 +248,7 @@ func (r *record) remove() error {
 			return err
 		}
 	}
+
 	var deletes []kernel.KV
 	size := 0
 	for _, sub := range subs {
@@ -254,11 +262,13 @@ func (r *record) remove() error {
 			deletes, size = nil, 0
 		}
 	}
+
 	ended := r.Session
 	r.Session = &sessionpb.Session{Outbox: r.Outbox, Revision: r.Revision, Owner: r.Owner, RetryAt: r.RetryAt, Failures: r.Failures}
 	if !ended.Durable {
 		return r.commitWith(nil, deletes)
 	}
+
 	err = r.commitWith(r.deleteInbox, deletes)
 	if kernel.CodeOf(err) == kernel.CodePressure { // nothing was written
 		r.Session = ended
@@ -297,7 +307,7 @@ func (r *record) settle() error {
 // finish settles and unlocks the record. The sweeper repeats work that fails.
 func (r *record) finish() {
 	if !r.failed {
-		if err := r.settle(); err != nil && !kernel.Unserved(err) && r.m.ctx.Err() == nil {
+		if err := r.settle(); err != nil && !kernel.UnavailableOrUnknown(err) && r.m.ctx.Err() == nil {
 			r.m.limitLog.Warn().Err(err).Str("session", r.clientID).Msg("failed to update an MQTT session; will retry")
 		}
 	}

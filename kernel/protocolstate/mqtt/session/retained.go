@@ -18,20 +18,21 @@ type Cursor struct {
 }
 
 // Retained opens a cursor for the filter of a subscription that is not shared.
-func (h *Session) Retained(filter string) *Cursor {
-	t := h.client.Tenant()
-	c := &Cursor{stored: h.s.cfg.Retained.Open(t, filter)}
+func (s *Session) Retained(filter string) *Cursor {
+	t := s.client.Tenant()
+	c := &Cursor{stored: s.s.cfg.Retained.Open(t, filter)}
 	if strings.HasPrefix(filter, "$SYS/") {
-		c.load = func() ([]kernel.Retained, error) { return h.s.figures(t, retained.NewFilter(filter).Matches) }
+		c.load = func() ([]kernel.Retained, error) { return s.s.figures(t, retained.NewFilter(filter).Matches) }
 	}
 	return c
 }
 
 // probeRetained sets NoRetained in the results of several subscriptions, with one request.
-func (h *Session) probeRetained(ctx context.Context, specs []Spec, out []Subscribed) {
+func (s *Session) probeRetained(ctx context.Context, specs []Spec, out []Subscribed) {
 	if len(specs) < 2 {
 		return
 	}
+
 	filters := make([][]byte, 0, len(specs))
 	indexes := make([]int, 0, len(specs))
 	for i := range specs {
@@ -44,7 +45,8 @@ func (h *Session) probeRetained(ctx context.Context, specs []Spec, out []Subscri
 	if len(filters) < 2 {
 		return
 	}
-	for i, empty := range h.s.cfg.Retained.Probe(ctx, h.client.Tenant(), filters) {
+
+	for i, empty := range s.s.cfg.Retained.Probe(ctx, s.client.Tenant(), filters) {
 		out[indexes[i]].NoRetained = empty
 	}
 }
@@ -61,11 +63,12 @@ func (c *Cursor) Next(max, bytes int, admit func(bytes int) bool) (list []kernel
 		}
 		c.load = nil
 	}
+
 	if list, more, err = c.stored.Next(max, bytes, admit); err != nil || len(c.system) == 0 {
 		return list, more, err
 	}
 	n := len(list)
-	for len(c.system) > 0 && (!more || n > 0 && compareNames(c.system[0], list[n-1]) < 0) {
+	for len(c.system) > 0 && (!more || (n > 0 && compareNames(c.system[0], list[n-1]) < 0)) {
 		list, c.system = append(list, c.system[0]), c.system[1:]
 	}
 	slices.SortFunc(list, compareNames)
@@ -74,6 +77,6 @@ func (c *Cursor) Next(max, bytes int, admit func(bytes int) bool) (list []kernel
 
 // RetainedAgain rereads one version of a retained message. ok is false if it was replaced or
 // deleted.
-func (h *Session) RetainedAgain(name string, version uint64) (r kernel.Record, ok bool, err error) {
-	return h.s.cfg.Retained.Again(h.client.Tenant(), name, version)
+func (s *Session) RetainedAgain(name string, version uint64) (r kernel.Record, ok bool, err error) {
+	return s.s.cfg.Retained.Again(s.client.Tenant(), name, version)
 }

@@ -155,9 +155,9 @@ func (s *Service) Close() {
 	s.mu.Lock()
 	sessions := slices.Collect(maps.Values(s.attached))
 	s.mu.Unlock()
-	for _, h := range sessions {
-		if h.detached.Load() {
-			_ = await(ctx, h.released) // the timeout only shortens the wait
+	for _, s := range sessions {
+		if s.detached.Load() {
+			_ = await(ctx, s.released) // the timeout only shortens the wait
 		}
 	}
 	s.cancel()
@@ -190,15 +190,15 @@ type peer struct {
 
 func (p peer) Disconnect(ctx context.Context, a *sessionpb.Attachment) (*kernelpb.Empty, error) {
 	p.mu.Lock()
-	h := p.attached[a.Id]
+	s := p.attached[a.Id]
 	p.mu.Unlock()
-	if h == nil {
+	if s == nil {
 		return &kernelpb.Empty{}, nil
 	}
-	if h.onTakeover != nil && !h.taken.Swap(true) {
-		h.onTakeover()
+	if s.onTakeover != nil && !s.taken.Swap(true) {
+		s.onTakeover()
 	}
-	return &kernelpb.Empty{}, await(ctx, h.released)
+	return &kernelpb.Empty{}, await(ctx, s.released)
 }
 
 func (p peer) Traffic(_ context.Context, q *sessionpb.Query) (*sessionpb.Counts, error) {
@@ -224,6 +224,7 @@ func forEach[T any](list []T, fn func(i int, item T) error) error {
 	if len(list) == 1 {
 		return fn(0, list[0])
 	}
+
 	var wg sync.WaitGroup
 	var next atomic.Int64
 	errs := make([]error, len(list))

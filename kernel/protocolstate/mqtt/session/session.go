@@ -96,48 +96,52 @@ type Ending struct {
 //
 // Errors: CodeLocked (another user's session), CodeLimit, CodeInvalidName
 // (the will's topic), CodeUnavailable and CodeUnknown (a data group has no leader).
-func (s *Service) Attach(ctx context.Context, c *topology.Client, consumers *consume.Set, req Request, taken func()) (h *Session, present bool, err error) {
+func (s *Service) Attach(ctx context.Context, c *topology.Client, consumers *consume.Set, req Request, taken func()) (sess *Session, present bool, err error) {
 	growStack()
 	if err := kernel.CheckClientID(req.ClientID); err != nil {
 		return nil, false, err
 	}
+
 	will, err := newWill(c, req.Will)
 	if err != nil {
 		return nil, false, err
 	}
+
 	t := c.Tenant()
-	h = &Session{
+	sess = &Session{
 		name: name{t.Name(), req.ClientID}, s: s, client: c, consumers: consumers, expiry: req.Expiry,
 		released: make(chan struct{}), onTakeover: taken,
 	}
 	if req.OneCopy {
-		h.oneCopy = new(transient.Overlap)
+		sess.oneCopy = new(transient.Overlap)
 	}
 	if will != nil && c.Identity().Grant != nil {
-		h.willTopic = string(will.Topic)
+		sess.willTopic = string(will.Topic)
 	}
+
 	s.mu.Lock()
 	s.lastID++
-	h.holder = &sessionpb.Holder{
-		Tenant: []byte(h.tenant), ClientId: []byte(req.ClientID),
+	sess.holder = &sessionpb.Holder{
+		Tenant: []byte(sess.tenant), ClientId: []byte(req.ClientID),
 		Attachment: &sessionpb.Attachment{Connection: uint64(c.ID()), Id: s.lastID, Silent: c.Info().Request},
 	}
-	s.attached[s.lastID] = h
+	s.attached[s.lastID] = sess
 	s.mu.Unlock()
-	res, err := h.attachAtSlot(ctx, &sessionpb.AttachRequest{
-		Holder: h.holder, User: []byte(c.Identity().User), Administrator: c.HasTag(kernel.TagAdministrator),
+
+	res, err := sess.attachAtSlot(ctx, &sessionpb.AttachRequest{
+		Holder: sess.holder, User: []byte(c.Identity().User), Administrator: c.HasTag(kernel.TagAdministrator),
 		Clean: req.Clean, Expiry: int64(req.Expiry), Will: will, Version: c.Info().Version,
 	})
 	if err != nil {
-		if kernel.Unserved(err) && h.attachedAt != (kernel.Location{}) { // an attempt may have succeeded
-			go h.Detach(Ending{Expiry: req.Expiry, DropWill: true})
+		if kernel.UnavailableOrUnknown(err) && sess.attachedAt != (kernel.Location{}) { // an attempt may have succeeded
+			go sess.Detach(Ending{Expiry: req.Expiry, DropWill: true})
 		} else {
-			h.release()
+			sess.release()
 		}
 		return nil, false, err
 	}
-	h.restore(res)
-	return h, res.Present, nil
+	sess.restore(res)
+	return sess, res.Present, nil
 }
 
 // newWill converts a will, which may be nil. Its permission is checked when it is due.
@@ -155,117 +159,126 @@ func newWill(c *topology.Client, w *kernel.Will) (*sessionpb.Will, error) {
 	}, err
 }
 
-func (h *Session) restore(res *sessionpb.AttachResponse) {
-	h.epoch = res.Epoch
-	h.durable = res.Durable
-	h.logName = h.name.String()
-	h.restorePacketIDs(res)
+func (s *Session) restore(res *sessionpb.AttachResponse) {
+	s.epoch = res.Epoch
+	s.durable = res.Durable
+	s.logName = s.name.String()
+	s.restorePacketIDs(res)
 	if !res.Present {
 		return
 	}
-	h.resumed = &Resumed{State: res.ResumeState}
-	h.inbox.locate(res.InboxTopic, res.InboxRevision)
+
+	s.resumed = &Resumed{State: res.ResumeState}
+	s.inbox.locate(res.InboxTopic, res.InboxRevision)
 	filters := make(map[kernel.ShareGroupAddress]string)
 	numbered := make(map[int32]string)
-	h.subs.grow(len(res.Subscriptions))
-	h.resumed.Subscriptions = slices.Grow(h.resumed.Subscriptions, len(res.Subscriptions))
+	s.subs.grow(len(res.Subscriptions))
+	s.resumed.Subscriptions = slices.Grow(s.resumed.Subscriptions, len(res.Subscriptions))
+
 	for _, stored := range res.Subscriptions {
 		sub := &subscription{
 			Subscription: stored.Kernel(), kind: kernel.TopicKind(stored.Kind), inbox: stored.Number > 0, number: stored.Number,
 		}
-		h.put(sub)
-		h.resumed.Subscriptions = append(h.resumed.Subscriptions, sub.Subscription)
+		s.put(sub)
+		s.resumed.Subscriptions = append(s.resumed.Subscriptions, sub.Subscription)
 		if sub.shared() {
-			filters[h.shareGroup(sub)] = sub.Filter
+			filters[s.shareGroup(sub)] = sub.Filter
 		} else if len(res.InboxDeliveries) > 0 {
 			numbered[sub.number] = sub.Filter
 		}
 	}
+
 	for _, d := range res.InboxDeliveries {
-		h.resumed.Deliveries = append(h.resumed.Deliveries, Delivery{d.Kernel(), numbered[d.Partition]})
+		s.resumed.Deliveries = append(s.resumed.Deliveries, Delivery{d.Kernel(), numbered[d.Partition]})
 	}
 	for _, g := range res.Groups {
 		for _, d := range g.Deliveries {
-			h.resumed.Deliveries = append(h.resumed.Deliveries, Delivery{d.Kernel(), filters[d.Group.Kernel()]})
+			s.resumed.Deliveries = append(s.resumed.Deliveries, Delivery{d.Kernel(), filters[d.Group.Kernel()]})
 		}
 	}
-	slices.SortFunc(h.resumed.Deliveries, func(a, b Delivery) int { return cmp.Compare(a.Count, b.Count) })
+	slices.SortFunc(s.resumed.Deliveries, func(a, b Delivery) int { return cmp.Compare(a.Count, b.Count) })
 }
 
 // Resume returns the state of a session that was present. Later calls return nothing.
-func (h *Session) Resume() (r Resumed) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.resumed != nil {
-		r, h.resumed = *h.resumed, nil
+func (s *Session) Resume() (r Resumed) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.resumed != nil {
+		r, s.resumed = *s.resumed, nil
 	}
 	return r
 }
 
 // Expiry returns Request.Expiry, reduced to the maximum. That also limits Ending.Expiry.
-func (h *Session) Expiry() time.Duration { return h.s.limitExpiry(h.expiry) }
+func (s *Session) Expiry() time.Duration { return s.s.limitExpiry(s.expiry) }
 
 // Close is Detach with the expiry given at Attach.
-func (h *Session) Close() { h.Detach(Ending{Expiry: h.expiry}) }
+func (s *Session) Close() { s.Detach(Ending{Expiry: s.expiry}) }
 
 // Detach stops all deliveries and gives the session back. Without a leader it returns after two
 // seconds and finishes in the background. Only the first call has an effect.
-func (h *Session) Detach(e Ending) {
-	if h.detached.Swap(true) {
+func (s *Session) Detach(e Ending) {
+	if s.detached.Swap(true) {
 		return
 	}
-	h.mu.Lock()
+
+	s.mu.Lock()
 	var consumers []*consume.Consumer
-	for sub := range h.subs.all {
-		consumers = append(consumers, h.stopFeed(sub)...)
+	for sub := range s.subs.all {
+		consumers = append(consumers, s.stopFeed(sub)...)
 	}
-	leave(append(consumers, h.draining...))
-	if m := h.inbox.joined(); m != nil {
+
+	leave(append(consumers, s.draining...))
+	if m := s.inbox.joined(); m != nil {
 		m.Leave()
 	}
-	h.subs = subscriptionSet{}
-	h.draining = nil
-	h.mu.Unlock()
+	s.subs = subscriptionSet{}
+	s.draining = nil
+	s.mu.Unlock()
+
 	req := &sessionpb.DetachRequest{
-		Holder: h.holder, Expiry: int64(e.Expiry), Reason: cmp.Or(e.Reason, ReasonConnectionLost), DropWill: e.DropWill,
+		Holder: s.holder, Expiry: int64(e.Expiry), Reason: cmp.Or(e.Reason, ReasonConnectionLost), DropWill: e.DropWill,
 	}
-	updated, packetIDs := h.stopQoS2()
+	updated, packetIDs := s.stopQoS2()
 	if e.Expiry > 0 {
 		req.ResumeState, req.PacketIds = e.State, packetIDs
 	}
-	ctx, cancel := context.WithTimeout(h.s.ctx, detachWait)
+
+	ctx, cancel := context.WithTimeout(s.s.ctx, detachWait)
 	defer cancel()
+
 	go func() {
-		defer h.release()
+		defer s.release()
 		growStack()
 		_ = await(ctx, updated) // the next attachment repeats updates that it fences
-		for h.s.ctx.Err() == nil && !h.client.Tenant().Dropped() {
-			_, err := callManager(h.s.ctx, h, sessionpb.ManagerClient.Detach, req)
+
+		for s.s.ctx.Err() == nil && !s.client.Tenant().Dropped() {
+			_, err := callManager(s.s.ctx, s, sessionpb.ManagerClient.Detach, req)
 			if err == nil || kernel.CodeOf(err) == kernel.CodeFenced {
 				return
 			}
-			if !kernel.Unserved(err) {
-				h.s.limitLog.Error().Err(err).Str("session", h.clientID).Msg("failed to detach an MQTT session; it counts as connected until its client returns")
+			if !kernel.UnavailableOrUnknown(err) {
+				s.s.limitLog.Error().Err(err).Str("session", s.clientID).Msg("failed to detach an MQTT session; it counts as connected until its client returns")
 				return
 			}
 		}
 	}()
-	_ = await(ctx, h.released) // see above
+	_ = await(ctx, s.released) // see above
 }
 
-func (h *Session) release() {
-	h.s.mu.Lock()
-	delete(h.s.attached, h.holder.Attachment.Id)
-	h.s.mu.Unlock()
-	close(h.released)
+func (s *Session) release() {
+	s.s.mu.Lock()
+	delete(s.s.attached, s.holder.Attachment.Id)
+	s.s.mu.Unlock()
+	close(s.released)
 }
 
 // lock locks the subscriptions, or returns CodeFenced after Detach.
-func (h *Session) lock() error {
-	h.mu.Lock()
-	if h.detached.Load() {
-		h.mu.Unlock()
-		return errTakenOver(h.clientID)
+func (s *Session) lock() error {
+	s.mu.Lock()
+	if s.detached.Load() {
+		s.mu.Unlock()
+		return errTakenOver(s.clientID)
 	}
 	return nil
 }

@@ -411,29 +411,29 @@ func TestTakeoverStorm(t *testing.T) {
 		wg.Go(func() {
 			for round := range rounds {
 				c := brokertest.Connect(t, b)
-				var h *session.Session
+				var s *session.Session
 				var mu sync.Mutex
 				taken := func() {
 					go func() { // from another goroutine, like a front-end
 						mu.Lock()
 						defer mu.Unlock()
-						if h != nil {
-							detach(h, time.Hour)
+						if s != nil {
+							detach(s, time.Hour)
 						}
 					}()
 				}
 				mu.Lock()
 				var present bool
 				var err error
-				h, present, err = c.AttachSession(brokertest.Soon(t), session.Request{ClientID: "c", Expiry: time.Hour}, taken)
+				s, present, err = c.AttachSession(brokertest.Soon(t), session.Request{ClientID: "c", Expiry: time.Hour}, taken)
 				if err == nil {
-					_, err = h.PublishQoS2(c.Publisher(nil), uint16(round+1), "q", &kernel.Record{Key: []byte("q")}, publish.Options{}, brokertest.NewOutcomes(), 1)
+					_, err = s.PublishQoS2(c.Publisher(nil), uint16(round+1), "q", &kernel.Record{Key: []byte("q")}, publish.Options{}, brokertest.NewOutcomes(), 1)
 				}
 				mu.Unlock()
 				if err != nil && kernel.CodeOf(err) != kernel.CodeFenced {
 					t.Error(err)
 				}
-				if h != nil && !present {
+				if s != nil && !present {
 					t.Error("the session is lost")
 				}
 			}
@@ -507,7 +507,7 @@ func TestFormerLeaderCannotUnsubscribe(t *testing.T) {
 	subscribe(t, s, "$share/g/a/#", 1)
 	detach(s, time.Hour)
 	groups := []topology.SubscriptionGroup{{Address: kernel.ShareGroupAddress{Tenant: "/", Kind: kernel.Filter, Group: "g", Topic: "a/#"}}}
-	if err := b.Topology.Unsubscribe(brokertest.Soon(t), "c", groups, func() bool { return false }); !kernel.Unserved(err) {
+	if err := b.Topology.Unsubscribe(brokertest.Soon(t), "c", groups, func() bool { return false }); !kernel.UnavailableOrUnknown(err) {
 		t.Errorf("Unsubscribe without a lease: got %v, want an error that the caller retries", err)
 	}
 	if n := brokertest.NewPublisher(t, c).ToTopic("a/1", "m"); n != 1 {

@@ -11,7 +11,7 @@ import (
 )
 
 // errSlotMoving makes the caller repeat an attach.
-var errSlotMoving = kernel.Errorf(kernel.CodeUnavailable, "", "", "the session's slot is moving to another data group")
+var errSlotMoving = kernel.NewError(kernel.CodeUnavailable, "the session's slot is moving to another data group")
 
 // checkSlot returns the catalog's revision if another data group has a session's slot, and 0 if
 // this one has it.

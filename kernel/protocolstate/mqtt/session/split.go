@@ -30,20 +30,20 @@ func leavingKeys(_ *catalog.State, change *catalog.FinishSplit) (selectors []sto
 }
 
 // location returns the data group of the session's slot.
-func (h *Session) location() kernel.Location {
-	t := h.client.Tenant()
-	if at, ok := t.SessionGroup(h.clientID); ok && !t.Dropped() {
+func (s *Session) location() kernel.Location {
+	t := s.client.Tenant()
+	if at, ok := t.SessionGroup(s.clientID); ok && !t.Dropped() {
 		return at
 	}
-	return h.attachedAt
+	return s.attachedAt
 }
 
 // callManager calls the manager of the session, also after a split has moved its slot.
-func callManager[Req, Res any](ctx context.Context, h *Session, method func(sessionpb.ManagerClient, context.Context, Req, ...grpc.CallOption) (Res, error), req Req) (Res, error) {
+func callManager[Req, Res any](ctx context.Context, s *Session, method func(sessionpb.ManagerClient, context.Context, Req, ...grpc.CallOption) (Res, error), req Req) (Res, error) {
 	retry := kernel.Backoff{Min: 2 * time.Millisecond, Max: 100 * time.Millisecond}
 	for deadline := time.Now().Add(rpc.Timeout); ; {
-		res, err := method(h.s.managerAt(h.location()), ctx, req)
-		if !errors.Is(err, rpc.ErrMoved) || h.client.Tenant().Dropped() || time.Now().After(deadline) || !retry.Wait(ctx) {
+		res, err := method(s.s.managerAt(s.location()), ctx, req)
+		if !errors.Is(err, rpc.ErrMoved) || s.client.Tenant().Dropped() || time.Now().After(deadline) || !retry.Wait(ctx) {
 			return res, err
 		}
 	}

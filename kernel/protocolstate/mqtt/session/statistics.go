@@ -25,8 +25,10 @@ func (s *Service) figures(t *metacache.Tenant, match func(topic string) bool) ([
 	if len(s.format(&sessionpb.Counts{}, 0, match)) == 0 {
 		return nil, nil
 	}
+
 	ctx, cancel := context.WithTimeout(s.ctx, statisticsWait)
 	defer cancel()
+
 	q := &sessionpb.Query{Tenant: []byte(t.Name())}
 	totals := make(chan *sessionpb.Counts, 1)
 	go func() {
@@ -35,8 +37,9 @@ func (s *Service) figures(t *metacache.Tenant, match func(topic string) bool) ([
 	}()
 	retained, err := s.cfg.Retained.Count(ctx, t)
 	if err != nil {
-		return nil, kernel.Errorf(kernel.CodeUnavailable, "", "", "failed to collect the $SYS statistics: %v", err)
+		return nil, kernel.NewError(kernel.CodeUnavailable, "failed to collect the $SYS statistics: %v", err)
 	}
+
 	var processes []kernel.ProcessID
 	state := s.cfg.View.State()
 	state.Processes(func(id kernel.ProcessID, _ string) {
@@ -53,6 +56,7 @@ func (s *Service) figures(t *metacache.Tenant, match func(topic string) bool) ([
 	for _, n := range traffic {
 		c.Received, c.Sent = c.Received+n.GetReceived(), c.Sent+n.GetSent()
 	}
+
 	return s.format(c, retained, match), nil
 }
 
@@ -69,6 +73,7 @@ func (s *Service) format(c *sessionpb.Counts, retained int, match func(topic str
 			}
 		}
 	}
+
 	number := func(n int64, names ...string) { add(strconv.FormatInt(n, 10), names...) }
 	add("trivium version "+s.cfg.Version, "version")
 	add(strconv.Itoa(int(now.Sub(s.started).Seconds()))+" seconds", "uptime")
@@ -100,10 +105,12 @@ func (s *statistics) publish() {
 		if t.Home() != s.leader.Location() {
 			continue
 		}
+
 		list, _ := s.figures(t, func(topic string) bool { return s.cfg.Publish.HasReaders(t, topic) }) // the next run repeats it
 		if len(list) == 0 {
 			continue
 		}
+
 		p := s.cfg.Publish.System(t, systemOutcome{s.cfg.Discards, t.Name()})
 		for _, r := range list {
 			key, value := [2]string{t.Name(), r.Name}, string(r.Record.Value)

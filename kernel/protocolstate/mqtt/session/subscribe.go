@@ -81,26 +81,26 @@ type subscription struct {
 func (s *subscription) shared() bool { return kernel.IsShare(s.Filter) }
 
 // shareGroup returns the address of a shared subscription.
-func (h *Session) shareGroup(s *subscription) kernel.ShareGroupAddress {
-	addr, _, _ := kernel.ParseShare(h.tenant, s.Filter) // checked by newSubscription
+func (sess *Session) shareGroup(s *subscription) kernel.ShareGroupAddress {
+	addr, _, _ := kernel.ParseShare(sess.tenant, s.Filter) // checked by newSubscription
 	addr.Kind = s.kind
 	return addr
 }
 
 // allow checks that the user may have a subscription.
-func (h *Session) allow(s *subscription) error {
+func (sess *Session) allow(s *subscription) error {
 	if s.shared() {
-		return h.client.AllowSubscription(h.shareGroup(s))
+		return sess.client.AllowSubscription(sess.shareGroup(s))
 	}
-	return h.client.AllowPrivateSubscription(s.kind, s.Filter)
+	return sess.client.AllowPrivateSubscription(s.kind, s.Filter)
 }
 
 // stored returns the subscription as the manager stores it.
-func (h *Session) stored(s *subscription) *sessionpb.Subscription {
+func (sess *Session) stored(s *subscription) *sessionpb.Subscription {
 	return &sessionpb.Subscription{
 		Filter: []byte(s.Filter), Qos: uint32(s.QoS), Options: uint32(s.Options), Identifier: s.Identifier,
 		Grouped: s.shared(), Inbox: s.inbox, Kind: uint32(s.kind),
-		Isolated: s.shared() && s.kind == kernel.Plain && h.client.Isolates(h.shareGroup(s).Topic),
+		Isolated: s.shared() && s.kind == kernel.Plain && sess.client.Isolates(sess.shareGroup(s).Topic),
 	}
 }
 
@@ -119,36 +119,37 @@ type change struct {
 // Results are in the order of specs and fail independently: CodeInvalidName, CodeNotFound
 // ($queue), CodeAccessRefused, CodeLocked, CodeLimit. If err is set (CodeFenced, CodeUnavailable,
 // CodeUnknown), the state of the subscriptions is unknown and the caller must detach.
-func (h *Session) Subscribe(ctx context.Context, specs []Spec) (out []Subscribed, err error) {
+func (s *Session) Subscribe(ctx context.Context, specs []Spec) (out []Subscribed, err error) {
 	growStack()
-	if out, err = h.subscribeAll(ctx, specs); err != nil {
+	if out, err = s.subscribeAll(ctx, specs); err != nil {
 		return nil, err
 	}
-	if err := h.sync(ctx, specs, out); err != nil {
+	if err := s.sync(ctx, specs, out); err != nil {
 		return out, err
 	}
-	h.probeRetained(ctx, specs, out)
+	s.probeRetained(ctx, specs, out)
 	return out, nil
 }
 
 // sync waits until the other nodes know the new transient subscriptions, and until each retained
 // publish is either stored or routed to the subscriptions.
-func (h *Session) sync(ctx context.Context, specs []Spec, out []Subscribed) error {
+func (s *Session) sync(ctx context.Context, specs []Spec, out []Subscribed) error {
 	var readsRetained, isNew bool
 	for i, r := range out {
 		if r.isTransient() && !r.routed {
-			return h.s.cfg.Transient.Sync(ctx)
+			return s.s.cfg.Transient.Sync(ctx)
 		}
 		if r.Err == nil && r.Consumer == nil && !specs[i].SkipsRetained {
 			readsRetained = true
 			isNew = isNew || !r.routed
 		}
 	}
+
 	switch {
 	case isNew:
-		return h.s.cfg.Transient.SyncRetained(ctx)
+		return s.s.cfg.Transient.SyncRetained(ctx)
 	case readsRetained:
-		return h.s.cfg.Transient.SyncLocal(ctx)
+		return s.s.cfg.Transient.SyncLocal(ctx)
 	}
 	return nil
 }
@@ -159,32 +160,34 @@ func (s Subscribed) isTransient() bool { return s.Err == nil && s.Consumer == ni
 // Resubscribe is Subscribe for the subscriptions of Resume, which are stored again only if their
 // share groups are missing or their permissions have changed. It waits only briefly for other
 // nodes, because clients often resume when one has failed.
-func (h *Session) Resubscribe(ctx context.Context, specs []Spec) ([]Subscribed, error) {
-	out, err := h.subscribeAll(ctx, specs)
+func (s *Session) Resubscribe(ctx context.Context, specs []Spec) ([]Subscribed, error) {
+	out, err := s.subscribeAll(ctx, specs)
 	if slices.ContainsFunc(out, Subscribed.isTransient) {
 		ctx, cancel := context.WithTimeout(ctx, resumeSyncWait)
 		defer cancel()
-		_ = h.s.cfg.Transient.Sync(ctx) // a slow node learns the filters later
+		_ = s.s.cfg.Transient.Sync(ctx) // a slow node learns the filters later
 	}
 	return out, err
 }
 
-func (h *Session) subscribeAll(ctx context.Context, specs []Spec) ([]Subscribed, error) {
-	if err := h.lock(); err != nil {
+func (s *Session) subscribeAll(ctx context.Context, specs []Spec) ([]Subscribed, error) {
+	if err := s.lock(); err != nil {
 		return nil, err
 	}
-	defer h.mu.Unlock()
+	defer s.mu.Unlock()
+
 	out := make([]Subscribed, len(specs))
 	for first := 0; first < len(specs); {
 		n := roundLength(specs[first:])
-		round := h.prepare(specs[first:first+n], out[first:])
+		round := s.prepare(specs[first:first+n], out[first:])
 		admitted := slices.Clone(round)
-		if err := h.subscribe(ctx, round); err != nil {
+		if err := s.subscribe(ctx, round); err != nil {
 			return nil, err
 		}
+
 		for _, c := range admitted {
 			if c.old == nil && c.out.Err != nil {
-				h.forgetOverlap(c.next)
+				s.forgetOverlap(c.next)
 			}
 		}
 		first += n
@@ -207,28 +210,30 @@ func roundLength(specs []Spec) int {
 }
 
 // prepare returns the changes that are valid, permitted and within the limits.
-func (h *Session) prepare(specs []Spec, out []Subscribed) (round []change) {
-	count, bytes := h.subs.len(), h.filterBytes
+func (s *Session) prepare(specs []Spec, out []Subscribed) (round []change) {
+	count, bytes := s.subs.len(), s.filterBytes
 	var memory int64 // of the round's new subscriptions outside the inbox
-	h.watchOverlaps(specs)
+	s.watchOverlaps(specs)
+
 	round = make([]change, 0, len(specs))
 	for i := range specs {
 		filter := specs[i].Subscription.Filter
-		old := h.subs.get(filter)
-		next, err := h.newSubscription(specs[i].Subscription, old)
+		old := s.subs.get(filter)
+		next, err := s.newSubscription(specs[i].Subscription, old)
 		if err == nil && old == nil {
-			err = h.checkLimits(next, count+1, bytes+len(filter))
+			err = s.checkLimits(next, count+1, bytes+len(filter))
 			if err == nil && !next.inbox {
 				memory += transient.SubscriptionBytes(filter)
-				err = h.client.Tenant().Account().Admit(account.Subscriptions, memory)
+				err = s.client.Tenant().Account().Admit(account.Subscriptions, memory)
 			}
 			if err == nil {
-				err = h.admitOverlap(next)
+				err = s.admitOverlap(next)
 			}
 			if err == nil {
 				count, bytes = count+1, bytes+len(filter)
 			}
 		}
+
 		out[i].Err = err
 		if err == nil {
 			round = append(round, change{old, next, &specs[i], &out[i]})
@@ -241,20 +246,21 @@ func (h *Session) prepare(specs []Spec, out []Subscribed) (round []change) {
 
 // newSubscription chooses and authorizes the source of a subscription. It keeps the kind of old,
 // which may be nil, while the user may read that.
-func (h *Session) newSubscription(sub kernel.Subscription, old *subscription) (s *subscription, err error) {
+func (sess *Session) newSubscription(sub kernel.Subscription, old *subscription) (s *subscription, err error) {
 	s = &subscription{Subscription: sub}
-	s.inbox = h.durable && !s.shared()
+	s.inbox = sess.durable && !s.shared()
 	addr := kernel.ShareGroupAddress{Kind: kernel.Filter, Topic: sub.Filter}
 	if s.shared() {
-		addr, _, err = kernel.ParseShare(h.tenant, sub.Filter)
+		addr, _, err = kernel.ParseShare(sess.tenant, sub.Filter)
 	}
 	if err == nil && addr.Kind == kernel.Filter {
 		err = kernel.CheckFilter(addr.Topic)
 	}
+
 	switch {
 	case err != nil:
 		return nil, err
-	case old != nil && old.inbox == s.inbox && h.mayKeep(old, addr.Topic):
+	case old != nil && old.inbox == s.inbox && sess.mayKeep(old, addr.Topic):
 		addr.Kind = old.kind
 		s.number = old.number
 		if !s.shared() { // it needs no other permission
@@ -262,34 +268,34 @@ func (h *Session) newSubscription(sub kernel.Subscription, old *subscription) (s
 			return s, nil
 		}
 	case s.shared():
-		addr = h.client.ResolveSubscription(addr)
+		addr = sess.client.ResolveSubscription(addr)
 	case s.inbox && !metacache.HasFixedKind(addr):
-		addr.Kind = h.client.SubscriptionKind(addr.Topic)
+		addr.Kind = sess.client.SubscriptionKind(addr.Topic)
 	}
 	s.kind = addr.Kind
-	return s, h.allow(s)
+	return s, sess.allow(s)
 }
 
 // mayKeep reports whether the user may still read the source of a subscription.
-func (h *Session) mayKeep(s *subscription, topic string) bool {
+func (sess *Session) mayKeep(s *subscription, topic string) bool {
 	if s.shared() {
-		return h.client.MayReadTopic(s.kind, topic)
+		return sess.client.MayReadTopic(s.kind, topic)
 	}
-	return h.client.MaySubscribePrivately(s.kind, topic)
+	return sess.client.MaySubscribePrivately(s.kind, topic)
 }
 
 // checkLimits returns CodeLimit unless the session may add sub, after which it would have count
 // subscriptions with bytes of filters.
-func (h *Session) checkLimits(sub *subscription, count, bytes int) error {
+func (s *Session) checkLimits(sub *subscription, count, bytes int) error {
 	topic := sub.Filter
 	if sub.shared() {
-		topic = h.shareGroup(sub).Topic
+		topic = s.shareGroup(sub).Topic
 	}
-	switch l := &h.s.cfg.Limits; {
+	switch l := &s.s.cfg.Limits; {
 	case count > l.Subscriptions:
-		return kernel.Errorf(kernel.CodeLimit, "session", h.clientID, "too many subscriptions in the session (limit %d, mqtt.max_subscriptions)", l.Subscriptions)
+		return kernel.Errorf(kernel.CodeLimit, "session", s.clientID, "too many subscriptions in the session (limit %d, mqtt.max_subscriptions)", l.Subscriptions)
 	case bytes > l.SubscriptionBytes:
-		return kernel.Errorf(kernel.CodeLimit, "session", h.clientID, "the session's filters are too long in total (limit %d bytes, mqtt.max_subscription_bytes)", l.SubscriptionBytes)
+		return kernel.Errorf(kernel.CodeLimit, "session", s.clientID, "the session's filters are too long in total (limit %d bytes, mqtt.max_subscription_bytes)", l.SubscriptionBytes)
 	case mayCreate(sub.Filter) && strings.Count(topic, "/") >= l.FilterLevels:
 		return kernel.Errorf(kernel.CodeLimit, "filter", sub.Filter, "too many levels (limit %d, mqtt.max_filter_levels)", l.FilterLevels)
 	}
@@ -303,54 +309,59 @@ func mayCreate(filter string) bool {
 }
 
 // subscribe stores one round of changes and starts their deliveries.
-func (h *Session) subscribe(ctx context.Context, round []change) error {
+func (s *Session) subscribe(ctx context.Context, round []change) error {
 	for _, c := range round {
 		if c.old != nil && c.old.shared() && c.old.kind != c.next.kind {
-			leave(h.stopFeed(c.old)) // the deletion of its group does not concern the client
+			leave(s.stopFeed(c.old)) // the deletion of its group does not concern the client
 		}
 	}
-	if err := h.store(ctx, slices.DeleteFunc(slices.Clone(round), h.isStored)); err != nil {
+
+	if err := s.store(ctx, slices.DeleteFunc(slices.Clone(round), s.isStored)); err != nil {
 		return err
 	}
 	round = slices.DeleteFunc(round, func(c change) bool { return c.out.Err != nil })
 	shared := slices.DeleteFunc(slices.Clone(round), func(c change) bool { return !c.next.shared() })
-	err := forEach(shared, func(_ int, c change) error { return h.join(ctx, c) })
-	h.subs.grow(len(round) - h.subs.len())
+	err := forEach(shared, func(_ int, c change) error { return s.join(ctx, c) })
+	s.subs.grow(len(round) - s.subs.len())
+
 	for _, c := range round { // also after an error, so that Detach finds the consumers
 		if c.out.Err == nil {
-			h.activate(c)
+			s.activate(c)
 		}
 	}
 	return err
 }
 
 // isStored reports whether a change needs nothing from the manager.
-func (h *Session) isStored(c change) bool {
+func (s *Session) isStored(c change) bool {
 	if c.old == nil || c.old.Subscription != c.next.Subscription || c.old.inbox != c.next.inbox || c.old.kind != c.next.kind {
 		return false
 	}
 	if !c.next.shared() {
 		return true
 	}
-	state, addr := h.s.cfg.View.State(), h.shareGroup(c.next)
+	state, addr := s.s.cfg.View.State(), s.shareGroup(c.next)
 	_, g := metacache.Lookup(state, addr)
-	return g != nil && state.Holds(g.Topic, addr.Group, h.clientID)
+	return g != nil && state.Holds(g.Topic, addr.Group, s.clientID)
 }
 
 // store has the manager store the changes and create their share groups.
-func (h *Session) store(ctx context.Context, round []change) error {
+func (s *Session) store(ctx context.Context, round []change) error {
 	if len(round) == 0 {
 		return nil
 	}
-	req := &sessionpb.SubscribeRequest{Holder: h.holder}
+
+	req := &sessionpb.SubscribeRequest{Holder: s.holder}
 	for _, c := range round {
-		req.Subscriptions = append(req.Subscriptions, h.stored(c.next))
+		req.Subscriptions = append(req.Subscriptions, s.stored(c.next))
 	}
-	res, err := callManager(ctx, h, sessionpb.ManagerClient.Subscribe, req)
+
+	res, err := callManager(ctx, s, sessionpb.ManagerClient.Subscribe, req)
 	if mustDetach(err) {
 		return err
 	}
-	h.inbox.locate(res.GetInboxTopic(), res.GetInboxRevision())
+
+	s.inbox.locate(res.GetInboxTopic(), res.GetInboxRevision())
 	for i, c := range round {
 		c.out.Err = cmp.Or(err, res.GetErrors()[uint32(i)].Err())
 		if c.out.Err == nil && c.next.inbox {
@@ -362,37 +373,39 @@ func (h *Session) store(ctx context.Context, round []change) error {
 
 // mustDetach reports whether an error leaves the attachment unusable.
 func mustDetach(err error) bool {
-	return kernel.Unserved(err) || kernel.CodeOf(err) == kernel.CodeFenced
+	return kernel.UnavailableOrUnknown(err) || kernel.CodeOf(err) == kernel.CodeFenced
 }
 
 // join joins the share group of a stored change. If the group refuses, it restores the old
 // subscription and sets the change's error.
-func (h *Session) join(ctx context.Context, c change) error {
-	sub, addr := c.next, h.shareGroup(c.next)
-	opt := kernel.ConsumerOptions{AutoSettle: sub.QoS == 0, Session: h.clientID, Tag: sub.Filter}
+func (s *Session) join(ctx context.Context, c change) error {
+	sub, addr := c.next, s.shareGroup(c.next)
+	opt := kernel.ConsumerOptions{AutoSettle: sub.QoS == 0, Session: s.clientID, Tag: sub.Filter}
 	var prepare func(context.Context, kernel.Location) error
-	if h.durable && sub.QoS == 2 {
-		prepare = h.addGroup
+	if s.durable && sub.QoS == 2 {
+		prepare = s.addGroup
 	}
-	m, err := h.consumers.JoinSession(ctx, addr, opt, h.epoch, prepare, c.spec.To)
+
+	consumer, err := s.consumers.JoinSession(ctx, addr, opt, s.epoch, prepare, c.spec.To)
 	for attempt := 1; attempt < joinAttempts && kernel.CodeOf(err) == kernel.CodeNotFound; attempt++ {
-		if err = cmp.Or(h.store(ctx, []change{c}), c.out.Err); err == nil {
-			m, err = h.consumers.JoinSession(ctx, addr, opt, h.epoch, prepare, c.spec.To)
+		if err = cmp.Or(s.store(ctx, []change{c}), c.out.Err); err == nil {
+			consumer, err = s.consumers.JoinSession(ctx, addr, opt, s.epoch, prepare, c.spec.To)
 		}
 	}
-	sub.consumer, c.out.Err = m, err
+
+	sub.consumer, c.out.Err = consumer, err
 	switch {
 	case err == nil || mustDetach(err):
 		return err
 	case c.old != nil:
-		return h.store(ctx, []change{{next: c.old, out: &Subscribed{}}})
+		return s.store(ctx, []change{{next: c.old, out: &Subscribed{}}})
 	}
-	_, err = callManager(ctx, h, sessionpb.ManagerClient.Unsubscribe, &sessionpb.SubscribeRequest{Holder: h.holder, Subscriptions: []*sessionpb.Subscription{h.stored(sub)}})
+	_, err = callManager(ctx, s, sessionpb.ManagerClient.Unsubscribe, &sessionpb.SubscribeRequest{Holder: s.holder, Subscriptions: []*sessionpb.Subscription{s.stored(sub)}})
 	return err
 }
 
 // activate replaces the old subscription of a change, without a gap in its deliveries.
-func (h *Session) activate(c change) {
+func (s *Session) activate(c change) {
 	sub, old := c.next, cmp.Or(c.old, &subscription{})
 	sub.to = c.spec.To
 	if sub.inbox {
@@ -400,32 +413,33 @@ func (h *Session) activate(c change) {
 		c.out.routed = old.inbox
 	} else if !sub.shared() {
 		c.out.routed = old.live != nil && old.QoS >= sub.QoS
-		sub.live = h.s.cfg.Transient.Subscribe(h.client, transient.Spec{Filter: sub.Filter, QoS: sub.QoS, To: c.spec.Live, Replaces: old.live, Overlap: h.oneCopy})
+		sub.live = s.s.cfg.Transient.Subscribe(s.client, transient.Spec{Filter: sub.Filter, QoS: sub.QoS, To: c.spec.Live, Replaces: old.live, Overlap: s.oneCopy})
 	} else if old.consumer != nil && old.QoS > 0 && old.kind == sub.kind {
 		old.consumer.Stop()
 		sub.retired, old.consumer = old.consumer, nil
 	}
-	leave(h.stopFeed(old))
-	h.put(sub)
+
+	leave(s.stopFeed(old))
+	s.put(sub)
 	c.out.Existed = c.old != nil
 	if sub.consumer != nil {
 		c.out.Consumer = sub.consumer
 	}
 }
 
-func (h *Session) put(sub *subscription) {
-	if h.subs.put(sub) {
-		h.filterBytes += len(sub.Filter)
+func (s *Session) put(sub *subscription) {
+	if s.subs.put(sub) {
+		s.filterBytes += len(sub.Filter)
 	}
 }
 
 // stopFeed ends a subscription's delivery from memory and returns its consumers, which must
 // leave.
-func (h *Session) stopFeed(sub *subscription) []*consume.Consumer {
+func (s *Session) stopFeed(sub *subscription) []*consume.Consumer {
 	if sub.live != nil {
-		h.s.cfg.Transient.Unsubscribe(sub.live)
+		s.s.cfg.Transient.Unsubscribe(sub.live)
 	}
-	consumers := slices.DeleteFunc([]*consume.Consumer{sub.retired, sub.consumer}, func(m *consume.Consumer) bool { return m == nil })
+	consumers := slices.DeleteFunc([]*consume.Consumer{sub.retired, sub.consumer}, func(c *consume.Consumer) bool { return c == nil })
 	sub.to = nil
 	sub.live = nil
 	sub.consumer = nil
@@ -434,8 +448,8 @@ func (h *Session) stopFeed(sub *subscription) []*consume.Consumer {
 }
 
 func leave(consumers []*consume.Consumer) {
-	_ = forEach(consumers, func(_ int, m *consume.Consumer) error {
-		m.Leave()
+	_ = forEach(consumers, func(_ int, c *consume.Consumer) error {
+		c.Leave()
 		return nil
 	})
 }
@@ -443,27 +457,29 @@ func leave(consumers []*consume.Consumer) {
 // Unsubscribe removes subscriptions with one commit and reports for each filter whether it
 // existed. The unacked deliveries of a shared subscription stay with its consumer until Settle or
 // Detach. After an error the caller must detach.
-func (h *Session) Unsubscribe(ctx context.Context, filters ...string) (existed []bool, err error) {
-	if err := h.lock(); err != nil {
+func (s *Session) Unsubscribe(ctx context.Context, filters ...string) (existed []bool, err error) {
+	if err := s.lock(); err != nil {
 		return nil, err
 	}
-	defer h.mu.Unlock()
+	defer s.mu.Unlock()
+
 	existed = make([]bool, len(filters))
-	req := &sessionpb.SubscribeRequest{Holder: h.holder}
+	req := &sessionpb.SubscribeRequest{Holder: s.holder}
 	for i, filter := range filters {
-		sub := h.subs.get(filter)
+		sub := s.subs.get(filter)
 		existed[i] = sub != nil
 		if sub == nil {
 			continue
 		}
-		h.subs.delete(filter)
-		h.filterBytes -= len(filter)
-		h.forgetOverlap(sub)
+		s.subs.delete(filter)
+		s.filterBytes -= len(filter)
+		s.forgetOverlap(sub)
 		req.Subscriptions = append(req.Subscriptions, &sessionpb.Subscription{Filter: []byte(filter)})
-		h.drain(h.stopFeed(sub))
+		s.drain(s.stopFeed(sub))
 	}
+
 	if len(req.Subscriptions) > 0 {
-		_, err = callManager(ctx, h, sessionpb.ManagerClient.Unsubscribe, req)
+		_, err = callManager(ctx, s, sessionpb.ManagerClient.Unsubscribe, req)
 	}
 	return existed, err
 }
@@ -473,15 +489,15 @@ func (h *Session) Unsubscribe(ctx context.Context, filters ...string) (existed [
 const maxDraining = 256
 
 // drain stops consumers and keeps them until the attachment ends.
-func (h *Session) drain(consumers []*consume.Consumer) {
-	for _, m := range consumers {
-		m.Drain()
-		h.draining = append(h.draining, m)
-		if len(h.draining) > maxDraining {
-			h.s.limitLog.Warn().Str("client", h.clientID).Int("limit", maxDraining).
+func (s *Session) drain(consumers []*consume.Consumer) {
+	for _, c := range consumers {
+		c.Drain()
+		s.draining = append(s.draining, c)
+		if len(s.draining) > maxDraining {
+			s.s.limitLog.Warn().Str("client", s.clientID).Int("limit", maxDraining).
 				Msg("too many removed shared subscriptions on one connection; any unacknowledged messages of the oldest are requeued")
-			h.draining[0].Leave()
-			h.draining = slices.Delete(h.draining, 0, 1)
+			s.draining[0].Leave()
+			s.draining = slices.Delete(s.draining, 0, 1)
 		}
 	}
 }
@@ -489,22 +505,25 @@ func (h *Session) drain(consumers []*consume.Consumer) {
 // Revoke stops delivery on subscriptions that are no longer permitted, and tells their receivers.
 // If one is in the inbox, the whole inbox stops. They resume if the client reconnects with the
 // permission restored.
-func (h *Session) Revoke() {
-	if h.lock() != nil {
+func (s *Session) Revoke() {
+	if s.lock() != nil {
 		return
 	}
-	defer h.mu.Unlock()
-	for sub := range h.subs.all {
+	defer s.mu.Unlock()
+
+	for sub := range s.subs.all {
 		to := sub.to
 		if to == nil {
 			continue
 		}
-		err := h.allow(sub)
+
+		err := s.allow(sub)
 		if err == nil {
 			continue
 		}
-		leave(h.stopFeed(sub))
-		if m := h.inbox.joined(); m != nil && sub.inbox {
+
+		leave(s.stopFeed(sub))
+		if m := s.inbox.joined(); m != nil && sub.inbox {
 			m.Stop()
 		}
 		to.Ended(err)

@@ -33,10 +33,12 @@ func (l listing) Subscribers(ctx context.Context, req *sessionpb.SubscribersRequ
 	if err := await(ctx, l.m.ready); err != nil {
 		return nil, err
 	}
+
 	s := &subscriberSearch{m: l.m, req: req, names: req.KernelNames(), seen: map[[2]string]bool{}}
 	if has, err := l.m.inboxes.HasSubscribers(ctx, string(req.Tenant), s.names); !has {
 		return &s.found, err
 	}
+
 	// A device's topics usually contain its client ID, which finds it in a fleet of any size.
 	if len(req.ClientId) == 0 {
 		levels := strings.SplitN(s.names[0].Name, "/", maxGuessedLevels)
@@ -67,11 +69,13 @@ func (s *subscriberSearch) scan(ctx context.Context, clientID string) error {
 	if err != nil {
 		return err
 	}
+
 	for _, sub := range matches {
 		r := record{m: s.m, name: name{string(s.req.Tenant), string(sub.ClientId)}, entry: &entry{}}
 		if err := r.read(); err != nil {
 			return err
 		}
+
 		sub.User = r.Owner
 		sub.Connected = r.Attachment.GetConnection() != 0
 		if s.req.Offset != nil {
@@ -84,6 +88,7 @@ func (s *subscriberSearch) scan(ctx context.Context, clientID string) error {
 			}
 			sub.State = string(state)
 		}
+
 		if r.listed() && !s.found.Add(s.req, sub) {
 			break
 		}

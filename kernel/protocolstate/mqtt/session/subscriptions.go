@@ -65,20 +65,24 @@ func (r *record) lookup(subs []*sessionpb.Subscription) ([]*sessionpb.Subscripti
 		if err != nil {
 			return nil, err
 		}
+
 		wanted := make(map[string]int, len(subs))
 		for i, sub := range subs {
 			wanted[string(sub.Filter)] = i
 		}
+
 		for j := range private {
 			if i, ok := wanted[private[j].Filter]; ok {
 				stored[i] = appendInbox(nil, private[j:j+1])[0]
 			}
 		}
 	}
+
 	for i, sub := range subs {
 		if stored[i] != nil || sub.Inbox || r.Subscriptions == r.InboxSubscriptions {
 			continue
 		}
+
 		key := r.subscriptionKey(sub.Filter)
 		value, err := r.get(key)
 		if value != nil {
@@ -100,11 +104,13 @@ func (r *record) replace(old, next []*sessionpb.Subscription) (puts []kernel.KV)
 		if old[i] == next[i] {
 			continue
 		}
+
 		if old[i] == nil {
 			r.Subscriptions++
 		} else if next[i] == nil {
 			r.Subscriptions--
 		}
+
 		switch {
 		case sub.Inbox && old[i] == nil:
 			r.InboxSubscriptions++
@@ -128,21 +134,25 @@ func (m *manager) Subscribe(ctx context.Context, req *sessionpb.SubscribeRequest
 		return nil, err
 	}
 	defer r.finishLater()
+
 	old, err := r.lookup(req.Subscriptions)
 	if err != nil {
 		return nil, err
 	}
+
 	res := &sessionpb.SubscribeResponse{Numbers: make([]int32, len(old))}
 	subs, err := r.withinQuotas(ctx, old, req.Subscriptions, res)
 	if err != nil {
 		return nil, err
 	}
+
 	var replaced []*sessionpb.Subscription
 	for i, sub := range subs {
 		if old[i].GetGrouped() && sub.Kind != old[i].Kind {
 			replaced = append(replaced, old[i])
 		}
 	}
+
 	if err := r.release(replaced); err != nil {
 		return nil, err
 	}
@@ -152,10 +162,11 @@ func (m *manager) Subscribe(ctx context.Context, req *sessionpb.SubscribeRequest
 	if !slices.ContainsFunc(subs, (*sessionpb.Subscription).GetGrouped) {
 		return res, nil
 	}
+
 	kept := slices.Clone(subs)
 	for i, err := range r.acquire(subs) {
 		switch {
-		case kernel.Unserved(err) || m.ctx.Err() != nil:
+		case kernel.UnavailableOrUnknown(err) || m.ctx.Err() != nil:
 			return nil, cmp.Or(m.ctx.Err(), err) // the group may exist, so the subscription stays
 		case err != nil:
 			refuse(res, i, err)
@@ -184,10 +195,12 @@ func (r *record) withinQuotas(ctx context.Context, old, subs []*sessionpb.Subscr
 	if len(added) == 0 {
 		return subs, nil
 	}
+
 	admitted, err := r.admit(ctx, resourceSubscriptions, string(r.Owner), int64(len(added)))
 	if kernel.CodeOf(err) != kernel.CodeLimit {
 		return subs, err
 	}
+
 	subs = slices.Clone(subs)
 	for _, i := range added[admitted:] {
 		subs[i] = nil
@@ -204,6 +217,7 @@ func (r *record) storeSubscriptions(old, subs []*sessionpb.Subscription, res *se
 		if !sub.GetInbox() {
 			continue
 		}
+
 		linked := kernel.TopicKind(sub.Kind) == kernel.Linked
 		if private == nil {
 			private = make([]inbox.Subscription, 0, len(subs)-i)
@@ -214,10 +228,12 @@ func (r *record) storeSubscriptions(old, subs []*sessionpb.Subscription, res *se
 				Msg("subscriber lost read permission on the queue or topic of the same name; queued messages from there are discarded")
 		}
 	}
+
 	puts := r.replace(old, subs)
 	if len(private) == 0 {
 		return r.commit(puts...)
 	}
+
 	var state inbox.State
 	err := r.commitWith(func(more []kernel.KV) (err error) {
 		state, err = r.m.inboxes.Subscribe(r.m.ctx, r.inbox(), r.Epoch, private, more)
@@ -226,6 +242,7 @@ func (r *record) storeSubscriptions(old, subs []*sessionpb.Subscription, res *se
 	if err != nil {
 		return err
 	}
+
 	res.InboxTopic = state.Topic[:]
 	res.InboxRevision = state.Revision
 	numbered := state.Subscriptions
@@ -245,6 +262,7 @@ func (m *manager) Unsubscribe(ctx context.Context, req *sessionpb.SubscribeReque
 		return nil, err
 	}
 	defer r.finishLater()
+
 	old, err := r.lookup(req.Subscriptions)
 	if err == nil {
 		err = r.release(old)
@@ -252,12 +270,14 @@ func (m *manager) Unsubscribe(ctx context.Context, req *sessionpb.SubscribeReque
 	if err != nil {
 		return nil, err
 	}
+
 	var private []string
 	for _, sub := range old {
 		if sub.GetInbox() {
 			private = append(private, string(sub.Filter))
 		}
 	}
+
 	puts := r.replace(old, make([]*sessionpb.Subscription, len(old)))
 	if len(private) == 0 {
 		return &kernelpb.Empty{}, r.commit(puts...)

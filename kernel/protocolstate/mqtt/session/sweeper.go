@@ -96,6 +96,7 @@ func (s *sweeper) follow(x *dueIndex) {
 	if await(m.ctx, m.ready) != nil {
 		return
 	}
+
 	v := newVisitor(m)
 	for {
 		p, ok := x.await(m)
@@ -189,10 +190,12 @@ func (v *visitor) visit(names []name, skipLocked bool) {
 	if len(names) == 0 || m.ctx.Err() != nil {
 		return
 	}
+
 	began := m.cfg.Now()
 	done := make(chan struct{})
 	var left atomic.Int64
 	left.Store(int64(len(names)))
+
 	for _, n := range names {
 		v.visits <- struct{}{}
 		go func() {
@@ -203,6 +206,7 @@ func (v *visitor) visit(names []name, skipLocked bool) {
 			}
 		}()
 	}
+
 	select {
 	case <-done:
 	case <-time.After(batchWait):

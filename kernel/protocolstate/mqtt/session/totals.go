@@ -37,6 +37,7 @@ func (r *record) share() (s share) {
 	if r.Epoch == 0 && len(r.Outbox) == 0 {
 		return s
 	}
+
 	s.records = 1
 	s.owner = string(r.Owner)
 	s.process = r.Attachment.Process()
@@ -87,11 +88,13 @@ func (t *tally) add(n name, s share, sign int64) {
 	if s.records == 0 {
 		return
 	}
+
 	tenant := t.tenants[n.tenant]
 	if tenant == nil {
 		tenant = &tenantTally{}
 		t.tenants[n.tenant] = tenant
 	}
+
 	tenant.add(s.counts, sign)
 	t.memory.Add(n.tenant, sign*s.bytes())
 	tenant.maxConnected = max(tenant.maxConnected, tenant.connected)
@@ -103,6 +106,7 @@ func (t *tally) add(n name, s share, sign int64) {
 	} else {
 		t.users[s.owner] = user
 	}
+
 	if s.process != 0 {
 		t.processes[s.process] += sign
 		if t.processes[s.process] == 0 {
@@ -152,15 +156,18 @@ func (m *manager) countStored() error {
 			m.limitLog.Error().Err(err).Msg("failed to read an MQTT session; its client cannot connect")
 			return nil
 		}
+
 		if r.outdated() {
 			signal(m.sweeper.outdated)
 		}
 		s := r.share()
+
 		m.tallyMu.Lock()
 		m.tally.add(r.name, s, 1)
 		m.tallyMu.Unlock()
 		return m.ctx.Err()
 	})
+
 	switch {
 	case err == nil && !ready:
 		close(m.ready)
@@ -244,6 +251,7 @@ func (s *Service) sumCounts(ctx context.Context, t *metacache.Tenant) (sum *sess
 		parts[i], err = s.managerAt(l).Count(ctx, &sessionpb.Query{Tenant: []byte(t.Name())})
 		return err
 	})
+
 	sum = &sessionpb.Counts{}
 	for _, c := range parts {
 		sum.Sessions += c.GetSessions()

@@ -23,20 +23,23 @@ func (r *record) put(write writer, puts []kernel.KV) error {
 		}
 		all = append(all, puts...) // the last write of a key wins
 	}
+
 	err := r.write(write, all)
 	size := 0
 	for _, kv := range all {
 		size += len(kv.Key) + len(kv.Value)
 	}
+
 	switch {
 	case err == nil:
 		e.unsaved = nil
 		return nil
 	case kernel.CodeOf(err) != kernel.CodeUnavailable || r.m.store.HasSpace(size):
 		return err
-	case write != nil || r.Durable && r.Attachment != nil:
+	case write != nil || (r.Durable && r.Attachment != nil):
 		return kernel.Errorf(kernel.CodePressure, "session", r.clientID, "the disk is too full to store a persistent session")
 	}
+
 	if e.unsaved == nil {
 		e.unsaved = make(map[string][]byte)
 	}
@@ -84,6 +87,7 @@ func (r *record) iterate(prefix []byte, fn func(key, value []byte) error) error 
 			}
 		}
 	}
+
 	return r.m.store.Iterate(prefix, func(key, value []byte) error {
 		if _, replaced := unsaved[string(key)]; replaced {
 			return nil

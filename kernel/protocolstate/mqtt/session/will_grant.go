@@ -12,22 +12,22 @@ import (
 // auth.Rights.Err.
 func willSubject(c *topology.Client, topic string) ([]byte, error) {
 	r := c.Rights()
-	if r == nil || c.IsOperator() || r.Delegated() && !(topology.Sender{Rights: r}).MayPublish(topic) {
+	if r == nil || c.IsOperator() || (r.Delegated() && !(topology.Sender{Rights: r}).MayPublish(topic)) {
 		return []byte(c.Identity().User), r.Err() // without a grant, an external identity has no permissions
 	}
 	return []byte(r.WillSubject(topic)), nil
 }
 
 // RenewWill stores the client's current grant with its will, if it has one.
-func (h *Session) RenewWill(ctx context.Context) error {
-	if h.willTopic == "" || h.detached.Load() {
+func (s *Session) RenewWill(ctx context.Context) error {
+	if s.willTopic == "" || s.detached.Load() {
 		return nil
 	}
-	subject, err := willSubject(h.client, h.willTopic)
+	subject, err := willSubject(s.client, s.willTopic)
 	if err != nil {
 		return err
 	}
-	_, err = callManager(ctx, h, sessionpb.ManagerClient.RenewWill, &sessionpb.RenewWillRequest{Holder: h.holder, Subject: subject})
+	_, err = callManager(ctx, s, sessionpb.ManagerClient.RenewWill, &sessionpb.RenewWillRequest{Holder: s.holder, Subject: subject})
 	return err
 }
 

@@ -34,10 +34,12 @@ func Compile(expr string) (*Pattern, error) {
 	if err == nil || errors.Is(err, ErrTooLarge) {
 		return p, err
 	}
+
 	size := backtrackingSize(expr)
 	if size > MaxSize {
 		return nil, ErrTooLarge
 	}
+
 	re, err := regexp2.Compile(expr, regexp2.RE2)
 	if err != nil {
 		return nil, err

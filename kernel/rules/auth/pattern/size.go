@@ -32,6 +32,7 @@ func linearSize(expr string) (int, error) {
 	if len(expr) > MaxSize/instructionBytes {
 		return 0, ErrTooLarge
 	}
+
 	re, err := syntax.Parse(expr, syntax.Perl)
 	if e, ok := errors.AsType[*syntax.Error](err); ok && e.Code == syntax.ErrLarge {
 		return 0, ErrTooLarge
@@ -39,6 +40,7 @@ func linearSize(expr string) (int, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	instructions, shared := measure(re)
 	size := baseBytes + len(expr) + instructions*instructionBytes + shared
 	if size > MaxSize {
@@ -55,6 +57,7 @@ func measure(re *syntax.Regexp) (instructions, shared int) {
 		instructions += i
 		shared += s
 	}
+
 	switch re.Op {
 	case syntax.OpLiteral:
 		return len(re.Rune), nodeBytes
@@ -78,9 +81,10 @@ func backtrackingSize(expr string) int {
 	previous := ' '
 	for i, r := range expr {
 		written++
-		if r >= utf8.RuneSelf || previous == '\\' && (r == 'u' || r == 'x') {
+		if r >= utf8.RuneSelf || (previous == '\\' && (r == 'u' || r == 'x')) {
 			size += prefixTableBytes
 		}
+
 		if r == '{' {
 			count := leadingNumber(expr[i+1:])
 			if previous == ')' || previous <= ' ' { // in extended mode, space may follow a group
@@ -89,6 +93,7 @@ func backtrackingSize(expr string) int {
 				written += count
 			}
 		}
+
 		if written > MaxSize {
 			break
 		}

@@ -32,6 +32,7 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	src, err := format.Source(generate(methods))
 	if err != nil {
 		log.Fatal(err)
@@ -47,6 +48,7 @@ func parse(path string) ([]method, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var out []method
 	var class string
 	var classID int
@@ -70,6 +72,7 @@ func parse(path string) ([]method, error) {
 			return nil, fmt.Errorf("line %d: not understood", n)
 		}
 	}
+
 	return out, lines.Err()
 }
 
@@ -96,7 +99,7 @@ var goTypes = map[string]string{
 
 // cursor method that reads, and function that appends, a value of each type.
 var (
-	readers   = map[string]string{"octet": "octet", "short": "short", "long": "long", "longlong": "longlong", "shortstr": "shortstr", "longstr": "longstr", "table": "table"}
+	readers   = map[string]string{"octet": "Octet", "short": "Short", "long": "Long", "longlong": "Longlong", "shortstr": "shortstr", "longstr": "longstr", "table": "table"}
 	appenders = map[string]string{"octet": "appendOctet", "short": "appendShort", "long": "appendLong", "longlong": "appendLonglong", "shortstr": "appendShortstr", "longstr": "appendLongstr", "table": "appendTable"}
 	zeros     = map[string]string{"octet": "0", "short": "0", "long": "0", "longlong": "0", "shortstr": `""`, "longstr": `""`, "table": "nil"}
 )
@@ -124,12 +127,14 @@ func generate(methods []method) []byte {
 	for _, m := range methods {
 		p("\tID%s ID = %d<<16 | %d", m.goName, m.classID, m.id)
 	}
+
 	p(")\n")
 	p("// String returns the method's name as the specification writes it.")
 	p("func (id ID) String() string {\n\tswitch id {")
 	for _, m := range methods {
 		p("\tcase ID%s: return %q", m.goName, m.class+"."+m.name)
 	}
+
 	p("\t}\n\treturn id.number()\n}\n")
 	p("// HasContent reports whether a content header and body follow the method.")
 	p("func (id ID) HasContent() bool {\n\tswitch id {\n\tcase %s:\n\t\treturn true\n\t}\n\treturn false\n}\n",
@@ -139,6 +144,7 @@ func generate(methods []method) []byte {
 	for _, m := range methods {
 		p("\tcase ID%s: return new(%s)", m.goName, m.goName)
 	}
+
 	p("\t}\n\treturn nil\n}")
 	for _, m := range methods {
 		m.write(p)
@@ -175,23 +181,26 @@ func (m method) writeRead(p func(string, ...any)) {
 		p("func (*%s) read(*cursor) {}\n", m.goName)
 		return
 	}
+
 	p("func (m *%s) read(c *cursor) {", m.goName)
 	bit := 0
 	for i, f := range m.fields {
 		if f.kind == "bit" {
 			if bit == 0 {
 				if m.allReservedBits(i) {
-					p("\tc.octet()")
+					p("\tc.Octet()")
 				} else {
-					p("\tbits := c.octet()")
+					p("\tbits := c.Octet()")
 				}
 			}
+
 			if !f.reserved() {
 				p("\tm.%s = bits&%d != 0", f.goName, 1<<bit)
 			}
 			bit++
 			continue
 		}
+
 		bit = 0
 		if f.reserved() {
 			p("\tc.%s()", readers[f.kind])

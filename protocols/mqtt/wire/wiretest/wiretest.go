@@ -30,9 +30,10 @@ const (
 // ParseConnack reads the body of a CONNACK. Absent properties
 // have the value that their absence means.
 func ParseConnack(version byte, body []byte) (*wire.ConnectAnswer, error) {
-	if len(body) < 2 || version != wire.V5 && len(body) != 2 {
+	if len(body) < 2 || (version != wire.V5 && len(body) != 2) {
 		return nil, malformed("CONNACK of wrong length")
 	}
+
 	a := &wire.ConnectAnswer{
 		Version: version, SessionPresent: body[0]&1 != 0, Code: wire.Code(body[1]),
 		MaximumQoS: 2, RetainAvailable: true, ReceiveMaximum: 65535,
@@ -40,10 +41,12 @@ func ParseConnack(version byte, body []byte) (*wire.ConnectAnswer, error) {
 	if version != wire.V5 {
 		return a, nil
 	}
+
 	p, rest, err := wire.CutProperties(wire.Connack, body[2:])
 	if err != nil || len(rest) > 0 {
 		return nil, malformed("CONNACK properties")
 	}
+
 	for p.Next() {
 		switch p.ID {
 		case wire.PropMaximumQoS:
@@ -72,6 +75,7 @@ func ParseConnack(version byte, body []byte) (*wire.ConnectAnswer, error) {
 			a.Reason = string(p.Data)
 		}
 	}
+
 	return a, p.Err()
 }
 
@@ -90,12 +94,14 @@ func (c *ConnectRequest) Append(dst []byte) []byte {
 		flags |= flagWill | w.QoS<<3
 		set(w.Retain, flagWillRetain)
 	}
+
 	b := appendField(nil, "MQTT")
 	b = binary.BigEndian.AppendUint16(append(b, c.Version, flags), c.KeepAlive)
 	if c.Version == wire.V5 {
 		p := c.appendProperties(nil)
 		b = append(wire.AppendVarint(b, len(p)), p...)
 	}
+
 	b = appendField(b, c.ClientID)
 	if w := c.Will; w != nil {
 		if c.Version == wire.V5 {
@@ -107,6 +113,7 @@ func (c *ConnectRequest) Append(dst []byte) []byte {
 		}
 		b = appendField(appendField(b, w.Topic), w.Payload)
 	}
+
 	if c.HasUser {
 		b = appendField(b, c.User)
 	}
@@ -129,6 +136,7 @@ func (c *ConnectRequest) appendProperties(p []byte) []byte {
 	if c.TopicAliasMaximum != 0 {
 		p = AppendTwo(p, wire.PropTopicAliasMaximum, c.TopicAliasMaximum)
 	}
+
 	if c.AuthMethod != "" {
 		p = wire.AppendText(p, wire.PropAuthMethod, c.AuthMethod)
 	}
@@ -147,6 +155,7 @@ func (s *SubscribeRequest) Append(dst []byte, version byte) []byte {
 	if s.Identifier != 0 {
 		pk.Properties.SubscriptionIdentifier = []int{int(s.Identifier)}
 	}
+
 	for _, f := range s.Filters {
 		pk.Filters = append(pk.Filters, packets.Subscription{
 			Filter: f.Name, Qos: f.QoS,
@@ -176,14 +185,17 @@ func ParseSuback(pt, version byte, body []byte) (id uint16, codes []byte, err er
 	if len(body) < 2 || binary.BigEndian.Uint16(body) == 0 {
 		return 0, nil, malformed("packet identifier missing")
 	}
+
 	id, codes = binary.BigEndian.Uint16(body), body[2:]
 	if version != wire.V5 {
 		return id, codes, nil
 	}
+
 	p, codes, err := wire.CutProperties(pt, codes)
 	if err != nil {
 		return 0, nil, err
 	}
+
 	for p.Next() {
 	}
 	return id, codes, p.Err()

@@ -48,12 +48,14 @@ func (t *memoryTransport) Close() error {
 	m := t.net
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if addr := t.LocalAddr(); m.nodes[addr] == t.InmemTransport {
 		delete(m.nodes, addr)
 		for _, other := range m.nodes {
 			other.Disconnect(addr)
 		}
 	}
+
 	for {
 		select {
 		case rpc := <-t.Consumer():

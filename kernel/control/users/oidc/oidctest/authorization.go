@@ -35,6 +35,7 @@ func (i *Issuer) redeem(w http.ResponseWriter, r *http.Request) {
 		_ = json.NewEncoder(w).Encode(map[string]string{"error": "invalid_grant"})
 		return
 	}
+
 	access := "opaque"
 	if a.access != nil {
 		access = i.Token(a.access)

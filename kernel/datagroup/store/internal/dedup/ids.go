@@ -50,41 +50,43 @@ type IDTable struct {
 
 // Init empties the table. keep returns a partition's deduplication window in
 // milliseconds; 0 disables deduplication.
-func (x *IDTable) Init(keep func(entry.PartitionID) int64) {
-	x.windows, x.keep = make(map[entry.PartitionID]*idWindow), keep
-	x.ring.prev, x.ring.next = &x.ring, &x.ring
-	x.MaxPerPartition, x.MaxTotal = idsInPartition, idsInGroup
+func (t *IDTable) Init(keep func(entry.PartitionID) int64) {
+	t.windows, t.keep = make(map[entry.PartitionID]*idWindow), keep
+	t.ring.prev, t.ring.next = &t.ring, &t.ring
+	t.MaxPerPartition, t.MaxTotal = idsInPartition, idsInGroup
 }
 
 // Seen reports whether id is a duplicate in the partition. If not, it records the ID,
 // and the caller must append the message.
-func (x *IDTable) Seen(p entry.PartitionID, id kernel.DedupID, now int64) bool {
-	keep := x.keep(p)
+func (t *IDTable) Seen(p entry.PartitionID, id kernel.DedupID, now int64) bool {
+	keep := t.keep(p)
 	if keep == 0 {
 		return false
 	}
-	w := x.windows[p]
+
+	w := t.windows[p]
 	if w.has(id, now-keep) {
 		return true
 	}
+
 	if w != nil {
-		x.expire(w, now-keep)
+		t.expire(w, now-keep)
 	}
-	x.evict(x.windows[p])
-	w = x.windows[p]
+	t.evict(t.windows[p])
+	w = t.windows[p]
 	if w == nil {
-		w = x.open(p)
+		w = t.open(p)
 	}
 	w.note(TimedID{id, now})
-	x.Len++
+	t.Len++
 	return false
 }
 
 // open creates a partition's window.
-func (x *IDTable) open(p entry.PartitionID) *idWindow {
+func (t *IDTable) open(p entry.PartitionID) *idWindow {
 	w := &idWindow{part: p, at: make(map[kernel.DedupID]int64)}
-	x.windows[p] = w
-	x.enter(w)
+	t.windows[p] = w
+	t.enter(w)
 	return w
 }
 
@@ -118,36 +120,37 @@ func (w *idWindow) oldest() *TimedID { return &w.chunks[0][w.head] }
 
 // evict removes one ID if a limit is reached. It prefers w, which may be nil, so that a
 // busy partition does not evict the IDs of others.
-func (x *IDTable) evict(w *idWindow) {
+func (t *IDTable) evict(w *idWindow) {
 	switch {
-	case x.Len < x.MaxTotal && (w == nil || w.len < x.MaxPerPartition):
+	case t.Len < t.MaxTotal && (w == nil || w.len < t.MaxPerPartition):
 	case w != nil:
-		x.removeOldest(w)
+		t.removeOldest(w)
 	default:
-		x.removeOldest(x.ring.next)
+		t.removeOldest(t.ring.next)
 	}
 }
 
 // expire removes up to idsSwept IDs older than from.
-func (x *IDTable) expire(w *idWindow, from int64) {
+func (t *IDTable) expire(w *idWindow, from int64) {
 	for n := 0; n < idsSwept && w.len > 0 && w.oldest().Time < from; n++ {
-		x.removeOldest(w)
+		t.removeOldest(w)
 	}
 }
 
 // removeOldest removes w's oldest ID, and w itself if it becomes empty.
-func (x *IDTable) removeOldest(w *idWindow) {
+func (t *IDTable) removeOldest(w *idWindow) {
 	n := w.oldest()
 	if w.at[n.Id] == n.Time { // otherwise the ID expired and was seen again
 		delete(w.at, n.Id)
 	}
-	x.Len--
+	t.Len--
 	w.len--
 	if w.len == 0 {
-		x.leave(w)
-		delete(x.windows, w.part)
+		t.leave(w)
+		delete(t.windows, w.part)
 		return
 	}
+
 	w.head++
 	if w.head == len(w.chunks[0]) {
 		w.chunks[0] = nil
@@ -157,42 +160,42 @@ func (x *IDTable) removeOldest(w *idWindow) {
 
 // Sweep expires a few IDs. It runs for every log entry so that idle partitions are
 // cleaned too.
-func (x *IDTable) Sweep(now int64) {
-	w := x.ring.next
-	if w == &x.ring {
+func (t *IDTable) Sweep(now int64) {
+	w := t.ring.next
+	if w == &t.ring {
 		return
 	}
-	x.expire(w, now-x.keep(w.part))
+	t.expire(w, now-t.keep(w.part))
 	if w.len > 0 {
-		x.leave(w)
-		x.enter(w)
+		t.leave(w)
+		t.enter(w)
 	}
 }
 
 // Drop forgets the ids of a partition.
-func (x *IDTable) Drop(p entry.PartitionID) {
-	if w := x.windows[p]; w != nil {
-		x.leave(w)
-		x.Len -= w.len
-		delete(x.windows, p)
+func (t *IDTable) Drop(p entry.PartitionID) {
+	if w := t.windows[p]; w != nil {
+		t.leave(w)
+		t.Len -= w.len
+		delete(t.windows, p)
 	}
 }
 
 // enter puts w last in the sweep order.
-func (x *IDTable) enter(w *idWindow) {
-	w.prev, w.next = x.ring.prev, &x.ring
+func (t *IDTable) enter(w *idWindow) {
+	w.prev, w.next = t.ring.prev, &t.ring
 	w.prev.next, w.next.prev = w, w
 }
 
-func (x *IDTable) leave(w *idWindow) {
+func (t *IDTable) leave(w *idWindow) {
 	w.prev.next, w.next.prev = w.next, w.prev
 	w.prev, w.next = nil, nil
 }
 
 // Contains reports whether id is within the partition's window at time now.
-func (x *IDTable) Contains(p entry.PartitionID, id kernel.DedupID, now int64) bool {
-	keep := x.keep(p)
-	return keep > 0 && x.windows[p].has(id, now-keep)
+func (t *IDTable) Contains(p entry.PartitionID, id kernel.DedupID, now int64) bool {
+	keep := t.keep(p)
+	return keep > 0 && t.windows[p].has(id, now-keep)
 }
 
 // IDSnapshot holds one partition's IDs at a log index. It shares immutable chunks with
@@ -206,9 +209,9 @@ type IDSnapshot struct {
 
 // Snapshot returns all windows in sweep order. Its cost is proportional to the number of
 // chunks.
-func (x *IDTable) Snapshot() []IDSnapshot {
+func (t *IDTable) Snapshot() []IDSnapshot {
 	var list []IDSnapshot
-	for w := x.ring.next; w != &x.ring; w = w.next {
+	for w := t.ring.next; w != &t.ring; w = w.next {
 		list = append(list, IDSnapshot{w.part, slices.Clone(w.chunks), w.head, w.len})
 	}
 	return list
@@ -227,11 +230,11 @@ func AppendIDs(b []byte, list []IDSnapshot) []byte {
 	return b
 }
 
-func (f *IDSnapshot) appendTo(b []byte) []byte {
-	b = binary.AppendUvarint(b, uint64(f.part))
-	b = binary.AppendUvarint(b, uint64(f.len))
-	head, last := f.head, int64(0)
-	for _, chunk := range f.chunks {
+func (s *IDSnapshot) appendTo(b []byte) []byte {
+	b = binary.AppendUvarint(b, uint64(s.part))
+	b = binary.AppendUvarint(b, uint64(s.len))
+	head, last := s.head, int64(0)
+	for _, chunk := range s.chunks {
 		for _, n := range chunk[head:] {
 			b = append(b, n.Id[:]...)
 			b = binary.AppendUvarint(b, uint64(n.Time-last))
@@ -243,19 +246,20 @@ func (f *IDSnapshot) appendTo(b []byte) []byte {
 }
 
 // Decode reads the encoding of AppendIDs. exists validates partition IDs.
-func (x *IDTable) Decode(d *entry.Decoder, exists func(entry.PartitionID) bool) {
+func (t *IDTable) Decode(d *entry.Decoder, exists func(entry.PartitionID) bool) {
 	for n := d.CountOf(3); n > 0 && d.Err() == nil; n-- {
 		p, count := entry.PartitionID(d.Uint()), d.CountOf(len(kernel.DedupID{})+1)
-		if !exists(p) || x.windows[p] != nil || count == 0 {
+		if !exists(p) || t.windows[p] != nil || count == 0 {
 			d.Fail("deduplication IDs for an unknown partition")
 			return
 		}
-		w := x.open(p)
+
+		w := t.open(p)
 		for last := int64(0); count > 0 && d.Err() == nil; count-- {
 			id := d.DedupID()
 			last += d.Offset()
 			w.note(TimedID{id, last})
-			x.Len++
+			t.Len++
 		}
 	}
 }

@@ -107,6 +107,7 @@ func (ps *Producers) Admit(part entry.PartitionID, batch []byte, accountOf func(
 		cost, kind = cost+producerCost, account.Producers
 	}
 	ps.mu.Unlock()
+
 	if cost == 0 {
 		return nil
 	}
@@ -120,6 +121,7 @@ func (ps *Producers) Admit(part entry.PartitionID, batch []byte, accountOf func(
 func (ps *Producers) Check(part entry.PartitionID, batch []byte, transaction uint64, end, now int64) (base int64, duplicate bool, err error) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
+
 	id := record.ProducerID(batch)
 	epoch, first := record.ProducerEpoch(batch), record.BaseSequence(batch)
 	seq := sequence{first, addSequence(first, record.LastOffsetDelta(batch)), end}
@@ -130,6 +132,7 @@ func (ps *Producers) Check(part entry.PartitionID, batch []byte, transaction uin
 	if err := checkTransaction(p, batch, transaction); err != nil {
 		return 0, false, err
 	}
+
 	switch {
 	case p == nil:
 		// An empty partition has no earlier batches (KAFKA-15591), and a transaction must not
@@ -153,6 +156,7 @@ func (ps *Producers) Check(part entry.PartitionID, batch []byte, transaction uin
 			return 0, false, errGap
 		}
 	}
+
 	p.epoch = epoch
 	p.lastTime = record.MaxTimestamp(batch)
 	ps.parts[part].update(p, transaction, now)
@@ -186,6 +190,7 @@ func (ps *Producers) add(part entry.PartitionID, id int64) *producer {
 		pp.account = ps.accountOf(part)
 		pp.charge(1)
 	}
+
 	p := &producer{id: id, coordinatorEpoch: -1}
 	i, _ := pp.search(id)
 	pp.list = slices.Insert(pp.list, i, p)
@@ -226,10 +231,12 @@ func (ps *Producers) Idle(before int64, match func(*account.Account) bool) (part
 func (ps *Producers) Forget(part entry.PartitionID, before int64) int {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
+
 	pp := ps.parts[part]
 	if pp == nil {
 		return 0
 	}
+
 	var kept []*producer // a new array, so that the memory is freed
 	pp.oldest = math.MaxInt64
 	for _, p := range pp.list {
@@ -241,6 +248,7 @@ func (ps *Producers) Forget(part entry.PartitionID, before int64) int {
 			pp.oldest = min(pp.oldest, p.used)
 		}
 	}
+
 	n := len(pp.list) - len(kept)
 	pp.list = kept
 	pp.account.Add(account.Producers, -producerCost*int64(n))
@@ -277,6 +285,7 @@ func (ps *Producers) AppendTo(dst []byte) (_, times []byte) {
 	for _, pp := range ps.parts {
 		n += len(pp.list)
 	}
+
 	dst = binary.AppendUvarint(dst, uint64(n))
 	var last int64
 	for _, part := range slices.Sorted(maps.Keys(ps.parts)) {
@@ -310,12 +319,14 @@ func (ps *Producers) Decode(d *entry.Decoder, now int64) {
 	const leastSize = 8
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
+
 	for n := d.CountOf(leastSize); n > 0 && d.Err() == nil; n-- {
 		part, id := entry.PartitionID(d.Uint()), d.Int()
 		if ps.parts[part].find(id) != nil {
 			d.Fail("repeated producer")
 			return
 		}
+
 		p := ps.add(part, id)
 		p.epoch = int16(d.Int())
 		p.lastTime = d.Int()

@@ -29,25 +29,27 @@ type sender struct {
 
 // Continues reports whether a may be applied: it repeats no number, and skips only numbers that the
 // sender no longer waits for.
-func (t *Senders) Continues(a *entry.Appends) bool {
+func (ss *Senders) Continues(a *entry.Appends) bool {
 	var last uint64
-	if s := t.byID[a.Sender]; s != nil {
+	if s := ss.byID[a.Sender]; s != nil {
 		last = s.Last
 	}
-	return a.First == last+1 || a.First > last && a.Floor >= a.First
+	return a.First == last+1 || (a.First > last && a.Floor >= a.First)
 }
 
 // Record adds a section that was applied at a log index. batch returns the result of a batch of its entry.
-func (t *Senders) Record(a *entry.Appends, index uint64, batch func(i uint64) (base int64, err error)) {
-	s := t.byID[a.Sender]
+func (ss *Senders) Record(a *entry.Appends, index uint64, batch func(i uint64) (base int64, err error)) {
+	s := ss.byID[a.Sender]
 	if s == nil {
 		s = &sender{Appends: entry.Appends{Sender: a.Sender}}
-		t.add(s)
+		ss.add(s)
 	}
+
 	s.Last = a.Last
 	s.Floor = a.Floor
 	s.index = index
 	s.Outcomes = slices.DeleteFunc(s.Outcomes, func(o entry.Outcome) bool { return o.First+o.Count <= a.Floor })
+
 	for _, o := range a.Outcomes {
 		if o.Batch != 0 {
 			base, err := batch(o.Batch - 1)
@@ -63,31 +65,33 @@ func (t *Senders) Record(a *entry.Appends, index uint64, batch func(i uint64) (b
 	}
 }
 
-func (t *Senders) add(s *sender) {
-	if t.byID == nil {
-		t.byID = make(map[uint64]*sender)
+func (ss *Senders) add(s *sender) {
+	if ss.byID == nil {
+		ss.byID = make(map[uint64]*sender)
 	}
-	if len(t.byID) >= maxSenders {
-		idle := slices.MinFunc(slices.Collect(maps.Values(t.byID)), func(a, b *sender) int {
+	if len(ss.byID) >= maxSenders {
+		idle := slices.MinFunc(slices.Collect(maps.Values(ss.byID)), func(a, b *sender) int {
 			return cmp.Or(cmp.Compare(a.index, b.index), cmp.Compare(a.Sender, b.Sender))
 		})
-		delete(t.byID, idle.Sender)
+		delete(ss.byID, idle.Sender)
 	}
-	t.byID[s.Sender] = s
+	ss.byID[s.Sender] = s
 }
 
 // Outcomes returns the outcomes of a sender's applied appends among the numbers from first up to, but
 // not including, end. The applied ones are a prefix of that range.
-func (t *Senders) Outcomes(id, first, end uint64) []kernel.Result {
-	s := t.byID[id]
+func (ss *Senders) Outcomes(id, first, end uint64) []kernel.Result {
+	s := ss.byID[id]
 	if s == nil || s.Last < first {
 		return nil
 	}
+
 	end = min(end, s.Last+1)
 	results := make([]kernel.Result, end-first)
 	for i := range results {
 		results[i].Offset = -1
 	}
+
 	for _, o := range s.Outcomes {
 		for n := max(o.First, first); n < min(o.First+o.Count, end); n++ {
 			results[n-first] = o.Result
@@ -97,23 +101,23 @@ func (t *Senders) Outcomes(id, first, end uint64) []kernel.Result {
 }
 
 // Len returns the number of senders.
-func (t *Senders) Len() int { return len(t.byID) }
+func (ss *Senders) Len() int { return len(ss.byID) }
 
 // AppendTo encodes the table; equal tables give equal bytes.
-func (t *Senders) AppendTo(b []byte) []byte {
-	b = codec.AppendUint(b, uint64(len(t.byID)))
-	for _, id := range slices.Sorted(maps.Keys(t.byID)) {
-		s := t.byID[id]
+func (ss *Senders) AppendTo(b []byte) []byte {
+	b = codec.AppendUint(b, uint64(len(ss.byID)))
+	for _, id := range slices.Sorted(maps.Keys(ss.byID)) {
+		s := ss.byID[id]
 		b = s.AppendTo(codec.AppendUint(b, s.index))
 	}
 	return b
 }
 
 // Decode fills an empty table with what AppendTo wrote.
-func (t *Senders) Decode(d *entry.Decoder) {
+func (ss *Senders) Decode(d *entry.Decoder) {
 	for n := d.UpTo(maxSenders); n > 0 && d.Err() == nil; n-- {
 		s := &sender{index: d.Uint()}
 		d.Appends(&s.Appends)
-		t.add(s)
+		ss.add(s)
 	}
 }

@@ -31,6 +31,7 @@ func checkTransaction(p *producer, batch []byte, number uint64) error {
 func (ps *Producers) End(part entry.PartitionID, m record.Marker, number uint64, now int64) bool {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
+
 	p := ps.parts[part].find(m.ProducerID)
 	switch {
 	case p == nil:
@@ -42,6 +43,7 @@ func (ps *Producers) End(part entry.PartitionID, m record.Marker, number uint64,
 		p.epoch = m.ProducerEpoch
 		p.count = 0
 	}
+
 	ps.parts[part].update(p, 0, now)
 	p.ended = number
 	p.coordinatorEpoch = m.CoordinatorEpoch

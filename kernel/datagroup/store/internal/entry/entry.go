@@ -156,6 +156,7 @@ func (r *Reader) Next() bool {
 	if len(r.B) == 0 || r.Err() != nil {
 		return false
 	}
+
 	r.Section = Section{Kind: r.Byte(), Targets: r.Targets[:0]}
 	switch r.Kind {
 	case SectionBatch, SectionForward:
@@ -182,6 +183,7 @@ func (r *Reader) Next() bool {
 	default:
 		r.Fail(fmt.Sprintf("unknown section %d, probably from a later release", r.Kind))
 	}
+
 	r.Body = r.Prefixed()
 	r.Off = len(r.data) - len(r.B) - len(r.Body)
 	return r.Err() == nil
@@ -203,8 +205,8 @@ func AppendIDSection(dst []byte, id kernel.DedupID) []byte {
 const IDSize = 1 + len(kernel.DedupID{})
 
 // AppendQoS2Section appends the QoS 2 packet ID of the next batch.
-func AppendQoS2Section(dst []byte, o *kernel.IdempotencyKey) []byte {
-	dst = codec.AppendString(append(dst, SectionQoS2), o.Session)
-	dst = binary.AppendUvarint(dst, uint64(o.PacketID))
-	return binary.AppendUvarint(append(dst, o.Part), o.Epoch)
+func AppendQoS2Section(dst []byte, k *kernel.IdempotencyKey) []byte {
+	dst = codec.AppendString(append(dst, SectionQoS2), k.Session)
+	dst = binary.AppendUvarint(dst, uint64(k.PacketID))
+	return binary.AppendUvarint(append(dst, k.Part), k.Epoch)
 }

@@ -38,16 +38,19 @@ func (a *Appends) AppendTo(b []byte) []byte {
 	for _, v := range [...]uint64{a.First, a.Last, a.Floor, uint64(len(a.Outcomes))} {
 		b = codec.AppendUint(b, v)
 	}
+
 	for i := range a.Outcomes {
 		o := &a.Outcomes[i]
 		for _, v := range [...]uint64{o.First, o.Count, o.Batch} {
 			b = codec.AppendUint(b, v)
 		}
+
 		b = codec.AppendInt(b, o.Offset)
 		b = codec.AppendFlags(b, o.Unmatched, o.Err != nil)
 		if o.Err == nil {
 			continue
 		}
+
 		e, ok := o.Err.(*kernel.Error)
 		if !ok {
 			e = &kernel.Error{Code: kernel.CodeOf(o.Err), Detail: o.Err.Error()}

@@ -234,6 +234,7 @@ func (m *Machine) applyCommand(body []byte) error {
 	default:
 		d.Fail(fmt.Sprintf("unknown command %d, probably from a later release", kind))
 	}
+
 	if d.Err() == nil {
 		m.answer(res)
 	}

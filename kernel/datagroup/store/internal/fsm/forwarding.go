@@ -67,6 +67,7 @@ func (m *Machine) noteForwarding(p *Partition) {
 func (m *Machine) Unforwarded(take func(PartitionID, kernel.TopicID) bool) (list []Unforwarded) {
 	m.Lock()
 	defer m.Unlock()
+
 	for id, p := range m.forwarding {
 		if m.parts[id] != p || !take(id, p.topic.ID) {
 			continue
@@ -96,10 +97,12 @@ func (m *Machine) forwarded(d *entry.Decoder) {
 	if p == nil || d.Err() != nil {
 		return
 	}
+
 	ts := p.transactions
 	for len(ts.forwarding) > 0 && ts.forwarding[0].Last < c.Below {
 		ts.forwarding = ts.forwarding[1:]
 	}
+
 	if len(ts.forwarding) == 0 {
 		ts.forwarding = nil
 	} else {

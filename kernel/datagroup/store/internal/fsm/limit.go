@@ -30,6 +30,7 @@ func (m *Machine) setLimits(d *entry.Decoder) (res CommandResult) {
 	if d.Err() != nil {
 		return res
 	}
+
 	g := m.groups[id]
 	if g == nil {
 		res.Err = ShareGroupNotFound(id)
@@ -74,6 +75,7 @@ func (t *Topic) measure(now int64) {
 		}
 		ttl.shortest, ttl.longest = min(ttl.shortest, ms), max(ttl.longest, ms)
 	}
+
 	sized := false
 	for _, g := range t.groups {
 		l := g.spec.Limits
@@ -84,8 +86,9 @@ func (t *Topic) measure(now int64) {
 		for _, s := range g.ttlHistory {
 			include(s.TTL)
 		}
-		sized = sized || l.MaxBytes >= 0 && l.Overflow != kernel.DropHead
+		sized = sized || (l.MaxBytes >= 0 && l.Overflow != kernel.DropHead)
 	}
+
 	for _, p := range t.parts {
 		switch {
 		case ttl.marks == 0:
@@ -178,8 +181,9 @@ func (h TTLHistory) closed(parts []*Partition, ttl time.Duration) (next TTLHisto
 		if end := p.Log.End(); end > covered {
 			spans = append(spans, TTLSpan{p.ID, end, ttl})
 		}
+
 		if len(spans) > MaxTTLSpans {
-			if a, b := spans[0].TTL, spans[1].TTL; a < 0 || b >= 0 && a > b {
+			if a, b := spans[0].TTL, spans[1].TTL; a < 0 || (b >= 0 && a > b) {
 				spans[1].TTL = a
 			}
 			spans = spans[1:]
@@ -212,47 +216,47 @@ type scan struct {
 }
 
 // measure begins or ends the count.
-func (t *ByteCounter) measure(parts []*Partition, on bool) {
-	if t.on.Load() == on {
+func (c *ByteCounter) measure(parts []*Partition, on bool) {
+	if c.on.Load() == on {
 		return
 	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.bytes = 0
-	if t.scan == nil {
-		t.scan = new(scan)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.bytes = 0
+	if c.scan == nil {
+		c.scan = new(scan)
 	}
 	for _, p := range parts {
 		p.counted = p.Log.End()
 	}
-	t.on.Store(on)
+	c.on.Store(on)
 }
 
 // add counts a batch that ends at end.
-func (t *ByteCounter) add(p *Partition, batch []byte, end int64) {
-	n := PayloadBytes(batch, &t.scan.it, &t.scan.d)
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.bytes += n
+func (c *ByteCounter) add(p *Partition, batch []byte, end int64) {
+	n := PayloadBytes(batch, &c.scan.it, &c.scan.d)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.bytes += n
 	p.counted = end
 }
 
 // Counted returns the total, and sets each ends[i] to the offset up to which partition(i)
 // is included in it.
-func (t *ByteCounter) Counted(ends []int64, partition func(i int) *Partition) int64 {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+func (c *ByteCounter) Counted(ends []int64, partition func(i int) *Partition) int64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	for i := range ends {
 		ends[i] = partition(i).counted
 	}
-	return t.bytes
+	return c.bytes
 }
 
 // Load returns the total.
-func (t *ByteCounter) Load() int64 {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.bytes
+func (c *ByteCounter) Load() int64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.bytes
 }
 
 // PayloadBytes returns the bytes of a batch's values, without keys and headers.

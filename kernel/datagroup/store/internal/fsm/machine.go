@@ -137,12 +137,14 @@ func (m *Machine) Apply(entries []raftgroup.Entry) {
 			m.Fail(fmt.Errorf("store: apply entry %d: %w", entries[i].Index, err))
 		}
 	}
+
 	m.post()
 	flush := m.storage.Writer != nil && m.sinceFlush.Load() >= m.nextFlush
 	if flush {
 		m.nextFlush += m.FlushBytes / 4 // in case the command is lost
 	}
 	m.Unlock()
+
 	if flush {
 		m.Proposer.RequestFlush()
 	}
@@ -154,6 +156,7 @@ func (m *Machine) applyEntry(e raftgroup.Entry) error {
 	if err := r.Reset(e.Data); err != nil {
 		return err
 	}
+
 	if e.Term > m.term {
 		m.term = e.Term
 		m.Proposer.Reached(e.Term)
@@ -172,6 +175,7 @@ func (m *Machine) applyEntry(e raftgroup.Entry) error {
 	if err != nil {
 		return err
 	}
+
 	if !m.admitSenders() || m.precedesSplit() {
 		if m.proposal != nil {
 			m.Proposer.Reject(m.proposal)
@@ -179,11 +183,13 @@ func (m *Machine) applyEntry(e raftgroup.Entry) error {
 		}
 		return nil
 	}
+
 	for ; more; more = r.Next() {
 		if err := m.applySection(&r.Section); err != nil {
 			return err
 		}
 	}
+
 	if r.Err() != nil {
 		return r.Err()
 	}
@@ -258,6 +264,7 @@ func (m *Machine) applyBatch(s *entry.Section) error {
 	if err := CheckBatch(s.Body); err != nil {
 		return fmt.Errorf("%w: %w", entry.ErrFormat, err)
 	}
+
 	res := BatchResult{Base: -1}
 	name := m.key.ID
 	if ok, err := m.admitKey(); !ok {
@@ -265,6 +272,7 @@ func (m *Machine) applyBatch(s *entry.Section) error {
 		res.Err = err
 		m.dropped = append(m.dropped, m.batches)
 	}
+
 	m.batches++
 	for i, id := range s.Targets {
 		p := m.parts[id]
@@ -275,6 +283,7 @@ func (m *Machine) applyBatch(s *entry.Section) error {
 		if name != (kernel.DedupID{}) && m.isDuplicate(p, name) {
 			continue
 		}
+
 		base := p.Log.End()
 		duplicate := false
 		if i == 0 && record.ProducerID(s.Body) >= 0 { // the first target decides for all
@@ -283,20 +292,23 @@ func (m *Machine) applyBatch(s *entry.Section) error {
 				m.addToTransaction(p, base, s.Body, t.Number, t.Body)
 			}
 		}
+
 		if res.Err != nil {
 			break
 		}
-		if len(s.Targets) == 1 || i == 0 && record.Attributes(s.Body)&record.AttrBrokerEncoded == 0 {
+		if len(s.Targets) == 1 || (i == 0 && record.Attributes(s.Body)&record.AttrBrokerEncoded == 0) {
 			res.Base = base
 		}
 		if duplicate {
 			break
 		}
+
 		if slices.Contains(m.forward, id) {
 			m.keepBatch(p, base, s.Body)
 		}
 		m.link(p, base, s)
 	}
+
 	if m.proposal != nil {
 		o := m.proposal.outcome()
 		o.Results = append(o.Results, res)
@@ -332,6 +344,7 @@ func (m *Machine) link(p *Partition, base int64, s *entry.Section) {
 	if record.Attributes(s.Body)&record.AttrExpiring != 0 {
 		p.expiring = base + int64(delta) + 1
 	}
+
 	if p.topic.prioritizing && mayHavePriority(s.Body) {
 		p.Prioritized.Store(base + int64(delta) + 1)
 	}
@@ -342,17 +355,20 @@ func (m *Machine) link(p *Partition, base int64, s *entry.Section) {
 			count = 0
 		}
 	}
+
 	// A Kafka producer's batch already has the time that its response reports.
 	if p.retention.LogAppendTime && record.Attributes(s.Body)&record.AttrLogAppendTime == 0 {
 		p.Log.LinkWithAppendTime(base, m.body, s.Off, len(s.Body), delta)
 	} else {
 		p.Log.Link(base, m.body, s.Off, len(s.Body), delta, record.MaxTimestamp(s.Body))
 	}
+
 	p.topic.Published.Add(count)
 	p.topic.Ends.Add(int64(delta) + 1)
 	if p.topic.Bytes.on.Load() {
 		p.topic.Bytes.add(p, s.Body, base+int64(delta)+1)
 	}
+
 	m.Metrics.Records.Add(count)
 	if !p.touched {
 		p.touched = true

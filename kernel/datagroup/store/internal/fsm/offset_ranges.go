@@ -17,52 +17,52 @@ type offsetRanges struct {
 	filled  bool              // last is set
 }
 
-func (l *offsetRanges) len() int {
-	if !l.filled {
+func (rs *offsetRanges) len() int {
+	if !rs.filled {
 		return 0
 	}
-	return len(l.earlier) + 1
+	return len(rs.earlier) + 1
 }
 
-func (l *offsetRanges) at(i int) log.OffsetRange {
-	if i < len(l.earlier) {
-		return l.earlier[i]
+func (rs *offsetRanges) at(i int) log.OffsetRange {
+	if i < len(rs.earlier) {
+		return rs.earlier[i]
 	}
-	return l.last
+	return rs.last
 }
 
 // add appends a range that lies above all others.
-func (l *offsetRanges) add(r log.OffsetRange) {
+func (rs *offsetRanges) add(r log.OffsetRange) {
 	switch {
-	case !l.filled:
-		l.filled = true
-	case l.last.Last+1 == r.First:
-		r.First = l.last.First
+	case !rs.filled:
+		rs.filled = true
+	case rs.last.Last+1 == r.First:
+		r.First = rs.last.First
 	default:
-		l.earlier = append(l.earlier, l.last)
+		rs.earlier = append(rs.earlier, rs.last)
 	}
-	l.last = r
+	rs.last = r
 }
 
 // search returns the index of the first range that ends at or after offset.
-func (l *offsetRanges) search(offset int64) int {
-	return sort.Search(l.len(), func(i int) bool { return l.at(i).Last >= offset })
+func (rs *offsetRanges) search(offset int64) int {
+	return sort.Search(rs.len(), func(i int) bool { return rs.at(i).Last >= offset })
 }
 
 // find returns the range that contains offset.
-func (l *offsetRanges) find(offset int64) (_ log.OffsetRange, ok bool) {
-	i := l.search(offset)
-	if i == l.len() || l.at(i).First > offset {
+func (rs *offsetRanges) find(offset int64) (_ log.OffsetRange, ok bool) {
+	i := rs.search(offset)
+	if i == rs.len() || rs.at(i).First > offset {
 		return log.OffsetRange{}, false
 	}
-	return l.at(i), true
+	return rs.at(i), true
 }
 
 // from yields the ranges, without their offsets below the given one.
-func (l *offsetRanges) from(offset int64) iter.Seq[log.OffsetRange] {
+func (rs *offsetRanges) from(offset int64) iter.Seq[log.OffsetRange] {
 	return func(yield func(log.OffsetRange) bool) {
-		for i := l.search(offset); i < l.len(); i++ {
-			r := l.at(i)
+		for i := rs.search(offset); i < rs.len(); i++ {
+			r := rs.at(i)
 			r.First = max(r.First, offset)
 			if !yield(r) {
 				return
@@ -72,22 +72,22 @@ func (l *offsetRanges) from(offset int64) iter.Seq[log.OffsetRange] {
 }
 
 // dropFront removes the first n ranges.
-func (l *offsetRanges) dropFront(n int) {
+func (rs *offsetRanges) dropFront(n int) {
 	switch {
 	case n <= 0:
-	case n >= l.len():
-		*l = offsetRanges{}
+	case n >= rs.len():
+		*rs = offsetRanges{}
 	default:
-		l.earlier = l.earlier[n:]
+		rs.earlier = rs.earlier[n:]
 	}
 }
 
 // appendTo encodes the number of ranges, and for each its distance from the previous one and its
 // length minus one.
-func (l *offsetRanges) appendTo(b []byte) []byte {
-	b = binary.AppendUvarint(b, uint64(l.len()))
+func (rs *offsetRanges) appendTo(b []byte) []byte {
+	b = binary.AppendUvarint(b, uint64(rs.len()))
 	var previous int64
-	for r := range l.from(0) {
+	for r := range rs.from(0) {
 		b = binary.AppendUvarint(b, uint64(r.First-previous))
 		b = binary.AppendUvarint(b, uint64(r.Last-r.First))
 		previous = r.Last
@@ -95,10 +95,10 @@ func (l *offsetRanges) appendTo(b []byte) []byte {
 	return b
 }
 
-func decodeOffsetRanges(d *entry.Decoder) (l offsetRanges) {
+func decodeOffsetRanges(d *entry.Decoder) (rs offsetRanges) {
 	for n := d.CountOf(2); n > 0 && d.Err() == nil; n-- {
-		first := d.ToOffset(uint64(l.last.Last) + uint64(d.Offset()))
-		l.add(log.OffsetRange{First: first, Last: d.ToOffset(uint64(first) + uint64(d.Offset()))})
+		first := d.ToOffset(uint64(rs.last.Last) + uint64(d.Offset()))
+		rs.add(log.OffsetRange{First: first, Last: d.ToOffset(uint64(first) + uint64(d.Offset()))})
 	}
-	return l
+	return rs
 }

@@ -57,17 +57,19 @@ func (o *Outcomes) Excluded(from int64) iter.Seq[log.OffsetRange] {
 		if o == nil {
 			return
 		}
+
 		a := o.aborted.search(from)
 		c := o.commits.search(from)
 		for a < o.aborted.len() || c < o.commits.len() {
 			var r log.OffsetRange
-			if c == o.commits.len() || a < o.aborted.len() && o.aborted.at(a).First < o.commits.at(c).First {
+			if c == o.commits.len() || (a < o.aborted.len() && o.aborted.at(a).First < o.commits.at(c).First) {
 				r = o.aborted.at(a)
 				a++
 			} else {
 				r = o.commits.at(c)
 				c++
 			}
+
 			r.First = max(r.First, from)
 			if !yield(r) {
 				return

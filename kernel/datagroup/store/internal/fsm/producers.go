@@ -54,6 +54,7 @@ func (m *Machine) ForgetProducersCommands(now time.Time) (commands [][]byte) {
 			commands = append(commands, encodeCommand(cmdForgetProducers, c))
 		}
 	}
+
 	all := func(*account.Account) bool { return true }
 	add(m.producers.Idle(now.Add(-producerRetention-expirySlack).UnixMilli(), all), producerRetention, false)
 	isShort := func(a *account.Account) bool { return a.Room(account.Producers) < lowRoom }

@@ -70,7 +70,7 @@ var (
 	// ErrNotEmpty is the result of a MarkCommand whose partitions have grown.
 	ErrNotEmpty = &kernel.Error{Code: kernel.CodePrecondition, Detail: "the queue is not empty"}
 	// ErrFenced is the result of a command or batch from an earlier epoch of its session.
-	ErrFenced = kernel.Errorf(kernel.CodeFenced, "", "", "the session was taken over by another connection")
+	ErrFenced = kernel.NewError(kernel.CodeFenced, "the session was taken over by another connection")
 )
 
 // ShareGroupNotFound returns the CodeNotFound error for a share group.

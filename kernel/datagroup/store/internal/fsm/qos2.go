@@ -68,7 +68,7 @@ func (m *Machine) applyQoS2(d *entry.Decoder) {
 // earlier term: a session's record may have gone to another consumer since, or a group may
 // need the records to be compacted. The entry's waiters then get an unknown outcome.
 func (m *Machine) outdated(command []byte) bool {
-	if m.reader.Term == m.entry.Term || len(command) == 0 || command[0] != cmdQoS2 && command[0] != cmdCompact {
+	if m.reader.Term == m.entry.Term || len(command) == 0 || (command[0] != cmdQoS2 && command[0] != cmdCompact) {
 		return false
 	}
 	if m.proposal != nil {
@@ -79,14 +79,15 @@ func (m *Machine) outdated(command []byte) bool {
 
 func (m *Machine) applyQoS2Op(session string, d *entry.Decoder) {
 	op, id := d.Byte(), d.QoS2ID()
-	l := m.packetIDs[session]
+	t := m.packetIDs[session]
 	var old *qos2Delivery
-	if l != nil {
-		old = l.deliveries[id.PacketID]
+	if t != nil {
+		old = t.deliveries[id.PacketID]
 	}
 	if op != OpBind && old != nil && old.Count != id.Count {
 		old = nil // stale: the packet ID was reused
 	}
+
 	switch op {
 	case OpBind:
 		epoch := d.Uint()
@@ -109,7 +110,7 @@ func (m *Machine) applyQoS2Op(session string, d *entry.Decoder) {
 		case IsAbandonedName(session):
 			m.unbindAbandoned(session, id.PacketID)
 		default:
-			delete(l.deliveries, id.PacketID)
+			delete(t.deliveries, id.PacketID)
 			m.abandon(session, old)
 		}
 	default:
@@ -117,11 +118,11 @@ func (m *Machine) applyQoS2Op(session string, d *entry.Decoder) {
 	}
 }
 
-func (l *packetIDTable) addDelivery(p *qos2Delivery) {
-	if l.deliveries == nil {
-		l.deliveries = make(map[uint16]*qos2Delivery)
+func (t *packetIDTable) addDelivery(p *qos2Delivery) {
+	if t.deliveries == nil {
+		t.deliveries = make(map[uint16]*qos2Delivery)
 	}
-	l.deliveries[p.PacketID] = p
+	t.deliveries[p.PacketID] = p
 }
 
 // notifyBound informs the shard of a binding. If the group is gone, only the packet ID
@@ -150,19 +151,21 @@ func (m *Machine) unbind(p *qos2Delivery) {
 
 // forget deletes a session's packet ID table and abandons its bound records.
 func (m *Machine) forget(session string) {
-	l := m.packetIDs[session]
-	if l == nil {
+	t := m.packetIDs[session]
+	if t == nil {
 		return
 	}
+
 	delete(m.packetIDs, session)
 	var held []*ShareGroup
-	for _, packetID := range slices.Sorted(maps.Keys(l.deliveries)) {
-		p := l.deliveries[packetID]
+	for _, packetID := range slices.Sorted(maps.Keys(t.deliveries)) {
+		p := t.deliveries[packetID]
 		if g := m.groups[p.group]; g != nil && !p.taken && !slices.Contains(held, g) {
 			held = append(held, g)
 		}
 		m.abandon(session, p)
 	}
+
 	for _, g := range held { // after the records have left the session's holders
 		m.emit(g.topic, Event{Kind: EventForgotten, Group: g, Session: session})
 	}
@@ -174,8 +177,9 @@ func (m *Machine) dropQoS2(g *ShareGroup) {
 	if g.boundCount == 0 {
 		return
 	}
-	for name, l := range m.packetIDs {
-		for packetID, p := range l.deliveries {
+
+	for name, t := range m.packetIDs {
+		for packetID, p := range t.deliveries {
 			switch {
 			case p.group != g.ID:
 			case IsAbandonedName(name):
@@ -193,11 +197,13 @@ func (m *Machine) dropQoS2(g *ShareGroup) {
 func (m *Machine) QoS2Deliveries(session string) []kernel.QoS2Delivery {
 	m.Lock()
 	defer m.Unlock()
-	l := m.packetIDs[session]
-	if l == nil {
+
+	t := m.packetIDs[session]
+	if t == nil {
 		return nil
 	}
-	list := slices.SortedFunc(maps.Values(l.deliveries), func(a, b *qos2Delivery) int { return cmp.Compare(a.Count, b.Count) })
+
+	list := slices.SortedFunc(maps.Values(t.deliveries), func(a, b *qos2Delivery) int { return cmp.Compare(a.Count, b.Count) })
 	out := make([]kernel.QoS2Delivery, len(list))
 	for i, p := range list {
 		out[i] = kernel.QoS2Delivery{QoS2ID: p.QoS2ID, Received: p.taken, Offset: p.offset}
@@ -211,20 +217,21 @@ func (m *Machine) QoS2Deliveries(session string) []kernel.QoS2Delivery {
 }
 
 // appendQoS2 encodes all outbound deliveries by session and packet ID.
-func (ls packetIDTables) appendQoS2(b []byte) []byte {
+func (ts packetIDTables) appendQoS2(b []byte) []byte {
 	var with []string
-	for session, l := range ls {
-		if len(l.deliveries) > 0 {
+	for session, t := range ts {
+		if len(t.deliveries) > 0 {
 			with = append(with, session)
 		}
 	}
+
 	slices.Sort(with)
 	b = binary.AppendUvarint(b, uint64(len(with)))
 	for _, session := range with {
-		l := ls[session]
-		b = binary.AppendUvarint(codec.AppendString(b, session), uint64(len(l.deliveries)))
-		for _, packetID := range slices.Sorted(maps.Keys(l.deliveries)) {
-			p := l.deliveries[packetID]
+		t := ts[session]
+		b = binary.AppendUvarint(codec.AppendString(b, session), uint64(len(t.deliveries)))
+		for _, packetID := range slices.Sorted(maps.Keys(t.deliveries)) {
+			p := t.deliveries[packetID]
 			b = binary.AppendUvarint(b, uint64(packetID))
 			b = binary.AppendUvarint(b, p.Count)
 			b = binary.AppendUvarint(b, uint64(p.group))
@@ -239,14 +246,14 @@ func (ls packetIDTables) appendQoS2(b []byte) []byte {
 func (m *Machine) decodeQoS2(d *entry.Decoder) {
 	for n := d.CountOf(3); n > 0 && d.Err() == nil; n-- {
 		session := d.String()
-		l := m.packetIDs.of(session)
+		t := m.packetIDs.of(session)
 		for k := d.CountOf(6); k > 0 && d.Err() == nil; k-- {
 			p := &qos2Delivery{
 				QoS2ID: d.QoS2ID(), group: ShareGroupID(d.Uint()), part: PartitionID(d.Uint()),
 				offset: d.Offset(), taken: d.Bool(),
 			}
 			if d.Err() == nil {
-				l.addDelivery(p)
+				t.addDelivery(p)
 				m.notifyBound(session, p)
 				if p.taken && IsAbandonedName(session) {
 					m.unbindAbandoned(session, p.PacketID)
@@ -271,10 +278,10 @@ func (m *Machine) abandon(session string, p *qos2Delivery) {
 
 // unbindAbandoned ends an abandoned delivery.
 func (m *Machine) unbindAbandoned(name string, packetID uint16) {
-	l := m.packetIDs[name]
-	m.unbind(l.deliveries[packetID])
-	delete(l.deliveries, packetID)
-	if len(l.deliveries) == 0 {
+	t := m.packetIDs[name]
+	m.unbind(t.deliveries[packetID])
+	delete(t.deliveries, packetID)
+	if len(t.deliveries) == 0 {
 		delete(m.packetIDs, name)
 	}
 }

@@ -31,69 +31,69 @@ type packetIDTable struct {
 type packetIDTables map[string]*packetIDTable
 
 // epoch returns 0 for a missing session, which fences every attachment.
-func (ls packetIDTables) epoch(session string) uint64 {
-	if l := ls[session]; l != nil {
-		return l.epoch
+func (ts packetIDTables) epoch(session string) uint64 {
+	if t := ts[session]; t != nil {
+		return t.epoch
 	}
 	return 0
 }
 
-func (ls packetIDTables) of(session string) *packetIDTable {
-	l := ls[session]
-	if l == nil {
-		l = &packetIDTable{}
-		ls[session] = l
+func (ts packetIDTables) of(session string) *packetIDTable {
+	t := ts[session]
+	if t == nil {
+		t = &packetIDTable{}
+		ts[session] = t
 	}
-	return l
+	return t
 }
 
 // appendTo encodes all, by session.
-func (ls packetIDTables) appendTo(b []byte) []byte {
-	b = binary.AppendUvarint(b, uint64(len(ls)))
-	for _, session := range slices.Sorted(maps.Keys(ls)) {
-		b = ls[session].appendTo(codec.AppendString(b, session))
+func (ts packetIDTables) appendTo(b []byte) []byte {
+	b = binary.AppendUvarint(b, uint64(len(ts)))
+	for _, session := range slices.Sorted(maps.Keys(ts)) {
+		b = ts[session].appendTo(codec.AppendString(b, session))
 	}
 	return b
 }
 
-func (l *packetIDTable) appendTo(b []byte) []byte {
-	b = binary.AppendUvarint(binary.AppendUvarint(b, l.epoch), l.sequence)
-	b = binary.AppendUvarint(b, uint64(len(l.used)))
-	for _, packetID := range slices.Sorted(maps.Keys(l.used)) {
+func (t *packetIDTable) appendTo(b []byte) []byte {
+	b = binary.AppendUvarint(binary.AppendUvarint(b, t.epoch), t.sequence)
+	b = binary.AppendUvarint(b, uint64(len(t.used)))
+	for _, packetID := range slices.Sorted(maps.Keys(t.used)) {
 		b = binary.AppendUvarint(b, uint64(packetID))
-		b = binary.AppendUvarint(b, l.used[packetID])
+		b = binary.AppendUvarint(b, t.used[packetID])
 	}
 	return b
 }
 
-func (ls packetIDTables) decode(d *entry.Decoder) {
+func (ts packetIDTables) decode(d *entry.Decoder) {
 	for n := d.CountOf(3); n > 0 && d.Err() == nil; n-- {
-		l := ls.of(d.String())
-		l.decode(d)
+		t := ts.of(d.String())
+		t.decode(d)
 	}
 }
 
-func (l *packetIDTable) decode(d *entry.Decoder) {
-	l.epoch, l.sequence = d.Uint(), d.Uint()
+func (t *packetIDTable) decode(d *entry.Decoder) {
+	t.epoch, t.sequence = d.Uint(), d.Uint()
 	for n := d.CountOf(2); n > 0 && d.Err() == nil; n-- {
 		packetID := d.PacketID()
-		l.use(packetID, d.Uint())
+		t.use(packetID, d.Uint())
 	}
 }
 
-func (l *packetIDTable) use(packetID uint16, parts uint64) {
-	if l.used == nil {
-		l.used = make(map[uint16]uint64)
+func (t *packetIDTable) use(packetID uint16, parts uint64) {
+	if t.used == nil {
+		t.used = make(map[uint16]uint64)
 	}
-	l.used[packetID] = parts
+	t.used[packetID] = parts
 }
 
-func (l *packetIDTable) release(d *entry.Decoder) {
+func (t *packetIDTable) release(d *entry.Decoder) {
 	for n := d.CountOf(1); n > 0 && d.Err() == nil; n-- {
-		delete(l.used, d.PacketID())
+		delete(t.used, d.PacketID())
 	}
-	if len(l.used) == 0 {
-		l.used = nil // a map does not shrink
+	if len(t.used) == 0 {
+		t.used = nil // a map does not shrink
 	}
 }
 
@@ -111,6 +111,7 @@ func UpdateCommand(session string, epoch uint64, u SessionUpdate) []byte {
 	for _, n := range u.Release {
 		b = binary.AppendUvarint(b, uint64(n))
 	}
+
 	for _, id := range u.Complete {
 		b = AppendQoS2Op(b, OpComplete, id)
 	}
@@ -138,16 +139,18 @@ func (m *Machine) fenceSession(d *entry.Decoder) (res CommandResult) {
 	if d.Err() != nil {
 		return res
 	}
+
 	session := string(c.Session)
 	current := m.packetIDs.epoch(session)
 	if current > c.Epoch {
 		return CommandResult{Err: ErrFenced}
 	}
+
 	if current < c.FirstEpoch {
 		m.forget(session)
 	}
-	if l := m.packetIDs.of(session); l.epoch != c.Epoch {
-		l.epoch, l.sequence = c.Epoch, 0
+	if t := m.packetIDs.of(session); t.epoch != c.Epoch {
+		t.epoch, t.sequence = c.Epoch, 0
 	}
 	return res
 }
@@ -170,12 +173,14 @@ func (m *Machine) updateSession(d *entry.Decoder) (res CommandResult) {
 	if m.packetIDs.epoch(session) != epoch {
 		return CommandResult{Err: ErrFenced}
 	}
-	l, sequence := m.packetIDs.of(session), d.Uint()
-	if sequence != 0 && sequence <= l.sequence {
+
+	t, sequence := m.packetIDs.of(session), d.Uint()
+	if sequence != 0 && sequence <= t.sequence {
 		return res
 	}
-	l.sequence = max(l.sequence, sequence)
-	l.release(d)
+
+	t.sequence = max(t.sequence, sequence)
+	t.release(d)
 	for len(d.B) > 0 && d.Err() == nil {
 		m.applyQoS2Op(session, d)
 	}
@@ -193,15 +198,15 @@ func (m *Machine) admitKey() (ok bool, err error) {
 	if m.packetIDs.epoch(key.Session) != key.Epoch {
 		return false, ErrFenced
 	}
-	l, part := m.packetIDs.of(key.Session), uint64(1)<<key.Part
-	parts := l.used[key.PacketID]
-	l.use(key.PacketID, parts|part)
+	t, part := m.packetIDs.of(key.Session), uint64(1)<<key.Part
+	parts := t.used[key.PacketID]
+	t.use(key.PacketID, parts|part)
 	return parts&part == 0, nil
 }
 
 // checkKey rejects a key that cannot be logged.
-func checkKey(o *kernel.IdempotencyKey) error {
-	if o.Session == "" || len(o.Session) > maxSession {
+func checkKey(k *kernel.IdempotencyKey) error {
+	if k.Session == "" || len(k.Session) > maxSession {
 		return fmt.Errorf("%w: invalid QoS 2 packet ID section", entry.ErrFormat)
 	}
 	return nil
@@ -219,8 +224,8 @@ func (m *Machine) IsFenced(session string, epoch uint64) bool {
 func (m *Machine) PacketIDs(session string) map[uint16]uint64 {
 	m.Lock()
 	defer m.Unlock()
-	if l := m.packetIDs[session]; l != nil {
-		return maps.Clone(l.used)
+	if t := m.packetIDs[session]; t != nil {
+		return maps.Clone(t.used)
 	}
 	return nil
 }

@@ -77,7 +77,7 @@ func (g *groupSnapshot) spec() ShareGroupSpec {
 
 // Snapshot copies the tables. The caller must exclude Apply.
 func (m *Machine) Snapshot() *Snapshot {
-	f := &Snapshot{
+	s := &Snapshot{
 		topics: make([]topicSnapshot, 0, len(m.topics)),
 		parts:  make([]partitionSnapshot, 0, len(m.parts)),
 		groups: make([]groupSnapshot, 0, len(m.groups)),
@@ -88,34 +88,37 @@ func (m *Machine) Snapshot() *Snapshot {
 			TopicCount:     uint64(len(m.topics)),
 		},
 	}
+
 	for _, t := range m.topics { // a single pass, because publishers wait for it
-		f.topics = append(f.topics, topicSnapshot{t.ID, t.revision, len(f.parts), len(f.groups), len(t.parts), len(t.groups)})
+		s.topics = append(s.topics, topicSnapshot{t.ID, t.revision, len(s.parts), len(s.groups), len(t.parts), len(t.groups)})
 		for _, p := range t.parts {
-			f.parts = append(f.parts, partitionSnapshot{p.ID, p.Index, p.retention, p.tracking()})
+			s.parts = append(s.parts, partitionSnapshot{p.ID, p.Index, p.retention, p.tracking()})
 		}
 		for _, g := range t.groups {
-			f.groups = append(f.groups, groupSnapshot{g, g.spec.Limits, g.limited, g.ttlHistory, g.spec.Owner, g.marks, g.lastConsumer, g.holders})
+			s.groups = append(s.groups, groupSnapshot{g, g.spec.Limits, g.limited, g.ttlHistory, g.spec.Owner, g.marks, g.lastConsumer, g.holders})
 		}
 	}
+
 	var times []byte
-	f.tail, times = m.producers.AppendTo(f.tail)
+	s.tail, times = m.producers.AppendTo(s.tail)
 	if m.senders.Len() > 0 {
-		f.tail = codec.AppendBytes(append(f.tail, partSenders), m.senders.AppendTo(nil))
+		s.tail = codec.AppendBytes(append(s.tail, partSenders), m.senders.AppendTo(nil))
 	}
 	if times != nil {
-		f.tail = codec.AppendBytes(append(f.tail, partProducerTimes), times)
+		s.tail = codec.AppendBytes(append(s.tail, partProducerTimes), times)
 	}
 	if m.split != nil {
-		f.tail = codec.AppendBytes(append(f.tail, partSplit), appendMessage(nil, m.split))
+		s.tail = codec.AppendBytes(append(s.tail, partSplit), appendMessage(nil, m.split))
 	}
-	f.tail = codec.AppendBytes(append(f.tail, partInboundQoS2), m.packetIDs.appendTo(nil))
-	f.tail = codec.AppendBytes(append(f.tail, partOutboundQoS2), m.packetIDs.appendQoS2(nil))
+
+	s.tail = codec.AppendBytes(append(s.tail, partInboundQoS2), m.packetIDs.appendTo(nil))
+	s.tail = codec.AppendBytes(append(s.tail, partOutboundQoS2), m.packetIDs.appendQoS2(nil))
 	if copies := m.packetIDs.appendCopies(nil); copies != nil {
-		f.tail = codec.AppendBytes(append(f.tail, partQoS2Copies), copies)
+		s.tail = codec.AppendBytes(append(s.tail, partQoS2Copies), copies)
 	}
-	f.transactions = m.snapshotTransactions()
-	f.ids = m.ids.Snapshot()
-	return f
+	s.transactions = m.snapshotTransactions()
+	s.ids = m.ids.Snapshot()
+	return s
 }
 
 // tracking copies what the partition knows about expiring and prioritized records. It
@@ -130,40 +133,43 @@ func (p *Partition) tracking() *storepb.PartitionTracking {
 
 // AppendTo encodes the tables; equal machines give equal bytes. It is not safe for
 // concurrent use.
-func (f *Snapshot) AppendTo(b []byte) []byte {
-	slices.SortFunc(f.topics, func(a, b topicSnapshot) int { return slices.Compare(a.id[:], b.id[:]) })
-	w := &rowWriter{b: slices.Grow(b, f.size())}
-	w.write(f.head)
-	for i := range f.topics {
-		t := &f.topics[i]
+func (s *Snapshot) AppendTo(b []byte) []byte {
+	slices.SortFunc(s.topics, func(a, b topicSnapshot) int { return slices.Compare(a.id[:], b.id[:]) })
+	w := &rowWriter{b: slices.Grow(b, s.size())}
+	w.write(s.head)
+
+	for i := range s.topics {
+		t := &s.topics[i]
 		w.writeTopic(t)
 		for k := range t.parts {
-			w.writePartition(&f.parts[t.part+k])
+			w.writePartition(&s.parts[t.part+k])
 		}
 		for k := range t.count {
-			w.writeShareGroup(&f.groups[t.group+k])
+			w.writeShareGroup(&s.groups[t.group+k])
 		}
 	}
-	b = append(w.b, f.tail...)
-	if len(f.transactions) > 0 {
-		b = codec.AppendBytes(append(b, partTransactions), appendTransactionSnapshots(nil, f.transactions))
+
+	b = append(w.b, s.tail...)
+	if len(s.transactions) > 0 {
+		b = codec.AppendBytes(append(b, partTransactions), appendTransactionSnapshots(nil, s.transactions))
 	}
-	if len(f.ids) > 0 {
-		b = codec.AppendBytes(append(b, partIDs), dedup.AppendIDs(nil, f.ids))
+	if len(s.ids) > 0 {
+		b = codec.AppendBytes(append(b, partIDs), dedup.AppendIDs(nil, s.ids))
 	}
 	return b
 }
 
 // size estimates the encoded size generously, to avoid regrowing a large slice.
-func (f *Snapshot) size() int {
-	n := 64 + len(f.tail) + 32*len(f.topics) + 40*len(f.parts) + 32*len(f.groups)
-	for i := range f.parts {
-		if t := f.parts[i].tracking; t != nil {
+func (s *Snapshot) size() int {
+	n := 64 + len(s.tail) + 32*len(s.topics) + 40*len(s.parts) + 32*len(s.groups)
+	for i := range s.parts {
+		if t := s.parts[i].tracking; t != nil {
 			n += 16 + len(t.Arrivals)
 		}
 	}
-	for i := range f.groups {
-		g := &f.groups[i]
+
+	for i := range s.groups {
+		g := &s.groups[i]
 		a := g.share.Address()
 		n += len(a.Tenant) + len(a.Group) + len(a.Topic) + 20*len(g.ttlHistory)
 		if g.limits != nil {
@@ -212,6 +218,7 @@ func (w *rowWriter) writeShareGroup(g *groupSnapshot) {
 		Holders:        convertIDs[uint32](g.holders),
 		LimitsRevision: g.limitsRevision,
 	}
+
 	for _, s := range g.ttlHistory {
 		span := &storepb.TTLSpan{Partition: uint64(s.Partition), End: uint64(s.End), Ttl: int64(s.TTL)}
 		w.shareGroup.TtlHistory = append(w.shareGroup.TtlHistory, span)
@@ -226,13 +233,16 @@ func (m *Machine) Restore(meta checkpoint.Meta, r io.Reader) error {
 	if err != nil {
 		return fmt.Errorf("store: restore checkpoint %s: %w", meta.ID(), err)
 	}
+
 	records, err := m.storage.OpenLog(sv.Manifest)
 	if err != nil {
 		return fmt.Errorf("store: restore checkpoint %s: %w", meta.ID(), err)
 	}
+
 	keyErr := m.Completer.Run(func() error { return m.storage.Keys.Load(sv.Chain, rest, meta.Index) })
 	m.Lock()
 	defer m.Unlock()
+
 	m.storage.Writer.Reset(sv.Manifest)
 	m.Clear()
 	old := m.log
@@ -242,6 +252,7 @@ func (m *Machine) Restore(meta checkpoint.Meta, r io.Reader) error {
 		m.broken = true // the old state is gone
 		return fmt.Errorf("store: restore checkpoint %s: %w", meta.ID(), err)
 	}
+
 	m.storage.Fetcher.Notify()
 	if err := old.Close(); err != nil {
 		m.storage.Logger.Warn().Err(err).Msg("failed to close the segment files replaced by a checkpoint")
@@ -286,6 +297,7 @@ func (m *Machine) Load(sv *snapshot.State) error {
 func (m *Machine) load(sv *snapshot.State) error {
 	m.table.mu.Lock()
 	defer m.table.mu.Unlock()
+
 	d := entry.NewDecoder(sv.Tables)
 	var head storepb.Tables
 	decodeRow(d, &head)
@@ -295,11 +307,13 @@ func (m *Machine) load(sv *snapshot.State) error {
 	for n := head.TopicCount; n > 0 && d.Err() == nil; n-- {
 		m.decodeTopic(d)
 	}
+
 	m.producers.Decode(d, m.time)
 	m.decodeParts(d)
 	if d.Err() != nil {
 		return d.Err()
 	}
+
 	for _, ws := range sv.Windows {
 		g, p := m.groups[ws.Group], m.parts[ws.Partition]
 		if g == nil || p == nil {
@@ -329,6 +343,7 @@ func (m *Machine) decodeTopic(d *entry.Decoder) {
 			d.Fail("partition missing from the manifest")
 			return
 		}
+
 		if t == nil {
 			t = m.newTopic(id, PartitionID(part.Id))
 		}
@@ -338,6 +353,7 @@ func (m *Machine) decodeTopic(d *entry.Decoder) {
 			m.loadTracking(d, p, part.Tracking)
 		}
 	}
+
 	if t == nil {
 		t = m.newTopic(id, 0)
 	}
@@ -368,12 +384,14 @@ func (m *Machine) decodeShareGroup(d *entry.Decoder, t *Topic) {
 	for _, s := range row.TtlHistory {
 		history = append(history, TTLSpan{PartitionID(s.Partition), d.ToOffset(s.End), time.Duration(s.Ttl)})
 	}
+
 	if row.Spec == nil {
 		d.Fail("share group without a spec")
 	}
 	if d.Err() != nil {
 		return
 	}
+
 	spec := toShareGroupSpec(t.ID, row.Spec)
 	limits := spec.Limits
 	spec.Limits = nil // the Dispatcher gets them together with the TTL history
@@ -414,6 +432,7 @@ func (m *Machine) decodeParts(d *entry.Decoder) {
 		default:
 			d.Fail(fmt.Sprintf("unknown checkpoint section %d, probably from a later release", kind))
 		}
+
 		if part.Done() != nil {
 			d.Fail(fmt.Sprintf("malformed checkpoint section %d", kind))
 		}

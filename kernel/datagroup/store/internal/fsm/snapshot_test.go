@@ -22,7 +22,7 @@ func TestSnapshotIsImmutable(t *testing.T) {
 		}
 	}
 	want := m.Snapshot().AppendTo(nil)
-	f := m.Snapshot()
+	s := m.Snapshot()
 	for id := range m.groups {
 		mustApply(t, m, SetOwnerCommand(id, false))
 	}
@@ -31,11 +31,11 @@ func TestSnapshotIsImmutable(t *testing.T) {
 		t.Fatal("setup: the commands did not change the FSM")
 	}
 	for range 2 { // a checkpoint may be retried
-		if !bytes.Equal(want, f.AppendTo(nil)) {
+		if !bytes.Equal(want, s.AppendTo(nil)) {
 			t.Fatal("encoded snapshot differs from the state at which it was taken")
 		}
 	}
-	if room := f.size(); room < len(want) || room > 4*len(want) {
+	if room := s.size(); room < len(want) || room > 4*len(want) {
 		t.Errorf("size estimate = %d, want 1 to 4 times %d", room, len(want))
 	}
 }

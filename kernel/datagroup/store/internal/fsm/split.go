@@ -49,6 +49,7 @@ func SplitCommand(s *Split) []byte {
 	for _, m := range s.Members {
 		c.Members = append(c.Members, &storepb.Split_Member{Id: []byte(m.ID), Address: []byte(m.Address)})
 	}
+
 	for _, t := range s.Topics {
 		topic := &storepb.Split_Topic{Id: t.ID[:]}
 		for _, index := range t.Partitions {
@@ -59,6 +60,7 @@ func SplitCommand(s *Split) []byte {
 		}
 		c.Topics = append(c.Topics, topic)
 	}
+
 	for _, k := range s.Keys {
 		c.Keys = append(c.Keys, &storepb.Split_Keys{Prefix: k.Prefix, NewPrefix: k.NewPrefix, Skip: uint32(k.Skip), Name: k.Name, Slots: k.Slots})
 	}
@@ -93,6 +95,7 @@ func (m *Machine) splitFiles(c *storepb.Split) *snapshot.Split {
 	for _, member := range c.Members {
 		s.Members = append(s.Members, raftgroup.Server{ID: string(member.Id), Address: string(member.Address)})
 	}
+
 	for _, listed := range c.Topics {
 		t := m.topics[kernel.TopicID(listed.Id)]
 		if t == nil {
@@ -104,6 +107,7 @@ func (m *Machine) splitFiles(c *storepb.Split) *snapshot.Split {
 			}
 		}
 	}
+
 	for _, k := range c.Keys {
 		s.Keys = append(s.Keys, kvstate.Selector{Prefix: k.Prefix, NewPrefix: k.NewPrefix, Skip: int(k.Skip), Name: k.Name, Slots: k.Slots})
 	}
@@ -116,14 +120,17 @@ func (m *Machine) requestSplit(d *entry.Decoder) (res CommandResult) {
 	if d.Err() != nil {
 		return res
 	}
+
 	known := make(map[uint64]bool)
 	for _, id := range slices.Concat(c.OmittedSegments, c.CopiedSegments) {
 		known[id] = true
 	}
+
 	uncopied := slices.ContainsFunc(m.log.RemoteSegments(), func(r log.RemoteSegment) bool { return !known[r.ID] })
 	if uncopied || m.reader.Term != m.entry.Term || c.Group <= max(m.Group, m.split.GetGroup()) || m.storage.Writer == nil {
 		return CommandResult{Err: errSplitOutdated}
 	}
+
 	c.Term = m.entry.Term
 	c.Divided = false
 	m.splitDue = c
@@ -189,6 +196,7 @@ func (m *Machine) dropPartitions(t *Topic, selected func(*Partition) bool) {
 		m.dropTopic(t.ID)
 		return
 	}
+
 	m.table.mu.Lock()
 	t.parts = kept
 	for _, p := range dropped {
@@ -196,6 +204,7 @@ func (m *Machine) dropPartitions(t *Topic, selected func(*Partition) bool) {
 		delete(m.compacted, p.ID)
 	}
 	m.table.mu.Unlock()
+
 	for _, p := range dropped {
 		t.Ends.Add(-p.Log.End())
 		if p.transactions != nil {
@@ -224,23 +233,24 @@ func (m *Machine) renameCopies(topics []*storepb.Split_Topic) {
 func (m *Machine) divideQoS2(group uint32, foreign func(*Partition) bool) {
 	isNew := group == m.Group
 	for _, name := range slices.Sorted(maps.Keys(m.packetIDs)) {
-		l := m.packetIDs[name]
-		for _, packetID := range slices.Sorted(maps.Keys(l.deliveries)) {
-			delivery := l.deliveries[packetID]
-			if p := m.parts[delivery.part]; p == nil && isNew || p != nil && foreign(p) {
+		t := m.packetIDs[name]
+		for _, packetID := range slices.Sorted(maps.Keys(t.deliveries)) {
+			delivery := t.deliveries[packetID]
+			if p := m.parts[delivery.part]; (p == nil && isNew) || (p != nil && foreign(p)) {
 				m.unbind(delivery)
-				delete(l.deliveries, packetID)
+				delete(t.deliveries, packetID)
 			}
 		}
+
 		switch {
 		case IsAbandonedName(name):
-			if len(l.deliveries) == 0 {
+			if len(t.deliveries) == 0 {
 				delete(m.packetIDs, name)
 			}
 		case isNew:
-			l.copies = nil
+			t.copies = nil
 		default:
-			l.copies = append(l.copies, group)
+			t.copies = append(t.copies, group)
 		}
 	}
 }
@@ -249,35 +259,36 @@ func (m *Machine) divideQoS2(group uint32, foreign func(*Partition) bool) {
 func (m *Machine) SessionCopies(session string) []uint32 {
 	m.Lock()
 	defer m.Unlock()
-	if l := m.packetIDs[session]; l != nil {
-		return slices.Clone(l.copies)
+	if t := m.packetIDs[session]; t != nil {
+		return slices.Clone(t.copies)
 	}
 	return nil
 }
 
 // appendCopies encodes the copies of the tables that have any, by session.
-func (ls packetIDTables) appendCopies(b []byte) []byte {
+func (ts packetIDTables) appendCopies(b []byte) []byte {
 	var with []string
-	for session, l := range ls {
-		if len(l.copies) > 0 {
+	for session, t := range ts {
+		if len(t.copies) > 0 {
 			with = append(with, session)
 		}
 	}
+
 	slices.Sort(with)
 	for _, session := range with {
-		b = codec.AppendUint(codec.AppendString(b, session), uint64(len(ls[session].copies)))
-		for _, group := range ls[session].copies {
+		b = codec.AppendUint(codec.AppendString(b, session), uint64(len(ts[session].copies)))
+		for _, group := range ts[session].copies {
 			b = codec.AppendUint(b, uint64(group))
 		}
 	}
 	return b
 }
 
-func (ls packetIDTables) decodeCopies(d *entry.Decoder) {
+func (ts packetIDTables) decodeCopies(d *entry.Decoder) {
 	for len(d.B) > 0 && d.Err() == nil {
-		l := ls.of(d.String())
+		t := ts.of(d.String())
 		for n := d.CountOf(1); n > 0; n-- {
-			l.copies = append(l.copies, uint32(d.Uint()))
+			t.copies = append(t.copies, uint32(d.Uint()))
 		}
 	}
 }

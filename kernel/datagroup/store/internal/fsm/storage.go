@@ -35,6 +35,7 @@ func (m *Machine) merge(d *entry.Decoder) {
 	if len(c.Losses) > 0 && len(c.Segments) != 1 {
 		d.Fail("losses need exactly one segment")
 	}
+
 	due := &dueMerge{segments: c.Segments}
 	for _, encoded := range c.Losses {
 		loss := log.Loss{Partition: encoded.Partition, Ranges: toRanges(d, encoded.Ranges)}
@@ -43,6 +44,7 @@ func (m *Machine) merge(d *entry.Decoder) {
 		}
 		due.losses = append(due.losses, loss)
 	}
+
 	if d.Err() == nil {
 		m.mergeDue = due
 	}
@@ -76,6 +78,7 @@ func toRanges(d *entry.Decoder, distances []uint64) (ranges []log.OffsetRange) {
 		d.Fail("incomplete offset range")
 		return nil
 	}
+
 	var last int64
 	for i := 0; i < len(distances); i += 2 {
 		r := log.OffsetRange{First: last + int64(distances[i])}
@@ -109,6 +112,7 @@ func (m *Machine) startFiles() {
 	case m.compactDue != nil:
 		m.startMerge(m.log.Compact(index, *m.compactDue), nil, PartitionID(m.compactDue.Partition))
 	}
+
 	m.flushDue = false
 	m.mergeDue = nil
 	m.compactDue = nil
@@ -122,6 +126,7 @@ func (m *Machine) beginFlush() {
 	if m.storage.Writer == nil {
 		return
 	}
+
 	if m.splitDue != nil {
 		m.split = m.splitDue
 	}

@@ -42,100 +42,100 @@ const ttlMarks = 1024
 func (s timeScale) step() int64 { return s.shortest/int64(s.marks/2) + 1 }
 
 // reset treats all existing records as appended at now.
-func (x *TimeIndex) reset(now int64) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	x.marks, x.last = nil, now
+func (ti *TimeIndex) reset(now int64) {
+	ti.mu.Lock()
+	defer ti.mu.Unlock()
+	ti.marks, ti.last = nil, now
 }
 
 // append notes that the records from offset on are appended at now. It must be
 // called before they become readable.
-func (x *TimeIndex) append(now, offset int64, s timeScale) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	if step := s.step(); offset > 0 && now/step != x.last/step {
-		if len(x.marks) >= s.marks {
-			x.compact(now, s)
+func (ti *TimeIndex) append(now, offset int64, s timeScale) {
+	ti.mu.Lock()
+	defer ti.mu.Unlock()
+	if step := s.step(); offset > 0 && now/step != ti.last/step {
+		if len(ti.marks) >= s.marks {
+			ti.compact(now, s)
 		}
-		x.marks = append(x.marks, timeMark{x.last, offset})
+		ti.marks = append(ti.marks, timeMark{ti.last, offset})
 	}
-	x.last = now
+	ti.last = now
 }
 
 // compact frees at least a quarter of the marks. It first merges those beyond
 // the longest age. If that is not enough, it merges marks that are close together
 // relative to their age, which keeps the relative error similar for all ages.
-func (x *TimeIndex) compact(now int64, s timeScale) {
-	x.marks = slices.Delete(x.marks, 0, max(x.firstAfter(now-s.longest)-1, 0))
-	for fraction := int64(s.marks / 2); len(x.marks) > s.marks*3/4; fraction /= 2 {
-		kept, newest := x.marks[:1], len(x.marks)-1
+func (ti *TimeIndex) compact(now int64, s timeScale) {
+	ti.marks = slices.Delete(ti.marks, 0, max(ti.firstAfter(now-s.longest)-1, 0))
+	for fraction := int64(s.marks / 2); len(ti.marks) > s.marks*3/4; fraction /= 2 {
+		kept, newest := ti.marks[:1], len(ti.marks)-1
 		for i := 1; i < newest; i++ {
-			next := x.marks[i+1].time
+			next := ti.marks[i+1].time
 			if merged := next - kept[len(kept)-1].time; merged*fraction > max(now-next, s.shortest) {
-				kept = append(kept, x.marks[i])
+				kept = append(kept, ti.marks[i])
 			}
 		}
-		x.marks = append(kept, x.marks[newest])
+		ti.marks = append(kept, ti.marks[newest])
 	}
 }
 
-// firstAfter returns the index of the first mark later than time. x.mu is held.
-func (x *TimeIndex) firstAfter(time int64) int {
-	return sort.Search(len(x.marks), func(i int) bool { return x.marks[i].time > time })
+// firstAfter returns the index of the first mark later than time. ti.mu is held.
+func (ti *TimeIndex) firstAfter(time int64) int {
+	return sort.Search(len(ti.marks), func(i int) bool { return ti.marks[i].time > time })
 }
 
-// firstAbove returns the index of the first mark above offset. x.mu is held.
-func (x *TimeIndex) firstAbove(offset int64) int {
-	return sort.Search(len(x.marks), func(i int) bool { return x.marks[i].offset > offset })
+// firstAbove returns the index of the first mark above offset. ti.mu is held.
+func (ti *TimeIndex) firstAbove(offset int64) int {
+	return sort.Search(len(ti.marks), func(i int) bool { return ti.marks[i].offset > offset })
 }
 
 // Before returns the offset below which all records were appended at or before
 // time, or MaxInt64 if all were. The answer covers only records that the caller
 // saw before the call.
-func (x *TimeIndex) Before(time int64) int64 {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	if x.last <= time {
+func (ti *TimeIndex) Before(time int64) int64 {
+	ti.mu.Lock()
+	defer ti.mu.Unlock()
+	if ti.last <= time {
 		return math.MaxInt64
 	}
-	if i := x.firstAfter(time); i > 0 {
-		return x.marks[i-1].offset
+	if i := ti.firstAfter(time); i > 0 {
+		return ti.marks[i-1].offset
 	}
 	return 0
 }
 
 // At returns the latest time at which the record at offset can have been appended.
-func (x *TimeIndex) At(offset int64) int64 {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	if i := x.firstAbove(offset); i < len(x.marks) {
-		return x.marks[i].time
+func (ti *TimeIndex) At(offset int64) int64 {
+	ti.mu.Lock()
+	defer ti.mu.Unlock()
+	if i := ti.firstAbove(offset); i < len(ti.marks) {
+		return ti.marks[i].time
 	}
-	return x.last
+	return ti.last
 }
 
 // trim drops the marks of records below start.
-func (x *TimeIndex) trim(start int64) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	x.marks = slices.Delete(x.marks, 0, x.firstAbove(start))
+func (ti *TimeIndex) trim(start int64) {
+	ti.mu.Lock()
+	defer ti.mu.Unlock()
+	ti.marks = slices.Delete(ti.marks, 0, ti.firstAbove(start))
 }
 
-func (x *TimeIndex) appendTo(dst []byte) []byte {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	dst = binary.AppendVarint(dst, x.last)
-	dst = binary.AppendUvarint(dst, uint64(len(x.marks)))
-	for _, m := range x.marks {
+func (ti *TimeIndex) appendTo(dst []byte) []byte {
+	ti.mu.Lock()
+	defer ti.mu.Unlock()
+	dst = binary.AppendVarint(dst, ti.last)
+	dst = binary.AppendUvarint(dst, uint64(len(ti.marks)))
+	for _, m := range ti.marks {
 		dst = binary.AppendVarint(dst, m.time)
 		dst = binary.AppendUvarint(dst, uint64(m.offset))
 	}
 	return dst
 }
 
-func (x *TimeIndex) decode(d *entry.Decoder, maxMarks int) {
-	x.last = d.Int()
+func (ti *TimeIndex) decode(d *entry.Decoder, maxMarks int) {
+	ti.last = d.Int()
 	for n := d.UpTo(maxMarks); n > 0 && d.Err() == nil; n-- {
-		x.marks = append(x.marks, timeMark{d.Int(), d.Offset()})
+		ti.marks = append(ti.marks, timeMark{d.Int(), d.Offset()})
 	}
 }

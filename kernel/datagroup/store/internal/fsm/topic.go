@@ -18,6 +18,7 @@ func (m *Machine) createPartitions(d *entry.Decoder) (res CommandResult) {
 	for i, p := range c.Partitions {
 		specs[i] = toPartitionSpec(d, p)
 	}
+
 	if d.Err() != nil {
 		return res
 	}
@@ -25,8 +26,10 @@ func (m *Machine) createPartitions(d *entry.Decoder) (res CommandResult) {
 	if t == nil {
 		t = m.newTopic(id, m.nextPartition)
 	}
+
 	m.table.mu.Lock()
 	defer m.table.mu.Unlock()
+
 	m.topics[id] = t
 	t.revision = max(t.revision, c.Revision)
 	for _, s := range specs {
@@ -88,20 +91,24 @@ func (m *Machine) dropTopic(id kernel.TopicID) {
 	if t == nil {
 		return
 	}
+
 	m.table.mu.Lock()
 	delete(m.topics, id)
 	for _, p := range t.parts {
 		delete(m.parts, p.ID)
 		delete(m.compacted, p.ID)
 	}
+
 	for _, g := range t.groups {
 		m.dropQoS2(g)
 		delete(m.groups, g.ID)
 		delete(m.names, groupName{id, g.spec.Address.Group})
 	}
+
 	groups := t.groups
 	t.groups = nil
 	m.table.mu.Unlock()
+
 	for _, p := range t.parts {
 		m.releasePartition(p)
 	}
@@ -136,11 +143,14 @@ func (m *Machine) setRetention(d *entry.Decoder) (res CommandResult) {
 		res.Err = kernel.Errorf(kernel.CodeNotFound, "topic", id.String(), "not found in the data group")
 		return res
 	}
+
 	if c.Revision < t.revision {
 		return res // overtaken by a later command
 	}
+
 	m.table.mu.Lock()
 	defer m.table.mu.Unlock()
+
 	t.revision = c.Revision
 	for _, p := range t.parts {
 		p.retention = r
@@ -159,6 +169,7 @@ func (m *Machine) createGroup(d *entry.Decoder) (res CommandResult) {
 	for _, s := range c.Starts {
 		offsets[toPartitionIndex(d, s.PartitionIndex)] = d.ToOffset(s.Offset)
 	}
+
 	t := m.topics[spec.Topic]
 	if d.Err() != nil {
 		return res
@@ -170,8 +181,10 @@ func (m *Machine) createGroup(d *entry.Decoder) (res CommandResult) {
 	if g := m.names[groupName{spec.Topic, spec.Address.Group}]; g != nil {
 		return CommandResult{IDs: []uint64{uint64(g.ID)}}
 	}
+
 	m.table.mu.Lock()
 	defer m.table.mu.Unlock()
+
 	g := m.addGroup(t, m.nextGroup, spec, c.Revision)
 	m.nextGroup++
 	for _, p := range t.parts {
@@ -185,6 +198,7 @@ func (m *Machine) createGroup(d *entry.Decoder) (res CommandResult) {
 		}
 		m.addWindow(g, p, sharegroup.New(start))
 	}
+
 	if spec.Limits != nil { // measure visits all groups of the topic
 		t.measure(m.time)
 	}
@@ -215,11 +229,13 @@ func (m *Machine) setOwner(d *entry.Decoder) (res CommandResult) {
 	if d.Err() != nil {
 		return res
 	}
+
 	g := m.groups[id]
 	if g == nil {
 		res.Err = ShareGroupNotFound(id)
 		return res
 	}
+
 	m.table.mu.Lock()
 	g.spec.Owner = c.Owner
 	m.table.mu.Unlock()
@@ -232,6 +248,7 @@ func (m *Machine) dropGroup(id ShareGroupID) {
 	if g == nil {
 		return
 	}
+
 	m.dropQoS2(g)
 	m.table.mu.Lock()
 	delete(m.groups, id)
@@ -240,6 +257,7 @@ func (m *Machine) dropGroup(id ShareGroupID) {
 		g.topic.groups = slices.Delete(g.topic.groups, i, i+1)
 	}
 	m.table.mu.Unlock()
+
 	if g.spec.Limits != nil {
 		g.topic.measure(m.time)
 	}
@@ -251,16 +269,19 @@ func (m *Machine) mark(d *entry.Decoder) (res CommandResult) {
 	var c storepb.Mark
 	decodeCommand(d, &c)
 	id := ShareGroupID(c.ShareGroup)
+
 	for _, end := range c.Ends {
 		p := m.parts[PartitionID(end.Partition)]
 		if offset := d.ToOffset(end.Offset); p != nil && p.Log.End() != offset {
 			res.Err = ErrNotEmpty
 		}
 	}
+
 	g := m.groups[id]
 	if g == nil {
 		res.Err = ShareGroupNotFound(id)
 	}
+
 	if d.Err() == nil && res.Err == nil {
 		m.table.mu.Lock()
 		g.marks |= Mark(c.Marks)

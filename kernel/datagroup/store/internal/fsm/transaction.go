@@ -104,12 +104,14 @@ func (m *Machine) addToTransaction(p *Partition, base int64, batch []byte, numbe
 		ts.open[i].offsets.add(offsets)
 		return
 	}
+
 	t := &transaction{
 		Transaction: entry.Transaction{ID: string(id), Number: number},
 		producerID:  record.ProducerID(batch),
 		epoch:       record.ProducerEpoch(batch),
 		start:       m.time,
 	}
+
 	t.offsets.add(offsets)
 	ts.open = append(ts.open, t)
 	p.needed.Store(ts.needed())
@@ -135,11 +137,13 @@ func (m *Machine) writeMarkers(d *entry.Decoder) {
 		d.Fail("malformed control batch")
 		return
 	}
+
 	marker, ok := record.ParseMarker(batch)
 	if !ok {
 		d.Fail("control batch without a marker")
 		return
 	}
+
 	command := &m.reader.Section
 	section := &entry.Section{Body: batch, Off: command.Off + len(command.Body) - len(batch)}
 	for _, target := range c.Targets {
@@ -188,9 +192,11 @@ func (ts *transactions) stabilize(o *Outcomes, stable int64) {
 	if stable == o.Below {
 		return
 	}
+
 	o.Below = stable
 	o.commits.dropFront(o.commits.len() - maxCommitMarkers) // first, so that the windows learn of all new ones
 	slices.SortFunc(ts.excluded, func(a, b excludedRange) int { return cmp.Compare(a.First, b.First) })
+
 	n := 0
 	for ; n < len(ts.excluded) && ts.excluded[n].First < stable; n++ {
 		r := ts.excluded[n]
@@ -210,11 +216,13 @@ func (m *Machine) trimOutcomes(p *Partition) {
 	if o == nil {
 		return
 	}
+
 	aborted := o.aborted.search(p.Log.Start())
 	commits := o.commits.search(p.Log.Start())
 	if aborted+commits == 0 {
 		return
 	}
+
 	next := o.successor(p.Log.End())
 	next.aborted.dropFront(aborted)
 	next.commits.dropFront(commits)

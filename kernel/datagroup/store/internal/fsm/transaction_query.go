@@ -75,6 +75,7 @@ type Producer struct {
 func (m *Machine) Producers(parts []PartitionID) [][]Producer {
 	m.Lock()
 	defer m.Unlock()
+
 	lists := make([][]Producer, len(parts))
 	for i, id := range parts {
 		open := make(map[int64]*OpenTransaction)
@@ -102,13 +103,16 @@ func (m *Machine) Waiting(t *Topic) map[int32]Waiting {
 	if t.Unstable.Load() == 0 {
 		return nil
 	}
+
 	m.Lock()
 	defer m.Unlock()
+
 	waiting := make(map[int32]Waiting)
 	for _, p := range t.parts {
 		if p.transactions == nil {
 			continue
 		}
+
 		stable, o := p.Stable()
 		w := Waiting{Messages: p.Log.End() - stable - o.Above, End: p.Log.End()}
 		for _, open := range p.transactions.open {
@@ -116,6 +120,7 @@ func (m *Machine) Waiting(t *Topic) map[int32]Waiting {
 				w.Messages -= r.Last - r.First + 1
 			}
 		}
+
 		if w.Messages > 0 {
 			waiting[p.Index] = w
 		}

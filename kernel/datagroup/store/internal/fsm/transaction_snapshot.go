@@ -46,6 +46,7 @@ func (ts *transactions) appendTo(b []byte) []byte {
 		b = binary.AppendUvarint(b, uint64(r.Last))
 		b = codec.AppendString(b, r.Subject)
 	}
+
 	b = binary.AppendUvarint(b, uint64(len(ts.excluded)))
 	for _, r := range ts.excluded {
 		b = binary.AppendUvarint(b, uint64(r.First))
@@ -93,6 +94,7 @@ func (m *Machine) decodeTransactions(d *entry.Decoder) {
 		o.commits = decodeOffsetRanges(d)
 		ts := new(transactions)
 		ts.open = decodeTransactionList(d)
+
 		for k := d.CountOf(3); k > 0 && d.Err() == nil; k-- {
 			r := ForwardRange{log.OffsetRange{First: d.Offset(), Last: d.Offset()}, d.String()}
 			if r.Last < r.First {
@@ -100,15 +102,18 @@ func (m *Machine) decodeTransactions(d *entry.Decoder) {
 			}
 			ts.forwarding = append(ts.forwarding, r)
 		}
+
 		for k := d.CountOf(3); k > 0 && d.Err() == nil; k-- {
 			r := excludedRange{log.OffsetRange{First: d.Offset(), Last: d.Offset()}, d.Bool()}
 			ts.excluded = append(ts.excluded, r)
 			o.Above += r.Last - r.First + 1
 		}
+
 		if p == nil || d.Err() != nil {
 			d.Fail("transactions of an unknown partition")
 			return
 		}
+
 		o.limit.Store(ts.firstOpen())
 		ts.unstable = p.Log.End() - o.Stable(p.Log.End())
 		p.topic.Unstable.Add(ts.unstable)

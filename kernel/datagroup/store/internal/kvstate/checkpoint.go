@@ -66,10 +66,12 @@ func ReadChain(r *bufio.Reader) (Chain, error) {
 	if n > MaxChain {
 		return nil, fmt.Errorf("%w: KV state in %d files", entry.ErrFormat, n)
 	}
+
 	b := make([]byte, int(n)*chainItem)
 	if _, err := io.ReadFull(r, b); err != nil {
 		return nil, entry.Truncated(err)
 	}
+
 	c := make(Chain, n)
 	for i := range c {
 		d := entry.NewDecoder(b[i*chainItem:][:chainItem])
@@ -77,7 +79,7 @@ func ReadChain(r *bufio.Reader) (Chain, error) {
 		index := d.Uint64()
 		size := d.Uint64()
 		c[i] = keyfile.Meta{Kind: kind, Index: index, Size: int64(size), Sum: binary.BigEndian.Uint32(d.B)}
-		if (kind == keyfile.Base) != (i == 0) || kind > keyfile.Delta || c[i].Size < 0 || i > 0 && index <= c[i-1].Index {
+		if (kind == keyfile.Base) != (i == 0) || kind > keyfile.Delta || c[i].Size < 0 || (i > 0 && index <= c[i-1].Index) {
 			return nil, fmt.Errorf("%w: chain of KV state", entry.ErrFormat)
 		}
 	}
@@ -87,36 +89,42 @@ func ReadChain(r *bufio.Reader) (Chain, error) {
 // Save writes the changes since the last checkpoint and returns the files for the
 // checkpoint at index. Call Saved once that is durable; otherwise the next Save repeats
 // the work. Keys may be newer than index, because replay is idempotent.
-func (k *State) Save(index uint64) (Chain, error) {
-	if err := k.failed.Load(); err != nil {
+func (s *State) Save(index uint64) (Chain, error) {
+	if err := s.failed.Load(); err != nil {
 		return nil, *err
 	}
-	k.Mu.Lock()
-	defer k.Mu.Unlock()
-	k.taken.merge(k.Dirty.take()) // taken has the keys of a failed checkpoint
-	k.saving = index
-	if k.complete && k.taken.empty() {
-		return k.Chain, nil
+
+	s.Mu.Lock()
+	defer s.Mu.Unlock()
+
+	s.taken.merge(s.Dirty.take()) // taken has the keys of a failed checkpoint
+	s.saving = index
+	if s.complete && s.taken.empty() {
+		return s.Chain, nil
 	}
+
 	kind := keyfile.Delta
-	if k.Chain.full() || k.taken.needsBase() {
+	if s.Chain.full() || s.taken.needsBase() {
 		kind = keyfile.Base
 	}
-	if err := k.fs.MkdirAll(k.Dir); err != nil {
+	if err := s.fs.MkdirAll(s.Dir); err != nil {
 		return nil, fmt.Errorf("store: KV state: %w", err)
 	}
-	w, err := keyfile.Create(k.fs, k.Dir, kind, index)
+
+	w, err := keyfile.Create(s.fs, s.Dir, kind, index)
 	if err != nil {
 		return nil, fmt.Errorf("store: KV state: %w", err)
 	}
+
 	if kind == keyfile.Base {
-		err = k.writeAll(w)
+		err = s.writeAll(w)
 	} else {
-		err = k.writeChanged(w)
+		err = s.writeChanged(w)
 	}
-	if err != nil || w.Count() == 0 && kind == keyfile.Base { // without keys there is no chain
+	if err != nil || (w.Count() == 0 && kind == keyfile.Base) { // without keys there is no chain
 		return nil, errors.Join(err, w.Abort())
 	}
+
 	meta, err := w.Finish()
 	if err != nil {
 		return nil, err
@@ -124,22 +132,22 @@ func (k *State) Save(index uint64) (Chain, error) {
 	if kind == keyfile.Base {
 		return Chain{meta}, nil
 	}
-	return append(k.Chain[:len(k.Chain):len(k.Chain)], meta), nil
+	return append(s.Chain[:len(s.Chain):len(s.Chain)], meta), nil
 }
 
-func (k *State) writeAll(w *keyfile.Writer) error {
-	n := len(k.Prefix)
-	return k.DB.Iterate(k.Prefix, func(key, value []byte, index uint64) error {
+func (s *State) writeAll(w *keyfile.Writer) error {
+	n := len(s.Prefix)
+	return s.DB.Iterate(s.Prefix, func(key, value []byte, index uint64) error {
 		return w.Add(keyfile.Entry{Key: key[n:], Value: value, Index: index})
 	})
 }
 
-func (k *State) writeChanged(w *keyfile.Writer) error {
-	if k.taken.over {
-		return k.scanChanged(w)
+func (s *State) writeChanged(w *keyfile.Writer) error {
+	if s.taken.over {
+		return s.scanChanged(w)
 	}
-	for _, key := range slices.Sorted(maps.Keys(k.taken.keys)) { // equal states give equal files
-		value, index, ok, err := k.DB.Get(k.Key([]byte(key)))
+	for _, key := range slices.Sorted(maps.Keys(s.taken.keys)) { // equal states give equal files
+		value, index, ok, err := s.DB.Get(s.Key([]byte(key)))
 		if err == nil {
 			err = w.Add(keyfile.Entry{Key: []byte(key), Value: value, Index: index, Deleted: !ok})
 		}
@@ -151,10 +159,10 @@ func (k *State) writeChanged(w *keyfile.Writer) error {
 }
 
 // scanChanged finds the written keys by their log indexes, and merges them with the deleted ones.
-func (k *State) scanChanged(w *keyfile.Writer) error {
-	deleted := k.taken.deleted.sorted()
-	err := k.DB.Iterate(k.Prefix, func(key, value []byte, index uint64) error {
-		key = key[len(k.Prefix):]
+func (s *State) scanChanged(w *keyfile.Writer) error {
+	deleted := s.taken.deleted.sorted()
+	err := s.DB.Iterate(s.Prefix, func(key, value []byte, index uint64) error {
+		key = key[len(s.Prefix):]
 		for ; len(deleted) > 0 && bytes.Compare(deleted[0], key) <= 0; deleted = deleted[1:] {
 			if bytes.Equal(deleted[0], key) {
 				continue // written again, or spared by a conditional deletion
@@ -163,11 +171,13 @@ func (k *State) scanChanged(w *keyfile.Writer) error {
 				return err
 			}
 		}
-		if index <= k.since {
+
+		if index <= s.since {
 			return nil
 		}
 		return w.Add(keyfile.Entry{Key: key, Value: value, Index: index})
 	})
+
 	for i := 0; i < len(deleted) && err == nil; i++ {
 		err = w.Add(keyfile.Entry{Key: deleted[i], Deleted: true})
 	}
@@ -176,36 +186,38 @@ func (k *State) scanChanged(w *keyfile.Writer) error {
 
 // Saved says that the checkpoint at index, with the chain that save returned, is
 // durable.
-func (k *State) Saved(chain Chain, index uint64) {
-	k.Mu.Lock()
-	defer k.Mu.Unlock()
-	if k.saving == index { // else another state was loaded meanwhile
-		k.Chain = chain
-		k.complete = true
-		k.since = index
-		k.taken = dirtySet{}
+func (s *State) Saved(chain Chain, index uint64) {
+	s.Mu.Lock()
+	defer s.Mu.Unlock()
+	if s.saving == index { // else another state was loaded meanwhile
+		s.Chain = chain
+		s.complete = true
+		s.since = index
+		s.taken = dirtySet{}
 	}
 }
 
 // Sweep removes the files that no kept checkpoint names.
-func (k *State) Sweep(kept []keyfile.Meta) error {
-	names, err := k.fs.List(k.Dir)
+func (s *State) Sweep(kept []keyfile.Meta) error {
+	names, err := s.fs.List(s.Dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err != nil {
 		return fmt.Errorf("store: KV state: %w", err)
 	}
+
 	named := make(map[string]bool)
 	for _, m := range kept {
 		named[m.Name()] = true
 	}
+
 	removed := false
 	for _, name := range names {
 		if named[name] || !keyfile.IsName(name) {
 			continue
 		}
-		if err := k.fs.Remove(path.Join(k.Dir, name)); err != nil {
+		if err := s.fs.Remove(path.Join(s.Dir, name)); err != nil {
 			return fmt.Errorf("store: KV state: %w", err)
 		}
 		removed = true
@@ -213,54 +225,58 @@ func (k *State) Sweep(kept []keyfile.Meta) error {
 	if !removed {
 		return nil
 	}
-	return k.fs.SyncDir(k.Dir)
+	return s.fs.SyncDir(s.Dir)
 }
 
 // Load replaces all keys with those of a checkpoint, read from the files in chain or,
 // for a checkpoint sent by a peer, from rest.
-func (k *State) Load(chain Chain, rest *bufio.Reader, index uint64) error {
-	k.Mu.Lock()
-	defer k.Mu.Unlock()
-	k.loaded = index
-	if err := k.clear(); err != nil {
+func (s *State) Load(chain Chain, rest *bufio.Reader, index uint64) error {
+	s.Mu.Lock()
+	defer s.Mu.Unlock()
+
+	s.loaded = index
+	if err := s.clear(); err != nil {
 		return err
 	}
-	k.Dirty.take()
-	k.Chain = nil
-	k.complete = false
-	k.since = 0
-	k.taken = dirtySet{}
-	k.saving = 0
+
+	s.Dirty.take()
+	s.Chain = nil
+	s.complete = false
+	s.since = 0
+	s.taken = dirtySet{}
+	s.saving = 0
 	_, err := rest.Peek(1)
 	here := errors.Is(err, io.EOF)
 	if err != nil && !here {
 		return err
 	}
+
 	if here {
-		err = k.loadFiles(chain)
+		err = s.loadFiles(chain)
 	} else {
-		err = k.loadSent(chain, rest)
+		err = s.loadSent(chain, rest)
 	}
 	if err != nil {
 		return err
 	}
+
 	if here { // else the next checkpoint has files of its own
-		k.Chain = chain
-		k.complete = true
-		k.since = index
+		s.Chain = chain
+		s.complete = true
+		s.since = index
 	}
 	return nil
 }
 
 // loadFiles loads the keys of the files that a chain names.
-func (k *State) loadFiles(chain Chain) error {
-	l, err := k.DB.Load(chain.Size(), true)
+func (s *State) loadFiles(chain Chain) error {
+	l, err := s.DB.Load(chain.Size(), true)
 	if err != nil {
 		return err
 	}
-	key := k.Key(nil)
-	err = keyfile.ReadChain(k.fs, k.Dir, chain, func(e keyfile.Entry) error {
-		key = append(key[:len(k.Prefix)], e.Key...)
+	key := s.Key(nil)
+	err = keyfile.ReadChain(s.fs, s.Dir, chain, func(e keyfile.Entry) error {
+		key = append(key[:len(s.Prefix)], e.Key...)
 		return l.Put(key, e.Value, e.Index)
 	})
 	if err != nil {
@@ -270,16 +286,18 @@ func (k *State) loadFiles(chain Chain) error {
 }
 
 // loadSent loads the keys of a chain whose files come one after the other.
-func (k *State) loadSent(chain Chain, rest *bufio.Reader) error {
-	l, err := k.DB.Load(chain.Size(), false)
+func (s *State) loadSent(chain Chain, rest *bufio.Reader) error {
+	l, err := s.DB.Load(chain.Size(), false)
 	if err != nil {
 		return err
 	}
+
 	for _, m := range chain {
-		if err := k.loadFile(l, keyfile.NewReader(rest, m)); err != nil {
+		if err := s.loadFile(l, keyfile.NewReader(rest, m)); err != nil {
 			return errors.Join(err, l.Abort())
 		}
 	}
+
 	if err := l.Finish(); err != nil {
 		return err
 	}
@@ -289,16 +307,16 @@ func (k *State) loadSent(chain Chain, rest *bufio.Reader) error {
 	return nil
 }
 
-func (k *State) loadFile(l *kv.Loader, r *keyfile.Reader) error {
+func (s *State) loadFile(l *kv.Loader, r *keyfile.Reader) error {
 	for {
 		e, ok, err := r.Next()
 		switch {
 		case err != nil || !ok:
 			return err
 		case e.Deleted:
-			err = l.Delete(k.Key(e.Key))
+			err = l.Delete(s.Key(e.Key))
 		default:
-			err = l.Put(k.Key(e.Key), e.Value, e.Index)
+			err = l.Put(s.Key(e.Key), e.Value, e.Index)
 		}
 		if err != nil {
 			return err

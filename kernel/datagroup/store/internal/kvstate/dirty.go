@@ -43,6 +43,7 @@ type dirtySet struct {
 func (d *dirtyKeys) add(writes []kernel.KV) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	s := &d.set
 	most := cmp.Or(d.Most, maxDirtyKeys)
 	for _, w := range writes {

@@ -44,7 +44,7 @@ func (s *Selector) newPrefix() []byte {
 
 // eachSelected calls fn for the selected keys, in the order of their names in the new group. The
 // arguments are valid only during the call.
-func (k *State) eachSelected(selectors []Selector, fn func(key []byte, renamed keyfile.Entry) error) error {
+func (s *State) eachSelected(selectors []Selector, fn func(key []byte, renamed keyfile.Entry) error) error {
 	selectors = slices.SortedFunc(slices.Values(selectors), func(a, b Selector) int { return bytes.Compare(a.newPrefix(), b.newPrefix()) })
 	var renamed []byte
 	for len(selectors) > 0 {
@@ -53,13 +53,14 @@ func (k *State) eachSelected(selectors []Selector, fn func(key []byte, renamed k
 		for n < len(selectors) && bytes.Equal(selectors[n].Prefix, first.Prefix) {
 			n++
 		}
-		prefix := k.Key(first.Prefix)
-		err := k.DB.Iterate(prefix, func(key, value []byte, index uint64) error {
+
+		prefix := s.Key(first.Prefix)
+		err := s.DB.Iterate(prefix, func(key, value []byte, index uint64) error {
 			rest := key[len(prefix):]
 			for i := range n {
 				if selectors[i].selects(rest) {
 					renamed = append(append(renamed[:0], first.newPrefix()...), rest...)
-					return fn(key[len(k.Prefix):], keyfile.Entry{Key: renamed, Value: value, Index: index})
+					return fn(key[len(s.Prefix):], keyfile.Entry{Key: renamed, Value: value, Index: index})
 				}
 			}
 			return nil
@@ -77,32 +78,35 @@ var ErrReplaced = errors.New("store: a checkpoint has replaced the KV state of t
 
 // checkSplit returns an error unless the keys that leave are as of the split at index. The log does not
 // write them after it. The caller holds Mu.
-func (k *State) checkSplit(index uint64) error {
-	if err := k.failed.Load(); err != nil {
+func (s *State) checkSplit(index uint64) error {
+	if err := s.failed.Load(); err != nil {
 		return *err
 	}
-	if k.loaded >= index {
+	if s.loaded >= index {
 		return ErrReplaced
 	}
 	return nil
 }
 
 // Export writes the selected keys for the checkpoint at index of the group whose files are under dir.
-func (k *State) Export(selectors []Selector, dir string, index uint64) (Chain, error) {
-	k.Mu.Lock()
-	defer k.Mu.Unlock()
-	if err := k.checkSplit(index); err != nil {
+func (s *State) Export(selectors []Selector, dir string, index uint64) (Chain, error) {
+	s.Mu.Lock()
+	defer s.Mu.Unlock()
+
+	if err := s.checkSplit(index); err != nil {
 		return nil, err
 	}
-	dir = path.Join(dir, path.Base(k.Dir))
-	if err := k.fs.MkdirAll(dir); err != nil {
+	dir = path.Join(dir, path.Base(s.Dir))
+	if err := s.fs.MkdirAll(dir); err != nil {
 		return nil, err
 	}
-	w, err := keyfile.Create(k.fs, dir, keyfile.Base, index)
+
+	w, err := keyfile.Create(s.fs, dir, keyfile.Base, index)
 	if err != nil {
 		return nil, err
 	}
-	err = k.eachSelected(selectors, func(_ []byte, e keyfile.Entry) error { return w.Add(e) })
+
+	err = s.eachSelected(selectors, func(_ []byte, e keyfile.Entry) error { return w.Add(e) })
 	if err != nil || w.Count() == 0 {
 		return nil, errors.Join(err, w.Abort())
 	}
@@ -114,23 +118,25 @@ func (k *State) Export(selectors []Selector, dir string, index uint64) (Chain, e
 const removeBatch = 1024
 
 // Remove deletes the keys that have left in the split at index. It may be repeated.
-func (k *State) Remove(selectors []Selector, index uint64) error {
-	k.Mu.Lock()
-	defer k.Mu.Unlock()
-	if err := k.checkSplit(index); err != nil {
+func (s *State) Remove(selectors []Selector, index uint64) error {
+	s.Mu.Lock()
+	defer s.Mu.Unlock()
+
+	if err := s.checkSplit(index); err != nil {
 		return err
 	}
 	var batch kv.Batch
 	var removed []kernel.KV
 	commit := func() error {
-		err := k.DB.Commit(&batch)
-		k.Dirty.add(removed) // a commit that fails may have deleted some
+		err := s.DB.Commit(&batch)
+		s.Dirty.add(removed) // a commit that fails may have deleted some
 		batch.Reset()
 		removed = removed[:0]
 		return err
 	}
-	err := k.eachSelected(selectors, func(key []byte, _ keyfile.Entry) error {
-		batch.Delete(k.Key(key), index)
+
+	err := s.eachSelected(selectors, func(key []byte, _ keyfile.Entry) error {
+		batch.Delete(s.Key(key), index)
 		removed = append(removed, kernel.KV{Key: bytes.Clone(key)})
 		if len(removed) < removeBatch {
 			return nil

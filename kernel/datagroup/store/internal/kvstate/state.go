@@ -53,64 +53,67 @@ func New(db *kv.Store, group uint32, fsys vfs.FS, dir string) *State {
 	return &State{DB: db, Prefix: Prefix(group), fs: fsys, Dir: path.Join(dir, "keys")}
 }
 
-func (k *State) Key(key []byte) []byte {
-	return append(k.Prefix[:len(k.Prefix):len(k.Prefix)], key...)
+func (s *State) Key(key []byte) []byte {
+	return append(s.Prefix[:len(s.Prefix):len(s.Prefix)], key...)
 }
 
 // Write applies the KV writes of log entries. The keys may already hold later writes, which
 // the rest of the log then repeats. Write retries when the disk
 // is full or file descriptors run out, because the entries are committed and later ones
 // depend on them.
-func (k *State) Write(list []Write) error {
-	if err := k.failed.Load(); err != nil {
+func (s *State) Write(list []Write) error {
+	if err := s.failed.Load(); err != nil {
 		return *err
 	}
-	err := k.commit(list)
-	for tries := 0; (errors.Is(err, vfs.ErrNoSpace) || errors.Is(err, vfs.ErrNoFiles)) && k.Pause != nil && k.Pause(err, tries); tries++ {
-		err = k.commit(list)
+	err := s.commit(list)
+	for tries := 0; (errors.Is(err, vfs.ErrNoSpace) || errors.Is(err, vfs.ErrNoFiles)) && s.Pause != nil && s.Pause(err, tries); tries++ {
+		err = s.commit(list)
 	}
 	if err != nil {
-		k.failed.Store(&err)
+		s.failed.Store(&err)
 	}
 	return err
 }
 
-func (k *State) commit(list []Write) error {
-	defer k.batch.Reset()
-	k.written = k.written[:0]
+func (s *State) commit(list []Write) error {
+	defer s.batch.Reset()
+	s.written = s.written[:0]
 	for _, w := range list {
 		for _, body := range w.Puts {
-			if err := k.addToBatch(w.Index, body); err != nil {
+			if err := s.addToBatch(w.Index, body); err != nil {
 				return err
 			}
 		}
 	}
-	if k.DB == nil {
+
+	if s.DB == nil {
 		return ErrNoKeys
 	}
-	if err := k.DB.Commit(&k.batch); err != nil {
+	if err := s.DB.Commit(&s.batch); err != nil {
 		return err
 	}
-	k.Dirty.add(k.written)
-	clear(k.written)
+
+	s.Dirty.add(s.written)
+	clear(s.written)
 	return nil
 }
 
 // addToBatch adds the writes of one command to the batch.
-func (k *State) addToBatch(index uint64, body []byte) error {
+func (s *State) addToBatch(index uint64, body []byte) error {
 	entries, err := DecodePuts(body)
 	if err != nil {
 		return err
 	}
-	k.written = append(k.written, entries...)
+
+	s.written = append(s.written, entries...)
 	for _, e := range entries {
 		switch {
 		case e.Value != nil:
-			k.batch.Put(k.Key(e.Key), e.Value, index)
+			s.batch.Put(s.Key(e.Key), e.Value, index)
 		case e.UpTo > 0:
-			k.batch.DeleteUpTo(k.Key(e.Key), index, e.UpTo)
+			s.batch.DeleteUpTo(s.Key(e.Key), index, e.UpTo)
 		default:
-			k.batch.Delete(k.Key(e.Key), index)
+			s.batch.Delete(s.Key(e.Key), index)
 		}
 	}
 	return nil
@@ -119,15 +122,16 @@ func (k *State) addToBatch(index uint64, body []byte) error {
 var ErrNoKeys = &kernel.Error{Code: kernel.CodeNotAllowed, Detail: "a volatile group keeps no KV state"}
 
 // Sum is of all keys, their values, and the indexes that have written them.
-func (k *State) Sum() uint64 {
-	if k.DB == nil {
+func (s *State) Sum() uint64 {
+	if s.DB == nil {
 		return 0
 	}
+
 	sum := xxhash.New()
 	var b []byte
-	err := k.DB.Iterate(k.Prefix, func(key, value []byte, index uint64) error {
+	err := s.DB.Iterate(s.Prefix, func(key, value []byte, index uint64) error {
 		b = binary.BigEndian.AppendUint64(b[:0], index)
-		b = codec.AppendBytes(codec.AppendBytes(b, key[len(k.Prefix):]), value)
+		b = codec.AppendBytes(codec.AppendBytes(b, key[len(s.Prefix):]), value)
 		_, err := sum.Write(b)
 		return err
 	})
@@ -137,12 +141,12 @@ func (k *State) Sum() uint64 {
 	return sum.Sum64()
 }
 
-func (k *State) clear() error { return k.DB.Clear(k.Prefix) }
+func (s *State) clear() error { return s.DB.Clear(s.Prefix) }
 
 // Empty makes the state that has no keys, and needs no files.
-func (k *State) Empty() error {
-	k.complete = true
-	return k.clear()
+func (s *State) Empty() error {
+	s.complete = true
+	return s.clear()
 }
 
 // Write is the KV writes of one entry.
@@ -169,6 +173,7 @@ func DecodePuts(b []byte) ([]kernel.KV, error) {
 		}
 		entries = append(entries, e)
 	}
+
 	return entries, d.Err()
 }
 

@@ -81,275 +81,291 @@ func NewFetcher(group uint32, source Source, store SegmentStore, metrics *Metric
 }
 
 // Notify signals Wake without blocking.
-func (p *Fetcher) Notify() {
+func (f *Fetcher) Notify() {
 	select {
-	case p.Wake <- struct{}{}:
+	case f.Wake <- struct{}{}:
 	default:
 	}
 }
 
 // Step fetches all missing and corrupt segments. After an error the caller retries
 // later.
-func (p *Fetcher) Step(ctx context.Context) error {
-	if p.source == nil || !p.Peers() {
+func (f *Fetcher) Step(ctx context.Context) error {
+	if f.source == nil || !f.Peers() {
 		return nil
 	}
-	defer p.store.Repaired() // a merge may have waited
+	defer f.store.Repaired() // a merge may have waited
+
 	var errs []error
-	for _, missing := range p.store.Log().Missing() {
-		if missing.Remote && p.HasBucket {
+	for _, missing := range f.store.Log().Missing() {
+		if missing.Remote && f.HasBucket {
 			continue
 		}
-		if err := p.fetch(ctx, missing.ID); err != nil {
+		if err := f.fetch(ctx, missing.ID); err != nil {
 			errs = append(errs, err)
 		}
 	}
-	if id := p.input.Load(); id != 0 {
-		if err := p.fetch(ctx, id); err != nil {
+
+	if id := f.input.Load(); id != 0 {
+		if err := f.fetch(ctx, id); err != nil {
 			errs = append(errs, err)
 		} else {
-			p.input.CompareAndSwap(id, 0)
+			f.input.CompareAndSwap(id, 0)
 		}
 	}
-	if p.stuck() {
-		errs = append(errs, p.rebase(ctx))
+
+	if f.stuck() {
+		errs = append(errs, f.rebase(ctx))
 	}
-	if p.store.Log().Complete() {
-		p.Urgent.Store(false)
+	if f.store.Log().Complete() {
+		f.Urgent.Store(false)
 	}
-	for _, id := range p.suspects() {
-		if !p.confirmed(id) { // the error was transient or is repaired
-			p.markRepaired(id)
+
+	for _, id := range f.suspects() {
+		if !f.confirmed(id) { // the error was transient or is repaired
+			f.markRepaired(id)
 			continue
 		}
-		err := p.fetch(ctx, id)
+		err := f.fetch(ctx, id)
 		if err == nil || errors.Is(err, fs.ErrNotExist) {
-			p.markRepaired(id)
+			f.markRepaired(id)
 			continue
 		}
 		errs = append(errs, err)
 	}
+
 	return errors.Join(errs...)
 }
 
-func (p *Fetcher) suspects() (ids []uint64) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for id := range p.corrupt {
+func (f *Fetcher) suspects() (ids []uint64) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for id := range f.corrupt {
 		ids = append(ids, id)
 	}
 	return ids
 }
 
 // confirmed reports whether a segment is really corrupt. It reads the file only once.
-func (p *Fetcher) confirmed(id uint64) bool {
-	p.mu.Lock()
-	known := p.corrupt[id]
-	p.mu.Unlock()
+func (f *Fetcher) confirmed(id uint64) bool {
+	f.mu.Lock()
+	known := f.corrupt[id]
+	f.mu.Unlock()
 	if known {
 		return true
 	}
-	if p.store.Log().Check(id) == nil {
+	if f.store.Log().Check(id) == nil {
 		return false
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.corrupt[id] = true
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.corrupt[id] = true
 	return true
 }
 
-func (p *Fetcher) markRepaired(id uint64) {
-	p.mu.Lock()
-	delete(p.corrupt, id)
-	p.mu.Unlock()
+func (f *Fetcher) markRepaired(id uint64) {
+	f.mu.Lock()
+	delete(f.corrupt, id)
+	f.mu.Unlock()
 }
 
 // Fetch replaces a segment by the copy of a peer now. The error matches fs.ErrNotExist if no peer has one.
-func (p *Fetcher) Fetch(ctx context.Context, id uint64) error {
-	if p.source == nil || !p.Peers() {
+func (f *Fetcher) Fetch(ctx context.Context, id uint64) error {
+	if f.source == nil || !f.Peers() {
 		return fs.ErrNotExist
 	}
-	return p.fetch(ctx, id)
+	return f.fetch(ctx, id)
 }
 
 // NeedInput schedules the fetch of an evicted segment that a compaction cannot read from the object
 // store. It replaces the previous request; 0 only cancels that.
-func (p *Fetcher) NeedInput(id uint64) {
-	if p.input.Swap(id) != id && id != 0 {
-		p.Notify()
+func (f *Fetcher) NeedInput(id uint64) {
+	if f.input.Swap(id) != id && id != 0 {
+		f.Notify()
 	}
 }
 
 // Exclusively calls download while the Fetcher downloads nothing, because both may write the same file.
-func (p *Fetcher) Exclusively(download func() error) error {
-	p.fetching.Lock()
-	defer p.fetching.Unlock()
+func (f *Fetcher) Exclusively(download func() error) error {
+	f.fetching.Lock()
+	defer f.fetching.Unlock()
 	return download()
 }
 
 // fetch downloads one segment and adds it to the log.
-func (p *Fetcher) fetch(ctx context.Context, id uint64) error {
-	p.fetching.Lock()
-	defer p.fetching.Unlock()
-	records := p.store.Log()
-	f, err := records.Fetch(id)
+func (f *Fetcher) fetch(ctx context.Context, id uint64) error {
+	f.fetching.Lock()
+	defer f.fetching.Unlock()
+
+	records := f.store.Log()
+	fetch, err := records.Fetch(id)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil // the segment is no longer needed
 	}
-	if err == nil && f.Offset() < f.Size() {
-		if err = p.receive(ctx, id, f); err != nil {
-			err = errors.Join(err, f.Stop())
+
+	if err == nil && fetch.Offset() < fetch.Size() {
+		if err = f.receive(ctx, id, fetch); err != nil {
+			err = errors.Join(err, fetch.Stop())
 		}
 	}
 	if err == nil {
-		if err = f.Finish(); errors.Is(err, log.ErrCorrupt) && p.recordBadCopy(id) {
+		if err = fetch.Finish(); errors.Is(err, log.ErrCorrupt) && f.recordBadCopy(id) {
 			return fmt.Errorf("store: pull segment %s: %w: %w", log.SegmentName(id), fs.ErrNotExist, err)
 		}
 	}
+
 	if err != nil {
 		return fmt.Errorf("store: pull segment %s: %w", log.SegmentName(id), err)
 	}
-	err = p.store.Adopt(records, id)
+	err = f.store.Adopt(records, id)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err != nil {
 		return fmt.Errorf("store: pull segment %s: %w", log.SegmentName(id), err)
 	}
-	p.mu.Lock()
-	delete(p.unavailable, id)
-	delete(p.badCopies, id)
-	p.mu.Unlock()
-	p.metrics.Pulled.Add(1)
-	p.Logger.Info().Uint32("data_group", p.Group).Str("segment", log.SegmentName(id)).Int64("bytes", f.Size()).Msg("fetched a segment from another replica")
+
+	f.mu.Lock()
+	delete(f.unavailable, id)
+	delete(f.badCopies, id)
+	f.mu.Unlock()
+
+	f.metrics.Pulled.Add(1)
+	f.Logger.Info().Uint32("data_group", f.Group).Str("segment", log.SegmentName(id)).Int64("bytes", fetch.Size()).Msg("fetched a segment from another replica")
 	return nil
 }
 
 // recordBadCopy counts a corrupt download and reports whether the limit is reached.
-func (p *Fetcher) recordBadCopy(id uint64) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.badCopies[id]++
-	if p.badCopies[id] < maxBadCopies {
+func (f *Fetcher) recordBadCopy(id uint64) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.badCopies[id]++
+	if f.badCopies[id] < maxBadCopies {
 		return false
 	}
-	p.badCopies[id] = 0
-	p.unavailable[id] = struct{}{}
+	f.badCopies[id] = 0
+	f.unavailable[id] = struct{}{}
 	return true
 }
 
-// receive streams a segment from a peer into f.
-func (p *Fetcher) receive(ctx context.Context, id uint64, f *log.Fetch) error {
-	r, err := p.source.Segment(ctx, p.Group, id, f.Offset())
+// receive streams a segment from a peer into fetch.
+func (f *Fetcher) receive(ctx context.Context, id uint64, fetch *log.Fetch) error {
+	r, err := f.source.Segment(ctx, f.Group, id, fetch.Offset())
 	if err != nil {
 		if errors.Is(err, fs.ErrNotExist) {
-			p.mu.Lock()
-			p.unavailable[id] = struct{}{}
-			p.mu.Unlock()
+			f.mu.Lock()
+			f.unavailable[id] = struct{}{}
+			f.mu.Unlock()
 		}
 		return err
 	}
+
 	buf := make([]byte, pullChunk)
-	for f.Offset() < f.Size() {
-		n, err := r.Read(buf[:min(int64(len(buf)), f.Size()-f.Offset())])
+	for fetch.Offset() < fetch.Size() {
+		n, err := r.Read(buf[:min(int64(len(buf)), fetch.Size()-fetch.Offset())])
 		if n > 0 {
-			p.metrics.PulledBytes.Add(uint64(n))
-			if _, err := f.Write(buf[:n]); err != nil {
+			f.metrics.PulledBytes.Add(uint64(n))
+			if _, err := fetch.Write(buf[:n]); err != nil {
 				return errors.Join(err, r.Close())
 			}
 		}
-		if errors.Is(err, io.EOF) && f.Offset() < f.Size() {
+
+		if errors.Is(err, io.EOF) && fetch.Offset() < fetch.Size() {
 			err = io.ErrUnexpectedEOF
 		}
 		if err == nil {
-			err = p.pace(n)
+			err = f.pace(n)
 		}
 		if err != nil && !errors.Is(err, io.EOF) {
-			return errors.Join(fmt.Errorf("at %d of %d: %w", f.Offset(), f.Size(), err), r.Close())
+			return errors.Join(fmt.Errorf("at %d of %d: %w", fetch.Offset(), fetch.Size(), err), r.Close())
 		}
 	}
+
 	return r.Close()
 }
 
-func (p *Fetcher) pace(n int) error {
-	if p.Pause == nil || p.Urgent.Load() || n == 0 {
+func (f *Fetcher) pace(n int) error {
+	if f.Pause == nil || f.Urgent.Load() || n == 0 {
 		return nil
 	}
 	rate := int64(pullIdle)
-	if p.IsLeader() {
+	if f.IsLeader() {
 		rate = leaderFetchRate
 	}
-	if !p.Pause(time.Duration(int64(n) * int64(time.Second) / rate)) {
+	if !f.Pause(time.Duration(int64(n) * int64(time.Second) / rate)) {
 		return context.Canceled
 	}
 	return nil
 }
 
 // Recoverable reports whether a missing segment may still be fetched.
-func (p *Fetcher) Recoverable() bool {
-	if p.source == nil {
+func (f *Fetcher) Recoverable() bool {
+	if f.source == nil {
 		return false
 	}
-	p.Prioritize()
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return slices.ContainsFunc(p.store.Log().Missing(), func(s log.MissingSegment) bool {
-		_, lost := p.unavailable[s.ID]
+	f.Prioritize()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return slices.ContainsFunc(f.store.Log().Missing(), func(s log.MissingSegment) bool {
+		_, lost := f.unavailable[s.ID]
 		return !lost
 	})
 }
 
 // Prioritize lifts the rate limit because a reader waits for a missing segment.
-func (p *Fetcher) Prioritize() {
-	if p != nil && !p.Urgent.Swap(true) {
-		p.Notify()
+func (f *Fetcher) Prioritize() {
+	if f != nil && !f.Urgent.Swap(true) {
+		f.Notify()
 	}
 }
 
 // corruptSegment returns the number of the segment that an error names.
 func corruptSegment(cause error) (id uint64, ok bool) {
-	d, ok := errors.AsType[*log.CorruptionError](cause)
+	e, ok := errors.AsType[*log.CorruptionError](cause)
 	if !ok {
 		return 0, false
 	}
-	return log.SegmentID(path.Base(d.File))
+	return log.SegmentID(path.Base(e.File))
 }
 
 // Lost reports whether peers were asked for the corrupt segment and none has it.
-func (p *Fetcher) Lost(cause error) bool {
+func (f *Fetcher) Lost(cause error) bool {
 	id, ok := corruptSegment(cause)
-	if !ok || p == nil {
+	if !ok || f == nil {
 		return false
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	_, lost := p.unavailable[id]
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	_, lost := f.unavailable[id]
 	return lost
 }
 
 // Repair schedules a fetch of the segment named in cause. It returns false if there are
 // no peers or none has the segment.
-func (p *Fetcher) Repair(cause error) bool {
+func (f *Fetcher) Repair(cause error) bool {
 	id, ok := corruptSegment(cause)
-	return ok && p.RepairSegment(id, cause)
+	return ok && f.RepairSegment(id, cause)
 }
 
 // RepairSegment is Repair for a known segment ID.
-func (p *Fetcher) RepairSegment(id uint64, cause error) bool {
-	if p == nil || p.source == nil || !p.Peers() {
+func (f *Fetcher) RepairSegment(id uint64, cause error) bool {
+	if f == nil || f.source == nil || !f.Peers() {
 		return false
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if _, known := p.corrupt[id]; known {
+
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	if _, known := f.corrupt[id]; known {
 		return true
 	}
-	if _, lost := p.unavailable[id]; lost {
+	if _, lost := f.unavailable[id]; lost {
 		return false
 	}
-	p.corrupt[id] = false
-	p.Logger.Error().Err(cause).Uint32("data_group", p.Group).Msg("segment file is corrupt; fetching it from another replica; check the disk")
-	p.Notify()
+
+	f.corrupt[id] = false
+	f.Logger.Error().Err(cause).Uint32("data_group", f.Group).Msg("segment file is corrupt; fetching it from another replica; check the disk")
+	f.Notify()
 	return true
 }
 
@@ -371,58 +387,60 @@ const CheckpointID = 0
 
 // stuck reports whether a missing segment is unavailable and this node may install
 // another checkpoint.
-func (p *Fetcher) stuck() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.install == nil || p.IsLeader() {
+func (f *Fetcher) stuck() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.install == nil || f.IsLeader() {
 		return false
 	}
-	return p.needsCheckpoint()
+	return f.needsCheckpoint()
 }
 
 // NeedsCheckpoint reports whether only a peer's checkpoint can complete this replica. A
 // leader cannot install one, and must first transfer its leadership.
-func (p *Fetcher) NeedsCheckpoint() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.needsCheckpoint()
+func (f *Fetcher) NeedsCheckpoint() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.needsCheckpoint()
 }
 
-func (p *Fetcher) needsCheckpoint() bool {
-	for _, missing := range p.store.Log().Missing() {
-		if _, lost := p.unavailable[missing.ID]; lost && !missing.Remote {
+func (f *Fetcher) needsCheckpoint() bool {
+	for _, missing := range f.store.Log().Missing() {
+		if _, lost := f.unavailable[missing.ID]; lost && !missing.Remote {
 			return true
 		}
 	}
-	return p.behind.Load()
+	return f.behind.Load()
 }
 
 // Rebase schedules the installation of a peer's checkpoint.
-func (p *Fetcher) Rebase() {
-	p.behind.Store(true)
-	p.Notify()
+func (f *Fetcher) Rebase() {
+	f.behind.Store(true)
+	f.Notify()
 }
 
-func (p *Fetcher) SetInstall(fn func(io.Reader) error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.install = fn
+func (f *Fetcher) SetInstall(fn func(io.Reader) error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.install = fn
 }
 
 // rebase gets the newest checkpoint of another replica.
-func (p *Fetcher) rebase(ctx context.Context) error {
-	r, err := p.source.Segment(ctx, p.Group, CheckpointID, 0)
+func (f *Fetcher) rebase(ctx context.Context) error {
+	r, err := f.source.Segment(ctx, f.Group, CheckpointID, 0)
 	if err != nil {
 		return fmt.Errorf("repair: fetch a peer's checkpoint: %w", err)
 	}
-	if err := errors.Join(p.install(r), r.Close()); err != nil {
+	if err := errors.Join(f.install(r), r.Close()); err != nil {
 		return fmt.Errorf("repair: install a peer's checkpoint: %w", err)
 	}
-	p.mu.Lock()
-	clear(p.unavailable)
-	p.mu.Unlock()
-	p.behind.Store(false)
-	p.metrics.Rebased.Add(1)
-	p.Logger.Info().Uint32("data_group", p.Group).Msg("installed a peer's checkpoint because no peer has the missing segments")
+
+	f.mu.Lock()
+	clear(f.unavailable)
+	f.mu.Unlock()
+
+	f.behind.Store(false)
+	f.metrics.Rebased.Add(1)
+	f.Logger.Info().Uint32("data_group", f.Group).Msg("installed a peer's checkpoint because no peer has the missing segments")
 	return nil
 }

@@ -12,7 +12,7 @@ import (
 func TestFetchIsRateLimited(t *testing.T) {
 	var waited time.Duration
 	serves, goesOn := true, true
-	p := &Fetcher{IsLeader: func() bool { return serves }, Pause: func(d time.Duration) bool {
+	f := &Fetcher{IsLeader: func() bool { return serves }, Pause: func(d time.Duration) bool {
 		waited += d
 		return goesOn
 	}}
@@ -20,7 +20,7 @@ func TestFetchIsRateLimited(t *testing.T) {
 		t.Helper()
 		waited = 0
 		for range bytes / pullChunk {
-			if err := p.pace(pullChunk); err != nil {
+			if err := f.pace(pullChunk); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -33,13 +33,13 @@ func TestFetchIsRateLimited(t *testing.T) {
 	if d := second(pullIdle); d < 999*time.Millisecond || d > time.Second {
 		t.Errorf("follower: %d bytes took %v, want 1s", pullIdle, d)
 	}
-	p.Urgent.Store(true)
+	f.Urgent.Store(true)
 	if d := second(pullIdle); d != 0 {
 		t.Errorf("urgent fetch paused for %v, want 0", d)
 	}
-	p.Urgent.Store(false)
+	f.Urgent.Store(false)
 	goesOn = false
-	if !errors.Is(p.pace(pullChunk), context.Canceled) {
+	if !errors.Is(f.pace(pullChunk), context.Canceled) {
 		t.Error("pace did not return context.Canceled after an interrupted pause")
 	}
 }

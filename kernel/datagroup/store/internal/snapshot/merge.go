@@ -45,6 +45,7 @@ func (w *Writer) merge(j *Job) (more bool, err error) {
 		return w.finish(j), nil
 	}
 	w.Machine.Unlock()
+
 	if err != nil {
 		return false, fmt.Errorf("store: merge %d: %w", j.index, err)
 	}
@@ -115,7 +116,7 @@ func (w *Writer) askPeers(input *log.PendingError) {
 // isPermanent reports whether retrying a compaction would not help soon.
 func (w *Writer) isPermanent(err error) bool {
 	return errors.Is(err, log.ErrCorrupt) || errors.Is(err, log.ErrMissing) || errors.Is(err, log.ErrNotAdjacent) ||
-		w.Alone() && errors.Is(err, vfs.ErrNoSpace)
+		(w.Alone() && errors.Is(err, vfs.ErrNoSpace))
 }
 
 // exclude marks corrupt segments as not compactable, so that readers still see the
@@ -127,12 +128,15 @@ func (w *Writer) exclude(j *Job, err error) {
 		w.CompactFailed(j.partition)
 		return
 	}
+
 	w.Logger.Warn().Err(err).Uint64("index", j.index).Msg("failed to compact segments; their disk space is not reclaimed")
 	if errors.Is(err, vfs.ErrNoSpace) {
 		return
 	}
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	if w.excluded == nil {
 		w.excluded = make(map[uint64]bool)
 	}
@@ -166,13 +170,16 @@ func (w *Writer) Reclaim(now, free, floor int64) {
 	if w.Sending() || !w.ClaimMerge(now) {
 		return
 	}
+
 	w.mu.Lock()
 	ids := ChooseMerge(w.Machine.Log().Segments(), w.excluded, w.FlushBytes, max(free-floor, free/4))
 	w.mu.Unlock()
+
 	if len(ids) == 0 {
 		w.merging.Store(0)
 		return
 	}
+
 	if err := w.ProposeMerge(ids); err != nil {
 		w.merging.Store(0)
 	}
@@ -231,10 +238,12 @@ func ChooseMerge(list []log.SegmentStat, excluded map[uint64]bool, unit, room in
 			if st.Missing || st.Remote || st.Evicted || excluded[st.ID] || len(ids) == MaxMerge {
 				break
 			}
+
 			l := min(st.LiveBytes, st.Size)
 			if live+l > min(2*unit, room) {
 				break
 			}
+
 			ids = append(ids, st.ID)
 			live = live + l
 			size = size + st.Size
@@ -246,6 +255,7 @@ func ChooseMerge(list []log.SegmentStat, excluded map[uint64]bool, unit, room in
 				}
 				gain = 1 // only the number of files
 			}
+
 			if gain > bestGain {
 				best, bestGain = append(best[:0], ids...), gain
 			}

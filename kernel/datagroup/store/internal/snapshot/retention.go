@@ -70,7 +70,7 @@ func (w *Writer) Hold() (*Hold, error) {
 			return h, nil
 		}
 	}
-	return nil, kernel.Errorf(kernel.CodeUnavailable, "", "", "there is no checkpoint yet: %v", fs.ErrNotExist)
+	return nil, kernel.NewError(kernel.CodeUnavailable, "there is no checkpoint yet: %v", fs.ErrNotExist)
 }
 
 // ReleaseLog lets the log be truncated. The files stay protected.

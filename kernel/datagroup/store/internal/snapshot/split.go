@@ -54,6 +54,7 @@ func (w *Writer) writeSplit(j *Job, meta checkpoint.Meta) error {
 			return fmt.Errorf("create data group %d: %w", s.Group, err)
 		}
 	}
+
 	return w.Keys.Remove(s.Keys, j.index)
 }
 
@@ -76,14 +77,17 @@ func (w *Writer) writeReplica(j *Job, dir string, meta checkpoint.Meta) error {
 	if err != nil {
 		return err
 	}
+
 	manifest = w.Machine.Log().Without(manifest, s.Omitted, s.Partitions)
 	if err := w.Machine.Log().LinkSegments(path.Join(dir, SegmentDir), manifest); err != nil {
 		return err
 	}
+
 	chain, err := w.Keys.Export(s.Keys, dir, j.index)
 	if err != nil {
 		return err
 	}
+
 	store, err := checkpoint.Open(w.FS, path.Join(dir, CheckpointDir))
 	if err != nil {
 		return err

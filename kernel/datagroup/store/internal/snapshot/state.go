@@ -76,6 +76,7 @@ func AppendWindows(b []byte, shards [][]Window) []byte {
 	for i := range all {
 		n += len(all[i].Data) + 3*binary.MaxVarintLen32
 	}
+
 	b = binary.AppendUvarint(slices.Grow(b, n), uint64(len(all)))
 	for _, w := range all {
 		b = binary.AppendUvarint(b, uint64(w.Group))
@@ -111,10 +112,12 @@ func Read(r io.Reader, size int64) (*State, *bufio.Reader, error) {
 	if version != Version {
 		return nil, nil, fmt.Errorf("%w: state version %d, want %d", entry.ErrFormat, version, Version)
 	}
+
 	b, err := readBytes(br, size)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	state, err := Decode(b)
 	if err != nil {
 		return nil, nil, err
@@ -131,6 +134,7 @@ func Decode(b []byte) (*State, error) {
 	for n := d.CountOf(3); n > 0 && d.Err() == nil; n-- {
 		state.Windows = append(state.Windows, Window{entry.ShareGroupID(d.Uint()), entry.PartitionID(d.Uint()), d.Prefixed()})
 	}
+
 	if d.Err() != nil {
 		return nil, d.Err()
 	}
@@ -195,6 +199,7 @@ func Load(store *checkpoint.Store, keys *kvstate.State) (checkpoint.Meta, *State
 		if err != nil {
 			return meta, nil, nil, err
 		}
+
 		state, rest, err := Read(r, meta.Size)
 		if err == nil {
 			err = keys.Load(state.Chain, rest, meta.Index)
@@ -221,11 +226,13 @@ func previous(store *checkpoint.Store) []Files {
 	if len(list) < 2 {
 		return nil
 	}
+
 	meta, r, err := store.Read(list[1].ID())
 	if err != nil {
 		return nil
 	}
 	defer r.Close()
+
 	state, _, err := Read(r, meta.Size)
 	if err != nil {
 		return nil
@@ -234,7 +241,7 @@ func previous(store *checkpoint.Store) []Files {
 }
 
 // Attached reads a checkpoint's payload and returns the files to send after it.
-func Attached(k *kvstate.State, m checkpoint.Meta, payload io.Reader) ([]string, *State, error) {
+func Attached(s *kvstate.State, m checkpoint.Meta, payload io.Reader) ([]string, *State, error) {
 	state, rest, err := Read(payload, m.Size)
 	if err != nil {
 		return nil, state, err
@@ -244,7 +251,7 @@ func Attached(k *kvstate.State, m checkpoint.Meta, payload io.Reader) ([]string,
 	}
 	names := make([]string, len(state.Chain))
 	for i, f := range state.Chain {
-		names[i] = path.Join(k.Dir, f.Name())
+		names[i] = path.Join(s.Dir, f.Name())
 	}
 	return names, state, nil
 }

@@ -121,6 +121,7 @@ func (w *Writer) Run(ctx context.Context, stepped func()) {
 	retry := time.NewTimer(time.Hour)
 	retry.Stop()
 	defer retry.Stop()
+
 	for {
 		select {
 		case <-w.wake:
@@ -141,6 +142,7 @@ func (w *Writer) Run(ctx context.Context, stepped func()) {
 				}
 				continue
 			}
+
 			if errors.Is(err, vfs.ErrNoSpace) {
 				pause = max(pause, flushLogThreshold) // each try may write much
 			}
@@ -163,11 +165,13 @@ func (w *Writer) post(j *Job) {
 		w.mu.Unlock()
 		return
 	}
+
 	w.queue = append(w.queue, j)
 	w.waiting.Store(int32(len(w.queue)))
 	warn := len(w.queue) > maxPendingFlushes && !w.warned
-	w.warned = warn || w.warned && len(w.queue) > 1
+	w.warned = warn || (w.warned && len(w.queue) > 1)
 	w.mu.Unlock()
+
 	if warn {
 		w.Logger.Warn().Int("limit", maxPendingFlushes).Msg("too many flushes to segment files are pending; publishers are delayed")
 	}
@@ -194,6 +198,7 @@ func (w *Writer) Step() (more bool, err error) {
 	if j == nil {
 		return false, nil
 	}
+
 	if j.plan.Aborted() { // abandoned while it was being queued
 		if j.merge {
 			return w.finish(j), nil
@@ -202,16 +207,19 @@ func (w *Writer) Step() (more bool, err error) {
 		w.Machine.AddUnflushed(j.bytes)
 		return w.pop(j), nil
 	}
+
 	if j.merge {
 		return w.merge(j)
 	}
 	defer w.CheckDisk()
+
 	if err := w.checkpoint(j); err != nil {
 		if w.Alone() && errors.Is(err, vfs.ErrNoSpace) {
 			err = errors.Join(err, w.abandonAll())
 		}
 		return false, fmt.Errorf("store: flush at index %d: %w", j.index, err)
 	}
+
 	more = w.pop(j)
 	w.full.Store(false)
 	w.Metrics.Checkpoints.Add(1)
@@ -238,6 +246,7 @@ func (w *Writer) abandonAll() error {
 		w.Machine.Unlock()
 		return nil
 	}
+
 	err := w.Machine.Log().AbortAll()
 	w.mu.Lock()
 	queue := w.queue
@@ -245,11 +254,13 @@ func (w *Writer) abandonAll() error {
 	w.waiting.Store(0)
 	w.mu.Unlock()
 	w.Machine.Unlock()
+
 	var bytes int64
 	for _, j := range queue {
 		j.plan.Release()
 		bytes += j.bytes
 	}
+
 	w.merging.Store(0)
 	w.Machine.AddUnflushed(bytes)
 	w.again = true
@@ -265,28 +276,34 @@ func (w *Writer) checkpoint(j *Job) error {
 	if err := w.install(j.plan); err != nil {
 		return err
 	}
+
 	// Raft may not have recorded this index as applied yet; the retry then succeeds.
 	meta, err := w.Raft.CheckpointMeta(j.index)
 	if err != nil {
 		return err
 	}
+
 	if j.split != nil {
 		if err := w.writeSplit(j, meta); err != nil {
 			return err
 		}
 	}
+
 	manifest, err := j.plan.Manifest()
 	if err != nil {
 		return err
 	}
+
 	chain, err := w.Keys.Save(j.index)
 	if err != nil {
 		return err
 	}
+
 	err = w.Store.Write(meta, func(out io.Writer) error { return j.write(out, manifest, chain) })
 	if err != nil {
 		return err
 	}
+
 	w.Keys.Saved(chain, j.index)
 	w.splitAt.CompareAndSwap(j.index, 0)
 	kept := w.keep(j, Files{manifest, chain})

@@ -24,6 +24,7 @@ func (p *Retention) Set(r kernel.Retention) *Retention {
 		Dedup:         int64(r.Dedup),
 		LogAppendTime: r.LogAppendTime,
 	}
+
 	if c := r.Compaction; c.Enabled {
 		p.Compaction = &Compaction{
 			DirtyRatio:   c.DirtyRatio,
@@ -47,6 +48,7 @@ func (p *Retention) Kernel() kernel.Retention {
 		Dedup:         time.Duration(p.GetDedup()),
 		LogAppendTime: p.GetLogAppendTime(),
 	}
+
 	if c := p.GetCompaction(); c != nil {
 		r.Compaction = kernel.Compaction{
 			Enabled:      true,
@@ -67,6 +69,7 @@ func (p *Limits) Set(l *kernel.Limits) *Limits {
 	if l == nil {
 		return nil
 	}
+
 	if p == nil {
 		p = new(Limits)
 	}
@@ -96,6 +99,7 @@ func (p *Limits) Set(l *kernel.Limits) *Limits {
 		OrderBy:            append(p.OrderBy[:0], l.OrderBy...),
 		Paused:             l.Paused,
 	}
+
 	if l.DeadLetterKey != nil {
 		p.DeadLetterKey = []byte(*l.DeadLetterKey)
 	}
@@ -107,6 +111,7 @@ func (p *Limits) Kernel() *kernel.Limits {
 	if p == nil {
 		return nil
 	}
+
 	l := &kernel.Limits{
 		MessageTTL:         time.Duration(p.MessageTtl),
 		Expires:            time.Duration(p.Expires),
@@ -129,6 +134,7 @@ func (p *Limits) Kernel() *kernel.Limits {
 		OrderBy:            string(p.OrderBy),
 		Paused:             p.Paused,
 	}
+
 	if p.DeadLetterKey != nil {
 		key := string(p.DeadLetterKey)
 		l.DeadLetterKey = &key

@@ -29,10 +29,12 @@ func generalize(p pattern, others []pattern) (_ pattern, ok bool) {
 			differences = append(differences, at)
 		}
 	}
+
 	choices := slices.Clone(differences)
 	slices.Sort(choices)
 	choices = slices.Compact(choices)
 	slices.SortStableFunc(choices, func(a, b positions) int { return bits.OnesCount32(uint32(a)) - bits.OnesCount32(uint32(b)) })
+
 	for _, at := range choices {
 		members := []pattern{p}
 		for i, q := range similar {
@@ -61,6 +63,7 @@ func justifies(members []pattern, wide pattern, at positions) bool {
 	if lastFixed < 0 && len(members) < anyValues {
 		return false
 	}
+
 	for i := range wide.levels {
 		if at.has(i) && !varies(members, i, i < lastFixed) {
 			return false

@@ -58,7 +58,7 @@ func isWildcard(level string) bool { return level == "+" || level == routing.Any
 
 // covers reports whether p matches every name that q matches.
 func (p pattern) covers(q pattern) bool {
-	if q.exact && !p.exact || p.dollar() != q.dollar() || len(q.levels) < len(p.levels) {
+	if (q.exact && !p.exact) || p.dollar() != q.dollar() || len(q.levels) < len(p.levels) {
 		return false
 	}
 	if !p.open && (q.open || len(q.levels) > len(p.levels)) {
@@ -77,7 +77,7 @@ func (p pattern) truncate(depth int) pattern {
 	size := 0
 	for i, level := range p.levels {
 		size += len(level)
-		fits := size <= maxPatternBytes-len("/#") || !p.open && i == len(p.levels)-1 && size <= maxPatternBytes
+		fits := size <= maxPatternBytes-len("/#") || (!p.open && i == len(p.levels)-1 && size <= maxPatternBytes)
 		if i < depth && fits {
 			size += len("/")
 			continue
@@ -93,7 +93,7 @@ func (p pattern) truncate(depth int) pattern {
 // positions is a set of level indexes below maxLevels.
 type positions uint32
 
-func (s positions) has(i int) bool { return s&(1<<i) != 0 }
+func (ps positions) has(i int) bool { return ps&(1<<i) != 0 }
 
 // differences returns where p and q differ. ok is false if they have different shapes.
 func (p pattern) differences(q pattern) (at positions, ok bool) {
