@@ -2,6 +2,27 @@ package sharegroup
 
 import "math/bits"
 
+// A window must choose the next records for a consumer in time that does not depend on the backlog, and
+// without a log write per delivery. It therefore keeps nothing for a record that has never been
+// delivered: all unsettled offsets from inFlight.next on are unread.
+//
+// An acquisition takes available records from three places, in this order; doc.go has all the states:
+//
+//	ranked    the priority index, if the group has priorities
+//	requeued  the pages' back masks, lowest offset first
+//	unread    the range that begins at inFlight.next
+//
+// A record that is taken becomes held, or settling if the consumer settles on delivery. One that has
+// failed too often becomes dead instead, and does not count towards the n records that were asked for.
+//
+// The invariants are:
+//
+//   - With Policy.ReadAhead, no record is taken unless an applied delivery mark covers it. A later
+//     leader therefore flags each record that a consumer may have seen as redelivered.
+//   - No unread record overtakes a requeued one of its priority level.
+//   - Under an order by key, unread records are never taken directly. AddKey requeues the first record
+//     of each key.
+
 // Run is a range of records delivered together that have the same history.
 type Run struct {
 	First, Last int64
@@ -76,7 +97,7 @@ func (w *Window) acquire(dst []Run, h *holder, n int, now int64) []Run {
 	}
 
 	for n > 0 && f.next < f.end && f.keys.order == nil {
-		if h.Pull && n < asked && !w.ready() {
+		if h.Pull && n < asked && !w.nextIsCovered() {
 			break
 		}
 		first, last, ok := w.claim(n, now)
@@ -130,8 +151,8 @@ func (w *Window) takeBack(dst []Run, h *holder, p *page, i int, deadline int64) 
 	return pushRun(dst, Run{offset, offset, f.acquisition, w.partition, acquired, failed, redelivered}), true
 }
 
-// ready reports whether the next unread record is covered by deliveryMark.
-func (w *Window) ready() bool {
+// nextIsCovered reports whether the next unread record is covered by deliveryMark.
+func (w *Window) nextIsCovered() bool {
 	return w.inFlight.policy.ReadAhead == 0 || w.covered() > w.inFlight.next
 }
 
@@ -141,7 +162,7 @@ func (w *Window) claim(n int, now int64) (first, last int64, ok bool) {
 	f := w.inFlight
 	to := min(f.next+int64(n), f.gap, f.end)
 	if f.policy.ReadAhead > 0 {
-		if !w.ready() {
+		if !w.nextIsCovered() {
 			f.wait(now)
 			w.want(n)
 			w.markDirty() // a mark that was taken earlier has become urgent
@@ -164,7 +185,7 @@ func (w *Window) claim(n int, now int64) (first, last int64, ok bool) {
 	return first, last, true
 }
 
-// takeNext hands out unread records. Those that have failed under an earlier
+// takeNext delivers unread records. Those that have failed under an earlier
 // leader have a history of their own.
 func (w *Window) takeNext(dst []Run, h *holder, first, last, deadline int64) ([]Run, int) {
 	if len(w.failed) == 0 {
@@ -184,7 +205,7 @@ func (w *Window) takeNext(dst []Run, h *holder, first, last, deadline int64) ([]
 	return dst, took
 }
 
-// takeFresh hands out unread records of one history. Every counted return was
+// takeFresh delivers unread records of one history. Every counted return was
 // preceded by a delivery, so that is where the acquired count starts.
 func (w *Window) takeFresh(dst []Run, h *holder, first, last int64, failed uint16, deadline int64) []Run {
 	f := w.inFlight
@@ -229,12 +250,15 @@ func (w *Window) taken(h *holder, offset, deadline int64) {
 
 // pushRun appends r to dst, joined with the last run if it continues that.
 func pushRun(dst []Run, r Run) []Run {
-	if n := len(dst); n > 0 {
-		if t := &dst[n-1]; t.Last+1 == r.First && t.Acquisition == r.Acquisition && t.Partition == r.Partition &&
-			t.Acquired == r.Acquired && t.Failed == r.Failed && t.Redelivered == r.Redelivered {
-			t.Last = r.Last
-			return dst
-		}
+	if n := len(dst); n > 0 && r.continues(&dst[n-1]) {
+		dst[n-1].Last = r.Last
+		return dst
 	}
 	return append(dst, r)
+}
+
+// continues reports whether r directly follows prev in one delivery, and has the same history.
+func (r Run) continues(prev *Run) bool {
+	adjacent := prev.Last+1 == r.First && prev.Partition == r.Partition && prev.Acquisition == r.Acquisition
+	return adjacent && prev.Acquired == r.Acquired && prev.Failed == r.Failed && prev.Redelivered == r.Redelivered
 }

@@ -407,10 +407,10 @@ func (m *model) apply(s *Settlement) bool {
 		return false
 	}
 	if s.Seek {
-		if s.Epoch != m.epoch+1 {
+		if s.SeekEpoch != m.epoch+1 {
 			return false
 		}
-		m.term, m.epoch = s.Term, s.Epoch
+		m.term, m.epoch = s.Term, s.SeekEpoch
 		m.mark(s)
 		m.settled, m.failed = map[int64]bool{}, map[int64]uint16{}
 		for o := int64(0); o < s.SeekTo; o++ {
@@ -421,7 +421,7 @@ func (m *model) apply(s *Settlement) bool {
 		m.reopen()
 		return true
 	}
-	if s.Epoch != m.epoch {
+	if s.SeekEpoch != m.epoch {
 		return false
 	}
 	m.term = s.Term

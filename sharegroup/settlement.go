@@ -11,7 +11,7 @@ import (
 // so proposing or applying it twice is harmless.
 type Settlement struct {
 	Term         uint64        // of the leader that made it
-	Epoch        uint32        // number of seeks before it
+	SeekEpoch    uint32        // number of seeks before it
 	Seq          uint64        // ticket that Settle, Purge and the others gave for it
 	DeliveryMark int64         // offsets below may have been delivered
 	Lowered      uint64        // number of times DeliveryMark was lowered, this one included; the first thing to compare
@@ -71,7 +71,7 @@ var ErrFormat = errors.New("sharegroup: bad format")
 func (s *Settlement) AppendTo(dst []byte) []byte {
 	dst = append(dst, settlementVersion)
 	dst = binary.AppendUvarint(dst, s.Term)
-	dst = binary.AppendUvarint(dst, uint64(s.Epoch))
+	dst = binary.AppendUvarint(dst, uint64(s.SeekEpoch))
 	dst = binary.AppendUvarint(dst, s.Seq)
 	dst = binary.AppendUvarint(dst, uint64(s.DeliveryMark))
 	dst = binary.AppendUvarint(dst, s.Lowered)
@@ -98,7 +98,7 @@ func DecodeSettlement(b []byte, s *Settlement) (rest []byte, err error) {
 	}
 
 	s.Term = r.uvarint()
-	s.Epoch = r.uint32()
+	s.SeekEpoch = r.uint32()
 	s.Seq = r.uvarint()
 	s.DeliveryMark = r.offset(0)
 	s.Lowered = r.uvarint()
@@ -133,7 +133,7 @@ func (w *Window) newPending() {
 		f.pending = Settlement{}
 	}
 	f.pending.reset()
-	f.pending.Term, f.pending.Epoch = f.term, w.epoch
+	f.pending.Term, f.pending.SeekEpoch = f.term, w.seekEpoch
 	f.ticket++
 	f.pending.Seq = f.ticket
 	f.failedKept = 0

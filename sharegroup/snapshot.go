@@ -19,7 +19,7 @@ func (w *Window) AppendTo(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, uint64(w.deliveryMark))
 	dst = binary.AppendUvarint(dst, w.lowered)
 	dst = binary.AppendUvarint(dst, w.term)
-	dst = binary.AppendUvarint(dst, uint64(w.epoch))
+	dst = binary.AppendUvarint(dst, uint64(w.seekEpoch))
 	dst = appendSpans(dst, w.ackFloor, w.settled.spans, w.settled.blocks...)
 	dst = appendMarks(appendFailed(dst, w.ackFloor, w.failedCounts()), w.levelMarks)
 	return w.appendRetryTimes(dst)
@@ -39,7 +39,7 @@ func Decode(b []byte) (w *Window, rest []byte, err error) {
 	w.deliveryMark = r.offset(0)
 	w.lowered = r.uvarint()
 	w.term = r.uvarint()
-	w.epoch = r.uint32()
+	w.seekEpoch = r.uint32()
 
 	reach := w.ackFloor
 	for _, sp := range r.spans(nil, w.ackFloor) {

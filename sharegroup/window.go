@@ -16,7 +16,7 @@ type Window struct {
 	levelMarks   []int64 // delivery mark of each priority level
 	lowered      uint64  // times deliveryMark was lowered
 	term         uint64  // highest term applied
-	epoch        uint32  // number of seeks applied
+	seekEpoch    uint32  // number of seeks applied
 
 	partition int32
 	runnable  bool         // listed by the host as available
@@ -49,7 +49,7 @@ func (w *Window) Apply(s *Settlement) bool {
 	if s.Seek {
 		return w.applySeek(s)
 	}
-	if s.Epoch != w.epoch {
+	if s.SeekEpoch != w.seekEpoch {
 		return false
 	}
 
@@ -100,11 +100,11 @@ func (w *Window) mark(s *Settlement) {
 }
 
 func (w *Window) applySeek(s *Settlement) bool {
-	if s.Epoch != w.epoch+1 {
+	if s.SeekEpoch != w.seekEpoch+1 {
 		return false
 	}
 
-	w.term, w.epoch = s.Term, s.Epoch
+	w.term, w.seekEpoch = s.Term, s.SeekEpoch
 	var ranked int64 // the level marks are folded into the delivery mark
 	for _, mark := range w.levelMarks {
 		ranked = max(ranked, mark)
@@ -230,8 +230,8 @@ func (w *Window) AckFloor() int64 { return w.ackFloor }
 // DeliveryMark returns the offset below which records may have been delivered.
 func (w *Window) DeliveryMark() int64 { return w.deliveryMark }
 
-// Epoch returns the number of seeks applied.
-func (w *Window) Epoch() uint32 { return w.epoch }
+// SeekEpoch returns the number of seeks applied.
+func (w *Window) SeekEpoch() uint32 { return w.seekEpoch }
 
 // Partition returns the number under which a Group holds the window.
 func (w *Window) Partition() int32 { return w.partition }

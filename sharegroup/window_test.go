@@ -369,7 +369,7 @@ func FuzzDecode(f *testing.F) {
 
 func FuzzDecodeSettlement(f *testing.F) {
 	f.Add((&Settlement{Term: 1, Accepted: []Span{{3, 4}, {7, 9}}, Archived: []Span{{5, 5}}, Failed: []FailedCount{{5, 2}}}).AppendTo(nil))
-	f.Add((&Settlement{Term: 1, Epoch: 1, Seek: true, SeekTo: 4}).AppendTo(nil))
+	f.Add((&Settlement{Term: 1, SeekEpoch: 1, Seek: true, SeekTo: 4}).AppendTo(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var s, again Settlement
 		if _, err := DecodeSettlement(b, &s); err != nil {

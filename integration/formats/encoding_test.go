@@ -99,11 +99,11 @@ func TestFormatOfFiles(t *testing.T) {
 func TestFormatOfMessages(t *testing.T) {
 	Golden(t, "messages", func(version.Number) map[string][]byte {
 		settlement := sharegroup.Settlement{
-			Term: 1, Epoch: 2, Seq: 3, DeliveryMark: 40, Lowered: 5, LevelMarks: []int64{6, 7},
+			Term: 1, SeekEpoch: 2, Seq: 3, DeliveryMark: 40, Lowered: 5, LevelMarks: []int64{6, 7},
 			Accepted: []sharegroup.Span{{First: 8, Last: 9}}, Archived: []sharegroup.Span{{First: 11, Last: 12}},
 			Failed: []sharegroup.FailedCount{{Offset: 13, Count: 2}}, Retries: []sharegroup.Retry{{Offset: 13, Due: 5000, Level: 1}},
 		}
-		seek := sharegroup.Settlement{Term: 1, Epoch: 3, Seek: true, SeekTo: 4}
+		seek := sharegroup.Settlement{Term: 1, SeekEpoch: 3, Seek: true, SeekTo: 4}
 		return map[string][]byte{
 			"batch":      sampleBatch(2),
 			"marker":     record.Marker{ProducerID: 1, ProducerEpoch: 2, Commit: true, CoordinatorEpoch: 3, Timestamp: 4}.Batch(),

@@ -171,7 +171,7 @@ func (b *Broker) startServices() {
 		Catalog: n.Catalog, Router: router, Node: n.ID(), Lease: controller.LeaseFor(b.cfg.Cluster.Heartbeat),
 		PortClosed: n.PortClosed, Slow: n.SlowDisk, OnEnded: b.onEnded, Logger: b.log,
 	})
-	b.Groups = datagroup.New(datagroup.Config{Router: router, View: b.View, Epoch: n.Epoch, Discards: discards, Logger: b.log})
+	b.Groups = datagroup.New(datagroup.Config{Router: router, View: b.View, RecoveryEpoch: n.Epoch, Discards: discards, Logger: b.log})
 	b.Manager = users.NewManager(b.ctx, users.Config{
 		Controller: b.Controller, View: b.View, Secret: n.Identity.Secret, AwaitCaughtUp: n.AwaitCaughtUp, Now: cfg.Now, Log: b.log,
 		Anonymous: b.settings.Anonymous, AnonymousUser: b.settings.AnonymousUser, Logins: b.settings.Logins, Authenticators: cfg.Authenticators,

@@ -9,6 +9,30 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
+// When a leader fails, the sender of an append cannot tell whether it was stored. Sending it again could
+// store it twice, and failing it would show the failover to the client. Each node therefore numbers its
+// appends to a data group, the leader logs the numbers with the records, and the next leader reports
+// which numbers were applied (section 6.3 of the Raft dissertation). Only a group that no other node can
+// lead is called directly, without numbers.
+//
+// An entry of the queue is in one of four states:
+//
+//	unsent    It has no number. It may be divided among other groups or failed, because no leader
+//	          has applied it.
+//	sent      It has a number and is on the open stream.
+//	in doubt  It has a number, and its stream has ended without an outcome. The next stream begins
+//	          with a question about it: it becomes complete if it was applied, and otherwise unsent.
+//	complete  It has its final outcome, which its publisher gets once.
+//
+// The invariants are:
+//
+//   - Entries are sent in the order of their Append calls, and none is sent while another is in doubt.
+//   - No number is used twice. An entry that is sent again gets a new one.
+//   - A leader that has reported a number as not applied never applies it.
+//   - An entry fails with CodeUnknown if it is in doubt when the wait for a leader ends, and an unsent
+//     one with an error that means that nothing was stored. Neither is ever confirmed.
+//   - One goroutine, group.send, opens streams and sends. It runs while there are entries or a stream.
+
 const (
 	// From queueBytes on Wait delays publishers, and from maxQueueBytes on Append fails.
 	queueBytes    = 8 << 20
@@ -106,9 +130,16 @@ func (g *group) awaitRoom() <-chan struct{} {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	q := &g.queue
+
 	// A local leader is called directly again only once the queue is empty.
-	full := q.bytes >= queueBytes || (q.bytes > 0 && g.local != nil && g.local.group.Alone() && g.admitting() != nil)
-	if !full || (g.loc.IsProcess() && time.Since(q.progress) >= stallTime && q.bytes < maxQueueBytes/2) {
+	draining := q.bytes > 0 && g.local != nil && g.local.group.Alone() && g.admitting() != nil
+	if q.bytes < queueBytes && !draining {
+		return nil
+	}
+
+	// The exclusive queues of a silent process must not delay the publisher's other targets.
+	stalled := g.loc.IsProcess() && time.Since(q.progress) >= stallTime
+	if stalled && q.bytes < maxQueueBytes/2 {
 		return nil
 	}
 	return q.room.Wait()
@@ -187,6 +218,7 @@ func (g *group) send() {
 		g.failEnded()
 		g.failBrokenSequences()
 		g.reroute()
+
 		g.mu.Lock()
 		if len(g.queue.entries) == 0 {
 			g.queue.entries, g.queue.sending = nil, false
@@ -204,8 +236,9 @@ func (g *group) send() {
 				served, retry = time.Now(), backoff{}
 			}
 		}
+
 		switch {
-		case g.gone():
+		case g.gone(): // the exclusive queues have ended with their process
 			g.completeQueued(time.Now(), nil)
 		case c.ctx.Err() != nil:
 			g.completeQueued(time.Now(), errClosed)
@@ -213,7 +246,8 @@ func (g *group) send() {
 			if err == rpc.ErrNotLeader || !notApplied(err) {
 				err = g.errNoLeader()
 			}
-			if expired := time.Now().Add(-c.leaderWait); served.Before(expired) {
+			expired := time.Now().Add(-c.leaderWait)
+			if served.Before(expired) { // no leader has answered for the whole wait
 				g.completeQueued(expired, err)
 			}
 			retry.wait(c.ctx, located, changed)
@@ -234,7 +268,8 @@ func (g *group) completeQueued(upTo time.Time, err error) {
 		}
 
 		res := kernel.Result{Offset: -1, Err: err}
-		if err != nil && i < g.queue.sent {
+		inDoubt := i < g.queue.sent
+		if err != nil && inDoubt {
 			res.Err = kernel.NewError(kernel.CodeUnknown, "the outcome is unknown: %v", err)
 		}
 		g.queue.finish(e, res)

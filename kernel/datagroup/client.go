@@ -39,9 +39,9 @@ type Config struct {
 	// Discards counts the appends that are dropped, or fail without a Completion to report to. It
 	// may be nil.
 	Discards *kernel.Discards
-	// Epoch returns the epoch of a data group that this node leads; see raftgroup.Epoch. An offset
+	// RecoveryEpoch returns the recovery epoch of a data group that this node leads; see raftgroup.Epoch. An offset
 	// may name different records in different epochs. It may be nil.
-	Epoch func(group uint32) uint32
+	RecoveryEpoch func(group uint32) uint32
 }
 
 // Client is a node's access to all data groups. It is safe for concurrent use.

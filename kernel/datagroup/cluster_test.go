@@ -290,7 +290,7 @@ func (q *queueTerm) Join(_ context.Context, req *JoinRequest, to kernel.Receiver
 	if err != nil {
 		return nil, err
 	}
-	c.SetEpoch(req.Epoch)
+	c.SetEpoch(req.SessionEpoch)
 	m := &queueConsumer{Consumer: c, queue: q.testQueue}
 	if opt.Replay != nil {
 		m.replayStart = append([]int64{0}[:1-len(opt.Replay.Resume)], opt.Replay.Resume...)
@@ -490,7 +490,7 @@ func (q *testQueue) newConsumer() *testConsumer {
 
 func (q *testQueue) joinAs(node int, opt kernel.ConsumerOptions, to kernel.Receiver) Consumer {
 	q.t.Helper()
-	m, err := q.nodes[node].Group(q.loc).Join(q.t.Context(), &JoinRequest{Options: opt, Epoch: 1}, to)
+	m, err := q.nodes[node].Group(q.loc).Join(q.t.Context(), &JoinRequest{Options: opt, SessionEpoch: 1}, to)
 	if err != nil {
 		q.t.Fatalf("Join: %v", err)
 	}

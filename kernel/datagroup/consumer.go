@@ -12,6 +12,36 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
+// A client's consumer must survive a change of the leader, but a leader logs neither who holds a
+// record nor how much credit a consumer has. The consumer's own node therefore keeps that state, and
+// gives it to each new leader. DESIGN.md follows a delivery and its ack through such a change.
+//
+// Towards its leader, a consumer is in one of three states:
+//
+//	attached  It has an attachment. Credit and acks go to the leader at once.
+//	paused    It has an attachment, but the leader is about to transfer its leadership. Acks wait
+//	          in consumer.acks.
+//	detached  It has no attachment, or a broken one. Acks wait in consumer.acks, credit adds up,
+//	          and reconnect looks for the next leader.
+//
+// Towards its client, it only moves forward:
+//
+//	running   It gets deliveries.
+//	stopped   It gets no deliveries, but still holds its records and may ack them.
+//	left      It has given up its records. It joins a leader only to repeat unconfirmed acks.
+//	ended     A leader has ended it, or a split has replaced it. It never joins again.
+//
+// These invariants hold for a consumer that keeps a ledger:
+//
+//   - Each delivered record is in ledger.held until its ack is passed to a leader. An accept or a
+//     reject is then in ledger.unconfirmed until a leader has confirmed its commit. The next leader
+//     thus learns of each record that the client has or has settled.
+//   - A new attachment gets the claims first, then the unconfirmed acks, then the acks that have
+//     waited, and the credit last. A repeated ack therefore cannot settle a new delivery of its record.
+//   - At most one attachment delivers. An attachment is abandoned before the next one joins.
+//   - The roster counts the consumer at the link that it joined last, for as long as needsLeader is
+//     true. A new leader can thus tell when all consumers of this node have made their claims.
+
 // qos2Linger is how long a consumer that has left can finish its QoS 2 deliveries.
 const qos2Linger = time.Minute
 
@@ -38,22 +68,31 @@ type consumer struct {
 	op  sync.Mutex
 	req JoinRequest
 
-	mu         sync.Mutex
-	attachment *attachment     // nil without a leader
-	lastLink   *link           // where the roster counts it; nil before it has joined and once it is done
-	changed    kernel.Notifier // at, its pause or stopped has changed
-	stopped    bool            // it gets no more deliveries
-	left       bool
-	reason     error        // why the leader has ended it, or nil
-	credit     int          // granted and not delivered
-	resume     []int64      // next offset by partition if it replays, else nil
-	acks       []kernel.Ack // wait for a leader
-	calls      *qos2State   // nil before the first QoS 2 call
-	ledger     ledger
+	mu sync.Mutex
 
-	topic     *kernel.Topic // says which partitions a member expects; nil for other consumers
-	inherited bool          // last is a link of the data group from which its partitions came
-	finished  bool          // done has been true
+	// attachment is the registration at the current leader. It is nil during a failover.
+	attachment *attachment
+
+	// lastLink leads to the leader that the consumer joined last, and is where the roster counts it.
+	// It outlives the attachment, so that a rejoin can tell whether the leader has changed. It is nil
+	// before the first join, and once the consumer needs no leader.
+	lastLink *link
+
+	// changed wakes the calls that wait for a leader, for the end of a pause or for a stop.
+	changed kernel.Notifier
+
+	stopped bool         // it gets no more deliveries
+	left    bool         // it has given up its records
+	reason  error        // why the leader has ended it, or nil
+	credit  int          // granted and not delivered
+	resume  []int64      // next offset by partition if it replays, else nil
+	acks    []kernel.Ack // wait for a leader
+	calls   *qos2State   // nil before the first QoS 2 call
+	ledger  ledger
+
+	topic        *kernel.Topic // says which partitions a member expects; nil for other consumers
+	inherited    bool          // lastLink is a link of the data group from which its partitions came
+	unregistered bool          // its topicConsumer no longer counts it
 }
 
 // attachment is a consumer's registration at one leader, and the Receiver that this leader calls.
@@ -114,10 +153,12 @@ func (c *consumer) attach(ctx context.Context) error {
 		}
 
 		// A join that was cut short by the end of a term or of ctx may fail with any error.
-		if ctx.Err() != nil {
+		switch {
+		case ctx.Err() != nil:
 			return c.group.errNoLeader()
-		}
-		if (!kernel.UnavailableOrUnknown(err) && l.ctx.Err() == nil) || (errors.Is(err, rpc.ErrMoved) && !c.inbox) {
+		case errors.Is(err, rpc.ErrMoved) && !c.inbox: // regroup replaces the consumer; an inbox follows its slot
+			return err
+		case !kernel.UnavailableOrUnknown(err) && !l.ended(): // the leader has refused it
 			return err
 		}
 		retry.wait(ctx, l.ctx.Done(), nil)
@@ -129,7 +170,8 @@ func (c *consumer) joinAt(ctx context.Context, l *link) error {
 	defer c.op.Unlock()
 
 	c.mu.Lock()
-	done := c.done()
+	c.unregisterIfDone()
+	done := !c.needsLeader()
 	outdated := c.outdatedAt(l)
 	req := c.request(l)
 	a := &attachment{consumer: c, link: l, acksOnly: c.left}
@@ -167,13 +209,16 @@ func (c *consumer) joinAt(ctx context.Context, l *link) error {
 
 var errRecovered = kernel.NewError(kernel.CodeFenced, "consumer cancelled: its data group was recovered from a replica that may lack its messages")
 
-// outdatedAt reports whether the consumer refers to offsets of an earlier epoch than l's. Its acks
-// could then settle other records, or it could skip them. The caller holds mu.
+// outdatedAt reports whether the consumer refers to offsets from before a recovery of its data group.
+// Its acks could then settle other records, or it could skip them. The caller holds mu.
 func (c *consumer) outdatedAt(l *link) bool {
-	if c.lastLink == nil || c.inherited || c.lastLink.epoch == l.epoch {
+	if c.lastLink == nil || c.inherited || c.lastLink.recoveryEpoch == l.recoveryEpoch {
 		return false
 	}
-	return c.resume != nil || len(c.acks) > 0 || !c.ledger.empty() || (c.calls != nil && c.calls.repeats > 0)
+
+	hasRecords := len(c.acks) > 0 || !c.ledger.empty()
+	repeatsQoS2 := c.calls != nil && c.calls.repeats > 0
+	return c.replays() || hasRecords || repeatsQoS2
 }
 
 // request returns the request with which the consumer joins at l. The caller holds op and mu.
@@ -252,22 +297,42 @@ func (c *consumer) enroll(l *link) {
 	c.lastLink = l
 }
 
-// done reports whether the consumer has no reason to join again, and then removes it from the
-// roster. The caller holds mu.
-func (c *consumer) done() bool {
-	done := c.reason != nil || (c.stopped && c.resume != nil) || (c.left && len(c.acks)+len(c.ledger.unconfirmed) == 0)
-	if done && c.lastLink != nil {
-		c.enroll(nil)
+// needsLeader reports whether the consumer must join the next leader. The caller holds mu.
+func (c *consumer) needsLeader() bool {
+	switch {
+	case c.reason != nil: // it has ended
+		return false
+	case c.stopped && c.replays(): // a replay holds no records
+		return false
+	case c.left: // uncommitted acks must be sent again
+		return len(c.acks)+len(c.ledger.unconfirmed) > 0
 	}
-	if done && !c.finished && c.member != nil {
-		c.finished = true
-		c.group.client.consumers.count(c.member.owner, -1)
-	}
-	return done
+	return true
 }
 
-// claims reports whether the consumer keeps a ledger. The caller holds mu.
-func (c *consumer) claims() bool { return c.resume == nil && !c.group.loc.IsProcess() }
+// unregisterIfDone removes a consumer that needs no leader from the roster, and from the members that
+// its topicConsumer counts. The caller holds mu.
+func (c *consumer) unregisterIfDone() {
+	if c.needsLeader() {
+		return
+	}
+
+	if c.lastLink != nil {
+		c.enroll(nil)
+	}
+	if c.member != nil && !c.unregistered {
+		c.unregistered = true
+		c.group.client.consumers.count(c.member.owner, -1)
+	}
+}
+
+// replays reports whether the consumer reads the log from a position of its own, instead of competing
+// for records. The caller holds mu.
+func (c *consumer) replays() bool { return c.resume != nil }
+
+// keepsLedger reports whether the consumer claims its records at the next leader. A replay holds none,
+// and an in-memory group has no next leader. The caller holds mu.
+func (c *consumer) keepsLedger() bool { return !c.replays() && !c.group.loc.IsProcess() }
 
 // detach ends the attachment and reports whether it was the consumer's current one. No delivery
 // follows.
@@ -301,7 +366,10 @@ func (a *attachment) detachLocked() bool {
 func (a *attachment) retire() {
 	c := a.consumer
 	c.mu.Lock()
-	done := c.left && c.done()
+	if c.left {
+		c.unregisterIfDone()
+	}
+	done := c.left && !c.needsLeader()
 	linger := c.calls.unfinished()
 	c.mu.Unlock()
 	switch {
@@ -313,11 +381,11 @@ func (a *attachment) retire() {
 	}
 }
 
-func abandon(m Consumer) {
-	if a, ok := m.(Abandoner); ok {
+func abandon(c Consumer) {
+	if a, ok := c.(Abandoner); ok {
 		a.Abandon()
 	} else {
-		m.Leave()
+		c.Leave()
 	}
 }
 
@@ -331,7 +399,7 @@ func (a *attachment) rejoin() {
 // reconnect attaches a consumer that has no attachment, unless it is done first.
 func (c *consumer) reconnect() {
 	client := c.group.client
-	for retry := (backoff{}); !c.isDone(); {
+	for retry := (backoff{}); c.keepOrUnregister(); {
 		ctx, cancel := context.WithTimeout(client.ctx, client.leaderWait)
 		err := c.attach(ctx)
 		cancel()
@@ -339,9 +407,11 @@ func (c *consumer) reconnect() {
 			return
 		}
 
-		if client.ctx.Err() == nil && c.member.awaitsMove(err) {
+		closing := client.ctx.Err() != nil
+		switch {
+		case !closing && c.member.awaitsMove(err):
 			retry.wait(client.ctx, nil, nil)
-		} else if !kernel.UnavailableOrUnknown(err) || client.ctx.Err() != nil {
+		case closing || !kernel.UnavailableOrUnknown(err):
 			c.op.Lock() // Ended must not follow Leave
 			c.end(err)
 			c.op.Unlock()
@@ -363,7 +433,7 @@ func (c *consumer) end(reason error) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.stop() // after Ended, because operations may wait for the roster
+	c.markStopped() // after Ended, because operations may wait for the roster
 }
 
 // reportsEnd reports whether a consumer is told that it has ended. One that has stopped is told
@@ -372,18 +442,20 @@ func reportsEnd(running bool, reason error) bool {
 	return running || kernel.CodeOf(reason) == kernel.CodeTimeout
 }
 
-// stop reacts to Stop, Leave or the consumer's end. The caller holds mu.
-func (c *consumer) stop() {
+// markStopped reacts to Stop, Leave or the consumer's end. The caller holds mu.
+func (c *consumer) markStopped() {
 	c.stopped = true
 	c.flush()
-	c.done()
+	c.unregisterIfDone()
 	c.changed.Broadcast()
 }
 
-func (c *consumer) isDone() bool {
+// keepOrUnregister reports whether the consumer needs a leader, and unregisters it if not.
+func (c *consumer) keepOrUnregister() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.done()
+	c.unregisterIfDone()
+	return c.needsLeader()
 }
 
 func (c *consumer) current() *attachment {
@@ -404,7 +476,7 @@ func (c *consumer) delivered(batch []kernel.Delivery, credit int) {
 	defer c.mu.Unlock()
 
 	c.credit -= credit
-	if c.claims() {
+	if c.keepsLedger() {
 		c.ledger.delivered(batch, c.auto)
 		c.requestConfirm()
 	}
@@ -475,7 +547,7 @@ func (c *consumer) Settle(o kernel.Outcome, partition int32, first, last int64) 
 	ack := kernel.Ack{Outcome: o, Partition: partition, First: first, Last: last}
 	switch {
 	case c.left || first > last:
-	case c.waits():
+	case c.holdsBackAcks():
 		c.acks = append(c.acks, ack)
 	default:
 		c.send(ack)
@@ -499,15 +571,20 @@ func (c *consumer) sendQueued() {
 	c.acks = nil
 }
 
-// waits reports whether acks and QoS 2 calls are kept for the next leader. The caller holds mu.
-func (c *consumer) waits() bool {
-	return c.reason == nil && c.resume == nil && (c.attachment == nil || c.attachment.broken || c.attachment.link.paused.Load())
+// holdsBackAcks reports whether acks and QoS 2 calls are kept for the next leader. The caller holds mu.
+func (c *consumer) holdsBackAcks() bool {
+	if c.reason != nil || c.replays() { // no leader will need them
+		return false
+	}
+
+	detached := c.attachment == nil || c.attachment.broken
+	return detached || c.attachment.link.paused.Load()
 }
 
 // flush passes on the acks and QoS 2 calls that no longer wait. The QoS 2 calls of a consumer that
 // has left never wait, because no later leader knows its session. The caller holds mu.
 func (c *consumer) flush() {
-	waits := c.waits()
+	waits := c.holdsBackAcks()
 	if !waits {
 		c.sendQueued()
 	}
@@ -519,7 +596,7 @@ func (c *consumer) flush() {
 // Commit implements Consumer.
 func (c *consumer) Commit(ctx context.Context, acks []kernel.Ack) error {
 	c.mu.Lock()
-	if err := c.awaitLeader(ctx); err != nil {
+	if err := c.awaitLeaderUnlocking(ctx); err != nil {
 		c.mu.Unlock()
 		return err
 	}
@@ -528,7 +605,7 @@ func (c *consumer) Commit(ctx context.Context, acks []kernel.Ack) error {
 		return errReplaced
 	}
 
-	a, replays := c.attachment, c.resume != nil
+	a, replays := c.attachment, c.replays()
 	lost := false
 	for _, ack := range acks {
 		lost = c.ledger.settled(ack) || lost
@@ -597,16 +674,16 @@ func (c *consumer) commitAtNextLeader(ctx context.Context, failed *attachment, r
 	return kernel.NewError(kernel.CodeUnknown, "the outcome is unknown: %v", c.group.errNoLeader())
 }
 
-// awaitLeader waits until acks no longer wait. The caller holds mu, which is released meanwhile.
-func (c *consumer) awaitLeader(ctx context.Context) error {
-	if !c.waits() {
+// awaitLeaderUnlocking waits until acks no longer wait. The caller holds mu, which is released meanwhile.
+func (c *consumer) awaitLeaderUnlocking(ctx context.Context) error {
+	if !c.holdsBackAcks() {
 		return nil
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, c.group.client.leaderWait)
 	defer cancel()
 
-	for c.waits() {
+	for c.holdsBackAcks() {
 		if ctx.Err() != nil || c.left {
 			return c.group.errNoLeader()
 		}
@@ -686,7 +763,7 @@ func (c *consumer) Stop() {
 	c.op.Lock()
 	defer c.op.Unlock()
 	c.mu.Lock()
-	c.stop()
+	c.markStopped()
 	a := c.attachment
 	c.mu.Unlock()
 	if a != nil {
@@ -699,7 +776,7 @@ func (c *consumer) Leave() {
 	c.op.Lock()
 	c.mu.Lock()
 	c.left = true
-	c.stop()
+	c.markStopped()
 	a := c.attachment
 	c.mu.Unlock()
 	if a != nil {
@@ -734,7 +811,7 @@ func (c *consumer) Reacquire(records []kernel.RecordID) []bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for i, r := range records {
-		if held[i] && c.claims() {
+		if held[i] && c.keepsLedger() {
 			c.ledger.held.add(r)
 		}
 	}

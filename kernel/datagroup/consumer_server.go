@@ -57,7 +57,7 @@ func (s *server) Consume(stream datagrouppb.Streams_ConsumeServer) error {
 		<-previous.done
 	}
 	go c.watch(hello.Client)
-	if err := stream.Send(&datagrouppb.ConsumerEvents{Leader: s.link.leader, Epoch: s.link.epoch}); err != nil {
+	if err := stream.Send(&datagrouppb.ConsumerEvents{Leader: s.link.leader, Epoch: s.link.recoveryEpoch}); err != nil {
 		return err
 	}
 	go c.receive(stream)

@@ -57,7 +57,7 @@ func (g *group) openConsumers() (*consumerStream, error) {
 	s.link = c.newLink(linked, hello.Leader, s.join, func(ctx context.Context) error {
 		return s.call(ctx, action(0, datagrouppb.ConsumerAction_CONSUMER_ACTION_SYNC_ACKS), nil)
 	})
-	s.link.epoch = hello.Epoch
+	s.link.recoveryEpoch = hello.Epoch
 	go s.send(stream, c)
 	go func() {
 		err := s.receive(stream)

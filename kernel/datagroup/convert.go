@@ -137,7 +137,7 @@ func encodeJoin(req *JoinRequest) *datagrouppb.ConsumerJoin {
 	o := &req.Options
 	msg := &datagrouppb.ConsumerJoin{
 		Topic: bytes.Clone(req.Topic[:]), Group: []byte(req.Group), Revision: req.Revision, Connection: uint64(req.Connection),
-		Epoch: req.Epoch, Held: encodeIDs(req.Held), AutoSettle: o.AutoSettle, Exclusive: o.Exclusive,
+		Epoch: req.SessionEpoch, Held: encodeIDs(req.Held), AutoSettle: o.AutoSettle, Exclusive: o.Exclusive,
 		SharedPrefetch: o.SharedPrefetch != nil, Pull: o.Pull, Priority: int64(o.Priority), Timeout: int64(o.Timeout),
 		WasActive: o.WasActive, Session: []byte(o.Session), Tag: []byte(o.Tag), OneCopy: o.OneCopy,
 		Channel: int64(o.Channel), Prefetch: int64(o.Prefetch), Rejoin: uint32(req.Rejoin), Since: o.Since, Partitions: req.Partitions,
@@ -156,7 +156,7 @@ func encodeJoin(req *JoinRequest) *datagrouppb.ConsumerJoin {
 func decodeJoin(msg *datagrouppb.ConsumerJoin) *JoinRequest {
 	req := &JoinRequest{
 		Topic: kernelpb.TopicID(msg.Topic), Group: string(msg.Group), Revision: msg.Revision,
-		Connection: kernel.ConnectionID(msg.Connection), Epoch: msg.Epoch, Held: decodeIDs(msg.Held), Remote: true,
+		Connection: kernel.ConnectionID(msg.Connection), SessionEpoch: msg.Epoch, Held: decodeIDs(msg.Held), Remote: true,
 		Rejoin: Rejoin(msg.Rejoin), Partitions: msg.Partitions,
 		Options: kernel.ConsumerOptions{
 			AutoSettle: msg.AutoSettle, Exclusive: msg.Exclusive, Pull: msg.Pull, Priority: int(msg.Priority),

@@ -6,12 +6,26 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// A consumer has one credit, but does not know which of its data groups have records.
+// A consumer has one credit, but does not know which of its data groups have records. If each member
+// had the whole credit, the client would get too much. If each had an equal part, a backlog in one
+// data group would be delivered at a fraction of the prefetch. The credit therefore follows the records.
 //
-// The credit is divided among the busy members, which have delivered recently. A member that leaves
-// its part unused becomes idle. It then holds a small credit in addition to the consumer's, so that
-// its leader can deliver without asking first. What arrives beyond the consumer's credit is returned
-// to the leader uncounted, and makes the member busy. A backlog therefore causes no returns.
+// A single member has the whole credit. Each of several members is in one of three states:
+//
+//	busy       It has delivered recently, and has a part of the consumer's credit. It becomes
+//	           idle if it leaves that part unused for some ticks.
+//	idle       It has a small credit in addition to the consumer's, so that its leader can deliver
+//	           without asking first. Any delivery makes it busy.
+//	returning  It has delivered more than the consumer takes. It has no credit, and returns all
+//	           deliveries that are under way to its leader, uncounted. Then it is busy.
+//
+// The invariants are:
+//
+//   - The client gets no more records than it has granted credit for. Records that are settled on
+//     delivery are the exception, because they cannot be returned.
+//   - divide grants the busy members no more than the consumer's credit in total. Only the credit of
+//     idle members can cause an excess, so a steady backlog causes no returns.
+//   - No record overtakes one that its member has returned.
 
 const (
 	// creditTick is the interval at which unused credit is noticed.
@@ -95,7 +109,8 @@ func (t *topicConsumer) divide() {
 	for i := first; i < first+len(t.members) && free > 0; i++ {
 		m := t.members[i%len(t.members)]
 		has := max(m.credit, 0)
-		if more := min(part-has, free); more > 0 && m.busy() {
+		more := min(part-has, free)
+		if more > 0 && m.busy() {
 			m.setCredit(has + more)
 			free -= more
 			t.turn = (i + 1) % len(t.members)
@@ -144,9 +159,13 @@ func (t *topicConsumer) setPaused(paused bool) {
 // room returns how many of n records from a member the consumer takes. The caller holds mu.
 func (t *topicConsumer) room(from *member, n int) int {
 	switch {
-	case len(t.members) == 1 || !t.exact:
+	case len(t.members) == 1: // its leader keeps to the credit
 		return n
-	case from.returning || t.paused || t.reason != nil:
+	case !t.exact: // the records are settled already
+		return n
+	case from.returning: // they would overtake returned records
+		return 0
+	case t.paused || t.reason != nil:
 		return 0
 	}
 	return min(n, max(t.credit, 0))

@@ -4,6 +4,8 @@
 // a local implementation in package leader, which is called without encoding, and a remote one
 // here. A [Client] chooses between them and is the only place where appends are retried and
 // consumers rejoin after a failover.
+//
+// DESIGN.md follows a delivery, its ack and a publish through a failover and a split.
 package datagroup
 
 import (
@@ -126,9 +128,9 @@ type JoinRequest struct {
 	Prepare func(context.Context, kernel.Location) error
 	// Connection identifies the consumer's client in listings.
 	Connection kernel.ConnectionID
-	// Epoch is the attachment of Options.Session. Joining ends the session's consumers of
+	// SessionEpoch numbers the connection of Options.Session. Joining ends the session's consumers of
 	// earlier epochs in that share group.
-	Epoch uint64
+	SessionEpoch uint64
 	// Rejoin says whether the consumer has joined before.
 	Rejoin Rejoin
 	// Held lists the records that a consumer that rejoins has received, except those whose acks

@@ -16,12 +16,12 @@ type joinFunc func(context.Context, *JoinRequest, kernel.Receiver) (Consumer, er
 // link connects this node's consumers to one leader, through a local term or a consumer stream.
 // When its context ends, the consumers join again.
 type link struct {
-	ctx       context.Context
-	leader    uint64 // identifies the leader and its term
-	epoch     uint32 // see Config.Epoch
-	join      joinFunc
-	paused    atomic.Bool // a leadership transfer is under way
-	confirmer confirmer
+	ctx           context.Context
+	leader        uint64 // identifies the leader and its term
+	recoveryEpoch uint32 // see Config.RecoveryEpoch
+	join          joinFunc
+	paused        atomic.Bool // a leadership transfer is under way
+	confirmer     confirmer
 
 	mu       sync.Mutex
 	attached map[*attachment]struct{}

@@ -14,9 +14,25 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
-// A split ends the consumers of the partitions that it moves, and the old leader refuses a join that
-// names one of them. Once the catalog shows the move, each such member is replaced by one in each
-// data group of its partitions. These inherit its ledger, and claim their records as after an election.
+// A split moves partitions to a new data group while consumers hold records of them. The split ends
+// the term, and the next leader of the source refuses a join that names a partition which has left.
+// The claims and acks for those records must reach the new group before its leader delivers them again.
+//
+// A member whose partitions move goes through three states:
+//
+//	refused   Its leader has refused its join, and this node's catalog does not show the move yet.
+//	          It keeps its ledger and its client's acks, and tries again; see awaitsMove.
+//	replaced  regroup has detached it, and has divided its ledger, acks and QoS 2 calls by partition
+//	          among its heirs, which are new members. It has ended with errReplaced.
+//	rejoined  Each heir has joined its own data group, and has made its claims as after an election.
+//
+// The invariants are:
+//
+//   - Each claim and each ack of a replaced member goes to exactly one heir.
+//   - The claim period of a new group does not end before this node's heirs have joined. The node
+//     answers its leader only once the catalog has the group (awaitKnown). The roster then counts the
+//     regrouping link until the heirs exist, and each heir at its predecessor's link until it has joined.
+//   - A Commit in progress continues at the heirs; see topicConsumer.Commit.
 
 // These are the results of a call to a member that was replaced. They do not leave the package.
 var (
@@ -184,7 +200,8 @@ func (t *topicConsumer) regroup() {
 // member. The caller holds mu.
 func (t *topicConsumer) affectedBy(topic *kernel.Topic) (affected []*member) {
 	for p := range topic.Partitions {
-		if p >= t.topic.Partitions && t.added[p] == nil {
+		unseen := p >= t.topic.Partitions && t.added[p] == nil // it is new, and no member has its records
+		if unseen {
 			continue
 		}
 		from, to := t.memberFor(p), memberAt(t.members, topic.LocationOf(p))
@@ -263,7 +280,7 @@ func (c *consumer) handOver(heirs []*consumer, topic *kernel.Topic) {
 	c.calls = nil
 	c.ledger = ledger{}
 	c.reason = errReplaced
-	c.stop()
+	c.markStopped()
 }
 
 func appendAcks(dst, acks []kernel.Ack, owns func(partition int32) bool) []kernel.Ack {
@@ -295,14 +312,15 @@ func (c *consumer) inheritCalls(from *qos2State, owns func(partition int32) bool
 	q := c.calls
 	q.bound += from.bound
 
-	for i, c := range from.queued {
+	for i, call := range from.queued {
+		namesRecord := call.kind != datagrouppb.QoS2Call_COMPLETE
 		switch {
-		case c.kind != datagrouppb.QoS2Call_COMPLETE && !owns(c.record.Partition):
-		case i < from.repeats:
-			q.queued = slices.Insert(q.queued, q.repeats, c)
+		case namesRecord && !owns(call.record.Partition): // another heir takes it
+		case i < from.repeats: // repeated calls precede new ones
+			q.queued = slices.Insert(q.queued, q.repeats, call)
 			q.repeats++
 		default:
-			q.queued = append(q.queued, c)
+			q.queued = append(q.queued, call)
 		}
 	}
 }
@@ -317,12 +335,17 @@ func (c *consumer) lostInheritedAcks() bool {
 // awaitsMove reports whether a join has failed only because partitions have moved, which the view
 // is about to show. m may be nil.
 func (m *member) awaitsMove(err error) bool {
-	if errors.Is(err, rpc.ErrMoved) {
+	missing := kernel.CodeOf(err) == kernel.CodeNotFound || errors.Is(err, rpc.ErrGone)
+	switch {
+	case errors.Is(err, rpc.ErrMoved):
 		return true
-	}
-	if m == nil || m.location().IsProcess() || (kernel.CodeOf(err) != kernel.CodeNotFound && !errors.Is(err, rpc.ErrGone)) {
+	case m == nil || m.location().IsProcess(): // it is never regrouped
+		return false
+	case !missing:
 		return false
 	}
+
+	// The leader lacks a share group that the catalog still has, so its partitions are elsewhere.
 	req := &m.owner.req
 	g, ok := m.owner.client.cfg.View.State().ShareGroup(req.Topic, req.Group)
 	return ok && g.Created <= req.Revision

@@ -14,10 +14,27 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// A leader refuses an append whose route predates a split, with rpc.ErrMoved. The client divides such an
-// append among the groups that have its targets now, but only while it has no number: one that was
-// applied before the split is in both groups already. Partitions move only to new groups, so order is kept
-// if a new group sends nothing before it has collected what the others have queued for it.
+// A publish can be routed before a split and reach a leader after it, when some of its partitions have
+// left. That leader refuses it with rpc.ErrMoved. The client must send it to the groups that have those
+// partitions now, without storing it twice and without letting a later publish overtake it.
+//
+// What happens to an entry depends on its state, which append.go defines:
+//
+//	in doubt  It stays in the source's queue until the source's next leader has said whether it was
+//	          applied. If it was, it precedes the split in the log, and both groups have it.
+//	unsent    It is divided into one entry for each group that has some of its targets. A
+//	          dividedAppend joins their outcomes, so the publisher still gets one.
+//
+// A group is uncollected while other groups may hold entries for it, and collected from then on.
+// Partitions move only to new groups, so a group never becomes uncollected again.
+//
+// The invariants are:
+//
+//   - An entry that has a number is never divided.
+//   - An uncollected group sends nothing. collect first takes over the unsent entries for it, and
+//     waits for those in doubt.
+//   - Entries that change queues are merged in the order of their Append calls.
+//   - Entries change queues only under Client.rerouting, so collect finds each one in some queue.
 
 // placement tells where the partitions of a Targets are, until the next split.
 type placement struct {
@@ -299,9 +316,11 @@ type dividedAppend struct {
 // Completed implements kernel.Completion.
 func (d *dividedAppend) Completed(index uint64, res kernel.Result) {
 	finished := 1
-	if index == 0 && res.Err == nil {
+	switch {
+	case index > 0:
+	case res.Err == nil:
 		d.client.enqueueOrFail(d.afterFirst)
-	} else if index == 0 {
+	default: // the parts that have waited for the first are not sent
 		finished += len(d.afterFirst)
 	}
 
@@ -326,7 +345,8 @@ func (d *dividedAppend) add(index uint64, res kernel.Result, finished int) (_ ke
 	if index == 0 {
 		d.result.Offset = res.Offset
 	}
-	if res.Err != nil && (d.result.Err == nil || kernel.CodeOf(res.Err) == kernel.CodeUnknown) {
+	prevails := d.result.Err == nil || kernel.CodeOf(res.Err) == kernel.CodeUnknown
+	if res.Err != nil && prevails {
 		d.result.Err = res.Err
 	}
 
@@ -336,7 +356,9 @@ func (d *dividedAppend) add(index uint64, res kernel.Result, finished int) (_ ke
 	}
 
 	// A refusal would let the client take the message for unstored, and reuse a QoS 2 packet ID.
-	if d.stored && (d.qos2 || !errors.Is(err, kernel.ErrQueueFull)) {
+	// Only a full queue refuses a message that other queues have taken, as in RabbitMQ.
+	mayRefusePartly := errors.Is(err, kernel.ErrQueueFull) && !d.qos2
+	if d.stored && !mayRefusePartly {
 		err = kernel.NewError(kernel.CodeUnknown, "the message was stored in only some of its topics: %v", err)
 	}
 	return kernel.Result{Offset: -1, Err: err}, d.pending == 0

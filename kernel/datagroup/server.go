@@ -35,8 +35,8 @@ func newServer(ctx context.Context, g *group, local Leader) *server {
 		group: local, client: g.client, router: g.client.cfg.Router, link: g.client.newLink(ctx, rand.Uint64(), local.Join, local.SyncAcks),
 		appenders: make(map[uint64]*appendServer), consumerServers: make(map[uint64]*consumerServer),
 	}
-	if epoch := g.client.cfg.Epoch; epoch != nil {
-		s.link.epoch = epoch(g.loc.Group)
+	if epoch := g.client.cfg.RecoveryEpoch; epoch != nil {
+		s.link.recoveryEpoch = epoch(g.loc.Group)
 	}
 	s.admit, s.stopAdmit = context.WithCancel(ctx)
 	return s

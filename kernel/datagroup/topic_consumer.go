@@ -12,6 +12,25 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 )
 
+// The partitions of a spread topic are in several data groups, each with a leader of its own, and a
+// split can move the partitions of any topic. A client must not notice either. A topicConsumer
+// therefore joins each data group of its topic with a member, and looks like one consumer.
+//
+// A topicConsumer runs until its client stops it or a leader ends one of its members, which stops the
+// others. Its members change only in regroup.
+//
+// The invariants are:
+//
+//   - There is exactly one member for each data group in topicConsumer.topic. That placement may lag
+//     behind the catalog until regroup has run.
+//   - An ack goes to the member that has its partition now. Settle and regroup both hold mu, so an ack
+//     reaches either a member before its ledger is divided, or that member's heir.
+//   - Deliver and Ended of the client's Receiver are called one at a time, although each member has a
+//     goroutine of its own that delivers.
+//   - The member in the data group of partition 0 joins last and leaves last. Its leader decides
+//     when an auto-delete queue is deleted, which must not happen after a join that failed elsewhere,
+//     or before the other leaders have the acks.
+
 // countWait is how long a pull waits for the depth of a data group before it turns to the others.
 const countWait = time.Second
 
@@ -162,14 +181,17 @@ func (t *topicConsumer) Commit(ctx context.Context, acks []kernel.Ack) error {
 		err := each(members, func(i int, m *member) error {
 			errs[i] = m.consumer.Commit(ctx, own[i])
 			switch {
-			case errs[i] == errReplaced || errs[i] == errAcksInherited:
+			case errs[i] == errReplaced: // the next round sends the acks to the heirs
+				return nil
+			case errs[i] == errAcksInherited: // the heirs have the acks, and the next round waits for their commit
 				return nil
 			case errs[i] == nil && repeated && m.consumer.lostInheritedAcks():
 				return errFailover
 			}
 			return errs[i]
 		})
-		if err != nil || cmp.Or(errs...) == nil {
+		replaced := cmp.Or(errs...) != nil
+		if err != nil || !replaced {
 			return err
 		}
 
@@ -308,10 +330,12 @@ func (t *topicConsumer) Leave() { t.stopEach((*consumer).Leave) }
 func (t *topicConsumer) stopEach(stop func(*consumer)) {
 	t.op.Lock()
 	defer t.op.Unlock()
+
 	t.mu.Lock()
 	t.stopped = true
 	members := t.members
 	t.mu.Unlock()
+
 	_ = each(members[1:], func(_ int, m *member) error {
 		stop(m.consumer)
 		return nil

@@ -89,14 +89,14 @@ func (c *consumer) enter(to kernel.Receiver) (replaced []*consumer, err error) {
 	case err == nil && l.ctx.Err() != nil: // the store may be in a later term
 		err = rpc.ErrNotLeader
 	case err == nil && session != "":
-		c.SetEpoch(c.req.Epoch)
+		c.SetEpoch(c.req.SessionEpoch)
 	}
 
 	l.mu.Lock()
 	for other := range g.sessions[session] {
-		if other.req.Epoch < c.req.Epoch {
+		if other.req.SessionEpoch < c.req.SessionEpoch {
 			replaced = append(replaced, other)
-		} else if other.req.Epoch > c.req.Epoch {
+		} else if other.req.SessionEpoch > c.req.SessionEpoch {
 			err = errFenced
 		}
 	}

@@ -19,21 +19,21 @@ func TestLaterEpochReplacesConsumer(t *testing.T) {
 	q.publish("a")
 	q.publish("b")
 	session := kernel.ConsumerOptions{Session: "client"}
-	old, in, err := q.tryJoin(datagroup.JoinRequest{Options: session, Epoch: 1})
+	old, in, err := q.tryJoin(datagroup.JoinRequest{Options: session, SessionEpoch: 1})
 	must(t, err)
 	old.Credit(1)
 	in.want(t, "a")
 	_, other := q.consume(kernel.ConsumerOptions{})
 	other.want(t, "b")
 
-	_, next, err := q.tryJoin(datagroup.JoinRequest{Options: session, Epoch: 2, Held: []kernel.RecordID{{Offset: 1}}})
+	_, next, err := q.tryJoin(datagroup.JoinRequest{Options: session, SessionEpoch: 2, Held: []kernel.RecordID{{Offset: 1}}})
 	must(t, err)
 	in.wantEnded(t, kernel.CodeFenced)
 	if want := []kernel.RecordID{{Offset: 1}}; !slices.Equal(next.lost, want) {
 		t.Errorf("lost = %v, want %v", next.lost, want)
 	}
 	other.want(t, "b", "a")
-	_, _, err = q.tryJoin(datagroup.JoinRequest{Options: session, Epoch: 1})
+	_, _, err = q.tryJoin(datagroup.JoinRequest{Options: session, SessionEpoch: 1})
 	wantCode(t, err, kernel.CodeFenced)
 }
 

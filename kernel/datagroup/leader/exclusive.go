@@ -10,6 +10,25 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 )
 
+// An exclusive consumer must be the only one that receives records of its share group. A new leader
+// starts without consumers, and they rejoin in any order, some only after a long time. The store alone
+// could therefore admit a newcomer before the exclusive consumer is back, or admit an exclusive consumer
+// that others have replaced meanwhile.
+//
+// The log therefore has the last consumer that took or ended exclusive use. It gives three states:
+//
+//	neverExclusive  The share group has had no exclusive consumer.
+//	sharedConsumer  An ordinary consumer has joined since the last exclusive one.
+//	a consumerID    That exclusive consumer was the last to join. It may have left since.
+//
+// The invariants are:
+//
+//   - A change of the state is committed before the consumer that causes it gets a record.
+//   - A new consumer that could conflict with one of an earlier leader waits until the share group's
+//     holders have rejoined or ended; see holders.go.
+//   - An exclusive consumer rejoins only if the log names it, and a new leader takes it only while it
+//     still waits for holders. Otherwise it is cancelled, because others may have received records.
+
 var errLateExclusive = kernel.NewError(kernel.CodeFenced,
 	"exclusive consumer cancelled: its node was cut off from the queue's leader, and other consumers may have received messages")
 
@@ -53,7 +72,9 @@ func (l *Leader) admit(ctx context.Context, g *shareGroup, req *datagroup.JoinRe
 	hadExclusive := last > sharedConsumer
 	switch {
 	case req.Rejoin == datagroup.FirstJoin:
-		if hadExclusive || (o.Exclusive && g.created <= l.inherited) {
+		predatesTerm := g.created <= l.inherited
+		mayConflict := hadExclusive || (o.Exclusive && predatesTerm)
+		if mayConflict {
 			return l.awaitHolders(ctx, g)
 		}
 	case !o.Exclusive:
@@ -62,8 +83,8 @@ func (l *Leader) admit(ctx context.Context, g *shareGroup, req *datagroup.JoinRe
 		}
 	case last != consumerID(req): // it was replaced, possibly under another leader
 		return errLateExclusive
-	case req.Rejoin == datagroup.SameLeader:
-	case !l.awaitsHolders(g):
+	case req.Rejoin == datagroup.SameLeader: // this leader would have logged any other consumer
+	case !l.awaitsHolders(g): // the share group no longer waits for it
 		return errLateExclusive
 	}
 	return nil
@@ -115,7 +136,9 @@ func (l *Leader) logLastConsumer(c *consumer) error {
 	}
 	id, last := consumerID(&c.req), l.lastConsumer(c.g)
 	switch {
-	case id == last, id == sharedConsumer && last == neverExclusive:
+	case id == last:
+		return nil
+	case id == sharedConsumer && last == neverExclusive: // ordinary queues pay no commit
 		return nil
 	case id != sharedConsumer && c.req.Rejoin != datagroup.FirstJoin: // it was replaced since admit
 		return errLateExclusive

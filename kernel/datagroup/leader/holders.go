@@ -10,9 +10,23 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
-// The log lists the holders of each share group: the processes whose consumers may hold its records.
-// A process is logged before its first consumer gets a record. A later leader waits only for the
-// holders, each until it has rejoined or ended, and refuses the claims of all other processes.
+// A new leader must not deliver a record that a consumer still holds, so it waits for claims. If each
+// share group waited for all processes, one silent node would stop all queues. The log therefore lists
+// the holders of each share group: the processes whose consumers may hold its records.
+//
+// During the claim period of a term, a process is in one of three states:
+//
+//	awaited   It has not answered yet. The share groups of which it is a holder wait for it.
+//	rejoined  It has answered that all its consumers have joined this leader and made their claims.
+//	ended     The catalog has ended it. Its records are free.
+//
+// The invariants are:
+//
+//   - A process is logged as a holder before its first consumer gets a record. A group that no other
+//     node can lead postpones that for its own node, until it gets other replicas or is split.
+//   - A process is removed only when it has no consumer and is not awaited, and after its acks are
+//     committed, because it could not repeat them afterwards.
+//   - A leader accepts claims only from holders that have not ended.
 
 // awaitedProcesses holds the processes for which the claim period still waits.
 type awaitedProcesses struct {
@@ -46,7 +60,12 @@ func (l *Leader) holders(g *shareGroup) []kernel.ProcessID {
 
 // awaitsHolders reports whether consumers of an earlier leader may still rejoin a share group.
 func (l *Leader) awaitsHolders(g *shareGroup) bool {
-	return !l.ClaimPeriodOver() && (l.awaited.ids.Load() == nil || slices.ContainsFunc(l.holders(g), l.awaits))
+	if l.ClaimPeriodOver() {
+		return false
+	}
+
+	awaitsAll := l.awaited.ids.Load() == nil
+	return awaitsAll || slices.ContainsFunc(l.holders(g), l.awaits)
 }
 
 // awaitHolders waits until awaitsHolders is false. The error is CodeUnavailable.
@@ -74,16 +93,24 @@ func (c *consumer) process() kernel.ProcessID {
 // isHolder reports whether the consumer may claim records that it got from an earlier leader.
 func (c *consumer) isHolder() bool {
 	id := c.process()
-	return id == 0 || (slices.Contains(c.l.holders(c.g), id) && !c.l.host.cfg.View.State().ProcessEnded(id))
+	if id == 0 { // it is never logged
+		return true
+	}
+	return slices.Contains(c.l.holders(c.g), id) && !c.l.host.cfg.View.State().ProcessEnded(id)
 }
 
 // logHolder makes sure that the process of a consumer that has entered is logged as a holder. A
 // group without other replicas needs that only for the consumers of other nodes.
 func (l *Leader) logHolder(c *consumer) error {
 	id := c.process()
-	if id == 0 || (!c.req.Remote && l.Alone() && !l.host.hasPeers(l.store)) {
+	if id == 0 {
 		return nil
 	}
+	endsWithLeader := !c.req.Remote && l.Alone() && !l.host.hasPeers(l.store)
+	if endsWithLeader {
+		return nil
+	}
+
 	c.g.logging.RLock()
 	logged := slices.Contains(l.holders(c.g), id)
 	c.g.logging.RUnlock()

@@ -197,7 +197,7 @@ func (c *Consumer) Stop() {
 	c.busy.Lock()
 	c.stopped = true
 	c.busy.Unlock()
-	c.shard.call(func() { c.shard.stopMember(c) })
+	c.shard.call(func() { c.shard.stopConsumer(c) })
 }
 
 // Leave removes the consumer, requeues its records as failed deliveries, and returns the

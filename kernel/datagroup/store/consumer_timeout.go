@@ -11,18 +11,18 @@ import (
 func (s *shard) watchTimeouts(sg *shareGroup) {
 	if !sg.hasTimeout {
 		sg.hasTimeout = true
-		s.timed = append(s.timed, sg)
+		s.withTimeouts = append(s.withTimeouts, sg)
 	}
 }
 
 // checkTimeouts removes overdue consumers and requeues their records.
 func (s *shard) checkTimeouts() {
 	now := s.clock.mono()
-	s.timed = slices.DeleteFunc(s.timed, func(sg *shareGroup) bool {
+	s.withTimeouts = slices.DeleteFunc(s.withTimeouts, func(sg *shareGroup) bool {
 		sg.hasTimeout = len(sg.consumers) > 0
 		return !sg.hasTimeout
 	})
-	for _, sg := range s.timed {
+	for _, sg := range s.withTimeouts {
 		for _, id := range sg.group.Overdue(now) {
 			s.timeOut(sg.consumers[id], time.Duration(sg.group.Timeout(id)))
 		}

@@ -75,7 +75,7 @@ func (s *shard) unreadable(sg *shareGroup, c *Consumer, w *window, next, last in
 func (s *shard) stall(sg *shareGroup) {
 	if !sg.readFailed {
 		sg.readFailed = true
-		s.stalled = append(s.stalled, sg)
+		s.failedReads = append(s.failedReads, sg)
 	}
 }
 

@@ -8,6 +8,29 @@ import (
 	"github.com/trivium-mq/trivium/sharegroup"
 )
 
+// Package sharegroup assigns offsets to consumers, but knows no records. This file reads the assigned
+// records from the log and passes them to their consumer. Between the assignment and the delivery, the
+// consumer may withdraw its credit or stop, the lease may lapse, and a record may prove to be expired,
+// compacted away or unreadable.
+//
+// Each assigned record therefore ends in one of these ways:
+//
+//	delivered  The consumer has it, and holds it until it acks or leaves.
+//	returned   It is available again, and its failure count has not changed.
+//	expired    It is dead-lettered or discarded, and counted.
+//	missing    The log no longer has it. It is archived.
+//
+// A pull, which is an acquisition here, is answered at once or waits: it is parked at its share group
+// for a delivery mark, for claims or for the object store, and held at the shard for the lease.
+//
+// The invariants are:
+//
+//   - No record stays assigned to a consumer that did not get it.
+//   - The lease is checked after the read and before the delivery, so a deposed leader delivers nothing
+//     that its successor may deliver too.
+//   - An expired or missing record costs its consumer no credit.
+//   - The slices of a batch belong to the shard, and are valid only during the call of the Receiver.
+
 // deliverBytes is the approximate size of one Deliver call. The consumer can withdraw
 // credit between calls.
 const deliverBytes = 1 << 20
@@ -237,7 +260,13 @@ func (s *shard) expire(sg *shareGroup, c *Consumer, w *window, offset int64, now
 // releaseBuffers frees the buffers of cursors at the end of the log.
 func (s *shard) releaseBuffers(sg *shareGroup) {
 	for _, w := range sg.windows {
-		if w.cursor != nil && (w.cursor.Offset() >= w.known || (sg.policy.Levels > 0 && w.Ready() == 0)) {
+		if w.cursor == nil {
+			continue
+		}
+
+		atEnd := w.cursor.Offset() >= w.known
+		drainedByPriority := sg.policy.Levels > 0 && w.Ready() == 0 // the last record read need not be the newest
+		if atEnd || drainedByPriority {
 			w.cursor.Release()
 			w.otherCursor = nil
 		}
@@ -304,7 +333,7 @@ func (s *shard) acquire(a *acquisition) {
 		return
 	}
 
-	if len(s.batch) == 0 && sg.remote != remoteFailing && (sg.reserving() || (sg.readFailed && sg.remote == remoteLoading)) {
+	if len(s.batch) == 0 && sg.expectsRecords() {
 		sg.parked = append(sg.parked, a)
 		return
 	}
@@ -324,11 +353,26 @@ func (s *shard) acquire(a *acquisition) {
 	a.done <- nil
 }
 
+// expectsRecords reports whether a pull that got nothing only has to wait a moment: for the commit of a
+// delivery mark, or for a segment that is being loaded from the object store.
+func (sg *shareGroup) expectsRecords() bool {
+	if sg.remote == remoteFailing {
+		return false
+	}
+
+	loading := sg.readFailed && sg.remote == remoteLoading
+	return loading || sg.reserving()
+}
+
 // retry serves parked Acquire calls again.
 func (s *shard) retry(sg *shareGroup) {
-	if len(sg.parked) == 0 || (sg.waiting() && sg.remote != remoteFailing) {
+	if len(sg.parked) == 0 {
 		return
 	}
+	if sg.waiting() && sg.remote != remoteFailing { // they would be parked again
+		return
+	}
+
 	parked := sg.parked
 	sg.parked = nil
 	for _, a := range parked {
@@ -352,32 +396,32 @@ func (s *shard) checkConsumer(c *Consumer) error {
 	return nil
 }
 
-// watch tracks a group whose delivery mark is ahead of its deliveries, until ticks make
+// watchMark tracks a group whose delivery mark is ahead of its deliveries, until ticks make
 // it exact.
-func (s *shard) watch(sg *shareGroup) {
+func (s *shard) watchMark(sg *shareGroup) {
 	if !sg.markAhead {
 		sg.markAhead = true
-		s.watched = append(s.watched, sg)
+		s.marksAhead = append(s.marksAhead, sg)
 	}
 }
 
 // lowerMarks makes delivery marks exact where the rate has dropped.
 func (s *shard) lowerMarks() {
 	now := s.clock.mono()
-	list := s.watched
-	s.watched = s.watched[:0]
+	list := s.marksAhead
+	s.marksAhead = s.marksAhead[:0]
 
 	for _, sg := range list {
 		sg.markAhead = false
 		for _, w := range sg.windows {
 			w.Decay(now)
 			if w.Ahead() {
-				s.watch(sg)
+				s.watchMark(sg)
 				s.touch(sg)
 			}
 		}
 	}
-	clear(list[len(s.watched):])
+	clear(list[len(s.marksAhead):])
 }
 
 // releaseInheritedMarks lowers delivery marks that an earlier leader has reserved beyond the

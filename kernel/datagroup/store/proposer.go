@@ -14,6 +14,28 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
+// A Raft entry and its fsync cost far more than a message, so the proposer puts all publishes,
+// settlements and commands that arrive during one commit into the next entry. It needs no timer for
+// that. Only settlements wait for a timer, because no client waits for them.
+//
+// An entry goes through these states:
+//
+//	open       It takes more content. There is always exactly one open entry.
+//	full       It has reached entryCap, and waits for its turn.
+//	in flight  Raft has it. The state machine takes its proposal when it applies the entry.
+//	unknown    Raft has failed it, but a later leader may still commit it.
+//	resolved   It was applied, or certainly not applied, or unknownTimeout has passed. The
+//	           completer tells its publishers which.
+//
+// The invariants are:
+//
+//   - Entries are proposed in the order in which they were filled. sendMu keeps that order.
+//   - Each publish and each command gets exactly one outcome, and success only after its entry was applied.
+//   - An unknown entry counts as not applied only when the state machine has reached a later term
+//     without it, and no checkpoint has replaced entries meanwhile.
+//   - The settlements of an entry that was not applied are proposed again while their term lasts. After
+//     that, consumers repeat their acks at the next leader.
+
 // Entry batching. While one entry is in flight the next is filled, and is sent
 // concurrently only if it is large.
 const (
@@ -47,14 +69,14 @@ type proposer struct {
 	sendMu      sync.Mutex // held from take to Propose, which preserves order
 	mu          sync.Mutex
 	term        uint64 // 0 while not leading
-	reachedTerm uint64 // see reached
+	reachedTerm uint64 // see Reached
 	stopped     bool
 	counter     uint64
 	open        *pendingEntry
 	full        []*pendingEntry // full entries waiting to be sent
 	proposals   []*proposal     // sent and unresolved
 	running     int             // proposals that Raft is still processing
-	waiting     bool            // settleTimeout will be called
+	timerArmed  bool            // settleTimeout will be called
 	lapsed      bool            // settlements have waited long enough
 	bytes       atomic.Int64
 	unblocked   kernel.Notifier
@@ -172,7 +194,7 @@ func (p *proposer) settle(term uint64, section []byte, urgent bool) {
 // unlockAndSchedule unlocks mu after adding non-urgent content to e, and sends or schedules it.
 func (p *proposer) unlockAndSchedule(e *pendingEntry) {
 	due := p.due()
-	wait := !due && !e.urgent && p.later() // also behind an in-flight entry, whose completion does not send them
+	wait := !due && !e.urgent && p.armTimer() // also behind an in-flight entry, whose completion does not send them
 	p.mu.Unlock()
 	switch {
 	case due:
@@ -182,17 +204,17 @@ func (p *proposer) unlockAndSchedule(e *pendingEntry) {
 	}
 }
 
-// later reports whether the batching timer must be started.
-func (p *proposer) later() bool {
-	first := !p.waiting
-	p.waiting = true
+// armTimer marks the batching timer as running, and reports whether the caller must start it.
+func (p *proposer) armTimer() bool {
+	first := !p.timerArmed
+	p.timerArmed = true
 	return first
 }
 
 // settleTimeout is called settleDelay after delay was.
 func (p *proposer) settleTimeout() {
 	p.mu.Lock()
-	p.waiting, p.lapsed = false, !p.open.empty()
+	p.timerArmed, p.lapsed = false, !p.open.empty()
 	p.mu.Unlock()
 	p.SendDue()
 }
@@ -205,7 +227,8 @@ func (p *proposer) command(body []byte, topics ...kernel.TopicID) (<-chan fsm.Co
 // commandIn is command in one term only, unless that is 0.
 func (p *proposer) commandIn(term uint64, body []byte, topics ...kernel.TopicID) (<-chan fsm.CommandResult, error) {
 	p.mu.Lock()
-	if p.stopped || p.term == 0 || (term != 0 && term != p.term) {
+	otherTerm := term != 0 && term != p.term
+	if p.stopped || p.term == 0 || otherTerm {
 		err := errNotLeading
 		if p.stopped {
 			err = errStopped
@@ -243,7 +266,10 @@ func (p *proposer) due() bool {
 	case len(p.full) > 0 || p.open.size >= entryTarget:
 		return true
 	}
-	return p.running == 0 && !p.open.empty() && (p.open.urgent || p.lapsed)
+
+	// A small entry waits for the one before it, and collects more meanwhile.
+	wanted := p.open.urgent || p.lapsed
+	return wanted && p.running == 0 && !p.open.empty()
 }
 
 // SendDue proposes the entries that are due.
@@ -311,7 +337,7 @@ func (p *proposer) failed(counter uint64, cause error) {
 	if errors.Is(cause, raftgroup.ErrNotApplied) {
 		p.remove(pr)
 		p.release(pr)
-		p.notApplied(pr)
+		p.markNotApplied(pr)
 		p.out.post(pr)
 	} else {
 		pr.unknown = true
@@ -319,16 +345,16 @@ func (p *proposer) failed(counter uint64, cause error) {
 		pr.deadline = p.clock.mono() + int64(unknownTimeout)
 	}
 
-	wait, came := p.later(), p.reachedTerm
+	wait, reached := p.armTimer(), p.reachedTerm
 	p.mu.Unlock()
-	p.missing(came) // the term may have been reached before this call
+	p.failLost(reached) // the term may have been reached before this call
 	if wait {
 		p.delay() // send later, because the caller may be inside Propose
 	}
 }
 
-// notApplied gives a proposal that outcome, and repeats its settlements. The caller holds mu.
-func (p *proposer) notApplied(pr *proposal) {
+// markNotApplied gives a proposal that outcome, and repeats its settlements. The caller holds mu.
+func (p *proposer) markNotApplied(pr *proposal) {
 	if pr.term == p.term && len(pr.settles) > 0 {
 		p.retry(pr)
 	}
@@ -338,8 +364,8 @@ func (p *proposer) notApplied(pr *proposal) {
 // Reject implements fsm.Proposer.
 func (p *proposer) Reject(taken fsm.Proposal) {
 	p.mu.Lock()
-	p.notApplied(taken.(*proposal))
-	wait := p.later()
+	p.markNotApplied(taken.(*proposal))
+	wait := p.armTimer()
 	p.mu.Unlock()
 	if wait {
 		p.delay()
@@ -374,11 +400,11 @@ func (p *proposer) Reached(term uint64) {
 	p.mu.Lock()
 	p.reachedTerm = max(p.reachedTerm, term)
 	p.mu.Unlock()
-	p.missing(term)
+	p.failLost(term)
 }
 
-// missing fails the proposals that can no longer be applied.
-func (p *proposer) missing(term uint64) {
+// failLost fails the proposals that can no longer be applied.
+func (p *proposer) failLost(term uint64) {
 	p.resolve(func(pr *proposal) bool { return pr.unknown && !pr.skipped && pr.suspect < term }, errNotApplied)
 }
 
@@ -493,7 +519,7 @@ func (rep *Replica) publish(p *publication) error {
 	switch {
 	case err != error(errQueueFull), p.key.Retried:
 		return err
-	case p.key.Session == "" && !p.key.Atomic:
+	case p.key.Session == "" && !p.key.Atomic: // the targets that have room take it
 		return rep.appendLacking(p)
 	}
 	// A rejected publish leaves its packet ID unused.

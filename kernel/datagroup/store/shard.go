@@ -17,10 +17,33 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
+// Round robin, prefetch and length limits must be exact, while publishes, acks and joins arrive on many
+// goroutines. Instead of locking each share group, a replica gives each topic to one shard. Other
+// goroutines post events to the shard, and it handles them in steps. A step applies the consumers' acks
+// and credit and the state machine's events, delivers for the share groups in the run queue, and passes
+// the resulting settlements to the proposer.
+//
+// A shard is in one of three states:
+//
+//	following  term is 0. It applies committed settlements, and has no consumers.
+//	leading    It also has the in-flight state of each share group that was used in this term. It
+//	           delivers while the Raft leader lease lasts.
+//	finished   It leads, but delivers nothing more, because the node is about to stop.
+//
+// The invariants are:
+//
+//   - Only the shard's goroutine touches its topics, share groups and windows. Other goroutines read
+//     the statistics that it publishes.
+//   - Replicated state changes only through events of the state machine, in the order of the log. An ack
+//     changes the in-flight state at once, and the replicated state when its settlement is applied.
+//   - All in-flight state ends with the term. Settlements name their term, so a late one has no effect.
+//   - A share group is in each of the shard's lists at most once, which a flag in shareGroup records.
+//   - A step does a bounded amount of delivery, so one busy share group cannot stall the others.
+
 // Work limits per shard step.
 const (
-	pumpBudget = 256 // records delivered by one share before the next one's turn
-	pumpShares = 64  // shares served before the mailbox is checked again
+	pumpBudget = 256 // records delivered by one share group before the next one's turn
+	pumpShares = 64  // share groups served before the event queue is checked again
 )
 
 // shard owns the windows and dispatch of its topics. Durable state follows state machine
@@ -50,10 +73,10 @@ type shard struct {
 	spare             []*shareGroup
 	touched           []*shareGroup
 	ticks             uint64
-	stalled           []*shareGroup // whose records could not be read; the next tick tries again
+	failedReads       []*shareGroup // whose records could not be read; the next tick tries again
 	trims             []*partition  // whose floors have moved
-	watched           []*shareGroup // that have reserved ahead
-	timed             []*shareGroup // whose consumers may time out
+	marksAhead        []*shareGroup // that have reserved ahead
+	withTimeouts      []*shareGroup // whose consumers may time out
 	locked            []*shareGroup // that have records with a lock timeout
 	refilling         refillWaits
 	remote            remoteWaits
@@ -201,15 +224,17 @@ func (s *shard) await(done <-chan error) error {
 // step processes the queued events and part of the run queue. It returns false if idle.
 func (s *shard) step() bool {
 	now := s.clock.mono()
-	busy := s.drainInbox(now) || (len(s.runQueue) > 0 && !s.lapsed)
-	busy = s.expireDue() || busy
+	hadEvents := s.drainEvents(now)
+	canDeliver := len(s.runQueue) > 0 && !s.lapsed
+	expired := s.expireDue()
+
 	s.serve(now)
 	s.collect()
-	return busy
+	return hadEvents || canDeliver || expired
 }
 
-// drainInbox processes all queued items and reports whether there were any.
-func (s *shard) drainInbox(now int64) bool {
+// drainEvents processes all queued items and reports whether there were any.
+func (s *shard) drainEvents(now int64) bool {
 	events, consumers := s.events.take()
 	for _, c := range consumers { // first, so that acks precede the same consumer's calls
 		s.processRequests(c, now)
@@ -221,7 +246,7 @@ func (s *shard) drainInbox(now int64) bool {
 	return len(events)+len(consumers) > 0
 }
 
-// touch notes that a share has changed in this step.
+// touch notes that a share group has changed in this step.
 func (s *shard) touch(sg *shareGroup) {
 	if !sg.touched {
 		sg.touched = true
@@ -301,7 +326,8 @@ func (s *shard) settleHeld(c *Consumer, a *kernel.Ack, now int64) {
 // serve delivers for the queued groups in round-robin order.
 func (s *shard) serve(now int64) {
 	line := s.runQueue
-	if (len(line) == 0 && len(s.held) == 0) || !s.hasLease() {
+	idle := len(line) == 0 && len(s.held) == 0
+	if idle || !s.hasLease() {
 		return
 	}
 
@@ -315,14 +341,14 @@ func (s *shard) serve(now int64) {
 			s.pump(sg, now)
 		}
 		if s.recalled.Swap(false) {
-			s.drainInbox(now) // apply withdrawn credit before the next group
+			s.drainEvents(now) // apply withdrawn credit before the next group
 		}
 	}
 	clear(line)
 	s.spare = line[:0]
 }
 
-// pump hands out records of one share.
+// pump delivers records of one share group.
 func (s *shard) pump(sg *shareGroup, now int64) {
 	s.releaseRetries(sg)
 	if s.rank(sg) || s.readKeys(sg) {
@@ -385,7 +411,7 @@ func (s *shard) collect() {
 	}
 }
 
-// encodeSettlements encodes the settlements of a share.
+// encodeSettlements encodes the settlements of a share group.
 func (s *shard) encodeSettlements(sg *shareGroup) {
 	for w := range sg.group.Dirty() {
 		s.dead = w.TakeDead(s.dead[:0])
@@ -395,7 +421,7 @@ func (s *shard) encodeSettlements(sg *shareGroup) {
 		s.urgent = s.urgent || w.Blocked() || w.ReleasesKeys() || w.Delays()
 		taken := w.Take(&s.settlement)
 		if w.Ahead() {
-			s.watch(sg)
+			s.watchMark(sg)
 		}
 		if !taken {
 			continue
@@ -425,7 +451,7 @@ func (s *shard) settled(sg *shareGroup, p *partition, data []byte) error {
 
 	floor := w.AckFloor()
 	var skipped int64 // unsettled records that a seek moves past
-	if st.Seek && st.Epoch == w.Epoch()+1 {
+	if st.Seek && st.SeekEpoch == w.SeekEpoch()+1 {
 		sg.markStale(w)
 		skipped = w.Unsettled(st.SeekTo)
 	}
@@ -446,7 +472,8 @@ func (s *shard) settled(sg *shareGroup, p *partition, data []byte) error {
 
 // extended notifies the active groups of new records.
 func (s *shard) extended(p *partition, expiring int64) {
-	if prioritized := p.Prioritized.Load(); expiring > p.trim.expiring || prioritized > p.trim.prioritized {
+	prioritized := p.Prioritized.Load()
+	if expiring > p.trim.expiring || prioritized > p.trim.prioritized {
 		p.trim.expiring, p.trim.prioritized = max(p.trim.expiring, expiring), prioritized
 		for _, sg := range p.topic.state.shares {
 			s.updateEnforcement(sg)
@@ -472,7 +499,7 @@ func (s *shard) addPartition(p *partition) {
 	l.parts = append(l.parts, p)
 }
 
-// dropTopic forgets a topic; its shares have gone before.
+// dropTopic forgets a topic; its share groups have gone before.
 func (s *shard) dropTopic(t *topic) {
 	last := len(s.topics) - 1
 	moved := s.topics[last]
@@ -503,7 +530,7 @@ func (s *shard) addWindow(sg *shareGroup, w *window) {
 	s.touch(sg)
 }
 
-// dropShare ends a share for good.
+// dropShare ends a share group for good.
 func (s *shard) dropShare(sg *shareGroup) {
 	if sg.gone {
 		return
@@ -723,7 +750,7 @@ func (s *shard) leave(c *Consumer) {
 	}
 }
 
-func (s *shard) stopMember(c *Consumer) {
+func (s *shard) stopConsumer(c *Consumer) {
 	if sg := c.share; !sg.gone && sg.consumers[c.id] == c {
 		s.processRequests(c, s.clock.mono())
 		s.leavePrefetch(c)
@@ -736,15 +763,15 @@ func (s *shard) stopMember(c *Consumer) {
 // tick does periodic work.
 func (s *shard) tick() {
 	s.ticks++
-	for _, sg := range s.stalled {
+	for _, sg := range s.failedReads {
 		sg.readFailed = false
 		if !sg.gone {
 			s.queue(sg)
 		}
 	}
 
-	clear(s.stalled)
-	s.stalled = s.stalled[:0]
+	clear(s.failedReads)
+	s.failedReads = s.failedReads[:0]
 	s.retryDeadLetters()
 	s.checkTimeouts()
 	s.expireLocks()

@@ -10,7 +10,7 @@ func (n *wlife) endClaims() { n.g.EndClaims(n.g.leading.Load()) }
 func (g *wgroup) unclaimed(sg *shareGroup, at place) bool {
 	for _, w := range sg.windows {
 		if w.part.ID == at.part {
-			return g.handed[at] < sg.topic.shard.term && g.heldIn[at] == w.Epoch() && !w.Settled(at.offset)
+			return g.handed[at] < sg.topic.shard.term && g.heldIn[at] == w.SeekEpoch() && !w.Settled(at.offset)
 		}
 	}
 	return false

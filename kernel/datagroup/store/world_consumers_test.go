@@ -118,7 +118,7 @@ func (s *wmember) Deliver(batch []kernel.Delivery) {
 func (g *wgroup) handOut(w *world, sg *shareGroup, d *kernel.Delivery) wheld {
 	term := sg.topic.shard.term
 	at := place{sg.window(d.Partition).part.ID, d.Offset}
-	epoch := sg.window(d.Partition).Epoch()
+	epoch := sg.window(d.Partition).SeekEpoch()
 	w.seen.delivered++
 	w.note(int(g.id), int(at.part), int(d.Offset), int(d.Acquired))
 	said := g.said[at]

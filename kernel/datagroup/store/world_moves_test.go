@@ -35,11 +35,11 @@ func (n *wlife) move() {
 // moved records a committed rewind, after which exactly the offsets below the target are
 // settled.
 func (t *truth) moved(g *wgroup, part PartitionID, s *sharegroup.Settlement, index uint64) {
-	if s.Epoch != g.epochs[part]+1 {
+	if s.SeekEpoch != g.epochs[part]+1 {
 		return // another rewind committed first
 	}
 	t.w.seen.moves++
-	g.epochs[part] = s.Epoch
+	g.epochs[part] = s.SeekEpoch
 	if s.SeekTo < t.starts[part] {
 		t.w.failf("group %d, partition %d: rewind to %d is below start offset %d", g.id, part, s.SeekTo, t.starts[part])
 	}

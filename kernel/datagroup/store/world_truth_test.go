@@ -218,7 +218,7 @@ func (t *truth) settlement(d *wdata, group ShareGroupID, part PartitionID, body 
 		t.moved(g, part, &s, l.Index)
 		return
 	}
-	if s.Epoch != g.epochs[part] {
+	if s.SeekEpoch != g.epochs[part] {
 		return // predates a rewind
 	}
 	for _, span := range s.Accepted {

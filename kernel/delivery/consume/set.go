@@ -66,7 +66,7 @@ func (s *Set) JoinSession(_ context.Context, addr kernel.ShareGroupAddress, opt 
 	opt.Create = false
 	spec := topology.JoinSpec{Address: addr, Subscribed: true}
 	err = s.client.AuthorizeJoin(spec, func(ctx context.Context, t topology.JoinTarget) error {
-		c, err = s.join(ctx, s.groups.Join, t, datagroup.JoinRequest{Options: opt, Epoch: epoch, Prepare: prepare}, to)
+		c, err = s.join(ctx, s.groups.Join, t, datagroup.JoinRequest{Options: opt, SessionEpoch: epoch, Prepare: prepare}, to)
 		return err
 	})
 	return c, err
@@ -84,7 +84,7 @@ func (s *Set) JoinInbox(ctx context.Context, t topology.JoinTarget, opt kernel.C
 
 	var err error
 	c.Consumer, err = s.groups.Group(t.Location).Join(ctx, &datagroup.JoinRequest{
-		Topic: t.Topic, Revision: t.Revision, Options: opt, Connection: s.client.ID(), Epoch: epoch,
+		Topic: t.Topic, Revision: t.Revision, Options: opt, Connection: s.client.ID(), SessionEpoch: epoch,
 	}, to)
 	if err != nil {
 		return nil, err

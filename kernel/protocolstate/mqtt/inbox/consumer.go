@@ -41,7 +41,7 @@ func (b *box) join(req *datagroup.JoinRequest, to kernel.Receiver) (*consumer, e
 	}
 	// A consumer that has stopped joins only to send its acks, possibly after Detach.
 	stopped := req.Options.Pull
-	if !s.exists || req.Epoch != s.epoch || (!stopped && !s.attached) || (stopped && s.consumer != nil && !s.consumer.stopped) {
+	if !s.exists || req.SessionEpoch != s.epoch || (!stopped && !s.attached) || (stopped && s.consumer != nil && !s.consumer.stopped) {
 		b.done(s)
 		b.mu.Unlock()
 		return nil, errFenced
@@ -54,7 +54,7 @@ func (b *box) join(req *datagroup.JoinRequest, to kernel.Receiver) (*consumer, e
 	if s.attached {
 		b.setOnline(s)
 	}
-	c := &consumer{box: b, session: s, to: to, epoch: req.Epoch, stopped: stopped}
+	c := &consumer{box: b, session: s, to: to, epoch: req.SessionEpoch, stopped: stopped}
 	s.consumer = c
 	s.oneCopy = req.Options.OneCopy
 	var lost []kernel.RecordID

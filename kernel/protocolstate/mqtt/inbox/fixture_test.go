@@ -152,7 +152,7 @@ func (c *client) subscribe(subs ...inbox.Subscription) *client {
 
 func (c *client) join(credit int) *client {
 	c.f.t.Helper()
-	req := &datagroup.JoinRequest{Topic: c.f.topic, Epoch: c.epoch, Options: kernel.ConsumerOptions{Session: c.id, OneCopy: c.oneCopy}}
+	req := &datagroup.JoinRequest{Topic: c.f.topic, SessionEpoch: c.epoch, Options: kernel.ConsumerOptions{Session: c.id, OneCopy: c.oneCopy}}
 	var err error
 	c.Consumer, err = c.f.broker.Groups.Group(c.f.location).Join(brokertest.Soon(c.f.t), req, c)
 	brokertest.Must(c.f.t, err)
