@@ -23,12 +23,17 @@ ALL_PACKAGES := ./kernel/datagroup/store ./kernel/control/topology ./kernel/prot
 # package costs seconds of compiling and linking on a new machine, so the others are left to test-full.
 FAST_PACKAGES := $(addprefix ./integration/,mqtt amqp kafka http mixed pubsub shovels quota exchangelog routes serve formats arch mutants) \
 	./sharegroup/... ./storage/... ./kernel ./kernel/rules/... ./protocols/amqp/wire ./protocols/mqtt/wire ./cmd/trivium/config
-RACE_PACKAGES ?= ./kernel/broker ./kernel/control/topology ./kernel/delivery/consume ./kernel/protocolstate/kafka/consumergroup ./kernel/delivery/publish ./kernel/delivery/retained ./kernel/broker/status ./kernel/control/users ./kernel/node/datadir ./kernel/rules/auth ./metasvc/rpc ./kernel/protocolstate/mqtt/session ./sharegroup/... ./storage/... ./protocols/...
+# race-short leaves out these packages, whose tests take too long under the race detector. `make race` has them all.
+RACE_EXCLUDED := kernel/datagroup/store metasvc metasvc/cluster
+RACE_ROOTS    := ./kernel/... ./metasvc/... ./sharegroup/... ./storage/... ./protocols/...
+RACE_PACKAGES ?= $(filter-out $(addprefix %/trivium/,$(RACE_EXCLUDED)),$(shell $(GO) list $(RACE_ROOTS)))
 
 .PHONY: help build demo test test-full check race race-short clients crash simulate test-cluster chaos fuzz bench bench-peers bench-cluster scale clean
 
+##@ Build and test
+
 help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^##@ / { printf "\n%s\n", substr($$0, 5) } /^[a-z0-9-]+:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 build: ## build bin/trivium
 	$(GO) build -ldflags '$(LDFLAGS)' -o $(BIN) ./cmd/trivium
@@ -42,6 +47,8 @@ test: build ## the fast tests, with Go clients against the real binary; needs on
 test-full: build clients ## all tests: every package, clusters, crashes, Python, Node.js and C clients
 	$(GOTEST) -timeout 25m $(or $(PACKAGES),$(ALL_PACKAGES))
 
+##@ Formats
+
 .PHONY: generate
 generate: ## regenerate the protobuf and gRPC code from the .proto files
 	$(GO) tool -modfile=.ci/tools/go.mod buf generate --template .ci/tools/buf.gen.yaml
@@ -54,6 +61,8 @@ formats: build ## rewrite the fixtures, golden files and protobuf baseline of an
 
 test-rollback: build ## check that the binary PREVIOUS, of the last release, reads what this program writes
 	TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -run '^TestRollback$$' ./integration/formats -previous $(abspath $(or $(PREVIOUS),$(error set PREVIOUS)))
+
+##@ Static checks and the race detector
 
 # A linter is the binary in LINT_DIR or on the PATH. Without one, go builds the pinned version.
 GOLANGCI_LINT_VERSION := 2.12.2
@@ -84,14 +93,22 @@ govulncheck: ## report known vulnerabilities in the code that Trivium calls; nee
 	$(GO) run golang.org/x/vuln/cmd/govulncheck@v$(GOVULNCHECK_VERSION) ./...
 
 race: ## all unit tests under the race detector; needs a C compiler
-	CGO_ENABLED=1 $(GO) test -race -timeout 60m ./kernel/... ./metasvc/... ./sharegroup/... ./storage/... ./protocols/...
+	CGO_ENABLED=1 $(GO) test -race -timeout 60m $(RACE_ROOTS)
 
 race-short: ## the part of `make race` that CI runs
 	CGO_ENABLED=1 $(GO) test -race -short -timeout 15m $(RACE_PACKAGES)
 
+.PHONY: race-binary
+race-binary: ## the fast black-box tests of each protocol and some cluster tests, against a binary with the race detector
+	CGO_ENABLED=1 $(GO) build -race -o bin/trivium.race ./cmd/trivium
+	TRIVIUM_BIN=$(abspath bin/trivium.race) $(GO) test -count=1 -short -p 2 -timeout 30m $(addprefix ./integration/,mqtt amqp kafka mixed shovels routes)
+	TRIVIUM_BIN=$(abspath bin/trivium.race) $(GO) test -count=1 -timeout 30m ./integration/cluster -run '^Test(QoS2Repeated|LedgerOverPausesAndACrash|AddedNodesTakeOverLoad)'
+
 .PHONY: race-build
 race-build: # compiles what race-short needs
 	CGO_ENABLED=1 $(GO) list -race -test -export $(RACE_PACKAGES) >/dev/null
+
+##@ Other clients and brokers
 
 clients: ## install the non-Go clients that the tests use (Debian packages, npm)
 	sh integration/clients/install.sh
@@ -130,6 +147,18 @@ test-amqp091: build ## run amqp091-go's own integration tests against one node
 test-kgo: build ## run franz-go's own client tests against one node; RUN selects tests
 	TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 0 -v -run KgoSuite ./integration/kafka -suite -args -- -test.run '$(RUN)'
 
+##@ Long runs
+
+# The suites that CI skips. The nightly workflow runs each in a job of its own.
+LONG_SUITES ?= test-cluster race race-binary test-java test-differential test-migration test-amqp091 test-kgo test-tiered crash simulate soak
+
+.PHONY: test-long long-suites
+test-long: ## all suites that CI skips, or those in LONG_SUITES; goes on after a failure (hours; needs root and micromamba)
+	$(MAKE) --keep-going --jobs=1 $(LONG_SUITES)
+
+long-suites: # lists them for the nightly workflow
+	@echo $(LONG_SUITES)
+
 crash: build ## long crash run: many rounds of kill -9, many more simulated histories
 	TRIVIUM_BIN=$(abspath $(BIN)) TEST_CRASH_ROUNDS=200 $(GO) test -count=1 -timeout 2h -run 'Kill' -v ./integration/crash
 	TEST_HISTORIES=200000 $(GO) test -count=1 -timeout 2h -run 'Histor' -v ./kernel/datagroup/store
@@ -140,10 +169,11 @@ simulate: ## simulate SEEDS cluster histories (default 200000), SPLITS with spli
 	TEST_HISTORIES=$(or $(STREAMS),1000) TEST_SEED=$(or $(FIRST),1) $(GO) test -count=1 -timeout 24h -run 'Histories$$' -v ./kernel/datagroup ./kernel/datagroup/leader ./metasvc/controller
 
 test-cluster: build ## inject each fault once on three nodes and measure failover (an hour; needs root)
-	TRIVIUM_BIN=$(abspath $(BIN)) TEST_NEMESES=1 $(GO) test -count=1 -p 1 -timeout 3h -v ./integration/cluster/... ./integration/harness
-	TRIVIUM_BIN=$(abspath $(BIN)) TEST_NEMESES=1 $(GO) test -count=1 -v -run BackupAfterADeletedGroup ./integration/backup
-	TRIVIUM_BIN=$(abspath $(BIN)) TEST_NEMESES=1 $(GO) test -count=1 -v -run OrderByKeyAcrossLeaderKill ./integration/mixed
-	TRIVIUM_BIN=$(abspath $(BIN)) TEST_NEMESES=1 $(GO) test -count=1 -timeout 1h -v -run HostileTenantInACluster ./integration/pressure
+	export TRIVIUM_BIN=$(abspath $(BIN)) TEST_NEMESES=1; status=0; \
+	$(GO) test -count=1 -p 1 -timeout 3h -v ./integration/cluster/... ./integration/harness || status=1; \
+	$(GO) test -count=1 -p 1 -timeout 1h -v ./integration/backup ./integration/mixed ./integration/pressure \
+		-run 'BackupAfterADeletedGroup|OrderByKeyAcrossLeaderKill|HostileTenantInACluster' || status=1; \
+	exit $$status
 
 .PHONY: test-tiered
 test-tiered: build clients ## write SIZE MiB (default 5120) through volumes of a fifth of that to an S3 server, and replay it (needs root)
@@ -158,6 +188,8 @@ soak: build ## churn retained messages, sessions, queues and connections for DUR
 
 fuzz: ## every fuzz target for FUZZTIME (default 1m) each
 	sh integration/fuzz.sh $(or $(FUZZTIME),1m)
+
+##@ Benchmarks
 
 # The benchmarks of integration/bench run in this directory, so that BENCH may name relative paths.
 # BENCH holds their flags: -only REGEXP, -runs N, -seconds S, and -baseline BINARY in place of the peers.
@@ -209,6 +241,8 @@ bench-cluster: bench-driver ## compare three nodes with three RabbitMQ nodes
 
 scale: build ## memory, files and restarts with large backlogs, many queues, connections, retained messages and devices
 	$(GO) run ./integration/bench/scale -bin $(BIN) $(SCALE)
+
+##@ Releases
 
 # A release tool is the binary in RELEASE_TOOLS or on the PATH. A missing one is installed with
 # micromamba, or else compiled.

@@ -9,6 +9,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/ports"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/node"
 	front "github.com/trivium-mq/trivium/protocols/amqp"
@@ -29,7 +30,7 @@ type failoverNode struct {
 func newFailoverNode(t *testing.T) *failoverNode {
 	t.Helper()
 	config := func(id string, join ...string) broker.Config {
-		address, err := harness.FreeAddress()
+		address, err := ports.Reserve()
 		must(t, err)
 		return broker.Config{DataDir: t.TempDir(), NodeID: id, Logger: zerolog.Nop(),
 			Cluster: node.Cluster{Listen: address, Join: join, DataGroups: 1, Heartbeat: 500 * time.Millisecond}}

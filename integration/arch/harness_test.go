@@ -14,7 +14,8 @@ func TestHarnessLinksNoBroker(t *testing.T) {
 		}
 		for _, imp := range s.file.Imports {
 			path := strings.Trim(imp.Path.Value, `"`)
-			if strings.HasPrefix(path, module) && path != module+"integration/slow" || strings.HasPrefix(path, "github.com/minio/") {
+			folder, own := strings.CutPrefix(path, module)
+			if (own && !slices.Contains(testLeaves, folder)) || strings.HasPrefix(path, "github.com/minio/") {
 				t.Errorf("%s imports %s, which every black-box test would link", s.path, path)
 			}
 		}

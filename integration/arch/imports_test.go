@@ -148,7 +148,13 @@ func under(folder, prefix string) bool {
 	return folder == prefix || strings.HasPrefix(folder, prefix+"/")
 }
 
+// testLeaves are the helpers of tests that import only the standard library.
+var testLeaves = []string{"integration/slow", "integration/wait", "integration/ports"}
+
 func allowed(folder, imported string) bool {
+	if folder == "kernel/broker/brokertest" && slices.Contains(testLeaves, imported) {
+		return true
+	}
 	if under(folder, "protocols") && (under(imported, "metasvc") || under(imported, "storage")) {
 		return false
 	}

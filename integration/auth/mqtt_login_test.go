@@ -2,95 +2,70 @@ package auth
 
 import (
 	"context"
-	"net"
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/sasl"
 
-	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
-// raw5 is an MQTT 5 client that speaks packets.
-type raw5 struct {
-	t      *testing.T
-	conn   net.Conn
-	reader *wire.Reader
-}
+// raw5 adds enhanced authentication to the packet-level client.
+type raw5 struct{ *wiretest.Client }
 
 func (n *node) raw5(t *testing.T) *raw5 {
 	t.Helper()
-	conn, err := net.DialTimeout("tcp", n.MQTT, harness.Timeout)
-	must(t, err)
-	t.Cleanup(func() { _ = conn.Close() })
-	must(t, conn.SetDeadline(time.Now().Add(2*harness.Timeout)))
-	return &raw5{t, conn, wire.NewReader(conn, 64<<10)}
-}
-
-func (c *raw5) send(packet []byte) {
-	c.t.Helper()
-	_, err := c.conn.Write(packet)
-	must(c.t, err)
+	return &raw5{wiretest.Dial(t, n.MQTT, wire.V5)}
 }
 
 func (c *raw5) next() (kind byte, body []byte) {
-	c.t.Helper()
-	for {
-		first, body, ok, err := c.reader.Take()
-		if err == nil && !ok {
-			_, err = c.reader.Fill()
-		}
-		must(c.t, err)
-		if ok {
-			return first >> 4, body
-		}
-	}
+	c.T.Helper()
+	first, body := c.Next()
+	return first >> 4, body
 }
 
 // connect begins with CONNECT and goes on with AUTH until CONNACK.
 func (c *raw5) connect(method string, session sasl.Session, data []byte) *wire.ConnectAnswer {
-	c.t.Helper()
+	c.T.Helper()
 	req := wiretest.ConnectRequest{Version: wire.V5, Clean: true, ClientID: "scram", ReceiveMaximum: 10, RequestProblem: true, AuthMethod: method, AuthData: data}
-	c.send(req.Append(nil))
+	c.Send(req.Append(nil))
 	kind, body := c.answer(method, session)
 	if kind != wire.Connack {
-		c.t.Fatalf("packet type %d, want CONNACK", kind)
+		c.T.Fatalf("packet type %d, want CONNACK", kind)
 	}
 	a, err := wiretest.ParseConnack(wire.V5, body)
-	must(c.t, err)
+	must(c.T, err)
 	return a
 }
 
 // answer responds to AUTH challenges and returns the following packet.
 func (c *raw5) answer(method string, session sasl.Session) (kind byte, body []byte) {
-	c.t.Helper()
+	c.T.Helper()
 	for {
 		kind, body := c.next()
 		if kind != wire.Auth {
 			return kind, body
 		}
 		a, err := wire.ParseAuth(body)
-		must(c.t, err)
+		must(c.T, err)
 		if a.Method != method {
-			c.t.Errorf("AUTH with method %q", a.Method)
+			c.T.Errorf("AUTH with method %q", a.Method)
 		}
 		if a.Code == wire.Success {
 			return kind, body
 		}
 		_, msg, err := session.Challenge(a.Data)
-		must(c.t, err)
-		c.send((&wire.AuthExchange{Code: wire.ContinueAuth, Method: method, Data: msg}).Append(nil))
+		must(c.T, err)
+		c.Send((&wire.AuthExchange{Code: wire.ContinueAuth, Method: method, Data: msg}).Append(nil))
 	}
 }
 
 func (c *raw5) disconnected(want wire.Code) {
-	c.t.Helper()
+	c.T.Helper()
 	kind, body := c.next()
 	d, err := wire.ParseDisconnect(wire.V5, body)
 	if kind != wire.Disconnect || err != nil || d.Code != want {
-		c.t.Errorf("packet %d, %+v, %v; want DISCONNECT 0x%02x", kind, d, err, byte(want))
+		c.T.Errorf("packet %d, %+v, %v; want DISCONNECT 0x%02x", kind, d, err, byte(want))
 	}
 }
 
@@ -118,7 +93,7 @@ func TestMQTTEnhancedAuthentication(t *testing.T) {
 			// Again, while the connection is used.
 			again := func(user string) (kind byte, body []byte, s sasl.Session) {
 				s, msg := begin(m.of, user, user)
-				c.send((&wire.AuthExchange{Code: wire.ReAuthenticate, Method: m.name, Data: msg}).Append(nil))
+				c.Send((&wire.AuthExchange{Code: wire.ReAuthenticate, Method: m.name, Data: msg}).Append(nil))
 				kind, body = c.answer(m.name, s)
 				return kind, body, s
 			}
@@ -130,7 +105,7 @@ func TestMQTTEnhancedAuthentication(t *testing.T) {
 			if done, _, err := s.Challenge(proof.Data); !done || err != nil || proof.Code != wire.Success {
 				t.Errorf("the server's proof: %+v, %v", proof, err)
 			}
-			c.send([]byte{wire.Pingreq << 4, 0})
+			c.Send([]byte{wire.Pingreq << 4, 0})
 			if kind, _ := c.next(); kind != wire.Pingresp {
 				t.Errorf("packet type %d, want PINGRESP", kind)
 			}
@@ -169,7 +144,7 @@ func TestMQTTEnhancedAuthentication(t *testing.T) {
 		if a := c.connect(m.name, s, msg); a.Code != 0 {
 			t.Fatalf("CONNACK 0x%02x, want success", byte(a.Code))
 		}
-		c.send(tc.auth.Append(nil))
+		c.Send(tc.auth.Append(nil))
 		t.Log(name)
 		c.disconnected(tc.want)
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/ports"
 	"github.com/trivium-mq/trivium/integration/slow"
 )
 
@@ -23,7 +24,7 @@ func TestBackupHasWholeTransactions(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	const partitions, producers = 3, 8
-	peers, err := harness.FreeAddress()
+	peers, err := ports.Reserve()
 	must(t, err)
 	b := harness.Start(t, "--cluster", peers, "--cluster-data-groups", "3")
 	harness.Wait(t, 3*harness.Timeout, "three data groups have a leader", func() bool {

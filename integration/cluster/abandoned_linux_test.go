@@ -1,11 +1,12 @@
 package cluster
 
 import (
-	"io"
+	"net"
 	"testing"
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
 // TestAbandonedConnect checks that a paused node, once resumed, does not take over a
@@ -13,14 +14,13 @@ import (
 func TestAbandonedConnect(t *testing.T) {
 	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3})
 	serves, hangs := a.leader(), a.follower()
-	accepted, unavailable := rawPacket(0x20, "\x00\x00"), rawPacket(0x20, "\x00\x03")
+	accepted, unavailable := wiretest.Packet(0x20, "\x00\x00"), wiretest.Packet(0x20, "\x00\x03")
 	h := subscribe311(t, serves)
 	deviceID, patientID := homeClientID(t, serves, "device"), homeClientID(t, serves, "patient")
 	hasty := func(id, topic string) { // a client that merely does not wait for CONNACK is served
 		conn := connectRaw(t, hangs, id)
-		_, err := io.WriteString(conn, rawPacket(0x34, rawText(topic)+"\x00\x01"+"0"))
-		harness.Must(t, err)
-		harness.Must(t, conn.CloseWrite())
+		conn.SendRaw(wiretest.Packet(0x34, wiretest.Text(topic)+"\x00\x01"+"0"))
+		harness.Must(t, conn.Conn.(*net.TCPConn).CloseWrite())
 	}
 	hasty("hasty", "work/early/2")
 	h.has("work/early/2", 1)
@@ -36,16 +36,14 @@ func TestAbandonedConnect(t *testing.T) {
 	if _, err := abandoned.Read(make([]byte, 1)); err == nil {
 		t.Fatal("a node that hangs answers")
 	}
-	harness.Must(t, abandoned.CloseWrite())
+	harness.Must(t, abandoned.Conn.(*net.TCPConn).CloseWrite())
 	device := connectRaw(t, serves, deviceID)
-	wantRaw(t, device, accepted)
+	device.WantRaw(accepted)
 
 	harness.Must(t, hangs.Continue())
-	harness.Must(t, abandoned.SetReadDeadline(time.Now().Add(harness.Timeout)))
-	wantRaw(t, abandoned, unavailable)
-	wantRaw(t, patient, accepted)
+	abandoned.WantRaw(unavailable)
+	patient.WantRaw(accepted)
 	h.has("work/late/2", 1)
-	_, err := io.WriteString(device, rawPacket(0xc0, ""))
-	harness.Must(t, err)
-	wantRaw(t, device, rawPacket(0xd0, ""))
+	device.SendRaw(wiretest.Packet(0xc0, ""))
+	device.WantRaw(wiretest.Packet(0xd0, ""))
 }

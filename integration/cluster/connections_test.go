@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
 // dialRaw connects to an address, for a time.
@@ -27,9 +29,11 @@ func dialRaw(t *testing.T, addr string, hello string) net.Conn {
 
 // connectPacket is MQTT 5's CONNECT of a client.
 func connectPacket(id string) string {
-	field := func(s string) string { return string([]byte{0, byte(len(s))}) + s }
-	rest := field("MQTT") + "\x05\xc2\x00\x3c\x00" + field(id) + field(harness.ClusterUser) + field(harness.ClusterPassword)
-	return string([]byte{0x10, byte(len(rest))}) + rest
+	req := wiretest.ConnectRequest{
+		Version: wire.V5, ClientID: id, Clean: true, KeepAlive: 60,
+		HasUser: true, User: harness.ClusterUser, HasPassword: true, Password: []byte(harness.ClusterPassword),
+	}
+	return string(req.Append(nil))
 }
 
 // A client that keeps sending still receives the disconnect reason, on any node.

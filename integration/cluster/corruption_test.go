@@ -361,6 +361,7 @@ func TestOlderImage(t *testing.T) {
 	harness.Wait(t, harness.Timeout, "rollback is detected", func() bool {
 		return strings.Contains(n.Output(), "it was rolled back")
 	})
+	n.ExpectExit()
 	<-n.Ended()
 	if code, _ := n.Stop(); code != 2 {
 		t.Errorf("exit code = %d, want 2", code)

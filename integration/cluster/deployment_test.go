@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/ports"
 )
 
 // These tests check, without containers, what the Compose file and the Helm chart rely on.
@@ -45,7 +46,7 @@ func TestKafkaListenersAdvertiseTheirOwnAddresses(t *testing.T) {
 	var external harness.Addresses
 	for _, n := range c.Nodes {
 		var err error
-		external.Kafka, err = harness.FreeAddress()
+		external.Kafka, err = ports.Reserve()
 		harness.Must(t, err)
 		inside = append(inside, n.Kafka)
 		outside = append(outside, "localhost:"+strconv.Itoa(n.ID))

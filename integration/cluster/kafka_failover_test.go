@@ -23,18 +23,18 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// wire is a connection of a Kafka client to one node that is never opened again.
-type wire struct {
+// kafkaConn is a connection of a Kafka client to one node that is never opened again.
+type kafkaConn struct {
 	t    *testing.T
 	node *harness.Node
 	conn net.Conn
 	last int32 // number of the latest request
 }
 
-// dialWire connects and logs in.
-func dialWire(t *testing.T, n *harness.Node) *wire {
+// dialKafkaConn connects and logs in.
+func dialKafkaConn(t *testing.T, n *harness.Node) *kafkaConn {
 	t.Helper()
-	w := &wire{t: t, node: n, conn: dialRaw(t, n.Kafka, "")}
+	w := &kafkaConn{t: t, node: n, conn: dialRaw(t, n.Kafka, "")}
 	handshake := kmsg.NewPtrSASLHandshakeRequest()
 	handshake.Mechanism = "PLAIN"
 	if code := exchange[*kmsg.SASLHandshakeResponse](w, handshake, 1).ErrorCode; code != 0 {
@@ -49,7 +49,7 @@ func dialWire(t *testing.T, n *harness.Node) *wire {
 }
 
 // exchange sends a request and waits for its answer.
-func exchange[R kmsg.Response](w *wire, q kmsg.Request, version int16) R {
+func exchange[R kmsg.Response](w *kafkaConn, q kmsg.Request, version int16) R {
 	w.t.Helper()
 	q.SetVersion(version)
 	w.last++
@@ -76,7 +76,7 @@ func exchange[R kmsg.Response](w *wire, q kmsg.Request, version int16) R {
 }
 
 // checkMetadata checks the ApiVersions and Metadata responses.
-func (w *wire) checkMetadata(topic string, partitions int) {
+func (w *kafkaConn) checkMetadata(topic string, partitions int) {
 	w.t.Helper()
 	versions := kmsg.NewPtrApiVersionsRequest()
 	versions.ClientSoftwareName, versions.ClientSoftwareVersion = "wire", "1"
@@ -139,9 +139,9 @@ func TestKafkaDuringLeaderTransfers(t *testing.T) {
 		rounds = 6
 	}
 	patient := []kgo.Opt{kgo.RequestTimeoutOverhead(recoveryTimeout), kgo.ConnIdleTimeout(10 * time.Minute)}
-	var wires []*wire
+	var wires []*kafkaConn
 	for _, n := range k.c.Nodes {
-		wires = append(wires, dialWire(t, n))
+		wires = append(wires, dialKafkaConn(t, n))
 		wires[len(wires)-1].checkMetadata(s.topic, 6)
 	}
 	ctx, stop := context.WithCancel(k.ctx)

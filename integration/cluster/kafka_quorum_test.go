@@ -15,7 +15,7 @@ import (
 )
 
 // produceOne writes a record to partition 0, and returns the code and how long that took.
-func (w *wire) produceOne(topic string, id [16]byte) (code int16, took time.Duration) {
+func (w *kafkaConn) produceOne(topic string, id [16]byte) (code int16, took time.Duration) {
 	w.t.Helper()
 	var b record.Builder
 	b.Reset()
@@ -45,8 +45,8 @@ func TestNoMajorityHoldsKafka(t *testing.T) {
 	k := startKafkaNodes(t, harness.ClusterConfig{Nodes: 3})
 	last := k.c.Nodes[0]
 	id := k.topic(last, "t", 1)
-	w := dialWire(t, last)
-	parked := dialWire(t, last)
+	w := dialKafkaConn(t, last)
+	parked := dialKafkaConn(t, last)
 	parked.produceOne("t", id) // it has logged in
 	if code, _ := w.produceOne("t", id); code != 0 {
 		t.Fatal(kerr.ErrorForCode(code))

@@ -2,13 +2,13 @@ package cluster
 
 import (
 	"fmt"
-	"io"
 	"net/url"
 	"testing"
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
 // storeSession leaves an offline persistent session, and returns its data group.
@@ -16,13 +16,12 @@ func storeSession(t *testing.T, n *harness.Node, id string) uint32 {
 	t.Helper()
 	conn := connectRaw(t, n, id)
 	defer conn.Close()
-	wantRaw(t, conn, rawPacket(0x20, "\x00\x00"))
+	conn.WantRaw(wiretest.Packet(0x20, "\x00\x00"))
 	var session struct {
 		DataGroup uint32 `json:"data_group"`
 	}
 	harness.Must(t, n.Get("/api/mqtt/sessions/%2F/"+url.PathEscape(id), &session))
-	_, err := io.WriteString(conn, rawPacket(0xe0, ""))
-	harness.Must(t, err)
+	conn.SendRaw(wiretest.Packet(0xe0, ""))
 	return session.DataGroup
 }
 

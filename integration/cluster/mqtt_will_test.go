@@ -1,13 +1,13 @@
 package cluster
 
 import (
-	"io"
-	"net"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
 // The will of a clean session is published once when its node is lost, also if that node led
@@ -23,15 +23,12 @@ func TestWillOfCleanSessionSurvivesNodeLoss(t *testing.T) {
 	harness.Must(t, a.ch.QueueBind("q", "will", "amq.topic", false, nil))
 	messages, err := a.ch.Consume("q", "", false, false, false, false, nil)
 	harness.Must(t, err)
-	connect := func(n *harness.Node, id string) net.Conn {
-		conn, err := net.Dial("tcp", n.MQTT)
-		harness.Must(t, err)
-		t.Cleanup(func() { conn.Close() })
+	connect := func(n *harness.Node, id string) *wiretest.Client {
+		conn := wiretest.Dial(t, n.MQTT, wire.V311)
 		const flags = "\xce" // credentials, a will with QoS 1, and a clean session
-		_, err = io.WriteString(conn, rawPacket(0x10, rawText("MQTT")+"\x04"+flags+"\x00\x00"+rawText(id)+
-			rawText("will")+rawText("will of "+id)+rawText(harness.ClusterUser)+rawText(harness.ClusterPassword)))
-		harness.Must(t, err)
-		wantRaw(t, conn, rawPacket(0x20, "\x00\x00"))
+		conn.SendRaw(wiretest.Packet(0x10, wiretest.Text("MQTT")+"\x04"+flags+"\x00\x00"+wiretest.Text(id)+
+			wiretest.Text("will")+wiretest.Text("will of "+id)+wiretest.Text(harness.ClusterUser)+wiretest.Text(harness.ClusterPassword)))
+		conn.WantRaw(wiretest.Packet(0x20, "\x00\x00"))
 		return conn
 	}
 	next := func(want string) {
@@ -65,30 +62,25 @@ func TestLateWillLeavesANewerStatus(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
 	harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	lost, other := c.Nodes[2], c.Nodes[0]
-	connect := func(n *harness.Node, id, flags, will string) net.Conn {
-		conn, err := net.Dial("tcp", n.MQTT)
-		harness.Must(t, err)
-		t.Cleanup(func() { conn.Close() })
-		_, err = io.WriteString(conn, rawPacket(0x10, rawText("MQTT")+"\x04"+flags+"\x00\x00"+rawText(id)+will+
-			rawText(harness.ClusterUser)+rawText(harness.ClusterPassword)))
-		harness.Must(t, err)
-		wantRaw(t, conn, rawPacket(0x20, "\x00\x00"))
+	connect := func(n *harness.Node, id, flags, will string) *wiretest.Client {
+		conn := wiretest.Dial(t, n.MQTT, wire.V311)
+		conn.SendRaw(wiretest.Packet(0x10, wiretest.Text("MQTT")+"\x04"+flags+"\x00\x00"+wiretest.Text(id)+will+
+			wiretest.Text(harness.ClusterUser)+wiretest.Text(harness.ClusterPassword)))
+		conn.WantRaw(wiretest.Packet(0x20, "\x00\x00"))
 		return conn
 	}
 	comeOnline := func(n *harness.Node, id, topic string) {
-		conn := connect(n, id, "\xee", rawText(topic)+rawText("offline")) // a retained will with QoS 1
-		_, err := io.WriteString(conn, rawPacket(0x33, rawText(topic)+"\x00\x01online"))
-		harness.Must(t, err)
-		wantRaw(t, conn, rawPacket(0x40, "\x00\x01"))
+		conn := connect(n, id, "\xee", wiretest.Text(topic)+wiretest.Text("offline")) // a retained will with QoS 1
+		conn.SendRaw(wiretest.Packet(0x33, wiretest.Text(topic)+"\x00\x01online"))
+		conn.WantRaw(wiretest.Packet(0x40, "\x00\x01"))
 	}
 	comeOnline(lost, "first", "status/back")
 	comeOnline(lost, "gone", "status/gone")
 	comeOnline(other, "second", "status/back")
 	watcher := connect(other, "watcher", "\xc2", "")
-	_, err := io.WriteString(watcher, rawPacket(0x82, "\x00\x01"+rawText("status/gone")+"\x00"))
-	harness.Must(t, err)
-	wantRaw(t, watcher, rawPacket(0x90, "\x00\x01\x00"))
-	wantRaw(t, watcher, rawPacket(0x31, rawText("status/gone")+"online"))
+	watcher.SendRaw(wiretest.Packet(0x82, "\x00\x01"+wiretest.Text("status/gone")+"\x00"))
+	watcher.WantRaw(wiretest.Packet(0x90, "\x00\x01\x00"))
+	watcher.WantRaw(wiretest.Packet(0x31, wiretest.Text("status/gone")+"online"))
 
 	lost.Kill()
 	for deadline := time.Now().Add(recoveryTimeout); discardedWills(t, c.Nodes[:2]) == 0; pause(t.Context(), 100*time.Millisecond) {
@@ -96,12 +88,10 @@ func TestLateWillLeavesANewerStatus(t *testing.T) {
 			t.Fatal("no will was discarded, want that of the device that is back")
 		}
 	}
-	harness.Must(t, watcher.SetDeadline(time.Now().Add(recoveryTimeout)))
-	wantRaw(t, watcher, rawPacket(0x30, rawText("status/gone")+"offline"))
-	_, err = io.WriteString(watcher, rawPacket(0x82, "\x00\x02"+rawText("status/back")+"\x00"))
-	harness.Must(t, err)
-	wantRaw(t, watcher, rawPacket(0x90, "\x00\x02\x00"))
-	wantRaw(t, watcher, rawPacket(0x31, rawText("status/back")+"online"))
+	watcher.WantRaw(wiretest.Packet(0x30, wiretest.Text("status/gone")+"offline"))
+	watcher.SendRaw(wiretest.Packet(0x82, "\x00\x02"+wiretest.Text("status/back")+"\x00"))
+	watcher.WantRaw(wiretest.Packet(0x90, "\x00\x02\x00"))
+	watcher.WantRaw(wiretest.Packet(0x31, wiretest.Text("status/back")+"online"))
 }
 
 func discardedWills(t *testing.T, nodes []*harness.Node) (sum float64) {

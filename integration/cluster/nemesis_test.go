@@ -277,6 +277,7 @@ func (a *testCluster) degradeLeaderDisk(r harness.Rule) {
 
 // failSync fails one WAL fsync, expects the node to exit, and restarts it.
 func (a *testCluster) failSync(n *harness.Node) {
+	n.ExpectExit()
 	a.must(n.InjectFault(harness.Rule{Op: "sync", Name: "*.wal", Times: 1, Error: "EIO"}), "break node %d", n.ID)
 	select {
 	case <-n.Ended():

@@ -16,6 +16,7 @@ import (
 	mqtt "github.com/eclipse/paho.mqtt.golang"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
 // broadcastTopic gets numbered messages while session slots move.
@@ -46,7 +47,7 @@ func (l *listener) await(count int64) {
 type unfinishedQoS2 struct {
 	t        *testing.T
 	id       string
-	conn     net.Conn
+	conn     *wiretest.Client
 	delivery string
 }
 
@@ -54,23 +55,23 @@ const firstPacketID = "\x00\x01"
 
 func beginQoS2(t *testing.T, n *harness.Node, id string) *unfinishedQoS2 {
 	u := &unfinishedQoS2{t: t, id: id, conn: connectRaw(t, n, id)}
-	wantRaw(t, u.conn, rawPacket(0x20, "\x00\x00"))
+	u.conn.WantRaw(wiretest.Packet(0x20, "\x00\x00"))
 	u.subscribe(id)
 	u.publish(id, "a")
 	return u
 }
 
 func (u *unfinishedQoS2) subscribe(filter string) {
-	writeRaw(u.t, u.conn, rawPacket(0x82, "\x00\x09"+rawText(filter)+"\x02"))
-	wantRaw(u.t, u.conn, rawPacket(0x90, "\x00\x09\x02"))
+	u.conn.SendRaw(wiretest.Packet(0x82, "\x00\x09"+wiretest.Text(filter)+"\x02"))
+	u.conn.WantRaw(wiretest.Packet(0x90, "\x00\x09\x02"))
 }
 
 func (u *unfinishedQoS2) publish(topic, payload string) {
-	writeRaw(u.t, u.conn, rawPacket(0x34, rawText(topic)+firstPacketID+payload))
-	got := []string{readRaw(u.t, u.conn), readRaw(u.t, u.conn)}
+	u.conn.SendRaw(wiretest.Packet(0x34, wiretest.Text(topic)+firstPacketID+payload))
+	got := []string{u.conn.NextRaw(), u.conn.NextRaw()}
 	slices.Sort(got)
 	u.delivery = got[0]
-	if u.delivery[0] != 0x34 || u.delivery[len(u.delivery)-1:] != payload || got[1] != rawPacket(0x50, firstPacketID) {
+	if u.delivery[0] != 0x34 || u.delivery[len(u.delivery)-1:] != payload || got[1] != wiretest.Packet(0x50, firstPacketID) {
 		u.t.Fatalf("%s: got packets %q, want message %q and PUBREC", u.id, got, payload)
 	}
 }
@@ -79,22 +80,22 @@ func (u *unfinishedQoS2) publish(topic, payload string) {
 func (u *unfinishedQoS2) resume(n *harness.Node) {
 	old := u.conn
 	u.conn = connectRaw(u.t, n, u.id)
-	wantRaw(u.t, u.conn, rawPacket(0x20, "\x01\x00")+"\x3c"+u.delivery[1:])
+	u.conn.WantRaw(wiretest.Packet(0x20, "\x01\x00") + "\x3c" + u.delivery[1:])
 	harness.Must(u.t, old.SetDeadline(time.Now().Add(recoveryTimeout)))
 	if rest, err := io.ReadAll(old); len(rest) > 0 || err != nil {
 		u.t.Errorf("%s: the old connection got % x and %v, want it closed", u.id, rest, err)
 	}
-	writeRaw(u.t, u.conn, rawPacket(0x3c, rawText(u.id)+firstPacketID+"a"))
-	wantRaw(u.t, u.conn, rawPacket(0x50, firstPacketID))
+	u.conn.SendRaw(wiretest.Packet(0x3c, wiretest.Text(u.id)+firstPacketID+"a"))
+	u.conn.WantRaw(wiretest.Packet(0x50, firstPacketID))
 }
 
 func (u *unfinishedQoS2) finish() {
 	id := u.delivery[len(u.delivery)-3:][:2]
-	writeRaw(u.t, u.conn, rawPacket(0x62, firstPacketID))
-	wantRaw(u.t, u.conn, rawPacket(0x70, firstPacketID))
-	writeRaw(u.t, u.conn, rawPacket(0x50, id))
-	wantRaw(u.t, u.conn, rawPacket(0x62, id))
-	writeRaw(u.t, u.conn, rawPacket(0x70, id))
+	u.conn.SendRaw(wiretest.Packet(0x62, firstPacketID))
+	u.conn.WantRaw(wiretest.Packet(0x70, firstPacketID))
+	u.conn.SendRaw(wiretest.Packet(0x50, id))
+	u.conn.WantRaw(wiretest.Packet(0x62, id))
+	u.conn.SendRaw(wiretest.Packet(0x70, id))
 }
 
 // sessionGroups returns the data groups of sessions.

@@ -3,12 +3,9 @@ package cluster
 import (
 	"context"
 	"fmt"
-	"io"
-	"net"
 	"slices"
 	"strconv"
 	"sync"
-	"testing"
 	"time"
 
 	mqtt "github.com/eclipse/paho.mqtt.golang"
@@ -17,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -398,30 +396,23 @@ func (s *splitClients) producerState(name string) func() {
 	}
 }
 
-func writeRaw(t *testing.T, conn net.Conn, packets string) {
-	t.Helper()
-	harness.Must(t, conn.SetDeadline(time.Now().Add(recoveryTimeout)))
-	_, err := io.WriteString(conn, packets)
-	harness.Must(t, err)
-}
-
 // A QoS 2 publish is resent on a new connection, and its packet ID is then used again.
 func (s *splitClients) qos2Publish(name string) func() {
 	const id = "\x00\x01"
 	s.declarePair(name, nil)
-	publish := func(conn net.Conn, first byte, payload string) {
-		writeRaw(s.t, conn, rawPacket(first, rawText("to/"+name)+id+payload))
-		wantRaw(s.t, conn, rawPacket(0x50, id))
+	publish := func(conn *wiretest.Client, first byte, payload string) {
+		conn.SendRaw(wiretest.Packet(first, wiretest.Text("to/"+name)+id+payload))
+		conn.WantRaw(wiretest.Packet(0x50, id))
 	}
 	old := connectRaw(s.t, s.near, name)
-	wantRaw(s.t, old, rawPacket(0x20, "\x00\x00"))
+	old.WantRaw(wiretest.Packet(0x20, "\x00\x00"))
 	publish(old, 0x34, "a")
 	return func() {
 		conn := connectRaw(s.t, s.far, name)
-		wantRaw(s.t, conn, rawPacket(0x20, "\x01\x00"))
+		conn.WantRaw(wiretest.Packet(0x20, "\x01\x00"))
 		publish(conn, 0x3c, "a")
-		writeRaw(s.t, conn, rawPacket(0x62, id))
-		wantRaw(s.t, conn, rawPacket(0x70, id))
+		conn.SendRaw(wiretest.Packet(0x62, id))
+		conn.WantRaw(wiretest.Packet(0x70, id))
 		publish(conn, 0x34, "b")
 		s.wantPair(name, "a", "b")
 	}
@@ -471,36 +462,23 @@ func persistent(o *mqtt.ClientOptions) { o.SetCleanSession(false) }
 func (s *splitClients) qos2Delivery(name string) func() {
 	s.declarePair(name, nil)
 	old := connectRaw(s.t, s.near, name)
-	wantRaw(s.t, old, rawPacket(0x20, "\x00\x00"))
-	writeRaw(s.t, old, rawPacket(0x82, "\x00\x01"+rawText("$queue/"+name)+"\x02"))
-	wantRaw(s.t, old, rawPacket(0x90, "\x00\x01\x02"))
+	old.WantRaw(wiretest.Packet(0x20, "\x00\x00"))
+	old.SendRaw(wiretest.Packet(0x82, "\x00\x01"+wiretest.Text("$queue/"+name)+"\x02"))
+	old.WantRaw(wiretest.Packet(0x90, "\x00\x01\x02"))
 	publisher := connectRaw(s.t, s.far, "")
-	writeRaw(s.t, publisher, rawPacket(0x34, rawText("to/"+name)+"\x00\x01a"))
-	delivery := readRaw(s.t, old)
+	publisher.SendRaw(wiretest.Packet(0x34, wiretest.Text("to/"+name)+"\x00\x01a"))
+	delivery := old.NextRaw()
 	if delivery[0] != 0x34 {
 		s.t.Fatalf("got packet % x, want a PUBLISH with QoS 2", delivery)
 	}
 	id := delivery[len(delivery)-3:][:2]
 	return func() {
 		conn := connectRaw(s.t, s.far, name)
-		wantRaw(s.t, conn, rawPacket(0x20, "\x01\x00")+"\x3c"+delivery[1:])
-		writeRaw(s.t, conn, rawPacket(0x50, id))
-		wantRaw(s.t, conn, rawPacket(0x62, id))
-		writeRaw(s.t, conn, rawPacket(0x70, id)+rawPacket(0xa2, "\x00\x02"+rawText("$queue/"+name)))
-		wantRaw(s.t, conn, rawPacket(0xb0, "\x00\x02"))
+		conn.WantRaw(wiretest.Packet(0x20, "\x01\x00") + "\x3c" + delivery[1:])
+		conn.SendRaw(wiretest.Packet(0x50, id))
+		conn.WantRaw(wiretest.Packet(0x62, id))
+		conn.SendRaw(wiretest.Packet(0x70, id) + wiretest.Packet(0xa2, "\x00\x02"+wiretest.Text("$queue/"+name)))
+		conn.WantRaw(wiretest.Packet(0xb0, "\x00\x02"))
 		s.wantQueue(name)
 	}
-}
-
-// readRaw returns the next MQTT packet, which must be shorter than 128 bytes.
-func readRaw(t *testing.T, conn net.Conn) string {
-	t.Helper()
-	harness.Must(t, conn.SetDeadline(time.Now().Add(recoveryTimeout)))
-	header := make([]byte, 2)
-	_, err := io.ReadFull(conn, header)
-	harness.Must(t, err)
-	body := make([]byte, header[1])
-	_, err = io.ReadFull(conn, body)
-	harness.Must(t, err)
-	return string(header) + string(body)
 }

@@ -187,6 +187,7 @@ func testUngatedCommandStopsNode(t *testing.T, _, next string) {
 	a.change(first, next)
 	_ = first.LeadGroup(harness.HomeGroup) // the others may stop before they answer
 	for _, n := range a.others(first) {
+		n.ExpectExit()
 		select {
 		case <-n.Ended():
 		case <-time.After(2 * recoveryTimeout):

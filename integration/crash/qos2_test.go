@@ -20,11 +20,9 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
-// link is a connection that speaks packets.
+// link is one connection of a session.
 type link struct {
-	c       net.Conn
-	rd      *wire.Reader
-	version byte
+	*wiretest.Client
 	present bool
 	refused bool // the broker has refused a publish
 }
@@ -35,20 +33,9 @@ func dialOnce(at harness.Addresses, version byte, id string, receiveMaximum uint
 	if err != nil {
 		return nil, err
 	}
-	l := &link{c: c, rd: wire.NewReader(c, 1<<20), version: version}
+	l := &link{Client: wiretest.NewClient(nil, c, version)}
 	req := wiretest.ConnectRequest{Version: version, ClientID: id, SessionExpiry: 600, ReceiveMaximum: receiveMaximum}
-	if _, err := c.Write(req.Append(nil)); err != nil {
-		_ = c.Close()
-		return nil, err
-	}
-	first, body, err := l.next()
-	if err == nil && first>>4 != wire.Connack {
-		err = fmt.Errorf("packet %d instead of CONNACK", first>>4)
-	}
-	var a *wire.ConnectAnswer
-	if err == nil {
-		a, err = wiretest.ParseConnack(version, body)
-	}
+	a, err := l.Handshake(req)
 	if err == nil && a.Code != wire.Success {
 		err = fmt.Errorf("CONNACK 0x%02x", a.Code)
 	}
@@ -61,21 +48,11 @@ func dialOnce(at harness.Addresses, version byte, id string, receiveMaximum uint
 }
 
 func (l *link) next() (first byte, body []byte, err error) {
-	for {
-		first, body, ok, err := l.rd.Take()
-		if err == nil && ok && first>>4 == wire.Disconnect {
-			err = disconnectError(body)
-		}
-		if err != nil || ok {
-			return first, body, err
-		}
-		if err := l.c.SetReadDeadline(time.Now().Add(time.Minute)); err != nil { // a group may wait for a slower session
-			return 0, nil, err
-		}
-		if _, err := l.rd.Fill(); err != nil {
-			return 0, nil, err
-		}
+	first, body, err = l.ReadPacket()
+	if err == nil && first>>4 == wire.Disconnect {
+		err = disconnectError(body)
 	}
+	return first, body, err
 }
 
 // disconnectError classifies a DISCONNECT. Shutdown, step-down and takeover by the
@@ -109,7 +86,7 @@ func (e *endpoint) cut() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.now != nil {
-		_ = e.now.c.Close()
+		_ = e.now.Close()
 	}
 }
 
@@ -128,12 +105,12 @@ func (e *endpoint) run(ctx context.Context, receiveMaximum uint16, serve func(*l
 		}
 		e.met = true
 		e.mu.Unlock()
-		stop := context.AfterFunc(ctx, func() { _ = l.c.Close() })
+		stop := context.AfterFunc(ctx, func() { _ = l.Close() })
 		if err := serve(l); err != nil && !expected(err) {
 			e.t.Errorf("%s: %v", e.id, err)
 		}
 		stop()
-		_ = l.c.Close()
+		_ = l.Close()
 	}
 }
 
@@ -197,7 +174,7 @@ func (s *sender) serve(l *link) error {
 		if f.released {
 			b = wire.AppendAck(nil, wire.Pubrel, s.version, f.id, wire.Success)
 		}
-		if _, err := l.c.Write(b); err != nil {
+		if _, err := l.Write(b); err != nil {
 			return err
 		}
 	}
@@ -213,7 +190,7 @@ func (s *sender) serve(l *link) error {
 			f := flight{id: s.last, number: s.next, sent: time.Now()}
 			s.next++
 			s.flights = append(s.flights, f)
-			if _, err := l.c.Write(s.packet(f, false)); err != nil {
+			if _, err := l.Write(s.packet(f, false)); err != nil {
 				return err
 			}
 		}
@@ -255,13 +232,13 @@ func (s *sender) answer(l *link, pt byte, body []byte) error {
 		// stored, so it must arrive once after the next publish.
 		l.refused = true
 		pause(s.t.Context(), 10*time.Millisecond)
-		_, err = l.c.Write(s.packet(s.flights[i], false))
+		_, err = l.Write(s.packet(s.flights[i], false))
 		return err
 	case code >= wire.UnspecifiedError:
 		return fmt.Errorf("PUBREC 0x%02x after %v", code, time.Since(s.flights[i].sent))
 	}
 	s.flights[i].released = true
-	_, err = l.c.Write(wire.AppendAck(nil, wire.Pubrel, s.version, id, wire.Success))
+	_, err = l.Write(wire.AppendAck(nil, wire.Pubrel, s.version, id, wire.Success))
 	return err
 }
 
@@ -278,7 +255,7 @@ func (r *receiver) serve(l *link) error {
 	if !l.present {
 		clear(r.pending)
 		sub := wiretest.SubscribeRequest{ID: 1, Filters: []wire.Filter{{Name: r.filter, QoS: 2}}}
-		if _, err := l.c.Write(sub.Append(nil, r.version)); err != nil {
+		if _, err := l.Write(sub.Append(nil, r.version)); err != nil {
 			return err
 		}
 	}
@@ -321,7 +298,7 @@ func (r *receiver) serve(l *link) error {
 		if r.rng.IntN(400) == 0 {
 			return errGone
 		}
-		if _, err := l.c.Write(out); err != nil {
+		if _, err := l.Write(out); err != nil {
 			return err
 		}
 	}

@@ -4,11 +4,9 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
-	"net"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
@@ -19,91 +17,23 @@ import (
 var versions = []byte{wire.V311, wire.V5}
 
 // device is an MQTT client that can send anything.
-type device struct {
-	t       testing.TB
-	c       net.Conn
-	rd      *wire.Reader
-	version byte
-}
-
-func (s *fixture) device(version byte) *device {
+func (s *fixture) device(version byte) *wiretest.Client {
 	s.t.Helper()
-	c, err := net.DialTimeout("tcp", s.MQTT, harness.Timeout)
-	must(s.t, err)
-	s.t.Cleanup(func() { _ = c.Close() })
-	must(s.t, c.SetDeadline(time.Now().Add(6*harness.Timeout)))
-	return &device{t: s.t, c: c, rd: wire.NewReader(c, 32<<20), version: version}
+	d := wiretest.Dial(s.t, s.MQTT, version)
+	d.Timeout = 3 * harness.Timeout
+	return d
 }
 
 // connected is a device with a session of its own.
-func (s *fixture) connected(req wiretest.ConnectRequest) *device {
+func (s *fixture) connected(req wiretest.ConnectRequest) *wiretest.Client {
 	s.t.Helper()
-	d := s.device(req.Version)
-	d.send(req.Append(nil))
-	a, err := wiretest.ParseConnack(req.Version, d.want(wire.Connack))
-	must(s.t, err)
-	if a.Code != wire.Success {
-		s.t.Fatalf("CONNACK 0x%02x %s", a.Code, a.Reason)
-	}
+	d := wiretest.Open(s.t, s.MQTT, req)
+	d.Timeout = 3 * harness.Timeout
 	return d
 }
 
 func fresh(version byte) wiretest.ConnectRequest {
 	return wiretest.ConnectRequest{Version: version, ClientID: harness.Name("device"), Clean: true}
-}
-
-func (d *device) send(b []byte) {
-	d.t.Helper()
-	if _, err := d.c.Write(b); err != nil {
-		d.t.Fatal(err)
-	}
-}
-
-// next returns the next packet; first is 0 at the end of the connection.
-func (d *device) next() (first byte, body []byte) {
-	d.t.Helper()
-	for {
-		first, body, ok, err := d.rd.Take()
-		must(d.t, err)
-		if ok {
-			return first, slices.Clone(body)
-		}
-		if _, err := d.rd.Fill(); err != nil {
-			if ne, ok := err.(net.Error); ok && ne.Timeout() {
-				d.t.Fatal("timed out waiting for a packet")
-			}
-			return 0, nil
-		}
-	}
-}
-
-func (d *device) want(packet byte) []byte {
-	d.t.Helper()
-	first, body := d.next()
-	if first>>4 != packet {
-		d.t.Fatalf("got packet %d (% x), want %d", first>>4, body, packet)
-	}
-	return body
-}
-
-// ended wants the end of the connection, in version 5 after a DISCONNECT.
-func (d *device) ended(code wire.Code) {
-	d.t.Helper()
-	if d.version == wire.V5 {
-		got, err := wire.ParseDisconnect(wire.V5, d.want(wire.Disconnect))
-		if err != nil || got.Code != code {
-			d.t.Errorf("DISCONNECT 0x%02x (%s) %v, want 0x%02x", got.Code, got.Reason, err, code)
-		}
-	}
-	if first, body := d.next(); first != 0 {
-		d.t.Errorf("got packet %d (% x), want the end", first>>4, body)
-	}
-}
-
-func (d *device) subscribe(filters ...wire.Filter) {
-	d.t.Helper()
-	d.send((&wiretest.SubscribeRequest{ID: 1, Filters: filters}).Append(nil, d.version))
-	d.want(wire.Suback)
 }
 
 // malformed is an invalid packet and its expected disconnect reason.
@@ -119,7 +49,7 @@ type malformed struct {
 func (s *fixture) ends(cases ...malformed) {
 	s.t.Helper()
 	watch := s.connected(fresh(wire.V5))
-	watch.subscribe(wire.Filter{Name: "#", QoS: 0})
+	watch.Subscribe(wire.Filter{Name: "#", QoS: 0})
 	for _, c := range cases {
 		for _, version := range versions {
 			if c.only != 0 && c.only != version {
@@ -127,14 +57,14 @@ func (s *fixture) ends(cases ...malformed) {
 			}
 			s.t.Run(fmt.Sprintf("%s/%d", c.name, version), func(t *testing.T) {
 				d := s.connected(fresh(version))
-				d.t = t
-				go func() { _, _ = d.c.Write(append(c.send(version), packet(version, 0, 0, "after", "x")...)) }() // may be cut off half way
-				d.ended(c.code)
+				d.T = t
+				go func() { _, _ = d.Write(append(c.send(version), packet(version, 0, 0, "after", "x")...)) }() // may be cut off half way
+				d.WantEnd(c.code)
 			})
 		}
 	}
-	watch.send(wiretest.AppendPingreq(nil))
-	watch.want(wire.Pingresp) // and no message
+	watch.Send(wiretest.AppendPingreq(nil))
+	watch.Want(wire.Pingresp) // and no message
 }
 
 // packet makes a PUBLISH; properties are encoded ones.
@@ -169,14 +99,14 @@ func TestMQTTLengths(t *testing.T) {
 	)
 	for _, length := range []int{256 << 10, 1 << 20, 256<<20 - 1} { // of CONNECT: with its header more than 256 KiB
 		d := s.device(0)
-		d.send(wire.AppendVarint([]byte{0x10}, length))
-		if first, body := d.next(); first != 0 {
+		d.Send(wire.AppendVarint([]byte{0x10}, length))
+		if first, body := d.Next(); first != 0 {
 			t.Errorf("CONNECT of %d bytes: packet %d % x", length, first>>4, body)
 		}
 	}
 	for range 200 { // announced, and silent
-		s.device(0).send(wire.AppendVarint([]byte{0x10}, 60_000))
-		s.connected(fresh(wire.V5)).send(wire.AppendVarint([]byte{0x32}, 16<<20-10))
+		s.device(0).Send(wire.AppendVarint([]byte{0x10}, 60_000))
+		s.connected(fresh(wire.V5)).Send(wire.AppendVarint([]byte{0x32}, 16<<20-10))
 	}
 }
 
@@ -276,11 +206,11 @@ func TestMalformedMQTTProperties(t *testing.T) {
 		"authentication, no way": {connect(0x15, 0, 1, 'x'), 0x8C},
 	} {
 		d := s.device(wire.V5)
-		d.send(c.send)
-		if body := d.want(wire.Connack); body[1] != c.code {
+		d.Send(c.send)
+		if body := d.Want(wire.Connack); body[1] != c.code {
 			t.Errorf("%s: CONNACK 0x%02x, want 0x%02x", name, body[1], c.code)
 		}
-		if first, _ := d.next(); first != 0 {
+		if first, _ := d.Next(); first != 0 {
 			t.Errorf("%s: not closed", name)
 		}
 	}
@@ -291,11 +221,11 @@ func TestReceiveMaximum(t *testing.T) {
 	s := newFixture(t, 64<<20)
 	d := s.device(wire.V5)
 	req := fresh(wire.V5)
-	d.send(req.Append(nil))
-	a, err := wiretest.ParseConnack(wire.V5, d.want(wire.Connack))
+	d.Send(req.Append(nil))
+	a, err := wiretest.ParseConnack(wire.V5, d.Want(wire.Connack))
 	must(t, err)
 	watch := s.connected(wiretest.ConnectRequest{Version: wire.V5, ClientID: "watch", SessionExpiry: 60})
-	watch.subscribe(wire.Filter{Name: "flows", QoS: 1})
+	watch.Subscribe(wire.Filter{Name: "flows", QoS: 1})
 	flows := int(a.ReceiveMaximum)
 	const step = 128
 	for first := 0; first < flows; first += step { // a flow that was not released counts
@@ -303,30 +233,19 @@ func TestReceiveMaximum(t *testing.T) {
 		for id := first; id < min(first+step, flows); id++ {
 			all = append(all, packet(wire.V5, 2, uint16(id+1), "flows", fmt.Sprint(id))...)
 		}
-		d.send(all)
+		d.Send(all)
 		for id := first; id < min(first+step, flows); id++ {
-			if n, code, err := wire.ParseAck(wire.Pubrec, wire.V5, d.want(wire.Pubrec)); err != nil || int(n) != id+1 || code >= wire.UnspecifiedError {
+			if n, code, err := wire.ParseAck(wire.Pubrec, wire.V5, d.Want(wire.Pubrec)); err != nil || int(n) != id+1 || code >= wire.UnspecifiedError {
 				t.Fatalf("PUBREC %d 0x%02x %v", n, code, err)
 			}
-			watch.message(fmt.Sprint(id))
+			watch.WantMessages(true, fmt.Sprint(id))
 		}
 	}
-	d.send(packet(wire.V5, 2, uint16(flows+1), "flows", "one more"))
-	d.ended(wire.ReceiveMaximumExceeded)
+	d.Send(packet(wire.V5, 2, uint16(flows+1), "flows", "one more"))
+	d.WantEnd(wire.ReceiveMaximumExceeded)
 	// The last one was not taken, and nothing was lost.
-	watch.send(wiretest.AppendPingreq(nil))
-	watch.want(wire.Pingresp)
-}
-
-// message wants a message of QoS 1 and acknowledges it.
-func (d *device) message(payload string) {
-	d.t.Helper()
-	first, body := d.next()
-	var m wire.Message
-	if err := m.Parse(d.version, first, body); err != nil || string(m.Payload) != payload {
-		d.t.Fatalf("packet 0x%02x %q, %v; want %q", first, m.Payload, err, payload)
-	}
-	d.send(wire.AppendAck(nil, wire.Puback, d.version, m.ID, wire.Success))
+	watch.Send(wiretest.AppendPingreq(nil))
+	watch.Want(wire.Pingresp)
 }
 
 // TestTextIsKept: a byte order mark is a character like others (1.5.4-3), names are
@@ -335,16 +254,16 @@ func TestTextIsKept(t *testing.T) {
 	s := newFixture(t, 32<<20)
 	names := []string{"\ufeffbom", "a\ufeff/b", "/a", "a", "a//b", "\u00c5", "A\u030a"}
 	d := s.connected(fresh(wire.V5))
-	d.subscribe(wire.Filter{Name: "#", QoS: 0})
+	d.Subscribe(wire.Filter{Name: "#", QoS: 0})
 	pub := s.connected(fresh(wire.V5))
 	for _, name := range names {
-		pub.send(packet(wire.V5, 0, 0, name, "x"))
-		first, body := d.next()
+		pub.Send(packet(wire.V5, 0, 0, name, "x"))
+		first, body := d.Next()
 		var m wire.Message
 		if err := m.Parse(wire.V5, first, body); err != nil || string(m.Topic) != name {
 			t.Errorf("%q came as %q, %v", name, m.Topic, err)
 		}
 	}
-	pub.send([]byte{0x30, 6, 0, 1, 't', 0x80, 0, 'x'}) // a length of properties in two bytes
-	pub.ended(wire.MalformedPacket)
+	pub.Send([]byte{0x30, 6, 0, 1, 't', 0x80, 0, 'x'}) // a length of properties in two bytes
+	pub.WantEnd(wire.MalformedPacket)
 }

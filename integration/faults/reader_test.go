@@ -29,7 +29,7 @@ func TestHalfOpen(t *testing.T) {
 		harness.PublishConfirmed(t, ch, "", "held", amqp.Publishing{Body: []byte(strconv.Itoa(i))})
 	}
 	watch := s.connected(wiretest.ConnectRequest{Version: wire.V5, ClientID: "watch", SessionExpiry: 60})
-	watch.subscribe(wire.Filter{Name: "wills", QoS: 1})
+	watch.Subscribe(wire.Filter{Name: "wills", QoS: 1})
 
 	began := time.Now()
 	gone := s.rawOpen(1)
@@ -41,11 +41,11 @@ func TestHalfOpen(t *testing.T) {
 	req.Will = &wire.Will{Topic: "wills", Payload: []byte("gone"), QoS: 1}
 	silent := s.connected(req)
 
-	watch.message("gone")
+	watch.WantMessages(true, "gone")
 	if took := time.Since(began); took < 1400*time.Millisecond || took > 8*time.Second {
 		t.Errorf("the will came after %v", took)
 	}
-	silent.ended(wire.KeepAliveTimeout)
+	silent.WantEnd(wire.KeepAliveTimeout)
 	deliveries, err := ch.Consume("held", "", false, false, false, false, nil)
 	must(t, err)
 	for i := range 10 {
@@ -80,8 +80,8 @@ func TestSlowReaders(t *testing.T) {
 	}
 	for range readers {
 		d := s.connected(fresh(wire.V5))
-		must(t, d.c.(*net.TCPConn).SetReadBuffer(4096))
-		d.subscribe(wire.Filter{Name: "long", QoS: 0})
+		must(t, d.Conn.(*net.TCPConn).SetReadBuffer(4096))
+		d.Subscribe(wire.Filter{Name: "long", QoS: 0})
 	}
 	p := s.producer()
 	for i := range batches {

@@ -20,6 +20,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/ports"
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/metasvc/version"
 )
@@ -112,8 +113,7 @@ func startNode(t *testing.T, binary, dir string) *harness.Broker {
 	t.Helper()
 	backend := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "allow") }))
 	t.Cleanup(backend.Close)
-	peers, err := harness.FreeAddress()
-	harness.Must(t, err)
+	peers := ports.Address(t)
 	args := []string{
 		"--data", dir, "--cluster", peers, "--cluster-data-groups", "2", "--auth-http-tenants", "/",
 		"--backlog-age", century, "--kafka-transactional-id-expiry", century,

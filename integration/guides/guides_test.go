@@ -33,6 +33,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/harness/s3server"
+	"github.com/trivium-mq/trivium/integration/ports"
 	"github.com/trivium-mq/trivium/integration/slow"
 )
 
@@ -144,15 +145,9 @@ func startNode(t *testing.T) *node {
 	n.AddArgs("--config", configFile) // each restart follows a change of the file
 	n.ports = map[string]string{
 		"5672": n.AMQP, "1883": n.MQTT, "9092": n.Kafka, "15672": n.HTTP,
-		"8883": freeAddress(t), "8000": freeAddress(t),
+		"8883": ports.Address(t), "8000": ports.Address(t),
 	}
 	return n
-}
-
-func freeAddress(t *testing.T) string {
-	address, err := harness.FreeAddress()
-	harness.Must(t, err)
-	return address
 }
 
 // follow runs the blocks of a guide.

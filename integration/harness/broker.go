@@ -1,10 +1,13 @@
 package harness
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"slices"
 	"testing"
+
+	"github.com/trivium-mq/trivium/integration/ports"
 )
 
 // Addresses are where a node listens, host:port each. Its methods open clients.
@@ -19,7 +22,8 @@ type Broker struct {
 	Process
 }
 
-// Start starts a broker with extra arguments and ends it when the test ends.
+// Start starts a broker with extra arguments and ends it when the test ends. The test fails if the
+// broker crashes; see Process.Crashes.
 func Start(t testing.TB, args ...string) *Broker {
 	t.Helper()
 	return StartBinary(t, Binary(t), args...)
@@ -41,6 +45,7 @@ func NewBroker(bin, dir string, args ...string) (*Broker, error) {
 		return nil, err
 	}
 	b := &Broker{Addresses: at, Dir: dir}
+	b.checked = true
 	b.Argv = append(serveCommand(bin, at, dir), args...)
 	if slices.Contains(args, "--log-level") { // the level may hide the ready line
 		b.Ready = Healthy(at.HTTP, "/health/ready")
@@ -115,11 +120,8 @@ func runWithSharedBroker(m *testing.M, at *Addresses) (code int, err error) {
 	if code != 0 {
 		fmt.Fprintf(os.Stderr, "shared broker output (end):\n%s\n", p.Output())
 	}
-	exit, err := p.Terminate()
-	if err == nil && exit != 0 {
-		err = fmt.Errorf("the shared broker ended with exit code %d\n%s", exit, p.Output())
-	}
-	return code, err
+	_, err = p.Terminate()
+	return code, errors.Join(err, p.Crashes())
 }
 
 func serveCommand(bin string, at Addresses, dir string) []string {
@@ -129,7 +131,7 @@ func serveCommand(bin string, at Addresses, dir string) []string {
 // freeAddresses returns loopback addresses for a node.
 func freeAddresses() (at Addresses, err error) {
 	for _, addr := range []*string{&at.AMQP, &at.MQTT, &at.Kafka, &at.HTTP} {
-		if *addr, err = FreeAddress(); err != nil {
+		if *addr, err = ports.Reserve(); err != nil {
 			return at, err
 		}
 	}

@@ -15,6 +15,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/trivium-mq/trivium/integration/ports"
 )
 
 // Authority is a certificate authority that writes its files to a temporary directory.
@@ -138,7 +140,7 @@ func StartSecure(t testing.TB, a *Authority, args ...string) (*Broker, Secure) {
 		"amqp-tls": &at.AMQP, "mqtt-tls": &at.MQTT, "kafka-tls": &at.Kafka, "http-tls": &at.HTTP, "mqtt-ws": &at.WS, "mqtt-wss": &at.WSS,
 	} {
 		var err error
-		*addr, err = FreeAddress()
+		*addr, err = ports.Reserve()
 		Must(t, err)
 		flags = append(flags, "--"+name+"-listen", *addr)
 	}

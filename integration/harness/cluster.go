@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trivium-mq/trivium/integration/ports"
 	"github.com/trivium-mq/trivium/integration/slow"
 )
 
@@ -130,7 +131,10 @@ func (c *Cluster) Duplicate(n *Node) *Node {
 	twin := &Node{ID: n.ID, Dir: c.t.TempDir(), Binary: n.Binary, cluster: c}
 	twin.Logs = filepath.Join(c.logs(), fmt.Sprintf("twin-%d.log", n.ID))
 	Must(c.t, twin.assignAddresses())
-	c.t.Cleanup(twin.Kill)
+	c.t.Cleanup(func() {
+		twin.Kill()
+		twin.failOnCrash(c.t)
+	})
 	return twin
 }
 
@@ -169,7 +173,7 @@ func (n *Node) assignAddresses() error {
 	}
 	for _, addr := range []*string{&n.AMQP, &n.MQTT, &n.Kafka, &n.HTTP, &n.Peers} {
 		var err error
-		if *addr, err = FreeAddress(); err != nil {
+		if *addr, err = ports.Reserve(); err != nil {
 			return err
 		}
 	}
@@ -305,11 +309,18 @@ func each[N any](nodes []N, do func(N) error) error {
 // RunAll starts the nodes concurrently.
 func (c *Cluster) RunAll(nodes ...*Node) error { return each(nodes, (*Node).Run) }
 
-// end kills all nodes and logs their output if the test failed.
+// end kills all nodes, fails the test if one has crashed, and logs their output if the test failed.
 func (c *Cluster) end() {
 	for _, n := range c.Nodes {
 		n.Kill()
-		if c.t.Failed() && n.cmd != nil {
+		if n.Removed { // it exits when it learns of its removal
+			n.ExpectExit()
+		}
+		n.failOnCrash(c.t)
+	}
+
+	for _, n := range c.Nodes {
+		if c.t.Failed() && n.run != nil {
 			c.t.Logf("node %d wrote (end):\n%s", n.ID, n.Output())
 		}
 	}

@@ -11,9 +11,9 @@ import (
 	"time"
 )
 
-// Timeout bounds the wait for an expected event. It is long to tolerate busy machines;
-// passing tests do not reach it.
-const Timeout = 20 * time.Second
+// Timeout bounds the wait for an expected event. It exceeds the 30 s for which a broker may hold a
+// request that has no leader. A test that passes does not reach it.
+const Timeout = 40 * time.Second
 
 // Must fails the test on an error.
 func Must(t testing.TB, err error) {

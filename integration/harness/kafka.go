@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/trivium-mq/trivium/integration/ports"
 )
 
 // KafkaConfig configures StartKafkaCluster.
@@ -59,9 +61,9 @@ func NewKafkaCluster(t testing.TB, config KafkaConfig) *KafkaCluster {
 	for id := 1; id <= config.Nodes; id++ {
 		n := &KafkaNode{}
 		var err error
-		n.Kafka, err = FreeAddress()
+		n.Kafka, err = ports.Reserve()
 		Must(t, err)
-		n.controller, err = FreeAddress()
+		n.controller, err = ports.Reserve()
 		Must(t, err)
 		voters = append(voters, fmt.Sprintf("%d@%s", id, n.controller))
 		c.Nodes = append(c.Nodes, n)

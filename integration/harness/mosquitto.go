@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/trivium-mq/trivium/integration/ports"
 )
 
 // StartMosquitto starts the broker of NewMosquitto, and kills it when the test ends.
@@ -22,7 +24,7 @@ func StartMosquitto(t testing.TB, config ...string) *Broker {
 // NewMosquitto returns a Mosquitto that admits anonymous clients and is not started yet. config holds
 // further lines of its configuration. With "persistence true", it keeps its database in dir.
 func NewMosquitto(bin, dir string, config ...string) (*Broker, error) {
-	addr, err := FreeAddress()
+	addr, err := ports.Reserve()
 	if err != nil {
 		return nil, err
 	}

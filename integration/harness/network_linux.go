@@ -80,14 +80,14 @@ func (n *Network) attachHost(p *port, host int, name string) error {
 	}
 	p.dev = f
 	if host == 0 {
-		return run("ip link set dev "+dev+" mtu 32000 up", "ip addr add "+n.Host(0)+"/24 dev "+dev)
+		return runCommands("ip link set dev "+dev+" mtu 32000 up", "ip addr add "+n.Host(0)+"/24 dev "+dev)
 	}
-	if err := run("ip netns add " + dev); err != nil {
+	if err := runCommands("ip netns add " + dev); err != nil {
 		return err
 	}
 	p.namespace = dev
 	inside := "ip -n " + dev + " "
-	return run(
+	return runCommands(
 		"ip link set dev "+dev+" netns "+dev,
 		inside+"link set dev lo up",
 		inside+"link set dev "+dev+" mtu 32000 up",
@@ -96,7 +96,7 @@ func (n *Network) attachHost(p *port, host int, name string) error {
 	)
 }
 
-func run(commands ...string) error {
+func runCommands(commands ...string) error {
 	for _, c := range commands {
 		argv := strings.Fields(c)
 		if out, err := exec.Command(argv[0], argv[1:]...).CombinedOutput(); err != nil {
@@ -137,10 +137,10 @@ func mayMakeNetworks() error {
 	}
 	_ = f.Close()
 	namespace := fmt.Sprintf("tv%dn0h0", os.Getpid())
-	if err := run("ip netns add " + namespace); err != nil {
+	if err := runCommands("ip netns add " + namespace); err != nil {
 		return err
 	}
-	return run("ip netns del " + namespace)
+	return runCommands("ip netns del " + namespace)
 }
 
 var spaceName = regexp.MustCompile(`(?m)^tv(\d+)n\d+h\d+`)

@@ -32,10 +32,9 @@ type Process struct {
 	Ready        func() bool   // polled by Start; nil waits for Trivium's ready line
 	StartTimeout time.Duration // 0 is a minute
 
-	cmd  *exec.Cmd
-	out  *output
-	done chan struct{} // closed when the process has ended
-	err  error         // result of Wait, valid after done is closed
+	*run    // the latest one; nil before Start
+	runs    []*run
+	checked bool // it is a broker, whose crash fails the test
 }
 
 // Listening returns a Process.Ready that waits until all addresses accept connections.
@@ -83,6 +82,7 @@ func (p *Process) Start() error {
 				return nil
 			}
 		case <-p.done:
+			p.ExpectExit() // the caller gets the error
 			return fmt.Errorf("%s ended before it was ready: %w\n%s", p.Argv[0], p.err, p.Output())
 		case <-timer.C:
 			p.Kill()
@@ -113,23 +113,27 @@ func (p *Process) spawn() error {
 		closeLog()
 		return fmt.Errorf("start %s: %w", p.Argv[0], err)
 	}
-	done := make(chan struct{})
-	p.cmd = cmd
-	p.out = out
-	p.done = done
+
+	r := &run{cmd: cmd, out: out, done: make(chan struct{})}
+	p.run = r
+	p.runs = append(p.runs, r)
 	go func() {
-		p.err = cmd.Wait()
+		r.err = cmd.Wait()
 		closeLog()
-		close(done)
+		close(r.done)
 	}()
 	return nil
 }
 
-// KillOnCleanup kills the process when the test ends, and logs its output if the test failed.
+// KillOnCleanup kills the process when the test ends, and logs its output if the test failed. A broker
+// fails the test if it has crashed; see Crashes.
 func (p *Process) KillOnCleanup(t testing.TB) {
 	t.Cleanup(func() {
 		p.Kill()
-		if t.Failed() && p.cmd != nil {
+		if p.checked {
+			p.failOnCrash(t)
+		}
+		if t.Failed() && p.run != nil {
 			t.Logf("output of %s (end):\n%s", p.Argv[0], p.Output())
 		}
 	})
@@ -137,10 +141,10 @@ func (p *Process) KillOnCleanup(t testing.TB) {
 
 // Kill ends the process, if there is one, with SIGKILL and waits for it.
 func (p *Process) Kill() {
-	if p.cmd == nil {
+	if p.run == nil {
 		return
 	}
-	_ = p.cmd.Process.Kill()
+	_ = p.signal(syscall.SIGKILL)
 	<-p.done
 }
 
@@ -165,17 +169,22 @@ func (p *Process) Terminate() (code int, err error) {
 }
 
 // Signal sends a signal to the process.
-func (p *Process) Signal(sig syscall.Signal) error { return p.cmd.Process.Signal(sig) }
+func (p *Process) Signal(sig syscall.Signal) error { return p.signal(sig) }
 
 // Ended returns a channel that is closed when the current process exits.
-func (p *Process) Ended() <-chan struct{} { return p.done }
+func (p *Process) Ended() <-chan struct{} {
+	if p.run == nil {
+		return nil
+	}
+	return p.done
+}
 
 // PID is the process id.
 func (p *Process) PID() int { return p.cmd.Process.Pid }
 
 // Output returns the tail of the process's stdout and stderr.
 func (p *Process) Output() string {
-	if p.out == nil {
+	if p.run == nil {
 		return ""
 	}
 	return p.out.tail()

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/trivium-mq/trivium/integration/ports"
 )
 
 // Provider is npm's oidc-provider; see integration/clients/oidc_provider.js for its clients and users.
@@ -21,7 +23,7 @@ type Provider struct {
 func NewProvider(t testing.TB) *Provider {
 	t.Helper()
 	NeedNode(t, "oidc-provider")
-	address, err := FreeAddress()
+	address, err := ports.Reserve()
 	Must(t, err)
 	return &Provider{URL: "http://" + address, t: t}
 }

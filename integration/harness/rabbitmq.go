@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/trivium-mq/trivium/integration/ports"
 )
 
 // RabbitMQConfig configures StartRabbitMQCluster.
@@ -82,7 +84,7 @@ func (c *RabbitMQCluster) host(id int) string {
 
 // listener returns a free address on a node's host, and its port.
 func (c *RabbitMQCluster) listener(id int) (address, port string) {
-	address, err := FreeAddress()
+	address, err := ports.Reserve()
 	Must(c.t, err)
 	_, port, err = net.SplitHostPort(address)
 	Must(c.t, err)

@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // Groups that every cluster has.
@@ -162,29 +164,13 @@ func (n *Node) dataGroup(resource, name string) (uint32, error) {
 
 // RemoveNode asks n to remove another node from the cluster, and waits until it has left.
 func (n *Node) RemoveNode(gone *Node) error {
+	gone.ExpectExit()
 	var pending json.RawMessage
 	err := n.request(http.MethodDelete, "/api/cluster/nodes/"+strconv.Itoa(gone.ID), nil, &pending)
 	if err == nil && pending != nil {
 		err = fmt.Errorf("the removal of node %d has stalled: %s", gone.ID, pending)
 	}
 	return err
-}
-
-// eventually retries until try succeeds. On timeout it returns the last error.
-func eventually(timeout time.Duration, try func() error) error {
-	deadline := time.Now().Add(timeout)
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		err := try()
-		if err == nil {
-			return nil
-		}
-		if time.Now().After(deadline) {
-			return fmt.Errorf("after %v: %w", timeout, err)
-		}
-		<-tick.C
-	}
 }
 
 // Leader is GroupLeader for HomeGroup.
@@ -197,7 +183,7 @@ func (c *Cluster) GroupLeader(group uint32, timeout time.Duration) (leader *Node
 	if len(c.Nodes) == 1 {
 		return c.Nodes[0], nil
 	}
-	err = eventually(timeout, func() error {
+	err = wait.Poll(timeout, func() error {
 		leader = nil
 		for _, n := range c.Nodes {
 			if n.paused.Load() {
@@ -228,7 +214,7 @@ func (c *Cluster) NextLeader(last *Node, timeout time.Duration) (*Node, error) {
 
 // NextGroupLeader waits until a group has a leader other than last.
 func (c *Cluster) NextGroupLeader(group uint32, last *Node, timeout time.Duration) (leader *Node, err error) {
-	err = eventually(timeout, func() error {
+	err = wait.Poll(timeout, func() error {
 		if leader, err = c.GroupLeader(group, 0); err == nil && leader == last {
 			err = fmt.Errorf("node %d still leads group %d", last.ID, group)
 		}
@@ -243,7 +229,7 @@ func (c *Cluster) WaitHealthy(timeout time.Duration) error {
 	if len(c.Nodes) == 1 {
 		return nil // a single node is healthy once it is ready
 	}
-	return eventually(timeout, func() error {
+	return wait.Poll(timeout, func() error {
 		for _, n := range c.Nodes {
 			if n.Removed {
 				continue
@@ -309,7 +295,7 @@ func (c *Cluster) SameChecksums(timeout time.Duration) error {
 	if len(c.Nodes) == 1 {
 		return nil
 	}
-	return eventually(timeout, func() error {
+	return wait.Poll(timeout, func() error {
 		first, partitions := map[uint32][]Checksum{}, 0
 		for _, n := range c.Nodes {
 			if n.Removed {

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/ports"
 )
 
 // As in RabbitMQ, the request succeeds even if there is nothing to move.
@@ -11,8 +12,7 @@ func TestRebalanceQueues(t *testing.T) {
 	t.Parallel()
 	shared.API().Expect(t, 204, "POST", "rebalance/queues", nil)
 	shared.API().Expect(t, 405, "GET", "rebalance/queues", nil)
-	address, err := harness.FreeAddress()
-	harness.Must(t, err)
+	address := ports.Address(t)
 	harness.Start(t, "--node-id", "1", "--cluster", address).API().Expect(t, 204, "POST", "rebalance/queues", nil)
 }
 

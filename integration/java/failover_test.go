@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/ports"
 )
 
 // cluster is three nodes of which one leads all partitions, groups and transactions.
@@ -152,7 +153,7 @@ func TestConnectContinuesAfterLeaderKill(t *testing.T) {
 	needJava(t)
 	c := startCluster(t, 1, "numbers")
 	numbers := c.readCounters(t, "numbers")
-	address, err := harness.FreeAddress()
+	address, err := ports.Reserve()
 	harness.Must(t, err)
 	config, lines := filepath.Join(t.TempDir(), "worker.properties"), filepath.Join(t.TempDir(), "lines")
 	harness.Must(t, os.WriteFile(config, fmt.Appendf(nil, workerConfig, strings.Join(c.brokers, ","), address), 0o600))

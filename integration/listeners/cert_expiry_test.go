@@ -9,13 +9,14 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/ports"
 )
 
 // The statuses and bodies are those of RabbitMQ 4.2. The certificates expire in 30 days.
 func TestCertificateExpirationCheck(t *testing.T) {
 	const check = "health/checks/certificate-expiration/"
 	clients, nodes := harness.NewAuthority(t), harness.NewAuthority(t)
-	address, err := harness.FreeAddress()
+	address, err := ports.Reserve()
 	harness.Must(t, err)
 	cert, key := nodes.Node("1", "127.0.0.1")
 	b, at := harness.StartSecure(t, clients, "--amqp-client-auth", "require",

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/ports"
 	"github.com/trivium-mq/trivium/integration/slow"
 )
 
@@ -220,8 +221,7 @@ func TestCertificatesReplacedUnder1000Connections(t *testing.T) {
 // The metrics report the expiry time of the cluster certificate.
 func TestClusterCertificateExpiry(t *testing.T) {
 	a := harness.NewAuthority(t)
-	address, err := harness.FreeAddress()
-	harness.Must(t, err)
+	address := ports.Address(t)
 	cert, key := a.Node("1", "127.0.0.1")
 	b := harness.Start(t, "--node-id", "1", "--cluster", address, "--cluster-ca", a.CA, "--cluster-cert", cert, "--cluster-key", key)
 	until := time.Unix(int64(metric(t, b.HTTP, "trivium_cluster_certificate_expiry_timestamp_seconds")), 0)

@@ -1,11 +1,8 @@
 package mixed
 
 import (
-	"bufio"
 	"encoding/json"
 	"fmt"
-	"io"
-	"net"
 	"testing"
 	"time"
 
@@ -13,6 +10,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
 // Messages rejected over AMQP or MQTT 5, or over the delivery limit, reach the same
@@ -108,49 +107,11 @@ func ready(t *testing.T, ch *amqp.Channel, queue string) int {
 // code 0x80, written by hand: the client library cannot.
 func refuseMQTT5(t *testing.T, addr, queue string, joined func()) {
 	t.Helper()
-	c, err := net.Dial("tcp", addr)
-	harness.Must(t, err)
+	c := wiretest.Open(t, addr, wiretest.ConnectRequest{Version: wire.V5, ClientID: "refuser", Clean: true})
 	defer c.Close()
-	harness.Must(t, c.SetDeadline(time.Now().Add(20*time.Second)))
-	in := bufio.NewReader(c)
-	packet := func(kind byte, body []byte) {
-		_, err := c.Write(append([]byte{kind, byte(len(body))}, body...))
-		harness.Must(t, err)
-	}
-	text := func(s string) []byte { return append([]byte{0, byte(len(s))}, s...) }
-	connect := append(text("MQTT"), 5, 2, 0, 60, 0)
-	packet(0x10, append(connect, text("refuser")...))
-	read(t, in, 0x20)
-	packet(0x82, append(append([]byte{0, 1, 0}, text("$queue/"+queue)...), 1))
-	read(t, in, 0x90)
+	c.Subscribe(wire.Filter{Name: "$queue/" + queue, QoS: 1})
 	joined()
-	body := read(t, in, 0x30)
-	id := body[2+int(body[1]) : 4+int(body[1])]
-	packet(0x40, []byte{id[0], id[1], 0x80})
-	packet(0xc0, nil) // answered when the PUBACK has been taken in
-	read(t, in, 0xd0)
-}
 
-// read returns the body of the next packet, which must be of a kind.
-func read(t *testing.T, in *bufio.Reader, kind byte) []byte {
-	t.Helper()
-	head, err := in.ReadByte()
-	harness.Must(t, err)
-	size, shift := 0, 0
-	for {
-		n, err := in.ReadByte()
-		harness.Must(t, err)
-		size |= int(n&0x7f) << shift
-		shift += 7
-		if n < 0x80 {
-			break
-		}
-	}
-	body := make([]byte, size)
-	_, err = io.ReadFull(in, body)
-	harness.Must(t, err)
-	if head&0xf0 != kind {
-		t.Fatalf("packet 0x%02x, want 0x%02x", head, kind)
-	}
-	return body
+	c.Puback(c.Message(), wire.UnspecifiedError)
+	c.Ping() // answered when the PUBACK has been taken in
 }

@@ -22,6 +22,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/harness/s3server"
+	"github.com/trivium-mq/trivium/integration/ports"
 	"github.com/trivium-mq/trivium/integration/slow"
 )
 
@@ -93,8 +94,7 @@ func startPrometheus(t *testing.T, target string) string {
 	for name, text := range map[string]string{"prometheus.yml": config, "alerts.yml": read(t, filepath.Join(deployDir, "alerts.yml")), "trivium-password": "secret"} {
 		harness.Must(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 	}
-	address, err := harness.FreeAddress()
-	harness.Must(t, err)
+	address := ports.Address(t)
 	p := &harness.Process{
 		Argv:    []string{"prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=data", "--web.listen-address=" + address},
 		WorkDir: dir,

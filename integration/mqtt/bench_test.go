@@ -18,7 +18,7 @@ func BenchmarkDelivery(b *testing.B) {
 		b.Run(c.name, func(b *testing.B) {
 			const batch, window = 100, 10
 			subscriber, publisher := open(b, shared, clean(wire.V5)), open(b, shared, clean(wire.V5))
-			subscriber.subscribe(wire.Filter{Name: c.filter, QoS: c.qos})
+			subscriber.Subscribe(wire.Filter{Name: c.filter, QoS: c.qos})
 			var batches [2 * window][]byte // packet IDs are reused only after their PUBACK
 			for i := range len(batches) * batch {
 				batches[i/batch] = append(batches[i/batch], packet(wire.V5, c.qos, uint16(i+1), "bench/t", strings.Repeat("x", 100))...)
@@ -29,20 +29,20 @@ func BenchmarkDelivery(b *testing.B) {
 			for i := range rounds + window {
 				if i >= window {
 					for range batch {
-						if m := subscriber.message(); c.qos > 0 {
+						if m := subscriber.Message(); c.qos > 0 {
 							acks.Write(wire.AppendAck(acks.AvailableBuffer(), wire.Puback, wire.V5, m.ID, wire.Success))
-							publisher.want(wire.Puback)
+							publisher.Want(wire.Puback)
 						}
 					}
-					subscriber.send(acks.Bytes())
+					subscriber.Send(acks.Bytes())
 					acks.Reset()
 				}
 				if i < rounds {
-					publisher.send(batches[i%len(batches)])
+					publisher.Send(batches[i%len(batches)])
 				}
 			}
 			b.ReportMetric(float64(rounds*batch)/b.Elapsed().Seconds(), "msg/s")
-			subscriber.bye()
+			subscriber.Disconnect()
 		})
 	}
 }

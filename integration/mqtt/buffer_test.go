@@ -42,21 +42,21 @@ func TestPausedCleanSubscriberLosesNothing(t *testing.T) {
 			for qos := range byte(2) {
 				topic := name("paused")
 				pub, sub := open(t, pubAt, clean(wire.V5)), open(t, subAt, clean(wire.V311))
-				sub.subscribe(wire.Filter{Name: topic, QoS: qos})
+				sub.Subscribe(wire.Filter{Name: topic, QoS: qos})
 				burst := packet(wire.V5, qos, 1, topic, padded(0, c.first))
 				for i := 1; i < c.count; i++ {
 					burst = append(burst, packet(wire.V5, qos, uint16(i+1), topic, padded(i, c.size))...)
 				}
-				pub.send(burst)
+				pub.Send(burst)
 				for range c.count * int(qos) {
-					pub.want(wire.Puback)
+					pub.Want(wire.Puback)
 				}
-				pub.quiet()
+				pub.Ping()
 				for i := range c.count {
-					m := sub.message()
+					m := sub.Message()
 					wantPadded(t, m, i)
 					if qos > 0 {
-						sub.puback(m, wire.Success)
+						sub.Puback(m, wire.Success)
 					}
 				}
 			}
@@ -73,16 +73,16 @@ func TestOverflowDisconnectsReliableSubscriber(t *testing.T) {
 		pub := open(t, pubAt, clean(wire.V5))
 		sub := open(t, subAt, req)
 		healthy := open(t, subAt, clean(wire.V5))
-		sub.subscribe(wire.Filter{Name: "t", QoS: 1})
-		healthy.subscribe(wire.Filter{Name: "t", QoS: 1})
+		sub.Subscribe(wire.Filter{Name: "t", QoS: 1})
+		healthy.Subscribe(wire.Filter{Name: "t", QoS: 1})
 		for i := range count {
-			pub.publish("t", padded(i, 8000))
-			wantPadded(t, healthy.message(), i)
+			pub.Publish("t", padded(i, 8000))
+			wantPadded(t, healthy.Message(), i)
 		}
 		for i := range int(req.ReceiveMaximum) {
-			wantPadded(t, sub.message(), i)
+			wantPadded(t, sub.Message(), i)
 		}
-		sub.wantEnd(wire.QuotaExceeded)
+		sub.WantEnd(wire.QuotaExceeded)
 		harness.Wait(t, harness.Timeout, "the buffered messages to be counted", func() bool {
 			return subAt.Discards(t)["slow_subscriber"] >= 1<<20/8000
 		})

@@ -1,9 +1,10 @@
 package mqtt
 
 import (
+	"errors"
 	"math/rand/v2"
 	"net"
-	"slices"
+	"os"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -24,8 +25,8 @@ func TestClientsCutOffLoseNothing(t *testing.T) {
 	topic := name("t")
 	share, session := "$share/churn/"+topic, v5(name("churn"))
 	holder := open(t, shared, v5(name("holder"))) // keeps the group while members come and go
-	holder.subscribe(wire.Filter{Name: share, QoS: 1})
-	open(t, shared, session).subscribe(wire.Filter{Name: topic, QoS: 1})
+	holder.Subscribe(wire.Filter{Name: share, QoS: 1})
+	open(t, shared, session).Subscribe(wire.Filter{Name: topic, QoS: 1})
 
 	var mu sync.Mutex
 	acked := map[string]map[int]bool{"share": {}, "session": {}}
@@ -61,12 +62,12 @@ func TestClientsCutOffLoseNothing(t *testing.T) {
 	clients.Go(func() {
 		for m := range poll(holder, time.Now().Add(time.Hour), over) {
 			note("share", m.Payload)
-			holder.puback(m, wire.Success)
+			holder.Puback(m, wire.Success)
 		}
 	})
 	pub := open(t, shared, clean(wire.V5))
 	for n := range total {
-		if code := pub.publish(topic, strconv.Itoa(n)); code != 0 {
+		if code := pub.Publish(topic, strconv.Itoa(n)); code != 0 {
 			t.Fatalf("PUBACK 0x%02x, want success", code)
 		}
 	}
@@ -86,11 +87,11 @@ func life(t *testing.T, req wiretest.ConnectRequest, share, kind string, rnd *ra
 		return
 	}
 	defer c.Close()
-	p := &peer{t: t, c: c, rd: wire.NewReader(c, 1<<20), version: wire.V5, timeout: harness.Timeout}
-	p.send(req.Append(nil))
+	p := &peer{wiretest.NewClient(t, c, wire.V5)}
+	p.Send(req.Append(nil))
 	if kind == "share" {
 		sub := wiretest.SubscribeRequest{ID: 1, Filters: []wire.Filter{{Name: share, QoS: 1}}}
-		p.send(sub.Append(nil, wire.V5))
+		p.Send(sub.Append(nil, wire.V5))
 	}
 	last := -1
 	budget := rnd.IntN(300)
@@ -106,7 +107,7 @@ func life(t *testing.T, req wiretest.ConnectRequest, share, kind string, rnd *ra
 		last = n
 		if kind == "session" || rnd.IntN(3) > 0 {
 			note(kind, m.Payload)
-			p.puback(m, wire.Success)
+			p.Puback(m, wire.Success)
 		}
 	}
 }
@@ -115,26 +116,22 @@ func life(t *testing.T, req wiretest.ConnectRequest, share, kind string, rnd *ra
 func poll(p *peer, deadline time.Time, done func() bool) func(yield func(wire.Message) bool) {
 	return func(yield func(wire.Message) bool) {
 		for !done() && time.Now().Before(deadline) {
-			first, body, ok, err := p.rd.Take()
-			if err != nil {
-				p.t.Error(err)
-				return
-			}
-			if !ok {
-				_ = p.c.SetReadDeadline(time.Now().Add(20 * time.Millisecond))
-				if _, err := p.rd.Fill(); err != nil {
-					if ne, ok := err.(net.Error); !ok || !ne.Timeout() {
-						return
-					}
-				}
+			first, body, err := p.ReadPacketWithin(20 * time.Millisecond)
+			if errors.Is(err, os.ErrDeadlineExceeded) {
 				continue
+			}
+			if _, malformed := errors.AsType[*wire.Error](err); malformed {
+				p.T.Error(err)
+			}
+			if err != nil {
+				return
 			}
 			if first>>4 != wire.Publish {
 				continue
 			}
 			var m wire.Message
-			if err := m.Parse(wire.V5, first, slices.Clone(body)); err != nil {
-				p.t.Error(err)
+			if err := m.Parse(wire.V5, first, body); err != nil {
+				p.T.Error(err)
 				return
 			}
 			if !yield(m) {

@@ -18,9 +18,9 @@ import (
 func connectRaw(t *testing.T, body string) (*peer, []byte) {
 	t.Helper()
 	p := dial(t, shared)
-	p.version = wire.V311
-	p.send(append(wire.AppendVarint([]byte{wire.Connect << 4}, len(body)), body...))
-	return p, p.want(wire.Connack)
+	p.Version = wire.V311
+	p.Send(append(wire.AppendVarint([]byte{wire.Connect << 4}, len(body)), body...))
+	return p, p.Want(wire.Connack)
 }
 
 func TestMQTT31(t *testing.T) {
@@ -28,15 +28,15 @@ func TestMQTT31(t *testing.T) {
 	p, _ := connectRaw(t, connect)
 	subscribe := (&wiretest.SubscribeRequest{ID: 1, Filters: []wire.Filter{{Name: "legacy/t", QoS: 1}}}).Append(nil, wire.V311)
 	subscribe[0] |= 8 // MQTT 3.1 allows DUP on SUBSCRIBE
-	p.send(subscribe)
-	p.want(wire.Suback)
-	p.bye()
-	open(t, shared, clean(wire.V5)).publish("legacy/t", "queued")
+	p.Send(subscribe)
+	p.Want(wire.Suback)
+	p.Disconnect()
+	open(t, shared, clean(wire.V5)).Publish("legacy/t", "queued")
 	p, connack := connectRaw(t, connect)
 	if !bytes.Equal(connack, []byte{0, 0}) {
 		t.Errorf("CONNACK: got % x, want 00 00, since MQTT 3.1 has no Session Present flag", connack)
 	}
-	p.wantMessages(true, "queued")
+	p.WantMessages(true, "queued")
 }
 
 func TestEmptyUserNameIsAnonymous(t *testing.T) {
@@ -55,22 +55,22 @@ func TestEmptyUserNameIsAnonymous(t *testing.T) {
 func TestMosquittoBridge(t *testing.T) {
 	harness.NeedProgram(t, "mosquitto")
 	here := open(t, shared, clean(wire.V5))
-	here.subscribe(wire.Filter{Name: "$SYS/broker/connection/+/state", QoS: 1})
+	here.Subscribe(wire.Filter{Name: "$SYS/broker/connection/+/state", QoS: 1})
 	there := open(t, harness.StartMosquitto(t, "connection edge", "address "+shared.MQTT, "topic bridged/# both 1").Addresses, clean(wire.V5))
-	here.wantMessages(true, "1")
-	here.subscribe(wire.Filter{Name: "bridged/#", QoS: 1})
-	there.subscribe(wire.Filter{Name: "bridged/down", QoS: 1, Options: wire.OptionRetainAsPublished})
+	here.WantMessages(true, "1")
+	here.Subscribe(wire.Filter{Name: "bridged/#", QoS: 1})
+	there.Subscribe(wire.Filter{Name: "bridged/down", QoS: 1, Options: wire.OptionRetainAsPublished})
 
-	there.publish("bridged/up", "up") // follows the bridge's SUBSCRIBE
-	here.wantMessages(true, "up")
+	there.Publish("bridged/up", "up") // follows the bridge's SUBSCRIBE
+	here.WantMessages(true, "up")
 	open(t, shared, clean(wire.V5)).retain(1, "bridged/down", "down")
-	here.wantMessages(true, "down")
-	if m := there.wantMessages(true, "down")[0]; !m.Retain {
+	here.WantMessages(true, "down")
+	if m := there.WantMessages(true, "down")[0]; !m.Retain {
 		t.Error("RETAIN across the bridge: got false, want true")
 	}
-	there.publish("bridged/up", "last")
-	here.wantMessages(true, "last")
-	here.quiet()
+	there.Publish("bridged/up", "last")
+	here.WantMessages(true, "last")
+	here.Ping()
 	open(t, shared, clean(wire.V5)).retain(1, "bridged/down", "")
 }
 
@@ -81,18 +81,18 @@ func TestServerTopicAliases(t *testing.T) {
 		req := v5(fmt.Sprint("aliases", i))
 		req.TopicAliasMaximum, req.SessionExpiry = 2, expiry
 		p := open(t, shared, req)
-		p.subscribe(wire.Filter{Name: "alias/#", QoS: 1})
+		p.Subscribe(wire.Filter{Name: "alias/#", QoS: 1})
 		subscribers = append(subscribers, p)
 	}
 	publisher := open(t, shared, clean(wire.V5))
 	for _, topic := range []string{"a", "b", "c", "b", "a", "c"} {
-		publisher.publish("alias/"+topic, topic, wire.PropMessageExpiry, 0, 0, 1, 0)
+		publisher.Publish("alias/"+topic, topic, wire.PropMessageExpiry, 0, 0, 1, 0)
 	}
 	want := []string{"alias/a 1 a", "alias/b 2 b", "alias/c 0 c", " 2 b", " 1 a", "alias/c 0 c"}
 	for i, p := range subscribers {
 		var got []string
 		for range want {
-			m, alias := p.message(), 0
+			m, alias := p.Message(), 0
 			for m.Properties.Next() {
 				switch v := &m.Properties; {
 				case v.ID == wire.PropTopicAlias:
@@ -122,12 +122,12 @@ func TestRetainedValuePrecedesNewerMessages(t *testing.T) {
 			req := v5(prefix)
 			req.ReceiveMaximum, req.SessionExpiry = 1, expiry
 			p := open(t, shared, req)
-			p.subscribe(wire.Filter{Name: prefix + "c", QoS: qos, Options: 2 << 4})
-			p.subscribe(wire.Filter{Name: prefix + "#", QoS: 1})
-			first := p.wantMessages(false, "old a")[0]
-			publisher.publish(prefix+"c", "new c")
-			p.puback(first, wire.Success)
-			p.wantMessages(true, "old b", "old c", "new c", "new c")
+			p.Subscribe(wire.Filter{Name: prefix + "c", QoS: qos, Options: 2 << 4})
+			p.Subscribe(wire.Filter{Name: prefix + "#", QoS: 1})
+			first := p.WantMessages(false, "old a")[0]
+			publisher.Publish(prefix+"c", "new c")
+			p.Puback(first, wire.Success)
+			p.WantMessages(true, "old b", "old c", "new c", "new c")
 			for _, name := range []string{"a", "b", "c"} {
 				publisher.retain(1, prefix+name, "")
 			}
@@ -147,15 +147,15 @@ func TestRetainedDeliveryResumesWithSession(t *testing.T) {
 	req.SessionExpiry = 60
 	req.Clean = false
 	p := open(t, shared, req)
-	p.subscribe(wire.Filter{Name: "resumes/#", QoS: 1})
+	p.Subscribe(wire.Filter{Name: "resumes/#", QoS: 1})
 	all := series(0, 5)
-	p.wantMessages(true, all[0])
-	p.wantMessages(false, all[1])
-	p.bye()
-	publisher.publish("resumes/"+all[4], "newer")
+	p.WantMessages(true, all[0])
+	p.WantMessages(false, all[1])
+	p.Disconnect()
+	publisher.Publish("resumes/"+all[4], "newer")
 	p = open(t, shared, req)
-	p.wantMessages(true, append(all[1:], "newer")...)
-	p.quiet()
+	p.WantMessages(true, append(all[1:], "newer")...)
+	p.Ping()
 }
 
 // 3.8.4-3: replacing a subscription does not interrupt the flow of messages.
@@ -165,17 +165,17 @@ func TestResubscribeKeepsQueuedMessages(t *testing.T) {
 		req := v5(topic)
 		req.ReceiveMaximum, req.SessionExpiry = 1, expiry
 		p := open(t, shared, req)
-		p.subscribe(wire.Filter{Name: topic, QoS: 1})
+		p.Subscribe(wire.Filter{Name: topic, QoS: 1})
 		publisher := open(t, shared, clean(wire.V5))
 		all := series(0, 5)
 		for _, payload := range all {
-			publisher.publish(topic, payload)
+			publisher.Publish(topic, payload)
 		}
-		first := p.wantMessages(false, all[0])[0]
-		p.subscribe(wire.Filter{Name: topic, QoS: 1})
-		p.puback(first, wire.Success)
-		p.wantMessages(true, all[1:]...)
-		p.quiet()
+		first := p.WantMessages(false, all[0])[0]
+		p.Subscribe(wire.Filter{Name: topic, QoS: 1})
+		p.Puback(first, wire.Success)
+		p.WantMessages(true, all[1:]...)
+		p.Ping()
 	}
 }
 
@@ -187,21 +187,21 @@ func TestIdleConnectionWakesUp(t *testing.T) {
 	req := v5("idle")
 	req.KeepAlive = 2
 	p, publisher := open(t, shared, req), open(t, shared, clean(wire.V5))
-	p.subscribe(wire.Filter{Name: "idle/t", QoS: 1})
+	p.Subscribe(wire.Filter{Name: "idle/t", QoS: 1})
 	idle := func() {
-		must(t, p.c.SetReadDeadline(time.Now().Add(700*time.Millisecond)))
-		if _, err := p.c.Read(make([]byte, 1)); err == nil || !err.(net.Error).Timeout() {
+		must(t, p.SetReadDeadline(time.Now().Add(700*time.Millisecond)))
+		if _, err := p.Read(make([]byte, 1)); err == nil || !err.(net.Error).Timeout() {
 			t.Fatalf("read on an idle connection: got %v, want a timeout", err)
 		}
 	}
 	idle()
-	publisher.publish("idle/t", "wake")
-	p.wantMessages(true, "wake")
+	publisher.Publish("idle/t", "wake")
+	p.WantMessages(true, "wake")
 	idle()
 	ping := wiretest.AppendPingreq(nil)
-	p.send(ping[:1])
+	p.Send(ping[:1])
 	idle()
-	p.send(ping[1:])
-	p.want(wire.Pingresp)
-	p.wantEnd(wire.KeepAliveTimeout)
+	p.Send(ping[1:])
+	p.Want(wire.Pingresp)
+	p.WantEnd(wire.KeepAliveTimeout)
 }

@@ -1,8 +1,9 @@
 package mqtt
 
 import (
+	"errors"
 	"fmt"
-	"net"
+	"os"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -37,26 +38,26 @@ func pump(p *peer, qos byte, topic string, over <-chan struct{}, progress *atomi
 		}
 		for !stop && len(waits) < window {
 			id := uint16(n%60000 + 1)
-			p.send(packet(p.version, qos, id, topic, fmt.Sprint(n)))
+			p.Send(packet(p.Version, qos, id, topic, fmt.Sprint(n)))
 			waits[id] = true
 			n++
 		}
 		if len(waits) == 0 {
 			return done
 		}
-		first, body := p.next()
+		first, body := p.Next()
 		switch first >> 4 {
 		case wire.Puback, wire.Pubrec, wire.Pubcomp:
 		default:
-			p.t.Errorf("QoS %d, version %d: packet %d (% x) after %d of %d", qos, p.version, first>>4, body, done, n)
+			p.T.Errorf("QoS %d, version %d: packet %d (% x) after %d of %d", qos, p.Version, first>>4, body, done, n)
 			return done
 		}
-		id, code, err := wire.ParseAck(first>>4, p.version, body)
+		id, code, err := wire.ParseAck(first>>4, p.Version, body)
 		if err != nil || code >= wire.UnspecifiedError {
-			p.t.Errorf("QoS %d: %d is answered 0x%02x, %v", qos, id, code, err)
+			p.T.Errorf("QoS %d: %d is answered 0x%02x, %v", qos, id, code, err)
 		}
 		if first>>4 == wire.Pubrec {
-			p.send(wire.AppendAck(nil, wire.Pubrel, p.version, id, wire.Success))
+			p.Send(wire.AppendAck(nil, wire.Pubrel, p.Version, id, wire.Success))
 			continue
 		}
 		delete(waits, id)
@@ -78,52 +79,43 @@ func drainer(p *peer, want <-chan int) {
 			default:
 			}
 		}
-		_ = p.c.SetReadDeadline(time.Now().Add(harness.Timeout))
-		first, body, ok, err := p.rd.Take()
-		if err != nil {
-			p.t.Error(err)
-			return
-		}
-		if !ok {
-			_ = p.c.SetReadDeadline(time.Now().Add(50 * time.Millisecond))
-			if _, err := p.rd.Fill(); err != nil {
-				if ne, ok := err.(net.Error); ok && ne.Timeout() {
-					continue
-				}
-				p.t.Errorf("after %d messages: %v", len(seen), err)
-				return
-			}
+		first, body, err := p.ReadPacketWithin(50 * time.Millisecond)
+		if errors.Is(err, os.ErrDeadlineExceeded) {
 			continue
+		}
+		if err != nil {
+			p.T.Errorf("after %d messages: %v", len(seen), err)
+			return
 		}
 		switch first >> 4 {
 		case wire.Publish:
 			var m wire.Message
-			if err := m.Parse(p.version, first, body); err != nil {
-				p.t.Error(err)
+			if err := m.Parse(p.Version, first, body); err != nil {
+				p.T.Error(err)
 				return
 			}
 			payload := string(m.Payload)
 			seen[payload]++
 			if seen[payload] > 1 && (m.QoS == 2 || !m.Dup) {
-				p.t.Errorf("%s with QoS %d came %d times", payload, m.QoS, seen[payload])
+				p.T.Errorf("%s with QoS %d came %d times", payload, m.QoS, seen[payload])
 			}
 			var n int
 			if _, err := fmt.Sscan(payload, &n); err == nil && seen[payload] == 1 {
 				if n < most {
-					p.t.Errorf("out of order: message %d after %d", n, most)
+					p.T.Errorf("out of order: message %d after %d", n, most)
 				}
 				most = max(most, n)
 			}
 			if m.QoS == 1 {
-				p.puback(m, wire.Success)
+				p.Puback(m, wire.Success)
 			} else if m.QoS == 2 {
-				p.send(wire.AppendAck(nil, wire.Pubrec, p.version, m.ID, wire.Success))
+				p.Send(wire.AppendAck(nil, wire.Pubrec, p.Version, m.ID, wire.Success))
 			}
 		case wire.Pubrel:
-			id, _, _ := wire.ParseAck(wire.Pubrel, p.version, body)
-			p.send(wire.AppendAck(nil, wire.Pubcomp, p.version, id, wire.Success))
+			id, _, _ := wire.ParseAck(wire.Pubrel, p.Version, body)
+			p.Send(wire.AppendAck(nil, wire.Pubcomp, p.Version, id, wire.Success))
 		default:
-			p.t.Errorf("packet %d (% x) after %d messages", first>>4, body, len(seen))
+			p.T.Errorf("packet %d (% x) after %d messages", first>>4, body, len(seen))
 			return
 		}
 	}
@@ -147,7 +139,7 @@ func TestLeaderTransferFailsNoMQTTPublish(t *testing.T) {
 					filter = "$share/g/" + topic
 				}
 				c := open(t, nodes[qos].Addresses, req)
-				c.subscribe(wire.Filter{Name: filter, QoS: qos})
+				c.Subscribe(wire.Filter{Name: filter, QoS: qos})
 				consuming.Go(func() { drainer(c, want) })
 			}
 			p := open(t, nodes[version%3].Addresses, wiretest.ConnectRequest{Version: version, ClientID: fmt.Sprintf("p%d%d", version, qos), Clean: qos == 1, SessionExpiry: 600})
@@ -196,14 +188,14 @@ func TestMQTTWithoutLeader(t *testing.T) {
 	old := open(t, at, clean(wire.V311))
 	oldest := open(t, at, clean(wire.V311))
 	sub := open(t, at, v5("s"))
-	sub.subscribe(wire.Filter{Name: "t", QoS: 1})
+	sub.Subscribe(wire.Filter{Name: "t", QoS: 1})
 	setQuorum(false)
 	for _, p := range []*peer{c, sub, old} {
-		p.quiet()
+		p.Ping()
 	}
-	c.send(packet(wire.V5, 1, 1, "t", "waits"))
-	c.quiet() // although it is held up
-	oldest.send(packet(wire.V311, 0, 0, "u", "waits too"))
+	c.Send(packet(wire.V5, 1, 1, "t", "waits"))
+	c.Ping() // although it is held up
+	oldest.Send(packet(wire.V311, 0, 0, "u", "waits too"))
 	if _, a := connect(t, at, v5("new")); a.Code != wire.ServerUnavailable {
 		t.Errorf("CONNACK 0x%02x, want Server Unavailable", a.Code)
 	}
@@ -211,47 +203,47 @@ func TestMQTTWithoutLeader(t *testing.T) {
 		t.Errorf("CONNACK %d, want 3", a.Code)
 	}
 	setQuorum(true)
-	if id, code, _ := wire.ParseAck(wire.Puback, wire.V5, c.want(wire.Puback)); id != 1 || code != 0 {
+	if id, code, _ := wire.ParseAck(wire.Puback, wire.V5, c.Want(wire.Puback)); id != 1 || code != 0 {
 		t.Errorf("PUBACK %d 0x%02x, want ID 1 and success", id, code)
 	}
-	sub.wantMessages(true, "waits")
-	c.quiet()
+	sub.WantMessages(true, "waits")
+	c.Ping()
 	setQuorum(false)
 	// Connections learn of the lost lease just after the health check does, and a SUBSCRIBE that
 	// precedes that has an unknown outcome. This refusal takes the handshake timeout.
 	if _, a := connect(t, at, v5("new")); a.Code != wire.ServerUnavailable {
 		t.Errorf("CONNACK 0x%02x, want Server Unavailable", a.Code)
 	}
-	old.send(packet(wire.V311, 1, 1, "t", "refused"))
-	oldest.send(packet(wire.V311, 0, 0, "u", "dropped"))
-	other.send((&wiretest.SubscribeRequest{ID: 7, Filters: []wire.Filter{{Name: "x", QoS: 1}}}).Append(nil, wire.V5))
-	c.send(packet(wire.V5, 1, 2, "t", "refused"))
+	old.Send(packet(wire.V311, 1, 1, "t", "refused"))
+	oldest.Send(packet(wire.V311, 0, 0, "u", "dropped"))
+	other.Send((&wiretest.SubscribeRequest{ID: 7, Filters: []wire.Filter{{Name: "x", QoS: 1}}}).Append(nil, wire.V5))
+	c.Send(packet(wire.V5, 1, 2, "t", "refused"))
 	<-time.After(20 * time.Second)
-	c.quiet()
-	old.quiet()
-	if id, code, _ := wire.ParseAck(wire.Puback, wire.V5, c.want(wire.Puback)); id != 2 || code != wire.QuotaExceeded {
+	c.Ping()
+	old.Ping()
+	if id, code, _ := wire.ParseAck(wire.Puback, wire.V5, c.Want(wire.Puback)); id != 2 || code != wire.QuotaExceeded {
 		t.Errorf("PUBACK %d 0x%02x, want ID 2 and Quota Exceeded", id, code)
 	}
 	begin := time.Now()
-	c.send(packet(wire.V5, 2, 3, "t", "refused"))
-	if id, code, _ := wire.ParseAck(wire.Pubrec, wire.V5, c.want(wire.Pubrec)); id != 3 || code != wire.QuotaExceeded {
+	c.Send(packet(wire.V5, 2, 3, "t", "refused"))
+	if id, code, _ := wire.ParseAck(wire.Pubrec, wire.V5, c.Want(wire.Pubrec)); id != 3 || code != wire.QuotaExceeded {
 		t.Errorf("PUBREC %d 0x%02x, want ID 3 and Quota Exceeded", id, code)
 	}
 	if took := time.Since(begin); took > 2*time.Second {
 		t.Errorf("second refusal took %v, want at most 2s", took)
 	}
-	c.quiet()
-	oldest.quiet()
-	old.wantEnd(0)
-	if _, codes, err := wiretest.ParseSuback(wire.Suback, wire.V5, other.want(wire.Suback)); err != nil || wire.Code(codes[0]) != wire.QuotaExceeded {
+	c.Ping()
+	oldest.Ping()
+	old.WantEnd(0)
+	if _, codes, err := wiretest.ParseSuback(wire.Suback, wire.V5, other.Want(wire.Suback)); err != nil || wire.Code(codes[0]) != wire.QuotaExceeded {
 		t.Errorf("SUBACK %x, %v; want Quota Exceeded", codes, err)
 	}
 	setQuorum(true)
-	for c.publish("t", "again") == wire.QuotaExceeded {
+	for c.Publish("t", "again") == wire.QuotaExceeded {
 	}
-	m := sub.message()
+	m := sub.Message()
 	for string(m.Payload) == "waits" && m.Dup { // the quorum was lost before the ack was committed
-		m = sub.message()
+		m = sub.Message()
 	}
 	if string(m.Payload) != "again" {
 		t.Errorf("message after the refused ones: got %q, want %q", m.Payload, "again")

@@ -48,11 +48,11 @@ func testFullQueue(t *testing.T, p *peer, durable bool) {
 		}
 	}
 	topic := base + "/x"
-	if code := p.publish(topic, "1"); code != wire.Success {
+	if code := p.Publish(topic, "1"); code != wire.Success {
 		t.Fatalf("0x%02x", code)
 	}
 	wantCounts("room", 1, 1)
-	if code := p.publish(topic, "2"); code != wire.QuotaExceeded {
+	if code := p.Publish(topic, "2"); code != wire.QuotaExceeded {
 		t.Errorf("PUBACK 0x%02x, want Quota Exceeded", code)
 	}
 	wantCounts("QoS 1", 1, 2)
@@ -60,8 +60,8 @@ func testFullQueue(t *testing.T, p *peer, durable bool) {
 		t.Helper()
 		b := packet(wire.V5, 2, 5, topic, "3")
 		b[0] |= retain
-		p.send(b)
-		_, code, err := wire.ParseAck(wire.Pubrec, wire.V5, p.want(wire.Pubrec))
+		p.Send(b)
+		_, code, err := wire.ParseAck(wire.Pubrec, wire.V5, p.Want(wire.Pubrec))
 		must(t, err)
 		return code
 	}
@@ -72,15 +72,15 @@ func testFullQueue(t *testing.T, p *peer, durable bool) {
 		wantCounts(fmt.Sprint("QoS 2, retain ", retain), 1, 2)
 	}
 	q := open(t, shared, clean(wire.V5))
-	q.subscribe(wire.Filter{Name: topic, QoS: 1})
-	q.quiet() // nothing is retained
-	q.bye()
+	q.Subscribe(wire.Filter{Name: topic, QoS: 1})
+	q.Ping() // nothing is retained
+	q.Disconnect()
 	_, err = ch.QueuePurge(full, false)
 	must(t, err)
 	if code := pubrec(0); code != wire.Success {
 		t.Errorf("PUBREC 0x%02x, want success", code)
 	}
 	p.ack(wire.Pubrel, 5, wire.Success)
-	p.want(wire.Pubcomp)
+	p.Want(wire.Pubcomp)
 	wantCounts("again", 1, 3)
 }

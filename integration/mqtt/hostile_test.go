@@ -27,7 +27,7 @@ func TestAnnouncedLengths(t *testing.T) {
 	n := inProcess(t, mqtt.Limits{})
 	topic := name("t")
 	sub := open(t, n, clean(wire.V5))
-	sub.subscribe(wire.Filter{Name: topic, QoS: 1})
+	sub.Subscribe(wire.Filter{Name: topic, QoS: 1})
 	before := heap()
 	for range 100 {
 		c, err := net.Dial("tcp", n.MQTT)
@@ -38,37 +38,37 @@ func TestAnnouncedLengths(t *testing.T) {
 	}
 	for range 100 {
 		p := open(t, n, clean(wire.V5))
-		p.send([]byte{0x32, 0xF0, 0xFF, 0xFF, 0x07, 0, 1, 't', 0, 1}) // 16 MiB of PUBLISH to come
+		p.Send([]byte{0x32, 0xF0, 0xFF, 0xFF, 0x07, 0, 1, 't', 0, 1}) // 16 MiB of PUBLISH to come
 	}
-	open(t, n, clean(wire.V5)).publish(topic, "x")
-	sub.wantMessages(true, "x")
+	open(t, n, clean(wire.V5)).Publish(topic, "x")
+	sub.WantMessages(true, "x")
 	if grown := heap() - before; grown > 20<<20 {
 		t.Errorf("heap grew by %d bytes", grown)
 	}
 	c := dial(t, n)
-	c.send([]byte{0x10, 0x80, 0x80, 0x20}) // 512 KiB of CONNECT, which exceeds the limit
-	c.wantEnd(0)
+	c.Send([]byte{0x10, 0x80, 0x80, 0x20}) // 512 KiB of CONNECT, which exceeds the limit
+	c.WantEnd(0)
 }
 
 // Bytes that are not MQTT end their own connection only.
 func TestGarbageEndsItsConnectionOnly(t *testing.T) {
 	topic := name("t")
 	sub := open(t, shared, clean(wire.V5))
-	sub.subscribe(wire.Filter{Name: topic, QoS: 1})
+	sub.Subscribe(wire.Filter{Name: topic, QoS: 1})
 	for _, s := range []string{"GET / HTTP/1.1\r\n\r\n", "\x16\x03\x01\x02\x00\x01\x00", "AMQP\x00\x00\x09\x01", "\x00\x00", "\xff\xff\xff\xff\xff\xff"} {
 		c := dial(t, shared)
-		c.send([]byte(s))
-		c.wantEnd(0)
+		c.Send([]byte(s))
+		c.WantEnd(0)
 	}
 	section := bytes.Repeat([]byte{0x26, 0, 0, 0, 0}, 200_000)
 	c := open(t, shared, clean(wire.V5))
-	go func() { _, _ = c.c.Write(packet(wire.V5, 1, 1, "t", "x", section...)) }()
-	c.wantEnd(wire.PacketTooLarge)
+	go func() { _, _ = c.Write(packet(wire.V5, 1, 1, "t", "x", section...)) }()
+	c.WantEnd(wire.PacketTooLarge)
 	c = open(t, shared, clean(wire.V5))
-	c.send([]byte{0x82, 6, 0, 1, 0, 0, 1, 'a'}) // options missing
-	c.wantEnd(wire.MalformedPacket)
-	open(t, shared, clean(wire.V5)).publish(topic, "x")
-	sub.wantMessages(true, "x")
+	c.Send([]byte{0x82, 6, 0, 1, 0, 0, 1, 'a'}) // options missing
+	c.WantEnd(wire.MalformedPacket)
+	open(t, shared, clean(wire.V5)).Publish(topic, "x")
+	sub.WantMessages(true, "x")
 }
 
 // A stalled subscriber uses bounded memory and does not block other clients.
@@ -77,24 +77,24 @@ func TestSubscriberThatDoesNotRead(t *testing.T) {
 	n := inProcess(t, mqtt.Limits{})
 	topic := name("t")
 	stuck := open(t, n, clean(wire.V5))
-	stuck.subscribe(wire.Filter{Name: topic, QoS: 0})
+	stuck.Subscribe(wire.Filter{Name: topic, QoS: 0})
 	held := open(t, n, v5(name("held")))
-	held.subscribe(wire.Filter{Name: topic, QoS: 1})
+	held.Subscribe(wire.Filter{Name: topic, QoS: 1})
 	good := open(t, n, clean(wire.V5))
-	good.subscribe(wire.Filter{Name: topic, QoS: 1})
+	good.Subscribe(wire.Filter{Name: topic, QoS: 1})
 	pub := open(t, n, clean(wire.V5))
 	payload := string(bytes.Repeat([]byte("x"), 100_000))
 	before := heap()
 	for range 300 {
-		pub.publish(topic, payload)
-		good.wantMessages(true, payload)
+		pub.Publish(topic, payload)
+		good.WantMessages(true, payload)
 	}
 	// Allow for the log cache: 30 MB were published.
 	if grown := heap() - before; grown > 100<<20 {
 		t.Errorf("heap grew by %d bytes", grown)
 	}
 	for range 300 { // nothing of the durable one is lost
-		held.puback(held.message(), wire.Success)
+		held.Puback(held.Message(), wire.Success)
 	}
 }
 
@@ -103,7 +103,7 @@ func TestSubscriberThatDoesNotRead(t *testing.T) {
 func TestTakeoverStorm(t *testing.T) {
 	slow.Skip(t)
 	req, topic := v5(name("storm")), name("t")
-	open(t, shared, req).subscribe(wire.Filter{Name: topic, QoS: 1})
+	open(t, shared, req).Subscribe(wire.Filter{Name: topic, QoS: 1})
 	pub := open(t, shared, clean(wire.V5))
 	var storm sync.WaitGroup
 	for range 4 {
@@ -122,7 +122,7 @@ func TestTakeoverStorm(t *testing.T) {
 		})
 	}
 	for _, s := range series(0, 50) {
-		pub.publish(topic, s)
+		pub.Publish(topic, s)
 	}
 	storm.Wait()
 	p, a := connect(t, shared, req)
@@ -131,11 +131,11 @@ func TestTakeoverStorm(t *testing.T) {
 	}
 	seen := map[string]bool{}
 	for len(seen) < 50 {
-		m := p.message()
+		m := p.Message()
 		if want := fmt.Sprint(len(seen)); string(m.Payload) != want {
 			t.Fatalf("got %s, want %s", m.Payload, want)
 		}
 		seen[string(m.Payload)] = true
-		p.puback(m, wire.Success)
+		p.Puback(m, wire.Success)
 	}
 }

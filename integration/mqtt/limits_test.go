@@ -15,16 +15,16 @@ import (
 func longest(prefix string) string { return prefix + strings.Repeat("x", 65535-len(prefix)) }
 
 func (p *peer) wantOn(topic, payload string) {
-	p.t.Helper()
-	if m := p.wantMessages(true, payload)[0]; string(m.Topic) != topic {
-		p.t.Fatalf("topic: got %.40q of %d bytes, want %.40q of %d", m.Topic, len(m.Topic), topic, len(topic))
+	p.T.Helper()
+	if m := p.WantMessages(true, payload)[0]; string(m.Topic) != topic {
+		p.T.Fatalf("topic: got %.40q of %d bytes, want %.40q of %d", m.Topic, len(m.Topic), topic, len(topic))
 	}
 }
 
 func (p *peer) mustSubscribe(filter string, qos byte) {
-	p.t.Helper()
-	if codes := p.subscribe(wire.Filter{Name: filter, QoS: qos}); codes[0] != qos {
-		p.t.Fatalf("SUBACK for %.40q: got 0x%02x, want %d", filter, codes[0], qos)
+	p.T.Helper()
+	if codes := p.Subscribe(wire.Filter{Name: filter, QoS: qos}); codes[0] != qos {
+		p.T.Fatalf("SUBACK for %.40q: got 0x%02x, want %d", filter, codes[0], qos)
 	}
 }
 
@@ -42,7 +42,7 @@ func TestLongestNamesSurviveRestart(t *testing.T) {
 	for _, filter := range []string{exact, wildcard, share} {
 		p.mustSubscribe(filter, 1)
 	}
-	p.bye()
+	p.Disconnect()
 	device := v5("device")
 	device.Will = &wire.Will{Topic: last, Payload: bytes.Repeat([]byte("w"), 65535), QoS: 1, Retain: true}
 	pub := open(t, b.Addresses, device)
@@ -50,14 +50,14 @@ func TestLongestNamesSurviveRestart(t *testing.T) {
 	pub.retain(1, cleared, "old")
 	pub.retain(1, cleared, "")
 	for _, topic := range topics {
-		pub.publish(topic, "queued")
+		pub.Publish(topic, "queued")
 	}
 	b.Kill()
 	b.Run()
 
 	p = open(t, b.Addresses, session)
 	got := map[string]bool{}
-	for _, m := range p.wantMessages(true, "queued", "queued", "queued") {
+	for _, m := range p.WantMessages(true, "queued", "queued", "queued") {
 		got[string(m.Topic)] = true
 	}
 	for _, topic := range topics {
@@ -65,7 +65,7 @@ func TestLongestNamesSurviveRestart(t *testing.T) {
 			t.Errorf("no message on %.20q after the restart", topic)
 		}
 	}
-	if codes := p.unsubscribe(exact, wildcard, share); !bytes.Equal(codes, []byte{0, 0, 0}) {
+	if codes := p.Unsubscribe(exact, wildcard, share); !bytes.Equal(codes, []byte{0, 0, 0}) {
 		t.Errorf("UNSUBACK: got % x, want 00 00 00", codes)
 	}
 	fresh := open(t, b.Addresses, clean(wire.V5))
@@ -77,7 +77,7 @@ func TestLongestNamesSurviveRestart(t *testing.T) {
 	fresh.wantOn(kept, "")
 	fresh.mustSubscribe("cleared/#", 1)
 	fresh.mustSubscribe("kept/#", 1)
-	fresh.quiet()
+	fresh.Ping()
 }
 
 func TestTenThousandSubscriptions(t *testing.T) {
@@ -95,19 +95,19 @@ func TestTenThousandSubscriptions(t *testing.T) {
 		// One request changes all filters and shows no progress. It takes seconds on an idle machine.
 		const bulkTimeout = 6 * harness.Timeout
 		p := open(t, subAt, v5("many"))
-		p.timeout = bulkTimeout
-		for i, code := range p.subscribe(filters...) {
+		p.Timeout = bulkTimeout
+		for i, code := range p.Subscribe(filters...) {
 			if code != filters[i].QoS {
 				t.Fatalf("SUBACK code %d: got 0x%02x, want %d", i, code, filters[i].QoS)
 			}
 		}
-		p.bye()
+		p.Disconnect()
 		pub := open(t, pubAt, clean(wire.V5))
-		pub.publish("many/9990/a", "queued")
+		pub.Publish("many/9990/a", "queued")
 		p = open(t, subAt, v5("many"))
-		p.timeout = bulkTimeout
+		p.Timeout = bulkTimeout
 		p.wantOn("many/9990/a", "queued")
-		pub.publish("many/9999/a", "live")
+		pub.Publish("many/9999/a", "live")
 		p.wantOn("many/9999/a", "live")
 		names := []string{"many/0/+"} // twice
 		for _, f := range filters {
@@ -115,10 +115,10 @@ func TestTenThousandSubscriptions(t *testing.T) {
 		}
 		want := make([]byte, n+1)
 		want[1] = byte(wire.NoSubscriptionExisted)
-		if codes := p.unsubscribe(names...); !bytes.Equal(codes, want) {
+		if codes := p.Unsubscribe(names...); !bytes.Equal(codes, want) {
 			t.Errorf("UNSUBACK: got % .20x, want success except for the repeated filter", codes)
 		}
-		if code := pub.publish("many/9990/a", "late"); code != 0x10 {
+		if code := pub.Publish("many/9990/a", "late"); code != 0x10 {
 			t.Errorf("PUBACK after UNSUBSCRIBE: got 0x%02x, want 0x10", code)
 		}
 	})
@@ -141,28 +141,28 @@ func TestLimitsNameTheirSetting(t *testing.T) {
 
 	p := client()
 	for _, filter := range []string{"a/b/c/d", strings.Repeat("x", 101)} {
-		if code := wire.Code(p.subscribe(wire.Filter{Name: filter})[0]); code != wire.QuotaExceeded {
+		if code := wire.Code(p.Subscribe(wire.Filter{Name: filter})[0]); code != wire.QuotaExceeded {
 			t.Errorf("SUBACK for %q: got 0x%02x, want 0x97", filter, code)
 		}
 	}
-	p.subscribe(wire.Filter{Name: "a/b/c"}, wire.Filter{Name: "b"})
-	if code := wire.Code(p.subscribe(wire.Filter{Name: "c"})[0]); code != wire.QuotaExceeded {
+	p.Subscribe(wire.Filter{Name: "a/b/c"}, wire.Filter{Name: "b"})
+	if code := wire.Code(p.Subscribe(wire.Filter{Name: "c"})[0]); code != wire.QuotaExceeded {
 		t.Errorf("SUBACK for a third subscription: got 0x%02x, want 0x97", code)
 	}
-	p.send(packet(wire.V5, 0, 0, "t", "", 0x26, 0, 0, 0, 0, 0x26, 0, 0, 0, 0))
-	p.wantEnd(wire.PacketTooLarge)
+	p.Send(packet(wire.V5, 0, 0, "t", "", 0x26, 0, 0, 0, 0, 0x26, 0, 0, 0, 0))
+	p.WantEnd(wire.PacketTooLarge)
 	p = client()
 	for id := range uint16(2) {
-		p.send(packet(wire.V5, 2, id+1, "t", ""))
-		p.want(wire.Pubrec)
+		p.Send(packet(wire.V5, 2, id+1, "t", ""))
+		p.Want(wire.Pubrec)
 	}
-	p.send(packet(wire.V5, 0, 0, "t", strings.Repeat("x", 2048)))
-	p.wantEnd(wire.PacketTooLarge)
+	p.Send(packet(wire.V5, 0, 0, "t", strings.Repeat("x", 2048)))
+	p.WantEnd(wire.PacketTooLarge)
 	if _, a := connect(t, b.Addresses, v5(strings.Repeat("c", 65))); a.Code != wire.ClientIDNotValid || !strings.Contains(a.Reason, "mqtt.max_client_id") {
 		t.Errorf("CONNACK for a long client ID: got 0x%02x %q, want 0x85 and the setting", a.Code, a.Reason)
 	}
 	large := v5(strings.Repeat("c", 1024))
-	dial(t, b.Addresses).send(large.Append(nil))
+	dial(t, b.Addresses).Send(large.Append(nil))
 
 	device := clean(wire.V5)
 	device.Will = &wire.Will{Topic: "t", RawProperties: []byte{0x26, 0, 0, 0, 0, 0x26, 0, 0, 0, 0}}
@@ -193,14 +193,14 @@ func TestLimitsOnResendingAreLogged(t *testing.T) {
 	p, pub := open(t, b.Addresses, v5("slow")), open(t, b.Addresses, clean(wire.V5))
 	for range 257 {
 		p.mustSubscribe("$share/g/a", 1)
-		p.unsubscribe("$share/g/a")
+		p.Unsubscribe("$share/g/a")
 	}
 	wantWarning("too many removed shared subscriptions")
 
 	p.mustSubscribe("removed", 1)
-	pub.publish("removed", strings.Repeat("x", 5<<20))
-	p.message()
-	p.unsubscribe("removed")
+	pub.Publish("removed", strings.Repeat("x", 5<<20))
+	p.Message()
+	p.Unsubscribe("removed")
 	wantWarning("too many bytes in flight at UNSUBSCRIBE")
 
 	const retained = 150 // the resume state holds their names
@@ -209,8 +209,8 @@ func TestLimitsOnResendingAreLogged(t *testing.T) {
 	}
 	p.mustSubscribe("kept/#", 1)
 	for range retained {
-		p.message()
+		p.Message()
 	}
-	p.bye()
+	p.Disconnect()
 	wantWarning("session resume state is too large")
 }

@@ -59,12 +59,12 @@ func TestOrder(t *testing.T) {
 
 // inOrder reads n messages, completes their flows and returns their payloads as numbers.
 func (p *peer) inOrder(n int) (got []int) {
-	p.t.Helper()
+	p.T.Helper()
 	for open := 0; len(got) < n || open > 0; {
-		first, body := p.next()
+		first, body := p.Next()
 		if first>>4 == wire.Pubrel {
-			id, _, err := wire.ParseAck(wire.Pubrel, p.version, body)
-			must(p.t, err)
+			id, _, err := wire.ParseAck(wire.Pubrel, p.Version, body)
+			must(p.T, err)
 			p.ack(wire.Pubcomp, id, wire.Success)
 			open--
 			continue
@@ -72,13 +72,13 @@ func (p *peer) inOrder(n int) (got []int) {
 		m := p.parse(first, body)
 		switch m.QoS {
 		case 1:
-			p.puback(m, wire.Success)
+			p.Puback(m, wire.Success)
 		case 2:
 			p.ack(wire.Pubrec, m.ID, wire.Success)
 			open++
 		}
 		i, err := strconv.Atoi(string(m.Payload))
-		must(p.t, err)
+		must(p.T, err)
 		got = append(got, i)
 	}
 	return got
@@ -86,11 +86,11 @@ func (p *peer) inOrder(n int) (got []int) {
 
 // wantSeries wants the payloads 0 to n-1 in order, each of them copies times.
 func (p *peer) wantSeries(n, copies int) {
-	p.t.Helper()
+	p.T.Helper()
 	got := p.inOrder(n * copies)
 	for i := range got {
 		if got[i] != i/copies {
-			p.t.Fatalf("got %d, want 0 to %d in order, %d times each", got, n-1, copies)
+			p.T.Fatalf("got %d, want 0 to %d in order, %d times each", got, n-1, copies)
 		}
 	}
 }
@@ -100,22 +100,22 @@ func (p *peer) burst(n int, message func(i int) (topic string, qos byte)) {
 	var b []byte
 	for i := range n {
 		topic, qos := message(i)
-		b = append(b, packet(p.version, qos, uint16(i+1), topic, strconv.Itoa(i))...)
+		b = append(b, packet(p.Version, qos, uint16(i+1), topic, strconv.Itoa(i))...)
 	}
-	p.send(b)
+	p.Send(b)
 }
 
 func testOverlappingFilters(t *testing.T, c orderCase) {
 	sub := open(t, c.subAt, c.req)
-	sub.subscribe(wire.Filter{Name: c.topic + "/a", QoS: 1}, wire.Filter{Name: c.topic + "/#", QoS: 1}, wire.Filter{Name: c.topic + "/+"})
+	sub.Subscribe(wire.Filter{Name: c.topic + "/a", QoS: 1}, wire.Filter{Name: c.topic + "/#", QoS: 1}, wire.Filter{Name: c.topic + "/+"})
 	c.pub.burst(50, func(int) (string, byte) { return c.topic + "/a", 1 })
-	if sub.version == wire.V5 {
+	if sub.Version == wire.V5 {
 		sub.wantSeries(50, 3)
 		return
 	}
 	sub.wantSeries(50, 1)
-	open(t, c.subAt, clean(wire.V5)).publish(c.topic+"/b", "last")
-	if m := sub.message(); string(m.Payload) != "last" || m.QoS != 1 {
+	open(t, c.subAt, clean(wire.V5)).Publish(c.topic+"/b", "last")
+	if m := sub.Message(); string(m.Payload) != "last" || m.QoS != 1 {
 		t.Errorf("the only copy: got %q with QoS %d, want the next message with the highest QoS, 1", m.Payload, m.QoS)
 	}
 }
@@ -123,7 +123,7 @@ func testOverlappingFilters(t *testing.T, c orderCase) {
 func testMixedSubscriptions(t *testing.T, c orderCase) {
 	sub := open(t, c.subAt, c.req)
 	for qos := range byte(3) {
-		sub.subscribe(wire.Filter{Name: fmt.Sprint(c.topic, "/", qos), QoS: qos})
+		sub.Subscribe(wire.Filter{Name: fmt.Sprint(c.topic, "/", qos), QoS: qos})
 	}
 	c.pub.burst(90, func(i int) (string, byte) { return fmt.Sprint(c.topic, "/", 2-i%3), byte(2 - i%3) })
 	sub.wantSeries(90, 1)
@@ -131,7 +131,7 @@ func testMixedSubscriptions(t *testing.T, c orderCase) {
 
 func testMixedMessages(t *testing.T, c orderCase) {
 	sub := open(t, c.subAt, c.req)
-	sub.subscribe(wire.Filter{Name: c.topic, QoS: 2})
+	sub.Subscribe(wire.Filter{Name: c.topic, QoS: 2})
 	c.pub.burst(90, func(i int) (string, byte) { return c.topic, byte(i % 3) })
 	sub.wantSeries(90, 1)
 }
@@ -142,42 +142,42 @@ func testPipelinedSubscribes(t *testing.T, c orderCase) {
 	var subscribes, unsubscribes []byte
 	for i := range n {
 		filter := fmt.Sprint(c.topic, "/", i)
-		subscribes = (&wiretest.SubscribeRequest{ID: uint16(i + 1), Filters: []wire.Filter{{Name: filter, QoS: 1}}}).Append(subscribes, sub.version)
-		unsubscribes = (&wiretest.UnsubscribeRequest{ID: uint16(i + 1), Filters: []string{filter}}).Append(unsubscribes, sub.version)
+		subscribes = (&wiretest.SubscribeRequest{ID: uint16(i + 1), Filters: []wire.Filter{{Name: filter, QoS: 1}}}).Append(subscribes, sub.Version)
+		unsubscribes = (&wiretest.UnsubscribeRequest{ID: uint16(i + 1), Filters: []string{filter}}).Append(unsubscribes, sub.Version)
 	}
 	wantAnswers := func(pt byte) {
 		for i := range n {
-			if id, _, err := wiretest.ParseSuback(pt, sub.version, sub.want(pt)); err != nil || int(id) != i+1 {
+			if id, _, err := wiretest.ParseSuback(pt, sub.Version, sub.Want(pt)); err != nil || int(id) != i+1 {
 				t.Fatalf("got the answer to packet %d (%v), want %d", id, err, i+1)
 			}
 		}
 	}
-	sub.send(subscribes)
+	sub.Send(subscribes)
 	wantAnswers(wire.Suback)
-	c.pub.publish(fmt.Sprint(c.topic, "/", n-1), "last")
-	sub.wantMessages(true, "last")
-	sub.send(unsubscribes)
+	c.pub.Publish(fmt.Sprint(c.topic, "/", n-1), "last")
+	sub.WantMessages(true, "last")
+	sub.Send(unsubscribes)
 	wantAnswers(wire.Unsuback)
-	sub.quiet()
+	sub.Ping()
 }
 
 func testQoS0Offline(t *testing.T, c orderCase) {
 	sub := open(t, c.subAt, c.req)
-	sub.subscribe(wire.Filter{Name: c.topic, QoS: 1})
-	sub.bye()
+	sub.Subscribe(wire.Filter{Name: c.topic, QoS: 1})
+	sub.Disconnect()
 	c.pub.burst(2000, func(int) (string, byte) { return c.topic, 0 })
-	c.pub.publish(c.topic, "kept")
-	open(t, c.subAt, c.req).wantMessages(true, "kept")
+	c.pub.Publish(c.topic, "kept")
+	open(t, c.subAt, c.req).WantMessages(true, "kept")
 }
 
 func testQoS0Overtakes(t *testing.T, c orderCase) {
 	c.req.ReceiveMaximum = 1
 	sub := open(t, c.subAt, c.req)
-	sub.subscribe(wire.Filter{Name: c.topic, QoS: 1})
+	sub.Subscribe(wire.Filter{Name: c.topic, QoS: 1})
 	c.pub.burst(101, func(i int) (string, byte) { return c.topic, byte(1 - i/100) })
-	first := sub.wantMessages(false, "0", "100")[0]
-	sub.puback(first, wire.Success)
-	sub.wantMessages(true, series(1, 100)...)
+	first := sub.WantMessages(false, "0", "100")[0]
+	sub.Puback(first, wire.Success)
+	sub.WantMessages(true, series(1, 100)...)
 }
 
 func testQoS0AndRetained(t *testing.T, c orderCase) {
@@ -186,25 +186,25 @@ func testQoS0AndRetained(t *testing.T, c orderCase) {
 	}
 	c.req.ReceiveMaximum = 1
 	sub := open(t, c.subAt, c.req)
-	sub.subscribe(wire.Filter{Name: c.topic + "/state/#", QoS: 1})
-	first := sub.wantMessages(false, "old a")[0]
-	sub.subscribe(wire.Filter{Name: c.topic + "/alarm"})
+	sub.Subscribe(wire.Filter{Name: c.topic + "/state/#", QoS: 1})
+	first := sub.WantMessages(false, "old a")[0]
+	sub.Subscribe(wire.Filter{Name: c.topic + "/alarm"})
 	for _, topic := range []string{"/state/c", "/state/a", "/state/z", "/alarm"} {
-		c.pub.send(packet(wire.V5, 0, 0, c.topic+topic, topic))
+		c.pub.Send(packet(wire.V5, 0, 0, c.topic+topic, topic))
 	}
-	sub.wantMessages(false, "/state/a", "/state/z", "/alarm")
-	sub.puback(first, wire.Success)
-	sub.wantMessages(true, "old b", "old c", "/state/c")
+	sub.WantMessages(false, "/state/a", "/state/z", "/alarm")
+	sub.Puback(first, wire.Success)
+	sub.WantMessages(true, "old b", "old c", "/state/c")
 }
 
 func testUnsentHaveNoDup(t *testing.T, c orderCase) {
 	c.req.ReceiveMaximum = 1
 	sub := open(t, c.subAt, c.req)
-	sub.subscribe(wire.Filter{Name: c.topic, QoS: 1})
+	sub.Subscribe(wire.Filter{Name: c.topic, QoS: 1})
 	c.pub.burst(6, func(i int) (string, byte) { return c.topic, byte(1 - i/5) })
-	sub.wantMessages(false, "0", "5")
-	sub.bye()
-	for i, m := range open(t, c.subAt, c.req).wantMessages(true, series(0, 5)...) {
+	sub.WantMessages(false, "0", "5")
+	sub.Disconnect()
+	for i, m := range open(t, c.subAt, c.req).WantMessages(true, series(0, 5)...) {
 		if m.Dup != (i == 0) {
 			t.Errorf("message %d has DUP %t, want it only on the first", i, m.Dup)
 		}

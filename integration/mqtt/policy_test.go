@@ -24,8 +24,8 @@ func TestMaximumSessionExpiryAppliesToAllVersions(t *testing.T) {
 	if a.SessionExpiry == nil || *a.SessionExpiry != 2 {
 		t.Errorf("Session Expiry Interval in CONNACK: got %v, want 2", a.SessionExpiry)
 	}
-	p.bye()
-	open(t, b.Addresses, wiretest.ConnectRequest{Version: wire.V311, ClientID: "three"}).bye()
+	p.Disconnect()
+	open(t, b.Addresses, wiretest.ConnectRequest{Version: wire.V311, ClientID: "three"}).Disconnect()
 	for _, id := range []string{"a", "b"} { // each needs the place of an expired session
 		req := v5(id)
 		req.SessionExpiry = 1
@@ -46,10 +46,10 @@ func TestSessionAndSubscriptionLimitsFromTheAPI(t *testing.T) {
 	setLimit(t, b.Addresses, "vhost-limits/%2F/max-queues", "0")
 	setLimit(t, b.Addresses, "user-limits/guest/max-subscriptions", "1")
 	p := open(t, b.Addresses, v5("first"))
-	if codes := p.subscribe(wire.Filter{Name: "a", QoS: 1}, wire.Filter{Name: "b", QoS: 1}); codes[0] != 1 || wire.Code(codes[1]) != wire.QuotaExceeded {
+	if codes := p.Subscribe(wire.Filter{Name: "a", QoS: 1}, wire.Filter{Name: "b", QoS: 1}); codes[0] != 1 || wire.Code(codes[1]) != wire.QuotaExceeded {
 		t.Errorf("SUBACK: got % x, want 01 97", codes)
 	}
-	p.bye()
+	p.Disconnect()
 	if _, a := connect(t, b.Addresses, v5("second")); a.Code != wire.QuotaExceeded || !strings.Contains(a.Reason, "max-sessions") {
 		t.Errorf("CONNACK of a second session: got 0x%02x %q, want 0x97 with the limit's name", a.Code, a.Reason)
 	}
@@ -63,18 +63,18 @@ func TestQueueQoS0KeepsMessagesForOfflineSessions(t *testing.T) {
 	b := harness.Start(t, "--mqtt-queue-qos0")
 	p := open(t, b.Addresses, v5("device"))
 	p.mustSubscribe("cmd", 1)
-	p.bye()
+	p.Disconnect()
 	pub := open(t, b.Addresses, clean(wire.V5))
-	pub.send(packet(wire.V5, 0, 0, "cmd", "zero"))
-	pub.publish("cmd", "one")
-	open(t, b.Addresses, v5("device")).wantMessages(false, "zero", "one")
+	pub.Send(packet(wire.V5, 0, 0, "cmd", "zero"))
+	pub.Publish("cmd", "one")
+	open(t, b.Addresses, v5("device")).WantMessages(false, "zero", "one")
 }
 
 func TestMQTT3ClientsCanGetACopyForEachFilter(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t, "--mqtt-allow-duplicate-messages")
 	p := open(t, b.Addresses, clean(wire.V311))
-	p.subscribe(wire.Filter{Name: "a"}, wire.Filter{Name: "a/#"})
-	open(t, b.Addresses, clean(wire.V5)).publish("a", "m")
-	p.wantMessages(false, "m", "m")
+	p.Subscribe(wire.Filter{Name: "a"}, wire.Filter{Name: "a/#"})
+	open(t, b.Addresses, clean(wire.V5)).Publish("a", "m")
+	p.WantMessages(false, "m", "m")
 }

@@ -21,8 +21,8 @@ import (
 func TestPubackOrder(t *testing.T) {
 	topic := name("t")
 	s := open(t, shared, v5(name("keeps")))
-	s.subscribe(wire.Filter{Name: topic + "/#", QoS: 1})
-	s.bye()
+	s.Subscribe(wire.Filter{Name: topic + "/#", QoS: 1})
+	s.Disconnect()
 	for _, version := range []byte{wire.V311, wire.V5} {
 		p := open(t, shared, clean(version))
 		var out []byte
@@ -33,9 +33,9 @@ func TestPubackOrder(t *testing.T) {
 			}
 			out = append(out, packet(version, 1, i+1, to, "x")...)
 		}
-		go func() { _, _ = p.c.Write(out) }()
+		go func() { _, _ = p.Write(out) }()
 		for i := range uint16(3000) {
-			id, code, err := wire.ParseAck(wire.Puback, version, p.want(wire.Puback))
+			id, code, err := wire.ParseAck(wire.Puback, version, p.Want(wire.Puback))
 			must(t, err)
 			want := wire.Success
 			if i%3 == 0 && version == wire.V5 {
@@ -53,15 +53,15 @@ func TestPubackOrder(t *testing.T) {
 func TestPropertiesForwarded(t *testing.T) {
 	topic := name("t")
 	live := open(t, shared, clean(wire.V5))
-	live.subscribe(wire.Filter{Name: topic, QoS: 1})
+	live.Subscribe(wire.Filter{Name: topic, QoS: 1})
 	durable := open(t, shared, v5(name("durable")))
-	durable.subscribeID(5, wire.Filter{Name: topic, QoS: 1})
+	durable.SubscribeID(5, wire.Filter{Name: topic, QoS: 1})
 	wild := open(t, shared, v5(name("wild")))
-	wild.subscribe(wire.Filter{Name: topic + "/#", QoS: 1})
+	wild.Subscribe(wire.Filter{Name: topic + "/#", QoS: 1})
 	share := open(t, shared, clean(wire.V5))
-	share.subscribe(wire.Filter{Name: "$share/g/" + topic, QoS: 0})
+	share.Subscribe(wire.Filter{Name: "$share/g/" + topic, QoS: 0})
 	old := open(t, shared, clean(wire.V311))
-	old.subscribe(wire.Filter{Name: topic, QoS: 1})
+	old.Subscribe(wire.Filter{Name: topic, QoS: 1})
 
 	section := wire.AppendFlag(nil, wire.PropPayloadFormat, 1)
 	section = wire.AppendText(section, wire.PropContentType, "text/x")
@@ -70,10 +70,10 @@ func TestPropertiesForwarded(t *testing.T) {
 	for _, kv := range [][2]string{{"b", "1"}, {"a", "2"}, {"b", "1"}, {"content-type", "mine"}, {"message-id", "7"}, {"", ""}} {
 		section = wire.AppendUser(section, kv[0], kv[1])
 	}
-	open(t, shared, clean(wire.V5)).publish(topic, "p", section...)
+	open(t, shared, clean(wire.V5)).Publish(topic, "p", section...)
 	const shown = "1:1 3:text/x 8:re/ply 9:\xff\x00 b=1 a=2 b=1 content-type=mine message-id=7 ="
 	for p, want := range map[*peer]string{live: shown, durable: shown + " 11:5", wild: shown, share: shown, old: ""} {
-		if m := p.wantMessages(true, "p")[0]; props(t, m) != want || string(m.Topic) != topic || m.Dup || m.Retain {
+		if m := p.WantMessages(true, "p")[0]; props(t, m) != want || string(m.Topic) != topic || m.Dup || m.Retain {
 			t.Errorf("message changed in transit: %+v\n%q", m, props(t, m))
 		}
 	}
@@ -84,16 +84,16 @@ func TestMessageExpiry(t *testing.T) {
 	topic := name("t")
 	req := v5(name("away"))
 	p := open(t, shared, req)
-	p.subscribe(wire.Filter{Name: topic, QoS: 1})
-	p.bye()
+	p.Subscribe(wire.Filter{Name: topic, QoS: 1})
+	p.Disconnect()
 	pub := open(t, shared, clean(wire.V5))
 	begin := time.Now()
-	pub.publish(topic, "short", wire.AppendFour(nil, wire.PropMessageExpiry, 1)...)
-	pub.publish(topic, "long", wire.AppendFour(nil, wire.PropMessageExpiry, 100)...)
-	pub.publish(topic, "ever")
+	pub.Publish(topic, "short", wire.AppendFour(nil, wire.PropMessageExpiry, 1)...)
+	pub.Publish(topic, "long", wire.AppendFour(nil, wire.PropMessageExpiry, 100)...)
+	pub.Publish(topic, "ever")
 	<-time.After(time.Until(begin.Add(1100 * time.Millisecond))) // the test depends on elapsed time
 	p = open(t, shared, req)
-	ms := p.wantMessages(true, "long", "ever")
+	ms := p.WantMessages(true, "long", "ever")
 	wantRemains(t, ms[0], 100, begin)
 	if got := props(t, ms[1]); got != "" {
 		t.Errorf("properties = %q, want none", got)
@@ -115,21 +115,21 @@ func wantRemains(t *testing.T, m wire.Message, interval int, begin time.Time) {
 func TestTopicAlias(t *testing.T) {
 	a, b := name("t"), name("t")
 	sub := open(t, shared, clean(wire.V5))
-	sub.subscribe(wire.Filter{Name: a, QoS: 1}, wire.Filter{Name: b, QoS: 1})
+	sub.Subscribe(wire.Filter{Name: a, QoS: 1}, wire.Filter{Name: b, QoS: 1})
 	alias := wiretest.AppendTwo(nil, wire.PropTopicAlias, 64)
 	pub := open(t, shared, clean(wire.V5))
-	pub.publish(a, "1", alias...)
-	pub.publish("", "2", alias...)
-	pub.publish(b, "3", alias...)
-	pub.publish("", "4", alias...)
-	for i, m := range sub.wantMessages(true, "1", "2", "3", "4") {
+	pub.Publish(a, "1", alias...)
+	pub.Publish("", "2", alias...)
+	pub.Publish(b, "3", alias...)
+	pub.Publish("", "4", alias...)
+	for i, m := range sub.WantMessages(true, "1", "2", "3", "4") {
 		if want := []string{a, a, b, b}[i]; string(m.Topic) != want || props(t, m) != "" {
 			t.Errorf("message %d: wrong topic %s or properties %q", i, m.Topic, props(t, m))
 		}
 	}
 	pub = open(t, shared, clean(wire.V5))
-	pub.send(packet(wire.V5, 1, 1, "", "x", alias...))
-	pub.wantEnd(wire.ProtocolError)
+	pub.Send(packet(wire.V5, 1, 1, "", "x", alias...))
+	pub.WantEnd(wire.ProtocolError)
 }
 
 // 3.3.4-7, -10: the client's Receive Maximum.
@@ -142,26 +142,26 @@ func TestReceiveMaximum(t *testing.T) {
 	for i := range 5 {
 		filters = append(filters, wire.Filter{Name: fmt.Sprintf("%s/%d", topic, i), QoS: 1})
 	}
-	p.subscribe(filters...)
+	p.Subscribe(filters...)
 	pub := open(t, shared, clean(wire.V5))
 	sent := map[string]bool{}
 	for i := range 60 {
 		s := fmt.Sprint(i)
-		pub.publish(fmt.Sprintf("%s/%d", topic, i%4), s)
+		pub.Publish(fmt.Sprintf("%s/%d", topic, i%4), s)
 		sent[s] = true
 	}
 	for len(sent) > 0 {
 		var open []wire.Message
 		for range min(3, len(sent)) {
-			open = append(open, p.message())
+			open = append(open, p.Message())
 		}
-		p.quiet() // not one more
+		p.Ping() // not one more
 		for _, m := range open {
 			if !sent[string(m.Payload)] {
 				t.Errorf("%s twice", m.Payload)
 			}
 			delete(sent, string(m.Payload))
-			p.puback(m, wire.Success)
+			p.Puback(m, wire.Success)
 		}
 	}
 }
@@ -171,15 +171,15 @@ func TestReceiveMaximum(t *testing.T) {
 func TestReceiveMaximumExceeded(t *testing.T) {
 	n := inProcess(t, mqtt.Limits{ReceiveMaximum: 1})
 	keep := open(t, n, v5("keep"))
-	keep.subscribe(wire.Filter{Name: "t", QoS: 1})
+	keep.Subscribe(wire.Filter{Name: "t", QoS: 1})
 	over := open(t, n, clean(wire.V5))
 	var out []byte
 	for i := range uint16(200) {
 		out = append(out, packet(wire.V5, 1, i+1, "t", "x")...)
 	}
-	over.send(out)
+	over.Send(out)
 	for {
-		first, body := over.next()
+		first, body := over.Next()
 		if first>>4 == wire.Puback {
 			continue
 		}
@@ -190,7 +190,7 @@ func TestReceiveMaximumExceeded(t *testing.T) {
 		break
 	}
 	for range 5 { // with one at a time nothing is wrong
-		open(t, n, clean(wire.V5)).publish("t", "x")
+		open(t, n, clean(wire.V5)).Publish("t", "x")
 	}
 }
 
@@ -198,18 +198,18 @@ func TestReceiveMaximumExceeded(t *testing.T) {
 func TestNotSupported(t *testing.T) {
 	for _, version := range []byte{wire.V311, wire.V5} {
 		p := open(t, shared, clean(version))
-		if got := p.subscribe(wire.Filter{Name: name("t"), QoS: 2}); !slices.Equal(got, []byte{2}) {
+		if got := p.Subscribe(wire.Filter{Name: name("t"), QoS: 2}); !slices.Equal(got, []byte{2}) {
 			t.Errorf("SUBACK % x, want 02", got)
 		}
 	}
 	p := open(t, shared, clean(wire.V5))
 	for _, reserved := range []string{"$share/g/t", "$queue/q", "$SYS/x"} {
-		if code := p.publish(reserved, "x"); code != wire.TopicNameInvalid {
+		if code := p.Publish(reserved, "x"); code != wire.TopicNameInvalid {
 			t.Errorf("publish to %s = 0x%02x, want Topic Name Invalid", reserved, code)
 		}
 	}
-	p.send(wire.AppendAck(nil, wire.Pubrel, wire.V5, 5, wire.Success))
-	if id, code, err := wire.ParseAck(wire.Pubcomp, wire.V5, p.want(wire.Pubcomp)); id != 5 || code != wire.PacketIDNotFound || err != nil {
+	p.Send(wire.AppendAck(nil, wire.Pubrel, wire.V5, 5, wire.Success))
+	if id, code, err := wire.ParseAck(wire.Pubcomp, wire.V5, p.Want(wire.Pubcomp)); id != 5 || code != wire.PacketIDNotFound || err != nil {
 		t.Errorf("PUBCOMP %d 0x%02x, %v; want ID 5 not found", id, code, err)
 	}
 }
@@ -220,7 +220,7 @@ func TestAcrossAMQP(t *testing.T) {
 	_, ch := shared.DialAMQP(t)
 	harness.Declare(t, ch, queue, topic+".*")
 	p := open(t, shared, clean(wire.V5))
-	if got := p.subscribe(wire.Filter{Name: "$queue/" + queue, QoS: 1}, wire.Filter{Name: topic + "/+", QoS: 1}); !slices.Equal(got, []byte{1, 1}) {
+	if got := p.Subscribe(wire.Filter{Name: "$queue/" + queue, QoS: 1}, wire.Filter{Name: topic + "/+", QoS: 1}); !slices.Equal(got, []byte{1, 1}) {
 		t.Fatalf("SUBACK % x, want 01 01", got)
 	}
 	must(t, ch.Publish("amq.topic", topic+".x", false, false, amqp091.Publishing{
@@ -228,7 +228,7 @@ func TestAcrossAMQP(t *testing.T) {
 		Headers: amqp091.Table{"k": "v"}, Body: []byte("from amqp"),
 	}))
 	for range 2 { // through the queue and a non-durable subscription
-		m := p.wantMessages(true, "from amqp")[0]
+		m := p.WantMessages(true, "from amqp")[0]
 		got := props(t, m)
 		for _, want := range []string{"3:text/x", "9:c", "reply-to=rpc", "message-id=7", "k=v"} {
 			if !slices.Contains(splitWords(got), want) {
@@ -239,9 +239,9 @@ func TestAcrossAMQP(t *testing.T) {
 			t.Errorf("message has wrong topic or QoS: %+v", m)
 		}
 	}
-	p.unsubscribe("$queue/" + queue)
+	p.Unsubscribe("$queue/" + queue)
 	section := wire.AppendUser(wire.AppendText(nil, wire.PropContentType, "text/y"), "k", "v")
-	open(t, shared, clean(wire.V5)).publish(topic+"/y", "from mqtt", section...)
+	open(t, shared, clean(wire.V5)).Publish(topic+"/y", "from mqtt", section...)
 	deliveries, err := ch.Consume(queue, "", true, false, false, false, nil)
 	must(t, err)
 	d := harness.Receive(t, deliveries)
@@ -256,22 +256,22 @@ func TestLargeMessages(t *testing.T) {
 	topic := name("t")
 	live, durable := open(t, shared, clean(wire.V5)), open(t, shared, v5(name("c")))
 	for _, p := range []*peer{live, durable} {
-		p.subscribe(wire.Filter{Name: topic, QoS: 1})
+		p.Subscribe(wire.Filter{Name: topic, QoS: 1})
 	}
 	pub := open(t, shared, clean(wire.V5))
 	for i, size := range []int{10, 1 << 20, 10, 8 << 20, 10} {
 		payload := strings.Repeat(fmt.Sprint(i), size)
-		if code := pub.publish(topic, payload); code != 0 {
+		if code := pub.Publish(topic, payload); code != 0 {
 			t.Fatalf("PUBACK 0x%02x for %d bytes", code, size)
 		}
 		for _, p := range []*peer{live, durable} {
-			if m := p.message(); string(m.Payload) != payload {
+			if m := p.Message(); string(m.Payload) != payload {
 				t.Fatalf("got %d bytes, want %d", len(m.Payload), size)
 			} else {
-				p.puback(m, wire.Success)
+				p.Puback(m, wire.Success)
 			}
 		}
 	}
-	pub.send(packet(wire.V5, 1, 1, topic, strings.Repeat("x", 16<<20))[:1<<10])
-	pub.wantEnd(wire.PacketTooLarge)
+	pub.Send(packet(wire.V5, 1, 1, topic, strings.Repeat("x", 16<<20))[:1<<10])
+	pub.WantEnd(wire.PacketTooLarge)
 }

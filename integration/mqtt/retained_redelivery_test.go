@@ -18,10 +18,10 @@ func TestRetainedRedelivery(t *testing.T) {
 		}
 		id := name("client")
 		q := open(t, at, v5(id))
-		q.subscribeID(7, wire.Filter{Name: base + "/+", QoS: 2})
+		q.SubscribeID(7, wire.Filter{Name: base + "/+", QoS: 2})
 		ids := map[string]uint16{}
 		for range 6 {
-			m := q.message()
+			m := q.Message()
 			topic, qos := string(m.Payload), byte(2)
 			switch topic {
 			case "/0":
@@ -35,17 +35,17 @@ func TestRetainedRedelivery(t *testing.T) {
 			ids[topic] = m.ID
 		}
 		q.ack(wire.Pubrec, ids["/acked"], wire.Success)
-		q.want(wire.Pubrel)
+		q.Want(wire.Pubrel)
 		q.ack(wire.Pubrec, ids["/done"], wire.Success)
-		q.want(wire.Pubrel)
+		q.Want(wire.Pubrel)
 		q.ack(wire.Pubcomp, ids["/done"], wire.Success)
-		q.quiet()
+		q.Ping()
 		for range 2 {
-			_ = q.c.Close()
+			_ = q.Close()
 			q = open(t, at, v5(id))
 			left := map[string]bool{"/1": true, "/2": true, "/received": true, "pubrel": true}
 			for len(left) > 0 {
-				switch first, body := q.next(); first >> 4 {
+				switch first, body := q.Next(); first >> 4 {
 				case wire.Publish:
 					m := q.parse(first, body)
 					if topic := string(m.Payload); !left[topic] || m.ID != ids[topic] || !m.Dup || !m.Retain || string(m.Topic) != base+topic {
@@ -61,19 +61,19 @@ func TestRetainedRedelivery(t *testing.T) {
 					t.Fatalf("unexpected packet type %d", first>>4)
 				}
 			}
-			q.quiet()
+			q.Ping()
 		}
 		q.ack(wire.Pubcomp, ids["/acked"], wire.Success)
 		q.ack(wire.Puback, ids["/1"], wire.Success)
 		for _, topic := range []string{"/2", "/received"} {
 			q.ack(wire.Pubrec, ids[topic], wire.Success)
-			q.want(wire.Pubrel)
+			q.Want(wire.Pubrel)
 			q.ack(wire.Pubcomp, ids[topic], wire.Success)
 		}
-		q.quiet()
-		_ = q.c.Close()
+		q.Ping()
+		_ = q.Close()
 		q = open(t, at, v5(id))
-		q.quiet()
+		q.Ping()
 	})
 }
 
@@ -86,25 +86,25 @@ func TestRetainedChangedMeanwhile(t *testing.T) {
 	}
 	id := name("client")
 	q := open(t, shared, v5(id))
-	q.subscribe(wire.Filter{Name: base + "/+", QoS: 2})
+	q.Subscribe(wire.Filter{Name: base + "/+", QoS: 2})
 	ids := map[string]uint16{}
 	for range 3 {
-		m := q.message()
+		m := q.Message()
 		ids[string(m.Topic)] = m.ID
 	}
-	_ = q.c.Close()
+	_ = q.Close()
 	p.retain(1, base+"/1", "new")
 	p.retain(1, base+"/2", "new")
 	p.retain(1, base+"/gone", "")
 	q = open(t, shared, v5(id))
 	released, news := map[uint16]bool{}, 0
 	for len(released) < 2 || news < 3 {
-		switch first, body := q.next(); first >> 4 {
+		switch first, body := q.Next(); first >> 4 {
 		case wire.Publish:
 			if m := q.parse(first, body); m.Retain || string(m.Payload) == "old" {
 				t.Errorf("got %+v, want the new message without RETAIN", m)
 			} else {
-				q.puback(m, wire.Success)
+				q.Puback(m, wire.Success)
 			}
 			news++
 		case wire.Pubrel:
@@ -118,7 +118,7 @@ func TestRetainedChangedMeanwhile(t *testing.T) {
 	if !released[ids[base+"/2"]] || !released[ids[base+"/gone"]] {
 		t.Errorf("PUBREL for %v of %v", released, ids)
 	}
-	q.quiet()
+	q.Ping()
 }
 
 // TestRetainedFlowSurvivesKill: an identifier of QoS 2 is not free before PUBCOMP,
@@ -128,8 +128,8 @@ func TestRetainedFlowSurvivesKill(t *testing.T) {
 	open(t, n.Addresses, clean(wire.V5)).retain(2, "kept", "x")
 	id := name("client")
 	q := open(t, n.Addresses, v5(id))
-	q.subscribe(wire.Filter{Name: "kept", QoS: 2})
-	m := q.message()
+	q.Subscribe(wire.Filter{Name: "kept", QoS: 2})
+	m := q.Message()
 	if m.QoS != 2 || !m.Retain {
 		t.Fatalf("got %+v, want a retained QoS 2 message", m)
 	}
@@ -137,27 +137,27 @@ func TestRetainedFlowSurvivesKill(t *testing.T) {
 	n.Run()
 	for range 2 {
 		q = open(t, n.Addresses, v5(id))
-		if got, _, _ := wire.ParseAck(wire.Pubrel, wire.V5, q.want(wire.Pubrel)); got != m.ID {
+		if got, _, _ := wire.ParseAck(wire.Pubrel, wire.V5, q.Want(wire.Pubrel)); got != m.ID {
 			t.Errorf("PUBREL %d, want %d", got, m.ID)
 		}
-		_ = q.c.Close()
+		_ = q.Close()
 	}
 	q = open(t, n.Addresses, v5(id))
-	q.want(wire.Pubrel)
+	q.Want(wire.Pubrel)
 	q.ack(wire.Pubcomp, m.ID, wire.Success)
-	q.quiet()
-	_ = q.c.Close()
+	q.Ping()
+	_ = q.Close()
 	q = open(t, n.Addresses, v5(id))
-	q.quiet()
+	q.Ping()
 }
 
 func (p *peer) ack(pt byte, id uint16, code wire.Code) {
-	p.t.Helper()
-	p.send(wire.AppendAck(nil, pt, p.version, id, code))
+	p.T.Helper()
+	p.Send(wire.AppendAck(nil, pt, p.Version, id, code))
 }
 
 func (p *peer) parse(first byte, body []byte) (m wire.Message) {
-	p.t.Helper()
-	must(p.t, m.Parse(p.version, first, body))
+	p.T.Helper()
+	must(p.T, m.Parse(p.Version, first, body))
 	return m
 }

@@ -23,30 +23,30 @@ func both(t *testing.T, script func(t *testing.T, at harness.Addresses)) {
 
 // retain publishes a retained message and waits for the ack.
 func (p *peer) retain(qos byte, topic, payload string, props ...byte) {
-	p.t.Helper()
-	b := packet(p.version, qos, uint16(qos), topic, payload, props...)
+	p.T.Helper()
+	b := packet(p.Version, qos, uint16(qos), topic, payload, props...)
 	b[0] |= 1
-	p.send(b)
+	p.Send(b)
 	switch qos {
 	case 1:
-		p.want(wire.Puback)
+		p.Want(wire.Puback)
 	case 2:
-		p.want(wire.Pubrec)
-		p.send(wire.AppendAck(nil, wire.Pubrel, p.version, 2, wire.Success))
-		p.want(wire.Pubcomp)
+		p.Want(wire.Pubrec)
+		p.Send(wire.AppendAck(nil, wire.Pubrel, p.Version, 2, wire.Success))
+		p.Want(wire.Pubcomp)
 	default:
-		p.quiet()
+		p.Ping()
 	}
 }
 
 // arrive reads n messages, acknowledges them, and returns them sorted, as
 // topic=payload with r for RETAIN and the QoS.
 func (p *peer) arrive(n int) (list []string) {
-	p.t.Helper()
+	p.T.Helper()
 	for range n {
-		m := p.message()
+		m := p.Message()
 		if m.QoS == 1 {
-			p.puback(m, wire.Success)
+			p.Puback(m, wire.Success)
 		}
 		flag := ""
 		if m.Retain {
@@ -59,11 +59,11 @@ func (p *peer) arrive(n int) (list []string) {
 }
 
 func (p *peer) wantArrive(want ...string) {
-	p.t.Helper()
+	p.T.Helper()
 	if got := p.arrive(len(want)); !slices.Equal(got, want) {
-		p.t.Errorf("got %q, want %q", got, want)
+		p.T.Errorf("got %q, want %q", got, want)
 	}
-	p.quiet()
+	p.Ping()
 }
 
 // 3.3.1.3: storing, replacing and deleting retained messages in both versions.
@@ -73,7 +73,7 @@ func TestRetained(t *testing.T) {
 			base := name("r")
 			p := open(t, at, clean(version))
 			live := open(t, at, clean(version))
-			live.subscribe(wire.Filter{Name: base + "/#", QoS: 1})
+			live.Subscribe(wire.Filter{Name: base + "/#", QoS: 1})
 			p.retain(0, base+"/a", "0")
 			p.retain(1, base+"/b", "old")
 			p.retain(1, base+"/b", "1")
@@ -81,25 +81,25 @@ func TestRetained(t *testing.T) {
 			p.retain(1, base, "top")
 			p.retain(1, base+"/gone", "x")
 			p.retain(1, base+"/gone", "")
-			p.publish(base+"/b", "passes") // 3.3.1-8
+			p.Publish(base+"/b", "passes") // 3.3.1-8
 			p.retain(0, "$x/"+base, "hidden")
 			// 3.3.1-9: RETAIN is cleared for established subscriptions.
 			live.wantArrive(base+"/a=0 0", base+"/b=1 1", base+"/b=old 1", base+"/b=passes 1", base+"/c/d=2 1", base+"/gone= 1", base+"/gone=x 1", base+"=top 1")
 
 			q := open(t, at, clean(version))
-			q.subscribe(wire.Filter{Name: base + "/#", QoS: 1})
+			q.Subscribe(wire.Filter{Name: base + "/#", QoS: 1})
 			q.wantArrive(base+"/a=0 r0", base+"/b=1 r1", base+"/c/d=2 r1", base+"=top r1")
-			q.subscribe(wire.Filter{Name: base + "/+", QoS: 0})
+			q.Subscribe(wire.Filter{Name: base + "/+", QoS: 0})
 			q.wantArrive(base+"/a=0 r0", base+"/b=1 r0")
-			q.subscribe(wire.Filter{Name: base + "/+/d", QoS: 1})
+			q.Subscribe(wire.Filter{Name: base + "/+/d", QoS: 1})
 			q.wantArrive(base + "/c/d=2 r1")
-			q.subscribe(wire.Filter{Name: "+/" + base, QoS: 1}) // 4.7.2-1
-			q.quiet()
-			q.subscribe(wire.Filter{Name: "$x/" + base, QoS: 1})
+			q.Subscribe(wire.Filter{Name: "+/" + base, QoS: 1}) // 4.7.2-1
+			q.Ping()
+			q.Subscribe(wire.Filter{Name: "$x/" + base, QoS: 1})
 			q.wantArrive("$x/" + base + "=hidden r0")
-			q.subscribe(wire.Filter{Name: base + "/b", QoS: 1}, wire.Filter{Name: base + "/a", QoS: 1})
+			q.Subscribe(wire.Filter{Name: base + "/b", QoS: 1}, wire.Filter{Name: base + "/a", QoS: 1})
 			q.wantArrive(base+"/a=0 r0", base+"/b=1 r1")
-			q.subscribe(wire.Filter{Name: base + "/b", QoS: 1}) // again: 3.1.1, 3.8.4-3; 5.0, 3.8.4-4
+			q.Subscribe(wire.Filter{Name: base + "/b", QoS: 1}) // again: 3.1.1, 3.8.4-3; 5.0, 3.8.4-4
 			q.wantArrive(base + "/b=1 r1")
 		}
 	})
@@ -112,16 +112,16 @@ func TestRetainHandling(t *testing.T) {
 		p := open(t, at, clean(wire.V5))
 		p.retain(1, topic, "x")
 		q := open(t, at, clean(wire.V5))
-		sub := func(o byte) { q.subscribe(wire.Filter{Name: topic, QoS: 1, Options: o}) }
+		sub := func(o byte) { q.Subscribe(wire.Filter{Name: topic, QoS: 1, Options: o}) }
 		sub(2 << 4)
-		q.quiet()
+		q.Ping()
 		sub(1 << 4)
-		q.quiet() // it was there
-		q.unsubscribe(topic)
+		q.Ping() // it was there
+		q.Unsubscribe(topic)
 		sub(1<<4 | wire.OptionRetainAsPublished)
 		q.wantArrive(topic + "=x r1")
 		p.retain(1, topic, "y")
-		p.publish(topic, "z")
+		p.Publish(topic, "z")
 		q.wantArrive(topic+"=y r1", topic+"=z 1")
 		sub(0)
 		q.wantArrive(topic + "=y r1")
@@ -129,8 +129,8 @@ func TestRetainHandling(t *testing.T) {
 			p.retain(1, topic, "w")
 			q.wantArrive(topic + "=w 1")
 			s := open(t, at, clean(wire.V5))
-			s.subscribe(wire.Filter{Name: "$share/g/" + topic, QoS: 1})
-			s.quiet()
+			s.Subscribe(wire.Filter{Name: "$share/g/" + topic, QoS: 1})
+			s.Ping()
 		}
 	})
 }
@@ -152,8 +152,8 @@ func TestRetainedProperties(t *testing.T) {
 		p.retain(1, topic+"/short", "x", wire.AppendFour(nil, wire.PropMessageExpiry, 1)...)
 		p.retain(1, topic+"/long", "x", wire.AppendFour(nil, wire.PropMessageExpiry, 100)...)
 		q := open(t, at, clean(wire.V5))
-		q.subscribe(wire.Filter{Name: topic, QoS: 1})
-		m := q.message()
+		q.Subscribe(wire.Filter{Name: topic, QoS: 1})
+		m := q.Message()
 		got := strings.Fields(strings.ReplaceAll(props(t, m), "9:c\x00", "9:c"))
 		slices.SortStableFunc(got, func(a, b string) int { // only user properties have an order
 			return strings.Compare(a[strings.IndexAny(a, ":=")-1:][:1], b[strings.IndexAny(b, ":=")-1:][:1])
@@ -164,14 +164,14 @@ func TestRetainedProperties(t *testing.T) {
 		left := time.Now().Add(1500 * time.Millisecond)
 		harness.Wait(t, harness.Timeout, "it is over", func() bool { return time.Now().After(left) })
 		q = open(t, at, clean(wire.V5))
-		q.subscribe(wire.Filter{Name: topic + "/+", QoS: 1})
-		m = q.message()
+		q.Subscribe(wire.Filter{Name: topic + "/+", QoS: 1})
+		m = q.Message()
 		if string(m.Topic) != topic+"/long" {
 			t.Errorf("got %s, want the unexpired message", m.Topic)
 		}
 		wantRemains(t, m, 100, begin)
-		q.puback(m, wire.Success)
-		q.quiet()
+		q.Puback(m, wire.Success)
+		q.Ping()
 	})
 }
 
@@ -187,12 +187,12 @@ func TestRetainedOverAMQP(t *testing.T) {
 	harness.PublishConfirmed(t, ch, "amq.topic", base+".c", amqp.Publishing{Body: []byte("3"), Headers: amqp.Table{"x-mqtt-retain": false}})
 	harness.PublishConfirmed(t, ch, "amq.topic", base+".b", amqp.Publishing{Headers: amqp.Table{"x-mqtt-retain": true}})
 	p := open(t, shared, clean(wire.V5))
-	p.subscribe(wire.Filter{Name: base + "/+", QoS: 1})
-	m := p.wantMessages(true, "1")[0]
+	p.Subscribe(wire.Filter{Name: base + "/+", QoS: 1})
+	m := p.WantMessages(true, "1")[0]
 	if s := props(t, m); string(m.Topic) != base+"/a" || !m.Retain || m.QoS != 1 || s != "3:text/x k=v" {
 		t.Errorf("unexpected retained message %+v with properties %q", m, s)
 	}
-	p.quiet()
+	p.Ping()
 	// AMQP consumers also see the retain flag.
 	queue := name("queue")
 	harness.Declare(t, ch, queue, base+".*")
@@ -217,7 +217,7 @@ func TestWillRules(t *testing.T) {
 	both(t, func(t *testing.T, at harness.Addresses) {
 		base := name("will")
 		watch := open(t, at, clean(wire.V5))
-		watch.subscribe(wire.Filter{Name: base + "/#", QoS: 1})
+		watch.Subscribe(wire.Filter{Name: base + "/#", QoS: 1})
 		client := func(id string, first bool, expiry, delay uint32, payload string) *peer {
 			req := wiretest.ConnectRequest{Version: wire.V5, ClientID: base + id, Clean: first, SessionExpiry: expiry}
 			if payload != "" {
@@ -229,42 +229,42 @@ func TestWillRules(t *testing.T) {
 			t.Helper()
 			watch.wantArrive(base + "/" + id + "=" + payload + " 1")
 		}
-		_ = client("lost", true, 0, 0, "1").c.Close()
+		_ = client("lost", true, 0, 0, "1").Close()
 		shown("lost", "1")
-		_ = client("lost", true, 100, 0, "2").c.Close()
+		_ = client("lost", true, 100, 0, "2").Close()
 		shown("lost", "2")
-		client("bye", true, 0, 0, "3").bye()
-		client("bye", true, 100, 100, "4").bye()
+		client("bye", true, 0, 0, "3").Disconnect()
+		client("bye", true, 100, 100, "4").Disconnect()
 		p := client("code4", true, 100, 0, "5")
-		p.send(wire.AppendDisconnect(nil, wire.V5, wire.DisconnectWithWill, ""))
-		p.wantEnd(0)
+		p.Send(wire.AppendDisconnect(nil, wire.V5, wire.DisconnectWithWill, ""))
+		p.WantEnd(0)
 		shown("code4", "5")
 		// Resuming the session cancels a delayed will; ending the session publishes it.
-		_ = client("delay", true, 100, 100, "6").c.Close()
-		client("delay", false, 100, 100, "").bye()
-		_ = client("delay", false, 100, 100, "7").c.Close()
-		watch.quiet()
-		client("delay", true, 100, 100, "").bye()
+		_ = client("delay", true, 100, 100, "6").Close()
+		client("delay", false, 100, 100, "").Disconnect()
+		_ = client("delay", false, 100, 100, "7").Close()
+		watch.Ping()
+		client("delay", true, 100, 100, "").Disconnect()
 		if at == shared { // mosquitto 2.0.11 forgets it, against 3.1.2-8
 			shown("delay", "7")
 		}
-		_ = client("ends", true, 1, 100, "8").c.Close()
+		_ = client("ends", true, 1, 100, "8").Close()
 		shown("ends", "8") // with the session
 		if at == shared {  // Takeover. mosquitto 2.0.11 publishes none, against 3.1.4-3
 			client("taken", true, 100, 0, "9")
 			p = client("taken", false, 100, 100, "10")
 			shown("taken", "9")
 			q := client("taken", false, 100, 0, "")
-			p.wantEnd(wire.SessionTakenOver)
-			watch.quiet()
-			q.bye()
+			p.WantEnd(wire.SessionTakenOver)
+			watch.Ping()
+			q.Disconnect()
 		}
 		// A retained one is.
 		req := clean(wire.V5)
 		req.Will = &wire.Will{Topic: base + "/kept", Payload: []byte("11"), QoS: 1, Retain: true}
-		_ = open(t, at, req).c.Close()
+		_ = open(t, at, req).Close()
 		shown("kept", "11")
-		watch.subscribe(wire.Filter{Name: base + "/kept", QoS: 1})
+		watch.Subscribe(wire.Filter{Name: base + "/kept", QoS: 1})
 		watch.wantArrive(base + "/kept=11 r1")
 	})
 }
@@ -272,20 +272,20 @@ func TestWillRules(t *testing.T) {
 // wantFresh wants messages with these topics, and no others but redelivered ones:
 // an acknowledgement may be lost with the node.
 func (p *peer) wantFresh(topics ...string) {
-	p.t.Helper()
+	p.T.Helper()
 	for len(topics) > 0 {
-		m := p.message()
-		p.puback(m, wire.Success)
+		m := p.Message()
+		p.Puback(m, wire.Success)
 		if i := slices.Index(topics, string(m.Topic)); i >= 0 {
 			topics = slices.Delete(topics, i, i+1)
 		} else if !m.Dup {
-			p.t.Errorf("unexpected message on %s without DUP", m.Topic)
+			p.T.Errorf("unexpected message on %s without DUP", m.Topic)
 		}
 	}
-	p.send(wiretest.AppendPingreq(nil))
-	for first, body := p.next(); first>>4 != wire.Pingresp; first, body = p.next() {
+	p.Send(wiretest.AppendPingreq(nil))
+	for first, body := p.Next(); first>>4 != wire.Pingresp; first, body = p.Next() {
 		if first&8 == 0 {
-			p.t.Errorf("unexpected packet % x without DUP", body)
+			p.T.Errorf("unexpected packet % x without DUP", body)
 		}
 	}
 }
@@ -309,7 +309,7 @@ func TestRetainedSurvivesKill(t *testing.T) {
 		}
 		n.Run()
 		q := open(t, n.Addresses, clean(wire.V5))
-		q.subscribe(wire.Filter{Name: "#", QoS: 1})
+		q.Subscribe(wire.Filter{Name: "#", QoS: 1})
 		var want []string
 		for i := count - 50; i < count; i++ {
 			want = append(want, fmt.Sprintf("k/%d=%d r1", i%50, i))
@@ -326,7 +326,7 @@ func TestWillsSurviveKill(t *testing.T) {
 	n := harness.Start(t)
 	watch := v5(name("watch"))
 	w := open(t, n.Addresses, watch)
-	w.subscribe(wire.Filter{Name: "will/#", QoS: 1})
+	w.Subscribe(wire.Filter{Name: "will/#", QoS: 1})
 	leave := func(id string, delay uint32) wiretest.ConnectRequest {
 		req := v5(id)
 		req.Will = &wire.Will{Topic: "will/" + id, Payload: []byte("x"), QoS: 1, Delay: delay, Retain: true}
@@ -335,9 +335,9 @@ func TestWillsSurviveKill(t *testing.T) {
 	open(t, n.Addresses, leave("now", 0))
 	open(t, n.Addresses, leave("later", 1))
 	open(t, n.Addresses, leave("back", 100))
-	_ = open(t, n.Addresses, leave("pending", 3)).c.Close() // longer than the next steps take
-	open(t, n.Addresses, leave("bye", 0)).bye()
-	_ = open(t, n.Addresses, leave("done", 0)).c.Close()
+	_ = open(t, n.Addresses, leave("pending", 3)).Close() // longer than the next steps take
+	open(t, n.Addresses, leave("bye", 0)).Disconnect()
+	_ = open(t, n.Addresses, leave("done", 0)).Close()
 	w.wantFresh("will/done")
 	n.Kill()
 	n.Run()
@@ -349,6 +349,6 @@ func TestWillsSurviveKill(t *testing.T) {
 	w = open(t, n.Addresses, watch)
 	w.wantFresh() // not again
 	s := open(t, n.Addresses, clean(wire.V5))
-	s.subscribe(wire.Filter{Name: "will/#", QoS: 0})
+	s.Subscribe(wire.Filter{Name: "will/#", QoS: 0})
 	s.wantArrive("will/done=x r0", "will/later=x r0", "will/now=x r0", "will/pending=x r0")
 }

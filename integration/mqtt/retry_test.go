@@ -16,28 +16,28 @@ func withID(id string) []byte { return wire.AppendUser(nil, "x-deduplication-id"
 func wantRetained(t *testing.T, at harness.Addresses, topic, payload string) {
 	t.Helper()
 	p := open(t, at, clean(wire.V5))
-	p.subscribe(wire.Filter{Name: topic, QoS: 1})
+	p.Subscribe(wire.Filter{Name: topic, QoS: 1})
 	p.wantArrive(topic + "=" + payload + " r1")
-	p.bye()
+	p.Disconnect()
 }
 
 func TestRetryKeepsANewerRetainedMessageAndIsNotDeliveredAgain(t *testing.T) {
 	for qos := byte(1); qos <= 2; qos++ {
 		topic, other := name("r")+"/state", name("r")+"/state"
 		live := open(t, shared, clean(wire.V5))
-		live.subscribe(wire.Filter{Name: topic, QoS: 1})
+		live.Subscribe(wire.Filter{Name: topic, QoS: 1})
 		first, second := open(t, shared, clean(wire.V5)), open(t, shared, v5(name("client")))
 		first.retain(qos, topic, "old", withID("1")...)
 		first.retain(qos, topic, "", withID("2")...)
-		first.publish(topic, "event", withID("3")...)
+		first.Publish(topic, "event", withID("3")...)
 		second.retain(qos, topic, "new")
 		for _, p := range []*peer{first, second} {
 			p.retain(qos, topic, "old", withID("1")...)
 			p.retain(qos, topic, "", withID("2")...)
-			p.publish(topic, "event", withID("3")...)
+			p.Publish(topic, "event", withID("3")...)
 		}
-		first.publish(topic, "end")
-		live.wantMessages(true, "old", "", "event", "new", "end")
+		first.Publish(topic, "end")
+		live.WantMessages(true, "old", "", "event", "new", "end")
 		wantRetained(t, shared, topic, "new")
 
 		first.retain(qos, other, "same ID", withID("1")...)
@@ -52,11 +52,11 @@ func TestRetrySetsTheRetainedMessageThatItsFirstAttemptDidNot(t *testing.T) {
 	harness.Declare(t, ch, "state")
 	p := open(t, b.Addresses, clean(wire.V5))
 	p.retain(1, "other", "fills the store")
-	p.publish("state", "on", withID("1")...)
+	p.Publish("state", "on", withID("1")...)
 	refused := packet(wire.V5, 1, 1, "state", "on", withID("1")...)
 	refused[0] |= 1
-	p.send(refused)
-	if _, code, err := wire.ParseAck(wire.Puback, wire.V5, p.want(wire.Puback)); err != nil || code != wire.QuotaExceeded {
+	p.Send(refused)
+	if _, code, err := wire.ParseAck(wire.Puback, wire.V5, p.Want(wire.Puback)); err != nil || code != wire.QuotaExceeded {
 		t.Fatalf("PUBACK beyond the limit: got 0x%02x and %v, want Quota Exceeded", code, err)
 	}
 	p.retain(1, "other", "")
@@ -127,8 +127,8 @@ func TestResentQoS2PublishIsStoredOnceThroughBindingOptions(t *testing.T) {
 			must(t, ch.QueueBind(queue, "dev/state", "amq.topic", false, options[queue]))
 		}
 		p := open(t, b.Addresses, v5("device"))
-		p.send(packet(wire.V5, 2, 1, "dev/state", "on"))
-		p.want(wire.Pubrec)
+		p.Send(packet(wire.V5, 2, 1, "dev/state", "on"))
+		p.Want(wire.Pubrec)
 		b.Kill()
 		b.Run()
 		_, ch = b.DialAMQP(t)

@@ -59,13 +59,13 @@ func TestSessionKept(t *testing.T) {
 		if a.SessionPresent {
 			t.Error("session present the first time")
 		}
-		p.subscribe(wire.Filter{Name: topic + "/#", QoS: 1}, wire.Filter{Name: topic, QoS: 1})
-		p.bye()
+		p.Subscribe(wire.Filter{Name: topic + "/#", QoS: 1}, wire.Filter{Name: topic, QoS: 1})
+		p.Disconnect()
 		pub := open(t, shared, clean(wire.V5))
 		for _, s := range series(0, 50) {
-			pub.publish(topic+"/x", s)
+			pub.Publish(topic+"/x", s)
 		}
-		pub.publish(topic, "exact")
+		pub.Publish(topic, "exact")
 		p, a = connect(t, shared, req)
 		if !a.SessionPresent {
 			t.Error("session not present")
@@ -77,8 +77,8 @@ func TestSessionKept(t *testing.T) {
 			copies = 2 // topic/# matches topic too
 		}
 		for range 50 + copies {
-			m := p.message()
-			p.puback(m, wire.Success)
+			m := p.Message()
+			p.Puback(m, wire.Success)
 			got[string(m.Topic)]++
 			if string(m.Topic) == topic+"/x" {
 				if string(m.Payload) != series(next, next+1)[0] {
@@ -90,15 +90,15 @@ func TestSessionKept(t *testing.T) {
 		if got[topic] != copies || got[topic+"/x"] != 50 {
 			t.Errorf("counts by topic = %v, want %d and 50", got, copies)
 		}
-		p.quiet()
-		p.bye()
+		p.Ping()
+		p.Disconnect()
 		req.Clean = true
 		p, a = connect(t, shared, req)
 		if a.SessionPresent {
 			t.Error("session present after a clean start")
 		}
-		pub.publish(topic, "nobody")
-		p.quiet()
+		pub.Publish(topic, "nobody")
+		p.Ping()
 	}
 }
 
@@ -106,9 +106,9 @@ func TestSessionKept(t *testing.T) {
 func TestDisconnectShortensExpiry(t *testing.T) {
 	req := v5(name("short"))
 	p := open(t, shared, req)
-	p.subscribe(wire.Filter{Name: name("t"), QoS: 1})
-	p.send([]byte{0xE0, 7, 0, 5, 0x11, 0, 0, 0, 0})
-	p.wantEnd(0)
+	p.Subscribe(wire.Filter{Name: name("t"), QoS: 1})
+	p.Send([]byte{0xE0, 7, 0, 5, 0x11, 0, 0, 0, 0})
+	p.WantEnd(0)
 	if _, a := connect(t, shared, req); a.SessionPresent {
 		t.Error("session present")
 	}
@@ -119,16 +119,16 @@ func TestTakeover(t *testing.T) {
 	req := v5(name("taken"))
 	topic := name("t")
 	p := open(t, shared, req)
-	p.subscribe(wire.Filter{Name: topic, QoS: 1})
-	open(t, shared, clean(wire.V5)).publish(topic, "held")
-	p.wantMessages(false, "held")
+	p.Subscribe(wire.Filter{Name: topic, QoS: 1})
+	open(t, shared, clean(wire.V5)).Publish(topic, "held")
+	p.WantMessages(false, "held")
 	for range 10 {
 		q, a := connect(t, shared, req)
 		if !a.SessionPresent {
 			t.Error("session not present")
 		}
-		p.wantEnd(wire.SessionTakenOver)
-		if m := q.wantMessages(false, "held")[0]; !m.Dup {
+		p.WantEnd(wire.SessionTakenOver)
+		if m := q.WantMessages(false, "held")[0]; !m.Dup {
 			t.Error("redelivered without DUP")
 		}
 		p = q
@@ -142,29 +142,29 @@ func TestRedelivery(t *testing.T) {
 	req.ReceiveMaximum = 10
 	topic := name("t")
 	p := open(t, shared, req)
-	p.subscribe(wire.Filter{Name: topic, QoS: 1})
+	p.Subscribe(wire.Filter{Name: topic, QoS: 1})
 	pub := open(t, shared, clean(wire.V5))
 	for _, s := range series(0, 20) {
-		pub.publish(topic, s)
+		pub.Publish(topic, s)
 	}
-	ms := p.wantMessages(false, series(0, 10)...)
-	p.quiet()
+	ms := p.WantMessages(false, series(0, 10)...)
+	p.Ping()
 	for _, i := range []int{0, 1, 4} {
-		p.puback(ms[i], wire.Success)
+		p.Puback(ms[i], wire.Success)
 	}
-	p.wantMessages(false, series(10, 13)...)
-	p.quiet()
-	_ = p.c.Close()
+	p.WantMessages(false, series(10, 13)...)
+	p.Ping()
+	_ = p.Close()
 	p = open(t, shared, req)
 	want := append([]string{"2", "3"}, append(series(5, 13), series(13, 20)...)...)
 	for i, s := range want {
-		m := p.message()
+		m := p.Message()
 		if string(m.Payload) != s || m.Dup != (i < 10) {
 			t.Fatalf("%d: got %s (DUP %v), want %s", i, m.Payload, m.Dup, s)
 		}
-		p.puback(m, wire.Success)
+		p.Puback(m, wire.Success)
 	}
-	p.quiet()
+	p.Ping()
 }
 
 // 3.3.1.1: after a restart or crash, DUP is set only on messages that may have been
@@ -179,37 +179,37 @@ func TestRedeliveryAfterRestart(t *testing.T) {
 			var sent []*peer
 			for i, req := range reqs {
 				sent = append(sent, open(t, b.Addresses, req))
-				sent[i].subscribe(wire.Filter{Name: filters[i], QoS: 1})
+				sent[i].Subscribe(wire.Filter{Name: filters[i], QoS: 1})
 			}
 			for _, s := range series(0, 5) {
-				pub.publish(name+"/x", s)
+				pub.Publish(name+"/x", s)
 			}
 			for _, p := range sent {
-				p.wantMessages(false, series(0, 5)...)
-				_ = p.c.Close()
+				p.WantMessages(false, series(0, 5)...)
+				_ = p.Close()
 			}
 			for _, req := range reqs {
 				p := open(t, b.Addresses, req)
-				for _, m := range p.wantMessages(false, series(0, 5)...) {
+				for _, m := range p.WantMessages(false, series(0, 5)...) {
 					if !m.Dup {
 						t.Errorf("%s: %s without DUP", req.ClientID, m.Payload)
 					}
 				}
-				p.bye()
+				p.Disconnect()
 			}
 			for _, s := range series(5, 8) {
-				pub.publish(name+"/x", s)
+				pub.Publish(name+"/x", s)
 			}
 			restart()
 			b.Run()
 			for _, req := range reqs {
 				p := open(t, b.Addresses, req)
-				for i, m := range p.wantMessages(true, series(0, 8)...) {
+				for i, m := range p.WantMessages(true, series(0, 8)...) {
 					if m.Dup != (i < 5) {
 						t.Errorf("%s: %s after the restart: DUP %v", req.ClientID, m.Payload, m.Dup)
 					}
 				}
-				p.bye()
+				p.Disconnect()
 			}
 		})
 	}
@@ -221,18 +221,18 @@ func TestRestart(t *testing.T) {
 	reqs := []wiretest.ConnectRequest{v5("five"), {Version: wire.V311, ClientID: "four"}}
 	for _, req := range reqs {
 		p := open(t, b.Addresses, req)
-		p.subscribeID(0, wire.Filter{Name: "a/+", QoS: 1}, wire.Filter{Name: "$share/g/jobs", QoS: 1})
+		p.SubscribeID(0, wire.Filter{Name: "a/+", QoS: 1}, wire.Filter{Name: "$share/g/jobs", QoS: 1})
 	}
 	pub := open(t, b.Addresses, clean(wire.V5))
 	watch := open(t, b.Addresses, v5("watch"))
 	for _, s := range series(0, 100) {
-		pub.publish("a/x", s)
+		pub.Publish("a/x", s)
 	}
 	if code := b.Stop(); code != 0 {
 		t.Errorf("exit code %d", code)
 	}
-	pub.wantEnd(wire.ServerShuttingDown)
-	watch.wantEnd(wire.ServerShuttingDown)
+	pub.WantEnd(wire.ServerShuttingDown)
+	watch.WantEnd(wire.ServerShuttingDown)
 
 	b.Run()
 	for _, req := range reqs {
@@ -240,8 +240,8 @@ func TestRestart(t *testing.T) {
 		if !a.SessionPresent {
 			t.Errorf("%s: session not present", req.ClientID)
 		}
-		p.wantMessages(true, series(0, 100)...)
-		p.quiet()
+		p.WantMessages(true, series(0, 100)...)
+		p.Ping()
 	}
 }
 
@@ -249,18 +249,18 @@ func TestRestart(t *testing.T) {
 func TestKeepAlive(t *testing.T) {
 	topic := name("will")
 	watch := open(t, shared, clean(wire.V5))
-	watch.subscribe(wire.Filter{Name: topic, QoS: 1})
+	watch.Subscribe(wire.Filter{Name: topic, QoS: 1})
 	req := clean(wire.V5)
 	req.KeepAlive = 1
 	req.Will = &wire.Will{Topic: topic, Payload: []byte("gone"), QoS: 1}
 	p := open(t, shared, req)
 	begin := time.Now()
-	p.wantEnd(wire.KeepAliveTimeout)
+	p.WantEnd(wire.KeepAliveTimeout)
 	// The tests of protocols/mqtt are exact; here the machine may be busy.
 	if d := time.Since(begin); d < 1400*time.Millisecond || d > 8*time.Second {
 		t.Errorf("ended after %v", d)
 	}
-	watch.wantMessages(true, "gone")
+	watch.WantMessages(true, "gone")
 }
 
 // 3.1.3.2: a lost connection or DISCONNECT 0x04 publishes the will with its properties,
@@ -269,10 +269,10 @@ func TestWill(t *testing.T) {
 	topic := name("will")
 	away := v5(name("away"))
 	p := open(t, shared, away)
-	p.subscribe(wire.Filter{Name: topic, QoS: 1})
-	p.bye()
+	p.Subscribe(wire.Filter{Name: topic, QoS: 1})
+	p.Disconnect()
 	watch := open(t, shared, clean(wire.V5))
-	watch.subscribe(wire.Filter{Name: topic, QoS: 1})
+	watch.Subscribe(wire.Filter{Name: topic, QoS: 1})
 
 	section := wire.AppendFlag(nil, wire.PropPayloadFormat, 1)
 	section = wire.AppendText(section, wire.PropContentType, "text/x")
@@ -286,27 +286,27 @@ func TestWill(t *testing.T) {
 		return open(t, shared, req)
 	}
 	const shown = "1:1 3:text/x 8:re 9:c\x00 b=1 a=2"
-	willed().bye()
-	_ = willed().c.Close()
-	if m := watch.wantMessages(true, "gone")[0]; props(t, m) != shown || m.Retain || m.QoS != 1 {
+	willed().Disconnect()
+	_ = willed().Close()
+	if m := watch.WantMessages(true, "gone")[0]; props(t, m) != shown || m.Retain || m.QoS != 1 {
 		t.Errorf("unexpected will %+v with properties %q", m, props(t, m))
 	}
 	q := willed()
-	q.send(wire.AppendDisconnect(nil, wire.V5, wire.DisconnectWithWill, ""))
-	q.wantEnd(0)
-	watch.wantMessages(true, "gone")
+	q.Send(wire.AppendDisconnect(nil, wire.V5, wire.DisconnectWithWill, ""))
+	q.WantEnd(0)
+	watch.WantMessages(true, "gone")
 	q = willed()
-	q.send([]byte{0, 0})
-	q.wantEnd(wire.MalformedPacket)
-	watch.wantMessages(true, "gone")
-	watch.quiet()
+	q.Send([]byte{0, 0})
+	q.WantEnd(wire.MalformedPacket)
+	watch.WantMessages(true, "gone")
+	watch.Ping()
 	p = open(t, shared, away)
 	for range 3 {
-		if m := p.wantMessages(true, "gone")[0]; props(t, m) != shown {
+		if m := p.WantMessages(true, "gone")[0]; props(t, m) != shown {
 			t.Errorf("will properties changed: %q", props(t, m))
 		}
 	}
-	p.quiet()
+	p.Ping()
 }
 
 // 3.1.3.2.2: Will Delay Interval.
@@ -314,18 +314,18 @@ func TestWillDelay(t *testing.T) {
 	slow.Skip(t)
 	topic := name("will")
 	watch := open(t, shared, clean(wire.V5))
-	watch.subscribe(wire.Filter{Name: topic, QoS: 1})
+	watch.Subscribe(wire.Filter{Name: topic, QoS: 1})
 	req := v5(name("delayed"))
 	req.Will = &wire.Will{Topic: topic, Payload: []byte("late"), QoS: 1, Delay: 3}
-	_ = open(t, shared, req).c.Close()
+	_ = open(t, shared, req).Close()
 	p := open(t, shared, req) // in time
 	begin := time.Now()
-	_ = p.c.Close()
-	watch.wantMessages(true, "late")
+	_ = p.Close()
+	watch.WantMessages(true, "late")
 	if d := time.Since(begin); d < 2900*time.Millisecond {
 		t.Errorf("published after %v", d)
 	}
-	watch.quiet()
+	watch.Ping()
 }
 
 // 3.1.2-24: a packet over the client's maximum size is discarded and treated as sent.
@@ -334,31 +334,31 @@ func TestMaximumPacketSizeOut(t *testing.T) {
 	req := v5(name("small"))
 	req.MaximumPacketSize, req.ReceiveMaximum = 200, 2
 	p := open(t, shared, req)
-	p.subscribe(wire.Filter{Name: topic, QoS: 1}, wire.Filter{Name: topic + "/live", QoS: 0})
+	p.Subscribe(wire.Filter{Name: topic, QoS: 1}, wire.Filter{Name: topic + "/live", QoS: 0})
 	pub := open(t, shared, clean(wire.V5))
 	for range 5 {
-		pub.publish(topic, string(bytes.Repeat([]byte("x"), 300)))
+		pub.Publish(topic, string(bytes.Repeat([]byte("x"), 300)))
 	}
-	pub.send(packet(wire.V5, 0, 0, topic+"/live", string(bytes.Repeat([]byte("x"), 300))))
-	pub.publish(topic, "small")
-	p.wantMessages(true, "small")
-	p.quiet()
+	pub.Send(packet(wire.V5, 0, 0, topic+"/live", string(bytes.Repeat([]byte("x"), 300))))
+	pub.Publish(topic, "small")
+	p.WantMessages(true, "small")
+	p.Ping()
 }
 
 // An acknowledgement counts although DISCONNECT comes right behind it.
 func TestAckThenDisconnect(t *testing.T) {
 	req, topic := v5(name("last")), name("t")
 	p := open(t, shared, req)
-	p.subscribe(wire.Filter{Name: topic, QoS: 1})
+	p.Subscribe(wire.Filter{Name: topic, QoS: 1})
 	pub := open(t, shared, clean(wire.V5))
 	for _, s := range series(0, 5) {
-		pub.publish(topic, s)
+		pub.Publish(topic, s)
 	}
 	var last []byte
-	for _, m := range p.wantMessages(false, series(0, 5)...) {
+	for _, m := range p.WantMessages(false, series(0, 5)...) {
 		last = wire.AppendAck(last, wire.Puback, wire.V5, m.ID, wire.Success)
 	}
-	p.send(wire.AppendDisconnect(last, wire.V5, wire.Success, ""))
-	p.wantEnd(0)
-	open(t, shared, req).quiet()
+	p.Send(wire.AppendDisconnect(last, wire.V5, wire.Success, ""))
+	p.WantEnd(0)
+	open(t, shared, req).Ping()
 }

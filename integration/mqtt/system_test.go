@@ -27,12 +27,12 @@ func describeEvent(t testing.TB, payload []byte) string {
 }
 
 func (p *peer) wantEvents(want ...string) (last wire.Message) {
-	p.t.Helper()
+	p.T.Helper()
 	for _, w := range want {
-		last = p.message()
-		p.puback(last, wire.Success)
-		if got := describeEvent(p.t, last.Payload); got != w {
-			p.t.Fatalf("presence event: got %q, want %q", got, w)
+		last = p.Message()
+		p.Puback(last, wire.Success)
+		if got := describeEvent(p.T, last.Payload); got != w {
+			p.T.Fatalf("presence event: got %q, want %q", got, w)
 		}
 	}
 	return last
@@ -43,15 +43,15 @@ func TestPresenceReasons(t *testing.T) {
 	onNodeAndFollower(t, func(t *testing.T, watchAt, at harness.Addresses) {
 		watcher := open(t, watchAt, clean(wire.V5))
 		watcher.mustSubscribe("$SYS/clients/#", 1)
-		open(t, at, v5("a/b.+")).bye()
+		open(t, at, v5("a/b.+")).Disconnect()
 		m := watcher.wantEvents("a/b.+ connected", "a/b.+ disconnected disconnect")
 		if want := "$SYS/clients/a%2Fb%2E%2B/disconnected"; string(m.Topic) != want {
 			t.Errorf("topic: got %q, want %q", m.Topic, want)
 		}
 		open(t, at, v5("d"))
-		must(t, open(t, at, v5("d")).c.Close())
+		must(t, open(t, at, v5("d")).Close())
 		watcher.wantEvents("d connected", "d disconnected session_taken_over", "d connected", "d disconnected connection_lost")
-		open(t, at, v5("d")).send([]byte{0, 0})
+		open(t, at, v5("d")).Send([]byte{0, 0})
 		watcher.wantEvents("d connected", "d disconnected protocol_error")
 	})
 }
@@ -75,7 +75,7 @@ func TestPresenceInOtherProtocols(t *testing.T) {
 		forged := amqp.Publishing{Body: []byte(`{"event":"forged"}`)}
 		harness.PublishConfirmed(t, ch, "amq.fanout", key, forged)
 		harness.PublishConfirmed(t, ch, "", key, forged)
-		if code := watcher.publish(key, `{"event":"forged"}`); code != wire.TopicNameInvalid {
+		if code := watcher.Publish(key, `{"event":"forged"}`); code != wire.TopicNameInvalid {
 			t.Errorf("PUBACK for %s: got 0x%02x, want 0x90", key, code)
 		}
 		_, direct := b.DialAMQP(t)
@@ -87,7 +87,7 @@ func TestPresenceInOtherProtocols(t *testing.T) {
 	}
 	open(t, b.Addresses, v5("device"))
 	watcher.wantEvents("device connected")
-	watcher.bye()
+	watcher.Disconnect()
 	harness.Wait(t, harness.Timeout, "three events in the queue", func() bool {
 		q, err := ch.QueueDeclarePassive("presence", true, false, false, false, nil)
 		return err == nil && q.Messages == 3
@@ -139,15 +139,15 @@ func TestSystemTopicsArePrivate(t *testing.T) {
 		return open(t, b.Addresses, req)
 	}
 	p := device("watcher")
-	if code := wire.Code(p.subscribe(wire.Filter{Name: "$SYS/clients/#"})[0]); code != wire.NotAuthorized {
+	if code := wire.Code(p.Subscribe(wire.Filter{Name: "$SYS/clients/#"})[0]); code != wire.NotAuthorized {
 		t.Errorf("SUBACK for all events: got 0x%02x, want 0x87", code)
 	}
 	p.mustSubscribe("$SYS/clients/own/#", 1)
-	open(t, b.Addresses, v5("own")).bye() // in the default tenant
+	open(t, b.Addresses, v5("own")).Disconnect() // in the default tenant
 	device("own")
 	p.wantEvents("own connected")
 	p.mustSubscribe("$SYS/broker/clients/total", 0)
-	p.wantMessages(false, "2")
+	p.WantMessages(false, "2")
 }
 
 // A failover reports the clients of the failed node, and no others.
@@ -166,20 +166,20 @@ func TestPresenceAcrossFailover(t *testing.T) {
 	stays.retain(1, "barrier", "commits after the events")
 	leader.Kill()
 	watcher.wantEvents("lost disconnected node_failure")
-	stays.bye()
+	stays.Disconnect()
 	watcher.wantEvents("stays disconnected disconnect")
 }
 
 func TestSystemStatistics(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t, "--mqtt-sys-interval", "1s")
-	open(t, b.Addresses, v5("offline")).bye()
+	open(t, b.Addresses, v5("offline")).Disconnect()
 	p := open(t, b.Addresses, clean(wire.V5))
 	p.retain(1, "$SYS/broker/connection/edge.1/state", "1")
 	p.mustSubscribe("$SYS/#", 0)
 	got := map[string]string{}
 	for got["version"] == "" { // it sorts last
-		m := p.message()
+		m := p.Message()
 		if !m.Retain {
 			t.Errorf("first message on %s: got no RETAIN flag", m.Topic)
 		}
@@ -193,7 +193,7 @@ func TestSystemStatistics(t *testing.T) {
 		}
 	}
 	open(t, b.Addresses, v5("second"))
-	for m := p.message(); string(m.Topic) != "$SYS/broker/clients/connected" || string(m.Payload) != "2"; {
-		m = p.message()
+	for m := p.Message(); string(m.Topic) != "$SYS/broker/clients/connected" || string(m.Payload) != "2"; {
+		m = p.Message()
 	}
 }

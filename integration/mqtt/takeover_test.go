@@ -16,7 +16,7 @@ import (
 func TestInputIsHandledBeforeTakeover(t *testing.T) {
 	topic := name("out")
 	watcher := open(t, shared, clean(wire.V5))
-	watcher.subscribe(wire.Filter{Name: topic, QoS: 1})
+	watcher.Subscribe(wire.Filter{Name: topic, QoS: 1})
 	req := v5(name("device"))
 	req.Will = &wire.Will{Topic: topic, Payload: []byte("will"), QoS: 1}
 	const rounds = 10
@@ -24,27 +24,27 @@ func TestInputIsHandledBeforeTakeover(t *testing.T) {
 		device := open(t, shared, req)
 		// The commit of the subscription keeps the reader from the packets that follow.
 		subscribe := wiretest.SubscribeRequest{ID: 1, Filters: []wire.Filter{{Name: name("command"), QoS: 1}}}
-		device.send(subscribe.Append(nil, wire.V5))
-		device.send(slices.Concat(packet(wire.V5, 0, 0, topic, strconv.Itoa(i)), []byte{wire.Disconnect << 4, 0}))
+		device.Send(subscribe.Append(nil, wire.V5))
+		device.Send(slices.Concat(packet(wire.V5, 0, 0, topic, strconv.Itoa(i)), []byte{wire.Disconnect << 4, 0}))
 	}
-	watcher.wantMessages(true, series(0, rounds)...)
-	watcher.quiet()
+	watcher.WantMessages(true, series(0, rounds)...)
+	watcher.Ping()
 }
 
 func TestFloodDoesNotBlockTakeover(t *testing.T) {
 	req := v5(name("device"))
 	old := open(t, shared, req)
 	flood := bytes.Repeat(packet(wire.V5, 0, 0, name("nobody"), strings.Repeat("x", 1000)), 100)
-	old.send(flood)
+	old.Send(flood)
 	closed := make(chan error)
 	go func() {
 		var err error
 		for err == nil {
-			_, err = old.c.Write(flood)
+			_, err = old.Write(flood)
 		}
 		closed <- err
 	}()
-	open(t, shared, req).quiet()
+	open(t, shared, req).Ping()
 	_ = harness.Receive(t, closed)
 }
 
@@ -56,7 +56,7 @@ func TestClientIDIsTiedToTheUser(t *testing.T) {
 		}
 	}
 	p, a := connect(t, b.Addresses, v5(""))
-	p.bye()
+	p.Disconnect()
 	if _, again := connect(t, b.Addresses, v5(a.AssignedClientID)); !again.SessionPresent {
 		t.Errorf("assigned client ID %q: got CONNACK %+v, want its session", a.AssignedClientID, again)
 	}

@@ -9,26 +9,26 @@ import (
 
 // publishAt publishes with QoS 1 or 2 and completes the flow.
 func (p *peer) publishAt(qos byte, topic, payload string) {
-	p.t.Helper()
+	p.T.Helper()
 	if qos == 1 {
-		p.publish(topic, payload)
+		p.Publish(topic, payload)
 		return
 	}
-	p.send(packet(p.version, 2, 2, topic, payload))
-	p.want(wire.Pubrec)
+	p.Send(packet(p.Version, 2, 2, topic, payload))
+	p.Want(wire.Pubrec)
 	p.ack(wire.Pubrel, 2, wire.Success)
-	p.want(wire.Pubcomp)
+	p.Want(wire.Pubcomp)
 }
 
 // complete acknowledges a QoS 1 or 2 delivery.
 func (p *peer) complete(m wire.Message) {
-	p.t.Helper()
+	p.T.Helper()
 	if m.QoS == 1 {
-		p.puback(m, wire.Success)
+		p.Puback(m, wire.Success)
 		return
 	}
 	p.ack(wire.Pubrec, m.ID, wire.Success)
-	p.want(wire.Pubrel)
+	p.Want(wire.Pubrel)
 	p.ack(wire.Pubcomp, m.ID, wire.Success)
 }
 
@@ -44,22 +44,22 @@ func TestInFlightAfterUnsubscribe(t *testing.T) {
 				p.mustSubscribe(prefix+topic, qos)
 				pub.publishAt(qos, topic, "first")
 				pub.publishAt(qos, topic, "second")
-				sent := p.wantMessages(false, "first", "second")
-				p.unsubscribe(prefix + topic)
+				sent := p.WantMessages(false, "first", "second")
+				p.Unsubscribe(prefix + topic)
 				p.complete(sent[0])
-				p.quiet()
+				p.Ping()
 				if prefix != "" {
 					continue
 				}
-				p.bye()
+				p.Disconnect()
 				p = open(t, subAt, session)
-				m := p.wantMessages(false, "second")[0]
+				m := p.WantMessages(false, "second")[0]
 				if m.ID != sent[1].ID || !m.Dup || m.Retain || m.QoS != qos || string(m.Topic) != topic {
 					t.Errorf("resent message: got %+v, want %+v with DUP", m, sent[1])
 				}
 				p.complete(m)
-				p.bye()
-				open(t, subAt, session).quiet()
+				p.Disconnect()
+				open(t, subAt, session).Ping()
 			}
 
 			for _, prefix := range []string{"$share/g/", "$queue/"} {
@@ -75,17 +75,17 @@ func TestInFlightAfterUnsubscribe(t *testing.T) {
 				for _, payload := range []string{"acked", "unacked", "unsent"} {
 					pub.publishAt(qos, topic, payload)
 				}
-				m := leaving.wantMessages(false, "acked", "unacked")[0]
+				m := leaving.WantMessages(false, "acked", "unacked")[0]
 				staying.mustSubscribe(prefix+topic, qos)
-				leaving.unsubscribe(prefix + topic)
-				staying.wantMessages(false, "unsent")
+				leaving.Unsubscribe(prefix + topic)
+				staying.WantMessages(false, "unsent")
 				leaving.complete(m)
-				leaving.bye()
+				leaving.Disconnect()
 				if qos == 1 { // a QoS 2 message never goes to another consumer (4.8.2-5)
-					staying.wantMessages(false, "unacked")
+					staying.WantMessages(false, "unacked")
 				}
 				pub.publishAt(qos, topic, "next")
-				staying.wantMessages(false, "next")
+				staying.WantMessages(false, "next")
 			}
 		}
 	})
@@ -97,11 +97,11 @@ func TestResendAfterResubscribe(t *testing.T) {
 	topic, session := name("t"), v5(name("client"))
 	p := open(t, shared, session)
 	p.mustSubscribe(topic, 1)
-	open(t, shared, clean(wire.V5)).publish(topic, "x")
-	sent := p.message()
+	open(t, shared, clean(wire.V5)).Publish(topic, "x")
+	sent := p.Message()
 	p.mustSubscribe(topic, 1)
-	p.bye()
-	if m := open(t, shared, session).message(); m.ID != sent.ID || !m.Dup {
+	p.Disconnect()
+	if m := open(t, shared, session).Message(); m.ID != sent.ID || !m.Dup {
 		t.Errorf("resent message: got ID %d, DUP %v, want ID %d with DUP", m.ID, m.Dup, sent.ID)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/ports"
 )
 
 var shared harness.Addresses
@@ -142,8 +143,7 @@ func TestTenantsAndTLS(t *testing.T) {
 
 func TestFailures(t *testing.T) {
 	t.Parallel()
-	closed, err := harness.FreeAddress()
-	harness.Must(t, err)
+	closed := ports.Address(t)
 	full := harness.Name("full")
 	manage(t, "queue", "declare", full, "--argument", "x-max-length=0", "--argument", "x-overflow=reject-publish")
 	for _, protocol := range protocols {

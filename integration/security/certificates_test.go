@@ -22,6 +22,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/ports"
 	"github.com/trivium-mq/trivium/integration/slow"
 )
 
@@ -261,8 +262,7 @@ func TestClusterCAAndSystemRootsGrantNothing(t *testing.T) {
 	cluster, system := harness.NewAuthority(t), harness.NewAuthority(t)
 	t.Setenv("SSL_CERT_FILE", system.CA)
 	cert, key := cluster.Node("1", "127.0.0.1")
-	listen, err := harness.FreeAddress()
-	harness.Must(t, err)
+	listen := ports.Address(t)
 	p := startPKI(t, caSection("nodes", cluster.CA, "local_users: [anna]")+caSection("public", system.CA, "local_users: [anna]")+
 		fmt.Sprintf("cluster: {listen: '%s', ca: %s, cert: %s, key: %s}", listen, cluster.CA, cert, key))
 	for _, name := range []string{"anna", "d1"} {

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/ports"
 )
 
 func TestNoClusterPortByDefault(t *testing.T) {
@@ -16,8 +17,7 @@ func TestNoClusterPortByDefault(t *testing.T) {
 		t.Errorf("listening sockets by default: got %d, want 4 (AMQP, MQTT, Kafka, HTTP)", got)
 	}
 	b.Stop()
-	addr, err := harness.FreeAddress()
-	harness.Must(t, err)
+	addr := ports.Address(t)
 	b.AddArgs("--cluster", addr)
 	b.Run()
 	if got := listeningSockets(t, b.PID()); got != 5 {

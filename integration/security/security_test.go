@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/ports"
 )
 
 func TestCrossOriginWritesAreRefused(t *testing.T) {
@@ -44,8 +45,7 @@ func checkCrossOrigin(t *testing.T, c harness.API) {
 }
 
 func TestGuestIsRefusedAfterDNSRebinding(t *testing.T) {
-	ws, err := harness.FreeAddress()
-	harness.Must(t, err)
+	ws := ports.Address(t)
 	b := harness.Start(t, "--mqtt-ws-listen", ws)
 	g := guest(b.Addresses)
 	anna := addUser(t, g, "anna", "management", "%2F")

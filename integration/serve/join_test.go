@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/ports"
 	"github.com/trivium-mq/trivium/integration/slow"
 )
 
@@ -38,7 +39,7 @@ func TestSIGTERMStopsJoiningNode(t *testing.T) {
 // A joining node serves health checks and metrics, and promptly refuses other requests.
 func TestJoiningNodeIsLive(t *testing.T) {
 	slow.Skip(t)
-	web, err := harness.FreeAddress()
+	web, err := ports.Reserve()
 	harness.Must(t, err)
 	cmd := exec.CommandContext(t.Context(), harness.Binary(t),
 		quiet(t, "--node-id", "2", "--cluster", "127.0.0.1:0", "--join", "127.0.0.1:1", "--http", web)...)

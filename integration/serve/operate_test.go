@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/ports"
 )
 
 func TestSystemdIsNotifiedOnceThePortsAreOpen(t *testing.T) {
@@ -82,8 +83,7 @@ func TestUnwritableDataDirectoryNamesTheUserID(t *testing.T) {
 func TestCommandsFindTheLocalNode(t *testing.T) {
 	ca := harness.NewAuthority(t)
 	cert, key := ca.Server("broker")
-	https, err := harness.FreeAddress()
-	harness.Must(t, err)
+	https := ports.Address(t)
 	t.Setenv("TRIVIUM_ADMIN_USER", "admin")
 	t.Setenv("TRIVIUM_ADMIN_PASSWORD", "secret")
 	b := harness.Start(t, "--http-tls-listen", https, "--tls-cert", cert, "--tls-key", key)

@@ -225,6 +225,7 @@ func TestSecondSignalEndsAtOnce(t *testing.T) {
 	b := harness.Start(t)
 	p, err := os.FindProcess(b.PID())
 	harness.Must(t, err)
+	b.ExpectExit()
 	_ = p.Signal(syscall.SIGTERM)
 	_ = p.Signal(syscall.SIGTERM)
 	b.Stop()

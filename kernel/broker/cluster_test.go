@@ -8,6 +8,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/trivium-mq/trivium/integration/ports"
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
@@ -44,19 +45,19 @@ func TestFailover(t *testing.T) {
 // under another node ID.
 func TestClonedDirectory(t *testing.T) {
 	slow.Skip(t)
-	dir, at := t.TempDir(), brokertest.FreePort(t)
+	dir, at := t.TempDir(), ports.Address(t)
 	p := brokertest.OpenPeer(t, dir, "1", at, "")
 	joined := t.TempDir()
-	second := brokertest.OpenPeer(t, joined, "2", brokertest.FreePort(t), at)
+	second := brokertest.OpenPeer(t, joined, "2", ports.Address(t), at)
 	second.Stop(t)
-	_, err := broker.Open(brokertest.Soon(t), broker.Config{DataDir: t.TempDir(), NodeID: "2", Logger: zerolog.Nop(), Cluster: node.Cluster{Listen: brokertest.FreePort(t), Join: []string{at}}})
+	_, err := broker.Open(brokertest.Soon(t), broker.Config{DataDir: t.TempDir(), NodeID: "2", Logger: zerolog.Nop(), Cluster: node.Cluster{Listen: ports.Address(t), Join: []string{at}}})
 	if err == nil {
 		t.Error("an empty directory took the place of node 2")
 	}
-	if _, err := broker.Open(brokertest.Soon(t), broker.Config{DataDir: joined, NodeID: "3", Logger: zerolog.Nop(), Cluster: node.Cluster{Listen: brokertest.FreePort(t)}}); !errors.Is(err, datadir.ErrIdentity) {
+	if _, err := broker.Open(brokertest.Soon(t), broker.Config{DataDir: joined, NodeID: "3", Logger: zerolog.Nop(), Cluster: node.Cluster{Listen: ports.Address(t)}}); !errors.Is(err, datadir.ErrIdentity) {
 		t.Errorf("as another node: %v", err)
 	}
-	second = brokertest.OpenPeer(t, joined, "2", brokertest.FreePort(t), at)
+	second = brokertest.OpenPeer(t, joined, "2", ports.Address(t), at)
 	second.Stop(t)
 	p.Stop(t)
 }

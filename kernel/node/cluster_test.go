@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"math/rand/v2"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -17,7 +15,9 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/trivium-mq/trivium/integration/ports"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/node/backup"
@@ -86,24 +86,11 @@ func openNode(t *testing.T, cfg Config) *Node {
 	return n
 }
 
-// freeAddress returns an address outside the ephemeral port range, which stays free while its
-// node is stopped.
-func freeAddress(t *testing.T) string {
-	for range 100 {
-		if l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", 10000+rand.IntN(22000))); err == nil {
-			defer l.Close()
-			return l.Addr().String()
-		}
-	}
-	t.Fatal("no free port")
-	return ""
-}
-
 func (c *testCluster) add() {
 	cfg := testConfig(c.t, strconv.Itoa(len(c.nodes)+1), c.t.TempDir())
 	cfg.Cluster = c.settings
 	cfg.ObjectStore = objectstoretest.NewMemory()
-	cfg.Cluster.Listen, cfg.Cluster.Heartbeat = freeAddress(c.t), 500*time.Millisecond
+	cfg.Cluster.Listen, cfg.Cluster.Heartbeat = ports.Address(c.t), 500*time.Millisecond
 	for _, other := range c.configs {
 		cfg.Cluster.Join = append(cfg.Cluster.Join, other.Cluster.Listen)
 	}
@@ -121,25 +108,11 @@ func (c *testCluster) running() []*Node {
 	return slices.DeleteFunc(slices.Clone(c.nodes), func(n *Node) bool { return n == nil })
 }
 
-// until polls check until it returns nil, and fails the test after a minute.
-func until(t *testing.T, check func() error) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); ; <-time.After(20 * time.Millisecond) {
-		err := check()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatal(err)
-		}
-	}
-}
-
 // awaitBalanced waits until the running nodes store exactly the replicas assigned to them,
 // three per group and evenly spread, and all know each group's preferred leader as its leader.
 func (c *testCluster) awaitBalanced(groups int) {
 	c.t.Helper()
-	until(c.t, func() error {
+	wait.NoError(c.t, "the cluster settles", func() error {
 		nodes := c.running()
 		total := 0
 		for _, n := range nodes {
@@ -180,7 +153,7 @@ func (c *testCluster) awaitBalanced(groups int) {
 func put(t *testing.T, nodes []*Node, groups uint32, key string) {
 	t.Helper()
 	for id := uint32(1); id <= groups; id++ {
-		until(t, func() error {
+		wait.NoError(t, "the cluster settles", func() error {
 			for _, n := range nodes {
 				if replica, ok := n.Replica(id); ok && replica.Put(t.Context(), []kernel.KV{{Key: []byte(key), Value: fmt.Append(nil, id)}}) == nil {
 					return nil
@@ -196,7 +169,7 @@ func wantKey(t *testing.T, nodes []*Node, groups uint32, key string) {
 	t.Helper()
 	for _, n := range nodes {
 		for _, r := range n.Replicas() {
-			until(t, func() error {
+			wait.NoError(t, "the cluster settles", func() error {
 				if value, err := r.Store.Get([]byte(key)); r.ID <= groups && string(value) != fmt.Sprint(r.ID) {
 					return fmt.Errorf("key %s in group %d on node %s = %q, %v; want the group's ID", key, r.ID, n.ID(), value, err)
 				}
@@ -256,7 +229,7 @@ func TestLostNodeIsReplaced(t *testing.T) {
 	c.stop(0)
 	c.awaitBalanced(4)
 	wantKey(t, c.running(), 4, "before")
-	until(t, func() error {
+	wait.NoError(t, "the cluster settles", func() error {
 		if g := c.nodes[1].Cluster.Status().Groups[0]; !slices.Equal(g.Voters, []string{"2", "3", "4"}) {
 			return fmt.Errorf("catalog voters = %v, want the running nodes", g.Voters)
 		}
@@ -283,7 +256,7 @@ func TestMoveAndRebalance(t *testing.T) {
 	c := startCluster(t, 3, Cluster{})
 	n := c.nodes[2]
 	for group := range uint32(4) {
-		until(t, func() error { return n.Cluster.Move(t.Context(), group, "2") })
+		wait.NoError(t, "the cluster settles", func() error { return n.Cluster.Move(t.Context(), group, "2") })
 	}
 	c.awaitBalanced(3)
 	for _, g := range n.Cluster.Status().Groups {
@@ -294,7 +267,7 @@ func TestMoveAndRebalance(t *testing.T) {
 	if err := n.Cluster.Rebalance(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	until(t, func() error {
+	wait.NoError(t, "the cluster settles", func() error {
 		leaders := map[string]bool{}
 		for _, g := range n.Cluster.Status().Groups[1:] {
 			leaders[g.Leader] = true

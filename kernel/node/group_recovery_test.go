@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trivium-mq/trivium/integration/ports"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/node/backup"
 	"github.com/trivium-mq/trivium/kernel/node/datadir"
@@ -18,7 +20,7 @@ import (
 func TestRecoveredGroupIsAnOrdinaryGroup(t *testing.T) {
 	c := startCluster(t, 5, Cluster{DataGroups: 1})
 	c.awaitBalanced(1)
-	until(t, func() error {
+	wait.NoError(t, "the cluster settles", func() error {
 		if voters := c.nodes[4].Cluster.Status().Groups[0].Voters; len(voters) != 5 {
 			return fmt.Errorf("the catalog has the voters %v, want five", voters)
 		}
@@ -28,7 +30,7 @@ func TestRecoveredGroupIsAnOrdinaryGroup(t *testing.T) {
 	wantKey(t, c.nodes, 1, "before")
 	c.stop(0)
 	c.stop(1)
-	until(t, func() error {
+	wait.NoError(t, "the cluster settles", func() error {
 		from, err := c.nodes[4].Cluster.Recover(t.Context(), 1, true)
 		if err == nil && from.Node != "3" {
 			t.Errorf("the group continues from node %s, want 3", from.Node)
@@ -39,7 +41,7 @@ func TestRecoveredGroupIsAnOrdinaryGroup(t *testing.T) {
 	put(t, c.running(), 1, "after")
 	wantKey(t, c.running(), 1, "after")
 	for _, id := range []string{"1", "2"} {
-		until(t, func() error {
+		wait.NoError(t, "the cluster settles", func() error {
 			_, err := c.nodes[4].Cluster.Remove(t.Context(), id, false, nil)
 			if kernel.CodeOf(err) == kernel.CodeNotFound {
 				return nil
@@ -64,7 +66,7 @@ func TestRecoveredGroupIsAnOrdinaryGroup(t *testing.T) {
 	}
 	for id, dir := range map[string]string{"1": restored, "5": forced} {
 		cfg := testConfig(t, id, dir)
-		cfg.Cluster = Cluster{Listen: freeAddress(t), DataGroups: 1, Heartbeat: 500 * time.Millisecond}
+		cfg.Cluster = Cluster{Listen: ports.Address(t), DataGroups: 1, Heartbeat: 500 * time.Millisecond}
 		next := &testCluster{t: t, settings: c.settings, configs: []Config{cfg}, nodes: []*Node{openNode(t, cfg)}}
 		next.add()
 		if slices.ContainsFunc(next.nodes, func(n *Node) bool { return len(n.Replicas()) != 1 }) {

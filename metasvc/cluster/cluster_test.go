@@ -15,7 +15,9 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/trivium-mq/trivium/integration/ports"
 	slowtest "github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
@@ -92,21 +94,14 @@ type member struct {
 // range, so that the port is still free when a stopped node restarts.
 func listen(t *testing.T, address string) net.Listener {
 	t.Helper()
-	for range 100 {
-		at := address
-		if at == "" {
-			at = fmt.Sprint("127.0.0.1:", 10000+rand.Intn(22000))
-		}
-		l, err := net.Listen("tcp", at)
-		if err == nil {
-			return l
-		}
-		if address != "" {
-			t.Fatal(err)
-		}
+	if address == "" {
+		address = ports.Address(t)
 	}
-	t.Fatal("no free port")
-	return nil
+	l, err := net.Listen("tcp", address)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return l
 }
 
 // start runs a node on d and returns the error from Join or Announce. An empty address
@@ -241,20 +236,17 @@ func propose(t *testing.T, members ...*member) {
 	})
 }
 
-// until polls fn until it returns true, and fails the test after a minute.
+// until is wait.For, and dumps the stacks of all goroutines if that fails.
 func until(t *testing.T, what string, fn func() bool) {
 	t.Helper()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	late := time.After(time.Minute)
-	for !fn() {
-		select {
-		case <-tick.C:
-		case <-late:
+	passed := false
+	defer func() {
+		if !passed {
 			dumpStacks()
-			t.Fatalf("timed out waiting for condition: %s", what)
 		}
-	}
+	}()
+	wait.For(t, what, fn)
+	passed = true
 }
 
 // votes reports whether every given member sees exactly the given members as the voters

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
@@ -14,7 +15,7 @@ func TestSlowNodeDelaysOnlyItsOwnRequests(t *testing.T) {
 		slow := others[0]
 		process := slow.Process()
 		slow.slow.Store(true)
-		c.await("the slow node has no lease", func() bool { return !slow.HasLease() })
+		wait.For(c.t, "the slow node has no lease", func() bool { return !slow.HasLease() })
 		c.pass(DefaultLease)
 		for range 5 { // longer than the node timeout
 			slow.stopReplication()
@@ -42,7 +43,7 @@ func TestSlowNodeDelaysOnlyItsOwnRequests(t *testing.T) {
 			t.Errorf("process of the slow node: got %d, want it to stay %d", slow.Process(), process)
 		}
 		slow.slow.Store(false)
-		c.await("the node has a lease again", slow.HasLease)
+		wait.For(c.t, "the node has a lease again", slow.HasLease)
 	})
 }
 
@@ -69,7 +70,7 @@ func TestSlowNodeWhoseDiskHangsIsEnded(t *testing.T) {
 		leader, others := c.roles()
 		process := others[0].Process()
 		others[0].slow.Store(true)
-		c.await("the slow node has no lease", func() bool { return !others[0].HasLease() })
+		wait.For(c.t, "the slow node has no lease", func() bool { return !others[0].HasLease() })
 		others[0].stopReplication()
 		if _, err := leader.Do(t.Context(), catalog.TakeProducers{Count: 1}); err != nil {
 			t.Fatal(err)

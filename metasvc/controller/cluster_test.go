@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
@@ -79,7 +80,7 @@ func newCluster(t *testing.T, size int) *testCluster {
 		t.Cleanup(func() { _ = n.Close(context.Background()) }) // it fails without a quorum
 	}
 	for _, n := range c.nodes {
-		c.await(n.id+" has a lease", n.HasLease)
+		wait.For(c.t, n.id+" has a lease", n.HasLease)
 	}
 	return c
 }
@@ -119,18 +120,6 @@ func (n *testNode) start() {
 	})
 }
 
-// await waits for a condition.
-func (c *testCluster) await(what string, done func() bool) {
-	c.t.Helper()
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for start := time.Now(); !done(); <-tick.C {
-		if time.Since(start) > time.Minute {
-			c.t.Fatalf("timed out waiting until %s", what)
-		}
-	}
-}
-
 // pass lets fake time pass.
 func (c *testCluster) pass(d time.Duration) { <-time.After(d) }
 
@@ -148,7 +137,7 @@ func (c *testCluster) setLink(from, to *testNode, f linkFault) {
 
 // roles waits for a reachable leader and returns it with the other nodes.
 func (c *testCluster) roles() (leader *testNode, others []*testNode) {
-	c.await("the catalog has a leader", func() bool {
+	wait.For(c.t, "the catalog has a leader", func() bool {
 		leader, others = nil, nil
 		for _, n := range c.nodes {
 			if n.catalog.Ready() == nil && !n.noCalls.Load() {

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
@@ -192,7 +193,7 @@ func TestLeaseImpliesFreshCatalog(t *testing.T) {
 				if took := time.Since(start); took > DefaultLease+DefaultLease/10 {
 					t.Errorf("the update took %v, want about one lease", took)
 				}
-				c.await("two more renewals were attempted", func() bool {
+				wait.For(c.t, "two more renewals were attempted", func() bool {
 					c.checkFresh(revision)
 					return t.Failed() || time.Since(start) > DefaultLease+2*time.Second
 				})
@@ -216,7 +217,7 @@ func TestFailoverKeepsLeases(t *testing.T) {
 		c.pass(2 * DefaultLease) // the followers learn the last commit
 		leader.isolate()
 		start := time.Now()
-		c.await("the former controller is fenced", func() bool {
+		wait.For(c.t, "the former controller is fenced", func() bool {
 			for _, n := range others {
 				if !n.HasLease() {
 					t.Fatalf("%s has no lease %v after the controller failed", n.id, time.Since(start))
@@ -285,7 +286,7 @@ func TestLeaseImpliesFreshCatalogWhileHeartbeatsDiffer(t *testing.T) {
 				}
 				n.ownLease = LeaseFor(slow)
 				n.start()
-				c.await("the restarted node has a lease", n.HasLease)
+				wait.For(c.t, "the restarted node has a lease", n.HasLease)
 				n.isolate()
 				c.checkFresh(leader.update(t, increment("k")))
 			})
@@ -301,12 +302,12 @@ func TestLostProcessIsEnded(t *testing.T) {
 		n.OnProcess(func(ctx context.Context, _ kernel.ProcessID) { contexts = append(contexts, ctx) })
 		n.isolate()
 		start := time.Now()
-		c.await("the process has ended", func() bool { return leader.State().ProcessEnded(old) })
+		wait.For(c.t, "the process has ended", func() bool { return leader.State().ProcessEnded(old) })
 		if took := time.Since(start); took < 9*time.Second || took > 11*time.Second {
 			t.Errorf("the process was ended after %v, want 10s", took)
 		}
 		n.rejoin()
-		c.await("the node has a lease again", n.HasLease)
+		wait.For(c.t, "the node has a lease again", n.HasLease)
 		if id := n.Process(); id <= old || n.endedAs.Load() != uint32(id) {
 			t.Errorf("got process %d and OnEnded(%d), want the same ID above %d", id, n.endedAs.Load(), old)
 		}
@@ -327,7 +328,7 @@ func TestProcessWithClosedPortIsEndedEarly(t *testing.T) {
 		}
 		n.isolate()
 		start := time.Now()
-		c.await("the process has ended", func() bool { return leader.State().ProcessEnded(id) })
+		wait.For(c.t, "the process has ended", func() bool { return leader.State().ProcessEnded(id) })
 		if took := time.Since(start); took > 2*DefaultLease || n.HasLease() {
 			t.Errorf("the process was ended after %v with HasLease = %v, want at most two leases and false", took, n.HasLease())
 		}
@@ -343,7 +344,7 @@ func TestNodeTimeoutIsASetting(t *testing.T) {
 		id := others[0].Process()
 		others[0].isolate()
 		start := time.Now()
-		c.await("the process has ended", func() bool { return leader.State().ProcessEnded(id) })
+		wait.For(c.t, "the process has ended", func() bool { return leader.State().ProcessEnded(id) })
 		if took := time.Since(start); took < 19*time.Second || took > 21*time.Second {
 			t.Errorf("the process was ended after %v, want 20s", took)
 		}
@@ -360,7 +361,7 @@ func TestTimeWithoutQuorumIsNotSilence(t *testing.T) {
 			n.rejoin()
 		}
 		for _, n := range c.nodes {
-			c.await(n.id+" has a lease again", n.HasLease)
+			wait.For(c.t, n.id+" has a lease again", n.HasLease)
 			if n.endedAs.Load() != 0 {
 				t.Errorf("the process of %s was ended", n.id)
 			}
@@ -387,7 +388,7 @@ func TestUpdateWithoutQuorumIsUnavailable(t *testing.T) {
 	withCluster(t, 3, func(t *testing.T, c *testCluster) {
 		n := c.nodes[0]
 		n.isolate()
-		c.await("the lease has expired", func() bool { return !n.HasLease() })
+		wait.For(c.t, "the lease has expired", func() bool { return !n.HasLease() })
 		if _, err := n.Update(t.Context(), func(*Tx) error { return nil }); kernel.CodeOf(err) != kernel.CodeUnavailable {
 			t.Errorf("Update without ops: got %v, want CodeUnavailable", err)
 		}

@@ -103,7 +103,7 @@ func (h *leaseHistory) round() {
 		h.setLink(victim, n, linkFault{})
 	}
 	h.run(DefaultLease, 500*time.Millisecond, victim)
-	h.await("all nodes have a lease", func() bool {
+	wait.For(h.t, "all nodes have a lease", func() bool {
 		h.check()
 		for _, n := range h.nodes {
 			if !n.HasLease() {

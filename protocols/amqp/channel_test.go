@@ -63,7 +63,7 @@ func TestConfirmsCoalesce(t *testing.T) {
 		burst = wire.AppendPublish(burst, 1, &wire.BasicPublish{RoutingKey: "q"}, &wire.Properties{}, []byte("x"), 4096)
 	}
 	r.bytes(burst)
-	wait(t, n, func() bool { return len(n.held) == 50 })
+	awaitNode(t, n, func() bool { return len(n.held) == 50 })
 	for _, done := range n.held {
 		done(nil)
 	}
@@ -135,7 +135,7 @@ func TestContentInPieces(t *testing.T) {
 			must(t, err)
 			b := frame(fr.Type, uint16(i+1), fr.Payload)
 			r.bytes(b[:len(b)/2])
-			wait(t, n, func() bool { return true })
+			awaitNode(t, n, func() bool { return true })
 			r.bytes(b[len(b)/2:])
 		}
 	}

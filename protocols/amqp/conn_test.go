@@ -11,6 +11,7 @@ import (
 	"github.com/rs/zerolog"
 	"go.uber.org/goleak"
 
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
@@ -183,25 +184,17 @@ func TestConsume(t *testing.T) {
 			must(t, d.Ack(true))
 		}
 	}
-	wait(t, n, func() bool { return n.records == total })
+	awaitNode(t, n, func() bool { return n.records == total })
 }
 
-// wait waits until the fake node is in a state.
-func wait(t testing.TB, n *fakeNode, ok func() bool) {
+// awaitNode waits until the fake node is in a state.
+func awaitNode(t testing.TB, n *fakeNode, ok func() bool) {
 	t.Helper()
-	deadline := time.Now().Add(testTimeout)
-	for {
+	wait.For(t, "the state of the fake node", func() bool {
 		n.mu.Lock()
-		done := ok()
-		n.mu.Unlock()
-		if done {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatal("the state never came")
-		}
-		<-time.After(time.Millisecond)
-	}
+		defer n.mu.Unlock()
+		return ok()
+	})
 }
 
 func TestPrefetchIsExact(t *testing.T) {
@@ -248,7 +241,7 @@ func TestConfirmsOutOfOrder(t *testing.T) {
 		must(t, err)
 		confirms = append(confirms, c)
 	}
-	wait(t, n, func() bool { return len(n.held) == 6 })
+	awaitNode(t, n, func() bool { return len(n.held) == 6 })
 	n.held[2](nil)
 	n.held[4](kernel.NewError(kernel.CodeUnknown, "unknown"))
 	n.held[0](nil)

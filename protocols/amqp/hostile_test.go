@@ -400,7 +400,7 @@ func TestSlowConsumer(t *testing.T) {
 	for range total {
 		publish(t, p, "q", amqp.Publishing{Body: make([]byte, size)})
 	}
-	wait(t, n, func() bool { return len(n.queues["q"].batches) == total })
+	awaitNode(t, n, func() bool { return len(n.queues["q"].batches) == total })
 	n.mu.Lock()
 	ready := len(n.queues["q"].ready)
 	n.mu.Unlock()

@@ -33,7 +33,7 @@ func TestCreditFollowsSize(t *testing.T) {
 	for range large {
 		publish(t, p, "q", amqp.Publishing{Body: make([]byte, 8<<20)})
 	}
-	wait(t, n, func() bool { return len(n.queues["q"].batches) == small+large })
+	awaitNode(t, n, func() bool { return len(n.queues["q"].batches) == small+large })
 	n.mu.Lock()
 	handed := large - len(n.queues["q"].ready)
 	n.mu.Unlock()
@@ -148,7 +148,7 @@ func TestStalledClientIsDisconnected(t *testing.T) {
 // timeout.
 func TestInTotal(t *testing.T) {
 	_, s, addr := startServing(t, Config{InTotal: 1 << 20})
-	booked := func(ok func(int64) bool) { wait(t, newFakeNode(), func() bool { return ok(s.in.Of(nil).Used()) }) }
+	booked := func(ok func(int64) bool) { awaitNode(t, newFakeNode(), func() bool { return ok(s.in.Of(nil).Used()) }) }
 	begin := func(r *raw) {
 		b := wire.AppendMethod(nil, 1, &wire.BasicPublish{RoutingKey: "q"})
 		b = append(b, headerFrame(60, 1_000_000, 0)...)

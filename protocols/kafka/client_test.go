@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	saslplain "github.com/twmb/franz-go/pkg/sasl/plain"
 
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel/broker"
 )
 
@@ -98,7 +99,7 @@ func TestClientGroup(t *testing.T) {
 	go consume(running, a)
 	b := member()
 	go consume(running, b)
-	until(ctx, t, "two members share six partitions", func() bool {
+	wait.For(t, "two members share six partitions", func() bool {
 		gs, err := admin.DescribeGroups(ctx, "g")
 		if err != nil {
 			return false
@@ -112,7 +113,7 @@ func TestClientGroup(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	until(ctx, t, "all records are seen", func() bool { return seen.Load() >= 60 })
+	wait.For(t, "all records are seen", func() bool { return seen.Load() >= 60 })
 	for _, cl := range []*kgo.Client{a, b} {
 		if err := cl.CommitUncommittedOffsets(ctx); err != nil {
 			t.Errorf("commit: %v", err)
@@ -126,14 +127,14 @@ func TestClientGroup(t *testing.T) {
 		t.Errorf("delete a group with members: %v", err)
 	}
 	b.Close()
-	until(ctx, t, "the other takes over", func() bool {
+	wait.For(t, "the other takes over", func() bool {
 		gs, _ := admin.DescribeGroups(ctx, "g")
 		g := gs["g"]
 		return g.State == "Stable" && len(g.Members) == 1 && len(g.AssignedPartitions()["t"]) == 6
 	})
 	stop()
 	a.Close()
-	until(ctx, t, "the group is empty", func() bool {
+	wait.For(t, "the group is empty", func() bool {
 		gs, _ := admin.ListGroups(ctx)
 		return gs["g"].State == "Empty"
 	})
@@ -142,18 +143,6 @@ func TestClientGroup(t *testing.T) {
 	}
 	if gs, _ := admin.ListGroups(ctx); len(gs) != 0 {
 		t.Errorf("groups left: %v", gs)
-	}
-}
-
-// until polls ok until it returns true.
-func until(ctx context.Context, t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for !ok() {
-		select {
-		case <-ctx.Done():
-			t.Fatalf("timed out waiting until %s", what)
-		case <-time.After(5 * time.Millisecond):
-		}
 	}
 }
 

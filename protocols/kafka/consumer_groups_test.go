@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 )
 
@@ -134,7 +135,7 @@ func TestEndedEpochUnloadsGroups(t *testing.T) {
 		}
 		waiting := dial(t, addr)
 		correlation := waiting.send(joinRequest("g")) // until the first has joined again
-		until(testContext(t), t, "the second join is pending", func() bool { return s.groupSize("/", "g") == 2 })
+		wait.For(t, "the second join is pending", func() bool { return s.groupSize("/", "g") == 2 })
 		n.setEpoch(next)
 		resp := kmsg.NewPtrJoinGroupResponse()
 		resp.Version = 3

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/ports"
 )
 
 // sessionsPerLeader creates devices through each of three nodes, and reports how many each leads.
@@ -20,7 +20,7 @@ func sessionsPerLeader(o *options) error {
 		}
 		defer n.remove()
 		nodes[i] = n
-		if seeds[i], err = harness.FreeAddress(); err != nil {
+		if seeds[i], err = ports.Reserve(); err != nil {
 			return err
 		}
 	}

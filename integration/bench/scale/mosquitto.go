@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // withMosquitto is withNode for Mosquitto. It skips the scenario if that is not installed.
@@ -51,10 +52,11 @@ func (n *node) saveMosquitto() error {
 
 // await polls done for up to ten minutes.
 func await(what string, done func() bool) error {
-	for deadline := time.Now().Add(10 * time.Minute); !done(); time.Sleep(100 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			return errors.New("timed out waiting for " + what)
+	return wait.Poll(10*time.Minute, func() error {
+		if !done() {
+			time.Sleep(100 * time.Millisecond) // frequent polls would disturb the measurement
+			return errors.New("still waiting for " + what)
 		}
-	}
-	return nil
+		return nil
+	})
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/ports"
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/storage/objectstore"
 	"github.com/trivium-mq/trivium/storage/objectstore/s3"
@@ -42,8 +43,7 @@ type Server struct {
 func Start(t testing.TB) *Server {
 	t.Helper()
 	bin := minioBinary(t)
-	address, err := harness.FreeAddress()
-	harness.Must(t, err)
+	address := ports.Address(t)
 	for name, value := range map[string]string{"AWS_ACCESS_KEY_ID": AccessKey, "AWS_SECRET_ACCESS_KEY": SecretKey, "AWS_SESSION_TOKEN": "", "AWS_REGION": "us-east-1"} {
 		harness.Must(t, os.Setenv(name, value)) // t.Setenv would rule out parallel tests
 	}

@@ -2,13 +2,12 @@ package brokertest
 
 import (
 	"fmt"
-	"math/rand"
-	"net"
 	"testing"
 	"time"
 
 	"github.com/rs/zerolog"
 
+	"github.com/trivium-mq/trivium/integration/ports"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
@@ -43,26 +42,12 @@ func OpenPeer(t *testing.T, dir, id, address, join string) *Peer {
 // Stop stops the node.
 func (p *Peer) Stop(t *testing.T) { Close(t, p.Broker) }
 
-// FreePort returns an address outside the ephemeral port range, so no outgoing connection
-// takes it while its node is down.
-func FreePort(t *testing.T) string {
-	t.Helper()
-	for range 100 {
-		if l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", 10000+rand.Intn(22000))); err == nil {
-			defer l.Close()
-			return l.Addr().String()
-		}
-	}
-	t.Fatal("no free port")
-	return ""
-}
-
 // ThreePeers opens the three nodes of a cluster, on these directories and at these addresses.
 func ThreePeers(t *testing.T) (dirs, at []string, peers []*Peer) {
 	t.Helper()
 	first := ""
 	for i := range 3 {
-		dirs, at = append(dirs, t.TempDir()), append(at, FreePort(t))
+		dirs, at = append(dirs, t.TempDir()), append(at, ports.Address(t))
 		peers = append(peers, OpenPeer(t, dirs[i], fmt.Sprint(i+1), at[i], first))
 		first = at[0]
 	}

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
@@ -51,14 +53,12 @@ func waitForFlushes(t testing.TB, g *Replica) {
 
 // comesTrue reports whether ok returns true within a minute.
 func comesTrue(ok func() bool) bool {
-	tick := time.NewTicker(time.Millisecond)
-	defer tick.Stop()
-	for end := time.Now().Add(time.Minute); !ok(); <-tick.C {
-		if time.Now().After(end) {
-			return false
+	return wait.Poll(wait.Timeout, func() error {
+		if !ok() {
+			return errors.New("not yet")
 		}
-	}
-	return true
+		return nil
+	}) == nil
 }
 
 func take(t testing.TB, c *Consumer, n int) (list []uint64) {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/trivium-mq/trivium/integration/ports"
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/brokertest"
@@ -84,7 +85,7 @@ func TestRejoinAfterCorruption(t *testing.T) {
 // since its disk may be unmounted.
 func TestRejoinNotForAMissingLog(t *testing.T) {
 	slow.Skip(t)
-	dirs, at := []string{t.TempDir(), t.TempDir()}, []string{brokertest.FreePort(t), brokertest.FreePort(t)}
+	dirs, at := []string{t.TempDir(), t.TempDir()}, []string{ports.Address(t), ports.Address(t)}
 	a := brokertest.OpenPeer(t, dirs[0], "1", at[0], "")
 	b := brokertest.OpenPeer(t, dirs[1], "2", at[1], at[0])
 	b.Stop(t)

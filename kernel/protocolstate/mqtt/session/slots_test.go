@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trivium-mq/trivium/integration/ports"
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
@@ -16,7 +17,7 @@ import (
 
 // withGroups configures a cluster of one node with n data groups.
 func withGroups(t *testing.T, n int) func(*broker.Config) {
-	address := brokertest.FreePort(t)
+	address := ports.Address(t)
 	return func(c *broker.Config) {
 		c.Cluster.Listen = address
 		c.Cluster.DataGroups = n

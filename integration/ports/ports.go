@@ -1,4 +1,5 @@
-package harness
+// Package ports allocates the loopback ports of servers that tests start. Tests in any package may import it.
+package ports
 
 import (
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"strconv"
 	"sync"
 	"syscall"
+	"testing"
 )
 
 // Node ports are below the ephemeral range, so that outgoing connections cannot take
@@ -25,9 +27,19 @@ var reserved struct {
 	locks []*os.File
 }
 
-// FreeAddress returns a loopback address that no other test gets while this process
-// runs.
-func FreeAddress() (string, error) {
+// Address is Reserve for a test, which it ends on an error.
+func Address(t testing.TB) string {
+	t.Helper()
+	address, err := Reserve()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return address
+}
+
+// Reserve returns a loopback address, as host:port, that no other test gets while this process runs.
+// It is safe for concurrent use.
+func Reserve() (string, error) {
 	reserved.Lock()
 	defer reserved.Unlock()
 	dir := filepath.Join(os.TempDir(), fmt.Sprint("trivium-test-ports-", os.Getuid()))

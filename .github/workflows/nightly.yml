@@ -1,0 +1,42 @@
+name: Nightly
+
+on:
+  schedule:
+    - cron: "17 1 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  list:
+    runs-on: ubuntu-latest
+    outputs:
+      suites: ${{ steps.list.outputs.suites }}
+    steps:
+      - uses: actions/checkout@v5
+      - id: list
+        run: echo "suites=$(make -s long-suites | jq -cR 'split(" ")')" >>"$GITHUB_OUTPUT"
+
+  test-long:
+    needs: list
+    runs-on: ubuntu-latest
+    timeout-minutes: 300
+    strategy:
+      fail-fast: false
+      matrix:
+        suite: ${{ fromJSON(needs.list.outputs.suites) }}
+    # The suites expect root on Debian. The cluster tests create network namespaces.
+    container:
+      image: golang:1.26-bookworm
+      options: --privileged --init
+    env:
+      GOTOOLCHAIN: auto # the image may be older than the version in go.mod
+    steps:
+      - uses: actions/checkout@v5
+      - name: Install Node.js, Python and iproute2
+        run: apt-get update -qq && apt-get install -y -qq nodejs npm python3 iproute2 bzip2
+      - uses: mamba-org/setup-micromamba@v2 # installs RabbitMQ for the comparisons
+      - name: Let git read the checkout, which belongs to another user
+        run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: make clients test-long LONG_SUITES=${{ matrix.suite }}
