@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
@@ -108,7 +109,7 @@ func BenchmarkConsume(b *testing.B) {
 		}
 	}
 	l.call(1, &wire.BasicQos{PrefetchCount: window})
-	until(b, "the backlog", func() bool {
+	wait.For(b, "the backlog", func() bool {
 		m := l.call(1, &wire.QueueDeclare{Queue: q, Passive: true})
 		return m.(*wire.QueueDeclareOk).MessageCount == uint32(b.N)
 	})

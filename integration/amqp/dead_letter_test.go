@@ -7,6 +7,7 @@ import (
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // A headers exchange routes dead letters by their typed headers and death reason.
@@ -53,7 +54,7 @@ func TestDeadLetterByHash(t *testing.T) {
 				harness.PublishConfirmed(t, ch, x, key, amqp091.Publishing{})
 				harness.PublishConfirmed(t, ch, x+"in", key, amqp091.Publishing{})
 			}
-			until(t, "all messages", func() bool { return count(t, ch, a)+count(t, ch, b) == 2*messages })
+			wait.Equal(t, "all messages", 2*messages, func() int { return count(t, ch, a) + count(t, ch, b) })
 			want := count(t, ch, a)
 			if want == 0 || want == 2*messages {
 				t.Errorf("one queue has %d of %d", want, 2*messages)

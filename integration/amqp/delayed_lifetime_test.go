@@ -8,6 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 func TestDelayedMessagesEndWithTheirExchange(t *testing.T) {
@@ -32,7 +33,7 @@ func TestDelayedMessagesEndWithTheirExchange(t *testing.T) {
 		t.Errorf("first delivery from the new exchange = %q, want %q", d.Body, "new")
 	}
 	harness.Receive(t, autoAck(t, ch, otherQueue))
-	harness.Wait(t, harness.Timeout, "both messages are counted as discarded", func() bool { return b.Discards(t)["delayed_failed"] == 2 })
+	wait.Equal(t, "both messages are counted as discarded", 2, func() int { return b.Discards(t)["delayed_failed"] })
 }
 
 // retryQueue declares a queue whose dead letters return to it through a delayed exchange.
@@ -76,5 +77,5 @@ func TestDeadLetterCycleThroughDelayedExchangeEnds(t *testing.T) {
 	_, ch := b.DialAMQP(t)
 	must(t, ch.Confirm(false))
 	harness.PublishConfirmed(t, ch, "", retryQueue(t, ch, amqp.Table{"x-message-ttl": 0}), delayedBy(10, "job"))
-	harness.Wait(t, harness.Timeout, "the message is dropped as a cycle", func() bool { return b.Discards(t)["delayed_failed"] == 1 })
+	wait.Equal(t, "the message is dropped as a cycle", 1, func() int { return b.Discards(t)["delayed_failed"] })
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // The expected behavior is that of the rabbitmq_delayed_message_exchange plugin, except
@@ -161,7 +162,7 @@ func TestDelayedRouting(t *testing.T) {
 		x, _ := delayedQueue(t, ch, "direct", "bound", nil)
 		before := shared.Discards(t)["delayed_failed"]
 		must(t, ch.Publish(x, "unbound", false, false, delayedBy(10, "lost")))
-		until(t, "the discard is counted", func() bool { return shared.Discards(t)["delayed_failed"] > before })
+		wait.Above(t, "the discard is counted", before, func() int { return shared.Discards(t)["delayed_failed"] })
 	})
 }
 
@@ -306,7 +307,7 @@ func BenchmarkDelayed(b *testing.B) {
 	}
 	waiting, _, _ := node.Memory()
 	deliveries := autoAck(b, ch, q)
-	harness.Wait(b, time.Hour, "the first messages are due", func() bool { return time.Since(start).Milliseconds() >= int64(2*window) })
+	wait.AtLeast(wait.Within(b, time.Hour), "the first messages are due", int64(2*window), func() int64 { return time.Since(start).Milliseconds() })
 	if duplicates := receiveAll(b, deliveries, b.N); duplicates > 0 {
 		b.Errorf("got %d duplicates, want none", duplicates)
 	}

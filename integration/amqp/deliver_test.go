@@ -12,6 +12,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // Two consumers share 20,000 confirmed messages: each is settled once, and each
@@ -62,7 +63,7 @@ func TestSharedBacklog(t *testing.T) {
 	if len(seen) != total {
 		t.Errorf("%d different ones", len(seen))
 	}
-	until(t, "an empty queue", func() bool { return count(t, ch, q) == 0 })
+	wait.Equal(t, "an empty queue", 0, func() int { return count(t, ch, q) })
 }
 
 func fill(t *testing.T, ch *amqp091.Channel, q string, n int) {
@@ -101,7 +102,7 @@ func TestRequeueKeepsOrder(t *testing.T) {
 			harness.Receive(t, deliveries) // 4 takes its place
 			must(t, ch.Cancel("c", false))
 			must(t, back(c, ch, held[0], amqp091.Delivery{DeliveryTag: 5, Acknowledger: ch}))
-			until(t, "five to be ready", func() bool { return count(t, own, q) == 5 })
+			wait.Equal(t, "five to be ready", 5, func() int { return count(t, own, q) })
 			for _, want := range []byte{0, 2, 3, 4, 5} {
 				m, ok, err := own.Get(q, true)
 				if err != nil || !ok || m.Body[0] != want || m.Redelivered != (want != 5) {
@@ -139,10 +140,10 @@ func TestPrefetchIsPerConsumer(t *testing.T) {
 		must(t, err)
 		feeds = append(feeds, d)
 	}
-	until(t, "both to be full", func() bool { return count(t, ch, q) == 42 })
+	wait.Equal(t, "both to be full", 42, func() int { return count(t, ch, q) })
 	d := harness.Receive(t, feeds[0])
 	must(t, d.Ack(false))
-	until(t, "one more", func() bool { return count(t, ch, q) == 41 })
+	wait.Equal(t, "one more", 41, func() int { return count(t, ch, q) })
 }
 
 func TestCancelKeepsTheUnacked(t *testing.T) {

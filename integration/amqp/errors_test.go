@@ -9,6 +9,7 @@ import (
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // fixture holds the existing, exclusive and missing names that the table uses.
@@ -225,7 +226,7 @@ var refusals = []refusal{
 	}, code: 406, text: "queue '$q' in vhost '/' in use"},
 	{name: "queue not empty", do: func(w *fixture) error {
 		must(w.t, publishing(serverNamed, theQueue, amqp091.Publishing{})(w))
-		until(w.t, "a message", func() bool {
+		wait.For(w.t, "a message", func() bool {
 			q, err := w.ch.QueueDeclarePassive(w.queue, true, false, false, false, nil)
 			return err != nil || q.Messages > 0
 		})

@@ -10,6 +10,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // queueExists checks on a separate connection. The check counts as use of the queue.
@@ -28,11 +29,11 @@ func queueExists(t testing.TB, queue string) bool {
 func waitExpired(t testing.TB, ch *amqp091.Channel, queue string) {
 	t.Helper()
 	back := ch.NotifyReturn(make(chan amqp091.Return, 1000))
-	until(t, queue+" is gone", func() bool {
+	wait.Above(t, queue+" is gone", 0, func() int {
 		c, err := ch.PublishWithDeferredConfirm("", queue, true, false, amqp091.Publishing{})
 		must(t, err)
 		c.Wait() // false: it went just then
-		return len(back) > 0
+		return len(back)
 	})
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/ports"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/node"
 	front "github.com/trivium-mq/trivium/protocols/amqp"
@@ -92,8 +93,8 @@ func (s *failoverNode) Lead() { s.move("1") }
 
 func (s *failoverNode) move(to string) {
 	s.t.Helper()
-	harness.Wait(s.t, harness.Timeout, "node "+to+" leads", func() bool {
-		return s.Broker.Node.Cluster.Move(context.Background(), harness.HomeGroup, to) == nil
+	wait.NoError(s.t, "node "+to+" leads", func() error {
+		return s.Broker.Node.Cluster.Move(context.Background(), harness.HomeGroup, to)
 	})
 }
 
@@ -102,9 +103,9 @@ func (s *failoverNode) LoseQuorum() {
 	s.t.Helper()
 	s.close(s.peer)
 	s.peer = nil
-	harness.Wait(s.t, harness.Timeout, "the data group has no leader", func() bool {
+	wait.Equal(s.t, "the data group has no leader", "", func() string {
 		leader, _ := s.Broker.Node.Leader(harness.HomeGroup)
-		return leader == ""
+		return leader
 	})
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // A header frame cannot be split, but deliveries must still respect the client's
@@ -25,7 +26,7 @@ func TestHeadersLargerThanFrames(t *testing.T) {
 	must(t, ch.PublishWithContext(t.Context(), "", q, false, false, amqp091.Publishing{
 		Body: []byte("amqp"), MessageId: "m", Headers: args{"a": int32(1), "big": string(big[:100_000])},
 	}))
-	until(t, "the messages", func() bool { return count(t, ch, q) == 3 })
+	wait.Equal(t, "the messages", 3, func() int { return count(t, ch, q) })
 	for _, frameMax := range []int{131072, 4096} {
 		c, err := amqp091.DialConfig("amqp://guest:guest@"+shared.AMQP+"/", amqp091.Config{FrameSize: frameMax})
 		must(t, err)

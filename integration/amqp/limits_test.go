@@ -9,6 +9,7 @@ import (
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 func confirming(t testing.TB) *amqp091.Channel {
@@ -30,7 +31,7 @@ func limitedQueue(t testing.TB, ch *amqp091.Channel, args amqp091.Table) string 
 func getSoon(t testing.TB, ch *amqp091.Channel, queue string) amqp091.Delivery {
 	t.Helper()
 	var d amqp091.Delivery
-	until(t, "a message in "+queue, func() bool {
+	wait.For(t, "a message in "+queue, func() bool {
 		var ok bool
 		var err error
 		d, ok, err = ch.Get(queue, true)
@@ -68,7 +69,7 @@ func TestDeadLetterHops(t *testing.T) {
 		Headers: amqp091.Table{"k": int32(1), "s": "x", "x-death": "forged", "x-first-death-queue": "forged"},
 	})
 	var first amqp091.Delivery
-	until(t, "the expired message", func() bool {
+	wait.For(t, "the expired message", func() bool {
 		var ok bool
 		var err error
 		first, ok, err = ch.Get(b, false)
@@ -103,22 +104,22 @@ func TestDeadLetterCycle(t *testing.T) {
 	ch := confirming(t)
 	q := limitedQueue(t, ch, amqp091.Table{"x-message-ttl": int32(30), "x-dead-letter-exchange": ""})
 	harness.PublishConfirmed(t, ch, "", q, amqp091.Publishing{Body: []byte("round")})
-	until(t, "its end", func() bool { return count(t, ch, q) == 0 })
+	wait.Equal(t, "its end", 0, func() int { return count(t, ch, q) })
 	later := limitedQueue(t, ch, amqp091.Table{"x-message-ttl": int32(150)})
 	harness.PublishConfirmed(t, ch, "", later, amqp091.Publishing{})
-	until(t, "the time in which it would have come back", func() bool { return count(t, ch, later) == 0 })
+	wait.Equal(t, "the time in which it would have come back", 0, func() int { return count(t, ch, later) })
 	if n := count(t, ch, q); n != 0 {
 		t.Errorf("queue has %d messages, want 0", n)
 	}
-	wait, work := name("wait"), name("work")
-	_, err := ch.QueueDeclare(work, true, false, false, false, amqp091.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": wait})
+	retry, work := name("wait"), name("work")
+	_, err := ch.QueueDeclare(work, true, false, false, false, amqp091.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": retry})
 	must(t, err)
-	_, err = ch.QueueDeclare(wait, true, false, false, false, amqp091.Table{"x-message-ttl": int32(20), "x-dead-letter-exchange": "", "x-dead-letter-routing-key": work})
+	_, err = ch.QueueDeclare(retry, true, false, false, false, amqp091.Table{"x-message-ttl": int32(20), "x-dead-letter-exchange": "", "x-dead-letter-routing-key": work})
 	must(t, err)
 	harness.PublishConfirmed(t, ch, "", work, amqp091.Publishing{Body: []byte("again")})
 	for round := range 4 {
 		var d amqp091.Delivery
-		until(t, "the message again", func() bool {
+		wait.For(t, "the message again", func() bool {
 			var ok bool
 			d, ok, err = ch.Get(work, false)
 			must(t, err)
@@ -126,7 +127,7 @@ func TestDeadLetterCycle(t *testing.T) {
 		})
 		want := ""
 		if round > 0 {
-			want = fmt.Sprintf("%s expired %d  [%s];%s rejected %d  [%s];", wait, round, wait, work, round, work)
+			want = fmt.Sprintf("%s expired %d  [%s];%s rejected %d  [%s];", retry, round, retry, work, round, work)
 		}
 		if got := deaths(d); got != want {
 			t.Fatalf("round %d: %q, want %q", round, got, want)
@@ -216,7 +217,7 @@ func TestTimeToLive(t *testing.T) {
 	if count(t, ch, q) != 1 && time.Since(begin) < 190*time.Millisecond {
 		t.Error("message expired before its TTL")
 	}
-	until(t, "its end", func() bool { return count(t, ch, q) == 0 })
+	wait.Equal(t, "its end", 0, func() int { return count(t, ch, q) })
 	if d := time.Since(begin); d < 190*time.Millisecond {
 		t.Errorf("message expired after %v, want 200ms", d)
 	}

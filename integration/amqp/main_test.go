@@ -42,12 +42,6 @@ var (
 	confirmed = harness.PublishConfirmed
 )
 
-// until polls until the condition holds.
-func until(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	harness.Wait(t, harness.Timeout, what, ok)
-}
-
 // newChannel is a channel on a connection of its own.
 func newChannel(t testing.TB) *amqp091.Channel {
 	t.Helper()

@@ -8,6 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 func receiveN(t *testing.T, deliveries <-chan amqp091.Delivery, n int) (last amqp091.Delivery) {
@@ -102,7 +103,7 @@ func TestPyAMQPPrefetchIsPerConsumer(t *testing.T) {
 		harness.Receive(t, consumers[i])
 		wantReady(t, "prefetch lowered to 4", ch, q, 4)
 	}
-	until(t, "the HTTP API lists the new prefetch", func() bool {
+	wait.For(t, "the HTTP API lists the new prefetch", func() bool {
 		var listed []struct {
 			Prefetch int `json:"prefetch_count"`
 			Queue    struct{ Name string }

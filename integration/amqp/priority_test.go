@@ -6,6 +6,7 @@ import (
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // testQueue is a durable queue with a confirming channel. Message bodies are single letters.
@@ -61,10 +62,10 @@ func (q *testQueue) get(want string) amqp091.Delivery {
 
 func (q *testQueue) awaitReady(n int) {
 	q.t.Helper()
-	until(q.t, "the queue has the expected length", func() bool {
+	wait.Equal(q.t, "the queue has the expected length", n, func() int {
 		info, err := q.ch.QueueDeclarePassive(q.name, true, false, false, false, nil)
 		must(q.t, err)
-		return info.Messages == n
+		return info.Messages
 	})
 }
 

@@ -7,6 +7,7 @@ import (
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 func TestServerNamedQueue(t *testing.T) {
@@ -18,7 +19,7 @@ func TestServerNamedQueue(t *testing.T) {
 	}
 	must(t, ch.QueueBind("", "", "amq.direct", false, nil)) // "" is the queue declared last, as key too
 	send(t, ch, "amq.direct", q.Name, "a")
-	until(t, "the message", func() bool { return count(t, ch, q.Name) == 1 })
+	wait.Equal(t, "the message", 1, func() int { return count(t, ch, q.Name) })
 	must(t, ch.QueueUnbind("", "", "amq.direct", nil))
 	send(t, ch, "amq.direct", q.Name, "b")
 	if n := count(t, ch, q.Name); n != 1 {
@@ -88,7 +89,7 @@ func TestExclusiveQueue(t *testing.T) {
 		t.Errorf("exclusive queue was deleted with its channel: %v", err)
 	}
 	must(t, c.Close())
-	until(t, "the end of the queue", func() bool { return gone(t, other, n) })
+	wait.For(t, "the end of the queue", func() bool { return gone(t, other, n) })
 }
 
 func TestAutoDelete(t *testing.T) {
@@ -106,13 +107,13 @@ func TestAutoDelete(t *testing.T) {
 		_, err = ch.Consume(n, tag, false, false, false, false, nil)
 		must(t, err)
 	}
-	until(t, "the delivery", func() bool { return count(t, ch, n) == 0 }) // never acked
+	wait.Equal(t, "the delivery", 0, func() int { return count(t, ch, n) }) // never acked
 	must(t, ch.Cancel("one", false))
 	if gone(t, c, n) {
 		t.Fatal("auto-delete queue was deleted while it had a consumer")
 	}
 	must(t, ch.Cancel("two", false))
-	until(t, "the end of the queue", func() bool { return gone(t, c, n) })
+	wait.For(t, "the end of the queue", func() bool { return gone(t, c, n) })
 	must(t, ch.Cancel("none", false)) // round trip to receive all earlier frames
 	select {
 	case tag := <-cancels:
@@ -155,7 +156,7 @@ func TestCountsOfReadyAndConsumers(t *testing.T) {
 	}
 	must(t, ch.Cancel("c", false))
 	must(t, recoverAll(ch, true))
-	until(t, "both to be ready", func() bool { return count(t, ch, q) == 2 })
+	wait.Equal(t, "both to be ready", 2, func() int { return count(t, ch, q) })
 	if n, err := ch.QueueDelete(q, false, false, false); n != 2 || err != nil {
 		t.Errorf("deleted with %d, %v", n, err)
 	}

@@ -9,6 +9,7 @@ import (
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 const replyTo = "amq.rabbitmq.reply-to"
@@ -86,7 +87,7 @@ func TestReplyTo(t *testing.T) {
 					t.Errorf("deleting a reply queue was not a no-op: %v", err)
 				}
 				must(t, end(ch, tag))
-				until(t, "the end of the reply queue", func() bool { return !listens(t, name) })
+				wait.For(t, "the end of the reply queue", func() bool { return !listens(t, name) })
 				if !returned(t, server, name) {
 					t.Error("reply without a consumer was not returned")
 				}

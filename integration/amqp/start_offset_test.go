@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // A new share group starts at its declared offset and sees records that the queue has
@@ -127,7 +128,7 @@ func TestRetentionBytes(t *testing.T) {
 	}
 	// A group that begins with the first message holds them all: it is made afterwards.
 	log := kadm.NewClient(shared.DialKafka(t))
-	until(t, "the old ones go", func() bool {
+	wait.For(t, "the old ones go", func() bool {
 		starts, err := log.ListStartOffsets(t.Context(), q)
 		must(t, err)
 		start, ok := starts.Lookup(q, 0)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // No confirmed message is lost when consumer connections drop repeatedly during
@@ -43,10 +44,10 @@ func TestConnectionsCut(t *testing.T) {
 			t.Fatal("not confirmed")
 		}
 	}
-	until(t, "every message to be acked", func() bool {
+	wait.Equal(t, "every message to be acked", total, func() int {
 		mu.Lock()
 		defer mu.Unlock()
-		return len(acked) == total
+		return len(acked)
 	})
 	cancel()
 	all.Wait()
@@ -107,7 +108,7 @@ func TestShutdownOfStuckClients(t *testing.T) {
 	}
 	l := leanDial(t, b.AMQP)
 	l.call(1, consumeAll("q")) // and no byte is read any more
-	until(t, "deliveries", func() bool { return count(t, ch, "q") < 200 })
+	wait.For(t, "deliveries", func() bool { return count(t, ch, "q") < 200 })
 	began := time.Now()
 	if code := b.Stop(); code != 0 {
 		t.Errorf("exit code %d", code)

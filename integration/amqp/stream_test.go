@@ -13,6 +13,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // newStream declares a stream and puts the channel in confirm mode.
@@ -99,7 +100,7 @@ func TestStreamOffsetBeyondEndWaits(t *testing.T) {
 func nextSecond(t *testing.T) time.Time {
 	t.Helper()
 	at := time.Now().Truncate(time.Second).Add(time.Second)
-	until(t, "the next second", func() bool { return time.Since(at) > 10*time.Millisecond })
+	wait.Above(t, "the next second", 10*time.Millisecond, func() time.Duration { return time.Since(at) })
 	return at
 }
 
@@ -277,7 +278,7 @@ func TestStreamRetention(t *testing.T) {
 			if tc.policy != "" {
 				shared.API().Must(t, http.MethodPut, "policies/%2F/"+q, `{"pattern":"^`+q+`$","apply-to":"streams","definition":`+tc.policy+`}`)
 			}
-			until(t, "retention to delete the oldest messages", func() bool { return count(t, ch, q) <= tc.keeps })
+			wait.For(t, "retention to delete the oldest messages", func() bool { return count(t, ch, q) <= tc.keeps })
 			first := int64(10 - count(t, ch, q))
 			deliveries := consumeWith(t, ch, q, 1, args{"x-stream-offset": "first"})
 			publishEach(t, ch, q, "n")

@@ -6,6 +6,7 @@ import (
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 func txChannel(t *testing.T, c *amqp091.Connection) *amqp091.Channel {
@@ -102,7 +103,7 @@ func TestTxErrors(t *testing.T) {
 	_, err := ch.QueueDeclare(full, true, false, false, false, args{"x-max-length": 0, "x-overflow": "reject-publish"})
 	must(t, err)
 	send(t, ch, "", q, "in")
-	until(t, "the message", func() bool { return count(t, ch, q) == 1 })
+	wait.Equal(t, "the message", 1, func() int { return count(t, ch, q) })
 	tx = txChannel(t, c)
 	d, _, err := tx.Get(q, false)
 	must(t, err)

@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/control/users"
@@ -231,7 +232,7 @@ func TestDeadLettersKeepGrantUntilRevocation(t *testing.T) {
 	must(t, n.RevokeIdentity(soon(t), "ext:idp:app"))
 	must(t, n.RestoreIdentity(soon(t), "ext:idp:app"))
 	must(t, ch.Publish("", "q", false, false, amqp.Publishing{}))
-	harness.Wait(t, harness.Timeout, "the dead letter to be kept", func() bool { return n.DeadLetters.Denied() > 0 })
+	wait.Above(t, "the dead letter to be kept", 0, func() uint64 { return n.DeadLetters.Denied() })
 }
 
 func TestTransactionOfExternalIdentityReachesMQTT(t *testing.T) {

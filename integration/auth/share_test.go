@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // A Kafka share consumer needs read permission on the group ID, on the group's queue name
@@ -86,7 +87,7 @@ func TestShareGroupPermissions(t *testing.T) {
 	}
 	n.grant(t, "/", "u", "", "", `^(g|t)$`)
 	epoch := int32(0)
-	harness.Wait(t, harness.Timeout, "the open session is refused", func() bool {
+	wait.For(t, "the open session is refused", func() bool {
 		epoch++
 		return fetch(epoch) == kerr.TopicAuthorizationFailed.Code
 	})

@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 )
 
@@ -41,7 +42,7 @@ func (n *node) round(t *testing.T, tenant, user string) {
 	}
 	_, err = m.Publish(soon(t), &paho.Publish{Topic: "a/b", QoS: 2, Retain: true, Payload: []byte("at " + tenant)})
 	must(t, err)
-	harness.Wait(t, harness.Timeout, "the message", func() bool {
+	wait.For(t, "the message", func() bool {
 		d, ok, err := ch.Get("bound", true)
 		must(t, err)
 		if ok && string(d.Body) != "at "+tenant {

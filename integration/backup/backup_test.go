@@ -8,6 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // A backup taken under load restores to a working node with all previously confirmed
@@ -122,7 +123,7 @@ func TestBackupInterrupted(t *testing.T) {
 		dir = filepath.Join(t.TempDir(), "backup")
 		cmd := command(t, "backup", "--url", "http://"+b.HTTP, "--to", dir, "--rate", "4KiB")
 		must(t, cmd.Start())
-		harness.Wait(t, harness.Timeout, "the backup begins", func() bool {
+		wait.For(t, "the backup begins", func() bool {
 			list, err := os.ReadDir(filepath.Join(dir, "wal"))
 			return err == nil && len(list) > 0
 		})
@@ -133,7 +134,7 @@ func TestBackupInterrupted(t *testing.T) {
 	}
 	dir, gone := begin()
 	gone()
-	harness.Wait(t, harness.Timeout, "nothing is left of it", func() bool {
+	wait.For(t, "nothing is left of it", func() bool {
 		list, err := os.ReadDir(dir)
 		return err == nil && len(list) == 0
 	})

@@ -13,6 +13,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/harness/s3server"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/storage/objectstore"
 )
 
@@ -77,7 +78,7 @@ func TestClusterIsRestoredFromTheBucket(t *testing.T) {
 		awaitEvicted(t, n.Addresses)
 	}
 	var last written
-	harness.Wait(t, 6*harness.Timeout, "a backup by another node reuses the stored messages", func() bool { // segments may be merged between two
+	wait.For(wait.Within(t, 6*harness.Timeout), "a backup by another node reuses the stored messages", func() bool { // segments may be merged between two
 		last = backUpToBucket(t, nodes[2].HTTP)
 		return last.Bytes-last.Stored >= load.confirmed().amqp*filler
 	})
@@ -130,7 +131,7 @@ type backupStatus struct {
 
 func awaitStatus(t *testing.T, n *harness.Node, what string, ok func(backupStatus) bool) (s backupStatus) {
 	t.Helper()
-	harness.Wait(t, 6*harness.Timeout, what, func() bool {
+	wait.For(wait.Within(t, 6*harness.Timeout), what, func() bool {
 		s = backupStatus{}
 		return n.Get("/api/backup/status", &s) == nil && ok(s)
 	})
@@ -153,7 +154,7 @@ func TestScheduleSurvivesFailures(t *testing.T) {
 	slowBackup := command(t, "backup", "--url", "http://"+victim.HTTP, "--bucket", "--rate", "16KiB")
 	must(t, slowBackup.Start())
 	awaitStatus(t, survivor, "the backup runs", func(s backupStatus) bool { return s.Running != nil })
-	harness.Wait(t, 3*harness.Timeout, "the backup has stored a file", func() bool { return len(objects(t, s3.Store(), "")) > 0 })
+	wait.Above(t, "the backup has stored a file", 0, func() int { return len(objects(t, s3.Store(), "")) })
 	url := "http://" + survivor.HTTP
 	expectOutput(t, 1, []string{"backup", "--url", url, "--bucket"}, "node 1 is writing another backup")
 	victim.Kill()

@@ -10,6 +10,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 func TestBackupOverHTTP(t *testing.T) {
@@ -41,9 +42,9 @@ func TestBackupOverHTTP(t *testing.T) {
 	must(t, os.Remove(archive))
 	cmd := command(t, append(download, "--rate", "1KiB")...)
 	must(t, cmd.Start())
-	harness.Wait(t, 3*harness.Timeout, "the backup begins", func() bool {
+	wait.NoError(t, "the backup begins", func() error {
 		_, err := os.Stat(filepath.Join(b.Dir, "backup.tmp"))
-		return err == nil
+		return err
 	})
 	b.Kill()
 	if err := cmd.Wait(); err == nil || len(filesOf(t, dir)) > 0 {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel/node/backup"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
@@ -39,23 +40,23 @@ func TestRestoredCopyLeavesTheRemoteQueueOfAShovelAlone(t *testing.T) {
 	harness.Declare(t, ch, "orders")
 	shovel(production, "set", "pull", "src-uri=amqp://guest:guest@"+source.AMQP, "src-queue=orders", "dest-queue=orders")
 	shovel(production, "set", "local", "src-queue=a", "dest-queue=b")
-	harness.Wait(t, harness.Timeout, "the shovel consumes", func() bool { return queueOf(t, source, "orders").Consumers == 1 })
+	wait.Equal(t, "the shovel consumes", 1, func() int { return queueOf(t, source, "orders").Consumers })
 
 	dir := t.TempDir()
 	expectOutput(t, 0, []string{"restore", "--from", backupOf(t, production.HTTP), "--data", dir}, "trivium shovel start --tenant '/' -- 'pull'")
 	drill := harness.Start(t, "--data", dir)
-	harness.Wait(t, harness.Timeout, "the local shovel runs", func() bool { return strings.Contains(shovel(drill, "describe", "local"), "running") })
+	wait.Contains(t, "the local shovel runs", "running", func() string { return shovel(drill, "describe", "local") })
 	if got := shovel(drill, "describe", "pull"); !strings.Contains(got, "stopped") {
 		t.Errorf("the restored shovel is %q, want it stopped", got)
 	}
 	for range 100 {
 		harness.PublishConfirmed(t, ch, "", "orders", amqp.Publishing{})
 	}
-	harness.Wait(t, harness.Timeout, "all messages are in production", func() bool { return queueOf(t, production, "orders").Messages == 100 })
+	wait.Equal(t, "all messages are in production", 100, func() int { return queueOf(t, production, "orders").Messages })
 	production.Stop()
 	harness.PublishConfirmed(t, ch, "", "orders", amqp.Publishing{})
 	shovel(drill, "start", "--tenant", "/", "--", "pull")
-	harness.Wait(t, harness.Timeout, "the started shovel moves a message", func() bool { return queueOf(t, drill, "orders").Messages > 0 })
+	wait.Above(t, "the started shovel moves a message", 0, func() int { return queueOf(t, drill, "orders").Messages })
 }
 
 func TestRestoreAsRootKeepsTheOwnerOfTheDirectory(t *testing.T) {
@@ -118,7 +119,7 @@ func TestRestoreOfAnOldBackupDeletesNothing(t *testing.T) {
 		start := time.Now()
 		if dir := backUpBeforeExpiry(t, age, flags); time.Since(start) < age {
 			from = dir
-			harness.Wait(t, 3*age, "the backup is older than the limits", func() bool { return time.Since(start) > 2*age })
+			wait.Above(wait.Within(t, 3*age), "the backup is older than the limits", 2*age, func() time.Duration { return time.Since(start) })
 		}
 	}
 	// The restore ends in the future, so the messages have not aged however slow the rest is.
@@ -129,7 +130,7 @@ func TestRestoreOfAnOldBackupDeletesNothing(t *testing.T) {
 	_, ch := b.DialAMQP(t)
 	_, err = ch.QueueDeclare("new", true, false, false, false, amqp.Table{"x-expires": 2500}) // the other rules are applied every second
 	must(t, err)
-	harness.Wait(t, harness.Timeout, "a new queue expires", func() bool { return b.API().Status(t, "GET", "queues/%2F/new") == 404 })
+	wait.Equal(t, "a new queue expires", 404, func() int { return b.API().Status(t, "GET", "queues/%2F/new") })
 	for _, name := range []string{"ttl", "expiration", "stream", "expires", "auto-delete"} {
 		if got := queueOf(t, b, name).Messages; got != 1 {
 			t.Errorf("queue %s has %d messages, want 1", name, got)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // point is a backup and what was confirmed before it began.
@@ -100,7 +101,7 @@ func TestForceNewClusterDuringASplit(t *testing.T) {
 	}
 }
 
-// awaitFile returns within a millisecond after a file appears, which is sooner than harness.Wait.
+// awaitFile returns within a millisecond after a file appears, which is sooner than wait.For.
 func awaitFile(t *testing.T, name string) {
 	t.Helper()
 	tick, timeout := time.Tick(time.Millisecond), time.After(3*harness.Timeout)
@@ -129,7 +130,7 @@ func TestBackupAfterADeletedGroup(t *testing.T) {
 	c.shutdown()
 	_, err = ch.QueueDelete("brief", false, false, false)
 	must(t, err)
-	harness.Wait(t, 12*harness.Timeout, fmt.Sprint("the deletion of data group ", deleted), func() bool {
+	wait.For(wait.Within(t, 12*harness.Timeout), fmt.Sprint("the deletion of data group ", deleted), func() bool {
 		s, err := first.Status()
 		return err == nil && !slices.ContainsFunc(s.Groups, func(g harness.StatusGroup) bool { return g.Group == deleted && g.Ready })
 	})

@@ -7,6 +7,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/harness/s3server"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // tiered returns the flags of a node that keeps its segments only in the bucket.
@@ -22,7 +23,7 @@ var (
 // awaitEvicted waits until a node's segments are only in the bucket.
 func awaitEvicted(t *testing.T, at harness.Addresses) {
 	t.Helper()
-	harness.Wait(t, 6*harness.Timeout, "the segments are only in the bucket", func() bool {
+	wait.For(wait.Within(t, 6*harness.Timeout), "the segments are only in the bucket", func() bool {
 		metrics := at.Metrics(t)
 		return hasRemoteBytes.MatchString(metrics) && !hasLocalBytes.MatchString(metrics)
 	})

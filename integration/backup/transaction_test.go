@@ -14,6 +14,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/ports"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 var leadsDataGroup = regexp.MustCompile(`(?m)^trivium_raft_leader\{data_group="[1-9]"\} 1$`)
@@ -27,8 +28,8 @@ func TestBackupHasWholeTransactions(t *testing.T) {
 	peers, err := ports.Reserve()
 	must(t, err)
 	b := harness.Start(t, "--cluster", peers, "--cluster-data-groups", "3")
-	harness.Wait(t, 3*harness.Timeout, "three data groups have a leader", func() bool {
-		return len(leadsDataGroup.FindAllString(b.Metrics(t), -1)) == partitions
+	wait.Equal(t, "three data groups have a leader", partitions, func() int {
+		return len(leadsDataGroup.FindAllString(b.Metrics(t), -1))
 	})
 	admin := kadm.NewClient(b.DialKafka(t))
 	for _, name := range []string{topic, "bulk"} {
@@ -78,7 +79,7 @@ func TestBackupHasWholeTransactions(t *testing.T) {
 		}
 		must(t, bulk.ProduceSync(t.Context(), records...).FirstErr())
 		target := commits.Load() + 2*producers
-		harness.Wait(t, 3*harness.Timeout, "transactions commit", func() bool { return commits.Load() >= target })
+		wait.AtLeast(t, "transactions commit", target, func() int64 { return commits.Load() })
 		backups = append(backups, backupOf(t, b.HTTP))
 	}
 	stop.Store(true)

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // Resource names used by the workload.
@@ -129,7 +130,7 @@ func (c *workload) confirmed() counts { return counts{c.amqp.Load(), c.mqtt.Load
 func (c *workload) reach(t *testing.T, more int64) counts {
 	t.Helper()
 	was := c.confirmed()
-	harness.Wait(t, 3*harness.Timeout, "messages are confirmed", func() bool {
+	wait.For(t, "messages are confirmed", func() bool {
 		now := c.confirmed()
 		return now.amqp >= was.amqp+more && now.mqtt >= was.mqtt+more && now.kafka >= was.kafka+more
 	})

@@ -15,6 +15,7 @@ import (
 
 	"github.com/trivium-mq/trivium/cmd/trivium/bench"
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 var (
@@ -43,7 +44,7 @@ func rabbitMQTargets(b *testing.B, nodes int) (targets []target) {
 		b.Skip("-rabbitmq does not name an installation")
 	}
 	c := harness.StartRabbitMQCluster(b, harness.RabbitMQConfig{Prefix: *rabbitMQ, Nodes: nodes, MQTT: true})
-	harness.Wait(b, recoveryLimit, "RabbitMQ has all nodes and a leader", func() bool { return c.MetadataLeader() >= 0 })
+	wait.AtLeast(wait.Within(b, recoveryLimit), "RabbitMQ has all nodes and a leader", 0, func() int { return c.MetadataLeader() })
 	for _, n := range c.Nodes {
 		targets = append(targets, target{"RabbitMQ", n.Addresses, &n.Process, []string{"--user", "guest", "--password", "guest"}})
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/ledger"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 const (
@@ -217,9 +218,9 @@ func startRabbitMQ(b *testing.B) *failingCluster {
 	}
 	c.prepare = func(b *testing.B, controller bool) (victim int) {
 		leader := -1
-		harness.Wait(b, recoveryLimit, "RabbitMQ has three nodes and a leader", func() bool {
+		wait.AtLeast(wait.Within(b, recoveryLimit), "RabbitMQ has three nodes and a leader", 0, func() int {
 			leader = cluster.MetadataLeader()
-			return leader >= 0
+			return leader
 		})
 		if controller {
 			return leader

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // The figures in the output of Kafka's tools. Each expression captures the count and the rate, or the mean latency.
@@ -63,7 +64,7 @@ func (l *kafkaLoad) createTopic(b *testing.B, name string, partitions int, confi
 		return false
 	}
 	harness.Must(b, err)
-	harness.Wait(b, recoveryLimit, "all partitions of "+name+" have leaders", func() bool {
+	wait.For(wait.Within(b, recoveryLimit), "all partitions of "+name+" have leaders", func() bool {
 		ends, err := l.admin.ListEndOffsets(b.Context(), name)
 		return err == nil && ends.Error() == nil && len(ends[name]) == partitions
 	})

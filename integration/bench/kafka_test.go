@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 var (
@@ -154,9 +155,9 @@ func startTriviumSystem(b *testing.B, name, bin string, nodes int) *kafkaSystem 
 func (s *kafkaSystem) connect(b *testing.B, at harness.Addresses, began time.Time) {
 	client := at.DialKafka(b, kgo.MetadataMinAge(50*time.Millisecond), kgo.UnknownTopicRetries(-1))
 	s.bootstrap, s.admin, s.request = at.Kafka, kadm.NewClient(client), client
-	harness.Wait(b, recoveryLimit, s.name+" creates a topic", func() bool {
+	wait.NoError(wait.Within(b, recoveryLimit), s.name+" creates a topic", func() error {
 		_, err := s.admin.CreateTopic(b.Context(), 1, int16(len(s.processes)), nil, "first")
-		return err == nil
+		return err
 	})
 	harness.Must(b, client.ProduceSync(b.Context(), &kgo.Record{Topic: "first"}).FirstErr())
 	s.startup = time.Since(began)

@@ -11,6 +11,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // BenchmarkNonDurableBacklog fills a non-durable and an exclusive queue of one node with 2 GiB
@@ -140,7 +141,7 @@ func transientRate(b *testing.B, at harness.Addresses) float64 {
 			harness.Must(b, ch.Publish("", queue, false, false, message))
 		}
 	}
-	harness.Wait(b, harness.Timeout, "the last deliveries", func() bool { return len(batches) == 0 })
+	wait.Equal(b, "the last deliveries", 0, func() int { return len(batches) })
 	return float64(sent) / time.Since(start).Seconds()
 }
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
@@ -26,7 +27,7 @@ func TestAbandonedConnect(t *testing.T) {
 	h.has("work/early/2", 1)
 
 	harness.Must(t, hangs.Pause())
-	harness.Wait(t, recoveryTimeout, "the node is missed", func() bool {
+	wait.For(wait.Within(t, recoveryTimeout), "the node is missed", func() bool {
 		s, err := serves.Status()
 		return err == nil && s.Nodes[hangs.ID-1].State == "unreachable"
 	})

@@ -9,6 +9,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // These tests reproduce anomalies that Jepsen found in other systems.
@@ -117,7 +118,7 @@ func TestDeclareIsSeenEverywhere(t *testing.T) {
 			harness.Must(t, err)
 		}
 		harness.Must(t, conns[(i+1)%3].ch.Publish("amq.topic", name, true, false, amqp.Publishing{Body: []byte(name)}))
-		harness.Wait(t, harness.Timeout, "the message is there", func() bool {
+		wait.For(t, "the message is there", func() bool {
 			d, ok, err := conns[(i+2)%3].ch.Get(name, true)
 			harness.Must(t, err)
 			return ok && string(d.Body) == name
@@ -164,7 +165,7 @@ func TestPoisonAcrossNodes(t *testing.T) {
 	conn, err = dialAMQP(a.follower())
 	harness.Must(t, err)
 	defer conn.close()
-	harness.Wait(t, harness.Timeout, "the dead letter", func() bool {
+	wait.For(t, "the dead letter", func() bool {
 		d, ok, err := conn.ch.Get("dead", true)
 		harness.Must(t, err)
 		return ok && string(d.Body) == "bad"

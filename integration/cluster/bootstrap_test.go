@@ -10,6 +10,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // A wiped bootstrap node does not create a second cluster, and can rejoin after being
@@ -36,7 +37,7 @@ func TestWipedBootstrapNode(t *testing.T) {
 func TestReadyClusterSurvivesBootstrapNode(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
 	ready := func(n *harness.Node) {
-		harness.Wait(t, recoveryTimeout, "the node is ready", func() bool { return n.Get("/health/ready", nil) == nil })
+		wait.NoError(wait.Within(t, recoveryTimeout), "the node is ready", func() error { return n.Get("/health/ready", nil) })
 	}
 	for _, n := range c.Nodes {
 		ready(n)
@@ -45,7 +46,7 @@ func TestReadyClusterSurvivesBootstrapNode(t *testing.T) {
 	confirmed(t, c.Nodes[1:], time.Now())
 	fourth := c.Add()
 	ready(fourth)
-	harness.Wait(t, recoveryTimeout, "/health says the same", func() bool { return fourth.Get("/health", nil) == nil })
+	wait.NoError(wait.Within(t, recoveryTimeout), "/health says the same", func() error { return fourth.Get("/health", nil) })
 }
 
 // Two nodes that lost their disks wait while the survivor is stopped and recovered, as the recovery
@@ -77,7 +78,7 @@ func TestEmptyNodesWaitForTheSurvivor(t *testing.T) {
 		}()
 	}
 	for _, n := range empty {
-		harness.Wait(t, recoveryTimeout, "the empty node has met the survivor", func() bool {
+		wait.For(wait.Within(t, recoveryTimeout), "the empty node has met the survivor", func() bool {
 			log, _ := os.ReadFile(n.Logs) // it may not exist yet
 			return strings.Contains(string(log), "has met a member") || strings.Contains(string(log), "is a member with another data directory")
 		})

@@ -8,6 +8,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // Message TTLs are unaffected by one-hour clock steps on the leader, also across leader
@@ -38,7 +39,7 @@ func TestClockJumps(t *testing.T) {
 		harness.PublishConfirmed(t, c.ch, "", "own", amqp.Publishing{DeliveryMode: amqp.Persistent, Expiration: "600000"})
 		harness.PublishConfirmed(t, c.ch, "", "short", amqp.Publishing{DeliveryMode: amqp.Persistent})
 		kept++
-		harness.Wait(t, harness.Timeout, when+": messages with a 1s TTL expire", func() bool { return count("short") == 0 })
+		wait.Equal(t, when+": messages with a 1s TTL expire", 0, func() int { return count("short") })
 		if long, own := count("long"), count("own"); long != kept || own != kept {
 			t.Errorf("%s: %d and %d of %d messages are left", when, long, own, kept)
 		}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // command runs one of our own commands against a node, as its administrator.
@@ -82,7 +83,7 @@ func TestClusterCommands(t *testing.T) {
 	harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	want(first, fmt.Sprintf("cluster drain %d", second.ID), 1, "would lose its quorum")
 	second.Kill()
-	harness.Wait(t, recoveryTimeout, "the last node knows that it is alone", func() bool {
+	wait.For(wait.Within(t, recoveryTimeout), "the last node knows that it is alone", func() bool {
 		out, code := command(t, first, "cluster status")
 		return code == 1 && strings.Contains(out, "quorum lost")
 	})

@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // bulkSize is the size of a record of bulk, in bytes.
@@ -131,7 +132,7 @@ func testCorruptFiles(t *testing.T, ending string, do func(name string)) {
 	const records = 700
 	a := newBulkCluster(t, records)
 	n := a.follower()
-	harness.Wait(t, harness.Timeout, "there is a file "+ending, func() bool { return len(files(t, n, ending)) > 0 })
+	wait.Above(t, "there is a file "+ending, 0, func() int { return len(files(t, n, ending)) })
 	n.Kill()
 	for _, name := range files(t, n, ending) {
 		do(name)
@@ -164,7 +165,7 @@ func TestCorruptCheckpoints(t *testing.T) {
 	const records = 700
 	a := newBulkCluster(t, records)
 	n := a.follower()
-	harness.Wait(t, harness.Timeout, "there is a checkpoint of the messages", func() bool { return len(checkpoints(t, n)) > 0 })
+	wait.Above(t, "there is a checkpoint of the messages", 0, func() int { return len(checkpoints(t, n)) })
 	n.Kill()
 	for _, name := range files(t, n, ".ckpt") {
 		flip(t, name)
@@ -282,7 +283,7 @@ func TestCorruptMemberWaitsForQuorum(t *testing.T) {
 	flip(t, files(t, n, ".wal")[0])
 	ready := make(chan error, 1)
 	go func() { ready <- n.Run() }()
-	harness.Wait(t, harness.Timeout, "the node says that it waits", func() bool {
+	wait.For(t, "the node says that it waits", func() bool {
 		log, err := os.ReadFile(n.Logs)
 		return err == nil && strings.Contains(string(log), "failed to join the cluster")
 	})
@@ -358,8 +359,8 @@ func TestOlderImage(t *testing.T) {
 		t.Fatalf("copy: %v: %s", err, out)
 	}
 	_ = n.Run() // the rollback may be detected after startup
-	harness.Wait(t, harness.Timeout, "rollback is detected", func() bool {
-		return strings.Contains(n.Output(), "it was rolled back")
+	wait.Contains(t, "rollback is detected", "it was rolled back", func() string {
+		return n.Output()
 	})
 	n.ExpectExit()
 	<-n.Ended()

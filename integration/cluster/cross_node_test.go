@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // Exclusivity, prefetch, MQTT client IDs and leader epochs apply across all nodes.
@@ -72,10 +73,10 @@ func prefetchElsewhere(t *testing.T, n, elsewhere *harness.Node) {
 	harness.Declare(t, p.ch, queue)
 	ready := func(want int) {
 		t.Helper()
-		harness.Wait(t, harness.Timeout, fmt.Sprint(want, " messages are ready"), func() bool {
+		wait.Equal(t, fmt.Sprint(want, " messages are ready"), want, func() int {
 			q, err := p.ch.QueueDeclarePassive(queue, true, false, false, false, nil)
 			harness.Must(t, err)
-			return q.Messages == want
+			return q.Messages
 		})
 	}
 	consumer := func(n *harness.Node, prefetch int) <-chan amqp.Delivery {
@@ -156,7 +157,7 @@ func epochsEverywhere(t *testing.T, c *harness.Cluster) {
 		for i, n := range c.Nodes {
 			one, err := kafkaClient([]*harness.Node{n})
 			harness.Must(t, err)
-			harness.Wait(t, recoveryTimeout, fmt.Sprintf("node %d tells a leader of a later epoch than %d", n.ID, last), func() bool {
+			wait.For(wait.Within(t, recoveryTimeout), fmt.Sprintf("node %d tells a leader of a later epoch than %d", n.ID, last), func() bool {
 				ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 				defer cancel()
 				list, err := kadm.NewClient(one).ListTopics(ctx, topic)

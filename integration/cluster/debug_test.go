@@ -14,6 +14,7 @@ import (
 	mqtt311 "github.com/eclipse/paho.mqtt.golang"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 func TestTraceCommandShowsAClientOfAnotherNode(t *testing.T) {
@@ -32,7 +33,7 @@ func TestTraceCommandShowsAClientOfAnotherNode(t *testing.T) {
 			}
 		}
 	}()
-	harness.Wait(t, harness.Timeout, "a trace with a publish and its acknowledgement", func() bool {
+	wait.For(t, "a trace with a publish and its acknowledgement", func() bool {
 		out, code := command(t, c.Nodes[0], "trace --client-id pump-1 --duration 1s")
 		if code != 0 {
 			t.Fatalf("exit code: got %d, want 0:\n%.2000s", code, out)

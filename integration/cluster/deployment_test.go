@@ -16,6 +16,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/ports"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // These tests check, without containers, what the Compose file and the Helm chart rely on.
@@ -60,7 +61,7 @@ func TestKafkaListenersAdvertiseTheirOwnAddresses(t *testing.T) {
 		t.Helper()
 		login := plain.Auth{User: harness.ClusterUser, Pass: harness.ClusterPassword}
 		seed := at.DialKafka(t, kgo.SASL(login.AsMechanism()), kgo.DialTLSConfig(secure)).SeedBrokers()[0]
-		harness.Wait(t, recoveryTimeout, fmt.Sprintf("%s lists the brokers %v", at.Kafka, want), func() bool {
+		wait.For(wait.Within(t, recoveryTimeout), fmt.Sprintf("%s lists the brokers %v", at.Kafka, want), func() bool {
 			resp, err := kmsg.NewPtrMetadataRequest().RequestWith(t.Context(), seed)
 			return err == nil && slices.EqualFunc(resp.Brokers, want, func(b kmsg.MetadataResponseBroker, address string) bool {
 				return net.JoinHostPort(b.Host, strconv.Itoa(int(b.Port))) == address

@@ -14,6 +14,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 const (
@@ -226,14 +227,14 @@ func (a *testCluster) answersAfterPause(n *harness.Node) {
 		harness.Must(a.t, list[i].c.ch.Confirm(false))
 		running.Go(func() { list[i].run(ctx, a.t) })
 	}
-	harness.Wait(a.t, harness.Timeout, "load", func() bool {
+	wait.For(a.t, "load", func() bool {
 		return !slices.ContainsFunc(list, func(w *waiter) bool { return w.had.Load() < 100 })
 	})
 	harness.Must(a.t, n.Pause())
 	a.hold(5 * time.Second)
 	harness.Must(a.t, n.Continue())
 	gone := time.Now()
-	harness.Wait(a.t, 5*time.Second, "an answer for all that was published before", func() bool {
+	wait.For(wait.Within(a.t, 5*time.Second), "an answer for all that was published before", func() bool {
 		return !slices.ContainsFunc(list, func(w *waiter) bool { return w.since.Load() < gone.UnixNano() })
 	})
 	a.t.Logf("all has its answer %v after the node went on", time.Since(gone).Round(time.Millisecond))
@@ -273,7 +274,7 @@ func TestSlowDiskDelaysNoOtherNode(t *testing.T) {
 	harness.Must(t, victim.InjectFault(harness.Rule{Op: "sync", Name: "*.wal", Delay: 400 * time.Millisecond}))
 	_, err := a.c.NextLeader(victim, ledgerTimeout)
 	harness.Must(t, err)
-	harness.Wait(t, ledgerTimeout, "changes stop waiting for the slow node", func() bool {
+	wait.For(wait.Within(t, ledgerTimeout), "changes stop waiting for the slow node", func() bool {
 		return slices.ContainsFunc(a.without(victim), func(n *harness.Node) bool { return strings.Contains(n.Output(), "node has a slow disk") })
 	})
 	a.hold(12 * time.Second) // longer than cluster.node_timeout

@@ -12,6 +12,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 func openAMQP(t *testing.T, n *harness.Node, confirm bool) *connection {
@@ -135,7 +136,7 @@ func TestClientsOfLeaderCutOff(t *testing.T) {
 	if q, err := idle.ch.QueueDeclarePassive(mine.Name, false, false, true, false, nil); err != nil || q.Messages < 1 {
 		t.Errorf("exclusive queue has %d messages, %v; want at least 1", q.Messages, err)
 	}
-	harness.Wait(t, recoveryTimeout, "the queue has each of the 4 messages once", func() bool {
+	wait.For(wait.Within(t, recoveryTimeout), "the queue has each of the 4 messages once", func() bool {
 		q, err := idle.ch.QueueDeclarePassive("q", true, false, false, false, nil)
 		return err == nil && q.Messages == 4
 	})

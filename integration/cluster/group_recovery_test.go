@@ -13,6 +13,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // On five nodes, a group that has lost two of its replicas continues from the third while the
@@ -22,7 +23,7 @@ func TestRecoverOneDataGroup(t *testing.T) {
 	requireNemeses(t)
 	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 5})
 	var before harness.Status
-	harness.Wait(t, recoveryTimeout, "each node has three replicas, and the catalog five voters", func() bool {
+	wait.For(wait.Within(t, recoveryTimeout), "each node has three replicas, and the catalog five voters", func() bool {
 		var err error
 		before, err = a.c.Nodes[0].Status()
 		return err == nil && len(before.Groups) == 6 && len(before.Groups[0].Voters) == 5 &&
@@ -83,7 +84,7 @@ func TestRecoverOneDataGroup(t *testing.T) {
 	if len(serving) == 0 {
 		t.Fatalf("no group of %+v has kept its quorum", before.Groups)
 	}
-	harness.Wait(t, recoveryTimeout, "the command names the survivor", func() bool {
+	wait.For(wait.Within(t, recoveryTimeout), "the command names the survivor", func() bool {
 		out, code := command(t, other, "cluster recover 5")
 		return code == 1 && strings.Contains(out, fmt.Sprintf("would continue from node %d", survivor.ID))
 	})
@@ -109,7 +110,7 @@ func TestRecoverOneDataGroup(t *testing.T) {
 	a.must(reused.Nack(false, true), "requeue the new message")
 	receive("after")
 
-	harness.Wait(t, recoveryTimeout, "the group has three voters again", func() bool {
+	wait.For(wait.Within(t, recoveryTimeout), "the group has three voters again", func() bool {
 		s, err := other.Status()
 		return err == nil && len(s.Groups[group].Voters) == 3 && s.Groups[group].Leader != ""
 	})
@@ -120,7 +121,7 @@ func TestRecoverOneDataGroup(t *testing.T) {
 	a.must(a.c.RunAll(lost...), "start the lost nodes")
 	// Without the catalog the nodes may not know their users, so only the log shows a leader.
 	leads := regexp.MustCompile(`failed to (appendEntries|heartbeat) to.* data_group=5 `)
-	harness.Wait(t, recoveryTimeout, "the lost replicas elect a leader among themselves", func() bool {
+	wait.For(wait.Within(t, recoveryTimeout), "the lost replicas elect a leader among themselves", func() bool {
 		return leads.MatchString(lost[0].Output() + lost[1].Output())
 	})
 	a.must(a.c.RunAll(rest...), "start the other nodes")
@@ -133,7 +134,7 @@ func TestRecoverOneDataGroup(t *testing.T) {
 		wantBodies(t, lost[1], name, "during")
 	}
 	for _, n := range lost {
-		harness.Wait(t, recoveryTimeout, "the node reports its stale replica", func() bool {
+		wait.For(wait.Within(t, recoveryTimeout), "the node reports its stale replica", func() bool {
 			log, err := os.ReadFile(n.Logs)
 			return err == nil && strings.Contains(string(log), "recovered from another replica")
 		})

@@ -14,6 +14,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/ledger"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // wantEven waits until a cluster is at rest, and checks that no node has more than a percentage of any kind of load.
@@ -66,9 +67,9 @@ func TestAddedNodesTakeOverLoad(t *testing.T) {
 	wantCommand(t, first, "cluster rebalance --pause", 0, "paused")
 	g.Resize(3)
 	a.waitHealthy()
-	harness.Wait(t, recoveryTimeout, "the plan is known", func() bool {
+	wait.Equal(wait.Within(t, recoveryTimeout), "the plan is known", 0, func() int {
 		_, code := command(t, first, "cluster rebalance --dry-run")
-		return code == 0
+		return code
 	})
 	wantCommand(t, first, "cluster rebalance --dry-run", 0, "split data group 4 off data group 1")
 	if groups := dataGroups(t, g.Cluster.Nodes); len(groups) != 3 {
@@ -138,7 +139,7 @@ func TestEmptyDataGroupIsDeleted(t *testing.T) {
 	}
 	_, err = ch.QueueDelete("hot", false, false, false)
 	harness.Must(t, err)
-	harness.Wait(t, 2*recoveryTimeout, "no node has the group's directory", func() bool {
+	wait.For(wait.Within(t, 2*recoveryTimeout), "no node has the group's directory", func() bool {
 		return !slices.ContainsFunc(a.c.Nodes, func(n *harness.Node) bool {
 			_, err := os.Stat(filepath.Join(n.Dir, fmt.Sprint("group-", group)))
 			return err == nil

@@ -8,6 +8,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // A follower that retries a declare or delete after a lost response must not reapply it
@@ -99,7 +100,7 @@ func (o *retriedOp) begin() {
 		}
 		o.done <- err
 	}()
-	harness.Wait(o.t, 3*time.Second, "the operation takes effect", func() bool { return o.there() != o.deletes })
+	wait.For(wait.Within(o.t, 3*time.Second), "the operation takes effect", func() bool { return o.there() != o.deletes })
 }
 
 func (o *retriedOp) there() bool {

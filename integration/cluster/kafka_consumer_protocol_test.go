@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // Members of a KIP-848 group keep their epochs and partitions when the coordinator is killed, and
@@ -43,7 +44,7 @@ func TestConsumerProtocolSurvivesCoordinatorFailover(t *testing.T) {
 	// asks a node that is not the coordinator.
 	stable := func(at *harness.Node, members int) (state string) {
 		t.Helper()
-		harness.Wait(t, recoveryTimeout, fmt.Sprintf("%d members share the partitions", members), func() bool {
+		wait.For(wait.Within(t, recoveryTimeout), fmt.Sprintf("%d members share the partitions", members), func() bool {
 			resp, err := k.at(at).Request(k.ctx, &kmsg.ConsumerGroupDescribeRequest{Groups: []string{group}})
 			if err != nil {
 				return false

@@ -18,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // commitAt commits an offset for partition 0 through n, without a member ID.
@@ -124,7 +125,7 @@ func TestKafkaForwardedDeletionIsAudited(t *testing.T) {
 	resp := askKafka[*kmsg.DeleteGroupsResponse](k, via, &kmsg.DeleteGroupsRequest{Groups: []string{"g"}})
 	harness.Must(t, kerr.ErrorForCode(resp.Groups[0].ErrorCode))
 	var entry string
-	harness.Wait(t, harness.Timeout, "the audit entry", func() bool {
+	wait.For(t, "the audit entry", func() bool {
 		for _, n := range k.c.Nodes {
 			for line := range strings.Lines(n.Output()) {
 				if strings.Contains(line, "group.delete") {
@@ -222,7 +223,7 @@ func (s *stream) checkRecord(r *kgo.Record) {
 // not be redelivered.
 func (s *stream) waitCommitted(group string) {
 	s.k.t.Helper()
-	harness.Wait(s.k.t, recoveryTimeout, "offsets are committed", func() bool {
+	wait.For(wait.Within(s.k.t, recoveryTimeout), "offsets are committed", func() bool {
 		offsets, err := s.k.adm.FetchOffsets(s.k.ctx, group)
 		if err != nil || offsets.Error() != nil {
 			return false
@@ -256,7 +257,7 @@ func (s *stream) waitProgress() {
 	s.mu.Lock()
 	before := slices.Clone(s.next)
 	s.mu.Unlock()
-	harness.Wait(s.k.t, recoveryTimeout, "every partition is written and read", func() bool {
+	wait.For(wait.Within(s.k.t, recoveryTimeout), "every partition is written and read", func() bool {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		for i, next := range s.next {
@@ -271,7 +272,7 @@ func (s *stream) waitProgress() {
 // complete waits until all acknowledged records are consumed.
 func (s *stream) complete() {
 	s.k.t.Helper()
-	harness.Wait(s.k.t, recoveryTimeout, "all that was acknowledged has come", func() bool {
+	wait.For(wait.Within(s.k.t, recoveryTimeout), "all that was acknowledged has come", func() bool {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		for i := range s.wrote {
@@ -296,7 +297,7 @@ func (s *stream) member(group string, opts ...kgo.Opt) *kgo.Client {
 // shared waits until the group is stable with all partitions assigned.
 func (s *stream) shared(group string, members int) {
 	s.k.t.Helper()
-	harness.Wait(s.k.t, recoveryTimeout, fmt.Sprintf("%d members share the partitions", members), func() bool {
+	wait.For(wait.Within(s.k.t, recoveryTimeout), fmt.Sprintf("%d members share the partitions", members), func() bool {
 		groups, err := s.k.adm.DescribeGroups(s.k.ctx, group)
 		g := groups[group]
 		return err == nil && g.Err == nil && g.State == "Stable" && len(g.Members) == members && len(g.AssignedPartitions()[s.topic]) == len(s.wrote)
@@ -342,7 +343,7 @@ func TestKafkaCoordinatorDies(t *testing.T) {
 	dies.Kill()
 	begin := time.Now()
 	left := k.others(dies)
-	harness.Wait(t, 20*time.Second, "another node coordinates the group", func() bool {
+	wait.For(wait.Within(t, 20*time.Second), "another node coordinates the group", func() bool {
 		now := k.coordinators(left[0], group)
 		return now[group] > 0 && now[group] != int32(dies.ID) && maps.Equal(now, k.coordinators(left[1], group))
 	})
@@ -385,7 +386,7 @@ func TestKafkaMetadataAfterFailover(t *testing.T) {
 	left := k.others(dead)
 	adm := kadm.NewClient(k.client(left, harness.RetryRefusedDials()))
 	for _, n := range left {
-		harness.Wait(t, recoveryTimeout, "the dead node leaves only the ISR", func() bool {
+		wait.For(wait.Within(t, recoveryTimeout), "the dead node leaves only the ISR", func() bool {
 			resp, err := k.at(n).Request(k.ctx, &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: &s.topic}}})
 			if err != nil {
 				return false
@@ -399,7 +400,7 @@ func TestKafkaMetadataAfterFailover(t *testing.T) {
 	harness.Must(t, err)
 	producer := k.client(left, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	harness.Must(t, producer.ProduceSync(k.ctx, &kgo.Record{Topic: s.topic, Partition: 2}).FirstErr())
-	harness.Wait(t, recoveryTimeout, "the new leader lists the empty group", func() bool {
+	wait.For(wait.Within(t, recoveryTimeout), "the new leader lists the empty group", func() bool {
 		groups, err := adm.ListGroups(k.ctx)
 		return err == nil && groups["idle"].State == "Empty" && groups["idle"].ProtocolType == "consumer"
 	})

@@ -21,6 +21,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // kafkaConn is a connection of a Kafka client to one node that is never opened again.
@@ -287,7 +288,7 @@ func TestKafkaOverCuts(t *testing.T) {
 		begin := time.Now()
 		for _, n := range k.others(lonely) {
 			for topic, id := range k.probes {
-				harness.Wait(t, recoveryTimeout, "the others write to "+topic, func() bool { return k.accepts(n, topic, id) })
+				wait.For(wait.Within(t, recoveryTimeout), "the others write to "+topic, func() bool { return k.accepts(n, topic, id) })
 			}
 		}
 		t.Logf("the others write %v after node %d, coordinating: %v, was cut off", time.Since(begin).Round(time.Millisecond), lonely.ID, leads)

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // failOnRevoke fails the test if a member loses partitions while watched is set.
@@ -30,9 +31,9 @@ func failOnRevoke(t *testing.T, watched *atomic.Bool) []kgo.Opt {
 func (k *kafkaNodes) reached(nodes ...*harness.Node) {
 	k.t.Helper()
 	for _, n := range nodes {
-		harness.Wait(k.t, recoveryTimeout, "the node answers", func() bool {
+		wait.NoError(wait.Within(k.t, recoveryTimeout), "the node answers", func() error {
 			_, err := k.at(n).Request(k.ctx, kmsg.NewPtrMetadataRequest())
-			return err == nil
+			return err
 		})
 	}
 }

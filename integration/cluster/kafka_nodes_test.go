@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -90,7 +91,7 @@ func (k *kafkaNodes) coordinators(n *harness.Node, groups ...string) map[string]
 // groups, and returns it.
 func (k *kafkaNodes) waitCoordinator(nodes ...*harness.Node) (coordinator *harness.Node) {
 	k.t.Helper()
-	harness.Wait(k.t, recoveryTimeout, "one node coordinates all groups", func() bool {
+	wait.For(wait.Within(k.t, recoveryTimeout), "one node coordinates all groups", func() bool {
 		named := map[int32]bool{}
 		for _, n := range nodes {
 			for _, id := range k.coordinators(n, groupNames(10)...) {
@@ -265,7 +266,7 @@ func (k *kafkaNodes) spreadLeaders() {
 			k.t.Errorf("node %d: CreatePartitions returned error %d, want 0", n.ID, code)
 		}
 	}
-	harness.Wait(k.t, recoveryTimeout, "all nodes name the same controller and three different leaders", func() bool {
+	wait.For(wait.Within(k.t, recoveryTimeout), "all nodes name the same controller and three different leaders", func() bool {
 		placements, leaders := map[string]bool{}, map[int32]bool{}
 		for _, n := range k.c.Nodes {
 			resp := askKafka[*kmsg.MetadataResponse](k, n, &kmsg.MetadataRequest{Topics: topics})

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -89,9 +90,9 @@ func TestNoMajorityHoldsKafka(t *testing.T) {
 		t.Errorf("metadata = %v, want a retriable error", kerr.ErrorForCode(answer))
 	}
 	harness.Must(t, k.c.Nodes[1].Run())
-	harness.Wait(t, recoveryTimeout, "it goes on", func() bool {
+	wait.Equal(wait.Within(t, recoveryTimeout), "it goes on", 0, func() int16 {
 		code, _ := w.produceOne("t", id)
-		return code == 0
+		return code
 	})
 	if err := harness.Receive(t, began); err != nil {
 		t.Errorf("produce from a client that connected without a quorum: %v", err)

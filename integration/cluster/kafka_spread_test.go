@@ -18,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 const spreadName = "wide"
@@ -73,7 +74,7 @@ func TestSpreadTopic(t *testing.T) {
 // waitLeaders waits until each node leads two partitions, according to Metadata,
 // DescribeTopicPartitions and the HTTP API of all nodes.
 func (s *spreadTopic) waitLeaders() {
-	harness.Wait(s.t, recoveryTimeout, "each node leads two partitions", func() bool {
+	wait.For(wait.Within(s.t, recoveryTimeout), "each node leads two partitions", func() bool {
 		for _, n := range s.c.Nodes {
 			meta := askKafka[*kmsg.MetadataResponse](s.kafkaNodes, n, &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: new(spreadName)}}})
 			described := askKafka[*kmsg.DescribeTopicPartitionsResponse](s.kafkaNodes, n, kmsg.NewPtrDescribeTopicPartitionsRequest())
@@ -167,11 +168,11 @@ func (s *spreadTopic) consume(c *kgo.Client, next []int64) {
 // partitions.
 func (s *spreadTopic) checkListings(n *harness.Node) {
 	lag := int64(spreadRound * s.partitions)
-	harness.Wait(s.t, recoveryTimeout, "Kafka and HTTP report the lag of all partitions", func() bool {
+	wait.For(wait.Within(s.t, recoveryTimeout), "Kafka and HTTP report the lag of all partitions", func() bool {
 		lags, err := s.adm.Lag(s.ctx, "readers")
 		return err == nil && lags["readers"].Lag.Total() == lag && listed[struct{ Lag int64 }](s.t, n, "/api/kafka-groups/%2F/readers").Lag == lag
 	})
-	harness.Wait(s.t, recoveryTimeout, "the node has data in all partitions", func() bool {
+	wait.For(wait.Within(s.t, recoveryTimeout), "the node has data in all partitions", func() bool {
 		dirs := askKafka[*kmsg.DescribeLogDirsResponse](s.kafkaNodes, n, kmsg.NewPtrDescribeLogDirsRequest()).Dirs
 		if len(dirs) == 0 || len(dirs[0].Topics) == 0 {
 			return false

@@ -12,6 +12,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/metasvc/controller"
 )
 
@@ -26,7 +27,7 @@ func startWithDrainedNode(t *testing.T) *harness.Cluster {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true, Args: []string{"--cluster-heartbeat", longHeartbeat.String()}})
 	harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	harness.Must(t, c.Nodes[2].Drain())
-	harness.Wait(t, recoveryTimeout, "the node is drained", func() bool {
+	wait.For(wait.Within(t, recoveryTimeout), "the node is drained", func() bool {
 		s, err := c.Nodes[0].Status()
 		return err == nil && drained(s, c.Nodes[2])
 	})
@@ -181,9 +182,9 @@ func checkDelays(t *testing.T, c *harness.Cluster, lease time.Duration, name str
 			}
 		})
 	}
-	harness.Wait(t, recoveryTimeout, "the new queue is committed", func() bool {
+	wait.NoError(wait.Within(t, recoveryTimeout), "the new queue is committed", func() error {
 		_, _, err := channel().Get("new-"+name, true) // a passive declare would wait for the failed node
-		return err == nil
+		return err
 	})
 	harness.Must(t, redeclare(redeclarer))
 	replies, err := requester.Consume(directReplyTo, "", true, false, false, false, nil)
@@ -254,7 +255,7 @@ func TestDirectRepliesAcrossNodes(t *testing.T) {
 	}
 
 	harness.Must(t, requester.Cancel("replies", false))
-	harness.Wait(t, recoveryTimeout, "a reply to the cancelled consumer is returned", mandatory)
+	wait.For(wait.Within(t, recoveryTimeout), "a reply to the cancelled consumer is returned", mandatory)
 	_, err = responder.QueueDeclarePassive(address, false, false, false, false, nil)
 	if e, ok := errors.AsType[*amqp.Error](err); !ok || e.Code != amqp.NotFound {
 		t.Errorf("passive declare of a cancelled address = %v, want 404", err)

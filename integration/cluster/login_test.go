@@ -12,6 +12,7 @@ import (
 	"github.com/eclipse/paho.golang/paho"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // Methods of AMQP's class connection.
@@ -87,7 +88,7 @@ func TestLoginWithoutAMajority(t *testing.T) {
 		n.Kill()
 	}
 	var method, code uint16
-	harness.Wait(t, recoveryTimeout, "the lease expires", func() bool {
+	wait.For(wait.Within(t, recoveryTimeout), "the lease expires", func() bool {
 		method, code = logIn(t, last)
 		return method != connectionTune
 	})

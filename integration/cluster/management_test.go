@@ -15,6 +15,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // listedQueue is an element of GET /api/queues.
@@ -61,7 +62,7 @@ func declareInEachGroup(t *testing.T, c *harness.Cluster) (channels []*amqp.Chan
 func startWithGroups(t *testing.T, nodes int) *harness.Cluster {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: nodes, Guest: true})
 	harness.Must(t, c.WaitHealthy(recoveryTimeout))
-	harness.Wait(t, recoveryTimeout, "every node to lead a data group", func() bool {
+	wait.For(wait.Within(t, recoveryTimeout), "every node to lead a data group", func() bool {
 		return !slices.ContainsFunc(c.Nodes, func(n *harness.Node) bool { return n.Metric(t, "trivium_data_groups_led") != 1 })
 	})
 	return c
@@ -149,7 +150,7 @@ func TestEveryNodeReportsTheCluster(t *testing.T) {
 	if q := queues[len(queues)-1]; q.Name != "private" || q.State != "down" || q.Leader != "" || q.Messages != nil {
 		t.Errorf("the dead node's exclusive queue: got %+v, want it down, without a leader and counts", q)
 	}
-	harness.Wait(t, recoveryTimeout, "the other queues to run again", func() bool {
+	wait.For(wait.Within(t, recoveryTimeout), "the other queues to run again", func() bool {
 		if o := listed[listedOverview](t, first, "/api/overview"); o.Stats.Publish != 3 || o.Depth.Messages != 3 {
 			t.Fatalf("overview during the failover: got %+v, want 3 publishes and 3 messages", o)
 		}
@@ -173,7 +174,7 @@ func TestDeadGroupIsMarked(t *testing.T) {
 			n.Kill()
 		}
 	}
-	harness.Wait(t, recoveryTimeout, "a prompt listing with the queue down", func() bool {
+	wait.For(wait.Within(t, recoveryTimeout), "a prompt listing with the queue down", func() bool {
 		var queues []listedQueue
 		start := time.Now()
 		err := survivor.Get("/api/queues", &queues)

@@ -17,6 +17,7 @@ import (
 	mqtt311 "github.com/eclipse/paho.mqtt.golang"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // mqttSubscriber is an MQTT client with a persistent session. It reconnects after a disconnect
@@ -369,7 +370,7 @@ func TestNoMajorityHoldsMQTT(t *testing.T) {
 	}
 	// Wait for the step-down. An earlier publish would have an unknown outcome, which
 	// closes the connection.
-	harness.Wait(t, recoveryTimeout, "node reports not ready", func() bool { return notReady(last) })
+	wait.For(wait.Within(t, recoveryTimeout), "node reports not ready", func() bool { return notReady(last) })
 	for until := time.Now().Add(recoveryTimeout); ; {
 		err := publish(1)
 		if errors.Is(err, errRefused) {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 	packet "github.com/trivium-mq/trivium/protocols/mqtt/wire"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
@@ -173,7 +174,7 @@ func (s *streamer) answer(out []byte, pt byte, id uint16, code packet.Code) []by
 func (s *streamer) waitProgress() {
 	s.t.Helper()
 	from := s.count.Load()
-	harness.Wait(s.t, recoveryTimeout, s.topic+" goes on", func() bool { return s.count.Load() > from+2*windowOf })
+	wait.Above(wait.Within(s.t, recoveryTimeout), s.topic+" goes on", from+2*windowOf, func() int64 { return s.count.Load() })
 }
 
 // A step-down neither refuses QoS 1 or 2 publishes nor closes their connections: the next leader
@@ -240,7 +241,7 @@ func loseMajority(t *testing.T, c *harness.Cluster) {
 	for _, n := range others {
 		harness.Must(t, n.Pause())
 	}
-	harness.Wait(t, recoveryTimeout, "node reports not ready", func() bool { return notReady(leader) })
+	wait.For(wait.Within(t, recoveryTimeout), "node reports not ready", func() bool { return notReady(leader) })
 	for _, n := range others {
 		harness.Must(t, n.Continue())
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/eclipse/paho.golang/packets"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 const (
@@ -66,7 +67,7 @@ func newSplittingCluster(t *testing.T, config harness.ClusterConfig, seed uint64
 	a.unsplit = append(a.unsplit, "work", "events", "once", lockQueue)
 	a.rng.Shuffle(len(a.unsplit), func(i, j int) { a.unsplit[i], a.unsplit[j] = a.unsplit[j], a.unsplit[i] })
 	wantCommand(t, a.c.Nodes[0], "cluster set data_groups 0", 0, "data_groups")
-	harness.Wait(t, recoveryTimeout, "each node has a data group", func() bool { return len(a.groupIDs()) > len(a.c.Nodes) })
+	wait.For(wait.Within(t, recoveryTimeout), "each node has a data group", func() bool { return len(a.groupIDs()) > len(a.c.Nodes) })
 	a.waitHealthy()
 	a.l.waitProgress(recoveryTimeout)
 	return a
@@ -95,9 +96,9 @@ func (a *testCluster) eachIdleSession(resumes bool) {
 // setBalancer pauses the balancer with PUT, and resumes it with DELETE.
 func (a *testCluster) setBalancer(method string) {
 	a.t.Helper()
-	harness.Wait(a.t, recoveryTimeout, method+" of the balancer's pause", func() bool {
+	wait.NoError(wait.Within(a.t, recoveryTimeout), method+" of the balancer's pause", func() error {
 		_, err := a.nodes()[a.rng.IntN(len(a.nodes()))].API().Try(method, "/api/cluster/rebalance/pause", nil)
-		return err == nil
+		return err
 	})
 }
 

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // firewall forwards connections to a cluster port, and drops their bytes while it is closed.
@@ -58,7 +59,7 @@ func (f *firewall) forward(to, from net.Conn) {
 func awaitMetrics(t *testing.T, n *harness.Node, samples ...string) {
 	t.Helper()
 	for _, sample := range samples {
-		harness.Wait(t, recoveryTimeout, "the metric "+sample, func() bool { return strings.Contains(n.Metrics(t), "\n"+sample+"\n") })
+		wait.Contains(wait.Within(t, recoveryTimeout), "the metric "+sample, "\n"+sample+"\n", func() string { return n.Metrics(t) })
 	}
 }
 
@@ -75,7 +76,7 @@ func TestClosedClusterPortIsReported(t *testing.T) {
 	harness.Must(t, closed.Run())
 	harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	const check = "/api/health/checks/node-is-quorum-critical"
-	harness.Wait(t, recoveryTimeout, "the quorum check succeeds", func() bool { return third.Get(check, nil) == nil })
+	wait.NoError(wait.Within(t, recoveryTimeout), "the quorum check succeeds", func() error { return third.Get(check, nil) })
 	awaitMetrics(t, first, "trivium_ready 1", `trivium_cluster_members{state="missing"} 0`, `trivium_raft_voters_lagging{data_group="1"} 0`)
 
 	wall.closed.Store(true)
@@ -86,11 +87,11 @@ func TestClosedClusterPortIsReported(t *testing.T) {
 		}
 	}
 	// Node 2 reaches the others, and learns from the leaders that it lags.
-	harness.Wait(t, recoveryTimeout, "the quorum check fails on node 2", func() bool {
+	wait.For(wait.Within(t, recoveryTimeout), "the quorum check fails on node 2", func() bool {
 		err := closed.Get(check, nil)
 		return err != nil && strings.Contains(err.Error(), "503")
 	})
-	harness.Wait(t, recoveryTimeout, "node 2 has given up the catalog", func() bool {
+	wait.For(wait.Within(t, recoveryTimeout), "node 2 has given up the catalog", func() bool {
 		s, err := first.Status()
 		return err == nil && (s.Groups[0].Leader == "1" || s.Groups[0].Leader == "3")
 	})
@@ -124,7 +125,7 @@ func TestRemovalSurvivesTheCatalogLeader(t *testing.T) {
 		s, err := asked.Status()
 		return err == nil && slices.ContainsFunc(s.Nodes, func(n harness.StatusNode) bool { return n.Removal != nil })
 	}
-	harness.Wait(t, recoveryTimeout, "the removal has started", func() bool { return removing() || len(exit) > 0 })
+	wait.For(wait.Within(t, recoveryTimeout), "the removal has started", func() bool { return removing() || len(exit) > 0 })
 	leader.Kill()
 	if code := <-exit; code != 0 {
 		if !strings.Contains(out, "continues") && !strings.Contains(out, "may still complete") {

@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // wantCommand runs a CLI command on n and checks its exit code and a part of its output.
@@ -113,7 +114,7 @@ func TestLossOfAZone(t *testing.T) {
 		a.c.Add()
 	}
 	near, far := a.c.Nodes[2], a.c.Nodes[5]
-	harness.Wait(t, 2*recoveryTimeout, "the voters of every group are spread over the zones", func() bool {
+	wait.For(wait.Within(t, 2*recoveryTimeout), "the voters of every group are spread over the zones", func() bool {
 		s, err := far.Status()
 		return err == nil && len(s.Groups) == 7 && spreadOver(s)
 	})
@@ -182,7 +183,7 @@ func TestLossOfAZone(t *testing.T) {
 // awaitLeaders waits until n knows a leader of every group that is not one of the dead nodes.
 func (a *testCluster) awaitLeaders(n *harness.Node, dead ...*harness.Node) {
 	a.t.Helper()
-	harness.Wait(a.t, recoveryTimeout, "every group has a live leader", func() bool {
+	wait.For(wait.Within(a.t, recoveryTimeout), "every group has a live leader", func() bool {
 		s, err := n.Status()
 		return err == nil && !slices.ContainsFunc(s.Groups, func(g harness.StatusGroup) bool {
 			return g.Leader == "" || slices.ContainsFunc(dead, func(d *harness.Node) bool { return g.Leader == strconv.Itoa(d.ID) })

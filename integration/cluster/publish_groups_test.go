@@ -12,6 +12,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // startSpreadCluster starts three nodes and waits until each leads one of three data groups.
@@ -21,7 +22,7 @@ func startSpreadCluster(t *testing.T) *harness.Cluster {
 	harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	conn, _ := c.Nodes[0].DialAMQP(t)
 	defer conn.Close()
-	harness.Wait(t, 2*recoveryTimeout, "three data groups with different leaders", func() bool {
+	wait.For(wait.Within(t, 2*recoveryTimeout), "three data groups with different leaders", func() bool {
 		ch, err := conn.Channel()
 		harness.Must(t, err)
 		defer ch.Close()
@@ -166,7 +167,7 @@ func TestPublishAcrossDataGroups(t *testing.T) {
 			publishNumbers(t, ch, "", source, 20, nil)
 			path := "/api/routes/%2F/" + source
 			harness.Must(t, c.Nodes[2].Put(path, fmt.Sprintf(`{"topic": %q, "exchange": %q, "template": "key", "from_beginning": true}`, source, exchange)))
-			harness.Wait(t, harness.Timeout, "a blocked route", func() bool {
+			wait.For(t, "a blocked route", func() bool {
 				var route struct{ State string }
 				return c.Nodes[0].Get(path, &route) == nil && route.State == "blocked"
 			})

@@ -10,6 +10,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // holdingClient sets up clients that hold messages on a node that stays up.
@@ -63,7 +64,7 @@ func (c *holdingClient) want(from <-chan amqp.Delivery, body string) amqp.Delive
 // wantSettled waits until the queue has no message, whether ready or unacked.
 func (c *holdingClient) wantSettled() {
 	c.t.Helper()
-	harness.Wait(c.t, recoveryTimeout, "all messages are settled", func() bool {
+	wait.For(wait.Within(c.t, recoveryTimeout), "all messages are settled", func() bool {
 		var q struct{ Messages int }
 		return c.node.Get("/api/queues/%2F/"+c.queue, &q) == nil && q.Messages == 0
 	})

@@ -10,6 +10,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // isolation separates a consumer from the leader while its connection stays open.
@@ -122,7 +123,7 @@ func (a *testCluster) staleHolder(p isolation, exclusive bool) {
 		harness.Must(a.t, d.Nack(false, true))
 	}
 	a.expectRedelivery(theirs)
-	harness.Wait(a.t, harness.Timeout, "all is settled", func() bool {
+	wait.For(a.t, "all is settled", func() bool {
 		q, err := second.ch.QueueDeclarePassive(queue, true, false, false, false, nil)
 		return err == nil && q.Messages == 0
 	})
@@ -140,7 +141,7 @@ func (a *testCluster) staleHolder(p isolation, exclusive bool) {
 // takesOver makes a client a consumer, as soon as it may be.
 func (a *testCluster) takesOver(c *connection, queue string, exclusive bool) (d <-chan amqp.Delivery) {
 	a.t.Helper()
-	harness.Wait(a.t, recoveryTimeout, "the second one consumes", func() (ok bool) {
+	wait.For(wait.Within(a.t, recoveryTimeout), "the second one consumes", func() (ok bool) {
 		var err error
 		if c.ch, err = c.conn.Channel(); err == nil {
 			err = c.ch.Qos(2, 0, false)
@@ -273,7 +274,7 @@ func TestReplacedLeaderAdmitsNoExclusiveConsumer(t *testing.T) {
 	harness.Declare(t, holder.ch, "lock")
 	harness.Must(t, old.InjectFault(harness.Rule{Op: "sync", Name: "*.wal", Delay: 8 * time.Second, Times: 1}))
 	harness.Must(t, dialLongHeartbeat(t, a.others(old)[1]).ch.Publish("", "lock", false, false, amqp.Publishing{DeliveryMode: amqp.Persistent}))
-	harness.Wait(t, recoveryTimeout, "another node leads the queue", func() bool {
+	wait.For(wait.Within(t, recoveryTimeout), "another node leads the queue", func() bool {
 		var q struct{ Leader string }
 		return a.others(old)[0].Get("/api/queues/%2F/lock", &q) == nil && q.Leader != "" && !strings.HasSuffix(q.Leader, fmt.Sprint(old.ID))
 	})

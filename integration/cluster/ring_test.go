@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // With one link cut, all nodes stay available after repeated elections.
@@ -41,7 +42,7 @@ func TestElectionsInARingOfFour(t *testing.T) {
 	ends := a.without(middle)
 	learner := a.c.Add()
 	for range 8 { // in some of the elections each end gets a group
-		harness.Wait(t, recoveryTimeout, "the middle one leads", func() bool { return middle.Lead() == nil })
+		wait.NoError(wait.Within(t, recoveryTimeout), "the middle one leads", func() error { return middle.Lead() })
 		a.waitAvailable(a.nodes()...)
 		pause(t.Context(), 2*time.Second) // the logs of the ends become equal
 		a.c.Net.Both(ends[0].ID, ends[1].ID, harness.Link{Cut: true})

@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // jobTime is how long a worker holds a message.
@@ -110,7 +111,7 @@ func TestRollingRestartRepeatsNoJob(t *testing.T) {
 	jobs, repeats := map[string]int{}, map[string]int{}
 	defer func() { t.Logf("jobs: %v; repeated runs: %v", jobs, repeats) }()
 	for _, w := range workloads {
-		harness.Wait(t, 10*jobTime, "the "+w.protocol+" worker has finished", func() bool {
+		wait.For(wait.Within(t, 10*jobTime), "the "+w.protocol+" worker has finished", func() bool {
 			var q struct{ Messages int }
 			started, _ := w.totals()
 			return started == published && home.Get("/api/queues/%2F/"+w.queue, &q) == nil && q.Messages == 0
@@ -197,9 +198,9 @@ func startCelery(t *testing.T, n *harness.Node) (finish func() string) {
 		running.Wait()
 	}
 	t.Cleanup(stop)
-	harness.Wait(t, 2*time.Minute, "the Celery worker runs", func() bool {
+	wait.NoError(wait.Within(t, 2*time.Minute), "the Celery worker runs", func() error {
 		_, err := os.Stat(filepath.Join(dir, "ready"))
-		return err == nil
+		return err
 	})
 	return func() string {
 		stop()

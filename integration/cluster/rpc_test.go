@@ -11,6 +11,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 const (
@@ -172,8 +173,8 @@ func (k *rpcWorkload) start(nodes []*harness.Node) {
 func (k *rpcWorkload) waitProgress() {
 	k.t.Helper()
 	before := k.done.Load()
-	harness.Wait(k.t, recoveryTimeout, "calls are answered", func() bool {
-		return k.done.Load() > before+100
+	wait.Above(wait.Within(k.t, recoveryTimeout), "calls are answered", before+100, func() int64 {
+		return k.done.Load()
 	})
 }
 

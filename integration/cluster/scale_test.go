@@ -12,6 +12,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/metasvc/controller"
 )
 
@@ -82,7 +83,7 @@ func TestGrowToSixNodes(t *testing.T) {
 	for range 3 {
 		a.inject(nemesis{"add a node", func(a *testCluster) { a.c.Add() }})
 	}
-	harness.Wait(t, recoveryTimeout, "each node has three replicas and leads one group", func() bool {
+	wait.For(wait.Within(t, recoveryTimeout), "each node has three replicas and leads one group", func() bool {
 		s, err := a.c.Nodes[5].Status()
 		leaders := map[string]bool{}
 		for _, g := range s.Groups {
@@ -130,7 +131,7 @@ func TestDeadNodeIsReplaced(t *testing.T) {
 	}
 	dead := a.c.Nodes[0]
 	dead.Kill()
-	harness.Wait(t, recoveryTimeout, "every group has three voters without the dead node", func() bool {
+	wait.For(wait.Within(t, recoveryTimeout), "every group has three voters without the dead node", func() bool {
 		s, err := a.c.Nodes[3].Status()
 		return err == nil && !slices.ContainsFunc(s.Groups, func(g harness.StatusGroup) bool {
 			return len(g.Voters) != 3 || slices.Contains(g.Voters, strconv.Itoa(dead.ID))
@@ -139,7 +140,7 @@ func TestDeadNodeIsReplaced(t *testing.T) {
 	a.c.Nodes[1].Kill()
 	a.waitAvailable(a.c.Nodes[3])
 	for _, names := range queues {
-		harness.Wait(t, recoveryTimeout, "the message of "+names[0]+" is still there", func() bool {
+		wait.For(wait.Within(t, recoveryTimeout), "the message of "+names[0]+" is still there", func() bool {
 			q, err := openAMQP(t, a.c.Nodes[3], false).ch.QueueDeclarePassive(names[0], true, false, false, false, nil)
 			return err == nil && q.Messages == 1
 		})
@@ -151,13 +152,13 @@ func TestDeadNodeIsReplaced(t *testing.T) {
 func TestReplicasMoveWithSegments(t *testing.T) {
 	a := newBulkCluster(t, behind)
 	first := a.c.Nodes[:3:3]
-	harness.Wait(t, recoveryTimeout, "records are flushed to segments", func() bool { return len(files(t, first[0], ".seg")) > 0 })
+	wait.Above(wait.Within(t, recoveryTimeout), "records are flushed to segments", 0, func() int { return len(files(t, first[0], ".seg")) })
 	for range first {
 		a.c.Add()
 	}
 	for _, n := range first {
 		a.waitHealthy()
-		harness.Wait(t, 4*recoveryTimeout, fmt.Sprintf("node %d is removed", n.ID), func() bool {
+		wait.For(wait.Within(t, 4*recoveryTimeout), fmt.Sprintf("node %d is removed", n.ID), func() bool {
 			_ = a.c.Nodes[5].RemoveNode(n) // it fails while the move takes long, and after it
 			s, err := a.c.Nodes[5].Status()
 			return err == nil && !slices.ContainsFunc(s.Nodes, func(m harness.StatusNode) bool { return m.Name == strconv.Itoa(n.ID) })

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // A node with other settings is reported and does not change the cluster, even as the catalog
@@ -21,11 +22,11 @@ func TestClusterSettingsLiveInTheCatalog(t *testing.T) {
 		"backlog.age is 1h",
 	} {
 		wantCommand(t, first, "cluster status", 0, "settings mismatch on node 3: "+text)
-		harness.Wait(t, recoveryTimeout, "node 3 logs: "+text, func() bool { return strings.Contains(odd.Output(), text) })
+		wait.Contains(wait.Within(t, recoveryTimeout), "node 3 logs: "+text, text, func() string { return odd.Output() })
 	}
 	wantMismatches := func(n *harness.Node, want float64) {
 		t.Helper()
-		harness.Wait(t, recoveryTimeout, "the metric counts the mismatches", func() bool { return n.Metric(t, "trivium_cluster_settings_mismatches") == want })
+		wait.Equal(wait.Within(t, recoveryTimeout), "the metric counts the mismatches", want, func() float64 { return n.Metric(t, "trivium_cluster_settings_mismatches") })
 	}
 	wantMismatches(odd, 3) // it runs with the cluster's heartbeat
 	wantMismatches(first, 0)
@@ -34,7 +35,7 @@ func TestClusterSettingsLiveInTheCatalog(t *testing.T) {
 	wantCommand(t, first, "cluster set replication_factor 4", 1, "want 3 or 5")
 	wantCommand(t, first, "cluster set listen off", 1, "not a cluster-wide setting")
 	wantCommand(t, first, "cluster set data_groups 4", 0, "cluster.data_groups is 4")
-	harness.Wait(t, recoveryTimeout, "the cluster has four data groups", func() bool {
+	wait.For(wait.Within(t, recoveryTimeout), "the cluster has four data groups", func() bool {
 		s, err := first.Status()
 		return err == nil && len(s.Groups) == 5
 	})

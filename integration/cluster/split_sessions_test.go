@@ -16,6 +16,7 @@ import (
 	mqtt "github.com/eclipse/paho.mqtt.golang"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
@@ -40,7 +41,7 @@ func (l *listener) connect(n *harness.Node) mqtt.Client {
 }
 
 func (l *listener) await(count int64) {
-	harness.Wait(l.t, recoveryTimeout, fmt.Sprintf("%s has %d broadcasts", l.id, count), func() bool { return l.received.Load() >= count })
+	wait.AtLeast(wait.Within(l.t, recoveryTimeout), fmt.Sprintf("%s has %d broadcasts", l.id, count), count, func() int64 { return l.received.Load() })
 }
 
 // unfinishedQoS2 is a session that has published to itself. It has sent neither PUBREL nor PUBREC.
@@ -161,9 +162,9 @@ func TestSessionsFollowTheirSlots(t *testing.T) {
 		}
 	})
 	harness.Must(t, c.RunAll(c.AddStopped(), c.AddStopped()))
-	harness.Wait(t, 6*recoveryTimeout, "the sessions are in three data groups", func() bool {
+	wait.AtLeast(wait.Within(t, 6*recoveryTimeout), "the sessions are in three data groups", 3, func() int {
 		pause(ctx, time.Second)
-		return len(sessionGroups(first, ids)) >= 3
+		return len(sessionGroups(first, ids))
 	})
 	harness.Must(t, c.WaitHealthy(4*recoveryTimeout))
 	stop()
@@ -184,7 +185,7 @@ func TestSessionsFollowTheirSlots(t *testing.T) {
 	for _, socket := range withWills {
 		harness.Must(t, socket.Close())
 	}
-	harness.Wait(t, recoveryTimeout, "all wills are published", func() bool { return wills.Load() == connectedCount })
+	wait.Equal(wait.Within(t, recoveryTimeout), "all wills are published", connectedCount, func() int64 { return wills.Load() })
 	for _, l := range online {
 		l.await(sent)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 	"github.com/trivium-mq/trivium/storage/record"
 )
@@ -238,7 +239,7 @@ func (s *splitClients) activeConsumer(name string) func() {
 		harness.Must(s.t, first.Close())
 		s.next(waiting, "a")
 		harness.Must(s.t, second.Close())
-		harness.Wait(s.t, recoveryTimeout, "the queue is deleted", func() bool { return s.near.API().Status(s.t, "GET", "/api/queues/%2F/"+name) == 404 })
+		wait.Equal(wait.Within(s.t, recoveryTimeout), "the queue is deleted", 404, func() int { return s.near.API().Status(s.t, "GET", "/api/queues/%2F/"+name) })
 	}
 }
 
@@ -260,10 +261,10 @@ func (s *splitClients) shovel(name string) func() {
 func (s *splitClients) waitDepth(queue string, want int) {
 	s.t.Helper()
 	ch := s.channel(s.near)
-	harness.Wait(s.t, recoveryTimeout, fmt.Sprintf("%s has %d ready messages", queue, want), func() bool {
+	wait.Equal(wait.Within(s.t, recoveryTimeout), fmt.Sprintf("%s has %d ready messages", queue, want), want, func() int {
 		q, err := ch.QueueDeclarePassive(queue, true, false, false, false, nil)
 		harness.Must(s.t, err)
-		return q.Messages == want
+		return q.Messages
 	})
 }
 
@@ -279,10 +280,10 @@ func (s *splitClients) delayedRetry(name string) func() {
 	harness.Must(s.t, ch.TxCommit())
 	return func() {
 		s.wantQueue(name, "a")
-		harness.Wait(s.t, recoveryTimeout, "one message waits for its retry", func() bool {
+		wait.Equal(wait.Within(s.t, recoveryTimeout), "one message waits for its retry", 1, func() int {
 			return listed[struct {
 				Delayed int `json:"messages_delayed"`
-			}](s.t, s.near, "/api/queues/%2F/"+name).Delayed == 1
+			}](s.t, s.near, "/api/queues/%2F/"+name).Delayed
 		})
 	}
 }
@@ -333,7 +334,7 @@ func (s *splitClients) failureCounts(name string) func() {
 		ch := s.channel(s.far)
 		harness.Must(s.t, ch.Tx())
 		var d amqp.Delivery
-		harness.Wait(s.t, recoveryTimeout, "the message is ready", func() (ok bool) {
+		wait.For(wait.Within(s.t, recoveryTimeout), "the message is ready", func() (ok bool) {
 			var err error
 			d, ok, err = ch.Get(name, false)
 			harness.Must(s.t, err)
@@ -374,7 +375,7 @@ func (s *splitClients) producerState(name string) func() {
 		q := produceRequest(name, id, 0, record.Record{})
 		q.Topics[0].Partitions[0].Records = b.Finish(nil)
 		var got kmsg.ProduceResponseTopicPartition
-		harness.Wait(s.t, recoveryTimeout, "a node stores the batch", func() bool {
+		wait.For(wait.Within(s.t, recoveryTimeout), "a node stores the batch", func() bool {
 			return slices.ContainsFunc(s.c.Nodes, func(n *harness.Node) bool {
 				res, err := q.RequestWith(s.ctx, s.at(n))
 				if err == nil {

@@ -18,6 +18,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // splitTestTime bounds the Kafka requests of a test with many splits.
@@ -196,7 +197,7 @@ func (s *splitClients) waitGroupBytes(mib int64, what string) {
 	s.t.Helper()
 	var size int64
 	defer func() { s.t.Logf("%s: %d MiB", what, size>>20) }()
-	harness.Wait(s.t, 6*recoveryTimeout, what, func() bool {
+	wait.AtMost(wait.Within(s.t, 6*recoveryTimeout), what, mib<<20*4/3, func() int64 {
 		size = 0
 		var seen []fs.FileInfo
 		names, err := filepath.Glob(filepath.Join(s.near.Dir, "group-*", "segments", "*"))
@@ -208,7 +209,7 @@ func (s *splitClients) waitGroupBytes(mib int64, what string) {
 				size += info.Size()
 			}
 		}
-		return size <= mib<<20*4/3
+		return size
 	})
 }
 
@@ -256,7 +257,7 @@ func TestQueueOnTopicThatIsSpreadInUse(t *testing.T) {
 	}
 	produce()
 	api.Must(t, "PUT", "/api/topics/%2F/"+topic+"/config", map[string]any{"config": map[string]string{"placement": "spread"}})
-	harness.Wait(t, 4*recoveryTimeout, "each node leads partitions", func() bool { return len(partitionLeaders(t, s.near, topic)) == 3 })
+	wait.Equal(wait.Within(t, 4*recoveryTimeout), "each node leads partitions", 3, func() int { return len(partitionLeaders(t, s.near, topic)) })
 	harness.Must(t, s.c.WaitHealthy(recoveryTimeout))
 	produce()
 	s.waitDepth(queue, count)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 const (
@@ -161,7 +162,7 @@ func (s *telemetry) publish() {
 
 func (s *telemetry) publishUntil(what string, ok func() bool) {
 	s.t.Helper()
-	harness.Wait(s.t, 2*recoveryTimeout, what, func() bool {
+	wait.For(wait.Within(s.t, 2*recoveryTimeout), what, func() bool {
 		s.publish()
 		return ok()
 	})
@@ -181,7 +182,7 @@ func partitionLeaders(t *testing.T, n *harness.Node, topic string) (names []stri
 
 // waitEmpty waits until the workers have got and acknowledged all readings.
 func (s *telemetry) waitEmpty() {
-	harness.Wait(s.t, 2*recoveryTimeout, "the queue is empty, and shows its three consumers", func() bool {
+	wait.For(wait.Within(s.t, 2*recoveryTimeout), "the queue is empty, and shows its three consumers", func() bool {
 		q := listed[struct {
 			Messages, Consumers int
 			Placement           string

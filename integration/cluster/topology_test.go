@@ -8,6 +8,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // passive returns the result of a passive declare on a channel of its own.
@@ -95,7 +96,7 @@ func TestFailedNodeLeavesNoExclusiveQueues(t *testing.T) {
 	}
 	a.c.Nodes[0].Kill()
 	for _, name := range names {
-		harness.Wait(t, recoveryTimeout, "exchange "+name+" is deleted", func() bool {
+		wait.For(wait.Within(t, recoveryTimeout), "exchange "+name+" is deleted", func() bool {
 			return answered(passive(t, other, func(ch *amqp.Channel) error {
 				return ch.ExchangeDeclarePassive(name, "fanout", true, true, false, false, nil)
 			}), amqp.NotFound)

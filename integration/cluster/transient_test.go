@@ -7,6 +7,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // A non-durable exchange keeps its current bindings across a drain and a crash, even
@@ -28,7 +29,7 @@ func TestTransientExchangesSurviveFailover(t *testing.T) {
 		t.Helper()
 		for name, want := range map[string]int{"kept": published, "unbound": 0} {
 			harness.Must(t, stays.ch.ExchangeDeclare(name, "fanout", false, false, false, false, nil))
-			harness.Wait(t, recoveryTimeout, "a confirm", func() bool {
+			wait.For(wait.Within(t, recoveryTimeout), "a confirm", func() bool {
 				confirm, err := stays.ch.PublishWithDeferredConfirm(name, "", false, false, amqp.Publishing{})
 				harness.Must(t, err)
 				return confirm.Wait()
@@ -76,7 +77,7 @@ func TestTransientQueuesSurviveFailover(t *testing.T) {
 
 	check := func(published int) {
 		t.Helper()
-		harness.Wait(t, recoveryTimeout, "a confirm", func() bool {
+		wait.For(wait.Within(t, recoveryTimeout), "a confirm", func() bool {
 			confirm, err := stays.ch.PublishWithDeferredConfirm("amq.fanout", "", false, false, amqp.Publishing{})
 			harness.Must(t, err)
 			return confirm.Wait()

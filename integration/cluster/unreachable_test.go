@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // exclusiveListener consumes an exclusive queue that is bound to amq.topic. It sends no heartbeats,
@@ -117,8 +118,8 @@ func TestPublishesToFailedNodeWaitForItsEnd(t *testing.T) {
 			if queueExists(t, from, last.queue) {
 				t.Error("a publish was confirmed while its exclusive queue still existed")
 			}
-			harness.Wait(t, recoveryTimeout, "a dropped message is counted", func() bool { return from.Discards(t)["node_unreachable"] > 0 })
-			harness.Wait(t, recoveryTimeout, "the durable queue has every message once", func() bool {
+			wait.Above(wait.Within(t, recoveryTimeout), "a dropped message is counted", 0, func() int { return from.Discards(t)["node_unreachable"] })
+			wait.For(wait.Within(t, recoveryTimeout), "the durable queue has every message once", func() bool {
 				q, err := c.ch.QueueDeclarePassive("orders", true, false, false, false, nil)
 				harness.Must(t, err)
 				return q.Messages == 2*len(publishers)
@@ -136,7 +137,7 @@ func TestPausedNodeKeepsItsExclusiveQueues(t *testing.T) {
 	harness.Must(t, paused.Pause())
 	confirm, err := c.ch.PublishWithDeferredConfirm("amq.topic", "key", false, false, amqp.Publishing{Body: []byte("during")})
 	harness.Must(t, err)
-	harness.Wait(t, recoveryTimeout, "the node is fenced", func() bool {
+	wait.For(wait.Within(t, recoveryTimeout), "the node is fenced", func() bool {
 		log, err := os.ReadFile(from.Logs)
 		return err == nil && strings.Contains(string(log), "it is fenced")
 	})
@@ -186,7 +187,7 @@ func TestCutLinkIsRelayed(t *testing.T) {
 	sent := 0
 	publishUntil := func(relayed float64) {
 		t.Helper()
-		harness.Wait(t, recoveryTimeout, fmt.Sprintf("node 1 relays to %v peers", relayed), func() bool {
+		wait.For(wait.Within(t, recoveryTimeout), fmt.Sprintf("node 1 relays to %v peers", relayed), func() bool {
 			reached := from.Metric(t, "trivium_cluster_relayed_peers") == relayed
 			var confirms []*amqp.DeferredConfirmation
 			for i := range 20 {

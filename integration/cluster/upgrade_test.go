@@ -19,6 +19,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/mutants"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // behind is enough bulk records to make a stopped node catch up from a checkpoint.
@@ -64,9 +65,9 @@ func testRollingUpgrade(t *testing.T, present, next string) {
 			wantCommand(t, n, "cluster finalize", 1, "not all nodes support cluster version 2")
 		}
 	}
-	harness.Wait(t, recoveryTimeout, "the status asks to finalize", func() bool {
+	wait.Contains(wait.Within(t, recoveryTimeout), "the status asks to finalize", "cluster version 1; all nodes support version 2", func() string {
 		out, _ := command(t, first, "cluster status")
-		return strings.Contains(out, "cluster version 1; all nodes support version 2")
+		return out
 	})
 	for _, n := range a.c.Nodes {
 		if times := upgradeTimes(t, n.Addresses); len(times) == 0 || slices.Max(times) != 0 {
@@ -119,9 +120,9 @@ func testFinalizeWithNodeDown(t *testing.T, present, next string) {
 	wantCommand(t, first, "cluster finalize", 1, "node 3 runs")
 	last.Binary = next
 	harness.Must(t, last.Run())
-	harness.Wait(t, recoveryTimeout, "the catalog knows the new release of node 3", func() bool {
+	wait.Contains(wait.Within(t, recoveryTimeout), "the catalog knows the new release of node 3", "all nodes support version 2", func() string {
 		out, _ := command(t, first, "cluster version")
-		return strings.Contains(out, "all nodes support version 2")
+		return out
 	})
 	a.halt(last)
 	wantCommand(t, first, "cluster finalize", 0, "the cluster version is 2")
@@ -233,7 +234,7 @@ func upgradeTimes(t *testing.T, at harness.Addresses) (times []int64) {
 // awaitUpgradeTimes waits until all upgradeTimes are set, and equal to want unless that is nil.
 func awaitUpgradeTimes(t *testing.T, at harness.Addresses, want []int64) (times []int64) {
 	t.Helper()
-	harness.Wait(t, recoveryTimeout, fmt.Sprintf("%s has the upgrade times %v", at.HTTP, want), func() bool {
+	wait.For(wait.Within(t, recoveryTimeout), fmt.Sprintf("%s has the upgrade times %v", at.HTTP, want), func() bool {
 		times = upgradeTimes(t, at)
 		return len(times) > 0 && slices.Min(times) > 0 && (want == nil || slices.Equal(times, want))
 	})
@@ -258,7 +259,7 @@ func hashFiles(t *testing.T, dir string) map[string][sha256.Size]byte {
 // publishJob repeats a publish that a leader change has left unconfirmed. The broker stores it once.
 func publishJob(c *holdingClient, job string) {
 	c.t.Helper()
-	harness.Wait(c.t, recoveryTimeout, "job "+job+" is confirmed", func() bool {
+	wait.For(wait.Within(c.t, recoveryTimeout), "job "+job+" is confirmed", func() bool {
 		confirm, err := c.conn.ch.PublishWithDeferredConfirm("", c.queue, false, false,
 			amqp.Publishing{Body: []byte(job), DeliveryMode: amqp.Persistent, Headers: amqp.Table{"x-deduplication-id": job}})
 		harness.Must(c.t, err)
@@ -294,9 +295,9 @@ func holdJobs(t *testing.T, nodes []*harness.Node) (finish func() int) {
 	}
 	awaitStarted := func(want int) {
 		for _, w := range workers {
-			harness.Wait(t, recoveryTimeout, fmt.Sprintf("the %s worker of node %d has %d jobs", w.protocol, w.node.ID, want), func() bool {
+			wait.Equal(wait.Within(t, recoveryTimeout), fmt.Sprintf("the %s worker of node %d has %d jobs", w.protocol, w.node.ID, want), want, func() int {
 				started, _ := w.totals()
-				return started == want
+				return started
 			})
 		}
 	}
@@ -323,7 +324,7 @@ const tried = 3 * time.Second
 // lead transfers leadership to n, retrying if another node is elected.
 func (a *testCluster) lead(n *harness.Node) {
 	a.t.Helper()
-	harness.Wait(a.t, recoveryTimeout, fmt.Sprintf("node %d serves", n.ID), func() bool {
+	wait.For(wait.Within(a.t, recoveryTimeout), fmt.Sprintf("node %d serves", n.ID), func() bool {
 		leader, err := a.c.Leader(recoveryTimeout)
 		if err == nil && leader != n {
 			_ = n.Lead()
@@ -408,7 +409,7 @@ func (a *testCluster) trySettings(name string) error {
 	if err != nil {
 		return err
 	}
-	harness.Wait(a.t, recoveryTimeout, name+": dead letters", func() bool {
+	wait.For(wait.Within(a.t, recoveryTimeout), name+": dead letters", func() bool {
 		var d amqp.Queue
 		d, err = c.ch.QueueDeclarePassive(dead, true, false, false, false, nil)
 		return err != nil || d.Messages == 50

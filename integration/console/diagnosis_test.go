@@ -16,6 +16,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 type routeTest struct {
@@ -47,7 +48,7 @@ type clientEvent struct{ Event, Reason, Protocol, User, Node string }
 // awaitEvent waits until the events that query selects include one whose reason contains a text.
 func awaitEvent(t *testing.T, c harness.API, query, protocol, kind, reason string) {
 	t.Helper()
-	harness.Wait(t, harness.Timeout, fmt.Sprintf("a %s event %s with the reason %q for %s", protocol, kind, reason, query), func() bool {
+	wait.For(t, fmt.Sprintf("a %s event %s with the reason %q for %s", protocol, kind, reason, query), func() bool {
 		return slices.ContainsFunc(harness.Get[[]clientEvent](t, c, "client-events?"+query), func(e clientEvent) bool {
 			return e.Protocol == protocol && e.Event == kind && strings.Contains(e.Reason, reason)
 		})

@@ -14,6 +14,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 type foundCopy struct {
@@ -78,7 +79,7 @@ func expectCopies(t *testing.T, c harness.API, query string, want ...string) (fo
 			t.Logf("find %s: got %q and skipped %v", query, found.summary(), found.Skipped)
 		}
 	}()
-	harness.Wait(t, harness.Timeout, fmt.Sprintf("find %s returns %q", query, want), func() bool {
+	wait.For(t, fmt.Sprintf("find %s returns %q", query, want), func() bool {
 		found = findAll(t, query, c)
 		matched = slices.Equal(found.summary(), want) && len(found.Skipped) == 0
 		return matched
@@ -113,7 +114,7 @@ func TestFindSelectsByIDKeyTraceContentAndArrival(t *testing.T) {
 		Headers: amqp.Table{"traceparent": "00-" + trace + "-00f067aa0ba902b7-01"},
 	})
 	between := time.Now().Add(2 * time.Millisecond) // arrival times are in milliseconds
-	harness.Wait(t, harness.Timeout, "the clock advances", func() bool { return time.Since(between) > time.Millisecond })
+	wait.Above(t, "the clock advances", time.Millisecond, func() time.Duration { return time.Since(between) })
 	produce(t, b.DialKafka(t), &kgo.Record{Topic: "events", Key: []byte("k"), Value: []byte("paid 4711"), Timestamp: lastYear, Headers: []kgo.RecordHeader{
 		{Key: "correlation-id", Value: []byte("c1")}, {Key: "traceparent", Value: []byte("00-" + trace + "-b7ad6b7169203331-01")},
 		{Key: "x-death", Value: []byte(`[{"queue":"orders","reason":"rejected","count":1}]`)},

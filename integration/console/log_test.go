@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 type browsePage struct {
@@ -55,7 +56,7 @@ func TestBrowseDoesNotConsume(t *testing.T) {
 	harness.Must(t, err)
 
 	var page browsePage
-	harness.Wait(t, harness.Timeout, "the first message is settled", func() bool {
+	wait.For(t, "the first message is settled", func() bool {
 		page = harness.Get[browsePage](t, guest(), "logs/%2F/"+queue+"/messages?truncate=2")
 		return *page.Messages[0].Settled
 	})
@@ -185,7 +186,7 @@ func awaitGroups(t *testing.T, c harness.API, name, want string) {
 			t.Logf("got %s", logGroups(t, c, name))
 		}
 	}()
-	harness.Wait(t, harness.Timeout, "the groups are "+want, func() bool { return logGroups(t, c, name) == want })
+	wait.Equal(t, "the groups are "+want, want, func() string { return logGroups(t, c, name) })
 }
 
 func TestLogShowsConsumersOfAllProtocols(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 	mqtt "github.com/eclipse/paho.mqtt.golang"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 func TestMQTTSessions(t *testing.T) {
@@ -20,8 +21,8 @@ func TestMQTTSessions(t *testing.T) {
 	harness.WaitToken(t, shared.DialMQTT(t, harness.Name("publisher")).Publish(id+"/a", 1, false, "m"))
 
 	list := "mqtt/sessions?columns=connected,subscriptions,messages_ready&name=" + id
-	harness.Wait(t, harness.Timeout, "the session is offline with one message", func() bool {
-		return guest().Expect(t, http.StatusOK, "GET", list, "") == `[{"connected":false,"messages_ready":1,"subscriptions":1}]`
+	wait.Equal(t, "the session is offline with one message", `[{"connected":false,"messages_ready":1,"subscriptions":1}]`, func() string {
+		return guest().Expect(t, http.StatusOK, "GET", list, "")
 	})
 	stranger, _ := addUser(t, ".*")
 	if got := stranger.Expect(t, http.StatusOK, "GET", list, ""); got != "[]" {
@@ -36,7 +37,7 @@ func TestMQTTSessions(t *testing.T) {
 		t.Errorf("search of connections by client ID: got %d, want 1", len(got))
 	}
 	guest().Expect(t, http.StatusNoContent, "DELETE", session, "")
-	harness.Wait(t, harness.Timeout, "the client is disconnected", func() bool { return !device.IsConnectionOpen() })
+	wait.For(t, "the client is disconnected", func() bool { return !device.IsConnectionOpen() })
 	guest().Expect(t, http.StatusNotFound, "GET", session, "")
 }
 

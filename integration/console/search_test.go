@@ -15,6 +15,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 type foundMessage struct {
@@ -128,12 +129,12 @@ func TestSearchReportsDeliveryStates(t *testing.T) {
 			}
 			harness.Must(t, taken[1].Reject(false))
 			harness.Must(t, taken[2].Reject(true))
-			harness.Wait(t, harness.Timeout, "the messages are unacked, settled, ready and ready", func() bool {
+			wait.Equal(t, "the messages are unacked, settled, ready and ready", "unacked settled ready ready", func() string {
 				var states []string
 				for _, m := range searchAll(t, guest(), queue, "").Messages {
 					states = append(states, m.State)
 				}
-				return strings.Join(states, " ") == "unacked settled ready ready"
+				return strings.Join(states, " ")
 			})
 		})
 	}
@@ -224,7 +225,7 @@ func TestSearchWorksOnEveryNode(t *testing.T) {
 	var page searchPage
 	for i, n := range c.Nodes { // each continues at the cursor of the one before
 		node := basic(n.HTTP, "guest", "guest")
-		harness.Wait(t, harness.Timeout, "the node knows the topic", func() bool { return node.Status(t, "GET", searchPath("spread", "")) == http.StatusOK })
+		wait.Equal(t, "the node knows the topic", http.StatusOK, func() int { return node.Status(t, "GET", searchPath("spread", "")) })
 		page = harness.Get[searchPage](t, node, searchPath("spread", "text=needle&count=1&cursor="+page.Cursor))
 		if want := fmt.Sprintf("%d:1", i); page.places() != want {
 			t.Errorf("node %d: got %q, want %q", n.ID, page.places(), want)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 const csrfHeader = "X-CSRF-Token"
@@ -101,7 +102,7 @@ func TestSessionInCluster(t *testing.T) {
 		}
 		active.URL, ended.URL = n.API().URL, n.API().URL
 		for _, path := range []string{"logs/%2F/q/messages", "cluster"} {
-			harness.Wait(t, 3*harness.Timeout, "the session is accepted and the logout is in effect for "+path, func() bool {
+			wait.For(t, "the session is accepted and the logout is in effect for "+path, func() bool {
 				return active.Status(t, "GET", path) == http.StatusOK && ended.Status(t, "GET", path) == http.StatusUnauthorized
 			})
 		}

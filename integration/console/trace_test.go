@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // tracedPassword is the password of the traced user.
@@ -41,7 +42,7 @@ func (p *packetTrace) await(t *testing.T, patterns ...string) {
 		}
 	}()
 	for _, pattern := range patterns {
-		harness.Wait(t, harness.Timeout, "a packet like "+pattern, func() bool {
+		wait.For(t, "a packet like "+pattern, func() bool {
 			page := harness.Get[struct {
 				Cursor  string
 				Packets []struct{ Protocol, Direction, Packet, Fields, Content string }
@@ -144,7 +145,7 @@ func TestTraceShowsOneUserInAllProtocolsWithoutSecrets(t *testing.T) {
 	if !harness.Get[struct{ Ended bool }](t, root, "packet-traces/"+trace.id).Ended {
 		t.Error("the trace runs after it was stopped")
 	}
-	harness.Wait(t, harness.Timeout, "the audit entry of the trace", func() bool {
+	wait.For(t, "the audit entry of the trace", func() bool {
 		return hasLine(b.Output(), []string{"audit", "POST /api/packet-traces", "traced_user=device", "user=guest"})
 	})
 }

@@ -2,13 +2,13 @@ package corruption
 
 import (
 	"os"
-	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 func TestBackupsAreIncompleteUntilTheLossOfASegmentIsAccepted(t *testing.T) {
@@ -28,7 +28,7 @@ func TestBackupsAreIncompleteUntilTheLossOfASegmentIsAccepted(t *testing.T) {
 	}
 	backUp(b, 1, "incomplete")
 	accept()
-	harness.Wait(t, 3*harness.Timeout, "the rewrite", func() bool { return strings.Contains(b.Output(), "accepted the loss") })
+	wait.Contains(t, "the rewrite", "accepted the loss", func() string { return b.Output() })
 	if got := b.Discards(t)["lost"]; got != len(lost) {
 		t.Errorf("%d records count as lost, want %d", got, len(lost))
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // The corrupt records include adjacent ones and an isolated one.
@@ -149,7 +150,7 @@ func rest(t *testing.T, count int, got []int64) {
 func corruptTopicID(t *testing.T, b *harness.Broker) string {
 	t.Helper()
 	const field = "topic=log topic_id="
-	harness.Wait(t, harness.Timeout, "a log line with "+field, func() bool { return strings.Contains(b.Output(), field) })
+	wait.Contains(t, "a log line with "+field, field, func() string { return b.Output() })
 	_, rest, _ := strings.Cut(b.Output(), field)
 	return strings.Fields(rest)[0]
 }

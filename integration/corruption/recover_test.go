@@ -13,6 +13,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 var expectOutput = harness.ExpectOutput
@@ -124,7 +125,7 @@ func TestRecoverCatalogOfTheLog(t *testing.T) {
 	b := filling(t, count)
 	_, ch := b.DialAMQP(t)
 	harness.Declare(t, ch, "declared-last")
-	harness.Wait(t, 3*harness.Timeout, "a checkpoint of the catalog", func() bool {
+	wait.For(t, "a checkpoint of the catalog", func() bool {
 		list, err := filepath.Glob(filepath.Join(b.Dir, "catalog", "*.ckpt"))
 		must(t, err)
 		for _, name := range list {
@@ -173,10 +174,10 @@ func TestRecoverKVState(t *testing.T) {
 	c := b.DialMQTT(t, harness.Name("keeper"))
 	harness.WaitToken(t, c.Publish("kept", 1, true, strings.Repeat("retained ", 100)))
 	produceUntilFlushed(t, b, "log")
-	harness.Wait(t, harness.Timeout, "a checkpoint", func() bool {
+	wait.Above(t, "a checkpoint", 0, func() int {
 		list, err := filepath.Glob(filepath.Join(b.Dir, "group-1", "checkpoints", "*.ckpt"))
 		must(t, err)
-		return len(list) > 0
+		return len(list)
 	})
 	if code := b.Stop(); code != 0 {
 		t.Fatalf("exit code %d", code)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // The scrub finds and reports corruption in unread segments. Later consumers skip it
@@ -19,7 +20,7 @@ func TestScrub(t *testing.T) {
 	b := harness.Start(t, "--storage-scrub-interval", "1s", "--storage-scrub-rate", "1GiB")
 	produceUntilFlushed(t, b, "log")
 	const pass = `trivium_log_scrub_passes_total{data_group="1"} `
-	harness.Wait(t, harness.Timeout, "a pass", func() bool {
+	wait.For(t, "a pass", func() bool {
 		text := b.Metrics(t)
 		return strings.Contains(text, pass) && !strings.Contains(text, pass+"0") && !strings.Contains(text, `trivium_log_scrub_bytes_total{data_group="1"} 0`)
 	})
@@ -33,7 +34,7 @@ func TestScrub(t *testing.T) {
 	}
 
 	b.Run()
-	harness.Wait(t, harness.Timeout, "corruption to be detected", func() bool {
+	wait.For(t, "corruption to be detected", func() bool {
 		return strings.Contains(b.Metrics(t), `trivium_log_scrub_corrupt_segments{data_group="1"} 1`) &&
 			strings.Contains(b.Metrics(t), `trivium_log_corrupt_records{first="40"`)
 	})

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 const outstanding = 500
@@ -126,7 +127,7 @@ func consumeRest(t *testing.T, b *harness.Broker, h *history) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	go consumeAMQP(ctx, b, h)
-	harness.Wait(t, 60*time.Second, "every confirmed message has been delivered", func() bool {
+	wait.For(wait.Within(t, 60*time.Second), "every confirmed message has been delivered", func() bool {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		for body := range h.confirmed {

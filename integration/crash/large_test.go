@@ -13,6 +13,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // largeBody returns the 256 KiB of the message with the given number.
@@ -51,10 +52,10 @@ func TestLargeMessagesSurviveKillsInLinkedSegments(t *testing.T) {
 	}
 	firstFile := glob("wal/*.wal")[0]
 	publish(perFlush)
-	harness.Wait(t, time.Minute, "a segment links a log file", func() bool { return len(glob("group-1/segments/*.seg.0")) > 0 })
+	wait.Above(t, "a segment links a log file", 0, func() int { return len(glob("group-1/segments/*.seg.0")) })
 	b.Kill()
 	b.Run()
-	harness.Wait(t, 2*time.Minute, "the log drops its first file", func() bool {
+	wait.For(wait.Within(t, 2*time.Minute), "the log drops its first file", func() bool {
 		if published < 8*perFlush {
 			publish(perFlush / 4)
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 var shared harness.Addresses
@@ -124,7 +125,7 @@ func boundQueue(t testing.TB, ch *amqp.Channel, exchange, key string, arguments 
 func expectMessage(t testing.TB, ch *amqp.Channel, queue, body string) {
 	t.Helper()
 	var d amqp.Delivery
-	harness.Wait(t, harness.Timeout, "a message in "+queue, func() (ok bool) {
+	wait.For(t, "a message in "+queue, func() (ok bool) {
 		var err error
 		d, ok, err = ch.Get(queue, true)
 		harness.Must(t, err)

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 	amqpwire "github.com/trivium-mq/trivium/protocols/amqp/wire"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
@@ -35,7 +36,7 @@ func TestHalfOpen(t *testing.T) {
 	gone := s.rawOpen(1)
 	gone.send(1, &amqpwire.BasicConsume{Queue: "held"})
 	want[amqpwire.BasicConsumeOk](gone)
-	harness.Wait(t, harness.Timeout, "all to be held", func() bool { return s.count("held") == 0 })
+	wait.Equal(t, "all to be held", 0, func() int { return s.count("held") })
 	req := fresh(wire.V5)
 	req.KeepAlive = 1
 	req.Will = &wire.Will{Topic: "wills", Payload: []byte("gone"), QoS: 1}

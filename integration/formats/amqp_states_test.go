@@ -9,6 +9,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/metasvc/version"
 )
 
@@ -47,7 +48,7 @@ func (q queue) send(exchange, key string, p amqp.Publishing) {
 // next waits for a message, which stays unacknowledged.
 func (q queue) next() (d amqp.Delivery) {
 	q.c.Helper()
-	harness.Wait(q.c.T, 6*harness.Timeout, "a message in "+q.name, func() (ok bool) {
+	wait.For(wait.Within(q.c.T, 6*harness.Timeout), "a message in "+q.name, func() (ok bool) {
 		var err error
 		d, ok, err = q.ch.Get(q.name, false)
 		q.c.must(err)
@@ -174,7 +175,7 @@ var amqpStates = []state{
 		c.must(q.ch.QueueBind(q.name, "k", q.name, false, nil))
 		q.send(q.name, "k", amqp.Publishing{Body: []byte("due"), Headers: amqp.Table{"x-delay": 24 * 3600 * 1000}})
 	}, func(c *clients) {
-		harness.Wait(c.T, 6*harness.Timeout, "the message waits or has arrived", func() bool {
+		wait.For(wait.Within(c.T, 6*harness.Timeout), "the message waits or has arrived", func() bool {
 			return strings.Contains(c.Metrics(c.T), "\ntrivium_delayed_messages 2\n") || strings.Contains(c.api(http.MethodGet, "queues/%2F/later@", ""), `"messages":1,`)
 		})
 	}},

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/metasvc/version"
 )
 
@@ -110,7 +111,7 @@ var kafkaStates = []state{
 		}
 		c.createTopic("compacted", 1, "cleanup.policy", "compact", "segment.ms", "100", "min.cleanable.dirty.ratio", "0.01")
 		c.produce(c.producer(kgo.ProducerBatchCompression(kgo.ZstdCompression())), "compacted", "a=1", "b="+compressible, "a=2")
-		harness.Wait(c.T, 6*harness.Timeout, "the topic is compacted", func() bool { return c.values("compacted", 1)[0] != "a=1" })
+		wait.For(wait.Within(c.T, 6*harness.Timeout), "the topic is compacted", func() bool { return c.values("compacted", 1)[0] != "a=1" })
 	}, func(c *clients) {
 		if c.suffix == checkpointed {
 			c.want("records", c.values("compacted", 2), "b="+compressible, "a=2")

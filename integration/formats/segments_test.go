@@ -13,6 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/harness/s3server"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/storage/objectstore"
 )
 
@@ -75,9 +76,9 @@ func writeTieredFixture(t *testing.T) {
 	s3 := s3server.Start(t)
 	b := harness.Start(t, tieredArguments(s3)...)
 	writeLarge(t, b, remoteMessages)
-	harness.Wait(t, 6*harness.Timeout, "a segment is only in the bucket", func() bool {
+	wait.Above(wait.Within(t, 6*harness.Timeout), "a segment is only in the bucket", 0, func() int {
 		summaries, _ := filepath.Glob(filepath.Join(b.Dir, "group-1", "segments", "*.runs"))
-		return len(summaries) > 0
+		return len(summaries)
 	})
 	harness.ExpectOutput(t, 0, []string{"backup", "--url", "http://" + b.HTTP, "--bucket", "--rate", "0"})
 	b.Stop()

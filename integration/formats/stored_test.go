@@ -22,6 +22,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/ports"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/metasvc/version"
 )
 
@@ -93,7 +94,7 @@ func (c *clients) await(path string, texts ...string) {
 			c.Logf("last response: %.2000s", answer)
 		}
 	}()
-	harness.Wait(c.T, 6*harness.Timeout, fmt.Sprintf("%s has %q", path, texts), func() bool {
+	wait.For(wait.Within(c.T, 6*harness.Timeout), fmt.Sprintf("%s has %q", path, texts), func() bool {
 		var status int
 		status, answer = c.request(http.MethodGet, path, "")
 		found = status == http.StatusOK && !slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(answer, strings.ReplaceAll(text, "@", "-"+c.suffix)) })
@@ -137,16 +138,16 @@ func populate(t *testing.T, b *harness.Broker, v version.Number) {
 		}
 	}
 	c := &clients{T: t, Addresses: b.Addresses}
-	harness.Wait(t, 6*harness.Timeout, "both data groups are ready", func() bool {
+	wait.For(wait.Within(t, 6*harness.Timeout), "both data groups are ready", func() bool {
 		var status harness.Status
 		c.must(json.Unmarshal([]byte(c.api(http.MethodGet, "cluster", "")), &status))
 		return len(status.Groups) == 3 && status.Groups[2].Ready
 	})
 	write(checkpointed)
 	backUp(t, b) // writes the checkpoints of the data groups
-	harness.Wait(t, 6*harness.Timeout, "the catalog has written its periodic checkpoint", func() bool {
+	wait.Above(wait.Within(t, 6*harness.Timeout), "the catalog has written its periodic checkpoint", 0, func() int {
 		files, _ := filepath.Glob(filepath.Join(b.Dir, "catalog", "*.ckpt"))
-		return len(files) > 0
+		return len(files)
 	})
 	write(logged)
 	b.Kill()

@@ -41,23 +41,6 @@ func Receive[T any](t testing.TB, from <-chan T) T {
 	panic("unreachable")
 }
 
-// Wait polls cond until it is true, and fails the test after timeout. For
-// conditions behind a network protocol that offers no event.
-func Wait(t testing.TB, timeout time.Duration, what string, cond func() bool) {
-	t.Helper()
-	deadline := time.NewTimer(timeout)
-	defer deadline.Stop()
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for !cond() {
-		select {
-		case <-deadline.C:
-			t.Fatalf("timed out after %v waiting for: %s", timeout, what)
-		case <-tick.C:
-		}
-	}
-}
-
 var names atomic.Uint64
 
 // Name returns a name that is unique across tests and test processes.

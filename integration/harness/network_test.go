@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // TestNetwork checks forwarding, delay, one-way partitions and healing. The hosts run
@@ -33,7 +34,7 @@ func TestNetwork(t *testing.T) {
 		})
 	}
 	var c net.Conn
-	Wait(t, Timeout, "the node accepts", func() (ok bool) {
+	wait.For(t, "the node accepts", func() (ok bool) {
 		var err error
 		c, err = net.DialTimeout("tcp", n.Host(1)+":7", time.Second)
 		return err == nil

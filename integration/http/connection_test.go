@@ -9,6 +9,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 func TestConnections(t *testing.T) {
@@ -72,9 +73,9 @@ func TestConnections(t *testing.T) {
 	if reason == nil || reason.Code != amqp.ConnectionForced || !strings.Contains(reason.Reason, "maintenance at noon") {
 		t.Errorf("unexpected close reason: %v", reason)
 	}
-	harness.Wait(t, harness.Timeout, "the connection is gone", func() bool {
+	wait.Equal(t, "the connection is gone", 404, func() int {
 		status, _ := g.Call(t, "GET", at, "")
-		return status == 404
+		return status
 	})
 	if _, err := conn.Channel(); !errors.Is(err, amqp.ErrClosed) {
 		t.Errorf("a channel on the closed connection: %v", err)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // Definitions from RabbitMQ 3.10.8 import with working passwords, and can be exported to
@@ -32,7 +33,7 @@ func TestImportFromRabbitMQ(t *testing.T) {
 	ch, err := conn.Channel()
 	harness.Must(t, err)
 	harness.Must(t, ch.Publish("orders", "order.new", false, false, amqp.Publishing{Body: []byte("routed")}))
-	harness.Wait(t, harness.Timeout, "the binding routes", func() bool {
+	wait.For(t, "the binding routes", func() bool {
 		d, ok, err := ch.Get("incoming", true)
 		return err == nil && ok && string(d.Body) == "routed"
 	})
@@ -268,9 +269,9 @@ func TestClusterLoadsDefinitionsOnce(t *testing.T) {
 	leader.Kill()
 	leader, err = c.NextLeader(leader, harness.Timeout)
 	harness.Must(t, err)
-	harness.Wait(t, harness.Timeout, "the new leader serves", func() bool {
+	wait.Equal(t, "the new leader serves", 200, func() int {
 		status, _ := leader.API().Call(t, "GET", "/api/queues", "")
-		return status == 200
+		return status
 	})
 	if queues := harness.Get[[]object](t, leader.API(), "/api/queues"); len(queues) != 1 || queues[0]["name"] != "kept" {
 		t.Errorf("queues after the failover = %v, want only 'kept'", queues)

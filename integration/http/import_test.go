@@ -14,6 +14,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // devices returns definitions of n users with the password "secret", each with permissions and
@@ -97,9 +98,9 @@ func TestImportOutlivesItsClient(t *testing.T) {
 		}
 	}
 	conn := send(t, g, "POST", "/api/definitions", file, len(file))
-	harness.Wait(t, 4*harness.Timeout, "the import has begun", exists("/api/users/device-000000"))
+	wait.For(wait.Within(t, 4*harness.Timeout), "the import has begun", exists("/api/users/device-000000"))
 	conn.Close()
-	harness.Wait(t, 4*harness.Timeout, "the import has ended", exists(fmt.Sprintf("/api/permissions/%%2F/device-%06d", n-1)))
+	wait.For(wait.Within(t, 4*harness.Timeout), "the import has ended", exists(fmt.Sprintf("/api/permissions/%%2F/device-%06d", n-1)))
 	wantDevices(t, b.Addresses, n)
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // These tests make the requests of KEDA 2.18's scalers for RabbitMQ and Kafka.
@@ -84,7 +85,7 @@ func TestKEDAReadsQueueRates(t *testing.T) {
 	harness.Must(t, ch.Confirm(false))
 	harness.Declare(t, ch, name)
 	moving := func(q scaledQueue) bool { return q.Stats.Publish.Rate > 0 && q.Stats.DeliverGet.Rate > 0 }
-	harness.Wait(t, harness.Timeout, "publish and delivery rates of the queue and in the list", func() bool {
+	wait.For(t, "publish and delivery rates of the queue and in the list", func() bool {
 		harness.PublishConfirmed(t, ch, "", name, amqp.Publishing{})
 		_, _, err := ch.Get(name, true)
 		harness.Must(t, err)

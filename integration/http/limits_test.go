@@ -11,6 +11,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // account is a new user with full permissions in a new virtual host of the same name.
@@ -91,7 +92,7 @@ func testLimits(t *testing.T, first, second harness.Addresses) {
 			}
 			a.admin.As(a.name, "secret").Must(t, "PUT", "/api/queues/"+a.name+"/over-http", "")
 			harness.Must(t, conn.Close())
-			harness.Wait(t, harness.Timeout, "the slot is free", func() bool { _, err := b.dial(t); return err == nil })
+			wait.NoError(t, "the slot is free", func() error { _, err := b.dial(t); return err })
 			a.admin.Must(t, "DELETE", path+"/max-connections", "")
 			b.channel(t)
 			if status, _ := a.admin.Call(t, "PUT", path+"/max-nothing", `{"value":1}`); status != 400 {

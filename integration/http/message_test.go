@@ -10,6 +10,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 const noPayloadChange = `"encoding":"auto"`
@@ -51,7 +52,7 @@ func TestMessagesOfBothFrontEnds(t *testing.T) {
 	harness.Must(t, ch.Publish("", "both", false, false, amqp.Publishing{
 		Body: []byte{0xff, 1}, MessageId: "m", Headers: amqp.Table{"n": int32(5), "t": "x"},
 	}))
-	harness.Wait(t, harness.Timeout, "the message is there", func() bool {
+	wait.For(t, "the message is there", func() bool {
 		return harness.Get[object](t, g, "/api/queues/%2F/both")["messages"] == 1.0
 	})
 	got := take(t, "both", "ack_requeue_false", 10, noPayloadChange)

@@ -12,6 +12,7 @@ import (
 	mqtt "github.com/eclipse/paho.mqtt.golang"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 type listedSession struct {
@@ -94,12 +95,12 @@ func TestSessionsOfAllDataGroupsAreListedInOrder(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true})
 	b := c.Nodes[0].Addresses
 	g := b.API()
-	harness.Wait(t, harness.Timeout, "three data groups with leaders", func() bool {
+	wait.Equal(t, "three data groups with leaders", 3, func() int {
 		led := 0
 		for _, n := range c.Nodes {
 			led += strings.Count(n.API().Must(t, "GET", "/metrics", ""), "\ntrivium_data_groups_led 1\n")
 		}
-		return led == 3
+		return led
 	})
 	alice, bob := addMQTTUser(t, b, "a", "alice"), addMQTTUser(t, b, "a", "bob")
 	devices, meters, pumps := numbered("dev-", 600), numbered("meter-", 30), numbered("a-pump-", 5)
@@ -180,7 +181,7 @@ func TestSessionBacklogInCommandsAndMetrics(t *testing.T) {
 	device := shared.DialMQTT(t, "dev/1", loginTo(vhost, owner), func(o *mqtt.ClientOptions) { o.SetCleanSession(false) })
 	harness.WaitToken(t, device.SubscribeMultiple(map[string]byte{"dev/1/cmd": 1, "dev/1/cfg/#": 1, "$share/g/jobs/#": 1}, nil))
 	device.Disconnect(1000)
-	harness.Wait(t, harness.Timeout, "the session is offline", func() bool {
+	wait.For(t, "the session is offline", func() bool {
 		return harness.Get[object](t, owner, "/api/mqtt/sessions/"+vhost+"/dev%2F1")["connected"] == false
 	})
 	publisher := shared.DialMQTT(t, "publisher", loginTo(vhost, owner))
@@ -189,8 +190,8 @@ func TestSessionBacklogInCommandsAndMetrics(t *testing.T) {
 	}
 	for name, want := range map[string]int{"sessions": 2, "sessions_connected": 1, "subscriptions": 3, "session_messages": 3} {
 		line := fmt.Sprintf("\ntrivium_vhost_mqtt_%s{vhost=%q} %d\n", name, vhost, want)
-		harness.Wait(t, harness.Timeout, "the metric"+line, func() bool {
-			return strings.Contains(owner.Must(t, "GET", "/metrics/per-object", ""), line)
+		wait.Contains(t, "the metric"+line, line, func() string {
+			return owner.Must(t, "GET", "/metrics/per-object", "")
 		})
 	}
 	for _, c := range []struct {

@@ -11,6 +11,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // fill declares a queue with n messages.
@@ -46,7 +47,7 @@ func TestPolicies(t *testing.T) {
 	fill(t, ch, "orders.q", 10, amqp.Table{"x-queue-type": "quorum"})
 	becomes := func(queue string, n int) {
 		t.Helper()
-		harness.Wait(t, harness.Timeout, fmt.Sprintf("%s has %d messages", queue, n), func() bool { return depth(t, ch, queue) == n })
+		wait.Equal(t, fmt.Sprintf("%s has %d messages", queue, n), n, func() int { return depth(t, ch, queue) })
 	}
 	if status, _ := g.Call(t, "PUT", "/api/policies/%2F/trim",
 		`{"pattern":"^orders","apply-to":"queues","priority":"1","definition":{"max-length":4,"dead-letter-exchange":"","dead-letter-routing-key":"dead","ha-mode":"all"}}`); status != 201 {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // number returns the number at a dotted path of o, or -1 if there is none.
@@ -38,14 +39,14 @@ func awaitFields(t *testing.T, u harness.API, path string, want map[string]float
 			t.Log(mismatch)
 		}
 	}()
-	harness.Wait(t, harness.Timeout, "the fields of "+path, func() bool {
+	wait.Equal(t, "the fields of "+path, "", func() string {
 		o, mismatch = harness.Get[object](t, u, path), ""
 		for field, n := range want {
 			if got := number(o, field); got != n {
 				mismatch += fmt.Sprintf("%s: got %v, want %v\n", field, got, n)
 			}
 		}
-		return mismatch == ""
+		return mismatch
 	})
 	return o
 }
@@ -90,7 +91,7 @@ func TestStatisticsThroughFollower(t *testing.T) {
 	u, inService := follower.API(), "/api/health/checks/is-in-service"
 	u.Must(t, "GET", inService, "")
 	harness.Must(t, follower.Drain())
-	harness.Wait(t, harness.Timeout, "the drained node is out of service", func() bool {
+	wait.For(t, "the drained node is out of service", func() bool {
 		status, _ := u.Call(t, "GET", inService, "")
 		return status == 503 && harness.Get[object](t, u, fmt.Sprintf("/api/nodes/trivium@%d", follower.ID))["being_drained"] == true
 	})
@@ -100,7 +101,7 @@ func TestStatisticsThroughFollower(t *testing.T) {
 	leader.Kill()
 	nodes = slices.Delete(nodes, leader.ID-1, leader.ID)
 	lines := []string{`rabbitmq_queue_messages{queue="copy",vhost="/"} 10`, `trivium_consumer_group_lag{group="billing",partition="0",topic="events",vhost="/"} 5`}
-	harness.Wait(t, time.Minute, "metrics from the new leaders", func() bool {
+	wait.For(t, "metrics from the new leaders", func() bool {
 		page := ""
 		for _, at := range nodes {
 			_, body := at.API().Call(t, "GET", "/metrics/per-object", "")
@@ -194,9 +195,9 @@ func checkKafkaGroup(t *testing.T, at harness.Addresses, nodes ...harness.Addres
 		t.Errorf("rewind of an active group: got %d %s, want 400", status, body)
 	}
 	harness.Must(t, client.LeaveGroupContext(ctx))
-	harness.Wait(t, harness.Timeout, "the coordinator has stored the empty group", func() bool {
+	wait.Equal(t, "the coordinator has stored the empty group", 204, func() int {
 		status, _ := u.Call(t, "POST", rewind, `{"to":"start"}`)
-		return status == 204
+		return status
 	})
 	for to, lag := range map[string]float64{"start": 5, "end": 0, "4": 1} {
 		u.Must(t, "POST", rewind, `{"to":"`+to+`"}`)
@@ -225,12 +226,12 @@ func TestSingleQueueRates(t *testing.T) {
 	_, err := ch.Consume(name, "", false, false, false, false, nil) // never acknowledges
 	harness.Must(t, err)
 	queue := func() object { return harness.Get[object](t, u, "/api/queues/%2F/"+name) }
-	harness.Wait(t, time.Minute, "a publish rate and a saturated consumer", func() bool {
+	wait.For(t, "a publish rate and a saturated consumer", func() bool {
 		harness.PublishConfirmed(t, ch, "", name, amqp.Publishing{})
 		q := queue()
 		return number(q, "message_stats.publish_details.rate") > 0 && number(q, "consumer_utilisation") < 0.5
 	})
-	harness.Wait(t, time.Minute, "an idle queue", func() bool {
+	wait.For(t, "an idle queue", func() bool {
 		q := queue()
 		return number(q, "message_stats.publish_details.rate") == 0 && q["idle_since"] != nil
 	})

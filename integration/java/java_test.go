@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 var enabled = flag.Bool("java", false, "run the tests; install.sh must have compiled the projects")
@@ -33,10 +34,10 @@ func start(t *testing.T, project string, classAndArgs ...string) *harness.Proces
 	return p
 }
 
-// waitWhileRunning is like harness.Wait, but fails at once if the process ends.
+// waitWhileRunning is like wait.For, but fails at once if the process ends.
 func waitWhileRunning(t *testing.T, p *harness.Process, what string, cond func() bool) {
 	t.Helper()
-	harness.Wait(t, patience, what, func() bool {
+	wait.For(wait.Within(t, patience), what, func() bool {
 		select {
 		case <-p.Ended():
 			t.Fatalf("the Java process ended before %s", what)

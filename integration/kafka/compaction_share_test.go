@@ -11,6 +11,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // compact makes the fixture's topic a compacted one.
@@ -40,10 +41,10 @@ func TestShareConsumerOfCompactedTopic(t *testing.T) {
 		must(t, readTo(f.ctx, f.at, f.topic, end-1, func(*kgo.Record) { n++ }))
 		return n == len(want)
 	}
-	until(t, "the topic is compacted", compacted)
+	wait.For(wait.Within(t, longTimeout), "the topic is compacted", compacted)
 	b.Kill()
 	b.Run()
-	until(t, "the topic is compacted after the restart", compacted)
+	wait.For(wait.Within(t, longTimeout), "the topic is compacted after the restart", compacted)
 
 	for _, limit := range []int32{1, 500} {
 		f.group = harness.Name("share")
@@ -64,7 +65,7 @@ func TestShareConsumerOfCompactedTopic(t *testing.T) {
 		if !maps.Equal(got, want) {
 			t.Fatalf("offsets by key with max_records %d: got %v, want %v", limit, got, want)
 		}
-		until(t, "the group has no lag", func() bool { return f.position(0) == [2]int64{end, 0} })
+		wait.For(wait.Within(t, longTimeout), "the group has no lag", func() bool { return f.position(0) == [2]int64{end, 0} })
 	}
 }
 

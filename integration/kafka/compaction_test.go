@@ -20,6 +20,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // compactedTopic creates a topic that is compacted as soon as possible.
@@ -73,12 +74,12 @@ func awaitContents(ctx context.Context, t *testing.T, at harness.Addresses, topi
 			t.Logf("last contents: %v", got)
 		}
 	}()
-	until(t, "the topic holds "+want, func() bool {
+	wait.Equal(wait.Within(t, longTimeout), "the topic holds "+want, want, func() string {
 		got = nil
 		must(t, readTo(ctx, at, topic, last, func(r *kgo.Record) {
 			got = append(got, strings.TrimSuffix(fmt.Sprintf("%d:%s=%s", r.Offset, r.Key, strings.TrimRight(string(r.Value), " ")), "="))
 		}))
-		return strings.Join(got, " ") == want
+		return strings.Join(got, " ")
 	})
 }
 
@@ -156,7 +157,7 @@ func TestCompactAndDelete(t *testing.T) {
 	produce(ctx, t, cl, keyedRecords(topic, "a=1 a=2")...)
 	awaitContents(ctx, t, shared, topic, 1, "1:a=2")
 	must(t, altered(adm.AlterTopicConfigs(ctx, []kadm.AlterConfig{setConfig("cleanup.policy", "compact,delete")}, topic)))
-	until(t, "retention deletes the records", func() bool { return startOffset(ctx, t, adm, topic) == 2 })
+	wait.Equal(wait.Within(t, longTimeout), "retention deletes the records", 2, func() int64 { return startOffset(ctx, t, adm, topic) })
 }
 
 // Compaction stops at a queue's first unacknowledged record, and a group that starts later
@@ -304,10 +305,10 @@ func TestCompactionInCluster(t *testing.T) {
 	compacted := func(at harness.Addresses, atMost int) {
 		t.Helper()
 		verify := log.verifier()
-		until(t, "the topic is compacted", func() bool {
+		wait.AtMost(wait.Within(t, longTimeout), "the topic is compacted", atMost, func() int {
 			n, err := verify(ctx, at)
 			must(t, err)
-			return n <= atMost
+			return n
 		})
 	}
 	must(t, log.write(ctx, leader.Addresses, 10*keys))
@@ -377,7 +378,7 @@ func benchmarkCompaction(b *testing.B, keys int) {
 	// The sizes have settled once they have not changed for longer than segment.ms.
 	var partition, files int64
 	changed, adm := time.Now(), kadm.NewClient(node.DialKafka(b))
-	harness.Wait(b, 10*time.Minute, "compaction finishes", func() bool {
+	wait.Above(wait.Within(b, 10*time.Minute), "compaction finishes", 15*time.Second, func() time.Duration {
 		dirs, err := adm.DescribeAllLogDirs(ctx, nil)
 		must(b, err)
 		var size int64
@@ -387,7 +388,7 @@ func benchmarkCompaction(b *testing.B, keys int) {
 			files = onDisk
 			changed = time.Now()
 		}
-		return time.Since(changed) > 15*time.Second
+		return time.Since(changed)
 	})
 	crash()
 	_, err = log.verifier()(ctx, node.Addresses)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // watchedGroup runs members of one group. It fails the test if a partition has two owners, or if a
@@ -100,7 +101,7 @@ func (g *watchedGroup) join(opts ...kgo.Opt) (leave func()) {
 // waitShares waits until the members own these numbers of partitions, in ascending order.
 func (g *watchedGroup) waitShares(want ...int) {
 	g.t.Helper()
-	until(g.t, fmt.Sprint("the members own ", want, " partitions"), func() bool {
+	wait.For(wait.Within(g.t, longTimeout), fmt.Sprint("the members own ", want, " partitions"), func() bool {
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		counts := map[*kgo.Client]int{}
@@ -120,7 +121,7 @@ func (g *watchedGroup) waitShares(want ...int) {
 func (g *watchedGroup) waitListed(kind, state string) {
 	g.t.Helper()
 	conn := dialRaw(g.t, shared.Kafka)
-	until(g.t, fmt.Sprintf("the group is listed as %s and %s", kind, state), func() bool {
+	wait.For(wait.Within(g.t, longTimeout), fmt.Sprintf("the group is listed as %s and %s", kind, state), func() bool {
 		resp := conn.request(&kmsg.ListGroupsRequest{Version: 5, TypesFilter: []string{kind}, StatesFilter: []string{state}})
 		return slices.ContainsFunc(resp.(*kmsg.ListGroupsResponse).Groups, func(l kmsg.ListGroupsResponseGroup) bool { return l.Group == g.name })
 	})
@@ -141,7 +142,7 @@ func (g *watchedGroup) flow() {
 		results = append(results, producer.ProduceSync(g.ctx, &kgo.Record{Topic: g.name, Partition: p, Value: []byte(harness.Name("record"))})...)
 	}
 	must(g.t, results.FirstErr())
-	until(g.t, "all records are committed", func() bool {
+	wait.For(wait.Within(g.t, longTimeout), "all records are committed", func() bool {
 		offsets, err := g.adm.FetchOffsets(g.ctx, g.name)
 		return err == nil && !slices.ContainsFunc(results, func(r kgo.ProduceResult) bool {
 			o, _ := offsets.Lookup(g.name, r.Record.Partition)

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // Rebalances lose no records and redeliver only uncommitted ones.
@@ -40,7 +41,7 @@ func TestGroupRebalance(t *testing.T) {
 		return cl
 	}
 	assigned := func(want int) {
-		until(t, fmt.Sprintf("%d members share the partitions", want), func() bool {
+		wait.For(wait.Within(t, longTimeout), fmt.Sprintf("%d members share the partitions", want), func() bool {
 			gs, err := adm.DescribeGroups(ctx, "flow")
 			g := gs["flow"]
 			return err == nil && g.State == "Stable" && len(g.Members) == want && len(g.AssignedPartitions()["flow"]) == partitions
@@ -65,12 +66,12 @@ func TestGroupRebalance(t *testing.T) {
 	a.CloseAllowingRebalance()
 	send(400, count)
 	assigned(2)
-	until(t, "every record is seen", func() bool {
+	wait.Equal(wait.Within(t, longTimeout), "every record is seen", count, func() int {
 		mu.Lock()
 		defer mu.Unlock()
-		return len(seen) == count
+		return len(seen)
 	})
-	until(t, "everything is committed", func() bool {
+	wait.For(wait.Within(t, longTimeout), "everything is committed", func() bool {
 		lag, err := adm.Lag(ctx, "flow")
 		return err == nil && lag["flow"].Lag.Total() == 0
 	})
@@ -105,7 +106,7 @@ func TestStaticMember(t *testing.T) {
 		return cl
 	}
 	stable := func() (ids map[string]string) {
-		until(t, "two static members are stable", func() bool {
+		wait.For(wait.Within(t, longTimeout), "two static members are stable", func() bool {
 			gs, err := adm.DescribeGroups(ctx, "static")
 			ids = map[string]string{}
 			g := gs["static"]
@@ -124,7 +125,7 @@ func TestStaticMember(t *testing.T) {
 	two.Close() // a static member sends no LeaveGroup
 	again := member("two")
 	defer again.Close()
-	until(t, "it has a new member id", func() bool { return stable()["two"] != before["two"] })
+	wait.For(wait.Within(t, longTimeout), "it has a new member id", func() bool { return stable()["two"] != before["two"] })
 	if after := stable(); after["one"] != before["one"] {
 		t.Errorf("members before %v, after %v", before, after)
 	}

@@ -9,6 +9,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // knownDifferences lists where Trivium deliberately differs from kfake. "As in Kafka"
@@ -500,12 +502,12 @@ func (c *comparison) rebalance() {
 		pending[i], join = dialRaw(c.t, s.address), c.joinRequest("b", nil)(s)
 		join.SetVersion(c.version(kmsg.JoinGroup))
 		pending[i].send(join)
-		until(c.t, "the rebalance starts", func() bool {
+		wait.Equal(wait.Within(c.t, longTimeout), "the rebalance starts", 2, func() int {
 			d := s.request(&kmsg.DescribeGroupsRequest{Groups: []string{g}}).(*kmsg.DescribeGroupsResponse).Groups[0]
 			for _, m := range d.Members {
 				s.aliases[m.MemberID] = cmp.Or(s.aliases[m.MemberID], "<b>")
 			}
-			return len(d.Members) == 2
+			return len(d.Members)
 		})
 	}
 	c.describe("preparing", g)

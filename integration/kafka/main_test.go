@@ -48,9 +48,3 @@ func produce(ctx context.Context, t *testing.T, cl *kgo.Client, records ...*kgo.
 	t.Helper()
 	must(t, cl.ProduceSync(ctx, records...).FirstErr())
 }
-
-// until waits for a condition that the node reaches by itself.
-func until(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	harness.Wait(t, longTimeout, what, ok)
-}

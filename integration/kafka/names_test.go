@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // Non-exclusive AMQP queues are Kafka topics, readable and writable over both protocols.
@@ -33,7 +34,7 @@ func TestQueuesAreTopics(t *testing.T) {
 			t.Errorf("record %d: key %q, value %q", i, got[i].Key, got[i].Value)
 		}
 	}
-	until(t, "the queue has both", func() bool {
+	wait.For(wait.Within(t, longTimeout), "the queue has both", func() bool {
 		q, err := ch.QueueDeclarePassive("plant/1", true, false, false, false, nil)
 		return err == nil && q.Messages == 2
 	})

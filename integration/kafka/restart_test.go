@@ -15,6 +15,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // franz-go, librdkafka and KafkaJS members keep their generation and partitions across a
@@ -54,7 +55,7 @@ func TestMembersOutliveTheBroker(t *testing.T) {
 		}
 		return out
 	}
-	until(t, "all groups work", func() bool { return len(ids()) == len(names) })
+	wait.For(wait.Within(t, longTimeout), "all groups work", func() bool { return len(ids()) == len(names) })
 	begun := ids()
 	_, generation := m.cl.GroupMetadata()
 	m.watched.Store(true)
@@ -62,9 +63,9 @@ func TestMembersOutliveTheBroker(t *testing.T) {
 		writes(t, b, topic, partitions, fmt.Sprint(round))
 		ends()
 		b.Run()
-		until(t, "all groups are there", func() bool { return len(ids()) == len(names) })
+		wait.For(wait.Within(t, longTimeout), "all groups are there", func() bool { return len(ids()) == len(names) })
 		writes(t, b, topic, partitions, "again")
-		until(t, "all groups commit", func() bool { return committed(ctx, adm, names, topic, int64(2*round+2)) })
+		wait.For(wait.Within(t, longTimeout), "all groups commit", func() bool { return committed(ctx, adm, names, topic, int64(2*round+2)) })
 		if now := ids(); fmt.Sprint(now) != fmt.Sprint(begun) {
 			t.Errorf("round %d: the members are %v, were %v", round, now, begun)
 		}
@@ -79,7 +80,7 @@ func TestMembersOutliveTheBroker(t *testing.T) {
 		}
 	}
 	writes(t, b, topic, partitions, "end")
-	until(t, "all is committed", func() bool { return committed(ctx, adm, []string{"franz-go"}, topic, 5) })
+	wait.For(wait.Within(t, longTimeout), "all is committed", func() bool { return committed(ctx, adm, []string{"franz-go"}, topic, 5) })
 	end()
 	clients.Wait()
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // A record that is older than a new retention goes without ageing again. The check compares two
@@ -21,10 +22,10 @@ func TestShorterRetentionAppliesToExistingRecords(t *testing.T) {
 	topic, clock := configuredTopic(ctx, t, adm, "retention.ms", "-1"), configuredTopic(ctx, t, adm, "retention.ms", "6000")
 	produce(ctx, t, cl, &kgo.Record{Topic: topic})
 	produce(ctx, t, cl, &kgo.Record{Topic: clock})
-	until(t, "the records are six seconds old", func() bool { return startOffset(ctx, t, adm, clock) == 1 })
+	wait.Equal(wait.Within(t, longTimeout), "the records are six seconds old", 1, func() int64 { return startOffset(ctx, t, adm, clock) })
 	produce(ctx, t, cl, &kgo.Record{Topic: clock})
 	must(t, altered(adm.AlterTopicConfigs(ctx, []kadm.AlterConfig{setConfig("retention.ms", "6000")}, topic)))
-	until(t, "retention deletes the old record", func() bool { return startOffset(ctx, t, adm, topic) == 1 })
+	wait.Equal(wait.Within(t, longTimeout), "retention deletes the old record", 1, func() int64 { return startOffset(ctx, t, adm, topic) })
 	if startOffset(ctx, t, adm, clock) != 1 {
 		t.Error("the old record lasted as long as a new one, want its age to count from its append")
 	}
@@ -41,7 +42,7 @@ func TestSizeRetentionKeepsAtLeastTheLimit(t *testing.T) {
 			produce(ctx, t, cl, &kgo.Record{Topic: topic, Value: make([]byte, 150_000)})
 		}
 		must(t, altered(adm.AlterTopicConfigs(ctx, []kadm.AlterConfig{setConfig("retention.bytes", limit)}, topic)))
-		until(t, "retention deletes records", func() bool { return startOffset(ctx, t, adm, topic) > 0 })
+		wait.Above(wait.Within(t, longTimeout), "retention deletes records", 0, func() int64 { return startOffset(ctx, t, adm, topic) })
 		if got := startOffset(ctx, t, adm, topic); got != want {
 			t.Errorf("start offset with retention.bytes=%s: got %d, want %d", limit, got, want)
 		}
@@ -63,7 +64,7 @@ func TestRetentionKeepsUnsettledAndMisdatedRecords(t *testing.T) {
 	for _, topic := range []string{queue, misdated, clock} {
 		produce(ctx, t, cl, &kgo.Record{Topic: topic, Timestamp: time.Now().AddDate(-1, 0, 0)})
 	}
-	until(t, "retention has run", func() bool { return startOffset(ctx, t, adm, clock) == 1 })
+	wait.Equal(wait.Within(t, longTimeout), "retention has run", 1, func() int64 { return startOffset(ctx, t, adm, clock) })
 	if got := startOffset(ctx, t, adm, misdated); got != 0 {
 		t.Errorf("start offset after a record with last year's timestamp = %d, want 0", got)
 	}

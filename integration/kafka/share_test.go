@@ -20,6 +20,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // Acknowledgement types (KIP-932, KIP-1222).
@@ -266,7 +267,7 @@ func TestShareConsumers(t *testing.T) {
 				}
 				seen[key] = true
 			}
-			until(t, "all records are acknowledged", func() bool {
+			wait.For(wait.Within(t, longTimeout), "all records are acknowledged", func() bool {
 				done := [2]int64{each, 0}
 				return a.position(0) == done && a.position(1) == done && b.position(0) == done
 			})
@@ -395,7 +396,7 @@ func TestShareMemberOfQueue(t *testing.T) {
 	}
 	f.want("DeleteGroups with a consumer", f.deleteGroup(), kerr.NonEmptyGroup)
 	m.client.Close()
-	until(t, "the consumer has left", func() bool { return f.deleteGroup() != kerr.NonEmptyGroup.Code })
+	wait.For(wait.Within(t, longTimeout), "the consumer has left", func() bool { return f.deleteGroup() != kerr.NonEmptyGroup.Code })
 	f.want("DeleteGroups on a queue", f.deleteGroup(), kerr.PolicyViolation)
 }
 
@@ -597,9 +598,9 @@ func TestShareGroupThroughFollower(t *testing.T) {
 	must(t, follower.Lead())
 	_, err = cluster.NextLeader(leader, harness.Timeout)
 	must(t, err)
-	until(t, "the new leader serves the session", func() bool {
+	wait.Equal(wait.Within(t, longTimeout), "the new leader serves the session", 0, func() int {
 		resp := m.request(m.fetchRequest(0, 0, 0)).(*kmsg.ShareFetchResponse)
-		return len(resp.Topics) == 0
+		return len(resp.Topics)
 	})
 	m.wantRecords("0/0#1 0/1#1")
 	f.want("ack", m.ack(0, 0, accept), nil)

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -156,7 +157,7 @@ func TestAlterConfigsOfQueue(t *testing.T) {
 	must(t, altered(adm.AlterTopicConfigs(ctx, []kadm.AlterConfig{setConfig("retention.ms", "1")}, queue)))
 	_, _, err := ch.Get(queue, true)
 	must(t, err)
-	until(t, "retention deletes the acknowledged message only", func() bool { return startOffset(ctx, t, adm, queue) == 1 })
+	wait.Equal(wait.Within(t, longTimeout), "retention deletes the acknowledged message only", 1, func() int64 { return startOffset(ctx, t, adm, queue) })
 }
 
 func startOffset(ctx context.Context, t *testing.T, adm *kadm.Client, topic string) int64 {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // rawProducer is a transactional producer of partition 0 that sends single requests. Its methods
@@ -238,7 +239,7 @@ func TestTransactionSurvivesTheDeletionOfATopic(t *testing.T) {
 	_, err := admin(t, shared).DeleteTopic(limited(t), doomed)
 	must(t, err)
 	must(t, p.end(true))
-	until(t, "the transaction is complete", func() bool { return p.state() == "CompleteCommit" })
+	wait.Equal(wait.Within(t, longTimeout), "the transaction is complete", "CompleteCommit", func() string { return p.state() })
 	wantCommitted(t, shared, topic, "kept")
 }
 
@@ -314,7 +315,7 @@ func TestTransactionalIDsAreLimitedAndExpire(t *testing.T) {
 	wantError(t, "an ID beyond the limit", second.init(1000), kerr.TransactionalIDAuthorizationFailed)
 	must(t, p.end(true))
 	b.API().Must(t, "PUT", "quotas", `{"vhost":"/","limits":{"max-memory":null}}`)
-	until(t, "the unused ID expires", func() bool { return p.state() == "" })
+	wait.Equal(wait.Within(t, longTimeout), "the unused ID expires", "", func() string { return p.state() })
 	wantError(t, "Produce with an expired ID", p.write(topic, "late"), kerr.InvalidProducerIDMapping)
 	must(t, second.init(1000))
 }

@@ -12,6 +12,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // Fill is what a Growth stores on its first node, besides a spread topic of 12 partitions.
@@ -93,7 +94,7 @@ func (g *Growth) Resize(size int) {
 		c.Add()
 	}
 	for _, n := range slices.Backward(c.Nodes[size:]) {
-		harness.Wait(g.t, growthTimeout, fmt.Sprintf("node %d is removed", n.ID), func() bool {
+		wait.For(wait.Within(g.t, growthTimeout), fmt.Sprintf("node %d is removed", n.ID), func() bool {
 			_ = first.RemoveNode(n) // it fails while the move takes long, and after it
 			s, err := first.Status()
 			return err == nil && len(s.Nodes) < n.ID
@@ -113,14 +114,14 @@ func (g *Growth) AwaitRest() []NodeLoad {
 		}
 	}
 	resting := time.Now()
-	harness.Wait(g.t, growthTimeout, "the cluster is at rest", func() bool {
+	wait.Above(wait.Within(g.t, growthTimeout), "the cluster is at rest", 2*time.Second, func() time.Duration {
 		status.Nodes, status.Rebalance.Waiting = nil, "" // the response omits what is empty
 		err := g.Cluster.Nodes[0].Get("/api/cluster", &status)
 		slow := slices.ContainsFunc(status.Nodes, func(n NodeLoad) bool { return n.Slow })
 		if err != nil || slow || status.Rebalance.Active || status.Rebalance.Waiting != "" {
 			resting = time.Now()
 		}
-		return time.Since(resting) > 2*time.Second // the status is that of the balancer's last round
+		return time.Since(resting) // the status is that of the balancer's last round
 	})
 	g.Ledger.AwaitProgress()
 	return status.Nodes

@@ -19,6 +19,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/ports"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // client is a connection whose use function makes one round trip.
@@ -188,17 +189,17 @@ func TestCertificatesReplacedUnder1000Connections(t *testing.T) {
 	}()
 	a.Server("second")
 	for _, addr := range []string{at.AMQP, at.MQTT, at.Kafka, at.HTTP, at.WSS} {
-		harness.Wait(t, harness.Timeout, "the second certificate", func() bool { return serverCommonName(addr, a.Trust()) == "second" })
+		wait.Equal(t, "the second certificate", "second", func() string { return serverCommonName(addr, a.Trust()) })
 	}
 	cert, _ := a.Server("third")
 	process, err := os.FindProcess(b.PID())
 	harness.Must(t, err)
 	harness.Must(t, process.Signal(syscall.SIGHUP))
-	harness.Wait(t, harness.Timeout, "the third certificate", func() bool { return serverCommonName(at.AMQP, a.Trust()) == "third" })
+	wait.Equal(t, "the third certificate", "third", func() string { return serverCommonName(at.AMQP, a.Trust()) })
 
 	harness.Must(t, os.WriteFile(cert, []byte("no certificate"), 0o600))
-	harness.Wait(t, harness.Timeout, "a line about the bad certificate", func() bool {
-		return strings.Contains(b.Output(), "ERR failed to reload the TLS certificate")
+	wait.Contains(t, "a line about the bad certificate", "ERR failed to reload the TLS certificate", func() string {
+		return b.Output()
 	})
 	if name := serverCommonName(at.MQTT, a.Trust()); name != "third" {
 		t.Errorf("after a bad certificate: %s", name)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // metric is the value of one line of /metrics.
@@ -80,8 +81,8 @@ func TestForeignBytes(t *testing.T) {
 			}
 		}
 	}
-	harness.Wait(t, harness.Timeout, "all connections to be closed", func() bool {
-		return metric(t, b.HTTP, `trivium_listener_connections{listener="amqp/ssl"}`) == 0
+	wait.Equal(t, "all connections to be closed", 0, func() float64 {
+		return metric(t, b.HTTP, `trivium_listener_connections{listener="amqp/ssl"}`)
 	})
 	if out := b.Output(); hasWarnings(out) {
 		t.Errorf("the log complains:\n%s", out)
@@ -117,7 +118,7 @@ func TestSlowLoris(t *testing.T) {
 	if err := g.Wait(); err != nil {
 		t.Error(err)
 	}
-	harness.Wait(t, harness.Timeout, "the goroutines to go", func() bool { return metric(t, b.HTTP, "go_goroutines") <= before+5 })
+	wait.AtMost(t, "the goroutines to go", before+5, func() float64 { return metric(t, b.HTTP, "go_goroutines") })
 }
 
 // loris sends a start and then a byte at a time until it is closed.
@@ -187,8 +188,8 @@ func TestConnectionStorm(t *testing.T) {
 	close(served)
 	n := len(served)
 	t.Logf("%d connections, %d served, in %v; slowest confirm of a client connected before: %v", clients, n, took, slowest)
-	harness.Wait(t, harness.Timeout, "all but 500 connections to be displaced", func() bool {
-		return metric(t, b.HTTP, `trivium_listener_displaced_total{listener="mqtt/ssl"}`) == clients-500
+	wait.Equal(t, "all but 500 connections to be displaced", clients-500, func() float64 {
+		return metric(t, b.HTTP, `trivium_listener_displaced_total{listener="mqtt/ssl"}`)
 	})
 	if open := metric(t, b.HTTP, `trivium_listener_connections{listener="mqtt/ssl"}`); open != 500 {
 		t.Errorf("%v connections are open, want the limit of 500", open)
@@ -202,12 +203,12 @@ func TestConnectionStorm(t *testing.T) {
 	for c := range served {
 		_ = c.Close()
 	}
-	harness.Wait(t, harness.Timeout, "the places to come back", func() bool {
+	wait.NoError(t, "the places to come back", func() error {
 		c, err := dialMQTT("ssl://"+at.MQTT, "", config)
 		if err == nil {
 			c.Disconnect(0)
 		}
-		return err == nil
+		return err
 	})
 }
 

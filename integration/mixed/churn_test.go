@@ -17,6 +17,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
@@ -89,14 +90,14 @@ func TestShareGroupChurnAcrossLeaderKill(t *testing.T) {
 		publishers.Go(func() { c.publishBatches(publish, killed) })
 	}
 
-	harness.Wait(t, 6*harness.Timeout, "a third of the messages is done", func() bool { return c.done.Load() > churnMessages/3 })
+	wait.Above(wait.Within(t, 6*harness.Timeout), "a third of the messages is done", churnMessages/3, func() int64 { return c.done.Load() })
 	leader.Kill()
 	c.killed.Store(true)
 	close(killed)
 	leader, err = cluster.NextLeader(leader, harness.Timeout)
 	harness.Must(t, err)
-	harness.Wait(t, 6*harness.Timeout, "every message is accepted or dead-lettered", func() bool { return c.done.Load() == churnMessages })
-	harness.Wait(t, 3*harness.Timeout, "the queue is empty", func() bool {
+	wait.Equal(wait.Within(t, 6*harness.Timeout), "every message is accepted or dead-lettered", churnMessages, func() int64 { return c.done.Load() })
+	wait.For(t, "the queue is empty", func() bool {
 		q := struct{ Messages int }{-1}
 		return leader.Get("/api/queues/%2F/"+queue, &q) == nil && q.Messages == 0
 	})

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
@@ -33,13 +34,13 @@ func TestDeadLetterAcrossProtocols(t *testing.T) {
 	for range 2 {
 		_ = get(t, ch, "work").Reject(true)
 	}
-	harness.Wait(t, harness.Timeout, "two dead letters", func() bool { return ready(t, ch, "dead") == 2 })
+	wait.Equal(t, "two dead letters", 2, func() int { return ready(t, ch, "dead") })
 
 	refuseMQTT5(t, b.MQTT, "work", func() {
 		p := b.DialMQTT(t, "publisher")
 		harness.WaitToken(t, p.Publish("work", 1, false, "refused"))
 	})
-	harness.Wait(t, harness.Timeout, "three dead letters", func() bool { return ready(t, ch, "dead") == 3 })
+	wait.Equal(t, "three dead letters", 3, func() int { return ready(t, ch, "dead") })
 	if n := ready(t, ch, "work"); n != 0 {
 		t.Errorf("%d messages are left", n)
 	}
@@ -86,7 +87,7 @@ func TestDeadLetterAcrossProtocols(t *testing.T) {
 func get(t *testing.T, ch *amqp.Channel, queue string) amqp.Delivery {
 	t.Helper()
 	var d amqp.Delivery
-	harness.Wait(t, harness.Timeout, "a message in "+queue, func() bool {
+	wait.For(t, "a message in "+queue, func() bool {
 		var ok bool
 		var err error
 		d, ok, err = ch.Get(queue, false)

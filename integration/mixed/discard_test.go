@@ -9,6 +9,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // Each step discards one message, which must show under exactly one reason.
@@ -20,14 +21,14 @@ func TestDiscardsAreCountedByReason(t *testing.T) {
 	discarded := func(reason, named string) {
 		t.Helper()
 		want[reason]++
-		harness.Wait(t, harness.Timeout, "a discard for "+reason, func() bool { return b.Discards(t)[reason] >= want[reason] })
+		wait.For(t, "a discard for "+reason, func() bool { return b.Discards(t)[reason] >= want[reason] })
 		if got := b.Discards(t); !maps.Equal(got, want) {
 			t.Fatalf("discards: got %v, want %v", got, want)
 		}
 		if named != "" {
 			warnings++
 			line := regexp.MustCompile("discarded messages.*" + named)
-			harness.Wait(t, harness.Timeout, "a warning naming "+named, func() bool { return line.MatchString(b.Output()) })
+			wait.For(t, "a warning naming "+named, func() bool { return line.MatchString(b.Output()) })
 		}
 		if got := strings.Count(b.Output(), "discarded messages"); got != warnings {
 			t.Fatalf("warnings: got %d, want %d:\n%s", got, warnings, b.Output())

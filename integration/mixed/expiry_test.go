@@ -11,6 +11,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // sessionV5 connects a persistent MQTT 5 session and forwards acked messages.
@@ -34,11 +35,11 @@ func within(t *testing.T) context.Context {
 	return ctx
 }
 
-// wait lets so much time pass.
-func wait(t *testing.T, d time.Duration) {
+// letPass lets so much time pass.
+func letPass(t *testing.T, d time.Duration) {
 	t.Helper()
 	end := time.Now().Add(d)
-	harness.Wait(t, harness.Timeout, "the time", func() bool { return time.Now().After(end) })
+	wait.For(t, "the time", func() bool { return time.Now().After(end) })
 }
 
 // An AMQP expiration becomes the remaining MQTT Message Expiry Interval. Expired
@@ -75,7 +76,7 @@ func TestExpirationToMessageExpiry(t *testing.T) {
 	send("short", "1000")
 	send("long", "60000")
 	send("last", "")
-	wait(t, 2100*time.Millisecond)
+	letPass(t, 2100*time.Millisecond)
 	_, got = sessionV5(t, b.MQTT, "reader", false)
 	check("long", 40, 58)
 	check("last", 0, 0)
@@ -114,7 +115,7 @@ func TestMessageExpiryToExpiration(t *testing.T) {
 	send("short", 1)
 	send("long", 60)
 	send("last", 0)
-	wait(t, 1100*time.Millisecond)
+	letPass(t, 1100*time.Millisecond)
 	check("long", 40_000, 58_900)
 	check("last", 0, 0)
 	d := get(t, ch, "dead")
@@ -135,7 +136,7 @@ func TestExpirationAcrossHops(t *testing.T) {
 	seconds := uint32(100)
 	_, err = c.Publish(within(t), &paho.Publish{Topic: "in/x", QoS: 1, Payload: []byte("m"), Properties: &paho.PublishProperties{MessageExpiry: &seconds}})
 	harness.Must(t, err)
-	wait(t, 2*time.Second)
+	letPass(t, 2*time.Second)
 	d := get(t, ch, "q")
 	harness.PublishConfirmed(t, ch, "amq.topic", "out.x", amqp.Publishing{Body: d.Body, Expiration: d.Expiration})
 	p := harness.Receive(t, got)

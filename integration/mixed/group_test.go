@@ -15,6 +15,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 const queue = "orders"
@@ -238,7 +239,7 @@ func TestOneGroupAcrossProtocols(t *testing.T) {
 		}
 	}()
 	publishThirds(t, b, n)
-	harness.Wait(t, 60*time.Second, "all messages are settled", func() bool { return y.total.Load() >= n })
+	wait.AtLeast(wait.Within(t, 60*time.Second), "all messages are settled", n, func() int64 { return y.total.Load() })
 	<-read
 
 	y.exactlyOnce(t, n)
@@ -284,13 +285,13 @@ func TestKilledMemberLosesNothing(t *testing.T) {
 	harness.Must(t, err)
 	subscribe(t, deadMQTT, "$share/"+queue+"/"+queue)
 	publishThirds(t, b, n)
-	harness.Wait(t, 20*time.Second, "the dead members hold messages", func() bool { return holding.Load() >= 100 && heldMQTT.Load() >= 10 })
+	wait.For(wait.Within(t, 20*time.Second), "the dead members hold messages", func() bool { return holding.Load() >= 100 && heldMQTT.Load() >= 10 })
 
 	y := newAckCounter()
 	consumeAMQP(t, ch, 100, y, "amqp")
 	_ = socket.Close()
 	_ = socketMQTT.Close()
-	harness.Wait(t, 30*time.Second, "all messages are settled", func() bool { return y.total.Load() >= n })
+	wait.AtLeast(wait.Within(t, 30*time.Second), "all messages are settled", n, func() int64 { return y.total.Load() })
 	y.exactlyOnce(t, n)
 }
 
@@ -306,7 +307,7 @@ func TestSecondGroupIsIndependent(t *testing.T) {
 	own := newAckCounter()
 	consumeAMQP(t, ch, 100, own, "amqp")
 	publishThirds(t, b, n)
-	harness.Wait(t, 20*time.Second, "both groups have settled all", func() bool { return own.total.Load() >= n && audit.total.Load() >= n })
+	wait.For(wait.Within(t, 20*time.Second), "both groups have settled all", func() bool { return own.total.Load() >= n && audit.total.Load() >= n })
 	own.exactlyOnce(t, n)
 	audit.exactlyOnce(t, n)
 }

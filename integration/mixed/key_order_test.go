@@ -16,6 +16,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 const orderKeys = 1000
@@ -255,7 +256,7 @@ func TestOrderByKeyAcrossLeaderKill(t *testing.T) {
 		}
 	}
 
-	harness.Wait(t, 6*harness.Timeout, "a third of the messages is processed", func() bool { return c.processed() > messages/3 })
+	wait.Above(wait.Within(t, 6*harness.Timeout), "a third of the messages is processed", messages/3, func() int { return c.processed() })
 	group, err := leader.QueueGroup(queue)
 	harness.Must(t, err)
 	leader, err = cluster.GroupLeader(group, harness.Timeout)
@@ -264,7 +265,7 @@ func TestOrderByKeyAcrossLeaderKill(t *testing.T) {
 	c.killed = leader
 	leader.Kill()
 	c.mu.Unlock()
-	harness.Wait(t, 12*harness.Timeout, "all messages are processed", func() bool { return t.Failed() || c.processed() == messages })
+	wait.For(wait.Within(t, 12*harness.Timeout), "all messages are processed", func() bool { return t.Failed() || c.processed() == messages })
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	t.Logf("AMQP, MQTT and Kafka consumers processed %v messages after the kill", c.afterKill)
@@ -336,7 +337,7 @@ func TestOrderingKeys(t *testing.T) {
 	}
 	first = wantPull(t, ch, "later", "1")
 	admin(t, b.Addresses, "policy", "set", "order", "^later$", `{"order-by": "key"}`)
-	harness.Wait(t, harness.Timeout, "the policy applies", func() bool { return queueState(t, b, "later").OrderBy == "key" })
+	wait.Equal(t, "the policy applies", "key", func() string { return queueState(t, b, "later").OrderBy })
 	harness.Declare(t, ch, "later")
 	wantPull(t, ch, "later", "")
 	harness.Must(t, first.Ack(false))

@@ -10,6 +10,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 const (
@@ -80,7 +81,7 @@ func TestPoisonMessageDoesNotTakeItsBatchAlong(t *testing.T) {
 				harness.Receive(t, w.messages)
 			}
 			w.die()
-			harness.Wait(t, harness.Timeout, "the backlog is requeued", func() bool { return ready(t, ch, "work") == poisonBacklog })
+			wait.Equal(t, "the backlog is requeued", poisonBacklog, func() int { return ready(t, ch, "work") })
 
 			w = start(t, b)
 			for i := range poisonBacklog {
@@ -89,13 +90,13 @@ func TestPoisonMessageDoesNotTakeItsBatchAlong(t *testing.T) {
 					t.Fatalf("got message %s, want %d", m.body, i)
 				}
 				left := poisonBacklog - i - 1
-				harness.Wait(t, harness.Timeout, fmt.Sprint(left, " messages are ready"), func() bool { return ready(t, ch, "work") == left })
+				wait.Equal(t, fmt.Sprint(left, " messages are ready"), left, func() int { return ready(t, ch, "work") })
 				if m.body != poisonBody {
 					m.ack()
 					continue
 				}
 				w.die()
-				harness.Wait(t, harness.Timeout, "a dead letter", func() bool { return ready(t, ch, "dead") > 0 })
+				wait.Above(t, "a dead letter", 0, func() int { return ready(t, ch, "dead") })
 				w = start(t, b)
 			}
 			defer w.die()
@@ -135,7 +136,7 @@ func TestWaitingLastAttemptDoesNotStallQueue(t *testing.T) {
 	publish("suspect")
 	harness.Receive(t, deliveries)
 	socket.Close()
-	harness.Wait(t, harness.Timeout, "the message is requeued", func() bool { return ready(t, ch, "work") == 1 })
+	wait.Equal(t, "the message is requeued", 1, func() int { return ready(t, ch, "work") })
 
 	for i := range 300 {
 		publish(strconv.Itoa(i))
@@ -164,7 +165,7 @@ func TestOnlyPoisonMessageDiesWhenWorkerRejectsItsBuffer(t *testing.T) {
 				harness.PublishConfirmed(t, ch, "", "work", amqp.Publishing{Body: []byte(strconv.Itoa(i))})
 			}
 			for failures := range 21 {
-				harness.Wait(t, harness.Timeout, "the backlog is requeued", func() bool { return ready(t, ch, "work") == backlog })
+				wait.Equal(t, "the backlog is requeued", backlog, func() int { return ready(t, ch, "work") })
 				worker, err := conn.Channel()
 				harness.Must(t, err)
 				next := func() amqp.Delivery { return get(t, worker, "work") }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 type deliveryState struct {
@@ -44,7 +45,7 @@ func awaitState(t testing.TB, b *harness.Broker, name string, want deliveryState
 			t.Logf("queue %s is %+v, want %+v", name, got, want)
 		}
 	}()
-	harness.Wait(t, harness.Timeout, "the state of the queue", func() bool {
+	wait.For(t, "the state of the queue", func() bool {
 		got = queueState(t, b, name)
 		return got == want
 	})
@@ -300,7 +301,7 @@ func TestPauseStopsAllProtocols(t *testing.T) {
 			f.EachRecord(func(r *kgo.Record) { received <- string(r.Value) })
 		}
 	}()
-	harness.Wait(t, harness.Timeout, "three consumers", func() bool {
+	wait.For(t, "three consumers", func() bool {
 		q, err := ch.QueueDeclarePassive(queue, true, false, false, false, nil)
 		return err == nil && q.Consumers == 3
 	})

@@ -9,6 +9,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // rewound runs `trivium group rewind` and returns its output followed by its exit code.
@@ -46,7 +47,7 @@ func TestGroupRewind(t *testing.T) {
 	for i := range 10 {
 		if i == 5 { // separate the timestamps of earlier and later messages
 			mark = time.Now().Add(3 * time.Millisecond)
-			harness.Wait(t, harness.Timeout, "the clock", func() bool { return time.Since(mark) > 3*time.Millisecond })
+			wait.Above(t, "the clock", 3*time.Millisecond, func() time.Duration { return time.Since(mark) })
 		}
 		harness.PublishConfirmed(t, ch, "", "jobs", amqp.Publishing{Body: fmt.Appendf(nil, "m%d", i), DeliveryMode: amqp.Persistent})
 	}

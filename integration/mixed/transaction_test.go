@@ -13,6 +13,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 var transactionCases = []struct {
@@ -175,16 +176,16 @@ func testOpenTransactionHoldsUpQueueOnly(t *testing.T, at, backend harness.Addre
 		t.Errorf("last stable offset = %+v, want 0", got)
 	}
 	if at == backend { // only the leader has the metric
-		harness.Wait(t, harness.Timeout, "a metric names the transaction", func() bool {
-			const want = `trivium_topic_open_transaction_messages{topic="held",transactional_id="holder",vhost="/"} 2`
-			return strings.Contains(at.API().Must(t, "GET", "/metrics", ""), want)
+		const want = `trivium_topic_open_transaction_messages{topic="held",transactional_id="holder",vhost="/"} 2`
+		wait.Contains(t, "a metric names the transaction", want, func() string {
+			return at.API().Must(t, "GET", "/metrics", "")
 		})
 	}
 
 	harness.Must(t, k.EndTransaction(within(t), kgo.TryAbort))
 	beginTransaction(t, k, []string{"held"}, "committed")
 	harness.Must(t, k.EndTransaction(within(t), kgo.TryCommit))
-	harness.Wait(t, harness.Timeout, "the queue has two messages", func() bool { return ready(t, ch, "held") == 2 })
+	wait.Equal(t, "the queue has two messages", 2, func() int { return ready(t, ch, "held") })
 	if d := get(t, ch, "held"); string(d.Body) != "mqtt" {
 		t.Errorf("first message = %q, want mqtt", d.Body)
 	}

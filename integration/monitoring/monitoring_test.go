@@ -24,6 +24,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness/s3server"
 	"github.com/trivium-mq/trivium/integration/ports"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 const deployDir = "../../cmd/trivium/deploy/monitoring"
@@ -74,7 +75,7 @@ func TestPrometheusScrapesLoadedBroker(t *testing.T) {
 			t.Log(failure)
 		}
 	}()
-	harness.Wait(t, time.Minute, "data for every query", func() bool {
+	wait.For(t, "data for every query", func() bool {
 		load()
 		for ; len(queries) > 0; queries = queries[1:] {
 			failure = hasData(prometheus, queries[0])

@@ -7,6 +7,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
@@ -83,8 +84,8 @@ func TestOverflowDisconnectsReliableSubscriber(t *testing.T) {
 			wantPadded(t, sub.Message(), i)
 		}
 		sub.WantEnd(wire.QuotaExceeded)
-		harness.Wait(t, harness.Timeout, "the buffered messages to be counted", func() bool {
-			return subAt.Discards(t)["slow_subscriber"] >= 1<<20/8000
+		wait.AtLeast(t, "the buffered messages to be counted", 1<<20/8000, func() int {
+			return subAt.Discards(t)["slow_subscriber"]
 		})
 	}, "--mqtt-subscriber-buffer", "1MiB")
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
@@ -181,7 +182,7 @@ func TestMQTTWithoutLeader(t *testing.T) {
 				must(t, n.Pause())
 			}
 		}
-		harness.Wait(t, harness.Timeout, fmt.Sprint("readiness is ", ready), func() bool { return (nodes[0].Get("/health/ready", nil) == nil) == ready })
+		wait.Equal(t, fmt.Sprint("readiness is ", ready), ready, func() bool { return (nodes[0].Get("/health/ready", nil) == nil) })
 	}
 	c := open(t, at, v5("c"))
 	other := open(t, at, v5("o"))

@@ -8,6 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
@@ -177,7 +178,7 @@ func TestLimitsNameTheirSetting(t *testing.T) {
 	}
 
 	for key := range settings {
-		harness.Wait(t, harness.Timeout, "a warning that names mqtt."+key, func() bool { return strings.Contains(b.Output(), "mqtt."+key+")") })
+		wait.Contains(t, "a warning that names mqtt."+key, "mqtt."+key+")", func() string { return b.Output() })
 	}
 }
 
@@ -188,7 +189,7 @@ func TestLimitsOnResendingAreLogged(t *testing.T) {
 	b := harness.Start(t)
 	wantWarning := func(text string) {
 		t.Helper()
-		harness.Wait(t, harness.Timeout, "the warning "+text, func() bool { return strings.Contains(b.Output(), text) })
+		wait.Contains(t, "the warning "+text, text, func() string { return b.Output() })
 	}
 	p, pub := open(t, b.Addresses, v5("slow")), open(t, b.Addresses, clean(wire.V5))
 	for range 257 {

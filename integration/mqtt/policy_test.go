@@ -7,6 +7,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
@@ -29,12 +30,12 @@ func TestMaximumSessionExpiryAppliesToAllVersions(t *testing.T) {
 	for _, id := range []string{"a", "b"} { // each needs the place of an expired session
 		req := v5(id)
 		req.SessionExpiry = 1
-		harness.Wait(t, harness.Timeout, "a stored session expires", func() bool {
+		wait.Equal(t, "a stored session expires", wire.Success, func() wire.Code {
 			_, a := connect(t, b.Addresses, req)
 			if a.SessionExpiry != nil {
 				t.Errorf("CONNACK changes an interval below the maximum to %d", *a.SessionExpiry)
 			}
-			return a.Code == wire.Success
+			return a.Code
 		})
 	}
 }

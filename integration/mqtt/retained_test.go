@@ -11,6 +11,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
@@ -162,7 +163,7 @@ func TestRetainedProperties(t *testing.T) {
 			t.Errorf("retained properties changed: %q", s)
 		}
 		left := time.Now().Add(1500 * time.Millisecond)
-		harness.Wait(t, harness.Timeout, "it is over", func() bool { return time.Now().After(left) })
+		wait.For(t, "it is over", func() bool { return time.Now().After(left) })
 		q = open(t, at, clean(wire.V5))
 		q.Subscribe(wire.Filter{Name: topic + "/+", QoS: 1})
 		m = q.Message()

@@ -12,6 +12,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
@@ -88,7 +89,7 @@ func TestPresenceInOtherProtocols(t *testing.T) {
 	open(t, b.Addresses, v5("device"))
 	watcher.wantEvents("device connected")
 	watcher.Disconnect()
-	harness.Wait(t, harness.Timeout, "three events in the queue", func() bool {
+	wait.For(t, "three events in the queue", func() bool {
 		q, err := ch.QueueDeclarePassive("presence", true, false, false, false, nil)
 		return err == nil && q.Messages == 3
 	})

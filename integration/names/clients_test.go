@@ -20,6 +20,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 var shared harness.Addresses
@@ -196,7 +197,7 @@ func (s *session) received() []string {
 func (s *session) await(t *testing.T, bodies ...string) []string {
 	t.Helper()
 	for _, body := range bodies {
-		harness.Wait(t, harness.Timeout, s.id+" has received "+body, func() bool {
+		wait.For(t, s.id+" has received "+body, func() bool {
 			if !s.IsConnectionOpen() {
 				t.Fatalf("%s was disconnected, want it to receive %q", s.id, body)
 			}

@@ -5,7 +5,6 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // ownBroker has users talk to a new broker until the test ends, for tests of the log and of
@@ -29,7 +29,7 @@ const deniedDeadLetters = "trivium_dead_letters_denied_total"
 
 func awaitMetric(t *testing.T, series string, want int) {
 	t.Helper()
-	harness.Wait(t, harness.Timeout, fmt.Sprintf("%s is %d", series, want), func() bool { return int(shared.MetricOrZero(t, series)) == want })
+	wait.Equal(t, fmt.Sprintf("%s is %d", series, want), want, func() int { return int(shared.MetricOrZero(t, series)) })
 }
 
 // grant sets a user's write permission, and allows it to configure and read everything.
@@ -66,7 +66,7 @@ func TestDeadLetterNeedsWriteOnSharedName(t *testing.T) {
 	awaitMetric(t, deniedDeadLetters, 1)
 	harness.Must(t, full.enqueue(t, "payroll", "salary"))
 	equal(t, "queue payroll", worker.await(t, "salary"), "salary")
-	harness.Wait(t, harness.Timeout, "the dead letter is logged", func() bool { return strings.Contains(b.Output(), "the message is kept") })
+	wait.Contains(t, "the dead letter is logged", "the message is kept", func() string { return b.Output() })
 	if _, err := full.channel(t).QueueDelete("source", false, true, false); err == nil {
 		t.Error("deleting the source with if-empty succeeded, want it refused for the kept dead letter")
 	}
@@ -166,8 +166,8 @@ func TestDeadLettersOfKafkaShareGroupHaveCreatorsPermissions(t *testing.T) {
 	full.api().Must(t, http.MethodPut, "policies/%2F/dead", object{"pattern": "workers", "definition": object{"dead-letter-exchange": "amq.topic", "dead-letter-routing-key": "door"}})
 	harness.Must(t, full.produce(t, "jobs", "first"))
 	consumer := u.kafka(t, kgo.ShareGroup("workers"), kgo.ConsumeTopics("jobs"))
-	harness.Wait(t, harness.Timeout, "the share group exists", func() bool {
-		return full.api().Status(t, http.MethodGet, "groups/%2F/$share%2Fworkers%2Fjobs") == http.StatusOK
+	wait.Equal(t, "the share group exists", http.StatusOK, func() int {
+		return full.api().Status(t, http.MethodGet, "groups/%2F/$share%2Fworkers%2Fjobs")
 	})
 	harness.Must(t, full.produce(t, "jobs", "open"))
 	records, err := harness.Records(limited(t), consumer, 1)
@@ -215,7 +215,7 @@ func TestKeptDeadLettersDelayNeitherOrdinaryBindingsNorDeletion(t *testing.T) {
 
 	_, err = ch.QueueDelete("source", false, false, false)
 	harness.Must(t, err)
-	harness.Wait(t, harness.Timeout, "the kept dead letters are counted as deleted", func() bool { return b.Discards(t)["deleted"] == kept })
+	wait.Equal(t, "the kept dead letters are counted as deleted", kept, func() int { return b.Discards(t)["deleted"] })
 	equal(t, "messages for the device", device.received())
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // logLines returns the number of the broker's log lines that contain all of the words.
@@ -31,7 +32,7 @@ lines:
 
 func awaitLog(t *testing.T, b *harness.Broker, words ...string) {
 	t.Helper()
-	harness.Wait(t, harness.Timeout, "the log has a line with "+strings.Join(words, ", "), func() bool { return logLines(b, words...) > 0 })
+	wait.Above(t, "the log has a line with "+strings.Join(words, ", "), 0, func() int { return logLines(b, words...) })
 }
 
 func denials(protocol string) string {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // onSmallVolume moves a node's data to a small volume.
@@ -85,15 +86,15 @@ func TestDiskAlarmIsPerNode(t *testing.T) {
 			t.Log(wrong)
 		}
 	})
-	harness.Wait(t, 3*harness.Timeout, "all nodes report the disk alarm", notified)
+	wait.For(t, "all nodes report the disk alarm", notified)
 	full := fill(t, low.Dir, 0)
-	harness.Wait(t, harness.Timeout, "the health check reports the current free space", func() bool {
+	wait.Contains(t, "the health check reports the current free space", `"0 MiB of disk space free`, func() string {
 		_, body := low.API().Call(t, http.MethodGet, local, nil)
-		return strings.Contains(body, `"0 MiB of disk space free`)
+		return body
 	})
 	full()
 	empty()
-	harness.Wait(t, 3*harness.Timeout, "the end of the alarm", func() bool {
+	wait.For(t, "the end of the alarm", func() bool {
 		for _, n := range c.Nodes {
 			if status, _ := n.API().Call(t, http.MethodGet, all, nil); status != http.StatusOK {
 				return false

@@ -11,6 +11,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // On a low or full disk, publishers are blocked or refused while consumes, purges and
@@ -37,7 +38,7 @@ func TestDiskFull(t *testing.T) {
 	t.Cleanup(b.Kill) // must run first, because a blocked publisher cannot close
 
 	empty := fill(t, dir, 20<<20)
-	harness.Wait(t, harness.Timeout, "the alarm", func() bool { return alarmed(t, b.Addresses) })
+	wait.For(t, "the alarm", func() bool { return alarmed(t, b.Addresses) })
 	if got := harness.Receive(t, p.blocked); !got.Active || got.Reason != "low on disk" {
 		t.Errorf("unexpected blocked notification: %+v", got)
 	}
@@ -57,7 +58,7 @@ func TestDiskFull(t *testing.T) {
 
 	full()
 	empty()
-	harness.Wait(t, 3*harness.Timeout, "the end of the alarm", func() bool { return !alarmed(t, b.Addresses) })
+	wait.For(t, "the end of the alarm", func() bool { return !alarmed(t, b.Addresses) })
 	confirmed(t, held)
 	if got := harness.Receive(t, p.blocked); got.Active {
 		t.Errorf("unexpected blocked notification: %+v", got)
@@ -93,7 +94,7 @@ func TestBlockedWorker(t *testing.T) {
 	from, err := ch.Consume("in", "", false, false, false, false, nil)
 	harness.Must(t, err)
 	empty := fill(t, dir, 20<<20)
-	harness.Wait(t, harness.Timeout, "the alarm", func() bool { return alarmed(t, b.Addresses) })
+	wait.For(t, "the alarm", func() bool { return alarmed(t, b.Addresses) })
 	w := &producer{ch: ch}
 	var results []*amqp.DeferredConfirmation
 	for range 10 {
@@ -101,10 +102,10 @@ func TestBlockedWorker(t *testing.T) {
 		drain(t, from, 1)
 	}
 	_, other := b.DialAMQP(t)
-	harness.Wait(t, harness.Timeout, "the acknowledgements", func() bool {
+	wait.AtMost(t, "the acknowledgements", 5, func() int {
 		q, err := other.QueueDeclarePassive("in", true, false, false, false, nil)
 		harness.Must(t, err)
-		return q.Messages <= 5
+		return q.Messages
 	})
 	for _, r := range results {
 		unconfirmed(t, r)
@@ -118,11 +119,11 @@ func TestBlockedWorker(t *testing.T) {
 		t.Errorf("closed with %v", err)
 	}
 	empty()
-	harness.Wait(t, 3*harness.Timeout, "the end of the alarm", func() bool { return !alarmed(t, b.Addresses) })
-	harness.Wait(t, harness.Timeout, "the worker's deliveries are requeued", func() bool {
+	wait.For(t, "the end of the alarm", func() bool { return !alarmed(t, b.Addresses) })
+	wait.Equal(t, "the worker's deliveries are requeued", 10, func() int {
 		q, err := other.QueueDeclarePassive("in", true, false, false, false, nil)
 		harness.Must(t, err)
-		return q.Messages == 10
+		return q.Messages
 	})
 }
 
@@ -135,7 +136,7 @@ func TestMQTTDrainsFullDisk(t *testing.T) {
 	harness.Declare(t, p.ch, "q")
 	confirmed(t, p.publish(t, "q", []byte("m")))
 	empty := fill(t, dir, 20<<20)
-	harness.Wait(t, harness.Timeout, "the alarm", func() bool { return alarmed(t, b.Addresses) })
+	wait.For(t, "the alarm", func() bool { return alarmed(t, b.Addresses) })
 	got := make(chan string, 1)
 	c := b.DialMQTT(t, "drainer")
 	if tok := c.Subscribe("$queue/q", 1, func(_ mqtt.Client, m mqtt.Message) { got <- string(m.Payload()) }); !tok.WaitTimeout(harness.Timeout) || tok.Error() != nil {
@@ -145,7 +146,7 @@ func TestMQTTDrainsFullDisk(t *testing.T) {
 		t.Errorf("got message %q, want %q", m, "m")
 	}
 	empty()
-	harness.Wait(t, harness.Timeout, "the session is stored", func() bool {
-		return b.API().Status(t, http.MethodGet, "mqtt/sessions/%2F/drainer") == http.StatusOK
+	wait.Equal(t, "the session is stored", http.StatusOK, func() int {
+		return b.API().Status(t, http.MethodGet, "mqtt/sessions/%2F/drainer")
 	})
 }

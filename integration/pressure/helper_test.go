@@ -19,6 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // smallVolume mounts a tmpfs of the given size in MiB, or skips the test.
@@ -129,7 +130,7 @@ func refusedV4(t *testing.T, at harness.Addresses, topic string) {
 	t.Helper()
 	c := at.DialMQTT(t, harness.Name("v4"))
 	tok := c.Publish(topic, 1, false, "m")
-	harness.Wait(t, harness.Timeout, "the end of the MQTT 3.1.1 connection", func() bool { return !c.IsConnectionOpen() })
+	wait.For(t, "the end of the MQTT 3.1.1 connection", func() bool { return !c.IsConnectionOpen() })
 	select {
 	case <-tok.Done():
 		if tok.Error() == nil {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // hostileLimit is memory.limit of the nodes under attack, in bytes.
@@ -46,7 +47,7 @@ func (v *victim) held() int64 {
 
 // awaitRelease waits until the noisy tenant holds none of the memory that ends with its connections.
 func (v *victim) awaitRelease(after string) {
-	harness.Wait(v.t, time.Minute, "the memory of closed connections is released after "+after, func() bool {
+	wait.For(v.t, "the memory of closed connections is released after "+after, func() bool {
 		kinds := harness.Get[[]struct{ Kinds map[string]int64 }](v.t, v.at.API(), "memory/noisy")[0].Kinds
 		return kinds["connections"] == 0 && kinds["consumers"] == 0 && kinds["buffers"] == 0
 	})
@@ -117,7 +118,7 @@ func (v *victim) run() {
 	}
 	v.restart()
 	// Replaying the log can take more memory than serving did.
-	harness.Wait(t, time.Minute, "no alarm after the restart", func() bool { return !alarmed(t, v.at) })
+	wait.For(t, "no alarm after the restart", func() bool { return !alarmed(t, v.at) })
 	v.serveQuietTenant("a restart")
 	v.resident("a restart")
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // TestMemoryAlarm: a flood of messages that live in memory raises the alarm
@@ -77,7 +78,7 @@ func TestMemoryAlarm(t *testing.T) {
 	}
 	confirmed(t, held)
 	harness.Must(t, harness.Receive(t, patient))
-	harness.Wait(t, harness.Timeout, "the end of the alarm", func() bool { return !alarmed(t, b.Addresses) })
+	wait.For(t, "the end of the alarm", func() bool { return !alarmed(t, b.Addresses) })
 }
 
 // resident returns the resident memory of a process in bytes.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // nonDurable declares a non-durable queue.
@@ -58,7 +59,7 @@ func awaitScratch(t *testing.T, dir string, exists bool) {
 	if exists {
 		what = "a scratch file"
 	}
-	harness.Wait(t, harness.Timeout, what, func() bool { return len(scratchFiles(t, dir)) > 0 == exists })
+	wait.Equal(t, what, exists, func() bool { return len(scratchFiles(t, dir)) > 0 })
 }
 
 func TestNonDurableQueueHolds80MiB(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/storage/vfs"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
@@ -83,7 +84,7 @@ func outOfSpace(t *testing.T, n *faulty, rule vfstest.Rule) (all []*amqp091.Defe
 	unconfirmed(t, held)
 
 	n.fault.Clear()
-	harness.Wait(t, 3*harness.Timeout, "the end of the alarm", func() bool { return !n.broker.Node.Alarms.Load().Any() })
+	wait.For(t, "the end of the alarm", func() bool { return !n.broker.Node.Alarms.Load().Any() })
 	confirmed(t, held)
 	if got := harness.Receive(t, p.blocked); got.Active {
 		t.Errorf("unexpected blocked notification: %+v", got)
@@ -113,7 +114,7 @@ func flood(t *testing.T, n *faulty, p *producer) (all []*amqp091.DeferredConfirm
 		binary.BigEndian.PutUint64(body, uint64(len(all)))
 		all = append(all, p.publish(t, "flood", body))
 		if i := len(all) - window; i >= 0 {
-			harness.Wait(t, harness.Timeout, "a confirm or an alarm", func() bool {
+			wait.For(t, "a confirm or an alarm", func() bool {
 				select {
 				case <-all[i].Done():
 					return true

@@ -9,6 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // TestRetentionIsAContract: the retention budget deletes the default replay history
@@ -72,7 +73,7 @@ func TestRetentionIsAContract(t *testing.T) {
 		harness.Must(t, offsets.Error())
 		return offsets[topic][0].Offset
 	}
-	harness.Wait(t, harness.Timeout, "eviction of the default history", func() bool { return start("default") == 1 })
+	wait.Equal(t, "eviction of the default history", 1, func() int64 { return start("default") })
 	for _, topic := range kept {
 		if got := start(topic); got != 0 {
 			t.Errorf("%s starts at offset %d, want 0", topic, got)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // stalledSubscribers are MQTT subscribers whose reads can be paused together.
@@ -129,6 +130,6 @@ func TestStalledSubscribersOfLargeMessages(t *testing.T) {
 	d.gate.Unlock()
 	shut = false
 	begin := time.Now()
-	harness.Wait(t, 6*harness.Timeout, "all large messages", func() bool { return d.got("large") == messages })
+	wait.Equal(wait.Within(t, 6*harness.Timeout), "all large messages", messages, func() int { return d.got("large") })
 	t.Logf("all large messages after %v", time.Since(begin))
 }

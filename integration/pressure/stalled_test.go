@@ -14,6 +14,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // pausableConn is a socket whose reads can be paused.
@@ -135,9 +136,9 @@ func TestStalledConsumersOfLargeMessages(t *testing.T) {
 	s.gate.Unlock()
 	shut = false
 	begin := time.Now()
-	harness.Wait(t, 6*harness.Timeout, "all large messages", func() bool {
+	wait.Equal(wait.Within(t, 6*harness.Timeout), "all large messages", messages, func() int {
 		peak = max(peak, resident(t, b.PID()))
-		return s.got() == messages
+		return s.got()
 	})
 	t.Logf("all large messages after %v, at most %d MiB", time.Since(begin), peak>>20)
 }

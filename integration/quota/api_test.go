@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 func TestUserQuotaPrecedesTheDefaults(t *testing.T) {
@@ -58,7 +59,7 @@ func TestQuotasAreListedWithUsageAndOnlyAdministratorsSetThem(t *testing.T) {
 		{VHost: v.name, Name: "max-queues", Limit: 6, Usage: 1},
 		{VHost: v.name, Name: "max-sessions", Limit: 7, Usage: 1},
 	}
-	harness.Wait(t, harness.Timeout, "the user to see only the tenant's quotas, with their usage", func() bool { return slices.Equal(user.rows("quotas"), want) })
+	wait.For(t, "the user to see only the tenant's quotas, with their usage", func() bool { return slices.Equal(user.rows("quotas"), want) })
 	if status, body := user.api().Call(t, "GET", "quotas/"+hidden.name, nil); status < 400 {
 		t.Errorf("quotas of another tenant: got %d %s, want a refusal", status, body)
 	}

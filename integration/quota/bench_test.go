@@ -8,6 +8,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // probe publishes confirmed messages one at a time for d, and returns their latencies. A refusal fails
@@ -50,14 +51,14 @@ func BenchmarkNoisyTenant(b *testing.B) {
 		for range 4 {
 			f.add(noisy)
 		}
-		harness.Wait(b, harness.Timeout, "the end of the burst", func() bool { return sum(&f.accepted) > 3*rate/2 })
+		wait.Above(b, "the end of the burst", 3*rate/2, func() int64 { return sum(&f.accepted) })
 		begin, before := time.Now(), sum(&f.accepted)
 		throttled = append(throttled, probe(b, ch, phase)...)
 		accepted += sum(&f.accepted) - before
 		elapsed += time.Since(begin)
 
-		harness.Wait(b, harness.Timeout, "the refusal of all protocols", func() bool {
-			return min(f.refused[overAMQP].Load(), f.refused[overMQTT].Load(), f.refused[overKafka].Load()) > 0
+		wait.Above(b, "the refusal of all protocols", 0, func() int64 {
+			return min(f.refused[overAMQP].Load(), f.refused[overMQTT].Load(), f.refused[overKafka].Load())
 		})
 		full = append(full, probe(b, ch, phase)...)
 		fill = max(fill, float64(noisy.usage("max-stored-bytes"))/stored)

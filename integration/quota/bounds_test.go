@@ -15,6 +15,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // awaitRefusals waits until the tenant's storage quota has refused n more writes.
@@ -25,7 +26,7 @@ func (v tenant) awaitRefusals(n float64) {
 		return sum
 	}
 	want := count() + n
-	harness.Wait(v.t, harness.Timeout, "refusals by the storage quota", func() bool { return count() >= want })
+	wait.AtLeast(v.t, "refusals by the storage quota", want, func() float64 { return count() })
 }
 
 func TestDeadLettersInARingStopAtTwiceTheQuota(t *testing.T) {
@@ -161,7 +162,7 @@ func TestNewOffsetsStopAtTwiceTheQuota(t *testing.T) {
 	}
 	_, err = admin.DeleteGroups(t.Context(), "g0", "g1", "g2", "g3")
 	harness.Must(t, err)
-	harness.Wait(t, harness.Timeout, "room for new offsets", func() bool { return commit(0, 1).Ok() })
+	wait.For(t, "room for new offsets", func() bool { return commit(0, 1).Ok() })
 }
 
 func TestOffsetsExpireUnlessTheGroupHasMembers(t *testing.T) {
@@ -181,13 +182,13 @@ func TestOffsetsExpireUnlessTheGroupHasMembers(t *testing.T) {
 		}
 		return len(offsets) > 0
 	}
-	harness.Wait(t, harness.Timeout, "the unused group to expire", func() bool { return !hasOffsets("unused") })
+	wait.For(t, "the unused group to expire", func() bool { return !hasOffsets("unused") })
 	if !hasOffsets("used") {
 		t.Fatal("a group with a member has lost its offsets")
 	}
 	left := time.Now()
 	member.LeaveGroup()
-	harness.Wait(t, harness.Timeout, "the empty group to expire", func() bool { return !hasOffsets("used") })
+	wait.For(t, "the empty group to expire", func() bool { return !hasOffsets("used") })
 	if kept := time.Since(left); kept < 1900*time.Millisecond {
 		t.Errorf("the offsets were kept for %v after the last member left, want 2s", kept)
 	}

@@ -13,13 +13,14 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // awaitAtRate waits until every protocol has had its turn and the flood has published n messages. It
 // checks that this took as long as the rate demands, less the given number of messages.
 func awaitAtRate(t *testing.T, f *flood, begin time.Time, n, rate, slack int64) {
 	t.Helper()
-	harness.Wait(t, 3*harness.Timeout, "the flood's messages", func() bool {
+	wait.For(t, "the flood's messages", func() bool {
 		return sum(&f.accepted) >= n && min(f.accepted[overAMQP].Load(), f.accepted[overMQTT].Load(), f.accepted[overKafka].Load()) > 0
 	})
 	got := sum(&f.accepted)
@@ -67,9 +68,9 @@ func TestNodesShareTheRateAndTheStorage(t *testing.T) {
 	}
 	// Until the nodes have heard of each other, each allows the whole rate. The same happens if one stalls,
 	// so one exact period is enough.
-	harness.Wait(t, 3*harness.Timeout, "a period in which the cluster publishes within 10% of its rate", func() bool {
+	wait.For(t, "a period in which the cluster publishes within 10% of its rate", func() bool {
 		begin, before := time.Now(), sum(&f.accepted)
-		harness.Wait(t, harness.Timeout, "the flood's messages", func() bool { return sum(&f.accepted) >= before+2*rate })
+		wait.AtLeast(t, "the flood's messages", before+2*rate, func() int64 { return sum(&f.accepted) })
 		got := float64(sum(&f.accepted)-before) / time.Since(begin).Seconds()
 		t.Logf("rate: %.0f of %d", got, rate)
 		return got > 0.9*rate && got < 1.1*rate
@@ -86,9 +87,9 @@ func TestNodesShareTheRateAndTheStorage(t *testing.T) {
 	awaitStatus := func(nodes []int, want int) {
 		t.Helper()
 		for _, i := range nodes {
-			harness.Wait(t, harness.Timeout, "status "+strconv.Itoa(want)+" of a publish", func() bool {
+			wait.Equal(t, "status "+strconv.Itoa(want)+" of a publish", want, func() int {
 				status, _, _ := at(i).publishHTTP("flood")
-				return status == want
+				return status
 			})
 		}
 	}
@@ -96,7 +97,7 @@ func TestNodesShareTheRateAndTheStorage(t *testing.T) {
 	c.Nodes[2].Kill()
 	awaitStatus([]int{0, 1}, http.StatusInsufficientStorage)
 	for _, q := range queues {
-		harness.Wait(t, harness.Timeout, "the purge of "+q, func() bool {
+		wait.For(t, "the purge of "+q, func() bool {
 			status, _ := v.api().Call(t, "DELETE", "queues/"+v.name+"/"+q+"/contents", nil)
 			return status < 300
 		})

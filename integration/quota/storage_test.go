@@ -16,6 +16,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 const (
@@ -42,7 +43,7 @@ func fill(t *testing.T, ch *amqp.Channel, exchange, key string, p amqp.Publishin
 
 func awaitRoom(t *testing.T, ch *amqp.Channel, queue string) {
 	t.Helper()
-	harness.Wait(t, harness.Timeout, "a publish to be accepted", func() bool { return confirmed(t, ch, "", queue, amqp.Publishing{}) })
+	wait.For(t, "a publish to be accepted", func() bool { return confirmed(t, ch, "", queue, amqp.Publishing{}) })
 }
 
 func TestFullTenantIsRefusedAndItsConsumersFreeIt(t *testing.T) {
@@ -114,7 +115,7 @@ func TestEverythingThatATenantStoresCounts(t *testing.T) {
 		"exclusive queue": queue(false, true, nil),
 		"Kafka topic": func(t *testing.T, v tenant, _ *amqp.Channel) {
 			c := v.kafka()
-			harness.Wait(t, harness.Timeout, "a refusal", func() bool {
+			wait.For(t, "a refusal", func() bool {
 				return c.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: make([]byte, 4*messageSize)}).FirstErr() != nil
 			})
 		},
@@ -184,7 +185,7 @@ func TestDefaultHistoryIsTrimmedButRetentionIsKept(t *testing.T) {
 			t.Fatalf("message %d was refused although the queue has only history", i)
 		}
 	}
-	harness.Wait(t, harness.Timeout, "the history to be trimmed", func() bool { return first("default") >= messages*2/3 })
+	wait.AtLeast(t, "the history to be trimmed", messages*2/3, func() int64 { return first("default") })
 	for i := 0; pass("explicit"); i++ {
 		if i == messages {
 			t.Fatal("no publish was refused although the retention exceeds the quota")
@@ -237,7 +238,7 @@ func TestShovelsAndRoutesWaitForAFullTenant(t *testing.T) {
 	}})
 	v.api().Must(t, "PUT", "routes/"+v.name+"/r", object{"topic": "t", "exchange": "amq.topic", "template": "routed", "from_beginning": true})
 	for _, path := range []string{"shovels/" + v.name, "routes/" + v.name} {
-		harness.Wait(t, harness.Timeout, path+" to name the quota", func() bool { return strings.Contains(string(v.api().Must(t, "GET", path, nil)), "max-stored-bytes") })
+		wait.Contains(t, path+" to name the quota", "max-stored-bytes", func() string { return string(v.api().Must(t, "GET", path, nil)) })
 	}
 	v.api().Must(t, "DELETE", "queues/"+v.name+"/ballast", nil)
 	for _, queue := range []string{"shoveled", "routed"} {

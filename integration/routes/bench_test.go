@@ -35,7 +35,7 @@ func BenchmarkCommands(b *testing.B) {
 					return err
 				}
 				defer c.Disconnect(1000)
-				return wait(c.Subscribe("dev/"+strconv.Itoa(i)+"/cmd", 1, nil))
+				return awaitToken(c.Subscribe("dev/"+strconv.Itoa(i)+"/cmd", 1, nil))
 			}))
 			b.ResetTimer()
 			way.send(b, at, make([]byte, 100))

@@ -16,6 +16,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // fleetDevice is an MQTT client with a user of its own. Its commands are "ID N", with N
@@ -51,7 +52,7 @@ func (d *fleetDevice) receive(_ mqtt.Client, m mqtt.Message) {
 func (d *fleetDevice) subscribe(neighbor string) error {
 	own := "dev/" + d.id + "/cmd"
 	token := d.client.SubscribeMultiple(map[string]byte{own: 1, "dev/" + neighbor + "/cmd": 1, "dev/+/cmd": 1, "#": 1, "commands": 1}, nil)
-	if err := wait(token); err != nil {
+	if err := awaitToken(token); err != nil {
 		return err
 	}
 	for filter, code := range token.(*mqtt.SubscribeToken).Result() {
@@ -63,10 +64,10 @@ func (d *fleetDevice) subscribe(neighbor string) error {
 }
 
 func (d *fleetDevice) report(n int) error {
-	return wait(d.client.Publish("dev/"+d.id+"/telemetry", 1, false, d.id+" "+strconv.Itoa(n)))
+	return awaitToken(d.client.Publish("dev/"+d.id+"/telemetry", 1, false, d.id+" "+strconv.Itoa(n)))
 }
 
-func wait(token mqtt.Token) error {
+func awaitToken(token mqtt.Token) error {
 	if !token.WaitTimeout(harness.Timeout) {
 		return errors.New("no answer from the broker")
 	}
@@ -161,11 +162,11 @@ func TestFleet(t *testing.T) {
 
 	for i := range devices {
 		d := &devices[i]
-		harness.Wait(t, harness.Timeout, d.id+" has all its commands", func() bool {
+		wait.Equal(t, d.id+" has all its commands", commands, func() int {
 			d.mu.Lock()
 			defer d.mu.Unlock()
 			harness.Must(t, d.err)
-			return d.next == commands
+			return d.next
 		})
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), harness.Timeout)

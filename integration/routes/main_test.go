@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 var shared harness.Addresses
@@ -44,7 +45,7 @@ type routeStatus struct {
 // await waits until the status of a route satisfies cond.
 func (a api) await(name, what string, cond func(routeStatus) bool) (s routeStatus) {
 	a.t.Helper()
-	harness.Wait(a.t, harness.Timeout, "route "+name+": "+what, func() bool {
+	wait.For(a.t, "route "+name+": "+what, func() bool {
 		s = routeStatus{}
 		a.Get(a.t, "routes/%2F/"+name, &s)
 		return cond(s)

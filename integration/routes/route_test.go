@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 func consume(t *testing.T, ch *amqp.Channel, queue string) <-chan amqp.Delivery {
@@ -95,7 +96,7 @@ func TestUnusableRecordsAreDeadLetteredOrCounted(t *testing.T) {
 	before := shared.Discards(t)["route_failed"]
 	a.route(name, 1, object{"template": name + "/{key}/cmd"})
 	send()
-	harness.Wait(t, harness.Timeout, "the discards are counted", func() bool { return shared.Discards(t)["route_failed"] >= before+len(keys) })
+	wait.For(t, "the discards are counted", func() bool { return shared.Discards(t)["route_failed"] >= before+len(keys) })
 
 	a.route(name, 1, object{"template": name + "/{key}/cmd", "dead_letter": name + "-dead"})
 	send()
@@ -301,5 +302,5 @@ func TestRouteLimitNamesItsSetting(t *testing.T) {
 	if status < http.StatusBadRequest || !strings.Contains(response, "topics.max_routes") {
 		t.Errorf("second route: got %d %s, want a refusal that names topics.max_routes", status, response)
 	}
-	harness.Wait(t, harness.Timeout, "a warning that names topics.max_routes", func() bool { return strings.Contains(b.Output(), "topics.max_routes") })
+	wait.Contains(t, "a warning that names topics.max_routes", "topics.max_routes", func() string { return b.Output() })
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/ports"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 const deviceRole = `{"tags":["management","administrator"],"permissions":[{"vhost":"*","configure":"^{username}$","write":".*","read":".*"}]}`
@@ -186,7 +187,7 @@ func (p *pki) expectRefused(what string, c *tls.Config) {
 func (p *pki) expectClosed(closed map[string]func() bool) {
 	p.t.Helper()
 	for protocol, isClosed := range closed {
-		harness.Wait(p.t, harness.Timeout, "the "+protocol+" connection is closed", isClosed)
+		wait.For(p.t, "the "+protocol+" connection is closed", isClosed)
 	}
 }
 
@@ -356,7 +357,7 @@ func TestExpiredCertificateEndsItsConnections(t *testing.T) {
 					continue
 				}
 				harness.Must(t, err)
-				harness.Wait(t, life+harness.Timeout, "the connection is closed", closed)
+				wait.For(wait.Within(t, life+harness.Timeout), "the connection is closed", closed)
 				expectLog(t, p.audit, "connection.close", "expired", `"protocol":"`+protocol)
 				return
 			}

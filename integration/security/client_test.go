@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 const fullPermissions = `{"configure":".*","write":".*","read":".*"}`
@@ -31,7 +32,7 @@ func addUser(t *testing.T, c harness.API, name, tag, tenant string) harness.API 
 // expectLog waits for a log line that contains all parts.
 func expectLog(t *testing.T, output func() string, parts ...string) {
 	t.Helper()
-	harness.Wait(t, harness.Timeout, "a log line with "+strings.Join(parts, ", "), func() bool {
+	wait.For(t, "a log line with "+strings.Join(parts, ", "), func() bool {
 		for line := range strings.Lines(output()) {
 			if !slices.ContainsFunc(parts, func(p string) bool { return !strings.Contains(line, p) }) {
 				return true

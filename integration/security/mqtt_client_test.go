@@ -12,6 +12,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // device is an MQTT 3.1.1 client that collects its messages as "topic payload".
@@ -61,7 +62,7 @@ func (d *device) publish(topic, payload string, retain bool) {
 // until waits for a message, and removes and returns the others.
 func (d *device) until(last string) (others []string) {
 	d.t.Helper()
-	harness.Wait(d.t, harness.Timeout, "the message "+last, func() bool {
+	wait.For(d.t, "the message "+last, func() bool {
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		if !d.got[last] {

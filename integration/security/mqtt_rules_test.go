@@ -11,6 +11,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // rulesCommand runs `trivium mqtt-permission` with the words of line.
@@ -75,7 +76,7 @@ func TestMQTTRulesApplyToOpenSessionsAndWills(t *testing.T) {
 			root.expect("later/will gone")
 		}
 	}
-	harness.Wait(t, harness.Timeout, "the denied will to be counted", func() bool { return b.Discards(t)["will_failed"] == 1 })
+	wait.Equal(t, "the denied will to be counted", 1, func() int { return b.Discards(t)["will_failed"] })
 }
 
 func TestDeniedPublishClosesAnMQTT3ConnectionOnRequest(t *testing.T) {
@@ -87,7 +88,7 @@ func TestDeniedPublishClosesAnMQTT3ConnectionOnRequest(t *testing.T) {
 	for qos := range byte(3) {
 		d := connectDevice(t, b.Addresses, "d1", "d1")
 		d.Publish("other", qos, false, "x")
-		harness.Wait(t, harness.Timeout, "the connection to close", func() bool { return !d.IsConnectionOpen() })
+		wait.For(t, "the connection to close", func() bool { return !d.IsConnectionOpen() })
 	}
 }
 
@@ -157,14 +158,14 @@ func TestMQTTRulesHoldOnIndirectWays(t *testing.T) {
 	u.try(func(ch *amqp.Channel) error { return ch.ExchangeBind("amq.topic", "", "amq.match", false, nil) })
 	u.declare("dying", amqp.Table{"x-message-ttl": 0, "x-dead-letter-exchange": "amq.topic", "x-dead-letter-routing-key": "secret.w"})
 	u.publish("", "dying", "dead letter")
-	harness.Wait(t, harness.Timeout, "the denied dead letter", func() bool { return b.MetricOrZero(t, "trivium_dead_letters_denied_total") > 0 })
+	wait.Above(t, "the denied dead letter", 0, func() float64 { return b.MetricOrZero(t, "trivium_dead_letters_denied_total") })
 	api.Must(t, "PUT", "topics/%2F/commands", `{}`)
 	api.Must(t, "PUT", "routes/%2F/r", `{"topic":"commands","template":"secret/w"}`)
 	u.publish("", "commands", "route")
-	harness.Wait(t, harness.Timeout, "the refused route", func() bool { return b.Discards(t)["route_failed"] > 0 })
+	wait.Above(t, "the refused route", 0, func() int { return b.Discards(t)["route_failed"] })
 	api.Must(t, "PUT", "parameters/shovel/%2F/s", `{"value":{"src-uri":"amqp://","src-exchange":"amq.topic","src-exchange-key":"own.in.#",
 		"dest-uri":"amqp://","dest-exchange":"amq.topic","dest-exchange-key":"own.w"}}`)
-	harness.Wait(t, harness.Timeout, "the shovel's binding", func() bool { return strings.Contains(g.Must(t, "GET", "bindings", ""), "own/in/#") })
+	wait.Contains(t, "the shovel's binding", "own/in/#", func() string { return g.Must(t, "GET", "bindings", "") })
 	root.publish("own.in/x", "too wide", false)
 	root.publish("own/in/x", "shovel", false)
 	root.expect("own/w shovel")
@@ -179,9 +180,9 @@ func TestMQTTRulesHoldOnIndirectWays(t *testing.T) {
 	admin.declare("$share/g/hidden/#", amqp.Table{"x-message-ttl": 0})
 	api.Must(t, "DELETE", "policies/%2F/ae", "")
 	api.Must(t, "PUT", "policies/%2F/dlx", `{"pattern":"hidden","apply-to":"queues","definition":{"dead-letter-exchange":"amq.fanout"}}`)
-	harness.Wait(t, harness.Timeout, "the withheld dead letter", func() bool {
+	wait.Above(t, "the withheld dead letter", denied, func() float64 {
 		root.publish("hidden/x", "hidden", false)
-		return b.Metric(t, "trivium_dead_letters_denied_total") > denied
+		return b.Metric(t, "trivium_dead_letters_denied_total")
 	})
 	must("a dead letter was read", slices.Contains(u.drain("unrouted"), "hidden"), false)
 }
@@ -220,7 +221,7 @@ func TestNewDenialNarrowsEarlierBindingsAndDeadLetters(t *testing.T) {
 	rulesCommand(t, b, "allow u read dev/#")
 	rulesCommand(t, b, "deny u read dev/key")
 	check("after the denial", "state")
-	harness.Wait(t, harness.Timeout, "the withheld dead letter", func() bool { return b.MetricOrZero(t, "trivium_dead_letters_denied_total") > 0 })
+	wait.Above(t, "the withheld dead letter", 0, func() float64 { return b.MetricOrZero(t, "trivium_dead_letters_denied_total") })
 	if got := u.drain("dead"); len(got) > 0 {
 		t.Errorf("dead letters after the denial: got %q, want none", got)
 	}

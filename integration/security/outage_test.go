@@ -12,6 +12,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // startFailingBackend starts a node whose HTTP backend allows everything, but fails the first
@@ -34,7 +35,7 @@ func TestPublishIsNotConfirmedWithoutATargetWhosePermissionIsUnknown(t *testing.
 	t.Parallel()
 	b, ch := startFailingBackend(t, func(v url.Values) bool { return v.Get("name") == "orders" })
 	harness.Declare(t, ch, "orders")
-	harness.Wait(t, harness.Timeout, "a PUBACK", func() bool {
+	wait.For(t, "a PUBACK", func() bool {
 		c, socket, err := b.OpenMQTT("app", func(o *mqtt.ClientOptions) { o.SetUsername("app").SetPassword("secret") })
 		if err != nil {
 			return false
@@ -52,7 +53,7 @@ func TestQueueIsNotCutOffFromMQTTByAnUnknownPermission(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	b, ch := startFailingBackend(t, func(v url.Values) bool { return v.Get("name") == "amq.topic" })
-	harness.Wait(t, harness.Timeout, "the queue to be declared", func() bool {
+	wait.For(t, "the queue to be declared", func() bool {
 		conn, err := amqp.Dial("amqp://app:secret@" + b.AMQP + "/")
 		if err != nil {
 			return false

@@ -16,6 +16,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/ports"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 func TestSystemdIsNotifiedOnceThePortsAreOpen(t *testing.T) {
@@ -133,7 +134,7 @@ func TestLogLevelChangesAtRunTime(t *testing.T) {
 	}
 	awaitLine := func(words ...string) {
 		t.Helper()
-		harness.Wait(t, harness.Timeout, "a log line with "+strings.Join(words, " and "), func() bool { return logged(words...) })
+		wait.For(t, "a log line with "+strings.Join(words, " and "), func() bool { return logged(words...) })
 	}
 	reload := func(settings string, words ...string) {
 		t.Helper()

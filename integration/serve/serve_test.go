@@ -21,6 +21,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // refused runs the binary, which must end with exit code 2 and one line that
@@ -188,7 +189,7 @@ func TestMetricsCountEveryProtocol(t *testing.T) {
 		t.Fatal(ok, err)
 	}
 	var metrics string
-	harness.Wait(t, harness.Timeout, "trivium_queue_messages_ready 4", func() bool { // gauges are updated after the delivery
+	wait.For(t, "trivium_queue_messages_ready 4", func() bool { // gauges are updated after the delivery
 		metrics = b.API().Must(t, http.MethodGet, "/metrics", nil)
 		return strings.Contains(metrics, "trivium_queue_messages_ready 4\n") && strings.Contains(metrics, "trivium_queue_messages_unacked 0\n")
 	})

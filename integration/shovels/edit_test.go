@@ -9,6 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 func TestEditKeepsTheBacklog(t *testing.T) {
@@ -94,7 +95,7 @@ func TestStoppedShovelKeepsItsAutoDeleteSource(t *testing.T) {
 	a.Must(t, "POST", statusPath(name)+"/start", nil)
 	c.expectSequence(to, len(five), nil)
 	a.Must(t, "DELETE", statusPath(name), nil)
-	harness.Wait(t, harness.Timeout, "the deletion of the queue", func() bool { return a.Status(t, "GET", "queues/%2F/"+from) == http.StatusNotFound })
+	wait.Equal(t, "the deletion of the queue", http.StatusNotFound, func() int { return a.Status(t, "GET", "queues/%2F/"+from) })
 }
 
 func TestShovelReadsAnExchangeThatIsDeclaredAgain(t *testing.T) {
@@ -122,7 +123,7 @@ func TestShovelWithoutURIsIsInItsOwnTenant(t *testing.T) {
 	a.Must(t, "PUT", "vhosts/"+vhost, nil)
 	a.Must(t, "PUT", "permissions/"+vhost+"/guest", object{"configure": ".*", "write": ".*", "read": ".*"})
 	a.Must(t, "PUT", "parameters/shovel/"+vhost+"/s", object{"value": object{"src-queue": "from", "dest-queue": "to"}})
-	harness.Wait(t, harness.Timeout, "the target", func() bool { return a.Status(t, "GET", "queues/"+vhost+"/to") == http.StatusOK })
+	wait.Equal(t, "the target", http.StatusOK, func() int { return a.Status(t, "GET", "queues/"+vhost+"/to") })
 	a.Must(t, "GET", "queues/"+vhost+"/from", nil)
 }
 
@@ -131,7 +132,7 @@ func TestOrderByKeySurvivesBinaryHeadersAndShovels(t *testing.T) {
 	a, c := guest(t, shared), dial(t, shared)
 	secondWaits := func(queue string) {
 		t.Helper()
-		harness.Wait(t, harness.Timeout, "three messages", func() bool { return c.length(queue) == 3 })
+		wait.Equal(t, "three messages", 3, func() int { return c.length(queue) })
 		if got := string(c.next(queue).Body) + string(c.next(queue).Body); got != "ac" {
 			t.Errorf("queue %s: got %s, want ac, because b has the key of a", queue, got)
 		}

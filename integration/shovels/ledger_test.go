@@ -14,6 +14,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // crossing is one transfer under one deletion rule. Messages enter through an exchange that is bound
@@ -117,7 +118,7 @@ func (x *crossing) begin() {
 
 // awaitFull waits until the target has n messages and the transfer waits.
 func (x *crossing) awaitFull(n int) {
-	harness.Wait(x.t, harness.Timeout, "a full target", func() bool { return x.length(x.target) == n })
+	wait.Equal(x.t, "a full target", n, func() int { return x.length(x.target) })
 	if x.shovel != "" {
 		x.api.awaitState(x.shovel, "blocked")
 	}
@@ -143,7 +144,7 @@ func (x *crossing) ledger(n int, queues ...string) map[string]string {
 			x.t.Logf("ledger: %v", found)
 		}
 	}()
-	harness.Wait(x.t, harness.Timeout, "every message", func() bool {
+	wait.AtLeast(x.t, "every message", n, func() int {
 		for _, queue := range queues {
 			for {
 				d, ok, err := x.Get(queue, true)
@@ -154,7 +155,7 @@ func (x *crossing) ledger(n int, queues ...string) map[string]string {
 				found[string(d.Body)] = cmp.Or(found[string(d.Body)], queue)
 			}
 		}
-		return len(found) >= n
+		return len(found)
 	})
 	return found
 }
@@ -216,7 +217,7 @@ var deletionRules = map[string]func(x *crossing){
 		}
 		policy := "policies/%2F/" + witness
 		x.api.Must(x.t, "PUT", policy, object{"pattern": "^(" + strings.Join(queues, "|") + ")$", "definition": object{"expires": 100}})
-		harness.Wait(x.t, harness.Timeout, "an unused queue to expire", func() bool { return x.api.Status(x.t, "GET", "queues/%2F/"+witness) == http.StatusNotFound })
+		wait.Equal(x.t, "an unused queue to expire", http.StatusNotFound, func() int { return x.api.Status(x.t, "GET", "queues/%2F/"+witness) })
 		x.api.Must(x.t, "DELETE", policy, nil)
 		x.expectIn(x.target, five...)
 	},
@@ -284,7 +285,7 @@ var deletionRules = map[string]func(x *crossing){
 		harness.Must(x.t, x.ExchangeBind(x.in, "", turn, false, nil))
 		x.publish("", work, "1")
 		harness.Must(x.t, x.next(work).Reject(true))
-		harness.Wait(x.t, harness.Timeout, "a dead letter", func() bool { return x.length(x.source) == 1 })
+		wait.Equal(x.t, "a dead letter", 1, func() int { return x.length(x.source) })
 		harness.Must(x.t, x.ExchangeUnbind(x.in, "", turn, false, nil))
 		harness.Must(x.t, x.QueueBind(work, "", turn, false, nil))
 		x.begin()

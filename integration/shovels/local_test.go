@@ -10,6 +10,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 func TestShovelStopsAndStartsWithoutCountingDeliveries(t *testing.T) {
@@ -22,7 +23,7 @@ func TestShovelStopsAndStartsWithoutCountingDeliveries(t *testing.T) {
 	for range 3 {
 		a.await(name, "no exchange", func(s status) bool { return strings.Contains(s.Reason, "no exchange") && *s.Lag == 2 })
 		trivium(t, shared, 0, "", "shovel", "stop", name)
-		harness.Wait(t, harness.Timeout, "the messages return", func() bool { return c.length(from) == 2 })
+		wait.Equal(t, "the messages return", 2, func() int { return c.length(from) })
 		trivium(t, shared, 0, "", "shovel", "start", name)
 	}
 	harness.Must(t, c.ExchangeDeclare(to, "direct", true, false, false, false, amqp.Table{"alternate-exchange": c.fanout(to)}))
@@ -82,9 +83,9 @@ func TestShovelIsDeletedAfterItsMessages(t *testing.T) {
 			from, to := c.queue(nil), c.queue(nil)
 			c.publish("", from, numbers(0, 3)...)
 			name := a.shovel(object{"src-uri": uri, "src-queue": from, "dest-queue": to, "src-delete-after": after})
-			harness.Wait(t, harness.Timeout, "the deletion of the shovel", func() bool {
+			wait.Equal(t, "the deletion of the shovel", http.StatusNotFound, func() int {
 				code, _ := a.Call(t, "GET", statusPath(name), nil)
-				return code == http.StatusNotFound
+				return code
 			})
 			c.expect(to, numbers(0, moved)...)
 			c.expect(from, numbers(moved, 3)...)

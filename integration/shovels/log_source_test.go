@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 var streamArguments = amqp.Table{"x-queue-type": "stream"}
@@ -22,7 +23,7 @@ func TestCopyOfAStreamHasRecordsWhoseExpirationHasPassed(t *testing.T) {
 		harness.PublishConfirmed(t, c.Channel, "", from, amqp.Publishing{Body: []byte(body), Expiration: "1"})
 	}
 	published := time.Now()
-	harness.Wait(t, harness.Timeout, "the end of the TTL", func() bool { return time.Since(published) > 2*time.Millisecond })
+	wait.Above(t, "the end of the TTL", 2*time.Millisecond, func() time.Duration { return time.Since(published) })
 	for _, until := range []string{"never", "queue-length"} {
 		to := c.queue(streamArguments)
 		a.shovel(object{"src-queue": from, "dest-queue": to, "src-delete-after": until})

@@ -12,6 +12,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 var shared harness.Addresses
@@ -82,7 +83,7 @@ func (a api) await(name, what string, cond func(status) bool) (s status) {
 			a.t.Logf("last status: %s", raw)
 		}
 	}()
-	harness.Wait(a.t, harness.Timeout, "shovel "+name+": "+what, func() bool {
+	wait.For(a.t, "shovel "+name+": "+what, func() bool {
 		s, raw = status{}, a.Must(a.t, "GET", statusPath(name), nil)
 		harness.Must(a.t, json.Unmarshal([]byte(raw), &s))
 		return cond(s)
@@ -148,10 +149,10 @@ func (c client) fanout(queues ...string) string {
 
 func (c client) awaitNoConsumers(queue string) {
 	c.t.Helper()
-	harness.Wait(c.t, harness.Timeout, "no consumers of "+queue, func() bool {
+	wait.Equal(c.t, "no consumers of "+queue, 0, func() int {
 		q, err := c.QueueDeclarePassive(queue, true, false, false, false, nil)
 		harness.Must(c.t, err)
-		return q.Consumers == 0
+		return q.Consumers
 	})
 }
 
@@ -181,7 +182,7 @@ func (c client) length(queue string) int {
 // next waits for a message, which it does not acknowledge.
 func (c client) next(queue string) (d amqp.Delivery) {
 	c.t.Helper()
-	harness.Wait(c.t, harness.Timeout, "a message in "+queue, func() (ok bool) {
+	wait.For(c.t, "a message in "+queue, func() (ok bool) {
 		var err error
 		d, ok, err = c.Get(queue, false)
 		harness.Must(c.t, err)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 var rabbitMQPrefix = flag.String("rabbitmq", "", "conda environment with RabbitMQ; see `make test-migration`")
@@ -94,7 +95,7 @@ func TestMigrationAcrossAKill(t *testing.T) {
 	old.publish("", "limited", "1", "2", "3")
 	first := exec.CommandContext(t.Context(), harness.Binary(t), migrate...)
 	harness.Must(t, first.Start())
-	harness.Wait(t, 2*time.Minute, "the migration has begun", func() bool {
+	wait.For(wait.Within(t, 2*time.Minute), "the migration has begun", func() bool {
 		code, response := a.Call(t, "GET", statusPath("migrate.quorum")+"?columns=forwarded", nil)
 		return code == http.StatusOK && response != `{"forwarded":0}`
 	})
@@ -104,7 +105,7 @@ func TestMigrationAcrossAKill(t *testing.T) {
 	t.Logf("killed with %d messages left in the quorum queue", old.length("quorum"))
 	node.Run()
 	c := dial(t, node.Addresses)
-	harness.Wait(t, harness.Timeout, "the limited queue is full", func() bool { return c.length("limited") == 3 })
+	wait.Equal(t, "the limited queue is full", 3, func() int { return c.length("limited") })
 	old.publish("", "limited", "4")
 	out, code := harness.Command(t, 5*time.Minute, migrate...)
 	t.Log(out)
@@ -193,7 +194,7 @@ func TestMigrationLeavesNothingBehind(t *testing.T) {
 	_, err = c.QueueDeclare("witness", true, false, false, false, nil)
 	harness.Must(t, err)
 	a.Must(t, "PUT", "policies/%2F/expires", object{"pattern": "^(expiring|witness)$", "definition": object{"expires": 100}})
-	harness.Wait(t, harness.Timeout, "an unused queue to expire", func() bool { return a.Status(t, "GET", "queues/%2F/witness") == http.StatusNotFound })
+	wait.Equal(t, "an unused queue to expire", http.StatusNotFound, func() int { return a.Status(t, "GET", "queues/%2F/witness") })
 	a.Must(t, "DELETE", "policies/%2F/expires", nil)
 	for range 3 {
 		a.awaitState("migrate.limited", "blocked")
@@ -246,7 +247,7 @@ func TestMosquittoGuideCopiesAllRetainedMessages(t *testing.T) {
 	}
 	harness.ExpectOutput(t, 1, compare(shared), "config/0: missing in Trivium", "3000 of Mosquitto's 3000 retained messages are left behind")
 	node.Run()
-	harness.Wait(t, 2*time.Minute, "all retained messages", func() bool {
+	wait.For(wait.Within(t, 2*time.Minute), "all retained messages", func() bool {
 		out, code := harness.Command(t, harness.Timeout, compare(node.Addresses)...)
 		return code == 0 && strings.Contains(out, "retained messages: 3000")
 	})

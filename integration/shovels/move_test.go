@@ -8,6 +8,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 func TestMoveKeepsOrderAndAddress(t *testing.T) {
@@ -163,7 +164,7 @@ func (c client) reject(queue, dead string) {
 	c.t.Helper()
 	before := c.length(dead)
 	harness.Must(c.t, c.next(queue).Reject(false))
-	harness.Wait(c.t, harness.Timeout, "a dead letter", func() bool { return c.length(dead) > before })
+	wait.Above(c.t, "a dead letter", before, func() int { return c.length(dead) })
 }
 
 func TestRedriveReturnsOnlyToTheOriginAsOftenAsAsked(t *testing.T) {
@@ -249,7 +250,7 @@ func TestRedriveTakesNoAddressFromAClient(t *testing.T) {
 	for _, first := range []string{dead, before} {
 		harness.PublishConfirmed(t, c.Channel, "", first, amqp.Publishing{Body: []byte("a"), Headers: amqp.Table{"x-death": []any{death}}})
 	}
-	harness.Wait(t, harness.Timeout, "both messages", func() bool { return c.length(dead) == 2 })
+	wait.Equal(t, "both messages", 2, func() int { return c.length(dead) })
 	a.run(dead, "redrive", object{}, 2, 0)
 	for _, d := range c.expect(queue, "a", "a") {
 		if d.Exchange != "" || d.RoutingKey != queue {

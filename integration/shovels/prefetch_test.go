@@ -8,6 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // largeBodies returns numbered messages that add up to more than a source reads ahead.
@@ -23,7 +24,7 @@ func (a api) fullQueue(c client) (queue string, open func()) {
 	queue = c.queue(nil)
 	policy := "policies/%2F/" + queue
 	a.Must(a.t, "PUT", policy, object{"pattern": "^" + queue + "$", "definition": object{"max-length": 1, "overflow": "reject-publish"}})
-	harness.Wait(c.t, harness.Timeout, "the queue to refuse messages", func() bool {
+	wait.For(c.t, "the queue to refuse messages", func() bool {
 		confirm, err := c.PublishWithDeferredConfirm("", queue, false, false, amqp.Publishing{})
 		harness.Must(c.t, err)
 		return !confirm.Wait()

@@ -17,6 +17,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // fullMessage has every property, and a header of every type.
@@ -117,7 +118,7 @@ func TestRemoteQueueKeepsOrderWhileALostConnectionHoldsMessages(t *testing.T) {
 	a.Must(t, "DELETE", statusPath(name)+"/restart", nil)
 	next := harness.Receive(t, accepted)
 	const toSubscribe = 12 // at most
-	harness.Wait(t, harness.Timeout, "the shovel keeps asking for the consumers", func() bool { return next.requests.Load() > toSubscribe })
+	wait.Above(t, "the shovel keeps asking for the consumers", toSubscribe, func() int64 { return next.requests.Load() })
 	harness.Must(t, lost.server.Close())
 	c.expectSequence(to, 5, nil)
 	a.Must(t, "DELETE", statusPath(name), nil)

@@ -9,6 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/harness/s3server"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/storage/objectstore"
 )
 
@@ -32,7 +33,7 @@ func TestBackupsOutliveTheObjectsOfTheirCluster(t *testing.T) {
 	_, ch := b.DialAMQP(t)
 	_, err := ch.QueueDelete("history", false, false, false)
 	harness.Must(t, err)
-	harness.Wait(t, patience, "the deletion of the objects", func() bool { return !slices.Contains(segmentKeys(t, s3), key) })
+	wait.For(wait.Within(t, patience), "the deletion of the objects", func() bool { return !slices.Contains(segmentKeys(t, s3), key) })
 	b.Kill()
 
 	fromBucket := filepath.Join(t.TempDir(), "data")

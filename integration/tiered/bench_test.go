@@ -11,6 +11,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/harness/s3server"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // BenchmarkRemoteReplay replays a local and a remote topic in turn with a Kafka client. Meanwhile an
@@ -30,7 +31,7 @@ func BenchmarkRemoteReplay(b *testing.B) {
 			awaitEvicted(b, node.Addresses, mib-1)
 		}
 	}
-	harness.Wait(b, patience, "the uploads", func() bool { return metric(b, node.Addresses, "local_only_bytes") < 32<<20 })
+	wait.For(wait.Within(b, patience), "the uploads", func() bool { return metric(b, node.Addresses, "local_only_bytes") < 32<<20 })
 
 	_, ch := node.DialAMQP(b)
 	harness.Declare(b, ch, "live")

@@ -17,6 +17,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/harness/s3server"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/storage/objectstore"
 )
 
@@ -90,7 +91,7 @@ func (p *producer) send(ctx context.Context, n int) {
 func (p *producer) await(t testing.TB, n int) {
 	t.Helper()
 	for at := p.acked.Load(); at < int64(n); at = p.acked.Load() {
-		harness.Wait(t, patience, fmt.Sprintf("an acknowledgement after %d of %d", at, n), func() bool { return p.acked.Load() > at })
+		wait.Above(wait.Within(t, patience), fmt.Sprintf("an acknowledgement after %d of %d", at, n), at, func() int64 { return p.acked.Load() })
 	}
 	if err := p.failed.Load(); err != nil {
 		t.Fatalf("produce: %v", *err)
@@ -186,7 +187,7 @@ func metric(t testing.TB, at harness.Addresses, name string) float64 {
 // awaitEvicted waits until a node has at least the given MiB in the store, and no local segment.
 func awaitEvicted(t testing.TB, at harness.Addresses, mib int) {
 	t.Helper()
-	harness.Wait(t, patience, fmt.Sprintf("%d MiB to be only in the object store", mib), func() bool {
+	wait.For(wait.Within(t, patience), fmt.Sprintf("%d MiB to be only in the object store", mib), func() bool {
 		return metric(t, at, "remote_bytes") >= float64(mib<<20) && metric(t, at, "local_bytes") == 0
 	})
 }

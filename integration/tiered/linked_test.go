@@ -7,6 +7,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/harness/s3server"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // A segment of large batches keeps them in links to files of the write-ahead log. Its object and
@@ -25,7 +26,7 @@ func TestLinkedSegmentIsUploadedBackedUpAndEvicted(t *testing.T) {
 	}
 	declareStream(t, b.Addresses, "history")
 	newProducer(t, b.Addresses, "history").write(t, n)
-	harness.Wait(t, patience, "the upload of a segment", func() bool { return metric(t, b.Addresses, "remote_bytes") > 0 })
+	wait.Above(wait.Within(t, patience), "the upload of a segment", 0, func() float64 { return metric(t, b.Addresses, "remote_bytes") })
 	if links() == 0 {
 		t.Skip("the log was written too slowly for a segment to link it")
 	}
@@ -36,7 +37,7 @@ func TestLinkedSegmentIsUploadedBackedUpAndEvicted(t *testing.T) {
 	b.AddArgs("--tiered-storage-local-retention", "0s")
 	b.Run()
 	awaitEvicted(t, b.Addresses, 64)
-	harness.Wait(t, patience, "the removal of the links", func() bool { return links() == 0 })
+	wait.Equal(wait.Within(t, patience), "the removal of the links", 0, func() int { return links() })
 	replayKafka(t, b.Addresses, "history", n)
 	b.Kill()
 

@@ -13,6 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/harness/s3server"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 type tierStatus struct {
@@ -70,9 +71,9 @@ func TestLostObjectIsReportedUntilItsLossIsAccepted(t *testing.T) {
 			}
 			b.Run()
 			reader := consumeKafka(t, b.Addresses, "jobs")
-			harness.Wait(t, patience, "the report of the loss", func() bool {
+			wait.Equal(wait.Within(t, patience), "the report of the loss", 1, func() int {
 				reader.PollFetches(nil) //nolint:staticcheck // a nil context does not wait
-				return len(statusOf(t, b.Addresses).Lost) == 1
+				return len(statusOf(t, b.Addresses).Lost)
 			})
 			reader.Close()
 			lost := statusOf(t, b.Addresses).Lost[0]
@@ -102,7 +103,7 @@ func TestLostObjectIsReportedUntilItsLossIsAccepted(t *testing.T) {
 				harness.ExpectOutput(t, 1, restore, "--accept-loss")
 				harness.ExpectOutput(t, 0, append(restore, "--accept-loss"))
 				restored := harness.Start(t, args...)
-				harness.Wait(t, patience, "the restored node gives up the messages", func() bool { return strings.Contains(restored.Output(), "accepted the loss") })
+				wait.Contains(wait.Within(t, patience), "the restored node gives up the messages", "accepted the loss", func() string { return restored.Output() })
 				expectAllBut(t, restored.Addresses, n, lost)
 				harness.ExpectOutput(t, 0, cli(restored.Addresses, "backup", "--to", t.TempDir(), "--rate", "0"))
 				restored.Kill()
@@ -133,7 +134,7 @@ func TestChangedPrefixIsRefusedUntilTheObjectsAreCopied(t *testing.T) {
 	b.AddArgs("--object-store-prefix", "typo")
 	b.Run()
 	p.write(t, n)
-	harness.Wait(t, patience, "a new segment and the refusal", func() bool {
+	wait.For(wait.Within(t, patience), "a new segment and the refusal", func() bool {
 		return metric(t, b.Addresses, "local_only_bytes") > 0 && strings.Contains(b.Output(), "refusing to use the object store")
 	})
 	harness.ExpectOutput(t, 1, cli(b.Addresses, "tiered-storage", "status"), "typo")
@@ -169,7 +170,7 @@ func TestDeletedQueueLeavesTheBucketAlthoughAStreamSharesItsSegments(t *testing.
 	awaitEvicted(t, b.Addresses, 4)
 	_, err := ch.QueueDelete("bulk", false, false, false)
 	harness.Must(t, err)
-	harness.Wait(t, patience, "less than 64 KiB of remote segments", func() bool { return metric(t, b.Addresses, "remote_bytes") < 64<<10 })
+	wait.For(wait.Within(t, patience), "less than 64 KiB of remote segments", func() bool { return metric(t, b.Addresses, "remote_bytes") < 64<<10 })
 	deliveries := consumeAMQP(t, ch, "heartbeat", "first")
 	for i := range uint32(ticks) {
 		if got := binary.BigEndian.Uint32(harness.Receive(t, deliveries).Body); got != i {

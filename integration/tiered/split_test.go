@@ -9,6 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/harness/s3server"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // Two streams share their segments, which are only in the bucket, when a split separates them. Each half
@@ -51,7 +52,7 @@ func TestRemoteSegmentsCarryOverASplit(t *testing.T) {
 		}
 		_, err := ch.QueueDelete(name, false, false, false)
 		harness.Must(t, err)
-		harness.Wait(t, patience, "the deletion of the objects of "+name, func() bool { return !hasObjects() })
+		wait.For(wait.Within(t, patience), "the deletion of the objects of "+name, func() bool { return !hasObjects() })
 	}
 	deleteStream("stays", harness.HomeGroup)
 

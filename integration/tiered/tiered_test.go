@@ -17,6 +17,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/harness/s3server"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/storage/objectstore"
 )
 
@@ -46,7 +47,7 @@ func TestReadersWaitOutAnOutage(t *testing.T) {
 	p := newProducer(t, b.Addresses, "history")
 	p.write(t, n/2)
 	middle := time.Now().Truncate(time.Second).Add(time.Second) // AMQP timestamps are seconds
-	harness.Wait(t, patience, "the next second", func() bool { return time.Since(middle) > 100*time.Millisecond })
+	wait.Above(wait.Within(t, patience), "the next second", 100*time.Millisecond, func() time.Duration { return time.Since(middle) })
 	p.write(t, n/2)
 	declareStream(t, b.Addresses, "filler") // so that all the above is checkpointed
 	newProducer(t, b.Addresses, "filler").write(t, n)
@@ -69,7 +70,7 @@ func TestReadersWaitOutAnOutage(t *testing.T) {
 	b.DialMQTT(t, "device", persistent, func(o *mqtt.ClientOptions) {
 		o.SetDefaultPublishHandler(func(_ mqtt.Client, m mqtt.Message) { received <- m.Payload() })
 	})
-	harness.Wait(t, patience, "the metric of the outage", func() bool { return metric(t, b.Addresses, "store_up") == 0 })
+	wait.Equal(wait.Within(t, patience), "the metric of the outage", 0, func() float64 { return metric(t, b.Addresses, "store_up") })
 	harness.ExpectOutput(t, 1, cli(b.Addresses, "tiered-storage", "status"), "readers of remote segments wait")
 
 	// The same connections still serve other queues and topics, whose segments stay local.
@@ -99,7 +100,7 @@ func TestReadersWaitOutAnOutage(t *testing.T) {
 	if discards := b.Discards(t); len(discards) > 0 {
 		t.Errorf("discards are %v, want none", discards)
 	}
-	harness.Wait(t, patience, "the end of the outage", func() bool { return metric(t, b.Addresses, "store_up") == 1 })
+	wait.Equal(wait.Within(t, patience), "the end of the outage", 1, func() float64 { return metric(t, b.Addresses, "store_up") })
 }
 
 func TestRemoteHistoryIsSearchedRewoundAndRepaired(t *testing.T) {
@@ -142,7 +143,7 @@ func TestRemoteHistoryIsSearchedRewoundAndRepaired(t *testing.T) {
 	restart()
 	conn, ch = b.DialAMQP(t)
 	deliveries := consumeAMQP(t, ch, "orders", nil)
-	harness.Wait(t, patience, "the report of the damage", func() bool { return metric(t, b.Addresses, "damaged_objects") == 1 })
+	wait.Equal(wait.Within(t, patience), "the report of the damage", 1, func() float64 { return metric(t, b.Addresses, "damaged_objects") })
 	harness.ExpectOutput(t, 1, cli(b.Addresses, "tiered-storage", "status", "-o", "json"), key)
 	cluster, _, _ := strings.Cut(key, "/")
 	harness.Must(t, objectstore.PutBytes(t.Context(), s3.Store(), objectstore.BackupFileKey(cluster, sha256.Sum256(intact)), intact))
@@ -151,7 +152,7 @@ func TestRemoteHistoryIsSearchedRewoundAndRepaired(t *testing.T) {
 	_, err = ch.QueueDelete("orders", false, false, false)
 	harness.Must(t, err)
 	harness.Must(t, conn.Close())
-	harness.Wait(t, patience, "the deletion of the objects", func() bool { return !slices.Contains(segmentKeys(t, s3), key) })
+	wait.For(wait.Within(t, patience), "the deletion of the objects", func() bool { return !slices.Contains(segmentKeys(t, s3), key) })
 }
 
 func TestKafkaSettingsAreAcceptedAndKeepSegmentsLocal(t *testing.T) {
@@ -163,7 +164,7 @@ func TestKafkaSettingsAreAcceptedAndKeepSegmentsLocal(t *testing.T) {
 	_, err := admin.CreateTopic(t.Context(), 1, 1, map[string]*string{"remote.storage.enable": new("true"), "local.retention.ms": new("-1")}, "events")
 	harness.Must(t, err)
 	newProducer(t, b.Addresses, "events").write(t, 3*perMiB)
-	harness.Wait(t, patience, "a local segment", func() bool { return metric(t, b.Addresses, "local_bytes") > 0 })
+	wait.Above(wait.Within(t, patience), "a local segment", 0, func() float64 { return metric(t, b.Addresses, "local_bytes") })
 	s3.Stop()
 	replayKafka(t, b.Addresses, "events", 3*perMiB)
 	s3.Start()

@@ -10,6 +10,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/harness/s3server"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 var size = flag.Int("size", 0, "MiB that TestHistoryLargerThanTheVolume writes; 0 skips it")
@@ -56,8 +57,8 @@ func TestHistoryLargerThanTheVolume(t *testing.T) {
 
 			p.await(t, total*4/6)
 			s3.Stop()
-			harness.Wait(t, patience, "the metric of the outage", func() bool { return metric(t, at, "store_up") == 0 })
-			harness.Wait(t, 5*patience, "the disk alarm or the last message", func() bool {
+			wait.Equal(wait.Within(t, patience), "the metric of the outage", 0, func() float64 { return metric(t, at, "store_up") })
+			wait.For(wait.Within(t, 5*patience), "the disk alarm or the last message", func() bool {
 				return p.acked.Load() == int64(total) || at.MetricOrZero(t, "trivium_alarm") > 0
 			})
 			t.Logf("the producer reached %d MiB during the outage", p.acked.Load()/perMiB)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel/control/users/oidc/oidctest"
 )
 
@@ -169,7 +170,7 @@ func TestKeysFileIsReloadedUnlessItIsBroken(t *testing.T) {
 	}
 	awaitLog := func(text string) {
 		t.Helper()
-		harness.Wait(t, harness.Timeout, "the log line "+text, func() bool { return strings.Contains(b.Output(), text) })
+		wait.Contains(t, "the log line "+text, text, func() string { return b.Output() })
 	}
 	old := p.Token(permitted("jti", "1"))
 	harness.Must(t, login(old))

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel/control/users/oidc/oidctest"
 )
 
@@ -54,9 +55,9 @@ func (b *browser) expect(want int, n *harness.Node, method, path string, body ma
 
 func (b *browser) awaitLoggedOut(n *harness.Node) {
 	b.t.Helper()
-	harness.Wait(b.t, 4*harness.Timeout, "the end of the session", func() bool {
+	wait.Equal(wait.Within(b.t, 4*harness.Timeout), "the end of the session", http.StatusUnauthorized, func() int {
 		status, _ := b.do(n, "GET", "/api/session", nil)
-		return status == http.StatusUnauthorized
+		return status
 	})
 }
 

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/brokertest"
@@ -193,7 +194,7 @@ func TestTenantDeleteIsAtomic(t *testing.T) {
 			there++
 			brokertest.Must(t, b.Topology.DropTenant(brokertest.Soon(t), "two"))
 		}
-		brokertest.Until(t, fmt.Sprintf("the tenant's state is gone after a crash at operation %d", after), func() bool {
+		wait.For(t, fmt.Sprintf("the tenant's state is gone after a crash at operation %d", after), func() bool {
 			return !strings.Contains(snapshot(t, b), "two")
 		})
 		brokertest.Close(t, b)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/brokertest"
@@ -98,9 +99,9 @@ func checkNode(t *testing.T, b *broker.Broker, offset consumergroup.Offset, prod
 	}
 	_, err := c.Queue("volatile")
 	brokertest.WantCode(t, err, kernel.CodeNotFound)
-	brokertest.Until(t, "the group of the session without expiry is deleted", func() bool {
+	wait.Equal(t, "the group of the session without expiry is deleted", kernel.CodeNotFound, func() kernel.Code {
 		_, err := c.Queue("$share/tmp/s/#")
-		return kernel.CodeOf(err) == kernel.CodeNotFound
+		return kernel.CodeOf(err)
 	})
 	if kt, ok := c.Topic("waiting"); !ok || kt.ExpiresAt.IsZero() {
 		t.Errorf("%+v, %v", kt, ok)

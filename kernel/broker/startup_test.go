@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/brokertest"
@@ -45,7 +46,7 @@ func TestExpiredAtStart(t *testing.T) {
 	if got := len(table.BindingsFrom(kernel.ExchangeDirect)); got != n {
 		t.Errorf("%d bindings, want %d", got, n)
 	}
-	brokertest.Until(t, "only the declared queues are left", func() bool {
+	wait.For(t, "only the declared queues are left", func() bool {
 		scan := &status.SessionScan{Selector: &sessionpb.Selector{Tenant: []byte("/")}, Missing: map[kernel.Location]bool{}}
 		sessions, err := b.Status.ScanSessions(brokertest.Soon(t), scan, 1)
 		return err == nil && len(sessions)+len(scan.Missing) == 0 && c.Tenant().Table().Len() == n

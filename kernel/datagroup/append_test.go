@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 )
 
@@ -37,7 +38,7 @@ func TestAppendsWaitForALeader(t *testing.T) {
 			}
 		}
 		if leader == 0 {
-			eventually(t, "appends are direct calls again", func() bool { return c.nodes[0].group(group1).direct.Load() != nil })
+			wait.For(t, "appends are direct calls again", func() bool { return c.nodes[0].group(group1).direct.Load() != nil })
 		}
 	}
 }
@@ -135,10 +136,10 @@ func TestBrokenStreamStoresNothingAfterItsReplacement(t *testing.T) {
 	log := modelLog{queue: c.newQueue(group1, 0)}
 	c.lead(group1, 0, log.newTerm)
 	awaitInFlight := func(n int) {
-		eventually(t, "the appends have reached the leader", func() bool {
+		wait.Equal(t, "the appends have reached the leader", n, func() int {
 			log.mu.Lock()
 			defer log.mu.Unlock()
-			return len(log.inFlight) == n
+			return len(log.inFlight)
 		})
 	}
 	var out outcomes
@@ -209,7 +210,7 @@ func TestUnreachableProcess(t *testing.T) {
 	var out outcomes
 	const size = 8 << 20
 	appendValue(t, g, size, &out, 0)
-	eventually(t, "Wait no longer delays publishers", func() bool { return g.awaitRoom() == nil })
+	wait.For(t, "Wait no longer delays publishers", func() bool { return g.awaitRoom() == nil })
 	n := 1
 	for g.Append(&Append{Targets: testTargets, Batch: make([]byte, size)}, &out, uint64(n)) == nil {
 		n++
@@ -297,7 +298,7 @@ func BenchmarkRemoteAppend(b *testing.B) {
 			b.Fatal("the append failed")
 		}
 	}
-	eventually(b, "all appends are complete", func() bool { return done.Load() == int64(b.N) })
+	wait.For(b, "all appends are complete", func() bool { return done.Load() == int64(b.N) })
 }
 
 type counter struct{ atomic.Int64 }

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/test/bufconn"
 
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
@@ -22,17 +23,6 @@ import (
 
 // patience bounds every wait for something that must happen.
 const patience = 20 * time.Second
-
-func eventually(t testing.TB, what string, cond func() bool) {
-	t.Helper()
-	tick := time.NewTicker(200 * time.Microsecond)
-	defer tick.Stop()
-	for deadline := time.Now().Add(patience); !cond(); <-tick.C {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting until %s", what)
-		}
-	}
-}
 
 // testCluster is three nodes with real routers and in-memory gRPC connections. The test decides
 // which node leads each location.
@@ -243,7 +233,7 @@ func (q *testQueue) fill(n, size int) {
 
 func (q *testQueue) awaitCounts(ready, held int64) {
 	q.t.Helper()
-	eventually(q.t, fmt.Sprintf("%d records are ready and %d held", ready, held), func() bool {
+	wait.For(q.t, fmt.Sprintf("%d records are ready and %d held", ready, held), func() bool {
 		r, h, _ := q.store.Count(q.id)
 		return r == ready && h == held
 	})
@@ -373,7 +363,7 @@ func (o *outcomes) count() int {
 
 func (o *outcomes) await(t testing.TB, n int) map[uint64]kernel.Result {
 	t.Helper()
-	eventually(t, fmt.Sprintf("%d appends have an outcome", n), func() bool { return o.count() >= n })
+	wait.AtLeast(t, fmt.Sprintf("%d appends have an outcome", n), n, func() int { return o.count() })
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if len(o.repeated) > 0 {
@@ -441,7 +431,7 @@ func (c *testConsumer) locked(fn func()) {
 // until waits for a condition on the consumer's fields.
 func (c *testConsumer) until(what string, cond func() bool) {
 	c.t.Helper()
-	eventually(c.t, what, func() (ok bool) {
+	wait.For(c.t, what, func() (ok bool) {
 		c.locked(func() { ok = cond() })
 		return ok
 	})
@@ -517,5 +507,5 @@ func (q *testQueue) joinHolder(node int) *holder {
 // awaitDetached waits until the consumer has noticed the loss of its leader.
 func (c *testConsumer) awaitDetached() {
 	c.t.Helper()
-	eventually(c.t, "the consumer has no leader", func() bool { return c.Consumer.(*consumer).current() == nil })
+	wait.For(c.t, "the consumer has no leader", func() bool { return c.Consumer.(*consumer).current() == nil })
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 )
 
@@ -22,9 +23,9 @@ func (q *testQueue) fail(of *testConsumer) {
 	q.t.Helper()
 	q.depose(q.loc)
 	of.awaitDetached()
-	eventually(q.t, "the term's consumers have left", func() bool {
+	wait.Equal(q.t, "the term's consumers have left", 0, func() int {
 		_, _, consumers := q.store.Count(q.id)
-		return consumers == 0
+		return consumers
 	})
 }
 
@@ -144,11 +145,11 @@ func TestCommitContinuesAtTheNextLeader(t *testing.T) {
 	q.nodes[0].group(group1).remote.dropRequests()
 	result := make(chan error, 1)
 	go func() { result <- c.Commit(t.Context(), []kernel.Ack{{}}) }()
-	eventually(t, "the commit has begun", func() bool {
+	wait.Above(t, "the commit has begun", 0, func() int {
 		cons := c.Consumer.(*consumer)
 		cons.mu.Lock()
 		defer cons.mu.Unlock()
-		return len(cons.ledger.unconfirmed) > 0
+		return len(cons.ledger.unconfirmed)
 	})
 	q.fail(c)
 	q.moveTo(2)
@@ -206,7 +207,7 @@ func TestConsumerOfAProcess(t *testing.T) {
 	q := newCluster(t).newQueue(kernel.Location{Process: 1}, 0)
 	c := q.join(1, kernel.ConsumerOptions{Exclusive: true})
 	q.nodes[1].breakStreams()
-	eventually(t, "the consumer has joined again", func() bool { return len(q.joined()) == 2 })
+	wait.Equal(t, "the consumer has joined again", 2, func() int { return len(q.joined()) })
 	q.endProcess(1)
 	c.until("the consumer has ended", func() bool { return c.ended != nil })
 	if kernel.CodeOf(c.ended) != kernel.CodeDropped {
@@ -222,7 +223,7 @@ func TestReplayResumes(t *testing.T) {
 		c.expect(0, 1)
 		q.fail(c)
 		q.moveTo(next)
-		eventually(t, "the consumer has joined again", func() bool { return len(q.joined()) == 2 })
+		wait.Equal(t, "the consumer has joined again", 2, func() int { return len(q.joined()) })
 		if got := q.joined()[1].Options.Replay.Resume; !slices.Equal(got, []int64{2}) {
 			t.Errorf("Resume = %v, want [2]", got)
 		}
@@ -253,10 +254,10 @@ func TestUnresponsiveNode(t *testing.T) {
 	local.mu.Lock()
 	stream := local.consumerServers[q.nodes[1].id]
 	local.mu.Unlock()
-	eventually(t, "the consumer is throttled", func() bool {
+	wait.Above(t, "the consumer is throttled", 0, func() int {
 		stream.mu.Lock()
 		defer stream.mu.Unlock()
-		return len(stream.throttled) > 0
+		return len(stream.throttled)
 	})
 	if _, held, _ := q.store.Count(q.id); held*size > 4*outboxBytes {
 		t.Errorf("%d bytes were taken for a node that does not read, want at most %d", held*size, 4*outboxBytes)
@@ -270,10 +271,10 @@ func TestUnresponsiveNode(t *testing.T) {
 	q.nodes[1].freeze()
 	q.endProcess(2)
 	q.awaitCounts(records, 0)
-	eventually(t, "the consumer is abandoned", func() bool {
+	wait.Equal(t, "the consumer is abandoned", 1, func() int {
 		q.joinMu.Lock()
 		defer q.joinMu.Unlock()
-		return q.abandoned == 1
+		return q.abandoned
 	})
 }
 
@@ -284,10 +285,10 @@ func TestManyConsumersRejoin(t *testing.T) {
 		q.join(0, kernel.ConsumerOptions{})
 	}
 	q.moveTo(1)
-	eventually(t, "all consumers have joined again", func() bool {
+	wait.Equal(t, "all consumers have joined again", 2*n, func() int {
 		q.joinMu.Lock()
 		defer q.joinMu.Unlock()
-		return len(q.joins) == 2*n
+		return len(q.joins)
 	})
 }
 

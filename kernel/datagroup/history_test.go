@@ -12,6 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/mutants"
 	"github.com/trivium-mq/trivium/integration/seeds"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
@@ -138,7 +139,7 @@ func (l *modelLog) commit() { l.resolve(false, func(float64) error { return nil 
 // commitUntil commits appends until cond holds.
 func (l *modelLog) commitUntil(t *testing.T, what string, cond func() bool) {
 	t.Helper()
-	eventually(t, what, func() bool {
+	wait.For(t, what, func() bool {
 		l.commit()
 		return cond()
 	})
@@ -186,7 +187,7 @@ func appendHistory(t *testing.T, rng *rand.Rand, planned bool) {
 	for range 25 {
 		before := out.count()
 		log.commitUntil(t, "appends are confirmed", func() bool { return out.count() > before+500 })
-		eventually(t, "appends are in flight", func() bool { return int(sent.Load())-out.count() > 100 })
+		wait.Above(t, "appends are in flight", 100, func() int { return int(sent.Load()) - out.count() })
 		switch fault, a, b := rng.IntN(4), rng.Float64(), rng.Float64(); {
 		case planned || fault == 0:
 			var resume atomic.Value
@@ -347,12 +348,12 @@ func consumerHistory(t *testing.T, rng *rand.Rand) {
 	}
 	for i, q := range queues {
 		q.moveTo(rng.IntN(3))
-		eventually(t, "the queue is empty", func() bool {
+		wait.Equal(t, "the queue is empty", 0, func() int64 {
 			for _, h := range consumers {
 				step(h, true)
 			}
 			ready, held, _ := q.store.Count(q.id)
-			return ready+held == 0
+			return ready + held
 		})
 		if got := len(accepted[consumers[i]]); got != records {
 			t.Errorf("violation: the queue is empty after %d of its %d records were accepted", got, records)

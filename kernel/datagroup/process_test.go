@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 )
 
@@ -19,7 +20,7 @@ func TestAppendToSilentProcessIsDroppedWhenItEnds(t *testing.T) {
 	})
 	var out outcomes
 	appendValue(t, n.Group(process9), 1, &out, 0)
-	eventually(t, "the append arrives", func() bool { return arrived.Load() > 0 })
+	wait.Above(t, "the append arrives", 0, func() int32 { return arrived.Load() })
 	if out.count() != 0 {
 		t.Fatal("the append was confirmed before the process had ended")
 	}

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
@@ -226,14 +227,14 @@ func reclaimHistory(t *testing.T, rng *rand.Rand) {
 			act(true)
 		}
 		if syncs := q.syncs.Load() + 6; rng.IntN(3) > 0 {
-			eventually(t, "the nodes have tried to confirm their acks", func() bool {
+			wait.For(t, "the nodes have tried to confirm their acks", func() bool {
 				return q.syncs.Load() >= syncs || !slices.ContainsFunc(workers, (*worker).unconfirmed)
 			})
 		}
 		c.depose(group1)
 		q.locked(func() { q.term = nil })
 		for _, w := range workers {
-			eventually(t, "the consumer has no leader", func() bool { return w.Consumer.(*consumer).current() == nil })
+			wait.For(t, "the consumer has no leader", func() bool { return w.Consumer.(*consumer).current() == nil })
 		}
 		for range 10 {
 			act(false)
@@ -271,7 +272,7 @@ func reclaimHistory(t *testing.T, rng *rand.Rand) {
 	}
 	for _, n := range c.nodes {
 		r := &n.group(group1).consumers
-		eventually(t, "the node has forgotten its consumers", func() bool {
+		wait.For(t, "the node has forgotten its consumers", func() bool {
 			r.mu.Lock()
 			defer r.mu.Unlock()
 			return len(r.counts) == 0 || t.Failed()

@@ -12,6 +12,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/mutants"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 

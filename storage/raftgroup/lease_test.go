@@ -5,10 +5,10 @@ import (
 	"errors"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/hashicorp/raft"
 
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 	"github.com/trivium-mq/trivium/storage/wal"
 )
@@ -83,7 +83,7 @@ func testLeaseEnds(t *testing.T) {
 	lead := c.leader(t, 0, 1, 2)
 	g := c.nodes[lead].group
 	held := func(g *Group) bool { return g.lease.now() < g.Lease() }
-	await(t, "a lease", func() bool { return held(g) })
+	wait.For(t, "a lease", func() bool { return held(g) })
 	c.net.Isolate(c.nodes[lead].id)
 	others := []int{(lead + 1) % 3, (lead + 2) % 3}
 	next := c.leader(t, others...)
@@ -92,11 +92,11 @@ func testLeaseEnds(t *testing.T) {
 	}
 	c.net.Rejoin(c.nodes[lead].id)
 	g = c.nodes[next].group
-	await(t, "the new leader's lease", func() bool { return held(g) })
+	wait.For(t, "the new leader's lease", func() bool { return held(g) })
 	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
-	await(t, "a transfer", func() bool {
-		return c.nodes[next].group.TransferLeadershipTo(ctx, c.nodes[lead].id) == nil
+	wait.NoError(t, "a transfer", func() error {
+		return c.nodes[next].group.TransferLeadershipTo(ctx, c.nodes[lead].id)
 	})
 	if held(g) {
 		t.Fatal("the old leader holds a lease after the transfer")
@@ -166,19 +166,5 @@ func TestCandidacy(t *testing.T) {
 	}
 	if err := log.Close(); err != nil {
 		t.Fatal(err)
-	}
-}
-
-func await(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	deadline := time.After(waitTimeout)
-	for !ok() {
-		select {
-		case <-tick.C:
-		case <-deadline:
-			t.Fatalf("timed out waiting for %s", what)
-		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
@@ -59,9 +60,9 @@ func wired(t *testing.T, timing Timing, before func(*raft.InmemTransport) raft.T
 // move transfers leadership and waits until the target is in the Raft leader state.
 func (c *cluster) move(t *testing.T, from, to int) {
 	t.Helper()
-	await(t, "election", func() bool {
+	wait.Equal(t, "election", raft.Leader, func() raft.RaftState {
 		_ = c.nodes[from].group.TransferLeadershipTo(t.Context(), c.nodes[to].id)
-		return c.nodes[to].group.raft.Load().State() == raft.Leader
+		return c.nodes[to].group.raft.Load().State()
 	})
 	synctest.Wait()
 }
@@ -92,7 +93,7 @@ func TestElectedWhileAnOldTransferHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, first, answer := electedAgain(t)
 		close(answer)
-		await(t, "announcement", func() bool { return c.nodes[first].group.Leadership().Leader })
+		wait.For(t, "announcement", func() bool { return c.nodes[first].group.Leadership().Leader })
 		c.nodes[first].propose(t, "x", 5, 10)
 		c.close(t)
 	})
@@ -122,7 +123,7 @@ func TestUnansweredTransfer(t *testing.T) {
 		if err := g.TransferLeadership(t.Context()); !errors.Is(err, ErrUnknown) {
 			t.Errorf("TransferLeadership: got %v, want ErrUnknown", err)
 		}
-		await(t, "a successful barrier", func() bool { return g.Barrier(t.Context()) == nil })
+		wait.NoError(t, "a successful barrier", func() error { return g.Barrier(t.Context()) })
 		close(answer)
 		c.close(t)
 	})

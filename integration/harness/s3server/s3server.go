@@ -10,7 +10,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"testing"
-	"time"
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
@@ -18,6 +17,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/ports"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/storage/objectstore"
 	"github.com/trivium-mq/trivium/storage/objectstore/s3"
 )
@@ -78,7 +78,7 @@ func (s *Server) Start() {
 	harness.Must(s.t, s.process.Start())
 	client, err := minio.New(s.address, &minio.Options{Creds: credentials.NewStaticV4(AccessKey, SecretKey, "")})
 	harness.Must(s.t, err)
-	harness.Wait(s.t, time.Minute, "the S3 server has the bucket", func() bool {
+	wait.For(s.t, "the S3 server has the bucket", func() bool {
 		err := client.MakeBucket(context.Background(), Bucket, minio.MakeBucketOptions{})
 		return err == nil || minio.ToErrorResponse(err).StatusCode == http.StatusConflict
 	})

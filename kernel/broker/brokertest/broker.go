@@ -10,6 +10,7 @@ import (
 	"github.com/rs/zerolog"
 	"go.uber.org/goleak"
 
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/control/users"
@@ -99,21 +100,6 @@ func Must(t testing.TB, err error) {
 	}
 }
 
-// Until waits for a condition that the broker reaches in the background.
-func Until(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	limit := time.After(Patience)
-	tick := time.NewTicker(time.Millisecond)
-	defer tick.Stop()
-	for !ok() {
-		select {
-		case <-tick.C:
-		case <-limit:
-			t.Fatalf("timed out waiting until: %s", what)
-		}
-	}
-}
-
 // ConnectAs creates a user with permissions in "/" and connects as that user.
 func ConnectAs(t testing.TB, b *broker.Broker, name, configure, write, read string) *broker.Conn {
 	t.Helper()
@@ -142,7 +128,7 @@ func Grant(t testing.TB, b *broker.Broker, user, configure, write, read string) 
 func StoreOf(t testing.TB, b *broker.Broker, topic *kernel.Topic) *store.Replica {
 	t.Helper()
 	var l *leader.Leader
-	Until(t, "this node leads "+topic.Location.String(), func() (ok bool) { l, ok = b.Host.Leader(topic.Location); return ok })
+	wait.For(t, "this node leads "+topic.Location.String(), func() (ok bool) { l, ok = b.Host.Leader(topic.Location); return ok })
 	Must(t, l.Sync(Soon(t), topic.ID, b.View.Revision()))
 	return l.Store()
 }
@@ -151,10 +137,10 @@ func StoreOf(t testing.TB, b *broker.Broker, topic *kernel.Topic) *store.Replica
 func EpochOf(t testing.TB, c *broker.Conn) uint64 {
 	t.Helper()
 	var epoch consumergroup.Epoch
-	Until(t, "this node coordinates the tenant", func() bool {
+	wait.NoError(t, "this node coordinates the tenant", func() error {
 		var err error
 		epoch, _, err = c.Broker().ConsumerGroups.Coordinate(c.Tenant().Name())
-		return err == nil
+		return err
 	})
 	return epoch.Number
 }
@@ -162,10 +148,10 @@ func EpochOf(t testing.TB, c *broker.Conn) uint64 {
 // CoordinatorEpoch waits until b coordinates a tenant's consumer groups.
 func CoordinatorEpoch(t testing.TB, b *broker.Broker, tenant string) (epoch consumergroup.Epoch) {
 	t.Helper()
-	Until(t, "the node coordinates "+tenant, func() bool {
+	wait.NoError(t, "the node coordinates "+tenant, func() error {
 		var err error
 		epoch, _, err = b.ConsumerGroups.Coordinate(tenant)
-		return err == nil
+		return err
 	})
 	return epoch
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/integration/ports"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
@@ -79,7 +80,7 @@ func CaughtUp(t *testing.T, p *Peer, b *broker.Broker) {
 	t.Helper()
 	for _, r := range b.Node.Replicas() {
 		want := r.Store.Raft().AppliedIndex()
-		Until(t, "the replica catches up", func() bool {
+		wait.For(t, "the replica catches up", func() bool {
 			store, ok := p.Node.Replica(r.ID)
 			return ok && store.Raft().AppliedIndex() >= want
 		})
@@ -90,14 +91,14 @@ func CaughtUp(t *testing.T, p *Peer, b *broker.Broker) {
 func OpenWithGroups(t *testing.T, dir string, groups int) *broker.Broker {
 	t.Helper()
 	b := Open(t, dir, func(cfg *broker.Config) { cfg.Cluster.Listen, cfg.Cluster.DataGroups = "127.0.0.1:0", groups })
-	Until(t, "all data groups are ready", func() bool {
+	wait.Equal(t, "all data groups are ready", groups, func() int {
 		ready := 0
 		b.Controller.State().DataGroups(func(g *catalog.DataGroup) { // placement reads this state, which follows the view
 			if _, leads := b.Host.Leader(kernel.Location{Group: g.ID}); leads && g.Ready {
 				ready++
 			}
 		})
-		return ready == groups
+		return ready
 	})
 	return b
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/brokertest"
@@ -122,7 +123,7 @@ func TestStatus(t *testing.T) {
 	consumer, in := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 1)
 	in.Wait(t, 1)
 	var o status.Totals
-	brokertest.Until(t, "what is held is counted", func() bool { o = b.Status.Totals(brokertest.Soon(t)); return o.Measure.Count(statuspb.Unacked) > 0 })
+	wait.Above(t, "what is held is counted", 0, func() int64 { o = b.Status.Totals(brokertest.Soon(t)); return o.Measure.Count(statuspb.Unacked) })
 	if o.Queues != 3 || o.Connections != 1 || o.Consumers != 1 || o.Measure.Count(statuspb.Unacked) != 1 || o.Measure.Count(statuspb.Ready) != 1 || o.Exchanges != 6 {
 		t.Errorf("%+v", o)
 	}
@@ -135,9 +136,9 @@ func TestStatus(t *testing.T) {
 	}
 	consumer.Settle(kernel.Accept, 0, 0, 0)
 	var values map[string]float64
-	brokertest.Until(t, "what was settled is counted", func() bool {
+	wait.Above(t, "what was settled is counted", 0, func() float64 {
 		values = gathered(t, reg)
-		return values["trivium_messages_settled_total"] > 0
+		return values["trivium_messages_settled_total"]
 	})
 	for name, want := range map[string]float64{
 		"trivium_messages_received_total": 1, "trivium_messages_delivered_total": 1, "trivium_messages_settled_total": 1, "trivium_queues": 3,

@@ -2,13 +2,13 @@ package topology_test
 
 import (
 	"bytes"
-	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/rs/zerolog"
 
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/brokertest"
@@ -43,10 +43,10 @@ func (w *warnings) Write(p []byte) (int, error) {
 
 func (w *warnings) await(t *testing.T, text string) {
 	t.Helper()
-	brokertest.Until(t, "the log contains "+text, func() bool {
+	wait.Contains(t, "the log contains "+text, text, func() string {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		return strings.Contains(w.text.String(), text)
+		return w.text.String()
 	})
 }
 
@@ -105,7 +105,7 @@ func TestAnyReadMakesProvisionalQueuePermanent(t *testing.T) {
 	p.ToExchange("", "unread", "2")
 	clock.Pass(t, b, 25*time.Hour)
 	log.await(t, `"queue":"unread","messages":2`)
-	brokertest.Until(t, "the discarded messages are counted", func() bool { return b.Node.Discards.Count(kernel.DiscardDeleted) == 2 })
+	wait.Equal(t, "the discarded messages are counted", 2, func() uint64 { return b.Node.Discards.Count(kernel.DiscardDeleted) })
 
 	brokertest.Close(t, b)
 	b = brokertest.Open(t, dir, configure)
@@ -184,7 +184,7 @@ func TestDeletedQueueLeavesTopicToItsOtherUsers(t *testing.T) {
 					consumer, _ := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 0)
 					consumer.Leave()
 				}
-				brokertest.Until(t, "the queue is deleted", func() bool {
+				wait.For(t, "the queue is deleted", func() bool {
 					_, ok := b.Status.Queue("/", "q")
 					return !ok
 				})
@@ -260,5 +260,5 @@ func TestAutomaticDeletionsLogDiscardedMessages(t *testing.T) {
 	brokertest.AttachSession(t, brokertest.Connect(t, b), "device", false, time.Hour)
 	log.await(t, `"session":"device","messages":1`)
 	log.await(t, `"queue":"$share/g/b/#","messages":1`)
-	brokertest.Until(t, "the discarded messages are counted", func() bool { return b.Node.Discards.Count(kernel.DiscardDeleted) == 4 })
+	wait.Equal(t, "the discarded messages are counted", 4, func() uint64 { return b.Node.Discards.Count(kernel.DiscardDeleted) })
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/brokertest"
@@ -51,14 +52,14 @@ func TestPolicyAppliesToExistingQueues(t *testing.T) {
 	pol := brokertest.PolicyOf("trim", "^(orders|volatile)$", kernel.PolicyQueues,
 		"max-length", 3, "dead-letter-exchange", "", "dead-letter-routing-key", "dead")
 	brokertest.PutPolicy(t, b, pol)
-	brokertest.Until(t, "both are trimmed", func() bool {
+	wait.For(t, "both are trimmed", func() bool {
 		return ready(b, "orders") == 3 && ready(b, "volatile") == 3 && ready(b, "dead") == 14
 	})
 	p.ToExchange("", "orders", "10")
-	brokertest.Until(t, "the next one drops the first", func() bool { return ready(b, "orders") == 3 && ready(b, "dead") == 15 })
+	wait.For(t, "the next one drops the first", func() bool { return ready(b, "orders") == 3 && ready(b, "dead") == 15 })
 	brokertest.DropPolicy(t, b, "trim")
 	p.ToExchange("", "orders", "11")
-	brokertest.Until(t, "nothing limits it", func() bool { return ready(b, "orders") == 4 })
+	wait.Equal(t, "nothing limits it", 4, func() int64 { return ready(b, "orders") })
 	_, in := brokertest.Consume(t, c, "orders", kernel.ConsumerOptions{}, 4)
 	if got := fmt.Sprint(in.Wait(t, 4)); got != "[8 9 10 11]" {
 		t.Errorf("kept %s", got)
@@ -201,7 +202,7 @@ func TestStartFinishesPolicies(t *testing.T) {
 	if got := retention(); got != kernel.RetainDay {
 		t.Errorf("retention of a dropped policy %+v", got)
 	}
-	brokertest.Until(t, "it is trimmed", func() bool { return ready(b, "q") == 2 })
+	wait.Equal(t, "it is trimmed", 2, func() int64 { return ready(b, "q") })
 	if list := b.Topology.Policies(); len(list) != 1 || list[0].Name != "p" {
 		t.Errorf("%+v", list)
 	}

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/brokertest"
@@ -136,7 +137,7 @@ func TestExpiryRestartsWithNode(t *testing.T) {
 	brokertest.Close(t, b)
 	now.Ahead.Add(int64(50 * time.Minute))
 	b = brokertest.Open(t, dir, func(c *broker.Config) { c.Now = now.Now })
-	brokertest.Until(t, "the short one is gone", func() bool { return !hasQueue(b, "short") })
+	wait.For(t, "the short one is gone", func() bool { return !hasQueue(b, "short") })
 	now.Pass(t, b, 50*time.Minute)
 	if !hasQueue(b, "long") {
 		t.Fatal("the time before the start counted")

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/brokertest"
@@ -631,10 +632,10 @@ func TestTombstoneExpires(t *testing.T) {
 			t.Errorf("a publish %v after the deletion reached %d queues, want %d", tc.after, got, tc.want)
 		}
 	}
-	brokertest.Until(t, "the tombstone is removed", func() bool {
+	wait.Equal(t, "the tombstone is removed", 0, func() int {
 		n := 0
 		b.View.State().Values("tombstone/", func(string, []byte) { n++ })
-		return n == 0
+		return n
 	})
 }
 

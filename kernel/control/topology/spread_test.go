@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/brokertest"
@@ -107,7 +108,7 @@ func TestSpreadTopic(t *testing.T) {
 			t.Errorf("data group %d: retention = %+v, want compaction", r.ID, info.Partitions[1].Retention)
 		}
 	}
-	brokertest.Until(t, "retention empties all partitions", func() bool {
+	wait.For(t, "retention empties all partitions", func() bool {
 		measured := measureTopic(t, b, topic)
 		return measured.Stats != nil && measured.Length() == 0
 	})

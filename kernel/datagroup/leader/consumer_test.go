@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
@@ -56,7 +57,7 @@ func TestYieldDelaysNewLeader(t *testing.T) {
 	f.host.Lead(1, nil, 0)
 	resume := f.host.Yield(soon(t), 1)
 	f.host.Lead(1, f.store, l.Term())
-	until(t, "the new leader serves or waits for the transfer", func() bool {
+	wait.For(t, "the new leader serves or waits for the transfer", func() bool {
 		if _, serves := f.host.Leader(location); serves {
 			return true
 		}
@@ -71,7 +72,7 @@ func TestYieldDelaysNewLeader(t *testing.T) {
 		t.Error("the new leader serves during a transfer, want it to wait")
 	}
 	resume()
-	until(t, "the leader serves after the failed transfer", func() bool {
+	wait.For(t, "the leader serves after the failed transfer", func() bool {
 		_, serves := f.host.Leader(location)
 		return serves
 	})

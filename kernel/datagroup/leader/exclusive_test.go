@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
@@ -65,11 +66,11 @@ func TestUncommittedJoinDoesNotRefuseAnotherConsumer(t *testing.T) {
 			must(t, err)
 
 			first := q.startJoin(kernel.ConsumerOptions{Exclusive: c.firstExclusive, Tag: "first"})
-			until(t, "the first consumer has entered the store", func() bool { return len(f.leader.Consumers(id)) == 1 })
+			wait.Equal(t, "the first consumer has entered the store", 1, func() int { return len(f.leader.Consumers(id)) })
 			second := q.startJoin(kernel.ConsumerOptions{Exclusive: c.secondExclusive, Tag: "second"})
-			until(t, "the second join waits or has returned", func() bool { return len(second) > 0 || joinIsWaiting(t) })
+			wait.For(t, "the second join waits or has returned", func() bool { return len(second) > 0 || joinIsWaiting(t) })
 			f.host.Lead(1, f.store, 0)
-			until(t, "both joins have returned", func() bool { return len(first) > 0 && len(second) > 0 })
+			wait.For(t, "both joins have returned", func() bool { return len(first) > 0 && len(second) > 0 })
 
 			if err := <-first; err == nil {
 				t.Error("first Join without a commit = nil, want an error")
@@ -91,10 +92,10 @@ func TestPullDoesNotWaitForAnUncommittedJoin(t *testing.T) {
 	id, err := f.leader.ShareGroup(q.topic.ID, q.name)
 	must(t, err)
 	exclusive := q.startJoin(kernel.ConsumerOptions{Exclusive: true})
-	until(t, "the exclusive consumer has entered the store", func() bool { return len(f.leader.Consumers(id)) == 1 })
+	wait.Equal(t, "the exclusive consumer has entered the store", 1, func() int { return len(f.leader.Consumers(id)) })
 
 	pull := q.startJoin(kernel.ConsumerOptions{Pull: true})
-	until(t, "the pull waits or has returned", func() bool { return len(pull) > 0 || joinIsWaiting(t) })
+	wait.For(t, "the pull waits or has returned", func() bool { return len(pull) > 0 || joinIsWaiting(t) })
 	if len(pull) == 0 {
 		t.Error("Join of a pull waits for the commit of an exclusive consumer, want it to return")
 	} else if err := <-pull; err != nil {
@@ -116,9 +117,9 @@ func TestUncommittedHolderDoesNotRefuseAnotherConsumer(t *testing.T) {
 		_, _, err := q.tryJoin(datagroup.JoinRequest{Connection: 7<<32 | 1, Remote: true})
 		first <- err
 	}()
-	until(t, "the first consumer has entered the store", func() bool { return len(f.leader.Consumers(id)) == 1 })
+	wait.Equal(t, "the first consumer has entered the store", 1, func() int { return len(f.leader.Consumers(id)) })
 	second := q.startJoin(kernel.ConsumerOptions{Exclusive: true})
-	until(t, "the second join waits or has returned", func() bool { return len(second) > 0 || joinIsWaiting(t) })
+	wait.For(t, "the second join waits or has returned", func() bool { return len(second) > 0 || joinIsWaiting(t) })
 	f.host.Lead(1, f.store, 0)
 
 	if err := <-first; err == nil {

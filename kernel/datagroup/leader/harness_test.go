@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
@@ -98,17 +99,6 @@ func soon(t testing.TB) context.Context {
 	return ctx
 }
 
-func until(t testing.TB, what string, cond func() bool) {
-	t.Helper()
-	tick := time.NewTicker(time.Millisecond)
-	defer tick.Stop()
-	for ctx := soon(t); !cond(); <-tick.C {
-		if ctx.Err() != nil {
-			t.Fatalf("timed out waiting until %s", what)
-		}
-	}
-}
-
 // peer routes all calls to the node "leader", over conn if that is another node.
 type peer struct{ conn grpc.ClientConnInterface }
 
@@ -165,7 +155,7 @@ func (f *fixture) start(revision uint64) {
 		}
 	}
 	f.host.Lead(1, f.store, f.store.Raft().Term())
-	until(t, "the leader serves", func() (ok bool) {
+	wait.For(t, "the leader serves", func() (ok bool) {
 		f.leader, ok = f.host.Leader(location)
 		return ok
 	})
@@ -395,7 +385,7 @@ func (in *inbox) Lost(records []kernel.RecordID) { in.lost = records }
 func (in *inbox) want(t testing.TB, want ...string) {
 	t.Helper()
 	var got []string
-	until(t, "all records are delivered", func() bool {
+	wait.For(t, "all records are delivered", func() bool {
 		in.mu.Lock()
 		defer in.mu.Unlock()
 		got = slices.Clone(in.values)
@@ -409,7 +399,7 @@ func (in *inbox) want(t testing.TB, want ...string) {
 func (in *inbox) wantEnded(t testing.TB, code kernel.Code) {
 	t.Helper()
 	var reason error
-	until(t, "the consumer has ended", func() bool {
+	wait.For(t, "the consumer has ended", func() bool {
 		in.mu.Lock()
 		defer in.mu.Unlock()
 		reason = in.ended

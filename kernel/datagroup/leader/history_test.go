@@ -11,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/mutants"
 	"github.com/trivium-mq/trivium/integration/seeds"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
@@ -270,7 +271,7 @@ func (h *history) claimPeriod() (ended bool) {
 		}
 		close(answers[node])
 	}
-	until(h.t, "the claim period ends", h.leader.ClaimPeriodOver)
+	wait.For(h.t, "the claim period ends", h.leader.ClaimPeriodOver)
 
 	kept := slices.ContainsFunc(h.members, h.keepsRole)
 	for _, m := range h.late {

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
@@ -132,7 +133,7 @@ func TestAutomaticGroups(t *testing.T) {
 	held.pass(0)
 	held.wantExists(true, "with a holder")
 	f.apply(catalog.DropHolder(holder))
-	until(t, "the group without holders is deleted", func() bool { return !held.exists() })
+	wait.For(t, "the group without holders is deleted", func() bool { return !held.exists() })
 	if got, want := f.reasons(), []Reason{Unsubscribed, Unsubscribed, Unsubscribed}; !slices.Equal(got, want) {
 		t.Errorf("reasons = %v, want %v", got, want)
 	}
@@ -156,7 +157,7 @@ func TestProvisionalTopicExpires(t *testing.T) {
 	q := f.declare("q", kernel.Queue{})
 	q.topic.Queue, q.topic.ExpiresAt = nil, time.Now().Add(10*time.Millisecond)
 	f.apply(catalog.PutTopic{Topic: q.topic})
-	until(t, "the topic is deleted", func() bool { return !q.exists() })
+	wait.For(t, "the topic is deleted", func() bool { return !q.exists() })
 	if got := f.reasons(); got[0] != Provisional {
 		t.Errorf("reasons = %v, want %v", got, Provisional)
 	}

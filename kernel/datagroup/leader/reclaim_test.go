@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
@@ -65,10 +66,10 @@ func (f *fixture) inFlight(name string, arguments ...kernel.Argument) queue {
 // fence fences otherProcess, and returns once the store knows. It must be the only awaited process.
 func (f *fixture) fence() {
 	f.t.Helper()
-	until(f.t, "only one process is awaited", func() bool { return f.leader.awaited.ids.Load() != nil })
+	wait.For(f.t, "only one process is awaited", func() bool { return f.leader.awaited.ids.Load() != nil })
 	before := f.leader.awaited.ids.Load()
 	f.apply(catalog.FenceProcess{ID: otherProcess, Fenced: true})
-	until(f.t, "the leader knows the fence", func() bool { return f.leader.awaited.ids.Load() != before })
+	wait.For(f.t, "the leader knows the fence", func() bool { return f.leader.awaited.ids.Load() != before })
 }
 
 // consumeAt is consume for a client of a process.
@@ -122,9 +123,9 @@ func TestClaimsWaitOnlyForHolders(t *testing.T) {
 	q.publish("a")
 	in.want(t, "a")
 	left.Leave()
-	until(t, "the process without consumers is no holder", func() bool {
+	wait.Equal(t, "the process without consumers is no holder", 1, func() int {
 		info, _ := f.store.ShareGroupByName(q.topic.ID, q.name)
-		return len(info.Holders) == 1
+		return len(info.Holders)
 	})
 	f.beginClaims()
 	_, in = q.consumeAt(otherProcess+2, kernel.ConsumerOptions{Exclusive: true})

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
@@ -203,7 +204,7 @@ func TestManyShareGroups(t *testing.T) {
 
 	began := time.Now()
 	f.host.Lead(1, f.store, f.leader.term)
-	until(t, "the leader serves", func() (ok bool) {
+	wait.For(t, "the leader serves", func() (ok bool) {
 		f.leader, ok = f.host.Leader(location)
 		return ok
 	})

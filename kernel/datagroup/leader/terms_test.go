@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 )
 
@@ -17,7 +18,7 @@ func (f *fixture) leadAgain() {
 	f.t.Helper()
 	old := f.leader
 	f.host.Lead(1, f.store, f.store.Raft().Term())
-	until(f.t, "the next leader serves", func() bool {
+	wait.For(f.t, "the next leader serves", func() bool {
 		l, ok := f.host.Leader(location)
 		f.leader = l
 		return ok && l != old
@@ -74,15 +75,15 @@ func TestSupervisorReplacesWorkersOneAtATime(t *testing.T) {
 	})
 	defer s.Close()
 	f.leadAgain()
-	until(t, "a worker that returned is replaced", func() bool { return started.Load() == 2 })
+	wait.Equal(t, "a worker that returned is replaced", 2, func() int32 { return started.Load() })
 	version.Store(2)
 	s.Wake()
-	until(t, "a new version replaces the worker", func() bool { return started.Load() == 3 })
+	wait.Equal(t, "a new version replaces the worker", 3, func() int32 { return started.Load() })
 	f.leadAgain()
-	until(t, "a new term replaces the worker", func() bool { return started.Load() == 4 })
+	wait.Equal(t, "a new term replaces the worker", 4, func() int32 { return started.Load() })
 	version.Store(0)
 	s.Wake()
-	until(t, "the worker of a removed job has stopped", func() bool { return len(s.Workers()) == 0 })
+	wait.Equal(t, "the worker of a removed job has stopped", 0, func() int { return len(s.Workers()) })
 }
 
 func TestStuckWorkLeavesTimeForTheTransfer(t *testing.T) {
@@ -116,7 +117,7 @@ func TestSweeperDeletesMatchingKeysAfterAFailure(t *testing.T) {
 	})
 	defer s.Close()
 	f.leadAgain()
-	until(t, "the sweep is repeated", func() bool { return sweeps.Load() == 2 })
+	wait.Equal(t, "the sweep is repeated", 2, func() int32 { return sweeps.Load() })
 	left := 0
 	must(t, f.store.Iterate([]byte("key/"), func(_, _ []byte) error {
 		left++
@@ -127,5 +128,5 @@ func TestSweeperDeletesMatchingKeysAfterAFailure(t *testing.T) {
 		t.Errorf("%d keys are left, and the key with another prefix is %v (%v); want %d, and that key kept", left, other, err, deleteKeys+1)
 	}
 	s.Wake()
-	until(t, "Wake causes a sweep", func() bool { return sweeps.Load() == 3 })
+	wait.Equal(t, "Wake causes a sweep", 3, func() int32 { return sweeps.Load() })
 }

@@ -3,8 +3,8 @@ package store
 import (
 	"sync/atomic"
 	"testing"
-	"time"
 
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
@@ -43,7 +43,7 @@ func TestNoDeliveryWithoutLease(t *testing.T) {
 		})
 	}()
 	shard := g.shareGroup(id).topic.shard
-	waitFor(t, "Acquire to block", func() (held bool) {
+	wait.For(t, "Acquire to block", func() (held bool) {
 		shard.call(func() { held = len(shard.held) == 1 })
 		return held
 	})
@@ -69,26 +69,11 @@ func TestNoDeliveryWithoutLease(t *testing.T) {
 	go func() {
 		acquired <- puller.Acquire(1, func([]kernel.Delivery, int64) { t.Error("Acquire delivered without a lease") })
 	}()
-	waitFor(t, "Acquire to block", func() (held bool) {
+	wait.For(t, "Acquire to block", func() (held bool) {
 		shard.call(func() { held = len(shard.held) == 1 })
 		return held
 	})
 	g.onUnlead()
 	code(t, <-acquired, kernel.CodeUnavailable)
 	code(t, s.waitEnded(t), kernel.CodeUnavailable)
-}
-
-// waitFor polls ok until it returns true and fails the test on timeout.
-func waitFor(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	ctx := soon(t)
-	tick := time.NewTicker(2 * time.Millisecond)
-	defer tick.Stop()
-	for !ok() {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			t.Fatalf("timed out waiting for %s", what)
-		}
-	}
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/objectstore/objectstoretest"
@@ -36,7 +37,7 @@ func TestAcceptedLossSkipsOnlyUnreadableRecordsOnAllReplicas(t *testing.T) {
 				}
 			}
 			for _, replica := range c.nodes {
-				waitFor(t, "three evicted segments", func() bool {
+				wait.For(t, "three evicted segments", func() bool {
 					s := replica.TierStatus()
 					return s.RemoteSegments == 3 && s.LocalBytes == 0
 				})
@@ -50,7 +51,7 @@ func TestAcceptedLossSkipsOnlyUnreadableRecordsOnAllReplicas(t *testing.T) {
 			to := newSink()
 			join(t, g, id, kernel.ConsumerOptions{}, to).Credit(3 * perSegment)
 			want := []LostRecords{{Object: key, First: perSegment, Last: perSegment + lost - 1, Count: lost}}
-			waitFor(t, "the report of the loss", func() bool { return len(g.Losses().List()) > 0 })
+			wait.Above(t, "the report of the loss", 0, func() int { return len(g.Losses().List()) })
 			if got := g.Losses().List(); !slices.Equal(got, want) || !g.Losses().Blocks(id) {
 				t.Fatalf("the losses are %+v, blocking the queue: %v; want %+v and true", got, g.Losses().Blocks(id), want)
 			}
@@ -72,7 +73,7 @@ func TestAcceptedLossSkipsOnlyUnreadableRecordsOnAllReplicas(t *testing.T) {
 			}
 			flushNow(t, g)
 			flushNow(t, g)
-			waitFor(t, "the deletion of the object", func() bool { return !slices.Contains(store.Keys(objectPrefix), key) })
+			wait.For(t, "the deletion of the object", func() bool { return !slices.Contains(store.Keys(objectPrefix), key) })
 			c.sameState(lead, (lead+1)%3)
 			c.sameState(lead, (lead+2)%3)
 		})
@@ -85,7 +86,7 @@ func TestLossIsNotAcceptedDuringAnOutage(t *testing.T) {
 	x.evictedQueue()
 	must(t, x.store.Delete(soon(t), x.store.Keys(objectPrefix)[1]))
 	x.restart()
-	waitFor(t, "the report of the loss", func() bool { return len(x.g.Losses().List()) > 0 })
+	wait.Above(t, "the report of the loss", 0, func() int { return len(x.g.Losses().List()) })
 	x.store.SetUnavailable(true)
 	if _, err := x.g.Losses().Accept(soon(t)); kernel.CodeOf(err) != kernel.CodeUnavailable {
 		t.Errorf("Accept gives %v, want CodeUnavailable", err)
@@ -105,10 +106,10 @@ func TestSparseRemoteSegmentIsRewrittenOnceOnAllReplicas(t *testing.T) {
 	awaitEvicted(t, g)
 	key := store.Keys(objectPrefix)[0]
 	must(t, g.DropTopic(soon(t), topicN(2), 2))
-	waitFor(t, "the rewrite", func() bool { return g.metrics.Merges.Load() > 0 })
+	wait.Above(t, "the rewrite", 0, func() uint64 { return g.metrics.Merges.Load() })
 	flushNow(t, g)
 	g.compactor.releaseInputs(g.clock.mono() + int64(inputHold))
-	waitFor(t, "a small object in place of the sparse one", func() bool {
+	wait.For(t, "a small object in place of the sparse one", func() bool {
 		keys := store.Keys(objectPrefix)
 		return len(keys) == 1 && keys[0] != key
 	})

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/storage/record"
 )
@@ -70,10 +71,10 @@ func TestPublishOutcomesAcrossFailover(t *testing.T) {
 				}
 			}
 		}()
-		waitFor(t, "publishes", func() bool {
+		wait.Above(t, "publishes", int(from)+20, func() int {
 			answered.mu.Lock()
 			defer answered.mu.Unlock()
-			return len(answered.results) > int(from)+20
+			return len(answered.results)
 		})
 		others := []int{(lead + 1) % 3, (lead + 2) % 3}
 		if round%2 == 0 {

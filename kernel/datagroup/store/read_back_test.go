@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/storage/objectstore"
 	"github.com/trivium-mq/trivium/storage/objectstore/objectstoretest"
@@ -46,7 +47,7 @@ func enableCompaction(t *testing.T, g *Replica) {
 func awaitLastOfEachKey(t *testing.T, g *Replica, part PartitionID) {
 	t.Helper()
 	const end = readBackSegments * segmentRecords
-	waitFor(t, "only the last record of each key to remain", func() bool {
+	wait.For(t, "only the last record of each key to remain", func() bool {
 		cursor := g.partition(part).Log.Cursor()
 		defer cursor.Release()
 		for want := uint64(end - readBackKeys); want < end; want++ {
@@ -68,7 +69,7 @@ func TestOutageDuringReadBackStopsNoFlushes(t *testing.T) {
 			g := c.nodes[lead]
 			part := evictedKeys(t, g)
 			for _, replica := range c.nodes {
-				waitFor(t, "the eviction on each replica", func() bool {
+				wait.For(t, "the eviction on each replica", func() bool {
 					s := replica.TierStatus()
 					return s.RemoteSegments == readBackSegments && s.LocalBytes == 0
 				})
@@ -84,12 +85,12 @@ func TestOutageDuringReadBackStopsNoFlushes(t *testing.T) {
 				return nil
 			})
 			enableCompaction(t, g)
-			waitFor(t, "the outage", func() bool { return reads.Load() > served })
+			wait.Above(t, "the outage", served, func() int32 { return reads.Load() })
 
 			other, id := queue(t, g, 2, 1, kernel.Retention{})
 			writeSegments(t, g, other, 1)
 			for _, replica := range c.nodes {
-				waitFor(t, "the flush on each replica during the outage", func() bool {
+				wait.For(t, "the flush on each replica during the outage", func() bool {
 					p := replica.partition(other[0])
 					if p == nil || p.Log.End() < segmentRecords {
 						return false

@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/rs/zerolog"
 
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/storage/kv"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
 	"github.com/trivium-mq/trivium/storage/raftgroup/transport/memnet"
@@ -122,12 +123,12 @@ func (c *cluster) leader(among ...int) int {
 // pass transfers leadership to a node and retries if another node wins.
 func (c *cluster) pass(to int) {
 	c.t.Helper()
-	waitFor(c.t, fmt.Sprintf("node %d to lead", to), func() bool {
+	wait.Equal(c.t, fmt.Sprintf("node %d to lead", to), to, func() int {
 		lead := c.leader()
 		if lead != to {
 			_ = c.nodes[lead].Raft().TransferLeadershipTo(soon(c.t), c.peers[to].ID)
 		}
-		return lead == to
+		return lead
 	})
 }
 
@@ -136,7 +137,7 @@ func (c *cluster) pass(to int) {
 // checkpoint install and cannot vote immediately.
 func (c *cluster) elect(i int) {
 	c.t.Helper()
-	waitFor(c.t, fmt.Sprintf("node %d to be elected", i), func() (elected bool) {
+	wait.For(c.t, fmt.Sprintf("node %d to be elected", i), func() (elected bool) {
 		lead := c.leader((i+1)%3, (i+2)%3)
 		c.source.set(func() { elected = c.source.asked[i] })
 		if !elected && c.nodes[i].Raft().MayVote() {
@@ -159,7 +160,7 @@ func (c *cluster) waitApplied(nodes ...int) {
 	c.t.Helper()
 	want := c.nodes[nodes[0]].Raft().AppliedIndex()
 	for _, i := range nodes[1:] {
-		waitFor(c.t, fmt.Sprintf("node %d to apply %d", i, want), func() bool { return c.nodes[i].Raft().AppliedIndex() >= want })
+		wait.AtLeast(c.t, fmt.Sprintf("node %d to apply %d", i, want), want, func() uint64 { return c.nodes[i].Raft().AppliedIndex() })
 	}
 }
 
@@ -168,7 +169,7 @@ func (c *cluster) sameState(nodes ...int) {
 	c.t.Helper()
 	sums := func(i int) (list []Checksum) {
 		g := c.nodes[i]
-		waitFor(c.t, fmt.Sprintf("node %d to be fully replicated", i), g.FullyReplicated) // a checkpoint just installed lacks its segments
+		wait.For(c.t, fmt.Sprintf("node %d to be fully replicated", i), g.FullyReplicated) // a checkpoint just installed lacks its segments
 		state, err := g.StateChecksum(soon(c.t))
 		must(c.t, err)
 		list = append(list, state)
@@ -189,7 +190,7 @@ func (c *cluster) sameState(nodes ...int) {
 			c.t.Logf("replicas:\n%s\n%s", want, got)
 		}
 	}()
-	waitFor(c.t, "equal replicas", func() bool { // the leader may still append entries
+	wait.For(c.t, "equal replicas", func() bool { // the leader may still append entries
 		c.waitApplied(nodes...)
 		want = fmt.Sprintf("%+v", sums(nodes[0]))
 		for _, i := range nodes[1:] {

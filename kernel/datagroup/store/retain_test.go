@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
 	"github.com/trivium-mq/trivium/storage/log"
@@ -72,7 +73,7 @@ func TestOneLiveRecordPinsNoOtherTraffic(t *testing.T) {
 	if got := segmentBytes(); got < 150<<20 { // the last flush may be in progress
 		t.Fatalf("the segments have %d bytes before Retain, want at least 150 MiB", got)
 	}
-	waitFor(t, "segments of less than 1 MiB", func() bool {
+	wait.For(t, "segments of less than 1 MiB", func() bool {
 		must(t, g.Retain(soon(t), g.leading.Load(), id, count, []kernel.OffsetRange{{First: 7, Last: 7}}))
 		return segmentBytes() < 1<<20
 	})
@@ -100,7 +101,7 @@ func TestRetainWritesEqualReplicasAndIsReplayed(t *testing.T) {
 	live = live[:len(live)-(count-end)]
 	code(t, g.Retain(soon(t), g.leading.Load()+1, id, end, nil), kernel.CodeUnavailable)
 	code(t, g.Retain(soon(t), g.leading.Load(), id, end, []kernel.OffsetRange{live[1], live[0]}), kernel.CodeInvalid)
-	waitFor(t, "only live records", func() bool {
+	wait.For(t, "only live records", func() bool {
 		must(t, g.Retain(soon(t), g.leading.Load(), id, end, live))
 		return slices.Equal(storedOffsets(t, g, id), want)
 	})
@@ -117,7 +118,7 @@ func TestRetainWritesEqualReplicasAndIsReplayed(t *testing.T) {
 		return list
 	}
 	for i, other := range c.nodes {
-		waitFor(t, "equal segment files", func() bool { return slices.Equal(segments(other), segments(g)) })
+		wait.For(t, "equal segment files", func() bool { return slices.Equal(segments(other), segments(g)) })
 		if got := storedOffsets(t, other, id); !slices.Equal(got, want) {
 			t.Errorf("stored offsets of node %d = %v, want %v", i, got, want)
 		}
@@ -133,7 +134,7 @@ func TestRetainStepKeepsRecordsOutsideItsRange(t *testing.T) {
 	step := log.CompactionStep{Partition: uint64(id), First: 3, End: 7, Limit: 10, ByOffset: true, Live: []log.OffsetRange{{First: 2, Last: 3}}}
 	_, err := g.do(soon(t), fsm.CompactCommand(step))
 	must(t, err)
-	waitFor(t, "the step", func() bool { return g.Metrics().KeyCompactions.Load() == 1 })
+	wait.Equal(t, "the step", 1, func() uint64 { return g.Metrics().KeyCompactions.Load() })
 	if got, want := storedOffsets(t, g, id), []int64{0, 1, 2, 3, 7, 8, 9}; !slices.Equal(got, want) {
 		t.Errorf("stored offsets = %v, want %v", got, want)
 	}

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/storage/log"
 )
@@ -48,7 +49,7 @@ func TestLaggingReplica(t *testing.T) {
 	c.start(away)
 	late := c.nodes[away]
 	c.waitApplied(lead, other)
-	waitFor(t, "a checkpoint", func() bool { return len(late.snapshots.Store.List()) > 0 && !late.FullyReplicated() })
+	wait.For(t, "a checkpoint", func() bool { return len(late.snapshots.Store.List()) > 0 && !late.FullyReplicated() })
 	p, err := late.Partition(parts[0])
 	must(t, err)
 	_, err = p.Read(0, 1, nil)
@@ -99,7 +100,7 @@ func TestIncompleteReplicaTransfersLeadership(t *testing.T) {
 	lead, away, other := c.lag(parts, 0)
 	c.start(away)
 	late := c.nodes[away]
-	waitFor(t, "a checkpoint", func() bool { return !late.FullyReplicated() })
+	wait.For(t, "a checkpoint", func() bool { return !late.FullyReplicated() })
 	c.waitApplied(lead, away)
 	c.elect(away)
 	next := c.leader(lead, other)
@@ -114,7 +115,7 @@ func TestIncompleteReplicaTransfersLeadership(t *testing.T) {
 	s := newSink()
 	consumer := join(t, late, id, kernel.ConsumerOptions{}, s)
 	consumer.Credit(1000)
-	waitFor(t, "the fetch to be prioritized", late.fetcher.Urgent.Load)
+	wait.For(t, "the fetch to be prioritized", late.fetcher.Urgent.Load)
 	_, _, _ = late.Count(id)
 	if len(s.list) > 0 || late.cfg.Discards.Count(kernel.DiscardCorrupt) > 0 {
 		t.Fatalf("with segments missing: %d delivered, %d lost, want 0 and 0", len(s.list), late.cfg.Discards.Count(kernel.DiscardCorrupt))
@@ -164,7 +165,7 @@ func TestCorruptSegmentIsRefetched(t *testing.T) {
 	c.waitApplied(lead, (lead+1)%3, (lead+2)%3)
 	var had [3]uint64 // segments already fetched because of lag
 	for i, n := range c.nodes {
-		waitFor(t, "segments", func() bool { return len(n.fsm.Log().Segments()) >= 3 && n.FullyReplicated() })
+		wait.For(t, "segments", func() bool { return len(n.fsm.Log().Segments()) >= 3 && n.FullyReplicated() })
 		had[i] = n.Metrics().Repair.Pulled.Load()
 	}
 	segments := g.fsm.Log().Segments()
@@ -187,14 +188,14 @@ func TestCorruptSegmentIsRefetched(t *testing.T) {
 	scrub := newScrubber(f, f.drivers.sleep)
 	scrub.rate = 1 << 30
 	must(t, scrub.pass())
-	waitFor(t, "the segment", func() bool { return f.Metrics().Repair.Pulled.Load() == had[follower]+1 })
+	wait.For(t, "the segment", func() bool { return f.Metrics().Repair.Pulled.Load() == had[follower]+1 })
 
 	c.corrupt(follower, segments[2].ID)
 	p, err := f.Partition(parts[0])
 	must(t, err)
 	at, err := unread(p)
 	code(t, err, kernel.CodeUnavailable)
-	waitFor(t, "the segment", func() bool { return f.Metrics().Repair.Pulled.Load() == had[follower]+2 })
+	wait.For(t, "the segment", func() bool { return f.Metrics().Repair.Pulled.Load() == had[follower]+2 })
 	_, err = p.Read(at, 1, nil)
 	must(t, err)
 
@@ -208,9 +209,9 @@ func TestCorruptSegmentIsRefetched(t *testing.T) {
 	must(t, err)
 	at, err = unread(q)
 	code(t, err, kernel.CodeUnavailable)
-	waitFor(t, "Read to return CodeCorrupt", func() bool {
+	wait.Equal(t, "Read to return CodeCorrupt", kernel.CodeCorrupt, func() kernel.Code {
 		_, err := q.Read(at, 1, nil)
-		return kernel.CodeOf(err) == kernel.CodeCorrupt
+		return kernel.CodeOf(err)
 	})
 	if d, ok := q.CheckCorrupt(at); !ok || !d.Alone || !d.Permanent {
 		t.Fatalf("CheckCorrupt = %+v, %v, want permanent corruption with no other copy", d, ok)
@@ -242,7 +243,7 @@ func goneSegments(t *testing.T) bool {
 	lead, away, other := c.lag(parts, 0)
 	c.start(away)
 	late := c.nodes[away]
-	waitFor(t, "a checkpoint", func() bool { return !late.FullyReplicated() })
+	wait.For(t, "a checkpoint", func() bool { return !late.FullyReplicated() })
 	missing := late.fsm.Log().Missing()
 
 	g = c.nodes[lead]
@@ -266,7 +267,7 @@ func goneSegments(t *testing.T) bool {
 		}
 		return true
 	}
-	waitFor(t, "peers to delete the segments", gone)
+	wait.For(t, "peers to delete the segments", gone)
 	if start, _ := p.Bounds(); start == 0 || late.FullyReplicated() {
 		t.Fatal("setup: want a trimmed partition and a replica with missing segments")
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/objectstore"
@@ -69,7 +70,7 @@ func (x *tiered) awaitNoObjects(g *Replica, topic byte, prefix string) {
 	must(x.t, g.DropTopic(soon(x.t), topicN(topic), 2))
 	flushNow(x.t, g)
 	flushNow(x.t, g)
-	waitFor(x.t, "the deletion of the objects in "+prefix, func() bool { return len(x.store.Keys(prefix)) == 0 && g.Vacant() })
+	wait.For(x.t, "the deletion of the objects in "+prefix, func() bool { return len(x.store.Keys(prefix)) == 0 && g.Vacant() })
 }
 
 func TestHalvesOfASplitDeleteOnlyTheirOwnObjects(t *testing.T) {
@@ -107,7 +108,7 @@ func TestSplitCopiesOnlyTheObjectsThatLeave(t *testing.T) {
 	}
 	flushNow(t, x.g)
 	flushNow(t, x.g)
-	waitFor(t, "the source to delete the object that has left", func() bool { return len(x.store.Keys(objectPrefix)) == 3 })
+	wait.Equal(t, "the source to delete the object that has left", 3, func() int { return len(x.store.Keys(objectPrefix)) })
 	consumeAll(t, half, id, segmentRecords)
 }
 
@@ -116,7 +117,7 @@ func TestSplitGoesOnWithoutALostObject(t *testing.T) {
 	x.evictedQueue()
 	must(t, x.store.Delete(soon(t), x.store.Keys(objectPrefix)[1]))
 	half := splitOff(t, x.node, x.g, 1)
-	waitFor(t, "the new group to report the loss", func() bool { return len(half.TierStatus().Damaged) == 1 })
+	wait.Equal(t, "the new group to report the loss", 1, func() int { return len(half.TierStatus().Damaged) })
 }
 
 func TestSplitCopiesTheObjectsOfAFormerClusterID(t *testing.T) {
@@ -187,7 +188,7 @@ func TestSplitLinksSegmentsAndMergesFreeThem(t *testing.T) {
 		if live > wholeBytes/4 {
 			t.Errorf("half %d counts %d live bytes, want at most a quarter of %d", i, live, wholeBytes)
 		}
-		waitFor(t, "merges to free the records of the other half", func() bool {
+		wait.For(t, "merges to free the records of the other half", func() bool {
 			flushNow(t, rep)
 			_, bytes := segmentFiles(t, rep)
 			return bytes < wholeBytes/3

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
 	"github.com/trivium-mq/trivium/storage/log"
@@ -95,7 +96,7 @@ func writeSegments(t *testing.T, g *Replica, parts []PartitionID, segments uint6
 
 func awaitEvicted(t *testing.T, g *Replica) {
 	t.Helper()
-	waitFor(t, "all segments to be evicted", func() bool {
+	wait.For(t, "all segments to be evicted", func() bool {
 		s := g.TierStatus()
 		return s.RemoteSegments > 0 && s.LocalBytes == 0
 	})
@@ -156,7 +157,7 @@ func TestRestartReadsNothingFromTheStore(t *testing.T) {
 		t.Errorf("Inspect reports %+v, %v; want no bad segments", in, err)
 	}
 	x.store.SetUnavailable(false)
-	waitFor(t, "the same checksum", func() bool {
+	wait.For(t, "the same checksum", func() bool {
 		after, err := x.g.Checksum(soon(t), part)
 		return err == nil && after.Records == before.Records
 	})
@@ -251,7 +252,7 @@ func TestLimitsWaitForRemoteRecords(t *testing.T) {
 		t.Errorf("%d records are ready while their sizes are unknown, want all", ready)
 	}
 	x.store.SetUnavailable(false)
-	waitFor(t, "the records beyond the limit to be dead-lettered", func() bool { return letters.Load() == 3*segmentRecords-10 })
+	wait.Equal(t, "the records beyond the limit to be dead-lettered", 3*segmentRecords-10, func() int64 { return letters.Load() })
 	if ready, _, _ := x.g.Count(id); ready != 10 {
 		t.Errorf("%d records are ready, want 10", ready)
 	}
@@ -309,7 +310,7 @@ func TestRemoteRecordsKeepTheirPrioritiesKeysAndExpiry(t *testing.T) {
 			pull.Leave()
 			x.store.SetUnavailable(false)
 			if name == "expiry" {
-				waitFor(t, "the expiry without a consumer", func() bool { return x.g.cfg.Discards.Count(kernel.DiscardExpired) == 4 })
+				wait.Equal(t, "the expiry without a consumer", 4, func() uint64 { return x.g.cfg.Discards.Count(kernel.DiscardExpired) })
 			}
 			var got []uint64
 			to := newSink()
@@ -331,9 +332,9 @@ func TestRetentionBySizeDeletesRemoteRecordsDuringAnOutage(t *testing.T) {
 	x.store.SetUnavailable(true)
 	must(t, x.g.SetRetention(soon(t), topicN(1), kernel.Retention{Bytes: 2}, 2))
 	must(t, x.g.SetOwner(soon(t), id, false))
-	waitFor(t, "the trim of the older segments", func() bool {
+	wait.Equal(t, "the trim of the older segments", 2*segmentRecords, func() int64 {
 		x.g.tick()
-		return x.g.partition(part).Log.Start() == 2*segmentRecords
+		return x.g.partition(part).Log.Start()
 	})
 }
 
@@ -347,7 +348,7 @@ func TestLocalRetentionOfTopics(t *testing.T) {
 	writeSegments(t, x.g, other, 1)
 	evicted := func(want ...bool) {
 		t.Helper()
-		waitFor(t, fmt.Sprint("eviction of the segments ", want), func() bool {
+		wait.For(t, fmt.Sprint("eviction of the segments ", want), func() bool {
 			return slices.EqualFunc(x.g.fsm.Log().Segments(), want, func(s log.SegmentStat, evicted bool) bool { return s.Evicted == evicted })
 		})
 	}
@@ -403,7 +404,7 @@ func (x *tiered) keepLocalOnceRemote() (evict func() ShareGroupID) {
 	writeSegments(x.t, x.g, parts, 1)
 	x.now = func() time.Time { return time.Now().Add(time.Hour) } // so that it need not wait for a merge
 	x.restart()
-	waitFor(x.t, "the upload", func() bool { return x.g.TierStatus().RemoteSegments == 1 })
+	wait.Equal(x.t, "the upload", 1, func() int { return x.g.TierStatus().RemoteSegments })
 	x.restart() // forgets that the object was verified
 	return func() ShareGroupID {
 		x.setTopic(1, nil)
@@ -440,7 +441,7 @@ func TestDamagedObjectIsKeptUntilABackupRepairsIt(t *testing.T) {
 			to := newSink()
 			join(t, x.g, id, kernel.ConsumerOptions{}, to).Credit(3 * segmentRecords)
 			to.wait(t, segmentRecords)
-			waitFor(t, "the report of the damage", func() bool { return slices.Equal(x.g.TierStatus().Damaged, []string{key}) })
+			wait.For(t, "the report of the damage", func() bool { return slices.Equal(x.g.TierStatus().Damaged, []string{key}) })
 			if n := len(to.wait(t, segmentRecords)); n != segmentRecords {
 				t.Errorf("%d records were delivered, want the %d before the damage", n, segmentRecords)
 			}
@@ -450,7 +451,7 @@ func TestDamagedObjectIsKeptUntilABackupRepairsIt(t *testing.T) {
 			sum := x.g.fsm.Log().RemoteSegments()[1].SHA256
 			must(t, objectstore.PutBytes(soon(t), x.store, objectstore.BackupFileKey("c", sum), intact))
 			checkBacklog(t, to.wait(t, 3*segmentRecords))
-			waitFor(t, "the report to end", func() bool { return len(x.g.TierStatus().Damaged) == 0 })
+			wait.Equal(t, "the report to end", 0, func() int { return len(x.g.TierStatus().Damaged) })
 			checkNothingDiscarded(t, x.g)
 		})
 	}
@@ -463,7 +464,7 @@ func TestNewClusterIDCopiesTheObjectsOfTheFormerOne(t *testing.T) {
 	x.config.Cluster = "d"
 	x.config.Former = []string{"c"}
 	x.restart()
-	waitFor(t, "the copies", func() bool { return len(x.store.Keys("d/")) == 3 })
+	wait.Equal(t, "the copies", 3, func() int { return len(x.store.Keys("d/")) })
 	consumeAll(t, x.g, id, 3*segmentRecords)
 	if n := len(x.store.Keys("c/")); n != 3 {
 		t.Errorf("the former cluster has %d objects, want 3", n)
@@ -504,7 +505,7 @@ func TestObjectsAreDeletedOnceNoCheckpointOrBackupListsThem(t *testing.T) {
 	})
 	b.Close()
 	flushNow(t, x.g)
-	waitFor(t, "the deletion", func() bool { return len(x.store.Keys(objectPrefix)) == 1 })
+	wait.Equal(t, "the deletion", 1, func() int { return len(x.store.Keys(objectPrefix)) })
 	names, err := x.fs.List("data/p1/segments")
 	if err != nil || len(names) != 1 {
 		t.Errorf("the files are %v, %v; want one summary", names, err)
@@ -533,16 +534,16 @@ func TestOrphansAreDeletedADayAfterTheyWereFound(t *testing.T) {
 	x.now = time.Now // gives the replica a clock of its own
 	x.g = x.open()
 	advance := func(d time.Duration) { x.g.clock.notBefore(x.g.clock.wall() + d.Milliseconds()) }
-	waitFor(t, "the first audit", func() bool { return audits.Load() >= 1 })
+	wait.AtLeast(t, "the first audit", 1, func() int32 { return audits.Load() })
 	advance(2 * time.Hour)
-	waitFor(t, "the second audit", func() bool { return audits.Load() >= 2 })
+	wait.AtLeast(t, "the second audit", 2, func() int32 { return audits.Load() })
 	if !slices.Contains(x.store.Keys(""), orphan) {
 		t.Fatal("the orphan was deleted within two hours of being found")
 	}
 	must(t, objectstore.PutBytes(soon(t), x.store, strings.Replace(orphan, "1-", "2-", 1), []byte("x")))
 	want := slices.DeleteFunc(x.store.Keys(""), func(key string) bool { return key == orphan })
 	advance(23 * time.Hour)
-	waitFor(t, "the deletion of the first orphan alone", func() bool { return slices.Equal(x.store.Keys(""), want) })
+	wait.For(t, "the deletion of the first orphan alone", func() bool { return slices.Equal(x.store.Keys(""), want) })
 }
 
 func TestBackupChecksTheLocalCopyOfARemoteSegment(t *testing.T) {
@@ -587,7 +588,7 @@ func TestCompactedTopicsStayLocal(t *testing.T) {
 	publish(t, x.g, x.g.Targets(compacted...), 0, 10)
 	publish(t, x.g, x.g.Targets(other...), 0, 1000)
 	flushNow(t, x.g)
-	waitFor(t, "the eviction of the mixed segment", func() bool { return x.bucket.Metrics.Evicted.Load() == 1 })
+	wait.Equal(t, "the eviction of the mixed segment", 1, func() uint64 { return x.bucket.Metrics.Evicted.Load() })
 	x.store.SetUnavailable(true)
 	consumeAll(t, x.g, id, 10)
 }
@@ -598,7 +599,7 @@ func TestCompactionReadsRemoteRecordsBack(t *testing.T) {
 	part, id := x.evictedQueue()
 	_, err := x.g.do(soon(t), fsm.CompactCommand(log.CompactionStep{Partition: uint64(part), End: 3 * segmentRecords}))
 	must(t, err)
-	waitFor(t, "the compaction", func() bool { return x.g.metrics.KeyCompactions.Load() == 1 })
+	wait.Equal(t, "the compaction", 1, func() uint64 { return x.g.metrics.KeyCompactions.Load() })
 	consumeAll(t, x.g, id, 3*segmentRecords)
 }
 
@@ -639,7 +640,7 @@ func TestNewReplicaFetchesOnlySummaries(t *testing.T) {
 	flushNow(t, g)
 	c.start(away)
 	back := c.nodes[away]
-	waitFor(t, "the replica to catch up", func() bool { return back.TierStatus().RemoteSegments == 5 && back.FullyReplicated() })
+	wait.For(t, "the replica to catch up", func() bool { return back.TierStatus().RemoteSegments == 5 && back.FullyReplicated() })
 	m := &back.cfg.Bucket.Metrics
 	if got, all := m.DownloadedBytes.Load()+m.VerifiedBytes.Load()+back.metrics.Repair.PulledBytes.Load(), g.TierStatus().RemoteBytes; got == 0 || got > uint64(all)/4 {
 		t.Errorf("the replica downloaded %d of %d bytes, want only the summaries", got, all)
@@ -657,7 +658,7 @@ func TestDamagedObjectIsRepairedFromAPeer(t *testing.T) {
 	awaitEvicted(t, g)
 	store.Corrupt(store.Keys(objectPrefix)[0], segment.HeaderSize+30)
 	consumeAll(t, g, id, segmentRecords)
-	waitFor(t, "the repair", func() bool {
+	wait.For(t, "the repair", func() bool {
 		body, err := store.Get(soon(t), store.Keys(objectPrefix)[0], 0, -1)
 		must(t, err)
 		sum, _, err := objectstore.Sum(body)

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
 	"github.com/trivium-mq/trivium/storage/log"
@@ -247,7 +248,7 @@ func TestMarkersAndAbortedRecordsDoNotExpire(t *testing.T) {
 	p.end(false)
 	p.send(1)
 	p.end(true)
-	waitFor(t, "all offsets are settled", func() bool {
+	wait.For(t, "all offsets are settled", func() bool {
 		progress, err := g.Progress(q)
 		return err == nil && progress[0].Floor == 5
 	})
@@ -324,16 +325,16 @@ func TestKeyCompactionDropsAbortedRecordsAndOldMarkers(t *testing.T) {
 		t.Helper()
 		_, err := g.do(soon(t), fsm.FlushCommand())
 		must(t, err)
-		waitFor(t, "the flush", func() bool {
+		wait.Equal(t, "the flush", 0, func() int64 {
 			bytes, _ := part.p.Log.Unflushed()
-			return bytes == 0
+			return bytes
 		})
 		stable, _ := part.Stable()
 		now := time.Now().Add(time.Hour).UnixMilli()
 		steps := g.Metrics().KeyCompactions.Load()
 		_, err = g.do(soon(t), fsm.CompactCommand(log.CompactionStep{Partition: uint64(parts[0]), End: stable, Limit: stable, Now: now, Horizon: now + 1}))
 		must(t, err)
-		waitFor(t, "the step", func() bool { return g.Metrics().KeyCompactions.Load() > steps })
+		wait.Above(t, "the step", steps, func() uint64 { return g.Metrics().KeyCompactions.Load() })
 		data, err := part.Read(0, 1<<20, nil)
 		must(t, err)
 		for len(data) > 0 {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/storage/vfs"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
@@ -97,7 +98,7 @@ func (s *spilling) diskBytes() (total int64) {
 // awaitTicking waits for a condition that the group's ticks bring about.
 func (s *spilling) awaitTicking(what string, ok func() bool) {
 	s.t.Helper()
-	waitFor(s.t, what, func() bool {
+	wait.For(s.t, what, func() bool {
 		s.tick()
 		return ok()
 	})
@@ -124,7 +125,7 @@ func TestVolatileCloseRemovesFiles(t *testing.T) {
 	for n := range 300 {
 		must(t, s.send(parts, n))
 	}
-	waitFor(t, "a spill", func() bool { return s.diskBytes() > 0 })
+	wait.Above(t, "a spill", 0, func() int64 { return s.diskBytes() })
 	s.Close()
 	if names, err := s.fs.List(spillDir); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("scratch directory after Close: %v, %v; want it removed", names, err)
@@ -167,7 +168,7 @@ func TestVolatileRecordsSettledDuringSpill(t *testing.T) {
 	s.drain(settledID, records/2)
 	s.awaitTicking("the trim", func() bool { return s.partition(settled[0]).Log.Bytes() == 0 })
 	release()
-	waitFor(t, "the spill to end", func() bool { return !s.spiller.due() })
+	wait.For(t, "the spill to end", func() bool { return !s.spiller.due() })
 	if failures := s.metrics.FlushFailures.Load(); failures != 0 {
 		t.Errorf("failed spills = %d, want 0", failures)
 	}

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/brokertest"
@@ -64,7 +65,7 @@ func (q *spreadQueue) produce(n, size int, partitions ...int32) {
 func (q *spreadQueue) wantCounts(ready, held int64, consumers int) {
 	q.t.Helper()
 	want := fmt.Sprint(ready, held, consumers)
-	brokertest.Until(q.t, "the ready and unacked records and the consumers are "+want, func() bool {
+	wait.For(q.t, "the ready and unacked records and the consumers are "+want, func() bool {
 		info, err := q.c.Queue(q.name)
 		brokertest.Must(q.t, err)
 		g := q.measure(nil)
@@ -175,7 +176,7 @@ func testOnePrefetch(t *testing.T, b *broker.Broker) {
 		q.produce(c.records, c.size)
 		w := q.join(c.prefetch, kernel.ConsumerOptions{Tag: "w"})
 		q.wantCounts(int64(6*c.records-c.prefetch), int64(c.prefetch), 1)
-		brokertest.Until(t, "one consumer is listed with all its records", func() bool {
+		wait.For(t, "one consumer is listed with all its records", func() bool {
 			stats := q.measure(&statuspb.Detail{Consumers: 10, Progress: true, History: true}).Stats
 			return len(stats.Consumers) == 1 && int(stats.Consumers[0].Unacked) == c.prefetch && len(stats.Progress) == 6
 		})

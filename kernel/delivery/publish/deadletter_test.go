@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/brokertest"
@@ -113,9 +114,9 @@ func TestDeadLetterOncePerTarget(t *testing.T) {
 	in.Wait(t, 1)
 	consumer.Settle(kernel.Reject, 0, 0, 0)
 	awaitCounts(t, c, "free", 1, 0)
-	brokertest.Until(t, "the dead letter was retried three times", func() bool {
+	wait.AtLeast(t, "the dead letter was retried three times", 3, func() uint64 {
 		_, retries := b.DeadLetters.Counts()
-		return retries >= 3
+		return retries
 	})
 	awaitCounts(t, c, "free", 1, 0)
 	awaitCounts(t, c, "q", 0, 1)

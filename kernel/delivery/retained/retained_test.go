@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/brokertest"
@@ -164,7 +165,7 @@ func TestRetainedExpires(t *testing.T) {
 	wantRetainedAt(t, c, "#", "a=1", "b=1", "c=2", "d=1")
 	clock.Add(3 * time.Second)
 	wantRetainedAt(t, c, "#", "a=1", "c=2", "d=1")
-	brokertest.Until(t, "three messages are left", func() bool { return b.Retained.Len() == 3 })
+	wait.Equal(t, "three messages are left", 3, func() int { return b.Retained.Len() })
 	if v, err := homeStore(t, c).Get(retained.Key(retained.Scope(c.Tenant()), "b")); v != nil || err != nil {
 		t.Errorf("still stored: %q, %v", v, err)
 	}
@@ -193,7 +194,7 @@ func TestRetainedEndsWithTenant(t *testing.T) {
 	c := create()
 	brokertest.Must(t, brokertest.NewPublisher(t, c).Retain("b", "new"))
 	wantRetainedAt(t, c, "#", "b=new")
-	brokertest.Until(t, "the old key is deleted", func() bool {
+	wait.For(t, "the old key is deleted", func() bool {
 		v, err := store.Get(retained.Key(retained.Scope(old.Tenant()), "a"))
 		return v == nil && err == nil
 	})
@@ -253,9 +254,9 @@ func TestRetainedCursorSurvivesFailover(t *testing.T) {
 	_, _, peers := brokertest.ThreePeers(t)
 	home := brokertest.Connect(t, peers[0].Broker).Tenant().Home()
 	leader := -1
-	brokertest.Until(t, "the home group has a leader", func() bool {
+	wait.AtLeast(t, "the home group has a leader", 0, func() int {
 		leader = slices.IndexFunc(peers, func(p *brokertest.Peer) bool { _, ok := p.Host.Leader(home); return ok })
-		return leader >= 0
+		return leader
 	})
 	c := brokertest.Connect(t, peers[(leader+1)%3].Broker)
 	p := brokertest.NewPublisher(t, c)
@@ -272,10 +273,10 @@ func TestRetainedCursorSurvivesFailover(t *testing.T) {
 		}
 		return !more
 	}
-	brokertest.Until(t, "the first page is read", func() bool { return next() || len(got) > 0 })
+	wait.For(t, "the first page is read", func() bool { return next() || len(got) > 0 })
 	brokertest.Must(t, p.Retain("c", "later"))
 	peers[leader].Stop(t)
-	brokertest.Until(t, "all pages are read", next)
+	wait.For(t, "all pages are read", next)
 	if !slices.EqualFunc(got, []string{"a", "b", "d"}, func(r kernel.Retained, name string) bool { return r.Name == name }) {
 		t.Fatalf("the cursor returned %v, want a, b and d", got)
 	}

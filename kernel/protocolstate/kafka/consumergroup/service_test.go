@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/brokertest"
@@ -90,7 +91,7 @@ func TestOffsetsOfDeletedTopicAreDeleted(t *testing.T) {
 	if got, err := c.Offsets(brokertest.Soon(t), "g"); err != nil || !slices.Equal(got, offsets[1:]) {
 		t.Errorf("offsets = %+v, %v; want %+v", got, err, offsets[1:])
 	}
-	brokertest.Until(t, "one key is left", func() bool { return consumerGroupKeys(t, b) == 1 })
+	wait.Equal(t, "one key is left", 1, func() int { return consumerGroupKeys(t, b) })
 }
 
 func TestRecreatedTenantHasNoConsumerGroups(t *testing.T) {
@@ -105,7 +106,7 @@ func TestRecreatedTenantHasNoConsumerGroups(t *testing.T) {
 	if list, err := groups.List(brokertest.Soon(t), "v", ""); err != nil || len(list) != 0 {
 		t.Errorf("groups of the recreated tenant = %+v, %v; want none", list, err)
 	}
-	brokertest.Until(t, "no key is left", func() bool { return consumerGroupKeys(t, b) == 0 })
+	wait.Equal(t, "no key is left", 0, func() int { return consumerGroupKeys(t, b) })
 }
 
 // TestOffsetsOfDeletedTopics checks that committed offsets of deleted topics are removed.

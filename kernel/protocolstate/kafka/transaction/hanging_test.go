@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/brokertest"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
@@ -52,7 +53,7 @@ func TestOnlyTransactionsThatTheCoordinatorLacksAreAborted(t *testing.T) {
 	brokertest.Close(t, b)
 
 	replica := brokertest.StoreOf(t, brokertest.Open(t, dir), topic)
-	brokertest.Until(t, "a transaction is aborted", func() bool { return len(replica.OpenTransactions()) < 2 })
+	wait.For(t, "a transaction is aborted", func() bool { return len(replica.OpenTransactions()) < 2 })
 	if open := replica.OpenTransactions(); len(open) != 1 || open[0].ID != "known" {
 		t.Errorf("open transactions = %+v, want only the known one", open)
 	}
@@ -85,7 +86,7 @@ func TestCommitThatTheCoordinatorLacksIsForwardedAndReleased(t *testing.T) {
 	b = brokertest.Open(t, dir)
 	replica = brokertest.StoreOf(t, b, topic)
 	all := func(store.PartitionID, kernel.TopicID) bool { return true }
-	brokertest.Until(t, "the records are released", func() bool { return len(replica.Unforwarded(all)) == 0 })
+	wait.Equal(t, "the records are released", 0, func() int { return len(replica.Unforwarded(all)) })
 	c = brokertest.Connect(t, b)
 	brokertest.NewPublisher(t, c).ToTopic("t", "end")
 	session, _ = brokertest.AttachSession(t, c, "device", false, time.Hour)

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/brokertest"
@@ -51,14 +52,14 @@ func TestConsumerContinuesAtTheNextLeader(t *testing.T) {
 	brokers := []*broker.Broker{peers[0].Broker, peers[1].Broker, peers[2].Broker}
 	f := &fixture{t: t, tenant: kernel.DefaultTenant, outcomes: brokertest.NewOutcomes()}
 	f.use(brokers[0], brokers...)
-	brokertest.Until(t, "the group has three voters", func() bool {
+	wait.Equal(t, "the group has three voters", 3, func() int {
 		voters := 0
 		for _, s := range f.leader.Store().Raft().Servers() {
 			if !s.Learner {
 				voters++
 			}
 		}
-		return voters == 3
+		return voters
 	})
 	f.use(brokers[0], brokers...)
 	first := slices.IndexFunc(brokers, func(b *broker.Broker) bool {

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/brokertest"
@@ -40,7 +41,7 @@ func (f *fixture) use(b *broker.Broker, others ...*broker.Broker) {
 	f.broker = b
 	tenant, _ := b.View.Tenant(f.tenant)
 	f.location = tenant.Home()
-	brokertest.Until(f.t, "the group has a leader whose claim period is over", func() bool {
+	wait.For(f.t, "the group has a leader whose claim period is over", func() bool {
 		for _, b := range append(others, b) {
 			if l, ok := b.Host.Leader(f.location); ok && l.ClaimPeriodOver() {
 				f.leader = l
@@ -57,7 +58,7 @@ func (f *fixture) name(id string) inbox.Name { return inbox.Name{Tenant: f.tenan
 // until sweeps until ok.
 func (f *fixture) until(what string, ok func() bool) {
 	f.t.Helper()
-	brokertest.Until(f.t, what, func() bool {
+	wait.For(f.t, what, func() bool {
 		f.x.Sweep()
 		return ok()
 	})
@@ -209,7 +210,7 @@ func (c *client) Received(ids []uint16, err error) {
 
 func (c *client) until(what string, ok func() bool) {
 	c.f.t.Helper()
-	brokertest.Until(c.f.t, what, func() bool {
+	wait.For(c.f.t, what, func() bool {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		return ok()

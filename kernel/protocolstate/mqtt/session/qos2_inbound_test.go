@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/brokertest"
@@ -203,5 +204,5 @@ func TestPacketIDsAreDeletedWithTenant(t *testing.T) {
 	if err := b.Topology.DropTenant(brokertest.Soon(t), "a"); err != nil {
 		t.Fatal(err)
 	}
-	brokertest.Until(t, "the packet IDs are deleted", func() bool { return len(sessionStore(t, b).Sessions()) == 0 })
+	wait.Equal(t, "the packet IDs are deleted", 0, func() int { return len(sessionStore(t, b).Sessions()) })
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/brokertest"
@@ -90,7 +91,7 @@ func TestSessionLimitHoldsAcrossNodes(t *testing.T) {
 	_, _, peers := brokertest.ThreePeers(t)
 	b := peers[0].Broker
 	awaitGroups(t, b, 3)
-	brokertest.Until(t, "each node leads a data group", func() bool {
+	wait.For(t, "each node leads a data group", func() bool {
 		for i, p := range peers {
 			if _, leads := p.Host.Leader(kernel.Location{Group: uint32(i + 1)}); !leads {
 				return false

@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/brokertest"
@@ -39,7 +40,7 @@ func TestSessionExpiry(t *testing.T) {
 			t.Errorf("%s: present %v", id, present)
 		}
 		p := brokertest.NewPublisher(t, brokertest.Connect(t, b))
-		brokertest.Until(t, fmt.Sprintf("subscription of %s exists = %v", id, want), func() bool { return (p.ToTopic(id+"/x", "m") == 1) == want })
+		wait.Equal(t, fmt.Sprintf("subscription of %s exists = %v", id, want), want, func() bool { return (p.ToTopic(id+"/x", "m") == 1) })
 	}
 }
 
@@ -333,10 +334,10 @@ func TestExpiredSessionIsDeletedWithoutAClient(t *testing.T) {
 	s, _ := attach(t, brokertest.Connect(t, b), "c", true, time.Millisecond)
 	subscribe(t, s, "x/#", 1)
 	detach(s, time.Millisecond)
-	brokertest.Until(t, "the session has expired", func() bool { return storedSession(t, b, "c") == nil })
+	wait.For(t, "the session has expired", func() bool { return storedSession(t, b, "c") == nil })
 	// The subscription stops matching only after its deletion is committed.
 	p := brokertest.NewPublisher(t, brokertest.Connect(t, b))
-	brokertest.Until(t, "the subscription matches nothing", func() bool { return p.ToTopic("x/1", "m") == 0 })
+	wait.Equal(t, "the subscription matches nothing", 0, func() int { return p.ToTopic("x/1", "m") })
 }
 
 // TestSubscribeAll checks that a batch of subscriptions needs few commits and returns
@@ -491,9 +492,9 @@ func TestSessionExpirySurvivesRestart(t *testing.T) {
 	brokertest.Close(t, b)
 	clock.Add(90 * time.Minute)
 	b = brokertest.Open(t, dir, func(c *broker.Config) { c.Now = clock.Now })
-	brokertest.Until(t, "the expired session is deleted", func() bool { return storedSession(t, b, "short") == nil })
+	wait.For(t, "the expired session is deleted", func() bool { return storedSession(t, b, "short") == nil })
 	p := brokertest.NewPublisher(t, brokertest.Connect(t, b))
-	brokertest.Until(t, "the expired session matches nothing", func() bool { return p.ToTopic("short/1", "m") == 0 })
+	wait.Equal(t, "the expired session matches nothing", 0, func() int { return p.ToTopic("short/1", "m") })
 	if n := p.ToTopic("long/1", "m"); n != 1 {
 		t.Errorf("matches of the other session: got %d, want 1", n)
 	}
@@ -566,7 +567,7 @@ func TestConcurrentAttachesShareCommits(t *testing.T) {
 		wg.Go(s.Close)
 	}
 	wg.Wait()
-	brokertest.Until(t, "no session is stored", func() bool {
+	wait.For(t, "no session is stored", func() bool {
 		key, err := sessionStore(t, b).FirstKey([]byte("s/"), []byte("s/"))
 		return err == nil && key == nil
 	})

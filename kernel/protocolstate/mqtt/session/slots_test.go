@@ -7,6 +7,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/ports"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/brokertest"
@@ -26,7 +27,7 @@ func withGroups(t *testing.T, n int) func(*broker.Config) {
 
 func awaitGroups(t *testing.T, b *broker.Broker, n int) {
 	t.Helper()
-	brokertest.Until(t, "the data groups are ready", func() bool { return len(topology.ReadyGroups(b.Controller.State())) == n })
+	wait.Equal(t, "the data groups are ready", n, func() int { return len(topology.ReadyGroups(b.Controller.State())) })
 }
 
 func defaultSlots(b *broker.Broker) metacache.Slots {

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/brokertest"
@@ -65,7 +66,7 @@ func visitFleet(t testing.TB, b *broker.Broker, first, end int, expiry time.Dura
 
 func wantCounted(t testing.TB, b *broker.Broker, want int64) {
 	t.Helper()
-	brokertest.Until(t, fmt.Sprint(want, " sessions are counted"), func() bool {
+	wait.For(t, fmt.Sprint(want, " sessions are counted"), func() bool {
 		sessions, subscriptions := b.Sessions.Counted(kernel.DefaultTenant)
 		return sessions == want && subscriptions == want
 	})
@@ -91,7 +92,7 @@ func TestOfflineSessionsTakeNoMemoryAndExpireInBatches(t *testing.T) {
 	visitFleet(t, b, 0, fleet, time.Hour, false)
 	visitFleet(t, b, 0, 10, 3*time.Hour, true)
 	wantCounted(t, b, fleet)
-	brokertest.Until(t, "offline sessions have no entry or goroutine", func() bool {
+	wait.For(t, "offline sessions have no entry or goroutine", func() bool {
 		return b.Sessions.Entries() == 0 && runtime.NumGoroutine() < goroutines+50
 	})
 	if got := storedKeys(t, b, "se/"); got != fleet {
@@ -102,7 +103,7 @@ func TestOfflineSessionsTakeNoMemoryAndExpireInBatches(t *testing.T) {
 	b = brokertest.Open(t, dir, useClock)
 	visitFleet(t, b, fleet-10, fleet, time.Hour, false) // the sweep comes to these last
 	wantCounted(t, b, 20)
-	brokertest.Until(t, "the keys of expired sessions are deleted", func() bool { return storedKeys(t, b, "s/", "se/", "sw/") == 40 })
+	wait.Equal(t, "the keys of expired sessions are deleted", 40, func() int { return storedKeys(t, b, "s/", "se/", "sw/") })
 }
 
 func TestSessionsChangedDuringTheFirstCountAreCountedOnce(t *testing.T) {
@@ -129,7 +130,7 @@ func TestLowerMaximumExpiryShortensStoredSessions(t *testing.T) {
 		c.Limits.Sessions.Expiry = time.Hour
 	})
 	wantCounted(t, b, 3)
-	brokertest.Until(t, "the other sessions have an expiry time", func() bool { return storedKeys(t, b, "se/") == 3 })
+	wait.Equal(t, "the other sessions have an expiry time", 3, func() int { return storedKeys(t, b, "se/") })
 
 	s, _ := attach(t, brokertest.Connect(t, b), "new", true, time.Minute)
 	detach(s, kernel.SessionForever)

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/brokertest"
@@ -155,7 +156,7 @@ func TestWillsSurviveRestart(t *testing.T) {
 	if _, present := attach(t, brokertest.Connect(t, b), "connected", false, time.Hour); !present { // returns within the delay
 		t.Error("not present")
 	}
-	brokertest.Until(t, "the published wills are deleted", func() bool { // the clock is about to pass the deduplication window
+	wait.For(t, "the published wills are deleted", func() bool { // the clock is about to pass the deduplication window
 		return storedSession(t, b, "ends") == nil && storedSession(t, b, "clean") == nil && len(storedSession(t, b, "at-once").Outbox) == 0
 	})
 	clock.Add(29*time.Minute + 59*time.Second)
@@ -252,7 +253,7 @@ func TestPendingWillSurvivesTakeover(t *testing.T) {
 			if w.stored("c") != own {
 				t.Errorf("the will of the next connection is persisted: %v", !own)
 			}
-			brokertest.Until(t, "the published will is deleted", func() bool { return len(storedSession(t, w.b, "c").Outbox) == 0 })
+			wait.Equal(t, "the published will is deleted", 0, func() int { return len(storedSession(t, w.b, "c").Outbox) })
 		})
 	}
 }
