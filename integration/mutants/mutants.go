@@ -30,7 +30,9 @@ import (
 //go:embed patches
 var patches embed.FS
 
-// selectorSource is added to every patched package.
+// selectorFile is added to every patched package, with selectorSource as its content.
+const selectorFile = "selected_mutant.go"
+
 const selectorSource = `package %s
 
 import "os"
@@ -179,7 +181,7 @@ func (e edit) apply(root string, files map[string]string) error {
 		if n := strings.Count(source, e.old); n > 0 {
 			matches += n
 			files[path] = strings.Replace(source, e.old, strings.Join(e.new, "\n"), 1)
-			files[filepath.Join(root, e.dir, "selected_mutant.go")] = fmt.Sprintf(selectorSource, packageClause.FindStringSubmatch(source)[1])
+			files[filepath.Join(root, e.dir, selectorFile)] = fmt.Sprintf(selectorSource, packageClause.FindStringSubmatch(source)[1])
 		}
 	}
 	if matches != 1 {
