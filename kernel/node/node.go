@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
@@ -82,6 +83,8 @@ type Config struct {
 type Cluster struct {
 	// Listen is the cluster listener's host:port. Empty or "off" disables clustering.
 	Listen string
+	// Listener, if not nil, is used instead of opening Listen. The node closes it.
+	Listener net.Listener
 	// Advertise is the address given to peers; empty means the listener's.
 	Advertise string
 	// Join lists seed addresses that a new node asks for admission.

@@ -110,7 +110,7 @@ func (n *Node) checkClusterListener() error {
 // openCluster opens the cluster listener, then joins the cluster or announces a restart.
 func (n *Node) openCluster(ctx context.Context, fsys vfs.FS, dir string) error {
 	c := &n.cfg.Cluster
-	l, err := net.Listen("tcp", c.Listen)
+	l, err := c.listen()
 	if err != nil {
 		return fmt.Errorf("%w: %w", datadir.ErrCluster, err)
 	}
@@ -296,4 +296,12 @@ func (n *Node) relayedPeers() int {
 		return 0
 	}
 	return n.Cluster.RelayedPeers()
+}
+
+// listen returns the listener for other nodes.
+func (c *Cluster) listen() (net.Listener, error) {
+	if c.Listener != nil {
+		return c.Listener, nil
+	}
+	return net.Listen("tcp", c.Listen)
 }

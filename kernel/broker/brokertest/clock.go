@@ -10,7 +10,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 )
 
-// Clock is a clock that tests advance.
+// Clock is a clock that a test steps by days or years, which would take too long in the fake time of
+// testing/synctest. Other tests use the function Pass.
 type Clock struct{ Ahead atomic.Int64 }
 
 // Now returns the time of the clock.

@@ -1,7 +1,9 @@
 package brokertest
 
 import (
+	"context"
 	"fmt"
+	"net"
 	"testing"
 	"time"
 
@@ -87,10 +89,15 @@ func CaughtUp(t *testing.T, p *Peer, b *broker.Broker) {
 	}
 }
 
-// OpenWithGroups opens a node that leads the given number of data groups.
+// OpenWithGroups opens a node that leads the given number of data groups. It opens no socket, so
+// it also runs in testing/synctest.
 func OpenWithGroups(t *testing.T, dir string, groups int) *broker.Broker {
 	t.Helper()
-	b := Open(t, dir, func(cfg *broker.Config) { cfg.Cluster.Listen, cfg.Cluster.DataGroups = "127.0.0.1:0", groups })
+	b := Open(t, dir, func(cfg *broker.Config) {
+		cfg.Cluster.Listen = Loopback.String()
+		cfg.Cluster.Listener = newMemoryListener()
+		cfg.Cluster.DataGroups = groups
+	})
 	wait.Equal(t, "all data groups are ready", groups, func() int {
 		ready := 0
 		b.Controller.State().DataGroups(func(g *catalog.DataGroup) { // placement reads this state, which follows the view
@@ -102,3 +109,26 @@ func OpenWithGroups(t *testing.T, dir string, groups int) *broker.Broker {
 	})
 	return b
 }
+
+// memoryListener is the cluster listener of a node that no other node joins.
+type memoryListener struct {
+	closed <-chan struct{}
+	cancel context.CancelFunc
+}
+
+func newMemoryListener() memoryListener {
+	ctx, cancel := context.WithCancel(context.Background())
+	return memoryListener{closed: ctx.Done(), cancel: cancel}
+}
+
+func (l memoryListener) Accept() (net.Conn, error) {
+	<-l.closed
+	return nil, net.ErrClosed
+}
+
+func (l memoryListener) Close() error {
+	l.cancel()
+	return nil
+}
+
+func (memoryListener) Addr() net.Addr { return Loopback }

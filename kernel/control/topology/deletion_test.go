@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -149,10 +150,8 @@ func TestDeletedQueueLeavesTopicToItsOtherUsers(t *testing.T) {
 	}
 	for _, way := range []string{"delete", "x-expires", "auto-delete"} {
 		for _, use := range uses {
-			t.Run(way+"/"+use.name, func(t *testing.T) {
-				var clock brokertest.Clock
+			brokertest.Run(t, way+"/"+use.name, func(t *testing.T) {
 				b := brokertest.Open(t, t.TempDir(), func(c *broker.Config) {
-					c.Now = clock.Now
 					c.GroupMembers = func(topic []byte) []kernel.GroupMember {
 						return []kernel.GroupMember{{Assignment: map[string][]int32{string(topic): {0}}}}
 					}
@@ -161,7 +160,7 @@ func TestDeletedQueueLeavesTopicToItsOtherUsers(t *testing.T) {
 				if use.before != nil {
 					use.before(t, c, "q")
 				}
-				spec := expiring("q", hour)
+				spec := expiring("q", minute)
 				spec.AutoDelete = way == "auto-delete"
 				brokertest.DeclareQueue(t, c, spec)
 				brokertest.Bind(t, c, "amq.direct", "q", "key")
@@ -179,7 +178,7 @@ func TestDeletedQueueLeavesTopicToItsOtherUsers(t *testing.T) {
 					_, err := c.DeleteQueue(brokertest.Soon(t), "q", false, false)
 					brokertest.Must(t, err)
 				case "x-expires":
-					clock.Pass(t, b, 2*time.Hour)
+					brokertest.Pass(2 * time.Minute)
 				default:
 					consumer, _ := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 0)
 					consumer.Leave()
@@ -230,35 +229,35 @@ func TestLastShareGroupLeavesTopicToConsumerGroup(t *testing.T) {
 }
 
 func TestAutomaticDeletionsLogDiscardedMessages(t *testing.T) {
-	var clock brokertest.Clock
-	var log warnings
-	b := brokertest.Open(t, t.TempDir(), func(c *broker.Config) {
-		c.Now = clock.Now
-		c.Logger = zerolog.New(&log)
+	synctest.Test(t, func(t *testing.T) {
+		var log warnings
+		b := brokertest.Open(t, t.TempDir(), func(c *broker.Config) {
+			c.Logger = zerolog.New(&log)
+		})
+		c := brokertest.Connect(t, b)
+		p := brokertest.NewPublisher(t, c)
+
+		brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "auto", Durable: true, AutoDelete: true})
+		p.ToExchange("", "auto", "1")
+		consumer, _ := brokertest.Consume(t, c, "auto", kernel.ConsumerOptions{}, 0)
+		consumer.Leave()
+		log.await(t, `"queue":"auto","messages":1`)
+
+		brokertest.DeclareQueue(t, c, expiring("expires", minute))
+		p.ToExchange("", "expires", "1")
+		brokertest.Pass(2 * time.Minute)
+		log.await(t, `"queue":"expires","messages":1`)
+
+		s, _ := brokertest.AttachSession(t, brokertest.Connect(t, b), "device", false, time.Minute)
+		brokertest.Subscribe(t, s, "a/#", 1)
+		brokertest.Subscribe(t, s, "$share/g/b/#", 1)
+		s.Detach(session.Ending{Expiry: time.Minute})
+		p.ToTopic("a/1", "1")
+		p.ToTopic("b/1", "1")
+		brokertest.Pass(2 * time.Minute)
+		brokertest.AttachSession(t, brokertest.Connect(t, b), "device", false, time.Minute)
+		log.await(t, `"session":"device","messages":1`)
+		log.await(t, `"queue":"$share/g/b/#","messages":1`)
+		wait.Equal(t, "the discarded messages are counted", 4, func() uint64 { return b.Node.Discards.Count(kernel.DiscardDeleted) })
 	})
-	c := brokertest.Connect(t, b)
-	p := brokertest.NewPublisher(t, c)
-
-	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "auto", Durable: true, AutoDelete: true})
-	p.ToExchange("", "auto", "1")
-	consumer, _ := brokertest.Consume(t, c, "auto", kernel.ConsumerOptions{}, 0)
-	consumer.Leave()
-	log.await(t, `"queue":"auto","messages":1`)
-
-	brokertest.DeclareQueue(t, c, expiring("expires", hour))
-	p.ToExchange("", "expires", "1")
-	clock.Pass(t, b, 2*time.Hour)
-	log.await(t, `"queue":"expires","messages":1`)
-
-	s, _ := brokertest.AttachSession(t, brokertest.Connect(t, b), "device", false, time.Hour)
-	brokertest.Subscribe(t, s, "a/#", 1)
-	brokertest.Subscribe(t, s, "$share/g/b/#", 1)
-	s.Detach(session.Ending{Expiry: time.Hour})
-	p.ToTopic("a/1", "1")
-	p.ToTopic("b/1", "1")
-	clock.Add(2 * time.Hour)
-	brokertest.AttachSession(t, brokertest.Connect(t, b), "device", false, time.Hour)
-	log.await(t, `"session":"device","messages":1`)
-	log.await(t, `"queue":"$share/g/b/#","messages":1`)
-	wait.Equal(t, "the discarded messages are counted", 4, func() uint64 { return b.Node.Discards.Count(kernel.DiscardDeleted) })
 }

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/wait"
@@ -13,7 +13,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/brokertest"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
-	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/kernel/rules/policy"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
@@ -209,39 +208,34 @@ func TestStartFinishesPolicies(t *testing.T) {
 }
 
 func TestExpiryByPolicy(t *testing.T) {
-	const hour = int64(time.Hour / time.Millisecond)
-	var ahead atomic.Int64
-	b := brokertest.Open(t, t.TempDir(), func(c *broker.Config) {
-		c.Now = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
-	})
-	c := brokertest.Connect(t, b)
-	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "a", Durable: true})
-	brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "b", Durable: true, Arguments: []kernel.Argument{{Name: "x-expires", Value: 3 * hour}}})
-	// pass advances the clock, has the leader check both queues, and returns those that are left.
-	pass := func(d time.Duration) (left string) {
-		ahead.Add(int64(d))
-		for _, name := range []string{"a", "b"} {
-			topic, _ := c.Topic(name)
-			_, err := b.Groups.Ops(topic.Location).DeleteIdle(brokertest.Soon(t), &datagrouppb.ShareGroup{Topic: topic.ID[:], Group: []byte(name)})
-			brokertest.Must(t, err)
-			if _, ok := c.Topic(name); ok {
-				left += name
+	synctest.Test(t, func(t *testing.T) {
+		b := brokertest.Open(t, t.TempDir())
+		c := brokertest.Connect(t, b)
+		brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "a", Durable: true})
+		brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "b", Durable: true, Arguments: []kernel.Argument{{Name: "x-expires", Value: 3 * minute}}})
+		// pass lets time pass, and returns the queues that are left.
+		pass := func(d time.Duration) (left string) {
+			brokertest.Pass(d)
+			for _, name := range []string{"a", "b"} {
+				if _, ok := c.Topic(name); ok {
+					left += name
+				}
 			}
+			return left
 		}
-		return left
-	}
-	pass(2 * time.Hour)
-	brokertest.PutPolicy(t, b, brokertest.PolicyOf("p", "", kernel.PolicyQueues, "expires", int(2*hour)))
-	if got := pass(90 * time.Minute); got != "ab" {
-		t.Fatalf("queues left = %q, want both: the time before the policy must not count", got)
-	}
-	brokertest.DropPolicy(t, b, "p")
-	if got := pass(time.Hour); got != "ab" {
-		t.Fatalf("queues left = %q, want both: the policy was deleted", got)
-	}
-	if got := pass(3 * time.Hour); got != "a" {
-		t.Errorf("queues left = %q, want only the one without x-expires", got)
-	}
+		pass(2 * time.Minute)
+		brokertest.PutPolicy(t, b, brokertest.PolicyOf("p", "", kernel.PolicyQueues, "expires", int(2*minute)))
+		if got := pass(90 * time.Second); got != "ab" {
+			t.Fatalf("queues left = %q, want both: the time before the policy must not count", got)
+		}
+		brokertest.DropPolicy(t, b, "p")
+		if got := pass(time.Minute); got != "ab" {
+			t.Fatalf("queues left = %q, want both: the policy was deleted", got)
+		}
+		if got := pass(3 * time.Minute); got != "a" {
+			t.Errorf("queues left = %q, want only the one without x-expires", got)
+		}
+	})
 }
 
 // TestDeclareWhilePoliciesChange checks that every queue ends up with the current policy,

@@ -2,6 +2,7 @@ package topology_test
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/wait"
@@ -20,7 +21,8 @@ func hasQueue(b *broker.Broker, name string) bool {
 	return ok
 }
 
-const hour = int64(time.Hour / time.Millisecond)
+// minute is a value of x-expires.
+const minute = int64(time.Minute / time.Millisecond)
 
 // TestUnusedQueuesExpire checks that the same operations count as queue use as for
 // RabbitMQ's classic queues.
@@ -31,51 +33,50 @@ func TestUnusedQueuesExpire(t *testing.T) {
 		use   func(*testing.T, *broker.Conn)
 		stays bool
 	}{
-		{name: "nothing", spec: expiring("q", hour)},
-		{name: "publish", spec: expiring("q", hour), use: func(t *testing.T, c *broker.Conn) { brokertest.NewPublisher(t, c).ToExchange("", "q", "1") }},
-		{name: "declaration", spec: expiring("q", hour), stays: true, use: func(t *testing.T, c *broker.Conn) { brokertest.DeclareQueue(t, c, expiring("q", hour)) }},
-		{name: "passive declaration", spec: expiring("q", hour), stays: true, use: func(t *testing.T, c *broker.Conn) {
+		{name: "nothing", spec: expiring("q", minute)},
+		{name: "publish", spec: expiring("q", minute), use: func(t *testing.T, c *broker.Conn) { brokertest.NewPublisher(t, c).ToExchange("", "q", "1") }},
+		{name: "declaration", spec: expiring("q", minute), stays: true, use: func(t *testing.T, c *broker.Conn) { brokertest.DeclareQueue(t, c, expiring("q", minute)) }},
+		{name: "passive declaration", spec: expiring("q", minute), stays: true, use: func(t *testing.T, c *broker.Conn) {
 			if _, err := c.Queue("q"); err != nil {
 				t.Error(err)
 			}
 		}},
 		{
-			name: "declaration of a quorum queue", stays: true, spec: topology.QueueSpec{Name: "q", Durable: true, Type: kernel.Quorum, Arguments: expiring("q", hour).Arguments},
+			name: "declaration of a quorum queue", stays: true, spec: topology.QueueSpec{Name: "q", Durable: true, Type: kernel.Quorum, Arguments: expiring("q", minute).Arguments},
 			use: func(t *testing.T, c *broker.Conn) {
-				brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true, Type: kernel.Quorum, Arguments: expiring("q", hour).Arguments})
+				brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true, Type: kernel.Quorum, Arguments: expiring("q", minute).Arguments})
 			},
 		},
-		{name: "get from the empty queue", spec: expiring("q", hour), stays: true, use: func(t *testing.T, c *broker.Conn) {
+		{name: "get from the empty queue", spec: expiring("q", minute), stays: true, use: func(t *testing.T, c *broker.Conn) {
 			consumer, _ := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{Pull: true}, 0)
 			if err := consumer.Acquire(1, func([]kernel.Delivery, int64) {}); err != nil {
 				t.Error(err)
 			}
 		}},
-		{name: "consumer that has left", spec: expiring("q", hour), stays: true, use: func(t *testing.T, c *broker.Conn) {
+		{name: "consumer that has left", spec: expiring("q", minute), stays: true, use: func(t *testing.T, c *broker.Conn) {
 			consumer, _ := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 1)
 			consumer.Leave()
 		}},
-		{name: "exclusive", spec: topology.QueueSpec{Name: "q", Exclusive: true, Arguments: expiring("q", hour).Arguments}},
-		{name: "auto-delete, never used", spec: topology.QueueSpec{Name: "q", AutoDelete: true, Arguments: expiring("q", hour).Arguments}},
+		{name: "exclusive", spec: topology.QueueSpec{Name: "q", Exclusive: true, Arguments: expiring("q", minute).Arguments}},
+		{name: "auto-delete, never used", spec: topology.QueueSpec{Name: "q", AutoDelete: true, Arguments: expiring("q", minute).Arguments}},
 	} {
-		t.Run(tc.name, func(t *testing.T) {
-			var now brokertest.Clock
-			b := brokertest.Open(t, t.TempDir(), func(c *broker.Config) { c.Now = now.Now })
+		brokertest.Run(t, tc.name, func(t *testing.T) {
+			b := brokertest.Open(t, t.TempDir())
 			c := brokertest.Connect(t, b)
 			brokertest.DeclareQueue(t, c, tc.spec)
-			now.Pass(t, b, 50*time.Minute)
+			brokertest.Pass(50 * time.Second)
 			if !hasQueue(b, "q") {
 				t.Fatal("deleted before its expiry")
 			}
 			if tc.use != nil {
 				tc.use(t, c)
 			}
-			now.Pass(t, b, 50*time.Minute)
+			brokertest.Pass(50 * time.Second)
 			if hasQueue(b, "q") != tc.stays {
 				t.Fatalf("there: %v, want %v", !tc.stays, tc.stays)
 			}
 			if tc.stays {
-				now.Pass(t, b, time.Hour)
+				brokertest.Pass(time.Minute)
 			}
 			if hasQueue(b, "q") {
 				t.Error("timed out waiting for the deletion")
@@ -106,63 +107,65 @@ func TestExpiryOverflow(t *testing.T) {
 }
 
 func TestConsumersKeepQueues(t *testing.T) {
-	var now brokertest.Clock
-	b := brokertest.Open(t, t.TempDir(), func(c *broker.Config) { c.Now = now.Now })
-	c := brokertest.Connect(t, b)
-	brokertest.DeclareQueue(t, c, expiring("q", hour))
-	consumer, in := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 5)
-	now.Pass(t, b, 3*time.Hour)
-	brokertest.NewPublisher(t, c).ToExchange("", "q", "1")
-	in.Wait(t, 1)
-	consumer.Leave()
-	now.Pass(t, b, 59*time.Minute)
-	if !hasQueue(b, "q") {
-		t.Error("the expiry period started before the consumer left")
-	}
-	now.Pass(t, b, 2*time.Minute)
-	if hasQueue(b, "q") {
-		t.Error("the queue did not expire after its consumer left")
-	}
+	synctest.Test(t, func(t *testing.T) {
+		b := brokertest.Open(t, t.TempDir())
+		c := brokertest.Connect(t, b)
+		brokertest.DeclareQueue(t, c, expiring("q", minute))
+		consumer, in := brokertest.Consume(t, c, "q", kernel.ConsumerOptions{}, 5)
+		brokertest.Pass(3 * time.Minute)
+		brokertest.NewPublisher(t, c).ToExchange("", "q", "1")
+		in.Wait(t, 1)
+		consumer.Leave()
+		brokertest.Pass(59 * time.Second)
+		if !hasQueue(b, "q") {
+			t.Error("the expiry period started before the consumer left")
+		}
+		brokertest.Pass(2 * time.Second)
+		if hasQueue(b, "q") {
+			t.Error("the queue did not expire after its consumer left")
+		}
+	})
 }
 
-// TestExpiryRestartsWithNode checks that the expiry period restarts with the node. It uses
-// the real timer.
+// TestExpiryRestartsWithNode checks that the expiry period restarts with the node.
 func TestExpiryRestartsWithNode(t *testing.T) {
-	dir := t.TempDir()
-	var now brokertest.Clock
-	b := brokertest.Open(t, dir, func(c *broker.Config) { c.Now = now.Now })
-	c := brokertest.Connect(t, b)
-	brokertest.DeclareQueue(t, c, expiring("long", hour))
-	brokertest.DeclareQueue(t, c, expiring("short", 100))
-	brokertest.Close(t, b)
-	now.Ahead.Add(int64(50 * time.Minute))
-	b = brokertest.Open(t, dir, func(c *broker.Config) { c.Now = now.Now })
-	wait.For(t, "the short one is gone", func() bool { return !hasQueue(b, "short") })
-	now.Pass(t, b, 50*time.Minute)
-	if !hasQueue(b, "long") {
-		t.Fatal("the time before the start counted")
-	}
-	now.Pass(t, b, 11*time.Minute)
-	if hasQueue(b, "long") {
-		t.Error("still present, want it deleted")
-	}
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		b := brokertest.Open(t, dir)
+		c := brokertest.Connect(t, b)
+		brokertest.DeclareQueue(t, c, expiring("long", minute))
+		brokertest.DeclareQueue(t, c, expiring("short", 100))
+		brokertest.Close(t, b)
+		brokertest.Pass(50 * time.Second)
+		b = brokertest.Open(t, dir)
+		wait.For(t, "the short one is gone", func() bool { return !hasQueue(b, "short") })
+		brokertest.Pass(50 * time.Second)
+		if !hasQueue(b, "long") {
+			t.Fatal("the time before the start counted")
+		}
+		brokertest.Pass(11 * time.Second)
+		if hasQueue(b, "long") {
+			t.Error("still present, want it deleted")
+		}
+	})
 }
 
 // TestManyQueuesExpire checks that all expired queues are deleted, and no others.
 func TestManyQueuesExpire(t *testing.T) {
-	var now brokertest.Clock
-	b := brokertest.Open(t, t.TempDir(), func(c *broker.Config) { c.Now = now.Now })
-	c := brokertest.Connect(t, b)
-	const n = 200
-	for i := range n {
-		q := expiring("q"+string(rune('a'+i%26))+time.Duration(i).String(), hour*int64(1+i%2))
-		q.Durable = false
-		brokertest.DeclareQueue(t, c, q)
-	}
-	for hours, want := range []int{n, n / 2, 0} {
-		if got := int(b.Topology.QueueCount(kernel.DefaultTenant)); got != want {
-			t.Errorf("after %d h: %d queues, want %d", hours, got, want)
+	synctest.Test(t, func(t *testing.T) {
+		b := brokertest.Open(t, t.TempDir())
+		c := brokertest.Connect(t, b)
+		const n = 200
+		for i := range n {
+			q := expiring("q"+string(rune('a'+i%26))+time.Duration(i).String(), minute*int64(1+i%2))
+			q.Durable = false
+			brokertest.DeclareQueue(t, c, q)
 		}
-		now.Pass(t, b, time.Hour+time.Minute)
-	}
+		for minutes, want := range []int{n, n / 2, 0} {
+			if got := int(b.Topology.QueueCount(kernel.DefaultTenant)); got != want {
+				t.Errorf("after %d min: %d queues, want %d", minutes, got, want)
+			}
+			brokertest.Pass(time.Minute + time.Second)
+		}
+	})
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/slow"
@@ -63,62 +64,64 @@ func measureTopic(t *testing.T, b *broker.Broker, topic *kernel.Topic) status.To
 // TestSpreadTopic follows a spread topic through a restart with more data groups, growth and
 // deletion.
 func TestSpreadTopic(t *testing.T) {
-	slow.Skip(t)
-	dir := t.TempDir()
-	b := brokertest.OpenWithGroups(t, dir, 2)
-	c := brokertest.Connect(t, b)
-	_, err := c.CreateTopic(brokertest.Soon(t), spreadSpec("wide", 4))
-	brokertest.Must(t, err)
-	produceToEach(t, c, checkSpread(t, b, "wide", 2, 2), 0)
-	brokertest.Close(t, b)
-
-	b = brokertest.OpenWithGroups(t, dir, 3)
-	c = brokertest.Connect(t, b)
-	brokertest.Must(t, c.AddPartitions("wide", 6, false))
-	topic := checkSpread(t, b, "wide", 2, 2, 2)
-	produceToEach(t, c, topic, 4)
-	read := datagroup.LogRead{MaxBytes: 1 << 20}
-	for i := range topic.Partitions {
-		read.Parts = append(read.Parts, datagroup.LogPart{Topic: topic.ID, Index: i, MaxBytes: 1 << 20})
-	}
-	c.ReadLogs(brokertest.Soon(t), &read)
-	for _, p := range read.Parts {
-		if p.Err != nil || p.Records != int(p.Index+1) {
-			t.Errorf("partition %d: read %d records, %v, want %d", p.Index, p.Records, p.Err, p.Index+1)
-		}
-		if _, size, ok := b.PartitionUsage(topic, p.Index); !ok || size == 0 {
-			t.Errorf("partition %d: size = %d, %t, want more than 0", p.Index, size, ok)
-		}
-		if size, err := b.Status.Backlog(brokertest.Soon(t), topic, p.Index, 0); size.GetBytes() == 0 {
-			t.Errorf("partition %d: backlog = %v, %v, want more than 0 bytes", p.Index, size, err)
-		}
-		_, err := c.DeleteRecords(brokertest.Soon(t), topic.ID, p.Index, 1)
+	synctest.Test(t, func(t *testing.T) {
+		slow.Skip(t)
+		dir := t.TempDir()
+		b := brokertest.OpenWithGroups(t, dir, 2)
+		c := brokertest.Connect(t, b)
+		_, err := c.CreateTopic(brokertest.Soon(t), spreadSpec("wide", 4))
 		brokertest.Must(t, err)
-	}
-	measured := measureTopic(t, b, topic)
-	if got, want := fmt.Sprint(measured.Length(), len(measured.Stats.GetPartitions())), "15 6"; got != want {
-		t.Errorf("length and partitions = %s, want %s", got, want)
-	}
+		produceToEach(t, c, checkSpread(t, b, "wide", 2, 2), 0)
+		brokertest.Close(t, b)
 
-	brokertest.Must(t, c.AlterConfig(brokertest.Soon(t), topology.KindTopic, "wide", kernel.ConfigUpdate{Changes: []kernel.ConfigChange{
-		{Name: kernel.RetentionMs, Value: "1"}, {Name: kernel.CleanupPolicy, Value: "compact,delete"},
-	}}))
-	for _, r := range b.Node.Replicas() {
-		if info, _ := r.Store.Topic(topic.ID); !info.Partitions[1].Retention.Compaction.Enabled {
-			t.Errorf("data group %d: retention = %+v, want compaction", r.ID, info.Partitions[1].Retention)
+		b = brokertest.OpenWithGroups(t, dir, 3)
+		c = brokertest.Connect(t, b)
+		brokertest.Must(t, c.AddPartitions("wide", 6, false))
+		topic := checkSpread(t, b, "wide", 2, 2, 2)
+		produceToEach(t, c, topic, 4)
+		read := datagroup.LogRead{MaxBytes: 1 << 20}
+		for i := range topic.Partitions {
+			read.Parts = append(read.Parts, datagroup.LogPart{Topic: topic.ID, Index: i, MaxBytes: 1 << 20})
 		}
-	}
-	wait.For(t, "retention empties all partitions", func() bool {
+		c.ReadLogs(brokertest.Soon(t), &read)
+		for _, p := range read.Parts {
+			if p.Err != nil || p.Records != int(p.Index+1) {
+				t.Errorf("partition %d: read %d records, %v, want %d", p.Index, p.Records, p.Err, p.Index+1)
+			}
+			if _, size, ok := b.PartitionUsage(topic, p.Index); !ok || size == 0 {
+				t.Errorf("partition %d: size = %d, %t, want more than 0", p.Index, size, ok)
+			}
+			if size, err := b.Status.Backlog(brokertest.Soon(t), topic, p.Index, 0); size.GetBytes() == 0 {
+				t.Errorf("partition %d: backlog = %v, %v, want more than 0 bytes", p.Index, size, err)
+			}
+			_, err := c.DeleteRecords(brokertest.Soon(t), topic.ID, p.Index, 1)
+			brokertest.Must(t, err)
+		}
 		measured := measureTopic(t, b, topic)
-		return measured.Stats != nil && measured.Length() == 0
-	})
-
-	brokertest.Must(t, c.DeleteTopic(brokertest.Soon(t), "wide"))
-	for _, r := range b.Node.Replicas() {
-		if _, ok := r.Store.Topic(topic.ID); ok {
-			t.Errorf("data group %d still stores the deleted topic", r.ID)
+		if got, want := fmt.Sprint(measured.Length(), len(measured.Stats.GetPartitions())), "15 6"; got != want {
+			t.Errorf("length and partitions = %s, want %s", got, want)
 		}
-	}
+
+		brokertest.Must(t, c.AlterConfig(brokertest.Soon(t), topology.KindTopic, "wide", kernel.ConfigUpdate{Changes: []kernel.ConfigChange{
+			{Name: kernel.RetentionMs, Value: "1"}, {Name: kernel.CleanupPolicy, Value: "compact,delete"},
+		}}))
+		for _, r := range b.Node.Replicas() {
+			if info, _ := r.Store.Topic(topic.ID); !info.Partitions[1].Retention.Compaction.Enabled {
+				t.Errorf("data group %d: retention = %+v, want compaction", r.ID, info.Partitions[1].Retention)
+			}
+		}
+		wait.For(t, "retention empties all partitions", func() bool {
+			measured := measureTopic(t, b, topic)
+			return measured.Stats != nil && measured.Length() == 0
+		})
+
+		brokertest.Must(t, c.DeleteTopic(brokertest.Soon(t), "wide"))
+		for _, r := range b.Node.Replicas() {
+			if _, ok := r.Store.Topic(topic.ID); ok {
+				t.Errorf("data group %d still stores the deleted topic", r.ID)
+			}
+		}
+	})
 }
 
 // TestPublishToSpreadTopic checks that routed messages reach the partitions that they reach in

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/slow"
@@ -149,26 +150,27 @@ func TestRetainedLimits(t *testing.T) {
 
 // TestRetainedExpires checks that an expired message is hidden and then removed.
 func TestRetainedExpires(t *testing.T) {
-	clock := &brokertest.Clock{}
-	b := brokertest.Open(t, t.TempDir(), func(c *broker.Config) { c.Now = clock.Now })
-	c := brokertest.Connect(t, b)
-	p := brokertest.NewPublisher(t, c)
-	soonOver := expiresAt(clock.Now().Add(2 * time.Second))
-	for _, e := range []error{
-		p.Retain("a", "1", expiresAt(clock.Now().Add(time.Hour))), p.Retain("b", "1", soonOver),
-		p.Retain("c", "1", soonOver), p.Retain("c", "2"), p.Retain("d", "1"),
-	} {
-		if e != nil {
-			t.Fatal(e)
+	synctest.Test(t, func(t *testing.T) {
+		b := brokertest.Open(t, t.TempDir())
+		c := brokertest.Connect(t, b)
+		p := brokertest.NewPublisher(t, c)
+		soonOver := expiresAt(time.Now().Add(2 * time.Second))
+		for _, e := range []error{
+			p.Retain("a", "1", expiresAt(time.Now().Add(time.Hour))), p.Retain("b", "1", soonOver),
+			p.Retain("c", "1", soonOver), p.Retain("c", "2"), p.Retain("d", "1"),
+		} {
+			if e != nil {
+				t.Fatal(e)
+			}
 		}
-	}
-	wantRetainedAt(t, c, "#", "a=1", "b=1", "c=2", "d=1")
-	clock.Add(3 * time.Second)
-	wantRetainedAt(t, c, "#", "a=1", "c=2", "d=1")
-	wait.Equal(t, "three messages are left", 3, func() int { return b.Retained.Len() })
-	if v, err := homeStore(t, c).Get(retained.Key(retained.Scope(c.Tenant()), "b")); v != nil || err != nil {
-		t.Errorf("still stored: %q, %v", v, err)
-	}
+		wantRetainedAt(t, c, "#", "a=1", "b=1", "c=2", "d=1")
+		brokertest.Pass(3 * time.Second)
+		wantRetainedAt(t, c, "#", "a=1", "c=2", "d=1")
+		wait.Equal(t, "three messages are left", 3, func() int { return b.Retained.Len() })
+		if v, err := homeStore(t, c).Get(retained.Key(retained.Scope(c.Tenant()), "b")); v != nil || err != nil {
+			t.Errorf("still stored: %q, %v", v, err)
+		}
+	})
 }
 
 // homeStore returns the store of the home group of a connection's tenant.

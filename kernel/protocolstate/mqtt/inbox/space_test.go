@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/slow"
@@ -51,34 +52,34 @@ func TestLogIsTrimmedOnceNoSessionNeedsIt(t *testing.T) {
 }
 
 func TestBacklogLimitsDropTheOldestMessages(t *testing.T) {
-	var clock brokertest.Clock
-	f := newFixture(t, func(cfg *broker.Config) {
-		cfg.Now = clock.Now
-		cfg.Limits.Sessions.BacklogBytes = 3500
-		cfg.Limits.Sessions.BacklogAge = time.Hour
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t, func(cfg *broker.Config) {
+			cfg.Limits.Sessions.BacklogBytes = 3500
+			cfg.Limits.Sessions.BacklogAge = 10 * time.Minute
+		})
+		for _, id := range []string{"returns", "stays"} {
+			f.attach(id).subscribe(subscription("a", 1), subscription("expiring", 1)).detach()
+		}
+		values := numbers(0, 10)
+		for i := range values {
+			values[i] += strings.Repeat(" ", 1000)
+		}
+		f.publish("a", values...)
+		f.wantDiscards(kernel.DiscardSessionBacklog, 2*7)
+
+		expires := fmt.Append(nil, time.Now().Add(time.Minute).UnixMilli())
+		f.append(message("expiring", "m", kernel.Header{Key: kernel.HeaderExpiresAt, Value: expires}))
+		brokertest.Pass(2 * time.Minute)
+		f.wantDiscards(kernel.DiscardExpired, 2)
+
+		c := f.attach("returns").join(10)
+		c.want(values[7:]...)
+		c.settle(kernel.Accept, values[7:]...)
+		c.detach()
+		brokertest.Pass(10 * time.Minute)
+		f.wantDiscards(kernel.DiscardSessionBacklog, 2*7+3)
+		f.wantEmptyLog()
 	})
-	for _, id := range []string{"returns", "stays"} {
-		f.attach(id).subscribe(subscription("a", 1), subscription("expiring", 1)).detach()
-	}
-	values := numbers(0, 10)
-	for i := range values {
-		values[i] += strings.Repeat(" ", 1000)
-	}
-	f.publish("a", values...)
-	f.wantDiscards(kernel.DiscardSessionBacklog, 2*7)
-
-	expires := fmt.Append(nil, clock.Now().Add(time.Minute).UnixMilli())
-	f.append(message("expiring", "m", kernel.Header{Key: kernel.HeaderExpiresAt, Value: expires}))
-	clock.Add(2 * time.Minute)
-	f.wantDiscards(kernel.DiscardExpired, 2)
-
-	c := f.attach("returns").join(10)
-	c.want(values[7:]...)
-	c.settle(kernel.Accept, values[7:]...)
-	c.detach()
-	clock.Add(time.Hour)
-	f.wantDiscards(kernel.DiscardSessionBacklog, 2*7+3)
-	f.wantEmptyLog()
 }
 
 func TestPendingMessageDoesNotPinOtherTraffic(t *testing.T) {
@@ -160,27 +161,27 @@ func TestBacklogLimitsApplyToAllFiltersOfASession(t *testing.T) {
 }
 
 func TestExpiredMessagesDoNotCountAgainstTheLimits(t *testing.T) {
-	var clock brokertest.Clock
-	f := newFixture(t, func(cfg *broker.Config) {
-		cfg.Now = clock.Now
-		cfg.Limits.Sessions.BacklogMessages = 5
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t, func(cfg *broker.Config) {
+			cfg.Limits.Sessions.BacklogMessages = 5
+		})
+		f.attach("c").subscribe(subscription("a", 1)).detach()
+		expires := kernel.Header{Key: kernel.HeaderExpiresAt, Value: fmt.Append(nil, time.Now().Add(time.Minute).UnixMilli())}
+		f.publish("a", "command")
+		for range 4 {
+			f.append(message("a", "tick", expires))
+		}
+		f.until("the backlog is stored", func() bool { return f.x.Totals()[f.tenant].Ready == 5 })
+		brokertest.Pass(2 * time.Minute)
+		f.publish("a", numbers(0, 4)...)
+		f.wantDiscards(kernel.DiscardExpired, 4)
+		f.until("the rewritten blocks are counted", func() bool { return f.x.Totals()[f.tenant].Ready == 5 })
+		c := f.attach("c").join(10)
+		want := append([]string{"command"}, numbers(0, 4)...)
+		c.want(want...)
+		c.settle(kernel.Accept, want...)
+		f.wantEmptyLog()
 	})
-	f.attach("c").subscribe(subscription("a", 1)).detach()
-	expires := kernel.Header{Key: kernel.HeaderExpiresAt, Value: fmt.Append(nil, clock.Now().Add(time.Minute).UnixMilli())}
-	f.publish("a", "command")
-	for range 4 {
-		f.append(message("a", "tick", expires))
-	}
-	f.until("the backlog is stored", func() bool { return f.x.Totals()[f.tenant].Ready == 5 })
-	clock.Add(2 * time.Minute)
-	f.publish("a", numbers(0, 4)...)
-	f.wantDiscards(kernel.DiscardExpired, 4)
-	f.until("the rewritten blocks are counted", func() bool { return f.x.Totals()[f.tenant].Ready == 5 })
-	c := f.attach("c").join(10)
-	want := append([]string{"command"}, numbers(0, 4)...)
-	c.want(want...)
-	c.settle(kernel.Accept, want...)
-	f.wantEmptyLog()
 }
 
 func TestBacklogOfAnEndedSessionIsEstimated(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -21,27 +22,27 @@ import (
 )
 
 func TestSessionExpiry(t *testing.T) {
-	dir := t.TempDir()
-	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	clock := func(c *broker.Config) { c.Now = func() time.Time { return now } }
-	b := brokertest.Open(t, dir, clock)
-	for _, id := range []string{"short", "long", "ever"} {
-		c := brokertest.Connect(t, b)
-		expiry := map[string]time.Duration{"short": time.Hour, "long": 3 * time.Hour, "ever": kernel.SessionForever}[id]
-		s, _ := brokertest.AttachSession(t, c, id, true, expiry)
-		brokertest.Subscribe(t, s, id+"/#", 1)
-		s.Detach(session.Ending{Expiry: expiry})
-	}
-	brokertest.Close(t, b)
-	now = now.Add(2 * time.Hour)
-	b = brokertest.Open(t, dir, clock)
-	for id, want := range map[string]bool{"short": false, "long": true, "ever": true} {
-		if _, present := brokertest.AttachSession(t, brokertest.Connect(t, b), id, false, time.Hour); present != want {
-			t.Errorf("%s: present %v", id, present)
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		b := brokertest.Open(t, dir)
+		for _, id := range []string{"short", "long", "ever"} {
+			c := brokertest.Connect(t, b)
+			expiry := map[string]time.Duration{"short": time.Hour, "long": 3 * time.Hour, "ever": kernel.SessionForever}[id]
+			s, _ := brokertest.AttachSession(t, c, id, true, expiry)
+			brokertest.Subscribe(t, s, id+"/#", 1)
+			s.Detach(session.Ending{Expiry: expiry})
 		}
-		p := brokertest.NewPublisher(t, brokertest.Connect(t, b))
-		wait.Equal(t, fmt.Sprintf("subscription of %s exists = %v", id, want), want, func() bool { return (p.ToTopic(id+"/x", "m") == 1) })
-	}
+		brokertest.Close(t, b)
+		brokertest.Pass(2 * time.Hour)
+		b = brokertest.Open(t, dir)
+		for id, want := range map[string]bool{"short": false, "long": true, "ever": true} {
+			if _, present := brokertest.AttachSession(t, brokertest.Connect(t, b), id, false, time.Hour); present != want {
+				t.Errorf("%s: present %v", id, present)
+			}
+			p := brokertest.NewPublisher(t, brokertest.Connect(t, b))
+			wait.Equal(t, fmt.Sprintf("subscription of %s exists = %v", id, want), want, func() bool { return (p.ToTopic(id+"/x", "m") == 1) })
+		}
+	})
 }
 
 func attach(t testing.TB, c *broker.Conn, id string, clean bool, expiry time.Duration) (*session.Session, bool) {
@@ -446,25 +447,25 @@ func TestTakeoverStorm(t *testing.T) {
 }
 
 func TestTakeoverRateLimit(t *testing.T) {
-	clock := &brokertest.Clock{}
-	b := brokertest.Open(t, t.TempDir(), func(c *broker.Config) {
-		c.Now = clock.Now
-		c.Limits.Sessions.Takeovers = 1
-		c.Limits.Sessions.TakeoverBurst = 2
-	})
-	take := func() error {
-		c := brokertest.Connect(t, b)
-		_, _, err := c.AttachSession(brokertest.Soon(t), session.Request{ClientID: "c", Expiry: time.Hour}, func() { go c.Close() })
-		return err
-	}
-	for range 3 { // the first is no takeover
+	synctest.Test(t, func(t *testing.T) {
+		b := brokertest.Open(t, t.TempDir(), func(c *broker.Config) {
+			c.Limits.Sessions.Takeovers = 1
+			c.Limits.Sessions.TakeoverBurst = 2
+		})
+		take := func() error {
+			c := brokertest.Connect(t, b)
+			_, _, err := c.AttachSession(brokertest.Soon(t), session.Request{ClientID: "c", Expiry: time.Hour}, func() { go c.Close() })
+			return err
+		}
+		for range 3 { // the first is no takeover
+			brokertest.Must(t, take())
+		}
+		for range 3 { // a refused attempt does not extend the wait
+			brokertest.WantCode(t, take(), kernel.CodeLimit)
+		}
+		brokertest.Pass(time.Minute)
 		brokertest.Must(t, take())
-	}
-	for range 3 { // a refused attempt does not extend the wait
-		brokertest.WantCode(t, take(), kernel.CodeLimit)
-	}
-	clock.Add(time.Minute)
-	brokertest.Must(t, take())
+	})
 }
 
 // A client that reconnects before its DISCONNECT is committed is not limited.
@@ -482,22 +483,24 @@ func TestReconnectIsNoTakeover(t *testing.T) {
 
 // TestSessionExpirySurvivesRestart checks that expiry counts from the disconnect.
 func TestSessionExpirySurvivesRestart(t *testing.T) {
-	clock, dir := &brokertest.Clock{}, t.TempDir()
-	b := brokertest.Open(t, dir, func(c *broker.Config) { c.Now = clock.Now })
-	for id, expiry := range map[string]time.Duration{"short": time.Hour, "long": 2 * time.Hour} {
-		s, _ := attach(t, brokertest.Connect(t, b), id, true, expiry)
-		subscribe(t, s, id+"/#", 1)
-		detach(s, expiry)
-	}
-	brokertest.Close(t, b)
-	clock.Add(90 * time.Minute)
-	b = brokertest.Open(t, dir, func(c *broker.Config) { c.Now = clock.Now })
-	wait.For(t, "the expired session is deleted", func() bool { return storedSession(t, b, "short") == nil })
-	p := brokertest.NewPublisher(t, brokertest.Connect(t, b))
-	wait.Equal(t, "the expired session matches nothing", 0, func() int { return p.ToTopic("short/1", "m") })
-	if n := p.ToTopic("long/1", "m"); n != 1 {
-		t.Errorf("matches of the other session: got %d, want 1", n)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		b := brokertest.Open(t, dir)
+		for id, expiry := range map[string]time.Duration{"short": time.Hour, "long": 2 * time.Hour} {
+			s, _ := attach(t, brokertest.Connect(t, b), id, true, expiry)
+			subscribe(t, s, id+"/#", 1)
+			detach(s, expiry)
+		}
+		brokertest.Close(t, b)
+		brokertest.Pass(90 * time.Minute)
+		b = brokertest.Open(t, dir)
+		wait.For(t, "the expired session is deleted", func() bool { return storedSession(t, b, "short") == nil })
+		p := brokertest.NewPublisher(t, brokertest.Connect(t, b))
+		wait.Equal(t, "the expired session matches nothing", 0, func() int { return p.ToTopic("short/1", "m") })
+		if n := p.ToTopic("long/1", "m"); n != 1 {
+			t.Errorf("matches of the other session: got %d, want 1", n)
+		}
+	})
 }
 
 // A leader that was replaced must not delete a group that its successor has created again.

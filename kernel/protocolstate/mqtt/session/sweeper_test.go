@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/wait"
@@ -83,27 +84,27 @@ func storedKeys(t testing.TB, b *broker.Broker, prefixes ...string) (n int) {
 }
 
 func TestOfflineSessionsTakeNoMemoryAndExpireInBatches(t *testing.T) {
-	const fleet = 700 // several batches
-	dir := t.TempDir()
-	clock := &brokertest.Clock{}
-	useClock := func(c *broker.Config) { c.Now = clock.Now }
-	b := brokertest.Open(t, dir, useClock)
-	goroutines := runtime.NumGoroutine()
-	visitFleet(t, b, 0, fleet, time.Hour, false)
-	visitFleet(t, b, 0, 10, 3*time.Hour, true)
-	wantCounted(t, b, fleet)
-	wait.For(t, "offline sessions have no entry or goroutine", func() bool {
-		return b.Sessions.Entries() == 0 && runtime.NumGoroutine() < goroutines+50
+	synctest.Test(t, func(t *testing.T) {
+		const fleet = 700 // several batches
+		dir := t.TempDir()
+		b := brokertest.Open(t, dir)
+		goroutines := runtime.NumGoroutine()
+		visitFleet(t, b, 0, fleet, time.Hour, false)
+		visitFleet(t, b, 0, 10, 3*time.Hour, true)
+		wantCounted(t, b, fleet)
+		wait.For(t, "offline sessions have no entry or goroutine", func() bool {
+			return b.Sessions.Entries() == 0 && runtime.NumGoroutine() < goroutines+50
+		})
+		if got := storedKeys(t, b, "se/"); got != fleet {
+			t.Errorf("keys in the index of due work: got %d, want %d", got, fleet)
+		}
+		brokertest.Close(t, b)
+		brokertest.Pass(2 * time.Hour)
+		b = brokertest.Open(t, dir)
+		visitFleet(t, b, fleet-10, fleet, time.Hour, false) // the sweep comes to these last
+		wantCounted(t, b, 20)
+		wait.Equal(t, "the keys of expired sessions are deleted", 40, func() int { return storedKeys(t, b, "s/", "se/", "sw/") })
 	})
-	if got := storedKeys(t, b, "se/"); got != fleet {
-		t.Errorf("keys in the index of due work: got %d, want %d", got, fleet)
-	}
-	brokertest.Close(t, b)
-	clock.Add(2 * time.Hour)
-	b = brokertest.Open(t, dir, useClock)
-	visitFleet(t, b, fleet-10, fleet, time.Hour, false) // the sweep comes to these last
-	wantCounted(t, b, 20)
-	wait.Equal(t, "the keys of expired sessions are deleted", 40, func() int { return storedKeys(t, b, "s/", "se/", "sw/") })
 }
 
 func TestSessionsChangedDuringTheFirstCountAreCountedOnce(t *testing.T) {
@@ -118,25 +119,27 @@ func TestSessionsChangedDuringTheFirstCountAreCountedOnce(t *testing.T) {
 }
 
 func TestLowerMaximumExpiryShortensStoredSessions(t *testing.T) {
-	dir := t.TempDir()
-	clock := &brokertest.Clock{}
-	b := brokertest.Open(t, dir, func(c *broker.Config) { c.Now = clock.Now })
-	visitFleet(t, b, 0, 5, kernel.SessionForever, false)
-	clock.Add(90 * time.Minute)
-	visitFleet(t, b, 5, 8, kernel.SessionForever, false)
-	brokertest.Close(t, b)
-	b = brokertest.Open(t, dir, func(c *broker.Config) {
-		c.Now = clock.Now
-		c.Limits.Sessions.Expiry = time.Hour
-	})
-	wantCounted(t, b, 3)
-	wait.Equal(t, "the other sessions have an expiry time", 3, func() int { return storedKeys(t, b, "se/") })
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		b := brokertest.Open(t, dir)
+		visitFleet(t, b, 0, 5, kernel.SessionForever, false)
+		brokertest.Close(t, b)
+		brokertest.Pass(90 * time.Minute)
+		b = brokertest.Open(t, dir)
+		visitFleet(t, b, 5, 8, kernel.SessionForever, false)
+		brokertest.Close(t, b)
+		b = brokertest.Open(t, dir, func(c *broker.Config) {
+			c.Limits.Sessions.Expiry = time.Hour
+		})
+		wantCounted(t, b, 3)
+		wait.Equal(t, "the other sessions have an expiry time", 3, func() int { return storedKeys(t, b, "se/") })
 
-	s, _ := attach(t, brokertest.Connect(t, b), "new", true, time.Minute)
-	detach(s, kernel.SessionForever)
-	if got := time.Duration(storedSession(t, b, "new").Expiry); got != time.Hour {
-		t.Errorf("expiry after a detach that raises it: got %v, want 1h", got)
-	}
+		s, _ := attach(t, brokertest.Connect(t, b), "new", true, time.Minute)
+		detach(s, kernel.SessionForever)
+		if got := time.Duration(storedSession(t, b, "new").Expiry); got != time.Hour {
+			t.Errorf("expiry after a detach that raises it: got %v, want 1h", got)
+		}
+	})
 }
 
 // BenchmarkFleet creates sessions with one subscription each.

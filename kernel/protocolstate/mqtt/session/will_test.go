@@ -3,6 +3,7 @@ package session_test
 import (
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/wait"
@@ -17,17 +18,16 @@ import (
 
 // wills is a node with a subscriber to all wills.
 type wills struct {
-	t     *testing.T
-	b     *broker.Broker
-	clock *brokertest.Clock
-	in    *brokertest.Inbox
-	seen  int
+	t    *testing.T
+	b    *broker.Broker
+	in   *brokertest.Inbox
+	seen int
 }
 
-func newWills(t *testing.T, b *broker.Broker, clock *brokertest.Clock) *wills {
+func newWills(t *testing.T, b *broker.Broker) *wills {
 	s, _ := attach(t, brokertest.Connect(t, b), "watcher", true, 0)
 	_, in := subscribe(t, s, "#", 1)
-	return &wills{t: t, b: b, clock: clock, in: in}
+	return &wills{t: t, b: b, in: in}
 }
 
 // want checks that exactly these wills were published, in order, since the last call.
@@ -57,41 +57,43 @@ func (w *wills) client(id string, clean bool, expiry, delay time.Duration, value
 func (w *wills) stored(id string) bool { return storedSession(w.t, w.b, id).GetWill() != nil }
 
 func TestWills(t *testing.T) {
-	w := newWills(t, brokertest.Open(t, t.TempDir()), nil)
-	for _, expiry := range []time.Duration{0, time.Hour} {
-		s, _ := w.client("plain", true, expiry, 0, "1")
-		if !w.stored("plain") {
-			t.Errorf("expiry %v: the will is not persisted", expiry)
-		}
-		detach(s, expiry)
-		w.want("will/plain=1")
-		if w.stored("plain") {
-			t.Error("still persisted")
-		}
+	synctest.Test(t, func(t *testing.T) {
+		w := newWills(t, brokertest.Open(t, t.TempDir()))
+		for _, expiry := range []time.Duration{0, time.Hour} {
+			s, _ := w.client("plain", true, expiry, 0, "1")
+			if !w.stored("plain") {
+				t.Errorf("expiry %v: the will is not persisted", expiry)
+			}
+			detach(s, expiry)
+			w.want("will/plain=1")
+			if w.stored("plain") {
+				t.Error("still persisted")
+			}
 
-		s, _ = w.client("farewell", true, expiry, 0, "2")
-		s.Detach(session.Ending{Expiry: expiry, DropWill: true})
+			s, _ = w.client("farewell", true, expiry, 0, "2")
+			s.Detach(session.Ending{Expiry: expiry, DropWill: true})
 
-		_, c := w.client("closed", true, expiry, 0, "3") // closes without DISCONNECT
-		c.Close()
-		w.want("will/closed=3")
-	}
-	// The end of the session cuts a longer delay short.
-	s, _ := w.client("short", true, 10*time.Millisecond, time.Hour, "4")
-	detach(s, 10*time.Millisecond)
-	w.want("will/short=4")
-	s, _ = w.client("short", true, time.Hour, time.Hour, "5") // expiry shortened at disconnect
-	detach(s, 0)
-	w.want("will/short=5")
-	s, _ = w.client("delayed", true, time.Hour, 20*time.Millisecond, "6")
-	detach(s, time.Hour)
-	w.want("will/delayed=6")
+			_, c := w.client("closed", true, expiry, 0, "3") // closes without DISCONNECT
+			c.Close()
+			w.want("will/closed=3")
+		}
+		// The end of the session cuts a longer delay short.
+		s, _ := w.client("short", true, 10*time.Millisecond, time.Hour, "4")
+		detach(s, 10*time.Millisecond)
+		w.want("will/short=4")
+		s, _ = w.client("short", true, time.Hour, time.Hour, "5") // expiry shortened at disconnect
+		detach(s, 0)
+		w.want("will/short=5")
+		s, _ = w.client("delayed", true, time.Hour, 20*time.Millisecond, "6")
+		detach(s, time.Hour)
+		w.want("will/delayed=6")
+	})
 }
 
 // TestWillDelay checks that resuming a session within the delay cancels the will, and that
 // a clean start publishes it.
 func TestWillDelay(t *testing.T) {
-	w := newWills(t, brokertest.Open(t, t.TempDir()), nil)
+	w := newWills(t, brokertest.Open(t, t.TempDir()))
 	s, _ := w.client("a", true, time.Hour, time.Hour, "1")
 	detach(s, time.Hour)
 	if !w.stored("a") {
@@ -123,95 +125,99 @@ func TestWillDelay(t *testing.T) {
 // process: at their due time if the delay had started, otherwise one delay after
 // the restart.
 func TestWillsSurviveRestart(t *testing.T) {
-	clock, fs := &brokertest.Clock{}, vfstest.NewMem()
-	start := func(fs vfs.FS) *broker.Broker {
-		return brokertest.Open(t, "data", func(c *broker.Config) { c.FS, c.Now = fs, clock.Now })
-	}
-	w := newWills(t, start(fs), clock)
-	w.client("connected", true, 2*time.Hour, time.Hour, "1")
-	w.client("at-once", true, 2*time.Hour, 0, "2")
-	s, _ := w.client("waits", true, 2*time.Hour, time.Hour, "3")
-	detach(s, 2*time.Hour)
-	s, _ = w.client("published", true, 2*time.Hour, 0, "4")
-	detach(s, 2*time.Hour)
-	w.want("will/published=4")
-	s, _ = w.client("left", true, 2*time.Hour, 0, "5")
-	s.Detach(session.Ending{Expiry: 2 * time.Hour, DropWill: true})
-	w.client("clean", true, 0, time.Hour, "7")
-	w.client("ends", true, 10*time.Millisecond, time.Hour, "6")
+	synctest.Test(t, func(t *testing.T) {
+		fs := vfstest.NewMem()
+		start := func(fs vfs.FS) *broker.Broker {
+			return brokertest.Open(t, "data", func(c *broker.Config) { c.FS = fs })
+		}
+		w := newWills(t, start(fs))
+		w.client("connected", true, 2*time.Hour, time.Minute, "1")
+		w.client("at-once", true, 2*time.Hour, 0, "2")
+		s, _ := w.client("waits", true, 2*time.Hour, time.Minute, "3")
+		detach(s, 2*time.Hour)
+		due := time.Now().Add(time.Minute)
+		s, _ = w.client("published", true, 2*time.Hour, 0, "4")
+		detach(s, 2*time.Hour)
+		w.want("will/published=4")
+		s, _ = w.client("left", true, 2*time.Hour, 0, "5")
+		s.Detach(session.Ending{Expiry: 2 * time.Hour, DropWill: true})
+		w.client("clean", true, 0, time.Hour, "7")
+		w.client("ends", true, 10*time.Millisecond, time.Hour, "6")
 
-	clock.Add(30 * time.Minute)
-	// A persistent session records the wills published during start-up.
-	keep, _ := attach(t, brokertest.Connect(t, w.b), "keeper", true, 100*time.Hour)
-	subscribe(t, keep, "will/#", 1)
-	crashed := fs.CrashClone(nil)
-	b := start(crashed)
-	keep, _ = attach(t, brokertest.Connect(t, b), "keeper", false, 100*time.Hour)
-	_, in := subscribe(t, keep, "will/#", 1)
-	got := in.Wait(t, 3)
-	slices.Sort(got)
-	if !slices.Equal(got, []string{"2", "6", "7"}) {
-		t.Errorf("got %q", got)
-	}
-	if _, present := attach(t, brokertest.Connect(t, b), "connected", false, time.Hour); !present { // returns within the delay
-		t.Error("not present")
-	}
-	wait.For(t, "the published wills are deleted", func() bool { // the clock is about to pass the deduplication window
-		return storedSession(t, b, "ends") == nil && storedSession(t, b, "clean") == nil && len(storedSession(t, b, "at-once").Outbox) == 0
+		brokertest.Pass(30 * time.Second)
+		// A persistent session records the wills published during start-up.
+		keep, _ := attach(t, brokertest.Connect(t, w.b), "keeper", true, 100*time.Hour)
+		subscribe(t, keep, "will/#", 1)
+		crashed := fs.CrashClone(nil)
+		b := start(crashed)
+		keep, _ = attach(t, brokertest.Connect(t, b), "keeper", false, 100*time.Hour)
+		_, in := subscribe(t, keep, "will/#", 1)
+		got := in.Wait(t, 3)
+		slices.Sort(got)
+		if !slices.Equal(got, []string{"2", "6", "7"}) {
+			t.Errorf("got %q", got)
+		}
+		if _, present := attach(t, brokertest.Connect(t, b), "connected", false, time.Hour); !present { // returns within the delay
+			t.Error("not present")
+		}
+		wait.For(t, "the published wills are deleted", func() bool {
+			return storedSession(t, b, "ends") == nil && storedSession(t, b, "clean") == nil && len(storedSession(t, b, "at-once").Outbox) == 0
+		})
+		brokertest.Pass(time.Until(due) - time.Second)
+		w.b = b
+		if !w.stored("waits") || w.stored("connected") {
+			t.Error(w.stored("waits"), w.stored("connected"))
+		}
+		brokertest.Close(t, b) // a clean shutdown behaves the same
+		brokertest.Pass(time.Second)
+		b = start(crashed)
+		keep, _ = attach(t, brokertest.Connect(t, b), "keeper", false, 100*time.Hour)
+		_, in = subscribe(t, keep, "will/#", 1)
+		got = in.Wait(t, 4) // three were not settled
+		slices.Sort(got)
+		if !slices.Equal(got, []string{"2", "3", "6", "7"}) {
+			t.Errorf("got %q", got)
+		}
 	})
-	clock.Add(29*time.Minute + 59*time.Second)
-	w.b = b
-	if !w.stored("waits") || w.stored("connected") {
-		t.Error(w.stored("waits"), w.stored("connected"))
-	}
-	brokertest.Close(t, b) // a clean shutdown behaves the same
-	clock.Add(time.Second)
-	b = start(crashed)
-	keep, _ = attach(t, brokertest.Connect(t, b), "keeper", false, 100*time.Hour)
-	_, in = subscribe(t, keep, "will/#", 1)
-	got = in.Wait(t, 4) // three were not settled
-	slices.Sort(got)
-	if !slices.Equal(got, []string{"2", "3", "6", "7"}) {
-		t.Errorf("got %q", got)
-	}
 }
 
 func TestWillMessage(t *testing.T) {
-	clock := &brokertest.Clock{}
-	b := brokertest.Open(t, t.TempDir(), func(c *broker.Config) { c.Now = clock.Now })
-	c := brokertest.Connect(t, b)
-	headers := []kernel.Header{{Key: "a", Value: []byte("1")}, {Key: "a", Value: nil}}
-	w := &kernel.Will{Topic: "t", Retain: true, Expiry: time.Minute, Record: kernel.Record{Key: []byte("t"), Value: []byte("v"), Headers: headers}}
-	req := session.Request{ClientID: "c", Clean: true, Expiry: time.Hour, Will: w}
-	s, _, err := c.AttachSession(brokertest.Soon(t), req, nil)
-	brokertest.Must(t, err)
-	clock.Add(time.Hour)
-	before := clock.Now().UnixMilli()
-	detach(s, time.Hour)
-	s, _ = attach(t, c, "c", true, time.Hour)
-	list, _, err := s.Retained("t").Next(10, 1000, nil)
-	if err != nil || len(list) != 1 {
-		t.Fatal(list, err)
-	}
-	rec := list[0].Record
-	if len(rec.Headers) != 3 || rec.Headers[0].Key != "a" || string(rec.Headers[0].Value) != "1" || rec.Headers[1].Value != nil {
-		t.Errorf("%+v", rec.Headers)
-	}
-	if at, now := rec.Timestamp, clock.Now().UnixMilli(); at < before || at > now {
-		t.Errorf("published at %d", at)
-	}
-	if at := retained.ExpiresAt(&rec) - rec.Timestamp; at != 60_000 {
-		t.Errorf("expires after %d ms", at)
-	}
-	w.Topic = "a/+"
-	_, _, err = brokertest.Connect(t, b).AttachSession(brokertest.Soon(t), req, nil)
-	brokertest.WantCode(t, err, kernel.CodeInvalidName)
+	synctest.Test(t, func(t *testing.T) {
+		b := brokertest.Open(t, t.TempDir())
+		c := brokertest.Connect(t, b)
+		headers := []kernel.Header{{Key: "a", Value: []byte("1")}, {Key: "a", Value: nil}}
+		w := &kernel.Will{Topic: "t", Retain: true, Expiry: time.Minute, Record: kernel.Record{Key: []byte("t"), Value: []byte("v"), Headers: headers}}
+		req := session.Request{ClientID: "c", Clean: true, Expiry: time.Hour, Will: w}
+		s, _, err := c.AttachSession(brokertest.Soon(t), req, nil)
+		brokertest.Must(t, err)
+		brokertest.Pass(2 * time.Minute)
+		before := time.Now().UnixMilli()
+		detach(s, time.Hour)
+		s, _ = attach(t, c, "c", true, time.Hour)
+		list, _, err := s.Retained("t").Next(10, 1000, nil)
+		if err != nil || len(list) != 1 {
+			t.Fatal(list, err)
+		}
+		rec := list[0].Record
+		if len(rec.Headers) != 3 || rec.Headers[0].Key != "a" || string(rec.Headers[0].Value) != "1" || rec.Headers[1].Value != nil {
+			t.Errorf("%+v", rec.Headers)
+		}
+		if at, now := rec.Timestamp, time.Now().UnixMilli(); at < before || at > now {
+			t.Errorf("published at %d", at)
+		}
+		if at := retained.ExpiresAt(&rec) - rec.Timestamp; at != 60_000 {
+			t.Errorf("expires after %d ms", at)
+		}
+		w.Topic = "a/+"
+		_, _, err = brokertest.Connect(t, b).AttachSession(brokertest.Soon(t), req, nil)
+		brokertest.WantCode(t, err, kernel.CodeInvalidName)
+	})
 }
 
 // TestWillWaitsForAlarm checks that the will of a session that has ended is kept while
 // publishes are blocked.
 func TestWillWaitsForAlarm(t *testing.T) {
-	w := newWills(t, brokertest.Open(t, t.TempDir()), nil)
+	w := newWills(t, brokertest.Open(t, t.TempDir()))
 	proceed := w.hold()
 	for _, expiry := range []time.Duration{0, time.Hour} {
 		s, _ := w.client("c", true, expiry, 0, "1")
@@ -242,7 +248,7 @@ func TestPendingWillSurvivesTakeover(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newWills(t, brokertest.Open(t, t.TempDir()), nil)
+			w := newWills(t, brokertest.Open(t, t.TempDir()))
 			proceed := w.hold()
 			s, _ := w.client("c", true, time.Hour, 0, "1")
 			detach(s, time.Hour)
@@ -265,7 +271,7 @@ func TestPendingWillSurvivesPowerLoss(t *testing.T) {
 	start := func(fs vfs.FS) *broker.Broker {
 		return brokertest.Open(t, "data", func(c *broker.Config) { c.FS = fs })
 	}
-	w := newWills(t, start(fs), nil)
+	w := newWills(t, start(fs))
 	keep, _ := attach(t, brokertest.Connect(t, w.b), "keeper", true, time.Hour)
 	subscribe(t, keep, "will/#", 1)
 	proceed := w.hold()
