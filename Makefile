@@ -24,7 +24,7 @@ ALL_PACKAGES := ./kernel/datagroup/store ./kernel/control/topology ./kernel/prot
 FAST_PACKAGES := $(addprefix ./integration/,mqtt amqp kafka http mixed pubsub shovels quota exchangelog routes serve formats arch mutants) \
 	./sharegroup/... ./storage/... ./kernel ./kernel/rules/... ./protocols/amqp/wire ./protocols/mqtt/wire ./cmd/trivium/config
 # race-short leaves out these packages, whose tests take too long under the race detector. `make race` has them all.
-RACE_EXCLUDED := kernel/datagroup/store metasvc metasvc/cluster
+RACE_EXCLUDED := kernel/datagroup/leader kernel/datagroup/store kernel/node metasvc metasvc/cluster metasvc/controller metasvc/placement
 RACE_ROOTS    := ./kernel/... ./metasvc/... ./sharegroup/... ./storage/... ./protocols/...
 RACE_PACKAGES ?= $(filter-out $(addprefix %/trivium/,$(RACE_EXCLUDED)),$(shell $(GO) list $(RACE_ROOTS)))
 
@@ -150,7 +150,7 @@ test-kgo: build ## run franz-go's own client tests against one node; RUN selects
 ##@ Long runs
 
 # The suites that CI skips. The nightly workflow runs each in a job of its own.
-LONG_SUITES ?= test-cluster race race-binary test-java test-differential test-migration test-amqp091 test-kgo test-tiered crash simulate soak
+LONG_SUITES ?= test-mutants test-cluster race race-binary test-java test-differential test-migration test-amqp091 test-kgo test-tiered crash simulate soak
 
 .PHONY: test-long long-suites
 test-long: ## all suites that CI skips, or those in LONG_SUITES; goes on after a failure (hours; needs root and micromamba)
@@ -158,6 +158,10 @@ test-long: ## all suites that CI skips, or those in LONG_SUITES; goes on after a
 
 long-suites: # lists them for the nightly workflow
 	@echo $(LONG_SUITES)
+
+.PHONY: test-mutants
+test-mutants: ## check that the simulations detect each planted bug; test-full does so too, except in CI
+	TEST_SKIP_MUTANTS= $(GO) test -count=1 -timeout 1h -run 'Mutants|Catch' $$(git grep -l 'mutants\.Check(' -- '*_test.go' | xargs -n1 dirname | sed 's|^|./|' | sort -u)
 
 crash: build ## long crash run: many rounds of kill -9, many more simulated histories
 	TRIVIUM_BIN=$(abspath $(BIN)) TEST_CRASH_ROUNDS=200 $(GO) test -count=1 -timeout 2h -run 'Kill' -v ./integration/crash

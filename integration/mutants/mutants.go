@@ -50,9 +50,14 @@ type Run struct {
 }
 
 // Check builds the tests of the package in the current directory with the named mutants,
-// runs them once per mutant, and fails t for each mutant that goes undetected.
+// runs them once per mutant, and fails t for each mutant that goes undetected. It skips t if
+// TEST_SKIP_MUTANTS is set, because each build takes about half a minute.
 func Check(t *testing.T, run Run, names ...string) {
 	t.Helper()
+	if os.Getenv("TEST_SKIP_MUTANTS") != "" {
+		t.Skip("TEST_SKIP_MUTANTS is set; make test-mutants runs this")
+	}
+
 	bin, finding := build(t, names), regexp.MustCompile(run.Finding)
 	for _, name := range names {
 		cmd := exec.Command(bin, "-test.run", "^"+run.Test+"$")
