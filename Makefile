@@ -161,7 +161,7 @@ long-suites: # lists them for the nightly workflow
 
 .PHONY: test-mutants
 test-mutants: ## check that the simulations detect each planted bug; test-full does so too, except in CI
-	TEST_SKIP_MUTANTS= $(GO) test -count=1 -timeout 1h -run 'Mutants|Catch' $$(git grep -l 'mutants\.Check(' -- '*_test.go' | xargs -n1 dirname | sed 's|^|./|' | sort -u)
+	TEST_SKIP_MUTANTS= $(GO) test -count=1 -timeout 1h -run 'Mutants|Catch|FindsEarlyConfirm' $$(git grep -l 'mutants\.Check(' -- '*_test.go' | xargs -n1 dirname | sed 's|^|./|' | sort -u)
 
 crash: build ## long crash run: many rounds of kill -9, many more simulated histories
 	TRIVIUM_BIN=$(abspath $(BIN)) TEST_CRASH_ROUNDS=200 $(GO) test -count=1 -timeout 2h -run 'Kill' -v ./integration/crash
