@@ -5,44 +5,64 @@ import (
 	"time"
 )
 
-// The process clock is the wall time at startup plus monotonic time since. TTLs use it,
-// so that changing the system clock neither shortens nor extends them. A later timestamp
-// in the log moves it forward.
-var (
-	clockStart = time.Now()
-	clockAhead atomic.Int64 // ms
-)
+// Timestamps, TTLs and retention follow the system clock, through Now and Millis. Leases and timeouts
+// use the monotonic clock.
+//
+// In a cluster, a process also knows the time of the majority of the nodes, as an offset from its own
+// monotonic clock. Each reading of the system clock is compared with it, so a step of the system clock
+// has no effect even before the next measurement. Nothing about the clock is stored.
 
-// Millis returns the expiry clock in Unix milliseconds. It never runs backwards on a
-// leader. It is safe for concurrent use.
-func Millis() int64 {
-	return clockStart.Add(time.Since(clockStart)).UnixMilli() + clockAhead.Load()
+// ClockTolerance is the largest difference between two clocks that agree.
+const ClockTolerance = 2 * time.Second
+
+// ClusterTime is the result of a comparison of the clocks of a cluster.
+type ClusterTime struct {
+	// Time is the cluster's time at the local time At, which has a monotonic reading. If At is zero, the
+	// system clock is used as it is.
+	Time, At time.Time
+	// InDoubt is set while no majority of the clocks agrees. Time is then only an estimate.
+	InDoubt bool
 }
 
-// Now returns the expiry clock at full precision.
-func Now() time.Time {
-	return clockStart.Add(time.Since(clockStart) + time.Duration(clockAhead.Load())*time.Millisecond)
-}
+var clusterTime atomic.Pointer[ClusterTime]
 
-// followSlack is the tolerated difference from the leader's clock in milliseconds, to
-// allow for network delay.
-const followSlack = 500
+// SetClusterTime replaces the process's knowledge of the cluster's time. The zero value is that of a
+// single node. It is safe for concurrent use, as are the other functions of the clock.
+func SetClusterTime(c ClusterTime) { clusterTime.Store(&c) }
 
-// Follow sets a follower's clock to the leader's time ms, so that TTLs continue
-// correctly after a failover. The clock may move backwards.
-func Follow(ms int64) {
-	if off := ms - Millis(); off > followSlack || off < -followSlack {
-		clockAhead.Add(off)
+// Now returns the time of the system clock, or that of the cluster if they differ by more than
+// ClockTolerance.
+func Now() time.Time { return Corrected(time.Now()) }
+
+// Millis returns Now in Unix milliseconds. It can go backwards.
+func Millis() int64 { return Now().UnixMilli() }
+
+// Corrected returns what Now would have returned for a result of time.Now.
+func Corrected(system time.Time) time.Time {
+	c := clusterTime.Load()
+	if c == nil || c.At.IsZero() {
+		return system
 	}
+
+	agreed := c.Time.Round(0).Add(system.Sub(c.At))
+	if system.Sub(agreed).Abs() > ClockTolerance {
+		return agreed
+	}
+	return system
 }
 
-// NotBefore advances the clock to ms if it is behind, for example because the system
-// clock was set back while the node was down.
-func NotBefore(ms int64) {
-	for {
-		ahead := clockAhead.Load()
-		if late := ms - Millis(); late <= 0 || clockAhead.CompareAndSwap(ahead, ahead+late) {
-			return
-		}
+// ClockAgreed reports whether the time is certain enough to delete by. Expiry and retention wait while
+// it is false.
+func ClockAgreed() bool {
+	c := clusterTime.Load()
+	return c == nil || !c.InDoubt
+}
+
+// ExpiryTime returns the time up to which deadlines count as passed at now. That is now, or 0 unless
+// ClockAgreed. Both are in Unix milliseconds.
+func ExpiryTime(now int64) int64 {
+	if !ClockAgreed() {
+		return 0
 	}
+	return now
 }

@@ -1,41 +1,36 @@
 package kernel
 
 import (
-	"strings"
 	"testing"
 	"time"
 )
 
-// TestClock checks that the clock ignores wall clock steps, follows the leader's clock in
-// both directions beyond the network delay, and is only moved forward by log timestamps.
-func TestClock(t *testing.T) {
-	if !strings.Contains(clockStart.String(), " m=") {
-		t.Fatal("it starts without a monotonic reading: time.Since would follow the wall clock")
-	}
-	t.Cleanup(func() { clockAhead.Store(0) })
-	const hour = int64(time.Hour / time.Millisecond)
-	off := func(want int64) {
-		t.Helper()
-		got, now := Millis()-time.Now().UnixMilli(), Now().UnixMilli()-time.Now().UnixMilli()
-		if got < want-followSlack || got > want+followSlack || now < got-followSlack || now > got+followSlack {
-			t.Fatalf("%d ms ahead of the machine's (as a time %d), want %d", got, now, want)
+func TestClockUsesClusterTimeOnlyBeyondTolerance(t *testing.T) {
+	t.Cleanup(func() { SetClusterTime(ClusterTime{}) })
+
+	for _, c := range []struct{ clusterAhead, want time.Duration }{
+		{0, 0}, {time.Second, 0}, {-time.Second, 0}, {3 * time.Second, 3 * time.Second}, {-time.Hour, -time.Hour},
+	} {
+		measured := time.Now()
+		SetClusterTime(ClusterTime{Time: measured.Add(c.clusterAhead), At: measured})
+
+		system := measured.Add(time.Minute)
+		if got := Corrected(system).Round(0).Sub(system); got != c.want {
+			t.Errorf("correction when the cluster is %v ahead: got %v, want %v", c.clusterAhead, got, c.want)
 		}
 	}
-	off(0)
-	Follow(Millis() + hour)
-	off(hour)
-	Follow(Millis() - 2*hour)
-	off(-hour)
-	ahead := clockAhead.Load()
-	Follow(Millis() + followSlack/2)
-	Follow(Millis() - followSlack/2)
-	if clockAhead.Load() != ahead {
-		t.Error("it follows what a message takes")
+}
+
+func TestNothingExpiresWhileClocksDisagree(t *testing.T) {
+	t.Cleanup(func() { SetClusterTime(ClusterTime{}) })
+
+	SetClusterTime(ClusterTime{InDoubt: true})
+	if got := ExpiryTime(1000); got != 0 {
+		t.Errorf("expiry time in doubt: got %d, want 0", got)
 	}
-	NotBefore(Millis() - hour)
-	if clockAhead.Load() != ahead {
-		t.Error("an old entry of the log moves it")
+
+	SetClusterTime(ClusterTime{})
+	if got := ExpiryTime(1000); got != 1000 {
+		t.Errorf("expiry time of a single node: got %d, want 1000", got)
 	}
-	NotBefore(time.Now().UnixMilli() + hour)
-	off(hour)
 }

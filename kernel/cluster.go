@@ -1,5 +1,10 @@
 package kernel
 
+import (
+	"fmt"
+	"time"
+)
+
 // ClusterStatus is one node's view of its cluster.
 type ClusterStatus struct {
 	Cluster string // cluster ID
@@ -9,6 +14,28 @@ type ClusterStatus struct {
 	Groups  []ClusterGroup
 
 	Rebalancing Rebalancing
+	// ClocksDisagree is set if the answering node has measured enough clocks and no majority of them agrees.
+	ClocksDisagree bool
+}
+
+// ClockProblems describes the wrong clocks, and what to do about them.
+func (s *ClusterStatus) ClockProblems() (list []string) {
+	if s.ClocksDisagree {
+		return []string{fmt.Sprintf("no majority of the nodes' clocks agrees within %v, so expiry and retention wait; synchronize the clocks with NTP", ClockTolerance)}
+	}
+
+	for _, n := range s.Nodes {
+		if !n.WrongClock() {
+			continue
+		}
+		direction := "ahead"
+		if n.ClockOffset < 0 {
+			direction = "behind"
+		}
+		list = append(list, fmt.Sprintf("the clock of node %s is %v %s, so the node uses the time of the others; synchronize it with NTP",
+			n.Name, n.ClockOffset.Abs().Round(time.Second), direction))
+	}
+	return list
 }
 
 // NodeState is a node's role in the cluster.
@@ -41,7 +68,12 @@ type ClusterNode struct {
 
 	// Mismatches describes each setting in which the node disagrees with the cluster.
 	Mismatches []string
+	// ClockOffset is by how much its system clock is ahead of the cluster's time, or 0 if that is unknown.
+	ClockOffset time.Duration
 }
+
+// WrongClock reports whether the node's system clock disagrees with the cluster's time.
+func (n *ClusterNode) WrongClock() bool { return n.ClockOffset.Abs() > ClockTolerance }
 
 // NodeRemoval is the progress of a node's removal.
 type NodeRemoval struct {

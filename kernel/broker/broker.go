@@ -101,6 +101,7 @@ type Broker struct {
 // a quorum; see WaitReady. A new node that joins a cluster waits until it is admitted or ctx
 // ends. Errors are those of node.Open.
 func Open(ctx context.Context, cfg Config) (*Broker, error) {
+	systemClock := cfg.Now
 	if cfg.Now == nil {
 		cfg.Now = kernel.Now
 	}
@@ -117,7 +118,7 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 	limits := cfg.Limits.Store
 	limits.RetentionBudget = cmp.Or(limits.RetentionBudget, b.settings.RetentionBudget)
 	b.Host = leader.NewHost(leader.Config{
-		View: b.View, Discards: discards, Logger: b.log, Now: cfg.Now,
+		View: b.View, Discards: discards, Logger: b.log, Now: systemClock,
 		Barrier: func(ctx context.Context) (uint64, error) {
 			res, err := b.Controller.Submit(ctx, catalog.PutValue{Key: "barrier"}) // deletes a key that is never set
 			return res.Revision, err
@@ -131,7 +132,7 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 	var err error
 	b.Node, err = node.Open(ctx, node.Config{
 		DataDir: cfg.DataDir, FS: cfg.FS, KV: cfg.KV, ObjectStore: cfg.ObjectStore, NodeID: cfg.NodeID, Version: cfg.Version, Starting: cfg.Starting, Cluster: cfg.Cluster,
-		Limits: limits, CacheBytes: cmp.Or(cfg.Limits.CacheBytes, 64<<20), MemoryBytes: cfg.Limits.MemoryBytes, Now: cfg.Now,
+		Limits: limits, CacheBytes: cmp.Or(cfg.Limits.CacheBytes, 64<<20), MemoryBytes: cfg.Limits.MemoryBytes, Now: systemClock,
 		Logger: b.log, Registerer: cfg.Registerer, Traffic: status.TrafficCollector{Traffic: b.traffic}, Discards: discards,
 		Tier: cfg.Tier, Accounts: b.View.Accounts(),
 		UpdateCatalog: func(ctx context.Context, change func(*controller.Tx) error) error {

@@ -27,6 +27,8 @@ var (
 	descLagging         = newDesc("raft_voters_lagging", "Voters of the group that are unreachable or not caught up, as seen from this node.", "data_group")
 	descLag             = newDesc("replica_lag_entries", "Committed log entries that this replica has yet to apply.", "data_group")
 	descMissing         = newDesc("replica_missing_bytes", "Segment bytes that this replica has yet to fetch.", "data_group")
+	descClockOffset     = newDesc("clock_offset_seconds", "Seconds by which this node's system clock is ahead of the cluster's time.")
+	descClockAgreed     = newDesc("clock_agreed", "1 if a majority of the nodes' clocks agrees. Otherwise expiry and retention wait.")
 	descMismatches      = newDesc("cluster_settings_mismatches", "Settings in which this node disagrees with the cluster.")
 	descVersion         = newDesc("cluster_version", "The cluster version, as this node has applied it.")
 	descSupported       = newDesc("cluster_version_supported", "The highest cluster version that this node's program supports.")
@@ -57,7 +59,7 @@ func (c replicaCollector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{descMembers, descRelayed, descLeaving, descQuorum, descLagging, descLag, descMissing,
 		descLoad, descStored, descRebalancing, descPaused, descLeads, descTerm, descCommitAt, descApplied, descLogBytes, descVoters,
 		descFullyReplicated, descPulled, descPulledB, descRebased, descLapses, descExpiry, descAlarm, descRaised, descDiskFree,
-		descVersion, descSupported, descMismatches, descSyncs, descSyncTime, descWALBytes, descWALFiles, descDiscards} {
+		descVersion, descSupported, descMismatches, descClockOffset, descClockAgreed, descSyncs, descSyncTime, descWALBytes, descWALFiles, descDiscards} {
 		ch <- d
 	}
 	for _, d := range tierDescs {
@@ -90,6 +92,9 @@ func (c replicaCollector) Collect(ch chan<- prometheus.Metric) {
 	gauge(descVersion, float64(n.ClusterVersion()))
 	gauge(descSupported, float64(version.Latest))
 	if n.Cluster != nil {
+		offset, agreed := n.Cluster.ClockOffset()
+		gauge(descClockOffset, offset.Seconds())
+		gauge(descClockAgreed, flag(agreed))
 		gauge(descMismatches, float64(len(n.Cluster.Mismatches())))
 		if until, ok := n.Cluster.CertificateExpiry(); ok {
 			gauge(descExpiry, float64(until.Unix()))

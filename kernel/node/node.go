@@ -46,7 +46,7 @@ type Config struct {
 	MemoryBytes int64 // limit of the memory alarm; 0 disables it
 	// Accounts holds the memory of the tenants. It may be nil.
 	Accounts *account.Ledger
-	Now      func() time.Time // nil means kernel.Now
+	Now      func() time.Time // replaces the system clock; may be nil
 	// ObjectStore is the cluster's bucket; nil means none.
 	ObjectStore objectstore.Store
 	Tier        TierSettings // needs ObjectStore
@@ -104,7 +104,8 @@ type Cluster struct {
 	Instance string
 	// Zone names the node's failure domain; it may be empty.
 	Zone string
-	// Defaulted and Compared are those of cluster.Config.
+	// OnClock, Defaulted and Compared are those of cluster.Config.
+	OnClock   func(kernel.ClusterTime)
 	Defaulted []string
 	Compared  map[string]string
 

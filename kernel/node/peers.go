@@ -127,7 +127,7 @@ func (n *Node) openCluster(ctx context.Context, fsys vfs.FS, dir string) error {
 			DataGroups: c.DataGroups, ReplicationFactor: c.ReplicationFactor, ReplaceAfter: c.ReplaceAfter, Heartbeat: c.Heartbeat, NodeTimeout: c.NodeTimeout,
 		},
 		Defaulted: c.Defaulted, Compared: c.Compared, Zone: c.Zone,
-		Leaders: &n.leaders, Secret: f.Secret, Version: n.cfg.Version, Starting: n.cfg.Starting, Low: n.lowOnDisk, VolatileLow: n.volatileLow, Slow: n.SlowDisk, Clock: kernel.Millis, OnClock: n.followClock, OnRefused: n.onRejected, Logger: n.log,
+		Leaders: &n.leaders, Secret: f.Secret, Version: n.cfg.Version, Starting: n.cfg.Starting, Low: n.lowOnDisk, VolatileLow: n.volatileLow, Slow: n.SlowDisk, OnClock: c.OnClock, OnRefused: n.onRejected, Logger: n.log,
 	})
 	if err != nil {
 		return fmt.Errorf("%w: %w", datadir.ErrCluster, err)
@@ -172,17 +172,6 @@ func (n *Node) Refused() error {
 
 // onRejected stops a node that the cluster has rejected.
 func (n *Node) onRejected(r *cluster.Refusal) { n.Fail(r) }
-
-// followClock keeps the clock in step with the catalog leader's. It never sets back the
-// clock of a node that leads a data group, whose timers depend on it.
-func (n *Node) followClock(raftID string, ms int64) {
-	if leader, _ := n.Leader(metasvc.CatalogGroup); leader != raftID {
-		return
-	}
-	if ms > kernel.Millis() || !slices.ContainsFunc(n.Replicas(), func(r Replica) bool { return r.Store.Raft().Leadership().Leader }) {
-		kernel.Follow(ms)
-	}
-}
 
 // attach registers this node's replicas with the cluster.
 func (n *Node) attach(groups []cluster.Replica) {

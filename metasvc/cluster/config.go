@@ -7,6 +7,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/version"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
@@ -67,10 +68,9 @@ type Config struct {
 	// Starting reports whether the process has not been ready for clients yet. It must not block, and
 	// may be nil.
 	Starting func() bool
-	// Clock returns this node's time in milliseconds. OnClock receives each peer's time
-	// about once a second. Both may be nil.
-	Clock   func() int64
-	OnClock func(raftID string, ms int64)
+	// OnClock receives the cluster's time after each comparison of the clocks, first during Open. It
+	// must not block or call the Manager, and may be nil.
+	OnClock func(kernel.ClusterTime)
 	// OnRefused is called once when the cluster rejects this node: it was removed, or its
 	// data directory is not the expected one. It must return quickly and must not call
 	// Close. It may be nil.

@@ -393,6 +393,7 @@ func (mgr *Manager) resolve(raftID string) (string, error) {
 func (mgr *Manager) exchange(ctx context.Context, raftID, address string) error {
 	ctx, cancel := context.WithTimeout(ctx, heartbeatTimeout)
 	defer cancel()
+	asked := time.Now()
 	reply, who, err := call(ctx, mgr, raftID, address, clusterpb.NodeClient.Heartbeat, mgr.info())
 	if err != nil {
 		return err
@@ -401,11 +402,12 @@ func (mgr *Manager) exchange(ctx context.Context, raftID, address string) error 
 		return decodeRefusal(reply.Refused, who.Raft)
 	}
 	mgr.peers.note(who.Raft, func(one *peerStatus) { one.answered = time.Now() })
-	return mgr.recordInfo(who, reply.Info)
+	return mgr.recordInfo(who, reply.Info, asked)
 }
 
-// recordInfo processes the status that a peer has reported.
-func (mgr *Manager) recordInfo(who Identity, info *Info) error {
+// recordInfo processes the status that a peer has reported. asked is when this node asked for it, or
+// zero if the peer sent it unasked.
+func (mgr *Manager) recordInfo(who Identity, info *Info, asked time.Time) error {
 	if info.GetRaft() != who.Raft || info.Boot != who.Boot {
 		return errors.New("cluster: status heartbeat does not match the peer's identity")
 	}
@@ -421,6 +423,10 @@ func (mgr *Manager) recordInfo(who Identity, info *Info) error {
 		refused = mgr.rollback.check(info)
 	}
 
+	if refused == nil {
+		mgr.recordClock(info, asked) // before the peer may replicate, and thus before this node may lead it
+	}
+
 	newest := mgr.peers.recordInfo(info, ready && refused == nil, refused)
 	if refused != nil {
 		return refused
@@ -432,9 +438,6 @@ func (mgr *Manager) recordInfo(who Identity, info *Info) error {
 	mgr.cfg.Leaders.report(info.Raft, currentReplicas(info, mgr.mux.Epochs()))
 	if info.Joining || !mgr.joinDone() { // other changes can wait for the next tick
 		mgr.wakeReconciler()
-	}
-	if info.Clock != 0 && mgr.cfg.OnClock != nil {
-		mgr.cfg.OnClock(info.Raft, info.Clock)
 	}
 	return nil
 }
@@ -455,9 +458,7 @@ func (mgr *Manager) info() *Info {
 	info.MinClusterVersion, info.MaxClusterVersion = self.Versions.Min, self.Versions.Max
 	info.Epochs = mgr.mux.Epochs()
 	mgr.settings.describe(info)
-	if mgr.cfg.Clock != nil {
-		info.Clock = mgr.cfg.Clock()
-	}
+	info.Clock = time.Now().UnixMilli()
 
 	r := mgr.replicas.Load()
 	if r == nil {

@@ -39,6 +39,7 @@ type Manager struct {
 	peerCache *peerCache
 	settings  *nodeSettings
 	brokers   *brokerConns
+	clocks    clocks
 	balancer  balancer
 	throttle  *rate.Limiter // see balanceRate
 	meter     atomic.Pointer[Meter]
@@ -81,6 +82,8 @@ func Open(cfg Config) (*Manager, error) {
 	if err != nil {
 		return nil, errors.Join(err, cfg.Listener.Close())
 	}
+
+	n.compareClocks()
 
 	l := cfg.Listener
 	enableUserTimeout(l)

@@ -99,6 +99,7 @@ func (mgr *Manager) heartbeatLoop() {
 
 	var rounds sync.Map // Raft ID to *atomic.Int32: exchanges requested and not finished
 	for begun := time.Now(); ; {
+		mgr.compareClocks()
 		for _, p := range mgr.others() {
 			entry, _ := rounds.LoadOrStore(p.Raft, new(atomic.Int32))
 			if due := entry.(*atomic.Int32); due.Add(1) == 1 {
@@ -207,7 +208,7 @@ func (s service) Heartbeat(ctx context.Context, info *Info) (*clusterpb.Heartbea
 	}
 	// Since its hello, the peer may have been removed or the cluster version raised.
 	if err = cmp.Or(s.checkMembership(from), checkVersions(s.Self(), from)); err == nil {
-		err = s.recordInfo(from, info)
+		err = s.recordInfo(from, info, time.Time{})
 	}
 	if err != nil {
 		return &clusterpb.HeartbeatReply{Refused: encodeRefusal(err)}, nil

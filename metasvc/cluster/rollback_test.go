@@ -11,7 +11,8 @@ import (
 // acknowledgements is not mistaken for a rollback. Only a process that has not been
 // checked yet can have a rolled-back directory.
 func TestDelayedStatusIsNotRollback(t *testing.T) {
-	n := &Manager{cfg: Config{Leaders: new(Leaders)}, peers: newPeerTable(), mux: new(transport.Mux)}
+	n := &Manager{cfg: Config{Leaders: new(Leaders)}, peers: newPeerTable(), mux: new(transport.Mux), peerCache: new(peerCache)}
+	n.self.Store(&Identity{Node: "1", Raft: "1-a"})
 	n.rollback = newRollbackDetector(n)
 	n.replicas.Store(&Replicas{})
 	who := Identity{Node: "2", Raft: "2-a", Boot: 7}
@@ -19,14 +20,14 @@ func TestDelayedStatusIsNotRollback(t *testing.T) {
 		t.Fatal(err)
 	}
 	info := &Info{Node: "2", Raft: "2-a", Boot: 7, Attached: true, Groups: []*GroupInfo{{Group: 1, Term: 4, Last: 10}}}
-	if err := n.recordInfo(who, info); err != nil {
+	if err := n.recordInfo(who, info, time.Time{}); err != nil {
 		t.Fatal(err)
 	}
 	if !n.peers.get("2-a").checked {
 		t.Fatal("the peer was not checked for rollback")
 	}
 	n.rollback.Acknowledged(1, "2-a", 5, 11, true)
-	if err := n.recordInfo(who, info); err != nil {
+	if err := n.recordInfo(who, info, time.Time{}); err != nil {
 		t.Errorf("a delayed status was treated as a rollback: %v", err)
 	}
 }

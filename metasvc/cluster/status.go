@@ -38,6 +38,8 @@ func (mgr *Manager) status(since time.Time) kernel.ClusterStatus {
 	}
 
 	v := mgr.viewSince(since)
+	clocks := mgr.clocks.comparison()
+	out.ClocksDisagree = clocks.disagree
 	groups := v.groups()
 	for _, d := range groups {
 		out.Groups = append(out.Groups, v.describeGroup(d))
@@ -45,6 +47,7 @@ func (mgr *Manager) status(since time.Time) kernel.ClusterStatus {
 
 	for _, c := range v.nodes {
 		one := v.describe(c, groups)
+		one.ClockOffset = clocks.offsets[c.Raft]
 		one.Mismatches = v.mismatches(c.Raft, mgr.settings.effective(v.state))
 		if mgr.peers.get(c.Raft).refused != nil {
 			one.State = kernel.NodeRefused

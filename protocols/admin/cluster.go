@@ -180,6 +180,8 @@ type clusterInfo struct {
 	Groups  []clusterGroupInfo `json:"groups"`
 
 	Rebalance rebalanceInfo `json:"rebalance"`
+
+	ClockProblems []string `json:"clock_problems,omitempty"`
 }
 
 type clusterNodeInfo struct {
@@ -198,7 +200,8 @@ type clusterNodeInfo struct {
 	Load      loadInfo             `json:"load"` // of the groups that it leads
 	Stored    int64                `json:"stored_bytes"`
 
-	Mismatches []string `json:"settings_mismatches,omitempty"`
+	Mismatches  []string `json:"settings_mismatches,omitempty"`
+	ClockOffset int64    `json:"clock_offset_ms"`
 }
 
 // removalInfo is the progress of a node's removal; see kernel.NodeRemoval.
@@ -248,10 +251,11 @@ func clusterStatus(c *call) error {
 	s := c.s.cluster.Status()
 	out := clusterInfo{Cluster: s.Cluster, Node: s.Node, Refused: s.Refused, Version: c.clusterVersion(), Nodes: []clusterNodeInfo{}, Groups: []clusterGroupInfo{}}
 	out.Rebalance = newRebalanceInfo(s.Rebalancing)
+	out.ClockProblems = s.ClockProblems()
 
 	for _, n := range s.Nodes {
 		info := clusterNodeInfo{Name: n.Name, State: n.State, Address: n.Address, Draining: n.Draining, Low: n.Low, Slow: n.Slow, Version: n.Version,
-			Zone: n.Zone, Mismatches: n.Mismatches, Listeners: n.Listeners, Leads: []uint32{}, Replicas: []clusterReplicaInfo{}, Removal: newRemovalInfo(n.Removal),
+			Zone: n.Zone, Mismatches: n.Mismatches, ClockOffset: n.ClockOffset.Milliseconds(), Listeners: n.Listeners, Leads: []uint32{}, Replicas: []clusterReplicaInfo{}, Removal: newRemovalInfo(n.Removal),
 			Load: newLoadInfo(n.Led), Stored: int64(n.Stored[kernel.LoadBytes])}
 		for _, r := range n.Replicas {
 			info.Replicas = append(info.Replicas, clusterReplicaInfo{r.Group, r.Leads, r.Votes, r.FullyReplicated, r.Behind, r.Applied, r.Lag, r.MissingBytes})

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 	"unicode/utf8"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session/sessionpb"
@@ -245,7 +245,7 @@ func (p *metricsPage) addConsumerGroup(c *call, g *kafkaGroupDetails) {
 		if progress.Lag == 0 {
 			p.add(metricLagAge, 0, labels)
 		} else if b, err := c.s.status.Backlog(c.r.Context(), o.topic.Topic, o.partition, progress.End-progress.Lag); err == nil {
-			now := time.Now().UnixMilli()
+			now := kernel.Millis()
 			p.add(metricLagAge, float64(max(now-cmp.Or(b.Oldest, now), 0))/1000, labels)
 		}
 	}

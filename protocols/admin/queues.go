@@ -74,7 +74,7 @@ func newBacklog(q *status.ShareGroup) (b backlog) {
 		b.PersistentBytes = b.Bytes
 	}
 	if measured.Oldest > 0 {
-		b.Head, b.OldestAge = new(measured.Oldest/1000), max(time.Now().UnixMilli()-measured.Oldest, 0)
+		b.Head, b.OldestAge = new(measured.Oldest/1000), max(kernel.Millis()-measured.Oldest, 0)
 	}
 	return b
 }

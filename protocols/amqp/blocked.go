@@ -186,7 +186,7 @@ func (c *conn) holdsDeliveries() bool {
 // raised again or a rate is reached. An error closes the connection.
 func (c *conn) publishHeld() error {
 	b := &c.blocked
-	c.rec.Now = time.Now().UnixMilli()
+	c.rec.Now = kernel.Millis()
 	for len(b.list) > 0 && !c.closing.Load() {
 		if c.blocked.client.alarms.Alarms().Any() {
 			break

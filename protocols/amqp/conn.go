@@ -240,7 +240,7 @@ func (c *conn) read(b []byte) (int, error) {
 		}
 	}
 	n, err := c.nc.Read(b)
-	c.rec.Now = time.Now().UnixMilli() // once per read: reading the clock costs as much as routing a message
+	c.rec.Now = kernel.Millis() // once per read: reading the clock costs as much as routing a message
 	return n, err
 }
 

@@ -74,7 +74,7 @@ func (c *conn) sleep(d time.Duration) bool {
 	case <-time.After(d):
 	case <-c.blocked.wake:
 	}
-	c.rec.Now = time.Now().UnixMilli()
+	c.rec.Now = kernel.Millis()
 	return !c.closing.Load() && !c.writeFailed.Load()
 }
 

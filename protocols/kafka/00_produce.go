@@ -169,7 +169,7 @@ func (call *produceCall) prepareBatch(version int16, config kernel.TopicConfig, 
 		return code, err
 	}
 
-	now := time.Now().UnixMilli()
+	now := kernel.Millis()
 	if rules := newRecordRules(config, now); !rules.allow(sum) {
 		return call.refuseRecords(&rules, sum, batch, rp)
 	}

@@ -173,7 +173,7 @@ func (g groupConfig) duration(name string) time.Duration {
 
 // spec returns the settings for opening the group on a topic.
 func (g groupConfig) spec(group string, topic kernel.TopicID) topology.ShareGroupSpec {
-	start, _ := parseOffsetReset(g.value(configOffsetReset), time.Now().UnixMilli())
+	start, _ := parseOffsetReset(g.value(configOffsetReset), kernel.Millis())
 	return topology.ShareGroupSpec{Group: group, Topic: topic, Start: start, MaxDeliveries: g.number(configDeliveryLimit), Arguments: g.arguments()}
 }
 

@@ -14,8 +14,8 @@ import (
 // expiry. A message must be delivered and resent with its remaining time, and must not
 // expire.
 func TestExpiryUsesProcessClock(t *testing.T) {
-	kernel.Follow(time.Now().Add(-time.Hour).UnixMilli())
-	t.Cleanup(func() { kernel.Follow(time.Now().UnixMilli()) })
+	kernel.SetClusterTime(kernel.ClusterTime{Time: time.Now().Add(-time.Hour), At: time.Now()})
+	t.Cleanup(func() { kernel.SetClusterTime(kernel.ClusterTime{}) })
 	r := newRig(t, Limits{})
 	p := r.durable("a", 10)
 	p.subscribe(wire.Filter{Name: "t", QoS: 2})

@@ -264,7 +264,9 @@ func (m *message) setTopic(addr []byte, fallback string) {
 }
 
 // expired reports whether the message may not be delivered any more.
-func (m *message) expired(now int64) bool { return m.expires != 0 && m.expires <= now }
+func (m *message) expired(now int64) bool {
+	return m.expires != 0 && m.expires <= kernel.ExpiryTime(now)
+}
 
 // patchExpiry writes the remaining Message Expiry Interval in seconds, at least 1.
 func patchExpiry(at []byte, expires, now int64) {

@@ -374,7 +374,7 @@ func (s *sender) sendQueued(p *queued, now int64) {
 	switch {
 	case p.subscriber.ended():
 		s.discardUnsent(p.subscriber)
-	case p.expires != 0 && p.expires <= now:
+	case p.expires != 0 && p.expires <= kernel.ExpiryTime(now):
 		s.discard(kernel.DiscardExpired, p.subscriber.topic)
 		s.settleOnWrite(p.subscriber, p.partition, p.offset)
 	default:

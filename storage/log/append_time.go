@@ -18,17 +18,18 @@ type AppendBoundary struct {
 	Next int64
 }
 
-// AppendBoundary finds the first record that was appended at or after time (ms), or the end
-// of the partition. Record timestamps play no part. It reads index pages only if the boundary
-// is inside a run.
+// AppendBoundary finds the first record in the offsets [from, to) that was appended at or after
+// time (ms), or else the end of that range or of the partition. The append times in the range must
+// not decrease, and its limits must not be inside a batch. Record timestamps play no part. It reads
+// index pages only if the boundary is inside a run.
 //
 // With ErrMissing or a *CorruptionError, the boundary is still valid but may be too low.
 // With Options.SoleReplica these are not reported, because a retry would not help.
-func (p *Partition) AppendBoundary(time int64) (AppendBoundary, error) {
+func (p *Partition) AppendBoundary(time, from, to int64) (AppendBoundary, error) {
 	for try := 1; ; try++ {
 		w := walker{p: p, snapshot: p.snapshot()}
-		b, err := w.appendBoundary(time)
-		b.Offset = max(b.Offset, w.start)
+		b, err := w.appendBoundary(boundarySearch{time, from, to})
+		b.Offset = max(b.Offset, from, w.start)
 		if err == nil || (errors.Is(err, ErrCorrupt) && p.SoleReplica()) {
 			return b, nil
 		}
@@ -38,13 +39,21 @@ func (p *Partition) AppendBoundary(time int64) (AppendBoundary, error) {
 	}
 }
 
-func (w *walker) appendBoundary(time int64) (AppendBoundary, error) {
-	b := AppendBoundary{Next: time}
+// boundarySearch holds the arguments of Partition.AppendBoundary.
+type boundarySearch struct{ time, from, to int64 }
+
+// reached reports whether the batch with an offset and an append time is at or beyond the boundary.
+func (s boundarySearch) reached(offset, appended int64) bool {
+	return offset >= s.to || (offset >= s.from && appended >= s.time)
+}
+
+func (w *walker) appendBoundary(s boundarySearch) (AppendBoundary, error) {
+	b := AppendBoundary{Next: s.time}
 	if w.dropped {
 		return b, ErrDropped
 	}
 
-	if i := sort.Search(len(w.head), func(i int) bool { return w.head[i].body.time >= time }); i > 0 {
+	if i := sort.Search(len(w.head), func(i int) bool { return s.reached(w.head[i].base, w.head[i].body.time) }); i > 0 {
 		b.Offset = w.head[i-1].last() + 1
 		if i < len(w.head) {
 			b.Next = w.head[i].body.time
@@ -52,13 +61,13 @@ func (w *walker) appendBoundary(time int64) (AppendBoundary, error) {
 		return b, nil
 	}
 
-	w.run = sort.Search(len(w.runs), func(i int) bool { return w.runs[i].LastAppended >= time })
+	w.run = sort.Search(len(w.runs), func(i int) bool { return s.reached(w.runs[i].End-1, w.runs[i].LastAppended) })
 	if w.run > 0 {
 		b.Offset = w.runs[w.run-1].End
 	}
 	switch {
-	case !w.inHead() && w.runs[w.run].FirstAppended < time:
-		return w.searchRun(b, time)
+	case !w.inHead() && !s.reached(w.runs[w.run].Base, w.runs[w.run].FirstAppended):
+		return w.searchRun(b, s)
 	case w.absent: // a missing run may lie at the boundary
 		return b, w.seek(max(b.Offset, w.start))
 	case !w.inHead():
@@ -69,10 +78,13 @@ func (w *walker) appendBoundary(time int64) (AppendBoundary, error) {
 	return b, nil
 }
 
-// searchRun raises b to the boundary inside the current run, whose first batch was appended
-// before time. Corrupt pages matter only if they may hold the boundary.
-func (w *walker) searchRun(b AppendBoundary, time int64) (AppendBoundary, error) {
-	page, err := w.searchPages(func(page []byte) bool { return segment.PageAppended(page, 0) < time })
+// searchRun raises b to the boundary inside the current run, whose first batch is below
+// it. Corrupt pages matter only if they may hold the boundary.
+func (w *walker) searchRun(b AppendBoundary, s boundarySearch) (AppendBoundary, error) {
+	reached := func(page []byte, i int) bool {
+		return s.reached(segment.PageBase(page, i), segment.PageAppended(page, i))
+	}
+	page, err := w.searchPages(func(page []byte) bool { return !reached(page, 0) })
 	if err != nil {
 		return b, err
 	}
@@ -80,7 +92,7 @@ func (w *walker) searchRun(b AppendBoundary, time int64) (AppendBoundary, error)
 		return b, err
 	}
 
-	i := sort.Search(segment.PageLen(w.buf), func(i int) bool { return segment.PageAppended(w.buf, i) >= time })
+	i := sort.Search(segment.PageLen(w.buf), func(i int) bool { return reached(w.buf, i) })
 	if err := w.setEntry(max(i-1, 0)); err != nil {
 		return b, err
 	}

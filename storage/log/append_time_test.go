@@ -2,6 +2,7 @@ package log
 
 import (
 	"errors"
+	"math"
 	"testing"
 
 	"github.com/trivium-mq/trivium/storage/record"
@@ -45,7 +46,7 @@ func TestAppendBoundary(t *testing.T) {
 			if young < len(times) {
 				want.Next = times[young]
 			}
-			if got, err := p.AppendBoundary(time); err != nil || got != want {
+			if got, err := p.AppendBoundary(time, 0, math.MaxInt64); err != nil || got != want {
 				t.Fatalf("%s: AppendBoundary(%d) = %+v, %v; want %+v", when, time, got, err, want)
 			}
 		}

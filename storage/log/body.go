@@ -37,7 +37,7 @@ type Body struct {
 
 // NewBody returns the body of the entry at index. data is the entry's whole payload, as
 // Source returns it; it is retained and must not change. time is when its batches count as
-// appended, in Unix milliseconds, and must not be lower than that of an earlier entry.
+// appended, in Unix milliseconds. It decreases only if the clock was set back.
 func (l *Log) NewBody(index uint64, time int64, data []byte) *Body {
 	b := &Body{log: l, index: index, size: len(data), time: time, last: -1}
 	if l.source == nil {

@@ -74,7 +74,7 @@ type Entry struct {
 	Length    int32 // bytes
 	LastDelta int32 // last offset minus Base
 	MaxTime   int64 // highest record timestamp, ms
-	Appended  int64 // when the batch was appended, ms; never decreases within a partition
+	Appended  int64 // when the batch was appended, ms; decreases only if the clock was set back
 	Shared    bool  // several runs may refer to the batch
 	// LogAppendTime means that MaxTime is the timestamp of every record in this run, whatever
 	// the stored batch says. Other runs that share the batch may keep its timestamps.

@@ -20,6 +20,8 @@ type clusterInfo struct {
 	Nodes                  []nodeInfo
 	Groups                 []raftGroupInfo
 	Rebalance              rebalanceInfo
+
+	ClockProblems []string `json:"clock_problems"`
 }
 
 // raftGroupInfo is one Raft group of a clusterInfo.
@@ -154,6 +156,9 @@ func (a *app) printCluster(raw json.RawMessage) error {
 		fmt.Fprintf(a.out, "node %s is no longer a member: %s\n", cell(info.Node), cell(info.Refused))
 	}
 
+	for _, text := range info.ClockProblems {
+		fmt.Fprintln(a.out, cell(text))
+	}
 	for _, n := range info.Nodes {
 		for _, text := range n.Mismatches {
 			fmt.Fprintf(a.out, "settings mismatch on node %s: %s\n", cell(n.Name), cell(text))

@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	"github.com/trivium-mq/trivium/cmd/trivium/config"
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/node"
 	"github.com/trivium-mq/trivium/protocols/kafka"
 )
@@ -16,6 +17,7 @@ func (p *process) cluster(loaded *config.Loaded) node.Cluster {
 	return node.Cluster{
 		Listen: string(c.Listen), Advertise: c.Advertise, Join: c.Join, TLS: c.Certificates(), Listeners: p.advertisedListeners(), Heartbeat: c.Heartbeat,
 		Rejoin: c.Rejoin == "auto", Instance: c.Instance, MultiNode: loaded.MultiNode(), Zone: p.config.Node.Zone, Defaulted: loaded.Defaulted(), Compared: loaded.Compared(),
+		OnClock:    kernel.SetClusterTime,
 		DataGroups: c.DataGroups, ReplicationFactor: c.ReplicationFactor, ReplaceAfter: c.ReplaceAfter, NodeTimeout: c.NodeTimeout,
 	}
 }

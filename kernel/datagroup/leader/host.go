@@ -38,7 +38,7 @@ type Config struct {
 	Commit   func(context.Context, ...catalog.Op) error
 	Discards *kernel.Discards
 	Logger   zerolog.Logger
-	Now      func() time.Time // nil means kernel.Now
+	Now      func() time.Time // the system clock, without corrections; nil means time.Now
 	// RejoinWait is how long an auto-delete queue waits for consumers that lost their leader or
 	// their connection to it. 0 means 10 s.
 	RejoinWait time.Duration
@@ -86,7 +86,7 @@ type Host struct {
 // NewHost returns a host without leaders.
 func NewHost(cfg Config) *Host {
 	if cfg.Now == nil {
-		cfg.Now = kernel.Now
+		cfg.Now = time.Now
 	}
 	if cfg.RejoinWait <= 0 {
 		cfg.RejoinWait = 10 * time.Second

@@ -175,9 +175,9 @@ func (l *Leader) deadline(g *shareGroup) (at time.Time, why Reason) {
 	switch {
 	case topic.ExpiresAt.IsZero() || !g.addr.IsOwn():
 	case g.used:
-		consider(later(topic.ExpiresAt, recheck), Provisional)
+		consider(later(l.localTime(topic.ExpiresAt), recheck), Provisional)
 	default:
-		consider(topic.ExpiresAt, Provisional)
+		consider(l.localTime(topic.ExpiresAt), Provisional)
 	}
 
 	if why == Unused && !g.consumed {
@@ -194,10 +194,21 @@ const restoreGrace = 24 * time.Hour
 func (l *Leader) keptAfterRestore(g *shareGroup) (until time.Time) {
 	for _, r := range l.host.cfg.View.State().Restores() {
 		if g.created <= r.Revision {
-			until = time.UnixMilli(r.Restored).Add(restoreGrace)
+			until = l.localTime(time.UnixMilli(r.Restored).Add(restoreGrace))
 		}
 	}
 	return until
+}
+
+// localTime converts a stored deadline to the host's clock. It stays in the future while the cluster's
+// clocks disagree.
+func (l *Leader) localTime(deadline time.Time) time.Time {
+	now := l.host.cfg.Now()
+	left := deadline.Sub(kernel.Corrected(now).Round(0))
+	if !kernel.ClockAgreed() {
+		left = max(left, retryWait)
+	}
+	return now.Add(left)
 }
 
 func later(a, b time.Time) time.Time {

@@ -13,6 +13,8 @@ const forgetInterval = 5 * time.Second
 // forgetProducers removes idle producers until the term ends.
 func (l *Leader) forgetProducers() {
 	for kernel.Sleep(l.ctx, forgetInterval) {
-		_ = l.store.ForgetProducers(l.ctx, l.host.cfg.Now()) // they are still due at the next check
+		if kernel.ClockAgreed() {
+			_ = l.store.ForgetProducers(l.ctx, kernel.Corrected(l.host.cfg.Now())) // they are still due at the next check
+		}
 	}
 }

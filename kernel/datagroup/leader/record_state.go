@@ -1,8 +1,6 @@
 package leader
 
 import (
-	"time"
-
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/sharegroup"
@@ -23,7 +21,7 @@ type RecordState struct {
 // RecordStates returns the states of each offset of a partition: that in a share group, and those for
 // up to maxReplays of its stream and replay consumers. It waits for the store's shard once.
 func (l *Leader) RecordStates(id store.ShareGroupID, partition int32, offsets []int64, maxReplays int) [][]RecordState {
-	details := l.store.Details(id, partition, offsets, time.Now().UnixMilli())
+	details := l.store.Details(id, partition, offsets, kernel.Millis())
 	holders := make(map[*store.Consumer]*consumer)
 	for _, d := range details {
 		holders[d.Consumer] = nil

@@ -45,7 +45,7 @@ func (s service) WriteMarkers(ctx context.Context, req *datagrouppb.WriteMarkers
 
 	marker := record.Marker{
 		ProducerID: req.ProducerId, ProducerEpoch: int16(req.ProducerEpoch), Commit: req.Commit,
-		CoordinatorEpoch: req.CoordinatorEpoch, Timestamp: l.host.cfg.Now().UnixMilli(),
+		CoordinatorEpoch: req.CoordinatorEpoch, Timestamp: kernel.Corrected(l.host.cfg.Now()).UnixMilli(),
 	}
 	if err := l.store.WriteMarkers(ctx, targets, marker, req.Number); err != nil || !req.Commit {
 		return empty(err)

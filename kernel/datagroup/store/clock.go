@@ -1,43 +1,43 @@
 package store
 
 import (
-	"sync/atomic"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
 )
 
-// clock provides wall and monotonic time. Neither follows changes of the system clock,
-// because TTLs depend on them.
+// clock provides wall and monotonic time.
 type clock struct {
 	now   func() time.Time
 	start time.Time
-	ahead *atomic.Int64 // wall offset in ms; nil uses the process clock
+	step  func() time.Duration // see Config.ClockStep; may be nil
 }
 
-func newClock(now func() time.Time) clock {
+func newClock(now func() time.Time, step func() time.Duration) clock {
 	if now == nil {
-		return clock{now: time.Now, start: time.Now()}
+		now = time.Now
 	}
-	return clock{now: now, start: now(), ahead: new(atomic.Int64)}
+	return clock{now: now, start: now(), step: step}
 }
 
-// wall is milliseconds since 1970.
+// wall is milliseconds since 1970, as kernel.Millis.
 func (c clock) wall() int64 {
-	if c.ahead == nil {
-		return kernel.Millis()
+	now := kernel.Corrected(c.now())
+	if c.step != nil {
+		now = now.Add(c.step())
 	}
-	return c.start.Add(c.now().Sub(c.start)).UnixMilli() + c.ahead.Load()
-}
-
-// notBefore advances wall to ms, a time already seen in the log.
-func (c clock) notBefore(ms int64) {
-	if c.ahead == nil {
-		kernel.NotBefore(ms)
-	} else if late := ms - c.wall(); late > 0 {
-		c.ahead.Add(late)
-	}
+	return now.UnixMilli()
 }
 
 // mono is nanoseconds since the clock was made.
 func (c clock) mono() int64 { return int64(c.now().Sub(c.start)) }
+
+// logClockStep proposes an entry if this replica leads and its clock is behind the log. An idle group
+// would otherwise not learn of the step.
+func (rep *Replica) logClockStep() {
+	term := rep.leading.Load()
+	if term != 0 && rep.clock.wall() < rep.fsm.Time()-kernel.ClockTolerance.Milliseconds() {
+		_, _ = rep.prop.commandIn(term, fsm.BarrierCommand()) // the next tick repeats it
+	}
+}

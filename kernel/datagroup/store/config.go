@@ -45,6 +45,8 @@ type Config struct {
 	Shards int // goroutines for windows and dispatch; 0 = number of CPUs
 	Logger zerolog.Logger
 	Now    func() time.Time // nil = time.Now
+	// ClockStep returns what tests add to the wall time of Now, but not to the monotonic time. It may be nil.
+	ClockStep func() time.Duration
 	// Boot identifies this process's log entries; 0 picks a random number.
 	Boot   uint64
 	Limits Limits

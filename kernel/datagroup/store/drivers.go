@@ -241,6 +241,7 @@ func (d *drivers) stop(rep *Replica) {
 // tick is called once a second.
 func (rep *Replica) tick() {
 	rep.prop.tick()
+	rep.logClockStep()
 	rep.checkMembership()
 	rep.disk.check()
 	if rep.snapshots != nil {

@@ -112,6 +112,10 @@ func (c *compactor) needsFlush(p fsm.CompactedPartition) bool {
 
 // compact proposes the partition's next step and reports whether one was due.
 func (c *compactor) compact(ctx context.Context, p *partition, settings kernel.Compaction) bool {
+	if !kernel.ClockAgreed() { // tombstones and the lags depend on the time
+		return false
+	}
+
 	g, now := c.g, c.g.clock.wall()
 	policy := log.CompactionPolicy{
 		Limit: math.MaxInt64, DirtyRatio: settings.DirtyRatio, Overdue: now - settings.MaxLag.Milliseconds(),
@@ -128,7 +132,7 @@ func (c *compactor) compact(ctx context.Context, p *partition, settings kernel.C
 			return false // readers and the scrubber report unreadable records
 		}
 		// A timestamp in the future must not stop compaction. An error only lowers the boundary.
-		appended, _ := p.Log.AppendBoundary(young)
+		appended, _ := g.arrivals.boundary(&p.Partition, young)
 		policy.Limit = max(stamped, appended.Offset)
 	}
 

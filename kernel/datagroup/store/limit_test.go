@@ -423,28 +423,3 @@ func TestLimitsSurviveRestart(t *testing.T) {
 	c.Leave()
 	n.close(g)
 }
-
-// TestClockSteps checks that the group's clock advances with monotonic time and never
-// falls behind the log, so wall-clock steps do not affect expiry.
-func TestClockSteps(t *testing.T) {
-	now := time.Now()
-	stepped := now.Add(time.Hour) // keeps the monotonic reading of now plus an hour
-	c := newClock(func() time.Time { return now })
-	before := c.wall()
-	// A wall-clock step does not change the monotonic reading that Sub uses.
-	if d := now.Round(0).Sub(now); d != 0 {
-		t.Fatalf("stripping the monotonic reading moved the time by %v, want 0", d)
-	}
-	now = now.Add(time.Second)
-	if d := c.wall() - before; d != 1000 {
-		t.Errorf("clock advanced by %d ms, want 1000", d)
-	}
-	c.notBefore(stepped.UnixMilli())
-	if c.wall() != stepped.UnixMilli() {
-		t.Error("notBefore did not advance the clock to the log's time")
-	}
-	now = now.Add(time.Second)
-	if c.wall() != stepped.UnixMilli()+1000 {
-		t.Error("clock did not advance by 1s after notBefore")
-	}
-}

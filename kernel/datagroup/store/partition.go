@@ -159,7 +159,7 @@ func (p *Partition) Offset(to kernel.Position) (int64, error) {
 	case kernel.AtArrival:
 		var b log.AppendBoundary
 		err := awaitLoaded(func() (err error) {
-			b, err = p.p.Log.AppendBoundary(to.Value)
+			b, err = p.p.topic.shard.arrivals.boundary(&p.p.Partition, to.Value)
 			return err
 		})
 		return min(b.Offset, end), p.translate(err)

@@ -49,7 +49,7 @@ func (p *Partition) AppendTime(offset int64) (time int64, err error) {
 // or the end of the partition. It waits for records in the object store.
 func (p *Partition) AppendedSince(time int64) (offset int64, err error) {
 	err = awaitLoaded(func() error {
-		b, err := p.p.Log.AppendBoundary(time)
+		b, err := p.p.topic.shard.arrivals.boundary(&p.p.Partition, time)
 		offset = b.Offset
 		return err
 	})

@@ -23,6 +23,7 @@ type Replica struct {
 	cfg      Config
 	limits   Limits
 	clock    clock
+	arrivals arrivals
 	volatile bool
 
 	metrics     Metrics
@@ -66,8 +67,9 @@ func newReplica(cfg Config) *Replica {
 		cfg.Boot = randomBoot()
 	}
 
-	rep := &Replica{cfg: cfg, limits: cfg.Limits.withDefaults(), clock: newClock(cfg.Now), deadLetters: newDeadLetterWorker(cfg.OnDeadLetters)}
+	rep := &Replica{cfg: cfg, limits: cfg.Limits.withDefaults(), clock: newClock(cfg.Now, cfg.ClockStep), deadLetters: newDeadLetterWorker(cfg.OnDeadLetters)}
 	rep.losses.rep = rep
+	rep.arrivals.clock = rep.clock
 	rep.metrics.CommitTime = newCommitHistogram(cfg.ID)
 	rep.out = newCompleter(rep.clock, rep.metrics.CommitTime)
 	rep.prop = newProposer(cfg.Boot, rep.limits.InFlightBytes, rep.out, rep.clock)
@@ -76,6 +78,7 @@ func newReplica(cfg Config) *Replica {
 	for i := range cfg.Shards {
 		s := newShard(i, rep.clock, rep.prop, &rep.metrics)
 		s.budget = &rep.budget
+		s.arrivals = &rep.arrivals
 		s.log = cfg.Logger
 		s.deadLetters = rep.deadLetters
 		s.discards = cfg.Discards
@@ -118,7 +121,6 @@ func newReplica(cfg Config) *Replica {
 func (rep *Replica) onLead(term uint64) {
 	rep.onUnlead()
 	rep.tierHeld.Store(false)
-	rep.clock.notBefore(rep.fsm.Latest())
 	rep.setLeading(term)
 	rep.disk.led()
 	rep.prop.Reached(term)

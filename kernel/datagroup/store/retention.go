@@ -47,14 +47,20 @@ const (
 	maxAgeSearchInterval = 5 * time.Minute // Kafka's log.retention.check.interval.ms
 )
 
-// olderThan returns an offset below which all records of p were appended at least age before
-// now (ms), not counting the time that they spent in backups.
-func (a *ageSearch) olderThan(p *log.Partition, age time.Duration, now int64, restores kernel.Restores) int64 {
-	cutoff := restores.Cutoff(now-age.Milliseconds()) + 1
+// olderThan returns an offset below which all records of p are at least age old, not counting the time
+// that they spent in backups.
+func (s *shard) olderThan(p *partition, age time.Duration) int64 {
+	a := &p.trim.age
+	cutoff := s.restores.Cutoff(s.clock.wall()-age.Milliseconds()) + 1
 	interval := min(age/ageSearchFraction, maxAgeSearchInterval).Milliseconds()
-	if cutoff < a.cutoff || (cutoff > a.Next && cutoff-a.cutoff >= interval) {
-		a.AppendBoundary, _ = p.AppendBoundary(cutoff) // an error only lowers it; the scrubber reports the cause
+	stepped := len(stepsAfter(&p.Partition, p.Log.Start())) > 0
+	mayHaveMoved := cutoff > a.Next || stepped
+	if cutoff < a.cutoff || (mayHaveMoved && cutoff-a.cutoff >= interval) {
+		a.AppendBoundary, _ = s.arrivals.boundary(&p.Partition, cutoff) // an error only lowers it; the scrubber reports the cause
 		a.cutoff = cutoff
+		if stepped {
+			a.Next = cutoff // the records after a step may be older than the next one
+		}
 	}
 	return a.Offset
 }
@@ -150,8 +156,8 @@ func (s *shard) deletable(p *partition) int64 {
 	r := p.trim.retention
 	start, end := p.Log.Start(), p.Log.End()
 	old := start
-	if r.Age > 0 {
-		old = p.trim.age.olderThan(p.Log, r.Age, s.clock.wall(), s.restores)
+	if r.Age > 0 && kernel.ClockAgreed() {
+		old = s.olderThan(p, r.Age)
 	}
 
 	bounded := (r.Bytes > 0 && p.Log.Bytes() > r.Bytes) || (r.Evictable && s.budget.cut.Load() != nil)

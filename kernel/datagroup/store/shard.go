@@ -58,6 +58,7 @@ type shard struct {
 	prop    *proposer
 	metrics *Metrics
 
+	arrivals *arrivals
 	restores kernel.Restores
 	discards *kernel.Discards
 

@@ -82,7 +82,7 @@ func (t tierReplica) Unlock()       { t.rep.fsm.Unlock() }
 func (t tierReplica) Log() *log.Log { return t.rep.fsm.Log() }
 func (t tierReplica) Adopted()      { t.rep.fsm.Repaired() }
 
-func (t tierReplica) Now() time.Time { return time.UnixMilli(t.rep.clock.wall()) }
+func (t tierReplica) Now() time.Time { return kernel.Corrected(t.rep.clock.now()) }
 
 func (t tierReplica) Term() uint64 {
 	if t.rep.Ready() != nil || t.rep.tierHeld.Load() {

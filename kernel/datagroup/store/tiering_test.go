@@ -531,9 +531,10 @@ func TestOrphansAreDeletedADayAfterTheyWereFound(t *testing.T) {
 		}
 		return nil
 	})
-	x.now = time.Now // gives the replica a clock of its own
+	var ahead atomic.Int64
+	x.now = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
 	x.g = x.open()
-	advance := func(d time.Duration) { x.g.clock.notBefore(x.g.clock.wall() + d.Milliseconds()) }
+	advance := func(d time.Duration) { ahead.Add(int64(d)) }
 	wait.AtLeast(t, "the first audit", 1, func() int32 { return audits.Load() })
 	advance(2 * time.Hour)
 	wait.AtLeast(t, "the second audit", 2, func() int32 { return audits.Load() })

@@ -25,6 +25,9 @@ func (s *shard) expireHead(sg *shareGroup, w *window, now int64) (due int64) {
 	if !sg.mayExpire(w) {
 		return never
 	}
+	if !kernel.ClockAgreed() {
+		return now + tickEvery.Milliseconds()
+	}
 
 	reach := int64(sharegroup.MaxOffset)
 	if w.reservedTo > w.Unread() {
@@ -44,8 +47,8 @@ func (s *shard) expireHead(sg *shareGroup, w *window, now int64) (due int64) {
 		due = never
 		below := head + 1
 		if ttl, end := sg.ttlAt(w, head); ttl >= 0 {
-			due = s.restores.Since(w.part.Arrivals.At(head)) + ttl.Milliseconds()
-			below = max(below, min(w.part.Arrivals.Before(s.restores.Cutoff(now-ttl.Milliseconds())), end, reach))
+			due = s.restores.Since(s.arrivals.at(&w.part.Partition, head)) + ttl.Milliseconds()
+			below = max(below, min(s.arrivals.before(&w.part.Partition, s.restores.Cutoff(now-ttl.Milliseconds())), end, reach))
 		}
 		if due > now && head < w.part.trim.expiring && !sg.limits.KeepExpired {
 			due = min(due, w.expiry(head, &w.head))
@@ -79,21 +82,39 @@ func (w *window) nextExpiry(oldest, reach int64) int64 {
 
 // expiry returns a record's per-message expiry time.
 func (w *window) expiry(offset int64, memo *headMemo) int64 {
-	if memo.offset == offset && memo.expires != 0 {
-		return memo.expires
+	s := w.part.topic.shard
+	if memo.offset != offset || memo.expires == 0 {
+		v := w.peek(offset)
+		if v == nil {
+			return never // delivery reports the error
+		}
+		*memo = headMemo{offset, ExpiryOf(v, s.restores, false), ttlOf(v)}
 	}
-	v := w.peek(offset)
-	if v == nil {
-		return never // delivery reports the error
+
+	if steps := stepsAfter(&w.part.Partition, offset); len(steps) > 0 && memo.expires != never && memo.ttl >= 0 {
+		return min(memo.expires, s.restores.Since(s.arrivals.latest(steps[0]))+memo.ttl)
 	}
-	*memo = headMemo{offset, ExpiryOf(v, w.part.topic.shard.restores, false)}
 	return memo.expires
+}
+
+// ttlOf returns the TTL in a record's header in milliseconds, or -1 if it has none.
+func ttlOf(v *record.View) int64 {
+	value, ok := v.Header(kernel.HeaderTTL)
+	if !ok {
+		return -1
+	}
+	ttl, err := strconv.ParseInt(string(value), 10, 64)
+	if err != nil {
+		return -1
+	}
+	return ttl
 }
 
 // headMemo remembers the expiry of a record at the head.
 type headMemo struct {
 	offset  int64
 	expires int64 // 0 is not known
+	ttl     int64 // see ttlOf
 }
 
 // peek reads a record, nil if it is not there or cannot be read now. The view is
@@ -182,7 +203,7 @@ func (s *shard) ageLimit(sg *shareGroup, w *window, r *sharegroup.Run) (l ageLim
 
 // expired reports whether a record has expired.
 func (l *ageLimit) expired(s *shard, v *record.View) bool {
-	if v.Offset < l.reservedTo || l.share.limits.Stream {
+	if v.Offset < l.reservedTo || l.share.limits.Stream || !kernel.ClockAgreed() {
 		return false
 	}
 
@@ -191,7 +212,7 @@ func (l *ageLimit) expired(s *shard, v *record.View) bool {
 		l.below, l.end = 0, end
 		if ttl >= 0 {
 			l.now = s.clock.wall()
-			l.below = l.window.part.Arrivals.Before(s.restores.Cutoff(l.now - ttl.Milliseconds()))
+			l.below = s.arrivals.before(&l.window.part.Partition, s.restores.Cutoff(l.now-ttl.Milliseconds()))
 		}
 	}
 

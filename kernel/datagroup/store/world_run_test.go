@@ -212,6 +212,9 @@ func (w *world) act() {
 		w.actOnSplits(n)
 	}
 	runs := n.runs()
+	if w.jumps && runs && w.rng.Intn(40) == 0 {
+		n.process.step = time.Duration(w.rng.Int63n(int64(10*time.Hour))) - 5*time.Hour
+	}
 	k := w.rng.Intn(110)
 	switch {
 	case k < 18:

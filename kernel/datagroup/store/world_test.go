@@ -36,7 +36,7 @@ type world struct {
 	nodes   []*wnode
 	data    []*wdata
 	last    bool // final phase: no more faults
-	jumps   bool // wall clocks are hours apart
+	jumps   bool // wall clocks are hours apart, and step both ways
 	absence int  // a stopped node restarts with probability 1/absence per turn
 	boots   uint64
 	err     error
@@ -86,6 +86,7 @@ type wprocess struct {
 	asleep time.Duration // it is paused until this time
 	rate   int64         // clock speed in thousandths
 	wall   time.Time
+	step   time.Duration  // added to the wall clock since the start
 	knows  *catalog.State // this node's current catalog
 	gone   bool
 }
@@ -157,6 +158,8 @@ func (w *world) failf(format string, args ...any) {
 func (n *wprocess) now() time.Time {
 	return n.wall.Add((n.w.net.Now() - n.began) * time.Duration(n.rate) / 1000)
 }
+
+func (n *wprocess) clockStep() time.Duration { return n.step }
 
 // start starts a node. Power may fail at any disk operation, including during startup.
 func (n *wnode) start() {
@@ -238,7 +241,7 @@ func (n *wlife) open() error {
 	log := n.wal.Group(n.data.id)
 	cfg := Config{
 		ID: n.data.id, FS: n.fs, Dir: n.data.dir, WAL: log, KV: n.keys, Boot: w.boots, CreateReplica: n.createReplica,
-		Shards: 1 + n.i%3, Logger: zerolog.Nop(), Now: n.now, Limits: Limits{FlushBytes: 4 << 10}, OnDeadLetters: n.publishDeadLetters, AwaitClaims: true,
+		Shards: 1 + n.i%3, Logger: zerolog.Nop(), Now: n.now, ClockStep: n.clockStep, Limits: Limits{FlushBytes: 4 << 10}, OnDeadLetters: n.publishDeadLetters, AwaitClaims: true,
 	}
 	cfg.Raft.NodeID, cfg.Raft.Source = w.net.Servers()[n.i].ID, n
 	cfg.Raft.Transport = func() (raft.Transport, error) { return nil, errors.New("no transport in the simulation") }

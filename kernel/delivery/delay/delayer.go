@@ -47,7 +47,8 @@ type delayer struct {
 
 // level is one partition of the delay topic.
 type level struct {
-	part *store.Partition
+	part  *store.Partition
+	index int32
 
 	next    int64       // offset of the first message that has not been moved
 	leave   int64       // when that message leaves the level; 0 if it has not been read
@@ -55,6 +56,14 @@ type level struct {
 	unread  []byte      // batches from next on, kept while the level is busy
 	unwatch func()      // not nil while the level is empty and watched
 	watched int64       // start offset when the watch was set
+}
+
+// mayLeave reports whether the message at an offset, which is to leave the level at a time, does so now.
+// If the clock was set back since it entered, it would hold up later messages. It then leaves for the
+// level that fits its due time.
+func (l *level) mayLeave(offset, leave, now int64) bool {
+	entered := leave - routing.DelayLevels[l.index]
+	return leave <= now || entered-kernel.ClockTolerance.Milliseconds() > min(now, l.part.StepAfter(offset))
 }
 
 // exchangeRef identifies a delayed exchange. One that is declared again is another exchange.
@@ -87,6 +96,7 @@ func (d *delayer) Run(ctx context.Context) {
 			return
 		}
 		d.levels[i].part = part
+		d.levels[i].index = int32(i)
 	}
 
 	defer func() {
@@ -128,7 +138,7 @@ func (d *delayer) collect(now int64) (list []message) {
 		l := &d.levels[i]
 		start, end := l.part.Bounds()
 		l.next = max(l.next, start)
-		if l.next < end && (l.leave <= now || (l.head.created != 0 && d.deleted(l.head))) {
+		if l.next < end && (l.mayLeave(l.next, l.leave, now) || (l.head.created != 0 && d.deleted(l.head))) {
 			l.stopWatching()
 			ready = append(ready, l)
 		}
@@ -181,7 +191,7 @@ func (d *delayer) read(l *level, now int64, limit int, list []message) (_ []mess
 				e, ok := envelope.Read(v)
 				exchange := exchangeRef{e.Exchange, e.Created}
 				orphan := ok && d.deleted(exchange)
-				if ok && !orphan && e.Leave > now {
+				if ok && !orphan && !l.mayLeave(v.Offset, e.Leave, now) {
 					l.head = exchange
 					l.leave = e.Leave
 					if e.Leave-now < maxSleep.Milliseconds() && cap(rest) <= 4*readBytes {

@@ -33,7 +33,7 @@ func (d *delayer) move(list []message) bool {
 	r := &round{delayer: d, now: kernel.Millis(), publisher: d.s.cfg.Publish.NewRepublisher(d.ctx.Done(), publish.InOrder)}
 	for i := range list {
 		m := &list[i]
-		if r.now-m.Leave > maxLag {
+		if r.now-m.Leave > maxLag || m.Leave > r.now {
 			m.Leave = r.now
 		}
 		if m.Leave < m.Due {

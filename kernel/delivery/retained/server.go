@@ -40,7 +40,7 @@ func (ix *indexer) Page(ctx context.Context, req *retainedpb.PageRequest) (*reta
 	}
 	found, next, more := x.Page(NewFilter(string(req.Filter)), string(req.From), int(req.MaxMessages), nil)
 	scope := string(req.Scope)
-	now := ix.s.cfg.Now().UnixMilli()
+	now := kernel.ExpiryTime(ix.s.cfg.Now().UnixMilli())
 	bytes := req.MaxBytes
 
 	for i := range found {
@@ -125,7 +125,7 @@ func (ix *indexer) read(scope string, f *Found) (_ *kernelpb.Record, err error) 
 		ix.s.cfg.Discards.Add(kernel.DiscardCorrupt, 1, kernel.DiscardSource{Tenant: tenantOf(scope), Topic: f.Name, Err: err})
 		return nil, nil
 	}
-	if at := ExpiresAt(&r); at != 0 && at <= ix.s.cfg.Now().UnixMilli() {
+	if at := ExpiresAt(&r); at != 0 && at <= kernel.ExpiryTime(ix.s.cfg.Now().UnixMilli()) {
 		return nil, nil
 	}
 	return kernelpb.NewRecord(&r), nil

@@ -82,7 +82,7 @@ func (ix *indexer) inUse(scope string) bool {
 // expire deletes one tenant's expired messages and returns the next expiry time, or 0.
 func (ix *indexer) expire(scope string, x *Index) (next int64, err error) {
 	for {
-		list, next := x.Expire(ix.s.cfg.Now().UnixMilli(), sweepBatch)
+		list, next := x.Expire(kernel.ExpiryTime(ix.s.cfg.Now().UnixMilli()), sweepBatch)
 		if len(list) == 0 {
 			return next, nil
 		}

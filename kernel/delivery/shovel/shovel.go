@@ -277,7 +277,7 @@ func (t *shovelTask) openLocalSource(ctx context.Context) (Source, error) {
 	scan.match = func(*kernel.View) bool { return true }
 	limits, restores := t.s.cfg.View.Limits(topic, g), state.Restores()
 	scan.expired = func(v *kernel.View) bool {
-		return store.ExpiryOf(v, restores, limits != nil && limits.KeepExpired) <= kernel.Millis()
+		return store.ExpiryOf(v, restores, limits != nil && limits.KeepExpired) <= kernel.ExpiryTime(kernel.Millis())
 	}
 
 	if t.spec.Filter != nil {

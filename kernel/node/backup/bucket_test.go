@@ -164,9 +164,8 @@ func TestIncompleteBackupsDoNotReplaceTheLastCompleteOne(t *testing.T) {
 }
 
 func TestScheduleRepeatsAnIncompleteBackupOnlyAfterItsInterval(t *testing.T) {
-	s := NewService(Config{Schedule: Schedule{Interval: time.Hour}})
 	begun := time.UnixMilli(1 << 40)
-	s.lock.now = func() time.Time { return begun }
+	s := NewService(Config{Schedule: Schedule{Interval: time.Hour}, Now: func() time.Time { return begun }})
 	state := &backuppb.State{Running: &backuppb.Run{Begun: begun.UnixMilli()}}
 	stored := &Report{Summary: Summary{ID: "id", Corrupt: []string{"lost"}}}
 	s.lock.end(state, stored, stored.Incomplete())

@@ -146,10 +146,16 @@ func (s *Service) next(state *backuppb.State) time.Time {
 	if state.Failure.GetId() != "" { // an earlier repeat would lack the same segments
 		begun = max(begun, state.Failure.Begun)
 	}
-	return time.UnixMilli(max(
-		begun+interval.Milliseconds(),
-		state.Failure.GetEnded()+min(interval, failurePause).Milliseconds(),
-	))
+
+	// A time far in the future stems from a wrong clock, and must not stop the backups.
+	latest := s.cfg.Now().Add(interval).UnixMilli()
+	after := func(ms int64, wait time.Duration) int64 {
+		if ms > latest {
+			return 0
+		}
+		return ms + wait.Milliseconds()
+	}
+	return time.UnixMilli(max(after(begun, interval), after(state.Failure.GetEnded(), min(interval, failurePause))))
 }
 
 func (s *Service) due(state *backuppb.State) bool {

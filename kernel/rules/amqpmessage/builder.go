@@ -5,7 +5,6 @@ import (
 	"math"
 	"strconv"
 	"strings"
-	"time"
 	"unicode/utf8"
 	"unsafe"
 
@@ -229,7 +228,7 @@ func (b *Builder) arrivalTime() int64 {
 	if b.Now != 0 {
 		return b.Now
 	}
-	return time.Now().UnixMilli()
+	return kernel.Millis()
 }
 
 // expiration stores the expiration property and the deadline that it implies.

@@ -377,7 +377,7 @@ type Info struct {
 	Version           string                 `protobuf:"bytes,8,opt,name=version,proto3" json:"version,omitempty"`
 	MinClusterVersion uint32                 `protobuf:"varint,20,opt,name=min_cluster_version,json=minClusterVersion,proto3" json:"min_cluster_version,omitempty"`
 	MaxClusterVersion uint32                 `protobuf:"varint,21,opt,name=max_cluster_version,json=maxClusterVersion,proto3" json:"max_cluster_version,omitempty"`
-	Clock             int64                  `protobuf:"varint,9,opt,name=clock,proto3" json:"clock,omitempty"`        // the node's time in milliseconds; 0 if not reported
+	Clock             int64                  `protobuf:"varint,9,opt,name=clock,proto3" json:"clock,omitempty"`        // the node's system clock in Unix milliseconds
 	Low               bool                   `protobuf:"varint,10,opt,name=low,proto3" json:"low,omitempty"`           // low on disk space
 	Slow              bool                   `protobuf:"varint,11,opt,name=slow,proto3" json:"slow,omitempty"`         // log writes are slow
 	Stopping          bool                   `protobuf:"varint,12,opt,name=stopping,proto3" json:"stopping,omitempty"` // takes no leadership

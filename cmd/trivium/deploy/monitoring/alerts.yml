@@ -245,6 +245,24 @@ groups:
           summary: "Kafka group {{ $labels.group }} is over 15 minutes behind on {{ $labels.topic }}"
           description: Retention may delete records before the group reads them. Check its consumers.
 
+      - alert: TriviumClockWrong
+        expr: abs(trivium_clock_offset_seconds) > 2 and trivium_clock_agreed == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The clock of {{ $labels.instance }} differs from the others by over 2 seconds"
+          description: The node uses the time of the others. Synchronize its clock with NTP.
+
+      - alert: TriviumClocksDisagree
+        expr: min by (job) (trivium_clock_agreed) == 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: No majority of the nodes' clocks agrees
+          description: Expiry and retention wait, so the disks fill up. Synchronize the clocks with NTP, and start the nodes that are down.
+
       - alert: TriviumBackupFailed
         expr: max by (job) (increase(trivium_backup_failures_total[1h])) > 0
         labels:

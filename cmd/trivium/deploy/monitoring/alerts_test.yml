@@ -398,3 +398,27 @@ tests:
             exp_annotations:
               summary: Data group 1 has a damaged object without an intact copy
               description: Readers of the damaged messages wait. Run trivium tiered-storage status for their queues and offsets.
+
+  - interval: 1m
+    input_series:
+      - {series: 'trivium_clock_offset_seconds{job="trivium",instance="n1"}', values: -20x30}
+      - {series: 'trivium_clock_offset_seconds{job="trivium",instance="n2"}', values: 1x30}
+      - {series: 'trivium_clock_agreed{job="trivium",instance="n1"}', values: 1x10 0x20}
+      - {series: 'trivium_clock_agreed{job="trivium",instance="n2"}', values: 1x10 0x20}
+    alert_rule_test:
+      - alertname: TriviumClockWrong
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {job: trivium, instance: n1, severity: warning}
+            exp_annotations:
+              summary: The clock of n1 differs from the others by over 2 seconds
+              description: The node uses the time of the others. Synchronize its clock with NTP.
+      - {alertname: TriviumClockWrong, eval_time: 25m, exp_alerts: []}
+      - {alertname: TriviumClocksDisagree, eval_time: 8m, exp_alerts: []}
+      - alertname: TriviumClocksDisagree
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {job: trivium, severity: critical}
+            exp_annotations:
+              summary: No majority of the nodes' clocks agrees
+              description: Expiry and retention wait, so the disks fill up. Synchronize the clocks with NTP, and start the nodes that are down.

@@ -141,5 +141,5 @@ func (st *state) checkExpiry(t *pb.Tenant, group string) (due bool, err error) {
 	case last == 0: // the age is unknown, so the retention starts now
 		return false, st.leader.Put(st.ctx, []kernel.KV{st.activity(t, group)})
 	}
-	return st.service.cfg.Now().Sub(time.UnixMilli(last)) >= st.service.cfg.Retention, nil
+	return kernel.ClockAgreed() && st.service.cfg.Now().Sub(time.UnixMilli(last)) >= st.service.cfg.Retention, nil
 }

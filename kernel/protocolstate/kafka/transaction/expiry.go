@@ -73,12 +73,17 @@ func (c *coordinator) visit(ctx context.Context, keys []key, fn func(e *entry, r
 func (c *coordinator) tick(ctx context.Context) {
 	s := c.step(ctx)
 	state := c.s.cfg.View.State()
-	mustAbort := func(k key, r *pb.Record) bool {
-		return s.overdue(r) || (r.GetState() == pb.State_ONGOING && (userDeleted(state, r) || tenantDeleted(state, k.tenant)))
+	overdue := func(e *entry, r *pb.Record) bool {
+		monotonic := s
+		monotonic.now = r.GetStarted() + e.openFor().Milliseconds()
+		return monotonic.overdue(r)
+	}
+	mustAbort := func(e *entry, r *pb.Record) bool {
+		return overdue(e, r) || (r.GetState() == pb.State_ONGOING && (userDeleted(state, r) || tenantDeleted(state, e.key.tenant)))
 	}
 	var due []key
 	c.ids.eachActive(func(e *entry) {
-		if e.unsaved || mustAbort(e.key, e.record) {
+		if e.unsaved || mustAbort(e, e.record) {
 			due = append(due, e.key)
 		}
 	})
@@ -86,11 +91,11 @@ func (c *coordinator) tick(ctx context.Context) {
 		switch {
 		case !unfinished(r):
 			return c.save(e, r, nil, nil)
-		case !mustAbort(e.key, r):
+		case !mustAbort(e, r):
 			return nil
 		case s.outdated(r):
 			return c.revoke(s, e, r, recovered)
-		case s.overdue(r):
+		case overdue(e, r):
 			return c.revoke(s, e, r, timedOut)
 		}
 		return c.revoke(s, e, r, byAdministrator)
@@ -110,7 +115,8 @@ func (c *coordinator) expire(ctx context.Context) {
 		if a := c.ids.accounts.Of(e.key.tenant.name); 9*a.Room(account.Transactions) <= a.Held(account.Transactions) {
 			expiry = min(expiry, crowdedExpiry)
 		}
-		if !unfinished(r) && (now.Sub(time.UnixMilli(r.Updated)) > expiry || userDeleted(state, r) || tenantDeleted(state, e.key.tenant)) {
+		unused := kernel.ClockAgreed() && now.Sub(time.UnixMilli(r.Updated)) > expiry
+		if !unfinished(r) && (unused || userDeleted(state, r) || tenantDeleted(state, e.key.tenant)) {
 			found[e.key] = r
 			due = append(due, e.key)
 		}

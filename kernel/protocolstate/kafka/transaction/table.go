@@ -5,6 +5,8 @@ import (
 	"context"
 	"encoding/binary"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -55,12 +57,22 @@ func decodeKey(b []byte) (k key, ok bool) {
 type entry struct {
 	key  key
 	turn chan struct{} // capacity 1; held from reading the record until the next one is stored
+	// opened is the local time at which the last transaction began. Its timeout ignores clock steps.
+	opened atomic.Pointer[time.Time]
 
 	// table.mu guards these.
 	record  *pb.Record    // nil until the ID is stored
 	staged  *pb.Record    // being stored
 	written chan struct{} // while the record is decided; closed when its markers are written
 	unsaved bool          // the stored record does not show that the markers are written
+}
+
+// openFor returns the monotonic time since the last transaction began, or 0.
+func (e *entry) openFor() time.Duration {
+	if opened := e.opened.Load(); opened != nil {
+		return time.Since(*opened)
+	}
+	return 0
 }
 
 // table holds the transactional IDs of a data group. It is safe for concurrent use.
@@ -199,6 +211,10 @@ func (t *table) set(e *entry, r *pb.Record, unsaved bool) {
 	t.count(e.key, e.record, -1)
 	t.count(e.key, r, 1)
 	t.index(e, r)
+	if r.GetState() == pb.State_ONGOING && (e.record.GetState() != pb.State_ONGOING || e.record.Number != r.Number) {
+		age := max(kernel.Now().Sub(time.UnixMilli(r.Started)), 0) // an earlier leader may have begun it
+		e.opened.Store(new(time.Now().Add(-age)))
+	}
 	e.record = r
 	e.unsaved = unsaved
 

@@ -65,7 +65,7 @@ func (l *limiter) run() error {
 	if !due {
 		return nil
 	}
-	l.now = l.cfg.Now().UnixMilli()
+	l.now = kernel.ExpiryTime(l.cfg.Now().UnixMilli())
 	l.shared = make(map[filterKey][]span)
 	l.cached = 0
 	clientIDs, err := l.candidates()

@@ -58,7 +58,7 @@ func (sw *sweeper) sweep() error {
 	}
 
 	sw.previous = sw.indexed
-	now := sw.cfg.Now().UnixMilli()
+	now := kernel.ExpiryTime(sw.cfg.Now().UnixMilli())
 	busy := len(sw.moved)+len(sw.lists.raised) > 0 || watermark > sw.watermark.Load()
 	if !busy && !sw.changed && now < sw.nextDue {
 		return nil

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/storage/kv"
 )
 
@@ -67,6 +68,15 @@ func newDueIndex(prefix string) *dueIndex {
 	return &dueIndex{prefix: prefix, wake: make(chan struct{}, 1)}
 }
 
+// now returns the time up to which the work of the index is due.
+func (x *dueIndex) now(m *manager) int64 {
+	now := m.cfg.Now().UnixMilli()
+	if x.prefix == expiryPrefix {
+		return kernel.ExpiryTime(now)
+	}
+	return now
+}
+
 // rewind makes the next read begin at p or earlier.
 func (x *dueIndex) rewind(p position) {
 	x.mu.Lock()
@@ -81,7 +91,7 @@ func (x *dueIndex) rewind(p position) {
 // first entry that it does not handle. ok is false if the term has ended.
 func (x *dueIndex) await(m *manager) (p position, ok bool) {
 	for m.ctx.Err() == nil {
-		now := m.cfg.Now().UnixMilli()
+		now := x.now(m)
 		x.mu.Lock()
 		p = x.next
 		if p.at <= now {
@@ -91,9 +101,13 @@ func (x *dueIndex) await(m *manager) (p position, ok bool) {
 		}
 		x.mu.Unlock()
 
+		sleep := maxSleep
+		if !kernel.ClockAgreed() {
+			sleep = retryPause
+		}
 		select {
 		case <-x.wake:
-		case <-time.After(time.Duration(min(p.at-now, maxSleep.Milliseconds())) * time.Millisecond):
+		case <-time.After(time.Duration(min(p.at-now, sleep.Milliseconds())) * time.Millisecond):
 		case <-m.ctx.Done():
 		}
 	}
@@ -102,7 +116,7 @@ func (x *dueIndex) await(m *manager) (p position, ok bool) {
 
 // read returns a batch of the sessions from p on whose work is due.
 func (x *dueIndex) read(m *manager, p position) (names []name, err error) {
-	now := m.cfg.Now().UnixMilli()
+	now := x.now(m)
 	from := append(binary.BigEndian.AppendUint64([]byte(x.prefix), uint64(p.at)), p.name...)
 	err = m.store.IterateFrom([]byte(x.prefix), from, func(key, _ []byte) error {
 		key = key[len(x.prefix):]

@@ -164,7 +164,7 @@ func (r *record) advance() {
 		r.startDelays()
 	}
 	now := r.m.cfg.Now().UnixMilli()
-	if r.Attachment == nil && r.ExpiresAt != 0 && r.ExpiresAt <= now {
+	if r.Attachment == nil && r.ExpiresAt != 0 && r.ExpiresAt <= kernel.ExpiryTime(now) {
 		r.postponeExpiry()
 	}
 
@@ -172,7 +172,7 @@ func (r *record) advance() {
 	case r.Attachment != nil || !r.exists():
 	case ownerDeleted:
 		r.end()
-	case r.ExpiresAt != 0 && r.ExpiresAt <= now:
+	case r.ExpiresAt != 0 && r.ExpiresAt <= kernel.ExpiryTime(now):
 		r.expired = true
 		r.end()
 	case r.WillAt <= now:

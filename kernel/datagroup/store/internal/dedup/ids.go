@@ -172,6 +172,21 @@ func (t *IDTable) Sweep(now int64) {
 	}
 }
 
+// Limit treats the IDs that have a later time as seen at now. After the clock was set back, they would
+// otherwise outlast their window.
+func (t *IDTable) Limit(now int64) {
+	for w := t.ring.next; w != &t.ring; w = w.next {
+		chunks, head := w.chunks, w.head // snapshots may share them
+		w.chunks, w.head, w.len = nil, 0, 0
+		for _, chunk := range chunks {
+			for _, n := range chunk[head:] {
+				w.note(TimedID{n.Id, min(n.Time, now)})
+			}
+			head = 0
+		}
+	}
+}
+
 // Drop forgets the ids of a partition.
 func (t *IDTable) Drop(p entry.PartitionID) {
 	if w := t.windows[p]; w != nil {

@@ -67,7 +67,8 @@ type Machine struct {
 	ids           dedup.IDTable
 	index         uint64 // last applied index
 	term          uint64
-	time          int64 // monotonic entry time
+	time          int64        // log time; see advanceTime
+	sharedTime    atomic.Int64 // same as time, readable without the lock
 	sinceFlush    atomic.Int64
 	nextFlush     int64
 	flushDue      bool // requested by the current entry
@@ -114,13 +115,6 @@ func (m *Machine) Log() *log.Log { return m.logRef.Load() }
 // Index returns the last applied log index. The caller holds the lock.
 func (m *Machine) Index() uint64 { return m.index }
 
-// Latest returns the time of the applied entries in Unix milliseconds. A new leader continues from it.
-func (m *Machine) Latest() int64 {
-	m.Lock()
-	defer m.Unlock()
-	return m.time
-}
-
 // Apply applies committed entries: offsets are given here, and nowhere else.
 func (m *Machine) Apply(entries []raftgroup.Entry) {
 	m.Lock()
@@ -165,7 +159,7 @@ func (m *Machine) applyEntry(e raftgroup.Entry) error {
 	m.index = e.Index
 	m.body = nil
 	m.batches, m.dropped = 0, m.dropped[:0]
-	m.time = max(m.time, r.Time)
+	m.advanceTime(r.Time)
 	m.ids.Sweep(m.time)
 	m.proposal = m.Proposer.Take(r.Boot, r.Counter)
 	m.Metrics.Entries.Add(1)
@@ -245,6 +239,7 @@ func (m *Machine) applySection(s *entry.Section) error {
 			start := min(s.Start, p.Needed())
 			p.Log.Trim(start)
 			p.Arrivals.trim(start)
+			p.trimClockSteps()
 			m.emit(p.topic, Event{Kind: EventTrimmed, Partition: p, Offset: p.Log.Start()})
 			m.trimOutcomes(p)
 		}
@@ -370,6 +365,11 @@ func (m *Machine) link(p *Partition, base int64, s *entry.Section) {
 	}
 
 	m.Metrics.Records.Add(count)
+	m.touch(p)
+}
+
+// touch makes post emit an EventExtended for a partition.
+func (m *Machine) touch(p *Partition) {
 	if !p.touched {
 		p.touched = true
 		m.touched = append(m.touched, p)

@@ -125,10 +125,12 @@ func (m *Machine) Snapshot() *Snapshot {
 // returns nil if there is nothing.
 func (p *Partition) tracking() *storepb.PartitionTracking {
 	prioritized := p.Prioritized.Load()
-	if !p.hasTTL() && p.expiring == 0 && prioritized == 0 {
+	if !p.hasTTL() && p.expiring == 0 && prioritized == 0 && len(p.ClockSteps()) == 0 {
 		return nil
 	}
-	return &storepb.PartitionTracking{Prioritized: uint64(prioritized), Expiring: uint64(p.expiring), Arrivals: p.Arrivals.appendTo(nil)}
+
+	arrivals := appendClockSteps(p.Arrivals.appendTo(nil), p.ClockSteps())
+	return &storepb.PartitionTracking{Prioritized: uint64(prioritized), Expiring: uint64(p.expiring), Arrivals: arrivals}
 }
 
 // AppendTo encodes the tables; equal machines give equal bytes. It is not safe for
@@ -301,7 +303,7 @@ func (m *Machine) load(sv *snapshot.State) error {
 	d := entry.NewDecoder(sv.Tables)
 	var head storepb.Tables
 	decodeRow(d, &head)
-	m.time = head.Time
+	m.setTime(head.Time)
 	m.nextPartition = PartitionID(head.NextPartition)
 	m.nextGroup = ShareGroupID(head.NextShareGroup)
 	for n := head.TopicCount; n > 0 && d.Err() == nil; n-- {
@@ -371,6 +373,7 @@ func (m *Machine) loadTracking(d *entry.Decoder, p *Partition, row *storepb.Part
 	p.Prioritized.Store(d.ToOffset(row.Prioritized))
 	arrivals := entry.NewDecoder(row.Arrivals)
 	p.Arrivals.decode(arrivals, ttlMarks)
+	p.decodeClockSteps(arrivals)
 	if arrivals.Done() != nil {
 		d.Fail("malformed time index")
 	}

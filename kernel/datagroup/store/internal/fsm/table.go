@@ -47,6 +47,7 @@ type Partition struct {
 
 	transactions *transactions // nil until the first transaction
 	outcomes     atomic.Pointer[Outcomes]
+	clockSteps   atomic.Pointer[[]ClockStep]
 	needed       atomic.Int64 // see Needed
 
 	topic     *Topic

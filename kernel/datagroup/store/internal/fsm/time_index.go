@@ -48,6 +48,15 @@ func (ti *TimeIndex) reset(now int64) {
 	ti.marks, ti.last = nil, now
 }
 
+// limit treats the records that have a later time as appended at now, which keeps the marks in order
+// after a clock step.
+func (ti *TimeIndex) limit(now int64) {
+	ti.mu.Lock()
+	defer ti.mu.Unlock()
+	ti.marks = ti.marks[:ti.firstAfter(now)]
+	ti.last = min(ti.last, now)
+}
+
 // append notes that the records from offset on are appended at now. It must be
 // called before they become readable.
 func (ti *TimeIndex) append(now, offset int64, s timeScale) {
