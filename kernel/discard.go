@@ -43,6 +43,8 @@ const (
 	DiscardLost                                // an operator accepted the loss of its segment
 	DiscardPublishDenied                       // an MQTT 3 publish without permission was acknowledged
 	DiscardReadDenied                          // it matched a subscription whose user may not read its topic
+	DiscardWriteDenied                         // an MQTT publisher may not write to the queue of the topic's name
+	DiscardMQTTOff                             // the queue of an MQTT topic's name does not receive that topic
 	numDiscardReasons
 )
 
@@ -75,16 +77,27 @@ var discardReasons = [numDiscardReasons]struct{ label, warning string }{
 	DiscardUnreachable:    {"node_unreachable", "the node of a non-durable subscriber or exclusive queue is unreachable or too slow"},
 	DiscardLost:           {"lost", "an operator accepted the loss of their segment"},
 	DiscardCorrupt:        {"corrupt", "data is corrupt"},
+	DiscardWriteDenied:    {"write_denied", "the publisher of an MQTT topic may not write to the queue or Kafka topic of that name, which is skipped"},
+	DiscardMQTTOff:        {"mqtt_off", "a queue or Kafka topic does not receive the MQTT topic of its name, because its creator could not subscribe to that"},
 }
 
 // String returns the reason's metric label.
 func (r DiscardReason) String() string { return discardReasons[r].label }
 
+// Known reports whether this program has the reason, which another node may have sent.
+func (r DiscardReason) Known() bool { return r < numDiscardReasons }
+
+// Warning explains a reason. It is empty if users ask for such discards.
+func (r DiscardReason) Warning() string { return discardReasons[r].warning }
+
 // DiscardSource names the origin of discarded messages in the warning. All fields
 // are optional. The strings are not retained, so they may alias a read buffer.
 type DiscardSource struct {
 	Tenant, Client, Queue, Exchange, Topic string
-	Err                                    error // the cause, if any
+	User                                   string // the publisher
+	Err                                    error  // the cause, if any
+	// Copy is set if the message has other destinations, which got it.
+	Copy bool
 }
 
 // In each discardWarnInterval, a reason logs once per source, for at most
@@ -106,8 +119,10 @@ type discardState struct {
 	count atomic.Uint64
 
 	mu     sync.Mutex
-	since  time.Time // start of the current interval
-	warned []uint64  // hashes of the sources logged in it
+	since  time.Time               // start of the current interval
+	warned []uint64                // hashes of the sources logged in it
+	recent map[string]*recentState // by tenant
+	pruned time.Time               // when recent was last searched for old entries
 }
 
 // NewDiscards returns a Discards that writes its warnings to log.
@@ -130,26 +145,30 @@ func (d *Discards) Add(reason DiscardReason, n int64, from DiscardSource) {
 
 	// One name only, so that a client with many topics does not hide other clients.
 	name := cmp.Or(from.Client, from.Queue, from.Exchange, from.Topic)
-	if !state.shouldWarn(maphash.Comparable(d.seed, [2]string{from.Tenant, name})) {
+	now := time.Now()
+	state.mu.Lock()
+	state.remember(now, n, &from)
+	warn := state.admitWarning(now, maphash.Comparable(d.seed, [2]string{from.Tenant, name}))
+	state.mu.Unlock()
+	if !warn {
 		return
 	}
 
 	e := d.log.Warn().Err(from.Err).Stringer("reason", reason)
 	for _, field := range [][2]string{
-		{"vhost", from.Tenant}, {"client", from.Client}, {"queue", from.Queue}, {"exchange", from.Exchange}, {"topic", from.Topic},
+		{"vhost", from.Tenant}, {"client", from.Client}, {"user", from.User}, {"queue", from.Queue}, {"exchange", from.Exchange}, {"topic", from.Topic},
 	} {
 		if field[1] != "" {
 			e = e.Str(field[0], field[1])
 		}
 	}
-	e.Int64("messages", n).Uint64("node_total", total).Msg("discarded messages: " + warning)
+	e.Int64("messages", n).Uint64("node_total", total).Str("advice", reason.Advice(&from)).Msg("discarded messages: " + warning)
 }
 
-func (s *discardState) shouldWarn(source uint64) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if time.Since(s.since) >= discardWarnInterval {
-		s.since, s.warned = time.Now(), s.warned[:0]
+// admitWarning reports whether a source may be logged now, and records that. The caller holds s.mu.
+func (s *discardState) admitWarning(now time.Time, source uint64) bool {
+	if now.Sub(s.since) >= discardWarnInterval {
+		s.since, s.warned = now, s.warned[:0]
 	}
 	if len(s.warned) == discardWarnSources || slices.Contains(s.warned, source) {
 		return false

@@ -47,6 +47,8 @@ type PublishOptions struct {
 	More bool
 	// Keys are routing keys beyond the record's: each target is reached once.
 	Keys []string
+	// ExplicitKey says that the publisher chose the record's key, which is otherwise the routing key.
+	ExplicitKey bool
 	// Fields gives the typed headers. Nil: the record's, as texts.
 	Fields Fields
 	// ID is the deduplication ID; zero means none.

@@ -150,7 +150,8 @@ type Topic struct {
 	// A queue declared on it cannot shorten its retention or delete it.
 	Log bool
 	// Fetched is set on a topic without Log once a Kafka consumer has read it or committed an
-	// offset in it. No consumer group reads a topic that has neither flag.
+	// offset in it. No consumer group reads a topic that has neither flag. A Kafka producer and a route
+	// also set it on a non-durable queue, which then survives a restart.
 	Fetched bool
 	// Transactional is set before the first Kafka transaction writes to the topic. The leaders of its
 	// partitions then forward records to the MQTT subscribers of its name, in the order of the log.
@@ -159,8 +160,11 @@ type Topic struct {
 	// end of the log.
 	QueueDeleted bool
 	// Isolated is set on a Plain topic whose creator was not allowed to subscribe
-	// to the MQTT topic of the same name. MQTT publishes do not reach it by name.
+	// to the MQTT topic of the same name. MQTT publishes do not reach it by name. It is never set
+	// later, because the readers of the topic would then escape the rules for its MQTT messages.
 	Isolated bool
+	// Creator is the user who created an Isolated topic, if that is known. It may clear the flag.
+	Creator string
 	// Queue is set once the topic was declared as a queue: it then has its own
 	// share group of the same name.
 	Queue *Queue
@@ -222,6 +226,11 @@ func (t *Topic) ErrNeedsOneLeader(queue, feature string) error {
 // by its name.
 func (t *Topic) Visible() bool {
 	return !t.Internal && (t.Queue == nil || !t.Queue.Exclusive)
+}
+
+// HasMQTTName reports whether MQTT clients can publish to a topic of the same name.
+func (t *Topic) HasMQTTName() bool {
+	return t.Kind == Plain && t.Visible() && !HasWildcard(t.Name)
 }
 
 // Queue holds the properties of a queue declaration.

@@ -41,7 +41,7 @@ var allowedImports = []struct {
 	{"protocols/amqp", append([]string{"protocols/amqp"}, adapterImports...)},
 	{"protocols/mqtt", append([]string{"protocols/mqtt"}, adapterImports...)},
 	{"protocols/kafka", append([]string{"protocols/kafka", "kernel/rules/auth/pattern", "kernel/datagroup/datagrouppb"}, adapterImports...)},
-	{"protocols/admin", append([]string{"protocols/admin", "kernel/broker/definitions", "kernel/node/backup", "kernel/delivery/shovel", "kernel/control/users/oidc", "kernel/rules/auth/pattern", "kernel/datagroup/datagrouppb"}, adapterImports...)},
+	{"protocols/admin", append([]string{"protocols/admin", "kernel/broker/definitions", "kernel/broker/problem", "kernel/node/backup", "kernel/delivery/shovel", "kernel/control/users/oidc", "kernel/rules/auth/pattern", "kernel/datagroup/datagrouppb"}, adapterImports...)},
 	{"protocols/listener", nil},
 	{"protocols/remote", []string{"kernel", "kernel/delivery/shovel", "kernel/rules/amqpmessage", "kernel/rules/fieldtable", "protocols/mqtt"}},
 	{"cmd", []string{"cmd", "protocols", "kernel", "metasvc", "sharegroup", "storage"}},
@@ -57,7 +57,7 @@ var belowProtocolState = []string{
 var adapterImports = []string{
 	"kernel", "kernel/control/audit", "kernel/rules/auth", "kernel/broker/clientevent", "kernel/broker/packettrace", "kernel/control/users", "kernel/node/alarm", "kernel/broker", "kernel/delivery/consume", "kernel/protocolstate/kafka/consumergroup", "kernel/datagroup", "kernel/delivery/directreply", "kernel/delivery/publish",
 	"kernel/delivery/quota", "kernel/rules/account", "kernel/protocolstate/mqtt/session", "kernel/broker/status", "kernel/control/topology", "kernel/protocolstate/kafka/transaction", "kernel/rules/metacache", "kernel/rules/predicate", "protocols/listener",
-	"kernel/rules/amqpmessage", "kernel/rules/fieldtable", "kernel/rules/queuesettings",
+	"kernel/rules/amqpmessage", "kernel/rules/fieldtable", "kernel/rules/kafkaname", "kernel/rules/queuesettings",
 }
 
 // maxKernelLayers is the most folders that kernel may have.

@@ -29,7 +29,7 @@ func BenchmarkNonDurableBacklog(b *testing.B) {
 	queues := []string{"non-durable", "exclusive"}
 	body := make([]byte, size)
 	for _, queue := range queues {
-		_, err := ch.QueueDeclare(queue, false, false, queue == "exclusive", false, nil)
+		_, err := ch.QueueDeclare(queue, false, queue != "exclusive", queue == "exclusive", false, nil)
 		harness.Must(b, err)
 		var confirms []*amqp.DeferredConfirmation
 		for i := range messages {

@@ -88,8 +88,15 @@ func (a *Authority) issue(file string, template *x509.Certificate) (cert, key st
 // replacing the previous one.
 func (a *Authority) Server(name string) (cert, key string) {
 	a.t.Helper()
+	return a.ServerUntil(name, time.Now().Add(validity))
+}
+
+// ServerUntil is Server for a certificate that expires at a given time.
+func (a *Authority) ServerUntil(name string, expires time.Time) (cert, key string) {
+	a.t.Helper()
 	return a.issue("server", &x509.Certificate{
-		Subject: pkix.Name{CommonName: name}, DNSNames: []string{"localhost"}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
+		NotAfter: expires,
+		Subject:  pkix.Name{CommonName: name}, DNSNames: []string{"localhost"}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 	})
 }

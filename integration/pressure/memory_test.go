@@ -21,7 +21,7 @@ func TestMemoryAlarm(t *testing.T) {
 	const limit = 192 << 20
 	b := harness.Start(t, "--memory-limit", "192MiB", "--memory-volatile", "4GiB")
 	p := newProducer(t, b.Addresses)
-	_, err := p.ch.QueueDeclare("flood", false, false, false, false, nil)
+	_, err := p.ch.QueueDeclare("flood", false, true, false, false, nil)
 	harness.Must(t, err)
 	harness.Declare(t, p.ch, "bound", "a.b")
 	v5 := dialV5(t, b.Addresses)

@@ -14,9 +14,10 @@ import (
 )
 
 // nonDurable declares a non-durable queue.
+// nonDurable declares a queue that a single node keeps in its in-memory group.
 func nonDurable(t *testing.T, ch *amqp.Channel, name string, exclusive bool, args amqp.Table) {
 	t.Helper()
-	_, err := ch.QueueDeclare(name, false, false, exclusive, false, args)
+	_, err := ch.QueueDeclare(name, false, !exclusive, exclusive, false, args)
 	harness.Must(t, err)
 }
 

@@ -22,6 +22,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
 	"github.com/trivium-mq/trivium/kernel/broker/load"
 	"github.com/trivium-mq/trivium/kernel/broker/packettrace"
+	"github.com/trivium-mq/trivium/kernel/broker/problem"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/control/users"
@@ -71,6 +72,7 @@ type Broker struct {
 	ConsumerGroups *consumergroup.Service
 	Transactions   *transaction.Service
 	Status         *status.Service
+	Problems       *problem.Service
 	Backups        *backup.Service
 
 	replies *directreply.Service
@@ -153,7 +155,7 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 	b.workers.Go(b.bootstrap)
 	b.workers.Go(b.watch)
 	if r := cfg.Registerer; r != nil {
-		if err := errors.Join(r.Register(b.Backups), r.Register(b.Status), r.Register(b.Host), r.Register(b.Inboxes), r.Register(b.Shovels.Metrics()), r.Register(b.Transactions), r.Register(b.ConsumerGroups.Metrics()), r.Register(b.Quotas)); err != nil {
+		if err := errors.Join(r.Register(b.Backups), r.Register(b.Status), r.Register(b.Problems), r.Register(b.Host), r.Register(b.Inboxes), r.Register(b.Shovels.Metrics()), r.Register(b.Transactions), r.Register(b.ConsumerGroups.Metrics()), r.Register(b.Quotas)); err != nil {
 			return nil, errors.Join(fmt.Errorf("register metrics: %w", err), b.Close(ctx))
 		}
 	}
@@ -234,6 +236,7 @@ func (b *Broker) startServices() {
 		Sessions: b.Sessions, Routes: b.Routes, DeadLetters: b.DeadLetters, Traffic: b.traffic, Clients: &b.clients, Events: b.events,
 		Tracer: &b.tracer, Diagnose: cfg.Diagnose, Logger: b.log,
 	})
+	b.Problems = problem.New(problem.Config{Node: n, View: b.View, Status: b.Status, Shovels: b.Shovels, ConsumerGroups: b.ConsumerGroups, Ready: b.Ready})
 	b.Backups = backup.NewService(backup.Config{
 		Write: n.Backup, HoldCommits: b.Transactions.HoldCommits, Controller: b.Controller, Objects: cfg.ObjectStore,
 		Cluster: n.Identity.Cluster, Node: n.Identity.Node, Schedule: cfg.Backups, Now: cfg.Now, Logger: b.log,
@@ -534,6 +537,7 @@ func (b *Broker) close(ctx context.Context) error {
 	if b.Controller.Available() && !b.Node.Alone() {
 		b.closeClients()
 	}
+	b.Problems.Close()
 	b.Host.FinishWork()
 	b.Shovels.Close()
 	b.Routes.Close()
@@ -569,6 +573,7 @@ func (b *Broker) close(ctx context.Context) error {
 	if b.cfg.Registerer != nil {
 		b.cfg.Registerer.Unregister(b.Backups)
 		b.cfg.Registerer.Unregister(b.Status)
+		b.cfg.Registerer.Unregister(b.Problems)
 		b.cfg.Registerer.Unregister(b.Host)
 		b.cfg.Registerer.Unregister(b.Inboxes)
 		b.cfg.Registerer.Unregister(b.Shovels.Metrics())

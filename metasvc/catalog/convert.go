@@ -249,7 +249,7 @@ func decodeBinding(m *pb.Binding) Binding {
 func encodeTopic(v *kernel.Topic) *pb.Topic {
 	m := &pb.Topic{
 		Id: v.ID[:], Tenant: []byte(v.Tenant), Name: []byte(v.Name), Kind: uint32(v.Kind), Partitions: v.Partitions,
-		Retention: encodeRetention(v.Retention), Internal: v.Internal, Auto: v.Auto, Log: v.Log, Isolated: v.Isolated,
+		Retention: encodeRetention(v.Retention), Internal: v.Internal, Auto: v.Auto, Log: v.Log, Isolated: v.Isolated, Creator: []byte(v.Creator),
 		Queue: encodeQueue(v.Queue), Fetched: v.Fetched, QueueDeleted: v.QueueDeleted, Transactional: v.Transactional,
 		DataGroup: v.Location.Group, Process: uint32(v.Location.Process), Spread: v.Spread, Filters: v.Filters,
 		Copies: convert(v.Copies, func(id kernel.TopicID) []byte { return id[:] }),
@@ -270,7 +270,7 @@ func decodeTopic(m *pb.Topic) kernel.Topic {
 		Partitions: m.Partitions, Retention: decodeRetention(m.Retention), Internal: m.Internal, Auto: m.Auto,
 		Log: m.Log, Isolated: m.Isolated, Queue: decodeQueue(m.Queue), Fetched: m.Fetched, QueueDeleted: m.QueueDeleted, Transactional: m.Transactional,
 		Location: kernel.Location{Group: m.DataGroup, Process: kernel.ProcessID(m.Process)}, Spread: m.Spread,
-		Filters: m.Filters, Copies: convert(m.Copies, kernelpb.TopicID),
+		Creator: string(m.Creator), Filters: m.Filters, Copies: convert(m.Copies, kernelpb.TopicID),
 	}
 
 	if m.ExpiresAt != 0 {
@@ -328,7 +328,7 @@ func encodeGroup(v *ShareGroup) *pb.Group {
 	if r := v.Route; r != nil {
 		m.Route = &pb.Route{
 			Exchange: []byte(r.Exchange), Template: []byte(r.Template), DeadLetter: []byte(r.DeadLetter), User: []byte(r.User),
-			Qos: uint32(r.QoS), ToExchange: r.ToExchange, Retain: r.Retain,
+			Qos: uint32(r.QoS), ToExchange: r.ToExchange, Retain: r.Retain, Subject: []byte(r.Subject),
 		}
 	}
 	return m
@@ -347,7 +347,7 @@ func decodeGroup(m *pb.Group) ShareGroup {
 		v.Route = &kernel.TopicRoute{
 			Tenant: v.Address.Tenant, Name: name, Topic: v.Address.Topic,
 			Exchange: string(r.Exchange), Template: string(r.Template), DeadLetter: string(r.DeadLetter), User: string(r.User),
-			QoS: uint8(r.Qos), ToExchange: r.ToExchange, Retain: r.Retain,
+			QoS: uint8(r.Qos), ToExchange: r.ToExchange, Retain: r.Retain, Subject: string(r.Subject),
 		}
 	}
 	return v

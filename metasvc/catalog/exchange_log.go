@@ -9,9 +9,11 @@ import (
 // most one. It is dropped with the exchange and with the topic.
 type ExchangeLog struct {
 	Tenant, Exchange, Topic string
-	// User is the user whose current permissions apply to each message. It is empty for the
-	// operator, who has all.
+	// User owns the log. Its current permissions apply to each message, unless Subject is set. It is
+	// empty for the operator, who has all.
 	User string
+	// Subject is as in kernel.TopicRoute.
+	Subject string
 }
 
 // PutExchangeLog sets or replaces the log of an exchange. It fails with CodeNotFound if the
@@ -60,9 +62,9 @@ func (s *State) ExchangeLogsTo(tenant, topic string, fn func(*ExchangeLog)) {
 }
 
 func encodeExchangeLog(l *ExchangeLog) *pb.ExchangeLog {
-	return &pb.ExchangeLog{Tenant: []byte(l.Tenant), Exchange: []byte(l.Exchange), Topic: []byte(l.Topic), User: []byte(l.User)}
+	return &pb.ExchangeLog{Tenant: []byte(l.Tenant), Exchange: []byte(l.Exchange), Topic: []byte(l.Topic), User: []byte(l.User), Subject: []byte(l.Subject)}
 }
 
 func decodeExchangeLog(m *pb.ExchangeLog) ExchangeLog {
-	return ExchangeLog{Tenant: string(m.Tenant), Exchange: string(m.Exchange), Topic: string(m.Topic), User: string(m.User)}
+	return ExchangeLog{Tenant: string(m.Tenant), Exchange: string(m.Exchange), Topic: string(m.Topic), User: string(m.User), Subject: string(m.Subject)}
 }

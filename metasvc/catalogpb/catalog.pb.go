@@ -1349,6 +1349,7 @@ type ExchangeLog struct {
 	Exchange      []byte                 `protobuf:"bytes,2,opt,name=exchange,proto3" json:"exchange,omitempty"`
 	Topic         []byte                 `protobuf:"bytes,3,opt,name=topic,proto3" json:"topic,omitempty"`
 	User          []byte                 `protobuf:"bytes,4,opt,name=user,proto3" json:"user,omitempty"`
+	Subject       []byte                 `protobuf:"bytes,5,opt,name=subject,proto3" json:"subject,omitempty"` // the kept permissions of an administrator; empty if the user's current ones apply
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1407,6 +1408,13 @@ func (x *ExchangeLog) GetTopic() []byte {
 func (x *ExchangeLog) GetUser() []byte {
 	if x != nil {
 		return x.User
+	}
+	return nil
+}
+
+func (x *ExchangeLog) GetSubject() []byte {
+	if x != nil {
+		return x.Subject
 	}
 	return nil
 }
@@ -1518,6 +1526,7 @@ type Topic struct {
 	Auto          bool                   `protobuf:"varint,11,opt,name=auto,proto3" json:"auto,omitempty"`
 	Log           bool                   `protobuf:"varint,12,opt,name=log,proto3" json:"log,omitempty"`
 	Isolated      bool                   `protobuf:"varint,13,opt,name=isolated,proto3" json:"isolated,omitempty"`
+	Creator       []byte                 `protobuf:"bytes,24,opt,name=creator,proto3" json:"creator,omitempty"` // the user who created an isolated topic
 	Queue         *Queue                 `protobuf:"bytes,14,opt,name=queue,proto3" json:"queue,omitempty"`
 	ExpiresAt     int64                  `protobuf:"varint,15,opt,name=expires_at,json=expiresAt,proto3" json:"expires_at,omitempty"` // Unix milliseconds, 0 = never
 	Spread        []uint32               `protobuf:"varint,16,rep,packed,name=spread,proto3" json:"spread,omitempty"`                 // the data group of each partition; empty if all are in data_group
@@ -1649,6 +1658,13 @@ func (x *Topic) GetIsolated() bool {
 		return x.Isolated
 	}
 	return false
+}
+
+func (x *Topic) GetCreator() []byte {
+	if x != nil {
+		return x.Creator
+	}
+	return nil
 }
 
 func (x *Topic) GetQueue() *Queue {
@@ -2017,6 +2033,7 @@ type Route struct {
 	Qos           uint32                 `protobuf:"varint,5,opt,name=qos,proto3" json:"qos,omitempty"`
 	ToExchange    bool                   `protobuf:"varint,6,opt,name=to_exchange,json=toExchange,proto3" json:"to_exchange,omitempty"`
 	Retain        bool                   `protobuf:"varint,7,opt,name=retain,proto3" json:"retain,omitempty"`
+	Subject       []byte                 `protobuf:"bytes,8,opt,name=subject,proto3" json:"subject,omitempty"` // as in ExchangeLog
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2098,6 +2115,13 @@ func (x *Route) GetRetain() bool {
 		return x.Retain
 	}
 	return false
+}
+
+func (x *Route) GetSubject() []byte {
+	if x != nil {
+		return x.Subject
+	}
+	return nil
 }
 
 type Holder struct {
@@ -3799,12 +3823,13 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\vauto_delete\x18\x05 \x01(\bR\n" +
 	"autoDelete\x12\x1a\n" +
 	"\binternal\x18\x06 \x01(\bR\binternal\x127\n" +
-	"\targuments\x18\a \x03(\v2\x19.trivium.catalog.ArgumentR\targuments\"k\n" +
+	"\targuments\x18\a \x03(\v2\x19.trivium.catalog.ArgumentR\targuments\"\x85\x01\n" +
 	"\vExchangeLog\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\fR\x06tenant\x12\x1a\n" +
 	"\bexchange\x18\x02 \x01(\fR\bexchange\x12\x14\n" +
 	"\x05topic\x18\x03 \x01(\fR\x05topic\x12\x12\n" +
-	"\x04user\x18\x04 \x01(\fR\x04user\"\xe3\x01\n" +
+	"\x04user\x18\x04 \x01(\fR\x04user\x12\x18\n" +
+	"\asubject\x18\x05 \x01(\fR\asubject\"\xe3\x01\n" +
 	"\aBinding\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\fR\x06tenant\x12\x1a\n" +
 	"\bexchange\x18\x02 \x01(\fR\bexchange\x12 \n" +
@@ -3813,7 +3838,7 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"toExchange\x12\x10\n" +
 	"\x03key\x18\x05 \x01(\fR\x03key\x127\n" +
 	"\targuments\x18\x06 \x03(\v2\x19.trivium.catalog.ArgumentR\targuments\x12\x16\n" +
-	"\x06author\x18\a \x01(\fR\x06author\"\xf4\x04\n" +
+	"\x06author\x18\a \x01(\fR\x06author\"\x8e\x05\n" +
 	"\x05Topic\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\fR\x06tenant\x12\x12\n" +
@@ -3831,7 +3856,8 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	" \x01(\bR\binternal\x12\x12\n" +
 	"\x04auto\x18\v \x01(\bR\x04auto\x12\x10\n" +
 	"\x03log\x18\f \x01(\bR\x03log\x12\x1a\n" +
-	"\bisolated\x18\r \x01(\bR\bisolated\x12,\n" +
+	"\bisolated\x18\r \x01(\bR\bisolated\x12\x18\n" +
+	"\acreator\x18\x18 \x01(\fR\acreator\x12,\n" +
 	"\x05queue\x18\x0e \x01(\v2\x16.trivium.catalog.QueueR\x05queue\x12\x1d\n" +
 	"\n" +
 	"expires_at\x18\x0f \x01(\x03R\texpiresAt\x12\x16\n" +
@@ -3870,7 +3896,7 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\acreator\x18\n" +
 	" \x01(\fR\acreator\x12\x16\n" +
 	"\x06paused\x18\x14 \x01(\bR\x06paused\x127\n" +
-	"\targuments\x18\x15 \x03(\v2\x19.trivium.catalog.ArgumentR\targuments\"\xbf\x01\n" +
+	"\targuments\x18\x15 \x03(\v2\x19.trivium.catalog.ArgumentR\targuments\"\xd9\x01\n" +
 	"\x05Route\x12\x1a\n" +
 	"\bexchange\x18\x01 \x01(\fR\bexchange\x12\x1a\n" +
 	"\btemplate\x18\x02 \x01(\fR\btemplate\x12\x1f\n" +
@@ -3880,7 +3906,8 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\x03qos\x18\x05 \x01(\rR\x03qos\x12\x1f\n" +
 	"\vto_exchange\x18\x06 \x01(\bR\n" +
 	"toExchange\x12\x16\n" +
-	"\x06retain\x18\a \x01(\bR\x06retain\"L\n" +
+	"\x06retain\x18\a \x01(\bR\x06retain\x12\x18\n" +
+	"\asubject\x18\b \x01(\fR\asubject\"L\n" +
 	"\x06Holder\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\fR\x05group\x12\x16\n" +

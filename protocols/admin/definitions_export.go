@@ -285,7 +285,10 @@ func (e *exporter) topology(vhosts []string, named bool) {
 	e.exchangeLogs(vhosts, tag)
 	e.array("routes", func(add func(any)) {
 		for _, g := range s.topicRoutes(vhosts...) {
-			add(definitions.DescribeRoute(g.Spec.Route, tag(g.Address.Tenant)))
+			r := g.Spec.Route
+			route := definitions.DescribeRoute(r, tag(r.Tenant))
+			route.Kept = definitions.DescribeKept(s.broker.View.Directory(), r.User, r.Subject, r.Tenant)
+			add(route)
 		}
 	})
 }
@@ -345,7 +348,9 @@ func (e *exporter) policies(vhosts []string, tag func(string) string) {
 
 	for _, spec := range s.definedShovels(vhosts...) {
 		if spec.Result == nil {
-			parameters = append(parameters, definitions.DescribeShovel(spec, tag(spec.Tenant)))
+			p := definitions.DescribeShovel(spec, tag(spec.Tenant))
+			p.Kept = definitions.DescribeKept(s.broker.View.Directory(), spec.User, spec.Subject, spec.Tenants()...)
+			parameters = append(parameters, p)
 		}
 	}
 

@@ -15,10 +15,11 @@ import (
 // exchangeLogInfo describes an exchange log.
 type exchangeLogInfo struct {
 	definitions.ExchangeLog
-	Partitions int32  `json:"partitions"`
-	Retention  int64  `json:"retention_ms"`
-	State      string `json:"state"`            // running or blocked
-	Reason     string `json:"reason,omitempty"` // why it is blocked
+	Partitions   int32  `json:"partitions"`
+	Retention    int64  `json:"retention_ms"`
+	State        string `json:"state"`            // running or blocked
+	Reason       string `json:"reason,omitempty"` // why it is blocked
+	OutlivesUser bool   `json:"outlives_user"`
 }
 
 // exchangeLog describes the log of an exchange, or returns nil.
@@ -34,7 +35,8 @@ func (s *Server) exchangeLog(vhost, exchange string) *exchangeLogInfo {
 		info.Partitions = t.Partitions
 		info.Retention = retentionMillis(t.Config.Cleanup(t.Retention))
 	}
-	if topology.ExchangeLogRights(s.broker.View.Directory(), vhost, l.Exchange, l.Topic, l.User) == nil {
+	info.OutlivesUser = l.User == "" || l.Subject != ""
+	if topology.ExchangeLogRights(s.broker.View.Directory(), l) == nil {
 		info.State = "blocked"
 		info.Reason = fmt.Sprintf("user '%s' no longer exists, or may not read the exchange or write to the topic", l.User)
 	}
@@ -120,7 +122,8 @@ func deleteExchangeLog(c *call) error {
 func (e *exporter) exchangeLogs(vhosts []string, tag func(string) string) {
 	e.array("exchange_logs", func(add func(any)) {
 		for _, l := range e.c.s.status.ExchangeLogs(vhosts...) {
-			add(definitions.ExchangeLog{Exchange: l.Exchange, VHost: tag(l.Tenant), Topic: l.Topic, User: l.User})
+			kept := definitions.DescribeKept(e.c.s.broker.View.Directory(), l.User, l.Subject, l.Tenant)
+			add(definitions.ExchangeLog{Exchange: l.Exchange, VHost: tag(l.Tenant), Topic: l.Topic, User: l.User, Kept: kept})
 		}
 	})
 }

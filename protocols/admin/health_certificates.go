@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 )
 
 // TLSListener describes a socket that uses TLS, and the certificates that it has loaded.
@@ -85,4 +87,33 @@ func expiriesWithin(certificates [][]byte, days float64) []string {
 	}
 	slices.Sort(times)
 	return times
+}
+
+// certificates returns when each file of certificates that this node has loaded stops being usable. A chain
+// does so with its first certificate, and a file of CAs with its last, because a rotation leaves old ones in it.
+func (s *Server) certificates() (list []*statuspb.Certificate) {
+	if s.cfg.TLSListeners == nil {
+		return nil
+	}
+
+	add := func(file string, certificates [][]byte, pick func([]int64) int64) {
+		if slices.ContainsFunc(list, func(c *statuspb.Certificate) bool { return string(c.File) == file }) {
+			return
+		}
+		var expiries []int64
+		for _, der := range certificates {
+			if c, err := x509.ParseCertificate(der); err == nil {
+				expiries = append(expiries, c.NotAfter.Unix())
+			}
+		}
+		if len(expiries) > 0 {
+			list = append(list, &statuspb.Certificate{File: []byte(file), Expires: pick(expiries)})
+		}
+	}
+
+	for _, l := range s.cfg.TLSListeners() {
+		add(l.CertFile, l.Chain, slices.Min)
+		add(l.CAFile, l.CAs, slices.Max)
+	}
+	return list
 }

@@ -147,7 +147,11 @@ func (o *kafkaOffset) progress() (_ progressInfo, ok bool) {
 		return progressInfo{}, false
 	}
 	b := bounds[o.partition]
-	return progressInfo{o.topic.Name, o.partition, b.Start, b.End, o.offset, max(b.End-max(o.offset, b.Start), 0)}, true
+	next := o.offset
+	if next < 0 { // a client may commit -1 to say that it has no position
+		next = b.Start
+	}
+	return progressInfo{o.topic.Name, o.partition, b.Start, b.End, o.offset, max(b.End-next, 0)}, true
 }
 
 // asGroup reports a consumer group's lag as its ready messages.

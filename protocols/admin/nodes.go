@@ -75,7 +75,7 @@ func (s *Server) figures() *statuspb.NodeFigures {
 		Version: s.cfg.Version, Ready: s.cfg.Ready() == nil, Pid: int64(os.Getpid()),
 		Processors: int64(runtime.GOMAXPROCS(0)), Goroutines: int64(runtime.NumGoroutine()),
 		MemoryUsed: int64(memory[0].Value.Uint64() - memory[1].Value.Uint64()), MemoryLimit: debug.SetMemoryLimit(-1),
-		Alarms: s.activeAlarms(), Listeners: s.listeners(),
+		Alarms: s.activeAlarms(), Listeners: s.listeners(), Certificates: s.certificates(),
 	}
 
 	_, _, f.DiskFree = s.broker.Node.DiskUsage()
@@ -95,7 +95,7 @@ func (s *Server) listeners() (list []*statuspb.Listener) {
 		return nil
 	}
 	for _, l := range s.cfg.Listeners() {
-		list = append(list, &statuspb.Listener{Protocol: l.Protocol, Address: status.NewAddress(l.Address)})
+		list = append(list, &statuspb.Listener{Protocol: l.Protocol, Address: status.NewAddress(l.Address), Advertised: l.Advertised})
 	}
 	return list
 }

@@ -30,6 +30,7 @@ type queueInfo struct {
 	deliveryInfo
 	// Placement is "spread" or absent. The placementInfo of a spread topic's queue is that of partition 0.
 	Placement string `json:"placement,omitempty"`
+	namesInfo
 	placementInfo
 	*queueStats // nil while the state is down
 }
@@ -234,6 +235,7 @@ const idleSinceLayout = "2006-01-02T15:04:05.000-07:00"
 func (c *call) describeQueue(q *status.ShareGroup) queueInfo {
 	info := c.s.defineQueue(q)
 	info.deliveryInfo = c.s.describeDelivery(q)
+	info.namesInfo = describeQueueNames(q.Topic, q.Address, q.Name)
 	info.placementInfo = c.placement(q.Topic.Location, q.Stats != nil)
 	if q.Topic.Spread != nil {
 		info.Placement = kernel.PlacementSpread

@@ -27,8 +27,18 @@ type routeTestInfo struct {
 	Steps         []routeStepInfo        `json:"steps"`
 	Destinations  []routeDestinationInfo `json:"destinations"`
 	Subscriptions []routeSubscriberInfo  `json:"subscriptions"`
+	Skipped       []routeSkipInfo        `json:"skipped"`
+	// Refused says why the user's publish would fail.
+	Refused string `json:"refused,omitempty"`
 	// Incomplete is set if a list was cut short, or a node did not answer.
 	Incomplete bool `json:"incomplete"`
+}
+
+// routeSkipInfo is a destination that the message is kept from.
+type routeSkipInfo struct {
+	Name   string `json:"name"`
+	Reason string `json:"reason"`
+	Advice string `json:"advice"`
 }
 
 // routeStepInfo is a binding that the message follows, or the way to an alternate exchange.
@@ -75,7 +85,11 @@ func testRoute(c *call) error {
 	}
 
 	info := routeTestInfo{Steps: []routeStepInfo{}, Destinations: c.probeDestinations(x), Subscriptions: []routeSubscriberInfo{}}
-	info.Incomplete = max(len(x.Steps), len(info.Destinations)) > maxProbeRows
+	info.Refused, info.Skipped = x.Refused, []routeSkipInfo{}
+	for _, skip := range x.Skipped[:min(len(x.Skipped), maxProbeRows)] {
+		info.Skipped = append(info.Skipped, routeSkipInfo(skip))
+	}
+	info.Incomplete = max(len(x.Steps), len(info.Destinations), len(x.Skipped)) > maxProbeRows
 	info.Destinations = info.Destinations[:min(len(info.Destinations), maxProbeRows)]
 
 	for _, step := range x.Steps[:min(len(x.Steps), maxProbeRows)] {
@@ -111,6 +125,11 @@ func (c *call) newProbe(q url.Values) (p publishing.Probe, err error) {
 	p = publishing.Probe{Name: q.Get("mqtt_topic"), Exchange: definitions.ExchangeName(q.Get("exchange")), Key: q.Get("routing_key")}
 	if q.Has("mqtt_topic") && (kernel.CheckFilter(p.Name) != nil || kernel.HasWildcard(p.Name)) {
 		return p, badRequest("mqtt_topic must be a topic name without wildcards")
+	}
+
+	p.User, p.ClientID = q.Get("user"), q.Get("publisher_id")
+	if p.User != "" && p.User != c.user.Name && !c.hasRole(roleAdministrator) {
+		return p, c.denyTag(kernel.TagAdministrator, "Only an administrator may test the permissions of another user")
 	}
 
 	headers := fieldtable.Object{}

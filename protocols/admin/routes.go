@@ -23,6 +23,8 @@ var resources = slices.Concat(shovelResources, clusterResources, accessResources
 // localResources also work without a quorum, so that operators can inspect and repair the cluster.
 var localResources = slices.Concat(checkResources, backupResources, []resource{
 	{"session", roleManagement, methods{onGet: getSession, onPost: postSession, onDelete: deleteSession}},
+	{"problems", roleManagement, methods{onGet: listProblems}},
+	{"problems/{vhost}", roleManagement, methods{onGet: listProblems}},
 	{"cluster", roleNodeMonitoring, methods{onGet: inCluster(clusterStatus)}},
 	{"tiered-storage", roleNodeMonitoring, methods{onGet: getTieredStorage}},
 	{"tiered-storage/accept-loss", roleNodeAdministrator, methods{onPost: acceptLoss}},
@@ -88,6 +90,7 @@ var accessResources = []resource{
 	{"users/without-permissions", roleAdministrator, methods{onGet: listUsersWithoutPermissions}},
 	{"users/bulk-delete", roleAdministrator, methods{onPost: deleteUsers}},
 	{"users/{user}", roleAdministrator, methods{onGet: getUser, onPut: putUser, onDelete: deleteUser}},
+	{"users/{user}/deletion", roleAdministrator, methods{onGet: previewUserDeletion}},
 	{"users/{user}/permissions", roleAdministrator, methods{onGet: listPermissions(permissionOf)}},
 	{"users/{user}/mqtt-permissions", roleAdministrator, methods{onGet: listMQTTPermissions(mqttPermissionOf)}},
 	{"users/{user}/topic-permissions", roleAdministrator, methods{onGet: listTopicPermissions(topicPermissionOf)}},
@@ -140,6 +143,7 @@ var topologyResources = []resource{
 	{"topics", roleManagement, methods{onGet: listTopics}},
 	{"topics/{vhost}", roleManagement, methods{onGet: listTopics}},
 	{"topics/{vhost}/{name}", roleManagement, methods{onGet: getTopic, onPut: putTopic, onDelete: deleteTopic}},
+	{"topics/{vhost}/{name}/receive-mqtt", roleAdministrator, methods{onPut: receiveMQTT}},
 	{"routes", roleManagement, methods{onGet: listTopicRoutes}},
 	{"routes/{vhost}", roleManagement, methods{onGet: listTopicRoutes}},
 	{"routes/{vhost}/{name}", rolePolicymaker, methods{onGet: getTopicRoute, onPut: putTopicRoute, onDelete: deleteTopicRoute}},

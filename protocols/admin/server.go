@@ -50,6 +50,8 @@ const (
 type Listener struct {
 	Protocol string // "amqp", "mqtt", "kafka", "http"
 	Address  net.Addr
+	// Advertised is the HOST:PORT at which clients are told to reach it, or empty.
+	Advertised string
 }
 
 // Config configures a Server.

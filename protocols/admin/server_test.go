@@ -47,7 +47,7 @@ func newTestNode(t testing.TB) *testNode {
 	n.setReady(nil)
 	n.Server = NewServer(Config{
 		Ready: func() error { return *n.notReady.Load() }, Gatherer: registry, Log: zerolog.Nop(),
-		Listeners: func() []Listener { return []Listener{{"http", l.Addr()}} },
+		Listeners: func() []Listener { return []Listener{{Protocol: "http", Address: l.Addr()}} },
 	})
 	served := make(chan error, 1)
 	go func() { served <- n.Serve(l) }()

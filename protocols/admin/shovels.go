@@ -32,13 +32,14 @@ var shovelResources = []resource{
 
 // shovelInfo describes a shovel and its progress, with RabbitMQ's names where it has the field.
 type shovelInfo struct {
-	Name   string          `json:"name"`
-	VHost  string          `json:"vhost"`
-	Type   string          `json:"type"` // dynamic, move or redrive
-	User   string          `json:"user"`
-	Node   string          `json:"node,omitempty"`
-	Filter *predicate.Spec `json:"filter,omitempty"`
-	Remote bool            `json:"remote"`
+	Name         string          `json:"name"`
+	VHost        string          `json:"vhost"`
+	Type         string          `json:"type"` // dynamic, move or redrive
+	User         string          `json:"user"`
+	OutlivesUser bool            `json:"outlives_user"`
+	Node         string          `json:"node,omitempty"`
+	Filter       *predicate.Spec `json:"filter,omitempty"`
+	Remote       bool            `json:"remote"`
 
 	SourceProtocol shovel.Protocol `json:"src_protocol"`
 	SourceURI      string          `json:"src_uri"`
@@ -87,7 +88,7 @@ func (c *call) describeShovels(specs []*shovel.Spec) []shovelInfo {
 		spec := specs[i]
 		from, to := &spec.Source, &spec.Target
 		info := shovelInfo{
-			Name: spec.Name, VHost: spec.Tenant, Type: "dynamic", User: spec.User, Filter: spec.Filter, Remote: spec.Remote(),
+			Name: spec.Name, VHost: spec.Tenant, Type: "dynamic", User: spec.User, OutlivesUser: spec.OutlivesUser(), Filter: spec.Filter, Remote: spec.Remote(),
 			SourceProtocol: from.Protocol, SourceURI: endpointURI(from), SourceQueue: from.Queue, SourceExchange: from.Exchange, SourceKey: from.Key, SourceTopic: from.Topic,
 			TargetProtocol: to.Protocol, TargetURI: endpointURI(to), TargetQueue: to.Queue, TargetExchange: to.Exchange, TargetKey: to.Key, TargetTopic: to.Topic,
 			State: status.State, Reason: status.Reason, LastError: status.LastError, Moved: status.Moved, Refused: status.Refused, Looped: status.Looped,
@@ -165,7 +166,7 @@ func (c *call) changeableShovel(start bool) (*shovel.Spec, error) {
 		return nil, err
 	case spec.Remote():
 		err = c.requireRemoteShovels()
-	case spec.User != c.user.Name && (start || spec.Parameters == nil):
+	case start && spec.OutlivesUser(), spec.User != c.user.Name && (start || spec.Parameters == nil):
 		err = c.requireRole(roleAdministrator)
 	case spec.Parameters != nil:
 		err = c.requireRole(rolePolicymaker)

@@ -16,9 +16,10 @@ import (
 // routeInfo describes a topic route and its progress.
 type routeInfo struct {
 	definitions.Route
-	State       string `json:"state"`            // running, blocked or down
-	Reason      string `json:"reason,omitempty"` // why it is blocked
-	*routeStats        // nil while the state is down
+	State        string `json:"state"`            // running, blocked or down
+	Reason       string `json:"reason,omitempty"` // why it is blocked
+	OutlivesUser bool   `json:"outlives_user"`
+	*routeStats         // nil while the state is down
 }
 
 type routeStats struct {
@@ -30,6 +31,7 @@ type routeStats struct {
 
 func (c *call) describeRoute(g *status.ShareGroup) routeInfo {
 	info := routeInfo{Route: definitions.DescribeRoute(g.Spec.Route, g.Address.Tenant), State: stateOf(g.Stats != nil)}
+	info.OutlivesUser = g.Spec.Route.Subject != ""
 	if g.Stats == nil {
 		return info
 	}
@@ -38,7 +40,9 @@ func (c *call) describeRoute(g *status.ShareGroup) routeInfo {
 	if err := r.GetBlocked().Err(); err != nil {
 		info.State, info.Reason = "blocked", err.Error()
 	}
-	if err := r.GetLastRejection().Err(); err != nil && c.canSee(info.User, g.Address.Tenant) { // it quotes the record
+	// A rejection quotes the record, which kept permissions may have read but their user no longer can.
+	mayQuote := c.hasRole(roleMonitoring) || (!info.OutlivesUser && c.canSee(info.User, g.Address.Tenant))
+	if err := r.GetLastRejection().Err(); err != nil && mayQuote {
 		info.LastRejection = err.Error()
 	}
 	return info

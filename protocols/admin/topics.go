@@ -31,6 +31,7 @@ type topicInfo struct {
 	Compacted bool  `json:"compacted"` // cleanup.policy includes compact
 	// Placement is "spread" or absent. The placementInfo of a spread topic is that of partition 0.
 	Placement string `json:"placement,omitempty"`
+	namesInfo
 	placementInfo
 	*topicStats // nil while the state is down
 }
@@ -56,7 +57,7 @@ func (c *call) describeTopic(t *status.Topic) topicInfo {
 	info := topicInfo{
 		Name: t.Name, VHost: t.Tenant, ID: t.ID.String(), Kind: topicKinds[t.Kind], Partitions: t.Partitions, Durable: !t.Volatile(),
 		Queue: t.Queue != nil, Auto: t.Auto, Groups: t.Groups, placementInfo: c.placement(t.Location, t.Stats != nil),
-		Retention: retentionMillis(t.Config.Cleanup(t.Retention)), Compacted: t.Config.Compacts(),
+		Retention: retentionMillis(t.Config.Cleanup(t.Retention)), Compacted: t.Config.Compacts(), namesInfo: describeNames(t.Topic),
 	}
 	if t.Config.Spreads() {
 		info.Placement = kernel.PlacementSpread
@@ -172,7 +173,7 @@ func putTopic(c *call) error {
 		}
 
 		if !topology.IsLog(t.Topic) {
-			return kernel.Errorf(kernel.CodePrecondition, "topic", t.Name, "'%s' is a non-durable or exclusive queue", t.Name)
+			return kernel.Errorf(kernel.CodePrecondition, "topic", t.Name, "'%s' is an exclusive or a non-durable auto-delete queue", t.Name)
 		}
 		return conn.UpdateTopic(t.Name, body.Retention)
 	})

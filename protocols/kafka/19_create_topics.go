@@ -9,6 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
 )
 
 // CreateTopics, versions 0-7.
@@ -61,7 +62,7 @@ func (c *conn) create(q *kmsg.CreateTopicsRequestTopic, validate, twice bool) (t
 		return nil, kerr.InvalidRequest.Code, "duplicate topic name in the request"
 	}
 
-	name, ok := topicName(q.Topic)
+	name, ok := kafkaname.ToTopic(q.Topic)
 	if !ok {
 		return nil, kerr.InvalidTopicException.Code, "a topic name must have 1 to 249 characters from a-z A-Z 0-9 . _ -"
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
 )
 
 // AlterConfigs, versions 0-2.
@@ -96,7 +97,7 @@ func (c *conn) alterConfigs(r configResource, a *alteration, named map[configRes
 }
 
 func (c *conn) alterTopic(kafkaName string, update kernel.ConfigUpdate) (code int16, text string) {
-	name, ok := topicName(kafkaName)
+	name, ok := kafkaname.ToTopic(kafkaName)
 	if !ok {
 		return kerr.InvalidTopicException.Code, "invalid topic name"
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
 	"github.com/trivium-mq/trivium/protocols/kafka/coordinator"
 )
 
@@ -141,7 +142,7 @@ func (c *conn) subscriptionOf(req *kmsg.ConsumerGroupHeartbeatRequest) (s coordi
 	}
 
 	for _, k := range req.SubscribedTopicNames {
-		if name, ok := topicName(k); ok && c.client.access.AllowAny(topology.KindTopic, name) != nil {
+		if name, ok := kafkaname.ToTopic(k); ok && c.client.access.AllowAny(topology.KindTopic, name) != nil {
 			return s, kerr.TopicAuthorizationFailed.Code
 		}
 	}

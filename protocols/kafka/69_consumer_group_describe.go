@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
 	"github.com/trivium-mq/trivium/protocols/kafka/coordinator"
 )
 
@@ -40,7 +41,7 @@ func (c *conn) describeConsumers(out *kmsg.ConsumerGroupDescribeResponseGroup) {
 	}
 
 	hidden := func(t coordinator.TopicPartitions) bool {
-		name, ok := topicName(t.Name)
+		name, ok := kafkaname.ToTopic(t.Name)
 		return ok && !c.client.access.MayAny(topology.KindTopic, name)
 	}
 	for _, m := range d.Members {

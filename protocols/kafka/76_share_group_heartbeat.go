@@ -10,6 +10,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
 )
 
 // ShareGroupHeartbeat, version 1 (KIP-932). Version 0 was an early access version that
@@ -137,7 +138,7 @@ func (c *conn) assignShareTopics(group string, config groupConfig, topics []stri
 // readableTopic looks up a visible topic by its Kafka name and checks the permission to
 // read it. Errors: CodeAccessRefused, CodeNotFound.
 func (c *conn) readableTopic(k string) (*kernel.Topic, error) {
-	if name, ok := topicName(k); ok {
+	if name, ok := kafkaname.ToTopic(k); ok {
 		if err := c.client.access.Allow(kernel.Read, topology.KindTopic, name); err != nil {
 			return nil, err
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
 )
 
 // A fetch session (KIP-227) remembers a client's partitions, so that its requests list only those
@@ -219,7 +220,7 @@ func (fs *fetchSessions) close(s *fetchSession) {
 func (s *fetchSession) update(req *kmsg.FetchRequest) bool {
 	s.epoch = s.epoch%math.MaxInt32 + 1
 	for _, t := range req.Topics {
-		if len(t.Topic) > maxName {
+		if len(t.Topic) > kafkaname.MaxLength {
 			return false
 		}
 		for i := range t.Partitions {

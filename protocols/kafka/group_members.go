@@ -4,6 +4,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
 	"github.com/trivium-mq/trivium/protocols/kafka/coordinator"
 )
 
@@ -15,7 +16,7 @@ func GroupMembers(metadata []byte) (members []kernel.GroupMember) {
 		var a kmsg.ConsumerMemberAssignment
 		if protocolType == coordinator.ConsumerProtocolType && a.ReadFrom(assignment) == nil { // other types, such as "connect", have other formats
 			for _, t := range a.Topics {
-				if name, ok := topicName(t.Topic); ok {
+				if name, ok := kafkaname.ToTopic(t.Topic); ok {
 					m.Assignment[name] = t.Partitions
 				}
 			}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
 )
 
 // authorize returns 0 if the user has the permission act on a resource, and an error
@@ -60,7 +61,7 @@ const (
 // topicOperations returns the operations that the user may perform on a topic, given by
 // its Kafka name.
 func (c *conn) topicOperations(kafkaName string) (ops int32) {
-	name, _ := topicName(kafkaName)
+	name, _ := kafkaname.ToTopic(kafkaName)
 	for _, grant := range [...]struct {
 		permission kernel.Action
 		ops        int32

@@ -10,6 +10,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
 	"github.com/trivium-mq/trivium/protocols/kafka/coordinator"
 )
 
@@ -31,7 +32,7 @@ const (
 
 // lookupTopic implements coordinator.Lookup without checking permissions.
 func (c *conn) lookupTopic(k string) (coordinator.Topic, bool) {
-	name, ok := topicName(k)
+	name, ok := kafkaname.ToTopic(k)
 	if !ok {
 		return coordinator.Topic{}, false
 	}
@@ -45,7 +46,7 @@ func (c *conn) lookupTopic(k string) (coordinator.Topic, bool) {
 
 // lookupPermitted implements coordinator.Lookup for the topics on which the user has any permission.
 func (c *conn) lookupPermitted(k string) (coordinator.Topic, bool) {
-	if name, ok := topicName(k); !ok || !c.client.access.MayAny(topology.KindTopic, name) {
+	if name, ok := kafkaname.ToTopic(k); !ok || !c.client.access.MayAny(topology.KindTopic, name) {
 		return coordinator.Topic{}, false
 	}
 	return c.lookupTopic(k)
@@ -63,7 +64,7 @@ func (c *conn) resolve(s coordinator.Subscription) ([]coordinator.Topic, error) 
 
 		names = slices.Clone(names)
 		for _, k := range matched {
-			if name, _ := topicName(k); c.client.access.May(kernel.Read, topology.KindTopic, name) {
+			if name, _ := kafkaname.ToTopic(k); c.client.access.May(kernel.Read, topology.KindTopic, name) {
 				names = append(names, k)
 			}
 		}

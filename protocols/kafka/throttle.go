@@ -10,6 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	"github.com/trivium-mq/trivium/kernel/rules/account"
+	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
 )
 
 // Rate quotas follow KIP-219: a Produce response carries the time for which the client should not
@@ -41,7 +42,7 @@ func (c *conn) awaitTurn(req *kmsg.ProduceRequest) bool {
 func (c *conn) describeProduce(version int16, qt *kmsg.ProduceRequestTopic) quota.Publish {
 	p := quota.Publish{To: quota.ToTopic("")}
 	if version < 13 {
-		if name, ok := topicName(qt.Topic); ok {
+		if name, ok := kafkaname.ToTopic(qt.Topic); ok {
 			p.To = quota.ToTopic(name)
 		}
 	} else if t, ok := c.client.topics.TopicByID(qt.TopicID); ok {

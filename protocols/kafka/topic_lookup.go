@@ -5,12 +5,13 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
 )
 
 // topic looks up a visible topic by its Kafka name, or returns an error code.
 // Authorization is checked before existence.
 func (c *conn) topic(k string) (t *kernel.Topic, code int16) {
-	name, ok := topicName(k)
+	name, ok := kafkaname.ToTopic(k)
 	if !ok {
 		return nil, kerr.InvalidTopicException.Code
 	}
@@ -38,7 +39,7 @@ func (c *conn) topicByIDOrName(useID bool, id kernel.TopicID, k string) (t *kern
 // topicFor is topicByIDOrName for an operation that needs the permission act.
 // Authorization is checked before existence.
 func (c *conn) topicFor(act kernel.Action, useID bool, id kernel.TopicID, k string) (t *kernel.Topic, code int16) {
-	name, ok := topicName(k)
+	name, ok := kafkaname.ToTopic(k)
 	if !useID && ok {
 		if code := c.authorize(act, topology.KindTopic, name); code != 0 {
 			return nil, code
@@ -76,7 +77,7 @@ func (c *conn) topicByID(id kernel.TopicID) (t *kernel.Topic, code int16) {
 
 // createTopic auto-creates a topic with the default settings for Kafka topics.
 func (c *conn) createTopic(k string) (*kernel.Topic, int16) {
-	name, ok := topicName(k)
+	name, ok := kafkaname.ToTopic(k)
 	if !ok {
 		return nil, kerr.InvalidTopicException.Code
 	}

@@ -1,92 +1,17 @@
 package kafka
 
 import (
-	"strings"
-
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
 )
-
-// maxName is Kafka's limit on a topic name in bytes; longer ones are hidden.
-const maxName = 249
-
-const hexDigits = "0123456789ABCDEF"
-
-// kafkaName returns the name under which Kafka clients see a topic. A name that
-// Kafka allows is unchanged, unless it is the escaped form of another name. ok is
-// false if the topic has no Kafka name, usually because the result is too long.
-//
-// kafkaName and topicName are inverses: every legal Kafka name stands for exactly
-// one topic, which is listed under that name.
-func kafkaName(name string) (k string, ok bool) {
-	if !needsEscape(name) {
-		return name, true
-	}
-	k = escape(name)
-	back, ok := topicName(k)
-	return k, ok && back == name
-}
-
-// topicName returns the topic that a Kafka name stands for. The name is unescaped
-// only if it is exactly the escaped form of a valid name that needs escaping, so
-// "plant_x2F1" is "plant/1" but "builds_x86_64" and "a_x64" are themselves. ok is
-// false if Kafka does not allow the name.
-func topicName(k string) (name string, ok bool) {
-	if !legalName(k) {
-		return "", false
-	}
-	// The recursion through needsEscape ends because name is shorter than k.
-	name = unescape(k)
-	if name != k && escape(name) == k && kernel.CheckNewTopicName(name) == nil && needsEscape(name) {
-		return name, true
-	}
-	return k, true
-}
-
-// needsEscape reports whether name is illegal in Kafka or stands for another topic.
-func needsEscape(name string) bool {
-	meant, ok := topicName(name)
-	return !ok || meant != name
-}
-
-// escape writes as _xHH each byte outside Kafka's alphabet, the underscore of a
-// literal _xHH, and the first byte of "." and "..".
-func escape(name string) string {
-	b := make([]byte, 0, len(name)+16)
-	for i := 0; i < len(name); i++ {
-		ch := name[i]
-		if legal(ch) && !isEscape(name[i:]) && (i > 0 || !dots(name)) {
-			b = append(b, ch)
-			continue
-		}
-		b = append(b, '_', 'x', hexDigits[ch>>4], hexDigits[ch&15])
-	}
-	return string(b)
-}
-
-// unescape replaces each _xHH with its byte.
-func unescape(k string) string {
-	if !strings.Contains(k, "_x") {
-		return k
-	}
-	b := make([]byte, 0, len(k))
-	for i := 0; i < len(k); i++ {
-		if isEscape(k[i:]) {
-			b = append(b, unhex(k[i+2])<<4|unhex(k[i+3]))
-			i += 3
-			continue
-		}
-		b = append(b, k[i])
-	}
-	return string(b)
-}
 
 // visible returns the Kafka name of t; ok is false if t is hidden from Kafka clients.
 func visible(t *kernel.Topic) (k string, ok bool) {
 	if !topology.IsLog(t) {
 		return "", false
 	}
-	return kafkaName(t.Name)
+	return kafkaname.FromTopic(t.Name)
 }
 
 // isKafkaInternal reports whether Kafka keeps its own state in a topic of this name. Trivium
@@ -94,34 +19,4 @@ func visible(t *kernel.Topic) (k string, ok bool) {
 // from one would take an empty topic for a cluster without groups.
 func isKafkaInternal(name string) bool {
 	return name == "__consumer_offsets" || name == "__transaction_state" || name == "__share_group_state"
-}
-
-// legalName reports whether Kafka allows name as a topic name.
-func legalName(name string) bool {
-	for i := 0; i < len(name); i++ {
-		if !legal(name[i]) {
-			return false
-		}
-	}
-	return name != "" && len(name) <= maxName && !dots(name)
-}
-
-func dots(name string) bool { return name == "." || name == ".." }
-
-func legal(c byte) bool {
-	return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') || c == '.' || c == '_' || c == '-'
-}
-
-// isEscape reports whether s starts with _xHH in upper-case hex.
-func isEscape(s string) bool {
-	return len(s) >= 4 && s[0] == '_' && s[1] == 'x' && upperHex(s[2]) && upperHex(s[3])
-}
-
-func upperHex(c byte) bool { return (c >= '0' && c <= '9') || (c >= 'A' && c <= 'F') }
-
-func unhex(c byte) byte {
-	if c <= '9' {
-		return c - '0'
-	}
-	return c - 'A' + 10
 }

@@ -65,7 +65,7 @@ func Commands(in io.Reader, out io.Writer) []*cobra.Command {
 		a.roleCommand(), a.identityCommand(), a.findCommand(),
 		a.permissionCommand(), a.topicPermissionCommand(), a.mqttPermissionCommand(), a.policyCommand(), a.quotaCommand(), a.definitionsCommand(), a.nodeCommand(),
 		a.clusterCommand(), a.tieredStorageCommand(), a.backupCommand(), a.shovelCommand(), a.migrateCommand(), a.logLevelCommand(),
-		a.traceCommand(), a.debugCommand(),
+		a.traceCommand(), a.debugCommand(), a.statusCommand(),
 	}
 	for _, cmd := range list {
 		a.flags(cmd)

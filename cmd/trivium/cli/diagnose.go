@@ -13,7 +13,7 @@ import (
 )
 
 func (a *app) testRoute() *cobra.Command {
-	var exchange, clientID string
+	var exchange, clientID, user, publisherID string
 	var pairs []string
 	var cmd *cobra.Command
 	cmd = a.verb("test KEY", "Show where an MQTT topic, or with --exchange a routing key, leads; nothing is published", 1, 1, func(c *client, args []string) error {
@@ -27,7 +27,7 @@ func (a *app) testRoute() *cobra.Command {
 			return fmt.Errorf("encode the headers: %w", err)
 		}
 
-		query := url.Values{"client_id": {clientID}, "headers": {string(encoded)}}
+		query := url.Values{"client_id": {clientID}, "headers": {string(encoded)}, "user": {user}, "publisher_id": {publisherID}}
 		if cmd.Flags().Changed("exchange") {
 			query.Set("exchange", exchange)
 			query.Set("routing_key", args[0])
@@ -42,10 +42,12 @@ func (a *app) testRoute() *cobra.Command {
 		return a.printRouteTest(result)
 	})
 
-	cmd.Example = "  trivium route test dev/42/cmd\n  trivium route test order.created --exchange events --header region=eu"
+	cmd.Example = "  trivium route test dev/42/cmd\n  trivium route test temperature --as device-7\n  trivium route test order.created --exchange events --header region=eu"
 	f := cmd.Flags()
 	f.StringVarP(&exchange, "exchange", "e", "", "route KEY through this `exchange`")
 	f.StringArrayVarP(&pairs, "header", "H", nil, "`NAME=VALUE` header; may be repeated")
+	f.StringVar(&user, "as", "", "apply the permissions of this `user` (default: all permissions); only administrators may name others")
+	f.StringVar(&publisherID, "as-client", "", "client `ID` of the publisher, for rules with {client_id}")
 	f.StringVar(&clientID, "client", "", "list only the subscriptions of this client `ID`")
 	return cmd
 }
@@ -57,6 +59,8 @@ func (a *app) printRouteTest(raw json.RawMessage) error {
 
 	var result struct {
 		Steps, Destinations, Subscriptions rawList
+		Skipped                            []struct{ Name, Reason, Advice string }
+		Refused                            string
 		Incomplete                         bool
 	}
 	if err := json.Unmarshal(raw, &result); err != nil {
@@ -80,9 +84,16 @@ func (a *app) printRouteTest(raw json.RawMessage) error {
 		fmt.Fprintln(a.out)
 	}
 
-	if result.Incomplete {
+	for _, skip := range result.Skipped {
+		fmt.Fprintf(a.out, "Skipped %s: %s\n  %s\n\n", cell(skip.Name), skip.Reason, cell(skip.Advice))
+	}
+
+	switch {
+	case result.Refused != "":
+		fmt.Fprintln(a.out, "The publish is refused.", cell(result.Refused))
+	case result.Incomplete:
 		fmt.Fprintln(a.out, "The result is incomplete. Use --client to look for one client's subscriptions.")
-	} else if len(result.Destinations)+len(result.Subscriptions) == 0 {
+	case len(result.Destinations)+len(result.Subscriptions) == 0:
 		fmt.Fprintln(a.out, "The message reaches no queue, topic or subscription that you may see.")
 	}
 	return nil

@@ -135,6 +135,10 @@ func pubCommand() *cobra.Command {
 				fmt.Fprintf(cmd.ErrOrStderr(), "Created the queue %q. It is deleted after 24 hours unless it is declared or read.\n", to.Name)
 			}
 
+			to.Blocked = func(reason string) {
+				fmt.Fprintf(cmd.ErrOrStderr(), "The broker has blocked this publisher: %s. Waiting; see `trivium status`.\n", cell(reason))
+			}
+
 			for _, h := range headers {
 				name, value, ok := strings.Cut(h, "=")
 				if !ok || name == "" {

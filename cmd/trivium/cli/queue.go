@@ -11,9 +11,9 @@ func (a *app) queueCommand() *cobra.Command {
 	return noun("queue", "Manage queues", a.listCommand("List queues and share groups", "queues", true,
 		column{"tenant", "vhost"}, column{"name", "name"}, column{"type", "type"}, column{"durable", "durable"},
 		column{"state", "state"}, column{"leader", "leader"}, column{"ready", "messages_ready"}, column{"unacked", "messages_unacknowledged"}, column{"delayed", "messages_delayed"},
-		column{"consumers", "consumers"}, column{"paused", "paused"},
+		column{"consumers", "consumers"}, column{"paused", "paused"}, column{"receives-mqtt", "receives_mqtt"},
 		column{"policy", "policy"}, column{"arguments", "arguments"},
-	), a.describeQueue(), a.declareQueue(), a.deleteQueue(), a.purgeQueue(), a.moveMessages(), a.redriveMessages(), a.pauseQueue(), a.resumeQueue(), a.searchCommand("queue", "plain"))
+	), a.describeQueue(), a.declareQueue(), a.deleteQueue(), a.purgeQueue(), a.moveMessages(), a.redriveMessages(), a.pauseQueue(), a.resumeQueue(), a.searchCommand("queue", "plain"), a.receiveMQTT())
 }
 
 func (a *app) declareQueue() *cobra.Command {

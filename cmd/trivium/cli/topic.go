@@ -31,7 +31,18 @@ func (a *app) topicCommand() *cobra.Command {
 	return noun("topic", "Manage topics", a.listCommand("List topics", "topics", true,
 		column{"tenant", "vhost"}, column{"name", "name"}, column{"kind", "kind"}, column{"partitions", "partitions"},
 		column{"leader", "leader"}, column{"durable", "durable"}, column{"queue", "queue"}, column{"groups", "groups"}, column{"retention-ms", "retention_ms"},
-	), create, a.alterTopic(), remove, a.describeCommand("describe NAME", "Show a topic with its partitions", "topics"), a.searchCommand("topic", ""))
+		column{"receives-mqtt", "receives_mqtt"}, column{"kafka-name", "names.kafka"},
+	), create, a.alterTopic(), remove, a.describeCommand("describe NAME", "Show a topic with its partitions", "topics"), a.searchCommand("topic", ""), a.receiveMQTT())
+}
+
+// receiveMQTT is a subcommand of both queue and topic.
+func (a *app) receiveMQTT() *cobra.Command {
+	cmd := a.verb("receive-mqtt NAME", "Let a queue or topic receive the MQTT topic of its name", 1, 1, func(c *client, args []string) error {
+		return c.put(a.tenantPath("topics", args[0], "receive-mqtt"), nil)
+	})
+	cmd.Long = "Let a queue or topic receive the MQTT topic of its name, although its creator could not subscribe to that.\n" +
+		"Its readers then get those messages, unless their MQTT rules deny the topic. This cannot be undone."
+	return cmd
 }
 
 // setRetention adds the value of --retention, if there is one, to a request body.

@@ -33,9 +33,25 @@ func (a *app) userCommand() *cobra.Command {
 }
 
 func (a *app) deleteUser() *cobra.Command {
-	return a.verb("delete NAME", "Delete a user and close the user's connections", 1, 1, func(c *client, args []string) error {
-		return c.remove(path("users", args[0]))
+	var dryRun bool
+	cmd := a.verb("delete NAME", "Delete a user, close the user's connections, and list what stops and what goes on", 1, 1, func(c *client, args []string) error {
+		var owned rawList
+		if err := c.get(path("users", args[0], "deletion"), &owned); err != nil {
+			return err
+		}
+		if !dryRun {
+			if err := c.remove(path("users", args[0])); err != nil {
+				return err
+			}
+		}
+
+		if len(owned) == 0 && a.format == "table" {
+			return nil
+		}
+		return a.print(owned, []column{{"tenant", "vhost"}, {"kind", "kind"}, {"name", "name"}, {"effect", "effect"}})
 	})
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only list the user's exchange logs, routes, shovels, policies and queues with dead letters")
+	return cmd
 }
 
 func (a *app) userPassword() *cobra.Command {

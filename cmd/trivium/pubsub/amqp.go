@@ -88,6 +88,7 @@ func publishAMQP(ctx context.Context, s *Server, to *Target, payloads <-chan []b
 	if err := c.Confirm(false); err != nil {
 		return 0, err
 	}
+	go reportBlocked(c.conn.NotifyBlocked(make(chan amqp.Blocking, 1)), to)
 	returns := c.NotifyReturn(make(chan amqp.Return, window))
 	headers := amqp.Table{}
 	for _, h := range to.Headers {
@@ -138,6 +139,15 @@ func publishAMQP(ctx context.Context, s *Server, to *Target, payloads <-chan []b
 			if err := flush(); err != nil {
 				return confirmed, err
 			}
+		}
+	}
+}
+
+// reportBlocked passes each connection.blocked on, until the connection closes.
+func reportBlocked(changes <-chan amqp.Blocking, to *Target) {
+	for change := range changes {
+		if change.Active && to.Blocked != nil {
+			to.Blocked(change.Reason)
 		}
 	}
 }

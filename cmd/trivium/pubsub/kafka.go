@@ -11,7 +11,17 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
+
+	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
 )
+
+// kafkaTopic returns name if Kafka allows it, and otherwise its escaped form.
+func kafkaTopic(name string) string {
+	if escaped, ok := kafkaname.FromTopic(name); ok && !kafkaname.Legal(name) {
+		return escaped
+	}
+	return name
+}
 
 func dialKafka(ctx context.Context, s *Server, opts ...kgo.Opt) (*kgo.Client, error) {
 	opts = append(opts, kgo.SeedBrokers(s.Address), kgo.ClientID(clientName), kgo.MetadataMinAge(100*time.Millisecond),
@@ -46,7 +56,7 @@ func publishKafka(ctx context.Context, s *Server, to *Target, payloads <-chan []
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 
-	template := kgo.Record{Topic: to.Name}
+	template := kgo.Record{Topic: kafkaTopic(to.Name)}
 	if to.Key != "" {
 		template.Key = []byte(to.Key)
 	}
@@ -55,6 +65,7 @@ func publishKafka(ctx context.Context, s *Server, to *Target, payloads <-chan []
 	}
 
 	var confirmed atomic.Int64
+	go reportStall(ctx, c, &confirmed, to)
 	for payload, ok := next(ctx, payloads); ok; payload, ok = next(ctx, payloads) {
 		r := template
 		r.Value = payload
@@ -68,6 +79,27 @@ func publishKafka(ctx context.Context, s *Server, to *Target, payloads <-chan []
 	}
 	_ = c.Flush(ctx) // fails only if ctx is done
 	return int(confirmed.Load()), context.Cause(ctx)
+}
+
+// stallTime is how long records may wait without a confirm before Target.Blocked is called.
+const stallTime = 2 * time.Second
+
+// reportStall calls Target.Blocked once if records wait while none is confirmed, and ends with ctx. The
+// client retries the errors with which a broker refuses them during an alarm, and does not pass them on.
+func reportStall(ctx context.Context, c *kgo.Client, confirmed *atomic.Int64, to *Target) {
+	for to.Blocked != nil {
+		waiting, before := c.BufferedProduceRecords(), confirmed.Load()
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(stallTime):
+		}
+
+		if waiting > 0 && confirmed.Load() == before {
+			to.Blocked("it has confirmed no record for " + stallTime.String())
+			return
+		}
+	}
 }
 
 func subscribeKafka(ctx context.Context, s *Server, from *Source, handle func(*Message) error) error {
@@ -104,7 +136,7 @@ func kafkaConsumerOptions(ctx context.Context, s *Server, from *Source) ([]kgo.O
 	}
 	defer c.Close()
 
-	ends, err := kadm.NewClient(c).ListEndOffsets(ctx, from.Name)
+	ends, err := kadm.NewClient(c).ListEndOffsets(ctx, kafkaTopic(from.Name))
 	if err == nil {
 		err = ends.Error()
 	}
@@ -119,7 +151,7 @@ func kafkaConsumerOptions(ctx context.Context, s *Server, from *Source) ([]kgo.O
 	if from.FromBeginning {
 		start = kgo.NewOffset().AtStart()
 	}
-	opts := []kgo.Opt{kgo.ConsumeTopics(from.Name), kgo.ConsumeResetOffset(start)}
+	opts := []kgo.Opt{kgo.ConsumeTopics(kafkaTopic(from.Name)), kgo.ConsumeResetOffset(start)}
 	if from.Group != "" {
 		opts = append(opts, kgo.ConsumerGroup(from.Group), kgo.AutoCommitMarks())
 	}

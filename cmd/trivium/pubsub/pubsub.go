@@ -98,6 +98,8 @@ type Target struct {
 	Key      string // Kafka only
 	// QueueCreated, if not nil, is called if an AMQP publish has created its queue.
 	QueueCreated func()
+	// Blocked, if not nil, is called on another goroutine when the broker makes the publisher wait.
+	Blocked func(reason string)
 }
 
 // Publish sends each payload until the channel is closed, and returns how many the broker

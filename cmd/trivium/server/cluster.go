@@ -49,6 +49,18 @@ func (p *process) advertisedListeners() map[string]string {
 	return out
 }
 
+// advertisedToClients returns the address that Kafka metadata gives for a listener of this node, or "" if
+// clients get the one that they used. The external listener is left out, because it exists for forwarded
+// ports, which may well be on the client's loopback interface.
+func (p *process) advertisedToClients(listener string) string {
+	k := &p.config.Kafka
+	configured, isKafka := map[string]string{"kafka": k.Advertise, "kafka/ssl": k.TLSAdvertise}[listener]
+	if !isKafka || p.broker.Node.Alone() {
+		return configured
+	}
+	return p.advertisedListeners()[listener]
+}
+
 // brokers returns the cluster's nodes for Kafka metadata, including those that are down.
 func (p *process) brokers() []kafka.Broker {
 	var out []kafka.Broker

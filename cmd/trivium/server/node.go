@@ -372,7 +372,7 @@ func (p *process) newHTTP() *admin.Server {
 func (p *process) listeners() []admin.Listener {
 	var out []admin.Listener
 	for _, f := range p.bound {
-		out = append(out, admin.Listener{Protocol: f.Name, Address: f.l.Addr()})
+		out = append(out, admin.Listener{Protocol: f.Name, Address: f.l.Addr(), Advertised: p.advertisedToClients(f.Name)})
 	}
 	return out
 }

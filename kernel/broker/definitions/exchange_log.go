@@ -11,10 +11,11 @@ import (
 
 // ExchangeLog is an exchange log in responses and definitions files.
 type ExchangeLog struct {
-	Exchange string `json:"exchange"`
-	VHost    string `json:"vhost,omitempty"`
-	Topic    string `json:"topic"`
-	User     string `json:"user,omitempty"` // empty: no permissions apply
+	Exchange string          `json:"exchange"`
+	VHost    string          `json:"vhost,omitempty"`
+	Topic    string          `json:"topic"`
+	User     string          `json:"user,omitempty"` // empty: no permissions apply
+	Kept     KeptPermissions `json:"kept_permissions,omitempty"`
 }
 
 // addExchangeLog plans an exchange log of a definitions file. A missing topic is created.
@@ -25,10 +26,9 @@ func (p *Plan) addExchangeLog(d *ExchangeLog) error {
 		return err
 	}
 
-	if d.User != "" {
-		if err := p.checkGrant(d.User, d.VHost); err != nil {
-			return err
-		}
+	subject, err := p.ownerSubject(d.User, d.VHost, d.Kept)
+	if err != nil {
+		return err
 	}
 	if _, ok := p.routingType(d.VHost, exchange); !ok {
 		return fmt.Errorf("no exchange '%s' in vhost '%s'", exchange, d.VHost)
@@ -40,7 +40,7 @@ func (p *Plan) addExchangeLog(d *ExchangeLog) error {
 		return err
 	}
 
-	spec := topology.ExchangeLogSpec{Exchange: exchange, User: d.User, Topic: topology.TopicSpec{Name: name, Partitions: 1, Retention: kernel.RetainWeek}}
+	spec := topology.ExchangeLogSpec{Exchange: exchange, User: d.User, Subject: subject, Topic: topology.TopicSpec{Name: name, Partitions: 1, Retention: kernel.RetainWeek}}
 	p.exchangeLogs = append(p.exchangeLogs, inVHost[topology.ExchangeLogSpec]{d.VHost, spec})
 	return nil
 }

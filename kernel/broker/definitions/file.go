@@ -127,8 +127,9 @@ type parameterImport struct {
 	Component string          `json:"component"`
 	Value     json.RawMessage `json:"value"`
 	// Only shovels have these; see ShovelParameter.
-	User    string `json:"user"`
-	Stopped Bool   `json:"stopped"`
+	User    string          `json:"user"`
+	Stopped Bool            `json:"stopped"`
+	Kept    KeptPermissions `json:"kept_permissions"`
 }
 
 // The parameter components that are not RabbitMQ plugins.

@@ -237,16 +237,17 @@ func withURIs(value map[string]json.RawMessage, spec *shovel.Spec, show func(uri
 }
 
 // ShovelParameter is a shovel in /api/parameters and in definitions files. RabbitMQ ignores the
-// last two fields.
+// last three fields.
 type ShovelParameter struct {
 	Parameter
-	User    string `json:"user,omitempty"`
-	Stopped bool   `json:"stopped,omitempty"`
+	User    string          `json:"user,omitempty"`
+	Stopped bool            `json:"stopped,omitempty"`
+	Kept    KeptPermissions `json:"kept_permissions,omitempty"`
 }
 
 // DescribeShovel returns the parameter that defines a shovel, with vhost in place of its tenant.
 func DescribeShovel(spec *shovel.Spec, vhost string) ShovelParameter {
-	return ShovelParameter{Parameter{vhost, ComponentShovel, spec.Name, spec.Parameters}, spec.User, spec.Stopped}
+	return ShovelParameter{Parameter{vhost, ComponentShovel, spec.Name, spec.Parameters}, spec.User, spec.Stopped, nil}
 }
 
 // addShovel plans a shovel of a definitions file.
@@ -255,10 +256,11 @@ func (p *Plan) addShovel(v *parameterImport) error {
 	if err = cmp.Or(p.needVHost(v.VHost), err); err != nil {
 		return err
 	}
-	if v.User != "" {
-		if err := p.checkGrant(v.User, v.VHost); err != nil {
-			return err
-		}
+	if spec.Remote() {
+		v.Kept = nil // it stops with its user
+	}
+	if spec.Subject, err = p.ownerSubject(v.User, v.VHost, v.Kept); err != nil {
+		return err
 	}
 	spec.User, spec.Stopped = v.User, bool(v.Stopped)
 	p.shovels = append(p.shovels, inVHost[shovel.Spec]{v.VHost, spec})

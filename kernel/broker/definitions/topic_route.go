@@ -20,11 +20,13 @@ type Route struct {
 	Retain     bool    `json:"retain"`
 	DeadLetter string  `json:"dead_letter,omitempty"`
 	User       string  `json:"user"`
+	// Kept is read only from definitions files.
+	Kept KeptPermissions `json:"kept_permissions,omitempty"`
 }
 
 // DescribeRoute returns the JSON form of a route, with vhost in place of its tenant.
 func DescribeRoute(r *kernel.TopicRoute, vhost string) Route {
-	route := Route{r.Name, vhost, r.Topic, nil, r.Template, &r.QoS, r.Retain, r.DeadLetter, r.User}
+	route := Route{r.Name, vhost, r.Topic, nil, r.Template, &r.QoS, r.Retain, r.DeadLetter, r.User, nil}
 	if r.ToExchange {
 		route.Exchange = &r.Exchange
 	}
@@ -51,9 +53,11 @@ func (r *Route) Parse() kernel.TopicRoute {
 // addRoute plans a route of a definitions file.
 func (p *Plan) addRoute(route *Route) error {
 	r := route.Parse()
-	if err := cmp.Or(topology.CheckRoute(&r), p.checkGrant(r.User, r.Tenant)); err != nil {
+	subject, err := p.ownerSubject(r.User, r.Tenant, route.Kept)
+	if err := cmp.Or(topology.CheckRoute(&r), err); err != nil {
 		return err
 	}
+	r.Subject = subject
 
 	for _, name := range []string{r.Topic, r.DeadLetter} {
 		if name != "" && !p.hasDestination(r.Tenant, name) {

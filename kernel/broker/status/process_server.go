@@ -142,6 +142,9 @@ func (s *processServer) Node(context.Context, *kernelpb.Empty) (*statuspb.NodeFi
 	}
 	figures.Name, figures.Uptime = s.s.name, time.Since(s.started).Milliseconds()
 	figures.Connections = s.s.cfg.Clients.Count()
+	for _, recent := range s.s.cfg.Node.Discards.Recent() {
+		figures.Discards = append(figures.Discards, statuspb.NewRecentDiscards(&recent))
+	}
 	return figures, nil
 }
 

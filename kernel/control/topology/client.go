@@ -81,6 +81,17 @@ func (s *Service) StoredActor(tenant *metacache.Tenant, subject string) *Client 
 	return c
 }
 
+// ProbeActor is Actor with the permissions that a connection of the user would have. Its methods named
+// Allow must not be called, because they would report denials.
+func (s *Service) ProbeActor(tenant *metacache.Tenant, user, clientID string, mqtt bool) *Client {
+	c := s.Actor(tenant, user)
+	c.info.ClientID = clientID
+	if mqtt {
+		c.info.Protocol = kernel.ProtocolMQTT
+	}
+	return c
+}
+
 // ID returns the connection's ID.
 func (c *Client) ID() kernel.ConnectionID { return c.id }
 

@@ -78,10 +78,16 @@ func (c *Client) declare(ctx context.Context, name string, addr kernel.ShareGrou
 		g, existed = findGroup(ch.state, addr)
 		empty = g.topic == nil
 		ch.found(topicKey(addr.Tenant, addr.Topic), groupKey(addr))
+		var err error
 		if addr.IsOwn() {
-			return c.declareOwn(ch, q, generated)
+			err = c.declareOwn(ch, q, generated)
+		} else {
+			err = c.declareShare(ch, addr, q)
 		}
-		return c.declareShare(ch, addr, q)
+		if err == nil && !empty && addr.Kind == kernel.Plain {
+			ch.receiveMQTTForCreator(c, addr.Topic)
+		}
+		return err
 	})
 
 	if q.Exclusive && (err == nil || kernel.UnavailableOrUnknown(err)) {
@@ -150,10 +156,10 @@ func (c *Client) declareOwn(ch *change, q *QueueSpec, generated bool) error {
 		return c.adoptTopic(ch, t, q)
 	}
 
-	t = &kernel.Topic{Name: q.Name, Partitions: 1, Retention: kernel.RetainDay, Queue: c.queue(q), Isolated: ch.isolates(c, q.Name)}
+	t = ch.creator(c, q.Name).mark(&kernel.Topic{Name: q.Name, Partitions: 1, Retention: kernel.RetainDay, Queue: c.queue(q)})
 	if q.Retention != nil {
 		t.Retention = *q.Retention
-	} else if !q.Durable || q.Exclusive {
+	} else if endsWithClients(t.Queue) {
 		t.Retention = kernel.RetainUsed
 	}
 	return ch.createTopic(t, ownGroup(c.tenant.Name(), q.Name, q.Type))
@@ -273,7 +279,7 @@ func (c *Client) declareShare(ch *change, addr kernel.ShareGroupAddress, q *Queu
 	}
 	if !ok {
 		spec := catalog.ShareGroup{Address: addr, Owner: q.Type != kernel.Stream, Queue: c.queue(q), Start: q.Start}
-		return ch.createReader(spec, kernel.RetainDay, ch.isolates(c, addr.Topic))
+		return ch.createReader(spec, kernel.RetainDay, ch.creator(c, addr.Topic))
 	}
 	if err := c.checkOwner(g.topic); err != nil {
 		return err

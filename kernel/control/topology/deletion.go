@@ -104,7 +104,7 @@ func (ch *change) retentionWithoutQueue(g shareGroup, log bool) kernel.Retention
 	// back, so they would lose their backlog with the queue's.
 	kafkaReads := log
 	ch.state.ShareGroupsOf(t.ID, func(other *catalog.ShareGroup) { kafkaReads = kafkaReads || metacache.CreatedByKafka(other) })
-	if kafkaReads && durable(t) && (r.Evictable || r.Delete) {
+	if kafkaReads && offeredAsLog(t) && (r.Evictable || r.Delete) {
 		return policy.LongerRetention(r, kernel.RetainWeek)
 	}
 	return r

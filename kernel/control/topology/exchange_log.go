@@ -17,6 +17,8 @@ type ExchangeLogSpec struct {
 	// User is catalog.ExchangeLog.User for an operator. For other clients it defaults to their
 	// own user, and only an administrator may name another.
 	User string
+	// Subject is catalog.ExchangeLog.Subject, if an operator imports it. Others cannot set it.
+	Subject string
 }
 
 // DefaultLogTopic returns the name of an exchange's log topic unless another is chosen.
@@ -30,14 +32,16 @@ func CheckExchangeLog(exchange, topic string) error {
 	return kernel.CheckNewTopicName(topic)
 }
 
-// ExchangeLogRights returns the permissions of an exchange log's user, or nil if that user may not
-// read the exchange or write to the topic, so that nothing is logged.
-func ExchangeLogRights(dir *auth.Directory, tenant, exchange, topic, user string) *auth.Rights {
-	if user == "" {
+// ExchangeLogRights returns the permissions of an exchange log, or nil if they do not allow reading
+// the exchange and writing to the topic, so that nothing is logged.
+func ExchangeLogRights(dir *auth.Directory, l *catalog.ExchangeLog) *auth.Rights {
+	if l.User == "" {
 		return dir.AllRights()
 	}
-	r := dir.Rights(user, tenant, "")
-	if !r.MayExchange(kernel.Read, exchange) || !r.May(kernel.Write, topic) || (hasLevels(topic) && !r.MayName(kernel.Write, topic)) {
+
+	r := dir.StoredRights(cmp.Or(l.Subject, l.User), l.Tenant, "")
+	mayWrite := r.May(kernel.Write, l.Topic) && (!hasLevels(l.Topic) || r.MayName(kernel.Write, l.Topic))
+	if !mayWrite || !r.MayExchange(kernel.Read, l.Exchange) {
 		return nil
 	}
 	return r
@@ -55,12 +59,13 @@ func (c *Client) allowExchangeLog(exchange, topic string) error {
 }
 
 // PutExchangeLog starts or replaces the log of an exchange, and reports whether there was none.
-// Replacing a log also needs the permissions to end it. Errors: those of CheckExchangeLog and
+// Replacing a log also needs the permissions to end it. The log of an administrator keeps that
+// user's permissions; see auth.Directory.KeptSubject. Errors: those of CheckExchangeLog and
 // CreateTopic, CodeNotFound, and CodePrecondition if the topic is a queue.
 func (c *Client) PutExchangeLog(spec ExchangeLogSpec) (created bool, err error) {
 	l := catalog.ExchangeLog{Tenant: c.tenant.Name(), Exchange: spec.Exchange, Topic: spec.Topic.Name, User: c.identity.User}
 	if c.operator {
-		l.User = spec.User
+		l.User, l.Subject = spec.User, spec.Subject
 	} else if spec.User != "" && spec.User != l.User {
 		if err := c.AllowTag(kernel.TagAdministrator); err != nil {
 			return false, err
@@ -73,6 +78,11 @@ func (c *Client) PutExchangeLog(spec ExchangeLogSpec) (created bool, err error) 
 	}
 	if err := c.allowExchangeLog(l.Exchange, l.Topic); err != nil {
 		return false, err
+	}
+
+	// A log that starts out blocked follows its user, so that a later grant starts it.
+	if dir := c.s.view.Directory(); l.Subject == "" && ExchangeLogRights(dir, &l) != nil {
+		l.Subject = dir.KeptSubject(l.User, l.Tenant)
 	}
 
 	var topic *kernel.Topic
@@ -108,7 +118,7 @@ func (c *Client) PutExchangeLog(spec ExchangeLogSpec) (created bool, err error) 
 func (c *Client) logTopic(ch *change, spec TopicSpec, inUse bool) (*kernel.Topic, error) {
 	t, ok := ch.topic(spec.Name)
 	if !ok {
-		t = &kernel.Topic{Name: spec.Name, Partitions: spec.Partitions, Retention: spec.Retention, Config: spec.Config, Log: true, Isolated: ch.isolates(c, spec.Name)}
+		t = ch.creator(c, spec.Name).mark(spec.topic())
 		return t, ch.createTopic(t)
 	}
 

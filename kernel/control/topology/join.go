@@ -86,7 +86,7 @@ func (c *Client) prepareJoin(ctx context.Context, spec JoinSpec) (shareGroup, er
 		if ok || !create {
 			return nil
 		}
-		return ch.createReader(subscriptionGroup(addr, spec.FromStart), kernel.RetainUsed, ch.isolates(c, addr.Topic))
+		return ch.createReader(subscriptionGroup(addr, spec.FromStart), kernel.RetainUsed, ch.creator(c, addr.Topic))
 	})
 	if err != nil {
 		return g, err

@@ -15,15 +15,26 @@ import (
 const provisionalTTL = 24 * time.Hour
 
 // durable reports whether a topic is meant to survive a restart. In a cluster a non-durable
-// queue is replicated too, but is not offered as a log.
+// queue does so too.
 func durable(t *kernel.Topic) bool {
 	return !t.Volatile() && (t.Queue == nil || t.Queue.Durable || keptForReaders(t))
 }
 
+// offeredAsLog reports whether a topic may be used as a log. A non-durable queue may, because most
+// AMQP clients declare one by default, unless it ends with its connection or its consumers.
+func offeredAsLog(t *kernel.Topic) bool {
+	return durable(t) || (!t.Volatile() && !endsWithClients(t.Queue))
+}
+
+// endsWithClients reports whether a queue is exclusive, or both non-durable and auto-delete.
+func endsWithClients(q *kernel.Queue) bool { return q.Exclusive || (!q.Durable && q.AutoDelete) }
+
 // keptForReaders reports whether a topic was created as one, or has had readers other than its
 // queue. Its clients must neither make the declaration of a non-durable queue fail, nor lose the
 // topic through it.
-func keptForReaders(t *kernel.Topic) bool { return t.Log || t.QueueDeleted || t.Fetched }
+func keptForReaders(t *kernel.Topic) bool {
+	return t.Log || t.QueueDeleted || t.Fetched || len(t.Config) > 0
+}
 
 // IsTemporary reports whether a topic is deleted with its last reader, or unless
 // it is declared in time.
@@ -124,8 +135,8 @@ func (ch *change) createGroup(t *kernel.Topic, g catalog.ShareGroup) error {
 }
 
 // createReader adds a share group, and its topic if that is missing. Such a topic is deleted with
-// its last group. isolated is kernel.Topic.Isolated for a new plain topic.
-func (ch *change) createReader(g catalog.ShareGroup, keep kernel.Retention, isolated bool) error {
+// its last group. by matters only for a new plain topic.
+func (ch *change) createReader(g catalog.ShareGroup, keep kernel.Retention, by creator) error {
 	addr := g.Address
 	if t, ok := ch.state.Topic(addr.Tenant, addr.Kind, addr.Topic); ok {
 		if !t.Visible() {
@@ -136,9 +147,7 @@ func (ch *change) createReader(g catalog.ShareGroup, keep kernel.Retention, isol
 	if err := checkTopicName(addr); err != nil {
 		return err
 	}
-	return ch.createTopic(&kernel.Topic{
-		Name: addr.Topic, Kind: addr.Kind, Partitions: 1, Retention: keep, Auto: true, Isolated: isolated && addr.Kind == kernel.Plain,
-	}, g)
+	return ch.createTopic(by.mark(&kernel.Topic{Name: addr.Topic, Kind: addr.Kind, Partitions: 1, Retention: keep, Auto: true}), g)
 }
 
 // checkTopicName validates the name of the topic that a share group is about to create.
@@ -185,15 +194,26 @@ func (c *Client) Provision(name string) error {
 		}
 		group := ownGroup(c.tenant.Name(), name, kernel.Classic)
 		group.Creator = c.declarer()
-		return ch.createTopic(&kernel.Topic{
-			Name: name, Partitions: 1, Retention: kernel.RetainDay, Isolated: ch.isolates(c, name),
-			ExpiresAt: s.cfg.Now().Add(provisionalTTL).Truncate(time.Millisecond),
-		}, group)
+		t := &kernel.Topic{Name: name, Partitions: 1, Retention: kernel.RetainDay, ExpiresAt: s.cfg.Now().Add(provisionalTTL).Truncate(time.Millisecond)}
+		return ch.createTopic(ch.creator(c, name).mark(t), group)
 	})
 	if kernel.CodeOf(err) == kernel.CodeLimit {
 		return nil // as at the limit of provisional queues
 	}
 	return err
+}
+
+// KeepForProducer makes a topic outlast its readers and a restart before a Kafka producer writes to it,
+// because a produce response promises that. It costs nothing if the topic does already. The caller
+// checks the permission to write. Errors: those of KeepAsLog.
+func (c *Client) KeepForProducer(t *kernel.Topic) error {
+	switch {
+	case IsTemporary(t):
+		return c.KeepAsLog(t.Name)
+	case !durable(t):
+		return c.MarkFetched([]kernel.TopicID{t.ID})
+	}
+	return nil
 }
 
 // KeepAsLog makes a temporary topic permanent before a Kafka producer writes to it. The caller
@@ -231,7 +251,7 @@ func (c *Client) MarkTransactional(ids []kernel.TopicID) error {
 }
 
 // NeedsFetchMark reports whether MarkFetched would change t.
-func NeedsFetchMark(t *kernel.Topic) bool { return !t.Log && !t.Fetched && durable(t) }
+func NeedsFetchMark(t *kernel.Topic) bool { return !t.Log && !t.Fetched && offeredAsLog(t) }
 
 // MarkFetched sets kernel.Topic.Fetched on topics that a Kafka consumer reads, and makes
 // provisional ones permanent. It ignores missing topics. The caller checks permissions.

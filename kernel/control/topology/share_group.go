@@ -70,7 +70,7 @@ func (c *Client) checkShareGroup(s *catalog.State, name string, id kernel.TopicI
 		return addr, err
 	}
 	t, ok := s.TopicByID(id)
-	if !ok || t.Tenant != c.tenant.Name() || t.Kind != kernel.Plain || !durable(t) {
+	if !ok || t.Tenant != c.tenant.Name() || t.Kind != kernel.Plain || !offeredAsLog(t) {
 		return addr, NoTopic(id.String())
 	}
 	addr, _ = metacache.ExistingGroup(s, kernel.ShareGroupAddress{Tenant: t.Tenant, Group: name, Topic: t.Name}, func(a kernel.ShareGroupAddress) bool {

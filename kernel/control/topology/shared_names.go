@@ -1,6 +1,7 @@
 package topology
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -16,7 +17,8 @@ import (
 // binding joins them, and a message crosses it only with permission at both ends:
 //
 //   - From MQTT: the publisher may write to the plain topic, and the creator of
-//     that topic could subscribe to the MQTT topic (kernel.Topic.Isolated).
+//     that topic could subscribe to the MQTT topic (kernel.Topic.Isolated), or an
+//     administrator has turned this on; see ReceiveMQTT.
 //   - To MQTT: the writer may publish to the MQTT topic, and the subscriber may
 //     read the plain topic. Shared subscriptions with that permission read a
 //     kernel.Linked topic, the others a kernel.Filter topic. An inbox keeps the
@@ -130,7 +132,7 @@ func (s *Service) DeadLetterSender(addr kernel.ShareGroupAddress) Sender {
 
 	user := g.Creator
 	if g.Route != nil {
-		user = g.Route.User
+		user = cmp.Or(g.Route.Subject, g.Route.User)
 	} else if q := metacache.Declaration(g.topic, g.ShareGroup); q != nil {
 		user = q.Declarer
 	}
@@ -142,19 +144,6 @@ func (s *Service) DeadLetterSender(addr kernel.ShareGroupAddress) Sender {
 
 // Isolates returns kernel.Topic.Isolated for a plain topic that c creates.
 func (c *Client) Isolates(name string) bool { return c.checkFilter(name) != nil }
-
-// isolates is Client.Isolates that fails the change if the permission is not known, because the
-// result is permanent.
-func (ch *change) isolates(c *Client, name string) bool {
-	r := c.Rights()
-	if r.MayExchange(kernel.Read, kernel.ExchangeTopic) && r.MayName(kernel.Read, name) {
-		return false
-	}
-	if err := r.Err(); err != nil {
-		ch.unknown = err
-	}
-	return true
-}
 
 // MayReadPlain reports whether the user may read the queue or Kafka topic of a name.
 func (c *Client) MayReadPlain(name string) bool { return c.Rights().May(kernel.Read, name) }

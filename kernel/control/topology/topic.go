@@ -22,6 +22,11 @@ type TopicSpec struct {
 	Config     kernel.TopicConfig // validated, and already reflected in Retention; see kernel.Topic.Configure
 }
 
+// topic returns the topic that spec asks for.
+func (spec *TopicSpec) topic() *kernel.Topic {
+	return &kernel.Topic{Name: spec.Name, Partitions: spec.Partitions, Retention: spec.Retention, Config: spec.Config, Log: true}
+}
+
 // CreateTopic creates a topic. Errors: CodeExists, CodeInvalidName, CodeInvalid,
 // CodeAccessRefused, CodeLimit, CodePrecondition (a policy names a data group for a spread topic).
 func (c *Client) CreateTopic(_ context.Context, spec TopicSpec) (t *kernel.Topic, err error) {
@@ -32,11 +37,13 @@ func (c *Client) CreateTopic(_ context.Context, spec TopicSpec) (t *kernel.Topic
 		return nil, err
 	}
 
+	var exists bool
 	err = c.change(func(ch *change) error {
-		if _, ok := ch.topic(spec.Name); ok {
-			return kernel.Errorf(kernel.CodeExists, "topic", spec.Name, "the topic exists")
+		if _, exists = ch.topic(spec.Name); exists {
+			ch.receiveMQTTForCreator(c, spec.Name)
+			return nil
 		}
-		t = &kernel.Topic{Name: spec.Name, Partitions: spec.Partitions, Retention: spec.Retention, Config: spec.Config, Log: true, Isolated: ch.isolates(c, spec.Name)}
+		t = ch.creator(c, spec.Name).mark(spec.topic())
 		// An operator imports definitions, in which the policy may be newer than the topic.
 		if err := ch.checkUnpinned(t); err != nil && t.Config.Spreads() && !c.operator {
 			return err
@@ -44,6 +51,9 @@ func (c *Client) CreateTopic(_ context.Context, spec TopicSpec) (t *kernel.Topic
 		return ch.createTopic(t)
 	})
 
+	if err == nil && exists {
+		err = kernel.Errorf(kernel.CodeExists, "topic", spec.Name, "the topic exists")
+	}
 	c.auditCreation("topic.create", spec.Name, nil, err)
 	if err != nil {
 		return nil, err
@@ -149,7 +159,7 @@ func (c *Client) DeleteTopic(_ context.Context, name string) error {
 	return c.call(func(ctx context.Context) error {
 		state := c.s.view.State()
 		t, ok := state.Topic(c.tenant.Name(), kernel.Plain, name)
-		if !ok || !durable(t) {
+		if !ok || !offeredAsLog(t) {
 			return NoTopic(name)
 		}
 		if err := cmp.Or(c.checkOwner(t), checkUnowned(state, t, nil, false)); err != nil {
@@ -250,8 +260,9 @@ func (c *Client) DeleteRecords(ctx context.Context, id kernel.TopicID, partition
 	return resp.GetStart(), c.Audited("topic.delete_records", t.Name, err)
 }
 
-// IsLog reports whether Kafka clients can see a topic: it is plain, durable and visible.
-func IsLog(t *kernel.Topic) bool { return t.Kind == kernel.Plain && durable(t) && t.Visible() }
+// IsLog reports whether Kafka clients can see a topic: it is plain and visible, and no non-durable
+// auto-delete queue.
+func IsLog(t *kernel.Topic) bool { return t.Kind == kernel.Plain && offeredAsLog(t) && t.Visible() }
 
 func shown(t *routing.Topic, ok bool) (*kernel.Topic, bool) {
 	if !ok || !IsLog(t.Topic) {
@@ -260,7 +271,7 @@ func shown(t *routing.Topic, ok bool) (*kernel.Topic, bool) {
 	return t.Topic, true
 }
 
-// Topic returns a plain, durable, visible topic by name.
+// Topic returns a topic by name, if IsLog is true for it.
 func (c *Client) Topic(name string) (*kernel.Topic, bool) {
 	t, ok := c.tenant.Table().Topic(kernel.Plain, name)
 	return shown(t, ok)
@@ -280,7 +291,7 @@ func (c *Client) FindTopicByID(id kernel.TopicID) (*kernel.Topic, error) {
 	return nil, NoTopic(id.String())
 }
 
-// Topics lists by name the plain, durable, visible topics on which the user has any
+// Topics lists by name the topics for which IsLog is true and on which the user has any
 // permission.
 func (c *Client) Topics() []*kernel.Topic {
 	var list []*kernel.Topic

@@ -21,7 +21,7 @@ func (ch *change) locate(t *kernel.Topic) error {
 	case q != nil && q.Exclusive:
 		t.Location.Process = q.Owner.Process()
 		return nil
-	case q != nil && !q.Durable && ch.s.cfg.Standalone():
+	case q != nil && endsWithClients(q) && ch.s.cfg.Standalone():
 		t.Location.Process = ch.s.cfg.Controller.Process()
 		return nil
 	}

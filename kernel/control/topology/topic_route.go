@@ -82,24 +82,35 @@ func (c *Client) AllowRoute(r *kernel.TopicRoute) error {
 // its topic unless fromStart is set; a replaced one keeps its position.
 //
 // The caller decides who may name r.User. That user needs the permissions of AllowRoute, unless
-// the client is an operator, which may create a route that starts out blocked. Errors: those of
+// the client is an operator, which may create a route that starts out blocked and may set r.Subject.
+// The route of an administrator keeps that user's permissions. Errors: those of
 // CheckRoute, CodeAccessRefused, CodeNotFound, CodeLimit, and CodePrecondition if the route
 // exists on another topic.
 func (c *Client) PutRoute(r kernel.TopicRoute, fromStart bool) (created bool, err error) {
 	r.Tenant = c.tenant.Name()
-	if err = cmp.Or(CheckRoute(&r), users.CheckRunsAs("route", r.User)); err == nil && !c.operator {
-		err = c.s.Actor(c.tenant, r.User).AllowRoute(&r)
-	}
-	if err != nil {
+	if err := cmp.Or(CheckRoute(&r), users.CheckRunsAs("route", r.User)); err != nil {
 		return false, err
+	}
+	if !c.operator || r.Subject == "" {
+		switch err := c.s.Actor(c.tenant, r.User).AllowRoute(&r); {
+		case err == nil:
+			r.Subject = c.s.view.Directory().KeptSubject(r.User, r.Tenant)
+		case !c.operator:
+			return false, err
+		}
 	}
 
 	var t *kernel.Topic
 	err = c.change(func(ch *change) error {
 		ch.lock(lockTenant, "routes")
 		var ok bool
-		if t, ok = ch.topic(r.Topic); !ok || !durable(t) || t.Internal {
+		if t, ok = ch.topic(r.Topic); !ok || !offeredAsLog(t) || t.Internal {
 			return NoTopic(r.Topic)
+		}
+		if !durable(t) { // a restart must not delete the route with its queue
+			next := *t
+			next.Fetched = true
+			ch.add(catalog.PutTopic{Topic: next})
 		}
 
 		routes := c.tenant.Routes()

@@ -68,10 +68,8 @@ func (p *Publisher) InTransaction(kt *kernel.Topic, partition int32, batch []byt
 		}
 	}
 
-	if topology.IsTemporary(to.topic.Topic) {
-		if err := p.client.KeepAsLog(name); err != nil {
-			return err
-		}
+	if err := p.client.KeepForProducer(to.topic.Topic); err != nil {
+		return err
 	}
 	if err := to.target.group.Wait(p.stop); err != nil {
 		return err

@@ -11,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
 // The topic of an exchange log shares the appends of a message's other topics, so the record is
@@ -40,7 +41,7 @@ func (logs *exchangeLogs) accessOf(dir *auth.Directory, l *routing.ExchangeLog) 
 	if v, ok := logs.access.Load(l); ok && v.(*logAccess).dir == dir {
 		return v.(*logAccess)
 	}
-	a := &logAccess{dir: dir, rights: topology.ExchangeLogRights(dir, l.Tenant, l.Exchange, l.Topic, l.User)}
+	a := &logAccess{dir: dir, rights: topology.ExchangeLogRights(dir, (*catalog.ExchangeLog)(l))}
 	a.publishes = topology.Sender{Rights: a.rights}.MayPublish(l.Topic)
 	logs.access.Store(l, a)
 	return a
@@ -115,11 +116,6 @@ func (s *Service) addLogs(buffer *logMatch, table *routing.Table, m *routing.Mat
 func (route *resolvedRoute) setLogs(logs routeLogs) {
 	route.logs = logs
 	route.matched -= logs.logged
-}
-
-// discards reports whether the current publish stores its message nowhere.
-func (p *Publisher) discards(route *resolvedRoute) bool {
-	return route.matched == 0 && !p.opt.Retain && route.logs.logged == 0
 }
 
 // WithheldFromLogs returns how often this node has left a message out of an exchange log because of

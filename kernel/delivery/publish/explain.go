@@ -1,6 +1,7 @@
 package publish
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -17,6 +18,8 @@ type Probe struct {
 	Exchange, Key string
 	Record        *kernel.Record
 	Options       kernel.PublishOptions // only Keys and Fields are used
+	// User is the local user who publishes, with ClientID. If it is empty, all is permitted.
+	User, ClientID string
 }
 
 // Explanation says where a Probe would go.
@@ -25,6 +28,9 @@ type Explanation struct {
 	Topics  []*routing.Topic // includes those of shared subscriptions, but not those of Logs
 	Logs    []ExplainedLog
 	Inboxes []*routing.Topic // whose sessions may subscribe to one of Names
+	Skipped []ExplainedSkip
+	// Refused says why the publish would fail. The other fields are then empty.
+	Refused string
 }
 
 // ExplainedLog is an exchange log that a Probe reaches.
@@ -33,8 +39,7 @@ type ExplainedLog struct {
 	Withheld bool // its user may not read the message
 }
 
-// Explain routes p as for a publisher with all permissions, and as if its delay had passed. It
-// stores and counts nothing. Errors: CodeNotFound.
+// Explain routes p as if its delay had passed. It stores and counts nothing. Errors: CodeNotFound.
 func (s *Service) Explain(tenant string, p Probe) (*Explanation, error) {
 	t, ok := s.cfg.View.Tenant(tenant)
 	if !ok {
@@ -48,6 +53,16 @@ func (s *Service) Explain(tenant string, p Probe) (*Explanation, error) {
 	x := &Explanation{}
 	m := routing.Match{Trace: &x.Trace}
 	msg := routing.Message{Key: p.Key, More: p.Options.Keys, Record: &r, Fields: p.Options.Fields, Draw: rand.Uint64(), System: kernel.IsSystem(p.Name)}
+	msg.Sender = topology.Sender{Rights: s.cfg.View.Directory().AllRights()}
+	if p.User != "" {
+		c := s.cfg.Topology.ProbeActor(t, p.User, p.ClientID, p.Name != "")
+		x.Refused = refusal(c, table, &p)
+		if x.Refused != "" {
+			return x, nil
+		}
+		msg.Sender = c.Sender()
+	}
+
 	switch queue, toQueue := strings.CutPrefix(p.Name, kernel.QueueAddressPrefix); {
 	case toQueue:
 		if topic, ok := table.Topic(kernel.Plain, queue); ok && !topic.Internal {
@@ -72,5 +87,36 @@ func (s *Service) Explain(tenant string, p Probe) (*Explanation, error) {
 			x.Inboxes = append(x.Inboxes, inbox)
 		}
 	}
+
+	x.Skipped = explainSkips(tenant, x)
 	return x, nil
+}
+
+// refusal says why c may not publish p, or returns "".
+func refusal(c *topology.Client, table *routing.Table, p *Probe) string {
+	switch {
+	case c.CheckAccess() != nil:
+		return fmt.Sprintf("User '%s' does not exist or has no permissions in this vhost.", p.User)
+	case p.Name != "" && !c.MayPublishName(p.Name):
+		return fmt.Sprintf("User '%s' may not publish to this MQTT topic. That needs an MQTT rule, or write permission on amq.topic and on the topic.", p.User)
+	case p.Name == "" && !c.MayPublish(table, &topology.ExchangePublish{Exchange: p.Exchange, Key: p.Key, MoreKeys: p.Options.Keys}):
+		return fmt.Sprintf("User '%s' may not publish to this exchange with this routing key.", p.User)
+	}
+	return ""
+}
+
+// explainSkips describes the skips of x, except those of queues that it reaches in another way.
+func explainSkips(tenant string, x *Explanation) (list []ExplainedSkip) {
+	reached := map[string]bool{}
+	for _, t := range x.Topics {
+		reached[t.Name] = reached[t.Name] || t.Kind == kernel.Plain
+	}
+
+	for _, skip := range x.Skips {
+		ofSubscribers := skip.Reason == routing.SkipPublishDenied || skip.Reason == routing.SkipSubscribers
+		if ofSubscribers || !reached[skip.Name] {
+			list = append(list, explainSkip(tenant, skip))
+		}
+	}
+	return list
 }

@@ -123,7 +123,7 @@ type inboxOutcome struct {
 	traffic *exchangeCounters
 	// alone is set if the publishes have no other matches and are not retained.
 	alone bool
-	// discards is nil unless alone is set and no exchange log stores the publishes.
+	// discards is nil unless a publish that no inbox wants counts as discarded.
 	discards *kernel.Discards
 	reason   kernel.DiscardReason
 	source   kernel.DiscardSource
@@ -157,7 +157,7 @@ func (p *Publisher) completion(route *resolvedRoute, traffic *exchangeCounters, 
 
 	var discards *kernel.Discards
 	alone := route.onlyInboxes() && !p.opt.Retain
-	if alone && route.logs.logged == 0 {
+	if alone && route.skip.Reason == 0 && (reason == kernel.DiscardUnroutable || route.logs.logged == 0) {
 		discards = p.s.cfg.Discards
 	}
 	if o := p.outcome; o == nil || o.Completion != done || o.traffic != traffic || o.alone != alone || o.discards != discards || o.reason != reason {

@@ -35,6 +35,16 @@ func (route *resolvedRoute) keylessTargets(s *Service, r *kernel.Record, id kern
 	return k.targets
 }
 
+// partitionKey returns what selects the partition of a record whose key is its routing key. At
+// kernel.ExchangeTopic that is the MQTT topic name, so that a topic has one partition whichever protocol
+// publishes to it.
+func partitionKey(exchange, key string) string {
+	if exchange == kernel.ExchangeTopic {
+		return kernel.NameOfKey(key)
+	}
+	return key
+}
+
 // choose picks one of n partitions as Kafka's default partitioner does. An empty key counts as
 // none, because AMQP has no null routing key.
 func choose(key []byte, n int) int {

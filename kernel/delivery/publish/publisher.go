@@ -29,6 +29,7 @@ type Publisher struct {
 	sink     *sink
 	sent     uint64             // publishes that will report an outcome to sink
 	sequence datagroup.Sequence // see Options.Ordered
+	channel  uint32             // see channelNumber; 0 until it is needed
 
 	cache         routeCache
 	queue         *resolvedRoute // of the last ToQueue
@@ -201,9 +202,10 @@ func (p *Publisher) toExchange(exchange, key string, r *kernel.Record, opt *kern
 		}
 	}
 
-	if p.discards(route) {
+	if p.unmatched(route) { // also if an exchange log stores it
 		p.s.cfg.Discards.Add(kernel.DiscardUnroutable, 1, kernel.DiscardSource{Tenant: p.tenant.Name(), Exchange: exchange, Topic: key})
 	}
+	route = p.partition(route, exchange, r, opt)
 	if matched, err = p.send(route, r, p.completion(route, traffic, kernel.DiscardUnroutable, exchange), token); err == nil {
 		traffic.count(matched - len(route.inboxes))
 	}
@@ -228,7 +230,7 @@ func (p *Publisher) RetainAt(exchange, key string, r *kernel.Record, opt kernel.
 // ToTopic publishes to an MQTT topic: to matching subscriptions, amq.topic bindings, and the
 // queue or Kafka topic of that name. matched is as in ToExchange. It needs permission
 // to publish the key to amq.topic (CodeAccessRefused). The queue or Kafka topic is skipped
-// without write permission on it.
+// without write permission on it, which is counted.
 func (p *Publisher) ToTopic(name string, r *kernel.Record, token uint64) (matched int, err error) {
 	if err := p.s.admit(p.stop); err != nil {
 		return 0, err
@@ -255,7 +257,7 @@ func (p *Publisher) ToTopic(name string, r *kernel.Record, token uint64) (matche
 	if len(route.replies) > 0 {
 		route = p.existingReplies(route, false)
 	}
-	if p.discards(route) {
+	if p.unmatched(route) && route.logs.logged == 0 {
 		p.s.cfg.Discards.Add(kernel.DiscardNoSubscribers, 1, kernel.DiscardSource{})
 	}
 	if matched, err = p.send(route, r, p.completion(route, traffic, kernel.DiscardNoSubscribers, ""), token); err == nil {

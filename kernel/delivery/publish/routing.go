@@ -13,7 +13,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 )
 
-// resolvedRoute is the result of routing one key against one table. Only keyless changes.
+// resolvedRoute is the result of routing one key against one table. Only keyless and byChannel
+// change.
 type resolvedRoute struct {
 	targets      []target  // one per data group, followed by inboxes
 	inboxes      []target  // only their leaders know whether they want the message
@@ -34,6 +35,8 @@ type resolvedRoute struct {
 	traffic      *exchangeCounters // set on routes from resolveKey and resolveName
 	logs         routeLogs
 	keyless      keylessTargets
+	byChannel    *resolvedRoute // see Publisher.spread
+	skip         routing.Skip   // see routing.Match.Skipped
 }
 
 // targetsFor returns route.targets for the partitions that key selects.
@@ -187,7 +190,9 @@ func (s *Service) resolveKey(c *topology.Client, table *routing.Table, exchange,
 		return &resolvedRoute{err: err}
 	}
 
-	p := s.compileFor(identityOf(c), table, m, key, nameAt(exchange, key))
+	p := s.compileFor(identityOf(c), table, m, partitionKey(exchange, key), nameAt(exchange, key))
+	p.key = key
+	p.skip = m.Skipped()
 	p.setLogs(logs)
 	p.addInboxes(s, m.Inboxes, m.Names)
 	p.noQueue = noQueue
@@ -243,6 +248,7 @@ func (s *Service) resolveName(c *topology.Client, table *routing.Table, name str
 	}
 
 	p := s.compileFor(identityOf(c), table, m, name, name)
+	p.skip = m.Skipped()
 	p.setLogs(logs)
 	p.addInboxes(s, m.Inboxes, m.Names)
 	p.traffic = s.countersOf(c.Tenant().Name(), kernel.ExchangeTopic)
@@ -331,7 +337,7 @@ func (d *dynamic) resolve(table *routing.Table, exchange, key string) *resolvedR
 	m := &d.match
 	noQueue := missesQueue(exchange, m)
 	logs := d.s.addLogs(&d.logs, table, m, &d.msg)
-	d.to = resolvedRoute{live: m.Live, key: key, matched: len(m.Topics) + len(m.Live) + len(m.Delayed), noQueue: noQueue}
+	d.to = resolvedRoute{live: m.Live, key: key, matched: len(m.Topics) + len(m.Live) + len(m.Delayed), noQueue: noQueue, skip: m.Skipped()}
 	if from, ok := d.msg.Sender.(topology.Sender); ok {
 		d.to.err = from.Rights.Err()
 	}
@@ -351,7 +357,7 @@ func (d *dynamic) resolve(table *routing.Table, exchange, key string) *resolvedR
 		d.to.name = nameAt(exchange, key)
 	}
 	if len(m.Topics) > 0 {
-		d.resolveTopics(table, key)
+		d.resolveTopics(table, partitionKey(exchange, key))
 	}
 
 	if len(m.Inboxes) > 0 {
@@ -365,7 +371,7 @@ func (d *dynamic) resolve(table *routing.Table, exchange, key string) *resolvedR
 	return &d.to
 }
 
-// resolveTopics sets the targets for the topics of the current match.
+// resolveTopics sets the targets for the topics of the current match. key selects their partitions.
 func (d *dynamic) resolveTopics(table *routing.Table, key string) {
 	m := &d.match
 	if len(m.Options) > 0 {

@@ -24,6 +24,9 @@ func (p *Publisher) send(route *resolvedRoute, r *kernel.Record, done kernel.Com
 	}
 
 	p.counters.Received(1, len(r.Value))
+	if route.skip.Reason != 0 {
+		p.reportSkip(route)
+	}
 	if len(route.logs.withheld) > 0 {
 		p.s.reportWithheld(route.logs.withheld)
 	}

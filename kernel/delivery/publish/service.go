@@ -56,6 +56,7 @@ type Service struct {
 	inboxes      sync.Map // kernel.TopicID to *inbox
 
 	copied    copiedBatches
+	channels  channelNumbers
 	logs      exchangeLogs
 	confirmed duplicate.Filter // see Publisher.checkRetry
 

@@ -31,9 +31,14 @@ type target struct {
 
 // targets returns one target for each data group of the partitions that key selects, as it does
 // for Kafka producers. The in-memory groups come last. The topics existed at revision.
-func (s *Service) targets(revision uint64, topics []*routing.Topic, key []byte) (list []target) {
+func (s *Service) targets(revision uint64, topics []*routing.Topic, key []byte) []target {
+	return s.targetsBy(revision, topics, func(t *routing.Topic) int { return choose(key, int(t.Partitions)) })
+}
+
+// targetsBy is targets for the partitions that a function selects.
+func (s *Service) targetsBy(revision uint64, topics []*routing.Topic, partition func(*routing.Topic) int) (list []target) {
 	for _, t := range topics {
-		index := int32(choose(key, int(t.Partitions)))
+		index := int32(partition(t))
 		loc := t.LocationOf(index)
 		i := slices.IndexFunc(list, func(to target) bool { return to.location == loc })
 		if i < 0 {

@@ -125,7 +125,7 @@ func (s *Service) change(ctx context.Context, tenant, name string, edit func(tx 
 //
 // The caller decides who may name spec.User and who may reach other brokers. If authorize is set,
 // that user must now have the permissions that the shovel needs; otherwise it may start out
-// blocked. Errors: those of Spec.Check, CodeAccessRefused, CodeNotFound, CodeLimit.
+// blocked. The local shovel of an administrator keeps that user's permissions. Errors: those of Spec.Check, CodeAccessRefused, CodeNotFound, CodeLimit.
 func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created bool, err error) {
 	if err := spec.Check(); err != nil {
 		return false, err
@@ -158,6 +158,7 @@ func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created b
 		next := spec
 		next.ID, next.Created = strings.ToLower(rand.Text()[:14]), kernel.Now()
 		if old == nil {
+			s.keepPermissions(&next)
 			next.Stopped = next.Stopped || next.LacksPassword()
 			return &next, s.makeRoom(tx, &next)
 		}
@@ -165,7 +166,11 @@ func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created b
 		next.Source.restorePasswords(&old.Source)
 		next.Target.restorePasswords(&old.Target)
 		next.Stopped = next.Stopped || next.LacksPassword()
-		return &next, next.inherit(old)
+		if err := next.inherit(old); err != nil {
+			return nil, err
+		}
+		s.keepPermissions(&next)
+		return &next, nil
 	})
 
 	if err == nil && stored.Warning != "" {

@@ -109,6 +109,10 @@ func (t *shovelTask) Admit(ctx context.Context) error {
 		return errReplaced
 	}
 
+	if err := t.s.checkOwner(t.spec); err != nil {
+		return err
+	}
+
 	if t.progress == nil {
 		progress, err := loadProgress(t.leader, t.spec.ID)
 		if err != nil {

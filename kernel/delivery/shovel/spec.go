@@ -90,10 +90,11 @@ const (
 type Spec struct {
 	Tenant string `json:"tenant"`
 	Name   string `json:"name"`
-	// User is the user whose current permissions apply to the endpoints in this cluster. It is
-	// empty for the operator.
+	// User owns the shovel. Its current permissions apply to the endpoints in this cluster, unless
+	// Subject is set. It is empty for the operator.
 	User string `json:"user"`
-	// Subject is the auth.Subject of User for a move of an external identity, and otherwise empty.
+	// Subject is the auth.Subject of User for a move of an external identity. For an administrator's
+	// shovel within this cluster, it has the permissions that User had when it set the shovel.
 	Subject string   `json:"subject,omitempty"`
 	Source  Endpoint `json:"source"`
 	Target  Endpoint `json:"target"`

@@ -86,6 +86,15 @@ func (s *Service) at(loc kernel.Location) shovelpb.ShovelsClient {
 
 // Describe returns the status of each shovel. It asks their leaders in parallel, for a few seconds.
 func (s *Service) Describe(ctx context.Context, specs []*Spec) []Status {
+	return s.describe(ctx, specs, false)
+}
+
+// States is Describe without the lags, for which the leaders would ask other brokers.
+func (s *Service) States(ctx context.Context, specs []*Spec) []Status {
+	return s.describe(ctx, specs, true)
+}
+
+func (s *Service) describe(ctx context.Context, specs []*Spec, withoutLag bool) []Status {
 	list := make([]Status, len(specs))
 	indexes := map[kernel.Location][]int{}
 	for i, spec := range specs {
@@ -104,7 +113,7 @@ func (s *Service) Describe(ctx context.Context, specs []*Spec) []Status {
 	var calls sync.WaitGroup
 	for loc, indexes := range indexes {
 		calls.Go(func() {
-			req := &shovelpb.DescribeRequest{}
+			req := &shovelpb.DescribeRequest{WithoutLag: withoutLag}
 			for _, i := range indexes {
 				req.Ids = append(req.Ids, specs[i].ID)
 			}
@@ -128,10 +137,10 @@ func (s *Service) Describe(ctx context.Context, specs []*Spec) []Status {
 }
 
 // status returns the status of a running shovel.
-func (t *shovelTask) status(ctx context.Context) *shovelpb.Status {
+func (t *shovelTask) status(ctx context.Context, withoutLag bool) *shovelpb.Status {
 	source, _, last := t.State()
 	lag := int64(-1)
-	if source != nil {
+	if source != nil && !withoutLag {
 		if n, err := source.Lag(ctx); err == nil {
 			lag = n
 		}
@@ -179,7 +188,7 @@ func (s *server) Describe(ctx context.Context, req *shovelpb.DescribeRequest) (*
 	for i, id := range req.Ids {
 		calls.Go(func() error {
 			if task, ok := s.s.workers.Worker(workerKey{shovel: id}).(*shovelTask); ok {
-				resp.Shovels[i] = task.status(ctx)
+				resp.Shovels[i] = task.status(ctx, req.WithoutLag)
 				return nil
 			}
 			progress, err := loadProgress(s.l, id)

@@ -1,6 +1,7 @@
 package topicroute
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -68,7 +69,7 @@ func (r *routeTask) Admit(ctx context.Context) error {
 		return errors.New("the route was deleted")
 	}
 	if r.route != g.Route {
-		r.route, r.client = g.Route, r.s.cfg.Topology.Actor(r.tenant, g.Route.User)
+		r.route, r.client = g.Route, r.s.cfg.Topology.StoredActor(r.tenant, cmp.Or(g.Route.Subject, g.Route.User))
 		r.CloseTarget()
 	}
 	return r.client.AllowRoute(r.route)

@@ -26,10 +26,6 @@ const (
 
 	deliveryTransient  = 1
 	deliveryPersistent = 2
-
-	// maxTimestamp is the last second of the year 9999. A later timestamp is kept as a
-	// property but is not used as the record timestamp.
-	maxTimestamp = 253402300799
 )
 
 // textProperties lists the properties that are stored verbatim.
@@ -77,6 +73,7 @@ type Builder struct {
 	// retain is set if the message must also become an MQTT retained message. mayRetain is
 	// set for amq.topic, the only exchange that allows this.
 	retain, mayRetain bool
+	explicitKey       bool // a header has set the record key
 }
 
 // alias returns b as a string without copying. The caller must not modify b while the
@@ -136,6 +133,7 @@ func (b *Builder) Retain() bool { return b.retain }
 // SetOptions sets the routing keys, typed headers and deduplication ID of the last message in opt.
 func (b *Builder) SetOptions(opt *kernel.PublishOptions) {
 	opt.Keys = b.keys
+	opt.ExplicitKey = b.explicitKey
 	opt.Fields = &b.fields
 	opt.ID = kernel.NewDedupID(b.id)
 }
@@ -147,6 +145,7 @@ func (b *Builder) Build(exchange, key string, p *Properties, body []byte, user s
 	b.keys = b.keys[:0]
 	b.fields = nil
 	b.id = nil
+	b.explicitKey = false
 	b.retain, b.mayRetain = false, exchange == kernel.ExchangeTopic
 	address, isReply := key, false
 	if topic, ok := kernel.TopicOfReplyKey(address); ok && exchange == kernel.ExchangeDefault {
@@ -208,22 +207,19 @@ func checkProperties(p *Properties, user string) error {
 	return nil
 }
 
+// timestamp gives the record its arrival time, and keeps the timestamp property as a header. Stream
+// processors and retention rely on record timestamps, so one client's clock must not set them.
 func (b *Builder) timestamp(p *Properties) {
+	b.Record.Timestamp = b.arrivalTime()
 	if !p.Has(HasTimestamp) {
-		b.Record.Timestamp = b.arrivalTime()
 		return
-	}
-	if p.Timestamp <= maxTimestamp {
-		b.Record.Timestamp = int64(p.Timestamp) * 1000
-	} else {
-		b.Record.Timestamp = b.arrivalTime()
 	}
 	start := len(b.text)
 	b.text = strconv.AppendUint(b.text, p.Timestamp, 10)
 	b.add(kernel.HeaderTimestamp, b.text[start:len(b.text):len(b.text)])
 }
 
-// arrivalTime returns the record timestamp for a message without a timestamp property.
+// arrivalTime returns the record timestamp in Unix milliseconds.
 func (b *Builder) arrivalTime() int64 {
 	if b.Now != 0 {
 		return b.Now
@@ -277,6 +273,7 @@ func (b *Builder) table(p *Properties, routingKey string) error {
 		switch {
 		case name == kernel.HeaderKey && w.Tag == 'S':
 			b.Record.Key = w.Value
+			b.explicitKey = true
 			exact = true
 			continue
 		case name == headerRetain && b.mayRetain && isTrue(w.Tag, w.Value):

@@ -107,7 +107,7 @@ func topicSize(t *kernel.Topic) int64 {
 	if t.Internal || t.Kind == kernel.Inbox { // a tenant has few, and delivery depends on them
 		return 0
 	}
-	n := topicBytes + partitionBytes*int64(t.Partitions) + 4*int64(len(t.Name))
+	n := topicBytes + partitionBytes*int64(t.Partitions) + 4*int64(len(t.Name)) + int64(len(t.Creator))
 	for name, value := range t.Config {
 		n += valueBytes + int64(len(name)+len(value))
 	}
@@ -120,7 +120,7 @@ func shareGroupSize(t *kernel.Topic, g *catalog.ShareGroup) int64 {
 	}
 	n := shareGroupBytes + sharePartitionBytes*int64(t.Partitions) + 4*int64(len(g.Address.Group))
 	if g.Route != nil {
-		n += runnerBytes
+		n += runnerBytes + int64(len(g.Route.Subject))
 	}
 	return n + argumentCopies*kernel.ArgumentBytes(g.Arguments) + queueSize(g.Queue)
 }

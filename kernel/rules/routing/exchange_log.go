@@ -3,7 +3,7 @@ package routing
 import "github.com/trivium-mq/trivium/kernel"
 
 // ExchangeLog is catalog.ExchangeLog in a table. It is immutable.
-type ExchangeLog struct{ Tenant, Exchange, Topic, User string }
+type ExchangeLog struct{ Tenant, Exchange, Topic, User, Subject string }
 
 // ReachedLog is the log of an exchange that a message has reached.
 type ReachedLog struct {

@@ -64,12 +64,6 @@ func (m *Message) Release() {
 // keepFields is how many headers' memory is kept for the next message.
 const keepFields = 256
 
-// mayEnter reports whether a publish to an MQTT topic also goes to t, the plain
-// topic of the same name.
-func (m *Message) mayEnter(t *Topic) bool {
-	return t.Visible() && !t.Isolated && (t.Auto || m.Sender == nil || m.Sender.MayWrite(t.Name))
-}
-
 func (m *Message) setSender(s Sender) { m.Sender = s }
 
 func (m *Message) keys() int { return 1 + len(m.More) }
@@ -205,6 +199,9 @@ type Match struct {
 	exchanges set[*exchange]
 	work      []*exchange
 	redirects []redirect
+
+	skipped    *Topic // see Skipped
+	skipReason SkipReason
 }
 
 // redirect is an alternate exchange from a user's policy that has yet to be visited.
@@ -233,6 +230,7 @@ func (m *Match) reset() {
 	m.Forward = m.Forward[:0]
 	m.Replies = m.Replies[:0]
 	m.Dynamic = false
+	m.skipped = nil
 	m.Delayed, m.Options = m.Delayed[:0], m.Options[:0]
 	m.topics.reset()
 	m.live.reset()
@@ -290,8 +288,8 @@ func (t *Table) RouteName(m *Match, name string, msg *Message) {
 		return
 	}
 
-	if topic, ok := t.topics.Get(name); ok && msg.mayEnter(topic) {
-		m.addTopic(topic)
+	if topic, ok := t.topics.Get(name); ok {
+		m.enterByName(topic, msg)
 	}
 	if e, ok := t.exchanges.Get(kernel.ExchangeTopic); ok {
 		m.exchanges.add(e) // its subscribers follow by the name
@@ -321,12 +319,15 @@ func (t *Table) follow(m *Match, e *exchange, msg *Message) {
 	for i := range msg.keys() {
 		name, ok := msg.topicName(i)
 		if !ok {
+			m.Trace.addSkip(SkipPublishDenied, name)
 			continue
 		}
 
 		if topic, ok := t.topics.Get(name); ok {
-			if topic.Subscribed && msg.mayEnter(topic) {
-				m.addTopic(topic)
+			if topic.Subscribed {
+				m.enterByName(topic, msg)
+			} else if topic.Visible() {
+				m.Trace.addSkip(SkipUnsubscribed, name)
 			}
 			// Its subscribers get the message from this exchange, and must not get it twice.
 			m.Forward = slices.DeleteFunc(m.Forward, func(id kernel.TopicID) bool { return id == topic.ID })
@@ -343,7 +344,11 @@ func (t *Table) traverse(m *Match, msg *Message) (atTopic Sender) {
 	var e *exchange
 	matched, forged := 0, msg.forged()
 	take := func(b *edge) {
-		if msg.hides(e, b) || !msg.readableBy(t.tenant, b.author) {
+		if msg.hides(e, b) {
+			return
+		}
+		if !msg.readableBy(t.tenant, b.author) {
+			m.Trace.addSkip(SkipBindingAuthor, b.Queue)
 			return
 		}
 
@@ -488,6 +493,9 @@ func (t *Table) subscribersOf(m *Match, topic *Topic, msg *Message, from Sender)
 // subscribers adds the subscriptions to exactly name whose users may read the
 // plain topic of that name, if from may publish to the MQTT topic.
 func (t *Table) subscribers(m *Match, name string, from Sender) {
+	if m.Trace != nil {
+		t.traceSubscribers(m.Trace, name, from)
+	}
 	if !t.HasSubscribers(name, from) {
 		return
 	}

@@ -12,6 +12,8 @@ type Trace struct {
 	Steps []Step
 	// Names lists the MQTT topic names under which subscribers may get the message.
 	Names []kernel.InboxName
+	// Skips lists what the message is kept from on one way. Another way may lead there.
+	Skips []Skip
 }
 
 // Step is a binding that a message follows, or the way to an alternate exchange.

@@ -3240,6 +3240,8 @@ type NodeFigures struct {
 	Connections   int64                  `protobuf:"varint,14,opt,name=connections,proto3" json:"connections,omitempty"`
 	Alarms        map[string][]byte      `protobuf:"bytes,15,rep,name=alarms,proto3" json:"alarms,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // the reasons of active alarms, by resource
 	Listeners     []*Listener            `protobuf:"bytes,16,rep,name=listeners,proto3" json:"listeners,omitempty"`
+	Discards      []*RecentDiscards      `protobuf:"bytes,17,rep,name=discards,proto3" json:"discards,omitempty"`
+	Certificates  []*Certificate         `protobuf:"bytes,18,rep,name=certificates,proto3" json:"certificates,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3386,17 +3388,202 @@ func (x *NodeFigures) GetListeners() []*Listener {
 	return nil
 }
 
+func (x *NodeFigures) GetDiscards() []*RecentDiscards {
+	if x != nil {
+		return x.Discards
+	}
+	return nil
+}
+
+func (x *NodeFigures) GetCertificates() []*Certificate {
+	if x != nil {
+		return x.Certificates
+	}
+	return nil
+}
+
+// RecentDiscards is a kernel.RecentDiscards.
+type RecentDiscards struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Reason        uint32                 `protobuf:"varint,1,opt,name=reason,proto3" json:"reason,omitempty"`
+	Count         int64                  `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
+	OnlyCopies    bool                   `protobuf:"varint,3,opt,name=only_copies,json=onlyCopies,proto3" json:"only_copies,omitempty"`
+	Tenant        []byte                 `protobuf:"bytes,4,opt,name=tenant,proto3" json:"tenant,omitempty"` // this and the following describe the example
+	Client        []byte                 `protobuf:"bytes,5,opt,name=client,proto3" json:"client,omitempty"`
+	User          []byte                 `protobuf:"bytes,6,opt,name=user,proto3" json:"user,omitempty"`
+	Queue         []byte                 `protobuf:"bytes,7,opt,name=queue,proto3" json:"queue,omitempty"`
+	Exchange      []byte                 `protobuf:"bytes,8,opt,name=exchange,proto3" json:"exchange,omitempty"`
+	Topic         []byte                 `protobuf:"bytes,9,opt,name=topic,proto3" json:"topic,omitempty"`
+	Cause         []byte                 `protobuf:"bytes,10,opt,name=cause,proto3" json:"cause,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecentDiscards) Reset() {
+	*x = RecentDiscards{}
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[46]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecentDiscards) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecentDiscards) ProtoMessage() {}
+
+func (x *RecentDiscards) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[46]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecentDiscards.ProtoReflect.Descriptor instead.
+func (*RecentDiscards) Descriptor() ([]byte, []int) {
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{46}
+}
+
+func (x *RecentDiscards) GetReason() uint32 {
+	if x != nil {
+		return x.Reason
+	}
+	return 0
+}
+
+func (x *RecentDiscards) GetCount() int64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *RecentDiscards) GetOnlyCopies() bool {
+	if x != nil {
+		return x.OnlyCopies
+	}
+	return false
+}
+
+func (x *RecentDiscards) GetTenant() []byte {
+	if x != nil {
+		return x.Tenant
+	}
+	return nil
+}
+
+func (x *RecentDiscards) GetClient() []byte {
+	if x != nil {
+		return x.Client
+	}
+	return nil
+}
+
+func (x *RecentDiscards) GetUser() []byte {
+	if x != nil {
+		return x.User
+	}
+	return nil
+}
+
+func (x *RecentDiscards) GetQueue() []byte {
+	if x != nil {
+		return x.Queue
+	}
+	return nil
+}
+
+func (x *RecentDiscards) GetExchange() []byte {
+	if x != nil {
+		return x.Exchange
+	}
+	return nil
+}
+
+func (x *RecentDiscards) GetTopic() []byte {
+	if x != nil {
+		return x.Topic
+	}
+	return nil
+}
+
+func (x *RecentDiscards) GetCause() []byte {
+	if x != nil {
+		return x.Cause
+	}
+	return nil
+}
+
+// Certificate says when a file of certificates stops being usable.
+type Certificate struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	File          []byte                 `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`
+	Expires       int64                  `protobuf:"varint,2,opt,name=expires,proto3" json:"expires,omitempty"` // Unix seconds
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Certificate) Reset() {
+	*x = Certificate{}
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[47]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Certificate) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Certificate) ProtoMessage() {}
+
+func (x *Certificate) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[47]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
+func (*Certificate) Descriptor() ([]byte, []int) {
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{47}
+}
+
+func (x *Certificate) GetFile() []byte {
+	if x != nil {
+		return x.File
+	}
+	return nil
+}
+
+func (x *Certificate) GetExpires() int64 {
+	if x != nil {
+		return x.Expires
+	}
+	return 0
+}
+
 type Listener struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Protocol      string                 `protobuf:"bytes,1,opt,name=protocol,proto3" json:"protocol,omitempty"`
 	Address       *Address               `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	Advertised    string                 `protobuf:"bytes,3,opt,name=advertised,proto3" json:"advertised,omitempty"` // the HOST:PORT at which clients are told to reach it, if they are told one
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Listener) Reset() {
 	*x = Listener{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[46]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3408,7 +3595,7 @@ func (x *Listener) String() string {
 func (*Listener) ProtoMessage() {}
 
 func (x *Listener) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[46]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3421,7 +3608,7 @@ func (x *Listener) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Listener.ProtoReflect.Descriptor instead.
 func (*Listener) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{46}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Listener) GetProtocol() string {
@@ -3436,6 +3623,13 @@ func (x *Listener) GetAddress() *Address {
 		return x.Address
 	}
 	return nil
+}
+
+func (x *Listener) GetAdvertised() string {
+	if x != nil {
+		return x.Advertised
+	}
+	return ""
 }
 
 var File_kernel_broker_status_statuspb_status_proto protoreflect.FileDescriptor
@@ -3710,7 +3904,7 @@ const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"\aunacked\x18\x04 \x01(\x03R\aunacked\x12\x1c\n" +
 	"\tconsumers\x18\x05 \x01(\x03R\tconsumers\x12\x16\n" +
 	"\x06queues\x18\x06 \x01(\x03R\x06queues\x12\x18\n" +
-	"\adelayed\x18\x14 \x01(\x03R\adelayed\"\xd1\x04\n" +
+	"\adelayed\x18\x14 \x01(\x03R\adelayed\"\xce\x05\n" +
 	"\vNodeFigures\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x14\n" +
@@ -3736,13 +3930,34 @@ const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"filesLimit\x12 \n" +
 	"\vconnections\x18\x0e \x01(\x03R\vconnections\x12?\n" +
 	"\x06alarms\x18\x0f \x03(\v2'.trivium.status.NodeFigures.AlarmsEntryR\x06alarms\x126\n" +
-	"\tlisteners\x18\x10 \x03(\v2\x18.trivium.status.ListenerR\tlisteners\x1a9\n" +
+	"\tlisteners\x18\x10 \x03(\v2\x18.trivium.status.ListenerR\tlisteners\x12:\n" +
+	"\bdiscards\x18\x11 \x03(\v2\x1e.trivium.status.RecentDiscardsR\bdiscards\x12?\n" +
+	"\fcertificates\x18\x12 \x03(\v2\x1b.trivium.status.CertificateR\fcertificates\x1a9\n" +
 	"\vAlarmsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"Y\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\x81\x02\n" +
+	"\x0eRecentDiscards\x12\x16\n" +
+	"\x06reason\x18\x01 \x01(\rR\x06reason\x12\x14\n" +
+	"\x05count\x18\x02 \x01(\x03R\x05count\x12\x1f\n" +
+	"\vonly_copies\x18\x03 \x01(\bR\n" +
+	"onlyCopies\x12\x16\n" +
+	"\x06tenant\x18\x04 \x01(\fR\x06tenant\x12\x16\n" +
+	"\x06client\x18\x05 \x01(\fR\x06client\x12\x12\n" +
+	"\x04user\x18\x06 \x01(\fR\x04user\x12\x14\n" +
+	"\x05queue\x18\a \x01(\fR\x05queue\x12\x1a\n" +
+	"\bexchange\x18\b \x01(\fR\bexchange\x12\x14\n" +
+	"\x05topic\x18\t \x01(\fR\x05topic\x12\x14\n" +
+	"\x05cause\x18\n" +
+	" \x01(\fR\x05cause\";\n" +
+	"\vCertificate\x12\x12\n" +
+	"\x04file\x18\x01 \x01(\fR\x04file\x12\x18\n" +
+	"\aexpires\x18\x02 \x01(\x03R\aexpires\"y\n" +
 	"\bListener\x12\x1a\n" +
 	"\bprotocol\x18\x01 \x01(\tR\bprotocol\x121\n" +
-	"\aaddress\x18\x02 \x01(\v2\x17.trivium.status.AddressR\aaddress2\xaa\x02\n" +
+	"\aaddress\x18\x02 \x01(\v2\x17.trivium.status.AddressR\aaddress\x12\x1e\n" +
+	"\n" +
+	"advertised\x18\x03 \x01(\tR\n" +
+	"advertised2\xaa\x02\n" +
 	"\x06Leader\x12Q\n" +
 	"\vShareGroups\x12\".trivium.status.ShareGroupsRequest\x1a\x1e.trivium.status.ShareGroupList\x12B\n" +
 	"\x06Topics\x12\x1d.trivium.status.TopicsRequest\x1a\x19.trivium.status.TopicList\x12F\n" +
@@ -3775,7 +3990,7 @@ func file_kernel_broker_status_statuspb_status_proto_rawDescGZIP() []byte {
 	return file_kernel_broker_status_statuspb_status_proto_rawDescData
 }
 
-var file_kernel_broker_status_statuspb_status_proto_msgTypes = make([]protoimpl.MessageInfo, 51)
+var file_kernel_broker_status_statuspb_status_proto_msgTypes = make([]protoimpl.MessageInfo, 53)
 var file_kernel_broker_status_statuspb_status_proto_goTypes = []any{
 	(*LossesRequest)(nil),                // 0: trivium.status.LossesRequest
 	(*LossList)(nil),                     // 1: trivium.status.LossList
@@ -3823,35 +4038,37 @@ var file_kernel_broker_status_statuspb_status_proto_goTypes = []any{
 	(*Traffic)(nil),                      // 43: trivium.status.Traffic
 	(*GroupTotals)(nil),                  // 44: trivium.status.GroupTotals
 	(*NodeFigures)(nil),                  // 45: trivium.status.NodeFigures
-	(*Listener)(nil),                     // 46: trivium.status.Listener
-	nil,                                  // 47: trivium.status.ReadTraceRequest.FromEntry
-	nil,                                  // 48: trivium.status.DiagnosticFiles.FilesEntry
-	nil,                                  // 49: trivium.status.Traffic.ProtocolsEntry
-	nil,                                  // 50: trivium.status.NodeFigures.AlarmsEntry
-	(*datagrouppb.ShareGroup)(nil),       // 51: trivium.datagroup.ShareGroup
-	(*datagrouppb.Progress)(nil),         // 52: trivium.datagroup.Progress
-	(*kernelpb.Error)(nil),               // 53: trivium.kernel.Error
-	(*catalogpb.Argument)(nil),           // 54: trivium.catalog.Argument
-	(*kernelpb.ShareGroupAddress)(nil),   // 55: trivium.kernel.ShareGroupAddress
-	(*kernelpb.Empty)(nil),               // 56: trivium.kernel.Empty
-	(*sessionpb.SubscribersRequest)(nil), // 57: trivium.session.SubscribersRequest
-	(*sessionpb.SubscriberList)(nil),     // 58: trivium.session.SubscriberList
+	(*RecentDiscards)(nil),               // 46: trivium.status.RecentDiscards
+	(*Certificate)(nil),                  // 47: trivium.status.Certificate
+	(*Listener)(nil),                     // 48: trivium.status.Listener
+	nil,                                  // 49: trivium.status.ReadTraceRequest.FromEntry
+	nil,                                  // 50: trivium.status.DiagnosticFiles.FilesEntry
+	nil,                                  // 51: trivium.status.Traffic.ProtocolsEntry
+	nil,                                  // 52: trivium.status.NodeFigures.AlarmsEntry
+	(*datagrouppb.ShareGroup)(nil),       // 53: trivium.datagroup.ShareGroup
+	(*datagrouppb.Progress)(nil),         // 54: trivium.datagroup.Progress
+	(*kernelpb.Error)(nil),               // 55: trivium.kernel.Error
+	(*catalogpb.Argument)(nil),           // 56: trivium.catalog.Argument
+	(*kernelpb.ShareGroupAddress)(nil),   // 57: trivium.kernel.ShareGroupAddress
+	(*kernelpb.Empty)(nil),               // 58: trivium.kernel.Empty
+	(*sessionpb.SubscribersRequest)(nil), // 59: trivium.session.SubscribersRequest
+	(*sessionpb.SubscriberList)(nil),     // 60: trivium.session.SubscriberList
 }
 var file_kernel_broker_status_statuspb_status_proto_depIdxs = []int32{
 	2,  // 0: trivium.status.LossList.losses:type_name -> trivium.status.Loss
-	51, // 1: trivium.status.ShareGroupsRequest.groups:type_name -> trivium.datagroup.ShareGroup
+	53, // 1: trivium.status.ShareGroupsRequest.groups:type_name -> trivium.datagroup.ShareGroup
 	5,  // 2: trivium.status.ShareGroupsRequest.detail:type_name -> trivium.status.Detail
 	7,  // 3: trivium.status.ShareGroupList.groups:type_name -> trivium.status.ShareGroup
 	3,  // 4: trivium.status.ShareGroup.measure:type_name -> trivium.status.Measure
 	10, // 5: trivium.status.ShareGroup.backlog:type_name -> trivium.status.BacklogSize
 	9,  // 6: trivium.status.ShareGroup.history:type_name -> trivium.status.QueuePoint
-	52, // 7: trivium.status.ShareGroup.progress:type_name -> trivium.datagroup.Progress
+	54, // 7: trivium.status.ShareGroup.progress:type_name -> trivium.datagroup.Progress
 	11, // 8: trivium.status.ShareGroup.consumers:type_name -> trivium.status.ConsumerState
 	12, // 9: trivium.status.ShareGroup.route:type_name -> trivium.status.Route
 	8,  // 10: trivium.status.ShareGroup.transaction:type_name -> trivium.status.Transaction
-	52, // 11: trivium.status.ConsumerState.replay:type_name -> trivium.datagroup.Progress
-	53, // 12: trivium.status.Route.blocked:type_name -> trivium.kernel.Error
-	53, // 13: trivium.status.Route.last_rejection:type_name -> trivium.kernel.Error
+	54, // 11: trivium.status.ConsumerState.replay:type_name -> trivium.datagroup.Progress
+	55, // 12: trivium.status.Route.blocked:type_name -> trivium.kernel.Error
+	55, // 13: trivium.status.Route.last_rejection:type_name -> trivium.kernel.Error
 	15, // 14: trivium.status.TopicList.topics:type_name -> trivium.status.Topic
 	3,  // 15: trivium.status.Topic.measure:type_name -> trivium.status.Measure
 	16, // 16: trivium.status.Topic.partitions:type_name -> trivium.status.Bounds
@@ -3860,64 +4077,66 @@ var file_kernel_broker_status_statuspb_status_proto_depIdxs = []int32{
 	21, // 19: trivium.status.Connection.remote:type_name -> trivium.status.Address
 	21, // 20: trivium.status.Connection.local:type_name -> trivium.status.Address
 	22, // 21: trivium.status.Connection.tls:type_name -> trivium.status.TLS
-	54, // 22: trivium.status.Connection.properties:type_name -> trivium.catalog.Argument
+	56, // 22: trivium.status.Connection.properties:type_name -> trivium.catalog.Argument
 	3,  // 23: trivium.status.Connection.traffic:type_name -> trivium.status.Measure
 	23, // 24: trivium.status.Connection.channels:type_name -> trivium.status.Channel
 	24, // 25: trivium.status.Connection.consumers:type_name -> trivium.status.Consumer
 	3,  // 26: trivium.status.Channel.measure:type_name -> trivium.status.Measure
-	55, // 27: trivium.status.Consumer.address:type_name -> trivium.kernel.ShareGroupAddress
-	54, // 28: trivium.status.Consumer.arguments:type_name -> trivium.catalog.Argument
+	57, // 27: trivium.status.Consumer.address:type_name -> trivium.kernel.ShareGroupAddress
+	56, // 28: trivium.status.Consumer.arguments:type_name -> trivium.catalog.Argument
 	27, // 29: trivium.status.ClientEventList.events:type_name -> trivium.status.ClientEvent
 	21, // 30: trivium.status.ClientEvent.remote:type_name -> trivium.status.Address
-	47, // 31: trivium.status.ReadTraceRequest.from:type_name -> trivium.status.ReadTraceRequest.FromEntry
+	49, // 31: trivium.status.ReadTraceRequest.from:type_name -> trivium.status.ReadTraceRequest.FromEntry
 	31, // 32: trivium.status.TracePart.packets:type_name -> trivium.status.TracedPacket
-	48, // 33: trivium.status.DiagnosticFiles.files:type_name -> trivium.status.DiagnosticFiles.FilesEntry
+	50, // 33: trivium.status.DiagnosticFiles.files:type_name -> trivium.status.DiagnosticFiles.FilesEntry
 	40, // 34: trivium.status.ExchangeList.exchanges:type_name -> trivium.status.Exchange
 	3,  // 35: trivium.status.Exchange.measure:type_name -> trivium.status.Measure
 	43, // 36: trivium.status.NodeTotals.traffic:type_name -> trivium.status.Traffic
 	44, // 37: trivium.status.NodeTotals.groups:type_name -> trivium.status.GroupTotals
-	49, // 38: trivium.status.Traffic.protocols:type_name -> trivium.status.Traffic.ProtocolsEntry
-	50, // 39: trivium.status.NodeFigures.alarms:type_name -> trivium.status.NodeFigures.AlarmsEntry
-	46, // 40: trivium.status.NodeFigures.listeners:type_name -> trivium.status.Listener
-	21, // 41: trivium.status.Listener.address:type_name -> trivium.status.Address
-	3,  // 42: trivium.status.Traffic.ProtocolsEntry.value:type_name -> trivium.status.Measure
-	4,  // 43: trivium.status.Leader.ShareGroups:input_type -> trivium.status.ShareGroupsRequest
-	13, // 44: trivium.status.Leader.Topics:input_type -> trivium.status.TopicsRequest
-	17, // 45: trivium.status.Leader.Backlog:input_type -> trivium.status.BacklogRequest
-	0,  // 46: trivium.status.Leader.Losses:input_type -> trivium.status.LossesRequest
-	18, // 47: trivium.status.Process.Connections:input_type -> trivium.status.ConnectionsRequest
-	36, // 48: trivium.status.Process.CloseConnection:input_type -> trivium.status.CloseRequest
-	37, // 49: trivium.status.Process.Usage:input_type -> trivium.status.UsageRequest
-	56, // 50: trivium.status.Process.Exchanges:input_type -> trivium.kernel.Empty
-	41, // 51: trivium.status.Process.Totals:input_type -> trivium.status.TotalsRequest
-	56, // 52: trivium.status.Process.Node:input_type -> trivium.kernel.Empty
-	25, // 53: trivium.status.Process.ClientEvents:input_type -> trivium.status.ClientEventsRequest
-	34, // 54: trivium.status.Process.LogLevel:input_type -> trivium.status.LogLevelRequest
-	28, // 55: trivium.status.Process.StartTrace:input_type -> trivium.status.StartTraceRequest
-	29, // 56: trivium.status.Process.ReadTrace:input_type -> trivium.status.ReadTraceRequest
-	32, // 57: trivium.status.Process.Diagnostics:input_type -> trivium.status.DiagnosticsRequest
-	57, // 58: trivium.status.Process.Subscribers:input_type -> trivium.session.SubscribersRequest
-	6,  // 59: trivium.status.Leader.ShareGroups:output_type -> trivium.status.ShareGroupList
-	14, // 60: trivium.status.Leader.Topics:output_type -> trivium.status.TopicList
-	10, // 61: trivium.status.Leader.Backlog:output_type -> trivium.status.BacklogSize
-	1,  // 62: trivium.status.Leader.Losses:output_type -> trivium.status.LossList
-	19, // 63: trivium.status.Process.Connections:output_type -> trivium.status.ConnectionList
-	56, // 64: trivium.status.Process.CloseConnection:output_type -> trivium.kernel.Empty
-	38, // 65: trivium.status.Process.Usage:output_type -> trivium.status.UsageCounts
-	39, // 66: trivium.status.Process.Exchanges:output_type -> trivium.status.ExchangeList
-	42, // 67: trivium.status.Process.Totals:output_type -> trivium.status.NodeTotals
-	45, // 68: trivium.status.Process.Node:output_type -> trivium.status.NodeFigures
-	26, // 69: trivium.status.Process.ClientEvents:output_type -> trivium.status.ClientEventList
-	35, // 70: trivium.status.Process.LogLevel:output_type -> trivium.status.NodeLogLevel
-	56, // 71: trivium.status.Process.StartTrace:output_type -> trivium.kernel.Empty
-	30, // 72: trivium.status.Process.ReadTrace:output_type -> trivium.status.TracePart
-	33, // 73: trivium.status.Process.Diagnostics:output_type -> trivium.status.DiagnosticFiles
-	58, // 74: trivium.status.Process.Subscribers:output_type -> trivium.session.SubscriberList
-	59, // [59:75] is the sub-list for method output_type
-	43, // [43:59] is the sub-list for method input_type
-	43, // [43:43] is the sub-list for extension type_name
-	43, // [43:43] is the sub-list for extension extendee
-	0,  // [0:43] is the sub-list for field type_name
+	51, // 38: trivium.status.Traffic.protocols:type_name -> trivium.status.Traffic.ProtocolsEntry
+	52, // 39: trivium.status.NodeFigures.alarms:type_name -> trivium.status.NodeFigures.AlarmsEntry
+	48, // 40: trivium.status.NodeFigures.listeners:type_name -> trivium.status.Listener
+	46, // 41: trivium.status.NodeFigures.discards:type_name -> trivium.status.RecentDiscards
+	47, // 42: trivium.status.NodeFigures.certificates:type_name -> trivium.status.Certificate
+	21, // 43: trivium.status.Listener.address:type_name -> trivium.status.Address
+	3,  // 44: trivium.status.Traffic.ProtocolsEntry.value:type_name -> trivium.status.Measure
+	4,  // 45: trivium.status.Leader.ShareGroups:input_type -> trivium.status.ShareGroupsRequest
+	13, // 46: trivium.status.Leader.Topics:input_type -> trivium.status.TopicsRequest
+	17, // 47: trivium.status.Leader.Backlog:input_type -> trivium.status.BacklogRequest
+	0,  // 48: trivium.status.Leader.Losses:input_type -> trivium.status.LossesRequest
+	18, // 49: trivium.status.Process.Connections:input_type -> trivium.status.ConnectionsRequest
+	36, // 50: trivium.status.Process.CloseConnection:input_type -> trivium.status.CloseRequest
+	37, // 51: trivium.status.Process.Usage:input_type -> trivium.status.UsageRequest
+	58, // 52: trivium.status.Process.Exchanges:input_type -> trivium.kernel.Empty
+	41, // 53: trivium.status.Process.Totals:input_type -> trivium.status.TotalsRequest
+	58, // 54: trivium.status.Process.Node:input_type -> trivium.kernel.Empty
+	25, // 55: trivium.status.Process.ClientEvents:input_type -> trivium.status.ClientEventsRequest
+	34, // 56: trivium.status.Process.LogLevel:input_type -> trivium.status.LogLevelRequest
+	28, // 57: trivium.status.Process.StartTrace:input_type -> trivium.status.StartTraceRequest
+	29, // 58: trivium.status.Process.ReadTrace:input_type -> trivium.status.ReadTraceRequest
+	32, // 59: trivium.status.Process.Diagnostics:input_type -> trivium.status.DiagnosticsRequest
+	59, // 60: trivium.status.Process.Subscribers:input_type -> trivium.session.SubscribersRequest
+	6,  // 61: trivium.status.Leader.ShareGroups:output_type -> trivium.status.ShareGroupList
+	14, // 62: trivium.status.Leader.Topics:output_type -> trivium.status.TopicList
+	10, // 63: trivium.status.Leader.Backlog:output_type -> trivium.status.BacklogSize
+	1,  // 64: trivium.status.Leader.Losses:output_type -> trivium.status.LossList
+	19, // 65: trivium.status.Process.Connections:output_type -> trivium.status.ConnectionList
+	58, // 66: trivium.status.Process.CloseConnection:output_type -> trivium.kernel.Empty
+	38, // 67: trivium.status.Process.Usage:output_type -> trivium.status.UsageCounts
+	39, // 68: trivium.status.Process.Exchanges:output_type -> trivium.status.ExchangeList
+	42, // 69: trivium.status.Process.Totals:output_type -> trivium.status.NodeTotals
+	45, // 70: trivium.status.Process.Node:output_type -> trivium.status.NodeFigures
+	26, // 71: trivium.status.Process.ClientEvents:output_type -> trivium.status.ClientEventList
+	35, // 72: trivium.status.Process.LogLevel:output_type -> trivium.status.NodeLogLevel
+	58, // 73: trivium.status.Process.StartTrace:output_type -> trivium.kernel.Empty
+	30, // 74: trivium.status.Process.ReadTrace:output_type -> trivium.status.TracePart
+	33, // 75: trivium.status.Process.Diagnostics:output_type -> trivium.status.DiagnosticFiles
+	60, // 76: trivium.status.Process.Subscribers:output_type -> trivium.session.SubscriberList
+	61, // [61:77] is the sub-list for method output_type
+	45, // [45:61] is the sub-list for method input_type
+	45, // [45:45] is the sub-list for extension type_name
+	45, // [45:45] is the sub-list for extension extendee
+	0,  // [0:45] is the sub-list for field type_name
 }
 
 func init() { file_kernel_broker_status_statuspb_status_proto_init() }
@@ -3932,7 +4151,7 @@ func file_kernel_broker_status_statuspb_status_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kernel_broker_status_statuspb_status_proto_rawDesc), len(file_kernel_broker_status_statuspb_status_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   51,
+			NumMessages:   53,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -26,6 +26,7 @@ const (
 type DescribeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Ids           []string               `protobuf:"bytes,1,rep,name=ids,proto3" json:"ids,omitempty"`
+	WithoutLag    bool                   `protobuf:"varint,2,opt,name=without_lag,json=withoutLag,proto3" json:"without_lag,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -65,6 +66,13 @@ func (x *DescribeRequest) GetIds() []string {
 		return x.Ids
 	}
 	return nil
+}
+
+func (x *DescribeRequest) GetWithoutLag() bool {
+	if x != nil {
+		return x.WithoutLag
+	}
+	return false
 }
 
 type DescribeResponse struct {
@@ -537,9 +545,11 @@ var File_kernel_delivery_shovel_shovelpb_shovel_proto protoreflect.FileDescripto
 
 const file_kernel_delivery_shovel_shovelpb_shovel_proto_rawDesc = "" +
 	"\n" +
-	",kernel/delivery/shovel/shovelpb/shovel.proto\x12\x0etrivium.shovel\"#\n" +
+	",kernel/delivery/shovel/shovelpb/shovel.proto\x12\x0etrivium.shovel\"D\n" +
 	"\x0fDescribeRequest\x12\x10\n" +
-	"\x03ids\x18\x01 \x03(\tR\x03ids\"D\n" +
+	"\x03ids\x18\x01 \x03(\tR\x03ids\x12\x1f\n" +
+	"\vwithout_lag\x18\x02 \x01(\bR\n" +
+	"withoutLag\"D\n" +
 	"\x10DescribeResponse\x120\n" +
 	"\ashovels\x18\x01 \x03(\v2\x16.trivium.shovel.StatusR\ashovels\"\xf4\x01\n" +
 	"\x06Status\x12\x14\n" +

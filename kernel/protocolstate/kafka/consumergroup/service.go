@@ -139,6 +139,11 @@ func (s *Service) List(ctx context.Context, tenant, name string) ([]Group, error
 	return s.list(ctx, tenant, &pb.ListRequest{Group: []byte(name), Metadata: true})
 }
 
+// ListOffsets is List for all groups of a tenant, without their metadata.
+func (s *Service) ListOffsets(ctx context.Context, tenant string) ([]Group, error) {
+	return s.list(ctx, tenant, &pb.ListRequest{})
+}
+
 // Reads reports whether any group has an offset in a topic, or a member that is assigned one of
 // its partitions.
 func (s *Service) Reads(ctx context.Context, t *kernel.Topic) (bool, error) {

@@ -1,5 +1,5 @@
 // The page of one queue or topic: its log, and the groups of all protocols that read it.
-import { path, request, useApi, withQuery } from "../api.js";
+import { hasRole, path, request, useApi, withQuery } from "../api.js";
 import { Chart, useSamples } from "../chart.js";
 import { Badge, Button, Card, Empty, Facts, Link, Loaded, Muted, Page, Pairs, Protocol, Stats, Table, Tabs, html, numberColumn } from "../components.js";
 import { openForm } from "../dialogs.js";
@@ -149,11 +149,17 @@ function Settings({ log, queue }) {
   ];
   if (log.placement) partitions.push({ title: "Leader", cell: (p) => p.leader }, numberColumn("Data group", "data_group"));
   const group = !log.placement && log.data_group;
+  const { names } = queue ?? log;
+  const name = (text) => text && html`<code>${text}</code>`;
   return html`
     <div class="columns">
       <${Card} title="Settings">
         <${Facts} items=${[
           ["Virtual host", log.vhost],
+          ["AMQP name", name(names.amqp)],
+          ["MQTT topic", names.mqtt && html`${name(names.mqtt)} <${Muted}>${log.receives_mqtt ? "is received" : "is not received"}<//>`],
+          ["MQTT subscription", name(names.mqtt_subscription)],
+          ["Kafka topic", name(names.kafka)],
           ["Storage", log.durable ? "Durable" : "Memory only"],
           ["Leader", html`<${Leader} of=${log} />`],
           group && ["Data group", group],
@@ -170,6 +176,22 @@ function Settings({ log, queue }) {
       <//>
       <${Card} title="Partitions"><${Table} columns=${partitions} rows=${log.partition_details} /><//>
     </div>`;
+}
+
+/** Says that MQTT publishes to the log's name do not reach it, and lets an administrator change that. */
+function NotReceivingMQTT({ log }) {
+  if (!log.names.mqtt || log.receives_mqtt) return null;
+  const turnOn = () => openForm({
+    title: `Receive the MQTT topic ${log.name}?`,
+    text: "Its readers then get those messages, unless their MQTT rules deny the topic. This cannot be undone.",
+    action: "Receive",
+    submit: () => request("PUT", path`topics/${log.vhost}/${log.name}/receive-mqtt`).then(() => `${log.name} receives its MQTT topic.`),
+  });
+  return html`
+    <p class="mb-0">
+      <${Muted}>It does not receive the MQTT topic of its name, because its creator could not subscribe to that. <//>
+      ${hasRole("administrator") && html`<${Button} onClick=${turnOn}>Receive MQTT topic<//>`}
+    </p>`;
 }
 
 function LogPage({ vhost, name, kind, parent }) {
@@ -201,6 +223,7 @@ function LogPage({ vhost, name, kind, parent }) {
     <${Page} title=${name} parent=${parent} badges=${badges} actions=${actions}>
       <${Loaded} result=${result}>${() => html`
         <${WaitingForTransaction} open=${log.open_transaction} />
+        <${NotReceivingMQTT} log=${log} />
         <${Stats} items=${[
           hasDepth && ["Ready", count(ready), "waiting for a consumer"],
           hasDepth && delayedStat(queue),

@@ -5,6 +5,7 @@ import { Chart, useSamples } from "../chart.js";
 import { Alert, Card, Choice, Empty, Link, Loaded, Page, Stats, Table, html, numberColumn } from "../components.js";
 import { count, duration, plural, protocolNames, rate } from "../format.js";
 import { Nodes } from "./cluster.js";
+import { Problems } from "./problems.js";
 
 const ranges = { 300: "5 min", 900: "15 min", 3600: "1 hour" };
 
@@ -77,6 +78,7 @@ export function Overview() {
   return html`
     <${Page} title="Overview" description=${o && `${o.product_name} ${o.product_version} · ${o.node} · up ${duration(o.uptime)}`}
       actions=${html`<${Choice} label="Time range" options=${ranges} value=${range} onChange=${setRange} />`}>
+      <${Problems} />
       <${Loaded} result=${result}>${({ message_stats: stats, queue_totals: depth, object_totals: objects }) => html`
         <${Missing} overview=${o} />
         <${Stats} items=${[

@@ -36,6 +36,8 @@ function Result({ vhost, url, client }) {
   return html`
     <${Loaded} result=${useApi(url, 0)}>${(r) => html`
       ${r.incomplete && html`<${Alert} tone="warning">The result is incomplete. Enter a client ID to look for one client’s subscriptions.<//>`}
+      ${r.refused && html`<${Alert}>The publish is refused. ${r.refused}<//>`}
+      ${r.skipped.map((s) => html`<${Alert} tone="warning"><strong>Skipped ${s.name}.</strong> ${s.reason} ${s.advice}<//>`)}
       <${Card} title="Queues, topics and shared subscriptions">
         <${Table} columns=${destinations} rows=${r.destinations} empty=${html`<${Empty} title="None would store the message" />`} />
       <//>
@@ -50,17 +52,17 @@ function Field({ label, name, value, ...attributes }) {
 
 export function RouteTest() {
   const { query } = route.use();
-  const { exchange, key, headers, client, run } = query;
+  const { exchange, key, headers, user, client, run } = query;
   const vhost = query.vhost || defaultVhost();
   const amqp = Boolean(exchange);
   const target = amqp ? { exchange, routing_key: key } : { mqtt_topic: key };
-  const url = run && withQuery(path`route-test/${vhost}`, { ...target, headers, client_id: client });
+  const url = run && withQuery(path`route-test/${vhost}`, { ...target, headers, user, client_id: client });
   function onSubmit(event) {
     event.preventDefault();
     setQuery({ ...Object.fromEntries(new FormData(event.target)), run: Date.now() });
   }
   return html`
-    <${Page} title="Route test" description="See where a message would go. Nothing is published, and the publisher’s permissions are not checked.">
+    <${Page} title="Route test" description="See where a message would go. Nothing is published. Name a user to apply that publisher’s permissions.">
       <${Card}>
         <div class="toolbar">
           <${Choice} label="Protocol" options=${{ mqtt: "MQTT topic", amqp: "AMQP routing key" }} value=${amqp ? "amqp" : "mqtt"}
@@ -71,6 +73,7 @@ export function RouteTest() {
           ${amqp && html`<${Field} label="Exchange" name="exchange" value=${exchange} required />`}
           <${Field} label=${amqp ? "Routing key" : "Topic"} name="key" value=${key} required=${!amqp} />
           <${Field} label="Headers" name="headers" value=${headers} placeholder='{"region": "eu"}' />
+          <${Field} label="User" name="user" value=${user} placeholder="All permissions" />
           <${Field} label="Client ID" name="client" value=${client} placeholder="All clients" />
           <${Button} type="submit" variant="primary" icon="search">Test<//>
         </form>

@@ -40,7 +40,15 @@ function editUser(user) {
 function deleteUser({ name }) {
   confirm({
     title: `Delete ${name}?`,
-    text: (name === session.get().name ? "This is your own user. " : "") + "The user’s connections are closed, and their permissions and MQTT sessions are deleted, with the messages stored for those sessions.",
+    async text() {
+      const owned = await request("GET", path`users/${name}/deletion`);
+      return [
+        name === session.get().name && "This is your own user.",
+        "The user’s connections are closed, and their permissions and MQTT sessions are deleted, with the messages stored for those sessions.",
+        ...owned.slice(0, 10).map((o) => `The ${o.kind.replace("_", " ")} ${o.name} in ${o.vhost} ${o.effect}.`),
+        owned.length > 10 && `The command trivium user delete --dry-run lists ${plural(owned.length - 10, "more object")}.`,
+      ].filter(Boolean).join(" ");
+    },
     action: "Delete",
     done: `Deleted ${name}.`,
     run: () => request("DELETE", path`users/${name}`).then(() => navigate("users")),

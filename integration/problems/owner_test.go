@@ -1,0 +1,119 @@
+package problems
+
+import (
+	"context"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/trivium-mq/trivium/integration/harness"
+)
+
+const asBoss = " --user boss --password secret"
+
+// startWithObjectsOfBoss starts a broker on which the administrator boss, who may not read the MQTT topics
+// below secret, has set a log of amq.topic, a route from commands to it, and a shovel from in to commands.
+func startWithObjectsOfBoss(t *testing.T) *harness.Broker {
+	b := harness.Start(t)
+	b.API().Must(t, http.MethodPut, "roles/all", object{"permissions": []object{{"vhost": "*", "configure": ".*", "write": ".*", "read": ".*"}}})
+	run(t, b.Addresses, "user add boss secret --tags administrator --roles all",
+		"mqtt-permission allow boss readwrite #", "mqtt-permission deny boss read secret/#",
+		"topic create commands", "queue declare in",
+		"exchange log amq.topic --topic history"+asBoss, "route set to-devices commands dev/cmd"+asBoss,
+		"shovel set relay src-queue=in dest-queue=commands"+asBoss)
+	return b
+}
+
+// checkObjectsOfBoss sends a message through all three objects, after one that the log must omit.
+func checkObjectsOfBoss(t *testing.T, b *harness.Broker) {
+	t.Helper()
+	_, ch := b.DialAMQP(t)
+	harness.Must(t, ch.Confirm(false))
+	harness.WaitToken(t, b.DialMQTT(t, "device").Publish("secret/key", 1, false, "denied"))
+	harness.PublishConfirmed(t, ch, "", "in", amqp.Publishing{Body: []byte("reboot")})
+
+	ctx, cancel := context.WithTimeout(t.Context(), harness.Timeout)
+	defer cancel()
+	records, err := harness.Records(ctx, b.DialKafka(t, kgo.ConsumeTopics("history")), 1)
+	if err != nil || string(records[0].Value) != "reboot" {
+		t.Fatalf("the log: got %v and error %v, want only the command", records, err)
+	}
+	awaitNone(t, b.API())
+}
+
+func TestObjectsOutliveTheirAdministratorAndKeepItsDenials(t *testing.T) {
+	b := startWithObjectsOfBoss(t)
+	if export := b.API().Must(t, http.MethodGet, "definitions", nil); strings.Contains(export, "kept_permissions") {
+		t.Errorf("export while the user is unchanged: got %s, want no kept permissions", export)
+	}
+	if out := run(t, b.Addresses, "user delete boss"); strings.Count(out, "goes on") != 3 {
+		t.Errorf("user delete: got %q, want three objects that go on", out)
+	}
+	run(t, b.Addresses, "role delete all")
+	b.Stop()
+	b.Run()
+	checkObjectsOfBoss(t, b)
+
+	imported := harness.Start(t)
+	imported.API().Must(t, http.MethodPost, "definitions", b.API().Must(t, http.MethodGet, "definitions", nil))
+	checkObjectsOfBoss(t, imported)
+}
+
+func TestUserWhoChangesAnObjectBecomesItsOwner(t *testing.T) {
+	const asApp = " --user app --password secret"
+	b := startWithObjectsOfBoss(t)
+	run(t, b.Addresses, "user add app secret --tags policymaker", "permission set app ^$ ^$ ^$")
+	changes := []string{"exchange log amq.topic" + asApp, "route set to-devices commands dev/cmd" + asApp, "shovel set relay src-queue=in dest-queue=commands" + asApp}
+	for _, line := range changes {
+		if out, code := trivium(t, b.Addresses, strings.Fields(line)...); code != 1 {
+			t.Errorf("%s without permissions: got exit code %d and %q, want a refusal", line, code, out)
+		}
+	}
+
+	run(t, b.Addresses, "permission set app .* .* .*")
+	run(t, b.Addresses, changes...)
+	if out := run(t, b.Addresses, "user delete app"); strings.Count(out, "stops") != 3 {
+		t.Errorf("user delete: got %q, want three objects that stop", out)
+	}
+	await(t, b.API(), "exchange_log", "error", "'app'")
+}
+
+func TestRemoteShovelStopsWithItsOwner(t *testing.T) {
+	b, remote := harness.Start(t), harness.Start(t)
+	uri := "amqp://guest:guest@" + remote.AMQP
+	run(t, b.Addresses, "user add boss secret --tags administrator", "permission set boss .* .* .*",
+		"shovel set outbound src-queue=in dest-uri="+uri+" dest-queue=out"+asBoss,
+		"shovel set between src-uri="+uri+" src-queue=a dest-uri="+uri+" dest-queue=b"+asBoss)
+	harness.Wait(t, harness.Timeout, "both shovels to run", func() bool {
+		return !slices.ContainsFunc(harness.Get[[]object](t, b.API(), "shovels"), func(s object) bool { return s["state"] != "running" })
+	})
+
+	if out := run(t, b.Addresses, "user delete boss"); strings.Count(out, "stops") != 2 {
+		t.Errorf("user delete: got %q, want two shovels that stop", out)
+	}
+	_, ch := remote.DialAMQP(t)
+	harness.Must(t, ch.Publish("", "a", false, false, amqp.Publishing{}))
+	await(t, b.API(), "shovel", "error", "'outbound'")
+	await(t, b.API(), "shovel", "error", "'between'")
+	if q, err := ch.QueueDeclarePassive("b", true, false, false, false, nil); err != nil || q.Messages != 0 {
+		t.Errorf("the target of the stopped shovel: got %d messages and error %v, want none", q.Messages, err)
+	}
+}
+
+func TestLogOfGuestSurvivesSettingAdminUser(t *testing.T) {
+	b := harness.Start(t)
+	run(t, b.Addresses, "exchange declare events --type fanout", "exchange log events")
+	b.Stop()
+	b.AddArgs("--admin-user", "admin", "--admin-password", "secret")
+	b.Run()
+
+	api := b.API().As("admin", "secret")
+	api.Must(t, http.MethodPost, "exchanges/%2F/events/publish", object{"routing_key": "", "payload": "two", "payload_encoding": "string", "properties": object{}})
+	if got := harness.Get[object](t, api, "topics/%2F/events.log")["messages"]; got != 1.0 {
+		t.Errorf("records in the log: got %v, want 1", got)
+	}
+}

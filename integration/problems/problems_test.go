@@ -1,0 +1,251 @@
+// Package problems tests the list of problems, and the objects that outlive the administrator who set them.
+package problems
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
+)
+
+type object = map[string]any
+
+type problem struct{ Severity, Kind, VHost, Node, Name, Message, Advice string }
+
+// trivium runs a command against a node, and returns its output and exit code.
+func trivium(t *testing.T, at harness.Addresses, args ...string) (string, int) {
+	t.Helper()
+	out, err := exec.Command(harness.Binary(t), append(args, "--url", "http://"+at.HTTP)...).CombinedOutput()
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
+		return string(out), exit.ExitCode()
+	}
+	harness.Must(t, err)
+	return string(out), 0
+}
+
+// run runs commands that must succeed, and returns the output of the last. Spaces separate their arguments.
+func run(t *testing.T, at harness.Addresses, lines ...string) (out string) {
+	t.Helper()
+	for _, line := range lines {
+		var code int
+		out, code = trivium(t, at, strings.Fields(line)...)
+		if code != 0 {
+			t.Fatalf("trivium %s: exit code %d: %s", line, code, out)
+		}
+	}
+	return out
+}
+
+// await waits for a problem of a kind and severity whose message has a text.
+func await(t *testing.T, api harness.API, kind, severity, text string) (found problem) {
+	t.Helper()
+	harness.Wait(t, 3*harness.Timeout, fmt.Sprintf("the %s %s with %q", severity, kind, text), func() bool {
+		list := harness.Get[[]problem](t, api, "problems")
+		i := slices.IndexFunc(list, func(p problem) bool {
+			return p.Kind == kind && p.Severity == severity && strings.Contains(p.Message, text)
+		})
+		if i >= 0 {
+			found = list[i]
+		}
+		return i >= 0
+	})
+	if found.Advice == "" {
+		t.Errorf("got %+v, want advice", found)
+	}
+	return found
+}
+
+func awaitNone(t *testing.T, api harness.API) {
+	t.Helper()
+	var list []problem
+	defer func() {
+		if len(list) > 0 {
+			t.Logf("problems: %+v", list)
+		}
+	}()
+	harness.Wait(t, 3*harness.Timeout, "the problems to clear", func() bool {
+		list = harness.Get[[]problem](t, api, "problems")
+		return len(list) == 0
+	})
+}
+
+func wantStatus(t *testing.T, at harness.Addresses, code int, text string) {
+	t.Helper()
+	if out, got := trivium(t, at, "status"); got != code || !strings.Contains(out, text) {
+		t.Errorf("trivium status: got exit code %d and %q, want %d and %q", got, out, code, text)
+	}
+}
+
+func TestAlarm(t *testing.T) {
+	slow.Skip(t)
+	b := harness.Start(t)
+	run(t, b.Addresses, "queue declare jobs", "user add app secret --tags management", "permission set app .* .* .*")
+	wantStatus(t, b.Addresses, 0, "No problems")
+	b.Stop()
+	b.AddArgs("--disk-low", "1000000GiB")
+	b.Run()
+
+	await(t, b.API(), "alarm", "error", "disk.low")
+	if p := await(t, b.API().As("app", "secret"), "alarm", "error", "disk alarm"); p.Node != "" || strings.Contains(p.Message, "MiB") {
+		t.Errorf("without the monitoring tag: got %+v, want no details", p)
+	}
+	wantStatus(t, b.Addresses, 1, "disk alarm")
+	run(t, b.Addresses, "health")
+	harness.Wait(t, harness.Timeout, "the metric", func() bool { return b.Metric(t, "trivium_problems") == 1 })
+
+	for protocol, address := range map[string]string{"amqp": b.AMQP, "kafka": b.Kafka, "mqtt": b.MQTT} {
+		pub := exec.CommandContext(t.Context(), harness.Binary(t), "pub", "-p", protocol, "-s", address, "jobs", "x")
+		stderr, err := pub.StderrPipe()
+		harness.Must(t, errors.Join(err, pub.Start()))
+		text := make([]byte, 500)
+		n, _ := stderr.Read(text)
+		if got := string(text[:n]); !strings.Contains(got, "blocked") && !strings.Contains(got, "disk") {
+			t.Errorf("pub over %s: got %q, want it to say that it is blocked", protocol, got)
+		}
+		_ = pub.Process.Kill()
+		_ = pub.Wait()
+	}
+
+	b.Stop()
+	b.AddArgs("--disk-low", "48MiB")
+	b.Run()
+	awaitNone(t, b.API())
+}
+
+func TestMissingNodesAndReplicas(t *testing.T) {
+	slow.Skip(t)
+	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true})
+	harness.Must(t, c.WaitHealthy(3*harness.Timeout))
+	api := c.Nodes[0].API()
+	awaitNone(t, api)
+
+	_, ch := c.Nodes[1].DialAMQP(t)
+	harness.Must(t, ch.Publish("amq.direct", "nowhere", false, false, amqp.Publishing{}))
+	await(t, api, "discards", "warning", "nowhere") // on another node
+
+	c.Nodes[1].Kill()
+	await(t, api, "missing_node", "error", "Node 2")
+	await(t, api, "missing_replica", "warning", "node 2")
+	c.Nodes[2].Kill()
+	await(t, api, "no_quorum", "error", "the catalog")
+	await(t, api, "not_ready", "error", "majority")
+	wantStatus(t, c.Nodes[0].Addresses, 1, "no quorum")
+
+	harness.Must(t, c.RunAll(c.Nodes[1:]...))
+	awaitNone(t, api)
+}
+
+func TestBlockedLogRouteAndShovel(t *testing.T) {
+	b := harness.Start(t)
+	run(t, b.Addresses, "user add app secret --tags management", "permission set app .* .* .*",
+		"exchange declare events", "topic create commands", "queue declare in", "queue declare out",
+		"exchange log events --run-as app", "route set to-devices commands dev/{key} --run-as app",
+		"shovel set relay src-queue=in dest-queue=out --run-as app",
+		"permission set app ^$ ^$ ^$")
+	_, ch := b.DialAMQP(t)
+	harness.Must(t, ch.Confirm(false))
+	for _, name := range []string{"commands", "in"} {
+		harness.PublishConfirmed(t, ch, "", name, amqp.Publishing{})
+	}
+
+	await(t, b.API(), "exchange_log", "error", "'events'")
+	await(t, b.API(), "route", "error", "'to-devices'")
+	await(t, b.API(), "shovel", "error", "'relay'")
+	run(t, b.Addresses, "permission set app .* .* .*")
+	awaitNone(t, b.API())
+}
+
+// That discards clear after a pause is tested in package kernel.
+func TestDiscardsAreShownToTheirTenant(t *testing.T) {
+	b := harness.Start(t)
+	run(t, b.Addresses, "exchange declare logged", "exchange log logged", "queue declare temperature",
+		"user add d1 secret", "mqtt-permission allow d1 write temperature",
+		"tenant add shop", "user add own secret --tags management", "permission set own .* .* .*",
+		"user add other secret --tags management", "permission set other .* .* .* -t shop")
+	_, ch := b.DialAMQP(t)
+	harness.Must(t, ch.Confirm(false))
+	harness.PublishConfirmed(t, ch, "logged", "misspelt", amqp.Publishing{})
+	await(t, b.API(), "discards", "warning", "exchange 'logged', routing key 'misspelt'")
+	wantStatus(t, b.Addresses, 0, "unroutable")
+
+	harness.Must(t, exec.Command(harness.Binary(t), "pub", "-p", "mqtt", "-s", b.MQTT, "--user", "d1", "--password", "secret", "temperature", "21.5").Run())
+	const fix = "trivium binding create amq.topic temperature --key=temperature"
+	wantStatus(t, b.Addresses, 1, fix)
+	harness.Wait(t, harness.Timeout, "the warning", func() bool { return strings.Contains(b.Output(), fix) })
+
+	own := b.API().As("own", "secret").Must(t, http.MethodGet, "problems", nil)
+	if !strings.Contains(own, "temperature") || strings.Contains(own, "d1") || strings.Contains(own, "misspelt") {
+		t.Errorf("for a user of the tenant: got %s, want the queue, but no user or routing key", own)
+	}
+	awaitNone(t, b.API().As("other", "secret"))
+	if list := harness.Get[[]problem](t, b.API(), "problems/shop"); len(list) > 0 {
+		t.Errorf("in another tenant: got %+v, want none", list)
+	}
+}
+
+func TestGroupThatRetentionHasOvertaken(t *testing.T) {
+	b := harness.Start(t)
+	run(t, b.Addresses, "topic create orders")
+	_, ch := b.DialAMQP(t)
+	harness.Must(t, ch.Confirm(false))
+	for range 10 {
+		harness.PublishConfirmed(t, ch, "", "orders", amqp.Publishing{})
+	}
+	admin := kadm.NewClient(b.DialKafka(t))
+	at := func(offset int64) kadm.Offsets {
+		return kadm.OffsetsList{{Topic: "orders", At: offset, LeaderEpoch: -1}}.Offsets()
+	}
+	harness.Must(t, admin.CommitAllOffsets(t.Context(), "readers", at(2)))
+	awaitNone(t, b.API())
+
+	_, err := admin.DeleteRecords(t.Context(), at(10))
+	harness.Must(t, err)
+	p := await(t, b.API(), "overtaken_group", "error", "8 messages")
+	if lag := harness.Get[object](t, b.API(), "groups/%2F/readers")["lag"]; lag != 8.0 {
+		t.Errorf("lag: got %v, want 8", lag)
+	}
+
+	_, command, _ := strings.Cut(p.Advice, ": trivium ")
+	run(t, b.Addresses, command)
+	awaitNone(t, b.API())
+}
+
+func TestExpiringCertificate(t *testing.T) {
+	authority := harness.NewAuthority(t)
+	b, _ := harness.StartSecure(t, authority)
+	reload := func(expires time.Duration) {
+		b.Stop()
+		authority.ServerUntil("broker", time.Now().Add(expires))
+		b.Run()
+	}
+
+	reload(24 * time.Hour)
+	await(t, b.API(), "certificate", "warning", "server.pem")
+	reload(20 * 24 * time.Hour)
+	awaitNone(t, b.API())
+}
+
+func TestLoopbackAddressAdvertisedToOtherHosts(t *testing.T) {
+	b := harness.Start(t, "--kafka-advertise", "localhost:9092")
+	awaitNone(t, b.API()) // only local clients can connect
+	restart := func(args ...string) {
+		b.Stop()
+		b.AddArgs(args...)
+		b.Run()
+	}
+
+	restart("--kafka", strings.Replace(b.Kafka, "127.0.0.1", "0.0.0.0", 1))
+	await(t, b.API(), "loopback_address", "warning", "localhost:9092")
+	restart("--kafka-advertise", "broker.example.com:9092")
+	awaitNone(t, b.API())
+}

@@ -1,0 +1,100 @@
+package problem
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/status"
+	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/consumergroup"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
+)
+
+// tenantsAtOnce is how many tenants' consumer groups are in memory at a time.
+const tenantsAtOnce = 8
+
+// ofConsumerGroups returns the Kafka consumer groups whose committed offsets retention has passed.
+func (s *Service) ofConsumerGroups(ctx context.Context) []Problem {
+	tenants := s.cfg.View.Tenants()
+	found := make([][]Problem, len(tenants))
+	var calls errgroup.Group
+	calls.SetLimit(tenantsAtOnce)
+	for i, t := range tenants {
+		calls.Go(func() error {
+			found[i] = s.overtakenGroups(ctx, t)
+			return nil
+		})
+	}
+	_ = calls.Wait() // no call fails
+	return slices.Concat(found...)
+}
+
+func (s *Service) overtakenGroups(ctx context.Context, t *metacache.Tenant) (list []Problem) {
+	atHome, cancel := s.cfg.Status.WithTimeout(ctx, t.Home())
+	defer cancel()
+
+	groups, err := s.cfg.ConsumerGroups.ListOffsets(atHome, t.Name())
+	if err != nil {
+		return nil // a home group without a leader shows as a missing quorum
+	}
+
+	topics := s.measureTopicsOf(ctx, groups)
+	for _, g := range groups {
+		var missed int64
+		var topic string
+		for _, o := range g.Offsets {
+			if n := missedRecords(topics[o.Topic], o); n > 0 {
+				missed += n
+				topic = topics[o.Topic].Name
+			}
+		}
+		if missed == 0 {
+			continue
+		}
+
+		message := fmt.Sprintf("Kafka consumer group '%s' has not committed %s that retention has deleted, for example in topic '%s'.", g.Name, messages(missed), topic)
+		list = append(list, Problem{
+			Kind: OvertakenGroup, Severity: Error, Tenant: t.Name(), Name: g.Name, Message: message, Summary: message,
+			Advice: "Raise the topic's retention or add consumers, and delete the group if it is unused. To continue at the oldest record, run: " +
+				kernel.Command(t.Name(), []string{"group", "rewind", "--topic=" + topic}, g.Name, "start"),
+		})
+	}
+	return list
+}
+
+// measureTopicsOf returns the topics in which groups have offsets, and which delete old records.
+func (s *Service) measureTopicsOf(ctx context.Context, groups []consumergroup.Group) map[kernel.TopicID]*status.Topic {
+	state := s.cfg.View.State()
+	byID := map[kernel.TopicID]*status.Topic{}
+	var topics []status.Topic
+	for _, g := range groups {
+		for _, o := range g.Offsets {
+			_, seen := byID[o.Topic]
+			if t, ok := state.TopicByID(o.Topic); ok && !seen && t.Config.Deletes() {
+				byID[o.Topic] = nil
+				topics = append(topics, status.Topic{Topic: t})
+			}
+		}
+	}
+
+	s.cfg.Status.MeasureTopics(ctx, topics)
+	for i := range topics {
+		byID[topics[i].ID] = &topics[i]
+	}
+	return byID
+}
+
+// missedRecords returns how far a committed offset is below the start of its partition. t may be nil.
+func missedRecords(t *status.Topic, o consumergroup.Offset) int64 {
+	if t == nil || o.Offset < 0 {
+		return 0
+	}
+	bounds := t.Stats.GetPartitions()
+	if o.Partition < 0 || int(o.Partition) >= len(bounds) {
+		return 0
+	}
+	return max(bounds[o.Partition].GetStart()-o.Offset, 0)
+}

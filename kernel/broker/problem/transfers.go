@@ -1,0 +1,83 @@
+package problem
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/status"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
+// ofExchangeLogs returns the exchange logs that lack a permission.
+func (s *Service) ofExchangeLogs(context.Context) (list []Problem) {
+	dir := s.cfg.View.Directory()
+	s.cfg.View.State().ExchangeLogs(func(l *catalog.ExchangeLog) {
+		if topology.ExchangeLogRights(dir, l) != nil {
+			return
+		}
+
+		message := fmt.Sprintf("The log of exchange '%s' omits all messages, because user '%s' no longer exists, or may not read the exchange or write to topic '%s'.",
+			l.Exchange, l.User, l.Topic)
+		list = append(list, Problem{
+			Kind: ExchangeLog, Severity: Error, Tenant: l.Tenant, Name: l.Exchange, Message: message, Summary: message,
+			Advice: "Grant the permissions, or take the log over: " + kernel.Command(l.Tenant, []string{"exchange", "log"}, l.Exchange),
+		})
+	})
+	return list
+}
+
+// ofRoutes returns the topic routes that are blocked. One without a leader shows as a missing quorum.
+func (s *Service) ofRoutes(ctx context.Context) (list []Problem) {
+	state := s.cfg.View.State()
+	var routes []status.ShareGroup
+	for _, t := range s.cfg.View.Tenants() {
+		t.Routes().Each(func(g *catalog.ShareGroup) {
+			if topic, ok := state.TopicByID(g.Topic); ok {
+				routes = append(routes, status.ShareGroup{Address: g.Address, Topic: topic, Spec: g})
+			}
+		})
+	}
+
+	s.cfg.Status.MeasureShareGroups(ctx, routes, nil)
+	for _, g := range routes {
+		err := g.Stats.GetRoute().GetBlocked().Err()
+		if err == nil {
+			continue
+		}
+
+		r := g.Spec.Route
+		message := fmt.Sprintf("Route '%s' of user '%s' is blocked: %v.", r.Name, r.User, err)
+		list = append(list, Problem{
+			Kind: Route, Severity: Error, Tenant: r.Tenant, Name: r.Name, Message: message, Summary: message,
+			Advice: "Remove the cause; the route then continues. If its user lacks a permission, take it over with `trivium route set`.",
+		})
+	}
+	return list
+}
+
+// ofShovels returns the shovels and moves that are blocked, and those that wait for a password.
+func (s *Service) ofShovels(ctx context.Context) (list []Problem) {
+	var specs []*shovel.Spec
+	for _, t := range s.cfg.View.Tenants() {
+		specs = append(specs, s.cfg.Shovels.List(t.Name())...)
+	}
+
+	for i, state := range s.cfg.Shovels.States(ctx, specs) {
+		spec := specs[i]
+		if state.State != shovel.Blocked && !spec.LacksPassword() {
+			continue
+		}
+
+		list = append(list, Problem{
+			Kind: Shovel, Severity: Error, Tenant: spec.Tenant, Name: spec.Name,
+			Message: fmt.Sprintf("Shovel '%s' of user '%s' is blocked: %s.", spec.Name, spec.User, state.Reason),
+			Summary: fmt.Sprintf("Shovel '%s' is blocked.", spec.Name), // the reason may quote a message
+			Advice: "Remove the cause; the shovel then continues. If its user lacks a permission, take it over with `trivium shovel set`. For details, run: " +
+				kernel.Command(spec.Tenant, []string{"shovel", "describe"}, spec.Name),
+		})
+	}
+	return list
+}

@@ -1,0 +1,37 @@
+package statuspb
+
+import (
+	"errors"
+	"math"
+
+	"github.com/trivium-mq/trivium/kernel"
+)
+
+// NewRecentDiscards encodes d.
+func NewRecentDiscards(d *kernel.RecentDiscards) *RecentDiscards {
+	from := &d.Example
+	m := &RecentDiscards{
+		Reason: uint32(d.Reason), Count: d.Count, OnlyCopies: d.OnlyCopies,
+		Tenant: []byte(from.Tenant), Client: []byte(from.Client), User: []byte(from.User),
+		Queue: []byte(from.Queue), Exchange: []byte(from.Exchange), Topic: []byte(from.Topic),
+	}
+	if from.Err != nil {
+		m.Cause = []byte(from.Err.Error())
+	}
+	return m
+}
+
+// Kernel decodes m. The reason may be unknown to this program.
+func (m *RecentDiscards) Kernel() kernel.RecentDiscards {
+	d := kernel.RecentDiscards{
+		Reason: kernel.DiscardReason(min(m.Reason, math.MaxUint8)), Count: m.Count, OnlyCopies: m.OnlyCopies,
+		Example: kernel.DiscardSource{
+			Tenant: string(m.Tenant), Client: string(m.Client), User: string(m.User),
+			Queue: string(m.Queue), Exchange: string(m.Exchange), Topic: string(m.Topic),
+		},
+	}
+	if len(m.Cause) > 0 {
+		d.Example.Err = errors.New(string(m.Cause))
+	}
+	return d
+}

@@ -1,0 +1,65 @@
+package publish
+
+import (
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/routing"
+)
+
+// unmatched reports whether the current publish has no destination other than exchange logs, and no
+// better reason than that to be counted under.
+func (p *Publisher) unmatched(route *resolvedRoute) bool {
+	return route.matched == 0 && !p.opt.Retain && route.skip.Reason == 0
+}
+
+// reportSkip counts and logs a message that is kept from the queue or Kafka topic of its MQTT name.
+func (p *Publisher) reportSkip(route *resolvedRoute) {
+	p.s.cfg.Discards.Add(discardReasonOf(route.skip.Reason), 1, kernel.DiscardSource{
+		Tenant: p.tenant.Name(), Queue: route.skip.Name, User: p.client.Identity().User,
+		Copy: route.matched > 0 || route.logs.logged > 0 || p.opt.Retain,
+	})
+}
+
+// discardReasonOf returns the reason under which a routing.Match.Skipped is counted.
+func discardReasonOf(skip routing.SkipReason) kernel.DiscardReason {
+	if skip == routing.SkipIsolated {
+		return kernel.DiscardMQTTOff
+	}
+	return kernel.DiscardWriteDenied
+}
+
+// ExplainedSkip is a destination that a Probe is kept from.
+type ExplainedSkip struct {
+	Name   string
+	Reason string // a sentence
+	Advice string // what lets the message through
+}
+
+// explainSkip describes a skip in a tenant.
+func explainSkip(tenant string, skip routing.Skip) ExplainedSkip {
+	x := ExplainedSkip{Name: skip.Name}
+	bind := kernel.Command(tenant, []string{"binding", "create", "--key=" + skip.Name}, kernel.ExchangeTopic, skip.Name)
+	switch skip.Reason {
+	case routing.SkipWriteDenied:
+		x.Reason = "The publisher may not write to the queue or Kafka topic of this name."
+		x.Advice = kernel.DiscardWriteDenied.Advice(&kernel.DiscardSource{Tenant: tenant, Queue: skip.Name})
+	case routing.SkipIsolated:
+		x.Reason = "The queue or Kafka topic does not receive the MQTT topic of its name, because its creator could not subscribe to that."
+		x.Advice = kernel.DiscardMQTTOff.Advice(&kernel.DiscardSource{Tenant: tenant, Queue: skip.Name})
+	case routing.SkipExclusive:
+		x.Reason = "The queue is exclusive, so it does not receive the MQTT topic of its name."
+		x.Advice = "Let its connection bind it to amq.topic."
+	case routing.SkipUnsubscribed:
+		x.Reason = "A publish to amq.topic reaches the queue of its name only while an MQTT client consumes that queue."
+		x.Advice = "To bind the queue, run: " + bind
+	case routing.SkipPublishDenied:
+		x.Reason = "The publisher may not publish to the MQTT topic of this name, so its subscribers do not get the message."
+		x.Advice = "Give the user write permission on amq.topic and on this MQTT topic."
+	case routing.SkipSubscribers:
+		x.Reason = "MQTT subscriptions with a wildcard, and those whose users may not read the queue or Kafka topic of this name, do not get the message."
+		x.Advice = "Subscribe to the exact name as a user with read permission on it, or publish to amq.topic."
+	case routing.SkipBindingAuthor:
+		x.Reason = "The MQTT rules of the user who created the binding to it deny this topic."
+		x.Advice = "Allow that user to read the topic, or create the binding again as another user."
+	}
+	return x
+}

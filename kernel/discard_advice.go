@@ -1,0 +1,37 @@
+package kernel
+
+import "cmp"
+
+// discardAdvice says how to stop the discards of each reason whose remedy needs no names.
+var discardAdvice = map[DiscardReason]string{
+	DiscardDeliveryLimit:  "Find out why consumers return these messages, and give the queue a dead-letter exchange to keep them.",
+	DiscardDeadLetter:     "Bind a queue with enough room to the dead-letter exchange, and check that its dead letters do not lead back.",
+	DiscardRetention:      "Add consumers, or raise the retention of the topic.",
+	DiscardSessionBacklog: "Reconnect the client sooner, or raise backlog.bytes, backlog.messages and backlog.age.",
+	DiscardAbandoned:      "Give the client a session that outlasts its connection.",
+	DiscardSlowSubscriber: "Let the client read faster or use a persistent session, or raise mqtt.subscriber_buffer.",
+	DiscardTooLarge:       "Raise the client's Maximum Packet Size, or publish smaller messages.",
+	DiscardPublishDenied:  "Allow the topic with `trivium mqtt-permission allow`, or correct the topic in the client.",
+	DiscardPublishFailed:  "Remove the cause, which the log gives, and publish with confirms or QoS 1 so that the client can retry.",
+	DiscardWill:           "Remove the cause, which the log gives, such as a full queue or a missing permission.",
+	DiscardDelayed:        "Keep the exchange and a bound queue with room until the delayed messages are due.",
+	DiscardRouteFailed:    "See the latest rejection with `trivium route describe`, and set the route again with --dead-letter.",
+	DiscardUnreachable:    "Check the network between the nodes, or use persistent sessions and durable queues.",
+	DiscardLost:           "Restore a backup if the messages are needed.",
+	DiscardCorrupt:        "Check the node's disk, and see its log for the damaged file.",
+}
+
+// Advice says how to stop the discards of a reason that is logged, given one of their sources.
+func (r DiscardReason) Advice(from *DiscardSource) string {
+	switch r {
+	case DiscardWriteDenied:
+		return "Give the user write permission on the name, or let the queue have the topic from all publishers: " +
+			Command(from.Tenant, []string{"binding", "create", "--key=" + from.Queue}, ExchangeTopic, from.Queue)
+	case DiscardMQTTOff:
+		return "If the queue's readers may have the MQTT topic, run: " + Command(from.Tenant, []string{"topic", "receive-mqtt"}, from.Queue)
+	case DiscardUnroutable:
+		return "Bind a queue, or correct the routing key. To see where it leads, run: " +
+			Command(from.Tenant, []string{"route", "test", "--exchange=" + cmp.Or(from.Exchange, DefaultExchangeResource)}, from.Topic)
+	}
+	return cmp.Or(discardAdvice[r], "See the warnings in the node's log.")
+}
