@@ -6,6 +6,7 @@ const amqp = require("amqplib");
 const { Kafka, logLevel } = require("kafkajs");
 const mqtt = require("mqtt");
 const { chromium } = require("playwright-core");
+const { openPage } = require("./console_session.js");
 
 const [httpAddr, amqpAddr, mqttAddr, kafkaAddr] = process.argv.slice(2);
 const origin = `http://${httpAddr}`;
@@ -19,7 +20,7 @@ const link = (name) => page.getByRole("link", { name, exact: true });
 const text = (content) => page.getByText(content, { exact: true }).first();
 const exactly = (content) => new RegExp(`^${content}$`);
 
-const open = (name) => page.getByRole("navigation", { name: "Main" }).getByRole("link", { name, exact: true }).click();
+const open = (name) => openPage(page, name);
 
 /** Waits until a tile at the top of the page shows a value. */
 const stat = (label, value) => page.locator(`.stats dt:text-is("${label}") + dd`, { hasText: exactly(value) }).waitFor();

@@ -5,6 +5,7 @@ const { execFileSync } = require("child_process");
 const amqp = require("amqplib");
 const mqtt = require("mqtt");
 const { chromium } = require("playwright-core");
+const { openPage } = require("./console_session.js");
 
 const [httpAddr, amqpAddr, mqttAddr] = process.argv.slice(2);
 const origin = `http://${httpAddr}`;
@@ -15,7 +16,7 @@ const problems = [];
 const button = (name) => page.getByRole("button", { name, exact: true });
 const link = (name) => page.locator("main").getByRole("link", { name, exact: true }).first();
 const field = (label) => page.getByLabel(label, { exact: true });
-const open = (name) => page.getByRole("navigation", { name: "Main" }).getByRole("link", { name, exact: true }).click();
+const open = (name) => openPage(page, name);
 const row = (...texts) => texts.reduce((rows, hasText) => rows.filter({ hasText }), page.locator("tbody tr")).first().waitFor();
 const screenshot = (name) => process.env.SCREENSHOTS && page.screenshot({ path: `${process.env.SCREENSHOTS}/${name}.png`, fullPage: true });
 

@@ -3,6 +3,7 @@
 const assert = require("assert");
 const { execFileSync } = require("child_process");
 const { chromium } = require("playwright-core");
+const { openPage } = require("./console_session.js");
 
 const [httpAddr] = process.argv.slice(2);
 
@@ -30,7 +31,7 @@ async function main() {
     await page.getByLabel("User name").fill("guest");
     await page.getByLabel("Password").fill("guest");
     await button("Log in").click();
-    await page.getByRole("link", { name: "Quotas", exact: true }).first().click();
+    await openPage(page, "Quotas");
     await button("Virtual host").click();
     await dialog.getByLabel("Quota", { exact: true }).selectOption("max-stored-bytes");
     await save("1048576");
@@ -44,7 +45,7 @@ async function main() {
     await button("Delete max-stored-bytes").click();
     await button("Delete", dialog).click();
     await row("max-stored-bytes").waitFor({ state: "detached" });
-    await page.getByRole("link", { name: "Memory", exact: true }).first().click();
+    await openPage(page, "Memory");
     await page.getByRole("heading", { name: "Memory" }).waitFor();
     await page.locator("tbody .name").getByText("/", { exact: true }).waitFor();
     assert.deepStrictEqual(problems, []);

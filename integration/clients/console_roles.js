@@ -3,6 +3,7 @@
 const assert = require("assert");
 const { execFileSync } = require("child_process");
 const { chromium } = require("playwright-core");
+const { openPage } = require("./console_session.js");
 
 const [httpAddr] = process.argv.slice(2);
 
@@ -10,7 +11,7 @@ let page;
 const problems = [];
 
 const button = (name, within = page) => within.getByRole("button", { name, exact: true });
-const open = (name) => page.getByRole("navigation", { name: "Main" }).getByRole("link", { name, exact: true }).click();
+const open = (name) => openPage(page, name);
 const api = async (path) => (await fetch(`http://${httpAddr}/api/${path}`, { headers: { authorization: "Basic " + btoa("guest:guest") } })).json();
 
 /** Fills in the open dialog, submits it and waits for its notification. */

@@ -18,6 +18,24 @@ async function logIn(page, name, password) {
   await page.getByRole("button", { name: "Log out" }).waitFor();
 }
 
+// The menu entries that have several pages.
+const entries = {
+  Routing: ["Exchanges", "Routes", "Shovels", "Route test"],
+  MQTT: ["Topic tree", "Retained messages", "MQTT sessions"],
+  Kafka: ["Kafka groups", "Transactions"],
+  Clients: ["Connections", "Client events", "Trace"],
+  Access: ["Users", "Roles", "Identities", "Virtual hosts"],
+  Administration: ["Cluster", "Policies", "Quotas", "Memory", "Definitions"],
+};
+
+/** Goes to a page through the menu. */
+async function openPage(page, name) {
+  const link = (navigation, name) => page.getByRole("navigation", { name: navigation }).getByRole("link", { name, exact: true });
+  const entry = Object.keys(entries).find((key) => entries[key].includes(name));
+  await link("Main", entry ?? name).click();
+  if (entry) await link("Pages", name).click();
+}
+
 const screenshot = (page, name) => process.env.SCREENSHOTS && page.screenshot({ path: `${process.env.SCREENSHOTS}/${name}.png` });
 
 /** Repeats read until it returns want. */
@@ -60,4 +78,4 @@ async function browse(test) {
 /** Calls test with a page on which guest has logged in, and then ends the process. */
 const run = (test) => browse(test).then(() => process.exit(0), (error) => { console.error(error); process.exit(1); });
 
-module.exports = { api, eventually, logIn, origin, run, screenshot };
+module.exports = { api, entries, eventually, logIn, openPage, origin, run, screenshot };

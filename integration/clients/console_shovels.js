@@ -4,6 +4,7 @@ const assert = require("assert");
 const { execFileSync } = require("child_process");
 const amqp = require("amqplib");
 const { chromium } = require("playwright-core");
+const { openPage } = require("./console_session.js");
 
 const [httpAddr, amqpAddr] = process.argv.slice(2);
 
@@ -11,7 +12,7 @@ let page;
 const problems = [];
 
 const button = (name, within = page) => within.getByRole("button", { name, exact: true });
-const open = (name) => page.getByRole("navigation", { name: "Main" }).getByRole("link", { name, exact: true }).click();
+const open = (name) => openPage(page, name);
 const screenshot = (name) => process.env.SCREENSHOTS && page.screenshot({ path: `${process.env.SCREENSHOTS}/${name}.png` });
 const ready = (count) => page.locator('.stats dt:text-is("Ready") + dd', { hasText: new RegExp(`^${count}$`) }).waitFor();
 

@@ -49,7 +49,7 @@ if ! command -v minio >/dev/null 2>&1 && [ ! -x "$minio/bin/minio" ]; then
 fi
 
 if command -v npm >/dev/null 2>&1; then
-	[ -d node_modules/mqtt ] && [ -d node_modules/amqplib ] && [ -d node_modules/kafkajs ] && [ -d node_modules/playwright-core ] && [ -d node_modules/oidc-provider ] ||
+	[ -d node_modules/mqtt ] && [ -d node_modules/amqplib ] && [ -d node_modules/kafkajs ] && [ -d node_modules/playwright-core ] && [ -d node_modules/oidc-provider ] && [ -d node_modules/axe-core ] ||
 		npm install --silent --no-audit --no-fund || echo "clients: npm install failed" >&2
 fi
 exit 0

@@ -24,3 +24,10 @@ func TestBrowserFollowsMessage(t *testing.T) { runBrowserScript(t, "console_find
 // TestBrowserOffersWhatApplies checks the actions of each kind of object, and the size of the menu; see
 // integration/clients/console_actions.js.
 func TestBrowserOffersWhatApplies(t *testing.T) { runBrowserScript(t, "console_actions.js") }
+
+// TestBrowserBindsBranchOfTopicTree goes from the topic tree to a record in a Kafka topic, and checks the
+// list of problems, the contrast and the phone layout; see integration/clients/console_tree.js.
+func TestBrowserBindsBranchOfTopicTree(t *testing.T) {
+	harness.NeedNode(t, "axe-core")
+	runBrowserScript(t, "console_tree.js")
+}

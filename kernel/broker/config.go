@@ -77,6 +77,8 @@ type Settings struct {
 	// AnonymousUser, if set, from any address.
 	Anonymous     bool
 	AnonymousUser string
+	// RemoteGuest lets guest log in with its password from any address.
+	RemoteGuest bool
 	// Logins configures throttling after failed logins.
 	Logins auth.ThrottleLimits
 }

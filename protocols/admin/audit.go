@@ -64,7 +64,7 @@ func auditEvent(r *http.Request) (event audit.Event, ok bool) {
 	case path[0] == "queues" && path[3] == "get",
 		path[0] == "logs" && (path[3] == "messages" || path[3] == "search"),
 		path[0] == "find",
-		path[0] == "mqtt" && path[1] == "retained" && read:
+		path[0] == "mqtt" && (path[1] == "retained" || path[1] == "topics") && read:
 		return audit.Browse, true
 	}
 	return audit.Change, !read

@@ -234,8 +234,9 @@ func checkOrigin(r *http.Request) *apiError {
 		return errCrossOrigin
 	}
 	// After DNS rebinding, a foreign page is same-origin and connects from the loopback
-	// address. Its GET requests carry no Origin header, so only Host identifies it.
-	if user, _, ok := r.BasicAuth(); ok && users.LoopbackOnly(user) && isRebindable(r.Host) {
+	// address. Its GET requests carry no Origin header, so only Host identifies it. Whether guest may come
+	// from other addresses is decided at its login.
+	if user, _, ok := r.BasicAuth(); ok && users.LoopbackOnly(user) && kernel.Loopback(remoteOf(r)) && isRebindable(r.Host) {
 		return &apiError{http.StatusUnauthorized, "not_authorized", "User can only log in via localhost: use localhost or a loopback address in the URL"}
 	}
 	return nil

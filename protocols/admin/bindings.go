@@ -173,6 +173,14 @@ func listQueueBindings(c *call) error {
 	return c.writeBindings(c.bindingsTo(c.args[0], c.args[1]))
 }
 
+// listTopicBindings is GET /api/topics/{vhost}/{name}/bindings.
+func listTopicBindings(c *call) error {
+	if t, ok := c.s.status.Topic(c.args[0], kernel.Plain, c.args[1]); !ok || t.Internal {
+		return errNotFound
+	}
+	return c.writeBindings(c.bindingsTo(c.args[0], c.args[1]))
+}
+
 // bindingsTo returns the bindings to a queue.
 func (c *call) bindingsTo(vhost, queue string) (rows []bindingRow) {
 	if isShare(queue) {

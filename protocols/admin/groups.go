@@ -135,6 +135,27 @@ func getKafkaGroup(c *call) error {
 	return writeObject(c, groupDetails{groups[0].asGroup(), groups[0].Partitions})
 }
 
+// deleteGroup is DELETE /api/groups/{vhost}/{name}. The name is a share address, or that of a Kafka
+// consumer or share group. A group with members is not deleted, and neither is a queue.
+func deleteGroup(c *call) error {
+	vhost, name := c.args[0], c.args[1]
+	err := c.withConn(vhost, func(conn *broker.Conn) error {
+		if !kernel.IsShare(name) && c.s.cfg.DeleteKafkaGroup != nil {
+			return c.s.cfg.DeleteKafkaGroup(c.r.Context(), conn, name)
+		}
+
+		if g, ok := c.s.status.Queue(vhost, name); !ok || g.Address.IsOwn() {
+			return errNotFound
+		}
+		_, err := conn.DeleteQueue(c.r.Context(), name, true, false)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return c.noContent()
+}
+
 // rewindBody holds a group's new position: "start", "end", an offset or an RFC 3339 time.
 type rewindBody struct {
 	To textOrNumber `json:"to"`

@@ -143,13 +143,14 @@ var topologyResources = []resource{
 	{"topics", roleManagement, methods{onGet: listTopics}},
 	{"topics/{vhost}", roleManagement, methods{onGet: listTopics}},
 	{"topics/{vhost}/{name}", roleManagement, methods{onGet: getTopic, onPut: putTopic, onDelete: deleteTopic}},
+	{"topics/{vhost}/{name}/bindings", roleManagement, methods{onGet: listTopicBindings}},
 	{"topics/{vhost}/{name}/receive-mqtt", roleAdministrator, methods{onPut: receiveMQTT}},
 	{"routes", roleManagement, methods{onGet: listTopicRoutes}},
 	{"routes/{vhost}", roleManagement, methods{onGet: listTopicRoutes}},
 	{"routes/{vhost}/{name}", rolePolicymaker, methods{onGet: getTopicRoute, onPut: putTopicRoute, onDelete: deleteTopicRoute}},
 	{"groups", roleManagement, methods{onGet: listGroups}},
 	{"groups/{vhost}", roleManagement, methods{onGet: listGroups}},
-	{"groups/{vhost}/{name}", roleManagement, methods{onGet: getGroup}},
+	{"groups/{vhost}/{name}", roleManagement, methods{onGet: getGroup, onDelete: deleteGroup}},
 	{"groups/{vhost}/{name}/rewind", roleManagement, methods{onPost: rewindGroup}},
 }
 
@@ -184,6 +185,7 @@ var consoleResources = []resource{
 	{"mqtt/sessions", roleManagement, methods{onGet: listMQTTSessions}},
 	{"mqtt/sessions/{vhost}", roleManagement, methods{onGet: listMQTTSessions}},
 	{"mqtt/sessions/{vhost}/{client}", roleManagement, methods{onGet: getMQTTSession, onDelete: deleteMQTTSession}},
+	{"mqtt/topics/{vhost}", roleManagement, methods{onGet: watchTopics}},
 	{"mqtt/retained/{vhost}", roleManagement, methods{onGet: listRetained}},
 	{"mqtt/retained/{vhost}/{topic}", roleManagement, methods{onDelete: deleteRetained}},
 }

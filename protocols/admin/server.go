@@ -69,6 +69,8 @@ type Config struct {
 	KafkaMembers func(metadata []byte) []kernel.GroupMember
 	// KafkaGroupType returns the type of the group with that metadata. It may be nil.
 	KafkaGroupType func(metadata []byte) string
+	// DeleteKafkaGroup deletes a Kafka consumer or share group for a client. It may be nil.
+	DeleteKafkaGroup func(ctx context.Context, c *broker.Conn, name string) error
 	// OpenFiles returns the process's open file descriptors and their limit. It may be nil.
 	OpenFiles func() (used, limit int)
 	// Issuers are the issuers of tokens. Those with a label offer single sign-on.
@@ -95,6 +97,7 @@ type Server struct {
 	memory *memoryBudget
 
 	searches    searchLimiter
+	watches     watchLimiter
 	ssoLog      zerolog.Logger // sampled, because anyone can fail to log in
 	ssoThrottle *auth.Throttle
 

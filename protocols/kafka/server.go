@@ -47,6 +47,9 @@ type Config struct {
 	Advertise string
 	// AdvertiseTLS is the same for clients that connect with TLS.
 	AdvertiseTLS string
+	// TLSHost, if not nil, replaces the IP address that a TLS client connected to by a name in the
+	// certificate. requested is the name that the client asked for, or empty.
+	TLSHost func(ip, requested string) string
 	// AdvertiseExternal is the same for the clients of ServeExternal, with or without TLS.
 	AdvertiseExternal string
 	// OAuthBearer offers the SASL mechanism OAUTHBEARER.
@@ -268,6 +271,9 @@ func (c *conn) advertised() (host string, port int32) {
 	host, p, err := net.SplitHostPort(nc.LocalAddr().String())
 	if err != nil {
 		return nc.LocalAddr().String(), 0 // not a TCP connection
+	}
+	if choose := c.srv.cfg.TLSHost; choose != nil && listener.Secure(nc) {
+		host = choose(host, listener.ServerName(nc))
 	}
 	n, _ := strconv.ParseUint(p, 10, 16) // a local address has a valid port
 	return host, int32(n)

@@ -2,6 +2,7 @@ package listener
 
 import (
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"os"
@@ -62,6 +63,9 @@ func (f Files) load() (*certSet, error) {
 
 // Expiry returns the time at which the server certificate expires.
 func (c *Certificates) Expiry() time.Time { return c.current.Load().pair.Leaf.NotAfter }
+
+// Leaf returns the server certificate, which must not be modified.
+func (c *Certificates) Leaf() *x509.Certificate { return c.current.Load().pair.Leaf }
 
 // Chain returns the server certificate and its intermediates in DER. They must not be modified.
 func (c *Certificates) Chain() [][]byte { return c.current.Load().pair.Certificate }

@@ -21,7 +21,8 @@ type conn struct {
 	head          []byte   // bytes read while checking for a PROXY header
 	secure        bool
 	tls           TLSInfo
-	rebindable    bool // see Rebindable
+	serverName    string // that the TLS client asked for
+	rebindable    bool   // see Rebindable
 	user          string
 	chains        [][]*x509.Certificate // see PeerChains
 
@@ -127,6 +128,14 @@ func Reset(nc net.Conn) {
 func Secure(nc net.Conn) bool {
 	c := socketOf(nc)
 	return c != nil && c.secure
+}
+
+// ServerName returns the host name that the TLS client of nc asked for (RFC 6066, section 3), or "".
+func ServerName(nc net.Conn) string {
+	if c := socketOf(nc); c != nil {
+		return c.serverName
+	}
+	return ""
 }
 
 // TLSInfo describes a TLS session.

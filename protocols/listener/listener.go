@@ -5,7 +5,6 @@
 package listener
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -81,7 +80,7 @@ type Stats struct {
 // Listener is a TCP net.Listener. Accept returns only connections that are within the
 // limits and have completed their handshakes.
 type Listener struct {
-	tcp           *net.TCPListener
+	tcp           tcpListener
 	opt           Options
 	acceptLimiter *acceptLimiter
 	stats         Stats
@@ -90,7 +89,7 @@ type Listener struct {
 	handshaker    *handshaker // nil if connections need neither a handshake nor Options.Unauthenticated
 }
 
-// Listen binds addr ("host:port", port 0 picks one). Its error names the
+// Listen binds addr ("host:port", port 0 picks one; see Localhost). Its error names the
 // address and wraps ErrAddressInUse where that is the reason. The listener must
 // be closed.
 func Listen(addr string, opt Options) (*Listener, error) {
@@ -98,7 +97,7 @@ func Listen(addr string, opt Options) (*Listener, error) {
 	config := net.ListenConfig{KeepAliveConfig: net.KeepAliveConfig{
 		Enable: true, Idle: opt.KeepAlive, Interval: opt.KeepAlive, Count: 4,
 	}}
-	tcp, err := config.Listen(context.Background(), "tcp", addr)
+	tcp, err := listenTCP(&config, addr)
 	if errors.Is(err, syscall.EADDRINUSE) {
 		return nil, fmt.Errorf("listen on %s: %w", addr, ErrAddressInUse)
 	}
@@ -106,7 +105,7 @@ func Listen(addr string, opt Options) (*Listener, error) {
 		return nil, fmt.Errorf("listen on %s: %w", addr, unwrapOpError(err))
 	}
 
-	l := &Listener{tcp: tcp.(*net.TCPListener), opt: opt, acceptLimiter: newAcceptLimiter(opt.PerSecond), closed: make(chan struct{})}
+	l := &Listener{tcp: tcp, opt: opt, acceptLimiter: newAcceptLimiter(opt.PerSecond), closed: make(chan struct{})}
 	if opt.Proxy != nil || opt.TLS != nil || opt.WebSocket != nil || opt.Unauthenticated != nil {
 		l.handshaker = newHandshaker(l)
 	}

@@ -130,6 +130,7 @@ func (t *TLS) handshake(c *conn) (net.Conn, error) {
 
 	c.secure = true
 	state := inner.ConnectionState()
+	c.serverName = state.ServerName
 	c.tls = TLSInfo{Version: tls.VersionName(state.Version), Cipher: tls.CipherSuiteName(state.CipherSuite)}
 	if chains := state.VerifiedChains; len(chains) > 0 && len(chains[0]) > 0 {
 		c.tls.PeerSubject, c.tls.PeerIssuer = chains[0][0].Subject.String(), chains[0][0].Issuer.String()

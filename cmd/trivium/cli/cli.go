@@ -22,6 +22,9 @@ const (
 	envUser     = "TRIVIUM_USER"
 	envPassword = "TRIVIUM_PASSWORD"
 	envToken    = "TRIVIUM_TOKEN"
+	envProfile  = "TRIVIUM_PROFILE"
+
+	envPasswordFile = "TRIVIUM_PASSWORD_FILE"
 )
 
 const (
@@ -46,10 +49,10 @@ func usage(format string, args ...any) error { return UsageError{fmt.Errorf(form
 
 // app holds the common flags and the standard streams of the API commands.
 type app struct {
-	url, user, password, caFile string
-	token, tenant, format       string
-	in                          io.Reader
-	out                         io.Writer
+	login
+	url, format string
+	in          io.Reader
+	out         io.Writer
 
 	// Set by resolveFlags.
 	local localNode
@@ -65,7 +68,7 @@ func Commands(in io.Reader, out io.Writer) []*cobra.Command {
 		a.roleCommand(), a.identityCommand(), a.findCommand(),
 		a.permissionCommand(), a.topicPermissionCommand(), a.mqttPermissionCommand(), a.policyCommand(), a.quotaCommand(), a.definitionsCommand(), a.nodeCommand(),
 		a.clusterCommand(), a.tieredStorageCommand(), a.backupCommand(), a.shovelCommand(), a.migrateCommand(), a.logLevelCommand(),
-		a.traceCommand(), a.debugCommand(), a.statusCommand(),
+		a.traceCommand(), a.debugCommand(), a.statusCommand(), a.retainedCommand(),
 	}
 	for _, cmd := range list {
 		a.flags(cmd)
@@ -79,31 +82,10 @@ func (a *app) flags(cmd *cobra.Command) {
 	f.StringVar(&a.url, "url", "", "`URL` of the node's HTTP listener (default $"+envURL+", the local node's, or "+defaultURL+")")
 	f.StringVar(&a.user, "user", "", "user `name` (default $"+envUser+", the local node's admin.user, or "+defaultUser+")")
 	f.StringVar(&a.password, "password", "", "password (default $"+envPassword+" or guest)")
-	f.StringVar(&a.token, "token", "", tokenUsage)
+	a.register(f)
 	f.StringVar(&a.caFile, "ca-file", "", "PEM `file` with the CA certificate that verifies the node")
 	f.StringVarP(&a.tenant, "tenant", "t", "", "tenant, or virtual host (default "+defaultTenant+"; list commands default to all tenants)")
 	f.StringVarP(&a.format, "output", "o", "table", "output `format`: table, json or yaml")
-}
-
-const tokenUsage = "access `token` to log in with (default $" + envToken + ", unless --user or --password is given)"
-
-// chooseToken returns the token to log in with, or "", given the values of three flags.
-func chooseToken(token, user, password string) string {
-	if user != "" || password != "" {
-		return token
-	}
-	return firstOf(token, os.Getenv(envToken))
-}
-
-// chooseLogin completes the values of --user and --password from the environment, and then from the
-// local node's administrator.
-func chooseLogin(user, password string, local localNode, host string) (string, string) {
-	user = firstOf(user, os.Getenv(envUser))
-	password = firstOf(password, os.Getenv(envPassword))
-	if admin, secret := local.administrator(host); password == "" && (user == "" || user == admin) {
-		return admin, secret
-	}
-	return user, password
 }
 
 // noun returns a command that only groups subcommands.
@@ -213,30 +195,48 @@ func firstOf(values ...string) string {
 	return ""
 }
 
-// resolveFlags fills unset flags from the environment and validates them.
+// resolveFlags fills unset flags from a profile and the environment, and validates them.
 func (a *app) resolveFlags() error {
-	a.local = loadLocalNode(&config.Flags{})
-	a.url = firstOf(a.url, os.Getenv(envURL), a.local.url(), defaultURL)
 	switch a.format {
 	case "table", "json", "yaml":
 	default:
 		return usage("--output must be table, json or yaml, not %q", a.format)
 	}
 
-	u, err := url.Parse(a.url)
-	if err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") {
-		return usage("--url %q is not an http:// or https:// URL", a.url)
+	p, err := chooseProfile(a.profile, a.url != "")
+	if err != nil {
+		return err
 	}
-	if u.User != nil {
-		return UsageError{errors.New("--url must not contain credentials; use --user or " + envUser)}
+	if p != nil {
+		a.url, a.caFile = firstOf(a.url, p.URL), firstOf(a.caFile, p.CAFile)
+	}
+
+	a.local = loadLocalNode(&config.Flags{})
+	a.url = firstOf(a.url, os.Getenv(envURL), a.local.url(), defaultURL)
+	u, err := parseURL(a.url)
+	if err != nil {
+		return err
 	}
 
 	a.host = u.Hostname()
-	a.token = chooseToken(a.token, a.user, a.password)
-	a.user, a.password = chooseLogin(a.user, a.password, a.local, a.host)
+	if err := a.complete(p, a.local, a.host); err != nil {
+		return err
+	}
 	a.user = firstOf(a.user, defaultUser)
 	if a.user == defaultUser && a.password == "" {
 		a.password = defaultUser // the default password of guest
 	}
 	return nil
+}
+
+// parseURL validates the value of --url.
+func parseURL(text string) (*url.URL, error) {
+	u, err := url.Parse(text)
+	if err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") {
+		return nil, usage("--url %q is not an http:// or https:// URL", text)
+	}
+	if u.User != nil {
+		return nil, UsageError{errors.New("--url must not contain credentials; use --user or " + envUser)}
+	}
+	return u, nil
 }

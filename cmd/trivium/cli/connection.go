@@ -19,6 +19,7 @@ func (a *app) connectionCommand() *cobra.Command {
 	return noun("connection", "List and close client connections, and show their recent events", a.listCommand("List connections", "connections", false,
 		column{"name", "name"}, column{"protocol", "protocol"}, column{"user", "user"}, column{"tenant", "vhost"},
 		column{"client", "client_id"}, column{"channels", "channels"}, column{"consumers", "consumer_count"}, column{"state", "state"},
+		column{"in-bytes/s", "recv_oct_details.rate"}, column{"out-bytes/s", "send_oct_details.rate"},
 	), closeCmd, a.clientEvents())
 }
 

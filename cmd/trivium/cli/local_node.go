@@ -33,7 +33,7 @@ func (n localNode) url() string {
 	if err != nil {
 		return ""
 	}
-	if host == "" || net.ParseIP(host).IsUnspecified() {
+	if host == "" || host == "localhost" || net.ParseIP(host).IsUnspecified() {
 		host = "127.0.0.1"
 	}
 	return scheme + net.JoinHostPort(host, port)

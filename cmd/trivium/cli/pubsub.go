@@ -26,21 +26,20 @@ import (
 // serverFlags are the connection flags of pub and sub.
 type serverFlags struct {
 	pubsub.Server
+	login  login
 	secure bool
-	caFile string
-	token  string
 }
 
 func (s *serverFlags) register(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringVarP(&s.Protocol, "protocol", "p", pubsub.AMQP, "`protocol`: amqp, mqtt or kafka")
 	f.StringVarP(&s.Address, "server", "s", "", "`host:port` of the broker (default: the protocol's port on this machine)")
-	f.StringVar(&s.User, "user", "", "user `name` (default $"+envUser+", or anonymous)")
-	f.StringVar(&s.Password, "password", "", "password (default $"+envPassword+")")
-	f.StringVar(&s.token, "token", "", tokenUsage)
-	f.StringVarP(&s.Tenant, "tenant", "t", "", "tenant, or virtual host (default "+defaultTenant+")")
+	f.StringVar(&s.login.user, "user", "", "user `name` (default $"+envUser+", or anonymous)")
+	f.StringVar(&s.login.password, "password", "", "password (default $"+envPassword+")")
+	s.login.register(f)
+	f.StringVarP(&s.login.tenant, "tenant", "t", "", "tenant, or virtual host (default "+defaultTenant+")")
 	f.BoolVar(&s.secure, "tls", false, "connect with TLS")
-	f.StringVar(&s.caFile, "ca-file", "", "PEM `file` with the CA certificate that verifies the broker; implies --tls")
+	f.StringVar(&s.login.caFile, "ca-file", "", "PEM `file` with the CA certificate that verifies the broker; implies --tls")
 }
 
 // protocolFlags lists the flags that only some protocols have.
@@ -50,46 +49,60 @@ var protocolFlags = []struct{ flag, protocols string }{
 
 // resolve validates the flags and fills in defaults.
 func (s *serverFlags) resolve(cmd *cobra.Command, qos uint8) (err error) {
-	s.secure = s.secure || s.caFile != ""
-	address := pubsub.DefaultAddress(s.Protocol, s.secure)
-	if address == "" {
+	if pubsub.DefaultAddress(s.Protocol, false) == "" {
 		return usage("--protocol must be amqp, mqtt or kafka, not %q", s.Protocol)
 	}
-
 	for _, f := range protocolFlags {
 		if cmd.Flags().Changed(f.flag) && !strings.Contains(f.protocols, s.Protocol) {
 			return usage("--%s needs --protocol %s", f.flag, f.protocols)
 		}
 	}
-
-	if token := chooseToken(s.token, s.User, s.Password); token != "" {
-		s.User = firstOf(s.User, "token") // the broker ignores the name
-		s.Password = token
-	}
 	if qos > 2 {
 		return usage("--qos must be 0, 1 or 2")
 	}
 
-	s.Address = firstOf(s.Address, address)
+	p, err := chooseProfile(s.login.profile, s.Address != "")
+	if err != nil {
+		return err
+	}
+	s.secure = s.secure || s.login.caFile != ""
+	if p != nil {
+		s.secure = s.secure || (p.TLS && !cmd.Flags().Changed("tls"))
+		s.Address = firstOf(s.Address, p.address(s.Protocol, s.secure))
+		s.login.caFile = firstOf(s.login.caFile, p.CAFile)
+	}
+	s.Address = firstOf(s.Address, pubsub.DefaultAddress(s.Protocol, s.secure))
+
 	local := loadLocalNode(&config.Flags{})
 	host, _, _ := net.SplitHostPort(s.Address) // the dial reports an invalid address
-	s.User, s.Password = chooseLogin(s.User, s.Password, local, host)
+	if err := s.login.complete(p, local, host); err != nil {
+		return err
+	}
+	s.setCredentials()
+
+	switch {
+	case !s.secure:
+	case s.login.caFile == "" && isLoopback(host): // Kafka clients go on to other hosts, whose names must be checked
+		s.TLS = local.clientTLS(host)
+	default:
+		s.TLS, err = clientTLS(s.login.caFile)
+	}
+	return err
+}
+
+// setCredentials passes the completed login on to the client.
+func (s *serverFlags) setCredentials() {
+	s.User, s.Password, s.Tenant = s.login.user, s.login.password, s.login.tenant
+	if s.login.token != "" {
+		s.User = firstOf(s.User, "token") // the broker ignores the name
+		s.Password = s.login.token
+	}
 	if s.User == "" && s.Tenant != "" {
 		s.User = defaultUser // an anonymous client cannot select a tenant
 	}
 	if s.User == defaultUser && s.Password == "" {
 		s.Password = defaultUser
 	}
-
-	switch {
-	case s.caFile != "":
-		s.TLS, err = clientTLS(s.caFile)
-	case s.secure && isLoopback(host): // Kafka clients go on to other hosts, whose names must be checked
-		s.TLS = local.clientTLS(host)
-	case s.secure:
-		s.TLS, err = clientTLS("")
-	}
-	return err
 }
 
 // clientError gives an unreachable broker its exit code.

@@ -16,7 +16,7 @@ func serveCommand() *cobra.Command {
 		Use:   "serve",
 		Short: "Run a broker node",
 		Long: "Run a broker node. By default it listens on loopback addresses, stores data in ./data and\n" +
-			"accepts the login guest/guest. The address `off` disables a listener.",
+			"accepts the login guest/guest. The address `off` disables a listener. For development and tests, use --dev.",
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			loaded, err := config.Load(&flags, os.Environ())
@@ -29,5 +29,6 @@ func serveCommand() *cobra.Command {
 		},
 	}
 	flags.Register(cmd.Flags())
+	cmd.SetUsageFunc(printFlagsBySection)
 	return cmd
 }

@@ -71,24 +71,3 @@ func (a *app) describeCommand(use, short, kind string) *cobra.Command {
 		return a.printOne(row)
 	})
 }
-
-func (a *app) groupCommand() *cobra.Command {
-	return noun("group", "Inspect and rewind queues, share groups and Kafka consumer groups", a.listCommand("List groups", "groups", true,
-		column{"tenant", "vhost"}, column{"name", "name"}, column{"kind", "kind"}, column{"topic", "topic"}, column{"members", "members"},
-		column{"ready", "messages_ready"}, column{"unacked", "messages_unacknowledged"}, column{"lag", "lag"},
-	), a.describeCommand("describe NAME", "Show a group's position in each partition", "groups"),
-		a.rewindGroup())
-}
-
-func (a *app) rewindGroup() *cobra.Command {
-	var topic string
-	cmd := a.verb("rewind NAME TO", "Move a group to start, end, an offset, or a time such as 2026-01-31T12:00:00Z", 2, 2, func(c *client, args []string) error {
-		body := map[string]string{"to": args[1]}
-		if topic != "" {
-			body["topic"] = topic
-		}
-		return c.post(a.tenantPath("groups", args[0])+"/rewind", body)
-	})
-	cmd.Flags().StringVar(&topic, "topic", "", "move a Kafka consumer group in this topic only (default: all its topics)")
-	return cmd
-}

@@ -12,8 +12,9 @@ import (
 
 // Admin is an administrator account that is created or reset at each start.
 type Admin struct {
-	User         string `key:"user" about:"''name'' of an administrator that is created or reset at each start; replaces guest if set on the first start"`
+	User         string `key:"user" about:"''name'' of an administrator that is created or reset at each start; replaces guest if set on the first start; guest itself can then log in from any address"`
 	Password     string `key:"password" secret:"yes" about:"''password'' of admin.user; alternative to admin.password_hash"`
+	PasswordFile string `key:"password_file" about:"''file'' whose first line is admin.password"`
 	PasswordHash string `key:"password_hash" secret:"yes" about:"password ''hash'' of admin.user, from trivium hash-password"`
 }
 
@@ -50,6 +51,10 @@ type Queues struct {
 func (c *Config) Settings() *broker.Settings {
 	s := broker.DefaultSettings()
 	s.Anonymous, s.AnonymousUser = c.Access.Anonymous, c.Access.AnonymousUser
+	s.RemoteGuest = c.Dev || c.Admin.User == auth.DefaultUser // checkAccess requires its password
+	if c.Dev && s.AnonymousUser == "" {
+		s.AnonymousUser = auth.DefaultUser
+	}
 	s.Logins.MaxDelay = c.Access.MaxDelay
 	s.Logins.BanAfter = c.Access.BanAfter
 	s.Logins.BanTime = c.Access.BanTime
@@ -74,7 +79,7 @@ func (c *Config) checkAccess(p *problems) {
 	case a.User == "" && a.Password+a.PasswordHash != "":
 		p.add("admin.user", "must be set when an admin password is set")
 	case a.User != "" && a.Password+a.PasswordHash == "":
-		p.add("admin.user", "needs admin.password or admin.password_hash")
+		p.add("admin.user", "needs admin.password, admin.password_file or admin.password_hash")
 	}
 
 	if a.PasswordHash != "" {

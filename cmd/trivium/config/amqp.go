@@ -4,7 +4,7 @@ import "time"
 
 // AMQP configures the AMQP 0-9-1 listeners.
 type AMQP struct {
-	Listen         Address       `key:"listen" default:"127.0.0.1:5672" flag:"amqp" about:"AMQP listen address (''host:port'' or off)"`
+	Listen         Address       `key:"listen" default:"localhost:5672" flag:"amqp" about:"AMQP listen address (''host:port'' or off)"`
 	TLSListen      Address       `key:"tls_listen" default:"off" about:"AMQP over TLS listen address (''host:port'' or off), usually port 5671"`
 	ProxyProtocol  string        `key:"proxy_protocol" default:"off" choice:"off|optional|required" about:"whether AMQP connections start with a PROXY protocol header"`
 	ClientAuth     string        `key:"client_auth" choice:"|off|request|require" about:"client certificate policy for AMQP over TLS; empty uses tls.client_auth"`

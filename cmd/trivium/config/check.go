@@ -84,6 +84,7 @@ func (c *Config) check(p *problems) {
 	if c.Node.Data == "" {
 		p.add("node.data", "must not be empty")
 	}
+	c.checkDev(p)
 	c.AMQP.check(p)
 	c.MQTT.check(p)
 	c.Kafka.check(p)
@@ -170,7 +171,15 @@ func collide(a, b string) bool {
 	if errA != nil || errB != nil || portA != portB || strings.Trim(portA, "0") == "" {
 		return false
 	}
-	return hostA == hostB || wildcard(hostA) || wildcard(hostB)
+	return includes(hostA, hostB) || includes(hostB, hostA)
+}
+
+// includes reports whether a listener on one host also binds the other.
+func includes(host, other string) bool {
+	if host == listener.Localhost && (other == "127.0.0.1" || other == "::1") {
+		return true
+	}
+	return host == other || wildcard(host)
 }
 
 func wildcard(host string) bool {

@@ -55,6 +55,10 @@ type Config struct {
 	Audit       Audit       `key:"audit"`
 	Log         Log         `key:"log"`
 
+	// Dev is set by --dev: the data is temporary, and guest and anonymous clients may come from any
+	// address. It is no setting, so that no file or variable can turn it on unnoticed.
+	Dev bool
+
 	namedIssuers []namedIssuer
 	namedCAs     []namedCA
 }
@@ -69,7 +73,7 @@ type Node struct {
 
 // HTTP configures the management API listeners.
 type HTTP struct {
-	Listen         Address `key:"listen" default:"127.0.0.1:15672" flag:"http" about:"HTTP API listen address (''host:port'' or off)"`
+	Listen         Address `key:"listen" default:"localhost:15672" flag:"http" about:"HTTP API listen address (''host:port'' or off)"`
 	TLSListen      Address `key:"tls_listen" default:"off" about:"HTTPS API listen address (''host:port'' or off), usually port 15671"`
 	ProxyProtocol  string  `key:"proxy_protocol" default:"off" choice:"off|optional|required" about:"whether HTTP connections start with a PROXY protocol header"`
 	ClientAuth     string  `key:"client_auth" choice:"|off|request|require" about:"client certificate policy for HTTPS; empty uses tls.client_auth"`

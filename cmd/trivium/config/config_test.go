@@ -46,8 +46,8 @@ func TestDefaults(t *testing.T) {
 		t.Fatal(problems)
 	}
 	c := l.Config
-	if c.Node.ID != 1 || c.Node.Data != "./data" || c.AMQP.Listen != "127.0.0.1:5672" || c.MQTT.Listen != "127.0.0.1:1883" ||
-		c.Kafka.Listen != "127.0.0.1:9092" || c.HTTP.Listen != "127.0.0.1:15672" || !c.Cluster.Listen.Off() ||
+	if c.Node.ID != 1 || c.Node.Data != "./data" || c.AMQP.Listen != "localhost:5672" || c.MQTT.Listen != "localhost:1883" ||
+		c.Kafka.Listen != "localhost:9092" || c.HTTP.Listen != "localhost:15672" || !c.Cluster.Listen.Off() ||
 		!c.AMQP.TLSListen.Off() || !c.Access.Anonymous || c.Log.Level != "info" {
 		t.Errorf("got defaults %+v; want node 1, ./data, standard ports on loopback, no cluster or AMQP TLS listener, anonymous access and log level info", c)
 	}

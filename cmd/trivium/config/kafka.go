@@ -8,7 +8,7 @@ import (
 
 // Kafka configures the Kafka listeners.
 type Kafka struct {
-	Listen         Address `key:"listen" default:"127.0.0.1:9092" flag:"kafka" about:"Kafka listen address (''host:port'' or off)"`
+	Listen         Address `key:"listen" default:"localhost:9092" flag:"kafka" about:"Kafka listen address (''host:port'' or off)"`
 	TLSListen      Address `key:"tls_listen" default:"off" about:"Kafka over TLS listen address (''host:port'' or off), usually port 9093"`
 	Advertise      string  `key:"advertise" about:"''host:port'' advertised to Kafka clients; empty uses the address that the client connected to"`
 	TLSAdvertise   string  `key:"tls_advertise" about:"''host:port'' advertised to Kafka clients over TLS; empty uses the address that the client connected to"`

@@ -18,7 +18,7 @@ const envPrefix = "TRIVIUM_"
 
 // reservedEnv lists the TRIVIUM_ variables that are not settings. The CLI reads them, except
 // TRIVIUM_BIN, which names this program for the scripts that start it.
-var reservedEnv = map[string]bool{"CONFIG": true, "BIN": true, "URL": true, "USER": true, "PASSWORD": true, "TOKEN": true}
+var reservedEnv = map[string]bool{"CONFIG": true, "BIN": true, "URL": true, "USER": true, "PASSWORD": true, "PASSWORD_FILE": true, "TOKEN": true, "PROFILE": true}
 
 // Loaded is a configuration together with the origin of each value.
 type Loaded struct {
@@ -42,21 +42,28 @@ func newLoaded() *Loaded {
 // the Flags to Load.
 type Flags struct {
 	file string
+	dev  bool
 	set  []flagArg
 }
 
 // flagArg is one flag from the command line.
 type flagArg struct{ name, text string }
 
-// Register adds --config and a flag for every setting.
+// SectionAnnotation is the key under which the flag of a setting has the name of its section.
+const SectionAnnotation = "section"
+
+// Register adds --config, --dev and a flag for every setting.
 func (f *Flags) Register(to *pflag.FlagSet) {
 	to.StringVar(&f.file, "config", "", "YAML configuration `file` (default $TRIVIUM_CONFIG)")
+	to.BoolVar(&f.dev, "dev", false, "run for development: temporary data, and guest and anonymous clients from any address")
 	for _, s := range newLoaded().Settings {
 		about := s.About
 		if s.Default != "" {
 			about += " (default " + s.Default + ")"
 		}
 		v := to.VarPF(&flagValue{to: f, setting: s}, s.Flag, "", about)
+		section, _, _ := strings.Cut(s.Name, ".")
+		v.Annotations = map[string][]string{SectionAnnotation: {section}}
 		if s.field.Kind() == reflect.Bool {
 			v.NoOptDefVal = "true"
 		}
@@ -123,6 +130,8 @@ func Load(f *Flags, environ []string) (*Loaded, error) {
 		}
 	}
 
+	l.Config.Dev = f.dev
+	l.readSecretFiles(p)
 	l.defaultClusterListen()
 	l.Config.check(p)
 	return l, p.err()

@@ -9,7 +9,7 @@ import (
 
 // MQTT configures the MQTT 3.1.1 and 5 listeners.
 type MQTT struct {
-	Listen           Address       `key:"listen" default:"127.0.0.1:1883" flag:"mqtt" about:"MQTT listen address (''host:port'' or off)"`
+	Listen           Address       `key:"listen" default:"localhost:1883" flag:"mqtt" about:"MQTT listen address (''host:port'' or off)"`
 	TLSListen        Address       `key:"tls_listen" default:"off" about:"MQTT over TLS listen address (''host:port'' or off), usually port 8883"`
 	WSListen         Address       `key:"ws_listen" default:"off" about:"MQTT over WebSocket listen address (''host:port'' or off), usually port 8083"`
 	WSSListen        Address       `key:"wss_listen" default:"off" about:"MQTT over secure WebSocket listen address (''host:port'' or off), usually port 8084"`

@@ -34,11 +34,12 @@ type OIDC struct {
 	ScopeClaims   []string `key:"scope_claims" default:"scope" about:"''claims'' with scopes in RabbitMQ's format"`
 	ScopePrefix   string   `key:"scope_prefix" default:"{audience}." about:"''prefix'' of the scopes that are meant for the broker"`
 
-	ClientID        string   `key:"client_id" about:"client ''ID'' of the web console at the provider; enables single sign-on"`
-	ClientSecret    string   `key:"client_secret" secret:"yes" about:"client ''secret'' of the web console; empty for a public client"`
-	LoginLabel      string   `key:"login_label" about:"''name'' of the provider on the console's login button"`
-	LoginScopes     []string `key:"login_scopes" default:"openid,profile" about:"''scopes'' that the console requests"`
-	LoginParameters []string `key:"login_parameters" about:"further ''name=value'' parameters of the console's authorization request, such as audience or resource"`
+	ClientID         string   `key:"client_id" about:"client ''ID'' of the web console at the provider; enables single sign-on"`
+	ClientSecret     string   `key:"client_secret" secret:"yes" about:"client ''secret'' of the web console; empty for a public client"`
+	ClientSecretFile string   `key:"client_secret_file" about:"''file'' whose first line is the client secret of the web console"`
+	LoginLabel       string   `key:"login_label" about:"''name'' of the provider on the console's login button"`
+	LoginScopes      []string `key:"login_scopes" default:"openid,profile" about:"''scopes'' that the console requests"`
+	LoginParameters  []string `key:"login_parameters" about:"further ''name=value'' parameters of the console's authorization request, such as audience or resource"`
 }
 
 const oidcSection = "oidc"

@@ -37,6 +37,9 @@ func (p *process) advertisedListeners() map[string]string {
 				continue // no routable address is known
 			}
 		}
+		if f.TLS {
+			host = p.tlsHost(host, "")
+		}
 		out[f.Name] = net.JoinHostPort(host, port)
 	}
 

@@ -43,6 +43,7 @@ type protocolServer interface {
 type process struct {
 	config    *config.Config
 	memory    config.Memory // with defaults applied
+	dataDir   string        // node.data, or with --dev a temporary directory
 	log       zerolog.Logger
 	audit     *auditLog
 	broker    *broker.Broker
@@ -83,7 +84,10 @@ func openNode(ctx context.Context, loaded *config.Loaded, memory int64, log zero
 	if p.audit, err = openAuditLog(c, log); err != nil {
 		return p, ConfigError{err}
 	}
-	if err := p.bind(); addressMissing(err) {
+	if err := p.chooseDataDir(); err != nil {
+		return p, ConfigError{err}
+	}
+	if err := p.bind(memory); addressMissing(err) {
 		return p, err
 	} else if err != nil {
 		return p, ConfigError{err}
@@ -113,7 +117,7 @@ func openNode(ctx context.Context, loaded *config.Loaded, memory int64, log zero
 		Limits: p.limits(memory), ObjectStore: bucket, Backups: c.Backup.Schedule(),
 		Audit:   p.audit.Log,
 		Tier:    c.TieredStorage.Settings(),
-		DataDir: c.Node.Data, NodeID: strconv.Itoa(c.Node.ID), Version: Version, Starting: p.starting, Logger: log,
+		DataDir: p.dataDir, NodeID: strconv.Itoa(c.Node.ID), Version: Version, Starting: p.starting, Logger: log,
 		Registerer: p.registry, Cluster: p.cluster(loaded), Settings: c.Settings(),
 		Admin:        p.administrator(),
 		GroupMembers: kafka.GroupMembers, Remote: remote.Dialer{}, Authenticators: chain,
@@ -141,7 +145,12 @@ func openNode(ctx context.Context, loaded *config.Loaded, memory int64, log zero
 // warnOpenAccess logs each way in which the node can be used without a secret.
 func (p *process) warnOpenAccess() {
 	defaultPassword, anonymous := p.broker.GuestAccess()
-	if defaultPassword {
+	switch {
+	case p.config.Dev:
+		p.log.Warn().Msg("development mode: whoever can reach a listener has full access, with or without credentials, and all data is deleted when the node stops")
+	case p.broker.Settings().RemoteGuest:
+		p.log.Warn().Bool("default_password", defaultPassword).Msg("admin.user is guest, so guest can log in from any address; choose another name outside of tests")
+	case defaultPassword:
 		p.log.Warn().Msg("user guest has the default password; any local process or client of a local proxy can log in; set admin.user to disable guest")
 	}
 	if anonymous {
@@ -181,8 +190,8 @@ func (p *process) limits(memory int64) broker.Limits {
 }
 
 // bind binds the enabled client listeners. The broker binds the cluster listener.
-func (p *process) bind() (err error) {
-	if p.binder, err = newBinder(p.config, limitMemory(int64(p.config.Memory.Limit)), p.log); err != nil {
+func (p *process) bind(memory int64) (err error) {
+	if p.binder, err = newBinder(p.config, memory, p.log); err != nil {
 		return err
 	}
 	if p.clientCAs, err = openClientCAs(p.config.ClientCAs(), p.audit.Log, p.log); err != nil {
@@ -362,7 +371,7 @@ func addressMissing(err error) bool {
 func (p *process) newHTTP() *admin.Server {
 	return admin.NewServer(admin.Config{
 		Cluster: clusterName, Version: Version, Ready: p.ready, Listeners: p.listeners, Gatherer: p.registry,
-		OpenFiles: openFiles, KafkaMembers: kafka.GroupMembers, KafkaGroupType: kafka.GroupType,
+		OpenFiles: openFiles, KafkaMembers: kafka.GroupMembers, KafkaGroupType: kafka.GroupType, DeleteKafkaGroup: kafka.DeleteGroup,
 		Audit: p.audit.Log, Forwarding: p.config.Proxy.Forwarding(), Issuers: p.issuers, TLSListeners: p.tlsListeners,
 		Memory: int64(p.memory.HTTP), Log: p.log.With().Str("listener", "http").Logger(),
 	})
@@ -413,6 +422,7 @@ func (p *process) abortStart() {
 	if p.audit != nil {
 		p.audit.close()
 	}
+	_ = p.removeTemporaryData() // the caller reports why the start failed
 }
 
 // close disconnects the clients, transfers leadership if there is another node, and closes the
@@ -433,5 +443,5 @@ func (p *process) close(ctx context.Context) error {
 	waitForClients()
 	p.wg.Wait()
 	p.audit.close()
-	return err
+	return errors.Join(err, p.removeTemporaryData())
 }

@@ -56,6 +56,7 @@ func (p *process) openKafka(log zerolog.Logger) (*kafka.Server, error) {
 		LoginTimeout: c.Connections.HandshakeTimeout, Advertise: c.Kafka.Advertise, AdvertiseTLS: c.Kafka.TLSAdvertise, AdvertiseExternal: c.Kafka.ExternalAdvertise,
 		Brokers: p.brokers, Leader: p.broker.Node.Leader, Replicas: p.replicasOf, Settings: c.Settings(),
 		OAuthBearer:   len(p.issuers) > 0,
+		TLSHost:       p.tlsHost,
 		Revision:      func() uint64 { return p.broker.View.State().Revision() },
 		RequestMemory: int64(p.bufferLimit(256 << 20)), FetchMemory: int64(p.bufferLimit(256 << 20)),
 	})

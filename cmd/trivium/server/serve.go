@@ -56,7 +56,7 @@ func Run(loaded *config.Loaded) error {
 		return err
 	}
 
-	log.Info().Str("version", Version).Int("node", c.Node.ID).Str("data", c.Node.Data).Int64("memory_limit", memory).Any("listeners", p.addresses()).Msg("Server startup complete")
+	log.Info().Str("version", Version).Int("node", c.Node.ID).Str("data", p.dataDir).Int64("memory_limit", memory).Any("listeners", p.addresses()).Msg("Server startup complete")
 	notifySystemd(daemon.SdNotifyReady, log)
 	go trimWhenIdle(signals)
 

@@ -78,7 +78,7 @@ func (m *Manager) checkPassword(ctx context.Context, user, password string, remo
 	}
 
 	var u *kernel.User
-	if mayComeFrom(user, remote) {
+	if m.logins.mayComeFrom(user, remote) {
 		u, _ = m.Directory().User(user)
 	}
 	verdict, err := a.verifier.Check(ctx, u, password)
@@ -95,7 +95,7 @@ func (m *Manager) checkPassword(ctx context.Context, user, password string, remo
 		return u, nil
 	}
 
-	if !m.current() && mayComeFrom(user, remote) {
+	if !m.current() && m.logins.mayComeFrom(user, remote) {
 		if u == nil {
 			attempt.Cancel()
 		} else {
@@ -137,7 +137,7 @@ func (a *authenticator) failed(ctx context.Context, attempt *auth.Attempt, user 
 	banned := attempt.Fail(ctx)
 	from := peerText(remote)
 	reason := "wrong user name or password"
-	if !mayComeFrom(user, remote) {
+	if !a.mayComeFrom(user, remote) {
 		reason = "guest may connect only from localhost"
 	}
 	a.refusals.Info().Str("reason", reason).Str("user", shownName(user)).Str("peer", from).Msg("login refused")
@@ -158,14 +158,15 @@ func shownName(user string) string {
 // admit returns the local user that a certificate names.
 func (m *Manager) admit(user string, remote net.Addr) (*kernel.User, error) {
 	u, ok := m.Directory().User(user)
-	if !ok || !mayComeFrom(user, remote) {
+	if !ok || !m.logins.mayComeFrom(user, remote) {
 		return nil, refusedLogin(user)
 	}
 	return u, nil
 }
 
-func mayComeFrom(user string, remote net.Addr) bool {
-	return !auth.LoopbackOnly(user) || kernel.Loopback(remote)
+// mayComeFrom applies the rule that guest may log in only from this machine.
+func (a *authenticator) mayComeFrom(user string, remote net.Addr) bool {
+	return a.remoteGuest || !auth.LoopbackOnly(user) || kernel.Loopback(remote)
 }
 
 func refusedLogin(user string) error {

@@ -27,7 +27,9 @@ type Config struct {
 	// AnonymousUser, if set, from any address.
 	Anonymous     bool
 	AnonymousUser string
-	Logins        auth.ThrottleLimits
+	// RemoteGuest lets guest log in with its password from any address.
+	RemoteGuest bool
+	Logins      auth.ThrottleLimits
 	// Authenticators verify the clients that are not local users; see Identify.
 	Authenticators []auth.Link
 	// AwaitCaughtUp delays a Login on a node without a lease while its catalog catches up with
@@ -52,6 +54,7 @@ type Manager struct {
 // NewManager returns a manager that works until ctx ends. Client logins wait for Bootstrap.
 func NewManager(ctx context.Context, cfg Config) *Manager {
 	m := &Manager{ctx: ctx, cfg: cfg, logins: newAuthenticator(cfg.Logins, cfg.Log), bootstrapped: make(chan struct{})}
+	m.logins.remoteGuest = cfg.RemoteGuest
 	for _, l := range cfg.Authenticators {
 		m.chain = append(m.chain, &link{Link: l, throttle: auth.NewThrottle(cfg.Logins)})
 	}
@@ -91,6 +94,8 @@ type authenticator struct {
 	counts   loginCounts
 	log      zerolog.Logger
 	refusals zerolog.Logger // sampled to refusalLines per minute
+
+	remoteGuest bool // see Config.RemoteGuest
 }
 
 // refusalLines is how many refused logins are logged in a minute.

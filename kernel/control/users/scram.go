@@ -84,7 +84,7 @@ func (s *Scram) key(name string) (kernel.ScramKey, bool) {
 // stillAllowed reports whether the user still exists and may connect from this address.
 func (s *Scram) stillAllowed() bool {
 	_, ok := s.m.Directory().User(s.user)
-	return ok && mayComeFrom(s.user, s.remote)
+	return ok && s.m.logins.mayComeFrom(s.user, s.remote)
 }
 
 // Identity returns the authenticated identity once Step reports done.

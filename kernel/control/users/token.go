@@ -56,7 +56,7 @@ func VerifyToken(secret []byte, token, proof string, remote net.Addr, now time.T
 
 	r := codec.Reader{B: claims}
 	t := Token{User: r.String(), Issued: r.Int(), ID: r.String()}
-	if r.Done() != nil || now.Sub(time.UnixMilli(t.Issued)) > TokenLifetime || !mayComeFrom(t.User, remote) {
+	if r.Done() != nil || now.Sub(time.UnixMilli(t.Issued)) > TokenLifetime || !m.logins.mayComeFrom(t.User, remote) {
 		return Token{}, nil, errInvalidToken
 	}
 

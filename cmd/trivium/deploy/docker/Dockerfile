@@ -38,6 +38,8 @@ COPY cmd/trivium/deploy/docker/trivium.yaml /etc/trivium/trivium.yaml
 # New volumes inherit the owner of these directories.
 COPY --from=base --chown=65532:65532 /empty /var/lib/trivium
 COPY --from=base --chown=65532:65532 /empty /etc/trivium/certs
+# serve --dev keeps its data here.
+COPY --from=base --chown=65532:65532 /empty /tmp
 USER 65532:65532
 # The listeners are set in a file, because variables would override a user's "listen: off".
 ENV TRIVIUM_CONFIG=/etc/trivium/trivium.yaml \

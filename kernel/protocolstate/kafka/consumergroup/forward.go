@@ -26,6 +26,16 @@ func (s *Service) Forward(ctx context.Context, id kernel.Identity, clientHost st
 	if node, local, _ := s.cfg.Router.Locate(home); local || node == "" {
 		return nil, rpc.ErrNotLeader
 	}
+	return s.Ask(ctx, id, clientHost, request)
+}
+
+// Ask is Forward that also reaches a coordinator on this node.
+func (s *Service) Ask(ctx context.Context, id kernel.Identity, clientHost string, request []byte) ([]byte, error) {
+	_, home, err := s.home(id.Tenant)
+	if err != nil {
+		return nil, err
+	}
+
 	resp, err := pb.NewConsumerGroupsClient(s.cfg.Router.At(home)).Forward(ctx, &pb.ForwardRequest{
 		Tenant: []byte(id.Tenant), User: []byte(auth.Subject(id)), Anonymous: id.Anonymous, ClientHost: clientHost, Request: request,
 	}, rpc.Once)

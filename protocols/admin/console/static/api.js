@@ -32,8 +32,22 @@ export function withQuery(url, parameters) {
   return present.length ? url + (url.includes("?") ? "&" : "?") + new URLSearchParams(present) : url;
 }
 
-/** Sends a request below base and returns the decoded response. A string body is sent as it is. */
-export async function request(method, url, { body, headers, signal, raw, base = "api/" } = {}) {
+async function readLines(response, onLine) {
+  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+  for (let rest = ""; ; ) {
+    const { value, done } = await reader.read();
+    if (done) return null;
+    const lines = (rest + value).split("\n");
+    rest = lines.pop();
+    lines.forEach((line) => onLine(JSON.parse(line)));
+  }
+}
+
+/**
+ * Sends a request below base and returns the decoded response. A string body is sent as it is.
+ * With onLine, the response is a stream of JSON lines, which are passed to it as they arrive.
+ */
+export async function request(method, url, { body, headers, signal, raw, onLine, base = "api/" } = {}) {
   // Browsers resolve these segments even when encoded, which would address another object.
   if (/(^|\/)\.\.?(\/|$)/.test(url.split("?")[0])) {
     throw new ApiError(400, { reason: 'Browsers cannot address objects named "." or "..". Use the command line.' });
@@ -46,6 +60,7 @@ export async function request(method, url, { body, headers, signal, raw, base = 
       body: body === undefined || typeof body === "string" ? body : JSON.stringify(body),
       headers: { "Content-Type": "application/json", "X-CSRF-Token": localStorage.getItem(csrfKey) ?? "none", ...headers },
     });
+    if (onLine && response.ok) return await readLines(response, onLine);
     text = await response.text();
   } catch {
     throw new ApiError(0, { reason: "The broker cannot be reached." });

@@ -21,6 +21,7 @@ import { Quotas } from "./pages/quotas.js";
 import { RouteTest } from "./pages/route-test.js";
 import { Routes } from "./pages/routes.js";
 import { Trace } from "./pages/trace.js";
+import { TopicTree } from "./pages/topic-tree.js";
 import { Transactions } from "./pages/transactions.js";
 import { Shovels } from "./pages/shovels.js";
 import { Identities, Role, Roles } from "./pages/roles.js";
@@ -28,39 +29,49 @@ import { User, Users, VirtualHosts } from "./pages/users.js";
 import { finishSSO, listProviders, ssoError, startSSO } from "./sso.js";
 import { href, route, selectedVhost, setQuery, theme, toggleTheme, vhosts } from "./state.js";
 
+// The entries of the menu. Each leads to the first of its pages that the user may see, and tabs lead to the others.
 // A page's detail view is shown if the route has more segments, and receives them as args.
-const sections = {
-  "": [{ segment: "", title: "Overview", icon: "layout-dashboard", list: Overview }],
-  Messaging: [
-    { segment: "queues", title: "Queues", icon: "layers", list: Queues, detail: Queue },
-    { segment: "topics", title: "Topics", icon: "scroll-text", list: Topics, detail: Topic },
-    { segment: "exchanges", title: "Exchanges", icon: "git-fork", list: Exchanges, detail: Exchange },
-    { segment: "find", title: "Find a message", icon: "search", list: Find },
-    { segment: "route-test", title: "Route test", icon: "play", list: RouteTest },
-    { segment: "routes", title: "Routes", icon: "send", list: Routes },
-    { segment: "shovels", title: "Shovels", icon: "upload", list: Shovels },
-    { segment: "retained", title: "Retained messages", icon: "pin", list: Retained },
-  ],
-  Clients: [
-    { segment: "connections", title: "Connections", icon: "plug", list: Connections, detail: Connection },
-    { segment: "sessions", title: "MQTT sessions", icon: "radio-tower", list: Sessions, detail: Session },
-    { segment: "events", title: "Client events", icon: "unplug", list: ClientEvents },
-    { segment: "trace", title: "Trace", icon: "play", list: Trace, role: "administrator" },
-    { segment: "groups", title: "Kafka groups", icon: "users-round", list: KafkaGroups, detail: KafkaGroup },
-    { segment: "transactions", title: "Transactions", icon: "git-commit-horizontal", list: Transactions },
-  ],
-  Administration: [
-    { segment: "users", title: "Users", icon: "shield", list: Users, detail: User, role: "administrator" },
-    { segment: "roles", title: "Roles", icon: "shield", list: Roles, detail: Role, role: "administrator" },
-    { segment: "identities", title: "Identities", icon: "users-round", list: Identities, role: "administrator" },
-    { segment: "vhosts", title: "Virtual hosts", icon: "boxes", list: VirtualHosts, role: "administrator" },
-    { segment: "policies", title: "Policies", icon: "sliders-horizontal", list: Policies },
-    { segment: "quotas", title: "Quotas", icon: "pause", list: Quotas },
-    { segment: "memory", title: "Memory", icon: "pause", list: Memory },
-    { segment: "definitions", title: "Definitions", icon: "file-braces", list: Definitions, role: "administrator" },
-    { segment: "cluster", title: "Cluster", icon: "server", list: Cluster, role: "monitoring" },
-  ],
-};
+const menu = [
+  { title: "Overview", icon: "layout-dashboard", pages: [{ segment: "", title: "Overview", list: Overview }] },
+  { title: "Queues", icon: "layers", pages: [{ segment: "queues", title: "Queues", list: Queues, detail: Queue }] },
+  { title: "Topics", icon: "scroll-text", pages: [{ segment: "topics", title: "Topics", list: Topics, detail: Topic }] },
+  { title: "Routing", icon: "git-fork", pages: [
+    { segment: "exchanges", title: "Exchanges", list: Exchanges, detail: Exchange },
+    { segment: "routes", title: "Routes", list: Routes },
+    { segment: "shovels", title: "Shovels", list: Shovels },
+    { segment: "route-test", title: "Route test", list: RouteTest },
+  ] },
+  { title: "MQTT", icon: "radio-tower", pages: [
+    { segment: "tree", title: "Topic tree", list: TopicTree },
+    { segment: "retained", title: "Retained messages", list: Retained },
+    { segment: "sessions", title: "MQTT sessions", list: Sessions, detail: Session },
+  ] },
+  { title: "Kafka", icon: "users-round", pages: [
+    { segment: "groups", title: "Kafka groups", list: KafkaGroups, detail: KafkaGroup },
+    { segment: "transactions", title: "Transactions", list: Transactions },
+  ] },
+  { title: "Clients", icon: "plug", pages: [
+    { segment: "connections", title: "Connections", list: Connections, detail: Connection },
+    { segment: "events", title: "Client events", list: ClientEvents },
+    { segment: "trace", title: "Trace", list: Trace, role: "administrator" },
+  ] },
+  { title: "Find a message", icon: "search", pages: [{ segment: "find", title: "Find a message", list: Find }] },
+  { title: "Access", icon: "shield", pages: [
+    { segment: "users", title: "Users", list: Users, detail: User, role: "administrator" },
+    { segment: "roles", title: "Roles", list: Roles, detail: Role, role: "administrator" },
+    { segment: "identities", title: "Identities", list: Identities, role: "administrator" },
+    { segment: "vhosts", title: "Virtual hosts", list: VirtualHosts, role: "administrator" },
+  ] },
+  { title: "Administration", icon: "server", pages: [
+    { segment: "cluster", title: "Cluster", list: Cluster, role: "monitoring" },
+    { segment: "policies", title: "Policies", list: Policies },
+    { segment: "quotas", title: "Quotas", list: Quotas },
+    { segment: "memory", title: "Memory", list: Memory },
+    { segment: "definitions", title: "Definitions", list: Definitions, role: "administrator" },
+  ] },
+];
+
+const visiblePages = (entry) => entry?.pages.filter((page) => !page.role || hasRole(page.role)) ?? [];
 
 const Brand = () => html`<span class="brand"><img src="console/logo.svg" alt="" />Trivium</span>`;
 
@@ -102,7 +113,7 @@ function Login() {
     </main>`;
 }
 
-/** Shows the cluster's alarms on every page. The health check reports them with status 503. */
+/** Shows the cluster's alarms on the pages without the list of problems. The health check reports them with status 503. */
 function Alarms() {
   const alarms = useApi(hasRole("monitoring") ? "health/checks/alarms" : null, 10000).error?.body?.alarms ?? [];
   return alarms.map((alarm) => html`<${Alert}><strong><span class="text-capitalize">${alarm.resource}</span> alarm</strong> on ${alarm.node}: ${alarm.detail}<//>`);
@@ -111,10 +122,18 @@ function Alarms() {
 function Navigation({ current }) {
   return html`
     <nav aria-label="Main">
-      ${Object.entries(sections).map(([title, pages]) => html`
-        ${title && html`<h2>${title}</h2>`}
-        ${pages.filter((page) => !page.role || hasRole(page.role)).map((page) => html`
-          <a href=${href(page.segment)} aria-current=${page === current ? "page" : null}><${Icon} name=${page.icon} />${page.title}</a>`)}`)}
+      ${menu.filter((entry) => visiblePages(entry).length).map((entry) => html`
+        <a href=${href(visiblePages(entry)[0].segment)} aria-current=${entry === current ? "true" : null}><${Icon} name=${entry.icon} />${entry.title}</a>`)}
+    </nav>`;
+}
+
+/** The pages of a menu entry that has several. */
+function PageTabs({ entry, current }) {
+  const pages = visiblePages(entry);
+  return pages.length > 1 && html`
+    <nav class="nav nav-underline" aria-label="Pages">
+      ${pages.map((page) => html`
+        <a class="nav-link ${page === current ? "active" : ""}" href=${href(page.segment)} aria-current=${page === current ? "page" : null}>${page.title}</a>`)}
     </nav>`;
 }
 
@@ -134,10 +153,11 @@ async function loadVhosts(signal) {
 
 function Shell({ user }) {
   const { path, query, segments: [segment, ...args] } = route.use();
-  const page = Object.values(sections).flat().find((p) => p.segment === segment);
+  const entry = menu.find((e) => e.pages.some((p) => p.segment === segment));
+  const page = entry?.pages.find((p) => p.segment === segment);
   const [names, selected, dark] = [vhosts.use(), selectedVhost.use(), theme.use() === "dark"];
   const { data, error } = usePolling(loadVhosts, [], 30000);
-  const ready = data || error || page?.list === Cluster; // the cluster page works without a quorum
+  const ready = data || error || page?.list === Cluster || page?.list === Overview; // the cluster page and the problems work without a quorum
 
   const main = useRef();
   useEffect(() => {
@@ -158,7 +178,7 @@ function Shell({ user }) {
           <option value="">All virtual hosts</option>
           ${names.map((name) => html`<option value=${name}>${name}</option>`)}
         </select>
-        <${Navigation} current=${page} />
+        <${Navigation} current=${entry} />
         <footer>
           <span class="user">${user.name}</span>
           <${Button} variant="quiet" icon=${dark ? "sun" : "moon"} label=${dark ? "Light theme" : "Dark theme"} onClick=${toggleTheme} />
@@ -167,7 +187,8 @@ function Shell({ user }) {
         </footer>
       </aside>
       <main class="stack" ref=${main} tabindex="-1">
-        <${Alarms} />
+        ${page?.list !== Overview && html`<${Alarms} />`}
+        ${args.length === 0 && html`<${PageTabs} entry=${entry} current=${page} />`}
         ${ready ? html`<${Content} key=${[path, query.kind, selected].join("\0")} page=${page} args=${args} />` : html`<${Loading} />`}
       </main>
     </div>`;

@@ -137,11 +137,11 @@ export function Tabs({ tabs }) {
     <div class="stack" key=${selected}>${tabs[selected][1]()}</div>`;
 }
 
-/** columns is a list of {title, cell(row), sort, numeric}. False columns are skipped. */
+/** columns is a list of {title, cell(row), sort, numeric, wide}. False columns are skipped, and wide ones on a phone. */
 export function Table({ columns, rows, rowKey, sort, descending, onSort, empty }) {
   if (!rows.length) return empty;
   columns = columns.filter(Boolean);
-  const align = (column) => (column.numeric || !column.title ? "text-end" : "");
+  const align = (column) => (column.numeric || !column.title ? "text-end" : "") + (column.wide ? " wide" : "");
   const heading = (column) => {
     if (!column.title) return html`<th><span class="visually-hidden">Actions</span></th>`;
     if (!onSort || !column.sort) return html`<th class=${align(column)}>${column.title}</th>`;
@@ -174,9 +174,12 @@ export function numberColumn(title, field, format = count) {
   return { title, sort: field, numeric: true, cell };
 }
 
+/** Returns a column that is hidden on a phone, to leave room for the more important ones. */
+export const wide = (column) => column && { ...column, wide: true };
+
 /** The virtual host column, if a list can span several. */
 export function vhostColumn() {
-  return vhosts.get().length > 1 && !selectedVhost.get() && { title: "Virtual host", sort: "vhost", cell: (row) => html`<${Muted}>${row.vhost}<//>` };
+  return vhosts.get().length > 1 && !selectedVhost.get() && { title: "Virtual host", sort: "vhost", wide: true, cell: (row) => html`<${Muted}>${row.vhost}<//>` };
 }
 
 /** A search field that reports its text after a pause in typing. */

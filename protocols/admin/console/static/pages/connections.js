@@ -2,11 +2,12 @@
 import { path, request, useApi } from "../api.js";
 import { Badge, Button, Card, Empty, Facts, Link, List, Loaded, Muted, Page, Pairs, Table, asText, html, numberColumn, vhostColumn } from "../components.js";
 import { confirm } from "../dialogs.js";
-import { bytes, count, dateTime, duration } from "../format.js";
+import { bytes, count, dateTime, duration, rate } from "../format.js";
 import { mayManageClientOf } from "../permissions.js";
 import { navigate, selectedVhost } from "../state.js";
 
 const isTable = (value) => value?.constructor === Object;
+const byteRate = (n) => `${bytes(Math.round(n ?? 0))}/s`;
 const clientName = (c) => c.client_id || c.user_provided_name || asText(c.client_properties.product ?? "");
 
 function ProtocolVersion({ connection: c }) {
@@ -33,6 +34,8 @@ export function Connections() {
     vhostColumn(),
     { title: "Node", sort: "node", cell: (c) => html`<${Muted}>${c.node}<//>` },
     numberColumn("Consumers", "consumer_count"),
+    numberColumn("From client", "recv_oct_details.rate", byteRate),
+    numberColumn("To client", "send_oct_details.rate", byteRate),
     numberColumn("Connected", "connected_at", (at) => `${duration(Date.now() - at)} ago`),
     { cell: (c) => mayManageClientOf(c.user) && html`<${Button} variant="quiet" icon="unplug" label="Close ${c.name}" onClick=${() => close(c)} />` },
   ];
@@ -50,6 +53,8 @@ function Channels({ name }) {
     numberColumn("Consumers", "consumer_count"),
     numberColumn("Prefetch", "prefetch_count"),
     numberColumn("Unacked", "messages_unacknowledged"),
+    numberColumn("Publish", "message_stats.publish_details.rate", rate),
+    numberColumn("Deliver", "message_stats.deliver_get_details.rate", rate),
   ];
   return html`
     <${Card} title="Channels">
@@ -78,8 +83,8 @@ export function Connection({ args: [name] }) {
               ["Connected at", dateTime(c.connected_at)],
               ["Heartbeat", c.timeout ? duration(c.timeout * 1000) : null],
               ["Consumers", count(c.consumer_count)],
-              ["Received", c.recv_oct && bytes(c.recv_oct)],
-              ["Sent", c.send_oct && bytes(c.send_oct)],
+              ["Received", c.recv_oct && `${bytes(c.recv_oct)}, ${byteRate(c.recv_oct_details.rate)}`],
+              ["Sent", c.send_oct && `${bytes(c.send_oct)}, ${byteRate(c.send_oct_details.rate)}`],
             ]} />
           <//>
           <${Card} title="Client properties">

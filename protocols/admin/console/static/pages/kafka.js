@@ -1,9 +1,10 @@
 // Kafka consumer groups.
-import { path, useApi } from "../api.js";
+import { path, request, useApi } from "../api.js";
 import { Badge, Button, Card, Empty, Link, List, Loaded, Muted, Page, Stats, Table, html, numberColumn, vhostColumn } from "../components.js";
+import { confirm } from "../dialogs.js";
 import { count } from "../format.js";
 import { Allowed } from "../permissions.js";
-import { inSelectedVhost } from "../state.js";
+import { inSelectedVhost, navigate } from "../state.js";
 import { PositionBar, rewindGroup } from "./log.js";
 
 function State({ group }) {
@@ -33,6 +34,16 @@ export function KafkaGroups() {
     <//>`;
 }
 
+function deleteGroup({ vhost, name }) {
+  confirm({
+    title: `Delete ${name}?`,
+    text: "Its committed offsets are deleted. The topics and their records stay.",
+    action: "Delete",
+    done: `Deleted ${name}.`,
+    run: () => request("DELETE", path`groups/${vhost}/${name}`).then(() => navigate("groups")),
+  });
+}
+
 export function KafkaGroup({ args: [vhost, name] }) {
   const result = useApi(path`kafka-groups/${vhost}/${name}`, 2000);
   const g = result.data;
@@ -54,7 +65,11 @@ export function KafkaGroup({ args: [vhost, name] }) {
   ];
   return html`
     <${Page} title=${name} parent=${["Kafka groups", "groups"]} badges=${g && html`<${State} group=${g} />`}
-      actions=${g?.members === 0 && g.partitions.length > 0 && html`<${Allowed} vhost=${vhost} read=${{ group: name }}><${Button} icon="rewind" onClick=${() => rewindGroup({ vhost, name, kafka: true })}>Rewind<//><//>`}>
+      actions=${g?.members === 0 && html`
+        <${Allowed} vhost=${vhost} read=${{ group: name }}>
+          ${g.partitions.length > 0 && html`<${Button} icon="rewind" onClick=${() => rewindGroup({ vhost, name, kafka: true })}>Rewind<//>`}
+          <${Button} icon="trash" onClick=${() => deleteGroup(g)}>Delete<//>
+        <//>`}>
       <${Loaded} result=${result}>${() => html`
         <${Stats} items=${[["Lag", count(g.lag)], ["Members", count(g.members)], ["Topics", count(g.topics.length)], ["Partitions", count(g.partitions.length)]]} />
         <${Card} title="Offsets"><${Table} columns=${partitions} rows=${g.partitions} empty=${html`<${Empty} title="No committed offsets" />`} /><//>

@@ -227,7 +227,7 @@ function LogPage({ vhost, name, kind, parent }) {
         <${Stats} items=${[
           hasDepth && ["Ready", count(ready), "waiting for a consumer"],
           hasDepth && delayedStat(queue),
-          hasDepth && ["Unacknowledged", count(unacked), `${rate(queue.message_stats?.ack_details.rate)} acknowledged`],
+          hasDepth && ["Unacknowledged", count(unacked), `${rate(queue.message_stats?.ack_details.rate)} acknowledged, ${rate(queue.message_stats?.redeliver_details.rate)} redelivered`],
           hasDepth && backlogStat(queue),
           ["Publish rate", rate(log.publish_rate), queue ? `${rate(queue.message_stats?.deliver_get_details.rate)} delivered` : plural(log.partitions, "partition")],
           ["Consumers", count(down ? null : sum(log.group_details, (group) => group.members)), `in ${plural(log.group_details.length, "group")}`],
@@ -237,7 +237,7 @@ function LogPage({ vhost, name, kind, parent }) {
           consumers: ["Consumers", () => html`<${Groups} log=${log} exclusive=${exclusive} />${queue && html`<${QueueHistory} url=${queueURL} />`}<${Charts} isQueue=${Boolean(queue)} log=${log} points=${points} />`],
           messages: (readable || route.get().query.tab === "messages") && ["Messages", () => html`<${MessageBrowser} url=${withQuery(url + "/messages", { kind })} partitions=${log.partitions} />`],
           search: readable && ["Search", () => html`<${MessageSearch} name=${name} url=${url} kind=${kind} partitions=${log.partitions} />`],
-          bindings: queue && !isShare && ["Bindings", () => html`<${Bindings} vhost=${vhost} url="${queueURL}/bindings" queue=${name} readOnly=${exclusive} />`],
+          bindings: log.kind === "plain" && !isShare && ["Bindings", () => html`<${Bindings} vhost=${vhost} url=${path`topics/${vhost}/${name}/bindings`} queue=${name} readOnly=${exclusive} />`],
           settings: ["Settings", () => html`<${Settings} log=${log} queue=${queue} /><${TopicSettings} log=${log} />`],
         }} />`}
       <//>

@@ -84,6 +84,9 @@ export function Overview() {
         <${Stats} items=${[
           ["Publish rate", rate(stats.publish_details.rate), `${count(stats.publish)} in total`],
           ["Delivery rate", rate(stats.deliver_get_details.rate), `${count(stats.deliver_get)} in total`],
+          ["Redelivery rate", rate(stats.redeliver_details.rate), `${count(stats.redeliver)} in total`],
+          monitor && ["Unroutable rate", rate(stats.drop_unroutable_details.rate + stats.return_unroutable_details.rate),
+            `${count(stats.drop_unroutable)} dropped, ${count(stats.return_unroutable)} returned`],
           ["Ready messages", count(depth.messages_ready), `${count(depth.messages_unacknowledged)} unacknowledged`],
           ["Queues", count(objects.queues), plural(objects.exchanges, "exchange")],
           ["Connections", count(objects.connections), plural(objects.consumers, "consumer")],

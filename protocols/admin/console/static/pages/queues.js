@@ -1,6 +1,6 @@
 // The lists of queues and topics, and the actions on one of them.
 import { path, request } from "../api.js";
-import { Badge, Button, Link, List, Page, html, numberColumn, vhostColumn } from "../components.js";
+import { Badge, Button, Link, List, Page, html, numberColumn, vhostColumn, wide } from "../components.js";
 import { confirm, openForm, vhostField } from "../dialogs.js";
 import { plural, rate, retention } from "../format.js";
 import { Allowed, AllowedToCreate } from "../permissions.js";
@@ -91,13 +91,13 @@ export function Queues() {
   const columns = [
     { title: "Name", sort: "name", cell: (q) => html`<${Link} to=${["queues", q.vhost, q.name]}>${q.name}<//>` },
     vhostColumn(),
-    { title: "Type", cell: (q) => html`<${QueueFeatures} queue=${q} />` },
-    leaderColumn,
+    { title: "Type", wide: true, cell: (q) => html`<${QueueFeatures} queue=${q} />` },
+    wide(leaderColumn),
     numberColumn("Ready", "messages_ready"),
     numberColumn("Unacked", "messages_unacknowledged"),
-    numberColumn("Consumers", "consumers"),
-    numberColumn("Publish", "message_stats.publish_details.rate", rate),
-    numberColumn("Deliver", "message_stats.deliver_get_details.rate", rate),
+    wide(numberColumn("Consumers", "consumers")),
+    wide(numberColumn("Publish", "message_stats.publish_details.rate", rate)),
+    wide(numberColumn("Deliver", "message_stats.deliver_get_details.rate", rate)),
     {
       cell: (q) => html`
         ${hasBacklog(q) && html`<${Allowed} vhost=${q.vhost} read=${{ queue: q.name }}><${Button} variant="quiet" icon="eraser" label="Purge ${q.name}" onClick=${() => purgeQueue(q)} /><//>`}
@@ -158,12 +158,12 @@ export function Topics() {
   const columns = [
     { title: "Name", sort: "name", cell: (t) => html`<${Link} to=${["topics", t.vhost, t.name]} query=${{ kind: t.kind }}>${t.name}<//>` },
     vhostColumn(),
-    { title: "Created as", cell: (t) => html`<${TopicKind} topic=${t} />` },
-    leaderColumn,
-    { title: "Retention", sort: "retention_ms", cell: (t) => retention(t) },
-    numberColumn("Partitions", "partitions"),
+    { title: "Created as", wide: true, cell: (t) => html`<${TopicKind} topic=${t} />` },
+    wide(leaderColumn),
+    { title: "Retention", wide: true, sort: "retention_ms", cell: (t) => retention(t) },
+    wide(numberColumn("Partitions", "partitions")),
     numberColumn("Messages in log", "messages"),
-    numberColumn("Publish", "publish_rate", rate),
+    wide(numberColumn("Publish", "publish_rate", rate)),
     { cell: (t) => t.kind === "plain" && !t.queue && html`<${Allowed} vhost=${t.vhost} configure=${{ topic: t.name }}><${Button} variant="quiet" icon="trash" label="Delete ${t.name}" onClick=${() => deleteTopic(t)} /><//>` },
   ];
   return html`

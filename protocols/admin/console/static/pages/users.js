@@ -134,6 +134,31 @@ function Permissions({ user, resource }) {
     <//>`;
 }
 
+/** What a user may do through its roles, in addition to its own permissions. */
+function RolePermissions({ roles }) {
+  const pattern = (title, field) => ({ title, cell: (p) => html`<code>${p[field]}</code>` });
+  const limits = (p) => [
+    ...p.topics.map((t) => `${t.exchange}: write ${t.write}, read ${t.read}`),
+    ...(p.mqtt ?? []).slice(0, 5).map((rule) => `${rule.effect} ${rule.access} ${rule.filter}`),
+    ...(p.mqtt?.length > 5 ? [plural(p.mqtt.length - 5, "more rule")] : []),
+  ];
+  const columns = [
+    { title: "Role", cell: (p) => html`<${Link} to=${["roles", p.role]}>${p.role}<//>` },
+    { title: "Virtual host", cell: (p) => p.vhost },
+    pattern("Configure", "configure"),
+    pattern("Write", "write"),
+    pattern("Read", "read"),
+    { title: "Topics", cell: (p) => html`<span class="pairs">${limits(p).map((text) => html`<code>${text}</code>`)}</span>` },
+  ];
+  const rows = (all) => all.filter((role) => roles.includes(role.name)).flatMap((role) => role.permissions.map((p) => ({ ...p, role: role.name })));
+  return html`
+    <${Card} title="Permissions from roles" note="They add to the user’s own. A denial in an MQTT rule overrides all of them.">
+      <${Loaded} result=${useApi("roles", 30000)}>${(all) => html`
+        <${Table} columns=${columns} rows=${rows(all)} empty=${html`<${Empty} icon="shield" title="The roles have no permissions" />`} />`}
+      <//>
+    <//>`;
+}
+
 export function User({ args: [name] }) {
   const result = useApi(path`users/${name}?columns=name,tags,roles`);
   const user = result.data;
@@ -144,6 +169,7 @@ export function User({ args: [name] }) {
     <${Page} title=${name} parent=${["Users", "users"]} badges=${user && html`<${Tags} tags=${user.tags} />`} actions=${actions}>
       <${Loaded} result=${result}>${() => html`
         ${Object.keys(permissionKinds).map((resource) => html`<${Permissions} user=${name} resource=${resource} />`)}
+        ${user.roles?.length > 0 && html`<${RolePermissions} roles=${user.roles} />`}
         <${MQTTRules} user=${name} />
         <${RuleTest} key=${name} user=${name} />`}
       <//>

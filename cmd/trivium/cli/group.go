@@ -1,0 +1,64 @@
+package cli
+
+import (
+	"encoding/json"
+	"fmt"
+
+	"github.com/spf13/cobra"
+)
+
+var groupColumns = []column{
+	{"tenant", "vhost"}, {"name", "name"}, {"kind", "kind"}, {"topic", "topic"}, {"members", "members"},
+	{"ready", "messages_ready"}, {"unacked", "messages_unacknowledged"}, {"lag", "lag"},
+}
+
+func (a *app) groupCommand() *cobra.Command {
+	return noun("group", "Inspect, rewind and delete share groups and Kafka consumer groups",
+		a.listCommand("List groups", "groups", true, groupColumns...), a.describeGroup(), a.rewindGroup(), a.deleteGroup())
+}
+
+func (a *app) rewindGroup() *cobra.Command {
+	var topic string
+	cmd := a.verb("rewind NAME TO", "Move a group to start, end, an offset, or a time such as 2026-01-31T12:00:00Z", 2, 2, func(c *client, args []string) error {
+		body := map[string]string{"to": args[1]}
+		if topic != "" {
+			body["topic"] = topic
+		}
+		return c.post(a.tenantPath("groups", args[0])+"/rewind", body)
+	})
+	cmd.Flags().StringVar(&topic, "topic", "", "move a Kafka consumer group in this topic only (default: all its topics)")
+	return cmd
+}
+
+func (a *app) describeGroup() *cobra.Command {
+	return a.verb("describe NAME", "Show a group's position in each partition", 1, 1, func(c *client, args []string) error {
+		var row json.RawMessage
+		if err := c.get(a.tenantPath("groups", args[0]), &row); err != nil {
+			return err
+		}
+		if a.format != "table" {
+			return a.printOne(row)
+		}
+
+		var group struct{ Partitions rawList }
+		if err := json.Unmarshal(row, &group); err != nil {
+			return fmt.Errorf("unexpected response from the node: %w", err)
+		}
+		if err := a.print(rawList{row}, groupColumns); err != nil {
+			return err
+		}
+
+		fmt.Fprintln(a.out)
+		return a.print(group.Partitions, []column{
+			{"topic", "topic"}, {"partition", "partition"}, {"start", "start_offset"}, {"committed", "committed_offset"}, {"end", "end_offset"}, {"lag", "lag"},
+		})
+	})
+}
+
+func (a *app) deleteGroup() *cobra.Command {
+	cmd := a.verb("delete NAME", "Delete a Kafka consumer or share group without members, or the group of a $share address", 1, 1, func(c *client, args []string) error {
+		return c.remove(a.tenantPath("groups", args[0]))
+	})
+	cmd.Long = cmd.Short + ".\nIts topics stay. To delete a queue, use `trivium queue delete`."
+	return cmd
+}

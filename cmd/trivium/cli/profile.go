@@ -1,0 +1,224 @@
+package cli
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"net"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/spf13/cobra"
+	"go.yaml.in/yaml/v3"
+
+	"github.com/trivium-mq/trivium/cmd/trivium/pubsub"
+)
+
+// profile holds the addresses of a cluster and a login.
+type profile struct {
+	URL string `yaml:"url"`
+	// These default to the host of URL and the protocol's standard port.
+	AMQP  string `yaml:"amqp,omitempty"`
+	MQTT  string `yaml:"mqtt,omitempty"`
+	Kafka string `yaml:"kafka,omitempty"`
+	TLS   bool   `yaml:"tls,omitempty"` // for those three
+
+	User         string `yaml:"user,omitempty"`
+	Password     string `yaml:"password,omitempty"`
+	PasswordFile string `yaml:"password_file,omitempty"`
+	Token        string `yaml:"token,omitempty"`
+	CAFile       string `yaml:"ca_file,omitempty"`
+	Tenant       string `yaml:"tenant,omitempty"`
+}
+
+// address returns where pub and sub connect with a protocol.
+func (p *profile) address(protocol string, secure bool) string {
+	own := map[string]string{pubsub.AMQP: p.AMQP, pubsub.MQTT: p.MQTT, pubsub.Kafka: p.Kafka}[protocol]
+	u, err := url.Parse(p.URL)
+	if own != "" || err != nil {
+		return own
+	}
+	_, port, _ := net.SplitHostPort(pubsub.DefaultAddress(protocol, secure)) // the caller checks the protocol
+	return net.JoinHostPort(u.Hostname(), port)
+}
+
+// profileFile is the content of the user's profiles.yaml.
+type profileFile struct {
+	Current  string              `yaml:"current,omitempty"`
+	Profiles map[string]*profile `yaml:"profiles"`
+}
+
+func profilePath() (string, error) {
+	dir, err := os.UserConfigDir()
+	return filepath.Join(dir, "trivium", "profiles.yaml"), err
+}
+
+// loadProfiles returns no profiles if there is no file, as in a container without a home directory.
+func loadProfiles() (*profileFile, error) {
+	f := &profileFile{}
+	if path, err := profilePath(); err == nil {
+		text, err := os.ReadFile(path)
+		if err == nil {
+			err = yaml.Unmarshal(text, f)
+		}
+		// A command that runs as another user may have inherited a home directory that it cannot read.
+		if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrPermission) {
+			return nil, UsageError{fmt.Errorf("read %s: %w", path, err)}
+		}
+	}
+
+	if f.Profiles == nil {
+		f.Profiles = map[string]*profile{}
+	}
+	maps.DeleteFunc(f.Profiles, func(_ string, p *profile) bool { return p == nil })
+	return f, nil
+}
+
+// save replaces the file atomically. Only its owner can read it, because it may hold passwords.
+func (f *profileFile) save() error {
+	path, err := profilePath()
+	if err != nil {
+		return err
+	}
+	text, err := yaml.Marshal(f)
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return err
+	}
+
+	next, err := os.CreateTemp(filepath.Dir(path), "profiles-*")
+	if err != nil {
+		return err
+	}
+	defer os.Remove(next.Name())
+
+	_, err = next.Write(text)
+	if err := errors.Join(err, next.Close()); err != nil {
+		return err
+	}
+	return os.Rename(next.Name(), path)
+}
+
+func (f *profileFile) find(name string) (*profile, error) {
+	if p, ok := f.Profiles[name]; ok {
+		return p, nil
+	}
+	return nil, usage("there is no profile %q; see `trivium profile list`", name)
+}
+
+// chooseProfile returns the profile that --profile or the environment names, else the current one, or
+// nil. The current one is not used with another address, so that its credentials go nowhere else.
+func chooseProfile(name string, hasAddress bool) (*profile, error) {
+	name = firstOf(name, os.Getenv(envProfile))
+	if name == "" && (hasAddress || os.Getenv(envURL) != "") {
+		return nil, nil
+	}
+
+	f, err := loadProfiles()
+	if err != nil || firstOf(name, f.Current) == "" {
+		return nil, err
+	}
+	return f.find(firstOf(name, f.Current))
+}
+
+func profileCommand() *cobra.Command {
+	use := editProfiles("use NAME", `Make a profile the current one; "" selects none`, func(f *profileFile, name string) (err error) {
+		if name != "" {
+			_, err = f.find(name)
+		}
+		f.Current = name
+		return err
+	})
+	remove := editProfiles("delete NAME", "Delete a profile", func(f *profileFile, name string) error {
+		_, err := f.find(name)
+		delete(f.Profiles, name)
+		if f.Current == name {
+			f.Current = ""
+		}
+		return err
+	})
+	return noun("profile", "Store the addresses and logins of clusters", listProfiles(), setProfile(), use, remove)
+}
+
+// editProfiles returns a command that changes the profiles, given one name.
+func editProfiles(use, short string, edit func(f *profileFile, name string) error) *cobra.Command {
+	return &cobra.Command{
+		Use: use, Short: short, Args: needName(1),
+		RunE: func(_ *cobra.Command, args []string) error {
+			f, err := loadProfiles()
+			if err != nil {
+				return err
+			}
+			if err := edit(f, args[0]); err != nil {
+				return err
+			}
+			return f.save()
+		},
+	}
+}
+
+func setProfile() *cobra.Command {
+	var p profile
+	var cmd *cobra.Command
+	cmd = editProfiles("set NAME", "Create or replace a profile", func(f *profileFile, name string) error {
+		u, err := parseURL(p.URL)
+		switch {
+		case err != nil:
+			return err
+		case name == "":
+			return usage("the name is empty")
+		case !cmd.Flags().Changed("tls"):
+			p.TLS = u.Scheme == "https"
+		}
+
+		for _, file := range []*string{&p.PasswordFile, &p.CAFile} {
+			if *file != "" && err == nil {
+				*file, err = filepath.Abs(*file)
+			}
+		}
+		f.Profiles[name] = &p
+		return err
+	})
+
+	cmd.Example = "  trivium profile set prod --url https://mq.example.com:15671 --user anna --password-file ~/.mq-password\n  trivium profile use prod"
+	f := cmd.Flags()
+	f.StringVar(&p.URL, "url", defaultURL, "`URL` of a node's HTTP listener")
+	for protocol, address := range map[string]*string{pubsub.AMQP: &p.AMQP, pubsub.MQTT: &p.MQTT, pubsub.Kafka: &p.Kafka} {
+		f.StringVar(address, protocol, "", "`host:port` for pub and sub over "+protocol+" (default: the URL's host and the standard port)")
+	}
+	f.BoolVar(&p.TLS, "tls", false, "pub and sub connect with TLS (default: true for an https URL)")
+	f.StringVar(&p.User, "user", "", "user `name`")
+	f.StringVar(&p.Password, "password", "", "password, which is stored unencrypted")
+	f.StringVar(&p.PasswordFile, "password-file", "", "`file` whose first line is the password")
+	f.StringVar(&p.Token, "token", "", "access `token`, which is stored unencrypted")
+	f.StringVar(&p.CAFile, "ca-file", "", "PEM `file` with the CA certificate that verifies the nodes")
+	f.StringVarP(&p.Tenant, "tenant", "t", "", "tenant, or virtual host")
+	return cmd
+}
+
+func listProfiles() *cobra.Command {
+	return &cobra.Command{
+		Use: "list", Short: "List the profiles", Args: noArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			f, err := loadProfiles()
+			if err != nil {
+				return err
+			}
+
+			var rows rawList
+			for _, name := range slices.Sorted(maps.Keys(f.Profiles)) {
+				p := f.Profiles[name]
+				row, _ := json.Marshal(map[string]any{"name": name, "current": name == f.Current, "url": p.URL, "user": p.User, "tenant": p.Tenant}) // plain values
+				rows = append(rows, row)
+			}
+			table := app{out: cmd.OutOrStdout()}
+			return table.print(rows, []column{{"name", "name"}, {"current", "current"}, {"url", "url"}, {"user", "user"}, {"tenant", "tenant"}})
+		},
+	}
+}

@@ -1,0 +1,93 @@
+package cli
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/url"
+
+	"github.com/spf13/cobra"
+)
+
+func (a *app) retainedCommand() *cobra.Command {
+	return noun("retained", "List and clear retained MQTT messages", a.listRetained(), a.clearRetained())
+}
+
+func (a *app) listRetained() *cobra.Command {
+	var limit int
+	var cmd *cobra.Command
+	cmd = a.verb("list [FILTER]", "List the retained messages that match an MQTT topic filter (default #)", 0, 1, func(c *client, args []string) error {
+		var rows rawList
+		more := false
+		err := a.eachRetained(c, firstOf(append(args, "#")...), func(_ string, row json.RawMessage) (bool, error) {
+			more = limit > 0 && len(rows) == limit
+			if !more {
+				rows = append(rows, row)
+			}
+			return !more, nil
+		})
+		if err != nil {
+			return err
+		}
+
+		if more {
+			fmt.Fprintf(cmd.ErrOrStderr(), "More than %d messages match; raise --limit or narrow the filter.\n", limit)
+		}
+		return a.print(rows, []column{{"topic", "topic"}, {"qos", "qos"}, {"bytes", "payload_bytes"}, {"encoding", "payload_encoding"}, {"payload", "payload"}})
+	})
+	cmd.Flags().IntVar(&limit, "limit", 1000, "list at most this many; 0 = no limit")
+	return cmd
+}
+
+func (a *app) clearRetained() *cobra.Command {
+	cmd := a.verb("clear FILTER", "Delete the retained messages that match an MQTT topic filter", 1, 1, func(c *client, args []string) error {
+		if args[0] == "" {
+			return usage("the filter is empty; # matches all topics")
+		}
+
+		cleared := 0
+		err := a.eachRetained(c, args[0], func(topic string, _ json.RawMessage) (bool, error) {
+			if err := c.remove("mqtt/" + a.tenantPath("retained", topic)); err != nil {
+				return false, fmt.Errorf("clear %q: %w", topic, err)
+			}
+			cleared++
+			return true, nil
+		})
+		fmt.Fprintf(a.out, "Retained messages cleared: %d\n", cleared)
+		return err
+	})
+	cmd.Long = "Delete the retained messages that match an MQTT topic filter, and that you may read. As in MQTT, this\n" +
+		"publishes an empty retained message to each topic, which its subscribers and queues receive."
+	return cmd
+}
+
+// eachRetained calls fn for the retained messages that match a filter, in the order of their topics, until
+// it returns false or an error. Tables show the start of each payload.
+func (a *app) eachRetained(c *client, filter string, fn func(topic string, row json.RawMessage) (bool, error)) error {
+	query := url.Values{"filter": {filter}, "count": {"100"}}
+	if a.format == "table" {
+		query.Set("truncate", "60")
+	}
+
+	for more := true; more; {
+		var page struct {
+			Messages rawList
+			More     bool
+		}
+		if err := c.get("mqtt/"+a.tenantPath("retained")+"?"+query.Encode(), &page); err != nil {
+			return err
+		}
+
+		for _, row := range page.Messages {
+			var m struct{ Topic string }
+			if err := json.Unmarshal(row, &m); err != nil {
+				return fmt.Errorf("unexpected response from the node: %w", err)
+			}
+			if goOn, err := fn(m.Topic, row); err != nil || !goOn {
+				return err
+			}
+			query.Set("after", m.Topic)
+		}
+		more = page.More
+	}
+	return nil
+}

@@ -1,0 +1,47 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+)
+
+// readSecretFiles sets each secret NAME for which the setting NAME_file names a file.
+func (l *Loaded) readSecretFiles(p *problems) {
+	for _, s := range l.Settings {
+		file, ok := l.byName[s.Name+"_file"]
+		if !s.Secret || !ok || file.Value() == "" {
+			continue
+		}
+		if s.Value() != "" {
+			p.add(file.Name, "cannot be combined with %s", s.Name)
+			continue
+		}
+
+		secret, err := ReadSecret(file.Value())
+		if err == nil {
+			err = s.set(secret, file.Origin, file.Value())
+		}
+		if err != nil {
+			p.add(file.Name, "%v", err)
+		}
+	}
+}
+
+// ReadSecret returns the first line of a file, which must not be empty.
+func ReadSecret(path string) (string, error) {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return "", err
+	}
+
+	line, _, _ := strings.Cut(string(text), "\n")
+	line = strings.TrimSuffix(line, "\r")
+	if line == "" {
+		return "", fmt.Errorf("%s: %w", path, errEmptySecret)
+	}
+	return line, nil
+}
+
+var errEmptySecret = errors.New("the first line is empty")

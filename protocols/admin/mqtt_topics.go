@@ -1,0 +1,142 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"net/http"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel/broker"
+)
+
+const (
+	// maxWatchSeconds limits a watch, so that it ends before writeTimeout and its login is checked again.
+	maxWatchSeconds = 45
+	// maxWatches limits the watches on a node, and maxUserWatches those of a user.
+	maxWatches     = 32
+	maxUserWatches = 4
+	// watchedPayload is how much of a payload is shown. It leaves room to find the end of a character.
+	watchedPayload = 250
+)
+
+// topicActivityLine is a line of GET /api/mqtt/topics/{vhost}.
+type topicActivityLine struct {
+	Millis  int64               `json:"interval_ms"`
+	Topics  []topicActivityInfo `json:"topics"`
+	Omitted int64               `json:"omitted"` // messages
+}
+
+type topicActivityInfo struct {
+	Topic    string `json:"topic"`
+	Messages int64  `json:"messages"`
+	Last     string `json:"payload"`
+	payloadInfo
+}
+
+// watchTopics is GET /api/mqtt/topics/{vhost}. It subscribes to a filter for some seconds, and writes a line
+// of JSON once it has subscribed and then each second.
+func watchTopics(c *call) error {
+	q := c.r.URL.Query()
+	seconds, err := strconv.Atoi(cmp.Or(q.Get("seconds"), "1"))
+	if err != nil || seconds < 1 || seconds > maxWatchSeconds {
+		return badRequest("seconds must be between 1 and " + strconv.Itoa(maxWatchSeconds))
+	}
+	if !c.s.watches.enter(c.user.Name) {
+		return &apiError{http.StatusTooManyRequests, "too_many_requests", "Too many topic trees are open; close one"}
+	}
+	defer c.s.watches.leave(c.user.Name)
+
+	ctx, cancel := context.WithCancel(c.r.Context())
+	defer cancel()
+	conn, err := c.s.broker.Connect(c.user.Identity(c.args[0]), c.info(), func(error) { cancel() })
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+
+	w, err := conn.WatchTopics(ctx, cmp.Or(q.Get("filter"), "#"))
+	if err != nil {
+		return err
+	}
+	defer w.Close()
+
+	c.memory.release() // the tenant is charged instead, and the user's other requests need not wait
+	setJSONHeaders(c.w)
+	c.w.Header().Set("Content-Type", "application/x-ndjson")
+	c.w.Header().Set("X-Accel-Buffering", "no") // nginx would hold the lines back
+	streamActivity(ctx, c.w, w, seconds)
+	return nil
+}
+
+// streamActivity ends early if the client leaves or loses its permission. Its next request gets the error.
+func streamActivity(ctx context.Context, out http.ResponseWriter, w *broker.TopicWatch, seconds int) {
+	tick := time.NewTicker(time.Second)
+	defer tick.Stop()
+
+	last := time.Now()
+	for n := 0; ; n++ {
+		topics, omitted, err := w.Take()
+		if err != nil {
+			return
+		}
+		now := time.Now()
+		line := topicActivityLine{Millis: now.Sub(last).Milliseconds(), Topics: describeActivity(topics), Omitted: omitted}
+		last = now
+		if json.NewEncoder(out).Encode(line) != nil || http.NewResponseController(out).Flush() != nil || n == seconds {
+			return
+		}
+
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func describeActivity(topics map[string]*broker.TopicActivity) []topicActivityInfo {
+	list := make([]topicActivityInfo, 0, len(topics))
+	for name, a := range topics {
+		payload := describePayload(a.Value, watchedPayload)
+		payload.Bytes = a.Size
+		list = append(list, topicActivityInfo{name, a.Messages, payload.Payload, payload})
+	}
+	return list
+}
+
+// watchLimiter counts the open watches. The zero value is ready to use.
+type watchLimiter struct {
+	mu     sync.Mutex
+	total  int
+	byUser map[string]int
+}
+
+// enter counts a watch of a user, unless there are too many.
+func (l *watchLimiter) enter(user string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	if l.total == maxWatches || l.byUser[user] == maxUserWatches {
+		return false
+	}
+	if l.byUser == nil {
+		l.byUser = map[string]int{}
+	}
+	l.total++
+	l.byUser[user]++
+	return true
+}
+
+func (l *watchLimiter) leave(user string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	l.total--
+	l.byUser[user]--
+	if l.byUser[user] == 0 {
+		delete(l.byUser, user)
+	}
+}
