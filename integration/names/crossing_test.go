@@ -94,14 +94,14 @@ func TestAdministratorTurnsMQTTOnAndDenialsApply(t *testing.T) {
 	app := userWith(t, harness.Name("app"), name, grant{configure: "^temp", write: "^temp", read: "^temp"})
 	full.api().Must(t, http.MethodPut, "mqtt-permissions/%2F/"+string(app), object{"rules": []object{{"effect": "deny", "access": "read", "filter": name}}})
 	harness.Must(t, app.declare(t, name, nil))
-	deliveries, err := app.channel(t).Consume(name, "", true, false, false, false, nil)
+	ch := app.channel(t)
+	cancelled := ch.NotifyCancel(make(chan string, 1))
+	_, err := ch.Consume(name, "", true, false, false, false, nil)
 	harness.Must(t, err)
 
 	app.api().Expect(t, http.StatusUnauthorized, http.MethodPut, "topics/%2F/"+name+"/receive-mqtt", nil)
 	runAdvice(t, full.testRoute(t, url.Values{"mqtt_topic": {name}}).Skipped[0].Advice)
-	if d := harness.Receive(t, deliveries); d.Body != nil {
-		t.Fatalf("the consumer with a denial got %q, want it to be cancelled", d.Body)
-	}
+	harness.Receive(t, cancelled)
 
 	full.publish(t, name, "21.5")
 	equal(t, "messages for the user with a denial", append(app.drain(t, name), app.fetch(t, name)...))

@@ -63,6 +63,8 @@ type crossing struct {
 	consume func(t *testing.T, u user, name string) (received func() bool, err error)
 	// needsConsumer is set if only a consumer that precedes the publish gets the message.
 	needsConsumer bool
+	// consumerCreates is set if a consumer creates the destination, as a Kafka client does.
+	consumerCreates bool
 }
 
 const reading = "21.5"
@@ -123,7 +125,7 @@ var crossings = []crossing{
 		least: func(only string) (grant, grant) {
 			return grant{write: `^amq\.default$`}, grant{configure: only, read: only}
 		},
-		address: toQueue, publish: enqueueMessage, declare: declareWithDefaults, consume: fetchMessage,
+		address: toQueue, publish: enqueueMessage, declare: declareWithDefaults, consume: fetchMessage, consumerCreates: true,
 	},
 }
 
@@ -182,9 +184,10 @@ func (u *crossing) run(t *testing.T, publisher, consumer user, name, order strin
 	if u.needsConsumer {
 		destination = "consume"
 	}
+	createdByConsumer := u.consumerCreates && strings.Index(order, "consume") < strings.Index(order, "publish")
 	err := errors.Join(publishErr, declareErr, consumeErr)
 	switch {
-	case strings.Index(order, destination) > strings.Index(order, "publish"):
+	case strings.Index(order, destination) > strings.Index(order, "publish") && !createdByConsumer:
 		// Nothing wanted the message yet, and the route test must not have claimed otherwise.
 		if len(route.Subscriptions) > 0 || (!u.needsConsumer && route.reaches()) {
 			t.Errorf("route test before the %s step: got %+v, want no destination", destination, route)

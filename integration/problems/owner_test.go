@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 const asBoss = " --user boss --password secret"
@@ -88,7 +89,7 @@ func TestRemoteShovelStopsWithItsOwner(t *testing.T) {
 	run(t, b.Addresses, "user add boss secret --tags administrator", "permission set boss .* .* .*",
 		"shovel set outbound src-queue=in dest-uri="+uri+" dest-queue=out"+asBoss,
 		"shovel set between src-uri="+uri+" src-queue=a dest-uri="+uri+" dest-queue=b"+asBoss)
-	harness.Wait(t, harness.Timeout, "both shovels to run", func() bool {
+	wait.For(t, "both shovels to run", func() bool {
 		return !slices.ContainsFunc(harness.Get[[]object](t, b.API(), "shovels"), func(s object) bool { return s["state"] != "running" })
 	})
 

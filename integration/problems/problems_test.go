@@ -5,9 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -16,6 +19,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 type object = map[string]any
@@ -47,18 +51,15 @@ func run(t *testing.T, at harness.Addresses, lines ...string) (out string) {
 }
 
 // await waits for a problem of a kind and severity whose message has a text.
-func await(t *testing.T, api harness.API, kind, severity, text string) (found problem) {
+func await(t *testing.T, api harness.API, kind, severity, text string) problem {
 	t.Helper()
-	harness.Wait(t, 3*harness.Timeout, fmt.Sprintf("the %s %s with %q", severity, kind, text), func() bool {
-		list := harness.Get[[]problem](t, api, "problems")
-		i := slices.IndexFunc(list, func(p problem) bool {
-			return p.Kind == kind && p.Severity == severity && strings.Contains(p.Message, text)
-		})
-		if i >= 0 {
-			found = list[i]
-		}
-		return i >= 0
-	})
+	matches := func(p problem) bool {
+		return p.Kind == kind && p.Severity == severity && strings.Contains(p.Message, text)
+	}
+	list := wait.Value(t, fmt.Sprintf("the %s %s with %q", severity, kind, text), problemsAt(t, api),
+		func(list []problem) bool { return slices.ContainsFunc(list, matches) })
+
+	found := list[slices.IndexFunc(list, matches)]
 	if found.Advice == "" {
 		t.Errorf("got %+v, want advice", found)
 	}
@@ -67,16 +68,11 @@ func await(t *testing.T, api harness.API, kind, severity, text string) (found pr
 
 func awaitNone(t *testing.T, api harness.API) {
 	t.Helper()
-	var list []problem
-	defer func() {
-		if len(list) > 0 {
-			t.Logf("problems: %+v", list)
-		}
-	}()
-	harness.Wait(t, 3*harness.Timeout, "the problems to clear", func() bool {
-		list = harness.Get[[]problem](t, api, "problems")
-		return len(list) == 0
-	})
+	wait.Value(t, "the problems to clear", problemsAt(t, api), func(list []problem) bool { return len(list) == 0 })
+}
+
+func problemsAt(t *testing.T, api harness.API) func() []problem {
+	return func() []problem { return harness.Get[[]problem](t, api, "problems") }
 }
 
 func wantStatus(t *testing.T, at harness.Addresses, code int, text string) {
@@ -88,12 +84,18 @@ func wantStatus(t *testing.T, at harness.Addresses, code int, text string) {
 
 func TestAlarm(t *testing.T) {
 	slow.Skip(t)
-	b := harness.Start(t)
+	dir := t.TempDir()
+	if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, "size=300m"); err != nil {
+		t.Skipf("a volume of its own cannot be mounted: %v", err)
+	}
+	t.Cleanup(func() { harness.Must(t, syscall.Unmount(dir, syscall.MNT_DETACH)) })
+	b := harness.Start(t, "--data", dir, "--disk-low", "64MiB")
 	run(t, b.Addresses, "queue declare jobs", "user add app secret --tags management", "permission set app .* .* .*")
 	wantStatus(t, b.Addresses, 0, "No problems")
-	b.Stop()
-	b.AddArgs("--disk-low", "1000000GiB")
-	b.Run()
+	filler := filepath.Join(dir, "filler")
+	var volume syscall.Statfs_t
+	harness.Must(t, syscall.Statfs(dir, &volume))
+	harness.Must(t, os.WriteFile(filler, make([]byte, int64(volume.Bavail)*int64(volume.Bsize)-20<<20), 0o600))
 
 	await(t, b.API(), "alarm", "error", "disk.low")
 	if p := await(t, b.API().As("app", "secret"), "alarm", "error", "disk alarm"); p.Node != "" || strings.Contains(p.Message, "MiB") {
@@ -101,7 +103,7 @@ func TestAlarm(t *testing.T) {
 	}
 	wantStatus(t, b.Addresses, 1, "disk alarm")
 	run(t, b.Addresses, "health")
-	harness.Wait(t, harness.Timeout, "the metric", func() bool { return b.Metric(t, "trivium_problems") == 1 })
+	wait.Equal(t, "trivium_problems", 1, func() float64 { return b.Metric(t, "trivium_problems") })
 
 	for protocol, address := range map[string]string{"amqp": b.AMQP, "kafka": b.Kafka, "mqtt": b.MQTT} {
 		pub := exec.CommandContext(t.Context(), harness.Binary(t), "pub", "-p", protocol, "-s", address, "jobs", "x")
@@ -116,9 +118,7 @@ func TestAlarm(t *testing.T) {
 		_ = pub.Wait()
 	}
 
-	b.Stop()
-	b.AddArgs("--disk-low", "48MiB")
-	b.Run()
+	harness.Must(t, os.Remove(filler))
 	awaitNone(t, b.API())
 }
 
@@ -181,7 +181,7 @@ func TestDiscardsAreShownToTheirTenant(t *testing.T) {
 	harness.Must(t, exec.Command(harness.Binary(t), "pub", "-p", "mqtt", "-s", b.MQTT, "--user", "d1", "--password", "secret", "temperature", "21.5").Run())
 	const fix = "trivium binding create amq.topic temperature --key=temperature"
 	wantStatus(t, b.Addresses, 1, fix)
-	harness.Wait(t, harness.Timeout, "the warning", func() bool { return strings.Contains(b.Output(), fix) })
+	wait.Contains(t, "the log", fix, b.Output)
 
 	own := b.API().As("own", "secret").Must(t, http.MethodGet, "problems", nil)
 	if !strings.Contains(own, "temperature") || strings.Contains(own, "d1") || strings.Contains(own, "misspelt") {

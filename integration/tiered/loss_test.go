@@ -3,6 +3,7 @@ package tiered
 import (
 	"encoding/binary"
 	"fmt"
+	"net/http"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -79,6 +80,8 @@ func TestLostObjectIsReportedUntilItsLossIsAccepted(t *testing.T) {
 			lost := statusOf(t, b.Addresses).Lost[0]
 			offsets := fmt.Sprintf("offsets %d to %d", lost.First, lost.Last)
 			harness.ExpectOutput(t, 1, cli(b.Addresses, "tiered-storage", "status"), "jobs", offsets)
+			problems := func() string { return b.API().Must(t, http.MethodGet, "problems", nil) }
+			wait.Contains(t, "the problems", "lost_records", problems)
 			if state := harness.Get[struct{ State string }](t, b.API(), "queues/%2F/jobs").State; state != "blocked" {
 				t.Errorf("the state of the queue is %s, want blocked", state)
 			}
@@ -113,6 +116,7 @@ func TestLostObjectIsReportedUntilItsLossIsAccepted(t *testing.T) {
 			harness.ExpectOutput(t, 0, cli(b.Addresses, "tiered-storage", "accept-loss", "--yes"), "jobs", key)
 			expectAllBut(t, b.Addresses, n, lost)
 			harness.ExpectOutput(t, 0, cli(b.Addresses, "tiered-storage", "status"))
+			wait.Value(t, "the problems without the loss", problems, func(list string) bool { return !strings.Contains(list, "lost_records") })
 			harness.ExpectOutput(t, 0, cli(b.Addresses, "backup", "--bucket", "--rate", "0"))
 			harness.ExpectOutput(t, 0, cli(b.Addresses, "backup", "verify"), "intact")
 		})

@@ -274,7 +274,7 @@ func TestLocalAdministratorIsSentOnlyToTheLocalNode(t *testing.T) {
 		{"http://10.0.0.2:15672", "", "guest:guest"},
 		{"http://example.com", "admin", "admin:"},
 	} {
-		a := &app{url: c.url, user: c.user, format: "table"}
+		a := &app{url: c.url, login: login{user: c.user}, format: "table"}
 		err := a.resolveFlags()
 		if got := a.user + ":" + a.password; err != nil || got != c.want {
 			t.Errorf("--url %q --user %q: got login %s, %v; want %s", c.url, c.user, got, err, c.want)

@@ -45,9 +45,9 @@ func IssueToken(secret []byte, u *kernel.User, now time.Time) (token, proof stri
 	return token + "." + first, second
 }
 
-// VerifyToken checks both parts of a token, its age and the client's address. It does
+// VerifyToken checks both parts of a token, its age, and that its user may come from the client's address. It does
 // not check Revocations. Errors: CodeAccessRefused.
-func VerifyToken(secret []byte, token, proof string, remote net.Addr, now time.Time, find func(name string) (*kernel.User, bool)) (Token, *kernel.User, error) {
+func VerifyToken(secret []byte, token, proof string, mayCome func(user string) bool, now time.Time, find func(name string) (*kernel.User, bool)) (Token, *kernel.User, error) {
 	text, signature, _ := strings.Cut(token, ".")
 	claims, err := base64.RawURLEncoding.DecodeString(text)
 	if err != nil {
@@ -56,7 +56,7 @@ func VerifyToken(secret []byte, token, proof string, remote net.Addr, now time.T
 
 	r := codec.Reader{B: claims}
 	t := Token{User: r.String(), Issued: r.Int(), ID: r.String()}
-	if r.Done() != nil || now.Sub(time.UnixMilli(t.Issued)) > TokenLifetime || !m.logins.mayComeFrom(t.User, remote) {
+	if r.Done() != nil || now.Sub(time.UnixMilli(t.Issued)) > TokenLifetime || !mayCome(t.User) {
 		return Token{}, nil, errInvalidToken
 	}
 
@@ -202,7 +202,8 @@ func (m *Manager) tokenAccount(u *kernel.User) (Account, error) {
 }
 
 func (m *Manager) verifyToken(s *catalog.State, token, proof string, remote net.Addr) (t Token, a Account, revoked Revocations, err error) {
-	t, u, err := VerifyToken(m.cfg.Secret, token, proof, remote, m.cfg.Now(), func(name string) (*kernel.User, bool) {
+	mayCome := func(user string) bool { return m.logins.mayComeFrom(user, remote) }
+	t, u, err := VerifyToken(m.cfg.Secret, token, proof, mayCome, m.cfg.Now(), func(name string) (*kernel.User, bool) {
 		if kernel.IsExternal(name) {
 			return &kernel.User{Name: name}, true
 		}

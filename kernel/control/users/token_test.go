@@ -2,7 +2,6 @@ package users_test
 
 import (
 	"fmt"
-	"net"
 	"strings"
 	"testing"
 	"time"
@@ -15,7 +14,7 @@ func TestVerifyToken(t *testing.T) {
 	type attempt struct {
 		secret, token, proof string
 		user                 *kernel.User
-		remote               net.IP
+		mayCome              bool
 		age                  time.Duration
 	}
 	now := time.Now()
@@ -34,11 +33,11 @@ func TestVerifyToken(t *testing.T) {
 		"expired":          func(a *attempt) { a.age = users.TokenLifetime + time.Second },
 		"deleted user":     func(a *attempt) { a.user = nil },
 		"changed password": func(a *attempt) { a.user = &kernel.User{Name: "guest", Password: kernel.PasswordHash{Hash: "b"}} },
-		"remote guest":     func(a *attempt) { a.remote = net.IPv4(192, 0, 2, 1) },
+		"refused address":  func(a *attempt) { a.mayCome = false },
 	} {
-		a := attempt{"s", token, proof, guest, net.IPv4(127, 0, 0, 1), time.Hour}
+		a := attempt{"s", token, proof, guest, true, time.Hour}
 		change(&a)
-		_, _, err := users.VerifyToken([]byte(a.secret), a.token, a.proof, &net.TCPAddr{IP: a.remote}, now.Add(a.age),
+		_, _, err := users.VerifyToken([]byte(a.secret), a.token, a.proof, func(string) bool { return a.mayCome }, now.Add(a.age),
 			func(string) (*kernel.User, bool) { return a.user, a.user != nil })
 		if want := name == "valid"; (err == nil) != want {
 			t.Errorf("%s: got error %v, want accepted=%v", name, err, want)

@@ -1,8 +1,12 @@
 package store
 
 import (
+	"strconv"
 	"sync/atomic"
 	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/storage/record"
 )
 
 // Backlog describes the unsettled records of a share group or of a range of a partition.
@@ -11,7 +15,8 @@ type Backlog struct {
 	// estimate if records were settled out of order.
 	Bytes int64
 	// Oldest is the timestamp of the first of them in Unix milliseconds. It is 0 if there
-	// is none or it cannot be read.
+	// is none or it cannot be read. For a share group, the publisher's timestamp property takes
+	// precedence, as in RabbitMQ's head_message_timestamp.
 	Oldest int64
 }
 
@@ -50,12 +55,12 @@ func (rep *Replica) Backlog(id ShareGroupID) (b Backlog) {
 
 // Backlog measures the records from offset on.
 func (p *Partition) Backlog(offset int64) Backlog {
-	return Backlog{Bytes: p.p.Log.BytesFrom(offset), Oldest: p.p.timestampAt(offset)}
+	return Backlog{Bytes: p.p.Log.BytesFrom(offset), Oldest: p.p.timestampAt(offset, recordTime)}
 }
 
-// timestampAt returns the timestamp of the first record at or after offset, or 0. For a
+// timestampAt returns timeOf the first record at or after offset, or 0. For a
 // record in the object store it estimates the append time, so that statistics download nothing.
-func (p *partition) timestampAt(offset int64) int64 {
+func (p *partition) timestampAt(offset int64, timeOf func(*record.View) int64) int64 {
 	if at, ok := p.Log.EvictedTime(offset); ok {
 		return at
 	}
@@ -66,7 +71,22 @@ func (p *partition) timestampAt(offset int64) int64 {
 	if err != nil || v == nil {
 		return 0
 	}
-	return max(v.Timestamp, 0)
+	return timeOf(v)
+}
+
+func recordTime(v *record.View) int64 { return max(v.Timestamp, 0) }
+
+// maxPublisherTime is the last second of the year 9999. A later property has another unit.
+const maxPublisherTime = 253402300799
+
+// publisherTime returns a record's timestamp property in Unix milliseconds, or else its timestamp.
+func publisherTime(v *record.View) int64 {
+	text, _ := v.Header(kernel.HeaderTimestamp)
+	seconds, err := strconv.ParseUint(string(text), 10, 64)
+	if err != nil || seconds > maxPublisherTime {
+		return recordTime(v)
+	}
+	return int64(seconds) * 1000
 }
 
 // windowStat holds a window's statistics for other goroutines.
@@ -81,7 +101,7 @@ func (w *window) timestampAt(offset int64) int64 {
 	if known := w.stat.oldest.Load(); known != nil && known.offset == offset {
 		return known.timestamp
 	}
-	at := w.part.timestampAt(offset)
+	at := w.part.timestampAt(offset, publisherTime)
 	if at > 0 {
 		w.stat.oldest.Store(&stampedOffset{offset, at})
 	}

@@ -167,6 +167,9 @@ func (t *shovelTask) fault() error {
 	if _, blocked, _ := t.State(); blocked != nil {
 		return blocked
 	}
+	if err := t.s.checkOwner(t.spec); err != nil {
+		return err
+	}
 	return t.s.bindingFault(t.definition)
 }
 

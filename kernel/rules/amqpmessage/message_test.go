@@ -176,8 +176,8 @@ func TestDefaultTimestamp(t *testing.T) {
 		t.Errorf("record timestamp = %d, want 12345", b.Record.Timestamp)
 	}
 	must(t, b.Build("", "", &Properties{Flags: HasTimestamp, Timestamp: 99}, nil, "guest"))
-	if b.Record.Timestamp != 99_000 {
-		t.Errorf("%d, the publisher has said 99 s", b.Record.Timestamp)
+	if b.Record.Timestamp != 12345 {
+		t.Errorf("record timestamp with a timestamp property = %d, want the arrival time 12345", b.Record.Timestamp)
 	}
 }
 
@@ -226,15 +226,15 @@ func TestTimes(t *testing.T) {
 	var b Builder
 	before := time.Now().UnixMilli()
 	must(t, b.Build("", "", &props, nil, ""))
-	if b.Record.Timestamp != 1_700_000_000_000 {
-		t.Errorf("record timestamp %d", b.Record.Timestamp)
+	if b.Record.Timestamp < before {
+		t.Errorf("record timestamp = %d, want the current time", b.Record.Timestamp)
 	}
 	var r Reader
 	r.Read(stored(t, &b.Record), "q")
 	if r.Properties.Timestamp != 1_700_000_000 || string(r.Properties.Expiration) != "60000" {
 		t.Errorf("timestamp = %d, expiration = %s; want 1700000000, 60000", r.Properties.Timestamp, r.Properties.Expiration)
 	}
-	props = Properties{Flags: HasTimestamp, Timestamp: 1 << 63} // kept, but not a valid record timestamp
+	props = Properties{Flags: HasTimestamp, Timestamp: 1 << 63}
 	must(t, b.Build("", "", &props, nil, ""))
 	r.Read(stored(t, &b.Record), "q")
 	if b.Record.Timestamp < before || r.Properties.Timestamp != 1<<63 {

@@ -134,9 +134,7 @@ func (e *Envelope) Release(held *kernel.Record, now int64) *kernel.Record {
 	index := func(name string) int {
 		return slices.IndexFunc(r.Headers, func(h kernel.Header) bool { return h.Key == name })
 	}
-	if index(kernel.HeaderTimestamp) < 0 {
-		r.Timestamp = now
-	}
+	r.Timestamp = now
 
 	if e.TTL >= 0 {
 		// The deadline must precede HeaderTTL, which overrides it in AMQP deliveries.

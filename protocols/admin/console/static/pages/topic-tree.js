@@ -10,7 +10,7 @@ import { preview } from "./messages.js";
 const maxNodes = 10000; // levels that the page keeps
 const maxRows = 500;
 const maxChildren = 100; // rows below one level
-const maxRetained = 1000;
+const maxRetained = 500;
 const rateSeconds = 5; // time constant of the average
 const retryDelay = 3000;
 
