@@ -52,9 +52,9 @@ func execute(input string, args ...string) (string, error) {
 
 func TestFormats(t *testing.T) {
 	for format, want := range map[string]string{
-		"table": `TENANT  NAME      TYPE     DURABLE  STATE  LEADER  READY        UNACKED  DELAYED  CONSUMERS  PAUSED  POLICY  ARGUMENTS
-/       orders    quorum   true                    5            2                 1                          {"x-queue-type":"quorum"}
-a/b     odd?[31m  classic  false                   12345678901  0                 0                  p       
+		"table": `TENANT  NAME      TYPE     DURABLE  STATE  LEADER  READY        UNACKED  DELAYED  CONSUMERS  PAUSED  RECEIVES-MQTT  POLICY  ARGUMENTS
+/       orders    quorum   true                    5            2                 1                                         {"x-queue-type":"quorum"}
+a/b     odd?[31m  classic  false                   12345678901  0                 0                                 p       
 `,
 		"json": `[
   {
@@ -137,7 +137,8 @@ func TestRequests(t *testing.T) {
 		"group list -t v":                                                           {"GET", "/api/groups/v", "", "", ""},
 		"connection list":                                                           {"GET", "/api/connections", "", "", ""},
 		"connection close c --reason noon":                                          {"DELETE", "/api/connections/c", "", "", "noon"},
-		"user delete u":                                                             {"DELETE", "/api/users/u", "", "", ""},
+		"user delete u --dry-run":                                                   {"GET", "/api/users/u/deletion", "", "", ""},
+		"group delete g":                                                            {"DELETE", "/api/groups/%2F/g", "", "", ""},
 		"tenant add v --description d":                                              {"PUT", "/api/vhosts/v", `{"description":"d"}`, "", ""},
 		"tenant delete / --yes":                                                     {"DELETE", "/api/vhosts/%2F", "", "", ""},
 		"tenant delete v":                                                           {"DELETE", "/api/vhosts/v", "", "", ""},

@@ -1,0 +1,87 @@
+package serve
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/trivium-mq/trivium/integration/harness"
+)
+
+// command runs a command line whose arguments are separated by spaces, and checks its exit code and output.
+func command(t *testing.T, code int, line string, want ...string) string {
+	t.Helper()
+	return harness.ExpectOutput(t, code, strings.Fields(line), want...)
+}
+
+func TestHelpGroupsCommandsAndFlags(t *testing.T) {
+	if out := command(t, 0, "help", "Run a node:", "Control access:"); strings.Contains(out, "Additional Commands") {
+		t.Errorf("got a command without a group:\n%s", out)
+	}
+	command(t, 0, "serve --help", "Common flags:", "--dev", "Flags of the section mqtt:")
+}
+
+func TestProfileServesAllCommandsAndOnlyItsOwnAddress(t *testing.T) {
+	home := t.TempDir()
+	t.Setenv("HOME", home)
+	t.Setenv("XDG_CONFIG_HOME", home)
+	password := filepath.Join(home, "password")
+	harness.Must(t, os.WriteFile(password, []byte("secret\n"), 0o600))
+	b := harness.Start(t, "--admin-user", "admin", "--admin-password-file", password)
+
+	url := " --url http://" + b.HTTP
+	command(t, 0, "profile set test"+url+" --amqp "+b.AMQP+" --user admin --password-file "+password)
+	command(t, 0, "queue declare jobs --profile test")
+	command(t, 0, "profile use test")
+	command(t, 0, "profile list", "test", b.HTTP)
+	command(t, 0, "pub jobs hello")
+	command(t, 0, "sub jobs --count 1", "hello")
+	command(t, 1, "queue list"+url) // as guest, who does not exist
+
+	command(t, 0, "profile delete test")
+	command(t, 2, "queue list --profile test", "no profile")
+}
+
+func TestRetainedMessagesAreListedAndClearedByFilter(t *testing.T) {
+	const topics = 120 // more than a page
+	b := harness.Start(t)
+	t.Setenv("TRIVIUM_URL", "http://"+b.HTTP)
+	device := b.DialMQTT(t, "device")
+	harness.WaitToken(t, device.Publish("kept", 1, true, "value"))
+	for i := range topics {
+		harness.WaitToken(t, device.Publish(fmt.Sprintf("old/%d/state", i), 1, true, "on"))
+	}
+
+	if out := command(t, 0, "retained list old/+/state"); strings.Count(out, "old/") != topics || strings.Contains(out, "kept") {
+		t.Errorf("got %s, want the %d topics that match", out, topics)
+	}
+	command(t, 0, "retained clear old/#", fmt.Sprint("cleared: ", topics))
+	if out := command(t, 0, "retained list", "kept"); strings.Contains(out, "old/") {
+		t.Errorf("after the clear: got %s, want only the topic that does not match", out)
+	}
+}
+
+func TestGroupIsDescribedAndDeleted(t *testing.T) {
+	b := harness.Start(t)
+	t.Setenv("TRIVIUM_URL", "http://"+b.HTTP)
+	command(t, 0, "topic create orders")
+	command(t, 0, "queue declare jobs")
+	offsets := kadm.OffsetsList{{Topic: "orders", LeaderEpoch: -1}}.Offsets()
+	harness.Must(t, kadm.NewClient(b.DialKafka(t)).CommitAllOffsets(t.Context(), "readers", offsets))
+	command(t, 0, "group describe readers", "PARTITION", "COMMITTED", "orders")
+
+	api := b.API()
+	api.Must(t, http.MethodPut, "users/viewer", map[string]any{"password": "secret", "tags": "management"})
+	api.Must(t, http.MethodPut, "permissions/%2F/viewer", map[string]any{"configure": "", "write": "", "read": ""})
+	command(t, 1, "group delete readers --user viewer --password secret")
+	command(t, 1, "group delete jobs")
+
+	command(t, 0, "group delete readers")
+	command(t, 1, "group describe readers")
+	command(t, 0, "topic describe orders")
+}
