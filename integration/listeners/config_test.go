@@ -87,7 +87,7 @@ func TestAccessSettings(t *testing.T) {
 func TestConfigShow(t *testing.T) {
 	env := []string{"TRIVIUM_ADMIN_USER=root", "TRIVIUM_ADMIN_PASSWORD=hush"}
 	out, _, code := command(t, env, "config", "show", "--mqtt", "off")
-	if code != 0 || strings.Contains(out, "hush") || !strings.Contains(out, `  listen: "off" # --mqtt`) || !strings.Contains(out, "  listen: 127.0.0.1:5672 # default") {
+	if code != 0 || strings.Contains(out, "hush") || !strings.Contains(out, `  listen: "off" # --mqtt`) || !strings.Contains(out, "  listen: localhost:5672 # default") {
 		t.Errorf("exit code %d\n%s", code, out)
 	}
 	out, _, code = command(t, env, "config", "show", "-o", "json")

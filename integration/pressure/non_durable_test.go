@@ -13,7 +13,6 @@ import (
 	"github.com/trivium-mq/trivium/integration/wait"
 )
 
-// nonDurable declares a non-durable queue.
 // nonDurable declares a queue that a single node keeps in its in-memory group.
 func nonDurable(t *testing.T, ch *amqp.Channel, name string, exclusive bool, args amqp.Table) {
 	t.Helper()
