@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -103,6 +104,9 @@ func TestAlarm(t *testing.T) {
 	}
 	wantStatus(t, b.Addresses, 1, "disk alarm")
 	run(t, b.Addresses, "health")
+	if out := run(t, b.Addresses, "node list"); !regexp.MustCompile(`true +false\s*$`).MatchString(out) {
+		t.Errorf("node list: got %q, want a disk alarm and no memory alarm", out)
+	}
 	wait.Equal(t, "trivium_problems", 1, func() float64 { return b.Metric(t, "trivium_problems") })
 
 	for protocol, address := range map[string]string{"amqp": b.AMQP, "kafka": b.Kafka, "mqtt": b.MQTT} {

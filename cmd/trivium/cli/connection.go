@@ -41,6 +41,6 @@ func (a *app) consumerCommand() *cobra.Command {
 func (a *app) nodeCommand() *cobra.Command {
 	return noun("node", "List cluster nodes", a.listCommand("List nodes", "nodes", false,
 		column{"name", "name"}, column{"running", "running"}, column{"uptime-ms", "uptime"}, column{"memory", "mem_used"},
-		column{"connections", "sockets_used"},
+		column{"connections", "sockets_used"}, column{"disk-alarm", "disk_free_alarm"}, column{"memory-alarm", "mem_alarm"},
 	))
 }
