@@ -150,7 +150,7 @@ test-kgo: build ## run franz-go's own client tests against one node; RUN selects
 ##@ Long runs
 
 # The suites that CI skips. The nightly workflow runs each in a job of its own.
-LONG_SUITES ?= test-mutants test-cluster race race-binary test-java test-differential test-migration test-amqp091 test-kgo test-tiered crash simulate soak
+LONG_SUITES ?= test-mutants test-orders test-cluster race race-binary test-java test-differential test-migration test-amqp091 test-kgo test-tiered crash simulate soak
 
 .PHONY: test-long long-suites
 test-long: ## all suites that CI skips, or those in LONG_SUITES; goes on after a failure (hours; needs root and micromamba)
@@ -162,6 +162,10 @@ long-suites: # lists them for the nightly workflow
 .PHONY: test-mutants
 test-mutants: ## check that the simulations detect each planted bug; test-full does so too, except in CI
 	TEST_SKIP_MUTANTS= $(GO) test -count=1 -timeout 1h -run 'Mutants|Catch|FindsEarlyConfirm' $$(git grep -l 'mutants\.Check(' -- '*_test.go' | xargs -n1 dirname | sed 's|^|./|' | sort -u)
+
+.PHONY: test-orders
+test-orders: build ## create, read, configure and delete a name in every order; test-full runs a sixth of the orders
+	TRIVIUM_BIN=$(abspath $(BIN)) TEST_ALL_ORDERS=1 $(GO) test -count=1 -timeout 1h -run '^TestOnlyOwnersDeleteRecords$$' ./integration/names
 
 crash: build ## long crash run: many rounds of kill -9, many more simulated histories
 	TRIVIUM_BIN=$(abspath $(BIN)) TEST_CRASH_ROUNDS=200 $(GO) test -count=1 -timeout 2h -run 'Kill' -v ./integration/crash

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -31,7 +32,8 @@ func (a action) String() string { return a.name }
 
 // TestOnlyOwnersDeleteRecords creates, declares, reads, configures and deletes one name in every
 // order, and writes a record after each step. The log, the queue and every reader must then hold
-// exactly what docs/concepts.md says. With -short it runs a fixed sample of the orders.
+// exactly what docs/concepts.md says. It runs a fixed sample of the 2,160 orders, and
+// `make test-orders` runs them all.
 func TestOnlyOwnersDeleteRecords(t *testing.T) {
 	declare := action{"declare", (*history).declareQueue}
 	deleteQueue := action{"delete-queue", (*history).deleteQueue}
@@ -46,14 +48,21 @@ func TestOnlyOwnersDeleteRecords(t *testing.T) {
 	// Requests name their topics and go to the broker directly, so no metadata is cached.
 	kafka := full.kafka(t, kgo.MaxVersions(kversion.V3_0_0())).SeedBrokers()[0]
 	device := full.connect(t, harness.Name("writer"), true)
-	sample := rand.New(rand.NewPCG(1, 1))
+	sample, oneIn := rand.New(rand.NewPCG(1, 1)), 6
+	switch {
+	case os.Getenv("TEST_ALL_ORDERS") != "":
+		oneIn = 1
+	case testing.Short():
+		oneIn = 60
+	}
+
 	for _, create := range creates {
 		for _, reader := range readers {
 			for _, remove := range []action{deleteQueue, {"delete-topic", (*history).deleteTopic}, reader.remove} {
 				configure := configures[0]
 				configures = append(configures[1:], configure)
 				for _, order := range permutations([]action{create, declare, reader.add, configure, remove}) {
-					if testing.Short() && sample.IntN(60) != 0 {
+					if sample.IntN(oneIn) != 0 {
 						continue
 					}
 					t.Run(strings.ReplaceAll(strings.Trim(fmt.Sprint(order), "[]"), " ", ","), func(t *testing.T) {
