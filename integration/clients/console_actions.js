@@ -57,7 +57,7 @@ async function queueActions(page) {
 async function kafkaGroupActions(page) {
   const kafka = new Kafka({ brokers: [kafkaAddr], logLevel: logLevel.NOTHING });
   await kafka.admin().setOffsets({ groupId: "analytics", topic: "stream", partitions: [{ partition: 0, offset: "1" }] });
-  await expectActions(page, "groups/%2F/analytics", ["Rewind"]);
+  await expectActions(page, "groups/%2F/analytics", ["Rewind", "Delete"]);
   const consumer = kafka.consumer({ groupId: "analytics", maxWaitTimeInMs: 100 });
   await consumer.subscribe({ topic: "stream" });
   await consumer.run({ eachMessage() {} });

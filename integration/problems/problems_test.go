@@ -115,15 +115,18 @@ func TestAlarm(t *testing.T) {
 		harness.Must(t, errors.Join(err, pub.Start()))
 		text := make([]byte, 500)
 		n, _ := stderr.Read(text)
-		if got := string(text[:n]); !strings.Contains(got, "blocked") && !strings.Contains(got, "disk") {
+		if got := string(text[:n]); !strings.Contains(got, "blocked") {
 			t.Errorf("pub over %s: got %q, want it to say that it is blocked", protocol, got)
 		}
 		_ = pub.Process.Kill()
 		_ = pub.Wait()
 	}
 
+	// The message of the AMQP publisher that was killed is listed as a discard for some minutes.
 	harness.Must(t, os.Remove(filler))
-	awaitNone(t, b.API())
+	wait.Value(t, "the end of the alarm", problemsAt(t, b.API()), func(list []problem) bool {
+		return !slices.ContainsFunc(list, func(p problem) bool { return p.Kind == "alarm" })
+	})
 }
 
 func TestMissingNodesAndReplicas(t *testing.T) {

@@ -104,7 +104,11 @@ func publishMQTT(ctx context.Context, s *Server, to *Target, payloads <-chan []b
 		}
 
 		reply, err := c.Publish(c.ctx, &paho.Publish{Topic: to.Name, QoS: to.QoS, Retain: to.Retain, Payload: payload, Properties: properties})
-		if err == nil && reply != nil && reply.ReasonCode >= 0x80 { // the library reports this only for QoS 1
+		switch {
+		case reply == nil:
+		case reply.ReasonCode == packets.PubackQuotaExceeded:
+			err = errors.New("the broker has blocked this publisher because of an alarm, a quota or a full queue (0x97); see `trivium status`")
+		case err == nil && reply.ReasonCode >= 0x80: // the library reports this only for QoS 1
 			err = fmt.Errorf("the broker rejected the message with reason code %#x", reply.ReasonCode)
 		}
 		if err != nil {
