@@ -165,7 +165,7 @@ test-mutants: ## check that the simulations detect each planted bug; test-full d
 
 .PHONY: test-orders
 test-orders: build ## create, read, configure and delete a name in every order; test-full runs a sixth of the orders
-	TRIVIUM_BIN=$(abspath $(BIN)) TEST_ALL_ORDERS=1 $(GO) test -count=1 -timeout 1h -run '^TestOnlyOwnersDeleteRecords$$' ./integration/names
+	TRIVIUM_BIN=$(abspath $(BIN)) TEST_ALL_ORDERS=1 $(GO) test -count=1 -timeout 1h -run '^Test(OnlyOwnersDeleteRecords|SharedNameRules)$$' ./integration/names
 
 crash: build ## long crash run: many rounds of kill -9, many more simulated histories
 	TRIVIUM_BIN=$(abspath $(BIN)) TEST_CRASH_ROUNDS=200 $(GO) test -count=1 -timeout 2h -run 'Kill' -v ./integration/crash

@@ -27,6 +27,17 @@ var shared harness.Addresses
 
 func TestMain(m *testing.M) { os.Exit(harness.Shared(m, &shared)) }
 
+// sampling returns n for a test that is to run one in n of its orders. short is the value for -short.
+func sampling(short int) int {
+	switch {
+	case os.Getenv("TEST_ALL_ORDERS") != "":
+		return 1
+	case testing.Short():
+		return short
+	}
+	return 6
+}
+
 func limited(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), harness.Timeout)
 	t.Cleanup(cancel)

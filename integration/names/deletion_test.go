@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -48,14 +47,7 @@ func TestOnlyOwnersDeleteRecords(t *testing.T) {
 	// Requests name their topics and go to the broker directly, so no metadata is cached.
 	kafka := full.kafka(t, kgo.MaxVersions(kversion.V3_0_0())).SeedBrokers()[0]
 	device := full.connect(t, harness.Name("writer"), true)
-	sample, oneIn := rand.New(rand.NewPCG(1, 1)), 6
-	switch {
-	case os.Getenv("TEST_ALL_ORDERS") != "":
-		oneIn = 1
-	case testing.Short():
-		oneIn = 60
-	}
-
+	sample, oneIn := rand.New(rand.NewPCG(1, 1)), sampling(60)
 	for _, create := range creates {
 		for _, reader := range readers {
 			for _, remove := range []action{deleteQueue, {"delete-topic", (*history).deleteTopic}, reader.remove} {

@@ -52,14 +52,8 @@ func (s step) String() string { return string(s.by.user) + ":" + string(s.use) }
 //  3. Delivery from MQTT to MQTT depends on MQTT permissions alone.
 //  4. No use disconnects another client, locks it out or shortens its retention.
 //
-// With -short it runs a fixed sample of the orders.
-func TestSharedNameRules(t *testing.T) {
-	oneIn := 1
-	if testing.Short() {
-		oneIn = 20
-	}
-	checkSharedNameRules(t, newUser, oneIn)
-}
+// It runs a fixed sample of the orders, and `make test-orders` runs them all.
+func TestSharedNameRules(t *testing.T) { checkSharedNameRules(t, newUser, sampling(20)) }
 
 // TestSharedNameRulesForExternalIdentities runs a sample of the orders with restricted users of the
 // HTTP backend.
