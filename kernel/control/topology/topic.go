@@ -39,7 +39,8 @@ func (c *Client) CreateTopic(_ context.Context, spec TopicSpec) (t *kernel.Topic
 
 	var exists bool
 	err = c.change(func(ch *change) error {
-		if _, exists = ch.topic(spec.Name); exists {
+		_, exists = ch.topic(spec.Name)
+		if exists {
 			ch.receiveMQTTForCreator(c, spec.Name)
 			return nil
 		}
