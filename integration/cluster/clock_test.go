@@ -3,6 +3,7 @@ package cluster
 import (
 	"fmt"
 	"math/rand/v2"
+	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -142,8 +143,12 @@ func TestWrongClocksAreReportedAndDeleteNothing(t *testing.T) {
 	a.waitHealthy()
 	leader, follower := a.leader(), a.follower()
 	c := openClockClient(t, follower)
+	listsClock := func() bool {
+		return strings.Contains(leader.API().Must(t, http.MethodGet, "problems", nil), `"clock"`)
+	}
 	awaitProblem := func(text string) {
 		t.Helper()
+		wait.Equal(t, "a clock in the list of problems", true, listsClock)
 		for _, n := range a.c.Nodes {
 			wait.For(t, "the status says: "+text, func() bool {
 				var status struct {
@@ -175,4 +180,7 @@ func TestWrongClocksAreReportedAndDeleteNothing(t *testing.T) {
 	if got := c.count("long"); got != 2 {
 		t.Errorf("messages with ten minutes to live: got %d, want 2", got)
 	}
+
+	harness.Must(t, leader.StepClock(0))
+	wait.Equal(t, "a clock in the list of problems", false, listsClock)
 }

@@ -36,7 +36,7 @@ func (s *Service) ofNodes(ctx context.Context) (list []Problem) {
 	for _, n := range nodes {
 		list = slices.Concat(list, alarms(n), certificates(n, kernel.Now()), loopbackAddresses(n, severalHosts))
 	}
-	return slices.Concat(list, missingNodes(&cluster, nodes), missingReplicas(&cluster), discards(nodes))
+	return slices.Concat(list, missingNodes(&cluster, nodes), missingReplicas(&cluster), wrongClocks(&cluster), discards(nodes))
 }
 
 // alarmAdvice holds what to do about each alarm.
@@ -153,6 +153,21 @@ func missingReplicas(cluster *kernel.ClusterStatus) (list []Problem) {
 			Message: fmt.Sprintf("The replicas of node %s are down or behind in %s.", node, strings.Join(groups, ", ")),
 			Advice:  "Stop no other node until they have caught up. `trivium cluster status` shows their progress.",
 		})
+	}
+	return list
+}
+
+// wrongClocks finds the nodes whose system clocks disagree with the cluster's time. That is an error only
+// if no majority agrees, because a node with a wrong clock uses the time of the others.
+func wrongClocks(cluster *kernel.ClusterStatus) (list []Problem) {
+	for _, text := range cluster.ClockProblems() {
+		cause, _, _ := strings.Cut(text, ";") // the rest is advice
+		p := Problem{Kind: Clock, Severity: Warning, Message: strings.ToUpper(cause[:1]) + cause[1:] + ".", Advice: "Synchronize the nodes' clocks with NTP."}
+		if cluster.ClocksDisagree {
+			p.Severity = Error
+			p.Summary = "The nodes' clocks disagree, so expiry and retention wait."
+		}
+		list = append(list, p)
 	}
 	return list
 }
