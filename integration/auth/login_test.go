@@ -266,11 +266,11 @@ func TestCredentialBruteForce(t *testing.T) {
 	n.grant(t, "/", "known", ".*", ".*", ".*")
 	n.dialMQTT(t, "known", "known")
 	begun := time.Now()
-	for range 4 {
-		if _, err := n.openAMQP(t, "u", "wrong", "/"); amqpCode(t, err) != 403 {
+	for i := range 4 {
+		if _, err := n.openAMQP(t, "u", fmt.Sprint("amqp", i), "/"); amqpCode(t, err) != 403 {
 			t.Fatalf("AMQP login = %v, want 403", err)
 		}
-		if _, reason := n.openMQTT(t, "x", "u", "wrong"); reason != 0x86 {
+		if _, reason := n.openMQTT(t, "x", "u", fmt.Sprint("mqtt", i)); reason != 0x86 {
 			t.Fatalf("CONNACK 0x%02x, want 0x86", reason)
 		}
 		if err := n.ask(t, scram.Auth{User: "u", Pass: "wrong"}.AsSha256Mechanism()); !errors.Is(err, kerr.SaslAuthenticationFailed) {
@@ -280,14 +280,14 @@ func TestCredentialBruteForce(t *testing.T) {
 	if took := time.Since(begun); took < 12*50*time.Millisecond+250*time.Millisecond+8*500*time.Millisecond {
 		t.Errorf("12 guesses took %v", took)
 	}
-	if _, reason := n.openMQTT(t, "x", "u", "u"); reason != 0x8a {
+	if _, reason := n.openMQTT(t, "x", "u", "u"); reason != 0x89 {
 		t.Errorf("MQTT after them: 0x%02x", reason)
 	}
-	if _, err := n.openAMQP(t, "u", "u", "/"); amqpCode(t, err) != 403 {
+	if _, err := n.openAMQP(t, "u", "u", "/"); amqpCode(t, err) != 541 {
 		t.Errorf("AMQP after them: %v", err)
 	}
-	if err := n.ask(t, plain.Auth{User: "u", Pass: "u"}.AsMechanism()); !errors.Is(err, kerr.SaslAuthenticationFailed) {
-		t.Errorf("Kafka after them: %v", err)
+	if err := n.ask(t, plain.Auth{User: "u", Pass: "u"}.AsMechanism()); err == nil || errors.Is(err, kerr.SaslAuthenticationFailed) {
+		t.Errorf("Kafka after them: got %v, want a closed connection", err)
 	}
 	n.dialMQTT(t, "known", "known")
 	begun = time.Now()

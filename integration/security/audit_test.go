@@ -113,8 +113,10 @@ func TestFailedLoginsBehindProxyBanOnlyTheirClient(t *testing.T) {
 	}
 
 	g.With(forwarded, "127.0.0.1, "+attacker).Expect(t, 401, "GET", "whoami", "")
-	if overWebSocket("127.0.0.1, "+attacker, "guest", "guest") == nil {
-		t.Error("guest behind a proxy: got a connection, want a refusal")
+	for _, password := range []string{"guest", "other"} { // the first is a repetition, and no guess
+		if overWebSocket("127.0.0.1, "+attacker, "guest", password) == nil {
+			t.Error("guest behind a proxy: got a connection, want a refusal")
+		}
 	}
 	anna.With(forwarded, other+", "+attacker).Expect(t, 429, "GET", "whoami", "")
 	anna.With(forwarded, other).Expect(t, 200, "GET", "whoami", "")

@@ -38,7 +38,7 @@ type authenticator interface {
 var (
 	errNoCredentials = &apiError{http.StatusUnauthorized, "not_authorized", "Not_Authorized"}
 	errLoginFailed   = &apiError{http.StatusUnauthorized, "not_authorized", "Login failed"}
-	errTooManyLogins = &apiError{http.StatusTooManyRequests, "too_many_requests", "Too many failed logins from this address"}
+	errTooManyLogins = &apiError{http.StatusTooManyRequests, "too_many_requests", "Too many failed logins from this address; try again later"}
 )
 
 // login authenticates a request with basic credentials, a bearer token, a console session or a client

@@ -121,6 +121,7 @@ func NewServer(cfg Config) *Server {
 		Handler:           withForwarding(withOriginCheck(withAudit(s.routes(), cfg.Audit), cfg.Log), cfg.Forwarding),
 		ReadHeaderTimeout: headerTimeout, ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout,
 		MaxHeaderBytes: maxHeader, ErrorLog: errorLog(cfg.Log),
+		ConnState: func(c net.Conn, state http.ConnState) { listener.SetIdle(c, state == http.StateIdle) },
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
 			return context.WithValue(context.WithValue(ctx, remoteKey{}, c.RemoteAddr()), connKey{}, c)
 		},

@@ -34,9 +34,11 @@ type conn struct {
 	out    *outbox
 	ctx    context.Context // ends with the connection
 	cancel context.CancelFunc
-	// login bounds authentication by the handshake timeout.
-	login       context.Context
-	cancelLogin context.CancelFunc
+	// login ends with the login or the connection. ready also ends with the handshake timeout, and bounds
+	// the wait for a node that is not ready.
+	login, ready context.Context
+	cancelLogin  context.CancelFunc
+	openBy       time.Time // end of the handshake timeout
 
 	client   *client // nil until connection.open
 	counters *kernel.TrafficCounters
@@ -91,7 +93,7 @@ func newConn(s *Server, nc net.Conn) *conn {
 	c.frames = wire.NewFrameReader(c, preAuthFrameMax)
 	c.blocked.wake = make(chan struct{}, 1)
 	c.ctx, c.cancel = context.WithCancel(context.Background())
-	c.login, c.cancelLogin = context.WithTimeout(c.ctx, c.srv.cfg.HandshakeTimeout)
+	c.login, c.cancelLogin = context.WithTimeout(c.ctx, maxLoginWait)
 	return c
 }
 
@@ -112,7 +114,6 @@ func (c *conn) run() {
 		}
 	})
 
-	c.nc.SetReadDeadline(time.Now().Add(c.srv.cfg.HandshakeTimeout))
 	c.events.log = c.srv.backend.ClientEvents()
 	err := c.handshake()
 	if err == nil {

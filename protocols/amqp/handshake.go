@@ -36,6 +36,13 @@ const compatibleVersion = "4.2.0"
 
 // handshake runs the protocol from the header to connection.open-ok.
 func (c *conn) handshake() error {
+	c.openBy = time.Now().Add(c.srv.cfg.HandshakeTimeout)
+	c.nc.SetReadDeadline(c.openBy)
+
+	ready, cancel := context.WithDeadline(c.login, c.openBy)
+	defer cancel()
+	c.ready = ready
+
 	if err := c.protocolHeader(); err != nil {
 		return err
 	}
@@ -264,7 +271,7 @@ func (c *conn) mechanisms() string {
 	if _, ok := listener.PeerUser(c.nc); ok {
 		list = append(list, mechanismExternal)
 	}
-	if _, err := c.srv.backend.Anonymous(c.login, kernel.DefaultTenant, c.nc.RemoteAddr()); err == nil {
+	if _, err := c.srv.backend.Anonymous(c.ready, kernel.DefaultTenant, c.nc.RemoteAddr()); err == nil {
 		list = append(list, mechanismAnonymous)
 	} else if isUnavailable(err) { // the handshake deadline has passed; allow time to report the error
 		c.nc.SetReadDeadline(time.Now().Add(closeTimeout))
@@ -303,12 +310,12 @@ func (c *conn) authenticate(mechanism string, response []byte) (kernel.Identity,
 		// The response is ignored, as in RabbitMQ.
 		if name, shown := listener.PeerUser(c.nc); shown {
 			c.events.claimedUser = name
-			return c.srv.backend.Identify(c.login, auth.Credentials{Tenant: kernel.DefaultTenant, User: name, Chains: listener.PeerChains(c.nc), Remote: remote})
+			return c.srv.backend.Identify(c.ready, auth.Credentials{Tenant: kernel.DefaultTenant, User: name, Chains: listener.PeerChains(c.nc), Remote: remote})
 		}
 		return kernel.Identity{}, unknownMechanism(mechanism)
 	case mechanismAnonymous:
 		// The response is only trace information (RFC 4505) and is ignored.
-		return c.srv.backend.Anonymous(c.login, kernel.DefaultTenant, remote)
+		return c.srv.backend.Anonymous(c.ready, kernel.DefaultTenant, remote)
 	default:
 		return kernel.Identity{}, unknownMechanism(mechanism)
 	}
@@ -317,7 +324,24 @@ func (c *conn) authenticate(mechanism string, response []byte) (kernel.Identity,
 		return kernel.Identity{}, exceptionf(wire.SyntaxErrorCode, "response for mechanism %s is malformed", mechanism)
 	}
 	c.events.claimedUser = user
-	return c.srv.backend.Authenticate(c.login, kernel.DefaultTenant, user, password, remote)
+	return c.checkPassword(user, password)
+}
+
+// checkPassword may wait behind other logins. That does not count towards the handshake timeout.
+func (c *conn) checkPassword(user, password string) (kernel.Identity, error) {
+	if c.ready.Err() != nil { // the node has not become ready
+		return c.srv.backend.Authenticate(c.ready, kernel.DefaultTenant, user, password, c.nc.RemoteAddr())
+	}
+
+	left := time.Until(c.openBy)
+	id, err := c.srv.backend.Authenticate(c.login, kernel.DefaultTenant, user, password, c.nc.RemoteAddr())
+
+	c.out.mu.Lock()
+	defer c.out.mu.Unlock()
+	if !c.closing.Load() {
+		c.nc.SetReadDeadline(time.Now().Add(left))
+	}
+	return id, err
 }
 
 func unknownMechanism(name string) error {
@@ -360,7 +384,7 @@ func (c *conn) loginRefused(mechanism string, err error) error {
 	c.record(clientevent.LoginRefused, err.Error())
 	c.events.loginRefused = true
 	c.srv.backend.Counters(protocol).Refused.Add(1)
-	if isUnavailable(err) {
+	if isUnavailable(err) || kernel.CodeOf(err) == kernel.CodeLimit {
 		return exceptionf(wire.InternalError, "authentication is temporarily unavailable, try again")
 	}
 	if c.supportsAuthClose {

@@ -41,6 +41,7 @@ const (
 	preAuthFrameMax  = 32 << 10  // frame size limit before authentication; fits the largest token
 	hardMaxMessage   = 512 << 20 // a larger announced body is a frame error
 	refusalLogLines  = 60
+	maxLoginWait     = 3 * time.Minute // longer than the kernel lets a login queue
 	closeTimeout     = 3 * time.Second
 	closePublishWait = 5 * time.Second // wait for in-flight publishes when the client closes
 )

@@ -23,7 +23,7 @@ import (
 // authorization ID must be empty or the user. SCRAM (RFC 5802) takes two requests. The
 // user may be "tenant:user". OAUTHBEARER is in oauthbearer.go.
 //
-// If the credentials cannot be checked, for example without a quorum, the connection
+// If the credentials cannot be checked, as without a quorum or after many guesses, the connection
 // is closed. Clients then reconnect, whereas they treat an error code as fatal.
 
 // saslState is the progress of a connection's SASL exchange.
@@ -51,7 +51,7 @@ func (c *conn) handleSASLAuthenticate(req *kmsg.SASLAuthenticateRequest, r *repl
 	}
 
 	if err != nil {
-		text := fmt.Sprintf("Authentication failed with SASL mechanism %s: invalid credentials or too many failed attempts", mechanism)
+		text := fmt.Sprintf("Authentication failed with SASL mechanism %s: invalid credentials", mechanism)
 		if kernel.CodeOf(err) == kernel.CodeNotFound || kernel.CodeOf(err) == kernel.CodeInvalid {
 			text = fmt.Sprintf("Authentication failed with SASL mechanism %s: %v", mechanism, err)
 		}
@@ -90,7 +90,7 @@ func isTransient(err error) bool {
 		return false
 	}
 	switch kernel.CodeOf(err) {
-	case kernel.CodeUnavailable, kernel.CodeUnknown, kernel.CodePressure, kernel.CodeInternal:
+	case kernel.CodeUnavailable, kernel.CodeUnknown, kernel.CodeLimit, kernel.CodePressure, kernel.CodeInternal:
 		return true
 	}
 	return false
@@ -120,6 +120,7 @@ func (c *conn) sasl(msg []byte) (challenge []byte, err error) {
 	ctx, cancel := context.WithCancel(c.ctx)
 	defer cancel()
 	defer context.AfterFunc(c.drain, cancel)()
+	defer c.postponeLogin(time.Now())
 
 	id, done := kernel.Identity{}, true
 	err = c.awaitReady(ctx)

@@ -231,6 +231,10 @@ func (c *conn) deadline(d time.Duration) {
 	}
 }
 
+// postponeLogin extends the time for the login by the time since begin, in which the client has waited
+// for the broker.
+func (c *conn) postponeLogin(begin time.Time) { c.started = c.started.Add(time.Since(begin)) }
+
 // queue reserves the next position in the response order. It blocks while maxPending
 // responses are outstanding.
 func (c *conn) queue(h header) (*reply, error) {

@@ -6,6 +6,7 @@ import (
 	"net"
 	"strconv"
 	"testing"
+	"time"
 )
 
 // BenchmarkWrite compares the write throughput of tlsConn with that of tls.Conn.
@@ -38,7 +39,7 @@ func benchmarkWrite(b *testing.B, size int, own bool) {
 	}
 	var server net.Conn
 	if own {
-		if server, err = secure.handshake(c.(*conn)); err != nil {
+		if server, err = secure.handshake(c.(*conn), time.Time{}); err != nil {
 			b.Fatal(err)
 		}
 	} else {

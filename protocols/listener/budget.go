@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -18,6 +19,9 @@ var ErrBudget = errors.New("too many connections")
 type Budget struct {
 	limit int64
 	open  atomic.Int64
+
+	mu      sync.Mutex
+	pending []*Unauthenticated // of the listeners that use the budget
 }
 
 // NewBudget returns a budget of n connections; n <= 0 is no limit.
@@ -48,12 +52,46 @@ func (b *Budget) release() {
 	}
 }
 
-// acquireAll counts one connection in every budget. A connection in u, which may be nil, gives way
-// if one is full. Otherwise acquireAll counts none and returns an error that wraps ErrBudget.
-func acquireAll(budgets []*Budget, u *Unauthenticated) error {
+// register lets the connections in u give way when the budget is full.
+func (b *Budget) register(u *Unauthenticated) {
+	if b == nil || u == nil {
+		return
+	}
+
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !slices.Contains(b.pending, u) {
+		b.pending = append(b.pending, u)
+	}
+}
+
+// makeRoom closes a connection that has not logged in: the oldest of the source that has the most. It
+// reports whether there was one.
+func (b *Budget) makeRoom() bool {
+	b.mu.Lock()
+	all := b.pending
+	b.mu.Unlock()
+
+	var victim *pending
+	most := 0
+	for _, u := range all {
+		if p, ofSource := u.candidate(b); ofSource > most {
+			victim, most = p, ofSource
+		}
+	}
+
+	if victim != nil {
+		victim.conn.opt.Unauthenticated.evict(victim)
+	}
+	return victim != nil
+}
+
+// acquireAll counts one connection in every budget. If one is full and no connection gives way, it
+// counts none and returns an error that wraps ErrBudget.
+func acquireAll(budgets []*Budget) error {
 	for i, b := range budgets {
 		for !b.acquire() {
-			if u.displaceFrom(b) {
+			if b.makeRoom() {
 				continue
 			}
 			for _, taken := range budgets[:i] {

@@ -2,6 +2,7 @@ package listener
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/netip"
@@ -55,13 +56,20 @@ func listenWithRoom(t *testing.T, connections int64, opt Options) budgetListener
 	return budgetListener{listen(t, opt), t}
 }
 
-// open connects and returns the server's end. client, if not empty, is named in a PROXY header.
+// connect sends a first byte. client, if not empty, is named in a PROXY header.
+func (l budgetListener) connect(client string) {
+	l.t.Helper()
+	first := "x"
+	if client != "" {
+		first = "PROXY TCP4 " + client + " 192.0.2.200 1 2\r\n" + first
+	}
+	_, _ = io.WriteString(dial(l.t, l.Listener), first) // a failure shows in Accept
+}
+
+// open is connect, and returns the server's end.
 func (l budgetListener) open(client string) net.Conn {
 	l.t.Helper()
-	c := dial(l.t, l.Listener)
-	if client != "" {
-		_, _ = io.WriteString(c, "PROXY TCP4 "+client+" 192.0.2.200 1 2\r\n") // a failure shows in Accept
-	}
+	l.connect(client)
 	return l.next()
 }
 
@@ -77,46 +85,70 @@ func (l budgetListener) next() net.Conn {
 
 func isClosed(nc net.Conn) bool { return nc.SetDeadline(time.Time{}) != nil }
 
-func TestOldestConnectionOfTheLargestSourceGivesWay(t *testing.T) {
-	proxy := &Proxy{Trusted: loopback, Required: true}
-	for name, l := range map[string]budgetListener{
-		"budget is full":   listenWithRoom(t, 4, Options{Proxy: proxy}),
-		"listener is full": listenWithRoom(t, 100, Options{Proxy: proxy, Budgets: []*Budget{NewBudget(5)}}),
-	} {
-		user := l.open("192.0.2.9")
-		Authenticated(user)
-		conns := []net.Conn{user, l.open("192.0.2.1"), l.open("192.0.2.9"), l.open("192.0.2.9"), l.open("192.0.2.9"), l.open("192.0.2.2")}
-		for i, nc := range conns {
-			if got, want := isClosed(nc), i == 2; got != want {
-				t.Errorf("%s: connection %d: got closed = %t, want %t", name, i, got, want)
-			}
+func TestOldestConnectionOfTheLargestSourceGivesWayAtAConnectionLimit(t *testing.T) {
+	l := listenWithRoom(t, 100, Options{Proxy: &Proxy{Trusted: loopback, Required: true}, Budgets: []*Budget{NewBudget(5)}})
+	user := l.open("192.0.2.9")
+	Authenticated(user)
+
+	conns := []net.Conn{user, l.open("192.0.2.1"), l.open("192.0.2.9"), l.open("192.0.2.9"), l.open("192.0.2.9"), l.open("192.0.2.2")}
+	for i, nc := range conns {
+		if got, want := isClosed(nc), i == 2; got != want {
+			t.Errorf("connection %d: got closed = %t, want %t", i, got, want)
 		}
 	}
 }
 
-func TestFleetFromOneAddressWaitsForItsTurn(t *testing.T) {
+func TestFleetWaitsForItsTurn(t *testing.T) {
 	const fleet = 100
-	l := listenWithRoom(t, 2, Options{HandshakeTimeout: time.Hour})
-	for range fleet {
-		dial(t, l.Listener)
+	l := listenWithRoom(t, 2, Options{Proxy: &Proxy{Trusted: loopback, Required: true}, HandshakeTimeout: time.Hour})
+	for i := range fleet {
+		l.connect(fmt.Sprint("192.0.2.", max(i-fleet/2, 1))) // half of them share an address
 	}
 	for range fleet {
 		Authenticated(l.next())
 	}
+
 	if s := l.Stats(); s.Displaced.Load()+s.Refused.Load() != 0 || s.Open.Load() != fleet {
 		t.Errorf("got %d displaced, %d refused and %d open connections, want 0, 0 and %d", s.Displaced.Load(), s.Refused.Load(), s.Open.Load(), fleet)
 	}
-	if u := l.opt.Unauthenticated; u.used != 0 || len(u.sources) != 0 {
-		t.Errorf("got %d bytes of %d sources after all logins, want none", u.used, len(u.sources))
+	if u := l.opt.Unauthenticated; u.used != 0 || u.count != 0 || len(u.sources) != 0 {
+		t.Errorf("got %d bytes for %d connections of %d sources after all logins, want none", u.used, u.count, len(u.sources))
 	}
 }
 
-func TestOverdueConnectionGivesWayToAWaitingOne(t *testing.T) {
-	l := listenWithRoom(t, 1, Options{HandshakeTimeout: 50 * time.Millisecond})
+func TestFewAddressesCannotKeepOthersOut(t *testing.T) {
+	l := listenWithRoom(t, 10, Options{Proxy: &Proxy{Trusted: loopback, Required: true}, HandshakeTimeout: time.Hour})
+	for i := range 90 {
+		l.connect(fmt.Sprint("192.0.2.", 1+i/30))
+	}
+
+	l.connect("192.0.2.100")
+	for clientOf(l.next().RemoteAddr()).String() != "192.0.2.100" {
+	}
+	if n := l.Stats().Displaced.Load(); n != 0 {
+		t.Errorf("got %d displaced connections, want none", n)
+	}
+}
+
+func TestSilentConnectionsTakeNoPlace(t *testing.T) {
+	l := listenWithRoom(t, 1, Options{HandshakeTimeout: time.Hour})
+	for range 10 {
+		dial(t, l.Listener)
+	}
+
+	first := make([]byte, 1)
+	if _, err := l.open("").Read(first); err != nil || first[0] != 'x' {
+		t.Errorf("first admitted connection: got %q and error %v, want the one that has sent x", first, err)
+	}
+}
+
+func TestIdleConnectionGivesWayToAWaitingOne(t *testing.T) {
+	l := listenWithRoom(t, 1, Options{})
 	first := l.open("")
+	SetIdle(first, true)
 	l.open("")
 	if !isClosed(first) {
-		t.Error("the first connection is open, want it closed")
+		t.Error("the idle connection is open, want it closed")
 	}
 }
 

@@ -26,6 +26,8 @@ type conn struct {
 	user          string
 	chains        [][]*x509.Certificate // see PeerChains
 
+	received int64 // bytes that Read has taken from the socket; only the reader uses it
+
 	tracked atomic.Bool             // listed in ClientCertificates
 	pending atomic.Pointer[pending] // nil unless it counts against opt.Unauthenticated
 	once    sync.Once
@@ -39,10 +41,13 @@ func (c *conn) Read(b []byte) (int, error) {
 		c.head = c.head[n:]
 		return n, nil
 	}
+
+	n, err := c.TCPConn.Read(b)
+	c.received += int64(n)
 	if p := c.pending.Load(); p != nil {
-		return c.opt.Unauthenticated.read(p, b)
+		c.opt.Unauthenticated.chargeInput(p, n)
 	}
-	return c.TCPConn.Read(b)
+	return n, err
 }
 
 // WriteTo hides TCPConn.WriteTo, which would make io.Copy skip the read-ahead bytes.
@@ -88,6 +93,7 @@ func (c *conn) Close() error {
 func (c *conn) displace() {
 	l := c.listener
 	l.stats.Displaced.Add(1)
+	l.handshaker.remove(c)
 	_ = c.Close()
 	// Not RemoteAddr, which a handshake may be setting.
 	l.report(fmt.Errorf("%s -> %s: %w", c.TCPConn.RemoteAddr(), l.Addr(), ErrDisplaced))
@@ -193,4 +199,25 @@ func Authenticated(nc net.Conn) {
 	if c := socketOf(nc); c != nil {
 		c.markAuthenticated()
 	}
+}
+
+// SetIdle records whether a client that has not logged in is between two requests, as with HTTP
+// keep-alive. An idle connection is closed when others wait for Options.Unauthenticated.
+func SetIdle(nc net.Conn, idle bool) {
+	c := socketOf(nc)
+	if c == nil {
+		return
+	}
+	if p := c.pending.Load(); p != nil {
+		c.opt.Unauthenticated.setIdle(p, idle)
+	}
+}
+
+// Received returns how many bytes have been read from the socket of nc, including those of an
+// incomplete TLS record. It is 0 unless nc is from a Listener. Only the reader of nc may call it.
+func Received(nc net.Conn) int64 {
+	if c := socketOf(nc); c != nil {
+		return c.received
+	}
+	return 0
 }

@@ -36,9 +36,7 @@ type handshaker struct {
 }
 
 func newHandshaker(l *Listener) *handshaker {
-	h := &handshaker{l: l, ready: make(chan net.Conn), broken: make(chan struct{}), conns: map[*conn]struct{}{}}
-	h.run.Go(h.accept)
-	return h
+	return &handshaker{l: l, ready: make(chan net.Conn), broken: make(chan struct{}), conns: map[*conn]struct{}{}}
 }
 
 // next returns the next connection that completed its handshakes.
@@ -62,17 +60,52 @@ func (h *handshaker) accept() {
 			return
 		}
 
-		switch u := h.l.opt.Unauthenticated; {
-		case !h.add(c):
+		if !h.add(c) {
 			_ = c.Close() // the listener is closed
-		case u == nil:
-			h.start(c)
-		default:
-			if err := u.add(c, func() { h.start(c) }); err != nil {
-				h.remove(c)
-				h.l.refuse(c, err)
-			}
+			continue
 		}
+		if u := h.l.opt.Unauthenticated; u != nil {
+			u.add(c)
+		}
+
+		deadline := time.Now().Add(h.l.opt.HandshakeTimeout)
+		_ = c.SetReadDeadline(deadline) // the handshake reports a closed connection
+		h.awaitInput(c, deadline)
+	}
+}
+
+// awaitInput continues with a connection when its client has sent something. Until then it needs
+// neither a goroutine nor a place among the admitted connections.
+func (h *handshaker) awaitInput(c *conn, deadline time.Time) {
+	switch {
+	case HasInput(c) && h.l.opt.Proxy != nil:
+		h.spawn(func() { h.identify(c) })
+	case HasInput(c):
+		h.enqueue(c)
+	case time.Now().Before(deadline):
+		AfterInput(c, func() { h.awaitInput(c, deadline) })
+	default:
+		h.fail(c, os.ErrDeadlineExceeded)
+	}
+}
+
+// identify reads the PROXY header, so that the connection waits under the address of its client.
+func (h *handshaker) identify(c *conn) {
+	if err := h.l.opt.Proxy.read(c); err != nil {
+		h.fail(c, fmt.Errorf("PROXY: %w", err))
+		return
+	}
+	h.enqueue(c)
+}
+
+// enqueue runs the other handshakes when the connection is admitted.
+func (h *handshaker) enqueue(c *conn) {
+	start := func() { h.spawn(func() { h.prepare(c) }) }
+	u := h.l.opt.Unauthenticated
+	if u == nil {
+		start()
+	} else if !u.enqueue(c, start) {
+		h.remove(c)
 	}
 }
 
@@ -88,12 +121,12 @@ func (h *handshaker) add(c *conn) bool {
 	return true
 }
 
-// start begins the handshakes of a registered connection.
-func (h *handshaker) start(c *conn) {
+// spawn runs fn on a new goroutine, unless the listener is closed.
+func (h *handshaker) spawn(fn func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if !h.ended {
-		h.run.Go(func() { h.prepare(c) })
+		h.run.Go(fn)
 	}
 }
 
@@ -104,18 +137,24 @@ func (h *handshaker) remove(c *conn) {
 	h.l.stats.Handshaking.Store(int64(len(h.conns)))
 }
 
-// prepare runs the handshakes of one connection and passes it to Accept.
+// fail closes a connection whose handshake has failed.
+func (h *handshaker) fail(c *conn, err error) {
+	h.remove(c)
+	h.l.stats.Failed.Add(1)
+	_ = c.Close()
+	if !errors.Is(err, net.ErrClosed) {
+		h.l.report(fmt.Errorf("%s -> %s: %w", c.RemoteAddr(), h.l.Addr(), classify(err)))
+	}
+}
+
+// prepare runs the TLS and WebSocket handshakes of one connection and passes it to Accept.
 func (h *handshaker) prepare(c *conn) {
 	nc, err := h.handshake(c)
-	h.remove(c)
 	if err != nil {
-		h.l.stats.Failed.Add(1)
-		_ = c.Close()
-		if !errors.Is(err, net.ErrClosed) {
-			h.l.report(fmt.Errorf("%s -> %s: %w", c.RemoteAddr(), h.l.Addr(), classify(err)))
-		}
+		h.fail(c, err)
 		return
 	}
+	h.remove(c)
 
 	select {
 	case h.ready <- nc:
@@ -126,20 +165,14 @@ func (h *handshaker) prepare(c *conn) {
 
 func (h *handshaker) handshake(c *conn) (nc net.Conn, err error) {
 	opt := &h.l.opt
-	if err := c.SetDeadline(time.Now().Add(opt.HandshakeTimeout)); err != nil {
+	deadline := time.Now().Add(opt.HandshakeTimeout)
+	if err := c.SetDeadline(deadline); err != nil {
 		return nil, err
-	}
-
-	if opt.Proxy != nil {
-		if err := opt.Proxy.read(c); err != nil {
-			return nil, fmt.Errorf("PROXY: %w", err)
-		}
-		c.clientChanged()
 	}
 
 	nc = c
 	if opt.TLS != nil {
-		if nc, err = opt.TLS.handshake(c); err != nil {
+		if nc, err = opt.TLS.handshake(c, deadline); err != nil {
 			return nil, fmt.Errorf("TLS: %w", err)
 		}
 	}
@@ -154,6 +187,8 @@ func (h *handshaker) handshake(c *conn) (nc net.Conn, err error) {
 			return nil, fmt.Errorf("TLS: %w", err)
 		}
 	}
+
+	_ = c.SetReadDeadline(time.Time{}) // also for AfterInput; the next call fails too
 	return nc, c.SetDeadline(time.Time{})
 }
 

@@ -50,7 +50,8 @@ type Options struct {
 	TLS *TLS
 	// WebSocket enables WebSocket framing if not nil.
 	WebSocket *WebSocket
-	// HandshakeTimeout limits the PROXY, TLS and WebSocket handshakes together; 0 means 10 s.
+	// HandshakeTimeout limits the wait for the first bytes and the PROXY header, and again the TLS and
+	// WebSocket handshakes; 0 means 10 s. Time in which a connection waits for its turn does not count.
 	HandshakeTimeout time.Duration
 	// OnError, if not nil, is called for each temporary accept error, refused or closed connection
 	// (ErrBudget, ErrDisplaced) and failed handshake (ErrHandshake). It must not block and may be
@@ -105,9 +106,14 @@ func Listen(addr string, opt Options) (*Listener, error) {
 		return nil, fmt.Errorf("listen on %s: %w", addr, unwrapOpError(err))
 	}
 
+	for _, b := range opt.Budgets {
+		b.register(opt.Unauthenticated)
+	}
+
 	l := &Listener{tcp: tcp, opt: opt, acceptLimiter: newAcceptLimiter(opt.PerSecond), closed: make(chan struct{})}
 	if opt.Proxy != nil || opt.TLS != nil || opt.WebSocket != nil || opt.Unauthenticated != nil {
 		l.handshaker = newHandshaker(l)
+		l.handshaker.run.Go(l.handshaker.accept)
 	}
 	return l, nil
 }
@@ -176,7 +182,7 @@ func (l *Listener) accept() (*conn, error) {
 		}
 
 		pause = minPause
-		if err := acquireAll(l.opt.Budgets, l.opt.Unauthenticated); err != nil {
+		if err := acquireAll(l.opt.Budgets); err != nil {
 			l.stats.Refused.Add(1)
 			_ = tcp.Close() // nothing was written: there is no data to lose
 			l.report(fmt.Errorf("%s -> %s: %w", tcp.RemoteAddr(), l.Addr(), err))
@@ -187,13 +193,6 @@ func (l *Listener) accept() (*conn, error) {
 		l.stats.Open.Add(1)
 		return &conn{TCPConn: tcp, opt: &l.opt, listener: l}, nil
 	}
-}
-
-// refuse closes a connection that exceeds a limit and reports the reason.
-func (l *Listener) refuse(c *conn, why error) {
-	l.stats.Refused.Add(1)
-	_ = c.Close()
-	l.report(fmt.Errorf("%s -> %s: %w", c.RemoteAddr(), l.Addr(), why))
 }
 
 // wait reports false if the listener was closed meanwhile.

@@ -1,13 +1,15 @@
 package listener
 
 import (
-	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
+	"fmt"
 	"net"
 	"runtime"
+	"slices"
 	"sync/atomic"
+	"time"
 )
 
 // Values of TLSOptions.ClientAuth and TLSOptions.PeerName.
@@ -23,12 +25,13 @@ const (
 
 // TLSOptions configures TLS. Empty strings mean ClientAuthOff and PeerNameCN.
 type TLSOptions struct {
-	ClientAuth string
-	PeerName   string
-	Clients    *ClientCertificates // required unless ClientAuth is off
-	Protocol   string              // for Rejection
-	MinVersion uint16              // of package crypto/tls; 0 = 1.2
-	Handshakes *Handshakes         // nil = no limit
+	ClientAuth   string
+	PeerName     string
+	Clients      *ClientCertificates // required unless ClientAuth is off
+	Protocol     string              // for Rejection
+	MinVersion   uint16              // of package crypto/tls; 0 = 1.2
+	CipherSuites []uint16            // for TLS 1.2; nil = the default of package crypto/tls
+	Handshakes   *Handshakes         // nil = no limit
 }
 
 // TLS encrypts connections with the certificate that is current when each is accepted. It
@@ -68,7 +71,7 @@ func (t *TLS) requestsClientCert() bool {
 // configFor is called after the ClientHello is read and before any expensive computation.
 func (t *TLS) configFor(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	if s, ok := hello.Conn.(*tlsSocket); ok {
-		if err := s.begin(hello.Context()); err != nil {
+		if err := s.begin(); err != nil {
 			return nil, err
 		}
 	}
@@ -83,7 +86,7 @@ func (t *TLS) configFor(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	}
 
 	d := &cachedConfig{from: m, clients: clients, config: &tls.Config{
-		Certificates: []tls.Certificate{m.pair}, MinVersion: t.opt.MinVersion,
+		Certificates: []tls.Certificate{m.pair}, MinVersion: t.opt.MinVersion, CipherSuites: t.opt.CipherSuites,
 		DynamicRecordSizingDisabled: true, // records are batched into one write anyway
 		// A session ticket would stay valid after the client's certificate is revoked or its
 		// CA is removed.
@@ -112,14 +115,13 @@ func (t *TLS) verify(state tls.ConnectionState) error {
 	return nil
 }
 
-// handshake runs the TLS handshake on c, within c's deadline.
-func (t *TLS) handshake(c *conn) (net.Conn, error) {
+// handshake runs the TLS handshake on c, whose deadline is given.
+func (t *TLS) handshake(c *conn, deadline time.Time) (net.Conn, error) {
 	s := newTLSSocket(c, t.opt.Handshakes)
+	s.deadline = deadline
 	inner := tls.Server(s, t.outer)
-	ctx, cancel := context.WithTimeout(context.Background(), c.opt.HandshakeTimeout)
-	defer cancel()
 
-	err := inner.HandshakeContext(ctx)
+	err := inner.Handshake()
 	s.finish()
 	if bad, ok := errors.AsType[*tls.CertificateVerificationError](err); ok && len(bad.UnverifiedCertificates) > 0 {
 		t.opt.Clients.onRejection(Rejection{Protocol: t.opt.Protocol, Remote: c.RemoteAddr(), Certificate: bad.UnverifiedCertificates[0], Err: bad.Err})
@@ -138,6 +140,20 @@ func (t *TLS) handshake(c *conn) (net.Conn, error) {
 		c.chains = chains
 	}
 	return &tlsConn{Conn: inner, wire: s}, nil
+}
+
+// CipherSuites returns the IDs of cipher suites, given their IANA names. It also accepts those that
+// package crypto/tls does not enable by default.
+func CipherSuites(names []string) (ids []uint16, err error) {
+	all := append(tls.CipherSuites(), tls.InsecureCipherSuites()...)
+	for _, name := range names {
+		i := slices.IndexFunc(all, func(s *tls.CipherSuite) bool { return s.Name == name })
+		if i < 0 {
+			return nil, fmt.Errorf("unknown cipher suite %q; use a name such as TLS_RSA_WITH_AES_128_CBC_SHA", name)
+		}
+		ids = append(ids, all[i].ID)
+	}
+	return ids, nil
 }
 
 // PeerName returns the user name in a certificate. field is a value of TLSOptions.PeerName.

@@ -1,9 +1,10 @@
 package listener
 
 import (
-	"context"
 	"crypto/tls"
 	"errors"
+	"io"
+	"net"
 	"os"
 	"sync"
 	"sync/atomic"
@@ -66,8 +67,9 @@ func (c *tlsConn) Close() error {
 // timeout, because tls.Conn cannot retry a Write.
 type tlsSocket struct {
 	*conn
-	pool *Handshakes
-	held atomic.Bool // the handshake holds a slot in pool
+	pool     *Handshakes
+	held     atomic.Bool // the handshake holds a slot in pool
+	deadline time.Time   // of the handshake
 
 	mu       sync.Mutex
 	pending  *chunk
@@ -170,18 +172,24 @@ func (s *tlsSocket) SetWriteDeadline(t time.Time) error {
 }
 
 // begin acquires a handshake slot, which is held until the handshake next reads from the
-// client.
-func (s *tlsSocket) begin(ctx context.Context) error {
+// client. The wait postpones the deadline. A client that has given up meanwhile costs no CPU time.
+func (s *tlsSocket) begin() error {
 	if s.pool == nil {
 		return nil
 	}
+
+	asked := time.Now()
 	select {
 	case s.pool.slots <- struct{}{}:
-	case <-ctx.Done():
-		return ctx.Err()
+	case <-s.listener.closed:
+		return net.ErrClosed
 	}
 	s.held.Store(true)
-	return nil
+
+	if Abandoned(s.conn, 0) {
+		return io.EOF
+	}
+	return s.conn.SetDeadline(s.deadline.Add(time.Since(asked)))
 }
 
 // finish releases the handshake slot.

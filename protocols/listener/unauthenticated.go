@@ -3,47 +3,51 @@ package listener
 import (
 	"container/list"
 	"errors"
-	"fmt"
 	"net/netip"
 	"slices"
 	"sync"
-	"time"
 )
 
 // ErrDisplaced is reported for a connection that was closed before its login to make room for another.
 var ErrDisplaced = errors.New("closed before its login to make room for other connections")
 
 const (
-	// connectionCost is the memory that a connection is assumed to need before its login. It covers
-	// the first freeInput bytes that the client sends. Further ones count twice, as buffers double.
+	// connectionCost is the memory that an admitted connection is assumed to need before its login. It
+	// covers the first freeInput bytes that the client sends. Further ones count twice, as buffers double.
 	connectionCost = 64 << 10
 	freeInput      = 16 << 10
-	// maxWaiting limits the connections that wait for the budget. Each holds only its socket.
-	maxWaiting = 1 << 16
-	// maxSilence is how long a connection may wait for its client while others wait for the budget.
-	maxSilence = 2 * time.Second
-	// overdue is the multiple of Options.HandshakeTimeout after which a connection gives way to
-	// waiting ones, however busy it is. An HTTP client never has to log in.
-	overdue = 3
+	// sourceShare is the most that one source may hold, as a multiple of the memory that is free.
+	sourceShare = 4
+	// minPending is the least limit on the connections that have not logged in. A larger budget allows
+	// one for each socketCost bytes, because a connection holds only its socket until it is admitted.
+	minPending = 1 << 16
+	socketCost = 1 << 10
+	// sourceSample is how many sources are compared to find the one with the most connections.
+	sourceSample = 1024
 )
 
 // Unauthenticated is the memory budget of the connections that have not logged in, on all listeners
 // that share it. It is safe for concurrent use.
 //
-// A new connection that does not fit displaces the oldest one of the source that holds the most,
-// unless its own source holds about as much. It then waits, unread, until others have logged in or
-// have been silent for too long. Closing the oldest instead would let no login finish while a fleet
-// reconnects faster than the node verifies passwords.
+// A connection is silent until its first bytes arrive. It then waits, unread, until it is admitted.
+// An admitted connection keeps its place until it logs in or reaches its own deadline, however many
+// others wait. Closing it for a newcomer would let no login finish during a storm.
+//
+// The sources take turns. Half of the budget admits any connection, but no source may hold more than
+// sourceShare times what is free of that half. A quarter admits only the first connection of a source,
+// so a few addresses cannot keep the others out. The last quarter is for large requests.
+//
+// A connection is displaced only if it is idle (see SetIdle), if a limit on open connections is
+// reached, or if large requests exceed the whole budget.
 type Unauthenticated struct {
 	limit int64
 
 	mu      sync.Mutex
 	used    int64
+	count   int // connections in any state
 	sources map[sourceKey]*source
-	served  list.List // *pending, oldest first
 	turns   list.List // *source with waiting connections, in the order of their turns
-	waiting int
-	timer   *time.Timer // runs while connections wait
+	idle    list.List // *pending that are admitted and idle, oldest first
 }
 
 // sourceKey identifies the connections of one address to one listener. IPv6 addresses are grouped by /64.
@@ -55,6 +59,7 @@ type sourceKey struct {
 type source struct {
 	key     sourceKey
 	used    int64
+	all     list.List     // *pending, oldest first
 	waiting list.List     // *pending, oldest first
 	turn    *list.Element // in Unauthenticated.turns, or nil
 }
@@ -63,103 +68,145 @@ type source struct {
 type pending struct {
 	conn   *conn
 	start  func()
-	source *source       // nil once it has left the budget
-	place  *list.Element // in Unauthenticated.served, or in source.waiting while cost is 0
-	cost   int64
+	source *source // nil once it has left the budget
+	cost   int64   // 0 until it is admitted
+	input  int64
 
-	servedAt time.Time
-	input    int64
-	readAt   time.Time // start of the read in progress, or zero
+	inAll, inWaiting, inIdle *list.Element // nil if it is not in that list
 }
 
-// NewUnauthenticated returns a budget of the given bytes. New connections are served while half of
-// it is free. The other half is for large requests.
+// NewUnauthenticated returns a budget of the given bytes.
 func NewUnauthenticated(bytes int64) *Unauthenticated {
 	return &Unauthenticated{limit: bytes, sources: make(map[sourceKey]*source)}
 }
 
 // effects is what must be done after Unauthenticated.mu has been released.
-type effects struct{ displaced, started []*pending }
+type effects struct{ displaced, admitted []*pending }
 
-// unlock serves the waiting connections that fit, releases mu and applies the effects.
-func (u *Unauthenticated) unlock(e *effects) {
-	for u.waiting > 0 && u.hasRoom() {
-		s := u.turns.Front().Value.(*source)
-		u.turns.MoveToBack(s.turn)
-		p := s.waiting.Front().Value.(*pending)
-		u.endWait(p)
-		u.serve(p, e)
-	}
-
-	if u.waiting > 0 && u.timer == nil {
-		u.timer = time.AfterFunc(maxSilence/8, u.displaceStale)
+// admitAndUnlock admits the waiting connections that fit, releases mu and applies the effects.
+func (u *Unauthenticated) admitAndUnlock(e *effects) {
+	u.admitWaiting(e)
+	for u.turns.Len() > 0 && u.idle.Len() > 0 {
+		u.displace(u.idle.Front().Value.(*pending), e)
+		u.admitWaiting(e)
 	}
 	u.mu.Unlock()
 
 	for _, p := range e.displaced {
 		p.conn.displace()
 	}
-	for _, p := range e.started {
+	for _, p := range e.admitted {
 		p.start()
 	}
 }
 
-func (u *Unauthenticated) hasRoom() bool { return u.used+connectionCost <= u.limit/2 }
-
-// add counts a connection, and calls start when it may be served. The error wraps ErrBudget if too many wait.
-func (u *Unauthenticated) add(c *conn, start func()) error {
-	var e effects
-	u.mu.Lock()
-	defer u.unlock(&e)
-
-	p := &pending{conn: c, start: start, source: u.sourceOf(c)}
-	s := p.source
-	for !u.hasRoom() && s.turn == nil {
-		victim := u.victim(nil)
-		if victim == nil || victim.source.used <= s.used+connectionCost {
-			break
+// admitWaiting admits one connection of each source in turn. A source that must wait keeps its turn.
+func (u *Unauthenticated) admitWaiting(e *effects) {
+	for at := u.turns.Front(); at != nil && u.hasRoomForNewSource(); {
+		s := at.Value.(*source)
+		next := at.Next()
+		if !u.hasRoomFor(s) {
+			at = next
+			continue
 		}
-		u.displace(victim, &e)
-	}
 
-	switch {
-	case u.hasRoom():
-		u.serve(p, &e)
-	case u.waiting >= maxWaiting:
-		u.dropIfEmpty(s)
-		return fmt.Errorf("%w wait for their login (limit %d)", ErrBudget, maxWaiting)
-	default:
-		p.place = s.waiting.PushBack(p)
-		u.waiting++
-		if s.turn == nil {
-			s.turn = u.turns.PushBack(s)
+		p := s.waiting.Front().Value.(*pending)
+		u.turns.MoveToBack(at)
+		u.endWait(p)
+		u.setCost(p, connectionCost)
+		e.admitted = append(e.admitted, p)
+
+		at = next
+		if at == nil {
+			at = s.turn
 		}
 	}
-	c.pending.Store(p)
-	return nil
 }
 
-func (u *Unauthenticated) sourceOf(c *conn) *source {
-	key := sourceKey{c.listener, clientOf(c.RemoteAddr())}
+func (u *Unauthenticated) hasRoomForNewSource() bool { return u.used+connectionCost <= u.limit/4*3 }
+
+func (u *Unauthenticated) hasRoomFor(s *source) bool {
+	free := u.limit/2 - u.used
+	return s.used == 0 || (free >= connectionCost && s.used < sourceShare*free)
+}
+
+// add counts a silent connection.
+func (u *Unauthenticated) add(c *conn) {
+	var e effects
+	u.mu.Lock()
+	defer u.admitAndUnlock(&e)
+
+	if int64(u.count) >= max(minPending, u.limit/socketCost) {
+		u.displace(u.largestSource(nil).oldest(), &e)
+	}
+
+	p := &pending{conn: c}
+	u.attach(p)
+	c.pending.Store(p)
+}
+
+// enqueue makes a silent connection wait, and calls start when it is admitted. It reports false if the
+// connection has been closed.
+func (u *Unauthenticated) enqueue(c *conn, start func()) bool {
+	u.mu.Lock()
+	defer u.admitAndUnlock(&effects{})
+
+	p := c.pending.Load()
+	if p == nil || p.source == nil {
+		return false
+	}
+
+	u.follow(p)
+	s := p.source
+	p.start = start
+	p.inWaiting = s.waiting.PushBack(p)
+	if s.turn == nil {
+		s.turn = u.turns.PushBack(s)
+	}
+	return true
+}
+
+// attach adds a connection to the source of its client.
+func (u *Unauthenticated) attach(p *pending) {
+	key := sourceKey{p.conn.listener, clientOf(p.conn.RemoteAddr())}
 	s := u.sources[key]
 	if s == nil {
 		s = &source{key: key}
 		u.sources[key] = s
 	}
-	return s
+
+	p.source = s
+	p.inAll = s.all.PushBack(p)
+	s.used += p.cost
+	u.count++
 }
 
-func (u *Unauthenticated) dropIfEmpty(s *source) {
-	if s.used == 0 && s.turn == nil {
+// detach undoes attach for a connection that does not wait.
+func (u *Unauthenticated) detach(p *pending) {
+	s := p.source
+	s.all.Remove(p.inAll)
+	s.used -= p.cost
+	u.count--
+	p.source = nil
+
+	if s.all.Len() == 0 {
 		delete(u.sources, s.key)
 	}
 }
 
-func (u *Unauthenticated) serve(p *pending, e *effects) {
-	p.place = u.served.PushBack(p)
-	p.servedAt = time.Now()
-	u.setCost(p, connectionCost)
-	e.started = append(e.started, p)
+// follow moves a connection that does not wait to the source of the client that a proxy has named.
+func (u *Unauthenticated) follow(p *pending) {
+	if p.source != nil && p.source.key.address != clientOf(p.conn.RemoteAddr()) {
+		u.detach(p)
+		u.attach(p)
+	}
+}
+
+// move is follow for an admitted connection.
+func (u *Unauthenticated) move(p *pending) {
+	u.mu.Lock()
+	defer u.admitAndUnlock(&effects{})
+	u.follow(p)
 }
 
 func (u *Unauthenticated) setCost(p *pending, cost int64) {
@@ -170,24 +217,77 @@ func (u *Unauthenticated) setCost(p *pending, cost int64) {
 
 func (u *Unauthenticated) endWait(p *pending) {
 	s := p.source
-	s.waiting.Remove(p.place)
-	u.waiting--
+	s.waiting.Remove(p.inWaiting)
+	p.inWaiting = nil
+
 	if s.waiting.Len() == 0 {
 		u.turns.Remove(s.turn)
 		s.turn = nil
 	}
 }
 
-// victim returns the oldest served connection of the source that holds the most, or nil. If in is
-// not nil, it considers only the connections that count against it.
-func (u *Unauthenticated) victim(in *Budget) (victim *pending) {
-	for at := u.served.Front(); at != nil; at = at.Next() {
-		p := at.Value.(*pending)
-		if (victim == nil || p.source.used > victim.source.used) && (in == nil || slices.Contains(p.conn.opt.Budgets, in)) {
-			victim = p
+// setIdle records whether an admitted connection is idle.
+func (u *Unauthenticated) setIdle(p *pending, idle bool) {
+	u.mu.Lock()
+	defer u.admitAndUnlock(&effects{})
+
+	u.endIdle(p)
+	if idle && p.source != nil {
+		p.inIdle = u.idle.PushBack(p)
+	}
+}
+
+func (u *Unauthenticated) endIdle(p *pending) {
+	if p.inIdle != nil {
+		u.idle.Remove(p.inIdle)
+		p.inIdle = nil
+	}
+}
+
+// largestSource returns the source with the most connections, or nil. If in is not nil, it considers
+// only the sources that count against it.
+func (u *Unauthenticated) largestSource(in *Budget) (largest *source) {
+	compared := 0
+	for _, s := range u.sources {
+		if in != nil && !slices.Contains(s.key.listener.opt.Budgets, in) {
+			continue
+		}
+		if largest == nil || s.all.Len() > largest.all.Len() {
+			largest = s
+		}
+
+		compared++
+		if compared == sourceSample {
+			break
 		}
 	}
-	return victim
+	return largest
+}
+
+func (s *source) oldest() *pending { return s.all.Front().Value.(*pending) }
+
+// candidate returns the connection that gives way when b is full, and the number of connections of its
+// source. It returns nil if none counts against b.
+func (u *Unauthenticated) candidate(b *Budget) (p *pending, ofSource int) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+
+	s := u.largestSource(b)
+	if s == nil {
+		return nil, 0
+	}
+	return s.oldest(), s.all.Len()
+}
+
+// evict closes a connection unless it has logged in or ended.
+func (u *Unauthenticated) evict(p *pending) {
+	var e effects
+	u.mu.Lock()
+	defer u.admitAndUnlock(&e)
+
+	if p.source != nil {
+		u.displace(p, &e)
+	}
 }
 
 func (u *Unauthenticated) displace(p *pending, e *effects) {
@@ -195,41 +295,10 @@ func (u *Unauthenticated) displace(p *pending, e *effects) {
 	e.displaced = append(e.displaced, p)
 }
 
-// displaceFrom closes a connection that counts against b, and reports whether there was one. u may be nil.
-func (u *Unauthenticated) displaceFrom(b *Budget) bool {
-	if u == nil {
-		return false
-	}
-	var e effects
-	u.mu.Lock()
-	defer u.unlock(&e)
-	victim := u.victim(b)
-	if victim != nil {
-		u.displace(victim, &e)
-	}
-	return victim != nil
-}
-
-// displaceStale closes a silent or overdue connection for each one that waits.
-func (u *Unauthenticated) displaceStale() {
-	var e effects
-	u.mu.Lock()
-	defer u.unlock(&e)
-	u.timer = nil
-	for at := u.served.Front(); at != nil && u.used+int64(u.waiting)*connectionCost > u.limit/2; {
-		p := at.Value.(*pending)
-		at = at.Next()
-		silent := !p.readAt.IsZero() && time.Since(p.readAt) >= maxSilence
-		if silent || time.Since(p.servedAt) >= overdue*p.conn.opt.HandshakeTimeout {
-			u.displace(p, &e)
-		}
-	}
-}
-
 // remove ends a connection's charge. It is idempotent.
 func (u *Unauthenticated) remove(p *pending) {
 	u.mu.Lock()
-	defer u.unlock(&effects{})
+	defer u.admitAndUnlock(&effects{})
 	u.removeLocked(p)
 }
 
@@ -237,47 +306,48 @@ func (u *Unauthenticated) removeLocked(p *pending) {
 	if p.source == nil {
 		return
 	}
-	if p.cost == 0 {
+
+	if p.inWaiting != nil {
 		u.endWait(p)
-	} else {
-		u.served.Remove(p.place)
-		u.setCost(p, 0)
 	}
-	u.dropIfEmpty(p.source)
-	p.source = nil
+	u.endIdle(p)
+	u.setCost(p, 0)
+	u.detach(p)
 }
 
-// move charges a served connection to the client that a proxy has named.
-func (u *Unauthenticated) move(p *pending) {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	if p.source == nil {
+// chargeInput charges n bytes that an admitted connection has read. While the budget is exceeded, it
+// displaces the largest request of the source that holds the most.
+func (u *Unauthenticated) chargeInput(p *pending, n int) {
+	p.input += int64(n) // only the reader uses it
+	if p.input <= freeInput {
 		return
 	}
-	p.source.used -= p.cost
-	u.dropIfEmpty(p.source)
-	p.source = u.sourceOf(p.conn)
-	p.source.used += p.cost
-}
-
-// read reads from the socket of a served connection, and charges the input.
-func (u *Unauthenticated) read(p *pending, b []byte) (int, error) {
-	u.mu.Lock()
-	p.readAt = time.Now()
-	u.mu.Unlock()
-
-	n, err := p.conn.TCPConn.Read(b)
 
 	var e effects
 	u.mu.Lock()
-	defer u.unlock(&e)
-	p.readAt = time.Time{}
-	p.input += int64(n)
+	defer u.admitAndUnlock(&e)
+
 	if p.source != nil {
-		u.setCost(p, connectionCost+2*max(p.input-freeInput, 0))
+		u.setCost(p, connectionCost+2*(p.input-freeInput))
 	}
 	for u.used > u.limit {
-		u.displace(u.victim(nil), &e)
+		u.displace(u.largestRequest(), &e)
 	}
-	return n, err
+}
+
+func (u *Unauthenticated) largestRequest() *pending {
+	var from *source
+	for _, s := range u.sources {
+		if from == nil || s.used > from.used {
+			from = s
+		}
+	}
+
+	largest := from.oldest()
+	for at := from.all.Front(); at != nil; at = at.Next() {
+		if p := at.Value.(*pending); p.cost > largest.cost {
+			largest = p
+		}
+	}
+	return largest
 }

@@ -65,7 +65,7 @@ func loginError(err error, given bool) error {
 	case kernel.CodeOf(err) == kernel.CodeAccessRefused && given:
 		return newError(wire.BadCredentials, "bad user name or password")
 	case kernel.CodeOf(err) == kernel.CodeLimit:
-		return newError(wire.Banned, "too many failed logins")
+		return newError(wire.ServerBusy, "too many logins have failed or are waiting; try again later")
 	case kernel.CodeOf(err) == kernel.CodeInvalid:
 		return newError(wire.NotAuthorized, reasonString(err))
 	default:

@@ -75,7 +75,7 @@ func returnCode(c wire.Code) (code wire.Code, ok bool) {
 		return 3, true
 	case wire.BadCredentials:
 		return 4, true
-	case wire.NotAuthorized, wire.Banned, wire.RetainNotSupported, wire.QoSNotSupported:
+	case wire.NotAuthorized, wire.RetainNotSupported, wire.QoSNotSupported:
 		return 5, true
 	}
 	return 0, false

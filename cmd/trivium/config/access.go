@@ -24,7 +24,7 @@ type Access struct {
 	AnonymousUser string `key:"anonymous_user" about:"treat clients without credentials, from any address, as this ''user''"`
 
 	MaxDelay time.Duration `key:"max_delay" default:"5s" min:"100ms" max:"1m" about:"maximum delay imposed on a login after earlier failed logins"`
-	BanAfter int           `key:"ban_after" default:"100" min:"0" max:"1000000" about:"number of failed logins after which a client address (a /64 for IPv6) is banned for access.ban_time; 0 = never"`
+	BanAfter int           `key:"ban_after" default:"100" min:"0" max:"1000000" about:"number of wrong passwords, not counting repetitions, after which a client address (a /64 for IPv6) is banned for access.ban_time; 0 = never"`
 	BanTime  time.Duration `key:"ban_time" default:"1m" min:"1s" max:"24h" about:"how long a client address stays banned after access.ban_after failed logins"`
 }
 

@@ -98,5 +98,5 @@ func (p *Proxy) Forwarding() listener.Forwarding {
 type Connections struct {
 	Max              int           `key:"max" default:"0" min:"0" max:"10000000" about:"maximum open connections on all listeners together; 0 = derived from the open file limit"`
 	PerSecond        int           `key:"per_second" default:"2000" min:"0" max:"1000000" about:"maximum connections that each listener accepts per second, also the burst size; further clients wait; 0 = no limit"`
-	HandshakeTimeout time.Duration `key:"handshake_timeout" default:"10s" min:"1s" max:"10m" about:"timeout for the PROXY, TLS and WebSocket handshakes together, and again for the login"`
+	HandshakeTimeout time.Duration `key:"handshake_timeout" default:"10s" min:"1s" max:"10m" about:"timeout for a client's first bytes, for the WebSocket handshake and for the login; a TLS handshake gets three times as long"`
 }

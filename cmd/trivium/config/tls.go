@@ -8,13 +8,14 @@ import (
 
 // TLS holds the settings shared by all client listeners that use TLS.
 type TLS struct {
-	Cert       string   `key:"cert" about:"PEM ''file'' with the server certificate and its intermediates"`
-	Key        string   `key:"key" about:"PEM ''file'' with the private key of tls.cert"`
-	ClientCA   string   `key:"client_ca" about:"PEM ''file'' with the CA certificates whose client certificates log in as the local user that they name; for roles, see ca.file"`
-	ClientCRL  []string `key:"client_crl" about:"''files'' with revocation lists, PEM or DER, signed by certificates in tls.client_ca"`
-	ClientAuth string   `key:"client_auth" default:"off" choice:"off|request|require" about:"whether TLS clients are asked for a certificate (request) or must present one (require)"`
-	PeerName   string   `key:"peer_name" default:"cn" choice:"cn|san_dns|dn" about:"client certificate field used as the user name: common name, first DNS name or full subject"`
-	MinVersion string   `key:"min_version" default:"1.2" choice:"1.2|1.3" about:"minimum TLS version"`
+	Cert         string   `key:"cert" about:"PEM ''file'' with the server certificate and its intermediates"`
+	Key          string   `key:"key" about:"PEM ''file'' with the private key of tls.cert"`
+	ClientCA     string   `key:"client_ca" about:"PEM ''file'' with the CA certificates whose client certificates log in as the local user that they name; for roles, see ca.file"`
+	ClientCRL    []string `key:"client_crl" about:"''files'' with revocation lists, PEM or DER, signed by certificates in tls.client_ca"`
+	ClientAuth   string   `key:"client_auth" default:"off" choice:"off|request|require" about:"whether TLS clients are asked for a certificate (request) or must present one (require)"`
+	PeerName     string   `key:"peer_name" default:"cn" choice:"cn|san_dns|dn" about:"client certificate field used as the user name: common name, first DNS name or full subject"`
+	MinVersion   string   `key:"min_version" default:"1.2" choice:"1.2|1.3" about:"minimum TLS version"`
+	CipherSuites []string `key:"cipher_suites" about:"IANA ''names'' of the cipher suites for TLS 1.2, which may include older ones such as TLS_RSA_WITH_AES_128_CBC_SHA; empty = secure defaults"`
 }
 
 // Files returns the paths of the certificate files.
@@ -24,6 +25,10 @@ func (t *TLS) Files() listener.Files {
 
 // checkTLS requires loadable certificates if any listener uses TLS.
 func (c *Config) checkTLS(p *problems) {
+	if _, err := listener.CipherSuites(c.TLS.CipherSuites); err != nil {
+		p.add("tls.cipher_suites", "%v", err)
+	}
+
 	used := false
 	for _, s := range c.Sockets() {
 		if !s.TLS || s.Address.Off() {

@@ -20,6 +20,13 @@ import (
 // size by.
 const webSocketOverhead = 64 << 10
 
+// tlsTimeoutFactor is the timeout of a TLS handshake as a multiple of connections.handshake_timeout. A
+// microcontroller can compute for over ten seconds.
+const tlsTimeoutFactor = 3
+
+// httpLoginShare is the inverse of the size of the HTTP listeners' own budget, relative to loginBudget.
+const httpLoginShare = 4
+
 // boundListener is a listener together with its configuration.
 type boundListener struct {
 	config.Socket
@@ -28,15 +35,16 @@ type boundListener struct {
 
 // binder creates listeners and holds the limits and certificates that they quota.
 type binder struct {
-	config             *config.Config
-	log                zerolog.Logger
-	node               *listener.Budget
-	clients            *listener.Budget // all connections except HTTP
-	protocols          map[string]*listener.Budget
-	unauthenticated    *listener.Unauthenticated
-	certificates       *listener.Certificates       // nil without TLS listeners
-	clientCertificates *listener.ClientCertificates // nil without a CA
-	handshakes         *listener.Handshakes
+	config              *config.Config
+	log                 zerolog.Logger
+	node                *listener.Budget
+	clients             *listener.Budget // all connections except HTTP
+	protocols           map[string]*listener.Budget
+	unauthenticated     *listener.Unauthenticated // all connections except HTTP
+	unauthenticatedHTTP *listener.Unauthenticated
+	certificates        *listener.Certificates       // nil without TLS listeners
+	clientCertificates  *listener.ClientCertificates // nil without a CA
+	handshakes          *listener.Handshakes
 }
 
 // newBinder returns a binder for a node whose memory limit is memory bytes, or 0 if it has none.
@@ -47,8 +55,8 @@ func newBinder(c *config.Config, memory int64, log zerolog.Logger) (*binder, err
 	}
 	b := &binder{
 		config: c, log: log, node: listener.NewBudget(limit), clients: listener.NewBudget(clientBudget(limit)),
-		unauthenticated: listener.NewUnauthenticated(loginBudget(memory)),
-		handshakes:      listener.NewHandshakes(0), protocols: map[string]*listener.Budget{
+		unauthenticated: listener.NewUnauthenticated(loginBudget(memory)), unauthenticatedHTTP: listener.NewUnauthenticated(loginBudget(memory) / httpLoginShare),
+		handshakes: listener.NewHandshakes(0), protocols: map[string]*listener.Budget{
 			"amqp": listener.NewBudget(c.AMQP.MaxConnections), "mqtt": listener.NewBudget(c.MQTT.MaxConnections),
 			"kafka": listener.NewBudget(c.Kafka.MaxConnections), "http": listener.NewBudget(c.HTTP.MaxConnections),
 		},
@@ -72,6 +80,9 @@ func (b *binder) bind(socket config.Socket) (*listener.Listener, error) {
 		PerSecond: b.config.Connections.PerSecond, HandshakeTimeout: b.config.Connections.HandshakeTimeout,
 		OnError: newAcceptLog(b.log.With().Str("listener", socket.Name).Logger()).report,
 	}
+	if socket.Protocol == "http" { // health checks and operators must not wait behind devices
+		opt.Unauthenticated = b.unauthenticatedHTTP
+	}
 	if socket.Proxy != "off" {
 		opt.Proxy = &listener.Proxy{Trusted: b.config.Proxy.Trusted, Required: socket.Proxy == "required"}
 	}
@@ -82,6 +93,7 @@ func (b *binder) bind(socket config.Socket) (*listener.Listener, error) {
 			return nil, fmt.Errorf("%s: %w", socket.Name, err)
 		}
 		opt.TLS = secure
+		opt.HandshakeTimeout *= tlsTimeoutFactor
 	}
 
 	if socket.Web {
@@ -105,6 +117,11 @@ func (b *binder) tlsOptions(socket config.Socket) (*listener.TLS, error) {
 	}
 	if b.config.TLS.MinVersion == "1.3" {
 		opt.MinVersion = tls.VersionTLS13
+	}
+
+	var err error
+	if opt.CipherSuites, err = listener.CipherSuites(b.config.TLS.CipherSuites); err != nil {
+		return nil, err
 	}
 	return listener.NewTLS(b.certificates, opt)
 }
@@ -137,14 +154,14 @@ func clientBudget(node int) int {
 	return max(node-max(min(node/8, 64), 1), 1)
 }
 
-// loginBudget returns the bytes that connections may use before their login. The upper bound serves
-// 1,024 at once, which is as many as the login throttle queues for one address.
+// loginBudget returns the bytes that connections may use before their login, on a node with a memory
+// limit in bytes, or 0 if that is unknown.
 func loginBudget(memory int64) int64 {
-	const least, most = 16 << 20, 128 << 20
+	const least, unknown = 16 << 20, 512 << 20
 	if memory == 0 {
-		return most
+		return unknown
 	}
-	return min(max(memory/8, least), most)
+	return max(memory/8, least)
 }
 
 // acceptLog logs rejected connections, at most once per acceptLogInterval for each kind of

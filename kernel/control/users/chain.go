@@ -59,7 +59,7 @@ func (m *Manager) LoginCounts(fn func(authenticator, result string, n uint64)) {
 // authenticator that claims them. A refusal takes at least a second, except for a certificate.
 // Tenant access is checked later, by Connect.
 //
-// Errors: CodeAccessRefused, CodeLimit (too many attempts), CodeUnavailable (no lease, or the
+// Errors: CodeAccessRefused, CodeLimit (not checked; the client should try again), CodeUnavailable (no lease, or the
 // provider cannot be reached).
 func (m *Manager) Identify(ctx context.Context, c auth.Credentials) (kernel.Identity, error) {
 	if err := m.awaitLease(ctx); err != nil {
@@ -159,7 +159,9 @@ func (m *Manager) loginExternal(ctx context.Context, l *link, name string, c *au
 	if l.Signed {
 		return m.loginSigned(ctx, l, user, c)
 	}
-	attempt, err := beginAttempt(ctx, l.throttle, user, c.Remote)
+
+	// The provider may have changed the user, so it is also asked about repeated credentials.
+	attempt, err := beginAttempt(ctx, l.throttle, user, c.Remote, c.Tenant, c.Bearer())
 	if err != nil {
 		return kernel.Identity{}, err
 	}
@@ -181,7 +183,7 @@ func (m *Manager) loginExternal(ctx context.Context, l *link, name string, c *au
 func (m *Manager) loginSigned(ctx context.Context, l *link, user string, c *auth.Credentials) (kernel.Identity, error) {
 	id, err := m.verify(ctx, l, c)
 	if err != nil && kernel.CodeOf(err) != kernel.CodeUnavailable {
-		if attempt, limited := l.throttle.Begin(ctx, user, c.Remote); limited == nil {
+		if attempt, limited := l.throttle.Begin(ctx, user, c.Remote, c.Bearer()); limited == nil {
 			attempt.Fail(ctx)
 		}
 	}

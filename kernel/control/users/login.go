@@ -72,16 +72,18 @@ func (m *Manager) checkPassword(ctx context.Context, user, password string, remo
 	ctx, late := context.WithTimeoutCause(ctx, a.throttle.Timeout(), errTooManyLogins)
 	defer late()
 
-	attempt, err := beginAttempt(ctx, a.throttle, user, remote)
+	attempt, u, err := m.beginLocalAttempt(ctx, user, password, remote)
 	if err != nil {
 		return nil, err
 	}
 
-	var u *kernel.User
-	if m.logins.mayComeFrom(user, remote) {
-		u, _ = m.Directory().User(user)
+	verdict := auth.Wrong
+	if !attempt.Repeated() {
+		var lastTurn time.Time
+		verdict, lastTurn, err = a.verifier.Check(ctx, u, password)
+		attempt.CheckedFrom(lastTurn)
 	}
-	verdict, err := a.verifier.Check(ctx, u, password)
+
 	switch {
 	case err != nil && verdict == auth.Wrong && (u != nil || m.current()):
 		// A client that gives up has still learned that the password is not the right one.
@@ -106,6 +108,32 @@ func (m *Manager) checkPassword(ctx context.Context, user, password string, remo
 	return nil, a.failed(ctx, attempt, user, remote)
 }
 
+// beginLocalAttempt returns an attempt and the user to check it against, who is nil if unknown. The
+// stored hash is part of the attempt's credentials, so a wrong password is checked again once the user
+// has changed.
+func (m *Manager) beginLocalAttempt(ctx context.Context, user, password string, remote net.Addr) (*auth.Attempt, *kernel.User, error) {
+	lookUp := func() (u *kernel.User, hash string) {
+		u, ok := m.Directory().User(user)
+		if !ok || !m.logins.mayComeFrom(user, remote) {
+			return nil, ""
+		}
+		return u, u.Password.Hash
+	}
+
+	for {
+		_, before := lookUp()
+		attempt, err := beginAttempt(ctx, m.logins.throttle, user, remote, password, before)
+		if err != nil {
+			return nil, nil, err
+		}
+
+		if u, after := lookUp(); after == before {
+			return attempt, u, nil
+		}
+		attempt.Cancel()
+	}
+}
+
 // untilStop returns a context that also ends when the manager stops.
 func (m *Manager) untilStop(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
@@ -114,8 +142,8 @@ func (m *Manager) untilStop(ctx context.Context) (context.Context, context.Cance
 }
 
 // beginAttempt waits out the delay imposed by earlier failures.
-func beginAttempt(ctx context.Context, throttle *auth.Throttle, user string, remote net.Addr) (*auth.Attempt, error) {
-	attempt, err := throttle.Begin(ctx, user, remote)
+func beginAttempt(ctx context.Context, throttle *auth.Throttle, user string, remote net.Addr, secret ...string) (*auth.Attempt, error) {
+	attempt, err := throttle.Begin(ctx, user, remote, secret...)
 	if err == nil || kernel.CodeOf(err) == kernel.CodeLimit {
 		return attempt, err
 	}
@@ -123,7 +151,7 @@ func beginAttempt(ctx context.Context, throttle *auth.Throttle, user string, rem
 }
 
 // errTooManyLogins means that a login timed out in the queue.
-var errTooManyLogins = errors.New("too many concurrent logins")
+var errTooManyLogins = errors.New("too many concurrent logins; try again later")
 
 func errLoginCut(ctx context.Context, err error) error {
 	if errors.Is(context.Cause(ctx), errTooManyLogins) {

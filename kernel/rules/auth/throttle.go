@@ -2,10 +2,10 @@ package auth
 
 import (
 	"context"
+	"crypto/rand"
 	"math"
 	"net"
 	"net/netip"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -26,10 +26,7 @@ type ThrottleLimits struct {
 	// (defaults 100 and 1 min; negative disables bans).
 	BanAfter int
 	BanTime  time.Duration
-	// Waiting limits the delayed and queued logins (4,096). A quarter is kept for queued ones.
-	// WaitingPerClient limits the delayed logins of one address (64).
-	Waiting, WaitingPerClient int
-	// Entries is how many failing users and addresses are remembered, of each
+	// Entries is how many failing users, addresses and credentials are remembered, of each
 	// kind (65,536).
 	Entries int
 }
@@ -50,8 +47,6 @@ func (l ThrottleLimits) withDefaults() ThrottleLimits {
 	last(&l.Forget, 5*time.Minute)
 	last(&l.BanTime, time.Minute)
 	set(&l.BanAfter, 100)
-	set(&l.Waiting, 4096)
-	set(&l.WaitingPerClient, 64)
 	set(&l.Entries, 65_536)
 	return l
 }
@@ -62,22 +57,26 @@ const (
 	freeOfClient = 20
 	perDoubling  = 8 // failures of an address
 	freeOfUser   = 20
-	// delayedOfPair limits concurrently delayed attempts per user and address;
-	// delayedOfKnown applies after a successful login from there.
-	delayedOfPair  = 4
-	delayedOfKnown = 8
-	firstDelay     = 250 * time.Millisecond
-	userDelay      = 250 * time.Millisecond // fixed, so that an attacker cannot lock the user out
-	// queueTimeout is how long a login may queue in addition to its delay.
-	queueTimeout = 25 * time.Second
-	// knownLife is how long a successful login is remembered, at least.
+	firstDelay   = 250 * time.Millisecond
+	userDelay    = 250 * time.Millisecond // fixed, so that an attacker cannot lock the user out
+)
+
+const (
+	// delayedOfPair and delayedOfClient limit the attempts that serve their delay at once, per user
+	// and address, and per address. checksOfClient limits the concurrent checks of an address.
+	delayedOfPair   = 4
+	delayedOfClient = 64
+	checksOfClient  = 4
+	// queueTimeout is how long a login may queue in addition to its delay. Clients give up earlier.
+	queueTimeout = 2 * time.Minute
+	// knownLife is how long a successful login and wrong credentials are remembered, at least.
 	knownLife = 24 * time.Hour
 )
 
 // ThrottleStats count since the start.
 type ThrottleStats struct {
 	Failed  atomic.Uint64 // logins with wrong credentials
-	Delayed atomic.Uint64 // logins that had to wait
+	Delayed atomic.Uint64 // logins that were delayed by earlier failures
 	Refused atomic.Uint64 // logins refused without a check
 	Bans    atomic.Uint64 // addresses banned
 	Waiting atomic.Int64  // logins that are currently delayed or queued
@@ -96,36 +95,42 @@ type record struct {
 	last     time.Time // last failure
 	banned   time.Time // end of the ban
 
-	checks     int        // running checks in this queue
-	queue      []*Attempt // attempts waiting for a check
-	pairChecks int        // running checks of this user and address
-	delayed    int        // delayed attempts of this user and address
-	waiting    int        // attempts in Throttle.wait
+	delays, checks gate
 }
 
-// Throttle slows password guessing. Failures count per user and address, per address,
-// and slightly per user, so that an attacker elsewhere cannot lock a user out. A user
-// who logged in from an address before is unaffected by others behind the same proxy. It
-// is safe for concurrent use.
+// Throttle slows password guessing. It is safe for concurrent use.
+//
+// A guess is a failed login with credentials that have not failed from that address before. A device
+// that retries an old password therefore makes one guess, however long it goes on. Guesses count per
+// user and address, per address, and slightly per user, so that an attacker elsewhere cannot lock a
+// user out. A user who has logged in from an address is known there, and is not affected by others
+// behind the same proxy. Each such user also cancels one guess of the address.
+//
+// An attempt first serves the delay that earlier guesses have caused, and is then checked. Both stages
+// admit only a few attempts of an origin at once, so concurrent guesses are hardly faster than
+// sequential ones. The others wait. The listeners bound their number.
 type Throttle struct {
 	limits ThrottleLimits
 	stats  ThrottleStats
+	key    [32]byte // random, so that wrong reveals no password
 
 	mu                    sync.Mutex
-	pairs, clients, users generations[*record]
-	known                 generations[struct{}] // pairs that have logged in
-	delayed, queued       int                   // attempts in wait, and in queue
-	queues                map[*record]struct{}  // those that are not empty
+	pairs, clients, users generations[origin, *record]
+	known                 generations[origin, struct{}]
+	wrong                 generations[digest, struct{}] // credentials with the address that they failed from
 }
 
 // NewThrottle returns a Throttle that remembers nothing yet.
 func NewThrottle(l ThrottleLimits) *Throttle {
 	l = l.withDefaults()
-	t := &Throttle{limits: l, queues: make(map[*record]struct{})}
+	t := &Throttle{limits: l}
+	_, _ = rand.Read(t.key[:]) // never fails
+
 	t.pairs.init(l.Entries, l.Forget)
 	t.clients.init(l.Entries, l.Forget)
 	t.users.init(l.Entries, l.Forget)
 	t.known.init(l.Entries, knownLife)
+	t.wrong.init(l.Entries, knownLife)
 	return t
 }
 
@@ -135,93 +140,165 @@ func (t *Throttle) Stats() *ThrottleStats { return &t.stats }
 // Timeout returns how long a login may wait before it is refused.
 func (t *Throttle) Timeout() time.Duration { return t.limits.MaxDelay + queueTimeout }
 
-// Attempt is one login in progress. Exactly one of its methods is called, once.
+// Attempt is one login in progress. Exactly one of Succeed, Cancel and Fail is called, once.
 type Attempt struct {
-	t            *Throttle
-	pair         origin
-	own, client  *record
-	queue        *record // the address's queue, or the user's own if known
-	known        bool
-	ready        chan struct{} // closed when the check may start, or displaced is set
-	displaced    bool          // it has lost its place in the queue
-	running      bool          // the check is running
-	answerBefore time.Time     // a refusal is not sent before
+	t           *Throttle
+	pair        origin
+	own, client *record
+	credentials digest // zero if a repetition cannot be recognized
+	known       bool
+	repeated    bool
+	inClient    bool      // it has a place in a gate of client
+	checkedAt   time.Time // start of the check
 }
 
-// Begin waits for the delay from earlier failures and for one of the address's check
-// slots. It returns CodeLimit if the address is banned or too many attempts wait, or
-// ctx's error.
-func (t *Throttle) Begin(ctx context.Context, user string, remote net.Addr) (*Attempt, error) {
-	now := time.Now()
+// Begin waits until a login may be checked. It returns CodeLimit, which tells the client to try again,
+// if the address is banned or too many guesses wait. Any other error is ctx's.
+//
+// secret lists what the outcome depends on besides the user's name, such as the password and the stored
+// hash. Without it, every failure counts as a guess.
+func (t *Throttle) Begin(ctx context.Context, user string, remote net.Addr, secret ...string) (*Attempt, error) {
 	a := &Attempt{t: t, pair: origin{user, clientAddr(remote)}}
+	if len(secret) > 0 {
+		a.credentials = keyedDigest(t.key[:], append([]string{a.pair.addr.String(), user}, secret...)...)
+	}
 	if len(user) > kernel.MaxName {
 		a.pair.user = "" // not a valid user name
 	}
 
+	t.stats.Waiting.Add(1)
+	defer t.stats.Waiting.Add(-1)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	a.own, a.client = t.touch(&t.pairs, a.pair, now), t.touch(&t.clients, origin{addr: a.pair.addr}, now)
-	_, a.known = t.known.get(a.pair, now)
-	a.queue = a.client
-	if a.known {
-		a.queue = a.own
-	}
-
-	waited, err := t.admit(ctx, a)
-	if err != nil {
+	now := time.Now()
+	a.own = t.touch(&t.pairs, a.pair, now)
+	a.client = t.touch(&t.clients, origin{addr: a.pair.addr}, now)
+	if err := a.admit(ctx); err != nil {
 		return nil, err
 	}
-	a.answerBefore = now.Add(waited + t.limits.Floor)
+
+	a.checkedAt = time.Now()
 	return a, nil
 }
 
-// admit waits for a slot and for the current delay. t.mu is held, and released while
-// waiting.
-func (t *Throttle) admit(ctx context.Context, a *Attempt) (waited time.Duration, err error) {
-	for err == nil {
-		if a.displaced || t.banned(a) {
-			break
-		}
-
-		if delay := t.delay(a); delay > waited {
-			a.release()
-			if !t.mayDelay(a) {
-				break
+// admit serves the delay and enters the gates of the check. Throttle.mu is held, and released while
+// waiting. The delay may grow meanwhile.
+func (a *Attempt) admit(ctx context.Context) (err error) {
+	var served time.Duration
+	for {
+		switch {
+		case a.banned():
+			return a.refuse()
+		case a.delay() > served:
+			if served, err = a.serveDelay(ctx, served); err != nil {
+				return err
 			}
-
-			if waited == 0 {
-				t.stats.Delayed.Add(1)
-			}
-			a.own.delayed++
-			err = t.wait(ctx, a.queue, delay-waited)
-			a.own.delayed--
-			waited = delay
 			continue
 		}
 
-		if a.running || t.take(a) {
-			return waited, nil
+		if err := a.enter(ctx, a.checkStage()); err != nil {
+			return err
 		}
-		if len(a.queue.queue) >= queued*t.limits.WaitingPerClient || !t.makeRoom(a.queue) {
-			break
+		if !a.banned() && a.delay() <= served {
+			return nil
 		}
-		err = t.queue(ctx, a)
+		a.leave(a.checkStage())
 	}
-
-	a.release()
-	if err == nil {
-		err = t.refuse(a.pair.user)
-	}
-	return 0, err
 }
 
-// delay returns an attempt's current delay.
-func (t *Throttle) delay(a *Attempt) time.Duration {
+// serveDelay waits for the part of the delay beyond served, and returns the new total. An attempt that
+// finds no place for two of the longest delays is refused: a valid login would have shortened them.
+func (a *Attempt) serveDelay(ctx context.Context, served time.Duration) (time.Duration, error) {
+	t := a.t
+	if served == 0 {
+		t.stats.Delayed.Add(1)
+	}
+
+	patience, cancel := context.WithTimeout(ctx, 2*t.limits.MaxDelay)
+	defer cancel()
+	if a.enter(patience, a.delayStage()) != nil {
+		if err := ctx.Err(); err != nil {
+			return 0, err
+		}
+		return 0, a.refuse()
+	}
+	defer a.leave(a.delayStage())
+
+	delay := a.delay()
+	if delay <= served || a.banned() {
+		return served, nil
+	}
+
+	t.mu.Unlock()
+	defer t.mu.Lock()
+	kernel.Sleep(ctx, delay-served)
+	return delay, ctx.Err()
+}
+
+// stage is the two gates through which an attempt passes to a delay or a check.
+type stage struct {
+	own, client           *gate
+	ownLimit, clientLimit func() int
+}
+
+func (a *Attempt) delayStage() stage {
+	return stage{&a.own.delays, &a.client.delays, func() int { return delayedOfPair }, func() int { return delayedOfClient }}
+}
+
+// checkStage lets a user at one address run as many checks at once as free failures remain, and then
+// one at a time, so that each sees the earlier results.
+func (a *Attempt) checkStage() stage {
+	ownLimit := func() int { return max(1, freeOfPair+1-a.own.failures) }
+	return stage{&a.own.checks, &a.client.checks, ownLimit, func() int { return checksOfClient }}
+}
+
+// enter waits for the gates of a stage. A known user skips that of the address.
+func (a *Attempt) enter(ctx context.Context, s stage) error {
+	if err := s.own.enter(ctx, &a.t.mu, s.ownLimit); err != nil {
+		return err
+	}
+
+	a.recall()
+	a.inClient = !a.known
+	if !a.inClient {
+		return nil
+	}
+
+	err := s.client.enter(ctx, &a.t.mu, s.clientLimit)
+	if err != nil {
+		s.own.leave(s.ownLimit)
+	}
+	return err
+}
+
+func (a *Attempt) leave(s stage) {
+	s.own.leave(s.ownLimit)
+	if a.inClient {
+		s.client.leave(s.clientLimit)
+	}
+}
+
+// recall updates what earlier logins say about the attempt.
+func (a *Attempt) recall() {
+	now := time.Now()
+	_, a.known = a.t.known.get(a.pair, now)
+	_, a.repeated = a.t.wrong.get(a.credentials, now)
+}
+
+// delay returns the attempt's current delay.
+func (a *Attempt) delay() time.Duration {
+	t := a.t
+	a.recall()
+	if a.repeated {
+		return 0
+	}
+
 	delay := t.backoff(a.own.failures - freeOfPair)
 	if a.known {
 		return delay
 	}
+
 	delay = max(delay, t.backoff((a.client.failures-freeOfClient+perDoubling-1)/perDoubling))
 	if r := t.find(&t.users, origin{user: a.pair.user}, time.Now()); r != nil && r.failures > freeOfUser {
 		delay = max(delay, min(userDelay, t.limits.MaxDelay))
@@ -230,7 +307,7 @@ func (t *Throttle) delay(a *Attempt) time.Duration {
 }
 
 // touch returns the record of an origin, made if there is none.
-func (t *Throttle) touch(g *generations[*record], s origin, now time.Time) *record {
+func (t *Throttle) touch(g *generations[origin, *record], s origin, now time.Time) *record {
 	r, ok := g.get(s, now)
 	if !ok {
 		r = &record{}
@@ -242,7 +319,7 @@ func (t *Throttle) touch(g *generations[*record], s origin, now time.Time) *reco
 }
 
 // find returns an origin's recent history, or nil.
-func (t *Throttle) find(g *generations[*record], s origin, now time.Time) *record {
+func (t *Throttle) find(g *generations[origin, *record], s origin, now time.Time) *record {
 	r, ok := g.get(s, now)
 	if !ok || now.Sub(r.last) > t.limits.Forget {
 		return nil
@@ -250,13 +327,14 @@ func (t *Throttle) find(g *generations[*record], s origin, now time.Time) *recor
 	return r
 }
 
-func (t *Throttle) banned(a *Attempt) bool {
+func (a *Attempt) banned() bool {
+	a.recall()
 	return !a.known && time.Now().Before(a.client.banned)
 }
 
-func (t *Throttle) refuse(user string) error {
-	t.stats.Refused.Add(1)
-	return kernel.Errorf(kernel.CodeLimit, "user", user, "too many failed logins from this address")
+func (a *Attempt) refuse() error {
+	a.t.stats.Refused.Add(1)
+	return kernel.Errorf(kernel.CodeLimit, "user", a.pair.user, "too many failed logins from this address; try again later")
 }
 
 // backoff returns the delay for the nth failure after the free ones.
@@ -267,99 +345,80 @@ func (t *Throttle) backoff(n int) time.Duration {
 	return time.Duration(min(float64(t.limits.MaxDelay), float64(firstDelay)*math.Exp2(float64(n-1))))
 }
 
-// full reports whether the global waiting limit is reached.
-func (t *Throttle) full() bool { return t.delayed+t.queued >= t.limits.Waiting }
+// Repeated reports whether the same credentials have failed from this address before.
+func (a *Attempt) Repeated() bool { return a.repeated }
 
-// mayDelay reports whether the per-user and per-address limits allow another delayed
-// attempt.
-func (t *Throttle) mayDelay(a *Attempt) bool {
-	most := delayedOfPair
-	if a.known {
-		most = delayedOfKnown
-	}
-	return a.own.delayed < most && t.canWait(a)
-}
-
-// canWait reports whether the attempt may enter wait. t.mu must be held.
-func (t *Throttle) canWait(a *Attempt) bool {
-	return !t.full() && t.delayed < t.limits.Waiting-t.limits.Waiting/4 && a.queue.waiting < t.limits.WaitingPerClient
-}
-
-// wait takes a waiting slot, then sleeps with t.mu released. The caller checks canWait
-// without releasing t.mu in between.
-func (t *Throttle) wait(ctx context.Context, queue *record, d time.Duration) error {
-	t.stats.Waiting.Add(1)
-	t.delayed++
-	queue.waiting++
-	t.mu.Unlock()
-
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-
-	var err error
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
-		err = ctx.Err()
-	}
-
-	t.mu.Lock()
-	t.stats.Waiting.Add(-1)
-	t.delayed--
-	queue.waiting--
-	return err
-}
+// CheckedFrom makes ThrottleLimits.Floor count from t, for a check that had to queue.
+func (a *Attempt) CheckedFrom(t time.Time) { a.checkedAt = t }
 
 // Succeed records a successful login.
 func (a *Attempt) Succeed() {
 	t := a.t
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
+	a.recall()
 	a.own.failures = 0
-	a.release()
+	t.wrong.remove(a.credentials)
 	if !a.known {
 		t.known.put(a.pair, struct{}{}, time.Now())
+		a.client.failures = max(a.client.failures-1, 0)
 	}
+	a.leave(a.checkStage())
 }
 
 // Cancel ends an attempt without a result.
 func (a *Attempt) Cancel() {
 	a.t.mu.Lock()
 	defer a.t.mu.Unlock()
-	a.release()
+	a.leave(a.checkStage())
 }
 
-// Fail records a failure and waits for the minimum refusal time, unless ctx ends or too
-// many wait. banned reports that the address is now banned.
+// Fail records a failure, and waits for the minimum refusal time or until ctx ends. It delays no other
+// login meanwhile. banned reports that the address is now banned.
 func (a *Attempt) Fail(ctx context.Context) (banned bool) {
 	t := a.t
 	t.stats.Failed.Add(1)
-	now := time.Now()
 
 	t.mu.Lock()
+	a.recall()
+	if !a.repeated {
+		banned = a.countGuess(time.Now())
+	}
+	a.leave(a.checkStage()) // the next attempt sees the updated counts
+	t.mu.Unlock()
+
+	kernel.Sleep(ctx, t.limits.Floor-time.Since(a.checkedAt))
+	return banned
+}
+
+// countGuess reports whether the guess has caused a ban. Throttle.mu is held.
+func (a *Attempt) countGuess(now time.Time) (banned bool) {
+	t := a.t
+	if a.credentials != (digest{}) {
+		t.wrong.put(a.credentials, struct{}{}, now)
+	}
+
 	a.own.count(now)
 	t.pairs.put(a.pair, a.own, now)
 	if a.pair.user != "" {
 		t.touch(&t.users, origin{user: a.pair.user}, now).count(now)
 	}
-
-	if r := a.client; !a.known { // a known user's failures do not count against the address
-		r.count(now)
-		t.clients.put(origin{addr: a.pair.addr}, r, now)
-		if t.limits.BanAfter > 0 && r.failures >= t.limits.BanAfter {
-			r.failures = t.limits.BanAfter * 3 / 4
-			r.banned = now.Add(t.limits.BanTime)
-			banned = true
-			t.stats.Bans.Add(1)
-		}
+	if a.known { // a known user's failures do not count against the address
+		return false
 	}
 
-	a.release() // the next attempt sees the updated counts
-	if left := a.answerBefore.Sub(now); left > 0 && t.canWait(a) {
-		_ = t.wait(ctx, a.queue, left) // the login has failed in any case
+	r := a.client
+	r.count(now)
+	t.clients.put(origin{addr: a.pair.addr}, r, now)
+	if t.limits.BanAfter <= 0 || r.failures < t.limits.BanAfter {
+		return false
 	}
-	t.mu.Unlock()
-	return banned
+
+	r.failures = t.limits.BanAfter * 3 / 4
+	r.banned = now.Add(t.limits.BanTime)
+	t.stats.Bans.Add(1)
+	return true
 }
 
 // count counts a failure. Throttle.mu is held.
@@ -388,164 +447,4 @@ func clientAddr(remote net.Addr) netip.Addr {
 		return p.Addr()
 	}
 	return addr
-}
-
-const (
-	// maxChecks limits concurrent checks per address, or per user known at that address.
-	maxChecks = 4
-	// queued times ThrottleLimits.WaitingPerClient attempts wait for that at most.
-	queued = 16
-)
-
-// take starts a check if the queue has a slot. A user at one address may run as many
-// checks at once as free failures remain, and then one at a time, so that each sees the
-// earlier results. Throttle.mu must be held.
-func (t *Throttle) take(a *Attempt) bool {
-	if a.queue.checks >= maxChecks || a.own.pairChecks >= max(1, freeOfPair+1-a.own.failures) {
-		return false
-	}
-	a.queue.checks++
-	a.own.pairChecks++
-	a.running = true
-	return true
-}
-
-// release frees the attempt's slot, if it has one. Throttle.mu must be held.
-func (a *Attempt) release() {
-	if !a.running {
-		return
-	}
-	a.running = false
-	a.queue.checks--
-	a.own.pairChecks--
-	a.t.next(a.client)
-	a.t.next(a.own) // the user may have become known meanwhile
-}
-
-// next gives free slots to queued attempts.
-func (t *Throttle) next(queue *record) {
-	for i := 0; i < len(queue.queue) && queue.checks < maxChecks; {
-		a := queue.queue[i]
-		if !t.take(a) {
-			i++
-			continue
-		}
-		t.dequeue(queue, i)
-		close(a.ready)
-	}
-}
-
-func (t *Throttle) dequeue(r *record, i int) {
-	r.queue = slices.Delete(r.queue, i, i+1)
-	t.queued--
-	if len(r.queue) == 0 {
-		r.queue = nil
-		delete(t.queues, r)
-	}
-}
-
-// makeRoom reports whether another attempt may join a queue. At the limit for all queues it
-// displaces the newest attempt of the queue with the highest weight, so that a flood from some
-// addresses cannot keep the others out.
-func (t *Throttle) makeRoom(own *record) bool {
-	if !t.full() {
-		return true
-	}
-
-	var heaviest *record
-	highest := t.weight(own) + 1
-	for r := range t.queues {
-		if w := t.weight(r); w > highest {
-			heaviest, highest = r, w
-		}
-	}
-	if heaviest == nil {
-		return false
-	}
-
-	last := len(heaviest.queue) - 1
-	a := heaviest.queue[last]
-	t.dequeue(heaviest, last)
-	a.displaced = true
-	close(a.ready)
-	return true
-}
-
-// weight ranks a queue by its length, and above all others if its origin has recent failures.
-func (t *Throttle) weight(r *record) int {
-	if r.failures > 0 {
-		return t.limits.Waiting + len(r.queue)
-	}
-	return len(r.queue)
-}
-
-// queue waits for a slot, releasing Throttle.mu meanwhile.
-func (t *Throttle) queue(ctx context.Context, a *Attempt) error {
-	a.ready = make(chan struct{})
-	a.queue.queue = append(a.queue.queue, a)
-	t.queues[a.queue] = struct{}{}
-	t.queued++
-	t.stats.Waiting.Add(1)
-	t.mu.Unlock()
-
-	var err error
-	select {
-	case <-a.ready:
-	case <-ctx.Done():
-		err = ctx.Err()
-	}
-
-	t.mu.Lock()
-	t.stats.Waiting.Add(-1)
-	if i := slices.Index(a.queue.queue, a); i >= 0 {
-		t.dequeue(a.queue, i)
-	}
-	return err
-}
-
-// generations is a two-generation cache. An entry is evicted after one to two lifetimes
-// without use, or when newer entries fill the cache.
-type generations[V any] struct {
-	now, before map[origin]V
-	since       time.Time
-	entries     int
-	life        time.Duration
-}
-
-func (g *generations[V]) init(entries int, life time.Duration) {
-	g.entries, g.life = max(entries/2, 1), life
-	g.now, g.since = map[origin]V{}, time.Now()
-}
-
-func (g *generations[V]) get(s origin, now time.Time) (v V, ok bool) {
-	g.rotate(now)
-	if v, ok = g.now[s]; ok {
-		return v, true
-	}
-	if v, ok = g.before[s]; ok {
-		g.put(s, v, now)
-	}
-	return v, ok
-}
-
-func (g *generations[V]) put(s origin, v V, now time.Time) {
-	if _, there := g.now[s]; !there && len(g.now) >= g.entries {
-		g.before = g.now
-		g.now = map[origin]V{}
-		g.since = now
-	}
-	g.now[s] = v
-}
-
-func (g *generations[V]) rotate(now time.Time) {
-	switch age := now.Sub(g.since); {
-	case age >= 2*g.life:
-		g.before = nil
-		g.now = map[origin]V{}
-		g.since = now
-	case age >= g.life:
-		g.before = g.now
-		g.now = map[origin]V{}
-		g.since = now
-	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -123,7 +124,7 @@ func TestBanAppliesToWaitingAttempts(t *testing.T) {
 		wantTook(t, "elsewhere meanwhile", took, 0, err)
 		time.Sleep(5 * time.Minute)
 		synctest.Wait()
-		if n := looked.Load(); n > 110 || most.Load() != maxChecks {
+		if n := looked.Load(); n > 110 || most.Load() != checksOfClient {
 			t.Errorf("%d looked at, %d at one time", n, most.Load())
 		}
 	})
@@ -199,10 +200,10 @@ func TestGuessingDoesNotLockOutUser(t *testing.T) {
 	})
 }
 
-// Waiting attempts and remembered failures are bounded.
+// Canceled attempts leave the queues, and remembered failures are bounded.
 func TestThrottleIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		th := NewThrottle(ThrottleLimits{Waiting: 10, WaitingPerClient: 3, Entries: 100, BanAfter: -1})
+		th := NewThrottle(ThrottleLimits{Entries: 100, BanAfter: -1})
 		ctx, cancel := context.WithCancel(t.Context())
 		for i := range 100 {
 			go func() {
@@ -212,16 +213,13 @@ func TestThrottleIsBounded(t *testing.T) {
 			}()
 		}
 		synctest.Wait()
-		if n := th.Stats().Waiting.Load(); n < 1 || n > 10 { // attempts beyond the queue limit were refused
-			t.Errorf("%d wait", n)
-		}
 		cancel()
 		synctest.Wait()
 		if n := th.Stats().Waiting.Load(); n != 0 {
 			t.Errorf("%d wait after their end", n)
 		}
 		for i := range 1000 {
-			a, err := th.Begin(t.Context(), fmt.Sprint(i), at(fmt.Sprintf("10.1.%d.%d", i/250, i%250)))
+			a, err := th.Begin(t.Context(), fmt.Sprint(i), at(fmt.Sprintf("10.1.%d.%d", i/250, i%250)), "password")
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -233,6 +231,7 @@ func TestThrottleIsBounded(t *testing.T) {
 		for name, n := range map[string]int{
 			"pairs": len(th.pairs.now) + len(th.pairs.before), "addresses": len(th.clients.now) + len(th.clients.before),
 			"users": len(th.users.now) + len(th.users.before), "known": len(th.known.now) + len(th.known.before),
+			"passwords": len(th.wrong.now) + len(th.wrong.before),
 		} {
 			if n > 100 {
 				t.Errorf("%d %s are remembered", n, name)
@@ -267,37 +266,57 @@ func BenchmarkRightLogin(b *testing.B) {
 	}
 }
 
-// When the queues are full, a flood from one address gives way to logins from another.
-func TestFullQueueDisplacesTheLongest(t *testing.T) {
+// retry makes a failing attempt with a password, and reports whether that was a repetition.
+func retry(t *testing.T, th *Throttle, user, ip, password string) (repeated bool) {
+	t.Helper()
+	a, err := th.Begin(t.Context(), user, at(ip), password)
+	if err != nil {
+		t.Fatalf("attempt of %s: got %v, want it checked", user, err)
+	}
+	a.Fail(t.Context())
+	return a.Repeated()
+}
+
+func TestRepeatedWrongPasswordIsNoGuess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		th := NewThrottle(ThrottleLimits{Waiting: 20})
-		results := make(chan error, 100)
-		finish := make(chan struct{})
-		begin := func(n int, ip string, report bool) {
-			for i := range n {
-				go func() {
-					a, err := th.Begin(t.Context(), fmt.Sprint(ip, "/", i), at(ip))
-					if err == nil {
-						<-finish
-						a.Succeed()
-					}
-					if report {
-						results <- err
-					}
-				}()
+		th := NewThrottle(ThrottleLimits{})
+		for i := range 1000 {
+			begin := time.Now()
+			if got, want := retry(t, th, fmt.Sprint("old", i%10), "192.0.2.1", "pw"), i >= 10; got != want {
+				t.Fatalf("attempt %d: got repeated = %t, want %t", i, got, want)
 			}
-			synctest.Wait()
+			wantTook(t, "a refusal", time.Since(begin), time.Second, nil)
 		}
-		begin(100, "10.0.0.1", false)
-		begin(12, "10.0.0.2", true)
-		if n := th.Stats().Waiting.Load(); n != 20 {
-			t.Errorf("%d logins wait, want 20", n)
-		}
-		close(finish)
-		for range 12 {
-			if err := <-results; err != nil {
-				t.Errorf("a login from the second address: %v", err)
-			}
+
+		took, err := try(t, th, "valid", "192.0.2.1", true)
+		wantTook(t, "a valid login from that address", took, 0, err)
+		if retry(t, th, "old0", "192.0.2.1", "other") || retry(t, th, "old0", "192.0.2.2", "pw") {
+			t.Error("another password or address is a repetition, want a guess")
 		}
 	})
+}
+
+func TestFleetWaitsBehindTheGuessesOfItsAddress(t *testing.T) {
+	for _, users := range []int{1, 5000} {
+		synctest.Test(t, func(t *testing.T) {
+			th := NewThrottle(ThrottleLimits{})
+			for i := range 90 {
+				retry(t, th, fmt.Sprint("old", i), "192.0.2.1", "pw")
+			}
+
+			begin := time.Now()
+			var fleet sync.WaitGroup
+			for i := range 5000 {
+				fleet.Go(func() {
+					if _, err := try(t, th, fmt.Sprint("device", i%users), "192.0.2.1", true); err != nil {
+						t.Errorf("device %d: got %v, want a login", i, err)
+					}
+				})
+			}
+			fleet.Wait()
+			if took := time.Since(begin); took > 10*time.Second {
+				t.Errorf("%d users took %v, want at most two delays", users, took)
+			}
+		})
+	}
 }

@@ -15,15 +15,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-const (
-	// maxVerified is how many successful checks a Verifier remembers.
-	maxVerified = 10_000
-	// measurementLife is how long a measured duration of bcrypt is used.
-	measurementLife = 2 * time.Second
-)
-
-// dummyHash is the bcrypt hash of an unknown password, at the cost of new hashes.
-var dummyHash = kernel.PasswordHash{Algorithm: kernel.HashBcrypt, Hash: "$2a$10$N9qo8uLOickgx2ZMRZoMyeIjZAgcfl7p92ldGxad68LJZdL17lhWy"}
+// maxVerified is how many successful checks a Verifier remembers.
+const maxVerified = 10_000
 
 // Verdict is what is known about a password.
 type Verdict int
@@ -47,16 +40,14 @@ type Verifier struct {
 	scramSlots  slots
 	bcryptSlots slots
 
-	mu         sync.Mutex
-	right      map[account]digest
-	bcryptTime time.Duration // of a check against dummyHash
-	measured   time.Time
+	mu    sync.Mutex
+	right map[account]digest
 }
 
 // account identifies a stored password.
 type account struct{ user, hash string }
 
-// digest is a keyed digest of an account and a password.
+// digest is a keyed digest of credentials.
 type digest [sha256.Size]byte
 
 // NewVerifier returns a Verifier that remembers nothing yet.
@@ -67,32 +58,35 @@ func NewVerifier() *Verifier {
 	return v
 }
 
-// Check compares password with that of u, which is nil for an unknown user. Every failure derives
-// a SCRAM key and then holds a slot for as long as bcrypt takes, so its duration reveals neither
+// Check compares password with that of u, which is nil for an unknown user. Every failure derives a
+// SCRAM key and then waits for its turn at bcrypt, whether or not it needs one. lastTurn is when that
+// wait ended. If the caller answers a fixed time after it, the duration of a refusal reveals neither
 // whether the user exists nor which hashes it has.
 //
 // Check returns ctx's error if ctx ends while it waits for a slot. The verdict is then Unchecked,
 // or Wrong if the right password would not have had to wait.
-func (v *Verifier) Check(ctx context.Context, u *kernel.User, password string) (Verdict, error) {
+func (v *Verifier) Check(ctx context.Context, u *kernel.User, password string) (verdict Verdict, lastTurn time.Time, err error) {
+	lastTurn = time.Now()
 	if u == nil {
 		u = &kernel.User{}
 	}
 	slow := isSlow(u.Password)
 	if !slow && CheckPassword(u.Password, password) {
-		return Right, nil
+		return Right, lastTurn, nil
 	}
+
 	id := account{u.Name, u.Password.Hash}
-	given := v.digest(id, password)
-	verdict := v.recall(id, given)
+	given := keyedDigest(v.key[:], id.user, id.hash, password)
+	verdict = v.recall(id, given)
 	if verdict == Right {
-		return Right, nil
+		return Right, lastTurn, nil
 	}
 	if !slow {
 		verdict = Wrong
 	}
 
 	if err := v.scramSlots.acquire(ctx); err != nil {
-		return verdict, err
+		return verdict, lastTurn, err
 	}
 	if byKey := v.checkKey(u, password); verdict == Unchecked {
 		verdict = byKey
@@ -101,22 +95,24 @@ func (v *Verifier) Check(ctx context.Context, u *kernel.User, password string) (
 
 	if verdict != Right {
 		if err := v.bcryptSlots.acquire(ctx); err != nil {
-			return verdict, err
+			return verdict, lastTurn, err
 		}
 		defer v.bcryptSlots.release()
+		lastTurn = time.Now()
 	}
+
 	if verdict == Unchecked {
 		verdict = v.recall(id, given) // another login may have verified it meanwhile
 	}
-	switch {
-	case verdict == Wrong:
-		v.imitateBcrypt()
-		return Wrong, nil
-	case verdict == Unchecked && !CheckPassword(u.Password, password):
-		return Wrong, nil
+	if verdict == Unchecked && CheckPassword(u.Password, password) {
+		verdict = Right
 	}
+	if verdict != Right {
+		return Wrong, lastTurn, nil
+	}
+
 	v.remember(id, given)
-	return Right, nil
+	return Right, lastTurn, nil
 }
 
 // checkKey compares a password with the user's SCRAM-SHA-256 key. It takes as long without a key.
@@ -134,30 +130,9 @@ func (v *Verifier) checkKey(u *kernel.User, password string) Verdict {
 	return Right
 }
 
-// imitateBcrypt takes as long as a check against dummyHash. It usually sleeps, so that wrong
-// passwords cost little CPU.
-func (v *Verifier) imitateBcrypt() {
-	begin := time.Now()
-	v.mu.Lock()
-	took := v.bcryptTime
-	current := begin.Sub(v.measured) < measurementLife
-	v.mu.Unlock()
-
-	if current {
-		time.Sleep(took)
-		return
-	}
-
-	CheckPassword(dummyHash, "dummy")
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	v.measured = time.Now()
-	v.bcryptTime = v.measured.Sub(begin)
-}
-
-func (v *Verifier) digest(id account, password string) (d digest) {
-	mac := hmac.New(sha256.New, v.key[:])
-	for _, s := range []string{id.user, id.hash, password} {
+func keyedDigest(key []byte, parts ...string) (d digest) {
+	mac := hmac.New(sha256.New, key)
+	for _, s := range parts {
 		mac.Write(binary.LittleEndian.AppendUint64(nil, uint64(len(s))))
 		mac.Write([]byte(s))
 	}
