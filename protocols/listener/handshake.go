@@ -77,10 +77,14 @@ func (h *handshaker) accept() {
 // awaitInput continues with a connection when its client has sent something. Until then it needs
 // neither a goroutine nor a place among the admitted connections.
 func (h *handshaker) awaitInput(c *conn, deadline time.Time) {
+	proxy := h.l.opt.Proxy
+	arrived := HasInput(c)
 	switch {
-	case HasInput(c) && h.l.opt.Proxy != nil:
+	case proxy != nil && proxy.Required && !trusts(proxy.Trusted, c.TCPConn.RemoteAddr()):
+		h.fail(c, fmt.Errorf("PROXY: %w", errNotTrusted))
+	case arrived && proxy != nil:
 		h.spawn(func() { h.identify(c) })
-	case HasInput(c):
+	case arrived:
 		h.enqueue(c)
 	case time.Now().Before(deadline):
 		AfterInput(c, func() { h.awaitInput(c, deadline) })

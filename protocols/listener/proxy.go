@@ -47,10 +47,7 @@ var (
 // read reads the PROXY header and applies its addresses to c.
 func (p *Proxy) read(c *conn) error {
 	if !trusts(p.Trusted, c.TCPConn.RemoteAddr()) {
-		if p.Required {
-			return errNotTrusted
-		}
-		return nil
+		return nil // the handshaker has closed it if a header is required
 	}
 
 	head, version, err := proxyStart(c.TCPConn)

@@ -149,6 +149,7 @@ type Attempt struct {
 	known       bool
 	repeated    bool
 	inClient    bool      // it has a place in a gate of client
+	delayedAt   time.Time // start of the first delay
 	checkedAt   time.Time // start of the check
 }
 
@@ -211,11 +212,12 @@ func (a *Attempt) admit(ctx context.Context) (err error) {
 // finds no place for two of the longest delays is refused: a valid login would have shortened them.
 func (a *Attempt) serveDelay(ctx context.Context, served time.Duration) (time.Duration, error) {
 	t := a.t
-	if served == 0 {
+	if a.delayedAt.IsZero() {
+		a.delayedAt = time.Now()
 		t.stats.Delayed.Add(1)
 	}
 
-	patience, cancel := context.WithTimeout(ctx, 2*t.limits.MaxDelay)
+	patience, cancel := context.WithDeadline(ctx, a.delayedAt.Add(2*t.limits.MaxDelay))
 	defer cancel()
 	if a.enter(patience, a.delayStage()) != nil {
 		if err := ctx.Err(); err != nil {
