@@ -113,7 +113,7 @@ func TestTransientLoginFailureClosesConnection(t *testing.T) {
 		{kernel.NewError(kernel.CodePressure, "too many requests in flight"), false},
 		{errors.New("the stream has ended"), false},
 		{kernel.Errorf(kernel.CodeAccessRefused, "user", "guest", "wrong password"), true},
-		{kernel.NewError(kernel.CodeLimit, "too many logins"), true},
+		{kernel.NewError(kernel.CodeLimit, "too many logins"), false},
 		{kernel.Errorf(kernel.CodeNotFound, "tenant", "t", "it does not exist"), true},
 	} {
 		t.Run(test.err.Error(), func(t *testing.T) {
