@@ -127,12 +127,10 @@ func (c *conn) hold(h heldPublish) error {
 	}
 
 	fits := len(b.list) == 0 || b.bytes+size <= c.srv.cfg.BlockedBuffer
-	fits = fits && c.in.Take(size, 0, nil)
+	fits = fits && c.in.TryAdd(size)
 	if !fits {
-		// Without a leader, acks would free nothing, so the client may wait.
-		if !b.client.alarms.Alarms().Leader.On && c.holdsDeliveries() {
-			return exceptionf(wire.ResourceError, "the node is low on %s and the buffer for blocked publishes is full (limit %d bytes, amqp.blocked_buffer)",
-				b.client.alarms.Alarms().Resources(), c.srv.cfg.BlockedBuffer)
+		if c.acksMayClearAlarm() {
+			return c.blockedBufferFull()
 		}
 		c.in.Add(size) // already in memory; nothing more is read
 	}
@@ -148,6 +146,19 @@ func (c *conn) hold(h heldPublish) error {
 		return c.park()
 	}
 	return nil
+}
+
+// acksMayClearAlarm reports whether an alarm is on that the client's acks could help to clear. Without a
+// leader they would free nothing.
+func (c *conn) acksMayClearAlarm() bool {
+	alarms := c.blocked.client.alarms.Alarms()
+	return alarms.Any() && !alarms.Leader.On && c.holdsDeliveries()
+}
+
+// blockedBufferFull returns the exception for a client whose acks are stuck behind its publishes.
+func (c *conn) blockedBufferFull() error {
+	return exceptionf(wire.ResourceError, "the node is low on %s and the buffer for blocked publishes is full (limit %d bytes, amqp.blocked_buffer)",
+		c.blocked.client.alarms.Alarms().Resources(), c.srv.cfg.BlockedBuffer)
 }
 
 // heldOverhead is the estimated memory of a held publish beyond its header and body,

@@ -23,7 +23,7 @@ import (
 // otherwise.
 type conn struct {
 	account *account.Account // of the tenant; nil before connection.open
-	in      *account.Buffer  // incomplete and blocked publishes
+	in      *account.Buffer  // of large and blocked publishes
 
 	events eventState
 
@@ -68,9 +68,10 @@ type conn struct {
 	rec             builder
 	decoder         wire.Decoder
 
-	partialBytes int // size of incomplete message bodies
-	blocked      blockedState
-	throttle     quota.Throttle
+	bodies           incompleteBodies
+	readBufferCharge int // see chargeReadBuffer
+	blocked          blockedState
+	throttle         quota.Throttle
 
 	writeFailed atomic.Bool // the writer has failed
 
@@ -86,11 +87,12 @@ type conn struct {
 
 func newConn(s *Server, nc net.Conn) *conn {
 	c := &conn{
-		srv: s, nc: nc, log: s.log, out: newOutbox(s.out.Of(nil)), in: s.in.Of(nil),
+		srv: s, nc: nc, log: s.log, out: newOutbox(s.out.Of(nil)), in: s.in.Large(nil),
 		frameMax: s.cfg.FrameMax, channelMax: s.cfg.ChannelMax,
 		channels: make(map[uint16]*channel),
 	}
 	c.frames = wire.NewFrameReader(c, preAuthFrameMax)
+	c.bodies.conn = c
 	c.blocked.wake = make(chan struct{}, 1)
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.login, c.cancelLogin = context.WithTimeout(c.ctx, maxLoginWait)
@@ -103,8 +105,8 @@ func (c *conn) run() {
 	var writer sync.WaitGroup
 	writer.Go(func() {
 		if err := c.out.run(c.nc, c.unlockAndRefillCredit); err != nil {
-			if errors.Is(err, errStalled) {
-				c.log.Warn().Stringer("peer", c.nc.RemoteAddr()).Str("user", c.user).Msg("AMQP client stopped reading while output memory is exhausted (max-memory); closing the connection")
+			if errors.Is(err, account.ErrSlowHolder) {
+				c.logSlowHolder()
 			}
 			c.nc.Close() // also stops the reader
 			c.writeFailed.Store(true)
@@ -124,7 +126,7 @@ func (c *conn) run() {
 	c.recordEnd(err)
 	c.closeWithError(err)
 	c.cancel()
-	c.out.setFinalDeadline(c.nc)
+	c.nc.SetWriteDeadline(time.Now().Add(closeTimeout))
 	c.out.end()
 	writer.Wait()
 	if errors.Is(err, errLostSync) || errors.Is(err, errClosed) {
@@ -134,6 +136,7 @@ func (c *conn) run() {
 		_, _ = io.Copy(io.Discard, io.LimitReader(c.nc, hardMaxMessage))
 	}
 	c.nc.Close()
+	c.chargeReadBuffer(0)
 }
 
 // Reasons for ending a connection that need no connection.close.
@@ -195,7 +198,7 @@ func (c *conn) setClosing(m *wire.ConnectionClose) {
 	already := c.closing.Swap(true)
 	c.nc.SetReadDeadline(time.Now().Add(closeTimeout))
 	c.out.mu.Unlock()
-	c.out.setFinalDeadline(c.nc) // the client may have stopped reading
+	c.nc.SetWriteDeadline(time.Now().Add(closeTimeout)) // the client may have stopped reading
 	if !already {
 		c.out.sendLast(0, m)
 	}
@@ -214,7 +217,8 @@ func (c *conn) force(e *exception) {
 }
 
 // Read implements io.Reader for the frame reader. It handles interrupts and extends
-// the read deadline, with some slack so that most reads need not set it.
+// the read deadline, with some slack so that most reads need not set it. A part of a TLS
+// record counts as input too.
 func (c *conn) Read(b []byte) (int, error) {
 	for {
 		if c.blocked.interrupted.Load() {
@@ -222,8 +226,15 @@ func (c *conn) Read(b []byte) (int, error) {
 				return 0, err
 			}
 		}
+
+		before := listener.Received(c.nc)
 		n, err := c.read(b)
-		if n > 0 || err == nil || !c.blocked.interrupted.Load() || !errors.Is(err, os.ErrDeadlineExceeded) {
+		if n > 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
+			return n, err
+		}
+
+		partOfRecord := c.readTimeout > 0 && !c.closing.Load() && listener.Received(c.nc) > before
+		if !partOfRecord && !c.blocked.interrupted.Load() {
 			return n, err
 		}
 	}
@@ -240,7 +251,12 @@ func (c *conn) read(b []byte) (int, error) {
 			c.deadlineSetAt = now
 		}
 	}
+
+	c.chargeReadBuffer(c.frames.BufferSize())
+	c.bodies.reading.Store(true)
 	n, err := c.nc.Read(b)
+	c.bodies.reading.Store(false)
+	c.bodies.reservation.Received(n)
 	c.rec.Now = kernel.Millis() // once per read: reading the clock costs as much as routing a message
 	return n, err
 }

@@ -231,6 +231,7 @@ func (cons *consumer) Deliver(batch []kernel.Delivery) {
 			out.buf = c.enc.appendDelivery(out.buf, cons, cons.assignTag(&batch[i]), &batch[i])
 		}
 
+		out.pushed += len(out.buf) - before
 		cons.observeSize((len(out.buf) - before) / len(batch))
 		if n := cons.excessCredit(); n > 0 {
 			cons.credit -= n

@@ -44,7 +44,9 @@ func (r *replyConsumer) Reply(v *kernel.View) bool {
 
 	d := kernel.Delivery{Record: v, Acquired: 1}
 	out.grow(&d, c.frameMax)
+	before := len(out.buf)
 	out.buf = c.enc.appendDelivery(out.buf, &r.consumer, r.assignTag(&d), &d)
+	out.pushed += len(out.buf) - before
 	return true
 }
 

@@ -238,7 +238,8 @@ func (c *conn) open(m *wire.ConnectionOpen, id kernel.Identity) error {
 
 	c.client, c.counters = l, c.srv.backend.Counters(protocol)
 	c.account = l.account
-	c.in = c.srv.in.Of(l.account)
+	c.in = c.srv.in.Large(l.account)
+	c.bodies.reservation = c.srv.in.Reserve(l.account, &c.bodies)
 	c.out.chargeTo(c.srv.out.Of(l.account))
 	c.throttle = l.publishers.Throttle()
 	c.record(clientevent.Connected, "")

@@ -154,7 +154,7 @@ func TestHostile(t *testing.T) {
 
 // Incomplete bodies share one limit across the channels of a connection.
 func TestIncompleteBodies(t *testing.T) {
-	_, addr := startServer(t, Config{})
+	_, addr := startServer(t, Config{InTotal: 32 << 20})
 	r := rawOpen(t, addr, 0)
 	piece := make([]byte, 100_000)
 	go func() {

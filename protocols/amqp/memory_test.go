@@ -104,80 +104,116 @@ func testOutTotal(t *testing.T) {
 	}
 }
 
-// A client that does not read is disconnected, but only while memory is low.
-func TestStalledClientIsDisconnected(t *testing.T) {
-	for _, over := range []bool{false, true} {
-		synctest.Test(t, func(t *testing.T) {
-			total := (&account.Pool{Limit: 1000}).Of(nil)
-			out := newOutbox(total)
-			server, client := net.Pipe()
-			defer client.Close()
-			done := make(chan error, 1)
-			go func() { done <- out.write(server, make([]byte, 100)) }()
-			one := make([]byte, 1)
-			for range 3 {
-				time.Sleep(stallTime - time.Second)
-				if _, err := client.Read(one); err != nil {
-					t.Error(err)
-				}
-			}
-			if over {
-				total.Add(2000)
-			}
-			time.Sleep(2*stallTime + time.Second)
-			synctest.Wait()
-			select {
-			case err := <-done:
-				if !over || err != errStalled {
-					t.Errorf("over %v: %v", over, err)
-				}
-			default:
-				if over {
-					t.Error("the client is still waited for")
-				}
-				out.setFinalDeadline(server)
-				if err := <-done; err == nil || err == errStalled {
-					t.Errorf("at the end: %v", err)
-				}
-			}
-		})
+// newQueueServer returns a server with the queue "q", which has messages of the given sizes.
+func newQueueServer(cfg Config, sizes ...int) (*Server, *fakeQueue) {
+	n := newFakeNode()
+	q := &fakeQueue{name: "q", node: n, failed: map[int64]int32{}}
+	n.queues["q"] = q
+	for _, size := range sizes {
+		q.append(&kernel.Record{Value: make([]byte, size)})
+	}
+	return newServer(cfg, n), q
+}
+
+func pipedOpen(t *testing.T, s *Server) *raw {
+	r := piped(t, s)
+	r.open(0)
+	r.nc.SetDeadline(time.Time{})
+	return r
+}
+
+func TestStalledClientIsDisconnectedOnlyIfOthersWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, _ := newQueueServer(Config{OutTotal: 1 << 20}, 4<<20, 4<<20)
+		consume := func() *raw {
+			r := pipedOpen(t, s)
+			r.send(1, &wire.BasicConsume{Queue: "q"})
+			want[wire.BasicConsumeOk](r)
+			return r
+		}
+
+		consume()
+		time.Sleep(time.Hour)
+		if used := s.out.Of(nil).Used(); used < 4<<20 {
+			t.Fatalf("got %d bytes of output after an hour, want the message of the stalled client", used)
+		}
+
+		begin := time.Now()
+		other := consume()
+		time.Sleep(account.Patience - time.Second)
+		want[wire.BasicDeliver](other)
+		if took := time.Since(begin); took < account.Patience || took > account.Patience+5*time.Second {
+			t.Errorf("the second consumer got a message after %v, want %v", took, account.Patience)
+		}
+	})
+}
+
+// publishFrames returns the frames of a publish of size bytes to "q", in parts of 100,000.
+func publishFrames(channel uint16, size int) (frames [][]byte) {
+	header := headerFrame(60, uint64(size), 0)
+	header[2] = byte(channel)
+	frames = append(frames, join(wire.AppendMethod(nil, channel, &wire.BasicPublish{RoutingKey: "q"}), header))
+	for ; size > 0; size -= 100_000 {
+		frames = append(frames, frame(3, channel, make([]byte, min(size, 100_000))))
+	}
+	return frames
+}
+
+func wantStored(t *testing.T, q *fakeQueue, messages int) {
+	t.Helper()
+	synctest.Wait()
+	q.node.mu.Lock()
+	defer q.node.mu.Unlock()
+	if got := len(q.batches); got != messages {
+		t.Errorf("got %d stored messages, want %d", got, messages)
 	}
 }
 
-// A body that exceeds InTotal waits for memory, and its connection is closed on
-// timeout.
-func TestInTotal(t *testing.T) {
-	_, s, addr := startServing(t, Config{InTotal: 1 << 20})
-	booked := func(ok func(int64) bool) { awaitNode(t, newFakeNode(), func() bool { return ok(s.in.Of(nil).Used()) }) }
-	begin := func(r *raw) {
-		b := wire.AppendMethod(nil, 1, &wire.BasicPublish{RoutingKey: "q"})
-		b = append(b, headerFrame(60, 1_000_000, 0)...)
-		for range 8 { // fits alone, but not twice
-			b = append(b, frame(3, 1, make([]byte, 100_000))...)
+// Each client interleaves two messages that do not fit the budget even alone.
+func TestLargePublishesWaitForMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const clients, size, limit = 8, 1_500_000, 1 << 20
+		s, q := newQueueServer(Config{InTotal: limit})
+		var all sync.WaitGroup
+		for range clients {
+			r := pipedOpen(t, s)
+			r.send(2, &wire.ChannelOpen{})
+			want[wire.ChannelOpenOk](r)
+
+			all.Go(func() {
+				second := publishFrames(2, size)
+				for i, first := range publishFrames(1, size) {
+					time.Sleep(time.Second)
+					if _, err := r.nc.Write(join(first, second[i])); err != nil {
+						t.Errorf("writing frame %d: %v", i, err)
+						return
+					}
+					if used := s.in.Large(nil).Used(); used > limit+2*size {
+						t.Errorf("got %d bytes of input, want at most the limit and one client's messages", used)
+					}
+				}
+			})
 		}
-		r.bytes(b)
-	}
-	first, second := rawOpen(t, addr, 0), rawOpen(t, addr, 0)
-	begin(first)
-	booked(func(used int64) bool { return used == 1_000_000 })
-	begin(second)
-	closed := func(r *raw) {
-		m, _, err := r.next()
-		if c, ok := m.(*wire.ConnectionClose); err != nil || !ok || c.ReplyCode != 506 {
-			t.Errorf("got %+v, error %v; want connection.close 506", m, err)
+
+		all.Wait()
+		time.Sleep(time.Minute)
+		wantStored(t, q, 2*clients)
+		if used := s.in.Large(nil).Used(); used != 0 {
+			t.Errorf("got %d bytes of input at the end, want 0", used)
 		}
-	}
-	closed(second)
-	second.send(0, &wire.ConnectionCloseOk{})
-	second.gone()
-	third := openChannel(t, dial(t, addr))
-	must(t, third.Confirm(false))
-	_, _ = third.QueueDeclare("q", true, false, false, false, nil)
-	first.nc.Close()
-	booked(func(used int64) bool { return used == 0 })
-	d, err := third.PublishWithDeferredConfirm("", "q", false, false, amqp.Publishing{Body: make([]byte, 900_000)})
-	must(t, err)
-	if !d.Wait() {
-		t.Error("memory was not given back")
-	}
+	})
+}
+
+// A single-threaded client does not read while it writes.
+func TestPublishIsReadWhileDeliveriesAreUnread(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, q := newQueueServer(Config{}, 4<<20)
+		r := pipedOpen(t, s)
+		r.send(1, &wire.BasicConsume{Queue: "q"})
+		want[wire.BasicConsumeOk](r)
+		synctest.Wait()
+
+		r.bytes(join(publishFrames(1, 4<<20)...))
+		wantStored(t, q, 2)
+	})
 }

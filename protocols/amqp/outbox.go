@@ -1,18 +1,18 @@
 package amqp
 
 import (
-	"errors"
 	"math/rand/v2"
 	"net"
-	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/packettrace"
 	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
+	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
 const (
@@ -20,25 +20,19 @@ const (
 	keepBuffer = 1 << 20
 	// largeMessage is the size from which a message gets a pooled write buffer.
 	largeMessage = 8 << 10
-	// fullBuffer is the backlog at which consumers get no more credit and the reader stops
-	// handling requests.
+	// fullBuffer is the backlog at which consumers get no more credit. If replies alone reach it,
+	// the reader stops handling requests.
 	fullBuffer = 1 << 20
 	// lowMemoryBuffer replaces fullBuffer while Config.OutTotal is exceeded.
 	lowMemoryBuffer = 64 << 10
 	// accountStep is the granularity at which a connection reports its backlog to the
 	// shared budget.
 	accountStep = 32 << 10
-	// While Config.OutTotal is exceeded, a client must read stallBytes per stallTime or be
-	// disconnected. This guarantees that memory is eventually freed.
-	stallTime  = 15 * time.Second
-	stallBytes = 128 << 10
 	// fastWriteTime is the longest write that still counts the client as a fast reader.
 	fastWriteTime = time.Second
 	// pollTime is the minimum interval between polls of the output budget.
 	pollTime = 250 * time.Millisecond
 )
-
-var errStalled = errors.New("client stopped reading while the output budget is exhausted")
 
 // outbox buffers outgoing frames for the writer goroutine. Its mutex also guards the
 // state that must match the order of those frames: delivery tags and credit.
@@ -48,20 +42,21 @@ type outbox struct {
 	wake    chan struct{} // capacity 1; signalled when buf becomes non-empty
 	drained sync.Cond     // broadcast after each write and by end
 
-	tap packettrace.Tap // for both directions; needs no lock
+	tap   packettrace.Tap // for both directions; needs no lock
+	watch account.Watch   // needs no lock
 
-	total         *account.Buffer // output budget shared by the tenant's connections
-	counted       int             // bytes charged to total
-	finalDeadline bool            // the write deadline must not be extended
-	poll          bool            // the writer polls total
-	fastReader    bool            // the client has read large writes quickly
-	memoryWanted  bool            // a consumer has waited for total since the last poll
+	total        *account.Buffer // output budget shared by the tenant's connections
+	counted      int             // bytes charged to total
+	poll         bool            // the writer polls total
+	fastReader   bool            // the client has read large writes quickly
+	memoryWanted bool            // a consumer has waited for total since the last poll
 
-	reserved int           // bytes of total reserved for the next append
-	writing  int           // bytes taken and not yet written
-	interval time.Duration // between heartbeats, 0 = none
-	closing  bool          // connection.close has been appended: nothing may follow but close-ok
-	ended    bool          // no more frames are accepted
+	reserved              int           // bytes of total reserved for the next append
+	pushed, pushedWriting int           // bytes of deliveries in buf, and in writing
+	writing               int           // bytes taken and not yet written
+	interval              time.Duration // between heartbeats, 0 = none
+	closing               bool          // connection.close has been appended: nothing may follow but close-ok
+	ended                 bool          // no more frames are accepted
 }
 
 func newOutbox(total *account.Buffer) *outbox {
@@ -146,6 +141,7 @@ func (out *outbox) reserve(n int) bool { return out.reserveWithin(n, out.overdra
 // reserveWithin is reserve with a given overdraft.
 func (out *outbox) reserveWithin(n, overdraft int) bool {
 	if !out.total.Reserve(n, overdraft) {
+		out.watch.Want(out.total)
 		return false
 	}
 	out.reserved += n
@@ -179,22 +175,18 @@ func (out *outbox) chargeTo(total *account.Buffer) {
 	total.Add(out.counted)
 }
 
-// isOver reports whether the output budget is used up. The caller does not hold mu.
-func (out *outbox) isOver() bool {
-	out.mu.Lock()
-	defer out.mu.Unlock()
-	return out.total.Over()
-}
-
 // full reports whether the backlog has reached its limit.
-func (out *outbox) full() bool {
-	return out.backlog() >= fullBuffer || (out.backlog() >= lowMemoryBuffer && out.total.Over())
+func (out *outbox) full() bool { return out.fills(out.backlog()) }
+
+func (out *outbox) fills(bytes int) bool {
+	return bytes >= fullBuffer || (bytes >= lowMemoryBuffer && out.total.Over())
 }
 
-// waitDrained blocks while the buffer is full.
+// waitDrained blocks while replies fill the buffer. Deliveries do not count, because credit limits them,
+// and a client may be unable to read until it has written a large publish.
 func (out *outbox) waitDrained() {
 	out.mu.Lock()
-	for out.full() && !out.ended {
+	for out.fills(out.backlog()-out.pushed-out.pushedWriting) && !out.ended {
 		out.drained.Wait()
 	}
 	out.mu.Unlock()
@@ -224,6 +216,7 @@ func (out *outbox) take(empty []byte) (b []byte, interval time.Duration, last bo
 	if len(out.buf) > 0 {
 		b, out.buf = out.buf, empty[:0]
 		out.writing = len(b)
+		out.pushed, out.pushedWriting = 0, out.pushed
 	}
 	return b, out.interval, out.ended
 }
@@ -232,7 +225,7 @@ func (out *outbox) take(empty []byte) (b []byte, interval time.Duration, last bo
 // the caller can refill credit atomically.
 func (out *outbox) written() {
 	out.mu.Lock()
-	out.writing = 0
+	out.writing, out.pushedWriting = 0, 0
 	out.account()
 	out.drained.Broadcast()
 }
@@ -241,6 +234,9 @@ func (out *outbox) written() {
 // with mu held following each write; after must unlock mu.
 func (out *outbox) run(nc net.Conn, after func()) error {
 	defer out.discard()
+	client := &watchedReader{out: out, nc: nc}
+	out.watch.Client = client
+
 	var spare []byte
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
@@ -254,7 +250,7 @@ func (out *outbox) run(nc net.Conn, after func()) error {
 				traceOutput(&out.tap, b)
 			}
 			begin := time.Now()
-			err := out.write(nc, b)
+			err := client.write(b)
 			fast := len(b) < lowMemoryBuffer || time.Since(begin) < fastWriteTime
 			spare = b
 			if cap(spare) > keepBuffer {
@@ -296,6 +292,7 @@ func (out *outbox) run(nc net.Conn, after func()) error {
 
 // pollMemory makes the writer poll the shared budget. The caller holds mu.
 func (out *outbox) pollMemory() {
+	out.watch.Want(out.total)
 	out.memoryWanted = true
 	if !out.poll {
 		out.poll = true
@@ -315,41 +312,42 @@ func (out *outbox) pollIn(heartbeat time.Duration) time.Duration {
 	return wait
 }
 
-// write writes b. It waits indefinitely for a slow client unless the connection is
-// closing or the client stalls while memory is low.
-func (out *outbox) write(nc net.Conn, b []byte) error {
-	for {
-		out.mu.Lock()
-		if !out.finalDeadline {
-			nc.SetWriteDeadline(time.Now().Add(stallTime))
-		}
-		out.mu.Unlock()
-
-		n, err := nc.Write(b)
-		if err == nil {
-			return nil
-		}
-
-		out.mu.Lock()
-		final := out.finalDeadline
-		out.mu.Unlock()
-
-		if final || !errors.Is(err, os.ErrDeadlineExceeded) {
-			return err
-		}
-		b = b[n:]
-		if n < stallBytes && out.isOver() {
-			return errStalled
-		}
-	}
+// watchedReader is the client to which an outbox writes. It implements account.Receiver.
+type watchedReader struct {
+	out     *outbox
+	nc      net.Conn
+	evicted atomic.Bool
 }
 
-// setFinalDeadline gives the client closeTimeout to read the remaining output.
-func (out *outbox) setFinalDeadline(nc net.Conn) {
-	out.mu.Lock()
-	out.finalDeadline = true
-	nc.SetWriteDeadline(time.Now().Add(closeTimeout))
-	out.mu.Unlock()
+// write waits for a slow client until the connection is closing or the client is evicted.
+func (r *watchedReader) write(b []byte) error {
+	r.out.watch.Begin()
+	_, err := r.nc.Write(b)
+	r.out.watch.End()
+
+	if r.evicted.Load() {
+		return account.ErrSlowHolder
+	}
+	return err
+}
+
+// Holds implements account.Receiver.
+func (r *watchedReader) Holds() *account.Buffer {
+	r.out.mu.Lock()
+	defer r.out.mu.Unlock()
+	if r.out.counted == 0 {
+		return nil
+	}
+	return r.out.total
+}
+
+// Moved implements account.Receiver.
+func (r *watchedReader) Moved() int64 { return listener.Traffic{Conn: r.nc}.Total() }
+
+// EvictReader implements account.Receiver.
+func (r *watchedReader) EvictReader(error) {
+	r.evicted.Store(true)
+	r.nc.SetWriteDeadline(time.Unix(1, 0))
 }
 
 // discard drops unwritten output.

@@ -1,9 +1,7 @@
 package amqp
 
 import (
-	"cmp"
 	"errors"
-	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
@@ -25,11 +23,6 @@ const (
 const (
 	// maxEmptyFrames is the maximum number of empty body frames per message.
 	maxEmptyFrames = 64
-	// maxPartialBytes limits the incomplete message bodies of one connection, across its
-	// channels.
-	maxPartialBytes = 128 << 20
-	// inputBudgetWait is how long a publisher waits when Config.InTotal is exhausted.
-	inputBudgetWait = 2 * time.Second
 	// keepBody is the largest buffer a channel keeps for the next body.
 	keepBody = 64 << 10
 )
@@ -43,11 +36,11 @@ type content struct {
 	admitted bool // see conn.admitPublish
 	empty    int  // number of empty body frames
 
-	method   wire.BasicPublish
-	props    wire.Properties
-	size     int    // announced body size
-	body     []byte // body so far, owned
-	reserved int    // bytes taken from the server's input budget
+	method    wire.BasicPublish
+	props     wire.Properties
+	size      int    // announced body size
+	body      []byte // body so far, owned
+	allocated int    // bytes of body that are reserved; see incompleteBodies
 
 	rawHeader []byte // payload of the header frame, aliased
 	names     []byte // owned copies made by detach
@@ -127,40 +120,35 @@ func (ct *content) bodyFrame(payload []byte) error {
 		}
 	}
 
-	if ct.ch.c.partialBytes+len(payload) > maxPartialBytes {
-		return ct.abort(exceptionf(wire.ResourceError, "incomplete messages on this connection exceed the limit of %d bytes", maxPartialBytes))
-	}
-	if !ct.growBody(len(payload)) {
-		return ct.abort(exceptionf(wire.ResourceError, "incomplete messages of the vhost exceed the limit of %d bytes (vhost limit max-memory)", ct.ch.c.in.Limit()))
+	if ok, err := ct.growBody(len(payload)); err != nil {
+		return ct.abort(asException(err))
+	} else if !ok {
+		ct.drop()
+		return nil
 	}
 
 	ct.body = append(ct.body, payload...)
-	ct.ch.c.partialBytes += len(payload)
 	if len(ct.body) == ct.size {
 		return ct.complete(ct.body)
 	}
 	return nil
 }
 
-// growBody makes space for n more body bytes within the server's input budget, and may
-// wait for it. Memory follows the bytes received, not the announced size.
-func (ct *content) growBody(n int) bool {
-	if len(ct.body)+n <= cmp.Or(ct.reserved, cap(ct.body)) { // a pooled buffer may be larger than its reservation
-		return true
+// growBody makes space for n more body bytes, and may wait for it. The buffer follows the bytes received,
+// not the announced size. The results are those of incompleteBodies.grow.
+func (ct *content) growBody(n int) (ok bool, err error) {
+	if len(ct.body)+n <= ct.allocated {
+		return true, nil
 	}
 
-	c := ct.ch.c
 	size := min(ct.size, max(len(ct.body)+n, 4*len(ct.body), keepBody))
-	if c.in.Over() {
-		c.flush() // do not delay acks and confirms while waiting
+	if ok, err := ct.ch.c.bodies.grow(ct, size); !ok {
+		return false, err
 	}
-	if !c.in.Take(size-ct.reserved, inputBudgetWait, c.ctx.Done()) {
-		return false
+	if size > cap(ct.body) {
+		ct.body = resize(ct.body, size)
 	}
-
-	ct.reserved = size
-	ct.body = resize(ct.body, size)
-	return true
+	return true, nil
 }
 
 // complete publishes the assembled message, or holds it during an alarm.
@@ -194,9 +182,7 @@ func (ct *content) complete(body []byte) error {
 // drop resets the content and frees large buffers.
 func (ct *content) drop() {
 	ct.state = contentNone
-	ct.ch.c.partialBytes -= len(ct.body)
-	ct.ch.c.in.Add(-ct.reserved)
-	ct.reserved = 0
+	ct.ch.c.bodies.free(ct)
 	ct.body = ct.body[:0]
 	if cap(ct.body) > keepBody {
 		recycle(ct.body)

@@ -61,10 +61,10 @@ type Config struct {
 	FailureDelay     time.Duration // before a failed login is disconnected without a reply
 	// OutTotal limits the unwritten output of a tenant's connections, in bytes. Above it, each
 	// connection may buffer 64 KiB, larger messages go only to fast readers, one at a
-	// time, and a client that reads less than 128 KiB in 15 seconds is disconnected.
+	// time, and account.Watch may close a client that does not read.
 	OutTotal int
 	// InTotal limits the incomplete message bodies of a tenant's connections, in bytes. Above it,
-	// a publisher is paused for up to 2 seconds and then closed (506).
+	// a publisher is not read until there is room.
 	InTotal int
 	// BlockedBuffer limits the publishes held per connection during an alarm or for a rate quota, in bytes.
 	// They count against InTotal. A single message may exceed it.
@@ -97,7 +97,8 @@ type Server struct {
 	log      zerolog.Logger
 	refusals zerolog.Logger // log, limited to refusalLogLines per minute
 	running  listener.Group
-	out, in  *account.Pool // budgets of Config.OutTotal and Config.InTotal
+	out      *account.Pool  // budget of Config.OutTotal
+	in       *account.Input // budget of Config.InTotal
 
 	mu       sync.Mutex
 	conns    map[*conn]struct{}
@@ -112,7 +113,7 @@ func newServer(cfg Config, b backend) *Server {
 	return &Server{
 		cfg: cfg, backend: b, log: cfg.Logger, conns: make(map[*conn]struct{}),
 		refusals: cfg.Logger.Sample(&zerolog.BurstSampler{Burst: refusalLogLines, Period: time.Minute}),
-		out:      &account.Pool{Limit: cfg.OutTotal}, in: &account.Pool{Limit: cfg.InTotal},
+		out:      &account.Pool{Limit: cfg.OutTotal}, in: account.NewInput(cfg.InTotal),
 	}
 }
 

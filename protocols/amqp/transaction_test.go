@@ -35,8 +35,8 @@ func TestCommitDuringAlarm(t *testing.T) {
 				want[wire.TxCommitOk](r)
 			}
 			synctest.Wait()
-			if len(q.batches) != stored || s.in.Of(nil).Used() != 0 {
-				t.Errorf("close=%v: %d messages stored and %d bytes held, want %d and 0", closes, len(q.batches), s.in.Of(nil).Used(), stored)
+			if len(q.batches) != stored || s.in.Large(nil).Used() != 0 {
+				t.Errorf("close=%v: %d messages stored and %d bytes held, want %d and 0", closes, len(q.batches), s.in.Large(nil).Used(), stored)
 			}
 		})
 	}

@@ -28,8 +28,8 @@ const (
 	loginTimeout = 30 * time.Second
 	// idleTimeout is Kafka's connections.max.idle.ms.
 	idleTimeout = 10 * time.Minute
-	// chunkTimeout limits the time for each doubling of a partly received frame.
-	chunkTimeout = time.Minute
+	// stallTimeout limits how long a client may send nothing of a partly received frame.
+	stallTimeout = time.Minute
 	// leaderWaitTimeout is how long a request waits while there is no leader.
 	leaderWaitTimeout = 5 * time.Second
 	// readyWaitTimeout is how long the first request of a client without SASL waits for the node to be
@@ -56,6 +56,7 @@ type conn struct {
 	drain         context.Context // done when reading stops and long polls should return; for all goroutines
 	finish        context.CancelFunc
 	frames        frameReader
+	memory        requestMemory
 	pending       chan *reply
 	waiting       atomic.Int32 // requests awaiting a response; decremented by the writer
 	auth          saslState
@@ -94,7 +95,8 @@ func (s *Server) serveConn(nc net.Conn, external bool) {
 	}
 	c.produce.init(c)
 	c.tap.Init(s.node.monitor.Tracer())
-	c.frames = frameReader{src: nc, beforeRead: func() { c.deadline(chunkTimeout) }}
+	c.memory.conn = c
+	c.frames = frameReader{src: nc, bodies: &c.memory, allocate: c.memory.allocate}
 	stop := context.AfterFunc(drain, func() { _ = nc.SetReadDeadline(time.Unix(1, 0)) }) // wakes the reader
 	defer stop()
 	abort := context.AfterFunc(ctx, func() { _ = nc.Close() }) // wakes reader and writer
@@ -179,18 +181,11 @@ func (c *conn) read() error {
 			}
 		}
 
-		release := func() {}
-		if size > maxRetainedBuffer {
-			if release, err = c.acquireMemory(int64(size)); err != nil {
-				return err
-			}
-		}
-
 		frame, err := c.frames.body(size)
 		if err == nil {
 			err = c.handle(frame)
 		}
-		release()
+		c.memory.reservation.Release()
 		if err != nil {
 			return err
 		}

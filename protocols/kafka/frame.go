@@ -37,11 +37,11 @@ var errFrame = errors.New("kafka: malformed request")
 // frameReader reads size-delimited requests. The frame it returns is valid
 // until the next call.
 type frameReader struct {
-	src io.Reader
-	// beforeRead is called before each blocking read of a frame body.
-	beforeRead func()
-	size       [4]byte
-	buf        []byte
+	src, bodies io.Reader // the same stream; bodies is used within a frame
+	// allocate waits until a buffer of n bytes, more than maxRetainedBuffer, may be used for a frame.
+	allocate func(size, n int) error
+	size     [4]byte
+	buf      []byte
 }
 
 // next reads one frame's size field.
@@ -71,15 +71,17 @@ func (f *frameReader) body(size int) ([]byte, error) {
 	}
 
 	for len(buf) < size {
-		if len(buf) == cap(buf) {
-			grown := make([]byte, len(buf), min(size, 2*cap(buf)))
-			copy(grown, buf)
-			buf = grown
+		at, end := len(buf), min(size, max(cap(buf), 2*len(buf)))
+		if end > maxRetainedBuffer {
+			if err := f.allocate(size, end); err != nil {
+				return nil, err
+			}
+		}
+		if end > cap(buf) {
+			buf = append(make([]byte, 0, end), buf...)
 		}
 
-		at, end := len(buf), min(size, cap(buf))
-		f.beforeRead()
-		n, err := io.ReadFull(f.src, buf[at:end])
+		n, err := io.ReadFull(f.bodies, buf[at:end])
 		buf = buf[:at+n]
 		if err != nil {
 			return nil, fmt.Errorf("request of %d bytes truncated at %d: %w", size, len(buf), err)

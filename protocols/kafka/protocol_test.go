@@ -246,7 +246,7 @@ func TestSASL(t *testing.T) {
 
 // The frame buffer grows with the bytes received, not with the claimed size.
 func TestFrameBufferGrowsIncrementally(t *testing.T) {
-	r := frameReader{src: bytes.NewReader(make([]byte, 100_000)), beforeRead: func() {}}
+	r := frameReader{bodies: bytes.NewReader(make([]byte, 100_000))}
 	if _, err := r.body(maxFrame); err == nil {
 		t.Fatal("a cut frame was read")
 	}
@@ -254,12 +254,12 @@ func TestFrameBufferGrowsIncrementally(t *testing.T) {
 	for i := range body {
 		body[i] = byte(i)
 	}
-	r = frameReader{src: bytes.NewReader(body), beforeRead: func() {}}
+	r = frameReader{bodies: bytes.NewReader(body)}
 	got, err := r.body(len(body))
 	if err != nil || !bytes.Equal(got, body) || cap(got) > len(body) {
 		t.Errorf("read %d bytes in %d, error %v", len(got), cap(got), err)
 	}
-	r = frameReader{src: bytes.NewReader(nil), beforeRead: func() {}}
+	r = frameReader{bodies: bytes.NewReader(nil)}
 	if _, err := r.body(maxFrame); err == nil || cap(r.buf) > firstChunk {
 		t.Errorf("error %v; %d bytes kept for a claim", err, cap(r.buf))
 	}

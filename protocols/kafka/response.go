@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
 // reply is one position in a connection's response order. Its handler completes it
@@ -59,7 +61,7 @@ const (
 	maxPending = 16
 	// flushAt is the number of buffered response bytes that triggers a write.
 	flushAt = 64 << 10
-	// writeTimeout limits how long a write to the client may block.
+	// writeTimeout limits how long a client may read nothing of a response.
 	writeTimeout = time.Minute
 )
 
@@ -185,11 +187,7 @@ func (w *writer) flush() error {
 		return nil
 	}
 
-	err := w.conn.SetWriteDeadline(time.Now().Add(writeTimeout))
-	if err == nil {
-		_, err = w.conn.Write(w.out)
-	}
-	if err != nil {
+	if err := listener.WriteWhileMoving(w.conn, net.Buffers{w.out}, writeTimeout); err != nil {
 		return fmt.Errorf("write response: %w", err)
 	}
 
@@ -205,10 +203,7 @@ func (w *writer) write(bufs net.Buffers) error {
 	if w.traced.tap.On() {
 		w.traced.traceResponse(w.request, bufs...)
 	}
-	if err := w.conn.SetWriteDeadline(time.Now().Add(writeTimeout)); err != nil {
-		return fmt.Errorf("write response: %w", err)
-	}
-	if _, err := bufs.WriteTo(w.conn); err != nil {
+	if err := listener.WriteWhileMoving(w.conn, bufs, writeTimeout); err != nil {
 		return fmt.Errorf("write response: %w", err)
 	}
 	return nil

@@ -63,7 +63,7 @@ type Config struct {
 	// returned even if it is larger.
 	MaxFetchBytes int
 	// RequestMemory limits a tenant's buffered requests above 1 MiB; 0 is 256
-	// MiB. The minimum is one request of the maximum size.
+	// MiB. One request may exceed it.
 	RequestMemory int64
 	// FetchMemory is the total size of buffered Fetch responses above which further
 	// responses are kept small; 0 is 256 MiB.
@@ -109,7 +109,6 @@ func (cfg *Config) defaults() {
 	if cfg.Settings == nil {
 		cfg.Settings = broker.DefaultSettings()
 	}
-	cfg.RequestMemory = max(cfg.RequestMemory, maxFrame)
 }
 
 // Server serves Kafka clients. It is safe for concurrent use.
@@ -124,8 +123,7 @@ type Server struct {
 	shareMembers    shareMembers
 	regexes         regexCache
 	fetchSessions   fetchSessions
-	memory          *semaphore.Weighted // bytes of large requests held
-	requests        *account.Pool       // each tenant's part of memory
+	requests        *account.Input      // for requests above maxRetainedBuffer
 	decoded         *semaphore.Weighted // bytes of large requests being handled, decoded
 	fetches         *semaphore.Weighted // bytes of buffered Fetch responses
 	decompressSlots chan struct{}       // one slot per batch being decompressed
@@ -173,8 +171,7 @@ func newServer(n node, cfg Config) (*Server, error) {
 	}
 
 	s.clientLog = cfg.Log.Sample(&zerolog.BurstSampler{Burst: maxClientLogsPerMinute, Period: time.Minute})
-	s.requests = &account.Pool{Limit: int(cfg.RequestMemory)}
-	s.memory = semaphore.NewWeighted(2 * cfg.RequestMemory) // one tenant cannot take it all
+	s.requests = account.NewInput(int(cfg.RequestMemory))
 	s.shareMembers.accounts = cfg.Groups.Accounts
 	s.decoded = semaphore.NewWeighted(decodedMemory)
 	s.fetches = semaphore.NewWeighted(cfg.FetchMemory)

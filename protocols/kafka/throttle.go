@@ -2,14 +2,12 @@ package kafka
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
-	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
 )
 
@@ -76,28 +74,4 @@ func (c *conn) awaitUnmute() {
 	case <-c.ctx.Done():
 	}
 	c.mutedFor = 0
-}
-
-// acquireMemory waits for the memory of a large request, and returns the function that frees it.
-func (c *conn) acquireMemory(size int64) (release func(), err error) {
-	var tenant *account.Account
-	if c.client != nil {
-		tenant = c.srv.cfg.Groups.Accounts.Of(c.client.Identity().Tenant)
-	}
-	share := c.srv.requests.Of(tenant)
-	for !share.Take(int(size), time.Second, c.ctx.Done()) { // the account's room can grow unnoticed
-		if err := c.ctx.Err(); err != nil {
-			return nil, fmt.Errorf("wait for request memory: %w", err)
-		}
-	}
-
-	if err := c.srv.memory.Acquire(c.ctx, size); err != nil {
-		share.Add(-int(size))
-		return nil, fmt.Errorf("wait for request memory: %w", err)
-	}
-
-	return func() {
-		c.srv.memory.Release(size)
-		share.Add(-int(size))
-	}, nil
 }

@@ -175,6 +175,12 @@ func (t Traffic) Bytes() (received, sent uint64) {
 	return received, sent
 }
 
+// Total returns the sum of Bytes.
+func (t Traffic) Total() int64 {
+	received, sent := t.Bytes()
+	return int64(received + sent)
+}
+
 // Rebindable reports whether a web page opened nc through a host name that could be the
 // target of DNS rebinding. A loopback source address proves nothing for such a connection,
 // so anonymous and guest logins must be refused on it.

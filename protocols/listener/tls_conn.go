@@ -55,6 +55,35 @@ func (c *tlsConn) Write(b []byte) (n int, err error) {
 	}
 }
 
+// writeRecords sends each buffer in records of its own, with as few system calls as Write needs.
+func (c *tlsConn) writeRecords(bufs net.Buffers) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	for {
+		if err := c.wire.flush(); err != nil || len(bufs) == 0 {
+			return err
+		}
+
+		var err error
+		c.wire.cork(true)
+		for room := encryptChunk; room > 0 && len(bufs) > 0 && err == nil; {
+			var n int
+			n, err = c.Conn.Write(bufs[0][:min(len(bufs[0]), encryptChunk)])
+			room -= n
+			bufs[0] = bufs[0][n:]
+			if len(bufs[0]) == 0 {
+				bufs = bufs[1:]
+			}
+		}
+		c.wire.cork(false)
+
+		if err != nil {
+			return err
+		}
+	}
+}
+
 // Close sends close_notify, waiting at most closeTimeout, and closes the socket.
 func (c *tlsConn) Close() error {
 	c.wire.beginClose()

@@ -15,7 +15,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/packettrace"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session"
-	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/protocols/listener"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
@@ -27,8 +26,8 @@ const (
 	linger    = time.Second
 	// lastWrite is the write timeout for the remaining output of a closing connection.
 	lastWrite = 5 * time.Second
-	// renewBytes is the amount of a partial packet that resets the keep alive timer.
-	renewBytes = 64 << 10
+	// lastWriteIfSlow replaces it for a slow subscriber, which would otherwise rarely learn the reason.
+	lastWriteIfSlow = 30 * time.Second
 )
 
 // conn is one client connection. The reader goroutine (serve) owns all fields unless a
@@ -53,13 +52,14 @@ type conn struct {
 	version         byte
 	legacy          bool // MQTT 3.1, which is otherwise treated as 3.1.1
 	bridge          bool // see wire.ConnectRequest.Bridge
-	alive           bool // a packet has arrived since lastInput was set
+	alive           bool // input has arrived since lastInput was set
 	waitTimedOut    bool // the wait for a leader timed out
 
 	*readerState                                    // nil while the connection is idle
 	cancelReader atomic.Pointer[context.CancelFunc] // cancels readerState.ctx; for any goroutine
 
 	aliases     []string
+	aliasBytes  int                    // their charge
 	subscribers map[string]*subscriber // by filter
 	streams     retainedStreams        // pending retained messages; has its own locks
 	noLocals    int                    // durable subscriptions with No Local
@@ -67,8 +67,8 @@ type conn struct {
 	released    []uint16               // PUBREL packet IDs not yet passed to the kernel
 	keepAlive   time.Duration
 	renewed     time.Time // when the deadline was last set
-	lastInput   time.Time // when the last packet arrived
-	progress    int       // bytes since then
+	lastInput   time.Time // when input last arrived
+	inputBytes  int64     // listener.Received at that time
 	reads       activity
 
 	readAfterTakeover int // bytes
@@ -80,6 +80,7 @@ type conn struct {
 	tap     packettrace.Tap        // safe for concurrent use
 	acks    ackQueue               // its own lock
 	out     sender                 // its own lock
+	reading atomic.Bool            // the reader waits for input
 	ended   atomic.Bool            // end was called
 	stopped atomic.Bool            // the server is stopping: drain, then close
 	taken   atomic.Bool            // another connection wants the session: handle the input, then close
@@ -90,12 +91,11 @@ type conn struct {
 
 // readerState is what a connection needs only while its reader runs.
 type readerState struct {
-	ctx          context.Context // done when the connection ends
-	in           inbound
-	partial      *account.Buffer // budget of partially received packets
-	partialBytes int             // charged to partial
-	msg          wire.Message
-	names        names
+	ctx     context.Context // done when the connection ends
+	in      inbound
+	charges inputCharges
+	msg     wire.Message
+	names   names
 
 	throttle quota.Throttle
 	examined bool      // admitLargePublish has seen the incomplete PUBLISH
@@ -109,10 +109,9 @@ func newConn(s *Server, nc net.Conn) *conn {
 	c.writer.Add(1)
 	c.activate()
 	c.acks.init(s.limits.ReceiveMaximum)
-	c.reader.Grow, c.reader.Setting = c.grow, "mqtt.max_connect_packet"
+	c.reader.Setting = "mqtt.max_connect_packet"
 	c.out.conn, c.out.idle = c, true
 	c.out.total = s.queued.Of(nil)
-	c.partial = s.inbound.Of(nil)
 	c.subscribers = map[string]*subscriber{}
 	return c
 }
@@ -185,11 +184,16 @@ func (c *conn) read() error {
 	if c.taken.Load() {
 		return c.readRemaining()
 	}
+
+	c.reading.Store(true)
 	n, err := c.reader.Fill()
+	c.reading.Store(false)
 	if err != nil {
 		return c.readError(err)
 	}
-	c.progress += n
+
+	c.charges.reservation.Received(n)
+	c.alive = true
 	return nil
 }
 
@@ -242,31 +246,6 @@ func (c *conn) flush() {
 		c.replenish()
 	}
 	c.Flush()
-}
-
-// inboundWait is how long reading pauses when partial packets have exhausted
-// Limits.InTotal.
-const inboundWait = 2 * time.Second
-
-// grow implements wire.Reader.Grow. Time spent waiting does not count against the keep
-// alive.
-func (c *conn) grow(n int) bool {
-	if n < 0 {
-		c.partial.Add(n)
-		c.partialBytes += n
-		return true
-	}
-
-	begin := time.Now()
-	ok := c.partial.Take(n, inboundWait, c.ctx.Done())
-	if ok {
-		c.partialBytes += n
-	}
-	if time.Since(begin) > inboundWait/16 {
-		c.alive = true
-		_ = c.arm() // the next read reports the same error
-	}
-	return ok
 }
 
 func (c *conn) readError(err error) error {
@@ -361,6 +340,9 @@ func (c *conn) stop() {
 // teardown releases the connection's resources. The session is detached before the socket
 // closes, so that a client that waits for the close finds its will published.
 func (c *conn) teardown() {
+	c.reader.Release() // others may be waiting for its memory
+	c.setUnfinished(false)
+
 	if c.session != nil {
 		c.flushSettlement() // acknowledged just before the end
 		c.awaitPublishes()
@@ -382,7 +364,7 @@ func (c *conn) teardown() {
 
 	c.writer.Wait()
 	c.out.unaccount()
-	c.reader.Release()
+	c.releaseAliases()
 	c.lingerClose()
 	_ = c.net.Close() // nothing more to write
 }

@@ -62,7 +62,9 @@ func (c *conn) send(topic string, m *wire.Message, token uint64) (matched int, e
 	}
 
 	c.flush()
-	c.in.clone() // the read buffer is reused while waiting
+	if !c.reader.Oversized() {
+		c.in.clone() // the read buffer is reused while waiting
+	}
 	limit := time.NewTimer(leaderWaitTimeout)
 	defer limit.Stop()
 	defer c.restartKeepAlive()
@@ -114,9 +116,12 @@ func (c *conn) pause(over <-chan time.Time) bool {
 	default:
 	}
 
-	if c.reader.Buffered() < maxReadAhead {
+	if c.reader.Oversized() { // reading would release the memory of the waiting packet
+		c.answerUnreadPing()
+	} else if c.reader.Buffered() < maxReadAhead {
 		return c.answerPings()
 	}
+
 	poll := time.NewTimer(leaderPoll)
 	defer poll.Stop()
 
@@ -133,8 +138,12 @@ func (c *conn) answerPings() bool {
 	if c.net.SetReadDeadline(time.Now().Add(leaderPoll)) != nil || c.ended.Load() || c.stopped.Load() {
 		return false // see checkOpen
 	}
-	n, err := c.reader.Fill()
-	c.progress += n
+	_, err := c.reader.Fill()
+	if errors.Is(err, wire.ErrBufferFull) {
+		c.answerUnreadPing()
+		return kernel.Sleep(c.ctx, leaderPoll)
+	}
+
 	for range c.reader.Pull(wire.Pingreq << 4) {
 		if c.tap.On() {
 			c.trace(packettrace.In, c.version, wire.Pingreq<<4, nil)

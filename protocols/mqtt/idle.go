@@ -54,13 +54,13 @@ func (t *lazyTimer) after(d time.Duration) <-chan time.Time {
 // errIdle makes the reader goroutine return until input arrives.
 var errIdle = errors.New("connection is idle")
 
-// arm records that a packet has arrived and makes the next read time out when the
+// arm records that input has arrived and makes the next read time out when the
 // connection is idle. It moves the deadline only a few times per interval, to keep timers off the
 // hot path.
 func (c *conn) arm() error {
-	if c.alive || c.progress >= renewBytes {
+	if c.alive {
 		c.alive = false
-		c.progress = 0
+		c.inputBytes = listener.Received(c.net)
 		c.lastInput = time.Now()
 		wasBusy := c.reads.busy()
 		c.reads.record(c.lastInput)
@@ -91,7 +91,7 @@ func (c *conn) checkOpen() error {
 	return nil
 }
 
-// keepAliveDeadline returns 1.5 times the keep alive after the last packet (3.1.2.10) plus
+// keepAliveDeadline returns 1.5 times the keep alive after the last input (3.1.2.10) plus
 // slack, or the zero time if there is no keep alive.
 func (c *conn) keepAliveDeadline(slack time.Duration) time.Time {
 	if c.keepAlive == 0 {
@@ -107,12 +107,18 @@ func (c *conn) readTimedOut() error {
 		return nil
 	}
 
+	// A part of a TLS record counts as input, but a WebSocket ping does not.
+	canAwait := listener.CanAwaitInput(c.net)
+	if received := listener.Received(c.net); received != c.inputBytes && (canAwait || c.reader.Buffered() > 0) {
+		c.inputBytes = received
+		c.lastInput = time.Now()
+	}
+
 	deadline := c.keepAliveDeadline(0)
 	if !deadline.IsZero() && !time.Now().Before(deadline) {
 		return newError(wire.KeepAliveTimeout, "keep alive timeout")
 	}
 
-	canAwait := listener.CanAwaitInput(c.net)
 	if canAwait && !c.session.publisher.Trim() { // try again once the publishes have completed
 		if again := time.Now().Add(idleAfter); deadline.IsZero() || again.Before(deadline) {
 			deadline = again
@@ -123,6 +129,8 @@ func (c *conn) readTimedOut() error {
 	if err := c.net.SetReadDeadline(deadline); err != nil {
 		return err
 	}
+
+	c.setUnfinished(c.reader.Buffered() > 0)
 	if err := c.checkOpen(); err != nil || c.taken.Load() || c.reader.Buffered() > 0 || !canAwait {
 		return err
 	}
@@ -173,6 +181,7 @@ func (s *sender) stopWriter() bool {
 		return false
 	}
 	s.wake = nil
+	s.watch = nil
 	s.shrinkLocked()
 	return true
 }
@@ -189,6 +198,7 @@ func (s *sender) shrink() {
 
 func (s *sender) shrinkLocked() {
 	s.buf = nil
+	s.payloads = nil
 	s.settles = nil
 	s.msg = nil
 	if w := &s.win; w.inFlight == 0 && w.queueLen() == 0 {

@@ -34,15 +34,15 @@ type reservations struct {
 
 // chargeTo moves the connection's buffers to the budgets of its tenant.
 func (c *conn) chargeTo(a *account.Account) {
-	c.partial.Add(-c.partialBytes)
-	c.partial = c.server.inbound.Of(a)
-	c.partial.Add(c.partialBytes)
+	c.reader.Memory = (*input)(c)
+
 	s := &c.out
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.total.Add(-s.counted)
 	s.total = c.server.queued.Of(a)
 	s.total.Add(s.counted)
+	s.tenantAccount = a
 }
 
 // overdraft returns by how many bytes the shared budget may be exceeded before reserving n
@@ -73,7 +73,10 @@ func (s *sender) reserveBytes(n int) bool {
 
 // startPolling makes the writer poll the shared budget. The caller holds mu and must
 // release it with unlock.
-func (s *sender) startPolling() { s.memory.poll = true }
+func (s *sender) startPolling() {
+	s.memory.poll = true
+	s.watch.Want(s.total)
+}
 
 // Admit implements kernel.FlowController. It reserves memory for a large batch before it
 // is encoded. If the shared budget is exhausted, the batch stays in the log.

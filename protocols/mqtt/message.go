@@ -31,6 +31,8 @@ type message struct {
 	seen            uint64 // bit set of the non-repeatable properties already written
 	name            []byte // buffer of a rewritten topic name
 
+	shared sharing
+
 	hasID     bool     // the record has a deduplication ID
 	copiedIDs [][2]int // start and end in props of the publisher's kernel.HeaderOriginalDedup properties
 }

@@ -98,11 +98,7 @@ func (c *conn) topicOf(m *wire.Message) (string, error) {
 		return c.aliases[alias], nil
 	}
 
-	for len(c.aliases) <= alias {
-		c.aliases = append(c.aliases, "")
-	}
-	c.aliases[alias] = c.names.of(m.Topic)
-	return c.aliases[alias], nil
+	return c.defineAlias(alias, c.names.of(m.Topic))
 }
 
 // queueAck queues the ack of a PUBLISH. Exceeding the Receive Maximum is a protocol error

@@ -96,7 +96,13 @@ func (s *sender) hold(p *queued, id uint16) {
 		s.win.at(id).held = true
 	}
 	s.held = append(s.held, heldPublish{*p, id})
-	s.heldBytes += len(p.bytes)
+	s.countHeld(&p.frame, +1)
+}
+
+// countHeld adds a delivery to the totals of held, or subtracts it.
+func (s *sender) countHeld(f *frame, sign int) {
+	s.heldBytes += sign * f.size()
+	s.holdPayload(f.payload, sign)
 }
 
 // sendBound sends the held PUBLISH packets up to the first whose packet ID is not committed.
@@ -111,7 +117,7 @@ func (s *sender) sendBound() {
 			e.held = false
 		}
 
-		s.heldBytes -= len(p.bytes)
+		s.countHeld(&p.frame, -1)
 		if !s.closed {
 			s.write(&p.queued, p.id, now)
 		}
@@ -126,7 +132,7 @@ func (s *sender) dropHeld(drop func(*heldPublish) bool) {
 		if !drop(&p) {
 			return false
 		}
-		s.heldBytes -= len(p.bytes)
+		s.countHeld(&p.frame, -1)
 		s.win.free(p.id)
 		return true
 	})

@@ -75,15 +75,18 @@ func (w *window) enqueue(p queued) {
 
 // countQueued adds a delivery to the totals of the queues, or subtracts it.
 func (w *window) countQueued(p *queued, sign int) {
+	p.payload.Hold(sign)
+	w.sharedBytes += sign * len(p.payload.Bytes())
+
 	switch s := p.subscriber; {
 	case s.inInbox():
 		w.queuedInbox += sign
-		w.durableBytes += sign * len(p.bytes)
+		w.durableBytes += sign * p.size()
 	case s.usesWindow():
 		w.queuedShared += sign
-		w.durableBytes += sign * len(p.bytes)
+		w.durableBytes += sign * p.size()
 	default:
-		w.transientBytes += sign * len(p.bytes)
+		w.transientBytes += sign * p.size()
 	}
 }
 

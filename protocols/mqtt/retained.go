@@ -390,7 +390,7 @@ func (s *sender) retained(st *retainedStream, r *kernel.Retained, now int64) boo
 		return true
 	}
 
-	p := queued{frame: encode(&fr, m), subscriber: sub, qos: fr.QoS, expires: m.expires}
+	p := queued{frame: s.encode(&fr, m), subscriber: sub, qos: fr.QoS, expires: m.expires}
 	if binds {
 		s.holdUntilBound(&p, fr.ID)
 		st.qos2s = append(st.qos2s, s.win.at(fr.ID).qos2ID())

@@ -29,28 +29,33 @@ const (
 // QoS 1 and 2 deliveries. mu guards all mutable fields. Code that appends must release mu
 // with unlock, which wakes the writer.
 type sender struct {
-	conn        *conn
-	version     byte
-	maxAliases  int // Topic Aliases that may be sent
-	maxPacket   int // client's Maximum Packet Size, 0 = none
-	bufferBytes int // Limits.SubscriberBuffer
-	clientID    string
-	tenant      string
-	total       *account.Buffer // backlog of the tenant's connections
+	conn          *conn
+	version       byte
+	maxAliases    int // Topic Aliases that may be sent
+	maxPacket     int // client's Maximum Packet Size, 0 = none
+	bufferBytes   int // Limits.SubscriberBuffer
+	clientID      string
+	tenant        string
+	total         *account.Buffer  // backlog of the tenant's connections
+	tenantAccount *account.Account // nil until the login
 
-	mu          sync.Mutex
-	buf         []byte        // whole packets
-	writing     int           // bytes taken by the writer
-	flushed     int           // bytes of writing that the socket has taken
-	counted     int           // bytes of the backlog that are in total
-	ended       bool          // the connection is no longer counted in total
-	memory      reservations  // reservations in total
-	control     int           // bytes in buf that are not messages
-	idle        bool          // the writer waits for wake, or is not running
-	wake        chan struct{} // nil if the writer is not running
-	connackSent bool          // a successful CONNACK was queued, so DISCONNECT may follow
-	closed      bool          // no new output is accepted; buffered output is still sent
-	dead        bool          // the socket has failed: the writer ends at once
+	mu           sync.Mutex
+	buf          []byte         // whole packets, except for payloads
+	payloads     []payloadAt    // belong into buf
+	payloadBytes int            // their size
+	sharedBytes  int            // size of the shared payloads in payloads, writing and held
+	watch        *account.Watch // nil if the writer is not running
+	writing      int            // bytes taken by the writer
+	flushed      int            // bytes of writing that the socket has taken
+	counted      int            // bytes of the backlog that are in total
+	ended        bool           // the connection is no longer counted in total
+	memory       reservations   // reservations in total
+	control      int            // bytes in buf that are not messages
+	idle         bool           // the writer waits for wake, or is not running
+	wake         chan struct{}  // nil if the writer is not running
+	connackSent  bool           // a successful CONNACK was queued, so DISCONNECT may follow
+	closed       bool           // no new output is accepted; buffered output is still sent
+	dead         bool           // the socket has failed: the writer ends at once
 
 	win         window
 	inbox       *inbox          // nil until the connection joins one; only the reader sets it
@@ -63,6 +68,7 @@ type sender struct {
 	space       chan struct{}
 	msg         *message          // see scratch
 	aliases     map[string]uint16 // by topic name
+	aliasBytes  int               // their charge
 	discards    *kernel.Discards  // nil until the login
 
 	writes     activity    // only the writer uses it
@@ -106,12 +112,14 @@ func (s *sender) scratch() *message {
 }
 
 // backlog returns the number of bytes not yet written to the socket.
-func (s *sender) backlog() int { return len(s.buf) + s.writing }
+func (s *sender) backlog() int { return len(s.buf) + s.payloadBytes + s.writing }
 
 // account updates the connection's share of the output budget, in steps of accountStep.
 // The caller holds mu.
 func (s *sender) account() {
-	if d := s.backlog() + s.win.transientBytes + s.win.durableBytes + s.heldBytes + s.memory.reserved - s.counted; !s.ended && (d >= accountStep || d <= -accountStep) {
+	all := s.backlog() + s.win.transientBytes + s.win.durableBytes + s.heldBytes + s.memory.reserved
+	d := all - s.sharedBytes - s.win.sharedBytes - s.counted // shared payloads charge themselves
+	if !s.ended && (d >= accountStep || d <= -accountStep) {
 		s.total.Add(d)
 		s.counted += d
 	}
@@ -127,6 +135,9 @@ func (s *sender) unaccount() {
 		s.discardUnsent(p.subscriber)
 		return true
 	})
+	s.dropHeld(func(*heldPublish) bool { return true })
+	s.releasePayloads(s.payloads)
+	s.payloads = nil
 	s.mu.Unlock()
 }
 
@@ -197,7 +208,7 @@ func (s *sender) deliver(sub *subscriber, d *kernel.Delivery, now int64) {
 // has one.
 func (s *sender) send(sub *subscriber, fr *wire.Frame, m *message, partition int32, offset, now int64) {
 	if !s.isOpen(fr.QoS) || len(s.held) > 0 || s.persists(sub, fr.QoS) {
-		s.sendEncoded(&queued{frame: encode(fr, m), subscriber: sub, qos: fr.QoS, partition: partition, offset: offset, expires: m.expires}, now)
+		s.sendEncoded(&queued{frame: s.encode(fr, m), subscriber: sub, qos: fr.QoS, partition: partition, offset: offset, expires: m.expires}, now)
 		return
 	}
 	if fr.QoS > 0 {
@@ -297,28 +308,41 @@ func (s *sender) growFor(n int) {
 
 // append encodes straight into the buffer.
 func (s *sender) append(fr *wire.Frame, m *message, now int64) {
-	s.appendFrame(fr, m.expiryAt, m.expires, now)
+	s.appendFrame(fr, s.sharedPayload(m), m.expiryAt, m.expires, now)
 }
 
-// appendFrame appends a PUBLISH. expiryAt is the offset of the Message Expiry Interval in
-// its properties, or negative.
-func (s *sender) appendFrame(fr *wire.Frame, expiryAt int, expires, now int64) {
+// appendFrame appends a PUBLISH. payload, unless it is nil, equals that of fr. expiryAt is the offset of
+// the Message Expiry Interval in its properties, or negative.
+func (s *sender) appendFrame(fr *wire.Frame, payload *account.Payload, expiryAt int, expires, now int64) {
 	if s.maxAliases > 0 {
 		s.alias(fr)
 	}
-	s.growFor(fr.Size())
+
 	start := len(s.buf)
-	out, _, props := fr.Append(s.buf)
-	s.buf = out
+	var props int
+	if payload == nil {
+		s.growFor(fr.Size())
+		s.buf, _, props = fr.Append(s.buf)
+	} else {
+		s.buf, _, props = fr.AppendHead(s.buf)
+		s.appendPayload(payload)
+	}
+
 	if expiryAt >= 0 {
 		patchExpiry(s.buf[start+props+expiryAt:], expires, now)
 	}
 }
 
 // encode encodes a packet into a new buffer.
-func encode(fr *wire.Frame, m *message) (f frame) {
+func (s *sender) encode(fr *wire.Frame, m *message) (f frame) {
 	var props int
-	f.bytes, f.idAt, props = fr.Append(make([]byte, 0, fr.Size()))
+	f.payload = s.sharedPayload(m)
+	if f.payload == nil {
+		f.bytes, f.idAt, props = fr.Append(make([]byte, 0, fr.Size()))
+	} else {
+		f.bytes, f.idAt, props = fr.AppendHead(make([]byte, 0, fr.Size()-len(fr.Payload)))
+	}
+
 	if m.expiryAt >= 0 {
 		f.expiryAt = props + m.expiryAt
 	}
@@ -330,13 +354,19 @@ func (s *sender) copyFrame(f *frame, id uint16, expires, now int64) {
 	if s.maxAliases > 0 {
 		fr, props := wire.SplitFrame(f.bytes)
 		fr.ID = id
-		s.appendFrame(&fr, f.expiryAt-props, expires, now)
+		if f.payload != nil {
+			fr.Payload = f.payload.Bytes()
+		}
+		s.appendFrame(&fr, f.payload, f.expiryAt-props, expires, now)
 		return
 	}
 
 	s.growFor(len(f.bytes))
 	start := len(s.buf)
 	s.buf = append(s.buf, f.bytes...)
+	if f.payload != nil {
+		s.appendPayload(f.payload)
+	}
 	if f.idAt > 0 {
 		s.buf[start+f.idAt], s.buf[start+f.idAt+1] = byte(id>>8), byte(id)
 	}

@@ -33,7 +33,7 @@ const (
 type Limits struct {
 	// ConnectTimeout is how long a client may take to send CONNECT (10 s).
 	ConnectTimeout time.Duration
-	// WriteTimeout is how long writing 128 KiB may take (30 s).
+	// WriteTimeout is how long a client with pending output may neither read nor send; 0 means no limit.
 	WriteTimeout time.Duration
 	// MaximumPacketSize is the largest packet accepted after CONNECT, in bytes
 	// (16 MiB). ConnectSize is the same for CONNECT and the AUTH packets before CONNACK (256 KiB).
@@ -63,9 +63,8 @@ type Limits struct {
 	// OutTotal limits the bytes buffered for a tenant's clients (256 MiB). Beyond it
 	// each connection is limited to 64 KiB.
 	OutTotal int
-	// InTotal limits the bytes of partially received packets over 64 KiB for a tenant's
-	// clients (256 MiB). Beyond it reading pauses for up to 2 seconds, and then the
-	// client is disconnected (0x97).
+	// InTotal limits the bytes of large, partially received packets for a tenant's clients (256 MiB).
+	// Beyond it a client is not read until there is room.
 	InTotal int
 	// KeepAlive is the maximum keep alive in seconds; 0 means no limit. Longer and
 	// unlimited values are lowered to it, which MQTT 5 clients learn from CONNACK.
@@ -80,9 +79,6 @@ func (l Limits) withDefaults() Limits {
 	}
 	if l.ConnectTimeout <= 0 {
 		l.ConnectTimeout = 10 * time.Second
-	}
-	if l.WriteTimeout <= 0 {
-		l.WriteTimeout = 30 * time.Second
 	}
 
 	set(&l.MaximumPacketSize, 16<<20)
@@ -140,8 +136,8 @@ type Server struct {
 	clientIDs        ClientIDRule
 	closeOnDenial    bool
 	allowDuplicates  bool
-	queued           *account.Pool // budget of Limits.OutTotal, accurate to accountStep per connection
-	inbound          *account.Pool // bytes of Limits.InTotal
+	queued           *account.Pool  // budget of Limits.OutTotal, accurate to accountStep per connection
+	inbound          *account.Input // bytes of Limits.InTotal
 
 	mu       sync.Mutex
 	open     map[*conn]struct{}
@@ -163,7 +159,7 @@ func newServer(n node, l Limits, log zerolog.Logger) *Server {
 	s.refusals = log.Sample(&zerolog.BurstSampler{Burst: 10, Period: 5 * time.Second})
 	s.limitLog = log.Sample(&zerolog.BurstSampler{Burst: 10, Period: 5 * time.Second})
 	s.queued = &account.Pool{Limit: s.limits.OutTotal}
-	s.inbound = &account.Pool{Limit: s.limits.InTotal}
+	s.inbound = account.NewInput(s.limits.InTotal)
 	return s
 }
 

@@ -9,7 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
-// pingInterval is how often a connection that waits for a rate quota sends PINGRESP. It is half of
+// pingInterval is how often a connection that waits for a rate quota or for memory sends PINGRESP. It is half of
 // the shortest keep alive.
 const pingInterval = 500 * time.Millisecond
 
@@ -52,7 +52,7 @@ func (c *conn) awaitTurn(topic string, size int) error {
 }
 
 // admitLargePublish is awaitTurn for a PUBLISH that is about to need memory from the node's budget,
-// which it should not hold while it waits. If its first 64 KiB do not name the topic, its permission is
+// which it should not hold while it waits. If the buffered bytes do not name the topic, its permission is
 // unknown, and it takes its turn when it is complete.
 func (c *conn) admitLargePublish() error {
 	first, size := c.reader.PendingLarge()

@@ -2,6 +2,7 @@ package mqtt
 
 import (
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
@@ -32,7 +33,7 @@ var seenOnce = new(frameCache)
 func (s *sender) sendTransient(sub *subscriber, lm *kernel.TransientMessage) bool {
 	now := lm.Record.Timestamp
 	sh, _ := lm.Frame.(*frameCache)
-	if sh == nil {
+	if sh == nil || len(lm.Record.Value) >= account.MinPayload { // a large payload is shared instead
 		return s.sendTransientFirst(sub, lm)
 	}
 
@@ -49,10 +50,10 @@ func (s *sender) sendTransient(sub *subscriber, lm *kernel.TransientMessage) boo
 		s.discard(kernel.DiscardTooLarge, lm.Name)
 		return true
 	}
-	if fm.qos == 0 && s.dropLocked(len(fm.bytes), lm.Name) {
+	if fm.qos == 0 && s.dropLocked(len(fm.bytes), len(fm.bytes), lm.Name) {
 		return true
 	}
-	if fm.qos > 0 && s.fullLocked(len(fm.bytes)) {
+	if fm.qos > 0 && s.fullLocked(len(fm.bytes), len(fm.bytes)) {
 		return false
 	}
 	s.sendEncoded(&queued{frame: fm.frame, subscriber: sub, qos: fm.qos, expires: sh.expires}, now)
@@ -73,10 +74,15 @@ func (s *sender) sendTransientFirst(sub *subscriber, lm *kernel.TransientMessage
 	if m.expires != 0 {
 		now = kernel.Millis()
 	}
-	if fr.QoS == 0 && s.dropLocked(size, lm.Name) {
+
+	cost := size
+	if size >= largeFrame && s.heldElsewhere(m) {
+		cost -= len(m.payload)
+	}
+	if fr.QoS == 0 && s.dropLocked(size, cost, lm.Name) {
 		return true
 	}
-	if fr.QoS > 0 && s.fullLocked(size) {
+	if fr.QoS > 0 && s.fullLocked(size, cost) {
 		return false
 	}
 
@@ -107,7 +113,7 @@ func (s *sender) encoding(sh *frameCache, sub *subscriber, lm *kernel.TransientM
 	m := s.scratch()
 	m.fromRecord(lm.Record, lm.Name, s.version == wire.V5)
 	fr := s.frameOf(sub, m)
-	want.frame = encode(&fr, m)
+	want.frame = s.encode(&fr, m)
 	sh.encodings = append(sh.encodings, want)
 	return &sh.encodings[len(sh.encodings)-1]
 }
@@ -131,28 +137,39 @@ func (s *sender) fits(size int) bool {
 	return used == 0 || used+size <= s.bufferLimit()
 }
 
-// dropLocked discards a QoS 0 message if the buffer is full, and reports whether it did.
-func (s *sender) dropLocked(size int, topic string) bool {
-	if s.fits(size) && s.reserveBytes(size) {
+// dropLocked discards a QoS 0 message if the buffer is full, and reports whether it did. cost is the part
+// of its size that needs memory.
+func (s *sender) dropLocked(size, cost int, topic string) bool {
+	if s.fits(size) && s.reserveBytes(cost) {
 		return false
 	}
+	s.wantIfOver()
 	s.discard(kernel.DiscardSlowSubscriber, topic)
 	return true
 }
 
 // fullLocked reports whether a QoS 1 or 2 message must wait, and if so creates the channel
 // that its publisher waits on.
-func (s *sender) fullLocked(size int) bool {
+func (s *sender) fullLocked(size, cost int) bool {
 	if s.fits(size) {
-		if s.reserveBytes(size) {
+		if s.reserveBytes(cost) {
 			return false
 		}
-		s.memory.live = size
+		s.memory.live = cost
 		s.startPolling()
 	}
+
+	s.wantIfOver()
 	s.memory.size = max(s.memory.size, size)
 	if s.space == nil {
 		s.space = make(chan struct{})
 	}
 	return true
+}
+
+// wantIfOver records that a message was refused because other clients have used up the output budget.
+func (s *sender) wantIfOver() {
+	if s.total.Over() {
+		s.watch.Want(s.total)
+	}
 }

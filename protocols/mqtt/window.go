@@ -1,6 +1,10 @@
 package mqtt
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/trivium-mq/trivium/kernel/rules/account"
+)
 
 const (
 	// maxInFlight bounds a window: slots are indexed by packet identifier.
@@ -63,6 +67,7 @@ type window struct {
 	queuedInbox    int    // queued deliveries from the inbox
 	transientBytes int    // queued bytes of transient subscriptions
 	durableBytes   int    // queued bytes of durable subscriptions
+	sharedBytes    int    // the part of both that is in shared payloads
 
 	needsCredit     []*subscriber // QoS 1 and 2 consumers waiting for credit, oldest first
 	needsCreditQoS0 []*subscriber // QoS 0 consumers waiting for credit
@@ -426,6 +431,9 @@ func (st *settlement) extend(s *subscriber, reject bool, partition int32, offset
 // when it goes out.
 type frame struct {
 	bytes    []byte
-	idAt     int // 0: QoS 0
-	expiryAt int // 0: no Message Expiry Interval
+	payload  *account.Payload // follows bytes; nil if that is the whole packet
+	idAt     int              // 0: QoS 0
+	expiryAt int              // 0: no Message Expiry Interval
 }
+
+func (f *frame) size() int { return len(f.bytes) + len(f.payload.Bytes()) }

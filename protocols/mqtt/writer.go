@@ -1,68 +1,122 @@
 package mqtt
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
-	"os"
+	"net"
 	"syscall"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
+	"github.com/trivium-mq/trivium/protocols/listener"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
-// writeChunk is the number of bytes that must be written within the write timeout.
-const writeChunk = 128 << 10
+const (
+	// writeChunk is the number of bytes after which a long write frees space in the subscriber buffer.
+	writeChunk = 128 << 10
+	// Packets of up to smallPacket bytes go out in TLS records of at most smallRecord bytes. A device
+	// must buffer a whole record to decrypt it, and may have only 2 kB for that.
+	smallPacket = 4 << 10
+	smallRecord = 1 << 10
+)
+
+// output is what the writer takes from the sender in one step.
+type output struct {
+	buf      []byte
+	payloads []payloadAt
+	size     int // of both
+	settles  []settlement
+}
+
+// writer is the state of the writer goroutine. It implements account.Receiver.
+type writer struct {
+	conn *conn
+	output
+	pieces net.Buffers
+	timer  lazyTimer
+	watch  account.Watch
+}
 
 // write is the writer goroutine: it swaps the outgoing buffer for an empty one
 // and writes it, until the connection is idle or ends.
 func (c *conn) write() {
-	var buf []byte
-	var settles []settlement
-	var timer lazyTimer
-	for {
-		var ok bool
-		if buf, settles, ok = c.takeOut(buf, settles, &timer); !ok {
-			return
+	w := &writer{conn: c}
+	w.watch.Client = w
+	w.watch.Timeout = c.server.limits.WriteTimeout
+
+	for w.take() {
+		if c.tap.On() {
+			c.traceOutput(bytes.Join(w.split(false), nil))
 		}
 
-		if c.tap.On() {
-			c.traceOutput(buf)
-		}
 		begin := time.Now()
 		c.out.writes.record(begin)
-		err := c.writeAll(buf)
-		c.afterWrite(settles, len(buf), time.Since(begin), err)
-		if errors.Is(err, os.ErrDeadlineExceeded) && !c.ended.Load() {
-			c.warnLimit(fmt.Sprintf("client read less than %d bytes in %v (mqtt.write_timeout)", writeChunk, c.server.limits.WriteTimeout), "the connection is closed")
-		}
+		w.watch.Begin()
+		err := w.writeAll()
+		w.watch.End()
+		c.afterWrite(&w.output, time.Since(begin), err)
 
 		if errors.Is(err, syscall.EPIPE) || errors.Is(err, syscall.ECONNRESET) {
 			c.dropOutput(err)
 		} else if err != nil {
 			c.end(wire.Success, "", err)
+			c.out.markDead() // end has no effect if it was called before
 		}
-		if cap(buf) > maxReusedBuffer || (cap(buf) > smallBuffer && len(buf) < cap(buf)/4) {
-			buf = nil // it was sized for a large message or a past burst
+
+		clear(w.pieces)
+		w.payloads = nil
+		if size := cap(w.buf); size > maxReusedBuffer || (size > smallBuffer && len(w.buf) < size/4) {
+			w.buf = nil // it was sized for a large message or a past burst
 		}
 	}
+}
+
+// Holds implements account.Receiver.
+func (w *writer) Holds() *account.Buffer {
+	s := &w.conn.out
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.counted < accountStep && s.sharedBytes+s.win.sharedBytes == 0 {
+		return nil
+	}
+	return s.total
+}
+
+// Moved implements account.Receiver.
+func (w *writer) Moved() int64 { return listener.Traffic{Conn: w.conn.net}.Total() }
+
+// EvictReader implements account.Receiver.
+func (w *writer) EvictReader(reason error) {
+	if errors.Is(reason, account.ErrWriteTimeout) {
+		reason = fmt.Errorf("%w for %v (mqtt.write_timeout)", reason, w.watch.Timeout)
+	}
+	w.conn.endTooSlow(reason)
+	_ = w.conn.net.SetWriteDeadline(past) // fails only if it is closed already
 }
 
 // dropOutput stops the writer after the client has reset the connection, as it does by
 // closing with unread input. The reader continues to the end of the stream, which may still
 // hold acks, publishes and DISCONNECT.
 func (c *conn) dropOutput(err error) {
-	s := &c.out
-	s.mu.Lock()
-	s.closed, s.dead = true, true
-	s.wakePublishersLocked()
-	s.mu.Unlock()
+	c.out.markDead()
 	time.AfterFunc(lastWrite, func() { c.end(wire.Success, "", err) })
 }
 
-// takeOut waits for something to write and exchanges it for the empty buffers
-// given. ok is false if the writer must return.
-func (c *conn) takeOut(buf []byte, settles []settlement, timer *lazyTimer) (_ []byte, _ []settlement, ok bool) {
+// markDead makes the writer return without the remaining output.
+func (s *sender) markDead() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.closed, s.dead = true, true
+	s.wakePublishersLocked()
+}
+
+// take waits for something to write and exchanges it for the writer's empty buffers. It returns false
+// if the writer must return.
+func (w *writer) take() bool {
+	c := w.conn
 	s := &c.out
 	for {
 		s.mu.Lock()
@@ -70,50 +124,114 @@ func (c *conn) takeOut(buf []byte, settles []settlement, timer *lazyTimer) (_ []
 		case s.dead, s.closed && len(s.buf) == 0 && len(s.settles) == 0:
 			s.mu.Unlock()
 			c.writer.Done()
-			return nil, nil, false
+			return false
 		case len(s.buf) > 0 || len(s.settles) > 0:
-			s.buf, buf = buf[:0], s.buf
-			s.settles, settles = settles[:0], s.settles
-			s.writing, s.control = len(buf), 0
+			s.buf, w.buf = w.buf[:0], s.buf
+			s.settles, w.settles = w.settles[:0], s.settles
+			s.payloads, w.payloads = nil, s.payloads
+			w.size = len(w.buf) + s.payloadBytes
+			s.writing, s.payloadBytes, s.control = w.size, 0, 0
+			s.watch = &w.watch
 			s.mu.Unlock()
-			return buf, settles, true
+			return true
 		}
 
 		s.idle = true
 		s.mu.Unlock()
-		if !c.awaitOutput(timer) {
-			return nil, nil, false
+		if !c.awaitOutput(&w.timer) {
+			return false
 		}
 	}
 }
 
-func (c *conn) writeAll(b []byte) error {
+// split returns the output in pieces of at most writeChunk bytes. With records, each piece becomes a TLS
+// record, or several if it belongs to a large packet.
+func (w *writer) split(records bool) net.Buffers {
+	w.pieces = w.pieces[:0]
+	from := 0
+	for _, p := range w.payloads {
+		w.addPackets(w.buf[from:p.at], records)
+		w.addPieces(p.payload.Bytes(), writeChunk)
+		from = p.at
+	}
+	w.addPackets(w.buf[from:], records)
+	return w.pieces
+}
+
+// addPackets adds packets, of which the last may lack its payload.
+func (w *writer) addPackets(b []byte, records bool) {
+	if !records {
+		w.addPieces(b, writeChunk)
+		return
+	}
+
+	for small := 0; len(b) > 0; {
+		if small == len(b) {
+			w.addPieces(b, smallRecord)
+			return
+		}
+
+		size := wire.PacketSize(b[small:])
+		if size <= smallPacket {
+			small += size
+			continue
+		}
+
+		end := min(small+size, len(b))
+		w.addPieces(b[:small], smallRecord)
+		w.addPieces(b[small:end], writeChunk)
+		b, small = b[end:], 0
+	}
+}
+
+func (w *writer) addPieces(b []byte, size int) {
 	for len(b) > 0 {
-		n := min(len(b), writeChunk)
-		timeout := c.server.limits.WriteTimeout
-		if c.ended.Load() {
-			timeout = min(timeout, c.closeTimeout())
+		n := min(len(b), size)
+		w.pieces = append(w.pieces, b[:n])
+		b = b[n:]
+	}
+}
+
+func (w *writer) writeAll() error {
+	c := w.conn
+	records := listener.HasRecords(c.net)
+	if w.size > 0 && len(w.payloads) == 0 && (w.size <= smallRecord || (!records && w.size <= writeChunk)) {
+		c.renewCloseDeadline()
+		_, err := c.net.Write(w.buf)
+		return err
+	}
+
+	for pieces := w.split(records); len(pieces) > 0; {
+		count, size := 0, 0
+		for ; count < len(pieces) && size < writeChunk; count++ {
+			size += len(pieces[count])
 		}
-		if err := c.net.SetWriteDeadline(time.Now().Add(timeout)); err != nil {
-			return err
-		}
-		if _, err := c.net.Write(b[:n]); err != nil {
+
+		c.renewCloseDeadline()
+		if err := listener.WriteBuffers(c.net, pieces[:count]); err != nil {
 			return err
 		}
 
-		b = b[n:]
-		if len(b) > 0 {
-			c.out.progress(n)
+		pieces = pieces[count:]
+		if len(pieces) > 0 {
+			c.out.progress(size)
 		}
 	}
 	return nil
 }
 
-// closeTimeout is the write timeout of a connection that has ended. A slow
-// subscriber keeps the full timeout, or it would rarely learn the reason.
+// renewCloseDeadline gives a connection that has ended the time for its next write. Others have no
+// deadline; see account.Watch.
+func (c *conn) renewCloseDeadline() {
+	if c.ended.Load() {
+		_ = c.net.SetWriteDeadline(time.Now().Add(c.closeTimeout())) // the write reports a closed connection
+	}
+}
+
+// closeTimeout is the write timeout of a connection that has ended.
 func (c *conn) closeTimeout() time.Duration {
 	if c.out.overflowed.Load() && !c.stopped.Load() {
-		return c.server.limits.WriteTimeout
+		return lastWriteIfSlow
 	}
 	return lastWrite
 }
@@ -128,11 +246,12 @@ func (s *sender) progress(n int) {
 
 // afterWrite settles deliveries that need no ack, grants credit and wakes blocked
 // publishers.
-func (c *conn) afterWrite(settles []settlement, n int, took time.Duration, err error) {
+func (c *conn) afterWrite(o *output, took time.Duration, err error) {
 	s := &c.out
 	s.mu.Lock()
 	s.writing, s.flushed = 0, 0
-	s.recordWrite(n, took)
+	s.releasePayloads(o.payloads)
+	s.recordWrite(o.size, took)
 	s.account()
 	s.wakePublishersLocked()
 	s.mu.Unlock()
@@ -141,8 +260,8 @@ func (c *conn) afterWrite(settles []settlement, n int, took time.Duration, err e
 		return
 	}
 
-	for i := range settles {
-		st := &settles[i]
+	for i := range o.settles {
+		st := &o.settles[i]
 		st.subscriber.consumer.Settle(kernel.Accept, st.partition, st.first, st.last)
 	}
 	c.replenish()

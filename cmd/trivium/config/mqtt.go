@@ -46,7 +46,7 @@ type MQTT struct {
 	MaxAwaitingPubrel      int           `key:"max_awaiting_pubrel" default:"8192" min:"1" max:"65535" about:"maximum QoS 2 publishes awaiting PUBREL per MQTT session"`
 	MaxAwaitingPubrelTotal int           `key:"max_awaiting_pubrel_total" default:"2000000" min:"1" about:"maximum QoS 2 publishes awaiting PUBREL over all MQTT sessions"`
 	MaxTakeovers           int           `key:"max_takeovers" default:"30" min:"1" about:"maximum takeovers of one MQTT session per minute, after the first ten"`
-	WriteTimeout           time.Duration `key:"write_timeout" default:"30s" min:"1s" about:"time in which an MQTT client must read 128 KiB of pending output"`
+	WriteTimeout           time.Duration `key:"write_timeout" default:"0s" min:"0s" about:"time after which an MQTT client with pending output is closed if it neither reads nor sends; 0 = only if others wait for its memory"`
 	SysInterval            time.Duration `key:"sys_interval" default:"10s" min:"1s" about:"time between updates of the statistics under $SYS/broker"`
 }
 

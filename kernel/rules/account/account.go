@@ -5,6 +5,8 @@
 // threshold of Choudhury and Hahne (IEEE/ACM Transactions on Networking 6(2), 1998): a tenant that is
 // alone gets four fifths, the largest tenant is refused first, and the rest remains for smaller ones.
 //
+// Memory that frees itself is waited for, not refused: see [Reservation] for input and [Watch] for output.
+//
 // Charges are estimates. The ledger also learns the size of the heap, so memory that no account
 // holds is not taken to be free.
 package account

@@ -95,7 +95,7 @@ func TestBufferOfOneTenantLeavesAnothersFree(t *testing.T) {
 	l := smallNode()
 	pool := &Pool{Limit: 32 * mib}
 	l.Of("noisy").SetQuota(kernel.Quotas{kernel.QuotaMemory: 8 * mib})
-	for pool.Of(l.Of("noisy")).Take(mib, 0, nil) {
+	for pool.Of(l.Of("noisy")).TryAdd(mib) {
 	}
 	if got := l.Of("noisy").Held(Buffers); got != 8*mib {
 		t.Errorf("buffers: got %d bytes, want the quota of 8 MiB", got)

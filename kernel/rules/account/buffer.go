@@ -3,7 +3,6 @@ package account
 import (
 	"sync"
 	"sync/atomic"
-	"time"
 )
 
 // Pool is one use of buffers, such as the output of a protocol. Each tenant has its own Buffer in
@@ -38,10 +37,10 @@ type Buffer struct {
 	account *Account
 	most    int64
 	used    atomic.Int64
-	waiting atomic.Int32
 
-	mu    sync.Mutex
-	freed chan struct{} // closed when bytes are released; nil while there is no waiter
+	queue    queue
+	demand   demand // of writers
+	payloads payloads
 }
 
 func (b *Buffer) limit() int64 {
@@ -95,57 +94,25 @@ func (b *Buffer) Add(n int) {
 		return
 	}
 
-	b.used.Add(int64(n))
-	b.account.Add(Buffers, int64(n))
-	if n > 0 || b.waiting.Load() == 0 {
-		return
+	b.charge(int64(n))
+	if n < 0 && b.queue.waiting.Load() > 0 {
+		b.queue.mu.Lock()
+		defer b.queue.mu.Unlock()
+		b.grant()
 	}
-
-	b.mu.Lock()
-	if b.freed != nil {
-		close(b.freed)
-		b.freed = nil
-	}
-	b.mu.Unlock()
 }
 
-// Take reserves n bytes within the limit, blocking for at most wait or until stop is
-// closed. An unused budget grants any size, so that an oversized request can still
-// succeed.
-func (b *Buffer) Take(n int, wait time.Duration, stop <-chan struct{}) bool {
-	if b == nil || b.try(n) {
+func (b *Buffer) charge(n int64) {
+	b.used.Add(n)
+	b.account.Add(Buffers, n)
+}
+
+// TryAdd reserves n bytes if they fit the limit, or if the budget is unused.
+func (b *Buffer) TryAdd(n int) bool {
+	if b == nil {
 		return true
 	}
 
-	b.waiting.Add(1)
-	defer b.waiting.Add(-1)
-
-	limit := time.NewTimer(wait)
-	defer limit.Stop()
-
-	for {
-		b.mu.Lock()
-		if b.freed == nil {
-			b.freed = make(chan struct{})
-		}
-		freed := b.freed
-		b.mu.Unlock()
-
-		if b.try(n) { // bytes may have been released before the channel existed
-			return true
-		}
-
-		select {
-		case <-freed:
-		case <-limit.C:
-			return false
-		case <-stop:
-			return false
-		}
-	}
-}
-
-func (b *Buffer) try(n int) bool {
 	for {
 		used := b.used.Load()
 		if used > 0 && used+int64(n) > b.limit() {

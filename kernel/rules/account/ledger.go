@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 )
@@ -32,6 +33,9 @@ type Ledger struct {
 	refused   atomic.Pointer[Account]
 	slowed    atomic.Pointer[Account]
 
+	hugeOverdrafts atomic.Int32 // see beginHugeOverdraft
+	hugeDemand     demand
+
 	mu       sync.Mutex
 	accounts map[string]*Account
 }
@@ -52,6 +56,17 @@ func (l *Ledger) SetHeap(live int64) { l.uncharged.Store(max(live-l.total.Load()
 func (l *Ledger) capacity() int64 { return l.limit.Load() / 100 * capacityPercent }
 func (l *Ledger) reserve() int64  { return l.limit.Load() / reserveShare }
 func (l *Ledger) free() int64     { return l.capacity() - l.total.Load() - l.uncharged.Load() }
+
+// beginHugeOverdraft counts a reservation of over hugeMessage bytes that exceeds its tenant's buffer, if
+// the node has the memory or there is no other.
+func (l *Ledger) beginHugeOverdraft(size int64) bool {
+	if l.hugeOverdrafts.Add(1) == 1 || size <= l.free() {
+		return true
+	}
+	l.hugeOverdrafts.Add(-1)
+	l.hugeDemand.note(time.Now())
+	return false
+}
 
 // Of returns the account of a tenant, or nil if l is nil. Bytes must be released to the Account that
 // was charged, because the name of a deleted tenant may get a new one.

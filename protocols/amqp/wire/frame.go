@@ -74,6 +74,9 @@ func NewFrameReader(src io.Reader, frameMax int) *FrameReader {
 // of that size, because some clients do not count the overhead.
 func (f *FrameReader) SetFrameMax(n int) { f.max = n }
 
+// BufferSize returns the size of the read buffer in bytes.
+func (f *FrameReader) BufferSize() int { return len(f.buf) }
+
 // Ready reports whether Next will return without reading.
 func (f *FrameReader) Ready() bool {
 	have := f.buf[f.r:f.w]

@@ -117,6 +117,12 @@ func (f *Frame) properties() int {
 // packet's first byte, the packet identifier (0 with QoS 0) and the first of
 // Properties lie.
 func (f *Frame) Append(dst []byte) (out []byte, idAt, propsAt int) {
+	dst, idAt, propsAt = f.AppendHead(dst)
+	return append(dst, f.Payload...), idAt, propsAt
+}
+
+// AppendHead is Append without the bytes of the payload, which the caller must send next.
+func (f *Frame) AppendHead(dst []byte) (out []byte, idAt, propsAt int) {
 	start := len(dst)
 	first := Publish<<4 | f.QoS<<1
 	if f.Dup {
@@ -144,10 +150,16 @@ func (f *Frame) Append(dst []byte) (out []byte, idAt, propsAt int) {
 			dst = binary.BigEndian.AppendUint16(append(dst, PropTopicAlias), f.Alias)
 		}
 	}
-	return append(dst, f.Payload...), idAt, propsAt
+	return dst, idAt, propsAt
 }
 
-// SplitFrame is the inverse of Append for a version 5 packet that Append has produced. The
+// PacketSize returns the size of the packet whose fixed header begins b, which must be valid.
+func PacketSize(b []byte) int {
+	size, n, _ := varint(b[1:])
+	return 1 + n + size
+}
+
+// SplitFrame is the inverse of Append for a version 5 packet that Append or AppendHead has produced. The
 // result aliases b, and its Properties include the Subscription Identifier.
 func SplitFrame(b []byte) (f Frame, propsAt int) {
 	f = Frame{Version: V5, QoS: b[0] >> 1 & 3, Dup: b[0]&8 != 0, Retain: b[0]&1 != 0}

@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"sync"
@@ -31,12 +32,25 @@ type Reader struct {
 	// Setting names the limit in the error for a packet that exceeds it.
 	Setting string
 
-	// Grow, if set, is called with the additional bytes before the buffer grows beyond 64
-	// KiB, and with a negative number when it shrinks. It may block. If it returns false,
-	// Fill fails with an *Error.
-	Grow  func(n int) bool
-	grown int // bytes granted by Grow
+	// Memory, if set, is asked before the buffer grows beyond 4 KiB.
+	Memory Memory
+	usual  int // size of the buffer unless it is sized for one packet
 }
+
+// Memory grants the buffer of a Reader.
+type Memory interface {
+	// ReadAhead asks for a buffer of n bytes more than the smallest, which only makes reading faster. It
+	// must not refuse less than it has granted.
+	ReadAhead(n int) bool
+	// Allocate waits until a buffer of n bytes may be used for a packet of size bytes. Fill returns its
+	// error.
+	Allocate(size, n int) error
+	// Free ends the use of that buffer.
+	Free()
+}
+
+// ErrBufferFull is returned by Fill if the buffer is full of packets that have not been taken.
+var ErrBufferFull = errors.New("the read buffer is full")
 
 // NewReader returns a reader of packets of at most limit bytes, fixed header
 // included.
@@ -75,6 +89,7 @@ func (r *Reader) Take() (first byte, body []byte, ok bool, err error) {
 		return 0, nil, false, nil
 	}
 	r.r += total
+	r.need = 0
 	return b[0], b[1+n : total : total], true, nil
 }
 
@@ -87,9 +102,9 @@ func (r *Reader) First() (first byte, ok bool) {
 }
 
 // PendingLarge returns the first byte and the size of the incomplete packet at which Take has
-// stopped, once it fills the buffer that needs no memory from Grow. Otherwise size is 0.
+// stopped, if it exceeds 64 KiB and fills the buffer. Otherwise size is 0.
 func (r *Reader) PendingLarge() (first byte, size int) {
-	if r.need <= readerLarge || r.Buffered() < readerLarge {
+	if r.need <= readerLarge || r.Buffered() < len(r.buf) {
 		return 0, 0
 	}
 	return r.buf[r.r], r.need
@@ -148,8 +163,8 @@ func (r *Reader) Pull(first byte) (n int) {
 // Fill reads once from the source and returns how many bytes came. Errors are
 // those of the source.
 func (r *Reader) Fill() (int, error) {
-	if !r.prepareBuffer() {
-		return 0, &Error{QuotaExceeded, "the buffer for partially received packets is full (vhost limit max-memory)"}
+	if err := r.prepareBuffer(); err != nil {
+		return 0, err
 	}
 	n, err := r.src.Read(r.buf[r.w:])
 	r.w += n
@@ -162,10 +177,17 @@ func (r *Reader) Fill() (int, error) {
 	return 0, err
 }
 
-// Release discards the buffer and returns the memory granted by Grow. It invalidates the
-// slices returned by Take. The next Fill gets a new buffer.
+// Oversized reports whether the buffer is sized for one packet. The next Fill after that packet has been
+// taken frees it.
+func (r *Reader) Oversized() bool { return len(r.buf) > r.usual }
+
+// Release discards the buffer and returns its memory. It invalidates the slices returned by Take. The
+// next Fill gets a new buffer.
 func (r *Reader) Release() {
-	r.account(0)
+	if r.Memory != nil {
+		r.Memory.Free()
+		r.Memory.ReadAhead(0)
+	}
 	if len(r.buf) == readerSmall {
 		smallBuffers.Put((*[readerSmall]byte)(r.buf))
 	}
@@ -174,63 +196,75 @@ func (r *Reader) Release() {
 	r.w = 0
 }
 
-// account asks Grow for a buffer of size bytes.
-func (r *Reader) account(size int) bool {
-	n := max(0, size-readerLarge) - r.grown
-	if r.Grow == nil || n == 0 {
-		return true
-	}
-	if !r.Grow(n) {
-		return false
-	}
-	r.grown += n
-	return true
-}
-
-// prepareBuffer moves unread bytes to the front and resizes the buffer for the load. It
-// returns false if Grow refuses.
-func (r *Reader) prepareBuffer() bool {
+// prepareBuffer moves unread bytes to the front and resizes the buffer for the load.
+func (r *Reader) prepareBuffer() error {
 	if r.buf == nil {
 		r.buf = smallBuffers.Get().(*[readerSmall]byte)[:]
+		r.usual = readerSmall
 	}
+
 	left := r.w - r.r
-	full := r.w == len(r.buf)
 	if r.w < len(r.buf)/8 {
 		r.smallReads++
 	} else {
 		r.smallReads = 0
 	}
+	busy := r.w == len(r.buf) && !r.Oversized() && r.need <= readerLarge
 
-	size := len(r.buf)
 	switch {
-	case left == 0 && size > readerLarge:
-		size = readerLarge
-	case left == 0 && size > readerSmall && r.smallReads >= shrinkAfter:
-		size = readerSmall
-	case full && size < readerLarge:
-		size *= 2
-	case full && left == size: // one packet larger than the buffer: double as it arrives
-		size = min(2*size, max(r.need, size+1))
-	}
-
-	if size != len(r.buf) {
-		if !r.account(size) {
-			return false
+	case left == 0 && r.Oversized():
+		r.resize(r.usual)
+		if r.Memory != nil {
+			r.Memory.Free()
 		}
-		grown := make([]byte, size)
-		copy(grown, r.buf[r.r:r.w])
-		r.buf = grown
-		r.r = 0
-		r.w = left
-		r.smallReads = 0
-		return true
-	}
-
-	if r.r > 0 {
+	case left == 0 && r.smallReads >= shrinkAfter && r.usual > readerSmall:
+		r.setUsual(readerSmall)
+	case busy && r.usual < readerLarge && r.setUsual(2*r.usual):
+	case left == len(r.buf):
+		return r.growForPacket()
+	case r.r > 0:
 		copy(r.buf, r.buf[r.r:r.w])
 		r.r, r.w = 0, left
 	}
+	return nil
+}
+
+// setUsual resizes the buffer, unless Memory refuses.
+func (r *Reader) setUsual(size int) bool {
+	if r.Memory != nil && !r.Memory.ReadAhead(size-readerSmall) {
+		return false
+	}
+	r.usual = size
+	r.resize(size)
 	return true
+}
+
+// growForPacket enlarges a buffer that is filled by a part of one packet. The last step ends with the
+// packet, so nothing is left in the buffer when that has been taken.
+func (r *Reader) growForPacket() error {
+	if r.need <= len(r.buf) {
+		return ErrBufferFull
+	}
+
+	size := max(4*len(r.buf), readerLarge)
+	if r.need <= 2*size {
+		size = r.need
+	}
+	if r.Memory != nil {
+		if err := r.Memory.Allocate(r.need, size); err != nil {
+			return err
+		}
+	}
+	r.resize(size)
+	return nil
+}
+
+func (r *Reader) resize(size int) {
+	resized := make([]byte, size)
+	r.w = copy(resized, r.buf[r.r:r.w])
+	r.r = 0
+	r.buf = resized
+	r.smallReads = 0
 }
 
 // varint reads a variable byte integer (1.5.5): its value and length, length 0

@@ -1,0 +1,106 @@
+package account
+
+import (
+	"bytes"
+	"hash/maphash"
+	"sync"
+)
+
+const (
+	// MinPayload is the size in bytes from which a payload is worth sharing.
+	MinPayload = 16 << 10
+	// maxCopied is the largest payload, in bytes, that its first connection copies. Most messages have only
+	// one, and a connection reuses its buffer.
+	maxCopied = 2 << 20
+	// payloadSample is the length of the parts of a payload from which its key is computed.
+	payloadSample = 128
+)
+
+// Payload is the body of a message that several connections are sending. Its Buffer is charged once, while
+// any of them holds it. Payloads are recognized by their content, so it does not matter whether a
+// broadcast comes from memory, from a log or from retained messages. It is safe for concurrent use.
+type Payload struct {
+	buffer  *Buffer
+	key     uint64
+	bytes   []byte
+	holders int // guarded by the mutex of buffer.payloads
+}
+
+// payloads finds the shared payloads of a Buffer.
+type payloads struct {
+	mu     sync.Mutex
+	held   map[uint64]*Payload
+	recent [32]uint64 // keys of payloads that were looked for
+}
+
+var payloadSeed = maphash.MakeSeed()
+
+func payloadKey(p []byte) uint64 {
+	key := uint64(len(p))
+	for _, at := range [...]int{0, len(p) / 2, len(p) - payloadSample} {
+		key = key*31 + maphash.Bytes(payloadSeed, p[at:at+payloadSample])
+	}
+	return key
+}
+
+// FindPayload returns the held Payload that equals p. If there is none, share says whether the caller
+// should make one, rather than copy p into a buffer of its own.
+func (b *Buffer) FindPayload(p []byte) (held *Payload, share bool) {
+	if b == nil || len(p) < MinPayload {
+		return nil, false
+	}
+
+	key := payloadKey(p)
+	t := &b.payloads
+	t.mu.Lock()
+	held = t.held[key]
+	recent := &t.recent[key%uint64(len(t.recent))]
+	repeated := *recent == key
+	*recent = key
+	t.mu.Unlock()
+
+	if held != nil && bytes.Equal(held.bytes, p) {
+		return held, true
+	}
+	return nil, repeated || len(p) > maxCopied
+}
+
+// NewPayload returns a copy of p, which has at least MinPayload bytes. Nothing is charged until Hold.
+func (b *Buffer) NewPayload(p []byte) *Payload {
+	return &Payload{buffer: b, key: payloadKey(p), bytes: bytes.Clone(p)}
+}
+
+// Bytes returns the content, which must not be modified. It is nil if p is.
+func (p *Payload) Bytes() []byte {
+	if p == nil {
+		return nil
+	}
+	return p.bytes
+}
+
+// Hold adds n holders, or removes them if n is negative. The content stays valid without any. It does
+// nothing if p is nil.
+func (p *Payload) Hold(n int) {
+	if p == nil {
+		return
+	}
+
+	t := &p.buffer.payloads
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	p.holders += n
+	switch p.holders {
+	case n:
+		if t.held == nil {
+			t.held = make(map[uint64]*Payload)
+		}
+		t.held[p.key] = p
+		p.buffer.Add(len(p.bytes))
+	case 0:
+		if t.held[p.key] == p {
+			delete(t.held, p.key)
+		}
+		p.buffer.Add(-len(p.bytes))
+	}
+}

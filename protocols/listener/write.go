@@ -1,0 +1,49 @@
+package listener
+
+import (
+	"errors"
+	"net"
+	"os"
+	"time"
+)
+
+// HasRecords reports whether WriteBuffers ends a TLS record of nc with each buffer.
+func HasRecords(nc net.Conn) bool {
+	_, ok := nc.(*tlsConn)
+	return ok
+}
+
+// WriteBuffers sends bufs with few system calls. It modifies the slice, but not the bytes. nc is
+// unusable after an error.
+func WriteBuffers(nc net.Conn, bufs net.Buffers) error {
+	if c, ok := nc.(*tlsConn); ok {
+		return c.writeRecords(bufs)
+	}
+	_, err := bufs.WriteTo(nc)
+	return err
+}
+
+// WriteWhileMoving sends bufs, and fails only if the client reads nothing for the timeout. It modifies
+// the slice, but not the bytes. nc must not be a WebSocket connection, which cannot resume a write.
+func WriteWhileMoving(nc net.Conn, bufs net.Buffers, timeout time.Duration) error {
+	var lastSent uint64
+	for {
+		if err := nc.SetWriteDeadline(time.Now().Add(timeout)); err != nil {
+			return err
+		}
+
+		n, err := bufs.WriteTo(nc)
+		if !errors.Is(err, os.ErrDeadlineExceeded) {
+			return err
+		}
+
+		_, sent := Traffic{nc}.Bytes()
+		if n == 0 && sent == lastSent {
+			return err
+		}
+		lastSent = sent
+		if len(bufs) == 0 {
+			bufs = net.Buffers{nil} // sends what TLS has buffered
+		}
+	}
+}

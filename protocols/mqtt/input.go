@@ -1,0 +1,98 @@
+package mqtt
+
+import (
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel/rules/account"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+)
+
+// unfinishedBytes is the memory of a quiet connection that cannot become idle, because it has sent a
+// part of a packet: the reader's stack, state and smallest buffer.
+const unfinishedBytes = 16 << 10
+
+// inputCharges is what a connection's reader has charged to its tenant.
+type inputCharges struct {
+	reservation *account.Reservation // for a packet that exceeds the buffer; nil without one
+	readAhead   int                  // bytes
+	unfinished  bool                 // unfinishedBytes
+}
+
+// input is the memory of a logged-in connection's reader. It implements wire.Memory and account.Sender.
+type input conn
+
+// ReadAhead implements wire.Memory.
+func (in *input) ReadAhead(n int) bool {
+	more := n - in.charges.readAhead
+	if more == 0 {
+		return true
+	}
+
+	buffer := in.server.inbound.ReadAhead(in.client.Account())
+	if more < 0 {
+		buffer.Add(more)
+	} else if !buffer.TryAdd(more) {
+		return false
+	}
+	in.charges.readAhead = n
+	return true
+}
+
+// Allocate implements wire.Memory. The time that it waits does not count against the keep alive.
+func (in *input) Allocate(size, n int) error {
+	c := (*conn)(in)
+	if c.charges.reservation == nil {
+		c.charges.reservation = c.server.inbound.Reserve(c.client.Account(), in)
+	}
+
+	r := c.charges.reservation
+	if r.Allocate(size, n) {
+		return nil
+	}
+
+	ping := time.NewTicker(pingInterval)
+	defer ping.Stop()
+	for !r.Allocate(size, n) {
+		select {
+		case <-r.Ready():
+		case <-ping.C:
+			c.answerUnreadPing()
+		case <-c.ctx.Done():
+			return errEnded
+		}
+	}
+
+	c.restartKeepAlive()
+	return c.arm()
+}
+
+// Free implements wire.Memory.
+func (in *input) Free() {
+	in.charges.reservation.Release()
+	in.charges.reservation = nil
+}
+
+// Awaited implements account.Sender.
+func (in *input) Awaited() bool { return in.reading.Load() }
+
+// Evict implements account.Sender.
+func (in *input) Evict() { (*conn)(in).endTooSlow(account.ErrSlowHolder) }
+
+// endTooSlow closes the connection of a client that holds memory without making progress.
+func (c *conn) endTooSlow(reason error) {
+	c.end(wire.QuotaExceeded, reason.Error(), newError(wire.QuotaExceeded, reason.Error()))
+}
+
+// setUnfinished charges or releases unfinishedBytes.
+func (c *conn) setUnfinished(unfinished bool) {
+	if unfinished == c.charges.unfinished {
+		return
+	}
+
+	c.charges.unfinished = unfinished
+	if unfinished {
+		c.client.Account().Add(account.Buffers, unfinishedBytes)
+	} else {
+		c.client.Account().Add(account.Buffers, -unfinishedBytes)
+	}
+}
