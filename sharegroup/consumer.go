@@ -42,8 +42,11 @@ type Options struct {
 	// records that have failed often. Auto implies it.
 	Unthrottled bool
 	// Connection, unless it is 0, identifies consumers that die together. Those batch limits
-	// apply to the sum of their records.
+	// apply to the sum of their suspect records.
 	Connection uint64
+	// Prefetch is how many records the consumer may hold, if its credit comes in smaller steps. See
+	// Group.Room.
+	Prefetch int
 }
 
 // consumer is one consumer in a Group.
@@ -58,6 +61,7 @@ type consumer struct {
 	timeout   int64
 	throttle  throttleState
 	refill    refill
+	room      room
 
 	wasActive bool
 	joined    uint64 // position in join order
@@ -89,6 +93,7 @@ func (g *Group) Join(opt Options) (ConsumerID, error) {
 		exclusive: opt.Exclusive && !opt.Pull, pull: opt.Pull, priority: opt.Priority, timeout: opt.Timeout,
 		wasActive: opt.WasActive && g.policy.DeferElection, joined: 1<<63 | g.joins, batch: opt.Batch,
 		throttle: throttleState{connection: opt.Connection, exempt: opt.Unthrottled || opt.Auto, fetchLimit: unlimited},
+		room:     room{prefetch: opt.Prefetch},
 	}
 
 	if opt.Since > 0 {

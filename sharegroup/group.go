@@ -24,6 +24,7 @@ type Group struct {
 	rings     []*consumer
 	refilling []*consumer // see refill
 	throttle  throttle
+	room      groupRoom
 	order     *keyOrder    // nil without Policy.OrderBy
 	clock     func() int64 // see SetClock
 

@@ -157,7 +157,7 @@ func (w *Window) reacquire(id ConsumerID, offset int64, counted bool) bool {
 		return false
 	}
 
-	if r, _ := f.aside.get(offset); r.due != 0 { // the delivery continues, so nothing is retried
+	if r, _ := f.aside.get(offset); r.due != 0 || r.withheld { // the delivery continues, so nothing is retried
 		w.endWait(offset, r)
 	}
 	for f.ranking() && f.next <= offset {
@@ -232,7 +232,7 @@ func (g *Group) Pass(from, to ConsumerID, partition int32, offset int64) bool {
 }
 
 // Reacquire calls Window.Reacquire on a partition's window. It refuses a record that has
-// failed so often that the consumer holds too many others for it.
+// failed so often that the consumer holds too many other suspects for it.
 func (g *Group) Reacquire(id ConsumerID, partition int32, offset int64) bool {
 	w, c := g.Window(partition), g.byID[id]
 	return w != nil && c != nil && g.reacquireThrottled(w, c, offset)

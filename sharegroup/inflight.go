@@ -25,6 +25,7 @@ type inFlight struct {
 	dequeued    int64       // unread records delivered or evicted, for Policy.Weighted
 
 	aside       waitingSet
+	withheld    withheldRecords
 	retries     markHeap // delayed records by retry time; may have stale entries
 	keys        keyIndex
 	unsentWaits bool // if blocked, then by a requeued record; see Window.covers
@@ -204,12 +205,12 @@ func (w *Window) markDirty() {
 	}
 }
 
-// Ready returns how many records are available now or wait for their keys.
+// Ready returns how many records are available now, are withheld or wait for their keys.
 func (w *Window) Ready() int64 {
 	if w.inFlight == nil {
 		return 0
 	}
-	return int64(w.inFlight.returned) + w.inFlight.rankedCount() + w.inFlight.unread() + w.inFlight.aside.forKey()
+	return int64(w.inFlight.returned) + w.inFlight.rankedCount() + w.inFlight.unread() + w.inFlight.aside.undelayed()
 }
 
 func (f *inFlight) unread() int64 {

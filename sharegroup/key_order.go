@@ -54,7 +54,7 @@ func (g *Group) resetOrder() {
 	for _, w := range g.windows {
 		w.inFlight.keys = keyIndex{order: g.order}
 		var waiting []offsetEntry[waitingRecord]
-		if w.inFlight.aside.forKey() > 0 {
+		if w.inFlight.aside.undelayed() > 0 {
 			for offset, r := range w.inFlight.aside.all() {
 				if r.due == 0 {
 					waiting = append(waiting, offsetEntry[waitingRecord]{offset, r})

@@ -68,7 +68,7 @@ func (w *Window) Expire(now int64) (n int) {
 		n++
 		p, i := f.dir.find(m.offset), int(m.offset&pageMask)
 		f.unhold(p, 1<<i, f.lookup(p.slots[i].member))
-		w.requeue(p, i, Fail)
+		w.requeue(p, i, Fail, false)
 		f.drain(p)
 	}
 	if n > 0 {

@@ -37,6 +37,9 @@ type Policy struct {
 	// previous one can rejoin after a failover.
 	DeferElection bool
 
+	// RequeueLast puts a record that a consumer returns with Nack or Fail behind those that are ready, as
+	// RabbitMQ's quorum queues do without a delivery limit. It has no effect with OrderBy.
+	RequeueLast bool
 	// Retry delays redeliveries.
 	Retry RetryPolicy
 	// OrderBy, unless it is empty, delivers one record per key at a time, in offset order. It names

@@ -21,20 +21,19 @@ func (g *Group) Pump(now int64, budget int) (outs []Assignment, more bool) {
 	g.begin()
 	g.resumePaused()
 	g.endRefills(now)
-	g.throttle.drain.refused = false
+	g.room.now = now
 	if g.suspended() {
 		return nil, false
 	}
 
+	g.releaseWithheld()
 	budget = g.assign(now, budget)
-	if g.drainTimedOut(now) && budget > 0 {
-		g.overtake(func() {
-			g.resumePaused()
-			g.assign(now, budget)
-			more = g.hasTaker() && len(g.ready) > 0
-		})
-		return g.outs, more
+	if g.throttle.stopped && budget > 0 {
+		g.resumePaused()
+		g.passSuspects(func() { g.assign(now, budget) })
 	}
+
+	g.noteCaughtUp()
 	return g.outs, g.hasTaker() && len(g.ready) > 0
 }
 
@@ -125,6 +124,7 @@ func (g *Group) serve(w *Window, most int, now int64) (given int, paused bool) {
 	case c.credit == 0:
 		g.updateRing(c)
 		g.awaitRefill(c, now)
+		g.room.ranOut(c)
 	case given > 0:
 		g.rings[0] = c.next
 	}
@@ -174,6 +174,7 @@ func (g *Group) begin() {
 	}
 	g.outs = g.outs[:0]
 	g.stamp++
+	g.throttle.stopped = false
 	g.finishDraining()
 }
 
@@ -217,8 +218,10 @@ func (g *Group) Acquire(id ConsumerID, n int, now int64) ([]Run, error) {
 	if len(g.ready) == 0 {
 		g.await(n)
 	}
-	if g.pull(c, n, now) && len(g.outs) == 0 && g.drainTimedOut(now) {
-		g.overtake(func() { g.pull(c, n, now) })
+	g.releaseWithheld()
+	g.pull(c, n, now)
+	if g.throttle.stopped && len(g.outs) == 0 {
+		g.passSuspects(func() { g.pull(c, n, now) })
 	}
 	if len(g.outs) == 0 {
 		return nil, nil
@@ -226,20 +229,19 @@ func (g *Group) Acquire(id ConsumerID, n int, now int64) ([]Run, error) {
 	return g.outs[0].Runs, nil
 }
 
-// pull gives a consumer up to n records from the ready windows in turn. full reports that the
-// throttle withheld one, whose window then stays first.
-func (g *Group) pull(c *consumer, n int, now int64) (full bool) {
+// pull gives a consumer up to n records from the ready windows in turn. If the throttle
+// refuses one, its window stays first.
+func (g *Group) pull(c *consumer, n int, now int64) {
 	for tries := len(g.ready); tries > 0 && n > 0; tries-- {
 		w := g.ready[0]
 		w.inFlight.acquisition++
 		got, full := g.giveThrottled(w, c, n, now)
 		if full {
-			return true
+			return
 		}
 		n -= got
 		g.rotate(w)
 	}
-	return false
 }
 
 // await reports demand for n more records to blocked windows, so that one commit serves
@@ -264,7 +266,10 @@ func (g *Group) AcquireFrom(id ConsumerID, partition int32, n int, now int64) ([
 		return nil, ErrNotLeader
 	case c.stopped || !g.eligible(c) || g.suspended():
 		return nil, nil
-	case !w.HasAvailable():
+	}
+
+	w.releaseWithheld()
+	if !w.HasAvailable() {
 		if w.Blocked() {
 			w.queue(n)
 		}

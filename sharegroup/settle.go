@@ -168,6 +168,7 @@ func (w *Window) settlePage(p *page, h *holder, a *Ack, now int64) (n int) {
 			todo &^= (1<<size - 1) << i
 		}
 	default:
+		last := f.requeuesLast(a.Outcome)
 		for todo := mine; todo != 0; todo &= todo - 1 {
 			i := bits.TrailingZeros32(todo)
 			if a.Outcome == Reject {
@@ -178,7 +179,7 @@ func (w *Window) settlePage(p *page, h *holder, a *Ack, now int64) (n int) {
 			if a.Outcome == Cancel {
 				p.slots[i].acquired--
 			}
-			w.requeue(p, i, a.Outcome)
+			w.requeue(p, i, a.Outcome, last)
 		}
 	}
 	f.drain(p)
@@ -239,7 +240,7 @@ func (w *Window) markDead(d Dead) {
 }
 
 // requeue makes a released record available again, now or after a wait, or dead if it reached the limit.
-func (w *Window) requeue(p *page, i int, how Outcome) {
+func (w *Window) requeue(p *page, i int, how Outcome, last bool) {
 	f := w.inFlight
 	s, offset := &p.slots[i], p.base+int64(i)
 	counted := how.fails() && (how != Nack || !f.policy.Retry.Enabled())
@@ -257,6 +258,8 @@ func (w *Window) requeue(p *page, i int, how Outcome) {
 		w.delay(offset, p.history(i))
 	case f.keyBusy(offset): // it was delivered before ordering began
 		f.addWaiting(offset, p.history(i))
+	case last:
+		f.putLast(offset, p.history(i))
 	default:
 		f.addRequeued(p, i)
 	}
@@ -326,7 +329,7 @@ func (w *Window) ReleaseAll(id ConsumerID, counted bool) (n int) {
 			if counted {
 				how = Fail
 			}
-			w.requeue(p, i, how)
+			w.requeue(p, i, how, false)
 			f.drain(p)
 		}
 	}

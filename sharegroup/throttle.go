@@ -8,7 +8,7 @@ import (
 // A record that crashes its consumer fails every record that the consumer holds, whether the client
 // dies or returns them as it closes. So that only that record reaches the delivery limit, records that
 // have failed often, for whatever cause, are delivered in ever smaller batches, and the last attempt
-// is made alone (KAFKA-17541).
+// is made without other suspects (KAFKA-17541).
 
 const (
 	unlimited = math.MaxInt
@@ -31,16 +31,18 @@ func (l Limit) batchLimit(failed uint16) int {
 // throttle limits the deliveries of a group's records that have failed often.
 //
 // A record is suspect if it has a batch limit. A client that holds a suspect record holds no more
-// records than that limit.
+// suspects than that limit. Other records pass the suspects that must wait, except under
+// Policy.SingleActive, which promises their order; see withhold.go.
 //
 // For a consumer with Options.Batch, the batch limit of any record limits the size of the fetch
 // instead, as in Kafka. Such a client may send its acks only after the next fetch has returned,
-// so it is made to wait for them only around the last attempt of a suspect record.
+// so it is made to wait for them only around the last attempt of a suspect record, which it holds alone.
 type throttle struct {
 	suspects  map[client][]suspect    // may include records that are no longer held
 	consumers map[client][]ConsumerID // built on demand; nil after a consumer joins or leaves
 	paused    []*consumer             // out of their rings until the next Pump
-	drain     drainWait
+	stopped   bool                    // a suspect that others may pass has stopped a consumer in this step
+	passing   bool                    // see passSuspects
 }
 
 // client identifies the consumers that die together: those of one connection, or else one
@@ -83,16 +85,18 @@ func (g *Group) BeginFetch(id ConsumerID) {
 }
 
 // giveThrottled is give within the throttle. full reports that the throttle
-// withheld an available record.
+// refused an available record.
 func (g *Group) giveThrottled(w *Window, c *consumer, n int, now int64) (got int, full bool) {
 	t := &c.throttle
 	if t.exempt || !g.policy.Limit.Enabled || !w.HasAvailable() { // give also notes a wait for the delivery mark
-		return g.give(w, c, n, now), false
+		got = g.give(w, c, n, now)
+		w.releaseWithheld()
+		return got, false
 	}
 
 	for got < n && w.HasAvailable() {
 		most := n - got
-		fetchLimit, heldLimit := t.fetchLimit, g.throttle.heldLimit(c)
+		fetchLimit := t.fetchLimit
 		next := suspect{limit: unlimited}
 		if w.hasFailedRecords() {
 			most = 1 // each has its own limits
@@ -100,26 +104,27 @@ func (g *Group) giveThrottled(w *Window, c *consumer, n int, now int64) (got int
 			var inFetch int
 			next, inFetch = w.limits(head, c.batch)
 			fetchLimit = min(fetchLimit, inFetch)
-			heldLimit = min(heldLimit, next.limit)
 		}
 
+		most = min(most, g.throttleRoom(c, next))
 		if c.batch {
 			most = min(most, fetchLimit-t.fetched)
 		}
-		if heldLimit != unlimited {
-			most = min(most, heldLimit-g.heldByClient(c))
-		}
 
 		if most <= 0 {
-			// A Kafka consumer's locks expire, so it cannot keep a record waiting.
-			onlyHead := !c.batch && g.heldByClient(c) < g.throttle.heldLimit(c)
-			if onlyHead && g.throttle.drain.withhold(w, next.offset, now) {
+			passable := !c.batch && !g.policy.SingleActive
+			if passable && g.throttle.passing {
+				w.withholdSuspect(next.offset)
 				continue
 			}
+			g.throttle.stopped = g.throttle.stopped || passable
 			return got, true
 		}
 
 		given := g.give(w, c, most, now)
+		if !g.throttle.passing {
+			w.releaseWithheld()
+		}
 		if given == 0 {
 			break
 		}
@@ -132,14 +137,34 @@ func (g *Group) giveThrottled(w *Window, c *consumer, n int, now int64) (got int
 	return got, false
 }
 
+// throttleRoom returns how many records like next a consumer's client may take.
+func (g *Group) throttleRoom(c *consumer, next suspect) int {
+	if !c.batch && next.limit == unlimited {
+		return unlimited
+	}
+
+	limit := next.limit
+	held := g.throttle.prune(c.client())
+	for _, s := range held {
+		limit = min(limit, s.limit)
+	}
+
+	switch {
+	case limit == unlimited:
+		return unlimited
+	case c.batch:
+		return limit - g.heldByClient(c)
+	}
+	return limit - len(held)
+}
+
 // reacquireThrottled is Window.Reacquire within the throttle.
 func (g *Group) reacquireThrottled(w *Window, c *consumer, offset int64) bool {
 	if c.throttle.exempt || !g.policy.Limit.Enabled {
 		return w.Reacquire(c.Consumer, offset)
 	}
 	next, _ := w.limits(offset, c.batch)
-	limit := min(next.limit, g.throttle.heldLimit(c))
-	if (limit != unlimited && g.heldByClient(c) >= limit) || !w.Reacquire(c.Consumer, offset) {
+	if g.throttleRoom(c, next) <= 0 || !w.Reacquire(c.Consumer, offset) {
 		return false
 	}
 	g.throttle.add(c, next)
@@ -158,20 +183,12 @@ func (t *throttle) add(c *consumer, s suspect) {
 	t.suspects[c.client()] = append(t.suspects[c.client()], s)
 }
 
-// heldLimit returns the lowest limit among the suspect records that a consumer's client holds.
-func (t *throttle) heldLimit(c *consumer) int {
-	if len(t.suspects) == 0 {
-		return unlimited
-	}
-	limit := unlimited
-	for _, s := range t.prune(c.client()) {
-		limit = min(limit, s.limit)
-	}
-	return limit
-}
-
 // prune forgets the suspect records that a client no longer holds, and returns the others.
 func (t *throttle) prune(c client) []suspect {
+	if len(t.suspects) == 0 {
+		return nil
+	}
+
 	held := slices.DeleteFunc(t.suspects[c], func(s suspect) bool { return !s.window.holds(s.holder, s.offset) })
 	if len(held) == 0 {
 		delete(t.suspects, c)
@@ -218,6 +235,8 @@ func (w *Window) limits(offset int64, batch bool) (next suspect, inFetch int) {
 	failed := w.failed[offset]
 	if p, i := w.inFlight.dir.find(offset), offset&pageMask; p != nil && p.back&(1<<i) != 0 {
 		failed = p.slots[i].failed
+	} else if r, waits := w.inFlight.aside.get(offset); waits {
+		failed = r.failed
 	}
 	limit := w.inFlight.policy.Limit.batchLimit(failed)
 	next = suspect{window: w, offset: offset, limit: limit}

@@ -137,44 +137,65 @@ func TestLastAttemptIsAloneInItsFetch(t *testing.T) {
 	}
 }
 
-func TestPullOvertakesLastAttemptIfItsClientSettlesNothing(t *testing.T) {
+func TestPullPassesLastAttemptWhileItsClientHoldsAnother(t *testing.T) {
 	g, w := newGroup(t, deliveryLimit(1), 3)
+	abandon(t, g, 2)
 	id := join(t, g, Options{Pull: true}, 0)
-	pull := func(now, want int64) {
+	pull := func(want int64) {
 		t.Helper()
 		got := int64(-1)
-		if runs, _ := g.Acquire(id, 1, now); len(runs) > 0 {
+		if runs, _ := g.Acquire(id, 1, 0); len(runs) > 0 {
 			got = runs[0].First
 		}
 		if got != want {
-			t.Fatalf("pull at %d ns got the offset %d, want %d", now, got, want)
+			t.Fatalf("pull got the offset %d, want %d", got, want)
 		}
 	}
-	pull(0, 0)
-	abandon(t, g, 1)
-	pull(0, -1)
-	pull(maxDrainWait, 2)
-	mustSettle(t, w, id, 0, 2, Accept)
-	pull(maxDrainWait, 1)
+
+	pull(0)
+	pull(2)
+	pull(-1)
+	mustSettle(t, w, id, 0, 0, Accept)
+	pull(1)
 }
 
-func TestLastAttemptWaitsForEmptyConsumer(t *testing.T) {
-	g, w := newGroup(t, deliveryLimit(1), 4)
+func TestSuspectDoesNotWaitForOtherRecords(t *testing.T) {
+	g, _ := newGroup(t, deliveryLimit(1), 4)
 	busy := join(t, g, Options{}, 1)
 	wantPump(t, g, 100, false, "0 ")
 	abandon(t, g, 1)
 	if err := g.Grant(busy, 10); err != nil {
 		t.Fatal(err)
 	}
+	wantPump(t, g, 100, false, "1r 2 3 ")
+}
+
+func TestNothingPassesSuspectUnderSingleActiveConsumer(t *testing.T) {
+	policy := deliveryLimit(1)
+	policy.SingleActive = true
+	g, w := newGroup(t, policy, 4)
+	abandon(t, g, 2)
+	id := join(t, g, Options{}, 10)
+	wantPump(t, g, 100, false, "0r ")
 	wantPump(t, g, 100, false)
-	if got := g.Demand(); got != 0 {
-		t.Errorf("Demand of a throttled consumer = %d, want 0", got)
+	mustSettle(t, w, id, 0, 0, Accept)
+	wantPump(t, g, 100, false, "1r 2 3 ")
+}
+
+func TestRequeueLastLetsReadyRecordsPass(t *testing.T) {
+	g, w := newGroup(t, Policy{RequeueLast: true}, 3)
+	id := join(t, g, Options{}, 0)
+	for _, step := range []struct {
+		offset int64
+		want   string
+		how    Outcome
+	}{{0, "0 ", Nack}, {1, "1 ", Fail}, {2, "2 ", Accept}, {0, "0r ", Nack}, {1, "1r ", Accept}, {0, "0r ", Nack}, {0, "0r ", Accept}} {
+		if err := g.Grant(id, 1); err != nil {
+			t.Fatal(err)
+		}
+		wantPump(t, g, 100, false, step.want)
+		mustSettle(t, w, id, step.offset, step.offset, step.how)
 	}
-	mustSettle(t, w, busy, 0, 0, Accept)
-	wantPump(t, g, 100, false, "1r ")
-	wantPump(t, g, 100, false)
-	mustSettle(t, w, busy, 1, 1, Accept)
-	wantPump(t, g, 100, false, "2 3 ")
 }
 
 func TestThrottleExemptions(t *testing.T) {
@@ -207,12 +228,12 @@ func TestConsumersOfOneConnectionShareThrottle(t *testing.T) {
 	a := join(t, g, Options{Connection: 1}, 10)
 	join(t, g, Options{Connection: 1}, 10)
 	join(t, g, Options{Connection: 2}, 1)
-	wantPump(t, g, 100, false, "0r ", "1r ")
+	wantPump(t, g, 100, false, "0r 3 ", "1r ")
 	mustSettle(t, w, a, 0, 0, Accept)
 	wantPump(t, g, 100, false, "2r ")
 }
 
-func TestRecordsOvertakeLastAttemptIfConsumersSettleNothing(t *testing.T) {
+func TestRecordsPassSuspectsThatMustWait(t *testing.T) {
 	const end, suspects = 100, 40
 	for _, variant := range []string{"requeued", "failover", "priorities", "priorities and failover"} {
 		t.Run(variant, func(t *testing.T) {
@@ -257,22 +278,17 @@ func TestRecordsOvertakeLastAttemptIfConsumersSettleNothing(t *testing.T) {
 				return runs, n
 			}
 
-			if _, n := pump(0); n != 0 || !g.AwaitsDrain() {
-				t.Fatalf("got %d records and AwaitsDrain %v at first, want 0 and true", n, g.AwaitsDrain())
+			_, n := pump(0)
+			if want := 2*end - suspects; n != want || g.Ready() != suspects-1 {
+				t.Fatalf("%d records were delivered and %d are ready, want %d and %d", n, g.Ready(), want, suspects-1)
 			}
-			runs, n := pump(maxDrainWait)
-			if want := 2*end - suspects - 1; n != want || g.Ready() != suspects {
-				t.Fatalf("after the wait %d records were delivered and %d are ready, want %d and %d", n, g.Ready(), want, suspects)
-			}
-			for _, r := range append(runs, Run{}) {
-				mustSettle(t, g.Window(r.Partition), first, r.First, r.Last, Accept)
-			}
-			for offset := int64(1); offset <= suspects; offset++ {
-				runs, n = pump(2 * maxDrainWait)
+
+			for offset := int64(2); offset <= suspects; offset++ {
+				mustSettle(t, w, first, offset-1, offset-1, Accept)
+				runs, n := pump(0)
 				if n != 1 || runs[0].First != offset || runs[0].Failed != 1 {
 					t.Fatalf("got %+v, want the last attempt of record %d alone", runs, offset)
 				}
-				mustSettle(t, w, first, offset, offset, Accept)
 			}
 		})
 	}

@@ -1,14 +1,15 @@
 package sharegroup
 
 // waitingSet holds the records that may not be delivered yet: delayed ones, which wait for their
-// retry time, and those that wait for an earlier record with their key. They have no slots. Purges,
+// retry time, withheld ones, and those that wait for an earlier record with their key. They have no slots. Purges,
 // TTLs and length limits treat them like available records.
 //
 // A new leader starts with delayed records at or above next, which steps over them.
 type waitingSet struct {
 	offsetMap[waitingRecord]
-	delayed int64
-	ahead   int64 // at or above next
+	delayed  int64
+	withheld int64
+	ahead    int64 // at or above next
 
 	size  func(offset int64) int64 // see WaitingBytes
 	bytes int64                    // of those below next
@@ -16,14 +17,17 @@ type waitingSet struct {
 
 // waitingRecord is the history of a record without a slot.
 type waitingRecord struct {
-	due      int64 // retry time; 0 if the record waits for its key
+	due      int64 // retry time; 0 if the record is withheld or waits for its key
 	acquired uint16
 	failed   uint16
 	level    uint8
+	withheld bool
 }
 
 // forKey returns the number of records that wait for their keys.
-func (s *waitingSet) forKey() int64 { return int64(s.len) - s.delayed }
+func (s *waitingSet) forKey() int64 { return s.undelayed() - s.withheld }
+
+func (s *waitingSet) undelayed() int64 { return int64(s.len) - s.delayed }
 
 func (p *page) history(i int) waitingRecord {
 	return waitingRecord{acquired: p.slots[i].acquired, failed: p.slots[i].failed, level: p.levels[i]}
@@ -32,6 +36,9 @@ func (p *page) history(i int) waitingRecord {
 // addWaiting adds a record that has no slot.
 func (f *inFlight) addWaiting(offset int64, r waitingRecord) {
 	f.aside.set(offset, r)
+	if r.withheld {
+		f.aside.withheld++
+	}
 	if r.due != 0 {
 		f.aside.delayed++
 		f.schedule(offset, r.due)
@@ -51,6 +58,9 @@ func (f *inFlight) removeWaiting(first, last int64, fn func(int64, waitingRecord
 	}
 
 	f.aside.remove(first, last, func(offset int64, r waitingRecord) {
+		if r.withheld {
+			f.aside.withheld--
+		}
 		if r.due != 0 {
 			f.aside.delayed--
 		}
@@ -81,7 +91,7 @@ func (w *Window) endWait(offset int64, r waitingRecord) {
 func (w *Window) offer(offset int64, r waitingRecord) {
 	f := w.inFlight
 	if f.keyBusy(offset) {
-		r.due = 0
+		r.due, r.withheld = 0, false
 		f.addWaiting(offset, r)
 		return
 	}
@@ -125,7 +135,7 @@ func (w *Window) Oldest() (offset int64, ok bool) {
 	return offset, ok
 }
 
-// Waiting returns the number of records that are delayed or wait for their keys.
+// Waiting returns the number of records that are delayed, are withheld or wait for their keys.
 func (w *Window) Waiting() int64 {
 	if w.inFlight == nil {
 		return 0

@@ -9,7 +9,6 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
-	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/integration/wait"
 )
 
@@ -107,9 +106,9 @@ func TestPoisonMessageDoesNotTakeItsBatchAlong(t *testing.T) {
 	}
 }
 
-// A worker keeps one message unacknowledged, as Celery does with an ETA task.
-func TestWaitingLastAttemptDoesNotStallQueue(t *testing.T) {
-	slow.Skip(t)
+// A worker keeps one message unacknowledged, as Celery does with an ETA task. Then it keeps a suspect too.
+func TestSuspectsWaitOnlyForEachOther(t *testing.T) {
+	t.Parallel()
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
 	_, err := ch.QueueDeclare("work", true, false, false, false, amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": 1})
@@ -128,22 +127,48 @@ func TestWaitingLastAttemptDoesNotStallQueue(t *testing.T) {
 	busy := amqpWorker(t, b)
 	defer busy.die()
 	publish("scheduled")
-	scheduled := receive(busy, "scheduled")
+	receive(busy, "scheduled")
+
 	_, other, socket, err := b.OpenAMQP()
 	harness.Must(t, err)
 	deliveries, err := other.Consume("work", "", false, false, false, false, amqp.Table{"x-priority": 1})
 	harness.Must(t, err)
-	publish("suspect")
-	harness.Receive(t, deliveries)
+	for _, body := range []string{"first suspect", "second suspect"} {
+		publish(body)
+		harness.Receive(t, deliveries)
+	}
 	socket.Close()
-	wait.Equal(t, "the message is requeued", 1, func() int { return ready(t, ch, "work") })
+	first := receive(busy, "first suspect")
 
-	for i := range 300 {
+	for i := range 50 {
 		publish(strconv.Itoa(i))
 		receive(busy, strconv.Itoa(i)).ack()
 	}
-	scheduled.ack()
-	receive(busy, "suspect").ack()
+	first.ack()
+	receive(busy, "second suspect").ack()
+}
+
+func TestRequeueWithoutDeliveryLimitLetsOthersPass(t *testing.T) {
+	t.Parallel()
+	b := harness.Start(t)
+	_, ch := b.DialAMQP(t)
+	_, err := ch.QueueDeclare("work", true, false, false, false, amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": -1})
+	harness.Must(t, err)
+	harness.Must(t, ch.Confirm(false))
+	for _, body := range []string{"P", "a", "b"} {
+		harness.PublishConfirmed(t, ch, "", "work", amqp.Publishing{Body: []byte(body)})
+	}
+
+	harness.Must(t, ch.Qos(1, 0, false))
+	deliveries, err := ch.Consume("work", "", false, false, false, false, nil)
+	harness.Must(t, err)
+	for _, want := range []string{"P", "a", "b", "P", "P"} {
+		d := harness.Receive(t, deliveries)
+		if string(d.Body) != want {
+			t.Fatalf("got message %s, want %s", d.Body, want)
+		}
+		harness.Must(t, d.Nack(false, want == "P"))
+	}
 }
 
 // Each worker takes all that it may have, fails on the first message, and rejects the others as it

@@ -257,6 +257,7 @@ func (c *Consumer) SetSharedPrefetch(pool *kernel.SharedPrefetch, held func() in
 func (s *shard) joinPrefetch(c *Consumer, pool *kernel.SharedPrefetch) {
 	if pool != nil {
 		c.units = pool
+		c.share.group.SetPrefetch(c.id, 0) // other consumers may use it up
 		c.share.prefetchers = append(c.share.prefetchers, c)
 	}
 }
@@ -286,7 +287,7 @@ func (s *shard) lend(sg *shareGroup) {
 	first := sg.prefetchers[0]
 	copy(sg.prefetchers, sg.prefetchers[1:])
 	sg.prefetchers[len(sg.prefetchers)-1] = first
-	ready := int(min(sg.deliverable(), pumpBudget))
+	ready := int(min(sg.deliverable()+sg.group.Withheld(), pumpBudget))
 	if sg.policy.Paused {
 		ready = 0
 	}

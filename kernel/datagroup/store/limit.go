@@ -44,6 +44,7 @@ func (sg *shareGroup) setLimits(l *kernel.Limits) {
 	p.DeadLetter, p.CountFailed = sg.limits.DeadLetter, sg.limits.CountReturns
 	p.Levels, p.Weighted = fsm.PriorityLevels(l), sg.limits.Quorum
 	p.SingleActive, p.Preempt = sg.limits.SingleActive, sg.limits.Quorum
+	p.RequeueLast = sg.limits.Quorum && !p.Limit.Enabled
 	p.Retry = retryPolicy(sg.limits.Retry)
 	p.OrderBy = sg.limits.OrderBy
 	p.Paused = sg.limits.Paused
@@ -118,13 +119,18 @@ func (s *shard) enforceLimits(sg *shareGroup) {
 		return
 	}
 
-	if sg.group.Demand() == 0 || (sg.policy.OrderBy != "" && sg.deliverable() == 0) {
+	hasRoom := sg.group.Room(1) > 0
+	if !hasRoom || (sg.policy.OrderBy != "" && sg.deliverable() == 0) {
 		for _, w := range sg.windows {
 			w.reservedTo = 0
 		}
 	}
 
-	s.enforceLength(sg) // first, because it changes which record expires next
+	consumersWillTake := hasRoom && !sg.readFailed && sg.deliverable() > 0
+	if !consumersWillTake {
+		s.enforceLength(sg) // first, because it changes which record expires next
+	}
+
 	now, due := s.clock.wall(), sg.nextRetry()
 	for _, w := range sg.windows {
 		due = min(due, s.expireHead(sg, w, now))
@@ -132,11 +138,10 @@ func (s *shard) enforceLimits(sg *shareGroup) {
 	s.dues.set(sg, due)
 }
 
-// enforceLength drops the head of an overlong queue. Records that waiting
-// consumers will take do not count; delayed ones do.
+// enforceLength drops the head of an overlong queue. Delayed records count.
 func (s *shard) enforceLength(sg *shareGroup) {
 	l := &sg.limits
-	if l.Overflow != kernel.DropHead || (l.MaxLength < 0 && l.MaxBytes < 0) || (sg.group.Demand() > 0 && !sg.readFailed && sg.deliverable() > 0) {
+	if l.Overflow != kernel.DropHead || (l.MaxLength < 0 && l.MaxBytes < 0) {
 		return
 	}
 
@@ -199,4 +204,19 @@ func (sg *shareGroup) longest() (longest *window) {
 		}
 	}
 	return longest
+}
+
+// maxPrefetch is the largest prefetch of AMQP. An unlimited one counts as that much room.
+const maxPrefetch = math.MaxUint16
+
+// prefetchOf returns the sharegroup.Options.Prefetch of a consumer. Only one on a channel states its
+// prefetch; the room of the others is their credit.
+func prefetchOf(opt *kernel.ConsumerOptions) int {
+	switch {
+	case opt.Channel == 0 || opt.Pull:
+		return 0
+	case opt.Prefetch == 0 || opt.AutoSettle:
+		return maxPrefetch
+	}
+	return opt.Prefetch
 }

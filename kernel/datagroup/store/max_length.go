@@ -6,6 +6,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
+	"github.com/trivium-mq/trivium/sharegroup"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -80,7 +81,7 @@ func (sg *shareGroup) updateGuard(g *maxLengthGuard) {
 	}
 
 	ready := sg.group.Ready()
-	wanted := max(0, sg.group.Demand()-ready) // consumers will take so many more at once
+	wanted := max(0, sg.group.Room(sharegroup.MaxOffset)-ready) // consumers will take so many more at once
 	if sg.group.WaitingForKeys() > 0 {
 		wanted = 0
 	}

@@ -60,8 +60,8 @@ func (r *rampUp) lent(g *sharegroup.Group, id sharegroup.ConsumerID, all bool) {
 	}
 }
 
-// refillWaits lists the groups in which consumers wait for another's credit, or records wait
-// behind a suspect one. Each tick serves them again, so that the wait can time out.
+// refillWaits lists the groups in which consumers wait for another's credit, or limits wait
+// for a consumer's. Each tick serves them again, so that the wait can time out.
 type refillWaits []*shareGroup
 
 func (w *refillWaits) add(sg *shareGroup) {

@@ -369,7 +369,7 @@ func (s *shard) pump(sg *shareGroup, now int64) {
 
 	s.repay(sg)
 	s.serveFetches(sg, more, now)
-	if sg.group.AwaitsRefill() || sg.group.AwaitsDrain() {
+	if sg.group.AwaitsRefill() || (sg.enforced && sg.group.AwaitsCredit()) {
 		s.refilling.add(sg)
 	}
 	if len(outs) > 0 {
@@ -695,6 +695,7 @@ func (s *shard) join(sg *shareGroup, conn kernel.ConnectionID, opt kernel.Consum
 	id, err := sg.group.Join(sharegroup.Options{
 		Exclusive: opt.Exclusive, Pull: opt.Pull, Batch: opt.Fetches, Unthrottled: opt.AutoSettle, Connection: uint64(conn),
 		Priority: opt.Priority, WasActive: opt.WasActive, Since: opt.Since, Timeout: int64(max(opt.Timeout, 0)),
+		Prefetch: prefetchOf(&opt),
 	})
 	if errors.Is(err, sharegroup.ErrExclusive) {
 		return nil, kernel.Errorf(kernel.CodeAccessRefused, "group", sg.Address().Group, "conflict with an exclusive consumer")

@@ -170,15 +170,16 @@ func ExpiryOf(v *record.View, restores kernel.Restores, keepExpired bool) int64 
 }
 
 // reserveForWaiting exempts new records from expiry as far as waiting consumers have
-// credit. They are delivered once the delivery mark commits.
+// room. They are delivered once the delivery mark commits.
 func (s *shard) reserveForWaiting(sg *shareGroup, w *window, end int64) {
-	if sg.group.Demand() == 0 {
+	if sg.group.Room(1) == 0 {
 		return
 	}
 	if sg.group.Ready() > 0 && !sg.withheld {
 		s.expireHead(sg, w, s.clock.wall()) // they use up no credit
 	}
-	if spare := sg.group.Demand() - sg.group.Ready(); spare > 0 {
+	ready := sg.group.Ready()
+	if spare := sg.group.Room(ready+end-w.known) - ready; spare > 0 {
 		w.reservedTo = max(w.reservedTo, min(end, w.known+spare))
 	}
 }

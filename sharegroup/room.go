@@ -1,0 +1,78 @@
+package sharegroup
+
+// An adapter grants credit in steps that are smaller than a consumer's prefetch, to bound its buffers. A
+// burst may therefore use up the credit of a consumer that has room for all of it. Length limits and TTLs
+// must not discard such records, so the rest of the prefetch counts as room too.
+//
+// The next grant comes at once unless the client does not read. The rest of the prefetch therefore stops
+// counting if the group has not caught up within maxCreditWait after the consumer first ran out of credit.
+// That also bounds the backlog if the prefetch is unlimited.
+
+// maxCreditWait is in nanoseconds.
+const maxCreditWait = 2_000_000_000
+
+// room is a consumer's part of the state.
+type room struct {
+	prefetch int    // see Options.Prefetch
+	backlog  uint64 // 1 + groupRoom.backlog when it last ran out of credit
+	until    int64  // end of maxCreditWait in that backlog
+}
+
+// groupRoom is the group's part of the state.
+type groupRoom struct {
+	now     int64  // time of the last Pump
+	until   int64  // latest room.until
+	backlog uint64 // number of backlogs that have ended
+	behind  bool   // a consumer has run out of credit in the current one
+}
+
+// ranOut notes that a consumer has used up its credit.
+func (r *groupRoom) ranOut(c *consumer) {
+	if c.room.prefetch > 0 && c.room.backlog <= r.backlog {
+		c.room.backlog = r.backlog + 1
+		c.room.until = r.now + maxCreditWait
+		r.until = c.room.until
+		r.behind = true
+	}
+}
+
+// noteCaughtUp ends the backlog if no record is ready.
+func (g *Group) noteCaughtUp() {
+	if g.room.behind && g.Ready() == g.Withheld() {
+		g.room.backlog++
+		g.room.behind = false
+	}
+}
+
+// SetPrefetch changes Options.Prefetch.
+func (g *Group) SetPrefetch(id ConsumerID, prefetch int) {
+	if c := g.byID[id]; c != nil {
+		c.room.prefetch = prefetch
+	}
+}
+
+// Room returns how many records the consumers are about to take without settling any: their credit and
+// the rest of their prefetch. It stops counting at most.
+func (g *Group) Room(most int64) int64 {
+	if g.policy.Paused {
+		return 0
+	}
+
+	n := g.credit(most)
+	for _, c := range g.byID {
+		if n >= most {
+			break
+		}
+
+		keepsUp := c.credit > 0 && c.room.backlog <= g.room.backlog
+		expected := keepsUp || g.room.now < c.room.until
+		if expected && !c.stopped && !c.throttle.paused && g.eligible(c) {
+			n += int64(max(c.room.prefetch-g.Held(c.Consumer)-c.credit, 0))
+		}
+	}
+	return min(n, most)
+}
+
+// AwaitsCredit reports whether Room may fall as time passes. A caller that relies on Room must call Pump
+// from time to time while it is true.
+func (g *Group) AwaitsCredit() bool { return g.room.now < g.room.until }

@@ -1,0 +1,34 @@
+package sharegroup
+
+import "testing"
+
+func wantRoom(t *testing.T, g *Group, when string, want int64) {
+	t.Helper()
+	if got := g.Room(MaxOffset); got != want {
+		t.Fatalf("Room %s = %d, want %d", when, got, want)
+	}
+}
+
+func TestFreePrefetchIsRoomUntilCreditIsOverdue(t *testing.T) {
+	g, _ := newGroup(t, Policy{}, 100)
+	id := join(t, g, Options{Prefetch: 250}, 16)
+	wantRoom(t, g, "of an idle consumer", 250)
+
+	g.Pump(0, 1000)
+	wantRoom(t, g, "after its credit is used", 234)
+
+	if err := g.Grant(id, 4); err != nil {
+		t.Fatal(err)
+	}
+	g.Pump(maxCreditWait, 1000)
+	wantRoom(t, g, "of a consumer that does not catch up", 0)
+	if g.AwaitsCredit() {
+		t.Error("AwaitsCredit is true after the wait, want false")
+	}
+
+	if err := g.Grant(id, 90); err != nil {
+		t.Fatal(err)
+	}
+	g.Pump(2*maxCreditWait, 1000)
+	wantRoom(t, g, "after it has caught up", 150)
+}

@@ -1,0 +1,101 @@
+package sharegroup
+
+// Two kinds of requeued records let later ones pass: a suspect that no client has room for, and a record
+// that was returned under Policy.RequeueLast. They are withheld: they move to the waiting set, so that
+// passing them costs nothing, however many there are.
+//
+// Each step of delivery begins by making the first withheld suspect of a partition available, and each
+// delivery makes the next one available. Pump offers it to all consumers before it is withheld again.
+//
+// The invariants are:
+//
+//   - A withheld record counts as ready, and keeps its ordering key busy.
+//   - Each withheld record has an entry in one of the lists of withheldRecords.
+
+// withheldRecords orders the withheld records of a window. Its lists may have stale entries.
+type withheldRecords struct {
+	suspects markHeap // by offset
+	last     []mark   // in the order of their returns; the key is the log's end at that time
+}
+
+// withholdSuspect takes the head record out of the available ones.
+func (w *Window) withholdSuspect(offset int64) {
+	f := w.inFlight
+	if offset >= f.next {
+		w.passOver(offset)
+	} else if f.ranked != nil {
+		w.requeueUnread(offset)
+	}
+
+	r, _ := f.takeRequeued(offset)
+	r.withheld = true
+	f.addWaiting(offset, r)
+	f.withheld.suspects.push(mark{offset, offset})
+}
+
+// requeuesLast reports whether a record that is settled in this way goes behind the ready ones.
+func (f *inFlight) requeuesLast(how Outcome) bool {
+	asked := how == Nack || how == Fail
+	othersWait := f.returned > 0 || f.unread() > 0 || f.aside.withheld > 0
+	return asked && othersWait && f.policy.RequeueLast && f.policy.OrderBy == ""
+}
+
+// putLast withholds a record without a slot until those that are ready now have been delivered.
+func (f *inFlight) putLast(offset int64, r waitingRecord) {
+	r.withheld = true
+	f.addWaiting(offset, r)
+	f.withheld.last = append(f.withheld.last, mark{f.end, offset})
+}
+
+// releaseWithheld makes the first withheld suspect available, and the returned records whose turn it is.
+func (w *Window) releaseWithheld() {
+	f := w.inFlight
+	h := &f.withheld
+	if f.aside.withheld == 0 {
+		*h = withheldRecords{}
+		return
+	}
+
+	for released := false; !released && len(h.suspects) > 0; h.suspects.pop() {
+		released = w.release(h.suspects[0].offset)
+	}
+
+	if f.returned == 0 {
+		for len(h.last) > 0 && (h.last[0].key <= f.next || f.unread() == 0) {
+			w.release(h.last[0].offset)
+			h.last = h.last[1:]
+		}
+	}
+	w.wake()
+}
+
+// release makes a record available, and returns false if it was not withheld.
+func (w *Window) release(offset int64) bool {
+	r, _ := w.inFlight.aside.get(offset)
+	if r.withheld {
+		w.endWait(offset, r)
+	}
+	return r.withheld
+}
+
+func (g *Group) releaseWithheld() {
+	for _, w := range g.windows {
+		w.releaseWithheld()
+	}
+}
+
+// Withheld returns how many of the Ready records let others pass. Window.Deliverable omits them, but the
+// next Pump or Acquire may deliver them.
+func (g *Group) Withheld() (n int64) {
+	for _, w := range g.windows {
+		n += w.inFlight.aside.withheld
+	}
+	return n
+}
+
+// passSuspects calls assign again, to withhold the suspects that have stopped consumers.
+func (g *Group) passSuspects(assign func()) {
+	g.throttle.passing = true
+	assign()
+	g.throttle.passing = false
+}
