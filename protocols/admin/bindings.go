@@ -264,14 +264,8 @@ func postBinding(toExchange bool) handler {
 			return err
 		}
 
-		kind := "q"
-		if toExchange {
-			kind = "e"
-		}
-		c.w.Header().Set("Location", "/api/bindings/"+strings.Join([]string{
-			url.PathEscape(c.args[0]), "e", url.PathEscape(c.args[1]), kind, url.PathEscape(c.args[2]),
-			url.PathEscape(propertiesKey(b.Key, body.Arguments)),
-		}, "/"))
+		// It is relative to the request, as in RabbitMQ.
+		c.w.Header().Set("Location", url.PathEscape(c.args[2])+"/"+url.PathEscape(propertiesKey(b.Key, body.Arguments)))
 		c.writeStatus(http.StatusCreated)
 		return nil
 	}

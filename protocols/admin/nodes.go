@@ -154,3 +154,32 @@ func getNode(c *call) error {
 	}
 	return errNotFound
 }
+
+// nodeMemory is RabbitMQ's breakdown of a node's memory, in bytes, without the parts of the Erlang runtime.
+type nodeMemory struct {
+	Memory struct {
+		Strategy string `json:"strategy"`
+		Total    struct {
+			Erlang    int64 `json:"erlang"`
+			RSS       int64 `json:"rss"`
+			Allocated int64 `json:"allocated"`
+		} `json:"total"`
+	} `json:"memory"`
+}
+
+// getNodeMemory is GET /api/nodes/{node}/memory. All totals are the node's mem_used.
+func getNodeMemory(c *call) error {
+	for _, n := range c.nodes() {
+		if n.Name != c.args[0] {
+			continue
+		}
+
+		var m nodeMemory
+		m.Memory.Strategy = "allocated"
+		if total := &m.Memory.Total; n.nodeFigures != nil {
+			total.Erlang, total.RSS, total.Allocated = n.MemUsed, n.MemUsed, n.MemUsed
+		}
+		return writeObject(c, m)
+	}
+	return errNotFound
+}

@@ -57,6 +57,7 @@ var kernelErrors = map[kernel.Code]apiError{
 // is logged but not sent.
 func (c *call) writeError(err error) {
 	if e, ok := errors.AsType[*apiError](err); ok {
+		c.challenge(e.status)
 		writeError(c.w, e.status, e.kind, e.reason)
 		return
 	}
@@ -76,7 +77,16 @@ func (c *call) writeError(err error) {
 	if reason == "" || (e.Name != "" && !strings.Contains(reason, e.Name)) {
 		reason = e.Error()
 	}
+	c.challenge(apiErr.status)
 	writeError(c.w, apiErr.status, apiErr.kind, reason)
+}
+
+// challenge names RabbitMQ's realm in a 401 if the node uses that product name. Clients such as the Nagios
+// checks of RabbitMQ send credentials only to the realm that they expect.
+func (c *call) challenge(status int) {
+	if status == http.StatusUnauthorized && c.s.cfg.Product == "RabbitMQ" {
+		c.w.Header().Set("WWW-Authenticate", `Basic realm="RabbitMQ Management"`)
+	}
 }
 
 // maxErrorReason limits the bytes of an error's reason, which may quote the request.
@@ -92,7 +102,7 @@ func clip(s string, n int) string {
 
 // writeError sends an error response in RabbitMQ's format.
 func writeError(w http.ResponseWriter, status int, kind, reason string) {
-	if status == http.StatusUnauthorized {
+	if status == http.StatusUnauthorized && w.Header().Get("WWW-Authenticate") == "" {
 		w.Header().Set("WWW-Authenticate", `Basic realm="Trivium"`)
 	}
 	writeJSON(w, status, struct {

@@ -55,6 +55,7 @@ var clusterResources = []resource{
 	{"cluster-name", roleManagement, methods{onGet: getClusterName, onPut: unsupported("cluster name changes")}},
 	{"nodes", roleMonitoring, methods{onGet: listNodes}},
 	{"nodes/{node}", roleMonitoring, methods{onGet: getNode}},
+	{"nodes/{node}/memory", roleMonitoring, methods{onGet: getNodeMemory}},
 	{"whoami", roleManagement, methods{onGet: getWhoami}},
 	{"extensions", roleManagement, methods{onGet: emptyList}},
 	{"definitions", roleAdministrator, methods{onGet: exportDefinitions, onPost: importDefinitions, onPut: importDefinitions}},

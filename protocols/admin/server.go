@@ -61,6 +61,8 @@ type Config struct {
 	// Cluster is the cluster name in responses. The default is the node name.
 	Cluster string
 	Version string
+	// Product is the name that AMQP clients see. "RabbitMQ" selects its authentication realm.
+	Product string
 	// Listeners returns the node's listening sockets. It may be nil.
 	Listeners func() []Listener
 	// TLSListeners returns the sockets that use TLS, including the cluster's. It may be nil.

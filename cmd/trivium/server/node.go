@@ -370,7 +370,7 @@ func addressMissing(err error) bool {
 // newHTTP creates the node's HTTP server.
 func (p *process) newHTTP() *admin.Server {
 	return admin.NewServer(admin.Config{
-		Cluster: clusterName, Version: Version, Ready: p.ready, Listeners: p.listeners, Gatherer: p.registry,
+		Cluster: clusterName, Version: Version, Product: p.config.AMQP.Product, Ready: p.ready, Listeners: p.listeners, Gatherer: p.registry,
 		OpenFiles: openFiles, KafkaMembers: kafka.GroupMembers, KafkaGroupType: kafka.GroupType, DeleteKafkaGroup: kafka.DeleteGroup,
 		Audit: p.audit.Log, Forwarding: p.config.Proxy.Forwarding(), Issuers: p.issuers, TLSListeners: p.tlsListeners,
 		Memory: int64(p.memory.HTTP), Log: p.log.With().Str("listener", "http").Logger(),

@@ -137,7 +137,7 @@ func (r *Rights) Decide(act kernel.Action, name string) (d Decision) {
 		for i := range rules.list {
 			switch rule := &rules.list[i]; {
 			case !rule.Actions.Has(act):
-			case rule.Deny && r.denies(rule, name):
+			case rule.Deny && r.denies(rule, act, name):
 				return Decision{Rule: rule, Role: rules.role}
 			case !rule.Deny && !d.Allowed && r.covers(rule.Filter, name):
 				d = Decision{Allowed: true, Rule: rule, Role: rules.role}
@@ -164,14 +164,15 @@ func (r *Rights) covers(filter, name string) bool {
 	return exact && Covers(unsafe.String(unsafe.SliceData(own), len(own)), name)
 }
 
-func (r *Rights) denies(rule *kernel.MQTTRule, name string) bool {
+func (r *Rights) denies(rule *kernel.MQTTRule, act kernel.Action, name string) bool {
 	filter := rule.Filter
 	var buffer [128]byte
 	if strings.Contains(filter, "{") {
 		own, _ := r.appendFilter(buffer[:0], filter)
 		filter = unsafe.String(unsafe.SliceData(own), len(own))
 	}
-	if !Overlaps(filter, name) {
+	matches := Overlaps(filter, name) || (act == kernel.Write && matchesAsKey(filter, name))
+	if !matches {
 		return false
 	}
 
@@ -181,6 +182,15 @@ func (r *Rights) denies(rule *kernel.MQTTRule, name string) bool {
 		}
 	}
 	return true
+}
+
+// matchesAsKey reports whether a filter matches a name if dots separate levels too. They do for AMQP
+// bindings, so "admin.reset" reaches the same queues as "admin/reset".
+func matchesAsKey(filter, name string) bool {
+	if !strings.Contains(name, ".") && !strings.Contains(filter, ".") {
+		return false
+	}
+	return Overlaps(strings.ReplaceAll(filter, ".", "/"), strings.ReplaceAll(name, ".", "/"))
 }
 
 // appendFilter appends a rule's filter with its placeholders replaced. A level whose placeholder has
