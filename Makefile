@@ -190,6 +190,11 @@ test-tiered: build clients ## write SIZE MiB (default 5120) through volumes of a
 chaos: build ## inject random faults on three nodes for MINUTES (default 60); TEST_SEED replays a round
 	TRIVIUM_BIN=$(abspath $(BIN)) TEST_CHAOS=$(or $(MINUTES),60) $(GO) test -count=1 -timeout 24h -run '^TestChaos$$' -v ./integration/cluster
 
+.PHONY: test-ordinary
+test-ordinary: build ## an ordinary installation with 3,000 devices; fails on any refusal, discard or disconnect
+	TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 30m -v ./integration/ordinary -run ThreeNodes -devices 3000 -cameras 400
+	TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 30m -v ./integration/ordinary -run OneSmallNode -devices 500 -cameras 100
+
 .PHONY: soak
 soak: build ## churn retained messages, sessions, queues and connections for DURATION (default 10m); fails on growth
 	TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 0 -v ./integration/soak -duration $(or $(DURATION),10m)
