@@ -228,7 +228,7 @@ func TestConsumersOfOneConnectionShareThrottle(t *testing.T) {
 	a := join(t, g, Options{Connection: 1}, 10)
 	join(t, g, Options{Connection: 1}, 10)
 	join(t, g, Options{Connection: 2}, 1)
-	wantPump(t, g, 100, false, "0r 3 ", "1r ")
+	wantPump(t, g, 100, false, "0r ", "1r ", "3 ")
 	mustSettle(t, w, a, 0, 0, Accept)
 	wantPump(t, g, 100, false, "2r ")
 }

@@ -22,6 +22,11 @@ func stalledClients(r *rig, n int, f wire.Filter, expiry uint32) (peers []*peer)
 	return peers
 }
 
+// distinctBody returns a payload that no other client shares.
+func distinctBody(client string, size int) string {
+	return client + string(make([]byte, size-len(client)))
+}
+
 // TestLargeDeliveriesWaitForMemory checks that large deliveries to stalled clients stay
 // within the output budget and that credit returns when memory is freed.
 func TestLargeDeliveriesWaitForMemory(t *testing.T) {
@@ -34,7 +39,7 @@ func TestLargeDeliveriesWaitForMemory(t *testing.T) {
 		for i := range clients {
 			m := r.consumer(fmt.Sprint("c", i), "t")
 			synctest.Wait()
-			if m.deliver(t, 0, false, rec("t", body, "mq.qos", "1")) == 1 {
+			if m.deliver(t, 0, false, rec("t", distinctBody(fmt.Sprint("c", i), size), "mq.qos", "1")) == 1 {
 				took = append(took, i)
 			} else {
 				refused = append(refused, i)
@@ -84,10 +89,9 @@ func TestLargeTransientMessagesWaitForMemory(t *testing.T) {
 		reader, _ := r.connect(v5("reader"))
 		reader.subscribe(wire.Filter{Name: "x", QoS: 1})
 		peers := stalledClients(r, clients, wire.Filter{Name: "x", QoS: 1}, 0)
-		body := string(make([]byte, size))
 		send := func(id string) bool {
 			synctest.Wait()
-			_, ok := live(t, r, id, "x", 0, rec("x", body, "mq.qos", "1"))
+			_, ok := live(t, r, id, "x", 0, rec("x", distinctBody(id, size), "mq.qos", "1"))
 			return ok
 		}
 		if !send("reader") {
@@ -117,6 +121,28 @@ func TestLargeTransientMessagesWaitForMemory(t *testing.T) {
 			t.Error("message refused after memory was freed")
 		}
 		peers[clients-1].wantMessage()
+	})
+}
+
+func TestBroadcastIsChargedOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const clients, size = 30, 256 << 10
+		r := newRig(t, Limits{OutTotal: 4 * size})
+		peers := stalledClients(r, clients, wire.Filter{Name: "x", QoS: 1}, 0)
+		for i := range clients {
+			synctest.Wait()
+			if _, ok := live(t, r, fmt.Sprint("c", i), "x", 0, rec("x", distinctBody("all", size), "mq.qos", "1")); !ok {
+				t.Fatalf("the message to client %d was refused, want it accepted", i)
+			}
+		}
+
+		for _, p := range peers {
+			p.wantMessage()
+		}
+		synctest.Wait()
+		if used := r.srv.queued.Of(nil).Used(); used >= size {
+			t.Errorf("%d bytes are charged after the broadcast, want less than one payload", used)
+		}
 	})
 }
 

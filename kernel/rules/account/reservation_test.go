@@ -203,7 +203,7 @@ func TestSlowReaderIsEvictedOnlyAfterOthersHaveWaited(t *testing.T) {
 				t.Fatalf("a reader at %v B/s was evicted before others had waited for %v", rate, Patience)
 			}
 
-			poll(nil, 5*time.Second)
+			poll(nil, Patience+5*time.Second) // the rate is measured over Patience
 			if got := d.evicted.Load(); got != want {
 				t.Errorf("reader at %v B/s: got evicted = %t, want %t", rate, got, want)
 			}
