@@ -54,6 +54,7 @@ var scenarios = []struct {
 	{"fleet-backend", fleetBesideBackend},
 	{"fleet-leaders", sessionsPerLeader},
 	{"logins", simultaneousLogins},
+	{"storms", storms},
 }
 
 func main() {

@@ -3,6 +3,7 @@ package main
 import (
 	"bufio"
 	"bytes"
+	"crypto/tls"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -36,8 +37,9 @@ type login struct {
 	clean                  bool
 	// expiry, if set, selects MQTT 5 with that session expiry. Such a connection can only disconnect.
 	expiry time.Duration
-	source net.Addr // nil for any
-	buffer int      // bytes
+	source net.Addr    // nil for any
+	buffer int         // bytes
+	tls    *tls.Config // nil for none; such a connection can only be closed
 }
 
 // sourceAddress spreads clients over 200 loopback addresses.
@@ -81,6 +83,10 @@ func dial(addr string, l login) (*mqttConn, error) {
 	if err != nil {
 		return nil, err
 	}
+	if l.tls != nil {
+		c = tls.Client(c, l.tls)
+	}
+
 	m := &mqttConn{Conn: c, r: bufio.NewReaderSize(c, l.buffer)}
 	if _, err := c.Write(l.packet()); err != nil {
 		return nil, errors.Join(err, c.Close())
