@@ -2,6 +2,7 @@ package serve
 
 import (
 	"crypto/tls"
+	"fmt"
 	"net"
 	"net/url"
 	"os"
@@ -116,5 +117,37 @@ func TestKafkaOverTLSAdvertisesANameOfItsCertificate(t *testing.T) {
 	metadata, err := kmsg.NewPtrMetadataRequest().RequestWith(t.Context(), client)
 	if err != nil || metadata.Brokers[0].Host != "localhost" {
 		t.Errorf("got metadata %+v and error %v, want the host localhost", metadata, err)
+	}
+}
+
+// writeDefinitions returns the path of a definitions file with one administrator.
+func writeDefinitions(t *testing.T, user, password string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "definitions.json")
+	harness.Must(t, os.WriteFile(path, fmt.Appendf(nil, `{"users":[{"name":%q,"password":%q,"tags":["administrator"]}]}`, user, password), 0o600))
+	return path
+}
+
+func TestImportDoesNotResetThePasswordOfARemoteGuest(t *testing.T) {
+	args := []string{"--admin-user", "guest", "--admin-password", "configured", "--definitions-file", writeDefinitions(t, "guest", "guest")}
+	b := harness.Start(t, slices.Concat(behindProxy, args)...)
+
+	if guest, _ := admitted(t, b.Addresses); guest {
+		t.Error("guest with the imported password: got admitted from another host, want refused")
+	}
+	b.API().As("guest", "configured").Must(t, "GET", "whoami", nil)
+}
+
+func TestDevModeKeepsGuestBesideAnImportedAdministrator(t *testing.T) {
+	b, err := harness.NewBroker(harness.Binary(t), "", slices.Concat(behindProxy, []string{"--dev", "--definitions-file", writeDefinitions(t, "boss", "secret")})...)
+	harness.Must(t, err)
+	data := slices.Index(b.Argv, "--data")
+	b.Argv = slices.Delete(b.Argv, data, data+2)
+	b.Env = append(os.Environ(), "TMPDIR="+t.TempDir())
+	b.KillOnCleanup(t)
+	harness.Must(t, b.Start())
+
+	if guest, anonymous := admitted(t, b.Addresses); !guest || !anonymous {
+		t.Errorf("got guest %v and anonymous %v, want both admitted", guest, anonymous)
 	}
 }

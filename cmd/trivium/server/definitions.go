@@ -21,7 +21,7 @@ const definitionsMark = "definitions"
 func (p *process) administrator() users.Admin {
 	c := p.config
 	admin := users.Admin{User: c.Admin.User, Password: c.Admin.Password, PasswordHash: c.Admin.PasswordHash}
-	if admin.User == "" && c.Definitions.File != "" {
+	if admin.User == "" && c.Definitions.File != "" && !c.Dev { // the development mode needs guest
 		file, _ := os.ReadFile(c.Definitions.File) // loadDefinitions reports the error
 		admin.Imported = definitions.HasAdministrator(file)
 	}

@@ -195,6 +195,11 @@ func (p *Plan) addUser(u *userImport) error {
 		return err
 	}
 
+	// An export often has guest with the default password, which must not work from other hosts.
+	if _, err := p.b.User(u.Name); err == nil && u.Name == auth.DefaultUser && p.b.Settings().RemoteGuest {
+		spec.Password, spec.PasswordHash, spec.NoPassword = nil, nil, false
+	}
+
 	spec.Quotas = kernel.Quotas(u.Limits)
 	p.users = append(p.users, spec)
 	p.userNames[u.Name] = true
