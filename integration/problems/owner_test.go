@@ -118,3 +118,15 @@ func TestLogOfGuestSurvivesSettingAdminUser(t *testing.T) {
 		t.Errorf("records in the log: got %v, want 1", got)
 	}
 }
+
+func TestImportOfUnchangedObjectsKeepsTheirPermissions(t *testing.T) {
+	b := startWithObjectsOfBoss(t)
+	export := harness.Get[object](t, b.API(), "definitions")
+	for _, key := range []string{"users", "permissions", "topic_permissions", "mqtt_permissions"} {
+		delete(export, key)
+	}
+
+	b.API().Must(t, http.MethodPut, "users/boss", object{"password": "secret", "tags": "", "roles": []string{}})
+	b.API().Must(t, http.MethodPost, "definitions", export)
+	checkObjectsOfBoss(t, b)
+}

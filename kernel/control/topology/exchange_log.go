@@ -103,6 +103,9 @@ func (c *Client) PutExchangeLog(spec ExchangeLogSpec) (created bool, err error) 
 		if topic, err = c.logTopic(ch, spec.Topic, sameTopic); err != nil {
 			return err
 		}
+		if c.operator && sameTopic && l.Subject == "" && l.User == old.User {
+			l.Subject = old.Subject // importing an unchanged log keeps its permissions
+		}
 		ch.add(catalog.PutExchangeLog{Log: l})
 		return nil
 	})

@@ -129,6 +129,12 @@ func (c *Client) PutRoute(r kernel.TopicRoute, fromStart bool) (created bool, er
 			return ch.createGroup(t, catalog.ShareGroup{Address: r.Address(), Owner: true, FromStart: fromStart, Route: &r})
 		}
 
+		unchanged := r
+		unchanged.Subject = old.Route.Subject
+		if c.operator && r.Subject == "" && unchanged == *old.Route {
+			r = unchanged // importing an unchanged route keeps its permissions
+		}
+
 		next := *old
 		next.Route = &r
 		ch.add(catalog.PutShareGroup{Group: next})

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -170,6 +171,9 @@ func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created b
 			return nil, err
 		}
 		s.keepPermissions(&next)
+		if !authorize && next.Subject == "" && next.User == old.User && sameJSON(next.Parameters, old.Parameters) {
+			next.Subject = old.Subject // importing an unchanged shovel keeps its permissions
+		}
 		return &next, nil
 	})
 
@@ -177,6 +181,12 @@ func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created b
 		s.cfg.Logger.Warn().Str("vhost", spec.Tenant).Str("shovel", spec.Name).Msg("changed the source of a shovel; " + stored.Warning)
 	}
 	return old == nil, err
+}
+
+// sameJSON reports whether a and b encode the same value.
+func sameJSON(a, b []byte) bool {
+	var x, y any
+	return json.Unmarshal(a, &x) == nil && json.Unmarshal(b, &y) == nil && reflect.DeepEqual(x, y)
 }
 
 // makeRoom checks the limits for a new shovel, and deletes the oldest finished moves.
