@@ -1,6 +1,9 @@
 package kernel
 
-import "cmp"
+import (
+	"cmp"
+	"strings"
+)
 
 // discardAdvice says how to stop the discards of each reason whose remedy needs no names.
 var discardAdvice = map[DiscardReason]string{
@@ -25,7 +28,10 @@ var discardAdvice = map[DiscardReason]string{
 func (r DiscardReason) Advice(from *DiscardSource) string {
 	switch r {
 	case DiscardWriteDenied:
-		return "Give the user write permission on the name, or let the queue have the topic from all publishers: " +
+		if strings.ContainsAny(from.Queue, "*#+") { // as a binding key, the name would match other users' topics
+			return "Give the user write permission on the name."
+		}
+		return "Give the user write permission on the name. Or, if the queue's readers may have the topic, also with slashes for its dots, run: " +
 			Command(from.Tenant, []string{"binding", "create", "--key=" + from.Queue}, ExchangeTopic, from.Queue)
 	case DiscardMQTTOff:
 		return "If the queue's readers may have the MQTT topic, run: " + Command(from.Tenant, []string{"topic", "receive-mqtt"}, from.Queue)

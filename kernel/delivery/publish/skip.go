@@ -1,6 +1,8 @@
 package publish
 
 import (
+	"strings"
+
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 )
@@ -51,6 +53,9 @@ func explainSkip(tenant string, skip routing.Skip) ExplainedSkip {
 	case routing.SkipUnsubscribed:
 		x.Reason = "A publish to amq.topic reaches the queue of its name only while an MQTT client consumes that queue."
 		x.Advice = "To bind the queue, run: " + bind
+		if strings.ContainsAny(skip.Name, "*#+") { // as a binding key, the name would match other users' topics
+			x.Advice = "Bind the queue to amq.topic."
+		}
 	case routing.SkipPublishDenied:
 		x.Reason = "The publisher may not publish to the MQTT topic of this name, so its subscribers do not get the message."
 		x.Advice = "Give the user write permission on amq.topic and on this MQTT topic."
