@@ -62,9 +62,6 @@ func (f *frameReader) next(limit int) (size int, err error) {
 // body reads a frame body. The buffer doubles as bytes arrive, so a client can
 // allocate at most twice what it has sent.
 func (f *frameReader) body(size int) ([]byte, error) {
-	if cap(f.buf) > maxRetainedBuffer && size <= maxRetainedBuffer {
-		f.buf = nil
-	}
 	buf := f.buf[:0]
 	if cap(buf) == 0 {
 		buf = make([]byte, 0, min(size, firstChunk))
@@ -87,7 +84,10 @@ func (f *frameReader) body(size int) ([]byte, error) {
 			return nil, fmt.Errorf("request of %d bytes truncated at %d: %w", size, len(buf), err)
 		}
 	}
-	f.buf = buf
+
+	if cap(buf) <= maxRetainedBuffer { // a larger one is charged only until its request has been handled
+		f.buf = buf
+	}
 	return buf, nil
 }
 

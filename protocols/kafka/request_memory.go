@@ -13,6 +13,7 @@ type requestMemory struct {
 	conn        *conn
 	reservation *account.Reservation // nil until the first large request
 	reading     atomic.Bool
+	writing     atomic.Bool
 }
 
 // Read reads a part of a frame body. Any progress renews the deadline.
@@ -45,8 +46,8 @@ func (m *requestMemory) allocate(size, n int) error {
 	return nil
 }
 
-// Awaited implements account.Sender.
-func (m *requestMemory) Awaited() bool { return m.reading.Load() }
+// Awaited implements account.Sender. A request also waits while its client leaves earlier responses unread.
+func (m *requestMemory) Awaited() bool { return m.reading.Load() || m.writing.Load() }
 
 // Evict implements account.Sender.
 func (m *requestMemory) Evict() {

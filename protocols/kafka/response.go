@@ -187,8 +187,8 @@ func (w *writer) flush() error {
 		return nil
 	}
 
-	if err := listener.WriteWhileMoving(w.conn, net.Buffers{w.out}, writeTimeout); err != nil {
-		return fmt.Errorf("write response: %w", err)
+	if err := w.send(net.Buffers{w.out}); err != nil {
+		return err
 	}
 
 	if cap(w.out) > maxRetainedBuffer {
@@ -203,6 +203,13 @@ func (w *writer) write(bufs net.Buffers) error {
 	if w.traced.tap.On() {
 		w.traced.traceResponse(w.request, bufs...)
 	}
+	return w.send(bufs)
+}
+
+func (w *writer) send(bufs net.Buffers) error {
+	w.traced.memory.writing.Store(true)
+	defer w.traced.memory.writing.Store(false)
+
 	if err := listener.WriteWhileMoving(w.conn, bufs, writeTimeout); err != nil {
 		return fmt.Errorf("write response: %w", err)
 	}

@@ -6,6 +6,7 @@ import (
 	"math"
 	"net"
 	"net/netip"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -159,12 +160,12 @@ type Attempt struct {
 // secret lists what the outcome depends on besides the user's name, such as the password and the stored
 // hash. Without it, every failure counts as a guess.
 func (t *Throttle) Begin(ctx context.Context, user string, remote net.Addr, secret ...string) (*Attempt, error) {
-	a := &Attempt{t: t, pair: origin{user, clientAddr(remote)}}
+	a := &Attempt{t: t, pair: origin{addr: clientAddr(remote)}}
 	if len(secret) > 0 {
 		a.credentials = keyedDigest(t.key[:], append([]string{a.pair.addr.String(), user}, secret...)...)
 	}
-	if len(user) > kernel.MaxName {
-		a.pair.user = "" // not a valid user name
+	if len(user) <= kernel.MaxName { // a longer one is not a valid name
+		a.pair.user = strings.Clone(user) // it may be a part of a much longer string
 	}
 
 	t.stats.Waiting.Add(1)
