@@ -21,7 +21,7 @@ import (
 // What happens to an entry depends on its state, which append.go defines:
 //
 //	in doubt  It stays in the source's queue until the source's next leader has said whether it was
-//	          applied. If it was, it precedes the split in the log, and both groups have it.
+//	          applied. If it was, it precedes the split in the log, and each half has its part.
 //	unsent    It is divided into one entry for each group that has some of its targets. A
 //	          dividedAppend joins their outcomes, so the publisher still gets one.
 //
