@@ -34,7 +34,7 @@ func storms(o *options) error {
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(dir) //nolint:errcheck // it is temporary
+	defer os.RemoveAll(dir)
 
 	cert, key, passwords := filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem"), filepath.Join(dir, "passwords")
 	secure, err := ports.Reserve()
