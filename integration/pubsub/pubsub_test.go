@@ -157,7 +157,7 @@ func TestFailures(t *testing.T) {
 		{1, arguments("pub", "amqp", "nowhere", "m", "-e", "amq.direct"), "no queue is bound"},
 		{1, arguments("pub", "amqp", "key", "m", "-e", "missing"), "NOT_FOUND"},
 		{1, arguments("pub", "amqp", full, "m"), "rejected"},
-		{1, arguments("pub", "mqtt", full, "m"), "limit has been exceeded"},
+		{1, arguments("pub", "mqtt", full, "m"), "a full queue (0x97)"},
 		{1, arguments("pub", "mqtt", full, "m", "-q", "2"), "0x97"},
 		{1, arguments("sub", "amqp", "missing"), "NOT_FOUND"},
 		{1, arguments("sub", "kafka", "missing"), "UNKNOWN_TOPIC"},
