@@ -87,6 +87,10 @@ func (s *sender) unlock() {
 	if s.msg != nil && cap(s.msg.props) > maxIdleProps {
 		s.msg.props = nil
 	}
+	if s.msg != nil && len(s.msg.payload) >= account.MinPayload {
+		s.msg = nil // it would keep the buffer of its record alive, for which nobody is charged
+	}
+
 	var wake chan struct{}
 	if s.idle && (len(s.buf) > 0 || len(s.settles) > 0 || s.closed || s.dead || (s.memory.poll && !s.memory.seen)) {
 		s.idle = false
