@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
@@ -61,7 +62,7 @@ func TestLargeDeliveriesWaitForMemory(t *testing.T) {
 			}
 			return n
 		}
-		pass(time.Minute)
+		pass(account.Patience / 2) // after Patience, the stalled clients are closed
 		if n := credit(); n != 0 {
 			t.Errorf("got %d credit while the budget is exhausted", n)
 		}
