@@ -96,7 +96,7 @@ race: ## all unit tests under the race detector; needs a C compiler
 	CGO_ENABLED=1 $(GO) test -race -timeout 60m $(RACE_ROOTS)
 
 race-short: ## the part of `make race` that CI runs
-	CGO_ENABLED=1 $(GO) test -race -short -timeout 15m $(RACE_PACKAGES)
+	CGO_ENABLED=1 $(GO) test -race -short -p $(JOBS) -timeout 15m $(RACE_PACKAGES)
 
 .PHONY: race-binary
 race-binary: ## the fast black-box tests of each protocol and some cluster tests, against a binary with the race detector
