@@ -32,7 +32,7 @@ func WriteWhileMoving(nc net.Conn, bufs net.Buffers, timeout time.Duration) erro
 			return err
 		}
 
-		n, err := bufs.WriteTo(nc)
+		n, err := consume(nc, &bufs)
 		if !errors.Is(err, os.ErrDeadlineExceeded) {
 			return err
 		}
@@ -46,4 +46,16 @@ func WriteWhileMoving(nc net.Conn, bufs net.Buffers, timeout time.Duration) erro
 			bufs = net.Buffers{nil} // sends what TLS has buffered
 		}
 	}
+}
+
+// consume is bufs.WriteTo. A single buffer is passed to Write, because the race detector knows that a
+// write precedes the read of its bytes, and does not know that of writev.
+func consume(nc net.Conn, bufs *net.Buffers) (int64, error) {
+	if len(*bufs) != 1 {
+		return bufs.WriteTo(nc)
+	}
+
+	n, err := nc.Write((*bufs)[0])
+	(*bufs)[0] = (*bufs)[0][n:]
+	return int64(n), err
 }
