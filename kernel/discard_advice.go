@@ -11,7 +11,7 @@ var discardAdvice = map[DiscardReason]string{
 	DiscardDeadLetter:     "Bind a queue with enough room to the dead-letter exchange, and check that its dead letters do not lead back.",
 	DiscardRetention:      "Add consumers, or raise the retention of the topic.",
 	DiscardSessionBacklog: "Reconnect the client sooner, or raise backlog.bytes, backlog.messages and backlog.age.",
-	DiscardAbandoned:      "Give the client a session that outlasts its connection.",
+	DiscardAbandoned:      "Give the client a persistent session.",
 	DiscardSlowSubscriber: "Let the client read faster or use a persistent session, or raise mqtt.subscriber_buffer.",
 	DiscardTooLarge:       "Raise the client's Maximum Packet Size, or publish smaller messages.",
 	DiscardPublishDenied:  "Allow the topic with `trivium mqtt-permission allow`, or correct the topic in the client.",

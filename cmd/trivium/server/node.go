@@ -147,7 +147,7 @@ func (p *process) warnOpenAccess() {
 	defaultPassword, anonymous := p.broker.GuestAccess()
 	switch {
 	case p.config.Dev:
-		p.log.Warn().Msg("development mode: whoever can reach a listener has full access, with or without credentials, and all data is deleted when the node stops")
+		p.log.Warn().Msg("development mode: any client that can reach a listener has full access, with or without credentials, and all data is deleted when the node stops")
 	case p.broker.Settings().RemoteGuest:
 		p.log.Warn().Bool("default_password", defaultPassword).Msg("admin.user is guest, so guest can log in from any address; choose another name outside of tests")
 	case defaultPassword:

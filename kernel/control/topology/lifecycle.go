@@ -203,7 +203,7 @@ func (c *Client) Provision(name string) error {
 	return err
 }
 
-// KeepForProducer makes a topic outlast its readers and a restart before a Kafka producer writes to it,
+// KeepForProducer makes a topic outlive its readers and a restart before a Kafka producer writes to it,
 // because a produce response promises that. It costs nothing if the topic does already. The caller
 // checks the permission to write. Errors: those of KeepAsLog.
 func (c *Client) KeepForProducer(t *kernel.Topic) error {

@@ -173,7 +173,7 @@ func (t *IDTable) Sweep(now int64) {
 }
 
 // Limit treats the IDs that have a later time as seen at now. After the clock was set back, they would
-// otherwise outlast their window.
+// otherwise outlive their window.
 func (t *IDTable) Limit(now int64) {
 	for w := t.ring.next; w != &t.ring; w = w.next {
 		chunks, head := w.chunks, w.head // snapshots may share them
