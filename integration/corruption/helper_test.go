@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
@@ -63,12 +64,15 @@ func flipAt(t *testing.T, name, marker string) {
 }
 
 // numbered is the body of message i; with filler it is 600 KiB. Those that tests corrupt
-// have only 20 KiB, so that a segment holds them itself and does not link them in the log.
+// have only 20 KiB, so that a segment holds them itself and does not link them in the log. They are
+// random, so that they are not compressed together.
 func numbered(i int, filler bool) []byte {
 	body := fmt.Appendf(nil, "message-%05d ", i)
 	switch {
 	case filler && slices.Contains(lost, i):
-		body = append(body, bytes.Repeat([]byte{'.'}, 20<<10)...)
+		noise := make([]byte, 20<<10)
+		_, _ = rand.NewChaCha8([32]byte{byte(i)}).Read(noise) // never fails
+		body = append(body, noise...)
 	case filler:
 		body = append(body, bytes.Repeat([]byte{'.'}, 600<<10)...)
 	}

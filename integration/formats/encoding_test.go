@@ -79,11 +79,11 @@ func TestFormatOfFiles(t *testing.T) {
 		file, err := fsys.Create(filepath.Join(dir, "segments", "7.seg"))
 		harness.Must(t, err)
 		w, batch := segment.NewWriter(file, 7), sampleBatch(2)
-		entry := segment.Entry{Base: 10, Pos: w.Pos(), Length: int32(len(batch)), LastDelta: 1, MaxTime: 1001, Appended: 2000, Shared: true, LogAppendTime: true}
-		harness.Must(t, w.Append(batch, 1))
+		entry := segment.Entry{Base: 10, Length: int32(len(batch)), LastDelta: 1, MaxTime: 1001, Appended: 2000, Shared: true, LogAppendTime: true}
+		harness.Must(t, w.Append(batch, nil))
 		w.BeginRun(4)
 		w.SetCompacted(11, 3000)
-		w.Add(entry)
+		w.Add(entry, 0)
 		harness.Must(t, w.EndRun())
 		_, _, err = w.Finish()
 		harness.Must(t, errors.Join(err, file.Close()))
@@ -158,6 +158,61 @@ func TestFormatOfCompactedBatches(t *testing.T) {
 		}
 		return samples
 	})
+}
+
+// Replicas compress their segments themselves, and must get the same bytes whatever their release and
+// their processor.
+func TestFormatOfCompressedSegments(t *testing.T) {
+	Golden(t, "blocks", func(version.Number) map[string][]byte {
+		samples := map[string][]byte{}
+		for _, records := range []int{1, 30, 2000} { // per batch
+			for _, noise := range []int{0, 40, 400} { // random bytes per record
+				sum := sha256.Sum256(sampleSegment(t, records, noise))
+				samples[fmt.Sprintf("SHA-256 with batches of %d records and %d random bytes", records, noise)] = sum[:]
+			}
+		}
+		return samples
+	})
+}
+
+// sampleSegment returns a segment with 6,000 readings.
+func sampleSegment(t *testing.T, perBatch, noise int) []byte {
+	name := filepath.Join(t.TempDir(), "segment")
+	file, err := vfs.OS().Create(name)
+	harness.Must(t, err)
+
+	w := segment.NewWriter(file, 7)
+	random := rand.NewChaCha8([32]byte{})
+	var entries []segment.Entry
+	for base := 0; base < 6000; base += perBatch {
+		var b record.Builder
+		b.SetAttributes(record.AttrBrokerEncoded)
+		for i := base; i < base+perBatch; i++ {
+			value := fmt.Appendf(nil, `{"device":"pump-%03d","ts":%d,"temperature":%d,"status":"ok"}`, i%200, 1798400000000+50*int64(i), random.Uint64()%100)
+			for range noise / 8 {
+				value = binary.BigEndian.AppendUint64(value, random.Uint64())
+			}
+			b.Append(&record.Record{Value: value, Timestamp: int64(i)})
+		}
+		batch := b.Finish(nil)
+		harness.Must(t, w.Append(batch, nil))
+		entries = append(entries, segment.Entry{Base: int64(base), Length: int32(len(batch)), LastDelta: int32(perBatch - 1), MaxTime: int64(base), Appended: int64(base / 3)})
+	}
+
+	w.BeginRun(1)
+	for i, e := range entries {
+		w.Add(e, i)
+	}
+	harness.Must(t, w.EndRun())
+	_, _, err = w.Finish()
+	harness.Must(t, errors.Join(err, file.Close()))
+	if noise == 0 && w.Saved() == 0 {
+		t.Errorf("batches of %d records: the segment is not compressed", perBatch)
+	}
+
+	content, err := os.ReadFile(name)
+	harness.Must(t, err)
+	return content
 }
 
 // compress returns the batch as a Kafka client would send it, but with a stale CRC.

@@ -125,6 +125,16 @@ func (c *Conn) offsetsAt(ctx context.Context, t *kernel.Topic, at kernel.Positio
 	return offsets, nil
 }
 
+// PartitionDiskBytes returns the size of a partition on this node's disk, after compression. ok is as
+// for PartitionUsage.
+func (b *Broker) PartitionDiskBytes(t *kernel.Topic, index int32) (bytes int64, ok bool) {
+	store, ok := b.Node.Replica(t.LocationOf(index).Group)
+	if !ok {
+		return 0, false
+	}
+	return store.DiskBytes(t.ID, index), true
+}
+
 // PartitionUsage returns a partition's start offset and its size in bytes in this node's replica,
 // which may lag the leader. ok is false if the node has no replica of the partition's data group.
 // A partition that the replica has not created yet is empty.

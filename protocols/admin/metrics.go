@@ -174,6 +174,7 @@ func (p *metricsPage) fill(c *call) error {
 	}
 
 	p.addShovels(c, vhosts)
+	p.addTopics(c, vhosts)
 	queues := c.s.status.Queues(vhosts...)
 	targets := c.s.status.DeadLetterTargets(queues)
 	queues = slices.DeleteFunc(queues, func(q status.ShareGroup) bool { return !c.s.status.Leads(q.Topic.Location) })

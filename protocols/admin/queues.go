@@ -47,6 +47,7 @@ type queueStats struct {
 	depth
 	MessageStats messageStats `json:"message_stats"`
 	backlog
+	spaceInfo
 	Utilisation float64 `json:"consumer_utilisation"`
 	Capacity    float64 `json:"consumer_capacity"` // RabbitMQ's newer name for the same value
 	IdleSince   string  `json:"idle_since,omitempty"`
@@ -259,7 +260,7 @@ func (c *call) describeQueue(q *status.ShareGroup) queueInfo {
 		Transaction: newOpenTransaction(g.Transaction),
 
 		Consumers: int(g.ConsumerCount), depth: newDepth(g.Measure), MessageStats: newMessageStats(g.Measure), backlog: newBacklog(q),
-		Utilisation: utilisation(g), Capacity: utilisation(g),
+		Utilisation: utilisation(g), Capacity: utilisation(g), spaceInfo: newSpaceInfo(g.Space),
 	}
 
 	if g.ActiveTag != nil {

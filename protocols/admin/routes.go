@@ -174,6 +174,7 @@ var consoleResources = []resource{
 	{"packet-traces/{id}", roleNodeAdministrator, methods{onGet: getTrace, onDelete: deleteTrace}},
 	{"route-test/{vhost}", roleManagement, methods{onGet: testRoute}},
 	{"queues/{vhost}/{name}/history", roleManagement, methods{onGet: getQueueHistory}},
+	{"topics/{vhost}/{name}/settled", roleManagement, methods{onGet: getSettled, onDelete: deleteSettled}},
 	{"topics/{vhost}/{name}/config", roleManagement, methods{onGet: getTopicConfig, onPut: putTopicConfig}},
 	{"logs/{vhost}/{name}", roleManagement, methods{onGet: getLog}},
 	{"logs/{vhost}/{name}/messages", roleManagement, methods{onGet: browseMessages}},

@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"slices"
 	"strconv"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -43,6 +42,7 @@ type topicStats struct {
 	Published   int64   `json:"published"` // since the leader's node started
 	PublishRate float64 `json:"publish_rate"`
 	Messages    int64   `json:"messages"` // offsets in the log, including acknowledged messages
+	spaceInfo
 }
 
 // partitionInfo describes a partition.
@@ -63,7 +63,7 @@ func (c *call) describeTopic(t *status.Topic) topicInfo {
 		info.Placement = kernel.PlacementSpread
 	}
 	if t.Stats != nil {
-		info.topicStats = &topicStats{newOpenTransaction(t.Stats.Transaction), t.Stats.Measure.Count(statuspb.Published), t.Stats.Measure.Rate(statuspb.Published), t.Length()}
+		info.topicStats = &topicStats{newOpenTransaction(t.Stats.Transaction), t.Stats.Measure.Count(statuspb.Published), t.Stats.Measure.Rate(statuspb.Published), t.Length(), newSpaceInfo(t.Stats.Space)}
 	}
 	return info
 }
@@ -101,9 +101,7 @@ func retentionMillis(r kernel.Retention) int64 {
 func listTopics(c *call) error {
 	vhosts := c.selectedVHosts()
 	l := listing[status.Topic]{
-		rows: c.s.status.Topics(func(t *kernel.Topic) bool {
-			return !t.Internal && t.Kind != kernel.Delay && slices.Contains(vhosts, t.Tenant)
-		}),
+		rows: c.s.status.Topics(func(t *kernel.Topic) bool { return isListed(t, vhosts) }),
 		name: func(t *status.Topic) string { return t.Name }, show: func(t *status.Topic) any { return c.describeTopic(t) },
 		load: func(rows []status.Topic, _ string) { c.measureTopics(rows) },
 	}

@@ -14,7 +14,7 @@ import (
 // A node reports its own replicas, in one directory. The request needs the administrator
 // or monitoring tag, and lists only topics of the user's tenant on which the user has a
 // permission. Null topics means all; unknown topics and partitions are omitted. A size
-// counts the retained batches, so a message routed to several queues counts for each.
+// counts the retained batches on disk, after compression. A message routed to several queues counts for each.
 
 func (c *conn) handleDescribeLogDirs(req *kmsg.DescribeLogDirsRequest, resp *kmsg.DescribeLogDirsResponse) {
 	if err := c.awaitLease(); err != nil {
@@ -42,7 +42,7 @@ func (c *conn) handleDescribeLogDirs(req *kmsg.DescribeLogDirsRequest, resp *kms
 			if req.Topics != nil && !wanted[topicPartition{rt.Topic, index}] {
 				continue
 			}
-			if _, size, ok := c.srv.node.disk.PartitionUsage(found.topic, index); ok {
+			if size, ok := c.srv.node.disk.PartitionDiskBytes(found.topic, index); ok {
 				rp := kmsg.NewDescribeLogDirsResponseDirTopicPartition()
 				rp.Partition, rp.Size = index, size
 				rt.Partitions = append(rt.Partitions, rp)

@@ -99,7 +99,9 @@ func (n *fakeNode) AwaitLease(ctx context.Context) error {
 func (n *fakeNode) WaitReady(context.Context) error            { return nil }
 func (n *fakeNode) DiskUsage() (dir string, total, free int64) { return "", -1, -1 }
 
-func (n *fakeNode) PartitionUsage(*kernel.Topic, int32) (start, bytes int64, ok bool) {
+func (*fakeNode) PartitionDiskBytes(*kernel.Topic, int32) (int64, bool) { return 0, false }
+
+func (*fakeNode) PartitionUsage(*kernel.Topic, int32) (start, bytes int64, ok bool) {
 	return 0, 0, false
 }
 

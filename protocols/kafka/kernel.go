@@ -50,6 +50,7 @@ type monitor interface {
 // diskUsage reports the space that this node uses.
 type diskUsage interface {
 	PartitionUsage(t *kernel.Topic, index int32) (start, bytes int64, ok bool)
+	PartitionDiskBytes(t *kernel.Topic, index int32) (bytes int64, ok bool)
 	DiskUsage() (dir string, total, free int64)
 }
 

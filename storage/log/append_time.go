@@ -61,39 +61,34 @@ func (w *walker) appendBoundary(s boundarySearch) (AppendBoundary, error) {
 		return b, nil
 	}
 
-	w.run = sort.Search(len(w.runs), func(i int) bool { return s.reached(w.runs[i].End-1, w.runs[i].LastAppended) })
-	if w.run > 0 {
-		b.Offset = w.runs[w.run-1].End
+	match := func(r *segment.Run) bool { return s.reached(r.End-1, r.LastAppended) }
+	i := sort.Search(len(w.runs), func(i int) bool { return match(&w.runs[i].Run) })
+	if i > 0 {
+		b.Offset = w.runs[i-1].End
 	}
+	if err := w.enterItem(i, match); err != nil {
+		return b, err
+	}
+	if !w.inHead() && w.run.Base > w.runs[i].Base { // inside a span
+		b.Offset = w.run.Base
+	}
+
 	switch {
-	case !w.inHead() && !s.reached(w.runs[w.run].Base, w.runs[w.run].FirstAppended):
+	case !w.inHead() && !s.reached(w.run.Base, w.run.FirstAppended):
 		return w.searchRun(b, s)
 	case w.absent: // a missing run may lie at the boundary
 		return b, w.seek(max(b.Offset, w.start))
 	case !w.inHead():
-		b.Next = w.runs[w.run].FirstAppended
+		b.Next = w.run.FirstAppended
 	case len(w.head) > 0:
 		b.Next = w.head[0].body.time
 	}
 	return b, nil
 }
 
-// searchRun raises b to the boundary inside the current run, whose first batch is below
-// it. Corrupt pages matter only if they may hold the boundary.
+// searchRun raises b to the boundary inside the current run, whose first batch is below it.
 func (w *walker) searchRun(b AppendBoundary, s boundarySearch) (AppendBoundary, error) {
-	reached := func(page []byte, i int) bool {
-		return s.reached(segment.PageBase(page, i), segment.PageAppended(page, i))
-	}
-	page, err := w.searchPages(func(page []byte) bool { return !reached(page, 0) })
-	if err != nil {
-		return b, err
-	}
-	if err := w.open(page); err != nil {
-		return b, err
-	}
-
-	i := sort.Search(segment.PageLen(w.buf), func(i int) bool { return reached(w.buf, i) })
-	if err := w.setEntry(max(i-1, 0)); err != nil {
+	if err := w.search(func(e *segment.Entry) bool { return !s.reached(e.Base, e.Appended) }); err != nil {
 		return b, err
 	}
 

@@ -3,21 +3,25 @@ package log
 import (
 	"sync"
 	"sync/atomic"
+	"unsafe"
+
+	"github.com/trivium-mq/trivium/storage/segment"
 )
 
 // Cache holds data that can be reread or recomputed: bodies of log entries, batches and
 // index pages of segments, and decompressed batches. One cache serves all logs of a node
 // and limits their total size in bytes. Evicted slices stay valid for readers that still
-// hold them.
+// hold them. It also limits their open files.
 //
 // Eviction uses the second-chance algorithm.
 type Cache struct {
-	max int64
+	max   int64
+	files openFiles
 
 	mu     sync.Mutex
 	size   int64
 	ring   item // sentinel of the eviction list; ring.next is the newest item
-	blocks map[blockKey]*item
+	blocks map[blockKey]*blockItem
 }
 
 // item is a cache entry. prev, next and size are guarded by Cache.mu.
@@ -27,6 +31,12 @@ type item struct {
 	used       atomic.Bool
 	data       atomic.Pointer[[]byte] // nil once evicted
 	key        blockKey               // zero for a Body, which embeds its item
+}
+
+// blockItem is an item that is found by its key.
+type blockItem struct {
+	item
+	entries []segment.Entry // in place of data, for an index page
 }
 
 // blockKey identifies a cached block by the origin of its bytes.
@@ -41,7 +51,8 @@ type blockKind uint8
 
 const (
 	blockPage    blockKind = iota + 1 // index page of a segment
-	blockBatch                        // batch of a segment, decompressed
+	blockBatch                        // batch or block of a segment, decompressed
+	blockRunPage                      // page of an index file
 	blockRecords                      // record section of a head batch, decompressed
 )
 
@@ -56,7 +67,7 @@ func NewCache(max int64) *Cache {
 	if max <= 0 {
 		max = DefaultCacheBytes
 	}
-	c := &Cache{max: max, blocks: make(map[blockKey]*item)}
+	c := &Cache{max: max, blocks: make(map[blockKey]*blockItem)}
 	c.ring.prev, c.ring.next = &c.ring, &c.ring
 	return c
 }
@@ -84,15 +95,15 @@ func (it *item) get() []byte {
 func (c *Cache) put(it *item, data []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.link(it, data)
+	c.link(it, data, int64(cap(data)))
 }
 
-func (c *Cache) link(it *item, data []byte) {
+func (c *Cache) link(it *item, data []byte, size int64) {
 	if it.next != nil {
 		c.unlink(it)
 	}
 	it.data.Store(&data)
-	it.size = int64(cap(data)) + itemOverhead
+	it.size = size + itemOverhead
 	it.prev, it.next = &c.ring, c.ring.next
 	it.prev.next, it.next.prev = it, it
 	c.size += it.size
@@ -139,28 +150,49 @@ func (c *Cache) remove(it *item) {
 // block returns a cached block, or calls read and caches the result. Concurrent misses
 // of one block may each call read.
 func (c *Cache) block(key blockKey, read func() ([]byte, error)) ([]byte, error) {
-	c.mu.Lock()
-	if it := c.blocks[key]; it != nil {
-		data := it.get()
-		c.mu.Unlock()
+	if it, data := c.find(key); it != nil {
 		return data, nil
 	}
-	c.mu.Unlock()
-
 	data, err := read()
 	if err != nil {
 		return nil, err
 	}
+	c.add(key, &blockItem{}, data, int64(cap(data)))
+	return data, nil
+}
 
+// page is block for a decoded index page.
+func (c *Cache) page(key blockKey, read func() ([]segment.Entry, error)) ([]segment.Entry, error) {
+	if it, _ := c.find(key); it != nil {
+		return it.entries, nil
+	}
+	entries, err := read()
+	if err != nil {
+		return nil, err
+	}
+	c.add(key, &blockItem{entries: entries}, nil, int64(cap(entries))*int64(unsafe.Sizeof(segment.Entry{})))
+	return entries, nil
+}
+
+// find returns the item with a key and its bytes, or nil.
+func (c *Cache) find(key blockKey) (*blockItem, []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-
-	if c.blocks[key] == nil {
-		it := &item{key: key}
-		c.blocks[key] = it
-		c.link(it, data)
+	if it := c.blocks[key]; it != nil {
+		return it, it.get()
 	}
-	return data, nil
+	return nil, nil
+}
+
+// add stores an item, unless a concurrent reader has.
+func (c *Cache) add(key blockKey, it *blockItem, data []byte, size int64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.blocks[key] == nil {
+		it.key = key
+		c.blocks[key] = it
+		c.link(&it.item, data, size)
+	}
 }
 
 // forget drops all blocks of a closed log.
@@ -169,7 +201,7 @@ func (c *Cache) forget(l *Log) {
 	defer c.mu.Unlock()
 	for key, it := range c.blocks {
 		if key.log == l {
-			c.unlink(it)
+			c.unlink(&it.item)
 		}
 	}
 }

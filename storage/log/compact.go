@@ -80,10 +80,10 @@ type DueCompaction struct {
 }
 
 // NextCompaction returns the partition's next compaction step; ok is false if none is due.
-// It may read an index page. It returns nothing while a segment of the log is missing.
+// It may read index pages. It returns nothing while a segment of the log is missing.
 func (p *Partition) NextCompaction(policy CompactionPolicy) (due DueCompaction, ok bool) {
 	s := p.snapshot()
-	if len(s.runs) == 0 || s.absent {
+	if s.absent || s.expand() != nil || len(s.runs) == 0 {
 		return due, false
 	}
 
@@ -177,6 +177,7 @@ type compaction struct {
 	CompactionStep
 	clean int64 // cleanOffset of the partition at the plan's index
 	last  int64 // last offset of the partition at that index
+	runs  []run // of the partition at that index; nil if older plans were still changing them
 }
 
 // Compact begins a compaction step at the given log index, which becomes the ID of the new
@@ -186,6 +187,9 @@ func (l *Log) Compact(index uint64, step CompactionStep) *Plan {
 	if p := l.parts[step.Partition]; p != nil {
 		plan.parts = []capture{{p: p, start: p.start.Load()}}
 		plan.compaction.last = p.End() - 1
+		if s := p.snapshot(); len(l.plans) == 0 && !s.absent {
+			plan.compaction.runs = s.runs
+		}
 	}
 	l.begin(plan)
 	return plan
@@ -222,27 +226,30 @@ func (c *compaction) selected(runs []run) []run {
 // runsAtIndex returns the runs that a partition had at the plan's index, including those
 // that were trimmed or dropped since.
 func (p *Plan) runsAtIndex(c *capture) ([]run, error) {
-	if err := p.checkOlderInstalled(); err != nil {
-		return nil, err
-	}
-
 	now := c.p.snapshot()
 	if now.absent {
 		return nil, fmt.Errorf("%w: compaction needs all segments", ErrMissing)
 	}
 	if now.start == c.start && !now.dropped {
-		return now.runs, nil
+		return expand(now.runs, c.start)
+	}
+	if runs, err := expand(p.compaction.runs, c.start); err == nil && len(runs) > 0 {
+		return runs, nil
 	}
 
+	p.log.mu.RLock()
+	listed := p.listed()
+	p.log.mu.RUnlock()
+
 	var runs []run
-	for _, s := range p.listed() {
+	for _, s := range listed {
 		table, err := s.file().Runs()
 		if err != nil {
 			return nil, err
 		}
 		for _, r := range table {
 			if r.Partition == c.p.id && r.End > c.start && !s.superseded[r.Partition] {
-				runs = append(runs, run{r, s})
+				runs = append(runs, run{Run: r, seg: s})
 			}
 		}
 	}
@@ -295,18 +302,20 @@ func (r *run) malformed(e *segment.Entry, err error) error {
 	if err == nil {
 		return nil
 	}
-	return &CorruptionError{File: r.seg.file().Name(), Pos: e.Pos, Length: int64(e.Length), First: e.Base, Last: e.Last(), Err: err, Permanent: true}
+	return &CorruptionError{File: r.seg.file().Name(), Pos: e.Pos, Length: e.StoredLen(), First: e.Base, Last: e.Last(), Err: err, Permanent: true}
 }
 
 // scanRuns calls fn for each batch of runs that overlaps [from, to), bypassing the cache. The
 // batch is valid only during the call. pace may be nil.
 func scanRuns(runs []run, from, to int64, pace func(int) error, fn func(*run, *segment.Entry, []byte) error) error {
 	var (
-		pending []segment.Entry // contiguous in the file, and not read yet
+		pending []segment.Entry // not read yet
+		size    int             // of those batches
 		buf     []byte
+		blocks  segment.RecentBlocks
 	)
 	read := func(r *run) (err error) {
-		if buf, err = r.seg.waitingFile().Batches(buf[:0], pending...); err != nil {
+		if buf, err = r.seg.waitingFile().Batches(buf[:0], &blocks, pending...); err != nil {
 			return err
 		}
 
@@ -319,7 +328,7 @@ func scanRuns(runs []run, from, to int64, pace func(int) error, fn func(*run, *s
 			rest = rest[e.Length:]
 		}
 
-		pending = pending[:0]
+		pending, size = pending[:0], 0
 		if pace != nil {
 			return pace(0) // lets the caller cancel
 		}
@@ -337,12 +346,13 @@ func scanRuns(runs []run, from, to int64, pace func(int) error, fn func(*run, *s
 			if e.Base >= to {
 				return nil
 			}
-			if n := len(pending); n > 0 && (e.Pos != pending[n-1].Pos+int64(pending[n-1].Length) || e.Pos-pending[0].Pos >= compactionRead) {
+			if size >= compactionRead {
 				if err := read(r); err != nil {
 					return err
 				}
 			}
 			pending = append(pending, e)
+			size += int(e.Length)
 			return nil
 		})
 
@@ -453,10 +463,10 @@ type runWriter struct {
 // add writes what remains of the batch that e describes.
 func (w *runWriter) add(e *segment.Entry, batch []byte) error {
 	w.index = append(w.index, segment.Entry{
-		Base: e.Base, Pos: w.Pos(), Length: int32(len(batch)), LastDelta: e.LastDelta,
+		Base: e.Base, Length: int32(len(batch)), LastDelta: e.LastDelta,
 		MaxTime: record.MaxTimestamp(batch), Appended: e.Appended,
 	})
-	if err := w.Append(batch, 1); err != nil {
+	if err := w.Append(batch, nil); err != nil {
 		return err
 	}
 
@@ -474,8 +484,8 @@ func (w *runWriter) add(e *segment.Entry, batch []byte) error {
 func (w *runWriter) finish(partition uint64, compacted, horizon int64) error {
 	w.BeginRun(partition)
 	w.SetCompacted(compacted, horizon)
-	for _, e := range w.index {
-		w.Add(e)
+	for i, e := range w.index {
+		w.Add(e, i)
 	}
 	if err := w.EndRun(); err != nil {
 		return err

@@ -53,21 +53,27 @@ func lastValues(records []keyed) map[string]string {
 // last checkpoint.
 type compactionReplica struct {
 	*fixture
-	checkpoint *Manifest
-	pending    []*Plan
-	files      map[uint64]uint64 // checksums of all segments ever written, by ID
+	checkpoint  *Manifest
+	pending     []*Plan
+	segmentsDue int               // for an index file
+	files       map[uint64]uint64 // checksums of all segments ever written, by ID
 }
 
 // compactionCommand is applied at a log index and may begin a plan.
 type compactionCommand func(l *Log, index uint64) *Plan
 
-func newCompactionReplica(t *testing.T, w *wal) *compactionReplica {
+func newCompactionReplica(t *testing.T, w *wal, segmentsDue int) *compactionReplica {
 	r := &compactionReplica{fixture: open(t, vfstest.NewMem(), w, 0, &Manifest{}), checkpoint: &Manifest{}, files: make(map[uint64]uint64)}
 	r.log.compactionKeys = 6
+	r.segmentsDue = segmentsDue
 	return r
 }
 
 func (r *compactionReplica) apply(c compactionCommand, index uint64) {
+	r.log.indexes.segmentsDue = r.segmentsDue
+	if err := r.log.IndexRuns(); err != nil {
+		r.t.Fatal(err)
+	}
 	if plan := c(r.log, index); plan != nil {
 		r.pending = append(r.pending, plan)
 	}
@@ -173,6 +179,9 @@ func (m *compactionModel) merge() {
 
 func (m *compactionModel) check() {
 	for _, r := range []*compactionReplica{m.leader, m.follower} {
+		if m.now%4 == 0 {
+			checkCounters(m.t, r.log)
+		}
 		for id := uint64(1); id <= 3; id++ {
 			p := r.log.Partition(id)
 			got, all := readKeyed(m.t, p), m.written[id]
@@ -194,7 +203,7 @@ func TestCompactionModel(t *testing.T) {
 	for seed := range int64(10) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			w := newWAL()
-			m := &compactionModel{t: t, rng: rand.New(rand.NewSource(seed)), leader: newCompactionReplica(t, w), follower: newCompactionReplica(t, w), now: 1000}
+			m := &compactionModel{t: t, rng: rand.New(rand.NewSource(seed)), leader: newCompactionReplica(t, w, 5), follower: newCompactionReplica(t, w, 1+int(seed%3)), now: 1000}
 			m.run(nil, func(l *Log, _ uint64) *Plan {
 				for id := range uint64(3) {
 					if _, err := l.Create(id+1, 0); err != nil {

@@ -3,13 +3,13 @@ package log
 import (
 	"errors"
 	"fmt"
-	"io/fs"
-	"testing"
-
 	"github.com/trivium-mq/trivium/storage/record"
 	"github.com/trivium-mq/trivium/storage/segment"
 	"github.com/trivium-mq/trivium/storage/vfs"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
+	"io/fs"
+	"slices"
+	"testing"
 )
 
 // flip changes one bit of a file.
@@ -95,41 +95,40 @@ func TestCorruption(t *testing.T) {
 			f.publish(batch(fmt.Sprint(i), 2, 0), p)
 		}
 		m := f.flush()
-		seg, err := segment.Open(f.fs, f.log.path(m.Segments[0].ID))
-		if err != nil {
-			t.Fatal(err)
-		}
-		run := seg.TakeRuns()[0]
+		seg, table, err := segment.Open(f.fs, f.log.path(m.Segments[0].ID))
+		check(t, err)
+		run := table.Runs[0]
 		var entries []segment.Entry
-		for i := range seg.Pages(&run) {
+		for i := range run.Pages() {
 			page, err := seg.Page(&run, i)
-			if err != nil {
-				t.Fatal(err)
-			}
-			for j := range segment.PageLen(page) {
-				e, err := seg.PageEntry(&run, page, j)
-				if err != nil {
-					t.Fatal(err)
-				}
-				entries = append(entries, e)
-			}
+			check(t, err)
+			entries = append(entries, page...)
 		}
 		return f, p, m, run, entries
 	}
-	const page = segment.PageEntries*segment.EntrySize + 4
+
+	// The pages have about the same size, and all but the last are full.
+	inPage := func(r segment.Run, page int64) int64 {
+		return r.IndexPos + int64(r.IndexBytes)*(page*segment.PageEntries+40)/n
+	}
+	_, _, _, _, entries := build()
+	block := slices.DeleteFunc(slices.Clone(entries), func(e segment.Entry) bool { return e.Pos != entries[500].Pos })
+	if !block[0].InBlock() || block[0].Base == 0 || len(block) > n/2 {
+		t.Fatalf("batch 500 is stored with %d others from offset %d on, want a block in the middle", len(block), block[0].Base)
+	}
+
 	cases := []struct {
 		name        string
 		pos         func(segment.Run, []segment.Entry) []int64
 		first, last int64
 	}{
-		{"batch", func(_ segment.Run, e []segment.Entry) []int64 { return []int64{e[500].Pos + 70} }, 1000, 1001},
-		{"first batch", func(_ segment.Run, e []segment.Entry) []int64 { return []int64{e[0].Pos + 70} }, 0, 1},
+		{"block", func(_ segment.Run, e []segment.Entry) []int64 { return []int64{e[500].Pos + 70} }, block[0].Base, block[len(block)-1].Last()},
+		{"first block", func(_ segment.Run, e []segment.Entry) []int64 { return []int64{e[0].Pos + 70} }, 0, 255},
 		{"first page", func(r segment.Run, _ []segment.Entry) []int64 { return []int64{r.IndexPos} }, 0, 255},
-		{"page", func(r segment.Run, _ []segment.Entry) []int64 { return []int64{r.IndexPos + 4*page + 9} }, 1024, 1279},
-		{"two pages", func(r segment.Run, _ []segment.Entry) []int64 {
-			return []int64{r.IndexPos + 4*page + 9, r.IndexPos + 3*page + 9}
-		}, 768, 1279},
-		{"last page", func(r segment.Run, _ []segment.Entry) []int64 { return []int64{r.IndexPos + 7*page} }, 1792, 1999},
+		{"page", func(r segment.Run, _ []segment.Entry) []int64 { return []int64{inPage(r, 4)} }, 1024, 1279},
+		{"two pages", func(r segment.Run, _ []segment.Entry) []int64 { return []int64{inPage(r, 4), inPage(r, 3)} }, 768, 1279},
+		{"last page", func(r segment.Run, _ []segment.Entry) []int64 { return []int64{inPage(r, 7)} }, 1792, 1999},
+		{"position of the last page", func(r segment.Run, _ []segment.Entry) []int64 { return []int64{r.IndexPos + int64(r.IndexBytes) - 1} }, 1536, 1999},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
@@ -319,7 +318,7 @@ func TestSegmentPermissionError(t *testing.T) {
 
 // Open repairs a corrupt segment header or footer on disk without losing records.
 func TestRepair(t *testing.T) {
-	for _, pos := range []int64{2, 7, -5, -20, -60} { // magic, version, the footer's magic, crc and positions
+	for _, pos := range []int64{2, 7, -5, -20, -30} { // magic, version, the footer's magic, crc and positions
 		f := newFixture(t, 0)
 		p := f.create(1)
 		f.publish(batch("a", 3, 0), p)

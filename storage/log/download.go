@@ -3,11 +3,9 @@ package log
 import (
 	"errors"
 	"fmt"
-	"io/fs"
-	"slices"
-
 	"github.com/trivium-mq/trivium/storage/segment"
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"io/fs"
 )
 
 // fetchSync is the number of bytes written between syncs. One large sync at the end
@@ -61,20 +59,13 @@ func (l *Log) wanted(id uint64) (s *segmentFile, missing bool) {
 	if s != nil {
 		return s, true
 	}
-	if i := slices.IndexFunc(l.segments, func(s *segmentFile) bool { return s.meta.ID == id }); i >= 0 {
-		return l.segments[i], false
-	}
-	return nil, false
+	return l.byID[id], false
 }
 
 // wants reports whether the named segment file is missing.
 func (l *Log) wants(name string) bool {
-	for id := range l.missing {
-		if SegmentName(id) == name {
-			return true
-		}
-	}
-	return false
+	id, ok := SegmentID(name)
+	return ok && l.missing[id] != nil
 }
 
 // Offset returns the number of bytes received so far.
@@ -131,7 +122,7 @@ func (f *Fetch) Finish() error {
 }
 
 func (f *Fetch) check() error {
-	file, err := segment.Open(f.log.fs, f.name)
+	file, _, err := segment.Open(f.log.fs, f.name)
 	if err != nil {
 		return err
 	}
@@ -160,23 +151,17 @@ func (f *Fetch) Stop() error {
 // reopen replaces the open file of a segment by a fetched copy. Readers of the old file
 // get vfs.ErrClosed and retry.
 func (l *Log) reopen(s *segmentFile) error {
-	file, err := segment.Open(l.fs, l.path(s.meta.ID))
+	info, _, err := l.inspectListed(s.meta)
 	if err != nil {
 		return fmt.Errorf("log: adopt: %w", err)
 	}
-	if err := s.meta.match(file); err != nil {
-		return errors.Join(fmt.Errorf("log: adopt: %w", err), file.Close())
-	}
 
-	file.TakeRuns()
 	l.mu.Lock()
-	if !slices.Contains(l.segments, s) { // removed by a concurrent Sweep
+	if s.removed { // by a concurrent Sweep
 		l.mu.Unlock()
-		return errors.Join(fmt.Errorf("log: adopt segment %x: %w", s.meta.ID, fs.ErrNotExist), file.Close(), l.fs.Remove(l.path(s.meta.ID)))
+		return errors.Join(fmt.Errorf("log: adopt segment %x: %w", s.meta.ID, fs.ErrNotExist), l.fs.Remove(l.path(s.meta.ID)))
 	}
-
-	old := s.open.Swap(file)
-	s.evicted.Store(false)
+	old := l.setFile(s, info, false)
 	l.mu.Unlock()
 
 	if err := old.Close(); err != nil {

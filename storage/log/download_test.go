@@ -134,7 +134,7 @@ func TestFetchRepairsOpenSegment(t *testing.T) {
 	f := newFixture(t, 0)
 	p := f.create(1)
 	for range 20 {
-		f.publish(batch("a", 10, 0), p)
+		f.publish(packBatch(batch("a", 10, 0)), p) // not in a block, which the cursor would hold
 	}
 	m := f.flush()
 	id := m.Segments[0].ID

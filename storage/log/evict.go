@@ -61,33 +61,43 @@ func (r *evictedReader) ReadAt(b []byte, pos int64) (int, error) {
 	return n, errors.Join(err, file.Close())
 }
 
-// openSummary opens a segment from its summary file in dir.
-func openSummary(fsys vfs.FS, dir string, meta SegmentMeta, remote Remote) (*segment.File, error) {
+// Close implements segment.Content.
+func (r *evictedReader) Close() error { return nil }
+
+// readSummary verifies the summary file of a segment in dir, and returns its run table.
+func readSummary(fsys vfs.FS, dir string, meta SegmentMeta) (segment.Table, error) {
 	name := path.Join(dir, SummaryName(meta.ID))
 	size, err := fsys.Size(name)
 	if err != nil {
-		return nil, err
+		return segment.Table{}, err
 	}
-
-	r := &evictedReader{fs: fsys, summary: name, remote: remote, meta: meta, tablePos: meta.Size - size + segment.HeaderSize}
 	if size < segment.HeaderSize+segment.FooterSize || size > meta.Size {
-		return nil, fmt.Errorf("%w: %s has %d bytes", ErrCorrupt, name, size)
+		return segment.Table{}, fmt.Errorf("%w: %s has %d bytes", ErrCorrupt, name, size)
 	}
 
-	file, err := segment.OpenReader(name, r, meta.Size)
+	r := &evictedReader{fs: fsys, summary: name, remote: noRemote{}, meta: meta, tablePos: meta.Size - size + segment.HeaderSize}
+	file, table, err := segment.OpenReader(name, r, meta.Size)
 	if err != nil {
-		return nil, err
+		return segment.Table{}, err
 	}
-	return file, meta.match(file)
+	return table, meta.match(file)
 }
 
 // SummaryRuns returns the runs of a segment from its summary file in dir.
 func SummaryRuns(fsys vfs.FS, dir string, meta SegmentMeta) ([]segment.Run, error) {
-	file, err := openSummary(fsys, dir, meta, noRemote{})
-	if err != nil {
-		return nil, err
+	table, err := readSummary(fsys, dir, meta)
+	return table.Runs, err
+}
+
+// CheckSummary verifies the summary of an evicted segment. If it is damaged, CheckSummary tells
+// Options.Remote, which can save it again, and returns an error.
+func (l *Log) CheckSummary(meta SegmentMeta) error {
+	_, err := readSummary(l.fs, l.dir, meta)
+	if s, _ := l.wanted(meta.ID); err == nil || refused(err) || s == nil || !s.evicted.Load() {
+		return nil
 	}
-	return file.TakeRuns(), nil
+	_ = l.remote.Damaged(meta, &CorruptionError{File: l.summaryPath(meta.ID), Last: -1, Err: err}) // no reader waits
+	return err
 }
 
 // SaveSummary writes a segment's summary file, unless there is an intact one. It reads the segment
@@ -96,7 +106,7 @@ func (l *Log) SaveSummary(meta SegmentMeta, r io.ReaderAt) error {
 	l.summaryMu.Lock()
 	defer l.summaryMu.Unlock()
 
-	if _, err := openSummary(l.fs, l.dir, meta, l.remote); err == nil {
+	if _, err := readSummary(l.fs, l.dir, meta); err == nil {
 		return nil
 	}
 	if r == nil {
@@ -113,7 +123,7 @@ func (l *Log) SaveSummary(meta SegmentMeta, r io.ReaderAt) error {
 		err = vfs.ReplaceFile(l.fs, l.summaryPath(meta.ID), summary)
 	}
 	if err == nil {
-		_, err = openSummary(l.fs, l.dir, meta, l.remote)
+		_, err = readSummary(l.fs, l.dir, meta)
 	}
 	if err != nil {
 		return fmt.Errorf("log: save %s: %w", SummaryName(meta.ID), err)
@@ -124,26 +134,24 @@ func (l *Log) SaveSummary(meta SegmentMeta, r io.ReaderAt) error {
 // Evict makes readers use the object of a remote segment, whose summary must be saved. The caller
 // then calls remove to delete the local copy, which is slow and may run in any goroutine. Writer only.
 func (l *Log) Evict(meta SegmentMeta) (remove func() error, err error) {
-	file, err := openSummary(l.fs, l.dir, meta, l.remote)
+	table, err := readSummary(l.fs, l.dir, meta)
 	if err != nil {
 		return nil, fmt.Errorf("log: evict %s: %w", SegmentName(meta.ID), err)
 	}
 
-	file.TakeRuns()
 	s, missing := l.wanted(meta.ID)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
 	switch {
-	case s == nil || missing || s.evicted.Load() || !l.isRemote(s) || !slices.Contains(l.segments, s):
+	case s == nil || missing || s.evicted.Load() || !l.isRemote(s) || s.removed:
 		return nil, fmt.Errorf("log: evict %s: %w", SegmentName(meta.ID), fs.ErrNotExist)
 	case s.localPins > 0 || slices.ContainsFunc(l.plans, func(p *Plan) bool { return p.merge }):
 		return nil, ErrInUse
 	}
 
-	s.evicted.Store(true)
-	old := s.open.Swap(file) // its readers get vfs.ErrClosed and retry
-	return func() error { return errors.Join(l.removeIfExists(l.path(meta.ID)), old.Close()) }, nil
+	old := l.setFile(s, segmentInfo{tablePos: table.Pos, saved: table.Saved}, true) // its readers get vfs.ErrClosed and retry
+	return func() error { return errors.Join(old.Close(), l.removeIfExists(l.path(meta.ID))) }, nil
 }
 
 // removeIfExists deletes the file of a segment, and its links.
@@ -156,13 +164,9 @@ func (l *Log) removeIfExists(name string) error {
 
 // PinLocal prevents the eviction of the segments in m until release is called.
 func (l *Log) PinLocal(m *Manifest) (release func()) {
-	listed := make(map[uint64]bool, len(m.Segments))
-	for _, meta := range m.Segments {
-		listed[meta.ID] = true
-	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.pinLocal(slices.DeleteFunc(slices.Clone(l.segments), func(s *segmentFile) bool { return !listed[s.meta.ID] })...)
+	return l.pinLocal(l.listedIn(m)...)
 }
 
 // pinLocal prevents the removal and the eviction of segments. The caller holds mu.

@@ -30,6 +30,7 @@ type Plan struct {
 
 	compaction *compaction // nil unless the plan is a compaction step
 	merge      bool        // the plan rewrites runs: a merge or a compaction step
+	resolved   bool        // parts and sources are set
 	prepared   bool
 	written    bool
 	installed  bool
@@ -102,9 +103,11 @@ func (l *Log) begin(plan *Plan) {
 	if !plan.merge {
 		plan.manifest.Remote = l.remoteSegments()
 	}
+	plan.manifest.Segments = slices.Grow(plan.manifest.Segments, len(l.segments))
 	for _, s := range l.segments {
 		if s.file() == nil || s.runs.Load() > 0 {
-			plan.addSegment(s, nil)
+			plan.pin(s)
+			plan.manifest.Segments = append(plan.manifest.Segments, s.meta)
 		}
 	}
 
@@ -139,7 +142,7 @@ func (p *Plan) Write() error {
 
 	if p.merge {
 		if err := p.prepare(); err != nil {
-			return fmt.Errorf("log: write segment %s: %w", SegmentName(p.index), err)
+			return fmt.Errorf("log: write segment %s: %w", SegmentName(p.index), p.rewriteError(err))
 		}
 	}
 	if !p.Empty() {
@@ -185,14 +188,14 @@ func (p *Plan) writeFile() error {
 	if err := l.fs.SyncDir(l.dir); err != nil {
 		return err
 	}
-	opened, err := segment.Open(l.fs, l.path(p.index))
+
+	meta, info, runs, err := l.inspect(p.index)
 	if err != nil {
 		return err
 	}
-
-	p.runs = opened.TakeRuns()
-	p.seg = &segmentFile{meta: SegmentMeta{p.index, opened.Size(), opened.Checksum()}}
-	p.seg.open.Store(opened)
+	p.runs = runs
+	p.seg = &segmentFile{meta: meta}
+	l.setFile(p.seg, info, false)
 	return nil
 }
 
@@ -219,7 +222,7 @@ func (l *Log) Install(p *Plan) error {
 		c := &p.parts[i]
 		var r run
 		if len(runs) > 0 && runs[0].Partition == c.p.id {
-			r, runs = run{runs[0], p.seg}, runs[1:]
+			r, runs = run{Run: runs[0], seg: p.seg}, runs[1:]
 		}
 		if p.merge {
 			c.p.replace(p.sources, r)
@@ -233,6 +236,7 @@ func (l *Log) Install(p *Plan) error {
 		return !q.dirty
 	})
 	p.complete()
+	l.indexes.endRewrite(p)
 	p.parts = nil
 	p.runs = nil
 	p.needs = nil
@@ -249,6 +253,7 @@ func (l *Log) AbortAll() error {
 	for i := len(l.plans) - 1; i >= 0; i-- { // the oldest plan comes last, because it has the lowest offsets
 		plan := l.plans[i]
 		plan.aborted = true
+		l.indexes.endRewrite(plan)
 		for _, c := range plan.parts {
 			if len(c.refs) > 0 {
 				c.p.captured = c.refs[0].base
@@ -305,7 +310,8 @@ func (p *Plan) complete() {
 		}
 	}
 
-	l.segments = slices.Insert(slices.Clone(l.segments), at, p.seg)
+	l.segments = slices.Concat(l.segments[:at], []*segmentFile{p.seg}, l.segments[at:])
+	l.byID[p.index] = p.seg
 	for _, q := range append([]*Plan{p}, l.plans...) {
 		switch {
 		case q != p && !slices.Contains(q.needs, p):
@@ -317,19 +323,9 @@ func (p *Plan) complete() {
 	}
 }
 
-// listed returns the segments in the plan's manifest, in its order.
+// listed returns the segments in the plan's manifest, in its order. The caller holds Log.mu.
 func (p *Plan) listed() []*segmentFile {
-	byID := make(map[uint64]*segmentFile, len(p.pinned))
-	for _, s := range p.pinned {
-		byID[s.meta.ID] = s
-	}
-	list := make([]*segmentFile, 0, len(p.manifest.Segments))
-	for _, meta := range p.manifest.Segments {
-		if s := byID[meta.ID]; s != nil { // nil after Release
-			list = append(list, s)
-		}
-	}
-	return list
+	return p.log.listedIn(&p.manifest)
 }
 
 // pin keeps a segment's file until Release. The caller holds Log.mu.
@@ -375,10 +371,9 @@ func (p *Partition) install(end int64, r run) (gone []ref) {
 	gone = p.cutHead(n)
 	live := n > 0 && r.seg != nil && r.End > p.start.Load()
 	if live {
-		p.runs = append(slices.Clip(p.runs), r)
-		p.hold(&r)
+		p.appendRun(r)
 	}
 	p.mu.Unlock()
-	p.release(nil, gone)
+	p.releaseRefs(gone)
 	return gone
 }

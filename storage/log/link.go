@@ -21,20 +21,9 @@ type FileSource interface {
 	Shareable(name string) bool
 }
 
-const (
-	// minLinkedBatch is the size of the smallest batch that is linked. Each costs 32 bytes of
-	// memory while its segment is open.
-	minLinkedBatch = 32 << 10
-
-	// baseOffsetSize is the size of a batch's first field, which the log entry does not have yet.
-	baseOffsetSize = 8
-)
-
-// linkedBody is the place of a log entry's data in a linked file.
-type linkedBody struct {
-	link   uint32
-	offset int64
-}
+// minLinkedBatch is the size of the smallest batch that is linked. Each costs 32 bytes of
+// memory while its segment is open.
+const minLinkedBatch = segment.LargeBatch
 
 // sourceFile is a file of the FileSource with large batches of a flush.
 type sourceFile struct {
@@ -47,8 +36,9 @@ type sourceFile struct {
 // entries in them. Batches in other files, or on a file system without hard links, are copied.
 //
 // A link keeps a whole file on disk, so there are none for a small segment, or for a file from
-// which the segment needs little.
-func (p *Plan) link() (map[*Body]linkedBody, error) {
+// which the segment needs little. Which large batches will be compressed is not known yet, so the
+// previous flush decides.
+func (p *Plan) link() (map[*Body]segment.Link, error) {
 	l := p.log
 	source, ok := l.source.(FileSource)
 	if !ok || p.merge || !vfs.CanLink(l.fs) {
@@ -60,12 +50,15 @@ func (p *Plan) link() (map[*Body]linkedBody, error) {
 		return nil, err
 	}
 
+	if l.largeShrinks.Load() {
+		return nil, nil
+	}
 	files, total := p.sourceFiles(source)
 	if total < source.FileSize()/4*3 {
 		return nil, nil
 	}
 
-	bodies := make(map[*Body]linkedBody)
+	bodies := make(map[*Body]segment.Link)
 	links := 0
 	for _, f := range files {
 		if links == segment.MaxLinks || f.bytes < source.FileSize()/16 || !source.Shareable(f.name) {
@@ -75,7 +68,7 @@ func (p *Plan) link() (map[*Body]linkedBody, error) {
 			continue // the file may be gone, or on another volume
 		}
 		for body, offset := range f.offsets {
-			bodies[body] = linkedBody{uint32(links), offset}
+			bodies[body] = segment.Link{Number: uint32(links), Offset: offset}
 		}
 		links++
 	}
@@ -115,21 +108,17 @@ func (p *Plan) sourceFiles(source FileSource) (files []*sourceFile, total int64)
 	return files, total
 }
 
-// isLinked reports whether a linked file has the batch, so that it is not copied.
-func (lay *layout) isLinked(from source, length int) bool {
-	_, ok := lay.linked[from.body]
-	return ok && length >= minLinkedBatch
-}
-
-// linkedRange returns the part of the linked batch at pos that the segment leaves out.
-func (lay *layout) linkedRange(from source, pos int64, length int) segment.LinkedRange {
-	body := lay.linked[from.body]
-	return segment.LinkedRange{
-		Pos:    pos + baseOffsetSize,
-		Offset: body.offset + from.pos + baseOffsetSize,
-		Length: uint32(length - baseOffsetSize),
-		Link:   body.link,
+// removeUnusedLinks removes the links whose batches were all compressed instead.
+func (p *Plan) removeUnusedLinks(used [segment.MaxLinks]bool) error {
+	for link, needed := range used {
+		if needed {
+			continue
+		}
+		if err := p.log.fs.Remove(segment.LinkName(p.log.path(p.index), link)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
 	}
+	return nil
 }
 
 // LinkOverhead returns the bytes that linked files keep on disk beyond the size of the live
@@ -143,7 +132,7 @@ func (l *Log) LinkOverhead() (overhead map[uint64]int64) {
 		if s.file() == nil || s.runs.Load() == 0 {
 			continue
 		}
-		for _, use := range s.file().Links() {
+		for _, use := range s.info.Load().links {
 			if overhead == nil {
 				overhead = make(map[uint64]int64)
 			}
@@ -158,13 +147,10 @@ func (l *Log) LinkOverhead() (overhead map[uint64]int64) {
 }
 
 // removeOrphanLinks removes those of the directory's entries that are links of no segment file.
-func (l *Log) removeOrphanLinks(names []string) error {
-	for _, name := range names {
+func (l *Log) removeOrphanLinks(names map[string]bool) error {
+	for name := range names {
 		owner, ok := segment.LinkOwner(name)
-		if !ok || !strings.HasSuffix(owner, suffix) {
-			continue
-		}
-		if _, err := l.fs.Size(path.Join(l.dir, owner)); !errors.Is(err, fs.ErrNotExist) {
+		if !ok || !strings.HasSuffix(owner, suffix) || names[owner] {
 			continue
 		}
 		if err := l.fs.Remove(path.Join(l.dir, name)); err != nil {

@@ -93,6 +93,11 @@ type Log struct {
 	repaired   []uint64 // segments repaired by Open
 	markedLost []uint64 // see MarkedLost
 
+	indexes    runIndexes
+	placements atomic.Uint64 // counts the changes of where segments are stored; see placement
+	// largeShrinks means that the last flush compressed many large batches; see Plan.link.
+	largeShrinks atomic.Bool
+
 	// Owned by the compaction step that is being written.
 	offsets        *offsetMap // kept between the steps of a pass
 	compactionKeys int        // limit of an offsetMap
@@ -104,6 +109,7 @@ type Log struct {
 	mu       sync.RWMutex // guards the maps; only the writer changes parts
 	parts    map[uint64]*Partition
 	segments []*segmentFile           // ordered by content, oldest first
+	byID     map[uint64]*segmentFile  // the same segments
 	missing  map[uint64]*segmentFile  // segments without a usable file
 	spare    []uint64                 // files that only an older checkpoint refers to
 	uploaded map[uint64]RemoteSegment // by segment ID; see AddRemote
@@ -116,6 +122,9 @@ type Log struct {
 // files in which only the header or footer is corrupt. Other corrupt or absent files are
 // reported by Missing, and reads that may need them return ErrMissing. Open fails if it
 // lacks the permission or the file descriptors to open a file.
+//
+// Open does not read the segments that an index file covers. It reports those that are absent.
+// Readers and Check find the corrupt ones.
 func Open(fs vfs.FS, dir string, opts Options, m *Manifest) (*Log, error) {
 	l := newLog(opts)
 	l.fs, l.dir = fs, dir
@@ -146,7 +155,8 @@ func (l *Log) SetSoleReplica(soleReplica bool) { l.soleReplica.Store(soleReplica
 
 func newLog(opts Options) *Log {
 	l := &Log{cache: opts.Cache, source: opts.Source, decomp: opts.Decompressor, compactionKeys: defaultCompactionKeys,
-		parts: make(map[uint64]*Partition), missing: make(map[uint64]*segmentFile)}
+		parts: make(map[uint64]*Partition), byID: make(map[uint64]*segmentFile), missing: make(map[uint64]*segmentFile)}
+	l.indexes.segmentsDue = indexSegments
 	l.soleReplica.Store(opts.SoleReplica)
 	l.remote = opts.Remote
 	if l.remote == nil {
@@ -197,9 +207,12 @@ func (l *Log) HeadBytes() int64 { return l.headBytes.Load() }
 // Close closes the segment files; concurrent reads fail. No plan may be in Write. Writer
 // only.
 func (l *Log) Close() error {
+	l.closeIndexes()
+
 	l.mu.Lock()
 	segments := l.segments
 	l.segments = nil
+	clear(l.byID)
 	segments = slices.Clip(segments)
 	l.mu.Unlock()
 

@@ -63,7 +63,9 @@ func (l *Log) FindLosses(id uint64, object io.ReaderAt) (losses []Loss, err erro
 	for _, r := range runs {
 		loss := Loss{Partition: r.Partition, Ranges: []OffsetRange{{r.Base, r.End - 1}}}
 		if !evicted || object != nil {
-			loss = findLoss(file, &r)
+			if loss, err = findLoss(file, &r); err != nil {
+				return nil, fmt.Errorf("log: read segment %x: %w: %w", id, ErrInUse, err)
+			}
 		}
 		if len(loss.Ranges) > 0 {
 			losses = append(losses, loss)
@@ -76,25 +78,30 @@ func (l *Log) FindLosses(id uint64, object io.ReaderAt) (losses []Loss, err erro
 	return losses, nil
 }
 
-// findLoss reads the index of a run and then its batches, so that the reads are sequential.
-func findLoss(file *segment.File, r *segment.Run) Loss {
+// findLoss reads the index of a run and then its batches, so that the reads are sequential. It fails
+// only for reasons that say nothing about the file.
+func findLoss(file *segment.File, r *segment.Run) (Loss, error) {
 	loss := Loss{Partition: r.Partition}
-	pages := make([][]byte, file.Pages(r))
+	pages := make([][]segment.Entry, r.Pages())
 	for n := range pages {
-		pages[n], _ = file.Page(r, n) // nil if it is lost
+		var err error
+		if pages[n], err = file.Page(r, n); segment.Transient(err) { // nil if it is lost
+			return loss, err
+		}
 	}
 
 	next, lost := r.Base, false // the offset after the last intact batch, and whether some are lost since
 	var buf []byte
+	var blocks segment.RecentBlocks
 	for n, page := range pages {
 		if page == nil {
 			loss.Pages = append(loss.Pages, n)
 			lost = true
 		}
-		for i := range segment.PageLen(page) {
-			e, err := file.PageEntry(r, page, i)
-			if err == nil {
-				buf, err = file.Batches(buf[:0], e)
+		for _, e := range page {
+			var err error
+			if buf, err = file.Batches(buf[:0], &blocks, e); segment.Transient(err) {
+				return loss, err
 			}
 			if err != nil {
 				lost = true
@@ -112,7 +119,7 @@ func findLoss(file *segment.File, r *segment.Run) Loss {
 		loss.Ranges = append(loss.Ranges, OffsetRange{next, r.End - 1})
 	}
 	loss.Ranges = joinRanges(loss.Ranges, maxLossRanges)
-	return loss
+	return loss, nil
 }
 
 // Omit makes the merge of one segment leave out its losses. Call it before Write.
@@ -165,7 +172,7 @@ func (l *Log) readLostMarks(names []string) error {
 		id, ok := SegmentID(stem + suffix)
 		switch {
 		case !marks || !ok:
-		case slices.ContainsFunc(l.segments, func(s *segmentFile) bool { return s.meta.ID == id }):
+		case l.byID[id] != nil:
 			l.markedLost = append(l.markedLost, id)
 		default:
 			if err := l.fs.Remove(path.Join(l.dir, name)); err != nil {

@@ -37,12 +37,30 @@ func (p *Plan) prepare() error {
 	if p.prepared {
 		return nil
 	}
-	if p.compaction != nil {
-		err := p.prepareCompaction()
-		p.prepared = err == nil
+	if err := p.checkOlderInstalled(); err != nil {
 		return err
 	}
 
+	resolve := p.prepareMerge
+	if p.compaction != nil {
+		resolve = p.prepareCompaction
+	}
+	if !p.resolved {
+		if err := resolve(); err != nil {
+			return err
+		}
+		p.resolved = true
+	}
+
+	err := p.separateSources()
+	p.prepared = err == nil
+	return err
+}
+
+func (p *Plan) prepareMerge() error {
+	if err := p.log.ReleaseTrimmed(); err != nil { // the leader may have skipped segments that are dead
+		return err
+	}
 	sources, err := p.adjacentSources()
 	if err != nil {
 		return err
@@ -51,6 +69,7 @@ func (p *Plan) prepare() error {
 	at := make(map[uint64]int, len(p.parts))
 	for i := range p.parts {
 		at[p.parts[i].p.id] = i
+		p.parts[i].runs = nil // of a failed attempt
 	}
 
 	for _, s := range sources {
@@ -64,13 +83,13 @@ func (p *Plan) prepare() error {
 			if !ok || r.End <= p.parts[i].start || s.superseded[r.Partition] {
 				continue
 			}
-			p.parts[i].runs = append(p.parts[i].runs, run{r, s})
+			p.parts[i].runs = append(p.parts[i].runs, run{Run: r, seg: s})
 			p.parts[i].end = r.End
 		}
 	}
 
 	p.parts = slices.DeleteFunc(p.parts, func(c capture) bool { return len(c.runs) == 0 })
-	p.sources, p.prepared = sources, true
+	p.sources = sources
 	return nil
 }
 
@@ -87,10 +106,6 @@ func (p *Plan) checkOlderInstalled() error {
 // segment lies between them. It ignores dead segments, because each node removes those
 // at a different time.
 func (p *Plan) adjacentSources() ([]*segmentFile, error) {
-	if err := p.checkOlderInstalled(); err != nil {
-		return nil, err
-	}
-
 	l := p.log
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -138,14 +153,13 @@ func (p *Partition) runsIn(segments []*segmentFile) (from, to int) {
 // or dropped, the merged run is dead too and is not added.
 func (p *Partition) replace(sources []*segmentFile, r run) {
 	p.mu.Lock()
-	from, to := p.runsIn(sources)
-	gone := p.runs[from:to]
-	if from < to {
-		p.runs = slices.Replace(slices.Clone(p.runs), from, to, r)
+	defer p.mu.Unlock()
+
+	if from, to := p.runsIn(sources); from < to {
 		p.hold(&r)
+		p.releaseRuns(p.runs[from:to])
+		p.setRuns(slices.Concat(p.runs[:from], []run{r}, p.runs[to:]))
 	}
-	p.mu.Unlock()
-	p.release(gone, nil)
 }
 
 // AbortMerge cancels a merge or compaction step that cannot be written because a source is corrupt. The
@@ -157,6 +171,7 @@ func (l *Log) AbortMerge(p *Plan) error {
 	}
 	l.plans = slices.Delete(l.plans, at, at+1)
 	p.aborted = true
+	l.indexes.endRewrite(p)
 	for _, later := range l.plans {
 		later.needs = slices.DeleteFunc(later.needs, func(q *Plan) bool { return q == p })
 	}

@@ -79,7 +79,7 @@ func (m *machine) apply(index uint64, data []byte) {
 		if m.plan != nil {
 			m.finishFlush()
 		}
-		if !m.closed {
+		if !m.closed && m.log.ReleaseTrimmed() == nil { // otherwise the manifest may list dead segments
 			m.plan = m.log.BeginFlush(index)
 		}
 	case cmdCompact:
@@ -158,6 +158,9 @@ func (m *machine) finishFlush() {
 func (m *machine) tryFlush() error {
 	plan := m.plan
 	m.plan = nil
+	if err := m.log.IndexRuns(); err != nil {
+		return err
+	}
 	if err := plan.Write(); err != nil {
 		return err
 	}
@@ -220,6 +223,7 @@ func (m *machine) start() {
 	if missing := l.Missing(); len(missing) > 0 {
 		m.t.Fatalf("segments missing after restart: %v\n%v", missing, m.fs)
 	}
+	l.indexes.segmentsDue = 2
 	m.log, m.kept = l, []*Manifest{manifest}
 	if m.wal.first > manifest.Index+1 {
 		m.t.Fatalf("WAL starts at index %d, leaving a gap after the checkpoint at %d", m.wal.first, manifest.Index)
@@ -231,6 +235,7 @@ func (m *machine) start() {
 
 // check compares everything readable with the model.
 func (m *machine) check(rng *rand.Rand) {
+	defer checkCounters(m.t, m.log)
 	for id, want := range m.model {
 		p := m.log.Partition(id)
 		if p == nil {

@@ -2,7 +2,6 @@ package log
 
 import (
 	"fmt"
-	"iter"
 	"slices"
 	"sort"
 	"sync"
@@ -33,10 +32,12 @@ func (r *ref) entry() segment.Entry {
 	}
 }
 
-// run is the part of a partition that is stored in one segment.
+// run is the part of a partition that is stored in one segment. In Partition.runs, it may also be a
+// span of several runs.
 type run struct {
 	segment.Run
-	seg *segmentFile
+	seg  *segmentFile // nil for a span
+	span *span
 }
 
 // watch is a reader waiting for End to exceed offset.
@@ -49,7 +50,7 @@ type watch struct {
 // by the head. Only the log's writer may call Link and Trim; all other methods are safe
 // for concurrent use.
 //
-// The slices are never modified in place (the head only grows beyond the length that
+// The slices are never modified in place (they only grow beyond the length that
 // snapshots see), so a reader copies the slice headers under the lock and then reads
 // without it.
 type Partition struct {
@@ -63,10 +64,11 @@ type Partition struct {
 
 	dropped atomic.Bool
 
-	mu      sync.Mutex
-	runs    []run
-	head    []ref
-	watches []watch
+	mu          sync.Mutex
+	runs        []run
+	runsVersion uint32 // counts the changes of runs
+	head        []ref
+	watches     []watch
 
 	// Owned by the writer.
 	dirty    bool  // listed in Log.dirty
@@ -87,7 +89,7 @@ func (p *Partition) Start() int64 { return p.start.Load() }
 func (p *Partition) End() int64 { return p.end.Load() }
 
 // Bytes returns the size of the partition's batches. A batch in the head counts until it
-// is entirely below Start, a batch in a segment until its whole run is.
+// is entirely below Start, a batch in a segment until its whole run is; see also Log.ReleaseTrimmed.
 func (p *Partition) Bytes() int64 { return p.size.Load() }
 
 // Appended returns the size of the batches that were linked since the log was opened.
@@ -145,16 +147,45 @@ func (p *Partition) Trim(start int64) {
 	}
 	p.mu.Lock()
 	p.start.Store(start)
-	runs := sort.Search(len(p.runs), func(i int) bool { return p.runs[i].End > start })
-	goneRuns := p.runs[:runs]
-	p.runs = p.runs[runs:]
+	p.trimRuns()
 	refs := sort.Search(len(p.head), func(i int) bool { return p.head[i].last() >= start })
 	goneRefs := p.cutHead(refs)
 	p.wake(func(watch) bool { return true })
 	p.mu.Unlock()
 
-	p.release(goneRuns, goneRefs)
+	p.releaseRefs(goneRefs)
 	unlink(goneRefs)
+}
+
+// setRuns replaces the runs. The caller holds mu.
+func (p *Partition) setRuns(runs []run) {
+	if len(runs) == 0 {
+		runs = nil
+	}
+	p.runs = runs
+	p.runsVersion++
+}
+
+// appendRun adds a run after the others. The caller holds mu.
+func (p *Partition) appendRun(r run) {
+	runs := p.runs
+	if n := len(runs); n == cap(runs) { // append would double the size
+		runs = append(make([]run, 0, n+n/4+1), runs...)
+	}
+	p.setRuns(append(runs, r))
+	p.hold(&r)
+}
+
+// trimRuns releases the runs that are entirely below Start. The caller holds mu.
+func (p *Partition) trimRuns() {
+	start := p.start.Load()
+	if n := sort.Search(len(p.runs), func(i int) bool { return p.runs[i].End > start }); n > 0 {
+		p.releaseRuns(p.runs[:n])
+		p.setRuns(p.runs[n:])
+	}
+	if len(p.runs) > 0 && p.runs[0].span != nil && p.runs[0].span.firstEnd <= start {
+		p.log.indexes.addCut(p)
+	}
 }
 
 // cutHead removes and returns the first n references. It reallocates the backing array
@@ -178,8 +209,27 @@ func unlink(refs []ref) {
 	}
 }
 
-// release subtracts removed runs and references from the size counters.
-func (p *Partition) release(runs []run, refs []ref) {
+// hold adds a run to the size counters.
+func (p *Partition) hold(r *run) {
+	p.size.Add(r.Bytes)
+	r.seg.count(&r.Run, 1)
+}
+
+// releaseRuns subtracts removed runs from the size counters. The caller holds mu.
+func (p *Partition) releaseRuns(runs []run) {
+	for i := range runs {
+		r := &runs[i]
+		p.size.Add(-r.Bytes)
+		if r.span != nil {
+			p.log.indexes.addDead(*r)
+		} else {
+			r.seg.count(&r.Run, -1)
+		}
+	}
+}
+
+// releaseRefs subtracts removed references from the size counters.
+func (p *Partition) releaseRefs(refs []ref) {
 	var bytes int64
 	for i := range refs {
 		bytes += int64(refs[i].length)
@@ -189,23 +239,20 @@ func (p *Partition) release(runs []run, refs []ref) {
 	if p.log.source == nil {
 		p.log.bytes.Add(-refOverhead * int64(len(refs)))
 	}
-	for i := range runs {
-		bytes += runs[i].Bytes
-		runs[i].seg.live.Add(-runs[i].Bytes)
-		runs[i].seg.runs.Add(-1)
-	}
 	p.size.Add(-bytes)
 }
 
 // drop releases all data. Readers then get ErrDropped.
 func (p *Partition) drop() {
 	p.mu.Lock()
-	runs, head := p.runs, p.head
-	p.runs, p.head = nil, nil
+	head := p.head
+	p.head = nil
+	p.releaseRuns(p.runs)
+	p.setRuns(nil)
 	p.dropped.Store(true)
 	p.wake(func(watch) bool { return true })
 	p.mu.Unlock()
-	p.release(runs, head)
+	p.releaseRefs(head)
 	unlink(head)
 }
 
@@ -251,60 +298,4 @@ func signal(ch chan<- struct{}) {
 	case ch <- struct{}{}:
 	default: // a signal is already pending
 	}
-}
-
-// BytesFrom returns the size of the batches from offset on. The size of a partly covered
-// run is an estimate.
-func (p *Partition) BytesFrom(offset int64) (n int64) {
-	p.mu.Lock()
-	runs, head := p.runs, p.head
-	p.mu.Unlock()
-
-	for i := len(runs) - 1; i >= 0 && runs[i].End > offset; i-- {
-		r := &runs[i]
-		if r.Base >= offset {
-			n += r.Bytes
-		} else {
-			n += int64(float64(r.Bytes) * float64(r.End-offset) / float64(r.End-r.Base))
-		}
-	}
-
-	at := sort.Search(len(head), func(i int) bool { return head[i].last() >= offset })
-	for i := range head[at:] {
-		n += int64(head[at+i].length)
-	}
-	return n
-}
-
-// SegmentBytes yields the id of each segment that holds records in [from, to) and
-// their size in bytes. The size of a partly covered run is an estimate.
-func (p *Partition) SegmentBytes(from, to int64) iter.Seq2[uint64, int64] {
-	return func(yield func(uint64, int64) bool) {
-		p.mu.Lock()
-		runs := p.runs
-		p.mu.Unlock()
-		for i := range runs {
-			r := &runs[i]
-			n := min(r.End, to) - max(r.Base, from)
-			if n > 0 && !yield(r.seg.meta.ID, int64(float64(r.Bytes)*float64(n)/float64(r.End-r.Base))) {
-				return
-			}
-		}
-	}
-}
-
-// EndIn returns the offset after the partition's records in the given segments, which
-// must be the oldest ones. Trimming to that offset frees the partition's share of them.
-// It returns Start if they hold none of its records.
-func (p *Partition) EndIn(segments map[uint64]bool) int64 {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	end := p.start.Load()
-	for i := range p.runs {
-		if !segments[p.runs[i].seg.meta.ID] {
-			break
-		}
-		end = max(end, p.runs[i].End)
-	}
-	return end
 }

@@ -16,6 +16,7 @@ import (
 func TestConcurrentReaders(t *testing.T) {
 	f := open(t, vfstest.NewMem(), newWAL(), 20_000, &Manifest{})
 	parts := []*Partition{f.create(0), f.create(1)}
+	f.log.indexes.segmentsDue = 2
 	const total = 600
 	var wg sync.WaitGroup
 	for i, p := range parts {
@@ -30,7 +31,7 @@ func TestConcurrentReaders(t *testing.T) {
 		if rng.Intn(40) == 0 {
 			m := f.flush()
 			f.wal.cut(m.Index + 1)
-			if err := f.log.Sweep(m); err != nil {
+			if err := errors.Join(f.log.Sweep(m), f.log.IndexRuns()); err != nil {
 				t.Error(err)
 			}
 		}
@@ -39,6 +40,7 @@ func TestConcurrentReaders(t *testing.T) {
 	for _, p := range parts {
 		p.Trim(total)
 	}
+	check(t, f.log.ReleaseTrimmed())
 	m := f.flush()
 	if err := f.log.Sweep(m); err != nil || len(f.log.Segments()) != 0 {
 		t.Fatalf("Sweep returned %v and left segments %v, want nil and none", err, f.log.Segments())

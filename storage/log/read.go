@@ -57,6 +57,7 @@ func (w *walker) read(offset int64, maxBytes int, dst []byte) ([]byte, error) {
 	err := w.seek(offset)
 	limit := len(dst) + maxBytes
 	begin := len(dst)
+	var blocks *readBlocks
 	for err == nil && !w.done {
 		if len(dst) > begin && len(dst)+int(w.entry.Length) > limit {
 			return dst, nil
@@ -64,7 +65,10 @@ func (w *walker) read(offset int64, maxBytes int, dst []byte) ([]byte, error) {
 		if w.inHead() {
 			dst, err = w.readHead(dst)
 		} else {
-			dst, err = w.readRun(dst, limit)
+			if blocks == nil {
+				blocks = &readBlocks{log: w.p.log, uncached: w.uncached}
+			}
+			dst, err = w.readRun(dst, limit, blocks)
 		}
 		if err == nil {
 			err = w.next()
@@ -88,42 +92,48 @@ func (w *walker) readHead(dst []byte) ([]byte, error) {
 	return dst, nil
 }
 
-// readRun reads the following batches that are contiguous in the file with one system
-// call, and leaves the walker on the last of them.
-func (w *walker) readRun(dst []byte, limit int) ([]byte, error) {
-	seg := w.runs[w.run].seg
+// readRun reads the following batches of the current index page, and leaves the walker on the last
+// of them.
+func (w *walker) readRun(dst []byte, limit int, blocks segment.BlockReader) ([]byte, error) {
+	seg := w.run.seg
 	if seg.evicted.Load() {
 		limit = min(limit, len(dst)+remoteRead)
 		defer w.readAhead() // after the read, which has priority
 	}
 
-	var room [segment.PageEntries]segment.Entry
-	entries := append(room[:0], w.entry)
-	size := len(dst) + int(w.entry.Length)
-	for w.i+1 < segment.PageLen(w.buf) {
-		before := entries[len(entries)-1]
-		if err := w.setEntry(w.i + 1); err != nil {
-			return dst, err
-		}
-
-		size += int(w.entry.Length)
-		if size > limit || w.entry.Pos != before.Pos+int64(before.Length) {
-			if err := w.setEntry(w.i - 1); err != nil {
-				return dst, err
-			}
+	first, end := w.i, w.i+1
+	for size := len(dst) + int(w.entry.Length); end < len(w.entries); end++ {
+		size += int(w.entries[end].Length)
+		if size > limit {
 			break
 		}
-		entries = append(entries, w.entry)
 	}
+	w.setEntry(end - 1)
 
 	at := len(dst)
-	dst, err := seg.file().Batches(dst, entries...)
-	for i := 0; at < len(dst); i++ { // after an error, dst has the batches before it
-		end := at + int(entries[i].Length)
-		applyAppendTime(dst[at:end], &entries[i])
-		at = end
+	dst, err := seg.file().Batches(dst, blocks, w.entries[first:end]...)
+	for i := first; at < len(dst); i++ { // after an error, dst has the batches before it
+		next := at + int(w.entries[i].Length)
+		applyAppendTime(dst[at:next], &w.entries[i])
+		at = next
 	}
-	return dst, w.p.log.readError(seg, err)
+	return dst, w.batchError(err)
+}
+
+// readBlocks is the segment.BlockReader of one Read. A block is usually read once, so it caches only
+// those with shared batches, between which a run may alternate.
+type readBlocks struct {
+	log      *Log
+	uncached bool
+	recent   segment.RecentBlocks
+}
+
+// Block implements segment.BlockReader.
+func (r *readBlocks) Block(file *segment.File, e *segment.Entry) ([]byte, error) {
+	if r.uncached || !e.Shared {
+		return r.recent.Block(file, e)
+	}
+	return r.log.cache.block(blockKey{r.log, blockBatch, file.ID(), e.Pos}, func() ([]byte, error) { return file.Block(nil, e) })
 }
 
 // TimeOffset returns the offset and timestamp of the first record whose timestamp is at
@@ -148,9 +158,15 @@ func (w *walker) timeOffset(ts int64) (offset, timestamp int64, err error) {
 		return 0, 0, ErrDropped
 	}
 
-	from := w.start
-	for i := 0; i < len(w.runs) && w.runs[i].MaxTime < ts; i++ {
+	from, i := w.start, 0
+	for ; i < len(w.runs) && w.runs[i].MaxTime < ts; i++ {
 		from = max(from, w.runs[i].End)
+	}
+	if err := w.enterItem(i, func(r *segment.Run) bool { return r.MaxTime >= ts }); err != nil {
+		return 0, 0, err
+	}
+	if !w.inHead() && w.run.Base > w.runs[i].Base {
+		from = max(from, w.run.Base)
 	}
 
 	for {
@@ -224,22 +240,34 @@ func (w *walker) batchExceeding(size int64) (base int64, err error) {
 		}
 	}
 
-	for i := len(w.runs) - 1; i >= 0; i-- {
-		total += w.runs[i].Bytes
-		if total <= size {
-			continue
-		}
-		if w.runs[i].seg.evicted.Load() {
-			return w.runs[i].Base, nil // not worth a read from the object store
-		}
-
-		for err = w.seek(w.runs[i].Base); err == nil && w.run == i; err = w.next() {
-			total -= int64(w.entry.Length)
-			if total <= size {
-				return w.entry.Base, nil
+	for runs := w.runs; len(runs) > 0; {
+		last := len(runs) - 1
+		r := &runs[last]
+		switch {
+		case total+r.Bytes <= size:
+			total += r.Bytes
+			runs = runs[:last]
+		case r.span != nil:
+			if runs, err = expand(runs[last:], 0); err != nil {
+				return 0, err
 			}
+		case r.seg.evicted.Load():
+			return r.Base, nil // not worth a read from the object store
+		default:
+			return w.batchExceedingIn(r, total+r.Bytes-size)
 		}
-		return 0, err
 	}
 	return 0, nil
+}
+
+// batchExceedingIn returns the base offset of the batch with which the first batches of a run reach
+// excess bytes.
+func (w *walker) batchExceedingIn(r *run, excess int64) (base int64, err error) {
+	for err = w.seek(r.Base); err == nil && !w.done && w.entry.Base < r.End; err = w.next() {
+		excess -= int64(w.entry.Length)
+		if excess <= 0 {
+			return w.entry.Base, nil
+		}
+	}
+	return 0, err
 }

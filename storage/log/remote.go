@@ -1,7 +1,6 @@
 package log
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -103,6 +102,7 @@ func (l *Log) AddRemote(r RemoteSegment) {
 		l.uploaded = make(map[uint64]RemoteSegment)
 	}
 	l.uploaded[r.ID] = r
+	l.placements.Add(1)
 	l.tiered.Store(true)
 }
 
@@ -111,6 +111,7 @@ func (l *Log) ForgetRemote(id uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delete(l.uploaded, id)
+	l.placements.Add(1)
 }
 
 // Tiered reports whether the log has had a remote segment since it was opened.
@@ -133,7 +134,14 @@ func (l *Log) RemoteSegments() []RemoteSegment {
 
 // remoteSegments is RemoteSegments for a caller that holds mu.
 func (l *Log) remoteSegments() []RemoteSegment {
-	return slices.SortedFunc(maps.Values(l.uploaded), func(a, b RemoteSegment) int { return cmp.Compare(a.ID, b.ID) })
+	if len(l.uploaded) == 0 {
+		return nil
+	}
+	list := make([]RemoteSegment, 0, len(l.uploaded))
+	for _, id := range slices.Sorted(maps.Keys(l.uploaded)) {
+		list = append(list, l.uploaded[id])
+	}
+	return list
 }
 
 // isRemote reports whether the object store has s. The caller holds mu.
@@ -206,9 +214,16 @@ func (p *Partition) FirstRemote() (first segment.Run, in SegmentMeta, ok bool) {
 	if !p.log.tiered.Load() {
 		return first, in, false
 	}
-	for _, r := range p.snapshot().runs {
-		if p.log.hasObject(r.seg) {
-			return r.Run, r.seg.meta, true
+	s := p.snapshot()
+	for i := range s.runs {
+		if !s.runs[i].isIn(p.log.hasObject) {
+			continue
+		}
+		runs, _ := expand(s.runs[i:i+1], s.start) // without them, NextCompaction finds no step either
+		for _, r := range runs {
+			if p.log.hasObject(r.seg) {
+				return r.Run, r.seg.meta, true
+			}
 		}
 	}
 	return first, in, false
@@ -216,35 +231,30 @@ func (p *Partition) FirstRemote() (first segment.Run, in SegmentMeta, ok bool) {
 
 // Pending returns the PendingError that a read at offset gives, or nil.
 func (p *Partition) Pending(offset int64) *PendingError {
-	if _, ok := p.runAt(offset); !ok {
+	if !p.log.tiered.Load() {
+		return nil
+	}
+	if runs := p.snapshot().runs; len(runs) == 0 || runs[len(runs)-1].End <= offset {
 		return nil
 	}
 	_, err := p.Read(offset, 1, nil)
 	return AsPending(err)
 }
 
-// EvictedTime estimates without I/O when the record at offset was appended, in ms. ok is false
+// EvictedTime estimates without the object store when the record at offset was appended, in ms. ok is false
 // unless the record is in an evicted segment.
 func (p *Partition) EvictedTime(offset int64) (appended int64, ok bool) {
-	r, ok := p.runAt(offset)
-	if !ok || !r.seg.evicted.Load() {
+	if !p.log.tiered.Load() {
 		return 0, false
 	}
+	w := walker{p: p, snapshot: p.snapshot()}
+	if w.findRun(offset) != nil || w.inHead() || !w.run.seg.evicted.Load() {
+		return 0, false
+	}
+
+	r := w.run
 	fraction := float64(max(offset-r.Base, 0)) / float64(r.End-r.Base)
 	return r.FirstAppended + int64(fraction*float64(r.LastAppended-r.FirstAppended)), true
-}
-
-// runAt returns the run that a read at offset begins with, if the log has remote segments.
-func (p *Partition) runAt(offset int64) (*run, bool) {
-	if !p.log.tiered.Load() {
-		return nil, false
-	}
-	runs := p.snapshot().runs
-	i, _ := slices.BinarySearchFunc(runs, offset+1, func(r run, end int64) int { return cmp.Compare(r.End, end) })
-	if i == len(runs) {
-		return nil, false
-	}
-	return &runs[i], true
 }
 
 // readError converts the error of a read from s. A remote segment has another copy or can get
@@ -274,23 +284,27 @@ const (
 
 // readAhead starts to load the records that follow the current batch, which is in a run.
 func (w *walker) readAhead() {
-	r := &w.runs[w.run]
-	rest := int64(float64(r.Bytes)*float64(r.End-w.entry.Base)/float64(r.End-r.Base)) + int64(w.entry.Length)
+	r := w.run
+	rest := part(&r.Run, r.Stored, w.entry.Base, r.End) + w.entry.StoredLen()
 	if r.seg.evicted.Load() {
 		w.prefetch(min(rest, readAheadBytes), rest)
-		if w.page+1 < w.pages() {
+		if w.page+1 < r.Pages() {
 			_, _ = w.load(w.page + 1) // only starts the load
 		}
 	}
 
 	left := readAheadBytes - rest
-	for i := w.run + 1; i < len(w.runs) && i <= w.run+readAheadRuns && left > 0; i++ {
-		next := walker{p: w.p, snapshot: w.snapshot, run: i, uncached: w.uncached}
-		r := &w.runs[i]
-		if r.seg.evicted.Load() && next.open(0) == nil && next.setEntry(0) == nil {
-			next.prefetch(min(r.Bytes, left), r.Bytes)
+	next := walker{p: w.p, snapshot: w.snapshot, run: r, ahead: w.ahead, uncached: w.uncached}
+	for i := 0; i < readAheadRuns && left > 0; i++ {
+		if next.findRun(next.run.End) != nil || next.inHead() {
+			return
 		}
-		left -= r.Bytes
+		r := next.run
+		if r.seg.evicted.Load() && next.open(0) == nil {
+			next.setEntry(0)
+			next.prefetch(min(r.Stored, left), r.Stored)
+		}
+		left -= r.Stored
 	}
 }
 
@@ -301,7 +315,7 @@ func (w *walker) prefetch(n, rest int64) {
 		n -= (pos + n) % readAheadUnit
 	}
 	if n > 0 {
-		w.p.log.remote.ReadAhead(w.runs[w.run].seg.meta, pos, n)
+		w.p.log.remote.ReadAhead(w.run.seg.meta, pos, n)
 	}
 }
 
@@ -311,5 +325,6 @@ func (w *walker) dueForReadAhead() bool {
 		return false
 	}
 	e := &w.entry
-	return w.i == 0 || e.Pos/readAheadStep != (e.Pos+int64(e.Length))/readAheadStep
+	crossesStep := e.BlockPos == 0 && e.Pos/readAheadStep != (e.Pos+e.StoredLen())/readAheadStep
+	return w.i == 0 || crossesStep
 }

@@ -54,7 +54,7 @@ type measurement struct {
 // is returned. It skips unreadable runs, and returns nothing while a segment is missing.
 func (rt *Retainer) Next(p *Partition, policy RetainPolicy, stop func() error) (due DueCompaction, ok bool, err error) {
 	s := p.snapshot()
-	if s.absent {
+	if s.absent || s.expand() != nil {
 		return due, false, nil
 	}
 

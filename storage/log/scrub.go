@@ -3,6 +3,7 @@ package log
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 
 	"github.com/trivium-mq/trivium/storage/record"
@@ -12,24 +13,39 @@ import (
 // CheckPaced is like Check but calls pace with the byte count after every few hundred
 // KiB. An error from pace stops the check and is returned.
 func (l *Log) CheckPaced(id uint64, pace func(bytes int) error) error {
-	l.mu.RLock()
-	at := slices.IndexFunc(l.segments, func(s *segmentFile) bool { return s.meta.ID == id })
-	var meta SegmentMeta
-	if at >= 0 {
-		meta = l.segments[at].meta
-	}
-	l.mu.RUnlock()
-
-	file, err := segment.Open(l.fs, l.path(id))
+	s, _ := l.wanted(id)
+	file, _, err := segment.Open(l.fs, l.path(id))
 	if err != nil {
-		return fmt.Errorf("log: check: %w", err)
+		return fmt.Errorf("log: check: %w", l.openFailure(s, err))
 	}
 
 	err = file.VerifyPaced(pace)
-	if err == nil && at >= 0 && (file.Checksum() != meta.Checksum || file.Size() != meta.Size) {
+	if err == nil && s != nil && (file.Checksum() != s.meta.Checksum || file.Size() != s.meta.Size) {
 		err = fmt.Errorf("log: check %s: %w: content does not match the manifest", file.Name(), ErrCorrupt)
 	}
 	return errors.Join(err, file.Close())
+}
+
+// openFailure returns the error for a check that could not open the file of s, which may be nil. It does
+// what Open does for the segments that it reads: it repairs the header and footer, and takes a file that
+// is absent for damaged, unless the log has removed it.
+func (l *Log) openFailure(s *segmentFile, cause error) error {
+	if s == nil {
+		return cause
+	}
+	l.mu.RLock()
+	local := l.byID[s.meta.ID] == s && s.file() != nil && !s.evicted.Load()
+	l.mu.RUnlock()
+
+	switch {
+	case !local:
+	case errors.Is(cause, fs.ErrNotExist):
+		return fmt.Errorf("%w: %v", ErrCorrupt, cause) //nolint:errorlint // callers ignore fs.ErrNotExist
+	case s.indexed.Load() && l.repairEnds(s.meta, cause):
+		s.unreadable.Store(false)
+		return fmt.Errorf("%w; repaired without data loss", cause)
+	}
+	return cause
 }
 
 // Extent is the offset range that a partition has in a segment.
@@ -57,9 +73,15 @@ func (l *Log) Extents(id uint64) []Extent {
 	var out []Extent
 	for _, p := range parts {
 		s := p.snapshot()
-		for _, r := range s.runs {
-			if r.seg.meta.ID == id {
-				out = append(out, Extent{p, max(r.Base, s.start), r.End})
+		for i := range s.runs {
+			if !s.runs[i].isIn(func(s *segmentFile) bool { return s.meta.ID == id }) {
+				continue
+			}
+			runs, _ := expand(s.runs[i:i+1], s.start) // readers report the error
+			for _, r := range runs {
+				if r.seg.meta.ID == id {
+					out = append(out, Extent{p, max(r.Base, s.start), r.End})
+				}
 			}
 		}
 	}

@@ -2,7 +2,6 @@ package log
 
 import (
 	"cmp"
-	"encoding/binary"
 	"errors"
 	"slices"
 
@@ -16,13 +15,14 @@ const windowBytes = 8 << 20
 
 // source locates a batch in a log entry or in a segment.
 type source struct {
-	body *Body
-	seg  *segmentFile
-	pos  int64 // position in body or seg
+	body     *Body
+	seg      *segmentFile
+	pos      int64 // position in body or seg
+	blockPos int32 // position in the block at pos
 }
 
-// each calls fn for every captured batch in offset order. The Pos field of the entry is
-// undefined.
+// each calls fn for every captured batch in offset order. The Location of the entry is
+// that in its source segment.
 func (c *capture) each(fn func(source, segment.Entry) error) error {
 	for i := range c.refs {
 		r := &c.refs[i]
@@ -35,7 +35,7 @@ func (c *capture) each(fn func(source, segment.Entry) error) error {
 
 	for i := range c.runs {
 		r := &c.runs[i]
-		for n := range r.seg.file().Pages(&r.Run) {
+		for n := range r.Pages() {
 			if c.loss.skipsPage(&r.Run, n) {
 				continue
 			}
@@ -45,12 +45,11 @@ func (c *capture) each(fn func(source, segment.Entry) error) error {
 				return err
 			}
 
-			for j := range segment.PageLen(page) {
-				e, err := r.seg.file().PageEntry(&r.Run, page, j)
-				if err == nil && e.Last() >= c.start && !c.loss.covers(e.Base, e.Base) {
-					err = fn(source{seg: r.seg, pos: e.Pos}, e)
+			for _, e := range page {
+				if e.Last() < c.start || c.loss.covers(e.Base, e.Base) {
+					continue
 				}
-				if err != nil {
+				if err := fn(source{seg: r.seg, pos: e.Pos, blockPos: e.BlockPos}, e); err != nil {
 					return err
 				}
 			}
@@ -67,26 +66,31 @@ func (c *capture) each(fn func(source, segment.Entry) error) error {
 
 // piece is a batch that is still to be copied into the window.
 type piece struct {
-	from  source
-	entry segment.Entry
-	at    int // position in the window
+	from   source
+	entry  segment.Entry
+	at     int  // position in the window
+	newRun bool // it is the first batch that its run stores
 }
 
-// layout writes batches and records their positions in the new file.
+// layout writes batches and numbers them for the index.
 type layout struct {
-	w      *segment.Writer
-	pace   func(bytes int) error // may be nil
-	window []byte
-	pieces []piece
-	shared map[source]int64 // positions of batches that several partitions may refer to
-	at     [][]int64        // by capture and batch: position in the new file
+	w       *segment.Writer
+	pace    func(bytes int) error // may be nil
+	window  []byte
+	pieces  []piece
+	order   []int32 // of the pieces in their sources
+	blocks  segment.RecentBlocks
+	newRun  bool             // the current run has not stored a batch yet
+	batches int32            // number of the next batch
+	shared  map[source]int32 // numbers of batches that several partitions may refer to
 
-	linked map[*Body]linkedBody  // see Plan.link
-	ranges []segment.LinkedRange // of the window
+	linked map[*Body]segment.Link // see Plan.link
+	// large is the size of the batches that could be linked, and shrunk that of the compressed ones among them.
+	large, shrunk int64
 }
 
 // fill writes the segment: the batches of each partition in partition order, then the
-// runs. It needs the window plus 8 bytes per batch. An evicted body is read once per
+// runs. It needs the window plus 28 bytes per batch. An evicted body is read once per
 // window, not once per partition.
 func (p *Plan) fill(file vfs.File) error {
 	slices.SortFunc(p.parts, func(a, b capture) int { return cmp.Compare(a.p.id, b.p.id) })
@@ -95,26 +99,24 @@ func (p *Plan) fill(file vfs.File) error {
 		return err
 	}
 
-	lay := layout{w: segment.NewWriter(file, p.index), pace: p.pace, shared: make(map[source]int64), linked: linked}
+	lay := layout{w: segment.NewWriter(file, p.index), pace: p.pace, shared: make(map[source]int32), linked: linked}
+	var numbers []int32 // of the captured batches
 	for i := range p.parts {
-		var at []int64
+		lay.newRun = true
 		err := p.parts[i].each(func(from source, e segment.Entry) error {
-			pos, err := lay.place(from, e)
-			at = append(at, pos)
+			number, err := lay.place(from, e)
+			numbers = append(numbers, number)
 			return err
 		})
 		if err != nil {
 			return err
 		}
-		lay.at = append(lay.at, at)
 	}
-
 	if err := lay.flush(); err != nil {
 		return err
 	}
 
 	for i := range p.parts {
-		at := lay.at[i]
 		lay.w.BeginRun(p.parts[i].p.id)
 		if runs := p.parts[i].runs; len(runs) > 0 {
 			var horizon int64
@@ -125,29 +127,39 @@ func (p *Plan) fill(file vfs.File) error {
 		}
 
 		err := p.parts[i].each(func(_ source, e segment.Entry) error {
-			e.Pos, at = at[0], at[1:]
-			lay.w.Add(e)
+			lay.w.Add(e, int(numbers[0]))
+			numbers = numbers[1:]
 			return nil
 		})
 		if err = errors.Join(err, lay.w.EndRun()); err != nil {
 			return err
 		}
 	}
-	_, _, err = lay.w.Finish()
-	return err
+
+	if !p.merge {
+		p.log.largeShrinks.Store(4*lay.shrunk > lay.large)
+	}
+	if _, _, err = lay.w.Finish(); err != nil || len(linked) == 0 {
+		return err
+	}
+	return p.removeUnusedLinks(lay.w.LinksUsed())
 }
 
-// place assigns a file position to a batch. A shared batch keeps its first position.
-func (lay *layout) place(from source, e segment.Entry) (int64, error) {
+// place schedules a batch for writing, and returns its number. A shared batch is written once.
+func (lay *layout) place(from source, e segment.Entry) (int32, error) {
 	if e.Shared {
-		if pos, ok := lay.shared[from]; ok {
-			return pos, nil
+		if number, ok := lay.shared[from]; ok {
+			return number, nil
 		}
+		lay.shared[from] = lay.batches
 	}
+	number, newRun := lay.batches, lay.newRun
+	lay.batches++
+	lay.newRun = false
 
 	size, length := len(lay.window), int(e.Length)
 	// Only one batch can be most of its body, so this too reads an evicted body once.
-	direct := lay.isLinked(from, length) && length > from.body.size/2
+	direct := from.body != nil && length >= minLinkedBatch && length > from.body.size/2
 	if size > 0 && (direct || size+length > windowBytes) {
 		if err := lay.flush(); err != nil {
 			return 0, err
@@ -155,64 +167,93 @@ func (lay *layout) place(from source, e segment.Entry) (int64, error) {
 		size = 0
 	}
 
-	pos := lay.w.Pos() + int64(size)
-	if e.Shared {
-		lay.shared[from] = pos
-	}
+	pc := piece{from: from, entry: e, at: size, newRun: newRun}
 	if direct {
-		return pos, lay.appendLinked(from, e)
+		return number, lay.writeDirectly(&pc)
 	}
 
 	if size+length > cap(lay.window) {
 		lay.window = slices.Grow(lay.window, max(length, min(7*size, windowBytes-size))) // few steps, because each is a copy
 	}
 	lay.window = lay.window[:size+length]
-	if lay.isLinked(from, length) {
-		lay.ranges = append(lay.ranges, lay.linkedRange(from, pos, length))
-	}
-	lay.pieces = append(lay.pieces, piece{from, e, size})
-	return pos, nil
+	lay.pieces = append(lay.pieces, pc)
+	return number, nil
 }
 
-// appendLinked adds a linked batch without copying it into the window, which must be empty.
-func (lay *layout) appendLinked(from source, e segment.Entry) error {
-	data, err := from.body.peek()
-	if err != nil {
-		return err
-	}
-
-	batch := data[from.pos:][:e.Length]
-	linked := lay.linkedRange(from, lay.w.Pos(), len(batch))
-	err = lay.w.Append(binary.BigEndian.AppendUint64(nil, uint64(e.Base)), 0)
+// writeDirectly writes a batch without copying it into the window, which must be empty.
+func (lay *layout) writeDirectly(pc *piece) error {
+	data, err := pc.from.body.peek()
 	if err == nil {
-		err = lay.w.Append(batch[baseOffsetSize:], 1, linked)
+		err = lay.write(pc, data[pc.from.pos:][:pc.entry.Length])
 	}
 	if err == nil && lay.pace != nil {
-		err = lay.pace(len(batch))
+		err = lay.pace(int(pc.entry.Length))
 	}
 	return err
 }
 
-// flush copies the pieces into the window, reading each log entry once, and writes the
-// window.
+func (lay *layout) write(pc *piece, batch []byte) error {
+	if pc.newRun {
+		lay.w.EndBlock()
+	}
+	if len(batch) < minLinkedBatch {
+		return lay.w.Append(batch, nil)
+	}
+
+	var link *segment.Link
+	if body, ok := lay.linked[pc.from.body]; ok {
+		link = &segment.Link{Number: body.Number, Offset: body.Offset + pc.from.pos}
+	}
+
+	lay.w.EndBlock() // as Append does first
+	saved := lay.w.Saved()
+	err := lay.w.Append(batch, link)
+	lay.large += int64(len(batch))
+	if lay.w.Saved() > saved {
+		lay.shrunk += int64(len(batch))
+	}
+	return err
+}
+
+// flush writes the pieces.
 func (lay *layout) flush() error {
-	slices.SortFunc(lay.pieces, func(a, b piece) int {
-		if a.from.body != nil {
-			return cmp.Or(cmp.Compare(a.from.body.index, b.from.body.index), cmp.Compare(a.at, b.at))
+	err := lay.fillWindow()
+	for i := 0; i < len(lay.pieces) && err == nil; i++ {
+		pc := &lay.pieces[i]
+		err = lay.write(pc, lay.window[pc.at:][:pc.entry.Length])
+	}
+	if err == nil && lay.pace != nil {
+		err = lay.pace(len(lay.window))
+	}
+	lay.window, lay.pieces = lay.window[:0], lay.pieces[:0]
+	return err
+}
+
+// fillWindow copies the pieces into the window. It reads each log entry and each block once.
+func (lay *layout) fillWindow() error {
+	lay.order = lay.order[:0]
+	for i := range lay.pieces {
+		lay.order = append(lay.order, int32(i))
+	}
+	slices.SortFunc(lay.order, func(i, j int32) int {
+		a, b := &lay.pieces[i].from, &lay.pieces[j].from
+		if a.body != nil {
+			return cmp.Or(cmp.Compare(a.body.index, b.body.index), cmp.Compare(i, j))
 		}
-		return cmp.Or(cmp.Compare(a.from.seg.meta.ID, b.from.seg.meta.ID), cmp.Compare(a.from.pos, b.from.pos))
+		return cmp.Or(cmp.Compare(a.seg.meta.ID, b.seg.meta.ID), cmp.Compare(a.pos, b.pos), cmp.Compare(i, j))
 	})
 
 	var body *Body
 	var data []byte
-	for _, pc := range lay.pieces {
+	for _, i := range lay.order {
+		pc := &lay.pieces[i]
 		batch := lay.window[pc.at : pc.at+int(pc.entry.Length) : pc.at+int(pc.entry.Length)]
 		if pc.from.pos == emptyPos {
 			record.PutEmpty(batch, pc.entry.Base, pc.entry.MaxTime)
 			continue
 		}
 		if seg := pc.from.seg; seg != nil {
-			if _, err := seg.waitingFile().Batches(batch[:0], pc.entry); err != nil {
+			if _, err := seg.waitingFile().Batches(batch[:0], &lay.blocks, pc.entry); err != nil {
 				return err
 			}
 			continue
@@ -226,14 +267,6 @@ func (lay *layout) flush() error {
 			}
 		}
 		copy(batch, data[pc.from.pos:])
-		record.Stamp(batch, pc.entry.Base, record.LeaderEpoch(batch))
 	}
-
-	err := lay.w.Append(lay.window, len(lay.pieces), lay.ranges...)
-	if err == nil && lay.pace != nil {
-		err = lay.pace(len(lay.window))
-	}
-	lay.window, lay.pieces = lay.window[:0], lay.pieces[:0]
-	lay.ranges = lay.ranges[:0]
-	return err
+	return nil
 }

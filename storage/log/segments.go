@@ -3,6 +3,7 @@ package log
 import (
 	"errors"
 	"fmt"
+	"github.com/trivium-mq/trivium/storage/segment"
 	"io"
 	"io/fs"
 	"maps"
@@ -12,8 +13,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"syscall"
-
-	"github.com/trivium-mq/trivium/storage/segment"
 )
 
 const (
@@ -24,18 +23,56 @@ const (
 
 // segmentFile is a segment that the log refers to.
 type segmentFile struct {
-	meta      SegmentMeta
-	open      atomic.Pointer[segment.File] // nil while the file is missing; written under Log.mu
-	err       error                        // why the file is missing
-	runs      atomic.Int32                 // number of live runs
-	live      atomic.Int64                 // size of the batches in live runs
-	pins      int                          // plans and transfers that need the file; guarded by Log.mu
-	replaced  bool                         // replaced by a merge; guarded by Log.mu
-	evicted   atomic.Bool                  // only the summary is on disk; written under Log.mu
-	localPins int                          // those of pins that need the local copy; guarded by Log.mu
+	meta       SegmentMeta
+	open       atomic.Pointer[segment.File] // nil while the file is missing; written under Log.mu
+	err        error                        // why the file is missing
+	runs       atomic.Int32                 // number of live runs
+	live       atomic.Int64                 // Run.Bytes of the live runs
+	stored     atomic.Int64                 // Run.Stored of the live runs
+	info       atomic.Pointer[segmentInfo]  // nil while the file is missing
+	indexed    atomic.Bool                  // an index file covers it
+	unreadable atomic.Bool                  // its run table could not be read for an index file
+	removed    bool                         // by Sweep; guarded by Log.mu
+	pins       int                          // plans and transfers that need the file; guarded by Log.mu
+	replaced   bool                         // replaced by a merge; guarded by Log.mu
+	evicted    atomic.Bool                  // only the summary is on disk; written under Log.mu
+	localPins  int                          // those of pins that need the local copy; guarded by Log.mu
 	// superseded holds the partitions whose runs in this file were rewritten by compaction.
 	// Install writes it; later plans and the writer read it.
 	superseded map[uint64]bool
+}
+
+// segmentInfo is what the log keeps of a segment's run table and links.
+type segmentInfo struct {
+	tablePos int64
+	saved    int64 // see segment.Table
+	links    []segment.LinkUse
+}
+
+// setFile makes readers use a segment's local copy, or else its summary and its object. It returns the
+// previous file, which the caller must close, or nil. The caller holds mu, unless s has no readers yet.
+func (l *Log) setFile(s *segmentFile, info segmentInfo, evicted bool) (previous *segment.File) {
+	var content segment.Content
+	name := l.path(s.meta.ID)
+	if evicted {
+		name = l.summaryPath(s.meta.ID)
+		content = &evictedReader{fs: l.fs, summary: name, remote: l.remote, meta: s.meta, tablePos: info.tablePos}
+	} else {
+		content = l.newLazyFile(name, s.meta.Size)
+	}
+
+	s.info.Store(&info)
+	s.evicted.Store(evicted)
+	s.unreadable.Store(false)
+	l.placements.Add(1)
+	return s.open.Swap(segment.NewFile(name, content, s.meta.ID, s.meta.Size, s.meta.Checksum))
+}
+
+// count adds a live run to the segment's counters, or subtracts it if sign is -1.
+func (s *segmentFile) count(r *segment.Run, sign int64) {
+	s.live.Add(sign * r.Bytes)
+	s.stored.Add(sign * r.Stored)
+	s.runs.Add(int32(sign))
 }
 
 // file returns nil while the segment is missing.
@@ -51,6 +88,9 @@ func (s *segmentFile) supersede(partition uint64) {
 // supersededRuns lists the superseded runs of segments for a manifest.
 func supersededRuns(segments []*segmentFile) (list []RunID) {
 	for _, s := range segments {
+		if len(s.superseded) == 0 {
+			continue
+		}
 		for _, partition := range slices.Sorted(maps.Keys(s.superseded)) {
 			list = append(list, RunID{s.meta.ID, partition})
 		}
@@ -102,18 +142,21 @@ func (l *Log) openSegments(m *Manifest, kept []*Manifest) error {
 		}
 
 		l.segments = append(l.segments, s)
-		if err := l.openSegment(s); err != nil {
-			if errors.Is(err, segment.ErrVersion) || refused(err) {
-				return err
-			}
-			s.err = err
-			l.missing[meta.ID] = s
-			l.absent.Add(1)
-		}
+		l.byID[meta.ID] = s
 	}
 
 	names, err := l.fs.List(l.dir)
 	if err != nil {
+		return err
+	}
+	listed := make(map[string]bool, len(names))
+	for _, name := range names {
+		listed[name] = true
+	}
+	if err := l.openIndexes(listed); err != nil {
+		return err
+	}
+	if err := l.openUnindexed(); err != nil {
 		return err
 	}
 
@@ -133,88 +176,132 @@ func (l *Log) openSegments(m *Manifest, kept []*Manifest) error {
 			if err := l.fs.Remove(path.Join(l.dir, file)); err != nil {
 				return fmt.Errorf("remove unknown segment: %w", err)
 			}
+			delete(listed, file)
 		}
 	}
 
-	return errors.Join(l.readLostMarks(names), l.removeOrphanLinks(names))
+	return errors.Join(l.readLostMarks(names), l.removeOrphanLinks(listed))
 }
 
 // refused reports whether opening a file failed for a reason unrelated to its content.
 func refused(err error) bool {
-	return errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
+	return segment.Transient(err) || errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
 }
 
-// openSegment opens a segment file and adds its runs to the partitions.
-func (l *Log) openSegment(s *segmentFile) error {
-	file, err := l.openFile(s.meta)
-	if err == nil {
-		if err = s.meta.match(file); err != nil {
-			_ = file.Close()
+// openUnindexed opens the segments that no index file covers. There are few, unless the index files
+// are lost. It then writes them as it goes, to limit its memory.
+func (l *Log) openUnindexed() error {
+	opened := 0
+	for _, s := range l.segments {
+		if s.indexed.Load() {
+			continue
 		}
-	}
-
-	evicted := err != nil
-	if evicted {
-		if refused(err) {
-			return err
+		if err := l.openSegment(s, (*Partition).insertRunInPlace); err != nil {
+			if errors.Is(err, segment.ErrVersion) || refused(err) {
+				return err
+			}
+			s.err = err
+			l.missing[s.meta.ID] = s
+			l.absent.Add(1)
+			continue
 		}
-		var summaryErr error
-		if file, summaryErr = openSummary(l.fs, l.dir, s.meta, l.remote); summaryErr != nil {
-			return err
-		}
-		l.tiered.Store(true)
-	}
 
-	l.mu.Lock()
-	s.evicted.Store(evicted)
-	s.open.Store(file)
-	s.err = nil
-	l.mu.Unlock()
-
-	for _, r := range file.TakeRuns() {
-		if p := l.parts[r.Partition]; p != nil && !s.superseded[r.Partition] {
-			p.addRun(run{r, s})
+		opened++
+		if opened%maxMembers == 0 {
+			_ = l.IndexRuns() // the runs stay in memory, and the next call reports the error
 		}
 	}
 	return nil
 }
 
-// openFile opens a segment file. If only the header or footer is corrupt, it rewrites
-// them after checking the rest against the manifest.
-func (l *Log) openFile(meta SegmentMeta) (*segment.File, error) {
-	name := l.path(meta.ID)
-	file, err := segment.Open(l.fs, name)
-	if errors.Is(err, ErrCorrupt) || errors.Is(err, segment.ErrVersion) {
-		if segment.Repair(l.fs, name, meta.ID, meta.Size, meta.Checksum) == nil {
-			l.repaired = append(l.repaired, meta.ID)
-			return segment.Open(l.fs, name)
+// openSegment verifies a segment's file or else its summary, and adds its runs to the partitions.
+func (l *Log) openSegment(s *segmentFile, add func(*Partition, run)) error {
+	info, runs, err := l.inspectOrRepair(s.meta)
+	evicted := err != nil
+	if evicted {
+		if refused(err) {
+			return err
+		}
+		table, summaryErr := readSummary(l.fs, l.dir, s.meta)
+		if refused(summaryErr) {
+			return summaryErr
+		}
+		if summaryErr != nil {
+			return err
+		}
+		info, runs = segmentInfo{tablePos: table.Pos, saved: table.Saved}, table.Runs
+		l.tiered.Store(true)
+	}
+
+	l.mu.Lock()
+	l.setFile(s, info, evicted)
+	s.err = nil
+	l.mu.Unlock()
+
+	for _, r := range runs {
+		if p := l.parts[r.Partition]; p != nil && !s.superseded[r.Partition] && r.End > p.Start() {
+			add(p, run{Run: r, seg: s})
 		}
 	}
-	return file, err
+	return nil
 }
 
-// addRun inserts a run in offset order, unless it is below Start.
-func (p *Partition) addRun(r run) {
+// inspect verifies the header, footer and run table of a segment's file, and returns what they say.
+func (l *Log) inspect(id uint64) (SegmentMeta, segmentInfo, []segment.Run, error) {
+	file, table, err := segment.Open(l.fs, l.path(id))
+	if err != nil {
+		return SegmentMeta{}, segmentInfo{}, nil, err
+	}
+	info := segmentInfo{tablePos: table.Pos, saved: table.Saved, links: file.Links()}
+	return SegmentMeta{file.ID(), file.Size(), file.Checksum()}, info, table.Runs, file.Close()
+}
+
+// inspectListed is inspect for a file that must match meta.
+func (l *Log) inspectListed(meta SegmentMeta) (segmentInfo, []segment.Run, error) {
+	found, info, runs, err := l.inspect(meta.ID)
+	if err == nil && found != meta {
+		err = fmt.Errorf("%w: %s does not match the manifest", ErrCorrupt, l.path(meta.ID))
+	}
+	return info, runs, err
+}
+
+// inspectOrRepair is inspectListed. If only the header or footer is corrupt, it rewrites them after
+// checking the rest against the manifest.
+func (l *Log) inspectOrRepair(meta SegmentMeta) (segmentInfo, []segment.Run, error) {
+	info, runs, err := l.inspectListed(meta)
+	if l.repairEnds(meta, err) {
+		l.repaired = append(l.repaired, meta.ID)
+		return l.inspectListed(meta)
+	}
+	return info, runs, err
+}
+
+// repairEnds rewrites the header and footer of a file that failed to open with cause, and reports
+// whether that has repaired it.
+func (l *Log) repairEnds(meta SegmentMeta, cause error) bool {
+	damaged := errors.Is(cause, ErrCorrupt) || errors.Is(cause, segment.ErrVersion)
+	return damaged && segment.Repair(l.fs, l.path(meta.ID), meta.ID, meta.Size, meta.Checksum) == nil
+}
+
+// insertRun adds a run in offset order.
+func (p *Partition) insertRun(r run) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if r.End <= p.start.Load() {
+
+	at, _ := slices.BinarySearchFunc(p.runs, r, compareRuns)
+	if at == len(p.runs) {
+		p.appendRun(r)
 		return
 	}
-	at, _ := slices.BinarySearchFunc(p.runs, r.Base, func(a run, base int64) int {
-		if a.Base < base {
-			return -1
-		}
-		return 1
-	})
-	p.runs = slices.Insert(slices.Clone(p.runs), at, r)
+	p.setRuns(slices.Concat(p.runs[:at], []run{r}, p.runs[at:]))
 	p.hold(&r)
 }
 
-// hold adds a run to the size counters; release is the inverse.
-func (p *Partition) hold(r *run) {
-	p.size.Add(r.Bytes)
-	r.seg.runs.Add(1)
-	r.seg.live.Add(r.Bytes)
+// insertRunInPlace is insertRun while the log has no readers.
+func (p *Partition) insertRunInPlace(r run) {
+	at, _ := slices.BinarySearchFunc(p.runs, r, compareRuns)
+	p.setRuns(slices.Insert(p.runs, at, r))
+	p.hold(&r)
 }
 
 // MissingSegment is a segment of the manifest whose file is unusable.
@@ -230,6 +317,10 @@ type MissingSegment struct {
 func (l *Log) Missing() []MissingSegment {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
+	if len(l.missing) == 0 {
+		return nil
+	}
+
 	var out []MissingSegment
 	for _, s := range l.segments {
 		if s.file() == nil {
@@ -258,7 +349,7 @@ func (l *Log) Adopt(id uint64) error {
 		return l.reopen(s)
 	}
 
-	if err := l.openSegment(s); err != nil {
+	if err := l.openSegment(s, (*Partition).insertRun); err != nil {
 		return fmt.Errorf("log: adopt: %w", err)
 	}
 
@@ -279,10 +370,8 @@ func (l *Log) Check(id uint64) error { return l.CheckPaced(id, nil) }
 func (l *Log) Send(id uint64) (r *io.SectionReader, close func(), err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, s := range l.segments {
-		if s.meta.ID == id && s.file() != nil && !s.evicted.Load() {
-			return s.file().Reader(), l.pinLocal(s), nil
-		}
+	if s := l.byID[id]; s != nil && s.file() != nil && !s.evicted.Load() {
+		return s.file().Reader(), l.pinLocal(s), nil
 	}
 	return nil, nil, fmt.Errorf("log: send segment %x: %w", id, fs.ErrNotExist)
 }
@@ -292,14 +381,22 @@ func (l *Log) Send(id uint64) (r *io.SectionReader, close func(), err error) {
 func (l *Log) Pin(m *Manifest) (release func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	var pinned []*segmentFile
-	for _, s := range l.segments {
-		if slices.ContainsFunc(m.Segments, func(meta SegmentMeta) bool { return meta.ID == s.meta.ID }) {
-			s.pins++
-			pinned = append(pinned, s)
-		}
+	pinned := l.listedIn(m)
+	for _, s := range pinned {
+		s.pins++
 	}
 	return func() { l.unpin(pinned...) }
+}
+
+// listedIn returns those of the log's segments that m lists. The caller holds mu.
+func (l *Log) listedIn(m *Manifest) []*segmentFile {
+	found := make([]*segmentFile, 0, len(m.Segments))
+	for _, meta := range m.Segments {
+		if s := l.byID[meta.ID]; s != nil {
+			found = append(found, s)
+		}
+	}
+	return found
 }
 
 func (l *Log) unpin(segments ...*segmentFile) {
@@ -314,19 +411,16 @@ func (l *Log) unpin(segments ...*segmentFile) {
 // manifests of the retained checkpoints. It may be called from any goroutine after a
 // checkpoint is written.
 func (l *Log) Sweep(kept ...*Manifest) error {
-	named := make(map[uint64]bool)
-	for _, m := range kept {
-		for _, s := range m.Segments {
-			named[s.ID] = true
-		}
-	}
+	named := l.unusedIn(kept)
 
 	var dead []*segmentFile
 	l.mu.Lock()
 	l.segments = slices.DeleteFunc(slices.Clone(l.segments), func(s *segmentFile) bool {
-		if s.file() == nil || s.runs.Load() > 0 || s.pins > 0 || named[s.meta.ID] {
+		if inManifest, unused := named[s.meta.ID]; !unused || inManifest || !s.isUnused() {
 			return false
 		}
+		s.removed = true
+		delete(l.byID, s.meta.ID)
 		dead = append(dead, s)
 		return true
 	})
@@ -358,6 +452,33 @@ func (l *Log) Sweep(kept ...*Manifest) error {
 	return nil
 }
 
+// isUnused reports whether only a checkpoint can need the segment. The caller holds Log.mu.
+func (s *segmentFile) isUnused() bool { return s.runs.Load() == 0 && s.pins == 0 && s.file() != nil }
+
+// unusedIn returns the IDs of the unused and spare segments, and for each whether a manifest lists it.
+func (l *Log) unusedIn(manifests []*Manifest) map[uint64]bool {
+	named := make(map[uint64]bool)
+	l.mu.RLock()
+	for _, s := range l.segments {
+		if s.isUnused() {
+			named[s.meta.ID] = false
+		}
+	}
+	for _, id := range l.spare {
+		named[id] = false
+	}
+	l.mu.RUnlock()
+
+	for _, m := range manifests {
+		for _, s := range m.Segments {
+			if _, unused := named[s.ID]; unused {
+				named[s.ID] = true
+			}
+		}
+	}
+	return named
+}
+
 // removeFiles deletes a segment's file, its summary, and what is left of a download of a remote one.
 func (l *Log) removeFiles(id uint64) error {
 	err := l.removeIfExists(l.path(id))
@@ -373,11 +494,13 @@ func (l *Log) removeFiles(id uint64) error {
 // SegmentStat describes a segment, for metrics and for selecting merges.
 type SegmentStat struct {
 	SegmentMeta
-	Runs      int   // live runs
-	LiveBytes int64 // size of their batches; a shared batch counts once per run
-	Missing   bool  // see Log.Missing
-	Remote    bool  // the object store has it
-	Evicted   bool  // this replica has no copy of its own
+	RawSize    int64 // Size before compression
+	Runs       int   // live runs
+	LiveBytes  int64 // size of their batches before compression; a shared batch counts once per run
+	LiveStored int64 // the same after compression, with their index
+	Missing    bool  // see Log.Missing
+	Remote     bool  // the object store has it
+	Evicted    bool  // this replica has no copy of its own
 }
 
 // Segments lists the segments, oldest content first.
@@ -386,7 +509,29 @@ func (l *Log) Segments() []SegmentStat {
 	defer l.mu.RUnlock()
 	out := make([]SegmentStat, len(l.segments))
 	for i, s := range l.segments {
-		out[i] = SegmentStat{s.meta, int(s.runs.Load()), s.live.Load(), s.file() == nil, l.isRemote(s), s.evicted.Load()}
+		out[i] = l.stat(s)
 	}
 	return out
+}
+
+// Segment describes one segment; ok is false if the log does not have it.
+func (l *Log) Segment(id uint64) (st SegmentStat, ok bool) {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	if s := l.byID[id]; s != nil {
+		return l.stat(s), true
+	}
+	return st, false
+}
+
+// stat describes a segment. The caller holds mu.
+func (l *Log) stat(s *segmentFile) SegmentStat {
+	st := SegmentStat{
+		SegmentMeta: s.meta, RawSize: s.meta.Size, Runs: int(s.runs.Load()), LiveBytes: s.live.Load(), LiveStored: s.stored.Load(),
+		Missing: s.file() == nil, Remote: l.isRemote(s), Evicted: s.evicted.Load(),
+	}
+	if info := s.info.Load(); info != nil {
+		st.RawSize += info.saved
+	}
+	return st
 }

@@ -17,11 +17,23 @@ import (
 // that is unused never holds any later. The log must be Complete. Writer only.
 func (l *Log) SegmentsOf(partitions []uint64) (used []SegmentMeta, unused []uint64) {
 	holds := make(map[uint64]bool)
+	spanned := make(map[*runIndex]memberSet)
 	for _, id := range partitions {
-		if p := l.Partition(id); p != nil {
-			for _, r := range p.snapshot().runs {
+		p := l.Partition(id)
+		if p == nil {
+			continue
+		}
+		for _, r := range p.snapshot().runs {
+			if r.span != nil {
+				spanned[r.span.index] = spanned[r.span.index].or(r.span.members)
+			} else {
 				holds[r.seg.meta.ID] = true
 			}
+		}
+	}
+	for index, members := range spanned {
+		for member := range members.all() {
+			holds[index.segments[member].meta.ID] = true
 		}
 	}
 
@@ -87,7 +99,11 @@ func (l *Log) holding(m *Manifest, among map[uint64]bool, partitions []uint64) m
 	}
 	l.mu.RUnlock()
 
+	lacking := l.lacking(starts)
 	holds := func(id uint64) bool {
+		if lacking[id] {
+			return false
+		}
 		if files[id] == nil {
 			return true
 		}
@@ -105,6 +121,31 @@ func (l *Log) holding(m *Manifest, among map[uint64]bool, partitions []uint64) m
 	return found
 }
 
+// lacking returns segments that have no records of the partitions from their starts on. It reads the
+// directories of the index files, which is much faster than reading all run tables.
+func (l *Log) lacking(starts map[uint64]int64) map[uint64]bool {
+	found := make(map[uint64]bool)
+	for _, x := range l.indexes.list() {
+		dir, err := x.readDirectory()
+		if err != nil {
+			continue
+		}
+
+		var holding memberSet
+		for _, r := range dir.spans {
+			if start, ok := starts[r.Partition]; ok && r.End > start {
+				holding = holding.or(r.span.members)
+			}
+		}
+		for member, s := range x.segments {
+			if s != nil && !holding.has(member) {
+				found[s.meta.ID] = true
+			}
+		}
+	}
+	return found
+}
+
 // LinkSegments durably creates dir as the directory of another log that has the segments of m. It makes
 // hard links to this log's files, or else copies them. What is missing here is missing there too. It may
 // run in any goroutine.
@@ -118,6 +159,9 @@ func (l *Log) LinkSegments(dir string, m *Manifest) error {
 	for _, s := range m.Segments {
 		wanted[SegmentName(s.ID)] = true
 		wanted[LostName(s.ID)] = true
+	}
+	for _, x := range l.indexes.list() {
+		wanted[indexName(x.id)] = true
 	}
 
 	if err := l.fs.MkdirAll(dir); err != nil {

@@ -1,6 +1,7 @@
 package log
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"sort"
@@ -26,37 +27,79 @@ func (p *Partition) snapshot() snapshot {
 	return snapshot{p.start.Load(), p.end.Load(), p.runs, p.head, p.dropped.Load(), absent}
 }
 
+// expand replaces the spans of the snapshot by their runs.
+func (s *snapshot) expand() (err error) {
+	s.runs, err = expand(s.runs, s.start)
+	return err
+}
+
 // walker iterates over the batches of a snapshot.
 type walker struct {
 	p *Partition
 	snapshot
-	entry segment.Entry // current batch; Pos is set only in a run
+	entry segment.Entry // current batch; Location is set only in a run
 
-	run  int    // current run; len(runs) in the head
-	page int    // current index page of the run
-	buf  []byte // bytes of that page
-	i    int    // current entry of the page, or current reference of the head
-	done bool
+	run     *run            // current run, never a span; nil in the head
+	ahead   []run           // some of the runs that follow it in its span
+	page    int             // current index page of the run
+	entries []segment.Entry // of that page
+	i       int             // current entry of the page, or current reference of the head
+	done    bool
+
+	blockKey blockKey // of the cached block that was used last
+	block    []byte
 
 	uncached bool   // see Partition.ReadUncached
 	peeked   *Body  // if uncached, the body read last, which the next batch may share
 	peekData []byte // its payload
 }
 
+// runsAhead is the number of runs that a walker takes from a span at once.
+const runsAhead = 16
+
 // inHead reports whether the current batch is in the head.
-func (w *walker) inHead() bool { return w.run == len(w.runs) }
+func (w *walker) inHead() bool { return w.run == nil }
+
+// findRun makes the first run that ends after offset the current one, or else the head.
+func (w *walker) findRun(offset int64) error {
+	if len(w.ahead) > 0 && w.ahead[0].Base <= offset && offset < w.ahead[0].End {
+		w.run, w.ahead = &w.ahead[0], w.ahead[1:]
+		return nil
+	}
+	match := func(r *segment.Run) bool { return r.End > offset }
+	return w.enterItem(sort.Search(len(w.runs), func(i int) bool { return match(&w.runs[i].Run) }), match)
+}
+
+// enterItem makes w.runs[i] the current run or, for a span, its first run that satisfies match. If i
+// is len(w.runs), it enters the head.
+func (w *walker) enterItem(i int, match func(*segment.Run) bool) error {
+	switch {
+	case i == len(w.runs):
+		w.run, w.ahead = nil, nil
+	case w.runs[i].span == nil:
+		w.run, w.ahead = &w.runs[i], nil
+	default:
+		runs, err := w.runs[i].from(match, runsAhead)
+		if err != nil || len(runs) == 0 {
+			return cmp.Or(err, errSpan)
+		}
+		w.run, w.ahead = &runs[0], runs[1:]
+	}
+	return nil
+}
 
 // seek moves to the batch that contains offset, or else to the next one.
 func (w *walker) seek(offset int64) error {
 	w.done = false
-	w.run = sort.Search(len(w.runs), func(i int) bool { return w.runs[i].End > offset })
-	if w.run < len(w.runs) {
-		if err := w.seekRun(offset); err != nil {
-			return err
-		}
-	} else {
+	if err := w.findRun(offset); err != nil {
+		return err
+	}
+
+	if w.inHead() {
 		w.i = sort.Search(len(w.head), func(i int) bool { return w.head[i].last() >= offset })
 		w.setHead()
+	} else if err := w.seekRun(offset); err != nil {
+		return err
 	}
 	return w.checkMissing(offset)
 }
@@ -80,44 +123,39 @@ func (w *walker) checkMissing(offset int64) error {
 // seekRun moves to the first entry of the current run whose last offset is at least
 // offset. The run's End must exceed offset.
 func (w *walker) seekRun(offset int64) error {
-	page, err := w.searchPages(func(page []byte) bool { return segment.PageBase(page, 0) <= offset })
-	if err != nil {
-		return err
-	}
-	if err := w.open(page); err != nil {
-		return err
-	}
-	n := segment.PageLen(w.buf)
-	i := sort.Search(n, func(i int) bool { return segment.PageBase(w.buf, i) > offset })
-	if err := w.setEntry(max(i-1, 0)); err != nil || w.entry.Last() >= offset {
+	if err := w.search(func(e *segment.Entry) bool { return e.Base <= offset }); err != nil || w.entry.Last() >= offset {
 		return err
 	}
 	return w.next() // offset is in a gap after that batch
 }
 
-// searchPages returns the last readable page of the current run for which before is true, or
-// the first page if there is none. before must be false for all pages after that one.
-func (w *walker) searchPages(before func(page []byte) bool) (int, error) {
-	lo, hi := 0, w.pages()
+// search moves to the last entry of the current run for which before is true, or to the first entry
+// if there is none. before must be false for all entries after that one. Corrupt pages matter only if
+// they may hold the result.
+func (w *walker) search(before func(*segment.Entry) bool) error {
+	lo, hi := 0, w.run.Pages()
 	for hi-lo > 1 {
 		mid := int(uint(lo+hi) >> 1)
 		at, page, err := w.readable(mid, hi)
 		if err != nil {
-			return 0, err
+			return err
 		}
-		if page != nil && before(page) {
+		if page != nil && before(&page[0]) {
 			lo = at
 		} else {
 			hi = mid
 		}
 	}
-	return lo, nil
+
+	if err := w.open(lo); err != nil {
+		return err
+	}
+	w.setEntry(max(sort.Search(len(w.entries), func(i int) bool { return !before(&w.entries[i]) })-1, 0))
+	return nil
 }
 
-func (w *walker) pages() int { return w.runs[w.run].seg.file().Pages(&w.runs[w.run].Run) }
-
 // readable returns the first intact page in [i, end), or nil.
-func (w *walker) readable(i, end int) (int, []byte, error) {
+func (w *walker) readable(i, end int) (int, []segment.Entry, error) {
 	for ; i < end; i++ {
 		page, err := w.load(i)
 		if err == nil || !errors.Is(err, ErrCorrupt) {
@@ -128,52 +166,48 @@ func (w *walker) readable(i, end int) (int, []byte, error) {
 }
 
 // load reads an index page of the current run through the cache.
-func (w *walker) load(page int) ([]byte, error) {
-	r := &w.runs[w.run]
-	read := func() ([]byte, error) {
-		buf, err := r.seg.file().Page(&r.Run, page)
-		return buf, w.p.log.readError(r.seg, err)
+func (w *walker) load(page int) ([]segment.Entry, error) {
+	r := w.run
+	read := func() ([]segment.Entry, error) {
+		entries, err := r.seg.file().Page(&r.Run, page)
+		return entries, w.p.log.readError(r.seg, err)
 	}
 	if w.uncached {
 		return read()
 	}
-	key := blockKey{w.p.log, blockPage, r.seg.meta.ID, r.IndexPos + int64(page)}
-	return w.p.log.cache.block(key, read)
+	return w.p.log.cache.page(blockKey{w.p.log, blockPage, r.seg.meta.ID, r.IndexPos + int64(page)}, read)
 }
 
-func (w *walker) open(page int) (err error) {
-	w.page = page
-	w.buf, err = w.load(page)
-	var e *CorruptionError
-	if errors.As(err, &e) {
-		w.narrow(page, e)
+// open makes an index page the current one. After an error, the position is unchanged.
+func (w *walker) open(page int) error {
+	entries, err := w.load(page)
+	if err == nil {
+		w.page, w.entries = page, entries
+		return nil
+	}
+	if corrupt, ok := errors.AsType[*CorruptionError](err); ok {
+		return cmp.Or(w.narrow(page, corrupt), err)
 	}
 	return err
 }
 
 // narrow limits the offset range of a corrupt page to the range between the adjacent
-// readable pages.
-func (w *walker) narrow(page int, corrupt *CorruptionError) {
-	r := &w.runs[w.run]
+// readable pages. It fails if it cannot tell where that range ends.
+func (w *walker) narrow(page int, corrupt *CorruptionError) error {
 	for i := page - 1; i >= 0; i-- {
-		if buf, err := w.load(i); err == nil {
-			if e, err := r.seg.file().PageEntry(&r.Run, buf, segment.PageLen(buf)-1); err == nil {
-				corrupt.First = e.Last() + 1
-			}
+		if entries, err := w.load(i); err == nil {
+			corrupt.First = entries[len(entries)-1].Last() + 1
 			break
 		}
 	}
-	if _, buf, err := w.readable(page+1, w.pages()); err == nil && buf != nil {
-		corrupt.Last = segment.PageBase(buf, 0) - 1
+	_, entries, err := w.readable(page+1, w.run.Pages())
+	if entries != nil {
+		corrupt.Last = entries[0].Base - 1
 	}
-}
-
-func (w *walker) setEntry(i int) (err error) {
-	r := &w.runs[w.run]
-	w.i = i
-	w.entry, err = r.seg.file().PageEntry(&r.Run, w.buf, i)
 	return err
 }
+
+func (w *walker) setEntry(i int) { w.i, w.entry = i, w.entries[i] }
 
 func (w *walker) setHead() {
 	if w.i >= len(w.head) {
@@ -183,36 +217,33 @@ func (w *walker) setHead() {
 	w.entry = w.head[w.i].entry()
 }
 
-// next moves to the following batch. It may be retried after an error.
+// next moves to the following batch. After an error, the walker must seek.
 func (w *walker) next() error {
-	if w.done {
-		return nil
-	}
-
-	w.i++
-	if w.inHead() {
+	switch {
+	case w.done:
+	case w.inHead():
+		w.i++
 		w.setHead()
-		return nil
-	}
-	if w.i < segment.PageLen(w.buf) {
-		return w.setEntry(w.i)
-	}
-
-	if w.page+1 < w.pages() {
+	case w.i+1 < len(w.entries):
+		w.setEntry(w.i + 1)
+	case w.page+1 < w.run.Pages():
 		if err := w.open(w.page + 1); err != nil {
-			w.i-- // restore the position for a retry
-			w.page--
 			return err
 		}
-		return w.setEntry(0)
+		w.setEntry(0)
+	default:
+		return w.nextRun()
 	}
-	return w.enterRun(w.run + 1)
+	return nil
 }
 
-// enterRun moves to the first batch of run i, or of the head.
-func (w *walker) enterRun(i int) error {
-	from := w.entry.Last() + 1
-	w.run = i
+// nextRun moves to the first batch of the following run, or of the head.
+func (w *walker) nextRun() error {
+	from := w.run.End
+	if err := w.findRun(from); err != nil {
+		return err
+	}
+
 	if w.inHead() {
 		w.i = 0
 		w.setHead()
@@ -220,11 +251,8 @@ func (w *walker) enterRun(i int) error {
 		if err := w.open(0); err != nil {
 			return err
 		}
-		if err := w.setEntry(0); err != nil {
-			return err
-		}
+		w.setEntry(0)
 	}
-
 	return w.checkMissing(from)
 }
 
@@ -297,12 +325,23 @@ func (w *walker) storedRecords() (header, records []byte, err error) {
 		return batch, records, nil
 	}
 
-	r := &w.runs[w.run]
-	e := w.entry
+	r, e := w.run, &w.entry
+	if e.InBlock() {
+		file := r.seg.file()
+		batch, err := w.cachedBlock(file, e)
+		if err == nil {
+			batch, err = file.BatchIn(batch, e)
+		}
+		if err != nil {
+			return nil, nil, w.batchError(err)
+		}
+		return batch, batch[record.HeaderSize:], nil
+	}
+
 	block, err := l.cache.block(blockKey{l, blockBatch, r.seg.meta.ID, e.Pos}, func() ([]byte, error) {
-		batch, err := r.seg.file().Batches(nil, e)
+		batch, err := r.seg.file().Batches(nil, nil, *e)
 		if err != nil || record.BatchCodec(batch) == record.None {
-			return batch, l.readError(r.seg, err)
+			return batch, w.batchError(err)
 		}
 		records, err := record.Records(batch, l.decomp)
 		if err != nil {
@@ -316,11 +355,43 @@ func (w *walker) storedRecords() (header, records []byte, err error) {
 	return block, block[record.HeaderSize:], nil
 }
 
+// cachedBlock returns the decompressed block of an entry through the cache.
+func (w *walker) cachedBlock(file *segment.File, e *segment.Entry) ([]byte, error) {
+	key := blockKey{w.p.log, blockBatch, file.ID(), e.Pos}
+	if key == w.blockKey {
+		return w.block, nil
+	}
+	block, err := w.p.log.cache.block(key, func() ([]byte, error) { return file.Block(nil, e) })
+	if err == nil {
+		w.blockKey, w.block = key, block
+	}
+	return block, err
+}
+
+// batchError converts the error of reading batches of the current page; nil stays nil. If a block is
+// unreadable, the error gets the offsets of all adjacent batches in it.
+func (w *walker) batchError(err error) error {
+	if err == nil {
+		return nil
+	}
+	corrupt, ok := errors.AsType[*CorruptionError](err)
+	if ok && !errors.Is(err, record.ErrCorrupt) { // which is about one batch
+		at, found := slices.BinarySearchFunc(w.entries, corrupt.First, func(e segment.Entry, base int64) int { return cmp.Compare(e.Base, base) })
+		for i := at; found && i >= 0 && w.entries[i].Pos == corrupt.Pos; i-- {
+			corrupt.First = w.entries[i].Base
+		}
+		for i := at; found && i < len(w.entries) && w.entries[i].Pos == corrupt.Pos; i++ {
+			corrupt.Last = w.entries[i].Last()
+		}
+	}
+	return w.p.log.readError(w.run.seg, err)
+}
+
 // corruption wraps an error in the current batch.
 func (w *walker) corruption(err error) *CorruptionError {
-	e := &CorruptionError{File: "log head", Pos: w.entry.Pos, Length: int64(w.entry.Length), First: w.entry.Base, Last: w.entry.Last(), Err: err}
+	e := &CorruptionError{File: "log head", Pos: w.entry.Pos, Length: w.entry.StoredLen(), First: w.entry.Base, Last: w.entry.Last(), Err: err}
 	if !w.inHead() {
-		e.File = w.runs[w.run].seg.file().Name()
+		e.File = w.run.seg.file().Name()
 	}
 	return e
 }

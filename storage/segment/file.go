@@ -1,10 +1,10 @@
 package segment
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"math"
 	"slices"
 
@@ -18,73 +18,108 @@ import (
 // requests index pages. It is safe for concurrent use.
 type File struct {
 	name     string
-	file     content
+	file     Content
 	id       uint64
 	size     int64
-	foot     footer
-	runTable []Run // until TakeRuns
+	checksum uint64
 }
 
-// Open opens a segment and verifies its header, footer and run table. The error matches
-// ErrCorrupt, ErrVersion or a file system error such as fs.ErrNotExist.
-func Open(fs vfs.FS, name string) (*File, error) {
-	file, err := OpenContent(fs, name)
+// Content is the bytes of a segment.
+type Content interface {
+	io.ReaderAt
+	io.Closer
+}
+
+// Transient reports whether a read failed for a reason that says nothing about the file: it was
+// closed, or the process may not or cannot open it at present.
+func Transient(err error) bool {
+	return errors.Is(err, vfs.ErrClosed) || errors.Is(err, vfs.ErrNoFiles) || errors.Is(err, fs.ErrPermission)
+}
+
+// Open opens a segment, verifies its header, footer and run table, and returns the latter. The
+// error matches ErrCorrupt, ErrVersion or a file system error such as fs.ErrNotExist.
+func Open(fsys vfs.FS, name string) (*File, Table, error) {
+	file, err := OpenContent(fsys, name)
 	if err != nil {
-		return nil, fmt.Errorf("segment: open %s: %w", name, err)
+		return nil, Table{}, fmt.Errorf("segment: open %s: %w", name, err)
 	}
+
 	f := &File{name: name, file: file}
-	if err := f.load(); err != nil {
-		_ = file.Close()
-		return nil, fmt.Errorf("segment: open %s: %w", name, err)
+	var table Table
+	if f.size, err = file.Size(); err == nil {
+		table, err = f.load()
 	}
-	return f, nil
+	if err != nil {
+		_ = file.Close()
+		return nil, Table{}, fmt.Errorf("segment: open %s: %w", name, err)
+	}
+	return f, table, nil
 }
 
-func (f *File) load() (err error) {
-	if f.size, err = f.file.Size(); err != nil {
-		return err
-	}
+// NewFile returns a File for a segment whose ID, size and checksum are known. It reads nothing. name
+// appears in errors.
+func NewFile(name string, content Content, id uint64, size int64, checksum uint64) *File {
+	return &File{name: name, file: content, id: id, size: size, checksum: checksum}
+}
+
+// load sets the ID and the checksum, and returns the run table.
+func (f *File) load() (Table, error) {
 	if f.size < HeaderSize+FooterSize {
-		return fmt.Errorf("%w: file of %d bytes is too short", ErrCorrupt, f.size)
+		return Table{}, fmt.Errorf("%w: file of %d bytes is too short", ErrCorrupt, f.size)
 	}
 
 	head, err := f.read(0, HeaderSize)
 	if err != nil {
-		return err
+		return Table{}, err
 	}
 	if f.id, err = decodeHeader(head); err != nil {
-		return err
+		return Table{}, err
 	}
 
-	tail, err := f.read(f.size-FooterSize, FooterSize)
+	foot, err := f.readFooter()
 	if err != nil {
-		return err
+		return Table{}, err
 	}
-	if f.foot, err = decodeFooter(tail, f.size); err != nil {
-		return err
-	}
-	f.runTable, err = f.Runs()
-	return err
+	f.checksum = foot.checksum
+	return f.readTable(foot)
 }
 
-// Runs reads the run table from disk.
-func (f *File) Runs() ([]Run, error) {
-	table, err := f.read(f.foot.tablePos, int64(f.foot.runs)*RunSize)
+func (f *File) readFooter() (footer, error) {
+	tail, err := f.read(f.size-FooterSize, FooterSize)
 	if err != nil {
-		return nil, err
+		return footer{}, err
 	}
-	if crc(table) != f.foot.tableCRC {
-		return nil, fmt.Errorf("%w: run table checksum mismatch", ErrCorrupt)
+	return decodeFooter(tail, f.size)
+}
+
+func (f *File) readTable(foot footer) (Table, error) {
+	b, err := f.read(foot.tablePos, f.size-FooterSize-foot.tablePos)
+	if err != nil {
+		return Table{}, err
+	}
+	if crc(b) != foot.tableCRC {
+		return Table{}, fmt.Errorf("%w: run table checksum mismatch", ErrCorrupt)
+	}
+	return decodeTable(b, foot.tablePos)
+}
+
+// Runs reads the run table from disk. The error is a *CorruptionError without offsets, unless
+// Transient is true for it.
+func (f *File) Runs() ([]Run, error) {
+	var table Table
+	foot, err := f.readFooter()
+	switch {
+	case err != nil:
+	case foot.checksum != f.checksum:
+		err = errors.New("the footer is that of another segment")
+	default:
+		table, err = f.readTable(foot)
 	}
 
-	runs := make([]Run, f.foot.runs)
-	for i := range runs {
-		runs[i] = decodeRun(table[i*RunSize:])
-		if err := runs[i].check(&f.foot); err != nil {
-			return nil, err
-		}
+	if err != nil && !Transient(err) {
+		err = &CorruptionError{File: f.name, Pos: f.size - FooterSize, Length: FooterSize, First: math.MaxInt64, Last: math.MinInt64, Err: err}
 	}
-	return runs, nil
+	return table.Runs, err
 }
 
 // read returns n bytes at pos. The range must be within the file.
@@ -113,87 +148,57 @@ func (f *File) Name() string { return f.name }
 func (f *File) Size() int64 { return f.size }
 
 // Checksum returns the XXH64 of everything before the footer, as stored in the footer.
-func (f *File) Checksum() uint64 { return f.foot.checksum }
-
-// TakeRuns returns the run table that Open read, in partition order, and passes its
-// ownership to the caller. Later calls return nil.
-func (f *File) TakeRuns() []Run {
-	runs := f.runTable
-	f.runTable = nil
-	return runs
-}
+func (f *File) Checksum() uint64 { return f.checksum }
 
 // Close closes the file. Concurrent reads may fail.
 func (f *File) Close() error { return f.file.Close() }
 
-// Pages returns the number of index pages of the run.
-func (f *File) Pages(r *Run) int { return r.pages() }
-
-// Page reads and verifies index page i of the run. PageLen, PageEntry and PageBase
-// decode the result.
-func (f *File) Page(r *Run, i int) ([]byte, error) {
-	first := i * PageEntries
-	n := min(PageEntries, int(r.Entries)-first) * EntrySize
-	pos := r.IndexPos + int64(i)*pageSize
-	b, err := f.read(pos, int64(n+crcSize))
-	permanent := err == nil && binary.BigEndian.Uint32(b[n:]) != crc(b[:n])
-	if permanent {
-		err = errors.New("index page checksum mismatch")
-	}
-	if err != nil {
-		if errors.Is(err, vfs.ErrClosed) {
-			return nil, err
-		}
-		return nil, &CorruptionError{File: f.name, Pos: pos, Length: int64(n + crcSize), First: r.Base, Last: r.End - 1, Err: err, Permanent: permanent}
-	}
-	return b[:n:n], nil
-}
-
-// PageLen returns the number of entries in a page.
-func PageLen(page []byte) int { return len(page) / EntrySize }
-
-// PageEntry decodes entry i of a page and checks it against the run and the file size.
-func (f *File) PageEntry(r *Run, page []byte, i int) (Entry, error) {
-	e := decodeEntry(page[i*EntrySize:])
-	if err := e.check(r, f.foot.dataEnd); err != nil {
-		return e, &CorruptionError{File: f.name, Pos: r.IndexPos, Length: EntrySize, First: r.Base, Last: r.End - 1, Err: err, Permanent: true}
-	}
-	return e, nil
-}
-
-// PageBase returns the base offset of entry i without decoding the rest, for searches.
-func PageBase(page []byte, i int) int64 {
-	return int64(binary.BigEndian.Uint64(page[i*EntrySize:]))
-}
-
-// PageAppended returns Entry.Appended of entry i without decoding the rest, for searches.
-func PageAppended(page []byte, i int) int64 {
-	return int64(binary.BigEndian.Uint64(page[i*EntrySize+32:]))
-}
-
-// Batches appends the batches of entries to dst and stamps each with its base offset.
-// The batches must be contiguous in the file. If one is corrupt, Batches returns those
+// Batches appends the batches of entries to dst and stamps each with its base offset. It reads
+// those that are contiguous in the file with one call. If a batch is corrupt, Batches returns those
 // before it and a *CorruptionError.
-func (f *File) Batches(dst []byte, entries ...Entry) ([]byte, error) {
-	if len(entries) == 0 {
-		return dst, nil
+func (f *File) Batches(dst []byte, blocks BlockReader, entries ...Entry) (_ []byte, err error) {
+	for len(entries) > 0 && err == nil {
+		n := 1
+		if entries[0].InBlock() {
+			dst, err = f.appendFromBlock(dst, blocks, &entries[0])
+		} else {
+			for n < len(entries) && entries[n].Location == entries[n-1].following() {
+				n++
+			}
+			dst, err = f.appendContiguous(dst, entries[:n])
+		}
+		entries = entries[n:]
+	}
+	return dst, err
+}
+
+func (f *File) appendFromBlock(dst []byte, blocks BlockReader, e *Entry) ([]byte, error) {
+	block, err := blocks.Block(f, e)
+	if err != nil {
+		return dst, err
+	}
+	batch, err := f.BatchIn(block, e)
+	if err != nil {
+		return dst, err
 	}
 
+	at := len(dst)
+	dst = append(dst, batch...)
+	record.Stamp(dst[at:], e.Base, record.LeaderEpoch(batch))
+	return dst, nil
+}
+
+func (f *File) appendContiguous(dst []byte, entries []Entry) ([]byte, error) {
 	first, last := &entries[0], &entries[len(entries)-1]
 	n := last.Pos + int64(last.Length) - first.Pos
 	start := len(dst)
 	dst = slices.Grow(dst, int(n))
 	buf := dst[start : start+int(n)]
-	_, err := f.file.ReadAt(buf, first.Pos)
-	if err != nil && errors.Is(err, vfs.ErrClosed) {
-		return dst[:start], err
-	}
-	if err != nil && len(entries) > 1 {
-		return f.oneByOne(dst[:start], entries)
-	}
-
-	if err != nil {
-		return dst[:start], f.corruption(first, noEOF(err), false)
+	if _, err := f.file.ReadAt(buf, first.Pos); err != nil {
+		if len(entries) > 1 && !Transient(err) {
+			return f.oneByOne(dst, entries)
+		}
+		return dst, f.corruption(first, noEOF(err), false)
 	}
 
 	for i := range entries {
@@ -211,17 +216,21 @@ func (f *File) Batches(dst []byte, entries ...Entry) ([]byte, error) {
 // oneByOne rereads the batches individually, to find the one that made a combined read
 // fail.
 func (f *File) oneByOne(dst []byte, entries []Entry) ([]byte, error) {
-	for _, e := range entries {
+	for i := range entries {
 		var err error
-		if dst, err = f.Batches(dst, e); err != nil {
+		if dst, err = f.appendContiguous(dst, entries[i:i+1]); err != nil {
 			return dst, err
 		}
 	}
 	return dst, nil
 }
 
+// corruption wraps the error of reading a batch, unless it is transient.
 func (f *File) corruption(e *Entry, err error, permanent bool) error {
-	return &CorruptionError{File: f.name, Pos: e.Pos, Length: int64(e.Length), First: e.Base, Last: e.Last(), Err: err, Permanent: permanent}
+	if Transient(err) {
+		return err
+	}
+	return &CorruptionError{File: f.name, Pos: e.Pos, Length: e.StoredLen(), First: e.Base, Last: e.Last(), Err: err, Permanent: permanent}
 }
 
 // Verify reads the whole file and compares its checksum with the one in the
@@ -245,8 +254,8 @@ func (f *File) VerifyPaced(pace func(bytes int) error) error {
 		}
 	}
 
-	if got := h.Sum64(); got != f.foot.checksum {
-		return &CorruptionError{File: f.name, Length: f.size, First: math.MaxInt64, Last: math.MinInt64, Err: fmt.Errorf("checksum %016x, want %016x", got, f.foot.checksum)}
+	if got := h.Sum64(); got != f.checksum {
+		return &CorruptionError{File: f.name, Length: f.size, First: math.MaxInt64, Last: math.MinInt64, Err: fmt.Errorf("checksum %016x, want %016x", got, f.checksum)}
 	}
 	return nil
 }

@@ -4,12 +4,13 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/maphash"
 	"io"
 	"io/fs"
 	"sort"
 	"strconv"
 	"strings"
+
+	"github.com/cespare/xxhash/v2"
 
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
@@ -28,15 +29,21 @@ const (
 	linkTrailerSize = 16
 )
 
-// LinkedRange is a part of a segment's content that is stored in a linked file.
-type LinkedRange struct {
+// linkedRange is a part of a segment's content that is stored in a linked file.
+type linkedRange struct {
 	Pos    int64 // position in the content
 	Offset int64 // position in the linked file
 	Length uint32
 	Link   uint32 // number of the linked file; see LinkName
 }
 
-func (r *LinkedRange) end() int64 { return r.Pos + int64(r.Length) }
+func (r *linkedRange) end() int64 { return r.Pos + int64(r.Length) }
+
+// Link is the place of a batch in a linked file.
+type Link struct {
+	Number uint32 // see LinkName
+	Offset int64
+}
 
 // LinkName returns the name of a segment's hard link with the given number, below MaxLinks.
 func LinkName(name string, link int) string { return name + "." + strconv.Itoa(link) }
@@ -128,7 +135,7 @@ func openContent(fsys vfs.FS, name string, open func(string) (vfs.File, error)) 
 }
 
 // appendLinkTable appends the link table and the trailer.
-func appendLinkTable(b []byte, ranges []LinkedRange) []byte {
+func appendLinkTable(b []byte, ranges []linkedRange) []byte {
 	start := len(b)
 	for _, r := range ranges {
 		b = binary.BigEndian.AppendUint64(b, uint64(r.Pos))
@@ -152,7 +159,7 @@ type linkedFile struct {
 }
 
 type placedRange struct {
-	LinkedRange
+	linkedRange
 	omitted int64 // length of this range and all before it
 }
 
@@ -192,7 +199,7 @@ func (f *linkedFile) decodeTable(table []byte, own int64) error {
 	f.ranges = make([]placedRange, 0, len(table)/linkedRangeSize)
 	var end, omitted int64
 	for ; len(table) > 0; table = table[linkedRangeSize:] {
-		r := LinkedRange{
+		r := linkedRange{
 			Pos:    int64(binary.BigEndian.Uint64(table)),
 			Offset: int64(binary.BigEndian.Uint64(table[8:])),
 			Length: binary.BigEndian.Uint32(table[16:]),
@@ -240,14 +247,15 @@ type LinkUse struct {
 }
 
 // Links describes the files that the segment links to. The caller must not modify the result.
-func (f *File) Links() []LinkUse {
-	if linked, ok := f.file.(*linkedFile); ok {
+func (f *File) Links() []LinkUse { return LinksOf(f.file) }
+
+// LinksOf is File.Links for a result of OpenContent.
+func LinksOf(content Content) []LinkUse {
+	if linked, ok := content.(*linkedFile); ok {
 		return linked.uses
 	}
 	return nil
 }
-
-var linkSeed = maphash.MakeSeed()
 
 func (f *linkedFile) measure(link uint32) (use LinkUse, err error) {
 	if use.Size, err = f.links[link].Size(); err != nil {
@@ -255,7 +263,7 @@ func (f *linkedFile) measure(link uint32) (use LinkUse, err error) {
 	}
 	head := make([]byte, min(use.Size, 4096))
 	_, _ = f.links[link].ReadAt(head, 0) // an error must not make the intact ranges unreadable
-	use.File = maphash.Bytes(linkSeed, head)
+	use.File = xxhash.Sum64(head)
 	for _, r := range f.ranges {
 		if r.Link == link {
 			use.Used += int64(r.Length)

@@ -19,7 +19,7 @@ func Repair(fs vfs.FS, name string, id uint64, size int64, checksum uint64) erro
 	if err != nil {
 		return fmt.Errorf("segment: repair: %w", err)
 	}
-	f := &File{name: name, file: file, size: size, foot: footer{checksum: checksum}}
+	f := &File{name: name, file: file, size: size, checksum: checksum}
 	if err := errors.Join(f.repair(file, encodeHeader(id)), file.Close()); err != nil {
 		return fmt.Errorf("segment: repair %s: %w", name, err)
 	}
@@ -27,7 +27,7 @@ func Repair(fs vfs.FS, name string, id uint64, size int64, checksum uint64) erro
 }
 
 func (f *File) repair(file vfs.File, head []byte) error {
-	if n, err := f.file.Size(); err != nil || n != f.size || n < HeaderSize+RunSize+FooterSize {
+	if n, err := file.Size(); err != nil || n != f.size || n < HeaderSize+tableEndSize+FooterSize {
 		return errors.Join(err, fmt.Errorf("%w: %d bytes, want %d", ErrCorrupt, n, f.size))
 	}
 
@@ -36,61 +36,36 @@ func (f *File) repair(file vfs.File, head []byte) error {
 	if _, err := io.Copy(h, io.NewSectionReader(f.file, HeaderSize, f.size-HeaderSize-FooterSize)); err != nil {
 		return err
 	}
-	if got := h.Sum64(); got != f.foot.checksum {
-		return fmt.Errorf("%w: checksum %016x, want %016x", ErrCorrupt, got, f.foot.checksum)
+	if got := h.Sum64(); got != f.checksum {
+		return fmt.Errorf("%w: checksum %016x, want %016x", ErrCorrupt, got, f.checksum)
 	}
-	if err := f.findFooter(); err != nil {
+
+	foot, err := f.findFooter()
+	if err != nil {
 		return err
 	}
 	if _, err := file.WriteAt(head, 0); err != nil {
 		return err
 	}
 
-	if _, err := file.WriteAt(f.foot.encode(), f.size-FooterSize); err != nil {
+	if _, err := file.WriteAt(foot.encode(), f.size-FooterSize); err != nil {
 		return err
 	}
 	return file.Sync()
 }
 
 // findFooter reconstructs the footer of a file that is otherwise intact.
-func (f *File) findFooter() error {
+func (f *File) findFooter() (footer, error) {
 	end := f.size - FooterSize
-	b, err := f.read(end-RunSize, RunSize)
+	b, err := f.read(end-8, 8)
 	if err != nil {
-		return err
+		return footer{}, err
 	}
 
-	last := decodeRun(b) // its index ends where the run table begins
-	at := last.IndexPos + int64(last.Entries)*EntrySize + int64(last.pages())*crcSize
-	if at < HeaderSize || at > end-RunSize || (end-at)%RunSize != 0 {
-		return fmt.Errorf("%w: invalid run of partition %d", ErrCorrupt, last.Partition)
+	at := int64(binary.BigEndian.Uint64(b))
+	if at < HeaderSize || at > end-tableEndSize {
+		return footer{}, fmt.Errorf("%w: run table at %d", ErrCorrupt, at)
 	}
-
 	table, err := f.read(at, end-at)
-	if err != nil {
-		return err
-	}
-
-	first := decodeRun(table) // its index begins where the batches end
-	f.foot.tablePos = at
-	f.foot.runs = uint32(len(table) / RunSize)
-	f.foot.tableCRC = crc(table)
-	f.foot.dataEnd = first.IndexPos
-
-	for pos := int64(HeaderSize); pos < f.foot.dataEnd; f.foot.batches++ {
-		b, err := f.read(pos, batchPrefix)
-		if err != nil {
-			return err
-		}
-		n := int64(int32(binary.BigEndian.Uint32(b[batchPrefix-4:])))
-		if n <= 0 {
-			return fmt.Errorf("%w: batch of %d bytes at %d", ErrCorrupt, n, pos)
-		}
-		pos += batchPrefix + n
-	}
-	return nil
+	return footer{tablePos: at, tableCRC: crc(table), checksum: f.checksum}, err
 }
-
-// batchPrefix is the size of a batch's base offset and length fields. The length counts
-// the bytes after them.
-const batchPrefix = 12

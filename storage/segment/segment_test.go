@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"strings"
 	"testing"
 
@@ -16,11 +17,46 @@ import (
 
 const name = "1.seg"
 
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// allEntries reads the index of a run.
+func allEntries(t testing.TB, f *File, r *Run) (entries []Entry) {
+	t.Helper()
+	for i := range r.Pages() {
+		page, err := f.Page(r, i)
+		must(t, err)
+		entries = append(entries, page...)
+	}
+	return entries
+}
+
 func batch(value string) []byte {
 	var b record.Builder
 	b.Append(&record.Record{Value: []byte(value), Timestamp: 5})
-	b.Append(&record.Record{Value: []byte(value), Timestamp: 7})
+	b.Append(&record.Record{Timestamp: 7})
 	return b.Finish(nil)
+}
+
+// value returns the value of batch i of partition 3. Batches 200 to 249 do not compress, and 150 is large.
+func value(i int) string {
+	switch {
+	case i == 150:
+		return strings.Repeat("large", 7_000)
+	case i >= 200 && i < 250:
+		return noise(uint64(i), 2000)
+	}
+	return fmt.Sprint("three-", i, strings.Repeat("x", 10*(i%50)))
+}
+
+func noise(seed uint64, n int) string {
+	b := make([]byte, n)
+	_, _ = rand.NewChaCha8([32]byte{byte(seed), byte(seed >> 8)}).Read(b) // never fails
+	return string(b)
 }
 
 // build writes a segment of partitions 3 (300 batches) and 9 (a batch of its
@@ -28,43 +64,33 @@ func batch(value string) []byte {
 func build(t testing.TB, fs vfs.FS) (size int64, sum uint64) {
 	t.Helper()
 	file, err := fs.Create(name)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
+
 	w := NewWriter(file, 77)
 	var three []Entry
 	for i := range 300 {
-		b := batch(fmt.Sprint("three-", i, strings.Repeat("x", 10*(i%50))))
-		if i == 150 {
-			b = batch(strings.Repeat("large", 7_000))
-		}
-		three = append(three, Entry{Base: int64(10 * i), Pos: w.Pos(), Length: int32(len(b)), LastDelta: 1, MaxTime: int64(i)})
-		if err := w.Append(b, 1); err != nil {
-			t.Fatal(err)
-		}
+		b := batch(value(i))
+		three = append(three, Entry{Base: int64(10 * i), Length: int32(len(b)), LastDelta: 1, MaxTime: int64(i), Appended: int64(1000 - i%7), Shared: i < 2})
+		must(t, w.Append(b, nil))
 	}
-	b := batch("nine")
-	nine := []Entry{{Base: 4, Pos: w.Pos(), Length: int32(len(b)), LastDelta: 1, MaxTime: 7}}
-	if err := w.Append(b, 1); err != nil {
-		t.Fatal(err)
+	w.EndBlock()
+	own := batch("nine")
+	must(t, w.Append(own, nil))
+
+	w.BeginRun(3)
+	for i, e := range three {
+		w.Add(e, i)
 	}
-	for i := range int64(2) {
-		e := three[i]
-		e.Base, e.Shared = 6+2*i, true
-		nine = append(nine, e)
+	must(t, w.EndRun())
+
+	w.BeginRun(9)
+	w.Add(Entry{Base: 4, Length: int32(len(own)), LastDelta: 1, MaxTime: 7}, 300)
+	for i, e := range three[:2] {
+		e.Base = int64(6 + 2*i)
+		w.Add(e, i)
 	}
-	for id, entries := range [][]Entry{3: three, 9: nine} {
-		if entries == nil {
-			continue
-		}
-		w.BeginRun(uint64(id))
-		for _, e := range entries {
-			w.Add(e)
-		}
-		if err := w.EndRun(); err != nil {
-			t.Fatal(err)
-		}
-	}
+	must(t, w.EndRun())
+
 	size, sum, err = w.Finish()
 	if err := errors.Join(err, file.Sync(), file.Close()); err != nil {
 		t.Fatal(err)
@@ -102,43 +128,46 @@ func with(t testing.TB, content []byte) vfs.FS {
 func TestRoundTrip(t *testing.T) {
 	fs := vfstest.NewMem()
 	size, sum := build(t, fs)
-	f, err := Open(fs, name)
+	f, table, err := Open(fs, name)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if f.ID() != 77 || f.Size() != size || f.Checksum() != sum || f.Verify() != nil {
 		t.Fatalf("ID, Size, Checksum, Verify = %d, %d, %x, %v; want the writer's values and no error", f.ID(), f.Size(), f.Checksum(), f.Verify())
 	}
-	runs := f.TakeRuns()
+	runs := table.Runs
 	if r := runs[0]; r.Base != 0 || r.End != 2992 || r.MaxTime != 299 || r.Entries != 300 {
 		t.Fatalf("first run = %+v, want offsets [0, 2992), MaxTime 299 and 300 entries", r)
 	}
-	if len(runs) != 2 || runs[0].Partition != 3 || runs[1].Partition != 9 || f.TakeRuns() != nil || f.Pages(&runs[0]) != 3 {
-		t.Fatalf("TakeRuns = %+v, want partitions 3 (3 index pages) and 9, returned only once", runs)
+	if len(runs) != 2 || runs[0].Partition != 3 || runs[1].Partition != 9 || runs[0].Pages() != 3 {
+		t.Fatalf("runs = %+v, want partitions 3 (3 index pages) and 9", runs)
+	}
+	if r := runs[0]; r.Stored > size || r.Stored < size-300 || table.Saved < r.Bytes-r.Stored {
+		t.Errorf("first run takes %d of %d bytes and %d are saved, want nearly all and about %d", r.Stored, size, table.Saved, r.Bytes-r.Stored)
+	}
+
+	want := map[uint64][]byte{9: batch("nine")}
+	record.Stamp(want[9], 4, record.LeaderEpoch(want[9]))
+	for i := range 300 {
+		b := batch(value(i))
+		record.Stamp(b, int64(10*i), record.LeaderEpoch(b))
+		want[3] = append(want[3], b...)
+		if record.Stamp(b, int64(6+2*i), record.LeaderEpoch(b)); i < 2 {
+			want[9] = append(want[9], b...)
+		}
 	}
 	for _, r := range runs {
-		n := 0
-		for p := range f.Pages(&r) {
-			page, err := f.Page(&r, p)
-			if err != nil {
-				t.Fatal(err)
-			}
-			for i := range PageLen(page) {
-				e, err := f.PageEntry(&r, page, i)
-				if err != nil || e.Base != PageBase(page, i) {
-					t.Fatalf("PageEntry = %v, %v; want the base offset that PageBase returns", e, err)
-				}
-				b, err := f.Batches([]byte("before"), e)
-				if err != nil || !bytes.HasPrefix(b, []byte("before")) || record.BaseOffset(b[6:]) != e.Base || record.CheckCRC(b[6:]) != nil {
-					t.Fatal(err)
-				}
-				n++
-			}
-		}
-		if n != int(r.Entries) {
-			t.Fatalf("index pages hold %d entries, want Run.Entries", n)
+		got, err := f.Batches([]byte("before"), new(RecentBlocks), allEntries(t, f, &r)...)
+		if err != nil || string(got) != "before"+string(want[r.Partition]) {
+			t.Fatalf("partition %d: Batches returned %d bytes and %v, want the %d that were written", r.Partition, len(got), err, len(want[r.Partition]))
 		}
 	}
+	for i, e := range allEntries(t, f, &runs[0]) {
+		if e.MaxTime != int64(i) || e.Appended != int64(1000-i%7) || e.Shared != (i < 2) {
+			t.Fatalf("entry %d = %+v, want the fields that were written", i, e)
+		}
+	}
+
 	again := vfstest.NewMem()
 	if size2, sum2 := build(t, again); size2 != size || sum2 != sum || !bytes.Equal(raw(t, fs), raw(t, again)) {
 		t.Fatal("writing the same input twice produced different files")
@@ -154,7 +183,7 @@ func TestWrongVersion(t *testing.T) {
 	build(t, fs)
 	b := raw(t, fs)
 	b[len(headMagic)]++
-	if _, err := Open(with(t, b), name); !errors.Is(err, ErrVersion) {
+	if _, _, err := Open(with(t, b), name); !errors.Is(err, ErrVersion) {
 		t.Fatalf("Open = %v, want ErrVersion", err)
 	}
 }
@@ -166,22 +195,20 @@ func TestCorruptionIsDetected(t *testing.T) {
 	build(t, fs)
 	whole := raw(t, fs)
 	for cut := 0; cut < len(whole); cut += 1 + cut%97 + cut/50 {
-		if _, err := Open(with(t, whole[:cut]), name); !errors.Is(err, ErrCorrupt) {
+		if _, _, err := Open(with(t, whole[:cut]), name); !errors.Is(err, ErrCorrupt) {
 			t.Fatalf("Open of a file truncated at %d = %v, want a corruption error", cut, err)
 		}
 	}
-	f, err := Open(fs, name)
-	if err != nil {
-		t.Fatal(err)
-	}
+	_, runs, err := Open(fs, name)
+	must(t, err)
 	for pos := range whole {
-		table := pos < HeaderSize || int64(pos) >= f.foot.tablePos
+		table := pos < HeaderSize || int64(pos) >= runs.Pos
 		if !table && pos%4999 != 0 {
 			continue
 		}
 		b := bytes.Clone(whole)
 		b[pos] ^= 4
-		g, err := Open(with(t, b), name)
+		g, _, err := Open(with(t, b), name)
 		if table {
 			if !errors.Is(err, ErrCorrupt) && !errors.Is(err, ErrVersion) {
 				t.Fatalf("byte %d corrupt: Open = %v, want a corruption or version error", pos, err)
@@ -197,40 +224,31 @@ func TestCorruptionIsDetected(t *testing.T) {
 	}
 }
 
-// Batches returns the batches that precede a corrupt one.
+// Batches returns the batches that precede a corrupt batch or block.
 func TestBatchesStopsAtCorruption(t *testing.T) {
 	fs := vfstest.NewMem()
 	build(t, fs)
-	b := raw(t, fs)
-	f, err := Open(fs, name)
-	if err != nil {
-		t.Fatal(err)
-	}
-	run := f.TakeRuns()[0]
-	page, err := f.Page(&run, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var entries []Entry
-	for i := range 5 {
-		e, err := f.PageEntry(&run, page, i)
-		if err != nil {
-			t.Fatal(err)
+	f, table, err := Open(fs, name)
+	must(t, err)
+	entries := allEntries(t, f, &table.Runs[0])
+
+	for what, bad := range map[string]int{"batch": 225, "block": 151} {
+		if got := entries[bad].InBlock(); got != (what == "block") {
+			t.Fatalf("%s: InBlock = %v", what, got)
 		}
-		entries = append(entries, e)
-	}
-	b[entries[3].Pos+63] ^= 1
-	g, err := Open(with(t, b), name)
-	if err != nil {
-		t.Fatal(err)
-	}
-	out, err := g.Batches(nil, entries...)
-	var e *CorruptionError
-	if !errors.As(err, &e) || e.First != 30 || e.Last != 31 || e.Pos != entries[3].Pos || !errors.Is(err, record.ErrCorrupt) {
-		t.Fatalf("Batches = %v, want corruption at offsets 30 to 31", err)
-	}
-	if int64(len(out)) != entries[3].Pos-entries[0].Pos {
-		t.Fatalf("Batches returned %d bytes, want the first three batches", len(out))
+		b := raw(t, fs)
+		b[entries[bad].Pos+63] ^= 1
+		g, _, err := Open(with(t, b), name)
+		must(t, err)
+
+		out, err := g.Batches(nil, new(RecentBlocks), entries...)
+		var e *CorruptionError
+		if !errors.As(err, &e) || e.First != entries[bad].Base || e.Last != entries[bad].Last() || e.Pos != entries[bad].Pos || !e.Permanent {
+			t.Fatalf("%s: Batches = %v, want permanent corruption at offset %d", what, err, entries[bad].Base)
+		}
+		if want, _ := f.Batches(nil, new(RecentBlocks), entries[:bad]...); !bytes.Equal(out, want) {
+			t.Fatalf("%s: Batches returned %d bytes, want the %d before the corruption", what, len(out), len(want))
+		}
 	}
 }
 
@@ -240,26 +258,20 @@ func FuzzOpen(f *testing.F) {
 	build(f, fs)
 	whole := raw(f, fs)
 	f.Add(whole)
-	f.Add(whole[len(whole)-FooterSize-2*RunSize:])
+	f.Add(whole[len(whole)-FooterSize-100:])
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if len(b) < HeaderSize+FooterSize {
 			return
 		}
 		repair(b)
-		file, err := Open(with(t, b), name)
+		file, table, err := Open(with(t, b), name)
 		if err != nil {
 			return
 		}
-		for _, r := range file.TakeRuns() {
-			for p := range min(file.Pages(&r), 4) {
-				page, err := file.Page(&r, p)
-				if err != nil {
-					continue
-				}
-				for i := range PageLen(page) {
-					if e, err := file.PageEntry(&r, page, i); err == nil {
-						_, _ = file.Batches(nil, e)
-					}
+		for _, r := range table.Runs {
+			for p := range min(r.Pages(), 4) {
+				if page, err := file.Page(&r, p); err == nil {
+					_, _ = file.Batches(nil, new(RecentBlocks), page...)
 				}
 			}
 		}
@@ -274,8 +286,8 @@ func repair(b []byte) {
 	binary.BigEndian.PutUint32(b[HeaderSize-crcSize:], crc(b[:HeaderSize-crcSize]))
 	foot := b[len(b)-FooterSize:]
 	if pos := binary.BigEndian.Uint64(foot); pos < uint64(len(b)-FooterSize) {
-		binary.BigEndian.PutUint32(foot[28:], crc(b[pos:len(b)-FooterSize]))
+		binary.BigEndian.PutUint32(foot[8:], crc(b[pos:len(b)-FooterSize]))
 	}
-	binary.BigEndian.PutUint32(foot[52:], crc(foot[:52]))
-	copy(foot[56:], tailMagic)
+	binary.BigEndian.PutUint32(foot[20:], crc(foot[:20]))
+	copy(foot[24:], tailMagic)
 }

@@ -13,18 +13,13 @@ func ReadSummary(r io.ReaderAt, size int64) ([]byte, error) {
 		return nil, fmt.Errorf("%w: file of %d bytes is too short", ErrCorrupt, size)
 	}
 
-	f := &File{file: sizedReader{r, size}}
-	tail, err := f.read(size-FooterSize, FooterSize)
+	f := &File{file: unclosed{r}, size: size}
+	foot, err := f.readFooter()
 	if err != nil {
 		return nil, err
 	}
 
-	foot, err := decodeFooter(tail, size)
-	if err != nil {
-		return nil, err
-	}
-
-	table, err := f.read(foot.tablePos, int64(foot.runs)*RunSize)
+	rest, err := f.read(foot.tablePos, size-foot.tablePos)
 	if err != nil {
 		return nil, err
 	}
@@ -33,35 +28,25 @@ func ReadSummary(r io.ReaderAt, size int64) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return slices.Concat(head, table, tail), nil
+	return slices.Concat(head, rest), nil
 }
 
 // OpenReader is Open for a segment of the given size that is not in a file. name appears in errors.
-func OpenReader(name string, r io.ReaderAt, size int64) (*File, error) {
-	f := &File{name: name, file: sizedReader{r, size}}
-	if err := f.load(); err != nil {
-		return nil, fmt.Errorf("segment: open %s: %w", name, err)
+func OpenReader(name string, r io.ReaderAt, size int64) (*File, Table, error) {
+	f := &File{name: name, file: unclosed{r}, size: size}
+	table, err := f.load()
+	if err != nil {
+		return nil, Table{}, fmt.Errorf("segment: open %s: %w", name, err)
 	}
-	return f, nil
+	return f, table, nil
 }
 
 // WithReader returns a File that reads the same segment from r. It need not be closed.
 func (f *File) WithReader(r io.ReaderAt) *File {
-	return &File{name: f.name, file: sizedReader{r, f.size}, id: f.id, size: f.size, foot: f.foot}
+	return NewFile(f.name, unclosed{r}, f.id, f.size, f.checksum)
 }
 
-// content is the part of vfs.File that a File needs.
-type content interface {
-	io.ReaderAt
-	io.Closer
-	Size() (int64, error)
-}
+// unclosed is Content that its owner closes.
+type unclosed struct{ io.ReaderAt }
 
-type sizedReader struct {
-	io.ReaderAt
-	size int64
-}
-
-func (r sizedReader) Size() (int64, error) { return r.size, nil }
-
-func (sizedReader) Close() error { return nil }
+func (unclosed) Close() error { return nil }

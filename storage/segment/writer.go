@@ -1,6 +1,7 @@
 package segment
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 
@@ -10,21 +11,36 @@ import (
 )
 
 // Writer writes a segment file sequentially: first the batches, then the runs. The
-// output depends only on the calls, so replicas write identical files. After a failed
+// content depends only on the calls, so replicas write identical files. After a failed
 // write, all later calls return the error.
 type Writer struct {
 	file     vfs.File
 	pos      int64 // position in the content, including buf
 	written  int64 // size of the file, which lacks buf and the linked ranges
-	linked   []LinkedRange
+	linked   []linkedRange
 	buf      []byte // bytes not yet written to the file
 	hash     *xxhash.Digest
-	foot     footer
-	runs     []byte // the encoded run table
-	run      Run    // current run
-	page     []byte // current index page
-	unsynced int    // bytes written since the last sync
+	unsynced int // bytes written since the last sync
 	err      error
+
+	batches    []storedBatch // by number
+	block      []byte        // batches of the open block
+	blockStart int           // number of its first batch
+	compressor compressor
+	saved      int64 // see Table.Saved
+
+	table      []byte // the encoded runs
+	run, ended Run    // the current run and the one before it
+	page       []byte // current index page
+	previous   Entry  // last entry of that page
+	pageStarts []byte // of the current run
+}
+
+// storedBatch is the place of a batch, and its part of the file in bytes. The latter is the size of
+// the batch while its block is open.
+type storedBatch struct {
+	Location
+	stored int32
 }
 
 // bufferBytes is the size of the write buffer.
@@ -38,34 +54,108 @@ const syncBytes = 4 << 20
 func NewWriter(file vfs.File, id uint64) *Writer {
 	w := &Writer{file: file, hash: xxhash.New()}
 	w.write(encodeHeader(id))
-	w.foot.dataEnd = w.pos
 	return w
 }
 
-// Pos returns the file position of the next Append.
-func (w *Writer) Pos() int64 { return w.pos }
+// baseOffsetSize is the size of a batch's first field, which is stored as zero.
+const baseOffsetSize = 8
 
-// Append writes the count batches in b. All batches must be written before the first
-// run. The linked ranges, which must ascend and lie within b, are left out of the file; the
-// caller creates their links.
-func (w *Writer) Append(b []byte, count int, linked ...LinkedRange) error {
-	for _, r := range linked {
-		before := r.Pos - w.pos
-		w.write(b[:before])
-		_, _ = w.hash.Write(b[before:][:r.Length]) // never fails
-		w.pos = r.end()
-		b = b[before+int64(r.Length):]
+var noBaseOffset [baseOffsetSize]byte
+
+// Append writes a batch, which it does not retain. Batches are numbered from 0, and must all be
+// written before the first run.
+//
+// link is nil, or says where a linked file has the batch. Unless the batch is compressed, it is then
+// left out of the file, except for its base offset. The caller creates the links.
+func (w *Writer) Append(batch []byte, link *Link) error {
+	if len(batch) < LargeBatch && compressible(batch) {
+		w.addToBlock(batch)
+		if len(w.block) >= blockBytes || len(w.batches)-w.blockStart == PageEntries {
+			w.EndBlock()
+		}
+		return w.err
 	}
-	w.linked = append(w.linked, linked...)
-	w.write(b)
-	w.foot.dataEnd = w.pos
-	w.foot.batches += uint64(count)
+
+	w.EndBlock()
+	if compressible(batch) {
+		w.addToBlock(batch)
+		if w.writeBlock() {
+			return w.err
+		}
+		w.block, w.batches = w.block[:0], w.batches[:w.blockStart]
+	}
+
+	w.batches = append(w.batches, storedBatch{Location{Pos: w.pos}, int32(len(batch))})
+	w.write(noBaseOffset[:])
+	rest := batch[baseOffsetSize:]
+	if link == nil {
+		w.write(rest)
+		return w.err
+	}
+
+	w.linked = append(w.linked, linkedRange{Pos: w.pos, Offset: link.Offset + baseOffsetSize, Length: uint32(len(rest)), Link: link.Number})
+	_, _ = w.hash.Write(rest) // never fails
+	w.pos += int64(len(rest))
 	return w.err
+}
+
+func (w *Writer) addToBlock(batch []byte) {
+	if len(w.block) == 0 {
+		w.blockStart = len(w.batches)
+	}
+	w.batches = append(w.batches, storedBatch{Location{BlockPos: int32(len(w.block))}, int32(len(batch))})
+	w.block = append(append(w.block, noBaseOffset[:]...), batch[baseOffsetSize:]...)
+}
+
+// EndBlock writes the open block. The caller calls it after the batches of each run.
+func (w *Writer) EndBlock() {
+	if len(w.block) == 0 || w.writeBlock() {
+		return
+	}
+	for i := w.blockStart; i < len(w.batches); i++ {
+		b := &w.batches[i]
+		b.Location = Location{Pos: w.pos + int64(b.BlockPos)}
+	}
+	w.write(w.block)
+	w.block = w.block[:0]
+}
+
+// writeBlock writes the open block compressed. If its batches do not shrink, it does nothing and
+// returns false.
+func (w *Writer) writeBlock() bool {
+	block, err := w.compressor.compress(w.block)
+	w.err = cmp.Or(w.err, err)
+	if block == nil {
+		return false
+	}
+
+	share := func(plain int32) int32 { return int32(int64(plain) * int64(len(block)) / int64(len(w.block))) }
+	for i := w.blockStart; i < len(w.batches); i++ {
+		b := &w.batches[i]
+		b.Pos, b.BlockLen = w.pos, int32(len(block))
+		b.stored = share(b.BlockPos+b.stored) - share(b.BlockPos)
+	}
+	w.saved += int64(len(w.block) - len(block))
+	w.write(block)
+	w.block = w.block[:0]
+	return true
+}
+
+// Saved returns the number of bytes that compression has saved so far.
+func (w *Writer) Saved() int64 { return w.saved }
+
+// LinksUsed reports which linked files hold batches of the segment, by Link.Number.
+func (w *Writer) LinksUsed() (used [MaxLinks]bool) {
+	for _, r := range w.linked {
+		used[r.Link] = true
+	}
+	return used
 }
 
 // BeginRun starts the index of a partition's run. Runs must be written in partition
 // order.
 func (w *Writer) BeginRun(partition uint64) {
+	w.EndBlock()
 	w.run = Run{Partition: partition, IndexPos: w.pos}
 }
 
@@ -75,8 +165,9 @@ func (w *Writer) SetCompacted(offset, horizon int64) {
 	w.run.Compacted, w.run.Horizon = offset, horizon
 }
 
-// Add adds a batch to the run. A run needs at least one, and offsets must ascend.
-func (w *Writer) Add(e Entry) {
+// Add adds the batch with the given number to the run, and ignores e.Location. A run needs at least
+// one batch, and offsets must ascend.
+func (w *Writer) Add(e Entry, batch int) {
 	r := &w.run
 	if r.Entries == 0 {
 		r.Base = e.Base
@@ -92,8 +183,18 @@ func (w *Writer) Add(e Entry) {
 	r.LastAppended = e.Appended
 	r.MaxTime = max(r.MaxTime, e.MaxTime)
 	r.Bytes += int64(e.Length)
+	r.Stored += int64(w.batches[batch].stored)
+
+	if len(w.page) == 0 {
+		w.previous = r.beforePage()
+		if r.Entries > 0 {
+			w.pageStarts = binary.BigEndian.AppendUint32(w.pageStarts, uint32(w.pos-r.IndexPos))
+		}
+	}
+	e.Location = w.batches[batch].Location
+	w.page = appendEntry(w.page, &e, &w.previous)
+	w.previous = e
 	r.Entries++
-	w.page = appendEntry(w.page, &e)
 	if r.Entries%PageEntries == 0 {
 		w.endPage()
 	}
@@ -104,8 +205,14 @@ func (w *Writer) EndRun() error {
 	if len(w.page) > 0 {
 		w.endPage()
 	}
-	w.runs = appendRun(w.runs, &w.run)
-	w.foot.runs++
+	w.write(w.pageStarts)
+	w.pageStarts = w.pageStarts[:0]
+
+	r := &w.run
+	r.IndexBytes = uint32(w.pos - r.IndexPos)
+	r.Stored += int64(r.IndexBytes)
+	w.table = r.Append(w.table, &w.ended)
+	w.ended = *r
 	return w.err
 }
 
@@ -118,15 +225,18 @@ func (w *Writer) endPage() {
 // Finish writes the run table and the footer, and returns the size of the
 // content and its checksum.
 func (w *Writer) Finish() (size int64, checksum uint64, err error) {
-	w.foot.tablePos, w.foot.tableCRC = w.pos, crc(w.runs)
-	w.write(w.runs)
-	w.foot.checksum = w.hash.Sum64()
-	w.write(w.foot.encode())
+	w.table = binary.BigEndian.AppendUint64(w.table, uint64(w.saved))
+	w.table = binary.BigEndian.AppendUint64(w.table, uint64(w.pos))
+	foot := footer{tablePos: w.pos, tableCRC: crc(w.table)}
+	w.write(w.table)
+	foot.checksum = w.hash.Sum64()
+	w.write(foot.encode())
+
 	if len(w.linked) > 0 {
 		w.buf = appendLinkTable(w.buf, w.linked)
 	}
 	w.flush()
-	return w.pos, w.foot.checksum, w.err
+	return w.pos, foot.checksum, w.err
 }
 
 // write appends b to the file. Large slices bypass the buffer.

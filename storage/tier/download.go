@@ -3,10 +3,8 @@ package tier
 import (
 	"context"
 	"errors"
-	"io/fs"
-	"slices"
-
 	"github.com/trivium-mq/trivium/storage/log"
+	"io/fs"
 )
 
 // downloadChunk is the size of one request of Download in bytes.
@@ -16,7 +14,7 @@ const downloadChunk = 4 << 20
 // resumes an interrupted download. The caller excludes other uses of log.Log.Fetch, and pins the
 // segment if the copy must stay.
 func (m *Manager) Download(ctx context.Context, l *log.Log, meta log.SegmentMeta) error {
-	if !slices.ContainsFunc(l.Segments(), func(st log.SegmentStat) bool { return st.SegmentMeta == meta && st.Evicted }) {
+	if st, _ := l.Segment(meta.ID); st.SegmentMeta != meta || !st.Evicted {
 		return nil
 	}
 

@@ -3,7 +3,6 @@ package tier
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/trivium-mq/trivium/storage/log"
@@ -84,17 +83,19 @@ func (m *Manager) repairEnded(meta log.SegmentMeta, err error) {
 // repair makes sure that the object of a segment is intact, and that no corrupt local copy is in use.
 func (m *Manager) repair(ctx context.Context, l *log.Log, meta log.SegmentMeta) error {
 	r, remote := l.RemoteSegment(meta.ID)
-	segments := l.Segments()
-	i := slices.IndexFunc(segments, func(st log.SegmentStat) bool { return st.SegmentMeta == meta })
-	if !remote || i < 0 || !isLive(segments[i]) {
+	st, _ := l.Segment(meta.ID)
+	if !remote || st.SegmentMeta != meta || !isLive(st) {
 		return nil
 	}
 
-	local := isLocal(segments[i])
+	local := isLocal(st)
 	corrupt := local && l.Check(meta.ID) != nil
 	err := m.verify(ctx, r)
 	if isDamage(err) {
 		err = m.replace(ctx, l, r, local && !corrupt)
+	}
+	if err == nil && st.Evicted {
+		err = l.SaveSummary(meta, objectReader{ctx, m.bucket, m.Key(meta)}) // unless it is intact
 	}
 	if err != nil || !corrupt || l.Check(meta.ID) == nil {
 		return err

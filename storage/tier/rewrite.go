@@ -16,7 +16,7 @@ const rewriteRetry = 10 * time.Second
 
 // isSparse reports whether less than a quarter of a remote segment is live.
 func isSparse(st log.SegmentStat) bool {
-	return st.Remote && st.Runs > 0 && 4*(st.LiveBytes+runOverhead*int64(st.Runs)) < st.Size
+	return st.Remote && st.Runs > 0 && 4*(st.LiveBytes+runOverhead*int64(st.Runs)) < st.RawSize
 }
 
 // rewriteDue rewrites one sparse segment, so that a few records do not keep a whole object. A segment

@@ -110,7 +110,7 @@ func (m *Manager) uploadDue(ctx context.Context, l *log.Log, term uint64) (progr
 			return false // compaction moves those runs out soon
 		}
 
-		mergeable := st.Size < smallSegment || 2*st.LiveBytes < st.Size
+		mergeable := st.RawSize < smallSegment || 2*st.LiveBytes < st.RawSize
 		if mergeable && !low && m.replica.Now().Sub(time.UnixMilli(newest)) < mergeDelay && !m.expired(l, others) {
 			return false
 		}

@@ -52,9 +52,9 @@ func execute(input string, args ...string) (string, error) {
 
 func TestFormats(t *testing.T) {
 	for format, want := range map[string]string{
-		"table": `TENANT  NAME      TYPE     DURABLE  STATE  LEADER  READY        UNACKED  DELAYED  CONSUMERS  PAUSED  RECEIVES-MQTT  POLICY  ARGUMENTS
-/       orders    quorum   true                    5            2                 1                                         {"x-queue-type":"quorum"}
-a/b     odd?[31m  classic  false                   12345678901  0                 0                                 p       
+		"table": `TENANT  NAME      TYPE     DURABLE  STATE  LEADER  READY        UNACKED  DELAYED  CONSUMERS  PAUSED  RECEIVES-MQTT  DISK-BYTES  POLICY  ARGUMENTS
+/       orders    quorum   true                    5            2                 1                                                     {"x-queue-type":"quorum"}
+a/b     odd?[31m  classic  false                   12345678901  0                 0                                             p       
 `,
 		"json": `[
   {

@@ -12,8 +12,8 @@ func (a *app) queueCommand() *cobra.Command {
 		column{"tenant", "vhost"}, column{"name", "name"}, column{"type", "type"}, column{"durable", "durable"},
 		column{"state", "state"}, column{"leader", "leader"}, column{"ready", "messages_ready"}, column{"unacked", "messages_unacknowledged"}, column{"delayed", "messages_delayed"},
 		column{"consumers", "consumers"}, column{"paused", "paused"}, column{"receives-mqtt", "receives_mqtt"},
-		column{"policy", "policy"}, column{"arguments", "arguments"},
-	), a.describeQueue(), a.declareQueue(), a.deleteQueue(), a.purgeQueue(), a.moveMessages(), a.redriveMessages(), a.pauseQueue(), a.resumeQueue(), a.searchCommand("queue", "plain"), a.receiveMQTT())
+		column{"disk-bytes", "disk_bytes"}, column{"policy", "policy"}, column{"arguments", "arguments"},
+	), a.describeQueue(), a.declareQueue(), a.deleteQueue(), a.purgeQueue(), a.deleteSettled(), a.moveMessages(), a.redriveMessages(), a.pauseQueue(), a.resumeQueue(), a.searchCommand("queue", "plain"), a.receiveMQTT())
 }
 
 func (a *app) declareQueue() *cobra.Command {

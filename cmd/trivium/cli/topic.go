@@ -31,8 +31,9 @@ func (a *app) topicCommand() *cobra.Command {
 	return noun("topic", "Manage topics", a.listCommand("List topics", "topics", true,
 		column{"tenant", "vhost"}, column{"name", "name"}, column{"kind", "kind"}, column{"partitions", "partitions"},
 		column{"leader", "leader"}, column{"durable", "durable"}, column{"queue", "queue"}, column{"groups", "groups"}, column{"retention-ms", "retention_ms"},
+		column{"disk-bytes", "disk_bytes"}, column{"bucket-bytes", "bucket_bytes"}, column{"oldest-ms", "oldest_record_age_ms"}, column{"rate", "publish_rate"},
 		column{"receives-mqtt", "receives_mqtt"}, column{"kafka-name", "names.kafka"},
-	), create, a.alterTopic(), remove, a.describeCommand("describe NAME", "Show a topic with its partitions", "topics"), a.searchCommand("topic", ""), a.receiveMQTT())
+	), create, a.alterTopic(), remove, a.deleteSettled(), a.describeCommand("describe NAME", "Show a topic with its partitions", "topics"), a.searchCommand("topic", ""), a.receiveMQTT())
 }
 
 // receiveMQTT is a subcommand of both queue and topic.

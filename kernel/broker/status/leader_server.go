@@ -77,6 +77,9 @@ func (s *leaderServer) describe(g *statuspb.ShareGroup, id store.ShareGroupID, a
 		b := store.Backlog(id)
 		g.Backlog = &statuspb.BacklogSize{Bytes: b.Bytes, Oldest: b.Oldest}
 	}
+	if detail.GetBacklog() {
+		g.Space = s.space(topic)
+	}
 	if detail.GetHistory() {
 		g.History = s.history.points(id, now, newQueueCounts(&current))
 	}
@@ -136,6 +139,11 @@ func (s *leaderServer) bounds(topic *kernel.Topic) []*statuspb.Bounds {
 	return list
 }
 
+func (s *leaderServer) space(topic *kernel.Topic) *statuspb.Space {
+	space := s.l.Store().Space(topic)
+	return &statuspb.Space{Disk: space.Disk, Bucket: space.Bucket, Oldest: space.Oldest}
+}
+
 // Topics implements statuspb.LeaderServer. An unknown topic is reported as empty.
 func (s *leaderServer) Topics(_ context.Context, req *statuspb.TopicsRequest) (*statuspb.TopicList, error) {
 	state, now := s.s.cfg.View.State(), time.Now()
@@ -144,6 +152,7 @@ func (s *leaderServer) Topics(_ context.Context, req *statuspb.TopicsRequest) (*
 		out.Topics[i] = &statuspb.Topic{}
 		if topic, ok := state.TopicByID(kernelpb.TopicID(id)); ok {
 			out.Topics[i].Partitions = s.bounds(topic)
+			out.Topics[i].Space = s.space(topic)
 			out.Topics[i].Transaction = s.oldestTransaction(topic.ID)
 			if n := s.l.Store().Published(topic.ID); n > 0 { // unused topics take no memory
 				out.Topics[i].Measure = s.topics.measure(topic.ID, now, counts{statuspb.Published: int64(n)})

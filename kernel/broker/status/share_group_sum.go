@@ -13,6 +13,7 @@ import (
 func addShareGroup(sum, part *statuspb.ShareGroup, maxConsumers int) {
 	sum.Measure = addMeasures(sum.Measure, part.Measure)
 	sum.ConsumerCount = max(sum.ConsumerCount, part.ConsumerCount) // each joins every data group
+	sum.Space = addSpaces(sum.Space, part.Space)
 	sum.Blocked = sum.Blocked || part.Blocked
 	sum.Transaction = olderTransaction(sum.Transaction, part.Transaction)
 	sum.History = addHistories(sum.History, part.History)
@@ -20,8 +21,7 @@ func addShareGroup(sum, part *statuspb.ShareGroup, maxConsumers int) {
 	sum.Progress = append(sum.Progress, part.Progress...)
 	slices.SortFunc(sum.Progress, func(a, b *datagrouppb.Progress) int { return cmp.Compare(a.Partition, b.Partition) })
 	if b := part.Backlog; b != nil {
-		oldest := min(cmp.Or(b.Oldest, sum.Backlog.GetOldest()), cmp.Or(sum.Backlog.GetOldest(), b.Oldest))
-		sum.Backlog = &statuspb.BacklogSize{Bytes: sum.Backlog.GetBytes() + b.Bytes, Oldest: oldest}
+		sum.Backlog = &statuspb.BacklogSize{Bytes: sum.Backlog.GetBytes() + b.Bytes, Oldest: earlier(b.Oldest, sum.Backlog.GetOldest())}
 	}
 
 	if r := part.Route; r != nil {
@@ -31,6 +31,17 @@ func addShareGroup(sum, part *statuspb.ShareGroup, maxConsumers int) {
 		}
 	}
 }
+
+// addSpaces returns the space of two parts of a topic. Both may be nil.
+func addSpaces(a, b *statuspb.Space) *statuspb.Space {
+	if a == nil || b == nil {
+		return cmp.Or(a, b)
+	}
+	return &statuspb.Space{Disk: a.Disk + b.Disk, Bucket: a.Bucket + b.Bucket, Oldest: earlier(a.Oldest, b.Oldest)}
+}
+
+// earlier returns the earlier of two times, of which 0 is unknown.
+func earlier(a, b int64) int64 { return min(cmp.Or(a, b), cmp.Or(b, a)) }
 
 // addMeasures returns the measure of two parts of an object. Both may be nil.
 func addMeasures(a, b *statuspb.Measure) *statuspb.Measure {

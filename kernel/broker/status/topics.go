@@ -104,6 +104,7 @@ func (p *topicPart) addToTopic() {
 	}
 
 	t.Stats.Measure = addMeasures(t.Stats.Measure, p.stats.Measure)
+	t.Stats.Space = addSpaces(t.Stats.Space, p.stats.Space)
 	// The leaders report different numbers of partitions while some are being added.
 	for i := range min(len(t.Stats.Partitions), len(p.stats.Partitions)) {
 		if t.LocationOf(int32(i)) == p.location {

@@ -246,6 +246,7 @@ func (rep *Replica) tick() {
 	rep.disk.check()
 	if rep.snapshots != nil {
 		rep.budget.update(rep.fsm.Log().Segments(), rep.fsm.Log().LinkOverhead(), rep.shards)
+		rep.snapshots.WakeForIndex()
 	}
 	if rep.tier != nil {
 		rep.compactor.releaseInputs(rep.clock.mono())

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
+	"math/rand/v2"
 	"path/filepath"
 	"sync"
 	"testing"
@@ -269,9 +270,25 @@ func (s *sink) until(t testing.TB, ok func() bool) {
 
 func publish(t testing.TB, g *Replica, set *TargetSet, from, to uint64) map[uint64]kernel.Result {
 	t.Helper()
+	return publishRecords(t, g, set, from, to, numbered)
+}
+
+// incompressible returns a numbered record with a pseudo-random key of the given size.
+func incompressible(n uint64, size int) *kernel.Record {
+	var seed [32]byte
+	binary.BigEndian.PutUint64(seed[:], n)
+	r := numbered(n)
+	r.Key = make([]byte, size)
+	_, _ = rand.NewChaCha8(seed).Read(r.Key) // never fails
+	return r
+}
+
+// publishRecords is publish for the records that newRecord returns.
+func publishRecords(t testing.TB, g *Replica, set *TargetSet, from, to uint64, newRecord func(uint64) *kernel.Record) map[uint64]kernel.Result {
+	t.Helper()
 	a := newAnswers()
 	for n := from; n < to; n++ {
-		if err := g.Append(set, numbered(n), a, n); err != nil {
+		if err := g.Append(set, newRecord(n), a, n); err != nil {
 			t.Fatal(err)
 		}
 	}

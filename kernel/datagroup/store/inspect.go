@@ -109,7 +109,11 @@ func (in *Inspection) verifySegments(fsys vfs.FS, group uint32, dir string, sv *
 		}
 
 		for _, r := range runs {
-			covered[r.Partition] = append(covered[r.Partition], r)
+			if list := covered[r.Partition]; len(list) > 0 && list[len(list)-1].End == r.Base {
+				list[len(list)-1].End = r.End // there may be millions of runs
+			} else {
+				covered[r.Partition] = append(list, r)
+			}
 		}
 		if b == nil {
 			continue
@@ -145,11 +149,11 @@ func (in *Inspection) verifySegments(fsys vfs.FS, group uint32, dir string, sv *
 // verify reads a segment file and returns its decodable runs, with an error if it is
 // corrupt.
 func verify(fsys vfs.FS, name string, meta log.SegmentMeta) (*BadSegment, []segment.Run) {
-	f, err := segment.Open(fsys, name)
+	f, table, err := segment.Open(fsys, name)
 	if err != nil {
 		return &BadSegment{File: name, Err: err, Gone: true}, nil
 	}
-	runs := f.TakeRuns()
+	runs := table.Runs
 	err = f.Verify()
 	if err == nil && (f.Checksum() != meta.Checksum || f.Size() != meta.Size) {
 		err = fmt.Errorf("%w: content differs from the checkpoint", log.ErrCorrupt)

@@ -133,13 +133,11 @@ func (l *Losses) acceptMarked(ctx context.Context) {
 	defer l.mu.Unlock()
 
 	l.marked = slices.DeleteFunc(l.marked, func(id uint64) (done bool) {
-		segments := l.rep.fsm.Log().Segments()
-		i := slices.IndexFunc(segments, func(st log.SegmentStat) bool { return st.ID == id })
-		if i < 0 {
+		st, ok := l.rep.fsm.Log().Segment(id)
+		if !ok {
 			return true
 		}
 
-		st := segments[i]
 		if st.Runs == 0 && !(st.Missing && st.Remote) { // readers skip a missing local file
 			return true
 		}

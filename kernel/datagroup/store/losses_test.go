@@ -20,6 +20,9 @@ func TestAcceptedLossSkipsOnlyUnreadableRecordsOnAllReplicas(t *testing.T) {
 		"batch": func(_ *testing.T, store *objectstoretest.Memory, key string, _ segment.Run) {
 			store.Corrupt(key, segment.HeaderSize+30)
 		},
+		"block": func(_ *testing.T, store *objectstoretest.Memory, key string, _ segment.Run) {
+			store.Corrupt(key, segment.HeaderSize+30)
+		},
 		"index": func(_ *testing.T, store *objectstoretest.Memory, key string, run segment.Run) {
 			store.Corrupt(key, run.IndexPos)
 		},
@@ -31,7 +34,11 @@ func TestAcceptedLossSkipsOnlyUnreadableRecordsOnAllReplicas(t *testing.T) {
 			const perSegment = segment.PageEntries + 2
 			parts, id := queue(t, g, 1, 1, kernel.Retention{})
 			for n := range uint64(3 * perSegment) { // a batch each
-				publish(t, g, g.Targets(parts...), n, n+1)
+				if name == "batch" {
+					publishRecords(t, g, g.Targets(parts...), n, n+1, wide)
+				} else {
+					publish(t, g, g.Targets(parts...), n, n+1)
+				}
 				if (n+1)%perSegment == 0 {
 					flushNow(t, g)
 				}
@@ -46,7 +53,7 @@ func TestAcceptedLossSkipsOnlyUnreadableRecordsOnAllReplicas(t *testing.T) {
 			must(t, err)
 			key := store.Keys(objectPrefix)[1]
 			damage(t, store, key, runs[0])
-			lost := map[string]int64{"absent": perSegment, "batch": 1, "index": segment.PageEntries}[name]
+			lost := map[string]int64{"absent": perSegment, "batch": 1, "block": segment.PageEntries, "index": segment.PageEntries}[name]
 
 			to := newSink()
 			join(t, g, id, kernel.ConsumerOptions{}, to).Credit(3 * perSegment)
@@ -122,7 +129,7 @@ func TestSparseRemoteSegmentIsRewrittenOnceOnAllReplicas(t *testing.T) {
 }
 
 func TestBudgetCountsLinkedFiles(t *testing.T) {
-	segments := []log.SegmentStat{{SegmentMeta: log.SegmentMeta{ID: 1}, LiveBytes: 40}, {SegmentMeta: log.SegmentMeta{ID: 2}, LiveBytes: 40}}
+	segments := []log.SegmentStat{{SegmentMeta: log.SegmentMeta{ID: 1}, LiveBytes: 400, LiveStored: 40}, {SegmentMeta: log.SegmentMeta{ID: 2}, LiveBytes: 400, LiveStored: 40}}
 	s := new(shard)
 	s.evictable.Store(&budgetUsage{segments: map[uint64]int64{1: 40, 2: 40}})
 	b := budget{bytes: 100}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io/fs"
-	"slices"
 	"sync"
 	"time"
 
@@ -95,7 +94,7 @@ func (c *compactor) rewrite(ctx context.Context, term, id uint64, losses []log.L
 
 	for {
 		pending := g.snapshots.MergePending(g.clock.mono())
-		if !slices.ContainsFunc(g.fsm.Log().Segments(), func(st log.SegmentStat) bool { return st.ID == id && st.Runs > 0 }) {
+		if st, _ := g.fsm.Log().Segment(id); st.Runs == 0 {
 			return nil
 		}
 		if !pending || ctx.Err() != nil {

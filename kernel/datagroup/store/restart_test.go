@@ -9,6 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/storage/record"
+	"github.com/trivium-mq/trivium/storage/segment"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
@@ -400,14 +401,24 @@ func TestCloseWhilePublishing(t *testing.T) {
 // TestCorruptRecordsAreSkipped checks that corrupt records are eventually skipped and
 // the surrounding records are delivered.
 func TestCorruptRecordsAreSkipped(t *testing.T) {
+	t.Run("in a batch", func(t *testing.T) {
+		testCorruptRecordsAreSkipped(t, func(n uint64) *kernel.Record { return incompressible(n, 100) }, 8<<10, 20)
+	})
+	t.Run("in a compressed block", func(t *testing.T) {
+		testCorruptRecordsAreSkipped(t, numbered, 64<<10, 10*segment.PageEntries)
+	})
+}
+
+// testCorruptRecordsAreSkipped changes a byte of a segment, which may cost up to maxLost records.
+func testCorruptRecordsAreSkipped(t *testing.T, newRecord func(uint64) *kernel.Record, flushBytes int64, maxLost uint64) {
 	fs := vfstest.NewMem()
 	n := newNode(t, fs, "data")
-	n.limits.FlushBytes = 8 << 10
+	n.limits.FlushBytes = flushBytes
 	g := n.open()
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	count := uint64(0)
 	for g.Metrics().Checkpoints.Load() < 2 {
-		publish(t, g, g.Targets(parts...), count, count+10)
+		publishRecords(t, g, g.Targets(parts...), count, count+10, newRecord)
 		count += 10
 	}
 	n.close(g)
@@ -434,8 +445,8 @@ func TestCorruptRecordsAreSkipped(t *testing.T) {
 	}
 	s.until(t, func() bool { return uint64(len(s.list))+g.cfg.Discards.Count(kernel.DiscardCorrupt) >= count })
 	lost := g.cfg.Discards.Count(kernel.DiscardCorrupt)
-	if lost == 0 || lost > 20 || uint64(len(s.list))+lost != count {
-		t.Fatalf("%d of %d delivered and %d lost, want 1 to 20 lost and the rest delivered", len(s.list), count, lost)
+	if lost == 0 || lost > maxLost || uint64(len(s.list))+lost != count {
+		t.Fatalf("%d of %d delivered and %d lost, want 1 to %d lost and the rest delivered", len(s.list), count, lost, maxLost)
 	}
 	c.Settle(kernel.Accept, 0, 0, int64(count))
 	c.Leave()

@@ -260,7 +260,7 @@ func (b *budget) open(cfg *Config, bytes int64) {
 func (b *budget) update(segments []log.SegmentStat, overhead map[uint64]int64, shards []*shard) {
 	var live int64
 	for _, st := range segments {
-		live += st.LiveBytes + overhead[st.ID]
+		live += st.LiveStored + overhead[st.ID]
 	}
 
 	limit := b.shared.retention(b, live, b.bytes)
@@ -270,7 +270,7 @@ func (b *budget) update(segments []log.SegmentStat, overhead map[uint64]int64, s
 		if usage := s.evictable.Load(); usage != nil {
 			for i, st := range segments {
 				bytes := usage.segments[st.ID]
-				bytes += int64(float64(overhead[st.ID]) * float64(bytes) / float64(max(st.LiveBytes, bytes, 1)))
+				bytes += int64(float64(overhead[st.ID]) * float64(bytes) / float64(max(st.LiveStored, bytes, 1)))
 				evictable[i] += bytes
 				excess += bytes
 			}
@@ -289,7 +289,7 @@ func (b *budget) update(segments []log.SegmentStat, overhead map[uint64]int64, s
 	b.cut.Store(&cut)
 }
 
-// budgetUsage is the size in bytes of one shard's evictable records in segments.
+// budgetUsage is the size on disk of one shard's evictable records in segments.
 type budgetUsage struct {
 	segments map[uint64]int64 // by segment id
 }

@@ -164,11 +164,7 @@ func TestTrimAfterCheckpointInstall(t *testing.T) {
 	}
 }
 
-func wide(k uint64) *kernel.Record {
-	r := numbered(k)
-	r.Key = make([]byte, 1000)
-	return r
-}
+func wide(k uint64) *kernel.Record { return incompressible(k, 1000) }
 
 func publishWide(t *testing.T, g *Replica, set *TargetSet, n int) {
 	t.Helper()

@@ -9,6 +9,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
 const (
@@ -75,7 +76,13 @@ func (s *scrubber) pass() error {
 
 	for i := range list {
 		st := list[(first+i)%len(list)]
-		if st.Evicted || (st.Missing && st.Remote) {
+		if st.Missing && st.Remote {
+			continue
+		}
+		if st.Evicted {
+			if err := s.summary(records, st.SegmentMeta); err != nil {
+				return err
+			}
 			continue
 		}
 		if st.Missing {
@@ -99,6 +106,20 @@ func (s *scrubber) pass() error {
 	return nil
 }
 
+// summaryBytes is what the summary of an evicted segment counts for in the rate.
+const summaryBytes = 32 << 10
+
+// summary verifies what an evicted segment has left on the disk, which the log does not read at startup.
+func (s *scrubber) summary(records *log.Log, meta log.SegmentMeta) error {
+	if err := records.CheckSummary(meta); err != nil {
+		s.logger.Error().Err(err).Str("segment", log.SegmentName(meta.ID)).Msg("scrub found a corrupt run table; reading it from the object store again; check the disk")
+	}
+	if !s.sleep(time.Duration(summaryBytes * int64(time.Second) / s.rate)) {
+		return errScrubStopped
+	}
+	return nil
+}
+
 // segment verifies a segment and, if it is corrupt, finds the affected ranges.
 func (s *scrubber) segment(records *log.Log, id uint64) (bad bool, err error) {
 	err = records.CheckPaced(id, s.pace)
@@ -107,7 +128,7 @@ func (s *scrubber) segment(records *log.Log, id uint64) (bad bool, err error) {
 		return false, nil
 	case errors.Is(err, errScrubStopped):
 		return false, errScrubStopped
-	case errors.Is(err, fs.ErrNotExist): // compacted or deleted
+	case errors.Is(err, fs.ErrNotExist), errors.Is(err, vfs.ErrNoFiles): // compacted or deleted, or left for the next pass
 		return false, nil
 	}
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/segment"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
@@ -44,10 +45,14 @@ func TestScrubFindsCorruption(t *testing.T) {
 	s, n, scrub := newScrubbed(t)
 	defer n.close(s.g)
 	scrub.rate = 1 << 10
+	var size uint64
+	for _, st := range s.g.fsm.Log().Segments() {
+		size += uint64(st.Size - segment.FooterSize)
+	}
 	must(t, scrub.pass())
 	m := s.g.Metrics()
-	if read := m.ScrubBytes.Load(); len(s.found) > 0 || m.ScrubCorrupt.Load() != 0 || read < 20<<10 || s.slept < time.Duration(read)*time.Second>>10-time.Millisecond {
-		t.Fatalf("clean pass: reports %v, %d corrupt segments, %d bytes in %v; want no corruption and at least 20 KiB at 1 KiB/s", s.found, m.ScrubCorrupt.Load(), read, s.slept)
+	if read := m.ScrubBytes.Load(); len(s.found) > 0 || m.ScrubCorrupt.Load() != 0 || read < size || size == 0 || s.slept < time.Duration(read)*time.Second>>10-time.Millisecond {
+		t.Fatalf("clean pass: reports %v, %d corrupt segments, %d bytes in %v; want no corruption and at least %d bytes at 1 KiB/s", s.found, m.ScrubCorrupt.Load(), read, s.slept, size)
 	}
 	id := s.g.fsm.Log().Segments()[1].ID
 	f, err := s.fs.OpenFile("data/p1/segments/" + log.SegmentName(id))

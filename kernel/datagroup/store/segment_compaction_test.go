@@ -39,16 +39,11 @@ func TestCompactionReclaimsSpace(t *testing.T) {
 	g := n.open()
 	gone, id := queue(t, g, 1, 1, kernel.RetainUsed)
 	stay, other := queue(t, g, 2, 1, kernel.RetainUsed)
-	big := func(k uint64) *kernel.Record {
-		r := numbered(k)
-		r.Key = make([]byte, 1000)
-		return r
-	}
 	count := uint64(0)
 	a := newAnswers()
 	for ; g.Metrics().Checkpoints.Load() < 6; count += 10 {
 		for k := count; k < count+10; k++ {
-			must(t, g.Append(g.Targets(gone...), big(k), a, k))
+			must(t, g.Append(g.Targets(gone...), wide(k), a, k))
 		}
 		must(t, g.Append(g.Targets(stay...), numbered(count), a, 1<<32+count))
 		a.wait(t, int(count+10+count/10+1))

@@ -65,7 +65,7 @@ func TestLaggingReplica(t *testing.T) {
 		t.Fatal("read of a missing segment did not prioritize the fetch")
 	}
 
-	c.source.set(func() { c.source.block, c.source.cut = false, 5000 })
+	c.source.set(func() { c.source.block, c.source.cut = false, 500 })
 	c.sameState(lead, away, other)
 	resumed := 0
 	c.source.set(func() {

@@ -183,7 +183,7 @@ func TestSplitLinksSegmentsAndMergesFreeThem(t *testing.T) {
 	for i, rep := range []*Replica{g, half} {
 		var live int64
 		for _, st := range rep.fsm.Log().Segments() {
-			live += st.LiveBytes
+			live += st.LiveStored
 		}
 		if live > wholeBytes/4 {
 			t.Errorf("half %d counts %d live bytes, want at most a quarter of %d", i, live, wholeBytes)

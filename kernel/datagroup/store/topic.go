@@ -1,6 +1,8 @@
 package store
 
 import (
+	"sync/atomic"
+
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
 )
@@ -23,7 +25,8 @@ type topicState struct {
 // partition adds dispatch state to a replicated partition.
 type partition struct {
 	fsm.Partition
-	topic *topic
+	topic  *topic
+	oldest atomic.Pointer[stampedOffset] // the last result of oldestTime
 
 	// Owned by the shard.
 	trim     trimState

@@ -65,7 +65,7 @@ type nodeFile struct {
 	Identity
 }
 
-const nodeFileFormat = 3
+const nodeFileFormat = 4
 
 const (
 	NodeFileName = "node.json"

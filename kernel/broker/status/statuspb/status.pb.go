@@ -448,6 +448,7 @@ type ShareGroup struct {
 	Progress      []*datagrouppb.Progress `protobuf:"bytes,6,rep,name=progress,proto3" json:"progress,omitempty"`
 	Consumers     []*ConsumerState        `protobuf:"bytes,7,rep,name=consumers,proto3" json:"consumers,omitempty"`
 	Route         *Route                  `protobuf:"bytes,8,opt,name=route,proto3" json:"route,omitempty"`
+	Space         *Space                  `protobuf:"bytes,41,opt,name=space,proto3" json:"space,omitempty"`      // of its topic; with Detail.backlog
 	Blocked       bool                    `protobuf:"varint,40,opt,name=blocked,proto3" json:"blocked,omitempty"` // it has records ahead that have no intact copy
 	Transaction   *Transaction            `protobuf:"bytes,30,opt,name=transaction,proto3" json:"transaction,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -543,6 +544,13 @@ func (x *ShareGroup) GetConsumers() []*ConsumerState {
 func (x *ShareGroup) GetRoute() *Route {
 	if x != nil {
 		return x.Route
+	}
+	return nil
+}
+
+func (x *ShareGroup) GetSpace() *Space {
+	if x != nil {
+		return x.Space
 	}
 	return nil
 }
@@ -1039,6 +1047,7 @@ type Topic struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Measure       *Measure               `protobuf:"bytes,1,opt,name=measure,proto3" json:"measure,omitempty"`
 	Partitions    []*Bounds              `protobuf:"bytes,2,rep,name=partitions,proto3" json:"partitions,omitempty"`
+	Space         *Space                 `protobuf:"bytes,3,opt,name=space,proto3" json:"space,omitempty"`
 	Transaction   *Transaction           `protobuf:"bytes,30,opt,name=transaction,proto3" json:"transaction,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1088,11 +1097,79 @@ func (x *Topic) GetPartitions() []*Bounds {
 	return nil
 }
 
+func (x *Topic) GetSpace() *Space {
+	if x != nil {
+		return x.Space
+	}
+	return nil
+}
+
 func (x *Topic) GetTransaction() *Transaction {
 	if x != nil {
 		return x.Transaction
 	}
 	return nil
+}
+
+// Space is a store.Space.
+type Space struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Disk          int64                  `protobuf:"varint,1,opt,name=disk,proto3" json:"disk,omitempty"`
+	Bucket        int64                  `protobuf:"varint,2,opt,name=bucket,proto3" json:"bucket,omitempty"`
+	Oldest        int64                  `protobuf:"varint,3,opt,name=oldest,proto3" json:"oldest,omitempty"` // Unix milliseconds; 0 if unknown
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Space) Reset() {
+	*x = Space{}
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Space) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Space) ProtoMessage() {}
+
+func (x *Space) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Space.ProtoReflect.Descriptor instead.
+func (*Space) Descriptor() ([]byte, []int) {
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *Space) GetDisk() int64 {
+	if x != nil {
+		return x.Disk
+	}
+	return 0
+}
+
+func (x *Space) GetBucket() int64 {
+	if x != nil {
+		return x.Bucket
+	}
+	return 0
+}
+
+func (x *Space) GetOldest() int64 {
+	if x != nil {
+		return x.Oldest
+	}
+	return 0
 }
 
 // Bounds are the first readable offset of a partition and the next one to be assigned.
@@ -1106,7 +1183,7 @@ type Bounds struct {
 
 func (x *Bounds) Reset() {
 	*x = Bounds{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[16]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1118,7 +1195,7 @@ func (x *Bounds) String() string {
 func (*Bounds) ProtoMessage() {}
 
 func (x *Bounds) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[16]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1131,7 +1208,7 @@ func (x *Bounds) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bounds.ProtoReflect.Descriptor instead.
 func (*Bounds) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{16}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Bounds) GetStart() int64 {
@@ -1159,7 +1236,7 @@ type BacklogRequest struct {
 
 func (x *BacklogRequest) Reset() {
 	*x = BacklogRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[17]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1171,7 +1248,7 @@ func (x *BacklogRequest) String() string {
 func (*BacklogRequest) ProtoMessage() {}
 
 func (x *BacklogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[17]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1184,7 +1261,7 @@ func (x *BacklogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BacklogRequest.ProtoReflect.Descriptor instead.
 func (*BacklogRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{17}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *BacklogRequest) GetTopic() []byte {
@@ -1223,7 +1300,7 @@ type ConnectionsRequest struct {
 
 func (x *ConnectionsRequest) Reset() {
 	*x = ConnectionsRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[18]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1235,7 +1312,7 @@ func (x *ConnectionsRequest) String() string {
 func (*ConnectionsRequest) ProtoMessage() {}
 
 func (x *ConnectionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[18]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1248,7 +1325,7 @@ func (x *ConnectionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConnectionsRequest.ProtoReflect.Descriptor instead.
 func (*ConnectionsRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{18}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ConnectionsRequest) GetIds() []uint64 {
@@ -1302,7 +1379,7 @@ type ConnectionList struct {
 
 func (x *ConnectionList) Reset() {
 	*x = ConnectionList{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[19]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1314,7 +1391,7 @@ func (x *ConnectionList) String() string {
 func (*ConnectionList) ProtoMessage() {}
 
 func (x *ConnectionList) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[19]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1327,7 +1404,7 @@ func (x *ConnectionList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConnectionList.ProtoReflect.Descriptor instead.
 func (*ConnectionList) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{19}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ConnectionList) GetConnections() []*Connection {
@@ -1367,7 +1444,7 @@ type Connection struct {
 
 func (x *Connection) Reset() {
 	*x = Connection{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[20]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1379,7 +1456,7 @@ func (x *Connection) String() string {
 func (*Connection) ProtoMessage() {}
 
 func (x *Connection) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[20]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1392,7 +1469,7 @@ func (x *Connection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Connection.ProtoReflect.Descriptor instead.
 func (*Connection) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{20}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Connection) GetId() uint64 {
@@ -1552,7 +1629,7 @@ type Address struct {
 
 func (x *Address) Reset() {
 	*x = Address{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[21]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1564,7 +1641,7 @@ func (x *Address) String() string {
 func (*Address) ProtoMessage() {}
 
 func (x *Address) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[21]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1577,7 +1654,7 @@ func (x *Address) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Address.ProtoReflect.Descriptor instead.
 func (*Address) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{21}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Address) GetHost() string {
@@ -1606,7 +1683,7 @@ type TLS struct {
 
 func (x *TLS) Reset() {
 	*x = TLS{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[22]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1618,7 +1695,7 @@ func (x *TLS) String() string {
 func (*TLS) ProtoMessage() {}
 
 func (x *TLS) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[22]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1631,7 +1708,7 @@ func (x *TLS) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TLS.ProtoReflect.Descriptor instead.
 func (*TLS) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{22}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *TLS) GetVersion() string {
@@ -1678,7 +1755,7 @@ type Channel struct {
 
 func (x *Channel) Reset() {
 	*x = Channel{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[23]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1690,7 +1767,7 @@ func (x *Channel) String() string {
 func (*Channel) ProtoMessage() {}
 
 func (x *Channel) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[23]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1703,7 +1780,7 @@ func (x *Channel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Channel.ProtoReflect.Descriptor instead.
 func (*Channel) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{23}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Channel) GetNumber() int32 {
@@ -1772,7 +1849,7 @@ type Consumer struct {
 
 func (x *Consumer) Reset() {
 	*x = Consumer{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[24]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1784,7 +1861,7 @@ func (x *Consumer) String() string {
 func (*Consumer) ProtoMessage() {}
 
 func (x *Consumer) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[24]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1797,7 +1874,7 @@ func (x *Consumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Consumer.ProtoReflect.Descriptor instead.
 func (*Consumer) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{24}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Consumer) GetAddress() *kernelpb.ShareGroupAddress {
@@ -1871,7 +1948,7 @@ type ClientEventsRequest struct {
 
 func (x *ClientEventsRequest) Reset() {
 	*x = ClientEventsRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[25]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1883,7 +1960,7 @@ func (x *ClientEventsRequest) String() string {
 func (*ClientEventsRequest) ProtoMessage() {}
 
 func (x *ClientEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[25]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1896,7 +1973,7 @@ func (x *ClientEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientEventsRequest.ProtoReflect.Descriptor instead.
 func (*ClientEventsRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{25}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ClientEventsRequest) GetTenant() []byte {
@@ -1950,7 +2027,7 @@ type ClientEventList struct {
 
 func (x *ClientEventList) Reset() {
 	*x = ClientEventList{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[26]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1962,7 +2039,7 @@ func (x *ClientEventList) String() string {
 func (*ClientEventList) ProtoMessage() {}
 
 func (x *ClientEventList) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[26]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1975,7 +2052,7 @@ func (x *ClientEventList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientEventList.ProtoReflect.Descriptor instead.
 func (*ClientEventList) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{26}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ClientEventList) GetEvents() []*ClientEvent {
@@ -2004,7 +2081,7 @@ type ClientEvent struct {
 
 func (x *ClientEvent) Reset() {
 	*x = ClientEvent{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[27]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2016,7 +2093,7 @@ func (x *ClientEvent) String() string {
 func (*ClientEvent) ProtoMessage() {}
 
 func (x *ClientEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[27]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2029,7 +2106,7 @@ func (x *ClientEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientEvent.ProtoReflect.Descriptor instead.
 func (*ClientEvent) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{27}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ClientEvent) GetTime() int64 {
@@ -2116,7 +2193,7 @@ type StartTraceRequest struct {
 
 func (x *StartTraceRequest) Reset() {
 	*x = StartTraceRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[28]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2128,7 +2205,7 @@ func (x *StartTraceRequest) String() string {
 func (*StartTraceRequest) ProtoMessage() {}
 
 func (x *StartTraceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[28]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2141,7 +2218,7 @@ func (x *StartTraceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartTraceRequest.ProtoReflect.Descriptor instead.
 func (*StartTraceRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{28}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *StartTraceRequest) GetId() string {
@@ -2198,7 +2275,7 @@ type ReadTraceRequest struct {
 
 func (x *ReadTraceRequest) Reset() {
 	*x = ReadTraceRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[29]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2210,7 +2287,7 @@ func (x *ReadTraceRequest) String() string {
 func (*ReadTraceRequest) ProtoMessage() {}
 
 func (x *ReadTraceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[29]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2223,7 +2300,7 @@ func (x *ReadTraceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadTraceRequest.ProtoReflect.Descriptor instead.
 func (*ReadTraceRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{29}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ReadTraceRequest) GetId() string {
@@ -2269,7 +2346,7 @@ type TracePart struct {
 
 func (x *TracePart) Reset() {
 	*x = TracePart{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[30]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2281,7 +2358,7 @@ func (x *TracePart) String() string {
 func (*TracePart) ProtoMessage() {}
 
 func (x *TracePart) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[30]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2294,7 +2371,7 @@ func (x *TracePart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TracePart.ProtoReflect.Descriptor instead.
 func (*TracePart) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{30}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *TracePart) GetNode() string {
@@ -2359,7 +2436,7 @@ type TracedPacket struct {
 
 func (x *TracedPacket) Reset() {
 	*x = TracedPacket{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[31]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2371,7 +2448,7 @@ func (x *TracedPacket) String() string {
 func (*TracedPacket) ProtoMessage() {}
 
 func (x *TracedPacket) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[31]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2384,7 +2461,7 @@ func (x *TracedPacket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TracedPacket.ProtoReflect.Descriptor instead.
 func (*TracedPacket) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{31}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *TracedPacket) GetTime() int64 {
@@ -2473,7 +2550,7 @@ type DiagnosticsRequest struct {
 
 func (x *DiagnosticsRequest) Reset() {
 	*x = DiagnosticsRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[32]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2485,7 +2562,7 @@ func (x *DiagnosticsRequest) String() string {
 func (*DiagnosticsRequest) ProtoMessage() {}
 
 func (x *DiagnosticsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[32]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2498,7 +2575,7 @@ func (x *DiagnosticsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiagnosticsRequest.ProtoReflect.Descriptor instead.
 func (*DiagnosticsRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{32}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *DiagnosticsRequest) GetCpu() int64 {
@@ -2517,7 +2594,7 @@ type DiagnosticFiles struct {
 
 func (x *DiagnosticFiles) Reset() {
 	*x = DiagnosticFiles{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[33]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2529,7 +2606,7 @@ func (x *DiagnosticFiles) String() string {
 func (*DiagnosticFiles) ProtoMessage() {}
 
 func (x *DiagnosticFiles) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[33]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2542,7 +2619,7 @@ func (x *DiagnosticFiles) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiagnosticFiles.ProtoReflect.Descriptor instead.
 func (*DiagnosticFiles) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{33}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *DiagnosticFiles) GetFiles() map[string][]byte {
@@ -2562,7 +2639,7 @@ type LogLevelRequest struct {
 
 func (x *LogLevelRequest) Reset() {
 	*x = LogLevelRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[34]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2574,7 +2651,7 @@ func (x *LogLevelRequest) String() string {
 func (*LogLevelRequest) ProtoMessage() {}
 
 func (x *LogLevelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[34]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2587,7 +2664,7 @@ func (x *LogLevelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogLevelRequest.ProtoReflect.Descriptor instead.
 func (*LogLevelRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{34}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *LogLevelRequest) GetLevel() string {
@@ -2614,7 +2691,7 @@ type NodeLogLevel struct {
 
 func (x *NodeLogLevel) Reset() {
 	*x = NodeLogLevel{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[35]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2626,7 +2703,7 @@ func (x *NodeLogLevel) String() string {
 func (*NodeLogLevel) ProtoMessage() {}
 
 func (x *NodeLogLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[35]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2639,7 +2716,7 @@ func (x *NodeLogLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeLogLevel.ProtoReflect.Descriptor instead.
 func (*NodeLogLevel) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{35}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *NodeLogLevel) GetNode() string {
@@ -2666,7 +2743,7 @@ type CloseRequest struct {
 
 func (x *CloseRequest) Reset() {
 	*x = CloseRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[36]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2678,7 +2755,7 @@ func (x *CloseRequest) String() string {
 func (*CloseRequest) ProtoMessage() {}
 
 func (x *CloseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[36]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2691,7 +2768,7 @@ func (x *CloseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseRequest.ProtoReflect.Descriptor instead.
 func (*CloseRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{36}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *CloseRequest) GetId() uint64 {
@@ -2719,7 +2796,7 @@ type UsageRequest struct {
 
 func (x *UsageRequest) Reset() {
 	*x = UsageRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[37]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2731,7 +2808,7 @@ func (x *UsageRequest) String() string {
 func (*UsageRequest) ProtoMessage() {}
 
 func (x *UsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[37]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2744,7 +2821,7 @@ func (x *UsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageRequest.ProtoReflect.Descriptor instead.
 func (*UsageRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{37}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *UsageRequest) GetTenant() []byte {
@@ -2780,7 +2857,7 @@ type UsageCounts struct {
 
 func (x *UsageCounts) Reset() {
 	*x = UsageCounts{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[38]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2792,7 +2869,7 @@ func (x *UsageCounts) String() string {
 func (*UsageCounts) ProtoMessage() {}
 
 func (x *UsageCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[38]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2805,7 +2882,7 @@ func (x *UsageCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageCounts.ProtoReflect.Descriptor instead.
 func (*UsageCounts) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{38}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *UsageCounts) GetTenantConnections() int64 {
@@ -2839,7 +2916,7 @@ type ExchangeList struct {
 
 func (x *ExchangeList) Reset() {
 	*x = ExchangeList{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[39]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2851,7 +2928,7 @@ func (x *ExchangeList) String() string {
 func (*ExchangeList) ProtoMessage() {}
 
 func (x *ExchangeList) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[39]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2864,7 +2941,7 @@ func (x *ExchangeList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeList.ProtoReflect.Descriptor instead.
 func (*ExchangeList) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{39}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ExchangeList) GetExchanges() []*Exchange {
@@ -2885,7 +2962,7 @@ type Exchange struct {
 
 func (x *Exchange) Reset() {
 	*x = Exchange{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[40]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2897,7 +2974,7 @@ func (x *Exchange) String() string {
 func (*Exchange) ProtoMessage() {}
 
 func (x *Exchange) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[40]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2910,7 +2987,7 @@ func (x *Exchange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exchange.ProtoReflect.Descriptor instead.
 func (*Exchange) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{40}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Exchange) GetTenant() []byte {
@@ -2947,7 +3024,7 @@ type TotalsRequest struct {
 
 func (x *TotalsRequest) Reset() {
 	*x = TotalsRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[41]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2959,7 +3036,7 @@ func (x *TotalsRequest) String() string {
 func (*TotalsRequest) ProtoMessage() {}
 
 func (x *TotalsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[41]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2972,7 +3049,7 @@ func (x *TotalsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TotalsRequest.ProtoReflect.Descriptor instead.
 func (*TotalsRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{41}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *TotalsRequest) GetExact() bool {
@@ -3002,7 +3079,7 @@ type NodeTotals struct {
 
 func (x *NodeTotals) Reset() {
 	*x = NodeTotals{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[42]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3014,7 +3091,7 @@ func (x *NodeTotals) String() string {
 func (*NodeTotals) ProtoMessage() {}
 
 func (x *NodeTotals) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[42]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3027,7 +3104,7 @@ func (x *NodeTotals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeTotals.ProtoReflect.Descriptor instead.
 func (*NodeTotals) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{42}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *NodeTotals) GetTraffic() []*Traffic {
@@ -3072,7 +3149,7 @@ type Traffic struct {
 
 func (x *Traffic) Reset() {
 	*x = Traffic{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[43]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3084,7 +3161,7 @@ func (x *Traffic) String() string {
 func (*Traffic) ProtoMessage() {}
 
 func (x *Traffic) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[43]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3097,7 +3174,7 @@ func (x *Traffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Traffic.ProtoReflect.Descriptor instead.
 func (*Traffic) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{43}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Traffic) GetNode() string {
@@ -3144,7 +3221,7 @@ type GroupTotals struct {
 
 func (x *GroupTotals) Reset() {
 	*x = GroupTotals{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[44]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3156,7 +3233,7 @@ func (x *GroupTotals) String() string {
 func (*GroupTotals) ProtoMessage() {}
 
 func (x *GroupTotals) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[44]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3169,7 +3246,7 @@ func (x *GroupTotals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupTotals.ProtoReflect.Descriptor instead.
 func (*GroupTotals) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{44}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *GroupTotals) GetGroup() uint32 {
@@ -3248,7 +3325,7 @@ type NodeFigures struct {
 
 func (x *NodeFigures) Reset() {
 	*x = NodeFigures{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[45]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3260,7 +3337,7 @@ func (x *NodeFigures) String() string {
 func (*NodeFigures) ProtoMessage() {}
 
 func (x *NodeFigures) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[45]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3273,7 +3350,7 @@ func (x *NodeFigures) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeFigures.ProtoReflect.Descriptor instead.
 func (*NodeFigures) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{45}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *NodeFigures) GetName() string {
@@ -3421,7 +3498,7 @@ type RecentDiscards struct {
 
 func (x *RecentDiscards) Reset() {
 	*x = RecentDiscards{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[46]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3433,7 +3510,7 @@ func (x *RecentDiscards) String() string {
 func (*RecentDiscards) ProtoMessage() {}
 
 func (x *RecentDiscards) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[46]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3446,7 +3523,7 @@ func (x *RecentDiscards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecentDiscards.ProtoReflect.Descriptor instead.
 func (*RecentDiscards) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{46}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *RecentDiscards) GetReason() uint32 {
@@ -3530,7 +3607,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[47]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3542,7 +3619,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[47]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3555,7 +3632,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{47}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Certificate) GetFile() []byte {
@@ -3583,7 +3660,7 @@ type Listener struct {
 
 func (x *Listener) Reset() {
 	*x = Listener{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[48]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3595,7 +3672,7 @@ func (x *Listener) String() string {
 func (*Listener) ProtoMessage() {}
 
 func (x *Listener) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[48]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3608,7 +3685,7 @@ func (x *Listener) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Listener.ProtoReflect.Descriptor instead.
 func (*Listener) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{48}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Listener) GetProtocol() string {
@@ -3663,7 +3740,7 @@ const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"\tconsumers\x18\x03 \x01(\x05R\tconsumers\x12\x18\n" +
 	"\ahistory\x18\x0f \x01(\bR\ahistory\"D\n" +
 	"\x0eShareGroupList\x122\n" +
-	"\x06groups\x18\x01 \x03(\v2\x1a.trivium.status.ShareGroupR\x06groups\"\xa9\x04\n" +
+	"\x06groups\x18\x01 \x03(\v2\x1a.trivium.status.ShareGroupR\x06groups\"\xd6\x04\n" +
 	"\n" +
 	"ShareGroup\x121\n" +
 	"\ameasure\x18\x01 \x01(\v2\x17.trivium.status.MeasureR\ameasure\x12%\n" +
@@ -3675,7 +3752,8 @@ const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"\ahistory\x18\x14 \x03(\v2\x1a.trivium.status.QueuePointR\ahistory\x127\n" +
 	"\bprogress\x18\x06 \x03(\v2\x1b.trivium.datagroup.ProgressR\bprogress\x12;\n" +
 	"\tconsumers\x18\a \x03(\v2\x1d.trivium.status.ConsumerStateR\tconsumers\x12+\n" +
-	"\x05route\x18\b \x01(\v2\x15.trivium.status.RouteR\x05route\x12\x18\n" +
+	"\x05route\x18\b \x01(\v2\x15.trivium.status.RouteR\x05route\x12+\n" +
+	"\x05space\x18) \x01(\v2\x15.trivium.status.SpaceR\x05space\x12\x18\n" +
 	"\ablocked\x18( \x01(\bR\ablocked\x12=\n" +
 	"\vtransaction\x18\x1e \x01(\v2\x1b.trivium.status.TransactionR\vtransactionB\r\n" +
 	"\v_active_tag\"\xca\x01\n" +
@@ -3716,13 +3794,18 @@ const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"\rTopicsRequest\x12\x10\n" +
 	"\x03ids\x18\x01 \x03(\fR\x03ids\":\n" +
 	"\tTopicList\x12-\n" +
-	"\x06topics\x18\x01 \x03(\v2\x15.trivium.status.TopicR\x06topics\"\xb1\x01\n" +
+	"\x06topics\x18\x01 \x03(\v2\x15.trivium.status.TopicR\x06topics\"\xde\x01\n" +
 	"\x05Topic\x121\n" +
 	"\ameasure\x18\x01 \x01(\v2\x17.trivium.status.MeasureR\ameasure\x126\n" +
 	"\n" +
 	"partitions\x18\x02 \x03(\v2\x16.trivium.status.BoundsR\n" +
-	"partitions\x12=\n" +
-	"\vtransaction\x18\x1e \x01(\v2\x1b.trivium.status.TransactionR\vtransaction\"0\n" +
+	"partitions\x12+\n" +
+	"\x05space\x18\x03 \x01(\v2\x15.trivium.status.SpaceR\x05space\x12=\n" +
+	"\vtransaction\x18\x1e \x01(\v2\x1b.trivium.status.TransactionR\vtransaction\"K\n" +
+	"\x05Space\x12\x12\n" +
+	"\x04disk\x18\x01 \x01(\x03R\x04disk\x12\x16\n" +
+	"\x06bucket\x18\x02 \x01(\x03R\x06bucket\x12\x16\n" +
+	"\x06oldest\x18\x03 \x01(\x03R\x06oldest\"0\n" +
 	"\x06Bounds\x12\x14\n" +
 	"\x05start\x18\x01 \x01(\x03R\x05start\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\x03R\x03end\"\\\n" +
@@ -3990,7 +4073,7 @@ func file_kernel_broker_status_statuspb_status_proto_rawDescGZIP() []byte {
 	return file_kernel_broker_status_statuspb_status_proto_rawDescData
 }
 
-var file_kernel_broker_status_statuspb_status_proto_msgTypes = make([]protoimpl.MessageInfo, 53)
+var file_kernel_broker_status_statuspb_status_proto_msgTypes = make([]protoimpl.MessageInfo, 54)
 var file_kernel_broker_status_statuspb_status_proto_goTypes = []any{
 	(*LossesRequest)(nil),                // 0: trivium.status.LossesRequest
 	(*LossList)(nil),                     // 1: trivium.status.LossList
@@ -4008,135 +4091,138 @@ var file_kernel_broker_status_statuspb_status_proto_goTypes = []any{
 	(*TopicsRequest)(nil),                // 13: trivium.status.TopicsRequest
 	(*TopicList)(nil),                    // 14: trivium.status.TopicList
 	(*Topic)(nil),                        // 15: trivium.status.Topic
-	(*Bounds)(nil),                       // 16: trivium.status.Bounds
-	(*BacklogRequest)(nil),               // 17: trivium.status.BacklogRequest
-	(*ConnectionsRequest)(nil),           // 18: trivium.status.ConnectionsRequest
-	(*ConnectionList)(nil),               // 19: trivium.status.ConnectionList
-	(*Connection)(nil),                   // 20: trivium.status.Connection
-	(*Address)(nil),                      // 21: trivium.status.Address
-	(*TLS)(nil),                          // 22: trivium.status.TLS
-	(*Channel)(nil),                      // 23: trivium.status.Channel
-	(*Consumer)(nil),                     // 24: trivium.status.Consumer
-	(*ClientEventsRequest)(nil),          // 25: trivium.status.ClientEventsRequest
-	(*ClientEventList)(nil),              // 26: trivium.status.ClientEventList
-	(*ClientEvent)(nil),                  // 27: trivium.status.ClientEvent
-	(*StartTraceRequest)(nil),            // 28: trivium.status.StartTraceRequest
-	(*ReadTraceRequest)(nil),             // 29: trivium.status.ReadTraceRequest
-	(*TracePart)(nil),                    // 30: trivium.status.TracePart
-	(*TracedPacket)(nil),                 // 31: trivium.status.TracedPacket
-	(*DiagnosticsRequest)(nil),           // 32: trivium.status.DiagnosticsRequest
-	(*DiagnosticFiles)(nil),              // 33: trivium.status.DiagnosticFiles
-	(*LogLevelRequest)(nil),              // 34: trivium.status.LogLevelRequest
-	(*NodeLogLevel)(nil),                 // 35: trivium.status.NodeLogLevel
-	(*CloseRequest)(nil),                 // 36: trivium.status.CloseRequest
-	(*UsageRequest)(nil),                 // 37: trivium.status.UsageRequest
-	(*UsageCounts)(nil),                  // 38: trivium.status.UsageCounts
-	(*ExchangeList)(nil),                 // 39: trivium.status.ExchangeList
-	(*Exchange)(nil),                     // 40: trivium.status.Exchange
-	(*TotalsRequest)(nil),                // 41: trivium.status.TotalsRequest
-	(*NodeTotals)(nil),                   // 42: trivium.status.NodeTotals
-	(*Traffic)(nil),                      // 43: trivium.status.Traffic
-	(*GroupTotals)(nil),                  // 44: trivium.status.GroupTotals
-	(*NodeFigures)(nil),                  // 45: trivium.status.NodeFigures
-	(*RecentDiscards)(nil),               // 46: trivium.status.RecentDiscards
-	(*Certificate)(nil),                  // 47: trivium.status.Certificate
-	(*Listener)(nil),                     // 48: trivium.status.Listener
-	nil,                                  // 49: trivium.status.ReadTraceRequest.FromEntry
-	nil,                                  // 50: trivium.status.DiagnosticFiles.FilesEntry
-	nil,                                  // 51: trivium.status.Traffic.ProtocolsEntry
-	nil,                                  // 52: trivium.status.NodeFigures.AlarmsEntry
-	(*datagrouppb.ShareGroup)(nil),       // 53: trivium.datagroup.ShareGroup
-	(*datagrouppb.Progress)(nil),         // 54: trivium.datagroup.Progress
-	(*kernelpb.Error)(nil),               // 55: trivium.kernel.Error
-	(*catalogpb.Argument)(nil),           // 56: trivium.catalog.Argument
-	(*kernelpb.ShareGroupAddress)(nil),   // 57: trivium.kernel.ShareGroupAddress
-	(*kernelpb.Empty)(nil),               // 58: trivium.kernel.Empty
-	(*sessionpb.SubscribersRequest)(nil), // 59: trivium.session.SubscribersRequest
-	(*sessionpb.SubscriberList)(nil),     // 60: trivium.session.SubscriberList
+	(*Space)(nil),                        // 16: trivium.status.Space
+	(*Bounds)(nil),                       // 17: trivium.status.Bounds
+	(*BacklogRequest)(nil),               // 18: trivium.status.BacklogRequest
+	(*ConnectionsRequest)(nil),           // 19: trivium.status.ConnectionsRequest
+	(*ConnectionList)(nil),               // 20: trivium.status.ConnectionList
+	(*Connection)(nil),                   // 21: trivium.status.Connection
+	(*Address)(nil),                      // 22: trivium.status.Address
+	(*TLS)(nil),                          // 23: trivium.status.TLS
+	(*Channel)(nil),                      // 24: trivium.status.Channel
+	(*Consumer)(nil),                     // 25: trivium.status.Consumer
+	(*ClientEventsRequest)(nil),          // 26: trivium.status.ClientEventsRequest
+	(*ClientEventList)(nil),              // 27: trivium.status.ClientEventList
+	(*ClientEvent)(nil),                  // 28: trivium.status.ClientEvent
+	(*StartTraceRequest)(nil),            // 29: trivium.status.StartTraceRequest
+	(*ReadTraceRequest)(nil),             // 30: trivium.status.ReadTraceRequest
+	(*TracePart)(nil),                    // 31: trivium.status.TracePart
+	(*TracedPacket)(nil),                 // 32: trivium.status.TracedPacket
+	(*DiagnosticsRequest)(nil),           // 33: trivium.status.DiagnosticsRequest
+	(*DiagnosticFiles)(nil),              // 34: trivium.status.DiagnosticFiles
+	(*LogLevelRequest)(nil),              // 35: trivium.status.LogLevelRequest
+	(*NodeLogLevel)(nil),                 // 36: trivium.status.NodeLogLevel
+	(*CloseRequest)(nil),                 // 37: trivium.status.CloseRequest
+	(*UsageRequest)(nil),                 // 38: trivium.status.UsageRequest
+	(*UsageCounts)(nil),                  // 39: trivium.status.UsageCounts
+	(*ExchangeList)(nil),                 // 40: trivium.status.ExchangeList
+	(*Exchange)(nil),                     // 41: trivium.status.Exchange
+	(*TotalsRequest)(nil),                // 42: trivium.status.TotalsRequest
+	(*NodeTotals)(nil),                   // 43: trivium.status.NodeTotals
+	(*Traffic)(nil),                      // 44: trivium.status.Traffic
+	(*GroupTotals)(nil),                  // 45: trivium.status.GroupTotals
+	(*NodeFigures)(nil),                  // 46: trivium.status.NodeFigures
+	(*RecentDiscards)(nil),               // 47: trivium.status.RecentDiscards
+	(*Certificate)(nil),                  // 48: trivium.status.Certificate
+	(*Listener)(nil),                     // 49: trivium.status.Listener
+	nil,                                  // 50: trivium.status.ReadTraceRequest.FromEntry
+	nil,                                  // 51: trivium.status.DiagnosticFiles.FilesEntry
+	nil,                                  // 52: trivium.status.Traffic.ProtocolsEntry
+	nil,                                  // 53: trivium.status.NodeFigures.AlarmsEntry
+	(*datagrouppb.ShareGroup)(nil),       // 54: trivium.datagroup.ShareGroup
+	(*datagrouppb.Progress)(nil),         // 55: trivium.datagroup.Progress
+	(*kernelpb.Error)(nil),               // 56: trivium.kernel.Error
+	(*catalogpb.Argument)(nil),           // 57: trivium.catalog.Argument
+	(*kernelpb.ShareGroupAddress)(nil),   // 58: trivium.kernel.ShareGroupAddress
+	(*kernelpb.Empty)(nil),               // 59: trivium.kernel.Empty
+	(*sessionpb.SubscribersRequest)(nil), // 60: trivium.session.SubscribersRequest
+	(*sessionpb.SubscriberList)(nil),     // 61: trivium.session.SubscriberList
 }
 var file_kernel_broker_status_statuspb_status_proto_depIdxs = []int32{
 	2,  // 0: trivium.status.LossList.losses:type_name -> trivium.status.Loss
-	53, // 1: trivium.status.ShareGroupsRequest.groups:type_name -> trivium.datagroup.ShareGroup
+	54, // 1: trivium.status.ShareGroupsRequest.groups:type_name -> trivium.datagroup.ShareGroup
 	5,  // 2: trivium.status.ShareGroupsRequest.detail:type_name -> trivium.status.Detail
 	7,  // 3: trivium.status.ShareGroupList.groups:type_name -> trivium.status.ShareGroup
 	3,  // 4: trivium.status.ShareGroup.measure:type_name -> trivium.status.Measure
 	10, // 5: trivium.status.ShareGroup.backlog:type_name -> trivium.status.BacklogSize
 	9,  // 6: trivium.status.ShareGroup.history:type_name -> trivium.status.QueuePoint
-	54, // 7: trivium.status.ShareGroup.progress:type_name -> trivium.datagroup.Progress
+	55, // 7: trivium.status.ShareGroup.progress:type_name -> trivium.datagroup.Progress
 	11, // 8: trivium.status.ShareGroup.consumers:type_name -> trivium.status.ConsumerState
 	12, // 9: trivium.status.ShareGroup.route:type_name -> trivium.status.Route
-	8,  // 10: trivium.status.ShareGroup.transaction:type_name -> trivium.status.Transaction
-	54, // 11: trivium.status.ConsumerState.replay:type_name -> trivium.datagroup.Progress
-	55, // 12: trivium.status.Route.blocked:type_name -> trivium.kernel.Error
-	55, // 13: trivium.status.Route.last_rejection:type_name -> trivium.kernel.Error
-	15, // 14: trivium.status.TopicList.topics:type_name -> trivium.status.Topic
-	3,  // 15: trivium.status.Topic.measure:type_name -> trivium.status.Measure
-	16, // 16: trivium.status.Topic.partitions:type_name -> trivium.status.Bounds
-	8,  // 17: trivium.status.Topic.transaction:type_name -> trivium.status.Transaction
-	20, // 18: trivium.status.ConnectionList.connections:type_name -> trivium.status.Connection
-	21, // 19: trivium.status.Connection.remote:type_name -> trivium.status.Address
-	21, // 20: trivium.status.Connection.local:type_name -> trivium.status.Address
-	22, // 21: trivium.status.Connection.tls:type_name -> trivium.status.TLS
-	56, // 22: trivium.status.Connection.properties:type_name -> trivium.catalog.Argument
-	3,  // 23: trivium.status.Connection.traffic:type_name -> trivium.status.Measure
-	23, // 24: trivium.status.Connection.channels:type_name -> trivium.status.Channel
-	24, // 25: trivium.status.Connection.consumers:type_name -> trivium.status.Consumer
-	3,  // 26: trivium.status.Channel.measure:type_name -> trivium.status.Measure
-	57, // 27: trivium.status.Consumer.address:type_name -> trivium.kernel.ShareGroupAddress
-	56, // 28: trivium.status.Consumer.arguments:type_name -> trivium.catalog.Argument
-	27, // 29: trivium.status.ClientEventList.events:type_name -> trivium.status.ClientEvent
-	21, // 30: trivium.status.ClientEvent.remote:type_name -> trivium.status.Address
-	49, // 31: trivium.status.ReadTraceRequest.from:type_name -> trivium.status.ReadTraceRequest.FromEntry
-	31, // 32: trivium.status.TracePart.packets:type_name -> trivium.status.TracedPacket
-	50, // 33: trivium.status.DiagnosticFiles.files:type_name -> trivium.status.DiagnosticFiles.FilesEntry
-	40, // 34: trivium.status.ExchangeList.exchanges:type_name -> trivium.status.Exchange
-	3,  // 35: trivium.status.Exchange.measure:type_name -> trivium.status.Measure
-	43, // 36: trivium.status.NodeTotals.traffic:type_name -> trivium.status.Traffic
-	44, // 37: trivium.status.NodeTotals.groups:type_name -> trivium.status.GroupTotals
-	51, // 38: trivium.status.Traffic.protocols:type_name -> trivium.status.Traffic.ProtocolsEntry
-	52, // 39: trivium.status.NodeFigures.alarms:type_name -> trivium.status.NodeFigures.AlarmsEntry
-	48, // 40: trivium.status.NodeFigures.listeners:type_name -> trivium.status.Listener
-	46, // 41: trivium.status.NodeFigures.discards:type_name -> trivium.status.RecentDiscards
-	47, // 42: trivium.status.NodeFigures.certificates:type_name -> trivium.status.Certificate
-	21, // 43: trivium.status.Listener.address:type_name -> trivium.status.Address
-	3,  // 44: trivium.status.Traffic.ProtocolsEntry.value:type_name -> trivium.status.Measure
-	4,  // 45: trivium.status.Leader.ShareGroups:input_type -> trivium.status.ShareGroupsRequest
-	13, // 46: trivium.status.Leader.Topics:input_type -> trivium.status.TopicsRequest
-	17, // 47: trivium.status.Leader.Backlog:input_type -> trivium.status.BacklogRequest
-	0,  // 48: trivium.status.Leader.Losses:input_type -> trivium.status.LossesRequest
-	18, // 49: trivium.status.Process.Connections:input_type -> trivium.status.ConnectionsRequest
-	36, // 50: trivium.status.Process.CloseConnection:input_type -> trivium.status.CloseRequest
-	37, // 51: trivium.status.Process.Usage:input_type -> trivium.status.UsageRequest
-	58, // 52: trivium.status.Process.Exchanges:input_type -> trivium.kernel.Empty
-	41, // 53: trivium.status.Process.Totals:input_type -> trivium.status.TotalsRequest
-	58, // 54: trivium.status.Process.Node:input_type -> trivium.kernel.Empty
-	25, // 55: trivium.status.Process.ClientEvents:input_type -> trivium.status.ClientEventsRequest
-	34, // 56: trivium.status.Process.LogLevel:input_type -> trivium.status.LogLevelRequest
-	28, // 57: trivium.status.Process.StartTrace:input_type -> trivium.status.StartTraceRequest
-	29, // 58: trivium.status.Process.ReadTrace:input_type -> trivium.status.ReadTraceRequest
-	32, // 59: trivium.status.Process.Diagnostics:input_type -> trivium.status.DiagnosticsRequest
-	59, // 60: trivium.status.Process.Subscribers:input_type -> trivium.session.SubscribersRequest
-	6,  // 61: trivium.status.Leader.ShareGroups:output_type -> trivium.status.ShareGroupList
-	14, // 62: trivium.status.Leader.Topics:output_type -> trivium.status.TopicList
-	10, // 63: trivium.status.Leader.Backlog:output_type -> trivium.status.BacklogSize
-	1,  // 64: trivium.status.Leader.Losses:output_type -> trivium.status.LossList
-	19, // 65: trivium.status.Process.Connections:output_type -> trivium.status.ConnectionList
-	58, // 66: trivium.status.Process.CloseConnection:output_type -> trivium.kernel.Empty
-	38, // 67: trivium.status.Process.Usage:output_type -> trivium.status.UsageCounts
-	39, // 68: trivium.status.Process.Exchanges:output_type -> trivium.status.ExchangeList
-	42, // 69: trivium.status.Process.Totals:output_type -> trivium.status.NodeTotals
-	45, // 70: trivium.status.Process.Node:output_type -> trivium.status.NodeFigures
-	26, // 71: trivium.status.Process.ClientEvents:output_type -> trivium.status.ClientEventList
-	35, // 72: trivium.status.Process.LogLevel:output_type -> trivium.status.NodeLogLevel
-	58, // 73: trivium.status.Process.StartTrace:output_type -> trivium.kernel.Empty
-	30, // 74: trivium.status.Process.ReadTrace:output_type -> trivium.status.TracePart
-	33, // 75: trivium.status.Process.Diagnostics:output_type -> trivium.status.DiagnosticFiles
-	60, // 76: trivium.status.Process.Subscribers:output_type -> trivium.session.SubscriberList
-	61, // [61:77] is the sub-list for method output_type
-	45, // [45:61] is the sub-list for method input_type
-	45, // [45:45] is the sub-list for extension type_name
-	45, // [45:45] is the sub-list for extension extendee
-	0,  // [0:45] is the sub-list for field type_name
+	16, // 10: trivium.status.ShareGroup.space:type_name -> trivium.status.Space
+	8,  // 11: trivium.status.ShareGroup.transaction:type_name -> trivium.status.Transaction
+	55, // 12: trivium.status.ConsumerState.replay:type_name -> trivium.datagroup.Progress
+	56, // 13: trivium.status.Route.blocked:type_name -> trivium.kernel.Error
+	56, // 14: trivium.status.Route.last_rejection:type_name -> trivium.kernel.Error
+	15, // 15: trivium.status.TopicList.topics:type_name -> trivium.status.Topic
+	3,  // 16: trivium.status.Topic.measure:type_name -> trivium.status.Measure
+	17, // 17: trivium.status.Topic.partitions:type_name -> trivium.status.Bounds
+	16, // 18: trivium.status.Topic.space:type_name -> trivium.status.Space
+	8,  // 19: trivium.status.Topic.transaction:type_name -> trivium.status.Transaction
+	21, // 20: trivium.status.ConnectionList.connections:type_name -> trivium.status.Connection
+	22, // 21: trivium.status.Connection.remote:type_name -> trivium.status.Address
+	22, // 22: trivium.status.Connection.local:type_name -> trivium.status.Address
+	23, // 23: trivium.status.Connection.tls:type_name -> trivium.status.TLS
+	57, // 24: trivium.status.Connection.properties:type_name -> trivium.catalog.Argument
+	3,  // 25: trivium.status.Connection.traffic:type_name -> trivium.status.Measure
+	24, // 26: trivium.status.Connection.channels:type_name -> trivium.status.Channel
+	25, // 27: trivium.status.Connection.consumers:type_name -> trivium.status.Consumer
+	3,  // 28: trivium.status.Channel.measure:type_name -> trivium.status.Measure
+	58, // 29: trivium.status.Consumer.address:type_name -> trivium.kernel.ShareGroupAddress
+	57, // 30: trivium.status.Consumer.arguments:type_name -> trivium.catalog.Argument
+	28, // 31: trivium.status.ClientEventList.events:type_name -> trivium.status.ClientEvent
+	22, // 32: trivium.status.ClientEvent.remote:type_name -> trivium.status.Address
+	50, // 33: trivium.status.ReadTraceRequest.from:type_name -> trivium.status.ReadTraceRequest.FromEntry
+	32, // 34: trivium.status.TracePart.packets:type_name -> trivium.status.TracedPacket
+	51, // 35: trivium.status.DiagnosticFiles.files:type_name -> trivium.status.DiagnosticFiles.FilesEntry
+	41, // 36: trivium.status.ExchangeList.exchanges:type_name -> trivium.status.Exchange
+	3,  // 37: trivium.status.Exchange.measure:type_name -> trivium.status.Measure
+	44, // 38: trivium.status.NodeTotals.traffic:type_name -> trivium.status.Traffic
+	45, // 39: trivium.status.NodeTotals.groups:type_name -> trivium.status.GroupTotals
+	52, // 40: trivium.status.Traffic.protocols:type_name -> trivium.status.Traffic.ProtocolsEntry
+	53, // 41: trivium.status.NodeFigures.alarms:type_name -> trivium.status.NodeFigures.AlarmsEntry
+	49, // 42: trivium.status.NodeFigures.listeners:type_name -> trivium.status.Listener
+	47, // 43: trivium.status.NodeFigures.discards:type_name -> trivium.status.RecentDiscards
+	48, // 44: trivium.status.NodeFigures.certificates:type_name -> trivium.status.Certificate
+	22, // 45: trivium.status.Listener.address:type_name -> trivium.status.Address
+	3,  // 46: trivium.status.Traffic.ProtocolsEntry.value:type_name -> trivium.status.Measure
+	4,  // 47: trivium.status.Leader.ShareGroups:input_type -> trivium.status.ShareGroupsRequest
+	13, // 48: trivium.status.Leader.Topics:input_type -> trivium.status.TopicsRequest
+	18, // 49: trivium.status.Leader.Backlog:input_type -> trivium.status.BacklogRequest
+	0,  // 50: trivium.status.Leader.Losses:input_type -> trivium.status.LossesRequest
+	19, // 51: trivium.status.Process.Connections:input_type -> trivium.status.ConnectionsRequest
+	37, // 52: trivium.status.Process.CloseConnection:input_type -> trivium.status.CloseRequest
+	38, // 53: trivium.status.Process.Usage:input_type -> trivium.status.UsageRequest
+	59, // 54: trivium.status.Process.Exchanges:input_type -> trivium.kernel.Empty
+	42, // 55: trivium.status.Process.Totals:input_type -> trivium.status.TotalsRequest
+	59, // 56: trivium.status.Process.Node:input_type -> trivium.kernel.Empty
+	26, // 57: trivium.status.Process.ClientEvents:input_type -> trivium.status.ClientEventsRequest
+	35, // 58: trivium.status.Process.LogLevel:input_type -> trivium.status.LogLevelRequest
+	29, // 59: trivium.status.Process.StartTrace:input_type -> trivium.status.StartTraceRequest
+	30, // 60: trivium.status.Process.ReadTrace:input_type -> trivium.status.ReadTraceRequest
+	33, // 61: trivium.status.Process.Diagnostics:input_type -> trivium.status.DiagnosticsRequest
+	60, // 62: trivium.status.Process.Subscribers:input_type -> trivium.session.SubscribersRequest
+	6,  // 63: trivium.status.Leader.ShareGroups:output_type -> trivium.status.ShareGroupList
+	14, // 64: trivium.status.Leader.Topics:output_type -> trivium.status.TopicList
+	10, // 65: trivium.status.Leader.Backlog:output_type -> trivium.status.BacklogSize
+	1,  // 66: trivium.status.Leader.Losses:output_type -> trivium.status.LossList
+	20, // 67: trivium.status.Process.Connections:output_type -> trivium.status.ConnectionList
+	59, // 68: trivium.status.Process.CloseConnection:output_type -> trivium.kernel.Empty
+	39, // 69: trivium.status.Process.Usage:output_type -> trivium.status.UsageCounts
+	40, // 70: trivium.status.Process.Exchanges:output_type -> trivium.status.ExchangeList
+	43, // 71: trivium.status.Process.Totals:output_type -> trivium.status.NodeTotals
+	46, // 72: trivium.status.Process.Node:output_type -> trivium.status.NodeFigures
+	27, // 73: trivium.status.Process.ClientEvents:output_type -> trivium.status.ClientEventList
+	36, // 74: trivium.status.Process.LogLevel:output_type -> trivium.status.NodeLogLevel
+	59, // 75: trivium.status.Process.StartTrace:output_type -> trivium.kernel.Empty
+	31, // 76: trivium.status.Process.ReadTrace:output_type -> trivium.status.TracePart
+	34, // 77: trivium.status.Process.Diagnostics:output_type -> trivium.status.DiagnosticFiles
+	61, // 78: trivium.status.Process.Subscribers:output_type -> trivium.session.SubscriberList
+	63, // [63:79] is the sub-list for method output_type
+	47, // [47:63] is the sub-list for method input_type
+	47, // [47:47] is the sub-list for extension type_name
+	47, // [47:47] is the sub-list for extension extendee
+	0,  // [0:47] is the sub-list for field type_name
 }
 
 func init() { file_kernel_broker_status_statuspb_status_proto_init() }
@@ -4151,7 +4237,7 @@ func file_kernel_broker_status_statuspb_status_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kernel_broker_status_statuspb_status_proto_rawDesc), len(file_kernel_broker_status_statuspb_status_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   53,
+			NumMessages:   54,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

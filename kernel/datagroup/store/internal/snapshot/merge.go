@@ -3,6 +3,7 @@ package snapshot
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/trivium-mq/trivium/storage/log"
@@ -191,25 +192,26 @@ func (w *Writer) Wasteful() bool {
 	if w.waiting.Load() > 0 || w.full.Load() {
 		return false
 	}
-	dead := w.deadBytes()
+	dead, _ := w.deadBytes()
 	log, needed := w.Machine.Unflushed(), w.Machine.Log().HeadBytes()
 	return (dead > 0 || log >= w.FlushBytes/4) && dead+log > 2*needed
 }
 
-// deadBytes returns the size of the segments that only checkpoints refer to.
-func (w *Writer) deadBytes() (dead int64) {
+// deadBytes returns the size of the segments that only checkpoints refer to, on disk and before compression.
+func (w *Writer) deadBytes() (dead, raw int64) {
 	for _, st := range w.Machine.Log().Segments() {
 		if st.Runs == 0 && !st.Missing {
 			dead += st.Size
+			raw += st.RawSize
 		}
 	}
-	return dead
+	return dead, raw
 }
 
 // held reports whether another checkpoint would free many dead segments. It does not ask
 // again for the same segments, which something else may be holding.
 func (w *Writer) held() bool {
-	dead := w.deadBytes()
+	_, dead := w.deadBytes()
 	if dead != w.dead {
 		w.dead, w.asked = dead, 0
 	}
@@ -223,31 +225,30 @@ func (w *Writer) held() bool {
 // ChooseMerge returns the adjacent segments most worth compacting, or none. It writes at
 // most two units and at most the given space, and must either join eight small segments
 // or free more than it writes and at least an eighth of a unit. Remote segments are
-// not chosen, because they must be downloaded first.
+// not chosen, because they must be downloaded first. All sizes are before compression.
 func ChooseMerge(list []log.SegmentStat, excluded map[uint64]bool, unit, room int64) []uint64 {
 	var best []uint64
 	var bestGain int64
+	var ids []uint64
+	list = slices.DeleteFunc(slices.Clone(list), func(st log.SegmentStat) bool { return st.Runs == 0 && !st.Missing })
 	for i := range list {
-		var ids []uint64
+		ids = ids[:0]
 		var live, size int64
 		small := true
 		for _, st := range list[i:] {
-			if st.Runs == 0 && !st.Missing {
-				continue
-			}
 			if st.Missing || st.Remote || st.Evicted || excluded[st.ID] || len(ids) == MaxMerge {
 				break
 			}
 
-			l := min(st.LiveBytes, st.Size)
+			l := min(st.LiveBytes, st.RawSize)
 			if live+l > min(2*unit, room) {
 				break
 			}
 
 			ids = append(ids, st.ID)
-			live = live + l
-			size = size + st.Size
-			small = small && st.Size <= unit/4
+			live += l
+			size += st.RawSize
+			small = small && st.RawSize <= unit/4
 			gain := size - live
 			if gain < max(live, unit/8) {
 				if !small || len(ids) < mergeJoin {

@@ -10,7 +10,7 @@ import (
 // TestChooseSegmentsToCompact checks which segments qualify for compaction.
 func TestChooseSegmentsToCompact(t *testing.T) {
 	seg := func(id uint64, size, live int64) log.SegmentStat {
-		st := log.SegmentStat{SegmentMeta: log.SegmentMeta{ID: id, Size: size}, LiveBytes: live, Runs: 1}
+		st := log.SegmentStat{SegmentMeta: log.SegmentMeta{ID: id, Size: size / 5}, RawSize: size, LiveBytes: live, Runs: 1}
 		if live == 0 {
 			st.Runs = 0
 		}

@@ -91,6 +91,8 @@ type Writer struct {
 	dead    int64         // bytes that only checkpoints refer to
 	asked   int           // checkpoints requested to free them
 
+	indexRetryAt int64 // monotonic; see updateIndex
+
 	mu       sync.Mutex      // acquired after the Machine's lock
 	kept     []Files         // of the retained checkpoints, newest last
 	holds    []*Hold         // checkpoints protected by backups
@@ -194,6 +196,8 @@ func (w *Writer) Step() (more bool, err error) {
 		w.again = false
 		w.ProposeFlush()
 	}
+	w.updateIndex()
+
 	j := w.front()
 	if j == nil {
 		return false, nil

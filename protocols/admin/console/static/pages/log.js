@@ -10,7 +10,7 @@ import { PauseButton, delayedStat, deliveryFacts } from "./delivery.js";
 import { Bindings } from "./exchanges.js";
 import { MessageBrowser, publishMessage } from "./messages.js";
 import { QueueHistory, backlogStat } from "./queue-history.js";
-import { Leader, QueueFeatures, TopicKind, deleteQueue, deleteTopic, hasBacklog, purgeQueue } from "./queues.js";
+import { Leader, QueueFeatures, TopicKind, deleteQueue, deleteSettled, deleteTopic, hasBacklog, purgeQueue, spaceStat } from "./queues.js";
 import { TopicSettings } from "./topic-settings.js";
 import { MoveActions } from "./shovels.js";
 import { WaitingForTransaction } from "./transactions.js";
@@ -210,12 +210,15 @@ function LogPage({ vhost, name, kind, parent }) {
   const exclusive = Boolean(queue?.exclusive); // only its own connection may read or change it
   const readable = useAllowed({ vhost, read: log && (log.kind === "filter" ? { mqtt: log.name } : { topic: log.name }) }) && !exclusive;
   const backlog = hasDepth && hasBacklog({ ...queue, messages_ready: ready });
+  const shareGroups = log?.group_details.filter((group) => group.topic_kind === "plain" && ["queue", "share", "route"].includes(group.kind)) ?? [];
+  const hasSettled = !exclusive && log?.kind === "plain" && shareGroups.length > 0 && shareGroups.every((group) => group.lag < log.messages);
 
   const actions = log && html`
     ${log.kind === "plain" && html`<${Allowed} vhost=${vhost} write=${{ exchange: "amq.default" }}><${Button} variant="primary" icon="send" onClick=${() => publishMessage({ vhost, queue: log.name })}>Publish<//><//>`}
     ${hasDepth && !exclusive && html`<${Allowed} vhost=${vhost} configure=${{ queue: name }}><${PauseButton} queue=${queue} /><//>`}
     ${backlog && html`<${MoveActions} queue=${queue} />`}
     ${backlog && html`<${Allowed} vhost=${vhost} read=${{ queue: name }}><${Button} icon="eraser" onClick=${() => purgeQueue({ ...queue, messages_ready: ready })}>Purge<//><//>`}
+    ${hasSettled && html`<${Allowed} vhost=${vhost} configure=${{ topic: log.name }}><${Button} icon="eraser" onClick=${() => deleteSettled(log)}>Free space<//><//>`}
     ${(queue ? !exclusive : log.kind === "plain" && !log.queue) && html`<${Allowed} vhost=${vhost} configure=${queue ? { queue: name } : { topic: name }}><${Button} icon="trash" onClick=${() => (queue ? deleteQueue(queue, true) : deleteTopic(log, true))}>Delete<//><//>`}`;
   const badges = log && html`${queue ? html`<${QueueFeatures} queue=${queue} />` : html`<${TopicKind} topic=${log} />`}<${Badge} title="Virtual host">vhost ${vhost}<//>
     ${log.state === "down" ? html`<${Leader} of=${log} />` : html`<${Badge} title="Leader">${log.placement ?? `leader ${log.leader}`}<//>`}`;
@@ -232,6 +235,7 @@ function LogPage({ vhost, name, kind, parent }) {
           ["Publish rate", rate(log.publish_rate), queue ? `${rate(queue.message_stats?.deliver_get_details.rate)} delivered` : plural(log.partitions, "partition")],
           ["Consumers", count(down ? null : sum(log.group_details, (group) => group.members)), `in ${plural(log.group_details.length, "group")}`],
           ["Messages in log", count(log.messages), `retention: ${retention(log).toLowerCase()}`],
+          spaceStat(log),
         ]} />
         <${Tabs} tabs=${{
           consumers: ["Consumers", () => html`<${Groups} log=${log} exclusive=${exclusive} />${queue && html`<${QueueHistory} url=${queueURL} />`}<${Charts} isQueue=${Boolean(queue)} log=${log} points=${points} />`],

@@ -2,7 +2,7 @@
 import { path, request } from "../api.js";
 import { Badge, Button, Link, List, Page, html, numberColumn, vhostColumn, wide } from "../components.js";
 import { confirm, openForm, vhostField } from "../dialogs.js";
-import { plural, rate, retention } from "../format.js";
+import { bytes, duration, plural, rate, retention } from "../format.js";
 import { Allowed, AllowedToCreate } from "../permissions.js";
 import { inSelectedVhost, navigate } from "../state.js";
 import { DeliveryBadges } from "./delivery.js";
@@ -95,6 +95,7 @@ export function Queues() {
     wide(leaderColumn),
     numberColumn("Ready", "messages_ready"),
     numberColumn("Unacked", "messages_unacknowledged"),
+    wide(numberColumn("On disk", "disk_bytes", bytes)),
     wide(numberColumn("Consumers", "consumers")),
     wide(numberColumn("Publish", "message_stats.publish_details.rate", rate)),
     wide(numberColumn("Deliver", "message_stats.deliver_get_details.rate", rate)),
@@ -149,6 +150,36 @@ export function deleteTopic({ vhost, name }, leavePage) {
   });
 }
 
+/** Says what is deleted and who loses it, from the response of GET topics/{vhost}/{name}/settled. */
+function describeSettled({ records, unread_by }) {
+  const kinds = { kafka: "Kafka group", stream: "stream", replay: "a replay consumer of" };
+  const readers = unread_by.map((reader) => `${kinds[reader.kind]} ${reader.name} (${plural(reader.records, "message")})`);
+  return `This deletes ${plural(records, "message")} that all share groups have acknowledged. They can no longer be replayed. `
+    + (readers.length > 0 ? `These readers lose messages: ${readers.join(", ")}.` : "No Kafka group or stream loses messages.");
+}
+
+export function deleteSettled({ vhost, name }) {
+  const url = path`topics/${vhost}/${name}/settled`;
+  let force = false; // only after the readers were named
+  confirm({
+    title: `Delete the acknowledged messages of ${name}?`,
+    async text() {
+      const settled = await request("GET", url);
+      force = settled.unread_by.length > 0;
+      return describeSettled(settled);
+    },
+    action: "Delete acknowledged",
+    done: `Deleted the acknowledged messages of ${name}.`,
+    run: () => request("DELETE", `${url}?force=${force}`),
+  });
+}
+
+/** The size of a log and the age of its oldest message, as an item of Stats. */
+export function spaceStat({ disk_bytes, bucket_bytes, oldest_record_age_ms: age }) {
+  const notes = [bucket_bytes > 0 && `${bytes(bucket_bytes)} in the bucket`, age > 0 && `oldest: ${duration(age)}`];
+  return ["On disk", bytes(disk_bytes), notes.filter(Boolean).join(", ")];
+}
+
 export function TopicKind({ topic }) {
   if (topic.kind !== "plain") return html`<${Badge} tone="mqtt" title="Stores messages for MQTT subscribers">MQTT subscription<//>`;
   return topic.queue ? html`<${Badge} tone="amqp">queue<//>` : html`<${Badge} tone="kafka">topic<//>`;
@@ -163,6 +194,8 @@ export function Topics() {
     { title: "Retention", wide: true, sort: "retention_ms", cell: (t) => retention(t) },
     wide(numberColumn("Partitions", "partitions")),
     numberColumn("Messages in log", "messages"),
+    wide(numberColumn("On disk", "disk_bytes", bytes)),
+    wide(numberColumn("Oldest", "oldest_record_age_ms", (ms) => (ms ? duration(ms) : ""))),
     wide(numberColumn("Publish", "publish_rate", rate)),
     { cell: (t) => t.kind === "plain" && !t.queue && html`<${Allowed} vhost=${t.vhost} configure=${{ topic: t.name }}><${Button} variant="quiet" icon="trash" label="Delete ${t.name}" onClick=${() => deleteTopic(t)} /><//>` },
   ];

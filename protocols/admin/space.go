@@ -1,0 +1,242 @@
+package admin
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/broker/status"
+	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
+)
+
+// spaceInfo describes all that the log of a topic or queue keeps, acknowledged or not.
+type spaceInfo struct {
+	DiskBytes   int64 `json:"disk_bytes"` // of one replica, after compression
+	BucketBytes int64 `json:"bucket_bytes"`
+	RecordAge   int64 `json:"oldest_record_age_ms"` // 0 if the log is empty
+}
+
+// newSpaceInfo converts s, which may be nil.
+func newSpaceInfo(s *statuspb.Space) spaceInfo {
+	info := spaceInfo{DiskBytes: s.GetDisk(), BucketBytes: s.GetBucket()}
+	if oldest := s.GetOldest(); oldest > 0 {
+		info.RecordAge = max(kernel.Millis()-oldest, 0)
+	}
+	return info
+}
+
+var (
+	metricTopicDisk      = gauge("trivium_topic_disk_bytes", "Size of the log of a topic or queue on the disk of one replica, with acknowledged messages.")
+	metricTopicBucket    = gauge("trivium_topic_bucket_bytes", "Size of the log of a topic or queue in the object store; absent if it has nothing there.")
+	metricTopicAge       = gauge("trivium_topic_oldest_record_age_seconds", "Time since the oldest record in the log was appended; 0 if the log is empty.")
+	metricTopicPublished = total("trivium_topic_records_published_total", "Records appended to the log of a topic or queue.")
+)
+
+// addTopics adds the topics whose first partition this node leads.
+func (p *metricsPage) addTopics(c *call, vhosts []string) {
+	topics := c.s.status.Topics(func(t *kernel.Topic) bool { return isListed(t, vhosts) && c.s.status.Leads(t.Location) })
+	for _, t := range c.measureTopics(topics) {
+		if t.Stats == nil {
+			continue
+		}
+
+		labels, space := labelSet("kind", topicKinds[t.Kind], "topic", t.Name, "vhost", t.Tenant), newSpaceInfo(t.Stats.Space)
+		p.add(metricTopicDisk, float64(space.DiskBytes), labels)
+		if space.BucketBytes > 0 {
+			p.add(metricTopicBucket, float64(space.BucketBytes), labels)
+		}
+		p.add(metricTopicAge, float64(space.RecordAge)/1000, labels)
+		p.add(metricTopicPublished, float64(t.Stats.Measure.Count(statuspb.Published)), labels)
+	}
+}
+
+// isListed reports whether listings of some virtual hosts show a topic.
+func isListed(t *kernel.Topic, vhosts []string) bool {
+	return !t.Internal && t.Kind != kernel.Delay && slices.Contains(vhosts, t.Tenant)
+}
+
+// settledRecords describes the oldest records of a topic, up to the first that one of its share groups
+// has not settled. A topic without share groups has none.
+type settledRecords struct {
+	Records int64          `json:"records"`   // counted as offsets
+	Readers []behindReader `json:"unread_by"` // those that lose records if these are deleted
+
+	topic      *kernel.Topic
+	start, end []int64 // by partition
+}
+
+// behindReader is a reader that has not read all settled records.
+type behindReader struct {
+	Name    string `json:"name"`
+	Kind    string `json:"kind"` // kafka for a consumer group, stream, or replay for the replay consumers of a queue
+	Records int64  `json:"records"`
+}
+
+// settledRecords finds the settled records of the topic in the path. It fails rather than leave out a
+// group whose leader does not answer.
+func (c *call) settledRecords() (*settledRecords, error) {
+	t, ok := c.s.status.Topic(c.args[0], kernel.Plain, c.args[1])
+	if !ok || t.Internal {
+		return nil, errNotFound
+	}
+
+	t = c.measureTopics([]status.Topic{t})[0]
+	groups := slices.DeleteFunc(c.s.status.ShareGroupsOfTopic(t.Tenant, t.Name), func(g status.ShareGroup) bool { return g.Topic.ID != t.ID })
+	groups = c.measure(groups, &statuspb.Detail{Progress: true, Consumers: math.MaxInt32})
+	if t.Stats == nil || slices.ContainsFunc(groups, func(g status.ShareGroup) bool { return g.Stats == nil }) {
+		return nil, kernel.Errorf(kernel.CodeUnavailable, "topic", t.Name, "the leader of topic '%s' is not available", t.Name)
+	}
+
+	s := &settledRecords{Readers: []behindReader{}, topic: t.Topic}
+	s.findOffsets(t.Stats.Partitions, groups)
+	for i := range groups {
+		s.addShareGroup(&groups[i])
+	}
+	if s.Records == 0 || t.Volatile() {
+		return s, nil
+	}
+
+	kafkaGroups, err := c.kafkaGroups(t.Tenant, "")
+	for _, g := range kafkaGroups {
+		var unread int64
+		for _, o := range g.offsets {
+			if o.topic.ID == t.ID {
+				unread += s.from(o.partition, o.offset)
+			}
+		}
+		s.addReader(g.Name, "kafka", unread)
+	}
+	return s, err
+}
+
+func isStream(g *status.ShareGroup) bool {
+	return metacache.QueueType(g.Topic, g.Spec) == kernel.Stream
+}
+
+// findOffsets sets the range of each partition. Streams do not count, because their consumers settle nothing.
+func (s *settledRecords) findOffsets(bounds []*statuspb.Bounds, groups []status.ShareGroup) {
+	var lowest []int64
+	for i := range groups {
+		if isStream(&groups[i]) {
+			continue
+		}
+
+		floors := floorsOf(groups[i].Stats.Progress, len(bounds))
+		if lowest == nil {
+			lowest = floors
+		}
+		for partition, floor := range floors {
+			lowest[partition] = min(lowest[partition], floor)
+		}
+	}
+
+	for partition, b := range bounds {
+		end := b.Start
+		if lowest != nil {
+			end = max(end, lowest[partition])
+		}
+		s.start, s.end = append(s.start, b.Start), append(s.end, end)
+		s.Records += end - b.Start
+	}
+}
+
+// floorsOf returns a position for each partition, which is 0 where progress has none.
+func floorsOf(progress []*datagrouppb.Progress, partitions int) []int64 {
+	floors := make([]int64, partitions)
+	for _, p := range progress {
+		if int(p.Partition) < partitions {
+			floors[p.Partition] = p.Floor
+		}
+	}
+	return floors
+}
+
+// from returns the number of settled records in a partition from an offset on.
+func (s *settledRecords) from(partition int32, offset int64) int64 {
+	if int(partition) >= len(s.end) { // it was added meanwhile
+		return 0
+	}
+	return max(s.end[partition]-max(offset, s.start[partition]), 0)
+}
+
+// addShareGroup adds a stream, which offers all its records to the next consumer, or else the slowest
+// of a group's replay consumers.
+func (s *settledRecords) addShareGroup(g *status.ShareGroup) {
+	if isStream(g) {
+		s.addReader(g.Name, "stream", s.Records)
+		return
+	}
+
+	var most int64
+	for _, consumer := range g.Stats.Consumers {
+		var unread int64
+		for _, p := range consumer.Replay {
+			unread += s.from(p.Partition, p.Floor)
+		}
+		most = max(most, unread)
+	}
+	s.addReader(g.Name, "replay", most)
+}
+
+func (s *settledRecords) addReader(name, kind string, unread int64) {
+	if unread > 0 {
+		s.Readers = append(s.Readers, behindReader{name, kind, unread})
+	}
+}
+
+// String implements fmt.Stringer.
+func (r behindReader) String() string {
+	kind := map[string]string{"kafka": "Kafka group", "stream": "stream", "replay": "a replay consumer of"}[r.Kind]
+	return fmt.Sprintf("%s '%s' (%d)", kind, r.Name, r.Records)
+}
+
+// getSettled is GET /api/topics/{vhost}/{name}/settled.
+func getSettled(c *call) error {
+	s, err := c.settledRecords()
+	if err != nil {
+		return err
+	}
+	return writeObject(c, s)
+}
+
+// deleteSettled is DELETE /api/topics/{vhost}/{name}/settled. It needs the permission of Kafka's
+// DeleteRecords, and force=true if a reader would lose records.
+func deleteSettled(c *call) error {
+	var s *settledRecords
+	err := c.withConn(c.args[0], func(conn *broker.Conn) (err error) {
+		if err := conn.Allow(kernel.Configure, topology.KindTopic, c.args[1]); err != nil {
+			return err
+		}
+		if s, err = c.settledRecords(); err != nil {
+			return err
+		}
+
+		if len(s.Readers) > 0 && c.r.URL.Query().Get("force") != "true" {
+			names := make([]string, len(s.Readers))
+			for i, r := range s.Readers {
+				names[i] = r.String()
+			}
+			return badRequest("nothing was deleted, because these readers would lose records: " + strings.Join(names, ", ") + "; use force to delete them anyway")
+		}
+
+		for partition, end := range s.end {
+			if end == s.start[partition] {
+				continue
+			}
+			if _, err := conn.DeleteRecords(c.r.Context(), s.topic.ID, int32(partition), end); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return writeObject(c, s)
+}

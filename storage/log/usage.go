@@ -1,0 +1,181 @@
+package log
+
+import (
+	"iter"
+	"sort"
+
+	"github.com/trivium-mq/trivium/storage/segment"
+)
+
+// part returns the share of size that the offsets [from, to) of a run have, as an estimate.
+func part(r *segment.Run, size, from, to int64) int64 {
+	n := min(r.End, to) - max(r.Base, from)
+	if n >= r.End-r.Base {
+		return size
+	}
+	return int64(float64(size) * float64(max(n, 0)) / float64(r.End-r.Base))
+}
+
+// BytesFrom returns the size of the batches from offset on, before compression. The size of a partly
+// covered run is an estimate. It may read a page of an index file.
+func (p *Partition) BytesFrom(offset int64) (n int64) {
+	s := p.snapshot()
+	for i := len(s.runs) - 1; i >= 0 && s.runs[i].End > offset; i-- {
+		r := &s.runs[i]
+		switch {
+		case r.span == nil:
+			n += part(&r.Run, r.Bytes, offset, r.End)
+		case r.Base >= offset:
+			n += r.Bytes
+		default:
+			n += r.Bytes
+			_ = r.visit(func(_ int, one *segment.Run) bool { // after an error the result is too high, so that less is deleted
+				n -= one.Bytes - part(one, one.Bytes, offset, one.End)
+				return one.End < offset
+			})
+		}
+	}
+
+	at := sort.Search(len(s.head), func(i int) bool { return s.head[i].last() >= offset })
+	for i := range s.head[at:] {
+		n += int64(s.head[at+i].length)
+	}
+	return n
+}
+
+// SegmentBytes yields the ID of segments that hold records in [from, to), and the size of those records
+// on disk. The size of a partly covered run is an estimate. Only the oldest records are attributed
+// exactly; later ones may count for an older segment than their own.
+func (p *Partition) SegmentBytes(from, to int64) iter.Seq2[uint64, int64] {
+	return func(yield func(uint64, int64) bool) {
+		runs := p.snapshot().runs
+		runs = runs[sort.Search(len(runs), func(i int) bool { return runs[i].End > from }):]
+		for i := 0; i < len(runs) && max(runs[i].Base, from) < to; i++ {
+			r, more := &runs[i], true
+			if i == 0 && r.span != nil {
+				_ = r.visit(func(member int, one *segment.Run) bool { // after an error the records do not count
+					more = one.End <= from || yield(r.span.index.segments[member].meta.ID, part(one, one.Stored, from, to))
+					return more && one.End < to
+				})
+			} else {
+				more = yield(r.firstSegment().meta.ID, part(&r.Run, r.Stored, from, to))
+			}
+			if !more {
+				return
+			}
+		}
+	}
+}
+
+func (r *run) firstSegment() *segmentFile {
+	for s := range r.segments() {
+		return s
+	}
+	return nil
+}
+
+// EndIn returns the offset after the partition's records in the given segments, which
+// must be the oldest ones. Trimming to that offset frees the partition's share of them.
+// It returns Start if they hold none of its records. It may read a page of an index file.
+func (p *Partition) EndIn(segments map[uint64]bool) int64 {
+	s := p.snapshot()
+	end := s.start
+	other := func(s *segmentFile) bool { return !segments[s.meta.ID] }
+	for i := range s.runs {
+		r := &s.runs[i]
+		if !r.isIn(other) {
+			end = max(end, r.End)
+			continue
+		}
+
+		if !other(r.firstSegment()) {
+			_ = r.visit(func(member int, one *segment.Run) bool { // after an error the result is too low, so that less is deleted
+				if other(r.span.index.segments[member]) {
+					return false
+				}
+				end = max(end, one.End)
+				return true
+			})
+		}
+		break
+	}
+	return end
+}
+
+// Usage is the space that a partition takes, in bytes after compression. A batch that several partitions
+// share counts for each, and a run counts until all its records are below Start.
+type Usage struct {
+	Disk   int64 // in this replica's segments and its write-ahead log
+	Bucket int64 // in the object store
+}
+
+// Usage returns the space that the partition takes. It does no I/O, and therefore estimates the division
+// of old records between the disk and the object store.
+func (p *Partition) Usage() (u Usage) {
+	l := p.log
+	p.mu.Lock()
+	runs, unflushed := p.runs, p.size.Load()
+	p.mu.Unlock()
+
+	tiered := l.tiered.Load()
+	if tiered {
+		l.mu.RLock()
+		defer l.mu.RUnlock()
+	}
+	for i := range runs {
+		r := &runs[i]
+		unflushed -= r.Bytes
+		switch {
+		case !tiered:
+			u.Disk += r.Stored
+		case r.span != nil:
+			where, members := r.span.index.placed(), r.span.members
+			u.Disk += r.Stored * int64(members.and(where.local).count()) / int64(members.count())
+			u.Bucket += r.Stored * int64(members.and(where.remote).count()) / int64(members.count())
+		default:
+			if !r.seg.evicted.Load() {
+				u.Disk += r.Stored
+			}
+			if l.isRemote(r.seg) {
+				u.Bucket += r.Stored
+			}
+		}
+	}
+	u.Disk += max(unflushed, 0)
+	return u
+}
+
+// FirstRunTime returns when the record at Start was appended, in ms, if it begins a run. It does no I/O.
+func (p *Partition) FirstRunTime() (appended int64, ok bool) {
+	s := p.snapshot()
+	if s.absent || len(s.runs) == 0 || s.runs[0].Base < s.start {
+		return 0, false
+	}
+	return s.runs[0].FirstAppended, true
+}
+
+// placement says where the members of an index file were stored at one value of Log.placements.
+type placement struct {
+	version       uint64
+	local, remote memberSet
+}
+
+// placed returns the current placement of x. The caller holds Log.mu.
+func (x *runIndex) placed() *placement {
+	version := x.log.placements.Load()
+	if known := x.placement.Load(); known != nil && known.version == version {
+		return known
+	}
+
+	where := &placement{version: version}
+	for member, s := range x.segments {
+		if s != nil && !s.evicted.Load() {
+			where.local.add(member)
+		}
+		if s != nil && x.log.isRemote(s) {
+			where.remote.add(member)
+		}
+	}
+	x.placement.Store(where)
+	return where
+}
