@@ -9,8 +9,8 @@ import (
 	"github.com/trivium-mq/trivium/integration/ports"
 )
 
-// sessionsPerLeader creates devices through each of three nodes, and reports how many each leads.
-func sessionsPerLeader(o *options) error {
+// withCluster runs a scenario on three new nodes, which are removed after it.
+func withCluster(o *options, run func(*options, []*node) error) error {
 	nodes := make([]*node, 3)
 	seeds := make([]string, len(nodes))
 	for i := range nodes {
@@ -33,6 +33,13 @@ func sessionsPerLeader(o *options) error {
 	if err != nil {
 		return err
 	}
+	return run(o, nodes)
+}
+
+// sessionsPerLeader creates devices through each of three nodes, and reports how many each leads.
+func sessionsPerLeader(o *options) error { return withCluster(o, countLedSessions) }
+
+func countLedSessions(o *options, nodes []*node) error {
 	for _, n := range nodes {
 		err := await("each node to lead one data group", func() bool {
 			led, _ := n.metric("trivium_data_groups_led") // 0 after an error
