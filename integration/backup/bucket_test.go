@@ -80,7 +80,7 @@ func TestClusterIsRestoredFromTheBucket(t *testing.T) {
 	var last written
 	wait.For(wait.Within(t, 6*harness.Timeout), "a backup by another node reuses the stored messages", func() bool { // segments may be merged between two
 		last = backUpToBucket(t, nodes[2].HTTP)
-		return last.Bytes-last.Stored >= load.confirmed().amqp*filler
+		return last.Bytes-last.Stored >= load.confirmed().amqp*filler/2
 	})
 	must(t, cluster.SameChecksums(3*harness.Timeout))
 	want := workloadChecksums(t, nodes[0])

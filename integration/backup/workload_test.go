@@ -2,7 +2,9 @@ package backup
 
 import (
 	"context"
+	"encoding/binary"
 	"fmt"
+	"math/rand/v2"
 	"strconv"
 	"strings"
 	"sync"
@@ -35,8 +37,14 @@ type workload struct {
 	work sync.WaitGroup
 }
 
-// body is message i.
-func body(i int64) []byte { return fmt.Appendf(nil, "%d %s", i, strings.Repeat(".", filler)) }
+// body is message i. Its filler is random hexadecimal digits, so compression can at most halve it.
+func body(i int64) []byte {
+	var seed [32]byte
+	binary.BigEndian.PutUint64(seed[:], uint64(i))
+	noise := make([]byte, filler/2)
+	_, _ = rand.NewChaCha8(seed).Read(noise) // never fails
+	return fmt.Appendf(nil, "%d %x", i, noise)
+}
 
 // number returns a message's sequence number.
 func number(b []byte) int64 {
