@@ -45,7 +45,7 @@ async function queueActions(page) {
   await api("POST", "queues/%2F/failed/move", { queue: "parked" });
   await expectActions(page, "queues/%2F/parked", ["Publish", "Pause", "Send dead letters back", ...backlog("parked")]);
   await Promise.all([page.waitForResponse("**/orders/redrive"), page.goto(`${origin}/#/queues/%2F/orders`)]);
-  await expectActions(page, "queues/%2F/orders", ["Publish", "Pause", ...backlog("orders")]);
+  await expectActions(page, "queues/%2F/orders", ["Publish", "Pause", "Move", "Purge", "Free space", "Delete", ...tabs, "Rewind orders"]);
   await expectActions(page, "queues/%2F/empty", ["Publish", "Pause", "Delete", ...tabs]);
   await expectActions(page, "queues/%2F/private", ["Publish"]);
   await expectActions(page, "queues/%2F/stream", ["Publish", "Delete", ...tabs]);
@@ -69,7 +69,7 @@ async function restrictedUser(page) {
   await api("PUT", "permissions/%2F/anna", { configure: "^orders$", write: "", read: "" });
   await page.getByRole("button", { name: "Log out" }).click();
   await logIn(page, "anna", "secret");
-  await expectActions(page, "queues/%2F/orders", ["Pause", "Delete"]);
+  await expectActions(page, "queues/%2F/orders", ["Pause", "Free space", "Delete"]);
 }
 
 run(async (page) => {

@@ -28,7 +28,7 @@ const (
 )
 
 // longHistory measures what a node costs as its active partitions gain segments. Every partition has
-// a run in every segment. The segments are small by default, so that a disk of a few gigabytes holds
+// a run in every segment. The segments are small by default, so that 16 GiB of disk hold
 // as many as a terabyte needs.
 func longHistory(o *options) error {
 	n, err := newNode(o)
