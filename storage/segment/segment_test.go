@@ -152,7 +152,8 @@ func TestRoundTrip(t *testing.T) {
 		b := batch(value(i))
 		record.Stamp(b, int64(10*i), record.LeaderEpoch(b))
 		want[3] = append(want[3], b...)
-		if record.Stamp(b, int64(6+2*i), record.LeaderEpoch(b)); i < 2 {
+		record.Stamp(b, int64(6+2*i), record.LeaderEpoch(b))
+		if i < 2 {
 			want[9] = append(want[9], b...)
 		}
 	}
