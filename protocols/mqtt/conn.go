@@ -317,6 +317,11 @@ func (c *conn) end(code wire.Code, text string, err error) {
 	s.wakePublishersLocked()
 	dead := s.dead
 	s.unlock()
+
+	if errors.Is(err, errDisconnect) {
+		_ = c.net.SetWriteDeadline(past) // teardown closes the socket once the session is detached
+		return
+	}
 	if dead {
 		_ = c.net.Close() // unblocks a write to a client that does not read
 		return
@@ -338,7 +343,7 @@ func (c *conn) stop() {
 }
 
 // teardown releases the connection's resources. The session is detached before the socket
-// closes, so that a client that waits for the close finds its will published.
+// closes, so that a client that waits for the close finds its will published and is sent nothing more.
 func (c *conn) teardown() {
 	c.reader.Release() // others may be waiting for its memory
 	c.setUnfinished(false)
@@ -365,7 +370,9 @@ func (c *conn) teardown() {
 	c.writer.Wait()
 	c.out.unaccount()
 	c.releaseAliases()
-	c.lingerClose()
+	if !c.cleanDisconnect {
+		c.lingerClose()
+	}
 	_ = c.net.Close() // nothing more to write
 }
 
@@ -427,13 +434,17 @@ func (c *conn) disconnect(body []byte) error {
 
 	if d.Code == wire.Success {
 		c.cleanDisconnect = true
-		return io.EOF
+		return errDisconnect
 	}
 	return errDisconnectWithWill
 }
 
-// errDisconnectWithWill ends a connection after a DISCONNECT that keeps the will.
-var errDisconnectWithWill = fmt.Errorf("DISCONNECT with will: %w", io.EOF)
+var (
+	// errDisconnect ends a connection after a DISCONNECT.
+	errDisconnect = fmt.Errorf("DISCONNECT: %w", io.EOF)
+	// errDisconnectWithWill is errDisconnect for one that keeps the will.
+	errDisconnectWithWill = fmt.Errorf("%w, with will", errDisconnect)
+)
 
 // warnLimit logs that the client has reached a limit. It may be called from any goroutine.
 func (c *conn) warnLimit(limit, consequence string) {
