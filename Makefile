@@ -47,6 +47,16 @@ test: build ## the fast tests, with Go clients against the real binary; needs on
 test-full: build clients ## all tests: every package, clusters, crashes, Python, Node.js and C clients
 	$(GOTEST) -timeout 25m $(or $(PACKAGES),$(ALL_PACKAGES))
 
+# test-ci leaves the rest of test-full to a job of its own, because all of it takes half an hour on two cores.
+CI_PACKAGES      = $(filter-out $(shell $(GO) list $(FAST_PACKAGES)),$(shell $(GO) list ./...))
+CI_CLUSTER_TESTS := LedgerOverPausesAndACrash|AddedNodesTakeOverLoad|SplitKeepsTheStateOfClients|(AMQP|MQTT)SurvivesFailover|KafkaOverKills
+
+.PHONY: test-ci
+test-ci: build clients ## the fast tests of the packages that `make test` leaves out, crashes, an ordinary installation and six cluster tests
+	@$(GOTEST) -short -timeout 15m $(CI_PACKAGES)
+	$(GOTEST) -timeout 15m ./integration/crash ./integration/ordinary
+	$(GOTEST) -timeout 15m ./integration/cluster -run '^Test($(CI_CLUSTER_TESTS))$$'
+
 ##@ Formats
 
 .PHONY: generate
@@ -95,7 +105,7 @@ govulncheck: ## report known vulnerabilities in the code that Trivium calls; nee
 race: ## all unit tests under the race detector; needs a C compiler
 	CGO_ENABLED=1 $(GO) test -race -timeout 60m $(RACE_ROOTS)
 
-race-short: ## the part of `make race` that CI runs
+race-short: ## the part of `make race` that runs for each push
 	CGO_ENABLED=1 $(GO) test -race -short -p $(JOBS) -timeout 15m $(RACE_PACKAGES)
 
 .PHONY: race-binary
@@ -103,10 +113,6 @@ race-binary: ## the fast black-box tests of each protocol and some cluster tests
 	CGO_ENABLED=1 $(GO) build -race -o bin/trivium.race ./cmd/trivium
 	TRIVIUM_BIN=$(abspath bin/trivium.race) $(GO) test -count=1 -short -p 2 -timeout 30m $(addprefix ./integration/,mqtt amqp kafka mixed shovels routes)
 	TRIVIUM_BIN=$(abspath bin/trivium.race) $(GO) test -count=1 -timeout 30m ./integration/cluster -run '^Test(QoS2Repeated|LedgerOverPausesAndACrash|AddedNodesTakeOverLoad)'
-
-.PHONY: race-build
-race-build: # compiles what race-short needs
-	CGO_ENABLED=1 $(GO) list -race -test -export $(RACE_PACKAGES) >/dev/null
 
 ##@ Other clients and brokers
 
@@ -150,7 +156,7 @@ test-kgo: build ## run franz-go's own client tests against one node; RUN selects
 ##@ Long runs
 
 # The suites that CI skips. The nightly workflow runs each in a job of its own.
-LONG_SUITES ?= test-mutants test-orders test-cluster race race-binary test-java test-differential test-migration test-amqp091 test-kgo test-tiered crash simulate soak
+LONG_SUITES ?= test-full test-orders test-ordinary test-cluster race race-binary test-java test-differential test-migration test-amqp091 test-kgo test-tiered crash simulate soak
 
 .PHONY: test-long long-suites
 test-long: ## all suites that CI skips, or those in LONG_SUITES; goes on after a failure (hours; needs root and micromamba)
@@ -160,7 +166,7 @@ long-suites: # lists them for the nightly workflow
 	@echo $(LONG_SUITES)
 
 .PHONY: test-mutants
-test-mutants: ## check that the simulations detect each planted bug; test-full does so too, except in CI
+test-mutants: ## check that the simulations detect each planted bug; test-full does so too, unless TEST_SKIP_MUTANTS is set
 	TEST_SKIP_MUTANTS= $(GO) test -count=1 -timeout 1h -run 'Mutants|Catch|FindsEarlyConfirm' $$(git grep -l 'mutants\.Check(' -- '*_test.go' | xargs -n1 dirname | sed 's|^|./|' | sort -u)
 
 .PHONY: test-orders

@@ -17,6 +17,10 @@ jobs:
   test:
     runs-on: ubuntu-latest
     timeout-minutes: 90
+    strategy:
+      fail-fast: false
+      matrix:
+        command: [.ci/run, TEST_SKIP_MUTANTS=1 make test-full, make race-short]
     # .ci/run expects root on Debian. The cluster tests create network namespaces.
     container:
       image: golang:1.26-bookworm
@@ -30,4 +34,4 @@ jobs:
         run: apt-get update -qq && apt-get install -y -qq nodejs npm python3 iproute2
       - name: Let git read the checkout, which belongs to another user
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: .ci/run
+      - run: ${{ matrix.command }}
