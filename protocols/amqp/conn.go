@@ -92,6 +92,7 @@ func newConn(s *Server, nc net.Conn) *conn {
 		channels: make(map[uint16]*channel),
 	}
 	c.frames = wire.NewFrameReader(c, preAuthFrameMax)
+	c.openBy = time.Now().Add(s.cfg.HandshakeTimeout)
 	c.bodies.conn = c
 	c.blocked.wake = make(chan struct{}, 1)
 	c.ctx, c.cancel = context.WithCancel(context.Background())

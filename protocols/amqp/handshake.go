@@ -34,9 +34,16 @@ var capabilities = wire.Table{
 // parse the version property as dotted numbers and enable features by it.
 const compatibleVersion = "4.2.0"
 
+// asksForVersion10 waits for the protocol header, and reports whether it is that of AMQP 1.0 with any
+// protocol ID.
+func (c *conn) asksForVersion10() bool {
+	c.nc.SetReadDeadline(c.openBy)
+	header := c.frames.Peek(len(wire.ProtocolHeader))
+	return len(header) >= len(wire.ProtocolHeader) && string(header[:4]) == "AMQP" && string(header[5:8]) == "\x01\x00\x00"
+}
+
 // handshake runs the protocol from the header to connection.open-ok.
 func (c *conn) handshake() error {
-	c.openBy = time.Now().Add(c.srv.cfg.HandshakeTimeout)
 	c.nc.SetReadDeadline(c.openBy)
 
 	ready, cancel := context.WithDeadline(c.login, c.openBy)

@@ -69,6 +69,18 @@ type Config struct {
 	// BlockedBuffer limits the publishes held per connection during an alarm or for a rate quota, in bytes.
 	// They count against InTotal. A single message may exceed it.
 	BlockedBuffer int
+
+	// Version10 returns the server for the clients that ask for AMQP 1.0. It gets the Config with its
+	// defaults, and the budgets of OutTotal and InTotal. If it is nil, those clients are refused.
+	Version10 func(cfg *Config, out *account.Pool, in *account.Input) Version10
+}
+
+// Version10 serves AMQP 1.0 on the ports of a Server.
+type Version10 interface {
+	// ServeConn serves a connection until it ends. buffered is what has been read from it.
+	ServeConn(nc net.Conn, buffered []byte)
+	// CloseAll begins to close all connections, and refuses new ones.
+	CloseAll()
 }
 
 func (c *Config) setDefaults() {
@@ -99,6 +111,7 @@ type Server struct {
 	running  listener.Group
 	out      *account.Pool  // budget of Config.OutTotal
 	in       *account.Input // budget of Config.InTotal
+	v10      Version10      // may be nil
 
 	mu       sync.Mutex
 	conns    map[*conn]struct{}
@@ -110,11 +123,15 @@ func NewServer(cfg Config) *Server { return newServer(cfg, brokerBackend{cfg.Bro
 
 func newServer(cfg Config, b backend) *Server {
 	cfg.setDefaults()
-	return &Server{
+	s := &Server{
 		cfg: cfg, backend: b, log: cfg.Logger, conns: make(map[*conn]struct{}),
 		refusals: cfg.Logger.Sample(&zerolog.BurstSampler{Burst: refusalLogLines, Period: time.Minute}),
 		out:      &account.Pool{Limit: cfg.OutTotal}, in: account.NewInput(cfg.InTotal),
 	}
+	if cfg.Version10 != nil {
+		s.v10 = cfg.Version10(&s.cfg, s.out, s.in)
+	}
+	return s
 }
 
 // Serve accepts connections from l and closes l on return. It returns nil after
@@ -132,6 +149,10 @@ func (s *Server) Shutdown(ctx context.Context) error {
 		c.forceClose("broker forced connection closure with reason 'shutdown'")
 	}
 	s.mu.Unlock()
+
+	if s.v10 != nil {
+		s.v10.CloseAll()
+	}
 	return s.running.Shutdown(ctx)
 }
 
@@ -142,12 +163,19 @@ func (s *Server) handle(nc net.Conn) {
 	stopping := s.stopping
 	s.conns[c] = struct{}{}
 	s.mu.Unlock()
-	if !stopping {
+
+	isVersion10 := !stopping && s.v10 != nil && c.asksForVersion10()
+	if !stopping && !isVersion10 {
 		c.run()
 	}
+
 	s.mu.Lock()
 	delete(s.conns, c)
 	s.mu.Unlock()
+	if isVersion10 {
+		c.cancel()
+		s.v10.ServeConn(nc, c.frames.Peek(0))
+	}
 }
 
 // backend is the part of the broker that the server uses. Tests replace it.

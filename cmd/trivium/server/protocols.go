@@ -9,7 +9,9 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/cmd/trivium/config"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/protocols/amqp"
+	"github.com/trivium-mq/trivium/protocols/amqp10"
 	"github.com/trivium-mq/trivium/protocols/kafka"
 	"github.com/trivium-mq/trivium/protocols/mqtt"
 )
@@ -34,6 +36,15 @@ func (p *process) openAMQP(log zerolog.Logger) protocolServer {
 		Broker: p.broker, Logger: log, Version: Version, HandshakeTimeout: c.Connections.HandshakeTimeout,
 		Heartbeat: c.AMQP.Heartbeat, FrameMax: int(c.AMQP.FrameMax), ChannelMax: c.AMQP.ChannelMax, Product: c.AMQP.Product,
 		OutTotal: p.bufferLimit(256 << 20), InTotal: p.bufferLimit(512 << 20), BlockedBuffer: int(c.AMQP.BlockedBuffer),
+		Version10: openAMQP10,
+	})
+}
+
+func openAMQP10(cfg *amqp.Config, out *account.Pool, in *account.Input) amqp.Version10 {
+	return amqp10.NewServer(amqp10.Config{
+		Broker: cfg.Broker, Logger: cfg.Logger, Product: cfg.Product, Version: cfg.Version,
+		HandshakeTimeout: cfg.HandshakeTimeout, Heartbeat: cfg.Heartbeat, FrameMax: cfg.FrameMax, ChannelMax: cfg.ChannelMax,
+		MaxMessage: cfg.MaxMessage, BlockedBuffer: cfg.BlockedBuffer, Output: out, Input: in,
 	})
 }
 

@@ -140,6 +140,13 @@ func (f *FrameReader) ReadRaw(n int) ([]byte, error) {
 	return b, nil
 }
 
+// Peek returns all unread bytes, after it has tried to read until there are n. A later read repeats an
+// error.
+func (f *FrameReader) Peek(n int) []byte {
+	_ = f.need(n)
+	return f.buf[f.r:f.w]
+}
+
 // need reads until n bytes are buffered.
 func (f *FrameReader) need(n int) error {
 	for f.w-f.r < n {

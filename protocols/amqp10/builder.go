@@ -1,0 +1,325 @@
+package amqp10
+
+import (
+	"bytes"
+	"math"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
+	"github.com/trivium-mq/trivium/protocols/amqp10/wire"
+)
+
+// The names of RabbitMQ's conversion (https://www.rabbitmq.com/docs/conversions).
+const (
+	annotationPrefix   = "x-"
+	annotationExchange = "x-exchange"
+	annotationKey      = "x-routing-key"
+	annotationType     = "x-basic-type"
+	annotationCC       = "x-cc"
+	annotationDeaths   = "x-opt-deaths"
+	annotationOffset   = "x-stream-offset"
+
+	headerCC            = "CC"
+	headerBCC           = "BCC"
+	headerMessageID     = "x-message-id"
+	headerCorrelationID = "x-correlation-id"
+
+	// typeEncodedBody is the type of a message whose body consists of AMQP 1.0 sections.
+	typeEncodedBody = "amqp-1.0"
+	// impersonator is the user tag that allows any user-id.
+	impersonator = "impersonator"
+	// keptBuffer is the most bytes that a builder or encoder keeps in a buffer between messages.
+	keptBuffer = 16 << 10
+)
+
+// builder converts messages to records. It translates a message to the form of AMQP 0-9-1, from which the
+// kernel derives routing, expiry and the view of every other protocol, and adds the stored form.
+type builder struct {
+	amqpmessage.Builder
+	message  wire.Message
+	props    amqpmessage.Properties
+	returned func() // see kernel.PublishOptions.Returned
+
+	table, text, sections, stored []byte
+}
+
+// build converts a payload to b.Record, which aliases it, and returns the message's destination.
+func (b *builder) build(l *publisher, payload []byte) (address, error) {
+	c, m := l.s.c, &b.message
+	if err := m.Parse(payload); err != nil {
+		return address{}, err
+	}
+	if size := len(payload) - len(m.Body); size > maxSections {
+		return address{}, errorf(condMessageSize, "the sections outside the body have %d bytes, but the limit is %d", size, maxSections)
+	}
+	to, err := b.destination(l)
+	if err != nil {
+		return to, err
+	}
+	user, err := b.checkUser(c)
+	if err != nil {
+		return to, err
+	}
+
+	body, plain := m.PlainBody()
+	if !plain {
+		body = m.Body
+	}
+	if limit := c.srv.cfg.MaxMessage; len(body) > limit {
+		return to, errorf(condMessageSize, "message size %d is larger than configured max size %d", len(body), limit)
+	}
+
+	b.translate(!plain && len(body) > 0)
+	b.Now = c.in.Now
+	if err := b.Build(to.Exchange, to.Key, &b.props, body, user); err != nil {
+		return to, err
+	}
+
+	form := storedForm{
+		annotations: m.Annotations, sections: b.bareSections(), footer: m.Footer,
+		bodyPrefix: m.Body[:len(m.Body)-len(body)], valueSize: uint64(len(body)),
+	}
+	b.stored = form.append(b.stored[:0])
+	b.Record.Headers = append(b.Record.Headers, kernel.Header{Key: headerStored, Value: b.stored})
+	return to, nil
+}
+
+// Trim frees the buffers that a large message has enlarged, and invalidates the record.
+func (b *builder) Trim() {
+	b.Builder.Trim()
+	b.message, b.props = wire.Message{}, amqpmessage.Properties{}
+	b.Record.Value = nil
+	trim(&b.table, &b.text, &b.sections, &b.stored)
+}
+
+func trim(buffers ...*[]byte) {
+	for _, buffer := range buffers {
+		if cap(*buffer) > keptBuffer {
+			*buffer = nil
+		}
+	}
+}
+
+func (b *builder) destination(l *publisher) (to address, err error) {
+	to = l.to
+	if l.anonymous {
+		text, ok := b.message.Properties[wire.To].Text()
+		if !ok {
+			return to, errorf(condPrecondition, "a message on a link without a target address needs the property 'to'")
+		}
+		if to, err = parseAddress(string(text)); err != nil {
+			return to, err
+		}
+	}
+
+	if to.useSubject {
+		subject, _ := b.message.Properties[wire.Subject].Text()
+		if len(subject) > maxName {
+			return to, errorf(condInvalidField, "the subject is the routing key, and is longer than %d bytes", maxName)
+		}
+		to.Key = string(subject)
+	}
+	return to, nil
+}
+
+// checkUser validates the property user-id and returns it. As the stored form reaches consumers unchanged,
+// a value of another type is refused too. Qpid Proton sends an empty one for none.
+func (b *builder) checkUser(c *conn) (string, error) {
+	property := b.message.Properties[wire.UserID]
+	claimed, isBinary := property.Binary()
+	if property.IsNull() || (isBinary && len(claimed) == 0) {
+		return "", nil
+	}
+	if !isBinary {
+		return "", errorf(condInvalidField, "the property user-id must be a binary")
+	}
+
+	_, name := kernel.SplitUser(c.who.User)
+	if string(claimed) != name && !c.client.HasTag(impersonator) {
+		return "", errorf(condUnauthorized, "user_id property set to '%.100s' but authenticated user was '%s'", claimed, name)
+	}
+	return alias(claimed), nil
+}
+
+// translate sets b.props from b.message.
+func (b *builder) translate(encodedBody bool) {
+	m, p := &b.message, &b.props
+	b.table, b.text = b.table[:0], b.text[:0]
+	*p = amqpmessage.Properties{Flags: amqpmessage.HasDeliveryMode, DeliveryMode: 1}
+
+	if m.Header.Durable {
+		p.DeliveryMode = 2
+	}
+	if m.Header.Priority.Set {
+		p.Flags |= amqpmessage.HasPriority
+		p.Priority = uint8(min(m.Header.Priority.Value, math.MaxUint8))
+	}
+	if m.Header.TTL.Set {
+		b.set(amqpmessage.HasExpiration, &p.Expiration, b.number(uint64(m.Header.TTL.Value)))
+	}
+	if m.PropertiesSection != nil {
+		b.translateProperties()
+	}
+
+	b.translateHeaders(m.Application, false)
+	b.translateHeaders(m.Annotations, true)
+	if len(b.table) > 0 {
+		p.Flags |= amqpmessage.HasHeaders
+		p.Headers = b.table
+	}
+	if encodedBody {
+		b.set(amqpmessage.HasType, &p.Type, []byte(typeEncodedBody))
+	}
+}
+
+func (b *builder) translateProperties() {
+	from, p := &b.message.Properties, &b.props
+	text := func(field int) []byte {
+		value, _ := from[field].Text()
+		return value
+	}
+
+	b.setID(amqpmessage.HasMessageID, &p.MessageID, from[wire.MessageID], headerMessageID)
+	b.setID(amqpmessage.HasCorrelationID, &p.CorrelationID, from[wire.CorrelationID], headerCorrelationID)
+	b.set(amqpmessage.HasContentType, &p.ContentType, text(wire.ContentType))
+	b.set(amqpmessage.HasContentEncoding, &p.ContentEncoding, text(wire.ContentEncoding))
+	b.set(amqpmessage.HasAppID, &p.AppID, text(wire.GroupID))
+
+	if user, _ := from[wire.UserID].Binary(); len(user) > 0 {
+		b.set(amqpmessage.HasUserID, &p.UserID, user)
+	}
+	if at, ok := from[wire.CreationTime].Timestamp(); ok && at >= 0 {
+		p.Flags |= amqpmessage.HasTimestamp
+		p.Timestamp = uint64(at / 1000)
+	}
+
+	replyTo := text(wire.ReplyTo)
+	if replyTo != nil {
+		if to, err := parseAddress(alias(replyTo)); err == nil && to.isQueue {
+			replyTo = []byte(to.Key)
+		}
+	}
+	b.set(amqpmessage.HasReplyTo, &p.ReplyTo, replyTo)
+}
+
+// set sets a text property, unless value is nil or too long for one.
+func (b *builder) set(flag uint16, property *[]byte, value []byte) {
+	if value != nil && len(value) <= maxName {
+		b.props.Flags |= flag
+		*property = value
+	}
+}
+
+// setID sets message-id or correlation-id. An ID that is not a short text becomes a header.
+func (b *builder) setID(flag uint16, property *[]byte, id wire.Value, header string) {
+	if id.IsNull() {
+		return
+	}
+
+	text, ok := id.Text()
+	if !ok {
+		text, ok = id.Binary()
+	}
+	if n, isNumber := id.Uint(); isNumber {
+		text, ok = b.number(n), true
+	}
+	if !ok {
+		decoded, _ := id.Decode()
+		uuid, isUUID := decoded.(wire.UUID)
+		text, ok = []byte(uuidText(uuid)), isUUID
+	}
+
+	switch {
+	case !ok:
+	case len(text) <= maxName && utf8.Valid(text) && bytes.IndexByte(text, 0) < 0:
+		b.set(flag, property, text)
+	default:
+		b.table = fieldtable.AppendBytesField(b.table, header, text)
+	}
+}
+
+// number formats n in b.text. Earlier results stay valid when b.text grows.
+func (b *builder) number(n uint64) []byte {
+	start := len(b.text)
+	b.text = strconv.AppendUint(b.text, n, 10)
+	return b.text[start:len(b.text):len(b.text)]
+}
+
+// translateHeaders adds the application properties or the annotations to the header table.
+func (b *builder) translateHeaders(section wire.Value, annotations bool) {
+	for pairs := section.Map(); pairs.More(); {
+		key, ok := pairs.Next().Text()
+		value := pairs.Next()
+		name := alias(key)
+		text, isText := value.Text()
+
+		switch {
+		case !ok || len(name) > fieldtable.MaxName:
+		case annotations && (!strings.HasPrefix(name, annotationPrefix) || isSetOnDelivery(name)):
+		case annotations && name == annotationType:
+			b.set(amqpmessage.HasType, &b.props.Type, text)
+		case annotations && name == annotationCC:
+			b.addHeader(headerCC, value)
+		case name == headerCC || name == headerBCC: // only the annotation routes
+		case isText:
+			b.table = fieldtable.AppendLongstrField(b.table, name, text)
+		default:
+			b.addHeader(name, value)
+		}
+	}
+}
+
+func (b *builder) addHeader(name string, value wire.Value) {
+	decoded, _ := value.Decode() // Parse has checked it
+	b.table = append(b.table, fieldtable.Encode(fieldtable.Table{{Name: name, Value: toField(decoded)}})...)
+}
+
+// isSetOnDelivery reports whether the broker replaces a publisher's annotation of that name.
+func isSetOnDelivery(name string) bool {
+	switch name {
+	case annotationExchange, annotationKey, annotationDeaths, annotationOffset, amqpmessage.HeaderDeliveryCount:
+		return true
+	}
+	return kernel.IsDeathHeader(name) || kernel.IsPublisherHeader(strings.TrimPrefix(name, identityPrefix))
+}
+
+// bareSections returns the properties and application properties to store. They are unchanged, except
+// that, as in AMQP 0-9-1, consumers get neither BCC, a forged identity nor a deduplication ID under the
+// name that would make the broker drop a message that they forward.
+func (b *builder) bareSections() []byte {
+	m := &b.message
+	b.sections = append(b.sections[:0], m.PropertiesSection...)
+	if m.ApplicationSection == nil {
+		return b.sections
+	}
+
+	hasID := m.Application.Get(kernel.HeaderDedup) != nil
+	rewritten, list := wire.Begin(wire.AppendKind(b.sections, wire.KindApplicationProperties))
+	count, changed := 0, false
+	for pairs := m.Application.Map(); pairs.More(); {
+		key, value := pairs.Next(), pairs.Next()
+		text, _ := key.Text()
+
+		switch name := alias(text); {
+		case name == headerBCC || kernel.IsPublisherHeader(name) || (hasID && name == kernel.HeaderOriginalDedup):
+			changed = true
+			continue
+		case name == kernel.HeaderDedup:
+			changed = true
+			key = wire.AppendString(nil, kernel.HeaderOriginalDedup)
+		}
+		rewritten = append(append(rewritten, key...), value...)
+		count++
+	}
+
+	if changed {
+		b.sections = wire.EndMap(rewritten, list, count)
+	} else {
+		b.sections = append(rewritten[:len(m.PropertiesSection)], m.ApplicationSection...)
+	}
+	return b.sections
+}

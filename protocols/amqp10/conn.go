@@ -1,0 +1,348 @@
+package amqp10
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"net"
+	"os"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
+	"github.com/trivium-mq/trivium/kernel/delivery/quota"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
+	"github.com/trivium-mq/trivium/protocols/amqp10/wire"
+	"github.com/trivium-mq/trivium/protocols/flow"
+)
+
+// closePublishWait is how long a close from the client waits for the publishes that are in flight.
+const closePublishWait = 5 * time.Second
+
+var (
+	errClosed = errors.New("closed by the client")
+	errSilent = errors.New("closed without a close frame")
+)
+
+var framing = flow.Framing{Heartbeat: wire.Heartbeat, Trace: traceOutput}
+
+// conn is a client connection. The reader goroutine owns all fields unless noted otherwise.
+type conn struct {
+	srv    *Server
+	nc     net.Conn
+	in     *flow.Input
+	out    *flow.Outbox
+	frames *wire.FrameReader
+	ctx    context.Context // ends when the connection begins to close
+	cancel context.CancelFunc
+
+	// These are set by the handshake, and then read by all goroutines.
+	client     *broker.Conn
+	counters   *kernel.TrafficCounters
+	who        clientevent.Client
+	maxFrame   int // bytes of a frame to the client
+	channelMax int
+
+	gate             flow.Gate
+	throttle         quota.Throttle
+	builder          builder
+	announced        int // bytes that the incomplete messages are expected to have
+	allocated        int // bytes of their buffers
+	readBufferCharge int
+	settling         []*consumer // those with a run of outcomes that the kernel has not seen
+	answering        []*session  // those with outcomes of publishes that the reader has decided
+	background       sync.WaitGroup
+
+	opened atomic.Bool                // the open frame was sent, so a close frame may follow
+	forced atomic.Pointer[wire.Error] // why the server has closed the connection
+
+	// These are guarded by the lock of out. Only the reader changes sessions, and reads it without the lock.
+	sessions map[uint16]*session
+	encoder  encoder
+}
+
+func newConn(s *Server, nc net.Conn, buffered []byte) *conn {
+	c := &conn{srv: s, nc: nc, who: clientevent.Client{Protocol: protocol}, sessions: make(map[uint16]*session)}
+	c.ctx, c.cancel = context.WithCancel(context.Background())
+	c.in = flow.NewInput(nc, c.resumePublishers)
+	c.out = flow.NewOutbox(s.cfg.Output.Of(nil), &framing)
+	c.frames = wire.NewFrameReader(c.in, buffered, preAuthMaxFrame)
+	c.counters = s.cfg.Broker.Counters(protocol)
+	return c
+}
+
+// run serves the connection until its socket is closed.
+func (c *conn) run() {
+	c.out.Tap.Init(c.srv.cfg.Broker.Tracer())
+	var writer sync.WaitGroup
+	writer.Go(c.write)
+
+	err := c.handshake()
+	if err == nil {
+		err = c.serve()
+	}
+
+	c.release()
+	c.finish(err)
+	c.out.End()
+	writer.Wait()
+
+	// Closing a socket with unread input resets it, which can destroy the last frame before the client has
+	// read it. This also reads the client's answer to a close frame.
+	if _, lost := errors.AsType[net.Error](err); !lost {
+		_, _ = io.Copy(io.Discard, c.nc)
+	}
+	c.nc.Close()
+}
+
+func (c *conn) write() {
+	err := c.out.Run(c.nc)
+	if err == nil {
+		if w, ok := c.nc.(interface{ CloseWrite() error }); ok {
+			_ = w.CloseWrite() // the reader notices a broken socket
+		}
+		return
+	}
+
+	if errors.Is(err, account.ErrSlowHolder) {
+		c.forced.CompareAndSwap(nil, errorf(condLimit, "%v", err))
+	}
+	c.nc.Close()
+	c.in.Close()
+}
+
+// serve handles frames until the connection ends.
+func (c *conn) serve() error {
+	for {
+		if !c.frames.Ready() {
+			c.flush()
+			c.chargeReadBuffer(c.frames.BufferSize())
+			c.out.WaitDrained()
+		}
+
+		fr, err := c.nextFrame()
+		if err != nil {
+			return err
+		}
+		if c.in.Closing() {
+			return errSilent
+		}
+		if err := c.handle(&fr); err != nil {
+			return err
+		}
+	}
+}
+
+// handle handles one frame. An error ends the connection.
+func (c *conn) handle(fr *wire.Frame) error {
+	switch {
+	case fr.Type != wire.FrameAMQP:
+		return errorf(condFraming, "got a frame of type %d after the login", fr.Type)
+	case fr.Kind == wire.Unknown: // a heartbeat
+		return nil
+	case fr.Kind == wire.KindClose:
+		return c.onClose()
+	case fr.Kind == wire.KindBegin:
+		return c.onBegin(fr)
+	}
+
+	s := c.sessions[fr.Channel]
+	if s == nil {
+		return errorf(condIllegalState, "got %v on channel %d, which has no session", fr.Kind, fr.Channel)
+	}
+
+	err := s.handle(fr)
+	if e, ok := errors.AsType[sessionError](err); ok {
+		c.record(clientevent.RequestRefused, e.Error())
+		s.end(e.cause)
+		return nil
+	}
+	return err
+}
+
+// onClose stores what the client has published before it confirms the close, because a failure could not
+// be reported afterwards.
+func (c *conn) onClose() error {
+	if err := c.gate.Await(); err != nil {
+		return err
+	}
+	if c.gate.Holding() {
+		return errorf(condLimit, "the node is low on %s, and has not stored the last messages", c.client.Alarms().Resources())
+	}
+
+	ctx, cancel := context.WithTimeout(c.ctx, closePublishWait)
+	defer cancel()
+	for _, s := range c.sessions {
+		if s.ended {
+			continue
+		}
+		if err := s.publisher.Settle(ctx); err != nil {
+			return errorf(condInternal, "the last messages may not be stored: %v", err)
+		}
+	}
+	return errClosed
+}
+
+// flush passes the batched outcomes of deliveries to the kernel, and sends those of publishes.
+func (c *conn) flush() {
+	for _, l := range c.settling {
+		l.flushSettled()
+		l.listed = false
+	}
+	clear(c.settling)
+	c.settling = c.settling[:0]
+
+	for _, s := range c.answering {
+		s.outcomes.Flush()
+		s.listed = false
+	}
+	clear(c.answering)
+	c.answering = c.answering[:0]
+}
+
+// resumePublishers publishes what the gate holds, and grants credit again once it is empty.
+func (c *conn) resumePublishers() error {
+	err := c.gate.Retry()
+	c.flush()
+	for _, s := range c.sessions {
+		for _, l := range s.links {
+			if p, ok := l.(*publisher); ok {
+				p.grant()
+			}
+		}
+	}
+	return err
+}
+
+// release returns the unsettled messages to their queues and closes the kernel's connection.
+func (c *conn) release() {
+	c.flush()
+	if c.client == nil {
+		return
+	}
+
+	c.throttle.Cancel()
+	if n := c.gate.Discard(); n > 0 {
+		c.counters.Discards.Add(kernel.DiscardPublishFailed, int64(n), kernel.DiscardSource{Tenant: c.who.Tenant})
+		c.srv.cfg.Logger.Warn().Int("messages", n).Stringer("peer", c.nc.RemoteAddr()).Str("user", c.who.User).
+			Msg("AMQP 1.0 connection ended during an alarm or over its rate quota; its blocked publishes are discarded")
+	}
+
+	for _, s := range c.sessions {
+		s.release()
+		c.dropSession(s)
+	}
+	c.in.Reservation.Release()
+	c.chargeReadBuffer(0)
+	c.client.Close()
+	c.background.Wait()
+}
+
+// finish records why the connection ends, and tells the client if it can still be told.
+func (c *conn) finish(err error) {
+	var failure *wire.Error
+	reason := "connection lost"
+	_, lost := errors.AsType[net.Error](err)
+
+	switch forced := c.forced.Load(); {
+	case forced != nil:
+		failure = forced
+	case errors.Is(err, errClosed):
+		reason = err.Error()
+	case errors.Is(err, os.ErrDeadlineExceeded):
+		failure = errorf(condLimit, "no frame arrived within the idle-time-out")
+	case errors.Is(err, flow.ErrAcksBlocked):
+		failure = errorf(condLimit, "the node is low on %s and %v (amqp.blocked_buffer)", c.client.Alarms().Resources(), err)
+	case !lost && !errors.Is(err, io.EOF) && !errors.Is(err, errSilent):
+		failure = asError(err)
+	}
+
+	if failure != nil {
+		reason = failure.Error()
+		c.srv.refusals.Info().Str("error", reason).Stringer("peer", c.nc.RemoteAddr()).Str("user", c.who.User).
+			Msg("AMQP 1.0 connection closed with an error")
+	}
+	if c.client != nil {
+		c.record(clientevent.Disconnected, reason)
+	}
+	c.close(failure)
+}
+
+// close sends the close frame, at most once. It does not block.
+func (c *conn) close(failure *wire.Error) {
+	if c.opened.Load() {
+		c.out.SendLast(wire.AppendFrame(nil, wire.FrameAMQP, 0, wire.Composite(wire.KindClose, failure.Value())))
+	}
+	c.in.Close()
+	c.cancel()
+}
+
+// force closes the connection from any goroutine. It does not block.
+func (c *conn) force(failure *wire.Error) {
+	c.forced.CompareAndSwap(nil, failure)
+	c.close(failure)
+}
+
+// onKernelClose is called when the kernel closes the connection.
+func (c *conn) onKernelClose(reason error) {
+	if reason == nil {
+		reason = errors.New("the broker has closed the connection")
+	}
+	c.force(errorf(condForced, "%v", reason))
+}
+
+// record adds a client event. After the handshake it may be called from any goroutine.
+func (c *conn) record(kind clientevent.Kind, reason string) {
+	if log := c.srv.cfg.Broker.ClientEvents(); log != nil {
+		log.Add(c.who, c.nc.RemoteAddr(), kind, reason)
+		c.out.Tap.Event(c.who, c.nc.RemoteAddr(), kind, reason)
+	}
+}
+
+// holdsDeliveries reports whether the client has a consumer of a queue.
+func (c *conn) holdsDeliveries() bool {
+	for _, s := range c.sessions {
+		for _, l := range s.links {
+			if consumer, ok := l.(*consumer); ok && consumer.member != nil {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// chargeReadBuffer charges the tenant for a frame buffer of size bytes, as far as a connection's own
+// charge does not cover it.
+func (c *conn) chargeReadBuffer(size int) {
+	const covered = 4 << 10
+	if n := max(size-covered, 0); n != c.readBufferCharge {
+		c.account().Add(account.Connections, int64(n-c.readBufferCharge))
+		c.readBufferCharge = n
+	}
+}
+
+func (c *conn) account() *account.Account { return c.client.Tenant().Account() }
+
+// Awaited implements account.Sender. The connection is also not read while its client leaves replies unread.
+func (c *conn) Awaited() bool { return c.in.Awaited() || c.out.Slow() }
+
+// Evict implements account.Sender.
+func (c *conn) Evict() { c.force(errorf(condLimit, "%v", account.ErrSlowHolder)) }
+
+// Channels implements kernel.ChannelLister. A session is listed as a channel.
+func (c *conn) Channels() []kernel.ChannelStatus {
+	c.out.Lock()
+	defer c.out.Unlock()
+
+	list := make([]kernel.ChannelStatus, 0, len(c.sessions))
+	for _, s := range c.sessions {
+		list = append(list, s.status())
+	}
+	slices.SortFunc(list, func(a, b kernel.ChannelStatus) int { return cmp.Compare(a.Number, b.Number) })
+	return list
+}

@@ -1,0 +1,341 @@
+package amqp10
+
+import (
+	"math"
+	"slices"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/delivery/consume"
+	"github.com/trivium-mq/trivium/kernel/delivery/directreply"
+	"github.com/trivium-mq/trivium/protocols/amqp10/wire"
+	"github.com/trivium-mq/trivium/protocols/flow"
+)
+
+// consumer is a link on which the client receives: from a queue, a reply address or the management node.
+//
+// A message may be sent only while the link has credit and its session has a window, and the client can
+// take back either at any time. The kernel, in turn, delivers what it was granted earlier. So a message is
+// sent at once if it can be, and otherwise joins waiting, which is sent in order when the client allows it.
+// The invariants are:
+//
+//   - The kernel has no credit while a message is waiting, so waiting holds at most one window.
+//   - A delivery ID is assigned with the first frame, so that IDs have no gaps.
+//   - Each record that the kernel has delivered is waiting, in session.unsettled, or settled.
+type consumer struct {
+	endpoint
+
+	// These do not change after the attach.
+	member     *consume.Consumer     // nil unless the source is a queue
+	replies    *directreply.Listener // nil unless the source is a reply address
+	management bool
+	source     source
+	presettled bool
+	maxMessage uint64 // bytes; 0 means no limit
+
+	// These belong to the reader.
+	temporary string     // a queue that ends with the link
+	run       kernel.Ack // outcomes that the kernel has not seen
+	hasRun    bool
+	listed    bool // in conn.settling
+
+	// These are guarded by the lock of the Outbox.
+	window        flow.Window
+	deliveryCount uint32
+	credit        uint32
+	waiting       []outgoing
+	held          int // entries in session.unsettled
+	released      bool
+	endedBy       error // why the kernel has ended the consumer before its attach was answered
+	attached      bool
+	drain         drainState
+}
+
+// outgoing is an encoded message, or what is left to send of one.
+type outgoing struct {
+	parts      [3][]byte
+	record     kernel.RecordID
+	deliveryID wire.Optional // set once a frame has been sent
+}
+
+func (m *outgoing) size() int { return len(m.parts[0]) + len(m.parts[1]) + len(m.parts[2]) }
+
+// Room implements flow.Consumer.
+func (l *consumer) Room() int {
+	if l.drain.pulls {
+		return 0
+	}
+	return l.room()
+}
+
+// room returns how many more messages can be sent at once. The caller holds the lock of the Outbox.
+func (l *consumer) room() int {
+	if len(l.waiting) > 0 || l.s.window == 0 {
+		return 0
+	}
+	return int(min(l.credit, uint32(max(flow.MaxUnsettled-l.held, 0))))
+}
+
+// prefetch returns how many records the consumer may hold. The caller holds the lock of the Outbox.
+func (l *consumer) prefetch() int { return l.held + int(min(l.credit, flow.MaxUnsettled)) }
+
+// Credit implements flow.Consumer.
+func (l *consumer) Credit(n int) { l.member.Credit(n) }
+
+// Admit implements kernel.FlowController.
+func (l *consumer) Admit(records, bytes int) bool {
+	out := l.s.c.out
+	out.Lock()
+	defer out.Unlock()
+	return l.window.Admit(records, bytes, l.drain.acquiring)
+}
+
+// Deliver implements kernel.Receiver.
+func (l *consumer) Deliver(batch []kernel.Delivery) { l.deliver(batch, len(batch)) }
+
+// deliver encodes a batch that has used that much of the kernel's credit.
+func (l *consumer) deliver(batch []kernel.Delivery, credit int) {
+	c := l.s.c
+	c.out.Lock()
+	defer c.out.UnlockAndWake(len(c.out.Buf))
+
+	bytes := 0
+	for i := range batch {
+		d := &batch[i]
+		if !l.usable() {
+			l.member.Settle(kernel.Cancel, d.Partition, d.Offset, d.Offset)
+			continue
+		}
+
+		m := c.encoder.encode(d, &l.source)
+		bytes += m.size()
+		if l.source.filter.matches(&c.encoder) {
+			l.offer(&m)
+		}
+	}
+
+	c.encoder.Trim()
+	l.drain.arrived += len(batch)
+	l.window.Delivered(credit, bytes/max(len(batch), 1))
+	l.answerDrain()
+}
+
+// Reply implements directreply.Receiver.
+func (l *consumer) Reply(v *kernel.View) bool {
+	c := l.s.c
+	c.out.Lock()
+	defer c.out.UnlockAndWake(len(c.out.Buf))
+	if !l.usable() || !c.out.AdmitReply(v.Size) {
+		return false
+	}
+
+	m := c.encoder.encode(&kernel.Delivery{Record: v}, &l.source)
+	l.offer(&m)
+	c.encoder.Trim()
+	return true
+}
+
+// usable reports whether the link can still send. The caller holds the lock of the Outbox.
+func (l *consumer) usable() bool {
+	return l.attached && !l.released && !l.detached.Load() && l.s.writable()
+}
+
+// offer sends a message, and keeps a copy of what cannot be sent yet. The caller holds the lock of the
+// Outbox.
+func (l *consumer) offer(m *outgoing) {
+	if l.maxMessage > 0 && uint64(m.size()) > l.maxMessage {
+		l.abort(errorf(condMessageSize, "a message of %d bytes exceeds the link's max-message-size of %d", m.size(), l.maxMessage))
+		return
+	}
+	if len(l.waiting) == 0 && l.transfer(m) {
+		return
+	}
+
+	kept := *m
+	kept.parts = [3][]byte{slices.Concat(m.parts[:]...)}
+	l.waiting = append(l.waiting, kept)
+	l.s.c.out.Charge(kept.size())
+}
+
+// abort detaches the link from a kernel goroutine. Its records are requeued when the client answers. The
+// caller holds the lock of the Outbox.
+func (l *consumer) abort(failure *wire.Error) {
+	l.window.Refill()
+	l.window.Stop()
+	if l.s.unfinished == l {
+		l.s.unfinished = nil
+	}
+	l.appendDetach(true, failure)
+}
+
+// resume sends the waiting messages as far as the client allows, and adjusts the kernel's credit. The
+// caller holds the lock of the Outbox.
+func (l *consumer) resume() {
+	if !l.usable() {
+		return
+	}
+
+	for len(l.waiting) > 0 {
+		m := &l.waiting[0]
+		before := m.size()
+		done := l.transfer(m)
+		l.s.c.out.Charge(m.size() - before)
+		if !done {
+			break
+		}
+		*m = outgoing{}
+		l.waiting = l.waiting[1:]
+	}
+
+	l.window.Refill()
+	l.answerDrain()
+}
+
+// transfer appends frames of m and removes their bytes from it. It reports whether m is complete. The
+// caller holds the lock of the Outbox.
+func (l *consumer) transfer(m *outgoing) bool {
+	s, out := l.s, l.s.c.out
+	if !m.deliveryID.Set {
+		if l.credit == 0 || s.window == 0 {
+			return false
+		}
+		l.begin(m)
+	}
+
+	perFrame := s.c.maxFrame - wire.TransferOverhead
+	out.Grow(m.size() + (m.size()/perFrame+1)*wire.TransferOverhead)
+	before := len(out.Buf)
+	t := wire.Transfer{Handle: l.handle, DeliveryID: m.deliveryID, Settled: l.presettled, More: true}
+
+	for t.More && s.window > 0 {
+		t.More = m.size() > perFrame
+		b, start := wire.BeginFrame(out.Buf, wire.FrameAMQP, s.channel)
+		b = t.Append(b)
+		for i, space := 0, perFrame; i < len(m.parts); i++ {
+			n := min(space, len(m.parts[i]))
+			b = append(b, m.parts[i][:n]...)
+			m.parts[i] = m.parts[i][n:]
+			space -= n
+		}
+		out.Buf = wire.EndFrame(b, start)
+		s.window--
+		s.nextOutgoingID++
+	}
+
+	if !l.management {
+		out.Pushed(len(out.Buf) - before)
+	}
+	if t.More {
+		s.unfinished = l
+		return false
+	}
+
+	s.unfinished = nil
+	if l.presettled && l.member != nil {
+		l.member.Settle(kernel.Accept, m.record.Partition, m.record.Offset, m.record.Offset)
+	}
+	return true
+}
+
+// begin assigns the next delivery ID to m.
+func (l *consumer) begin(m *outgoing) {
+	s := l.s
+	m.deliveryID = some(s.nextDeliveryID)
+	s.nextDeliveryID++
+	s.delivered++
+	l.deliveryCount++
+	l.credit--
+
+	if !l.presettled && l.member != nil {
+		l.held++
+		s.unsettled[m.deliveryID.Value] = delivery{l, m.record}
+	}
+}
+
+// onFlow applies the link's part of a flow frame (section 2.6.7).
+func (l *consumer) onFlow(f *wire.Flow) {
+	out := l.s.c.out
+	out.Lock()
+	defer out.UnlockAndWake(len(out.Buf))
+
+	if f.LinkCredit.Set {
+		l.credit = remaining(f.LinkCredit.Value, l.deliveryCount-f.DeliveryCount.Value)
+	}
+	if l.member != nil {
+		l.member.SetPrefetch(l.prefetch())
+	}
+
+	l.setDrain(f.Drain)
+	l.resume()
+	if f.Echo && !f.Drain && l.usable() {
+		l.appendFlow(false)
+	}
+}
+
+// appendFlow tells the client the state of the link. The caller holds the lock of the Outbox.
+func (l *consumer) appendFlow(drained bool) {
+	f := wire.Flow{Handle: some(l.handle), DeliveryCount: some(l.deliveryCount), LinkCredit: some(l.credit), Drain: drained}
+	if drained {
+		f.Available = some(uint32(min(l.drain.ready+int64(len(l.waiting)), math.MaxUint32)))
+	}
+	l.s.appendFlow(&f)
+}
+
+// Ended implements kernel.Receiver.
+func (l *consumer) Ended(reason error) {
+	out := l.s.c.out
+	out.Lock()
+	defer out.UnlockAndWake(len(out.Buf))
+
+	failure := asError(reason)
+	if failure.Condition == condNotFound {
+		failure.Condition = condDeleted
+	}
+	if !l.attached {
+		l.endedBy = failure
+		return
+	}
+	l.abort(failure)
+}
+
+// release returns the consumer's records to the queue. Those that it has not sent do not count as delivered.
+func (l *consumer) release() {
+	s, out := l.s, l.s.c.out
+	out.Lock()
+	before := len(out.Buf)
+	wasReleased := l.released
+	l.released = true
+	l.window.Stop()
+	if s.unfinished == l {
+		s.unfinished = nil
+	}
+
+	for _, m := range l.waiting {
+		out.Charge(-m.size())
+		if l.member != nil && !m.deliveryID.Set {
+			l.member.Settle(kernel.Cancel, m.record.Partition, m.record.Offset, m.record.Offset)
+		}
+	}
+	l.waiting = nil
+
+	for id, d := range s.unsettled {
+		if l.held == 0 {
+			break
+		}
+		if d.link == l {
+			delete(s.unsettled, id)
+			l.held--
+		}
+	}
+	out.UnlockAndWake(before)
+
+	if wasReleased {
+		return
+	}
+	if l.member != nil {
+		l.member.Leave()
+	}
+	if l.replies != nil {
+		l.replies.Close()
+	}
+	s.c.deleteTemporary(l.temporary)
+}

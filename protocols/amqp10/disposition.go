@@ -1,0 +1,118 @@
+package amqp10
+
+import (
+	"slices"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/protocols/amqp10/wire"
+	"github.com/trivium-mq/trivium/protocols/flow"
+)
+
+// onDisposition settles deliveries. IDs that the session does not hold are ignored, because their link may
+// have been detached.
+func (s *session) onDisposition(fields wire.Value) error {
+	var d wire.Disposition
+	if err := d.Parse(fields); err != nil {
+		return err
+	}
+	if !d.IsReceiver { // the server settles publishes itself
+		return nil
+	}
+	outcome, terminal, err := outcomeOf(&d)
+	if err != nil || !terminal {
+		return err
+	}
+
+	out := s.c.out
+	out.Lock()
+	defer out.UnlockAndWake(len(out.Buf))
+
+	if span := d.Last - d.First; uint64(span) < uint64(len(s.unsettled)) {
+		for i := range span + 1 {
+			s.settle(d.First+i, outcome)
+		}
+	} else {
+		for _, distance := range s.unsettledWithin(d.First, span) {
+			s.settle(d.First+distance, outcome)
+		}
+	}
+
+	if !d.Settled && s.writable() {
+		d.IsReceiver, d.Settled = false, true
+		out.Buf = d.AppendFrame(out.Buf, s.channel)
+	}
+	return nil
+}
+
+// unsettledWithin returns the distances from first of the unsettled IDs up to first+span, in order.
+func (s *session) unsettledWithin(first, span uint32) (distances []uint32) {
+	for id := range s.unsettled {
+		if id-first <= span {
+			distances = append(distances, id-first)
+		}
+	}
+	slices.Sort(distances)
+	return distances
+}
+
+// outcomeOf maps a delivery state as RabbitMQ does. Settling without an outcome releases the message.
+func outcomeOf(d *wire.Disposition) (outcome kernel.Outcome, terminal bool, err error) {
+	switch kind, fields := d.State.Kind(); kind {
+	case wire.KindAccepted:
+		return kernel.Accept, true, nil
+	case wire.KindRejected:
+		return kernel.Reject, true, nil
+	case wire.KindReleased:
+		return kernel.Nack, true, nil
+	case wire.KindTransactionState:
+		return 0, false, sessionError{errNoTransactions}
+	case wire.KindModified:
+		var m wire.Modified
+		err := m.Parse(fields)
+		switch {
+		case m.Undeliverable:
+			return kernel.Reject, true, err
+		case m.Failed:
+			return kernel.Fail, true, err
+		}
+		return kernel.Nack, true, err
+	}
+	return kernel.Nack, d.Settled, nil
+}
+
+// settle adds a delivery to its consumer's run of outcomes. The reader calls it with the Outbox locked.
+func (s *session) settle(id uint32, outcome kernel.Outcome) {
+	d, ok := s.unsettled[id]
+	if !ok {
+		return
+	}
+	delete(s.unsettled, id)
+	s.settled++
+
+	l := d.link
+	l.held--
+	if l.held == flow.MaxUnsettled/2 {
+		l.resume()
+	}
+
+	continuesRun := l.hasRun && l.run.Outcome == outcome && l.run.Partition == d.id.Partition && l.run.Last+1 == d.id.Offset
+	if continuesRun {
+		l.run.Last++
+		return
+	}
+
+	l.flushSettled()
+	l.run, l.hasRun = kernel.Ack{Outcome: outcome, Partition: d.id.Partition, First: d.id.Offset, Last: d.id.Offset}, true
+	if !l.listed {
+		l.listed = true
+		s.c.settling = append(s.c.settling, l)
+	}
+}
+
+// flushSettled passes the run of outcomes to the kernel.
+func (l *consumer) flushSettled() {
+	if l.hasRun {
+		l.hasRun = false
+		l.member.Settle(l.run.Outcome, l.run.Partition, l.run.First, l.run.Last)
+	}
+}

@@ -1,0 +1,261 @@
+package amqp10
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
+	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
+	"github.com/trivium-mq/trivium/protocols/amqp10/wire"
+	"github.com/trivium-mq/trivium/protocols/flow"
+	"github.com/trivium-mq/trivium/protocols/listener"
+)
+
+// SASL mechanisms. The last two are offered only to clients that can use them.
+const (
+	mechanismPlain     = "PLAIN"     // RFC 4616
+	mechanismExternal  = "EXTERNAL"  // the user comes from the client certificate
+	mechanismAnonymous = "ANONYMOUS" // RFC 4505
+)
+
+// SASL outcomes (section 5.3.3.6).
+const (
+	saslOK        uint8 = 0
+	saslRefused   uint8 = 1
+	saslTemporary uint8 = 4
+)
+
+const (
+	// tenantPrefix begins a hostname in the open frame that selects a tenant.
+	tenantPrefix = "vhost:"
+	// maxLoginWait is longer than the kernel lets a login queue.
+	maxLoginWait = 3 * time.Minute
+	// minHeartbeat keeps a client from asking for a stream of empty frames.
+	minHeartbeat = 50 * time.Millisecond
+)
+
+// handshake runs the protocol from the first header to the open frame. As in RabbitMQ, SASL is compulsory.
+func (c *conn) handshake() error {
+	c.in.SetDeadline(time.Now().Add(c.srv.cfg.HandshakeTimeout))
+	if err := c.exchangeHeaders(wire.HeaderSASL); err != nil {
+		return err
+	}
+	id, mechanism, err := c.logIn()
+	if err != nil {
+		return err
+	}
+
+	// The time for which the login has waited behind others does not count.
+	c.in.SetDeadline(time.Now().Add(c.srv.cfg.HandshakeTimeout))
+	c.frames.MaxFrame = c.srv.cfg.FrameMax
+	if err := c.exchangeHeaders(wire.HeaderAMQP); err != nil {
+		return err
+	}
+
+	var open wire.Open
+	fields, err := c.await(wire.FrameAMQP, wire.KindOpen)
+	if err == nil {
+		err = open.Parse(fields)
+	}
+	if err == nil {
+		err = c.connect(&open, id, mechanism)
+	}
+
+	// A refusal is a close frame, which must follow an open frame (section 2.4.1).
+	c.sendOpen()
+	if err != nil {
+		c.counters.Refused.Add(1)
+		c.record(clientevent.LoginRefused, err.Error())
+		return err
+	}
+
+	if open.IdleTimeout > 0 {
+		c.out.SetInterval(max(time.Duration(open.IdleTimeout)*time.Millisecond/2, minHeartbeat))
+	}
+	c.in.SetTimeout(2 * c.srv.cfg.Heartbeat) // section 2.4.5
+	if forced := c.forced.Load(); forced != nil {
+		return forced
+	}
+	return nil
+}
+
+// exchangeHeaders answers the client's protocol header with want, and fails if they differ (section 2.2).
+func (c *conn) exchangeHeaders(want string) error {
+	got, err := c.frames.Header()
+	if err != nil {
+		return err
+	}
+
+	c.out.Send([]byte(want))
+	if got != want {
+		return errorf(condNotAllowed, "got the protocol header %q, want %q; clients must log in with SASL", got, want)
+	}
+	return nil
+}
+
+// await returns the fields of the next frame that is not empty, which must be of that kind.
+func (c *conn) await(frameType byte, kind wire.Kind) (wire.Value, error) {
+	for {
+		fr, err := c.nextFrame()
+		switch {
+		case err != nil:
+			return nil, err
+		case fr.Type == frameType && fr.Kind == kind:
+			return fr.Fields, nil
+		case fr.Kind != wire.Unknown:
+			return nil, errorf(condIllegalState, "got %v, want %v", fr.Kind, kind)
+		}
+	}
+}
+
+// logIn runs the SASL exchange.
+func (c *conn) logIn() (id kernel.Identity, mechanism string, err error) {
+	c.out.Send(wire.AppendFrame(nil, wire.FrameSASL, 0, wire.Composite(wire.KindSASLMechanisms, c.mechanisms())))
+	fields, err := c.await(wire.FrameSASL, wire.KindSASLInit)
+	if err != nil {
+		return id, "", err
+	}
+	var request wire.SASLInit
+	if err := request.Parse(fields); err != nil {
+		return id, "", err
+	}
+
+	id, err = c.authenticate(&request)
+	outcome := saslOK
+	if err != nil {
+		outcome = saslRefused
+		c.counters.Refused.Add(1)
+		c.record(clientevent.LoginRefused, err.Error())
+	}
+	if isTemporary(err) { // clients do not retry after saslRefused
+		outcome = saslTemporary
+	}
+
+	c.out.Send(wire.AppendFrame(nil, wire.FrameSASL, 0, wire.Composite(wire.KindSASLOutcome, outcome)))
+	return id, request.Mechanism, err
+}
+
+// isTemporary reports whether err means that the broker could not decide on a login.
+func isTemporary(err error) bool {
+	return err != nil && (kernel.UnavailableOrUnknown(err) || kernel.CodeOf(err) == kernel.CodeLimit || errors.Is(err, context.DeadlineExceeded))
+}
+
+func (c *conn) mechanisms() []wire.Symbol {
+	list := []wire.Symbol{mechanismPlain}
+	if _, ok := listener.PeerUser(c.nc); ok {
+		list = append(list, mechanismExternal)
+	}
+
+	ctx, cancel := context.WithTimeout(c.ctx, c.srv.cfg.HandshakeTimeout)
+	defer cancel()
+	if _, err := c.srv.cfg.Broker.Anonymous(ctx, kernel.DefaultTenant, c.nc.RemoteAddr()); err == nil {
+		list = append(list, mechanismAnonymous)
+	}
+	return list
+}
+
+// authenticate may wait behind other logins.
+func (c *conn) authenticate(request *wire.SASLInit) (kernel.Identity, error) {
+	ctx, cancel := context.WithTimeout(c.ctx, maxLoginWait)
+	defer cancel()
+	b, remote := c.srv.cfg.Broker, c.nc.RemoteAddr()
+	certified, hasCertificate := listener.PeerUser(c.nc)
+
+	switch {
+	case request.Mechanism == mechanismAnonymous:
+		return b.Anonymous(ctx, kernel.DefaultTenant, remote)
+	case request.Mechanism == mechanismExternal && hasCertificate:
+		c.who.User = certified
+		return b.Identify(ctx, auth.Credentials{Tenant: kernel.DefaultTenant, User: certified, Chains: listener.PeerChains(c.nc), Remote: remote})
+	case request.Mechanism != mechanismPlain:
+		return kernel.Identity{}, kernel.NewError(kernel.CodeAccessRefused, "the SASL mechanism %.20q is not offered", request.Mechanism)
+	}
+
+	parts := bytes.SplitN(request.Response, []byte{0}, 3)
+	if len(parts) != 3 || (len(parts[0]) > 0 && !bytes.Equal(parts[0], parts[1])) {
+		return kernel.Identity{}, kernel.NewError(kernel.CodeAccessRefused, "the response for the SASL mechanism PLAIN is malformed")
+	}
+	c.who.User = string(parts[1])
+	return b.Authenticate(ctx, kernel.DefaultTenant, c.who.User, string(parts[2]), remote)
+}
+
+// connect opens the kernel's connection in the tenant that the client has selected.
+func (c *conn) connect(open *wire.Open, id kernel.Identity, mechanism string) error {
+	cfg := &c.srv.cfg
+	if open.MaxFrame < wire.MinMaxFrame {
+		return errorf(condInvalidField, "max-frame-size is %d, want at least %d", open.MaxFrame, wire.MinMaxFrame)
+	}
+	c.maxFrame = int(min(open.MaxFrame, uint32(cfg.FrameMax)))
+	c.channelMax = min(int(open.ChannelMax), cfg.ChannelMax)
+
+	id.Tenant = kernel.DefaultTenant
+	if name, ok := strings.CutPrefix(open.Hostname, tenantPrefix); ok {
+		id.Tenant = name
+	}
+	if !cfg.Broker.HasTenant(id.Tenant) {
+		return errorf(condNotFound, "vhost %s not found", id.Tenant)
+	}
+	c.who.Tenant, c.who.User, c.who.ID = id.Tenant, id.User, open.Container
+
+	client, err := cfg.Broker.Connect(id, c.info(open, mechanism), c.onKernelClose)
+	if err != nil {
+		return err
+	}
+
+	c.client = client
+	c.throttle = client.Throttle()
+	c.in.Reservation = cfg.Input.Reserve(c.account(), c)
+	c.out.ChargeTo(cfg.Output.Of(c.account()))
+	c.gate.GateConfig = flow.GateConfig{
+		Input: c.in, Alarms: client.Alarms, Budget: cfg.Input.Large(c.account()), Limit: cfg.BlockedBuffer,
+		HoldsDeliveries: c.holdsDeliveries, Flush: c.flush,
+	}
+	client.WatchAlarms(c.gate.AlarmsChanged)
+	c.record(clientevent.Connected, "")
+	listener.Authenticated(c.nc)
+	return nil
+}
+
+// info describes the connection for listings.
+func (c *conn) info(open *wire.Open, mechanism string) kernel.ConnectionInfo {
+	properties, _ := open.Properties.Decode() // Parse has checked it
+	table, _ := toField(properties).(fieldtable.Table)
+	given, _ := open.Properties.Get("connection_name").Text()
+	name := string(given)
+	if name == "" {
+		name = c.nc.RemoteAddr().String() + " -> " + c.nc.LocalAddr().String()
+	}
+
+	return kernel.ConnectionInfo{
+		Protocol: protocol, Version: "1.0", Name: name, ClientID: open.Container, Mechanism: mechanism,
+		Remote: c.nc.RemoteAddr(), Local: c.nc.LocalAddr(), Socket: listener.Traffic{Conn: c.nc},
+		Secure: listener.Secure(c.nc), TLS: kernel.TLSInfo(listener.TLSInfoOf(c.nc)),
+		Properties: fieldtable.Arguments(table), Heartbeat: c.srv.cfg.Heartbeat, Channels: c,
+	}
+}
+
+func (c *conn) sendOpen() {
+	cfg := &c.srv.cfg
+	node := nodeName(cfg.Broker.Node.Identity.Node)
+	capabilities := []wire.Symbol{"LINK_PAIR_V1_0", "ANONYMOUS-RELAY"}
+	properties := wire.Map{
+		{Key: wire.Symbol("product"), Value: cfg.Product},
+		{Key: wire.Symbol("version"), Value: compatibleVersion},
+		{Key: wire.Symbol("trivium_version"), Value: cfg.Version},
+		{Key: wire.Symbol("node"), Value: node},
+		{Key: wire.Symbol("platform"), Value: "Go"},
+	}
+
+	open := wire.Composite(wire.KindOpen, node, nil, uint32(cfg.FrameMax), uint16(cfg.ChannelMax), uint32(cfg.Heartbeat.Milliseconds()),
+		nil, nil, capabilities, nil, properties)
+	c.out.Send(wire.AppendFrame(nil, wire.FrameAMQP, 0, open))
+	c.opened.Store(true)
+}
+
+// nodeName returns a node's name as the HTTP API gives it.
+func nodeName(id string) string { return "trivium@" + id }

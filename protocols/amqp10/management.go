@@ -1,0 +1,231 @@
+package amqp10
+
+import (
+	"context"
+	"net/http"
+	"strconv"
+	"strings"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
+	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
+	"github.com/trivium-mq/trivium/protocols/amqp10/wire"
+)
+
+// Management follows RabbitMQ's use of HTTP over AMQP 1.0. A client attaches two links with one name to
+// managementAddress. A request has the method in its subject and the path in the property to, and the
+// response has the status in its subject.
+
+// maxWaitingResponses is how many responses may wait for a client's credit.
+const maxWaitingResponses = 256
+
+// request is a management request.
+type request struct {
+	method, path string
+	body         any
+}
+
+// response is the status and the body of a response.
+type response struct {
+	status int
+	body   any
+}
+
+var noContent = response{status: http.StatusNoContent}
+
+// onRequest answers a request on the link with the same name.
+func (l *publisher) onRequest(m *message) error {
+	s := l.s
+	var msg wire.Message
+	if len(m.payload) > maxSections {
+		l.fail(errorf(condMessageSize, "a management request is larger than %d bytes", maxSections))
+		return nil
+	}
+	if err := msg.Parse(m.payload); err != nil {
+		l.fail(asError(err))
+		return nil
+	}
+	responses := s.pairOf(l)
+	if responses == nil {
+		l.fail(errorf(condPrecondition, "no link named %.100q receives from %s", l.name, managementAddress))
+		return nil
+	}
+
+	method, _ := msg.Properties[wire.Subject].Text()
+	path, _ := msg.Properties[wire.To].Text()
+	body, _ := msg.BodyValue.Decode() // Parse has checked it
+	res := s.c.manage(&request{method: string(method), path: string(path), body: body})
+
+	if !m.settled {
+		s.outcomes.begin(m.token())
+		s.answer(m.token(), kernel.Result{})
+	}
+	if !responses.respond(res, msg.Properties[wire.MessageID]) {
+		return sessionError{errorf(condLimit, "more than %d management responses wait for link credit", maxWaitingResponses)}
+	}
+	return nil
+}
+
+// pairOf returns the link for the responses to the requests on l, or nil.
+func (s *session) pairOf(l *publisher) *consumer {
+	for _, other := range s.links {
+		if c, ok := other.(*consumer); ok && c.management && c.name == l.name && !c.detached.Load() {
+			return c
+		}
+	}
+	return nil
+}
+
+// respond sends a response, and reports false if too many are waiting.
+func (l *consumer) respond(res response, requestID wire.Value) bool {
+	var p wire.Properties
+	p[wire.Subject] = wire.AppendString(nil, strconv.Itoa(res.status))
+	p[wire.CorrelationID] = requestID
+	b := p.Append(nil)
+	b = wire.Append(wire.AppendKind(b, wire.KindApplicationProperties), wire.Map{{Key: "http:response", Value: "1.1"}})
+	b = wire.Append(wire.AppendKind(b, wire.KindValue), res.body)
+
+	out := l.s.c.out
+	out.Lock()
+	defer out.UnlockAndWake(len(out.Buf))
+	if l.usable() {
+		l.offer(&outgoing{parts: [3][]byte{b}})
+	}
+	return len(l.waiting) <= maxWaitingResponses
+}
+
+// statuses maps the kernel's error codes. The others give status 500.
+var statuses = map[kernel.Code]int{
+	kernel.CodeNotFound:       http.StatusNotFound,
+	kernel.CodeDropped:        http.StatusNotFound,
+	kernel.CodeExists:         http.StatusConflict,
+	kernel.CodePrecondition:   http.StatusConflict,
+	kernel.CodeAccessRefused:  http.StatusForbidden,
+	kernel.CodeNotAllowed:     http.StatusForbidden,
+	kernel.CodeLimit:          http.StatusForbidden,
+	kernel.CodeLocked:         http.StatusBadRequest,
+	kernel.CodeInvalid:        http.StatusBadRequest,
+	kernel.CodeInvalidName:    http.StatusBadRequest,
+	kernel.CodeTooLarge:       http.StatusBadRequest,
+	kernel.CodeNotImplemented: http.StatusNotImplemented,
+	kernel.CodePressure:       http.StatusServiceUnavailable,
+	kernel.CodeUnavailable:    http.StatusServiceUnavailable,
+}
+
+// manage runs a request after the connection's earlier publishes, so that it sees their effect.
+func (c *conn) manage(r *request) response {
+	c.flush()
+	for _, s := range c.sessions {
+		if !s.ended {
+			s.awaitPublishes()
+		}
+	}
+
+	res, err := c.route(r)
+	if err == nil {
+		return res
+	}
+	status, known := statuses[kernel.CodeOf(err)]
+	if !known {
+		status = http.StatusInternalServerError
+	}
+	if status != http.StatusNotFound { // clients ask whether a queue exists
+		c.record(clientevent.RequestRefused, err.Error())
+	}
+	return response{status, strings.ToValidUTF8(err.Error(), "?")}
+}
+
+func (c *conn) route(r *request) (response, error) {
+	path, query, _ := strings.Cut(r.path, "?")
+	segments := strings.Split(strings.TrimPrefix(path, "/"), "/")
+	collection, name, valid := segments[0], "", true
+	if len(segments) > 1 {
+		name, valid = unescape(segments[1])
+		segments = append([]string{collection, "*"}, segments[2:]...)
+	}
+	if !valid || (collection != "bindings" && len(name) > maxName) {
+		return response{}, invalid("the path %.300q has an invalid name", r.path)
+	}
+
+	switch r.method + " " + strings.Join(segments, "/") {
+	case "PUT queues/*", "POST queues":
+		return c.declareQueue(name, r.body)
+	case "GET queues/*":
+		return c.getQueue(name)
+	case "DELETE queues/*":
+		return messageCount(c.client.DeleteQueue(c.ctx, name, false, false))
+	case "DELETE queues/*/messages":
+		return messageCount(c.client.PurgeQueue(c.ctx, name))
+	case "PUT exchanges/*":
+		return noContent, c.declareExchange(name, r.body)
+	case "DELETE exchanges/*":
+		return noContent, c.deleteExchange(name)
+	case "POST bindings":
+		return noContent, c.bind(r.body)
+	case "GET bindings":
+		return c.listBindings(query)
+	case "DELETE bindings/*":
+		return noContent, c.unbind(strings.TrimPrefix(path, "/bindings/"))
+	case "PUT auth/*":
+		if name == "tokens" {
+			return noContent, c.renewToken(r.body)
+		}
+	}
+	return response{}, invalid("unknown management request %.20s %.300s", r.method, r.path)
+}
+
+func invalid(format string, args ...any) error {
+	return kernel.NewError(kernel.CodeInvalid, format, args...)
+}
+
+// renewToken replaces the connection's token. As in AMQP 0-9-1, a refused token closes the connection, and
+// a login that does not expire accepts any.
+func (c *conn) renewToken(body any) error {
+	token, ok := body.([]byte)
+	if !ok {
+		return invalid("the token must be a binary")
+	}
+	if grant := c.client.Identity().Grant; grant == nil || grant.Expires.IsZero() {
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(c.ctx, c.srv.cfg.HandshakeTimeout)
+	defer cancel()
+	err := c.client.Renew(ctx, auth.Credentials{Token: string(token), Remote: c.nc.RemoteAddr()})
+	if err != nil && !isTemporary(err) {
+		c.counters.Refused.Add(1)
+		c.record(clientevent.LoginRefused, "re-authentication: "+err.Error())
+		c.force(errorf(condUnauthorized, "the new token was refused"))
+	}
+	return err
+}
+
+// form reads the fields of a request's body. A field of the wrong type sets err.
+type form struct {
+	fields fieldtable.Table
+	err    error
+}
+
+func newForm(body any) *form {
+	fields, ok := toField(body).(fieldtable.Table)
+	if !ok && body != nil {
+		return &form{err: invalid("the body must be a map")}
+	}
+	return &form{fields: fields}
+}
+
+// field returns a field of a form, or absent if it is missing or null.
+func field[T any](f *form, name string, absent T) T {
+	v, _ := f.fields.Get(name)
+	if v == nil {
+		return absent
+	}
+
+	value, ok := v.(T)
+	text, _ := v.(string)
+	if !ok || len(text) > maxName {
+		f.err = invalid("the field %s has the wrong type or is too long", name)
+	}
+	return value
+}

@@ -1,0 +1,433 @@
+package amqp10
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/delivery/quota"
+	"github.com/trivium-mq/trivium/protocols/amqp10/wire"
+	"github.com/trivium-mq/trivium/protocols/flow"
+)
+
+const (
+	// publisherCredit is the link credit of a publisher. It is renewed when half of it is used, unless
+	// the gate holds publishes. The kernel limits the bytes in flight.
+	publisherCredit = 1024
+	// maxSections limits the bytes of a message outside its body, as frame_max does in AMQP 0-9-1.
+	maxSections = 128 << 10
+	// minPartBuffer is the first buffer for a message of several frames, in bytes.
+	minPartBuffer = 64 << 10
+)
+
+// maxPayload returns the most bytes of an encoded message.
+func (c *conn) maxPayload() int { return c.srv.cfg.MaxMessage + maxSections }
+
+// publisher is a link on which the client sends. The reader owns all fields.
+type publisher struct {
+	endpoint
+	to         address
+	anonymous  bool   // each message has its address
+	management bool   // the messages are requests
+	temporary  string // a queue that ends with the link
+	confirms   bool   // the client may send unsettled messages
+
+	deliveryCount uint32
+	credit        uint32
+
+	// These describe the message whose last frame has not arrived.
+	incomplete bool
+	current    message
+	announced  int // see conn.announced
+	allocated  int
+}
+
+// message is a publish. It implements flow.Publish.
+type message struct {
+	link     *publisher
+	payload  []byte
+	id       uint32
+	settled  bool
+	admitted bool // it has had its turn under the rate quotas
+}
+
+func (s *session) attachPublisher(a *wire.Attach, charge int64) error {
+	l := &publisher{deliveryCount: a.InitialDeliveryCount, confirms: a.SenderMode != wire.SenderSettled}
+	target := a.Target.Encoded
+	var err error
+
+	switch {
+	case a.Target.Dynamic:
+		l.temporary, err = s.c.declareTemporary()
+		l.to, target = queueAt(l.temporary), dynamicTerminus(&a.Target, l.temporary)
+	case a.Target.Address == "":
+		l.anonymous = true
+	case a.Target.Address == managementAddress:
+		l.management = true
+	default:
+		l.to, err = s.c.resolveTarget(&a.Target)
+	}
+	if err != nil {
+		return err
+	}
+
+	if a.Target.Kind != wire.KindTarget { // a null target in the answer would refuse the link
+		target = wire.Composite(wire.KindTarget)
+	}
+	s.addLink(l, a, charge)
+	s.answerAttach(a, a.Source.Encoded, target)
+	l.grant()
+	return nil
+}
+
+// resolveTarget checks that a target exists and that the user may publish to it.
+func (c *conn) resolveTarget(t *wire.Terminus) (address, error) {
+	to, err := parseAddress(t.Address)
+	if err != nil {
+		return to, err
+	}
+	if to.useSubject { // the permissions are checked with each message's key
+		return to, nil
+	}
+
+	if err := c.client.CheckDestinations([]kernel.Destination{to.Destination}); err != nil {
+		return to, err
+	}
+	if err := c.declareIfMissing(to, t); err != nil {
+		return to, err
+	}
+	if to.isQueue && !c.hasQueue(to.Key) {
+		return to, c.errNoQueue(to.Key)
+	}
+	return to, nil
+}
+
+// grant renews the link's credit if that is due.
+func (l *publisher) grant() {
+	blocked := l.s.c.gate.Holding() && !l.management
+	if l.credit <= publisherCredit/2 && !blocked {
+		l.credit = publisherCredit
+		l.sendFlow()
+	}
+}
+
+func (l *publisher) sendFlow() {
+	out := l.s.c.out
+	out.Lock()
+	defer out.UnlockAndWake(len(out.Buf))
+	if !l.detached.Load() {
+		l.s.appendFlow(&wire.Flow{Handle: some(l.handle), DeliveryCount: some(l.deliveryCount), LinkCredit: some(l.credit)})
+	}
+}
+
+func (l *publisher) onFlow(f *wire.Flow) {
+	if f.DeliveryCount.Set {
+		l.credit = remaining(l.credit, f.DeliveryCount.Value-l.deliveryCount)
+		l.deliveryCount = f.DeliveryCount.Value
+	}
+	if f.Echo {
+		l.sendFlow()
+	}
+	l.grant()
+}
+
+func (l *publisher) release() {
+	l.dropIncomplete()
+	l.s.c.deleteTemporary(l.temporary)
+	l.temporary = ""
+}
+
+func (s *session) onTransfer(fr *wire.Frame) error {
+	var t wire.Transfer
+	if err := t.Parse(fr.Fields); err != nil {
+		return err
+	}
+	s.nextIncomingID.Add(1)
+
+	found, err := s.link(t.Handle)
+	if err != nil {
+		return err
+	}
+	l, ok := found.(*publisher)
+	switch {
+	case found.base().detached.Load():
+		s.discardAfterDetach(&t)
+		return nil
+	case !ok:
+		return sessionError{errorf(condIllegalState, "got a transfer on link %d, on which the client receives", t.Handle)}
+	}
+
+	if failure := l.checkTransfer(&t, len(fr.Payload)); failure != nil {
+		t.Settled, t.More = t.Settled || (l.incomplete && l.current.settled), false
+		s.discardAfterDetach(&t)
+		l.fail(failure)
+		return nil
+	}
+	return l.onTransfer(&t, fr.Payload)
+}
+
+// discardAfterDetach counts a settled message for a link that the server has detached. An unsettled one
+// has no outcome, so the client still has it.
+func (s *session) discardAfterDetach(t *wire.Transfer) {
+	if t.Settled && !t.More {
+		s.countDiscard(errors.New("the link was detached"))
+	}
+}
+
+func (s *session) countDiscard(reason error) {
+	c := s.c
+	c.counters.Discards.Add(kernel.DiscardPublishFailed, 1, kernel.DiscardSource{Tenant: c.who.Tenant, Client: c.who.ID, Err: reason})
+}
+
+// fail detaches the link after the outcomes of its earlier messages.
+func (l *publisher) fail(failure *wire.Error) {
+	if !l.detached.Load() && !l.s.ended && l.s.links[l.handle] == link(l) {
+		l.s.c.record(clientevent.PublishRefused, failure.Error())
+		l.s.awaitPublishes()
+		l.s.detach(l, failure)
+	}
+}
+
+func (l *publisher) checkTransfer(t *wire.Transfer, size int) *wire.Error {
+	switch limit := l.s.c.maxPayload(); {
+	case t.State == wire.KindTransactionState:
+		return errNoTransactions
+	case t.ReceiverMode != wire.ReceiverFirst:
+		return errNoSecondMode
+	case t.Resume:
+		return errNoResumption
+	case t.Format != 0:
+		return errorf(condNotImplemented, "message format %d is not supported", t.Format)
+	case !l.incomplete && !t.DeliveryID.Set:
+		return errorf(condInvalidField, "the first transfer of a message has no delivery-id")
+	case l.incomplete && t.DeliveryID.Set && t.DeliveryID.Value != l.current.id:
+		return errorf(condInvalidField, "delivery %d began before delivery %d was complete", t.DeliveryID.Value, l.current.id)
+	case len(l.current.payload)+size > limit:
+		return errorf(condMessageSize, "a message is larger than the max-message-size of %d bytes", limit)
+	}
+	return nil
+}
+
+// onTransfer handles a valid frame. Credit is not enforced, because the gate and TCP bound what a client
+// that exceeds it can cost.
+func (l *publisher) onTransfer(t *wire.Transfer, payload []byte) error {
+	m := &l.current
+	if !l.incomplete {
+		*m = message{link: l, id: t.DeliveryID.Value}
+		l.deliveryCount++
+		l.credit = remaining(l.credit, 1)
+	}
+	m.settled = m.settled || t.Settled
+
+	if t.More || l.incomplete {
+		l.incomplete = true
+		if err := l.collect(payload); err != nil || !l.incomplete {
+			return err
+		}
+		payload = m.payload
+	}
+	if t.More && !t.Aborted {
+		return nil
+	}
+
+	var err error
+	if !t.Aborted {
+		complete := *m
+		complete.payload = payload
+		err = l.receive(&complete)
+	}
+	l.dropIncomplete()
+	l.grant()
+	return err
+}
+
+// collect adds a frame to the incomplete message, and may wait for memory. The size that a message
+// announces is that of its first body section. The link can be detached meanwhile.
+func (l *publisher) collect(part []byte) error {
+	c, m := l.s.c, &l.current
+	need := len(m.payload) + len(part)
+	if need > l.allocated {
+		announced := l.announced
+		if announced == 0 {
+			announced = int(min(wire.SizeAtLeast(part), uint64(c.maxPayload())))
+		}
+		if need > announced {
+			announced = c.maxPayload()
+		}
+		allocated := min(announced, max(need, 4*len(m.payload), minPartBuffer))
+
+		c.announced += announced - l.announced
+		c.allocated += allocated - l.allocated
+		l.announced, l.allocated = announced, allocated
+
+		// Waiting cannot free the memory of messages that only this client can complete.
+		if limit := max(c.gate.Budget.Limit(), 2*c.maxPayload()); c.announced > limit {
+			return errorf(condLimit, "incomplete messages on this connection exceed the limit of %d bytes", limit)
+		}
+		if err := c.gate.Allocate(c.announced, c.allocated); err != nil || !l.incomplete {
+			return err
+		}
+		m.payload = flow.Resize(m.payload, allocated)
+	}
+
+	m.payload = append(m.payload, part...)
+	return nil
+}
+
+// dropIncomplete frees the memory of a message of several frames.
+func (l *publisher) dropIncomplete() {
+	if !l.incomplete {
+		return
+	}
+
+	c := l.s.c
+	flow.Recycle(l.current.payload)
+	c.announced -= l.announced
+	c.allocated -= l.allocated
+	l.incomplete, l.current, l.announced, l.allocated = false, message{}, 0, 0
+
+	if c.announced == 0 {
+		c.in.Reservation.Release()
+	} else {
+		c.in.Reservation.Allocate(c.announced, c.allocated)
+	}
+}
+
+// receive publishes a complete message, or passes a copy to the gate.
+func (l *publisher) receive(m *message) error {
+	c := l.s.c
+	if l.management {
+		return l.onRequest(m)
+	}
+
+	if !c.gate.Holding() && !c.client.Alarms().Any() {
+		pause, err := m.publish()
+		if pause == 0 && !errors.Is(err, flow.ErrBlocked) {
+			return err
+		}
+	}
+
+	held := *m
+	held.payload = slices.Clone(m.payload)
+	l.dropIncomplete()
+	l.s.held++
+	return c.gate.Hold(&held)
+}
+
+// Size implements flow.Publish.
+func (m *message) Size() int { return len(m.payload) }
+
+// Try implements flow.Publish.
+func (m *message) Try() (pause time.Duration, err error) {
+	pause, err = m.publish()
+	if pause > 0 || errors.Is(err, flow.ErrBlocked) {
+		return pause, err
+	}
+
+	s := m.link.s
+	s.held--
+	if s.ended && s.held == 0 {
+		s.publisher.Close()
+	}
+	return 0, err
+}
+
+// publish is Try for a message that may alias the read buffer.
+func (m *message) publish() (pause time.Duration, err error) {
+	s := m.link.s
+	c, b := s.c, &s.c.builder
+	defer b.Trim()
+
+	to, err := b.build(m.link, m.payload)
+	if err != nil {
+		m.refuse(err)
+		return 0, nil
+	}
+
+	if !m.admitted && c.throttle.Limited() {
+		target := topology.ExchangePublish{Exchange: to.Exchange, Key: to.Key, MoreKeys: b.Keys(), Retain: b.Retain()}
+		if pause := c.throttle.Delay(quota.Publish{To: quota.ToExchange(target), Messages: 1, Bytes: len(m.payload)}); pause > 0 {
+			return pause, nil
+		}
+		m.admitted = true
+	}
+
+	matched, err := m.store(to)
+	switch {
+	case err != nil && kernel.CodeOf(err) == kernel.CodePressure:
+		return 0, flow.ErrBlocked
+	case err != nil:
+		m.refuse(err)
+	case matched == 0 && m.link.to.isQueue && !c.hasQueue(to.Key):
+		m.link.fail(errorf(condDeleted, "queue '%s' in vhost '%s' was deleted", to.Key, c.who.Tenant))
+	}
+	return 0, nil
+}
+
+// store passes the record that was built last to the kernel. A publish is mandatory unless it is settled
+// and goes to an exchange, so that it never creates a queue.
+func (m *message) store(to address) (matched int, err error) {
+	s := m.link.s
+	b := &s.c.builder
+	b.returned = nil
+	opt := kernel.PublishOptions{Mandatory: !m.settled || to.Exchange == kernel.ExchangeDefault, Confirm: !m.settled, Returned: &b.returned}
+	b.SetOptions(&opt)
+
+	store := s.publisher.ToExchange
+	if b.Retain() {
+		store = s.publisher.RetainAt
+	}
+	token := m.token()
+	s.outcomes.begin(token)
+	if matched, err = store(to.Exchange, to.Key, &b.Record, opt, token); err != nil {
+		s.outcomes.undo(token)
+		return 0, err
+	}
+
+	s.published.Add(1)
+	if matched > 0 || !opt.Mandatory {
+		return matched, nil
+	}
+
+	if m.settled {
+		s.countDiscard(s.c.errNoQueue(to.Key))
+	}
+	if b.returned != nil { // the outcome waits for an exchange log
+		s.outcomes.markUnroutable(token)
+		b.returned()
+	} else {
+		s.answer(token, kernel.Result{Unmatched: true})
+	}
+	return 0, nil
+}
+
+func (m *message) token() uint64 {
+	if m.settled {
+		return settledToken
+	}
+	return uint64(m.id)
+}
+
+// refuse reports a message that was not stored. An unsettled one is rejected and its link goes on, unless
+// the user lacks a permission or the link's target is gone. A settled one has no outcome, so only a
+// detach can tell the client.
+func (m *message) refuse(err error) {
+	l, failure := m.link, asError(err)
+	targetIsGone := failure.Condition == condNotFound && !l.anonymous
+	if targetIsGone {
+		failure = &wire.Error{Condition: condDeleted, Description: failure.Description}
+	}
+
+	if m.settled {
+		l.s.countDiscard(err)
+	}
+	if m.settled || targetIsGone || failure.Condition == condUnauthorized {
+		l.fail(failure)
+		return
+	}
+	l.s.outcomes.begin(m.token())
+	l.s.answer(m.token(), kernel.Result{Err: failure})
+}

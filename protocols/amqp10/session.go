@@ -1,0 +1,426 @@
+package amqp10
+
+import (
+	"context"
+	"math"
+	"sync/atomic"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
+	"github.com/trivium-mq/trivium/kernel/delivery/publish"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
+	"github.com/trivium-mq/trivium/protocols/amqp10/wire"
+)
+
+const (
+	// sessionWindow is the number of frames that the server allows in each direction. It never closes,
+	// because link credit and TCP limit publishers, and management requests must pass during an alarm.
+	sessionWindow = math.MaxInt32
+
+	// sessionBytes and linkBytes are the estimated memory of a session and of a link.
+	sessionBytes = 2048
+	linkBytes    = 1024
+)
+
+// link is a publisher or a consumer. The reader calls its methods.
+type link interface {
+	base() *endpoint
+	onFlow(*wire.Flow)
+	// release frees what the link holds. It is idempotent.
+	release()
+}
+
+// endpoint is what all links have. The server uses the client's handle for its own end too.
+type endpoint struct {
+	s      *session
+	name   string
+	handle uint32
+	charge int64 // bytes of the tenant's account
+
+	// detached is set, with the Outbox locked, once the server has sent its detach frame. The link stays
+	// in its session, and ignores frames, until the client has sent one too.
+	detached atomic.Bool
+}
+
+func (e *endpoint) base() *endpoint   { return e }
+func (e *endpoint) onFlow(*wire.Flow) {}
+func (e *endpoint) release()          {}
+
+// appendDetach appends the server's detach frame, at most once. The caller holds the lock of the Outbox.
+func (e *endpoint) appendDetach(closed bool, failure *wire.Error) {
+	if !e.detached.Swap(true) {
+		e.s.appendFrame(wire.Composite(wire.KindDetach, e.handle, closed, failure.Value()))
+	}
+}
+
+// session is a pair of channels with the same number. The reader owns all fields unless noted otherwise.
+type session struct {
+	c       *conn
+	channel uint16
+
+	publisher *publish.Publisher
+	outcomes  outcomes
+	listed    bool // in conn.answering
+	held      int  // publishes in the gate, which keep publisher open
+
+	nextIncomingID atomic.Uint32 // of the client's next transfer frame
+	published      atomic.Uint64
+
+	// These are guarded by the lock of the Outbox. Only the reader changes the first two, and reads them
+	// without the lock.
+	links          map[uint32]link
+	ended          bool   // the server has sent its end frame
+	nextOutgoingID uint32 // of the server's next transfer frame
+	window         uint32 // transfer frames that the client accepts
+	nextDeliveryID uint32
+	unfinished     *consumer // has sent a part of a message, and goes first when the window opens
+	unsettled      map[uint32]delivery
+	delivered      uint64
+	settled        uint64
+}
+
+// delivery is a record that a consumer holds.
+type delivery struct {
+	link *consumer
+	id   kernel.RecordID
+}
+
+func (c *conn) onBegin(fr *wire.Frame) error {
+	var begin wire.BeginSession
+	if err := begin.Parse(fr.Fields); err != nil {
+		return err
+	}
+
+	switch {
+	case int(fr.Channel) > c.channelMax:
+		return errorf(condFraming, "channel %d is above the channel-max of %d", fr.Channel, c.channelMax)
+	case c.sessions[fr.Channel] != nil:
+		return errorf(condIllegalState, "channel %d already has a session", fr.Channel)
+	case begin.RemoteChannel.Set:
+		return errorf(condIllegalState, "got an answer to a begin frame that the server has not sent")
+	}
+	if err := c.account().Admit(account.Connections, sessionBytes); err != nil {
+		return err
+	}
+
+	s := &session{c: c, channel: fr.Channel, window: begin.IncomingWindow, links: make(map[uint32]link), unsettled: make(map[uint32]delivery)}
+	s.nextIncomingID.Store(begin.NextOutgoingID)
+	s.outcomes.s = s
+	s.publisher = c.client.Publisher(&s.outcomes)
+	c.account().Add(account.Connections, sessionBytes)
+
+	c.out.Lock()
+	c.sessions[s.channel] = s
+	c.out.Unlock()
+	if err := c.client.AdmitChannel(c.ctx); err != nil {
+		return err
+	}
+
+	s.send(wire.Composite(wire.KindBegin, s.channel, uint32(0), uint32(sessionWindow), uint32(sessionWindow), uint32(handleMax)))
+	return nil
+}
+
+func (c *conn) dropSession(s *session) {
+	c.account().Add(account.Connections, -sessionBytes)
+	c.out.Lock()
+	defer c.out.Unlock()
+	delete(c.sessions, s.channel)
+}
+
+// handle handles a frame on the session's channel.
+func (s *session) handle(fr *wire.Frame) error {
+	if fr.Kind == wire.KindEnd {
+		s.end(nil)
+		s.c.dropSession(s)
+		return nil
+	}
+	if s.ended { // the client has not seen the end frame yet
+		return nil
+	}
+
+	switch fr.Kind {
+	case wire.KindTransfer:
+		return s.onTransfer(fr)
+	case wire.KindDisposition:
+		return s.onDisposition(fr.Fields)
+	case wire.KindFlow:
+		return s.onFlow(fr.Fields)
+	case wire.KindAttach:
+		return s.onAttach(fr.Fields)
+	case wire.KindDetach:
+		return s.onDetach(fr.Fields)
+	}
+	return errorf(condIllegalState, "got %v on an open connection", fr.Kind)
+}
+
+// end sends the server's end frame, at most once, after the session's records have been requeued.
+func (s *session) end(failure *wire.Error) {
+	if s.ended {
+		return
+	}
+	s.awaitPublishes()
+	s.release()
+	s.c.out.Send(wire.AppendFrame(nil, wire.FrameAMQP, s.channel, wire.Composite(wire.KindEnd, failure.Value())))
+}
+
+// awaitPublishes sends the outcomes of the publishes in flight. A client may forget them after a detach
+// or an end, and a management request must see their effect.
+func (s *session) awaitPublishes() {
+	ctx, cancel := context.WithTimeout(s.c.ctx, closePublishWait)
+	defer cancel()
+
+	_ = s.publisher.Settle(ctx) // after a timeout, those publishes stay unsettled
+	s.outcomes.Flush()
+}
+
+// release frees the links. No frame of the session follows, except for its end frame.
+func (s *session) release() {
+	s.c.flush()
+	s.c.out.Lock()
+	wasEnded := s.ended
+	s.ended = true
+	s.c.out.Unlock()
+
+	for _, l := range s.links {
+		s.dropLink(l)
+	}
+	if !wasEnded && (s.held == 0 || !s.c.gate.Holding()) {
+		s.publisher.Close()
+	}
+}
+
+// send sends a frame without a payload.
+func (s *session) send(performative wire.Value) {
+	out := s.c.out
+	out.Lock()
+	defer out.UnlockAndWake(len(out.Buf))
+	s.appendFrame(performative)
+}
+
+// writable reports whether the session may send frames. The caller holds the lock of the Outbox.
+func (s *session) writable() bool { return !s.ended && s.c.out.Open() }
+
+// appendFrame is send for a caller that holds the lock of the Outbox.
+func (s *session) appendFrame(performative wire.Value) {
+	if out := s.c.out; s.writable() {
+		out.Buf = wire.AppendFrame(out.Buf, wire.FrameAMQP, s.channel, performative)
+	}
+}
+
+// appendFlow completes f with the session's state and appends it. The caller holds the lock of the Outbox.
+func (s *session) appendFlow(f *wire.Flow) {
+	f.NextIncomingID = some(s.nextIncomingID.Load())
+	f.IncomingWindow = sessionWindow
+	f.NextOutgoingID = s.nextOutgoingID
+	f.OutgoingWindow = sessionWindow
+	if out := s.c.out; s.writable() {
+		out.Buf = f.AppendFrame(out.Buf, s.channel)
+	}
+}
+
+func some(n uint32) wire.Optional { return wire.Optional{Value: n, Set: true} }
+
+// remaining returns what is left of an allowance after used, which are sequence numbers apart (RFC 1982).
+func remaining(allowance, used uint32) uint32 { return allowance - min(used, allowance) }
+
+// link returns the link of a handle.
+func (s *session) link(handle uint32) (link, error) {
+	l := s.links[handle]
+	if l == nil {
+		return nil, sessionError{errorf(condUnattachedHandle, "handle %d has no link", handle)}
+	}
+	return l, nil
+}
+
+func (s *session) onFlow(fields wire.Value) error {
+	var f wire.Flow
+	if err := f.Parse(fields); err != nil {
+		return err
+	}
+	s.c.flush() // a drain must see the messages that were released before it
+	s.updateWindow(&f)
+	if !f.Handle.Set {
+		return nil
+	}
+
+	l, err := s.link(f.Handle.Value)
+	if err == nil && !l.base().detached.Load() {
+		l.onFlow(&f)
+	}
+	return err
+}
+
+// updateWindow applies the session's part of a flow frame (section 2.5.6).
+func (s *session) updateWindow(f *wire.Flow) {
+	out := s.c.out
+	out.Lock()
+	defer out.UnlockAndWake(len(out.Buf))
+
+	wasClosed := s.window == 0
+	s.window = remaining(f.IncomingWindow, s.nextOutgoingID-f.NextIncomingID.Value)
+	if f.Echo && !f.Handle.Set {
+		s.appendFlow(&wire.Flow{})
+	}
+	if !wasClosed {
+		return
+	}
+
+	if s.unfinished != nil {
+		s.unfinished.resume()
+	}
+	for _, l := range s.links {
+		if consumer, ok := l.(*consumer); ok {
+			consumer.resume()
+		}
+	}
+}
+
+func (s *session) onAttach(fields wire.Value) error {
+	var a wire.Attach
+	if err := a.Parse(fields); err != nil {
+		return err
+	}
+	if a.Handle > handleMax {
+		return errorf(condFraming, "handle %d is above the handle-max of %d", a.Handle, handleMax)
+	}
+	if s.links[a.Handle] != nil {
+		return sessionError{errorf(condHandleInUse, "handle %d already has a link", a.Handle)}
+	}
+
+	charge := int64(linkBytes + len(fields))
+	if err := s.c.account().Admit(account.Connections, charge); err != nil {
+		return sessionError{asError(err)}
+	}
+
+	attach, event := s.attachPublisher, clientevent.PublishRefused
+	if a.IsReceiver {
+		attach, event = s.attachConsumer, clientevent.SubscribeRefused
+	}
+	err := checkAttach(&a)
+	if err == nil {
+		err = attach(&a, charge)
+	}
+	if err != nil {
+		s.c.record(event, err.Error())
+		s.refuse(&a, charge, asError(err))
+	}
+	return nil
+}
+
+// checkAttach refuses the features that the server does not have.
+func checkAttach(a *wire.Attach) error {
+	unsettled := a.Unsettled.Map()
+	switch {
+	case a.Target.Kind == wire.KindCoordinator:
+		return errNoTransactions
+	case a.ReceiverMode != wire.ReceiverFirst:
+		return errNoSecondMode
+	case unsettled.More():
+		return errNoResumption
+	}
+	return nil
+}
+
+var (
+	errNoTransactions = errorf(condNotImplemented, "transactions are not supported over AMQP 1.0")
+	errNoSecondMode   = errorf(condNotImplemented, "the receiver settle mode second is not supported")
+	errNoResumption   = errorf(condNotImplemented, "resuming a link is not supported")
+)
+
+// refuse answers an attach frame with one without a terminus, and detaches the link (section 2.6.3).
+func (s *session) refuse(a *wire.Attach, charge int64, failure *wire.Error) {
+	e := &endpoint{}
+	s.addLink(e, a, charge)
+	s.answerAttach(a, nil, nil)
+	s.detach(e, failure)
+}
+
+func (s *session) addLink(l link, a *wire.Attach, charge int64) {
+	e := l.base()
+	e.s, e.name, e.handle, e.charge = s, a.Name, a.Handle, charge
+	s.c.account().Add(account.Connections, charge)
+
+	s.c.out.Lock()
+	defer s.c.out.Unlock()
+	s.links[e.handle] = l
+}
+
+func (s *session) dropLink(l link) {
+	e := l.base()
+	l.release()
+	s.c.account().Add(account.Connections, -e.charge)
+
+	s.c.out.Lock()
+	defer s.c.out.Unlock()
+	delete(s.links, e.handle)
+}
+
+// answerAttach sends the attach frame of the server's end.
+func (s *session) answerAttach(a *wire.Attach, source, target wire.Value) {
+	var deliveryCount, maxMessage, properties any
+	if a.IsReceiver {
+		deliveryCount = uint32(0)
+	} else {
+		maxMessage = uint64(s.c.maxPayload())
+	}
+	if paired, _ := a.Properties.Get("paired").Bool(); paired {
+		properties = wire.Map{{Key: wire.Symbol("paired"), Value: true}}
+	}
+
+	s.send(wire.Composite(wire.KindAttach, a.Name, a.Handle, !a.IsReceiver, uint8(a.SenderMode), uint8(wire.ReceiverFirst),
+		source, target, nil, false, deliveryCount, maxMessage, nil, nil, properties))
+}
+
+// detach ends a link with an error. Its records are requeued first.
+func (s *session) detach(l link, failure *wire.Error) {
+	s.c.flush()
+	l.release()
+
+	out := s.c.out
+	out.Lock()
+	defer out.UnlockAndWake(len(out.Buf))
+	l.base().appendDetach(true, failure)
+}
+
+func (s *session) onDetach(fields wire.Value) error {
+	var d wire.Detach
+	if err := d.Parse(fields); err != nil {
+		return err
+	}
+	l, err := s.link(d.Handle)
+	if err != nil {
+		return err
+	}
+
+	s.c.flush()
+	if _, ok := l.(*publisher); ok {
+		s.awaitPublishes()
+	}
+	s.dropLink(l)
+
+	out := s.c.out
+	out.Lock()
+	defer out.UnlockAndWake(len(out.Buf))
+	l.base().appendDetach(d.Closed, nil)
+	return nil
+}
+
+// status describes the session for listings. The caller holds the lock of the Outbox.
+func (s *session) status() kernel.ChannelStatus {
+	status := kernel.ChannelStatus{
+		Number: int(s.channel), Unsettled: len(s.unsettled), Published: s.published.Load(), Delivered: s.delivered, Settled: s.settled,
+		Confirmed: s.outcomes.sent.Load(), Unconfirmed: int(s.outcomes.pending.Load()),
+	}
+	for _, l := range s.links {
+		switch l := l.(type) {
+		case *consumer:
+			if l.member != nil {
+				status.Consumers++
+				status.Prefetch = max(status.Prefetch, l.prefetch())
+			}
+		case *publisher:
+			status.Confirms = status.Confirms || l.confirms
+		}
+	}
+	return status
+}

@@ -1,0 +1,49 @@
+package amqp10
+
+import (
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/protocols/amqp10/wire"
+)
+
+// headerStored is the record header that holds a storedForm. Like all reserved headers, it counts only in
+// a record that the broker has encoded, so a Kafka producer cannot forge it.
+const headerStored = kernel.HeaderReserved + "amqp10"
+
+// storedForm is what a record needs beside its value to reproduce a message from AMQP 1.0. The message is
+// its annotations, then prefix, the record's value and footer. It is encoded as an AMQP 1.0 list.
+type storedForm struct {
+	annotations wire.Value // a map, or null
+	sections    []byte     // the properties and application properties
+	bodyPrefix  []byte     // the start of a plain body's section; empty if the value has whole sections
+	valueSize   uint64     // the size that bodyPrefix announces
+	footer      []byte
+}
+
+func (f *storedForm) append(b []byte) []byte {
+	b, list := wire.Begin(b)
+	b = wire.AppendUlong(b, f.valueSize)
+	b = wire.AppendBinary(b, f.bodyPrefix)
+	b = wire.AppendBinary(b, f.sections)
+	b = wire.AppendValue(b, f.annotations)
+	b = wire.AppendBinary(b, f.footer)
+	return wire.EndList(b, list, 5)
+}
+
+// read reports whether a record has a stored form that fits its value. The fields alias the record.
+func (f *storedForm) read(v *kernel.View) bool {
+	if !v.IsBrokerEncoded() {
+		return false
+	}
+	encoded, ok := v.Header(headerStored)
+	if !ok {
+		return false
+	}
+
+	fields := wire.Value(encoded).List()
+	f.valueSize, ok = fields.Next().Uint()
+	f.bodyPrefix, _ = fields.Next().Binary()
+	f.sections, _ = fields.Next().Binary()
+	f.annotations = fields.Next()
+	f.footer, _ = fields.Next().Binary()
+	return ok && fields.Err() == nil && f.valueSize == uint64(len(v.Value))
+}

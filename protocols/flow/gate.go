@@ -1,0 +1,198 @@
+package flow
+
+import (
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel/node/alarm"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
+)
+
+var (
+	// ErrBlocked means that an alarm has prevented a publish, which had no effect and can be retried.
+	ErrBlocked = errors.New("publishing is blocked by an alarm")
+	// ErrAcksBlocked means that a client's acks could clear an alarm, but cannot be read before its
+	// publishes. Only closing its connection frees its deliveries.
+	ErrAcksBlocked = errors.New("the buffer for blocked publishes is full")
+)
+
+const (
+	// heldOverhead is the estimated memory of a held publish beyond its size, in bytes.
+	heldOverhead = 512
+	// alarmPatience is how long a connection with deliveries waits for memory during an alarm.
+	alarmPatience = 10 * time.Second
+)
+
+// Publish is a complete publish that owns its bytes.
+type Publish interface {
+	// Size returns its bytes.
+	Size() int
+	// Try passes it to the kernel, unless it returns ErrBlocked or the pause until its turn under a
+	// rate quota. Any other error ends the connection.
+	Try() (pause time.Duration, err error)
+}
+
+// GateConfig connects a Gate to its connection.
+type GateConfig struct {
+	Input  *Input
+	Alarms func() *alarm.Snapshot
+	// Budget is charged for the held publishes, and Limit is how many bytes of them one connection may
+	// hold. A single message may exceed it.
+	Budget *account.Buffer
+	Limit  int
+	// HoldsDeliveries reports whether the client has consumers or unsettled deliveries.
+	HoldsDeliveries func() bool
+	// Flush sends what the reader has batched. It is called before the reader waits.
+	Flush func()
+}
+
+// Gate holds a connection's publishes, in order, during an alarm or until their turn under a rate quota.
+//
+// Simply not reading would also stop the client's acks, which may be what clears the alarm. So the
+// connection reads on while the held publishes fit the limit. Beyond it, the reader waits, except during
+// an alarm that the client's acks could clear; then the connection is closed.
+//
+// AlarmsChanged is safe for concurrent use. The other methods belong to the reader, whose interrupt
+// handler must call Retry.
+type Gate struct {
+	GateConfig
+	held    []Publish
+	bytes   int
+	holding atomic.Bool // held is not empty
+	turn    *time.Timer
+}
+
+// Holding reports whether a publish is held. A new one must then be held too.
+func (g *Gate) Holding() bool { return len(g.held) > 0 }
+
+// AlarmsChanged resumes the held publishes if no alarm is left.
+func (g *Gate) AlarmsChanged() {
+	if g.holding.Load() && !g.Alarms().Any() {
+		g.Input.Interrupt()
+	}
+}
+
+// Hold keeps p until it can be published, and waits while too much is held.
+func (g *Gate) Hold(p Publish) error {
+	size := p.Size() + heldOverhead
+	keep := g.Limit
+	if len(g.held) == 0 {
+		keep = max(keep, size)
+	}
+	if !g.Budget.Reserve(size, -g.Budget.Limit()/2) { // half of the budget is left to other clients
+		g.Budget.Add(size) // it is in memory already
+		keep = 0
+	}
+
+	g.bytes += size
+	g.held = append(g.held, p)
+	g.holding.Store(true)
+	if len(g.held) == 1 { // otherwise the first one has arranged for a retry
+		if err := g.Retry(); err != nil {
+			return err
+		}
+	}
+
+	for g.bytes > keep {
+		if g.acksMayClearAlarm() {
+			return ErrAcksBlocked
+		}
+		if err := g.park(nil); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Await waits until no publish is held or an alarm is on.
+func (g *Gate) Await() error {
+	for g.Holding() && !g.Alarms().Any() {
+		if err := g.park(nil); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Allocate waits until the connection may use n bytes for incomplete messages that have announced size
+// bytes; see account.Reservation.Allocate.
+func (g *Gate) Allocate(size, n int) error {
+	reservation := g.Input.Reservation
+	for outsideAlarm := time.Now(); !reservation.Allocate(size, n); {
+		if err := g.park(reservation.Ready()); err != nil {
+			return err
+		}
+
+		if !g.acksMayClearAlarm() {
+			outsideAlarm = time.Now()
+		} else if time.Since(outsideAlarm) >= alarmPatience {
+			return ErrAcksBlocked
+		}
+	}
+	return nil
+}
+
+func (g *Gate) park(ready <-chan struct{}) error {
+	g.Flush()
+	return g.Input.Park(ready)
+}
+
+// acksMayClearAlarm reports whether an alarm is on that the client's acks could help to clear. Without a
+// leader they would free nothing.
+func (g *Gate) acksMayClearAlarm() bool {
+	alarms := g.Alarms()
+	return alarms.Any() && !alarms.Leader.On && g.HoldsDeliveries()
+}
+
+// Retry publishes the held messages until none is left, an alarm is on or a rate is reached.
+func (g *Gate) Retry() error {
+	for len(g.held) > 0 && !g.Alarms().Any() {
+		p := g.held[0]
+		pause, err := p.Try()
+		if errors.Is(err, ErrBlocked) {
+			continue // check the alarms again
+		}
+		if pause > 0 {
+			g.retryIn(pause)
+			return nil
+		}
+
+		g.held[0] = nil
+		g.held = g.held[1:]
+		g.bytes -= p.Size() + heldOverhead
+		g.Budget.Add(-p.Size() - heldOverhead)
+		if err != nil {
+			return err
+		}
+	}
+
+	if len(g.held) == 0 {
+		g.held = nil
+		g.holding.Store(false)
+	}
+	return nil
+}
+
+func (g *Gate) retryIn(pause time.Duration) {
+	if g.turn == nil {
+		g.turn = time.AfterFunc(pause, g.Input.Interrupt)
+		return
+	}
+	g.turn.Reset(pause)
+}
+
+// Discard drops the held publishes and returns their number.
+func (g *Gate) Discard() int {
+	if g.turn != nil {
+		g.turn.Stop()
+	}
+
+	n := len(g.held)
+	if n > 0 {
+		g.Budget.Add(-g.bytes)
+	}
+	g.held, g.bytes = nil, 0
+	g.holding.Store(false)
+	return n
+}

@@ -1,0 +1,175 @@
+package flow
+
+const (
+	creditBytes  = 1 << 20  // outstanding credit per connection, in estimated bytes
+	maxCredit    = 512      // outstanding credit per consumer, in messages
+	assumedBytes = 64 << 10 // initial estimate of a message's size
+
+	// MaxUnsettled is the most deliveries that a consumer without a limit of its own may hold.
+	MaxUnsettled = 1 << 20
+)
+
+// Consumer is the owner of a Window. Its methods are called with the Outbox locked.
+type Consumer interface {
+	// Room returns how many more messages the client would take now.
+	Room() int
+	// Credit passes n to the kernel's consumer.
+	Credit(n int)
+}
+
+// Window is the credit that an adapter has granted to the kernel for one consumer.
+//
+// A client may allow any number of messages, but each delivery is copied into the Outbox. The Window
+// therefore grants no more than the client's room, and no more than the consumer's share of the buffer
+// at the estimated size of its messages. When the buffer or the tenant's budget is full, the Window is
+// starved, and the writer refills it after its next write.
+//
+// The caller of every method holds the lock of the Outbox.
+type Window struct {
+	out      *Outbox
+	consumer Consumer
+	credit   int  // granted and not delivered
+	reserved int  // bytes of the budget that Admit has reserved for the next delivery
+	avgBytes int  // estimated size of an encoded delivery
+	starved  bool // in Outbox.starved
+	running  bool // between Start and Stop
+}
+
+// Start grants the first credit.
+func (w *Window) Start(out *Outbox, c Consumer) {
+	*w = Window{out: out, consumer: c, avgBytes: assumedBytes, running: true}
+	out.consuming++
+	w.Refill()
+}
+
+// Stop ends the grants. It is idempotent, and does nothing before Start.
+func (w *Window) Stop() {
+	if w.running {
+		w.running = false
+		w.out.consuming--
+	}
+}
+
+// Refill grants or withdraws credit after the consumer's room has changed.
+func (w *Window) Refill() {
+	if !w.running {
+		return
+	}
+	if excess := w.credit - w.consumer.Room(); excess > 0 {
+		w.add(-excess)
+		return
+	}
+
+	n := w.wanted()
+	switch {
+	case n == 0:
+	case w.out.Full() || w.waitsForMemory():
+		w.markStarved()
+	default:
+		w.add(n)
+	}
+}
+
+func (w *Window) add(n int) {
+	w.credit += n
+	w.consumer.Credit(n)
+}
+
+// wanted returns the credit to grant, which is none until half of the window is used.
+func (w *Window) wanted() int {
+	size := w.size()
+	if w.credit > size/2 {
+		return 0
+	}
+	return max(min(size, w.consumer.Room())-w.credit, 0)
+}
+
+// size returns the most outstanding credit.
+func (w *Window) size() int {
+	bytes := creditBytes
+	if w.out.total.Over() {
+		bytes = lowMemoryBuffer
+	}
+	return min(max(bytes/(w.avgBytes*max(w.out.consuming, 1)), 1), maxCredit)
+}
+
+// waitsForMemory reports whether the consumer's messages are too large for the remaining budget, and
+// makes the writer poll the budget if so. A fast reader still gets them one at a time. A consumer that
+// has had no message yet never waits here; Admit checks the actual size.
+func (w *Window) waitsForMemory() bool {
+	out := w.out
+	if w.avgBytes <= assumedBytes || out.total.CanReserve(out.overdraft(w.avgBytes)) {
+		return false
+	}
+	out.pollMemory()
+	return true
+}
+
+// Admit reserves budget for a large batch, as kernel.FlowController describes. Without budget it
+// withdraws the credit, unless the batch is pulled.
+func (w *Window) Admit(records, bytes int, pulled bool) bool {
+	if !w.running || !w.out.Open() { // the batch will be dropped
+		return true
+	}
+	if w.out.reserve(bytes) {
+		w.reserved += bytes
+		return true
+	}
+
+	w.avgBytes = max(w.avgBytes, bytes/records, assumedBytes+1)
+	if !pulled {
+		w.add(-max(w.credit, records))
+	}
+	w.markStarved()
+	w.out.pollMemory()
+	return false
+}
+
+// Delivered records a batch that has used that much credit and was encoded to size bytes per message.
+func (w *Window) Delivered(credit, size int) {
+	w.credit -= credit
+	w.out.reserved -= w.reserved // replaced by the encoded bytes
+	w.reserved = 0
+	if !w.running {
+		return
+	}
+
+	// The estimate rises at once and decays slowly.
+	w.avgBytes = max(size, w.avgBytes-w.avgBytes/4, 1)
+	switch limit := w.size(); {
+	case w.out.total.Over() && w.out.Full() && w.credit > 0:
+		w.add(-w.credit)
+	case w.credit > 2*limit:
+		w.add(limit - w.credit)
+	}
+
+	if w.out.backlog() == 0 { // no write will follow
+		w.Refill()
+	} else if w.wanted() > 0 {
+		w.markStarved()
+	}
+}
+
+func (w *Window) markStarved() {
+	if !w.starved {
+		w.starved = true
+		w.out.starved = append(w.out.starved, w)
+	}
+}
+
+// unlockAndRefill refills the starved windows. The writer calls it with the lock held.
+func (out *Outbox) unlockAndRefill() {
+	defer out.Unlock()
+	starved := out.starved
+	out.starved = out.starvedSpare[:0]
+	out.memoryWanted = false
+
+	for _, w := range starved {
+		w.starved = false
+		w.Refill()
+	}
+
+	clear(starved)
+	out.starvedSpare = starved
+	out.poll = out.memoryWanted
+}
