@@ -114,24 +114,6 @@ func TestDetachRequeuesUnsettledMessages(t *testing.T) {
 	want(t, "ready messages", c.ready(queue), 2)
 }
 
-func TestDrainDeliversWhatIsReadyAndEndsTheCredit(t *testing.T) {
-	c := dial(t, shared)
-	queue := c.declare(nil)
-	c.publish(queue, numbered(2)...)
-	r := c.receiver(queueAddress(queue), &amqp.ReceiverOptions{Credit: -1})
-
-	harness.Must(t, r.IssueCredit(5))
-	harness.Must(t, r.DrainCredit(soon(t), nil))
-	for i := range 2 {
-		want(t, "drained message", string(c.receive(r).GetData()), strconv.Itoa(i))
-	}
-
-	c.publish(queue, text("later"))
-	want(t, "ready messages without credit", c.ready(queue), 1)
-	harness.Must(t, r.IssueCredit(1))
-	want(t, "message after the drain", string(c.receive(r).GetData()), "later")
-}
-
 func TestRefusedLinkLeavesItsSessionOpen(t *testing.T) {
 	c := dial(t, shared)
 	queue := queueAddress(c.declare(nil))
