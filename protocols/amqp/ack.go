@@ -8,6 +8,9 @@ import (
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
+// keepEntries is the largest scratch space for multiple acks that a connection keeps.
+const keepEntries = 32 << 10
+
 func (ch *channel) onAck(m *wire.BasicAck) error {
 	return ch.settle(m.DeliveryTag, m.Multiple, kernel.Accept)
 }
@@ -38,13 +41,13 @@ func (ch *channel) settle(tag uint64, multiple bool, how kernel.Outcome) error {
 
 	if !multiple {
 		out := ch.c.out
-		out.mu.Lock()
+		out.Lock()
 		e, ok := ch.unacked.remove(tag)
 		if ok {
 			e.consumer.held--
 			ch.settled++
 		}
-		out.mu.Unlock()
+		out.Unlock()
 
 		if !ok {
 			return unknownTag(tag)
@@ -67,21 +70,21 @@ func unknownTag(tag uint64) error {
 // whether the tag is known.
 func (ch *channel) settleTo(tag uint64, how kernel.Outcome) bool {
 	c := ch.c
-	c.out.mu.Lock()
+	c.out.Lock()
 	entries, ok := ch.unacked.removeTo(tag, c.entries[:0])
 	for i := range entries {
 		entries[i].consumer.held--
 	}
 
 	ch.settled += uint64(len(entries))
-	c.out.mu.Unlock()
+	c.out.Unlock()
 	for i := range entries {
 		c.batchSettle(&entries[i], how)
 	}
 
 	clear(entries)
 	c.entries = entries[:0]
-	if cap(entries) > keepBuffer/32 {
+	if cap(entries) > keepEntries {
 		c.entries = nil
 	}
 	return ok
@@ -134,14 +137,11 @@ func (c *conn) flushSettles() {
 		}
 
 		out := c.out
-		out.mu.Lock()
-		n := cons.grant()
+		out.Lock()
+		cons.window.Refill()
 		leave := cons.shouldLeave()
-		out.mu.Unlock()
+		out.Unlock()
 
-		if n > 0 {
-			cons.handle.Credit(n)
-		}
 		if leave {
 			cons.handle.Leave()
 		}

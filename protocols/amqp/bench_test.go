@@ -51,6 +51,7 @@ func benchConn(src *loop) *conn {
 	c := newConn(newServer(Config{}, newFakeNode()), nil)
 	c.user = "guest"
 	c.client = newFakeNode().client()
+	c.limitInput()
 	c.watchAlarms()
 	c.counters = c.srv.backend.Counters(protocol)
 	c.frames = wire.NewFrameReader(src, DefaultFrameMax)
@@ -83,8 +84,8 @@ func BenchmarkPublishConfirm(b *testing.B) {
 			if !c.frames.Ready() {
 				c.flush()
 				c.detach()
-				c.out.buf = c.out.buf[:0]
-				c.rec.Now = time.Now().UnixMilli() // what conn.read does
+				c.out.Buf = c.out.Buf[:0]
+				c.in.Now = time.Now().UnixMilli() // what a read does
 			}
 			fr, err := c.frames.Next()
 			if err != nil {
@@ -122,7 +123,8 @@ func BenchmarkDeliverAck(b *testing.B) {
 	c := benchConn(&loop{})
 	ch := &channel{c: c, id: 1, consumers: map[string]*consumer{}}
 	m := &nullConsumer{}
-	cons := &consumer{ch: ch, tag: "amq.ctag-0123456789abcdef", topic: "q", handle: m, prefetch: 1000, avgBytes: 200, credit: 1 << 40, started: true}
+	cons := &consumer{ch: ch, tag: "amq.ctag-0123456789abcdef", topic: "q", handle: m, prefetch: 1000, started: true}
+	cons.window.Start(c.out, cons)
 	ch.consumers[cons.tag] = cons
 	deliveries := make([]kernel.Delivery, batch)
 	var bld record.Builder
@@ -148,7 +150,7 @@ func BenchmarkDeliverAck(b *testing.B) {
 			offset++
 		}
 		cons.Deliver(deliveries)
-		c.out.buf = c.out.buf[:0]
+		c.out.Buf = c.out.Buf[:0]
 		for range deliveries {
 			tag++
 			ch.ack = wire.BasicAck{DeliveryTag: tag}

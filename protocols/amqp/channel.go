@@ -11,7 +11,7 @@ import (
 )
 
 // channel is an open AMQP channel. The reader goroutine owns all fields except those
-// guarded by conn.out.mu.
+// guarded by the lock of conn.out.
 type channel struct {
 	c  *conn
 	id uint16
@@ -37,7 +37,7 @@ type channel struct {
 	nack   wire.BasicNack
 	reject wire.BasicReject
 
-	// guarded by out.mu
+	// guarded by the lock of out
 	consumers map[string]*consumer
 	lastTag   uint64
 	unacked   unacked
@@ -74,7 +74,7 @@ func (c *conn) openChannel(fr wire.Frame) error {
 	return nil
 }
 
-func (ch *channel) send(m wire.Method) { ch.c.out.send(ch.id, m) }
+func (ch *channel) send(m wire.Method) { ch.c.send(ch.id, m) }
 
 // respond sends m unless the request had no-wait set.
 func (ch *channel) respond(noWait bool, m wire.Method) {
@@ -107,7 +107,7 @@ func (ch *channel) release() {
 	ch.cancelReplyConsumer()
 	out := ch.c.out
 
-	out.mu.Lock()
+	out.Lock()
 	var leaving []kernelConsumer
 	for tag, c := range ch.consumers {
 		c.stop()
@@ -132,7 +132,7 @@ func (ch *channel) release() {
 
 	ch.unacked.reset()
 	ch.getters = nil
-	out.mu.Unlock()
+	out.Unlock()
 
 	// Each consumer requeues its deliveries as it leaves, so the oldest go first.
 	slices.SortFunc(leaving, func(a, b kernelConsumer) int { return cmp.Compare(oldest[a], oldest[b]) })
@@ -213,8 +213,8 @@ func (ch *channel) method(payload []byte) error {
 		return err
 	}
 
-	if len(ch.c.blocked.list) > 0 {
-		if err := ch.c.awaitHeld(0); err != nil {
+	if ch.c.gate.Holding() {
+		if err := ch.c.gate.Await(); err != nil {
 			return err
 		}
 		if ch.closing {
@@ -324,29 +324,29 @@ func (ch *channel) onFlow(m *wire.ChannelFlow) error {
 // channelBytes is the estimated memory of a channel with its publisher.
 const channelBytes = 2048
 
-// addChannel and dropChannel change conn.channels under out.mu. The reader goroutine
+// addChannel and dropChannel change conn.channels under the lock of out. The reader goroutine
 // reads the map without the lock; Channels reads it with the lock.
 func (c *conn) addChannel(ch *channel) {
 	c.account.Add(account.Connections, channelBytes)
-	c.out.mu.Lock()
+	c.out.Lock()
 	c.channels[ch.id] = ch
-	c.out.mu.Unlock()
+	c.out.Unlock()
 }
 
 func (c *conn) dropChannel(id uint16) {
 	if c.channels[id] != nil {
 		c.account.Add(account.Connections, -channelBytes)
 	}
-	c.out.mu.Lock()
+	c.out.Lock()
 	delete(c.channels, id)
 	c.last = nil
-	c.out.mu.Unlock()
+	c.out.Unlock()
 }
 
 // Channels implements kernel.ChannelLister.
 func (c *conn) Channels() []kernel.ChannelStatus {
-	c.out.mu.Lock()
-	defer c.out.mu.Unlock()
+	c.out.Lock()
+	defer c.out.Unlock()
 
 	list := make([]kernel.ChannelStatus, 0, len(c.channels))
 	for _, ch := range c.channels {

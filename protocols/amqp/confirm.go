@@ -20,7 +20,7 @@ const (
 )
 
 // confirms tracks the unconfirmed publishes of a channel in a ring indexed by sequence
-// number. It is the channel's kernel.Completion. Lock order: confirms.mu, then out.mu.
+// number. It is the channel's kernel.Completion. Lock order: confirms.mu, then the lock of out.
 type confirms struct {
 	ch     *channel
 	queued bool // in conn.pendingConfirms; owned by the reader
@@ -129,8 +129,8 @@ func (cf *confirms) Flush() {
 	defer cf.mu.Unlock()
 
 	out := cf.ch.c.out
-	out.mu.Lock()
-	before := len(out.buf)
+	out.Lock()
+	before := len(out.Buf)
 	cf.flushRuns()
 
 	for _, seq := range cf.late {
@@ -142,7 +142,7 @@ func (cf *confirms) Flush() {
 
 	cf.late = cf.late[:0]
 	cf.ch.confirmed = cf.base - 1
-	out.unlockAndWake(before)
+	out.UnlockAndWake(before)
 }
 
 // flushRuns confirms the completed prefix of the window and advances base.
@@ -169,16 +169,16 @@ func (cf *confirms) flushRuns() {
 // appendConfirm appends the ack or nack for seq. The caller holds both mutexes.
 func (cf *confirms) appendConfirm(seq uint64, o outcome, multiple bool) {
 	out := cf.ch.c.out
-	if cf.closed || out.closing || out.ended {
+	if cf.closed || !out.Open() {
 		return
 	}
 	switch o {
 	case acked:
 		cf.ack = wire.BasicAck{DeliveryTag: seq, Multiple: multiple}
-		out.buf = wire.AppendMethod(out.buf, cf.ch.id, &cf.ack)
+		out.Buf = wire.AppendMethod(out.Buf, cf.ch.id, &cf.ack)
 	case nacked:
 		cf.nack = wire.BasicNack{DeliveryTag: seq, Multiple: multiple}
-		out.buf = wire.AppendMethod(out.buf, cf.ch.id, &cf.nack)
+		out.Buf = wire.AppendMethod(out.Buf, cf.ch.id, &cf.nack)
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
+	"github.com/trivium-mq/trivium/protocols/flow"
 )
 
 // A publish that closes its channel is not also nacked.
@@ -27,7 +28,7 @@ func TestNoNackBeforeClose(t *testing.T) {
 // A confirm with multiple set never covers a publish that already had a different
 // outcome.
 func TestConfirmsDoNotSpan(t *testing.T) {
-	ch := &channel{id: 1, c: &conn{out: newOutbox((&account.Pool{Limit: 1 << 20}).Of(nil))}}
+	ch := &channel{id: 1, c: &conn{out: flow.NewOutbox((&account.Pool{Limit: 1 << 20}).Of(nil), &framing)}}
 	cf := newConfirms(ch)
 	for range 8 {
 		cf.begin()
@@ -42,7 +43,7 @@ func TestConfirmsDoNotSpan(t *testing.T) {
 	cf.finish(8, nacked)
 	cf.Flush()
 	var got []string
-	frames := wire.NewFrameReader(bytes.NewReader(ch.c.out.buf), 4096)
+	frames := wire.NewFrameReader(bytes.NewReader(ch.c.out.Buf), 4096)
 	for {
 		fr, err := frames.Next()
 		if err != nil {

@@ -7,7 +7,6 @@ import (
 	"net"
 	"os"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -16,6 +15,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
+	"github.com/trivium-mq/trivium/protocols/flow"
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
@@ -23,7 +23,6 @@ import (
 // otherwise.
 type conn struct {
 	account *account.Account // of the tenant; nil before connection.open
-	in      *account.Buffer  // of large and blocked publishes
 
 	events eventState
 
@@ -31,7 +30,8 @@ type conn struct {
 	nc     net.Conn
 	log    zerolog.Logger
 	frames *wire.FrameReader
-	out    *outbox
+	in     *flow.Input
+	out    *flow.Outbox
 	ctx    context.Context // ends with the connection
 	cancel context.CancelFunc
 	// login ends with the login or the connection. ready also ends with the handshake timeout, and bounds
@@ -56,10 +56,8 @@ type conn struct {
 	properties        []kernel.Argument // client properties
 
 	heartbeatTimeout time.Duration // two heartbeat intervals, 0 = none
-	readTimeout      time.Duration // heartbeatTimeout once the handshake is complete
-	deadlineSetAt    time.Time     // when the read deadline was last set
 
-	channels        map[uint16]*channel // changed under out.mu
+	channels        map[uint16]*channel // changed under the lock of out
 	last            *channel            // channel of the last frame, or nil
 	partial         []*channel          // channels whose content aliases the read buffer
 	settling        []*consumer         // consumers with batched settles
@@ -68,33 +66,25 @@ type conn struct {
 	rec             builder
 	decoder         wire.Decoder
 
-	bodies           incompleteBodies
-	readBufferCharge int // see chargeReadBuffer
-	blocked          blockedState
-	throttle         quota.Throttle
+	bodies   flow.Bodies
+	gate     flow.Gate
+	blocked  blockedState
+	throttle quota.Throttle
 
-	writeFailed atomic.Bool // the writer has failed
-
-	closing atomic.Bool // connection.close was sent and frames are discarded; set under out.mu
-
-	// guarded by out.mu
-	starved          []*consumer // consumers to grant credit after the next write
-	starvedSpare     []*consumer // previous starved slice, reused
-	consuming        int         // active consumers
-	loggedTruncation bool        // dropped headers have been logged
+	// guarded by the lock of out
+	loggedTruncation bool // dropped headers have been logged
 	enc              encoder
 }
 
 func newConn(s *Server, nc net.Conn) *conn {
 	c := &conn{
-		srv: s, nc: nc, log: s.log, out: newOutbox(s.out.Of(nil)), in: s.in.Large(nil),
+		srv: s, nc: nc, log: s.log, out: flow.NewOutbox(s.out.Of(nil), &framing),
 		frameMax: s.cfg.FrameMax, channelMax: s.cfg.ChannelMax,
 		channels: make(map[uint16]*channel),
 	}
 	c.frames = wire.NewFrameReader(c, preAuthFrameMax)
 	c.openBy = time.Now().Add(s.cfg.HandshakeTimeout)
-	c.bodies.conn = c
-	c.blocked.wake = make(chan struct{}, 1)
+	c.in = flow.NewInput(nc, c.handleInterrupt)
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.login, c.cancelLogin = context.WithTimeout(c.ctx, maxLoginWait)
 	return c
@@ -102,16 +92,15 @@ func newConn(s *Server, nc net.Conn) *conn {
 
 // run serves the connection from the protocol header until the socket is closed.
 func (c *conn) run() {
-	c.out.tap.Init(c.srv.backend.Tracer())
+	c.out.Tap.Init(c.srv.backend.Tracer())
 	var writer sync.WaitGroup
 	writer.Go(func() {
-		if err := c.out.run(c.nc, c.unlockAndRefillCredit); err != nil {
+		if err := c.out.Run(c.nc); err != nil {
 			if errors.Is(err, account.ErrSlowHolder) {
 				c.logSlowHolder()
 			}
 			c.nc.Close() // also stops the reader
-			c.writeFailed.Store(true)
-			c.unpark()
+			c.in.Close()
 		} else if w, ok := c.nc.(interface{ CloseWrite() error }); ok {
 			_ = w.CloseWrite() // send FIN, so that unread input does not reset the connection
 		}
@@ -127,17 +116,17 @@ func (c *conn) run() {
 	c.recordEnd(err)
 	c.closeWithError(err)
 	c.cancel()
-	c.nc.SetWriteDeadline(time.Now().Add(closeTimeout))
-	c.out.end()
+	c.nc.SetWriteDeadline(time.Now().Add(flow.CloseTimeout))
+	c.out.End()
 	writer.Wait()
 	if errors.Is(err, errLostSync) || errors.Is(err, errClosed) {
 		// Closing a socket with unread input resets it, which can destroy the last frame
 		// before the client has read it.
-		c.nc.SetReadDeadline(time.Now().Add(closeTimeout))
+		c.nc.SetReadDeadline(time.Now().Add(flow.CloseTimeout))
 		_, _ = io.Copy(io.Discard, io.LimitReader(c.nc, hardMaxMessage))
 	}
 	c.nc.Close()
-	c.chargeReadBuffer(0)
+	c.in.ChargeBuffer(c.account, 0)
 }
 
 // Reasons for ending a connection that need no connection.close.
@@ -187,7 +176,7 @@ func (c *conn) awaitCloseOk() {
 		} else if id == wire.IDConnectionCloseOk {
 			return
 		} else if id == wire.IDConnectionClose {
-			c.out.sendLast(0, &wire.ConnectionCloseOk{})
+			c.sendCloseOk()
 			return
 		}
 	}
@@ -195,15 +184,8 @@ func (c *conn) awaitCloseOk() {
 
 // setClosing sends connection.close, at most once. No frame follows it.
 func (c *conn) setClosing(m *wire.ConnectionClose) {
-	c.out.mu.Lock()
-	already := c.closing.Swap(true)
-	c.nc.SetReadDeadline(time.Now().Add(closeTimeout))
-	c.out.mu.Unlock()
-	c.nc.SetWriteDeadline(time.Now().Add(closeTimeout)) // the client may have stopped reading
-	if !already {
-		c.out.sendLast(0, m)
-	}
-	c.unpark()
+	c.in.Close() // first, so that the reader expects close-ok
+	c.out.SendLast(wire.AppendMethod(nil, 0, m))
 }
 
 // forceClose closes the connection from another goroutine. It does not block.
@@ -217,49 +199,10 @@ func (c *conn) force(e *exception) {
 	c.setClosing(&wire.ConnectionClose{ReplyCode: uint16(e.code), ReplyText: e.Error()})
 }
 
-// Read implements io.Reader for the frame reader. It handles interrupts and extends
-// the read deadline, with some slack so that most reads need not set it. A part of a TLS
-// record counts as input too.
+// Read implements io.Reader for the frame reader.
 func (c *conn) Read(b []byte) (int, error) {
-	for {
-		if c.blocked.interrupted.Load() {
-			if err := c.handleInterrupt(); err != nil {
-				return 0, err
-			}
-		}
-
-		before := listener.Received(c.nc)
-		n, err := c.read(b)
-		if n > 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
-			return n, err
-		}
-
-		partOfRecord := c.readTimeout > 0 && !c.closing.Load() && listener.Received(c.nc) > before
-		if !partOfRecord && !c.blocked.interrupted.Load() {
-			return n, err
-		}
-	}
-}
-
-func (c *conn) read(b []byte) (int, error) {
-	if c.readTimeout > 0 {
-		if now := time.Now(); now.Sub(c.deadlineSetAt) > c.readTimeout/8 {
-			c.out.mu.Lock()
-			if !c.closing.Load() && !c.blocked.interrupted.Load() {
-				c.nc.SetReadDeadline(now.Add(c.readTimeout + c.readTimeout/8))
-			}
-			c.out.mu.Unlock()
-			c.deadlineSetAt = now
-		}
-	}
-
-	c.chargeReadBuffer(c.frames.BufferSize())
-	c.bodies.reading.Store(true)
-	n, err := c.nc.Read(b)
-	c.bodies.reading.Store(false)
-	c.bodies.reservation.Received(n)
-	c.rec.Now = kernel.Millis() // once per read: reading the clock costs as much as routing a message
-	return n, err
+	c.in.ChargeBuffer(c.account, c.frames.BufferSize())
+	return c.in.Read(b)
 }
 
 // serve handles frames until the connection ends.
@@ -268,17 +211,22 @@ func (c *conn) serve() error {
 		if !c.frames.Ready() {
 			c.flush()
 			c.detach()
-			c.out.waitDrained()
+			c.out.WaitDrained()
 		}
 
 		fr, err := c.nextFrame()
 		if err != nil {
 			return c.readError(err)
 		}
-		if c.closing.Load() {
+		if c.in.Closing() {
 			return c.discard(fr)
 		}
-		if err := c.frame(fr); err != nil {
+
+		switch err := c.frame(fr); {
+		case err == nil:
+		case c.in.Closing() && !errors.Is(err, errClosed): // forceClose has ended a wait
+			return c.discard(wire.Frame{})
+		default:
 			return err
 		}
 	}
@@ -298,7 +246,7 @@ func (c *conn) readError(err error) error {
 	if fe, ok := errors.AsType[*wire.FrameError](err); ok {
 		return errors.Join(exceptionf(wire.FrameErrorCode, "%v", fe), errLostSync)
 	}
-	if errors.Is(err, os.ErrDeadlineExceeded) && c.readTimeout > 0 && !c.closing.Load() {
+	if errors.Is(err, os.ErrDeadlineExceeded) && c.counters != nil && !c.in.Closing() {
 		c.log.Info().Stringer("peer", c.nc.RemoteAddr()).Str("user", c.user).Msg("AMQP connection closed: missed heartbeats")
 	}
 	return err
@@ -380,10 +328,10 @@ func (c *conn) control(fr wire.Frame) error {
 
 	switch m := m.(type) {
 	case *wire.ConnectionClose:
-		if err := c.awaitHeld(0); err != nil {
+		if err := c.gate.Await(); err != nil {
 			return err
 		}
-		if c.blocked.holding.Load() {
+		if c.gate.Holding() {
 			c.deferClose()
 			return nil
 		}
@@ -399,7 +347,7 @@ func (c *conn) control(fr wire.Frame) error {
 func (c *conn) closeGracefully() error {
 	c.awaitStored()
 	c.release()
-	c.out.sendLast(0, &wire.ConnectionCloseOk{})
+	c.sendCloseOk()
 	return errClosed
 }
 

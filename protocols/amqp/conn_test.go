@@ -15,6 +15,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
+	"github.com/trivium-mq/trivium/protocols/flow"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -342,7 +343,7 @@ func TestLargeMessages(t *testing.T) {
 	}
 }
 
-// Unresponsive clients delay shutdown by at most closeTimeout, in any connection
+// Unresponsive clients delay shutdown by at most flow.CloseTimeout, in any connection
 // state.
 func TestShutdownWithIdleClients(t *testing.T) { synctest.Test(t, testShutdownWithIdleClients) }
 
@@ -367,7 +368,7 @@ func testShutdownWithIdleClients(t *testing.T) {
 	synctest.Wait()
 	begin := time.Now()
 	must(t, s.Shutdown(t.Context()))
-	if took := time.Since(begin); took > closeTimeout+closeTimeout/2 {
+	if took := time.Since(begin); took > flow.CloseTimeout+flow.CloseTimeout/2 {
 		t.Errorf("it took %v", took)
 	}
 	must(t, <-done)

@@ -6,7 +6,7 @@ import (
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
-// encoder writes stored records as deliveries. It is guarded by conn.out.mu.
+// encoder writes stored records as deliveries. It is guarded by the lock of conn.out.
 type encoder struct {
 	amqpmessage.Reader
 	deliver wire.BasicDeliver
@@ -60,7 +60,7 @@ func (e *encoder) finish(c *consumer, d *kernel.Delivery) {
 
 // excess returns by how many bytes a header frame exceeds the connection's frame_max, and counts it if
 // it does. Such a frame cannot be split, and clients disconnect on it. Properties always fit: each is
-// at most 255 bytes. The caller holds out.mu.
+// at most 255 bytes. The caller holds the lock of out.
 func (c *conn) excess(p *wire.Properties) int {
 	over := wire.HeaderFrameSize(p) - c.frameMax
 	if over <= 0 {

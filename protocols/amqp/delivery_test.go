@@ -126,9 +126,9 @@ func TestReturnedHeaderFits(t *testing.T) {
 	ch := &channel{c: c, id: 1}
 	for n := 4000; n < 4096; n++ {
 		p := wire.Properties{Flags: wire.HasHeaders, Headers: fieldtable.AppendBytesField(nil, "h", make([]byte, n))}
-		c.out.buf = c.out.buf[:0]
+		c.out.Buf = c.out.Buf[:0]
 		ch.returnMessage(&wire.BasicPublish{RoutingKey: "q"}, &p, []byte("body"))
-		f := wire.NewFrameReader(bytes.NewReader(c.out.buf), 1<<20)
+		f := wire.NewFrameReader(bytes.NewReader(c.out.Buf), 1<<20)
 		for range 3 {
 			fr, err := f.Next()
 			if err != nil || len(fr.Payload)+wire.FrameOverhead > 4096 {

@@ -14,10 +14,6 @@ import (
 // server replaces it with the name of a reply address, which ends with its consumer. The
 // errors and their order follow RabbitMQ (rabbit_channel.erl).
 
-// maxReplyBacklog is the unread output of a connection, in bytes, from which replies to it are
-// discarded. Replies have no queue to wait in.
-const maxReplyBacklog = 64 << 20
-
 // replyConsumer is a channel's consumer of direct replies. It has no kernelConsumer and needs no
 // credit.
 type replyConsumer struct {
@@ -29,24 +25,18 @@ type replyConsumer struct {
 func (r *replyConsumer) Reply(v *kernel.View) bool {
 	c := r.ch.c
 	out := c.out
-	out.mu.Lock()
-	defer out.unlockAndWake(len(out.buf))
+	out.Lock()
+	defer out.UnlockAndWake(len(out.Buf))
 
-	if r.stopped || out.closing || out.ended || out.backlog() >= maxReplyBacklog {
+	if r.stopped || !out.AdmitReply(v.Size) {
 		return false
-	}
-	if out.full() || v.Size >= kernel.LargeDelivery {
-		if !out.reserveWithin(v.Size, out.replyOverdraft(v.Size)) {
-			return false
-		}
-		out.reserved -= v.Size // replaced by the encoded bytes
 	}
 
 	d := kernel.Delivery{Record: v, Acquired: 1}
-	out.grow(&d, c.frameMax)
-	before := len(out.buf)
-	out.buf = c.enc.appendDelivery(out.buf, &r.consumer, r.assignTag(&d), &d)
-	out.pushed += len(out.buf) - before
+	c.growOutput(&d)
+	before := len(out.Buf)
+	out.Buf = c.enc.appendDelivery(out.Buf, &r.consumer, r.assignTag(&d), &d)
+	out.Pushed(len(out.Buf) - before)
 	return true
 }
 
@@ -73,9 +63,9 @@ func (ch *channel) consumeReplyQueue(m *wire.BasicConsume) error {
 
 	r := &replyConsumer{consumer: consumer{ch: ch, tag: tag, noAck: true}}
 	r.address = ch.c.client.replies.ListenForReplies(r) // no reply comes before a request has the name
-	ch.c.out.mu.Lock()
+	ch.c.out.Lock()
 	r.topic = r.address.Name()
-	ch.c.out.mu.Unlock()
+	ch.c.out.Unlock()
 
 	ch.reply = r
 	ch.respond(m.NoWait, &wire.BasicConsumeOk{ConsumerTag: tag})
@@ -91,8 +81,8 @@ func (ch *channel) cancelReplyConsumer() {
 		return
 	}
 	ch.reply.address.Close()
-	ch.c.out.mu.Lock()
-	defer ch.c.out.mu.Unlock()
+	ch.c.out.Lock()
+	defer ch.c.out.Unlock()
 	ch.reply.stop()
 	ch.reply = nil
 }

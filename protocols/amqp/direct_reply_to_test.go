@@ -9,6 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
+	"github.com/trivium-mq/trivium/protocols/flow"
 )
 
 // named returns the reply_to that a consumer sees for a request published on ch.
@@ -60,8 +61,8 @@ func TestUnreadRepliesAreBounded(t *testing.T) {
 		for taken < 100 && n.reply(n.replyName(), reply) {
 			taken++
 		}
-		if taken < 16 || taken > maxReplyBacklog>>20 {
-			t.Errorf("%d replies of 1 MiB were buffered, want 16 to %d", taken, maxReplyBacklog>>20)
+		if taken < 16 || taken > flow.MaxReplyBacklog>>20 {
+			t.Errorf("%d replies of 1 MiB were buffered, want 16 to %d", taken, flow.MaxReplyBacklog>>20)
 		}
 	})
 }

@@ -24,7 +24,7 @@ func (c *conn) record(kind clientevent.Kind, reason string) {
 	if c.events.log != nil {
 		who := clientevent.Client{Protocol: protocol, Tenant: c.vhost, User: cmp.Or(c.user, c.events.claimedUser), ID: c.clientName}
 		c.events.log.Add(who, c.nc.RemoteAddr(), kind, reason)
-		c.out.tap.Event(who, c.nc.RemoteAddr(), kind, reason)
+		c.out.Tap.Event(who, c.nc.RemoteAddr(), kind, reason)
 	}
 }
 
@@ -58,7 +58,7 @@ func (c *conn) recordEnd(err error) {
 		reason = e.Error()
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		reason = "missed heartbeats"
-	case err != nil && !errors.Is(err, io.EOF):
+	case err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, errForced):
 		reason = err.Error()
 	}
 	c.record(clientevent.Disconnected, reason)

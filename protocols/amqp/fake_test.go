@@ -55,15 +55,15 @@ type fakeQueue struct {
 }
 
 type fakeConsumer struct {
-	q      *fakeQueue
-	opt    kernel.ConsumerOptions
-	to     kernel.Receiver
-	credit int
-	back   atomic.Int64 // revoked credit not yet applied
-	holds  map[int64]bool
-	over   bool
-	iter   record.Iter
-	one    [1]kernel.Delivery
+	q       *fakeQueue
+	opt     kernel.ConsumerOptions
+	to      kernel.Receiver
+	credit  int
+	granted atomic.Int64 // credit that pump has not seen
+	holds   map[int64]bool
+	over    bool
+	iter    record.Iter
+	one     [1]kernel.Delivery
 }
 
 func newFakeNode() *fakeNode {
@@ -391,7 +391,7 @@ func (q *fakeQueue) pump() {
 	for tried := 0; tried < len(q.consumers) && len(q.ready) > 0; {
 		q.turn++
 		m := q.consumers[q.turn%len(q.consumers)]
-		m.credit -= int(m.back.Swap(0))
+		m.credit += int(m.granted.Swap(0))
 		if m.credit <= 0 {
 			tried++
 			continue
@@ -436,16 +436,15 @@ func (m *fakeConsumer) SetPrefetch(int) {}
 
 func (m *fakeConsumer) SetSharedPrefetch(*kernel.SharedPrefetch, func() int) {}
 
+// Credit neither blocks nor delivers on the caller's goroutine, like the kernel's.
 func (m *fakeConsumer) Credit(n int) {
-	if n < 0 { // perhaps within Deliver
-		m.back.Add(int64(-n))
-		return
-	}
-	m.q.node.mu.Lock()
-	defer m.q.node.mu.Unlock()
-	if !m.over {
-		m.credit += n
-		m.q.pump()
+	m.granted.Add(int64(n))
+	if n > 0 {
+		go func() {
+			m.q.node.mu.Lock()
+			defer m.q.node.mu.Unlock()
+			m.q.pump()
+		}()
 	}
 }
 

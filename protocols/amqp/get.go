@@ -1,11 +1,11 @@
 package amqp
 
 import (
-	"math/rand/v2"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
+	"github.com/trivium-mq/trivium/protocols/flow"
 )
 
 // getterKey identifies the consumer that serves basic.get on a queue.
@@ -26,7 +26,7 @@ func (ch *channel) onGet(m *wire.BasicGet) error {
 		return err
 	}
 
-	ch.c.out.waitDrained() // small requests can produce unbounded output
+	ch.c.out.WaitDrained() // small requests can produce unbounded output
 	c, err := ch.getter(getterKey{queue: name, noAck: m.NoAck})
 	if err != nil {
 		return err
@@ -58,13 +58,13 @@ func (ch *channel) onGet(m *wire.BasicGet) error {
 	}
 }
 
-// admitGet reserves output budget for a large get-ok. The caller holds out.mu.
+// admitGet reserves output budget for a large get-ok. The caller holds the lock of out.
 func (c *consumer) admitGet(bytes int) bool {
 	out := c.ch.c.out
-	if bytes <= c.reserved || out.closing || out.ended {
+	if bytes <= c.reserved || !out.Open() {
 		return true
 	}
-	if out.reserve(bytes - c.reserved) {
+	if out.Reserve(bytes - c.reserved) {
 		c.reserved = bytes
 		return true
 	}
@@ -76,13 +76,12 @@ func (c *consumer) admitGet(bytes int) bool {
 // reservation that was denied, or 0.
 func (c *consumer) releaseReservation() (refused int) {
 	out := c.ch.c.out
-	out.mu.Lock()
-	out.reserved -= c.reserved
+	out.Lock()
+	out.Charge(-c.reserved)
 	refused = c.deniedBytes
 	c.reserved = 0
 	c.deniedBytes = 0
-	out.account()
-	out.mu.Unlock()
+	out.UnlockAndWake(len(out.Buf))
 	return refused
 }
 
@@ -100,14 +99,14 @@ func (c *consumer) awaitMemory(bytes int) bool {
 		case <-timer.C:
 		}
 
-		out.mu.Lock()
-		if out.reserve(bytes) {
+		out.Lock()
+		if out.Reserve(bytes) {
 			c.reserved = bytes
-			out.mu.Unlock()
+			out.Unlock()
 			return true
 		}
-		out.mu.Unlock()
-		timer.Reset(pollTime + rand.N(pollTime)) // jitter
+		out.Unlock()
+		timer.Reset(flow.PollInterval())
 	}
 }
 
@@ -120,24 +119,24 @@ func (cons *consumer) sendGetOk(batch []kernel.Delivery, ready int64) bool {
 
 	c := cons.ch.c
 	out := c.out
-	out.mu.Lock()
-	before := len(out.buf)
-	out.reserved -= cons.reserved // replaced by the encoded bytes
+	out.Lock()
+	before := len(out.Buf)
+	out.Charge(-cons.reserved) // replaced by the encoded bytes
 	cons.reserved = 0
-	if !out.closing && !out.ended {
-		out.grow(&batch[0], c.frameMax)
-		out.buf = c.enc.appendGetOk(out.buf, cons, cons.assignTag(&batch[0]), &batch[0], ready)
+	if out.Open() {
+		c.growOutput(&batch[0])
+		out.Buf = c.enc.appendGetOk(out.Buf, cons, cons.assignTag(&batch[0]), &batch[0], ready)
 	}
-	out.unlockAndWake(before)
+	out.UnlockAndWake(before)
 	return true
 }
 
 // getter returns the consumer that serves basic.get, joining the group if needed.
 func (ch *channel) getter(key getterKey) (*consumer, error) {
 	if c := ch.getters[key]; c != nil {
-		ch.c.out.mu.Lock()
+		ch.c.out.Lock()
 		ended := c.ended
-		ch.c.out.mu.Unlock()
+		ch.c.out.Unlock()
 		if !ended {
 			return c, nil
 		}
@@ -162,9 +161,9 @@ func (ch *channel) getter(key getterKey) (*consumer, error) {
 func (ch *channel) dropGetter(key getterKey) {
 	c := ch.getters[key]
 	delete(ch.getters, key)
-	ch.c.out.mu.Lock()
+	ch.c.out.Lock()
 	leave := c.finish()
-	ch.c.out.mu.Unlock()
+	ch.c.out.Unlock()
 	if leave {
 		c.handle.Leave()
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
+	"github.com/trivium-mq/trivium/protocols/flow"
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
@@ -37,14 +38,14 @@ const compatibleVersion = "4.2.0"
 // asksForVersion10 waits for the protocol header, and reports whether it is that of AMQP 1.0 with any
 // protocol ID.
 func (c *conn) asksForVersion10() bool {
-	c.nc.SetReadDeadline(c.openBy)
+	c.in.SetDeadline(c.openBy)
 	header := c.frames.Peek(len(wire.ProtocolHeader))
 	return len(header) >= len(wire.ProtocolHeader) && string(header[:4]) == "AMQP" && string(header[5:8]) == "\x01\x00\x00"
 }
 
 // handshake runs the protocol from the header to connection.open-ok.
 func (c *conn) handshake() error {
-	c.nc.SetReadDeadline(c.openBy)
+	c.in.SetDeadline(c.openBy)
 
 	ready, cancel := context.WithDeadline(c.login, c.openBy)
 	defer cancel()
@@ -54,7 +55,7 @@ func (c *conn) handshake() error {
 		return err
 	}
 
-	c.out.send(0, &wire.ConnectionStart{
+	c.send(0, &wire.ConnectionStart{
 		VersionMinor: 9, Mechanisms: c.mechanisms(), Locales: "en_US",
 		ServerProperties: wire.Table{
 			{Name: "capabilities", Value: capabilities},
@@ -100,11 +101,8 @@ func (c *conn) protocolHeader() error {
 	}
 
 	if len(got) > 0 {
-		c.logRefused(sprintf("unsupported protocol header %q, expected AMQP 0-9-1", got))
-		c.out.mu.Lock()
-		before := len(c.out.buf)
-		c.out.buf = append(c.out.buf, wire.ProtocolHeader...)
-		c.out.unlockAndWake(before)
+		c.logRefused(sprintf("unsupported protocol header %q, expected AMQP 0-9-1 or 1.0", got))
+		c.out.Send([]byte(wire.ProtocolHeader))
 	}
 	return errors.Join(errSilent, errLostSync)
 }
@@ -126,7 +124,7 @@ func await[M any, P interface {
 		switch {
 		case errors.Is(err, io.EOF):
 			return nil, err
-		case errors.Is(err, os.ErrDeadlineExceeded) && !c.closing.Load():
+		case errors.Is(err, os.ErrDeadlineExceeded) && !c.in.Closing():
 			c.logRefused(sprintf("handshake timed out after %v waiting for %v", c.srv.cfg.HandshakeTimeout, want.ID()))
 			return nil, err
 		case err != nil:
@@ -145,7 +143,7 @@ func await[M any, P interface {
 			return nil, asException(err)
 		}
 		if _, ok := m.(*wire.ConnectionClose); ok && fr.Channel == 0 {
-			c.out.sendLast(0, &wire.ConnectionCloseOk{})
+			c.sendCloseOk()
 			return nil, errClosed
 		}
 
@@ -183,7 +181,7 @@ func (c *conn) readClientProperties(t wire.Table) {
 // tune negotiates channel_max, frame_max and the heartbeat interval.
 func (c *conn) tune() error {
 	cfg := &c.srv.cfg
-	c.out.send(0, &wire.ConnectionTune{
+	c.send(0, &wire.ConnectionTune{
 		ChannelMax: uint16(cfg.ChannelMax), FrameMax: uint32(cfg.FrameMax), Heartbeat: uint16(cfg.Heartbeat / time.Second),
 	})
 	m, err := await[wire.ConnectionTuneOk](c)
@@ -200,7 +198,7 @@ func (c *conn) tune() error {
 	c.channelMax, c.frameMax = int(m.ChannelMax), int(m.FrameMax)
 	c.frames.SetFrameMax(c.frameMax)
 	if beat := time.Duration(m.Heartbeat) * time.Second; beat > 0 {
-		c.out.setInterval(beat / 2)
+		c.out.SetInterval(beat / 2)
 		c.heartbeatTimeout = 2 * beat
 	}
 	return nil
@@ -245,23 +243,14 @@ func (c *conn) open(m *wire.ConnectionOpen, id kernel.Identity) error {
 
 	c.client, c.counters = l, c.srv.backend.Counters(protocol)
 	c.account = l.account
-	c.in = c.srv.in.Large(l.account)
-	c.bodies.reservation = c.srv.in.Reserve(l.account, &c.bodies)
-	c.out.chargeTo(c.srv.out.Of(l.account))
+	c.limitInput()
+	c.out.ChargeTo(c.srv.out.Of(l.account))
 	c.throttle = l.publishers.Throttle()
 	c.record(clientevent.Connected, "")
 	c.watchAlarms()
 	listener.Authenticated(c.nc)
-	c.readTimeout = c.heartbeatTimeout
-
-	if c.readTimeout == 0 {
-		c.out.mu.Lock()
-		if !c.closing.Load() {
-			c.nc.SetReadDeadline(time.Time{})
-		}
-		c.out.mu.Unlock()
-	}
-	c.out.send(0, &wire.ConnectionOpenOk{})
+	c.in.SetTimeout(c.heartbeatTimeout)
+	c.send(0, &wire.ConnectionOpenOk{})
 	return nil
 }
 
@@ -282,7 +271,7 @@ func (c *conn) mechanisms() string {
 	if _, err := c.srv.backend.Anonymous(c.ready, kernel.DefaultTenant, c.nc.RemoteAddr()); err == nil {
 		list = append(list, mechanismAnonymous)
 	} else if isUnavailable(err) { // the handshake deadline has passed; allow time to report the error
-		c.nc.SetReadDeadline(time.Now().Add(closeTimeout))
+		c.in.SetDeadline(time.Now().Add(flow.CloseTimeout))
 	}
 	return strings.Join(list, " ")
 }
@@ -343,12 +332,7 @@ func (c *conn) checkPassword(user, password string) (kernel.Identity, error) {
 
 	left := time.Until(c.openBy)
 	id, err := c.srv.backend.Authenticate(c.login, kernel.DefaultTenant, user, password, c.nc.RemoteAddr())
-
-	c.out.mu.Lock()
-	defer c.out.mu.Unlock()
-	if !c.closing.Load() {
-		c.nc.SetReadDeadline(time.Now().Add(left))
-	}
+	c.in.SetDeadline(time.Now().Add(left))
 	return id, err
 }
 

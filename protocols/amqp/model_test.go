@@ -120,8 +120,8 @@ func TestConfirmsModel(t *testing.T) {
 
 // told decodes the sent confirms as a client would.
 func told(t *rapid.T, c *conn, truth, known map[uint64]outcome) {
-	frames := wire.NewFrameReader(&loop{b: c.out.buf}, 4096)
-	for n := len(c.out.buf); n > 0; {
+	frames := wire.NewFrameReader(&loop{b: c.out.Buf}, 4096)
+	for n := len(c.out.Buf); n > 0; {
 		fr, err := frames.Next()
 		if err != nil {
 			t.Fatal(err)
@@ -159,43 +159,5 @@ func told(t *rapid.T, c *conn, truth, known map[uint64]outcome) {
 			known[seq] = how
 		}
 	}
-	c.out.buf = c.out.buf[:0]
-}
-
-// Credit never exceeds the prefetch, nor what fits the buffers of a connection.
-func TestCreditModel(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
-		c := newConn(newServer(Config{}, newFakeNode()), nil)
-		ch := &channel{c: c, id: 1}
-		cons := &consumer{ch: ch, prefetch: rapid.IntRange(0, 2000).Draw(t, "prefetch"), avgBytes: assumedBytes, started: true}
-		cons.noAck = rapid.Bool().Draw(t, "noAck")
-		c.consuming = rapid.IntRange(1, 50).Draw(t, "consumers")
-		for range 100 {
-			cons.grant()
-			if cons.credit < 0 || cons.credit > maxCredit {
-				t.Fatalf("credit %d", cons.credit)
-			}
-			if !cons.noAck && cons.prefetch > 0 && cons.credit+cons.held > cons.prefetch {
-				t.Fatalf("credit %d and %d held, prefetch %d", cons.credit, cons.held, cons.prefetch)
-			}
-			if cons.credit > 1 && cons.credit*cons.avgBytes*c.consuming > 2*creditBytes && cons.avgBytes <= assumedBytes {
-				t.Fatalf("credit %d for %d bytes each, %d consumers", cons.credit, cons.avgBytes, c.consuming)
-			}
-			if cons.credit == 0 && !c.out.full() && (cons.noAck || cons.prefetch == 0 || cons.held < cons.prefetch) {
-				t.Fatal("consumer has no credit although prefetch and buffer allow it")
-			}
-			n := rapid.IntRange(0, cons.credit).Draw(t, "delivered")
-			cons.credit -= n
-			if !cons.noAck {
-				cons.held += n
-			}
-			if n > 0 {
-				cons.observeSize(rapid.IntRange(1, assumedBytes).Draw(t, "size"))
-				for cons.credit > 0 && cons.credit*cons.avgBytes*c.consuming > 2*creditBytes {
-					cons.credit-- // granted for smaller ones; they come
-				}
-			}
-			cons.held -= rapid.IntRange(0, cons.held).Draw(t, "settled")
-		}
-	})
+	c.out.Buf = c.out.Buf[:0]
 }

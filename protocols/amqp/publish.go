@@ -9,6 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
+	"github.com/trivium-mq/trivium/protocols/flow"
 )
 
 // contentState is the next frame that a publish in progress expects.
@@ -36,11 +37,11 @@ type content struct {
 	admitted bool // see conn.admitPublish
 	empty    int  // number of empty body frames
 
-	method    wire.BasicPublish
-	props     wire.Properties
-	size      int    // announced body size
-	body      []byte // body so far, owned
-	allocated int    // bytes of body that are reserved; see incompleteBodies
+	method wire.BasicPublish
+	props  wire.Properties
+	size   int       // announced body size
+	body   []byte    // body so far, owned
+	memory flow.Body // reserved for body
 
 	rawHeader []byte // payload of the header frame, aliased
 	names     []byte // owned copies made by detach
@@ -120,10 +121,10 @@ func (ct *content) bodyFrame(payload []byte) error {
 		}
 	}
 
-	if ok, err := ct.growBody(len(payload)); err != nil {
-		return ct.abort(asException(err))
-	} else if !ok {
-		ct.drop()
+	if err := ct.growBody(len(payload)); err != nil {
+		return ct.abort(asException(ct.ch.c.inputException(err)))
+	}
+	if ct.state != contentBody { // the channel has failed during the wait
 		return nil
 	}
 
@@ -135,26 +136,26 @@ func (ct *content) bodyFrame(payload []byte) error {
 }
 
 // growBody makes space for n more body bytes, and may wait for it. The buffer follows the bytes received,
-// not the announced size. The results are those of incompleteBodies.grow.
-func (ct *content) growBody(n int) (ok bool, err error) {
-	if len(ct.body)+n <= ct.allocated {
-		return true, nil
+// not the announced size. The errors are those of flow.Bodies.Grow.
+func (ct *content) growBody(n int) error {
+	if len(ct.body)+n <= ct.memory.Allocated() {
+		return nil
 	}
 
 	size := min(ct.size, max(len(ct.body)+n, 4*len(ct.body), keepBody))
-	if ok, err := ct.ch.c.bodies.grow(ct, size); !ok {
-		return false, err
+	if err := ct.ch.c.bodies.Grow(&ct.memory, ct.size, size); err != nil {
+		return err
 	}
-	if size > cap(ct.body) {
-		ct.body = resize(ct.body, size)
+	if ct.state == contentBody && size > cap(ct.body) {
+		ct.body = flow.Resize(ct.body, size)
 	}
-	return true, nil
+	return nil
 }
 
 // complete publishes the assembled message, or holds it during an alarm.
 func (ct *content) complete(body []byte) error {
 	ch := ct.ch
-	err, reply := error(errBlocked), ch.replyTo(&ct.props)
+	err, reply := flow.ErrBlocked, ch.replyTo(&ct.props)
 	if reply != nil {
 		ct.props.ReplyTo = reply
 	}
@@ -164,11 +165,11 @@ func (ct *content) complete(body []byte) error {
 		err = ch.publish(ch.pub, ch.confirms, &ct.method, &ct.props, body)
 	}
 
-	if err == error(errBlocked) {
+	if err == flow.ErrBlocked {
 		h := ct.copyPublish(body)
 		h.reply = reply
 		ct.drop()
-		err = ch.c.hold(h)
+		err = ch.c.inputException(ch.c.gate.Hold(h))
 	}
 
 	ct.ch.c.rec.Trim()
@@ -182,10 +183,10 @@ func (ct *content) complete(body []byte) error {
 // drop resets the content and frees large buffers.
 func (ct *content) drop() {
 	ct.state = contentNone
-	ct.ch.c.bodies.free(ct)
+	ct.ch.c.bodies.Free(&ct.memory)
 	ct.body = ct.body[:0]
 	if cap(ct.body) > keepBody {
-		recycle(ct.body)
+		flow.Recycle(ct.body)
 		ct.body = nil
 	}
 	if cap(ct.header) > keepBody {
@@ -230,10 +231,11 @@ func (ct *content) abort(e *exception) error {
 
 // publish passes a complete message to the kernel. m, p and body may alias the read
 // buffer; the kernel copies what it keeps. pub and confirms are those that the channel
-// had when the message arrived. errBlocked means that the publish had no effect and
+// had when the message arrived. flow.ErrBlocked means that the publish had no effect and
 // must be retried.
 func (ch *channel) publish(pub publisher, confirms *confirms, m *wire.BasicPublish, p *wire.Properties, body []byte) error {
 	rec := &ch.c.rec
+	rec.Now = ch.c.in.Now
 	if err := rec.build(m, p, body, ch.allowedUserID(p)); err != nil {
 		return ch.firstPublishError(m, err)
 	}
@@ -250,7 +252,7 @@ func (ch *channel) publish(pub publisher, confirms *confirms, m *wire.BasicPubli
 		if confirms != nil {
 			confirms.undo(seq)
 		}
-		return errBlocked
+		return flow.ErrBlocked
 	case err != nil:
 		if confirms == nil {
 			ch.c.counters.Discards.Add(kernel.DiscardPublishFailed, 1, kernel.DiscardSource{Tenant: ch.c.vhost, Exchange: m.Exchange, Topic: m.RoutingKey, Err: err})
@@ -352,7 +354,7 @@ func isTransient(err error) bool {
 // interrupts the reader to raise it. Safe to call from any goroutine.
 func (ch *channel) reportAsyncError(err error) {
 	if ch.asyncErr.CompareAndSwap(nil, &err) {
-		ch.c.interruptReader()
+		ch.c.in.Interrupt()
 	}
 }
 
@@ -389,18 +391,18 @@ func (c *conn) raiseAsyncErrors() error {
 // returnMessage sends a mandatory message back to its publisher.
 func (ch *channel) returnMessage(m *wire.BasicPublish, p *wire.Properties, body []byte) {
 	out := ch.c.out
-	out.mu.Lock()
-	before := len(out.buf)
+	out.Lock()
+	before := len(out.Buf)
 
-	if !out.closing && !out.ended {
+	if out.Open() {
 		props := *p // the publisher may not have counted frame overhead
 		if ch.c.excess(&props) > 0 {
 			props.Headers = fieldtable.AppendBoolField(nil, amqpmessage.HeaderDropped, true)
 		}
-		out.buf = wire.AppendMethod(out.buf, ch.id, &wire.BasicReturn{
+		out.Buf = wire.AppendMethod(out.Buf, ch.id, &wire.BasicReturn{
 			ReplyCode: uint16(wire.NoRoute), ReplyText: wire.NoRoute.String(), Exchange: m.Exchange, RoutingKey: m.RoutingKey,
 		})
-		out.buf = wire.AppendContent(out.buf, ch.id, &props, body, ch.c.frameMax)
+		out.Buf = wire.AppendContent(out.Buf, ch.id, &props, body, ch.c.frameMax)
 	}
-	out.unlockAndWake(before)
+	out.UnlockAndWake(before)
 }

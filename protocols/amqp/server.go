@@ -42,7 +42,6 @@ const (
 	hardMaxMessage   = 512 << 20 // a larger announced body is a frame error
 	refusalLogLines  = 60
 	maxLoginWait     = 3 * time.Minute // longer than the kernel lets a login queue
-	closeTimeout     = 3 * time.Second
 	closePublishWait = 5 * time.Second // wait for in-flight publishes when the client closes
 )
 

@@ -2,7 +2,6 @@ package amqp
 
 import (
 	"strings"
-	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
@@ -16,7 +15,7 @@ import (
 // heartbeat timeout is suspended, and deliveries and confirms go on.
 //
 // A connection with deliveries keeps reading instead, so that its acks are not stuck behind its
-// publishes. Those are held as during an alarm, until the list is full.
+// publishes. Those are held as during an alarm, until the gate is full.
 
 // admitPublish applies the rates to a publish whose header has arrived. It reports false if the
 // publish has not had its turn and must be held.
@@ -24,16 +23,16 @@ func (c *conn) admitPublish(ch *channel, m *wire.BasicPublish, props *wire.Prope
 	if !c.throttle.Limited() {
 		return true, nil
 	}
-	if ch.tx == nil && len(c.blocked.list) > 0 {
+	if ch.tx == nil && c.gate.Holding() {
 		return false, nil
 	}
-	if err := c.awaitHeld(0); err != nil { // a transaction follows the held publishes
+	if err := c.gate.Await(); err != nil { // a transaction follows the held publishes
 		return false, err
 	}
 
 	p := describePublish(m, props, size)
-	if !c.awaitTurn(ch, p) || ch.closing {
-		return false, nil
+	if admitted, err := c.awaitTurn(ch, p); !admitted {
+		return false, err
 	}
 
 	refusal := c.throttle.Refusal(p.To) // it cannot wait for the body or for tx.commit
@@ -55,82 +54,20 @@ func describePublish(m *wire.BasicPublish, props *wire.Properties, size int) quo
 }
 
 // awaitTurn waits until a publish may proceed. It reports false if the publish must be held instead.
-func (c *conn) awaitTurn(ch *channel, p quota.Publish) bool {
-	for {
+func (c *conn) awaitTurn(ch *channel, p quota.Publish) (admitted bool, err error) {
+	for !ch.closing {
 		pause := c.throttle.Delay(p)
 		if pause == 0 {
-			return true
+			return true, nil
 		}
-		if (ch.tx == nil && c.holdsDeliveries()) || !c.sleep(pause) {
-			return false
-		}
-	}
-}
-
-// sleep stops reading for at most d. It reports false if the connection is ending.
-func (c *conn) sleep(d time.Duration) bool {
-	c.flush()
-	select {
-	case <-time.After(d):
-	case <-c.blocked.wake:
-	}
-	c.rec.Now = kernel.Millis()
-	return !c.closing.Load() && !c.writeFailed.Load()
-}
-
-// admitHeld reports whether it is the turn of the first held publish. If not, the reader is
-// interrupted when it may be.
-func (c *conn) admitHeld(h *heldPublish) bool {
-	b := &c.blocked
-	if !h.admitted {
-		var props wire.Properties
-		_, _, _ = wire.ParseHeader(h.header, &props) // validated on arrival
-		b.pause = c.throttle.Delay(describePublish(&h.method, &props, len(h.header)+len(h.body)))
-		h.admitted = b.pause == 0
-	}
-
-	switch {
-	case h.admitted:
-	case b.turnTimer == nil:
-		b.turnTimer = time.AfterFunc(b.pause, c.interruptReader)
-	default:
-		b.turnTimer.Reset(b.pause)
-	}
-	return h.admitted
-}
-
-// awaitHeld publishes held messages at their rate until at most keep bytes of them are left, an
-// alarm is on or the connection ends. An error closes the connection.
-func (c *conn) awaitHeld(keep int) error {
-	b := &c.blocked
-	for b.bytes > keep && !b.client.alarms.Alarms().Any() {
-		if err := c.publishHeld(); err != nil {
-			return err
-		}
-		if b.bytes > keep && !c.sleep(b.pause) {
+		if ch.tx == nil && c.holdsDeliveries() {
 			break
 		}
-	}
-	return nil
-}
 
-// holdForTurn keeps a publish while no alarm is on. It stops reading while the list is full. Half
-// of the node's input budget is left to other clients.
-func (c *conn) holdForTurn(h heldPublish, size int) error {
-	b := &c.blocked
-	keep := c.srv.cfg.BlockedBuffer
-	if !c.in.Reserve(size, -c.in.Limit()/2) {
-		c.in.Add(size) // already in memory
-		keep = 0
-	}
-
-	b.bytes += size
-	b.list = append(b.list, h)
-	b.holding.Store(true)
-	if len(b.list) == 1 { // otherwise the first one has set the timer
-		if err := c.publishHeld(); err != nil {
-			return err
+		c.flush()
+		if err := c.in.Park(nil, pause); err != nil {
+			return false, err
 		}
 	}
-	return c.awaitHeld(keep)
+	return false, nil
 }

@@ -11,8 +11,8 @@ import (
 // nextFrame reads a frame, as wire.FrameReader.Next does, and traces it.
 func (c *conn) nextFrame() (wire.Frame, error) {
 	fr, err := c.frames.Next()
-	if c.out.tap.On() && err == nil {
-		traceFrame(&c.out.tap, packettrace.In, fr)
+	if c.out.Tap.On() && err == nil {
+		traceFrame(&c.out.Tap, packettrace.In, fr)
 	}
 	return fr, err
 }

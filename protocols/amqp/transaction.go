@@ -123,7 +123,7 @@ func (ch *channel) onTxCommit() error {
 
 	work, done := tx.open, make(chan struct{})
 	tx.open, tx.done = txBuffer{}, done
-	work.followsHeld = ch.c.blocked.holding.Load()
+	work.followsHeld = ch.c.gate.Holding()
 	go func() {
 		defer close(done)
 		err := tx.commit(&work)
@@ -154,6 +154,7 @@ func (tx *transaction) failure(err error) *exception {
 func (tx *transaction) addPublish(ct *content, reply, body []byte) error {
 	c, b := tx.ch.c, &tx.open
 	c.mustHoldPublish() // enables connection.blocked; the commit waits for alarms
+	c.rec.Now = c.in.Now
 	if err := c.rec.build(&ct.method, &ct.props, body, tx.ch.allowedUserID(&ct.props)); err != nil {
 		return tx.ch.firstPublishError(&ct.method, err)
 	}
@@ -174,8 +175,8 @@ func (tx *transaction) addPublish(ct *content, reply, body []byte) error {
 // It reports whether the tag is known.
 func (tx *transaction) addAcks(tag uint64, multiple bool, outcome kernel.Outcome) bool {
 	ch := tx.ch
-	ch.c.out.mu.Lock()
-	defer ch.c.out.mu.Unlock()
+	ch.c.out.Lock()
+	defer ch.c.out.Unlock()
 
 	if !multiple {
 		e, ok := ch.unacked.remove(tag)
@@ -196,14 +197,14 @@ func (tx *transaction) addAcks(tag uint64, multiple bool, outcome kernel.Outcome
 func (tx *transaction) discard(b *txBuffer) {
 	ch := tx.ch
 	if len(b.acks) > 0 {
-		ch.c.out.mu.Lock()
+		ch.c.out.Lock()
 		entries := slices.Collect(ch.unacked.all())
 		for i := range b.acks {
 			entries = append(entries, b.acks[i].unackedEntry)
 		}
 		slices.SortFunc(entries, func(x, y unackedEntry) int { return cmp.Compare(x.tag, y.tag) })
 		ch.unacked = unacked{entries: entries}
-		ch.c.out.mu.Unlock()
+		ch.c.out.Unlock()
 	}
 	ch.c.account.Add(account.Transactions, -int64(b.bytes))
 	*b = txBuffer{}
@@ -294,10 +295,10 @@ func (tx *transaction) checkDestinations(publishes []txPublish) error {
 // publish passes one message to the kernel, waiting for alarms to clear. With followsHeld,
 // the held publishes go first. more is kernel.PublishOptions.More.
 func (tx *transaction) publish(p *txPublish, more, followsHeld bool) error {
-	blocked := &tx.ch.c.blocked
+	c := tx.ch.c
 	var props wire.Properties
 	for {
-		if !blocked.alarm.Load() && (!followsHeld || !blocked.holding.Load()) {
+		if !c.blocked.alarm.Load() && (!followsHeld || !c.gate.Holding()) {
 			tx.load(p, &props)
 			matched, err := tx.rec.publish(tx.pub, &p.method, kernel.PublishOptions{Confirm: true, More: more}, 0)
 			switch {
@@ -349,20 +350,17 @@ func (tx *transaction) commitAcks(b *txBuffer) error {
 // has ended the consumer. It is safe to call from any goroutine.
 func (c *consumer) releaseHeld(n int) (ended bool) {
 	out := c.ch.c.out
-	out.mu.Lock()
+	out.Lock()
 	c.held -= n
 	c.ch.settled += uint64(n)
-	credit := c.grant()
+	c.window.Refill()
 	leave := c.shouldLeave()
 	pooled := c.pooled
 	ended = c.ended
-	out.mu.Unlock()
+	out.Unlock()
 
 	if pooled {
 		c.ch.pool.Put(n)
-	}
-	if credit > 0 {
-		c.handle.Credit(credit)
 	}
 	if leave {
 		c.handle.Leave()

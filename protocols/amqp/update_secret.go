@@ -23,6 +23,6 @@ func (c *conn) updateSecret(m *wire.ConnectionUpdateSecret) error {
 			return &exception{wire.NotAllowed, "New secret was refused by one of the backends", m.ID()}
 		}
 	}
-	c.out.send(0, &wire.ConnectionUpdateSecretOk{})
+	c.send(0, &wire.ConnectionUpdateSecretOk{})
 	return nil
 }

@@ -48,15 +48,13 @@ type conn struct {
 	maxFrame   int // bytes of a frame to the client
 	channelMax int
 
-	gate             flow.Gate
-	throttle         quota.Throttle
-	builder          builder
-	announced        int // bytes that the incomplete messages are expected to have
-	allocated        int // bytes of their buffers
-	readBufferCharge int
-	settling         []*consumer // those with a run of outcomes that the kernel has not seen
-	answering        []*session  // those with outcomes of publishes that the reader has decided
-	background       sync.WaitGroup
+	gate       flow.Gate
+	throttle   quota.Throttle
+	builder    builder
+	bodies     flow.Bodies
+	settling   []*consumer // those with a run of outcomes that the kernel has not seen
+	answering  []*session  // those with outcomes of publishes that the reader has decided
+	background sync.WaitGroup
 
 	opened atomic.Bool                // the open frame was sent, so a close frame may follow
 	forced atomic.Pointer[wire.Error] // why the server has closed the connection
@@ -121,7 +119,7 @@ func (c *conn) serve() error {
 	for {
 		if !c.frames.Ready() {
 			c.flush()
-			c.chargeReadBuffer(c.frames.BufferSize())
+			c.in.ChargeBuffer(c.account(), c.frames.BufferSize())
 			c.out.WaitDrained()
 		}
 
@@ -238,7 +236,7 @@ func (c *conn) release() {
 		c.dropSession(s)
 	}
 	c.in.Reservation.Release()
-	c.chargeReadBuffer(0)
+	c.in.ChargeBuffer(c.account(), 0)
 	c.client.Close()
 	c.background.Wait()
 }
@@ -258,6 +256,8 @@ func (c *conn) finish(err error) {
 		failure = errorf(condLimit, "no frame arrived within the idle-time-out")
 	case errors.Is(err, flow.ErrAcksBlocked):
 		failure = errorf(condLimit, "the node is low on %s and %v (amqp.blocked_buffer)", c.client.Alarms().Resources(), err)
+	case errors.Is(err, flow.ErrIncompleteLimit):
+		failure = errorf(condLimit, "%v of %d bytes", err, c.bodies.Limit)
 	case !lost && !errors.Is(err, io.EOF) && !errors.Is(err, errSilent):
 		failure = asError(err)
 	}
@@ -314,16 +314,6 @@ func (c *conn) holdsDeliveries() bool {
 		}
 	}
 	return false
-}
-
-// chargeReadBuffer charges the tenant for a frame buffer of size bytes, as far as a connection's own
-// charge does not cover it.
-func (c *conn) chargeReadBuffer(size int) {
-	const covered = 4 << 10
-	if n := max(size-covered, 0); n != c.readBufferCharge {
-		c.account().Add(account.Connections, int64(n-c.readBufferCharge))
-		c.readBufferCharge = n
-	}
 }
 
 func (c *conn) account() *account.Account { return c.client.Tenant().Account() }

@@ -215,6 +215,7 @@ func (c *conn) connect(open *wire.Open, id kernel.Identity, mechanism string) er
 		Input: c.in, Alarms: client.Alarms, Budget: cfg.Input.Large(c.account()), Limit: cfg.BlockedBuffer,
 		HoldsDeliveries: c.holdsDeliveries, Flush: c.flush,
 	}
+	c.bodies = flow.Bodies{Gate: &c.gate, Limit: max(c.gate.Budget.Limit(), 2*c.maxPayload())}
 	client.WatchAlarms(c.gate.AlarmsChanged)
 	c.record(clientevent.Connected, "")
 	listener.Authenticated(c.nc)

@@ -41,8 +41,7 @@ type publisher struct {
 	// These describe the message whose last frame has not arrived.
 	incomplete bool
 	current    message
-	announced  int // see conn.announced
-	allocated  int
+	memory     flow.Body
 }
 
 // message is a publish. It implements flow.Publish.
@@ -249,8 +248,8 @@ func (l *publisher) onTransfer(t *wire.Transfer, payload []byte) error {
 func (l *publisher) collect(part []byte) error {
 	c, m := l.s.c, &l.current
 	need := len(m.payload) + len(part)
-	if need > l.allocated {
-		announced := l.announced
+	if need > l.memory.Allocated() {
+		announced := l.memory.Announced()
 		if announced == 0 {
 			announced = int(min(wire.SizeAtLeast(part), uint64(c.maxPayload())))
 		}
@@ -258,16 +257,7 @@ func (l *publisher) collect(part []byte) error {
 			announced = c.maxPayload()
 		}
 		allocated := min(announced, max(need, 4*len(m.payload), minPartBuffer))
-
-		c.announced += announced - l.announced
-		c.allocated += allocated - l.allocated
-		l.announced, l.allocated = announced, allocated
-
-		// Waiting cannot free the memory of messages that only this client can complete.
-		if limit := max(c.gate.Budget.Limit(), 2*c.maxPayload()); c.announced > limit {
-			return errorf(condLimit, "incomplete messages on this connection exceed the limit of %d bytes", limit)
-		}
-		if err := c.gate.Allocate(c.announced, c.allocated); err != nil || !l.incomplete {
+		if err := c.bodies.Grow(&l.memory, announced, allocated); err != nil || !l.incomplete {
 			return err
 		}
 		m.payload = flow.Resize(m.payload, allocated)
@@ -283,17 +273,9 @@ func (l *publisher) dropIncomplete() {
 		return
 	}
 
-	c := l.s.c
 	flow.Recycle(l.current.payload)
-	c.announced -= l.announced
-	c.allocated -= l.allocated
-	l.incomplete, l.current, l.announced, l.allocated = false, message{}, 0, 0
-
-	if c.announced == 0 {
-		c.in.Reservation.Release()
-	} else {
-		c.in.Reservation.Allocate(c.announced, c.allocated)
-	}
+	l.s.c.bodies.Free(&l.memory)
+	l.incomplete, l.current = false, message{}
 }
 
 // receive publishes a complete message, or passes a copy to the gate.

@@ -20,8 +20,8 @@ var (
 const (
 	// heldOverhead is the estimated memory of a held publish beyond its size, in bytes.
 	heldOverhead = 512
-	// alarmPatience is how long a connection with deliveries waits for memory during an alarm.
-	alarmPatience = 10 * time.Second
+	// parkTime is how often a reader that waits looks at the alarms again.
+	parkTime = time.Second
 )
 
 // Publish is a complete publish that owns its bytes.
@@ -53,7 +53,7 @@ type GateConfig struct {
 // connection reads on while the held publishes fit the limit. Beyond it, the reader waits, except during
 // an alarm that the client's acks could clear; then the connection is closed.
 //
-// AlarmsChanged is safe for concurrent use. The other methods belong to the reader, whose interrupt
+// AlarmsChanged and Holding are safe for concurrent use. The other methods belong to the reader, whose interrupt
 // handler must call Retry.
 type Gate struct {
 	GateConfig
@@ -64,7 +64,10 @@ type Gate struct {
 }
 
 // Holding reports whether a publish is held. A new one must then be held too.
-func (g *Gate) Holding() bool { return len(g.held) > 0 }
+func (g *Gate) Holding() bool { return g.holding.Load() }
+
+// Held returns the held publishes in order. The slice is valid until the next call of another method.
+func (g *Gate) Held() []Publish { return g.held }
 
 // AlarmsChanged resumes the held publishes if no alarm is left.
 func (g *Gate) AlarmsChanged() {
@@ -80,7 +83,13 @@ func (g *Gate) Hold(p Publish) error {
 	if len(g.held) == 0 {
 		keep = max(keep, size)
 	}
-	if !g.Budget.Reserve(size, -g.Budget.Limit()/2) { // half of the budget is left to other clients
+
+	// A client over its rate leaves half of the budget to others. An alarm blocks those too.
+	forOthers := g.Budget.Limit() / 2
+	if g.Alarms().Any() {
+		forOthers = 0
+	}
+	if !g.Budget.Reserve(size, -forOthers) {
 		g.Budget.Add(size) // it is in memory already
 		keep = 0
 	}
@@ -115,27 +124,9 @@ func (g *Gate) Await() error {
 	return nil
 }
 
-// Allocate waits until the connection may use n bytes for incomplete messages that have announced size
-// bytes; see account.Reservation.Allocate.
-func (g *Gate) Allocate(size, n int) error {
-	reservation := g.Input.Reservation
-	for outsideAlarm := time.Now(); !reservation.Allocate(size, n); {
-		if err := g.park(reservation.Ready()); err != nil {
-			return err
-		}
-
-		if !g.acksMayClearAlarm() {
-			outsideAlarm = time.Now()
-		} else if time.Since(outsideAlarm) >= alarmPatience {
-			return ErrAcksBlocked
-		}
-	}
-	return nil
-}
-
 func (g *Gate) park(ready <-chan struct{}) error {
 	g.Flush()
-	return g.Input.Park(ready)
+	return g.Input.Park(ready, parkTime)
 }
 
 // acksMayClearAlarm reports whether an alarm is on that the client's acks could help to clear. Without a

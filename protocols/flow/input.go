@@ -36,6 +36,7 @@ type Input struct {
 	timeout     time.Duration // 0 means none
 	renewedAt   time.Time
 	wake        chan struct{} // capacity 1
+	bufferBytes int           // see ChargeBuffer
 
 	deadline    sync.Mutex
 	interrupted atomic.Bool
@@ -112,6 +113,16 @@ func (in *Input) handleInterrupt() error {
 	return err
 }
 
+// ChargeBuffer charges a tenant for a frame buffer of size bytes, as far as a connection's own charge does
+// not cover it. Size 0 ends the charge. It does nothing while tenant is nil.
+func (in *Input) ChargeBuffer(tenant *account.Account, size int) {
+	const covered = 4 << 10
+	if n := max(size-covered, 0); n != in.bufferBytes && tenant != nil {
+		tenant.Add(account.Connections, int64(n-in.bufferBytes))
+		in.bufferBytes = n
+	}
+}
+
 // Interrupt makes the reader call the handler. It does not block.
 func (in *Input) Interrupt() {
 	in.deadline.Lock()
@@ -146,13 +157,13 @@ func (in *Input) unpark() {
 	}
 }
 
-// Park stops reading until an interrupt has been handled, ready has a value or a second has passed.
+// Park stops reading until an interrupt has been handled, ready has a value or limit has passed.
 // TCP slows the client meanwhile, and the idle timeout is suspended. It returns net.ErrClosed after Close.
-func (in *Input) Park(ready <-chan struct{}) error {
+func (in *Input) Park(ready <-chan struct{}, limit time.Duration) error {
 	select {
 	case <-ready:
 	case <-in.wake:
-	case <-time.After(time.Second):
+	case <-time.After(limit):
 	}
 
 	in.Now = kernel.Millis()

@@ -1,6 +1,7 @@
 // Package flow has the flow control that the adapters for AMQP 0-9-1 and AMQP 1.0 share. An Outbox
 // buffers a connection's output, a Window keeps a consumer's credit within that buffer, an Input reads
-// the socket, and a Gate holds publishes during an alarm or over a rate quota.
+// the socket, a Gate holds publishes during an alarm or over a rate quota, and Bodies reserves the memory
+// of messages that arrive in several frames.
 package flow
 
 import (
@@ -11,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/packettrace"
 	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/protocols/listener"
@@ -19,8 +21,8 @@ import (
 const (
 	// keepBuffer is the largest write buffer kept for reuse.
 	keepBuffer = 1 << 20
-	// largeMessage is the size from which a message gets a pooled write buffer.
-	largeMessage = 8 << 10
+	// LargeMessage is the size from which a message gets a pooled write buffer.
+	LargeMessage = 8 << 10
 	// fullBuffer is the backlog at which consumers get no more credit. If replies alone reach it,
 	// the reader stops handling requests.
 	fullBuffer = 1 << 20
@@ -41,7 +43,7 @@ type Outbox struct {
 	sync.Mutex
 	Buf     []byte        // waiting to be written
 	wake    chan struct{} // capacity 1; signalled when Buf becomes non-empty
-	drained sync.Cond     // broadcast after each write and by end
+	drained sync.Cond     // broadcast after each write and by End
 
 	framing *Framing
 	Tap     packettrace.Tap // for both directions; needs no lock
@@ -126,11 +128,11 @@ func (out *Outbox) replyOverdraft(n int) int {
 	return 0
 }
 
-// reserve takes n bytes of the shared budget for the next append and reports whether
-// it succeeded. The caller holds the lock.
-func (out *Outbox) reserve(n int) bool { return out.reserveWithin(n, out.overdraft(n)) }
+// Reserve takes n bytes of the shared budget for the next append and reports whether it succeeded.
+// Charge(-n) returns them. The caller holds the lock.
+func (out *Outbox) Reserve(n int) bool { return out.reserveWithin(n, out.overdraft(n)) }
 
-// reserveWithin is reserve with a given overdraft.
+// reserveWithin is Reserve with a given overdraft.
 func (out *Outbox) reserveWithin(n, overdraft int) bool {
 	if !out.total.Reserve(n, overdraft) {
 		out.watch.Want(out.total)
@@ -143,7 +145,7 @@ func (out *Outbox) reserveWithin(n, overdraft int) bool {
 
 // Grow enlarges the buffer for size bytes in one step. The caller holds the lock.
 func (out *Outbox) Grow(size int) {
-	if size < largeMessage {
+	if size < LargeMessage {
 		return
 	}
 	switch need := len(out.Buf) + size; {
@@ -216,7 +218,7 @@ func (out *Outbox) written() {
 	out.drained.Broadcast()
 }
 
-// Run is the writer loop. It returns after end or when a write fails.
+// Run is the writer loop. It returns after End or when a write fails.
 func (out *Outbox) Run(nc net.Conn) error {
 	defer out.discard()
 	client := &watchedReader{out: out, nc: nc}
@@ -285,12 +287,16 @@ func (out *Outbox) pollMemory() {
 	}
 }
 
+// PollInterval returns the time to wait before Reserve is tried again. It varies, so that connections do
+// not poll together.
+func PollInterval() time.Duration { return pollTime + rand.N(pollTime) }
+
 // pollIn returns the time until the next poll of the shared budget, or 0 if no
 // consumer is waiting or a heartbeat is due first.
 func (out *Outbox) pollIn(heartbeat time.Duration) time.Duration {
 	out.Lock()
 	defer out.Unlock()
-	wait := pollTime + rand.N(pollTime) // jitter
+	wait := PollInterval()
 	if !out.poll || (heartbeat > 0 && heartbeat <= wait) {
 		return 0
 	}
@@ -389,6 +395,19 @@ func (out *Outbox) SendLast(frames []byte) {
 	out.closing = true
 }
 
+// AnswerClose is SendLast for the answer to a client's close, which may cross the server's own.
+func (out *Outbox) AnswerClose(frames []byte) {
+	out.Lock()
+	defer out.UnlockAndWake(len(out.Buf))
+	if !out.ended {
+		out.Buf = append(out.Buf, frames...)
+	}
+	out.closing = true
+}
+
+// Consuming reports whether a Window is started. The caller holds the lock.
+func (out *Outbox) Consuming() bool { return out.consuming > 0 }
+
 // Pushed records that n bytes of Buf are deliveries. The caller holds the lock.
 func (out *Outbox) Pushed(n int) { out.pushed += n }
 
@@ -396,16 +415,16 @@ func (out *Outbox) Pushed(n int) { out.pushed += n }
 // holds the lock.
 func (out *Outbox) Charge(n int) { out.reserved += n }
 
-// maxReplyBacklog is the unread output of a connection, in bytes, from which direct replies to it are
+// MaxReplyBacklog is the unread output of a connection, in bytes, from which direct replies to it are
 // discarded. Replies have no queue to wait in.
-const maxReplyBacklog = 64 << 20
+const MaxReplyBacklog = 64 << 20
 
 // AdmitReply reports whether there is space for a direct reply of size bytes. The caller holds the lock.
 func (out *Outbox) AdmitReply(size int) bool {
-	if !out.Open() || out.backlog()+out.reserved >= maxReplyBacklog {
+	if !out.Open() || out.backlog()+out.reserved >= MaxReplyBacklog {
 		return false
 	}
-	if !out.fills(out.backlog()+out.reserved) && size < assumedBytes {
+	if !out.fills(out.backlog()+out.reserved) && size < kernel.LargeDelivery {
 		return true
 	}
 

@@ -111,7 +111,7 @@ func (w *Window) Admit(records, bytes int, pulled bool) bool {
 	if !w.running || !w.out.Open() { // the batch will be dropped
 		return true
 	}
-	if w.out.reserve(bytes) {
+	if w.out.Reserve(bytes) {
 		w.reserved += bytes
 		return true
 	}

@@ -1,0 +1,45 @@
+package flow
+
+import (
+	"testing"
+
+	"pgregory.net/rapid"
+
+	"github.com/trivium-mq/trivium/kernel/rules/account"
+)
+
+// prefetcher is a consumer that may hold limit messages.
+type prefetcher struct{ limit, held, credit int }
+
+func (p *prefetcher) Room() int    { return p.limit - p.held }
+func (p *prefetcher) Credit(n int) { p.credit += n }
+
+func TestCreditStaysWithinThePrefetchAndTheBuffer(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		out := NewOutbox((&account.Pool{Limit: 1 << 30}).Of(nil), nil)
+		out.consuming = rapid.IntRange(0, 49).Draw(t, "other consumers")
+		p := &prefetcher{limit: rapid.OneOf(rapid.IntRange(1, 2000), rapid.Just(MaxUnsettled)).Draw(t, "prefetch")}
+		var w Window
+		w.Start(out, p)
+
+		for range 100 {
+			if most := min(maxCredit, p.Room()); p.credit < 0 || p.credit > most {
+				t.Fatalf("credit: got %d, want 0 to %d", p.credit, most)
+			}
+			if bytes := p.credit * w.avgBytes * out.consuming; p.credit > 2 && bytes > 2*creditBytes {
+				t.Fatalf("bytes that the credit of all consumers allows: got %d, want at most %d", bytes, 2*creditBytes)
+			}
+			if p.credit == 0 && p.Room() > 0 {
+				t.Fatalf("credit with room for %d messages: got none, want some", p.Room())
+			}
+
+			if n := rapid.IntRange(0, p.credit).Draw(t, "delivered"); n > 0 {
+				p.credit -= n
+				p.held += n
+				w.Delivered(n, rapid.IntRange(1, assumedBytes).Draw(t, "size"))
+			}
+			p.held -= rapid.IntRange(0, p.held).Draw(t, "settled")
+			w.Refill()
+		}
+	})
+}
