@@ -55,7 +55,7 @@ func rabbitMQTargets(b *testing.B, nodes int) (targets []target) {
 func (t target) command(tb testing.TB, scenario string, args ...string) *exec.Cmd {
 	argv := []string{"bench", scenario, "--pid", strconv.Itoa(t.PID())}
 	switch protocol, _, _ := strings.Cut(scenario, "-"); protocol {
-	case "amqp":
+	case "amqp", "amqp10":
 		argv = append(argv, "--target", t.AMQP)
 	case "kafka":
 		argv = append(argv, "--target", t.Kafka)

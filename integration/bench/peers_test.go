@@ -38,6 +38,7 @@ var peerRows = []struct{ title, scenario, peer, args string }{
 	{"AMQP confirm 1 KiB, batched writes", "amqp-confirm", "RabbitMQ", "--size 1024"},
 	{"AMQP confirm 100 B at 2,000 msg/s", "amqp-confirm", "RabbitMQ", "--rate 2000"},
 	{"AMQP backlog 100 B, 10 priorities", "amqp-backlog", "RabbitMQ", "--queue-type classic --priorities 10"},
+	{"AMQP 1.0 accepted 100 B, Azure's client", "amqp10-confirm", "RabbitMQ", ""},
 	{"MQTT QoS 1 100 B, a write per publish", "mqtt-qos1", "Mosquitto", "--batch 1"},
 	{"MQTT QoS 1 100 B, batched writes", "mqtt-qos1", "Mosquitto", ""},
 	{"MQTT QoS 1 in, AMQP out, a write per publish", "mixed", "RabbitMQ", "--batch 1"},

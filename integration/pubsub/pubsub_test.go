@@ -18,11 +18,11 @@ var shared harness.Addresses
 
 func TestMain(m *testing.M) { os.Exit(harness.Shared(m, &shared)) }
 
-var protocols = []string{"amqp", "mqtt", "kafka"}
+var protocols = []string{"amqp", "amqp10", "mqtt", "kafka"}
 
 // arguments returns the arguments of a pub or sub command for the shared broker.
 func arguments(verb, protocol string, args ...string) []string {
-	server := map[string]string{"amqp": shared.AMQP, "mqtt": shared.MQTT, "kafka": shared.Kafka}[protocol]
+	server := map[string]string{"amqp": shared.AMQP, "amqp10": shared.AMQP, "mqtt": shared.MQTT, "kafka": shared.Kafka}[protocol]
 	return append([]string{verb, "-p", protocol, "-s", server}, args...)
 }
 
@@ -74,7 +74,7 @@ func TestEveryPair(t *testing.T) {
 			name := harness.Name(in + "-" + out)
 			manage(t, "queue", "declare", name)
 			publishLines(t, numbers(1, 150), arguments("pub", in, name, "-H", "origin=test"))
-			source := map[string][]string{"amqp": {name}, "mqtt": {"$queue/" + name}, "kafka": {name, "--from-beginning"}}[out]
+			source := map[string][]string{"amqp": {name}, "amqp10": {name}, "mqtt": {"$queue/" + name}, "kafka": {name, "--from-beginning"}}[out]
 			got := harness.ExpectOutput(t, 0, arguments("sub", out, append(source, "-n", "150", "-o", "json")...))
 			lines := strings.Split(strings.TrimSpace(got), "\n")
 			for i, line := range lines {
@@ -94,7 +94,7 @@ func TestCountLeavesTheRest(t *testing.T) {
 		name := harness.Name(protocol)
 		manage(t, "queue", "declare", name)
 		publishLines(t, numbers(1, 300), arguments("pub", "amqp", name))
-		source := map[string][]string{"amqp": {name}, "mqtt": {"$queue/" + name}, "kafka": {name, "-g", name + "-group", "--from-beginning"}}[protocol]
+		source := map[string][]string{"amqp": {name}, "amqp10": {name}, "mqtt": {"$queue/" + name}, "kafka": {name, "-g", name + "-group", "--from-beginning"}}[protocol]
 		for _, part := range [][2]int{{1, 3}, {4, 133}, {134, 134}} {
 			args := arguments("sub", protocol, append(source, "-n", fmt.Sprint(part[1]-part[0]+1))...)
 			if got, want := harness.ExpectOutput(t, 0, args), numbers(part[0], part[1]); got != want {

@@ -65,13 +65,14 @@ type scenario struct {
 }
 
 var scenarios = map[string]scenario{
-	"amqp-confirm":  {"publish persistent messages with confirms to a durable queue, then read back", amqpConfirm},
-	"amqp-backlog":  {"publish a backlog with confirms, then consume it; both phases are timed", amqpBacklog},
-	"amqp-live":     {"publish with confirms while consumers receive and ack; latency is end to end", amqpLive},
-	"mqtt-qos1":     {"QoS 1 publish to a durable QoS 1 subscription", mqttQoS1},
-	"kafka-produce": {"produce with acks=all", kafkaProduce},
-	"kafka-consume": {"produce, then read the log from the start", kafkaConsume},
-	"mixed":         {"QoS 1 publish over MQTT, consume and ack over AMQP", mixed},
+	"amqp-confirm":   {"publish persistent messages with confirms to a durable queue, then read back", amqpConfirm},
+	"amqp-backlog":   {"publish a backlog with confirms, then consume it; both phases are timed", amqpBacklog},
+	"amqp-live":      {"publish with confirms while consumers receive and ack; latency is end to end", amqpLive},
+	"amqp10-confirm": {"amqp-confirm with Azure's client library for AMQP 1.0", amqp10Confirm},
+	"mqtt-qos1":      {"QoS 1 publish to a durable QoS 1 subscription", mqttQoS1},
+	"kafka-produce":  {"produce with acks=all", kafkaProduce},
+	"kafka-consume":  {"produce, then read the log from the start", kafkaConsume},
+	"mixed":          {"QoS 1 publish over MQTT, consume and ack over AMQP", mixed},
 }
 
 // Names returns one line per scenario with its name and description.

@@ -37,7 +37,7 @@ type profile struct {
 
 // address returns where pub and sub connect with a protocol.
 func (p *profile) address(protocol string, secure bool) string {
-	own := map[string]string{pubsub.AMQP: p.AMQP, pubsub.MQTT: p.MQTT, pubsub.Kafka: p.Kafka}[protocol]
+	own := map[string]string{pubsub.AMQP: p.AMQP, pubsub.AMQP10: p.AMQP, pubsub.MQTT: p.MQTT, pubsub.Kafka: p.Kafka}[protocol]
 	u, err := url.Parse(p.URL)
 	if own != "" || err != nil {
 		return own

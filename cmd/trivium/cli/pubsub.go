@@ -32,7 +32,7 @@ type serverFlags struct {
 
 func (s *serverFlags) register(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringVarP(&s.Protocol, "protocol", "p", pubsub.AMQP, "`protocol`: amqp, mqtt or kafka")
+	f.StringVarP(&s.Protocol, "protocol", "p", pubsub.AMQP, "`protocol`: amqp, amqp10, mqtt or kafka")
 	f.StringVarP(&s.Address, "server", "s", "", "`host:port` of the broker (default: the protocol's port on this machine)")
 	f.StringVar(&s.login.user, "user", "", "user `name` (default $"+envUser+", or anonymous)")
 	f.StringVar(&s.login.password, "password", "", "password (default $"+envPassword+")")
@@ -44,13 +44,13 @@ func (s *serverFlags) register(cmd *cobra.Command) {
 
 // protocolFlags lists the flags that only some protocols have.
 var protocolFlags = []struct{ flag, protocols string }{
-	{"exchange", "amqp"}, {"qos", "mqtt"}, {"retain", "mqtt"}, {"key", "kafka"}, {"group", "kafka"}, {"from-beginning", "amqp or kafka"},
+	{"exchange", "amqp or amqp10"}, {"qos", "mqtt"}, {"retain", "mqtt"}, {"key", "kafka"}, {"group", "kafka"}, {"from-beginning", "amqp or amqp10 or kafka"},
 }
 
 // resolve validates the flags and fills in defaults.
 func (s *serverFlags) resolve(cmd *cobra.Command, qos uint8) (err error) {
 	if pubsub.DefaultAddress(s.Protocol, false) == "" {
-		return usage("--protocol must be amqp, mqtt or kafka, not %q", s.Protocol)
+		return usage("--protocol must be amqp, amqp10, mqtt or kafka, not %q", s.Protocol)
 	}
 	for _, f := range protocolFlags {
 		if cmd.Flags().Changed(f.flag) && !strings.Contains(f.protocols, s.Protocol) {

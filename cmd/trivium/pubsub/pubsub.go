@@ -13,9 +13,10 @@ import (
 
 // Protocols.
 const (
-	AMQP  = "amqp"
-	MQTT  = "mqtt"
-	Kafka = "kafka"
+	AMQP   = "amqp" // version 0-9-1
+	AMQP10 = "amqp10"
+	MQTT   = "mqtt"
+	Kafka  = "kafka"
 )
 
 const (
@@ -39,7 +40,7 @@ type Server struct {
 // DefaultAddress returns a protocol's standard port on the loopback address, or "" for an
 // unknown protocol.
 func DefaultAddress(protocol string, secure bool) string {
-	ports, ok := map[string][2]string{AMQP: {"5672", "5671"}, MQTT: {"1883", "8883"}, Kafka: {"9092", "9093"}}[protocol]
+	ports, ok := map[string][2]string{AMQP: {"5672", "5671"}, AMQP10: {"5672", "5671"}, MQTT: {"1883", "8883"}, Kafka: {"9092", "9093"}}[protocol]
 	switch {
 	case !ok:
 		return ""
@@ -108,6 +109,9 @@ func Publish(ctx context.Context, s *Server, to *Target, payloads <-chan []byte)
 	switch s.Protocol {
 	case AMQP:
 		return publishAMQP(ctx, s, to, payloads)
+	case AMQP10:
+		confirmed, err = publishAMQP10(ctx, s, to, payloads)
+		return confirmed, briefError(err)
 	case MQTT:
 		return publishMQTT(ctx, s, to, payloads)
 	case Kafka:
@@ -155,6 +159,8 @@ func Subscribe(ctx context.Context, s *Server, from *Source, handle func(*Messag
 	switch s.Protocol {
 	case AMQP:
 		err = subscribeAMQP(ctx, s, from, handle)
+	case AMQP10:
+		err = briefError(subscribeAMQP10(ctx, s, from, handle))
 	case MQTT:
 		err = subscribeMQTT(ctx, s, from, handle)
 	case Kafka:
