@@ -21,8 +21,8 @@ GOTEST = TRIVIUM_BIN=$(abspath $(BIN)) $(GO) run ./integration/testreport -skipp
 ALL_PACKAGES := ./kernel/datagroup/store ./kernel/control/topology ./kernel/protocolstate/mqtt/session ./kernel/broker ./metasvc/cluster ./integration/cluster ./storage/raftgroup ./metasvc/... ./...
 # `make test` runs the black-box tests of each protocol, and the unit tests that link little. Each further
 # package costs seconds of compiling and linking on a new machine, so the others are left to test-full.
-FAST_PACKAGES := $(addprefix ./integration/,mqtt amqp kafka http mixed pubsub shovels quota exchangelog routes problems serve formats arch mutants) \
-	./sharegroup/... ./storage/... ./kernel ./kernel/rules/... ./protocols/amqp/wire ./protocols/mqtt/wire ./cmd/trivium/config
+FAST_PACKAGES := $(addprefix ./integration/,mqtt amqp amqp10 kafka http mixed pubsub shovels quota exchangelog routes problems serve formats arch mutants) \
+	./sharegroup/... ./storage/... ./kernel ./kernel/rules/... ./protocols/amqp/wire ./protocols/amqp10/wire ./protocols/mqtt/wire ./cmd/trivium/config
 # race-short leaves out these packages, whose tests take too long under the race detector. `make race` has them all.
 RACE_EXCLUDED := kernel/datagroup/leader kernel/datagroup/store kernel/node metasvc metasvc/cluster metasvc/controller metasvc/placement
 RACE_ROOTS    := ./kernel/... ./metasvc/... ./sharegroup/... ./storage/... ./protocols/...
@@ -111,7 +111,7 @@ race-short: ## the part of `make race` that runs for each push
 .PHONY: race-binary
 race-binary: ## the fast black-box tests of each protocol and some cluster tests, against a binary with the race detector
 	CGO_ENABLED=1 $(GO) build -race -o bin/trivium.race ./cmd/trivium
-	TRIVIUM_BIN=$(abspath bin/trivium.race) $(GO) test -count=1 -short -p 2 -timeout 30m $(addprefix ./integration/,mqtt amqp kafka mixed shovels routes)
+	TRIVIUM_BIN=$(abspath bin/trivium.race) $(GO) test -count=1 -short -p 2 -timeout 30m $(addprefix ./integration/,mqtt amqp amqp10 kafka mixed shovels routes)
 	TRIVIUM_BIN=$(abspath bin/trivium.race) $(GO) test -count=1 -timeout 30m ./integration/cluster -run '^Test(QoS2Repeated|LedgerOverPausesAndACrash|AddedNodesTakeOverLoad)'
 
 ##@ Other clients and brokers
@@ -121,7 +121,7 @@ clients: ## install the non-Go clients that the tests use (Debian packages, npm)
 
 .PHONY: java test-java test-java-short
 java: # downloads and compiles what test-java needs
-	sh integration/java/install.sh kafka spring
+	sh integration/java/install.sh kafka spring spring-amqp10
 
 test-java: build java ## Kafka's Java client, tools, Streams and Connect, and Spring Boot; needs a JDK and Maven
 	TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 30m -run '$(RUN)' ./integration/java -java
@@ -134,7 +134,8 @@ DIFFERENTIAL = TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 2h ./i
 .PHONY: test-differential
 test-differential: build ## compare SEEDS (default 300) random sequences, from FIRST (1), with RabbitMQ 4.2 and Kafka 4.4; PEER=rabbitmq or kafka selects one
 ifneq ($(PEER),kafka)
-	rabbitmq=$$(sh integration/differential/install.sh) && $(DIFFERENTIAL) -run MatchRabbitMQ -parallel 100 -rabbitmq "$$rabbitmq"
+	rabbitmq=$$(sh integration/differential/install.sh) && $(DIFFERENTIAL) -run MatchRabbitMQ -parallel 100 -rabbitmq "$$rabbitmq" && \
+		$(subst integration/differential,integration/amqp10,$(DIFFERENTIAL)) -run MatchRabbitMQ -parallel 16 -rabbitmq "$$rabbitmq"
 endif
 ifneq ($(PEER),rabbitmq)
 	kafka=$$(sh integration/differential/kafka/install.sh) && $(DIFFERENTIAL) -run MatchKafka -parallel 16 -kafka "$$kafka"
@@ -149,6 +150,10 @@ test-migration: build ## migrate a running RabbitMQ 4.2 across a kill -9
 test-amqp091: build ## run amqp091-go's own integration tests against one node
 	TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 0 -v -run AMQP091Suite ./integration/amqp -suite
 
+.PHONY: test-amqp10
+test-amqp10: build ## run the tests of RabbitMQ's Go client for AMQP 1.0 against one node, on ports 5672 and 15672
+	TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 0 -v -run RabbitMQClientSuite ./integration/amqp10 -suite
+
 .PHONY: test-kgo
 test-kgo: build ## run franz-go's own client tests against one node; RUN selects tests
 	TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 0 -v -run KgoSuite ./integration/kafka -suite -args -- -test.run '$(RUN)'
@@ -156,7 +161,7 @@ test-kgo: build ## run franz-go's own client tests against one node; RUN selects
 ##@ Long runs
 
 # The suites that CI skips. The nightly workflow runs each in a job of its own.
-LONG_SUITES ?= test-full test-orders test-ordinary test-cluster race race-binary test-java test-differential test-migration test-amqp091 test-kgo test-tiered crash simulate soak
+LONG_SUITES ?= test-full test-orders test-ordinary test-cluster race race-binary test-java test-differential test-migration test-amqp091 test-amqp10 test-kgo test-tiered crash simulate soak
 
 .PHONY: test-long long-suites
 test-long: ## all suites that CI skips, or those in LONG_SUITES; goes on after a failure (hours; needs root and micromamba)

@@ -22,6 +22,7 @@ want python3-pika /usr/bin/python3 -c 'import pika'
 want python3-celery /usr/bin/python3 -c 'import celery'
 want python3-confluent-kafka /usr/bin/python3 -c 'import confluent_kafka'
 want python3-paho-mqtt /usr/bin/python3 -c 'import paho.mqtt.client'
+want python3-qpid-proton /usr/bin/python3 -c 'import proton'
 command -v node >/dev/null 2>&1 || missing="$missing nodejs npm"
 
 if [ -n "$missing" ]; then
@@ -49,7 +50,7 @@ if ! command -v minio >/dev/null 2>&1 && [ ! -x "$minio/bin/minio" ]; then
 fi
 
 if command -v npm >/dev/null 2>&1; then
-	[ -d node_modules/mqtt ] && [ -d node_modules/amqplib ] && [ -d node_modules/kafkajs ] && [ -d node_modules/playwright-core ] && [ -d node_modules/oidc-provider ] && [ -d node_modules/axe-core ] ||
+	[ -d node_modules/mqtt ] && [ -d node_modules/amqplib ] && [ -d node_modules/kafkajs ] && [ -d node_modules/playwright-core ] && [ -d node_modules/oidc-provider ] && [ -d node_modules/axe-core ] && [ -d node_modules/rhea ] ||
 		npm install --silent --no-audit --no-fund || echo "clients: npm install failed" >&2
 fi
 exit 0

@@ -41,3 +41,18 @@ func TestSpringBootGuide(t *testing.T) {
 		waitWhileRunning(t, app, "the application prints "+line, func() bool { return strings.Contains(app.Output(), line+"\n") })
 	}
 }
+
+func TestSpringBootOverAMQP10(t *testing.T) {
+	needJava(t)
+	b := harness.Start(t)
+	for _, queue := range []string{"orders", "requests", "replies"} {
+		b.API().Must(t, "PUT", "queues/%2F/"+queue, `{"durable":true}`)
+	}
+
+	host, port, err := net.SplitHostPort(b.AMQP)
+	harness.Must(t, err)
+	app := start(t, "spring-amqp10", "example.Orders", "--spring.amqp.host="+host, "--spring.amqp.port="+port)
+	for _, line := range []string{"accepted true", "received order 1", "replied PING"} {
+		waitWhileRunning(t, app, "the application prints "+line, func() bool { return strings.Contains(app.Output(), line+"\n") })
+	}
+}

@@ -38,6 +38,7 @@ var kinds = []struct {
 	{name: "Direct replies", connect: (*flow).directReplies},
 	{name: "Long jobs", connect: (*flow).longJobs},
 	{name: "Declare, bind and delete", connect: (*flow).declarations},
+	{name: "AMQP 1.0", connect: (*flow).amqp10Links},
 	{name: "MQTT QoS 1", connect: func(f *flow) sender { return f.mqtt(1, false) }},
 	{name: "MQTT clean session", connect: func(f *flow) sender { return f.mqtt(1, true) }},
 	{name: "MQTT subscribe and unsubscribe", connect: (*flow).subscriptions},

@@ -58,7 +58,7 @@ func TestForeignBytes(t *testing.T) {
 	const header = "AMQP\x00\x00\x09\x01"
 	hello := "\x16\x03\x01\x00\xc8\x01\x00\x00\xc4\x03\x03" + strings.Repeat("x", 100)
 	for name, first := range map[string]string{
-		"TLS": hello, "HTTP": "GET / HTTP/1.1\r\nHost: x\r\n\r\n", "AMQP 1.0": "AMQP\x00\x01\x00\x00", "AMQP 0-9": "AMQP\x01\x01\x00\x09", "short": "AM",
+		"TLS": hello, "HTTP": "GET / HTTP/1.1\r\nHost: x\r\n\r\n", "AMQP 1.1": "AMQP\x00\x01\x01\x00", "AMQP 0-9": "AMQP\x01\x01\x00\x09", "short": "AM",
 	} {
 		c := dial(t, b.AMQP)
 		_, err := io.WriteString(c, first)

@@ -78,13 +78,14 @@ func (in *installation) define(t *testing.T) {
 		{"effect":"allow","access":"write","filter":"telemetry/{client_id}"},
 		{"effect":"allow","access":"write","filter":"image/{client_id}"},
 		{"effect":"allow","access":"read","filter":"firmware"}]}`)
-	api.Must(t, "PUT", "permissions/%2F/backend", `{"configure":"","write":"^amq\\.(default|topic)$","read":"^(images|jobs|failed|latest)$"}`)
+	api.Must(t, "PUT", "permissions/%2F/backend", `{"configure":"","write":"^amq\\.(default|topic)$","read":"^(images|jobs|failed|latest|orders)$"}`)
 	api.Must(t, "PUT", "permissions/%2F/analyst", `{"configure":"","write":"","read":"^telemetry$"}`)
 
 	for queue, arguments := range map[string]map[string]any{
 		"telemetry": {},
 		"images":    {},
 		"failed":    {},
+		"orders":    {},
 		"latest":    {"x-max-length": 10},
 		"jobs":      {"x-queue-type": "quorum", "x-delivery-limit": 3, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "failed"},
 	} {
@@ -106,6 +107,7 @@ func (in *installation) run(t *testing.T) {
 	f.receiveFirmware()
 	in.workOnJobs(t)
 	in.receiveBurst(t)
+	in.exchangeOrders(t)
 	in.wantNoDiscards(t)
 
 	for i, n := range in.nodes {

@@ -2,9 +2,11 @@ package pressure
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"testing"
 
+	amqp10 "github.com/Azure/go-amqp"
 	mqtt "github.com/eclipse/paho.mqtt.golang"
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -149,4 +151,46 @@ func TestMQTTDrainsFullDisk(t *testing.T) {
 	wait.Equal(t, "the session is stored", http.StatusOK, func() int {
 		return b.API().Status(t, http.MethodGet, "mqtt/sessions/%2F/drainer")
 	})
+}
+
+// AMQP 1.0 has no notice of an alarm. Its messages wait without an outcome, and the client can still settle.
+func TestAMQP10WorkerSettlesWhileItsPublishesWait(t *testing.T) {
+	slow.Skip(t)
+	dir := smallVolume(t, "300m")
+	b := harness.Start(t, "--data", dir, "--disk-low", "48MiB")
+	p := newProducer(t, b.Addresses)
+	harness.Declare(t, p.ch, "in")
+	harness.Declare(t, p.ch, "out")
+	for range 10 {
+		confirmed(t, p.publish(t, "in", []byte("job")))
+	}
+
+	ctx, cancel := context.WithTimeout(t.Context(), 2*harness.Timeout)
+	defer cancel()
+	_, session, err := b.OpenAMQP10(t, "guest", "guest")
+	harness.Must(t, err)
+	jobs, err := session.NewReceiver(ctx, "/queues/in", &amqp10.ReceiverOptions{Credit: 1})
+	harness.Must(t, err)
+	results, err := session.NewSender(ctx, "/queues/out", nil)
+	harness.Must(t, err)
+	depth := func(queue string) int {
+		q, err := p.ch.QueueDeclarePassive(queue, true, false, false, false, nil)
+		harness.Must(t, err)
+		return q.Messages
+	}
+
+	empty := fill(t, dir, 20<<20)
+	wait.For(t, "the alarm", func() bool { return alarmed(t, b.Addresses) })
+	for range 10 {
+		job, err := jobs.Receive(ctx, nil)
+		harness.Must(t, err)
+		_, err = results.SendWithReceipt(ctx, amqp10.NewMessage([]byte("result")), nil)
+		harness.Must(t, errors.Join(err, jobs.AcceptMessage(ctx, job)))
+	}
+	if got := depth("out"); got != 0 {
+		t.Errorf("results stored during the alarm: got %d, want 0", got)
+	}
+
+	empty()
+	wait.Equal(t, "results after the alarm", 10, func() int { return depth("out") })
 }

@@ -50,6 +50,19 @@ func TestDirectReplyTo(t *testing.T) {
 	})
 }
 
+// Both clients send requests to a queue and get the replies through a dynamic queue.
+func TestAMQP10Clients(t *testing.T) {
+	b := harness.Start(t)
+	t.Run("rhea", func(t *testing.T) {
+		harness.NeedNode(t, "rhea")
+		wantOK(t, harness.Client(t, timeout, "node", "rhea_roundtrip.js", b.AMQP, strconv.Itoa(count)))
+	})
+	t.Run("Qpid Proton", func(t *testing.T) {
+		harness.NeedPython(t, "proton")
+		wantOK(t, harness.Client(t, timeout, harness.Python, "proton_roundtrip.py", b.AMQP, strconv.Itoa(count)))
+	})
+}
+
 func TestMQTTJS(t *testing.T) {
 	harness.NeedNode(t, "mqtt")
 	b := harness.Start(t)

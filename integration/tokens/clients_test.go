@@ -52,7 +52,8 @@ type dialer func(t *testing.T, at harness.Addresses, token string) (*session, er
 
 // dialers has every way to present a token.
 var dialers = map[string]dialer{
-	"AMQP":              dialAMQP,
+	"AMQP 0-9-1":        dialAMQP,
+	"AMQP 1.0":          dialAMQP10,
 	"MQTT 3.1.1":        dialMQTT3,
 	"MQTT 5 password":   dialMQTT5(""),
 	"MQTT 5 AUTH":       dialMQTT5("OAUTHBEARER"),

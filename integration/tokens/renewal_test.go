@@ -62,7 +62,7 @@ func TestExpiryEndsConnectionsUnlessRenewed(t *testing.T) {
 		reason := outlastToken(t, dial, b.Addresses, func(lifetime time.Duration) string {
 			return p.Token(permitted("exp", time.Now().Add(lifetime).Unix()))
 		})
-		for protocol, want := range map[string]string{"AMQP": "(320)", "MQTT_5": "DISCONNECT 0x87"} {
+		for protocol, want := range map[string]string{"AMQP_0": "(320)", "AMQP_1": "amqp:connection:forced", "MQTT_5": "DISCONNECT 0x87"} {
 			if strings.Contains(t.Name(), protocol) && !strings.Contains(reason, want) {
 				t.Errorf("reason: got %q, want %q", reason, want)
 			}
