@@ -142,7 +142,7 @@ ifneq ($(PEER),rabbitmq)
 endif
 
 .PHONY: test-migration
-test-migration: build ## migrate a running RabbitMQ 4.2 across a kill -9
+test-migration: build ## migrate a running RabbitMQ 4.2 across a kill -9, and beside a polling worker
 	rabbitmq=$$(sh integration/differential/install.sh) && TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -v -timeout 20m \
 		./integration/shovels -run 'TestMigration|TestOversized' -rabbitmq "$$rabbitmq"
 

@@ -279,5 +279,5 @@ func TestSlowDiskDelaysNoOtherNode(t *testing.T) {
 	})
 	a.hold(12 * time.Second) // longer than cluster.node_timeout
 	harness.Must(t, victim.ClearFaults())
-	a.checkLedger(l, false)
+	a.checkLedger(l)
 }

@@ -45,8 +45,8 @@ func TestFilledNodeGrowsAndShrinks(t *testing.T) {
 	wantEven(t, g, 25)
 	g.Resize(3)
 	wantEven(t, g, 50)
-	a.checkLedger(g.Ledger, true)
-	a.checkLedger(acrossNodes, true)
+	a.checkLedger(g.Ledger)
+	a.checkLedger(acrossNodes)
 	g.Check(g.Cluster.Nodes[1])
 }
 
@@ -83,7 +83,7 @@ func TestAddedNodesTakeOverLoad(t *testing.T) {
 			t.Errorf("the pinned queue %s is in data group %d, want %d", name, group, harness.HomeGroup)
 		}
 	}
-	a.checkLedger(g.Ledger, false) // a busy machine causes elections
+	a.checkLedger(g.Ledger)
 	g.Check(g.Cluster.Nodes[1])
 }
 

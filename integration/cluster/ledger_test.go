@@ -25,9 +25,8 @@ func (a *testCluster) startLedger(victim *harness.Node) *ledger.Ledger {
 	return ledger.Start(a.t, config)
 }
 
-// checkLedger fails the test for any error or repeat. Delayed messages may repeat unless all changes of
-// leader were planned.
-func (a *testCluster) checkLedger(l *ledger.Ledger, planned bool) {
+// checkLedger fails the test for any error or repeat.
+func (a *testCluster) checkLedger(l *ledger.Ledger) {
 	for _, r := range l.Finish() {
 		a.t.Logf("%s: longest wait %v, %d repeats", r.Kind, r.Longest.Round(100*time.Millisecond), r.Repeats)
 		for _, err := range r.Errors {
@@ -36,7 +35,7 @@ func (a *testCluster) checkLedger(l *ledger.Ledger, planned bool) {
 		if r.TimedOut {
 			a.t.Errorf("%s: no progress for %v", r.Kind, ledgerTimeout)
 		}
-		if r.Repeats > 0 && (planned || r.Kind != ledger.Delayed) {
+		if r.Repeats > 0 {
 			a.t.Errorf("%s: got %d repeats, want 0", r.Kind, r.Repeats)
 		}
 	}
@@ -75,7 +74,7 @@ func TestLedgerOverPausesAndACrash(t *testing.T) {
 	a.pauseNodes(l, 2*time.Second, a.c.Nodes...)
 	a.waitHealthy()
 	l.Lose(victim.Kill)
-	a.checkLedger(l, false)
+	a.checkLedger(l)
 }
 
 func TestLedger(t *testing.T) {
@@ -89,7 +88,7 @@ func TestLedger(t *testing.T) {
 				a.pauseNodes(l, d, n)
 			}
 		}
-		a.checkLedger(l, false)
+		a.checkLedger(l)
 	})
 	t.Run("pauses of all nodes", func(t *testing.T) {
 		a := newIdleCluster(t, config)
@@ -99,7 +98,7 @@ func TestLedger(t *testing.T) {
 			a.pauseNodes(l, d, a.c.Nodes...)
 		}
 		t.Logf("%d new terms", a.terms()-before)
-		a.checkLedger(l, false)
+		a.checkLedger(l)
 	})
 	for name, fail := range map[string]func(*harness.Node) error{
 		"kill": func(n *harness.Node) error { n.Kill(); return nil },
@@ -112,7 +111,7 @@ func TestLedger(t *testing.T) {
 			harness.Must(t, victim.Lead())
 			l := a.startLedger(victim)
 			l.Lose(func() { harness.Must(t, fail(victim)) })
-			a.checkLedger(l, name == "stop")
+			a.checkLedger(l)
 		})
 	}
 }

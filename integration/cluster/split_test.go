@@ -230,7 +230,7 @@ func TestLedgerOverSplits(t *testing.T) {
 	if splits < 15 {
 		t.Errorf("got %d splits, want at least 15", splits)
 	}
-	a.checkLedger(l, true)
+	a.checkLedger(l)
 }
 
 // A topic is spread while a paused queue has a backlog on it and a route reads it. The queue keeps one

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -70,8 +71,9 @@ func TestMigrationAcrossAKill(t *testing.T) {
 	}
 
 	migrate := []string{"migrate", "rabbitmq", "http://guest:guest@" + source.HTTP, "--url", "http://" + node.HTTP}
+	migrate = slices.Clip(append(migrate, "--pull", "classic", "--pull", "quorum", "--pull", "limited"))
 	harness.ExpectOutput(t, 0, append(migrate, "--dry-run"), "would import", "'classic' in vhost '/': would pull 10000 messages",
-		"'busy' in vhost '/': left to its consumers", "'retry' in vhost '/': left for --finish", "skipped: it is an MQTT subscription")
+		"'busy' in vhost '/': left for --finish", "'retry' in vhost '/': left for --finish", "skipped: it is an MQTT subscription")
 	a.Expect(t, http.StatusNotFound, "GET", "queues/%2F/classic", nil)
 
 	stop, published := make(chan struct{}), make(chan int, 1)
@@ -190,7 +192,7 @@ func TestMigrationLeavesNothingBehind(t *testing.T) {
 	}
 	finish := []string{"--finish"}
 
-	run(0, nil, "Clients can switch", "'work' in vhost '/': left for --finish: it has a message TTL", "'retry' in vhost '/': left for --finish")
+	run(0, []string{"--pull", "limited"}, "Clients can switch", "'work' in vhost '/': left for --finish: it has a message TTL", "'retry' in vhost '/': left for --finish")
 	_, err = c.QueueDeclare("witness", true, false, false, false, nil)
 	harness.Must(t, err)
 	a.Must(t, "PUT", "policies/%2F/expires", object{"pattern": "^(expiring|witness)$", "definition": object{"expires": 100}})
@@ -221,6 +223,75 @@ func TestMigrationLeavesNothingBehind(t *testing.T) {
 	c.expect("expiring", five...)
 	if n := c.length("stream"); n != 6 {
 		t.Errorf("messages in the stream after three runs with --finish: got %d, want 6", n)
+	}
+}
+
+// A worker that polls, as Symfony's does, is no consumer that RabbitMQ could report.
+func TestMigrationLeavesJobsToAPollingWorker(t *testing.T) {
+	slow.Skip(t)
+	t.Parallel()
+	source, node := startSource(t), harness.Start(t)
+	a, old, c := guest(t, node.Addresses), dial(t, source), dial(t, node.Addresses)
+	for name, arguments := range map[string]amqp.Table{"work": nil, "events": {"x-expires": 3000}} {
+		_, err := old.QueueDeclare(name, true, false, false, false, arguments)
+		harness.Must(t, err)
+	}
+	harness.Must(t, old.QueueBind("events", "", "amq.fanout", false, nil))
+	listener := dial(t, source)
+	_, err := listener.Consume("events", "", false, false, false, false, nil)
+	harness.Must(t, err)
+	migrate := []string{"migrate", "rabbitmq", "http://guest:guest@" + source.HTTP, "--url", "http://" + node.HTTP}
+
+	old.publish("", "work", five...)
+	harness.ExpectOutput(t, 0, migrate, "'work' in vhost '/': left for --finish", "Clients can switch")
+	old.expect("work", five...)
+
+	c.publish("amq.fanout", "", five...)
+	_, err = c.QueueDeclare("witness", true, false, false, false, amqp.Table{"x-expires": 4000})
+	harness.Must(t, err)
+	wait.For(t, "an unused queue to expire", func() bool { return a.Status(t, "GET", "queues/%2F/witness") == http.StatusNotFound })
+	old.publish("", "work", "polled")
+	old.expect("work", "polled")
+
+	old.publish("", "work", "last")
+	harness.Must(t, listener.Close())
+	harness.ExpectOutput(t, 0, append(migrate, "--finish"), "The migration is complete")
+	c.expect("events", five...)
+	c.expect("work", "last")
+}
+
+func TestMigrationBringsBackNoLengthLimit(t *testing.T) {
+	slow.Skip(t)
+	t.Parallel()
+	source, node := startSource(t), harness.Start(t)
+	a, old, c := guest(t, node.Addresses), dial(t, source), dial(t, node.Addresses)
+	limit := func(queue string, length int) object {
+		return object{"pattern": "^" + queue + "$", "definition": object{"max-length": length}}
+	}
+	queues := []string{"raised", "lifted"}
+	for _, name := range queues {
+		_, err := old.QueueDeclare(name, true, false, false, false, nil)
+		harness.Must(t, err)
+		guest(t, source).Must(t, "PUT", "policies/%2F/"+name, limit(name, 2))
+	}
+	migrate := []string{"migrate", "rabbitmq", "http://guest:guest@" + source.HTTP, "--url", "http://" + node.HTTP}
+	harness.ExpectOutput(t, 0, migrate, "Clients can switch")
+
+	a.Must(t, "PUT", "policies/%2F/raised", limit("raised", 1000))
+	a.Must(t, "DELETE", "policies/%2F/lifted", nil)
+	for _, name := range queues {
+		c.publish("", name, five...)
+	}
+	harness.ExpectOutput(t, 0, migrate, `kept, although it differs at RabbitMQ: policies vhost="/" name="raised"`, "could discard messages of queue 'lifted'")
+	for _, name := range queues {
+		c.expect(name, five...)
+	}
+
+	harness.ExpectOutput(t, 0, append(migrate, "--overwrite"), "Clients can switch")
+	for _, name := range queues {
+		if policy := a.Must(t, "GET", "policies/%2F/"+name, nil); !strings.Contains(policy, `"max-length":2`) {
+			t.Errorf("policy after --overwrite: got %s, want RabbitMQ's limit of 2", policy)
+		}
 	}
 }
 

@@ -279,3 +279,20 @@ func TestRewindTakesANumber(t *testing.T) {
 	a.Expect(t, http.StatusNoContent, "POST", "groups/%2F/"+queue+"/rewind", object{"to": 1})
 	c.expect(queue, "1")
 }
+
+func TestMoveToExchangeWaitsForRoom(t *testing.T) {
+	t.Parallel()
+	a, c := guest(t, shared), dial(t, shared)
+	for _, kind := range []string{"fanout", "headers", "x-random"} {
+		parked, work := c.queue(nil), c.queue(amqp.Table{"x-max-length": 2})
+		exchange := work + "-" + kind
+		harness.Must(t, c.ExchangeDeclare(exchange, kind, true, false, false, false, nil))
+		harness.Must(t, c.QueueBind(work, "", exchange, false, nil))
+		c.publish("", parked, five...)
+
+		move := a.start(parked, "move", object{"exchange": exchange})
+		a.awaitState(move, "blocked")
+		c.expectSequence(work, len(five), nil)
+		a.awaitState(move, "finished")
+	}
+}

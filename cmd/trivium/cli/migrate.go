@@ -27,14 +27,19 @@ const (
 )
 
 // migration copies a running RabbitMQ. The messages are pulled by shovels, which go on without it.
+//
+// It cannot tell whether a queue is in use, because a worker may poll it. It therefore takes messages only
+// on request. Until then the queue's shovel is stopped, and only keeps the queue from expiring in Trivium.
 type migration struct {
 	a      *app
 	c      *client
 	source *rabbitMQ
 
-	dryRun, force, finish bool
-	pull                  []string
+	dryRun, overwrite, finish bool
+	pull                      []string
 
+	resumed  bool                 // an earlier run has imported the definitions
+	withheld bool                 // a policy was not imported; see withholdLimits
 	reported map[queueName]string // the latest line about each queue
 	totals   string               // the latest line about all
 }
@@ -58,12 +63,13 @@ func (a *app) migrateCommand() *cobra.Command {
 
 	cmd.Long = cmd.Short + `.
 URL is that of its management API, with an administrator. The password may be in $` + envSourcePassword + ` instead.
-Run the command again to resume, and with --finish when all clients have switched.`
+The command imports the definitions and copies the streams. It takes messages from a queue only with --pull
+or --finish. Run it again to resume, and with --finish when all clients have switched.`
 	cmd.Example = "  trivium migrate rabbitmq http://admin@rabbitmq:15672 --dry-run"
 	f := cmd.Flags()
 	f.BoolVar(&m.dryRun, "dry-run", false, "show what would be imported and pulled, and change nothing")
-	f.BoolVar(&m.force, "force", false, "also pull queues that have consumers or are not durable")
-	f.StringArrayVar(&m.pull, "pull", nil, "pull this `queue` even if it has consumers or a message TTL; may be repeated")
+	f.BoolVar(&m.overwrite, "overwrite", false, "replace the users, permissions and policies that Trivium has with those of RabbitMQ")
+	f.StringArrayVar(&m.pull, "pull", nil, "move the messages of this `queue` now, even if its workers are still at RabbitMQ; may be repeated")
 	f.BoolVar(&m.finish, "finish", false, "pull every queue, compare both brokers, and succeed only if nothing is left behind")
 	f.StringVar(&amqpURL, "amqp-url", "", "`URL` of RabbitMQ's AMQP listener, for this command and for Trivium's nodes (default: ask RabbitMQ)")
 	f.StringVar(&caFile, "source-ca-file", "", "PEM `file` with the CA certificate that verifies RabbitMQ")
@@ -82,12 +88,27 @@ func (m *migration) run() error {
 		return err
 	}
 
-	first := len(shovels) == 0 && !m.finish
-	if !first {
-		m.printf("resuming with %d shovels; only the definitions that Trivium lacks are imported", len(shovels))
-	}
-	if _, err := m.importDefinitions(first); err != nil {
+	if err := m.checkPulledExist(); err != nil {
 		return err
+	}
+
+	m.resumed = len(shovels) > 0 || m.finish
+	if m.resumed {
+		m.printf("resuming with %d shovels", len(shovels))
+	}
+	if _, err := m.importDefinitions(m.overwrite); err != nil {
+		return err
+	}
+	if err := m.createStoppedShovels(shovels); err != nil {
+		return err
+	}
+
+	var foreign []string
+	if !m.finish {
+		foreign = m.foreignConnections()
+	}
+	for _, line := range foreign {
+		m.printf("cannot switch: %s", line)
 	}
 
 	switch {
@@ -113,9 +134,53 @@ func (m *migration) run() error {
 		}
 	}
 
-	m.printf("Clients can switch to Trivium now. The shovels keep pulling what is still published to RabbitMQ.")
-	m.printf("When all clients have switched, run this command again with --finish.")
+	if len(foreign) > 0 {
+		m.printf("Clients can switch to Trivium now, except those named above, which need another protocol first.")
+	} else {
+		m.printf("Clients can switch to Trivium now.")
+	}
+	m.printf("When all clients have switched, run this command again with --finish, which moves the remaining messages.")
 	return nil
+}
+
+// checkPulledExist returns an error if --pull names a queue that RabbitMQ lacks.
+func (m *migration) checkPulledExist() error {
+	if len(m.pull) == 0 {
+		return nil
+	}
+
+	queues, err := m.source.queues()
+	if err != nil {
+		return err
+	}
+	for _, name := range m.pull {
+		if !slices.ContainsFunc(queues, func(q sourceQueue) bool { return q.Name == name && m.selects(q.VHost) }) {
+			return usage("--pull: RabbitMQ has no queue '%s'", name)
+		}
+	}
+	return nil
+}
+
+// foreignConnections describes RabbitMQ's connections whose protocol Trivium lacks.
+func (m *migration) foreignConnections() (lines []string) {
+	var connections []struct{ Name, VHost, User, Protocol string }
+	if err := m.source.api.get("connections?columns=name,vhost,user,protocol", &connections); err != nil {
+		m.printf("failed to list the connections of RabbitMQ, so their protocols are not checked: %v", err)
+	}
+
+	for _, c := range connections {
+		if m.selects(c.VHost) && !supportsProtocol(c.Protocol) {
+			lines = append(lines, fmt.Sprintf("connection '%s' of user '%s' in vhost '%s' uses %s, which Trivium does not support", c.Name, c.User, c.VHost, c.Protocol))
+		}
+	}
+	return lines
+}
+
+// supportsProtocol reports whether Trivium has a protocol, as RabbitMQ's list of connections calls it.
+// That omits the protocol of a new connection. Direct connections are those of its own plugins.
+func supportsProtocol(name string) bool {
+	hasPrefix := func(prefix string) bool { return strings.HasPrefix(strings.ToLower(name), prefix) }
+	return name == "" || slices.ContainsFunc([]string{"amqp 0-", "direct", "mqtt", "web mqtt", "kafka"}, hasPrefix)
 }
 
 // checkWithRetries repeats check while a broker does not answer, for up to retryLimit.
@@ -213,10 +278,10 @@ func (m *migration) check() (now survey, err error) {
 		switch {
 		case m.finish:
 			state, err = m.compare(&q, status)
-		case status != nil:
+		case status != nil && status.State != "stopped":
 			state = pulled(&q, status)
 		default:
-			state, err = m.decide(&q)
+			state, err = m.decide(&q, status)
 		}
 		if err != nil {
 			return now, err
@@ -245,58 +310,94 @@ type queueState struct {
 	done     bool
 }
 
-// pulled returns the state of a queue that has a shovel, before the clients switch.
+// pulled returns the state of a queue whose shovel is not stopped, before the clients switch.
 func pulled(q *sourceQueue, s *shovelStatus) queueState {
 	switch {
 	case s.State == "blocked":
 		// Only consumers make room in a full queue, so clients must not wait for it.
 		return queueState{text: "paused: " + s.Reason, left: *cmp.Or(s.Lag, &q.Messages), done: strings.Contains(s.Reason, "length limit")}
-	case s.State == "stopped":
-		return queueState{text: "its shovel is stopped; --finish starts it", done: true}
 	case s.State != "running" || s.Lag == nil:
 		return queueState{text: "pulling", left: q.Messages}
 	}
 	return queueState{text: "pulling", left: *s.Lag, done: *s.Lag <= switchLag && (s.Moved > 0 || *s.Lag == 0)}
 }
 
-// decide chooses what happens to a queue without a shovel before the clients switch.
-func (m *migration) decide(q *sourceQueue) (queueState, error) {
-	named := slices.Contains(m.pull, q.Name)
+// decide chooses what happens to a queue before the clients switch. s is its stopped shovel, or nil.
+func (m *migration) decide(q *sourceQueue, s *shovelStatus) (queueState, error) {
+	left := func(risk string) (queueState, error) {
+		return queueState{text: "left for --finish" + risk, done: true}, nil
+	}
+
 	switch {
 	case q.Exclusive:
 		return queueState{text: "skipped: it is exclusive", done: true}, nil
 	case isSubscription(q.Name):
 		return queueState{text: "skipped: it is an MQTT subscription", done: true}, nil
-	case named || q.isStream():
+	case slices.Contains(m.pull, q.Name) || (q.isStream() && s == nil):
 	case q.AutoDelete:
-		return queueState{text: "left for --finish: it is auto-delete; --pull pulls it now", done: true}, nil
-	case !q.Durable && !m.force:
-		return queueState{text: "left for --finish: it is not durable; --force pulls it now", done: true}, nil
+		return left(": it is auto-delete, so RabbitMQ deletes it with its last consumer; --pull pulls it now")
+	case q.setting("expires") != nil:
+		return left(": RabbitMQ deletes it once it is unused for its x-expires; --pull pulls it now")
 	case q.setting("message-ttl") != nil:
-		// Pulling restarts the TTL. A retry would be late, and dead-lettered where its consumers are not yet.
-		return queueState{text: "left for --finish: it has a message TTL, so its messages may expire there; --pull pulls it now", done: true}, nil
+		return left(": it has a message TTL, so its messages may expire there; --pull pulls it now")
+	default:
+		return left("")
 	}
 
 	counts, found, err := m.source.count(q)
 	if err != nil || !found {
 		return queueState{text: "it is deleted or unavailable"}, err
 	}
-
-	ready := int64(counts.Messages)
-	if counts.Consumers > 0 && !m.force && !named && !q.isStream() {
-		return queueState{text: "left to its consumers, and pulled once they leave; --force pulls it now", left: ready, done: ready <= switchLag}, nil
-	}
-	return m.startPulling(q, ready)
+	return m.startPulling(q, s, int64(counts.Messages))
 }
 
-func (m *migration) startPulling(q *sourceQueue, ready int64) (queueState, error) {
+// startPulling starts the stopped shovel s of a queue, or creates one if s is nil.
+func (m *migration) startPulling(q *sourceQueue, s *shovelStatus, ready int64) (queueState, error) {
 	if m.dryRun {
 		return queueState{text: fmt.Sprintf("would pull %d messages", ready)}, nil
 	}
-	return queueState{text: "pulling", left: ready, starting: true}, m.startShovel(q)
+
+	state := queueState{text: "pulling", left: ready, starting: true}
+	if !q.isStream() || s == nil { // the address of RabbitMQ may have changed, but a stream must keep its position
+		if err := m.c.put(path("parameters", "shovel", q.VHost, shovelName(q.Name)), map[string]any{"value": m.shovelValue(q)}); err != nil {
+			return state, fmt.Errorf("create the shovel for queue '%s' in vhost '%s': %w", q.Name, q.VHost, err)
+		}
+	}
+	if s == nil {
+		return state, nil
+	}
+	return state, m.c.post(shovelPath(s.VHost, s.Name)+"/start", nil)
 }
 
-func (m *migration) startShovel(q *sourceQueue) error {
+// createStoppedShovels gives each queue that lacks a shovel a stopped one, because Trivium does not expire
+// the target of a shovel. Streams do not expire.
+func (m *migration) createStoppedShovels(shovels map[queueName]shovelStatus) error {
+	queues, err := m.source.queues()
+	if err != nil || m.dryRun {
+		return err
+	}
+
+	var parameters []map[string]any
+	for _, q := range queues {
+		_, exists := shovels[queueName{q.VHost, shovelName(q.Name)}]
+		if !exists && m.selects(q.VHost) && !q.Exclusive && !q.isStream() && !isSubscription(q.Name) {
+			parameters = append(parameters, map[string]any{
+				"vhost": q.VHost, "component": "shovel", "name": shovelName(q.Name), "value": m.shovelValue(&q), "stopped": true,
+			})
+		}
+	}
+	if len(parameters) == 0 {
+		return nil
+	}
+
+	if _, err := m.post(definitionsFile{"parameters": parameters}); err != nil {
+		return err
+	}
+	return m.importExpired()
+}
+
+// shovelValue returns the definition of the shovel that pulls a queue.
+func (m *migration) shovelValue(q *sourceQueue) map[string]any {
 	value := map[string]any{
 		"src-uri": m.source.uri(q.VHost), "src-queue": q.Name, "src-predeclared": true, "src-prefetch-count": 500,
 		"dest-uri": "amqp:///" + strings.ReplaceAll(path(q.VHost), "@", "%40"), "dest-queue": q.Name, "dest-queue-args": q.Arguments,
@@ -308,9 +409,5 @@ func (m *migration) startShovel(q *sourceQueue) error {
 	if q.isStream() {
 		value["src-consumer-args"] = map[string]any{"x-stream-offset": "first"}
 	}
-
-	if err := m.c.put(path("parameters", "shovel", q.VHost, shovelName(q.Name)), map[string]any{"value": value}); err != nil {
-		return fmt.Errorf("create the shovel for queue '%s' in vhost '%s': %w", q.Name, q.VHost, err)
-	}
-	return nil
+	return value
 }

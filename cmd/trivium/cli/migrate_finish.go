@@ -3,6 +3,7 @@ package cli
 import (
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"time"
 
@@ -38,7 +39,7 @@ func (m *migration) runFinish() error {
 		}
 	}
 
-	left := append(last.pending, dead...)
+	left := slices.Concat(last.pending, dead, m.foreignConnections())
 	if skipped > 0 {
 		left = append(left, fmt.Sprintf("%d definitions that Trivium does not support, which are listed above; delete them at RabbitMQ once nothing needs them", skipped))
 	}
@@ -49,7 +50,12 @@ func (m *migration) runFinish() error {
 	if len(left) > 0 {
 		return fmt.Errorf("the migration is not complete (problems: %d); keep RabbitMQ running, and run the command again when they are solved", len(left))
 	}
-	m.printf("The migration is complete. Trivium has all definitions and messages, and RabbitMQ can be stopped.")
+
+	imported := "all definitions and messages"
+	if m.withheld {
+		imported = "all messages, and all definitions except the policies named above"
+	}
+	m.printf("The migration is complete. Trivium has %s, and RabbitMQ can be stopped.", imported)
 	return nil
 }
 
@@ -97,14 +103,13 @@ func (m *migration) compare(q *sourceQueue, s *shovelStatus) (queueState, error)
 	}
 
 	ready, others := int64(counts.Messages), counts.Consumers
+	idle := s == nil || s.State == "stopped"
 	switch {
 	case isSubscription(q.Name):
 		return unpulled("it is an MQTT subscription, which its client must read; purge it to give them up", max(ready, q.Messages)), nil
-	case s == nil && (ready > 0 || q.isStream()):
-		return m.startPulling(q, ready)
-	case s == nil:
-	case s.State == "stopped" && !m.dryRun:
-		return queueState{text: "pulling", left: ready, starting: true}, m.c.post(shovelPath(s.VHost, s.Name)+"/start", nil)
+	case idle && (ready > 0 || q.isStream()):
+		return m.startPulling(q, s, ready)
+	case idle:
 	case s.State == "blocked":
 		return queueState{text: "its shovel is blocked: " + s.Reason, left: ready}, nil
 	case s.State != "running" || s.Lag == nil:

@@ -205,6 +205,7 @@ func (d *delayer) read(l *level, now int64, limit int, list []message) (_ []mess
 				case orphan:
 					d.discard(kernel.DiscardDelayed, 1, e.Exchange, nil)
 				case ok:
+					e.Origin = cmp.Or(e.Origin, envelope.Origin{Due: e.Due, Level: int64(l.index), Offset: v.Offset})
 					list = append(list, message{e, v.Record()})
 				default:
 					d.discard(kernel.DiscardCorrupt, 1, "", nil)

@@ -107,6 +107,7 @@ func (r *round) release(m *message) {
 func (r *round) dueMessage(m *message) *publish.Message {
 	due := &publish.Message{
 		Exchange: m.Exchange, Keys: m.Keys, Record: m.Release(&m.record, r.now), Due: true, Logged: m.Logged,
+		ID:        m.Origin.DedupID(r.topic.ID), // unless it has one of its own
 		Sender:    topology.Sender{Rights: r.rightsOf(m), Tenant: r.t.Name(), DeadLetter: m.DeadLetter, Authors: m.Authors},
 		Publisher: publish.Identity{User: m.Publisher, ClientID: m.PublisherClient},
 	}

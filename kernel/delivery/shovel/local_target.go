@@ -11,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel/shovelpb"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
+	"github.com/trivium-mq/trivium/kernel/rules/routing"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/storage/record"
 )
@@ -24,7 +25,7 @@ type localTarget struct {
 	confirms  *Confirms
 	throttle  quota.Throttle
 
-	room map[kernel.TopicID]*shovelpb.RoomResponse // what the current batch may still add
+	room map[kernel.ShareGroupAddress]*shovelpb.RoomResponse // what the current batch may still add
 
 	// These are reused for each message.
 	record  kernel.Record
@@ -37,7 +38,7 @@ func (s *Service) openLocalTarget(ctx context.Context, spec *Spec) (*localTarget
 		return nil, err
 	}
 
-	t := &localTarget{s: s, spec: spec, client: c, room: map[kernel.TopicID]*shovelpb.RoomResponse{}}
+	t := &localTarget{s: s, spec: spec, client: c, room: map[kernel.ShareGroupAddress]*shovelpb.RoomResponse{}}
 	if err := s.declareTarget(ctx, c, &spec.Target, nil); err != nil {
 		return nil, err
 	}
@@ -75,6 +76,10 @@ func (t *localTarget) Send(ctx context.Context, batch []*Message) error {
 			return t.toMQTT(m, token)
 		case e.Protocol == Kafka || e.Queue != "" || t.spec.Redrive:
 			return t.toQueue(ctx, m, token)
+		}
+
+		if err := t.reserveBehindExchange(ctx, m); err != nil {
+			return err
 		}
 		return t.toExchange(m, token, false)
 	})
@@ -149,8 +154,10 @@ func (t *localTarget) toQueue(ctx context.Context, m *Message, token uint64) err
 	if t.spec.Redrive && t.s.cfg.View.State().ShareGroupCount(topic.ID) > 1 {
 		return kernel.Errorf(kernel.CodePrecondition, topology.KindQueue, m.Key, "its other share groups would receive the message again; a move to the queue accepts that")
 	}
-	if err := t.reserve(ctx, topic, g, int64(len(m.View.Value))); err != nil {
-		return err
+	if q, ok := bounded(t.s.cfg.View, topic, g, t.spec.WaitForRoom); ok {
+		if err := t.reserve(ctx, int64(len(m.View.Value)), q); err != nil {
+			return err
+		}
 	}
 
 	isTopic := t.spec.Target.Protocol == Kafka
@@ -192,30 +199,48 @@ func (t *localTarget) restoreAddress(m *Message) {
 	setAddress(&t.record, exchange, key, m.address().ownKey)
 }
 
-// reserve takes room for a message within a queue's length limits. A queue would otherwise drop its
-// oldest messages, or dead-letter each attempt. g may be nil.
-func (t *localTarget) reserve(ctx context.Context, topic *kernel.Topic, g *catalog.ShareGroup, size int64) error {
-	q, ok := bounded(t.s.cfg.View, topic, g, t.spec.WaitForRoom)
-	if !ok {
+// reserveBehindExchange is reserve for the queues that a message reaches through its exchange.
+func (t *localTarget) reserveBehindExchange(ctx context.Context, m *Message) error {
+	if !t.spec.WaitForRoom { // a queue that refuses the message says so itself
 		return nil
 	}
-	if err := q.checkSize(size); err != nil {
-		return err
+
+	copyRecord(&t.record, m.View)
+	setAddress(&t.record, m.Exchange, m.Key, m.address().ownKey)
+	msg := routing.Message{Key: m.Key, Record: &t.record}
+	if table, ok := reserved(m.View, kernel.HeaderTable); ok {
+		msg.Fields = fieldtable.FieldsOf(table)
 	}
 
-	room := t.room[topic.ID]
-	if room == nil {
-		var err error
-		if room, err = t.s.roomIn(ctx, q); err != nil {
+	topics := reachable(t.client.Tenant().Table(), m.Exchange, &msg)
+	return t.reserve(ctx, int64(len(m.View.Value)), boundedOf(t.s.cfg.View, topics, true)...)
+}
+
+// reserve takes room for a message within the length limits of all the queues, or of none. A queue would
+// otherwise drop its oldest messages, or dead-letter each attempt.
+func (t *localTarget) reserve(ctx context.Context, size int64, queues ...boundedQueue) error {
+	for _, q := range queues {
+		if err := q.checkSize(size); err != nil {
 			return err
 		}
-		t.room[topic.ID] = room
+
+		room := t.room[q.group.Address]
+		if room == nil {
+			var err error
+			if room, err = t.s.roomIn(ctx, q); err != nil {
+				return err
+			}
+			t.room[q.group.Address] = room
+		}
+		if room.Messages < 1 || room.Bytes < size {
+			return q.errFull()
+		}
 	}
 
-	if room.Messages < 1 || room.Bytes < size {
-		return q.errFull()
+	for _, q := range queues {
+		room := t.room[q.group.Address]
+		room.Messages--
+		room.Bytes -= size
 	}
-	room.Messages--
-	room.Bytes -= size
 	return nil
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math"
+	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
@@ -34,20 +35,50 @@ func bounded(view *metacache.View, topic *kernel.Topic, g *catalog.ShareGroup, w
 }
 
 // boundedBehind returns the bounded queues to which an exchange routes every message with a key.
-func boundedBehind(view *metacache.View, c *topology.Client, exchange, key string) (list []boundedQueue) {
+func boundedBehind(view *metacache.View, c *topology.Client, exchange, key string, waitForRoom bool) []boundedQueue {
 	var m routing.Match
 	c.Tenant().Table().Route(&m, exchange, &routing.Message{Key: key})
 	if m.Dynamic {
 		return nil
 	}
-	for _, t := range m.Topics {
+	return boundedOf(view, m.Topics, waitForRoom)
+}
+
+// boundedOf returns the bounded queues of topics.
+func boundedOf(view *metacache.View, topics []*routing.Topic, waitForRoom bool) (list []boundedQueue) {
+	for _, t := range topics {
 		view.State().ShareGroupsOf(t.ID, func(g *catalog.ShareGroup) {
-			if q, ok := bounded(view, t.Topic, g, false); ok && t.Kind == kernel.Plain {
+			if q, ok := bounded(view, t.Topic, g, waitForRoom); ok && t.Kind == kernel.Plain {
 				list = append(list, q)
 			}
 		})
 	}
 	return list
+}
+
+// reachable routes a message this often to notice a random choice, and this often to find its outcomes.
+const (
+	firstDraws = 16
+	allDraws   = 256
+)
+
+// reachable returns the topics that a message reaches through an exchange, or may reach if that chooses at random.
+func reachable(table *routing.Table, exchange string, msg *routing.Message) []*routing.Topic {
+	var m routing.Match
+	table.Route(&m, exchange, msg)
+	topics := slices.Clone(m.Topics)
+
+	for draws := uint64(firstDraws); m.Dynamic && msg.Draw < draws; {
+		msg.Draw++
+		table.Route(&m, exchange, msg)
+		for _, t := range m.Topics {
+			if !slices.Contains(topics, t) {
+				topics = append(topics, t)
+				draws = allDraws
+			}
+		}
+	}
+	return topics
 }
 
 // RefuseTooLarge looks at the messages that a queue behind an exchange has rejected as if it were full.
@@ -57,7 +88,7 @@ func RefuseTooLarge(view *metacache.View, c *topology.Client, batch []*Message) 
 		if !errors.Is(m.Err, kernel.ErrQueueFull) {
 			continue
 		}
-		for _, q := range boundedBehind(view, c, m.Exchange, m.Key) {
+		for _, q := range boundedBehind(view, c, m.Exchange, m.Key, false) {
 			if err := q.checkSize(int64(len(m.View.Value))); err != nil {
 				m.Err = Refusal(err)
 			}
@@ -144,12 +175,12 @@ func (s *Service) boundedTargets(ctx context.Context, spec *Spec, sample *shovel
 			return nil, false, topology.NoExchange(e.Tenant, *e.Exchange)
 		}
 		if e.Key != nil || x.Type == kernel.Fanout {
-			return boundedBehind(s.cfg.View, c, *e.Exchange, orElse(e.Key, "")), true, nil
+			return boundedBehind(s.cfg.View, c, *e.Exchange, orElse(e.Key, ""), spec.WaitForRoom), true, nil
 		}
 	}
 
 	if !sample.GetRefused() {
 		return nil, false, nil
 	}
-	return boundedBehind(s.cfg.View, c, orElse(e.Exchange, string(sample.Exchange)), orElse(e.Key, string(sample.Key))), sample.Waiting, nil
+	return boundedBehind(s.cfg.View, c, orElse(e.Exchange, string(sample.Exchange)), orElse(e.Key, string(sample.Key)), spec.WaitForRoom), sample.Waiting, nil
 }

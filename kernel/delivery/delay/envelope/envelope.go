@@ -31,10 +31,29 @@ type Envelope struct {
 	Authors      []string // topology.Sender.Authors
 	// Denied counts how often permissions left the dead letter without a target.
 	Denied uint64
+	// Origin is where the message first waited, or zero while it does. It tells the copies that a failover
+	// makes of one message from other messages.
+	Origin Origin
 	// Logged names the topics of the exchange logs that the message reached before it was held.
 	Logged []string
 	// Publisher and PublisherClient are the user and client ID for binding options. Either may be empty.
 	Publisher, PublisherClient string
+}
+
+// Origin identifies a message in its tenant's delay topic.
+type Origin struct {
+	Due    int64 // as first planned; it keeps apart the offsets that are used again after a restore
+	Level  int64
+	Offset int64
+}
+
+// DedupID returns the deduplication ID with which the message is released from a delay topic.
+func (o Origin) DedupID(topic kernel.TopicID) kernel.DedupID {
+	return kernel.NewDedupID(o.appendTo(append([]byte(Header), topic[:]...)))
+}
+
+func (o Origin) appendTo(b []byte) []byte {
+	return codec.AppendInt(codec.AppendInt(codec.AppendInt(b, o.Due), o.Level), o.Offset)
 }
 
 // Encode returns the value of Header.
@@ -42,6 +61,7 @@ func (e *Envelope) Encode() []byte {
 	b := codec.AppendInt(codec.AppendInt(codec.AppendInt(nil, e.Leave), e.Due), e.TTL)
 	b = codec.AppendFlags(codec.AppendString(codec.AppendString(b, e.User), e.Client), e.Unrestricted, e.DeadLetter)
 	b = codec.AppendUint(codec.AppendUint(b, e.Denied), e.Created)
+	b = e.Origin.appendTo(b)
 	b = codec.AppendUint(codec.AppendString(b, e.Exchange), uint64(len(e.Keys)))
 	for _, key := range e.Keys {
 		b = codec.AppendString(b, key)
@@ -76,6 +96,7 @@ func Read(v *kernel.View) (e Envelope, ok bool) {
 	r.Flags(&e.Unrestricted, &e.DeadLetter)
 	e.Denied = r.Uint()
 	e.Created = r.Uint()
+	e.Origin = Origin{Due: r.Int(), Level: r.Int(), Offset: r.Int()}
 	e.Exchange = r.String()
 	for range r.Count() {
 		e.Keys = append(e.Keys, r.String())
