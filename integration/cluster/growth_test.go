@@ -87,6 +87,23 @@ func TestAddedNodesTakeOverLoad(t *testing.T) {
 	g.Check(g.Cluster.Nodes[1])
 }
 
+// Balancing that has begun goes on when a pause of all nodes causes elections.
+func TestBalancingOutlastsElections(t *testing.T) {
+	requireNemeses(t)
+	g := ledger.StartGrowth(t, ledger.Fill{Queues: 60, Sessions: 240, Messages: 2, Size: 100})
+	g.Resize(2)
+	wait.Contains(t, "the status", `"step":`, func() string { return g.Cluster.Nodes[0].API().Must(t, "GET", "/api/cluster", nil) })
+
+	for _, n := range g.Cluster.Nodes {
+		harness.Must(t, n.Pause())
+	}
+	time.Sleep(2 * time.Second) // longer than a lease
+	for _, n := range g.Cluster.Nodes {
+		harness.Must(t, n.Continue())
+	}
+	wantEven(t, g, 60)
+}
+
 // A listing that meets a split waits for it, and never shows a queue as empty.
 func TestListingsHaveAllMessagesDuringSplits(t *testing.T) {
 	slow.Skip(t)

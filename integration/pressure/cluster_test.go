@@ -1,10 +1,13 @@
 package pressure
 
 import (
+	"crypto/rand"
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -101,5 +104,75 @@ func TestDiskAlarmIsPerNode(t *testing.T) {
 			}
 		}
 		return low.API().Status(t, http.MethodGet, local) == http.StatusOK
+	})
+}
+
+func TestAddedNodesUnblockAFullCluster(t *testing.T) {
+	slow.Skip(t)
+	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true, Growing: true, Args: []string{"--disk-low", "48MiB"}})
+	for _, n := range c.Nodes {
+		harness.Must(t, c.WaitHealthy(3*harness.Timeout))
+		onSmallVolume(t, n, "300m")
+	}
+	harness.Must(t, c.WaitHealthy(3*harness.Timeout))
+
+	first, body := c.Nodes[0], make([]byte, 1<<20)
+	p, queues := newProducer(t, first.Addresses), []string{"a", "b", "c", "d", "e", "f"}
+	for _, queue := range queues {
+		harness.Declare(t, p.ch, queue)
+		for range 5 {
+			_, _ = rand.Read(body) // never fails
+			confirmed(t, p.publish(t, queue, body))
+		}
+	}
+
+	for _, n := range c.Nodes {
+		fill(t, n.Dir, 20<<20)
+	}
+	wait.For(wait.Within(t, 3*harness.Timeout), "the status says why no group moves", func() bool {
+		return strings.Contains(first.API().Must(t, http.MethodGet, "/api/cluster", nil), "no other node has room")
+	})
+	first.API().Expect(t, http.StatusBadRequest, http.MethodPost, "/api/cluster/isolate", `{"vhost": "/", "name": "a"}`)
+
+	for range 3 {
+		c.Add()
+	}
+	wait.For(wait.Within(t, 12*harness.Timeout), "the alarms end", func() bool { return !alarmed(t, first.Addresses) })
+	for _, queue := range queues {
+		confirmed(t, p.publish(t, queue, []byte("x")))
+		q, err := p.ch.QueueDeclarePassive(queue, true, false, false, false, nil)
+		if err != nil || q.Messages != 6 {
+			t.Errorf("queue %s: got %d messages and error %v, want 6", queue, q.Messages, err)
+		}
+	}
+}
+
+func TestDiskUseReturnsAfterASplit(t *testing.T) {
+	slow.Skip(t)
+	const stored = 192 << 20
+	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 1, Guest: true, Growing: true})
+	harness.Must(t, c.WaitHealthy(3*harness.Timeout))
+	n, body := c.Nodes[0], make([]byte, 1<<20)
+	p, queues := newProducer(t, n.Addresses), []string{"a", "b", "c"}
+	for _, queue := range queues {
+		harness.Declare(t, p.ch, queue)
+	}
+	for i := range stored / len(body) {
+		_, _ = rand.Read(body) // never fails
+		confirmed(t, p.publish(t, queues[i%len(queues)], body))
+	}
+
+	_, err := n.Isolate("a")
+	harness.Must(t, err)
+
+	// A file that both data groups share counts twice, so the sum falls only as both rewrite it.
+	wait.AtMost(wait.Within(t, 3*harness.Timeout), "the bytes in segment files", stored+stored/10, func() (bytes int64) {
+		_ = filepath.Walk(n.Dir, func(path string, info os.FileInfo, err error) error { // files come and go
+			if err == nil && strings.HasSuffix(path, ".seg") {
+				bytes += info.Size()
+			}
+			return nil
+		})
+		return bytes
 	})
 }

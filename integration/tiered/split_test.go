@@ -14,6 +14,7 @@ import (
 
 // Two streams share their segments, which are only in the bucket, when a split separates them. Each half
 // keeps its records when the other one deletes its objects, also in a backup, and no object is left in the end.
+// A first split, which an outage of the bucket holds up, is withdrawn.
 func TestRemoteSegmentsCarryOverASplit(t *testing.T) {
 	const rounds, perRound = 8, perMiB / 4
 	const n = rounds * perRound
@@ -35,6 +36,21 @@ func TestRemoteSegmentsCarryOverASplit(t *testing.T) {
 	for _, node := range c.Nodes {
 		awaitEvicted(t, node.Addresses, 2)
 	}
+
+	s3.Stop() // the objects cannot be copied, so the split stays pending
+	refused := make(chan error, 1)
+	go func() {
+		_, err := c.Nodes[0].Isolate("leaves")
+		refused <- err
+	}()
+	wait.For(wait.Within(t, patience), "the withdrawal of the split", func() bool {
+		harness.ExpectOutput(t, 0, cli(at, "cluster", "rebalance", "--withdraw"))
+		return len(refused) > 0
+	})
+	if err := <-refused; err == nil || !strings.Contains(err.Error(), "withdrawn") {
+		t.Fatalf("result of the withdrawn split: got %v, want an error that says so", err)
+	}
+	s3.Start()
 
 	group, err := c.Nodes[0].Isolate("leaves")
 	harness.Must(t, err)

@@ -5,7 +5,9 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel/node/alarm"
+	"github.com/trivium-mq/trivium/metasvc/placement"
 	"github.com/trivium-mq/trivium/storage/raftgroup/beat"
+	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
 // slowTime is how long a disk is reported as slow after a slow write.
@@ -61,6 +63,24 @@ func (n *Node) disk() (free, floor int64) {
 	}
 	_, _, free = n.DiskUsage()
 	return max(free, 0), 0
+}
+
+// volume returns the function of cluster.Config.Disk for a data directory.
+func (n *Node) volume(fsys vfs.FS, dir string) func() placement.Disk {
+	size, err := fsys.Capacity(dir)
+	if err != nil {
+		return nil
+	}
+
+	return func() placement.Disk {
+		disk := placement.Disk{Size: size, Floor: n.cfg.Limits.FloorOf(size)}
+		if list := n.Replicas(); len(list) > 0 {
+			disk.Free, _ = list[0].Store.Disk()
+		} else {
+			disk.Free, _ = fsys.Free(dir) // after an error the node takes nothing
+		}
+		return disk
+	}
 }
 
 // volatileGroup stands for the in-memory group in diskState. No data group has this ID.

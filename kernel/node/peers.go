@@ -127,7 +127,7 @@ func (n *Node) openCluster(ctx context.Context, fsys vfs.FS, dir string) error {
 			DataGroups: c.DataGroups, ReplicationFactor: c.ReplicationFactor, ReplaceAfter: c.ReplaceAfter, Heartbeat: c.Heartbeat, NodeTimeout: c.NodeTimeout,
 		},
 		Defaulted: c.Defaulted, Compared: c.Compared, Zone: c.Zone,
-		Leaders: &n.leaders, Secret: f.Secret, Version: n.cfg.Version, Starting: n.cfg.Starting, Low: n.lowOnDisk, VolatileLow: n.volatileLow, Slow: n.SlowDisk, OnClock: c.OnClock, OnRefused: n.onRejected, Logger: n.log,
+		Leaders: &n.leaders, Secret: f.Secret, Version: n.cfg.Version, Starting: n.cfg.Starting, Low: n.lowOnDisk, Disk: n.volume(fsys, dir), VolatileLow: n.volatileLow, Slow: n.SlowDisk, OnClock: c.OnClock, OnRefused: n.onRejected, Logger: n.log,
 	})
 	if err != nil {
 		return fmt.Errorf("%w: %w", datadir.ErrCluster, err)

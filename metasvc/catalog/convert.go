@@ -102,6 +102,10 @@ func encodeOp(op Op) *pb.Op {
 		m.Op = &pb.Op_BeginSplit{BeginSplit: encodeSplit(&op.Split)}
 	case pendingSplit:
 		m.Op = &pb.Op_PendingSplit{PendingSplit: encodeSplit(&op.Split)}
+	case WithdrawSplit:
+		m.Op = &pb.Op_WithdrawSplit{WithdrawSplit: op.Group}
+	case DropSplit:
+		m.Op = &pb.Op_DropSplit{DropSplit: op.Group}
 	case FinishSplit:
 		m.Op = &pb.Op_FinishSplit{FinishSplit: encodeFinishSplit(&op)}
 	case PutSettings:
@@ -204,6 +208,10 @@ func decodeOp(m *pb.Op) Op {
 		return BeginSplit{decodeSplit(m.BeginSplit)}
 	case *pb.Op_PendingSplit:
 		return pendingSplit{decodeSplit(m.PendingSplit)}
+	case *pb.Op_WithdrawSplit:
+		return WithdrawSplit{m.WithdrawSplit}
+	case *pb.Op_DropSplit:
+		return DropSplit{m.DropSplit}
 	case *pb.Op_FinishSplit:
 		return decodeFinishSplit(m.FinishSplit)
 	case *pb.Op_PutSettings:
@@ -511,7 +519,7 @@ func decodeDataGroup(m *pb.DataGroup) DataGroup {
 }
 
 func encodeSplit(v *Split) *pb.Split {
-	m := &pb.Split{Source: v.Source, Group: v.Group, Dedicated: v.Dedicated}
+	m := &pb.Split{Source: v.Source, Group: v.Group, Dedicated: v.Dedicated, Withdrawing: v.Withdrawing}
 	for _, t := range v.Topics {
 		m.Topics = append(m.Topics, &pb.Split_Topic{Id: t.ID[:], Partitions: t.Partitions})
 	}
@@ -522,7 +530,7 @@ func encodeSplit(v *Split) *pb.Split {
 }
 
 func decodeSplit(m *pb.Split) Split {
-	v := Split{Source: m.GetSource(), Group: m.GetGroup(), Dedicated: m.GetDedicated()}
+	v := Split{Source: m.GetSource(), Group: m.GetGroup(), Dedicated: m.GetDedicated(), Withdrawing: m.GetWithdrawing()}
 	for _, t := range m.GetTopics() {
 		v.Topics = append(v.Topics, SplitTopic{ID: kernelpb.TopicID(t.Id), Partitions: t.Partitions})
 	}

@@ -47,7 +47,7 @@ func (op PutDataGroup) apply(s *State, res *Result) error {
 	}
 	if ok {
 		g.Source = old.Source
-	} else if s.reserved(g.ID) {
+	} else if s.splitTo(g.ID) != nil {
 		return kernel.NewError(kernel.CodePrecondition, "data group %d is being split off", g.ID)
 	}
 	g.Replicas = slices.Clone(g.Replicas)

@@ -24,6 +24,8 @@ type Split struct {
 	Slots  []SplitSlots
 	// Dedicated becomes DataGroup.Dedicated of the new group.
 	Dedicated bool
+	// Withdrawing is set by WithdrawSplit.
+	Withdrawing bool
 }
 
 // Lists reports whether a topic, or some of its partitions, leave.
@@ -50,7 +52,7 @@ type SplitSlots struct {
 	Created uint64
 }
 
-// BeginSplit asks the leader of a data group to split it. The request cannot be withdrawn. Until
+// BeginSplit asks the leader of a data group to split it. Until
 // FinishSplit, the new group does not exist and nothing has moved. A plain topic takes the
 // kernel.Linked topic of its name along.
 //
@@ -70,6 +72,34 @@ type FinishSplit struct {
 	Replicas []string // Raft IDs
 	Epoch    uint32
 	Inboxes  []InboxCopy
+}
+
+// WithdrawSplit asks the leader of a split's source to withdraw it. The source's log decides, and its leader
+// then commits FinishSplit or DropSplit. It has no effect unless the split to Group is pending.
+type WithdrawSplit struct{ Group uint32 }
+
+// DropSplit ends the pending split to Group, and records that group as Deleted so that its ID is not used
+// again. Only the leader of the source commits it, once the source's log has the withdrawal. It has no effect
+// unless the split is pending.
+type DropSplit struct{ Group uint32 }
+
+func (op WithdrawSplit) apply(s *State, res *Result) error {
+	pending := s.splitTo(op.Group)
+	if pending == nil || pending.Withdrawing {
+		return nil
+	}
+	split := *pending
+	split.Withdrawing = true
+	return pendingSplit{split}.apply(s, res)
+}
+
+func (op DropSplit) apply(s *State, res *Result) error {
+	pending := s.splitTo(op.Group)
+	if pending == nil {
+		return nil
+	}
+	s.splits = s.splits.Delete(numberKey(pending.Source))
+	return PutDataGroup{DataGroup{ID: op.Group}}.apply(s, res)
 }
 
 // InboxCopy is the inbox topic that the new group of a split has for a tenant whose slots it gets.
@@ -318,7 +348,7 @@ func (s *State) PendingSplit(source uint32) (*Split, bool) { return s.splits.Get
 // PendingSplits calls fn for the splits that have begun and are not finished, by source.
 func (s *State) PendingSplits(fn func(*Split)) { s.splits.Each(fn) }
 
-// SplitDone reports whether the split that creates a data group is finished.
+// SplitDone reports whether the split that creates a data group is finished or dropped.
 func (s *State) SplitDone(group uint32) bool { return s.dataGroups.Has(numberKey(group)) }
 
 // DataGroupRecords returns the number of data groups that were ever described. It rises with every
@@ -333,8 +363,12 @@ func (s *State) NextDataGroupID() uint32 {
 	return last + 1
 }
 
-// reserved reports whether a pending split will create a data group.
-func (s *State) reserved(group uint32) (found bool) {
-	s.PendingSplits(func(split *Split) { found = found || split.Group == group })
+// splitTo returns the pending split that will create a data group, or nil.
+func (s *State) splitTo(group uint32) (found *Split) {
+	s.PendingSplits(func(split *Split) {
+		if split.Group == group {
+			found = split
+		}
+	})
 	return found
 }

@@ -133,3 +133,22 @@ func TestLinkedTopicsLeaveWithTheirPlainTopics(t *testing.T) {
 		}
 	}
 }
+
+func TestDroppedSplitMovesNothingAndRetiresItsGroup(t *testing.T) {
+	split := Split{Source: 1, Group: 2, Topics: []SplitTopic{{ID: wholeTopic.ID}}}
+	s := applyAll(t, splittable(t), BeginSplit{split}, WithdrawSplit{Group: 2})
+	if pending, ok := s.PendingSplit(1); !ok || !pending.Withdrawing {
+		t.Fatalf("split after WithdrawSplit: got %+v, want it pending and marked", pending)
+	}
+
+	s = applyAll(t, s, DropSplit{Group: 2})
+	if pending, ok := s.PendingSplit(1); ok {
+		t.Errorf("split after DropSplit: got %+v, want none", pending)
+	}
+	if topic, _ := s.TopicByID(wholeTopic.ID); topic.Location.Group != 1 {
+		t.Errorf("data group of the topic: got %d, want 1", topic.Location.Group)
+	}
+	if next := s.NextDataGroupID(); next != 3 {
+		t.Errorf("next data group: got %d, want 3", next)
+	}
+}

@@ -279,6 +279,8 @@ type Op struct {
 	//	*Op_RaiseVersion
 	//	*Op_BeginSplit
 	//	*Op_FinishSplit
+	//	*Op_WithdrawSplit
+	//	*Op_DropSplit
 	//	*Op_RemovedNode
 	//	*Op_Process
 	//	*Op_PendingSplit
@@ -714,6 +716,24 @@ func (x *Op) GetFinishSplit() *FinishSplit {
 	return nil
 }
 
+func (x *Op) GetWithdrawSplit() uint32 {
+	if x != nil {
+		if x, ok := x.Op.(*Op_WithdrawSplit); ok {
+			return x.WithdrawSplit
+		}
+	}
+	return 0
+}
+
+func (x *Op) GetDropSplit() uint32 {
+	if x != nil {
+		if x, ok := x.Op.(*Op_DropSplit); ok {
+			return x.DropSplit
+		}
+	}
+	return 0
+}
+
 func (x *Op) GetRemovedNode() *RemovedNode {
 	if x != nil {
 		if x, ok := x.Op.(*Op_RemovedNode); ok {
@@ -933,6 +953,14 @@ type Op_FinishSplit struct {
 	FinishSplit *FinishSplit `protobuf:"bytes,58,opt,name=finish_split,json=finishSplit,proto3,oneof"`
 }
 
+type Op_WithdrawSplit struct {
+	WithdrawSplit uint32 `protobuf:"varint,70,opt,name=withdraw_split,json=withdrawSplit,proto3,oneof"` // the new group
+}
+
+type Op_DropSplit struct {
+	DropSplit uint32 `protobuf:"varint,71,opt,name=drop_split,json=dropSplit,proto3,oneof"` // the new group
+}
+
 type Op_RemovedNode struct {
 	// Only in snapshots.
 	RemovedNode *RemovedNode `protobuf:"bytes,60,opt,name=removed_node,json=removedNode,proto3,oneof"`
@@ -1035,6 +1063,10 @@ func (*Op_RaiseVersion) isOp_Op() {}
 func (*Op_BeginSplit) isOp_Op() {}
 
 func (*Op_FinishSplit) isOp_Op() {}
+
+func (*Op_WithdrawSplit) isOp_Op() {}
+
+func (*Op_DropSplit) isOp_Op() {}
 
 func (*Op_RemovedNode) isOp_Op() {}
 
@@ -3332,6 +3364,7 @@ type Split struct {
 	Topics        []*Split_Topic         `protobuf:"bytes,3,rep,name=topics,proto3" json:"topics,omitempty"`
 	Slots         []*Split_Slots         `protobuf:"bytes,4,rep,name=slots,proto3" json:"slots,omitempty"`
 	Dedicated     bool                   `protobuf:"varint,5,opt,name=dedicated,proto3" json:"dedicated,omitempty"`
+	Withdrawing   bool                   `protobuf:"varint,6,opt,name=withdrawing,proto3" json:"withdrawing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3397,6 +3430,13 @@ func (x *Split) GetSlots() []*Split_Slots {
 func (x *Split) GetDedicated() bool {
 	if x != nil {
 		return x.Dedicated
+	}
+	return false
+}
+
+func (x *Split) GetWithdrawing() bool {
+	if x != nil {
+		return x.Withdrawing
 	}
 	return false
 }
@@ -3738,7 +3778,7 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\aversion\x18\x04 \x01(\v2\x1f.trivium.catalog.ClusterVersionR\aversion\"B\n" +
 	"\x0eClusterVersion\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x18\n" +
-	"\arelease\x18\x02 \x01(\fR\arelease\"\xcc\x15\n" +
+	"\arelease\x18\x02 \x01(\fR\arelease\"\x96\x16\n" +
 	"\x02Op\x12>\n" +
 	"\fput_exchange\x18\x01 \x01(\v2\x19.trivium.catalog.ExchangeH\x00R\vputExchange\x12<\n" +
 	"\rdrop_exchange\x18\x02 \x01(\v2\x15.trivium.catalog.NameH\x00R\fdropExchange\x125\n" +
@@ -3796,7 +3836,10 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\rraise_version\x185 \x01(\v2\x1f.trivium.catalog.ClusterVersionH\x00R\fraiseVersion\x129\n" +
 	"\vbegin_split\x189 \x01(\v2\x16.trivium.catalog.SplitH\x00R\n" +
 	"beginSplit\x12A\n" +
-	"\ffinish_split\x18: \x01(\v2\x1c.trivium.catalog.FinishSplitH\x00R\vfinishSplit\x12A\n" +
+	"\ffinish_split\x18: \x01(\v2\x1c.trivium.catalog.FinishSplitH\x00R\vfinishSplit\x12'\n" +
+	"\x0ewithdraw_split\x18F \x01(\rH\x00R\rwithdrawSplit\x12\x1f\n" +
+	"\n" +
+	"drop_split\x18G \x01(\rH\x00R\tdropSplit\x12A\n" +
 	"\fremoved_node\x18< \x01(\v2\x1c.trivium.catalog.RemovedNodeH\x00R\vremovedNode\x124\n" +
 	"\aprocess\x18= \x01(\v2\x18.trivium.catalog.ProcessH\x00R\aprocess\x12=\n" +
 	"\rpending_split\x18; \x01(\v2\x16.trivium.catalog.SplitH\x00R\fpendingSplit\x12)\n" +
@@ -4011,13 +4054,14 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\tdedicated\x18\x0f \x01(\bR\tdedicated\x12\x14\n" +
 	"\x05epoch\x18\x06 \x01(\rR\x05epoch\x12\x1a\n" +
 	"\bsurvivor\x18\a \x01(\fR\bsurvivor\x12\x16\n" +
-	"\x06source\x18\x10 \x01(\rR\x06source\"\xc7\x02\n" +
+	"\x06source\x18\x10 \x01(\rR\x06source\"\xe9\x02\n" +
 	"\x05Split\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\rR\x06source\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\rR\x05group\x124\n" +
 	"\x06topics\x18\x03 \x03(\v2\x1c.trivium.catalog.Split.TopicR\x06topics\x122\n" +
 	"\x05slots\x18\x04 \x03(\v2\x1c.trivium.catalog.Split.SlotsR\x05slots\x12\x1c\n" +
-	"\tdedicated\x18\x05 \x01(\bR\tdedicated\x1a7\n" +
+	"\tdedicated\x18\x05 \x01(\bR\tdedicated\x12 \n" +
+	"\vwithdrawing\x18\x06 \x01(\bR\vwithdrawing\x1a7\n" +
 	"\x05Topic\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1e\n" +
 	"\n" +
@@ -4219,6 +4263,8 @@ func file_metasvc_catalogpb_catalog_proto_init() {
 		(*Op_RaiseVersion)(nil),
 		(*Op_BeginSplit)(nil),
 		(*Op_FinishSplit)(nil),
+		(*Op_WithdrawSplit)(nil),
+		(*Op_DropSplit)(nil),
 		(*Op_RemovedNode)(nil),
 		(*Op_Process)(nil),
 		(*Op_PendingSplit)(nil),

@@ -3,7 +3,9 @@ package cluster
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -19,32 +21,54 @@ import (
 const (
 	// balanceEvery is the interval between the balancer's rounds.
 	balanceEvery = heartbeatInterval
-	// objectsTime and trafficTime are how long an imbalance must last before it starts balancing; see
-	// placement.Imbalance. Traffic comes in bursts, which no move could follow.
-	objectsTime = 30 * time.Second
-	trafficTime = 10 * time.Minute
+	// stallTime is how long a step may go without progress before the steps of other groups go on beside it.
+	stallTime = 30 * time.Second
+	// unsplitTime is how long a group is not split after a split of it was withdrawn.
+	unsplitTime = 10 * time.Minute
 	// maxMoves is how often one run moves a group for each of its replicas. A run therefore ends even
 	// if the load keeps changing.
 	maxMoves = 3
 )
 
-// balancer makes the planner's throttled changes, one at a time, while this node leads the catalog.
-// It balances by load in runs. A run starts if the load is uneven after the members have changed or on
-// request, or if it has been very uneven for some time. It ends when the planner has no more changes.
+// runKey is the catalog value that holds the placement.Run as JSON.
+const runKey = "rebalance_run"
+
+func storedRun(state *catalog.State) (r placement.Run) {
+	if value, ok := state.Value(runKey); ok {
+		_ = json.Unmarshal(value, &r) // the zero value makes a run due
+	}
+	return r
+}
+
+func putRun(r placement.Run) catalog.Op {
+	value, _ := json.Marshal(r) // numbers cannot fail
+	return catalog.PutValue{Key: runKey, Value: value}
+}
+
+// balancer makes the planner's throttled changes, one at a time, while this node leads the catalog. The
+// state of its run is in the catalog, so the next leader continues it.
 type balancer struct {
 	mgr    *Manager
-	due    atomic.Bool                           // the members have changed, or a run was requested
 	status atomic.Pointer[clusterpb.Rebalancing] // set while this node leads the catalog
 
 	// The goroutine of run owns the rest.
-	members          []string       // Raft IDs at the last round
-	unfit            int            // nodes that had a slow or low disk at the last round
-	moves            map[uint32]int // by group; nil unless a run is in progress
-	objects, traffic time.Time      // since when they are uneven; zero if they are not
-	crowded          int            // Imbalance.Partitions that the last run has left
-	step             *clusterpb.Step
-	steps            uint32
-	logged           lastLogged
+	leadSince time.Time                // zero unless this node leads the catalog
+	moves     map[uint32]int           // by group, in this run
+	progress  map[uint32]groupProgress // of the groups that are not at rest
+	splits    map[uint32]uint32        // the new groups of the pending splits, by source
+	withdrawn map[uint32]time.Time     // when a split of a group was last withdrawn
+	slow      int                      // nodes that had a slow disk, and thus got no load, when the last run ended
+	held      string                   // placement.Planner.Held when the last run ended
+	step      *clusterpb.Step
+	steps     uint32
+	logged    lastLogged
+}
+
+// groupProgress is what a group is doing, and since when that has not changed.
+type groupProgress struct {
+	obstacle string
+	missing  int64 // bytes that its replicas have yet to fetch
+	since    time.Time
 }
 
 // run runs until Close.
@@ -60,7 +84,6 @@ func (b *balancer) run() {
 			return
 		}
 
-		b.observeMembers()
 		leader, _ := mgr.cfg.Leaders.Get(metasvc.CatalogGroup)
 		if leader != mgr.Self().Raft || mgr.stopping.Load() {
 			b.follow(mgr.peers.get(leader).info.GetRebalancing())
@@ -73,103 +96,193 @@ func (b *balancer) run() {
 	}
 }
 
-func (b *balancer) observeMembers() {
-	var members []string
-	b.mgr.replicas.Load().Catalog.State().Nodes(func(c *catalog.Node) { members = append(members, c.Raft) })
-	if !slices.Equal(members, b.members) {
-		b.members = members
-		b.due.Store(true)
-	}
-}
-
-// observeDisks treats a node whose disk has recovered like a new member, because no load was moved to it.
-func (b *balancer) observeDisks(p *placement.Planner) {
-	unfit := 0
-	for _, n := range p.Nodes {
-		unfit += count(n.Slow || n.Low)
-	}
-	if unfit < b.unfit {
-		b.due.Store(true)
-	}
-	b.unfit = unfit
-}
-
 // follow prepares this node to continue the run of the catalog leader, whose status may be nil.
 func (b *balancer) follow(status *clusterpb.Rebalancing) {
-	if status != nil {
-		b.due.Store(status.Active)
-	}
 	b.status.Store(nil)
-	b.moves, b.step = nil, nil
-	b.steps = status.GetSteps()
-	b.objects, b.traffic = time.Time{}, time.Time{}
+	b.leadSince = time.Time{}
+	if status != nil {
+		b.step, b.steps, b.held = status.Step, status.Steps, status.Held
+	}
+}
+
+// lead starts this node's time as the leader of the catalog.
+func (b *balancer) lead() {
+	b.leadSince = time.Now()
+	b.moves = map[uint32]int{}
+	b.progress = map[uint32]groupProgress{}
+	b.splits = map[uint32]uint32{}
+	b.withdrawn = map[uint32]time.Time{}
 }
 
 // round starts the next change unless something is in its way.
 func (b *balancer) round() error {
+	if b.leadSince.IsZero() {
+		b.lead()
+	}
+
 	v := b.mgr.view()
-	p := b.mgr.newPlanner(v, time.Now())
-	waiting := v.obstacle(p)
+	p := b.mgr.newPlanner(v, b.leadSince)
+	busy, stalled := b.observeGroups(v, p)
+	b.observeSplits(v, p)
+	waiting := cmp.Or(v.nodeObstacle(p), busy)
+
+	run := storedRun(v.state)
+	status := &clusterpb.Rebalancing{Waiting: cmp.Or(waiting, stalled), Imbalance: p.Imbalance().Report}
 	defer func() {
-		active := b.moves != nil || b.step != nil || b.due.Load()
-		b.status.Store(&clusterpb.Rebalancing{Active: active, Waiting: waiting, Step: b.step, Steps: b.steps})
+		status.Active = run.Phase != placement.AtRest || b.step != nil
+		status.Step, status.Steps = b.step, b.steps
+		status.Held = cmp.Or(p.Held, b.held)
+		b.status.Store(status)
 	}()
 
-	b.observeDisks(p)
-	if p.Idle() { // load that arrives later is not a reason to hurry
-		b.due.Store(false)
+	if err := b.withdrawCrampedSplits(v); err != nil {
+		return err
 	}
-	if waiting != "" {
+	if run.Phase == placement.AtRest && slowNodes(p) < b.slow {
+		run.Phase = placement.ByCount
+	}
+	if run.Phase != placement.AtRest || status.Imbalance == "" {
+		b.held = ""
+	}
+
+	run = p.Advance(run, waiting == "")
+	if run != storedRun(v.state) {
+		b.slow = 0
+		return b.storeRun(v, run)
+	}
+	if busy != "" {
 		return nil
 	}
 
 	b.step = nil
-	if p.Paused {
-		return nil
+	phase := run.Phase
+	if waiting != "" {
+		phase = placement.AtRest // a low disk does not wait for a node that is down
 	}
-
-	b.startRun(p.Imbalance(), time.Now())
-	for _, g := range p.Groups {
-		g.Resting = b.moves[g.ID] >= maxMoves*p.Factor
-	}
-
 	failed := b.mgr.prepare(b.mgr.ctx, v, p)
-	change, ok := p.Next(b.moves != nil)
+	change, ok := p.Next(phase)
+
 	switch {
 	case *failed != nil:
 		return *failed
 	case ok:
-		return b.start(v, change)
-	case b.moves != nil:
-		b.mgr.log.Info().Uint32("steps", b.steps).Msg("finished balancing the cluster by load")
-		b.crowded = p.Imbalance().Partitions
-		b.moves = nil
+		return b.start(v, change, phase)
+	case run.Phase == placement.AtRest:
+		b.steps = 0
+	case status.Waiting == "" && !p.Paused:
+		run = p.Finish()
+		return b.finish(v, p, run)
 	}
-	b.steps = 0
 	return nil
 }
 
-// startRun starts a run if one is due.
-func (b *balancer) startRun(uneven placement.Imbalance, now time.Time) {
-	lasted := func(since *time.Time, holds bool, d time.Duration) bool {
-		if !holds || b.moves != nil {
-			*since = time.Time{}
-		} else if since.IsZero() {
-			*since = now
-		}
-		return !since.IsZero() && now.Sub(*since) >= d
+func slowNodes(p *placement.Planner) (n int) {
+	for _, node := range p.Nodes {
+		n += count(node.Slow)
 	}
+	return n
+}
 
-	objects, traffic := lasted(&b.objects, uneven.Objects, objectsTime), lasted(&b.traffic, uneven.Traffic, trafficTime)
-	due := b.due.Swap(false) && (uneven.Any || uneven.Partitions > 0)
-	b.crowded = min(b.crowded, uneven.Partitions)
-	if due || (b.moves == nil && (objects || traffic || uneven.Partitions > b.crowded)) {
-		b.moves = map[uint32]int{}
+// observeGroups marks the planner's groups that are stalled or have moved too often. It returns what a group
+// is doing whose step makes progress, and what one is doing whose step does not. Either may be empty.
+func (b *balancer) observeGroups(v *view, p *placement.Planner) (busy, stalled string) {
+	for _, g := range p.Groups {
+		g.Resting = b.moves[g.ID] >= maxMoves*p.Factor
+		now := groupProgress{obstacle: v.groupObstacle(g)}
+		if now.obstacle == "" {
+			delete(b.progress, g.ID)
+			continue
+		}
+
+		for _, id := range g.Replicas {
+			now.missing += v.replica(id, g.ID).GetMissingBytes()
+		}
+		now.since = b.progress[g.ID].since
+		if now != b.progress[g.ID] {
+			now.since = time.Now()
+			b.progress[g.ID] = now
+		}
+
+		g.Stalled = time.Since(now.since) >= stallTime
+		if g.Stalled {
+			stalled = cmp.Or(stalled, fmt.Sprintf("data group %d %s and makes no progress", g.ID, now.obstacle))
+		} else {
+			busy = cmp.Or(busy, fmt.Sprintf("data group %d %s", g.ID, now.obstacle))
+		}
+	}
+	return busy, stalled
+}
+
+// observeSplits keeps the planner from repeating a split that was withdrawn.
+func (b *balancer) observeSplits(v *view, p *placement.Planner) {
+	for source, id := range b.splits {
+		if g, ended := v.state.DataGroup(id); ended {
+			delete(b.splits, source)
+			if g.Deleted() {
+				b.withdrawn[source] = time.Now()
+			}
+		}
+	}
+	v.state.PendingSplits(func(s *catalog.Split) { b.splits[s.Source] = s.Group })
+
+	maps.DeleteFunc(b.withdrawn, func(_ uint32, at time.Time) bool { return time.Since(at) >= unsplitTime })
+	for _, g := range p.Groups {
+		if _, ok := b.withdrawn[g.ID]; ok {
+			g.Unsplit = fmt.Sprintf("a split of data group %d was withdrawn in the last %v", g.ID, unsplitTime)
+		}
 	}
 }
 
+// withdrawCrampedSplits withdraws the splits of groups that have a replica on a low disk. Such a split
+// could not run, and would keep the group from moving.
+func (b *balancer) withdrawCrampedSplits(v *view) error {
+	ctx, cancel := context.WithTimeout(b.mgr.ctx, changeTime)
+	defer cancel()
+
+	_, err := b.mgr.withdrawSplits(ctx, func(s *catalog.Split) bool {
+		source, ok := v.state.DataGroup(s.Source)
+		return ok && slices.ContainsFunc(source.Replicas, func(id string) bool { return v.infos[id].GetLow() })
+	})
+	return err
+}
+
+// finish ends a run.
+func (b *balancer) finish(v *view, p *placement.Planner, rest placement.Run) error {
+	if err := b.storeRun(v, rest); err != nil {
+		return err
+	}
+	if b.steps > 0 || p.Held != "" {
+		b.mgr.log.Info().Uint32("steps", b.steps).Str("held", p.Held).Msg("finished balancing the cluster")
+	}
+
+	clear(b.moves)
+	b.steps = 0
+	b.held = p.Held
+	b.slow = slowNodes(p)
+	return nil
+}
+
+// storeRun commits the state of the run, unless it has changed since v.
+func (b *balancer) storeRun(v *view, r placement.Run) error {
+	mgr := b.mgr
+	ctx, cancel := context.WithTimeout(mgr.ctx, changeTime)
+	defer cancel()
+
+	mgr.planning.Lock()
+	defer mgr.planning.Unlock()
+
+	cat := mgr.replicas.Load().Catalog
+	if storedRun(cat.State()) != storedRun(v.state) {
+		return nil
+	}
+	if _, err := cat.Do(ctx, putRun(r)); err != nil {
+		return fmt.Errorf("store the state of balancing: %w", err)
+	}
+	return nil
+}
+
 // start commits a change, unless its group has changed since v.
-func (b *balancer) start(v *view, c placement.Change) error {
+func (b *balancer) start(v *view, c placement.Change, phase placement.Phase) error {
 	mgr := b.mgr
 	ctx, cancel := context.WithTimeout(mgr.ctx, changeTime)
 	defer cancel()
@@ -191,7 +304,9 @@ func (b *balancer) start(v *view, c placement.Change) error {
 		return fmt.Errorf("start a change of data group %d: %w", c.Group, err)
 	}
 
-	if b.moves != nil && c.Kind != kernel.RebalanceSplit {
+	if c.Kind == kernel.RebalanceSplit {
+		b.splits[c.Group] = c.NewGroup
+	} else if phase == placement.ByLoad {
 		b.moves[c.Group]++
 	}
 	step := v.named(c.RebalanceStep)
@@ -220,6 +335,18 @@ func (mgr *Manager) prepare(ctx context.Context, v *view, p *placement.Planner) 
 
 // obstacle says why no throttled change can start, other than a pause. It returns "" if one can.
 func (v *view) obstacle(p *placement.Planner) string {
+	if reason := v.nodeObstacle(p); reason != "" {
+		return reason
+	}
+	for _, g := range p.Groups {
+		if reason := v.groupObstacle(g); reason != "" {
+			return fmt.Sprintf("data group %d %s", g.ID, reason)
+		}
+	}
+	return ""
+}
+
+func (v *view) nodeObstacle(p *placement.Planner) string {
 	for i, c := range v.nodes {
 		switch {
 		case c.Leaving:
@@ -230,12 +357,6 @@ func (v *view) obstacle(p *placement.Planner) string {
 			return fmt.Sprintf("node %s is down", c.ID)
 		case c.Draining:
 			return fmt.Sprintf("node %s is drained", c.ID)
-		}
-	}
-
-	for _, g := range p.Groups {
-		if reason := v.groupObstacle(g); reason != "" {
-			return fmt.Sprintf("data group %d %s", g.ID, reason)
 		}
 	}
 	return ""
@@ -269,7 +390,8 @@ func (v *view) named(s kernel.RebalanceStep) kernel.RebalanceStep {
 func (v *view) rebalancing() kernel.Rebalancing {
 	_, leader := v.group(metasvc.CatalogGroup)
 	r := v.infos[leader].GetRebalancing()
-	out := kernel.Rebalancing{Paused: v.state.RebalancePaused(), Active: r == nil || r.Active, Waiting: r.GetWaiting(), Steps: int(r.GetSteps())}
+	out := kernel.Rebalancing{Paused: v.state.RebalancePaused(), Waiting: r.GetWaiting(), Held: r.GetHeld(), Imbalance: r.GetImbalance(), Steps: int(r.GetSteps())}
+	out.Active = r == nil || r.Active || storedRun(v.state).Phase != placement.AtRest
 	if leader == "" {
 		out.Waiting = "the catalog has no leader"
 	}

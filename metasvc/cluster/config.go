@@ -9,6 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/placement"
 	"github.com/trivium-mq/trivium/metasvc/version"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
 	"github.com/trivium-mq/trivium/storage/vfs"
@@ -59,6 +60,8 @@ type Config struct {
 	Leaders *Leaders
 	// Low reports whether this node is low on disk space. It may be nil.
 	Low func() bool
+	// Disk describes the volume of the data directory. It must not block, and may be nil.
+	Disk func() placement.Disk
 	// VolatileLow reports whether this node's in-memory group has no disk space for its backlog.
 	// It implies Low, and may be nil.
 	VolatileLow func() bool

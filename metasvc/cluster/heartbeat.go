@@ -453,6 +453,11 @@ func (mgr *Manager) info() *Info {
 		Listeners: mgr.cfg.Listeners, Version: mgr.cfg.Version, Low: mgr.low(), Slow: mgr.slow(), Joining: !mgr.joinDone(), Stopping: mgr.stopping.Load(), Placed: mgr.placed.Load()}
 	info.VolatileLow = mgr.cfg.VolatileLow != nil && mgr.cfg.VolatileLow()
 	info.Starting = mgr.cfg.Starting != nil && mgr.cfg.Starting()
+	if mgr.cfg.Disk != nil {
+		disk := mgr.cfg.Disk()
+		info.DiskSize, info.DiskFree, info.DiskFloor = disk.Size, disk.Free, disk.Floor
+	}
+
 	info.Zone = mgr.cfg.Zone
 	info.Rebalancing = mgr.balancer.status.Load()
 	info.MinClusterVersion, info.MaxClusterVersion = self.Versions.Min, self.Versions.Max
@@ -502,6 +507,9 @@ func (mgr *Manager) groupInfo(r *Replica) *GroupInfo {
 
 	if r.MissingBytes != nil {
 		one.MissingBytes = r.MissingBytes()
+	}
+	if meter := mgr.meter.Load(); meter != nil {
+		one.DiskBytes = (*meter).DiskBytes(r.ID)
 	}
 	if one.Leads {
 		one.Behind = mgr.rollback.behind(r.ID, r.Raft)

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
@@ -22,12 +23,14 @@ func (mgr *Manager) Isolate(ctx context.Context, topic kernel.TopicID) (group ui
 		}
 
 		// The pending split may be another one, after which the request is repeated.
+		requested := false
 		done := mgr.await(ctx, func(s *catalog.State) bool {
 			t, ok := s.TopicByID(topic)
 			if !ok {
 				return s.Revision() >= out.Index
 			}
-			_, pending := s.PendingSplit(t.Location.Group)
+			split, pending := s.PendingSplit(t.Location.Group)
+			requested = requested || (pending && split.Dedicated && split.Lists(topic))
 			group = dedicatedGroup(s, t)
 			return s.Revision() >= out.Index && !pending
 		})
@@ -38,6 +41,8 @@ func (mgr *Manager) Isolate(ctx context.Context, topic kernel.TopicID) (group ui
 		case group != 0:
 			_, _ = mgr.awaitLeader(ctx, group) // the split is done even if the election takes longer
 			return group, nil
+		case requested:
+			return 0, kernel.NewError(kernel.CodePrecondition, "the split was withdrawn; the log of the data group's leader has the reason")
 		}
 	}
 }
@@ -73,7 +78,26 @@ func (mgr *Manager) requestIsolation(ctx context.Context, topic kernel.TopicID) 
 		return state.Revision(), nil
 	}
 
+	if err := mgr.checkRoomToSplit(t.Location.Group); err != nil {
+		return 0, err
+	}
+
 	split := catalog.Split{Source: t.Location.Group, Group: state.NextDataGroupID(), Topics: []catalog.SplitTopic{{ID: topic}}, Dedicated: true}
 	res, err := cat.Do(ctx, catalog.BeginSplit{Split: split})
 	return res.Revision, err
+}
+
+// checkRoomToSplit returns CodePrecondition if a split of a data group could raise a disk alarm.
+func (mgr *Manager) checkRoomToSplit(group uint32) error {
+	v := mgr.view()
+	p := mgr.newPlanner(v, time.Now())
+	for _, g := range p.Groups {
+		if g.ID != group {
+			continue
+		}
+		if id := p.Cramped(g); id != "" {
+			return kernel.NewError(kernel.CodePrecondition, "node %s has no room to split data group %d, which takes up to %d MiB for a while", v.name(id), group, g.Peak()>>20)
+		}
+	}
+	return nil
 }

@@ -26,6 +26,9 @@ type LoadReport struct {
 type Meter interface {
 	// Report returns the last measurement of a group, or nil. It must not block.
 	Report(group uint32) *LoadReport
+	// DiskBytes returns the disk space that this node's replica of a group took at the last measurement.
+	// It must not block.
+	DiskBytes(group uint32) int64
 	// Units returns the parts that can be split off a group.
 	Units(group uint32) []placement.Unit
 }
@@ -101,6 +104,7 @@ func (mgr *Manager) measure(v *view, p *placement.Planner) {
 
 		g.Load = v.state.WithCounts(g.ID, load)
 		g.Unmeasured = int(report.GetGroupRecords()) != records && (g.Load != kernel.Load{} || v.state.HasTopics(g.ID))
+		g.DiskBytes = v.diskBytes(g.ID)
 		g.Unused = report.GetVacant()
 		g.Spread = map[kernel.TopicID]int{}
 	}
@@ -112,6 +116,20 @@ func (mgr *Manager) measure(v *view, p *placement.Planner) {
 			}
 		}
 	})
+}
+
+// diskBytes returns the most disk space that a replica of a group takes.
+func (v *view) diskBytes(group uint32) (most int64) {
+	for id := range v.infos {
+		most = max(most, v.replica(id, group).GetDiskBytes())
+	}
+	return most
+}
+
+// disk returns the volume of a node's data directory, which is unknown if the node is unreachable.
+func (v *view) disk(raftID string) placement.Disk {
+	i := v.infos[raftID]
+	return placement.Disk{Size: i.GetDiskSize(), Free: i.GetDiskFree(), Floor: i.GetDiskFloor()}
 }
 
 // units asks the leader of a data group for its units.

@@ -18,6 +18,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc"
 	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
+	"github.com/trivium-mq/trivium/metasvc/placement"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
 	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
 )
@@ -41,7 +42,7 @@ type Manager struct {
 	brokers   *brokerConns
 	clocks    clocks
 	balancer  balancer
-	throttle  *rate.Limiter // see balanceRate
+	throttle  *rate.Limiter // see placement.CopyRate
 	meter     atomic.Pointer[Meter]
 	loads     atomic.Pointer[map[uint32]kernel.Load]
 
@@ -110,7 +111,7 @@ func newNode(cfg Config) (*Manager, error) {
 	n.rollback, n.links = newRollbackDetector(n), newLinks(n.dialRPC, newCaller)
 	n.brokers = newBrokerConns(n)
 	n.balancer.mgr = n
-	n.throttle = rate.NewLimiter(balanceRate, segmentChunk)
+	n.throttle = rate.NewLimiter(placement.CopyRate, segmentChunk)
 	if cfg.Leaders == nil {
 		n.cfg.Leaders = new(Leaders)
 	}

@@ -179,8 +179,11 @@ func (mgr *Manager) execute(ctx context.Context, from string, op *clusterpb.Oper
 	case clusterpb.Operation_PIN:
 		out.Index, err = mgr.changeGroups(ctx, func(v *view) []catalog.DataGroup { return v.pin(op.Target, string(op.Node)) })
 	case clusterpb.Operation_UNPIN:
-		out.Index, err = mgr.changeGroups(ctx, mgr.unpin)
-		mgr.balancer.request()
+		if _, err = mgr.changeGroups(ctx, mgr.unpin); err == nil {
+			out.Index, err = mgr.requestRun(ctx)
+		}
+	case clusterpb.Operation_WITHDRAW:
+		out.Index, err = mgr.withdrawSplits(ctx, func(*catalog.Split) bool { return true })
 	case clusterpb.Operation_PAUSE:
 		out.Index, err = mgr.pause(ctx, !op.Undo)
 	case clusterpb.Operation_ISOLATE:

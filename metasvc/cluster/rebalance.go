@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -15,22 +16,25 @@ import (
 const maxPreview = 1000
 
 // PreviewRebalance returns the steps that Rebalance would cause if the load stayed as it is and balancing
-// were not paused. It changes nothing. It fails with CodePrecondition if balancing cannot be planned, as
-// while a node is down.
-func (mgr *Manager) PreviewRebalance(ctx context.Context) ([]kernel.RebalanceStep, error) {
+// were not paused. held says why a further step could not run, or is empty. It changes nothing. It fails
+// with CodePrecondition if balancing cannot be planned, as while a node is down.
+func (mgr *Manager) PreviewRebalance(ctx context.Context) (steps []kernel.RebalanceStep, held string, err error) {
 	if mgr.replicas.Load() == nil {
-		return nil, errStarting
+		return nil, "", errStarting
 	}
 	v, p, err := mgr.awaitPlanner(ctx, func(g *placement.Group) bool { return g.Voters != nil && !g.Unmeasured })
 	if err != nil {
-		return nil, err
+		return nil, "", err
 	}
+
 	failed := mgr.prepare(ctx, v, p)
-	var steps []kernel.RebalanceStep
-	for _, c := range p.Preview(maxPreview, v.rebalancing().Steps > 0) {
+	for _, g := range p.Groups {
+		g.Stalled = g.Splitting
+	}
+	for _, c := range p.Preview(maxPreview, storedRun(v.state).Phase) {
 		steps = append(steps, v.named(c.RebalanceStep))
 	}
-	return steps, *failed
+	return steps, cmp.Or(p.Held, v.obstacle(p)), *failed
 }
 
 // awaitPlanner returns a current view and its planner once all nodes are up and all groups meet a
@@ -61,19 +65,66 @@ func (mgr *Manager) PauseRebalance(ctx context.Context, paused bool) error {
 
 // pause runs on the catalog leader. It returns the catalog's revision.
 func (mgr *Manager) pause(ctx context.Context, paused bool) (uint64, error) {
+	if !paused {
+		return mgr.requestRun(ctx, catalog.PauseRebalance(false))
+	}
+
 	mgr.planning.Lock()
 	defer mgr.planning.Unlock()
-	res, err := mgr.replicas.Load().Catalog.Do(ctx, catalog.PauseRebalance(paused))
-	if !paused {
-		mgr.balancer.request()
-	}
+	res, err := mgr.replicas.Load().Catalog.Do(ctx, catalog.PauseRebalance(true))
 	return res.Revision, err
 }
 
-// request makes the next round compare the nodes as it does after the members have changed.
-func (b *balancer) request() {
-	b.due.Store(true)
-	if old := b.status.Load(); old != nil { // the caller may wait for the end of the run
-		b.status.CompareAndSwap(old, &clusterpb.Rebalancing{Active: true, Waiting: old.Waiting, Step: old.Step, Steps: old.Steps})
+// requestRun runs on the catalog leader. It makes a run due, together with more changes, and returns the
+// catalog's revision.
+func (mgr *Manager) requestRun(ctx context.Context, more ...catalog.Op) (uint64, error) {
+	mgr.planning.Lock()
+	defer mgr.planning.Unlock()
+
+	cat := mgr.replicas.Load().Catalog
+	run := storedRun(cat.State())
+	run.Phase = max(run.Phase, placement.ByCount)
+	res, err := cat.Do(ctx, append(more, putRun(run))...)
+	return res.Revision, err
+}
+
+// WithdrawSplits withdraws the pending splits, and waits until their data groups have decided. A split that
+// its group has logged is completed instead. It fails with CodeUnknown if one is still pending after operateTime.
+func (mgr *Manager) WithdrawSplits(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, operateTime)
+	defer cancel()
+
+	out, err := mgr.operate(ctx, &clusterpb.Operation{Kind: clusterpb.Operation_WITHDRAW})
+	if err != nil {
+		return err
 	}
+
+	decided := mgr.await(ctx, func(s *catalog.State) bool {
+		pending := false
+		s.PendingSplits(func(split *catalog.Split) { pending = pending || split.Withdrawing })
+		return s.Revision() >= out.Index && !pending
+	})
+	if !decided {
+		return kernel.NewError(kernel.CodeUnknown, "a data group has not withdrawn its split yet; check trivium cluster status")
+	}
+	return nil
+}
+
+// withdrawSplits runs on the catalog leader. It requests the withdrawal of the selected splits, and returns
+// the catalog's revision.
+func (mgr *Manager) withdrawSplits(ctx context.Context, selected func(*catalog.Split) bool) (uint64, error) {
+	cat := mgr.replicas.Load().Catalog
+	state := cat.State()
+	var ops []catalog.Op
+	state.PendingSplits(func(s *catalog.Split) {
+		if !s.Withdrawing && selected(s) {
+			ops = append(ops, catalog.WithdrawSplit{Group: s.Group})
+		}
+	})
+	if len(ops) == 0 {
+		return state.Revision(), nil
+	}
+
+	res, err := cat.Do(ctx, ops...)
+	return res.Revision, err
 }

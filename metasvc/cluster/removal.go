@@ -13,6 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
+	"github.com/trivium-mq/trivium/metasvc/placement"
 	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
 )
 
@@ -160,6 +161,10 @@ func (v *view) removal(m *catalog.Node) *kernel.NodeRemoval {
 		}
 
 		out.Groups = append(out.Groups, d.ID)
+		if slices.Contains(d.Replicas, m.Raft) && v.lacksRoomFor(d) {
+			out.Blocked = cmp.Or(out.Blocked, fmt.Sprintf("no other node has room for %s", kernel.Location{Group: d.ID}))
+		}
+
 		for _, id := range d.Replicas {
 			if !slices.Contains(g.GetVoters(), id) {
 				out.Lag += v.lag(id, d.ID)
@@ -174,6 +179,21 @@ func (v *view) removal(m *catalog.Node) *kernel.NodeRemoval {
 		}
 	}
 	return out
+}
+
+// lacksRoomFor reports whether there are nodes that could take a replica of a group, but none has room for it.
+func (v *view) lacksRoomFor(d *catalog.DataGroup) (lacks bool) {
+	g := placement.Group{DiskBytes: v.diskBytes(d.ID)}
+	for _, c := range v.nodes {
+		if c.Leaving || !v.up(c.Raft) || slices.Contains(d.Replicas, c.Raft) {
+			continue
+		}
+		if v.disk(c.Raft).Takes(g.Peak()) {
+			return false
+		}
+		lacks = true
+	}
+	return lacks
 }
 
 // heartbeatAll exchanges status with all other members and waits for the results.

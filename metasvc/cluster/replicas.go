@@ -28,7 +28,7 @@ func (mgr *Manager) newPlanner(v *view, leadSince time.Time) *placement.Planner 
 	p := &placement.Planner{Count: settings.DataGroups, Factor: settings.ReplicationFactor, NextID: v.state.NextDataGroupID(), Paused: v.state.RebalancePaused()}
 	members := v.replica(v.self, metasvc.CatalogGroup)
 	for _, c := range v.nodes {
-		one := placement.Node{ID: c.Raft, Zone: c.Zone, Low: v.infos[c.Raft].GetLow(), Slow: v.infos[c.Raft].GetSlow()}
+		one := placement.Node{ID: c.Raft, Name: c.ID, Zone: c.Zone, Disk: v.disk(c.Raft), Low: v.infos[c.Raft].GetLow(), Slow: v.infos[c.Raft].GetSlow()}
 		switch i := v.infos[c.Raft]; {
 		case c.Leaving:
 			one.State = placement.Leaving

@@ -9,11 +9,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// balanceRate is the bytes per second at which a node sends segments to a replica that moves only for
-// balance. Repairs and removals have no limit.
-const balanceRate = 32 << 20
-
-// throttled returns w with that limit if the balancer is moving a replica of the group to the node.
+// throttled returns w with the limit placement.CopyRate if the balancer is moving a replica of the group to
+// the node. Repairs and removals have no limit.
 func (mgr *Manager) throttled(ctx context.Context, w io.Writer, group uint32, node string) io.Writer {
 	s := mgr.view().rebalancing().Step
 	if s == nil || s.Kind != kernel.RebalanceReplica || s.Group != group || s.To != node {

@@ -23,17 +23,27 @@ type Change struct {
 	Units    []Unit   // those that a split takes from the group
 }
 
-// Next returns the next throttled change. Unless byLoad is set, that is only the deletion of an unused
-// group, or a move that evens out the numbers of replicas. ok is false if the cluster is at rest.
-// There is no change unless all nodes are up and all groups are settled and measured.
-func (p *Planner) Next(byLoad bool) (_ Change, ok bool) {
+// Next returns the next throttled change in a phase. ok is false if there is none, and Held may then say why.
+// There is no change while a group has a step that makes progress. Unless all nodes are up, the only changes
+// are those that relieve a disk.
+func (p *Planner) Next(phase Phase) (_ Change, ok bool) {
 	p.takeCensus()
-	unsettled := func(g *Group) bool { return !g.Deleted() && (!p.movable(g) || g.Unmeasured) }
-	if p.Paused || len(p.up) < len(p.Nodes) || slices.ContainsFunc(p.Groups, unsettled) {
+	p.Held = ""
+	busy := func(g *Group) bool {
+		return !g.Deleted() && !g.Stalled && (!g.Settled() || g.Splitting || g.Unmeasured)
+	}
+	if p.Paused || slices.ContainsFunc(p.Groups, busy) {
 		return Change{}, false
 	}
 
-	if byLoad {
+	if m := p.reliefMove(); m.group != nil {
+		return m.change(), true
+	}
+	if len(p.up) < len(p.Nodes) {
+		return Change{}, false
+	}
+
+	if phase == ByLoad {
 		// A group that is too large for any node is split before it is copied.
 		fits := func(g *Group) bool { return g.Load[kernel.LoadBytes] <= p.led.limit[kernel.LoadBytes] }
 		if m := p.bestLoadMove(fits); m.group != nil {
@@ -50,8 +60,14 @@ func (p *Planner) Next(byLoad bool) (_ Change, ok bool) {
 	if g := p.unusedGroup(); g != nil {
 		return Change{RebalanceStep: kernel.RebalanceStep{Kind: kernel.RebalanceDelete, Group: g.ID}}, true
 	}
-	if m := p.bestCountMove(func(*Group) bool { return true }); m.group != nil {
+	if m := p.bestCountMove(func(*Group) bool { return phase != AtRest }); m.group != nil {
 		return m.change(), true
+	}
+
+	for _, g := range p.Groups {
+		if !g.Deleted() && len(g.Replicas) < min(p.Factor, len(p.up)) {
+			p.hold("no node has room for another replica of data group %d", g.ID)
+		}
 	}
 	return Change{}, false
 }
@@ -79,7 +95,7 @@ func (p *Planner) MayDelete(g *Group) bool {
 // new topics.
 func (p *Planner) unusedGroup() *Group {
 	for _, g := range slices.Backward(p.Groups) {
-		if g.Unused && p.MayDelete(g) && (g.Dedicated || p.member(g.Replicas[0]).leaders > 1) {
+		if g.Unused && p.available(g) && p.MayDelete(g) && (g.Dedicated || p.member(g.Replicas[0]).leaders > 1) {
 			return g
 		}
 	}
@@ -92,6 +108,8 @@ type choice struct {
 	gain  float64
 	score float64 // the gain, lessened by the cost of copying
 	count int     // replicas of the node that gets one, less those of the node that loses one
+
+	cramped *member // lacked the room for a move that would have gained enough; may be nil
 }
 
 // offer keeps m if it gains enough and is better than the choice so far.
@@ -100,8 +118,13 @@ func (p *Planner) offer(best *choice, m move) {
 	if c.gain < minGain {
 		return
 	}
+
 	c.score = c.gain
 	if from, to := m.copies(); to != "" {
+		if !mayBalanceTo(m.group, p.member(from), p.member(to)) {
+			best.cramped = p.member(to)
+			return
+		}
 		c.score /= 1.1 + m.group.Load[kernel.LoadBytes]/p.led.scale[kernel.LoadBytes]
 		c.count = p.member(to).replicas - p.member(from).replicas
 	}
@@ -167,12 +190,15 @@ func (p *Planner) bestLoadMove(mayCopy func(*Group) bool) move {
 	for _, from := range p.overloaded(func(m *member) float64 { return p.ledExcess(m) + p.stored.excess(m.stored) }) {
 		var best choice
 		for _, g := range from.sortedGroups() {
-			if !g.Resting {
+			if !g.Resting && p.available(g) {
 				p.offerMoves(&best, g, slices.Index(g.Replicas, from.ID), mayCopy(g))
 			}
 		}
 		if best.group != nil {
 			return best.move
+		}
+		if best.cramped != nil {
+			p.hold("node %s has no room for a data group of node %s", best.cramped.name(), from.name())
 		}
 	}
 	return move{}
@@ -199,7 +225,7 @@ func highestFirst(a, b float64) int {
 	return cmp.Compare(b, a)
 }
 
-// Apply changes the planner's groups as if a change of Next had been carried out.
+// Apply changes the planner's groups and disks as if a change of Next had been carried out.
 func (p *Planner) Apply(c Change) {
 	g := p.Groups[slices.IndexFunc(p.Groups, func(g *Group) bool { return g.ID == c.Group })]
 	switch c.Kind {
@@ -208,21 +234,35 @@ func (p *Planner) Apply(c Change) {
 	case kernel.RebalanceSplit:
 		p.Groups = append(p.Groups, g.split(c.NewGroup, c.Units))
 	default:
+		from, to := move{g, c.Replicas}.copies()
+		for i := range p.Nodes {
+			switch n := &p.Nodes[i]; {
+			case n.Disk.Size == 0:
+			case n.ID == to:
+				n.Disk.Free -= g.DiskBytes
+			case n.ID == from:
+				n.Disk.Free += g.DiskBytes
+				n.Low = n.Low && !n.Disk.Takes(0)
+			}
+		}
 		g.Replicas, g.Voters = c.Replicas, c.Replicas
 	}
 }
 
 // Preview returns the changes that undo the pins and bring the cluster to rest if its load stays as it
-// is, but at most limit. It ignores Paused, and balances by load if byLoad is set or the load is
-// uneven. It leaves the groups as they would be afterwards.
-func (p *Planner) Preview(limit int, byLoad bool) (changes []Change) {
+// is, but at most limit. It ignores Paused, and continues a run in the given phase or starts one. It leaves
+// the groups and Held as they would be afterwards.
+func (p *Planner) Preview(limit int, phase Phase) (changes []Change) {
 	p.Paused = false
 	changes = p.moves(p.Unpin)
 	for len(changes) < limit {
 		changes = append(changes, p.moves(p.followPlan)...)
-		uneven := p.Imbalance()
-		byLoad = byLoad || uneven.Any || uneven.Partitions > 0
-		c, ok := p.Next(byLoad)
+		phase = max(phase, ByCount)
+		if uneven := p.Imbalance(); uneven.Any || uneven.Partitions > 0 {
+			phase = ByLoad
+		}
+
+		c, ok := p.Next(phase)
 		if !ok {
 			break
 		}

@@ -3,6 +3,7 @@ package placement
 import (
 	"encoding/binary"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"reflect"
 	"slices"
@@ -81,7 +82,7 @@ func (p *Planner) rest(t *testing.T) (changes []Change) {
 		for _, g := range p.Groups {
 			g.Unused = g.ID != 1 && g.Load == kernel.Load{}
 		}
-		c, ok := p.Next(true)
+		c, ok := p.Next(ByLoad)
 		if !ok && changed {
 			changed = false
 			continue
@@ -110,6 +111,9 @@ func (p *Planner) checkEven(t *testing.T, factor float64) {
 	p.takeCensus()
 	for _, m := range p.up {
 		for k := range m.led {
+			if math.IsInf(p.led.limit[k], 1) {
+				continue
+			}
 			if m.led[k] > factor*p.led.mean[k]+floors[k] || m.stored[k] > factor*p.stored.mean[k]+floors[k] {
 				t.Fatalf("of load %d, node %s of %d leads %.0f and stores %.0f; want at most %.2f times the means %.0f and %.0f",
 					k, m.ID, len(p.up), m.led[k], m.stored[k], factor, p.led.mean[k], p.stored.mean[k])
@@ -160,8 +164,8 @@ func TestGrowthToThreeTakesTwoSplits(t *testing.T) {
 	p.store(0, idleQueues(12), partitions(0, 12), slots("/", 1000))
 	p.grow(3)
 	p.converge(t)
-	if got := p.Imbalance(); !got.Any || !got.Objects || got.Traffic || got.Partitions == 0 {
-		t.Errorf("Imbalance() = %+v, want all but Traffic", got)
+	if got := p.Imbalance(); !got.Any || got.Report != "node 1 leads 3.0 times the mean of queues" || got.Partitions == 0 {
+		t.Errorf("Imbalance() = %+v, want all, with a report of the queues", got)
 	}
 	changes := p.rest(t)
 	if splits, deletions := countKind(changes, kernel.RebalanceSplit), countKind(changes, kernel.RebalanceDelete); splits != 2 || deletions != 2 {
@@ -206,7 +210,7 @@ func TestTwoHundredNodesComeToRestBalancedOverZones(t *testing.T) {
 	}
 }
 
-func TestSmallVariationsStartNoBalancing(t *testing.T) {
+func TestSmallVariationsAreNotReported(t *testing.T) {
 	p := newTestPlanner(0, 3)
 	p.store(0, queues(600, 1))
 	p.grow(12)
@@ -215,8 +219,8 @@ func TestSmallVariationsStartNoBalancing(t *testing.T) {
 	for _, g := range p.Groups {
 		g.Load = g.Load.Times(0.95 + 0.1*rng.Float64())
 	}
-	if got := p.Imbalance(); got.Objects || got.Traffic {
-		t.Errorf("Imbalance() = %+v, want neither objects nor traffic", got)
+	if got := p.Imbalance(); got.Report != "" {
+		t.Errorf("Imbalance() = %+v, want no report", got)
 	}
 }
 
@@ -228,8 +232,8 @@ func TestFewIdleQueuesStartNoBalancing(t *testing.T) {
 	if got := p.Imbalance(); got != (Imbalance{}) {
 		t.Errorf("Imbalance() = %+v, want none", got)
 	}
-	if c, ok := p.Next(false); ok {
-		t.Errorf("Next(false) = %+v, want no change", c)
+	if c, ok := p.Next(ByCount); ok {
+		t.Errorf("Next(ByCount) = %+v, want no change", c)
 	}
 }
 
@@ -343,7 +347,7 @@ func TestPreviewIsRepeatable(t *testing.T) {
 		p := newTestPlanner(0, 3)
 		p.store(0, queues(100, 1), partitions(0, 12), partitions(1, 7), slots("/", 1500))
 		p.grow(9)
-		changes := p.Preview(1000, false)
+		changes := p.Preview(1000, AtRest)
 		p.checkEven(t, 1.35)
 		return changes
 	}

@@ -2,6 +2,7 @@ package placement
 
 import (
 	"cmp"
+	"fmt"
 	"math"
 	"slices"
 
@@ -28,7 +29,7 @@ const (
 )
 
 func (g *Group) light() bool {
-	return g.Load[kernel.LoadBytes] < lightBytes && g.Load[kernel.LoadSessions] < lightSessions
+	return max(g.Load[kernel.LoadBytes], float64(g.DiskBytes)) < lightBytes && g.Load[kernel.LoadSessions] < lightSessions
 }
 
 // Stored returns the part of a group's load that every replica bears.
@@ -42,6 +43,7 @@ type member struct {
 	Node
 	replicas, leaders, pinned int
 	led, stored               kernel.Load
+	incoming                  int64                  // peak bytes of the replicas that it has yet to copy
 	spread                    map[kernel.TopicID]int // led partitions
 	groups                    []*Group               // of which it has a replica, in any order
 }
@@ -127,6 +129,11 @@ func (p *Planner) takeCensus() {
 	}
 
 	p.led, p.stored = newLimits(led, serving), newLimits(stored, serving)
+	if serving <= p.Factor { // every node stores everything, whoever leads it
+		p.led.limit[kernel.LoadBytes] = math.Inf(1)
+		p.led.scale[kernel.LoadBytes] = math.Inf(1)
+	}
+
 	for topic, n := range p.shares {
 		p.shares[topic] = int(math.Ceil(float64(n) / float64(max(serving, 1))))
 	}
@@ -152,6 +159,10 @@ func (c *census) count(g *Group, sign int) {
 			m.groups = append(m.groups, g)
 		} else {
 			m.groups = slices.DeleteFunc(m.groups, func(other *Group) bool { return other == g })
+		}
+
+		if g.Voters != nil && !slices.Contains(g.Voters, id) {
+			m.incoming += int64(sign) * g.Peak()
 		}
 
 		m.stored = m.stored.Plus(Stored(load))
@@ -232,44 +243,49 @@ func (m move) copies() (from, to string) {
 	return from, to
 }
 
-// Imbalance says what is uneven enough to start balancing by load. The thresholds are above those at
-// which balancing ends, so that a cluster at rest stays there while its load varies a little.
+// Imbalance says what is uneven. The thresholds are above those at which balancing ends, so that a cluster
+// at rest stays there while its load varies a little.
 type Imbalance struct {
-	// Objects and Traffic are set if a node has much more than the mean of queues, partitions or
-	// sessions, or of bytes or rates.
-	Objects, Traffic bool
-	// Any is set if a node has somewhat more than the mean of anything. It is enough after the
-	// nodes have changed.
+	// Any is set if a node has somewhat more than the mean of anything. A run then balances by load.
 	Any bool
 	// Partitions counts those of spread topics that nodes lead above their limits.
 	Partitions int
+	// Report describes the load that exceeds its mean most, if that is by much. Otherwise it is empty.
+	Report string
 }
 
-// A node starts balancing by load if it exceeds the mean by startTolerance and by startFloors times the floor.
+// A load is uneven only if it exceeds the mean by startFloors times the floor. It is reported if it also
+// exceeds it by reportTolerance.
 const (
-	startTolerance = 0.3
-	startFloors    = 4
+	reportTolerance = 0.3
+	startFloors     = 4
 )
+
+var loadNames = [len(floors)]string{
+	kernel.LoadQueues: "queues", kernel.LoadPartitions: "partitions", kernel.LoadSessions: "sessions",
+	kernel.LoadBytes: "bytes", kernel.LoadMessageRate: "messages per second", kernel.LoadByteRate: "bytes per second",
+}
 
 // Imbalance compares the nodes that are up.
 func (p *Planner) Imbalance() (out Imbalance) {
 	p.takeCensus()
-	compare := func(load, mean kernel.Load) {
-		for k := range load {
-			over := load[k] - mean[k]
-			if over <= startFloors*floors[k] {
+	highest := 1 + reportTolerance
+	compare := func(m *member, verb string, load kernel.Load, l *limits) {
+		for k, mean := range l.mean {
+			if load[k] <= l.limit[k] || load[k]-mean <= startFloors*floors[k] {
 				continue
 			}
-			much := over > startTolerance*mean[k]
-			out.Any = out.Any || over > tolerance*mean[k]
-			out.Objects = out.Objects || (much && kernel.LoadKind(k) < kernel.LoadBytes)
-			out.Traffic = out.Traffic || (much && kernel.LoadKind(k) >= kernel.LoadBytes)
+			out.Any = true
+			if ratio := load[k] / mean; ratio > highest {
+				highest = ratio
+				out.Report = fmt.Sprintf("node %s %s %.1f times the mean of %s", m.name(), verb, ratio, loadNames[k])
+			}
 		}
 	}
 
 	for _, m := range p.up {
-		compare(m.led, p.led.mean)
-		compare(m.stored, p.stored.mean)
+		compare(m, "leads", m.led, &p.led)
+		compare(m, "stores", m.stored, &p.stored)
 		for topic, n := range m.spread {
 			out.Partitions += max(n-p.shares[topic]-p.shares[topic]/4, 0)
 		}
@@ -277,8 +293,8 @@ func (p *Planner) Imbalance() (out Imbalance) {
 	return out
 }
 
-// Idle reports whether all groups are measured, and their load is too low for any Imbalance.
-func (p *Planner) Idle() bool {
+// idle reports whether all groups are measured, and their load is too low for any Imbalance.
+func (p *Planner) idle() bool {
 	var total kernel.Load
 	for _, g := range p.Groups {
 		if g.Unmeasured || len(g.Spread) > 0 {

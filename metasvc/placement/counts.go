@@ -37,7 +37,7 @@ func (p *Planner) bestCountMove(evenOut func(*Group) bool) move {
 	fewest := slices.MinFunc(p.up, func(a, b *member) int { return a.replicas - b.replicas }).replicas
 	var best countMove
 	for _, g := range p.Groups {
-		if !p.movable(g) {
+		if !p.movable(g) || g.Stalled {
 			continue
 		}
 		for i, id := range g.Replicas {
@@ -60,11 +60,12 @@ func (p *Planner) bestCountMove(evenOut func(*Group) bool) move {
 func (p *Planner) countMoveOf(g *Group, i int) countMove {
 	from := p.member(g.Replicas[i])
 	to := p.candidate(g, from.ID)
-	if to == nil || to.Low || (i == 0 && g.Pinned) {
+	if to == nil || !to.takes(g) || (i == 0 && g.Pinned) {
 		return countMove{}
 	}
 	m := countMove{move{g, replaced(g.Replicas, i, to.ID)}, p.neighbors(g, from.ID) - p.inZone(g, to.Zone, from.ID), from.replicas - to.replicas}
-	if m.zones < 0 || (m.zones == 0 && (m.balance < 2 || p.gain(m.move) < -negligible)) {
+	evensOut := m.zones == 0 && m.balance >= 2 && p.gain(m.move) >= -negligible && mayBalanceTo(g, from, to)
+	if m.zones <= 0 && !evensOut {
 		return countMove{}
 	}
 	if i == 0 {

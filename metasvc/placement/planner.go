@@ -5,7 +5,7 @@
 // Planner.Plan returns the changes that need no throttle: repairs, and moves that copy little.
 // Planner.Next returns the others, one at a time. A move for load lowers the excess (see limits), a
 // move for even numbers of replicas and leaders never raises it, and the number of groups is bounded.
-// A cluster whose load does not change therefore comes to rest.
+// A run therefore ends; see Run for what starts one. No change adds data to a disk without room for it.
 package placement
 
 import (
@@ -30,9 +30,11 @@ const (
 // Node is a cluster member.
 type Node struct {
 	ID    string // its Raft ID
+	Name  string // its node ID, for messages
 	Zone  string // a node without one shares its zone with no other
 	State State
-	Low   bool // low on disk space
+	Disk  Disk
+	Low   bool // its disk alarm is raised
 	Slow  bool // its disk is too slow for a leader
 }
 
@@ -43,11 +45,14 @@ type Group struct {
 	Pending bool     // it has learners or an uncommitted configuration
 
 	Load       kernel.Load
+	DiskBytes  int64                  // that a replica takes on its node
 	Unmeasured bool                   // Load is not known
 	Spread     map[kernel.TopicID]int // its number of partitions of each spread topic
 	Unused     bool                   // it stores nothing, and nothing names it
 	Splitting  bool                   // a split of it is pending
 	Resting    bool                   // it has moved so often that it must not move for load again
+	Stalled    bool                   // its step makes no progress, so those of other groups do not wait for it
+	Unsplit    string                 // why it must not be split now; may be empty
 
 	units []Unit // the result of Planner.Units; not nil once that was called
 }
@@ -64,6 +69,9 @@ type Planner struct {
 	// Units returns the parts of a group that can be split off. It is called at most once for a
 	// group, and only if that should be split. Nil means that no group can be.
 	Units func(group uint32) []Unit
+
+	// Held is set by Next. It says why a step that would help cannot run, or is empty.
+	Held string
 
 	census
 }
@@ -135,16 +143,20 @@ func (p *Planner) neighbors(g *Group, raftID string) int {
 
 // candidate returns the best node for a replica of g that replaces the one on the node without,
 // which may be empty, or nil. It prefers a node with disk space, then the zone with the fewest
-// replicas of g, then a node that would not store too much, then the one with the fewest replicas.
+// replicas of g, then a node that would not become short or store too much, then the one with the
+// fewest replicas.
 func (p *Planner) candidate(g *Group, without string) (best *member) {
-	var bestRank [4]float64
+	var bestRank [5]float64
 	for _, n := range p.up {
 		if slices.Contains(g.Replicas, n.ID) {
 			continue
 		}
-		rank := [4]float64{0, float64(p.inZone(g, n.Zone, without)), p.storedChange(n, g, 1), float64(n.replicas)}
-		if n.Low {
+		rank := [5]float64{0, float64(p.inZone(g, n.Zone, without)), 0, p.storedChange(n, g, 1), float64(n.replicas)}
+		if !n.takes(g) {
 			rank[0] = 1
+		}
+		if !g.light() && !n.staysRoomy(g) {
+			rank[2] = 1
 		}
 		if best == nil || slices.Compare(rank[:], bestRank[:]) < 0 {
 			best, bestRank = n, rank
@@ -163,6 +175,9 @@ func (g *Group) Settled() bool {
 func (p *Planner) movable(g *Group) bool {
 	return g.Settled() && !g.Splitting && !slices.ContainsFunc(g.Replicas, func(id string) bool { return p.member(id).State != Up })
 }
+
+// available reports whether Next may change a group.
+func (p *Planner) available(g *Group) bool { return p.movable(g) && !g.Unmeasured && !g.Stalled }
 
 // repair replaces a group's lost and leaving replicas and restores the replication factor.
 func (p *Planner) repair(g *Group) {
@@ -183,9 +198,11 @@ func (p *Planner) repair(g *Group) {
 		if s < Lost {
 			continue
 		}
-		if n := p.candidate(g, g.Replicas[i]); n != nil && (!n.Low || s == Leaving) {
+
+		switch n := p.candidate(g, g.Replicas[i]); {
+		case n != nil && (n.takes(g) || (s == Leaving && g.light())):
 			p.assign(g, replaced(g.Replicas, i, n.ID))
-		} else if s == Leaving && len(g.Replicas) > 1 {
+		case n == nil && s == Leaving && len(g.Replicas) > 1:
 			p.assign(g, slices.Delete(slices.Clone(g.Replicas), i, i+1))
 		}
 	}
@@ -214,11 +231,11 @@ func ledBy(replicas []string, i int) []string {
 	return replicas
 }
 
-// fill adds replicas up to the replication factor.
+// fill adds replicas up to the replication factor, on nodes that have room.
 func (p *Planner) fill(g *Group) {
 	for len(g.Replicas) < p.Factor {
 		n := p.candidate(g, "")
-		if n == nil {
+		if n == nil || (!n.takes(g) && !g.light()) {
 			return
 		}
 		p.assign(g, append(slices.Clone(g.Replicas), n.ID))

@@ -62,6 +62,8 @@ func (g *Group) part(id uint32, units []Unit) *Group {
 			part.Spread[u.Topic]++
 		}
 	}
+
+	part.DiskBytes = int64(float64(g.DiskBytes) * min(part.Load[kernel.LoadBytes]/max(g.Load[kernel.LoadBytes], 1), 1))
 	return part
 }
 
@@ -69,6 +71,7 @@ func (g *Group) part(id uint32, units []Unit) *Group {
 func (g *Group) split(id uint32, units []Unit) *Group {
 	part := g.part(id, units)
 	g.Load = g.Load.Plus(part.Load.Times(-1))
+	g.DiskBytes -= part.DiskBytes
 	g.Spread = maps.Clone(g.Spread)
 	left := map[unitKey]bool{}
 	for _, u := range units {
@@ -93,10 +96,18 @@ func (p *Planner) bestSplit() (_ Change, ok bool) {
 		var best choice
 		var source *Group
 		for _, g := range from.sortedGroups() {
-			if g.Replicas[0] != from.ID || g.Pinned || g.Resting || (groups >= limit && !p.crowded(from, g)) {
+			if g.Replicas[0] != from.ID || g.Pinned || g.Resting || !p.available(g) || (groups >= limit && !p.crowded(from, g)) {
 				continue
 			}
-			if c := p.bestSplitOf(g, from); c.group != nil && highestFirst(c.gain, best.gain) < 0 {
+
+			c := p.bestSplitOf(g, from)
+			switch cramped := p.cramped(g); {
+			case c.group == nil:
+			case g.Unsplit != "":
+				p.hold("%s", g.Unsplit)
+			case cramped != "":
+				p.hold("node %s has no room to split data group %d", p.member(cramped).name(), g.ID)
+			case highestFirst(c.gain, best.gain) < 0:
 				best, source = c, g
 			}
 		}

@@ -10,7 +10,8 @@ import (
 // rebalancer is the part of cluster.Manager that balances the cluster.
 type rebalancer interface {
 	Rebalance(ctx context.Context) error
-	PreviewRebalance(ctx context.Context) ([]kernel.RebalanceStep, error)
+	PreviewRebalance(ctx context.Context) (steps []kernel.RebalanceStep, held string, err error)
+	WithdrawSplits(ctx context.Context) error
 	PauseRebalance(ctx context.Context, paused bool) error
 	Isolate(ctx context.Context, topic kernel.TopicID) (group uint32, err error)
 }
@@ -36,7 +37,7 @@ func rebalanceQueues(c *call) error {
 
 // clusterRebalancePlan is GET /api/cluster/rebalance/plan.
 func clusterRebalancePlan(c *call) error {
-	steps, err := c.s.cluster.PreviewRebalance(c.r.Context())
+	steps, held, err := c.s.cluster.PreviewRebalance(c.r.Context())
 	if err != nil {
 		return err
 	}
@@ -44,7 +45,18 @@ func clusterRebalancePlan(c *call) error {
 	for i := range steps {
 		list = append(list, newStepInfo(&steps[i]))
 	}
-	return c.writeJSON(fields{"steps": list})
+	return c.writeJSON(fields{"steps": list, "held": held})
+}
+
+// clusterWithdrawSplits is DELETE /api/cluster/splits. It responds when no split is pending that it has found.
+func clusterWithdrawSplits(c *call) error {
+	if err := c.removeDeadlines(); err != nil {
+		return err
+	}
+	if err := c.s.cluster.WithdrawSplits(c.r.Context()); err != nil {
+		return err
+	}
+	return c.noContent()
 }
 
 // clusterPause returns the handler of PUT or DELETE /api/cluster/rebalance/pause.
@@ -121,13 +133,15 @@ func newStepInfo(s *kernel.RebalanceStep) *stepInfo {
 
 // rebalanceInfo is a kernel.Rebalancing.
 type rebalanceInfo struct {
-	Paused  bool      `json:"paused"`
-	Active  bool      `json:"active"`
-	Waiting string    `json:"waiting,omitempty"`
-	Step    *stepInfo `json:"step,omitempty"`
-	Steps   int       `json:"steps"`
+	Paused    bool      `json:"paused"`
+	Active    bool      `json:"active"`
+	Waiting   string    `json:"waiting,omitempty"`
+	Held      string    `json:"held,omitempty"`
+	Imbalance string    `json:"imbalance,omitempty"`
+	Step      *stepInfo `json:"step,omitempty"`
+	Steps     int       `json:"steps"`
 }
 
 func newRebalanceInfo(r kernel.Rebalancing) rebalanceInfo {
-	return rebalanceInfo{r.Paused, r.Active, r.Waiting, newStepInfo(r.Step), r.Steps}
+	return rebalanceInfo{r.Paused, r.Active, r.Waiting, r.Held, r.Imbalance, newStepInfo(r.Step), r.Steps}
 }

@@ -108,8 +108,13 @@ func (f *fakeCluster) Rebalance(context.Context) error {
 
 func (f *fakeCluster) Isolate(context.Context, kernel.TopicID) (uint32, error) { return 4, nil }
 
-func (f *fakeCluster) PreviewRebalance(context.Context) ([]kernel.RebalanceStep, error) {
-	return []kernel.RebalanceStep{{Kind: kernel.RebalanceSplit, Group: 1, NewGroup: 4, Load: kernel.Load{kernel.LoadQueues: 12}}}, nil
+func (f *fakeCluster) WithdrawSplits(context.Context) error {
+	f.lastOp = "withdraw"
+	return nil
+}
+
+func (f *fakeCluster) PreviewRebalance(context.Context) ([]kernel.RebalanceStep, string, error) {
+	return []kernel.RebalanceStep{{Kind: kernel.RebalanceSplit, Group: 1, NewGroup: 4, Load: kernel.Load{kernel.LoadQueues: 12}}}, "no room", nil
 }
 
 func (f *fakeCluster) PauseRebalance(_ context.Context, paused bool) error {
@@ -173,7 +178,9 @@ func TestClusterResources(t *testing.T) {
 		{"administrator", "POST", "cluster/groups/1/recover", `{}`, 400, "would be lost", ""},
 		{"administrator", "POST", "cluster/groups/1/recover", `{"accept_loss":true}`, 200, `"node":"3"`, "recover"},
 		{"administrator", "GET", "cluster/settings", "", 200, `"cluster.heartbeat":"1s"`, ""},
-		{"administrator", "GET", "cluster/rebalance/plan", "", 200, `{"steps":[{"kind":"split","data_group":1,"new_data_group":4,"load":{"queues":12,`, ""},
+		{"administrator", "GET", "cluster/rebalance/plan", "", 200, `{"held":"no room","steps":[{"kind":"split","data_group":1,"new_data_group":4,"load":{"queues":12,`, ""},
+		{"monitoring", "DELETE", "cluster/splits", "", 401, "", ""},
+		{"administrator", "DELETE", "cluster/splits", "", 204, "", "withdraw"},
 		{"monitoring", "POST", "cluster/isolate", `{"vhost":"/","name":"q"}`, 401, "", ""},
 		{"administrator", "POST", "cluster/isolate", `{"vhost":"/"}`, 400, "", ""},
 		{"administrator", "POST", "cluster/isolate", `{"vhost":"/","name":"absent"}`, 404, "", ""},

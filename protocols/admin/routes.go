@@ -46,6 +46,7 @@ var localResources = slices.Concat(checkResources, backupResources, []resource{
 	{"cluster/rebalance", roleNodeAdministrator, methods{onPost: inCluster(clusterRebalance)}},
 	{"cluster/rebalance/plan", roleNodeAdministrator, methods{onGet: inCluster(clusterRebalancePlan)}},
 	{"cluster/rebalance/pause", roleNodeAdministrator, methods{onPut: inCluster(clusterPause(true)), onDelete: inCluster(clusterPause(false))}},
+	{"cluster/splits", roleNodeAdministrator, methods{onDelete: inCluster(clusterWithdrawSplits)}},
 	{"rebalance/queues", roleNodeAdministrator, methods{onPost: rebalanceQueues}},
 })
 

@@ -49,3 +49,20 @@ func (m *Manager) copyTo(ctx context.Context, group uint32, meta log.SegmentMeta
 	}
 	return nil
 }
+
+// DeleteCopies deletes what CopyTo has copied for a group that will never exist.
+func (m *Manager) DeleteCopies(ctx context.Context, group uint32) error {
+	cfg := &m.bucket.cfg
+	var keys []string
+	err := cfg.Store.List(ctx, groupPrefix(cfg.Cluster, group), func(o objectstore.Info) error {
+		keys = append(keys, o.Key)
+		return nil
+	})
+
+	for _, key := range keys {
+		if err == nil {
+			err = cfg.Store.Delete(ctx, key)
+		}
+	}
+	return err
+}

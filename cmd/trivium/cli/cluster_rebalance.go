@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -16,7 +17,8 @@ import (
 // rebalanceInfo is the state of balancing in a clusterInfo.
 type rebalanceInfo struct {
 	Paused, Active bool
-	Waiting        string
+	Waiting, Held  string
+	Imbalance      string
 	Step           *stepInfo
 	Steps          int
 }
@@ -56,7 +58,7 @@ func (s *stepInfo) String() string {
 	return fmt.Sprintf("%s (%v)", text, s.Load)
 }
 
-// progress describes the state in up to two lines. It returns none for a cluster at rest.
+// progress describes the state in up to two lines. It returns none for an even cluster at rest.
 func (r *rebalanceInfo) progress() (lines []string) {
 	if r.Paused {
 		lines = append(lines, "balancing is paused")
@@ -66,18 +68,28 @@ func (r *rebalanceInfo) progress() (lines []string) {
 		lines = append(lines, fmt.Sprintf("balancing, step %d: %v", r.Steps, r.Step))
 	case r.Active && r.Waiting != "":
 		lines = append(lines, "balancing waits: "+cell(r.Waiting))
+	case r.Held != "":
+		lines = append(lines, "balancing cannot go further: "+cell(r.Held))
+	case !r.Active && r.Imbalance != "":
+		lines = append(lines, cell(r.Imbalance)+"; if that lasts, run `trivium cluster rebalance`")
 	}
 	return lines
 }
 
 func (a *app) clusterRebalance() *cobra.Command {
-	var wait, dryRun, pause, resume bool
+	var wait, dryRun, pause, resume, withdraw bool
 	cmd := a.verb("rebalance", "Balance the load of the nodes, show the plan, or pause balancing", 0, 0, func(c *client, _ []string) error {
 		const at = "cluster/rebalance/pause"
 		start := time.Now()
+		modes := slices.DeleteFunc([]bool{dryRun, pause, resume, wait, withdraw}, func(set bool) bool { return !set })
 		switch {
-		case (dryRun && (pause || resume || wait)) || (pause && (resume || wait)) || (resume && wait):
-			return usage("give only one of --dry-run, --pause, --resume and --wait")
+		case len(modes) > 1:
+			return usage("give only one of --dry-run, --pause, --resume, --wait and --withdraw")
+		case withdraw:
+			if err := c.remove("cluster/splits"); err != nil {
+				return err
+			}
+			return a.report(start, map[string]any{"withdrawn": true}, "the splits that were pending are withdrawn or complete")
 		case dryRun:
 			return a.printPlan(c)
 		case pause:
@@ -96,12 +108,13 @@ func (a *app) clusterRebalance() *cobra.Command {
 	})
 
 	cmd.Long = "Undo `trivium cluster move`, and balance the nodes now if their load is uneven. The cluster does\n" +
-		"that by itself when nodes are added or removed, and when an imbalance lasts. It splits or moves\n" +
-		"one data group at a time. Repairs and removals go on while balancing is paused."
+		"that by itself when nodes are added or removed, but not when its traffic changes. It splits or moves\n" +
+		"one data group at a time, where the disks have room. Repairs and removals go on while balancing is paused."
 	cmd.Flags().BoolVar(&wait, "wait", false, "wait until every Raft group has a leader and the cluster has come to rest")
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show the steps and change nothing")
 	cmd.Flags().BoolVar(&pause, "pause", false, "start no more steps until --resume")
 	cmd.Flags().BoolVar(&resume, "resume", false, "undo --pause")
+	cmd.Flags().BoolVar(&withdraw, "withdraw", false, "withdraw the splits that their data groups have not carried out yet")
 	return cmd
 }
 
@@ -182,16 +195,22 @@ func (a *app) printPlan(c *client) error {
 		return a.printOne(raw)
 	}
 
-	var plan struct{ Steps []*stepInfo }
+	var plan struct {
+		Steps []*stepInfo
+		Held  string
+	}
 	if err := json.Unmarshal(raw, &plan); err != nil {
 		return fmt.Errorf("unexpected response from the node: %w", err)
 	}
 
-	if len(plan.Steps) == 0 {
+	if len(plan.Steps) == 0 && plan.Held == "" {
 		fmt.Fprintln(a.out, "no change would balance the cluster better")
 	}
 	for i, s := range plan.Steps {
 		fmt.Fprintf(a.out, "%d. %v\n", i+1, s)
+	}
+	if plan.Held != "" {
+		fmt.Fprintln(a.out, "further steps wait:", cell(plan.Held))
 	}
 	return nil
 }

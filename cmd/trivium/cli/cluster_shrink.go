@@ -54,8 +54,8 @@ func (a *app) clusterShrink() *cobra.Command {
 		return a.report(start, map[string]any{"removed": removed}, "the cluster has no node above %d", size)
 	})
 
-	cmd.Long = "Remove all nodes whose ID is above SIZE, one at a time and as `trivium cluster remove` does.\n" +
-		"Unreachable nodes go first. The Helm chart runs this before it deletes pods."
+	cmd.Long = "Remove all nodes whose ID is above SIZE, as `trivium cluster remove` does. All are marked as leaving\n" +
+		"first, so that no replica moves to one of them. The Helm chart runs this before it deletes pods."
 	cmd.Flags().BoolVar(&ifReachable, "if-reachable", false, "succeed if the cluster's status cannot be read, unless a cluster of more than SIZE nodes refuses the login")
 	return cmd
 }
@@ -91,14 +91,27 @@ func hasAtMost(c *client, size int) bool {
 // shrink removes the nodes above size, and returns their names.
 func shrink(c *client, size int) ([]string, error) {
 	removed := []string{}
+	var leaving []nodeInfo
 	for failing := (time.Time{}); ; {
-		node, err := removeNext(c, size)
+		surplus, err := surplusNodes(c, size)
+		if err == nil {
+			for _, n := range leaving {
+				if !slices.ContainsFunc(surplus, func(left nodeInfo) bool { return left.Name == n.Name }) {
+					fmt.Fprintf(os.Stderr, "node %s removed\n", cell(n.Name))
+					removed = append(removed, n.Name)
+				}
+			}
+			leaving = surplus
+			if len(surplus) == 0 {
+				return removed, nil
+			}
+
+			markLeaving(c, surplus)
+			err = removeAndWait(c, surplus[0].Name, false)
+		}
+
 		switch {
-		case err == nil && node == "":
-			return removed, nil
 		case err == nil:
-			fmt.Fprintf(os.Stderr, "node %s removed\n", cell(node))
-			removed = append(removed, node)
 			failing = time.Time{}
 			continue
 		case refusesLogin(err):
@@ -113,24 +126,31 @@ func shrink(c *client, size int) ([]string, error) {
 	}
 }
 
-// removeNext removes one node above size. It returns "" if there is none.
-func removeNext(c *client, size int) (node string, err error) {
+// markLeaving starts the removal of the nodes. A node may be refused while an unreachable one is still a
+// voter. The next round then marks it, or reports the reason when it is the first.
+func markLeaving(c *client, nodes []nodeInfo) {
+	for _, n := range nodes {
+		if n.Removal == nil {
+			_ = c.put(path("cluster", "nodes", n.Name, "removal"), nil)
+		}
+	}
+}
+
+// surplusNodes returns the nodes above size, or an error if they cannot be removed.
+func surplusNodes(c *client, size int) ([]nodeInfo, error) {
 	var info clusterInfo
 	if err := c.get("cluster", &info); err != nil {
-		return "", err
+		return nil, err
 	}
 	if !slices.ContainsFunc(info.Groups, func(g raftGroupInfo) bool { return g.Group == 0 && g.Leader != "" }) {
-		return "", errors.New("the catalog has no leader, so nodes cannot be removed; see `trivium cluster status`")
+		return nil, errors.New("the catalog has no leader, so nodes cannot be removed; see `trivium cluster status`")
 	}
 
 	surplus := info.surplus(size)
-	switch len(surplus) {
-	case 0:
-		return "", nil
-	case len(info.Nodes):
-		return "", usage("no node would remain: all have an ID above %d", size)
+	if len(surplus) > 0 && len(surplus) == len(info.Nodes) {
+		return nil, usage("no node would remain: all have an ID above %d", size)
 	}
-	return surplus[0].Name, removeAndWait(c, surplus[0].Name, false)
+	return surplus, nil
 }
 
 // surplus returns the nodes above size in the order of their removal: those that are being removed,

@@ -52,6 +52,7 @@ type Meter struct {
 
 	mu      sync.Mutex // guards the fields below; the maps are immutable
 	rates   map[partitionKey]rate
+	sizes   map[uint32]int64               // disk bytes of the replicas
 	reports map[uint32]*cluster.LoadReport // of the groups that this node leads
 
 	observed map[uint32]observation // owned by run
@@ -129,8 +130,10 @@ func (m *Meter) sample(now time.Time) (complete bool) {
 	state := m.cfg.View.State()
 	rates := make(map[partitionKey]rate, len(m.rates)) // only this goroutine replaces it
 	reports, observed := map[uint32]*cluster.LoadReport{}, map[uint32]observation{}
+	sizes := map[uint32]int64{}
 	complete = true
 	for _, r := range m.cfg.Node.Replicas() {
+		sizes[r.ID] = r.Store.DiskBytes()
 		loc := kernel.Location{Group: r.ID}
 		l, leads := m.cfg.Host.Leader(loc)
 		if raft := r.Store.Raft(); !leads && (!r.Store.FullyReplicated() || raft.AppliedIndex() == 0 || raft.AppliedIndex()+maxLag < raft.CommitIndex()) {
@@ -166,7 +169,7 @@ func (m *Meter) sample(now time.Time) (complete bool) {
 	}
 
 	m.observed = observed
-	m.publish(rates, reports)
+	m.publish(rates, sizes, reports)
 	return complete
 }
 
@@ -185,10 +188,10 @@ func (m *Meter) observe(r node.Replica, now time.Time) observation {
 }
 
 // publish replaces the results, and sends them at once if the planner may be waiting for them.
-func (m *Meter) publish(rates map[partitionKey]rate, reports map[uint32]*cluster.LoadReport) {
+func (m *Meter) publish(rates map[partitionKey]rate, sizes map[uint32]int64, reports map[uint32]*cluster.LoadReport) {
 	m.mu.Lock()
 	awaited := !maps.EqualFunc(m.reports, reports, func(a, b *cluster.LoadReport) bool { return a.GroupRecords == b.GroupRecords })
-	m.rates, m.reports = rates, reports
+	m.rates, m.sizes, m.reports = rates, sizes, reports
 	m.mu.Unlock()
 	if awaited {
 		m.cfg.Node.Cluster.SendLoads()
@@ -200,6 +203,13 @@ func (m *Meter) Report(group uint32) *cluster.LoadReport {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.reports[group]
+}
+
+// DiskBytes implements cluster.Meter.
+func (m *Meter) DiskBytes(group uint32) int64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.sizes[group]
 }
 
 // Units implements cluster.Meter. It leaves out the tenants' homes and the topics that are pinned to the

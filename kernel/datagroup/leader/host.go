@@ -76,11 +76,11 @@ type Host struct {
 	onIdle        func(ctx context.Context, addr kernel.ShareGroupAddress, created uint64, why Reason) error
 	usedAs        func(kernel.ShareGroupAddress) Use // may be nil
 
-	mu           sync.Mutex // acquired before Leader.mu
-	leaders      map[kernel.Location]*Leader
-	advanced     chan struct{}            // closed and replaced when revision changes
-	starts       map[uint32]*sync.RWMutex // see startLock
-	splitRetries map[uint32]time.Time     // no earlier than this is a failed split of a group repeated
+	mu            sync.Mutex // acquired before Leader.mu
+	leaders       map[kernel.Location]*Leader
+	advanced      chan struct{}            // closed and replaced when revision changes
+	starts        map[uint32]*sync.RWMutex // see startLock
+	splitFailures map[uint32]splitFailure  // by source
 }
 
 // NewHost returns a host without leaders.
@@ -95,7 +95,7 @@ func NewHost(cfg Config) *Host {
 	h := &Host{
 		cfg: cfg, hasPeers: hasPeers, hasLease: (*store.Replica).HasLease,
 		leaders: make(map[kernel.Location]*Leader), advanced: make(chan struct{}), starts: make(map[uint32]*sync.RWMutex),
-		splitRetries: make(map[uint32]time.Time),
+		splitFailures: make(map[uint32]splitFailure),
 	}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
 	h.deletionLog = cfg.Logger.Sample(&zerolog.BurstSampler{Burst: maxDeletionLogs, Period: time.Minute})

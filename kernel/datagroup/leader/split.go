@@ -1,6 +1,7 @@
 package leader
 
 import (
+	"context"
 	"errors"
 	"maps"
 	"slices"
@@ -20,10 +21,16 @@ import (
 // that sees the request in the catalog stops serving, logs the split and starts an election. The next
 // leader of either group commits the catalog's switch before it serves, so no leader ever serves with a
 // view and a store that disagree about what the group owns.
+//
+// Until it is logged, a split can be withdrawn, on request or because it keeps failing. The withdrawal is a
+// log entry too, and the earlier of the two wins. The catalog drops the request only after that entry, so
+// no leader with an outdated view can split a group of which the catalog says that it stays whole.
 
 const (
 	// splitRetry is the pause after a failed attempt to split. Each one may cost clients a leader change.
 	splitRetry = 5 * time.Second
+	// splitPatience is how long a leader repeats a split that fails before it withdraws it.
+	splitPatience = time.Minute
 	// splitPoll is how often a new leader checks whether its replica has written the files of a split.
 	splitPoll = 5 * time.Millisecond
 	// campaignRetry is the pause before a leader that has resigned asks for an election again.
@@ -59,37 +66,102 @@ func (l *Leader) finishSplit() bool {
 	return l.ctx.Err() == nil
 }
 
-// runSplits carries out the split that the catalog requests, if there is one during the term.
+// runSplits carries out or withdraws the splits that the catalog requests during the term.
 func (l *Leader) runSplits() {
 	h := l.host
-	for {
+	for l.ctx.Err() == nil {
 		h.mu.Lock()
-		advanced, retryAt := h.advanced, h.splitRetries[l.location.Group]
+		advanced, failure := h.advanced, h.splitFailures[l.location.Group]
 		h.mu.Unlock()
 
 		request, ok := h.cfg.View.State().PendingSplit(l.location.Group)
-		if !ok {
-			select {
-			case <-advanced:
-				continue
-			case <-l.ctx.Done():
+		var retry <-chan time.Time
+		switch {
+		case !ok:
+		case request.Withdrawing || l.store.SplitWithdrawn(request.Group) || failure.lasts(request):
+			l.withdrawSplit(request)
+			continue
+		case time.Since(failure.last) < splitRetry:
+			retry = time.After(splitRetry - time.Since(failure.last))
+		default:
+			l.attemptSplit(request)
+			continue
+		}
+
+		select {
+		case <-advanced:
+		case <-retry:
+		case <-l.ctx.Done():
+		}
+	}
+}
+
+// attemptSplit ends the term with a split, unless its preparation fails or a withdrawal is requested meanwhile.
+func (l *Leader) attemptSplit(request *catalog.Split) {
+	ctx, cancel := context.WithCancel(l.ctx)
+	defer cancel()
+
+	withdrawing := func(state *catalog.State) bool {
+		pending, ok := state.PendingSplit(request.Source)
+		return !ok || pending.Group != request.Group || pending.Withdrawing
+	}
+	unwatch := l.host.cfg.View.Watch(func(_, state *catalog.State, _ []catalog.Op) {
+		if withdrawing(state) {
+			cancel()
+		}
+	})
+	s, err := l.prepareSplit(ctx, request)
+	unwatch()
+
+	switch {
+	case l.ctx.Err() != nil || withdrawing(l.host.cfg.View.State()):
+	case err != nil:
+		l.splitFailed(request, err)
+	default:
+		l.split(request, s)
+	}
+}
+
+// withdrawSplit logs the withdrawal of a split and then drops it from the catalog. After a failure it pauses.
+func (l *Leader) withdrawSplit(request *catalog.Split) {
+	h := l.host
+	log := h.cfg.Logger.With().Uint32("data_group", request.Source).Uint32("new_data_group", request.Group).Logger()
+	err := l.store.WithdrawSplit(l.ctx, l.term, request.Group)
+	if err == nil {
+		err = h.cfg.Commit(l.ctx, catalog.DropSplit{Group: request.Group})
+	}
+	if err != nil {
+		if l.ctx.Err() == nil {
+			log.Warn().Err(err).Msg("failed to withdraw a split; will retry")
+		}
+		kernel.Sleep(l.ctx, retryWait)
+		return
+	}
+
+	log.Info().Msg("withdrew a split")
+	h.workers.Go(func() {
+		for {
+			err := l.store.DeleteSplitCopies(l.ctx, request.Group)
+			if err == nil {
+				return
+			}
+			log.Warn().Err(err).Msg("failed to delete the objects of a withdrawn split from the bucket; retrying while this node leads")
+			if !kernel.Sleep(l.ctx, splitPatience) {
 				return
 			}
 		}
+	})
+}
 
-		if !kernel.Sleep(l.ctx, time.Until(retryAt)) {
-			return
-		}
-		s, err := l.prepareSplit(request)
-		if err == nil {
-			l.split(request, s)
-			return
-		}
-		if l.ctx.Err() != nil {
-			return
-		}
-		l.splitFailed(request, err)
-	}
+// splitFailure says when the attempts of this node to make one split have failed.
+type splitFailure struct {
+	group       uint32 // the new one
+	first, last time.Time
+}
+
+// lasts reports whether the requested split has failed for splitPatience.
+func (f splitFailure) lasts(request *catalog.Split) bool {
+	return f.group == request.Group && f.last.Sub(f.first) >= splitPatience
 }
 
 func (l *Leader) splitFailed(request *catalog.Split, err error) {
@@ -98,17 +170,23 @@ func (l *Leader) splitFailed(request *catalog.Split, err error) {
 		Msg("failed to split a data group; will retry")
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.splitRetries[request.Source] = time.Now().Add(splitRetry)
+
+	failure := h.splitFailures[request.Source]
+	if failure.group != request.Group {
+		failure = splitFailure{group: request.Group, first: time.Now()}
+	}
+	failure.last = time.Now()
+	h.splitFailures[request.Source] = failure
 }
 
 // prepareSplit does what is possible while the leader serves.
-func (l *Leader) prepareSplit(request *catalog.Split) (*store.Split, error) {
-	if err := l.SyncCatalog(l.ctx); err != nil { // for the inbox topics that earlier leaders have created
+func (l *Leader) prepareSplit(ctx context.Context, request *catalog.Split) (*store.Split, error) {
+	if err := l.SyncCatalog(ctx); err != nil { // for the inbox topics that earlier leaders have created
 		return nil, err
 	}
 	s := new(store.Split)
 	l.describeSplit(request, s)
-	return s, l.store.PrepareSplit(l.ctx, l.term, s)
+	return s, l.store.PrepareSplit(ctx, l.term, s)
 }
 
 // describeSplit sets the fields of s that follow from the view and the members of the group.

@@ -40,10 +40,13 @@ func (d *disk) open(cfg Config, dir string, floor int64) {
 	d.notify = cfg.OnDisk
 	d.free = func() (int64, error) { return cfg.FS.Free(dir) }
 	if size, err := cfg.FS.Capacity(dir); err == nil {
-		d.floor = min(floor, size/4)
+		d.floor = Limits{DiskFloor: floor}.FloorOf(size)
 	}
 	d.check()
 }
+
+// FloorOf returns the free space below which a volume of the given size raises the disk alarm, in bytes.
+func (l Limits) FloorOf(size int64) int64 { return min(l.withDefaults().DiskFloor, size/4) }
 
 // wrote checks free space if the log has grown by diskCheckBytes. Only one goroutine may
 // call it.

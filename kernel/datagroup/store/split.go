@@ -149,6 +149,30 @@ func (p *proposer) lastCommand(term uint64, body []byte) (<-chan fsm.CommandResu
 	return applied, nil
 }
 
+// WithdrawSplit logs, as the leader of term, that the split to a new group must not take effect, and ends the
+// effect of PrepareSplit. Errors: CodePrecondition if the log has the split, CodeUnavailable (no effect), CodeUnknown.
+func (rep *Replica) WithdrawSplit(ctx context.Context, term uint64, group uint32) error {
+	applied, err := rep.prop.commandIn(term, fsm.WithdrawSplitCommand(group))
+	if err == nil {
+		_, err = result(ctx, applied)
+	}
+	if err == nil {
+		rep.tierHeld.Store(false)
+	}
+	return err
+}
+
+// SplitWithdrawn reports whether the replica has applied the withdrawal of the split to a new group.
+func (rep *Replica) SplitWithdrawn(group uint32) bool { return rep.fsm.SplitWithdrawn(group) }
+
+// DeleteSplitCopies deletes the objects that PrepareSplit has copied for a split that was withdrawn.
+func (rep *Replica) DeleteSplitCopies(ctx context.Context, group uint32) error {
+	if rep.tier == nil {
+		return nil
+	}
+	return rep.tier.DeleteCopies(ctx, group)
+}
+
 // LastSplit returns the Split.Group and Split.Note of the last split that the replica has applied, which
 // may be the one that created its group. group is 0 if there was none. pending reports that the replica
 // has yet to create the new group's replica and remove the keys that have left.

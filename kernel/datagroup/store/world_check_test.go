@@ -102,7 +102,7 @@ func (w *world) stuck() string {
 		}
 	}
 	for _, d := range w.data {
-		if d.request != nil {
+		if d.request != nil && !d.request.withdrawn {
 			return "a split is pending"
 		}
 		for _, n := range w.nodes {

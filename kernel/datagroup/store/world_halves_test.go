@@ -24,7 +24,7 @@ func RunSplitHistories(t *testing.T, dir DataDir) {
 		w.splits.dir = &dir
 		w.splits.left = 1 + w.rng.Intn(maxWorldSplits)
 	})
-	enough := all.splits > n && all.halves > 5*n && all.missed > n/5 && all.interrupted > n/2 && all.repeated > n/10 && all.fenced > 0 && all.divided > n/2
+	enough := all.splits > n && all.halves > 5*n && all.missed > n/5 && all.interrupted > n/2 && all.repeated > n/10 && all.fenced > 0 && all.divided > n/2 && all.withdrawn > n/10
 	if n >= 100 && !enough {
 		t.Errorf("coverage counters are below their minimums: %+v", all)
 	}

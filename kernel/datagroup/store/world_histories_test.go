@@ -65,7 +65,7 @@ func (s *wseen) add(o *wseen) {
 		{&s.bound, &o.bound}, {&s.stored, &o.stored}, {&s.rebased, &o.rebased}, {&s.pulled, &o.pulled}, {&s.merges, &o.merges},
 		{&s.checkpoints, &o.checkpoints}, {&s.pairs, &o.pairs}, {&s.turns, &o.turns}, {&s.moves, &o.moves}, {&s.reclaimed, &o.reclaimed},
 		{&s.splits, &o.splits}, {&s.missed, &o.missed}, {&s.interrupted, &o.interrupted}, {&s.repeated, &o.repeated}, {&s.fenced, &o.fenced},
-		{&s.halves, &o.halves}, {&s.divided, &o.divided},
+		{&s.halves, &o.halves}, {&s.divided, &o.divided}, {&s.withdrawn, &o.withdrawn},
 	} {
 		*p.to += *p.from
 	}

@@ -57,6 +57,8 @@ type wdata struct {
 	splits    []*wsplit // of which it is the source
 	lastSplit *wsplit   // of those two; may be nil
 	request   *wsplit   // may be nil
+	// withdrawals holds the withdrawals that leaders have proposed and whose results are unchecked.
+	withdrawals []wwithdrawal
 	// owned holds what it owns after each split, by the ID of the new group, or 0 before any.
 	owned map[uint32]*wowned
 
@@ -85,6 +87,8 @@ func (o *wowned) among(parts []PartitionID) []PartitionID {
 type wsplit struct {
 	Split
 	staying, leaving *wowned
+
+	withdrawn bool // its withdrawal has committed first
 
 	// These are set when it commits.
 	to          *wdata
@@ -125,6 +129,7 @@ func (w *world) actOnSplits(n *wnode) {
 		return
 	}
 	l := n.replica(d)
+	w.checkWithdrawals(d)
 	switch k := w.rng.Intn(100); {
 	case k < 30:
 		n.process.openSplitOff()
@@ -138,7 +143,56 @@ func (w *world) actOnSplits(n *wnode) {
 		w.disturbSplit(l)
 	case k < 70:
 		l.beginSplit()
+	case k < 74:
+		l.withdrawSplit()
+	case k < 76 && d.request != nil && d.request.withdrawn: // until the catalog drops it, leaders may try it
+		d.request = nil
+		w.splits.left += min(1, maxWorldGroups-1-int(w.splits.lastID)-w.splits.left)
 	}
+}
+
+// wwithdrawal is a proposed withdrawal of a split.
+type wwithdrawal struct {
+	split  *wsplit
+	result <-chan fsm.CommandResult
+}
+
+// withdrawSplit proposes the withdrawal of the requested split or, as from an outdated view, of the last one.
+func (n *wlife) withdrawSplit() {
+	d := n.data
+	s := d.request
+	if s == nil && len(d.splits) > 0 {
+		s = d.splits[len(d.splits)-1]
+	}
+	if s == nil {
+		return
+	}
+	if result, err := n.g.prop.commandIn(n.viewTerm, fsm.WithdrawSplitCommand(s.Group)); err == nil {
+		d.withdrawals = append(d.withdrawals, wwithdrawal{s, result})
+	}
+}
+
+// withdrawalCommitted records a withdrawal in a committed entry.
+func (w *world) withdrawalCommitted(d *wdata, id uint32) {
+	if s := d.request; s != nil && s.Group == id && !s.withdrawn {
+		s.withdrawn = true
+		w.seen.withdrawn++
+	}
+}
+
+// checkWithdrawals checks that a withdrawal succeeds only if it precedes the split in the log.
+func (w *world) checkWithdrawals(d *wdata) {
+	d.withdrawals = slices.DeleteFunc(d.withdrawals, func(x wwithdrawal) bool {
+		select {
+		case res := <-x.result:
+			if res.Err == nil && !x.split.withdrawn {
+				w.failf("data group %d: the withdrawal of the split to group %d succeeded after the split", d.id, x.split.Group)
+			}
+			return true
+		default:
+			return false
+		}
+	})
 }
 
 // newSplit selects what leaves a data group.
@@ -197,8 +251,8 @@ func (w *world) disturbSplit(leader *wlife) {
 // splitCommitted records the split in a committed entry.
 func (w *world) splitCommitted(d *wdata, id uint32, l *raft.Log) {
 	s := d.request
-	if s == nil || s.Group != id {
-		return // a repetition
+	if s == nil || s.Group != id || s.withdrawn {
+		return // a repetition, or too late
 	}
 	w.seen.splits++
 	to := w.addData(id, d.net.Split(l.Index))
@@ -305,6 +359,10 @@ func (n *wlife) transferToStalled() {
 // createReplica implements Config.CreateReplica. In half of the calls the disk fails during the split.
 func (n *wlife) createReplica(id uint32, write func(dir string, log *wal.Group) error) error {
 	w := n.w
+	if !slices.ContainsFunc(w.data, func(d *wdata) bool { return d.id == id }) {
+		w.failf("data group %d, node %d: the split to group %d took effect after its withdrawal", n.data.id, n.i, id)
+		return nil
+	}
 	if slices.ContainsFunc(n.lives, func(l *wlife) bool { return l.data.id == id }) {
 		return nil
 	}

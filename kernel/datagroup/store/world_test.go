@@ -60,7 +60,7 @@ type wseen struct {
 	crashes, powers, blackouts, sleeps, restored, installs, elections, truncations, transfers  int
 	unknown, refused, confirmed, delivered, accepted, late, again, deadLettered, bound, stored int
 	rebased, pulled, merges, checkpoints, pairs, turns, moves, reclaimed                       int
-	splits, missed, interrupted, repeated, fenced, halves, divided                             int
+	splits, missed, interrupted, repeated, fenced, halves, divided, withdrawn                  int
 }
 
 // wnode is a node with its disk.

@@ -171,6 +171,7 @@ func (t *truth) committed(d *wdata, l *raft.Log) {
 			}
 		case entry.SectionCommand:
 			t.command(r.Body)
+			t.w.withdrawalCommitted(d, fsm.WithdrawnGroup(r.Body))
 			if id := fsm.SplitGroup(l.Data); id != 0 && r.Term == l.Term {
 				t.w.splitCommitted(d, id, l)
 			}

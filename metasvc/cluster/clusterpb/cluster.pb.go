@@ -40,6 +40,7 @@ const (
 	Operation_RECOVER     Operation_Kind = 21 // continue target, which has lost its quorum, from one replica
 	Operation_PAUSE       Operation_Kind = 30 // stop balancing
 	Operation_ISOLATE     Operation_Kind = 31 // request the split that gives topic a data group of its own
+	Operation_WITHDRAW    Operation_Kind = 32 // request the withdrawal of the pending splits
 )
 
 // Enum value maps for Operation_Kind.
@@ -58,6 +59,7 @@ var (
 		21: "RECOVER",
 		30: "PAUSE",
 		31: "ISOLATE",
+		32: "WITHDRAW",
 	}
 	Operation_Kind_value = map[string]int32{
 		"UNSPECIFIED": 0,
@@ -73,6 +75,7 @@ var (
 		"RECOVER":     21,
 		"PAUSE":       30,
 		"ISOLATE":     31,
+		"WITHDRAW":    32,
 	}
 )
 
@@ -396,6 +399,9 @@ type Info struct {
 	Epochs            map[uint32]uint32      `protobuf:"bytes,34,rep,name=epochs,proto3" json:"epochs,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`       // the latest that it knows, by data group; 0 is omitted
 	VolatileLow       bool                   `protobuf:"varint,19,opt,name=volatile_low,json=volatileLow,proto3" json:"volatile_low,omitempty"`                                                     // the in-memory group has no disk space for its backlog
 	Rebalancing       *Rebalancing           `protobuf:"bytes,50,opt,name=rebalancing,proto3" json:"rebalancing,omitempty"`                                                                         // set by the catalog leader
+	DiskSize          int64                  `protobuf:"varint,51,opt,name=disk_size,json=diskSize,proto3" json:"disk_size,omitempty"`                                                              // of the data directory's volume in bytes; 0 if unknown
+	DiskFree          int64                  `protobuf:"varint,52,opt,name=disk_free,json=diskFree,proto3" json:"disk_free,omitempty"`
+	DiskFloor         int64                  `protobuf:"varint,53,opt,name=disk_floor,json=diskFloor,proto3" json:"disk_floor,omitempty"` // the disk alarm is raised below this much free space
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -633,6 +639,27 @@ func (x *Info) GetRebalancing() *Rebalancing {
 	return nil
 }
 
+func (x *Info) GetDiskSize() int64 {
+	if x != nil {
+		return x.DiskSize
+	}
+	return 0
+}
+
+func (x *Info) GetDiskFree() int64 {
+	if x != nil {
+		return x.DiskFree
+	}
+	return 0
+}
+
+func (x *Info) GetDiskFloor() int64 {
+	if x != nil {
+		return x.DiskFloor
+	}
+	return 0
+}
+
 // Rebalancing is a kernel.Rebalancing.
 type Rebalancing struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -640,6 +667,8 @@ type Rebalancing struct {
 	Waiting       string                 `protobuf:"bytes,2,opt,name=waiting,proto3" json:"waiting,omitempty"`
 	Step          *Step                  `protobuf:"bytes,3,opt,name=step,proto3" json:"step,omitempty"`
 	Steps         uint32                 `protobuf:"varint,4,opt,name=steps,proto3" json:"steps,omitempty"`
+	Held          string                 `protobuf:"bytes,5,opt,name=held,proto3" json:"held,omitempty"`
+	Imbalance     string                 `protobuf:"bytes,6,opt,name=imbalance,proto3" json:"imbalance,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -700,6 +729,20 @@ func (x *Rebalancing) GetSteps() uint32 {
 		return x.Steps
 	}
 	return 0
+}
+
+func (x *Rebalancing) GetHeld() string {
+	if x != nil {
+		return x.Held
+	}
+	return ""
+}
+
+func (x *Rebalancing) GetImbalance() string {
+	if x != nil {
+		return x.Imbalance
+	}
+	return ""
 }
 
 // Step is a kernel.RebalanceStep.
@@ -873,8 +916,9 @@ type GroupInfo struct {
 	Behind          []string               `protobuf:"bytes,12,rep,name=behind,proto3" json:"behind,omitempty"`                                  // lagging members; set only by the leader
 	MissingBytes    int64                  `protobuf:"varint,13,opt,name=missing_bytes,json=missingBytes,proto3" json:"missing_bytes,omitempty"` // size of the segment files that the replica has yet to fetch
 	Epoch           uint32                 `protobuf:"varint,20,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	LastTerm        uint64                 `protobuf:"varint,21,opt,name=last_term,json=lastTerm,proto3" json:"last_term,omitempty"` // term of the last log entry
-	Load            *LoadReport            `protobuf:"bytes,50,opt,name=load,proto3" json:"load,omitempty"`                          // set by the leader of a data group, once it has measured it
+	LastTerm        uint64                 `protobuf:"varint,21,opt,name=last_term,json=lastTerm,proto3" json:"last_term,omitempty"`    // term of the last log entry
+	Load            *LoadReport            `protobuf:"bytes,50,opt,name=load,proto3" json:"load,omitempty"`                             // set by the leader of a data group, once it has measured it
+	DiskBytes       int64                  `protobuf:"varint,51,opt,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"` // that the replica takes on its node
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1019,6 +1063,13 @@ func (x *GroupInfo) GetLoad() *LoadReport {
 		return x.Load
 	}
 	return nil
+}
+
+func (x *GroupInfo) GetDiskBytes() int64 {
+	if x != nil {
+		return x.DiskBytes
+	}
+	return 0
 }
 
 // Placed says that the data groups at a catalog revision take some nodes into account.
@@ -1788,7 +1839,7 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x04raft\x18\x01 \x01(\tR\x04raft\"$\n" +
 	"\n" +
 	"ProbeReply\x12\x16\n" +
-	"\x06closed\x18\x02 \x01(\bR\x06closed\"\x9a\n" +
+	"\x06closed\x18\x02 \x01(\bR\x06closed\"\xf3\n" +
 	"\n" +
 	"\x04Info\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x12\n" +
@@ -1822,7 +1873,11 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\theartbeat\x18! \x01(\x03R\theartbeat\x129\n" +
 	"\x06epochs\x18\" \x03(\v2!.trivium.cluster.Info.EpochsEntryR\x06epochs\x12!\n" +
 	"\fvolatile_low\x18\x13 \x01(\bR\vvolatileLow\x12>\n" +
-	"\vrebalancing\x182 \x01(\v2\x1c.trivium.cluster.RebalancingR\vrebalancing\x1a<\n" +
+	"\vrebalancing\x182 \x01(\v2\x1c.trivium.cluster.RebalancingR\vrebalancing\x12\x1b\n" +
+	"\tdisk_size\x183 \x01(\x03R\bdiskSize\x12\x1b\n" +
+	"\tdisk_free\x184 \x01(\x03R\bdiskFree\x12\x1d\n" +
+	"\n" +
+	"disk_floor\x185 \x01(\x03R\tdiskFloor\x1a<\n" +
 	"\x0eListenersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a=\n" +
@@ -1834,12 +1889,14 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a9\n" +
 	"\vEpochsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"\x80\x01\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"\xb2\x01\n" +
 	"\vRebalancing\x12\x16\n" +
 	"\x06active\x18\x01 \x01(\bR\x06active\x12\x18\n" +
 	"\awaiting\x18\x02 \x01(\tR\awaiting\x12)\n" +
 	"\x04step\x18\x03 \x01(\v2\x15.trivium.cluster.StepR\x04step\x12\x14\n" +
-	"\x05steps\x18\x04 \x01(\rR\x05steps\"\x9d\x01\n" +
+	"\x05steps\x18\x04 \x01(\rR\x05steps\x12\x12\n" +
+	"\x04held\x18\x05 \x01(\tR\x04held\x12\x1c\n" +
+	"\timbalance\x18\x06 \x01(\tR\timbalance\"\x9d\x01\n" +
 	"\x04Step\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\rR\x05group\x12\x1b\n" +
@@ -1852,7 +1909,7 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"LoadReport\x12\x16\n" +
 	"\x06values\x18\x01 \x03(\x01R\x06values\x12#\n" +
 	"\rgroup_records\x18\x02 \x01(\rR\fgroupRecords\x12\x16\n" +
-	"\x06vacant\x18\x03 \x01(\bR\x06vacant\"\xc5\x03\n" +
+	"\x06vacant\x18\x03 \x01(\bR\x06vacant\"\xe4\x03\n" +
 	"\tGroupInfo\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\rR\x05group\x12\x14\n" +
 	"\x05leads\x18\x02 \x01(\bR\x05leads\x12\x12\n" +
@@ -1870,7 +1927,9 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\rmissing_bytes\x18\r \x01(\x03R\fmissingBytes\x12\x14\n" +
 	"\x05epoch\x18\x14 \x01(\rR\x05epoch\x12\x1b\n" +
 	"\tlast_term\x18\x15 \x01(\x04R\blastTerm\x12/\n" +
-	"\x04load\x182 \x01(\v2\x1b.trivium.cluster.LoadReportR\x04load\":\n" +
+	"\x04load\x182 \x01(\v2\x1b.trivium.cluster.LoadReportR\x04load\x12\x1d\n" +
+	"\n" +
+	"disk_bytes\x183 \x01(\x03R\tdiskBytes\":\n" +
 	"\x06Placed\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x14\n" +
 	"\x05nodes\x18\x02 \x03(\tR\x05nodes\"5\n" +
@@ -1900,7 +1959,7 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\n" +
 	"met_member\x18\x05 \x01(\bR\tmetMember\x12\x1c\n" +
 	"\theartbeat\x18\x06 \x01(\x03R\theartbeat\x12'\n" +
-	"\x0fcluster_version\x18\a \x01(\rR\x0eclusterVersion\"\xbd\x04\n" +
+	"\x0fcluster_version\x18\a \x01(\rR\x0eclusterVersion\"\xcb\x04\n" +
 	"\tOperation\x123\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1f.trivium.cluster.Operation.KindR\x04kind\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\rR\x05group\x12\x12\n" +
@@ -1916,7 +1975,7 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x05topic\x18\x1e \x01(\fR\x05topic\x1a;\n" +
 	"\rSettingsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa8\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb6\x01\n" +
 	"\x04Kind\x12\x0f\n" +
 	"\vUNSPECIFIED\x10\x00\x12\n" +
 	"\n" +
@@ -1931,7 +1990,8 @@ const file_metasvc_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\tCONFIGURE\x10\x14\x12\v\n" +
 	"\aRECOVER\x10\x15\x12\t\n" +
 	"\x05PAUSE\x10\x1e\x12\v\n" +
-	"\aISOLATE\x10\x1f\"\x9e\x01\n" +
+	"\aISOLATE\x10\x1f\x12\f\n" +
+	"\bWITHDRAW\x10 \"\x9e\x01\n" +
 	"\aOutcome\x12+\n" +
 	"\x05error\x18\x01 \x01(\v2\x15.trivium.kernel.ErrorR\x05error\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x12\n" +

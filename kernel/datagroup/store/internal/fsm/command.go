@@ -30,12 +30,13 @@ const (
 	cmdMerge            = 15
 	cmdCompact          = 16 // one step of compaction by key or by offset
 
-	cmdSplit       = 17 // divide the state between this group and a new one
-	cmdUpdate      = 20 // change a session's packet IDs
-	cmdQoS2        = 21 // change outbound QoS 2 deliveries
-	cmdFence       = 22 // raise a session's epoch
-	cmdPutIfStored = 23 // cmdPut, unless a QoS 2 batch of the entry was dropped
-	cmdForget      = 24 // delete a session's QoS 2 state
+	cmdSplit         = 17 // divide the state between this group and a new one
+	cmdWithdrawSplit = 18 // refuse a split from now on
+	cmdUpdate        = 20 // change a session's packet IDs
+	cmdQoS2          = 21 // change outbound QoS 2 deliveries
+	cmdFence         = 22 // raise a session's epoch
+	cmdPutIfStored   = 23 // cmdPut, unless a QoS 2 batch of the entry was dropped
+	cmdForget        = 24 // delete a session's QoS 2 state
 
 	cmdWriteMarkers = 30 // end a transaction
 	cmdForwarded    = 31 // release the records that were kept for MQTT subscribers
@@ -225,6 +226,8 @@ func (m *Machine) applyCommand(body []byte) error {
 		m.merge(d)
 	case cmdSplit:
 		res = m.requestSplit(d)
+	case cmdWithdrawSplit:
+		res = m.withdrawSplit(d)
 	case cmdAddRemote:
 		m.addRemote(d)
 	case cmdForgetRemote:

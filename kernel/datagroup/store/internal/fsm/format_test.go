@@ -53,6 +53,7 @@ func TestFormatOfEntries(t *testing.T) {
 			"outbound QoS 2":     QoS2Command(AppendQoS2Run(nil, "s", 2, AppendQoS2Op(AppendBind(nil, id, 4, 5, 6, 7), 2, id))),
 			"write markers":      WriteMarkersCommand([]MarkerTarget{{Partition: 1, Forward: true}}, record.Marker{ProducerID: 2, Commit: true}, 3),
 			"forwarded":          ForwardedCommand(2, 9),
+			"withdraw split":     WithdrawSplitCommand(2),
 		}
 	})
 }

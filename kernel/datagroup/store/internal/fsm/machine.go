@@ -76,6 +76,8 @@ type Machine struct {
 	compactDue    *log.CompactionStep
 	splitDue      *storepb.Split // requested by the current entry
 	split         *storepb.Split // the last one, or nil; never modified
+	splitIndex    atomic.Uint64  // log index of that split
+	withdrawn     uint32         // the new group of the last split that was withdrawn
 	broken        bool
 
 	// State of the running Apply.

@@ -86,6 +86,8 @@ func (m *Machine) Snapshot() *Snapshot {
 			NextPartition:  uint64(m.nextPartition),
 			NextShareGroup: uint64(m.nextGroup),
 			TopicCount:     uint64(len(m.topics)),
+			WithdrawnSplit: m.withdrawn,
+			SplitIndex:     m.splitIndex.Load(),
 		},
 	}
 
@@ -304,6 +306,8 @@ func (m *Machine) load(sv *snapshot.State) error {
 	var head storepb.Tables
 	decodeRow(d, &head)
 	m.setTime(head.Time)
+	m.withdrawn = head.WithdrawnSplit
+	m.splitIndex.Store(head.SplitIndex)
 	m.nextPartition = PartitionID(head.NextPartition)
 	m.nextGroup = ShareGroupID(head.NextShareGroup)
 	for n := head.TopicCount; n > 0 && d.Err() == nil; n-- {

@@ -127,7 +127,7 @@ func (m *Machine) requestSplit(d *entry.Decoder) (res CommandResult) {
 	}
 
 	uncopied := slices.ContainsFunc(m.log.RemoteSegments(), func(r log.RemoteSegment) bool { return !known[r.ID] })
-	if uncopied || m.reader.Term != m.entry.Term || c.Group <= max(m.Group, m.split.GetGroup()) || m.storage.Writer == nil {
+	if uncopied || m.reader.Term != m.entry.Term || c.Group <= max(m.Group, m.split.GetGroup(), m.withdrawn) || m.storage.Writer == nil {
 		return CommandResult{Err: errSplitOutdated}
 	}
 
@@ -137,6 +137,44 @@ func (m *Machine) requestSplit(d *entry.Decoder) (res CommandResult) {
 	m.flushDue = true
 	return res
 }
+
+var errSplitLogged = &kernel.Error{Code: kernel.CodePrecondition, Detail: "the data group has been split already"}
+
+// WithdrawSplitCommand makes the group refuse the split to a new group. It fails with CodePrecondition if
+// that split is earlier in the log.
+func WithdrawSplitCommand(group uint32) []byte {
+	return encodeCommand(cmdWithdrawSplit, &storepb.WithdrawSplit{Group: group})
+}
+
+// WithdrawnGroup returns the argument of a WithdrawSplitCommand, or 0 for another command.
+func WithdrawnGroup(command []byte) uint32 {
+	var c storepb.WithdrawSplit
+	if len(command) > 0 && command[0] == cmdWithdrawSplit {
+		decodeCommand(entry.NewDecoder(command[1:]), &c)
+	}
+	return c.Group
+}
+
+// withdrawSplit applies a cmdWithdrawSplit.
+func (m *Machine) withdrawSplit(d *entry.Decoder) (res CommandResult) {
+	var c storepb.WithdrawSplit
+	decodeCommand(d, &c)
+	if c.Group <= max(m.split.GetGroup(), m.splitDue.GetGroup()) {
+		return CommandResult{Err: errSplitLogged}
+	}
+	m.withdrawn = max(m.withdrawn, c.Group)
+	return res
+}
+
+// SplitWithdrawn reports whether the split to a new group can no longer take effect because of a withdrawal.
+func (m *Machine) SplitWithdrawn(group uint32) bool {
+	m.Lock()
+	defer m.Unlock()
+	return group <= m.withdrawn
+}
+
+// SplitIndex returns the log index of the last split, or 0. It does not block.
+func (m *Machine) SplitIndex() uint64 { return m.splitIndex.Load() }
 
 // precedesSplit reports whether the current entry was proposed by a leader that may not have known the last
 // split. Its appends could be for partitions that have left.

@@ -129,6 +129,7 @@ func (m *Machine) beginFlush() {
 
 	if m.splitDue != nil {
 		m.split = m.splitDue
+		m.splitIndex.Store(m.entry.Index)
 	}
 	job := m.storage.Writer.NewFlush(m.entry.Index, bytes, m.log.BeginFlush(m.entry.Index), m.Snapshot(), m.Dispatcher.Shards())
 	m.Dispatcher.Notify(Event{Kind: EventFlush, Job: job})

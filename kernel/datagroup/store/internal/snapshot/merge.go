@@ -174,6 +174,9 @@ func (w *Writer) Reclaim(now, free, floor int64) {
 
 	w.mu.Lock()
 	ids := ChooseMerge(w.Machine.Log().Segments(), w.excluded, w.FlushBytes, max(free-floor, free/4))
+	if split := w.Machine.SplitIndex(); len(ids) == 0 && split != 0 {
+		ids = chooseSplitMerge(w.Machine.Log().Segments(), w.excluded, split, w.FlushBytes, free-floor)
+	}
 	w.mu.Unlock()
 
 	if len(ids) == 0 {

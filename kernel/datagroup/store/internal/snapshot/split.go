@@ -8,6 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/kvstate"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
+	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
 	"github.com/trivium-mq/trivium/storage/wal"
 )
@@ -93,4 +94,28 @@ func (w *Writer) writeReplica(j *Job, dir string, meta checkpoint.Meta) error {
 		return err
 	}
 	return store.Write(meta, func(out io.Writer) error { return j.write(out, manifest, chain) })
+}
+
+// splitWaste is the inverse of the dead part from which a segment of both halves of a split is rewritten.
+const splitWaste = 32
+
+// chooseSplitMerge is ChooseMerge for the segments from before the split at an index. Both halves have those,
+// so a file is freed only when both have rewritten it, even if one of them needs most of it.
+func chooseSplitMerge(list []log.SegmentStat, excluded map[uint64]bool, splitIndex uint64, unit, room int64) (ids []uint64) {
+	var written int64
+	for _, st := range list {
+		if st.Runs == 0 && !st.Missing {
+			continue
+		}
+
+		local := !st.Missing && !st.Remote && !st.Evicted && !excluded[st.ID]
+		wasteful := st.ID <= splitIndex && st.Size-st.LiveBytes > max(st.Size/splitWaste, unit/256)
+		if local && wasteful && written+st.LiveBytes <= min(2*unit, room) && len(ids) < MaxMerge {
+			ids = append(ids, st.ID)
+			written += st.LiveBytes
+		} else if len(ids) > 0 {
+			break
+		}
+	}
+	return ids
 }

@@ -31,6 +31,8 @@ type Machine interface {
 	Unflushed() int64
 	// AddUnflushed counts the bytes of an abandoned flush again. It takes the lock.
 	AddUnflushed(bytes int64)
+	// SplitIndex returns the log index of the last split, or 0. It does not take the lock.
+	SplitIndex() uint64
 }
 
 // Raft is the Writer's view of the Raft log.

@@ -1578,6 +1578,51 @@ func (x *Split) GetDivided() bool {
 	return false
 }
 
+// WithdrawSplit keeps a split from taking effect, unless it has.
+type WithdrawSplit struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Group         uint32                 `protobuf:"varint,1,opt,name=group,proto3" json:"group,omitempty"` // the new group
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WithdrawSplit) Reset() {
+	*x = WithdrawSplit{}
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WithdrawSplit) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WithdrawSplit) ProtoMessage() {}
+
+func (x *WithdrawSplit) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WithdrawSplit.ProtoReflect.Descriptor instead.
+func (*WithdrawSplit) Descriptor() ([]byte, []int) {
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *WithdrawSplit) GetGroup() uint32 {
+	if x != nil {
+		return x.Group
+	}
+	return 0
+}
+
 // Tables starts the tables of a checkpoint. Its topics follow it.
 type Tables struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
@@ -1585,13 +1630,15 @@ type Tables struct {
 	NextPartition  uint64                 `protobuf:"varint,2,opt,name=next_partition,json=nextPartition,proto3" json:"next_partition,omitempty"`
 	NextShareGroup uint64                 `protobuf:"varint,3,opt,name=next_share_group,json=nextShareGroup,proto3" json:"next_share_group,omitempty"`
 	TopicCount     uint64                 `protobuf:"varint,4,opt,name=topic_count,json=topicCount,proto3" json:"topic_count,omitempty"`
+	WithdrawnSplit uint32                 `protobuf:"varint,10,opt,name=withdrawn_split,json=withdrawnSplit,proto3" json:"withdrawn_split,omitempty"` // the new group of the last split that was withdrawn
+	SplitIndex     uint64                 `protobuf:"varint,11,opt,name=split_index,json=splitIndex,proto3" json:"split_index,omitempty"`             // log index of the last split
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Tables) Reset() {
 	*x = Tables{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[20]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1603,7 +1650,7 @@ func (x *Tables) String() string {
 func (*Tables) ProtoMessage() {}
 
 func (x *Tables) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[20]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1616,7 +1663,7 @@ func (x *Tables) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tables.ProtoReflect.Descriptor instead.
 func (*Tables) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{20}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Tables) GetTime() int64 {
@@ -1647,6 +1694,20 @@ func (x *Tables) GetTopicCount() uint64 {
 	return 0
 }
 
+func (x *Tables) GetWithdrawnSplit() uint32 {
+	if x != nil {
+		return x.WithdrawnSplit
+	}
+	return 0
+}
+
+func (x *Tables) GetSplitIndex() uint64 {
+	if x != nil {
+		return x.SplitIndex
+	}
+	return 0
+}
+
 // Topic is a topic in a checkpoint. Its partitions follow it, then its share groups.
 type Topic struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
@@ -1660,7 +1721,7 @@ type Topic struct {
 
 func (x *Topic) Reset() {
 	*x = Topic{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[21]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1672,7 +1733,7 @@ func (x *Topic) String() string {
 func (*Topic) ProtoMessage() {}
 
 func (x *Topic) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[21]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1685,7 +1746,7 @@ func (x *Topic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topic.ProtoReflect.Descriptor instead.
 func (*Topic) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{21}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Topic) GetId() []byte {
@@ -1728,7 +1789,7 @@ type Partition struct {
 
 func (x *Partition) Reset() {
 	*x = Partition{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[22]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1740,7 +1801,7 @@ func (x *Partition) String() string {
 func (*Partition) ProtoMessage() {}
 
 func (x *Partition) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[22]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1753,7 +1814,7 @@ func (x *Partition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Partition.ProtoReflect.Descriptor instead.
 func (*Partition) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{22}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Partition) GetId() uint64 {
@@ -1789,7 +1850,7 @@ type PartitionTracking struct {
 
 func (x *PartitionTracking) Reset() {
 	*x = PartitionTracking{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[23]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1801,7 +1862,7 @@ func (x *PartitionTracking) String() string {
 func (*PartitionTracking) ProtoMessage() {}
 
 func (x *PartitionTracking) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[23]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1814,7 +1875,7 @@ func (x *PartitionTracking) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionTracking.ProtoReflect.Descriptor instead.
 func (*PartitionTracking) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{23}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *PartitionTracking) GetPrioritized() uint64 {
@@ -1855,7 +1916,7 @@ type ShareGroup struct {
 
 func (x *ShareGroup) Reset() {
 	*x = ShareGroup{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[24]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1867,7 +1928,7 @@ func (x *ShareGroup) String() string {
 func (*ShareGroup) ProtoMessage() {}
 
 func (x *ShareGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[24]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1880,7 +1941,7 @@ func (x *ShareGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareGroup.ProtoReflect.Descriptor instead.
 func (*ShareGroup) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{24}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ShareGroup) GetId() uint64 {
@@ -1951,7 +2012,7 @@ type TTLSpan struct {
 
 func (x *TTLSpan) Reset() {
 	*x = TTLSpan{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[25]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1963,7 +2024,7 @@ func (x *TTLSpan) String() string {
 func (*TTLSpan) ProtoMessage() {}
 
 func (x *TTLSpan) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[25]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1976,7 +2037,7 @@ func (x *TTLSpan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TTLSpan.ProtoReflect.Descriptor instead.
 func (*TTLSpan) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{25}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *TTLSpan) GetPartition() uint64 {
@@ -2012,7 +2073,7 @@ type WriteMarkers struct {
 
 func (x *WriteMarkers) Reset() {
 	*x = WriteMarkers{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[26]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2024,7 +2085,7 @@ func (x *WriteMarkers) String() string {
 func (*WriteMarkers) ProtoMessage() {}
 
 func (x *WriteMarkers) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[26]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2037,7 +2098,7 @@ func (x *WriteMarkers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteMarkers.ProtoReflect.Descriptor instead.
 func (*WriteMarkers) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{26}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *WriteMarkers) GetTargets() []*WriteMarkers_Target {
@@ -2065,7 +2126,7 @@ type Forwarded struct {
 
 func (x *Forwarded) Reset() {
 	*x = Forwarded{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[27]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2077,7 +2138,7 @@ func (x *Forwarded) String() string {
 func (*Forwarded) ProtoMessage() {}
 
 func (x *Forwarded) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[27]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2090,7 +2151,7 @@ func (x *Forwarded) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forwarded.ProtoReflect.Descriptor instead.
 func (*Forwarded) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{27}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Forwarded) GetPartition() uint64 {
@@ -2120,7 +2181,7 @@ type ForgetProducers struct {
 
 func (x *ForgetProducers) Reset() {
 	*x = ForgetProducers{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[28]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2132,7 +2193,7 @@ func (x *ForgetProducers) String() string {
 func (*ForgetProducers) ProtoMessage() {}
 
 func (x *ForgetProducers) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[28]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2145,7 +2206,7 @@ func (x *ForgetProducers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetProducers.ProtoReflect.Descriptor instead.
 func (*ForgetProducers) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{28}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ForgetProducers) GetPartitions() []uint64 {
@@ -2180,7 +2241,7 @@ type CreateShareGroup_Start struct {
 
 func (x *CreateShareGroup_Start) Reset() {
 	*x = CreateShareGroup_Start{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[29]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2192,7 +2253,7 @@ func (x *CreateShareGroup_Start) String() string {
 func (*CreateShareGroup_Start) ProtoMessage() {}
 
 func (x *CreateShareGroup_Start) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[29]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2232,7 +2293,7 @@ type Mark_End struct {
 
 func (x *Mark_End) Reset() {
 	*x = Mark_End{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[30]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2244,7 +2305,7 @@ func (x *Mark_End) String() string {
 func (*Mark_End) ProtoMessage() {}
 
 func (x *Mark_End) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[30]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2283,7 +2344,7 @@ type Mark_Holders struct {
 
 func (x *Mark_Holders) Reset() {
 	*x = Mark_Holders{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[31]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2295,7 +2356,7 @@ func (x *Mark_Holders) String() string {
 func (*Mark_Holders) ProtoMessage() {}
 
 func (x *Mark_Holders) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[31]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2330,7 +2391,7 @@ type Merge_Loss struct {
 
 func (x *Merge_Loss) Reset() {
 	*x = Merge_Loss{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[32]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2342,7 +2403,7 @@ func (x *Merge_Loss) String() string {
 func (*Merge_Loss) ProtoMessage() {}
 
 func (x *Merge_Loss) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[32]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2390,7 +2451,7 @@ type Split_Topic struct {
 
 func (x *Split_Topic) Reset() {
 	*x = Split_Topic{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[33]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2402,7 +2463,7 @@ func (x *Split_Topic) String() string {
 func (*Split_Topic) ProtoMessage() {}
 
 func (x *Split_Topic) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[33]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2453,7 +2514,7 @@ type Split_Keys struct {
 
 func (x *Split_Keys) Reset() {
 	*x = Split_Keys{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[34]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2465,7 +2526,7 @@ func (x *Split_Keys) String() string {
 func (*Split_Keys) ProtoMessage() {}
 
 func (x *Split_Keys) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[34]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2526,7 +2587,7 @@ type Split_Member struct {
 
 func (x *Split_Member) Reset() {
 	*x = Split_Member{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[35]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2538,7 +2599,7 @@ func (x *Split_Member) String() string {
 func (*Split_Member) ProtoMessage() {}
 
 func (x *Split_Member) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[35]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2579,7 +2640,7 @@ type WriteMarkers_Target struct {
 
 func (x *WriteMarkers_Target) Reset() {
 	*x = WriteMarkers_Target{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[36]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2591,7 +2652,7 @@ func (x *WriteMarkers_Target) String() string {
 func (*WriteMarkers_Target) ProtoMessage() {}
 
 func (x *WriteMarkers_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[36]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2604,7 +2665,7 @@ func (x *WriteMarkers_Target) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteMarkers_Target.ProtoReflect.Descriptor instead.
 func (*WriteMarkers_Target) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{26, 0}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{27, 0}
 }
 
 func (x *WriteMarkers_Target) GetPartition() uint64 {
@@ -2801,13 +2862,19 @@ const file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc = "" +
 	"\x05slots\x18\x05 \x01(\fR\x05slots\x1a2\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x18\n" +
-	"\aaddress\x18\x02 \x01(\fR\aaddress\"\x8e\x01\n" +
+	"\aaddress\x18\x02 \x01(\fR\aaddress\"%\n" +
+	"\rWithdrawSplit\x12\x14\n" +
+	"\x05group\x18\x01 \x01(\rR\x05group\"\xd8\x01\n" +
 	"\x06Tables\x12\x12\n" +
 	"\x04time\x18\x01 \x01(\x03R\x04time\x12%\n" +
 	"\x0enext_partition\x18\x02 \x01(\x04R\rnextPartition\x12(\n" +
 	"\x10next_share_group\x18\x03 \x01(\x04R\x0enextShareGroup\x12\x1f\n" +
 	"\vtopic_count\x18\x04 \x01(\x04R\n" +
-	"topicCount\"\x88\x01\n" +
+	"topicCount\x12'\n" +
+	"\x0fwithdrawn_split\x18\n" +
+	" \x01(\rR\x0ewithdrawnSplit\x12\x1f\n" +
+	"\vsplit_index\x18\v \x01(\x04R\n" +
+	"splitIndex\"\x88\x01\n" +
 	"\x05Topic\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12'\n" +
@@ -2865,7 +2932,7 @@ func file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP() []by
 	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescData
 }
 
-var file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
+var file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
 var file_kernel_datagroup_store_internal_storepb_store_proto_goTypes = []any{
 	(*Retention)(nil),              // 0: trivium.store.Retention
 	(*Compaction)(nil),             // 1: trivium.store.Compaction
@@ -2887,23 +2954,24 @@ var file_kernel_datagroup_store_internal_storepb_store_proto_goTypes = []any{
 	(*FenceSession)(nil),           // 17: trivium.store.FenceSession
 	(*ForgetSession)(nil),          // 18: trivium.store.ForgetSession
 	(*Split)(nil),                  // 19: trivium.store.Split
-	(*Tables)(nil),                 // 20: trivium.store.Tables
-	(*Topic)(nil),                  // 21: trivium.store.Topic
-	(*Partition)(nil),              // 22: trivium.store.Partition
-	(*PartitionTracking)(nil),      // 23: trivium.store.PartitionTracking
-	(*ShareGroup)(nil),             // 24: trivium.store.ShareGroup
-	(*TTLSpan)(nil),                // 25: trivium.store.TTLSpan
-	(*WriteMarkers)(nil),           // 26: trivium.store.WriteMarkers
-	(*Forwarded)(nil),              // 27: trivium.store.Forwarded
-	(*ForgetProducers)(nil),        // 28: trivium.store.ForgetProducers
-	(*CreateShareGroup_Start)(nil), // 29: trivium.store.CreateShareGroup.Start
-	(*Mark_End)(nil),               // 30: trivium.store.Mark.End
-	(*Mark_Holders)(nil),           // 31: trivium.store.Mark.Holders
-	(*Merge_Loss)(nil),             // 32: trivium.store.Merge.Loss
-	(*Split_Topic)(nil),            // 33: trivium.store.Split.Topic
-	(*Split_Keys)(nil),             // 34: trivium.store.Split.Keys
-	(*Split_Member)(nil),           // 35: trivium.store.Split.Member
-	(*WriteMarkers_Target)(nil),    // 36: trivium.store.WriteMarkers.Target
+	(*WithdrawSplit)(nil),          // 20: trivium.store.WithdrawSplit
+	(*Tables)(nil),                 // 21: trivium.store.Tables
+	(*Topic)(nil),                  // 22: trivium.store.Topic
+	(*Partition)(nil),              // 23: trivium.store.Partition
+	(*PartitionTracking)(nil),      // 24: trivium.store.PartitionTracking
+	(*ShareGroup)(nil),             // 25: trivium.store.ShareGroup
+	(*TTLSpan)(nil),                // 26: trivium.store.TTLSpan
+	(*WriteMarkers)(nil),           // 27: trivium.store.WriteMarkers
+	(*Forwarded)(nil),              // 28: trivium.store.Forwarded
+	(*ForgetProducers)(nil),        // 29: trivium.store.ForgetProducers
+	(*CreateShareGroup_Start)(nil), // 30: trivium.store.CreateShareGroup.Start
+	(*Mark_End)(nil),               // 31: trivium.store.Mark.End
+	(*Mark_Holders)(nil),           // 32: trivium.store.Mark.Holders
+	(*Merge_Loss)(nil),             // 33: trivium.store.Merge.Loss
+	(*Split_Topic)(nil),            // 34: trivium.store.Split.Topic
+	(*Split_Keys)(nil),             // 35: trivium.store.Split.Keys
+	(*Split_Member)(nil),           // 36: trivium.store.Split.Member
+	(*WriteMarkers_Target)(nil),    // 37: trivium.store.WriteMarkers.Target
 }
 var file_kernel_datagroup_store_internal_storepb_store_proto_depIdxs = []int32{
 	1,  // 0: trivium.store.Retention.compaction:type_name -> trivium.store.Compaction
@@ -2912,19 +2980,19 @@ var file_kernel_datagroup_store_internal_storepb_store_proto_depIdxs = []int32{
 	3,  // 3: trivium.store.CreatePartitions.partitions:type_name -> trivium.store.PartitionSpec
 	0,  // 4: trivium.store.SetRetention.retention:type_name -> trivium.store.Retention
 	4,  // 5: trivium.store.CreateShareGroup.spec:type_name -> trivium.store.ShareGroupSpec
-	29, // 6: trivium.store.CreateShareGroup.starts:type_name -> trivium.store.CreateShareGroup.Start
+	30, // 6: trivium.store.CreateShareGroup.starts:type_name -> trivium.store.CreateShareGroup.Start
 	2,  // 7: trivium.store.SetLimits.limits:type_name -> trivium.store.Limits
-	30, // 8: trivium.store.Mark.ends:type_name -> trivium.store.Mark.End
-	31, // 9: trivium.store.Mark.holders:type_name -> trivium.store.Mark.Holders
-	32, // 10: trivium.store.Merge.losses:type_name -> trivium.store.Merge.Loss
-	35, // 11: trivium.store.Split.members:type_name -> trivium.store.Split.Member
-	33, // 12: trivium.store.Split.topics:type_name -> trivium.store.Split.Topic
-	34, // 13: trivium.store.Split.keys:type_name -> trivium.store.Split.Keys
+	31, // 8: trivium.store.Mark.ends:type_name -> trivium.store.Mark.End
+	32, // 9: trivium.store.Mark.holders:type_name -> trivium.store.Mark.Holders
+	33, // 10: trivium.store.Merge.losses:type_name -> trivium.store.Merge.Loss
+	36, // 11: trivium.store.Split.members:type_name -> trivium.store.Split.Member
+	34, // 12: trivium.store.Split.topics:type_name -> trivium.store.Split.Topic
+	35, // 13: trivium.store.Split.keys:type_name -> trivium.store.Split.Keys
 	3,  // 14: trivium.store.Partition.spec:type_name -> trivium.store.PartitionSpec
-	23, // 15: trivium.store.Partition.tracking:type_name -> trivium.store.PartitionTracking
+	24, // 15: trivium.store.Partition.tracking:type_name -> trivium.store.PartitionTracking
 	4,  // 16: trivium.store.ShareGroup.spec:type_name -> trivium.store.ShareGroupSpec
-	25, // 17: trivium.store.ShareGroup.ttl_history:type_name -> trivium.store.TTLSpan
-	36, // 18: trivium.store.WriteMarkers.targets:type_name -> trivium.store.WriteMarkers.Target
+	26, // 17: trivium.store.ShareGroup.ttl_history:type_name -> trivium.store.TTLSpan
+	37, // 18: trivium.store.WriteMarkers.targets:type_name -> trivium.store.WriteMarkers.Target
 	19, // [19:19] is the sub-list for method output_type
 	19, // [19:19] is the sub-list for method input_type
 	19, // [19:19] is the sub-list for extension type_name
@@ -2944,7 +3012,7 @@ func file_kernel_datagroup_store_internal_storepb_store_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc), len(file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   37,
+			NumMessages:   38,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -10,11 +10,13 @@ function describeStep({ kind, data_group, new_data_group, from, to, load }) {
   return `moving the ${kind} of data group ${data_group} from node ${from} to node ${to} (${bytes(load.bytes)})`;
 }
 
-function describe({ paused, active, waiting, step, steps }) {
+function describe({ paused, active, waiting, held, imbalance, step, steps }) {
   if (step) return `Step ${steps}: ${describeStep(step)}.${paused ? " Balancing is paused after this step." : ""}`;
   if (paused) return "Balancing is paused. Repairs and removals go on.";
   if (waiting) return `Balancing waits: ${waiting}.`;
-  return active ? "Balancing is choosing its next step." : "Balancing is at rest.";
+  if (active) return "Balancing is choosing its next step.";
+  if (held) return `Balancing cannot go further: ${held}.`;
+  return imbalance ? `Balancing is at rest, but ${imbalance}. Run trivium cluster rebalance if that lasts.` : "Balancing is at rest.";
 }
 
 function setPaused(paused) {
