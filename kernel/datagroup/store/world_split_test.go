@@ -337,7 +337,7 @@ func (n *wlife) stepSplit() (busy bool) {
 		n.raft.Campaign(s.term)
 		n.splitting = nil
 	}
-	if err != nil {
+	if err != nil && s.steps <= 3 { // a leader that has resigned goes on to the election
 		n.splitting = nil
 	}
 	if !n.w.last && n.w.rng.Intn(30) == 0 {
