@@ -104,14 +104,15 @@ func (p *Planner) reliefMove() move {
 }
 
 // reliefMoveOf returns the move of the smallest group that relieves a node, or else of the largest that
-// can move. A node in alarm also passes on light groups, because it blocks their publishers.
+// can move. A node in alarm also passes on light groups, because it blocks their publishers. The load of a
+// group need not be known, and a leader whose disk is full cannot measure it.
 func (p *Planner) reliefMoveOf(from *member) (best move) {
 	groups := from.sortedGroups()
 	slices.SortStableFunc(groups, func(a, b *Group) int { return cmp.Compare(a.DiskBytes, b.DiskBytes) })
 
 	for _, g := range groups {
 		i := slices.Index(g.Replicas, from.ID)
-		if !p.available(g) || (i == 0 && g.Pinned) || (g.light() && !from.Low) {
+		if !p.movable(g) || (i == 0 && g.Pinned) || (g.light() && !from.Low) {
 			continue
 		}
 		to := p.reliever(g, i)

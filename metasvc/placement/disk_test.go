@@ -240,6 +240,37 @@ func TestAddedNodesRelieveDisksInAlarm(t *testing.T) {
 	}
 }
 
+// The leader of a data group cannot count its sessions while its disk is full.
+func TestGroupsLeaveAFullDiskUnmeasured(t *testing.T) {
+	s := newSimulation(t, 3, largeQueues(36, 1))
+	for i := range s.Nodes {
+		s.fillDisk(i, 100*gib, 0.9999)
+	}
+	for _, g := range s.Groups {
+		g.Unmeasured, g.Stalled = true, true
+	}
+
+	s.grow(6)
+	for s.Nodes[0].Low || s.Nodes[1].Low || s.Nodes[2].Low {
+		if !s.step() {
+			t.Fatalf("no step is left, and the disks are %+v; want no alarm", s.Nodes)
+		}
+	}
+}
+
+func TestCopyToADiskThatFillsGoesToAnother(t *testing.T) {
+	s := newSimulation(t, 5, largeQueues(36, 1))
+	g := s.Groups[0]
+	target := &s.Nodes[slices.IndexFunc(s.Nodes, func(n Node) bool { return !slices.Contains(g.Replicas, n.ID) })]
+	g.Replicas = replaced(g.Replicas, 2, target.ID)
+	target.Low = true
+
+	s.Plan()
+	if slices.Contains(g.Replicas, target.ID) || len(g.Replicas) != 3 {
+		t.Errorf("replicas = %v, want three without %s, whose disk is low", g.Replicas, target.ID)
+	}
+}
+
 func TestBytesSplitNothingWhileEveryNodeStoresEverything(t *testing.T) {
 	units := idleQueues(3)
 	for i := range units {

@@ -176,10 +176,11 @@ func (p *Planner) movable(g *Group) bool {
 	return g.Settled() && !g.Splitting && !slices.ContainsFunc(g.Replicas, func(id string) bool { return p.member(id).State != Up })
 }
 
-// available reports whether Next may change a group.
+// available reports whether Next may change a group for its load.
 func (p *Planner) available(g *Group) bool { return p.movable(g) && !g.Unmeasured && !g.Stalled }
 
-// repair replaces a group's lost and leaving replicas and restores the replication factor.
+// repair replaces a group's lost and leaving replicas, and those that are being copied to a disk in alarm.
+// It restores the replication factor.
 func (p *Planner) repair(g *Group) {
 	switch {
 	case g.Deleted():
@@ -194,8 +195,9 @@ func (p *Planner) repair(g *Group) {
 	}
 
 	for i := len(g.Replicas) - 1; i >= 0; i-- {
-		s := p.member(g.Replicas[i]).State
-		if s < Lost {
+		m := p.member(g.Replicas[i])
+		s, cannotCopy := m.State, m.Low && !slices.Contains(g.Voters, m.ID)
+		if s < Lost && !cannotCopy {
 			continue
 		}
 

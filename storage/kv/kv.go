@@ -302,17 +302,18 @@ func (s *Store) Clear(prefix []byte) error {
 	return nil
 }
 
-// remove deletes the keys with the prefix from the database. The caller holds write.
+// remove deletes the keys with the prefix from the database. It needs free space only if there are any. The
+// caller holds write.
 func (s *Store) remove(prefix []byte) error {
-	if err := s.CheckSpace(0); err != nil {
-		return err
-	}
-
+	noSpace := s.CheckSpace(0)
 	wb := s.db.NewWriteBatch()
 	defer wb.Cancel()
 
 	var deleted int64
 	err := s.each(stored(kindValue, prefix), func(item *badger.Item) error {
+		if noSpace != nil {
+			return noSpace
+		}
 		deleted += item.EstimatedSize()
 		return wb.Delete(item.KeyCopy(nil))
 	})

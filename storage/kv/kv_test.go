@@ -234,6 +234,7 @@ func TestLowDiskSpace(t *testing.T) {
 	if err := s.Clear(nil); !errors.Is(err, vfs.ErrNoSpace) {
 		t.Errorf("Clear = %v, want ErrNoSpace", err)
 	}
+	must(t, s.Clear([]byte("unused"))) // as when a replica is opened for the first time
 	must(t, s.Close())
 	if _, err := Open(dir, free); !errors.Is(err, vfs.ErrNoSpace) {
 		t.Errorf("Open = %v, want ErrNoSpace", err)

@@ -133,7 +133,7 @@ func (m *Meter) sample(now time.Time) (complete bool) {
 	sizes := map[uint32]int64{}
 	complete = true
 	for _, r := range m.cfg.Node.Replicas() {
-		sizes[r.ID] = r.Store.DiskBytes()
+		sizes[r.ID] = r.Store.TotalDiskBytes()
 		loc := kernel.Location{Group: r.ID}
 		l, leads := m.cfg.Host.Leader(loc)
 		if raft := r.Store.Raft(); !leads && (!r.Store.FullyReplicated() || raft.AppliedIndex() == 0 || raft.AppliedIndex()+maxLag < raft.CommitIndex()) {

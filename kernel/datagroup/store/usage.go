@@ -27,8 +27,8 @@ func (rep *Replica) Vacant() bool {
 	return len(rep.fsm.Log().RemoteSegments()) == 0
 }
 
-// DiskBytes returns about how much disk space the replica's records take. It walks the list of segments.
-func (rep *Replica) DiskBytes() int64 {
+// TotalDiskBytes returns about how much disk space the replica's records take. It walks the list of segments.
+func (rep *Replica) TotalDiskBytes() int64 {
 	bytes := rep.fsm.Log().HeadBytes()
 	for _, st := range rep.fsm.Log().Segments() {
 		if st.Runs > 0 && !st.Evicted {
