@@ -18,6 +18,9 @@ const (
 	CopyRate = 32 << 20
 	// maxMergeBytes is the most that a replica writes for a merge before it frees the old segments.
 	maxMergeBytes = 128 << 20
+	// maxGrowth is the largest part by which a group is expected to grow during a step. A higher rate is
+	// that of a burst, or fills the disks without any step.
+	maxGrowth = 0.25
 )
 
 // Disk is the volume of a node's data directory, in bytes. The zero value is unknown, and has room for anything.
@@ -42,8 +45,8 @@ func (d Disk) lacks(bytes int64) int64 {
 // Peak returns the most disk space that a copy or a split of the group takes on a node. A split shares its
 // segments at first, but either half may rewrite its part of all of them before the other has released any.
 func (g *Group) Peak() int64 {
-	arriving := g.Load[kernel.LoadByteRate] * float64(g.DiskBytes) / CopyRate
-	return g.DiskBytes + min(g.DiskBytes, maxMergeBytes) + int64(arriving)
+	growth := min(g.Load[kernel.LoadByteRate]/CopyRate, maxGrowth)
+	return g.DiskBytes + min(g.DiskBytes, maxMergeBytes) + int64(growth*float64(g.DiskBytes))
 }
 
 // takes reports whether a node has room for a replica of g, beside those that it is copying.

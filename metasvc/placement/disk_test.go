@@ -291,6 +291,13 @@ func TestSplitWithoutRoomIsHeld(t *testing.T) {
 	}
 }
 
+func TestBurstDoesNotPreventASplit(t *testing.T) {
+	g := &Group{DiskBytes: 600 << 20, Load: kernel.Load{kernel.LoadByteRate: 100 << 20}}
+	if disk := (Disk{Size: 2000 << 20, Free: 1300 << 20, Floor: testFloor}); !disk.Takes(g.Peak()) {
+		t.Errorf("peak of a split = %d MiB, want it to fit on %+v", g.Peak()>>20, disk)
+	}
+}
+
 func TestStalledStepBlocksNoOther(t *testing.T) {
 	s := newSimulation(t, 3, largeQueues(36, 1))
 	s.grow(6)

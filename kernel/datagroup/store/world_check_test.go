@@ -37,6 +37,7 @@ func (w *world) settleDown() {
 			if l == nil {
 				return
 			}
+			w.dropWithdrawnSplit(d) // each attempt would cause an election
 			l.beginSplit()
 		}
 		if round == 60 {

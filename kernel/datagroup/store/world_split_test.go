@@ -88,6 +88,7 @@ type wsplit struct {
 	Split
 	staying, leaving *wowned
 
+	unwanted  bool // leaders try to withdraw it while it is pending
 	withdrawn bool // its withdrawal has committed first
 
 	// These are set when it commits.
@@ -145,10 +146,21 @@ func (w *world) actOnSplits(n *wnode) {
 		l.beginSplit()
 	case k < 74:
 		l.withdrawSplit()
-	case k < 76 && d.request != nil && d.request.withdrawn: // until the catalog drops it, leaders may try it
-		d.request = nil
-		w.splits.left += min(1, maxWorldGroups-1-int(w.splits.lastID)-w.splits.left)
+	case k < 76: // until then, leaders may try it
+		w.dropWithdrawnSplit(d)
 	}
+}
+
+// dropWithdrawnSplit ends a request that was withdrawn, as the catalog does. Another takes its place while
+// the history has IDs.
+func (w *world) dropWithdrawnSplit(d *wdata) {
+	if d.request == nil || !d.request.withdrawn {
+		return
+	}
+
+	d.request = nil
+	unusedIDs := maxWorldGroups - 1 - int(w.splits.lastID%maxWorldGroups)
+	w.splits.left = min(w.splits.left+1, unusedIDs)
 }
 
 // wwithdrawal is a proposed withdrawal of a split.
@@ -164,7 +176,7 @@ func (n *wlife) withdrawSplit() {
 	if s == nil && len(d.splits) > 0 {
 		s = d.splits[len(d.splits)-1]
 	}
-	if s == nil {
+	if s == nil || (s == d.request && !s.unwanted) {
 		return
 	}
 	if result, err := n.g.prop.commandIn(n.viewTerm, fsm.WithdrawSplitCommand(s.Group)); err == nil {
@@ -198,7 +210,7 @@ func (w *world) checkWithdrawals(d *wdata) {
 // newSplit selects what leaves a data group.
 func (w *world) newSplit(d *wdata, id uint32) *wsplit {
 	t, owned := &w.truth, d.owns()
-	s := &wsplit{staying: &wowned{splits: owned.splits + 1}, leaving: new(wowned)}
+	s := &wsplit{staying: &wowned{splits: owned.splits + 1}, leaving: new(wowned), unwanted: w.rng.Intn(5) == 0}
 	s.Split = Split{Note: fmt.Append(nil, "note ", id)}
 	s.Group = id
 	s.Members = d.net.Servers()
