@@ -97,7 +97,7 @@ func TestBalancingOutlastsElections(t *testing.T) {
 	for _, n := range g.Cluster.Nodes {
 		harness.Must(t, n.Pause())
 	}
-	time.Sleep(2 * time.Second) // longer than a lease
+	pause(t.Context(), 2*time.Second) // longer than a lease
 	for _, n := range g.Cluster.Nodes {
 		harness.Must(t, n.Continue())
 	}

@@ -166,13 +166,14 @@ func TestDiskUseReturnsAfterASplit(t *testing.T) {
 	harness.Must(t, err)
 
 	// A file that both data groups share counts twice, so the sum falls only as both rewrite it.
-	wait.AtMost(wait.Within(t, 3*harness.Timeout), "the bytes in segment files", stored+stored/10, func() (bytes int64) {
+	wait.For(wait.Within(t, 3*harness.Timeout), "the segment files hold each message about once", func() bool {
+		var bytes int64
 		_ = filepath.Walk(n.Dir, func(path string, info os.FileInfo, err error) error { // files come and go
 			if err == nil && strings.HasSuffix(path, ".seg") {
 				bytes += info.Size()
 			}
 			return nil
 		})
-		return bytes
+		return bytes >= stored && bytes <= stored+stored/10
 	})
 }

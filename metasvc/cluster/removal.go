@@ -232,7 +232,7 @@ func (v *view) checkRemovable(group uint32, m *catalog.Node, force bool) error {
 		return nil
 	case left == 0:
 		return kernel.Errorf(kernel.CodePrecondition, "node", m.ID, "node is the last voter in %s", kernel.Location{Group: group})
-	case !v.up(m.Raft) && alive*2 <= left+1: // the leader has lost its quorum and is about to step down
+	case !v.answers(m.Raft) && alive*2 <= left+1: // the leader has lost its quorum and is about to step down
 		return v.leaderless(group)
 	case alive*2 <= left: // force does not apply: the remaining voters must commit the removal
 		return kernel.Errorf(kernel.CodePrecondition, "node", m.ID, "of the %d remaining voters in %s only %d are reachable and caught up, which is not a quorum, "+

@@ -12,6 +12,20 @@ import (
 	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
 )
 
+// lead makes m the leader of a group that it shares with one other member.
+func lead(t *testing.T, m, other *member, of func(*member) *raftgroup.Group) {
+	t.Helper()
+	until(t, "leadership is transferred", func() bool {
+		if leads, _ := of(other).Leader(); leads {
+			_ = of(other).TransferLeadershipTo(t.Context(), m.dir.identity.Raft)
+		}
+		leads, _ := of(m).Leader()
+		return leads
+	})
+}
+
+func catalogOf(m *member) *raftgroup.Group { return m.catalog.Raft() }
+
 // TestRemoveWithSplitLeadership checks that the data group leader of a two-node cluster
 // can be removed while the other node leads the catalog. It must leave the Raft groups
 // before it is notified; otherwise it would stop and the removal would have no quorum.
@@ -25,19 +39,8 @@ func TestRemoveWithSplitLeadership(t *testing.T) {
 		t.Fatal(err)
 	}
 	until(t, "two voters", func() bool { return votes(a, b) })
-	lead := func(m *member, of func(*member) *raftgroup.Group) {
-		until(t, "leadership is transferred", func() bool {
-			for _, other := range []*member{a, b} {
-				if leads, _ := of(other).Leader(); leads && other != m {
-					_ = of(other).TransferLeadershipTo(t.Context(), m.dir.identity.Raft)
-				}
-			}
-			leads, _ := of(m).Leader()
-			return leads
-		})
-	}
-	lead(a, func(m *member) *raftgroup.Group { return m.dataGroup })
-	lead(b, func(m *member) *raftgroup.Group { return m.catalog.Raft() })
+	lead(t, a, b, func(m *member) *raftgroup.Group { return m.dataGroup })
+	lead(t, b, a, catalogOf)
 	if err := b.remove("1", false); err != nil {
 		t.Fatal(err)
 	}
@@ -107,6 +110,7 @@ func TestRemoveFailedNodeOfTwo(t *testing.T) {
 	all := startThreeNodes(t)
 	until(t, "node 3 is removed", func() bool { return all[0].remove("3", false) == nil })
 	until(t, "two voters", func() bool { return votes(all[0], all[1]) })
+	lead(t, all[0], all[1], catalogOf) // a request to a leader that has failed has an unknown outcome
 	all[1].stop()
 	err := all[0].remove("2", true)
 	if kernel.CodeOf(err) != kernel.CodeUnavailable || !strings.Contains(err.Error(), "the catalog has no leader: of its 2 voters, 1 are reachable, including this node") {
