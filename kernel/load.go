@@ -69,11 +69,11 @@ type RebalanceStep struct {
 
 // Rebalancing is the state of a cluster's balancing.
 type Rebalancing struct {
-	Paused  bool
-	Active  bool           // the cluster has not come to rest
-	Waiting string         // why no step can start, such as a node that is down; empty if one can
-	Held string // why a step that would help cannot run, such as a lack of disk space; may be empty
-	Imbalance string // the load that is most uneven, if it is by much; may be empty
-	Step    *RebalanceStep // in progress; may be nil
-	Steps   int            // started since the cluster was last at rest
+	Paused    bool
+	Active    bool           // the cluster has not come to rest
+	Waiting   string         // why no step can start, such as a node that is down; empty if one can
+	Held      string         // why a step that would help cannot run, such as a lack of disk space; may be empty
+	Imbalance string         // the load that is most uneven, if it is by much; may be empty
+	Step      *RebalanceStep // in progress; may be nil
+	Steps     int            // started since the cluster was last at rest
 }
