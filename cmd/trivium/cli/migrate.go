@@ -180,7 +180,7 @@ func (m *migration) foreignConnections() (lines []string) {
 // That omits the protocol of a new connection. Direct connections are those of its own plugins.
 func supportsProtocol(name string) bool {
 	hasPrefix := func(prefix string) bool { return strings.HasPrefix(strings.ToLower(name), prefix) }
-	return name == "" || slices.ContainsFunc([]string{"amqp 0-", "direct", "mqtt", "web mqtt", "kafka"}, hasPrefix)
+	return name == "" || slices.ContainsFunc([]string{"amqp ", "direct", "mqtt", "web mqtt", "kafka"}, hasPrefix)
 }
 
 // checkWithRetries repeats check while a broker does not answer, for up to retryLimit.

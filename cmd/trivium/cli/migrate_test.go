@@ -16,8 +16,8 @@ func TestFirstRunOfMigrationPullsNoQueue(t *testing.T) {
 
 func TestProtocolsOfRabbitMQConnections(t *testing.T) {
 	for name, want := range map[string]bool{
-		"AMQP 0-9-1": true, "Direct 0-9-1": true, "MQTT 5-0": true, "Web MQTT 3-1-1": true, "": true,
-		"AMQP 1-0": false, "Web AMQP 1-0": false, "STOMP 1-2": false, "Web STOMP 1-2": false, "stream": false,
+		"AMQP 0-9-1": true, "AMQP 1-0": true, "Direct 0-9-1": true, "MQTT 5-0": true, "Web MQTT 3-1-1": true, "": true,
+		"Web AMQP 1-0": false, "STOMP 1-2": false, "Web STOMP 1-2": false, "stream": false,
 	} {
 		if got := supportsProtocol(name); got != want {
 			t.Errorf("supportsProtocol(%q) = %v, want %v", name, got, want)
