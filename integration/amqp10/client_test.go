@@ -57,10 +57,14 @@ func queueAddress(name string) string { return "/queues/" + url.PathEscape(name)
 func (c *client) manage(method, path string, body any) (int, any) {
 	c.t.Helper()
 	if c.requests == nil {
-		var err error
-		c.requests, err = c.NewSender(soon(c.t), "/management", &amqp.SenderOptions{Name: "pair", SettlementMode: amqp.SenderSettleModeSettled.Ptr()})
+		paired := map[string]any{"paired": true}
+		c.responses = c.receiver("/management", &amqp.ReceiverOptions{
+			Name: "pair", Properties: paired, Credit: 100, RequestedSenderSettleMode: amqp.SenderSettleModeSettled.Ptr(),
+		})
+
+		var err error // RabbitMQ has the credit by the time that this link is attached
+		c.requests, err = c.NewSender(soon(c.t), "/management", &amqp.SenderOptions{Name: "pair", Properties: paired, SettlementMode: amqp.SenderSettleModeSettled.Ptr()})
 		harness.Must(c.t, err)
-		c.responses = c.receiver("/management", &amqp.ReceiverOptions{Name: "pair"})
 	}
 	if body == nil {
 		body = amqp.Null{}

@@ -17,20 +17,25 @@ import (
 
 var (
 	rabbitMQ  = flag.String("rabbitmq", "", "conda environment from which to start RabbitMQ")
+	running   = flag.String("running", "", "AMQP address of a running RabbitMQ to use instead")
 	firstSeed = flag.Uint64("first", 1, "first seed")
 	seeds     = flag.Uint64("seeds", 50, "number of sequences")
 )
 
 func TestSequencesMatchRabbitMQ(t *testing.T) {
-	if *rabbitMQ == "" {
+	peer := harness.Addresses{AMQP: *running}
+	if *rabbitMQ != "" {
+		peer = harness.StartRabbitMQ(t, *rabbitMQ)
+	}
+	if peer.AMQP == "" {
 		t.Skip("needs RabbitMQ; run make test-differential")
 	}
-	peer := harness.StartRabbitMQ(t, *rabbitMQ)
 
 	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()
-			ours, theirs := newSequence(t, shared, seed), newSequence(t, peer, seed)
+			queue := harness.Name("sequence")
+			ours, theirs := newSequence(t, shared, queue, seed), newSequence(t, peer, queue, seed)
 			for step := range 40 {
 				if got, expected := ours.step(), theirs.step(); got != expected {
 					t.Fatalf("step %d:\n got %s\nwant %s", step, got, expected)
@@ -51,8 +56,8 @@ type sequence struct {
 	serial int
 }
 
-func newSequence(t *testing.T, at harness.Addresses, seed uint64) *sequence {
-	s := &sequence{client: dial(t, at), random: rand.New(rand.NewPCG(seed, 0)), queue: fmt.Sprint("sequence-", seed)}
+func newSequence(t *testing.T, at harness.Addresses, queue string, seed uint64) *sequence {
+	s := &sequence{client: dial(t, at), random: rand.New(rand.NewPCG(seed, 0)), queue: queue}
 	_, s.old = at.DialAMQP(t)
 	harness.Must(t, s.old.Confirm(false))
 

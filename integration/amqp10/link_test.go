@@ -9,7 +9,6 @@ import (
 	amqp "github.com/Azure/go-amqp"
 
 	"github.com/trivium-mq/trivium/integration/harness"
-	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 func TestMessagesBeyondOneCreditArriveInOrder(t *testing.T) {
@@ -152,7 +151,7 @@ func TestDeletedQueueDetachesItsLinks(t *testing.T) {
 
 	_, err := r.Receive(soon(t), nil)
 	want(t, "receiver", condition(err), amqp.ErrCondResourceDeleted)
-	wait.Equal(t, "sender", amqp.ErrCondResourceDeleted, func() amqp.ErrCond { return condition(s.Send(soon(t), text(""), nil)) })
+	want(t, "sender", condition(s.Send(soon(t), text(""), nil)), amqp.ErrCondResourceDeleted)
 }
 
 func TestAddressesOfVersion1(t *testing.T) {
@@ -209,4 +208,19 @@ func TestStreamOffsetsAndPropertyFilters(t *testing.T) {
 		amqp.NewLinkFilter("amqp:properties-filter", 0, map[amqp.Symbol]any{"subject": "&p:s4"}),
 	}})
 	want(t, "first match with a credit of 1", string(c.receive(r).GetData()), "34")
+}
+
+func TestEmptyFilterValueCountsAsNone(t *testing.T) {
+	c := dial(t, shared)
+	stream := c.declare(map[string]any{"x-queue-type": "stream"})
+	for _, value := range []string{"pear", "", "apple"} {
+		c.publish(stream, &amqp.Message{Value: value, Annotations: amqp.Annotations{"x-stream-filter-value": value}})
+	}
+
+	r := c.receiver(queueAddress(stream), &amqp.ReceiverOptions{Filters: []amqp.LinkFilter{
+		amqp.NewLinkFilter("rabbitmq:stream-offset-spec", 0, "first"),
+		amqp.NewLinkFilter("rabbitmq:stream-filter", 0, "apple"),
+		amqp.NewLinkFilter("rabbitmq:stream-match-unfiltered", 0, true),
+	}})
+	want(t, "first message", c.receive(r).Value, any(""))
 }

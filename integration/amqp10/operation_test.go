@@ -63,7 +63,7 @@ func TestOperatorsSeeLinksAndMessages(t *testing.T) {
 	c.receive(c.receiver(queueAddress(queue), &amqp.ReceiverOptions{Name: "invoices"}))
 
 	for path, text := range map[string]string{
-		"connections": `"protocol":"AMQP 1.0"`, "channels": `"messages_unacknowledged":1`, "consumers": `"consumer_tag":"invoices"`,
+		"connections": `"container_id":"billing"`, "channels": `"messages_unacknowledged":1`, "consumers": `"consumer_tag":"invoices"`,
 	} {
 		wait.Contains(t, path, text, func() string { return b.API().Must(t, "GET", path, nil) })
 	}

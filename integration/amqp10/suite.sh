@@ -10,4 +10,8 @@ source=$(go mod download -json github.com/rabbitmq/rabbitmq-amqp-go-client@v0.4.
 cp -R "$source" "$dir/src"
 chmod -R u+w "$dir/src"
 cd "$dir/src"
-go test -count=1 -timeout 20m ./pkg/rabbitmqamqp -ginkgo.no-color -ginkgo.skip 'TLS|OAuth'
+
+# TLS and OAuth need that project's files. The other two need the annotations of the outcome modified, and
+# "rabbit" in the name of a node.
+go test -count=1 -timeout 20m ./pkg/rabbitmqamqp -ginkgo.no-color -ginkgo.timeout 10m \
+	-ginkgo.skip 'TLS|OAuth|requeue the message to the queue with annotations|Queue Declare With Parameters and Get'

@@ -17,8 +17,13 @@ func TestRabbitMQClientSuite(t *testing.T) {
 		t.Skip("make test-amqp10 runs this")
 	}
 
-	// The tests have RabbitMQ's ports built in.
-	harness.Start(t, "--amqp-product", "RabbitMQ", "--amqp", "127.0.0.1:5672", "--http", "127.0.0.1:15672")
+	// The tests have RabbitMQ's ports built in, and expect one more user.
+	b := harness.Start(t, "--amqp-product", "RabbitMQ", "--amqp", "127.0.0.1:5672", "--http", "127.0.0.1:15672")
+	b.HTTP = "127.0.0.1:15672"
+	b.API().Must(t, "PUT", "vhosts/vhost_user_1", nil)
+	b.API().Must(t, "PUT", "users/user_1", `{"password":"user_1","tags":[]}`)
+	b.API().Must(t, "PUT", "permissions/vhost_user_1/user_1", `{"configure":".*","write":".*","read":".*"}`)
+
 	cmd := exec.CommandContext(t.Context(), "sh", "suite.sh")
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	harness.Must(t, cmd.Run())

@@ -15,6 +15,7 @@ type connectionInfo struct {
 	Name      string         `json:"name"`
 	Given     string         `json:"user_provided_name,omitempty"`
 	ClientID  string         `json:"client_id,omitempty"`
+	Container string         `json:"container_id,omitempty"` // of AMQP 1.0
 	Number    uint64         `json:"connection_id"`
 	Node      string         `json:"node"`
 	VHost     string         `json:"vhost"`
@@ -59,6 +60,9 @@ func (s *Server) connectionInfo(x *statuspb.Connection) connectionInfo {
 
 	if x.Version != "" {
 		info.Protocol += " " + x.Version
+	}
+	if x.Protocol == "amqp" {
+		info.Container = info.ClientID
 	}
 	if x.Closing {
 		info.State = "closing"

@@ -149,9 +149,10 @@ func (b *builder) checkUser(c *conn) (string, error) {
 func (b *builder) translate(encodedBody bool) {
 	m, p := &b.message, &b.props
 	b.table, b.text = b.table[:0], b.text[:0]
-	*p = amqpmessage.Properties{Flags: amqpmessage.HasDeliveryMode, DeliveryMode: 1}
+	*p = amqpmessage.Properties{}
 
 	if m.Header.Durable {
+		p.Flags |= amqpmessage.HasDeliveryMode
 		p.DeliveryMode = 2
 	}
 	if m.Header.Priority.Set {

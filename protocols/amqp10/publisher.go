@@ -337,21 +337,18 @@ func (m *message) publish() (pause time.Duration, err error) {
 		m.admitted = true
 	}
 
-	matched, err := m.store(to)
-	switch {
+	switch err := m.store(to); {
 	case err != nil && kernel.CodeOf(err) == kernel.CodePressure:
 		return 0, flow.ErrBlocked
 	case err != nil:
 		m.refuse(err)
-	case matched == 0 && m.link.to.isQueue && !c.hasQueue(to.Key):
-		m.link.fail(errorf(condDeleted, "queue '%s' in vhost '%s' was deleted", to.Key, c.who.Tenant))
 	}
 	return 0, nil
 }
 
 // store passes the record that was built last to the kernel. A publish is mandatory unless it is settled
 // and goes to an exchange, so that it never creates a queue.
-func (m *message) store(to address) (matched int, err error) {
+func (m *message) store(to address) error {
 	s := m.link.s
 	b := &s.c.builder
 	b.returned = nil
@@ -364,14 +361,18 @@ func (m *message) store(to address) (matched int, err error) {
 	}
 	token := m.token()
 	s.outcomes.begin(token)
-	if matched, err = store(to.Exchange, to.Key, &b.Record, opt, token); err != nil {
+	matched, err := store(to.Exchange, to.Key, &b.Record, opt, token)
+	if err == nil && matched == 0 && m.link.to.isQueue && !s.c.hasQueue(to.Key) {
+		err = s.c.errNoQueue(to.Key) // the default exchange has no log, so nothing is stored
+	}
+	if err != nil {
 		s.outcomes.undo(token)
-		return 0, err
+		return err
 	}
 
 	s.published.Add(1)
 	if matched > 0 || !opt.Mandatory {
-		return matched, nil
+		return nil
 	}
 
 	if m.settled {
@@ -383,7 +384,7 @@ func (m *message) store(to address) (matched int, err error) {
 	} else {
 		s.answer(token, kernel.Result{Unmatched: true})
 	}
-	return 0, nil
+	return nil
 }
 
 func (m *message) token() uint64 {

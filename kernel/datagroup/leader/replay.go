@@ -362,10 +362,10 @@ func (r *replayReader) selects(v *kernel.View) bool {
 		return true
 	}
 	value, ok := v.Header(kernel.HeaderFilterValue)
-	if !ok {
-		return r.options.Unfiltered
+	if len(value) == 0 && r.options.Unfiltered { // RabbitMQ's clients send an empty value for none
+		return true
 	}
-	return slices.Contains(r.options.Filter, string(value))
+	return ok && slices.Contains(r.options.Filter, string(value))
 }
 
 // deliver passes r.batch to the receiver and returns how many records it took: all, or
