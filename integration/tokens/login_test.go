@@ -224,3 +224,14 @@ func TestProviderOutageAffectsNoOneElse(t *testing.T) {
 	}
 	b.DialAMQP(t)
 }
+
+func TestTokensWorkAfterARestartWhileTheProviderIsDown(t *testing.T) {
+	p, b := start(t)
+	token := p.Token(permitted("jti", "1"))
+	mustDial(t, dialAMQP, b.Addresses, token)
+
+	p.Down.Store(true)
+	b.Kill()
+	b.Run()
+	harness.Must(t, mustDial(t, dialAMQP, b.Addresses, token).write("orders"))
+}

@@ -9,7 +9,7 @@ import (
 // authenticators returns the chain of external authenticators, in the order in which they may
 // claim credentials.
 func (p *process) authenticators() (chain []auth.Link, err error) {
-	if chain, err = p.startIssuers(); err != nil {
+	if chain, err = p.openIssuers(); err != nil {
 		return nil, err
 	}
 	if p.clientCAs != nil { // first, so that no other authenticator sees a certificate

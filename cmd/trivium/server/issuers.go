@@ -1,6 +1,9 @@
 package server
 
 import (
+	"net/url"
+	"path/filepath"
+
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/trivium-mq/trivium/kernel/control/users/filestamp"
@@ -8,9 +11,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
 
-// startIssuers starts to fetch the keys of the configured issuers of tokens, without waiting for them.
-// It returns their authenticators.
-func (p *process) startIssuers() ([]auth.Link, error) {
+// openIssuers returns the authenticators of the configured issuers of tokens. runIssuers must follow.
+func (p *process) openIssuers() ([]auth.Link, error) {
 	var links []auth.Link
 	for _, section := range p.config.Issuers() {
 		stamp := filestamp.Of(section.KeysFile)
@@ -20,9 +22,9 @@ func (p *process) startIssuers() ([]auth.Link, error) {
 		}
 
 		cfg.Log = p.log
+		cfg.SavedKeys = filepath.Join(p.dataDir, "issuer-"+url.PathEscape(cfg.Name)+".json")
 		issuer := oidc.NewIssuer(cfg)
 		p.issuers = append(p.issuers, issuer)
-		p.wg.Go(func() { issuer.Run(p.ctx) })
 		if section.KeysFile != "" {
 			r := &keysReloader{issuer: issuer, path: section.KeysFile, stamp: stamp, log: p.log, hangup: make(chan struct{}, 1)}
 			p.keyFiles = append(p.keyFiles, r)
@@ -35,6 +37,14 @@ func (p *process) startIssuers() ([]auth.Link, error) {
 		})
 	}
 	return links, nil
+}
+
+// runIssuers starts to fetch the keys of the issuers, without waiting for them. The process must hold the
+// data directory, in which they are saved.
+func (p *process) runIssuers() {
+	for _, issuer := range p.issuers {
+		p.wg.Go(func() { issuer.Run(p.ctx) })
+	}
 }
 
 // issuerMetrics returns the metrics of the issuers.

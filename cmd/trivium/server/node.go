@@ -126,6 +126,7 @@ func openNode(ctx context.Context, loaded *config.Loaded, memory int64, log zero
 	if err != nil {
 		return p, Classify(err)
 	}
+	p.runIssuers()
 
 	if err := p.openServers(); err != nil {
 		return p, ConfigError{err}

@@ -49,6 +49,9 @@ type Config struct {
 	KeysURL string
 	// Refresh is the interval at which keys are fetched.
 	Refresh time.Duration
+	// SavedKeys is a file that keeps the fetched keys over a restart. They are used until the provider answers,
+	// and for at most a day after their fetch. Only Run writes it. Empty means none.
+	SavedKeys string
 	// Roots verify the provider's certificate. Nil means the system's.
 	Roots *x509.CertPool
 

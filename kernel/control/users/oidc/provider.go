@@ -49,7 +49,8 @@ type metadata struct {
 // published is what was last fetched from a provider. It is immutable.
 type published struct {
 	metadata
-	keys []jose.JSONWebKey
+	keys    []jose.JSONWebKey
+	expires time.Time // zero unless an earlier process has fetched the keys
 }
 
 // fetch is one attempt to fetch metadata and keys.
@@ -67,6 +68,7 @@ type provider struct {
 	latest   atomic.Pointer[published]
 	failures atomic.Uint64
 	wanted   chan struct{} // holds a value while someone waits for next
+	saved    savedKeys     // what run has last written
 
 	mu   sync.Mutex
 	next *fetch // has not started yet
@@ -81,10 +83,17 @@ func newProvider(cfg Config) *provider {
 		gap: fetchGap, wanted: make(chan struct{}, 1), next: &fetch{done: make(chan struct{})},
 	}
 	p.latest.Store(&published{})
+	p.restoreKeys()
 	return p
 }
 
-func (p *provider) current() *published { return p.latest.Load() }
+func (p *provider) current() *published {
+	latest := p.latest.Load()
+	if !latest.expires.IsZero() && time.Now().After(latest.expires) {
+		return &published{}
+	}
+	return latest
+}
 
 // awaitFetch waits for a fetch that starts after the call, and so sees every key that has signed
 // a token by now. Errors: CodeUnavailable.
@@ -189,6 +198,7 @@ func (p *provider) update(ctx context.Context) (err error) {
 		if next.keys, err = parseKeySet(text); err != nil {
 			return err
 		}
+		p.saveKeys(text)
 	}
 	p.latest.Store(&next)
 	return nil
