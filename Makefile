@@ -243,6 +243,12 @@ bench-perftest: bench-driver ## compare one node with RabbitMQ 4.2, using Rabbit
 	sh integration/java/install.sh perftest
 	$(call benchmark,PerfTest) $(RABBITMQ) $(BENCH)
 
+.PHONY: bench-stack
+bench-stack: bench-driver ## carry the readings of 5,000 devices to AMQP and Kafka, and compare with Mosquitto, RabbitMQ, Kafka and a bridge
+	command -v mosquitto >/dev/null || { apt-get update -qq && apt-get install -y -qq --no-install-recommends mosquitto; }
+	$(GO) build -o bin/bridge ./integration/bench/bridge
+	$(call benchmark,Stack) $(RABBITMQ) -kafka "$$(sh integration/differential/kafka/install.sh)" -bridge $(abspath bin/bridge) $(BENCH)
+
 .PHONY: bench-sweep
 bench-sweep: bench-driver ## compare message sizes and queue counts with RabbitMQ 4.2; SWEEP='--csv FILE --charts DIR' saves the results
 	$(call benchmark,Sweep) $(RABBITMQ) $(BENCH) $(SWEEP)

@@ -38,6 +38,7 @@ type KafkaCluster struct {
 type KafkaNode struct {
 	Addresses
 	Process
+	Dir string // of its data
 
 	controller string
 }
@@ -89,6 +90,7 @@ func (c *KafkaCluster) Run() error { return each(c.Nodes, (*KafkaNode).Start) }
 // format writes a node's configuration, and formats its data directory.
 func (n *KafkaNode) format(t testing.TB, config KafkaConfig, id int, voters []string) {
 	dir := t.TempDir()
+	n.Dir = dir
 	properties := []string{
 		"process.roles=broker,controller",
 		fmt.Sprint("node.id=", id),

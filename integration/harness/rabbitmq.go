@@ -38,6 +38,7 @@ type RabbitMQCluster struct {
 type RabbitMQNode struct {
 	Addresses
 	Process
+	Dir string // of its data
 
 	id   int
 	name string
@@ -122,6 +123,7 @@ func (c *RabbitMQCluster) configure(n *RabbitMQNode, home, epmdPort string) {
 		}
 	}
 	dir := c.t.TempDir()
+	n.Dir = dir
 	configFile, pluginsFile := filepath.Join(dir, "rabbitmq.conf"), filepath.Join(dir, "enabled_plugins")
 	Must(c.t, os.WriteFile(configFile, []byte(strings.Join(settings, "\n")+"\n"), 0o600))
 	Must(c.t, os.WriteFile(pluginsFile, []byte("["+strings.Join(plugins, ",")+"].\n"), 0o600))
