@@ -11,7 +11,7 @@ cp -R "$source" "$dir/src"
 chmod -R u+w "$dir/src"
 cd "$dir/src"
 
-# TLS and OAuth need that project's files. The other two need the annotations of the outcome modified, and
-# "rabbit" in the name of a node.
+# TLS and OAuth need that project's files. The others need SQL filters, the annotations of the outcome
+# modified, and "rabbit" in the name of a node.
 go test -count=1 -timeout 20m ./pkg/rabbitmqamqp -ginkgo.no-color -ginkgo.timeout 10m \
-	-ginkgo.skip 'TLS|OAuth|requeue the message to the queue with annotations|Queue Declare With Parameters and Get'
+	-ginkgo.skip 'TLS|OAuth|SQL filter|requeue the message to the queue with annotations|Queue Declare With Parameters and Get'

@@ -293,7 +293,7 @@ func (c *conn) onKernelClose(reason error) {
 	if reason == nil {
 		reason = errors.New("the broker has closed the connection")
 	}
-	c.force(errorf(condForced, "%v", reason))
+	c.force(errorf(condForced, "Connection forced: %v", reason)) // as in RabbitMQ
 }
 
 // record adds a client event. After the handshake it may be called from any goroutine.
