@@ -110,7 +110,7 @@ type User struct {
 	Tags     []string
 	Roles    []string
 	Password PasswordHash
-	Scram    []ScramKey // by mechanism, at most one of each
+	Scram    []ScramKey // at most one for each mechanism; without a Password, the newest is last
 	Quotas   Quotas
 }
 

@@ -45,6 +45,7 @@ const (
 	DiscardReadDenied                          // it matched a subscription whose user may not read its topic
 	DiscardWriteDenied                         // an MQTT publisher may not write to the queue of the topic's name
 	DiscardMQTTOff                             // the queue of an MQTT topic's name does not receive that topic
+	DiscardRuleDenied                          // a deny rule of its publisher keeps it from a bound queue
 	numDiscardReasons
 )
 
@@ -78,6 +79,7 @@ var discardReasons = [numDiscardReasons]struct{ label, warning string }{
 	DiscardLost:           {"lost", "an operator accepted the loss of their segment"},
 	DiscardCorrupt:        {"corrupt", "data is corrupt"},
 	DiscardWriteDenied:    {"write_denied", "the publisher of an MQTT topic may not write to the queue or Kafka topic of that name, which is skipped"},
+	DiscardRuleDenied:     {"rule_denied", "a deny rule of the publisher keeps the message from a queue, exchange or log that a binding leads to"},
 	DiscardMQTTOff:        {"mqtt_off", "a queue or Kafka topic does not receive the MQTT topic of its name, because its creator could not subscribe to that"},
 }
 

@@ -71,7 +71,8 @@ type Rule struct {
 	Tenant                 string
 	Configure, Write, Read string
 	Topics                 []TopicRule
-	MQTT                   []MQTTRule // if there are any, they restrict as an MQTTPermission does
+	MQTT                   []MQTTRule // if there are any, they restrict as with RuleSet.HasMQTT
+	ACLs                   ACLs
 }
 
 // TopicRule is a Rule's TopicPermission for one exchange, or for AnyExchange.

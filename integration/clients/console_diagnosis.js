@@ -76,15 +76,32 @@ async function whichRuleDecides() {
   await put("users/meter", { password: "secret", tags: "" });
   await open("Users");
   await link("meter").click();
-  await button("Set MQTT rules").click();
+  await button("Set rules").click();
   await page.getByRole("dialog").getByLabel("MQTT rules", { exact: true }).fill("allow readwrite dev/{username}/#\ndeny write dev/+/cmd");
   await button("Save").click();
   await row("deny write dev/+/cmd");
-  await field("Topic or filter").fill("dev/meter/cmd");
+  await field("Name or filter").fill("dev/meter/cmd");
   await button("Test").click();
   await row("Read", "allowed", "the rule allow readwrite");
   await row("Write", "denied", "the rule deny write");
   await screenshot("mqtt-rules");
+
+  await open("Rules");
+  await button("Set rules").click();
+  await page.getByRole("dialog").getByLabel("User", { exact: true }).fill("*");
+  await page.getByRole("dialog").getByLabel("ACLs", { exact: true }).fill("deny read topic-prefix payroll.");
+  await button("Save").click();
+  await row("All users", "deny read topic-prefix payroll.");
+  await screenshot("rules");
+  await open("Users");
+  await link("meter").click();
+  await page.getByLabel("Resource").selectOption("topic");
+  await field("Name or filter").fill("payroll.eu");
+  await button("Test").click();
+  await row("Read", "denied", "of all users");
+  await open("Rules");
+  await (await row("All users")).getByRole("button", { name: "Remove the rules in /" }).click();
+  await page.getByRole("dialog").getByRole("button", { name: "Remove" }).click();
 
   await put("roles/meter-role", { permissions: [{ vhost: "/", mqtt: [{ effect: "allow", access: "read", filter: "m/{username}" }] }] });
   await open("Roles");
@@ -92,7 +109,7 @@ async function whichRuleDecides() {
   await button("Edit").click();
   await button("Save").click();
   await field("Identity").fill("m1");
-  await field("Topic or filter").fill("m/m1");
+  await field("Name or filter").fill("m/m1");
   await button("Test").click();
   await row("Read", "allowed", "of the role meter-role");
 }

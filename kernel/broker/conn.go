@@ -119,7 +119,7 @@ func (c *Conn) Revoke() error {
 	if err := c.CheckAccess(); err != nil {
 		return err
 	}
-	if !c.IsOperator() && !c.Rights().Delegated() {
+	if !c.IsOperator() {
 		c.consumers.Revoke()
 	}
 	return nil

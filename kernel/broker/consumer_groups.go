@@ -9,16 +9,16 @@ import (
 )
 
 // The methods in this file are those of consumergroup.Service for the connection's tenant. They
-// require read permission on the group. epoch is a consumergroup.Epoch.Number.
+// check the permission on the group. epoch is a consumergroup.Epoch.Number.
 
 // groupEpoch authorizes a coordinator's call about a group.
-func (c *Conn) groupEpoch(epoch uint64, group string) (consumergroup.Epoch, error) {
-	return consumergroup.Epoch{Tenant: c.Tenant().Name(), Number: epoch}, c.Allow(kernel.Read, topology.KindGroup, group)
+func (c *Conn) groupEpoch(op kernel.Operation, epoch uint64, group string) (consumergroup.Epoch, error) {
+	return consumergroup.Epoch{Tenant: c.Tenant().Name(), Number: epoch}, c.AllowOperation(op, topology.KindGroup, group)
 }
 
 // CommitOffsets stores a group's offsets atomically. The caller must authorize the topics.
 func (c *Conn) CommitOffsets(epoch uint64, group string, offsets []consumergroup.Offset) error {
-	by, err := c.groupEpoch(epoch, group)
+	by, err := c.groupEpoch(kernel.OpRead, epoch, group)
 	if err != nil {
 		return err
 	}
@@ -41,7 +41,7 @@ func (c *Conn) markCommitted(offsets []consumergroup.Offset) error {
 
 // DeleteOffsets deletes all offsets of a group.
 func (c *Conn) DeleteOffsets(epoch uint64, group string) error {
-	by, err := c.groupEpoch(epoch, group)
+	by, err := c.groupEpoch(kernel.OpDelete, epoch, group)
 	if err != nil {
 		return err
 	}
@@ -51,16 +51,21 @@ func (c *Conn) DeleteOffsets(epoch uint64, group string) error {
 // DeletePartitionOffsets deletes a group's offsets in the partitions that offsets names. The
 // caller must authorize the topics.
 func (c *Conn) DeletePartitionOffsets(epoch uint64, group string, offsets []consumergroup.Offset) error {
-	by, err := c.groupEpoch(epoch, group)
+	by, err := c.groupEpoch(kernel.OpDelete, epoch, group)
 	if err != nil {
 		return err
 	}
 	return c.Audited("group.delete_offsets", group, c.b.ConsumerGroups.DeletePartitionOffsets(by, group, offsets))
 }
 
+// allowOffsets checks that the user may look up a group's offsets, as committing and deleting them do too.
+func (c *Conn) allowOffsets(group string) error {
+	return c.AllowOneOf(topology.KindGroup, group, kernel.OpDescribe, kernel.OpRead, kernel.OpDelete)
+}
+
 // Offsets returns a group's committed offsets, by topic ID and partition.
 func (c *Conn) Offsets(ctx context.Context, group string) ([]consumergroup.Offset, error) {
-	if err := c.Allow(kernel.Read, topology.KindGroup, group); err != nil {
+	if err := c.allowOffsets(group); err != nil {
 		return nil, err
 	}
 	return c.b.ConsumerGroups.Offsets(ctx, c.Tenant().Name(), group)
@@ -75,6 +80,9 @@ func (c *Conn) ResetOffsets(ctx context.Context, group, only string, to kernel.P
 		return kernel.Errorf(kernel.CodeInvalid, "position", "", "the position must be start, end, or a non-negative offset or time")
 	}
 
+	if err := c.Allow(kernel.Read, topology.KindGroup, group); err != nil {
+		return err
+	}
 	current, err := c.Offsets(ctx, group)
 	if err != nil {
 		return err
@@ -88,6 +96,9 @@ func (c *Conn) ResetOffsets(ctx context.Context, group, only string, to kernel.P
 		topic, ok := c.TopicByID(o.Topic)
 		if !ok || (i > 0 && current[i-1].Topic == o.Topic) || (only != "" && topic.Name != only) {
 			continue
+		}
+		if err := c.Allow(kernel.Read, topology.KindTopic, topic.Name); err != nil {
+			return err
 		}
 		offsets, err := c.offsetsAt(ctx, topic, to)
 		if err != nil {

@@ -11,13 +11,13 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 )
 
-// readableLog returns the location of a partition that the user may read as a log.
-func (c *Conn) readableLog(id kernel.TopicID, partition int32) (kernel.Location, error) {
+// locateLog returns the location of a partition, if the user may perform an operation on its topic.
+func (c *Conn) locateLog(op kernel.Operation, id kernel.TopicID, partition int32) (kernel.Location, error) {
 	t, err := c.FindTopicByID(id)
 	if err != nil {
 		return kernel.Location{}, err
 	}
-	if err := c.Allow(kernel.Read, topology.KindTopic, t.Name); err != nil {
+	if err := c.AllowOperation(op, topology.KindTopic, t.Name); err != nil {
 		return kernel.Location{}, err
 	}
 	if partition < 0 || partition >= t.Partitions {
@@ -30,14 +30,14 @@ func (c *Conn) readableLog(id kernel.TopicID, partition int32) (kernel.Location,
 // Allow. Records far behind the end come from this node's replicas if another node leads.
 func (c *Conn) ReadLogs(ctx context.Context, r *datagroup.LogRead) {
 	r.Allow = func(p *datagroup.LogPart) error {
-		_, err := c.readableLog(p.Topic, p.Index)
+		_, err := c.locateLog(kernel.OpRead, p.Topic, p.Index)
 		return err
 	}
 
 	remote := false
 	for i := range r.Parts {
 		p := &r.Parts[i]
-		p.Location, p.Err = c.readableLog(p.Topic, p.Index)
+		p.Location, p.Err = c.locateLog(kernel.OpRead, p.Topic, p.Index)
 		_, leads := c.b.Host.Leader(p.Location)
 		remote = remote || !leads
 	}
@@ -78,7 +78,7 @@ func (c *Conn) LogOffsets(ctx context.Context, queries []datagroup.LogQuery) []d
 	var indexes []int
 	for i, q := range queries {
 		answers[i] = datagroup.LogAnswer{Offset: -1, Timestamp: -1}
-		if q.Location, answers[i].Err = c.readableLog(q.Topic, q.Index); answers[i].Err == nil {
+		if q.Location, answers[i].Err = c.locateLog(kernel.OpDescribe, q.Topic, q.Index); answers[i].Err == nil {
 			allowed, indexes = append(allowed, q), append(indexes, i)
 		}
 	}

@@ -22,7 +22,7 @@ func (c *Conn) transactionCaller(id string, p transaction.Producer) (transaction
 	if identity := c.Identity(); identity.Grant != nil {
 		by.Subject = auth.Subject(identity)
 	}
-	return by, c.Allow(kernel.Write, transaction.Kind, id)
+	return by, c.Allow(kernel.Write, topology.KindTransaction, id)
 }
 
 // InitTransactions is transaction.Service.Init.
@@ -104,24 +104,24 @@ func (c *Conn) EndTransaction(ctx context.Context, id string, p transaction.Prod
 	return c.b.Transactions.End(ctx, by, commit, newEpoch)
 }
 
-// PendingOffsets is transaction.Service.Pending. It requires read permission on the group.
+// PendingOffsets is transaction.Service.Pending. It requires the permission of Offsets.
 func (c *Conn) PendingOffsets(ctx context.Context, group string) (map[datagroup.Partition]bool, error) {
-	if err := c.Allow(kernel.Read, topology.KindGroup, group); err != nil {
+	if err := c.allowOffsets(group); err != nil {
 		return nil, err
 	}
 	return c.b.Transactions.Pending(ctx, c.Tenant().Name(), group)
 }
 
-// Transactions is transaction.Service.List. It omits the IDs on which the user has no permission.
+// Transactions is transaction.Service.List. It omits the IDs that the user may not describe.
 func (c *Conn) Transactions(ctx context.Context, q transaction.Query) ([]transaction.Description, error) {
 	list, err := c.b.Transactions.List(ctx, c.Tenant().Name(), q)
-	return slices.DeleteFunc(list, func(d transaction.Description) bool { return !c.MayAny(transaction.Kind, d.ID) }), err
+	return slices.DeleteFunc(list, func(d transaction.Description) bool { return !c.MayAny(topology.KindTransaction, d.ID) }), err
 }
 
 // Producers describes the idempotent and transactional producers of a partition. It requires read
 // permission on the topic.
 func (c *Conn) Producers(ctx context.Context, topic kernel.TopicID, partition int32) ([]*datagrouppb.Producer, error) {
-	loc, err := c.readableLog(topic, partition)
+	loc, err := c.locateLog(kernel.OpRead, topic, partition)
 	if err != nil {
 		return nil, err
 	}

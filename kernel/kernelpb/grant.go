@@ -6,6 +6,7 @@ import "github.com/trivium-mq/trivium/kernel"
 func NewRules(rules []kernel.Rule) (list []*Rule) {
 	for _, r := range rules {
 		m := &Rule{Tenant: []byte(r.Tenant), Configure: []byte(r.Configure), Write: []byte(r.Write), Read: []byte(r.Read), Mqtt: NewMQTTRules(r.MQTT)}
+		m.Acls = NewACLs(r.ACLs)
 		for _, t := range r.Topics {
 			m.Topics = append(m.Topics, &TopicRule{Exchange: []byte(t.Exchange), Write: []byte(t.Write), Read: []byte(t.Read)})
 		}
@@ -18,6 +19,7 @@ func NewRules(rules []kernel.Rule) (list []*Rule) {
 func KernelRules(list []*Rule) (rules []kernel.Rule) {
 	for _, m := range list {
 		r := kernel.Rule{Tenant: string(m.Tenant), Configure: string(m.Configure), Write: string(m.Write), Read: string(m.Read), MQTT: KernelMQTTRules(m.Mqtt)}
+		r.ACLs = KernelACLs(m.Acls)
 		for _, t := range m.Topics {
 			r.Topics = append(r.Topics, kernel.TopicRule{Exchange: string(t.Exchange), Write: string(t.Write), Read: string(t.Read)})
 		}
@@ -40,6 +42,23 @@ func KernelMQTTRules(list []*MqttRule) (rules []kernel.MQTTRule) {
 		rules = append(rules, kernel.MQTTRule{Deny: m.Deny, Actions: kernel.Actions(m.Actions), Filter: string(m.Filter), Except: convertNames[string](m.Except)})
 	}
 	return rules
+}
+
+// NewACLs converts ACLs.
+func NewACLs(acls kernel.ACLs) (list []*Acl) {
+	for acl := range acls.All() {
+		list = append(list, &Acl{Deny: acl.Deny, Resource: uint32(acl.Resource), Operation: uint32(acl.Operation), Name: []byte(acl.Name), Prefix: acl.Prefix})
+	}
+	return list
+}
+
+// KernelACLs is the inverse of NewACLs.
+func KernelACLs(list []*Acl) kernel.ACLs {
+	acls := make([]kernel.ACL, len(list))
+	for i, m := range list {
+		acls[i] = kernel.ACL{Deny: m.Deny, Resource: kernel.ResourceType(m.Resource), Operation: kernel.Operation(m.Operation), Name: string(m.Name), Prefix: m.Prefix}
+	}
+	return kernel.NewACLs(acls...)
 }
 
 // NewGrant converts the stored part of a grant.

@@ -381,6 +381,7 @@ type Rule struct {
 	Read          []byte                 `protobuf:"bytes,4,opt,name=read,proto3" json:"read,omitempty"`
 	Topics        []*TopicRule           `protobuf:"bytes,5,rep,name=topics,proto3" json:"topics,omitempty"`
 	Mqtt          []*MqttRule            `protobuf:"bytes,6,rep,name=mqtt,proto3" json:"mqtt,omitempty"`
+	Acls          []*Acl                 `protobuf:"bytes,7,rep,name=acls,proto3" json:"acls,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -457,6 +458,90 @@ func (x *Rule) GetMqtt() []*MqttRule {
 	return nil
 }
 
+func (x *Rule) GetAcls() []*Acl {
+	if x != nil {
+		return x.Acls
+	}
+	return nil
+}
+
+// Acl allows or denies an operation on the resources with a name or a prefix.
+type Acl struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Deny          bool                   `protobuf:"varint,1,opt,name=deny,proto3" json:"deny,omitempty"`
+	Resource      uint32                 `protobuf:"varint,2,opt,name=resource,proto3" json:"resource,omitempty"`   // Kafka's code
+	Operation     uint32                 `protobuf:"varint,3,opt,name=operation,proto3" json:"operation,omitempty"` // Kafka's code
+	Name          []byte                 `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`
+	Prefix        bool                   `protobuf:"varint,5,opt,name=prefix,proto3" json:"prefix,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Acl) Reset() {
+	*x = Acl{}
+	mi := &file_kernel_kernelpb_kernel_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Acl) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Acl) ProtoMessage() {}
+
+func (x *Acl) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_kernelpb_kernel_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Acl.ProtoReflect.Descriptor instead.
+func (*Acl) Descriptor() ([]byte, []int) {
+	return file_kernel_kernelpb_kernel_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *Acl) GetDeny() bool {
+	if x != nil {
+		return x.Deny
+	}
+	return false
+}
+
+func (x *Acl) GetResource() uint32 {
+	if x != nil {
+		return x.Resource
+	}
+	return 0
+}
+
+func (x *Acl) GetOperation() uint32 {
+	if x != nil {
+		return x.Operation
+	}
+	return 0
+}
+
+func (x *Acl) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *Acl) GetPrefix() bool {
+	if x != nil {
+		return x.Prefix
+	}
+	return false
+}
+
 // MqttRule allows or denies reading or writing the MQTT topics that match a filter.
 type MqttRule struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -470,7 +555,7 @@ type MqttRule struct {
 
 func (x *MqttRule) Reset() {
 	*x = MqttRule{}
-	mi := &file_kernel_kernelpb_kernel_proto_msgTypes[7]
+	mi := &file_kernel_kernelpb_kernel_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -482,7 +567,7 @@ func (x *MqttRule) String() string {
 func (*MqttRule) ProtoMessage() {}
 
 func (x *MqttRule) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_kernelpb_kernel_proto_msgTypes[7]
+	mi := &file_kernel_kernelpb_kernel_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -495,7 +580,7 @@ func (x *MqttRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MqttRule.ProtoReflect.Descriptor instead.
 func (*MqttRule) Descriptor() ([]byte, []int) {
-	return file_kernel_kernelpb_kernel_proto_rawDescGZIP(), []int{7}
+	return file_kernel_kernelpb_kernel_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *MqttRule) GetDeny() bool {
@@ -538,7 +623,7 @@ type TopicRule struct {
 
 func (x *TopicRule) Reset() {
 	*x = TopicRule{}
-	mi := &file_kernel_kernelpb_kernel_proto_msgTypes[8]
+	mi := &file_kernel_kernelpb_kernel_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -550,7 +635,7 @@ func (x *TopicRule) String() string {
 func (*TopicRule) ProtoMessage() {}
 
 func (x *TopicRule) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_kernelpb_kernel_proto_msgTypes[8]
+	mi := &file_kernel_kernelpb_kernel_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -563,7 +648,7 @@ func (x *TopicRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicRule.ProtoReflect.Descriptor instead.
 func (*TopicRule) Descriptor() ([]byte, []int) {
-	return file_kernel_kernelpb_kernel_proto_rawDescGZIP(), []int{8}
+	return file_kernel_kernelpb_kernel_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *TopicRule) GetExchange() []byte {
@@ -603,7 +688,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_kernel_kernelpb_kernel_proto_msgTypes[9]
+	mi := &file_kernel_kernelpb_kernel_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -615,7 +700,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_kernelpb_kernel_proto_msgTypes[9]
+	mi := &file_kernel_kernelpb_kernel_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -628,7 +713,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_kernel_kernelpb_kernel_proto_rawDescGZIP(), []int{9}
+	return file_kernel_kernelpb_kernel_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Grant) GetRoles() [][]byte {
@@ -709,14 +794,21 @@ const file_kernel_kernelpb_kernel_proto_rawDesc = "" +
 	"\x06Header\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x19\n" +
 	"\x05value\x18\x02 \x01(\fH\x00R\x05value\x88\x01\x01B\b\n" +
-	"\x06_value\"\xc7\x01\n" +
+	"\x06_value\"\xf0\x01\n" +
 	"\x04Rule\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\fR\x06tenant\x12\x1c\n" +
 	"\tconfigure\x18\x02 \x01(\fR\tconfigure\x12\x14\n" +
 	"\x05write\x18\x03 \x01(\fR\x05write\x12\x12\n" +
 	"\x04read\x18\x04 \x01(\fR\x04read\x121\n" +
 	"\x06topics\x18\x05 \x03(\v2\x19.trivium.kernel.TopicRuleR\x06topics\x12,\n" +
-	"\x04mqtt\x18\x06 \x03(\v2\x18.trivium.kernel.MqttRuleR\x04mqtt\"h\n" +
+	"\x04mqtt\x18\x06 \x03(\v2\x18.trivium.kernel.MqttRuleR\x04mqtt\x12'\n" +
+	"\x04acls\x18\a \x03(\v2\x13.trivium.kernel.AclR\x04acls\"\x7f\n" +
+	"\x03Acl\x12\x12\n" +
+	"\x04deny\x18\x01 \x01(\bR\x04deny\x12\x1a\n" +
+	"\bresource\x18\x02 \x01(\rR\bresource\x12\x1c\n" +
+	"\toperation\x18\x03 \x01(\rR\toperation\x12\x12\n" +
+	"\x04name\x18\x04 \x01(\fR\x04name\x12\x16\n" +
+	"\x06prefix\x18\x05 \x01(\bR\x06prefix\"h\n" +
 	"\bMqttRule\x12\x12\n" +
 	"\x04deny\x18\x01 \x01(\bR\x04deny\x12\x18\n" +
 	"\aactions\x18\x02 \x01(\rR\aactions\x12\x16\n" +
@@ -749,7 +841,7 @@ func file_kernel_kernelpb_kernel_proto_rawDescGZIP() []byte {
 	return file_kernel_kernelpb_kernel_proto_rawDescData
 }
 
-var file_kernel_kernelpb_kernel_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
+var file_kernel_kernelpb_kernel_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_kernel_kernelpb_kernel_proto_goTypes = []any{
 	(*Error)(nil),             // 0: trivium.kernel.Error
 	(*Empty)(nil),             // 1: trivium.kernel.Empty
@@ -758,20 +850,22 @@ var file_kernel_kernelpb_kernel_proto_goTypes = []any{
 	(*Record)(nil),            // 4: trivium.kernel.Record
 	(*Header)(nil),            // 5: trivium.kernel.Header
 	(*Rule)(nil),              // 6: trivium.kernel.Rule
-	(*MqttRule)(nil),          // 7: trivium.kernel.MqttRule
-	(*TopicRule)(nil),         // 8: trivium.kernel.TopicRule
-	(*Grant)(nil),             // 9: trivium.kernel.Grant
+	(*Acl)(nil),               // 7: trivium.kernel.Acl
+	(*MqttRule)(nil),          // 8: trivium.kernel.MqttRule
+	(*TopicRule)(nil),         // 9: trivium.kernel.TopicRule
+	(*Grant)(nil),             // 10: trivium.kernel.Grant
 }
 var file_kernel_kernelpb_kernel_proto_depIdxs = []int32{
 	5, // 0: trivium.kernel.Record.headers:type_name -> trivium.kernel.Header
-	8, // 1: trivium.kernel.Rule.topics:type_name -> trivium.kernel.TopicRule
-	7, // 2: trivium.kernel.Rule.mqtt:type_name -> trivium.kernel.MqttRule
-	6, // 3: trivium.kernel.Grant.rules:type_name -> trivium.kernel.Rule
-	4, // [4:4] is the sub-list for method output_type
-	4, // [4:4] is the sub-list for method input_type
-	4, // [4:4] is the sub-list for extension type_name
-	4, // [4:4] is the sub-list for extension extendee
-	0, // [0:4] is the sub-list for field type_name
+	9, // 1: trivium.kernel.Rule.topics:type_name -> trivium.kernel.TopicRule
+	8, // 2: trivium.kernel.Rule.mqtt:type_name -> trivium.kernel.MqttRule
+	7, // 3: trivium.kernel.Rule.acls:type_name -> trivium.kernel.Acl
+	6, // 4: trivium.kernel.Grant.rules:type_name -> trivium.kernel.Rule
+	5, // [5:5] is the sub-list for method output_type
+	5, // [5:5] is the sub-list for method input_type
+	5, // [5:5] is the sub-list for extension type_name
+	5, // [5:5] is the sub-list for extension extendee
+	0, // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_kernel_kernelpb_kernel_proto_init() }
@@ -787,7 +881,7 @@ func file_kernel_kernelpb_kernel_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kernel_kernelpb_kernel_proto_rawDesc), len(file_kernel_kernelpb_kernel_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   10,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

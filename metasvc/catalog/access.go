@@ -35,12 +35,12 @@ type PutTopicPermission struct{ Permission kernel.TopicPermission }
 // permissions are not an error.
 type DropTopicPermission struct{ Tenant, User, Exchange string }
 
-// PutMQTTPermission sets a user's MQTT rules in a tenant. It fails with CodeNotFound if either is
-// missing.
-type PutMQTTPermission struct{ Permission kernel.MQTTPermission }
+// PutRuleSet sets a user's rules in a tenant. It fails with CodeNotFound if the tenant is missing, or
+// if the set has MQTT rules and the user is missing.
+type PutRuleSet struct{ Set kernel.RuleSet }
 
-// DropMQTTPermission removes a user's MQTT rules in a tenant. Missing rules are not an error.
-type DropMQTTPermission struct{ Tenant, User string }
+// DropRuleSet removes a user's rules in a tenant. Missing rules are not an error.
+type DropRuleSet struct{ Tenant, User string }
 
 func (op PutTenant) apply(s *State, res *Result) error {
 	t := op.Tenant
@@ -94,9 +94,9 @@ func (s *State) dropPermissions(prefix string, res *Result, match func(user stri
 			_ = DropTopicPermission{p.Tenant, p.User, p.Exchange}.apply(s, res)
 		}
 	})
-	each(s.mqttPermissions, prefix, func(p *kernel.MQTTPermission) {
+	each(s.ruleSets, prefix, func(p *kernel.RuleSet) {
 		if match(p.User) {
-			_ = DropMQTTPermission{p.Tenant, p.User}.apply(s, res)
+			_ = DropRuleSet{p.Tenant, p.User}.apply(s, res)
 		}
 	})
 }
@@ -138,17 +138,19 @@ func (op DropTopicPermission) apply(s *State, res *Result) error {
 	return remove(&s.topicPermissions, join(op.Tenant, op.User, op.Exchange), op, res)
 }
 
-func (op PutMQTTPermission) apply(s *State, res *Result) error {
-	p := op.Permission
-	if err := s.checkTenantAndUser(p.Tenant, p.User); err != nil {
-		return err
+func (op PutRuleSet) apply(s *State, res *Result) error {
+	set := op.Set
+	if set.HasMQTT || !s.tenants.Has(set.Tenant) {
+		if err := s.checkTenantAndUser(set.Tenant, set.User); err != nil {
+			return err
+		}
 	}
-	s.mqttPermissions = s.mqttPermissions.Put(join(p.Tenant, p.User), &p)
+	s.ruleSets = s.ruleSets.Put(join(set.Tenant, set.User), &set)
 	return res.changed(op)
 }
 
-func (op DropMQTTPermission) apply(s *State, res *Result) error {
-	return remove(&s.mqttPermissions, join(op.Tenant, op.User), op, res)
+func (op DropRuleSet) apply(s *State, res *Result) error {
+	return remove(&s.ruleSets, join(op.Tenant, op.User), op, res)
 }
 
 // Tenant returns a tenant by name.
@@ -183,9 +185,9 @@ func (s *State) TopicPermission(tenant, user, exchange string) (*kernel.TopicPer
 	return s.topicPermissions.Get(join(tenant, user, exchange))
 }
 
-// MQTTPermission returns a user's MQTT rules in a tenant.
-func (s *State) MQTTPermission(tenant, user string) (*kernel.MQTTPermission, bool) {
-	return s.mqttPermissions.Get(join(tenant, user))
+// RuleSet returns a user's rules in a tenant.
+func (s *State) RuleSet(tenant, user string) (*kernel.RuleSet, bool) {
+	return s.ruleSets.Get(join(tenant, user))
 }
 
 // Tenants calls fn for every tenant, by name.
@@ -206,8 +208,13 @@ func (s *State) TopicPermissionsOf(tenant, user string, fn func(*kernel.TopicPer
 	each(s.topicPermissions, join(tenant, user, ""), fn)
 }
 
-// MQTTPermissions calls fn for all users' MQTT rules, by tenant and user.
-func (s *State) MQTTPermissions(fn func(*kernel.MQTTPermission)) { s.mqttPermissions.Each(fn) }
+// RuleSets calls fn for all users' rules, by tenant and user.
+func (s *State) RuleSets(fn func(*kernel.RuleSet)) { s.ruleSets.Each(fn) }
+
+// RuleSetsOf calls fn for the rules of all users in a tenant, by user.
+func (s *State) RuleSetsOf(tenant string, fn func(*kernel.RuleSet)) {
+	each(s.ruleSets, join(tenant, ""), fn)
+}
 
 // Unclaimed reports whether the catalog is new: it has no users and no tenants.
 func (s *State) Unclaimed() bool { return s.tenants.Len() == 0 && s.users.Len() == 0 }

@@ -56,12 +56,13 @@ func encodeOp(op Op) *pb.Op {
 		m.Op = &pb.Op_PutPermission{PutPermission: encodePermission(&op.Permission)}
 	case DropPermission:
 		m.Op = &pb.Op_DropPermission{DropPermission: &pb.Permission{Tenant: []byte(op.Tenant), User: []byte(op.User)}}
-	case PutMQTTPermission:
-		m.Op = &pb.Op_PutMqttPermission{PutMqttPermission: &pb.MqttPermission{
-			Tenant: []byte(op.Permission.Tenant), User: []byte(op.Permission.User), Rules: kernelpb.NewMQTTRules(op.Permission.Rules),
+	case PutRuleSet:
+		m.Op = &pb.Op_PutRuleSet{PutRuleSet: &pb.RuleSet{
+			Tenant: []byte(op.Set.Tenant), User: []byte(op.Set.User),
+			HasMqtt: op.Set.HasMQTT, Mqtt: kernelpb.NewMQTTRules(op.Set.MQTT), Acls: kernelpb.NewACLs(op.Set.ACLs),
 		}}
-	case DropMQTTPermission:
-		m.Op = &pb.Op_DropMqttPermission{DropMqttPermission: &pb.MqttPermission{Tenant: []byte(op.Tenant), User: []byte(op.User)}}
+	case DropRuleSet:
+		m.Op = &pb.Op_DropRuleSet{DropRuleSet: &pb.RuleSet{Tenant: []byte(op.Tenant), User: []byte(op.User)}}
 	case PutTopicPermission:
 		m.Op = &pb.Op_PutTopicPermission{PutTopicPermission: encodeTopicPermission(&op.Permission)}
 	case DropTopicPermission:
@@ -165,11 +166,13 @@ func decodeOp(m *pb.Op) Op {
 		return PutPermission{decodePermission(m.PutPermission)}
 	case *pb.Op_DropPermission:
 		return DropPermission{string(m.DropPermission.Tenant), string(m.DropPermission.User)}
-	case *pb.Op_PutMqttPermission:
-		p := m.PutMqttPermission
-		return PutMQTTPermission{kernel.MQTTPermission{Tenant: string(p.Tenant), User: string(p.User), Rules: kernelpb.KernelMQTTRules(p.Rules)}}
-	case *pb.Op_DropMqttPermission:
-		return DropMQTTPermission{string(m.DropMqttPermission.Tenant), string(m.DropMqttPermission.User)}
+	case *pb.Op_PutRuleSet:
+		p := m.PutRuleSet
+		return PutRuleSet{kernel.RuleSet{
+			Tenant: string(p.Tenant), User: string(p.User), HasMQTT: p.HasMqtt, MQTT: kernelpb.KernelMQTTRules(p.Mqtt), ACLs: kernelpb.KernelACLs(p.Acls),
+		}}
+	case *pb.Op_DropRuleSet:
+		return DropRuleSet{string(m.DropRuleSet.Tenant), string(m.DropRuleSet.User)}
 	case *pb.Op_PutTopicPermission:
 		return PutTopicPermission{decodeTopicPermission(m.PutTopicPermission)}
 	case *pb.Op_DropTopicPermission:

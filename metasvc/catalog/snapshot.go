@@ -55,7 +55,7 @@ func (s *State) Write(w io.Writer) error {
 	s.Users(func(u *kernel.User) { putCreated(PutUser{*u}, s.UserCreated(u.Name)) })
 	s.Permissions(func(p *kernel.Permission) { put(PutPermission{*p}) })
 	s.TopicPermissions(func(p *kernel.TopicPermission) { put(PutTopicPermission{*p}) })
-	s.MQTTPermissions(func(p *kernel.MQTTPermission) { put(PutMQTTPermission{*p}) })
+	s.RuleSets(func(p *kernel.RuleSet) { put(PutRuleSet{*p}) })
 	s.Policies(func(p *kernel.Policy) { put(PutPolicy{*p}) })
 	s.Exchanges(func(x *kernel.Exchange) { putCreated(PutExchange{*x}, x.Created) })
 	s.topics.Each(func(e *topicEntry) { putCreated(PutTopic{*e.Topic}, e.created) })

@@ -82,7 +82,7 @@ type State struct {
 	usersCreated     pmap.Map[uint64]
 	permissions      pmap.Map[*kernel.Permission]      // by tenant, user
 	topicPermissions pmap.Map[*kernel.TopicPermission] // by tenant, user, exchange
-	mqttPermissions  pmap.Map[*kernel.MQTTPermission]  // by tenant, user
+	ruleSets         pmap.Map[*kernel.RuleSet]         // by tenant, user
 	roles            pmap.Map[*kernel.Role]
 	revocations      pmap.Map[*kernel.Revocation] // by user
 

@@ -263,8 +263,8 @@ type Op struct {
 	//	*Op_PutRole
 	//	*Op_DropRole
 	//	*Op_PutRevocation
-	//	*Op_PutMqttPermission
-	//	*Op_DropMqttPermission
+	//	*Op_PutRuleSet
+	//	*Op_DropRuleSet
 	//	*Op_PutNode
 	//	*Op_DrainNode
 	//	*Op_LeaveNode
@@ -572,19 +572,19 @@ func (x *Op) GetPutRevocation() *Revocation {
 	return nil
 }
 
-func (x *Op) GetPutMqttPermission() *MqttPermission {
+func (x *Op) GetPutRuleSet() *RuleSet {
 	if x != nil {
-		if x, ok := x.Op.(*Op_PutMqttPermission); ok {
-			return x.PutMqttPermission
+		if x, ok := x.Op.(*Op_PutRuleSet); ok {
+			return x.PutRuleSet
 		}
 	}
 	return nil
 }
 
-func (x *Op) GetDropMqttPermission() *MqttPermission {
+func (x *Op) GetDropRuleSet() *RuleSet {
 	if x != nil {
-		if x, ok := x.Op.(*Op_DropMqttPermission); ok {
-			return x.DropMqttPermission
+		if x, ok := x.Op.(*Op_DropRuleSet); ok {
+			return x.DropRuleSet
 		}
 	}
 	return nil
@@ -889,12 +889,12 @@ type Op_PutRevocation struct {
 	PutRevocation *Revocation `protobuf:"bytes,32,opt,name=put_revocation,json=putRevocation,proto3,oneof"`
 }
 
-type Op_PutMqttPermission struct {
-	PutMqttPermission *MqttPermission `protobuf:"bytes,33,opt,name=put_mqtt_permission,json=putMqttPermission,proto3,oneof"`
+type Op_PutRuleSet struct {
+	PutRuleSet *RuleSet `protobuf:"bytes,33,opt,name=put_rule_set,json=putRuleSet,proto3,oneof"`
 }
 
-type Op_DropMqttPermission struct {
-	DropMqttPermission *MqttPermission `protobuf:"bytes,34,opt,name=drop_mqtt_permission,json=dropMqttPermission,proto3,oneof"` // without the rules
+type Op_DropRuleSet struct {
+	DropRuleSet *RuleSet `protobuf:"bytes,34,opt,name=drop_rule_set,json=dropRuleSet,proto3,oneof"` // without the rules
 }
 
 type Op_PutNode struct {
@@ -1032,9 +1032,9 @@ func (*Op_DropRole) isOp_Op() {}
 
 func (*Op_PutRevocation) isOp_Op() {}
 
-func (*Op_PutMqttPermission) isOp_Op() {}
+func (*Op_PutRuleSet) isOp_Op() {}
 
-func (*Op_DropMqttPermission) isOp_Op() {}
+func (*Op_DropRuleSet) isOp_Op() {}
 
 func (*Op_PutNode) isOp_Op() {}
 
@@ -2785,29 +2785,31 @@ func (x *Permission) GetRead() []byte {
 	return nil
 }
 
-type MqttPermission struct {
+type RuleSet struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Tenant        []byte                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	User          []byte                 `protobuf:"bytes,2,opt,name=user,proto3" json:"user,omitempty"`
-	Rules         []*kernelpb.MqttRule   `protobuf:"bytes,3,rep,name=rules,proto3" json:"rules,omitempty"`
+	Mqtt          []*kernelpb.MqttRule   `protobuf:"bytes,3,rep,name=mqtt,proto3" json:"mqtt,omitempty"`
+	HasMqtt       bool                   `protobuf:"varint,4,opt,name=has_mqtt,json=hasMqtt,proto3" json:"has_mqtt,omitempty"`
+	Acls          []*kernelpb.Acl        `protobuf:"bytes,5,rep,name=acls,proto3" json:"acls,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *MqttPermission) Reset() {
-	*x = MqttPermission{}
+func (x *RuleSet) Reset() {
+	*x = RuleSet{}
 	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *MqttPermission) String() string {
+func (x *RuleSet) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*MqttPermission) ProtoMessage() {}
+func (*RuleSet) ProtoMessage() {}
 
-func (x *MqttPermission) ProtoReflect() protoreflect.Message {
+func (x *RuleSet) ProtoReflect() protoreflect.Message {
 	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -2819,28 +2821,42 @@ func (x *MqttPermission) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use MqttPermission.ProtoReflect.Descriptor instead.
-func (*MqttPermission) Descriptor() ([]byte, []int) {
+// Deprecated: Use RuleSet.ProtoReflect.Descriptor instead.
+func (*RuleSet) Descriptor() ([]byte, []int) {
 	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{23}
 }
 
-func (x *MqttPermission) GetTenant() []byte {
+func (x *RuleSet) GetTenant() []byte {
 	if x != nil {
 		return x.Tenant
 	}
 	return nil
 }
 
-func (x *MqttPermission) GetUser() []byte {
+func (x *RuleSet) GetUser() []byte {
 	if x != nil {
 		return x.User
 	}
 	return nil
 }
 
-func (x *MqttPermission) GetRules() []*kernelpb.MqttRule {
+func (x *RuleSet) GetMqtt() []*kernelpb.MqttRule {
 	if x != nil {
-		return x.Rules
+		return x.Mqtt
+	}
+	return nil
+}
+
+func (x *RuleSet) GetHasMqtt() bool {
+	if x != nil {
+		return x.HasMqtt
+	}
+	return false
+}
+
+func (x *RuleSet) GetAcls() []*kernelpb.Acl {
+	if x != nil {
+		return x.Acls
 	}
 	return nil
 }
@@ -3778,7 +3794,7 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\aversion\x18\x04 \x01(\v2\x1f.trivium.catalog.ClusterVersionR\aversion\"B\n" +
 	"\x0eClusterVersion\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x18\n" +
-	"\arelease\x18\x02 \x01(\fR\arelease\"\x96\x16\n" +
+	"\arelease\x18\x02 \x01(\fR\arelease\"\xec\x15\n" +
 	"\x02Op\x12>\n" +
 	"\fput_exchange\x18\x01 \x01(\v2\x19.trivium.catalog.ExchangeH\x00R\vputExchange\x12<\n" +
 	"\rdrop_exchange\x18\x02 \x01(\v2\x15.trivium.catalog.NameH\x00R\fdropExchange\x125\n" +
@@ -3816,9 +3832,10 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"dropPolicy\x122\n" +
 	"\bput_role\x18\x1e \x01(\v2\x15.trivium.catalog.RoleH\x00R\aputRole\x12\x1d\n" +
 	"\tdrop_role\x18\x1f \x01(\fH\x00R\bdropRole\x12D\n" +
-	"\x0eput_revocation\x18  \x01(\v2\x1b.trivium.catalog.RevocationH\x00R\rputRevocation\x12Q\n" +
-	"\x13put_mqtt_permission\x18! \x01(\v2\x1f.trivium.catalog.MqttPermissionH\x00R\x11putMqttPermission\x12S\n" +
-	"\x14drop_mqtt_permission\x18\" \x01(\v2\x1f.trivium.catalog.MqttPermissionH\x00R\x12dropMqttPermission\x122\n" +
+	"\x0eput_revocation\x18  \x01(\v2\x1b.trivium.catalog.RevocationH\x00R\rputRevocation\x12<\n" +
+	"\fput_rule_set\x18! \x01(\v2\x18.trivium.catalog.RuleSetH\x00R\n" +
+	"putRuleSet\x12>\n" +
+	"\rdrop_rule_set\x18\" \x01(\v2\x18.trivium.catalog.RuleSetH\x00R\vdropRuleSet\x122\n" +
 	"\bput_node\x18( \x01(\v2\x15.trivium.catalog.NodeH\x00R\aputNode\x126\n" +
 	"\n" +
 	"drain_node\x18) \x01(\v2\x15.trivium.catalog.NodeH\x00R\tdrainNode\x126\n" +
@@ -4004,11 +4021,13 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\bexchange\x18\x03 \x01(\fR\bexchange\x12\x1c\n" +
 	"\tconfigure\x18\x04 \x01(\fR\tconfigure\x12\x14\n" +
 	"\x05write\x18\x05 \x01(\fR\x05write\x12\x12\n" +
-	"\x04read\x18\x06 \x01(\fR\x04read\"l\n" +
-	"\x0eMqttPermission\x12\x16\n" +
+	"\x04read\x18\x06 \x01(\fR\x04read\"\xa7\x01\n" +
+	"\aRuleSet\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\fR\x06tenant\x12\x12\n" +
-	"\x04user\x18\x02 \x01(\fR\x04user\x12.\n" +
-	"\x05rules\x18\x03 \x03(\v2\x18.trivium.kernel.MqttRuleR\x05rules\"\xf4\x01\n" +
+	"\x04user\x18\x02 \x01(\fR\x04user\x12,\n" +
+	"\x04mqtt\x18\x03 \x03(\v2\x18.trivium.kernel.MqttRuleR\x04mqtt\x12\x19\n" +
+	"\bhas_mqtt\x18\x04 \x01(\bR\ahasMqtt\x12'\n" +
+	"\x04acls\x18\x05 \x03(\v2\x13.trivium.kernel.AclR\x04acls\"\xf4\x01\n" +
 	"\x06Policy\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\fR\x06tenant\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x1a\n" +
@@ -4125,7 +4144,7 @@ var file_metasvc_catalogpb_catalog_proto_goTypes = []any{
 	(*Revocation)(nil),                 // 20: trivium.catalog.Revocation
 	(*ScramKey)(nil),                   // 21: trivium.catalog.ScramKey
 	(*Permission)(nil),                 // 22: trivium.catalog.Permission
-	(*MqttPermission)(nil),             // 23: trivium.catalog.MqttPermission
+	(*RuleSet)(nil),                    // 23: trivium.catalog.RuleSet
 	(*Policy)(nil),                     // 24: trivium.catalog.Policy
 	(*Node)(nil),                       // 25: trivium.catalog.Node
 	(*Listener)(nil),                   // 26: trivium.catalog.Listener
@@ -4143,6 +4162,7 @@ var file_metasvc_catalogpb_catalog_proto_goTypes = []any{
 	(*kernelpb.Position)(nil),          // 38: trivium.kernel.Position
 	(*kernelpb.Rule)(nil),              // 39: trivium.kernel.Rule
 	(*kernelpb.MqttRule)(nil),          // 40: trivium.kernel.MqttRule
+	(*kernelpb.Acl)(nil),               // 41: trivium.kernel.Acl
 }
 var file_metasvc_catalogpb_catalog_proto_depIdxs = []int32{
 	3,  // 0: trivium.catalog.Command.ops:type_name -> trivium.catalog.Op
@@ -4169,8 +4189,8 @@ var file_metasvc_catalogpb_catalog_proto_depIdxs = []int32{
 	24, // 21: trivium.catalog.Op.drop_policy:type_name -> trivium.catalog.Policy
 	19, // 22: trivium.catalog.Op.put_role:type_name -> trivium.catalog.Role
 	20, // 23: trivium.catalog.Op.put_revocation:type_name -> trivium.catalog.Revocation
-	23, // 24: trivium.catalog.Op.put_mqtt_permission:type_name -> trivium.catalog.MqttPermission
-	23, // 25: trivium.catalog.Op.drop_mqtt_permission:type_name -> trivium.catalog.MqttPermission
+	23, // 24: trivium.catalog.Op.put_rule_set:type_name -> trivium.catalog.RuleSet
+	23, // 25: trivium.catalog.Op.drop_rule_set:type_name -> trivium.catalog.RuleSet
 	25, // 26: trivium.catalog.Op.put_node:type_name -> trivium.catalog.Node
 	25, // 27: trivium.catalog.Op.drain_node:type_name -> trivium.catalog.Node
 	25, // 28: trivium.catalog.Op.leave_node:type_name -> trivium.catalog.Node
@@ -4200,18 +4220,19 @@ var file_metasvc_catalogpb_catalog_proto_depIdxs = []int32{
 	21, // 52: trivium.catalog.User.scram:type_name -> trivium.catalog.ScramKey
 	16, // 53: trivium.catalog.User.quotas:type_name -> trivium.catalog.Quota
 	39, // 54: trivium.catalog.Role.rules:type_name -> trivium.kernel.Rule
-	40, // 55: trivium.catalog.MqttPermission.rules:type_name -> trivium.kernel.MqttRule
-	5,  // 56: trivium.catalog.Policy.definition:type_name -> trivium.catalog.Argument
-	26, // 57: trivium.catalog.Node.listeners:type_name -> trivium.catalog.Listener
-	33, // 58: trivium.catalog.Split.topics:type_name -> trivium.catalog.Split.Topic
-	34, // 59: trivium.catalog.Split.slots:type_name -> trivium.catalog.Split.Slots
-	30, // 60: trivium.catalog.FinishSplit.split:type_name -> trivium.catalog.Split
-	35, // 61: trivium.catalog.FinishSplit.inboxes:type_name -> trivium.catalog.FinishSplit.Inbox
-	62, // [62:62] is the sub-list for method output_type
-	62, // [62:62] is the sub-list for method input_type
-	62, // [62:62] is the sub-list for extension type_name
-	62, // [62:62] is the sub-list for extension extendee
-	0,  // [0:62] is the sub-list for field type_name
+	40, // 55: trivium.catalog.RuleSet.mqtt:type_name -> trivium.kernel.MqttRule
+	41, // 56: trivium.catalog.RuleSet.acls:type_name -> trivium.kernel.Acl
+	5,  // 57: trivium.catalog.Policy.definition:type_name -> trivium.catalog.Argument
+	26, // 58: trivium.catalog.Node.listeners:type_name -> trivium.catalog.Listener
+	33, // 59: trivium.catalog.Split.topics:type_name -> trivium.catalog.Split.Topic
+	34, // 60: trivium.catalog.Split.slots:type_name -> trivium.catalog.Split.Slots
+	30, // 61: trivium.catalog.FinishSplit.split:type_name -> trivium.catalog.Split
+	35, // 62: trivium.catalog.FinishSplit.inboxes:type_name -> trivium.catalog.FinishSplit.Inbox
+	63, // [63:63] is the sub-list for method output_type
+	63, // [63:63] is the sub-list for method input_type
+	63, // [63:63] is the sub-list for extension type_name
+	63, // [63:63] is the sub-list for extension extendee
+	0,  // [0:63] is the sub-list for field type_name
 }
 
 func init() { file_metasvc_catalogpb_catalog_proto_init() }
@@ -4247,8 +4268,8 @@ func file_metasvc_catalogpb_catalog_proto_init() {
 		(*Op_PutRole)(nil),
 		(*Op_DropRole)(nil),
 		(*Op_PutRevocation)(nil),
-		(*Op_PutMqttPermission)(nil),
-		(*Op_DropMqttPermission)(nil),
+		(*Op_PutRuleSet)(nil),
+		(*Op_DropRuleSet)(nil),
 		(*Op_PutNode)(nil),
 		(*Op_DrainNode)(nil),
 		(*Op_LeaveNode)(nil),

@@ -58,9 +58,20 @@ func exportDefinitions(c *call) error {
 			add(describeTopicPermission(&p))
 		}
 	})
+
+	ruleSets := c.s.broker.RuleSets()
 	e.array("mqtt_permissions", func(add func(any)) {
-		for _, p := range c.s.broker.MQTTPermissions() {
-			add(describeMQTTPermission(&p))
+		for _, set := range ruleSets {
+			if set.HasMQTT {
+				add(definitions.DescribeMQTTPermission(&set))
+			}
+		}
+	})
+	e.array("acls", func(add func(any)) {
+		for _, set := range ruleSets {
+			if set.ACLs.Len() > 0 {
+				add(definitions.UserACLs{User: set.User, VHost: set.Tenant, Rules: definitions.DescribeACLs(set.ACLs)})
+			}
 		}
 	})
 	e.roles()

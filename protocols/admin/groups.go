@@ -120,7 +120,7 @@ func getGroup(c *call) error {
 func getKafkaGroup(c *call) error {
 	vhost, name := c.args[0], c.args[1]
 	if !c.hasRole(roleMonitoring) {
-		if err := c.withConn(vhost, func(conn *broker.Conn) error { return conn.Allow(kernel.Read, topology.KindGroup, name) }); err != nil {
+		if err := c.withConn(vhost, func(conn *broker.Conn) error { return conn.AllowOperation(kernel.OpDescribe, topology.KindGroup, name) }); err != nil {
 			return err
 		}
 	}

@@ -102,7 +102,7 @@ func (c *call) kafkaGroups(vhost, name string) ([]kafkaGroupDetails, error) {
 	}
 
 	err = c.withConn(vhost, func(conn *broker.Conn) error {
-		groups = slices.DeleteFunc(groups, func(g kafkaGroupDetails) bool { return !conn.May(kernel.Read, topology.KindGroup, g.Name) })
+		groups = slices.DeleteFunc(groups, func(g kafkaGroupDetails) bool { return !conn.MayDo(kernel.OpDescribe, topology.KindGroup, g.Name) })
 		return nil
 	})
 	return groups, err

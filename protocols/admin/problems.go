@@ -72,7 +72,7 @@ func (c *call) canSeeObjectOf(p *problem.Problem) (visible bool) {
 		return ok && c.canSeeShovel(spec)
 	case problem.OvertakenGroup:
 		_ = c.withConn(p.Tenant, func(conn *broker.Conn) error { // after an error it stays hidden
-			visible = conn.May(kernel.Read, topology.KindGroup, p.Name)
+			visible = conn.MayDo(kernel.OpDescribe, topology.KindGroup, p.Name)
 			return nil
 		})
 		return visible

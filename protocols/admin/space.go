@@ -210,7 +210,7 @@ func getSettled(c *call) error {
 func deleteSettled(c *call) error {
 	var s *settledRecords
 	err := c.withConn(c.args[0], func(conn *broker.Conn) (err error) {
-		if err := conn.Allow(kernel.Configure, topology.KindTopic, c.args[1]); err != nil {
+		if err := conn.AllowOperation(kernel.OpDelete, topology.KindTopic, c.args[1]); err != nil {
 			return err
 		}
 		if s, err = c.settledRecords(); err != nil {

@@ -35,8 +35,8 @@ func listUsersWithoutPermissions(c *call) error {
 		has[p.User] = true
 	}
 
-	for _, p := range c.s.broker.MQTTPermissions() {
-		has[p.User] = true
+	for _, set := range c.s.broker.RuleSets() {
+		has[set.User] = has[set.User] || set.HasMQTT || set.ACLs.Allows()
 	}
 	var rows []kernel.User
 	for _, u := range c.s.broker.Users() {

@@ -153,7 +153,7 @@ func (c *conn) produceTarget(req *kmsg.ProduceRequest, qt *kmsg.ProduceRequestTo
 	if req.Acks < -1 || req.Acks > 1 {
 		return nil, kerr.InvalidRequiredAcks.Code
 	}
-	return c.topicFor(kernel.Write, req.Version >= 13, qt.TopicID, qt.Topic)
+	return c.topicFor(kernel.OpWrite, req.Version >= 13, qt.TopicID, qt.Topic)
 }
 
 // prepareBatch verifies that the records of one partition are exactly one batch that the

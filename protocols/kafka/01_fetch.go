@@ -99,7 +99,7 @@ type fetchPart struct {
 // add resolves the partitions of one topic.
 func (f *fetch) add(q *kmsg.FetchRequestTopic) {
 	f.topics = append(f.topics, fetchTopic{name: q.Topic, id: q.TopicID, parts: len(q.Partitions)})
-	t, code := f.conn.topicFor(kernel.Read, f.version >= 13, q.TopicID, q.Topic)
+	t, code := f.conn.topicFor(kernel.OpRead, f.version >= 13, q.TopicID, q.Topic)
 	if code == kerr.InvalidTopicException.Code {
 		code = kerr.UnknownTopicOrPartition.Code
 	}

@@ -47,7 +47,7 @@ func (c *conn) handleListOffsets(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOf
 		rt.Topic = qt.Topic
 		rt.Partitions = make([]kmsg.ListOffsetsResponseTopicPartition, len(qt.Partitions))
 
-		t, code := c.topicFor(kernel.Read, false, kernel.TopicID{}, qt.Topic)
+		t, code := c.topic(qt.Topic)
 		for i := range qt.Partitions {
 			q, rp := &qt.Partitions[i], &rt.Partitions[i]
 			*rp = noOffset(q.Partition, code)

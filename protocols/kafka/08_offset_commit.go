@@ -27,7 +27,7 @@ func (c *conn) handleOffsetCommit(req *kmsg.OffsetCommitRequest, resp *kmsg.Offs
 	if req.Version < 1 {
 		generation = -1
 	}
-	epoch, refused := c.coordinateGroup(req.Group) // before the membership check, so that a later epoch fences the commit
+	epoch, refused := c.coordinateGroup(kernel.OpRead, req.Group) // before the membership check, so that a later epoch fences the commit
 	var notMember int16
 	if refused == 0 {
 		notMember = c.checkCommitter(req, generation)
@@ -43,7 +43,7 @@ func (c *conn) handleOffsetCommit(req *kmsg.OffsetCommitRequest, resp *kmsg.Offs
 		rt.Topic, rt.TopicID = qt.Topic, qt.TopicID
 		rt.Partitions = make([]kmsg.OffsetCommitResponseTopicPartition, len(qt.Partitions))
 
-		t, code := c.topicFor(kernel.Read, req.Version >= 10, qt.TopicID, qt.Topic)
+		t, code := c.topicFor(kernel.OpRead, req.Version >= 10, qt.TopicID, qt.Topic)
 		for j := range qt.Partitions {
 			qp, rp := &qt.Partitions[j], &rt.Partitions[j]
 			rp.Default()

@@ -72,7 +72,11 @@ func (c *conn) fetchGroup(version int16, q *kmsg.OffsetFetchRequestGroup) kmsg.O
 		return out
 	}
 
-	offsets, err := c.committedOffsets(q.Group)
+	var offsets []consumergroup.Offset
+	err := c.client.access.AllowOperation(kernel.OpDescribe, topology.KindGroup, q.Group)
+	if err == nil {
+		offsets, err = c.committedOffsets(q.Group)
+	}
 	if err != nil && kernel.CodeOf(err) != kernel.CodeNotFound {
 		out.ErrorCode = groupCode(err)
 	}
@@ -112,7 +116,7 @@ func (c *conn) checkFetchingMember(q *kmsg.OffsetFetchRequestGroup) int16 {
 	if value(q.MemberID) == "" || q.MemberEpoch < 0 {
 		return 0
 	}
-	if code := c.checkCoordinator(q.Group); code == kerr.NotCoordinator.Code {
+	if _, code := c.coordinateGroup(kernel.OpDescribe, q.Group); code == kerr.NotCoordinator.Code {
 		return 0
 	} else if code != 0 {
 		return code
@@ -146,7 +150,7 @@ func (c *conn) allOffsets(offsets []consumergroup.Offset) []kmsg.OffsetFetchResp
 	for i := range offsets {
 		o := &offsets[i]
 		if n := len(topics); n == 0 || topics[n-1].TopicID != o.Topic {
-			if t, ok := c.client.topics.TopicByID(o.Topic); ok && !c.client.access.MayAny(topology.KindTopic, t.Name) {
+			if t, ok := c.client.topics.TopicByID(o.Topic); ok && !c.mayDescribe(t.Name) {
 				continue // the client did not ask for this topic, so it is not a denial
 			}
 			t, code := c.topicByID(o.Topic)

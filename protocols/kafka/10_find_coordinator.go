@@ -6,6 +6,9 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
 )
 
 // FindCoordinator, versions 0-6.
@@ -44,9 +47,9 @@ func (c *conn) handleFindCoordinator(req *kmsg.FindCoordinatorRequest, resp *kms
 
 		switch req.CoordinatorType {
 		case groupCoordinator:
-			one.ErrorCode = c.authorizeGroup(key)
+			one.ErrorCode = c.authorize(kernel.OpDescribe, topology.KindGroup, key)
 		case transactionCoordinator:
-			one.ErrorCode = c.authorizeTransaction(key)
+			one.ErrorCode = c.authorize(kernel.OpDescribe, topology.KindTransaction, key)
 		}
 
 		if one.ErrorCode != 0 {

@@ -4,6 +4,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/protocols/kafka/coordinator"
 )
 
@@ -20,7 +21,7 @@ func (c *conn) handleDescribeGroups(req *kmsg.DescribeGroupsRequest, resp *kmsg.
 	for _, name := range req.Groups {
 		out := kmsg.NewDescribeGroupsResponseGroup()
 		out.Group = name
-		out.ErrorCode = c.checkCoordinator(name)
+		_, out.ErrorCode = c.coordinateGroup(kernel.OpDescribe, name)
 		if out.ErrorCode != 0 {
 			resp.Groups = append(resp.Groups, out)
 			continue
@@ -59,13 +60,13 @@ func (c *conn) handleDescribeGroups(req *kmsg.DescribeGroupsRequest, resp *kmsg.
 		}
 
 		if req.IncludeAuthorizedOperations {
-			out.AuthorizedOperations = groupOperations
+			out.AuthorizedOperations = c.operations(kernel.ResourceGroup, name)
 		}
 		resp.Groups = append(resp.Groups, out)
 	}
 }
 
-// describeGroup describes a group for which checkCoordinator has succeeded. A
+// describeGroup describes a group for which coordinateGroup has succeeded. A
 // missing group is Dead, with the code GROUP_ID_NOT_FOUND.
 func (c *conn) describeGroup(name string) (d coordinator.Description, code int16) {
 	d, ok := c.srv.groups.Describe(c.groupKey(name))

@@ -7,8 +7,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/protocols/kafka/coordinator"
 )
 
@@ -54,7 +52,7 @@ func (c *conn) listConsumerGroups(epoch uint64, req *kmsg.ListGroupsRequest, res
 	}
 
 	for _, d := range list {
-		if !matchesFilter(req.StatesFilter, d.State.String()) || !matchesFilter(req.TypesFilter, d.Type) || !c.may(kernel.Read, topology.KindGroup, d.Group) {
+		if !matchesFilter(req.StatesFilter, d.State.String()) || !matchesFilter(req.TypesFilter, d.Type) || !c.mayListGroup(d.Group) {
 			continue
 		}
 		out := kmsg.NewListGroupsResponseGroup()

@@ -70,7 +70,7 @@ func (c *conn) create(q *kmsg.CreateTopicsRequestTopic, validate, twice bool) (t
 		return nil, kerr.InvalidTopicException.Code, fmt.Sprintf("the name '%s' is reserved for an internal topic of Kafka", name)
 	}
 
-	switch code := c.authorize(kernel.Configure, topology.KindTopic, name); code {
+	switch code := c.authorizeByCluster(kernel.OpCreate, topology.KindTopic, name); code {
 	case 0:
 	case kerr.TopicAuthorizationFailed.Code:
 		return nil, code, fmt.Sprintf("user is not authorized to create topic '%s'", q.Topic)

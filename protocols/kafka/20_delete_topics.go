@@ -5,6 +5,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
 )
 
 // DeleteTopics, versions 0-6.
@@ -35,7 +36,9 @@ func (c *conn) handleDeleteTopics(req *kmsg.DeleteTopicsRequest, resp *kmsg.Dele
 			continue
 		}
 
-		t, code := c.topicFor(kernel.Configure, byID(q.Topic, q.TopicID), q.TopicID, value(q.Topic))
+		t, code := c.findTopic(byID(q.Topic, q.TopicID), q.TopicID, value(q.Topic), func(name string) int16 {
+			return c.authorizeByCluster(kernel.OpDelete, topology.KindTopic, name)
+		})
 		if code == 0 {
 			err := c.client.admin.DeleteTopic(c.ctx, t.Name)
 			code, out.ErrorMessage = topicCode(err), message(err)

@@ -20,7 +20,7 @@ func (c *conn) handleDeleteRecords(req *kmsg.DeleteRecordsRequest, resp *kmsg.De
 	for _, qt := range req.Topics {
 		rt := kmsg.NewDeleteRecordsResponseTopic()
 		rt.Topic = qt.Topic
-		t, code := c.topicFor(kernel.Configure, false, kernel.TopicID{}, qt.Topic)
+		t, code := c.topicFor(kernel.OpDelete, false, kernel.TopicID{}, qt.Topic)
 		for _, qp := range qt.Partitions {
 			rp := kmsg.NewDeleteRecordsResponseTopicPartition()
 			rp.Partition = qp.Partition

@@ -23,7 +23,7 @@ func (c *conn) handleOffsetForLeaderEpoch(req *kmsg.OffsetForLeaderEpochRequest,
 		rt.Topic = qt.Topic
 		rt.Partitions = make([]kmsg.OffsetForLeaderEpochResponseTopicPartition, len(qt.Partitions))
 
-		t, code := c.topicFor(kernel.Read, false, kernel.TopicID{}, qt.Topic)
+		t, code := c.topic(qt.Topic)
 		for i := range qt.Partitions {
 			q, rp := &qt.Partitions[i], &rt.Partitions[i]
 			rp.Default()

@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/transaction"
 )
@@ -19,7 +20,7 @@ import (
 // If a partition is unknown or forbidden, none is added.
 
 func (c *conn) handleAddPartitionsToTxn(req *kmsg.AddPartitionsToTxnRequest, resp *kmsg.AddPartitionsToTxnResponse) {
-	refused := c.authorizeTransaction(req.TransactionalID)
+	refused := c.authorize(kernel.OpWrite, topology.KindTransaction, req.TransactionalID)
 	var partitions []datagroup.Partition
 	var added []*int16 // error code fields of partitions
 	allValid := true
@@ -30,7 +31,7 @@ func (c *conn) handleAddPartitionsToTxn(req *kmsg.AddPartitionsToTxnRequest, res
 		rt.Topic = qt.Topic
 		rt.Partitions = make([]kmsg.AddPartitionsToTxnResponseTopicPartition, len(qt.Partitions))
 
-		t, code := c.topicFor(kernel.Write, false, kernel.TopicID{}, qt.Topic)
+		t, code := c.topicFor(kernel.OpWrite, false, kernel.TopicID{}, qt.Topic)
 		for j, index := range qt.Partitions {
 			rp := &rt.Partitions[j]
 			rp.Partition = index

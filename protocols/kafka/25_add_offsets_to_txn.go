@@ -29,10 +29,10 @@ func (c *conn) handleAddOffsetsToTxn(req *kmsg.AddOffsetsToTxnRequest, resp *kms
 // authorizeGroupInTransaction returns 0 if the user may name a transactional ID and a group, and an
 // error code otherwise.
 func (c *conn) authorizeGroupInTransaction(id, group string) int16 {
-	if code := c.authorizeTransaction(id); code != 0 {
+	if code := c.authorize(kernel.OpWrite, topology.KindTransaction, id); code != 0 {
 		return code
 	}
-	if code := c.authorizeGroup(group); code != 0 {
+	if code := c.authorize(kernel.OpRead, topology.KindGroup, group); code != 0 {
 		return code
 	}
 	return groupCode(kernel.CheckName(topology.KindGroup, group))

@@ -32,7 +32,7 @@ func (c *conn) handleTxnOffsetCommit(req *kmsg.TxnOffsetCommitRequest, resp *kms
 		rt.Topic = qt.Topic
 		rt.Partitions = make([]kmsg.TxnOffsetCommitResponseTopicPartition, len(qt.Partitions))
 
-		t, code := c.topicFor(kernel.Read, false, kernel.TopicID{}, qt.Topic)
+		t, code := c.topicFor(kernel.OpRead, false, kernel.TopicID{}, qt.Topic)
 		for j, qp := range qt.Partitions {
 			rp := &rt.Partitions[j]
 			rp.Partition = qp.Partition

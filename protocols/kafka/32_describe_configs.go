@@ -6,6 +6,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/trivium-mq/trivium/kernel"
 )
 
 // DescribeConfigs, versions 0-4.
@@ -52,7 +54,7 @@ var settingDocs = map[string]string{
 func (c *conn) settingsOf(q *kmsg.DescribeConfigsRequestResource) (s []setting, code int16, text string) {
 	switch q.ResourceType {
 	case kmsg.ConfigResourceTypeTopic:
-		t, code := c.topic(q.ResourceName)
+		t, code := c.topicFor(kernel.OpDescribeConfigs, false, kernel.TopicID{}, q.ResourceName)
 		if code != 0 {
 			return nil, code, "topic does not exist or is not accessible"
 		}
@@ -60,7 +62,7 @@ func (c *conn) settingsOf(q *kmsg.DescribeConfigsRequestResource) (s []setting, 
 	case kmsg.ConfigResourceTypeGroupConfig:
 		return c.groupSettings(q.ResourceName)
 	case kmsg.ConfigResourceTypeBroker:
-		if c.client.access.AllowTag(monitorTags...) != nil {
+		if c.client.access.AllowMonitor(kernel.OpDescribeConfigs) != nil {
 			return nil, kerr.ClusterAuthorizationFailed.Code, "describing broker configs requires the administrator or monitoring tag"
 		}
 		if q.ResourceName == "" { // the cluster's dynamic defaults: none are set

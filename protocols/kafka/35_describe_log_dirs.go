@@ -3,6 +3,8 @@ package kafka
 import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/trivium-mq/trivium/kernel"
 )
 
 // DescribeLogDirs, versions 0-4.
@@ -21,7 +23,7 @@ func (c *conn) handleDescribeLogDirs(req *kmsg.DescribeLogDirsRequest, resp *kms
 		resp.ErrorCode = kerr.LeaderNotAvailable.Code
 		return
 	}
-	if c.client.access.AllowTag(monitorTags...) != nil {
+	if c.client.access.AllowMonitor(kernel.OpDescribe) != nil {
 		resp.ErrorCode = kerr.ClusterAuthorizationFailed.Code
 		return
 	}

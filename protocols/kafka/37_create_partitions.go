@@ -43,7 +43,7 @@ func (c *conn) handleCreatePartitions(req *kmsg.CreatePartitionsRequest, resp *k
 
 // createPartitions grows one topic, or only validates the request.
 func (c *conn) createPartitions(q *kmsg.CreatePartitionsRequestTopic, validate bool) (code int16, text *string) {
-	t, code := c.topicFor(kernel.Configure, false, kernel.TopicID{}, q.Topic)
+	t, code := c.topicFor(kernel.OpAlter, false, kernel.TopicID{}, q.Topic)
 	if code != 0 {
 		return forController(code), nil
 	}

@@ -4,6 +4,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/protocols/kafka/coordinator"
 )
 
@@ -22,7 +23,7 @@ func (c *conn) handleDeleteGroups(req *kmsg.DeleteGroupsRequest, resp *kmsg.Dele
 
 // deleteGroup deletes one group and returns the error code.
 func (c *conn) deleteGroup(name string) int16 {
-	epoch, code := c.coordinateGroup(name)
+	epoch, code := c.coordinateGroup(kernel.OpDelete, name)
 	if code != 0 {
 		return code
 	}

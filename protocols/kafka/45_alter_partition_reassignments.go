@@ -31,7 +31,7 @@ func (c *conn) handleAlterPartitionReassignments(req *kmsg.AlterPartitionAssignm
 // reassign handles the partitions of one topic.
 func (c *conn) reassign(q *kmsg.AlterPartitionAssignmentsRequestTopic, mayChange bool) kmsg.AlterPartitionAssignmentsResponseTopic {
 	out := kmsg.AlterPartitionAssignmentsResponseTopic{Topic: q.Topic, Partitions: make([]kmsg.AlterPartitionAssignmentsResponseTopicPartition, len(q.Partitions))}
-	t, code := c.topicFor(kernel.Configure, false, kernel.TopicID{}, q.Topic)
+	t, code := c.topicFor(kernel.OpAlterConfigs, false, kernel.TopicID{}, q.Topic)
 	view := c.clusterView()
 	nodes := view.nodeIDs()
 	var accepted []*kmsg.AlterPartitionAssignmentsResponseTopicPartition

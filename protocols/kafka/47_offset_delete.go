@@ -17,7 +17,7 @@ import (
 // type is not "consumer".
 
 func (c *conn) handleOffsetDelete(req *kmsg.OffsetDeleteRequest, resp *kmsg.OffsetDeleteResponse) {
-	epoch, code := c.coordinateGroup(req.Group)
+	epoch, code := c.coordinateGroup(kernel.OpDelete, req.Group)
 	resp.ErrorCode = code
 	if code != 0 {
 		return
@@ -41,7 +41,7 @@ func (c *conn) handleOffsetDelete(req *kmsg.OffsetDeleteRequest, resp *kmsg.Offs
 	for _, qt := range req.Topics {
 		rt := kmsg.NewOffsetDeleteResponseTopic()
 		rt.Topic = qt.Topic
-		t, code := c.topicFor(kernel.Read, false, kernel.TopicID{}, qt.Topic)
+		t, code := c.topicFor(kernel.OpRead, false, kernel.TopicID{}, qt.Topic)
 		for _, qp := range qt.Partitions {
 			rp := kmsg.NewOffsetDeleteResponseTopicPartition()
 			rp.Partition = qp.Partition

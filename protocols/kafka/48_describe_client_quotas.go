@@ -34,7 +34,7 @@ func (c *conn) handleDescribeClientQuotas(req *kmsg.DescribeClientQuotasRequest,
 		resp.ErrorCode, resp.ErrorMessage = kerr.RequestTimedOut.Code, message(err)
 		return
 	}
-	if c.client.access.AllowTag(monitorTags...) != nil {
+	if c.client.access.AllowMonitor(kernel.OpDescribeConfigs) != nil {
 		resp.ErrorCode = kerr.ClusterAuthorizationFailed.Code
 		return
 	}

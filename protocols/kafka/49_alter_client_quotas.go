@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"math"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -17,32 +16,19 @@ import (
 // v1: flexible
 
 func (c *conn) handleAlterClientQuotas(req *kmsg.AlterClientQuotasRequest, resp *kmsg.AlterClientQuotasResponse) {
-	refusal := c.awaitLease()
-	if refusal == nil {
-		refusal = c.client.access.AllowTag(kernel.TagAdministrator)
-	}
+	refusal := c.allowAdministrator()
 	for i := range req.Entries {
 		entry := &req.Entries[i]
 		err := refusal
 		if err == nil {
 			err = c.alterQuota(entry, req.ValidateOnly)
 		}
-		result := kmsg.AlterClientQuotasResponseEntry{ErrorCode: quotaCode(err), ErrorMessage: message(err)}
+		result := kmsg.AlterClientQuotasResponseEntry{ErrorCode: clusterAdminCode(err), ErrorMessage: message(err)}
 		for _, e := range entry.Entity {
 			result.Entity = append(result.Entity, kmsg.AlterClientQuotasResponseEntryEntity{Type: e.Type, Name: e.Name})
 		}
 		resp.Entries = append(resp.Entries, result)
 	}
-}
-
-func quotaCode(err error) int16 {
-	switch kernel.CodeOf(err) {
-	case kernel.CodeAccessRefused:
-		return kerr.ClusterAuthorizationFailed.Code
-	case kernel.CodeNotFound, kernel.CodeInvalidName:
-		return kerr.InvalidRequest.Code
-	}
-	return controllerCode(err)
 }
 
 func invalidQuota(format string, args ...any) error {

@@ -24,7 +24,7 @@ import (
 const quorumTopic = "__cluster_metadata"
 
 func (c *conn) handleDescribeQuorum(req *kmsg.DescribeQuorumRequest, resp *kmsg.DescribeQuorumResponse) {
-	if c.client.access.AllowTag(monitorTags...) != nil {
+	if c.client.access.AllowMonitor(kernel.OpDescribe) != nil {
 		resp.ErrorCode, resp.ErrorMessage = kerr.ClusterAuthorizationFailed.Code, new("describing the quorum requires the administrator or monitoring tag")
 		return
 	}

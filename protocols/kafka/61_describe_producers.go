@@ -22,7 +22,7 @@ func (c *conn) handleDescribeProducers(req *kmsg.DescribeProducersRequest, resp 
 	seen := make(map[named]bool) // a repeated partition would multiply the size of the response
 	for _, qt := range req.Topics {
 		rt := kmsg.DescribeProducersResponseTopic{Topic: qt.Topic}
-		t, code := c.topicFor(kernel.Read, false, kernel.TopicID{}, qt.Topic)
+		t, code := c.topicFor(kernel.OpRead, false, kernel.TopicID{}, qt.Topic)
 		for _, index := range qt.Partitions {
 			if seen[named{qt.Topic, index}] {
 				continue

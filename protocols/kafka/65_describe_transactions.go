@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/transaction"
 )
@@ -30,7 +31,7 @@ func (c *conn) handleDescribeTransactions(req *kmsg.DescribeTransactionsRequest,
 		seen[id] = true
 		out := kmsg.NewDescribeTransactionsResponseTransactionState()
 		out.TransactionalID = id
-		out.ErrorCode = cmp.Or(c.authorizeTransaction(id), failed)
+		out.ErrorCode = cmp.Or(c.authorize(kernel.OpDescribe, topology.KindTransaction, id), failed)
 
 		i, found := slices.BinarySearchFunc(list, id, func(d transaction.Description, id string) int { return cmp.Compare(d.ID, id) })
 		switch {
@@ -64,7 +65,7 @@ func (c *conn) describeTransaction(d *transaction.Description, out *kmsg.Describ
 
 	for i, p := range d.Partitions {
 		t, ok := c.client.topics.TopicByID(p.Topic)
-		if !ok || !c.client.access.MayAny(topology.KindTopic, t.Name) {
+		if !ok || !c.mayDescribe(t.Name) {
 			continue
 		}
 		if len(out.Topics) == 0 || d.Partitions[i-1].Topic != p.Topic {

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
 	"github.com/trivium-mq/trivium/protocols/kafka/coordinator"
@@ -142,7 +143,7 @@ func (c *conn) subscriptionOf(req *kmsg.ConsumerGroupHeartbeatRequest) (s coordi
 	}
 
 	for _, k := range req.SubscribedTopicNames {
-		if name, ok := kafkaname.ToTopic(k); ok && c.client.access.AllowAny(topology.KindTopic, name) != nil {
+		if name, ok := kafkaname.ToTopic(k); ok && c.client.access.AllowOperation(kernel.OpDescribe, topology.KindTopic, name) != nil {
 			return s, kerr.TopicAuthorizationFailed.Code
 		}
 	}

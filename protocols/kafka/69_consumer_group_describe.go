@@ -6,7 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
 	"github.com/trivium-mq/trivium/protocols/kafka/coordinator"
 )
@@ -22,12 +22,12 @@ func (c *conn) handleConsumerGroupDescribe(req *kmsg.ConsumerGroupDescribeReques
 	for _, name := range req.Groups {
 		out := kmsg.NewConsumerGroupDescribeResponseGroup()
 		out.Group = name
-		out.ErrorCode = c.checkCoordinator(name)
+		_, out.ErrorCode = c.coordinateGroup(kernel.OpDescribe, name)
 		if out.ErrorCode == 0 {
 			c.describeConsumers(&out)
 		}
 		if out.ErrorCode == 0 && req.IncludeAuthorizedOperations {
-			out.AuthorizedOperations = groupOperations
+			out.AuthorizedOperations = c.operations(kernel.ResourceGroup, name)
 		}
 		resp.Groups = append(resp.Groups, out)
 	}
@@ -42,7 +42,7 @@ func (c *conn) describeConsumers(out *kmsg.ConsumerGroupDescribeResponseGroup) {
 
 	hidden := func(t coordinator.TopicPartitions) bool {
 		name, ok := kafkaname.ToTopic(t.Name)
-		return ok && !c.client.access.MayAny(topology.KindTopic, name)
+		return ok && !c.mayDescribe(name)
 	}
 	for _, m := range d.Members {
 		if slices.ContainsFunc(m.Assignment, hidden) || slices.ContainsFunc(m.Target, hidden) {

@@ -6,6 +6,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/trivium-mq/trivium/kernel"
 )
 
 // ListConfigResources, versions 0-1 (KIP-1142).
@@ -52,7 +54,7 @@ func (c *conn) configResources(kind kmsg.ConfigResourceType) (names []string) {
 		}
 	case kind == kmsg.ConfigResourceTypeGroupConfig:
 		names = c.client.configs.ConfiguredGroups()
-	case kind == kmsg.ConfigResourceTypeBroker && slices.ContainsFunc(monitorTags, c.client.access.HasTag):
+	case kind == kmsg.ConfigResourceTypeBroker && c.client.access.MayMonitor(kernel.OpDescribeConfigs):
 		for _, b := range c.brokers() {
 			names = append(names, strconv.Itoa(int(b.id)))
 		}

@@ -31,7 +31,7 @@ func (c *conn) handleShareGroupHeartbeat(req *kmsg.ShareGroupHeartbeatRequest, r
 		return
 	}
 
-	resp.ErrorCode = c.checkShareCoordinator(req.GroupID)
+	resp.ErrorCode = c.checkShareCoordinator(kernel.OpRead, req.GroupID)
 	if resp.ErrorCode != 0 {
 		return
 	}
@@ -121,7 +121,7 @@ func checkShareHeartbeat(req *kmsg.ShareGroupHeartbeatRequest) string {
 // assignShareTopics opens the group on each of the topics that exist and returns those.
 func (c *conn) assignShareTopics(group string, config groupConfig, topics []string) (list []shareAssignment, _ error) {
 	for _, k := range topics {
-		t, err := c.readableTopic(k)
+		t, err := c.shareTopic(kernel.OpRead, k)
 		if err == nil {
 			err = c.client.shares.OpenShareGroup(config.spec(group, t.ID))
 		}
@@ -135,11 +135,11 @@ func (c *conn) assignShareTopics(group string, config groupConfig, topics []stri
 	return list, nil
 }
 
-// readableTopic looks up a visible topic by its Kafka name and checks the permission to
-// read it. Errors: CodeAccessRefused, CodeNotFound.
-func (c *conn) readableTopic(k string) (*kernel.Topic, error) {
+// shareTopic looks up a visible topic by its Kafka name and checks the permission for an
+// operation. Errors: CodeAccessRefused, CodeNotFound.
+func (c *conn) shareTopic(op kernel.Operation, k string) (*kernel.Topic, error) {
 	if name, ok := kafkaname.ToTopic(k); ok {
-		if err := c.client.access.Allow(kernel.Read, topology.KindTopic, name); err != nil {
+		if err := c.client.access.AllowOperation(op, topology.KindTopic, name); err != nil {
 			return nil, err
 		}
 		if t, ok := c.client.topics.Topic(name); ok {

@@ -25,14 +25,14 @@ func (c *conn) handleShareGroupDescribe(req *kmsg.ShareGroupDescribeRequest, res
 		out.GroupID = name
 		out.ErrorCode = c.describeShareGroup(&out)
 		if out.ErrorCode == 0 && req.IncludeAuthorizedOperations {
-			out.AuthorizedOperations = groupOperations
+			out.AuthorizedOperations = c.operations(kernel.ResourceGroup, name)
 		}
 		resp.Groups = append(resp.Groups, out)
 	}
 }
 
 func (c *conn) describeShareGroup(out *kmsg.ShareGroupDescribeResponseGroup) (code int16) {
-	if code := c.checkShareCoordinator(out.GroupID); code != 0 {
+	if code := c.checkShareCoordinator(kernel.OpDescribe, out.GroupID); code != 0 {
 		return code
 	}
 
@@ -44,12 +44,12 @@ func (c *conn) describeShareGroup(out *kmsg.ShareGroupDescribeResponseGroup) (co
 	}
 
 	refused := func(k string) bool {
-		_, err := c.readableTopic(k)
+		_, err := c.shareTopic(kernel.OpDescribe, k)
 		return kernel.CodeOf(err) == kernel.CodeAccessRefused
 	}
 	for _, m := range members {
 		if slices.ContainsFunc(m.topics, refused) {
-			out.Members, out.ErrorMessage = nil, optional("the group subscribes to a topic that the user may not read")
+			out.Members, out.ErrorMessage = nil, optional("the group subscribes to a topic that the user may not describe")
 			return kerr.TopicAuthorizationFailed.Code
 		}
 

@@ -23,7 +23,7 @@ func (c *conn) handleDescribeShareGroupOffsets(req *kmsg.DescribeShareGroupOffse
 
 		out := kmsg.NewDescribeShareGroupOffsetsResponseGroup()
 		out.GroupID = q.GroupID
-		out.ErrorCode = c.checkShareCoordinator(q.GroupID)
+		out.ErrorCode = c.checkShareCoordinator(kernel.OpDescribe, q.GroupID)
 
 		if out.ErrorCode == 0 {
 			if q.Topics == nil {
@@ -45,7 +45,7 @@ func (c *conn) describeShareOffsets(group, topic string, partitions []int32) kms
 	out := kmsg.NewDescribeShareGroupOffsetsResponseGroupTopic()
 	out.Topic = topic
 	var progress []*datagrouppb.Progress
-	t, err := c.readableTopic(topic)
+	t, err := c.shareTopic(kernel.OpDescribe, topic)
 	if err == nil {
 		out.TopicID = t.ID
 		progress, err = c.client.shares.ShareGroupOffsets(group, t.ID)

@@ -3,6 +3,8 @@ package kafka
 import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/trivium-mq/trivium/kernel"
 )
 
 // AlterShareGroupOffsets, version 0 (KIP-932).
@@ -11,7 +13,7 @@ import (
 // are clamped to the bounds of the log, and delivery counts are reset.
 
 func (c *conn) handleAlterShareGroupOffsets(req *kmsg.AlterShareGroupOffsetsRequest, resp *kmsg.AlterShareGroupOffsetsResponse) {
-	code := c.checkShareCoordinator(req.GroupID)
+	code := c.checkShareCoordinator(kernel.OpRead, req.GroupID)
 	if code == 0 && c.shareGroupInUse(req.GroupID, c.shareTopics(req.GroupID)) {
 		code = kerr.NonEmptyGroup.Code
 	}
@@ -35,7 +37,7 @@ func (c *conn) alterShareOffsets(group string, config groupConfig, q *kmsg.Alter
 	out := kmsg.NewAlterShareGroupOffsetsResponseTopic()
 	out.Topic = q.Topic
 	offsets := map[int32]int64{}
-	t, err := c.readableTopic(q.Topic)
+	t, err := c.shareTopic(kernel.OpRead, q.Topic)
 	for _, qp := range q.Partitions {
 		p := kmsg.NewAlterShareGroupOffsetsResponseTopicPartition()
 		p.Partition = qp.Partition

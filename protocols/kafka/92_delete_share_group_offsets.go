@@ -3,6 +3,8 @@ package kafka
 import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/trivium-mq/trivium/kernel"
 )
 
 // DeleteShareGroupOffsets, version 0 (KIP-932).
@@ -11,7 +13,7 @@ import (
 // protocol. A queue or an MQTT subscription gets POLICY_VIOLATION.
 
 func (c *conn) handleDeleteShareGroupOffsets(req *kmsg.DeleteShareGroupOffsetsRequest, resp *kmsg.DeleteShareGroupOffsetsResponse) {
-	resp.ErrorCode = c.checkShareCoordinator(req.GroupID)
+	resp.ErrorCode = c.checkShareCoordinator(kernel.OpDelete, req.GroupID)
 	if resp.ErrorCode != 0 {
 		return
 	}
@@ -28,7 +30,7 @@ func (c *conn) handleDeleteShareGroupOffsets(req *kmsg.DeleteShareGroupOffsetsRe
 	for _, q := range req.Topics {
 		out := kmsg.NewDeleteShareGroupOffsetsResponseTopic()
 		out.Topic = q.Topic
-		t, err := c.readableTopic(q.Topic)
+		t, err := c.shareTopic(kernel.OpRead, q.Topic)
 		if err == nil {
 			out.TopicID = t.ID
 			err = c.client.shares.DeleteShareGroup(req.GroupID, t.ID)

@@ -6,6 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/consumergroup"
 	"github.com/trivium-mq/trivium/protocols/kafka/coordinator"
 )
@@ -25,9 +26,9 @@ func (c *conn) coordinate() (epoch uint64, code int16) {
 }
 
 // coordinateGroup is coordinate for a request about one consumer group. It also checks that the
-// user may read the group, and loads its stored metadata.
-func (c *conn) coordinateGroup(name string) (epoch uint64, code int16) {
-	code = c.authorizeGroup(name)
+// user may perform op on the group, and loads its stored metadata.
+func (c *conn) coordinateGroup(op kernel.Operation, name string) (epoch uint64, code int16) {
+	code = c.authorize(op, topology.KindGroup, name)
 	if code != 0 {
 		return 0, code
 	}
@@ -40,9 +41,9 @@ func (c *conn) coordinateGroup(name string) (epoch uint64, code int16) {
 	return epoch, int16(c.srv.groups.Load(ctx, c.groupKey(name)))
 }
 
-// checkCoordinator returns the error code of coordinateGroup.
+// checkCoordinator returns the error code of coordinateGroup for a member of the group.
 func (c *conn) checkCoordinator(name string) int16 {
-	_, code := c.coordinateGroup(name)
+	_, code := c.coordinateGroup(kernel.OpRead, name)
 	return code
 }
 

@@ -74,6 +74,8 @@ func table() map[int16]api {
 		47: {0, 0, 0, direct((*conn).handleOffsetDelete)},
 		48: {0, 0, 1, direct((*conn).handleDescribeClientQuotas)},
 		49: {0, 0, 1, direct((*conn).handleAlterClientQuotas)},
+		50: {0, 0, 0, direct((*conn).handleDescribeUserSCRAMCredentials)},
+		51: {0, 0, 0, direct((*conn).handleAlterUserSCRAMCredentials)},
 		55: {0, 0, 2, direct((*conn).handleDescribeQuorum)},
 		60: {0, 0, 2, direct((*conn).handleDescribeCluster)},
 		61: {0, 0, 0, direct((*conn).handleDescribeProducers)},

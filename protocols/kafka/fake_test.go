@@ -187,7 +187,7 @@ func (n *fakeNode) node() node { return node{logins: n, monitor: n, disk: n, lea
 
 func (c *fakeClient) client() *client {
 	return &client{
-		connection: c, access: c, topics: c, admin: c, configs: c, quotas: c,
+		connection: c, access: c, topics: c, admin: c, configs: c, quotas: c, users: c,
 		writes: c, reads: c, offsets: c, transactions: noTransactions{}, shares: c,
 	}
 }
@@ -209,12 +209,21 @@ func (c *fakeClient) Identity() kernel.Identity         { return c.id }
 func (c *fakeClient) Counters() *kernel.TrafficCounters { return &c.counters }
 func (c *fakeClient) Close()                            {}
 
-func (c *fakeClient) Home() kernel.Location                        { return kernel.Location{Group: 1} }
-func (c *fakeClient) May(kernel.Action, string, string) bool       { return true }
-func (c *fakeClient) Allow(kernel.Action, string, string) error    { return nil }
-func (c *fakeClient) AllowAny(string, string) error                { return nil }
-func (c *fakeClient) AllowTag(...string) error                     { return nil }
-func (c *fakeClient) MayAny(string, string) bool                   { return true }
+func (c *fakeClient) Home() kernel.Location                                 { return kernel.Location{Group: 1} }
+func (c *fakeClient) MayDo(kernel.Operation, string, string) bool           { return true }
+func (c *fakeClient) MayDoByCluster(kernel.Operation, string, string) bool  { return true }
+func (c *fakeClient) MayMonitor(kernel.Operation) bool                      { return true }
+func (c *fakeClient) AllowOperation(kernel.Operation, string, string) error { return nil }
+func (c *fakeClient) AllowByCluster(kernel.Operation, string, string) error { return nil }
+func (c *fakeClient) AllowMonitor(kernel.Operation) error                   { return nil }
+func (c *fakeClient) AllowTag(...string) error                              { return nil }
+func (c *fakeClient) ACLs() []users.UserACL                                 { return nil }
+func (c *fakeClient) AddACLs(context.Context, []users.UserACL) error        { return nil }
+func (c *fakeClient) RemoveACLs(context.Context, []users.UserACL) error     { return nil }
+func (c *fakeClient) Users() []kernel.User                                  { return nil }
+func (c *fakeClient) ChangeScramKeys(context.Context, string, []string, []kernel.ScramKey) error {
+	return nil
+}
 func (c *fakeClient) ShareGroups(string) []topology.ShareGroupInfo { return nil }
 func (c *fakeClient) HasTag(string) bool                           { return true }
 

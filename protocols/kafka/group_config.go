@@ -201,6 +201,9 @@ func (g groupConfig) arguments() (list []kernel.Argument) {
 
 // groupSettings returns all configs of a group for DescribeConfigs.
 func (c *conn) groupSettings(group string) (settings []setting, code int16, text string) {
+	if err := c.client.access.AllowOperation(kernel.OpDescribeConfigs, topology.KindGroup, group); err != nil {
+		return nil, groupCode(err), err.Error()
+	}
 	config, err := c.client.configs.GroupConfig(group)
 	if err != nil {
 		return nil, groupCode(err), err.Error()
@@ -221,7 +224,7 @@ func (c *conn) groupSettings(group string) (settings []setting, code int16, text
 
 // alterGroup validates and stores changes to the configs of a group.
 func (c *conn) alterGroup(group string, update kernel.ConfigUpdate) (code int16, text string) {
-	if code := c.authorize(kernel.Configure, topology.KindGroup, group); code != 0 {
+	if code := c.authorize(kernel.OpAlterConfigs, topology.KindGroup, group); code != 0 {
 		return code, ""
 	}
 

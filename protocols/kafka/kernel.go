@@ -78,6 +78,7 @@ type client struct {
 	admin        topicAdmin
 	configs      configStore
 	quotas       quotaAdmin
+	users        userAdmin
 	writes       logWriter
 	reads        logReader
 	offsets      offsetStore
@@ -97,11 +98,23 @@ type connection interface {
 // authorizer checks the client's permissions.
 type authorizer interface {
 	HasTag(tag string) bool
-	May(act kernel.Action, kind, name string) bool
-	MayAny(kind, name string) bool
-	Allow(act kernel.Action, kind, name string) error
-	AllowAny(kind, name string) error
+	MayDo(op kernel.Operation, kind, name string) bool
+	MayDoByCluster(op kernel.Operation, kind, name string) bool
+	MayMonitor(op kernel.Operation) bool
+	AllowOperation(op kernel.Operation, kind, name string) error
+	AllowByCluster(op kernel.Operation, kind, name string) error
+	AllowMonitor(op kernel.Operation) error
 	AllowTag(tags ...string) error
+}
+
+// userAdmin reads and changes the tenant's ACLs and all users' SCRAM keys. The caller must authorize
+// that. Changes get an audit entry.
+type userAdmin interface {
+	ACLs() []users.UserACL
+	AddACLs(ctx context.Context, list []users.UserACL) error
+	RemoveACLs(ctx context.Context, list []users.UserACL) error
+	Users() []kernel.User
+	ChangeScramKeys(ctx context.Context, user string, deleted []string, set []kernel.ScramKey) error
 }
 
 // topicFinder finds the topics that requests name.
@@ -192,7 +205,7 @@ func nodeOf(b *broker.Broker) node {
 func clientOf(conn *broker.Conn) *client {
 	c := brokerClient{conn}
 	return &client{
-		connection: c, access: c, topics: c, admin: c, configs: c, quotas: c,
+		connection: c, access: c, topics: c, admin: c, configs: c, quotas: c, users: c,
 		writes: c, reads: c, offsets: c, transactions: c, shares: c,
 	}
 }

@@ -1,84 +1,85 @@
 package kafka
 
 import (
-	"slices"
-
-	"github.com/twmb/franz-go/pkg/kmsg"
-
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
 )
 
-// authorize returns 0 if the user has the permission act on a resource, and an error
+// authorize returns 0 if the user may perform an operation on a resource, and an error
 // code otherwise. The kernel logs and counts a denial.
-func (c *conn) authorize(act kernel.Action, kind, name string) int16 {
+func (c *conn) authorize(op kernel.Operation, kind, name string) int16 {
 	if err := c.awaitLease(); err != nil {
 		return resourceCode(kind, err)
 	}
-	return resourceCode(kind, c.client.access.Allow(act, kind, name))
+	return resourceCode(kind, c.client.access.AllowOperation(op, kind, name))
 }
 
-// authorizeAny is authorize for an operation that any permission allows.
-func (c *conn) authorizeAny(kind, name string) int16 {
+// authorizeByCluster is authorize for creating or deleting a topic, which an ACL on the cluster allows too.
+func (c *conn) authorizeByCluster(op kernel.Operation, kind, name string) int16 {
 	if err := c.awaitLease(); err != nil {
 		return resourceCode(kind, err)
 	}
-	return resourceCode(kind, c.client.access.AllowAny(kind, name))
+	return resourceCode(kind, c.client.access.AllowByCluster(op, kind, name))
 }
 
-// may is authorize for listings, where a missing permission is not a denial.
-func (c *conn) may(act kernel.Action, kind, name string) bool {
-	return c.awaitLease() == nil && c.client.access.May(act, kind, name)
+// mayDescribe reports whether a listing may show a topic.
+func (c *conn) mayDescribe(topic string) bool {
+	return c.client.access.MayDo(kernel.OpDescribe, topology.KindTopic, topic)
+}
+
+// mayListGroup reports whether ListGroups may show a group.
+func (c *conn) mayListGroup(name string) bool {
+	return c.awaitLease() == nil && c.client.access.MayDoByCluster(kernel.OpDescribe, topology.KindGroup, name)
 }
 
 // resourceCode returns the code for err, which may be nil.
 func resourceCode(kind string, err error) int16 {
-	if kind == topology.KindGroup {
+	switch kind {
+	case topology.KindGroup:
 		return groupCode(err)
+	case topology.KindTransaction:
+		return transactionCode(err, true)
 	}
 	return topicCode(err)
 }
 
-// authorizeGroup returns 0 if the user may read the group, and an error code
-// otherwise.
-func (c *conn) authorizeGroup(name string) int16 {
-	return c.authorize(kernel.Read, topology.KindGroup, name)
-}
-
-// monitorTags are the tags that allow a user to see broker configs and log directories.
-var monitorTags = []string{kernel.TagAdministrator, kernel.TagMonitoring}
-
-// Authorized operations (KIP-430) are a bit field indexed by kmsg.ACLOperation.
-const (
-	opsDescribe  = 1<<kmsg.ACLOperationDescribe | 1<<kmsg.ACLOperationDescribeConfigs
-	opsConfigure = 1<<kmsg.ACLOperationCreate | 1<<kmsg.ACLOperationDelete | 1<<kmsg.ACLOperationAlter | 1<<kmsg.ACLOperationAlterConfigs
-
-	// groupOperations are all granted by the read permission on the group.
-	groupOperations = 1<<kmsg.ACLOperationRead | 1<<kmsg.ACLOperationDelete | 1<<kmsg.ACLOperationDescribe
-)
-
-// topicOperations returns the operations that the user may perform on a topic, given by
-// its Kafka name.
-func (c *conn) topicOperations(kafkaName string) (ops int32) {
-	name, _ := kafkaname.ToTopic(kafkaName)
-	for _, grant := range [...]struct {
-		permission kernel.Action
-		ops        int32
-	}{{kernel.Read, 1 << kmsg.ACLOperationRead}, {kernel.Write, 1 << kmsg.ACLOperationWrite}, {kernel.Configure, opsConfigure}} {
-		if c.may(grant.permission, topology.KindTopic, name) {
-			ops |= grant.ops | opsDescribe
+// operations returns the operations that the user may perform on a resource, as a bit field (KIP-430).
+func (c *conn) operations(resource kernel.ResourceType, name string) (ops int32) {
+	if c.awaitLease() != nil {
+		return 0
+	}
+	for _, op := range resource.Operations() {
+		if c.client.access.MayDo(op, topology.KindOf(resource), name) {
+			ops |= 1 << op
 		}
 	}
 	return ops
 }
 
-// clusterOperations returns the operations that the user may perform on the cluster. No
-// user can alter its settings over the Kafka protocol.
+// topicOperations is operations for a topic, given by its Kafka name.
+func (c *conn) topicOperations(kafkaName string) int32 {
+	name, _ := kafkaname.ToTopic(kafkaName)
+	return c.operations(kernel.ResourceTopic, name)
+}
+
+// clusterOperations is operations for the cluster. Every user may be an idempotent producer, and none
+// can alter the cluster's settings over the Kafka protocol.
 func (c *conn) clusterOperations() int32 {
-	ops := int32(1 << kmsg.ACLOperationIdempotentWrite)
-	if slices.ContainsFunc(monitorTags, c.client.access.HasTag) {
-		ops |= opsDescribe
+	ops := 1<<kernel.OpIdempotentWrite | c.operations(kernel.ResourceCluster, kernel.ClusterName)&^(1<<kernel.OpDelete)
+	if c.client.access.MayMonitor(kernel.OpDescribeConfigs) {
+		ops |= 1 << kernel.OpDescribeConfigs
+	}
+	if c.client.access.HasTag(kernel.TagAdministrator) { // tools check it before they offer to change ACLs
+		ops |= 1 << kernel.OpAlter
 	}
 	return ops
+}
+
+// allowAdministrator returns nil if this node's permissions are current and the user is an administrator.
+func (c *conn) allowAdministrator() error {
+	if err := c.awaitLease(); err != nil {
+		return err
+	}
+	return c.client.access.AllowTag(kernel.TagAdministrator)
 }

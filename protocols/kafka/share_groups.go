@@ -17,13 +17,13 @@ import (
 
 const shareGroupType = "share"
 
-// checkShareCoordinator returns 0 if the user may read a share group and this node coordinates
-// it, and an error code otherwise.
-func (c *conn) checkShareCoordinator(name string) int16 {
+// checkShareCoordinator returns 0 if the user may perform op on a share group and this node
+// coordinates it, and an error code otherwise.
+func (c *conn) checkShareCoordinator(op kernel.Operation, name string) int16 {
 	if kernel.CheckName(topology.KindGroup, name) != nil {
 		return kerr.InvalidGroupID.Code
 	}
-	if code := c.authorizeGroup(name); code != 0 {
+	if code := c.authorize(op, topology.KindGroup, name); code != 0 {
 		return code
 	}
 	_, code := c.coordinate()
@@ -74,7 +74,7 @@ func (c *conn) listShareGroups(req *kmsg.ListGroupsRequest, resp *kmsg.ListGroup
 
 	inUse := map[string]bool{}
 	for _, name := range c.srv.shareMembers.active(c.client.Identity().Tenant) {
-		if c.client.access.May(kernel.Read, topology.KindGroup, name) {
+		if c.mayListGroup(name) {
 			inUse[name] = true
 		}
 	}
@@ -103,7 +103,7 @@ func (c *conn) listShareGroups(req *kmsg.ListGroupsRequest, resp *kmsg.ListGroup
 // deleteShareGroup deletes a share group from all its topics and returns an error code.
 // It deletes nothing if one of them is a queue or an MQTT subscription.
 func (c *conn) deleteShareGroup(name string) int16 {
-	if code := c.checkShareCoordinator(name); code != 0 {
+	if code := c.checkShareCoordinator(kernel.OpDelete, name); code != 0 {
 		return code
 	}
 

@@ -88,7 +88,7 @@ func (c *conn) shareSession(group, member *string, epoch int32, clientID string)
 	if group == nil || kernel.CheckName(topology.KindGroup, *group) != nil || member == nil || *member == "" || len(*member) > maxShareMemberID {
 		return nil, newShareError(kerr.InvalidRequest, "the group ID or member ID is invalid")
 	}
-	if c.client.access.Allow(kernel.Read, topology.KindGroup, *group) != nil {
+	if c.client.access.AllowOperation(kernel.OpRead, topology.KindGroup, *group) != nil {
 		return nil, newShareError(kerr.GroupAuthorizationFailed, "access to group '%s' refused", *group)
 	}
 
@@ -156,7 +156,7 @@ func (s *shareSession) locate(id kernel.TopicID, partition int32) kernel.Locatio
 
 // ledTopic looks up a topic that the user may read, if this node leads the partition.
 func (s *shareSession) ledTopic(id kernel.TopicID, partition int32) (t *kernel.Topic, epoch int32, _ shareError) {
-	t, code := s.conn.topicFor(kernel.Read, true, id, "")
+	t, code := s.conn.topicFor(kernel.OpRead, true, id, "")
 	if code != 0 {
 		return nil, 0, shareError{code: code}
 	}

@@ -46,7 +46,7 @@ func (c *conn) lookupTopic(k string) (coordinator.Topic, bool) {
 
 // lookupPermitted implements coordinator.Lookup for the topics on which the user has any permission.
 func (c *conn) lookupPermitted(k string) (coordinator.Topic, bool) {
-	if name, ok := kafkaname.ToTopic(k); !ok || !c.client.access.MayAny(topology.KindTopic, name) {
+	if name, ok := kafkaname.ToTopic(k); !ok || !c.mayDescribe(name) {
 		return coordinator.Topic{}, false
 	}
 	return c.lookupTopic(k)
@@ -64,7 +64,7 @@ func (c *conn) resolve(s coordinator.Subscription) ([]coordinator.Topic, error) 
 
 		names = slices.Clone(names)
 		for _, k := range matched {
-			if name, _ := kafkaname.ToTopic(k); c.client.access.May(kernel.Read, topology.KindTopic, name) {
+			if name, _ := kafkaname.ToTopic(k); c.client.access.MayDo(kernel.OpRead, topology.KindTopic, name) {
 				names = append(names, k)
 			}
 		}

@@ -8,71 +8,58 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
 )
 
-// topic looks up a visible topic by its Kafka name, or returns an error code.
-// Authorization is checked before existence.
+// topic looks up a visible topic by its Kafka name, if the user may describe it, or returns an error code.
 func (c *conn) topic(k string) (t *kernel.Topic, code int16) {
+	return c.topicFor(kernel.OpDescribe, false, kernel.TopicID{}, k)
+}
+
+// topicByID is topic for an ID.
+func (c *conn) topicByID(id kernel.TopicID) (t *kernel.Topic, code int16) {
+	return c.topicFor(kernel.OpDescribe, true, id, "")
+}
+
+// topicByIDOrName looks up a topic by ID if useID is set, and by name otherwise.
+func (c *conn) topicByIDOrName(useID bool, id kernel.TopicID, k string) (t *kernel.Topic, code int16) {
+	return c.topicFor(kernel.OpDescribe, useID, id, k)
+}
+
+// topicFor is topicByIDOrName for a request that needs another operation.
+func (c *conn) topicFor(op kernel.Operation, useID bool, id kernel.TopicID, k string) (t *kernel.Topic, code int16) {
+	return c.findTopic(useID, id, k, func(name string) int16 { return c.authorize(op, topology.KindTopic, name) })
+}
+
+// findTopic is topicByIDOrName with any authorization. For a name, that is checked before existence.
+func (c *conn) findTopic(useID bool, id kernel.TopicID, k string, authorize func(name string) int16) (t *kernel.Topic, code int16) {
+	if useID {
+		if err := c.awaitLease(); err != nil {
+			return nil, topicCode(err)
+		}
+		t, ok := c.client.topics.TopicByID(id)
+		if !ok || !isVisible(t) {
+			return nil, kerr.UnknownTopicID.Code
+		}
+		if code := authorize(t.Name); code != 0 {
+			return nil, code
+		}
+		return t, 0
+	}
+
 	name, ok := kafkaname.ToTopic(k)
 	if !ok {
 		return nil, kerr.InvalidTopicException.Code
 	}
-	if code := c.authorizeAny(topology.KindTopic, name); code != 0 {
+	if code := authorize(name); code != 0 {
 		return nil, code
 	}
-
-	if t, ok = c.client.topics.Topic(name); ok {
-		_, ok = visible(t)
-	}
-	if !ok {
+	if t, ok = c.client.topics.Topic(name); !ok || !isVisible(t) {
 		return nil, kerr.UnknownTopicOrPartition.Code
 	}
 	return t, 0
 }
 
-// topicByIDOrName looks up a topic by ID if useID is set, and by name otherwise.
-func (c *conn) topicByIDOrName(useID bool, id kernel.TopicID, k string) (t *kernel.Topic, code int16) {
-	if !useID {
-		return c.topic(k)
-	}
-	return c.topicByID(id)
-}
-
-// topicFor is topicByIDOrName for an operation that needs the permission act.
-// Authorization is checked before existence.
-func (c *conn) topicFor(act kernel.Action, useID bool, id kernel.TopicID, k string) (t *kernel.Topic, code int16) {
-	name, ok := kafkaname.ToTopic(k)
-	if !useID && ok {
-		if code := c.authorize(act, topology.KindTopic, name); code != 0 {
-			return nil, code
-		}
-	}
-
-	t, code = c.topicByIDOrName(useID, id, k)
-	if code == 0 && useID {
-		code = c.authorize(act, topology.KindTopic, t.Name)
-	}
-	if code != 0 {
-		return nil, code
-	}
-	return t, 0
-}
-
-// topicByID looks up a visible topic on which the user has any permission.
-func (c *conn) topicByID(id kernel.TopicID) (t *kernel.Topic, code int16) {
-	if err := c.awaitLease(); err != nil {
-		return nil, topicCode(err)
-	}
-
-	t, ok := c.client.topics.TopicByID(id)
-	if ok {
-		_, ok = visible(t)
-	}
-	if !ok {
-		return nil, kerr.UnknownTopicID.Code
-	}
-	if code := c.authorizeAny(topology.KindTopic, t.Name); code != 0 {
-		return nil, code
-	}
-	return t, 0
+func isVisible(t *kernel.Topic) bool {
+	_, ok := visible(t)
+	return ok
 }
 
 // createTopic auto-creates a topic with the default settings for Kafka topics.

@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/transaction"
 )
@@ -22,16 +23,6 @@ func (c *conn) callCoordinator(call func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(c.drain, leaderWaitTimeout)
 	defer cancel()
 	return call(ctx)
-}
-
-// authorizeTransaction returns 0 if the user has any permission on a transactional ID, and an error
-// code otherwise.
-func (c *conn) authorizeTransaction(id string) int16 {
-	err := c.awaitLease()
-	if err == nil {
-		err = c.client.access.AllowAny(transaction.Kind, id)
-	}
-	return transactionCode(err, true)
 }
 
 // transactionCodes maps the errors of transaction.Service.
@@ -143,7 +134,7 @@ var (
 // fetchStable is fetchGroup that withholds the offsets which a transaction may change, if the
 // request asks for that.
 func (c *conn) fetchStable(req *kmsg.OffsetFetchRequest, q *kmsg.OffsetFetchRequestGroup) kmsg.OffsetFetchResponseGroup {
-	if !req.RequireStable {
+	if !req.RequireStable || !c.client.access.MayDo(kernel.OpDescribe, topology.KindGroup, q.Group) {
 		return c.fetchGroup(req.Version, q)
 	}
 

@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	"github.com/spf13/cobra"
+
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 )
 
 // role is the body of /api/roles/{name}.
@@ -16,12 +18,13 @@ type role struct {
 }
 
 type rolePermission struct {
-	VHost     string      `json:"vhost"`
-	Configure string      `json:"configure"`
-	Write     string      `json:"write"`
-	Read      string      `json:"read"`
-	Topics    []roleTopic `json:"topics"`
-	MQTT      mqttRules   `json:"mqtt,omitempty"`
+	VHost     string                 `json:"vhost"`
+	Configure string                 `json:"configure"`
+	Write     string                 `json:"write"`
+	Read      string                 `json:"read"`
+	Topics    []roleTopic            `json:"topics"`
+	MQTT      []definitions.MQTTRule `json:"mqtt,omitempty"`
+	ACLs      []definitions.ACL      `json:"acls,omitempty"`
 }
 
 type roleTopic struct {

@@ -133,7 +133,7 @@ func (a *app) permissionCommand() *cobra.Command {
 	set := a.verb("set USER CONFIGURE WRITE READ", "Set a user's permissions as regular expressions over resource names", 4, 4, func(c *client, args []string) error {
 		return c.put(a.tenantPath("permissions", args[0]), map[string]any{"configure": args[1], "write": args[2], "read": args[3]})
 	})
-	clearCmd := a.verb("clear USER", "Remove a user's permissions in the tenant; its roles and MQTT rules stay", 1, 1, func(c *client, args []string) error {
+	clearCmd := a.verb("clear USER", "Remove a user's permissions in the tenant; its roles and rules stay", 1, 1, func(c *client, args []string) error {
 		return c.remove(a.tenantPath("permissions", args[0]))
 	})
 	return noun("permission", "Manage user permissions", a.listCommand("List permissions", "permissions", false,

@@ -26,7 +26,7 @@ func rightsOf(t rapid.TB, text string) (*ACL, *auth.Rights) {
 	state, _, err := new(catalog.State).Apply([]catalog.Op{
 		catalog.PutTenant{Tenant: kernel.Tenant{Name: "/"}},
 		catalog.PutUser{User: kernel.User{Name: "u"}},
-		catalog.PutMQTTPermission{Permission: kernel.MQTTPermission{Tenant: "/", User: "u", Rules: rules}},
+		catalog.PutRuleSet{Set: kernel.RuleSet{Tenant: "/", User: "u", HasMQTT: true, MQTT: rules}},
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -36,6 +36,7 @@ func (s *UserSettings) Spec(name string) (users.UserSpec, error) {
 		spec.Password = s.Password
 	case s.Hash != nil && *s.Hash == "":
 		spec.NoPassword = true
+		spec.Scram = s.ExportedScram
 	case s.Hash != nil:
 		spec.PasswordHash = s.Hash
 		spec.Scram = s.ExportedScram

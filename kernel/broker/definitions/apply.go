@@ -81,7 +81,7 @@ func (p *Plan) Report() Report {
 		"users": len(p.users), "vhosts": len(p.vhosts), "permissions": len(p.permissions), "topic_permissions": len(p.topicPermissions),
 		"policies": len(p.policies), "topics": len(p.topics), "queues": len(p.queues), "exchanges": len(p.exchanges), "bindings": len(p.bindings),
 		"routes": len(p.routes), "shovels": len(p.shovels), "exchange_logs": len(p.exchangeLogs),
-		"roles": len(p.roles), "revoked_identities": len(p.revoked), "mqtt_permissions": len(p.mqttPermissions),
+		"roles": len(p.roles), "revoked_identities": len(p.revoked), "mqtt_permissions": len(p.mqttPermissions), "acls": len(p.acls),
 	}}
 }
 
@@ -165,7 +165,7 @@ func (p *Plan) applyAccess(ctx context.Context) error {
 		return err
 	}
 
-	// MQTT rules and topic permissions precede the permissions that they restrict.
+	// Rules and topic permissions precede the permissions that they restrict.
 	if err := p.applyMQTTPermissions(ctx); err != nil {
 		return err
 	}
@@ -175,6 +175,10 @@ func (p *Plan) applyAccess(ctx context.Context) error {
 		p.by.step()
 	})
 	if err != nil {
+		return err
+	}
+
+	if err := p.applyACLs(ctx); err != nil {
 		return err
 	}
 

@@ -45,6 +45,7 @@ type File struct {
 	Quotas       []Quotas      `json:"quotas"`
 
 	MQTTPermissions []MQTTPermission `json:"mqtt_permissions"`
+	ACLs            []UserACLs       `json:"acls"`
 
 	unknown []string // other sections, sorted
 }
@@ -54,7 +55,7 @@ type File struct {
 var sections = []string{
 	"users", "vhosts", "permissions", "topic_permissions", "policies", "parameters", "global_parameters", "queues", "exchanges", "bindings",
 	"metadata", "limits", "topics", "topic_bindings", "routes", "trivium_policies",
-	"exchange_logs", "roles", "revoked_identities", "quotas", "mqtt_permissions",
+	"exchange_logs", "roles", "revoked_identities", "quotas", "mqtt_permissions", "acls",
 	"rabbit_version", "rabbitmq_version", "rabbitmq_definition_format", "product_name", "product_version", "explanation",
 	"original_vhost_name", "original_cluster_name", "description",
 }
@@ -175,6 +176,7 @@ func (f *File) RestrictTo(t *kernel.Tenant) {
 	f.Permissions = nil
 	f.TopicPermissions = nil
 	f.MQTTPermissions = nil
+	f.ACLs = nil
 	f.Globals = nil
 	f.VHosts = []vhostImport{{
 		Name: t.Name, Limits: f.Limits, VHostSettings: VHostSettings{Description: t.Description, Tags: t.Tags, DefaultType: f.Metadata.DefaultType},

@@ -58,7 +58,8 @@ type Plan struct {
 	vhosts           []kernel.Tenant
 	permissions      []kernel.Permission
 	topicPermissions []kernel.TopicPermission
-	mqttPermissions  []kernel.MQTTPermission
+	mqttPermissions  []kernel.RuleSet
+	acls             []kernel.RuleSet
 	policies         []kernel.Policy
 	topics           []inVHost[topology.TopicSpec]
 	queues           []inVHost[topology.QueueSpec]
@@ -109,6 +110,7 @@ func NewPlan(b *broker.Broker, f *File) *Plan {
 	}
 	p.addPermissions(f)
 	p.addMQTTPermissions(f)
+	p.addACLs(f)
 	for _, v := range f.Parameters {
 		p.check(cmp.Or(v.Component, "parameter"), v.VHost, v.Name, p.addParameter(&v))
 	}

@@ -1,9 +1,7 @@
 package definitions
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"fmt"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -26,14 +24,13 @@ type Rule struct {
 	Read      string      `json:"read"`
 	Topics    []TopicRule `json:"topics"`
 	MQTT      []MQTTRule  `json:"mqtt,omitempty"`
+	ACLs      []ACL       `json:"acls,omitempty"`
 }
 
 // UnmarshalJSON refuses unknown fields, because a misspelled "topics" would allow all routing keys.
 func (r *Rule) UnmarshalJSON(text []byte) error {
 	type plain Rule
-	d := json.NewDecoder(bytes.NewReader(text))
-	d.DisallowUnknownFields()
-	return d.Decode((*plain)(r))
+	return decodeStrictly(text, (*plain)(r))
 }
 
 // TopicRule describes a kernel.TopicRule.
@@ -51,7 +48,7 @@ func DescribeRole(r *kernel.Role) Role {
 		for _, t := range rule.Topics {
 			topics = append(topics, TopicRule(t))
 		}
-		info.Permissions = append(info.Permissions, Rule{rule.Tenant, rule.Configure, rule.Write, rule.Read, topics, DescribeMQTTRules(rule.MQTT)})
+		info.Permissions = append(info.Permissions, Rule{rule.Tenant, rule.Configure, rule.Write, rule.Read, topics, DescribeMQTTRules(rule.MQTT), DescribeACLs(rule.ACLs)})
 	}
 	return info
 }
@@ -64,7 +61,12 @@ func (info *Role) Parse() (kernel.Role, error) {
 		if err != nil {
 			return r, err
 		}
-		rule := kernel.Rule{Tenant: p.VHost, Configure: p.Configure, Write: p.Write, Read: p.Read, MQTT: mqtt}
+		acls, err := parseACLs(p.ACLs)
+		if err != nil {
+			return r, err
+		}
+
+		rule := kernel.Rule{Tenant: p.VHost, Configure: p.Configure, Write: p.Write, Read: p.Read, MQTT: mqtt, ACLs: acls}
 		for _, t := range p.Topics {
 			rule.Topics = append(rule.Topics, kernel.TopicRule(t))
 		}

@@ -8,8 +8,13 @@ import (
 // Audited records an administrative or destructive operation on the named object and returns its
 // result, err. Failures are recorded too: an operation that timed out may still have been committed.
 func (c *Client) Audited(action, name string, err error) error {
-	c.audit(audit.Entry{Event: audit.Change, Action: action, Name: name, Failed: err != nil})
+	c.AuditChange(action, name, nil, err)
 	return err
+}
+
+// AuditChange is Audited with details.
+func (c *Client) AuditChange(action, name string, details map[string]any, err error) {
+	c.audit(audit.Entry{Event: audit.Change, Action: action, Name: name, Details: details, Failed: err != nil})
 }
 
 // auditCreation records a declaration that found no such object, unless it was refused.

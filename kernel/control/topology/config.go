@@ -36,7 +36,7 @@ func (c *Client) AlterConfig(_ context.Context, kind, name string, update kernel
 }
 
 func (c *Client) alterTopic(name string, update kernel.ConfigUpdate) error {
-	return c.changeTopic(name, "topic.configure", func(ch *change, t *kernel.Topic) (*kernel.Topic, error) {
+	return c.changeTopic(kernel.OpAlterConfigs, name, "topic.configure", func(ch *change, t *kernel.Topic) (*kernel.Topic, error) {
 		config := t.Config
 		if update.Replace {
 			config = maps.Clone(config)
@@ -61,7 +61,7 @@ func (c *Client) alterTopic(name string, update kernel.ConfigUpdate) error {
 // retention.ms unless retentionMs is nil. It needs configure permission. Errors:
 // CodeAccessRefused, CodeNotFound, CodeInvalid.
 func (c *Client) UpdateTopic(name string, retentionMs *int64) error {
-	return c.changeTopic(name, "topic.configure", func(_ *change, t *kernel.Topic) (*kernel.Topic, error) {
+	return c.changeTopic(kernel.OpAlterConfigs, name, "topic.configure", func(_ *change, t *kernel.Topic) (*kernel.Topic, error) {
 		next := keptAsLog(t)
 		next.Log = true
 		if retentionMs != nil {
@@ -82,21 +82,20 @@ func (c *Client) UpdateTopic(name string, retentionMs *int64) error {
 	})
 }
 
-// GroupConfig returns the configs that are set for a Kafka group ID, on which the user
-// needs any permission. Errors: CodeInvalidName, CodeAccessRefused.
+// GroupConfig returns the configs that are set for a Kafka group ID. The user must be allowed
+// to describe them, or to read the group. Errors: CodeInvalidName, CodeAccessRefused.
 func (c *Client) GroupConfig(group string) (map[string]string, error) {
-	if err := cmp.Or(kernel.CheckName(KindGroup, group), c.AllowAny(KindGroup, group)); err != nil {
+	if err := cmp.Or(kernel.CheckName(KindGroup, group), c.AllowOneOf(KindGroup, group, kernel.OpDescribeConfigs, kernel.OpRead)); err != nil {
 		return nil, err
 	}
 	return c.groupConfig(c.s.view.State(), group)
 }
 
-// ConfiguredGroups returns the sorted Kafka group IDs that have a config and on which the user
-// has any permission.
+// ConfiguredGroups returns the sorted Kafka group IDs that have a config that the user may describe.
 func (c *Client) ConfiguredGroups() (groups []string) {
 	prefix := groupConfigKey(c.tenant.Name(), "")
 	c.s.view.State().Values(prefix, func(key string, _ []byte) {
-		if group := strings.TrimPrefix(key, prefix); c.MayAny(KindGroup, group) {
+		if group := strings.TrimPrefix(key, prefix); c.MayDo(kernel.OpDescribeConfigs, KindGroup, group) {
 			groups = append(groups, group)
 		}
 	})
@@ -116,7 +115,7 @@ func (c *Client) groupConfig(s *catalog.State, group string) (map[string]string,
 
 // alterGroupConfig is AlterConfig for a Kafka group ID.
 func (c *Client) alterGroupConfig(group string, update kernel.ConfigUpdate) error {
-	if err := cmp.Or(c.Allow(kernel.Configure, KindGroup, group), kernel.CheckName(KindGroup, group)); err != nil {
+	if err := cmp.Or(c.AllowOperation(kernel.OpAlterConfigs, KindGroup, group), kernel.CheckName(KindGroup, group)); err != nil {
 		return err
 	}
 

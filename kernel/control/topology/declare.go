@@ -212,6 +212,11 @@ func (c *Client) adoptTopic(ch *change, t *kernel.Topic, q *QueueSpec) error {
 	if err := c.allowKeeping(t); err != nil {
 		return err
 	}
+	if t.Log { // the declaration may change its retention and limit its length
+		if err := c.allowUnlessDenied(kernel.OpAlterConfigs, t.Name); err != nil {
+			return err
+		}
+	}
 
 	// Its dead letters would carry what the MQTT topic of that name has put into the log.
 	if namesDeadLetterExchange(q.Arguments) && c.isGuardedAsMQTT(t.Name) {
@@ -267,6 +272,9 @@ func (c *Client) declareShare(ch *change, addr kernel.ShareGroupAddress, q *Queu
 		return err
 	}
 	if err := c.AllowTopic(addr.Kind, addr.Topic); err != nil {
+		return err
+	}
+	if err := c.denied(c.checkGroupDenials(kernel.OpRead, addr)); err != nil {
 		return err
 	}
 

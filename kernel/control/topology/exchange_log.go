@@ -40,8 +40,8 @@ func ExchangeLogRights(dir *auth.Directory, l *catalog.ExchangeLog) *auth.Rights
 	}
 
 	r := dir.StoredRights(cmp.Or(l.Subject, l.User), l.Tenant, "")
-	mayWrite := r.May(kernel.Write, l.Topic) && (!hasLevels(l.Topic) || r.MayName(kernel.Write, l.Topic))
-	if !mayWrite || !r.MayExchange(kernel.Read, l.Exchange) {
+	writes := mayWrite(r, l.Topic) && (!hasLevels(l.Topic) || r.MayName(kernel.Write, l.Topic))
+	if !writes || !r.MayExchange(kernel.Read, l.Exchange) {
 		return nil
 	}
 	return r

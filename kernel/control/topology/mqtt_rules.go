@@ -77,8 +77,8 @@ func (c *Client) IsDeniedName(name string) bool {
 	r := p.rights
 	allowed := !kernel.IsSystem(name) && !kernel.IsShare(name) && mayPublish(r, name)
 	if queue, ok := strings.CutPrefix(name, kernel.QueueAddressPrefix); ok && allowed {
-		allowed = (r.May(kernel.Write, queue) && (!hasLevels(queue) || r.MayName(kernel.Write, queue))) ||
-			r.MayExchange(kernel.Write, kernel.DefaultExchangeResource)
+		allowed = (mayWrite(r, queue) && (!hasLevels(queue) || r.MayName(kernel.Write, queue))) ||
+			(r.MayExchange(kernel.Write, kernel.DefaultExchangeResource) && !c.deniesWrite(queue))
 	}
 	return !allowed && r.Definite()
 }
@@ -100,10 +100,14 @@ func (c *Client) rulesWithhold(name string) bool {
 }
 
 // AuthorMayRead reports whether the MQTT rules of a policy's author, if there are any, allow reading
-// the MQTT topics that feed a share group. Otherwise the policy must not redirect its messages.
+// the MQTT topics that feed a share group, and no ACL denies the author reading the group. Otherwise the
+// policy must not redirect its messages.
 func (s *Service) AuthorMayRead(tenant *metacache.Tenant, author string, addr kernel.ShareGroupAddress) bool {
 	c := s.StoredActor(tenant, author)
 	r := c.Rights()
+	if r.DeniesGroup(kernel.OpRead, addr) {
+		return false
+	}
 	return !r.HasMQTTRules() || (addr.Kind == kernel.Plain && !c.isGuardedAsMQTT(addr.Topic)) || r.MayName(kernel.Read, addr.Topic)
 }
 

@@ -14,7 +14,7 @@ import (
 // CodeAccessRefused, CodeLocked (another connection's exclusive queue), CodeInvalid (a stream).
 func (c *Client) PauseQueue(name string, paused bool) error {
 	addr, err := c.Address(name)
-	if err = cmp.Or(err, c.Allow(kernel.Configure, KindQueue, name)); err != nil {
+	if err = cmp.Or(err, c.AllowOperation(kernel.OpAlter, KindQueue, name)); err != nil {
 		return err
 	}
 

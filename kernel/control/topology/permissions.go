@@ -1,6 +1,7 @@
 package topology
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -15,10 +16,12 @@ import (
 
 // Resource kinds in permission checks.
 const (
-	KindExchange = "exchange"
-	KindQueue    = "queue"
-	KindTopic    = "topic"
-	KindGroup    = "group"
+	KindExchange    = "exchange"
+	KindQueue       = "queue"
+	KindTopic       = "topic"
+	KindGroup       = "group"
+	KindTransaction = "transactional ID"
+	KindCluster     = "cluster" // its name is kernel.ClusterName
 )
 
 // Permissions holds a client's permissions for one directory snapshot and one grant.
@@ -59,43 +62,13 @@ func (c *Client) Permissions() *Permissions {
 func (c *Client) Rights() *auth.Rights { return c.Permissions().rights }
 
 // May reports whether the user may perform an action on a resource. It is for filtering
-// listings; other methods do their own checks. kind is KindExchange, KindQueue
-// (including share addresses), KindTopic or KindGroup.
+// listings; other methods do their own checks. KindQueue includes share addresses.
 func (c *Client) May(act kernel.Action, kind, name string) bool {
-	r := c.Rights()
-	if kind == KindExchange {
-		return r.MayExchange(act, c.resource(kind, name))
-	}
-	if !r.May(act, c.resource(kind, name)) {
-		return false
-	}
-	if kind != KindTopic {
-		return true
-	}
-	if !hasLevels(name) {
-		return act != kernel.Read || !c.rulesWithhold(name)
-	}
-
-	if act == kernel.Configure {
-		return r.MayName(kernel.Read, name) || r.MayName(kernel.Write, name)
-	}
-	return r.MayName(act, name)
+	return c.MayDo(act.Operation(), kind, name)
 }
 
-// MayAny reports whether the user may do anything at all to a resource.
-func (c *Client) MayAny(kind, name string) bool {
-	return c.May(kernel.Configure, kind, name) || c.May(kernel.Write, kind, name) || c.May(kernel.Read, kind, name)
-}
-
-// Actions returns the actions that the user may perform on a resource.
-func (c *Client) Actions(kind, name string) (acts kernel.Actions) {
-	for _, a := range []kernel.Action{kernel.Configure, kernel.Write, kernel.Read} {
-		if c.May(a, kind, name) {
-			acts = acts.With(a)
-		}
-	}
-	return acts
-}
+// MayAny reports whether the user may describe a resource, which any permission on it implies.
+func (c *Client) MayAny(kind, name string) bool { return c.MayDo(kernel.OpDescribe, kind, name) }
 
 // HasTag reports whether the connection's user has a tag.
 func (c *Client) HasTag(tag string) bool {
@@ -188,10 +161,7 @@ func (c *Client) Allow(act kernel.Action, kind, name string) error {
 }
 
 func (c *Client) check(act kernel.Action, kind, name string) error {
-	if c.May(act, kind, name) {
-		return nil
-	}
-	return c.refused(act.String(), kind, name)
+	return c.checkOperation(act.Operation(), kind, name)
 }
 
 func (c *Client) refused(permission, kind, name string) error {
@@ -202,12 +172,9 @@ func (c *Client) refused(permission, kind, name string) error {
 		kind, name, c.tenant.Name(), c.identity.User), permission}
 }
 
-// AllowAny requires any one permission, for passive declares.
+// AllowAny is MayAny for a request, such as a passive declare.
 func (c *Client) AllowAny(kind, name string) error {
-	if c.MayAny(kind, name) {
-		return nil
-	}
-	return c.denied(c.refused("any", kind, name))
+	return c.AllowOperation(kernel.OpDescribe, kind, name)
 }
 
 // allowKey checks a key against the topic permission at an exchange.
@@ -237,12 +204,15 @@ func (c *Client) topicRefused(act kernel.Action, exchange, key string) error {
 }
 
 // AllowKeys checks keys of a publish to an exchange: at a topic exchange they
-// need the topic permission.
+// need the topic permission, and at the default exchange their queues must not be denied.
 func (c *Client) AllowKeys(table *routing.Table, exchange string, keys ...string) error {
 	return c.denied(c.checkKeys(table, exchange, keys...))
 }
 
 func (c *Client) checkKeys(table *routing.Table, exchange string, keys ...string) error {
+	if exchange == kernel.ExchangeDefault {
+		return c.checkQueueKeys(keys)
+	}
 	if x, _, ok := table.Exchange(exchange); !ok || x.RoutingType() != kernel.Topics {
 		return nil
 	}
@@ -251,7 +221,7 @@ func (c *Client) checkKeys(table *routing.Table, exchange string, keys ...string
 		if err := checkNotSystem(exchange, key); err != nil {
 			return err
 		}
-		if exchange == kernel.ExchangeTopic && kernel.KeyIsName(key) && c.Rights().MayName(kernel.Write, key) {
+		if exchange == kernel.ExchangeTopic && kernel.KeyIsName(key) && c.Rights().MayName(kernel.Write, key) && !c.Rights().DeniesAsKey(key) {
 			continue
 		}
 		if !c.Rights().MayKey(kernel.Write, exchange, key) {
@@ -291,6 +261,9 @@ func (c *Client) checkReply(queue string) error {
 	if c.May(kernel.Write, KindTopic, queue) {
 		return nil
 	}
+	if c.deniesWrite(queue) {
+		return c.refused(kernel.Write.String(), KindQueue, queue)
+	}
 	return c.check(kernel.Write, KindExchange, kernel.ExchangeDefault)
 }
 
@@ -302,12 +275,12 @@ func (c *Client) checkGroup(addr kernel.ShareGroupAddress) error {
 	if err := c.check(kernel.Read, KindQueue, metacache.QueueName(addr)); err != nil {
 		return err
 	}
-	return c.checkTopic(addr.Kind, addr.Topic)
+	return cmp.Or(c.checkTopic(addr.Kind, addr.Topic), c.checkGroupDenials(kernel.OpRead, addr))
 }
 
 // allowRewind checks that the user may move a share group, which affects all of its consumers.
 func (c *Client) allowRewind(addr kernel.ShareGroupAddress) error {
-	return c.Allow(kernel.Configure, KindQueue, metacache.QueueName(addr))
+	return c.AllowOperation(kernel.OpAlter, KindQueue, metacache.QueueName(addr))
 }
 
 // AllowTopic checks that the user may read everything that feeds a topic.
@@ -379,7 +352,7 @@ func (c *Client) allowBinding(b *kernel.Binding) error {
 
 	r := c.Rights()
 	// The binding would carry the messages of others to any topic, so MQTT rules do not imply this right.
-	if b.ToExchange && b.Queue == kernel.ExchangeTopic && r.HasMQTTRules() && !r.May(kernel.Write, b.Queue) {
+	if b.ToExchange && b.Queue == kernel.ExchangeTopic && r.HasMQTTRules() && !r.Permits(kernel.Write, b.Queue) {
 		return c.denied(c.refused(kernel.Write.String(), kind, b.Queue))
 	}
 	if routing.IsFilterBinding(b) {

@@ -97,7 +97,7 @@ func (c *Client) queueInfo(ctx context.Context, name string, addr kernel.ShareGr
 // CodePrecondition.
 func (c *Client) DeleteQueue(_ context.Context, name string, ifUnused, ifEmpty bool) (ready int64, err error) {
 	addr, err := c.Address(name)
-	if err = cmp.Or(err, c.Allow(kernel.Configure, KindQueue, name)); err != nil {
+	if err = cmp.Or(err, c.AllowOperation(kernel.OpDelete, KindQueue, name)); err != nil {
 		return 0, err
 	}
 
@@ -176,6 +176,10 @@ func (c *Client) PurgeQueue(_ context.Context, name string) (purged int64, err e
 		if metacache.QueueType(g.topic, g.ShareGroup) == kernel.Stream {
 			return kernel.Errorf(kernel.CodeNotImplemented, "queue", name, "queue.purge not supported by stream queues queue '%s' in vhost '%s'", name, c.tenant.Name())
 		}
+		if err := c.allowUnlessDenied(kernel.OpDelete, name); err != nil {
+			return err
+		}
+
 		below, err := c.purgeLimits(ctx, name, g)
 		if err != nil {
 			return err

@@ -63,7 +63,7 @@ func (c *Client) ReceiveMQTT(name string) error {
 	if err := c.AllowTag(kernel.TagAdministrator); err != nil {
 		return err
 	}
-	if err := cmp.Or(c.Allow(kernel.Configure, KindQueue, name), c.denied(c.checkFilter(name))); err != nil {
+	if err := cmp.Or(c.AllowOperation(kernel.OpAlter, KindQueue, name), c.denied(c.checkFilter(name))); err != nil {
 		return err
 	}
 

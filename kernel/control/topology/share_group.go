@@ -18,8 +18,23 @@ import (
 // that Kafka creates is not an owner and lasts until it is deleted; declaring it as a
 // queue makes it an ordinary one.
 //
-// All methods in this file require read permission on the group ID, on the group's queue
-// name and on the topic. Moving or deleting a group also requires configure on its queue name.
+// With patterns, all methods in this file require read permission on the group ID, on the group's queue
+// name and on the topic. Moving or deleting a group also requires configure on its queue name. An ACL
+// on the group ID replaces the permissions on the queue name, unless the group is a queue's own.
+
+// groupUse is what a request does with a share group.
+type groupUse struct {
+	group, topic kernel.Operation // that Kafka's ACLs must allow
+	moves        bool             // it changes the group's position
+}
+
+var (
+	describing = groupUse{group: kernel.OpDescribe, topic: kernel.OpDescribe}
+	consuming  = groupUse{group: kernel.OpRead, topic: kernel.OpRead}
+	rewinding  = groupUse{group: kernel.OpRead, topic: kernel.OpRead, moves: true}
+	// The next consumer of a deleted group creates it at another position.
+	deleting = groupUse{group: kernel.OpDelete, topic: kernel.OpDescribe, moves: true}
+)
 
 // maxKafkaShareGroups limits the groups on a topic to which Kafka may add another.
 const maxKafkaShareGroups = 1000
@@ -37,53 +52,70 @@ type ShareGroupSpec struct {
 	Arguments []kernel.Argument
 }
 
-// checkShareGroupID validates a group ID and checks the permission to read it.
-func (c *Client) checkShareGroupID(name string) error {
+// checkShareGroupID validates a group ID and checks the permission on it.
+func (c *Client) checkShareGroupID(use groupUse, name string) error {
 	if err := kernel.CheckName(KindGroup, name); err != nil {
 		return err
 	}
 	if (kernel.ShareGroupAddress{Group: name}).IsPrivate() {
 		return kernel.Errorf(kernel.CodeInvalidName, KindGroup, name, "group name '%s' is reserved", name)
 	}
-	return c.check(kernel.Read, KindGroup, name)
+	return c.checkOperation(use.group, KindGroup, name)
 }
 
 // shareGroupAddress authorizes a group on a topic and returns its address. If an MQTT shared
 // subscription created the group first, it reads the kernel.Linked topic of the same name.
-func (c *Client) shareGroupAddress(s *catalog.State, name string, id kernel.TopicID) (kernel.ShareGroupAddress, error) {
-	addr, err := c.checkShareGroup(s, name, id)
+func (c *Client) shareGroupAddress(s *catalog.State, use groupUse, name string, id kernel.TopicID) (kernel.ShareGroupAddress, error) {
+	addr, err := c.checkShareGroup(s, use, name, id)
 	return addr, c.denied(err)
 }
 
-// movableShareGroup is shareGroupAddress for an operation that changes the group's position.
-func (c *Client) movableShareGroup(s *catalog.State, name string, id kernel.TopicID) (kernel.ShareGroupAddress, error) {
-	addr, err := c.shareGroupAddress(s, name, id)
-	if err != nil {
-		return addr, err
-	}
-	return addr, c.allowRewind(addr)
-}
-
 // checkShareGroup is shareGroupAddress for listings: it reports no denial.
-func (c *Client) checkShareGroup(s *catalog.State, name string, id kernel.TopicID) (addr kernel.ShareGroupAddress, err error) {
-	if err := c.checkShareGroupID(name); err != nil {
+func (c *Client) checkShareGroup(s *catalog.State, use groupUse, name string, id kernel.TopicID) (addr kernel.ShareGroupAddress, err error) {
+	if err := c.checkShareGroupID(use, name); err != nil {
 		return addr, err
 	}
 	t, ok := s.TopicByID(id)
 	if !ok || t.Tenant != c.tenant.Name() || t.Kind != kernel.Plain || !offeredAsLog(t) {
 		return addr, NoTopic(id.String())
 	}
+
+	onlyDescribes := use == describing && c.Rights().Grants(kernel.OpDescribe, kernel.ResourceTopic, t.Name) && !c.MayReadPlain(t.Name)
 	addr, _ = metacache.ExistingGroup(s, kernel.ShareGroupAddress{Tenant: t.Tenant, Group: name, Topic: t.Name}, func(a kernel.ShareGroupAddress) bool {
-		return a.Kind != kernel.Filter && c.MayReadTopic(a.Kind, a.Topic)
+		return a.Kind != kernel.Filter && (onlyDescribes || c.MayReadTopic(a.Kind, a.Topic))
 	})
-	return addr, cmp.Or(c.checkGroup(addr), c.checkOwner(t))
+	return addr, cmp.Or(c.checkKafkaGroup(s, use, addr), c.checkOwner(t))
+}
+
+// checkKafkaGroup checks the permissions on a share group that a Kafka client names.
+func (c *Client) checkKafkaGroup(s *catalog.State, use groupUse, addr kernel.ShareGroupAddress) error {
+	if err := cmp.Or(c.checkOperation(use.group, KindGroup, addr.Group), c.checkGroupDenials(use.group, addr)); err != nil {
+		return err
+	}
+
+	t, ok := s.Topic(addr.Tenant, kernel.Plain, addr.Topic)
+	isQueue := addr.IsOwn() && (!ok || t.Queue != nil || !t.Log)
+	if c.Rights().Grants(use.group, kernel.ResourceGroup, addr.Group) && (use == describing || !isQueue) {
+		if use.topic == kernel.OpRead {
+			return c.checkTopic(addr.Kind, addr.Topic)
+		}
+		return c.checkOperation(use.topic, KindTopic, addr.Topic)
+	}
+
+	if err := c.checkGroup(addr); err != nil || !use.moves {
+		return err
+	}
+	if use == deleting {
+		return c.checkOperation(kernel.OpDelete, KindQueue, metacache.QueueName(addr))
+	}
+	return c.checkOperation(kernel.OpAlter, KindQueue, metacache.QueueName(addr))
 }
 
 // openShareGroup returns a group after creating it or updating its delivery limit. Heartbeats
 // call it, so the common case commits nothing. keep makes a provisional topic permanent.
 func (c *Client) openShareGroup(ctx context.Context, spec ShareGroupSpec, keep bool) (shareGroup, error) {
 	state := c.s.view.State()
-	addr, err := c.shareGroupAddress(state, spec.Group, spec.Topic)
+	addr, err := c.shareGroupAddress(state, consuming, spec.Group, spec.Topic)
 	if err != nil {
 		return shareGroup{}, err
 	}
@@ -97,7 +129,7 @@ func (c *Client) openShareGroup(ctx context.Context, spec ShareGroupSpec, keep b
 
 	err = c.s.update(ctx, c.tenant, func(ch *change) (err error) {
 		ch.lock(lockTopic, addr.Topic)
-		if addr, err = c.shareGroupAddress(ch.state, spec.Group, spec.Topic); err != nil {
+		if addr, err = c.shareGroupAddress(ch.state, consuming, spec.Group, spec.Topic); err != nil {
 			return err
 		}
 
@@ -149,7 +181,7 @@ type ShareGroupInfo struct {
 	Consumers      int // of all protocols; 0 if the group's leader did not answer
 }
 
-// ShareGroups lists the share groups on durable plain topics that the user may read, by
+// ShareGroups lists the share groups on durable plain topics that the user may describe, by
 // group ID and topic. A non-empty name selects one group ID.
 func (c *Client) ShareGroups(name string) (list []ShareGroupInfo) {
 	state := c.s.view.State()
@@ -168,7 +200,7 @@ func (c *Client) ShareGroups(name string) (list []ShareGroupInfo) {
 			if name != "" && g.Address.Group != name {
 				return
 			}
-			if addr, err := c.checkShareGroup(state, g.Address.Group, plain.ID); err == nil && addr == g.Address {
+			if addr, err := c.checkShareGroup(state, describing, g.Address.Group, plain.ID); err == nil && addr == g.Address {
 				if queries[t.Location] == nil {
 					queries[t.Location] = &query{}
 				}
@@ -204,7 +236,7 @@ func (c *Client) ShareGroups(name string) (list []ShareGroupInfo) {
 func (c *Client) ShareGroupOffsets(name string, topic kernel.TopicID) (partitions []*datagrouppb.Progress, err error) {
 	err = c.call(func(ctx context.Context) error {
 		state := c.s.view.State()
-		addr, err := c.shareGroupAddress(state, name, topic)
+		addr, err := c.shareGroupAddress(state, describing, name, topic)
 		g, ok := findGroup(state, addr)
 		if err != nil || !ok {
 			return err
@@ -220,7 +252,7 @@ func (c *Client) ShareGroupOffsets(name string, topic kernel.TopicID) (partition
 // CodePrecondition if the group has consumers.
 func (c *Client) SetShareGroupOffsets(spec ShareGroupSpec, offsets map[int32]int64) error {
 	return c.call(func(ctx context.Context) error {
-		if _, err := c.movableShareGroup(c.s.view.State(), spec.Group, spec.Topic); err != nil {
+		if _, err := c.shareGroupAddress(c.s.view.State(), rewinding, spec.Group, spec.Topic); err != nil {
 			return err
 		}
 
@@ -244,7 +276,7 @@ func (c *Client) SetShareGroupOffsets(spec ShareGroupSpec, offsets map[int32]int
 func (c *Client) DeleteShareGroup(name string, id kernel.TopicID) error {
 	return c.call(func(ctx context.Context) error {
 		state := c.s.view.State()
-		addr, err := c.movableShareGroup(state, name, id) // the next consumer would create it at another position
+		addr, err := c.shareGroupAddress(state, deleting, name, id)
 		if err != nil {
 			return err
 		}

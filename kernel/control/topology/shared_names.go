@@ -43,7 +43,7 @@ type Sender struct {
 
 // MayWrite implements routing.Sender.
 func (s Sender) MayWrite(name string) bool {
-	return s.Rights.May(kernel.Write, name) && s.authorsMay(mayWrite, name)
+	return mayWrite(s.Rights, name) && s.authorsMay(mayWrite, name)
 }
 
 // MayPublish implements routing.Sender.
@@ -69,6 +69,18 @@ func rulesAllowKey(r *auth.Rights, key string) bool {
 	return !r.HasMQTTRules() || r.MayKey(kernel.Write, kernel.ExchangeTopic, key)
 }
 
+// DeniedAsKey implements routing.Sender.
+func (s Sender) DeniedAsKey(name string) bool {
+	allows := func(r *auth.Rights, name string) bool { return !r.DeniesAsKey(name) }
+	return !allows(s.Rights, name) || !s.authorsMay(allows, name)
+}
+
+// DeniedQueue implements routing.Sender.
+func (s Sender) DeniedQueue(name string) bool {
+	allows := func(r *auth.Rights, name string) bool { return !r.Denies(kernel.OpWrite, kernel.ResourceTopic, name) }
+	return !allows(s.Rights, name) || !s.authorsMay(allows, name)
+}
+
 // AuthorMayRead implements routing.Sender.
 func (s Sender) AuthorMayRead(tenant, author, name string) bool {
 	return s.Rights.AuthorMayRead(author, tenant, name)
@@ -90,7 +102,9 @@ func (s Sender) authorsMay(may func(*auth.Rights, string) bool, name string) boo
 	return true
 }
 
-func mayWrite(r *auth.Rights, name string) bool { return r.May(kernel.Write, name) }
+func mayWrite(r *auth.Rights, name string) bool {
+	return r.MayDo(kernel.OpWrite, kernel.ResourceTopic, name)
+}
 
 func mayPublish(r *auth.Rights, name string) bool {
 	return r.MayExchange(kernel.Write, kernel.ExchangeTopic) && r.MayName(kernel.Write, name)
@@ -146,16 +160,20 @@ func (s *Service) DeadLetterSender(addr kernel.ShareGroupAddress) Sender {
 func (c *Client) Isolates(name string) bool { return c.checkFilter(name) != nil }
 
 // MayReadPlain reports whether the user may read the queue or Kafka topic of a name.
-func (c *Client) MayReadPlain(name string) bool { return c.Rights().May(kernel.Read, name) }
+func (c *Client) MayReadPlain(name string) bool {
+	return c.Rights().MayDo(kernel.OpRead, kernel.ResourceTopic, name)
+}
 
 // PlainReader returns a MayReadPlain for one name that never blocks. If an auth.Authorizer decides,
-// its present answer stands.
+// its present answer stands, unless an ACL denies the name.
 func (c *Client) PlainReader(name string) func(name string) bool {
 	if !c.Rights().Delegated() {
 		return c.MayReadPlain
 	}
 	allowed := hasNoWildcard(name) && c.MayReadPlain(name)
-	return func(other string) bool { return allowed && other == name }
+	return func(other string) bool {
+		return allowed && other == name && !c.Rights().Denies(kernel.OpRead, kernel.ResourceTopic, name)
+	}
 }
 
 func hasNoWildcard(filter string) bool { return !strings.ContainsAny(filter, "+#") }
@@ -196,10 +214,14 @@ func (c *Client) ResolveSubscription(addr kernel.ShareGroupAddress) kernel.Share
 		return addr
 	}
 	addr.Kind = c.SubscriptionKind(addr.Topic)
+	if c.Rights().DeniesGroup(kernel.OpRead, addr) { // it still gets what is published over MQTT
+		addr.Kind = kernel.Filter
+	}
+
 	s := c.s.view.State()
 	addr, _ = metacache.ExistingGroup(s, addr, func(a kernel.ShareGroupAddress) bool {
 		topic, _ := s.Topic(a.Tenant, a.Kind, a.Topic)
-		return !topic.Isolated && c.MayReadTopic(a.Kind, a.Topic)
+		return !topic.Isolated && c.MayReadTopic(a.Kind, a.Topic) && !c.Rights().DeniesGroup(kernel.OpRead, a)
 	})
 	return addr
 }

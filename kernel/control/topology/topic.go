@@ -30,7 +30,7 @@ func (spec *TopicSpec) topic() *kernel.Topic {
 // CreateTopic creates a topic. Errors: CodeExists, CodeInvalidName, CodeInvalid,
 // CodeAccessRefused, CodeLimit, CodePrecondition (a policy names a data group for a spread topic).
 func (c *Client) CreateTopic(_ context.Context, spec TopicSpec) (t *kernel.Topic, err error) {
-	if err := cmp.Or(kernel.CheckNewTopicName(spec.Name), c.Allow(kernel.Configure, KindTopic, spec.Name)); err != nil {
+	if err := cmp.Or(kernel.CheckNewTopicName(spec.Name), c.AllowByCluster(kernel.OpCreate, KindTopic, spec.Name)); err != nil {
 		return nil, err
 	}
 	if err := c.checkPartitions(spec); err != nil {
@@ -92,9 +92,9 @@ func (c *Client) AutoCreateTopic(ctx context.Context, name string) (*kernel.Topi
 }
 
 // changeTopic replaces a topic that Kafka clients can see by the result of fn, unless that is
-// nil. It needs configure permission.
-func (c *Client) changeTopic(name, action string, fn func(*change, *kernel.Topic) (*kernel.Topic, error)) error {
-	if err := c.Allow(kernel.Configure, KindTopic, name); err != nil {
+// nil. It needs the permission for op.
+func (c *Client) changeTopic(op kernel.Operation, name, action string, fn func(*change, *kernel.Topic) (*kernel.Topic, error)) error {
+	if err := c.AllowOperation(op, KindTopic, name); err != nil {
 		return err
 	}
 
@@ -130,7 +130,7 @@ func (c *Client) changeTopic(name, action string, fn func(*change, *kernel.Topic
 // CodeAccessRefused, CodeNotFound, CodeLocked, CodeInvalid (count is not above the current
 // one, or above the limit) and CodePrecondition (the topic was created as a queue).
 func (c *Client) AddPartitions(name string, count int32, dryRun bool) error {
-	return c.changeTopic(name, "topic.add_partitions", func(_ *change, t *kernel.Topic) (*kernel.Topic, error) {
+	return c.changeTopic(kernel.OpAlter, name, "topic.add_partitions", func(_ *change, t *kernel.Topic) (*kernel.Topic, error) {
 		switch limit := c.s.cfg.Limits.Partitions; {
 		case t.Queue != nil && !t.Log:
 			return nil, kernel.Errorf(kernel.CodePrecondition, "topic", name, "the topic is a queue, which has one partition to keep its order")
@@ -154,7 +154,7 @@ func (c *Client) AddPartitions(name string, count int32, dryRun bool) error {
 // DeleteTopic deletes a topic with all its groups. Errors: CodeNotFound, CodeLocked, and
 // CodePrecondition while an owner group prevents it.
 func (c *Client) DeleteTopic(_ context.Context, name string) error {
-	if err := c.Allow(kernel.Configure, KindTopic, name); err != nil {
+	if err := c.AllowByCluster(kernel.OpDelete, KindTopic, name); err != nil {
 		return err
 	}
 	return c.call(func(ctx context.Context) error {
@@ -245,7 +245,7 @@ func (c *Client) DeleteRecords(ctx context.Context, id kernel.TopicID, partition
 	if err != nil {
 		return 0, err
 	}
-	if err := c.Allow(kernel.Configure, KindTopic, t.Name); err != nil {
+	if err := c.AllowOperation(kernel.OpDelete, KindTopic, t.Name); err != nil {
 		return 0, err
 	}
 	if partition < 0 || partition >= t.Partitions {
@@ -292,8 +292,7 @@ func (c *Client) FindTopicByID(id kernel.TopicID) (*kernel.Topic, error) {
 	return nil, NoTopic(id.String())
 }
 
-// Topics lists by name the topics for which IsLog is true and on which the user has any
-// permission.
+// Topics lists by name the topics for which IsLog is true and which the user may describe.
 func (c *Client) Topics() []*kernel.Topic {
 	var list []*kernel.Topic
 	c.tenant.Table().Topics(func(t *routing.Topic) {

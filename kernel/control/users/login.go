@@ -117,7 +117,7 @@ func (m *Manager) beginLocalAttempt(ctx context.Context, user, password string, 
 		if !ok || !m.logins.mayComeFrom(user, remote) {
 			return nil, ""
 		}
-		return u, u.Password.Hash
+		return u, auth.Credential(u)
 	}
 
 	for {

@@ -68,12 +68,14 @@ func CheckRole(r *kernel.Role) error {
 
 	entries := len(r.Rules)
 	var mqtt []kernel.MQTTRule
+	var acls []kernel.ACLs
 	for _, rule := range r.Rules {
 		entries += len(rule.Topics)
 		mqtt = append(mqtt, rule.MQTT...)
+		acls = append(acls, rule.ACLs)
 	}
 
-	if err := auth.CheckMQTTRules(mqtt); err != nil {
+	if err := cmp.Or(auth.CheckMQTTRules(mqtt), auth.CheckACLs(acls...)); err != nil {
 		return err
 	}
 	if entries > maxRoleEntries || len(r.Tags) > maxRoleEntries || len(r.Description) > maxDescription {

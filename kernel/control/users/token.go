@@ -78,7 +78,7 @@ func signToken(secret []byte, claims string, u *kernel.User) (first, second stri
 	// so tokens need a separate key.
 	key, _ := hkdf.Key(sha256.New, secret, nil, "trivium console token", sha256.Size) // fails only for oversized keys
 	mac := hmac.New(sha256.New, key)
-	mac.Write([]byte(claims + "\x00" + u.Password.Hash))
+	mac.Write([]byte(claims + "\x00" + auth.Credential(u)))
 	sum := mac.Sum(nil)
 	return base64.RawURLEncoding.EncodeToString(sum[:len(sum)/2]), base64.RawURLEncoding.EncodeToString(sum[len(sum)/2:])
 }

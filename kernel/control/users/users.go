@@ -27,7 +27,7 @@ type UserSpec struct {
 	// cannot be derived from one.
 	PasswordHash  *string
 	HashAlgorithm kernel.HashAlgorithm
-	// Scram is ignored unless it was exported with PasswordHash.
+	// Scram is ignored unless it was exported with PasswordHash, or without a hash if NoPassword is set.
 	Scram      auth.ExportedScram
 	NoPassword bool
 	// Quotas replace the user's quotas of the same names.
@@ -100,7 +100,8 @@ func (m *Manager) PutUsers(ctx context.Context, specs []UserSpec) error {
 			if ok {
 				u.Quotas = old.Quotas
 				u.Roles = old.Roles
-				if keep[i] || (u.Password == old.Password && len(u.Scram) == 0) { // an unchanged hash keeps its SCRAM keys
+				sameHash := u.Password.Hash != "" && u.Password == old.Password
+				if keep[i] || (sameHash && len(u.Scram) == 0) { // an unchanged hash keeps its SCRAM keys
 					u.Password, u.Scram = old.Password, old.Scram
 				}
 			}
@@ -158,8 +159,11 @@ func (spec *UserSpec) secret(u *kernel.User) (keep bool, err error) {
 	case spec.PasswordHash != nil:
 		u.Password, u.Scram, err = spec.parseHash()
 		return false, err
+	case spec.NoPassword:
+		u.Scram, err = spec.Scram.KeysFor(kernel.PasswordHash{})
+		return false, err
 	}
-	return !spec.NoPassword, nil
+	return true, nil
 }
 
 // parseHash returns spec.PasswordHash, which must be set, and the SCRAM keys that belong to it.
@@ -202,6 +206,9 @@ func (spec *UserSpec) Check() error {
 	case spec.PasswordHash != nil:
 		_, _, err := spec.parseHash()
 		return err
+	case spec.NoPassword:
+		_, err := spec.Scram.KeysFor(kernel.PasswordHash{})
+		return err
 	}
 	return nil
 }
@@ -209,6 +216,9 @@ func (spec *UserSpec) Check() error {
 func checkLocalName(name string) error {
 	if kernel.IsExternal(name) {
 		return kernel.Errorf(kernel.CodeInvalidName, "user", shownName(name), "user names that begin with '%s' are reserved for external identities", kernel.ExternalPrefix)
+	}
+	if name == kernel.AnyUser {
+		return kernel.Errorf(kernel.CodeInvalidName, "user", name, "the user name '%s' is reserved for the rules of all users", name)
 	}
 	return kernel.CheckName("user", name)
 }

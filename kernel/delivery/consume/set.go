@@ -180,7 +180,7 @@ func (s *Set) Revoke() {
 		if c.options.Session != "" {
 			continue
 		}
-		if err := s.client.AllowGroup(c.address); err != nil {
+		if err := s.client.AllowConsumer(c.address, c.options.Fetches); err != nil {
 			c.end(err)
 		}
 	}

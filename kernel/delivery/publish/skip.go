@@ -13,7 +13,8 @@ func (p *Publisher) unmatched(route *resolvedRoute) bool {
 	return route.matched == 0 && !p.opt.Retain && route.skip.Reason == 0
 }
 
-// reportSkip counts and logs a message that is kept from the queue or Kafka topic of its MQTT name.
+// reportSkip counts and logs a message that is kept from the queue or Kafka topic of its MQTT name,
+// or from a destination by a denial.
 func (p *Publisher) reportSkip(route *resolvedRoute) {
 	p.s.cfg.Discards.Add(discardReasonOf(route.skip.Reason), 1, kernel.DiscardSource{
 		Tenant: p.tenant.Name(), Queue: route.skip.Name, User: p.client.Identity().User,
@@ -23,8 +24,11 @@ func (p *Publisher) reportSkip(route *resolvedRoute) {
 
 // discardReasonOf returns the reason under which a routing.Match.Skipped is counted.
 func discardReasonOf(skip routing.SkipReason) kernel.DiscardReason {
-	if skip == routing.SkipIsolated {
+	switch skip {
+	case routing.SkipIsolated:
 		return kernel.DiscardMQTTOff
+	case routing.SkipDenied, routing.SkipDeniedAsKey:
+		return kernel.DiscardRuleDenied
 	}
 	return kernel.DiscardWriteDenied
 }
@@ -62,6 +66,12 @@ func explainSkip(tenant string, skip routing.Skip) ExplainedSkip {
 	case routing.SkipSubscribers:
 		x.Reason = "MQTT subscriptions with a wildcard, and those whose users may not read the queue or Kafka topic of this name, do not get the message."
 		x.Advice = "Subscribe to the exact name as a user with read permission on it, or publish to amq.topic."
+	case routing.SkipDenied:
+		x.Reason = "An ACL denies the publisher writing to this queue or Kafka topic."
+		x.Advice = "Remove the denial, which `trivium rule test USER topic NAME` shows."
+	case routing.SkipDeniedAsKey:
+		x.Reason = "Dots separate levels in AMQP, and an MQTT rule of the publisher denies the topic when it is read so. Only MQTT subscribers get the message."
+		x.Advice = "Publish to a topic without these dots, or give the denial an exception for this topic."
 	case routing.SkipBindingAuthor:
 		x.Reason = "The MQTT rules of the user who created the binding to it deny this topic."
 		x.Advice = "Allow that user to read the topic, or create the binding again as another user."

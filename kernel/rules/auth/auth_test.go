@@ -113,7 +113,7 @@ func (s *source) Permission(tenant, user string) (*kernel.Permission, bool) {
 	return p, ok
 }
 
-func (s *source) MQTTPermission(string, string) (*kernel.MQTTPermission, bool) { return nil, false }
+func (s *source) RuleSet(string, string) (*kernel.RuleSet, bool) { return nil, false }
 
 func (s *source) TopicPermission(tenant, user, exchange string) (*kernel.TopicPermission, bool) {
 	p, ok := s.topics[[3]string{tenant, user, exchange}]

@@ -91,7 +91,7 @@ func (r *Rights) WillSubject(topic string) string {
 		return Subject(r.id)
 	}
 	write := regexp.QuoteMeta(kernel.ExchangeTopic)
-	if len(topic) <= kernel.MaxName && r.May(kernel.Write, topic) {
+	if len(topic) <= kernel.MaxName && r.Permits(kernel.Write, topic) {
 		write += "|" + regexp.QuoteMeta(topic)
 	}
 	id := r.id

@@ -15,7 +15,7 @@ type Source interface {
 	Permission(tenant, user string) (*kernel.Permission, bool)
 	TopicPermission(tenant, user, exchange string) (*kernel.TopicPermission, bool)
 	TopicPermissionsOf(tenant, user string, fn func(*kernel.TopicPermission))
-	MQTTPermission(tenant, user string) (*kernel.MQTTPermission, bool)
+	RuleSet(tenant, user string) (*kernel.RuleSet, bool)
 	Role(name string) (*kernel.Role, bool)
 	Revocation(user string) (*kernel.Revocation, bool)
 }
@@ -80,24 +80,32 @@ func (d *Directory) RightsOf(id kernel.Identity, clientID string) *Rights {
 		if p, ok := d.src.Permission(id.Tenant, id.User); ok {
 			r.rules = []rule{{acts: [...]matcher{d.compiled.get(p.Configure), d.compiled.get(p.Write), d.compiled.get(p.Read)}}}
 		}
-		if p, ok := d.src.MQTTPermission(id.Tenant, id.User); ok {
-			r.mqtt = []mqttRules{{list: p.Rules}}
-		}
+		r.addRuleSet()
 		d.eachRole(u.Roles, func(role *kernel.Role) { r.addRules(role, role.Rules) })
 	case d.Revoked(id) || !MatchAny(g.Tenants, id.Tenant):
 		return nil
 	case g.Delegated:
-		if to, ok := d.authorizers[id.Authenticator()]; ok {
-			r.delegation = &delegation{to: to, until: time.Now().Add(delegatedLife), owner: r}
-			return r
+		to, ok := d.authorizers[id.Authenticator()]
+		if !ok {
+			return nil
 		}
+		r.delegation = &delegation{to: to, until: time.Now().Add(delegatedLife), owner: r}
+		r.addRuleSet()
 	default:
 		r.addRules(nil, g.Rules)
 		d.eachRole(g.Roles, func(role *kernel.Role) { r.addRules(role, role.Rules) })
+		if kernel.IsExternal(id.User) {
+			r.addRuleSet()
+		} else {
+			r.addCurrentDenials()
+		}
 	}
 
-	if len(r.rules)+len(r.mqtt) == 0 {
+	if len(r.rules)+len(r.mqtt) == 0 && r.delegation == nil {
 		return nil
+	}
+	if set, ok := d.src.RuleSet(id.Tenant, kernel.AnyUser); ok {
+		r.addACLs(aclSource{acls: set.ACLs, anyUser: true})
 	}
 	return r
 }

@@ -7,7 +7,8 @@ import (
 )
 
 // An exchange log, a route or a local shovel that an administrator sets keeps a copy of that user's
-// permissions and denials. It thus outlives the user, and never does more than the user could.
+// permissions and denials. It thus outlives the user, and never does more than the user could. ACLs
+// that deny something to the user later apply to it too.
 
 // AnyTenant is the tenant of a kept rule that applies wherever its object is.
 const AnyTenant = "*"
@@ -61,6 +62,25 @@ func RulesOfSubject(subject string) []kernel.Rule {
 	return nil
 }
 
+// addCurrentDenials adds to a KeptSubject the denials that ACLs of its user and that user's roles now have.
+func (r *Rights) addCurrentDenials() {
+	if set, ok := r.dir.src.RuleSet(r.id.Tenant, r.id.User); ok {
+		r.addACLs(aclSource{acls: set.ACLs, onlyDenials: true})
+	}
+
+	u, ok := r.dir.src.User(r.id.User)
+	if !ok {
+		return
+	}
+	r.dir.eachRole(u.Roles, func(role *kernel.Role) {
+		for i := range role.Rules {
+			if p := &role.Rules[i]; matchWildcard(p.Tenant, r.id.Tenant) {
+				r.addACLs(aclSource{acls: p.ACLs, role: role, onlyDenials: true})
+			}
+		}
+	})
+}
+
 // rulesOf returns rules that allow what an existing local user may do in a tenant, without referring
 // to the user or its roles.
 func (d *Directory) rulesOf(user, tenant string) (rules []kernel.Rule) {
@@ -69,10 +89,10 @@ func (d *Directory) rulesOf(user, tenant string) (rules []kernel.Rule) {
 	if hasPermission {
 		own = kernel.Rule{Configure: p.Configure, Write: p.Write, Read: p.Read}
 	}
-	if p, ok := d.src.MQTTPermission(tenant, user); ok {
-		own.MQTT = p.Rules
+	if set, ok := d.src.RuleSet(tenant, user); ok {
+		own.MQTT, own.ACLs = set.MQTT, set.ACLs
 	}
-	if hasPermission || len(own.MQTT) > 0 {
+	if hasPermission || len(own.MQTT)+own.ACLs.Len() > 0 {
 		rules = append(rules, own)
 	}
 

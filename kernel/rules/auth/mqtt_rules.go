@@ -137,7 +137,7 @@ func (r *Rights) Decide(act kernel.Action, name string) (d Decision) {
 		for i := range rules.list {
 			switch rule := &rules.list[i]; {
 			case !rule.Actions.Has(act):
-			case rule.Deny && r.denies(rule, act, name):
+			case rule.Deny && r.denies(rule, name, false):
 				return Decision{Rule: rule, Role: rules.role}
 			case !rule.Deny && !d.Allowed && r.covers(rule.Filter, name):
 				d = Decision{Allowed: true, Rule: rule, Role: rules.role}
@@ -164,14 +164,35 @@ func (r *Rights) covers(filter, name string) bool {
 	return exact && Covers(unsafe.String(unsafe.SliceData(own), len(own)), name)
 }
 
-func (r *Rights) denies(rule *kernel.MQTTRule, act kernel.Action, name string) bool {
+// DeniesAsKey reports whether an MQTT rule denies writing a topic name if dots separate levels too.
+// They do for AMQP bindings, so "admin.reset" would reach the same queues as "admin/reset".
+func (r *Rights) DeniesAsKey(name string) bool {
+	if !r.HasMQTTRules() {
+		return false
+	}
+	if kernel.HasWildcard(name) {
+		name = literalWildcards.Replace(name)
+	}
+
+	for _, rules := range r.mqtt {
+		for i := range rules.list {
+			if rule := &rules.list[i]; rule.Deny && rule.Actions.Has(kernel.Write) && r.denies(rule, name, true) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// denies reports whether a denial applies to a name, or with asKey to its routing key.
+func (r *Rights) denies(rule *kernel.MQTTRule, name string, asKey bool) bool {
 	filter := rule.Filter
 	var buffer [128]byte
 	if strings.Contains(filter, "{") {
 		own, _ := r.appendFilter(buffer[:0], filter)
 		filter = unsafe.String(unsafe.SliceData(own), len(own))
 	}
-	matches := Overlaps(filter, name) || (act == kernel.Write && matchesAsKey(filter, name))
+	matches := Overlaps(filter, name) || (asKey && matchesAsKey(filter, name))
 	if !matches {
 		return false
 	}
@@ -184,8 +205,7 @@ func (r *Rights) denies(rule *kernel.MQTTRule, act kernel.Action, name string) b
 	return true
 }
 
-// matchesAsKey reports whether a filter matches a name if dots separate levels too. They do for AMQP
-// bindings, so "admin.reset" reaches the same queues as "admin/reset".
+// matchesAsKey reports whether a filter matches a name if dots separate levels too.
 func matchesAsKey(filter, name string) bool {
 	if !strings.Contains(name, ".") && !strings.Contains(filter, ".") {
 		return false

@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"bytes"
 	"crypto/md5" // RabbitMQ's oldest format, for taking users over
 	"crypto/pbkdf2"
 	"crypto/rand"
@@ -170,10 +171,57 @@ func scramKey(name string, digest func() hash.Hash, password string, salt []byte
 	if err != nil {
 		return kernel.ScramKey{}, fmt.Errorf("derive a %s key: %w", name, err)
 	}
+	return keyOfSalted(name, digest, salted, salt, iterations), nil
+}
+
+// keyOfSalted derives a key from SaltedPassword (RFC 5802 section 3).
+func keyOfSalted(name string, digest func() hash.Hash, salted, salt []byte, iterations int) kernel.ScramKey {
 	stored := digest()
 	stored.Write(scramMAC(digest, salted, []byte("Client Key")))
 	return kernel.ScramKey{
 		Mechanism: name, Iterations: iterations, Salt: salt,
 		StoredKey: stored.Sum(nil), ServerKey: scramMAC(digest, salted, []byte("Server Key")),
-	}, nil
+	}
+}
+
+// NewScramKey returns the key for a password that a client has salted itself (KIP-554). It does not
+// retain its arguments. Errors: CodeInvalid.
+func NewScramKey(mechanism string, iterations int, salt, saltedPassword []byte) (kernel.ScramKey, error) {
+	digest := digestOf(mechanism)
+	switch {
+	case digest == nil:
+		return kernel.ScramKey{}, invalidScramKey("the mechanism must be %s or %s", ScramSHA256, ScramSHA512)
+	case iterations < scramIterations || iterations > maxScramIterations:
+		return kernel.ScramKey{}, invalidScramKey("the iterations must be between %d and %d", scramIterations, maxScramIterations)
+	case len(salt) == 0 || len(salt) > maxScramSalt || len(saltedPassword) == 0:
+		return kernel.ScramKey{}, invalidScramKey("it needs a salted password, and a salt of 1 to %d bytes", maxScramSalt)
+	}
+	return keyOfSalted(mechanism, digest, saltedPassword, bytes.Clone(salt), iterations), nil
+}
+
+// digestOf returns the hash of a SCRAM mechanism, or nil.
+func digestOf(mechanism string) func() hash.Hash {
+	for _, d := range scramDigests {
+		if d.name == mechanism {
+			return d.digest
+		}
+	}
+	return nil
+}
+
+// newestKey returns the key that password logins are checked against if the user has no hash.
+func newestKey(u *kernel.User) (key kernel.ScramKey, ok bool) {
+	if u.Password.Hash != "" || len(u.Scram) == 0 {
+		return key, false
+	}
+	return u.Scram[len(u.Scram)-1], true
+}
+
+// Credential returns a secret that changes with the password that the user logs in with. It is
+// empty for a user without one.
+func Credential(u *kernel.User) string {
+	if key, ok := newestKey(u); ok {
+		return string(key.StoredKey)
+	}
+	return u.Password.Hash
 }

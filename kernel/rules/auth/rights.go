@@ -18,6 +18,7 @@ type Rights struct {
 	client     string
 	rules      []rule
 	mqtt       []mqttRules // if there are any, they alone decide about MQTT topics
+	acls       []aclSource
 	delegation *delegation // replaces rules if set
 	all        bool        // allow everything
 	mqttClient bool        // client is the ID of an MQTT client
@@ -34,12 +35,43 @@ type rule struct {
 // addRules adds those of rules that apply to the tenant. role is nil for those of a grant.
 func (r *Rights) addRules(role *kernel.Role, rules []kernel.Rule) {
 	for i := range rules {
-		if p := &rules[i]; matchWildcard(p.Tenant, r.id.Tenant) {
-			r.rules = append(r.rules, rule{[...]matcher{r.matcher(p.Configure), r.matcher(p.Write), r.matcher(p.Read)}, p.Topics})
-			if len(p.MQTT) > 0 {
-				r.mqtt = append(r.mqtt, mqttRules{role, p.MQTT})
-			}
+		p := &rules[i]
+		if !matchWildcard(p.Tenant, r.id.Tenant) {
+			continue
 		}
+
+		r.addACLs(aclSource{acls: p.ACLs, role: role})
+		if onlyDenies(p) {
+			continue
+		}
+		r.rules = append(r.rules, rule{[...]matcher{r.matcher(p.Configure), r.matcher(p.Write), r.matcher(p.Read)}, p.Topics})
+		if len(p.MQTT) > 0 {
+			r.mqtt = append(r.mqtt, mqttRules{role, p.MQTT})
+		}
+	}
+}
+
+// onlyDenies reports whether a rule has nothing but ACLs that deny. It then gives no access to the
+// tenant, with which the ACLs of kernel.AnyUser would apply.
+func onlyDenies(p *kernel.Rule) bool {
+	hasPattern := slices.ContainsFunc([]string{p.Configure, p.Write, p.Read}, func(text string) bool { return text != "" && text != "^$" })
+	return p.ACLs.Len() > 0 && !p.ACLs.Allows() && !hasPattern && len(p.Topics)+len(p.MQTT) == 0
+}
+
+// addRuleSet adds the rules that the catalog has under the identity's own name.
+func (r *Rights) addRuleSet() {
+	set, ok := r.dir.src.RuleSet(r.id.Tenant, r.id.User)
+	if !ok {
+		return
+	}
+
+	if set.HasMQTT {
+		r.mqtt = append(r.mqtt, mqttRules{list: set.MQTT})
+	}
+	r.addACLs(aclSource{acls: set.ACLs})
+	if set.ACLs.Allows() && len(r.rules) == 0 { // it gives access, and the user's topic permissions apply to it
+		none := matcher{empty: true}
+		r.rules = []rule{{acts: [...]matcher{none, none, none}}}
 	}
 }
 
@@ -92,10 +124,17 @@ func (r *Rights) Other(subject, tenant string) *Rights {
 	return other
 }
 
-// May reports whether the action is allowed on the named queue, topic or group.
-func (r *Rights) May(act kernel.Action, name string) bool { return r.may(ResourceQueue, act, name) }
+// May reports whether the action is allowed on the named queue: a pattern permits it, and no ACL
+// denies it. For topics, groups and transactional IDs, see MayDo.
+func (r *Rights) May(act kernel.Action, name string) bool {
+	return !r.DeniesQueue(act.Operation(), name) && r.Permits(act, name)
+}
 
-// MayExchange is May for an exchange. Only an Authorizer and MQTT rules distinguish them.
+// Permits reports whether a pattern, or an Authorizer, permits the action on the name of a queue,
+// topic, group or transactional ID. It ignores ACLs.
+func (r *Rights) Permits(act kernel.Action, name string) bool { return r.may(ResourceQueue, act, name) }
+
+// MayExchange is Permits for an exchange. Only an Authorizer and MQTT rules distinguish them.
 func (r *Rights) MayExchange(act kernel.Action, name string) bool {
 	return r.may(ResourceExchange, act, name)
 }
@@ -119,19 +158,19 @@ func (r *Rights) may(kind Resource, act kernel.Action, name string) bool {
 }
 
 // MayNothing reports whether each permission for the action is empty or "^$", which are the usual
-// ways to allow no name.
+// ways to allow no name. It ignores ACLs, which allow nothing on queues, exchanges and MQTT topics.
 func (r *Rights) MayNothing(act kernel.Action) bool {
 	return r == nil || (!r.all && r.delegation == nil && !r.allowsSomeTopic(act) &&
 		!slices.ContainsFunc(r.rules, func(p rule) bool { return !p.acts[act].empty }))
 }
 
 // MayReadAll reports whether one rule plainly allows reading every message of the tenant: its pattern
-// is ".*", and no topic permission or MQTT rule restricts it.
+// is ".*", and no topic permission, MQTT rule or ACL restricts it.
 func (r *Rights) MayReadAll() bool {
 	if r == nil || r.all || r.delegation != nil || r.HasMQTTRules() {
 		return r != nil && r.all
 	}
-	restricted := false
+	restricted := slices.ContainsFunc(r.acls, func(s aclSource) bool { return s.acls.DeniesRead() })
 	if r.id.Grant == nil {
 		r.dir.src.TopicPermissionsOf(r.id.Tenant, r.id.User, func(p *kernel.TopicPermission) { restricted = restricted || !matchesAll(p.Read) })
 	}
@@ -147,7 +186,8 @@ func (r *Rights) MayReadAll() bool {
 // binding key, because its dots match both "/" and "."; see routing.AsFilterBinding.
 func (r *Rights) MayKey(act kernel.Action, exchange, key string) bool {
 	if exchange == kernel.ExchangeTopic && r.HasMQTTRules() {
-		return act == kernel.Write && r.MayName(act, kernel.NameOfKey(key))
+		name := kernel.NameOfKey(key)
+		return act == kernel.Write && r.MayName(act, name) && !r.DeniesAsKey(name)
 	}
 	if act == kernel.Read {
 		return r.matchTopic(act, exchange, key, quoteBinding)

@@ -15,7 +15,7 @@ import (
 const (
 	// maxScramIterations is Kafka's limit. Each login with a password runs the iterations.
 	maxScramIterations = 16384
-	maxScramSalt       = 64
+	maxScramSalt       = 256
 )
 
 // checksumBytes is the length of ExportedScram.Checksum before it is encoded.
@@ -90,9 +90,9 @@ func parseScramKey(text string) (key kernel.ScramKey, err error) {
 	if err != nil || key.Iterations < scramIterations || key.Iterations > maxScramIterations {
 		return key, invalidScramKey("the iterations must be between %d and %d", scramIterations, maxScramIterations)
 	}
-	key.Salt = decodeSized(salt, scramSalt, maxScramSalt)
+	key.Salt = decodeSized(salt, 1, maxScramSalt)
 	if key.Salt == nil {
-		return key, invalidScramKey("the salt must be %d to %d bytes in base64", scramSalt, maxScramSalt)
+		return key, invalidScramKey("the salt must be 1 to %d bytes in base64", maxScramSalt)
 	}
 	key.StoredKey = decodeSized(stored, size, size)
 	key.ServerKey = decodeSized(server, size, size)

@@ -70,12 +70,13 @@ func (v *Verifier) Check(ctx context.Context, u *kernel.User, password string) (
 	if u == nil {
 		u = &kernel.User{}
 	}
-	slow := isSlow(u.Password)
+	_, onlyKeys := newestKey(u)
+	slow := onlyKeys || isSlow(u.Password)
 	if !slow && CheckPassword(u.Password, password) {
 		return Right, lastTurn, nil
 	}
 
-	id := account{u.Name, u.Password.Hash}
+	id := account{u.Name, Credential(u)}
 	given := keyedDigest(v.key[:], id.user, id.hash, password)
 	verdict = v.recall(id, given)
 	if verdict == Right {
@@ -115,10 +116,15 @@ func (v *Verifier) Check(ctx context.Context, u *kernel.User, password string) (
 	return Right, lastTurn, nil
 }
 
-// checkKey compares a password with the user's SCRAM-SHA-256 key. It takes as long without a key.
+// checkKey compares a password with the user's SCRAM-SHA-256 key, or with the newest key of a user
+// without a hash. It derives a key also if the user has none.
 func (v *Verifier) checkKey(u *kernel.User, password string) Verdict {
 	stored, known := ScramKeyOf(u, u.Name, ScramSHA256, v.key[:])
-	derived, err := scramKey(ScramSHA256, sha256.New, password, stored.Salt, stored.Iterations)
+	if key, ok := newestKey(u); ok {
+		stored, known = key, true
+	}
+
+	derived, err := scramKey(stored.Mechanism, digestOf(stored.Mechanism), password, stored.Salt, stored.Iterations)
 	switch {
 	case err != nil || !known:
 		return Unchecked

@@ -67,7 +67,7 @@ func (u *update) apply(op catalog.Op) {
 	case catalog.DropTenant:
 		u.dropTenant(op.Name)
 	case catalog.PutUser, catalog.DropUser, catalog.PutPermission, catalog.DropPermission,
-		catalog.PutTopicPermission, catalog.DropTopicPermission, catalog.PutMQTTPermission, catalog.DropMQTTPermission,
+		catalog.PutTopicPermission, catalog.DropTopicPermission, catalog.PutRuleSet, catalog.DropRuleSet,
 		catalog.PutRole, catalog.DropRole, catalog.PutRevocation:
 		u.access = true
 	case catalog.PutPolicy:

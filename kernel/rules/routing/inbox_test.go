@@ -19,6 +19,10 @@ func (writeOnly) MayPublish(string) bool { return false }
 func (writeOnly) MayUseKey(string) bool  { return false }
 func (writeOnly) RulesAllow(string) bool { return true }
 
+func (writeOnly) DeniedAsKey(string) bool { return false }
+
+func (writeOnly) DeniedQueue(string) bool { return false }
+
 func TestRouteToInboxes(t *testing.T) {
 	table := New("/").PutTopic(inboxTopic(1, "#")).PutTopic(inboxTopic(2, ExactPrefix+"dev/+", "hidden", "jobs", AnyDollar+"/#"))
 	for i, queue := range []*kernel.Topic{{Name: "jobs"}, {Name: "hidden", Isolated: true}} {

@@ -23,6 +23,12 @@ type Sender interface {
 	// RulesAllow reports whether its MQTT rules, if it has any, allow a routing key at
 	// kernel.ExchangeTopic. Unlike a topic permission, they also guard the ordinary bindings there.
 	RulesAllow(key string) bool
+	// DeniedAsKey reports whether its MQTT rules deny an MQTT topic if dots separate levels too, as they
+	// do for the bindings and the log of kernel.ExchangeTopic.
+	DeniedAsKey(name string) bool
+	// DeniedQueue reports whether an ACL denies it writing to a queue or Kafka topic. Unlike a missing
+	// permission, that also guards the bindings to it.
+	DeniedQueue(name string) bool
 	// AuthorMayRead reports whether the MQTT rules of the author of a policy or binding, if there are
 	// any, allow reading a message on an MQTT topic.
 	AuthorMayRead(tenant, author, name string) bool
@@ -200,8 +206,8 @@ type Match struct {
 	work      []*exchange
 	redirects []redirect
 
-	skipped    *Topic // see Skipped
-	skipReason SkipReason
+	skip    Skip   // see Skipped
+	skipped *Topic // that skip names, if a binding may still lead there
 }
 
 // redirect is an alternate exchange from a user's policy that has yet to be visited.
@@ -230,7 +236,7 @@ func (m *Match) reset() {
 	m.Forward = m.Forward[:0]
 	m.Replies = m.Replies[:0]
 	m.Dynamic = false
-	m.skipped = nil
+	m.skip, m.skipped = Skip{}, nil
 	m.Delayed, m.Options = m.Delayed[:0], m.Options[:0]
 	m.topics.reset()
 	m.live.reset()
@@ -351,6 +357,9 @@ func (t *Table) traverse(m *Match, msg *Message) (atTopic Sender) {
 			m.Trace.addSkip(SkipBindingAuthor, b.Queue)
 			return
 		}
+		if !b.ToExchange && m.skipDenied(b.Queue, msg) {
+			return
+		}
 
 		matched++
 		m.Trace.addBinding(b)
@@ -380,7 +389,7 @@ func (t *Table) traverse(m *Match, msg *Message) (atTopic Sender) {
 				continue
 			}
 			atTopic = msg.Sender
-			if msg.barred() {
+			if msg.barred() || m.skipDeniedAsKey(e, msg) {
 				continue
 			}
 		}
@@ -445,6 +454,10 @@ func (t *Table) queuesNamed(m *Match, msg *Message) {
 			if !slices.Contains(m.Replies, key) {
 				m.Replies = append(m.Replies, key)
 			}
+			continue
+		}
+
+		if m.skipDenied(msg.key(i), msg) {
 			continue
 		}
 

@@ -2,6 +2,7 @@ package routing
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
 )
@@ -18,6 +19,8 @@ const (
 	SkipPublishDenied                       // the sender may not publish to the MQTT topic, which has subscribers
 	SkipSubscribers                         // MQTT subscriptions have a wildcard, or may not read the queue of that name
 	SkipBindingAuthor                       // the MQTT rules of a binding's author deny the topic
+	SkipDenied                              // an ACL denies the sender writing to the queue
+	SkipDeniedAsKey                         // an MQTT rule denies the topic if its dots separate levels
 )
 
 // Skip is a destination that a message is kept from.
@@ -26,13 +29,52 @@ type Skip struct {
 	Name   string // of the queue, Kafka topic or MQTT topic
 }
 
-// Skipped returns the queue or Kafka topic of the message's MQTT name, if the message is kept from it
-// for lack of a permission and no binding leads there. Otherwise it returns the zero Skip.
+// Skipped returns one destination that the message is kept from by a denial, or the queue or Kafka
+// topic of its MQTT name if it lacks a permission and no binding leads there. Otherwise it returns
+// the zero Skip.
 func (m *Match) Skipped() Skip {
-	if m.skipped == nil || m.topics.has(m.skipped) {
+	if m.skipped != nil && m.topics.has(m.skipped) {
 		return Skip{}
 	}
-	return Skip{m.skipReason, m.skipped.Name}
+	return m.skip
+}
+
+// skipDenied records a skip and returns true if an ACL keeps the message from a queue or Kafka topic.
+func (m *Match) skipDenied(name string, msg *Message) bool {
+	if msg.Sender == nil || !msg.Sender.DeniedQueue(name) {
+		return false
+	}
+	m.addDenial(SkipDenied, name)
+	return true
+}
+
+// skipDeniedAsKey returns true if an MQTT rule keeps a message with a topic name from e, which is
+// kernel.ExchangeTopic. It records a skip for whatever the message would have reached there.
+func (m *Match) skipDeniedAsKey(e *exchange, msg *Message) bool {
+	if msg.name == "" || msg.Sender == nil || !msg.Sender.DeniedAsKey(msg.name) {
+		return false
+	}
+
+	if e.log != nil {
+		m.addDenial(SkipDeniedAsKey, e.log.Topic)
+	}
+	bound := false
+	e.match(msg, func(b *edge) {
+		if !msg.hides(e, b) {
+			bound = true
+			m.addDenial(SkipDeniedAsKey, b.Queue)
+		}
+	})
+	if !bound && e.alternate.Exchange != "" {
+		m.addDenial(SkipDeniedAsKey, e.alternate.Exchange)
+	}
+	return true
+}
+
+func (m *Match) addDenial(reason SkipReason, name string) {
+	name = strings.Clone(name) // a routing key may alias a network buffer
+	m.Trace.addSkip(reason, name)
+	m.skip, m.skipped = Skip{reason, name}, nil
 }
 
 // enterByName adds t, the plain topic with the name of the message's MQTT topic, or records why the
@@ -45,6 +87,8 @@ func (m *Match) enterByName(t *Topic, msg *Message) {
 	case !t.Visible():
 		m.Trace.addSkip(SkipExclusive, t.Name)
 		return
+	case !t.Auto && m.skipDenied(t.Name, msg):
+		return
 	case !t.Auto && msg.Sender != nil && !msg.Sender.MayWrite(t.Name):
 		reason = SkipWriteDenied
 	case t.Isolated:
@@ -56,7 +100,7 @@ func (m *Match) enterByName(t *Topic, msg *Message) {
 
 	m.Trace.addSkip(reason, t.Name)
 	if !msg.System {
-		m.skipped, m.skipReason = t, reason
+		m.skip, m.skipped = Skip{reason, t.Name}, t
 	}
 }
 

@@ -188,7 +188,9 @@ func (c *coordinator) enter(ctx context.Context, k key) (*entry, error) {
 	return e, err
 }
 
-// serve runs fn in the turn of the caller's ID, if the ID is new or the caller's.
+// serve runs fn in the turn of the caller's ID, which the caller must be allowed to write. A new
+// producer of any user takes the ID over. The current producer acts only for the user who started it,
+// because its records reach MQTT with that user's permissions.
 func (c *coordinator) serve(ctx context.Context, by *pb.Caller, fn func(e *entry, r *pb.Record) error) error {
 	e, err := c.enter(ctx, keyOf(by.Tenant, by.Id))
 	if err != nil {
@@ -196,8 +198,8 @@ func (c *coordinator) serve(ctx context.Context, by *pb.Caller, fn func(e *entry
 	}
 	defer c.ids.release(e)
 	r, _ := c.ids.read(e)
-	if r != nil && !bytes.Equal(r.User, by.User) && (by.Producer != nil || !userDeleted(c.s.cfg.View.State(), r)) {
-		return kernel.Errorf(kernel.CodeAccessRefused, Kind, string(by.Id), "it belongs to another user")
+	if r != nil && by.Producer != nil && !bytes.Equal(r.User, by.User) {
+		return errFenced
 	}
 	return fn(e, c.awaitMarkers(ctx, e))
 }

@@ -27,7 +27,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
-// Kind names a transactional ID in errors and permission checks.
+// Kind names a transactional ID in errors.
 const Kind = "transactional ID"
 
 // firstProducerID is the start, and the size, of the range of transactional producer IDs.
@@ -61,7 +61,7 @@ type Config struct {
 // prometheus.Collector. Its methods reach the coordinator from any node, and can return
 // CodeUnavailable and CodeUnknown.
 //
-// Methods with a Caller also return CodeAccessRefused (the ID is another user's), CodeNotFound
+// Methods with a Caller also return CodeNotFound
 // (the producer ID is not the transactional ID's), CodeFenced, and CodeLocked (the previous
 // transaction is still ending; try again).
 type Service struct {

@@ -25,6 +25,7 @@ import { TopicTree } from "./pages/topic-tree.js";
 import { Transactions } from "./pages/transactions.js";
 import { Shovels } from "./pages/shovels.js";
 import { Identities, Role, Roles } from "./pages/roles.js";
+import { Rules } from "./pages/rules.js";
 import { User, Users, VirtualHosts } from "./pages/users.js";
 import { finishSSO, listProviders, ssoError, startSSO } from "./sso.js";
 import { href, route, selectedVhost, setQuery, theme, toggleTheme, vhosts } from "./state.js";
@@ -59,6 +60,7 @@ const menu = [
   { title: "Access", icon: "shield", pages: [
     { segment: "users", title: "Users", list: Users, detail: User, role: "administrator" },
     { segment: "roles", title: "Roles", list: Roles, detail: Role, role: "administrator" },
+    { segment: "rules", title: "Rules", list: Rules, role: "administrator" },
     { segment: "identities", title: "Identities", list: Identities, role: "administrator" },
     { segment: "vhosts", title: "Virtual hosts", list: VirtualHosts, role: "administrator" },
   ] },

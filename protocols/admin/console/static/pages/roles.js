@@ -3,7 +3,7 @@ import { path, request, useApi } from "../api.js";
 import { Badge, Button, Card, Empty, Link, List, Loaded, Muted, Page, Table, html, numberColumn } from "../components.js";
 import { confirm, openForm } from "../dialogs.js";
 import { defaultVhost, navigate } from "../state.js";
-import { RuleList, RuleTest, parseRules, rulesField } from "./mqtt-rules.js";
+import { RuleList, RuleTest, parseACLs, parseMQTT, ruleFields } from "./rules.js";
 import { Tags } from "./users.js";
 
 const save = (role) => request("PUT", path`roles/${role.name}`, { body: role });
@@ -69,10 +69,11 @@ function editPermissions(role, old) {
       { name: "exchange", label: "Exchange", value: topic?.exchange ?? "amq.topic", required: true, when: restricted },
       { name: "topicWrite", label: "Publish keys", value: topic?.write ?? "^$", when: restricted },
       { name: "topicRead", label: "Subscribe keys", value: topic?.read ?? "^$", when: restricted },
-      rulesField(old?.mqtt),
+      ...ruleFields(old),
     ],
-    async submit({ restrict, exchange, topicWrite, topicRead, rules, ...rest }) {
-      const next = { ...rest, mqtt: parseRules(rules), topics: restrict ? [{ exchange, write: topicWrite, read: topicRead }, ...otherTopics] : otherTopics };
+    async submit({ restrict, exchange, topicWrite, topicRead, mqtt, acls, ...rest }) {
+      const topics = restrict ? [{ exchange, write: topicWrite, read: topicRead }, ...otherTopics] : otherTopics;
+      const next = { ...rest, mqtt: parseMQTT(mqtt), acls: parseACLs(acls), topics };
       await save({ ...role, permissions: old ? role.permissions.map((p) => (p === old ? next : p)) : [...role.permissions, next] });
       return "Saved the permissions.";
     },
@@ -92,7 +93,7 @@ function Permissions({ role }) {
     { title: "Virtual host", cell: (p) => p.vhost },
     ...Object.entries(actions).map(([name, title]) => ({ title, cell: (p) => html`<code>${p[name]}</code>` })),
     { title: "Routing keys", cell: (p) => (p.topics.length ? topics(p) : html`<${Muted}>All<//>`) },
-    { title: "MQTT rules", cell: (p) => html`<${RuleList} rules=${p.mqtt} />` },
+    { title: "Rules", cell: (p) => html`<${RuleList} rules=${p} />` },
     {
       cell: (p) => html`
         <${Button} variant="quiet" onClick=${() => editPermissions(role, p)}>Edit<//>

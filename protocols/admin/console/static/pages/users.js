@@ -4,7 +4,7 @@ import { Badge, Button, Card, Empty, Link, List, Loaded, Muted, Page, Table, htm
 import { confirm, openForm, vhostField } from "../dialogs.js";
 import { plural } from "../format.js";
 import { navigate } from "../state.js";
-import { MQTTRules, RuleTest } from "./mqtt-rules.js";
+import { RuleTest, UserRules, ruleLines } from "./rules.js";
 
 export function Tags({ tags }) {
   return html`<span class="badges">${tags.map((tag) => html`<${Badge} tone=${tag === "administrator" ? "accent" : "neutral"}>${tag}<//>`)}</span>`;
@@ -57,7 +57,7 @@ function deleteUser({ name }) {
 
 export function Users() {
   const permissions = useApi("permissions?columns=user,vhost", 30000).data;
-  const rules = useApi("mqtt-permissions?columns=user,vhost", 30000).data;
+  const rules = useApi("rules?columns=user,vhost", 30000).data;
   const vhostsOf = (user) => new Set([...permissions, ...rules].filter((p) => p.user === user.name).map((p) => p.vhost));
   const access = (user) => permissions && rules && ([...vhostsOf(user)].join(", ") || html`<${Muted}>${user.roles ? "By role" : "No access"}<//>`);
   const columns = [
@@ -78,9 +78,9 @@ const permissionKinds = {
   permissions: {
     title: "Permissions",
     note: "Regular expressions over the names of queues, exchanges, topics and groups.",
-    empty: "Without a role or MQTT rules, the user cannot connect to any virtual host.",
+    empty: "Without a role or rules, the user cannot connect to any virtual host.",
     patterns: { configure: "Configure", write: "Write", read: "Read" },
-    revoked: "The user’s connections to this virtual host are closed, unless a role or MQTT rules give access.",
+    revoked: "The user’s connections to this virtual host are closed, unless a role or rules give access.",
   },
   "topic-permissions": {
     title: "Topic permissions",
@@ -139,8 +139,8 @@ function RolePermissions({ roles }) {
   const pattern = (title, field) => ({ title, cell: (p) => html`<code>${p[field]}</code>` });
   const limits = (p) => [
     ...p.topics.map((t) => `${t.exchange}: write ${t.write}, read ${t.read}`),
-    ...(p.mqtt ?? []).slice(0, 5).map((rule) => `${rule.effect} ${rule.access} ${rule.filter}`),
-    ...(p.mqtt?.length > 5 ? [plural(p.mqtt.length - 5, "more rule")] : []),
+    ...ruleLines(p).slice(0, 5),
+    ...(ruleLines(p).length > 5 ? [plural(ruleLines(p).length - 5, "more rule")] : []),
   ];
   const columns = [
     { title: "Role", cell: (p) => html`<${Link} to=${["roles", p.role]}>${p.role}<//>` },
@@ -152,7 +152,7 @@ function RolePermissions({ roles }) {
   ];
   const rows = (all) => all.filter((role) => roles.includes(role.name)).flatMap((role) => role.permissions.map((p) => ({ ...p, role: role.name })));
   return html`
-    <${Card} title="Permissions from roles" note="They add to the user’s own. A denial in an MQTT rule overrides all of them.">
+    <${Card} title="Permissions from roles" note="They add to the user’s own. A denial in a rule overrides all of them.">
       <${Loaded} result=${useApi("roles", 30000)}>${(all) => html`
         <${Table} columns=${columns} rows=${rows(all)} empty=${html`<${Empty} icon="shield" title="The roles have no permissions" />`} />`}
       <//>
@@ -170,7 +170,7 @@ export function User({ args: [name] }) {
       <${Loaded} result=${result}>${() => html`
         ${Object.keys(permissionKinds).map((resource) => html`<${Permissions} user=${name} resource=${resource} />`)}
         ${user.roles?.length > 0 && html`<${RolePermissions} roles=${user.roles} />`}
-        <${MQTTRules} user=${name} />
+        <${UserRules} user=${name} />
         <${RuleTest} key=${name} user=${name} />`}
       <//>
     <//>`;

@@ -1,0 +1,171 @@
+// The MQTT rules and ACLs of users and roles, and their test.
+import { useState } from "../lib/preact-hooks.js";
+import { path, request, useApi, withQuery } from "../api.js";
+import { Badge, Button, Card, Empty, Link, List, Loaded, Muted, Page, Table, html } from "../components.js";
+import { confirm, openForm, vhostField } from "../dialogs.js";
+import { defaultVhost } from "../state.js";
+
+const mqttLines = (rules) => (rules ?? []).flatMap((r) => [`${r.effect} ${r.access} ${r.filter}`, ...(r.except ?? []).map((filter) => `except ${filter}`)]);
+const aclLines = (acls) => (acls ?? []).map((a) => `${a.effect} ${a.access} ${a.resource}${a.prefix ? "-prefix" : ""} ${a.name}`);
+const splitLines = (text) => text.split("\n").map((s) => s.trim()).filter(Boolean);
+
+/** Returns a line of text for each rule of a user, or of a role's entry. */
+export const ruleLines = ({ mqtt, acls }) => [...mqttLines(mqtt), ...aclLines(acls)];
+
+/** Returns the form fields mqtt and acls, which parseMQTT and parseACLs read. */
+export function ruleFields(old) {
+  return [
+    {
+      name: "mqtt",
+      label: "MQTT rules",
+      type: "textarea",
+      value: mqttLines(old?.mqtt).join("\n"),
+      placeholder: "allow readwrite dev/{username}/#\ndeny read dev/+/keys",
+      help: "One per line: allow or deny; read, write or readwrite; and a topic filter, which may contain {username} and {client_id}. “except FILTER” limits the denial above it.",
+    },
+    {
+      name: "acls",
+      label: "ACLs",
+      type: "textarea",
+      value: aclLines(old?.acls).join("\n"),
+      placeholder: "allow read topic-prefix invoices.\nallow read group billing\ndeny delete topic *",
+      help: "One per line: allow or deny; an operation such as read, write, describe or all; topic, group, transactional_id or cluster, with -prefix for a prefix; and a name or *.",
+    },
+  ];
+}
+
+export function parseACLs(text) {
+  return splitLines(text).map((line) => {
+    const acl = line.match(/^(allow|deny) +(\w+) +(topic|group|transactional_id|cluster)(-prefix)?(?: +(.+))?$/);
+    if (!acl) throw new Error(`“${line}” is not an ACL.`);
+    return { effect: acl[1], access: acl[2], resource: acl[3], prefix: Boolean(acl[4]), name: acl[5] };
+  });
+}
+
+export function parseMQTT(text) {
+  const rules = [];
+  for (const line of splitLines(text)) {
+    const rule = line.match(/^(allow|deny) +(read|write|readwrite) +(.+)$/);
+    const except = line.match(/^except +(.+)$/);
+    if (rule) rules.push({ effect: rule[1], access: rule[2], filter: rule[3] });
+    else if (except && rules.length) (rules.at(-1).except ??= []).push(except[1]);
+    else throw new Error(`“${line}” is not a rule.`);
+  }
+  return rules;
+}
+
+export function RuleList({ rules }) {
+  const all = ruleLines(rules);
+  const shown = 20;
+  return html`
+    ${all.slice(0, shown).map((line) => html`<div><code>${line}</code></div>`)}
+    ${all.length > shown && html`<${Muted}>and ${all.length - shown} more<//>`}
+    ${all.length === 0 && html`<${Muted}>None<//>`}`;
+}
+
+/** Edits the given rules, or sets new ones. It asks for the user if none is given. */
+function editRules(user, old) {
+  openForm({
+    title: user ? `Rules of ${user}${old ? ` in ${old.vhost}` : ""}` : "Set rules",
+    text: "With MQTT rules, the user may use only the MQTT topics that one allows and none denies. ACLs add to permissions, and a denial overrides all of them.",
+    action: "Save",
+    fields: [
+      !user && { name: "name", label: "User", required: true, help: "* stands for everyone who has access to the virtual host." },
+      !old && vhostField(),
+      ...ruleFields(old),
+      old?.mqtt && { name: "restrict", label: "Without MQTT rules, allow only the MQTT topics of the user’s roles", type: "checkbox", value: true },
+    ],
+    async submit({ name = user, vhost = old.vhost, mqtt, acls, restrict }) {
+      const url = path`rules/${vhost}/${name}`;
+      if (!old && (await request("GET", url).catch(() => null))) throw new Error(`The user has rules in ${vhost} already. Edit those.`);
+      const rules = parseMQTT(mqtt);
+      await request("PUT", url, { body: { mqtt: rules.length > 0 || restrict ? rules : null, acls: parseACLs(acls) } });
+      return "Saved the rules.";
+    },
+  });
+}
+
+function removeRules({ user, vhost }) {
+  confirm({
+    title: `Remove the rules of ${user} in ${vhost}?`,
+    text: "Roles and other permissions decide again, which may allow more.",
+    action: "Remove",
+    done: "Removed the rules.",
+    run: () => request("DELETE", path`rules/${vhost}/${user}`),
+  });
+}
+
+const ruleColumns = [
+  { title: "Virtual host", cell: (p) => p.vhost },
+  { title: "Rules", cell: (p) => html`<${RuleList} rules=${p} />` },
+];
+
+const editColumn = {
+  cell: (p) => html`
+    <${Button} variant="quiet" onClick=${() => editRules(p.user, p)}>Edit<//>
+    <${Button} variant="quiet" icon="trash" label="Remove the rules in ${p.vhost}" onClick=${() => removeRules(p)} />`,
+};
+
+export function UserRules({ user }) {
+  const empty = html`<${Empty} icon="shield" title="No rules">Roles, permissions and the rules for all users decide.<//>`;
+  return html`
+    <${Card} title="Rules" note="MQTT topics, Kafka topics, groups and transactional IDs that the user may or may not use, in every protocol."
+      actions=${html`<${Button} icon="plus" onClick=${() => editRules(user)}>Set rules<//>`}>
+      <${Loaded} result=${useApi(path`users/${user}/rules`)}>${(rows) => html`<${Table} columns=${[...ruleColumns, editColumn]} rows=${rows} empty=${empty} />`}<//>
+    <//>`;
+}
+
+export function Rules() {
+  const userColumn = { title: "User", sort: "user", cell: (p) => html`<span class="name">${p.user === "*" ? "All users (*)" : p.user}</span>` };
+  const roleColumn = { title: "Role", cell: (p) => html`<${Link} to=${["roles", p.role]}>${p.role}<//>` };
+  const ofRoles = (roles) => roles.flatMap((role) => role.permissions.filter((p) => p.mqtt || p.acls).map((p) => ({ ...p, role: role.name })));
+  return html`
+    <${Page} title="Rules" description="MQTT rules and Kafka’s ACLs. A denial overrides every permission."
+      actions=${html`<${Button} variant="primary" icon="plus" onClick=${() => editRules()}>Set rules<//>`}>
+      <${List} url="rules" noun="users with rules" icon="shield" columns=${[userColumn, ...ruleColumns, editColumn]} rowKey=${(p) => `${p.vhost}\0${p.user}`} />
+      <${Card} title="Rules of roles">
+        <${Loaded} result=${useApi("roles", 30000)}>${(roles) => html`
+          <${Table} columns=${[roleColumn, ...ruleColumns]} rows=${ofRoles(roles)} empty=${html`<${Empty} icon="shield" title="No role has rules" />`} />`}
+        <//>
+      <//>
+    <//>`;
+}
+
+function TestResult({ url }) {
+  const columns = [
+    { title: "Access", cell: (c) => c.access[0].toUpperCase() + c.access.slice(1).replace("_", " ") },
+    { title: "Result", cell: (c) => html`<${Badge} tone=${c.allowed ? "good" : "warn"}>${c.allowed ? "allowed" : "denied"}<//>` },
+    { title: "Reason", cell: (c) => c.reason },
+  ];
+  return html`<${Loaded} result=${useApi(url, 0)}>${(rows) => html`<${Table} columns=${columns} rows=${rows} />`}<//>`;
+}
+
+const resources = { mqtt: "MQTT topic", topic: "Kafka topic", group: "Group", transactional_id: "Transactional ID" };
+
+/** Tests a resource for a local user, or for an identity that has only the given role. */
+export function RuleTest({ user, role }) {
+  const [test, setTest] = useState(null);
+  function onSubmit(event) {
+    event.preventDefault();
+    const { vhost, name, resource, topic, client } = Object.fromEntries(new FormData(event.target));
+    const query = resource === "mqtt" ? { topic, client_id: client } : { resource, name: topic };
+    const url = withQuery(path`rules/${vhost}/${user ?? `ext:test:${name}`}/test`, { ...query, role });
+    setTest({ url, run: Date.now() });
+  }
+  const field = (label, name, attributes) => html`
+    <label class="form-label">${label}<input class="form-control form-control-sm" name=${name} spellcheck=${false} autocomplete="off" ...${attributes} /></label>`;
+  return html`
+    <${Card} title="Test the rules" note="Shows which rule decides. Nothing is published.">
+      <form class="inline-form" onSubmit=${onSubmit}>
+        ${field("In virtual host", "vhost", { required: true, defaultValue: defaultVhost() })}
+        ${role && field("Identity", "name", { required: true })}
+        <label class="form-label">Resource<select class="form-select form-select-sm" name="resource">
+          ${Object.entries(resources).map(([value, title]) => html`<option value=${value}>${title}</option>`)}
+        </select></label>
+        ${field("Name or filter", "topic", { required: true })}
+        ${field("Client ID", "client")}
+        <${Button} type="submit" icon="search">Test<//>
+      </form>
+      ${test && html`<${TestResult} key=${test.run} url=${test.url} />`}
+    <//>`;
+}
