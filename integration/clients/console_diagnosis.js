@@ -100,7 +100,7 @@ async function whichRuleDecides() {
   await button("Test").click();
   await row("Read", "denied", "of all users");
   await open("Rules");
-  await (await row("All users")).getByRole("button", { name: "Remove the rules in /" }).click();
+  await page.locator("tbody tr", { hasText: "All users" }).getByRole("button", { name: "Remove the rules in /" }).click();
   await page.getByRole("dialog").getByRole("button", { name: "Remove" }).click();
 
   await put("roles/meter-role", { permissions: [{ vhost: "/", mqtt: [{ effect: "allow", access: "read", filter: "m/{username}" }] }] });

@@ -37,6 +37,7 @@ var adminStates = []state{
 		c.api(http.MethodPut, "permissions/%2F/alice@", `{"configure": "", "write": "^w", "read": ".*"}`)
 		c.api(http.MethodPut, "topic-permissions/%2F/alice@", `{"exchange": "amq.topic", "write": "^alice", "read": ".*"}`)
 		c.api(http.MethodPut, "mqtt-permissions/shop@/alice@", `{"rules": [{"effect": "deny", "access": "read", "filter": "a/#", "except": ["a/b"]}]}`)
+		c.api(http.MethodPost, "rules/shop@/alice@", `{"acls": [{"effect": "deny", "access": "write", "resource": "topic", "name": "pay", "prefix": true}]}`)
 	}, func(c *clients) {
 		ch, err := c.login(c.name("alice"), c.name("shop"))
 		c.must(err)
@@ -48,6 +49,7 @@ var adminStates = []state{
 		c.await("queues/shop@/mine", `"type":"quorum"`)
 		c.await("users/alice@/topic-permissions", `"write":"^alice"`)
 		c.await("users/alice@/mqtt-permissions", `"except":["a/b"]`)
+		c.await("users/alice@/rules", `{"effect":"deny","access":"write","resource":"topic","name":"pay","prefix":true}`)
 		c.must(c.DialKafka(c.T, kgo.SASL(scram.Auth{User: c.name("alice"), Pass: "secret"}.AsSha256Mechanism())).Ping(c.context()))
 	}},
 	{"external identities", version.V1, func(c *clients) {

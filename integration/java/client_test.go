@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"github.com/trivium-mq/trivium/integration/harness"
 )
@@ -29,6 +30,7 @@ func TestKafkaClient(t *testing.T) {
 
 // toolClasses holds the class that each script of Kafka's distribution runs.
 var toolClasses = map[string]string{
+	"kafka-acls.sh":                   "org.apache.kafka.tools.AclCommand",
 	"kafka-broker-api-versions.sh":    "org.apache.kafka.tools.BrokerApiVersionsCommand",
 	"kafka-configs.sh":                "org.apache.kafka.tools.ConfigCommand",
 	"kafka-console-consumer.sh":       "org.apache.kafka.tools.consumer.ConsoleConsumer",
@@ -82,6 +84,17 @@ func TestKafkaTools(t *testing.T) {
 	run("kafka-groups.sh --list", "audit Share share")
 	run("kafka-share-groups.sh --delete --group audit", "successful")
 	run("kafka-consumer-groups.sh --delete --group billing", "successful")
+
+	run("kafka-configs.sh --alter --user billing --add-config SCRAM-SHA-512=[iterations=8192,password=secret]", "Completed updating")
+	run("kafka-configs.sh --describe --user billing", "SCRAM-SHA-512=iterations=8192")
+	run("kafka-acls.sh --add --allow-principal User:billing --consumer --topic ord --group billing --resource-pattern-type prefixed", "Adding ACLs")
+	run("kafka-acls.sh --list --topic orders --resource-pattern-type match", `name=ord, patternType=PREFIXED.*User:billing, host=\*, operation=READ`)
+	billing := b.DialKafka(t, kgo.SASL(scram.Auth{User: "billing", Pass: "secret"}.AsSha512Mechanism()), kgo.ConsumeTopics("orders"))
+	_, err := harness.Records(t.Context(), billing, 2)
+	harness.Must(t, err)
+	run("kafka-acls.sh --remove --force --topic ord --resource-pattern-type prefixed", "")
+	run("kafka-acls.sh --list --topic orders --resource-pattern-type match", "^$")
+	run("kafka-configs.sh --alter --user billing --delete-config SCRAM-SHA-512", "Completed updating")
 
 	run("kafka-broker-api-versions.sh", `Produce\(0\)`)
 	run("kafka-log-dirs.sh --describe --topic-list orders", `"partition":"orders-0"`)

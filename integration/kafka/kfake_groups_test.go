@@ -118,19 +118,38 @@ func (c *comparison) fetchSessions() {
 	fetch("closed session", 5, nil)
 }
 
+// scramCredentials sets, describes and deletes the credential of a new user.
+func (c *comparison) scramCredentials() {
+	user := c.prefix + "user"
+	describe := constant(&kmsg.DescribeUserSCRAMCredentialsRequest{Users: []kmsg.DescribeUserSCRAMCredentialsRequestUser{{Name: user}}})
+	c.check("set", constant(&kmsg.AlterUserSCRAMCredentialsRequest{Upsertions: []kmsg.AlterUserSCRAMCredentialsRequestUpsertion{
+		{Name: user, Mechanism: 1, Iterations: 8192, Salt: []byte("salt"), SaltedPassword: make([]byte, 32)},
+	}}))
+	c.check("set", describe)
+	for _, step := range []string{"delete", "delete again"} {
+		c.check(step, constant(&kmsg.AlterUserSCRAMCredentialsRequest{Deletions: []kmsg.AlterUserSCRAMCredentialsRequestDeletion{{Name: user, Mechanism: 1}}}))
+	}
+	c.check("deleted", describe)
+}
+
 // tools compares the APIs that only admin tools use.
 func (c *comparison) tools() {
 	t, missing := c.prefix+"t", c.prefix+"missing"
-	c.check("all", constant(&kmsg.DescribeACLsRequest{ResourceType: kmsg.ACLResourceTypeAny, ResourcePatternType: kmsg.ACLResourcePatternTypeAny,
-		Operation: kmsg.ACLOperationAny, PermissionType: kmsg.ACLPermissionTypeAny}))
 	c.check("one", constant(&kmsg.CreateACLsRequest{Creations: []kmsg.CreateACLsRequestCreation{{
 		ResourceType: kmsg.ACLResourceTypeTopic, ResourceName: t, ResourcePatternType: kmsg.ACLResourcePatternTypeLiteral,
 		Principal: "User:a", Host: "*", Operation: kmsg.ACLOperationRead, PermissionType: kmsg.ACLPermissionTypeAllow,
 	}}}))
-	c.check("none", constant(&kmsg.DeleteACLsRequest{Filters: []kmsg.DeleteACLsRequestFilter{{
-		ResourceType: kmsg.ACLResourceTypeTopic, ResourceName: &missing, ResourcePatternType: kmsg.ACLResourcePatternTypeLiteral,
-		Operation: kmsg.ACLOperationAny, PermissionType: kmsg.ACLPermissionTypeAny,
-	}}}))
+	for step, topic := range map[string]string{"one": t, "none": missing} {
+		c.check(step, constant(&kmsg.DescribeACLsRequest{
+			ResourceType: kmsg.ACLResourceTypeAny, ResourceName: &topic, ResourcePatternType: kmsg.ACLResourcePatternTypeAny,
+			Operation: kmsg.ACLOperationAny, PermissionType: kmsg.ACLPermissionTypeAny,
+		}))
+		c.check(step, constant(&kmsg.DeleteACLsRequest{Filters: []kmsg.DeleteACLsRequestFilter{{
+			ResourceType: kmsg.ACLResourceTypeTopic, ResourceName: &topic, ResourcePatternType: kmsg.ACLResourcePatternTypeLiteral,
+			Operation: kmsg.ACLOperationAny, PermissionType: kmsg.ACLPermissionTypeAny,
+		}}}))
+	}
+	c.scramCredentials()
 	for step, topic := range map[string]string{"existing": t, "missing topic": missing} {
 		c.check(step, constant(&kmsg.ElectLeadersRequest{Topics: []kmsg.ElectLeadersRequestTopic{{Topic: topic, Partitions: []int32{0, 99}}}}))
 		c.check(step, func(s *side) kmsg.Request {

@@ -28,7 +28,6 @@ var knownDifferences = []difference{
 	differs(`ShareGroupDescribe/(empty|altered): .*(Group|Assignment)Epoch = 0, .*`, "a share group's epoch is not kept without Kafka members"),
 	differs(`DescribeShareGroupOffsets/(deleted|missing group): .*LeaderEpoch = 0, kfake <epoch>`, "both return 0, which is also kfake's leader epoch"),
 
-	differs(`(Describe|Create|Delete)ACLs/.*ErrorCode = 54, kfake 0`, "as in Kafka without an authorizer, there are no ACLs"),
 	differs(`ElectLeaders/existing: .*ErrorCode = 84, kfake 0`, "as in Kafka, a preferred leader needs no election"),
 	differs(`ConsumerGroupDescribe/empty: .*(AssignmentEpoch = 4|AssignorName = "uniform"), .*`, "an empty group has an empty target assignment of its epoch and, as in Kafka, the default assignor"),
 	differs(`ConsumerGroupDescribe/missing: .*AuthorizedOperations = -2147483648, .*`, "as in Kafka, a missing group has no operations"),

@@ -332,21 +332,20 @@ func producerOfNewUser(t *testing.T, id, write string) (p *rawProducer, user str
 	return p, user
 }
 
-func TestTransactionalIDBelongsToItsUser(t *testing.T) {
+func TestProducerOfAnotherUserCanOnlyTakeATransactionalIDOver(t *testing.T) {
 	t.Parallel()
 	_, topic := startProducer(t, shared)
 	id := harness.Name("owned")
 	reader, _ := producerOfNewUser(t, id, "^$")
 	wantError(t, "InitProducerId without write permission", reader.init(1000), kerr.TransactionalIDAuthorizationFailed)
-	owner, ownerName := producerOfNewUser(t, id, ".*")
+	owner, _ := producerOfNewUser(t, id, ".*")
 	must(t, owner.init(600_000))
 	must(t, owner.write(topic, "one"))
 
 	other, _ := producerOfNewUser(t, id, ".*")
-	wantError(t, "InitProducerId of another user", other.init(1000), kerr.TransactionalIDAuthorizationFailed)
 	other.producer, other.epoch = owner.producer, owner.epoch
-	wantError(t, "Produce of another user", other.write(topic, "forged"), kerr.TransactionalIDAuthorizationFailed)
-	wantError(t, "EndTxn of another user", other.end(false), kerr.TransactionalIDAuthorizationFailed)
+	wantError(t, "Produce of another user", other.write(topic, "forged"), kerr.InvalidProducerEpoch)
+	wantError(t, "EndTxn of another user", other.end(false), kerr.ProducerFenced)
 	plain := other.produce(topic, 0, makeProducerBatch(owner.producer, owner.epoch+5, 0, 1, "forged"))
 	wantError(t, "idempotent Produce with the producer ID", kerr.ErrorForCode(plain.ErrorCode), kerr.InvalidTxnState)
 	other.id = harness.Name("other")
@@ -356,9 +355,12 @@ func TestTransactionalIDBelongsToItsUser(t *testing.T) {
 	must(t, owner.end(true))
 
 	must(t, owner.write(topic, "orphan"))
-	shared.API().Must(t, "DELETE", "users/"+ownerName, "")
-	must(t, newProducer(t, shared, id).init(1000))
-	wantCommitted(t, shared, topic, "one")
+	successor, _ := producerOfNewUser(t, id, ".*")
+	must(t, successor.init(600_000))
+	wantError(t, "EndTxn of the former user", owner.end(true), kerr.ProducerFenced)
+	must(t, successor.write(topic, "two"))
+	must(t, successor.end(true))
+	wantCommitted(t, shared, topic, "one", "two")
 }
 
 func TestAdministratorAbortsATransaction(t *testing.T) {

@@ -16,7 +16,6 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/seeds"
 	"github.com/trivium-mq/trivium/integration/slow"
-	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
 
 var (
@@ -81,28 +80,7 @@ func newACLCase(r *rand.Rand) *aclCase {
 		own := strings.NewReplacer("%u", user, "%c", "+").Replace(pick(all...))
 		c.filters[user] = []string{pick("#", "+/#", "+/+"), pick("$x/#", "+"), filter(), own, pick(c.topics...)}
 	}
-	c.topics = slices.DeleteFunc(c.topics, c.deniedOnlyAsKey)
 	return c
-}
-
-// deniedOnlyAsKey reports whether a denial matches a topic only if dots separate levels too. Trivium
-// refuses such a publish, because it would reach the same AMQP bindings, and Mosquitto does not.
-func (c *aclCase) deniedOnlyAsKey(topic string) bool {
-	asKey := strings.NewReplacer(".", "/").Replace
-	for line := range strings.Lines(c.text) {
-		_, denied, ok := strings.Cut(strings.TrimSuffix(line, "\n"), " deny ")
-		if !ok {
-			continue
-		}
-
-		for _, user := range append(aclUsers, "root") {
-			filter := strings.NewReplacer("%u", user, "%c", user+clientIDs["all"]).Replace(denied)
-			if !auth.Overlaps(filter, topic) && auth.Overlaps(asKey(filter), asKey(topic)) {
-				return true
-			}
-		}
-	}
-	return false
 }
 
 // run returns what each client receives when every user publishes to every topic.

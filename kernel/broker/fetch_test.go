@@ -36,11 +36,11 @@ func TestReadLogsChecksPermissions(t *testing.T) {
 	r := &datagroup.LogRead{MaxBytes: 1 << 20, Parts: []datagroup.LogPart{{Topic: kt.ID, MaxBytes: 1 << 20}}}
 	c.ReadLogs(brokertest.Soon(t), r)
 	brokertest.Must(t, r.Parts[0].Err)
-	if acts := c.Actions(topology.KindTopic, "log"); !acts.Has(kernel.Read) || acts.Has(kernel.Write) || acts.Has(kernel.Configure) {
-		t.Errorf("acts %b", acts)
+	if c.May(kernel.Write, topology.KindTopic, "log") || c.May(kernel.Configure, topology.KindTopic, "log") {
+		t.Error("the reader may write to the topic or configure it, want neither")
 	}
-	if acts := c.Actions(topology.KindTopic, "other"); acts != 0 {
-		t.Errorf("acts %b", acts)
+	if c.MayAny(topology.KindTopic, "other") {
+		t.Error("the reader has a permission on another topic, want none")
 	}
 	c = brokertest.ConnectAs(t, b, "writer", "", "log", "")
 	r = &datagroup.LogRead{MaxBytes: 1 << 20, Parts: []datagroup.LogPart{{Topic: kt.ID, MaxBytes: 1 << 20}}}

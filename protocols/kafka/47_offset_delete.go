@@ -12,7 +12,7 @@ import (
 
 // OffsetDelete, version 0 (KIP-496).
 //
-// It needs the read permission on the group and on each topic. Offsets of a topic that a
+// It needs Delete on the group and Read on each topic. Offsets of a topic that a
 // member subscribes to are not deleted, nor are those of an active group whose protocol
 // type is not "consumer".
 
