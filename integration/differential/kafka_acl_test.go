@@ -38,8 +38,10 @@ var (
 	aclNames      = []string{"a", "ab", "abc", "abx", "b", "*"}
 )
 
-// missingTopic never exists.
-const missingTopic = "abx"
+const (
+	missingTopic = "abx" // never exists
+	doomedTopic  = "abd" // is there to be deleted
+)
 
 // TestACLsMatchKafka gives both brokers the same random ACLs, and compares what they list and authorize.
 func TestACLsMatchKafka(t *testing.T) {
@@ -65,9 +67,11 @@ func TestACLsMatchKafka(t *testing.T) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			want, got := newACLRun(t, kafka, seed), newACLRun(t, trivium.Kafka, seed)
 			for _, r := range []*aclRun{want, got} {
-				r.createACLs()
-				r.probe(aclUser)
-				r.probe(patternUser)
+				acls := r.randomACLs()
+				for _, user := range []string{aclUser, patternUser} {
+					r.reset(acls)
+					r.probe(user)
+				}
 			}
 			checkOtherProtocols(t, trivium.Addresses, want)
 
@@ -102,14 +106,19 @@ func call[R kmsg.Response](c *kafkaConn, req kmsg.Request) R { return c.request(
 
 func (r *aclRun) createTopics() {
 	for _, name := range resourceNames {
-		r.await("the topic exists", func() bool {
-			req := &kmsg.MetadataRequest{Version: 9, AllowAutoTopicCreation: true, Topics: []kmsg.MetadataRequestTopic{{Topic: &name}}}
-			return call[*kmsg.MetadataResponse](r.kafkaConn, req).Topics[0].ErrorCode == 0
-		})
+		r.ensureTopic(name)
 	}
 	for keyType := range int8(2) { // Kafka creates the coordinators' topics
 		r.retry(func() int16 { return findCoordinator(r.kafkaConn, keyType, "b") })
 	}
+}
+
+func (r *aclRun) ensureTopic(name string) {
+	r.request(&kmsg.CreateTopicsRequest{Version: 5, TimeoutMillis: 30_000, Topics: []kmsg.CreateTopicsRequestTopic{{Topic: name, NumPartitions: 1, ReplicationFactor: 1}}})
+	r.await("the topic exists", func() bool {
+		req := &kmsg.MetadataRequest{Version: 9, Topics: []kmsg.MetadataRequestTopic{{Topic: &name}}}
+		return call[*kmsg.MetadataResponse](r.kafkaConn, req).Topics[0].ErrorCode == 0
+	})
 }
 
 func findCoordinator(c *kafkaConn, keyType int8, key string) int16 {
@@ -142,11 +151,7 @@ func (r *aclRun) randomACL(onCluster bool) kmsg.CreateACLsRequestCreation {
 	return acl
 }
 
-// createACLs replaces all ACLs, and gives each group an offset.
-func (r *aclRun) createACLs() {
-	r.request(&kmsg.DeleteACLsRequest{Version: 2, Filters: []kmsg.DeleteACLsRequestFilter{anyACL}})
-	r.await("no ACL is left", func() bool { return len(r.describeACLs(anyACL)) == 0 })
-
+func (r *aclRun) randomACLs() *kmsg.CreateACLsRequest {
 	req := &kmsg.CreateACLsRequest{Version: 2}
 	for _, resource := range []kmsg.ACLResourceType{kmsg.ACLResourceTypeTopic, kmsg.ACLResourceTypeGroup, kmsg.ACLResourceTypeTransactionalId} {
 		req.Creations = append(req.Creations, kmsg.CreateACLsRequestCreation{
@@ -158,6 +163,18 @@ func (r *aclRun) createACLs() {
 	for range 5 + r.rand.IntN(60) {
 		req.Creations = append(req.Creations, r.randomACL(onCluster))
 	}
+	return req
+}
+
+// reset restores what probes delete, and replaces all ACLs. It comes first because in Trivium the
+// denials of all users apply to the administrator too.
+func (r *aclRun) reset(req *kmsg.CreateACLsRequest) {
+	r.request(&kmsg.DeleteACLsRequest{Version: 2, Filters: []kmsg.DeleteACLsRequestFilter{anyACL}})
+	r.await("no ACL is left", func() bool { return len(r.describeACLs(anyACL)) == 0 })
+	r.ensureTopic(doomedTopic)
+	for _, group := range resourceNames {
+		r.await("the group has an offset", func() bool { return commitOffset(r.kafkaConn, group, "b") == 0 })
+	}
 
 	distinct := map[string]bool{}
 	for i, result := range call[*kmsg.CreateACLsResponse](r.kafkaConn, req).Results {
@@ -166,10 +183,6 @@ func (r *aclRun) createACLs() {
 	}
 	r.await("all ACLs are listed", func() bool { return len(r.describeACLs(anyACL)) == len(distinct) })
 	r.note("ACLs:\n  %s", strings.Join(r.describeACLs(anyACL), "\n  "))
-
-	for _, group := range resourceNames {
-		r.note("commit -> %s", r.retry(func() int16 { return commitOffset(r.kafkaConn, group, "b") }))
-	}
 }
 
 func (r *aclRun) describeACLs(f kmsg.DeleteACLsRequestFilter) (list []string) {
@@ -226,7 +239,7 @@ func (r *aclRun) verdict(what string, codes ...int16) {
 	r.note("%s -> %s", what, result)
 }
 
-// probe makes each kind of request as a user. None changes a topic's settings or deletes a record.
+// probe makes each kind of request as a user. The topics in resourceNames keep their settings and records.
 func (r *aclRun) probe(user string) {
 	c := dialKafka(r.t, r.address).login(user)
 	var listed []string
@@ -243,8 +256,10 @@ func (r *aclRun) probe(user string) {
 		Version: 2, ResourceType: anyACL.ResourceType, ResourcePatternType: anyACL.ResourcePatternType, Operation: anyACL.Operation, PermissionType: anyACL.PermissionType,
 	}
 	r.verdict(user+" DescribeAcls", call[*kmsg.DescribeACLsResponse](c, acls).ErrorCode)
-	deletion := &kmsg.DeleteTopicsRequest{Version: 5, TopicNames: []string{missingTopic}, TimeoutMillis: 30_000}
-	r.verdict(user+" DeleteTopics "+missingTopic, call[*kmsg.DeleteTopicsResponse](c, deletion).Topics[0].ErrorCode)
+	for _, topic := range []string{missingTopic, doomedTopic} {
+		deletion := &kmsg.DeleteTopicsRequest{Version: 5, TopicNames: []string{topic}, TimeoutMillis: 30_000}
+		r.verdict(user+" DeleteTopics "+topic, call[*kmsg.DeleteTopicsResponse](c, deletion).Topics[0].ErrorCode)
+	}
 
 	r.probeTopic(c, user, missingTopic)
 	for _, name := range resourceNames {
@@ -314,7 +329,6 @@ func (r *aclRun) probeGroup(c *kafkaConn, user, group, topic string) {
 	verdict("FindCoordinator", findCoordinator(c, 0, group))
 	verdict("Heartbeat", call[*kmsg.HeartbeatResponse](c, &kmsg.HeartbeatRequest{Version: 4, Group: group, MemberID: "m"}).ErrorCode)
 	verdict("OffsetCommit", commitOffset(c, group, topic))
-	r.retry(func() int16 { return commitOffset(r.kafkaConn, group, topic) }) // an earlier probe may have deleted the group
 
 	described := call[*kmsg.DescribeGroupsResponse](c, &kmsg.DescribeGroupsRequest{Version: 5, Groups: []string{group}, IncludeAuthorizedOperations: true}).Groups[0]
 	verdict("DescribeGroups", described.ErrorCode)
@@ -339,7 +353,6 @@ func (r *aclRun) probeGroup(c *kafkaConn, user, group, topic string) {
 	}
 	verdict("OffsetDelete", deleted.ErrorCode)
 	verdict("DeleteGroups", call[*kmsg.DeleteGroupsResponse](c, &kmsg.DeleteGroupsRequest{Version: 2, Groups: []string{group}}).Groups[0].ErrorCode)
-	r.retry(func() int16 { return commitOffset(r.kafkaConn, group, topic) })
 	r.probeConfigs(c, user, kmsg.ConfigResourceTypeGroupConfig, group, "share.record.lock.duration.ms")
 
 	// Kafka has one name space for all groups, so these get other names.

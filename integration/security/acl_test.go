@@ -181,6 +181,24 @@ func TestReadOnATopicDoesNotSettleItsQueue(t *testing.T) {
 	}
 }
 
+func TestReadOnATopicDoesNotOpenItsShareGroupsToMQTT(t *testing.T) {
+	b := startACLBroker(t)
+	root := connectAMQP(t, b.Addresses, "root")
+	root.declare("orders", nil)
+	root.declare("$share/audit/orders", nil)
+	b.addBareUser("anna", "")
+	b.run("rule allow anna read topic orders")
+	b.run("rule allow anna read mqtt #")
+
+	device := connectDevice(t, b.Addresses, "anna", "anna").subscribe("$share/audit/orders")
+	root.publish("", "orders", "amqp")
+	connectDevice(t, b.Addresses, "root", "root").publish("orders", "mqtt", false)
+	device.expect("orders mqtt")
+	if got, want := root.drain("$share/audit/orders"), []string{"amqp", "mqtt"}; !slices.Equal(got, want) {
+		t.Errorf("the share group: got %q, want %q", got, want)
+	}
+}
+
 func TestShareConsumerWithACLsStopsOnlyAtADenial(t *testing.T) {
 	b := startACLBroker(t)
 	root := b.kafka("root")
@@ -268,9 +286,6 @@ func TestReadDenialHoldsInEveryProtocol(t *testing.T) {
 	for d := range deliveries { // until the consumer is cancelled
 		t.Errorf("the consumer: got %q, want no message", d.Body)
 	}
-	wait.For(t, "the end of the shovel's consumer", func() bool {
-		return harness.Get[struct{ Consumers int }](t, b.api, "queues/%2F/payslips").Consumers == 0
-	})
 
 	private := connectDevice(t, b.Addresses, "anna", "private").subscribe("payroll", "done")
 	shared := connectDevice(t, b.Addresses, "anna", "shared").subscribe("$share/g/payroll")
@@ -286,9 +301,10 @@ func TestReadDenialHoldsInEveryProtocol(t *testing.T) {
 	expectAllowed(t, "a shovel", b.putShovel("anna", "payroll", "mine"), false)
 	expectAllowed(t, "browsing", api.Status(t, "GET", "logs/%2F/payroll/messages") == http.StatusOK, false)
 	for user, want := range map[string]bool{"anna": false, "root": true} {
-		found := api.As(user, "secret-"+user).Must(t, "GET", "find/%2F?payload=salary", nil)
+		found := api.As(user, "secret-"+user).Must(t, "GET", "find/%2F?text=salary", nil)
 		expectAllowed(t, "find by "+user, strings.Contains(found, "payroll"), want)
 	}
+	wait.For(t, "the refusal of the running shovel", func() bool { return strings.Contains(b.api.Must(t, "GET", "shovels", nil), "refused") })
 	if got := root.drain("mine"); got != nil {
 		t.Errorf("the shovel's target: got %q, want nothing", got)
 	}

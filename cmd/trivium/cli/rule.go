@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/url"
+	"os"
 	"slices"
 	"strings"
 
@@ -167,7 +168,11 @@ func (e *ruleCommands) add(effect, verb string) *cobra.Command {
 
 func (e *ruleCommands) addRules(c *client, name string, added definitions.RuleSet) error {
 	if !e.isRole {
-		return c.post(e.a.tenantPath("rules", name), added)
+		err := c.post(e.a.tenantPath("rules", name), added)
+		if err == nil && name != kernel.AnyUser && !kernel.IsExternal(name) && isNotFound(c.get(path("users", name)+"?columns=name", &struct{}{})) {
+			fmt.Fprintf(os.Stderr, "trivium: there is no user %s yet; the rules apply once it is created\n", cell(name))
+		}
+		return err
 	}
 	return e.change(c, name, true, func(set *definitions.RuleSet) error {
 		for _, rule := range added.MQTT {

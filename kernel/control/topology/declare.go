@@ -274,7 +274,7 @@ func (c *Client) declareShare(ch *change, addr kernel.ShareGroupAddress, q *Queu
 	if err := c.AllowTopic(addr.Kind, addr.Topic); err != nil {
 		return err
 	}
-	if err := c.denied(c.checkGroupDenials(kernel.OpRead, addr)); err != nil {
+	if err := c.denied(c.checkGroupACLs(addr)); err != nil {
 		return err
 	}
 

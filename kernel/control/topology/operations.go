@@ -147,6 +147,28 @@ func (c *Client) allowUnlessDenied(op kernel.Operation, queue string) error {
 	return nil
 }
 
+// aclsWithhold reports whether ACLs keep the user from consuming in a share group. Apart from a denial,
+// they do if only an ACL lets the user read its topic, and nothing lets it read the group. Otherwise
+// MQTT rules, which permit any group name, would open the share groups of other applications.
+func (c *Client) aclsWithhold(addr kernel.ShareGroupAddress) bool {
+	r := c.Rights()
+	if r.DeniesGroup(kernel.OpRead, addr) {
+		return true
+	}
+	if addr.Kind == kernel.Filter || !r.HasMQTTRules() || !r.Grants(kernel.OpRead, kernel.ResourceTopic, addr.Topic) {
+		return false
+	}
+	return !r.Permits(kernel.Read, addr.Topic) && !r.MayDo(kernel.OpRead, kernel.ResourceGroup, addr.Group)
+}
+
+// checkGroupACLs is aclsWithhold as an error.
+func (c *Client) checkGroupACLs(addr kernel.ShareGroupAddress) error {
+	if c.aclsWithhold(addr) {
+		return c.refused(kernel.Read.String(), KindQueue, metacache.QueueName(addr))
+	}
+	return nil
+}
+
 func (c *Client) checkGroupDenials(op kernel.Operation, addr kernel.ShareGroupAddress) error {
 	if c.Rights().DeniesGroup(op, addr) {
 		return c.refused(op.String(), KindQueue, metacache.QueueName(addr))
@@ -174,7 +196,7 @@ func (c *Client) checkQueueKeys(keys []string) error {
 func (c *Client) AllowConsumer(addr kernel.ShareGroupAddress, kafka bool) error {
 	switch {
 	case c.Rights().Delegated():
-		return c.denied(c.checkGroupDenials(kernel.OpRead, addr))
+		return c.denied(c.checkGroupACLs(addr))
 	case kafka:
 		return c.denied(c.checkKafkaGroup(c.s.view.State(), consuming, addr))
 	}

@@ -275,7 +275,7 @@ func (c *Client) checkGroup(addr kernel.ShareGroupAddress) error {
 	if err := c.check(kernel.Read, KindQueue, metacache.QueueName(addr)); err != nil {
 		return err
 	}
-	return cmp.Or(c.checkTopic(addr.Kind, addr.Topic), c.checkGroupDenials(kernel.OpRead, addr))
+	return cmp.Or(c.checkTopic(addr.Kind, addr.Topic), c.checkGroupACLs(addr))
 }
 
 // allowRewind checks that the user may move a share group, which affects all of its consumers.

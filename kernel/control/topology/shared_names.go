@@ -214,14 +214,14 @@ func (c *Client) ResolveSubscription(addr kernel.ShareGroupAddress) kernel.Share
 		return addr
 	}
 	addr.Kind = c.SubscriptionKind(addr.Topic)
-	if c.Rights().DeniesGroup(kernel.OpRead, addr) { // it still gets what is published over MQTT
+	if c.aclsWithhold(addr) { // it still gets what is published over MQTT
 		addr.Kind = kernel.Filter
 	}
 
 	s := c.s.view.State()
 	addr, _ = metacache.ExistingGroup(s, addr, func(a kernel.ShareGroupAddress) bool {
 		topic, _ := s.Topic(a.Tenant, a.Kind, a.Topic)
-		return !topic.Isolated && c.MayReadTopic(a.Kind, a.Topic) && !c.Rights().DeniesGroup(kernel.OpRead, a)
+		return !topic.Isolated && c.MayReadTopic(a.Kind, a.Topic) && !c.aclsWithhold(a)
 	})
 	return addr
 }
