@@ -145,6 +145,9 @@ func (r *aclRun) randomACL(onCluster bool) kmsg.CreateACLsRequestCreation {
 	switch {
 	case onCluster && r.rand.IntN(4) == 0:
 		acl.ResourceType, acl.ResourceName = kmsg.ACLResourceTypeCluster, "kafka-cluster"
+		if acl.Operation == kmsg.ACLOperationAll || acl.Operation == kmsg.ACLOperationClusterAction { // it allows what brokers ask each other
+			acl.Operation = kmsg.ACLOperationDescribe
+		}
 	case onCluster:
 		acl.PermissionType = kmsg.ACLPermissionTypeAllow
 	}
