@@ -150,7 +150,9 @@ func (u user) fetch(t *testing.T, name string) (bodies []string) {
 	harness.Must(t, errors.Join(err, ends.Error()))
 	client.AddConsumeTopics(topic)
 	records, err := harness.Records(ctx, client, int(ends[topic][0].Offset-starts[topic][0].Offset))
-	harness.Must(t, err)
+	if refusal(t, err) != nil { // any permission shows the offsets
+		return nil
+	}
 	for _, r := range records {
 		bodies = append(bodies, string(r.Value))
 	}

@@ -68,15 +68,6 @@ func mosquittoAllows(acl *ACL, access, name string) bool {
 	return false
 }
 
-// deniedAsKey reports whether a denial matches name if dots separate levels too. Trivium refuses such a
-// publish, because it would reach the same AMQP bindings.
-func deniedAsKey(acl *ACL, name string) bool {
-	asKey := strings.NewReplacer(".", "/", "%", "").Replace
-	return slices.ContainsFunc(slices.Concat(acl.Users["u"], acl.Patterns), func(r Rule) bool {
-		return r.Access == "deny" && matches(asKey(r.Filter), asKey(name))
-	})
-}
-
 func TestTranslationAllowsExactlyWhatTheACLDoes(t *testing.T) {
 	levels := []string{"u", "c", "u.c", "*", "$s", "", "{username}"}
 	var names, filters []string
@@ -107,7 +98,7 @@ func TestTranslationAllowsExactlyWhatTheACLDoes(t *testing.T) {
 			if got, want := rights.MayName(kernel.Read, name), mosquittoAllows(acl, "read", name); got != want {
 				t.Fatalf("read %q: got %t, want %t", name, got, want)
 			}
-			if got, want := rights.MayName(kernel.Write, name), mosquittoAllows(acl, "write", name); got != want && (got || !deniedAsKey(acl, name)) {
+			if got, want := rights.MayName(kernel.Write, name), mosquittoAllows(acl, "write", name); got != want {
 				t.Fatalf("write %q: got %t, want %t", name, got, want)
 			}
 		}
