@@ -47,5 +47,7 @@ func TestReadLogsChecksPermissions(t *testing.T) {
 	c.ReadLogs(brokertest.Soon(t), r)
 	brokertest.WantCode(t, r.Parts[0].Err, kernel.CodeAccessRefused)
 	a := c.LogOffsets(brokertest.Soon(t), []datagroup.LogQuery{{Topic: kt.ID}})
+	brokertest.Must(t, a[0].Err) // any permission implies Describe
+	a = brokertest.ConnectAs(t, b, "stranger", "", "other", "").LogOffsets(brokertest.Soon(t), []datagroup.LogQuery{{Topic: kt.ID}})
 	brokertest.WantCode(t, a[0].Err, kernel.CodeAccessRefused)
 }

@@ -13,8 +13,8 @@ import (
 // writeOnlyClient may do anything except read the topics whose name ends in "secret".
 type writeOnlyClient struct{ authorizer }
 
-func (c writeOnlyClient) May(act kernel.Action, _, name string) bool {
-	return act != kernel.Read || !strings.HasSuffix(name, "secret")
+func (c writeOnlyClient) MayDo(op kernel.Operation, _, name string) bool {
+	return op != kernel.OpRead || !strings.HasSuffix(name, "secret")
 }
 
 func TestRegexSelectsWholeNamesThatTheUserMayRead(t *testing.T) {
