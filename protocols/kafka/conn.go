@@ -264,7 +264,7 @@ func (c *conn) handle(frame []byte) error {
 		return c.unsupportedApiVersions(h)
 	}
 	if !known || h.version < a.min || h.version > a.max {
-		return fmt.Errorf("%w: %s version %d is not supported", errFrame, apiName(h.key), h.version)
+		return c.refuseUnsupported(h)
 	}
 	if limit := frameLimit(h.key); len(frame) > limit {
 		return fmt.Errorf("%w: %s of %d bytes, the limit is %d", errFrame, apiName(h.key), len(frame), limit)

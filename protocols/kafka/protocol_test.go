@@ -99,6 +99,21 @@ func TestHostileFrames(t *testing.T) {
 	}
 }
 
+func TestUnsupportedAPIGetsAnErrorIfItsResponseHasOne(t *testing.T) {
+	addr, _ := start(t, newFake(), nil)
+	p := dial(t, addr)
+	for _, version := range []int16{1, 3} { // the second is flexible
+		req := kmsg.NewPtrDescribeDelegationTokenRequest()
+		req.Version = version
+		if got := ask[*kmsg.DescribeDelegationTokenResponse](p, req).ErrorCode; got != kerr.UnsupportedVersion.Code {
+			t.Errorf("version %d: got error code %d, want UNSUPPORTED_VERSION", version, got)
+		}
+	}
+
+	p.send(kmsg.NewPtrAlterReplicaLogDirsRequest()) // only its partitions have error codes
+	p.wantClosed()
+}
+
 // A large first request is accepted only if anonymous access is allowed.
 func TestLargeFirstRequest(t *testing.T) {
 	n := newFake()
