@@ -21,6 +21,9 @@ type View = record.View
 // that was validated or read from the log.
 type Batch []byte
 
+// Codec is the compression of a batch, numbered as in Kafka.
+type Codec = record.Codec
+
 // Values of Batch.Codec that callers check for.
 const (
 	Uncompressed = record.None

@@ -177,6 +177,11 @@ type Topic struct {
 	// Copies lists the Inbox topics that splits have made from this one, oldest first. A message that was
 	// routed before one of them existed must reach it too.
 	Copies []TopicID
+	// DefaultPlacement is set if the Placement in Config is the broker's default, and no user has chosen it.
+	DefaultPlacement bool
+	// Migration is set once a migration has begun to copy a Kafka topic into the topic. It is never
+	// cleared, because the log keeps the gaps of its source.
+	Migration *TopicMigration
 }
 
 // Volatile reports whether the topic's records belong to one process and end with it.

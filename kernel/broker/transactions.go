@@ -43,7 +43,11 @@ func (c *Conn) AddToTransaction(ctx context.Context, id string, p transaction.Pr
 
 	var unmarked []kernel.TopicID
 	for _, part := range partitions {
-		if t, ok := c.TopicByID(part.Topic); ok && !t.Transactional && !slices.Contains(unmarked, t.ID) {
+		t, ok := c.TopicByID(part.Topic)
+		if ok && t.Migrating() { // even an aborted transaction would write a marker
+			return datagroup.Transaction{}, t.ErrMigrating()
+		}
+		if ok && !t.Transactional && !slices.Contains(unmarked, t.ID) {
 			unmarked = append(unmarked, t.ID)
 		}
 	}

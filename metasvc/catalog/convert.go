@@ -263,9 +263,12 @@ func encodeTopic(v *kernel.Topic) *pb.Topic {
 		Retention: encodeRetention(v.Retention), Internal: v.Internal, Auto: v.Auto, Log: v.Log, Isolated: v.Isolated, Creator: []byte(v.Creator),
 		Queue: encodeQueue(v.Queue), Fetched: v.Fetched, QueueDeleted: v.QueueDeleted, Transactional: v.Transactional,
 		DataGroup: v.Location.Group, Process: uint32(v.Location.Process), Spread: v.Spread, Filters: v.Filters,
-		Copies: convert(v.Copies, func(id kernel.TopicID) []byte { return id[:] }),
+		Copies: convert(v.Copies, func(id kernel.TopicID) []byte { return id[:] }), DefaultPlacement: v.DefaultPlacement,
 	}
 
+	if from := v.Migration; from != nil {
+		m.Migration = &pb.TopicMigration{Source: []byte(from.Source), State: uint32(from.State), Failure: []byte(from.Failure)}
+	}
 	if !v.ExpiresAt.IsZero() {
 		m.ExpiresAt = v.ExpiresAt.UnixMilli()
 	}
@@ -281,9 +284,12 @@ func decodeTopic(m *pb.Topic) kernel.Topic {
 		Partitions: m.Partitions, Retention: decodeRetention(m.Retention), Internal: m.Internal, Auto: m.Auto,
 		Log: m.Log, Isolated: m.Isolated, Queue: decodeQueue(m.Queue), Fetched: m.Fetched, QueueDeleted: m.QueueDeleted, Transactional: m.Transactional,
 		Location: kernel.Location{Group: m.DataGroup, Process: kernel.ProcessID(m.Process)}, Spread: m.Spread,
-		Creator: string(m.Creator), Filters: m.Filters, Copies: convert(m.Copies, kernelpb.TopicID),
+		Creator: string(m.Creator), Filters: m.Filters, Copies: convert(m.Copies, kernelpb.TopicID), DefaultPlacement: m.DefaultPlacement,
 	}
 
+	if from := m.Migration; from != nil {
+		v.Migration = &kernel.TopicMigration{Source: string(from.Source), State: kernel.MigrationState(from.State), Failure: string(from.Failure)}
+	}
 	if m.ExpiresAt != 0 {
 		v.ExpiresAt = time.UnixMilli(m.ExpiresAt)
 	}

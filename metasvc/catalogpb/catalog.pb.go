@@ -1544,31 +1544,33 @@ func (x *Binding) GetAuthor() []byte {
 }
 
 type Topic struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            []byte                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Tenant        []byte                 `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	Name          []byte                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
-	Kind          uint32                 `protobuf:"varint,4,opt,name=kind,proto3" json:"kind,omitempty"`
-	Partitions    int32                  `protobuf:"varint,5,opt,name=partitions,proto3" json:"partitions,omitempty"`
-	DataGroup     uint32                 `protobuf:"varint,6,opt,name=data_group,json=dataGroup,proto3" json:"data_group,omitempty"`
-	Process       uint32                 `protobuf:"varint,7,opt,name=process,proto3" json:"process,omitempty"`
-	Retention     *Retention             `protobuf:"bytes,8,opt,name=retention,proto3" json:"retention,omitempty"`
-	Config        []*Value               `protobuf:"bytes,9,rep,name=config,proto3" json:"config,omitempty"` // sorted by key
-	Internal      bool                   `protobuf:"varint,10,opt,name=internal,proto3" json:"internal,omitempty"`
-	Auto          bool                   `protobuf:"varint,11,opt,name=auto,proto3" json:"auto,omitempty"`
-	Log           bool                   `protobuf:"varint,12,opt,name=log,proto3" json:"log,omitempty"`
-	Isolated      bool                   `protobuf:"varint,13,opt,name=isolated,proto3" json:"isolated,omitempty"`
-	Creator       []byte                 `protobuf:"bytes,24,opt,name=creator,proto3" json:"creator,omitempty"` // the user who created an isolated topic
-	Queue         *Queue                 `protobuf:"bytes,14,opt,name=queue,proto3" json:"queue,omitempty"`
-	ExpiresAt     int64                  `protobuf:"varint,15,opt,name=expires_at,json=expiresAt,proto3" json:"expires_at,omitempty"` // Unix milliseconds, 0 = never
-	Spread        []uint32               `protobuf:"varint,16,rep,packed,name=spread,proto3" json:"spread,omitempty"`                 // the data group of each partition; empty if all are in data_group
-	Fetched       bool                   `protobuf:"varint,20,opt,name=fetched,proto3" json:"fetched,omitempty"`
-	QueueDeleted  bool                   `protobuf:"varint,21,opt,name=queue_deleted,json=queueDeleted,proto3" json:"queue_deleted,omitempty"`
-	Filters       []string               `protobuf:"bytes,22,rep,name=filters,proto3" json:"filters,omitempty"` // of an inbox topic, sorted
-	Transactional bool                   `protobuf:"varint,23,opt,name=transactional,proto3" json:"transactional,omitempty"`
-	Copies        [][]byte               `protobuf:"bytes,30,rep,name=copies,proto3" json:"copies,omitempty"` // of an inbox topic: the IDs of those that splits have made from it
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Id               []byte                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Tenant           []byte                 `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Name             []byte                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	Kind             uint32                 `protobuf:"varint,4,opt,name=kind,proto3" json:"kind,omitempty"`
+	Partitions       int32                  `protobuf:"varint,5,opt,name=partitions,proto3" json:"partitions,omitempty"`
+	DataGroup        uint32                 `protobuf:"varint,6,opt,name=data_group,json=dataGroup,proto3" json:"data_group,omitempty"`
+	Process          uint32                 `protobuf:"varint,7,opt,name=process,proto3" json:"process,omitempty"`
+	Retention        *Retention             `protobuf:"bytes,8,opt,name=retention,proto3" json:"retention,omitempty"`
+	Config           []*Value               `protobuf:"bytes,9,rep,name=config,proto3" json:"config,omitempty"` // sorted by key
+	Internal         bool                   `protobuf:"varint,10,opt,name=internal,proto3" json:"internal,omitempty"`
+	Auto             bool                   `protobuf:"varint,11,opt,name=auto,proto3" json:"auto,omitempty"`
+	Log              bool                   `protobuf:"varint,12,opt,name=log,proto3" json:"log,omitempty"`
+	Isolated         bool                   `protobuf:"varint,13,opt,name=isolated,proto3" json:"isolated,omitempty"`
+	Creator          []byte                 `protobuf:"bytes,24,opt,name=creator,proto3" json:"creator,omitempty"` // the user who created an isolated topic
+	Queue            *Queue                 `protobuf:"bytes,14,opt,name=queue,proto3" json:"queue,omitempty"`
+	ExpiresAt        int64                  `protobuf:"varint,15,opt,name=expires_at,json=expiresAt,proto3" json:"expires_at,omitempty"` // Unix milliseconds, 0 = never
+	Spread           []uint32               `protobuf:"varint,16,rep,packed,name=spread,proto3" json:"spread,omitempty"`                 // the data group of each partition; empty if all are in data_group
+	Fetched          bool                   `protobuf:"varint,20,opt,name=fetched,proto3" json:"fetched,omitempty"`
+	QueueDeleted     bool                   `protobuf:"varint,21,opt,name=queue_deleted,json=queueDeleted,proto3" json:"queue_deleted,omitempty"`
+	Filters          []string               `protobuf:"bytes,22,rep,name=filters,proto3" json:"filters,omitempty"` // of an inbox topic, sorted
+	Transactional    bool                   `protobuf:"varint,23,opt,name=transactional,proto3" json:"transactional,omitempty"`
+	Copies           [][]byte               `protobuf:"bytes,30,rep,name=copies,proto3" json:"copies,omitempty"` // of an inbox topic: the IDs of those that splits have made from it
+	DefaultPlacement bool                   `protobuf:"varint,25,opt,name=default_placement,json=defaultPlacement,proto3" json:"default_placement,omitempty"`
+	Migration        *TopicMigration        `protobuf:"bytes,26,opt,name=migration,proto3" json:"migration,omitempty"` // absent unless a Kafka topic was copied into it
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Topic) Reset() {
@@ -1755,6 +1757,80 @@ func (x *Topic) GetCopies() [][]byte {
 	return nil
 }
 
+func (x *Topic) GetDefaultPlacement() bool {
+	if x != nil {
+		return x.DefaultPlacement
+	}
+	return false
+}
+
+func (x *Topic) GetMigration() *TopicMigration {
+	if x != nil {
+		return x.Migration
+	}
+	return nil
+}
+
+type TopicMigration struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Source        []byte                 `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
+	State         uint32                 `protobuf:"varint,2,opt,name=state,proto3" json:"state,omitempty"` // 0 copying, 1 finished, 2 aborted
+	Failure       []byte                 `protobuf:"bytes,3,opt,name=failure,proto3" json:"failure,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TopicMigration) Reset() {
+	*x = TopicMigration{}
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TopicMigration) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TopicMigration) ProtoMessage() {}
+
+func (x *TopicMigration) ProtoReflect() protoreflect.Message {
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TopicMigration.ProtoReflect.Descriptor instead.
+func (*TopicMigration) Descriptor() ([]byte, []int) {
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *TopicMigration) GetSource() []byte {
+	if x != nil {
+		return x.Source
+	}
+	return nil
+}
+
+func (x *TopicMigration) GetState() uint32 {
+	if x != nil {
+		return x.State
+	}
+	return 0
+}
+
+func (x *TopicMigration) GetFailure() []byte {
+	if x != nil {
+		return x.Failure
+	}
+	return nil
+}
+
 type Retention struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Delete        bool                   `protobuf:"varint,1,opt,name=delete,proto3" json:"delete,omitempty"`
@@ -1768,7 +1844,7 @@ type Retention struct {
 
 func (x *Retention) Reset() {
 	*x = Retention{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[10]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1780,7 +1856,7 @@ func (x *Retention) String() string {
 func (*Retention) ProtoMessage() {}
 
 func (x *Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[10]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1793,7 +1869,7 @@ func (x *Retention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retention.ProtoReflect.Descriptor instead.
 func (*Retention) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{10}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Retention) GetDelete() bool {
@@ -1846,7 +1922,7 @@ type Queue struct {
 
 func (x *Queue) Reset() {
 	*x = Queue{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[11]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1858,7 +1934,7 @@ func (x *Queue) String() string {
 func (*Queue) ProtoMessage() {}
 
 func (x *Queue) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[11]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1871,7 +1947,7 @@ func (x *Queue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Queue.ProtoReflect.Descriptor instead.
 func (*Queue) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{11}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Queue) GetType() uint32 {
@@ -1943,7 +2019,7 @@ type Group struct {
 
 func (x *Group) Reset() {
 	*x = Group{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[12]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1955,7 +2031,7 @@ func (x *Group) String() string {
 func (*Group) ProtoMessage() {}
 
 func (x *Group) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[12]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1968,7 +2044,7 @@ func (x *Group) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Group.ProtoReflect.Descriptor instead.
 func (*Group) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{12}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Group) GetTopic() []byte {
@@ -2072,7 +2148,7 @@ type Route struct {
 
 func (x *Route) Reset() {
 	*x = Route{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[13]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2084,7 +2160,7 @@ func (x *Route) String() string {
 func (*Route) ProtoMessage() {}
 
 func (x *Route) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[13]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2097,7 +2173,7 @@ func (x *Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Route.ProtoReflect.Descriptor instead.
 func (*Route) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{13}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Route) GetExchange() []byte {
@@ -2167,7 +2243,7 @@ type Holder struct {
 
 func (x *Holder) Reset() {
 	*x = Holder{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[14]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2179,7 +2255,7 @@ func (x *Holder) String() string {
 func (*Holder) ProtoMessage() {}
 
 func (x *Holder) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[14]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2192,7 +2268,7 @@ func (x *Holder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Holder.ProtoReflect.Descriptor instead.
 func (*Holder) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{14}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Holder) GetTopic() []byte {
@@ -2226,7 +2302,7 @@ type Value struct {
 
 func (x *Value) Reset() {
 	*x = Value{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[15]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2238,7 +2314,7 @@ func (x *Value) String() string {
 func (*Value) ProtoMessage() {}
 
 func (x *Value) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[15]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2251,7 +2327,7 @@ func (x *Value) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Value.ProtoReflect.Descriptor instead.
 func (*Value) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{15}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Value) GetKey() []byte {
@@ -2278,7 +2354,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[16]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2290,7 +2366,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[16]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2303,7 +2379,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{16}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Quota) GetName() []byte {
@@ -2334,7 +2410,7 @@ type Tenant struct {
 
 func (x *Tenant) Reset() {
 	*x = Tenant{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[17]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2346,7 +2422,7 @@ func (x *Tenant) String() string {
 func (*Tenant) ProtoMessage() {}
 
 func (x *Tenant) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[17]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2359,7 +2435,7 @@ func (x *Tenant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tenant.ProtoReflect.Descriptor instead.
 func (*Tenant) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{17}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Tenant) GetName() []byte {
@@ -2419,7 +2495,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[18]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2431,7 +2507,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[18]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2444,7 +2520,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{18}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *User) GetName() []byte {
@@ -2508,7 +2584,7 @@ type Role struct {
 
 func (x *Role) Reset() {
 	*x = Role{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[19]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2520,7 +2596,7 @@ func (x *Role) String() string {
 func (*Role) ProtoMessage() {}
 
 func (x *Role) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[19]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2533,7 +2609,7 @@ func (x *Role) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Role.ProtoReflect.Descriptor instead.
 func (*Role) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{19}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Role) GetName() []byte {
@@ -2575,7 +2651,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[20]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2587,7 +2663,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[20]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2600,7 +2676,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{20}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Revocation) GetUser() []byte {
@@ -2637,7 +2713,7 @@ type ScramKey struct {
 
 func (x *ScramKey) Reset() {
 	*x = ScramKey{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[21]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2649,7 +2725,7 @@ func (x *ScramKey) String() string {
 func (*ScramKey) ProtoMessage() {}
 
 func (x *ScramKey) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[21]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2662,7 +2738,7 @@ func (x *ScramKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScramKey.ProtoReflect.Descriptor instead.
 func (*ScramKey) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{21}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ScramKey) GetMechanism() []byte {
@@ -2715,7 +2791,7 @@ type Permission struct {
 
 func (x *Permission) Reset() {
 	*x = Permission{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[22]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2727,7 +2803,7 @@ func (x *Permission) String() string {
 func (*Permission) ProtoMessage() {}
 
 func (x *Permission) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[22]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2740,7 +2816,7 @@ func (x *Permission) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Permission.ProtoReflect.Descriptor instead.
 func (*Permission) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{22}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Permission) GetTenant() []byte {
@@ -2798,7 +2874,7 @@ type RuleSet struct {
 
 func (x *RuleSet) Reset() {
 	*x = RuleSet{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[23]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2810,7 +2886,7 @@ func (x *RuleSet) String() string {
 func (*RuleSet) ProtoMessage() {}
 
 func (x *RuleSet) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[23]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2823,7 +2899,7 @@ func (x *RuleSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RuleSet.ProtoReflect.Descriptor instead.
 func (*RuleSet) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{23}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *RuleSet) GetTenant() []byte {
@@ -2877,7 +2953,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[24]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2889,7 +2965,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[24]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2902,7 +2978,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{24}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Policy) GetTenant() []byte {
@@ -2980,7 +3056,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[25]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2992,7 +3068,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[25]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3005,7 +3081,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{25}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Node) GetId() []byte {
@@ -3095,7 +3171,7 @@ type Listener struct {
 
 func (x *Listener) Reset() {
 	*x = Listener{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[26]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3107,7 +3183,7 @@ func (x *Listener) String() string {
 func (*Listener) ProtoMessage() {}
 
 func (x *Listener) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[26]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3120,7 +3196,7 @@ func (x *Listener) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Listener.ProtoReflect.Descriptor instead.
 func (*Listener) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{26}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Listener) GetName() []byte {
@@ -3148,7 +3224,7 @@ type RemovedNode struct {
 
 func (x *RemovedNode) Reset() {
 	*x = RemovedNode{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[27]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3160,7 +3236,7 @@ func (x *RemovedNode) String() string {
 func (*RemovedNode) ProtoMessage() {}
 
 func (x *RemovedNode) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[27]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3173,7 +3249,7 @@ func (x *RemovedNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemovedNode.ProtoReflect.Descriptor instead.
 func (*RemovedNode) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{27}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *RemovedNode) GetId() []byte {
@@ -3209,7 +3285,7 @@ type Process struct {
 
 func (x *Process) Reset() {
 	*x = Process{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[28]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3221,7 +3297,7 @@ func (x *Process) String() string {
 func (*Process) ProtoMessage() {}
 
 func (x *Process) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[28]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3234,7 +3310,7 @@ func (x *Process) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Process.ProtoReflect.Descriptor instead.
 func (*Process) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{28}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Process) GetId() uint32 {
@@ -3282,7 +3358,7 @@ type DataGroup struct {
 
 func (x *DataGroup) Reset() {
 	*x = DataGroup{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[29]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3294,7 +3370,7 @@ func (x *DataGroup) String() string {
 func (*DataGroup) ProtoMessage() {}
 
 func (x *DataGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[29]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3307,7 +3383,7 @@ func (x *DataGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DataGroup.ProtoReflect.Descriptor instead.
 func (*DataGroup) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{29}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *DataGroup) GetId() uint32 {
@@ -3387,7 +3463,7 @@ type Split struct {
 
 func (x *Split) Reset() {
 	*x = Split{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[30]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3399,7 +3475,7 @@ func (x *Split) String() string {
 func (*Split) ProtoMessage() {}
 
 func (x *Split) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[30]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3412,7 +3488,7 @@ func (x *Split) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Split.ProtoReflect.Descriptor instead.
 func (*Split) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{30}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Split) GetSource() uint32 {
@@ -3469,7 +3545,7 @@ type FinishSplit struct {
 
 func (x *FinishSplit) Reset() {
 	*x = FinishSplit{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[31]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3481,7 +3557,7 @@ func (x *FinishSplit) String() string {
 func (*FinishSplit) ProtoMessage() {}
 
 func (x *FinishSplit) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[31]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3494,7 +3570,7 @@ func (x *FinishSplit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishSplit.ProtoReflect.Descriptor instead.
 func (*FinishSplit) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{31}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *FinishSplit) GetSplit() *Split {
@@ -3538,7 +3614,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[32]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3550,7 +3626,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[32]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3563,7 +3639,7 @@ func (x *Settings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settings.ProtoReflect.Descriptor instead.
 func (*Settings) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{32}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Settings) GetDataGroups() uint32 {
@@ -3611,7 +3687,7 @@ type Split_Topic struct {
 
 func (x *Split_Topic) Reset() {
 	*x = Split_Topic{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[33]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3623,7 +3699,7 @@ func (x *Split_Topic) String() string {
 func (*Split_Topic) ProtoMessage() {}
 
 func (x *Split_Topic) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[33]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3636,7 +3712,7 @@ func (x *Split_Topic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Split_Topic.ProtoReflect.Descriptor instead.
 func (*Split_Topic) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{30, 0}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{31, 0}
 }
 
 func (x *Split_Topic) GetId() []byte {
@@ -3664,7 +3740,7 @@ type Split_Slots struct {
 
 func (x *Split_Slots) Reset() {
 	*x = Split_Slots{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[34]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3676,7 +3752,7 @@ func (x *Split_Slots) String() string {
 func (*Split_Slots) ProtoMessage() {}
 
 func (x *Split_Slots) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[34]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3689,7 +3765,7 @@ func (x *Split_Slots) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Split_Slots.ProtoReflect.Descriptor instead.
 func (*Split_Slots) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{30, 1}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{31, 1}
 }
 
 func (x *Split_Slots) GetTenant() []byte {
@@ -3724,7 +3800,7 @@ type FinishSplit_Inbox struct {
 
 func (x *FinishSplit_Inbox) Reset() {
 	*x = FinishSplit_Inbox{}
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[35]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3736,7 +3812,7 @@ func (x *FinishSplit_Inbox) String() string {
 func (*FinishSplit_Inbox) ProtoMessage() {}
 
 func (x *FinishSplit_Inbox) ProtoReflect() protoreflect.Message {
-	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[35]
+	mi := &file_metasvc_catalogpb_catalog_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3749,7 +3825,7 @@ func (x *FinishSplit_Inbox) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishSplit_Inbox.ProtoReflect.Descriptor instead.
 func (*FinishSplit_Inbox) Descriptor() ([]byte, []int) {
-	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{31, 0}
+	return file_metasvc_catalogpb_catalog_proto_rawDescGZIP(), []int{32, 0}
 }
 
 func (x *FinishSplit_Inbox) GetFrom() []byte {
@@ -3898,7 +3974,7 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"toExchange\x12\x10\n" +
 	"\x03key\x18\x05 \x01(\fR\x03key\x127\n" +
 	"\targuments\x18\x06 \x03(\v2\x19.trivium.catalog.ArgumentR\targuments\x12\x16\n" +
-	"\x06author\x18\a \x01(\fR\x06author\"\x8e\x05\n" +
+	"\x06author\x18\a \x01(\fR\x06author\"\xfa\x05\n" +
 	"\x05Topic\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\fR\x06tenant\x12\x12\n" +
@@ -3926,7 +4002,13 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\rqueue_deleted\x18\x15 \x01(\bR\fqueueDeleted\x12\x18\n" +
 	"\afilters\x18\x16 \x03(\tR\afilters\x12$\n" +
 	"\rtransactional\x18\x17 \x01(\bR\rtransactional\x12\x16\n" +
-	"\x06copies\x18\x1e \x03(\fR\x06copies\"\x7f\n" +
+	"\x06copies\x18\x1e \x03(\fR\x06copies\x12+\n" +
+	"\x11default_placement\x18\x19 \x01(\bR\x10defaultPlacement\x12=\n" +
+	"\tmigration\x18\x1a \x01(\v2\x1f.trivium.catalog.TopicMigrationR\tmigration\"X\n" +
+	"\x0eTopicMigration\x12\x16\n" +
+	"\x06source\x18\x01 \x01(\fR\x06source\x12\x14\n" +
+	"\x05state\x18\x02 \x01(\rR\x05state\x12\x18\n" +
+	"\afailure\x18\x03 \x01(\fR\afailure\"\x7f\n" +
 	"\tRetention\x12\x16\n" +
 	"\x06delete\x18\x01 \x01(\bR\x06delete\x12\x10\n" +
 	"\x03age\x18\x02 \x01(\x03R\x03age\x12\x14\n" +
@@ -4119,7 +4201,7 @@ func file_metasvc_catalogpb_catalog_proto_rawDescGZIP() []byte {
 	return file_metasvc_catalogpb_catalog_proto_rawDescData
 }
 
-var file_metasvc_catalogpb_catalog_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
+var file_metasvc_catalogpb_catalog_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
 var file_metasvc_catalogpb_catalog_proto_goTypes = []any{
 	(*Command)(nil),                    // 0: trivium.catalog.Command
 	(*SnapshotHeader)(nil),             // 1: trivium.catalog.SnapshotHeader
@@ -4131,38 +4213,39 @@ var file_metasvc_catalogpb_catalog_proto_goTypes = []any{
 	(*ExchangeLog)(nil),                // 7: trivium.catalog.ExchangeLog
 	(*Binding)(nil),                    // 8: trivium.catalog.Binding
 	(*Topic)(nil),                      // 9: trivium.catalog.Topic
-	(*Retention)(nil),                  // 10: trivium.catalog.Retention
-	(*Queue)(nil),                      // 11: trivium.catalog.Queue
-	(*Group)(nil),                      // 12: trivium.catalog.Group
-	(*Route)(nil),                      // 13: trivium.catalog.Route
-	(*Holder)(nil),                     // 14: trivium.catalog.Holder
-	(*Value)(nil),                      // 15: trivium.catalog.Value
-	(*Quota)(nil),                      // 16: trivium.catalog.Quota
-	(*Tenant)(nil),                     // 17: trivium.catalog.Tenant
-	(*User)(nil),                       // 18: trivium.catalog.User
-	(*Role)(nil),                       // 19: trivium.catalog.Role
-	(*Revocation)(nil),                 // 20: trivium.catalog.Revocation
-	(*ScramKey)(nil),                   // 21: trivium.catalog.ScramKey
-	(*Permission)(nil),                 // 22: trivium.catalog.Permission
-	(*RuleSet)(nil),                    // 23: trivium.catalog.RuleSet
-	(*Policy)(nil),                     // 24: trivium.catalog.Policy
-	(*Node)(nil),                       // 25: trivium.catalog.Node
-	(*Listener)(nil),                   // 26: trivium.catalog.Listener
-	(*RemovedNode)(nil),                // 27: trivium.catalog.RemovedNode
-	(*Process)(nil),                    // 28: trivium.catalog.Process
-	(*DataGroup)(nil),                  // 29: trivium.catalog.DataGroup
-	(*Split)(nil),                      // 30: trivium.catalog.Split
-	(*FinishSplit)(nil),                // 31: trivium.catalog.FinishSplit
-	(*Settings)(nil),                   // 32: trivium.catalog.Settings
-	(*Split_Topic)(nil),                // 33: trivium.catalog.Split.Topic
-	(*Split_Slots)(nil),                // 34: trivium.catalog.Split.Slots
-	(*FinishSplit_Inbox)(nil),          // 35: trivium.catalog.FinishSplit.Inbox
-	(*kernelpb.Empty)(nil),             // 36: trivium.kernel.Empty
-	(*kernelpb.ShareGroupAddress)(nil), // 37: trivium.kernel.ShareGroupAddress
-	(*kernelpb.Position)(nil),          // 38: trivium.kernel.Position
-	(*kernelpb.Rule)(nil),              // 39: trivium.kernel.Rule
-	(*kernelpb.MqttRule)(nil),          // 40: trivium.kernel.MqttRule
-	(*kernelpb.Acl)(nil),               // 41: trivium.kernel.Acl
+	(*TopicMigration)(nil),             // 10: trivium.catalog.TopicMigration
+	(*Retention)(nil),                  // 11: trivium.catalog.Retention
+	(*Queue)(nil),                      // 12: trivium.catalog.Queue
+	(*Group)(nil),                      // 13: trivium.catalog.Group
+	(*Route)(nil),                      // 14: trivium.catalog.Route
+	(*Holder)(nil),                     // 15: trivium.catalog.Holder
+	(*Value)(nil),                      // 16: trivium.catalog.Value
+	(*Quota)(nil),                      // 17: trivium.catalog.Quota
+	(*Tenant)(nil),                     // 18: trivium.catalog.Tenant
+	(*User)(nil),                       // 19: trivium.catalog.User
+	(*Role)(nil),                       // 20: trivium.catalog.Role
+	(*Revocation)(nil),                 // 21: trivium.catalog.Revocation
+	(*ScramKey)(nil),                   // 22: trivium.catalog.ScramKey
+	(*Permission)(nil),                 // 23: trivium.catalog.Permission
+	(*RuleSet)(nil),                    // 24: trivium.catalog.RuleSet
+	(*Policy)(nil),                     // 25: trivium.catalog.Policy
+	(*Node)(nil),                       // 26: trivium.catalog.Node
+	(*Listener)(nil),                   // 27: trivium.catalog.Listener
+	(*RemovedNode)(nil),                // 28: trivium.catalog.RemovedNode
+	(*Process)(nil),                    // 29: trivium.catalog.Process
+	(*DataGroup)(nil),                  // 30: trivium.catalog.DataGroup
+	(*Split)(nil),                      // 31: trivium.catalog.Split
+	(*FinishSplit)(nil),                // 32: trivium.catalog.FinishSplit
+	(*Settings)(nil),                   // 33: trivium.catalog.Settings
+	(*Split_Topic)(nil),                // 34: trivium.catalog.Split.Topic
+	(*Split_Slots)(nil),                // 35: trivium.catalog.Split.Slots
+	(*FinishSplit_Inbox)(nil),          // 36: trivium.catalog.FinishSplit.Inbox
+	(*kernelpb.Empty)(nil),             // 37: trivium.kernel.Empty
+	(*kernelpb.ShareGroupAddress)(nil), // 38: trivium.kernel.ShareGroupAddress
+	(*kernelpb.Position)(nil),          // 39: trivium.kernel.Position
+	(*kernelpb.Rule)(nil),              // 40: trivium.kernel.Rule
+	(*kernelpb.MqttRule)(nil),          // 41: trivium.kernel.MqttRule
+	(*kernelpb.Acl)(nil),               // 42: trivium.kernel.Acl
 }
 var file_metasvc_catalogpb_catalog_proto_depIdxs = []int32{
 	3,  // 0: trivium.catalog.Command.ops:type_name -> trivium.catalog.Op
@@ -4170,69 +4253,70 @@ var file_metasvc_catalogpb_catalog_proto_depIdxs = []int32{
 	6,  // 2: trivium.catalog.Op.put_exchange:type_name -> trivium.catalog.Exchange
 	4,  // 3: trivium.catalog.Op.drop_exchange:type_name -> trivium.catalog.Name
 	9,  // 4: trivium.catalog.Op.put_topic:type_name -> trivium.catalog.Topic
-	12, // 5: trivium.catalog.Op.put_group:type_name -> trivium.catalog.Group
-	14, // 6: trivium.catalog.Op.drop_group:type_name -> trivium.catalog.Holder
+	13, // 5: trivium.catalog.Op.put_group:type_name -> trivium.catalog.Group
+	15, // 6: trivium.catalog.Op.drop_group:type_name -> trivium.catalog.Holder
 	8,  // 7: trivium.catalog.Op.put_binding:type_name -> trivium.catalog.Binding
 	8,  // 8: trivium.catalog.Op.drop_binding:type_name -> trivium.catalog.Binding
-	14, // 9: trivium.catalog.Op.put_holder:type_name -> trivium.catalog.Holder
-	14, // 10: trivium.catalog.Op.drop_holder:type_name -> trivium.catalog.Holder
-	15, // 11: trivium.catalog.Op.put_value:type_name -> trivium.catalog.Value
+	15, // 9: trivium.catalog.Op.put_holder:type_name -> trivium.catalog.Holder
+	15, // 10: trivium.catalog.Op.drop_holder:type_name -> trivium.catalog.Holder
+	16, // 11: trivium.catalog.Op.put_value:type_name -> trivium.catalog.Value
 	7,  // 12: trivium.catalog.Op.put_exchange_log:type_name -> trivium.catalog.ExchangeLog
 	4,  // 13: trivium.catalog.Op.drop_exchange_log:type_name -> trivium.catalog.Name
-	17, // 14: trivium.catalog.Op.put_tenant:type_name -> trivium.catalog.Tenant
-	18, // 15: trivium.catalog.Op.put_user:type_name -> trivium.catalog.User
-	22, // 16: trivium.catalog.Op.put_permission:type_name -> trivium.catalog.Permission
-	22, // 17: trivium.catalog.Op.drop_permission:type_name -> trivium.catalog.Permission
-	22, // 18: trivium.catalog.Op.put_topic_permission:type_name -> trivium.catalog.Permission
-	22, // 19: trivium.catalog.Op.drop_topic_permission:type_name -> trivium.catalog.Permission
-	24, // 20: trivium.catalog.Op.put_policy:type_name -> trivium.catalog.Policy
-	24, // 21: trivium.catalog.Op.drop_policy:type_name -> trivium.catalog.Policy
-	19, // 22: trivium.catalog.Op.put_role:type_name -> trivium.catalog.Role
-	20, // 23: trivium.catalog.Op.put_revocation:type_name -> trivium.catalog.Revocation
-	23, // 24: trivium.catalog.Op.put_rule_set:type_name -> trivium.catalog.RuleSet
-	23, // 25: trivium.catalog.Op.drop_rule_set:type_name -> trivium.catalog.RuleSet
-	25, // 26: trivium.catalog.Op.put_node:type_name -> trivium.catalog.Node
-	25, // 27: trivium.catalog.Op.drain_node:type_name -> trivium.catalog.Node
-	25, // 28: trivium.catalog.Op.leave_node:type_name -> trivium.catalog.Node
-	36, // 29: trivium.catalog.Op.forget_nodes:type_name -> trivium.kernel.Empty
-	28, // 30: trivium.catalog.Op.fence_process:type_name -> trivium.catalog.Process
-	29, // 31: trivium.catalog.Op.put_data_group:type_name -> trivium.catalog.DataGroup
-	32, // 32: trivium.catalog.Op.put_settings:type_name -> trivium.catalog.Settings
+	18, // 14: trivium.catalog.Op.put_tenant:type_name -> trivium.catalog.Tenant
+	19, // 15: trivium.catalog.Op.put_user:type_name -> trivium.catalog.User
+	23, // 16: trivium.catalog.Op.put_permission:type_name -> trivium.catalog.Permission
+	23, // 17: trivium.catalog.Op.drop_permission:type_name -> trivium.catalog.Permission
+	23, // 18: trivium.catalog.Op.put_topic_permission:type_name -> trivium.catalog.Permission
+	23, // 19: trivium.catalog.Op.drop_topic_permission:type_name -> trivium.catalog.Permission
+	25, // 20: trivium.catalog.Op.put_policy:type_name -> trivium.catalog.Policy
+	25, // 21: trivium.catalog.Op.drop_policy:type_name -> trivium.catalog.Policy
+	20, // 22: trivium.catalog.Op.put_role:type_name -> trivium.catalog.Role
+	21, // 23: trivium.catalog.Op.put_revocation:type_name -> trivium.catalog.Revocation
+	24, // 24: trivium.catalog.Op.put_rule_set:type_name -> trivium.catalog.RuleSet
+	24, // 25: trivium.catalog.Op.drop_rule_set:type_name -> trivium.catalog.RuleSet
+	26, // 26: trivium.catalog.Op.put_node:type_name -> trivium.catalog.Node
+	26, // 27: trivium.catalog.Op.drain_node:type_name -> trivium.catalog.Node
+	26, // 28: trivium.catalog.Op.leave_node:type_name -> trivium.catalog.Node
+	37, // 29: trivium.catalog.Op.forget_nodes:type_name -> trivium.kernel.Empty
+	29, // 30: trivium.catalog.Op.fence_process:type_name -> trivium.catalog.Process
+	30, // 31: trivium.catalog.Op.put_data_group:type_name -> trivium.catalog.DataGroup
+	33, // 32: trivium.catalog.Op.put_settings:type_name -> trivium.catalog.Settings
 	2,  // 33: trivium.catalog.Op.raise_version:type_name -> trivium.catalog.ClusterVersion
-	30, // 34: trivium.catalog.Op.begin_split:type_name -> trivium.catalog.Split
-	31, // 35: trivium.catalog.Op.finish_split:type_name -> trivium.catalog.FinishSplit
-	27, // 36: trivium.catalog.Op.removed_node:type_name -> trivium.catalog.RemovedNode
-	28, // 37: trivium.catalog.Op.process:type_name -> trivium.catalog.Process
-	30, // 38: trivium.catalog.Op.pending_split:type_name -> trivium.catalog.Split
-	36, // 39: trivium.catalog.Op.end:type_name -> trivium.kernel.Empty
+	31, // 34: trivium.catalog.Op.begin_split:type_name -> trivium.catalog.Split
+	32, // 35: trivium.catalog.Op.finish_split:type_name -> trivium.catalog.FinishSplit
+	28, // 36: trivium.catalog.Op.removed_node:type_name -> trivium.catalog.RemovedNode
+	29, // 37: trivium.catalog.Op.process:type_name -> trivium.catalog.Process
+	31, // 38: trivium.catalog.Op.pending_split:type_name -> trivium.catalog.Split
+	37, // 39: trivium.catalog.Op.end:type_name -> trivium.kernel.Empty
 	5,  // 40: trivium.catalog.Exchange.arguments:type_name -> trivium.catalog.Argument
 	5,  // 41: trivium.catalog.Binding.arguments:type_name -> trivium.catalog.Argument
-	10, // 42: trivium.catalog.Topic.retention:type_name -> trivium.catalog.Retention
-	15, // 43: trivium.catalog.Topic.config:type_name -> trivium.catalog.Value
-	11, // 44: trivium.catalog.Topic.queue:type_name -> trivium.catalog.Queue
-	5,  // 45: trivium.catalog.Queue.arguments:type_name -> trivium.catalog.Argument
-	37, // 46: trivium.catalog.Group.address:type_name -> trivium.kernel.ShareGroupAddress
-	38, // 47: trivium.catalog.Group.start:type_name -> trivium.kernel.Position
-	11, // 48: trivium.catalog.Group.queue:type_name -> trivium.catalog.Queue
-	13, // 49: trivium.catalog.Group.route:type_name -> trivium.catalog.Route
-	5,  // 50: trivium.catalog.Group.arguments:type_name -> trivium.catalog.Argument
-	16, // 51: trivium.catalog.Tenant.quotas:type_name -> trivium.catalog.Quota
-	21, // 52: trivium.catalog.User.scram:type_name -> trivium.catalog.ScramKey
-	16, // 53: trivium.catalog.User.quotas:type_name -> trivium.catalog.Quota
-	39, // 54: trivium.catalog.Role.rules:type_name -> trivium.kernel.Rule
-	40, // 55: trivium.catalog.RuleSet.mqtt:type_name -> trivium.kernel.MqttRule
-	41, // 56: trivium.catalog.RuleSet.acls:type_name -> trivium.kernel.Acl
-	5,  // 57: trivium.catalog.Policy.definition:type_name -> trivium.catalog.Argument
-	26, // 58: trivium.catalog.Node.listeners:type_name -> trivium.catalog.Listener
-	33, // 59: trivium.catalog.Split.topics:type_name -> trivium.catalog.Split.Topic
-	34, // 60: trivium.catalog.Split.slots:type_name -> trivium.catalog.Split.Slots
-	30, // 61: trivium.catalog.FinishSplit.split:type_name -> trivium.catalog.Split
-	35, // 62: trivium.catalog.FinishSplit.inboxes:type_name -> trivium.catalog.FinishSplit.Inbox
-	63, // [63:63] is the sub-list for method output_type
-	63, // [63:63] is the sub-list for method input_type
-	63, // [63:63] is the sub-list for extension type_name
-	63, // [63:63] is the sub-list for extension extendee
-	0,  // [0:63] is the sub-list for field type_name
+	11, // 42: trivium.catalog.Topic.retention:type_name -> trivium.catalog.Retention
+	16, // 43: trivium.catalog.Topic.config:type_name -> trivium.catalog.Value
+	12, // 44: trivium.catalog.Topic.queue:type_name -> trivium.catalog.Queue
+	10, // 45: trivium.catalog.Topic.migration:type_name -> trivium.catalog.TopicMigration
+	5,  // 46: trivium.catalog.Queue.arguments:type_name -> trivium.catalog.Argument
+	38, // 47: trivium.catalog.Group.address:type_name -> trivium.kernel.ShareGroupAddress
+	39, // 48: trivium.catalog.Group.start:type_name -> trivium.kernel.Position
+	12, // 49: trivium.catalog.Group.queue:type_name -> trivium.catalog.Queue
+	14, // 50: trivium.catalog.Group.route:type_name -> trivium.catalog.Route
+	5,  // 51: trivium.catalog.Group.arguments:type_name -> trivium.catalog.Argument
+	17, // 52: trivium.catalog.Tenant.quotas:type_name -> trivium.catalog.Quota
+	22, // 53: trivium.catalog.User.scram:type_name -> trivium.catalog.ScramKey
+	17, // 54: trivium.catalog.User.quotas:type_name -> trivium.catalog.Quota
+	40, // 55: trivium.catalog.Role.rules:type_name -> trivium.kernel.Rule
+	41, // 56: trivium.catalog.RuleSet.mqtt:type_name -> trivium.kernel.MqttRule
+	42, // 57: trivium.catalog.RuleSet.acls:type_name -> trivium.kernel.Acl
+	5,  // 58: trivium.catalog.Policy.definition:type_name -> trivium.catalog.Argument
+	27, // 59: trivium.catalog.Node.listeners:type_name -> trivium.catalog.Listener
+	34, // 60: trivium.catalog.Split.topics:type_name -> trivium.catalog.Split.Topic
+	35, // 61: trivium.catalog.Split.slots:type_name -> trivium.catalog.Split.Slots
+	31, // 62: trivium.catalog.FinishSplit.split:type_name -> trivium.catalog.Split
+	36, // 63: trivium.catalog.FinishSplit.inboxes:type_name -> trivium.catalog.FinishSplit.Inbox
+	64, // [64:64] is the sub-list for method output_type
+	64, // [64:64] is the sub-list for method input_type
+	64, // [64:64] is the sub-list for extension type_name
+	64, // [64:64] is the sub-list for extension extendee
+	0,  // [0:64] is the sub-list for field type_name
 }
 
 func init() { file_metasvc_catalogpb_catalog_proto_init() }
@@ -4299,14 +4383,14 @@ func file_metasvc_catalogpb_catalog_proto_init() {
 		(*Argument_Bytes)(nil),
 		(*Argument_Raw)(nil),
 	}
-	file_metasvc_catalogpb_catalog_proto_msgTypes[15].OneofWrappers = []any{}
+	file_metasvc_catalogpb_catalog_proto_msgTypes[16].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_metasvc_catalogpb_catalog_proto_rawDesc), len(file_metasvc_catalogpb_catalog_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   36,
+			NumMessages:   37,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -89,6 +89,9 @@ func topicSettings(srv *Server, t *kernel.Topic) []setting {
 		if isSet {
 			s.value, s.source = own, kmsg.ConfigSourceDynamicTopicConfig
 		}
+		if placement && t.DefaultPlacement {
+			s.source = kmsg.ConfigSourceStaticBrokerConfig
+		}
 		out = append(out, s)
 	}
 	return out

@@ -32,6 +32,7 @@ var transactionCodes = map[kernel.Code]*kerr.Error{
 	kernel.CodeFenced:        kerr.InvalidProducerEpoch,
 	kernel.CodeLocked:        kerr.ConcurrentTransactions,
 	kernel.CodePrecondition:  kerr.InvalidTxnState,
+	kernel.CodeNotAllowed:    kerr.PolicyViolation,
 	kernel.CodeInvalid:       kerr.InvalidTransactionTimeout,
 	kernel.CodeInvalidName:   kerr.InvalidRequest,
 	kernel.CodeLimit:         kerr.TransactionalIDAuthorizationFailed, // every client treats it as fatal

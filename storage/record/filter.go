@@ -100,6 +100,27 @@ func (f *Filter) Apply(batch []byte, horizon int64, keep func(*View) bool) (out 
 	return out, tombstones, nil
 }
 
+// Compress returns an uncompressed batch with its records compressed, if that makes it smaller. The
+// result is valid until the next call.
+func (f *Filter) Compress(batch []byte, codec Codec) ([]byte, error) {
+	if codec == None {
+		return batch, nil
+	}
+
+	f.out.Reset()
+	f.out.Write(batch[:HeaderSize])
+	codec, err := f.compress(batch[HeaderSize:], codec)
+	if err != nil {
+		return nil, fmt.Errorf("record: compress a batch: %w", err)
+	}
+
+	out := f.out.Bytes()
+	binary.BigEndian.PutUint32(out[posLength:], uint32(len(out)-lengthOverhead))
+	binary.BigEndian.PutUint16(out[posAttributes:], uint16(Attributes(batch)|int16(codec)))
+	setCRC(out)
+	return out, nil
+}
+
 // appendRebased appends well-formed records with shift added to their timestamp deltas.
 func appendRebased(dst, records []byte, shift int64) []byte {
 	for pos := 0; pos < len(records); {

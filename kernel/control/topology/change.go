@@ -76,7 +76,7 @@ func (s *Service) updateAt(ctx context.Context, tenant *metacache.Tenant, fn fun
 			return err
 		}
 
-		if err := cmp.Or(ch.unknown, ch.checkSpread()); err != nil {
+		if err := cmp.Or(ch.unknown, ch.checkLimits()); err != nil {
 			return err
 		}
 		return ch.reserve()

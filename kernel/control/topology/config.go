@@ -44,11 +44,13 @@ func (c *Client) alterTopic(name string, update kernel.ConfigUpdate) error {
 		}
 
 		config, err := config.With(update.Changes)
-		if err != nil || maps.Equal(config, t.Config) {
+		choosesPlacement := t.DefaultPlacement && slices.ContainsFunc(update.Changes, func(c kernel.ConfigChange) bool { return c.Name == kernel.Placement })
+		if err != nil || (maps.Equal(config, t.Config) && !choosesPlacement) {
 			return nil, err
 		}
 
 		next := keptAsLog(t) // a configured topic must not vanish with its last subscriber
+		next.DefaultPlacement = t.DefaultPlacement && !choosesPlacement
 		next.Configure(config)
 		if err := ch.applyPlacement(&next); err != nil || update.ValidateOnly {
 			return nil, err

@@ -114,7 +114,7 @@ func (s *Service) changePolicies(ctx context.Context, tenant string, ops []catal
 		}
 
 		after, res, _ := tx.State.Apply(ops) // the controller reports an operation that is refused
-		if err := checkSpreadPolicies(after, tenant); err != nil {
+		if err := checkPolicyLimits(after, tenant); err != nil {
 			return err
 		}
 		return s.view.Accounts().Of(tenant).Admit(account.Catalog, metacache.Growth(tx.State, after, res.Changes))

@@ -37,50 +37,56 @@ func oneLeaderSetting(l *kernel.Limits) string {
 	return ""
 }
 
-// checkSpreadGroup returns CodePrecondition if t is spread and g needs one leader under the policies.
-func checkSpreadGroup(policies *policy.Set, t *kernel.Topic, g *catalog.ShareGroup) error {
-	if t.Spread == nil {
+// restrictsGroups reports whether the share groups of a topic cannot have all settings.
+func restrictsGroups(t *kernel.Topic) bool { return t.Spread != nil || t.Migration != nil }
+
+// checkGroupLimits returns CodePrecondition if g has a setting under the policies that its topic does not
+// allow.
+func checkGroupLimits(policies *policy.Set, t *kernel.Topic, g *catalog.ShareGroup) error {
+	if !restrictsGroups(t) {
 		return nil
 	}
-	if setting := oneLeaderSetting(metacache.LimitsUnder(policies, t, g)); setting != "" {
+
+	limits := metacache.LimitsUnder(policies, t, g)
+	if setting := oneLeaderSetting(limits); setting != "" && t.Spread != nil {
 		return t.ErrNeedsOneLeader(metacache.QueueName(g.Address), setting)
 	}
-	return nil
+	return checkMigratedGroup(t, g, limits)
 }
 
-// checkSpreadTopic is checkSpreadGroup for all share groups of a topic.
-func checkSpreadTopic(state *catalog.State, policies *policy.Set, t *kernel.Topic) (err error) {
-	if t.Spread != nil {
+// checkTopicLimits is checkGroupLimits for all share groups of a topic.
+func checkTopicLimits(state *catalog.State, policies *policy.Set, t *kernel.Topic) (err error) {
+	if restrictsGroups(t) {
 		state.AnyShareGroup(t.ID, func(g *catalog.ShareGroup) bool {
-			err = checkSpreadGroup(policies, t, g)
+			err = checkGroupLimits(policies, t, g)
 			return err != nil
 		})
 	}
 	return err
 }
 
-// checkSpread checks the topics and share groups that the change writes.
-func (ch *change) checkSpread() (err error) {
+// checkLimits checks the topics and share groups that the change writes.
+func (ch *change) checkLimits() (err error) {
 	for i := 0; i < len(ch.changes) && err == nil; i++ {
 		switch op := ch.changes[i].(type) {
 		case catalog.PutTopic:
 			if t, ok := ch.state.TopicByID(op.Topic.ID); ok {
-				err = checkSpreadTopic(ch.state, ch.tenant.Policies(), t)
+				err = checkTopicLimits(ch.state, ch.tenant.Policies(), t)
 			}
 		case catalog.PutShareGroup:
 			if g, ok := findGroup(ch.state, op.Group.Address); ok {
-				err = checkSpreadGroup(ch.tenant.Policies(), g.topic, g.ShareGroup)
+				err = checkGroupLimits(ch.tenant.Policies(), g.topic, g.ShareGroup)
 			}
 		}
 	}
 	return err
 }
 
-// checkSpreadPolicies checks a tenant's spread topics under the policies in state.
-func checkSpreadPolicies(state *catalog.State, tenant string) (err error) {
+// checkPolicyLimits is checkTopicLimits for a tenant's topics under the policies in state.
+func checkPolicyLimits(state *catalog.State, tenant string) (err error) {
 	var policies *policy.Set
 	state.TopicsOf(tenant, func(t *kernel.Topic) {
-		if t.Spread == nil || err != nil {
+		if !restrictsGroups(t) || err != nil {
 			return
 		}
 		if policies == nil {
@@ -88,7 +94,7 @@ func checkSpreadPolicies(state *catalog.State, tenant string) (err error) {
 			state.PoliciesOf(tenant, func(p *kernel.Policy) { list = append(list, p) })
 			policies = policy.New(list)
 		}
-		err = checkSpreadTopic(state, policies, t)
+		err = checkTopicLimits(state, policies, t)
 	})
 	return err
 }
@@ -122,6 +128,7 @@ func (ch *change) checkUnpinned(t *kernel.Topic) error {
 func (ch *change) applyDefaultPlacement(t *kernel.Topic) {
 	if ch.s.cfg.SpreadByDefault && t.Partitions > 1 && !t.Config.Has(kernel.Placement) && ch.checkUnpinned(t) == nil {
 		t.Config, _ = t.Config.With([]kernel.ConfigChange{{Name: kernel.Placement, Value: kernel.PlacementSpread}}) // the value is valid
+		t.DefaultPlacement = true
 	}
 }
 
@@ -136,7 +143,7 @@ func (ch *change) applyPlacement(t *kernel.Topic) error {
 			return err
 		}
 		t.Spread = slices.Repeat([]uint32{t.Location.Group}, int(t.Partitions))
-		if err := checkSpreadTopic(ch.state, ch.tenant.Policies(), t); err != nil {
+		if err := checkTopicLimits(ch.state, ch.tenant.Policies(), t); err != nil {
 			return err
 		}
 		return ch.s.checkSpreadConsumers(ch.ctx, ch.tx.State, t)

@@ -3,6 +3,8 @@ package topology
 import (
 	"cmp"
 	"context"
+	"maps"
+	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
@@ -19,12 +21,34 @@ type TopicSpec struct {
 	Name       string
 	Partitions int32
 	Retention  kernel.Retention
-	Config     kernel.TopicConfig // validated, and already reflected in Retention; see kernel.Topic.Configure
+	Config     kernel.TopicConfig     // validated, and already reflected in Retention; see kernel.Topic.Configure
+	Migration  *kernel.TopicMigration // nil unless a migration fills the topic
+}
+
+// AcceptSettings returns those settings of another broker's topic that a topic can have here, and the others
+// as NAME=VALUE, by name.
+func AcceptSettings(settings map[string]string) (config kernel.TopicConfig, refused []string) {
+	for _, name := range slices.Sorted(maps.Keys(settings)) {
+		next, err := config.With([]kernel.ConfigChange{{Name: name, Value: settings[name]}})
+		if err != nil {
+			refused = append(refused, name+"="+settings[name])
+			continue
+		}
+		config = next
+	}
+	return config, refused
+}
+
+// NewTopicSpec returns the spec of a topic with validated settings, and the retention that they give.
+func NewTopicSpec(name string, partitions int32, config kernel.TopicConfig) TopicSpec {
+	t := kernel.Topic{Retention: kernel.RetainWeek}
+	t.Configure(config)
+	return TopicSpec{Name: name, Partitions: partitions, Retention: t.Retention, Config: config}
 }
 
 // topic returns the topic that spec asks for.
 func (spec *TopicSpec) topic() *kernel.Topic {
-	return &kernel.Topic{Name: spec.Name, Partitions: spec.Partitions, Retention: spec.Retention, Config: spec.Config, Log: true}
+	return &kernel.Topic{Name: spec.Name, Partitions: spec.Partitions, Retention: spec.Retention, Config: spec.Config, Log: true, Migration: spec.Migration}
 }
 
 // CreateTopic creates a topic. Errors: CodeExists, CodeInvalidName, CodeInvalid,
@@ -134,6 +158,8 @@ func (c *Client) AddPartitions(name string, count int32, dryRun bool) error {
 		switch limit := c.s.cfg.Limits.Partitions; {
 		case t.Queue != nil && !t.Log:
 			return nil, kernel.Errorf(kernel.CodePrecondition, "topic", name, "the topic is a queue, which has one partition to keep its order")
+		case t.Migrating():
+			return nil, t.ErrMigrating()
 		case count <= t.Partitions:
 			return nil, kernel.Errorf(kernel.CodeInvalid, "topic", name, "the topic already has %d partitions; the count can only increase", t.Partitions)
 		case int(count) > limit:
@@ -142,13 +168,18 @@ func (c *Client) AddPartitions(name string, count int32, dryRun bool) error {
 			return nil, nil
 		}
 
-		next := *t
-		next.Partitions = count
-		if t.Spread != nil {
-			next.Spread = c.s.placer.spread(c.s.view.State(), t.Spread, count)
-		}
-		return &next, nil
+		return c.s.grown(t, count), nil
 	})
+}
+
+// grown returns a copy of a topic with at least count partitions.
+func (s *Service) grown(t *kernel.Topic, count int32) *kernel.Topic {
+	next := *t
+	next.Partitions = max(count, t.Partitions)
+	if t.Spread != nil && count > t.Partitions {
+		next.Spread = s.placer.spread(s.view.State(), t.Spread, count)
+	}
+	return &next
 }
 
 // DeleteTopic deletes a topic with all its groups. Errors: CodeNotFound, CodeLocked, and

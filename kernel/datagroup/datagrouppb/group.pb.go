@@ -1082,6 +1082,176 @@ func (x *DeleteRecordsResponse) GetStart() int64 {
 	return 0
 }
 
+// CopyRequest has the fields of store.Copy.
+type CopyRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Partition     *TopicPartition        `protobuf:"bytes,1,opt,name=partition,proto3" json:"partition,omitempty"`
+	Revision      uint64                 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
+	From          int64                  `protobuf:"varint,3,opt,name=from,proto3" json:"from,omitempty"`
+	To            int64                  `protobuf:"varint,4,opt,name=to,proto3" json:"to,omitempty"`
+	Batches       []byte                 `protobuf:"bytes,5,opt,name=batches,proto3" json:"batches,omitempty"`
+	Start         int64                  `protobuf:"varint,6,opt,name=start,proto3" json:"start,omitempty"`
+	Epoch         int32                  `protobuf:"zigzag32,7,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Forward       bool                   `protobuf:"varint,8,opt,name=forward,proto3" json:"forward,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CopyRequest) Reset() {
+	*x = CopyRequest{}
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CopyRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CopyRequest) ProtoMessage() {}
+
+func (x *CopyRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CopyRequest.ProtoReflect.Descriptor instead.
+func (*CopyRequest) Descriptor() ([]byte, []int) {
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *CopyRequest) GetPartition() *TopicPartition {
+	if x != nil {
+		return x.Partition
+	}
+	return nil
+}
+
+func (x *CopyRequest) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *CopyRequest) GetFrom() int64 {
+	if x != nil {
+		return x.From
+	}
+	return 0
+}
+
+func (x *CopyRequest) GetTo() int64 {
+	if x != nil {
+		return x.To
+	}
+	return 0
+}
+
+func (x *CopyRequest) GetBatches() []byte {
+	if x != nil {
+		return x.Batches
+	}
+	return nil
+}
+
+func (x *CopyRequest) GetStart() int64 {
+	if x != nil {
+		return x.Start
+	}
+	return 0
+}
+
+func (x *CopyRequest) GetEpoch() int32 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *CopyRequest) GetForward() bool {
+	if x != nil {
+		return x.Forward
+	}
+	return false
+}
+
+// CopyResponse is a store.CopyPosition.
+type CopyResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Start         int64                  `protobuf:"varint,1,opt,name=start,proto3" json:"start,omitempty"`
+	End           int64                  `protobuf:"varint,2,opt,name=end,proto3" json:"end,omitempty"`
+	Copied        int64                  `protobuf:"varint,3,opt,name=copied,proto3" json:"copied,omitempty"`
+	Epoch         int32                  `protobuf:"zigzag32,4,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CopyResponse) Reset() {
+	*x = CopyResponse{}
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CopyResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CopyResponse) ProtoMessage() {}
+
+func (x *CopyResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CopyResponse.ProtoReflect.Descriptor instead.
+func (*CopyResponse) Descriptor() ([]byte, []int) {
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *CopyResponse) GetStart() int64 {
+	if x != nil {
+		return x.Start
+	}
+	return 0
+}
+
+func (x *CopyResponse) GetEnd() int64 {
+	if x != nil {
+		return x.End
+	}
+	return 0
+}
+
+func (x *CopyResponse) GetCopied() int64 {
+	if x != nil {
+		return x.Copied
+	}
+	return 0
+}
+
+func (x *CopyResponse) GetEpoch() int32 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
 type CheckCapacityRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Partitions    []*TopicPartition      `protobuf:"bytes,1,rep,name=partitions,proto3" json:"partitions,omitempty"`
@@ -1094,7 +1264,7 @@ type CheckCapacityRequest struct {
 
 func (x *CheckCapacityRequest) Reset() {
 	*x = CheckCapacityRequest{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[19]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1106,7 +1276,7 @@ func (x *CheckCapacityRequest) String() string {
 func (*CheckCapacityRequest) ProtoMessage() {}
 
 func (x *CheckCapacityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[19]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1119,7 +1289,7 @@ func (x *CheckCapacityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckCapacityRequest.ProtoReflect.Descriptor instead.
 func (*CheckCapacityRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{19}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *CheckCapacityRequest) GetPartitions() []*TopicPartition {
@@ -1162,7 +1332,7 @@ type MatchInboxRequest struct {
 
 func (x *MatchInboxRequest) Reset() {
 	*x = MatchInboxRequest{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[20]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1174,7 +1344,7 @@ func (x *MatchInboxRequest) String() string {
 func (*MatchInboxRequest) ProtoMessage() {}
 
 func (x *MatchInboxRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[20]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1187,7 +1357,7 @@ func (x *MatchInboxRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MatchInboxRequest.ProtoReflect.Descriptor instead.
 func (*MatchInboxRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{20}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *MatchInboxRequest) GetTopic() []byte {
@@ -1227,7 +1397,7 @@ type MatchInboxResponse struct {
 
 func (x *MatchInboxResponse) Reset() {
 	*x = MatchInboxResponse{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[21]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1239,7 +1409,7 @@ func (x *MatchInboxResponse) String() string {
 func (*MatchInboxResponse) ProtoMessage() {}
 
 func (x *MatchInboxResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[21]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1252,7 +1422,7 @@ func (x *MatchInboxResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MatchInboxResponse.ProtoReflect.Descriptor instead.
 func (*MatchInboxResponse) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{21}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *MatchInboxResponse) GetMatched() bool {
@@ -1272,7 +1442,7 @@ type OffsetsRequest struct {
 
 func (x *OffsetsRequest) Reset() {
 	*x = OffsetsRequest{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[22]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1284,7 +1454,7 @@ func (x *OffsetsRequest) String() string {
 func (*OffsetsRequest) ProtoMessage() {}
 
 func (x *OffsetsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[22]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1297,7 +1467,7 @@ func (x *OffsetsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OffsetsRequest.ProtoReflect.Descriptor instead.
 func (*OffsetsRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{22}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *OffsetsRequest) GetQueries() []*OffsetsRequest_Query {
@@ -1324,7 +1494,7 @@ type OffsetsResponse struct {
 
 func (x *OffsetsResponse) Reset() {
 	*x = OffsetsResponse{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[23]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1336,7 +1506,7 @@ func (x *OffsetsResponse) String() string {
 func (*OffsetsResponse) ProtoMessage() {}
 
 func (x *OffsetsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[23]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1349,7 +1519,7 @@ func (x *OffsetsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OffsetsResponse.ProtoReflect.Descriptor instead.
 func (*OffsetsResponse) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{23}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *OffsetsResponse) GetAnswers() []*OffsetsResponse_Answer {
@@ -1380,7 +1550,7 @@ type ReadRequest struct {
 
 func (x *ReadRequest) Reset() {
 	*x = ReadRequest{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[24]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1392,7 +1562,7 @@ func (x *ReadRequest) String() string {
 func (*ReadRequest) ProtoMessage() {}
 
 func (x *ReadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[24]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1405,7 +1575,7 @@ func (x *ReadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadRequest.ProtoReflect.Descriptor instead.
 func (*ReadRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{24}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ReadRequest) GetParts() []*ReadRequest_Part {
@@ -1453,7 +1623,7 @@ type ReadResponse struct {
 
 func (x *ReadResponse) Reset() {
 	*x = ReadResponse{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[25]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1465,7 +1635,7 @@ func (x *ReadResponse) String() string {
 func (*ReadResponse) ProtoMessage() {}
 
 func (x *ReadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[25]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1478,7 +1648,7 @@ func (x *ReadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadResponse.ProtoReflect.Descriptor instead.
 func (*ReadResponse) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{25}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ReadResponse) GetParts() []*ReadResponse_Part {
@@ -1511,7 +1681,7 @@ type WriteMarkersRequest struct {
 
 func (x *WriteMarkersRequest) Reset() {
 	*x = WriteMarkersRequest{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[26]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1523,7 +1693,7 @@ func (x *WriteMarkersRequest) String() string {
 func (*WriteMarkersRequest) ProtoMessage() {}
 
 func (x *WriteMarkersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[26]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1536,7 +1706,7 @@ func (x *WriteMarkersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteMarkersRequest.ProtoReflect.Descriptor instead.
 func (*WriteMarkersRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{26}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *WriteMarkersRequest) GetPartitions() []*TopicPartition {
@@ -1605,7 +1775,7 @@ type DescribeProducersRequest struct {
 
 func (x *DescribeProducersRequest) Reset() {
 	*x = DescribeProducersRequest{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[27]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1617,7 +1787,7 @@ func (x *DescribeProducersRequest) String() string {
 func (*DescribeProducersRequest) ProtoMessage() {}
 
 func (x *DescribeProducersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[27]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1630,7 +1800,7 @@ func (x *DescribeProducersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeProducersRequest.ProtoReflect.Descriptor instead.
 func (*DescribeProducersRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{27}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *DescribeProducersRequest) GetPartitions() []*TopicPartition {
@@ -1656,7 +1826,7 @@ type DescribeProducersResponse struct {
 
 func (x *DescribeProducersResponse) Reset() {
 	*x = DescribeProducersResponse{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[28]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1668,7 +1838,7 @@ func (x *DescribeProducersResponse) String() string {
 func (*DescribeProducersResponse) ProtoMessage() {}
 
 func (x *DescribeProducersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[28]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1681,7 +1851,7 @@ func (x *DescribeProducersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeProducersResponse.ProtoReflect.Descriptor instead.
 func (*DescribeProducersResponse) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{28}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *DescribeProducersResponse) GetPartitions() []*DescribeProducersResponse_Partition {
@@ -1709,7 +1879,7 @@ type Producer struct {
 
 func (x *Producer) Reset() {
 	*x = Producer{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[29]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1721,7 +1891,7 @@ func (x *Producer) String() string {
 func (*Producer) ProtoMessage() {}
 
 func (x *Producer) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[29]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1734,7 +1904,7 @@ func (x *Producer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Producer.ProtoReflect.Descriptor instead.
 func (*Producer) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{29}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Producer) GetId() int64 {
@@ -1812,7 +1982,7 @@ type OffsetsRequest_Query struct {
 
 func (x *OffsetsRequest_Query) Reset() {
 	*x = OffsetsRequest_Query{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[32]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1824,7 +1994,7 @@ func (x *OffsetsRequest_Query) String() string {
 func (*OffsetsRequest_Query) ProtoMessage() {}
 
 func (x *OffsetsRequest_Query) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[32]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1837,7 +2007,7 @@ func (x *OffsetsRequest_Query) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OffsetsRequest_Query.ProtoReflect.Descriptor instead.
 func (*OffsetsRequest_Query) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{22, 0}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{24, 0}
 }
 
 func (x *OffsetsRequest_Query) GetPartition() *TopicPartition {
@@ -1879,7 +2049,7 @@ type OffsetsResponse_Answer struct {
 
 func (x *OffsetsResponse_Answer) Reset() {
 	*x = OffsetsResponse_Answer{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[33]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1891,7 +2061,7 @@ func (x *OffsetsResponse_Answer) String() string {
 func (*OffsetsResponse_Answer) ProtoMessage() {}
 
 func (x *OffsetsResponse_Answer) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[33]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1904,7 +2074,7 @@ func (x *OffsetsResponse_Answer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OffsetsResponse_Answer.ProtoReflect.Descriptor instead.
 func (*OffsetsResponse_Answer) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{23, 0}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{25, 0}
 }
 
 func (x *OffsetsResponse_Answer) GetOffset() int64 {
@@ -1939,7 +2109,7 @@ type ReadRequest_Part struct {
 
 func (x *ReadRequest_Part) Reset() {
 	*x = ReadRequest_Part{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[34]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1951,7 +2121,7 @@ func (x *ReadRequest_Part) String() string {
 func (*ReadRequest_Part) ProtoMessage() {}
 
 func (x *ReadRequest_Part) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[34]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1964,7 +2134,7 @@ func (x *ReadRequest_Part) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadRequest_Part.ProtoReflect.Descriptor instead.
 func (*ReadRequest_Part) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{24, 0}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{26, 0}
 }
 
 func (x *ReadRequest_Part) GetPartition() *TopicPartition {
@@ -2004,7 +2174,7 @@ type ReadResponse_Part struct {
 
 func (x *ReadResponse_Part) Reset() {
 	*x = ReadResponse_Part{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[35]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2016,7 +2186,7 @@ func (x *ReadResponse_Part) String() string {
 func (*ReadResponse_Part) ProtoMessage() {}
 
 func (x *ReadResponse_Part) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[35]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2029,7 +2199,7 @@ func (x *ReadResponse_Part) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadResponse_Part.ProtoReflect.Descriptor instead.
 func (*ReadResponse_Part) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{25, 0}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{27, 0}
 }
 
 func (x *ReadResponse_Part) GetNext() int64 {
@@ -2098,7 +2268,7 @@ type DescribeProducersResponse_Partition struct {
 
 func (x *DescribeProducersResponse_Partition) Reset() {
 	*x = DescribeProducersResponse_Partition{}
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[36]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2110,7 +2280,7 @@ func (x *DescribeProducersResponse_Partition) String() string {
 func (*DescribeProducersResponse_Partition) ProtoMessage() {}
 
 func (x *DescribeProducersResponse_Partition) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[36]
+	mi := &file_kernel_datagroup_datagrouppb_group_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2123,7 +2293,7 @@ func (x *DescribeProducersResponse_Partition) ProtoReflect() protoreflect.Messag
 
 // Deprecated: Use DescribeProducersResponse_Partition.ProtoReflect.Descriptor instead.
 func (*DescribeProducersResponse_Partition) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{28, 0}
+	return file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP(), []int{30, 0}
 }
 
 func (x *DescribeProducersResponse_Partition) GetProducers() []*Producer {
@@ -2222,7 +2392,21 @@ const file_kernel_datagroup_datagrouppb_group_proto_rawDesc = "" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x03R\x06offset\"-\n" +
 	"\x15DeleteRecordsResponse\x12\x14\n" +
-	"\x05start\x18\x01 \x01(\x03R\x05start\"\xbf\x01\n" +
+	"\x05start\x18\x01 \x01(\x03R\x05start\"\xee\x01\n" +
+	"\vCopyRequest\x12?\n" +
+	"\tpartition\x18\x01 \x01(\v2!.trivium.datagroup.TopicPartitionR\tpartition\x12\x1a\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x12\n" +
+	"\x04from\x18\x03 \x01(\x03R\x04from\x12\x0e\n" +
+	"\x02to\x18\x04 \x01(\x03R\x02to\x12\x18\n" +
+	"\abatches\x18\x05 \x01(\fR\abatches\x12\x14\n" +
+	"\x05start\x18\x06 \x01(\x03R\x05start\x12\x14\n" +
+	"\x05epoch\x18\a \x01(\x11R\x05epoch\x12\x18\n" +
+	"\aforward\x18\b \x01(\bR\aforward\"d\n" +
+	"\fCopyResponse\x12\x14\n" +
+	"\x05start\x18\x01 \x01(\x03R\x05start\x12\x10\n" +
+	"\x03end\x18\x02 \x01(\x03R\x03end\x12\x16\n" +
+	"\x06copied\x18\x03 \x01(\x03R\x06copied\x12\x14\n" +
+	"\x05epoch\x18\x04 \x01(\x11R\x05epoch\"\xbf\x01\n" +
 	"\x14CheckCapacityRequest\x12A\n" +
 	"\n" +
 	"partitions\x18\x01 \x03(\v2!.trivium.datagroup.TopicPartitionR\n" +
@@ -2307,7 +2491,7 @@ const file_kernel_datagroup_datagrouppb_group_proto_rawDesc = "" +
 	"\x12transaction_offset\x18\x06 \x01(\x03R\x11transactionOffset\x12+\n" +
 	"\x11transaction_start\x18\a \x01(\x03R\x10transactionStart\x12-\n" +
 	"\x12transaction_number\x18\b \x01(\x04R\x11transactionNumber\x12)\n" +
-	"\x10transactional_id\x18\t \x01(\fR\x0ftransactionalId2\xf7\v\n" +
+	"\x10transactional_id\x18\t \x01(\fR\x0ftransactionalId2\xc0\f\n" +
 	"\x05Group\x12=\n" +
 	"\x04Sync\x12\x1e.trivium.datagroup.SyncRequest\x1a\x15.trivium.kernel.Empty\x12C\n" +
 	"\x05Count\x12\x1f.trivium.datagroup.CountRequest\x1a\x19.trivium.datagroup.Counts\x12e\n" +
@@ -2321,7 +2505,8 @@ const file_kernel_datagroup_datagrouppb_group_proto_rawDesc = "" +
 	"\x06States\x12!.trivium.datagroup.RecordsRequest\x1a!.trivium.datagroup.StatesResponse\x12T\n" +
 	"\tAvailable\x12!.trivium.datagroup.RecordsRequest\x1a$.trivium.datagroup.AvailableResponse\x12D\n" +
 	"\bWithdraw\x12!.trivium.datagroup.RecordsRequest\x1a\x15.trivium.kernel.Empty\x12b\n" +
-	"\rDeleteRecords\x12'.trivium.datagroup.DeleteRecordsRequest\x1a(.trivium.datagroup.DeleteRecordsResponse\x12O\n" +
+	"\rDeleteRecords\x12'.trivium.datagroup.DeleteRecordsRequest\x1a(.trivium.datagroup.DeleteRecordsResponse\x12G\n" +
+	"\x04Copy\x12\x1e.trivium.datagroup.CopyRequest\x1a\x1f.trivium.datagroup.CopyResponse\x12O\n" +
 	"\rCheckCapacity\x12'.trivium.datagroup.CheckCapacityRequest\x1a\x15.trivium.kernel.Empty\x12Y\n" +
 	"\n" +
 	"MatchInbox\x12$.trivium.datagroup.MatchInboxRequest\x1a%.trivium.datagroup.MatchInboxResponse\x12P\n" +
@@ -2343,7 +2528,7 @@ func file_kernel_datagroup_datagrouppb_group_proto_rawDescGZIP() []byte {
 	return file_kernel_datagroup_datagrouppb_group_proto_rawDescData
 }
 
-var file_kernel_datagroup_datagrouppb_group_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
+var file_kernel_datagroup_datagrouppb_group_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
 var file_kernel_datagroup_datagrouppb_group_proto_goTypes = []any{
 	(*ShareGroup)(nil),                          // 0: trivium.datagroup.ShareGroup
 	(*TopicPartition)(nil),                      // 1: trivium.datagroup.TopicPartition
@@ -2364,28 +2549,30 @@ var file_kernel_datagroup_datagrouppb_group_proto_goTypes = []any{
 	(*AvailableResponse)(nil),                   // 16: trivium.datagroup.AvailableResponse
 	(*DeleteRecordsRequest)(nil),                // 17: trivium.datagroup.DeleteRecordsRequest
 	(*DeleteRecordsResponse)(nil),               // 18: trivium.datagroup.DeleteRecordsResponse
-	(*CheckCapacityRequest)(nil),                // 19: trivium.datagroup.CheckCapacityRequest
-	(*MatchInboxRequest)(nil),                   // 20: trivium.datagroup.MatchInboxRequest
-	(*MatchInboxResponse)(nil),                  // 21: trivium.datagroup.MatchInboxResponse
-	(*OffsetsRequest)(nil),                      // 22: trivium.datagroup.OffsetsRequest
-	(*OffsetsResponse)(nil),                     // 23: trivium.datagroup.OffsetsResponse
-	(*ReadRequest)(nil),                         // 24: trivium.datagroup.ReadRequest
-	(*ReadResponse)(nil),                        // 25: trivium.datagroup.ReadResponse
-	(*WriteMarkersRequest)(nil),                 // 26: trivium.datagroup.WriteMarkersRequest
-	(*DescribeProducersRequest)(nil),            // 27: trivium.datagroup.DescribeProducersRequest
-	(*DescribeProducersResponse)(nil),           // 28: trivium.datagroup.DescribeProducersResponse
-	(*Producer)(nil),                            // 29: trivium.datagroup.Producer
-	nil,                                         // 30: trivium.datagroup.PurgeRequest.BelowEntry
-	nil,                                         // 31: trivium.datagroup.RewindRequest.OffsetsEntry
-	(*OffsetsRequest_Query)(nil),                // 32: trivium.datagroup.OffsetsRequest.Query
-	(*OffsetsResponse_Answer)(nil),              // 33: trivium.datagroup.OffsetsResponse.Answer
-	(*ReadRequest_Part)(nil),                    // 34: trivium.datagroup.ReadRequest.Part
-	(*ReadResponse_Part)(nil),                   // 35: trivium.datagroup.ReadResponse.Part
-	(*DescribeProducersResponse_Partition)(nil), // 36: trivium.datagroup.DescribeProducersResponse.Partition
-	(*kernelpb.Position)(nil),                   // 37: trivium.kernel.Position
-	(*kernelpb.Record)(nil),                     // 38: trivium.kernel.Record
-	(*kernelpb.Error)(nil),                      // 39: trivium.kernel.Error
-	(*kernelpb.Empty)(nil),                      // 40: trivium.kernel.Empty
+	(*CopyRequest)(nil),                         // 19: trivium.datagroup.CopyRequest
+	(*CopyResponse)(nil),                        // 20: trivium.datagroup.CopyResponse
+	(*CheckCapacityRequest)(nil),                // 21: trivium.datagroup.CheckCapacityRequest
+	(*MatchInboxRequest)(nil),                   // 22: trivium.datagroup.MatchInboxRequest
+	(*MatchInboxResponse)(nil),                  // 23: trivium.datagroup.MatchInboxResponse
+	(*OffsetsRequest)(nil),                      // 24: trivium.datagroup.OffsetsRequest
+	(*OffsetsResponse)(nil),                     // 25: trivium.datagroup.OffsetsResponse
+	(*ReadRequest)(nil),                         // 26: trivium.datagroup.ReadRequest
+	(*ReadResponse)(nil),                        // 27: trivium.datagroup.ReadResponse
+	(*WriteMarkersRequest)(nil),                 // 28: trivium.datagroup.WriteMarkersRequest
+	(*DescribeProducersRequest)(nil),            // 29: trivium.datagroup.DescribeProducersRequest
+	(*DescribeProducersResponse)(nil),           // 30: trivium.datagroup.DescribeProducersResponse
+	(*Producer)(nil),                            // 31: trivium.datagroup.Producer
+	nil,                                         // 32: trivium.datagroup.PurgeRequest.BelowEntry
+	nil,                                         // 33: trivium.datagroup.RewindRequest.OffsetsEntry
+	(*OffsetsRequest_Query)(nil),                // 34: trivium.datagroup.OffsetsRequest.Query
+	(*OffsetsResponse_Answer)(nil),              // 35: trivium.datagroup.OffsetsResponse.Answer
+	(*ReadRequest_Part)(nil),                    // 36: trivium.datagroup.ReadRequest.Part
+	(*ReadResponse_Part)(nil),                   // 37: trivium.datagroup.ReadResponse.Part
+	(*DescribeProducersResponse_Partition)(nil), // 38: trivium.datagroup.DescribeProducersResponse.Partition
+	(*kernelpb.Position)(nil),                   // 39: trivium.kernel.Position
+	(*kernelpb.Record)(nil),                     // 40: trivium.kernel.Record
+	(*kernelpb.Error)(nil),                      // 41: trivium.kernel.Error
+	(*kernelpb.Empty)(nil),                      // 42: trivium.kernel.Empty
 }
 var file_kernel_datagroup_datagrouppb_group_proto_depIdxs = []int32{
 	0,  // 0: trivium.datagroup.CountRequest.group:type_name -> trivium.datagroup.ShareGroup
@@ -2393,71 +2580,74 @@ var file_kernel_datagroup_datagrouppb_group_proto_depIdxs = []int32{
 	0,  // 2: trivium.datagroup.CloseRequest.group:type_name -> trivium.datagroup.ShareGroup
 	4,  // 3: trivium.datagroup.CloseResponse.counts:type_name -> trivium.datagroup.Counts
 	0,  // 4: trivium.datagroup.PurgeRequest.group:type_name -> trivium.datagroup.ShareGroup
-	30, // 5: trivium.datagroup.PurgeRequest.below:type_name -> trivium.datagroup.PurgeRequest.BelowEntry
+	32, // 5: trivium.datagroup.PurgeRequest.below:type_name -> trivium.datagroup.PurgeRequest.BelowEntry
 	0,  // 6: trivium.datagroup.RewindRequest.group:type_name -> trivium.datagroup.ShareGroup
-	37, // 7: trivium.datagroup.RewindRequest.to:type_name -> trivium.kernel.Position
-	31, // 8: trivium.datagroup.RewindRequest.offsets:type_name -> trivium.datagroup.RewindRequest.OffsetsEntry
+	39, // 7: trivium.datagroup.RewindRequest.to:type_name -> trivium.kernel.Position
+	33, // 8: trivium.datagroup.RewindRequest.offsets:type_name -> trivium.datagroup.RewindRequest.OffsetsEntry
 	13, // 9: trivium.datagroup.ProgressResponse.partitions:type_name -> trivium.datagroup.Progress
 	0,  // 10: trivium.datagroup.RecordsRequest.group:type_name -> trivium.datagroup.ShareGroup
 	1,  // 11: trivium.datagroup.DeleteRecordsRequest.partition:type_name -> trivium.datagroup.TopicPartition
-	1,  // 12: trivium.datagroup.CheckCapacityRequest.partitions:type_name -> trivium.datagroup.TopicPartition
-	38, // 13: trivium.datagroup.CheckCapacityRequest.record:type_name -> trivium.kernel.Record
-	32, // 14: trivium.datagroup.OffsetsRequest.queries:type_name -> trivium.datagroup.OffsetsRequest.Query
-	33, // 15: trivium.datagroup.OffsetsResponse.answers:type_name -> trivium.datagroup.OffsetsResponse.Answer
-	34, // 16: trivium.datagroup.ReadRequest.parts:type_name -> trivium.datagroup.ReadRequest.Part
-	35, // 17: trivium.datagroup.ReadResponse.parts:type_name -> trivium.datagroup.ReadResponse.Part
-	1,  // 18: trivium.datagroup.WriteMarkersRequest.partitions:type_name -> trivium.datagroup.TopicPartition
-	1,  // 19: trivium.datagroup.DescribeProducersRequest.partitions:type_name -> trivium.datagroup.TopicPartition
-	36, // 20: trivium.datagroup.DescribeProducersResponse.partitions:type_name -> trivium.datagroup.DescribeProducersResponse.Partition
-	1,  // 21: trivium.datagroup.OffsetsRequest.Query.partition:type_name -> trivium.datagroup.TopicPartition
-	39, // 22: trivium.datagroup.OffsetsResponse.Answer.error:type_name -> trivium.kernel.Error
-	1,  // 23: trivium.datagroup.ReadRequest.Part.partition:type_name -> trivium.datagroup.TopicPartition
-	39, // 24: trivium.datagroup.ReadResponse.Part.error:type_name -> trivium.kernel.Error
-	29, // 25: trivium.datagroup.DescribeProducersResponse.Partition.producers:type_name -> trivium.datagroup.Producer
-	39, // 26: trivium.datagroup.DescribeProducersResponse.Partition.error:type_name -> trivium.kernel.Error
-	2,  // 27: trivium.datagroup.Group.Sync:input_type -> trivium.datagroup.SyncRequest
-	3,  // 28: trivium.datagroup.Group.Count:input_type -> trivium.datagroup.CountRequest
-	5,  // 29: trivium.datagroup.Group.CountConsumers:input_type -> trivium.datagroup.CountConsumersRequest
-	7,  // 30: trivium.datagroup.Group.Close:input_type -> trivium.datagroup.CloseRequest
-	0,  // 31: trivium.datagroup.Group.DeleteIdle:input_type -> trivium.datagroup.ShareGroup
-	9,  // 32: trivium.datagroup.Group.Purge:input_type -> trivium.datagroup.PurgeRequest
-	11, // 33: trivium.datagroup.Group.Rewind:input_type -> trivium.datagroup.RewindRequest
-	0,  // 34: trivium.datagroup.Group.Progress:input_type -> trivium.datagroup.ShareGroup
-	14, // 35: trivium.datagroup.Group.States:input_type -> trivium.datagroup.RecordsRequest
-	14, // 36: trivium.datagroup.Group.Available:input_type -> trivium.datagroup.RecordsRequest
-	14, // 37: trivium.datagroup.Group.Withdraw:input_type -> trivium.datagroup.RecordsRequest
-	17, // 38: trivium.datagroup.Group.DeleteRecords:input_type -> trivium.datagroup.DeleteRecordsRequest
-	19, // 39: trivium.datagroup.Group.CheckCapacity:input_type -> trivium.datagroup.CheckCapacityRequest
-	20, // 40: trivium.datagroup.Group.MatchInbox:input_type -> trivium.datagroup.MatchInboxRequest
-	22, // 41: trivium.datagroup.Group.Offsets:input_type -> trivium.datagroup.OffsetsRequest
-	24, // 42: trivium.datagroup.Group.Read:input_type -> trivium.datagroup.ReadRequest
-	24, // 43: trivium.datagroup.Group.Await:input_type -> trivium.datagroup.ReadRequest
-	26, // 44: trivium.datagroup.Group.WriteMarkers:input_type -> trivium.datagroup.WriteMarkersRequest
-	27, // 45: trivium.datagroup.Group.DescribeProducers:input_type -> trivium.datagroup.DescribeProducersRequest
-	40, // 46: trivium.datagroup.Group.Sync:output_type -> trivium.kernel.Empty
-	4,  // 47: trivium.datagroup.Group.Count:output_type -> trivium.datagroup.Counts
-	6,  // 48: trivium.datagroup.Group.CountConsumers:output_type -> trivium.datagroup.CountConsumersResponse
-	8,  // 49: trivium.datagroup.Group.Close:output_type -> trivium.datagroup.CloseResponse
-	40, // 50: trivium.datagroup.Group.DeleteIdle:output_type -> trivium.kernel.Empty
-	10, // 51: trivium.datagroup.Group.Purge:output_type -> trivium.datagroup.PurgeResponse
-	40, // 52: trivium.datagroup.Group.Rewind:output_type -> trivium.kernel.Empty
-	12, // 53: trivium.datagroup.Group.Progress:output_type -> trivium.datagroup.ProgressResponse
-	15, // 54: trivium.datagroup.Group.States:output_type -> trivium.datagroup.StatesResponse
-	16, // 55: trivium.datagroup.Group.Available:output_type -> trivium.datagroup.AvailableResponse
-	40, // 56: trivium.datagroup.Group.Withdraw:output_type -> trivium.kernel.Empty
-	18, // 57: trivium.datagroup.Group.DeleteRecords:output_type -> trivium.datagroup.DeleteRecordsResponse
-	40, // 58: trivium.datagroup.Group.CheckCapacity:output_type -> trivium.kernel.Empty
-	21, // 59: trivium.datagroup.Group.MatchInbox:output_type -> trivium.datagroup.MatchInboxResponse
-	23, // 60: trivium.datagroup.Group.Offsets:output_type -> trivium.datagroup.OffsetsResponse
-	25, // 61: trivium.datagroup.Group.Read:output_type -> trivium.datagroup.ReadResponse
-	40, // 62: trivium.datagroup.Group.Await:output_type -> trivium.kernel.Empty
-	40, // 63: trivium.datagroup.Group.WriteMarkers:output_type -> trivium.kernel.Empty
-	28, // 64: trivium.datagroup.Group.DescribeProducers:output_type -> trivium.datagroup.DescribeProducersResponse
-	46, // [46:65] is the sub-list for method output_type
-	27, // [27:46] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	1,  // 12: trivium.datagroup.CopyRequest.partition:type_name -> trivium.datagroup.TopicPartition
+	1,  // 13: trivium.datagroup.CheckCapacityRequest.partitions:type_name -> trivium.datagroup.TopicPartition
+	40, // 14: trivium.datagroup.CheckCapacityRequest.record:type_name -> trivium.kernel.Record
+	34, // 15: trivium.datagroup.OffsetsRequest.queries:type_name -> trivium.datagroup.OffsetsRequest.Query
+	35, // 16: trivium.datagroup.OffsetsResponse.answers:type_name -> trivium.datagroup.OffsetsResponse.Answer
+	36, // 17: trivium.datagroup.ReadRequest.parts:type_name -> trivium.datagroup.ReadRequest.Part
+	37, // 18: trivium.datagroup.ReadResponse.parts:type_name -> trivium.datagroup.ReadResponse.Part
+	1,  // 19: trivium.datagroup.WriteMarkersRequest.partitions:type_name -> trivium.datagroup.TopicPartition
+	1,  // 20: trivium.datagroup.DescribeProducersRequest.partitions:type_name -> trivium.datagroup.TopicPartition
+	38, // 21: trivium.datagroup.DescribeProducersResponse.partitions:type_name -> trivium.datagroup.DescribeProducersResponse.Partition
+	1,  // 22: trivium.datagroup.OffsetsRequest.Query.partition:type_name -> trivium.datagroup.TopicPartition
+	41, // 23: trivium.datagroup.OffsetsResponse.Answer.error:type_name -> trivium.kernel.Error
+	1,  // 24: trivium.datagroup.ReadRequest.Part.partition:type_name -> trivium.datagroup.TopicPartition
+	41, // 25: trivium.datagroup.ReadResponse.Part.error:type_name -> trivium.kernel.Error
+	31, // 26: trivium.datagroup.DescribeProducersResponse.Partition.producers:type_name -> trivium.datagroup.Producer
+	41, // 27: trivium.datagroup.DescribeProducersResponse.Partition.error:type_name -> trivium.kernel.Error
+	2,  // 28: trivium.datagroup.Group.Sync:input_type -> trivium.datagroup.SyncRequest
+	3,  // 29: trivium.datagroup.Group.Count:input_type -> trivium.datagroup.CountRequest
+	5,  // 30: trivium.datagroup.Group.CountConsumers:input_type -> trivium.datagroup.CountConsumersRequest
+	7,  // 31: trivium.datagroup.Group.Close:input_type -> trivium.datagroup.CloseRequest
+	0,  // 32: trivium.datagroup.Group.DeleteIdle:input_type -> trivium.datagroup.ShareGroup
+	9,  // 33: trivium.datagroup.Group.Purge:input_type -> trivium.datagroup.PurgeRequest
+	11, // 34: trivium.datagroup.Group.Rewind:input_type -> trivium.datagroup.RewindRequest
+	0,  // 35: trivium.datagroup.Group.Progress:input_type -> trivium.datagroup.ShareGroup
+	14, // 36: trivium.datagroup.Group.States:input_type -> trivium.datagroup.RecordsRequest
+	14, // 37: trivium.datagroup.Group.Available:input_type -> trivium.datagroup.RecordsRequest
+	14, // 38: trivium.datagroup.Group.Withdraw:input_type -> trivium.datagroup.RecordsRequest
+	17, // 39: trivium.datagroup.Group.DeleteRecords:input_type -> trivium.datagroup.DeleteRecordsRequest
+	19, // 40: trivium.datagroup.Group.Copy:input_type -> trivium.datagroup.CopyRequest
+	21, // 41: trivium.datagroup.Group.CheckCapacity:input_type -> trivium.datagroup.CheckCapacityRequest
+	22, // 42: trivium.datagroup.Group.MatchInbox:input_type -> trivium.datagroup.MatchInboxRequest
+	24, // 43: trivium.datagroup.Group.Offsets:input_type -> trivium.datagroup.OffsetsRequest
+	26, // 44: trivium.datagroup.Group.Read:input_type -> trivium.datagroup.ReadRequest
+	26, // 45: trivium.datagroup.Group.Await:input_type -> trivium.datagroup.ReadRequest
+	28, // 46: trivium.datagroup.Group.WriteMarkers:input_type -> trivium.datagroup.WriteMarkersRequest
+	29, // 47: trivium.datagroup.Group.DescribeProducers:input_type -> trivium.datagroup.DescribeProducersRequest
+	42, // 48: trivium.datagroup.Group.Sync:output_type -> trivium.kernel.Empty
+	4,  // 49: trivium.datagroup.Group.Count:output_type -> trivium.datagroup.Counts
+	6,  // 50: trivium.datagroup.Group.CountConsumers:output_type -> trivium.datagroup.CountConsumersResponse
+	8,  // 51: trivium.datagroup.Group.Close:output_type -> trivium.datagroup.CloseResponse
+	42, // 52: trivium.datagroup.Group.DeleteIdle:output_type -> trivium.kernel.Empty
+	10, // 53: trivium.datagroup.Group.Purge:output_type -> trivium.datagroup.PurgeResponse
+	42, // 54: trivium.datagroup.Group.Rewind:output_type -> trivium.kernel.Empty
+	12, // 55: trivium.datagroup.Group.Progress:output_type -> trivium.datagroup.ProgressResponse
+	15, // 56: trivium.datagroup.Group.States:output_type -> trivium.datagroup.StatesResponse
+	16, // 57: trivium.datagroup.Group.Available:output_type -> trivium.datagroup.AvailableResponse
+	42, // 58: trivium.datagroup.Group.Withdraw:output_type -> trivium.kernel.Empty
+	18, // 59: trivium.datagroup.Group.DeleteRecords:output_type -> trivium.datagroup.DeleteRecordsResponse
+	20, // 60: trivium.datagroup.Group.Copy:output_type -> trivium.datagroup.CopyResponse
+	42, // 61: trivium.datagroup.Group.CheckCapacity:output_type -> trivium.kernel.Empty
+	23, // 62: trivium.datagroup.Group.MatchInbox:output_type -> trivium.datagroup.MatchInboxResponse
+	25, // 63: trivium.datagroup.Group.Offsets:output_type -> trivium.datagroup.OffsetsResponse
+	27, // 64: trivium.datagroup.Group.Read:output_type -> trivium.datagroup.ReadResponse
+	42, // 65: trivium.datagroup.Group.Await:output_type -> trivium.kernel.Empty
+	42, // 66: trivium.datagroup.Group.WriteMarkers:output_type -> trivium.kernel.Empty
+	30, // 67: trivium.datagroup.Group.DescribeProducers:output_type -> trivium.datagroup.DescribeProducersResponse
+	48, // [48:68] is the sub-list for method output_type
+	28, // [28:48] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_kernel_datagroup_datagrouppb_group_proto_init() }
@@ -2471,7 +2661,7 @@ func file_kernel_datagroup_datagrouppb_group_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kernel_datagroup_datagrouppb_group_proto_rawDesc), len(file_kernel_datagroup_datagrouppb_group_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   37,
+			NumMessages:   39,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -34,6 +34,7 @@ const (
 	Group_Available_FullMethodName         = "/trivium.datagroup.Group/Available"
 	Group_Withdraw_FullMethodName          = "/trivium.datagroup.Group/Withdraw"
 	Group_DeleteRecords_FullMethodName     = "/trivium.datagroup.Group/DeleteRecords"
+	Group_Copy_FullMethodName              = "/trivium.datagroup.Group/Copy"
 	Group_CheckCapacity_FullMethodName     = "/trivium.datagroup.Group/CheckCapacity"
 	Group_MatchInbox_FullMethodName        = "/trivium.datagroup.Group/MatchInbox"
 	Group_Offsets_FullMethodName           = "/trivium.datagroup.Group/Offsets"
@@ -83,6 +84,9 @@ type GroupClient interface {
 	Withdraw(ctx context.Context, in *RecordsRequest, opts ...grpc.CallOption) (*kernelpb.Empty, error)
 	// DeleteRecords advances the start of a partition. Use rpc.Once with a negative offset.
 	DeleteRecords(ctx context.Context, in *DeleteRecordsRequest, opts ...grpc.CallOption) (*DeleteRecordsResponse, error)
+	// Copy appends a range of another broker's partition at its own offsets, unless the partition ends
+	// elsewhere. It returns how far the partition is copied, also for an empty range.
+	Copy(ctx context.Context, in *CopyRequest, opts ...grpc.CallOption) (*CopyResponse, error)
 	// CheckCapacity returns kernel.ErrQueueFull, and dead-letters the record if the queue is set to
 	// do so, if a target would reject the record now.
 	CheckCapacity(ctx context.Context, in *CheckCapacityRequest, opts ...grpc.CallOption) (*kernelpb.Empty, error)
@@ -233,6 +237,16 @@ func (c *groupClient) DeleteRecords(ctx context.Context, in *DeleteRecordsReques
 	return out, nil
 }
 
+func (c *groupClient) Copy(ctx context.Context, in *CopyRequest, opts ...grpc.CallOption) (*CopyResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CopyResponse)
+	err := c.cc.Invoke(ctx, Group_Copy_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *groupClient) CheckCapacity(ctx context.Context, in *CheckCapacityRequest, opts ...grpc.CallOption) (*kernelpb.Empty, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(kernelpb.Empty)
@@ -343,6 +357,9 @@ type GroupServer interface {
 	Withdraw(context.Context, *RecordsRequest) (*kernelpb.Empty, error)
 	// DeleteRecords advances the start of a partition. Use rpc.Once with a negative offset.
 	DeleteRecords(context.Context, *DeleteRecordsRequest) (*DeleteRecordsResponse, error)
+	// Copy appends a range of another broker's partition at its own offsets, unless the partition ends
+	// elsewhere. It returns how far the partition is copied, also for an empty range.
+	Copy(context.Context, *CopyRequest) (*CopyResponse, error)
 	// CheckCapacity returns kernel.ErrQueueFull, and dead-letters the record if the queue is set to
 	// do so, if a target would reject the record now.
 	CheckCapacity(context.Context, *CheckCapacityRequest) (*kernelpb.Empty, error)
@@ -407,6 +424,9 @@ func (UnimplementedGroupServer) Withdraw(context.Context, *RecordsRequest) (*ker
 }
 func (UnimplementedGroupServer) DeleteRecords(context.Context, *DeleteRecordsRequest) (*DeleteRecordsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DeleteRecords not implemented")
+}
+func (UnimplementedGroupServer) Copy(context.Context, *CopyRequest) (*CopyResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Copy not implemented")
 }
 func (UnimplementedGroupServer) CheckCapacity(context.Context, *CheckCapacityRequest) (*kernelpb.Empty, error) {
 	return nil, status.Error(codes.Unimplemented, "method CheckCapacity not implemented")
@@ -665,6 +685,24 @@ func _Group_DeleteRecords_Handler(srv interface{}, ctx context.Context, dec func
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Group_Copy_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CopyRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(GroupServer).Copy(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Group_Copy_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(GroupServer).Copy(ctx, req.(*CopyRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Group_CheckCapacity_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(CheckCapacityRequest)
 	if err := dec(in); err != nil {
@@ -845,6 +883,10 @@ var Group_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "DeleteRecords",
 			Handler:    _Group_DeleteRecords_Handler,
+		},
+		{
+			MethodName: "Copy",
+			Handler:    _Group_Copy_Handler,
 		},
 		{
 			MethodName: "CheckCapacity",

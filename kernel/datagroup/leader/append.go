@@ -178,6 +178,8 @@ func (l *Leader) checkTargets(targets *datagroup.Targets, parts []store.Partitio
 		case !ok:
 		case len(t.Copies) > targets.Copies:
 			return rpc.ErrMoved
+		case t.Migrating():
+			return t.ErrMigrating()
 		case parts[i] != 0:
 		case p.Index < 0 || p.Index >= t.Partitions:
 			return kernel.Errorf(kernel.CodeNotFound, "topic", t.Name, "partition %d does not exist", p.Index)

@@ -220,6 +220,24 @@ func (s service) DeleteRecords(ctx context.Context, req *datagrouppb.DeleteRecor
 	return &datagrouppb.DeleteRecordsResponse{Start: start}, err
 }
 
+func (s service) Copy(ctx context.Context, req *datagrouppb.CopyRequest) (*datagrouppb.CopyResponse, error) {
+	p, err := s.l.openPartition(ctx, datagroup.PartitionOf(req.Partition), req.Revision)
+	if err != nil {
+		return nil, err
+	}
+
+	if p.topic.Migrating() {
+		err = s.l.store.Copy(ctx, s.l.term, p.Partition, &store.Copy{
+			From: req.From, To: req.To, Batches: req.Batches, Start: req.Start, Epoch: req.Epoch, Forward: req.Forward,
+		})
+	} else if req.To > req.From {
+		err = kernel.Errorf(kernel.CodePrecondition, "topic", p.topic.Name, "the topic is not being migrated")
+	}
+
+	at := s.l.store.CopyPosition(p.Partition)
+	return &datagrouppb.CopyResponse{Start: at.Start, End: at.End, Copied: at.Copied, Epoch: at.Epoch}, err
+}
+
 func (s service) CheckCapacity(ctx context.Context, req *datagrouppb.CheckCapacityRequest) (*kernelpb.Empty, error) {
 	var partitions []datagroup.Partition
 	var topics []kernel.TopicID

@@ -56,6 +56,10 @@ func (s *shard) expireHead(sg *shareGroup, w *window, now int64) (due int64) {
 
 		var n int64
 		if due <= now {
+			below = s.skipCopiedGaps(sg, w, head, below)
+			if oldest, ok := w.Oldest(); !ok || oldest != head { // the head was in a gap
+				continue
+			}
 			n = w.EvictOldest(below, sg.deadLetterCapacity(), sharegroup.Expired)
 		} else if at := w.nextExpiry(head, reach); at <= now {
 			n = w.EvictHead(min(1, sg.deadLetterCapacity()), sharegroup.Expired)

@@ -133,6 +133,10 @@ func (p *Publisher) resolvePartition(table *routing.Table, name string, part dat
 		return &logRoute{err: kernel.Errorf(kernel.CodeNotFound, "topic", name, "partition %d does not exist", part.Index)}
 	}
 
+	if topic.Migrating() {
+		return &logRoute{err: topic.ErrMigrating()}
+	}
+
 	from := p.client.Sender()
 	var m routing.Match
 	if !topic.Transactional {

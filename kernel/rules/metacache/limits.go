@@ -1,6 +1,7 @@
 package metacache
 
 import (
+	"math"
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -135,6 +136,12 @@ func undeclaredLimits(policies *policy.Set, g *catalog.ShareGroup) kernel.Limits
 func (v *View) Retention(t *kernel.Topic) kernel.Retention {
 	r := t.Config.Cleanup(v.RetentionLimits(t))
 	r.LogAppendTime = t.Config.UsesLogAppendTime()
+	if t.Migrating() { // the start follows that of the source, whose consumers may still need the records
+		r.Delete, r.Age, r.Bytes = false, 0, 0
+	}
+	if t.Migrating() && r.Compaction.Enabled { // old timestamps would cause one flush after the other
+		r.Compaction.FlushAge, r.Compaction.FlushBytes = math.MaxInt64, math.MaxInt64
+	}
 	return r
 }
 

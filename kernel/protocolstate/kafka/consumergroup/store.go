@@ -79,7 +79,7 @@ type state struct {
 	leader  *leader.Leader
 	ctx     context.Context // ends with the term
 	sizes   sizes
-	// writing is shared by the writes that keep a group from expiring, and excludes its deletion.
+	// writing is shared by the writes that keep a group from expiring, and excludes its deletion and Copy.
 	writing sync.RWMutex
 }
 

@@ -43,6 +43,8 @@ const (
 
 	cmdForgetProducers = 35 // remove idle producers
 
+	cmdCopy = 40 // append batches at the offsets that they have at another broker
+
 	cmdAddRemote    = 50 // a segment is in the object store
 	cmdForgetRemote = 51 // the objects of dead segments may be deleted
 )
@@ -220,6 +222,8 @@ func (m *Machine) applyCommand(body []byte) error {
 		m.forwarded(d)
 	case cmdForgetProducers:
 		m.forgetProducers(d)
+	case cmdCopy:
+		m.applyCopy(d)
 	case cmdCompact:
 		m.compact(d)
 	case cmdMerge:

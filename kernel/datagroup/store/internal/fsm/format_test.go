@@ -22,6 +22,10 @@ func TestFormatOfEntries(t *testing.T) {
 	formats.Golden(t, "entries", func(version.Number) map[string][]byte {
 		topic, id := kernel.TopicID{1}, kernel.QoS2ID{PacketID: 2, Count: 3}
 		put := PutCommand([]kernel.KV{{Key: []byte("a"), Value: []byte("v")}, {Key: []byte("b")}, {Key: []byte("c"), UpTo: 4}})
+		copied, err := CopyCommand(1, &Copy{From: 2, To: 9, Start: 3, Epoch: 4, Forward: true}, 5)
+		if err != nil {
+			t.Fatal(err)
+		}
 		return map[string][]byte{
 			"header":              entry.Header{Time: 1, Boot: 2, Counter: 3, Term: 4}.Append(nil),
 			"section batch":       entry.AppendBatchSection(nil, []PartitionID{1, 2}, []byte("batch")),
@@ -54,6 +58,7 @@ func TestFormatOfEntries(t *testing.T) {
 			"write markers":      WriteMarkersCommand([]MarkerTarget{{Partition: 1, Forward: true}}, record.Marker{ProducerID: 2, Commit: true}, 3),
 			"forwarded":          ForwardedCommand(2, 9),
 			"withdraw split":     WithdrawSplitCommand(2),
+			"copy":               copied,
 		}
 	})
 }

@@ -238,12 +238,7 @@ func (m *Machine) applySection(s *entry.Section) error {
 		}
 	case entry.SectionTrim:
 		if p := m.parts[s.Partition]; p != nil && m.reader.Term == m.entry.Term {
-			start := min(s.Start, p.Needed())
-			p.Log.Trim(start)
-			p.Arrivals.trim(start)
-			p.trimClockSteps()
-			m.emit(p.topic, Event{Kind: EventTrimmed, Partition: p, Offset: p.Log.Start()})
-			m.trimOutcomes(p)
+			m.trim(p, s.Start)
 		}
 	case entry.SectionCommand:
 		if m.outdated(s.Body) {
@@ -253,6 +248,16 @@ func (m *Machine) applySection(s *entry.Section) error {
 		return m.applyCommand(s.Body)
 	}
 	return nil
+}
+
+// trim advances the start of a partition, as far as its transactions allow.
+func (m *Machine) trim(p *Partition, start int64) {
+	start = min(start, p.Needed())
+	p.Log.Trim(start)
+	p.Arrivals.trim(start)
+	p.trimClockSteps()
+	m.emit(p.topic, Event{Kind: EventTrimmed, Partition: p, Offset: p.Log.Start()})
+	m.trimOutcomes(p)
 }
 
 // applyBatch gives a batch its offsets in each of its targets. Targets that do
@@ -353,8 +358,10 @@ func (m *Machine) link(p *Partition, base int64, s *entry.Section) {
 		}
 	}
 
-	// A Kafka producer's batch already has the time that its response reports.
-	if p.retention.LogAppendTime && record.Attributes(s.Body)&record.AttrLogAppendTime == 0 {
+	// A Kafka producer's batch already has the time that its response reports, and a copy keeps that of
+	// its source.
+	hasTime := record.Attributes(s.Body)&record.AttrLogAppendTime != 0 || base < p.CopiedEnd()
+	if p.retention.LogAppendTime && !hasTime {
 		p.Log.LinkWithAppendTime(base, m.body, s.Off, len(s.Body), delta)
 	} else {
 		p.Log.Link(base, m.body, s.Off, len(s.Body), delta, record.MaxTimestamp(s.Body))

@@ -13,8 +13,8 @@ import (
 const maxCommitMarkers = 1 << 14
 
 // Outcomes lists the offsets below a partition's last stable offset that hold no messages:
-// aborted records and markers. The Machine replaces it at each marker. It is safe for concurrent
-// use, and nil is the value of a partition that has had no transaction.
+// aborted records, markers, and the gaps of a copy. The Machine replaces it at each of them.
+// It is safe for concurrent use, and nil is the value of a partition that has had none.
 type Outcomes struct {
 	// Below is the last stable offset when the value was made. All listed offsets are lower.
 	Below int64
@@ -22,7 +22,7 @@ type Outcomes struct {
 	Above int64
 
 	aborted offsetRanges // with their markers
-	commits offsetRanges // markers
+	commits offsetRanges // markers, and the gaps of a copy
 	// limit is the offset up to which the lists are complete and no transaction is open. It is set
 	// before a record at that offset is linked.
 	limit atomic.Int64

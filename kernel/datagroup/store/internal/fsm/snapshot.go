@@ -56,6 +56,7 @@ type partitionSnapshot struct {
 	index     int32
 	retention kernel.Retention
 	tracking  *storepb.PartitionTracking // nil for most partitions
+	copied    *storepb.Copied            // likewise
 }
 
 type groupSnapshot struct {
@@ -94,7 +95,7 @@ func (m *Machine) Snapshot() *Snapshot {
 	for _, t := range m.topics { // a single pass, because publishers wait for it
 		s.topics = append(s.topics, topicSnapshot{t.ID, t.revision, len(s.parts), len(s.groups), len(t.parts), len(t.groups)})
 		for _, p := range t.parts {
-			s.parts = append(s.parts, partitionSnapshot{p.ID, p.Index, p.retention, p.tracking()})
+			s.parts = append(s.parts, partitionSnapshot{p.ID, p.Index, p.retention, p.tracking(), p.copied.Load()})
 		}
 		for _, g := range t.groups {
 			s.groups = append(s.groups, groupSnapshot{g, g.spec.Limits, g.limited, g.ttlHistory, g.spec.Owner, g.marks, g.lastConsumer, g.holders})
@@ -208,7 +209,7 @@ func (w *rowWriter) writeTopic(t *topicSnapshot) {
 
 func (w *rowWriter) writePartition(p *partitionSnapshot) {
 	spec := PartitionSpec{Index: p.index, Retention: p.retention}
-	w.partition = storepb.Partition{Id: uint64(p.id), Spec: setPartitionSpec(&w.partitionSpec, spec), Tracking: p.tracking}
+	w.partition = storepb.Partition{Id: uint64(p.id), Spec: setPartitionSpec(&w.partitionSpec, spec), Tracking: p.tracking, Copied: p.copied}
 	w.write(&w.partition)
 }
 
@@ -355,6 +356,7 @@ func (m *Machine) decodeTopic(d *entry.Decoder) {
 		}
 		p := m.addPartition(t, PartitionID(part.Id), spec)
 		t.Ends.Add(p.Log.End())
+		p.copied.Store(part.Copied)
 		if part.Tracking != nil {
 			m.loadTracking(d, p, part.Tracking)
 		}

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/storepb"
 	"github.com/trivium-mq/trivium/storage/log"
 )
 
@@ -48,7 +49,8 @@ type Partition struct {
 	transactions *transactions // nil until the first transaction
 	outcomes     atomic.Pointer[Outcomes]
 	clockSteps   atomic.Pointer[[]ClockStep]
-	needed       atomic.Int64 // see Needed
+	needed       atomic.Int64                   // see Needed
+	copied       atomic.Pointer[storepb.Copied] // nil until a migration writes; replaced, never modified
 
 	topic     *Topic
 	retention kernel.Retention

@@ -1783,6 +1783,7 @@ type Partition struct {
 	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	Spec          *PartitionSpec         `protobuf:"bytes,2,opt,name=spec,proto3" json:"spec,omitempty"`
 	Tracking      *PartitionTracking     `protobuf:"bytes,3,opt,name=tracking,proto3" json:"tracking,omitempty"` // absent if no record expires or has a priority
+	Copied        *Copied                `protobuf:"bytes,4,opt,name=copied,proto3" json:"copied,omitempty"`     // absent unless a migration has written to it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1838,6 +1839,66 @@ func (x *Partition) GetTracking() *PartitionTracking {
 	return nil
 }
 
+func (x *Partition) GetCopied() *Copied {
+	if x != nil {
+		return x.Copied
+	}
+	return nil
+}
+
+// Copied is how far a migration has copied a partition.
+type Copied struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	End           uint64                 `protobuf:"varint,1,opt,name=end,proto3" json:"end,omitempty"`
+	Epoch         int32                  `protobuf:"zigzag32,2,opt,name=epoch,proto3" json:"epoch,omitempty"` // the source's leader epoch of the offset before end; -1 if it is unknown
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Copied) Reset() {
+	*x = Copied{}
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Copied) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Copied) ProtoMessage() {}
+
+func (x *Copied) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Copied.ProtoReflect.Descriptor instead.
+func (*Copied) Descriptor() ([]byte, []int) {
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *Copied) GetEnd() uint64 {
+	if x != nil {
+		return x.End
+	}
+	return 0
+}
+
+func (x *Copied) GetEpoch() int32 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
 // PartitionTracking locates the records that expire or have a priority.
 type PartitionTracking struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1850,7 +1911,7 @@ type PartitionTracking struct {
 
 func (x *PartitionTracking) Reset() {
 	*x = PartitionTracking{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[24]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1862,7 +1923,7 @@ func (x *PartitionTracking) String() string {
 func (*PartitionTracking) ProtoMessage() {}
 
 func (x *PartitionTracking) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[24]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1875,7 +1936,7 @@ func (x *PartitionTracking) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionTracking.ProtoReflect.Descriptor instead.
 func (*PartitionTracking) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{24}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *PartitionTracking) GetPrioritized() uint64 {
@@ -1916,7 +1977,7 @@ type ShareGroup struct {
 
 func (x *ShareGroup) Reset() {
 	*x = ShareGroup{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[25]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1928,7 +1989,7 @@ func (x *ShareGroup) String() string {
 func (*ShareGroup) ProtoMessage() {}
 
 func (x *ShareGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[25]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1941,7 +2002,7 @@ func (x *ShareGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareGroup.ProtoReflect.Descriptor instead.
 func (*ShareGroup) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{25}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ShareGroup) GetId() uint64 {
@@ -2012,7 +2073,7 @@ type TTLSpan struct {
 
 func (x *TTLSpan) Reset() {
 	*x = TTLSpan{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[26]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2024,7 +2085,7 @@ func (x *TTLSpan) String() string {
 func (*TTLSpan) ProtoMessage() {}
 
 func (x *TTLSpan) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[26]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2037,7 +2098,7 @@ func (x *TTLSpan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TTLSpan.ProtoReflect.Descriptor instead.
 func (*TTLSpan) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{26}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *TTLSpan) GetPartition() uint64 {
@@ -2073,7 +2134,7 @@ type WriteMarkers struct {
 
 func (x *WriteMarkers) Reset() {
 	*x = WriteMarkers{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[27]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2085,7 +2146,7 @@ func (x *WriteMarkers) String() string {
 func (*WriteMarkers) ProtoMessage() {}
 
 func (x *WriteMarkers) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[27]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2098,7 +2159,7 @@ func (x *WriteMarkers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteMarkers.ProtoReflect.Descriptor instead.
 func (*WriteMarkers) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{27}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *WriteMarkers) GetTargets() []*WriteMarkers_Target {
@@ -2126,7 +2187,7 @@ type Forwarded struct {
 
 func (x *Forwarded) Reset() {
 	*x = Forwarded{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[28]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2138,7 +2199,7 @@ func (x *Forwarded) String() string {
 func (*Forwarded) ProtoMessage() {}
 
 func (x *Forwarded) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[28]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2151,7 +2212,7 @@ func (x *Forwarded) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forwarded.ProtoReflect.Descriptor instead.
 func (*Forwarded) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{28}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Forwarded) GetPartition() uint64 {
@@ -2181,7 +2242,7 @@ type ForgetProducers struct {
 
 func (x *ForgetProducers) Reset() {
 	*x = ForgetProducers{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[29]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2193,7 +2254,7 @@ func (x *ForgetProducers) String() string {
 func (*ForgetProducers) ProtoMessage() {}
 
 func (x *ForgetProducers) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[29]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2206,7 +2267,7 @@ func (x *ForgetProducers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetProducers.ProtoReflect.Descriptor instead.
 func (*ForgetProducers) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{29}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ForgetProducers) GetPartitions() []uint64 {
@@ -2230,6 +2291,92 @@ func (x *ForgetProducers) GetEarly() bool {
 	return false
 }
 
+// Copy appends a range of another broker's partition at its own offsets. It is length-prefixed,
+// and the batches follow it.
+type Copy struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Partition     uint64                 `protobuf:"varint,1,opt,name=partition,proto3" json:"partition,omitempty"`
+	From          uint64                 `protobuf:"varint,2,opt,name=from,proto3" json:"from,omitempty"`        // the command is ignored unless the partition ends here
+	Gaps          []uint64               `protobuf:"varint,3,rep,packed,name=gaps,proto3" json:"gaps,omitempty"` // for each batch, the offsets without records that precede it
+	Start         uint64                 `protobuf:"varint,4,opt,name=start,proto3" json:"start,omitempty"`      // of the source; it becomes that of a partition that has no records
+	Epoch         int32                  `protobuf:"zigzag32,5,opt,name=epoch,proto3" json:"epoch,omitempty"`    // see Copied
+	Forward       bool                   `protobuf:"varint,6,opt,name=forward,proto3" json:"forward,omitempty"`  // keep the records until a Forwarded command
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Copy) Reset() {
+	*x = Copy{}
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Copy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Copy) ProtoMessage() {}
+
+func (x *Copy) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Copy.ProtoReflect.Descriptor instead.
+func (*Copy) Descriptor() ([]byte, []int) {
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *Copy) GetPartition() uint64 {
+	if x != nil {
+		return x.Partition
+	}
+	return 0
+}
+
+func (x *Copy) GetFrom() uint64 {
+	if x != nil {
+		return x.From
+	}
+	return 0
+}
+
+func (x *Copy) GetGaps() []uint64 {
+	if x != nil {
+		return x.Gaps
+	}
+	return nil
+}
+
+func (x *Copy) GetStart() uint64 {
+	if x != nil {
+		return x.Start
+	}
+	return 0
+}
+
+func (x *Copy) GetEpoch() int32 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *Copy) GetForward() bool {
+	if x != nil {
+		return x.Forward
+	}
+	return false
+}
+
 // Start is the offset at which the group starts on one partition. It overrides from_start.
 type CreateShareGroup_Start struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
@@ -2241,7 +2388,7 @@ type CreateShareGroup_Start struct {
 
 func (x *CreateShareGroup_Start) Reset() {
 	*x = CreateShareGroup_Start{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[30]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2253,7 +2400,7 @@ func (x *CreateShareGroup_Start) String() string {
 func (*CreateShareGroup_Start) ProtoMessage() {}
 
 func (x *CreateShareGroup_Start) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[30]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2293,7 +2440,7 @@ type Mark_End struct {
 
 func (x *Mark_End) Reset() {
 	*x = Mark_End{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[31]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2305,7 +2452,7 @@ func (x *Mark_End) String() string {
 func (*Mark_End) ProtoMessage() {}
 
 func (x *Mark_End) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[31]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2344,7 +2491,7 @@ type Mark_Holders struct {
 
 func (x *Mark_Holders) Reset() {
 	*x = Mark_Holders{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[32]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2356,7 +2503,7 @@ func (x *Mark_Holders) String() string {
 func (*Mark_Holders) ProtoMessage() {}
 
 func (x *Mark_Holders) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[32]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2391,7 +2538,7 @@ type Merge_Loss struct {
 
 func (x *Merge_Loss) Reset() {
 	*x = Merge_Loss{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[33]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2403,7 +2550,7 @@ func (x *Merge_Loss) String() string {
 func (*Merge_Loss) ProtoMessage() {}
 
 func (x *Merge_Loss) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[33]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2451,7 +2598,7 @@ type Split_Topic struct {
 
 func (x *Split_Topic) Reset() {
 	*x = Split_Topic{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[34]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2463,7 +2610,7 @@ func (x *Split_Topic) String() string {
 func (*Split_Topic) ProtoMessage() {}
 
 func (x *Split_Topic) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[34]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2514,7 +2661,7 @@ type Split_Keys struct {
 
 func (x *Split_Keys) Reset() {
 	*x = Split_Keys{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[35]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2526,7 +2673,7 @@ func (x *Split_Keys) String() string {
 func (*Split_Keys) ProtoMessage() {}
 
 func (x *Split_Keys) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[35]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2587,7 +2734,7 @@ type Split_Member struct {
 
 func (x *Split_Member) Reset() {
 	*x = Split_Member{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[36]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2599,7 +2746,7 @@ func (x *Split_Member) String() string {
 func (*Split_Member) ProtoMessage() {}
 
 func (x *Split_Member) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[36]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2640,7 +2787,7 @@ type WriteMarkers_Target struct {
 
 func (x *WriteMarkers_Target) Reset() {
 	*x = WriteMarkers_Target{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[37]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2652,7 +2799,7 @@ func (x *WriteMarkers_Target) String() string {
 func (*WriteMarkers_Target) ProtoMessage() {}
 
 func (x *WriteMarkers_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[37]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2665,7 +2812,7 @@ func (x *WriteMarkers_Target) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteMarkers_Target.ProtoReflect.Descriptor instead.
 func (*WriteMarkers_Target) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{27, 0}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{28, 0}
 }
 
 func (x *WriteMarkers_Target) GetPartition() uint64 {
@@ -2879,11 +3026,15 @@ const file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12'\n" +
 	"\x0fpartition_count\x18\x03 \x01(\x04R\x0epartitionCount\x12*\n" +
-	"\x11share_group_count\x18\x04 \x01(\x04R\x0fshareGroupCount\"\x8b\x01\n" +
+	"\x11share_group_count\x18\x04 \x01(\x04R\x0fshareGroupCount\"\xba\x01\n" +
 	"\tPartition\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x120\n" +
 	"\x04spec\x18\x02 \x01(\v2\x1c.trivium.store.PartitionSpecR\x04spec\x12<\n" +
-	"\btracking\x18\x03 \x01(\v2 .trivium.store.PartitionTrackingR\btracking\"m\n" +
+	"\btracking\x18\x03 \x01(\v2 .trivium.store.PartitionTrackingR\btracking\x12-\n" +
+	"\x06copied\x18\x04 \x01(\v2\x15.trivium.store.CopiedR\x06copied\"0\n" +
+	"\x06Copied\x12\x10\n" +
+	"\x03end\x18\x01 \x01(\x04R\x03end\x12\x14\n" +
+	"\x05epoch\x18\x02 \x01(\x11R\x05epoch\"m\n" +
 	"\x11PartitionTracking\x12 \n" +
 	"\vprioritized\x18\x01 \x01(\x04R\vprioritized\x12\x1a\n" +
 	"\bexpiring\x18\x02 \x01(\x04R\bexpiring\x12\x1a\n" +
@@ -2918,7 +3069,14 @@ const file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc = "" +
 	"partitions\x18\x01 \x03(\x04R\n" +
 	"partitions\x12\x16\n" +
 	"\x06before\x18\x02 \x01(\x03R\x06before\x12\x14\n" +
-	"\x05early\x18\x03 \x01(\bR\x05earlyBGZEgithub.com/trivium-mq/trivium/kernel/datagroup/store/internal/storepbb\x06proto3"
+	"\x05early\x18\x03 \x01(\bR\x05early\"\x92\x01\n" +
+	"\x04Copy\x12\x1c\n" +
+	"\tpartition\x18\x01 \x01(\x04R\tpartition\x12\x12\n" +
+	"\x04from\x18\x02 \x01(\x04R\x04from\x12\x12\n" +
+	"\x04gaps\x18\x03 \x03(\x04R\x04gaps\x12\x14\n" +
+	"\x05start\x18\x04 \x01(\x04R\x05start\x12\x14\n" +
+	"\x05epoch\x18\x05 \x01(\x11R\x05epoch\x12\x18\n" +
+	"\aforward\x18\x06 \x01(\bR\aforwardBGZEgithub.com/trivium-mq/trivium/kernel/datagroup/store/internal/storepbb\x06proto3"
 
 var (
 	file_kernel_datagroup_store_internal_storepb_store_proto_rawDescOnce sync.Once
@@ -2932,7 +3090,7 @@ func file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP() []by
 	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescData
 }
 
-var file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
+var file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
 var file_kernel_datagroup_store_internal_storepb_store_proto_goTypes = []any{
 	(*Retention)(nil),              // 0: trivium.store.Retention
 	(*Compaction)(nil),             // 1: trivium.store.Compaction
@@ -2958,20 +3116,22 @@ var file_kernel_datagroup_store_internal_storepb_store_proto_goTypes = []any{
 	(*Tables)(nil),                 // 21: trivium.store.Tables
 	(*Topic)(nil),                  // 22: trivium.store.Topic
 	(*Partition)(nil),              // 23: trivium.store.Partition
-	(*PartitionTracking)(nil),      // 24: trivium.store.PartitionTracking
-	(*ShareGroup)(nil),             // 25: trivium.store.ShareGroup
-	(*TTLSpan)(nil),                // 26: trivium.store.TTLSpan
-	(*WriteMarkers)(nil),           // 27: trivium.store.WriteMarkers
-	(*Forwarded)(nil),              // 28: trivium.store.Forwarded
-	(*ForgetProducers)(nil),        // 29: trivium.store.ForgetProducers
-	(*CreateShareGroup_Start)(nil), // 30: trivium.store.CreateShareGroup.Start
-	(*Mark_End)(nil),               // 31: trivium.store.Mark.End
-	(*Mark_Holders)(nil),           // 32: trivium.store.Mark.Holders
-	(*Merge_Loss)(nil),             // 33: trivium.store.Merge.Loss
-	(*Split_Topic)(nil),            // 34: trivium.store.Split.Topic
-	(*Split_Keys)(nil),             // 35: trivium.store.Split.Keys
-	(*Split_Member)(nil),           // 36: trivium.store.Split.Member
-	(*WriteMarkers_Target)(nil),    // 37: trivium.store.WriteMarkers.Target
+	(*Copied)(nil),                 // 24: trivium.store.Copied
+	(*PartitionTracking)(nil),      // 25: trivium.store.PartitionTracking
+	(*ShareGroup)(nil),             // 26: trivium.store.ShareGroup
+	(*TTLSpan)(nil),                // 27: trivium.store.TTLSpan
+	(*WriteMarkers)(nil),           // 28: trivium.store.WriteMarkers
+	(*Forwarded)(nil),              // 29: trivium.store.Forwarded
+	(*ForgetProducers)(nil),        // 30: trivium.store.ForgetProducers
+	(*Copy)(nil),                   // 31: trivium.store.Copy
+	(*CreateShareGroup_Start)(nil), // 32: trivium.store.CreateShareGroup.Start
+	(*Mark_End)(nil),               // 33: trivium.store.Mark.End
+	(*Mark_Holders)(nil),           // 34: trivium.store.Mark.Holders
+	(*Merge_Loss)(nil),             // 35: trivium.store.Merge.Loss
+	(*Split_Topic)(nil),            // 36: trivium.store.Split.Topic
+	(*Split_Keys)(nil),             // 37: trivium.store.Split.Keys
+	(*Split_Member)(nil),           // 38: trivium.store.Split.Member
+	(*WriteMarkers_Target)(nil),    // 39: trivium.store.WriteMarkers.Target
 }
 var file_kernel_datagroup_store_internal_storepb_store_proto_depIdxs = []int32{
 	1,  // 0: trivium.store.Retention.compaction:type_name -> trivium.store.Compaction
@@ -2980,24 +3140,25 @@ var file_kernel_datagroup_store_internal_storepb_store_proto_depIdxs = []int32{
 	3,  // 3: trivium.store.CreatePartitions.partitions:type_name -> trivium.store.PartitionSpec
 	0,  // 4: trivium.store.SetRetention.retention:type_name -> trivium.store.Retention
 	4,  // 5: trivium.store.CreateShareGroup.spec:type_name -> trivium.store.ShareGroupSpec
-	30, // 6: trivium.store.CreateShareGroup.starts:type_name -> trivium.store.CreateShareGroup.Start
+	32, // 6: trivium.store.CreateShareGroup.starts:type_name -> trivium.store.CreateShareGroup.Start
 	2,  // 7: trivium.store.SetLimits.limits:type_name -> trivium.store.Limits
-	31, // 8: trivium.store.Mark.ends:type_name -> trivium.store.Mark.End
-	32, // 9: trivium.store.Mark.holders:type_name -> trivium.store.Mark.Holders
-	33, // 10: trivium.store.Merge.losses:type_name -> trivium.store.Merge.Loss
-	36, // 11: trivium.store.Split.members:type_name -> trivium.store.Split.Member
-	34, // 12: trivium.store.Split.topics:type_name -> trivium.store.Split.Topic
-	35, // 13: trivium.store.Split.keys:type_name -> trivium.store.Split.Keys
+	33, // 8: trivium.store.Mark.ends:type_name -> trivium.store.Mark.End
+	34, // 9: trivium.store.Mark.holders:type_name -> trivium.store.Mark.Holders
+	35, // 10: trivium.store.Merge.losses:type_name -> trivium.store.Merge.Loss
+	38, // 11: trivium.store.Split.members:type_name -> trivium.store.Split.Member
+	36, // 12: trivium.store.Split.topics:type_name -> trivium.store.Split.Topic
+	37, // 13: trivium.store.Split.keys:type_name -> trivium.store.Split.Keys
 	3,  // 14: trivium.store.Partition.spec:type_name -> trivium.store.PartitionSpec
-	24, // 15: trivium.store.Partition.tracking:type_name -> trivium.store.PartitionTracking
-	4,  // 16: trivium.store.ShareGroup.spec:type_name -> trivium.store.ShareGroupSpec
-	26, // 17: trivium.store.ShareGroup.ttl_history:type_name -> trivium.store.TTLSpan
-	37, // 18: trivium.store.WriteMarkers.targets:type_name -> trivium.store.WriteMarkers.Target
-	19, // [19:19] is the sub-list for method output_type
-	19, // [19:19] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	25, // 15: trivium.store.Partition.tracking:type_name -> trivium.store.PartitionTracking
+	24, // 16: trivium.store.Partition.copied:type_name -> trivium.store.Copied
+	4,  // 17: trivium.store.ShareGroup.spec:type_name -> trivium.store.ShareGroupSpec
+	27, // 18: trivium.store.ShareGroup.ttl_history:type_name -> trivium.store.TTLSpan
+	39, // 19: trivium.store.WriteMarkers.targets:type_name -> trivium.store.WriteMarkers.Target
+	20, // [20:20] is the sub-list for method output_type
+	20, // [20:20] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_kernel_datagroup_store_internal_storepb_store_proto_init() }
@@ -3012,7 +3173,7 @@ func file_kernel_datagroup_store_internal_storepb_store_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc), len(file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   38,
+			NumMessages:   40,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

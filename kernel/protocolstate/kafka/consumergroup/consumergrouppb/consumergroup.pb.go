@@ -307,6 +307,74 @@ func (x *ResetRequest) GetOffsets() []*Offset {
 	return nil
 }
 
+type CopyRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Tenant        *Tenant                `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Group         []byte                 `protobuf:"bytes,2,opt,name=group,proto3" json:"group,omitempty"`
+	Offsets       []*Offset              `protobuf:"bytes,3,rep,name=offsets,proto3" json:"offsets,omitempty"`
+	Finished      bool                   `protobuf:"varint,4,opt,name=finished,proto3" json:"finished,omitempty"` // the migration of the topics has just finished
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CopyRequest) Reset() {
+	*x = CopyRequest{}
+	mi := &file_kernel_protocolstate_kafka_consumergroup_consumergrouppb_consumergroup_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CopyRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CopyRequest) ProtoMessage() {}
+
+func (x *CopyRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_protocolstate_kafka_consumergroup_consumergrouppb_consumergroup_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CopyRequest.ProtoReflect.Descriptor instead.
+func (*CopyRequest) Descriptor() ([]byte, []int) {
+	return file_kernel_protocolstate_kafka_consumergroup_consumergrouppb_consumergroup_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *CopyRequest) GetTenant() *Tenant {
+	if x != nil {
+		return x.Tenant
+	}
+	return nil
+}
+
+func (x *CopyRequest) GetGroup() []byte {
+	if x != nil {
+		return x.Group
+	}
+	return nil
+}
+
+func (x *CopyRequest) GetOffsets() []*Offset {
+	if x != nil {
+		return x.Offsets
+	}
+	return nil
+}
+
+func (x *CopyRequest) GetFinished() bool {
+	if x != nil {
+		return x.Finished
+	}
+	return false
+}
+
 type ForwardRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Tenant        []byte                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
@@ -320,7 +388,7 @@ type ForwardRequest struct {
 
 func (x *ForwardRequest) Reset() {
 	*x = ForwardRequest{}
-	mi := &file_kernel_protocolstate_kafka_consumergroup_consumergrouppb_consumergroup_proto_msgTypes[5]
+	mi := &file_kernel_protocolstate_kafka_consumergroup_consumergrouppb_consumergroup_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -332,7 +400,7 @@ func (x *ForwardRequest) String() string {
 func (*ForwardRequest) ProtoMessage() {}
 
 func (x *ForwardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_protocolstate_kafka_consumergroup_consumergrouppb_consumergroup_proto_msgTypes[5]
+	mi := &file_kernel_protocolstate_kafka_consumergroup_consumergrouppb_consumergroup_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -345,7 +413,7 @@ func (x *ForwardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForwardRequest.ProtoReflect.Descriptor instead.
 func (*ForwardRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_protocolstate_kafka_consumergroup_consumergrouppb_consumergroup_proto_rawDescGZIP(), []int{5}
+	return file_kernel_protocolstate_kafka_consumergroup_consumergrouppb_consumergroup_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ForwardRequest) GetTenant() []byte {
@@ -392,7 +460,7 @@ type ForwardResponse struct {
 
 func (x *ForwardResponse) Reset() {
 	*x = ForwardResponse{}
-	mi := &file_kernel_protocolstate_kafka_consumergroup_consumergrouppb_consumergroup_proto_msgTypes[6]
+	mi := &file_kernel_protocolstate_kafka_consumergroup_consumergrouppb_consumergroup_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -404,7 +472,7 @@ func (x *ForwardResponse) String() string {
 func (*ForwardResponse) ProtoMessage() {}
 
 func (x *ForwardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_protocolstate_kafka_consumergroup_consumergrouppb_consumergroup_proto_msgTypes[6]
+	mi := &file_kernel_protocolstate_kafka_consumergroup_consumergrouppb_consumergroup_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -417,7 +485,7 @@ func (x *ForwardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForwardResponse.ProtoReflect.Descriptor instead.
 func (*ForwardResponse) Descriptor() ([]byte, []int) {
-	return file_kernel_protocolstate_kafka_consumergroup_consumergrouppb_consumergroup_proto_rawDescGZIP(), []int{6}
+	return file_kernel_protocolstate_kafka_consumergroup_consumergrouppb_consumergroup_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ForwardResponse) GetResponse() []byte {
@@ -436,6 +504,7 @@ type Offset struct {
 	LeaderEpoch   int32                  `protobuf:"zigzag32,4,opt,name=leader_epoch,json=leaderEpoch,proto3" json:"leader_epoch,omitempty"`
 	Metadata      []byte                 `protobuf:"bytes,5,opt,name=metadata,proto3" json:"metadata,omitempty"`
 	Revision      uint64                 `protobuf:"varint,6,opt,name=revision,proto3" json:"revision,omitempty"`                        // a catalog revision at which the topic existed
+	Copied        bool                   `protobuf:"varint,7,opt,name=copied,proto3" json:"copied,omitempty"`                            // a migration has stored it
 	CommitTime    int64                  `protobuf:"varint,15,opt,name=commit_time,json=commitTime,proto3" json:"commit_time,omitempty"` // Unix milliseconds
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -443,7 +512,7 @@ type Offset struct {
 
 func (x *Offset) Reset() {
 	*x = Offset{}
-	mi := &file_kernel_protocolstate_kafka_consumergroup_consumergrouppb_consumergroup_proto_msgTypes[7]
+	mi := &file_kernel_protocolstate_kafka_consumergroup_consumergrouppb_consumergroup_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -455,7 +524,7 @@ func (x *Offset) String() string {
 func (*Offset) ProtoMessage() {}
 
 func (x *Offset) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_protocolstate_kafka_consumergroup_consumergrouppb_consumergroup_proto_msgTypes[7]
+	mi := &file_kernel_protocolstate_kafka_consumergroup_consumergrouppb_consumergroup_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -468,7 +537,7 @@ func (x *Offset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Offset.ProtoReflect.Descriptor instead.
 func (*Offset) Descriptor() ([]byte, []int) {
-	return file_kernel_protocolstate_kafka_consumergroup_consumergrouppb_consumergroup_proto_rawDescGZIP(), []int{7}
+	return file_kernel_protocolstate_kafka_consumergroup_consumergrouppb_consumergroup_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Offset) GetTopic() []byte {
@@ -513,6 +582,13 @@ func (x *Offset) GetRevision() uint64 {
 	return 0
 }
 
+func (x *Offset) GetCopied() bool {
+	if x != nil {
+		return x.Copied
+	}
+	return false
+}
+
 func (x *Offset) GetCommitTime() int64 {
 	if x != nil {
 		return x.CommitTime
@@ -543,7 +619,12 @@ const file_kernel_protocolstate_kafka_consumergroup_consumergrouppb_consumergrou
 	"\fResetRequest\x125\n" +
 	"\x06tenant\x18\x01 \x01(\v2\x1d.trivium.consumergroup.TenantR\x06tenant\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\fR\x05group\x127\n" +
-	"\aoffsets\x18\x03 \x03(\v2\x1d.trivium.consumergroup.OffsetR\aoffsets\"\x95\x01\n" +
+	"\aoffsets\x18\x03 \x03(\v2\x1d.trivium.consumergroup.OffsetR\aoffsets\"\xaf\x01\n" +
+	"\vCopyRequest\x125\n" +
+	"\x06tenant\x18\x01 \x01(\v2\x1d.trivium.consumergroup.TenantR\x06tenant\x12\x14\n" +
+	"\x05group\x18\x02 \x01(\fR\x05group\x127\n" +
+	"\aoffsets\x18\x03 \x03(\v2\x1d.trivium.consumergroup.OffsetR\aoffsets\x12\x1a\n" +
+	"\bfinished\x18\x04 \x01(\bR\bfinished\"\x95\x01\n" +
 	"\x0eForwardRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\fR\x06tenant\x12\x12\n" +
 	"\x04user\x18\x02 \x01(\fR\x04user\x12\x1c\n" +
@@ -552,19 +633,21 @@ const file_kernel_protocolstate_kafka_consumergroup_consumergrouppb_consumergrou
 	"clientHost\x12\x18\n" +
 	"\arequest\x18\x05 \x01(\fR\arequest\"-\n" +
 	"\x0fForwardResponse\x12\x1a\n" +
-	"\bresponse\x18\x01 \x01(\fR\bresponse\"\xd0\x01\n" +
+	"\bresponse\x18\x01 \x01(\fR\bresponse\"\xe8\x01\n" +
 	"\x06Offset\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x03R\x06offset\x12!\n" +
 	"\fleader_epoch\x18\x04 \x01(\x11R\vleaderEpoch\x12\x1a\n" +
 	"\bmetadata\x18\x05 \x01(\fR\bmetadata\x12\x1a\n" +
-	"\brevision\x18\x06 \x01(\x04R\brevision\x12\x1f\n" +
+	"\brevision\x18\x06 \x01(\x04R\brevision\x12\x16\n" +
+	"\x06copied\x18\a \x01(\bR\x06copied\x12\x1f\n" +
 	"\vcommit_time\x18\x0f \x01(\x03R\n" +
-	"commitTime2\x80\x02\n" +
+	"commitTime2\xc3\x02\n" +
 	"\x0eConsumerGroups\x12O\n" +
 	"\x04List\x12\".trivium.consumergroup.ListRequest\x1a#.trivium.consumergroup.ListResponse\x12C\n" +
-	"\x05Reset\x12#.trivium.consumergroup.ResetRequest\x1a\x15.trivium.kernel.Empty\x12X\n" +
+	"\x05Reset\x12#.trivium.consumergroup.ResetRequest\x1a\x15.trivium.kernel.Empty\x12A\n" +
+	"\x04Copy\x12\".trivium.consumergroup.CopyRequest\x1a\x15.trivium.kernel.Empty\x12X\n" +
 	"\aForward\x12%.trivium.consumergroup.ForwardRequest\x1a&.trivium.consumergroup.ForwardResponseBXZVgithub.com/trivium-mq/trivium/kernel/protocolstate/kafka/consumergroup/consumergrouppbb\x06proto3"
 
 var (
@@ -579,35 +662,40 @@ func file_kernel_protocolstate_kafka_consumergroup_consumergrouppb_consumergroup
 	return file_kernel_protocolstate_kafka_consumergroup_consumergrouppb_consumergroup_proto_rawDescData
 }
 
-var file_kernel_protocolstate_kafka_consumergroup_consumergrouppb_consumergroup_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_kernel_protocolstate_kafka_consumergroup_consumergrouppb_consumergroup_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_kernel_protocolstate_kafka_consumergroup_consumergrouppb_consumergroup_proto_goTypes = []any{
 	(*Tenant)(nil),          // 0: trivium.consumergroup.Tenant
 	(*ListRequest)(nil),     // 1: trivium.consumergroup.ListRequest
 	(*ListResponse)(nil),    // 2: trivium.consumergroup.ListResponse
 	(*Group)(nil),           // 3: trivium.consumergroup.Group
 	(*ResetRequest)(nil),    // 4: trivium.consumergroup.ResetRequest
-	(*ForwardRequest)(nil),  // 5: trivium.consumergroup.ForwardRequest
-	(*ForwardResponse)(nil), // 6: trivium.consumergroup.ForwardResponse
-	(*Offset)(nil),          // 7: trivium.consumergroup.Offset
-	(*kernelpb.Empty)(nil),  // 8: trivium.kernel.Empty
+	(*CopyRequest)(nil),     // 5: trivium.consumergroup.CopyRequest
+	(*ForwardRequest)(nil),  // 6: trivium.consumergroup.ForwardRequest
+	(*ForwardResponse)(nil), // 7: trivium.consumergroup.ForwardResponse
+	(*Offset)(nil),          // 8: trivium.consumergroup.Offset
+	(*kernelpb.Empty)(nil),  // 9: trivium.kernel.Empty
 }
 var file_kernel_protocolstate_kafka_consumergroup_consumergrouppb_consumergroup_proto_depIdxs = []int32{
-	0, // 0: trivium.consumergroup.ListRequest.tenant:type_name -> trivium.consumergroup.Tenant
-	3, // 1: trivium.consumergroup.ListResponse.groups:type_name -> trivium.consumergroup.Group
-	7, // 2: trivium.consumergroup.Group.offsets:type_name -> trivium.consumergroup.Offset
-	0, // 3: trivium.consumergroup.ResetRequest.tenant:type_name -> trivium.consumergroup.Tenant
-	7, // 4: trivium.consumergroup.ResetRequest.offsets:type_name -> trivium.consumergroup.Offset
-	1, // 5: trivium.consumergroup.ConsumerGroups.List:input_type -> trivium.consumergroup.ListRequest
-	4, // 6: trivium.consumergroup.ConsumerGroups.Reset:input_type -> trivium.consumergroup.ResetRequest
-	5, // 7: trivium.consumergroup.ConsumerGroups.Forward:input_type -> trivium.consumergroup.ForwardRequest
-	2, // 8: trivium.consumergroup.ConsumerGroups.List:output_type -> trivium.consumergroup.ListResponse
-	8, // 9: trivium.consumergroup.ConsumerGroups.Reset:output_type -> trivium.kernel.Empty
-	6, // 10: trivium.consumergroup.ConsumerGroups.Forward:output_type -> trivium.consumergroup.ForwardResponse
-	8, // [8:11] is the sub-list for method output_type
-	5, // [5:8] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	0,  // 0: trivium.consumergroup.ListRequest.tenant:type_name -> trivium.consumergroup.Tenant
+	3,  // 1: trivium.consumergroup.ListResponse.groups:type_name -> trivium.consumergroup.Group
+	8,  // 2: trivium.consumergroup.Group.offsets:type_name -> trivium.consumergroup.Offset
+	0,  // 3: trivium.consumergroup.ResetRequest.tenant:type_name -> trivium.consumergroup.Tenant
+	8,  // 4: trivium.consumergroup.ResetRequest.offsets:type_name -> trivium.consumergroup.Offset
+	0,  // 5: trivium.consumergroup.CopyRequest.tenant:type_name -> trivium.consumergroup.Tenant
+	8,  // 6: trivium.consumergroup.CopyRequest.offsets:type_name -> trivium.consumergroup.Offset
+	1,  // 7: trivium.consumergroup.ConsumerGroups.List:input_type -> trivium.consumergroup.ListRequest
+	4,  // 8: trivium.consumergroup.ConsumerGroups.Reset:input_type -> trivium.consumergroup.ResetRequest
+	5,  // 9: trivium.consumergroup.ConsumerGroups.Copy:input_type -> trivium.consumergroup.CopyRequest
+	6,  // 10: trivium.consumergroup.ConsumerGroups.Forward:input_type -> trivium.consumergroup.ForwardRequest
+	2,  // 11: trivium.consumergroup.ConsumerGroups.List:output_type -> trivium.consumergroup.ListResponse
+	9,  // 12: trivium.consumergroup.ConsumerGroups.Reset:output_type -> trivium.kernel.Empty
+	9,  // 13: trivium.consumergroup.ConsumerGroups.Copy:output_type -> trivium.kernel.Empty
+	7,  // 14: trivium.consumergroup.ConsumerGroups.Forward:output_type -> trivium.consumergroup.ForwardResponse
+	11, // [11:15] is the sub-list for method output_type
+	7,  // [7:11] is the sub-list for method input_type
+	7,  // [7:7] is the sub-list for extension type_name
+	7,  // [7:7] is the sub-list for extension extendee
+	0,  // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_kernel_protocolstate_kafka_consumergroup_consumergrouppb_consumergroup_proto_init() }
@@ -622,7 +710,7 @@ func file_kernel_protocolstate_kafka_consumergroup_consumergrouppb_consumergroup
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kernel_protocolstate_kafka_consumergroup_consumergrouppb_consumergroup_proto_rawDesc), len(file_kernel_protocolstate_kafka_consumergroup_consumergrouppb_consumergroup_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   8,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -22,6 +22,7 @@ const _ = grpc.SupportPackageIsVersion9
 const (
 	ConsumerGroups_List_FullMethodName    = "/trivium.consumergroup.ConsumerGroups/List"
 	ConsumerGroups_Reset_FullMethodName   = "/trivium.consumergroup.ConsumerGroups/Reset"
+	ConsumerGroups_Copy_FullMethodName    = "/trivium.consumergroup.ConsumerGroups/Copy"
 	ConsumerGroups_Forward_FullMethodName = "/trivium.consumergroup.ConsumerGroups/Forward"
 )
 
@@ -35,6 +36,8 @@ type ConsumerGroupsClient interface {
 	List(ctx context.Context, in *ListRequest, opts ...grpc.CallOption) (*ListResponse, error)
 	// Reset stores offsets without a coordinator epoch.
 	Reset(ctx context.Context, in *ResetRequest, opts ...grpc.CallOption) (*kernelpb.Empty, error)
+	// Copy stores the offsets that a group has in the sources of topics that are being migrated.
+	Copy(ctx context.Context, in *CopyRequest, opts ...grpc.CallOption) (*kernelpb.Empty, error)
 	// Forward passes a client's request to the coordinator, which checks the user's permissions.
 	Forward(ctx context.Context, in *ForwardRequest, opts ...grpc.CallOption) (*ForwardResponse, error)
 }
@@ -67,6 +70,16 @@ func (c *consumerGroupsClient) Reset(ctx context.Context, in *ResetRequest, opts
 	return out, nil
 }
 
+func (c *consumerGroupsClient) Copy(ctx context.Context, in *CopyRequest, opts ...grpc.CallOption) (*kernelpb.Empty, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(kernelpb.Empty)
+	err := c.cc.Invoke(ctx, ConsumerGroups_Copy_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *consumerGroupsClient) Forward(ctx context.Context, in *ForwardRequest, opts ...grpc.CallOption) (*ForwardResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ForwardResponse)
@@ -87,6 +100,8 @@ type ConsumerGroupsServer interface {
 	List(context.Context, *ListRequest) (*ListResponse, error)
 	// Reset stores offsets without a coordinator epoch.
 	Reset(context.Context, *ResetRequest) (*kernelpb.Empty, error)
+	// Copy stores the offsets that a group has in the sources of topics that are being migrated.
+	Copy(context.Context, *CopyRequest) (*kernelpb.Empty, error)
 	// Forward passes a client's request to the coordinator, which checks the user's permissions.
 	Forward(context.Context, *ForwardRequest) (*ForwardResponse, error)
 }
@@ -103,6 +118,9 @@ func (UnimplementedConsumerGroupsServer) List(context.Context, *ListRequest) (*L
 }
 func (UnimplementedConsumerGroupsServer) Reset(context.Context, *ResetRequest) (*kernelpb.Empty, error) {
 	return nil, status.Error(codes.Unimplemented, "method Reset not implemented")
+}
+func (UnimplementedConsumerGroupsServer) Copy(context.Context, *CopyRequest) (*kernelpb.Empty, error) {
+	return nil, status.Error(codes.Unimplemented, "method Copy not implemented")
 }
 func (UnimplementedConsumerGroupsServer) Forward(context.Context, *ForwardRequest) (*ForwardResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Forward not implemented")
@@ -163,6 +181,24 @@ func _ConsumerGroups_Reset_Handler(srv interface{}, ctx context.Context, dec fun
 	return interceptor(ctx, in, info, handler)
 }
 
+func _ConsumerGroups_Copy_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CopyRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ConsumerGroupsServer).Copy(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ConsumerGroups_Copy_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ConsumerGroupsServer).Copy(ctx, req.(*CopyRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _ConsumerGroups_Forward_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ForwardRequest)
 	if err := dec(in); err != nil {
@@ -195,6 +231,10 @@ var ConsumerGroups_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Reset",
 			Handler:    _ConsumerGroups_Reset_Handler,
+		},
+		{
+			MethodName: "Copy",
+			Handler:    _ConsumerGroups_Copy_Handler,
 		},
 		{
 			MethodName: "Forward",

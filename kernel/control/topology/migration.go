@@ -1,0 +1,115 @@
+package topology
+
+import (
+	"cmp"
+	"context"
+	"maps"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
+	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
+// checkMigratedGroup refuses a length limit on a topic that was copied from Kafka. A limit counts offsets, so
+// it would drop or reject records because of gaps. l may be nil.
+func checkMigratedGroup(t *kernel.Topic, g *catalog.ShareGroup, l *kernel.Limits) error {
+	if t.Migration == nil || l == nil || (l.MaxLength < 0 && l.MaxBytes < 0) {
+		return nil
+	}
+	queue := metacache.QueueName(g.Address)
+	return kernel.Errorf(kernel.CodePrecondition, KindQueue, queue, "queue '%s' cannot have %s or %s, because topic '%s' has the offsets of a Kafka topic, with their gaps",
+		queue, queuesettings.MaxLength, queuesettings.MaxLengthBytes, t.Name)
+}
+
+// CheckMigration returns why BeginMigration would fail for a topic, or nil. It changes nothing.
+func (c *Client) CheckMigration(spec TopicSpec) error {
+	err := cmp.Or(
+		kernel.CheckNewTopicName(spec.Name), c.checkPartitions(spec),
+		c.AllowByCluster(kernel.OpCreate, KindTopic, spec.Name), c.Allow(kernel.Write, KindTopic, spec.Name),
+	)
+
+	state := c.s.view.State()
+	t, exists := state.Topic(c.tenant.Name(), kernel.Plain, spec.Name)
+	if err != nil || !exists {
+		return err
+	}
+
+	next := *t
+	next.Migration = spec.Migration
+	return cmp.Or(checkMigratable(t, spec), checkTopicLimits(state, c.tenant.Policies(), &next))
+}
+
+// checkMigratable returns CodePrecondition unless an existing topic can become the copy that spec describes.
+func checkMigratable(t *kernel.Topic, spec TopicSpec) error {
+	switch {
+	case !IsLog(t) || !t.Log:
+		return kernel.NewError(kernel.CodePrecondition, "a queue has its name")
+	case t.Partitions > spec.Partitions:
+		return kernel.NewError(kernel.CodePrecondition, "it has %d partitions here and %d in Kafka", t.Partitions, spec.Partitions)
+	case t.Migration != nil && t.Migration.Source != spec.Migration.Source:
+		return kernel.NewError(kernel.CodePrecondition, "it is the copy of another Kafka topic of that name")
+	}
+	return nil
+}
+
+// BeginMigration creates a topic that only a migration may write to, or makes an existing one such a topic.
+// That gets the partitions and settings of spec, but keeps its placement. The caller checks that it has no
+// records of its own. Errors: those of CreateTopic, and CodePrecondition.
+func (c *Client) BeginMigration(ctx context.Context, spec TopicSpec) error {
+	if _, exists := c.Topic(spec.Name); !exists {
+		if _, err := c.CreateTopic(ctx, spec); kernel.CodeOf(err) != kernel.CodeExists {
+			return err
+		}
+	}
+
+	return c.changeTopic(kernel.OpAlterConfigs, spec.Name, "topic.migrate", func(_ *change, t *kernel.Topic) (*kernel.Topic, error) {
+		if err := cmp.Or(checkMigratable(t, spec), c.checkPartitions(spec)); err != nil {
+			return nil, err
+		}
+
+		change := kernel.ConfigChange{Op: kernel.ConfigDelete, Name: kernel.Placement}
+		if t.Config.Has(kernel.Placement) {
+			change = kernel.ConfigChange{Name: kernel.Placement, Value: t.Config[kernel.Placement]}
+		}
+		config, err := spec.Config.With([]kernel.ConfigChange{change})
+		unchanged := t.Migrating() && t.Partitions == spec.Partitions && maps.Equal(config, t.Config)
+		if err != nil || unchanged {
+			return nil, err
+		}
+
+		next := c.s.grown(t, spec.Partitions)
+		next.Config, next.Retention = config, spec.Retention
+		if !t.Migrating() {
+			next.Migration = spec.Migration
+		}
+		return next, nil
+	})
+}
+
+// FollowPartitions grows a topic that is being migrated to the partition count of its source. Errors: those
+// of AddPartitions.
+func (c *Client) FollowPartitions(name string, count int32) error {
+	return c.changeTopic(kernel.OpAlter, name, "topic.add_partitions", func(_ *change, t *kernel.Topic) (*kernel.Topic, error) {
+		if err := c.checkPartitions(TopicSpec{Name: name, Partitions: count}); err != nil || !t.Migrating() || count <= t.Partitions {
+			return nil, err
+		}
+		return c.s.grown(t, count), nil
+	})
+}
+
+// SetMigrationState sets the state and the failure of those of the topics that are being migrated. The
+// caller checks permissions.
+func (c *Client) SetMigrationState(ids []kernel.TopicID, state kernel.MigrationState, failure string) error {
+	ctx, cancel := c.s.changeContext()
+	defer cancel()
+
+	return updateEach(ctx, c.s, c.tenant, ids, func(ch *change, id kernel.TopicID) {
+		if t, ok := ch.state.TopicByID(id); ok && t.Migrating() {
+			ch.lock(lockTopic, t.Name)
+			next := *t
+			next.Migration = &kernel.TopicMigration{Source: t.Migration.Source, State: state, Failure: failure}
+			ch.add(catalog.PutTopic{Topic: next})
+		}
+	})
+}

@@ -1,0 +1,62 @@
+package record
+
+import (
+	"encoding/binary"
+	"fmt"
+)
+
+// adoptedAttributes are the attribute bits that Adopt keeps.
+const adoptedAttributes = AttrCodecMask | AttrLogAppendTime | AttrDeleteHorizon
+
+// Adopt checks a data batch from the log of another broker, and changes it in place so that it can be
+// stored here. It removes the producer and all attributes but the codec, the timestamp type and the
+// delete horizon, and corrects the maximum timestamp. Unlike a producer's batch, it may have any
+// base offset, and gaps from compaction. The batch must have passed CheckCRC.
+func Adopt(batch []byte) error {
+	count, last := Count(batch), LastOffsetDelta(batch)
+	switch {
+	case IsControl(batch):
+		return fmt.Errorf("%w: a control batch", ErrInvalid)
+	case count <= 0 || int64(count) > int64(last)+1:
+		return fmt.Errorf("%w: %d records, last offset delta %d", ErrInvalid, count, last)
+	case BatchCodec(batch) > Zstd:
+		return fmt.Errorf("%w: compression codec %d", ErrInvalid, BatchCodec(batch))
+	}
+
+	sum, err := ValidateRecords(batch, nil)
+	if err != nil {
+		return err
+	}
+
+	binary.BigEndian.PutUint16(batch[posAttributes:], uint16(Attributes(batch)&adoptedAttributes))
+	binary.BigEndian.PutUint64(batch[posMaxTime:], uint64(sum.MaxTimestamp))
+	ClearProducer(batch)
+	return nil
+}
+
+// Tail returns a new batch with the records of an adopted batch from an offset on, or nil if it
+// has none. Its base offset is that of its first record, and it is not compressed.
+func Tail(batch []byte, from int64) ([]byte, error) {
+	var it Iter
+	if err := it.Reset(batch, nil); err != nil {
+		return nil, err
+	}
+
+	var b Builder
+	var base int64
+	b.SetAttributes(Attributes(batch) & AttrLogAppendTime)
+	it.SkipTo(from)
+	for v := it.View(); it.Next(); {
+		if b.Count() == 0 {
+			base = v.Offset
+		}
+		b.AppendView(v, int32(v.Offset-base))
+	}
+	if it.Err() != nil || b.Count() == 0 {
+		return nil, it.Err()
+	}
+
+	tail := b.Bytes()
+	Stamp(tail, base, LeaderEpoch(batch))
+	return tail, nil
+}
