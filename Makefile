@@ -142,9 +142,16 @@ ifneq ($(PEER),rabbitmq)
 endif
 
 .PHONY: test-migration
-test-migration: build ## migrate a running RabbitMQ 4.2 across a kill -9, and beside a polling worker
+test-migration: build ## migrate a running RabbitMQ 4.2 and Kafka 4.4 across a kill -9; PEER=rabbitmq or kafka selects one
+ifneq ($(PEER),kafka)
 	rabbitmq=$$(sh integration/differential/install.sh) && TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -v -timeout 20m \
 		./integration/shovels -run 'TestMigration|TestOversized' -rabbitmq "$$rabbitmq"
+endif
+ifneq ($(PEER),rabbitmq)
+	sh integration/java/install.sh kafka
+	kafka=$$(sh integration/differential/kafka/install.sh) && TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -v -timeout 30m \
+		./integration/migration -run '$(RUN)' -kafka "$$kafka"
+endif
 
 .PHONY: test-amqp091
 test-amqp091: build ## run amqp091-go's own integration tests against one node

@@ -31,6 +31,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/delivery/deadletter"
 	"github.com/trivium-mq/trivium/kernel/delivery/delay"
 	"github.com/trivium-mq/trivium/kernel/delivery/directreply"
+	"github.com/trivium-mq/trivium/kernel/delivery/migration"
 	"github.com/trivium-mq/trivium/kernel/delivery/publish"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	"github.com/trivium-mq/trivium/kernel/delivery/retained"
@@ -65,6 +66,7 @@ type Broker struct {
 	Publish        *publish.Service
 	DeadLetters    *deadletter.Service
 	Shovels        *shovel.Service
+	Migrations     *migration.Service
 	Routes         *topicroute.Service
 	Retained       *retained.Service
 	Inboxes        *inbox.Service
@@ -221,6 +223,10 @@ func (b *Broker) startServices() {
 		View: b.View, Controller: b.Controller, Router: router, Groups: b.Groups, Host: b.Host, Topology: b.Topology, Publish: b.Publish,
 		Quotas: b.Quotas, Retained: b.Retained, Transient: b.Transient, Remote: cfg.Remote, ClusterID: n.ClusterID, Discards: discards, Logger: b.log,
 	})
+	b.Migrations = migration.New(migration.Config{
+		View: b.View, Groups: b.Groups, Publish: b.Publish, Quotas: b.Quotas, Shovels: b.Shovels, Users: b.Manager,
+		CopyOffsets: b.copyOffsets, Dial: cfg.DialKafka, Logger: b.log,
+	})
 	b.Routes = topicroute.New(topicroute.Config{View: b.View, Host: b.Host, Topology: b.Topology, Publish: b.Publish, Discards: discards, Logger: b.log})
 	b.Inboxes = inbox.New(inbox.Config{
 		View: b.View, Host: b.Host, Topology: b.Topology, Discards: discards, Now: cfg.Now, Logger: b.log,
@@ -248,6 +254,15 @@ func (b *Broker) startServices() {
 	})
 	b.Controller.OnAvailable(b.onAvailable)
 	b.Quotas.Start()
+}
+
+// copyOffsets implements migration.Config.CopyOffsets. The leader epochs of Kafka mean nothing here.
+func (b *Broker) copyOffsets(ctx context.Context, tenant, group string, offsets []migration.Offset, finished bool) error {
+	list := make([]consumergroup.Offset, len(offsets))
+	for i, o := range offsets {
+		list[i] = consumergroup.Offset{Topic: o.Topic, Partition: o.Index, Offset: o.Offset, LeaderEpoch: -1, Metadata: o.Metadata}
+	}
+	return b.ConsumerGroups.Copy(ctx, tenant, group, list, finished)
 }
 
 // onCatalog implements metacache.Watcher.

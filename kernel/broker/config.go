@@ -11,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/control/audit"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/control/users"
+	"github.com/trivium-mq/trivium/kernel/delivery/migration"
 	"github.com/trivium-mq/trivium/kernel/delivery/retained"
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
 	"github.com/trivium-mq/trivium/kernel/node"
@@ -54,6 +55,8 @@ type Config struct {
 	Authenticators []auth.Link
 	// Remote is shovel.Config.Remote.
 	Remote shovel.Dialer
+	// DialKafka is migration.Config.Dial.
+	DialKafka migration.Dialer
 	// Diagnose is status.Config.Diagnose.
 	Diagnose status.Diagnose
 	// GroupMembers is consumergroup.Config.Members.

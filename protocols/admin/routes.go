@@ -18,7 +18,7 @@ const (
 
 // resources lists the routes below /api that need a ready node. The first match wins. The router
 // checks the user's access to {vhost}, but not to {tenant}.
-var resources = slices.Concat(shovelResources, clusterResources, accessResources, topologyResources, trafficResources, transactionResources, consoleResources)
+var resources = slices.Concat(shovelResources, migrationResources, clusterResources, accessResources, topologyResources, trafficResources, transactionResources, consoleResources)
 
 // localResources also work without a quorum, so that operators can inspect and repair the cluster.
 var localResources = slices.Concat(checkResources, backupResources, []resource{

@@ -34,7 +34,7 @@ var shovelResources = []resource{
 type shovelInfo struct {
 	Name         string          `json:"name"`
 	VHost        string          `json:"vhost"`
-	Type         string          `json:"type"` // dynamic, move or redrive
+	Type         string          `json:"type"` // dynamic, move, redrive or migration
 	User         string          `json:"user"`
 	OutlivesUser bool            `json:"outlives_user"`
 	Node         string          `json:"node,omitempty"`
@@ -98,9 +98,12 @@ func (c *call) describeShovels(specs []*shovel.Spec) []shovelInfo {
 		if vhost, queue := spec.DeadLetters(); queue != "" {
 			info.DeadLetterVHost, info.DeadLetterQueue = vhost, queue
 		}
-		if spec.Redrive {
+		switch {
+		case spec.Migration != nil:
+			info.Type = "migration"
+		case spec.Redrive:
 			info.Type = "redrive"
-		} else if spec.Parameters == nil {
+		case spec.Parameters == nil:
 			info.Type = "move"
 		}
 		if status.Lag >= 0 {
@@ -260,8 +263,13 @@ var (
 
 // addShovels adds the shovels that are placed at this node.
 func (p *metricsPage) addShovels(c *call, vhosts []string) {
-	specs := slices.DeleteFunc(c.s.definedShovels(vhosts...), func(spec *shovel.Spec) bool {
-		return !c.canSeeShovel(spec) || !c.s.status.Leads(c.s.broker.Shovels.Location(spec))
+	var specs []*shovel.Spec
+	for _, vhost := range vhosts {
+		specs = append(specs, c.s.broker.Shovels.List(vhost)...)
+	}
+	specs = slices.DeleteFunc(specs, func(spec *shovel.Spec) bool {
+		requestedMove := spec.Parameters == nil && spec.Migration == nil
+		return requestedMove || !c.canSeeShovel(spec) || !c.s.status.Leads(c.s.broker.Shovels.Location(spec))
 	})
 	for _, info := range c.describeShovels(specs) {
 		labels, blocked := labelSet("shovel", info.Name, "vhost", info.VHost), 0.0

@@ -30,6 +30,7 @@ type topicInfo struct {
 	Compacted bool  `json:"compacted"` // cleanup.policy includes compact
 	// Placement is "spread" or absent. The placementInfo of a spread topic is that of partition 0.
 	Placement string `json:"placement,omitempty"`
+	Migrating bool   `json:"migrating,omitempty"` // a read-only copy of a Kafka topic
 	namesInfo
 	placementInfo
 	*topicStats // nil while the state is down
@@ -57,7 +58,7 @@ func (c *call) describeTopic(t *status.Topic) topicInfo {
 	info := topicInfo{
 		Name: t.Name, VHost: t.Tenant, ID: t.ID.String(), Kind: topicKinds[t.Kind], Partitions: t.Partitions, Durable: !t.Volatile(),
 		Queue: t.Queue != nil, Auto: t.Auto, Groups: t.Groups, placementInfo: c.placement(t.Location, t.Stats != nil),
-		Retention: retentionMillis(t.Config.Cleanup(t.Retention)), Compacted: t.Config.Compacts(), namesInfo: describeNames(t.Topic),
+		Retention: retentionMillis(t.Config.Cleanup(t.Retention)), Compacted: t.Config.Compacts(), Migrating: t.Migrating(), namesInfo: describeNames(t.Topic),
 	}
 	if t.Config.Spreads() {
 		info.Placement = kernel.PlacementSpread

@@ -202,6 +202,7 @@ func (s *kafkaSource) countMissed(ctx context.Context, batch []*shovel.Message) 
 
 func (s *kafkaSource) message(r *kgo.Record) *shovel.Message {
 	m := &shovel.Message{Topic: s.topic, Partition: r.Partition, Partitions: s.assigned, Offset: r.Offset, Omit: r.Attrs.IsControl()}
+	m.Codec = kernel.Codec(r.Attrs.CompressionType())
 	record := kernel.Record{Key: r.Key, Value: r.Value, Timestamp: r.Timestamp.UnixMilli()}
 	for _, h := range r.Headers {
 		record.Headers = append(record.Headers, kernel.Header{Key: h.Key, Value: h.Value})
@@ -287,17 +288,19 @@ func (c *kafkaConn) maxBatchBytes(ctx context.Context) int32 {
 	return 1 << 20
 }
 
-// refresh reads the number of partitions. It creates a missing topic with those of the source.
+// refresh reads the number of partitions. It creates a missing topic like the source.
 func (t *kafkaTarget) refresh(ctx context.Context, first *shovel.Message) (err error) {
 	t.count, err = t.partitions(ctx)
 	if errors.Is(err, kerr.UnknownTopicOrPartition) && t.create {
 		t.count = max(first.Partitions, 1)
-		_, err = kadm.NewClient(t.client).CreateTopic(ctx, t.count, -1, nil, t.topic)
+		err = t.createTopic(ctx, first.Template)
 	}
 	if err == nil && t.count == 0 {
 		err = fmt.Errorf("topic '%s' has no partitions", t.topic)
 	}
-	t.refreshed = time.Now()
+	if err == nil {
+		t.refreshed = time.Now()
+	}
 	return err
 }
 

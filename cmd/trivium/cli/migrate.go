@@ -12,6 +12,7 @@ import (
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
 	"github.com/spf13/cobra"
+
 	"github.com/trivium-mq/trivium/kernel"
 )
 
@@ -73,7 +74,7 @@ or --finish. Run it again to resume, and with --finish when all clients have swi
 	f.BoolVar(&m.finish, "finish", false, "pull every queue, compare both brokers, and succeed only if nothing is left behind")
 	f.StringVar(&amqpURL, "amqp-url", "", "`URL` of RabbitMQ's AMQP listener, for this command and for Trivium's nodes (default: ask RabbitMQ)")
 	f.StringVar(&caFile, "source-ca-file", "", "PEM `file` with the CA certificate that verifies RabbitMQ")
-	return noun("migrate", "Migrate from another broker", cmd, a.migrateMosquittoCommand())
+	return noun("migrate", "Migrate from another broker", cmd, a.migrateKafkaCommand(), a.migrateMosquittoCommand())
 }
 
 func (m *migration) selects(vhost string) bool { return m.a.tenant == "" || vhost == m.a.tenant }

@@ -120,7 +120,7 @@ func openNode(ctx context.Context, loaded *config.Loaded, memory int64, log zero
 		DataDir: p.dataDir, NodeID: strconv.Itoa(c.Node.ID), Version: Version, Starting: p.starting, Logger: log,
 		Registerer: p.registry, Cluster: p.cluster(loaded), Settings: c.Settings(),
 		Admin:        p.administrator(),
-		GroupMembers: kafka.GroupMembers, Remote: remote.Dialer{}, Authenticators: chain,
+		GroupMembers: kafka.GroupMembers, Remote: remote.Dialer{}, DialKafka: remote.DialKafka, Authenticators: chain,
 		Diagnose: (&diagnostics{settings: loaded, metrics: p.registry, log: recent}).collect,
 	})
 	if err != nil {

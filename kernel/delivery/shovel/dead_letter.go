@@ -25,10 +25,10 @@ const (
 )
 
 // DeadLetters returns the queue for the messages that a shovel's target refuses for good. It is in the
-// tenant of a source in this cluster, and otherwise in that of the shovel. A move has none.
+// tenant of a source in this cluster, and otherwise in that of the shovel. A move and a migration have none.
 func (s *Spec) DeadLetters() (tenant, queue string) {
 	tenant = cmp.Or(s.Source.Tenant, s.Tenant)
-	if s.IsMove() {
+	if s.IsMove() || s.Migration != nil {
 		return tenant, ""
 	}
 	return tenant, cmp.Or(s.DeadLetterQueue, DeadLetterPrefix+s.nameIn(tenant))

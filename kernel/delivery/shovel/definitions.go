@@ -150,6 +150,10 @@ func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created b
 	}
 
 	old, stored, err := s.change(ctx, spec.Tenant, spec.Name, func(tx *controller.Tx, old *Spec) (*Spec, error) {
+		if err := checkNoMigration(old); err != nil {
+			return nil, err
+		}
+
 		replaced, _ := tx.State.Value(topology.ShovelKey(spec.Tenant, spec.Name))
 		growth := metacache.ShovelBytes(encoded) - metacache.ShovelBytes(replaced)
 		if err := s.cfg.View.Accounts().Of(spec.Tenant).Admit(account.Catalog, growth); err != nil {
@@ -157,7 +161,7 @@ func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created b
 		}
 
 		next := spec
-		next.ID, next.Created = strings.ToLower(rand.Text()[:14]), kernel.Now()
+		next.ID, next.Created = newID(), kernel.Now()
 		if old == nil {
 			s.keepPermissions(&next)
 			next.Stopped = next.Stopped || next.LacksPassword()
@@ -182,6 +186,9 @@ func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created b
 	}
 	return old == nil, err
 }
+
+// newID returns a value for Spec.ID.
+func newID() string { return strings.ToLower(rand.Text()[:14]) }
 
 // sameJSON reports whether a and b encode the same value.
 func sameJSON(a, b []byte) bool {
@@ -219,13 +226,14 @@ func (s *Service) makeRoom(tx *controller.Tx, spec *Spec) error {
 }
 
 // Delete deletes a shovel. Messages that it has not moved stay at the source, unless that is a
-// queue which the shovel made for itself. Its dead-letter queue stays unless it is empty. Errors: CodeNotFound.
+// queue which the shovel made for itself. Its dead-letter queue stays unless it is empty. Errors: CodeNotFound,
+// and CodePrecondition for the shovel of a migration.
 func (s *Service) Delete(ctx context.Context, tenant, name string) error {
 	_, _, err := s.change(ctx, tenant, name, func(_ *controller.Tx, old *Spec) (*Spec, error) {
 		if old == nil {
 			return nil, noShovel(tenant, name)
 		}
-		return nil, nil
+		return nil, checkNoMigration(old)
 	})
 	return err
 }

@@ -207,7 +207,7 @@ func (s *Service) declareSource(ctx context.Context, spec *Spec) error {
 }
 
 // declareTarget creates a missing queue. It creates a missing topic once a message, which may be nil,
-// tells the number of partitions.
+// tells its partitions and settings.
 func (s *Service) declareTarget(ctx context.Context, c *topology.Client, e *Endpoint, m *Message) error {
 	if e.Queue != "" {
 		if _, _, err := s.queueFor(c, e.Queue); kernel.CodeOf(err) != kernel.CodeNotFound {
@@ -221,8 +221,17 @@ func (s *Service) declareTarget(ctx context.Context, c *topology.Client, e *Endp
 	if e.Predeclared {
 		return topology.NoTopic(e.Topic)
 	}
-	_, err := c.CreateTopic(ctx, topology.TopicSpec{Name: e.Topic, Partitions: max(m.Partitions, 1), Retention: kernel.RetainWeek})
-	return err
+
+	settings, err := m.Template.Settings(ctx)
+	if err != nil {
+		return err
+	}
+	config, refused := topology.AcceptSettings(settings)
+	if _, err := c.CreateTopic(ctx, topology.NewTopicSpec(e.Topic, max(m.Partitions, 1), config)); err != nil {
+		return err
+	}
+	m.Template.Refused(refused)
+	return nil
 }
 
 // declareQueue creates the missing queue of an endpoint, unless that is predeclared.

@@ -30,6 +30,7 @@ type localTarget struct {
 	// These are reused for each message.
 	record  kernel.Record
 	builder record.Builder
+	filter  record.Filter
 }
 
 func (s *Service) openLocalTarget(ctx context.Context, spec *Spec) (*localTarget, error) {
@@ -64,6 +65,10 @@ func (t *localTarget) Send(ctx context.Context, batch []*Message) error {
 	}
 	if err := t.s.declareTarget(ctx, t.client, &t.spec.Target, batch[0]); err != nil {
 		return err
+	}
+
+	if topic := t.batchTarget(batch); topic != nil {
+		return t.sendBatches(ctx, topic, batch)
 	}
 
 	clear(t.room)

@@ -14,16 +14,21 @@ import (
 
 // Message is a message on its way from a Source to a Target.
 type Message struct {
-	// The source sets these. View owns its memory, and is nil only with Invalid or Omit.
+	// The source sets these. View owns its memory, and is nil only with Invalid or Omit, or in a migration.
 	View       *kernel.View
 	Topic      string // the queue or topic that it was read from
 	Partition  int32
 	Partitions int32 // of Topic, or 0 if it has none
 	Offset     int64
-	Receipt    any   // what else the source needs to settle it
-	Invalid    error // if set, the message cannot be published anywhere
-	Omit       bool  // settle it without publishing it
-	Missed     int64 // records before it that the source deleted before the shovel had read them
+	Receipt    any          // what else the source needs to settle it
+	Invalid    error        // if set, the message cannot be published anywhere
+	Omit       bool         // settle it without publishing it
+	Missed     int64        // records before it that the source deleted before the shovel had read them
+	Codec      record.Codec // of the batch that it was in
+	Records    int          // in a migration: how many it stands for
+
+	// Template describes the topic that a target creates for the message. It is set before Target.Send.
+	Template Template
 
 	// Exchange and Key are the destination, which is set before Target.Send. Key is the routing
 	// key, the name of the queue or topic, or the MQTT topic name.

@@ -61,6 +61,8 @@ type Service struct {
 	workers *leader.Supervisor[workerKey] // each a *shovelTask or a *binder
 	sweeper *leader.Sweeper
 
+	migrator Migrator
+
 	decoded sync.Map // catalog key to *Spec
 	moves   queueLocks
 	uses    queueUses

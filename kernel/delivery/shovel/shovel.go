@@ -22,6 +22,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/kernel/rules/predicate"
+	"github.com/trivium-mq/trivium/storage/record"
 )
 
 // saveInterval is how often a shovel stores its counts if it has no position to store.
@@ -38,6 +39,7 @@ type shovelTask struct {
 
 	sourceBroker, targetBroker string       // see brokerOf
 	position                   Log          // the open source, if it is a log
+	configured                 Configured   // the open source, if it is a topic at another broker
 	paced                      *pacedSource // the open source, if it is paced
 	saved                      time.Time
 
@@ -48,7 +50,11 @@ type shovelTask struct {
 func newShovelTask(s *Service, spec *Spec, l *leader.Leader) *shovelTask {
 	log := s.cfg.Logger.With().Str("vhost", spec.Tenant).Str("shovel", spec.Name).Logger()
 	t := &shovelTask{s: s, definition: spec, spec: spec.current(), leader: l, refusals: log.Sample(&zerolog.BurstSampler{Burst: 1, Period: time.Minute})}
-	t.Runner = NewRunner(t, spec.MaxBackoff, log)
+	var task Task = t
+	if spec.Migration != nil {
+		task = migrationTask{t}
+	}
+	t.Runner = NewRunner(task, spec.MaxBackoff, log)
 	return t
 }
 
@@ -188,6 +194,7 @@ func (t *shovelTask) OpenSource(ctx context.Context) (source Source, err error) 
 
 	t.sourceBroker = t.s.brokerOf(e, source)
 	t.position, _ = source.(Log)
+	t.configured, _ = source.(Configured)
 	limited, err := t.limitSource(ctx, source)
 	if err != nil {
 		source.Close()
@@ -302,7 +309,8 @@ func (t *shovelTask) openLocalSource(ctx context.Context) (Source, error) {
 // Prepare implements Task. It chooses the destination of a message, and adds the shovel's headers.
 func (t *shovelTask) Prepare(m *Message) {
 	spec, from := t.spec, m.address()
-	m.received = m.View
+	m.received, m.Template = m.View, t
+	m.Codec = cmp.Or(m.Codec, record.Codec(m.View.Attributes&record.AttrCodecMask))
 	m.Invalid = t.setDestination(m, from)
 	if m.Invalid == nil && (spec.ForwardHeaders || spec.TimestampHeader || spec.Properties != nil) {
 		m.Invalid = annotate(spec, t.s.cfg.ClusterID(), m)
@@ -385,6 +393,8 @@ func (t *shovelTask) Settled(ctx context.Context, batch []*Message) error {
 		case m.looped:
 			n[outcomeLooped]++
 		case m.Omit:
+		case t.spec.Migration != nil:
+			n[outcomeMoved] += uint64(m.Records)
 		case m.Err == nil:
 			n[outcomeMoved]++
 		case t.spec.discards(m):

@@ -132,6 +132,9 @@ type Spec struct {
 	// was requested as such.
 	Parameters json.RawMessage `json:"parameters,omitempty"`
 
+	// Migration is set on the shovel that migrates from Kafka. Its endpoints name no topic.
+	Migration *Migration `json:"migration,omitempty"`
+
 	// The Service sets the rest. ID names the shovel's progress, and changes with its source.
 	ID      string    `json:"id"`
 	Created time.Time `json:"created"`

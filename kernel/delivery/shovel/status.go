@@ -164,8 +164,14 @@ func (t *shovelTask) status(ctx context.Context, withoutLag bool) *shovelpb.Stat
 
 // fault returns why a running shovel is blocked, or nil.
 func (t *shovelTask) fault() error {
-	if _, blocked, _ := t.State(); blocked != nil {
+	source, blocked, _ := t.State()
+	if blocked != nil {
 		return blocked
+	}
+	if faulty, ok := source.(Faulty); ok {
+		if err := faulty.Fault(); err != nil {
+			return err
+		}
 	}
 	if err := t.s.checkOwner(t.spec); err != nil {
 		return err

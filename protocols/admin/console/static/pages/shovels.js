@@ -137,7 +137,7 @@ function Endpoint({ shovel: s, side }) {
   const [uri, queue, exchange, topic] = ["uri", "queue", "exchange", "topic"].map((field) => s[`${side}_${field}`]);
   if (side === "dest" && s.type === "redrive") return html`<${Muted}>Where each came from<//>`;
   const [, host, vhost] = uri.match(/^\w+:\/\/([^/]*)\/?(.*)$/);
-  const name = queue ?? topic ?? (exchange === "" ? "Default exchange" : exchange) ?? "Original address";
+  const name = s.type === "migration" ? "Migrated topics" : queue ?? topic ?? (exchange === "" ? "Default exchange" : exchange) ?? "Original address";
   if (host) return html`<span class="name">${name}</span><div><${Muted}>${uri.replace(/\/\/.*@/, "//").replace(/\?.*/, "")}<//></div>`;
   return queue ? html`<${Link} to=${["queues", vhost || "/", queue]}>${queue}<//>` : html`<span class="name">${name}</span>`;
 }
@@ -166,7 +166,7 @@ function Actions({ shovel: s }) {
   return html`
     ${s.state === "stopped" && (own || hasRole("administrator")) && html`<${Button} variant="quiet" icon="play" label="Start ${s.name}" onClick=${() => switchShovel(s, "start")} />`}
     ${!["stopped", "finished"].includes(s.state) && html`<${Button} variant="quiet" icon="pause" label="Stop ${s.name}" onClick=${() => switchShovel(s, "stop")} />`}
-    <${Button} variant="quiet" icon="trash" label="Delete ${s.name}" onClick=${() => deleteShovel(s)} />`;
+    ${s.type !== "migration" && html`<${Button} variant="quiet" icon="trash" label="Delete ${s.name}" onClick=${() => deleteShovel(s)} />`}`;
 }
 
 export function Shovels() {

@@ -1,0 +1,336 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/trivium-mq/trivium/kernel"
+	kafkamigration "github.com/trivium-mq/trivium/kernel/delivery/migration"
+	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
+)
+
+const (
+	// quietTime is how long the ends of Kafka's partitions must stand still before --finish opens the copies.
+	quietTime = 30 * time.Second
+	// stallTime is how long the command waits for a copy that is blocked and makes no progress.
+	stallTime = 30 * time.Second
+)
+
+// kafkaMigration is one run of `trivium migrate kafka`. The nodes do the work, and go on without it.
+type kafkaMigration struct {
+	a *app
+	c *client
+
+	uri, runAs            string
+	topics                []string
+	dryRun, finish, abort bool
+
+	lastLine string // about the progress
+}
+
+func (a *app) migrateKafkaCommand() *cobra.Command {
+	m := &kafkaMigration{a: a}
+	cmd := a.verb("kafka [URI]", "Copy the topics, group offsets and ACLs of a running Kafka", 0, 1, func(c *client, args []string) (err error) {
+		m.c = c
+		if len(args) > 0 {
+			if m.uri, err = kafkaURI(args[0]); err != nil {
+				return err
+			}
+		}
+		return m.run()
+	})
+
+	cmd.Long = cmd.Short + `.
+URI is kafka://[USER:PASSWORD@]HOST:PORT, or kafkas:// for TLS, as for a shovel. Trivium's nodes connect to it.
+The password may be in $` + envSourcePassword + ` instead. A running migration remembers the URI.
+
+Records keep their offsets. The copies are read-only, and follow Kafka also after the command has ended.
+Run it again to add new topics, and with --finish when the producers and consumers have stopped.`
+	cmd.Example = "  trivium migrate kafka kafka://kafka:9092 --dry-run"
+	f := cmd.Flags()
+	f.StringArrayVar(&m.topics, "topic", nil, "only this `topic`; may be repeated (default: all)")
+	f.BoolVar(&m.dryRun, "dry-run", false, "show what would be copied, and change nothing")
+	f.BoolVar(&m.finish, "finish", false, "compare both sides for 30 seconds, and open the topics for writers if nothing is left behind")
+	f.BoolVar(&m.abort, "abort", false, "stop copying, and open the topics for writers as they are")
+	f.StringVar(&m.runAs, "run-as", "", "the `user` whose permissions create and write the topics (default: the caller)")
+	return cmd
+}
+
+// kafkaURI completes the argument of the command with its scheme and its password.
+func kafkaURI(text string) (string, error) {
+	if !strings.Contains(text, "://") {
+		text = "kafka://" + text
+	}
+	u, err := shovel.ParseURI(text)
+	if err != nil {
+		return "", UsageError{err}
+	}
+
+	_, hasPassword := u.User.Password()
+	if password := os.Getenv(envSourcePassword); password != "" && u.User != nil && !hasPassword {
+		u.User = url.UserPassword(u.User.Username(), password)
+	}
+	return u.String(), nil
+}
+
+func (m *kafkaMigration) printf(format string, args ...any) {
+	fmt.Fprintln(m.a.out, cell(fmt.Sprintf(format, args...)))
+}
+
+func (m *kafkaMigration) run() error {
+	switch {
+	case m.abort && (m.finish || m.dryRun):
+		return usage("--abort cannot be combined with --finish or --dry-run")
+	case m.abort:
+		return m.runAbort()
+	case m.finish:
+		return m.runFinish()
+	}
+	return m.runStart()
+}
+
+// change sends a request that changes the migration. action is the end of its path, and ends may be nil.
+func (m *kafkaMigration) change(method, action string, ends map[string][]int64) (*kafkamigration.Report, error) {
+	body := map[string]any{"uri": m.uri, "topics": m.topics, "user": m.runAs, "dry_run": m.dryRun, "ends": ends}
+	return m.call(method, action, body)
+}
+
+// call sends a request. It repeats one that the cluster cannot serve now, for up to retryLimit.
+func (m *kafkaMigration) call(method, action string, body any) (*kafkamigration.Report, error) {
+	for began := time.Now(); ; {
+		report := &kafkamigration.Report{}
+		err := m.c.do(method, m.a.tenantPath("kafka-migration")+action, body, report, nil)
+		if isNotFound(err) && m.uri == "" {
+			return nil, errors.New("no migration from Kafka is running; give its URI")
+		}
+
+		refusal, answered := errors.AsType[*apiError](err)
+		unavailable := answered && refusal.status >= http.StatusInternalServerError
+		interrupted := method == http.MethodGet && !isNotFound(err) // Kafka and the node have answered before
+		if err == nil || (!unavailable && !interrupted) || time.Since(began) > retryLimit {
+			return report, err
+		}
+
+		m.progressf("retrying: %v", err)
+		if !kernel.Sleep(m.c.ctx, migrationInterval) {
+			return nil, m.c.ctx.Err()
+		}
+	}
+}
+
+// progressf prints a line about the progress, unless it is the previous one.
+func (m *kafkaMigration) progressf(format string, args ...any) {
+	if line := fmt.Sprintf(format, args...); line != m.lastLine {
+		m.lastLine = line
+		m.printf("%s", line)
+	}
+}
+
+func (m *kafkaMigration) runStart() error {
+	report, err := m.change(http.MethodPut, "", nil)
+	if err != nil {
+		return err
+	}
+	m.printPlan(report)
+
+	if !m.dryRun {
+		if err := m.awaitCopy(report); err != nil {
+			return err
+		}
+	}
+	if n := countTopics(report, kafkamigration.Refused) + countTopics(report, kafkamigration.Failed); n > 0 {
+		return fmt.Errorf("%d of %d topics cannot be copied; see above", n, len(report.Topics))
+	}
+
+	if !m.dryRun && countTopics(report, kafkamigration.Copying) > 0 {
+		m.printf("The copies have caught up. They follow Kafka, and are read-only.")
+		m.printf("To switch, stop the producers and consumers, and run this command with --finish.")
+	}
+	return nil
+}
+
+func countTopics(report *kafkamigration.Report, state kafkamigration.State) (n int) {
+	for _, t := range report.Topics {
+		if t.State == state {
+			n++
+		}
+	}
+	return n
+}
+
+// printPlan prints the report of a start.
+func (m *kafkaMigration) printPlan(report *kafkamigration.Report) {
+	copying, importing := "copying", "imported"
+	if m.dryRun {
+		copying, importing = "would copy", "would import"
+	}
+
+	for _, t := range report.Topics {
+		switch {
+		case t.State == kafkamigration.Finished:
+			m.printf("topic '%s': finished", t.Name)
+		case t.State == kafkamigration.Refused || t.State == kafkamigration.Failed:
+			m.printf("topic '%s': %s: %s", t.Name, t.State, t.Reason)
+		case t.Reason != "":
+			m.printf("topic '%s': waiting: %s", t.Name, t.Reason)
+		default:
+			m.printf("topic '%s': %s %d offsets in %d partitions", t.Name, copying, t.Left, len(t.Ends))
+		}
+	}
+	for _, name := range report.Groups {
+		m.printf("group '%s': %s its offsets", name, copying)
+	}
+
+	m.printf("%s %d ACLs", importing, report.ACLs)
+	for _, line := range report.NotCopied {
+		m.printf("not copied: %s", line)
+	}
+	m.printf("Retention counts from the time of the copy, not from the timestamps of the records, so old records stay longer than in Kafka.")
+}
+
+// awaitCopy prints the progress until the topics that an earlier report shows as being copied have reached
+// its ends. It fails if one of them cannot.
+func (m *kafkaMigration) awaitCopy(earlier *kafkamigration.Report) error {
+	goals := map[string][]int64{}
+	for _, t := range earlier.Topics {
+		if t.State == kafkamigration.Copying {
+			goals[t.Name] = t.Ends
+		}
+	}
+
+	var stall stallTimer
+	for len(goals) > 0 {
+		if !kernel.Sleep(m.c.ctx, migrationInterval) {
+			return m.c.ctx.Err()
+		}
+		report, err := m.call(http.MethodGet, "", nil)
+		if err != nil {
+			return err
+		}
+
+		var left int64
+		behind := map[string][]int64{}
+		for _, t := range report.Topics {
+			goal, awaited := goals[t.Name]
+			switch {
+			case !awaited:
+			case t.State == kafkamigration.Failed:
+				return fmt.Errorf("the copy of topic '%s' has stopped: %s", t.Name, t.Reason)
+			case t.State == kafkamigration.Copying && !t.Reached(goal):
+				behind[t.Name] = goal
+				left += t.Left
+			}
+		}
+
+		goals = behind
+		m.progressf("%d offsets left in %d topics", left, len(goals))
+		if stall.expired(left, report.Blocked) && len(goals) > 0 {
+			return fmt.Errorf("the migration is blocked, and goes on once the cause is removed: %s", report.Blocked)
+		}
+	}
+	return nil
+}
+
+// stallTimer measures for how long a blocked migration has made no progress.
+type stallTimer struct {
+	left  int64
+	since time.Time
+}
+
+// expired takes the offsets that are left and the Report.Blocked, and reports whether stallTime has passed.
+func (s *stallTimer) expired(left int64, blocked string) bool {
+	if blocked == "" || left < s.left || s.since.IsZero() {
+		s.since = time.Now()
+	}
+	s.left = left
+	return time.Since(s.since) > stallTime
+}
+
+func (m *kafkaMigration) runFinish() error {
+	m.printf("This command cannot stop producers. What they write to Kafka after it has succeeded is not copied.")
+	report, err := m.change(http.MethodPost, "/finish", nil)
+	if err != nil {
+		return err
+	}
+	quietUntil := time.Now().Add(quietTime)
+
+	lasting := func(t *kafkamigration.TopicReport) bool {
+		return t.State != kafkamigration.Copying && len(t.Obstacles) > 0
+	}
+	waits := countTopics(report, kafkamigration.Copying) > 0 && !m.dryRun && !slices.ContainsFunc(report.Topics, lasting)
+	if waits {
+		if report, err = m.finishWhenQuiet(report, quietUntil); err != nil {
+			return err
+		}
+	}
+
+	if n := m.printObstacles("cannot finish", report); n > 0 {
+		return fmt.Errorf("the migration is not finished because of the %d obstacles above; no topic was opened", n)
+	}
+	if m.dryRun {
+		m.printf("Nothing is left behind now. Without --dry-run, the command also watches Kafka for %v.", quietTime)
+		return nil
+	}
+
+	for _, t := range report.Topics {
+		m.printf("topic '%s': finished", t.Name)
+	}
+	for _, line := range report.NotCopied {
+		m.printf("not copied: %s", line)
+	}
+	m.printf("The topics are open for writers. Start the clients with the address of Trivium.")
+	return nil
+}
+
+// finishWhenQuiet waits for the copies and until a time, and then finishes the topics if Kafka still has the
+// ends of an earlier report.
+func (m *kafkaMigration) finishWhenQuiet(earlier *kafkamigration.Report, until time.Time) (*kafkamigration.Report, error) {
+	m.printObstacles("waiting", earlier)
+	m.printf("watching the ends of the partitions in Kafka for %v", quietTime)
+	if err := m.awaitCopy(earlier); err != nil {
+		return nil, err
+	}
+	if !kernel.Sleep(m.c.ctx, time.Until(until)) {
+		return nil, m.c.ctx.Err()
+	}
+
+	ends := map[string][]int64{}
+	for _, t := range earlier.Topics {
+		ends[t.Name] = t.Ends
+	}
+	return m.change(http.MethodPost, "/finish", ends)
+}
+
+// printObstacles prints each obstacle of a report after a label, and returns their number.
+func (m *kafkaMigration) printObstacles(label string, report *kafkamigration.Report) (n int) {
+	for _, line := range report.Obstacles {
+		m.printf("%s: %s", label, line)
+	}
+	for _, t := range report.Topics {
+		for _, line := range t.Obstacles {
+			m.printf("%s: topic '%s': %s", label, t.Name, line)
+		}
+		n += len(t.Obstacles)
+	}
+	return n + len(report.Obstacles)
+}
+
+func (m *kafkaMigration) runAbort() error {
+	report, err := m.change(http.MethodPost, "/abort", nil)
+	if err != nil {
+		return err
+	}
+	for _, t := range report.Topics {
+		m.printf("topic '%s': aborted", t.Name)
+	}
+	m.printf("Stopped copying %d topics. Nothing was deleted, and they are open for writers.", len(report.Topics))
+	return nil
+}

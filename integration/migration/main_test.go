@@ -1,0 +1,283 @@
+// Package migration tests `trivium migrate kafka` against the real binary. The source is Apache Kafka with
+// -kafka, which `make test-migration` passes, and otherwise a second node.
+package migration
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
+	"github.com/trivium-mq/trivium/kernel/delivery/migration"
+)
+
+var kafkaPrefix = flag.String("kafka", "", "directory with the jars of Apache Kafka; see `make test-migration`")
+
+// patience bounds a wait that includes the start of a JVM or a failover.
+const patience = 3 * time.Minute
+
+// startKafka starts Apache Kafka with further lines of server.properties, or skips the test.
+func startKafka(t *testing.T, properties ...string) *harness.KafkaNode {
+	if *kafkaPrefix == "" {
+		t.Skip("needs Apache Kafka; make test-migration runs it")
+	}
+	properties = append(properties, "offsets.topic.num.partitions=2", "transaction.state.log.num.partitions=2", "group.initial.rebalance.delay.ms=0",
+		"log.cleaner.backoff.ms=200", "log.cleaner.dedupe.buffer.size=8000000")
+	return harness.StartKafkaCluster(t, harness.KafkaConfig{Prefix: *kafkaPrefix, Nodes: 1, JVM: harness.SmallJVM, Properties: properties}).Nodes[0]
+}
+
+// side is a Kafka client of the source or the target.
+type side struct {
+	t       *testing.T
+	at      harness.Addresses
+	brokers []string
+	admin   *kadm.Client
+}
+
+func connect(t *testing.T, at harness.Addresses, others ...string) *side {
+	s := &side{t: t, at: at, brokers: append(others, at.Kafka)}
+	s.admin = kadm.NewClient(s.dial())
+	return s
+}
+
+// startSides starts a source and a single node.
+func startSides(t *testing.T) (source, target *side) {
+	target = connect(t, harness.Start(t).Addresses)
+	if *kafkaPrefix != "" {
+		return connect(t, startKafka(t).Addresses), target
+	}
+	t.Parallel()
+	return connect(t, harness.Start(t).Addresses), target
+}
+
+func (s *side) dial(opts ...kgo.Opt) *kgo.Client {
+	base := []kgo.Opt{kgo.SeedBrokers(s.brokers...), harness.RetryRefusedDials(), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.MetadataMinAge(50 * time.Millisecond)}
+	return s.at.DialKafka(s.t, append(base, opts...)...)
+}
+
+func (s *side) uri() string { return "kafka://" + s.at.Kafka }
+
+// create creates a topic with settings of the form NAME=VALUE.
+func (s *side) create(topic string, partitions int32, settings ...string) {
+	s.t.Helper()
+	config := map[string]*string{}
+	for _, setting := range settings {
+		name, value, _ := strings.Cut(setting, "=")
+		config[name] = &value
+	}
+	wait.NoError(s.t, "create "+topic, func() error {
+		_, err := s.admin.CreateTopic(s.t.Context(), partitions, 1, config, topic)
+		return err
+	})
+}
+
+// records returns n records for the first partitions of a topic. Their timestamps are an hour old.
+func records(topic string, partitions, n int) (list []*kgo.Record) {
+	for i := range n {
+		list = append(list, &kgo.Record{
+			Topic: topic, Partition: int32(i % partitions), Key: fmt.Appendf(nil, "key-%d", i%50), Value: fmt.Appendf(nil, "value of record %d", i),
+			Headers: []kgo.RecordHeader{{Key: "n", Value: fmt.Append(nil, i)}, {Key: "null"}}, Timestamp: time.Now().Add(-time.Hour),
+		})
+	}
+	return list
+}
+
+func (s *side) produce(list []*kgo.Record, opts ...kgo.Opt) {
+	s.t.Helper()
+	c := s.dial(opts...)
+	defer c.Close()
+	harness.Must(s.t, c.ProduceSync(s.t.Context(), list...).FirstErr())
+}
+
+// begin writes records in a transaction, and returns the function that ends it.
+func (s *side) begin(list []*kgo.Record) (end func(kgo.TransactionEndTry)) {
+	s.t.Helper()
+	c := s.dial(kgo.TransactionalID(harness.Name("writer")), kgo.TransactionTimeout(5*time.Minute))
+	harness.Must(s.t, c.BeginTransaction())
+	harness.Must(s.t, c.ProduceSync(s.t.Context(), list...).FirstErr())
+	return func(outcome kgo.TransactionEndTry) {
+		harness.Must(s.t, c.EndTransaction(s.t.Context(), outcome))
+		c.Close()
+	}
+}
+
+func (s *side) deleteBelow(topic string, offset int64) {
+	s.t.Helper()
+	var offsets kadm.Offsets
+	offsets.AddOffset(topic, 0, offset, -1)
+	deleted, err := s.admin.DeleteRecords(s.t.Context(), offsets)
+	harness.Must(s.t, err)
+	harness.Must(s.t, deleted.Error())
+}
+
+func (s *side) commit(group, topic string, offset int64) {
+	s.t.Helper()
+	var offsets kadm.Offsets
+	offsets.Add(kadm.Offset{Topic: topic, At: offset, LeaderEpoch: -1, Metadata: fmt.Sprint("at ", offset)})
+	wait.NoError(s.t, "commit", func() error { return s.admin.CommitAllOffsets(s.t.Context(), group, offsets) })
+}
+
+// committed returns the metadata and the offset of a group in partition 0.
+func (s *side) committed(group, topic string) string {
+	offsets, err := s.admin.FetchOffsets(s.t.Context(), group)
+	if o, ok := offsets.Lookup(topic, 0); ok {
+		return fmt.Sprintf("%d (%s)", o.At, o.Metadata)
+	}
+	return fmt.Sprint("none: ", err)
+}
+
+// bounds returns the start and the end of each partition of a topic.
+func (s *side) bounds(topic string) (list [][2]int64) {
+	s.t.Helper()
+	wait.NoError(s.t, "the offsets of "+topic, func() error {
+		starts, startErr := s.admin.ListStartOffsets(s.t.Context(), topic)
+		ends, endErr := s.admin.ListEndOffsets(s.t.Context(), topic)
+		list = nil
+		for index := range int32(len(ends[topic])) {
+			list = append(list, [2]int64{starts[topic][index].Offset, ends[topic][index].Offset})
+		}
+		return errors.Join(startErr, endErr, starts.Error(), ends.Error())
+	})
+	return list
+}
+
+// dump describes the bounds and the committed records of a topic. It reads up to each end.
+func (s *side) dump(topic string) (lines []string) {
+	s.t.Helper()
+	ends, offsets := map[int32]int64{}, map[int32]kgo.Offset{}
+	for index, b := range s.bounds(topic) {
+		lines = append(lines, fmt.Sprintf("%d: from %d to %d", index, b[0], b[1]))
+		if b[0] < b[1] {
+			ends[int32(index)], offsets[int32(index)] = b[1], kgo.NewOffset().At(b[0])
+		}
+	}
+	if len(ends) == 0 {
+		return lines
+	}
+
+	c := s.dial(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: offsets}), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords())
+	defer c.Close()
+	ctx, cancel := context.WithTimeout(s.t.Context(), harness.Timeout)
+	defer cancel()
+
+	for len(ends) > 0 {
+		fetches := c.PollFetches(ctx)
+		harness.Must(s.t, fetches.Err())
+		for r := range fetches.RecordsAll() {
+			if !r.Attrs.IsControl() {
+				lines = append(lines, fmt.Sprintf("%d/%09d: %q=%q (null: %t) %v at %d, type %d",
+					r.Partition, r.Offset, r.Key, r.Value, r.Value == nil, r.Headers, r.Timestamp.UnixMilli(), r.Attrs.TimestampType()))
+			}
+			if r.Offset+1 >= ends[r.Partition] {
+				delete(ends, r.Partition)
+			}
+		}
+	}
+	slices.Sort(lines)
+	return lines
+}
+
+// expectSame checks that topics have the same bounds and committed records on both sides.
+func expectSame(source, target *side, topics ...string) {
+	t := source.t
+	t.Helper()
+	for _, topic := range topics {
+		wait.Equal(t, "the bounds of "+topic, fmt.Sprint(source.bounds(topic)), func() string { return fmt.Sprint(target.bounds(topic)) })
+		got, want := target.dump(topic), source.dump(topic)
+		for i := range min(len(got), len(want)) {
+			if got[i] != want[i] {
+				t.Fatalf("topic %s: got %s, want %s", topic, got[i], want[i])
+			}
+		}
+		if len(got) != len(want) {
+			t.Fatalf("topic %s: got %d lines, want %d", topic, len(got), len(want))
+		}
+	}
+}
+
+func (s *side) setting(topic, name string) string {
+	s.t.Helper()
+	described, err := s.admin.DescribeTopicConfigs(s.t.Context(), topic)
+	harness.Must(s.t, err)
+	i := slices.IndexFunc(described[0].Configs, func(c kadm.Config) bool { return c.Key == name })
+	if i < 0 {
+		return fmt.Sprint("missing: ", described[0].Err)
+	}
+	return described[0].Configs[i].MaybeValue()
+}
+
+// migrate runs the command against a target, and checks its exit code and parts of its output.
+func (s *side) migrate(code int, args string, want ...string) string {
+	s.t.Helper()
+	return harness.ExpectOutput(s.t, code, slices.Concat([]string{"migrate", "kafka", "--url", "http://" + s.at.HTTP}, strings.Fields(args)), want...)
+}
+
+const apiPath = "kafka-migration/%2F"
+
+// finish finishes topics through the API, without a quiet time, and returns the obstacles.
+func (s *side) finish(topics ...string) string {
+	s.t.Helper()
+	return s.finishAt(s.ends(), topics...)
+}
+
+// ends returns the ends of the topics in the source.
+func (s *side) ends() map[string][]int64 {
+	ends := map[string][]int64{}
+	for _, topic := range harness.Get[migration.Report](s.t, s.at.API(), apiPath).Topics {
+		ends[topic.Name] = topic.Ends
+	}
+	return ends
+}
+
+func (s *side) finishAt(ends map[string][]int64, topics ...string) string {
+	s.t.Helper()
+	var report migration.Report
+	body := s.at.API().Must(s.t, http.MethodPost, apiPath+"/finish", map[string]any{"topics": topics, "ends": ends})
+	harness.Must(s.t, json.Unmarshal([]byte(body), &report))
+	for _, topic := range report.Topics {
+		report.Obstacles = append(report.Obstacles, topic.Obstacles...)
+	}
+	return strings.Join(report.Obstacles, "; ")
+}
+
+func (s *side) status() string { return s.at.API().Must(s.t, http.MethodGet, apiPath, nil) }
+
+// depth returns the number of ready messages in a queue.
+func (s *side) depth(ch *amqp.Channel, queue string) int {
+	s.t.Helper()
+	q, err := ch.QueueDeclarePassive(queue, true, false, false, false, nil)
+	harness.Must(s.t, err)
+	return q.Messages
+}
+
+// drain takes n messages from a new queue on a topic, and checks that it is empty then.
+func (s *side) drain(topic string, n int) {
+	s.t.Helper()
+	_, ch := s.at.DialAMQP(s.t)
+	_, err := ch.QueueDeclare(topic, true, false, false, false, nil)
+	harness.Must(s.t, err)
+
+	deliveries, err := ch.Consume(topic, "", true, false, false, false, nil)
+	harness.Must(s.t, err)
+	for range n {
+		harness.Receive(s.t, deliveries)
+	}
+	wait.Equal(s.t, "the depth of "+topic, 0, func() int { return s.depth(ch, topic) })
+	select {
+	case d := <-deliveries:
+		s.t.Fatalf("queue %s: got %q, want only %d messages", topic, d.Body, n)
+	default:
+	}
+}

@@ -1,0 +1,134 @@
+package migration
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/control/users"
+	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
+	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
+)
+
+// Start begins or resumes the copies of topics, gives them the current settings of their sources, and
+// imports the ACLs. Finished and failed topics stay as they are. With dryRun it only reports what it would
+// do. A topic that cannot be copied is Refused, and does not stop the others. Errors: those of Status and of
+// shovel.Service.PutMigration.
+func (s *Service) Start(ctx context.Context, req *Request, dryRun bool) (*Report, error) {
+	if err := users.CheckRunsAs("migration", req.User); err != nil {
+		return nil, err
+	}
+	v, err := s.newSurvey(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	defer v.kafka.Close()
+
+	v.describeSettings(ctx)
+	v.listGroups(ctx)
+	if err := v.importAccess(ctx, dryRun); err != nil { // first, so that no denial comes after the records
+		return nil, err
+	}
+	if dryRun {
+		forEach(v.Topics, func(t *TopicReport) { v.begin(ctx, t, true) })
+		return &v.Report, nil
+	}
+
+	// The shovel comes first, so that no topic is read-only without one. It is put again because another
+	// request may have found it unneeded meanwhile.
+	if err := s.cfg.Shovels.PutMigration(ctx, v.spec); err != nil {
+		return nil, err
+	}
+	forEach(v.Topics, func(t *TopicReport) { v.begin(ctx, t, false) })
+	if _, ok := s.cfg.Shovels.Get(req.Tenant, shovel.MigrationName); !ok {
+		err = s.cfg.Shovels.PutMigration(ctx, v.spec)
+	}
+	return &v.Report, errors.Join(err, s.cfg.Shovels.EndMigration(ctx, req.Tenant))
+}
+
+// describeSettings reads the settings of the topics, and names those that cannot be copied.
+func (v *survey) describeSettings(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+
+	v.kafka.DescribeSettings(ctx, v.sources())
+	for _, from := range v.sources() {
+		if _, refused := topology.AcceptSettings(from.Settings); len(refused) > 0 {
+			v.NotCopied = append(v.NotCopied, fmt.Sprintf("settings of topic '%s' that Trivium does not accept: %s", from.Name, strings.Join(refused, ", ")))
+		}
+	}
+}
+
+// topicSpec returns the topic that is the copy of a source, after describeSettings.
+func (v *survey) topicSpec(from *SourceTopic) topology.TopicSpec {
+	from.Settings[kernel.ReplicationFactor] = strconv.Itoa(from.Replicas)
+	config, _ := topology.AcceptSettings(from.Settings)
+	name, _ := kafkaname.ToTopic(from.Name)
+
+	spec := topology.NewTopicSpec(name, int32(len(from.Partitions)), config)
+	spec.Migration = &kernel.TopicMigration{Source: sourceID(v.spec.Migration.Cluster, from)}
+	return spec
+}
+
+// begin starts or resumes the copy of a topic, or refuses it.
+func (v *survey) begin(ctx context.Context, t *TopicReport, dryRun bool) {
+	if t.State == Finished || t.State == Failed {
+		return
+	}
+
+	var err error
+	switch {
+	case t.source == nil || slices.Contains(t.positions, nil):
+		err = errors.New(t.Reason)
+	case t.source.Err != nil:
+		err = t.source.Err
+	case t.hasOwnRecords():
+		err = errors.New(reasonOwnRecords)
+	default:
+		spec := v.topicSpec(t.source)
+		err = v.client.CheckMigration(spec)
+		if err == nil && !dryRun {
+			err = v.client.BeginMigration(ctx, spec)
+		}
+	}
+
+	switch {
+	case err != nil && t.State == Copying:
+		t.Reason = err.Error()
+	case err != nil:
+		t.State, t.Reason = Refused, err.Error()
+	case !dryRun:
+		t.State = Copying
+	}
+}
+
+// listGroups names the groups whose offsets are copied, and the share groups.
+func (v *survey) listGroups(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+
+	groups, err := v.kafka.Groups(ctx, false)
+	if err != nil {
+		v.NotCopied = append(v.NotCopied, fmt.Sprintf("the offsets of groups, until Kafka lists them: %v", err))
+	}
+
+	selected := map[string]bool{}
+	for _, t := range v.Topics {
+		selected[t.Name] = true
+	}
+	for _, g := range groups {
+		switch {
+		case g.Share:
+			v.NotCopied = append(v.NotCopied, fmt.Sprintf("the state of share group '%s'; set its start offsets here before its consumers switch", g.Name))
+		case g.Err != nil:
+			v.NotCopied = append(v.NotCopied, fmt.Sprintf("the offsets of group '%s', until Kafka returns them: %v", g.Name, g.Err))
+		case slices.ContainsFunc(g.Offsets, func(o GroupOffset) bool { return selected[o.Topic] }):
+			v.Groups = append(v.Groups, g.Name)
+		}
+	}
+}

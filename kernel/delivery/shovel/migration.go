@@ -1,0 +1,119 @@
+package shovel
+
+import (
+	"context"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/control/users"
+	"github.com/trivium-mq/trivium/metasvc/controller"
+)
+
+// MigrationName is the name of the shovel that copies all topics which a tenant migrates from Kafka.
+const MigrationName = "migrate-kafka"
+
+// Migration is what the definition of that shovel has beyond the URI of its source.
+type Migration struct {
+	Cluster string `json:"cluster"` // the ID of the Kafka cluster
+}
+
+// Migrator opens the two ends of that shovel. Its messages have no View. It must be safe for concurrent use.
+type Migrator interface {
+	// OpenSource connects to Kafka. c has the permissions of the shovel's user.
+	OpenSource(ctx context.Context, spec *Spec, c *topology.Client) (Source, error)
+	OpenTarget(c *topology.Client) Target
+}
+
+// Faulty is a Source that goes on while parts of it fail.
+type Faulty interface {
+	Source
+	// Fault returns why a part makes no progress, or nil. It is safe for concurrent use.
+	Fault() error
+}
+
+// SetMigrator must be called before the host leads a group.
+func (s *Service) SetMigrator(m Migrator) { s.migrator = m }
+
+// NewMigration returns the definition of a tenant's migration from the Kafka cluster at a URI. Errors:
+// CodeInvalid, which does not quote the URI.
+func NewMigration(tenant, user, uri string) (*Spec, error) {
+	spec := &Spec{
+		Tenant: tenant, Name: MigrationName, User: user, Migration: &Migration{},
+		Source: Endpoint{Protocol: Kafka, URIs: []string{uri}}, Target: Endpoint{Protocol: Kafka, Tenant: tenant},
+	}
+	if err := spec.Source.check("source"); err != nil {
+		return nil, kernel.NewError(kernel.CodeInvalid, "%v", err)
+	}
+	return spec, nil
+}
+
+// Client returns a client with the current permissions of a shovel's user in the shovel's tenant.
+func (s *Service) Client(spec *Spec) (*topology.Client, error) { return s.client(spec, spec.Tenant) }
+
+// PutMigration creates, replaces or starts the shovel of a migration. Errors: those of Put, and
+// CodePrecondition if another shovel has its name.
+func (s *Service) PutMigration(ctx context.Context, spec *Spec) error {
+	if err := users.CheckRunsAs(kindShovel, spec.User); err != nil {
+		return err
+	}
+
+	_, _, err := s.change(ctx, spec.Tenant, spec.Name, func(_ *controller.Tx, old *Spec) (*Spec, error) {
+		next := *spec
+		switch {
+		case old == nil:
+			next.ID, next.Created = newID(), kernel.Now()
+		case old.Migration == nil:
+			return nil, kernel.Errorf(kernel.CodePrecondition, kindShovel, old.Name, "a migration needs the name of this shovel")
+		default:
+			next.ID, next.Created = old.ID, old.Created
+		}
+		return &next, nil
+	})
+	return err
+}
+
+// EndMigration deletes the shovel of a tenant's migration, unless a topic is still being migrated.
+func (s *Service) EndMigration(ctx context.Context, tenant string) error {
+	_, _, err := s.change(ctx, tenant, MigrationName, func(tx *controller.Tx, old *Spec) (*Spec, error) {
+		needed := old == nil || old.Migration == nil
+		tx.State.TopicsOf(tenant, func(t *kernel.Topic) { needed = needed || t.Migrating() })
+		if needed {
+			return old, nil
+		}
+		return nil, nil
+	})
+	return err
+}
+
+// checkNoMigration refuses to replace or delete the shovel of a migration, whose topics would stay read-only.
+// old may be nil.
+func checkNoMigration(old *Spec) error {
+	if old == nil || old.Migration == nil {
+		return nil
+	}
+	return kernel.Errorf(kernel.CodePrecondition, kindShovel, old.Name, "it belongs to a migration, which `trivium migrate kafka` ends with --finish or --abort")
+}
+
+// migrationTask is the Task of a migration.
+type migrationTask struct{ *shovelTask }
+
+// OpenSource implements Task.
+func (t migrationTask) OpenSource(ctx context.Context) (Source, error) {
+	c, err := t.s.Client(t.spec)
+	if err != nil {
+		return nil, err
+	}
+	return t.s.migrator.OpenSource(ctx, t.spec, c)
+}
+
+// OpenTarget implements Task.
+func (t migrationTask) OpenTarget(context.Context) (Target, error) {
+	c, err := t.s.Client(t.spec)
+	if err != nil {
+		return nil, err
+	}
+	return t.s.migrator.OpenTarget(c), nil
+}
+
+// Prepare implements Task. A migration changes no record.
+func (migrationTask) Prepare(*Message) {}
