@@ -2,6 +2,7 @@ package shovels
 
 import (
 	"flag"
+	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -23,10 +24,19 @@ var rabbitMQPrefix = flag.String("rabbitmq", "", "conda environment with RabbitM
 // startSource starts a real RabbitMQ if one is given. Otherwise a second node, which has the same
 // management API, stands in for it.
 func startSource(t *testing.T) harness.Addresses {
-	if *rabbitMQPrefix != "" {
-		return harness.StartRabbitMQ(t, *rabbitMQPrefix)
+	if *rabbitMQPrefix == "" {
+		return harness.Start(t).Addresses
 	}
-	return harness.Start(t).Addresses
+
+	source := harness.StartRabbitMQ(t, *rabbitMQPrefix)
+	_, port, err := net.SplitHostPort(source.AMQP)
+	harness.Must(t, err)
+
+	// RabbitMQ accepts connections before it has booted, but lists its ports only then.
+	wait.Equal(wait.Within(t, 3*harness.Timeout), "the status of RabbitMQ's check for its AMQP port", http.StatusOK, func() int {
+		return guest(t, source).Status(t, "GET", "health/checks/port-listener/"+port)
+	})
+	return source
 }
 
 func TestMigrationAcrossAKill(t *testing.T) {
