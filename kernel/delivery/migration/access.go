@@ -40,7 +40,7 @@ func (acl ACL) convert() (users.UserACL, error) {
 	case acl.Host != anyHost:
 		return users.UserACL{}, errors.New("it has a host")
 	case acl.Resource.String() == "":
-		return users.UserACL{}, errors.New("Trivium does not have its resource type") //nolint:staticcheck // a name
+		return users.UserACL{}, errors.New("its resource type is not supported")
 	}
 	return users.UserACL{User: user, ACL: acl.ACL}, users.CheckRuleSet(&kernel.RuleSet{User: user, ACLs: kernel.NewACLs(acl.ACL)})
 }
