@@ -178,6 +178,8 @@ type compaction struct {
 	clean int64 // cleanOffset of the partition at the plan's index
 	last  int64 // last offset of the partition at that index
 	runs  []run // of the partition at that index; nil if older plans were still changing them
+
+	superseded supersededRanges // of the partition after the step
 }
 
 // Compact begins a compaction step at the given log index, which becomes the ID of the new
@@ -214,13 +216,18 @@ func (p *Plan) prepareCompaction() error {
 
 	if len(p.sources) == 0 {
 		p.parts = nil
+		return nil
 	}
+	step.superseded = p.log.supersededOf(step.Partition).after(p.index, &step.CompactionStep, runs)
 	return nil
 }
 
+// selects reports whether the step rewrites a run.
+func (s *CompactionStep) selects(r *run) bool { return r.End > s.First && r.Base < s.End }
+
 // selected returns the runs that the step rewrites.
 func (c *compaction) selected(runs []run) []run {
-	return slices.DeleteFunc(slices.Clone(runs), func(r run) bool { return r.End <= c.First || r.Base >= c.End })
+	return slices.DeleteFunc(slices.Clone(runs), func(r run) bool { return !c.selects(&r) })
 }
 
 // runsAtIndex returns the runs that a partition had at the plan's index, including those
@@ -242,13 +249,18 @@ func (p *Plan) runsAtIndex(c *capture) ([]run, error) {
 	p.log.mu.RUnlock()
 
 	var runs []run
+	superseded := p.log.supersededOf(c.p.id)
 	for _, s := range listed {
+		if superseded.has(s.meta.ID) {
+			continue
+		}
+
 		table, err := s.file().Runs()
 		if err != nil {
 			return nil, err
 		}
 		for _, r := range table {
-			if r.Partition == c.p.id && r.End > c.start && !s.superseded[r.Partition] {
+			if r.Partition == c.p.id && r.End > c.start {
 				runs = append(runs, run{Run: r, seg: s})
 			}
 		}

@@ -338,3 +338,60 @@ func TestCompactionKeepsLastRecord(t *testing.T) {
 	publish("c")
 	compact(1101, "[{2 c }]")
 }
+
+// Another partition keeps all segments alive, so their superseded runs stay on disk.
+func TestSupersededRunsDoNotGrowTheManifest(t *testing.T) {
+	f := newFixture(t, 0)
+	compacted, other := f.create(1), f.create(2)
+	const rounds = 100
+	for i := range rounds {
+		var b record.Builder
+		b.Append(&record.Record{Key: []byte("k"), Value: fmt.Append(nil, i), Timestamp: int64(i)})
+		f.publish(b.Bytes(), compacted, other)
+		f.flush()
+
+		due, ok := compacted.NextCompaction(CompactionPolicy{Limit: math.MaxInt64, Overdue: -1, StepBytes: 1 << 20})
+		if !ok {
+			t.Fatalf("round %d: no compaction is due", i)
+		}
+		plan := f.log.Compact(f.wal.append(nil), due.CompactionStep)
+		if err := errors.Join(plan.Write(), f.log.Install(plan), f.log.IndexRuns()); err != nil {
+			t.Fatal(err)
+		}
+		plan.Release()
+	}
+
+	m := f.flush()
+	if len(m.Segments) <= rounds || len(m.Superseded) != 1 {
+		t.Errorf("the manifest has %d segments and the superseded ranges %v, want over %d and one range", len(m.Segments), m.Superseded, rounds)
+	}
+
+	f.log.Close()
+	f = open(t, f.fs, f.wal, 0, m)
+	if got, want := fmt.Sprint(readKeyed(t, f.log.Partition(1))), "[{99 k 99}]"; got != want {
+		t.Errorf("the compacted partition after a restart = %s, want %s", got, want)
+	}
+	if got := len(scan(t, f.log.Partition(2), 0)); got != rounds {
+		t.Errorf("the other partition has %d records, want %d", got, rounds)
+	}
+
+	f.log.Drop(1)
+	if m := f.flush(); len(m.Superseded) > 0 {
+		t.Errorf("superseded ranges after the partition was dropped = %v, want none", m.Superseded)
+	}
+}
+
+func TestSupersededRangesSpareLiveRuns(t *testing.T) {
+	var runs []run
+	for i, id := range []uint64{30, 10, 12, 14, 16, 18} {
+		r := run{seg: &segmentFile{meta: SegmentMeta{ID: id}}}
+		r.Base, r.End = int64(i), int64(i+1)
+		runs = append(runs, r)
+	}
+
+	earlier := supersededRanges{{1, 0, 9}, {1, 19, 29}}
+	got := earlier.after(40, &CompactionStep{Partition: 1, First: 2, End: 4}, runs)
+	if want := "[{1 0 9} {1 11 15} {1 19 29}]"; fmt.Sprint(got) != want {
+		t.Errorf("ranges after the runs in the segments 12 and 14 were rewritten = %v, want %s", got, want)
+	}
+}

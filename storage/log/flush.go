@@ -288,16 +288,15 @@ func (p *Plan) complete() {
 	defer l.mu.Unlock()
 
 	p.installed = true
-	for _, s := range p.sources {
-		if p.compaction != nil {
-			s.supersede(p.compaction.Partition)
-		} else {
+	switch {
+	case !p.merge: // exactly the older plans are installed, as on every replica
+		p.manifest.Superseded = l.pruneSuperseded(&p.manifest)
+	case p.compaction == nil:
+		for _, s := range p.sources {
 			s.replaced = true
 		}
-	}
-
-	if !p.merge { // exactly the older plans are installed, as on every replica
-		p.manifest.Superseded = supersededRuns(p.listed())
+	case len(p.sources) > 0:
+		l.superseded[p.compaction.Partition] = p.compaction.superseded
 	}
 	if p.seg == nil {
 		return

@@ -113,6 +113,8 @@ type Log struct {
 	missing  map[uint64]*segmentFile  // segments without a usable file
 	spare    []uint64                 // files that only an older checkpoint refers to
 	uploaded map[uint64]RemoteSegment // by segment ID; see AddRemote
+
+	superseded map[uint64]supersededRanges // by partition; guarded by mu
 }
 
 // Open opens the log in dir in the state that m describes. The caller then applies the
@@ -155,7 +157,8 @@ func (l *Log) SetSoleReplica(soleReplica bool) { l.soleReplica.Store(soleReplica
 
 func newLog(opts Options) *Log {
 	l := &Log{cache: opts.Cache, source: opts.Source, decomp: opts.Decompressor, compactionKeys: defaultCompactionKeys,
-		parts: make(map[uint64]*Partition), byID: make(map[uint64]*segmentFile), missing: make(map[uint64]*segmentFile)}
+		parts: make(map[uint64]*Partition), byID: make(map[uint64]*segmentFile), missing: make(map[uint64]*segmentFile),
+		superseded: make(map[uint64]supersededRanges)}
 	l.indexes.segmentsDue = indexSegments
 	l.soleReplica.Store(opts.SoleReplica)
 	l.remote = opts.Remote

@@ -1,6 +1,7 @@
 package log
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -9,7 +10,7 @@ import (
 )
 
 // ManifestVersion is the version byte of an encoded manifest.
-const ManifestVersion = 2
+const ManifestVersion = 3
 
 // ErrManifest is returned for a malformed manifest or one of an unknown version.
 var ErrManifest = errors.New("log: invalid manifest")
@@ -34,15 +35,22 @@ type Manifest struct {
 	Index      uint64
 	Segments   []SegmentMeta
 	Partitions []PartitionMeta
-	// Superseded lists the runs in Segments that compaction has rewritten elsewhere.
-	Superseded []RunID
+	// Superseded covers the runs in Segments that compaction has rewritten elsewhere. It is sorted by
+	// partition and segment ID.
+	Superseded []SupersededRange
 	// Remote lists the segments in the object store by ID, including dead ones whose objects are
 	// not deleted yet. AppendRemote encodes it.
 	Remote []RemoteSegment
 }
 
-// RunID identifies the run of a partition in a segment.
-type RunID struct{ Segment, Partition uint64 }
+// partition returns the entry of a partition.
+func (m *Manifest) partition(id uint64) (p PartitionMeta, ok bool) {
+	i, ok := slices.BinarySearchFunc(m.Partitions, id, func(p PartitionMeta, id uint64) int { return cmp.Compare(p.ID, id) })
+	if ok {
+		p = m.Partitions[i]
+	}
+	return p, ok
+}
 
 // Append appends the encoded manifest to dst (docs/internals/formats/segment.md).
 func (m *Manifest) Append(dst []byte) []byte {
@@ -64,7 +72,9 @@ func (m *Manifest) Append(dst []byte) []byte {
 
 	dst = binary.BigEndian.AppendUint32(dst, uint32(len(m.Superseded)))
 	for _, r := range m.Superseded {
-		dst = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(dst, r.Segment), r.Partition)
+		dst = binary.BigEndian.AppendUint64(dst, r.Partition)
+		dst = binary.BigEndian.AppendUint64(dst, r.First)
+		dst = binary.BigEndian.AppendUint64(dst, r.Last)
 	}
 	return dst
 }
@@ -95,8 +105,7 @@ func (m *Manifest) DecodeRemote(b []byte) error {
 
 // Encoded sizes of list items.
 const (
-	manifestItem = 24 // a segment or a partition
-	runIDSize    = 16
+	manifestItem = 24 // a segment, a partition or a superseded range
 	remoteItem   = manifestItem + 32
 )
 
@@ -112,38 +121,39 @@ func DecodeManifest(b []byte) (m *Manifest, rest []byte, err error) {
 
 	m = &Manifest{Index: binary.BigEndian.Uint64(b[1:])}
 	b = b[9:]
-	items := func(size int64, add func(a, b, c uint64)) error {
+	items := func(add func(a, b, c uint64)) error {
 		if len(b) < 4 {
 			return fmt.Errorf("%w: truncated", ErrManifest)
 		}
 
 		n := int64(binary.BigEndian.Uint32(b))
 		b = b[4:]
-		if n*size > int64(len(b)) {
+		if n*manifestItem > int64(len(b)) {
 			return fmt.Errorf("%w: %d items in %d bytes", ErrManifest, n, len(b))
 		}
 
 		for range n {
-			var item [manifestItem]byte
-			b = b[copy(item[:size], b):]
-			add(binary.BigEndian.Uint64(item[:]), binary.BigEndian.Uint64(item[8:]), binary.BigEndian.Uint64(item[16:]))
+			add(binary.BigEndian.Uint64(b), binary.BigEndian.Uint64(b[8:]), binary.BigEndian.Uint64(b[16:]))
+			b = b[manifestItem:]
 		}
 		return nil
 	}
 
-	err = items(manifestItem, func(id, size, sum uint64) { m.Segments = append(m.Segments, SegmentMeta{id, int64(size), sum}) })
+	err = items(func(id, size, sum uint64) { m.Segments = append(m.Segments, SegmentMeta{id, int64(size), sum}) })
 	if err != nil {
 		return nil, nil, err
 	}
 
-	err = items(manifestItem, func(id, start, end uint64) {
+	err = items(func(id, start, end uint64) {
 		m.Partitions = append(m.Partitions, PartitionMeta{id, int64(start), int64(end)})
 	})
 	if err != nil {
 		return nil, nil, err
 	}
 
-	err = items(runIDSize, func(segment, partition, _ uint64) { m.Superseded = append(m.Superseded, RunID{segment, partition}) })
+	err = items(func(partition, first, last uint64) {
+		m.Superseded = append(m.Superseded, SupersededRange{partition, first, last})
+	})
 	if err != nil {
 		return nil, nil, err
 	}
@@ -162,6 +172,13 @@ func (m *Manifest) check() error {
 			return fmt.Errorf("%w: segment %x", ErrManifest, s.ID)
 		}
 		seen[s.ID] = true
+	}
+
+	for i, r := range m.Superseded {
+		ascending := i == 0 || cmp.Or(cmp.Compare(m.Superseded[i-1].Partition, r.Partition), cmp.Compare(m.Superseded[i-1].Last, r.First)) < 0
+		if !ascending || r.Last < r.First {
+			return fmt.Errorf("%w: superseded segments %x to %x of partition %d", ErrManifest, r.First, r.Last, r.Partition)
+		}
 	}
 	return nil
 }

@@ -80,7 +80,7 @@ func (p *Plan) prepareMerge() error {
 
 		for _, r := range runs {
 			i, ok := at[r.Partition]
-			if !ok || r.End <= p.parts[i].start || s.superseded[r.Partition] {
+			if !ok || r.End <= p.parts[i].start || p.log.supersededOf(r.Partition).has(s.meta.ID) {
 				continue
 			}
 			p.parts[i].runs = append(p.parts[i].runs, run{Run: r, seg: s})

@@ -205,7 +205,7 @@ func (l *Log) LiveRuns(id uint64) ([]segment.Run, error) {
 
 	return slices.DeleteFunc(runs, func(r segment.Run) bool {
 		p := l.parts[r.Partition]
-		return p == nil || r.End <= p.Start() || s.superseded[r.Partition]
+		return p == nil || r.End <= p.Start() || l.superseded[r.Partition].has(id)
 	}), nil
 }
 

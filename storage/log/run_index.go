@@ -471,31 +471,25 @@ func (l *Log) openIndex(name string, names map[string]bool) (err error) {
 	}
 
 	x.segments = make([]*segmentFile, len(dir.members))
-	var usable memberSet
-	superseded := make(map[uint64]memberSet) // by partition
+	var usable memberIDs
 	for i, m := range dir.members {
 		s := l.byID[m.meta.ID]
 		if s == nil || s.meta != m.meta || s.indexed.Load() || !m.isListed(names) {
 			continue
 		}
 		x.segments[i] = s
-		usable.add(i)
-		for partition := range s.superseded {
-			set := superseded[partition]
-			set.add(i)
-			superseded[partition] = set
-		}
+		usable.add(i, s.meta.ID)
 	}
-	if usable.count() == 0 {
+	if usable.members.count() == 0 {
 		return fs.ErrNotExist
 	}
 
-	live, dead, err := l.divideSpans(dir.spans, usable, superseded)
+	live, dead, err := l.divideSpans(dir.spans, &usable)
 	if err != nil {
 		return err
 	}
 
-	for i := range usable.all() {
+	for i := range usable.members.all() {
 		l.attach(x.segments[i], &dir.members[i], !names[SegmentName(dir.members[i].meta.ID)])
 	}
 	for _, r := range live {
@@ -510,15 +504,15 @@ func (l *Log) openIndex(name string, names map[string]bool) (err error) {
 
 // divideSpans returns the spans of the live and the dead runs in the usable members of an index file.
 // It reads only those pages that have both.
-func (l *Log) divideSpans(spans []run, usable memberSet, superseded map[uint64]memberSet) (live, dead []run, err error) {
+func (l *Log) divideSpans(spans []run, usable *memberIDs) (live, dead []run, err error) {
 	live = make([]run, 0, len(spans))
 	for _, r := range spans {
 		var held memberSet
 		if p := l.parts[r.Partition]; p != nil && r.End > p.Start() {
-			held = usable.without(superseded[r.Partition])
+			held = usable.outside(l.superseded[r.Partition])
 		}
 
-		if gone := r.span.members.and(usable).without(held); gone.count() > 0 {
+		if gone := r.span.members.and(usable.members).without(held); gone.count() > 0 {
 			dead = append(dead, run{Run: r.Run, span: &span{index: r.span.index, members: gone}})
 		}
 		if kept := r.span.members.and(held); kept != r.span.members && kept.count() > 0 {

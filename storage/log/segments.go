@@ -3,16 +3,16 @@ package log
 import (
 	"errors"
 	"fmt"
-	"github.com/trivium-mq/trivium/storage/segment"
 	"io"
 	"io/fs"
-	"maps"
 	"path"
 	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
 	"syscall"
+
+	"github.com/trivium-mq/trivium/storage/segment"
 )
 
 const (
@@ -37,9 +37,6 @@ type segmentFile struct {
 	replaced   bool                         // replaced by a merge; guarded by Log.mu
 	evicted    atomic.Bool                  // only the summary is on disk; written under Log.mu
 	localPins  int                          // those of pins that need the local copy; guarded by Log.mu
-	// superseded holds the partitions whose runs in this file were rewritten by compaction.
-	// Install writes it; later plans and the writer read it.
-	superseded map[uint64]bool
 }
 
 // segmentInfo is what the log keeps of a segment's run table and links.
@@ -78,26 +75,6 @@ func (s *segmentFile) count(r *segment.Run, sign int64) {
 // file returns nil while the segment is missing.
 func (s *segmentFile) file() *segment.File { return s.open.Load() }
 
-func (s *segmentFile) supersede(partition uint64) {
-	if s.superseded == nil {
-		s.superseded = make(map[uint64]bool)
-	}
-	s.superseded[partition] = true
-}
-
-// supersededRuns lists the superseded runs of segments for a manifest.
-func supersededRuns(segments []*segmentFile) (list []RunID) {
-	for _, s := range segments {
-		if len(s.superseded) == 0 {
-			continue
-		}
-		for _, partition := range slices.Sorted(maps.Keys(s.superseded)) {
-			list = append(list, RunID{s.meta.ID, partition})
-		}
-	}
-	return list
-}
-
 // SegmentName returns the base name of a segment file.
 func SegmentName(id uint64) string { return fmt.Sprintf("%016x%s", id, suffix) }
 
@@ -128,19 +105,11 @@ func (l *Log) openSegments(m *Manifest, kept []*Manifest) error {
 		}
 	}
 
-	superseded := make(map[uint64][]uint64)
-	for _, r := range m.Superseded {
-		superseded[r.Segment] = append(superseded[r.Segment], r.Partition)
-	}
-
+	l.superseded = m.supersededByPartition()
 	known := make(map[string]bool, len(m.Segments))
 	for _, meta := range m.Segments {
 		known[SegmentName(meta.ID)] = true
 		s := &segmentFile{meta: meta}
-		for _, partition := range superseded[meta.ID] {
-			s.supersede(partition)
-		}
-
 		l.segments = append(l.segments, s)
 		l.byID[meta.ID] = s
 	}
@@ -239,7 +208,7 @@ func (l *Log) openSegment(s *segmentFile, add func(*Partition, run)) error {
 	l.mu.Unlock()
 
 	for _, r := range runs {
-		if p := l.parts[r.Partition]; p != nil && !s.superseded[r.Partition] && r.End > p.Start() {
+		if p := l.parts[r.Partition]; p != nil && r.End > p.Start() && !l.supersededOf(r.Partition).has(s.meta.ID) {
 			add(p, run{Run: r, seg: s})
 		}
 	}

@@ -1,7 +1,6 @@
 package log
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -72,7 +71,6 @@ func (l *Log) Without(m *Manifest, segments, partitions []uint64) *Manifest {
 	needed := l.holding(m, omitted, partitions)
 	c := *m
 	c.Segments = slices.DeleteFunc(slices.Clone(m.Segments), func(s SegmentMeta) bool { return omitted[s.ID] && !needed[s.ID] })
-	c.Superseded = slices.DeleteFunc(slices.Clone(m.Superseded), func(r RunID) bool { return omitted[r.Segment] && !needed[r.Segment] })
 	c.Remote = slices.DeleteFunc(slices.Clone(m.Remote), func(r RemoteSegment) bool { return omitted[r.ID] })
 	return &c
 }
@@ -82,16 +80,12 @@ func (l *Log) Without(m *Manifest, segments, partitions []uint64) *Manifest {
 func (l *Log) holding(m *Manifest, among map[uint64]bool, partitions []uint64) map[uint64]bool {
 	starts := make(map[uint64]int64, len(partitions))
 	for _, id := range partitions {
-		if i, ok := slices.BinarySearchFunc(m.Partitions, id, func(p PartitionMeta, id uint64) int { return cmp.Compare(p.ID, id) }); ok {
-			starts[id] = m.Partitions[i].Start
+		if p, ok := m.partition(id); ok {
+			starts[id] = p.Start
 		}
 	}
 
-	superseded := make(map[RunID]bool, len(m.Superseded))
-	for _, r := range m.Superseded {
-		superseded[r] = true
-	}
-
+	superseded := m.supersededByPartition()
 	files := make(map[uint64]*segment.File)
 	l.mu.RLock()
 	for _, s := range l.segments {
@@ -110,7 +104,7 @@ func (l *Log) holding(m *Manifest, among map[uint64]bool, partitions []uint64) m
 		runs, err := files[id].Runs()
 		return err != nil || slices.ContainsFunc(runs, func(r segment.Run) bool {
 			start, ok := starts[r.Partition]
-			return ok && r.End > start && !superseded[RunID{id, r.Partition}]
+			return ok && r.End > start && !superseded[r.Partition].has(id)
 		})
 	}
 

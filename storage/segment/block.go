@@ -27,7 +27,7 @@ const (
 	maxBlockBytes = 2 << 20
 	// smallRecord is the average size in bytes up to which the records of a large batch are compressed.
 	smallRecord = 1 << 10
-	// sampleBytes is the part of a block that is tried first after a block that did not shrink.
+	// sampleBytes is the part of a block that is examined first after a block that did not shrink.
 	sampleBytes = 4 << 10
 )
 
@@ -56,6 +56,10 @@ type compressor struct {
 // compress returns the block for some batches, or nil if they do not shrink. The result is valid
 // until the next call.
 func (c *compressor) compress(plain []byte) ([]byte, error) {
+	if c.failed && looksRandom(plain[:min(len(plain), sampleBytes)]) {
+		return nil, nil
+	}
+
 	if c.encoder == nil {
 		var err error
 		c.encoder, err = zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1),

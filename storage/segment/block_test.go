@@ -2,7 +2,9 @@ package segment
 
 import (
 	"bytes"
+	"encoding/base64"
 	"encoding/binary"
+	"encoding/hex"
 	"fmt"
 	"testing"
 
@@ -100,6 +102,35 @@ func TestCompressionResumesAfterRandomData(t *testing.T) {
 	for _, e := range entries {
 		if e.BlockPos >= blockBytes {
 			t.Fatalf("offset %d is at %d in its block, want less than %d", e.Base, e.BlockPos, blockBytes)
+		}
+	}
+}
+
+func TestOnlyRandomDataLooksRandom(t *testing.T) {
+	one := func(value string) []byte { return batchOf(0, 1, func(int) []byte { return []byte(value) }) }
+	for _, c := range []struct {
+		name   string
+		sample []byte
+		want   bool
+	}{
+		{"a random message", one(noise(1, 1000)), true},
+		{"a random message in base64", one(base64.StdEncoding.EncodeToString([]byte(noise(1, 2000)))), true},
+		{"a random message in hex", one(hex.EncodeToString([]byte(noise(1, 1000)))), false},
+		{"copies of a random message", bytes.Repeat(one(noise(1, 1000)), 3), false},
+		{"readings", batchOf(0, 10, reading), false},
+	} {
+		if got := looksRandom(c.sample); got != c.want {
+			t.Errorf("%s: looksRandom = %v, want %v", c.name, got, c.want)
+		}
+	}
+}
+
+func BenchmarkSmallRandomRun(b *testing.B) {
+	var c compressor
+	plain := batchOf(0, 1, func(int) []byte { return []byte(noise(1, 1000)) })
+	for b.Loop() {
+		if _, err := c.compress(plain); err != nil {
+			b.Fatal(err)
 		}
 	}
 }
