@@ -146,6 +146,7 @@ func (h *heldPublish) Try() (pause time.Duration, err error) {
 		p.ReplyTo = h.reply
 	}
 	err = ch.publish(h.pub, h.confirms, &h.method, &p, h.body)
+	c.rec.Trim()
 	if err == nil || err == flow.ErrBlocked {
 		return 0, err
 	}

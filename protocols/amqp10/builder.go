@@ -92,7 +92,6 @@ func (b *builder) build(l *publisher, payload []byte) (address, error) {
 func (b *builder) Trim() {
 	b.Builder.Trim()
 	b.message, b.props = wire.Message{}, amqpmessage.Properties{}
-	b.Record.Value = nil
 	trim(&b.table, &b.text, &b.sections, &b.stored)
 }
 

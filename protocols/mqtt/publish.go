@@ -10,9 +10,16 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
+// largePublish is the size in bytes beyond which a packet may have a buffer of its own.
+const largePublish = 4 << 10
+
 // publish converts a PUBLISH to a record, passes it to the kernel and queues its ack. The
 // record aliases the read buffer; the kernel copies it.
 func (c *conn) publish(first byte, body []byte) error {
+	if len(body) > largePublish {
+		defer c.forgetPublish()
+	}
+
 	m := &c.msg
 	if err := m.Parse(c.version, first, body); err != nil {
 		return err
@@ -76,6 +83,12 @@ func (c *conn) publish(first byte, body []byte) error {
 	}
 	c.acks.submitted.Store(token)
 	return nil
+}
+
+// forgetPublish drops the references to the last PUBLISH, whose memory is no longer charged.
+func (c *conn) forgetPublish() {
+	c.msg = wire.Message{}
+	c.in = inbound{now: c.in.now}
 }
 
 // topicOf resolves the topic name, by alias if there is one.

@@ -87,9 +87,10 @@ const (
 	keptText    = 16 << 10
 )
 
-// Trim frees buffers that a message with many headers enlarged. It invalidates the
-// record.
+// Trim releases the body of the last message, and frees buffers that one with many headers enlarged.
+// It invalidates the record.
 func (b *Builder) Trim() {
+	b.Record.Value = nil
 	if cap(b.Record.Headers) > keptHeaders {
 		b.Record.Headers = nil
 	}
