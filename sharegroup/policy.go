@@ -40,6 +40,8 @@ type Policy struct {
 	// RequeueLast puts a record that a consumer returns with Nack or Fail behind those that are ready, as
 	// RabbitMQ's quorum queues do without a delivery limit. It has no effect with OrderBy.
 	RequeueLast bool
+	// UnlimitedRoom is the free prefetch that Group.Room assumes for a consumer with UnlimitedPrefetch.
+	UnlimitedRoom int
 	// Retry delays redeliveries.
 	Retry RetryPolicy
 	// OrderBy, unless it is empty, delivers one record per key at a time, in offset order. It names

@@ -1,5 +1,7 @@
 package sharegroup
 
+import "math"
+
 // An adapter grants credit in steps that are smaller than a consumer's prefetch, to bound its buffers. A
 // burst may therefore use up the credit of a consumer that has room for all of it. Length limits and TTLs
 // must not discard such records, so the rest of the prefetch counts as room too.
@@ -10,6 +12,9 @@ package sharegroup
 
 // maxCreditWait is in nanoseconds.
 const maxCreditWait = 2_000_000_000
+
+// UnlimitedPrefetch is the Options.Prefetch of a consumer that may hold any number of records.
+const UnlimitedPrefetch = math.MaxInt32
 
 // room is a consumer's part of the state.
 type room struct {
@@ -67,10 +72,17 @@ func (g *Group) Room(most int64) int64 {
 		keepsUp := c.credit > 0 && c.room.backlog <= g.room.backlog
 		expected := keepsUp || g.room.now < c.room.until
 		if expected && !c.stopped && !c.throttle.paused && g.eligible(c) {
-			n += int64(max(c.room.prefetch-g.Held(c.Consumer)-c.credit, 0))
+			n += int64(max(g.freePrefetch(c)-c.credit, 0))
 		}
 	}
 	return min(n, most)
+}
+
+func (g *Group) freePrefetch(c *consumer) int {
+	if c.room.prefetch == UnlimitedPrefetch {
+		return g.policy.UnlimitedRoom
+	}
+	return c.room.prefetch - g.Held(c.Consumer)
 }
 
 // AwaitsCredit reports whether Room may fall as time passes. A caller that relies on Room must call Pump

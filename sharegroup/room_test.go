@@ -32,3 +32,12 @@ func TestFreePrefetchIsRoomUntilCreditIsOverdue(t *testing.T) {
 	g.Pump(2*maxCreditWait, 1000)
 	wantRoom(t, g, "after it has caught up", 150)
 }
+
+func TestUnlimitedPrefetchIsTheRoomOfThePolicy(t *testing.T) {
+	g, _ := newGroup(t, Policy{UnlimitedRoom: 50}, 100)
+	join(t, g, Options{Prefetch: UnlimitedPrefetch}, 80)
+	wantRoom(t, g, "with more credit than that", 80)
+
+	g.Pump(0, 1000)
+	wantRoom(t, g, "while it holds more than that", 50)
+}

@@ -45,6 +45,7 @@ func (sg *shareGroup) setLimits(l *kernel.Limits) {
 	p.Levels, p.Weighted = fsm.PriorityLevels(l), sg.limits.Quorum
 	p.SingleActive, p.Preempt = sg.limits.SingleActive, sg.limits.Quorum
 	p.RequeueLast = sg.limits.Quorum && !p.Limit.Enabled
+	p.UnlimitedRoom = unlimitedRoom(sg.limits.Overflow)
 	p.Retry = retryPolicy(sg.limits.Retry)
 	p.OrderBy = sg.limits.OrderBy
 	p.Paused = sg.limits.Paused
@@ -206,8 +207,15 @@ func (sg *shareGroup) longest() (longest *window) {
 	return longest
 }
 
-// maxPrefetch is the largest prefetch of AMQP. An unlimited one counts as that much room.
-const maxPrefetch = math.MaxUint16
+// unlimitedRoom returns how many records a consumer without prefetch may fall behind before a length limit
+// applies. To discard is worse than to exceed the limit for a moment, so that takes the largest prefetch of
+// AMQP. A refused publisher can try again, and gets what RabbitMQ's quorum queues allow.
+func unlimitedRoom(overflow kernel.Overflow) int {
+	if overflow == kernel.DropHead {
+		return math.MaxUint16
+	}
+	return 2000
+}
 
 // prefetchOf returns the sharegroup.Options.Prefetch of a consumer. Only one on a channel states its
 // prefetch; the room of the others is their credit.
@@ -216,7 +224,7 @@ func prefetchOf(opt *kernel.ConsumerOptions) int {
 	case opt.Channel == 0 || opt.Pull:
 		return 0
 	case opt.Prefetch == 0 || opt.AutoSettle:
-		return maxPrefetch
+		return sharegroup.UnlimitedPrefetch
 	}
 	return opt.Prefetch
 }
