@@ -45,6 +45,13 @@ var peerRows = []struct{ title, scenario, peer, args string }{
 	{"MQTT QoS 1 in, AMQP out, batched writes", "mixed", "RabbitMQ", ""},
 	{"Kafka produce 100 B", "kafka-produce", "", ""},
 	{"Kafka fetch 100 B", "kafka-consume", "", ""},
+	{"AMQP confirm, random payload of 100 B", "amqp-confirm", "", "--payload random"},
+	{"AMQP confirm, random payload of 1 KiB", "amqp-confirm", "", "--payload random --size 1024"},
+	{"MQTT QoS 1, random payload of 100 B", "mqtt-qos1", "", "--payload random"},
+	{"Kafka produce, random payload of 100 B, 16 partitions", "kafka-produce", "", "--payload random --partitions 16"},
+	{"AMQP confirm, JSON payload of 100 B", "amqp-confirm", "", "--payload json"},
+	{"AMQP backlog, JSON payload of 100 B", "amqp-backlog", "", "--payload json"},
+	{"Kafka fetch, JSON payload of 100 B, 16 partitions", "kafka-consume", "", "--payload json --partitions 16"},
 }
 
 // BenchmarkPeers prints the medians of alternating runs of one node and RabbitMQ or Mosquitto, or

@@ -235,16 +235,19 @@ func (c *amqpClient) consume(prefetch int, queues ...string) error {
 // publication is a pre-encoded persistent publish to the default exchange whose
 // payload is overwritten for each message. Messages go to the queues in turn.
 type publication struct {
-	methods [][]byte // the basic.publish frame of each queue
-	content []byte   // the header and body frames
-	payload int      // where the payload begins in content
+	methods  [][]byte // the basic.publish frame of each queue
+	content  []byte   // the header and body frames
+	payload  int      // where the payload begins in content
+	first    int      // bytes of it in the first body frame; only those differ between messages
+	payloads *payloads
 
 	priorities uint64 // number of priorities to draw from, 0 = none
 	priority   int    // position of the priority in content
 }
 
-func newPublication(queues []string, size, priorities, frameMax int) *publication {
-	p := &publication{priorities: uint64(priorities)}
+func newPublication(queues []string, o Options, frameMax int) *publication {
+	size, priorities := o.Size, o.Priorities
+	p := &publication{priorities: uint64(priorities), first: min(size, frameMax-frameHeadSize-1), payloads: newPayloads(o.Payload)}
 	for _, queue := range queues {
 		args := append(shortstr(shortstr([]byte{0, 0}, ""), queue), 0)
 		p.methods = append(p.methods, appendMethod(nil, 1, basicPublish, args))
@@ -272,6 +275,7 @@ func newPublication(queues []string, size, priorities, frameMax int) *publicatio
 
 // append appends the frames of one message.
 func (p *publication) append(b []byte, publisher uint32, seq uint64) []byte {
+	p.payloads.fill(p.content[p.payload:][:p.first])
 	stamp(p.content[p.payload:], publisher, seq, now())
 	if p.priorities > 0 {
 		p.content[p.priority] = byte(rand.Uint64N(p.priorities))

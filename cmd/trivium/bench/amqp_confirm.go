@@ -94,7 +94,7 @@ func (ps *amqpPublishers) run(ctx context.Context, o Options, queues []string) e
 	return parallel(ctx, len(ps.clients), func(ctx context.Context, i int) error {
 		c := ps.clients[i]
 		w := ps.windows[i]
-		p := newPublication(queues, o.Size, o.Priorities, c.frameMax)
+		p := newPublication(queues, o, c.frameMax)
 		return publish(ctx, o, w, c.conn, func() error { return c.readConfirms(w) },
 			func(b []byte, seq uint64) []byte { return p.append(b, uint32(i), seq) })
 	})

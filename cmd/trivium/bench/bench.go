@@ -9,6 +9,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"slices"
 	"sort"
 	"sync"
 	"time"
@@ -21,6 +22,7 @@ type Options struct {
 	User        string // AMQP and MQTT user, empty = anonymous where possible
 	Password    string
 	Size        int           // payload bytes, at least headerSize
+	Payload     string        // what follows the header; empty = PayloadRepeated
 	Duration    time.Duration // how long publishers run
 	Messages    int           // total messages to publish; overrides Duration if positive
 	Publishers  int           // connections that publish
@@ -93,6 +95,9 @@ func Run(ctx context.Context, name string, o Options) (Result, error) {
 	}
 	if o.Size < headerSize {
 		return Result{}, fmt.Errorf("size %d is below the %d bytes a message needs", o.Size, headerSize)
+	}
+	if !slices.Contains([]string{"", PayloadRepeated, PayloadRandom, PayloadJSON}, o.Payload) {
+		return Result{}, fmt.Errorf("payload %q is not %s, %s or %s", o.Payload, PayloadRepeated, PayloadRandom, PayloadJSON)
 	}
 	if o.Priorities < 0 || o.Priorities > 256 {
 		return Result{}, fmt.Errorf("priorities %d is not between 0 and 256", o.Priorities)

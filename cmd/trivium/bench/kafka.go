@@ -81,9 +81,11 @@ func produceAll(ctx context.Context, o Options, h *histogram) (Result, error) {
 		defer cancel()
 
 		var failed atomic.Pointer[error]
+		payloads := newPayloads(o.Payload)
 		pace := newPacer(o.Rate, o.Publishers)
 		for seq := 0; (share == 0 || seq < share) && failed.Load() == nil && pace.wait(run, 1) > 0; seq++ {
 			value, sent := make([]byte, o.Size), now()
+			payloads.fill(value)
 			stamp(value, uint32(i), uint64(seq), sent)
 			published.Add(1)
 			c.Produce(ctx, &kgo.Record{Topic: o.Name, Value: value}, func(_ *kgo.Record, err error) {

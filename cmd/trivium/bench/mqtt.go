@@ -110,22 +110,24 @@ func (c *mqttClient) subscribe(filter string, qos byte) error {
 
 // mqttPublication is a pre-encoded QoS 1 PUBLISH.
 type mqttPublication struct {
-	packet  []byte
-	id      int // offset of the packet identifier
-	payload int
+	packet   []byte
+	id       int // offset of the packet identifier
+	payload  int
+	payloads *payloads
 }
 
-func newMQTTPublication(topic string, size int) *mqttPublication {
-	body := append(mqttString(nil, topic), 0, 0)
+func newMQTTPublication(o Options) *mqttPublication {
+	body := append(mqttString(nil, o.Name), 0, 0)
 	atID, atPayload := len(body)-2, len(body)
-	body = append(body, make([]byte, size)...)
+	body = append(body, make([]byte, o.Size)...)
 	p := appendPacket(nil, mqttPublishQoS1, body)
 	shift := len(p) - len(body)
-	return &mqttPublication{packet: p, id: atID + shift, payload: atPayload + shift}
+	return &mqttPublication{packet: p, id: atID + shift, payload: atPayload + shift, payloads: newPayloads(o.Payload)}
 }
 
 func (p *mqttPublication) append(b []byte, publisher uint32, seq uint64) []byte {
 	binary.BigEndian.PutUint16(p.packet[p.id:], uint16(seq%packetIDs+1))
+	p.payloads.fill(p.packet[p.payload:])
 	stamp(p.packet[p.payload:], publisher, seq, now())
 	return append(b, p.packet...)
 }

@@ -90,7 +90,7 @@ func publishMQTT(ctx context.Context, o Options, target string, s *receivedSet, 
 	cpu, start := startClock(o)
 	reading.Go(func() { defer close(finished); readErr = read(&stop) })
 	err := parallel(ctx, o.Publishers, func(ctx context.Context, i int) error {
-		p := newMQTTPublication(o.Name, o.Size)
+		p := newMQTTPublication(o)
 		return publish(ctx, o, windows[i], clients[i].conn, func() error { return clients[i].readPubacks(windows[i]) },
 			func(b []byte, seq uint64) []byte { return p.append(b, uint32(i), seq) })
 	})

@@ -55,6 +55,7 @@ func benchCommand() *cobra.Command {
 	f.StringVar(&o.User, "user", "", "user (AMQP default guest; MQTT default none)")
 	f.StringVar(&o.Password, "password", "", "password")
 	f.IntVar(&o.Size, "size", 100, "payload `bytes`")
+	f.StringVar(&o.Payload, "payload", bench.PayloadRepeated, "content of the messages: repeated, random or json")
 	f.DurationVar(&o.Duration, "duration", 10*time.Second, "how long to publish")
 	f.IntVar(&o.Messages, "messages", 0, "number of messages to publish; overrides --duration")
 	f.IntVar(&o.Publishers, "publishers", 1, "number of publishing connections")
