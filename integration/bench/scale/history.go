@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"crypto/rand"
-	"encoding/json"
 	"errors"
 	"fmt"
 	mathrand "math/rand/v2"
@@ -11,46 +10,129 @@ import (
 	"path/filepath"
 	"regexp"
 	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
-	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/trivium-mq/trivium/integration/ports"
 )
 
 const (
 	historyTopics     = 10
 	historyPartitions = 100 // per topic
-	// historySteps is the number of times that the node is measured while its history grows.
-	historySteps = 4
+
+	// Segments of the smallest size, in bytes, stand for those of the full size.
+	smallSegment, fullSegment = 1 << 20, 64 << 20
+	// fullSegments of the full size are 20 GiB.
+	fullSegments = 320
+	// openFiles is the limit that the nodes of a history run under.
+	openFiles = 1024
 )
 
-// longHistory measures what a node costs as its active partitions gain segments. Every partition has
-// a run in every segment. The segments are small by default, so that 16 GiB of disk hold
-// as many as a terabyte needs.
-func longHistory(o *options) error {
+// history is a node with 1,000 active partitions, each of which has a run in every segment.
+type history struct {
+	*node
+	segmentBytes int
+}
+
+// newHistory starts a node with one data group and creates the topics. The caller removes it.
+func newHistory(o *options, segmentBytes int) (*history, error) {
+	n, err := newHistoryNode(o, 1, segmentBytes)
+	if err != nil {
+		return nil, err
+	}
+	h := &history{n, segmentBytes}
+	if _, err = n.start(); err == nil {
+		err = h.createTopics()
+	}
+	if err != nil {
+		n.remove()
+		return nil, err
+	}
+	return h, nil
+}
+
+// newHistoryNode returns a node that others can join.
+func newHistoryNode(o *options, id, segmentBytes int) (*node, error) {
+	peers, err := ports.Reserve()
+	if err != nil {
+		return nil, err
+	}
 	n, err := newNode(o)
+	if err != nil {
+		return nil, err
+	}
+
+	n.peers = peers
+	n.Argv = append([]string{"sh", "-c", fmt.Sprintf(`ulimit -n %d && exec "$0" "$@"`, openFiles)}, n.Argv...)
+	n.AddArgs("--node-id", strconv.Itoa(id), "--cluster", peers, "--cluster-data-groups", "1", "--storage-flush-size", fmt.Sprintf("%dKiB", segmentBytes>>10))
+	return n, nil
+}
+
+// longHistory measures what as many segments cost as a terabyte has: on one node, on three, and in
+// an object store. The segments are small, and all but a few hundred are written directly.
+func longHistory(o *options) error {
+	report("history", "segments of up to 1 MiB, most of them written directly; 1,000 partitions, at most %d open files, load %s", openFiles, loadAverage())
+	empty, err := newHistory(o, smallSegment)
 	if err != nil {
 		return err
 	}
-	defer n.remove()
-	n.AddArgs("--storage-flush-size", fmt.Sprintf("%dKiB", o.segmentKiB))
-	if _, err := n.start(); err != nil {
+	err = empty.withFollowers(o, func(c historyCluster) error { return c.measureFailovers("empty") })
+	empty.remove()
+	if err != nil {
 		return err
 	}
 
-	report("history: segments", "%d KiB each, 1,000 partitions, load %s", o.segmentKiB, loadAverage())
-	for step := 0; step <= historySteps; step++ {
-		if err := growHistory(n, o.segments*step/historySteps, o.segmentKiB<<10); err != nil {
-			return err
-		}
-		if err := measureHistory(n); err != nil {
-			return err
-		}
+	h, err := newHistory(o, smallSegment)
+	if err != nil {
+		return err
 	}
-	return readHistory(n)
+	defer h.remove()
+	if err := h.measureGrowth(o.segments, 100, h.growDirectly); err != nil {
+		return err
+	}
+	return h.withFollowers(o, func(c historyCluster) error {
+		if err := c.measureFailovers("local"); err != nil {
+			return err
+		}
+		return c.measureTiered(o)
+	})
+}
+
+// fullSizeHistory measures a node with 20 GiB of random payloads in segments of the full size.
+func fullSizeHistory(o *options) error {
+	report("history", "segments of 64 MiB, 1,000 partitions, at most %d open files, load %s", openFiles, loadAverage())
+	h, err := newHistory(o, fullSegment)
+	if err != nil {
+		return err
+	}
+	defer h.remove()
+	return h.measureGrowth(fullSegments, 10, h.grow)
+}
+
+// measureGrowth lets grow fill the node with a number of segments. Before and after that, it measures a
+// restart and the publishing of sample further segments.
+func (h *history) measureGrowth(segments, sample int, grow func(segments int) error) error {
+	for _, want := range []int{0, segments} {
+		if err := grow(want); err != nil {
+			return err
+		}
+		if err := h.measureRestart(); err != nil {
+			return err
+		}
+
+		before, _ := h.segments()
+		cpu, begin := h.CPU(), time.Now()
+		if err := h.grow(before + sample); err != nil {
+			return err
+		}
+		after, _ := h.segments()
+		each := func(d time.Duration) float64 { return 1000 * d.Seconds() / float64(after-before) }
+		report("history: writing and flushing one more", "%.1f ms, %.1f ms of CPU, peak RSS %d MiB, load %s", each(time.Since(begin)), each(h.CPU()-cpu), h.peak()>>20, loadAverage())
+	}
+	return readHistory(h.node)
 }
 
 // segments returns the number of the node's segment files and their size without linked files.
@@ -71,65 +153,90 @@ func historyTopicNames() (names []string) {
 	return names
 }
 
-// growHistory writes to all partitions until the node has the given number of segments. With none, it
-// creates the topics.
-func growHistory(n *node, segments, segmentBytes int) error {
-	ctx, topics := context.Background(), historyTopicNames()
-	c, err := kgo.NewClient(kgo.SeedBrokers(n.Kafka), kgo.RecordPartitioner(kgo.ManualPartitioner()),
+// historyProducer returns a client that writes to the partitions that its records name.
+func historyProducer(n *node) (*kgo.Client, error) {
+	return kgo.NewClient(kgo.SeedBrokers(n.Kafka), kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.DisableIdempotentWrite(), kgo.ProducerBatchCompression(kgo.NoCompression()))
+}
+
+func (h *history) createTopics() error {
+	c, err := historyProducer(h.node)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	if segments == 0 {
-		created, err := kadm.NewClient(c).CreateTopics(ctx, historyPartitions, -1, nil, topics...)
-		return errors.Join(err, created.Error())
+	created, err := kadm.NewClient(c).CreateTopics(context.Background(), historyPartitions, -1, nil, historyTopicNames()...)
+	return errors.Join(err, created.Error())
+}
+
+// grow writes to all partitions until the node has the given number of segments.
+func (h *history) grow(segments int) error {
+	c, err := historyProducer(h.node)
+	if err != nil {
+		return err
 	}
+	defer c.Close()
 
+	topics := historyTopicNames()
 	round := make([]*kgo.Record, historyTopics*historyPartitions)
-	size := min(segmentBytes/len(round), 8<<10)
-	noise := make([]byte, size*len(round))
-	_, _ = rand.Read(noise) // never fails
+	size := min(h.segmentBytes/len(round), 8<<10)
+	payloads := make([]byte, size*len(round))
+	_, _ = rand.Read(payloads) // never fails
 
-	first, _ := n.segments()
-	have, cpu, begin := first, n.CPU(), time.Now()
-	for ; have < segments; have, _ = n.segments() {
-		for range min(segments-have, 200) * max(segmentBytes/len(noise), 1) {
+	for have, _ := h.segments(); have < segments; have, _ = h.segments() {
+		for range min((segments-have+1)/2, 200) * (h.segmentBytes / len(payloads)) {
+			shift := mathrand.IntN(len(round)) // a partition that got the same bytes again would compress
 			for i := range round {
-				round[i] = &kgo.Record{Topic: topics[i%historyTopics], Partition: int32(i / historyTopics), Value: noise[i*size:][:size]}
+				round[i] = &kgo.Record{Topic: topics[i%historyTopics], Partition: int32(i / historyTopics), Value: payloads[(i+shift)%len(round)*size:][:size]}
 			}
-			if err := c.ProduceSync(ctx, round...).FirstErr(); err != nil {
+			if err := c.ProduceSync(context.Background(), round...).FirstErr(); err != nil {
 				return err
 			}
 		}
 	}
-
-	added := float64(max(have-first, 1))
-	report(fmt.Sprintf("history: writing up to %d segments", have), "%.1f ms and %.1f ms of CPU each, peak RSS %d MiB",
-		time.Since(begin).Seconds()*1000/added, (n.CPU()-cpu).Seconds()*1000/added, n.peak()>>20)
 	return nil
 }
 
-// measureHistory restarts the node after kill -9, and reports its start time and what it costs when idle.
-func measureHistory(n *node) error {
+// growDirectly is grow without a client. The node has no index files for those segments, and writes them
+// when it starts.
+func (h *history) growDirectly(segments int) error {
+	have, _ := h.segments()
+	if have >= segments {
+		return nil
+	}
+
+	h.stop(syscall.SIGTERM)
+	if err := writeSegments(filepath.Join(h.Dir, "group-1"), segments-have); err != nil {
+		return err
+	}
+	took, err := h.start()
+	if err == nil {
+		report("history: start without index files", "%.1f s, %.1f s of CPU, peak RSS %d MiB", took.Seconds(), h.CPU().Seconds(), h.peak()>>20)
+	}
+	return err
+}
+
+// measureRestart restarts the node after kill -9, and reports its start time and what it costs when idle.
+func (h *history) measureRestart() error {
 	const idle = 5 * time.Second
-	n.stop(syscall.SIGKILL)
-	took, err := n.start()
+	time.Sleep(idle) // pending flushes would be replayed
+	h.stop(syscall.SIGKILL)
+	took, err := h.start()
 	if err != nil {
 		return err
 	}
 
-	startCPU := n.CPU()
+	startCPU := h.CPU()
 	time.Sleep(idle)
-	idleCPU := n.CPU() - startCPU
-	heap, err := n.liveHeap()
+	idleCPU := h.CPU() - startCPU
+	heap, err := h.liveHeap()
 	if err != nil {
 		return err
 	}
 
-	count, _ := n.segments()
-	report(fmt.Sprintf("history: %d segments", count), "start %.2f s, %.2f s of CPU; heap %d MiB, %d open files, idle CPU %.1f %%",
-		took.Seconds(), startCPU.Seconds(), heap>>20, n.files(), 100*idleCPU.Seconds()/idle.Seconds())
+	count, bytes := h.segments()
+	report(fmt.Sprintf("history: %d segments, %d MiB", count, bytes>>20), "start %.2f s, %.2f s of CPU; heap %d MiB, %d open files, idle CPU %.1f %%",
+		took.Seconds(), startCPU.Seconds(), heap>>20, h.files(), 100*idleCPU.Seconds()/idle.Seconds())
 	return nil
 }
 
@@ -163,7 +270,7 @@ func readHistory(n *node) error {
 		return err
 	}
 
-	begin, end := time.Now(), ends[topic][0].Offset
+	begin, cpu, end := time.Now(), n.CPU(), ends[topic][0].Offset
 	for next := int64(0); next < end; {
 		fetches := c.PollFetches(ctx)
 		if err := fetches.Err0(); err != nil {
@@ -176,131 +283,8 @@ func readHistory(n *node) error {
 			next++
 		}
 	}
-	report("history: reading one partition", "%d records in %.2f s, %d open files", end, time.Since(begin).Seconds(), n.files())
-	return nil
-}
-
-// backlogAcrossFailover fills a queue on three nodes, kills its leader, and drains it.
-func backlogAcrossFailover(o *options) error { return withCluster(o, failOverBacklog) }
-
-func failOverBacklog(o *options, nodes []*node) error {
-	conn, ch, err := openAMQP(nodes[0])
-	if err != nil {
-		return err
-	}
-	if err := errors.Join(declare(ch, "backlog"), conn.Close()); err != nil {
-		return err
-	}
-	rate, err := fill(nodes[0], "backlog", o.messages, 1)
-	if err != nil {
-		return err
-	}
-	report("history: filling a queue on three nodes", "%d messages, %.0f/s", o.messages, rate)
-	for i, n := range nodes {
-		n.phase(fmt.Sprintf("history: node %d, filling", i+1))
-	}
-
-	leader, _ := queueState(nodes[0], "backlog")
-	if leader == 0 {
-		return errors.New("the queue has no leader")
-	}
-	survivor, begin, messages := nodes[leader%len(nodes)], time.Now(), 0
-	nodes[leader-1].stop(syscall.SIGKILL)
-	err = await("a new leader", func() bool {
-		var next int
-		next, messages = queueState(survivor, "backlog")
-		return next != 0 && next != leader && messages > 0
-	})
-	if err != nil {
-		return err
-	}
-	if messages != o.messages {
-		return fmt.Errorf("the queue has %d messages after the failover, want %d", messages, o.messages)
-	}
-	report("history: failover", "%.2f s", time.Since(begin).Seconds())
-
-	if rate, err = drainQueue(survivor, "backlog", o.messages); err != nil {
-		return err
-	}
-	report("history: draining", "%.0f/s", rate)
-	for i, n := range nodes {
-		if i+1 != leader {
-			n.phase(fmt.Sprintf("history: node %d, draining", i+1))
-		}
-	}
-	return nil
-}
-
-// queueState returns the number of a queue's leader, from 1, and its depth. Both are 0 after an error.
-func queueState(n *node, queue string) (leader, messages int) {
-	var state struct {
-		Leader   string `json:"leader"`
-		Messages int    `json:"messages"`
-	}
-	body, err := n.api().Try("GET", "/api/queues/%2F/"+queue, nil)
-	if err != nil || json.Unmarshal([]byte(body), &state) != nil {
-		return 0, 0
-	}
-	leader, _ = strconv.Atoi(strings.TrimPrefix(state.Leader, "trivium@")) // 0 while there is none
-	return leader, state.Messages
-}
-
-// reading returns a JSON document of about 87 bytes, from one of 200 devices.
-func reading(i int) (topic string, payload []byte) {
-	device := fmt.Sprintf("pump-%03d", i%200)
-	return "sensors/" + device + "/state", fmt.Appendf(nil, `{"device":%q,"ts":%d,"temperature":%.1f,"humidity":%d,"status":"ok"}`,
-		device, 1798400000000+50*int64(i), 21+2*mathrand.NormFloat64(), 40+mathrand.IntN(21))
-}
-
-// singleReadings measures the disk space of small messages that are published one at a time, each
-// after the confirm of the one before.
-func singleReadings(o *options) error {
-	return errors.Join(measureReadings(o, "MQTT"), measureReadings(o, "AMQP"))
-}
-
-func measureReadings(o *options, protocol string) error {
-	const count = 10_000
-	return withNode(o, func(n *node) error {
-		conn, ch, err := openAMQP(n)
-		if err != nil {
-			return err
-		}
-		defer conn.Close()
-		if err := errors.Join(declare(ch, "readings"), ch.QueueBind("readings", "sensors.#", "amq.topic", false, nil), ch.Confirm(false)); err != nil {
-			return err
-		}
-		device, err := dialMQTT(n.MQTT, "device", true, false)
-		if err != nil {
-			return err
-		}
-		defer device.Close()
-
-		for i := 0; i < count && err == nil; i++ {
-			if protocol == "MQTT" {
-				_, err = device.publish(1, false, func(int) (string, []byte) { return reading(i) })
-			} else {
-				err = publishReading(ch, i)
-			}
-		}
-		if err != nil {
-			return err
-		}
-
-		if _, err := n.api().Try("POST", "/api/backup", map[string]any{"directory": filepath.Join(n.dir, "backup")}); err != nil { // it flushes
-			return err
-		}
-		_, bytes := n.segments()
-		report("history: single readings over "+protocol, "%.1f bytes each in segments", float64(bytes)/count)
-		return nil
-	})
-}
-
-func publishReading(ch *amqp.Channel, i int) error {
-	_, payload := reading(i)
-	confirm, err := ch.PublishWithDeferredConfirm("amq.topic", fmt.Sprintf("sensors.pump-%03d.state", i%200), false, false,
-		amqp.Publishing{DeliveryMode: amqp.Persistent, ContentType: "application/json", Body: payload})
-	if err == nil && !confirm.Wait() {
-		return errors.New("a reading was not confirmed")
-	}
+	heap, err := n.liveHeap()
+	report("history: reading one partition", "%d records in %.2f s, %.2f s of CPU; heap %d MiB, %d open files",
+		end, time.Since(begin).Seconds(), (n.CPU() - cpu).Seconds(), heap>>20, n.files())
 	return err
 }

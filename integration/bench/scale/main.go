@@ -23,7 +23,7 @@ type options struct {
 	rounds   int
 	users    int
 
-	segments, segmentKiB int
+	segments int
 
 	mosquitto        string
 	devices, workers int
@@ -56,6 +56,7 @@ var scenarios = []struct {
 	{"fleet-backend", fleetBesideBackend},
 	{"fleet-leaders", sessionsPerLeader},
 	{"history", longHistory},
+	{"history-full-size", fullSizeHistory},
 	{"history-readings", singleReadings},
 	{"history-failover", backlogAcrossFailover},
 	{"logins", simultaneousLogins},
@@ -74,7 +75,6 @@ func main() {
 	flag.IntVar(&o.rounds, "rounds", 8, "pairs of 10-second runs with the console closed and open")
 	flag.IntVar(&o.users, "users", 1000, "users who log in at once")
 	flag.IntVar(&o.segments, "segments", 16_000, "segments of the history")
-	flag.IntVar(&o.segmentKiB, "segment-kib", 1024, "size of those segments, at least 1024; 65536 is the full size")
 	flag.StringVar(&o.mosquitto, "mosquitto", "/usr/sbin/mosquitto", "path of the mosquitto binary; empty to skip the comparisons")
 	flag.IntVar(&o.devices, "devices", 100_000, "persistent sessions of the fleet")
 	flag.IntVar(&o.workers, "workers", 200, "devices that are connected at a time")

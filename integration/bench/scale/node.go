@@ -16,6 +16,7 @@ import (
 type node struct {
 	*harness.Broker
 	dir       string // holds the data and the log
+	peers     string // address of the cluster listener, if others join this node
 	mosquitto bool
 }
 

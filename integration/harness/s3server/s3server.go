@@ -5,11 +5,13 @@ package s3server
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
@@ -42,45 +44,78 @@ type Server struct {
 // server's credentials in the environment of the test process, which brokers and commands inherit.
 func Start(t testing.TB) *Server {
 	t.Helper()
-	bin := minioBinary(t)
-	address := ports.Address(t)
-	for name, value := range map[string]string{"AWS_ACCESS_KEY_ID": AccessKey, "AWS_SECRET_ACCESS_KEY": SecretKey, "AWS_SESSION_TOKEN": "", "AWS_REGION": "us-east-1"} {
-		harness.Must(t, os.Setenv(name, value)) // t.Setenv would rule out parallel tests
+	slow.Skip(t)
+	s, err := Launch(t.TempDir())
+	if errors.Is(err, exec.ErrNotFound) {
+		harness.Missing(t, "minio")
 	}
-	s := &Server{Endpoint: "http://" + address, t: t, address: address}
-	s.process = harness.Process{
-		Argv:  []string{bin, "server", "--quiet", "--address", address, "--certs-dir", t.TempDir(), t.TempDir()},
-		Env:   append(os.Environ(), "MINIO_ROOT_USER="+AccessKey, "MINIO_ROOT_PASSWORD="+SecretKey, "MINIO_BROWSER=off", "MINIO_UPDATE=off"),
-		Ready: harness.Healthy(address, "/minio/health/cluster"),
-	}
+	harness.Must(t, err)
+
+	s.t = t
 	t.Cleanup(s.Stop)
-	s.Start()
 	return s
 }
 
-// minioBinary returns the server on the PATH, or the one that `make clients` installs.
-func minioBinary(t testing.TB) string {
-	t.Helper()
-	slow.Skip(t)
-	cache := cmp.Or(os.Getenv("XDG_CACHE_HOME"), filepath.Join(os.Getenv("HOME"), ".cache"))
-	for _, name := range []string{"minio", filepath.Join(cache, "trivium", "minio", "bin", "minio")} {
-		if bin, err := exec.LookPath(name); err == nil {
-			return bin
+// Launch is Start for programs other than tests, which may then call Args and Stop. The server keeps
+// its files in dir.
+func Launch(dir string) (*Server, error) {
+	bin, err := minioBinary()
+	if err != nil {
+		return nil, err
+	}
+	address, err := ports.Reserve()
+	if err != nil {
+		return nil, err
+	}
+	for name, value := range map[string]string{"AWS_ACCESS_KEY_ID": AccessKey, "AWS_SECRET_ACCESS_KEY": SecretKey, "AWS_SESSION_TOKEN": "", "AWS_REGION": "us-east-1"} {
+		if err := os.Setenv(name, value); err != nil { // t.Setenv would rule out parallel tests
+			return nil, err
 		}
 	}
-	harness.Missing(t, "minio")
-	return ""
+
+	s := &Server{Endpoint: "http://" + address, address: address}
+	s.process = harness.Process{
+		Argv:  []string{bin, "server", "--quiet", "--address", address, "--certs-dir", filepath.Join(dir, "certs"), filepath.Join(dir, "objects")},
+		Env:   append(os.Environ(), "MINIO_ROOT_USER="+AccessKey, "MINIO_ROOT_PASSWORD="+SecretKey, "MINIO_BROWSER=off", "MINIO_UPDATE=off"),
+		Ready: harness.Healthy(address, "/minio/health/cluster"),
+	}
+	if err := s.start(); err != nil {
+		s.Stop()
+		return nil, err
+	}
+	return s, nil
+}
+
+// minioBinary returns the server that `make clients` installs, or the one on the PATH.
+func minioBinary() (string, error) {
+	cache := cmp.Or(os.Getenv("XDG_CACHE_HOME"), filepath.Join(os.Getenv("HOME"), ".cache"))
+	if bin, err := exec.LookPath(filepath.Join(cache, "trivium", "minio", "bin", "minio")); err == nil {
+		return bin, nil
+	}
+	return exec.LookPath("minio")
 }
 
 // Start starts the server again after Stop, with the same objects and address, and waits until it serves the bucket.
 func (s *Server) Start() {
 	s.t.Helper()
-	harness.Must(s.t, s.process.Start())
+	harness.Must(s.t, s.start())
+}
+
+func (s *Server) start() error {
+	if err := s.process.Start(); err != nil {
+		return err
+	}
 	client, err := minio.New(s.address, &minio.Options{Creds: credentials.NewStaticV4(AccessKey, SecretKey, "")})
-	harness.Must(s.t, err)
-	wait.For(s.t, "the S3 server has the bucket", func() bool {
+	if err != nil {
+		return err
+	}
+
+	return wait.Poll(2*time.Minute, func() error {
 		err := client.MakeBucket(context.Background(), Bucket, minio.MakeBucketOptions{})
-		return err == nil || minio.ToErrorResponse(err).StatusCode == http.StatusConflict
+		if err != nil && minio.ToErrorResponse(err).StatusCode == http.StatusConflict {
+			return nil
+		}
+		return err
 	})
 }
 
