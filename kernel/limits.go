@@ -21,6 +21,9 @@ type Limits struct {
 	// MessageTTL is how long after its append a record may be delivered. 0 allows only
 	// immediate delivery; negative is unlimited.
 	MessageTTL time.Duration
+	// Provisional marks the group of a topic that has Topic.ExpiresAt. If the limits that end this state
+	// have another MessageTTL, it also applies to the records that wait.
+	Provisional bool
 	// Expires is how long a queue may be unused before it is deleted, 0 = for ever.
 	Expires time.Duration
 	// MaxLength and MaxBytes bound the records that are ready and their bytes;

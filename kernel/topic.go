@@ -169,7 +169,7 @@ type Topic struct {
 	// share group of the same name.
 	Queue *Queue
 	// ExpiresAt is set on a provisional topic, which a publish created before any declaration.
-	// The topic is deleted then unless it was declared or read.
+	// The topic is deleted then unless it was declared, bound or read.
 	ExpiresAt time.Time
 	// Filters is set on an Inbox topic. It is sorted, and matches every topic name that a
 	// subscription of the topic's sessions matches, and possibly others.

@@ -123,3 +123,22 @@ func TestPublishThenUnbind(t *testing.T) {
 	}
 	must(t, ch.QueueUnbind(q, "", "amq.fanout", nil))
 }
+
+func TestIfEmptyIgnoresUnackedMessagesOnlyOfAClassicQueue(t *testing.T) {
+	ownOnly(t) // RabbitMQ has no if-empty for quorum queues
+	t.Parallel()
+	for kind, wantDeleted := range map[string]bool{"classic": true, "quorum": false} {
+		ch, q := newChannel(t), name("if-empty")
+		_, err := ch.QueueDeclare(q, true, false, false, false, args{"x-queue-type": kind})
+		must(t, err)
+		send(t, ch, "", q, "a")
+		if _, ok, err := ch.Get(q, false); !ok {
+			t.Fatalf("%s: get = %v, want the message", kind, err)
+		}
+
+		_, err = ch.QueueDelete(q, false, true, false)
+		if deleted := !queueExists(t, q); deleted != wantDeleted {
+			t.Errorf("%s: deleted = %v with the error %v, want %v", kind, deleted, err, wantDeleted)
+		}
+	}
+}

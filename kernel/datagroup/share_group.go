@@ -73,22 +73,30 @@ func (g ShareGroup) count(ctx context.Context, locations []kernel.Location, touc
 	return sum, err
 }
 
+// CloseIf holds the conditions of Close. The zero value has none.
+type CloseIf struct {
+	Unused bool // it has no consumers
+	Empty  bool // all its records are settled
+	// IgnoreUnacked makes Empty disregard the records that consumers hold at the topic's first location.
+	IgnoreUnacked bool
+}
+
 // Close prepares the deletion of the share group. A publish that is concurrent with it may count as
 // later than the deletion.
-func (g ShareGroup) Close(ctx context.Context, ifUnused, ifEmpty bool) (*datagrouppb.CloseResponse, error) {
+func (g ShareGroup) Close(ctx context.Context, when CloseIf) (*datagrouppb.CloseResponse, error) {
 	locations := g.topic.Locations()
-	if ifUnused || ifEmpty {
+	if when.Unused || when.Empty {
 		n, err := g.count(ctx, locations[1:], false)
 		if err != nil {
 			return nil, err
 		}
-		res := &datagrouppb.CloseResponse{Counts: n, InUse: ifUnused && n.Consumers > 0, NotEmpty: ifEmpty && n.Ready+n.Held > 0}
+		res := &datagrouppb.CloseResponse{Counts: n, InUse: when.Unused && n.Consumers > 0, NotEmpty: when.Empty && n.Ready+n.Held > 0}
 		if res.InUse || res.NotEmpty {
 			return res, nil
 		}
 	}
 
-	res, err := g.client.Ops(locations[0]).Close(ctx, &datagrouppb.CloseRequest{Group: g.At(locations[0]), IfUnused: ifUnused, IfEmpty: ifEmpty})
+	res, err := g.client.Ops(locations[0]).Close(ctx, &datagrouppb.CloseRequest{Group: g.At(locations[0]), IfUnused: when.Unused, IfEmpty: when.Empty, IgnoreUnacked: when.IgnoreUnacked})
 	if err != nil || res.InUse || res.NotEmpty {
 		return res, err
 	}

@@ -58,7 +58,7 @@ func (a *app) deleteQueue() *cobra.Command {
 	})
 
 	cmd.Flags().BoolVar(&unused, "if-unused", false, "delete only if the queue has no consumers")
-	cmd.Flags().BoolVar(&empty, "if-empty", false, "delete only if the queue has no messages")
+	cmd.Flags().BoolVar(&empty, "if-empty", false, "delete only if the queue has no messages; unacknowledged ones of a classic queue do not count")
 	return cmd
 }
 

@@ -57,6 +57,9 @@ func (c *Client) Bind(_ context.Context, b kernel.Binding) error {
 		}
 		binding.Author = c.bindingAuthor(&b)
 		ch.add(catalog.PutBinding{Binding: binding})
+		if t, ok := ch.state.Topic(binding.Tenant, kernel.Plain, b.Queue); ok && !b.ToExchange {
+			ch.keep(t.ID)
+		}
 		added = true
 		return nil
 	})

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
@@ -137,8 +138,8 @@ func (ch *change) dropIfUnread(id kernel.TopicID) {
 }
 
 // closeGroup prepares the deletion of a share group at its leaders; see datagrouppb.Group.
-func (s *Service) closeGroup(ctx context.Context, g shareGroup, ifUnused, ifEmpty bool) (*datagrouppb.CloseResponse, error) {
-	resp, err := s.ops(g).Close(ctx, ifUnused, ifEmpty)
+func (s *Service) closeGroup(ctx context.Context, g shareGroup, when datagroup.CloseIf) (*datagrouppb.CloseResponse, error) {
+	resp, err := s.ops(g).Close(ctx, when)
 	return resp, closedIfMissing(err)
 }
 
@@ -148,7 +149,7 @@ func (s *Service) flushDeadLetters(ctx context.Context, g shareGroup) error {
 	if l := s.view.Limits(g.topic, g.ShareGroup); l == nil || !l.DeadLetter {
 		return nil
 	}
-	if _, err := s.closeGroup(ctx, g, false, false); err != errClosed {
+	if _, err := s.closeGroup(ctx, g, datagroup.CloseIf{}); err != errClosed {
 		return err
 	}
 	return nil

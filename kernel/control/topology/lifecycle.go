@@ -11,7 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
-// provisionalTTL is how long a queue created by a publish lasts unless it is declared or read.
+// provisionalTTL is how long a queue created by a publish lasts unless it is declared, bound or read.
 const provisionalTTL = 24 * time.Hour
 
 // durable reports whether a topic is meant to survive a restart. In a cluster a non-durable
@@ -158,7 +158,7 @@ func checkTopicName(addr kernel.ShareGroupAddress) error {
 	return kernel.CheckNewName("topic", addr.Topic)
 }
 
-// keep makes a provisional topic permanent, because it got a reader.
+// keep makes a provisional topic permanent, because it got a reader or a binding.
 func (ch *change) keep(id kernel.TopicID) {
 	if t, ok := ch.state.TopicByID(id); ok && !t.ExpiresAt.IsZero() {
 		ch.lock(lockTopic, t.Name)

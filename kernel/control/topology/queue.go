@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 )
@@ -57,7 +58,8 @@ func (c *Client) group(ctx context.Context, name string, addr kernel.ShareGroupA
 	return g, NoQueue(addr.Tenant, name)
 }
 
-// Queue returns the state of a queue or share address on which the user has any permission.
+// Queue returns the state of a queue or share address on which the user has any permission. A
+// provisional queue counts as missing, so that the client goes on to declare it with its arguments.
 // Errors: CodeNotFound, CodeLocked, CodeAccessRefused, CodeUnavailable.
 func (c *Client) Queue(name string) (info QueueInfo, err error) {
 	if err := c.AllowAny(KindQueue, name); err != nil {
@@ -69,6 +71,9 @@ func (c *Client) Queue(name string) (info QueueInfo, err error) {
 		if err != nil {
 			return err
 		}
+		if err := c.checkNotProvisional(ctx, addr); err != nil {
+			return err
+		}
 		info, err = c.queueInfo(ctx, name, addr)
 		if err != nil {
 			return err
@@ -77,6 +82,20 @@ func (c *Client) Queue(name string) (info QueueInfo, err error) {
 		return c.s.cfg.Controller.AwaitComplete(ctx, c.s.recent.revision(groupKey(addr)))
 	})
 	return info, err
+}
+
+// checkNotProvisional returns CodeNotFound if addr is a queue that only a publish has created.
+func (c *Client) checkNotProvisional(ctx context.Context, addr kernel.ShareGroupAddress) error {
+	var provisional bool
+	err := c.s.confirmMissing(ctx, func() bool {
+		t, ok := c.s.view.State().Topic(addr.Tenant, addr.Kind, addr.Topic)
+		provisional = ok && addr.IsOwn() && !t.ExpiresAt.IsZero()
+		return ok && !provisional
+	})
+	if err == nil && provisional {
+		return NoQueue(addr.Tenant, addr.Topic)
+	}
+	return err
 }
 
 // queueInfo returns the state of a queue for a declare, which restarts x-expires.
@@ -94,8 +113,22 @@ func (c *Client) queueInfo(ctx context.Context, name string, addr kernel.ShareGr
 
 // DeleteQueue deletes a queue and returns the number of its ready records. Its topic may stay;
 // see Service.PreviewDeletion. A missing queue is not an error. ifUnused and ifEmpty fail with
-// CodePrecondition.
+// CodePrecondition. As in RabbitMQ, a classic queue is empty even if it has unacknowledged messages.
 func (c *Client) DeleteQueue(_ context.Context, name string, ifUnused, ifEmpty bool) (ready int64, err error) {
+	return c.deleteQueue(name, func(g shareGroup) datagroup.CloseIf {
+		classic := metacache.QueueType(g.topic, g.ShareGroup) == kernel.Classic && len(g.topic.Spread) == 0
+		return datagroup.CloseIf{Unused: ifUnused, Empty: ifEmpty, IgnoreUnacked: classic}
+	})
+}
+
+// DeleteSettledQueue is DeleteQueue for a queue that must not lose a message. It fails with
+// CodePrecondition unless all are settled.
+func (c *Client) DeleteSettledQueue(name string) error {
+	_, err := c.deleteQueue(name, func(shareGroup) datagroup.CloseIf { return datagroup.CloseIf{Empty: true} })
+	return err
+}
+
+func (c *Client) deleteQueue(name string, conditions func(shareGroup) datagroup.CloseIf) (ready int64, err error) {
 	addr, err := c.Address(name)
 	if err = cmp.Or(err, c.AllowOperation(kernel.OpDelete, KindQueue, name)); err != nil {
 		return 0, err
@@ -113,7 +146,7 @@ func (c *Client) DeleteQueue(_ context.Context, name string, ifUnused, ifEmpty b
 			return err
 		}
 
-		resp, err := c.s.closeGroup(ctx, g, ifUnused, ifEmpty)
+		resp, err := c.s.closeGroup(ctx, g, conditions(g))
 		switch {
 		case err != nil:
 			return err

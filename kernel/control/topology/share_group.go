@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
@@ -296,7 +297,7 @@ func (c *Client) DeleteShareGroup(name string, id kernel.TopicID) error {
 			return kernel.Errorf(kernel.CodeNotAllowed, KindGroup, name, "share group '%s' is a queue or an MQTT subscription and cannot be deleted over Kafka", addr)
 		}
 
-		resp, err := c.s.closeGroup(ctx, g, true, false)
+		resp, err := c.s.closeGroup(ctx, g, datagroup.CloseIf{Unused: true})
 		if err != nil {
 			return err
 		}

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
@@ -257,7 +258,7 @@ func (c *Client) closeTopic(ctx context.Context, s *catalog.State, t *kernel.Top
 	if own == nil || err != nil {
 		return nil, err
 	}
-	resp, err := c.s.closeGroup(ctx, shareGroup{own, t, s.Revision()}, true, true)
+	resp, err := c.s.closeGroup(ctx, shareGroup{own, t, s.Revision()}, datagroup.CloseIf{Unused: true, Empty: true})
 	switch {
 	case resp.GetInUse():
 		err = topicInUse(t, "the topic is a queue with consumers")

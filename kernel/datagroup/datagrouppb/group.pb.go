@@ -420,6 +420,7 @@ type CloseRequest struct {
 	Group         *ShareGroup            `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
 	IfUnused      bool                   `protobuf:"varint,2,opt,name=if_unused,json=ifUnused,proto3" json:"if_unused,omitempty"`
 	IfEmpty       bool                   `protobuf:"varint,3,opt,name=if_empty,json=ifEmpty,proto3" json:"if_empty,omitempty"`
+	IgnoreUnacked bool                   `protobuf:"varint,4,opt,name=ignore_unacked,json=ignoreUnacked,proto3" json:"ignore_unacked,omitempty"` // if_empty disregards the records that consumers hold
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -471,6 +472,13 @@ func (x *CloseRequest) GetIfUnused() bool {
 func (x *CloseRequest) GetIfEmpty() bool {
 	if x != nil {
 		return x.IfEmpty
+	}
+	return false
+}
+
+func (x *CloseRequest) GetIgnoreUnacked() bool {
+	if x != nil {
+		return x.IgnoreUnacked
 	}
 	return false
 }
@@ -2341,11 +2349,12 @@ const file_kernel_datagroup_datagrouppb_group_proto_rawDesc = "" +
 	"\x15CountConsumersRequest\x125\n" +
 	"\x06groups\x18\x01 \x03(\v2\x1d.trivium.datagroup.ShareGroupR\x06groups\"6\n" +
 	"\x16CountConsumersResponse\x12\x1c\n" +
-	"\tconsumers\x18\x01 \x03(\x05R\tconsumers\"{\n" +
+	"\tconsumers\x18\x01 \x03(\x05R\tconsumers\"\xa2\x01\n" +
 	"\fCloseRequest\x123\n" +
 	"\x05group\x18\x01 \x01(\v2\x1d.trivium.datagroup.ShareGroupR\x05group\x12\x1b\n" +
 	"\tif_unused\x18\x02 \x01(\bR\bifUnused\x12\x19\n" +
-	"\bif_empty\x18\x03 \x01(\bR\aifEmpty\"v\n" +
+	"\bif_empty\x18\x03 \x01(\bR\aifEmpty\x12%\n" +
+	"\x0eignore_unacked\x18\x04 \x01(\bR\rignoreUnacked\"v\n" +
 	"\rCloseResponse\x121\n" +
 	"\x06counts\x18\x01 \x01(\v2\x19.trivium.datagroup.CountsR\x06counts\x12\x15\n" +
 	"\x06in_use\x18\x02 \x01(\bR\x05inUse\x12\x1b\n" +

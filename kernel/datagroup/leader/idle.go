@@ -311,7 +311,7 @@ func (l *Leader) logDeletion(g *shareGroup, why Reason, messages int64) {
 		cause = "its last subscription ended"
 	case Provisional:
 		log = &l.host.cfg.Logger // no client asked for it, so none is omitted
-		cause = "a publish created it, and no client declared or read it in time"
+		cause = "a publish created it, and no client declared, bound or read it in time"
 	}
 	log.Warn().Str("vhost", g.addr.Tenant).Str("queue", metacache.QueueName(g.addr)).Int64("messages", messages).
 		Msg("deleted a queue and discarded its messages: " + cause)
@@ -337,8 +337,8 @@ func (l *Leader) mark(g *shareGroup, flag store.Mark, set func(context.Context, 
 
 // closeIf closes a share group if the conditions hold. The caller deletes it from the catalog;
 // after retryWait the leader does.
-func (l *Leader) closeIf(ctx context.Context, g *shareGroup, ifUnused, ifEmpty bool) (*datagrouppb.CloseResponse, error) {
-	if limits, _ := l.store.Limits(g.id); ifEmpty && limits.DeadLetter && !limits.AtLeastOnce {
+func (l *Leader) closeIf(ctx context.Context, g *shareGroup, req *datagrouppb.CloseRequest) (*datagrouppb.CloseResponse, error) {
+	if limits, _ := l.store.Limits(g.id); req.IfEmpty && limits.DeadLetter && !limits.AtLeastOnce {
 		ctx, cancel := context.WithTimeout(ctx, deadLetterWait)
 		defer cancel()
 		l.store.FlushDeadLetters(ctx, g.id) // at-most-once dead letters do not count as messages
@@ -355,14 +355,17 @@ func (l *Leader) closeIf(ctx context.Context, g *shareGroup, ifUnused, ifEmpty b
 		return res, nil
 	}
 
-	res.InUse = ifUnused && (joining || res.Counts.Consumers > 0)
-	res.NotEmpty = ifEmpty && res.Counts.Ready+res.Counts.Held > 0
+	res.InUse = req.IfUnused && (joining || res.Counts.Consumers > 0)
+	res.NotEmpty = req.IfEmpty && (res.Counts.Ready > 0 || (res.Counts.Held > 0 && !req.IgnoreUnacked))
 	if res.InUse || res.NotEmpty {
 		return res, nil
 	}
 
 	set := l.store.Mark
-	if ifEmpty {
+	switch {
+	case req.IfEmpty && req.IgnoreUnacked:
+		set = l.store.MarkIfDelivered
+	case req.IfEmpty:
 		set = l.store.MarkIfEmpty
 	}
 	err := l.mark(g, markDeleted, set)

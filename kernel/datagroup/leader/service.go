@@ -103,7 +103,7 @@ func (s service) Close(ctx context.Context, req *datagrouppb.CloseRequest) (*dat
 	res := &datagrouppb.CloseResponse{}
 	if !req.IfUnused && !req.IfEmpty {
 		res.Counts = l.count(g)
-	} else if res, err = l.closeIf(ctx, g, req.IfUnused, req.IfEmpty); err != nil || res.InUse || res.NotEmpty {
+	} else if res, err = l.closeIf(ctx, g, req); err != nil || res.InUse || res.NotEmpty {
 		return res, err
 	}
 	l.flushDeadLetters(g.id, g.addr)

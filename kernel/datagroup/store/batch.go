@@ -68,7 +68,8 @@ func (b *Batch) CreateShareGroup(spec ShareGroupSpec, revision uint64) {
 }
 
 // Configure sets whether a share group is an owner, and its limits unless a higher revision
-// was applied. Excess records are dropped immediately; a new TTL applies only to later records.
+// was applied. Excess records are dropped immediately; a new TTL applies only to later records,
+// unless the group was provisional.
 func (b *Batch) Configure(info ShareGroupInfo, owner bool, l kernel.Limits, revision uint64) {
 	if err := checkLimits(&l); err != nil {
 		b.err = err

@@ -34,6 +34,16 @@ func (rep *Replica) SetLastConsumer(ctx context.Context, term uint64, id ShareGr
 // returns CodePrecondition. The check is repeated when the command applies, so concurrent
 // publishes are seen.
 func (rep *Replica) MarkIfEmpty(ctx context.Context, id ShareGroupID, mark Mark) error {
+	return rep.markIfEmpty(ctx, id, mark, false)
+}
+
+// MarkIfDelivered is like MarkIfEmpty, but disregards the records that consumers hold. Those that wait
+// for a retry or to be dead-lettered count.
+func (rep *Replica) MarkIfDelivered(ctx context.Context, id ShareGroupID, mark Mark) error {
+	return rep.markIfEmpty(ctx, id, mark, true)
+}
+
+func (rep *Replica) markIfEmpty(ctx context.Context, id ShareGroupID, mark Mark, ignoreUnacked bool) error {
 	for range markTries {
 		sg := rep.shareGroup(id)
 		if sg == nil {
@@ -42,7 +52,7 @@ func (rep *Replica) MarkIfEmpty(ctx context.Context, id ShareGroupID, mark Mark)
 
 		var done <-chan fsm.CommandResult
 		err := error(errStopped)
-		sg.topic.shard.call(func() { done, err = sg.topic.shard.markIfEmpty(sg, mark) })
+		sg.topic.shard.call(func() { done, err = sg.topic.shard.markIfEmpty(sg, mark, ignoreUnacked) })
 
 		switch err {
 		case nil:
@@ -61,8 +71,8 @@ func (rep *Replica) MarkIfEmpty(ctx context.Context, id ShareGroupID, mark Mark)
 }
 
 // markIfEmpty proposes the mark if the group is empty and returns the result channel.
-func (s *shard) markIfEmpty(sg *shareGroup, mark Mark) (<-chan fsm.CommandResult, error) {
-	ends, empty := sg.emptyAt()
+func (s *shard) markIfEmpty(sg *shareGroup, mark Mark, ignoreUnacked bool) (<-chan fsm.CommandResult, error) {
+	ends, empty := sg.emptyAt(ignoreUnacked)
 	if !empty {
 		return nil, fsm.ErrNotEmpty
 	}
@@ -70,7 +80,7 @@ func (s *shard) markIfEmpty(sg *shareGroup, mark Mark) (<-chan fsm.CommandResult
 }
 
 // emptyAt returns the end offsets at which the group is empty. It runs on the shard.
-func (sg *shareGroup) emptyAt() ([]fsm.PartitionEnd, bool) {
+func (sg *shareGroup) emptyAt(ignoreUnacked bool) ([]fsm.PartitionEnd, bool) {
 	if sg.gone {
 		return nil, false
 	}
@@ -80,5 +90,10 @@ func (sg *shareGroup) emptyAt() ([]fsm.PartitionEnd, bool) {
 	for i, w := range sg.windows {
 		ends[i] = fsm.PartitionEnd{Partition: w.part.ID, Offset: w.known}
 	}
-	return ends, sg.stat.ready.Load()+sg.stat.held.Load() == 0
+
+	unsettled := sg.stat.ready.Load() + sg.stat.held.Load()
+	if ignoreUnacked && sg.group != nil {
+		unsettled -= int64(sg.group.InFlight())
+	}
+	return ends, unsettled == 0
 }

@@ -16,7 +16,7 @@ func TestMarkIfEmpty(t *testing.T) {
 		sg := g.shareGroup(id)
 		var ends []fsm.PartitionEnd
 		empty := false
-		look := func() { sg.topic.shard.call(func() { ends, empty = sg.emptyAt() }) }
+		look := func() { sg.topic.shard.call(func() { ends, empty = sg.emptyAt(false) }) }
 		look()
 		if !empty || len(ends) != 2 {
 			t.Fatalf("emptyAt = %v, %v, want 2 end offsets and true", ends, empty)

@@ -217,7 +217,7 @@ func (s *Service) deleteDeadLetterQueue(ctx context.Context, spec *Spec) {
 	}
 	c, err := s.client(spec, tenant)
 	if err == nil {
-		_, err = c.DeleteQueue(ctx, queue, false, true)
+		err = c.DeleteSettledQueue(queue)
 	}
 	if err != nil {
 		s.cfg.Logger.Warn().Err(err).Str("vhost", tenant).Str("queue", queue).

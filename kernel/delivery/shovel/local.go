@@ -258,8 +258,10 @@ func (s *Service) deleteOwnQueue(ctx context.Context, spec *Spec, ifEmpty bool) 
 		return
 	}
 	c, err := s.client(spec, spec.Source.Tenant)
-	if err == nil {
-		_, err = c.DeleteQueue(ctx, name, false, ifEmpty)
+	if err == nil && ifEmpty {
+		err = c.DeleteSettledQueue(name)
+	} else if err == nil {
+		_, err = c.DeleteQueue(ctx, name, false, false)
 	}
 	if err != nil && !ifEmpty && kernel.CodeOf(err) != kernel.CodeNotFound {
 		s.cfg.Logger.Warn().Err(err).Str("vhost", spec.Source.Tenant).Str("queue", name).

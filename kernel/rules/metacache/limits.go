@@ -119,6 +119,7 @@ func LimitsUnder(policies *policy.Set, t *kernel.Topic, g *catalog.ShareGroup) *
 	}
 
 	l.Paused, l.KeepExpired = g.Paused, copiesLog(t, g)
+	l.Provisional = g.Address.IsOwn() && !t.ExpiresAt.IsZero()
 	if l == kernel.NoLimits() {
 		return nil
 	}

@@ -51,7 +51,12 @@ type LimitsChange struct {
 
 // limit gives a group its limits.
 func (m *Machine) limit(g *ShareGroup, l *kernel.Limits, revision uint64) {
-	if ttl := messageTTL(g.spec.Limits); ttl != l.MessageTTL {
+	endsProvisional := g.spec.Limits != nil && g.spec.Limits.Provisional && !l.Provisional
+	switch ttl := messageTTL(g.spec.Limits); {
+	case ttl == l.MessageTTL:
+	case endsProvisional:
+		g.ttlHistory = nil
+	default:
 		g.ttlHistory = g.ttlHistory.closed(g.topic.parts, ttl)
 	}
 	m.table.mu.Lock()
@@ -61,7 +66,7 @@ func (m *Machine) limit(g *ShareGroup, l *kernel.Limits, revision uint64) {
 	m.emit(g.topic, Event{Kind: EventLimits, Group: g, Limits: &LimitsChange{l, g.ttlHistory}})
 }
 
-// measure enables append-time tracking if a group has a TTL, size tracking if one
+// measure enables append-time tracking if a group has a TTL or is provisional, size tracking if one
 // rejects publishes by size, and priority tracking if one delivers by priority.
 func (t *Topic) measure(now int64) {
 	var ttl timeScale
@@ -76,7 +81,7 @@ func (t *Topic) measure(now int64) {
 		ttl.shortest, ttl.longest = min(ttl.shortest, ms), max(ttl.longest, ms)
 	}
 
-	sized := false
+	sized, provisional := false, false
 	for _, g := range t.groups {
 		l := g.spec.Limits
 		if l == nil {
@@ -87,6 +92,15 @@ func (t *Topic) measure(now int64) {
 			include(s.TTL)
 		}
 		sized = sized || (l.MaxBytes >= 0 && l.Overflow != kernel.DropHead)
+		provisional = provisional || l.Provisional
+	}
+
+	switch {
+	case !provisional:
+	case ttl.marks == 0:
+		ttl = provisionalScale
+	default:
+		ttl.longest = max(ttl.longest, provisionalScale.longest)
 	}
 
 	for _, p := range t.parts {
@@ -102,11 +116,14 @@ func (t *Topic) measure(now int64) {
 	t.trackPriorities()
 }
 
+// provisionalScale serves any TTL that a declaration may set, with less precision and memory.
+var provisionalScale = timeScale{shortest: time.Second.Milliseconds(), longest: (24 * time.Hour).Milliseconds(), marks: ttlMarks / 4}
+
 // untimed is the time of an arrivals index that is not maintained. It lies in the
 // far future, so a shard that has not yet seen the removal of a TTL expires nothing.
 const untimed = math.MaxInt64 / 2
 
-// hasTTL reports whether a group of the partition's topic has a message TTL.
+// hasTTL reports whether a group of the partition's topic has a message TTL or is provisional.
 func (p *Partition) hasTTL() bool { return p.ttl.marks > 0 }
 
 // PriorityLevels returns the number of share group levels that limits need.

@@ -233,6 +233,7 @@ type Limits struct {
 	Paused             bool                   `protobuf:"varint,23,opt,name=paused,proto3" json:"paused,omitempty"`
 	RetryMultiplier    int64                  `protobuf:"varint,24,opt,name=retry_multiplier,json=retryMultiplier,proto3" json:"retry_multiplier,omitempty"`
 	KeepExpired        bool                   `protobuf:"varint,25,opt,name=keep_expired,json=keepExpired,proto3" json:"keep_expired,omitempty"`
+	Provisional        bool                   `protobuf:"varint,26,opt,name=provisional,proto3" json:"provisional,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -438,6 +439,13 @@ func (x *Limits) GetRetryMultiplier() int64 {
 func (x *Limits) GetKeepExpired() bool {
 	if x != nil {
 		return x.KeepExpired
+	}
+	return false
+}
+
+func (x *Limits) GetProvisional() bool {
+	if x != nil {
+		return x.Provisional
 	}
 	return false
 }
@@ -2860,7 +2868,7 @@ const file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc = "" +
 	"\rtombstone_age\x18\x04 \x01(\x03R\ftombstoneAge\x12\x1b\n" +
 	"\tflush_age\x18\x05 \x01(\x03R\bflushAge\x12\x1f\n" +
 	"\vflush_bytes\x18\x06 \x01(\x03R\n" +
-	"flushBytes\"\xf5\x06\n" +
+	"flushBytes\"\x97\a\n" +
 	"\x06Limits\x12\x1f\n" +
 	"\vmessage_ttl\x18\x01 \x01(\x12R\n" +
 	"messageTtl\x12\x18\n" +
@@ -2890,7 +2898,8 @@ const file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc = "" +
 	"\border_by\x18\x16 \x01(\fR\aorderBy\x12\x16\n" +
 	"\x06paused\x18\x17 \x01(\bR\x06paused\x12)\n" +
 	"\x10retry_multiplier\x18\x18 \x01(\x03R\x0fretryMultiplier\x12!\n" +
-	"\fkeep_expired\x18\x19 \x01(\bR\vkeepExpiredB\x12\n" +
+	"\fkeep_expired\x18\x19 \x01(\bR\vkeepExpired\x12 \n" +
+	"\vprovisional\x18\x1a \x01(\bR\vprovisionalB\x12\n" +
 	"\x10_dead_letter_key\"]\n" +
 	"\rPartitionSpec\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\rR\x05index\x126\n" +
