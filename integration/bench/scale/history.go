@@ -206,7 +206,7 @@ func (h *history) growDirectly(segments int) error {
 	}
 
 	h.stop(syscall.SIGTERM)
-	if err := writeSegments(filepath.Join(h.Dir, "group-1"), segments-have); err != nil {
+	if err := writeSegments(h.Dir, segments-have); err != nil {
 		return err
 	}
 	took, err := h.start()

@@ -9,6 +9,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/hashicorp/raft"
+
+	"github.com/trivium-mq/trivium/storage/wal"
+
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	"github.com/trivium-mq/trivium/storage/codec"
 	"github.com/trivium-mq/trivium/storage/log"
@@ -17,10 +21,10 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
-// writeSegments adds segments to the data group in dir, whose node is stopped. That is many times faster
-// than to publish them. Each has a record for every partition that has one already. A new checkpoint lists
-// them; its index is beyond the node's log, which the node therefore clears.
-func writeSegments(dir string, count int) error {
+// writeSegments adds segments to the first data group of a stopped node. That is many times faster than
+// to publish them. Each has a record for every partition that has one already. A new checkpoint lists them.
+func writeSegments(data string, count int) error {
+	dir := filepath.Join(data, "group-1")
 	store, err := checkpoint.Open(vfs.OS(), filepath.Join(dir, "checkpoints"))
 	if err != nil {
 		return err
@@ -42,7 +46,7 @@ func writeSegments(dir string, count int) error {
 			}
 		}
 		meta.Index = m.Index
-		return nil
+		return extendLog(filepath.Join(data, "wal"), meta)
 	})
 	if err != nil {
 		return err
@@ -51,6 +55,22 @@ func writeSegments(dir string, count int) error {
 		_, err := w.Write(payload)
 		return err
 	})
+}
+
+// extendLog appends empty entries to the log of the first data group, up to the index of a checkpoint.
+func extendLog(dir string, meta checkpoint.Meta) error {
+	w, err := wal.Open(vfs.OS(), dir, wal.Options{MustExist: true})
+	if err != nil {
+		return err
+	}
+
+	group := w.Group(1)
+	last, err := group.LastIndex()
+	var entries []*raft.Log
+	for index := last + 1; index <= meta.Index; index++ {
+		entries = append(entries, &raft.Log{Index: index, Term: meta.Term, Type: raft.LogNoop})
+	}
+	return errors.Join(err, group.StoreLogs(entries), w.Close())
 }
 
 // editManifest returns the payload of a checkpoint with a changed manifest (docs/internals/formats/entry.md).

@@ -1,16 +1,25 @@
 package main
 
 import (
+	"context"
+	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
-// backlogAcrossFailover fills a queue on three nodes, kills its leader, and drains it.
+// backlogAcrossFailover fills a queue on three nodes, kills its leader, and drains it. A Kafka
+// producer and a consumer without a client library keep the cost of the clients low.
 func backlogAcrossFailover(o *options) error { return withCluster(o, failOverBacklog) }
 
 func failOverBacklog(o *options, nodes []*node) error {
@@ -21,7 +30,7 @@ func failOverBacklog(o *options, nodes []*node) error {
 	if err := errors.Join(declare(ch, "backlog"), conn.Close()); err != nil {
 		return err
 	}
-	rate, err := fill(nodes[0], "backlog", o.messages, 1)
+	rate, err := produceNumbers(nodes[0], "backlog", o.messages)
 	if err != nil {
 		return err
 	}
@@ -34,10 +43,10 @@ func failOverBacklog(o *options, nodes []*node) error {
 	if leader == 0 {
 		return errors.New("the queue has no leader")
 	}
-	survivor, begin, messages := nodes[leader%len(nodes)], time.Now(), 0
+	survivor, begin := nodes[leader%len(nodes)], time.Now()
+	var next, messages int
 	nodes[leader-1].stop(syscall.SIGKILL)
 	err = await("a new leader", func() bool {
-		var next int
 		next, messages = queueState(survivor, "backlog")
 		return next != 0 && next != leader && messages > 0
 	})
@@ -49,16 +58,103 @@ func failOverBacklog(o *options, nodes []*node) error {
 	}
 	report("history: failover", "%.2f s", time.Since(begin).Seconds())
 
-	if rate, err = drainQueue(survivor, "backlog", o.messages); err != nil {
+	if rate, err = consumeNumbers(nodes[next-1], "backlog", o.messages); err != nil {
 		return err
 	}
-	report("history: draining", "%.0f/s", rate)
+	report("history: draining", "all in order, %.0f/s, load %s", rate, loadAverage())
+	err = await("an empty queue", func() bool {
+		leader, messages := queueState(survivor, "backlog")
+		return leader != 0 && messages == 0
+	})
 	for i, n := range nodes {
 		if i+1 != leader {
 			n.phase(fmt.Sprintf("history: node %d, draining", i+1))
 		}
 	}
-	return nil
+	return err
+}
+
+// numberSize is the size in bytes of a message that holds its own position in the queue.
+const numberSize = 8
+
+// produceNumbers writes the numbers below count to a topic.
+func produceNumbers(n *node, topic string, count int) (rate float64, err error) {
+	c, err := kgo.NewClient(kgo.SeedBrokers(n.Kafka), kgo.DefaultProduceTopic(topic), kgo.ProducerBatchCompression(kgo.NoCompression()),
+		kgo.ProducerBatchMaxBytes(256<<10), kgo.MaxBufferedRecords(200_000))
+	if err != nil {
+		return 0, err
+	}
+	defer c.Close()
+
+	var failure atomic.Pointer[error]
+	done := func(_ *kgo.Record, err error) {
+		if err != nil {
+			failure.Store(new(err))
+		}
+	}
+
+	ctx, begin := context.Background(), time.Now()
+	for i := 0; i < count && failure.Load() == nil; i++ {
+		c.Produce(ctx, &kgo.Record{Value: binary.BigEndian.AppendUint64(nil, uint64(i))}, done)
+	}
+	err = c.Flush(ctx)
+	if failed := failure.Load(); failed != nil {
+		err = *failed
+	}
+	return float64(count) / time.Since(begin).Seconds(), err
+}
+
+// consumeNumbers receives and acknowledges the numbers below count over AMQP, and checks their order.
+func consumeNumbers(n *node, queue string, count int) (rate float64, err error) {
+	const frameMax, prefetch, ackEvery = 128 << 10, 20_000, 2000
+	conn, err := net.Dial("tcp", n.AMQP)
+	if err != nil {
+		return 0, err
+	}
+	defer conn.Close()
+
+	out := []byte(wire.ProtocolHeader)
+	out = wire.AppendMethod(out, 0, &wire.ConnectionStartOk{Mechanism: "PLAIN", Response: "\x00guest\x00guest", Locale: "en_US"})
+	out = wire.AppendMethod(out, 0, &wire.ConnectionTuneOk{ChannelMax: 1, FrameMax: frameMax})
+	out = wire.AppendMethod(out, 0, &wire.ConnectionOpen{VirtualHost: "/"})
+	out = wire.AppendMethod(out, 1, &wire.ChannelOpen{})
+	out = wire.AppendMethod(out, 1, &wire.BasicQos{PrefetchCount: prefetch})
+	out = wire.AppendMethod(out, 1, &wire.BasicConsume{Queue: queue})
+	send := func(b []byte) error {
+		_, err := conn.Write(b)
+		return errors.Join(err, conn.SetDeadline(time.Now().Add(2*time.Minute)))
+	}
+	if err := send(out); err != nil {
+		return 0, err
+	}
+
+	frames, begin := wire.NewFrameReader(conn, frameMax), time.Now()
+	for next := 0; next < count; {
+		frame, err := frames.Next()
+		if err != nil {
+			return 0, fmt.Errorf("after %d messages: %w", next, err)
+		}
+		if frame.Type != wire.FrameBody {
+			continue
+		}
+		if len(frame.Payload) != numberSize || binary.BigEndian.Uint64(frame.Payload) != uint64(next) {
+			return 0, fmt.Errorf("got the message %x, want number %d", frame.Payload, next)
+		}
+
+		next++
+		if next%ackEvery == 0 || next == count {
+			if err := send(wire.AppendMethod(out[:0], 1, &wire.BasicAck{DeliveryTag: uint64(next), Multiple: true})); err != nil {
+				return 0, err
+			}
+		}
+	}
+
+	rate = float64(count) / time.Since(begin).Seconds()
+	if err := send(wire.AppendMethod(out[:0], 0, &wire.ConnectionClose{})); err != nil {
+		return 0, err
+	}
+	_, err = frames.Next()
+	return rate, err
 }
 
 // queueState returns the number of a queue's leader, from 1, and its depth. Both are 0 after an error.
