@@ -80,6 +80,7 @@ func sendAMQP10(ctx context.Context, o Options, publisher uint32, sender *amqp10
 	defer cancel()
 	pace, share := newPacer(o.Rate, o.Publishers), o.Messages/max(o.Publishers, 1)
 	m := &amqp10.Message{Header: &amqp10.MessageHeader{Durable: true, Priority: 4}, Data: [][]byte{make([]byte, o.Size)}}
+	payloads := newPayloads(o.Payload)
 
 	for sent := 0; (share == 0 || sent < share) && pace.wait(run, 1) > 0; sent++ {
 		seq, took := w.take(1)
@@ -87,6 +88,7 @@ func sendAMQP10(ctx context.Context, o Options, publisher uint32, sender *amqp10
 			return fmt.Errorf("publisher stopped: %w", w.closed)
 		}
 
+		payloads.fill(m.Data[0])
 		stamp(m.Data[0], publisher, seq, now())
 		receipt, err := sender.SendWithReceipt(ctx, m, nil)
 		if err != nil {
