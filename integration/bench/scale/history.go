@@ -71,36 +71,6 @@ func newHistoryNode(o *options, id, segmentBytes int) (*node, error) {
 	return n, nil
 }
 
-// longHistory measures what as many segments cost as a terabyte has: on one node, on three, and in
-// an object store. The segments are small, and all but a few hundred are written directly.
-func longHistory(o *options) error {
-	report("history", "segments of up to 1 MiB, most of them written directly; 1,000 partitions, at most %d open files, load %s", openFiles, loadAverage())
-	empty, err := newHistory(o, smallSegment)
-	if err != nil {
-		return err
-	}
-	err = empty.withFollowers(o, func(c historyCluster) error { return c.measureFailovers("empty") })
-	empty.remove()
-	if err != nil {
-		return err
-	}
-
-	h, err := newHistory(o, smallSegment)
-	if err != nil {
-		return err
-	}
-	defer h.remove()
-	if err := h.measureGrowth(o.segments, 100, h.growDirectly); err != nil {
-		return err
-	}
-	return h.withFollowers(o, func(c historyCluster) error {
-		if err := c.measureFailovers("local"); err != nil {
-			return err
-		}
-		return c.measureTiered(o)
-	})
-}
-
 // fullSizeHistory measures a node with 20 GiB of random payloads in segments of the full size.
 func fullSizeHistory(o *options) error {
 	report("history", "segments of 64 MiB, 1,000 partitions, at most %d open files, load %s", openFiles, loadAverage())
@@ -109,30 +79,26 @@ func fullSizeHistory(o *options) error {
 		return err
 	}
 	defer h.remove()
-	return h.measureGrowth(fullSegments, 10, h.grow)
-}
-
-// measureGrowth lets grow fill the node with a number of segments. Before and after that, it measures a
-// restart and the publishing of sample further segments.
-func (h *history) measureGrowth(segments, sample int, grow func(segments int) error) error {
-	for _, want := range []int{0, segments} {
-		if err := grow(want); err != nil {
+	for _, segments := range []int{0, fullSegments} {
+		if err := errors.Join(h.grow(segments), h.measureRestart(), h.measureFlushes(10)); err != nil {
 			return err
 		}
-		if err := h.measureRestart(); err != nil {
-			return err
-		}
-
-		before, _ := h.segments()
-		cpu, begin := h.CPU(), time.Now()
-		if err := h.grow(before + sample); err != nil {
-			return err
-		}
-		after, _ := h.segments()
-		each := func(d time.Duration) float64 { return 1000 * d.Seconds() / float64(after-before) }
-		report("history: writing and flushing one more", "%.1f ms, %.1f ms of CPU, peak RSS %d MiB, load %s", each(time.Since(begin)), each(h.CPU()-cpu), h.peak()>>20, loadAverage())
 	}
 	return readHistory(h.node)
+}
+
+// measureFlushes reports the cost of publishing and flushing some more segments.
+func (h *history) measureFlushes(segments int) error {
+	before, _ := h.segments()
+	cpu, begin := h.CPU(), time.Now()
+	if err := h.grow(before + segments); err != nil {
+		return err
+	}
+
+	after, _ := h.segments()
+	each := func(d time.Duration) float64 { return 1000 * d.Seconds() / float64(after-before) }
+	report("history: writing and flushing one more", "%.1f ms, %.1f ms of CPU, peak RSS %d MiB, load %s", each(time.Since(begin)), each(h.CPU()-cpu), h.peak()>>20, loadAverage())
+	return nil
 }
 
 // segments returns the number of the node's segment files and their size without linked files.
@@ -195,25 +161,6 @@ func (h *history) grow(segments int) error {
 		}
 	}
 	return nil
-}
-
-// growDirectly is grow without a client. The node has no index files for those segments, and writes them
-// when it starts.
-func (h *history) growDirectly(segments int) error {
-	have, _ := h.segments()
-	if have >= segments {
-		return nil
-	}
-
-	h.stop(syscall.SIGTERM)
-	if err := writeSegments(h.Dir, segments-have); err != nil {
-		return err
-	}
-	took, err := h.start()
-	if err == nil {
-		report("history: start without index files", "%.1f s, %.1f s of CPU, peak RSS %d MiB", took.Seconds(), h.CPU().Seconds(), h.peak()>>20)
-	}
-	return err
 }
 
 // measureRestart restarts the node after kill -9, and reports its start time and what it costs when idle.

@@ -3,11 +3,13 @@ package main
 import (
 	"encoding/json"
 	"errors"
-	"fmt"
 	"os"
+	"slices"
 	"strconv"
 	"syscall"
 	"time"
+
+	"github.com/trivium-mq/trivium/storage/log"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
@@ -18,11 +20,19 @@ import (
 // historyCluster is the three replicas of a history, in the order of their IDs.
 type historyCluster []*node
 
-// withFollowers adds two nodes, and calls run once they have the history. They are removed after it.
-func (h *history) withFollowers(o *options, run func(historyCluster) error) error {
-	c, begin := historyCluster{h.node}, time.Now()
+// longHistory measures what as many segments cost as a terabyte has, on disk and in an object store. The
+// segments are small, and all but the samples are written directly.
+func longHistory(o *options) error {
+	report("history", "%d small segments that are written directly, 1,000 partitions, at most %d open files", o.segments, openFiles)
+	h, err := newHistory(o, smallSegment)
+	if err != nil {
+		return err
+	}
+	defer h.remove()
+
+	c := historyCluster{h.node}
 	for id := 2; id <= 3; id++ {
-		n, err := newHistoryNode(o, id, h.segmentBytes)
+		n, err := newHistoryNode(o, id, smallSegment)
 		if err != nil {
 			return err
 		}
@@ -34,12 +44,51 @@ func (h *history) withFollowers(o *options, run func(historyCluster) error) erro
 		}
 		c = append(c, n)
 	}
-
-	if _, err := c.awaitLeader(); err != nil {
+	if err := c.measure("empty"); err != nil {
 		return err
 	}
-	report("history: two new replicas", "%.1f s; the second used %.1f s of CPU, peak RSS %d MiB", time.Since(begin).Seconds(), c[2].CPU().Seconds(), c[2].peak()>>20)
-	return run(c)
+
+	if err := c.edit(func(dir string, m *log.Manifest) error { return writeSegments(dir, m, o.segments) }); err != nil {
+		return err
+	}
+	if err := c.measure("local"); err != nil {
+		return err
+	}
+	leader, err := c.awaitLeader()
+	if err != nil {
+		return err
+	}
+	return errors.Join(readHistory(c[leader]), c.measureTiered(o))
+}
+
+// measure reports the cost of failovers, restarts and flushes.
+func (c historyCluster) measure(title string) error {
+	if err := c.measureFailovers(title); err != nil {
+		return err
+	}
+	leader, err := c.awaitLeader()
+	if err != nil {
+		return err
+	}
+	h := history{c[leader], smallSegment}
+	return h.measureFlushes(40)
+}
+
+// edit stops the nodes, gives all of them the first one's segments after a change, and starts them.
+func (c historyCluster) edit(change func(dir string, m *log.Manifest) error) error {
+	var dirs []string
+	for _, n := range slices.Backward(c) {
+		n.stop(syscall.SIGTERM)
+		dirs = slices.Insert(dirs, 0, n.Dir)
+	}
+	if err := editReplicas(dirs, change); err != nil {
+		return err
+	}
+
+	return inParallel(len(c), len(c), func(i int) error {
+		_, err := c[i].start()
+		return err
+	})
 }
 
 // awaitLeader waits until each node is a voter with all segments, and returns the index of the data
@@ -96,6 +145,15 @@ func (c historyCluster) measureFailovers(title string) error {
 		startCPU = append(startCPU, c[leader].CPU().Seconds())
 	}
 
+	const idle = 5 * time.Second
+	leader, err := c.awaitLeader()
+	if err != nil {
+		return err
+	}
+	before := c[leader].CPU()
+	time.Sleep(idle)
+	idleCPU := c[leader].CPU() - before
+
 	for _, n := range c {
 		live, err := n.liveHeap()
 		if err != nil {
@@ -103,8 +161,8 @@ func (c historyCluster) measureFailovers(title string) error {
 		}
 		heap, files = max(heap, live), max(files, n.files())
 	}
-	report("history: three nodes, "+title, "failover %.2f s; start %.2f s, %.2f s of CPU; heap %d MiB, %d open files, load %s",
-		failovers, starts, startCPU, heap>>20, files, loadAverage())
+	report("history: three nodes, "+title, "failover %.2f s; start %.2f s, %.2f s of CPU; heap %d MiB, %d open files, idle CPU %.1f %%, load %s",
+		failovers, starts, startCPU, heap>>20, files, 100*idleCPU.Seconds()/idle.Seconds(), loadAverage())
 	return nil
 }
 
@@ -128,7 +186,7 @@ func failOver(leader, survivor *node) (time.Duration, error) {
 	return time.Since(begin), err
 }
 
-// measureTiered moves the history to an object store, and measures failovers and a replay.
+// measureTiered evicts the segments directly. The bucket stays empty, because nothing reads them.
 func (c historyCluster) measureTiered(o *options) error {
 	dir, err := os.MkdirTemp(o.dir, "trivium-scale-")
 	if err != nil {
@@ -141,51 +199,11 @@ func (c historyCluster) measureTiered(o *options) error {
 	}
 	defer s3.Stop()
 
-	begin := time.Now()
-	err = inParallel(len(c), len(c), func(i int) error {
-		c[i].stop(syscall.SIGTERM)
-		c[i].AddArgs(append(s3.Args(), "--tiered-storage-enabled", "--tiered-storage-local-retention", "0s")...)
-		_, err := c[i].start()
-		return err
-	})
-	if err != nil {
+	for _, n := range c {
+		n.AddArgs(append(s3.Args(), "--tiered-storage-enabled")...)
+	}
+	if err := c.edit(evictSegments); err != nil {
 		return err
 	}
-	if err := c.awaitEviction(); err != nil {
-		return err
-	}
-	report("history: moving it to the object store", "%.0f s; the first node used %.0f s of CPU, peak RSS %d MiB", time.Since(begin).Seconds(), c[0].CPU().Seconds(), c[0].peak()>>20)
-
-	if err := c.measureFailovers("tiered"); err != nil {
-		return err
-	}
-	leader, err := c.awaitLeader()
-	if err != nil {
-		return err
-	}
-	return readHistory(c[leader])
-}
-
-// awaitEviction waits until no node has a local segment, for as long as their number falls.
-func (c historyCluster) awaitEviction() error {
-	local := func() (sum int) {
-		time.Sleep(5 * time.Second) // listing the files is slow
-		for _, n := range c {
-			count, _ := n.segments()
-			sum += count
-		}
-		return sum
-	}
-
-	for left := local(); left > 0; {
-		before := left
-		err := await(fmt.Sprintf("the eviction of %d segments", left), func() bool {
-			left = local()
-			return left < before
-		})
-		if err != nil {
-			return err
-		}
-	}
-	return nil
+	return c.measure("tiered")
 }
