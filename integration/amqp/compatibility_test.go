@@ -69,7 +69,7 @@ func TestPublishDoesNotRecreateDeletedQueue(t *testing.T) {
 		c, ch := b.DialAMQP(t)
 		must(t, ch.Confirm(false))
 		confirmed(t, ch, "", "deleted", amqp091.Publishing{})
-		if !gone(t, c, "deleted") {
+		if _, _, err := channel(t, c).Get("deleted", true); err == nil { // a passive declare would miss it
 			t.Errorf("a publish %s recreated the queue", when)
 		}
 		b.Kill()

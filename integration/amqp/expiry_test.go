@@ -93,7 +93,7 @@ func TestUnusedQueuesExpire(t *testing.T) {
 	harness.Receive(t, got)
 	must(t, ch.Cancel("tag", false))
 	waitExpired(t, ch, used)
-	if queueExists(t, used) {
+	if _, _, err := newChannel(t).Get(used, true); err == nil { // a passive declare would miss it
 		t.Error("a late publish recreated the queue")
 	}
 }

@@ -118,10 +118,10 @@ func TestProvision(t *testing.T) {
 		ch = mustChannel(t, n, "u")
 	}
 	_, admin := n.DialAMQP(t)
-	if q, err := admin.QueueDeclarePassive("mine", true, false, false, false, nil); err != nil || q.Messages != 1 {
-		t.Errorf("queue has %d messages, %v; want 1", q.Messages, err)
+	if _, ok, err := admin.Get("mine", true); !ok {
+		t.Errorf("get from the created queue: no message and the error %v, want the message", err)
 	}
-	if _, err := admin.QueueDeclarePassive("theirs", true, false, false, false, nil); amqpCode(t, err) != missingAMQP {
+	if _, _, err := admin.Get("theirs", true); amqpCode(t, err) != missingAMQP {
 		t.Errorf("a queue was made: %v", err)
 	}
 }

@@ -68,11 +68,11 @@ func TestPublishDoesNotRecreateQueueDeletedOnAnotherNode(t *testing.T) {
 			harness.Must(t, err)
 			confirm.Wait()
 			err = passive(t, other, func(ch *amqp.Channel) error {
-				_, err := ch.QueueDeclarePassive(name, true, false, false, false, nil)
+				_, _, err := ch.Get(name, true) // a passive declare would miss a provisional queue
 				return err
 			})
 			if !answered(err, amqp.NotFound) {
-				t.Fatalf("passive declare after a deletion and a publish = %v, want 404", err)
+				t.Fatalf("get after a deletion and a publish = %v, want 404", err)
 			}
 		}
 	}

@@ -188,9 +188,12 @@ func TestQueueHistoryAndDescription(t *testing.T) {
 	t.Parallel()
 	queue := harness.Name("q")
 	publish := []string{"pub", queue, "m", "--server", shared.AMQP}
-	harness.ExpectOutput(t, 0, publish, "Created the queue")
-	if out := harness.ExpectOutput(t, 0, publish); out != "" {
-		t.Errorf("publish to an existing queue: got the output %q, want none", out)
+	harness.ExpectOutput(t, 0, publish, "No client has declared the queue")
+	harness.ExpectOutput(t, 0, publish, "No client has declared the queue")
+	declared := harness.Name("q")
+	guest().Must(t, "PUT", "queues/%2F/"+declared, `{"durable":true}`)
+	if out := harness.ExpectOutput(t, 0, []string{"pub", declared, "m", "--server", shared.AMQP}); out != "" {
+		t.Errorf("publish to a declared queue: got the output %q, want none", out)
 	}
 	points := harness.Get[[]struct {
 		Ready int `json:"messages_ready"`

@@ -88,6 +88,7 @@ type topicModel struct {
 	exists       bool
 	permanent    bool // only its deletion as a topic removes it
 	queueDeleted bool
+	undeclared   bool // only a publish has created the queue
 	committed    bool // a consumer group has an offset in it
 	log          []string
 	queue, share *backlog // nil if missing
@@ -175,7 +176,7 @@ func (h *history) wantCode(code int16, refused bool, refusal *kerr.Error) {
 
 func (h *history) publishAMQP() {
 	if !h.exists && !h.tombstone {
-		h.topicModel = topicModel{exists: true, queue: &backlog{}}
+		h.topicModel = topicModel{exists: true, undeclared: true, queue: &backlog{}}
 	}
 	h.withChannel(func(ch *amqp.Channel) error {
 		harness.Must(h.t, ch.Confirm(false))
@@ -201,6 +202,7 @@ func (h *history) delete(queue string) {
 func (h *history) declareQueue() {
 	h.declare(h.name)
 	h.exists = true
+	h.undeclared = false
 	switch {
 	case h.queue != nil:
 	case h.queueDeleted:
@@ -338,6 +340,9 @@ func (h *history) checkCounts() {
 		}
 		h.withChannel(func(ch *amqp.Channel) error {
 			q, err := ch.QueueDeclarePassive(queue, true, false, false, false, nil)
+			if e, ok := errors.AsType[*amqp.Error](err); ok && e.Code == amqp.NotFound && queue == h.name && h.undeclared {
+				return nil // it is provisional; its messages are counted once it is declared
+			}
 			if err == nil && q.Messages != len(want.bodies) {
 				return fmt.Errorf("%s has %d messages, want %d", queue, q.Messages, len(want.bodies))
 			}

@@ -144,8 +144,9 @@ func pubCommand() *cobra.Command {
 			}
 
 			to.Name = args[0]
-			to.QueueCreated = func() {
-				fmt.Fprintf(cmd.ErrOrStderr(), "Created the queue %q. It is deleted after 24 hours unless it is declared or read.\n", to.Name)
+			to.QueueUndeclared = func() {
+				fmt.Fprintf(cmd.ErrOrStderr(), "No client has declared the queue %q. If queues.auto_create allows it, the first publish creates it.\n"+
+					"It is then deleted after 24 hours unless it is declared, bound or read.\n", to.Name)
 			}
 
 			to.Blocked = func(reason string) {

@@ -95,7 +95,7 @@ func publishAMQP(ctx context.Context, s *Server, to *Target, payloads <-chan []b
 		headers[h[0]] = h[1]
 	}
 
-	mayCreate := to.QueueCreated != nil && to.Exchange == "" && c.lacksQueue(to.Name)
+	undeclared := to.QueueUndeclared != nil && to.Exchange == "" && c.lacksQueue(to.Name)
 	var pending []*amqp.DeferredConfirmation
 	flush := func() error {
 		for _, confirm := range pending {
@@ -112,11 +112,9 @@ func publishAMQP(ctx context.Context, s *Server, to *Target, payloads <-chan []b
 		}
 
 		pending = pending[:0]
-		if mayCreate && confirmed > 0 {
-			mayCreate = false
-			if c.findQueue(to.Name) == nil {
-				to.QueueCreated()
-			}
+		if undeclared && confirmed > 0 {
+			undeclared = false
+			to.QueueUndeclared()
 		}
 		return nil
 	}

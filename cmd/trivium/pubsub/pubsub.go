@@ -97,8 +97,8 @@ type Target struct {
 	QoS      byte   // MQTT only
 	Retain   bool   // MQTT only
 	Key      string // Kafka only
-	// QueueCreated, if not nil, is called if an AMQP publish has created its queue.
-	QueueCreated func()
+	// QueueUndeclared, if not nil, is called after an AMQP publish to a queue that is missing or provisional.
+	QueueUndeclared func()
 	// Blocked, if not nil, is called on another goroutine when the broker makes the publisher wait.
 	Blocked func(reason string)
 }
