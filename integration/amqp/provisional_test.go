@@ -26,7 +26,7 @@ func TestPassiveDeclareMissesQueueThatOnlyAPublishCreated(t *testing.T) {
 		"a binding":     func(ch *amqp091.Channel, q string) { must(t, ch.QueueBind(q, q, "amq.direct", false, nil)) },
 		"a get":         func(ch *amqp091.Channel, q string) { getSoon(t, ch, q) },
 	} {
-		ch := newChannel(t)
+		ch := confirming(t)
 		q := provisionalQueue(t, ch)
 		if queueExists(t, q) {
 			t.Errorf("a passive declare before %s succeeded, want 404", use)
@@ -43,7 +43,7 @@ func TestFirstDeclarationExpiresWhatWaitedLongerThanItsTTL(t *testing.T) {
 	ownOnly(t)
 	t.Parallel()
 	const ttl = 500 * time.Millisecond
-	ch := newChannel(t)
+	ch := confirming(t)
 	dead, q, bound := newQueue(t, ch), provisionalQueue(t, ch), provisionalQueue(t, ch)
 	must(t, ch.QueueBind(bound, bound, "amq.direct", false, nil))
 	time.Sleep(2 * ttl)
@@ -61,7 +61,7 @@ func TestFirstDeclarationExpiresWhatWaitedLongerThanItsTTL(t *testing.T) {
 func TestFirstDeclarationKeepsWhatIsWithinItsTTL(t *testing.T) {
 	ownOnly(t)
 	t.Parallel()
-	ch := newChannel(t)
+	ch := confirming(t)
 	q := provisionalQueue(t, ch)
 	_, err := ch.QueueDeclare(q, true, false, false, false, args{"x-message-ttl": time.Hour.Milliseconds()})
 	must(t, err)
