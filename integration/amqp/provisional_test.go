@@ -46,7 +46,12 @@ func TestFirstDeclarationExpiresWhatWaitedLongerThanItsTTL(t *testing.T) {
 	ch := confirming(t)
 	dead, q, bound := newQueue(t, ch), provisionalQueue(t, ch), provisionalQueue(t, ch)
 	must(t, ch.QueueBind(bound, bound, "amq.direct", false, nil))
-	time.Sleep(2 * ttl)
+
+	timer := name("timer")
+	_, err := ch.QueueDeclare(timer, true, false, false, false, args{"x-message-ttl": 2 * ttl.Milliseconds()})
+	must(t, err)
+	harness.PublishConfirmed(t, ch, "", timer, amqp091.Publishing{})
+	wait.Equal(t, "a later message with twice the TTL expires", 0, func() int { return count(t, ch, timer) })
 
 	arguments := args{"x-message-ttl": ttl.Milliseconds(), "x-dead-letter-exchange": "", "x-dead-letter-routing-key": dead}
 	for _, name := range []string{q, bound} {
