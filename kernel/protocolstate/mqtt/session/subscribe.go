@@ -245,7 +245,7 @@ func (s *Session) prepare(specs []Spec, out []Subscribed) (round []change) {
 }
 
 // newSubscription chooses and authorizes the source of a subscription. It keeps the kind of old,
-// which may be nil, while the user may read that.
+// which may be nil, while the user may read that, or while a denial suspends it.
 func (sess *Session) newSubscription(sub kernel.Subscription, old *subscription) (s *subscription, err error) {
 	s = &subscription{Subscription: sub}
 	s.inbox = sess.durable && !s.shared()
@@ -267,6 +267,8 @@ func (sess *Session) newSubscription(sub kernel.Subscription, old *subscription)
 			s.kind = old.kind
 			return s, nil
 		}
+	case old != nil && sess.isSuspended(old):
+		addr.Kind = old.kind // allow refuses it
 	case s.shared():
 		addr = sess.client.ResolveSubscription(addr)
 	case s.inbox && !metacache.HasFixedKind(addr):
@@ -282,6 +284,17 @@ func (sess *Session) mayKeep(s *subscription, topic string) bool {
 		return sess.client.MayReadTopic(s.kind, topic)
 	}
 	return sess.client.MaySubscribePrivately(s.kind, topic)
+}
+
+// isSuspended reports whether an ACL denies reading the group of a shared subscription, and leaving the group
+// could delete it. Its backlog has messages from MQTT publishers, which a denial must not discard.
+func (sess *Session) isSuspended(s *subscription) bool {
+	if !s.shared() {
+		return false
+	}
+	addr := sess.shareGroup(s)
+	_, g := metacache.Lookup(sess.s.cfg.View.State(), addr)
+	return g != nil && g.Auto && sess.client.Rights().DeniesGroup(kernel.OpRead, addr)
 }
 
 // checkLimits returns CodeLimit unless the session may add sub, after which it would have count
