@@ -310,6 +310,42 @@ func TestReadDenialHoldsInEveryProtocol(t *testing.T) {
 	}
 }
 
+func TestReadDenialKeepsTheBacklogOfASharedSubscription(t *testing.T) {
+	b := startACLBroker(t)
+	addUser(t, b.api, "anna", "", "%2F")
+	connectDevice(t, b.Addresses, "anna", "worker", persistent).subscribe("$share/g/jobs").Disconnect(1000)
+	wait.Equal(t, "the connected sessions", 0, func() float64 { return b.MetricOrZero(t, "trivium_mqtt_sessions_connected") })
+	publisher := connectDevice(t, b.Addresses, "root", "root")
+	publisher.publish("jobs", "before", false)
+
+	b.run("rule deny anna read topic jobs")
+	denied := connectDevice(t, b.Addresses, "anna", "worker", persistent).subscribe("other") // it has resumed by then
+	publisher.publish("jobs", "during", false)
+	denied.Disconnect(1000)
+
+	b.run("rule remove anna topic jobs")
+	worker := connectDevice(t, b.Addresses, "anna", "worker", persistent)
+	publisher.publish("jobs", "after", false)
+	worker.expect("jobs after", "jobs before", "jobs during")
+}
+
+func TestPolicyCannotBypassADenial(t *testing.T) {
+	b := startACLBroker(t)
+	api := addUser(t, b.api, "anna", "policymaker", "%2F")
+	connectAMQP(t, b.Addresses, "root").declare("kept", nil)
+	put := func(pattern, key string) bool {
+		status, _ := api.Call(t, "PUT", "policies/%2F/p", map[string]any{"pattern": pattern, "definition": map[string]any{key: 600000}})
+		return status < http.StatusMultipleChoices
+	}
+
+	b.run("rule deny anna delete topic kept")
+	expectAllowed(t, "a policy that deletes the queue", put("^kept$", "expires"), false)
+	expectAllowed(t, "a policy for other queues", put("^other$", "expires"), true)
+	expectAllowed(t, "a policy that deletes nothing", put("^kept$", "consumer-timeout"), true)
+	b.run("rule deny anna alter_configs topic kept")
+	expectAllowed(t, "a policy despite a denial of alter_configs", put("^kept$", "consumer-timeout"), false)
+}
+
 func TestOperationsStayDistinctOverAMQP(t *testing.T) {
 	b := startACLBroker(t)
 	addUser(t, b.api, "anna", "", "%2F")

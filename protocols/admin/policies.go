@@ -66,6 +66,10 @@ func putPolicy(operator bool) handler {
 			p.Author = auth.Subject(c.user.Identity(p.Tenant))
 		}
 		auditOf(c.r).add(definitions.PolicyFields(&p))
+		if err := c.s.topology.CheckPolicyDenials(p); err != nil {
+			return err
+		}
+
 		_, absent := c.s.topology.Policy(p.Tenant, operator, p.Name)
 		if err := c.s.topology.PutPolicy(c.r.Context(), p); err != nil {
 			return err

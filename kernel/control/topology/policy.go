@@ -9,6 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/kernel/rules/policy"
+	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
 )
@@ -73,6 +74,40 @@ func (s *Service) PutPolicies(ctx context.Context, tenant string, policies []ker
 		}
 		return nil
 	})
+}
+
+// deletingSettings are the keys of a policy that delete a queue or its messages.
+var deletingSettings = []string{
+	queuesettings.Expires, queuesettings.MessageTTL, queuesettings.MaxLength, queuesettings.MaxLengthBytes, queuesettings.MaxAge,
+	queuesettings.RetentionAge, queuesettings.RetentionBytes,
+}
+
+// CheckPolicyDenials returns CodeAccessRefused if a policy matches an existing queue, and an ACL denies the
+// policy's author changing the settings of that queue, or deleting what the policy would delete.
+func (s *Service) CheckPolicyDenials(p kernel.Policy) (err error) {
+	tenant, ok := s.view.Tenant(p.Tenant)
+	if !ok || p.Author == "" {
+		return nil
+	}
+
+	ops := []kernel.Operation{kernel.OpAlterConfigs}
+	if slices.ContainsFunc(p.Definition, func(a kernel.Argument) bool { return slices.Contains(deletingSettings, a.Name) }) {
+		ops = append(ops, kernel.OpDelete)
+	}
+
+	p.Operator = false // both kinds match alike
+	state, author, set := s.view.State(), s.StoredActor(tenant, p.Author), policy.New([]*kernel.Policy{&p})
+	state.TopicsOf(p.Tenant, func(t *kernel.Topic) {
+		state.ShareGroupsOf(t.ID, func(g *catalog.ShareGroup) {
+			q, name := metacache.Declaration(t, g), metacache.QueueName(g.Address)
+			for _, op := range ops {
+				if err == nil && q != nil && author.Rights().DeniesQueue(op, name) && set.Queue(name, q.Type).Policy != nil {
+					err = author.refused(op.String(), KindQueue, name)
+				}
+			}
+		})
+	})
+	return err
 }
 
 // PolicyTotals checks the limits on all policies of one tenant.
