@@ -46,6 +46,7 @@ const (
 	DiscardWriteDenied                         // an MQTT publisher may not write to the queue of the topic's name
 	DiscardMQTTOff                             // the queue of an MQTT topic's name does not receive that topic
 	DiscardRuleDenied                          // a deny rule of its publisher keeps it from a bound queue
+	DiscardMigrating                           // a binding or its MQTT name leads to a topic that is being migrated
 	numDiscardReasons
 )
 
@@ -80,6 +81,7 @@ var discardReasons = [numDiscardReasons]struct{ label, warning string }{
 	DiscardCorrupt:        {"corrupt", "data is corrupt"},
 	DiscardWriteDenied:    {"write_denied", "the publisher of an MQTT topic may not write to the queue or Kafka topic of that name, which is skipped"},
 	DiscardRuleDenied:     {"rule_denied", "a deny rule of the publisher keeps the message from a queue, exchange or log that a binding leads to"},
+	DiscardMigrating:      {"migrating", "a binding or the name of an MQTT topic leads to a topic that is read-only during its migration from Kafka, which is skipped"},
 	DiscardMQTTOff:        {"mqtt_off", "a queue or Kafka topic does not receive the MQTT topic of its name, because its creator could not subscribe to that"},
 }
 

@@ -16,6 +16,7 @@ var discardAdvice = map[DiscardReason]string{
 	DiscardTooLarge:       "Raise the client's Maximum Packet Size, or publish smaller messages.",
 	DiscardPublishDenied:  "Allow the topic with `trivium rule allow USER write mqtt FILTER`, or correct the topic in the client.",
 	DiscardRuleDenied:     "If the message should arrive, find the denial with `trivium rule list` and remove it. `trivium route test --as USER` explains the skip.",
+	DiscardMigrating:      "If the topic should get these messages, end its migration with `trivium migrate kafka --finish` or `--abort`.",
 	DiscardPublishFailed:  "Remove the cause, which the log gives, and publish with confirms or QoS 1 so that the client can retry.",
 	DiscardWill:           "Remove the cause, which the log gives, such as a full queue or a missing permission.",
 	DiscardDelayed:        "Keep the exchange and a bound queue with room until the delayed messages are due.",

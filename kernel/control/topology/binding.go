@@ -52,6 +52,10 @@ func (c *Client) Bind(_ context.Context, b kernel.Binding) error {
 			return nil
 		}
 
+		if t, ok := ch.state.Topic(c.tenant.Name(), kernel.Plain, b.Queue); ok && t.Migrating() && !b.ToExchange && !exists {
+			return t.ErrMigrating()
+		}
+
 		if exists { // this user may read all that it matches, and takes it over
 			ch.add(catalog.DropBinding{Binding: binding})
 		}

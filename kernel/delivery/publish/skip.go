@@ -14,7 +14,7 @@ func (p *Publisher) unmatched(route *resolvedRoute) bool {
 }
 
 // reportSkip counts and logs a message that is kept from the queue or Kafka topic of its MQTT name,
-// or from a destination by a denial.
+// or from a destination by a denial or a migration.
 func (p *Publisher) reportSkip(route *resolvedRoute) {
 	p.s.cfg.Discards.Add(discardReasonOf(route.skip.Reason), 1, kernel.DiscardSource{
 		Tenant: p.tenant.Name(), Queue: route.skip.Name, User: p.client.Identity().User,
@@ -29,6 +29,8 @@ func discardReasonOf(skip routing.SkipReason) kernel.DiscardReason {
 		return kernel.DiscardMQTTOff
 	case routing.SkipDenied, routing.SkipDeniedAsKey:
 		return kernel.DiscardRuleDenied
+	case routing.SkipMigrating:
+		return kernel.DiscardMigrating
 	}
 	return kernel.DiscardWriteDenied
 }
@@ -72,6 +74,9 @@ func explainSkip(tenant string, skip routing.Skip) ExplainedSkip {
 	case routing.SkipDeniedAsKey:
 		x.Reason = "Dots separate levels in AMQP, and an MQTT rule of the publisher denies the topic when it is read so. Only MQTT subscribers get the message."
 		x.Advice = "Publish to a topic without these dots, or give the denial an exception for this topic."
+	case routing.SkipMigrating:
+		x.Reason = "The topic is read-only during its migration from Kafka."
+		x.Advice = kernel.DiscardMigrating.Advice(&kernel.DiscardSource{Tenant: tenant, Queue: skip.Name})
 	case routing.SkipBindingAuthor:
 		x.Reason = "The MQTT rules of the user who created the binding to it deny this topic."
 		x.Advice = "Allow that user to read the topic, or create the binding again as another user."

@@ -357,18 +357,24 @@ func (t *Table) traverse(m *Match, msg *Message) (atTopic Sender) {
 			m.Trace.addSkip(SkipBindingAuthor, b.Queue)
 			return
 		}
-		if !b.ToExchange && m.skipDenied(b.Queue, msg) {
+		if b.ToExchange {
+			matched++
+			m.Trace.addBinding(b)
+			t.enter(m, b.Queue)
+			return
+		}
+		if m.skipDenied(b.Queue, msg) {
+			return
+		}
+
+		topic, ok := t.topics.Get(b.Queue)
+		if ok && topic.Migrating() {
+			m.addDenial(SkipMigrating, b.Queue)
 			return
 		}
 
 		matched++
 		m.Trace.addBinding(b)
-		if b.ToExchange {
-			t.enter(m, b.Queue)
-			return
-		}
-
-		topic, ok := t.topics.Get(b.Queue)
 		if !ok {
 			return
 		}

@@ -21,6 +21,7 @@ const (
 	SkipBindingAuthor                       // the MQTT rules of a binding's author deny the topic
 	SkipDenied                              // an ACL denies the sender writing to the queue
 	SkipDeniedAsKey                         // an MQTT rule denies the topic if its dots separate levels
+	SkipMigrating                           // the topic is kernel.Topic.Migrating, and the publish does not name it
 )
 
 // Skip is a destination that a message is kept from.
@@ -29,7 +30,7 @@ type Skip struct {
 	Name   string // of the queue, Kafka topic or MQTT topic
 }
 
-// Skipped returns one destination that the message is kept from by a denial, or the queue or Kafka
+// Skipped returns one destination that the message is kept from by a denial or a migration, or the queue or Kafka
 // topic of its MQTT name if it lacks a permission and no binding leads there. Otherwise it returns
 // the zero Skip.
 func (m *Match) Skipped() Skip {
@@ -93,6 +94,8 @@ func (m *Match) enterByName(t *Topic, msg *Message) {
 		reason = SkipWriteDenied
 	case t.Isolated:
 		reason = SkipIsolated
+	case t.Migrating():
+		reason = SkipMigrating
 	default:
 		m.addTopic(t)
 		return
