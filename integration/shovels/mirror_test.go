@@ -93,3 +93,22 @@ func TestMirrorNamesTheSettingsThatItsTargetRefuses(t *testing.T) {
 	expectCompacted(t, at.DialKafka(t), topic)
 	a.Must(t, "DELETE", statusPath(name), nil)
 }
+
+func TestMirrorOfALogAppendTimeTopicKeepsTheTimestamps(t *testing.T) {
+	t.Parallel()
+	a, target := guest(t, shared), harness.Name("mirror")
+	topic := mirrorSource(t, shared, 1, map[string]*string{"message.timestamp.type": new("LogAppendTime")})
+	first := func(topic string) *kgo.Record {
+		records, err := harness.Records(t.Context(), shared.DialKafka(t, kgo.ConsumeTopics(topic)), 1)
+		harness.Must(t, err)
+		return records[0]
+	}
+	want := first(topic).Timestamp
+
+	name := a.shovel(object{"src-uri": "kafka://" + shared.Kafka, "src-topic": topic, "dest-uri": "kafka://", "dest-topic": target})
+	a.await(name, "the omitted setting", func(s status) bool { return s.Forwarded == 1 && strings.Contains(s.LastError, "LogAppendTime") })
+	if got := first(target).Timestamp; !got.Equal(want) {
+		t.Errorf("the timestamp of the copy: got %v, want %v", got, want)
+	}
+	a.Must(t, "DELETE", statusPath(name), nil)
+}

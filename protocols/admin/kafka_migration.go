@@ -17,11 +17,12 @@ var migrationResources = []resource{
 
 // migrationBody is the body of the requests that change a migration.
 type migrationBody struct {
-	URI    string             `json:"uri"`
-	Topics []string           `json:"topics"`
-	User   string             `json:"user"`
-	DryRun bool               `json:"dry_run"` // only for a start
-	Ends   map[string][]int64 `json:"ends"`    // only for a finish
+	URI     string             `json:"uri"`
+	Topics  []string           `json:"topics"`
+	User    string             `json:"user"`
+	DryRun  bool               `json:"dry_run"` // only for a start
+	Ends    map[string][]int64 `json:"ends"`    // only for a finish
+	AllACLs bool               `json:"all_acls"`
 }
 
 // changeMigration reads such a request, and responds with the report of change.
@@ -35,13 +36,13 @@ func (c *call) changeMigration(change func(*migration.Request, *migrationBody) (
 		return err
 	}
 
-	audited := fields{"topics": body.Topics, "dry_run": body.DryRun}
+	audited := fields{"topics": body.Topics, "dry_run": body.DryRun, "all_acls": body.AllACLs}
 	if body.URI != "" {
 		audited["source"] = shovel.Redact(body.URI)
 	}
 	auditOf(c.r).add(audited)
 
-	report, err := change(&migration.Request{Tenant: c.args[0], User: user, URI: body.URI, Topics: body.Topics}, &body)
+	report, err := change(&migration.Request{Tenant: c.args[0], User: user, URI: body.URI, Topics: body.Topics, AllACLs: body.AllACLs}, &body)
 	if err != nil {
 		return err
 	}

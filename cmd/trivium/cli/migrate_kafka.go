@@ -32,6 +32,7 @@ type kafkaMigration struct {
 	uri, runAs            string
 	topics                []string
 	dryRun, finish, abort bool
+	allACLs               bool
 
 	lastLine string // about the progress
 }
@@ -60,6 +61,7 @@ Run it again to add new topics, and with --finish when the producers and consume
 	f.BoolVar(&m.dryRun, "dry-run", false, "show what would be copied, and change nothing")
 	f.BoolVar(&m.finish, "finish", false, "compare both sides for 30 seconds, and open the topics for writers if nothing is left behind")
 	f.BoolVar(&m.abort, "abort", false, "stop copying, and open the topics for writers as they are")
+	f.BoolVar(&m.allACLs, "all-acls", false, "also import the ACLs that apply to queues and topics outside the migration, and those that were removed here")
 	f.StringVar(&m.runAs, "run-as", "", "the `user` whose permissions create and write the topics (default: the caller)")
 	return cmd
 }
@@ -99,7 +101,7 @@ func (m *kafkaMigration) run() error {
 
 // change sends a request that changes the migration. action is the end of its path, and ends may be nil.
 func (m *kafkaMigration) change(method, action string, ends map[string][]int64) (*kafkamigration.Report, error) {
-	body := map[string]any{"uri": m.uri, "topics": m.topics, "user": m.runAs, "dry_run": m.dryRun, "ends": ends}
+	body := map[string]any{"uri": m.uri, "topics": m.topics, "user": m.runAs, "dry_run": m.dryRun, "all_acls": m.allACLs, "ends": ends}
 	return m.call(method, action, body)
 }
 
@@ -190,10 +192,19 @@ func (m *kafkaMigration) printPlan(report *kafkamigration.Report) {
 	}
 
 	m.printf("%s %d ACLs", importing, report.ACLs)
+	m.printImport(report)
+	m.printObstacles("before --finish", report)
+	m.printf("Retention counts from the time of the copy, not from the timestamps of the records, so old records stay longer than in Kafka.")
+}
+
+// printImport prints the ACLs that a run adds, and what stays behind.
+func (m *kafkaMigration) printImport(report *kafkamigration.Report) {
+	for _, acl := range report.NewACLs {
+		m.printf("new ACL: %s", acl)
+	}
 	for _, line := range report.NotCopied {
 		m.printf("not copied: %s", line)
 	}
-	m.printf("Retention counts from the time of the copy, not from the timestamps of the records, so old records stay longer than in Kafka.")
 }
 
 // awaitCopy prints the progress until the topics that an earlier report shows as being copied have reached
@@ -272,6 +283,9 @@ func (m *kafkaMigration) runFinish() error {
 		}
 	}
 
+	if m.dryRun {
+		m.printImport(report)
+	}
 	if n := m.printObstacles("cannot finish", report); n > 0 {
 		return fmt.Errorf("the migration is not finished because of the %d obstacles above; no topic was opened", n)
 	}
@@ -283,9 +297,7 @@ func (m *kafkaMigration) runFinish() error {
 	for _, t := range report.Topics {
 		m.printf("topic '%s': finished", t.Name)
 	}
-	for _, line := range report.NotCopied {
-		m.printf("not copied: %s", line)
-	}
+	m.printImport(report)
 	m.printf("The topics are open for writers. Start the clients with the address of Trivium.")
 	return nil
 }

@@ -33,6 +33,8 @@ type Client struct {
 	hadMQTTRules atomic.Bool
 	onDenial     atomic.Pointer[func(permission string, err error)]
 
+	ignoresTopicDenials bool // see IgnoreTopicDenials
+
 	done      chan struct{} // closed by BeginClose
 	closeOnce sync.Once
 	calls     sync.WaitGroup // changes in progress; Add needs mu

@@ -48,6 +48,9 @@ func (c *Client) alterTopic(name string, update kernel.ConfigUpdate) error {
 		if err != nil || (maps.Equal(config, t.Config) && !choosesPlacement) {
 			return nil, err
 		}
+		if err := checkMigratedSettings(t, config); err != nil {
+			return nil, err
+		}
 
 		next := keptAsLog(t) // a configured topic must not vanish with its last subscriber
 		next.DefaultPlacement = t.DefaultPlacement && !choosesPlacement
@@ -71,6 +74,10 @@ func (c *Client) UpdateTopic(name string, retentionMs *int64) error {
 			if err != nil {
 				return nil, err
 			}
+			if err := checkMigratedSettings(t, config); err != nil {
+				return nil, err
+			}
+
 			// The setting may have this value already, while a queue declaration has extended the age.
 			next.Config = maps.Clone(t.Config)
 			delete(next.Config, kernel.RetentionMs)

@@ -22,6 +22,27 @@ func checkMigratedGroup(t *kernel.Topic, g *catalog.ShareGroup, l *kernel.Limits
 		queue, queuesettings.MaxLength, queuesettings.MaxLengthBytes, t.Name)
 }
 
+// checkMigratedSettings refuses new settings for a topic that is being migrated, because the migration would
+// replace them with those of its source. It keeps only the placement.
+func checkMigratedSettings(t *kernel.Topic, next kernel.TopicConfig) error {
+	if !t.Migrating() {
+		return nil
+	}
+
+	before, after := maps.Clone(t.Config), maps.Clone(next)
+	delete(before, kernel.Placement)
+	delete(after, kernel.Placement)
+	if maps.Equal(before, after) {
+		return nil
+	}
+	return kernel.Errorf(kernel.CodeNotAllowed, KindTopic, t.Name, "the topic has the settings of its source until its migration from Kafka is finished or aborted")
+}
+
+// IgnoreTopicDenials lets the user's patterns decide where an ACL denies an operation on a Kafka topic. It is
+// for a migration, which imports such denials for the topics that it must create and write. It must be
+// called before the client is used.
+func (c *Client) IgnoreTopicDenials() { c.ignoresTopicDenials = true }
+
 // CheckMigration returns why BeginMigration would fail for a topic, or nil. It changes nothing.
 func (c *Client) CheckMigration(spec TopicSpec) error {
 	err := cmp.Or(

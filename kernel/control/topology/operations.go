@@ -51,7 +51,8 @@ func (c *Client) MayDo(op kernel.Operation, kind, name string) bool {
 			return op.Describes() || c.mqttPermits(actions[0], name)
 		}
 		permits := func(act kernel.Action) bool { return r.Permits(act, name) && c.mqttPermits(act, name) }
-		return !r.Denies(op, kernel.ResourceTopic, name) && slices.ContainsFunc(actions, permits)
+		denied := !c.ignoresTopicDenials && r.Denies(op, kernel.ResourceTopic, name)
+		return !denied && slices.ContainsFunc(actions, permits)
 	}
 	return r.MayDo(op, resourceOf(kind), name)
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/users"
+	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
 )
 
 // ACL is an ACL in Kafka. Its resource type and operation may be unknown here.
@@ -81,60 +82,61 @@ func shareOperation(denied, allowed kernel.Operation) bool {
 	return denied == kernel.OpDescribeConfigs && allowed == kernel.OpAlterConfigs
 }
 
-// convertACLs returns the rules that grant no more than the ACLs, and a sentence about each ACL that is left
-// out. If a denial is left out, so are the allow rules that overlap it.
-func convertACLs(acls []ACL) (rules []users.UserACL, omitted []string) {
-	var lostDenials []ACL
-	for _, acl := range acls {
-		if _, err := acl.convert(); err != nil && acl.Deny {
-			lostDenials = append(lostDenials, acl)
-		}
-	}
-
-	for _, acl := range acls {
-		rule, err := acl.convert()
-		if err == nil && !acl.Deny {
-			if i := slices.IndexFunc(lostDenials, func(deny ACL) bool { return overlaps(deny, acl) }); i >= 0 {
-				err = fmt.Errorf("it overlaps the denial %v", lostDenials[i])
-			}
-		}
-
-		if err != nil {
-			omitted = append(omitted, fmt.Sprintf("the ACL %v: %v", acl, err))
-		} else {
-			rules = append(rules, rule)
-		}
-	}
-	slices.Sort(omitted)
-	return rules, omitted
-}
-
-// importAccess adds the ACLs of Kafka to the rules of the tenant, and names what stays behind.
-func (v *survey) importAccess(ctx context.Context, dryRun bool) error {
-	reading, cancel := context.WithTimeout(ctx, requestTimeout)
+// readAccess plans the import of Kafka's ACLs, and describes it in the report. If Kafka does not list them,
+// it returns the error and a plan that changes nothing.
+func (v *survey) readAccess(ctx context.Context, all bool) (*accessPlan, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
-	acls, err := v.kafka.ACLs(reading)
-	if err != nil && !errors.Is(err, ErrNoAuthorizer) {
-		v.NotCopied = append(v.NotCopied, fmt.Sprintf("the ACLs, which Kafka did not list: %v", err))
-		acls = nil
+	here := tenantAccess{tenant: v.spec.Tenant, rules: v.s.cfg.Users.ACLs(v.spec.Tenant), unrelated: v.unrelatedTopics(), all: all}
+	if v.running != nil {
+		here.imported = v.running.Migration.ACLs
 	}
-	rules, omitted := convertACLs(acls)
-	v.ACLs, v.NotCopied = len(rules), append(v.NotCopied, omitted...)
+
+	plan := &accessPlan{imported: here.imported}
+	acls, err := v.kafka.ACLs(ctx)
+	if err == nil || errors.Is(err, ErrNoAuthorizer) {
+		plan, err = here.plan(acls), nil
+	}
+
+	v.ACLs = len(plan.rules)
+	v.NotCopied, v.Obstacles = append(v.NotCopied, plan.omitted...), append(v.Obstacles, plan.obstacles...)
+	for _, rule := range plan.added {
+		v.NewACLs = append(v.NewACLs, aclOf(rule).String())
+	}
 	if len(acls) > 0 {
 		v.NotCopied = append(v.NotCopied, "the rights that super.users and allow.everyone.if.no.acl.found give in Kafka")
 	}
 
-	names, _ := v.kafka.SCRAMUsers(reading) // they only add to the list, and older versions of Kafka cannot tell
-	for _, rule := range rules {
+	names, _ := v.kafka.SCRAMUsers(ctx) // they only add to the list, and older versions of Kafka cannot tell
+	for _, rule := range plan.rules {
 		names = append(names, rule.User)
 	}
 	v.NotCopied = append(v.NotCopied, v.describePasswords(names))
+	return plan, err
+}
 
-	if dryRun || len(rules) == 0 {
-		return nil
+// unrelatedTopics returns the sorted names of the tenant's queues and topics that are no copies and do not
+// become copies now. It includes the names that Kafka clients see.
+func (v *survey) unrelatedTopics() (names []string) {
+	takenOver := map[kernel.TopicID]bool{}
+	for _, t := range v.Topics {
+		if t.topic != nil && t.topic.Log && !t.hasOwnRecords() {
+			takenOver[t.topic.ID] = true
+		}
 	}
-	return v.s.cfg.Users.AddACLs(ctx, v.spec.Tenant, rules)
+
+	v.s.cfg.View.State().TopicsOf(v.spec.Tenant, func(t *kernel.Topic) {
+		if t.Kind != kernel.Plain || !t.Visible() || t.Migration != nil || takenOver[t.ID] {
+			return
+		}
+		names = append(names, t.Name)
+		if escaped, ok := kafkaname.FromTopic(t.Name); ok && escaped != t.Name {
+			names = append(names, escaped)
+		}
+	})
+	slices.Sort(names)
+	return names
 }
 
 // describePasswords returns the sentence about passwords, with those of the users that do not exist here.

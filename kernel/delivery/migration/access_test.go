@@ -35,9 +35,41 @@ func TestLostDenialWithholdsTheAllowRulesThatItOverlaps(t *testing.T) {
 		{"User:a read topic x", "User:a read topic x.", true},
 		{"User:a read topic x.", "User:a read topic y.", true},
 	} {
-		rules, omitted := convertACLs([]ACL{parseACL(c.allow, false, anyHost), parseACL(c.deny, true, "10.0.0.1")})
+		p := new(tenantAccess).plan([]ACL{parseACL(c.allow, false, anyHost), parseACL(c.deny, true, "10.0.0.1")})
+		rules, omitted := p.rules, p.omitted
 		if got := len(rules) == 1; got != c.imported || len(rules)+len(omitted) != 2 {
 			t.Errorf("allow %s, deny %s: got the rules %v and left out %q, want imported = %t", c.allow, c.deny, rules, omitted, c.imported)
 		}
+	}
+}
+
+func TestACLsOnUnrelatedTopicsAreLeftOut(t *testing.T) {
+	acls := []ACL{
+		parseACL("User:a read topic mine", false, anyHost),
+		parseACL("User:a read topic *", false, anyHost),
+		parseACL("User:a read topic pay.", false, anyHost),
+		parseACL("User:a read topic pay.roll", false, anyHost),
+		parseACL("User:a all cluster "+kernel.ClusterName, false, anyHost),
+		parseACL("User:b write topic *", true, anyHost),
+		parseACL("User:b write topic mine", false, anyHost),
+	}
+	here := tenantAccess{unrelated: []string{"pay.roll"}}
+	if p := here.plan(acls); len(p.added) != 1 || aclOf(p.added[0]) != acls[0] {
+		t.Errorf("the imported ACLs: got %v, want only %v", p.added, acls[0])
+	}
+
+	here.all = true
+	if p := here.plan(acls); len(p.added) != len(acls) {
+		t.Errorf("the imported ACLs with all: got %v, want %v", p.added, acls)
+	}
+}
+
+func TestImportedAllowThatOverlapsALaterLostDenialIsAnObstacle(t *testing.T) {
+	allow := parseACL("User:a read topic x", false, anyHost)
+	first := new(tenantAccess).plan([]ACL{allow})
+	here := tenantAccess{rules: first.added, imported: first.imported}
+	p := here.plan([]ACL{allow, parseACL("User:a read topic x", true, "10.0.0.1")})
+	if got, want := strings.Join(p.obstacles, "; "), "trivium rule remove a topic x"; !strings.Contains(got, want) {
+		t.Errorf("the obstacles: got %q, want %q among them", got, want)
 	}
 }

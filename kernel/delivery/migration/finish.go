@@ -34,10 +34,11 @@ func (s *Service) Finish(ctx context.Context, req *Request, ends map[string][]in
 		t.findObstacles(ends)
 	}
 	groups := v.checkGroups(ctx)
+	access := v.checkAccess(ctx, req.AllACLs)
 
 	ready := len(v.Obstacles) == 0 && !slices.ContainsFunc(v.Topics, func(t *TopicReport) bool { return len(t.Obstacles) > 0 })
 	if ready && ends != nil {
-		err = v.open(ctx, groups)
+		err = v.open(ctx, groups, access)
 	}
 	return &v.Report, err
 }
@@ -113,6 +114,37 @@ func (v *survey) checkGroups(ctx context.Context) []Group {
 	return groups
 }
 
+// checkAccess adds the obstacles that ACLs cause, and returns their import. That is nil if no topic is left
+// to finish.
+func (v *survey) checkAccess(ctx context.Context, all bool) *accessPlan {
+	if len(v.copying()) == 0 {
+		return nil
+	}
+
+	access, err := v.readAccess(ctx, all)
+	if err != nil {
+		v.Obstacles = append(v.Obstacles, fmt.Sprintf("failed to list the ACLs of Kafka, which takes Describe on the cluster: %v", err))
+	}
+	return access
+}
+
+// importAccess adds the ACLs of a plan, which may be nil, and records them for the topics that finish later.
+func (v *survey) importAccess(ctx context.Context, access *accessPlan) error {
+	if access == nil {
+		return nil
+	}
+	if err := v.s.cfg.Users.AddACLs(ctx, v.spec.Tenant, access.added); err != nil {
+		return err
+	}
+	if v.running == nil || slices.Equal(v.running.Migration.ACLs, access.imported) {
+		return nil
+	}
+
+	next := *v.running
+	next.Migration = &shovel.Migration{Cluster: v.running.Migration.Cluster, ACLs: access.imported}
+	return v.s.cfg.Shovels.PutMigration(ctx, &next)
+}
+
 // topics returns the topics in which a group has offsets or assignments. It returns nil if those may be any.
 func (g *Group) topics() map[string]bool {
 	unknown := g.Err != nil || (g.Active && g.Assigned == nil)
@@ -134,7 +166,7 @@ func (v *survey) copying() []*TopicReport {
 }
 
 // open ends the migration of topics that have no obstacle.
-func (v *survey) open(ctx context.Context, groups []Group) error {
+func (v *survey) open(ctx context.Context, groups []Group, access *accessPlan) error {
 	var ids []kernel.TopicID
 	positions := map[datagroup.Partition]*position{}
 	topics := v.copying()
@@ -152,7 +184,7 @@ func (v *survey) open(ctx context.Context, groups []Group) error {
 		return nil
 	}
 
-	if err := v.importAccess(ctx, false); err != nil {
+	if err := v.importAccess(ctx, access); err != nil {
 		return err
 	}
 

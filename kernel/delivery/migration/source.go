@@ -42,6 +42,7 @@ type source struct {
 	revision   uint64        // of the catalog when hasNewTopics last looked
 	topics     int           // that were being migrated then
 	wait       time.Duration // of the next fetch
+	hadTopics  bool          // a refresh has found a topic that was being migrated
 
 	stopOffsets context.CancelFunc
 	offsets     sync.WaitGroup
@@ -134,6 +135,10 @@ func (src *source) refresh(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
+	if err := src.endIfUnneeded(ctx); err != nil {
+		return fmt.Errorf("end the migration, which has no topic left: %w", err)
+	}
+
 	cluster, all, err := src.kafka.Topics(ctx)
 	if err != nil {
 		return fmt.Errorf("list the topics of Kafka: %w", err)
@@ -165,6 +170,17 @@ func (src *source) refresh(ctx context.Context) error {
 
 	src.publishProgress()
 	src.refreshAt = time.Now().Add(min(max(refreshInterval, 10*time.Since(began)), faultDelay))
+	return nil
+}
+
+// endIfUnneeded deletes the shovel, which has the password of Kafka, once its last topic is deleted. A new
+// shovel is left alone, because its topics are created after it.
+func (src *source) endIfUnneeded(ctx context.Context) error {
+	hasTopics := slices.ContainsFunc(src.s.migrated(src.spec.Tenant), (*kernel.Topic).Migrating)
+	if src.hadTopics && !hasTopics {
+		return src.s.cfg.Shovels.EndMigration(ctx, src.spec.Tenant)
+	}
+	src.hadTopics = hasTopics
 	return nil
 }
 

@@ -31,13 +31,20 @@ func (s *Service) Start(ctx context.Context, req *Request, dryRun bool) (*Report
 
 	v.describeSettings(ctx)
 	v.listGroups(ctx)
-	if err := v.importAccess(ctx, dryRun); err != nil { // first, so that no denial comes after the records
-		return nil, err
+	access, err := v.readAccess(ctx, req.AllACLs)
+	if err != nil {
+		v.NotCopied = append(v.NotCopied, fmt.Sprintf("the ACLs, which Kafka did not list; --finish needs them: %v", err))
 	}
 	if dryRun {
 		forEach(v.Topics, func(t *TopicReport) { v.begin(ctx, t, true) })
 		return &v.Report, nil
 	}
+
+	// No denial may come after the records that it protects.
+	if err := s.cfg.Users.AddACLs(ctx, req.Tenant, access.added); err != nil {
+		return nil, err
+	}
+	v.spec.Migration.ACLs = access.imported
 
 	// The shovel comes first, so that no topic is read-only without one. It is put again because another
 	// request may have found it unneeded meanwhile.
@@ -45,10 +52,12 @@ func (s *Service) Start(ctx context.Context, req *Request, dryRun bool) (*Report
 		return nil, err
 	}
 	forEach(v.Topics, func(t *TopicReport) { v.begin(ctx, t, false) })
+
+	var putErr error
 	if _, ok := s.cfg.Shovels.Get(req.Tenant, shovel.MigrationName); !ok {
-		err = s.cfg.Shovels.PutMigration(ctx, v.spec)
+		putErr = s.cfg.Shovels.PutMigration(ctx, v.spec)
 	}
-	return &v.Report, errors.Join(err, s.cfg.Shovels.EndMigration(ctx, req.Tenant))
+	return &v.Report, errors.Join(putErr, s.cfg.Shovels.EndMigration(ctx, req.Tenant))
 }
 
 // describeSettings reads the settings of the topics, and names those that cannot be copied.

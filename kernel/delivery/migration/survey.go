@@ -25,6 +25,9 @@ type Request struct {
 	URI string
 	// Topics holds names in Kafka. Empty means all topics.
 	Topics []string
+	// AllACLs also imports the ACLs that apply to queues and topics outside the migration, and those that
+	// were removed here after their import.
+	AllACLs bool
 }
 
 // State is how far the migration of a topic is.
@@ -48,9 +51,11 @@ type Report struct {
 	// Obstacles holds the reasons against finishing that belong to no topic.
 	Obstacles []string `json:"obstacles,omitempty"`
 
-	// Start sets the rest, and Finish the last two.
+	// Start sets the rest, and Finish the last three.
 	Groups []string `json:"groups,omitempty"` // whose offsets are copied
 	ACLs   int      `json:"acls"`             // how many are imported
+	// NewACLs names those of them that the tenant did not have before.
+	NewACLs []string `json:"new_acls,omitempty"`
 	// NotCopied has a sentence about each thing that stays behind.
 	NotCopied []string `json:"not_copied,omitempty"`
 }

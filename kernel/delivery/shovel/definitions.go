@@ -227,11 +227,14 @@ func (s *Service) makeRoom(tx *controller.Tx, spec *Spec) error {
 
 // Delete deletes a shovel. Messages that it has not moved stay at the source, unless that is a
 // queue which the shovel made for itself. Its dead-letter queue stays unless it is empty. Errors: CodeNotFound,
-// and CodePrecondition for the shovel of a migration.
+// and CodePrecondition for the shovel of a migration that still has a topic.
 func (s *Service) Delete(ctx context.Context, tenant, name string) error {
-	_, _, err := s.change(ctx, tenant, name, func(_ *controller.Tx, old *Spec) (*Spec, error) {
+	_, _, err := s.change(ctx, tenant, name, func(tx *controller.Tx, old *Spec) (*Spec, error) {
 		if old == nil {
 			return nil, noShovel(tenant, name)
+		}
+		if old.Migration != nil && !isMigrating(tx.State, tenant) {
+			return nil, nil
 		}
 		return nil, checkNoMigration(old)
 	})

@@ -6,6 +6,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/control/users"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
 )
 
@@ -15,6 +16,8 @@ const MigrationName = "migrate-kafka"
 // Migration is what the definition of that shovel has beyond the URI of its source.
 type Migration struct {
 	Cluster string `json:"cluster"` // the ID of the Kafka cluster
+	// ACLs holds the sorted hashes of the ACLs that the migration has imported.
+	ACLs []uint64 `json:"acls,omitempty"`
 }
 
 // Migrator opens the two ends of that shovel. Its messages have no View. It must be safe for concurrent use.
@@ -47,8 +50,16 @@ func NewMigration(tenant, user, uri string) (*Spec, error) {
 	return spec, nil
 }
 
-// Client returns a client with the current permissions of a shovel's user in the shovel's tenant.
-func (s *Service) Client(spec *Spec) (*topology.Client, error) { return s.client(spec, spec.Tenant) }
+// Client returns a client with the current permissions of a migration's user in the migration's tenant.
+// Denials on topics do not apply to it: only administrators start migrations, and those import denials.
+func (s *Service) Client(spec *Spec) (*topology.Client, error) {
+	c, err := s.client(spec, spec.Tenant)
+	if err != nil {
+		return nil, err
+	}
+	c.IgnoreTopicDenials()
+	return c, nil
+}
 
 // PutMigration creates, replaces or starts the shovel of a migration. Errors: those of Put, and
 // CodePrecondition if another shovel has its name.
@@ -75,14 +86,18 @@ func (s *Service) PutMigration(ctx context.Context, spec *Spec) error {
 // EndMigration deletes the shovel of a tenant's migration, unless a topic is still being migrated.
 func (s *Service) EndMigration(ctx context.Context, tenant string) error {
 	_, _, err := s.change(ctx, tenant, MigrationName, func(tx *controller.Tx, old *Spec) (*Spec, error) {
-		needed := old == nil || old.Migration == nil
-		tx.State.TopicsOf(tenant, func(t *kernel.Topic) { needed = needed || t.Migrating() })
-		if needed {
+		if old == nil || old.Migration == nil || isMigrating(tx.State, tenant) {
 			return old, nil
 		}
 		return nil, nil
 	})
 	return err
+}
+
+// isMigrating reports whether a topic of a tenant is being migrated.
+func isMigrating(state *catalog.State, tenant string) (found bool) {
+	state.TopicsOf(tenant, func(t *kernel.Topic) { found = found || t.Migrating() })
+	return found
 }
 
 // checkNoMigration refuses to replace or delete the shovel of a migration, whose topics would stay read-only.

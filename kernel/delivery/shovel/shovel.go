@@ -42,6 +42,7 @@ type shovelTask struct {
 	configured                 Configured   // the open source, if it is a topic at another broker
 	paced                      *pacedSource // the open source, if it is paced
 	saved                      time.Time
+	omitsAppendTime            bool // from the latest result of Settings
 
 	progressMu sync.Mutex
 	progress   *shovelpb.Progress // nil until it is loaded; only the runner's goroutine changes it

@@ -24,7 +24,8 @@ type Configured interface {
 	Settings(ctx context.Context) (map[string]string, error)
 }
 
-// Settings implements Template. It leaves out those that depend on the brokers of a cluster.
+// Settings implements Template. It leaves out those that depend on the brokers of a cluster, and
+// LogAppendTime, which would replace the timestamps of the copied records.
 func (t *shovelTask) Settings(ctx context.Context) (settings map[string]string, err error) {
 	e := &t.spec.Source
 	if t.configured != nil {
@@ -38,16 +39,29 @@ func (t *shovelTask) Settings(ctx context.Context) (settings map[string]string, 
 	maps.DeleteFunc(settings, func(name, _ string) bool {
 		return name == kernel.Placement || name == kernel.ReplicationFactor || name == "min.insync.replicas" || strings.HasSuffix(name, ".throttled.replicas")
 	})
+
+	t.omitsAppendTime = kernel.TopicConfig(settings).UsesLogAppendTime()
+	if t.omitsAppendTime {
+		delete(settings, kernel.TimestampType)
+	}
 	return settings, nil
 }
 
 // Refused implements Template.
 func (t *shovelTask) Refused(settings []string) {
-	if len(settings) == 0 {
-		return
+	var omitted []string
+	if len(settings) > 0 {
+		t.log.Warn().Strs("settings", settings).Msg("the target refused settings of the source topic; its topic was created without them")
+		omitted = append(omitted, "the settings that it refused: "+strings.Join(settings, ", "))
 	}
-	t.log.Warn().Strs("settings", settings).Msg("the target refused settings of the source topic; its topic was created without them")
-	t.update(func() {
-		t.progress.LastRefusal = []byte("the target topic was created without the settings that it refused: " + strings.Join(settings, ", "))
-	})
+	if t.omitsAppendTime {
+		t.log.Info().Msg("the target topic was created without message.timestamp.type=LogAppendTime, so that the records keep their timestamps")
+		omitted = append(omitted, "message.timestamp.type=LogAppendTime, so that the records keep their timestamps")
+	}
+
+	if len(omitted) > 0 {
+		t.update(func() {
+			t.progress.LastRefusal = []byte("the target topic was created without " + strings.Join(omitted, "; and without "))
+		})
+	}
 }
