@@ -13,6 +13,8 @@ import (
 	"github.com/trivium-mq/trivium/cmd/trivium/server"
 )
 
+//go:generate go test -run TestCommandReferenceIsCurrent -update
+
 // Exit codes of all commands.
 const (
 	exitFailed      = 1 // the command failed or the broker refused it
