@@ -57,6 +57,16 @@ test-ci: build clients ## the fast tests of the packages that `make test` leaves
 	$(GOTEST) -timeout 15m ./integration/crash ./integration/ordinary
 	$(GOTEST) -timeout 15m ./integration/cluster -run '^Test($(CI_CLUSTER_TESTS))$$'
 
+##@ Documentation
+
+SITE_TOOLS := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/trivium/site
+
+.PHONY: docs
+docs: ## build a searchable site from docs/ in bin/site; fails on a broken link; needs Python
+	cmp -s .ci/site/requirements.txt $(SITE_TOOLS)/installed || { python3 -m venv --clear $(SITE_TOOLS) && \
+		$(SITE_TOOLS)/bin/pip install -q -r .ci/site/requirements.txt && cp .ci/site/requirements.txt $(SITE_TOOLS)/installed; }
+	NO_MKDOCS_2_WARNING=1 $(SITE_TOOLS)/bin/mkdocs build -f .ci/site/mkdocs.yml
+
 ##@ Formats
 
 .PHONY: generate

@@ -20,7 +20,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        command: [.ci/run, TEST_SKIP_MUTANTS=1 make test-full, make race-short]
+        command: [.ci/run, TEST_SKIP_MUTANTS=1 make test-full, make race-short, make docs]
     # .ci/run expects root on Debian. The cluster tests create network namespaces.
     container:
       image: golang:1.26-bookworm
@@ -31,7 +31,7 @@ jobs:
       - uses: actions/checkout@v5
       - uses: azure/setup-helm@v4
       - name: Install Node.js, Python and iproute2
-        run: apt-get update -qq && apt-get install -y -qq nodejs npm python3 iproute2
+        run: apt-get update -qq && apt-get install -y -qq nodejs npm python3 python3-venv iproute2
       - name: Let git read the checkout, which belongs to another user
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: ${{ matrix.command }}

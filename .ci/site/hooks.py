@@ -1,0 +1,40 @@
+"""Adapts pages that are written for the repository to the site."""
+
+import logging
+import re
+from pathlib import Path
+
+log = logging.getLogger("mkdocs.hooks")
+
+LINK = re.compile(r"\[([^\]]+)\]\(([^)#:]+)(#[^)]*)?\)")
+
+
+def on_config(config):
+    """Makes the navigation from the headings and links of the index."""
+    config.nav = section = [{"Contents": "README.md"}]
+    for line in Path(config.docs_dir, "README.md").read_text().splitlines():
+        if line.startswith("##"):
+            section = []
+            config.nav.append({line.lstrip("# "): section})
+        elif re.match(r"-|\d+\.", line):
+            pages = [(title, path) for title, path, _ in LINK.findall(line) if path.endswith(".md") and not path.startswith("..")]
+            section.extend({title: path} for title, path in pages)
+
+    config.nav = [entry for entry in config.nav if all(entry.values())]
+
+
+def on_page_markdown(markdown, page, config, files):
+    """Points links to directories, and to files outside docs/, at the repository."""
+    docs = Path(config.docs_dir).resolve()
+
+    def rewrite(link):
+        title, path, anchor = link.groups(default="")
+        target = (docs / page.file.src_uri).parent.joinpath(path).resolve()
+        if target.is_relative_to(docs) and not target.is_dir():
+            return link[0]
+        if not target.exists():
+            log.warning("%s links to %s, which does not exist", page.file.src_uri, path)
+            return link[0]
+        return f"[{title}]({config.repo_url}/blob/main/{target.relative_to(docs.parent)}{anchor})"
+
+    return LINK.sub(rewrite, markdown)
