@@ -1534,6 +1534,61 @@ paths:
           description: OK
           content: {application/json: {schema: {$ref: '#/components/schemas/KafkaGroupDetails'}}}
         default: {$ref: '#/components/responses/Error'}
+  /api/kafka-migration/{vhost}:
+    parameters:
+      - {$ref: '#/components/parameters/vhost'}
+    get:
+      operationId: getKafkaMigrationByVhost
+      tags: [Routes and shovels]
+      summary: Get the progress of a migration from Kafka
+      description: Needs the tag administrator.
+      responses:
+        '200':
+          description: OK
+          content: {application/json: {schema: {$ref: '#/components/schemas/MigrationReport'}}}
+        default: {$ref: '#/components/responses/Error'}
+    put:
+      operationId: putKafkaMigrationByVhost
+      tags: [Routes and shovels]
+      summary: Start or extend a migration from Kafka
+      description: Needs the tag administrator.
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/MigrationRequest'}}}
+      responses:
+        '200':
+          description: OK
+          content: {application/json: {schema: {$ref: '#/components/schemas/MigrationReport'}}}
+        default: {$ref: '#/components/responses/Error'}
+  /api/kafka-migration/{vhost}/abort:
+    parameters:
+      - {$ref: '#/components/parameters/vhost'}
+    post:
+      operationId: postKafkaMigrationByVhostAbort
+      tags: [Routes and shovels]
+      summary: Stop a migration from Kafka, and keep what it has copied
+      description: Needs the tag administrator.
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/MigrationRequest'}}}
+      responses:
+        '200':
+          description: OK
+          content: {application/json: {schema: {$ref: '#/components/schemas/MigrationReport'}}}
+        default: {$ref: '#/components/responses/Error'}
+  /api/kafka-migration/{vhost}/finish:
+    parameters:
+      - {$ref: '#/components/parameters/vhost'}
+    post:
+      operationId: postKafkaMigrationByVhostFinish
+      tags: [Routes and shovels]
+      summary: Compare both sides, and open the copied topics
+      description: Needs the tag administrator.
+      requestBody:
+        content: {application/json: {schema: {$ref: '#/components/schemas/MigrationRequest'}}}
+      responses:
+        '200':
+          description: OK
+          content: {application/json: {schema: {$ref: '#/components/schemas/MigrationReport'}}}
+        default: {$ref: '#/components/responses/Error'}
   /api/log-level:
     get:
       operationId: getLogLevel
@@ -3332,6 +3387,7 @@ paths:
                   retention_ms: {type: integer}
                   compacted: {type: boolean, description: cleanup.policy includes compact}
                   placement: {type: string}
+                  migrating: {type: boolean, description: a read-only copy of a Kafka topic}
                   names: {$ref: '#/components/schemas/NamesByProtocol'}
                   receives_mqtt: {type: boolean}
                   state: {type: string}
@@ -4843,6 +4899,7 @@ components:
         retention_ms: {type: integer}
         compacted: {type: boolean, description: cleanup.policy includes compact}
         placement: {type: string}
+        migrating: {type: boolean, description: a read-only copy of a Kafka topic}
         names: {$ref: '#/components/schemas/NamesByProtocol'}
         receives_mqtt: {type: boolean}
         state: {type: string}
@@ -5021,6 +5078,39 @@ components:
         ack: {type: integer}
         ack_details: {$ref: '#/components/schemas/Rate'}
       required: [publish, publish_details, deliver, deliver_details, deliver_get, deliver_get_details, redeliver, redeliver_details, ack, ack_details]
+    MigrationReport:
+      type: object
+      properties:
+        topics: {items: {$ref: '#/components/schemas/MigrationTopicReport'}, type: array, nullable: true}
+        blocked: {type: string}
+        obstacles: {items: {type: string}, type: array}
+        groups: {items: {type: string}, type: array, description: whose offsets are copied}
+        acls: {type: integer, description: how many are imported}
+        not_copied: {items: {type: string}, type: array}
+      required: [topics, acls]
+    MigrationRequest:
+      type: object
+      properties:
+        uri: {type: string}
+        topics: {items: {type: string}, type: array, nullable: true}
+        user: {type: string}
+        dry_run: {type: boolean}
+        ends:
+          additionalProperties: {items: {type: integer}, type: array, nullable: true}
+          type: object
+          nullable: true
+    MigrationTopicReport:
+      type: object
+      properties:
+        name: {type: string}
+        state: {type: string}
+        reason: {type: string, description: 'why it is refused or failed, or its offsets are unknown'}
+        ends: {items: {type: integer}, type: array, nullable: true}
+        copied: {items: {type: integer}, type: array}
+        stable: {items: {type: integer}, type: array}
+        left: {type: integer}
+        obstacles: {items: {type: string}, type: array}
+      required: [name, state, ends, left]
     NamesByProtocol:
       type: object
       properties:
@@ -5593,7 +5683,7 @@ components:
       properties:
         name: {type: string}
         vhost: {type: string}
-        type: {type: string, description: 'dynamic, move or redrive'}
+        type: {type: string, description: 'dynamic, move, redrive or migration'}
         user: {type: string}
         outlives_user: {type: boolean}
         node: {type: string}
@@ -5705,6 +5795,7 @@ components:
         retention_ms: {type: integer}
         compacted: {type: boolean, description: cleanup.policy includes compact}
         placement: {type: string}
+        migrating: {type: boolean, description: a read-only copy of a Kafka topic}
         names: {$ref: '#/components/schemas/NamesByProtocol'}
         receives_mqtt: {type: boolean}
         state: {type: string}
