@@ -232,13 +232,13 @@ func checkResponses(t *testing.T, at harness.Addresses, skip string) {
 	}
 }
 
-// A list of backups needs a bucket, and a session needs a cookie.
+// A list of backups needs a bucket, a session a cookie, and a migration its source.
 func TestResponsesMatchOpenAPI(t *testing.T) {
 	t.Run("one node", func(t *testing.T) {
-		checkResponses(t, harness.Start(t).Addresses, `^(backups|session|cluster|cluster/.*)$`)
+		checkResponses(t, harness.Start(t).Addresses, `^(backups|session|kafka-migration/.*|cluster|cluster/.*)$`)
 	})
 	t.Run("three nodes", func(t *testing.T) {
 		c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true})
-		checkResponses(t, c.Nodes[0].Addresses, `^(backups|session)$`)
+		checkResponses(t, c.Nodes[0].Addresses, `^(backups|session|kafka-migration/.*)$`)
 	})
 }
