@@ -78,4 +78,12 @@ type ChannelStatus struct {
 	Unconfirmed int // publishes that await their confirm
 	// Totals since the channel was opened.
 	Published, Confirmed, Delivered, Settled uint64
+
+	Links []LinkStatus // of an AMQP 1.0 session
+}
+
+// LinkStatus is an AMQP 1.0 link in listings.
+type LinkStatus struct {
+	Name, Address string
+	Receives      bool // the client is the receiver
 }

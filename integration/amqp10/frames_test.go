@@ -1,7 +1,9 @@
 package amqp10
 
 import (
+	"math"
 	"net"
+	"strings"
 	"testing"
 	"time"
 
@@ -159,4 +161,41 @@ func TestTransactionsAreRefused(t *testing.T) {
 	raw.send(wire.KindAttach, "link", uint32(0), false, nil, nil, wire.Composite(wire.KindSource), wire.Composite(wire.KindCoordinator))
 	raw.expect(wire.KindAttach)
 	want(t, "condition", raw.expectError(wire.KindDetach), "amqp:not-implemented")
+}
+
+func TestOneDispositionSettlesAnyRange(t *testing.T) {
+	c := dial(t, shared)
+	queue := c.declare(nil)
+	c.publish(queue, numbered(5)...)
+	raw := dialRaw(t, 100)
+	raw.attachReceiver(queue)
+	raw.flow(0, 100, 5, false)
+	for range 5 {
+		raw.expect(wire.KindTransfer)
+	}
+
+	accepted := wire.Composite(wire.KindAccepted)
+	raw.send(wire.KindDisposition, true, uint32(math.MaxUint32-9), uint32(1), true, accepted) // wraps around
+	raw.send(wire.KindDisposition, true, uint32(4), uint32(1<<30), true, accepted)
+	raw.send(wire.KindDisposition, true, uint32(100), uint32(200), true, accepted)
+	raw.send(wire.KindDetach, uint32(0), true)
+	raw.expect(wire.KindDetach)
+	want(t, "ready messages after the detach", c.ready(queue), 2)
+}
+
+func TestManagementResponsesWithoutCreditEndTheSession(t *testing.T) {
+	raw := dialRaw(t, 100)
+	raw.send(wire.KindAttach, "pair", uint32(0), true, nil, nil, wire.Composite(wire.KindSource, "/management"), wire.Composite(wire.KindTarget))
+	raw.send(wire.KindAttach, "pair", uint32(1), false, nil, nil, wire.Composite(wire.KindSource), wire.Composite(wire.KindTarget, "/management"), nil, nil, uint32(0))
+	for _, kind := range []wire.Kind{wire.KindAttach, wire.KindAttach, wire.KindFlow} {
+		raw.expect(kind)
+	}
+
+	request := wire.Composite(wire.KindProperties, strings.Repeat("i", 100_000), nil, "/queues/none", "GET", "$me")
+	for id := range uint32(3) {
+		b, start := wire.BeginFrame(nil, wire.FrameAMQP, 0)
+		transfer := wire.Transfer{Handle: 1, DeliveryID: wire.Optional{Value: id, Set: true}, Settled: true}
+		raw.write(wire.EndFrame(append(transfer.Append(b), request...), start))
+	}
+	want(t, "condition", raw.expectError(wire.KindEnd), "amqp:resource-limit-exceeded")
 }

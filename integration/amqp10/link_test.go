@@ -224,3 +224,14 @@ func TestEmptyFilterValueCountsAsNone(t *testing.T) {
 	}})
 	want(t, "first message", c.receive(r).Value, any(""))
 }
+
+func TestRefusedFilterLeavesAnAutoDeleteQueue(t *testing.T) {
+	c, queue := dial(t, shared), harness.Name("queue")
+	c.expect(201, "PUT", queueAddress(queue), map[string]any{"auto_delete": true})
+	c.publish(queue, text("kept"))
+
+	filter := amqp.NewLinkFilter("amqp:application-properties-filter", 0, map[string]any{"a": "b"})
+	_, err := c.NewReceiver(soon(t), queueAddress(queue), &amqp.ReceiverOptions{Filters: []amqp.LinkFilter{filter}})
+	want(t, "condition", condition(err), amqp.ErrCondNotImplemented)
+	want(t, "messages", c.ready(queue), 1)
+}

@@ -67,6 +67,7 @@ func TestOperatorsSeeLinksAndMessages(t *testing.T) {
 	} {
 		wait.Contains(t, path, text, func() string { return b.API().Must(t, "GET", path, nil) })
 	}
+	wait.Contains(t, "links", `{"name":"invoices","role":"receiver","address":"/queues/`+queue, func() string { return b.API().Must(t, "GET", "channels", nil) })
 	wait.Contains(t, "metrics", `trivium_connections_opened_total{protocol="amqp"} 1`, func() string { return b.Metrics(t) })
 
 	command := func(line string) []string { return append(strings.Fields(line), "--url", "http://"+b.HTTP) }
@@ -81,4 +82,21 @@ func TestOperatorsSeeLinksAndMessages(t *testing.T) {
 	wait.Contains(t, "trace", `payload="traced"`, func() string {
 		return harness.ExpectOutput(t, 0, command("trace --client-id billing --duration 300ms"))
 	})
+}
+
+func TestDetachWaitsForMessagesThatARateQuotaHolds(t *testing.T) {
+	slow.Skip(t)
+	b := harness.Start(t)
+	c := dial(t, b.Addresses)
+	queue := c.declare(nil)
+	b.API().Must(t, "PUT", "quotas", `{"vhost":"/","limits":{"max-message-rate":20}}`)
+
+	other := dial(t, b.Addresses)
+	s, err := other.NewSender(soon(t), queueAddress(queue), &amqp.SenderOptions{SettlementMode: amqp.SenderSettleModeSettled.Ptr()})
+	harness.Must(t, err)
+	for _, m := range numbered(60) {
+		harness.Must(t, s.Send(soon(t), m, nil))
+	}
+	harness.Must(t, s.Close(soon(t)))
+	want(t, "messages after the detach", c.ready(queue), 60)
 }

@@ -233,6 +233,14 @@ type channelInfo struct {
 	Tx           bool          `json:"transactional"`
 	Unconfirmed  int           `json:"messages_unconfirmed"`
 	MessageStats channelStats  `json:"message_stats"`
+	Links        []linkInfo    `json:"links,omitempty"`
+}
+
+// linkInfo describes a link of an AMQP 1.0 session.
+type linkInfo struct {
+	Name    string `json:"name"`
+	Role    string `json:"role"`    // the client's: sender or receiver
+	Address string `json:"address"` // empty if each message has its own
 }
 
 // channelStats holds the message counters of a channel. Ack includes rejections.
@@ -273,6 +281,14 @@ func (ch *channelRow) info() any {
 	stats.Confirm, stats.ConfirmDetails = counter(m, statuspb.Confirmed)
 	stats.DeliverGet, stats.DeliverGetDetails = counter(m, statuspb.Delivered)
 	stats.Ack, stats.AckDetails = counter(m, statuspb.Settled)
+
+	for _, l := range ch.Links {
+		role := "sender"
+		if l.Receives {
+			role = "receiver"
+		}
+		info.Links = append(info.Links, linkInfo{string(l.Name), role, string(l.Address)})
+	}
 	return info
 }
 

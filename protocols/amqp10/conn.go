@@ -10,7 +10,6 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
@@ -20,9 +19,6 @@ import (
 	"github.com/trivium-mq/trivium/protocols/amqp10/wire"
 	"github.com/trivium-mq/trivium/protocols/flow"
 )
-
-// closePublishWait is how long a close from the client waits for the publishes that are in flight.
-const closePublishWait = 5 * time.Second
 
 var (
 	errClosed = errors.New("closed by the client")
@@ -60,8 +56,9 @@ type conn struct {
 	forced atomic.Pointer[wire.Error] // why the server has closed the connection
 
 	// These are guarded by the lock of out. Only the reader changes sessions, and reads it without the lock.
-	sessions map[uint16]*session
-	encoder  encoder
+	sessions         map[uint16]*session
+	encoder          encoder
+	waitingResponses int // bytes of management responses that wait for credit
 }
 
 func newConn(s *Server, nc net.Conn, buffered []byte) *conn {
@@ -170,20 +167,22 @@ func (c *conn) onClose() error {
 		return err
 	}
 	if c.gate.Holding() {
-		return errorf(condLimit, "the node is low on %s, and has not stored the last messages", c.client.Alarms().Resources())
+		return c.errNotStored()
 	}
 
-	ctx, cancel := context.WithTimeout(c.ctx, closePublishWait)
-	defer cancel()
 	for _, s := range c.sessions {
 		if s.ended {
 			continue
 		}
-		if err := s.publisher.Settle(ctx); err != nil {
+		if err := s.publisher.Settle(c.ctx); err != nil {
 			return errorf(condInternal, "the last messages may not be stored: %v", err)
 		}
 	}
 	return errClosed
+}
+
+func (c *conn) errNotStored() *wire.Error {
+	return errorf(condLimit, "the node is low on %s, and has not stored the last messages", c.client.Alarms().Resources())
 }
 
 // flush passes the batched outcomes of deliveries to the kernel, and sends those of publishes.

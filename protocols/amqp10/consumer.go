@@ -153,7 +153,15 @@ func (l *consumer) offer(m *outgoing) {
 	kept := *m
 	kept.parts = [3][]byte{slices.Concat(m.parts[:]...)}
 	l.waiting = append(l.waiting, kept)
-	l.s.c.out.Charge(kept.size())
+	l.withhold(kept.size())
+}
+
+// withhold accounts for n more bytes of waiting messages. The caller holds the lock of the Outbox.
+func (l *consumer) withhold(n int) {
+	l.s.c.out.Withhold(n)
+	if l.management {
+		l.s.c.waitingResponses += n
+	}
 }
 
 // abort detaches the link from a kernel goroutine. Its records are requeued when the client answers. The
@@ -178,7 +186,7 @@ func (l *consumer) resume() {
 		m := &l.waiting[0]
 		before := m.size()
 		done := l.transfer(m)
-		l.s.c.out.Charge(m.size() - before)
+		l.withhold(m.size() - before)
 		if !done {
 			break
 		}
@@ -230,7 +238,7 @@ func (l *consumer) transfer(m *outgoing) bool {
 	}
 
 	s.unfinished = nil
-	if l.presettled && l.member != nil {
+	if l.member != nil && l.settlesAtOnce() {
 		l.member.Settle(kernel.Accept, m.record.Partition, m.record.Offset, m.record.Offset)
 	}
 	return true
@@ -239,17 +247,20 @@ func (l *consumer) transfer(m *outgoing) bool {
 // begin assigns the next delivery ID to m.
 func (l *consumer) begin(m *outgoing) {
 	s := l.s
-	m.deliveryID = some(s.nextDeliveryID)
-	s.nextDeliveryID++
+	m.deliveryID = some(uint32(s.delivered))
+	if l.member != nil && !l.settlesAtOnce() {
+		l.held++
+		s.unsettled.add(delivery{s.delivered, l, m.record})
+	}
+
 	s.delivered++
 	l.deliveryCount++
 	l.credit--
-
-	if !l.presettled && l.member != nil {
-		l.held++
-		s.unsettled[m.deliveryID.Value] = delivery{l, m.record}
-	}
 }
+
+// settlesAtOnce reports whether a record is settled once it is sent. The outcomes of a replay change nothing,
+// and remembering its deliveries would let many links multiply the memory of one log.
+func (l *consumer) settlesAtOnce() bool { return l.presettled || l.source.replays }
 
 // onFlow applies the link's part of a flow frame (section 2.6.7).
 func (l *consumer) onFlow(f *wire.Flow) {
@@ -310,21 +321,16 @@ func (l *consumer) release() {
 	}
 
 	for _, m := range l.waiting {
-		out.Charge(-m.size())
+		l.withhold(-m.size())
 		if l.member != nil && !m.deliveryID.Set {
 			l.member.Settle(kernel.Cancel, m.record.Partition, m.record.Offset, m.record.Offset)
 		}
 	}
 	l.waiting = nil
 
-	for id, d := range s.unsettled {
-		if l.held == 0 {
-			break
-		}
-		if d.link == l {
-			delete(s.unsettled, id)
-			l.held--
-		}
+	if l.held > 0 {
+		s.unsettled.settle(0, s.delivered, func(d delivery) bool { return d.link == l })
+		l.held = 0
 	}
 	out.UnlockAndWake(before)
 

@@ -1,8 +1,6 @@
 package amqp10
 
 import (
-	"slices"
-
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/protocols/amqp10/wire"
 	"github.com/trivium-mq/trivium/protocols/flow"
@@ -27,32 +25,17 @@ func (s *session) onDisposition(fields wire.Value) error {
 	out.Lock()
 	defer out.UnlockAndWake(len(out.Buf))
 
-	if span := d.Last - d.First; uint64(span) < uint64(len(s.unsettled)) {
-		for i := range span + 1 {
-			s.settle(d.First+i, outcome)
-		}
-	} else {
-		for _, distance := range s.unsettledWithin(d.First, span) {
-			s.settle(d.First+distance, outcome)
-		}
-	}
+	first := s.delivered - int64(uint32(s.delivered)-d.First) // IDs are serial numbers (RFC 1982)
+	s.unsettled.settle(first, first+int64(d.Last-d.First), func(d delivery) bool {
+		s.settle(d, outcome)
+		return true
+	})
 
 	if !d.Settled && s.writable() {
 		d.IsReceiver, d.Settled = false, true
 		out.Buf = d.AppendFrame(out.Buf, s.channel)
 	}
 	return nil
-}
-
-// unsettledWithin returns the distances from first of the unsettled IDs up to first+span, in order.
-func (s *session) unsettledWithin(first, span uint32) (distances []uint32) {
-	for id := range s.unsettled {
-		if id-first <= span {
-			distances = append(distances, id-first)
-		}
-	}
-	slices.Sort(distances)
-	return distances
 }
 
 // outcomeOf maps a delivery state as RabbitMQ does. Settling without an outcome releases the message.
@@ -81,12 +64,7 @@ func outcomeOf(d *wire.Disposition) (outcome kernel.Outcome, terminal bool, err 
 }
 
 // settle adds a delivery to its consumer's run of outcomes. The reader calls it with the Outbox locked.
-func (s *session) settle(id uint32, outcome kernel.Outcome) {
-	d, ok := s.unsettled[id]
-	if !ok {
-		return
-	}
-	delete(s.unsettled, id)
+func (s *session) settle(d delivery, outcome kernel.Outcome) {
 	s.settled++
 
 	l := d.link

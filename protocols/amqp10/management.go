@@ -17,8 +17,10 @@ import (
 // managementAddress. A request has the method in its subject and the path in the property to, and the
 // response has the status in its subject.
 
-// maxWaitingResponses is how many responses may wait for a client's credit.
-const maxWaitingResponses = 256
+// maxWaitingResponses is how many bytes of responses may wait for the credit of a connection.
+const maxWaitingResponses = 256 << 10
+
+const tokensPath = "/auth/tokens"
 
 // request is a management request.
 type request struct {
@@ -55,14 +57,20 @@ func (l *publisher) onRequest(m *message) error {
 	method, _ := msg.Properties[wire.Subject].Text()
 	path, _ := msg.Properties[wire.To].Text()
 	body, _ := msg.BodyValue.Decode() // Parse has checked it
-	res := s.c.manage(&request{method: string(method), path: string(path), body: body})
+	r := &request{method: string(method), path: string(path), body: body}
+	if r.path != tokensPath { // a renewal must not wait for a failover
+		if err := s.c.awaitPublishes(); err != nil {
+			return err
+		}
+	}
+	res := s.c.manage(r)
 
 	if !m.settled {
 		s.outcomes.begin(m.token())
 		s.answer(m.token(), kernel.Result{})
 	}
 	if !responses.respond(res, msg.Properties[wire.MessageID]) {
-		return sessionError{errorf(condLimit, "more than %d management responses wait for link credit", maxWaitingResponses)}
+		return sessionError{errorf(condLimit, "more than %d bytes of management responses wait for link credit", maxWaitingResponses)}
 	}
 	return nil
 }
@@ -92,7 +100,7 @@ func (l *consumer) respond(res response, requestID wire.Value) bool {
 	if l.usable() {
 		l.offer(&outgoing{parts: [3][]byte{b}})
 	}
-	return len(l.waiting) <= maxWaitingResponses
+	return l.s.c.waitingResponses <= maxWaitingResponses
 }
 
 // statuses maps the kernel's error codes. The others give status 500.
@@ -113,15 +121,24 @@ var statuses = map[kernel.Code]int{
 	kernel.CodeUnavailable:    http.StatusServiceUnavailable,
 }
 
-// manage runs a request after the connection's earlier publishes, so that it sees their effect.
-func (c *conn) manage(r *request) response {
+// awaitPublishes lets a request see the effect of the connection's earlier publishes, except for those that
+// an alarm holds. An error ends the connection.
+func (c *conn) awaitPublishes() error {
+	if err := c.gate.Await(); err != nil {
+		return err
+	}
+
 	c.flush()
 	for _, s := range c.sessions {
 		if !s.ended {
 			s.awaitPublishes()
 		}
 	}
+	return nil
+}
 
+// manage runs a request.
+func (c *conn) manage(r *request) response {
 	res, err := c.route(r)
 	if err == nil {
 		return res

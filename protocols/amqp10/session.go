@@ -1,8 +1,10 @@
 package amqp10
 
 import (
-	"context"
+	"fmt"
+	"maps"
 	"math"
+	"slices"
 	"sync/atomic"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -32,10 +34,11 @@ type link interface {
 
 // endpoint is what all links have. The server uses the client's handle for its own end too.
 type endpoint struct {
-	s      *session
-	name   string
-	handle uint32
-	charge int64 // bytes of the tenant's account
+	s       *session
+	name    string
+	handle  uint32
+	listing kernel.LinkStatus
+	charge  int64 // bytes of the tenant's account
 
 	// detached is set, with the Outbox locked, once the server has sent its detach frame. The link stays
 	// in its session, and ignores frames, until the client has sent one too.
@@ -69,20 +72,13 @@ type session struct {
 	// These are guarded by the lock of the Outbox. Only the reader changes the first two, and reads them
 	// without the lock.
 	links          map[uint32]link
-	ended          bool   // the server has sent its end frame
-	nextOutgoingID uint32 // of the server's next transfer frame
-	window         uint32 // transfer frames that the client accepts
-	nextDeliveryID uint32
+	ended          bool      // the server has sent its end frame
+	nextOutgoingID uint32    // of the server's next transfer frame
+	window         uint32    // transfer frames that the client accepts
 	unfinished     *consumer // has sent a part of a message, and goes first when the window opens
-	unsettled      map[uint32]delivery
-	delivered      uint64
+	unsettled      unsettled
+	delivered      int64 // is also the number of the next delivery
 	settled        uint64
-}
-
-// delivery is a record that a consumer holds.
-type delivery struct {
-	link *consumer
-	id   kernel.RecordID
 }
 
 func (c *conn) onBegin(fr *wire.Frame) error {
@@ -103,7 +99,7 @@ func (c *conn) onBegin(fr *wire.Frame) error {
 		return err
 	}
 
-	s := &session{c: c, channel: fr.Channel, window: begin.IncomingWindow, links: make(map[uint32]link), unsettled: make(map[uint32]delivery)}
+	s := &session{c: c, channel: fr.Channel, window: begin.IncomingWindow, links: make(map[uint32]link)}
 	s.nextIncomingID.Store(begin.NextOutgoingID)
 	s.outcomes.s = s
 	s.publisher = c.client.Publisher(&s.outcomes)
@@ -130,9 +126,7 @@ func (c *conn) dropSession(s *session) {
 // handle handles a frame on the session's channel.
 func (s *session) handle(fr *wire.Frame) error {
 	if fr.Kind == wire.KindEnd {
-		s.end(nil)
-		s.c.dropSession(s)
-		return nil
+		return s.onEnd()
 	}
 	if s.ended { // the client has not seen the end frame yet
 		return nil
@@ -153,6 +147,29 @@ func (s *session) handle(fr *wire.Frame) error {
 	return errorf(condIllegalState, "got %v on an open connection", fr.Kind)
 }
 
+// onEnd answers the client's end frame after the session's publishes have had their outcomes.
+func (s *session) onEnd() error {
+	failure, err := s.awaitHeld()
+	if err != nil {
+		return err
+	}
+	s.end(failure)
+	s.c.dropSession(s)
+	return nil
+}
+
+// awaitHeld waits until the gate holds no publish of the session. It does not wait for an alarm, and then
+// returns what to tell the client. An error ends the connection.
+func (s *session) awaitHeld() (failure *wire.Error, err error) {
+	if s.held > 0 {
+		err = s.c.gate.Await()
+	}
+	if s.held > 0 {
+		failure = s.c.errNotStored()
+	}
+	return failure, err
+}
+
 // end sends the server's end frame, at most once, after the session's records have been requeued.
 func (s *session) end(failure *wire.Error) {
 	if s.ended {
@@ -166,10 +183,7 @@ func (s *session) end(failure *wire.Error) {
 // awaitPublishes sends the outcomes of the publishes in flight. A client may forget them after a detach
 // or an end, and a management request must see their effect.
 func (s *session) awaitPublishes() {
-	ctx, cancel := context.WithTimeout(s.c.ctx, closePublishWait)
-	defer cancel()
-
-	_ = s.publisher.Settle(ctx) // after a timeout, those publishes stay unsettled
+	_ = s.publisher.Settle(s.c.ctx) // it fails only if the connection is closing
 	s.outcomes.Flush()
 }
 
@@ -338,11 +352,25 @@ func (s *session) refuse(a *wire.Attach, charge int64, failure *wire.Error) {
 func (s *session) addLink(l link, a *wire.Attach, charge int64) {
 	e := l.base()
 	e.s, e.name, e.handle, e.charge = s, a.Name, a.Handle, charge
+	e.listing = describeLink(a)
 	s.c.account().Add(account.Connections, charge)
 
 	s.c.out.Lock()
 	defer s.c.out.Unlock()
 	s.links[e.handle] = l
+}
+
+// describeLink returns a link's entry in listings, with names of a bounded length.
+func describeLink(a *wire.Attach) kernel.LinkStatus {
+	node := &a.Target
+	if a.IsReceiver {
+		node = &a.Source
+	}
+	address := node.Address
+	if node.Dynamic {
+		address = "(dynamic)"
+	}
+	return kernel.LinkStatus{Name: fmt.Sprintf("%.255s", a.Name), Address: fmt.Sprintf("%.255s", address), Receives: a.IsReceiver}
 }
 
 func (s *session) dropLink(l link) {
@@ -393,7 +421,11 @@ func (s *session) onDetach(fields wire.Value) error {
 	}
 
 	s.c.flush()
-	if _, ok := l.(*publisher); ok {
+	var failure *wire.Error
+	if p, ok := l.(*publisher); ok && !p.management {
+		if failure, err = s.awaitHeld(); err != nil {
+			return err
+		}
 		s.awaitPublishes()
 	}
 	s.dropLink(l)
@@ -401,17 +433,22 @@ func (s *session) onDetach(fields wire.Value) error {
 	out := s.c.out
 	out.Lock()
 	defer out.UnlockAndWake(len(out.Buf))
-	l.base().appendDetach(d.Closed, nil)
+	l.base().appendDetach(d.Closed, failure)
 	return nil
 }
 
 // status describes the session for listings. The caller holds the lock of the Outbox.
 func (s *session) status() kernel.ChannelStatus {
 	status := kernel.ChannelStatus{
-		Number: int(s.channel), Unsettled: len(s.unsettled), Published: s.published.Load(), Delivered: s.delivered, Settled: s.settled,
+		Number: int(s.channel), Unsettled: s.unsettled.len(), Published: s.published.Load(), Delivered: uint64(s.delivered), Settled: s.settled,
 		Confirmed: s.outcomes.sent.Load(), Unconfirmed: int(s.outcomes.pending.Load()),
 	}
-	for _, l := range s.links {
+	for _, handle := range slices.Sorted(maps.Keys(s.links)) {
+		l := s.links[handle]
+		if !l.base().detached.Load() {
+			status.Links = append(status.Links, l.base().listing)
+		}
+
 		switch l := l.(type) {
 		case *consumer:
 			if l.member != nil {

@@ -124,6 +124,20 @@ func (l *consumer) join(queue string, a *wire.Attach, replay *kernel.Replay) err
 		return err
 	}
 
+	// A consumer that competes would take the messages that it does not want, or only wants to look at. It
+	// is refused before it joins, because its leaving would delete an auto-delete queue.
+	filters := a.Source.Filter.Map()
+	needsLog := filters.More() || a.Source.Distribution == "copy"
+	if needsLog && !replay.Applies(kernel.Classic) {
+		info, err := c.client.Queue(queue)
+		if err != nil {
+			return err
+		}
+		if info.Type != kernel.Stream {
+			return errNeedsLog
+		}
+	}
+
 	opt := kernel.ConsumerOptions{Tag: a.Name, Channel: int(l.s.channel), Replay: replay}
 	if kernel.IsShare(queue) {
 		_, opt.Create, _ = kernel.ParseShare("", queue) // Address has checked it
@@ -139,9 +153,7 @@ func (l *consumer) join(queue string, a *wire.Attach, replay *kernel.Replay) err
 	kind := l.member.Type()
 	l.source.topic, l.source.quorum, l.source.replays = addr.Topic, kind == kernel.Quorum, replay.Applies(kind)
 
-	// A consumer that competes would take the messages that it does not want, or only wants to look at.
-	filters := a.Source.Filter.Map()
-	if !l.source.replays && (filters.More() || a.Source.Distribution == "copy") {
+	if needsLog && !l.source.replays { // the stream was replaced meanwhile
 		return errNeedsLog
 	}
 	return nil

@@ -47,7 +47,10 @@ type Outbox struct {
 
 	framing *Framing
 	Tap     packettrace.Tap // for both directions; needs no lock
-	watch   account.Watch   // needs no lock
+	watch   account.Watch   // of writes; needs no lock
+
+	withheld      int           // see Withhold
+	withheldWatch account.Watch // runs while withheld is not 0
 
 	total        *account.Buffer // output budget shared by the tenant's connections
 	counted      int             // bytes charged to total
@@ -222,7 +225,9 @@ func (out *Outbox) written() {
 func (out *Outbox) Run(nc net.Conn) error {
 	defer out.discard()
 	client := &watchedReader{out: out, nc: nc}
-	out.watch.Client = client
+	out.Lock()
+	out.watch.Client, out.withheldWatch.Client = client, client
+	out.Unlock()
 
 	var spare []byte
 	timer := time.NewTimer(time.Hour)
@@ -339,6 +344,9 @@ func (r *watchedReader) Moved() int64 { return listener.Traffic{Conn: r.nc}.Tota
 func (r *watchedReader) EvictReader(error) {
 	r.evicted.Store(true)
 	r.nc.SetWriteDeadline(time.Unix(1, 0))
+
+	r.out.heartbeat() // a write reports the eviction
+	r.out.wakeWriter()
 }
 
 // discard drops unwritten output.
@@ -414,6 +422,21 @@ func (out *Outbox) Pushed(n int) { out.pushed += n }
 // Charge counts n bytes of output that wait outside Buf, or releases them if n is negative. The caller
 // holds the lock.
 func (out *Outbox) Charge(n int) { out.reserved += n }
+
+// Withhold is Charge for output that the client's own flow control keeps out of Buf. Such a client is evicted
+// by the same rule as one that does not read. The caller holds the lock.
+func (out *Outbox) Withhold(n int) {
+	before := out.withheld
+	out.withheld += n
+	out.Charge(n)
+
+	switch {
+	case before == 0 && n > 0:
+		out.withheldWatch.Begin()
+	case out.withheld == 0 && n < 0:
+		out.withheldWatch.End()
+	}
+}
 
 // MaxReplyBacklog is the unread output of a connection, in bytes, from which direct replies to it are
 // discarded. Replies have no queue to wait in.

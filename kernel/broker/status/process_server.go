@@ -97,9 +97,14 @@ func (s *processServer) addTraffic(x *statuspb.Connection, socket kernel.Socket,
 	}
 
 	for _, ch := range channels.Channels() {
+		var links []*statuspb.Link
+		for _, l := range ch.Links {
+			links = append(links, &statuspb.Link{Name: []byte(l.Name), Address: []byte(l.Address), Receives: l.Receives})
+		}
+
 		x.Channels = append(x.Channels, &statuspb.Channel{
 			Number: int32(ch.Number), Consumers: int32(ch.Consumers), Unsettled: int32(ch.Unsettled), Prefetch: int32(ch.Prefetch),
-			Confirms: ch.Confirms, Unconfirmed: int32(ch.Unconfirmed),
+			Confirms: ch.Confirms, Unconfirmed: int32(ch.Unconfirmed), Links: links,
 			Measure: s.clients.measure(clientKey{id, ch.Number}, now, counts{
 				statuspb.Published: int64(ch.Published), statuspb.Confirmed: int64(ch.Confirmed),
 				statuspb.Delivered: int64(ch.Delivered), statuspb.Settled: int64(ch.Settled),

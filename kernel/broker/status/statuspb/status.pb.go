@@ -1749,6 +1749,7 @@ type Channel struct {
 	Confirms      bool                   `protobuf:"varint,5,opt,name=confirms,proto3" json:"confirms,omitempty"`
 	Unconfirmed   int32                  `protobuf:"varint,6,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
 	Measure       *Measure               `protobuf:"bytes,7,opt,name=measure,proto3" json:"measure,omitempty"`
+	Links         []*Link                `protobuf:"bytes,8,rep,name=links,proto3" json:"links,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1832,6 +1833,74 @@ func (x *Channel) GetMeasure() *Measure {
 	return nil
 }
 
+func (x *Channel) GetLinks() []*Link {
+	if x != nil {
+		return x.Links
+	}
+	return nil
+}
+
+// Link is a kernel.LinkStatus.
+type Link struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          []byte                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Address       []byte                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	Receives      bool                   `protobuf:"varint,3,opt,name=receives,proto3" json:"receives,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Link) Reset() {
+	*x = Link{}
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Link) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Link) ProtoMessage() {}
+
+func (x *Link) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Link.ProtoReflect.Descriptor instead.
+func (*Link) Descriptor() ([]byte, []int) {
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *Link) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *Link) GetAddress() []byte {
+	if x != nil {
+		return x.Address
+	}
+	return nil
+}
+
+func (x *Link) GetReceives() bool {
+	if x != nil {
+		return x.Receives
+	}
+	return false
+}
+
 // Consumer is the connection's view of a consumer; see kernel.ConsumerOptions.
 type Consumer struct {
 	state         protoimpl.MessageState      `protogen:"open.v1"`
@@ -1849,7 +1918,7 @@ type Consumer struct {
 
 func (x *Consumer) Reset() {
 	*x = Consumer{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[25]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1861,7 +1930,7 @@ func (x *Consumer) String() string {
 func (*Consumer) ProtoMessage() {}
 
 func (x *Consumer) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[25]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1874,7 +1943,7 @@ func (x *Consumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Consumer.ProtoReflect.Descriptor instead.
 func (*Consumer) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{25}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Consumer) GetAddress() *kernelpb.ShareGroupAddress {
@@ -1948,7 +2017,7 @@ type ClientEventsRequest struct {
 
 func (x *ClientEventsRequest) Reset() {
 	*x = ClientEventsRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[26]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1960,7 +2029,7 @@ func (x *ClientEventsRequest) String() string {
 func (*ClientEventsRequest) ProtoMessage() {}
 
 func (x *ClientEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[26]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1973,7 +2042,7 @@ func (x *ClientEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientEventsRequest.ProtoReflect.Descriptor instead.
 func (*ClientEventsRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{26}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ClientEventsRequest) GetTenant() []byte {
@@ -2027,7 +2096,7 @@ type ClientEventList struct {
 
 func (x *ClientEventList) Reset() {
 	*x = ClientEventList{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[27]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2039,7 +2108,7 @@ func (x *ClientEventList) String() string {
 func (*ClientEventList) ProtoMessage() {}
 
 func (x *ClientEventList) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[27]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2052,7 +2121,7 @@ func (x *ClientEventList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientEventList.ProtoReflect.Descriptor instead.
 func (*ClientEventList) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{27}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ClientEventList) GetEvents() []*ClientEvent {
@@ -2081,7 +2150,7 @@ type ClientEvent struct {
 
 func (x *ClientEvent) Reset() {
 	*x = ClientEvent{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[28]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2093,7 +2162,7 @@ func (x *ClientEvent) String() string {
 func (*ClientEvent) ProtoMessage() {}
 
 func (x *ClientEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[28]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2106,7 +2175,7 @@ func (x *ClientEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientEvent.ProtoReflect.Descriptor instead.
 func (*ClientEvent) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{28}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ClientEvent) GetTime() int64 {
@@ -2193,7 +2262,7 @@ type StartTraceRequest struct {
 
 func (x *StartTraceRequest) Reset() {
 	*x = StartTraceRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[29]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2205,7 +2274,7 @@ func (x *StartTraceRequest) String() string {
 func (*StartTraceRequest) ProtoMessage() {}
 
 func (x *StartTraceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[29]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2218,7 +2287,7 @@ func (x *StartTraceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartTraceRequest.ProtoReflect.Descriptor instead.
 func (*StartTraceRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{29}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *StartTraceRequest) GetId() string {
@@ -2275,7 +2344,7 @@ type ReadTraceRequest struct {
 
 func (x *ReadTraceRequest) Reset() {
 	*x = ReadTraceRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[30]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2287,7 +2356,7 @@ func (x *ReadTraceRequest) String() string {
 func (*ReadTraceRequest) ProtoMessage() {}
 
 func (x *ReadTraceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[30]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2300,7 +2369,7 @@ func (x *ReadTraceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadTraceRequest.ProtoReflect.Descriptor instead.
 func (*ReadTraceRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{30}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ReadTraceRequest) GetId() string {
@@ -2346,7 +2415,7 @@ type TracePart struct {
 
 func (x *TracePart) Reset() {
 	*x = TracePart{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[31]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2358,7 +2427,7 @@ func (x *TracePart) String() string {
 func (*TracePart) ProtoMessage() {}
 
 func (x *TracePart) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[31]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2371,7 +2440,7 @@ func (x *TracePart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TracePart.ProtoReflect.Descriptor instead.
 func (*TracePart) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{31}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *TracePart) GetNode() string {
@@ -2436,7 +2505,7 @@ type TracedPacket struct {
 
 func (x *TracedPacket) Reset() {
 	*x = TracedPacket{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[32]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2448,7 +2517,7 @@ func (x *TracedPacket) String() string {
 func (*TracedPacket) ProtoMessage() {}
 
 func (x *TracedPacket) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[32]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2461,7 +2530,7 @@ func (x *TracedPacket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TracedPacket.ProtoReflect.Descriptor instead.
 func (*TracedPacket) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{32}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *TracedPacket) GetTime() int64 {
@@ -2550,7 +2619,7 @@ type DiagnosticsRequest struct {
 
 func (x *DiagnosticsRequest) Reset() {
 	*x = DiagnosticsRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[33]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2562,7 +2631,7 @@ func (x *DiagnosticsRequest) String() string {
 func (*DiagnosticsRequest) ProtoMessage() {}
 
 func (x *DiagnosticsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[33]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2575,7 +2644,7 @@ func (x *DiagnosticsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiagnosticsRequest.ProtoReflect.Descriptor instead.
 func (*DiagnosticsRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{33}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *DiagnosticsRequest) GetCpu() int64 {
@@ -2594,7 +2663,7 @@ type DiagnosticFiles struct {
 
 func (x *DiagnosticFiles) Reset() {
 	*x = DiagnosticFiles{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[34]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2606,7 +2675,7 @@ func (x *DiagnosticFiles) String() string {
 func (*DiagnosticFiles) ProtoMessage() {}
 
 func (x *DiagnosticFiles) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[34]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2619,7 +2688,7 @@ func (x *DiagnosticFiles) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiagnosticFiles.ProtoReflect.Descriptor instead.
 func (*DiagnosticFiles) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{34}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *DiagnosticFiles) GetFiles() map[string][]byte {
@@ -2639,7 +2708,7 @@ type LogLevelRequest struct {
 
 func (x *LogLevelRequest) Reset() {
 	*x = LogLevelRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[35]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2651,7 +2720,7 @@ func (x *LogLevelRequest) String() string {
 func (*LogLevelRequest) ProtoMessage() {}
 
 func (x *LogLevelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[35]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2664,7 +2733,7 @@ func (x *LogLevelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogLevelRequest.ProtoReflect.Descriptor instead.
 func (*LogLevelRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{35}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *LogLevelRequest) GetLevel() string {
@@ -2691,7 +2760,7 @@ type NodeLogLevel struct {
 
 func (x *NodeLogLevel) Reset() {
 	*x = NodeLogLevel{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[36]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2703,7 +2772,7 @@ func (x *NodeLogLevel) String() string {
 func (*NodeLogLevel) ProtoMessage() {}
 
 func (x *NodeLogLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[36]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2716,7 +2785,7 @@ func (x *NodeLogLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeLogLevel.ProtoReflect.Descriptor instead.
 func (*NodeLogLevel) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{36}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *NodeLogLevel) GetNode() string {
@@ -2743,7 +2812,7 @@ type CloseRequest struct {
 
 func (x *CloseRequest) Reset() {
 	*x = CloseRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[37]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2755,7 +2824,7 @@ func (x *CloseRequest) String() string {
 func (*CloseRequest) ProtoMessage() {}
 
 func (x *CloseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[37]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2768,7 +2837,7 @@ func (x *CloseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseRequest.ProtoReflect.Descriptor instead.
 func (*CloseRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{37}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *CloseRequest) GetId() uint64 {
@@ -2796,7 +2865,7 @@ type UsageRequest struct {
 
 func (x *UsageRequest) Reset() {
 	*x = UsageRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[38]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2808,7 +2877,7 @@ func (x *UsageRequest) String() string {
 func (*UsageRequest) ProtoMessage() {}
 
 func (x *UsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[38]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2821,7 +2890,7 @@ func (x *UsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageRequest.ProtoReflect.Descriptor instead.
 func (*UsageRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{38}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *UsageRequest) GetTenant() []byte {
@@ -2857,7 +2926,7 @@ type UsageCounts struct {
 
 func (x *UsageCounts) Reset() {
 	*x = UsageCounts{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[39]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2869,7 +2938,7 @@ func (x *UsageCounts) String() string {
 func (*UsageCounts) ProtoMessage() {}
 
 func (x *UsageCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[39]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2882,7 +2951,7 @@ func (x *UsageCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageCounts.ProtoReflect.Descriptor instead.
 func (*UsageCounts) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{39}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *UsageCounts) GetTenantConnections() int64 {
@@ -2916,7 +2985,7 @@ type ExchangeList struct {
 
 func (x *ExchangeList) Reset() {
 	*x = ExchangeList{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[40]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2928,7 +2997,7 @@ func (x *ExchangeList) String() string {
 func (*ExchangeList) ProtoMessage() {}
 
 func (x *ExchangeList) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[40]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2941,7 +3010,7 @@ func (x *ExchangeList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeList.ProtoReflect.Descriptor instead.
 func (*ExchangeList) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{40}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ExchangeList) GetExchanges() []*Exchange {
@@ -2962,7 +3031,7 @@ type Exchange struct {
 
 func (x *Exchange) Reset() {
 	*x = Exchange{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[41]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2974,7 +3043,7 @@ func (x *Exchange) String() string {
 func (*Exchange) ProtoMessage() {}
 
 func (x *Exchange) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[41]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2987,7 +3056,7 @@ func (x *Exchange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exchange.ProtoReflect.Descriptor instead.
 func (*Exchange) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{41}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Exchange) GetTenant() []byte {
@@ -3024,7 +3093,7 @@ type TotalsRequest struct {
 
 func (x *TotalsRequest) Reset() {
 	*x = TotalsRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[42]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3036,7 +3105,7 @@ func (x *TotalsRequest) String() string {
 func (*TotalsRequest) ProtoMessage() {}
 
 func (x *TotalsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[42]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3049,7 +3118,7 @@ func (x *TotalsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TotalsRequest.ProtoReflect.Descriptor instead.
 func (*TotalsRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{42}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *TotalsRequest) GetExact() bool {
@@ -3079,7 +3148,7 @@ type NodeTotals struct {
 
 func (x *NodeTotals) Reset() {
 	*x = NodeTotals{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[43]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3091,7 +3160,7 @@ func (x *NodeTotals) String() string {
 func (*NodeTotals) ProtoMessage() {}
 
 func (x *NodeTotals) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[43]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3104,7 +3173,7 @@ func (x *NodeTotals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeTotals.ProtoReflect.Descriptor instead.
 func (*NodeTotals) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{43}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *NodeTotals) GetTraffic() []*Traffic {
@@ -3149,7 +3218,7 @@ type Traffic struct {
 
 func (x *Traffic) Reset() {
 	*x = Traffic{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[44]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3161,7 +3230,7 @@ func (x *Traffic) String() string {
 func (*Traffic) ProtoMessage() {}
 
 func (x *Traffic) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[44]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3174,7 +3243,7 @@ func (x *Traffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Traffic.ProtoReflect.Descriptor instead.
 func (*Traffic) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{44}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Traffic) GetNode() string {
@@ -3221,7 +3290,7 @@ type GroupTotals struct {
 
 func (x *GroupTotals) Reset() {
 	*x = GroupTotals{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[45]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3233,7 +3302,7 @@ func (x *GroupTotals) String() string {
 func (*GroupTotals) ProtoMessage() {}
 
 func (x *GroupTotals) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[45]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3246,7 +3315,7 @@ func (x *GroupTotals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupTotals.ProtoReflect.Descriptor instead.
 func (*GroupTotals) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{45}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *GroupTotals) GetGroup() uint32 {
@@ -3325,7 +3394,7 @@ type NodeFigures struct {
 
 func (x *NodeFigures) Reset() {
 	*x = NodeFigures{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[46]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3337,7 +3406,7 @@ func (x *NodeFigures) String() string {
 func (*NodeFigures) ProtoMessage() {}
 
 func (x *NodeFigures) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[46]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3350,7 +3419,7 @@ func (x *NodeFigures) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeFigures.ProtoReflect.Descriptor instead.
 func (*NodeFigures) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{46}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *NodeFigures) GetName() string {
@@ -3498,7 +3567,7 @@ type RecentDiscards struct {
 
 func (x *RecentDiscards) Reset() {
 	*x = RecentDiscards{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[47]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3510,7 +3579,7 @@ func (x *RecentDiscards) String() string {
 func (*RecentDiscards) ProtoMessage() {}
 
 func (x *RecentDiscards) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[47]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3523,7 +3592,7 @@ func (x *RecentDiscards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecentDiscards.ProtoReflect.Descriptor instead.
 func (*RecentDiscards) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{47}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RecentDiscards) GetReason() uint32 {
@@ -3607,7 +3676,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[48]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3619,7 +3688,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[48]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3632,7 +3701,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{48}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Certificate) GetFile() []byte {
@@ -3660,7 +3729,7 @@ type Listener struct {
 
 func (x *Listener) Reset() {
 	*x = Listener{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[49]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3672,7 +3741,7 @@ func (x *Listener) String() string {
 func (*Listener) ProtoMessage() {}
 
 func (x *Listener) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[49]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3685,7 +3754,7 @@ func (x *Listener) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Listener.ProtoReflect.Descriptor instead.
 func (*Listener) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{49}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Listener) GetProtocol() string {
@@ -3857,7 +3926,7 @@ const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"\x06cipher\x18\x02 \x01(\tR\x06cipher\x12!\n" +
 	"\fpeer_subject\x18\x03 \x01(\fR\vpeerSubject\x12\x1f\n" +
 	"\vpeer_issuer\x18\x04 \x01(\fR\n" +
-	"peerIssuer\"\xea\x01\n" +
+	"peerIssuer\"\x96\x02\n" +
 	"\aChannel\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x05R\x06number\x12\x1c\n" +
 	"\tconsumers\x18\x02 \x01(\x05R\tconsumers\x12\x1c\n" +
@@ -3865,7 +3934,12 @@ const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"\bprefetch\x18\x04 \x01(\x05R\bprefetch\x12\x1a\n" +
 	"\bconfirms\x18\x05 \x01(\bR\bconfirms\x12 \n" +
 	"\vunconfirmed\x18\x06 \x01(\x05R\vunconfirmed\x121\n" +
-	"\ameasure\x18\a \x01(\v2\x17.trivium.status.MeasureR\ameasure\"\x9b\x02\n" +
+	"\ameasure\x18\a \x01(\v2\x17.trivium.status.MeasureR\ameasure\x12*\n" +
+	"\x05links\x18\b \x03(\v2\x14.trivium.status.LinkR\x05links\"P\n" +
+	"\x04Link\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\fR\x04name\x12\x18\n" +
+	"\aaddress\x18\x02 \x01(\fR\aaddress\x12\x1a\n" +
+	"\breceives\x18\x03 \x01(\bR\breceives\"\x9b\x02\n" +
 	"\bConsumer\x12;\n" +
 	"\aaddress\x18\x01 \x01(\v2!.trivium.kernel.ShareGroupAddressR\aaddress\x12\x10\n" +
 	"\x03tag\x18\x02 \x01(\fR\x03tag\x12\x18\n" +
@@ -4073,7 +4147,7 @@ func file_kernel_broker_status_statuspb_status_proto_rawDescGZIP() []byte {
 	return file_kernel_broker_status_statuspb_status_proto_rawDescData
 }
 
-var file_kernel_broker_status_statuspb_status_proto_msgTypes = make([]protoimpl.MessageInfo, 54)
+var file_kernel_broker_status_statuspb_status_proto_msgTypes = make([]protoimpl.MessageInfo, 55)
 var file_kernel_broker_status_statuspb_status_proto_goTypes = []any{
 	(*LossesRequest)(nil),                // 0: trivium.status.LossesRequest
 	(*LossList)(nil),                     // 1: trivium.status.LossList
@@ -4100,60 +4174,61 @@ var file_kernel_broker_status_statuspb_status_proto_goTypes = []any{
 	(*Address)(nil),                      // 22: trivium.status.Address
 	(*TLS)(nil),                          // 23: trivium.status.TLS
 	(*Channel)(nil),                      // 24: trivium.status.Channel
-	(*Consumer)(nil),                     // 25: trivium.status.Consumer
-	(*ClientEventsRequest)(nil),          // 26: trivium.status.ClientEventsRequest
-	(*ClientEventList)(nil),              // 27: trivium.status.ClientEventList
-	(*ClientEvent)(nil),                  // 28: trivium.status.ClientEvent
-	(*StartTraceRequest)(nil),            // 29: trivium.status.StartTraceRequest
-	(*ReadTraceRequest)(nil),             // 30: trivium.status.ReadTraceRequest
-	(*TracePart)(nil),                    // 31: trivium.status.TracePart
-	(*TracedPacket)(nil),                 // 32: trivium.status.TracedPacket
-	(*DiagnosticsRequest)(nil),           // 33: trivium.status.DiagnosticsRequest
-	(*DiagnosticFiles)(nil),              // 34: trivium.status.DiagnosticFiles
-	(*LogLevelRequest)(nil),              // 35: trivium.status.LogLevelRequest
-	(*NodeLogLevel)(nil),                 // 36: trivium.status.NodeLogLevel
-	(*CloseRequest)(nil),                 // 37: trivium.status.CloseRequest
-	(*UsageRequest)(nil),                 // 38: trivium.status.UsageRequest
-	(*UsageCounts)(nil),                  // 39: trivium.status.UsageCounts
-	(*ExchangeList)(nil),                 // 40: trivium.status.ExchangeList
-	(*Exchange)(nil),                     // 41: trivium.status.Exchange
-	(*TotalsRequest)(nil),                // 42: trivium.status.TotalsRequest
-	(*NodeTotals)(nil),                   // 43: trivium.status.NodeTotals
-	(*Traffic)(nil),                      // 44: trivium.status.Traffic
-	(*GroupTotals)(nil),                  // 45: trivium.status.GroupTotals
-	(*NodeFigures)(nil),                  // 46: trivium.status.NodeFigures
-	(*RecentDiscards)(nil),               // 47: trivium.status.RecentDiscards
-	(*Certificate)(nil),                  // 48: trivium.status.Certificate
-	(*Listener)(nil),                     // 49: trivium.status.Listener
-	nil,                                  // 50: trivium.status.ReadTraceRequest.FromEntry
-	nil,                                  // 51: trivium.status.DiagnosticFiles.FilesEntry
-	nil,                                  // 52: trivium.status.Traffic.ProtocolsEntry
-	nil,                                  // 53: trivium.status.NodeFigures.AlarmsEntry
-	(*datagrouppb.ShareGroup)(nil),       // 54: trivium.datagroup.ShareGroup
-	(*datagrouppb.Progress)(nil),         // 55: trivium.datagroup.Progress
-	(*kernelpb.Error)(nil),               // 56: trivium.kernel.Error
-	(*catalogpb.Argument)(nil),           // 57: trivium.catalog.Argument
-	(*kernelpb.ShareGroupAddress)(nil),   // 58: trivium.kernel.ShareGroupAddress
-	(*kernelpb.Empty)(nil),               // 59: trivium.kernel.Empty
-	(*sessionpb.SubscribersRequest)(nil), // 60: trivium.session.SubscribersRequest
-	(*sessionpb.SubscriberList)(nil),     // 61: trivium.session.SubscriberList
+	(*Link)(nil),                         // 25: trivium.status.Link
+	(*Consumer)(nil),                     // 26: trivium.status.Consumer
+	(*ClientEventsRequest)(nil),          // 27: trivium.status.ClientEventsRequest
+	(*ClientEventList)(nil),              // 28: trivium.status.ClientEventList
+	(*ClientEvent)(nil),                  // 29: trivium.status.ClientEvent
+	(*StartTraceRequest)(nil),            // 30: trivium.status.StartTraceRequest
+	(*ReadTraceRequest)(nil),             // 31: trivium.status.ReadTraceRequest
+	(*TracePart)(nil),                    // 32: trivium.status.TracePart
+	(*TracedPacket)(nil),                 // 33: trivium.status.TracedPacket
+	(*DiagnosticsRequest)(nil),           // 34: trivium.status.DiagnosticsRequest
+	(*DiagnosticFiles)(nil),              // 35: trivium.status.DiagnosticFiles
+	(*LogLevelRequest)(nil),              // 36: trivium.status.LogLevelRequest
+	(*NodeLogLevel)(nil),                 // 37: trivium.status.NodeLogLevel
+	(*CloseRequest)(nil),                 // 38: trivium.status.CloseRequest
+	(*UsageRequest)(nil),                 // 39: trivium.status.UsageRequest
+	(*UsageCounts)(nil),                  // 40: trivium.status.UsageCounts
+	(*ExchangeList)(nil),                 // 41: trivium.status.ExchangeList
+	(*Exchange)(nil),                     // 42: trivium.status.Exchange
+	(*TotalsRequest)(nil),                // 43: trivium.status.TotalsRequest
+	(*NodeTotals)(nil),                   // 44: trivium.status.NodeTotals
+	(*Traffic)(nil),                      // 45: trivium.status.Traffic
+	(*GroupTotals)(nil),                  // 46: trivium.status.GroupTotals
+	(*NodeFigures)(nil),                  // 47: trivium.status.NodeFigures
+	(*RecentDiscards)(nil),               // 48: trivium.status.RecentDiscards
+	(*Certificate)(nil),                  // 49: trivium.status.Certificate
+	(*Listener)(nil),                     // 50: trivium.status.Listener
+	nil,                                  // 51: trivium.status.ReadTraceRequest.FromEntry
+	nil,                                  // 52: trivium.status.DiagnosticFiles.FilesEntry
+	nil,                                  // 53: trivium.status.Traffic.ProtocolsEntry
+	nil,                                  // 54: trivium.status.NodeFigures.AlarmsEntry
+	(*datagrouppb.ShareGroup)(nil),       // 55: trivium.datagroup.ShareGroup
+	(*datagrouppb.Progress)(nil),         // 56: trivium.datagroup.Progress
+	(*kernelpb.Error)(nil),               // 57: trivium.kernel.Error
+	(*catalogpb.Argument)(nil),           // 58: trivium.catalog.Argument
+	(*kernelpb.ShareGroupAddress)(nil),   // 59: trivium.kernel.ShareGroupAddress
+	(*kernelpb.Empty)(nil),               // 60: trivium.kernel.Empty
+	(*sessionpb.SubscribersRequest)(nil), // 61: trivium.session.SubscribersRequest
+	(*sessionpb.SubscriberList)(nil),     // 62: trivium.session.SubscriberList
 }
 var file_kernel_broker_status_statuspb_status_proto_depIdxs = []int32{
 	2,  // 0: trivium.status.LossList.losses:type_name -> trivium.status.Loss
-	54, // 1: trivium.status.ShareGroupsRequest.groups:type_name -> trivium.datagroup.ShareGroup
+	55, // 1: trivium.status.ShareGroupsRequest.groups:type_name -> trivium.datagroup.ShareGroup
 	5,  // 2: trivium.status.ShareGroupsRequest.detail:type_name -> trivium.status.Detail
 	7,  // 3: trivium.status.ShareGroupList.groups:type_name -> trivium.status.ShareGroup
 	3,  // 4: trivium.status.ShareGroup.measure:type_name -> trivium.status.Measure
 	10, // 5: trivium.status.ShareGroup.backlog:type_name -> trivium.status.BacklogSize
 	9,  // 6: trivium.status.ShareGroup.history:type_name -> trivium.status.QueuePoint
-	55, // 7: trivium.status.ShareGroup.progress:type_name -> trivium.datagroup.Progress
+	56, // 7: trivium.status.ShareGroup.progress:type_name -> trivium.datagroup.Progress
 	11, // 8: trivium.status.ShareGroup.consumers:type_name -> trivium.status.ConsumerState
 	12, // 9: trivium.status.ShareGroup.route:type_name -> trivium.status.Route
 	16, // 10: trivium.status.ShareGroup.space:type_name -> trivium.status.Space
 	8,  // 11: trivium.status.ShareGroup.transaction:type_name -> trivium.status.Transaction
-	55, // 12: trivium.status.ConsumerState.replay:type_name -> trivium.datagroup.Progress
-	56, // 13: trivium.status.Route.blocked:type_name -> trivium.kernel.Error
-	56, // 14: trivium.status.Route.last_rejection:type_name -> trivium.kernel.Error
+	56, // 12: trivium.status.ConsumerState.replay:type_name -> trivium.datagroup.Progress
+	57, // 13: trivium.status.Route.blocked:type_name -> trivium.kernel.Error
+	57, // 14: trivium.status.Route.last_rejection:type_name -> trivium.kernel.Error
 	15, // 15: trivium.status.TopicList.topics:type_name -> trivium.status.Topic
 	3,  // 16: trivium.status.Topic.measure:type_name -> trivium.status.Measure
 	17, // 17: trivium.status.Topic.partitions:type_name -> trivium.status.Bounds
@@ -4163,66 +4238,67 @@ var file_kernel_broker_status_statuspb_status_proto_depIdxs = []int32{
 	22, // 21: trivium.status.Connection.remote:type_name -> trivium.status.Address
 	22, // 22: trivium.status.Connection.local:type_name -> trivium.status.Address
 	23, // 23: trivium.status.Connection.tls:type_name -> trivium.status.TLS
-	57, // 24: trivium.status.Connection.properties:type_name -> trivium.catalog.Argument
+	58, // 24: trivium.status.Connection.properties:type_name -> trivium.catalog.Argument
 	3,  // 25: trivium.status.Connection.traffic:type_name -> trivium.status.Measure
 	24, // 26: trivium.status.Connection.channels:type_name -> trivium.status.Channel
-	25, // 27: trivium.status.Connection.consumers:type_name -> trivium.status.Consumer
+	26, // 27: trivium.status.Connection.consumers:type_name -> trivium.status.Consumer
 	3,  // 28: trivium.status.Channel.measure:type_name -> trivium.status.Measure
-	58, // 29: trivium.status.Consumer.address:type_name -> trivium.kernel.ShareGroupAddress
-	57, // 30: trivium.status.Consumer.arguments:type_name -> trivium.catalog.Argument
-	28, // 31: trivium.status.ClientEventList.events:type_name -> trivium.status.ClientEvent
-	22, // 32: trivium.status.ClientEvent.remote:type_name -> trivium.status.Address
-	50, // 33: trivium.status.ReadTraceRequest.from:type_name -> trivium.status.ReadTraceRequest.FromEntry
-	32, // 34: trivium.status.TracePart.packets:type_name -> trivium.status.TracedPacket
-	51, // 35: trivium.status.DiagnosticFiles.files:type_name -> trivium.status.DiagnosticFiles.FilesEntry
-	41, // 36: trivium.status.ExchangeList.exchanges:type_name -> trivium.status.Exchange
-	3,  // 37: trivium.status.Exchange.measure:type_name -> trivium.status.Measure
-	44, // 38: trivium.status.NodeTotals.traffic:type_name -> trivium.status.Traffic
-	45, // 39: trivium.status.NodeTotals.groups:type_name -> trivium.status.GroupTotals
-	52, // 40: trivium.status.Traffic.protocols:type_name -> trivium.status.Traffic.ProtocolsEntry
-	53, // 41: trivium.status.NodeFigures.alarms:type_name -> trivium.status.NodeFigures.AlarmsEntry
-	49, // 42: trivium.status.NodeFigures.listeners:type_name -> trivium.status.Listener
-	47, // 43: trivium.status.NodeFigures.discards:type_name -> trivium.status.RecentDiscards
-	48, // 44: trivium.status.NodeFigures.certificates:type_name -> trivium.status.Certificate
-	22, // 45: trivium.status.Listener.address:type_name -> trivium.status.Address
-	3,  // 46: trivium.status.Traffic.ProtocolsEntry.value:type_name -> trivium.status.Measure
-	4,  // 47: trivium.status.Leader.ShareGroups:input_type -> trivium.status.ShareGroupsRequest
-	13, // 48: trivium.status.Leader.Topics:input_type -> trivium.status.TopicsRequest
-	18, // 49: trivium.status.Leader.Backlog:input_type -> trivium.status.BacklogRequest
-	0,  // 50: trivium.status.Leader.Losses:input_type -> trivium.status.LossesRequest
-	19, // 51: trivium.status.Process.Connections:input_type -> trivium.status.ConnectionsRequest
-	37, // 52: trivium.status.Process.CloseConnection:input_type -> trivium.status.CloseRequest
-	38, // 53: trivium.status.Process.Usage:input_type -> trivium.status.UsageRequest
-	59, // 54: trivium.status.Process.Exchanges:input_type -> trivium.kernel.Empty
-	42, // 55: trivium.status.Process.Totals:input_type -> trivium.status.TotalsRequest
-	59, // 56: trivium.status.Process.Node:input_type -> trivium.kernel.Empty
-	26, // 57: trivium.status.Process.ClientEvents:input_type -> trivium.status.ClientEventsRequest
-	35, // 58: trivium.status.Process.LogLevel:input_type -> trivium.status.LogLevelRequest
-	29, // 59: trivium.status.Process.StartTrace:input_type -> trivium.status.StartTraceRequest
-	30, // 60: trivium.status.Process.ReadTrace:input_type -> trivium.status.ReadTraceRequest
-	33, // 61: trivium.status.Process.Diagnostics:input_type -> trivium.status.DiagnosticsRequest
-	60, // 62: trivium.status.Process.Subscribers:input_type -> trivium.session.SubscribersRequest
-	6,  // 63: trivium.status.Leader.ShareGroups:output_type -> trivium.status.ShareGroupList
-	14, // 64: trivium.status.Leader.Topics:output_type -> trivium.status.TopicList
-	10, // 65: trivium.status.Leader.Backlog:output_type -> trivium.status.BacklogSize
-	1,  // 66: trivium.status.Leader.Losses:output_type -> trivium.status.LossList
-	20, // 67: trivium.status.Process.Connections:output_type -> trivium.status.ConnectionList
-	59, // 68: trivium.status.Process.CloseConnection:output_type -> trivium.kernel.Empty
-	39, // 69: trivium.status.Process.Usage:output_type -> trivium.status.UsageCounts
-	40, // 70: trivium.status.Process.Exchanges:output_type -> trivium.status.ExchangeList
-	43, // 71: trivium.status.Process.Totals:output_type -> trivium.status.NodeTotals
-	46, // 72: trivium.status.Process.Node:output_type -> trivium.status.NodeFigures
-	27, // 73: trivium.status.Process.ClientEvents:output_type -> trivium.status.ClientEventList
-	36, // 74: trivium.status.Process.LogLevel:output_type -> trivium.status.NodeLogLevel
-	59, // 75: trivium.status.Process.StartTrace:output_type -> trivium.kernel.Empty
-	31, // 76: trivium.status.Process.ReadTrace:output_type -> trivium.status.TracePart
-	34, // 77: trivium.status.Process.Diagnostics:output_type -> trivium.status.DiagnosticFiles
-	61, // 78: trivium.status.Process.Subscribers:output_type -> trivium.session.SubscriberList
-	63, // [63:79] is the sub-list for method output_type
-	47, // [47:63] is the sub-list for method input_type
-	47, // [47:47] is the sub-list for extension type_name
-	47, // [47:47] is the sub-list for extension extendee
-	0,  // [0:47] is the sub-list for field type_name
+	25, // 29: trivium.status.Channel.links:type_name -> trivium.status.Link
+	59, // 30: trivium.status.Consumer.address:type_name -> trivium.kernel.ShareGroupAddress
+	58, // 31: trivium.status.Consumer.arguments:type_name -> trivium.catalog.Argument
+	29, // 32: trivium.status.ClientEventList.events:type_name -> trivium.status.ClientEvent
+	22, // 33: trivium.status.ClientEvent.remote:type_name -> trivium.status.Address
+	51, // 34: trivium.status.ReadTraceRequest.from:type_name -> trivium.status.ReadTraceRequest.FromEntry
+	33, // 35: trivium.status.TracePart.packets:type_name -> trivium.status.TracedPacket
+	52, // 36: trivium.status.DiagnosticFiles.files:type_name -> trivium.status.DiagnosticFiles.FilesEntry
+	42, // 37: trivium.status.ExchangeList.exchanges:type_name -> trivium.status.Exchange
+	3,  // 38: trivium.status.Exchange.measure:type_name -> trivium.status.Measure
+	45, // 39: trivium.status.NodeTotals.traffic:type_name -> trivium.status.Traffic
+	46, // 40: trivium.status.NodeTotals.groups:type_name -> trivium.status.GroupTotals
+	53, // 41: trivium.status.Traffic.protocols:type_name -> trivium.status.Traffic.ProtocolsEntry
+	54, // 42: trivium.status.NodeFigures.alarms:type_name -> trivium.status.NodeFigures.AlarmsEntry
+	50, // 43: trivium.status.NodeFigures.listeners:type_name -> trivium.status.Listener
+	48, // 44: trivium.status.NodeFigures.discards:type_name -> trivium.status.RecentDiscards
+	49, // 45: trivium.status.NodeFigures.certificates:type_name -> trivium.status.Certificate
+	22, // 46: trivium.status.Listener.address:type_name -> trivium.status.Address
+	3,  // 47: trivium.status.Traffic.ProtocolsEntry.value:type_name -> trivium.status.Measure
+	4,  // 48: trivium.status.Leader.ShareGroups:input_type -> trivium.status.ShareGroupsRequest
+	13, // 49: trivium.status.Leader.Topics:input_type -> trivium.status.TopicsRequest
+	18, // 50: trivium.status.Leader.Backlog:input_type -> trivium.status.BacklogRequest
+	0,  // 51: trivium.status.Leader.Losses:input_type -> trivium.status.LossesRequest
+	19, // 52: trivium.status.Process.Connections:input_type -> trivium.status.ConnectionsRequest
+	38, // 53: trivium.status.Process.CloseConnection:input_type -> trivium.status.CloseRequest
+	39, // 54: trivium.status.Process.Usage:input_type -> trivium.status.UsageRequest
+	60, // 55: trivium.status.Process.Exchanges:input_type -> trivium.kernel.Empty
+	43, // 56: trivium.status.Process.Totals:input_type -> trivium.status.TotalsRequest
+	60, // 57: trivium.status.Process.Node:input_type -> trivium.kernel.Empty
+	27, // 58: trivium.status.Process.ClientEvents:input_type -> trivium.status.ClientEventsRequest
+	36, // 59: trivium.status.Process.LogLevel:input_type -> trivium.status.LogLevelRequest
+	30, // 60: trivium.status.Process.StartTrace:input_type -> trivium.status.StartTraceRequest
+	31, // 61: trivium.status.Process.ReadTrace:input_type -> trivium.status.ReadTraceRequest
+	34, // 62: trivium.status.Process.Diagnostics:input_type -> trivium.status.DiagnosticsRequest
+	61, // 63: trivium.status.Process.Subscribers:input_type -> trivium.session.SubscribersRequest
+	6,  // 64: trivium.status.Leader.ShareGroups:output_type -> trivium.status.ShareGroupList
+	14, // 65: trivium.status.Leader.Topics:output_type -> trivium.status.TopicList
+	10, // 66: trivium.status.Leader.Backlog:output_type -> trivium.status.BacklogSize
+	1,  // 67: trivium.status.Leader.Losses:output_type -> trivium.status.LossList
+	20, // 68: trivium.status.Process.Connections:output_type -> trivium.status.ConnectionList
+	60, // 69: trivium.status.Process.CloseConnection:output_type -> trivium.kernel.Empty
+	40, // 70: trivium.status.Process.Usage:output_type -> trivium.status.UsageCounts
+	41, // 71: trivium.status.Process.Exchanges:output_type -> trivium.status.ExchangeList
+	44, // 72: trivium.status.Process.Totals:output_type -> trivium.status.NodeTotals
+	47, // 73: trivium.status.Process.Node:output_type -> trivium.status.NodeFigures
+	28, // 74: trivium.status.Process.ClientEvents:output_type -> trivium.status.ClientEventList
+	37, // 75: trivium.status.Process.LogLevel:output_type -> trivium.status.NodeLogLevel
+	60, // 76: trivium.status.Process.StartTrace:output_type -> trivium.kernel.Empty
+	32, // 77: trivium.status.Process.ReadTrace:output_type -> trivium.status.TracePart
+	35, // 78: trivium.status.Process.Diagnostics:output_type -> trivium.status.DiagnosticFiles
+	62, // 79: trivium.status.Process.Subscribers:output_type -> trivium.session.SubscriberList
+	64, // [64:80] is the sub-list for method output_type
+	48, // [48:64] is the sub-list for method input_type
+	48, // [48:48] is the sub-list for extension type_name
+	48, // [48:48] is the sub-list for extension extendee
+	0,  // [0:48] is the sub-list for field type_name
 }
 
 func init() { file_kernel_broker_status_statuspb_status_proto_init() }
@@ -4237,7 +4313,7 @@ func file_kernel_broker_status_statuspb_status_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kernel_broker_status_statuspb_status_proto_rawDesc), len(file_kernel_broker_status_statuspb_status_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   54,
+			NumMessages:   55,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -59,9 +59,22 @@ function Channels({ name }) {
   return html`
     <${Card} title="Channels">
       <${Loaded} result=${useApi(path`connections/${name}/channels`)}>${(rows) => html`
-        <${Table} columns=${columns} rows=${rows} empty=${html`<${Empty} title="No open channels" />`} />`}
+        <${Table} columns=${columns} rows=${rows} empty=${html`<${Empty} title="No open channels" />`} />
+        <${Links} channels=${rows} />`}
       <//>
     <//>`;
+}
+
+// Links lists the links of an AMQP 1.0 connection, whose sessions are its channels.
+function Links({ channels }) {
+  const rows = channels.flatMap((ch) => (ch.links ?? []).map((link) => ({ ...link, channel: ch.number })));
+  const columns = [
+    { title: "Link", cell: (link) => html`<span class="name">${link.name}</span>` },
+    { title: "Channel", cell: (link) => link.channel },
+    { title: "Client's role", cell: (link) => link.role },
+    { title: "Address", cell: (link) => link.address || html`<${Muted}>In each message<//>` },
+  ];
+  return rows.length > 0 && html`<${Table} columns=${columns} rows=${rows} />`;
 }
 
 export function Connection({ args: [name] }) {
