@@ -4316,6 +4316,7 @@ components:
         transactional: {type: boolean}
         messages_unconfirmed: {type: integer}
         message_stats: {$ref: '#/components/schemas/ChannelStats'}
+        links: {items: {$ref: '#/components/schemas/Link'}, type: array}
       required: [name, number, connection_details, node, vhost, user, user_who_performed_action, state, consumer_count, messages_unacknowledged, prefetch_count, confirm, transactional,
         messages_unconfirmed, message_stats]
     ChannelList:
@@ -4863,6 +4864,13 @@ components:
             - {$ref: '#/components/schemas/Page'}
             - type: object
               properties: {items: {type: array, items: {$ref: '#/components/schemas/Limits'}}}
+    Link:
+      type: object
+      properties:
+        name: {type: string}
+        role: {type: string, description: 'the client''s: sender or receiver'}
+        address: {type: string, description: empty if each message has its own}
+      required: [name, role, address]
     Listener:
       type: object
       properties:
@@ -5133,7 +5141,7 @@ components:
         enabled_plugins: {items: {type: string}, type: array, nullable: true}
         cluster_links: {items: {type: string}, type: array, nullable: true}
         uptime: {type: integer, description: milliseconds}
-        os_pid: {type: integer}
+        os_pid: {type: string}
         processors: {type: integer}
         proc_used: {type: integer}
         mem_used: {type: integer}
