@@ -5094,6 +5094,7 @@ components:
         obstacles: {items: {type: string}, type: array}
         groups: {items: {type: string}, type: array, description: whose offsets are copied}
         acls: {type: integer, description: how many are imported}
+        new_acls: {items: {type: string}, type: array}
         not_copied: {items: {type: string}, type: array}
       required: [topics, acls]
     MigrationRequest:
@@ -5107,6 +5108,7 @@ components:
           additionalProperties: {items: {type: integer}, type: array, nullable: true}
           type: object
           nullable: true
+        all_acls: {type: boolean}
     MigrationTopicReport:
       type: object
       properties:
