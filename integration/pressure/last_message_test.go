@@ -6,6 +6,7 @@ import (
 
 	mqtt "github.com/eclipse/paho.mqtt.golang"
 	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/harness"
@@ -24,6 +25,7 @@ func TestConnectionsDoNotKeepTheirLastMessage(t *testing.T) {
 		"AMQP": func(t *testing.T, b *harness.Broker, name string) {
 			_, ch := b.DialAMQP(t)
 			harness.Declare(t, ch, name)
+			harness.Must(t, ch.Confirm(false))
 			deliveries, err := ch.Consume(name, "", true, false, false, false, nil)
 			harness.Must(t, err)
 			harness.PublishConfirmed(t, ch, "", name, amqp.Publishing{Body: body})
@@ -36,11 +38,12 @@ func TestConnectionsDoNotKeepTheirLastMessage(t *testing.T) {
 			harness.Receive(t, received)
 		},
 		"Kafka": func(t *testing.T, b *harness.Broker, name string) {
-			_, ch := b.DialAMQP(t)
-			harness.Declare(t, ch, name)
-			c := b.DialKafka(t, kgo.ConsumeTopics(name), kgo.ProducerBatchMaxBytes(2*size), kgo.ProducerBatchCompression(kgo.NoCompression()))
+			c := b.DialKafka(t, kgo.ProducerBatchMaxBytes(2*size), kgo.ProducerBatchCompression(kgo.NoCompression()))
+			_, err := kadm.NewClient(c).CreateTopic(t.Context(), 1, 1, map[string]*string{"max.message.bytes": new(fmt.Sprint(2 * size))}, name)
+			harness.Must(t, err)
 			harness.Must(t, c.ProduceSync(t.Context(), &kgo.Record{Topic: name, Value: body}).FirstErr())
-			_, err := harness.Records(t.Context(), c, 1)
+			c.AddConsumeTopics(name)
+			_, err = harness.Records(t.Context(), c, 1)
 			harness.Must(t, err)
 		},
 	} {
