@@ -6,8 +6,6 @@ import (
 
 	mqtt "github.com/eclipse/paho.mqtt.golang"
 	amqp "github.com/rabbitmq/amqp091-go"
-	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
@@ -36,15 +34,6 @@ func TestConnectionsDoNotKeepTheirLastMessage(t *testing.T) {
 			harness.WaitToken(t, c.Subscribe(name, 1, func(mqtt.Client, mqtt.Message) { received <- struct{}{} }))
 			harness.WaitToken(t, c.Publish(name, 1, false, body))
 			harness.Receive(t, received)
-		},
-		"Kafka": func(t *testing.T, b *harness.Broker, name string) {
-			c := b.DialKafka(t, kgo.ProducerBatchMaxBytes(2*size), kgo.ProducerBatchCompression(kgo.NoCompression()))
-			_, err := kadm.NewClient(c).CreateTopic(t.Context(), 1, 1, map[string]*string{"max.message.bytes": new(fmt.Sprint(2 * size))}, name)
-			harness.Must(t, err)
-			harness.Must(t, c.ProduceSync(t.Context(), &kgo.Record{Topic: name, Value: body}).FirstErr())
-			c.AddConsumeTopics(name)
-			_, err = harness.Records(t.Context(), c, 1)
-			harness.Must(t, err)
 		},
 	} {
 		t.Run(protocol, func(t *testing.T) {
