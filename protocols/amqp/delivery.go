@@ -22,7 +22,7 @@ func (e *encoder) appendDelivery(b []byte, c *consumer, tag uint64, d *kernel.De
 	}
 	b = wire.AppendMethod(b, c.ch.id, &e.deliver)
 	b = wire.AppendContent(b, c.ch.id, &e.Properties, d.Record.Value, c.ch.c.frameMax)
-	e.Trim()
+	e.forget()
 	return b
 }
 
@@ -35,8 +35,14 @@ func (e *encoder) appendGetOk(b []byte, c *consumer, tag uint64, d *kernel.Deliv
 	}
 	b = wire.AppendMethod(b, c.ch.id, &e.getOk)
 	b = wire.AppendContent(b, c.ch.id, &e.Properties, d.Record.Value, c.ch.c.frameMax)
-	e.Trim()
+	e.forget()
 	return b
+}
+
+// forget drops every reference to the last record.
+func (e *encoder) forget() {
+	e.Trim()
+	e.deliver, e.getOk = wire.BasicDeliver{}, wire.BasicGetOk{}
 }
 
 // finish applies the consumer-specific changes to the message decoded by Read.

@@ -681,6 +681,8 @@ func (p *proposer) recycle(e *pendingEntry) {
 		if p.kept+b.kept <= keepBatches {
 			p.kept += b.kept
 			p.batches = append(p.batches, b)
+		} else {
+			*b = batch{} // its TargetSet may still refer to it
 		}
 	}
 

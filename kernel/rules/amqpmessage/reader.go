@@ -37,17 +37,18 @@ type Reader struct {
 	tombstone     bool
 }
 
-// Trim frees buffers that a message with many headers enlarged.
+// Trim forgets the last record, whose whole batch an idle Reader would otherwise keep in memory, and frees
+// the buffers that a large message has enlarged.
 func (r *Reader) Trim() {
-	if cap(r.table) > keptText {
-		r.table, r.Properties.Headers = nil, nil
+	keep := func(buffer []byte) []byte {
+		if cap(buffer) > keptText {
+			return nil
+		}
+		return buffer
 	}
-	if cap(r.spare) > keptText {
-		r.spare = nil
-	}
-	if cap(r.text) > keptText {
-		r.text = nil
-	}
+
+	clear(r.deathHeaders)
+	*r = Reader{table: keep(r.table), spare: keep(r.spare), text: keep(r.text), identity: keep(r.identity), deathHeaders: r.deathHeaders[:0]}
 }
 
 // Read converts a record of a topic.
