@@ -270,6 +270,23 @@ func TestMigrationLeavesJobsToAPollingWorker(t *testing.T) {
 	c.expect("work", "last")
 }
 
+func TestMigrationNamesAQueueThatTheSourceHasDeleted(t *testing.T) {
+	slow.Skip(t)
+	t.Parallel()
+	source, node := startSource(t), harness.Start(t)
+	old := dial(t, source)
+	_, err := old.QueueDeclare("auto", true, true, false, false, nil)
+	harness.Must(t, err)
+	old.publish("", "auto", five...)
+	migrate := []string{"migrate", "rabbitmq", "http://guest:guest@" + source.HTTP, "--url", "http://" + node.HTTP}
+	harness.ExpectOutput(t, 0, migrate, "Clients can switch")
+
+	_, err = old.QueueDelete("auto", false, false, false)
+	harness.Must(t, err)
+	harness.ExpectOutput(t, 0, append(migrate, "--finish"),
+		"queue 'auto' in vhost '/': RabbitMQ has deleted it", "the messages of the queues that RabbitMQ still has")
+}
+
 func TestMigrationBringsBackNoLengthLimit(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()

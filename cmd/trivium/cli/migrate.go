@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -43,6 +44,7 @@ type migration struct {
 	withheld bool                 // a policy was not imported; see withholdLimits
 	reported map[queueName]string // the latest line about each queue
 	totals   string               // the latest line about all
+	backlogs map[queueName]int64  // the messages that each queue last had, by the name of its shovel
 }
 
 type queueName struct{ vhost, name string }
@@ -51,7 +53,7 @@ type queueName struct{ vhost, name string }
 func (q queueName) String() string { return fmt.Sprintf("queue '%s' in vhost '%s'", q.name, q.vhost) }
 
 func (a *app) migrateCommand() *cobra.Command {
-	m := &migration{a: a, reported: map[queueName]string{}}
+	m := &migration{a: a, reported: map[queueName]string{}, backlogs: map[queueName]int64{}}
 	var amqpURL, caFile string
 	cmd := a.verb("rabbitmq URL", "Copy the definitions and messages of a running RabbitMQ", 1, 1, func(c *client, args []string) (err error) {
 		if m.source, err = openRabbitMQ(c.ctx, args[0], amqpURL, caFile); err != nil {
@@ -247,6 +249,7 @@ type survey struct {
 	pending     []string           // a line about each queue that is not done
 	starting    bool               // a shovel is
 	streams     map[queueName]bool // by the names of their shovels
+	orphans     []shovelStatus     // the shovels whose queues RabbitMQ no longer has
 }
 
 // check starts the shovels that are due, and prints the progress.
@@ -273,6 +276,7 @@ func (m *migration) check() (now survey, err error) {
 		if s, ok := shovels[shovel]; ok {
 			status = &s
 			now.moved += s.Moved
+			delete(shovels, shovel)
 		}
 
 		var state queueState
@@ -288,6 +292,9 @@ func (m *migration) check() (now survey, err error) {
 			return now, err
 		}
 
+		if state.done || state.left > 0 {
+			m.backlogs[shovel] = state.left
+		}
 		m.report(name, state.text)
 		now.left += state.left
 		now.starting = now.starting || state.starting
@@ -295,6 +302,10 @@ func (m *migration) check() (now survey, err error) {
 			now.pending = append(now.pending, fmt.Sprintf("%s: %s", name, state.text))
 		}
 	}
+
+	now.orphans = slices.SortedFunc(maps.Values(shovels), func(a, b shovelStatus) int {
+		return cmp.Or(cmp.Compare(a.VHost, b.VHost), cmp.Compare(a.Name, b.Name))
+	})
 
 	if totals := fmt.Sprintf("moved %d messages, %d left, waiting for %d queues", now.moved, now.left, len(now.pending)); totals != m.totals && !m.dryRun {
 		m.totals = totals

@@ -33,13 +33,14 @@ func (m *migration) runFinish() error {
 		return err
 	}
 
+	lost := m.reportDeletedQueues(last.orphans) // first, because only their shovels remember them
 	if len(last.pending) == 0 {
 		if err := m.retireShovels(last.streams); err != nil {
 			return err
 		}
 	}
 
-	left := slices.Concat(last.pending, dead, m.foreignConnections())
+	left := slices.Concat(last.pending, lost, dead, m.foreignConnections())
 	if skipped > 0 {
 		left = append(left, fmt.Sprintf("%d definitions that Trivium does not support, which are listed above; delete them at RabbitMQ once nothing needs them", skipped))
 	}
@@ -52,11 +53,35 @@ func (m *migration) runFinish() error {
 	}
 
 	imported := "all definitions and messages"
-	if m.withheld {
+	switch {
+	case len(last.orphans) > 0 && m.withheld:
+		imported = "the messages of the queues that RabbitMQ still has, and all definitions except the policies named above"
+	case len(last.orphans) > 0:
+		imported = "all definitions and the messages of the queues that RabbitMQ still has"
+	case m.withheld:
 		imported = "all messages, and all definitions except the policies named above"
 	}
 	m.printf("The migration is complete. Trivium has %s, and RabbitMQ can be stopped.", imported)
 	return nil
+}
+
+// reportDeletedQueues prints the queues that RabbitMQ has deleted during the migration, as it does with
+// auto-delete queues and those with x-expires. It returns a line about each that is known to have had messages.
+func (m *migration) reportDeletedQueues(orphans []shovelStatus) (lost []string) {
+	for _, s := range orphans {
+		q := queueName{s.VHost, strings.TrimPrefix(s.Name, migrationPrefix)}
+		backlog := m.backlogs[queueName{s.VHost, s.Name}]
+		if s.Lag != nil {
+			backlog = max(backlog, *s.Lag)
+		}
+
+		if backlog > 0 {
+			lost = append(lost, fmt.Sprintf("%s: RabbitMQ has deleted it, and it last held %s", q, messageCount(backlog)))
+		} else {
+			m.printf("%s: RabbitMQ has deleted it; any messages that it still held were not moved", q)
+		}
+	}
+	return lost
 }
 
 // drain checks the queues until they are empty or nothing has got better for finishWait, and

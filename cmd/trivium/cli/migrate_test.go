@@ -1,6 +1,9 @@
 package cli
 
 import (
+	"io"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 )
@@ -22,5 +25,38 @@ func TestProtocolsOfRabbitMQConnections(t *testing.T) {
 		if got := supportsProtocol(name); got != want {
 			t.Errorf("supportsProtocol(%q) = %v, want %v", name, got, want)
 		}
+	}
+}
+
+// answering returns a client of an API that answers every request with body.
+func answering(t *testing.T, body string) *client {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, body) }))
+	t.Cleanup(server.Close)
+	return &client{ctx: t.Context(), base: server.URL + "/api/", http: server.Client()}
+}
+
+func TestQueueThatIsDeletedWithABacklogIsLeftBehind(t *testing.T) {
+	var out strings.Builder
+	m := &migration{
+		a: &app{out: &out}, finish: true, reported: map[queueName]string{}, backlogs: map[queueName]int64{},
+		c:      answering(t, `[{"vhost": "/", "name": "migrate.seen"}, {"vhost": "/", "name": "migrate.unseen"}, {"vhost": "/", "name": "other"}]`),
+		source: &rabbitMQ{},
+	}
+
+	var last survey
+	for _, queues := range []string{`[{"vhost": "/", "name": "seen", "exclusive": true, "messages": 3}]`, `[]`} {
+		var err error
+		m.source.api = answering(t, queues)
+		if last, err = m.check(); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	lost := m.reportDeletedQueues(last.orphans)
+	if want := "queue 'seen' in vhost '/': RabbitMQ has deleted it, and it last held 3 messages"; len(lost) != 1 || lost[0] != want {
+		t.Errorf("left behind: got %q, want only %q", lost, want)
+	}
+	if want := "queue 'unseen' in vhost '/': RabbitMQ has deleted it"; !strings.Contains(out.String(), want) {
+		t.Errorf("output: got %q, want it to contain %q", out.String(), want)
 	}
 }
