@@ -146,7 +146,8 @@ func (m *migration) run() error {
 	return nil
 }
 
-// checkPulledExist returns an error if --pull names a queue that RabbitMQ lacks.
+// checkPulledExist returns an error if --pull names a queue that RabbitMQ lacks, or has in several of the
+// selected virtual hosts.
 func (m *migration) checkPulledExist() error {
 	if len(m.pull) == 0 {
 		return nil
@@ -157,8 +158,18 @@ func (m *migration) checkPulledExist() error {
 		return err
 	}
 	for _, name := range m.pull {
-		if !slices.ContainsFunc(queues, func(q sourceQueue) bool { return q.Name == name && m.selects(q.VHost) }) {
+		var vhosts []string
+		for _, q := range queues {
+			if q.Name == name && m.selects(q.VHost) {
+				vhosts = append(vhosts, q.VHost)
+			}
+		}
+
+		switch {
+		case len(vhosts) == 0:
 			return usage("--pull: RabbitMQ has no queue '%s'", name)
+		case len(vhosts) > 1:
+			return usage("--pull: RabbitMQ has a queue '%s' in the vhosts '%s'; choose one with --tenant", name, strings.Join(vhosts, "', '"))
 		}
 	}
 	return nil

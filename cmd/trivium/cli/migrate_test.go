@@ -17,6 +17,19 @@ func TestFirstRunOfMigrationPullsNoQueue(t *testing.T) {
 	}
 }
 
+func TestPullRefusesANameOfSeveralVHosts(t *testing.T) {
+	source := &rabbitMQ{api: answering(t, `[{"vhost": "shop", "name": "jobs"}, {"vhost": "staging", "name": "jobs"}]`)}
+	m := &migration{a: &app{}, source: source, pull: []string{"jobs"}}
+	if err := m.checkPulledExist(); err == nil || !strings.Contains(err.Error(), "--tenant") {
+		t.Errorf("without a tenant: got %v, want an error that asks for --tenant", err)
+	}
+
+	m.a.tenant = "staging"
+	if err := m.checkPulledExist(); err != nil {
+		t.Errorf("with a tenant: got %v, want no error", err)
+	}
+}
+
 func TestProtocolsOfRabbitMQConnections(t *testing.T) {
 	for name, want := range map[string]bool{
 		"AMQP 0-9-1": true, "AMQP 1-0": true, "Direct 0-9-1": true, "MQTT 5-0": true, "Web MQTT 3-1-1": true, "": true,
