@@ -51,6 +51,15 @@ type kafkaMemberInfo struct {
 // name is empty, only that one. Users without the monitoring tag see those that they may read, as
 // in DescribeGroups.
 func (c *call) kafkaGroups(vhost, name string) ([]kafkaGroupDetails, error) {
+	groups, err := c.allKafkaGroups(vhost, name)
+	if err != nil {
+		return nil, err
+	}
+	return c.visibleKafkaGroups(vhost, groups)
+}
+
+// allKafkaGroups is kafkaGroups with the groups that the user may not see.
+func (c *call) allKafkaGroups(vhost, name string) ([]kafkaGroupDetails, error) {
 	ctx, cancel, err := c.atHome(vhost)
 	if err != nil {
 		return nil, err
@@ -97,12 +106,17 @@ func (c *call) kafkaGroups(vhost, name string) ([]kafkaGroupDetails, error) {
 	}
 
 	slices.SortFunc(groups, func(a, b kafkaGroupDetails) int { return strings.Compare(a.Name, b.Name) })
+	return groups, nil
+}
+
+// visibleKafkaGroups returns those of groups that the user may see. It does not modify groups.
+func (c *call) visibleKafkaGroups(vhost string, groups []kafkaGroupDetails) ([]kafkaGroupDetails, error) {
 	if len(groups) == 0 || c.hasRole(roleMonitoring) {
 		return groups, nil
 	}
 
-	err = c.withConn(vhost, func(conn *broker.Conn) error {
-		groups = slices.DeleteFunc(groups, func(g kafkaGroupDetails) bool { return !conn.MayDo(kernel.OpDescribe, topology.KindGroup, g.Name) })
+	err := c.withConn(vhost, func(conn *broker.Conn) error {
+		groups = slices.DeleteFunc(slices.Clone(groups), func(g kafkaGroupDetails) bool { return !conn.MayDo(kernel.OpDescribe, topology.KindGroup, g.Name) })
 		return nil
 	})
 	return groups, err

@@ -71,7 +71,8 @@ type settledRecords struct {
 	start, end []int64 // by partition
 }
 
-// behindReader is a reader that has not read all settled records.
+// behindReader is a reader that has not read all settled records. A Kafka group that the user may not see
+// has no name.
 type behindReader struct {
 	Name    string `json:"name"`
 	Kind    string `json:"kind"` // kafka for a consumer group, stream, or replay for the replay consumers of a queue
@@ -102,17 +103,51 @@ func (c *call) settledRecords() (*settledRecords, error) {
 		return s, nil
 	}
 
-	kafkaGroups, err := c.kafkaGroups(t.Tenant, "")
-	for _, g := range kafkaGroups {
-		var unread int64
-		for _, o := range g.offsets {
-			if o.topic.ID == t.ID {
-				unread += s.from(o.partition, o.offset)
-			}
-		}
-		s.addReader(g.Name, "kafka", unread)
+	all, err := c.allKafkaGroups(t.Tenant, "")
+	if err != nil {
+		return nil, err
 	}
-	return s, err
+	visible, err := c.visibleKafkaGroups(t.Tenant, all)
+	if err != nil {
+		return nil, err
+	}
+	s.addKafkaGroups(all, visible)
+	return s, nil
+}
+
+// addKafkaGroups adds all consumer groups, and names those that are visible.
+func (s *settledRecords) addKafkaGroups(all, visible []kafkaGroupDetails) {
+	named := make(map[string]bool, len(visible))
+	for i := range visible {
+		named[visible[i].Name] = true
+		s.addReader(visible[i].Name, "kafka", s.unreadBy(&visible[i]))
+	}
+	for i := range all {
+		if !named[all[i].Name] {
+			s.addReader("", "kafka", s.unreadBy(&all[i]))
+		}
+	}
+}
+
+// unreadBy returns the number of settled records that a consumer group has not committed. An assigned
+// partition without a commit counts from its start.
+func (s *settledRecords) unreadBy(g *kafkaGroupDetails) (unread int64) {
+	positions := map[int32]int64{}
+	for _, m := range g.MemberDetails {
+		for _, partition := range m.Assignment[s.topic.Name] {
+			positions[partition] = 0
+		}
+	}
+	for _, o := range g.offsets {
+		if o.topic.ID == s.topic.ID {
+			positions[o.partition] = o.offset
+		}
+	}
+
+	for partition, offset := range positions {
+		unread += s.from(partition, offset)
+	}
+	return unread
 }
 
 func isStream(g *status.ShareGroup) bool {
@@ -159,7 +194,7 @@ func floorsOf(progress []*datagrouppb.Progress, partitions int) []int64 {
 
 // from returns the number of settled records in a partition from an offset on.
 func (s *settledRecords) from(partition int32, offset int64) int64 {
-	if int(partition) >= len(s.end) { // it was added meanwhile
+	if partition < 0 || int(partition) >= len(s.end) { // a client has assigned it, or it was added meanwhile
 		return 0
 	}
 	return max(s.end[partition]-max(offset, s.start[partition]), 0)
@@ -192,6 +227,9 @@ func (s *settledRecords) addReader(name, kind string, unread int64) {
 
 // String implements fmt.Stringer.
 func (r behindReader) String() string {
+	if r.Name == "" {
+		return fmt.Sprintf("a Kafka group that you may not see (%d)", r.Records)
+	}
 	kind := map[string]string{"kafka": "Kafka group", "stream": "stream", "replay": "a replay consumer of"}[r.Kind]
 	return fmt.Sprintf("%s '%s' (%d)", kind, r.Name, r.Records)
 }
