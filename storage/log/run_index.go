@@ -474,7 +474,7 @@ func (l *Log) openIndex(name string, names map[string]bool) (err error) {
 	var usable memberIDs
 	for i, m := range dir.members {
 		s := l.byID[m.meta.ID]
-		if s == nil || s.meta != m.meta || s.indexed.Load() || !m.isListed(names) {
+		if s == nil || s.meta != m.meta || s.indexed.Load() || !m.isListed(names) || !l.hasItsSize(&m, names) {
 			continue
 		}
 		x.segments[i] = s
@@ -541,6 +541,16 @@ func (m *member) isListed(names map[string]bool) bool {
 		}
 	}
 	return links >= len(m.info.links)
+}
+
+// hasItsSize reports whether the member's local file, if it has one, is as long as it should be. Otherwise
+// Open examines the segment, and finds it missing if it is truncated.
+func (l *Log) hasItsSize(m *member, names map[string]bool) bool {
+	if !names[SegmentName(m.meta.ID)] {
+		return true
+	}
+	size, err := l.fs.Size(l.path(m.meta.ID))
+	return err == nil && segment.PlausibleSize(size, m.meta.Size, m.info.links)
 }
 
 // attach starts to use a segment as an index file describes it, without opening it.

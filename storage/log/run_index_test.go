@@ -3,6 +3,7 @@ package log
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"math"
 	"path"
 	"strings"
@@ -215,6 +216,40 @@ func TestMissingOldSegmentIsFoundAtOpenAndRestored(t *testing.T) {
 		t.Fatalf("Read = %v and Missing = %v, want offsets 20 to 21 in one missing segment", err, h.log.Missing())
 	}
 	h.replace(id, content)
+}
+
+func TestTruncatedOldSegmentIsFoundAtOpenAndRestored(t *testing.T) {
+	h := newHistory(t, 70)
+	id := h.manifest.Segments[10].ID
+	content := raw(t, h.log, id)
+	check(t, writeFile(h.fs, h.log.path(id), content[:len(content)/2]))
+	h.restart(h.fs)
+
+	if missing := h.log.Missing(); h.log.Complete() || len(missing) != 1 || missing[0].ID != id {
+		t.Fatalf("Missing = %v, want only the truncated segment %x", missing, id)
+	}
+	if _, err := h.log.FindLosses(id, nil); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("FindLosses = %v, want ErrNotExist, as for any missing segment", err)
+	}
+	h.replace(id, content)
+}
+
+func TestOldLinkedSegmentIsOpenedOnlyIfItIsTruncated(t *testing.T) {
+	r, meta := linkedReplica(t)
+	r.log.indexes.segmentsDue = 1
+	check(t, r.log.IndexRuns())
+	r = r.reopen()
+	if !r.log.byID[meta.ID].indexed.Load() {
+		t.Fatal("an intact linked segment is not taken from its index file")
+	}
+
+	file, err := r.fs.Open(r.log.path(meta.ID))
+	check(t, err)
+	own := content(t, file)
+	check(t, writeFile(r.fs, r.log.path(meta.ID), own[:len(own)-1]))
+	if r = r.reopen(); r.log.Complete() {
+		t.Error("Complete = true with a truncated linked segment, want false")
+	}
 }
 
 func (h *history) replace(id uint64, content []byte) {

@@ -246,6 +246,20 @@ type LinkUse struct {
 	Used int64 // by this segment
 }
 
+// PlausibleSize reports whether a segment's own file can have the given size in bytes. That of a linked
+// segment is not known exactly, because it depends on the number of linked ranges.
+func PlausibleSize(own, content int64, links []LinkUse) bool {
+	if own == content || len(links) == 0 {
+		return own == content
+	}
+
+	table := own - content - linkTrailerSize
+	for _, use := range links {
+		table += use.Used
+	}
+	return table > 0 && table%linkedRangeSize == 0
+}
+
 // Links describes the files that the segment links to. The caller must not modify the result.
 func (f *File) Links() []LinkUse { return LinksOf(f.file) }
 
