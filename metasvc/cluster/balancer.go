@@ -64,11 +64,21 @@ type balancer struct {
 	logged    lastLogged
 }
 
-// groupProgress is what a group is doing, and since when that has not changed.
+// groupProgress is how far a group that is not at rest has come, and since when it has come no further.
 type groupProgress struct {
-	obstacle string
-	missing  int64 // bytes that its replicas have yet to fetch
+	fetching bool  // its replicas have had bytes to fetch
+	least    int64 // the fewest of those since then
 	since    time.Time
+}
+
+// next returns the progress of a group whose replicas have yet to fetch that many bytes. Only a new minimum
+// counts, so that a group that goes back and forth stalls. A new replica reports none before it knows them.
+func (g groupProgress) next(missing int64, now time.Time) groupProgress {
+	begins := !g.fetching && missing > 0
+	if g.since.IsZero() || begins || missing < g.least {
+		return groupProgress{fetching: g.fetching || begins, least: missing, since: now}
+	}
+	return g
 }
 
 // run runs until Close.
@@ -188,26 +198,23 @@ func slowNodes(p *placement.Planner) (n int) {
 func (b *balancer) observeGroups(v *view, p *placement.Planner) (busy, stalled string) {
 	for _, g := range p.Groups {
 		g.Resting = b.moves[g.ID] >= maxMoves*p.Factor
-		now := groupProgress{obstacle: v.groupObstacle(g)}
-		if now.obstacle == "" {
+		obstacle := v.groupObstacle(g)
+		if obstacle == "" {
 			delete(b.progress, g.ID)
 			continue
 		}
 
+		var missing int64
 		for _, id := range g.Replicas {
-			now.missing += v.replica(id, g.ID).GetMissingBytes()
+			missing += v.replica(id, g.ID).GetMissingBytes()
 		}
-		now.since = b.progress[g.ID].since
-		if now != b.progress[g.ID] {
-			now.since = time.Now()
-			b.progress[g.ID] = now
-		}
+		b.progress[g.ID] = b.progress[g.ID].next(missing, time.Now())
 
-		g.Stalled = time.Since(now.since) >= stallTime
+		g.Stalled = time.Since(b.progress[g.ID].since) >= stallTime
 		if g.Stalled {
-			stalled = cmp.Or(stalled, fmt.Sprintf("data group %d %s and makes no progress", g.ID, now.obstacle))
+			stalled = cmp.Or(stalled, fmt.Sprintf("data group %d %s and makes no progress", g.ID, obstacle))
 		} else {
-			busy = cmp.Or(busy, fmt.Sprintf("data group %d %s", g.ID, now.obstacle))
+			busy = cmp.Or(busy, fmt.Sprintf("data group %d %s", g.ID, obstacle))
 		}
 	}
 	return busy, stalled

@@ -1,0 +1,27 @@
+package cluster
+
+import (
+	"testing"
+	"time"
+)
+
+func TestOnlyANewMinimumOfMissingBytesIsProgress(t *testing.T) {
+	for name, c := range map[string]struct {
+		missing []int64 // one for each second
+		want    int64   // the second of the last progress
+	}{
+		"nothing to fetch": {[]int64{0, 0, 0}, 0},
+		"a copy":           {[]int64{0, 0, 90, 60, 30, 0, 0}, 5},
+		"growth":           {[]int64{10, 20, 30}, 0},
+		"back and forth":   {[]int64{50, 40, 50, 40, 50, 40}, 1},
+		"restarts":         {[]int64{0, 50, 0, 50, 0, 50}, 2},
+	} {
+		var progress groupProgress
+		for second, missing := range c.missing {
+			progress = progress.next(missing, time.Unix(int64(second), 0))
+		}
+		if got := progress.since.Unix(); got != c.want {
+			t.Errorf("%s: last progress at second %d, want %d", name, got, c.want)
+		}
+	}
+}
