@@ -271,6 +271,22 @@ func TestCopyToADiskThatFillsGoesToAnother(t *testing.T) {
 	}
 }
 
+func TestCopyToADiskThatFillsIsUndoneIfNoOtherHasRoom(t *testing.T) {
+	s := newSimulation(t, 4, largeQueues(36, 1))
+	for i := range s.Nodes {
+		s.fillDisk(i, 100*gib, 0.9999)
+	}
+	g := s.Groups[0]
+	before := g.Replicas
+	target := s.Nodes[slices.IndexFunc(s.Nodes, func(n Node) bool { return !slices.Contains(g.Replicas, n.ID) })]
+	g.Replicas = replaced(g.Replicas, 2, target.ID)
+
+	s.Plan()
+	if !slices.Equal(slices.Sorted(slices.Values(g.Replicas)), slices.Sorted(slices.Values(before))) {
+		t.Errorf("replicas = %v, want %v, which still have the data", g.Replicas, before)
+	}
+}
+
 func TestBytesSplitNothingWhileEveryNodeStoresEverything(t *testing.T) {
 	units := idleQueues(3)
 	for i := range units {

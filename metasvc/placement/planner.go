@@ -201,9 +201,12 @@ func (p *Planner) repair(g *Group) {
 			continue
 		}
 
+		former := p.formerReplica(g)
 		switch n := p.candidate(g, g.Replicas[i]); {
 		case n != nil && (n.takes(g) || (s == Leaving && g.light())):
 			p.assign(g, replaced(g.Replicas, i, n.ID))
+		case cannotCopy && former != "": // it needs no room, because it still has the data
+			p.assign(g, replaced(g.Replicas, i, former))
 		case n == nil && s == Leaving && len(g.Replicas) > 1:
 			p.assign(g, slices.Delete(slices.Clone(g.Replicas), i, i+1))
 		}
@@ -217,6 +220,16 @@ func (p *Planner) repair(g *Group) {
 		p.assign(g, slices.DeleteFunc(slices.Clone(g.Replicas), func(id string) bool { return id == busiest }))
 	}
 	g.Ready = g.Ready || len(g.Voters) >= min(p.Factor, p.staying)
+}
+
+// formerReplica returns the Raft ID of a node that is up and from which g is moving, or "".
+func (p *Planner) formerReplica(g *Group) string {
+	for _, id := range g.Voters {
+		if !slices.Contains(g.Replicas, id) && p.member(id).State == Up {
+			return id
+		}
+	}
+	return ""
 }
 
 // replaced returns a copy of replicas with another node at position i.
