@@ -35,6 +35,26 @@ func TestKVState(t *testing.T) {
 	code(t, v.Put(soon(t), []kernel.KV{{Key: []byte("x")}}), kernel.CodeNotAllowed)
 }
 
+func TestKVStateCountsForTheSizeOfAReplica(t *testing.T) {
+	const size = 256 << 10
+	n := newNode(t, vfstest.NewMem(), "data")
+	n.limits.FlushBytes = 8 << 10
+	g := n.open()
+	parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
+	must(t, g.Put(soon(t), []kernel.KV{{Key: []byte("retained"), Value: incompressible(1, size).Value}}))
+	for i, before := uint64(0), g.Metrics().Checkpoints.Load(); g.Metrics().Checkpoints.Load() < before+2; i += 10 {
+		publish(t, g, g.Targets(parts...), i, i+10)
+	}
+	running := g.TotalDiskBytes()
+
+	n.close(g)
+	g = n.open()
+	defer n.close(g)
+	if reopened := g.TotalDiskBytes(); min(running, reopened) < size {
+		t.Errorf("TotalDiskBytes = %d, and %d after a restart; want at least the %d of the KV state", running, reopened, size)
+	}
+}
+
 // TestKVStateIsRebuilt checks that the checkpoint and log restore the exact KV state,
 // regardless of the store's contents at startup.
 func TestKVStateIsRebuilt(t *testing.T) {

@@ -27,9 +27,10 @@ func (rep *Replica) Vacant() bool {
 	return len(rep.fsm.Log().RemoteSegments()) == 0
 }
 
-// TotalDiskBytes returns about how much disk space the replica's records take. It walks the list of segments.
+// TotalDiskBytes returns about how much disk space the replica's records and KV state take. It walks the
+// list of segments.
 func (rep *Replica) TotalDiskBytes() int64 {
-	bytes := rep.fsm.Log().HeadBytes()
+	bytes := rep.fsm.Log().HeadBytes() + rep.kv.DiskBytes()
 	for _, st := range rep.fsm.Log().Segments() {
 		if st.Runs > 0 && !st.Evicted {
 			bytes += st.Size

@@ -191,10 +191,20 @@ func (s *State) Saved(chain Chain, index uint64) {
 	defer s.Mu.Unlock()
 	if s.saving == index { // else another state was loaded meanwhile
 		s.Chain = chain
+		s.chainBytes.Store(chain.Size())
 		s.complete = true
 		s.since = index
 		s.taken = dirtySet{}
 	}
+}
+
+// DiskBytes returns about how much disk space the keys of the newest checkpoint take: once in its files, and
+// once in the node's store. It does not block. s may be nil.
+func (s *State) DiskBytes() int64 {
+	if s == nil {
+		return 0
+	}
+	return 2 * s.chainBytes.Load()
 }
 
 // Sweep removes the files that no kept checkpoint names.
@@ -262,6 +272,7 @@ func (s *State) Load(chain Chain, rest *bufio.Reader, index uint64) error {
 
 	if here { // else the next checkpoint has files of its own
 		s.Chain = chain
+		s.chainBytes.Store(chain.Size())
 		s.complete = true
 		s.since = index
 	}

@@ -36,6 +36,8 @@ type State struct {
 	saving   uint64     // index of the next one
 	loaded   uint64     // index of the last Load
 
+	chainBytes atomic.Int64 // Chain.Size, for readers that must not wait for Mu
+
 	// failed holds the first write error. It blocks further writes and checkpoints, so
 	// that the next start replays the log from the previous checkpoint.
 	failed atomic.Pointer[error]
