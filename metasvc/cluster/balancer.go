@@ -25,6 +25,8 @@ const (
 	stallTime = 30 * time.Second
 	// unsplitTime is how long a group is not split after a split of it was withdrawn.
 	unsplitTime = 10 * time.Minute
+	// resumeTime is how long after its end a run is resumed for a disk that was too slow to get load.
+	resumeTime = 10 * time.Minute
 	// maxMoves is how often one run moves a group for each of its replicas. A run therefore ends even
 	// if the load keeps changing.
 	maxMoves = 3
@@ -57,8 +59,8 @@ type balancer struct {
 	progress  map[uint32]groupProgress // of the groups that are not at rest
 	splits    map[uint32]uint32        // the new groups of the pending splits, by source
 	withdrawn map[uint32]time.Time     // when a split of a group was last withdrawn
-	slow      int                      // nodes that had a slow disk, and thus got no load, when the last run ended
-	held      string                   // placement.Planner.Held when the last run ended
+	slow      slowDisks
+	held      string // placement.Planner.Held when the last run ended
 	step      *clusterpb.Step
 	steps     uint32
 	logged    lastLogged
@@ -79,6 +81,28 @@ func (g groupProgress) next(missing int64, now time.Time) groupProgress {
 		return groupProgress{fetching: g.fetching || begins, least: missing, since: now}
 	}
 	return g
+}
+
+// slowDisks resumes a run that has left out nodes with slow disks, if one recovers soon. A later recovery
+// starts nothing, because the run would then follow the traffic and no longer the event that started it.
+type slowDisks struct {
+	nodes   int       // that had a slow disk, and thus got no load, when the last run ended
+	until   time.Time // the run is not resumed after this
+	resumed bool      // the current run is a resumed one
+}
+
+// resume records and reports whether the last run goes on. It is called while the cluster is at rest.
+func (s *slowDisks) resume(nodes int, now time.Time) bool {
+	s.resumed = nodes < s.nodes && now.Before(s.until)
+	return s.resumed
+}
+
+// endRun records the nodes that have a slow disk at the end of a run.
+func (s *slowDisks) endRun(nodes int, now time.Time) {
+	s.nodes = nodes
+	if !s.resumed {
+		s.until = now.Add(resumeTime)
+	}
 }
 
 // run runs until Close.
@@ -148,7 +172,7 @@ func (b *balancer) round() error {
 	if err := b.withdrawCrampedSplits(v); err != nil {
 		return err
 	}
-	if run.Phase == placement.AtRest && slowNodes(p) < b.slow {
+	if run.Phase == placement.AtRest && b.slow.resume(slowNodes(p), time.Now()) {
 		run.Phase = placement.ByCount
 	}
 	if run.Phase != placement.AtRest || status.Imbalance == "" {
@@ -157,7 +181,7 @@ func (b *balancer) round() error {
 
 	run = p.Advance(run, waiting == "")
 	if run != storedRun(v.state) {
-		b.slow = 0
+		b.slow.nodes = 0
 		return b.storeRun(v, run)
 	}
 	if busy != "" {
@@ -265,7 +289,7 @@ func (b *balancer) finish(v *view, p *placement.Planner, rest placement.Run) err
 	clear(b.moves)
 	b.steps = 0
 	b.held = p.Held
-	b.slow = slowNodes(p)
+	b.slow.endRun(slowNodes(p), time.Now())
 	return nil
 }
 

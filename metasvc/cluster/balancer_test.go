@@ -25,3 +25,20 @@ func TestOnlyANewMinimumOfMissingBytesIsProgress(t *testing.T) {
 		}
 	}
 }
+
+func TestRecoveryOfASlowDiskResumesOnlyARecentRun(t *testing.T) {
+	var slow slowDisks
+	ended := time.Now()
+	slow.endRun(2, ended)
+	if slow.resume(2, ended) {
+		t.Error("the run is resumed while the disks are slow, want it to rest")
+	}
+	if !slow.resume(1, ended.Add(resumeTime/2)) {
+		t.Error("the run rests after an early recovery, want it resumed")
+	}
+
+	slow.endRun(1, ended.Add(resumeTime/2))
+	if slow.resume(0, ended.Add(resumeTime)) {
+		t.Errorf("the run is resumed %v after its first end, want it to rest", resumeTime)
+	}
+}
