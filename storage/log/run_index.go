@@ -189,7 +189,7 @@ func (l *Log) chooseIndex() (segments []*segmentFile, replaced []*runIndex) {
 	defer l.mu.RUnlock()
 
 	chosen := l.unindexed()
-	due := len(chosen) > 0
+	mayCloseHoles := len(chosen) > 0 // in one file, because a flush waits for the rewrite
 	uses := make([]indexUse, len(files))
 	for i, x := range files {
 		uses[i] = x.use()
@@ -199,11 +199,14 @@ func (l *Log) chooseIndex() (segments []*segmentFile, replaced []*runIndex) {
 	size := len(chosen)
 	for _, use := range uses {
 		fits := use.live > 0 && use.live <= indexGrowth*size && use.live+size <= maxMembers
-		worn := use.file.damaged.Load() || (due && use.holes)
+		worn := use.file.damaged.Load() || (mayCloseHoles && use.holes)
 		if use.present && (use.unreadable || (!fits && !worn)) {
 			continue
 		}
 
+		if use.holes && !fits {
+			mayCloseHoles = false
+		}
 		replaced = append(replaced, use.file)
 		size += use.live
 		for _, s := range use.file.segments {

@@ -170,6 +170,39 @@ func TestTrimmingOldRunsFreesTheirSegmentsAndIndexFiles(t *testing.T) {
 	}
 }
 
+func TestNewIndexFileRewritesOneFileWithHoles(t *testing.T) {
+	const large = maxMembers - indexSegments // the members of a file that takes in no more
+	f := newFixture(t, 0)
+	f.log.indexes.segmentsDue = indexSegments
+	kept, dropped := f.create(1), f.create(2)
+	for i := range 2*large + indexSegments {
+		p := kept
+		if i == large/2 || i == large+large/2 {
+			p = dropped
+		}
+		check(t, f.log.IndexRuns())
+		f.publish(batch("x", 1, 0), p)
+		f.flush()
+	}
+	f.log.Drop(2)
+	check(t, f.log.ReleaseTrimmed())
+
+	withHoles := func() (n int) {
+		for _, x := range f.log.indexes.list() {
+			if x.use().holes {
+				n++
+			}
+		}
+		return n
+	}
+	before := withHoles()
+	check(t, f.log.IndexRuns())
+	if after := withHoles(); before != 2 || after != 1 {
+		t.Errorf("index files with holes = %d before IndexRuns and %d after, want 2 and 1", before, after)
+	}
+	checkCounters(t, f.log)
+}
+
 func TestDamagedIndexFileLosesNothing(t *testing.T) {
 	for name, damage := range map[string]func(h *history, file string){
 		"page":      func(h *history, file string) { flip(h.t, h.fs, file, 20) },
