@@ -41,7 +41,7 @@ func TestKVStateCountsForTheSizeOfAReplica(t *testing.T) {
 	n.limits.FlushBytes = 8 << 10
 	g := n.open()
 	parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
-	must(t, g.Put(soon(t), []kernel.KV{{Key: []byte("retained"), Value: incompressible(1, size).Value}}))
+	must(t, g.Put(soon(t), []kernel.KV{{Key: []byte("retained"), Value: incompressible(1, size).Key}}))
 	for i, before := uint64(0), g.Metrics().Checkpoints.Load(); g.Metrics().Checkpoints.Load() < before+2; i += 10 {
 		publish(t, g, g.Targets(parts...), i, i+10)
 	}
