@@ -16,7 +16,7 @@ import (
 
 // delivered returns the header frame size and header names that a client with this
 // frame_max receives for a record.
-func delivered(t *testing.T, c *conn, r *kernel.Record, failed int32) (size int, names string) {
+func delivered(t *testing.T, c *conn, r *kernel.Record, failed int32) (size int, names string, table []byte) {
 	t.Helper()
 	cons := &consumer{ch: &channel{c: c, id: 1}, tag: "tag", topic: "q", handle: &nullConsumer{}} // a quorum queue's
 	b := c.enc.appendDelivery(nil, cons, 1, &kernel.Delivery{Record: stored(t, r), Failed: failed, Redelivered: failed > 0})
@@ -42,7 +42,7 @@ func delivered(t *testing.T, c *conn, r *kernel.Record, failed int32) (size int,
 	for w := fieldtable.WalkTable(p.Headers); w.Next(); {
 		list = append(list, string(w.Name))
 	}
-	return len(fr.Payload) + wire.FrameOverhead, strings.Join(list, " ")
+	return len(fr.Payload) + wire.FrameOverhead, strings.Join(list, " "), p.Headers
 }
 
 // No header frame exceeds frame_max, and headers are dropped as documented.
@@ -98,7 +98,7 @@ func TestHeaderFrameFits(t *testing.T) {
 			c := benchConn(&loop{})
 			c.nc, c.frameMax = server, tc.frameMax
 			for range 2 {
-				size, names := delivered(t, c, &kernel.Record{Key: []byte("k"), Value: tc.value, Headers: tc.headers}, tc.failed)
+				size, names, _ := delivered(t, c, &kernel.Record{Key: []byte("k"), Value: tc.value, Headers: tc.headers}, tc.failed)
 				if size > tc.frameMax {
 					t.Errorf("a header frame of %d bytes, frame_max is %d", size, tc.frameMax)
 				}

@@ -28,11 +28,11 @@ func stored(t testing.TB, r *kernel.Record) *kernel.View {
 func TestDeliveryCount(t *testing.T) {
 	c := benchConn(&loop{})
 	h := fieldtable.AppendLongField(nil, amqpmessage.HeaderDeliveryCount, 77)
-	_, names := delivered(t, c, &kernel.Record{Headers: []kernel.Header{
+	_, names, table := delivered(t, c, &kernel.Record{Headers: []kernel.Header{
 		{Key: kernel.HeaderExchange, Value: []byte{}}, {Key: kernel.HeaderTable, Value: h},
 		{Key: kernel.HeaderContentType, Value: []byte("text/plain")},
 	}}, 3)
-	w := fieldtable.WalkTable(c.enc.Properties.Headers)
+	w := fieldtable.WalkTable(table)
 	if names != amqpmessage.HeaderDeliveryCount || !w.Next() || len(w.Value) != 8 || w.Value[7] != 3 {
 		t.Errorf("headers %q, %v", names, w.Value)
 	}
