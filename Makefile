@@ -49,10 +49,10 @@ test-full: build clients ## all tests: every package, clusters, crashes, Python,
 
 # test-ci leaves the rest of test-full to a job of its own, because all of it takes half an hour on two cores.
 CI_PACKAGES      = $(filter-out $(shell $(GO) list $(FAST_PACKAGES)),$(shell $(GO) list ./...))
-CI_CLUSTER_TESTS := LedgerOverPausesAndACrash|AddedNodesTakeOverLoad|SplitKeepsTheStateOfClients|(AMQP|MQTT)SurvivesFailover|KafkaOverKills
+CI_CLUSTER_TESTS := LedgerOverPausesAndACrash|AddedNodesTakeOverLoad|SplitKeepsTheStateOfClients|(AMQP|MQTT)SurvivesFailover
 
 .PHONY: test-ci
-test-ci: build clients ## the fast tests of the packages that `make test` leaves out, crashes, an ordinary installation and six cluster tests
+test-ci: build clients ## the fast tests of the packages that `make test` leaves out, crashes, an ordinary installation and five cluster tests
 	@$(GOTEST) -short -timeout 15m $(CI_PACKAGES)
 	$(GOTEST) -timeout 15m ./integration/crash ./integration/ordinary
 	$(GOTEST) -timeout 15m ./integration/cluster -run '^Test($(CI_CLUSTER_TESTS))$$'

@@ -280,7 +280,8 @@ func TestOldLinkedSegmentIsOpenedOnlyIfItIsTruncated(t *testing.T) {
 	check(t, err)
 	own := content(t, file)
 	check(t, writeFile(r.fs, r.log.path(meta.ID), own[:len(own)-1]))
-	if r = r.reopen(); r.log.Complete() {
+	r = r.reopen()
+	if r.log.Complete() {
 		t.Error("Complete = true with a truncated linked segment, want false")
 	}
 }
