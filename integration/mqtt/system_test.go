@@ -162,8 +162,9 @@ func TestPresenceAcrossFailover(t *testing.T) {
 	watcher := open(t, follower.Addresses, clean(wire.V5))
 	watcher.mustSubscribe("$SYS/clients/#", 1)
 	open(t, leader.Addresses, v5("lost"))
+	watcher.wantEvents("lost connected") // the events of two nodes have no order
 	stays := open(t, follower.Addresses, v5("stays"))
-	watcher.wantEvents("lost connected", "stays connected")
+	watcher.wantEvents("stays connected")
 	stays.retain(1, "barrier", "commits after the events")
 	leader.Kill()
 	watcher.wantEvents("lost disconnected node_failure")

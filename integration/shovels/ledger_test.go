@@ -49,7 +49,7 @@ type transfer struct {
 
 var transfers = []transfer{
 	{name: "move", moves: true, waitsForRoom: true, begin: func(x *crossing) { x.shovel = x.api.start(x.source, "move", object{"queue": x.target}) }},
-	{name: "move to exchange", moves: true, begin: func(x *crossing) { x.shovel = x.api.start(x.source, "move", object{"exchange": x.out}) }},
+	{name: "move to exchange", moves: true, waitsForRoom: true, begin: func(x *crossing) { x.shovel = x.api.start(x.source, "move", object{"exchange": x.out}) }},
 	{name: "redrive", moves: true, waitsForRoom: true, begin: func(x *crossing) { x.shovel = x.api.start(x.source, "redrive", object{}) }},
 	{name: "shovel", settings: func(x *crossing) object { return object{"src-queue": x.source, "dest-queue": x.target} }},
 	{name: "shovel from exchange", copies: true, settings: func(x *crossing) object { return object{"src-exchange": x.in, "dest-queue": x.target} }},
