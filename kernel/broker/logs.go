@@ -78,7 +78,8 @@ func (c *Conn) LogOffsets(ctx context.Context, queries []datagroup.LogQuery) []d
 	var indexes []int
 	for i, q := range queries {
 		answers[i] = datagroup.LogAnswer{Offset: -1, Timestamp: -1}
-		if q.Location, answers[i].Err = c.locateLog(kernel.OpDescribe, q.Topic, q.Index); answers[i].Err == nil {
+		q.Location, answers[i].Err = c.locateLog(kernel.OpDescribe, q.Topic, q.Index)
+		if answers[i].Err == nil {
 			allowed, indexes = append(allowed, q), append(indexes, i)
 		}
 	}

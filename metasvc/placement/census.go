@@ -129,7 +129,7 @@ func (p *Planner) takeCensus() {
 	}
 
 	p.led, p.stored = newLimits(led, serving), newLimits(stored, serving)
-	if serving <= p.Factor { // every node stores everything, whoever leads it
+	if serving <= p.Factor { // every node stores every group, whichever node leads it
 		p.led.limit[kernel.LoadBytes] = math.Inf(1)
 		p.led.scale[kernel.LoadBytes] = math.Inf(1)
 	}

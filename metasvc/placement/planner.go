@@ -176,7 +176,7 @@ func (p *Planner) movable(g *Group) bool {
 	return g.Settled() && !g.Splitting && !slices.ContainsFunc(g.Replicas, func(id string) bool { return p.member(id).State != Up })
 }
 
-// available reports whether Next may change a group for its load.
+// available reports whether Next may move or split a group to balance the load.
 func (p *Planner) available(g *Group) bool { return p.movable(g) && !g.Unmeasured && !g.Stalled }
 
 // repair replaces a group's lost and leaving replicas, and those that are being copied to a disk in alarm.

@@ -20,7 +20,7 @@ const (
 	ByLoad               // groups are also split and moved for their load
 )
 
-// Run is the state of balancing. The catalog stores it, so that it outlasts elections and restarts.
+// Run is the state of balancing. The catalog stores it, so that it survives elections and restarts.
 type Run struct {
 	Phase Phase `json:"phase"`
 	// The other fields describe the cluster as the last run has left it.

@@ -278,7 +278,7 @@ func (l *publisher) dropIncomplete() {
 	l.incomplete, l.current = false, message{}
 }
 
-// receive publishes a complete message, or passes a copy to the gate.
+// receive publishes a complete message, or holds a copy during an alarm or over a rate quota.
 func (l *publisher) receive(m *message) error {
 	c := l.s.c
 	if l.management {

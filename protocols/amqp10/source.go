@@ -108,7 +108,8 @@ func (l *consumer) findQueue(t *wire.Terminus) (name string, err error) {
 		return "", errorf(condInvalidField, "the address %q names no queue", t.Address)
 	}
 
-	if l.temporary, err = c.declareTemporary(); err != nil {
+	l.temporary, err = c.declareTemporary()
+	if err != nil {
 		return "", err
 	}
 	return l.temporary, c.client.Bind(c.ctx, kernel.Binding{Exchange: from.Exchange, Key: from.Key, Queue: l.temporary})
@@ -147,7 +148,8 @@ func (l *consumer) join(queue string, a *wire.Attach, replay *kernel.Replay) err
 		opt.Priority = int(min(max(n, math.MinInt32), math.MaxInt32))
 	}
 
-	if l.member, err = c.client.Join(c.ctx, addr, opt, l); err != nil {
+	l.member, err = c.client.Join(c.ctx, addr, opt, l)
+	if err != nil {
 		return err
 	}
 	kind := l.member.Type()

@@ -200,7 +200,7 @@ func (m *migration) printOnce(line string) {
 }
 
 // withholdLimits removes the policies that could discard messages of queues that are in use in Trivium. Such a
-// policy may be missing because somebody has deleted it there.
+// policy may be missing because an operator has deleted it there.
 func (m *migration) withholdLimits(file definitionsFile) error {
 	if len(file.list("policies")) == 0 {
 		return nil

@@ -42,7 +42,8 @@ func (a *app) migrateKafkaCommand() *cobra.Command {
 	cmd := a.verb("kafka [URI]", "Copy the topics, group offsets and ACLs of a running Kafka", 0, 1, func(c *client, args []string) (err error) {
 		m.c = c
 		if len(args) > 0 {
-			if m.uri, err = kafkaURI(args[0]); err != nil {
+			m.uri, err = kafkaURI(args[0])
+			if err != nil {
 				return err
 			}
 		}

@@ -121,13 +121,16 @@ func (s *Service) newSurvey(ctx context.Context, req *Request) (_ *survey, err e
 		return nil, errNoMigration(req.Tenant)
 	}
 
-	if v.spec, err = shovel.NewMigration(req.Tenant, req.User, uri); err != nil {
+	v.spec, err = shovel.NewMigration(req.Tenant, req.User, uri)
+	if err != nil {
 		return nil, err
 	}
-	if v.client, err = s.cfg.Shovels.Client(v.spec); err != nil {
+	v.client, err = s.cfg.Shovels.Client(v.spec)
+	if err != nil {
 		return nil, err
 	}
-	if v.kafka, err = s.dial(v.spec); err != nil {
+	v.kafka, err = s.dial(v.spec)
+	if err != nil {
 		return nil, kernel.NewError(kernel.CodeInvalid, "%v", err)
 	}
 

@@ -285,7 +285,7 @@ func (p *Disposition) AppendFrame(b []byte, channel uint16) []byte {
 	return EndFrame(EndList(b, list, 5), frame)
 }
 
-// Modified is the outcome modified (section 3.4.5), without its annotations.
+// Modified is the delivery outcome "modified" (section 3.4.5), without its annotations.
 type Modified struct{ Failed, Undeliverable bool }
 
 // Parse decodes the fields.
