@@ -1,14 +1,19 @@
 package pressure
 
 import (
+	"errors"
+	"fmt"
 	"syscall"
 	"testing"
 	"time"
 
+	mqtt "github.com/eclipse/paho.mqtt.golang"
 	amqp091 "github.com/rabbitmq/amqp091-go"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
@@ -75,5 +80,58 @@ func TestSlowSync(t *testing.T) {
 	case e := <-ended:
 		t.Errorf("closed with %v", e)
 	default:
+	}
+}
+
+// Publishers of large messages outrun a disk that stalls for several of the kernel's two-second waits.
+func TestPublishersWaitForAStalledDisk(t *testing.T) {
+	slow.Skip(t)
+	const clients, size, stall = 8, 512 << 10, 7 * time.Second
+	n, end := openFaultyWith(t, t.TempDir(), store.Limits{InFlightBytes: size})
+	defer end()
+	_, admin := n.at.DialAMQP(t)
+	harness.Declare(t, admin, "q", "q")
+
+	body := make([]byte, size)
+	var publishers []func() error
+	for i := range clients {
+		_, ch := n.at.DialAMQP(t)
+		harness.Must(t, ch.Confirm(false))
+		device := n.at.DialMQTT(t, fmt.Sprint("camera", i), func(o *mqtt.ClientOptions) { o.SetKeepAlive(2 * time.Second).SetPingTimeout(6 * time.Second) })
+		producer := n.at.DialKafka(t, kgo.DisableIdempotentWrite(), kgo.RecordRetries(0), kgo.ProducerBatchCompression(kgo.NoCompression()))
+
+		publishers = append(publishers,
+			func() error {
+				c, err := ch.PublishWithDeferredConfirm("", "q", false, false, amqp091.Publishing{Body: body})
+				if err == nil && !c.Wait() {
+					return errors.New("AMQP publish was nacked")
+				}
+				return err
+			},
+			func() error {
+				token := device.Publish("q", 1, false, body)
+				token.Wait()
+				return token.Error()
+			},
+			func() error {
+				return producer.ProduceSync(t.Context(), &kgo.Record{Topic: "q", Value: body}).FirstErr()
+			},
+		)
+	}
+
+	n.fault.Add(vfstest.Rule{Op: vfstest.OpSync, Name: "*.wal", Times: 1, Delay: stall})
+	outcomes := make(chan error, len(publishers))
+	for _, publish := range publishers {
+		go func() { outcomes <- publish() }()
+	}
+	for range publishers {
+		if err := harness.Receive(t, outcomes); err != nil {
+			t.Errorf("publish during the stall: got %v, want success", err)
+		}
+	}
+
+	q, err := admin.QueueDeclarePassive("q", true, false, false, false, nil)
+	if err != nil || q.Messages != len(publishers) {
+		t.Errorf("got %d messages in the queue and the error %v, want %d and none", q.Messages, err, len(publishers))
 	}
 }

@@ -1,6 +1,7 @@
 package datagroup
 
 import (
+	"errors"
 	"slices"
 	"time"
 
@@ -34,16 +35,18 @@ import (
 //   - One goroutine, group.send, opens streams and sends. It runs while there are entries or a stream.
 
 const (
-	// From queueBytes on Wait delays publishers, and from maxQueueBytes on Append fails.
-	queueBytes    = 8 << 20
-	maxQueueBytes = 128 << 20
+	// From queueBytes on Wait delays publishers, and from busyQueueBytes on it tells them to wait
+	// again. From maxQueueBytes on Append fails, which bounds the memory of those who do not wait.
+	queueBytes     = 8 << 20
+	busyQueueBytes = 64 << 20
+	maxQueueBytes  = 128 << 20
 	// maxAppendBytes leaves room for the rest of a batch, which would otherwise break the stream.
 	maxAppendBytes = rpc.MaxMessage - 8*batchBytes
 
 	// maxWait is the longest delay of one Wait call.
 	maxWait = 2 * time.Second
 	// stallTime is how long a process may leave appends unanswered before Wait stops delaying
-	// their publishers, which have other targets. It delays them again from half of maxQueueBytes on.
+	// their publishers, which have other targets. It delays them again from busyQueueBytes on.
 	stallTime = time.Second
 )
 
@@ -119,10 +122,31 @@ func (g *group) Wait(stop <-chan struct{}) error {
 		case <-stop:
 			return nil
 		case <-timer.C:
-			return nil
+			return g.checkBusy()
 		}
 	}
 	return nil
+}
+
+// checkBusy returns kernel.ErrBusy if the queue is too long for a publisher that has waited.
+func (g *group) checkBusy() error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	limit := busyQueueBytes
+	if g.draining() {
+		limit = queueBytes // the leader's own budget is in use besides
+	}
+	if g.queue.bytes >= limit {
+		return kernel.ErrBusy
+	}
+	return nil
+}
+
+// draining reports whether the queue only has to become empty before the local leader is called directly
+// again. The caller holds mu.
+func (g *group) draining() bool {
+	return g.queue.bytes > 0 && g.local != nil && g.local.group.Alone() && g.admitting() != nil
 }
 
 // awaitRoom returns nil if a publisher may continue, and otherwise a channel to wait on.
@@ -131,15 +155,13 @@ func (g *group) awaitRoom() <-chan struct{} {
 	defer g.mu.Unlock()
 	q := &g.queue
 
-	// A local leader is called directly again only once the queue is empty.
-	draining := q.bytes > 0 && g.local != nil && g.local.group.Alone() && g.admitting() != nil
-	if q.bytes < queueBytes && !draining {
+	if q.bytes < queueBytes && !g.draining() {
 		return nil
 	}
 
 	// The exclusive queues of a silent process must not delay the publisher's other targets.
 	stalled := g.loc.IsProcess() && time.Since(q.progress) >= stallTime
-	if stalled && q.bytes < maxQueueBytes/2 {
+	if stalled && q.bytes < busyQueueBytes {
 		return nil
 	}
 	return q.room.Wait()
@@ -149,7 +171,9 @@ func (g *group) awaitRoom() <-chan struct{} {
 func (g *group) Append(a *Append, done kernel.Completion, token uint64) error {
 	g.calls.RLock()
 	if l := g.directLeader(); l != nil && !a.Sequence.isBroken() && g.moved(a.Targets) == nil {
-		if err := l.Append(a, done, token); !notApplied(err) {
+		err := l.Append(a, done, token)
+		mustQueue := notApplied(err) || errors.Is(err, kernel.ErrBusy)
+		if !mustQueue {
 			g.calls.RUnlock()
 			return err
 		}

@@ -132,7 +132,9 @@ func (a *appendServer) close() {
 // Send applies a batch. It returns an error if the stream takes no further appends.
 func (a *appendServer) Send(batch *datagrouppb.AppendBatch) error {
 	a.sender.Forget(batch.Floor)
-	if a.server.group.Wait(a.ctx.Done()) != nil || a.server.client.ended(batch.Process) {
+	err := a.server.group.Wait(a.ctx.Done())
+	stopped := err != nil && !errors.Is(err, kernel.ErrBusy) // apply waits for a busy leader
+	if stopped || a.server.client.ended(batch.Process) {
 		a.stop()
 	}
 	for _, msg := range batch.Appends {

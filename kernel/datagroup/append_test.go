@@ -2,6 +2,7 @@ package datagroup
 
 import (
 	"context"
+	"errors"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -220,6 +221,9 @@ func TestUnreachableProcess(t *testing.T) {
 	}
 	if g.awaitRoom() == nil {
 		t.Error("Wait does not delay publishers whose appends would be refused")
+	}
+	if err := g.Wait(nil); !errors.Is(err, kernel.ErrBusy) {
+		t.Errorf("Wait for a full queue = %v, want %v", err, kernel.ErrBusy)
 	}
 	c.endProcess(9)
 	for token, res := range out.await(t, n) {

@@ -19,7 +19,8 @@ import (
 // operations are calls of the service in datagrouppb.
 type Group interface {
 	// Wait delays a publisher while too many bytes are in flight, for at most two seconds or
-	// until stop is closed.
+	// until stop is closed. It returns kernel.ErrBusy if the group is then still so far behind
+	// that the publisher must wait again before it appends.
 	Wait(stop <-chan struct{}) error
 	// Append stores a in one log entry, in the order of the calls, and copies what it keeps.
 	// An error means that nothing was stored. Otherwise done, which may be nil, gets exactly

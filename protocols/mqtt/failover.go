@@ -76,10 +76,10 @@ func (c *conn) send(topic string, m *wire.Message, token uint64) (matched int, e
 }
 
 // isRetriable reports whether a publish was refused without effect and may succeed
-// shortly. CodeUnavailable comes from a data group without a leader, and ErrBusy from one whose disk is behind.
+// shortly. CodeUnavailable comes from a data group without a leader.
 func isRetriable(err error) bool {
 	code := kernel.CodeOf(err)
-	return err != nil && (code == kernel.CodePressure || code == kernel.CodeUnavailable || errors.Is(err, kernel.ErrBusy))
+	return err != nil && (code == kernel.CodePressure || code == kernel.CodeUnavailable)
 }
 
 // failedBeforeDedup reports whether a publish failed before the kernel could check it for

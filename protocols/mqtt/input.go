@@ -66,6 +66,13 @@ func (in *input) Allocate(size, n int) error {
 	return c.arm()
 }
 
+// StillWaiting implements publish.Waiter. The time that a publish waits does not count against the keep alive.
+func (in *input) StillWaiting() {
+	c := (*conn)(in)
+	c.answerUnreadPing()
+	c.restartKeepAlive()
+}
+
 // Free implements wire.Memory.
 func (in *input) Free() {
 	in.charges.reservation.Release()

@@ -148,7 +148,7 @@ func (c *conn) submit(topic string, m *wire.Message, token uint64) (matched int,
 	case m.QoS == 1 && c.acks.inUse(m.ID):
 		return 0, errInUse
 	}
-	opt := publish.Options{Retain: m.Retain, ID: kernel.NewDedupID(c.in.id), Ordered: m.QoS > 0}
+	opt := publish.Options{Retain: m.Retain, ID: kernel.NewDedupID(c.in.id), Ordered: m.QoS > 0, Waiter: (*input)(c)}
 	opt.WillTopic = m.Retain && topic == c.retainedWill
 	return c.session.publisher.Publish(packetID, topic, &c.in.rec, opt, token)
 }

@@ -152,10 +152,15 @@ func (p *proposer) admit() error {
 		return errStopped
 	case p.term == 0:
 		return errNotLeading
-	case p.bytes.Load() > 4*p.limit:
+	}
+
+	if err := p.room(); err != nil {
+		return err
+	}
+	if p.bytes.Load() > 4*p.limit {
 		return errBusy
 	}
-	return p.room()
+	return nil
 }
 
 // entryFor returns the open entry, or a new one if it is full.
@@ -770,7 +775,10 @@ func (p *proposer) wait(stop <-chan struct{}) error {
 		case <-stop:
 			return nil
 		case <-timer.C:
-			return nil // on a slow disk, continue up to Append's limit
+			if p.bytes.Load() > 2*p.limit { // half of what admit allows, for those who have passed already
+				return errBusy
+			}
+			return nil
 		}
 	}
 }

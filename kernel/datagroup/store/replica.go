@@ -297,7 +297,8 @@ func (rep *Replica) appendBatch(set *TargetSet, b *encodedBatch, done kernel.Com
 
 // Wait holds a publisher back while more bytes are in flight than the budget
 // allows or flushes lag, at most two seconds or until stop is closed.
-// It returns CodeUnavailable if the replica has stopped.
+// It returns CodeUnavailable if the replica has stopped, and kernel.ErrBusy
+// if twice the budget is still in flight.
 func (rep *Replica) Wait(stop <-chan struct{}) error { return rep.prop.wait(stop) }
 
 // Topics lists the topics in the data group.

@@ -1,6 +1,8 @@
 package publish
 
 import (
+	"errors"
+
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 )
@@ -113,14 +115,32 @@ func (app *appender) append(a *Append, done kernel.Completion, token uint64) err
 	return err
 }
 
+// pace waits before an append as app.pacing says.
+func (app *appender) pace(a *Append) error {
+	switch {
+	case app.pacing == InOrder:
+		err := a.group.Wait(app.stop)
+		for errors.Is(err, kernel.ErrBusy) {
+			err = a.group.Wait(app.stop)
+		}
+		return err
+
+	case app.pacing == Eager && a.location.IsProcess():
+		if err := a.group.Wait(app.stop); !errors.Is(err, kernel.ErrBusy) {
+			return err
+		}
+	}
+	return nil
+}
+
 // appendAll makes each append a part of j, with its index as the token. A refusal is the outcome of
 // its part.
 func (app *appender) appendAll(list []Append, j *joint) {
 	var blocked error
 	for i := range list {
 		a, err := &list[i], blocked
-		if err == nil && (app.pacing == InOrder || (app.pacing == Eager && a.location.IsProcess())) {
-			err = a.group.Wait(app.stop)
+		if err == nil {
+			err = app.pace(a)
 		}
 		j.Hold()
 		if err == nil {

@@ -71,7 +71,7 @@ func (p *Publisher) InTransaction(kt *kernel.Topic, partition int32, batch []byt
 	if err := p.client.KeepForProducer(to.topic.Topic); err != nil {
 		return err
 	}
-	if err := to.target.group.Wait(p.stop); err != nil {
+	if err := p.awaitRoom(to.target.group); err != nil {
 		return err
 	}
 
@@ -82,7 +82,7 @@ func (p *Publisher) InTransaction(kt *kernel.Topic, partition int32, batch []byt
 		a.forward = nil // the marker decides
 	} else if len(to.copies)+len(to.live) > 0 {
 		for i := range to.copies {
-			if err := to.copies[i].group.Wait(p.stop); err != nil {
+			if err := p.awaitRoom(to.copies[i].group); err != nil {
 				return err
 			}
 		}

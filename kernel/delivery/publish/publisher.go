@@ -279,6 +279,13 @@ type Options struct {
 	// Ordered makes the publish part of the publisher's datagroup.Sequence. After one of those ends
 	// with CodeUnknown or CodeUnavailable, all later ones may fail with CodeUnknown.
 	Ordered bool
+	Waiter  Waiter // may be nil
+}
+
+// Waiter keeps a connection alive while its publish waits for a data group that is behind.
+type Waiter interface {
+	// StillWaiting is called about every two seconds, on the publishing goroutine.
+	StillWaiting()
 }
 
 // QoS2 ties a publish to a packet ID of a session. A full queue refuses it for all its targets.

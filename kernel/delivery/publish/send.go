@@ -1,9 +1,11 @@
 package publish
 
 import (
+	"errors"
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/delivery/retained"
 	"github.com/trivium-mq/trivium/kernel/delivery/transient"
@@ -161,7 +163,7 @@ func (p *Publisher) planRetain(name string, r *kernel.Record) error {
 func (p *Publisher) prepare(r *kernel.Record, hasInboxes bool) error {
 	for i := range p.appends {
 		a := &p.appends[i]
-		if err := a.group.Wait(p.stop); err != nil {
+		if err := p.awaitRoom(a.group); err != nil {
 			return err
 		}
 
@@ -180,6 +182,22 @@ func (p *Publisher) prepare(r *kernel.Record, hasInboxes bool) error {
 		}
 	}
 	return nil
+}
+
+// awaitRoom waits until a data group can take an append, however slow its disk is. Only an alarm ends
+// the wait with an error, because the client's acknowledgements may be what clears the alarm.
+func (p *Publisher) awaitRoom(g datagroup.Group) error {
+	for {
+		if err := g.Wait(p.stop); !errors.Is(err, kernel.ErrBusy) {
+			return err
+		}
+		if err := p.s.admit(p.stop); err != nil {
+			return err
+		}
+		if p.opt.Waiter != nil {
+			p.opt.Waiter.StillWaiting()
+		}
+	}
 }
 
 // checkCapacity returns kernel.ErrQueueFull if a target would reject r now. With settle, it
