@@ -7,9 +7,11 @@ import (
 	"net"
 	"runtime"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
+	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
@@ -60,14 +62,14 @@ func TestFleetLogsInDuringFloodOfWrongPasswords(t *testing.T) {
 	})
 	must(t, err)
 
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	var attackers, fleet sync.WaitGroup
-	defer attackers.Wait()
+	ctx, cancel := context.WithCancel(t.Context())
+	var clients sync.WaitGroup
+	defer clients.Wait()
 	defer cancel()
 	pace := time.NewTicker(time.Millisecond)
 	t.Cleanup(pace.Stop)
 	for i := range 200 {
-		attackers.Go(func() {
+		clients.Go(func() {
 			for guess := i; ctx.Err() == nil; guess += 7 {
 				code, err := n.loginFrom(ctx, byte(2+i%4), fmt.Sprint("device", guess%(2*devices)), "wrong")
 				if err == nil && code == 0 {
@@ -77,12 +79,31 @@ func TestFleetLogsInDuringFloodOfWrongPasswords(t *testing.T) {
 			}
 		})
 	}
+
+	before := cpuTime(t)
+	answered := make(chan struct{}, devices)
 	for i := range devices {
-		fleet.Go(func() {
-			if code, err := n.loginFrom(ctx, 1, fmt.Sprint("device", i), "secret"); code != 0 || err != nil {
+		clients.Go(func() {
+			code, err := n.loginFrom(ctx, 1, fmt.Sprint("device", i), "secret")
+			if ctx.Err() == nil && (code != 0 || err != nil) {
 				t.Errorf("device %d: got CONNACK %d and error %v, want success", i, code, err)
 			}
+			answered <- struct{}{}
 		})
 	}
-	fleet.Wait()
+
+	// The limit is a minute of two cores. Elapsed time would also count the work of other processes.
+	for i := range devices {
+		harness.Receive(t, answered)
+		if used := cpuTime(t) - before; used > 2*time.Minute {
+			t.Fatalf("got %d logins in %v of CPU time, want all %d", i+1, used, devices)
+		}
+	}
+}
+
+// cpuTime returns the CPU time that this process, and so the node, has used.
+func cpuTime(t *testing.T) time.Duration {
+	var usage syscall.Rusage
+	must(t, syscall.Getrusage(syscall.RUSAGE_SELF, &usage))
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 }
