@@ -39,10 +39,15 @@ func (in *installation) consume(t *testing.T, queue string, prefetch int) <-chan
 // drain acknowledges n messages of a queue.
 func (in *installation) drain(t *testing.T, queue string, n int) {
 	t.Helper()
-	deliveries := in.consume(t, queue, 10)
+	ch := in.backend(t)
+	harness.Must(t, ch.Qos(10, 0, false))
+	deliveries, err := ch.Consume(queue, "", false, false, false, false, nil)
+	harness.Must(t, err)
+
 	for range n {
 		harness.Must(t, harness.Receive(t, deliveries).Ack(false))
 	}
+	harness.Must(t, ch.Close())
 }
 
 // workOnJobs lets ten jobs fail until they are dead-lettered. The last attempt of the first one
@@ -96,14 +101,26 @@ func (in *installation) receiveBurst(t *testing.T) {
 	}
 }
 
-// readTelemetry is a Kafka consumer that has fallen behind by the whole scenario.
-func (in *installation) readTelemetry(t *testing.T, want int) {
-	reader, err := kgo.NewClient(
+// broadcast sends size bytes to every device.
+func (in *installation) broadcast(t *testing.T, size int) {
+	harness.PublishConfirmed(t, in.backend(t), "amq.topic", "firmware", amqp.Publishing{Body: randomBytes(size)})
+}
+
+// dialAnalyst returns a Kafka consumer of the telemetry.
+func (in *installation) dialAnalyst(t *testing.T, options ...kgo.Opt) *kgo.Client {
+	reader, err := kgo.NewClient(append(options,
 		kgo.SeedBrokers(in.nodes[0].secure.Kafka), kgo.DialTLSConfig(in.tls.Clone()),
 		kgo.SASL(plain.Auth{User: "analyst", Pass: password}.AsMechanism()),
-		kgo.ConsumeTopics("telemetry"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
-	)
+		kgo.ConsumeTopics("telemetry"),
+	)...)
 	harness.Must(t, err)
+	t.Cleanup(reader.Close)
+	return reader
+}
+
+// readTelemetry is a Kafka consumer that has fallen behind by the whole scenario.
+func (in *installation) readTelemetry(t *testing.T, want int) {
+	reader := in.dialAnalyst(t, kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	defer reader.Close()
 
 	ctx, cancel := context.WithTimeout(t.Context(), harness.Timeout)

@@ -14,9 +14,6 @@ import (
 	"time"
 
 	mqtt "github.com/eclipse/paho.mqtt.golang"
-	amqp "github.com/rabbitmq/amqp091-go"
-
-	"github.com/trivium-mq/trivium/integration/harness"
 )
 
 const (
@@ -196,12 +193,11 @@ func (f *fleet) upload() {
 	f.each("upload", f.cameras(), func(d *device) error { return await(d.client.Publish("image/"+d.id, 1, false, image)) })
 }
 
-func (f *fleet) receiveFirmware() {
-	harness.PublishConfirmed(f.t, f.in.backend(f.t), "amq.topic", "firmware", amqp.Publishing{Body: randomBytes(largeMessage)})
+func (f *fleet) receiveBroadcast(want int) {
 	f.each("firmware", f.devices, func(d *device) error {
 		select {
 		case size := <-d.firmware:
-			if size != largeMessage {
+			if size != want {
 				return fmt.Errorf("received %d bytes", size)
 			}
 			return nil

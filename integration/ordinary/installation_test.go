@@ -5,6 +5,7 @@ package ordinary
 import (
 	"crypto/tls"
 	"flag"
+	"path/filepath"
 	"testing"
 
 	"github.com/trivium-mq/trivium/integration/harness"
@@ -24,6 +25,8 @@ type node struct {
 	harness.Addresses
 	secure  harness.Secure
 	restart func()
+	dir     string // of its data
+	log     string // the file with its output
 }
 
 // installation is the nodes and what their clients trust.
@@ -41,7 +44,10 @@ func TestOneSmallNode(t *testing.T) {
 		b.Run()
 	}
 
-	in := installation{nodes: []node{{b.Addresses, secure, restart}}, tls: ca.Trust()}
+	b.Logs = filepath.Join(t.TempDir(), "log")
+	restart()
+
+	in := installation{nodes: []node{{b.Addresses, secure, restart, b.Dir, b.Logs}}, tls: ca.Trust()}
 	in.run(t)
 }
 
@@ -63,7 +69,7 @@ func TestThreeNodes(t *testing.T) {
 		n.Args = append(n.Args, "--tls-cert", cert, "--tls-key", key,
 			"--amqp-tls-listen", secure.AMQP, "--mqtt-tls-listen", secure.MQTT, "--kafka-tls-listen", secure.Kafka)
 		restart()
-		in.nodes = append(in.nodes, node{n.Addresses, secure, restart})
+		in.nodes = append(in.nodes, node{n.Addresses, secure, restart, n.Dir, n.Logs})
 	}
 	in.run(t)
 }
@@ -79,7 +85,7 @@ func (in *installation) define(t *testing.T) {
 		{"effect":"allow","access":"write","filter":"image/{client_id}"},
 		{"effect":"allow","access":"read","filter":"firmware"}]}`)
 	api.Must(t, "PUT", "permissions/%2F/backend", `{"configure":"","write":"^amq\\.(default|topic)$","read":"^(images|jobs|failed|latest|orders)$"}`)
-	api.Must(t, "PUT", "permissions/%2F/analyst", `{"configure":"","write":"","read":"^telemetry$"}`)
+	api.Must(t, "PUT", "permissions/%2F/analyst", `{"configure":"","write":"","read":"^(telemetry|analytics)$"}`)
 
 	for queue, arguments := range map[string]map[string]any{
 		"telemetry": {},
@@ -104,10 +110,13 @@ func (in *installation) run(t *testing.T) {
 	f.report()
 	f.upload()
 	in.drain(t, "images", len(f.cameras()))
-	f.receiveFirmware()
-	in.workOnJobs(t)
-	in.receiveBurst(t)
-	in.exchangeOrders(t)
+	in.broadcast(t, largeMessage)
+	f.receiveBroadcast(largeMessage)
+	t.Run("backend", func(t *testing.T) { // its consumers end before the restarts
+		in.workOnJobs(t)
+		in.receiveBurst(t)
+		in.exchangeOrders(t)
+	})
 	in.wantNoDiscards(t)
 
 	for i, n := range in.nodes {
@@ -120,6 +129,10 @@ func (in *installation) run(t *testing.T) {
 
 	in.readTelemetry(t, f.reports)
 	in.wantNoDiscards(t)
+
+	if *duration > 0 {
+		in.keepWorking(t, f)
+	}
 }
 
 func (in *installation) wantNoDiscards(t *testing.T) {

@@ -1,0 +1,106 @@
+package ordinary
+
+import (
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/trivium-mq/trivium/integration/harness"
+)
+
+// minSamples is the shortest run in whose first half the caches fill and retention begins to delete.
+const minSamples = 40
+
+// sample is the state after one round. The resources are sums over the nodes.
+type sample struct {
+	heap, disk        float64 // MiB
+	files, goroutines float64
+	p99               time.Duration
+}
+
+func (s sample) String() string {
+	return fmt.Sprintf("heap %.0f MiB, disk %.0f MiB, %.0f open files, %.0f goroutines, p99 %v", s.heap, s.disk, s.files, s.goroutines, s.p99.Round(100*time.Microsecond))
+}
+
+func (in *installation) sample(t *testing.T) (s sample) {
+	for _, n := range in.nodes {
+		n.API().Must(t, "GET", "/debug/pprof/heap?gc=1", nil)
+		s.heap += n.Metric(t, "go_memstats_heap_alloc_bytes") / (1 << 20)
+		s.files += n.Metric(t, "process_open_fds")
+		s.goroutines += n.Metric(t, "go_goroutines")
+
+		_ = filepath.Walk(n.dir, func(_ string, info fs.FileInfo, err error) error {
+			if err == nil && !info.IsDir() { // a node may delete a file meanwhile
+				s.disk += float64(info.Size()) / (1 << 20)
+			}
+			return nil
+		})
+	}
+	return s
+}
+
+// wantLevel compares the median of the last quarter of the samples with that of the quarter before.
+func wantLevel(t *testing.T, samples []sample) {
+	t.Helper()
+	if len(samples) < minSamples {
+		t.Logf("growth is not checked in less than %v", minSamples*roundLength)
+		return
+	}
+
+	quarter := len(samples) / 4
+	third, last := samples[len(samples)-2*quarter:len(samples)-quarter], samples[len(samples)-quarter:]
+	for _, figure := range []struct {
+		name   string
+		of     func(sample) float64
+		factor float64 // growth that is tolerated as noise
+	}{
+		{"heap in MiB", func(s sample) float64 { return s.heap }, 1.1},
+		{"disk in MiB", func(s sample) float64 { return s.disk }, 1.15},
+		{"open files", func(s sample) float64 { return s.files }, 1.02},
+		{"goroutines", func(s sample) float64 { return s.goroutines }, 1.02},
+		{"p99 in ms", func(s sample) float64 { return s.p99.Seconds() * 1000 }, 2},
+	} {
+		before, after := median(third, figure.of), median(last, figure.of)
+		t.Logf("%s: %.1f in the third quarter, %.1f in the last", figure.name, before, after)
+		if after > before*figure.factor {
+			t.Errorf("%s: got %.1f in the last quarter, want at most %v times the %.1f of the third", figure.name, after, figure.factor, before)
+		}
+	}
+}
+
+func median(samples []sample, of func(sample) float64) float64 {
+	var values []float64
+	for _, s := range samples {
+		values = append(values, of(s))
+	}
+	slices.Sort(values)
+	return values[len(values)/2]
+}
+
+// explained matches the warnings that the scenario asks for.
+var explained = regexp.MustCompile(strings.Join([]string{
+	`user=retired\d`,
+}, "|"))
+
+// warning matches a log line at the level warn or above.
+var warning = regexp.MustCompile(`^\S+ (WRN|ERR|FTL) `)
+
+func (in *installation) wantNoUnexplainedWarnings(t *testing.T) {
+	t.Helper()
+	for i, n := range in.nodes {
+		log, err := os.ReadFile(n.log)
+		harness.Must(t, err)
+
+		for line := range strings.Lines(string(log)) {
+			if warning.MatchString(line) && !explained.MatchString(line) {
+				t.Errorf("node %d has logged a warning that the scenario does not explain: %s", i+1, line)
+			}
+		}
+	}
+}
