@@ -25,8 +25,13 @@ func (p *poller) add(w *inputWait) bool {
 	if p.set == nil && !p.open() {
 		return false
 	}
+
 	event := unix.EpollEvent{Events: unix.EPOLLIN | unix.EPOLLONESHOT, Fd: w.fd}
-	if unix.EpollCtl(p.fd, unix.EPOLL_CTL_ADD, int(w.fd), &event) != nil {
+	err := unix.EpollCtl(p.fd, unix.EPOLL_CTL_MOD, int(w.fd), &event)
+	if err == unix.ENOENT {
+		err = unix.EpollCtl(p.fd, unix.EPOLL_CTL_ADD, int(w.fd), &event)
+	}
+	if err != nil {
 		p.closeIfEmpty()
 		return false
 	}
@@ -34,11 +39,11 @@ func (p *poller) add(w *inputWait) bool {
 	return true
 }
 
-// remove undoes add. The socket must still be open.
+// remove undoes add. The socket stays in the set until it is closed, which saves a system call for each
+// wait. It causes at most one more event, which run ignores.
 func (p *poller) remove(w *inputWait) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	_ = unix.EpollCtl(p.fd, unix.EPOLL_CTL_DEL, int(w.fd), nil) // cannot fail for a socket in the set
 	delete(p.waits, w.fd)
 	p.closeIfEmpty()
 }
