@@ -5,14 +5,15 @@ import (
 	"flag"
 	"fmt"
 	"io/fs"
+	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/twmb/franz-go/pkg/kadm"
+	"golang.org/x/sys/unix"
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/wait"
@@ -53,13 +54,33 @@ func (p part) usage() usage {
 		return u
 	}
 
-	_ = filepath.Walk(p.dir, func(_ string, info fs.FileInfo, err error) error {
-		if err == nil { // a broker may delete a file meanwhile
-			u.kept += info.Sys().(*syscall.Stat_t).Blocks * 512
+	_ = filepath.Walk(p.dir, func(path string, info fs.FileInfo, err error) error {
+		if err == nil && info.Mode().IsRegular() { // a broker may delete a file meanwhile
+			u.kept += dataBytes(path)
 		}
 		return nil
 	})
 	return u
+}
+
+// dataBytes returns the bytes of a file without its holes, which include preallocated space.
+func dataBytes(path string) (sum int64) {
+	f, err := os.Open(path)
+	if err != nil {
+		return 0
+	}
+	defer f.Close()
+
+	for end := int64(0); ; {
+		begin, err := f.Seek(end, unix.SEEK_DATA)
+		if err != nil {
+			return sum
+		}
+		if end, err = f.Seek(begin, unix.SEEK_HOLE); err != nil {
+			return sum
+		}
+		sum += end - begin
+	}
 }
 
 func declareReadings(b *testing.B, at harness.Addresses) *amqp.Channel {
