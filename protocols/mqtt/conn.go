@@ -131,6 +131,7 @@ func (c *conn) serve() {
 // run handles packets until the connection is idle or ends.
 func (c *conn) run() {
 	if c.readerState == nil {
+		growStack(0)
 		c.activate()
 	}
 	if err := c.loop(); err == errIdle {

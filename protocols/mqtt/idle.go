@@ -15,7 +15,8 @@ const (
 	idleAfter = 400 * time.Millisecond
 	// quietIdleAfter is the same for the reader of any other connection, whose writer does not wait
 	// at all. Many clients that connect or report at once then do not hold that memory together.
-	quietIdleAfter = 10 * time.Millisecond
+	// A sporadic publish is usually committed within it.
+	quietIdleAfter = 25 * time.Millisecond
 	// busyAfter is the number of reads or writes, less than idleAfter apart, that make a
 	// connection busy.
 	busyAfter = 6
@@ -141,6 +142,15 @@ func (c *conn) readTimedOut() error {
 	c.acks.shrink()
 	c.out.shrink()
 	return errIdle
+}
+
+// growStack gives a new goroutine the stack that a publish needs, while there is little to copy. Doubling it
+// three times from deep calls took a seventh of the CPU time for devices that publish now and then.
+//
+//go:noinline
+func growStack(i int) byte {
+	var frame [10 << 10]byte
+	return frame[i]
 }
 
 // activate gives the connection a readerState.

@@ -150,7 +150,17 @@ func (c *conn) submit(topic string, m *wire.Message, token uint64) (matched int,
 	}
 	opt := publish.Options{Retain: m.Retain, ID: kernel.NewDedupID(c.in.id), Ordered: m.QoS > 0, Waiter: (*input)(c)}
 	opt.WillTopic = m.Retain && topic == c.retainedWill
+	opt.Sporadic = c.isSporadic()
 	return c.session.publisher.Publish(packetID, topic, &c.in.rec, opt, token)
+}
+
+// isSporadic reports whether the current PUBLISH comes alone, from a client that has been quiet.
+func (c *conn) isSporadic() bool {
+	if c.reads.busy() || c.reader.Buffered() > 0 {
+		return false
+	}
+	oldest, next := c.acks.span()
+	return next-oldest <= 1
 }
 
 // reservedTopic reports the names that clients may not publish to.

@@ -2,6 +2,7 @@ package publish
 
 import (
 	"context"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
@@ -279,7 +280,10 @@ type Options struct {
 	// Ordered makes the publish part of the publisher's datagroup.Sequence. After one of those ends
 	// with CodeUnknown or CodeUnavailable, all later ones may fail with CodeUnknown.
 	Ordered bool
-	Waiter  Waiter // may be nil
+	// Sporadic says that the client publishes only now and then, so that a delay of a few milliseconds
+	// does not lower its rate. The publish may then wait to share a disk sync with others.
+	Sporadic bool
+	Waiter   Waiter // may be nil
 }
 
 // Waiter keeps a connection alive while its publish waits for a data group that is behind.
@@ -317,6 +321,7 @@ func (p *Publisher) Retain(name string, r *kernel.Record, token uint64) (matched
 // begin sets the options of the current publish. It must precede routing; see transient.Barrier.
 func (p *Publisher) begin(opt Options) {
 	p.opt, p.joined = opt, false
+	p.request.More = opt.Sporadic && p.s.sporadic.add(p.tenant, time.Now())
 	if opt.Retain {
 		p.generation = p.s.cfg.Transient.Retains.Begin()
 	}
@@ -326,5 +331,5 @@ func (p *Publisher) end() {
 	if p.opt.Retain && !p.joined {
 		p.s.cfg.Transient.Retains.End(p.generation)
 	}
-	p.opt = Options{}
+	p.opt, p.request.More = Options{}, false
 }

@@ -59,6 +59,7 @@ type Service struct {
 	channels  channelNumbers
 	logs      exchangeLogs
 	confirmed duplicate.Filter // see Publisher.checkRetry
+	sporadic  sporadicRates
 
 	denials *users.DenialLog
 }
@@ -95,6 +96,7 @@ func (s *Service) watch(_, after *catalog.State, changes []catalog.Op) {
 	if tenantDropped {
 		s.delayTargets.Clear()
 		s.inboxes.Clear()
+		s.sporadic.tenants.Clear()
 		s.logs.access.Clear()
 		s.pruneTraffic(after)
 	}
