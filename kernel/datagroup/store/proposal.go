@@ -282,7 +282,8 @@ func (b *batch) bytes() []byte {
 }
 
 // setTable interns target sets, so that publishers to the same partitions share batches.
-// Unreferenced sets are collected.
+// Unreferenced sets are collected. Their cleanups keep the table alive, so it is allocated apart from
+// the replica, which may refer to sets.
 type setTable struct {
 	mu   sync.RWMutex
 	sets map[string]weak.Pointer[TargetSet]
@@ -304,7 +305,7 @@ func (rep *Replica) Targets(parts ...PartitionID) *TargetSet {
 		key = binary.BigEndian.AppendUint64(key, uint64(p))
 	}
 
-	t := &rep.sets
+	t := rep.sets
 	t.mu.Lock()
 	defer t.mu.Unlock()
 

@@ -46,7 +46,7 @@ type Replica struct {
 	leadership  leadershipState
 	sole        bool                            // sole member at startup; see alone
 	raft        atomic.Pointer[raftgroup.Group] // nil: not open yet, volatile, or a simulation
-	sets        setTable
+	sets        *setTable
 
 	leading atomic.Uint64 // term of the leadership, 0 = none; ready follows when the shards do
 	ready   readiness
@@ -68,6 +68,7 @@ func newReplica(cfg Config) *Replica {
 	}
 
 	rep := &Replica{cfg: cfg, limits: cfg.Limits.withDefaults(), clock: newClock(cfg.Now, cfg.ClockStep), deadLetters: newDeadLetterWorker(cfg.OnDeadLetters)}
+	rep.sets = new(setTable)
 	rep.losses.rep = rep
 	rep.arrivals.clock = rep.clock
 	rep.metrics.CommitTime = newCommitHistogram(cfg.ID)
