@@ -84,7 +84,7 @@ func (in *installation) define(t *testing.T) {
 		{"effect":"allow","access":"write","filter":"telemetry/{client_id}"},
 		{"effect":"allow","access":"write","filter":"image/{client_id}"},
 		{"effect":"allow","access":"read","filter":"firmware"}]}`)
-	api.Must(t, "PUT", "permissions/%2F/backend", `{"configure":"","write":"^amq\\.(default|topic)$","read":"^(images|jobs|failed|latest|orders)$"}`)
+	api.Must(t, "PUT", "permissions/%2F/backend", `{"configure":"","write":"^amq\\.(default|topic)$","read":"^(telemetry|images|jobs|failed|latest|orders)$"}`)
 	api.Must(t, "PUT", "permissions/%2F/analyst", `{"configure":"","write":"","read":"^(telemetry|analytics)$"}`)
 
 	for queue, arguments := range map[string]map[string]any{

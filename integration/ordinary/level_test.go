@@ -85,7 +85,11 @@ func median(samples []sample, of func(sample) float64) float64 {
 
 // explained matches the warnings that the scenario asks for.
 var explained = regexp.MustCompile(strings.Join([]string{
-	`user=retired\d`,
+	`MQTT connection refused .*client=retired\d`,
+	// The harness uses guest, and no certificates between the nodes.
+	`act as guest`, `admin.user is guest`, `cluster listener has no certificates`,
+	// The rolling restart.
+	`peer is unreachable`,
 }, "|"))
 
 // warning matches a log line at the level warn or above.
