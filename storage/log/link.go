@@ -21,10 +21,6 @@ type FileSource interface {
 	Shareable(name string) bool
 }
 
-// minLinkedBatch is the size of the smallest batch that is linked. Each costs 32 bytes of
-// memory while its segment is open.
-const minLinkedBatch = segment.LargeBatch
-
 // sourceFile is a file of the FileSource with large batches of a flush.
 type sourceFile struct {
 	name    string
@@ -86,7 +82,7 @@ func (p *Plan) sourceFiles(source FileSource) (files []*sourceFile, total int64)
 	counted := make(map[batch]bool) // a batch may have several targets
 	for i := range p.parts {
 		for _, r := range p.parts[i].refs {
-			if r.length < minLinkedBatch || counted[batch{r.body, r.off}] {
+			if r.length < segment.MinLinkedBatch || counted[batch{r.body, r.off}] {
 				continue
 			}
 

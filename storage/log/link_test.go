@@ -125,15 +125,19 @@ func (r *replica) apply(index uint64, data []byte) {
 // publish appends n large batches, each followed by a small one.
 func (r *replica) publish(n int) {
 	for i := range 2 * n {
-		offset := r.log.Partition(1).End()
-		value := bytes.Repeat([]byte{byte(offset)}, []int{largeValue, 10}[i%2])
-		var b record.Builder
-		b.Append(&record.Record{Value: value})
-		data := append([]byte("entry:"), stamped(b.Finish(nil))...)
-		r.store(data)
-		r.apply(r.last, data)
-		r.want = append(r.want, rec{offset, string(value)})
+		r.publishValue(bytes.Repeat([]byte{byte(r.log.Partition(1).End())}, []int{largeValue, 10}[i%2]))
 	}
+}
+
+// publishValue appends a batch of one record.
+func (r *replica) publishValue(value []byte) {
+	offset := r.log.Partition(1).End()
+	var b record.Builder
+	b.Append(&record.Record{Value: value})
+	data := append([]byte("entry:"), stamped(b.Finish(nil))...)
+	r.store(data)
+	r.apply(r.last, data)
+	r.want = append(r.want, rec{offset, string(value)})
 }
 
 func (r *replica) beginFlush() *Plan {
@@ -228,6 +232,37 @@ func TestLinkedSegmentEqualsCopiedSegment(t *testing.T) {
 	}
 	if err := segment.HardLink(linked.fs, linked.log.path(meta.ID), "data/backup"); !errors.Is(err, errors.ErrUnsupported) {
 		t.Errorf("HardLink of a linked segment = %v, want ErrUnsupported", err)
+	}
+}
+
+// Batches of the size that Kafka's Java producer sends are first put in a block, with smaller ones.
+func TestBatchesOfBlockThatDoesNotShrinkAreLinked(t *testing.T) {
+	flush := func(linkErr error, random bool) (*replica, SegmentMeta) {
+		fsys := newLinkingFS(vfstest.NewMem())
+		fsys.linkErr = linkErr
+		r := openReplica(t, fsys)
+		rng := rand.New(rand.NewSource(1))
+		for i := range 72 { // a little more than one log file
+			value := make([]byte, []int{15 << 10, 10}[i%2])
+			if random {
+				rng.Read(value)
+			}
+			r.publishValue(value)
+		}
+		return r, r.checkpoint(r.beginFlush()).Segments[0]
+	}
+
+	linked, meta := flush(nil, true)
+	if size, err := linked.fs.Size(linked.log.path(meta.ID)); err != nil || size > meta.Size/4 {
+		t.Errorf("the segment's own file has %d of %d bytes, want at most a quarter; error: %v", size, meta.Size, err)
+	}
+	linked.reopen().wantRecords(linked.want)
+
+	if _, copied := flush(errors.New("cross-device link"), true); copied != meta {
+		t.Errorf("without hard links the segment is %+v, want %+v", copied, meta)
+	}
+	if compressed, _ := flush(nil, false); len(compressed.links()) > 0 || !compressed.log.largeShrinks.Load() {
+		t.Errorf("compressed batches have the links %v, want none in this flush and the next", compressed.links())
 	}
 }
 

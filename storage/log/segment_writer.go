@@ -85,8 +85,6 @@ type layout struct {
 	shared  map[source]int32 // numbers of batches that several partitions may refer to
 
 	linked map[*Body]segment.Link // see Plan.link
-	// large is the size of the batches that could be linked, and shrunk that of the compressed ones among them.
-	large, shrunk int64
 }
 
 // fill writes the segment: the batches of each partition in partition order, then the
@@ -137,7 +135,7 @@ func (p *Plan) fill(file vfs.File) error {
 	}
 
 	if !p.merge {
-		p.log.largeShrinks.Store(4*lay.shrunk > lay.large)
+		p.log.largeShrinks.Store(lay.w.LinkableShrinks())
 	}
 	if _, _, err = lay.w.Finish(); err != nil || len(linked) == 0 {
 		return err
@@ -159,7 +157,7 @@ func (lay *layout) place(from source, e segment.Entry) (int32, error) {
 
 	size, length := len(lay.window), int(e.Length)
 	// Only one batch can be most of its body, so this too reads an evicted body once.
-	direct := from.body != nil && length >= minLinkedBatch && length > from.body.size/2
+	direct := from.body != nil && length >= segment.LargeBatch && length > from.body.size/2
 	if size > 0 && (direct || size+length > windowBytes) {
 		if err := lay.flush(); err != nil {
 			return 0, err
@@ -196,7 +194,7 @@ func (lay *layout) write(pc *piece, batch []byte) error {
 	if pc.newRun {
 		lay.w.EndBlock()
 	}
-	if len(batch) < minLinkedBatch {
+	if len(batch) < segment.MinLinkedBatch {
 		return lay.w.Append(batch, nil)
 	}
 
@@ -204,15 +202,7 @@ func (lay *layout) write(pc *piece, batch []byte) error {
 	if body, ok := lay.linked[pc.from.body]; ok {
 		link = &segment.Link{Number: body.Number, Offset: body.Offset + pc.from.pos}
 	}
-
-	lay.w.EndBlock() // as Append does first
-	saved := lay.w.Saved()
-	err := lay.w.Append(batch, link)
-	lay.large += int64(len(batch))
-	if lay.w.Saved() > saved {
-		lay.shrunk += int64(len(batch))
-	}
-	return err
+	return lay.w.Append(batch, link)
 }
 
 // flush writes the pieces.

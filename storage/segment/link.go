@@ -23,6 +23,10 @@ import (
 const (
 	// MaxLinks is the number of files that one segment can refer to.
 	MaxLinks = 4
+	// MinLinkedBatch is the size in bytes of the smallest batch that is linked. Each costs 32 bytes of
+	// memory while its segment is open, and a read of its own. The full batches of Kafka's Java producer,
+	// which are just below 16 KiB, must reach it.
+	MinLinkedBatch = 12 << 10
 
 	linkMagic       = "TRSEGLNK"
 	linkedRangeSize = 24

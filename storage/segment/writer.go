@@ -26,8 +26,12 @@ type Writer struct {
 	batches    []storedBatch // by number
 	block      []byte        // batches of the open block
 	blockStart int           // number of its first batch
+	blockLinks []*Link       // of its batches, if they are small; see Append
 	compressor compressor
 	saved      int64 // see Table.Saved
+
+	// linkable is the size of the batches of at least MinLinkedBatch, and shrunk that of the compressed ones among them.
+	linkable, shrunk int64
 
 	table      []byte // the encoded runs
 	run, ended Run    // the current run and the one before it
@@ -66,10 +70,15 @@ var noBaseOffset [baseOffsetSize]byte
 // written before the first run.
 //
 // link is nil, or says where a linked file has the batch. Unless the batch is compressed, it is then
-// left out of the file, except for its base offset. The caller creates the links.
+// left out of the file, except for its base offset. The caller creates the links, and must not modify *link.
 func (w *Writer) Append(batch []byte, link *Link) error {
+	if len(batch) >= MinLinkedBatch {
+		w.linkable += int64(len(batch))
+	}
+
 	if len(batch) < LargeBatch && compressible(batch) {
 		w.addToBlock(batch)
+		w.blockLinks = append(w.blockLinks, link)
 		if len(w.block) >= blockBytes || len(w.batches)-w.blockStart == PageEntries {
 			w.EndBlock()
 		}
@@ -86,22 +95,27 @@ func (w *Writer) Append(batch []byte, link *Link) error {
 	}
 
 	w.batches = append(w.batches, storedBatch{Location{Pos: w.pos}, int32(len(batch))})
+	w.writePlain(batch, link)
+	return w.err
+}
+
+// writePlain writes a batch without compression, or only its base offset if link is not nil.
+func (w *Writer) writePlain(batch []byte, link *Link) {
 	w.write(noBaseOffset[:])
 	rest := batch[baseOffsetSize:]
 	if link == nil {
 		w.write(rest)
-		return w.err
+		return
 	}
 
 	w.linked = append(w.linked, linkedRange{Pos: w.pos, Offset: link.Offset + baseOffsetSize, Length: uint32(len(rest)), Link: link.Number})
 	_, _ = w.hash.Write(rest) // never fails
 	w.pos += int64(len(rest))
-	return w.err
 }
 
 func (w *Writer) addToBlock(batch []byte) {
 	if len(w.block) == 0 {
-		w.blockStart = len(w.batches)
+		w.blockStart, w.blockLinks = len(w.batches), w.blockLinks[:0]
 	}
 	w.batches = append(w.batches, storedBatch{Location{BlockPos: int32(len(w.block))}, int32(len(batch))})
 	w.block = append(append(w.block, noBaseOffset[:]...), batch[baseOffsetSize:]...)
@@ -112,11 +126,12 @@ func (w *Writer) EndBlock() {
 	if len(w.block) == 0 || w.writeBlock() {
 		return
 	}
-	for i := w.blockStart; i < len(w.batches); i++ {
-		b := &w.batches[i]
-		b.Location = Location{Pos: w.pos + int64(b.BlockPos)}
+	for i, link := range w.blockLinks {
+		b := &w.batches[w.blockStart+i]
+		batch := w.block[b.BlockPos:][:b.stored]
+		b.Location = Location{Pos: w.pos}
+		w.writePlain(batch, link)
 	}
-	w.write(w.block)
 	w.block = w.block[:0]
 }
 
@@ -132,6 +147,9 @@ func (w *Writer) writeBlock() bool {
 	share := func(plain int32) int32 { return int32(int64(plain) * int64(len(block)) / int64(len(w.block))) }
 	for i := w.blockStart; i < len(w.batches); i++ {
 		b := &w.batches[i]
+		if b.stored >= MinLinkedBatch {
+			w.shrunk += int64(b.stored)
+		}
 		b.Pos, b.BlockLen = w.pos, int32(len(block))
 		b.stored = share(b.BlockPos+b.stored) - share(b.BlockPos)
 	}
@@ -143,6 +161,10 @@ func (w *Writer) writeBlock() bool {
 
 // Saved returns the number of bytes that compression has saved so far.
 func (w *Writer) Saved() int64 { return w.saved }
+
+// LinkableShrinks reports whether over a quarter of the bytes in batches of at least MinLinkedBatch were
+// compressed. Links would then keep much on disk that the segment does not use.
+func (w *Writer) LinkableShrinks() bool { return 4*w.shrunk > w.linkable }
 
 // LinksUsed reports which linked files hold batches of the segment, by Link.Number.
 func (w *Writer) LinksUsed() (used [MaxLinks]bool) {
