@@ -83,7 +83,7 @@ func (d *decodedAppend) decode(msg *datagrouppb.Append, targets *Targets) (*Appe
 		if err := d.iter.Reset(msg.Record, nil); err != nil || !d.iter.Next() {
 			return nil, kernel.NewError(kernel.CodeCorrupt, "failed to decode a forwarded record: %v", d.iter.Err())
 		}
-		d.record = d.iter.View().Record()
+		d.setRecord(d.iter.View())
 		a.Record = &d.record
 	}
 
@@ -114,6 +114,26 @@ func (d *decodedAppend) decode(msg *datagrouppb.Append, targets *Targets) (*Appe
 		a.Puts = append(a.Puts, kernel.KV{Key: kv.Key, Value: kv.Value})
 	}
 	return a, nil
+}
+
+// setRecord is View.Record without its allocations. It reuses the list of headers, and their names, which
+// are usually those of the previous record.
+func (d *decodedAppend) setRecord(v *record.View) {
+	previous := d.record.Headers
+	headers := previous[:0]
+	it := v.Headers()
+	for key, value, ok := it.Next(); ok; key, value, ok = it.Next() {
+		h := kernel.Header{Value: value}
+		if i := len(headers); i < len(previous) && previous[i].Key == string(key) {
+			h.Key = previous[i].Key
+		} else {
+			h.Key = string(key)
+		}
+		headers = append(headers, h)
+	}
+
+	clear(previous[min(len(headers), len(previous)):]) // they refer to an earlier message
+	d.record = kernel.Record{Key: v.Key, Value: v.Value, Timestamp: v.Timestamp, Headers: headers}
 }
 
 func encodeTargets(t *Targets) *datagrouppb.Targets {
