@@ -286,6 +286,10 @@ bench-growth: bench-driver ## grow one filled node to six: the longest wait, and
 bench-cluster: bench-driver ## compare three nodes with three RabbitMQ nodes
 	$(call benchmark,PeerClusters) $(RABBITMQ) $(BENCH)
 
+.PHONY: bench-distant
+bench-distant: bench-driver ## compare confirms with RabbitMQ on three nodes with a round trip of 30 ms; needs root
+	$(call benchmark,DistantNodes) $(RABBITMQ) $(BENCH)
+
 scale: build ## memory, files and restarts with large backlogs, many queues, connections, retained messages and devices
 	$(GO) run ./integration/bench/scale -bin $(BIN) $(SCALE)
 

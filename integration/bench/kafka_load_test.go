@@ -3,13 +3,17 @@ package bench
 import (
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"regexp"
 	"strconv"
+	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/integration/harness"
@@ -44,6 +48,7 @@ func newKafkaLoad(b *testing.B, s *kafkaSystem, tools *harness.KafkaTools, size 
 	}
 	l.createTopic(b, l.topic, *partitions, configs)
 	l.createTopic(b, l.topic+"-latency", 1, configs)
+	l.createTopic(b, l.topic+"-franz", 1, configs)
 
 	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	req.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{
@@ -106,6 +111,39 @@ func (l *kafkaLoad) produceTo(b *testing.B, topic string, records int) kafkaResu
 	figures, cpu := l.tool(b, producerTotal, "ProducerPerformance", records,
 		"--topic", topic, "--record-size", strconv.Itoa(l.size), "--throughput", "-1")
 	return l.result(b, records, figures[0], figures[1], cpu)
+}
+
+// produceWithFranz uses the client settings of `trivium bench kafka-produce`: no compression, and at most
+// -outstanding unacknowledged records. The values are random capital letters, like those of Kafka's tool.
+func (l *kafkaLoad) produceWithFranz(b *testing.B, records int) kafkaResult {
+	client, err := kgo.NewClient(kgo.SeedBrokers(l.bootstrap), kgo.DefaultProduceTopic(l.topic+"-franz"),
+		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.MaxBufferedRecords(*outstanding))
+	harness.Must(b, err)
+	defer client.Close()
+	harness.Must(b, client.ProduceSync(b.Context(), &kgo.Record{}).FirstErr()) // connects and gets a producer ID
+
+	const distinct = 4096
+	letters := make([]byte, distinct*l.size)
+	for i := range letters {
+		letters[i] = byte('A' + rand.IntN(26))
+	}
+
+	var acknowledged atomic.Int64
+	count := func(_ *kgo.Record, err error) {
+		if err == nil {
+			acknowledged.Add(1)
+		}
+	}
+
+	syscall.Sync() // as in tool
+	before, began := l.cpu(), time.Now()
+	for i := range records {
+		client.Produce(b.Context(), &kgo.Record{Value: letters[i%distinct*l.size:][:l.size]}, count)
+	}
+	harness.Must(b, client.Flush(b.Context()))
+
+	got := float64(acknowledged.Load())
+	return l.result(b, records, got, got/time.Since(began).Seconds(), float64((l.cpu() - before).Microseconds()))
 }
 
 // fillBacklog writes the topic that the consumers read, unless it exists, and returns its number of

@@ -45,7 +45,7 @@ type kafkaSystem struct {
 	warmups map[string]time.Duration
 }
 
-// kafkaRow is one of Kafka's performance tools. Its run returns the figure for a number of records.
+// kafkaRow is one of Kafka's performance tools, or another client. Its run returns the figure for a number of records.
 type kafkaRow struct {
 	title string
 	first int // records in the first run; the later ones are sized by its rate
@@ -60,6 +60,7 @@ type kafkaResult struct {
 
 var kafkaRows = []kafkaRow{
 	{"produce", 10_000, (*kafkaLoad).produce},
+	{"produce with franz-go to one partition", 10_000, (*kafkaLoad).produceWithFranz},
 	{"consume", 50_000, (*kafkaLoad).consume},
 	{"share consume", 20_000, (*kafkaLoad).shareConsume},
 	{"end-to-end latency", 200, (*kafkaLoad).roundTrips},
@@ -102,7 +103,7 @@ func compareWithKafka(b *testing.B, tools *harness.KafkaTools, nodes int) {
 			printKafkaRow(title, row, measureKafkaRow(b, title, row, loads))
 		}
 		for _, l := range loads {
-			_, err := l.admin.DeleteTopics(b.Context(), l.topic, l.topic+"-latency", l.backlog)
+			_, err := l.admin.DeleteTopics(b.Context(), l.topic, l.topic+"-latency", l.topic+"-franz", l.backlog)
 			harness.Must(b, err)
 		}
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-var outstanding = flag.Int("outstanding", 1000, "unconfirmed messages in BenchmarkPeers and BenchmarkPeerClusters")
+var outstanding = flag.Int("outstanding", 1000, "unconfirmed messages in BenchmarkPeers, BenchmarkPeerClusters and the franz-go rows of BenchmarkKafka")
 
 // BenchmarkScenarios prints the result of each scenario for one node.
 func BenchmarkScenarios(b *testing.B) {
