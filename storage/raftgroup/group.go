@@ -41,6 +41,7 @@ type Group struct {
 	resume    resumeGuard
 	current   atomic.Pointer[raft.Transport]
 	sent      atomic.Pointer[catchUpTransport] // current transport; nil without peers
+	measured  atomic.Pointer[roundTripper]     // the transport below it, if that measures the network
 
 	notify   chan bool             // from the library: leadership won or lost
 	observed chan raft.Observation // from the library: the leader has changed
@@ -150,6 +151,10 @@ func (g *Group) transport() (raft.Transport, error) {
 		return nil, err
 	}
 
+	if m, ok := t.(roundTripper); ok {
+		g.measured.Store(&m)
+	}
+
 	tr, err := g.lease.observe(g.withMute(t))
 	if err != nil {
 		closeTransport(t)
@@ -160,6 +165,18 @@ func (g *Group) transport() (raft.Transport, error) {
 	sent := newCatchUpTransport(tr, g.LastIndex, g.extendBatch, &g.cfg)
 	g.sent.Store(sent)
 	return sent, nil
+}
+
+// roundTripper is a transport that measures the network.
+type roundTripper interface{ RoundTrip() time.Duration }
+
+// RoundTrip returns the network's round-trip time from this leader to the nearest peers that form a quorum
+// with it. It is 0 without peers, and for the first few seconds of their responses. It takes no lock.
+func (g *Group) RoundTrip() time.Duration {
+	if m := g.measured.Load(); m != nil {
+		return (*m).RoundTrip()
+	}
+	return 0
 }
 
 // release unblocks the sends that wait for unreachable followers. With over set, later

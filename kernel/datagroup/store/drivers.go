@@ -33,6 +33,9 @@ func (d *drivers) start(rep *Replica) {
 	d.settle = make(chan struct{}, 1)
 	d.started = true
 	rep.prop.delay = func() { kernel.Signal(d.settle) }
+	pause := time.AfterFunc(time.Hour, rep.prop.overlapTimeout) // does nothing once the proposer has stopped
+	pause.Stop()
+	rep.prop.overlap.startTimer = func(after time.Duration) { pause.Reset(after) }
 	rep.kv.Pause = func(err error, tries int) bool { return d.pause(rep, err, tries) }
 	for _, s := range rep.shards {
 		d.wg.Go(func() { d.shard(s) })

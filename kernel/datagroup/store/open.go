@@ -50,6 +50,7 @@ func Open(cfg Config) (*Replica, error) {
 	}
 
 	g.prop.log, g.snapshots.Raft = rg, rg
+	g.prop.overlap.roundTrip = rg.RoundTrip
 	g.fetcher.SetInstall(g.installer(rg))
 	g.raft.Store(rg)
 	g.closing = rg.Close

@@ -16,7 +16,8 @@ import (
 
 // A Raft entry and its fsync cost far more than a message, so the proposer puts all publishes,
 // settlements and commands that arrive during one commit into the next entry. It needs no timer for
-// that. Only settlements wait for a timer, because no client waits for them.
+// that. Settlements wait for a timer, because no client waits for them. With distant replicas an entry does
+// not wait for a whole commit; see overlap.go.
 //
 // An entry goes through these states:
 //
@@ -37,7 +38,7 @@ import (
 //     that, consumers repeat their acks at the next leader.
 
 // Entry batching. While one entry is in flight the next is filled, and is sent
-// concurrently only if it is large.
+// concurrently only if it is large or may overlap.
 const (
 	entryTarget = 128 << 10 // size at which an entry is sent concurrently
 	entryCap    = 512 << 10 // bytes from which no record is added
@@ -78,6 +79,7 @@ type proposer struct {
 	running     int             // proposals that Raft is still processing
 	timerArmed  bool            // settleTimeout will be called
 	lapsed      bool            // settlements have waited long enough
+	overlap     overlap
 	bytes       atomic.Int64
 	unblocked   kernel.Notifier
 
@@ -93,6 +95,7 @@ func newProposer(boot uint64, limit int64, out *completer, c clock) *proposer {
 	p := &proposer{boot: boot, limit: limit, out: out, clock: c, tails: make(map[PartitionID]*tail), changes: make(changes)}
 	p.room = func() error { return nil }
 	p.delay = func() {}
+	p.overlap.roundTrip = func() time.Duration { return 0 }
 	p.flushLags = func() bool { return false }
 	p.open = p.newEntry()
 	return p
@@ -265,16 +268,18 @@ func (p *proposer) request(e *pendingEntry, body []byte, topics ...kernel.TopicI
 
 // due reports whether a pending entry is to be sent now.
 func (p *proposer) due() bool {
-	switch {
-	case p.running >= entriesMax || p.term == 0:
-		return false
-	case len(p.full) > 0 || p.open.size >= entryTarget:
-		return true
-	}
+	large := len(p.full) > 0 || p.open.size >= entryTarget
+	wanted := (p.open.urgent || p.lapsed) && !p.open.empty()
 
-	// A small entry waits for the one before it, and collects more meanwhile.
-	wanted := p.open.urgent || p.lapsed
-	return wanted && p.running == 0 && !p.open.empty()
+	switch {
+	case p.term == 0 || (!large && !wanted):
+		return false
+	case p.overlap.allowed:
+		return p.running < overlapMax
+	case large:
+		return p.running < entriesMax
+	}
+	return p.running == 0 // a small entry waits for the one before it, and collects more meanwhile
 }
 
 // SendDue proposes the entries that are due.
@@ -318,6 +323,7 @@ func (p *proposer) start(e *pendingEntry, term uint64) {
 	pr.settles = append(pr.settles, e.settles...)
 	p.proposals = append(p.proposals, pr)
 	p.running++
+	p.overlap.beginPause()
 }
 
 // send encodes and proposes an entry. The caller holds sendMu.
@@ -393,6 +399,7 @@ func (p *proposer) Take(boot, counter uint64) fsm.Proposal {
 
 	if !pr.unknown {
 		p.running--
+		p.overlap.committed(time.Duration(p.clock.mono() - pr.proposedAt))
 	}
 	p.remove(pr)
 	p.release(pr)

@@ -21,6 +21,14 @@ func TestClusterHistories(t *testing.T) {
 	}
 }
 
+func TestHistoriesWithOverlappingEntries(t *testing.T) {
+	usual := int64(500)
+	if testing.Short() {
+		usual = 25
+	}
+	runHistories(t, usual, func(w *world) { w.distant = true })
+}
+
 // runHistories runs the histories that the environment selects, or else the usual number. prepare is
 // called with each new world.
 func runHistories(t *testing.T, usual int64, prepare func(*world)) (count int, all wseen) {

@@ -253,6 +253,9 @@ func (w *world) actOnClient() {
 	if l := c.at(); l == nil || l.left == nil && l.raft.Awake() {
 		c.act()
 	}
+	if l := c.at(); w.distant && l != nil && !l.gone && l.left == nil && l.raft.Awake() && w.rng.Intn(4) > 0 {
+		l.g.prop.overlapTimeout()
+	}
 }
 
 // act performs the action of a replica that k selects.

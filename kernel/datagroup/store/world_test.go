@@ -37,6 +37,7 @@ type world struct {
 	data    []*wdata
 	last    bool // final phase: no more faults
 	jumps   bool // wall clocks are hours apart, and step both ways
+	distant bool // small entries overlap
 	absence int  // a stopped node restarts with probability 1/absence per turn
 	boots   uint64
 	err     error

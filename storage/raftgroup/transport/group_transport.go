@@ -3,6 +3,8 @@ package transport
 import (
 	"io"
 	"strings"
+	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/raft"
 )
@@ -26,12 +28,32 @@ type groupTransport struct {
 	group    uint32
 	resolve  func(raftID string) (string, error)
 	observer AckObserver
+	times    roundTrips
 }
 
 var _ raft.WithPreVote = (*groupTransport)(nil)
 
 // SetHeartbeatHandler implements raft.Transport; see [Mux.Group].
 func (*groupTransport) SetHeartbeatHandler(func(raft.RPC)) {}
+
+// RoundTrip returns the network's round-trip time to the nearer half of the peers that answer, or 0 if it
+// is not known.
+func (gt *groupTransport) RoundTrip() time.Duration { return time.Duration(gt.times.quorum.Load()) }
+
+// The number of appends that a pipeline has in flight. A follower syncs each append by itself, so a near
+// one is faster with few, which are then larger. A distant one needs enough to fill the round trip.
+const (
+	nearAppends    = 2
+	distantAppends = 24
+)
+
+// window returns the number of appends that may be in flight to a peer.
+func (gt *groupTransport) window(id raft.ServerID) int {
+	if gt.times.to(id) < LongRoundTrip {
+		return nearAppends
+	}
+	return distantAppends
+}
 
 // target encodes a node's Raft ID and current address for layer.Dial.
 func (gt *groupTransport) target(id raft.ServerID, addr raft.ServerAddress) raft.ServerAddress {
@@ -57,13 +79,16 @@ func (gt *groupTransport) AppendEntriesPipeline(id raft.ServerID, addr raft.Serv
 	if err != nil {
 		return nil, err
 	}
-	return newObservedPipeline(p, func(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) { gt.appended(id, req, resp) }), nil
+	look := func(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) { gt.appended(id, req, resp) }
+	return newObservedPipeline(p, look, func() int { return gt.window(id) }), nil
 }
 
 // AppendEntries implements raft.Transport.
 func (gt *groupTransport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	sent := time.Now()
 	err := gt.NetworkTransport.AppendEntries(id, gt.target(id, addr), req, resp)
 	if err == nil {
+		gt.times.observe(id, sent, time.Now())
 		gt.appended(id, req, resp)
 	}
 	return err
@@ -102,18 +127,43 @@ func (gt *groupTransport) TimeoutNow(id raft.ServerID, addr raft.ServerAddress, 
 
 // observedPipeline inspects responses before Raft receives them, and ends after the first that is
 // not a success. Raft reads none after that one, but may go on sending, and a send blocks until
-// earlier responses have been read (hashicorp/raft issue 612).
+// earlier responses have been read (hashicorp/raft issue 612). It also limits the appends in flight,
+// because the library's limit is fixed.
 type observedPipeline struct {
 	raft.AppendPipeline
 	out  chan raft.AppendFuture
 	stop chan struct{}
 	done chan struct{}
+
+	window   func() int
+	inFlight atomic.Int64
+	answered chan struct{} // signals that inFlight has fallen
 }
 
-func newObservedPipeline(p raft.AppendPipeline, look func(*raft.AppendEntriesRequest, *raft.AppendEntriesResponse)) *observedPipeline {
+func newObservedPipeline(p raft.AppendPipeline, look func(*raft.AppendEntriesRequest, *raft.AppendEntriesResponse), window func() int) *observedPipeline {
 	w := &observedPipeline{AppendPipeline: p, out: make(chan raft.AppendFuture), stop: make(chan struct{}), done: make(chan struct{})}
+	w.window, w.answered = window, make(chan struct{}, 1)
 	go w.pass(look)
 	return w
+}
+
+// AppendEntries implements raft.AppendPipeline. Like the library, it waits for room after it has sent the
+// request, so that the next one has all entries that were added meanwhile.
+func (p *observedPipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+	f, err := p.AppendPipeline.AppendEntries(req, resp)
+	if err != nil {
+		return nil, err
+	}
+
+	p.inFlight.Add(1)
+	for p.inFlight.Load() >= int64(p.window()) {
+		select {
+		case <-p.answered:
+		case <-p.done:
+			return nil, raft.ErrPipelineShutdown
+		}
+	}
+	return f, nil
 }
 
 func (p *observedPipeline) pass(look func(*raft.AppendEntriesRequest, *raft.AppendEntriesResponse)) {
@@ -136,6 +186,12 @@ func (p *observedPipeline) pass(look func(*raft.AppendEntriesRequest, *raft.Appe
 			if last {
 				_ = p.AppendPipeline.Close() // fails the sends; Raft then calls Close
 				return
+			}
+
+			p.inFlight.Add(-1)
+			select {
+			case p.answered <- struct{}{}:
+			default: // a signal is already pending
 			}
 		case <-p.stop:
 			return

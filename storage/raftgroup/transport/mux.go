@@ -150,7 +150,7 @@ func (m *Mux) Group(id, epoch uint32) (raft.Transport, error) {
 		Logger:                  hclog.NewNullLogger(), // Raft itself logs the relevant errors
 		Stream:                  l,
 		MaxPool:                 3,
-		MaxRPCsInFlight:         2,
+		MaxRPCsInFlight:         distantAppends, // observedPipeline lowers it for a near peer
 		Timeout:                 m.cfg.Timeout,
 		MsgpackUseNewTimeFormat: true,
 	})
