@@ -31,9 +31,9 @@ func BenchmarkDistantNodes(b *testing.B) {
 		title, args string
 		busy        bool
 	}{
-		{"One confirm at a time, alone", "--outstanding 1", false},
-		{"One confirm at a time, beside 500 msg/s to another queue", "--outstanding 1", true},
-		{"One confirm at a time from each of 20 publishers", "--outstanding 1 --publishers 20", false},
+		{"One confirm at a time, alone", "--outstanding 1 --batch 1", false},
+		{"One confirm at a time, beside 500 msg/s to another queue", "--outstanding 1 --batch 1", true},
+		{"One confirm at a time from each of 20 publishers", "--outstanding 1 --batch 1 --publishers 20", false},
 		{"1,000 unconfirmed, batched writes", "--outstanding 1000", false},
 	} {
 		if !selected(b, row.title) {
