@@ -476,7 +476,8 @@ func (c *consumer) delivered(batch []kernel.Delivery, credit int) {
 	defer c.mu.Unlock()
 
 	c.credit -= credit
-	if c.keepsLedger() {
+	unstored := len(batch) == 1 && batch[0].Offset == NoOffset
+	if c.keepsLedger() && !unstored {
 		c.ledger.delivered(batch, c.auto)
 		c.requestConfirm()
 	}

@@ -98,6 +98,10 @@ type Append struct {
 	Names []kernel.InboxName
 	// More is kernel.PublishOptions.More.
 	More bool
+	// Unconfirmed says that no client gets a confirm of the append, and that its publisher has no earlier one
+	// in flight. The leader may then report success before the message is durable, or without storing it. Only a
+	// direct call passes it on, because the next leader could not tell whether to repeat such an append.
+	Unconfirmed bool
 	// FailFast makes the append fail with CodePressure if it was queued and its leader stays short
 	// of disk space or memory. Otherwise it waits until the shortage ends.
 	FailFast bool
@@ -142,6 +146,10 @@ type JoinRequest struct {
 	// Options.AutoSettle except in listings: that node accepts each record when it arrives.
 	Remote bool
 }
+
+// NoOffset is the offset of a delivery from an inbox that has not stored the message. It is the only one in
+// its batch. Settling it has no effect, and it is never delivered again.
+const NoOffset = -1
 
 // Rejoin is the reason for a join.
 type Rejoin uint8

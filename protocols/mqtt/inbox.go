@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
 )
 
 // lookAhead and lookAheadBytes limit the deliveries that a connection takes from its inbox beyond
@@ -138,6 +139,8 @@ func (in *inbox) deliver(d *kernel.Delivery, now int64) {
 		later.Record = d.Record.Clone()
 		in.deferred = append(in.deferred, later)
 		s.win.durableBytes += d.Record.Size
+	case (sub == nil || sub.gone) && d.Offset == datagroup.NoOffset: // the inbox can neither keep nor count it
+		s.discard(kernel.DiscardRejected, "")
 	case sub != nil && sub.gone && len(in.withheld) < maxWithheld:
 		in.withheld = append(in.withheld, kernel.RecordID{Partition: d.Partition, Offset: d.Offset})
 	case sub == nil || sub.gone: // removed, or no longer permitted

@@ -151,6 +151,7 @@ func (c *conn) submit(topic string, m *wire.Message, token uint64) (matched int,
 	opt := publish.Options{Retain: m.Retain, ID: kernel.NewDedupID(c.in.id), Ordered: m.QoS > 0, Waiter: (*input)(c)}
 	opt.WillTopic = m.Retain && topic == c.retainedWill
 	opt.Sporadic = c.isSporadic()
+	opt.Unconfirmed = m.QoS == 0
 	return c.session.publisher.Publish(packetID, topic, &c.in.rec, opt, token)
 }
 

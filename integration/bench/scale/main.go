@@ -24,6 +24,7 @@ type options struct {
 	users    int
 
 	segments int
+	wearTime time.Duration
 
 	mosquitto        string
 	devices, workers int
@@ -55,6 +56,7 @@ var scenarios = []struct {
 	{"fleet-rate", persistentRate},
 	{"fleet-backend", fleetBesideBackend},
 	{"fleet-leaders", sessionsPerLeader},
+	{"wear", diskWear},
 	{"history", longHistory},
 	{"history-full-size", fullSizeHistory},
 	{"history-readings", singleReadings},
@@ -75,6 +77,7 @@ func main() {
 	flag.IntVar(&o.rounds, "rounds", 8, "pairs of 10-second runs with the console closed and open")
 	flag.IntVar(&o.users, "users", 1000, "users who log in at once")
 	flag.IntVar(&o.segments, "segments", 16_000, "segments of the history")
+	flag.DurationVar(&o.wearTime, "wear-time", time.Minute, "length of each case of the wear scenario")
 	flag.StringVar(&o.mosquitto, "mosquitto", "/usr/sbin/mosquitto", "path of the mosquitto binary; empty to skip the comparisons")
 	flag.IntVar(&o.devices, "devices", 100_000, "persistent sessions of the fleet")
 	flag.IntVar(&o.workers, "workers", 200, "devices that are connected at a time")

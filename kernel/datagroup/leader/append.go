@@ -88,8 +88,10 @@ func (l *Leader) NewSender(client, first uint64, done kernel.Completion) datagro
 // Append implements datagroup.Group. It never blocks.
 func (l *Leader) Append(a *datagroup.Append, done kernel.Completion, token uint64) error {
 	if len(a.Puts) > 0 {
+		// Postponed writes must not overtake delayed appends.
+		mayPostpone := a.Unconfirmed && a.Targets == nil && l.delayed.bytes.Load() == 0
 		for _, check := range l.host.onPut {
-			omit, err := check(l.location, a.Puts, a.Key.ID)
+			omit, err := check(l.location, a, mayPostpone)
 			if err != nil {
 				return err
 			}
@@ -98,6 +100,14 @@ func (l *Leader) Append(a *datagroup.Append, done kernel.Completion, token uint6
 				without.Puts = nil
 				a = &without
 			}
+		}
+
+		if mayPostpone && len(a.Puts) == 0 { // the store would commit an empty write
+			if done != nil {
+				done.Completed(token, kernel.Result{Offset: -1})
+				done.Flush()
+			}
+			return nil
 		}
 	}
 

@@ -112,9 +112,9 @@ func (h *Host) OnKV(fn func(group uint32, index uint64, kvs []kernel.KV)) {
 // OnDeadLetters sets the publisher of dead letters; see store.Config.OnDeadLetters.
 func (h *Host) OnDeadLetters(fn func(*store.DeadLetterBatch)) { h.onDeadLetters = fn }
 
-// PutCheck checks the Puts of an append, whose deduplication ID may be zero. An error rejects the
-// append, and with omit it is made without them. It must not block.
-type PutCheck func(loc kernel.Location, puts []kernel.KV, id kernel.DedupID) (omit bool, err error)
+// PutCheck checks the Puts of an append. An error rejects the append, and with omit it is made without
+// them. mayPostpone allows the check to omit the Puts and commit them itself later. It must not block.
+type PutCheck func(loc kernel.Location, a *datagroup.Append, mayPostpone bool) (omit bool, err error)
 
 // OnPut adds a check of the Puts of each append.
 func (h *Host) OnPut(fn PutCheck) { h.onPut = append(h.onPut, fn) }

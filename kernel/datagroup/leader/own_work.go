@@ -34,6 +34,13 @@ func (w *ownWork) begin() (allowed context.Context, ok bool) {
 	return w.allowed, true
 }
 
+// BeginWork starts work that a planned leader change or stop waits for. It should finish once allowed has
+// ended, and must then call end. ok is false while such a change is in progress.
+func (l *Leader) BeginWork() (allowed context.Context, end func(), ok bool) {
+	allowed, ok = l.work.begin()
+	return allowed, l.work.end, ok
+}
+
 func (w *ownWork) end() {
 	w.mu.Lock()
 	defer w.mu.Unlock()

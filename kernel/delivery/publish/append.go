@@ -78,8 +78,8 @@ const (
 type appender struct {
 	stop   <-chan struct{} // ends waits
 	pacing Pacing
-	// request is reused, so that an append does not allocate. The source sets its More, FailFast and
-	// Sequence.
+	// request is reused, so that an append does not allocate. The source sets its More, FailFast,
+	// Unconfirmed and Sequence.
 	request   datagroup.Append
 	rewritten *kernel.Record // allocated on first use
 }

@@ -274,6 +274,9 @@ type Options struct {
 	Retain bool
 	ID     kernel.DedupID // zero means none
 	QoS2   QoS2           // may be nil
+	// Unconfirmed says that the client gets no confirm, so the message need not be durable; see
+	// datagroup.Append.Unconfirmed.
+	Unconfirmed bool
 	// WillTopic says that the publisher's connection has a retained will on the topic; see
 	// retained.WillOwner.
 	WillTopic bool
@@ -322,6 +325,7 @@ func (p *Publisher) Retain(name string, r *kernel.Record, token uint64) (matched
 func (p *Publisher) begin(opt Options) {
 	p.opt, p.joined = opt, false
 	p.request.More = opt.Sporadic && p.s.sporadic.add(p.tenant, time.Now())
+	p.request.Unconfirmed = opt.Unconfirmed && p.sink.done.Load() >= p.sent
 	if opt.Retain {
 		p.generation = p.s.cfg.Transient.Retains.Begin()
 	}
@@ -332,4 +336,5 @@ func (p *Publisher) end() {
 		p.s.cfg.Transient.Retains.End(p.generation)
 	}
 	p.opt, p.request.More = Options{}, false
+	p.request.Unconfirmed = false
 }

@@ -19,6 +19,7 @@ type indexer struct {
 	loaded chan struct{} // closed once the indexes are complete
 	wake   chan struct{} // due has moved forward
 	empty  *Index        // stands in for a tenant without messages
+	behind writeBehind
 
 	mu      sync.Mutex
 	indexes map[string]*Index // by Scope; nil after the term
@@ -34,6 +35,7 @@ func newIndexer(ctx context.Context, s *Service, l *leader.Leader) *indexer {
 	return &indexer{
 		s: s, ctx: ctx, leader: l, loaded: make(chan struct{}), wake: make(chan struct{}, 1), empty: NewIndex(s.budget),
 		indexes: make(map[string]*Index), hashed: make(map[string]string), deleted: make(map[string]struct{}),
+		behind: writeBehind{s: s, ctx: ctx, leader: l},
 	}
 }
 
@@ -184,6 +186,19 @@ func (ix *indexer) checkLimits(puts []kernel.KV) error {
 		}
 	}
 	return nil
+}
+
+// replaces reports whether a write gives a new value to a topic that has a retained message.
+func (ix *indexer) replaces(kv kernel.KV) bool {
+	if kv.Value == nil || !IsKey(kv.Key) {
+		return false
+	}
+	scope, name, _, err := ParseEntry(kv.Key, kv.Value)
+	if err != nil {
+		return false
+	}
+	_, exists := ix.index(scope).Size(name)
+	return exists
 }
 
 // tenantOf returns the name of the tenant that a Scope stands for.

@@ -2,8 +2,8 @@
 //
 // They are key-value state of their tenant's home group, written with the publish, so each topic
 // has the value of its last publish in log order. The group's leader indexes them, enforces their
-// limits and deletes those that expire. Any node can read them. docs/internals/formats/retained.md describes
-// the encoding.
+// limits, deletes those that expire, and may write unconfirmed ones a second later. Any node can read them.
+// docs/internals/formats/retained.md describes the encoding.
 package retained
 
 import (
@@ -15,6 +15,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 	"github.com/trivium-mq/trivium/kernel/delivery/retained/retainedpb"
 	"github.com/trivium-mq/trivium/kernel/rules/duplicate"
@@ -79,16 +80,29 @@ func New(cfg Config) *Service {
 		}
 	})
 
-	cfg.Host.OnPut(func(loc kernel.Location, puts []kernel.KV, id kernel.DedupID) (omit bool, err error) {
-		if s.isRetry(puts, id) {
-			return true, nil
-		}
-		if ix := s.store(loc.Group); ix != nil {
-			return false, ix.checkLimits(puts)
-		}
-		return false, nil
-	})
+	cfg.Host.OnPut(s.checkPut)
 	return s
+}
+
+// checkPut implements leader.PutCheck.
+func (s *Service) checkPut(loc kernel.Location, a *datagroup.Append, mayPostpone bool) (omit bool, err error) {
+	if s.isRetry(a.Puts, a.Key.ID) {
+		return true, nil
+	}
+	ix := s.store(loc.Group)
+	if ix == nil {
+		return false, nil
+	}
+	if err := ix.checkLimits(a.Puts); err != nil {
+		return false, err
+	}
+
+	// A retry is recognized only once its ID is committed, and the limits count only committed topics.
+	if mayPostpone && a.Key.IsZero() && len(a.Puts) == 1 && ix.replaces(a.Puts[0]) && ix.behind.collect(a.Puts[0]) {
+		return true, nil
+	}
+	ix.behind.proposeBefore(a.Puts)
+	return false, nil
 }
 
 // Close stops the background work.

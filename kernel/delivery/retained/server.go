@@ -9,8 +9,12 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
-// loadedIndex returns a tenant's index once it is complete.
+// loadedIndex returns a tenant's index once it is complete, and has the values that were published before.
 func (ix *indexer) loadedIndex(ctx context.Context, scope []byte) (*Index, error) {
+	if err := ix.behind.flush(ctx); err != nil {
+		return nil, err
+	}
+
 	select {
 	case <-ix.loaded:
 		return ix.index(string(scope)), nil

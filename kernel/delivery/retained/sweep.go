@@ -49,6 +49,7 @@ func (ix *indexer) runSweeps() {
 			ix.mu.Lock()
 			ix.due = 0
 			ix.mu.Unlock()
+			_ = ix.behind.flush(ix.ctx) // no value may follow the removal of its tenant; it fails only after the term
 			ix.sweep()
 			last = time.Now()
 		case <-ix.ctx.Done():

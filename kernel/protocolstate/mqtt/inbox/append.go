@@ -18,6 +18,7 @@ type appender struct {
 	matcher matcher
 	names   []byte // the value of kernel.InboxHeader
 	record  kernel.Record
+	bypass  bypass
 
 	last        decision
 	lastNames   []byte
@@ -88,7 +89,8 @@ func (ib *Inboxes) Append(a *datagroup.Append, set *store.TargetSet, done kernel
 
 	replica := ib.leader.Store()
 	b := ib.box(a.Targets.Partitions[0].Topic)
-	wanted, matched := p.wanted(b, a.Names, isQoS0(a.Record))
+	qos0 := isQoS0(a.Record)
+	wanted, matched := p.wanted(b, a.Names, qos0)
 	if !wanted {
 		ib.service.skipped.Add(1)
 		// A message that only offline sessions subscribe to has subscribers nevertheless.
@@ -99,13 +101,18 @@ func (ib *Inboxes) Append(a *datagroup.Append, set *store.TargetSet, done kernel
 		return p.appendBatch(replica, set, a.Batch, a.Key.ID, done, token)
 	}
 
-	ib.service.stored.Add(1)
 	r := p.start(a.Record.Key, a.Record.Value, a.Record.Timestamp)
 	if len(a.Names) == 1 && !a.Names[0].Plain && a.Names[0].Name == string(r.Key) {
 		r.Headers[0].Value = p.names[:0] // an MQTT publish has its name as its key
 	}
 
 	r.Headers = append(r.Headers, a.Record.Headers...)
+	needsLog := !a.Unconfirmed || !qos0 || !a.Key.IsZero() || len(a.Puts) > 0
+	if !needsLog && p.bypass.deliver(b, &p.matcher, a.Names, r) {
+		return skip(replica, a, false, done, token)
+	}
+
+	ib.service.stored.Add(1)
 	key := a.Key
 	if key.ID != (kernel.DedupID{}) { // equal IDs on different topics are different messages
 		key.ID = kernel.NewDedupID(append(key.ID[:len(key.ID):len(key.ID)], p.names...))

@@ -20,6 +20,7 @@ type consumer struct {
 	session *session
 	to      kernel.Receiver
 	epoch   uint64
+	remote  bool // its client is on another node
 
 	busy  sync.Mutex // held during a delivery; acquired before box.mu
 	quiet bool       // the receiver gets no more calls; guarded by busy
@@ -54,7 +55,7 @@ func (b *box) join(req *datagroup.JoinRequest, to kernel.Receiver) (*consumer, e
 	if s.attached {
 		b.setOnline(s)
 	}
-	c := &consumer{box: b, session: s, to: to, epoch: req.SessionEpoch, stopped: stopped}
+	c := &consumer{box: b, session: s, to: to, epoch: req.SessionEpoch, remote: req.Remote, stopped: stopped}
 	s.consumer = c
 	s.oneCopy = req.Options.OneCopy
 	var lost []kernel.RecordID

@@ -1,0 +1,127 @@
+package inbox
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
+	"github.com/trivium-mq/trivium/storage/record"
+)
+
+// A QoS 0 message is kept only for connected sessions. The log serves to order it behind their earlier
+// messages, and to hold it while they have no credit. If neither is needed, the message bypasses the
+// log, and the consumers get it at once with datagroup.NoOffset. That saves the commits of the message,
+// of the cursors and of the trim, each of which writes a page to the disk.
+//
+// Order is kept because the publisher has no earlier message in flight (datagroup.Append.Unconfirmed),
+// the lists have all committed records, and each session has been given all its entries. The
+// publisher's next message follows the return of Append.
+
+// recipient is a subscription that gets a message from memory.
+type recipient struct {
+	consumer *consumer
+	number   int32
+}
+
+// bypass holds the buffers for a message that is not stored.
+type bypass struct {
+	subscriptions []*subscription
+	recipients    []recipient
+	builder       record.Builder
+	records       record.Iter
+	batch         [1]kernel.Delivery
+}
+
+// deliver passes a record to all sessions that want it. If one of them cannot take it now, it passes it
+// to none and returns false.
+func (p *bypass) deliver(b *box, m *matcher, names []kernel.InboxName, r *kernel.Record) bool {
+	if b.cfg.QueueQoS0 || !b.exact.Load() || record.EncodedSize(r) >= kernel.LargeDelivery {
+		return false
+	}
+
+	p.builder.Reset()
+	p.builder.SetAttributes(record.AttrBrokerEncoded)
+	p.builder.Append(r)
+	if p.records.Reset(p.builder.Bytes(), nil) != nil || !p.records.Next() || !p.reserve(b, m, names) {
+		return false
+	}
+
+	for _, to := range p.recipients {
+		p.batch[0] = kernel.Delivery{Record: p.records.View(), Partition: to.number, Offset: datagroup.NoOffset, Acquired: 1}
+		c := to.consumer
+		c.busy.Lock()
+		if !c.quiet { // otherwise its connection has just ended
+			c.to.Deliver(p.batch[:])
+			b.x.service.delivered.Add(1)
+		}
+		c.busy.Unlock()
+	}
+	clear(p.recipients)
+	return true
+}
+
+// reserve sets recipients and takes their credit, unless it returns false.
+func (p *bypass) reserve(b *box, m *matcher, names []kernel.InboxName) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	defer func() { clear(p.subscriptions) }()
+
+	mayDeliver := b.err() == nil && !b.x.paused.Load() && b.store.HasLease()
+	if !mayDeliver || b.anyOnline() || b.indexed < b.end() || !p.findSubscriptions(b.lists, m.match(b.lists.index, names)) {
+		return false
+	}
+
+	p.recipients = p.recipients[:0]
+	enough := true
+	for i, sub := range p.subscriptions {
+		s := sub.session
+		if s.oneCopy && i > 0 && p.subscriptions[i-1].session == s {
+			continue
+		}
+		s.consumer.credit--
+		enough = enough && s.consumer.credit >= 0
+		p.recipients = append(p.recipients, recipient{s.consumer, sub.Number})
+	}
+
+	if !enough {
+		for _, to := range p.recipients {
+			to.consumer.credit++
+		}
+		clear(p.recipients)
+	}
+	return enough
+}
+
+// findSubscriptions sets subscriptions to the online ones of the matches, with those of a session together
+// and by number. It returns false if a session is not idle, or if there are many. The caller holds box.mu.
+func (p *bypass) findSubscriptions(l *lists, matches []match) bool {
+	p.subscriptions = p.subscriptions[:0]
+	for _, m := range matches {
+		for sub := l.online[m.filter]; sub != nil; sub = sub.nextOnline {
+			if m.plain && !sub.Linked {
+				continue
+			}
+			if !sub.session.consumer.idle() || len(p.subscriptions) == roundRecords {
+				return false
+			}
+			p.subscriptions = append(p.subscriptions, sub)
+		}
+	}
+
+	if len(matches) > 1 {
+		slices.SortFunc(p.subscriptions, func(a, b *subscription) int {
+			return cmp.Or(cmp.Compare(a.session.clientID, b.session.clientID), cmp.Compare(a.Number, b.Number))
+		})
+	}
+	return true
+}
+
+// idle reports whether a consumer on this node has been given all entries of its session's lists. c may
+// be nil. The caller holds box.mu.
+func (c *consumer) idle() bool {
+	if c == nil || c.remote || c.stopped || c.stalled || c.running {
+		return false
+	}
+	return len(c.session.ready) == 0 && c.session.counts[released] == 0
+}
