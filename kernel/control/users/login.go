@@ -160,15 +160,20 @@ func errLoginCut(ctx context.Context, err error) error {
 	return kernel.NewError(kernel.CodeUnavailable, "login canceled: %v", err)
 }
 
+// remoteGuestAdvice is for the log only. The client gets the answer to a wrong password.
+const remoteGuestAdvice = "Create a user for this client with `trivium user add`, and give it permissions. " +
+	"To admit guest from any address, set admin.user to guest and set admin.password, or use --dev for tests."
+
 // failed records a failed attempt and waits until the refusal may be sent.
 func (a *authenticator) failed(ctx context.Context, attempt *auth.Attempt, user string, remote net.Addr) error {
 	banned := attempt.Fail(ctx)
 	from := peerText(remote)
-	reason := "wrong user name or password"
-	if !a.mayComeFrom(user, remote) {
-		reason = "guest may connect only from localhost"
+	if a.mayComeFrom(user, remote) {
+		a.refusals.Info().Str("reason", "wrong user name or password").Str("user", shownName(user)).Str("peer", from).Msg("login refused")
+	} else {
+		a.refusals.Warn().Str("reason", "guest may connect only from the node's own machine, whatever its password").
+			Str("user", user).Str("peer", from).Str("advice", remoteGuestAdvice).Msg("login refused")
 	}
-	a.refusals.Info().Str("reason", reason).Str("user", shownName(user)).Str("peer", from).Msg("login refused")
 	if banned {
 		a.log.Warn().Str("peer", from).Msg("too many failed logins; temporarily blocking this address")
 	}

@@ -48,6 +48,24 @@ func TestRefusedLoginIsLogged(t *testing.T) {
 	}
 }
 
+func TestOnlyTheLogExplainsTheRefusalOfARemoteGuest(t *testing.T) {
+	out := &logBuffer{}
+	b := brokertest.Open(t, t.TempDir(), func(c *broker.Config) { c.Logger = zerolog.New(out).Level(zerolog.WarnLevel) })
+	remote := &net.TCPAddr{IP: net.IPv4(192, 0, 2, 7), Port: 1234}
+	_, refused := b.Login(t.Context(), auth.Credentials{User: "guest", Password: "guest", Remote: remote})
+	_, wrong := b.Login(t.Context(), auth.Credentials{User: "guest", Password: "wrong", Remote: brokertest.Loopback})
+	brokertest.WantCode(t, refused, kernel.CodeAccessRefused)
+	if wrong == nil || refused.Error() != wrong.Error() {
+		t.Errorf("error for a remote guest: got %q, want that of a wrong password, %q", refused, wrong)
+	}
+
+	for _, want := range []string{"only from the node's own machine", "trivium user add", "admin.user"} {
+		if got := out.String(); strings.Count(got, want) != 1 {
+			t.Errorf("warnings: got %q, want %q once", got, want)
+		}
+	}
+}
+
 // TestLoginBeforeCatchUp checks that a node that restarts without a quorum does not report
 // invalid credentials until it has caught up.
 func TestLoginBeforeCatchUp(t *testing.T) {
