@@ -117,6 +117,20 @@ a/b     odd?[31m  classic  false                   12345678901  0               
 }
 
 // TestRequests checks the HTTP request that each command sends.
+func TestRoleIsDescribedInTables(t *testing.T) {
+	const answer = `{"name":"device","description":"Pumps","tags":["management"],"permissions":[{"vhost":"/",
+		"configure":"^$","write":"^amq","read":".*","topics":[{"exchange":"amq.topic","write":"^up","read":"^down"}],
+		"mqtt":[{"effect":"allow","access":"write","filter":"dev/#"}]}]}`
+	_, out, err := run(t, 200, answer, "", "role", "describe", "device")
+	want := "NAME TAGS DESCRIPTION device management Pumps " +
+		"TENANT CONFIGURE WRITE READ / ^$ ^amq .* " +
+		"TENANT EXCHANGE TOPIC-WRITE TOPIC-READ / amq.topic ^up ^down " +
+		"TENANT EFFECT ACCESS RESOURCE NAME PREFIX FILTER EXCEPT / allow write mqtt dev/#"
+	if got := strings.Join(strings.Fields(out), " "); err != nil || got != want {
+		t.Errorf("role describe: got %q and error %v, want the cells %q", out, err, want)
+	}
+}
+
 func TestRequests(t *testing.T) {
 	for line, want := range map[string]asked{
 		"queue list":                      {"GET", "/api/queues", "", "", ""},

@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"encoding/json"
+	"fmt"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -60,7 +61,10 @@ func (a *app) roleCommand() *cobra.Command {
 		if err := c.get(path("roles", args[0]), &row); err != nil {
 			return err
 		}
-		return a.printOne(row)
+		if a.format != "table" {
+			return a.printOne(row)
+		}
+		return a.printRole(row)
 	})
 
 	tags := a.verb("tags NAME [TAG...]", "Replace the tags that a role confers, creating the role if necessary", 1, many, func(c *client, args []string) error {
@@ -74,8 +78,60 @@ func (a *app) roleCommand() *cobra.Command {
 	remove := a.verb("delete NAME", "Delete a role and take it from all users", 1, 1, func(c *client, args []string) error {
 		return c.remove(path("roles", args[0]))
 	})
-	list := a.listCommand("List roles", "roles", false, column{"name", "name"}, column{"tags", "tags"}, column{"description", "description"})
+	list := a.listCommand("List roles", "roles", false, roleColumns...)
 	return noun("role", "Manage roles, which are named sets of permissions", list, describe, a.setRole(), tags, clearCmd, remove)
+}
+
+var roleColumns = []column{{"name", "name"}, {"tags", "tags"}, {"description", "description"}}
+
+// printRole prints a role, followed by a table for each kind of permission that it has.
+func (a *app) printRole(row json.RawMessage) error {
+	var r role
+	if err := json.Unmarshal(row, &r); err != nil {
+		return fmt.Errorf("unexpected response from the node: %w", err)
+	}
+
+	type tenantTopic struct {
+		VHost string `json:"vhost"`
+		roleTopic
+	}
+
+	var patterns, topics, rules rawList
+	add := func(list *rawList, v any) {
+		text, _ := json.Marshal(v) // it has no field that can fail
+		*list = append(*list, text)
+	}
+	for _, p := range r.Permissions {
+		if p.Configure+p.Write+p.Read != "" {
+			add(&patterns, p)
+		}
+		for _, t := range p.Topics {
+			add(&topics, tenantTopic{p.VHost, t})
+		}
+		for _, rule := range new(ruleCommands).rows(ruleRow{VHost: p.VHost}, p.MQTT, p.ACLs) {
+			add(&rules, rule)
+		}
+	}
+
+	tenant := column{"tenant", "vhost"}
+	err := a.print(rawList{row}, roleColumns)
+	for _, table := range []struct {
+		rows    rawList
+		columns []column
+	}{
+		{patterns, []column{tenant, {"configure", "configure"}, {"write", "write"}, {"read", "read"}}},
+		{topics, []column{tenant, {"exchange", "exchange"}, {"topic-write", "write"}, {"topic-read", "read"}}},
+		{rules, []column{
+			tenant, {"effect", "effect"}, {"access", "access"}, {"resource", "resource"},
+			{"name", "name"}, {"prefix", "prefix"}, {"filter", "filter"}, {"except", "except"},
+		}},
+	} {
+		if err == nil && len(table.rows) > 0 {
+			fmt.Fprintln(a.out)
+			err = a.print(table.rows, table.columns)
+		}
+	}
+	return err
 }
 
 func (a *app) setRole() *cobra.Command {
