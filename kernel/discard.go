@@ -41,7 +41,7 @@ const (
 	DiscardCompacted                           // superseded by a later record before a share group consumed it
 	DiscardUnreachable                         // the node of a live subscriber or exclusive queue was unreachable
 	DiscardLost                                // an operator accepted the loss of its segment
-	DiscardPublishDenied                       // an MQTT 3 publish without permission was acknowledged
+	DiscardPublishDenied                       // an MQTT publish lacked the permission, and its client could not be told
 	DiscardReadDenied                          // it matched a subscription whose user may not read its topic
 	DiscardWriteDenied                         // an MQTT publisher may not write to the queue of the topic's name
 	DiscardMQTTOff                             // the queue of an MQTT topic's name does not receive that topic
@@ -72,7 +72,7 @@ var discardReasons = [numDiscardReasons]struct{ label, warning string }{
 	DiscardSlowSubscriber: {"slow_subscriber", "subscriber buffer is full (mqtt.subscriber_buffer, max-memory)"},
 	DiscardTooLarge:       {"too_large", "larger than the client's maximum packet size"},
 	DiscardPublishFailed:  {"publish_failed", "publish failed and the publisher asked for no acknowledgement"},
-	DiscardPublishDenied:  {"publish_denied", "the user may not publish to the topic, which MQTT 3 cannot report"},
+	DiscardPublishDenied:  {"publish_denied", "the user may not publish to the topic, which MQTT 3 and QoS 0 cannot report"},
 	DiscardWill:           {"will_failed", "failed to publish a will"},
 	DiscardDelayed:        {"delayed_failed", "the exchange of a delayed message was deleted, or its queue is missing or full when it is due"},
 	DiscardRouteFailed:    {"route_failed", "a route cannot publish them and has no usable dead-letter queue"},

@@ -14,7 +14,6 @@ var discardAdvice = map[DiscardReason]string{
 	DiscardAbandoned:      "Give the client a persistent session.",
 	DiscardSlowSubscriber: "Let the client read faster or use a persistent session, or raise mqtt.subscriber_buffer.",
 	DiscardTooLarge:       "Raise the client's Maximum Packet Size, or publish smaller messages.",
-	DiscardPublishDenied:  "Allow the topic with `trivium rule allow USER write mqtt FILTER`, or correct the topic in the client.",
 	DiscardRuleDenied:     "If the message should arrive, find the denial with `trivium rule list` and remove it. `trivium route test --as USER` explains the skip.",
 	DiscardMigrating:      "If the topic should get these messages, end its migration with `trivium migrate kafka --finish` or `--abort`.",
 	DiscardPublishFailed:  "Remove the cause, which the log gives, and publish with confirms or QoS 1 so that the client can retry.",
@@ -35,6 +34,9 @@ func (r DiscardReason) Advice(from *DiscardSource) string {
 		}
 		return "Give the user write permission on the name. Or, if the queue's readers may have the topic, also with slashes for its dots, run: " +
 			Command(from.Tenant, []string{"binding", "create", "--key=" + from.Queue}, ExchangeTopic, from.Queue)
+	case DiscardPublishDenied:
+		return "Correct the topic in the client, or allow it. To see which rule or permission decides, run: " +
+			Command(from.Tenant, []string{"rule", "test"}, cmp.Or(from.User, "USER"), "mqtt", from.Topic)
 	case DiscardMQTTOff:
 		return "If the queue's readers may have the MQTT topic, run: " + Command(from.Tenant, []string{"topic", "receive-mqtt"}, from.Queue)
 	case DiscardUnroutable:

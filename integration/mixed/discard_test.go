@@ -85,5 +85,5 @@ func TestDiscardsAreCountedByReason(t *testing.T) {
 	harness.WaitToken(t, device.Publish("nobody/listens", 1, false, "x"))
 	discarded("no_subscribers", "")
 	harness.WaitToken(t, device.Publish("$share/g/t", 0, false, "x"))
-	discarded("publish_failed", "sensor-7")
+	discarded("publish_denied", "sensor-7")
 }

@@ -50,8 +50,8 @@ func TestMQTTRulesApplyToOpenSessionsAndWills(t *testing.T) {
 	live.expect("done 2")
 	stored.expect("done 2")
 	root.expect("done 2", "dev/d1/key 2")
-	if got := b.Discards(t); got["publish_denied"] != 3 || got["read_denied"] == 0 {
-		t.Errorf("discards: got %v, want 3 publish_denied and some read_denied", got)
+	if got := b.Discards(t); got["publish_denied"] != 4 || got["read_denied"] == 0 {
+		t.Errorf("discards: got %v, want 4 publish_denied and some read_denied", got)
 	}
 	contains(t, "client events", g.Expect(t, 200, "GET", "client-events", ""), "dev/d1/key")
 	rulesCommand(t, b, "test d1 dev/d1/key", "false", "deny readwrite dev/+/key")

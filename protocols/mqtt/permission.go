@@ -19,15 +19,27 @@ func (s *sender) withholds(sub *subscriber, topic string) bool {
 // isDenial reports whether an MQTT 3 publish failed for a permission that the user definitely lacks,
 // so that a retry would fail too.
 func (c *conn) isDenial(topic string, err error) bool {
+	return c.version != wire.V5 && c.lacksPermission(topic, err)
+}
+
+// lacksPermission is isDenial for all versions.
+func (c *conn) lacksPermission(topic string, err error) bool {
 	code := kernel.CodeOf(err)
 	refused := code == kernel.CodeAccessRefused || (code == kernel.CodeInvalidName && reservedTopic(topic))
-	return c.version != wire.V5 && refused && c.client.IsDeniedName(topic)
+	return refused && c.client.IsDeniedName(topic)
 }
 
 // acknowledgeDenial drops an MQTT 3 publish without permission, as Mosquitto does. After a close,
 // the client would resend it forever.
 func (c *conn) acknowledgeDenial(token uint64, topic string, err error) {
-	c.recordRefusal(clientevent.PublishRefused, topic, err)
-	c.out.discard(kernel.DiscardPublishDenied, topic)
+	c.discardDenied(topic, err)
 	c.acks.complete(token, nil, false)
+}
+
+// discardDenied counts a publish without permission whose client cannot be told.
+func (c *conn) discardDenied(topic string, err error) {
+	c.recordRefusal(clientevent.PublishRefused, topic, err)
+	c.out.discards.Add(kernel.DiscardPublishDenied, 1, kernel.DiscardSource{
+		Tenant: c.out.tenant, Client: c.clientID, User: c.identity.User, Topic: topic, Err: err,
+	})
 }

@@ -51,11 +51,15 @@ func (c *conn) publish(first byte, body []byte) error {
 	in.finish(topic)
 
 	if m.QoS == 0 {
-		if _, err := c.send(topic, m, noToken); err != nil {
-			c.discardPublish(topic, err)
-			if c.server.closeOnDenial && c.isDenial(topic, err) {
+		switch _, err := c.send(topic, m, noToken); {
+		case err == nil:
+		case c.lacksPermission(topic, err):
+			c.discardDenied(topic, err)
+			if c.server.closeOnDenial && c.version != wire.V5 {
 				c.end(wire.NotAuthorized, "publish denied", errPublishFailed)
 			}
+		default:
+			c.discardPublish(topic, err)
 		}
 		return nil // QoS 0 has no ack that could carry the error
 	}

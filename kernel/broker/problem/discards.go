@@ -40,7 +40,10 @@ func discards(nodes []*statuspb.NodeFigures) (list []Problem) {
 func describeDiscards(d *kernel.RecentDiscards) Problem {
 	from := &d.Example
 	p := Problem{Kind: Discards, Severity: Error, Tenant: from.Tenant, Name: d.Reason.String(), Advice: d.Reason.Advice(from)}
-	if d.OnlyCopies || d.Reason == kernel.DiscardUnroutable { // many applications publish whether or not a queue is bound
+
+	// Many applications publish whether or not a queue is bound. A denial is access control at work: any
+	// client can cause one, and protocols that can refuse the publish report no problem at all.
+	if d.OnlyCopies || d.Reason == kernel.DiscardUnroutable || d.Reason == kernel.DiscardPublishDenied {
 		p.Severity = Warning
 	}
 

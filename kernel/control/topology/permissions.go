@@ -2,6 +2,7 @@ package topology
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -95,6 +96,7 @@ func (c *Client) resource(kind, name string) string {
 type denial struct {
 	error             // a *kernel.Error with CodeAccessRefused
 	permission string // for the log, such as "write"
+	reason     string // for the log; empty unless MQTT rules have decided
 }
 
 // Unwrap returns the error that the client is told.
@@ -124,7 +126,7 @@ func (s *Service) reportDenial(id kernel.Identity, info *kernel.ConnectionInfo, 
 	e := d.error.(*kernel.Error)
 	s.ReportDenial(users.Denial{
 		By:     audit.Actor{User: id.User, Peer: info.Remote, Protocol: info.Protocol},
-		Tenant: id.Tenant, Client: info.ClientID, Permission: d.permission, Kind: e.Object, Name: e.Name,
+		Tenant: id.Tenant, Client: info.ClientID, Permission: d.permission, Kind: e.Object, Name: e.Name, Reason: d.reason,
 	})
 }
 
@@ -141,7 +143,7 @@ func (s *Service) ReportDenial(d users.Denial) {
 func (s *Service) AllowEnter(id kernel.Identity, info *kernel.ConnectionInfo) error {
 	err := s.MayEnter(id)
 	if kernel.CodeOf(err) == kernel.CodeAccessRefused {
-		s.reportDenial(id, info, &denial{err, "any"})
+		s.reportDenial(id, info, &denial{error: err, permission: "any"})
 	}
 	return err
 }
@@ -152,7 +154,7 @@ func (c *Client) AllowTag(tags ...string) error {
 		return nil
 	}
 	names := strings.Join(tags, " or ")
-	return c.denied(&denial{kernel.Errorf(kernel.CodeAccessRefused, "cluster", "", "this action requires the %s tag", names), names})
+	return c.denied(&denial{error: kernel.Errorf(kernel.CodeAccessRefused, "cluster", "", "this action requires the %s tag", names), permission: names})
 }
 
 // Allow returns CodeAccessRefused unless the user may perform the action.
@@ -168,8 +170,8 @@ func (c *Client) refused(permission, kind, name string) error {
 	if kind == KindExchange && name == kernel.ExchangeDefault {
 		name = kernel.DefaultExchangeResource
 	}
-	return &denial{kernel.Errorf(kernel.CodeAccessRefused, kind, name, "access to %s '%s' in vhost '%s' refused for user '%s'",
-		kind, name, c.tenant.Name(), c.identity.User), permission}
+	return &denial{error: kernel.Errorf(kernel.CodeAccessRefused, kind, name, "access to %s '%s' in vhost '%s' refused for user '%s'",
+		kind, name, c.tenant.Name(), c.identity.User), permission: permission}
 }
 
 // AllowAny is MayAny for a request, such as a passive declare.
@@ -195,12 +197,26 @@ func (c *Client) checkMQTTName(act kernel.Action, name string) error {
 	if c.Rights().MayName(act, name) {
 		return nil
 	}
+	if c.Rights().HasMQTTRules() {
+		return c.refusedByMQTTRules(act, name)
+	}
 	return c.topicRefused(act, kernel.ExchangeTopic, name)
 }
 
+// refusedByMQTTRules returns a denial that names the rule which denies an MQTT topic, if there is one.
+func (c *Client) refusedByMQTTRules(act kernel.Action, name string) error {
+	reason := fmt.Sprintf("no MQTT rule allows %s access to it", act)
+	if rule := c.Rights().Decide(act, name).Rule; rule != nil {
+		reason = fmt.Sprintf("an MQTT rule denies %s access to '%s'", act, rule.Filter)
+	}
+	err := kernel.Errorf(kernel.CodeAccessRefused, KindTopic, name, "access to MQTT topic '%s' in tenant '%s' refused for user '%s': %s",
+		name, c.tenant.Name(), c.identity.User, reason)
+	return &denial{error: err, permission: act.String(), reason: reason}
+}
+
 func (c *Client) topicRefused(act kernel.Action, exchange, key string) error {
-	return &denial{kernel.Errorf(kernel.CodeAccessRefused, KindTopic, key, "access to topic '%s' in exchange '%s' in vhost '%s' refused for user '%s'",
-		key, exchange, c.tenant.Name(), c.identity.User), act.String()}
+	return &denial{error: kernel.Errorf(kernel.CodeAccessRefused, KindTopic, key, "access to topic '%s' in exchange '%s' in vhost '%s' refused for user '%s'",
+		key, exchange, c.tenant.Name(), c.identity.User), permission: act.String()}
 }
 
 // AllowKeys checks keys of a publish to an exchange: at a topic exchange they
@@ -247,7 +263,11 @@ func (c *Client) checkName(name string) error {
 	if kernel.IsShare(name) {
 		return c.topicRefused(kernel.Write, kernel.ExchangeTopic, name)
 	}
+
 	if err := c.check(kernel.Write, KindExchange, kernel.ExchangeTopic); err != nil {
+		if c.Rights().HasMQTTRules() { // they are the cause, if they do not allow the topic
+			return cmp.Or(c.checkMQTTName(kernel.Write, name), err)
+		}
 		return err
 	}
 	return c.checkMQTTName(kernel.Write, name)
@@ -382,7 +402,7 @@ func (c *Client) allowAlternate(x *kernel.Exchange) error {
 // checkNotSystem refuses a client's publish to a $SYS topic.
 func checkNotSystem(exchange, key string) error {
 	if exchange == kernel.ExchangeTopic && kernel.IsSystem(key) {
-		return &denial{kernel.Errorf(kernel.CodeAccessRefused, KindTopic, key, "only the broker may publish to $SYS topics"), kernel.Write.String()}
+		return &denial{error: kernel.Errorf(kernel.CodeAccessRefused, KindTopic, key, "only the broker may publish to $SYS topics"), permission: kernel.Write.String()}
 	}
 	return nil
 }

@@ -18,6 +18,7 @@ type Denial struct {
 	Client     string // client ID, if any
 	Permission string // the one that is missing, such as "write"
 	Kind, Name string // of the resource
+	Reason     string // may be empty
 }
 
 // In each denialInterval, a DenialLog writes at most denialsPerUser different denials for each of
@@ -54,6 +55,9 @@ func (l *DenialLog) Write(d Denial) {
 	}
 	if d.Client != "" {
 		e = e.Str("client", shownName(d.Client))
+	}
+	if d.Reason != "" {
+		e = e.Str("reason", shownName(d.Reason))
 	}
 	e.Str("permission", d.Permission).Str("kind", d.Kind).Str("name", shownName(d.Name)).Msg("permission denied; the operation is refused")
 }

@@ -1,0 +1,42 @@
+package problems
+
+import (
+	"strings"
+	"testing"
+
+	mqtt "github.com/eclipse/paho.mqtt.golang"
+
+	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
+)
+
+func TestDeniedPublishIsAWarningThatNamesItsRule(t *testing.T) {
+	for name, c := range map[string]struct {
+		rules []string
+		qos   byte
+		want  string
+	}{
+		"a deny rule":       {[]string{"allow d1 write mqtt dev/#", "deny d1 write mqtt dev/+/key"}, 1, "an MQTT rule denies write access to 'dev/+/key'"},
+		"QoS 0":             {[]string{"allow d1 write mqtt other"}, 0, "no MQTT rule allows write access to it"},
+		"no rule for write": {[]string{"allow d1 read mqtt #"}, 1, "no MQTT rule allows write access to it"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := harness.Start(t)
+			run(t, b.Addresses, "user add d1 secret")
+			for _, rule := range c.rules {
+				run(t, b.Addresses, "rule "+rule)
+			}
+
+			device := b.DialMQTT(t, "device", func(o *mqtt.ClientOptions) { o.SetUsername("d1").SetPassword("secret") })
+			harness.WaitToken(t, device.Publish("dev/1/key", c.qos, false, "x"))
+			p := await(t, b.API(), "discards", "warning", c.want)
+			wantStatus(t, b.Addresses, 0, "publish_denied")
+			wait.Contains(t, "the client events", c.want, func() string { return b.API().Expect(t, 200, "GET", "client-events", "") })
+
+			_, command, _ := strings.Cut(p.Advice, "run: trivium ")
+			if out := run(t, b.Addresses, command); !strings.Contains(out, "rule") {
+				t.Errorf("the advice %q: got the output %q, want it to name what decides", p.Advice, out)
+			}
+		})
+	}
+}
