@@ -39,7 +39,7 @@ async function submit(action, fields = {}) {
 async function createQueue(name, vhost = "/") {
   await open("Queues");
   await button("Create queue").click();
-  await submit("Create", { Name: name, "Virtual host": { option: vhost } });
+  await submit("Create", { Name: name, "Tenant": { option: vhost } });
 }
 
 /** Logs in with the keyboard alone. */
@@ -121,7 +121,7 @@ async function scriptsStayInert() {
 async function everyPageRenders() {
   const expected = {
     Overview: "Deepest queues", Topics: "orders", Exchanges: "amq.topic", "Retained messages": script, Connections: script,
-    "MQTT sessions": script, "Kafka groups": "analytics", Users: "administrator", "Virtual hosts": "Description",
+    "MQTT sessions": script, "Kafka groups": "analytics", Users: "administrator", "Tenants": "Description",
     Policies: "No policies", Definitions: "Export", Cluster: "running",
   };
   for (const [name, content] of Object.entries(expected)) {
@@ -182,8 +182,8 @@ async function abortTransaction() {
 }
 
 async function restrictedUser() {
-  await open("Virtual hosts");
-  await button("Create virtual host").click();
+  await open("Tenants");
+  await button("Create tenant").click();
   await submit("Create", { Name: "shop" });
   await page.locator("aside option", { hasText: "shop" }).waitFor({ state: "attached" });
   await createQueue("carts", "shop");
@@ -192,7 +192,7 @@ async function restrictedUser() {
   await button("Create user").click();
   await submit("Create", { Name: "anna", Password: "sécret", Tags: "management" });
   await button("Set permissions").click();
-  await submit("Save", { "Virtual host": { option: "shop" }, Read: "^carts$" });
+  await submit("Save", { "Tenant": { option: "shop" }, Read: "^carts$" });
   await button("Log out").click();
 
   await logIn("anna", "sécret");

@@ -32,7 +32,7 @@ async function main() {
     await page.getByLabel("Password").fill("guest");
     await button("Log in").click();
     await openPage(page, "Quotas");
-    await button("Virtual host").click();
+    await button("Tenant").click();
     await dialog.getByLabel("Quota", { exact: true }).selectOption("max-stored-bytes");
     await save("1048576");
     await row("max-stored-bytes").getByText("0 %").waitFor();

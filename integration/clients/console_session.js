@@ -24,7 +24,7 @@ const entries = {
   MQTT: ["Topic tree", "Retained messages", "MQTT sessions"],
   Kafka: ["Kafka groups", "Transactions"],
   Clients: ["Connections", "Client events", "Trace"],
-  Access: ["Users", "Roles", "Rules", "Identities", "Virtual hosts"],
+  Access: ["Users", "Roles", "Rules", "Identities", "Tenants"],
   Administration: ["Cluster", "Policies", "Quotas", "Memory", "Definitions"],
 };
 

@@ -353,7 +353,7 @@ func (b *Broker) bootstrap() {
 		}
 
 		if !kernel.UnavailableOrUnknown(err) && b.ctx.Err() == nil {
-			b.Node.Fail(fmt.Errorf("create the default vhost and user: %w", err))
+			b.Node.Fail(fmt.Errorf("create the default tenant and user: %w", err))
 			return
 		}
 

@@ -16,7 +16,7 @@ const maxPermissionChecks = 100
 // Kinds of a permissionCheck besides those of package topology.
 const (
 	kindMQTT  = "mqtt"  // an MQTT topic name or filter
-	kindVHost = "vhost" // some name in the virtual host
+	kindVHost = "vhost" // some name in the tenant
 )
 
 var (
@@ -38,7 +38,7 @@ func parsePermissionCheck(text string) (permissionCheck, error) {
 			return permissionCheck{vhost: parts[0], action: action, kind: parts[2], name: parts[3]}, nil
 		}
 	}
-	return permissionCheck{}, badRequest(`check must be a JSON array of virtual host, permission, kind and name, such as ["/","read","queue","orders"]`)
+	return permissionCheck{}, badRequest(`check must be a JSON array of tenant, permission, kind and name, such as ["/","read","queue","orders"]`)
 }
 
 // getAllowed is GET /api/allowed. It tells users about their own permissions, so that the console

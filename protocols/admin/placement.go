@@ -77,11 +77,11 @@ func (c *call) placement(loc kernel.Location, answered bool) placementInfo {
 	return info
 }
 
-// missingVHostsHeader names the virtual hosts whose MQTT sessions or Kafka consumer groups a listing
+// missingVHostsHeader names the tenants whose MQTT sessions or Kafka consumer groups a listing
 // lacks, because a data group is down.
 const missingVHostsHeader = "X-Missing-Vhosts"
 
-// atHome returns the context for a query at the leader of a virtual host's home group.
+// atHome returns the context for a query at the leader of a tenant's home group.
 func (c *call) atHome(vhost string) (context.Context, context.CancelFunc, error) {
 	t, ok := c.s.broker.View.Tenant(vhost)
 	if !ok {
@@ -94,7 +94,7 @@ func (c *call) atHome(vhost string) (context.Context, context.CancelFunc, error)
 // tolerateDown returns err, unless it only means that a part of a listing is missing.
 func (c *call) tolerateDown(vhost string, err error) error {
 	switch {
-	case err == nil || err == errNotFound: // the virtual host was deleted meanwhile
+	case err == nil || err == errNotFound: // the tenant was deleted meanwhile
 	case kernel.UnavailableOrUnknown(err):
 		c.w.Header().Add(missingVHostsHeader, url.PathEscape(vhost))
 	default:

@@ -234,7 +234,7 @@ func checkOperation(user *topology.Client, op kernel.Operation, resource kernel.
 
 	switch d := rights.DecideACLs(op, resource, name); {
 	case rights == nil:
-		out.Reason = "the user has no access to the virtual host"
+		out.Reason = "the user has no access to the tenant"
 	case direct && !out.Allowed:
 		out.Reason = "an ACL denies describing the topic"
 	case out.Allowed && !direct:
@@ -268,7 +268,7 @@ func (c *call) checkMQTT(id kernel.Identity, clientID string, act kernel.Action,
 	out := ruleCheck{Access: act.String(), Allowed: result.Allowed}
 	switch {
 	case !result.HasAccess:
-		out.Reason = "the user has no access to the virtual host"
+		out.Reason = "the user has no access to the tenant"
 	case result.Reserved:
 		out.Reason = "no client may publish to this name"
 	case !result.HasRules:

@@ -175,7 +175,7 @@ func matchTopics(pattern string, topics []*kernel.Topic) ([]string, error) {
 		}
 	}
 	if work > maxRegexWork {
-		return nil, fmt.Errorf("the regular expression is too complex for the %d topics of the vhost", len(names))
+		return nil, fmt.Errorf("the regular expression is too complex for the %d topics of the tenant", len(names))
 	}
 	return slices.Clone(slices.DeleteFunc(names, func(k string) bool { return !re.MatchString(k) })), nil
 }

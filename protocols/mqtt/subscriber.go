@@ -152,7 +152,7 @@ func (sub *subscriber) Writable() <-chan struct{} {
 func (sub *subscriber) Overflow() {
 	s := &sub.conn.out
 	s.overflowed.Store(true)
-	text := fmt.Sprintf("subscriber too slow: buffer full (mqtt.subscriber_buffer is %d bytes, max-memory leaves the vhost %d bytes)", s.bufferBytes, s.total.Limit())
+	text := fmt.Sprintf("subscriber too slow: buffer full (mqtt.subscriber_buffer is %d bytes, max-memory leaves the tenant %d bytes)", s.bufferBytes, s.total.Limit())
 	sub.conn.end(wire.QuotaExceeded, text, newError(wire.QuotaExceeded, text))
 }
 

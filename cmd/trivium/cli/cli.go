@@ -84,7 +84,7 @@ func (a *app) flags(cmd *cobra.Command) {
 	f.StringVar(&a.password, "password", "", "password (default $"+envPassword+" or guest)")
 	a.register(f)
 	f.StringVar(&a.caFile, "ca-file", "", "PEM `file` with the CA certificate that verifies the node")
-	f.StringVarP(&a.tenant, "tenant", "t", "", "tenant, or virtual host (default "+defaultTenant+"; list commands default to all tenants)")
+	f.StringVarP(&a.tenant, "tenant", "t", "", "tenant (default "+defaultTenant+"; list commands default to all tenants)")
 	f.StringVarP(&a.format, "output", "o", "table", "output `format`: table, json or yaml")
 }
 

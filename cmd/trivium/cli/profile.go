@@ -198,7 +198,7 @@ func setProfile() *cobra.Command {
 	f.StringVar(&p.PasswordFile, "password-file", "", "`file` whose first line is the password")
 	f.StringVar(&p.Token, "token", "", "access `token`, which is stored unencrypted")
 	f.StringVar(&p.CAFile, "ca-file", "", "PEM `file` with the CA certificate that verifies the nodes")
-	f.StringVarP(&p.Tenant, "tenant", "t", "", "tenant, or virtual host")
+	f.StringVarP(&p.Tenant, "tenant", "t", "", "tenant")
 	return cmd
 }
 

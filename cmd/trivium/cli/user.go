@@ -122,7 +122,7 @@ func (a *app) tenantCommand() *cobra.Command {
 	})
 
 	remove.Flags().BoolVar(&yes, "yes", false, "allow deleting the default tenant "+defaultTenant)
-	cmd := noun("tenant", "Manage tenants (virtual hosts)", a.listCommand("List tenants", "vhosts", false,
+	cmd := noun("tenant", "Manage tenants, which RabbitMQ calls virtual hosts", a.listCommand("List tenants", "vhosts", false,
 		column{"name", "name"}, column{"description", "description"}, column{"tags", "tags"},
 	), add, remove)
 	cmd.Aliases = []string{"vhost"}

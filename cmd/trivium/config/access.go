@@ -39,7 +39,7 @@ type Topics struct {
 	AutoCreate bool   `key:"auto_create" default:"true" about:"create a topic when a Kafka client first uses its name"`
 	Partitions int    `key:"partitions" default:"1" min:"1" max:"1000" about:"number of partitions of automatically created topics"`
 	Placement  string `key:"placement" default:"single" choice:"single|spread" about:"placement of the topics that are created with several partitions and do not set it"`
-	MaxRoutes  int    `key:"max_routes" default:"1000" min:"1" about:"maximum topic routes per vhost"`
+	MaxRoutes  int    `key:"max_routes" default:"1000" min:"1" about:"maximum topic routes per tenant"`
 }
 
 // Queues configures automatic queue creation.

@@ -247,7 +247,7 @@ func (p *Plan) needVHost(name string) error {
 		return nil
 	}
 	if name == "" {
-		return errors.New("no vhost is given; import the export of a single vhost into a named vhost")
+		return errors.New("no tenant is given; import the export of a single tenant into a named tenant")
 	}
 	return fmt.Errorf("no vhost '%s'", name)
 }
@@ -362,7 +362,7 @@ func (p *Plan) addDestination(vhost, name string) error {
 	t, _ := p.b.Topology.Tenant(vhost)
 	_, replaced := p.vhostLimits[vhost][kernel.QuotaQueues]
 	if limit, ok := t.Quotas.Limit(kernel.QuotaQueues); ok && !replaced && p.b.Topology.QueueCount(vhost)+p.newQueues[vhost] >= limit {
-		return fmt.Errorf("the vhost limit %s (%d) is reached", kernel.QuotaQueues, limit)
+		return fmt.Errorf("the tenant limit %s (%d) is reached", kernel.QuotaQueues, limit)
 	}
 	p.newQueues[vhost]++
 	p.destinations[objectKey{vhost, name}] = true

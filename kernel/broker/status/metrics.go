@@ -68,7 +68,7 @@ var (
 	descMerges      = desc("log_merges_total", "Segment compactions.", "data_group")
 	descMerged      = desc("log_merged_bytes_total", "Bytes written by segment compactions.", "data_group")
 
-	descForgotten = desc("producers_forgotten_total", "Idle producers that a partition forgot early because their vhost was short of memory.", "data_group")
+	descForgotten = desc("producers_forgotten_total", "Idle producers that a partition forgot early because their tenant was short of memory.", "data_group")
 )
 
 // Describe implements prometheus.Collector. It omits the stores' commit histograms, whose labels

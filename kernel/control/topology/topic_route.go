@@ -119,7 +119,7 @@ func (c *Client) PutRoute(r kernel.TopicRoute, fromStart bool) (created bool, er
 		case exists && old.Route.Topic != r.Topic:
 			return kernel.Errorf(kernel.CodePrecondition, kindRoute, r.Name, "route '%s' reads topic '%s'; delete it to change the topic", r.Name, old.Route.Topic)
 		case !exists && routes.Len() >= limit:
-			err := kernel.Errorf(kernel.CodeLimit, kindRoute, r.Name, "too many routes in the vhost (limit %d, topics.max_routes)", limit)
+			err := kernel.Errorf(kernel.CodeLimit, kindRoute, r.Name, "too many routes in the tenant (limit %d, topics.max_routes)", limit)
 			c.s.limitLog.Warn().Err(err).Str("vhost", r.Tenant).Msg("refused to create a route")
 			return err
 		}

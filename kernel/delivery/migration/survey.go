@@ -151,7 +151,7 @@ func (v *survey) compare(ctx context.Context, names []string) error {
 	case err != nil:
 		return kernel.NewError(kernel.CodePrecondition, "failed to list the topics of %s: %v", shovel.Redact(v.spec.Source.URIs[0]), err)
 	case v.running != nil && v.running.Migration.Cluster != cluster:
-		return kernel.NewError(kernel.CodePrecondition, "the vhost is migrating from another Kafka cluster, %s", shovel.Redact(v.running.Source.URIs[0]))
+		return kernel.NewError(kernel.CodePrecondition, "the tenant is migrating from another Kafka cluster, %s", shovel.Redact(v.running.Source.URIs[0]))
 	}
 	v.spec.Migration.Cluster = cluster
 

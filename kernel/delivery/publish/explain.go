@@ -96,7 +96,7 @@ func (s *Service) Explain(tenant string, p Probe) (*Explanation, error) {
 func refusal(c *topology.Client, table *routing.Table, p *Probe) string {
 	switch {
 	case c.CheckAccess() != nil:
-		return fmt.Sprintf("User '%s' does not exist or has no permissions in this vhost.", p.User)
+		return fmt.Sprintf("User '%s' does not exist or has no permissions in this tenant.", p.User)
 	case p.Name != "" && !c.MayPublishName(p.Name):
 		return fmt.Sprintf("User '%s' may not publish to this MQTT topic. That needs an MQTT rule, or write permission on amq.topic and on the topic.", p.User)
 	case p.Name == "" && !c.MayPublish(table, &topology.ExchangePublish{Exchange: p.Exchange, Key: p.Key, MoreKeys: p.Options.Keys}):

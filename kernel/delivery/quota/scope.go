@@ -54,7 +54,7 @@ func (s Scope) String() string {
 func (s Scope) Check(q kernel.Quotas) error {
 	switch {
 	case s.User != "" && (s.Tenant != "" || s.EachUser), s == Scope{}:
-		return kernel.NewError(kernel.CodeInvalid, "quotas belong to a vhost, to a user, or to each user of one or all vhosts")
+		return kernel.NewError(kernel.CodeInvalid, "quotas belong to a tenant, to a user, or to each user of one or all tenants")
 	case s.EachUser:
 		return q.Check(kernel.EachUserQuotas)
 	case s.inTable():

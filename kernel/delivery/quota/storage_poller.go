@@ -145,7 +145,7 @@ func (p *storagePoller) logChange(st *Storage, stored int64) {
 	if stored >= st.limit && st.stored.Load() < st.limit && time.Since(st.loggedAt) > time.Minute {
 		st.loggedAt = time.Now()
 		p.s.cfg.Logger.Warn().Str("vhost", st.tenant).Int64("stored", stored).Int64("limit", st.limit).
-			Msg("vhost has reached its storage quota (max-stored-bytes); its publishes are refused")
+			Msg("tenant has reached its storage quota (max-stored-bytes); its publishes are refused")
 	}
 }
 

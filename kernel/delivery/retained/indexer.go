@@ -179,10 +179,10 @@ func (ix *indexer) checkLimits(puts []kernel.KV) error {
 		x := ix.index(scope)
 		old, exists := x.Size(name)
 		if !exists && x.Len() >= limits.Messages {
-			return kernel.Errorf(kernel.CodeLimit, "topic", name, "too many retained messages in the vhost (limit %d, retained.messages)", limits.Messages)
+			return kernel.Errorf(kernel.CodeLimit, "topic", name, "too many retained messages in the tenant (limit %d, retained.messages)", limits.Messages)
 		}
 		if more := int64(len(name) + len(message) - old); more > 0 && x.Bytes()+more > limits.Bytes {
-			return kernel.Errorf(kernel.CodeLimit, "topic", name, "retained messages in the vhost are too large (limit %d bytes, retained.bytes)", limits.Bytes)
+			return kernel.Errorf(kernel.CodeLimit, "topic", name, "retained messages in the tenant are too large (limit %d bytes, retained.bytes)", limits.Bytes)
 		}
 	}
 	return nil

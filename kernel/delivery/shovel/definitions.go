@@ -213,9 +213,9 @@ func (s *Service) makeRoom(tx *controller.Tx, spec *Spec) error {
 
 	switch {
 	case len(all) >= maxShovels:
-		return kernel.Errorf(kernel.CodeLimit, kindShovel, spec.Name, "too many shovels in the vhost (limit %d)", maxShovels)
+		return kernel.Errorf(kernel.CodeLimit, kindShovel, spec.Name, "too many shovels in the tenant (limit %d)", maxShovels)
 	case spec.Parameters == nil && moves >= maxUserMoves:
-		return kernel.NewError(kernel.CodeLimit, "too many unfinished moves of user '%s' in the vhost (limit %d)", spec.User, maxUserMoves)
+		return kernel.NewError(kernel.CodeLimit, "too many unfinished moves of user '%s' in the tenant (limit %d)", spec.User, maxUserMoves)
 	}
 
 	slices.SortFunc(finished, func(a, b *Spec) int { return a.Created.Compare(b.Created) })

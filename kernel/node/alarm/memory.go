@@ -109,9 +109,9 @@ func (m *MemoryGauge) checkAccounts(monitor *Monitor) bool {
 	switch {
 	case slowed == before:
 	case slowed != nil:
-		monitor.log.Warn().Stringer("usage", slowed.Usage()).Msg("memory is low; the publishers of the vhost that holds the most are slowed")
+		monitor.log.Warn().Stringer("usage", slowed.Usage()).Msg("memory is low; the publishers of the tenant that holds the most are slowed")
 	default:
-		monitor.log.Info().Stringer("usage", before.Usage()).Msg("the publishers of a vhost are no longer slowed for its memory")
+		monitor.log.Info().Stringer("usage", before.Usage()).Msg("the publishers of a tenant are no longer slowed for its memory")
 	}
 
 	if m.now().Sub(m.reported) < refusalInterval {
@@ -124,7 +124,7 @@ func (m *MemoryGauge) checkAccounts(monitor *Monitor) bool {
 
 	m.reported = m.now()
 	u := refused.Usage()
-	monitor.log.Warn().Stringer("usage", u).Uint64("refused", u.Refused).Msg("a vhost has reached its memory limit (max-memory); its new objects are refused")
+	monitor.log.Warn().Stringer("usage", u).Uint64("refused", u.Refused).Msg("a tenant has reached its memory limit (max-memory); its new objects are refused")
 	return true
 }
 

@@ -30,12 +30,12 @@ func (t *Totals) Put(p *kernel.Policy) error {
 	id := identity{p.Name, p.Operator}
 	old, replaces := t.sizes[id]
 	if !replaces && len(t.sizes) >= maxPolicies {
-		return kernel.Errorf(kernel.CodeLimit, "policy", p.Name, "too many policies in the vhost (limit %d)", maxPolicies)
+		return kernel.Errorf(kernel.CodeLimit, "policy", p.Name, "too many policies in the tenant (limit %d)", maxPolicies)
 	}
 
 	size, _ := pattern.Check(p.Pattern) // an invalid pattern is never compiled
 	if t.bytes-old+size > maxPatternBytes {
-		return kernel.Errorf(kernel.CodeLimit, "policy", p.Name, "the compiled patterns of the vhost's policies would exceed %d MiB", maxPatternBytes>>20)
+		return kernel.Errorf(kernel.CodeLimit, "policy", p.Name, "the compiled patterns of the tenant's policies would exceed %d MiB", maxPatternBytes>>20)
 	}
 
 	if t.sizes == nil {

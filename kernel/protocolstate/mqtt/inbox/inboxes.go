@@ -24,7 +24,7 @@ const (
 )
 
 var (
-	errDropped  = &kernel.Error{Code: kernel.CodeNotFound, Detail: "the session was deleted with its virtual host"}
+	errDropped  = &kernel.Error{Code: kernel.CodeNotFound, Detail: "the session was deleted with its tenant"}
 	errTimedOut = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "timed out waiting for the messages of the session"}
 )
 

@@ -61,7 +61,7 @@ func (q quota) exceeded(clientID string) error {
 	if q.tenant == "" {
 		return kernel.Errorf(kernel.CodeLimit, "session", clientID, "too many MQTT %s of user '%s' (limit %d, %s)", what, q.user, q.limit, q.setting)
 	}
-	return kernel.Errorf(kernel.CodeLimit, "session", clientID, "too many MQTT %s in the vhost (limit %d, %s)", what, q.limit, q.setting)
+	return kernel.Errorf(kernel.CodeLimit, "session", clientID, "too many MQTT %s in the tenant (limit %d, %s)", what, q.limit, q.setting)
 }
 
 // appendQuotas appends the limits on a resource of a tenant and a user, who may be "". A limit in

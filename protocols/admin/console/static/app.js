@@ -62,7 +62,7 @@ const menu = [
     { segment: "roles", title: "Roles", list: Roles, detail: Role, role: "administrator" },
     { segment: "rules", title: "Rules", list: Rules, role: "administrator" },
     { segment: "identities", title: "Identities", list: Identities, role: "administrator" },
-    { segment: "vhosts", title: "Virtual hosts", list: VirtualHosts, role: "administrator" },
+    { segment: "vhosts", title: "Tenants", list: VirtualHosts, role: "administrator" },
   ] },
   { title: "Administration", icon: "server", pages: [
     { segment: "cluster", title: "Cluster", list: Cluster, role: "monitoring" },
@@ -176,8 +176,8 @@ function Shell({ user }) {
       <button class="visually-hidden-focusable skip btn btn-primary" onClick=${() => main.current.focus()}>Skip to content</button>
       <aside>
         <a href="#/"><${Brand} /></a>
-        <select class="form-select form-select-sm" aria-label="Virtual host filter" value=${selected} onChange=${selectVhost}>
-          <option value="">All virtual hosts</option>
+        <select class="form-select form-select-sm" aria-label="Tenant filter" value=${selected} onChange=${selectVhost}>
+          <option value="">All tenants</option>
           ${names.map((name) => html`<option value=${name}>${name}</option>`)}
         </select>
         <${Navigation} current=${entry} />

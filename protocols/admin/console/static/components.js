@@ -177,9 +177,9 @@ export function numberColumn(title, field, format = count) {
 /** Returns a column that is hidden on a phone, to leave room for the more important ones. */
 export const wide = (column) => column && { ...column, wide: true };
 
-/** The virtual host column, if a list can span several. */
+/** The tenant column, if a list can span several. */
 export function vhostColumn() {
-  return vhosts.get().length > 1 && !selectedVhost.get() && { title: "Virtual host", sort: "vhost", wide: true, cell: (row) => html`<${Muted}>${row.vhost}<//>` };
+  return vhosts.get().length > 1 && !selectedVhost.get() && { title: "Tenant", sort: "vhost", wide: true, cell: (row) => html`<${Muted}>${row.vhost}<//>` };
 }
 
 /** A search field that reports its text after a pause in typing. */

@@ -33,7 +33,7 @@ export function confirm({ title, text, action, done, run }) {
 
 export function vhostField() {
   const options = Object.fromEntries(vhosts.get().map((name) => [name, name]));
-  return { name: "vhost", label: "Virtual host", options, value: defaultVhost() };
+  return { name: "vhost", label: "Tenant", options, value: defaultVhost() };
 }
 
 function parseObject(field, text) {

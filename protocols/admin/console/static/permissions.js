@@ -37,7 +37,7 @@ function useAnswers(checks) {
 }
 
 /**
- * Reports whether the user has all of some permissions in a virtual host. configure, write and read each map kinds (queue,
+ * Reports whether the user has all of some permissions in a tenant. configure, write and read each map kinds (queue,
  * exchange, topic, group or mqtt) to a name, as in {vhost, read: {queue: "orders"}}. The kind vhost stands for any name.
  */
 export function useAllowed({ vhost, configure, write, read }) {
@@ -51,7 +51,7 @@ export function Allowed({ children, ...needs }) {
   return useAllowed(needs) ? children : null;
 }
 
-/** Shows its children if the user may configure some name in the selected virtual hosts. */
+/** Shows its children if the user may configure some name in the selected tenants. */
 export function AllowedToCreate({ children }) {
   const names = selectedVhost.get() ? [selectedVhost.get()] : vhosts.get();
   const answers = useAnswers(names.slice(0, maxChecks).map((vhost) => [vhost, "configure", "vhost", ""]));

@@ -1,4 +1,4 @@
-// State that outlives a page: the route, the selected virtual host and the theme.
+// State that outlives a page: the route, the selected tenant and the theme.
 import { useLayoutEffect, useState } from "./lib/preact-hooks.js";
 
 /** Returns a value holder. Components that call use() render again when it is set. */
@@ -48,16 +48,16 @@ export function setQuery(changes) {
   route.set(parseLocation());
 }
 
-/** The names of the virtual hosts that the user can see. */
+/** The names of the tenants that the user can see. */
 export const vhosts = createStore([]);
 
-/** The virtual host that lists are restricted to, or "" for all. */
+/** The tenant that lists are restricted to, or "" for all. */
 export const selectedVhost = createStore("");
 
-/** Returns the selected virtual host, or the first if all are selected. */
+/** Returns the selected tenant, or the first if all are selected. */
 export const defaultVhost = () => selectedVhost.get() || vhosts.get()[0];
 
-/** Restricts the path of a list to the selected virtual host. */
+/** Restricts the path of a list to the selected tenant. */
 export const inSelectedVhost = (url) => (selectedVhost.get() ? `${url}/${encodeURIComponent(selectedVhost.get())}` : url);
 
 const themeKey = "trivium.theme";

@@ -90,7 +90,7 @@ export function Connection({ args: [name] }) {
               ["Client", c.protocol.startsWith("MQTT") ? html`<${Link} to=${["sessions", c.vhost, c.client_id]}>${c.client_id}<//>` : clientName(c)],
               ["User", c.user],
               ["Authentication", c.auth_mechanism],
-              ["Virtual host", c.vhost],
+              ["Tenant", c.vhost],
               ["Node", c.node],
               ["State", c.state],
               ["Connected at", dateTime(c.connected_at)],

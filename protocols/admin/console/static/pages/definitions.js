@@ -32,14 +32,14 @@ export function Definitions() {
         <${Card} title="Export">
           <div class="card-body">
             <p>${vhost
-              ? `The queues, exchanges, bindings and policies of the virtual host ${vhost}.`
-              : "All virtual hosts, users, permissions, queues, exchanges, bindings and policies. The file contains password hashes."}</p>
+              ? `The queues, exchanges, bindings and policies of the tenant ${vhost}.`
+              : "All tenants, users, permissions, queues, exchanges, bindings and policies. The file contains password hashes."}</p>
             <${Button} variant="primary" icon="download" onClick=${() => download().catch((error) => notify(error.message))}>Download definitions<//>
           </div>
         <//>
         <${Card} title="Import">
           <div class="card-body">
-            <p>Import a file from Trivium or RabbitMQ${vhost && ` into the virtual host ${vhost}`}. It is validated first. Existing queues and exchanges stay unchanged.</p>
+            <p>Import a file from Trivium or RabbitMQ${vhost && ` into the tenant ${vhost}`}. It is validated first. Existing queues and exchanges stay unchanged.</p>
             <input type="file" accept=".json,application/json" hidden ref=${picker} onChange=${upload} />
             <${Button} icon="upload" onClick=${() => picker.current.click()}>Choose a file<//>
           </div>

@@ -83,7 +83,7 @@ function RoutingGraph() {
     <${Card}>
       <div class="toolbar">
         <${Search} label="Filter by source exchange" value=${search} onChange=${(text) => setQuery({ search: text })} />
-        <${Muted}>Virtual host ${vhost}, without the default exchange<//>
+        <${Muted}>Tenant ${vhost}, without the default exchange<//>
       </div>
       <${Loaded} result=${result}>${({ items, filtered_count }) => html`
         ${items.length ? html`<${BindingGraph} vhost=${vhost} bindings=${items} />` : html`<${Empty} icon="git-fork" title="No bindings">Bind a queue to an exchange to see it here.<//>`}
@@ -220,7 +220,7 @@ export function Exchange({ args: [vhost, name] }) {
           outgoing: ["Outgoing", () => html`<${Bindings} title="Bindings from this exchange" vhost=${vhost} url="${url}/bindings/source" exchange=${name} />`],
           incoming: ["Incoming", () => html`<${Bindings} title="Bindings to this exchange" vhost=${vhost} url="${url}/bindings/destination" />`],
           settings: ["Settings", () => html`
-            <${Card}><${Facts} items=${[["Virtual host", vhost], ["Type", x.type], ["Arguments", html`<${Pairs} of=${x.arguments} />`], ["Policy", x.policy]]} /><//>`],
+            <${Card}><${Facts} items=${[["Tenant", vhost], ["Type", x.type], ["Arguments", html`<${Pairs} of=${x.arguments} />`], ["Policy", x.policy]]} /><//>`],
         }} />`}
       <//>
     <//>`;

@@ -1,4 +1,4 @@
-// Search of all queues and topics of a virtual host, with what became of each copy of a message.
+// Search of all queues and topics of a tenant, with what became of each copy of a message.
 import { useState } from "../lib/preact-hooks.js";
 import { path } from "../api.js";
 import { Alert, Badge, Button, Card, Empty, Icon, Link, Muted, Page, Protocol, html } from "../components.js";
@@ -110,7 +110,7 @@ export function Find() {
   const copies = search?.messages.toSorted((a, b) => a.arrived - b.arrived) ?? [];
   const skipped = search?.skipped ?? [];
   return html`
-    <${Page} title="Find a message" description="Searches all queues and topics that you may read in virtual host ${vhost}. Nothing is consumed.">
+    <${Page} title="Find a message" description="Searches all queues and topics that you may read in tenant ${vhost}. Nothing is consumed.">
       <${Card}>
         <div class="find"><${SearchForm} inputs=${inputs} run=${run} /></div>
         ${search?.error && html`<${Alert}>${search.error.message}<//>`}

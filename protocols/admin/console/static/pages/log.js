@@ -155,7 +155,7 @@ function Settings({ log, queue }) {
     <div class="columns">
       <${Card} title="Settings">
         <${Facts} items=${[
-          ["Virtual host", log.vhost],
+          ["Tenant", log.vhost],
           ["AMQP name", name(names.amqp)],
           ["MQTT topic", names.mqtt && html`${name(names.mqtt)} <${Muted}>${log.receives_mqtt ? "is received" : "is not received"}<//>`],
           ["MQTT subscription", name(names.mqtt_subscription)],
@@ -220,7 +220,7 @@ function LogPage({ vhost, name, kind, parent }) {
     ${backlog && html`<${Allowed} vhost=${vhost} read=${{ queue: name }}><${Button} icon="eraser" onClick=${() => purgeQueue({ ...queue, messages_ready: ready })}>Purge<//><//>`}
     ${hasSettled && html`<${Allowed} vhost=${vhost} configure=${{ topic: log.name }}><${Button} icon="eraser" onClick=${() => deleteSettled(log)}>Free space<//><//>`}
     ${(queue ? !exclusive : log.kind === "plain" && !log.queue) && html`<${Allowed} vhost=${vhost} configure=${queue ? { queue: name } : { topic: name }}><${Button} icon="trash" onClick=${() => (queue ? deleteQueue(queue, true) : deleteTopic(log, true))}>Delete<//><//>`}`;
-  const badges = log && html`${queue ? html`<${QueueFeatures} queue=${queue} />` : html`<${TopicKind} topic=${log} />`}<${Badge} title="Virtual host">vhost ${vhost}<//>
+  const badges = log && html`${queue ? html`<${QueueFeatures} queue=${queue} />` : html`<${TopicKind} topic=${log} />`}<${Badge} title="Tenant">tenant ${vhost}<//>
     ${log.state === "down" ? html`<${Leader} of=${log} />` : html`<${Badge} title="Leader">${log.placement ?? `leader ${log.leader}`}<//>`}`;
   return html`
     <${Page} title=${name} parent=${parent} badges=${badges} actions=${actions}>

@@ -72,7 +72,7 @@ export function Session({ args: [vhost, clientID] }) {
       <${Loaded} result=${result}>${() => html`
         <${Card}>
           <${Facts} items=${[
-            ["Virtual host", vhost],
+            ["Tenant", vhost],
             ["User", s.user],
             ["Connection", s.connection_name && html`<${Link} to=${["connections", s.connection_name]}>${s.connection_name}<//>`],
             ["Expires", expiry(s)],
@@ -122,7 +122,7 @@ export function Retained() {
       <${Card}>
         <div class="toolbar">
           <${Search} label="Topic filter, such as sensors/#" value=${search} onChange=${onSearch} />
-          <${Muted}>Virtual host ${vhost}<//>
+          <${Muted}>Tenant ${vhost}<//>
         </div>
         <${Loaded} result=${result}>${({ messages, more }) => html`
           ${messages.length === 0 ? html`<${Empty} icon="pin" title="No retained messages">${search && "Use + for one topic level, and # for all remaining levels."}<//>` : html`

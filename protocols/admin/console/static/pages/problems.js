@@ -25,7 +25,7 @@ function Problem({ problem: p }) {
     <li class="problem">
       <${Badge} tone=${p.severity === "error" ? "bad" : "warn"}>${p.severity}<//>
       <div>
-        <div>${p.message} ${p.vhost && html`<${Muted}>Virtual host ${p.vhost}.<//>`} ${pages[p.kind] && html`<${Link} to=${pages[p.kind](p)}>Open<//>`}</div>
+        <div>${p.message} ${p.vhost && html`<${Muted}>Tenant ${p.vhost}.<//>`} ${pages[p.kind] && html`<${Link} to=${pages[p.kind](p)}>Open<//>`}</div>
         <${Muted}>${p.advice}<//>
       </div>
     </li>`;

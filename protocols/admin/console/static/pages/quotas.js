@@ -1,4 +1,4 @@
-// The quotas of virtual hosts and users, with their usage.
+// The quotas of tenants and users, with their usage.
 import { hasRole, request } from "../api.js";
 import { Badge, Button, List, Muted, Page, html } from "../components.js";
 import { confirm, openForm, vhostField } from "../dialogs.js";
@@ -25,7 +25,7 @@ const save = ({ vhost, user, each_user }, name, limit) => request("PUT", "quotas
 
 function describeScope({ vhost, user, each_user }) {
   if (each_user) return vhost ? `Each user in ${vhost}` : "Each user";
-  return user ? `User ${user}` : `Virtual host ${vhost}`;
+  return user ? `User ${user}` : `Tenant ${vhost}`;
 }
 
 /** Adds a quota for a kind of scope. */
@@ -86,12 +86,12 @@ export function Quotas() {
     },
   ];
   const actions = editable && html`
-    <${Button} variant="primary" icon="plus" onClick=${() => addQuota("vhost", "Set a quota of a virtual host")}>Virtual host<//>
+    <${Button} variant="primary" icon="plus" onClick=${() => addQuota("vhost", "Set a quota of a tenant")}>Tenant<//>
     <${Button} icon="plus" onClick=${() => addQuota("user", "Set a quota of a user")}>User<//>
-    <${Button} icon="plus" onClick=${() => addQuota("each-in-vhost", "Set a default for each user in a virtual host")}>Each user in a virtual host<//>
+    <${Button} icon="plus" onClick=${() => addQuota("each-in-vhost", "Set a default for each user in a tenant")}>Each user in a tenant<//>
     <${Button} icon="plus" onClick=${() => addQuota("each", "Set a default for each user")}>Each user<//>`;
   return html`
-    <${Page} title="Quotas" description="Quotas limit what a virtual host or a user may publish, store and open, in the whole cluster.">
+    <${Page} title="Quotas" description="Quotas limit what a tenant or a user may publish, store and open, in the whole cluster.">
       <${List} url=${inSelectedVhost("quotas")} noun="quotas" icon="pause" columns=${columns} actions=${actions}
         rowKey=${(q) => `${describeScope(q)}\0${q.name}`} />
     <//>`;

@@ -42,7 +42,7 @@ export function Roles() {
     { title: "Name", sort: "name", cell: (r) => html`<${Link} to=${["roles", r.name]}>${r.name}<//>` },
     { title: "Description", cell: (r) => html`<${Muted}>${r.description}<//>` },
     { title: "Tags", cell: (r) => html`<${Tags} tags=${r.tags} />` },
-    { title: "Virtual hosts", cell: (r) => r.permissions.map((p) => p.vhost).join(", ") },
+    { title: "Tenants", cell: (r) => r.permissions.map((p) => p.vhost).join(", ") },
     { cell: (r) => html`<${Button} variant="quiet" icon="trash" label="Delete ${r.name}" onClick=${() => deleteRole(r)} />` },
   ];
   return html`
@@ -63,7 +63,7 @@ function editPermissions(role, old) {
     text: "Regular expressions, which may contain {username}, {vhost} and {client_id}. Use .* to allow everything and ^$ to allow nothing.",
     action: "Save",
     fields: [
-      { name: "vhost", label: "Virtual host", value: old?.vhost ?? defaultVhost(), required: true, help: "* matches any text." },
+      { name: "vhost", label: "Tenant", value: old?.vhost ?? defaultVhost(), required: true, help: "* matches any text." },
       ...Object.entries(actions).map(([name, label]) => ({ name, label, value: old?.[name] ?? "^$" })),
       { name: "restrict", label: "Restrict routing keys and MQTT topics", type: "checkbox", value: Boolean(topic) },
       { name: "exchange", label: "Exchange", value: topic?.exchange ?? "amq.topic", required: true, when: restricted },
@@ -90,7 +90,7 @@ function Permissions({ role }) {
   });
   const topics = (p) => p.topics.map((t) => html`<div>${t.exchange}: write <code>${t.write}</code>, read <code>${t.read}</code></div>`);
   const columns = [
-    { title: "Virtual host", cell: (p) => p.vhost },
+    { title: "Tenant", cell: (p) => p.vhost },
     ...Object.entries(actions).map(([name, title]) => ({ title, cell: (p) => html`<code>${p[name]}</code>` })),
     { title: "Routing keys", cell: (p) => (p.topics.length ? topics(p) : html`<${Muted}>All<//>`) },
     { title: "Rules", cell: (p) => html`<${RuleList} rules=${p} />` },
@@ -102,7 +102,7 @@ function Permissions({ role }) {
   ];
   return html`
     <${Card} title="Permissions" actions=${html`<${Button} icon="plus" onClick=${() => editPermissions(role)}>Add permissions<//>`}>
-      <${Table} columns=${columns} rows=${role.permissions} empty=${html`<${Empty} icon="shield" title="No permissions">The role gives no access to any virtual host.<//>`} />
+      <${Table} columns=${columns} rows=${role.permissions} empty=${html`<${Empty} icon="shield" title="No permissions">The role gives no access to any tenant.<//>`} />
     <//>`;
 }
 

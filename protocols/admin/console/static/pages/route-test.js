@@ -67,7 +67,7 @@ export function RouteTest() {
         <div class="toolbar">
           <${Choice} label="Protocol" options=${{ mqtt: "MQTT topic", amqp: "AMQP routing key" }} value=${amqp ? "amqp" : "mqtt"}
             onChange=${(choice) => setQuery({ exchange: choice === "amqp" ? exchange || "amq.topic" : null, run: null })} />
-          <${Muted}>Virtual host ${vhost}<//>
+          <${Muted}>Tenant ${vhost}<//>
         </div>
         <form class="inline-form" key=${amqp} onSubmit=${onSubmit}>
           ${amqp && html`<${Field} label="Exchange" name="exchange" value=${exchange} required />`}

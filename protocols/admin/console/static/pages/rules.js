@@ -70,7 +70,7 @@ function editRules(user, old) {
     text: "With MQTT rules, the user may use only the MQTT topics that one allows and none denies. ACLs add to permissions, and a denial overrides all of them.",
     action: "Save",
     fields: [
-      !user && { name: "name", label: "User", required: true, help: "* stands for everyone who has access to the virtual host." },
+      !user && { name: "name", label: "User", required: true, help: "* stands for everyone who has access to the tenant." },
       !old && vhostField(),
       ...ruleFields(old),
       old?.mqtt && { name: "restrict", label: "Without MQTT rules, allow only the MQTT topics of the user’s roles", type: "checkbox", value: true },
@@ -96,7 +96,7 @@ function removeRules({ user, vhost }) {
 }
 
 const ruleColumns = [
-  { title: "Virtual host", cell: (p) => p.vhost },
+  { title: "Tenant", cell: (p) => p.vhost },
   { title: "Rules", cell: (p) => html`<${RuleList} rules=${p} />` },
 ];
 
@@ -157,7 +157,7 @@ export function RuleTest({ user, role }) {
   return html`
     <${Card} title="Test the rules" note="Shows which rule decides. Nothing is published.">
       <form class="inline-form" onSubmit=${onSubmit}>
-        ${field("In virtual host", "vhost", { required: true, defaultValue: defaultVhost() })}
+        ${field("In tenant", "vhost", { required: true, defaultValue: defaultVhost() })}
         ${role && field("Identity", "name", { required: true })}
         <label class="form-label">Resource<select class="form-select form-select-sm" name="resource">
           ${Object.entries(resources).map(([value, title]) => html`<option value=${value}>${title}</option>`)}

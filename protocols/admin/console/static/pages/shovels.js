@@ -78,7 +78,7 @@ function endpointFields(side, title) {
     { name: side + "Kind", label: title, options: kinds },
     { name: side + "Name", label: `${title} name`, required: side === "src", help: hint },
     { name: side + "Key", label: `${title} key`, when: (v) => v[side + "Kind"] === "exchange" },
-    hasRole("administrator") && { name: side + "Uri", label: `${title} broker`, placeholder: "amqp://user:password@host/vhost", help: "Leave empty for this virtual host." },
+    hasRole("administrator") && { name: side + "Uri", label: `${title} broker`, placeholder: "amqp://user:password@host/vhost", help: "Leave empty for this tenant." },
   ];
 }
 

@@ -6,7 +6,7 @@ import { bytes } from "../format.js";
 const lostNote = "Their readers wait. Put the objects back, or run trivium tiered-storage accept-loss.";
 const lostColumns = [
   { title: "Queue or topic", cell: (l) => l.topic ?? html`<${Muted}>None known<//>` },
-  { title: "Virtual host", cell: (l) => l.vhost },
+  { title: "Tenant", cell: (l) => l.vhost },
   { title: "Partition", cell: (l) => l.partition },
   { title: "Offsets", cell: (l) => l.messages && `${l.first_offset} to ${l.last_offset}` },
   { title: "Messages", cell: (l) => l.messages },

@@ -171,7 +171,7 @@ export function TopicTree() {
       <${Card}>
         <div class="toolbar">
           <${Search} label="Topic filter, such as sensors/#" value=${search} onChange=${(text) => setQuery({ search: text })} />
-          <${Muted}>Virtual host ${vhost}<//>
+          <${Muted}>Tenant ${vhost}<//>
         </div>
         ${error && html`<${Alert}>${error.message}${error.status === 401 && " Enter a filter that you may subscribe to."}<//>`}
         ${tree ? (!error || tree.nodes > 0) && html`<${Tree} vhost=${vhost} tree=${tree} />` : html`<${Loading} />`}

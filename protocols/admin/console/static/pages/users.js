@@ -1,4 +1,4 @@
-// Users, their permissions, and virtual hosts.
+// Users, their permissions, and tenants.
 import { path, request, session, useApi } from "../api.js";
 import { Badge, Button, Card, Empty, Link, List, Loaded, Muted, Page, Table, html, numberColumn } from "../components.js";
 import { confirm, openForm, vhostField } from "../dialogs.js";
@@ -64,7 +64,7 @@ export function Users() {
     { title: "Name", sort: "name", cell: (u) => html`<${Link} to=${["users", u.name]}>${u.name}<//>` },
     { title: "Tags", cell: (u) => html`<${Tags} tags=${u.tags} />` },
     { title: "Roles", cell: (u) => u.roles?.join(", ") },
-    { title: "Virtual hosts", cell: access },
+    { title: "Tenants", cell: access },
     { cell: (u) => html`<${Button} variant="quiet" icon="trash" label="Delete ${u.name}" onClick=${() => deleteUser(u)} />` },
   ];
   return html`
@@ -78,9 +78,9 @@ const permissionKinds = {
   permissions: {
     title: "Permissions",
     note: "Regular expressions over the names of queues, exchanges, topics and groups.",
-    empty: "Without a role or rules, the user cannot connect to any virtual host.",
+    empty: "Without a role or rules, the user cannot connect to any tenant.",
     patterns: { configure: "Configure", write: "Write", read: "Read" },
-    revoked: "The user’s connections to this virtual host are closed, unless a role or rules give access.",
+    revoked: "The user’s connections to this tenant are closed, unless a role or rules give access.",
   },
   "topic-permissions": {
     title: "Topic permissions",
@@ -117,7 +117,7 @@ function Permissions({ user, resource }) {
     run: () => request("DELETE", path`${resource}/${p.vhost}/${user}` + (kind.perExchange ? path`/${p.exchange}` : "")),
   });
   const columns = [
-    { title: "Virtual host", cell: (p) => p.vhost },
+    { title: "Tenant", cell: (p) => p.vhost },
     kind.perExchange && { title: "Exchange", cell: (p) => p.exchange },
     ...patterns.map(([name, title]) => ({ title, cell: (p) => html`<code>${p[name]}</code>` })),
     {
@@ -144,7 +144,7 @@ function RolePermissions({ roles }) {
   ];
   const columns = [
     { title: "Role", cell: (p) => html`<${Link} to=${["roles", p.role]}>${p.role}<//>` },
-    { title: "Virtual host", cell: (p) => p.vhost },
+    { title: "Tenant", cell: (p) => p.vhost },
     pattern("Configure", "configure"),
     pattern("Write", "write"),
     pattern("Read", "read"),
@@ -178,7 +178,7 @@ export function User({ args: [name] }) {
 
 function createVirtualHost() {
   openForm({
-    title: "Create a virtual host",
+    title: "Create a tenant",
     text: "You get full permissions in it.",
     action: "Create",
     fields: [{ name: "name", label: "Name", required: true }, { name: "description", label: "Description" }],
@@ -213,8 +213,8 @@ export function VirtualHosts() {
     { cell: (v) => html`<${Button} variant="quiet" icon="trash" label="Delete ${v.name}" onClick=${() => deleteVirtualHost(v)} />` },
   ];
   return html`
-    <${Page} title="Virtual hosts" description="Separate namespaces. MQTT and Kafka clients select one by logging in as vhost:user."
-      actions=${html`<${Button} variant="primary" icon="plus" onClick=${createVirtualHost}>Create virtual host<//>`}>
-      <${List} url="vhosts" noun="virtual hosts" icon="boxes" columns=${columns} />
+    <${Page} title="Tenants" description="Separate namespaces. AMQP clients name one as their vhost. MQTT and Kafka clients select one by logging in as tenant:user."
+      actions=${html`<${Button} variant="primary" icon="plus" onClick=${createVirtualHost}>Create tenant<//>`}>
+      <${List} url="vhosts" noun="tenants" icon="boxes" columns=${columns} />
     <//>`;
 }
