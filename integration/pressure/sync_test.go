@@ -3,6 +3,7 @@ package pressure
 import (
 	"errors"
 	"fmt"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -133,5 +134,48 @@ func TestPublishersWaitForAStalledDisk(t *testing.T) {
 	q, err := admin.QueueDeclarePassive("q", true, false, false, false, nil)
 	if err != nil || q.Messages != len(publishers) {
 		t.Errorf("got %d messages in the queue and the error %v, want %d and none", q.Messages, err, len(publishers))
+	}
+}
+
+// A device that gets no answer reconnects. The publish that its old connection was waiting with must not
+// be stored after the newer one.
+func TestWaitingPublishEndsWithItsConnection(t *testing.T) {
+	slow.Skip(t)
+	const size = 512 << 10
+	n, end := openFaultyWith(t, t.TempDir(), store.Limits{InFlightBytes: size})
+	defer end()
+	_, ch := n.at.DialAMQP(t)
+	harness.Declare(t, ch, "q", "q")
+	camera, device := n.at.DialMQTT(t, "camera"), n.at.DialMQTT(t, "device")
+
+	stalled, resumed := make(chan struct{}, 1), make(chan struct{})
+	resume := sync.OnceFunc(func() { close(resumed) })
+	defer resume()
+	n.fault.Add(vfstest.Rule{Op: vfstest.OpSync, Name: "*.wal", Times: 1, Before: func(vfstest.Op, string) {
+		stalled <- struct{}{}
+		<-resumed
+	}})
+	image := camera.Publish("q", 1, false, make([]byte, 3*size))
+	harness.Receive(t, stalled)
+
+	old := device.Publish("q", 1, false, "old")
+	successor := make(chan error, 1)
+	go func() {
+		c, _, err := n.at.OpenMQTT("device")
+		if err == nil {
+			c.Disconnect(0)
+		}
+		successor <- err
+	}()
+	if !old.WaitTimeout(harness.Timeout) || old.Error() == nil {
+		t.Fatalf("publish of the old connection: got the error %v, want that the connection was lost", old.Error())
+	}
+	resume()
+	harness.WaitToken(t, image)
+	harness.Must(t, harness.Receive(t, successor))
+
+	q, err := ch.QueueDeclarePassive("q", true, false, false, false, nil)
+	if err != nil || q.Messages != 1 {
+		t.Errorf("got %d messages in the queue and the error %v, want only the image", q.Messages, err)
 	}
 }

@@ -166,6 +166,9 @@ func (in *inbox) deliverDeferred() {
 
 // cancel returns a delivery that was not sent, so that the next connection gets it without DUP.
 func (in *inbox) cancel(partition int32, offset int64) {
+	if offset == datagroup.NoOffset { // the inbox does not have it
+		in.conn.out.discard(kernel.DiscardDeleted, "")
+	}
 	in.setCredit(0)
 	in.consumer.Settle(kernel.Cancel, partition, offset, offset)
 }

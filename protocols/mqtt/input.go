@@ -67,10 +67,12 @@ func (in *input) Allocate(size, n int) error {
 }
 
 // StillWaiting implements publish.Waiter. The time that a publish waits does not count against the keep alive.
-func (in *input) StillWaiting() {
+// A connection that has ended gives up, so that it does not publish after its successor.
+func (in *input) StillWaiting() error {
 	c := (*conn)(in)
 	c.answerUnreadPing()
 	c.restartKeepAlive()
+	return c.checkOpen()
 }
 
 // Free implements wire.Memory.

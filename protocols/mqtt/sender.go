@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
@@ -136,7 +137,7 @@ func (s *sender) unaccount() {
 	s.total.Add(-s.counted)
 	s.counted, s.ended = 0, true
 	s.win.dropQueued(func(p *queued) bool {
-		s.discardUnsent(p.subscriber)
+		s.discardUnsent(p.subscriber, p.offset)
 		return true
 	})
 	s.dropHeld(func(*heldPublish) bool { return true })
@@ -279,9 +280,9 @@ func (s *sender) discard(reason kernel.DiscardReason, topic string) {
 }
 
 // discardUnsent counts a message whose subscription or connection has ended.
-func (s *sender) discardUnsent(sub *subscriber) {
+func (s *sender) discardUnsent(sub *subscriber, offset int64) {
 	switch {
-	case sub.settles(): // it stays in the log
+	case sub.settles() && offset != datagroup.NoOffset: // it stays in the log
 	case s.overflowed.Load():
 		s.discard(kernel.DiscardSlowSubscriber, sub.topic)
 	default:
@@ -407,7 +408,7 @@ func (s *sender) dequeueLocked(now int64) {
 func (s *sender) sendQueued(p *queued, now int64) {
 	switch {
 	case p.subscriber.ended():
-		s.discardUnsent(p.subscriber)
+		s.discardUnsent(p.subscriber, p.offset)
 	case p.expires != 0 && p.expires <= kernel.ExpiryTime(now):
 		s.discard(kernel.DiscardExpired, p.subscriber.topic)
 		s.settleOnWrite(p.subscriber, p.partition, p.offset)

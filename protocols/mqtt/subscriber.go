@@ -5,6 +5,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
@@ -124,7 +125,7 @@ func (sub *subscriber) Offer(m *kernel.TransientMessage, _ uint64) bool {
 	defer s.unlock()
 
 	if s.closed || s.overflowed.Load() {
-		s.discardUnsent(sub)
+		s.discardUnsent(sub, datagroup.NoOffset)
 		return true
 	}
 	if s.withholds(sub, m.Name) {

@@ -2,6 +2,7 @@ package store
 
 import (
 	"context"
+	"errors"
 	"strconv"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -54,9 +55,14 @@ func (rep *Replica) appendCopy(ctx context.Context, term uint64, p *Partition, c
 		return kernel.Errorf(kernel.CodeInvalid, "partition", strconv.Itoa(int(p.Index())), "offsets %d to %d: %v", c.From, c.To, err)
 	}
 
-	if err := rep.Wait(ctx.Done()); err != nil {
+	err = rep.Wait(ctx.Done())
+	for errors.Is(err, errBusy) {
+		err = rep.Wait(ctx.Done())
+	}
+	if err != nil {
 		return err
 	}
+
 	rep.prop.mu.Lock()
 	err = rep.prop.admit()
 	rep.prop.mu.Unlock()

@@ -291,8 +291,9 @@ type Options struct {
 
 // Waiter keeps a connection alive while its publish waits for a data group that is behind.
 type Waiter interface {
-	// StillWaiting is called about every two seconds, on the publishing goroutine.
-	StillWaiting()
+	// StillWaiting is called about every two seconds, on the publishing goroutine. An error ends the
+	// publish with nothing stored.
+	StillWaiting() error
 }
 
 // QoS2 ties a publish to a packet ID of a session. A full queue refuses it for all its targets.

@@ -184,7 +184,7 @@ func (p *Publisher) prepare(r *kernel.Record, hasInboxes bool) error {
 	return nil
 }
 
-// awaitRoom waits until a data group can take an append, however slow its disk is. Only an alarm ends
+// awaitRoom waits until a data group can take an append, however slow its disk is. An alarm ends
 // the wait with an error, because the client's acknowledgements may be what clears the alarm.
 func (p *Publisher) awaitRoom(g datagroup.Group) error {
 	for {
@@ -194,8 +194,12 @@ func (p *Publisher) awaitRoom(g datagroup.Group) error {
 		if err := p.s.admit(p.stop); err != nil {
 			return err
 		}
-		if p.opt.Waiter != nil {
-			p.opt.Waiter.StillWaiting()
+
+		if p.opt.Waiter == nil {
+			continue
+		}
+		if err := p.opt.Waiter.StillWaiting(); err != nil {
+			return err
 		}
 	}
 }

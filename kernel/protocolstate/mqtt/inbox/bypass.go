@@ -15,8 +15,8 @@ import (
 // of the cursors and of the trim, each of which writes a page to the disk.
 //
 // Order is kept because the publisher has no earlier message in flight (datagroup.Append.Unconfirmed),
-// the lists have all committed records, and each session has been given all its entries. The
-// publisher's next message follows the return of Append.
+// no other publisher has one in this data group, the lists have all committed records, and each session
+// has been given all its entries. The publisher's next message follows the return of Append.
 
 // recipient is a subscription that gets a message from memory.
 type recipient struct {
@@ -51,7 +51,9 @@ func (p *bypass) deliver(b *box, m *matcher, names []kernel.InboxName, r *kernel
 		p.batch[0] = kernel.Delivery{Record: p.records.View(), Partition: to.number, Offset: datagroup.NoOffset, Acquired: 1}
 		c := to.consumer
 		c.busy.Lock()
-		if !c.quiet { // otherwise its connection has just ended
+		if c.quiet { // its connection has just ended
+			b.discard(kernel.DiscardDeleted, 1, "")
+		} else {
 			c.to.Deliver(p.batch[:])
 			b.x.service.delivered.Add(1)
 		}
@@ -67,7 +69,7 @@ func (p *bypass) reserve(b *box, m *matcher, names []kernel.InboxName) bool {
 	defer b.mu.Unlock()
 	defer func() { clear(p.subscriptions) }()
 
-	mayDeliver := b.err() == nil && !b.x.paused.Load() && b.store.HasLease()
+	mayDeliver := b.err() == nil && !b.x.paused.Load() && b.store.HasLease() && !b.store.Committing()
 	if !mayDeliver || b.anyOnline() || b.indexed < b.end() || !p.findSubscriptions(b.lists, m.match(b.lists.index, names)) {
 		return false
 	}
