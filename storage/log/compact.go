@@ -79,9 +79,47 @@ type DueCompaction struct {
 	More  bool  // the pass has further steps
 }
 
+// MayCompact reports whether NextCompaction may find a step. It judges old runs by the totals of their spans,
+// so a repeated call does no I/O.
+func (p *Partition) MayCompact(policy CompactionPolicy) bool {
+	s := p.snapshot()
+	if s.absent || len(s.runs) == 0 {
+		return false
+	}
+
+	first := s.runs[0].Run
+	if r := &s.runs[0]; r.span != nil {
+		at, err := p.locate(r, max(s.start, r.Base))
+		if err != nil {
+			return false
+		}
+		first = at.run
+	}
+
+	limit, clean := min(policy.Limit, s.runs[len(s.runs)-1].End), cleanOffset(s.runs, s.start)
+	if limit > clean && (first.Compacted > clean || p.passTarget(s, clean, limit, &policy) > 0) {
+		return true
+	}
+	return slices.ContainsFunc(s.runs, func(r run) bool { return r.hasExpired(policy.Now, min(clean, limit)) })
+}
+
+// hasExpired reports whether a run has tombstones that a step up to target may remove at now. For a span it
+// may also be true if none of its runs has.
+func (r *run) hasExpired(now, target int64) bool {
+	end := r.End
+	if r.span != nil {
+		end = r.span.firstEnd
+	}
+	return r.Horizon != 0 && r.Horizon <= now && min(end, r.Compacted) <= target
+}
+
 // NextCompaction returns the partition's next compaction step; ok is false if none is due.
 // It may read index pages. It returns nothing while a segment of the log is missing.
 func (p *Partition) NextCompaction(policy CompactionPolicy) (due DueCompaction, ok bool) {
+	if !p.MayCompact(policy) {
+		return due, false
+	}
+
 	s := p.snapshot()
 	if s.absent || s.expand() != nil || len(s.runs) == 0 {
 		return due, false
@@ -97,9 +135,7 @@ func (p *Partition) NextCompaction(policy CompactionPolicy) (due DueCompaction, 
 	end := target
 	if first < 0 { // no pass is due, but tombstones may have expired
 		target = min(clean, limit)
-		first = slices.IndexFunc(s.runs, func(r run) bool {
-			return r.Horizon != 0 && r.Horizon <= policy.Now && min(r.End, r.Compacted) <= target
-		})
+		first = slices.IndexFunc(s.runs, func(r run) bool { return r.hasExpired(policy.Now, target) })
 		if first < 0 {
 			return due, false
 		}
@@ -152,7 +188,10 @@ func (p *Partition) passTarget(s snapshot, clean, limit int64, policy *Compactio
 		return target
 	}
 
-	if w := (walker{p: p, snapshot: s}); policy.Overdue >= 0 && w.seek(clean) == nil && !w.done && min(w.entry.MaxTime, w.entry.Appended) <= policy.Overdue {
+	if policy.Overdue < 0 {
+		return 0
+	}
+	if time, ok := p.earliestTime(s, clean); ok && time <= policy.Overdue {
 		return target
 	}
 	return 0

@@ -144,7 +144,7 @@ func (l *Log) Evict(meta SegmentMeta) (remove func() error, err error) {
 	defer l.mu.Unlock()
 
 	switch {
-	case s == nil || missing || s.evicted.Load() || !l.isRemote(s) || s.removed:
+	case s == nil || missing || s.evicted.Load() || !s.remote || s.removed:
 		return nil, fmt.Errorf("log: evict %s: %w", SegmentName(meta.ID), fs.ErrNotExist)
 	case s.localPins > 0 || slices.ContainsFunc(l.plans, func(p *Plan) bool { return p.merge }):
 		return nil, ErrInUse

@@ -103,9 +103,12 @@ func (l *Log) begin(plan *Plan) {
 	if !plan.merge {
 		plan.manifest.Remote = l.remoteSegments()
 	}
-	plan.manifest.Segments = slices.Grow(plan.manifest.Segments, len(l.segments))
+	plan.manifest.Segments = slices.Grow(plan.manifest.Segments, len(l.segments)+1)
+	plan.pinned = slices.Grow(plan.pinned, len(l.segments)+1)
 	for _, s := range l.segments {
-		if s.file() == nil || s.runs.Load() > 0 {
+		// Trimmed runs count until ReleaseTrimmed, also in the source of a merge. Listed beside its
+		// replacement, that source would give the other partitions their runs twice after a restart.
+		if s.file() == nil || (s.runs.Load() > 0 && !s.replaced) {
 			plan.pin(s)
 			plan.manifest.Segments = append(plan.manifest.Segments, s.meta)
 		}
@@ -311,6 +314,7 @@ func (p *Plan) complete() {
 
 	l.segments = slices.Concat(l.segments[:at], []*segmentFile{p.seg}, l.segments[at:])
 	l.byID[p.index] = p.seg
+	l.updateRemote(p.index) // the upload of another replica may have come first
 	for _, q := range append([]*Plan{p}, l.plans...) {
 		switch {
 		case q != p && !slices.Contains(q.needs, p):

@@ -119,10 +119,15 @@ func (p *Plan) removeUnusedLinks(used [segment.MaxLinks]bool) error {
 
 // LinkOverhead returns the bytes that linked files keep on disk beyond the size of the live
 // segments, by the ID of the newest segment that links to each file. It is nil if there are none.
-func (l *Log) LinkOverhead() (overhead map[uint64]int64) {
+// The caller must not modify it.
+func (l *Log) LinkOverhead() map[uint64]int64 {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
+	return l.linkOverhead.get(l, l.sumLinkOverhead)
+}
 
+// sumLinkOverhead computes LinkOverhead. The caller holds mu.
+func (l *Log) sumLinkOverhead() (overhead map[uint64]int64) {
 	owners := make(map[uint64]uint64) // by LinkUse.File
 	for _, s := range slices.Backward(l.segments) {
 		if s.file() == nil || s.runs.Load() == 0 {

@@ -95,6 +95,10 @@ type Log struct {
 
 	indexes    runIndexes
 	placements atomic.Uint64 // counts the changes of where segments are stored; see placement
+	// changes is incremented after each change of the segments or their counters; see derived.
+	changes      atomic.Uint64
+	listing      derived[listing]
+	linkOverhead derived[map[uint64]int64]
 	// largeShrinks means that the last flush compressed many large batches; see Plan.link.
 	largeShrinks atomic.Bool
 
@@ -108,11 +112,11 @@ type Log struct {
 
 	mu       sync.RWMutex // guards the maps; only the writer changes parts
 	parts    map[uint64]*Partition
-	segments []*segmentFile           // ordered by content, oldest first
-	byID     map[uint64]*segmentFile  // the same segments
-	missing  map[uint64]*segmentFile  // segments without a usable file
-	spare    []uint64                 // files that only an older checkpoint refers to
-	uploaded map[uint64]RemoteSegment // by segment ID; see AddRemote
+	segments []*segmentFile          // ordered by content, oldest first
+	byID     map[uint64]*segmentFile // the same segments
+	missing  map[uint64]*segmentFile // segments without a usable file
+	spare    []uint64                // files that only an older checkpoint refers to
+	uploaded []RemoteSegment         // sorted by ID; manifests share it, so it only grows in place
 
 	superseded map[uint64]supersededRanges // by partition; guarded by mu
 }
@@ -216,6 +220,7 @@ func (l *Log) Close() error {
 	segments := l.segments
 	l.segments = nil
 	clear(l.byID)
+	l.changes.Add(1)
 	segments = slices.Clip(segments)
 	l.mu.Unlock()
 

@@ -54,6 +54,7 @@ func (m *Manifest) partition(id uint64) (p PartitionMeta, ok bool) {
 
 // Append appends the encoded manifest to dst (docs/internals/formats/segment.md).
 func (m *Manifest) Append(dst []byte) []byte {
+	dst = slices.Grow(dst, manifestItem*(1+len(m.Segments)+len(m.Partitions)+len(m.Superseded)))
 	dst = append(dst, ManifestVersion)
 	dst = binary.BigEndian.AppendUint64(dst, m.Index)
 	dst = binary.BigEndian.AppendUint32(dst, uint32(len(m.Segments)))
@@ -82,6 +83,7 @@ func (m *Manifest) Append(dst []byte) []byte {
 // AppendRemote appends the encoded Remote list, which follows the manifest in a checkpoint. An
 // empty list takes no bytes.
 func (m *Manifest) AppendRemote(dst []byte) []byte {
+	dst = slices.Grow(dst, remoteItem*len(m.Remote))
 	for _, r := range m.Remote {
 		dst = binary.BigEndian.AppendUint64(dst, r.ID)
 		dst = binary.BigEndian.AppendUint64(dst, uint64(r.Size))

@@ -73,7 +73,7 @@ func (p *Plan) prepareMerge() error {
 	}
 
 	for _, s := range sources {
-		runs, err := s.file().Runs()
+		runs, err := p.log.runTable(s)
 		if err != nil {
 			return err
 		}

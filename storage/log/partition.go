@@ -63,6 +63,7 @@ type Partition struct {
 	appended atomic.Int64 // bytes linked since the log was opened
 
 	dropped atomic.Bool
+	lookups lookups
 
 	mu          sync.Mutex
 	runs        []run
@@ -212,7 +213,7 @@ func unlink(refs []ref) {
 // hold adds a run to the size counters.
 func (p *Partition) hold(r *run) {
 	p.size.Add(r.Bytes)
-	r.seg.count(&r.Run, 1)
+	p.log.count(r, 1)
 }
 
 // releaseRuns subtracts removed runs from the size counters. The caller holds mu.
@@ -223,7 +224,7 @@ func (p *Partition) releaseRuns(runs []run) {
 		if r.span != nil {
 			p.log.indexes.addDead(*r)
 		} else {
-			r.seg.count(&r.Run, -1)
+			p.log.count(r, -1)
 		}
 	}
 }

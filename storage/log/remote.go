@@ -1,11 +1,11 @@
 package log
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
 	"slices"
 	"time"
 
@@ -98,20 +98,53 @@ func (r noRemote) Damaged(meta SegmentMeta, _ *CorruptionError) *PendingError {
 func (l *Log) AddRemote(r RemoteSegment) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.uploaded == nil {
-		l.uploaded = make(map[uint64]RemoteSegment)
+
+	switch at, found := l.searchUploaded(r.ID); {
+	case at == len(l.uploaded):
+		l.uploaded = append(l.uploaded, r)
+	case found:
+		l.uploaded = slices.Clone(l.uploaded)
+		l.uploaded[at] = r
+	default:
+		l.uploaded = slices.Insert(slices.Clip(l.uploaded), at, r)
 	}
-	l.uploaded[r.ID] = r
-	l.placements.Add(1)
+	l.updateRemote(r.ID)
 	l.tiered.Store(true)
 }
 
-// ForgetRemote records that the object of a segment may be deleted. Writer only.
-func (l *Log) ForgetRemote(id uint64) {
+// ForgetRemote records that the objects of some segments may be deleted. Writer only.
+func (l *Log) ForgetRemote(ids ...uint64) {
+	sorted := slices.Sorted(slices.Values(ids))
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	delete(l.uploaded, id)
+
+	l.uploaded = slices.DeleteFunc(slices.Clone(l.uploaded), func(r RemoteSegment) bool {
+		_, found := slices.BinarySearch(sorted, r.ID)
+		return found
+	})
+	for _, id := range ids {
+		l.updateRemote(id)
+	}
+}
+
+// updateRemote follows a change of a segment's entry in uploaded. The caller holds mu.
+func (l *Log) updateRemote(id uint64) {
+	if s := l.byID[id]; s != nil {
+		s.remote = l.isUploaded(s.meta)
+	}
 	l.placements.Add(1)
+	l.changes.Add(1)
+}
+
+// searchUploaded returns the position of a segment in uploaded. The caller holds mu.
+func (l *Log) searchUploaded(id uint64) (at int, found bool) {
+	return slices.BinarySearchFunc(l.uploaded, id, func(r RemoteSegment, id uint64) int { return cmp.Compare(r.ID, id) })
+}
+
+// isUploaded reports whether the object store has a segment. The caller holds mu.
+func (l *Log) isUploaded(meta SegmentMeta) bool {
+	at, found := l.searchUploaded(meta.ID)
+	return found && l.uploaded[at].SegmentMeta == meta
 }
 
 // Tiered reports whether the log has had a remote segment since it was opened.
@@ -121,11 +154,13 @@ func (l *Log) Tiered() bool { return l.tiered.Load() }
 func (l *Log) RemoteSegment(id uint64) (r RemoteSegment, ok bool) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
-	r, ok = l.uploaded[id]
-	return r, ok
+	if at, found := l.searchUploaded(id); found {
+		return l.uploaded[at], true
+	}
+	return r, false
 }
 
-// RemoteSegments lists the remote segments by ID, including dead ones.
+// RemoteSegments lists the remote segments by ID, including dead ones. The caller must not modify the result.
 func (l *Log) RemoteSegments() []RemoteSegment {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -137,24 +172,32 @@ func (l *Log) remoteSegments() []RemoteSegment {
 	if len(l.uploaded) == 0 {
 		return nil
 	}
-	list := make([]RemoteSegment, 0, len(l.uploaded))
-	for _, id := range slices.Sorted(maps.Keys(l.uploaded)) {
-		list = append(list, l.uploaded[id])
+	return slices.Clip(l.uploaded)
+}
+
+// UnlistedRemote returns the remote segments that Segments does not list. They are dead, unless Refers is
+// true for them.
+func (l *Log) UnlistedRemote() (list []RemoteSegment) {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+
+	unlisted := len(l.uploaded) - l.list().remote
+	for i := 0; i < len(l.uploaded) && len(list) < unlisted; i++ {
+		if r := l.uploaded[i]; l.byID[r.ID] == nil {
+			list = append(list, r)
+		}
 	}
 	return list
 }
 
-// isRemote reports whether the object store has s. The caller holds mu.
-func (l *Log) isRemote(s *segmentFile) bool { return l.uploaded[s.meta.ID].SegmentMeta == s.meta }
-
-// hasObject is isRemote for a caller that does not hold mu.
+// hasObject reports whether the object store has s.
 func (l *Log) hasObject(s *segmentFile) bool {
 	if !l.tiered.Load() {
 		return false
 	}
 	l.mu.RLock()
 	defer l.mu.RUnlock()
-	return l.isRemote(s)
+	return s.remote
 }
 
 // missesRemote reports whether a missing segment is in the object store, and so is not lost.
@@ -162,30 +205,19 @@ func (l *Log) missesRemote() bool {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	for _, s := range l.missing {
-		if l.isRemote(s) {
+		if s.remote {
 			return true
 		}
 	}
 	return false
 }
 
-// Referenced returns the IDs of the segments that are live, in a retained checkpoint, pinned or
-// being written. A segment of an applied entry that is not among them is never needed again.
-// Writer only.
-func (l *Log) Referenced() map[uint64]bool {
+// Refers reports whether a segment is live, in a retained checkpoint, pinned or being written. Any other
+// segment of an applied entry is never needed again. Writer only.
+func (l *Log) Refers(id uint64) bool {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
-	ids := make(map[uint64]bool, len(l.segments))
-	for _, s := range l.segments {
-		ids[s.meta.ID] = true
-	}
-	for _, id := range l.spare {
-		ids[id] = true
-	}
-	for _, plan := range l.plans {
-		ids[plan.index] = true
-	}
-	return ids
+	return l.byID[id] != nil || slices.Contains(l.spare, id) || slices.ContainsFunc(l.plans, func(p *Plan) bool { return p.index == id })
 }
 
 // LiveRuns reads the run table of a segment and returns the runs that hold live records.
@@ -195,7 +227,7 @@ func (l *Log) LiveRuns(id uint64) ([]segment.Run, error) {
 		return nil, fmt.Errorf("log: segment %x: %w", id, fs.ErrNotExist)
 	}
 
-	runs, err := s.file().Runs()
+	runs, err := l.runTable(s)
 	if err != nil {
 		return nil, fmt.Errorf("log: segment %x: %w", id, err)
 	}

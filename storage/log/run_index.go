@@ -29,7 +29,8 @@ const (
 
 // runIndexes is a log's state about its index files.
 type runIndexes struct {
-	segmentsDue int // indexSegments, except in tests
+	segmentsDue int           // indexSegments, except in tests
+	due         derived[bool] // whether the segments call for other index files
 
 	// busy is held while the files or the spans are changed. It is acquired before all other locks.
 	busy    sync.Mutex
@@ -78,13 +79,19 @@ func (x *runIndexes) endRewrite(p *Plan) {
 func (l *Log) IndexDue() bool {
 	l.indexes.mu.Lock()
 	trimmed := len(l.indexes.dead) > 0 || len(l.indexes.cut) > 0
+	rewriting := l.indexes.rewriting != nil
 	l.indexes.mu.Unlock()
 
-	if trimmed {
-		return true
+	if trimmed || rewriting {
+		return trimmed
 	}
-	segments, replaced := l.chooseIndex()
-	return len(segments) > 0 || len(replaced) > 0
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+
+	return l.indexes.due.get(l, func() bool {
+		segments, replaced := l.chooseIndexAmong(l.indexes.list())
+		return len(segments) > 0 || len(replaced) > 0
+	})
 }
 
 // ReleaseTrimmed reads from the index files which runs were trimmed or dropped. Until then those count
@@ -121,7 +128,7 @@ func (l *Log) releaseTrimmed() (failure error) {
 	x.mu.Unlock()
 
 	for i := range dead {
-		if err := releaseSpan(&dead[i]); err != nil {
+		if err := l.releaseSpan(&dead[i]); err != nil {
 			x.addDead(dead[i])
 			failure = err
 		}
@@ -187,7 +194,11 @@ func (l *Log) chooseIndex() (segments []*segmentFile, replaced []*runIndex) {
 	}
 	l.mu.RLock()
 	defer l.mu.RUnlock()
+	return l.chooseIndexAmong(files)
+}
 
+// chooseIndexAmong is chooseIndex for a caller that holds mu.
+func (l *Log) chooseIndexAmong(files []*runIndex) (segments []*segmentFile, replaced []*runIndex) {
 	chosen := l.unindexed()
 	mayCloseHoles := len(chosen) > 0 // in one file, because a flush waits for the rewrite
 	uses := make([]indexUse, len(files))
@@ -250,6 +261,8 @@ func (l *Log) unindexed() map[*segmentFile]bool {
 // reindex writes the index files of segments, and switches the partitions to them from memory and from
 // the replaced files. The caller holds runIndexes.busy.
 func (l *Log) reindex(segments []*segmentFile, replaced []*runIndex) error {
+	defer l.changes.Add(1)
+
 	change := indexChange{
 		places:   make(map[*segmentFile]memberPlace, len(segments)),
 		spans:    make(map[uint64][]run),

@@ -48,6 +48,12 @@ type runIndex struct {
 
 func indexName(id uint64) string { return fmt.Sprintf("%016x%s", id, indexSuffix) }
 
+func (x *runIndex) markDamaged() {
+	if !x.damaged.Swap(true) {
+		x.log.changes.Add(1)
+	}
+}
+
 // member describes a segment in an index file, with all that the log needs to use it unopened.
 type member struct {
 	meta                SegmentMeta
@@ -63,18 +69,21 @@ type directory struct {
 
 // page returns the verified page of a span, without its CRC.
 func (x *runIndex) page(r *run) ([]byte, error) {
-	return x.log.cache.block(blockKey{x.log, blockRunPage, x.id, r.IndexPos}, func() ([]byte, error) {
-		b := make([]byte, r.IndexBytes)
-		if _, err := x.file.ReadAt(b, r.IndexPos); err != nil {
-			return nil, fmt.Errorf("read %s: %w", indexName(x.id), err)
-		}
+	return x.log.cache.block(blockKey{x.log, blockRunPage, x.id, r.IndexPos}, func() ([]byte, error) { return x.readPage(r) })
+}
 
-		end := len(b) - pageCRCSize
-		if binary.BigEndian.Uint32(b[end:]) != crc32.Checksum(b[:end], castagnoli) {
-			return nil, fmt.Errorf("%w: page at %d of %s", ErrCorrupt, r.IndexPos, indexName(x.id))
-		}
-		return b[:end], nil
-	})
+// readPage is page without the cache.
+func (x *runIndex) readPage(r *run) ([]byte, error) {
+	b := make([]byte, r.IndexBytes)
+	if _, err := x.file.ReadAt(b, r.IndexPos); err != nil {
+		return nil, fmt.Errorf("read %s: %w", indexName(x.id), err)
+	}
+
+	end := len(b) - pageCRCSize
+	if binary.BigEndian.Uint32(b[end:]) != crc32.Checksum(b[:end], castagnoli) {
+		return nil, fmt.Errorf("%w: page at %d of %s", ErrCorrupt, r.IndexPos, indexName(x.id))
+	}
+	return b[:end], nil
 }
 
 // decodeRunPage calls fn for the runs of a page that are in members, until fn returns false.
@@ -259,4 +268,52 @@ func (x *runIndex) readDirectory() (*directory, error) {
 		return nil, cmp.Or(err, fmt.Errorf("%w: directory of %s", ErrCorrupt, indexName(x.id)))
 	}
 	return x.decodeDirectory(b, pos)
+}
+
+// runsOf reads the runs of a member from the pages. It does not use the cache.
+func (x *runIndex) runsOf(member int) (runs []segment.Run, err error) {
+	dir, err := x.readDirectory()
+	if err != nil {
+		return nil, err
+	}
+
+	var wanted memberSet
+	wanted.add(member)
+	for i := range dir.spans {
+		if !dir.spans[i].span.members.has(member) {
+			continue
+		}
+		page, err := x.readPage(&dir.spans[i])
+		if err != nil {
+			return nil, err
+		}
+		err = decodeRunPage(page, wanted, func(_ int, one *segment.Run) bool {
+			runs = append(runs, *one)
+			return false
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	return runs, nil
+}
+
+// runTable returns all runs of a segment. If its own table is corrupt, it takes the copy in an index file,
+// so that a merge can still write the records to an intact segment.
+func (l *Log) runTable(s *segmentFile) ([]segment.Run, error) {
+	runs, err := s.file().Runs()
+	if !errors.Is(err, ErrCorrupt) {
+		return runs, err
+	}
+
+	for _, x := range l.indexes.list() {
+		member := slices.Index(x.segments, s)
+		if member < 0 {
+			continue
+		}
+		if copied, err := x.runsOf(member); err == nil || segment.Transient(err) {
+			return copied, err
+		}
+	}
+	return nil, err
 }

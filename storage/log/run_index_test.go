@@ -4,12 +4,15 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"math"
 	"path"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/trivium-mq/trivium/storage/record"
+	"github.com/trivium-mq/trivium/storage/segment"
 	"github.com/trivium-mq/trivium/storage/vfs"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
@@ -401,4 +404,118 @@ func TestSingleReadingsTakeLittleDisk(t *testing.T) {
 			t.Errorf("partition %d takes %d bytes, want most of the segment's %d, and all its records", p.ID(), got, size)
 		}
 	}
+}
+
+func TestRepeatedQuestionsReadNoOldRuns(t *testing.T) {
+	h := newHistory(t, 100)
+	p := h.log.Partition(1)
+	p.Trim(21)
+	check(t, h.log.ReleaseTrimmed())
+
+	notDue := CompactionPolicy{Limit: math.MaxInt64, DirtyRatio: 2}
+	ask := func() string {
+		var stored int64
+		for _, bytes := range p.SegmentBytes(p.Start(), 150) {
+			stored += bytes
+		}
+		_, due := p.NextCompaction(notDue)
+		return fmt.Sprint(stored, due, p.BytesFrom(p.Start()), p.BytesFrom(75), p.Usage(), h.log.IndexDue())
+	}
+	want := ask()
+
+	h.publish(batch("other", 1, 0), h.log.Partition(2))
+	h.flush()
+	h.log.cache.forget(h.log)
+	if got := ask(); got != want || len(h.log.cache.blocks) > 0 {
+		t.Errorf("the same questions gave %s and read %d pages, want %s and none", got, len(h.log.cache.blocks), want)
+	}
+}
+
+func TestOldestBytesNeverCountForALaterSegment(t *testing.T) {
+	h := newHistory(t, 100)
+	p, list := h.log.Partition(1), h.log.Segments()
+	counted := maps.Collect(p.SegmentBytes(0, p.End()))
+	var got, want int64
+	for i, st := range list {
+		runs, err := h.log.LiveRuns(st.ID)
+		check(t, err)
+		got += counted[st.ID]
+		want += runs[0].Stored
+		if got < want || (i < 2 && got != want) {
+			t.Fatalf("the first %d segments count %d bytes, want at least %d, and exactly that for two", i+1, got, want)
+		}
+	}
+}
+
+func TestSegmentsAreListedOnceUntilTheyChange(t *testing.T) {
+	h := newHistory(t, 40)
+	first := h.log.Segments()
+	if again := h.log.Segments(); &again[0] != &first[0] {
+		t.Error("Segments made a new list although nothing has changed")
+	}
+
+	h.log.AddRemote(RemoteSegment{SegmentMeta: first[1].SegmentMeta})
+	h.log.AddRemote(RemoteSegment{SegmentMeta: first[0].SegmentMeta})
+	before := h.log.RemoteSegments()
+	for id := range uint64(3) {
+		h.log.Partition(id + 1).Trim(2)
+	}
+	check(t, h.log.ReleaseTrimmed())
+	if st := h.log.Segments()[0]; st.Runs != 0 || !st.Remote || len(h.log.UnlistedRemote()) > 0 {
+		t.Errorf("the first segment = %+v, want it dead, remote and listed", st)
+	}
+
+	check(t, h.log.Sweep())
+	if got := h.log.UnlistedRemote(); len(got) != 1 || got[0].ID != first[0].ID || h.log.Refers(first[0].ID) {
+		t.Errorf("UnlistedRemote = %v, want the swept segment %x", got, first[0].ID)
+	}
+	h.log.ForgetRemote(first[1].ID, first[0].ID)
+	if h.log.Segments()[0].Remote || before[0].ID != first[0].ID || before[1].ID != first[1].ID {
+		t.Errorf("after ForgetRemote a segment is remote, or the earlier list %v has changed", before)
+	}
+}
+
+func TestMergeRepairsACorruptRunTableFromTheIndexFile(t *testing.T) {
+	h := newHistory(t, 40)
+	meta := h.manifest.Segments[10]
+	flip(t, h.fs, h.log.path(meta.ID), meta.Size-segment.FooterSize-20)
+	h.restart(h.fs)
+	if _, err := h.log.byID[meta.ID].file().Runs(); !errors.Is(err, ErrCorrupt) {
+		t.Fatalf("Runs = %v, want ErrCorrupt", err)
+	}
+	if losses, err := h.log.FindLosses(meta.ID, nil); len(losses) > 0 || err != nil {
+		t.Fatalf("FindLosses = %v, %v; want none", losses, err)
+	}
+
+	plan := h.log.Merge(h.wal.append([]byte("merge")), meta.ID)
+	check(t, plan.Write())
+	check(t, h.log.Install(plan))
+	plan.Release()
+	h.manifest = h.flush()
+	h.restart(h.fs)
+	for _, s := range h.manifest.Segments {
+		check(t, h.log.Check(s.ID))
+	}
+	h.wantRecords()
+	checkCounters(t, h.log)
+}
+
+func TestManifestOmitsAMergedSegmentWhoseTrimmedRunsStillCount(t *testing.T) {
+	h := newHistory(t, 40)
+	source := h.manifest.Segments[10]
+	plan := h.log.Merge(h.wal.append([]byte("merge")), source.ID)
+	check(t, plan.prepareMerge())
+	plan.resolved = true
+	h.log.Drop(3) // while the merge reads the run tables
+	check(t, plan.Write())
+	check(t, h.log.Install(plan))
+	plan.Release()
+
+	h.manifest = h.flush()
+	if slices.Contains(h.manifest.Segments, source) {
+		t.Error("the manifest lists the source of a merge beside its replacement")
+	}
+	h.restart(h.fs)
+	h.wantRecords()
+	checkCounters(t, h.log)
 }

@@ -43,6 +43,7 @@ func (l *Log) openFailure(s *segmentFile, cause error) error {
 		return fmt.Errorf("%w: %v", ErrCorrupt, cause) //nolint:errorlint // callers ignore fs.ErrNotExist
 	case s.indexed.Load() && l.repairEnds(s.meta, cause):
 		s.unreadable.Store(false)
+		l.changes.Add(1)
 		return fmt.Errorf("%w; repaired without data loss", cause)
 	}
 	return cause

@@ -35,6 +35,7 @@ type segmentFile struct {
 	removed    bool                         // by Sweep; guarded by Log.mu
 	pins       int                          // plans and transfers that need the file; guarded by Log.mu
 	replaced   bool                         // replaced by a merge; guarded by Log.mu
+	remote     bool                         // Log.uploaded has it; guarded by Log.mu
 	evicted    atomic.Bool                  // only the summary is on disk; written under Log.mu
 	localPins  int                          // those of pins that need the local copy; guarded by Log.mu
 }
@@ -61,15 +62,18 @@ func (l *Log) setFile(s *segmentFile, info segmentInfo, evicted bool) (previous 
 	s.info.Store(&info)
 	s.evicted.Store(evicted)
 	s.unreadable.Store(false)
+	previous = s.open.Swap(segment.NewFile(name, content, s.meta.ID, s.meta.Size, s.meta.Checksum))
 	l.placements.Add(1)
-	return s.open.Swap(segment.NewFile(name, content, s.meta.ID, s.meta.Size, s.meta.Checksum))
+	l.changes.Add(1)
+	return previous
 }
 
-// count adds a live run to the segment's counters, or subtracts it if sign is -1.
-func (s *segmentFile) count(r *segment.Run, sign int64) {
-	s.live.Add(sign * r.Bytes)
-	s.stored.Add(sign * r.Stored)
-	s.runs.Add(int32(sign))
+// count adds a live run to its segment's counters, or subtracts it if sign is -1.
+func (l *Log) count(r *run, sign int64) {
+	r.seg.live.Add(sign * r.Bytes)
+	r.seg.stored.Add(sign * r.Stored)
+	r.seg.runs.Add(int32(sign))
+	l.changes.Add(1)
 }
 
 // file returns nil while the segment is missing.
@@ -109,7 +113,7 @@ func (l *Log) openSegments(m *Manifest, kept []*Manifest) error {
 	known := make(map[string]bool, len(m.Segments))
 	for _, meta := range m.Segments {
 		known[SegmentName(meta.ID)] = true
-		s := &segmentFile{meta: meta}
+		s := &segmentFile{meta: meta, remote: l.isUploaded(meta)}
 		l.segments = append(l.segments, s)
 		l.byID[meta.ID] = s
 	}
@@ -293,7 +297,7 @@ func (l *Log) Missing() []MissingSegment {
 	var out []MissingSegment
 	for _, s := range l.segments {
 		if s.file() == nil {
-			out = append(out, MissingSegment{s.meta, s.err, l.isRemote(s)})
+			out = append(out, MissingSegment{s.meta, s.err, s.remote})
 		}
 	}
 	return out
@@ -326,6 +330,7 @@ func (l *Log) Adopt(id uint64) error {
 	defer l.mu.Unlock()
 
 	delete(l.missing, id)
+	l.changes.Add(1)
 	l.absent.Add(-1)
 	return nil
 }
@@ -390,6 +395,7 @@ func (l *Log) Sweep(kept ...*Manifest) error {
 		}
 		s.removed = true
 		delete(l.byID, s.meta.ID)
+		l.changes.Add(1)
 		dead = append(dead, s)
 		return true
 	})
@@ -458,49 +464,4 @@ func (l *Log) removeFiles(id uint64) error {
 		}
 	}
 	return err
-}
-
-// SegmentStat describes a segment, for metrics and for selecting merges.
-type SegmentStat struct {
-	SegmentMeta
-	RawSize    int64 // Size before compression
-	Runs       int   // live runs
-	LiveBytes  int64 // size of their batches before compression; a shared batch counts once per run
-	LiveStored int64 // the same after compression, with their index
-	Missing    bool  // see Log.Missing
-	Remote     bool  // the object store has it
-	Evicted    bool  // this replica has no copy of its own
-}
-
-// Segments lists the segments, oldest content first.
-func (l *Log) Segments() []SegmentStat {
-	l.mu.RLock()
-	defer l.mu.RUnlock()
-	out := make([]SegmentStat, len(l.segments))
-	for i, s := range l.segments {
-		out[i] = l.stat(s)
-	}
-	return out
-}
-
-// Segment describes one segment; ok is false if the log does not have it.
-func (l *Log) Segment(id uint64) (st SegmentStat, ok bool) {
-	l.mu.RLock()
-	defer l.mu.RUnlock()
-	if s := l.byID[id]; s != nil {
-		return l.stat(s), true
-	}
-	return st, false
-}
-
-// stat describes a segment. The caller holds mu.
-func (l *Log) stat(s *segmentFile) SegmentStat {
-	st := SegmentStat{
-		SegmentMeta: s.meta, RawSize: s.meta.Size, Runs: int(s.runs.Load()), LiveBytes: s.live.Load(), LiveStored: s.stored.Load(),
-		Missing: s.file() == nil, Remote: l.isRemote(s), Evicted: s.evicted.Load(),
-	}
-	if info := s.info.Load(); info != nil {
-		st.RawSize += info.saved
-	}
-	return st
 }

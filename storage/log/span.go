@@ -145,7 +145,7 @@ func (r *run) visit(fn func(member int, one *segment.Run) bool) error {
 		return err
 	}
 
-	index.damaged.Store(true)
+	index.markDamaged()
 	for member := range r.span.members.all() {
 		table, err := index.segments[member].file().Runs()
 		if segment.Transient(err) {
@@ -293,20 +293,20 @@ func (p *Partition) releaseFirstSpan() error {
 }
 
 // releaseSpan subtracts the runs of a span that no partition has any more from their segments.
-func releaseSpan(r *run) error {
+func (l *Log) releaseSpan(r *run) error {
 	runs, err := r.from(func(*segment.Run) bool { return true }, maxMembers)
 	if segment.Transient(err) {
 		return err
 	}
 	if err != nil { // the sizes are unknown, but the segments can still be deleted
 		for s := range r.segments() {
-			s.runs.Add(-1)
+			l.count(&run{seg: s}, -1)
 		}
 		return nil
 	}
 
 	for i := range runs {
-		runs[i].seg.count(&runs[i].Run, -1)
+		l.count(&runs[i], -1)
 	}
 	return nil
 }

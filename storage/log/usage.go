@@ -28,11 +28,8 @@ func (p *Partition) BytesFrom(offset int64) (n int64) {
 		case r.Base >= offset:
 			n += r.Bytes
 		default:
-			n += r.Bytes
-			_ = r.visit(func(_ int, one *segment.Run) bool { // after an error the result is too high, so that less is deleted
-				n -= one.Bytes - part(one, one.Bytes, offset, one.End)
-				return one.End < offset
-			})
+			at, _ := p.locate(r, offset) // after an error the result is too high, so that less is deleted
+			n += r.Bytes - at.before - at.run.Bytes + part(&at.run, at.run.Bytes, offset, r.End)
 		}
 	}
 
@@ -45,23 +42,24 @@ func (p *Partition) BytesFrom(offset int64) (n int64) {
 
 // SegmentBytes yields the ID of segments that hold records in [from, to), and the size of those records
 // on disk. The size of a partly covered run is an estimate. Only the oldest records are attributed
-// exactly; later ones may count for an older segment than their own.
+// exactly; later ones may count for an older segment than their own. It may read a page of an index file.
 func (p *Partition) SegmentBytes(from, to int64) iter.Seq2[uint64, int64] {
 	return func(yield func(uint64, int64) bool) {
 		runs := p.snapshot().runs
 		runs = runs[sort.Search(len(runs), func(i int) bool { return runs[i].End > from }):]
 		for i := 0; i < len(runs) && max(runs[i].Base, from) < to; i++ {
-			r, more := &runs[i], true
-			if i == 0 && r.span != nil {
-				_ = r.visit(func(member int, one *segment.Run) bool { // after an error the records do not count
-					more = one.End <= from || yield(r.span.index.segments[member].meta.ID, part(one, one.Stored, from, to))
-					return more && one.End < to
-				})
-			} else {
-				more = yield(r.firstSegment().meta.ID, part(&r.Run, r.Stored, from, to))
+			r := &runs[i]
+			if i > 0 || r.span == nil {
+				if !yield(r.firstSegment().meta.ID, part(&r.Run, r.Stored, from, to)) {
+					return
+				}
+				continue
 			}
-			if !more {
-				return
+
+			for _, group := range p.oldestBytes(r, from, to) {
+				if !yield(group.id, group.bytes) {
+					return
+				}
 			}
 		}
 	}
@@ -136,7 +134,7 @@ func (p *Partition) Usage() (u Usage) {
 			if !r.seg.evicted.Load() {
 				u.Disk += r.Stored
 			}
-			if l.isRemote(r.seg) {
+			if r.seg.remote {
 				u.Bucket += r.Stored
 			}
 		}
@@ -172,7 +170,7 @@ func (x *runIndex) placed() *placement {
 		if s != nil && !s.evicted.Load() {
 			where.local.add(member)
 		}
-		if s != nil && x.log.isRemote(s) {
+		if s != nil && s.remote {
 			where.remote.add(member)
 		}
 	}

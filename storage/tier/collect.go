@@ -46,10 +46,12 @@ type garbage struct {
 	key string
 }
 
-func (m *Manager) referenced(l *log.Log) (ids map[uint64]bool, current bool) {
+// unreferenced removes from list the objects whose segments the log refers to. current is false if the
+// log has been replaced.
+func (m *Manager) unreferenced(l *log.Log, list []garbage) (_ []garbage, current bool) {
 	m.replica.Lock()
 	defer m.replica.Unlock()
-	return l.Referenced(), m.replica.Log() == l
+	return slices.DeleteFunc(list, func(g garbage) bool { return l.Refers(g.id) }), m.replica.Log() == l
 }
 
 // collect deletes the objects that are due, and audits the store from time to time.
@@ -70,20 +72,22 @@ func (m *Manager) collect(ctx context.Context, l *log.Log, term uint64) error {
 		}
 	}
 
-	referenced, _ := m.referenced(l)
+	var unlisted []garbage
+	for _, r := range l.UnlistedRemote() {
+		unlisted = append(unlisted, garbage{r.ID, m.Key(r.SegmentMeta)})
+	}
+	unlisted, _ = m.unreferenced(l, unlisted)
+
 	dead := make(map[uint64]time.Time)
 	var due []garbage
-	for _, r := range l.RemoteSegments() {
-		if referenced[r.ID] {
-			continue
-		}
-		since, ok := c.dead[r.ID]
+	for _, g := range unlisted {
+		since, ok := c.dead[g.id]
 		if !ok {
 			since = now
 		}
-		dead[r.ID] = since
+		dead[g.id] = since
 		if now.Sub(since) >= m.bucket.cfg.DeleteDelay && len(due) < maxDeleted {
-			due = append(due, garbage{r.ID, m.Key(r.SegmentMeta)})
+			due = append(due, g)
 		}
 	}
 
@@ -109,15 +113,12 @@ func (m *Manager) deleteObjects(ctx context.Context, l *log.Log, term uint64, li
 	if err := m.replica.ForgetRemote(ctx, term, ids); err != nil {
 		return err
 	}
-	referenced, current := m.referenced(l)
+	list, current := m.unreferenced(l, list)
 	if !current {
 		return ErrNotLeader
 	}
 
 	for i, g := range list {
-		if referenced[g.id] {
-			continue
-		}
 		if err := m.bucket.cfg.Store.Delete(ctx, g.key); err != nil {
 			m.collector.orphans = append(m.collector.orphans, list[i:]...)
 			return err
@@ -171,8 +172,7 @@ func (m *Manager) audit(ctx context.Context, l *log.Log) error {
 			Msg("found objects that the log does not record, such as interrupted uploads; they will be deleted")
 	}
 	m.collector.unrecorded = unrecorded
-	referenced, _ := m.referenced(l)
-	m.collector.orphans = slices.DeleteFunc(orphans, func(g garbage) bool { return referenced[g.id] })
+	m.collector.orphans, _ = m.unreferenced(l, orphans)
 	for _, meta := range expected {
 		m.suspect(meta, errors.New("the store does not list the object with its size"))
 	}

@@ -31,15 +31,11 @@ func (m *Manager) Damage() (list []Damage) {
 	}
 	m.mu.Unlock()
 
-	if len(list) == 0 {
-		return nil
-	}
-	live := make(map[uint64]bool)
-	for _, st := range m.replica.Log().Segments() {
-		live[st.ID] = st.Remote && isLive(st)
-	}
 	slices.SortFunc(list, func(a, b Damage) int { return cmp.Compare(a.Segment.ID, b.Segment.ID) })
-	return slices.DeleteFunc(list, func(d Damage) bool { return !live[d.Segment.ID] })
+	return slices.DeleteFunc(list, func(d Damage) bool {
+		st, _ := m.replica.Log().Segment(d.Segment.ID)
+		return !st.Remote || !isLive(st)
+	})
 }
 
 // noteLoss finds and reports the unreadable records of a segment without an intact copy, once.

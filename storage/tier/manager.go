@@ -79,8 +79,9 @@ type Manager struct {
 	wake    chan struct{} // capacity 1
 	nextLog atomic.Int64  // Unix nanoseconds
 
-	collector collector
-	sparse    map[uint64]time.Time // since when remote segments have been mostly dead; see rewriteDue
+	collector          collector
+	uploads, evictions search
+	sparse             map[uint64]time.Time // since when remote segments have been mostly dead; see rewriteDue
 
 	mu       sync.Mutex
 	damage   map[uint64]*damage   // by segment ID
@@ -93,7 +94,8 @@ func (b *Bucket) NewManager(group uint32, replica Replica) *Manager {
 	return &Manager{
 		bucket: b, group: group, prefix: groupPrefix(b.cfg.Cluster, group), replica: replica,
 		logger: b.cfg.Logger.With().Uint32("data_group", group).Logger(), wake: make(chan struct{}, 1),
-		damage: make(map[uint64]*damage), verified: make(map[uint64]time.Time), waiting: make(map[uint64]time.Time),
+		evictions: search{remote: true},
+		damage:    make(map[uint64]*damage), verified: make(map[uint64]time.Time), waiting: make(map[uint64]time.Time),
 	}
 }
 

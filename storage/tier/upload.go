@@ -26,32 +26,7 @@ const (
 	verifiedFor = 2 * time.Second
 	// corruptDelay is the pause before a corrupt segment without a good copy is tried again.
 	corruptDelay = 10 * time.Minute
-	// examineTime is the pause per local segment before one that is not due is examined again. It
-	// keeps the cost of a step independent of their number.
-	examineTime = 10 * time.Millisecond
 )
-
-// candidates calls due for the live local segments that are remote or not, oldest first, until it has
-// accepted enough for one step.
-func (m *Manager) candidates(l *log.Log, remote bool, due func(log.SegmentStat, []segment.Run) bool) (list []log.SegmentMeta) {
-	local := slices.DeleteFunc(l.Segments(), func(st log.SegmentStat) bool { return !isLocal(st) || st.Runs == 0 || st.Remote != remote })
-	for _, st := range local {
-		if len(list) == transfers {
-			break
-		}
-		if m.isWaiting(st.ID) || m.isDamaged(st.ID) {
-			continue
-		}
-
-		runs, err := l.LiveRuns(st.ID)
-		if err == nil && due(st, runs) {
-			list = append(list, st.SegmentMeta)
-		} else {
-			m.postpone(st.ID, time.Duration(len(local))*examineTime)
-		}
-	}
-	return list
-}
 
 func (m *Manager) isWaiting(id uint64) bool {
 	m.mu.Lock()
@@ -75,55 +50,11 @@ func (m *Manager) forgetOld() {
 	maps.DeleteFunc(m.verified, func(_ uint64, at time.Time) bool { return now.Sub(at) >= verifiedFor })
 }
 
-// expired reports whether the local retention of all runs has ended.
-func (m *Manager) expired(l *log.Log, runs []segment.Run) bool {
-	now := m.replica.Now()
-	return !slices.ContainsFunc(runs, func(r segment.Run) bool {
-		policy := m.replica.Policy(r.Partition)
-		if policy.Compacted {
-			return true
-		}
-		if policy.Age >= 0 && now.Sub(time.UnixMilli(r.LastAppended)) >= policy.Age {
-			return false
-		}
-		p := l.Partition(r.Partition)
-		return p != nil && (policy.Bytes < 0 || p.BytesFrom(r.End) < policy.Bytes)
-	})
-}
-
 // uploadDue uploads some of the segments that are not remote.
 func (m *Manager) uploadDue(ctx context.Context, l *log.Log, term uint64) (progress bool) {
 	low := m.replica.LowOnSpace()
-	list := m.candidates(l, false, func(st log.SegmentStat, runs []segment.Run) bool {
-		var compacted, others []segment.Run
-		var compactedBytes, newest int64
-		for _, r := range runs {
-			if m.replica.Policy(r.Partition).Compacted {
-				compacted = append(compacted, r)
-				compactedBytes += r.Bytes
-			} else {
-				others = append(others, r)
-				newest = max(newest, r.LastAppended)
-			}
-		}
-		if 2*compactedBytes >= st.LiveBytes {
-			return false // compaction moves those runs out soon
-		}
-
-		mergeable := st.RawSize < smallSegment || 2*st.LiveBytes < st.RawSize
-		if mergeable && !low && m.replica.Now().Sub(time.UnixMilli(newest)) < mergeDelay && !m.expired(l, others) {
-			return false
-		}
-		if len(compacted) > maxSeparated {
-			return low
-		}
-
-		for _, r := range compacted {
-			if !m.replica.Separate(ctx, term, r) {
-				return low
-			}
-		}
-		return true
+	list := m.candidates(l, &m.uploads, low, func(st log.SegmentStat, runs []segment.Run) obstacle {
+		return m.prepareUpload(ctx, l, term, st, runs, low)
 	})
 
 	return m.each(list, transfers, "failed to upload a segment; its local copies stay", func(meta log.SegmentMeta) error {
@@ -136,6 +67,45 @@ func (m *Manager) uploadDue(ctx context.Context, l *log.Log, term uint64) (progr
 		}
 		return m.replica.AddRemote(ctx, term, r)
 	})
+}
+
+// prepareUpload returns why a segment is not due for an upload. Otherwise it copies the runs of compacted
+// topics out of it.
+func (m *Manager) prepareUpload(ctx context.Context, l *log.Log, term uint64, st log.SegmentStat, runs []segment.Run, low bool) obstacle {
+	var compacted, others []segment.Run
+	var compactedBytes, newest int64
+	for _, r := range runs {
+		if m.replica.Policy(r.Partition).Compacted {
+			compacted = append(compacted, r)
+			compactedBytes += r.Bytes
+		} else {
+			others = append(others, r)
+			newest = max(newest, r.LastAppended)
+		}
+	}
+	if len(compacted) > 0 && 2*compactedBytes >= st.LiveBytes { // compaction moves those runs out soon
+		return m.whileCompacted(compacted)
+	}
+
+	mergeable := st.RawSize < smallSegment || 2*st.LiveBytes < st.RawSize
+	young := func() bool { return m.replica.Now().Sub(time.UnixMilli(newest)) < mergeDelay }
+	if mergeable && !low && young() {
+		if retained := m.localRetention(l, others); retained != nil {
+			return func() bool { return young() && retained() }
+		}
+	}
+
+	switch {
+	case len(compacted) > maxSeparated && low:
+		return nil
+	case len(compacted) > maxSeparated:
+		return m.whileCompacted(compacted)
+	}
+	separated := !slices.ContainsFunc(compacted, func(r segment.Run) bool { return !m.replica.Separate(ctx, term, r) })
+	if !separated && !low {
+		return transient
+	}
+	return nil
 }
 
 // upload checks the local copy of a segment, stores it and reads it back.
@@ -183,7 +153,13 @@ func (m *Manager) verify(ctx context.Context, r log.RemoteSegment) error {
 // evictDue deletes some of the local copies that are no longer needed.
 func (m *Manager) evictDue(ctx context.Context, l *log.Log) (progress bool) {
 	low := m.replica.LowOnSpace()
-	list := m.candidates(l, true, func(_ log.SegmentStat, runs []segment.Run) bool { return low || m.expired(l, runs) })
+	list := m.candidates(l, &m.evictions, low, func(_ log.SegmentStat, runs []segment.Run) obstacle {
+		if low {
+			return nil
+		}
+		return m.localRetention(l, runs)
+	})
+
 	return m.each(list, transfers, "failed to evict a segment; its local copy stays", func(meta log.SegmentMeta) error {
 		if l.PinnedLocal(meta.ID) {
 			m.postpone(meta.ID, stepEvery)

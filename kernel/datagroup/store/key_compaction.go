@@ -121,19 +121,16 @@ func (c *compactor) compact(ctx context.Context, p *partition, settings kernel.C
 		Limit: math.MaxInt64, DirtyRatio: settings.DirtyRatio, Overdue: now - settings.MaxLag.Milliseconds(),
 		Now: now, TombstoneAge: settings.TombstoneAge.Milliseconds(), StepBytes: 2 * g.limits.FlushBytes,
 	}
-	if _, ok := p.Log.NextCompaction(policy); !ok { // the usual case, before the costlier limits
+	if !p.Log.MayCompact(policy) { // the usual case, before the costlier limits
 		return false
 	}
 
 	if lag := settings.MinLag; lag > 0 {
-		young := now - lag.Milliseconds() + 1
-		stamped, _, err := p.Log.TimeOffset(young)
+		limit, err := c.firstYoung(p, now, lag)
 		if err != nil {
 			return false // readers and the scrubber report unreadable records
 		}
-		// A timestamp in the future must not stop compaction. An error only lowers the boundary.
-		appended, _ := g.arrivals.boundary(&p.Partition, young)
-		policy.Limit = max(stamped, appended.Offset)
+		policy.Limit = limit
 	}
 
 	s := p.topic.shard
@@ -143,7 +140,10 @@ func (c *compactor) compact(ctx context.Context, p *partition, settings kernel.C
 	})
 
 	due, ok := p.Log.NextCompaction(policy)
-	if run, in, remote := p.Log.FirstRemote(); ok && remote && run.Base < due.Limit {
+	if !ok {
+		return false
+	}
+	if run, in, remote := p.Log.FirstRemote(); remote && run.Base < due.Limit {
 		// The step must not read remote records. It waits until the local ones have doubled, so that
 		// they are not rewritten after each run that is read back.
 		policy.Limit = run.Base
@@ -154,7 +154,7 @@ func (c *compactor) compact(ctx context.Context, p *partition, settings kernel.C
 		}
 	}
 
-	if !ok || !c.hasRoom(due.Bytes) || !g.snapshots.ClaimMerge(g.clock.mono()) {
+	if !c.hasRoom(due.Bytes) || !g.snapshots.ClaimMerge(g.clock.mono()) {
 		return false
 	}
 	var applied <-chan fsm.CommandResult
@@ -172,6 +172,28 @@ func (c *compactor) compact(ctx context.Context, p *partition, settings kernel.C
 		c.next++
 	}
 	return true
+}
+
+// firstYoung returns an offset below which all records of p are at least lag old at now. Like
+// shard.olderThan, it repeats a search only after a fraction of that time.
+func (c *compactor) firstYoung(p *partition, now int64, lag time.Duration) (int64, error) {
+	young := now - lag.Milliseconds() + 1
+	if last := p.young; last != nil && last.timestamp <= young && young-last.timestamp < ageSearchInterval(lag) {
+		return last.offset, nil
+	}
+
+	end := p.Log.End()
+	stamped, _, err := p.Log.TimeOffset(young)
+	if err != nil {
+		return 0, err
+	}
+	// A timestamp in the future must not stop compaction. An error only lowers the boundary.
+	appended, _ := c.g.arrivals.boundary(&p.Partition, young)
+	offset := max(stamped, appended.Offset)
+	if offset < end { // otherwise the next record may be old too
+		p.young = &stampedOffset{offset, young}
+	}
+	return offset, nil
 }
 
 // hasRoom reports whether a step may write that many bytes.

@@ -97,12 +97,16 @@ func (l *Losses) Blocks(id ShareGroupID) bool {
 	return false
 }
 
+// reportedPartitions limits the log lines about one object, which may have thousands of partitions.
+const reportedPartitions = 4
+
 // report logs an object that has no intact copy.
 func (l *Losses) report(d tier.Damage) {
-	for _, r := range l.describe(d.Key, d.Losses) {
+	list := l.describe(d.Key, d.Losses)
+	for _, r := range list[:min(len(list), reportedPartitions)] {
 		e := l.rep.cfg.Logger.Error().Err(d.Cause).Uint32("data_group", l.rep.cfg.ID).Str("object", d.Key)
 		if r.Count > 0 {
-			e = e.Str("vhost", r.Tenant).Str("topic", r.Topic).Int32("partition", r.Partition).Int64("first", r.First).Int64("last", r.Last)
+			e = e.Str("vhost", r.Tenant).Str("topic", r.Topic).Int32("partition", r.Partition).Int64("first", r.First).Int64("last", r.Last).Int("affected_partitions", len(list))
 		}
 		e.Msg("an object is damaged or absent, and no replica or backup has a copy; its readers wait until it is put back or `trivium tiered-storage accept-loss` is run")
 	}
@@ -144,7 +148,13 @@ func (l *Losses) acceptMarked(ctx context.Context) {
 		if st.Remote && l.rep.tier != nil && !slices.ContainsFunc(l.damage(), func(d tier.Damage) bool { return d.Segment.ID == id }) {
 			return false // there may be a copy in the object store
 		}
+
 		_, err := l.accept(ctx, st.SegmentMeta)
+		if errors.Is(err, log.ErrCorrupt) {
+			l.rep.cfg.Logger.Error().Err(err).Uint32("data_group", l.rep.cfg.ID).Str("segment", log.SegmentName(id)).
+				Msg("failed to accept the loss of records; unless another replica has the segment, the next start treats it as missing")
+			return true
+		}
 		return err == nil
 	})
 }
@@ -172,6 +182,9 @@ func (l *Losses) accept(ctx context.Context, meta log.SegmentMeta) ([]LostRecord
 		return l.describe(name, nil), err
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, kernel.Errorf(kernel.CodePrecondition, "object", name, "the leader has never had this segment; move the leadership to an older replica")
+	case errors.Is(err, log.ErrCorrupt): // the run table, of which no index file has a copy
+		rep.fetcher.RepairSegment(meta.ID, err)
+		return nil, errors.Join(kernel.Errorf(kernel.CodeUnavailable, "object", name, "the run table of the segment is corrupt"), err)
 	case err != nil:
 		return nil, kernel.Errorf(kernel.CodeUnavailable, "object", name, "%v", err)
 	}

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"errors"
 	"slices"
 	"testing"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/objectstore/objectstoretest"
 	"github.com/trivium-mq/trivium/storage/segment"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 func TestAcceptedLossSkipsOnlyUnreadableRecordsOnAllReplicas(t *testing.T) {
@@ -140,5 +142,39 @@ func TestBudgetCountsLinkedFiles(t *testing.T) {
 	b.update(segments, map[uint64]int64{2: 50}, []*shard{s})
 	if cut := b.cut.Load(); cut == nil || len(*cut) != 1 || !(*cut)[1] {
 		t.Errorf("50 more bytes in linked files cut %v, want the oldest segment", cut)
+	}
+}
+
+func TestMarkedSegmentWithACorruptRunTableIsNotRetriedForEver(t *testing.T) {
+	for name, segments := range map[string]uint64{"with an index file": 36, "without": 2} {
+		t.Run(name, func(t *testing.T) {
+			n := newNode(t, vfstest.NewMem(), "data")
+			n.limits.FlushBytes = 1 << 12 // so that nothing is merged
+			g := n.open()
+			defer n.close(g)
+			parts, id := queue(t, g, 1, 1, kernel.Retention{})
+			writeSegments(t, g, parts, segments)
+			must(t, g.fsm.Log().IndexRuns())
+
+			st := g.fsm.Log().Segments()[0]
+			file, err := n.fs.OpenFile("data/p1/segments/" + log.SegmentName(st.ID))
+			must(t, err)
+			_, err = file.WriteAt([]byte("damage"), st.Size-segment.FooterSize-20)
+			must(t, errors.Join(err, file.Close()))
+
+			g.losses.mu.Lock()
+			g.losses.marked = []uint64{st.ID}
+			g.losses.mu.Unlock()
+			wait.Equal(t, "the number of marked segments", 0, func() int {
+				g.losses.acceptMarked(soon(t))
+				g.losses.mu.Lock()
+				defer g.losses.mu.Unlock()
+				return len(g.losses.marked)
+			})
+			if now, _ := g.fsm.Log().Segment(st.ID); segments > 2 && now.Runs > 0 {
+				t.Errorf("the segment = %+v, want it replaced by an intact one", now)
+			}
+			consumeAll(t, g, id, int(segments*segmentRecords))
+		})
 	}
 }

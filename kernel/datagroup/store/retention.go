@@ -31,7 +31,22 @@ type trimState struct {
 	prioritized int64  // fsm.Partition.Prioritized as of the last event
 	expiring    int64  // Offset of the last fsm.EventExtended
 	age         ageSearch
+	size        sizeSearch
 }
+
+// sizeSearch remembers the last search for the records that exceed a partition's size limit. Bytes counts whole
+// runs, so a partition that has reached its limit always seems to exceed it.
+type sizeSearch struct {
+	done   bool
+	offset int64 // the result
+	excess int64 // log.Partition.Appended less the bytes to keep
+}
+
+// A large partition may exceed its size limit by a fraction before the search is repeated.
+const (
+	sizeSearchFraction = 1024
+	largeRetention     = 16 << 20 // bytes
+)
 
 // ageSearch remembers the last search for a partition's records that are older than its
 // retention, so that a tick rarely reads the index.
@@ -47,12 +62,17 @@ const (
 	maxAgeSearchInterval = 5 * time.Minute // Kafka's log.retention.check.interval.ms
 )
 
+// ageSearchInterval returns the time in ms between searches for the records of an age.
+func ageSearchInterval(age time.Duration) int64 {
+	return min(age/ageSearchFraction, maxAgeSearchInterval).Milliseconds()
+}
+
 // olderThan returns an offset below which all records of p are at least age old, not counting the time
 // that they spent in backups.
 func (s *shard) olderThan(p *partition, age time.Duration) int64 {
 	a := &p.trim.age
 	cutoff := s.restores.Cutoff(s.clock.wall()-age.Milliseconds()) + 1
-	interval := min(age/ageSearchFraction, maxAgeSearchInterval).Milliseconds()
+	interval := ageSearchInterval(age)
 	stepped := len(stepsAfter(&p.Partition, p.Log.Start())) > 0
 	mayHaveMoved := cutoff > a.Next || stepped
 	if cutoff < a.cutoff || (mayHaveMoved && cutoff-a.cutoff >= interval) {
@@ -265,9 +285,14 @@ func (b *budget) update(segments []log.SegmentStat, overhead map[uint64]int64, s
 
 	limit := b.shared.retention(b, live, b.bytes)
 	b.over.Store(b.bytes > 0 && live > limit)
+	if !b.over.Load() {
+		b.cut.Store(nil)
+		return
+	}
+
 	evictable, excess := make([]int64, len(segments)), -limit
 	for _, s := range shards {
-		if usage := s.evictable.Load(); usage != nil {
+		if usage := s.evictable.Load(); usage != nil && len(usage.segments) > 0 {
 			for i, st := range segments {
 				bytes := usage.segments[st.ID]
 				bytes += int64(float64(overhead[st.ID]) * float64(bytes) / float64(max(st.LiveStored, bytes, 1)))
@@ -276,7 +301,7 @@ func (b *budget) update(segments []log.SegmentStat, overhead map[uint64]int64, s
 			}
 		}
 	}
-	if !b.over.Load() || excess <= 0 {
+	if excess <= 0 {
 		b.cut.Store(nil)
 		return
 	}
@@ -316,10 +341,21 @@ func (s *shard) keepWithin(p *partition, owned int64) int64 {
 		return p.Log.End()
 	}
 
+	var slack int64
+	if keep >= largeRetention {
+		slack = keep / sizeSearchFraction
+	}
 	if owned < p.Log.End() { // unsettled records do not count
 		keep += p.Log.BytesFrom(owned)
 	}
+
+	last, excess := &p.trim.size, p.Log.Appended()-keep
+	trimmed := last.done && last.offset <= p.Log.Start()
+	if trimmed && last.excess <= excess && excess <= last.excess+slack {
+		return start
+	}
 	if at, err := p.Log.RetainedOffset(keep); err == nil { // unreadable records are deleted by age instead
+		*last = sizeSearch{true, at, excess}
 		start = max(start, at)
 	}
 	return start

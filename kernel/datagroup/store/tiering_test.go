@@ -686,3 +686,48 @@ func TestDeposedLeaderDeletesNothing(t *testing.T) {
 		t.Errorf("%d objects, want 1", n)
 	}
 }
+
+// segmentReads counts the reads of segment and index files after a restart.
+func (x *tiered) segmentReads() *atomic.Int64 {
+	reads := new(atomic.Int64)
+	count := func(vfstest.Op, string) { reads.Add(1) }
+	x.stop()
+	x.fs = vfstest.NewFault(x.fs, vfstest.Rule{Op: vfstest.OpRead, Name: "*.seg", Before: count}, vfstest.Rule{Op: vfstest.OpRead, Name: "*.idx", Before: count})
+	x.g = x.open()
+	return reads
+}
+
+func TestIdleReplicaReadsNoOldFiles(t *testing.T) {
+	x := newTiered(t, time.Hour)
+	var ahead atomic.Int64 // of the clock
+	x.now = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
+	x.limits.FlushBytes = 1 << 12 // so that nothing is merged
+	configure := x.configure
+	x.configure = func(cfg *Config) {
+		configure(cfg)
+		cfg.Cache = log.NewCache(1)
+	}
+	x.restart()
+
+	const segments = 36 // enough for an index file
+	bounded, id := queue(t, x.g, 1, 1, kernel.Retention{Bytes: 20 << 10})
+	must(t, x.g.SetOwner(soon(t), id, false))
+	kept, _ := queue(t, x.g, 2, 1, kernel.Retention{})
+	x.setTopic(2, kernel.TopicConfig{"local.retention.bytes": "1000000000"})
+	writeSegments(t, x.g, append(bounded, kept...), segments)
+
+	reads := x.segmentReads()
+	p := x.g.partition(bounded[0])
+	wait.For(t, "a round of periodic work that reads no file", func() bool {
+		before := reads.Load()
+		for range 3 {
+			ahead.Add(int64(time.Second))
+			x.g.tick()
+			p.topic.shard.call(func() {})
+			x.g.tier.Wake()
+			x.g.StoredBytes([][]kernel.TopicID{{topicN(1), topicN(2)}})
+			time.Sleep(20 * time.Millisecond)
+		}
+		return p.Log.Start() > 0 && reads.Load() == before
+	})
+}

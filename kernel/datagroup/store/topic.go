@@ -27,6 +27,7 @@ type partition struct {
 	fsm.Partition
 	topic  *topic
 	oldest atomic.Pointer[stampedOffset] // the last result of oldestTime
+	young  *stampedOffset                // the last search of firstYoung; owned by the compactor
 
 	// Owned by the shard.
 	trim     trimState

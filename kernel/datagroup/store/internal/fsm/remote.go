@@ -32,11 +32,8 @@ func (m *Machine) addRemote(d *entry.Decoder) {
 func (m *Machine) forgetRemote(d *entry.Decoder) {
 	var c storepb.ForgetRemote
 	decodeCommand(d, &c)
-	if d.Err() != nil {
-		return
-	}
-	for _, id := range c.Segments {
-		m.log.ForgetRemote(id)
+	if d.Err() == nil {
+		m.log.ForgetRemote(c.Segments...)
 	}
 }
 

@@ -3,7 +3,6 @@ package snapshot
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/trivium-mq/trivium/storage/log"
@@ -233,12 +232,20 @@ func ChooseMerge(list []log.SegmentStat, excluded map[uint64]bool, unit, room in
 	var best []uint64
 	var bestGain int64
 	var ids []uint64
-	list = slices.DeleteFunc(slices.Clone(list), func(st log.SegmentStat) bool { return st.Runs == 0 && !st.Missing })
+	dead := func(st *log.SegmentStat) bool { return st.Runs == 0 && !st.Missing }
 	for i := range list {
+		if dead(&list[i]) {
+			continue
+		}
+
 		ids = ids[:0]
 		var live, size int64
 		small := true
-		for _, st := range list[i:] {
+		for j := i; j < len(list); j++ {
+			st := &list[j]
+			if dead(st) {
+				continue
+			}
 			if st.Missing || st.Remote || st.Evicted || excluded[st.ID] || len(ids) == MaxMerge {
 				break
 			}

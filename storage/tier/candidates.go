@@ -1,0 +1,159 @@
+package tier
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/segment"
+)
+
+// Whether a local segment is due for an upload or an eviction depends on all its runs, and a segment may
+// wait for days. The Manager therefore reads its run table once, and keeps one reason why it is not due. It
+// reads the table again when that reason no longer holds, or the segment has lost runs.
+
+const (
+	// examineTime is the pause per local segment before one that is not due is considered again. It
+	// keeps the cost of a step independent of their number.
+	examineTime = 10 * time.Millisecond
+	// rereadEvery limits how long an obstacle is trusted, because it may stand for only some of the runs.
+	rereadEvery = time.Hour
+)
+
+// obstacle reports without I/O whether a reason still holds for which a segment is not due.
+type obstacle func() bool
+
+// transient is the obstacle for a failure that the next attempt may not have.
+func transient() bool { return false }
+
+// search is the state of the search for uploads or evictions. Only Step uses it.
+type search struct {
+	remote bool // the segments that it considers are
+
+	// The verdicts are void once one of these changes.
+	log *log.Log
+	low bool // Replica.LowOnSpace
+
+	verdicts map[uint64]*verdict // by segment ID
+}
+
+// verdict says that a segment is not due.
+type verdict struct {
+	holds     obstacle
+	liveBytes int64 // of the segment when its run table was read
+	read      time.Time
+	next      time.Time // when it is considered again
+}
+
+func (s *search) considers(st log.SegmentStat) bool {
+	return isLocal(st) && st.Runs > 0 && st.Remote == s.remote
+}
+
+// forgetOthers drops the verdicts on segments that are no longer considered, once they are as many as the others.
+func (s *search) forgetOthers(considered int) {
+	if len(s.verdicts) <= 2*considered {
+		return
+	}
+	for id := range s.verdicts {
+		if st, _ := s.log.Segment(id); !s.considers(st) {
+			delete(s.verdicts, id)
+		}
+	}
+}
+
+// candidates returns the oldest segments for which examine finds no obstacle, as many as one step handles.
+// examine gets the live runs.
+func (m *Manager) candidates(l *log.Log, s *search, low bool, examine func(log.SegmentStat, []segment.Run) obstacle) (list []log.SegmentMeta) {
+	if s.log != l || s.low != low {
+		*s = search{remote: s.remote, log: l, low: low, verdicts: make(map[uint64]*verdict)}
+	}
+
+	segments, considered := l.Segments(), 0
+	for i := range segments {
+		if s.considers(segments[i]) {
+			considered++
+		}
+	}
+	s.forgetOthers(considered)
+
+	now := m.replica.Now()
+	next := now.Add(time.Duration(considered) * examineTime)
+	for i := 0; considered > 0 && i < len(segments) && len(list) < transfers; i++ {
+		st := &segments[i]
+		if !s.considers(*st) {
+			continue
+		}
+
+		v := s.verdicts[st.ID]
+		if (v != nil && now.Before(v.next)) || m.isWaiting(st.ID) || m.isDamaged(st.ID) {
+			continue
+		}
+		if v != nil && v.liveBytes == st.LiveBytes && now.Sub(v.read) < rereadEvery && v.holds() {
+			v.next = next
+			continue
+		}
+
+		holds := transient
+		if runs, err := l.LiveRuns(st.ID); err == nil {
+			holds = examine(*st, runs)
+		}
+		if holds == nil {
+			list = append(list, st.SegmentMeta)
+		} else {
+			s.verdicts[st.ID] = &verdict{holds: holds, liveBytes: st.LiveBytes, read: now, next: next}
+		}
+	}
+	return list
+}
+
+// whileCompacted returns an obstacle that holds while the topic of the largest run is compacted.
+func (m *Manager) whileCompacted(runs []segment.Run) obstacle {
+	partition := slices.MaxFunc(runs, func(a, b segment.Run) int { return cmp.Compare(a.Bytes, b.Bytes) }).Partition
+	return func() bool { return m.replica.Policy(partition).Compacted }
+}
+
+// localRetention returns an obstacle that holds while the local retention of one of the runs lasts, or nil if
+// it has ended for all.
+func (m *Manager) localRetention(l *log.Log, runs []segment.Run) obstacle {
+	for _, r := range runs {
+		kept := retainedRun{m: m, p: l.Partition(r.Partition), lastAppended: r.LastAppended}
+		if kept.p == nil {
+			continue
+		}
+
+		kept.appended = kept.p.Appended()
+		if m.replica.Policy(r.Partition).Bytes >= 0 {
+			kept.following = kept.p.BytesFrom(r.End)
+			kept.measured = true
+		}
+		if kept.holds() {
+			return kept.holds
+		}
+	}
+	return nil
+}
+
+// retainedRun is what decides about the local retention of a run.
+type retainedRun struct {
+	m            *Manager
+	p            *log.Partition
+	lastAppended int64 // ms
+
+	measured  bool
+	following int64 // bytes after the run, if measured
+	appended  int64 // Partition.Appended at that time
+}
+
+func (r retainedRun) holds() bool {
+	policy := r.m.replica.Policy(r.p.ID())
+	switch {
+	case policy.Compacted:
+		return true
+	case policy.Age >= 0 && r.m.replica.Now().Sub(time.UnixMilli(r.lastAppended)) >= policy.Age:
+		return false
+	case policy.Bytes < 0:
+		return true
+	}
+	return r.measured && r.following+r.p.Appended()-r.appended < policy.Bytes
+}
