@@ -1,11 +1,13 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"net/http"
 	"os"
 	"path/filepath"
+	"strconv"
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/harness"
@@ -55,4 +57,16 @@ func (n *node) saveProfile(profile, file string) error {
 		return err
 	}
 	return os.WriteFile(file, []byte(body), 0o600)
+}
+
+// startProfile starts a CPU profile if the options ask for it. The function that it returns waits
+// for that, and adds a heap profile.
+func (n *node) startProfile(phase string) (finish func() error) {
+	if n.options.profiles == "" || n.mosquitto {
+		return func() error { return nil }
+	}
+	file := filepath.Join(n.options.profiles, phase)
+	cpu := make(chan error, 1)
+	go func() { cpu <- n.saveProfile("profile?seconds="+strconv.Itoa(n.options.profileSeconds), file+".cpu") }()
+	return func() error { return cmp.Or(n.saveProfile("heap?gc=1", file+".heap"), <-cpu) }
 }

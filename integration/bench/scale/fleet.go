@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -103,7 +102,7 @@ func (f *fleet) run(n *node) error {
 
 // measure runs a phase and reports its cost.
 func (f *fleet) measure(phase string, run func() error) error {
-	profiled := f.startProfile(phase)
+	profiled := f.n.startProfile(phase)
 	stopBackend := func() []*probe { return nil }
 	if f.backend {
 		stopBackend = startBackend(f.n)
@@ -124,18 +123,6 @@ func (f *fleet) record(phase string, took, cpu time.Duration) {
 	f.results[phase] = r
 	report(f.n.name()+": "+phase, "%.1f s, CPU %.2f s (%.1f %% of a core), RSS %d MiB (%d anonymous), peak %d MiB, load average %s",
 		took.Seconds(), cpu.Seconds(), 100*cpu.Seconds()/took.Seconds(), r.rss>>20, f.n.AnonymousMemory()>>20, r.peak>>20, loadAverage())
-}
-
-// startProfile starts a CPU profile if the options ask for it. The function that it returns waits
-// for that, and adds a heap profile.
-func (f *fleet) startProfile(phase string) (finish func() error) {
-	if f.profiles == "" || f.n.mosquitto {
-		return func() error { return nil }
-	}
-	file := filepath.Join(f.profiles, phase)
-	cpu := make(chan error, 1)
-	go func() { cpu <- f.n.saveProfile("profile?seconds="+strconv.Itoa(f.profileSeconds), file+".cpu") }()
-	return func() error { return cmp.Or(f.n.saveProfile("heap?gc=1", file+".heap"), <-cpu) }
 }
 
 // inParallel calls fn for 0 to count-1 on several goroutines, until a call fails.
@@ -224,7 +211,7 @@ func (f *fleet) restart() error {
 	if err != nil {
 		return err
 	}
-	profiled := f.startProfile("restart")
+	profiled := f.n.startProfile("restart")
 	if !f.n.mosquitto {
 		if err := f.n.awaitSessions(f.devices); err != nil {
 			return err

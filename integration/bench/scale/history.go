@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"syscall"
 	"time"
@@ -17,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/ports"
+	"github.com/trivium-mq/trivium/storage/segment"
 )
 
 const (
@@ -25,8 +27,8 @@ const (
 
 	// Segments of the smallest size, in bytes, stand for those of the full size.
 	smallSegment, fullSegment = 1 << 20, 64 << 20
-	// fullSegments of the full size are 20 GiB.
-	fullSegments = 320
+	// largeRecord is the most bytes of a record. The broker links such batches instead of copying them.
+	largeRecord = segment.LargeBatch
 	// openFiles is the limit that the nodes of a history run under.
 	openFiles = 1024
 )
@@ -71,7 +73,7 @@ func newHistoryNode(o *options, id, segmentBytes int) (*node, error) {
 	return n, nil
 }
 
-// fullSizeHistory measures a node with 20 GiB of random payloads in segments of the full size.
+// fullSizeHistory measures a node with many GiB of random payloads in segments of the full size.
 func fullSizeHistory(o *options) error {
 	report("history", "segments of 64 MiB, 1,000 partitions, at most %d open files, load %s", openFiles, loadAverage())
 	h, err := newHistory(o, fullSegment)
@@ -79,12 +81,21 @@ func fullSizeHistory(o *options) error {
 		return err
 	}
 	defer h.remove()
-	for _, segments := range []int{0, fullSegments} {
-		if err := errors.Join(h.grow(segments), h.measureRestart(), h.measureFlushes(10)); err != nil {
+
+	measure := func() error { return errors.Join(h.measureRestart(), h.measureFlushes(10)) }
+	if err := measure(); err != nil {
+		return err
+	}
+
+	begin, cpu, profiled := time.Now(), h.CPU(), h.startProfile("grow")
+	want := int64(o.historyGiB) << 30
+	for count, bytes := h.segments(); bytes < want; count, bytes = h.segments() {
+		if err := h.grow(count + 1 + int((want-bytes)/(2*fullSegment))); err != nil { // a segment may exceed the flush size
 			return err
 		}
 	}
-	return readHistory(h.node)
+	report("history: writing", "%.0f s, %.0f s of CPU, peak RSS %d MiB", time.Since(begin).Seconds(), (h.CPU() - cpu).Seconds(), h.peak()>>20)
+	return errors.Join(profiled(), measure(), readHistory(h.node))
 }
 
 // measureFlushes reports the cost of publishing and flushing some more segments.
@@ -101,15 +112,22 @@ func (h *history) measureFlushes(segments int) error {
 	return nil
 }
 
-// segments returns the number of the node's segment files and their size without linked files.
+// segments returns the number of the node's segment files and their size with linked files.
 func (n *node) segments() (count int, bytes int64) {
-	names, _ := filepath.Glob(filepath.Join(n.Dir, "group-*", "segments", "*.seg")) // the pattern is valid
+	names, _ := filepath.Glob(filepath.Join(n.Dir, "group-*", "segments", "*.seg*")) // the pattern is valid
+	var previous []os.FileInfo                                                       // adjacent segments may link to the same file
 	for _, name := range names {
-		if info, err := os.Stat(name); err == nil {
-			bytes += info.Size()
+		if filepath.Ext(name) == ".seg" {
+			count++
 		}
+		info, err := os.Stat(name)
+		if err != nil || slices.ContainsFunc(previous, func(other os.FileInfo) bool { return os.SameFile(info, other) }) {
+			continue
+		}
+		bytes += info.Size()
+		previous = append(previous[max(len(previous)-2*segment.MaxLinks, 0):], info)
 	}
-	return len(names), bytes
+	return count, bytes
 }
 
 func historyTopicNames() (names []string) {
@@ -145,7 +163,7 @@ func (h *history) grow(segments int) error {
 
 	topics := historyTopicNames()
 	round := make([]*kgo.Record, historyTopics*historyPartitions)
-	size := min(h.segmentBytes/len(round), 8<<10)
+	size := min(h.segmentBytes/len(round), largeRecord)
 	payloads := make([]byte, size*len(round))
 	_, _ = rand.Read(payloads) // never fails
 

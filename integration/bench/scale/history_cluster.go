@@ -9,12 +9,15 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/trivium-mq/trivium/storage/log"
-
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/harness/s3server"
+	"github.com/trivium-mq/trivium/kernel/node/datadir"
+	"github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/objectstore/s3"
+	"github.com/trivium-mq/trivium/storage/tier"
+	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
 // historyCluster is the three replicas of a history, in the order of their IDs.
@@ -71,7 +74,11 @@ func (c historyCluster) measure(title string) error {
 		return err
 	}
 	h := history{c[leader], smallSegment}
-	return h.measureFlushes(40)
+	if err := h.startProfile(title + "-idle")(); err != nil {
+		return err
+	}
+	profiled := h.startProfile(title + "-flushes")
+	return errors.Join(h.measureFlushes(40), profiled())
 }
 
 // edit stops the nodes, gives all of them the first one's segments after a change, and starts them.
@@ -124,7 +131,7 @@ func (c historyCluster) awaitLeader() (leader int, err error) {
 // measureFailovers kills the leader three times. It reports how long a publish then takes, and the
 // restart of that node.
 func (c historyCluster) measureFailovers(title string) error {
-	var failovers, starts, startCPU []float64
+	var failovers, starts, startCPU, startWaits []float64
 	var heap int64
 	var files int
 	for range 3 {
@@ -143,6 +150,7 @@ func (c historyCluster) measureFailovers(title string) error {
 		}
 		starts = append(starts, took.Seconds())
 		startCPU = append(startCPU, c[leader].CPU().Seconds())
+		startWaits = append(startWaits, c[leader].runQueueTime().Seconds())
 	}
 
 	const idle = 5 * time.Second
@@ -161,8 +169,8 @@ func (c historyCluster) measureFailovers(title string) error {
 		}
 		heap, files = max(heap, live), max(files, n.files())
 	}
-	report("history: three nodes, "+title, "failover %.2f s; start %.2f s, %.2f s of CPU; heap %d MiB, %d open files, idle CPU %.1f %%, load %s",
-		failovers, starts, startCPU, heap>>20, files, 100*idleCPU.Seconds()/idle.Seconds(), loadAverage())
+	report("history: three nodes, "+title, "failover %.2f s; start %.2f s, %.2f s of CPU, %.2f s without a core; heap %d MiB, %d open files, idle CPU %.1f %%, load %s",
+		failovers, starts, startCPU, startWaits, heap>>20, files, 100*idleCPU.Seconds()/idle.Seconds(), loadAverage())
 	return nil
 }
 
@@ -186,23 +194,35 @@ func failOver(leader, survivor *node) (time.Duration, error) {
 	return time.Since(begin), err
 }
 
-// measureTiered evicts the segments directly. The bucket stays empty, because nothing reads them.
+// measureTiered uploads and evicts the segments directly.
 func (c historyCluster) measureTiered(o *options) error {
 	dir, err := os.MkdirTemp(o.dir, "trivium-scale-")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	s3, err := s3server.Launch(dir)
+	server, err := s3server.Launch(dir)
 	if err != nil {
 		return err
 	}
-	defer s3.Stop()
+	defer server.Stop()
+
+	store, err := s3.New(s3.Config{Bucket: s3server.Bucket, Endpoint: server.Endpoint})
+	if err != nil {
+		return err
+	}
+	identity, err := datadir.LoadIdentity(vfs.OS(), c[0].Dir, "1", false)
+	if err != nil {
+		return err
+	}
+	bucket := tier.NewBucket(tier.Config{Store: store, Cluster: identity.Cluster})
+	defer bucket.Close()
+	key := bucket.NewManager(harness.HomeGroup, nil).Key
 
 	for _, n := range c {
-		n.AddArgs(append(s3.Args(), "--tiered-storage-enabled")...)
+		n.AddArgs(append(server.Args(), "--tiered-storage-enabled")...)
 	}
-	if err := c.edit(evictSegments); err != nil {
+	if err := c.edit(func(dir string, m *log.Manifest) error { return evictSegments(dir, m, store, key) }); err != nil {
 		return err
 	}
 	return c.measure("tiered")

@@ -3,6 +3,8 @@ package main
 import (
 	"bytes"
 	"cmp"
+	"context"
+	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -22,6 +24,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	"github.com/trivium-mq/trivium/storage/codec"
 	"github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/objectstore"
 	"github.com/trivium-mq/trivium/storage/record"
 	"github.com/trivium-mq/trivium/storage/segment"
 	"github.com/trivium-mq/trivium/storage/vfs"
@@ -158,27 +161,28 @@ func writeIndexed(dir string, m *log.Manifest, count int) error {
 	return errors.Join(err, listErr, os.Remove(temp))
 }
 
-// evictSegments replaces all segments by their summaries, and lists them as remote.
-func evictSegments(dir string, m *log.Manifest) error {
-	err := inParallel(len(m.Segments), runtime.GOMAXPROCS(0), func(i int) error { return evictSegment(dir, m.Segments[i]) })
-	for _, meta := range m.Segments {
-		m.Remote = append(m.Remote, log.RemoteSegment{SegmentMeta: meta})
-	}
+// evictSegments uploads all segments, and replaces them by their summaries.
+func evictSegments(dir string, m *log.Manifest, store objectstore.Store, key func(log.SegmentMeta) string) error {
+	const transfers = 16
+	m.Remote = make([]log.RemoteSegment, len(m.Segments))
+	err := inParallel(len(m.Segments), transfers, func(i int) error {
+		meta := m.Segments[i]
+		name := filepath.Join(dir, log.SegmentName(meta.ID))
+		content, err := os.ReadFile(name)
+		if err != nil {
+			return err
+		}
+		summary, err := segment.ReadSummary(bytes.NewReader(content), meta.Size)
+		if err != nil {
+			return err
+		}
+
+		m.Remote[i] = log.RemoteSegment{SegmentMeta: meta, SHA256: sha256.Sum256(content)}
+		return errors.Join(objectstore.PutBytes(context.Background(), store, key(meta), content),
+			os.WriteFile(filepath.Join(dir, log.SummaryName(meta.ID)), summary, 0o600), os.Remove(name))
+	})
 	slices.SortFunc(m.Remote, func(a, b log.RemoteSegment) int { return cmp.Compare(a.ID, b.ID) })
 	return err
-}
-
-func evictSegment(dir string, meta log.SegmentMeta) error {
-	name := filepath.Join(dir, log.SegmentName(meta.ID))
-	content, err := os.ReadFile(name)
-	if err != nil {
-		return err
-	}
-	summary, err := segment.ReadSummary(bytes.NewReader(content), meta.Size)
-	if err != nil {
-		return err
-	}
-	return errors.Join(os.WriteFile(filepath.Join(dir, log.SummaryName(meta.ID)), summary, 0o600), os.Remove(name))
 }
 
 // extendLog appends empty entries to the log of the first data group, up to an index, and returns their

@@ -9,17 +9,20 @@ import (
 	"net"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
+	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// backlogAcrossFailover fills a queue on three nodes, kills its leader, and drains it. A Kafka
-// producer and a consumer without a client library keep the cost of the clients low.
+// backlogAcrossFailover fills a queue on three nodes, kills its leader, and drains it. Large Kafka
+// batches and a consumer without a client library keep the cost of the clients low.
 func backlogAcrossFailover(o *options) error { return withCluster(o, failOverBacklog) }
 
 func failOverBacklog(o *options, nodes []*node) error {
@@ -30,8 +33,9 @@ func failOverBacklog(o *options, nodes []*node) error {
 	if err := errors.Join(declare(ch, "backlog"), conn.Close()); err != nil {
 		return err
 	}
+	profiled := nodes[0].startProfile("fill")
 	rate, err := produceNumbers(nodes[0], "backlog", o.messages)
-	if err != nil {
+	if err = errors.Join(err, profiled()); err != nil {
 		return err
 	}
 	report("history: filling a queue on three nodes", "%d messages, %.0f/s", o.messages, rate)
@@ -58,7 +62,9 @@ func failOverBacklog(o *options, nodes []*node) error {
 	}
 	report("history: failover", "%.2f s", time.Since(begin).Seconds())
 
-	if rate, err = consumeNumbers(nodes[next-1], "backlog", o.messages); err != nil {
+	profiled = nodes[next-1].startProfile("drain")
+	rate, err = consumeNumbers(nodes[next-1], "backlog", o.messages)
+	if err = errors.Join(err, profiled()); err != nil {
 		return err
 	}
 	report("history: draining", "all in order, %.0f/s, load %s", rate, loadAverage())
@@ -77,31 +83,72 @@ func failOverBacklog(o *options, nodes []*node) error {
 // numberSize is the size in bytes of a message that holds its own position in the queue.
 const numberSize = 8
 
-// produceNumbers writes the numbers below count to a topic.
+// produceNumbers writes the numbers below count to a topic. It encodes the batches itself, because a
+// client's cost per record would exceed that of the brokers.
 func produceNumbers(n *node, topic string, count int) (rate float64, err error) {
-	c, err := kgo.NewClient(kgo.SeedBrokers(n.Kafka), kgo.DefaultProduceTopic(topic), kgo.ProducerBatchCompression(kgo.NoCompression()),
-		kgo.ProducerBatchMaxBytes(256<<10), kgo.MaxBufferedRecords(200_000))
+	const perBatch = 15_000 // about 256 KiB
+	c, err := kgo.NewClient(kgo.SeedBrokers(n.Kafka))
 	if err != nil {
 		return 0, err
 	}
 	defer c.Close()
 
-	var failure atomic.Pointer[error]
-	done := func(_ *kgo.Record, err error) {
+	p, begin := batchProducer{client: c, topic: topic}, time.Now()
+	var batch record.Builder
+	r := record.Record{Value: make([]byte, numberSize)}
+	for next := 0; next < count; {
+		batch.Reset()
+		r.Timestamp = time.Now().UnixMilli()
+		for end := min(next+perBatch, count); next < end; next++ {
+			binary.BigEndian.PutUint64(r.Value, uint64(next))
+			batch.Append(&r)
+		}
+
+		err := p.produce(batch.Bytes())
+		for deadline := time.Now().Add(time.Minute); errors.Is(err, kerr.NotLeaderForPartition) && time.Now().Before(deadline); {
+			time.Sleep(100 * time.Millisecond)
+			err = p.produce(batch.Bytes())
+		}
 		if err != nil {
-			failure.Store(new(err))
+			return 0, fmt.Errorf("the batch before message %d: %w", next, err)
 		}
 	}
+	return float64(count) / time.Since(begin).Seconds(), nil
+}
 
-	ctx, begin := context.Background(), time.Now()
-	for i := 0; i < count && failure.Load() == nil; i++ {
-		c.Produce(ctx, &kgo.Record{Value: binary.BigEndian.AppendUint64(nil, uint64(i))}, done)
+// batchProducer sends encoded batches to the first partition of a topic.
+type batchProducer struct {
+	client *kgo.Client
+	topic  string
+	id     kadm.TopicID
+	leader *kgo.Broker // nil while it is unknown
+}
+
+func (p *batchProducer) produce(batch []byte) error {
+	ctx := context.Background()
+	if p.leader == nil {
+		metadata, err := kadm.NewClient(p.client).Metadata(ctx, p.topic)
+		if err != nil {
+			return err
+		}
+		topic := metadata.Topics[p.topic]
+		partition, ok := topic.Partitions[0]
+		if !ok || partition.Leader < 0 {
+			return kerr.NotLeaderForPartition
+		}
+		p.id, p.leader = topic.ID, p.client.Broker(int(partition.Leader))
 	}
-	err = c.Flush(ctx)
-	if failed := failure.Load(); failed != nil {
-		err = *failed
+
+	request := kmsg.NewPtrProduceRequest()
+	request.Topics = []kmsg.ProduceRequestTopic{{Topic: p.topic, TopicID: p.id, Partitions: []kmsg.ProduceRequestTopicPartition{{Records: batch}}}}
+	response, err := request.RequestWith(ctx, p.leader)
+	if err == nil {
+		err = kerr.ErrorForCode(response.Topics[0].Partitions[0].ErrorCode)
 	}
-	return float64(count) / time.Since(begin).Seconds(), err
+	if err != nil {
+		p.leader = nil
+	}
+	return err
 }
 
 // consumeNumbers receives and acknowledges the numbers below count over AMQP, and checks their order.

@@ -15,6 +15,7 @@ import (
 type options struct {
 	bin      string
 	dir      string
+	keep     bool
 	messages int
 	queues   int
 	idle     int
@@ -23,8 +24,8 @@ type options struct {
 	rounds   int
 	users    int
 
-	segments int
-	wearTime time.Duration
+	wearTime             time.Duration
+	segments, historyGiB int
 
 	mosquitto        string
 	devices, workers int
@@ -69,6 +70,7 @@ func main() {
 	var o options
 	flag.StringVar(&o.bin, "bin", "bin/trivium", "path of the trivium binary")
 	flag.StringVar(&o.dir, "dir", os.TempDir(), "parent directory of the data directories")
+	flag.BoolVar(&o.keep, "keep", false, "keep the data and the log of each node, and print its command line")
 	flag.IntVar(&o.messages, "messages", 5_000_000, "messages per backlog")
 	flag.IntVar(&o.queues, "queues", 10_000, "durable queues")
 	flag.IntVar(&o.idle, "idle", 15_000, "idle MQTT connections")
@@ -78,12 +80,13 @@ func main() {
 	flag.IntVar(&o.users, "users", 1000, "users who log in at once")
 	flag.IntVar(&o.segments, "segments", 16_000, "segments of the history")
 	flag.DurationVar(&o.wearTime, "wear-time", time.Minute, "length of each case of the wear scenario")
+	flag.IntVar(&o.historyGiB, "gib", 20, "size of the history in segments of the full size")
 	flag.StringVar(&o.mosquitto, "mosquitto", "/usr/sbin/mosquitto", "path of the mosquitto binary; empty to skip the comparisons")
 	flag.IntVar(&o.devices, "devices", 100_000, "persistent sessions of the fleet")
 	flag.IntVar(&o.workers, "workers", 200, "devices that are connected at a time")
 	flag.StringVar(&o.phases, "phases", fleetPhases, "phases of the fleet; create always runs")
 	flag.DurationVar(&o.idleTime, "idle-time", 20*time.Second, "length of the fleet's idle phase")
-	flag.StringVar(&o.profiles, "profiles", "", "`directory` for a CPU and a heap profile of each phase of the fleet")
+	flag.StringVar(&o.profiles, "profiles", "", "`directory` for a CPU and a heap profile of each phase of the fleet or a history")
 	flag.IntVar(&o.profileSeconds, "profile-seconds", 10, "length of a CPU profile, from the start of its phase")
 	flag.Parse()
 	for phase := range strings.SplitSeq(o.phases, ",") {

@@ -15,6 +15,7 @@ import (
 // node is a broker process and its data directory.
 type node struct {
 	*harness.Broker
+	options   *options
 	dir       string // holds the data and the log
 	peers     string // address of the cluster listener, if others join this node
 	mosquitto bool
@@ -38,7 +39,7 @@ func newNodeOf(o *options, create func(dir string) (*harness.Broker, error)) (*n
 	}
 	b.Logs = filepath.Join(dir, "log")
 	b.StartTimeout = 10 * time.Minute
-	return &node{Broker: b, dir: dir}, nil
+	return &node{Broker: b, options: o, dir: dir}, nil
 }
 
 func (n *node) name() string {
@@ -61,9 +62,13 @@ func (n *node) stop(sig syscall.Signal) {
 	<-n.Ended()
 }
 
-// remove kills the process and removes its directory.
+// remove kills the process and removes its directory, unless the options keep it.
 func (n *node) remove() {
 	n.Kill()
+	if n.options.keep {
+		report("kept "+n.dir, "%q", n.Argv)
+		return
+	}
 	_ = os.RemoveAll(n.dir)
 }
 
@@ -95,6 +100,18 @@ func (n *node) files() int {
 	return len(list)
 }
 
+// runQueueTime returns how long the threads of the process have waited for a core, together.
+func (n *node) runQueueTime() (total time.Duration) {
+	files, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", n.PID())) // the pattern is valid
+	for _, file := range files {
+		var ran, waited time.Duration
+		text, _ := os.ReadFile(file) // empty if the thread has ended
+		_, _ = fmt.Sscan(string(text), &ran, &waited)
+		total += waited
+	}
+	return total
+}
+
 // peak returns the peak resident memory since the last call, or since the start.
 func (n *node) peak() int64 {
 	_, peak, _ := n.Memory()
@@ -103,7 +120,9 @@ func (n *node) peak() int64 {
 }
 
 // phase reports the result of peak.
-func (n *node) phase(what string) { report(what, "peak RSS %d MiB", n.peak()>>20) }
+func (n *node) phase(what string) {
+	report(what, "peak RSS %d MiB, %.1f s of CPU since the start", n.peak()>>20, n.CPU().Seconds())
+}
 
 // loadAverage returns the machine's load average over the last minute.
 func loadAverage() string {
