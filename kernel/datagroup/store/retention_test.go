@@ -207,7 +207,7 @@ func TestRetentionBytes(t *testing.T) {
 		t.Fatalf("start offset with unsettled records = %d, want 0", p.Start())
 	}
 	consume(t, g, id, 300)
-	eventually(t, g, "a trim of the queue", func() bool { return p.Start() > 150 })
+	eventually(t, g, "a trim of the queue", func() bool { return p.BytesFrom(p.Start())-p.BytesFrom(300) <= keep.Bytes*5/4 })
 	if ready, _, _ := g.Count(id); ready != 200 || p.Start() > 300 {
 		t.Fatalf("got %d ready and start offset %d, want 200 and at most 300", ready, p.Start())
 	}
