@@ -699,13 +699,19 @@ func (x *tiered) segmentReads() *atomic.Int64 {
 
 func TestIdleReplicaReadsNoOldFiles(t *testing.T) {
 	x := newTiered(t, time.Hour)
-	var ahead atomic.Int64 // of the clock
+	var ahead atomic.Int64   // of the clock
+	var lookups atomic.Int64 // of topic settings, by the tier manager
 	x.now = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
 	x.limits.FlushBytes = 1 << 12 // so that nothing is merged
 	configure := x.configure
 	x.configure = func(cfg *Config) {
 		configure(cfg)
 		cfg.Cache = log.NewCache(1)
+		topicConfig := cfg.TopicConfig
+		cfg.TopicConfig = func(id kernel.TopicID) kernel.TopicConfig {
+			lookups.Add(1)
+			return topicConfig(id)
+		}
 	}
 	x.restart()
 
@@ -721,12 +727,13 @@ func TestIdleReplicaReadsNoOldFiles(t *testing.T) {
 	wait.For(t, "a round of periodic work that reads no file", func() bool {
 		before := reads.Load()
 		for range 3 {
+			want := lookups.Load() + segments
 			ahead.Add(int64(time.Second))
 			x.g.tick()
 			p.topic.shard.call(func() {})
 			x.g.tier.Wake()
 			x.g.StoredBytes([][]kernel.TopicID{{topicN(1), topicN(2)}})
-			time.Sleep(20 * time.Millisecond)
+			wait.AtLeast(t, "the lookups of a step of the tier manager", want, lookups.Load)
 		}
 		return p.Log.Start() > 0 && reads.Load() == before
 	})
