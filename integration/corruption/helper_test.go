@@ -64,13 +64,13 @@ func flipAt(t *testing.T, name, marker string) {
 }
 
 // numbered is the body of message i; with filler it is 600 KiB. Those that tests corrupt
-// have only 20 KiB, so that a segment holds them itself and does not link them in the log. They are
+// have only 10 KiB, so that a segment holds them itself and does not link them in the log. They are
 // random, so that they are not compressed together.
 func numbered(i int, filler bool) []byte {
 	body := fmt.Appendf(nil, "message-%05d ", i)
 	switch {
 	case filler && slices.Contains(lost, i):
-		noise := make([]byte, 20<<10)
+		noise := make([]byte, 10<<10)
 		_, _ = rand.NewChaCha8([32]byte{byte(i)}).Read(noise) // never fails
 		body = append(body, noise...)
 	case filler:
