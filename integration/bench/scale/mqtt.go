@@ -36,10 +36,11 @@ type login struct {
 	client, user, password string
 	clean                  bool
 	// expiry, if set, selects MQTT 5 with that session expiry. Such a connection can only disconnect.
-	expiry time.Duration
-	source net.Addr    // nil for any
-	buffer int         // bytes
-	tls    *tls.Config // nil for none; such a connection can only be closed
+	expiry  time.Duration
+	source  net.Addr      // nil for any
+	buffer  int           // bytes
+	tls     *tls.Config   // nil for none; such a connection can only be closed
+	timeout time.Duration // of the handshakes; 0 for none
 }
 
 // sourceAddress spreads clients over 200 loopback addresses.
@@ -85,6 +86,9 @@ func dial(addr string, l login) (*mqttConn, error) {
 	}
 	if l.tls != nil {
 		c = tls.Client(c, l.tls)
+	}
+	if l.timeout > 0 {
+		defer time.AfterFunc(l.timeout, func() { _ = c.SetDeadline(time.Now()) }).Stop()
 	}
 
 	m := &mqttConn{Conn: c, r: bufio.NewReaderSize(c, l.buffer)}

@@ -129,7 +129,8 @@ func storm(n *node, what string, clients int, client func(i int) error) error {
 	return cmp.Or(errs...)
 }
 
-// slowHandshakes connects devices that need 3 s to verify the server's certificate. They retry after 1 s.
+// slowHandshakes connects devices that need 3 s to verify the server's certificate. They give up after
+// 10 s, because Mosquitto's listen queue overflows without telling them, and retry after 1 s.
 func slowHandshakes(n *node, address string) error {
 	config := &tls.Config{
 		InsecureSkipVerify: true, // the broker is the process that was just started
@@ -142,7 +143,7 @@ func slowHandshakes(n *node, address string) error {
 
 	return storm(n, "TLS handshakes of 3 s", 3000, func(i int) (err error) {
 		l := deviceLogin(i)
-		l.source, l.tls = sourceAddress(i), config
+		l.source, l.tls, l.timeout = sourceAddress(i), config, 10*time.Second
 		for range 10 {
 			var c *mqttConn
 			if c, err = dial(address, l); err == nil {
