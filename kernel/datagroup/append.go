@@ -1,7 +1,6 @@
 package datagroup
 
 import (
-	"errors"
 	"slices"
 	"time"
 
@@ -36,7 +35,7 @@ import (
 
 const (
 	// From queueBytes on Wait delays publishers, and from busyQueueBytes on it tells them to wait
-	// again. From maxQueueBytes on Append fails, which bounds the memory of those who do not wait.
+	// again. From maxQueueBytes on Append fails with kernel.ErrBusy, because many can pass Wait at once.
 	queueBytes     = 8 << 20
 	busyQueueBytes = 64 << 20
 	maxQueueBytes  = 128 << 20
@@ -49,8 +48,6 @@ const (
 	// their publishers, which have other targets. It delays them again from busyQueueBytes on.
 	stallTime = time.Second
 )
-
-var errQueueLimit = kernel.NewError(kernel.CodeLimit, "more than %d MiB are waiting for the leader of the data group", maxQueueBytes>>20)
 
 var errProcessEnded = kernel.NewError(kernel.CodeUnavailable, "the node was unreachable for too long")
 
@@ -171,9 +168,7 @@ func (g *group) awaitRoom() <-chan struct{} {
 func (g *group) Append(a *Append, done kernel.Completion, token uint64) error {
 	g.calls.RLock()
 	if l := g.directLeader(); l != nil && !a.Sequence.isBroken() && g.moved(a.Targets) == nil {
-		err := l.Append(a, done, token)
-		mustQueue := notApplied(err) || errors.Is(err, kernel.ErrBusy)
-		if !mustQueue {
+		if err := l.Append(a, done, token); !notApplied(err) {
 			g.calls.RUnlock()
 			return err
 		}
@@ -189,7 +184,7 @@ func (g *group) Append(a *Append, done kernel.Completion, token uint64) error {
 }
 
 // enqueue adds an entry to the queue, or to those of the groups to which its targets have moved. Errors:
-// errClosed, errQueueLimit, errSequenceBroken.
+// errClosed, kernel.ErrBusy, errSequenceBroken.
 func (g *group) enqueue(e *entry) error {
 	g.mu.Lock()
 	if parts := g.moved(e.targets); parts != nil { // under mu, so that collect misses no entry
@@ -205,7 +200,7 @@ func (g *group) enqueue(e *entry) error {
 	case e.sequence.isBroken():
 		return errSequenceBroken
 	case q.bytes >= maxQueueBytes:
-		return errQueueLimit
+		return kernel.ErrBusy
 	}
 
 	q.entries = append(q.entries, e)

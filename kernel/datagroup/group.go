@@ -24,7 +24,7 @@ type Group interface {
 	Wait(stop <-chan struct{}) error
 	// Append stores a in one log entry, in the order of the calls, and copies what it keeps.
 	// An error means that nothing was stored. Otherwise done, which may be nil, gets exactly
-	// one outcome, possibly within the call.
+	// one outcome, possibly within the call. After kernel.ErrBusy the caller may Wait and try again.
 	Append(a *Append, done kernel.Completion, token uint64) error
 	// Join adds a consumer to a share group. to may be nil for a pull or fetching consumer.
 	// Errors: CodeNotFound, CodeAccessRefused (exclusive use), CodeFenced (session epoch).

@@ -2,6 +2,7 @@ package publish
 
 import (
 	"errors"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
@@ -76,8 +77,9 @@ const (
 // appender makes the appends of one source. Nothing else in the package calls datagroup.Group.Append.
 // It is not safe for concurrent use.
 type appender struct {
-	stop   <-chan struct{} // ends waits
-	pacing Pacing
+	stop      <-chan struct{} // ends waits
+	pacing    Pacing
+	publisher *Publisher // whose appends these are; nil for other sources
 	// request is reused, so that an append does not allocate. The source sets its More, FailFast,
 	// Unconfirmed and Sequence.
 	request   datagroup.Append
@@ -108,23 +110,60 @@ func (app *appender) append(a *Append, done kernel.Completion, token uint64) err
 	req.Key = a.key
 	req.Transaction = a.transaction
 	req.Forward = a.forward
+
 	err := a.group.Append(req, done, token)
+	for app.mayRetry(err) {
+		if err = app.awaitRoom(a.group); err != nil {
+			break
+		}
+		err = a.group.Append(req, done, token)
+	}
+
 	req.Record = nil
 	req.Batch = nil
 	req.Puts = nil
 	return err
 }
 
+// busyPause keeps an append that is refused again and again from spinning.
+const busyPause = 10 * time.Millisecond
+
+// mayRetry reports, after a pause, whether an append was refused only because others had taken the room
+// that it had waited for.
+func (app *appender) mayRetry(err error) bool {
+	canWait := app.publisher != nil || app.pacing == InOrder
+	if err == nil || !canWait || !errors.Is(err, kernel.ErrBusy) {
+		return false
+	}
+
+	select {
+	case <-app.stop:
+		return false
+	case <-time.After(busyPause):
+		return true
+	}
+}
+
+// awaitRoom waits until a data group can take an append, however slow its disk is.
+func (app *appender) awaitRoom(g datagroup.Group) error {
+	for {
+		if err := g.Wait(app.stop); err == nil || !errors.Is(err, kernel.ErrBusy) {
+			return err
+		}
+		if app.publisher == nil {
+			continue
+		}
+		if err := app.publisher.checkWaiting(); err != nil {
+			return err
+		}
+	}
+}
+
 // pace waits before an append as app.pacing says.
 func (app *appender) pace(a *Append) error {
 	switch {
 	case app.pacing == InOrder:
-		err := a.group.Wait(app.stop)
-		for errors.Is(err, kernel.ErrBusy) {
-			err = a.group.Wait(app.stop)
-		}
-		return err
-
+		return app.awaitRoom(a.group)
 	case app.pacing == Eager && a.location.IsProcess():
 		if err := a.group.Wait(app.stop); !errors.Is(err, kernel.ErrBusy) {
 			return err

@@ -63,10 +63,12 @@ func (s *Service) NewPublisher(c *topology.Client, done kernel.Completion) *Publ
 }
 
 func (s *Service) newPublisher(c *topology.Client, stop <-chan struct{}, done kernel.Completion) *Publisher {
-	return &Publisher{
+	p := &Publisher{
 		s: s, client: c, tenant: c.Tenant(), counters: c.Counters(), origin: c.ID(),
 		appender: appender{stop: stop}, sink: newSink(done), feeder: transient.NewFeeder(stop),
 	}
+	p.publisher = p
+	return p
 }
 
 // System returns a publisher of the broker's own messages, which may have $SYS names. It checks

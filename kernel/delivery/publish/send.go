@@ -1,11 +1,9 @@
 package publish
 
 import (
-	"errors"
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/delivery/retained"
 	"github.com/trivium-mq/trivium/kernel/delivery/transient"
@@ -184,24 +182,13 @@ func (p *Publisher) prepare(r *kernel.Record, hasInboxes bool) error {
 	return nil
 }
 
-// awaitRoom waits until a data group can take an append, however slow its disk is. An alarm ends
-// the wait with an error, because the client's acknowledgements may be what clears the alarm.
-func (p *Publisher) awaitRoom(g datagroup.Group) error {
-	for {
-		if err := g.Wait(p.stop); !errors.Is(err, kernel.ErrBusy) {
-			return err
-		}
-		if err := p.s.admit(p.stop); err != nil {
-			return err
-		}
-
-		if p.opt.Waiter == nil {
-			continue
-		}
-		if err := p.opt.Waiter.StillWaiting(); err != nil {
-			return err
-		}
+// checkWaiting returns an error if a publish must stop waiting for room. An alarm ends the wait, because
+// the client's acknowledgements may be what clears it.
+func (p *Publisher) checkWaiting() error {
+	if err := p.s.admit(p.stop); err != nil || p.opt.Waiter == nil {
+		return err
 	}
+	return p.opt.Waiter.StillWaiting()
 }
 
 // checkCapacity returns kernel.ErrQueueFull if a target would reject r now. With settle, it

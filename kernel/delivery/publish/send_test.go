@@ -161,3 +161,35 @@ func TestSettleIsCancellable(t *testing.T) {
 		}
 	})
 }
+
+// crowdedGroup has room whenever a publisher waits, but others take it a few times.
+type crowdedGroup struct {
+	fakeGroup
+	refusals int
+}
+
+func (g *crowdedGroup) Append(a *datagroup.Append, done kernel.Completion, token uint64) error {
+	if g.refusals > 0 {
+		g.refusals--
+		return kernel.ErrBusy
+	}
+	return g.fakeGroup.Append(a, done, token)
+}
+
+func TestPublishWaitsAgainIfOthersTakeTheRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		first, second, got := &crowdedGroup{refusals: 3}, &crowdedGroup{refusals: 3}, &outcomes{}
+		p, route := fanOut(got, &first.fakeGroup, &second.fakeGroup)
+		p.publisher = p
+		route.targets[0].group, route.targets[1].group = first, second
+
+		if _, err := p.send(route, &kernel.Record{}, p.sink, 1); err != nil || second.done == nil {
+			t.Fatalf("got the error %v and the outcomes %v, want both appends made", err, got.flushed)
+		}
+		first.complete(kernel.Result{})
+		second.complete(kernel.Result{})
+		if len(got.flushed) != 1 || got.flushed[0].Err != nil {
+			t.Errorf("got the outcomes %v, want one success", got.flushed)
+		}
+	})
+}
