@@ -73,3 +73,34 @@ func TestFailingFlushRefusesPublishers(t *testing.T) {
 		publish(t, g, set, 1, 10)
 	})
 }
+
+// A backup and a split may wait for the same flush.
+func TestEveryWaiterSeesTheEndOfAFlush(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		stalled := make(chan struct{})
+		resume := sync.OnceFunc(func() { close(stalled) })
+		stall := vfstest.Rule{Op: vfstest.OpWrite, Name: "*.seg.tmp", Before: func(vfstest.Op, string) { <-stalled }}
+		n := newNode(t, vfstest.NewFault(vfstest.NewMem(), stall), "data")
+		g := n.open()
+		defer n.close(g)
+		defer resume()
+
+		parts, _ := queue(t, g, 1, 1, kernel.RetainUsed)
+		publish(t, g, g.Targets(parts...), 0, 1)
+		ctx := soon(t)
+		_, err := g.do(ctx, fsm.FlushCommand())
+		must(t, err)
+
+		const waiters = 20
+		outcomes := make(chan error, waiters)
+		for range waiters {
+			go func() { outcomes <- g.awaitFlush(ctx) }()
+		}
+		synctest.Wait()
+		resume()
+		synctest.Wait()
+		if got := len(outcomes); got != waiters {
+			t.Errorf("after the flush, %d waiters have returned, want %d", got, waiters)
+		}
+	})
+}

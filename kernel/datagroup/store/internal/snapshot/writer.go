@@ -100,16 +100,16 @@ type Writer struct {
 	holds    []*Hold         // checkpoints protected by backups
 	excluded map[uint64]bool // segments that cannot be compacted
 	queue    []*Job
-	resets   atomic.Uint64 // calls of Reset; written under mu
-	warned   bool          // about the length of queue, since it was last empty
-	waiting  atomic.Int32  // length of queue
-	wake     chan struct{} // capacity 1
-	stepped  chan struct{} // capacity 1: a step has ended
+	resets   atomic.Uint64   // calls of Reset; written under mu
+	warned   bool            // about the length of queue, since it was last empty
+	waiting  atomic.Int32    // length of queue
+	wake     chan struct{}   // capacity 1
+	stepped  kernel.Notifier // a step has ended
 }
 
 // NewWriter returns an idle Writer. kept is the result of Load.
 func NewWriter(cfg Config, kept []Files) *Writer {
-	return &Writer{Config: cfg, kept: kept, wake: make(chan struct{}, 1), stepped: make(chan struct{}, 1)}
+	return &Writer{Config: cfg, kept: kept, wake: make(chan struct{}, 1)}
 }
 
 // Backoff for failed flushes. The first failures are not logged as errors.
@@ -139,7 +139,7 @@ func (w *Writer) Run(ctx context.Context, stepped func()) {
 			more, err = w.Step()
 			w.failing.Store(err != nil && pause >= flushLogThreshold)
 			stepped()
-			kernel.Signal(w.stepped)
+			w.stepped.Broadcast()
 			if err == nil {
 				if w.Metrics.Checkpoints.Load() > made {
 					pause = flushRetry
@@ -351,16 +351,21 @@ func (w *Writer) Full() bool { return w.full.Load() }
 // Failing reports whether the last step failed, also after retries.
 func (w *Writer) Failing() bool { return w.failing.Load() }
 
-// Wait waits until no flush is queued, or returns the error of ctx.
+// Wait waits until no flush is queued, or returns the error of ctx. Several may wait at once, such as a
+// backup and a split.
 func (w *Writer) Wait(ctx context.Context) error {
-	for w.Pending() {
+	for {
+		stepped := w.stepped.Wait()
+		if !w.Pending() {
+			return nil
+		}
+
 		select {
-		case <-w.stepped:
+		case <-stepped:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
-	return nil
 }
 
 // maxPendingFlushes is how many flushes may wait for their checkpoint before publishers
