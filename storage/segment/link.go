@@ -312,6 +312,7 @@ func (f *linkedFile) locate(pos int64) (file vfs.File, offset, length int64) {
 
 // ReadAt implements io.ReaderAt. A linked file that is too short gives ErrCorrupt.
 func (f *linkedFile) ReadAt(p []byte, pos int64) (n int, err error) {
+	own := readAhead{file: f.File}
 	for n < len(p) {
 		at := pos + int64(n)
 		if at >= f.size {
@@ -320,6 +321,11 @@ func (f *linkedFile) ReadAt(p []byte, pos int64) (n int, err error) {
 
 		file, offset, length := f.locate(at)
 		part := p[n:][:min(int64(len(p)-n), length)]
+		if file == f.File && len(part) == baseOffsetSize && own.read(part, offset) {
+			n += len(part)
+			continue
+		}
+
 		got, err := file.ReadAt(part, offset)
 		n += got
 		switch {
@@ -331,6 +337,24 @@ func (f *linkedFile) ReadAt(p []byte, pos int64) (n int, err error) {
 		}
 	}
 	return n, nil
+}
+
+// readAhead reads the base offsets of linked batches, which are adjacent in the segment's own file, with
+// few system calls.
+type readAhead struct {
+	file   vfs.File
+	offset int64 // of data
+	data   []byte
+}
+
+// read fills p from an offset that is not below that of the previous call. It reports whether it could.
+func (r *readAhead) read(p []byte, offset int64) bool {
+	if offset+int64(len(p)) > r.offset+int64(len(r.data)) {
+		buf := make([]byte, 64*baseOffsetSize)
+		n, _ := r.file.ReadAt(buf, offset) // the caller repeats a read that fails, and gets the error
+		r.offset, r.data = offset, buf[:n]
+	}
+	return copy(p, r.data[offset-r.offset:]) == len(p)
 }
 
 // WriteAt overwrites bytes that are not linked, for Repair.
