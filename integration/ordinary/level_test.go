@@ -6,7 +6,6 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -45,7 +44,8 @@ func (in *installation) sample(t *testing.T) (s sample) {
 	return s
 }
 
-// wantLevel compares the median of the last quarter of the samples with that of the quarter before.
+// wantLevel compares the mean of the last quarter of the samples with that of the quarter before. Heap and disk
+// rise and fall with each flush, so a median would jump between their few levels.
 func wantLevel(t *testing.T, samples []sample) {
 	t.Helper()
 	if len(samples) < minSamples {
@@ -66,7 +66,7 @@ func wantLevel(t *testing.T, samples []sample) {
 		{"goroutines", func(s sample) float64 { return s.goroutines }, 1.02},
 		{"p99 in ms", func(s sample) float64 { return s.p99.Seconds() * 1000 }, 2},
 	} {
-		before, after := median(third, figure.of), median(last, figure.of)
+		before, after := mean(third, figure.of), mean(last, figure.of)
 		t.Logf("%s: %.1f in the third quarter, %.1f in the last", figure.name, before, after)
 		if after > before*figure.factor {
 			t.Errorf("%s: got %.1f in the last quarter, want at most %v times the %.1f of the third", figure.name, after, figure.factor, before)
@@ -74,13 +74,12 @@ func wantLevel(t *testing.T, samples []sample) {
 	}
 }
 
-func median(samples []sample, of func(sample) float64) float64 {
-	var values []float64
+func mean(samples []sample, of func(sample) float64) float64 {
+	var sum float64
 	for _, s := range samples {
-		values = append(values, of(s))
+		sum += of(s)
 	}
-	slices.Sort(values)
-	return values[len(values)/2]
+	return sum / float64(len(samples))
 }
 
 // explained matches the warnings that the scenario asks for.
