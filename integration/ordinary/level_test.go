@@ -18,19 +18,22 @@ const minSamples = 40
 
 // sample is the state after one round. The resources are sums over the nodes.
 type sample struct {
-	heap, disk        float64 // MiB
+	heap, cache, disk float64 // MiB; heap is without the cache, which has a fixed limit
 	files, goroutines float64
 	p99               time.Duration
 }
 
 func (s sample) String() string {
-	return fmt.Sprintf("heap %.0f MiB, disk %.0f MiB, %.0f open files, %.0f goroutines, p99 %v", s.heap, s.disk, s.files, s.goroutines, s.p99.Round(100*time.Microsecond))
+	return fmt.Sprintf("heap %.0f MiB, cache %.0f MiB, disk %.0f MiB, %.0f open files, %.0f goroutines, p99 %v",
+		s.heap, s.cache, s.disk, s.files, s.goroutines, s.p99.Round(100*time.Microsecond))
 }
 
 func (in *installation) sample(t *testing.T) (s sample) {
 	for _, n := range in.nodes {
 		n.API().Must(t, "GET", "/debug/pprof/heap?gc=1", nil)
-		s.heap += n.Metric(t, "go_memstats_heap_alloc_bytes") / (1 << 20)
+		cache := n.Metric(t, "trivium_log_cache_bytes") / (1 << 20)
+		s.heap += n.Metric(t, "go_memstats_heap_alloc_bytes")/(1<<20) - cache
+		s.cache += cache
 		s.files += n.Metric(t, "process_open_fds")
 		s.goroutines += n.Metric(t, "go_goroutines")
 
@@ -44,8 +47,8 @@ func (in *installation) sample(t *testing.T) (s sample) {
 	return s
 }
 
-// wantLevel compares the mean of the last quarter of the samples with that of the quarter before. Heap and disk
-// rise and fall with each flush, so a median would jump between their few levels.
+// wantLevel compares the mean of the last quarter of the samples with that of the quarter before. Disk use rises
+// and falls with each flush, so a median would jump between its few levels.
 func wantLevel(t *testing.T, samples []sample) {
 	t.Helper()
 	if len(samples) < minSamples {

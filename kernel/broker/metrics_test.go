@@ -39,7 +39,7 @@ func TestNodeReportsStoreMetrics(t *testing.T) {
 		t.Fatal(err)
 	}
 	series := map[string]int{"trivium_alarm": 3, "trivium_alarms_total": 3, "trivium_disk_free_bytes": 1, "trivium_wal_syncs_total": 1,
-		"trivium_wal_sync_seconds_total": 1, "trivium_wal_appended_bytes_total": 1, "trivium_wal_files": 1,
+		"trivium_wal_sync_seconds_total": 1, "trivium_wal_appended_bytes_total": 1, "trivium_wal_files": 1, "trivium_log_cache_bytes": 1,
 		"trivium_log_records_total": 2, "trivium_commit_seconds": 2}
 	gauges := map[string]float64{"trivium_data_groups_led": 1, "trivium_data_group_replicas": 1, "trivium_queues": 1, "trivium_connections": 1}
 	for _, f := range families {

@@ -50,6 +50,7 @@ var (
 	descSyncTime        = newDesc("wal_sync_seconds_total", "Time spent in syncs of the write-ahead log.")
 	descWALBytes        = newDesc("wal_appended_bytes_total", "Bytes appended to the write-ahead log.")
 	descWALFiles        = newDesc("wal_files", "Files of the write-ahead log.")
+	descLogCache        = newDesc("log_cache_bytes", "Memory for cached log entries and blocks of segments.")
 	descDiscards        = newDesc("messages_discarded_total", "Messages discarded, once per queue or subscriber that lost them.", "reason")
 	descRebased         = newDesc("replica_rebased_total", "Checkpoints installed from a peer because no peer had a missing segment.", "data_group")
 )
@@ -59,7 +60,8 @@ func (c replicaCollector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{descMembers, descRelayed, descLeaving, descQuorum, descLagging, descLag, descMissing,
 		descLoad, descStored, descRebalancing, descPaused, descLeads, descTerm, descCommitAt, descApplied, descLogBytes, descVoters,
 		descFullyReplicated, descPulled, descPulledB, descRebased, descLapses, descExpiry, descAlarm, descRaised, descDiskFree,
-		descVersion, descSupported, descMismatches, descClockOffset, descClockAgreed, descSyncs, descSyncTime, descWALBytes, descWALFiles, descDiscards} {
+		descVersion, descSupported, descMismatches, descClockOffset, descClockAgreed, descSyncs, descSyncTime, descWALBytes, descWALFiles,
+		descLogCache, descDiscards} {
 		ch <- d
 	}
 	for _, d := range tierDescs {
@@ -101,7 +103,7 @@ func (c replicaCollector) Collect(ch chan<- prometheus.Metric) {
 		}
 	}
 
-	n.collectWAL(ch)
+	n.collectStorage(ch)
 	n.collectTier(ch, gauge)
 	n.collectCluster(gauge)
 	gauge(descRelayed, float64(n.relayedPeers()))
@@ -172,13 +174,14 @@ func collectRaft(ch chan<- prometheus.Metric, id string, g *raftgroup.Group) {
 	}
 }
 
-// collectWAL exports the metrics of the shared WAL.
-func (n *Node) collectWAL(ch chan<- prometheus.Metric) {
+// collectStorage exports the metrics of the WAL and the cache, which all groups share.
+func (n *Node) collectStorage(ch chan<- prometheus.Metric) {
 	s := n.WAL.Stats()
 	for d, v := range map[*prometheus.Desc]float64{descSyncs: float64(s.Syncs), descSyncTime: s.SyncTime.Seconds(), descWALBytes: float64(s.AppendedBytes)} {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, v)
 	}
 	ch <- prometheus.MustNewConstMetric(descWALFiles, prometheus.GaugeValue, float64(s.Files))
+	ch <- prometheus.MustNewConstMetric(descLogCache, prometheus.GaugeValue, float64(n.cache.Bytes()))
 }
 
 func flag(on bool) float64 {
