@@ -83,7 +83,7 @@ func TestShrinkRemovesNodesThatReturnOnlyAsNewInstances(t *testing.T) {
 	}
 	surplus[0].Kill() // it does not learn of its removal
 	surplus[1].ExpectExit()
-	wantCommand(t, stays, "cluster shrink 2", 0, "node 3 removed\nnode 4 removed")
+	wantCommand(t, stays, "cluster shrink 2", 0, "node 3 removed", "node 4 removed") // a slow removal also prints its progress
 	wantCommand(t, stays, "cluster shrink 2", 0, "no node above 2")
 	for _, n := range surplus {
 		n.Kill()

@@ -21,10 +21,12 @@ import (
 )
 
 // wantCommand runs a CLI command on n and checks its exit code and a part of its output.
-func wantCommand(t *testing.T, n *harness.Node, line string, code int, text string) {
+func wantCommand(t *testing.T, n *harness.Node, line string, code int, texts ...string) {
 	t.Helper()
-	if out, got := command(t, n, line); got != code || !strings.Contains(out, text) {
-		t.Fatalf("%s: got exit code %d and output %q, want %d and %q", line, got, out, code, text)
+	out, got := command(t, n, line)
+	missing := slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(out, text) })
+	if got != code || missing {
+		t.Fatalf("%s: got exit code %d and output %q, want %d and %q", line, got, out, code, texts)
 	}
 }
 
