@@ -347,7 +347,7 @@ func (r *round) add(q *request) {
 			dataSum: q.sums[i], length: uint32(len(l.Data)), ext: uint16(len(l.Extensions))}
 		off := r.off
 		r.put(&h, l.Data, l.Extensions)
-		r.locs = append(r.locs, loc{file: r.file, off: uint32(off), size: uint32(r.off - off)})
+		r.locs = append(r.locs, loc{file: r.file, off: uint32(off), size: uint32(r.off - off), term: l.Term})
 	}
 }
 

@@ -66,6 +66,9 @@ func (m *model) diff(g *Group) error {
 			!bytes.Equal(l.Extensions, w.Extensions) || !l.AppendedAt.Equal(w.AppendedAt) {
 			return fmt.Errorf("group %d entry %d differs from the one written", g.id, i)
 		}
+		if term, err := g.Term(i); err != nil || term != w.Term {
+			return fmt.Errorf("group %d: Term(%d) = %d, %v; want %d", g.id, i, term, err, w.Term)
+		}
 	}
 	for k, v := range m.kv {
 		if got, err := g.Get([]byte(k)); err != nil || string(got) != v {

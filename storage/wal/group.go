@@ -29,12 +29,13 @@ type Group struct {
 	voteTerm []byte // buffered until the candidate is set; see Set
 }
 
-// loc is the location of an entry.
+// loc is the location and the term of an entry.
 type loc struct {
 	file *file
 	off  uint32
 	size uint32 // frame size
 	sum  uint64 // frame bytes of the group before this entry, since Open
+	term uint64
 }
 
 var (
@@ -106,6 +107,17 @@ func (g *Group) GetLog(index uint64, l *raft.Log) error {
 	}
 	h.toLog(data, ext, l)
 	return nil
+}
+
+// Term returns the term of an entry, or raft.ErrLogNotFound. It does not read the disk, because each
+// heartbeat searches the log for the end of a term.
+func (g *Group) Term(index uint64) (uint64, error) {
+	g.mu.RLock()
+	defer g.mu.RUnlock()
+	if index < g.first || index >= g.next {
+		return 0, raft.ErrLogNotFound
+	}
+	return g.locs[index-g.first].term, nil
 }
 
 // Data returns the payload of one entry. It may be shared and must not be

@@ -8,8 +8,6 @@ import (
 	"path"
 	"slices"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
@@ -261,7 +259,7 @@ func (rp *replay) unused(s *scanner, off int64) (int64, bool, error) {
 // apply replays one frame. It returns a description of the inconsistency, or "".
 func (rp *replay) apply(f *file, h *frame, data []byte, off int64, i int) string {
 	g := rp.w.group(h.group)
-	at := loc{file: f, off: uint32(off), size: uint32(h.size())}
+	at := loc{file: f, off: uint32(off), size: uint32(h.size()), term: h.term}
 	switch h.kind {
 	case kindState:
 		return rp.state(g, h, data, i)
@@ -396,15 +394,6 @@ func (rp *replay) finish() error {
 		}
 	}
 	return nil
-}
-
-// Term returns the term of an entry.
-func (g *Group) Term(index uint64) (uint64, error) {
-	var l raft.Log
-	if err := g.GetLog(index, &l); err != nil {
-		return 0, err
-	}
-	return l.Term, nil
 }
 
 // scanWindow is the unit of sequential reads.

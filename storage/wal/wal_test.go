@@ -137,6 +137,22 @@ func TestTailCache(t *testing.T) {
 	}
 }
 
+func TestTermDoesNotReadTheDisk(t *testing.T) {
+	fault := vfstest.NewFault(vfstest.NewMem())
+	w := openTest(t, fault, Options{TailCacheBytes: 1})
+	defer w.Close()
+	g := w.Group(1)
+	must(t, g.StoreLogs(entries(1, 3, 1000)))
+
+	fault.Add(vfstest.Rule{Op: vfstest.OpRead, Err: io.ErrUnexpectedEOF})
+	if term, err := g.Term(1); err != nil || term != 1 {
+		t.Errorf("Term(1) = %d, %v; want 1", term, err)
+	}
+	if _, err := g.Term(4); !errors.Is(err, raft.ErrLogNotFound) {
+		t.Errorf("Term(4): got the error %v, want %v", err, raft.ErrLogNotFound)
+	}
+}
+
 // TestCorruption flips bits throughout a synced log. Open must not lose entries
 // silently, except in the last write: corruption there looks like a torn write and is
 // truncated.
