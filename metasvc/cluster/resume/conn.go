@@ -28,6 +28,8 @@ const (
 	ackBytes = 256 << 10
 	// maxUnacked exceeds the socket buffers of any path, so only a faulty peer reaches it.
 	maxUnacked = 128 << 20
+	// The buffer of unacknowledged bytes shrinks after this many received frames during which it was too large.
+	shrinkFrames = 256
 
 	flagPing = 1
 
@@ -59,6 +61,7 @@ type Conn struct {
 	err     error
 
 	unacked  bytes.Buffer // the written bytes from offset acked on
+	oversize int          // consecutive frames during which unacked was too large
 	acked    uint64
 	received uint64 // bytes returned by Read
 	reported uint64 // received, as last acknowledged
@@ -286,6 +289,7 @@ func (c *Conn) readHeader(p *path) error {
 	if p.offset > c.received || p.left < 0 || ack > c.acked+uint64(c.unacked.Len()) {
 		return errFrame
 	}
+	c.shrinkUnacked()
 	if ack > c.acked {
 		c.unacked.Next(int(ack - c.acked))
 		c.acked = ack
@@ -299,6 +303,22 @@ func (c *Conn) readHeader(p *path) error {
 		c.flushSoon()
 	}
 	return nil
+}
+
+// shrinkUnacked frees the memory that an earlier burst needed. It waits for shrinkFrames calls, so that
+// a busy stream does not allocate its buffer again and again. The caller holds mu.
+func (c *Conn) shrinkUnacked() {
+	isTooLarge := c.unacked.Cap() > 4*max(c.unacked.Len(), ackBytes)
+	if !isTooLarge {
+		c.oversize = 0
+		return
+	}
+
+	c.oversize++
+	if c.oversize == shrinkFrames {
+		c.unacked = *bytes.NewBuffer(bytes.Clone(c.unacked.Bytes()))
+		c.oversize = 0
+	}
 }
 
 // closeRetired closes the earlier paths. The caller holds mu.

@@ -98,6 +98,34 @@ func TestMovesLoseAndRepeatNothing(t *testing.T) {
 	wg.Wait()
 }
 
+func TestMemoryOfABurstIsFreed(t *testing.T) {
+	const burst = 8 << 20
+	dialer, listener, _ := connect(t, new(Table))
+	go io.Copy(listener, listener) //nolint:errcheck // it ends with the stream
+
+	echo := func(size int) {
+		want := make([]byte, size)
+		_, _ = rand.NewChaCha8([32]byte{}).Read(want)
+		go dialer.Write(want) //nolint:errcheck // the read reports the error
+
+		got := make([]byte, size)
+		if _, err := io.ReadFull(dialer, got); err != nil || !bytes.Equal(got, want) {
+			t.Fatalf("echo of %d bytes: got other bytes or the error %v, want the same bytes", size, err)
+		}
+	}
+
+	echo(burst)
+	for range 2 * shrinkFrames {
+		echo(100)
+	}
+
+	dialer.mu.Lock()
+	defer dialer.mu.Unlock()
+	if got := dialer.unacked.Cap(); got > burst/8 {
+		t.Errorf("buffer after a burst and small writes: got %d bytes, want at most %d", got, burst/8)
+	}
+}
+
 func TestCheckNoticesOnlyACutPath(t *testing.T) {
 	dialer, listener, cut := connect(t, new(Table))
 	go io.Copy(io.Discard, dialer)   //nolint:errcheck // it ends with the stream
