@@ -110,6 +110,11 @@ public class ClientChecks {
                 equal("members", group.members().size(), 2);
                 fails(GroupNotEmptyException.class, () -> admin.deleteConsumerGroups(List.of(name)).all().get());
             }
+            // An eager rebalance would deliver again what was read before it and not committed.
+            await("the first member has all partitions again", () -> {
+                equal("repeated records", one.poll(POLL).count(), 0);
+                return one.assignment().size() == 4;
+            });
             produce(100, 200, 4);
             equal("records after a member left", numbers(read(one, 100)), range(100, 200));
             one.commitSync();
