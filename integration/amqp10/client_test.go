@@ -56,13 +56,23 @@ func queueAddress(name string) string { return "/queues/" + url.PathEscape(name)
 // manage sends a management request and returns the status and body of the response.
 func (c *client) manage(method, path string, body any) (int, any) {
 	c.t.Helper()
+	response, err := c.tryManage(method, path, body)
+	harness.Must(c.t, err)
+
+	status, _ := strconv.Atoi(*response.Properties.Subject)
+	return status, response.Value
+}
+
+// tryManage sends a management request and returns the response.
+func (c *client) tryManage(method, path string, body any) (*amqp.Message, error) {
+	c.t.Helper()
 	if c.requests == nil {
 		paired := map[string]any{"paired": true}
 		c.responses = c.receiver("/management", &amqp.ReceiverOptions{
 			Name: "pair", Properties: paired, Credit: 100, RequestedSenderSettleMode: amqp.SenderSettleModeSettled.Ptr(),
 		})
 
-		var err error // RabbitMQ has the credit by the time that this link is attached
+		var err error
 		c.requests, err = c.NewSender(soon(c.t), "/management", &amqp.SenderOptions{Name: "pair", Properties: paired, SettlementMode: amqp.SenderSettleModeSettled.Ptr()})
 		harness.Must(c.t, err)
 	}
@@ -71,10 +81,10 @@ func (c *client) manage(method, path string, body any) (int, any) {
 	}
 
 	request := &amqp.Message{Value: body, Properties: &amqp.MessageProperties{MessageID: "id", To: &path, Subject: &method, ReplyTo: new("$me")}}
-	harness.Must(c.t, c.requests.Send(soon(c.t), request, nil))
-	response := c.receive(c.responses)
-	status, _ := strconv.Atoi(*response.Properties.Subject)
-	return status, response.Value
+	if err := c.requests.Send(soon(c.t), request, nil); err != nil {
+		return nil, err
+	}
+	return c.responses.Receive(soon(c.t), nil)
 }
 
 // expect is manage for a request that must have that status.

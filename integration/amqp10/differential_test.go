@@ -5,6 +5,7 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"testing"
 	"time"
 
@@ -57,7 +58,7 @@ type sequence struct {
 }
 
 func newSequence(t *testing.T, at harness.Addresses, queue string, seed uint64) *sequence {
-	s := &sequence{client: dial(t, at), random: rand.New(rand.NewPCG(seed, 0)), queue: queue}
+	s := &sequence{client: dialWithManagement(t, at), random: rand.New(rand.NewPCG(seed, 0)), queue: queue}
 	_, s.old = at.DialAMQP(t)
 	harness.Must(t, s.old.Confirm(false))
 
@@ -66,6 +67,19 @@ func newSequence(t *testing.T, at harness.Addresses, queue string, seed uint64) 
 	s.expect(204, "PUT", "/exchanges/"+s.queue, map[string]any{"type": oneOf(s, "direct", "topic"), "durable": true})
 	s.expect(204, "POST", "/bindings", map[string]any{"source": s.queue, "destination_queue": s.queue, "binding_key": "bound", "arguments": map[string]any{}})
 	return s
+}
+
+// dialWithManagement returns a client whose management link has credit. go-amqp grants credit in the
+// background, and RabbitMQ ends the session if the first request arrives before it.
+func dialWithManagement(t *testing.T, at harness.Addresses) *client {
+	for {
+		c := dial(t, at)
+		_, err := c.tryManage("GET", queueAddress("missing"), nil)
+		if err == nil || !strings.Contains(err.Error(), "management link from RabbitMQ") {
+			harness.Must(t, err)
+			return c
+		}
+	}
 }
 
 func oneOf[T any](s *sequence, values ...T) T { return values[s.random.IntN(len(values))] }
