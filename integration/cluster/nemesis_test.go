@@ -263,11 +263,16 @@ func (a *testCluster) broken(n *harness.Node, r harness.Rule) {
 // degradeLeaderDisk injects a disk fault on the leader and expects a failover if there
 // are other nodes.
 func (a *testCluster) degradeLeaderDisk(r harness.Rule) {
-	n := a.target()
 	if len(a.nodes()) == 1 {
-		a.broken(n, r)
+		a.broken(a.target(), r)
 		return
 	}
+
+	// Leaders stay where they are while half of the voters count as slow.
+	a.must(a.c.WaitFastDisks(2*recoveryTimeout), "recovery from earlier disk faults")
+	a.must(a.c.WaitHealthy(recoveryTimeout), "return of the preferred leaders")
+
+	n := a.target()
 	a.must(n.InjectFault(r), "break node %d", n.ID)
 	_, err := a.c.NextGroupLeader(a.aim, n, recoveryTimeout)
 	a.must(err, "failover from a slow disk")

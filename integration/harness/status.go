@@ -223,6 +223,23 @@ func (c *Cluster) NextGroupLeader(group uint32, last *Node, timeout time.Duratio
 	return leader, err
 }
 
+// WaitFastDisks waits until no node reports a slow disk, which it does for 30 s after a slow write.
+func (c *Cluster) WaitFastDisks(timeout time.Duration) error {
+	return wait.Poll(timeout, func() error {
+		s, err := c.Nodes[0].Status()
+		if err != nil {
+			return err
+		}
+
+		for _, m := range s.Nodes {
+			if m.Slow {
+				return fmt.Errorf("node %s reports a slow disk", m.Name)
+			}
+		}
+		return nil
+	})
+}
+
 // WaitHealthy waits until every member reports all members as reachable and fully
 // replicated, and every group as having its assigned voters and its preferred leader.
 func (c *Cluster) WaitHealthy(timeout time.Duration) error {
