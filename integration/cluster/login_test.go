@@ -5,10 +5,12 @@ import (
 	"encoding/binary"
 	"io"
 	"net"
+	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	amqp10 "github.com/Azure/go-amqp"
 	"github.com/eclipse/paho.golang/paho"
 
 	"github.com/trivium-mq/trivium/integration/harness"
@@ -93,6 +95,13 @@ func TestLoginWithoutAMajority(t *testing.T) {
 		return method != connectionTune
 	})
 	if method != connectionClose || code != 541 {
-		t.Errorf("method %d with %d", method, code)
+		t.Errorf("AMQP 0-9-1: got method %d with %d, want connection.close with 541", method, code)
+	}
+
+	ctx, cancel := context.WithTimeout(t.Context(), recoveryTimeout)
+	defer cancel()
+	_, err := amqp10.Dial(ctx, "amqp://"+last.AMQP, &amqp10.ConnOptions{SASLType: amqp10.SASLTypePlain(harness.ClusterUser, harness.ClusterPassword)})
+	if err == nil || !strings.Contains(err.Error(), "code 0x4") {
+		t.Errorf("AMQP 1.0: got %v, want the SASL outcome sys-temp", err)
 	}
 }

@@ -463,9 +463,10 @@ func (b *Broker) WaitReady(ctx context.Context) error {
 	return b.Ready()
 }
 
-// Authenticate is users.Manager.Authenticate after WaitReady.
+// Authenticate is users.Manager.Authenticate, or the error of Ready. It does not call WaitReady, because
+// ctx must outlast the queue of logins, and a client should not wait that long for an unavailable node.
 func (b *Broker) Authenticate(ctx context.Context, tenant, user, password string, remote net.Addr) (kernel.Identity, error) {
-	if err := b.WaitReady(ctx); err != nil {
+	if err := b.Ready(); err != nil {
 		return kernel.Identity{}, err
 	}
 	return b.Manager.Authenticate(ctx, tenant, user, password, remote)

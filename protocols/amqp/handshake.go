@@ -262,7 +262,8 @@ const (
 	mechanismAnonymous = "ANONYMOUS" // RFC 4505
 )
 
-// mechanisms returns the space-separated SASL mechanisms offered to the client.
+// mechanisms returns the space-separated SASL mechanisms offered to the client. It first waits for the
+// node to become ready, for at most the handshake timeout.
 func (c *conn) mechanisms() string {
 	list := []string{mechanismPlain, mechanismAMQPlain}
 	if _, ok := listener.PeerUser(c.nc); ok {
@@ -326,13 +327,11 @@ func (c *conn) authenticate(mechanism string, response []byte) (kernel.Identity,
 
 // checkPassword may wait behind other logins. That does not count towards the handshake timeout.
 func (c *conn) checkPassword(user, password string) (kernel.Identity, error) {
-	if c.ready.Err() != nil { // the node has not become ready
-		return c.srv.backend.Authenticate(c.ready, kernel.DefaultTenant, user, password, c.nc.RemoteAddr())
-	}
-
 	left := time.Until(c.openBy)
 	id, err := c.srv.backend.Authenticate(c.login, kernel.DefaultTenant, user, password, c.nc.RemoteAddr())
-	c.in.SetDeadline(time.Now().Add(left))
+	if left > 0 { // otherwise mechanisms has allowed time to report the error
+		c.in.SetDeadline(time.Now().Add(left))
+	}
 	return id, err
 }
 

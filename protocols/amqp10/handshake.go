@@ -161,9 +161,13 @@ func (c *conn) mechanisms() []wire.Symbol {
 
 // authenticate may wait behind other logins.
 func (c *conn) authenticate(request *wire.SASLInit) (kernel.Identity, error) {
+	b, remote := c.srv.cfg.Broker, c.nc.RemoteAddr()
+	if err := b.Ready(); err != nil { // mechanisms has waited for it
+		return kernel.Identity{}, err
+	}
+
 	ctx, cancel := context.WithTimeout(c.ctx, maxLoginWait)
 	defer cancel()
-	b, remote := c.srv.cfg.Broker, c.nc.RemoteAddr()
 	certified, hasCertificate := listener.PeerUser(c.nc)
 
 	switch {
