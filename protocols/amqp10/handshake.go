@@ -155,6 +155,8 @@ func (c *conn) mechanisms() []wire.Symbol {
 	defer cancel()
 	if _, err := c.srv.cfg.Broker.Anonymous(ctx, kernel.DefaultTenant, c.nc.RemoteAddr()); err == nil {
 		list = append(list, mechanismAnonymous)
+	} else if isTemporary(err) { // the handshake deadline has passed; allow time to report the error
+		c.in.SetDeadline(time.Now().Add(flow.CloseTimeout))
 	}
 	return list
 }
