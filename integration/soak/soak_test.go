@@ -46,12 +46,18 @@ func resources(t *testing.T, b *harness.Broker) []*resource {
 	gauge := func(name string, unit float64) func() float64 {
 		return func() float64 { return b.Metric(t, name) / unit }
 	}
+	// The log cache has a fixed limit, and garbage would count by chance.
+	liveHeap := func() float64 {
+		b.API().Must(t, "GET", "/debug/pprof/heap?gc=1", nil)
+		return (b.Metric(t, "go_memstats_heap_alloc_bytes") - b.Metric(t, "trivium_log_cache_bytes")) / mib
+	}
+
 	return []*resource{
 		{name: "wal/ MiB", read: disk("wal"), level: peak, slack: 65}, // one file
 		{name: "kv/ MiB", read: disk("kv"), level: low, slack: 12},
 		{name: "group-1/ MiB", read: disk("group-1"), level: low, slack: 12},
 		{name: "catalog/ MiB", read: disk("catalog"), level: low, slack: 0.5},
-		{name: "heap MiB", read: gauge("go_memstats_heap_alloc_bytes", mib), level: low, slack: 8},
+		{name: "heap MiB", read: liveHeap, level: low, slack: 8},
 		{name: "resident MiB", read: gauge("process_resident_memory_bytes", mib), level: low, slack: 32},
 		{name: "goroutines", read: gauge("go_goroutines", 1), level: low, slack: 5},
 		{name: "open files", read: gauge("process_open_fds", 1), level: low, slack: 8},
