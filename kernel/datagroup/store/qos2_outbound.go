@@ -211,10 +211,11 @@ func (s *shard) sessionHolder(sg *shareGroup, session string) sharegroup.Consume
 	return id
 }
 
-// closeSessionHolder removes a session's holder if it is empty or the session ended.
-func (s *shard) closeSessionHolder(sg *shareGroup, session string, always bool) {
+// closeSessionHolder removes a session's holder if it is empty. The holder of a session that has ended
+// may already have records of the next session with its name.
+func (s *shard) closeSessionHolder(sg *shareGroup, session string) {
 	id, ok := sg.sessionHolders[session]
-	if !ok || sg.group == nil || (!always && sg.group.Held(id) > 0) {
+	if !ok || sg.group == nil || sg.group.Held(id) > 0 {
 		return
 	}
 	delete(sg.sessionHolders, session)
@@ -239,7 +240,7 @@ func (s *shard) reacquireBound(sg *shareGroup) {
 func (s *shard) onQoS2Event(sg *shareGroup, e *event) {
 	if e.Kind == fsm.EventForgotten {
 		if !sg.gone {
-			s.closeSessionHolder(sg, e.Session, true)
+			s.closeSessionHolder(sg, e.Session)
 		}
 		return
 	}
@@ -336,6 +337,7 @@ func (s *shard) undoBinds(waits []qos2Wait) {
 				}, s.clock.mono())
 			}
 		}
+		s.closeSessionHolder(sg, w.consumer.session)
 		s.queue(sg)
 	}
 }
@@ -400,7 +402,7 @@ func (s *shard) rejectAbandoned(sg *shareGroup, at kernel.RecordID, o *abandoned
 	_, _ = sg.group.Settle(at.Partition, sharegroup.Ack{
 		Consumer: to, First: at.Offset, Last: at.Offset, Outcome: sharegroup.Reject,
 	}, s.clock.mono())
-	s.closeSessionHolder(sg, "", false)
+	s.closeSessionHolder(sg, "")
 }
 
 func (s *shard) endAbandoned(o *abandonedDelivery) {

@@ -112,6 +112,40 @@ func TestAbandonedQoS2DeliveriesAfterFailover(t *testing.T) {
 	}
 }
 
+func TestEndOfASessionKeepsTheBindingsOfItsSuccessor(t *testing.T) {
+	s := newStepped(t)
+	part := s.topic(t, 1)[0]
+	id := ShareGroupID(s.command(t, fsm.CreateShareGroupCommand(ShareGroupSpec{Topic: topicN(1), FromStart: true}, 1)).IDs[0])
+	for i := range uint64(2) {
+		must(t, s.Append(s.Targets(part), numbered(i), nil, 0))
+		s.commit(len(s.log.entries)-1, 1)
+	}
+
+	to := newQoS2Receiver()
+	c := join(t, s.Replica, id, kernel.ConsumerOptions{Session: "c"}, to)
+	c.Credit(2)
+	s.step()
+	c.BindQoS2(pid(0), 0, 0)
+	s.step()
+	s.commit(len(s.log.entries)-1, 1)
+
+	// The second record is bound while the end of the session is not yet applied.
+	next := len(s.log.entries)
+	_, err := s.prop.command(fsm.ForgetCommand(c.session, 0))
+	must(t, err)
+	c.BindQoS2(pid(1), 0, 1)
+	s.step()
+	for ; next < len(s.log.entries); next++ {
+		s.commit(next, 1)
+		s.prop.settleTimeout()
+	}
+
+	to.waitCallbacks(t, 2, 0)
+	if ready, held, _ := s.Count(id); ready != 0 || held != 1 {
+		t.Errorf("records: got %d ready and %d held, want 0 and 1", ready, held)
+	}
+}
+
 // orphans counts the abandoned QoS 2 deliveries that are not yet rejected.
 func (rep *Replica) orphans() (n int) {
 	for _, name := range rep.fsm.Sessions() {

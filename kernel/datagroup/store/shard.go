@@ -737,7 +737,7 @@ func (s *shard) leave(c *Consumer) {
 	sg.group.Leave(c.id, true) //nolint:errcheck // the consumer is known to the group
 	delete(sg.consumers, c.id)
 	delete(sg.stale, c.id)
-	s.closeSessionHolder(sg, c.session, false)
+	s.closeSessionHolder(sg, c.session)
 	if len(s.qos2Ops) > 0 {
 		s.collect() // its session may be forgotten next
 	}
