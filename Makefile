@@ -197,7 +197,7 @@ test-orders: build ## create, read, configure and delete a name in every order; 
 
 crash: build ## long crash run: many rounds of kill -9, many more simulated histories
 	TRIVIUM_BIN=$(abspath $(BIN)) TEST_CRASH_ROUNDS=200 $(GO) test -count=1 -timeout 2h -run 'Kill' -v ./integration/crash
-	TEST_HISTORIES=200000 $(GO) test -count=1 -timeout 2h -run 'Histor' -v ./kernel/datagroup/store
+	TEST_HISTORIES=200000 $(GO) test -count=1 -timeout 2h -run '^TestHistories$$' -v ./kernel/datagroup/store
 
 simulate: ## simulate SEEDS cluster histories (default 200000), SPLITS with splits (10000) and STREAMS stream histories (1000), from seed FIRST (1)
 	TEST_HISTORIES=$(or $(SEEDS),200000) TEST_SEED=$(or $(FIRST),1) $(GO) test -count=1 -timeout 24h -run '^Test(Cluster|Catalog)Histories$$' -v ./kernel/datagroup/store ./metasvc
