@@ -16,6 +16,7 @@ import (
 	mqtt "github.com/eclipse/paho.mqtt.golang"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/ledger"
 	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
@@ -161,6 +162,14 @@ func TestSessionsFollowTheirSlots(t *testing.T) {
 			sent++
 		}
 	})
+
+	// Loads are measured every few seconds, and a cluster that seems empty is not balanced.
+	wait.AtLeast(t, "measured sessions", offlineCount, func() float64 {
+		var status struct{ Nodes []ledger.NodeLoad }
+		harness.Must(t, first.Get("/api/cluster", &status))
+		return status.Nodes[0].Load.Sessions
+	})
+
 	harness.Must(t, c.RunAll(c.AddStopped(), c.AddStopped()))
 	wait.AtLeast(wait.Within(t, 6*recoveryTimeout), "the sessions are in three data groups", 3, func() int {
 		pause(ctx, time.Second)
