@@ -10,7 +10,6 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
-	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 const noPayloadChange = `"encoding":"auto"`
@@ -49,11 +48,9 @@ func TestMessagesOfBothFrontEnds(t *testing.T) {
 		t.Errorf("over AMQP: %+v", d)
 	}
 	harness.Must(t, ch.Publish("amq.direct", "k", false, false, amqp.Publishing{Body: []byte("lost")}))
-	harness.Must(t, ch.Publish("", "both", false, false, amqp.Publishing{
+	harness.Must(t, ch.Confirm(false))
+	harness.PublishConfirmed(t, ch, "", "both", amqp.Publishing{
 		Body: []byte{0xff, 1}, MessageId: "m", Headers: amqp.Table{"n": int32(5), "t": "x"},
-	}))
-	wait.For(t, "the message is there", func() bool {
-		return harness.Get[object](t, g, "/api/queues/%2F/both")["messages"] == 1.0
 	})
 	got := take(t, "both", "ack_requeue_false", 10, noPayloadChange)
 	if len(got) != 1 || got[0].Encoding != "base64" || got[0].Payload != base64.StdEncoding.EncodeToString([]byte{0xff, 1}) ||
