@@ -46,7 +46,7 @@ func resources(t *testing.T, b *harness.Broker) []*resource {
 	gauge := func(name string, unit float64) func() float64 {
 		return func() float64 { return b.Metric(t, name) / unit }
 	}
-	// The log cache has a fixed limit, and garbage would count by chance.
+	// Garbage and the log cache, which has a fixed limit, are left out because they vary between samples.
 	liveHeap := func() float64 {
 		b.API().Must(t, "GET", "/debug/pprof/heap?gc=1", nil)
 		return (b.Metric(t, "go_memstats_heap_alloc_bytes") - b.Metric(t, "trivium_log_cache_bytes")) / mib

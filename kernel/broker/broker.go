@@ -464,7 +464,7 @@ func (b *Broker) WaitReady(ctx context.Context) error {
 }
 
 // Authenticate is users.Manager.Authenticate, or the error of Ready. It does not call WaitReady, because
-// ctx must outlast the queue of logins, and a client should not wait that long for an unavailable node.
+// callers allow minutes for a queued password check, which is too long to wait for an unavailable node.
 func (b *Broker) Authenticate(ctx context.Context, tenant, user, password string, remote net.Addr) (kernel.Identity, error) {
 	if err := b.Ready(); err != nil {
 		return kernel.Identity{}, err
