@@ -44,6 +44,9 @@ func (c *tlsConn) Write(b []byte) (n int, err error) {
 		if n == len(b) {
 			return n, nil
 		}
+		if n > 0 {
+			Yield()
+		}
 
 		c.wire.cork(true)
 		m, err := c.Conn.Write(b[n:min(len(b), n+encryptChunk)])
@@ -60,9 +63,12 @@ func (c *tlsConn) writeRecords(bufs net.Buffers) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	for {
+	for first := true; ; first = false {
 		if err := c.wire.flush(); err != nil || len(bufs) == 0 {
 			return err
+		}
+		if !first {
+			Yield()
 		}
 
 		var err error

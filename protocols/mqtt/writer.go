@@ -215,6 +215,7 @@ func (w *writer) writeAll() error {
 		pieces = pieces[count:]
 		if len(pieces) > 0 {
 			c.out.progress(size)
+			listener.Yield()
 		}
 	}
 	return nil
