@@ -102,6 +102,11 @@ func (in *installation) define(t *testing.T) {
 }
 
 func (in *installation) run(t *testing.T) {
+	if *duration > 0 {
+		stopProbe := startDiskProbe(t)
+		defer func() { in.wantNoUnexplainedWarnings(t, stopProbe()) }()
+	}
+
 	in.define(t)
 	defer in.retryOldPasswords()()
 

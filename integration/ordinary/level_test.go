@@ -97,14 +97,45 @@ var explained = regexp.MustCompile(strings.Join([]string{
 // warning matches a log line at the level warn or above.
 var warning = regexp.MustCompile(`^\S+ (WRN|ERR|FTL) `)
 
-func (in *installation) wantNoUnexplainedWarnings(t *testing.T) {
+// stepDown matches the warning of a leader whose followers do not answer, and captures its time.
+var stepDown = regexp.MustCompile(`^(\S+) WRN failed to contact quorum of nodes`)
+
+// stallBehind returns the stall of the disk that explains a log line, if there is one.
+func stallBehind(line string, stalls []diskStall) (stall diskStall, found bool) {
+	match := stepDown.FindStringSubmatch(line)
+	if match == nil {
+		return diskStall{}, false
+	}
+
+	at, err := time.Parse(time.RFC3339, match[1])
+	if err != nil {
+		return diskStall{}, false
+	}
+
+	for _, s := range stalls {
+		if s.explains(at) {
+			return s, true
+		}
+	}
+	return diskStall{}, false
+}
+
+func (in *installation) wantNoUnexplainedWarnings(t *testing.T, stalls []diskStall) {
 	t.Helper()
+	t.Logf("the disk has stalled %d times for %v or longer", len(stalls), minStall)
+
 	for i, n := range in.nodes {
 		log, err := os.ReadFile(n.log)
 		harness.Must(t, err)
 
 		for line := range strings.Lines(string(log)) {
-			if warning.MatchString(line) && !explained.MatchString(line) {
+			if !warning.MatchString(line) || explained.MatchString(line) {
+				continue
+			}
+
+			if stall, found := stallBehind(line, stalls); found {
+				t.Logf("node %d has logged a warning while the disk of all nodes stalled for %v: %s", i+1, stall.end.Sub(stall.begin), line)
+			} else {
 				t.Errorf("node %d has logged a warning that the scenario does not explain: %s", i+1, line)
 			}
 		}

@@ -71,7 +71,6 @@ func (in *installation) keepWorking(t *testing.T, f *fleet) {
 
 	wantLevel(t, samples)
 	in.wantNoDiscards(t)
-	in.wantNoUnexplainedWarnings(t)
 }
 
 // workOneRound has every device send readings at random times, and some cameras an image first.
