@@ -123,7 +123,11 @@ func (rep *Replica) transferCandidates(ctx context.Context) []string {
 
 	if c, ok := rep.cfg.Raft.Source.(ReplicaStatus); ok {
 		whole := c.FullyReplicated(ctx, rep.cfg.ID)
-		return slices.DeleteFunc(voters, func(id string) bool { return !slices.Contains(whole, id) })
+		complete := slices.DeleteFunc(slices.Clone(voters), func(id string) bool { return !slices.Contains(whole, id) })
+		if len(complete) == 0 && rep.fetcher.NeedsCheckpoint() {
+			return voters // this replica's checkpoints wait until it is a follower
+		}
+		return complete
 	}
 
 	rep.leadership.mu.Lock()
@@ -144,6 +148,12 @@ func (rep *Replica) alone() bool {
 	return rep.sole
 }
 
+// isLearner reports whether this replica is a member without a vote.
+func (rep *Replica) isLearner() bool {
+	rg := rep.raft.Load()
+	return rg != nil && slices.ContainsFunc(rg.Servers(), func(s raftgroup.Server) bool { return s.Learner && s.ID == rep.cfg.Raft.NodeID })
+}
+
 // checkMembership runs every second, because replicas are added and removed.
 func (rep *Replica) checkMembership() {
 	if rep.fetcher == nil {
@@ -152,7 +162,11 @@ func (rep *Replica) checkMembership() {
 	alone := rep.alone()
 	log := rep.fsm.Log()
 	log.SetSoleReplica(alone)
-	if !alone && !log.Complete() {
+	switch {
+	case log.Complete():
+	case alone:
+		rep.snapshots.Wake() // a job may have waited for a peer that was removed since
+	default:
 		rep.fetcher.Notify()
 		rep.transferIfStuck()
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/repair"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/snapshot"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
+	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
 )
 
@@ -40,8 +41,8 @@ func (rep *Replica) MissingBytes() (size int64) {
 // OpenSegment opens a segment file for sending to a peer. The file is not deleted until
 // it is closed. The error matches fs.ErrNotExist if this replica lacks it.
 func (rep *Replica) OpenSegment(id uint64) (f SegmentFile, size int64, err error) {
-	if id == repair.CheckpointID {
-		return rep.openCheckpoint()
+	if segment, ok := repair.ParseCheckpointID(id); ok {
+		return rep.openCheckpoint(segment)
 	}
 	rep.sent.Touch(id, rep.clock.mono())
 	r, release, err := rep.fsm.Log().Send(id)
@@ -51,10 +52,21 @@ func (rep *Replica) OpenSegment(id uint64) (f SegmentFile, size int64, err error
 	return &sentSegment{SectionReader: r, release: sync.OnceFunc(release)}, r.Size(), nil
 }
 
-func (rep *Replica) openCheckpoint() (SegmentFile, int64, error) {
+// openCheckpoint opens the newest checkpoint for a peer that cannot get a segment, if that helps the peer.
+func (rep *Replica) openCheckpoint(segment uint64) (SegmentFile, int64, error) {
 	if rep.snapshots == nil {
 		return nil, 0, fmt.Errorf("store: a volatile group has no checkpoint: %w", fs.ErrNotExist)
 	}
+	if rep.isLearner() { // it does not create the new group of a split, which its checkpoint may pass
+		return nil, 0, fmt.Errorf("store: a learner sends no checkpoint: %w", fs.ErrNotExist)
+	}
+
+	st, listed := rep.fsm.Log().Segment(segment)
+	notCreatedYet := raftgroup.NewestCheckpoint(rep.snapshots.Store).Index < segment
+	if (listed && !st.Remote) || notCreatedYet {
+		return nil, 0, fmt.Errorf("store: no checkpoint replaces segment %s: %w", log.SegmentName(segment), fs.ErrNotExist)
+	}
+
 	t, err := rep.snapshots.Store.Send()
 	if errors.Is(err, checkpoint.ErrNone) {
 		err = fs.ErrNotExist

@@ -9,6 +9,8 @@ import (
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/repair"
 	"github.com/trivium-mq/trivium/storage/log"
 )
 
@@ -280,4 +282,67 @@ func goneSegments(t *testing.T) bool {
 	publish(t, late, late.Targets(parts...), 1<<40, 1<<40+20)
 	c.sameState(away, lead, other)
 	return true
+}
+
+// A checkpoint that lacks the same segment would not help, and a merge must not wait for that segment.
+func TestSegmentLostOnAllReplicasCausesNoInstallAndBlocksNoFlush(t *testing.T) {
+	c := newCluster(t, Limits{})
+	defer c.close()
+	g := c.nodes[c.leader()]
+	parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
+	writeSegments(t, g, parts, 1)
+	lost := g.fsm.Log().Segments()[0].ID
+	for _, n := range c.nodes {
+		wait.For(t, "the checkpoint and its segment", func() bool { return len(n.snapshots.Store.List()) > 0 && n.FullyReplicated() })
+	}
+
+	c.close()
+	for i := range c.nodes {
+		must(t, c.disks[i].Remove("data/"+c.peers[i].ID+"/segments/"+log.SegmentName(lost)))
+		c.start(i)
+	}
+
+	g = c.nodes[c.leader()]
+	merged, err := g.prop.command(fsm.MergeCommand([]uint64{lost}))
+	must(t, err)
+	_, err = result(soon(t), merged)
+	must(t, err)
+	flushNow(t, g)
+
+	for i, n := range c.nodes {
+		wait.For(t, "the segment to count as lost", func() bool { return !n.fetcher.Recoverable() })
+		if got := n.Metrics().Repair.Rebased.Load(); got != 0 {
+			t.Errorf("node %d installed %d checkpoints of peers, want 0", i, got)
+		}
+	}
+}
+
+func TestCheckpointIsSentOnlyIfItReplacesTheSegment(t *testing.T) {
+	c := newCluster(t, Limits{})
+	defer c.close()
+	lead := c.leader()
+	g, follower := c.nodes[lead], c.nodes[(lead+1)%3]
+	parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
+	writeSegments(t, g, parts, 1)
+	wait.For(t, "the follower's checkpoint", func() bool { return len(follower.snapshots.Store.List()) > 0 })
+	listed := g.fsm.Log().Segments()[0].ID
+
+	check := func(what string, segment uint64, want error) {
+		t.Helper()
+		f, _, err := follower.OpenSegment(repair.CheckpointID(segment))
+		if err == nil {
+			must(t, f.Close())
+		}
+		if !errors.Is(err, want) {
+			t.Errorf("checkpoint for %s: error %v, want %v", what, err, want)
+		}
+	}
+	check("any segment", 0, nil)
+	check("a segment that is gone", listed-1, nil)
+	check("a segment that it lists", listed, fs.ErrNotExist)
+	check("a later segment", listed+1000, fs.ErrNotExist)
+
+	must(t, g.Raft().DemoteServer(soon(t), follower.cfg.Raft.NodeID))
+	wait.For(t, "the follower to become a learner", follower.isLearner)
+	check("a segment that is gone, from a learner", listed-1, fs.ErrNotExist)
 }

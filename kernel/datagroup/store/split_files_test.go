@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/trivium-mq/trivium/integration/wait"
@@ -216,4 +218,79 @@ func TestInspectNamesTheLossesOfANewGroup(t *testing.T) {
 	if want := []LostRange{{Topic: topicN(2), Last: segmentRecords - 1}}; len(in.Segments) != 1 || !slices.Equal(in.Segments[0].Lost, want) {
 		t.Errorf("Inspect reports %+v, want one segment with the losses %+v", in.Segments, want)
 	}
+}
+
+// The other replicas may skip a split by installing a checkpoint, so each one that carries it out must give
+// the new group all of its segments.
+func TestIncompleteReplicaFetchesItsSegmentsBeforeASplit(t *testing.T) {
+	var c *cluster
+	var created [3]atomic.Bool
+	c = newCluster(t, Limits{FlushBytes: 16 << 10}, func(i int, cfg *Config) {
+		cfg.CreateReplica = func(id uint32, write func(string, *wal.Group) error) error {
+			var group *wal.Group
+			c.source.set(func() { group = c.wals[i].Group(id) })
+			defer created[i].Store(true)
+			return write("new", group)
+		}
+	})
+	defer c.close()
+
+	parts, _ := queue(t, c.nodes[c.leader()], 1, 1, kernel.RetainDay)
+	c.source.set(func() { c.source.block = true })
+	lead, away, _ := c.lag(parts, 0)
+	c.start(away)
+	g, late := c.nodes[lead], c.nodes[away]
+	wait.For(t, "a checkpoint", func() bool { return !late.FullyReplicated() })
+
+	s := &Split{Topics: []SplitTopic{{ID: topicN(1)}}}
+	s.Group = 2
+	s.Members = g.Raft().Voters()
+	term := g.leading.Load()
+	must(t, g.PrepareSplit(soon(t), term, s))
+	c.waitApplied(lead, away)
+	must(t, g.Resign(term))
+	must(t, g.LogSplit(soon(t), term, s))
+	wait.For(t, "the leader to create the new group", created[lead].Load)
+	wait.For(t, "the incomplete replica to reach the split", func() bool { return late.fetcher.Urgent.Load() || created[away].Load() })
+
+	c.source.set(func() { c.source.block = false })
+	wait.For(t, "the replica to create the new group", created[away].Load)
+	want, err := c.disks[lead].List("new/segments")
+	must(t, err)
+	got, err := c.disks[away].List("new/segments")
+	must(t, err)
+	if len(want) == 0 || !slices.Equal(got, want) {
+		t.Errorf("segment files of the new group = %v, want those of the leader: %v", got, want)
+	}
+}
+
+// An upload lets the replicas evict a segment that the new group has no object of.
+func TestNothingIsUploadedWhileASplitIsPending(t *testing.T) {
+	x := newTiered(t, 0)
+	g := x.g
+	queue(t, g, 1, 1, kernel.Retention{Delete: true})
+	proceed := make(chan struct{})
+	release := sync.OnceFunc(func() { close(proceed) })
+	defer release()
+	g.snapshots.Create = func(uint32, func(string, *wal.Group) error) error {
+		<-proceed
+		return nil
+	}
+
+	s := &Split{Topics: []SplitTopic{{ID: topicN(1)}}}
+	s.Group = 2
+	s.Members = g.Raft().Voters()
+	term := g.leading.Load()
+	must(t, g.PrepareSplit(soon(t), term, s))
+	must(t, g.Resign(term))
+	must(t, g.LogSplit(soon(t), term, s))
+	must(t, g.Raft().Campaign(term))
+	ready(t, g)
+
+	uploader := tierReplica{g}
+	if got := uploader.Term(); got != 0 {
+		t.Errorf("term for uploads while the split is pending = %d, want 0", got)
+	}
+	release()
+	wait.For(t, "uploads to resume", func() bool { return uploader.Term() > term })
 }

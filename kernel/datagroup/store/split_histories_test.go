@@ -22,5 +22,5 @@ func TestSplitHistoriesCatch(t *testing.T) {
 		Env:     []string{"TEST_HISTORIES=500", "TEST_SEED=1"},
 		Finding: `--- FAIL: TestSplitHistories.*\n.*TEST_SEED.*`,
 	}, "split-no-fence", "split-early-drop", "split-early-key-drop", "split-resets-term", "split-replaces-replica", "split-keeps-partial-replica",
-		"split-keeps-senders", "split-omits-segments", "split-ignores-withdrawal", "split-withdrawn-late")
+		"split-keeps-senders", "split-omits-segments", "split-ignores-withdrawal", "split-withdrawn-late", "split-while-incomplete")
 }

@@ -88,6 +88,9 @@ func (t tierReplica) Term() uint64 {
 	if t.rep.Ready() != nil || t.rep.tierHeld.Load() {
 		return 0
 	}
+	if t.rep.snapshots.Splitting() { // after an upload, replicas evict files that the new group needs
+		return 0
+	}
 	return t.rep.leading.Load()
 }
 

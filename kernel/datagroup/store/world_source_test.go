@@ -79,6 +79,7 @@ func (n *wlife) pull() {
 			return
 		}
 	}
+	n.raft.Transfer((n.i + 1 + n.w.rng.Intn(len(n.w.nodes)-1)) % len(n.w.nodes))
 }
 
 var errApart = errors.New("peer unreachable")

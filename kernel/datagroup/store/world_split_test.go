@@ -378,6 +378,9 @@ func (n *wlife) createReplica(id uint32, write func(dir string, log *wal.Group) 
 	if slices.ContainsFunc(n.lives, func(l *wlife) bool { return l.data.id == id }) {
 		return nil
 	}
+	if !n.g.FullyReplicated() { // the other replicas may skip the split
+		w.failf("data group %d, node %d: created data group %d while segments were missing: %v", n.data.id, n.i, id, n.g.fsm.Log().Missing())
+	}
 	switch k := w.rng.Intn(6); {
 	case w.last:
 	case k < 2:

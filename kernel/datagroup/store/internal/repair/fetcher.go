@@ -44,12 +44,14 @@ type Fetcher struct {
 
 	fetching sync.Mutex    // held during a download
 	behind   atomic.Bool   // see Rebase
+	offered  atomic.Bool   // a peer has a checkpoint that this replica needs and has not installed
 	input    atomic.Uint64 // see NeedInput
 
 	mu          sync.Mutex
 	install     func(io.Reader) error // installs a peer's checkpoint; nil until set
 	corrupt     map[uint64]bool       // segments to replace; true once verified as corrupt
 	unavailable map[uint64]struct{}   // segments that no peer has
+	lost        map[uint64]bool       // unavailable segments that no peer's checkpoint replaces
 	badCopies   map[uint64]int        // fetches that failed verification, by segment
 }
 
@@ -77,7 +79,8 @@ type Metrics struct {
 // NewFetcher returns a fetcher for a data group. Set Peers and IsLeader before use.
 func NewFetcher(group uint32, source Source, store SegmentStore, metrics *Metrics, logger zerolog.Logger) *Fetcher {
 	return &Fetcher{Group: group, source: source, store: store, metrics: metrics, Logger: logger,
-		Wake: make(chan struct{}, 1), corrupt: make(map[uint64]bool), unavailable: make(map[uint64]struct{}), badCopies: make(map[uint64]int)}
+		Wake: make(chan struct{}, 1), corrupt: make(map[uint64]bool), unavailable: make(map[uint64]struct{}),
+		lost: make(map[uint64]bool), badCopies: make(map[uint64]int)}
 }
 
 // Notify signals Wake without blocking.
@@ -94,15 +97,18 @@ func (f *Fetcher) Step(ctx context.Context) error {
 	if f.source == nil || !f.Peers() {
 		return nil
 	}
-	defer f.store.Repaired() // a merge may have waited
+	defer f.store.Repaired() // a merge or a split may have waited
 
 	var errs []error
+	var failed []failedFetch
 	for _, missing := range f.store.Log().Missing() {
 		if missing.Remote && f.HasBucket {
 			continue
 		}
-		if err := f.fetch(ctx, missing.ID); err != nil {
-			errs = append(errs, err)
+		err := f.fetch(ctx, missing.ID)
+		errs = append(errs, err)
+		if err != nil && !missing.Remote {
+			failed = append(failed, failedFetch{id: missing.ID, noCopy: errors.Is(err, fs.ErrNotExist)})
 		}
 	}
 
@@ -114,9 +120,7 @@ func (f *Fetcher) Step(ctx context.Context) error {
 		}
 	}
 
-	if f.stuck() {
-		errs = append(errs, f.rebase(ctx))
-	}
+	errs = append(errs, f.rebase(ctx, failed))
 	if f.store.Log().Complete() {
 		f.Urgent.Store(false)
 	}
@@ -227,6 +231,7 @@ func (f *Fetcher) fetch(ctx context.Context, id uint64) error {
 
 	f.mu.Lock()
 	delete(f.unavailable, id)
+	delete(f.lost, id)
 	delete(f.badCopies, id)
 	f.mu.Unlock()
 
@@ -298,7 +303,8 @@ func (f *Fetcher) pace(n int) error {
 	return nil
 }
 
-// Recoverable reports whether a missing segment may still be fetched.
+// Recoverable reports whether a missing segment may still be fetched, or be replaced through a peer's
+// checkpoint. It also calls Prioritize.
 func (f *Fetcher) Recoverable() bool {
 	if f.source == nil {
 		return false
@@ -307,8 +313,11 @@ func (f *Fetcher) Recoverable() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return slices.ContainsFunc(f.store.Log().Missing(), func(s log.MissingSegment) bool {
-		_, lost := f.unavailable[s.ID]
-		return !lost
+		if s.Remote {
+			_, unavailable := f.unavailable[s.ID]
+			return !unavailable
+		}
+		return !f.lost[s.ID]
 	})
 }
 
@@ -373,74 +382,6 @@ func (f *Fetcher) RepairSegment(id uint64, cause error) bool {
 type Source interface {
 	// Segment streams a segment file from offset from. Implementations should rotate among
 	// peers, because a copy may be corrupt. fs.ErrNotExist means that peers were reached
-	// and none has it. CheckpointID selects a peer's newest checkpoint.
+	// and none has it. The ID may be a CheckpointID.
 	Segment(ctx context.Context, group uint32, id uint64, from int64) (io.ReadCloser, error)
-}
-
-// CheckpointID is the reserved segment ID that selects the newest checkpoint with its KV
-// files.
-const CheckpointID = 0
-
-// If peers have compacted or deleted a missing segment, a replica cannot complete its
-// current checkpoint. It installs a peer's newest checkpoint instead and continues from
-// there.
-
-// stuck reports whether a missing segment is unavailable and this node may install
-// another checkpoint.
-func (f *Fetcher) stuck() bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.install == nil || f.IsLeader() {
-		return false
-	}
-	return f.needsCheckpoint()
-}
-
-// NeedsCheckpoint reports whether only a peer's checkpoint can complete this replica. A
-// leader cannot install one, and must first transfer its leadership.
-func (f *Fetcher) NeedsCheckpoint() bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.needsCheckpoint()
-}
-
-func (f *Fetcher) needsCheckpoint() bool {
-	for _, missing := range f.store.Log().Missing() {
-		if _, lost := f.unavailable[missing.ID]; lost && !missing.Remote {
-			return true
-		}
-	}
-	return f.behind.Load()
-}
-
-// Rebase schedules the installation of a peer's checkpoint.
-func (f *Fetcher) Rebase() {
-	f.behind.Store(true)
-	f.Notify()
-}
-
-func (f *Fetcher) SetInstall(fn func(io.Reader) error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.install = fn
-}
-
-// rebase gets the newest checkpoint of another replica.
-func (f *Fetcher) rebase(ctx context.Context) error {
-	r, err := f.source.Segment(ctx, f.Group, CheckpointID, 0)
-	if err != nil {
-		return fmt.Errorf("repair: fetch a peer's checkpoint: %w", err)
-	}
-	if err := errors.Join(f.install(r), r.Close()); err != nil {
-		return fmt.Errorf("repair: install a peer's checkpoint: %w", err)
-	}
-
-	f.mu.Lock()
-	clear(f.unavailable)
-	f.mu.Unlock()
-
-	f.behind.Store(false)
-	f.metrics.Rebased.Add(1)
-	f.Logger.Info().Uint32("data_group", f.Group).Msg("installed a peer's checkpoint because no peer has the missing segments")
-	return nil
 }

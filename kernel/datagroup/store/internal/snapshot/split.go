@@ -39,6 +39,16 @@ func (j *Job) SetSplit(s *Split) {
 // Splitting reports whether an applied split still lacks its checkpoint.
 func (w *Writer) Splitting() bool { return w.splitAt.Load() != 0 }
 
+// splitAwaitsSegments reports whether a split must wait for segments that are being fetched.
+//
+// The new group gets its segments only from the replicas that carry out the split. A replica that
+// installs a later checkpoint skips it, and all but one may do so. Therefore no replica writes the
+// checkpoint of a split before it can give the new group every segment that is not lost.
+func (w *Writer) splitAwaitsSegments() bool {
+	lacksFile := slices.ContainsFunc(w.Machine.Log().Missing(), func(s log.MissingSegment) bool { return !s.Remote })
+	return lacksFile && !w.Alone() && w.Fetcher.Recoverable()
+}
+
 // writeSplit creates the new group's replica and then removes the keys that it takes. The group's own
 // checkpoint follows, so the split is replayed after a crash unless both are done.
 func (w *Writer) writeSplit(j *Job, meta checkpoint.Meta) error {

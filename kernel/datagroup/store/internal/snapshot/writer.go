@@ -217,6 +217,9 @@ func (w *Writer) Step() (more bool, err error) {
 	if j.merge {
 		return w.merge(j)
 	}
+	if j.split != nil && w.splitAwaitsSegments() {
+		return false, nil // the fetcher wakes the Writer
+	}
 	defer w.CheckDisk()
 
 	if err := w.checkpoint(j); err != nil {
