@@ -67,9 +67,9 @@ type Manager struct {
 	infoMu     sync.Mutex                       // keeps statuses in sequence
 	sequence   uint64
 
-	replacing   sync.Mutex    // serializes the replacement of former members
-	lastLogTime sync.Map      // time of the last logged problem, by Raft ID
-	asked       atomic.Uint32 // rotates the first peer asked for a segment
+	replacing   sync.Mutex // serializes the replacement of former members
+	lastLogTime sync.Map   // time of the last logged problem, by Raft ID
+	turns       peerTurns
 
 	ctx    context.Context // canceled when Close starts
 	cancel context.CancelFunc

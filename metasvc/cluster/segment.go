@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"math"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -31,11 +33,11 @@ const (
 var ErrNoSegment = errors.New("cluster: no other node has the segment")
 
 // Segment reads a group's segment from another replica, starting at byte offset from.
-// Successive calls rotate through the peers, because one copy may be corrupt. A failed
+// Successive calls for one segment rotate through the peers, because one copy may be corrupt. A failed
 // read can be resumed at the offset it reached. Segment implements store.Source.
 func (mgr *Manager) Segment(ctx context.Context, group uint32, id uint64, from int64) (io.ReadCloser, error) {
 	list := mgr.holders(group)
-	turn, without := int(mgr.asked.Add(1)), 0
+	turn, without := mgr.turns.next(group, id), 0
 	errs := []error{ErrNoSegment}
 	for i := range list {
 		p := list[(turn+i)%len(list)]
@@ -53,6 +55,17 @@ func (mgr *Manager) Segment(ctx context.Context, group uint32, id uint64, from i
 	}
 
 	return nil, errors.Join(errs...)
+}
+
+// peerTurns counts the requests for each segment, to choose the peer that is asked first. With a single
+// counter, two requests that alternate would each begin with the same peer every time. Segments share the
+// counters, whose number is a prime. It is safe for concurrent use.
+type peerTurns [251]atomic.Uint32
+
+func (t *peerTurns) next(group uint32, id uint64) int {
+	slot := (id + uint64(group)) % uint64(len(t))
+	turn := slot + uint64(t[slot].Add(1)) // first requests also begin with different peers
+	return int(turn % math.MaxInt16)
 }
 
 // holders returns the other members that have, or should have, a replica of a group.

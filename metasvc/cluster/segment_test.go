@@ -63,6 +63,7 @@ func TestFetchSegmentFromPeers(t *testing.T) {
 		if _, err := get(2, 0); err != nil {
 			t.Fatal(err)
 		}
+		_, _ = get(3, 0) // a request for another segment must not take the turn of the second peer
 	}
 	if opened[1].Load() != 14 || opened[2].Load() != 2 {
 		t.Fatalf("peers served %d and %d requests, want 14 and 2", opened[1].Load(), opened[2].Load())

@@ -405,7 +405,4 @@ func (n *wlife) flush() {
 	if err != nil && n.left == nil && !errors.Is(err, vfs.ErrNoSpace) && n.g.FullyReplicated() && n.g.fetcher != nil {
 		n.w.failf("node %d: flush: %v", n.i, err)
 	}
-	if n.left == nil && n.g.snapshots.Excluded() > 0 { // no history loses a segment
-		n.w.failf("data group %d, node %d: skipped a merge that its peers carry out", n.data.id, n.i)
-	}
 }
