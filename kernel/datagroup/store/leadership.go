@@ -93,7 +93,7 @@ func (rep *Replica) transferToComplete() bool {
 	rg := rep.raft.Load()
 	log := rep.cfg.Logger.With().Uint32("data_group", rep.cfg.ID).Logger()
 	for _, id := range rep.transferCandidates(ctx) {
-		if rep.FullyReplicated() {
+		if rep.FullyReplicated() && !rep.fetcher.NeedsCheckpoint() {
 			return false // the segments arrived meanwhile
 		}
 
@@ -111,7 +111,8 @@ func (rep *Replica) transferToComplete() bool {
 	return false
 }
 
-// transferCandidates returns the voters that may be fully replicated, or all if unknown.
+// transferCandidates returns the voters that are fully replicated. It returns all if that is unknown, or
+// if none is and this replica needs a checkpoint, which only a follower can install.
 // An incomplete one transfers onward, and leads if elected a second time.
 func (rep *Replica) transferCandidates(ctx context.Context) []string {
 	var voters []string
@@ -124,10 +125,9 @@ func (rep *Replica) transferCandidates(ctx context.Context) []string {
 	if c, ok := rep.cfg.Raft.Source.(ReplicaStatus); ok {
 		whole := c.FullyReplicated(ctx, rep.cfg.ID)
 		complete := slices.DeleteFunc(slices.Clone(voters), func(id string) bool { return !slices.Contains(whole, id) })
-		if len(complete) == 0 && rep.fetcher.NeedsCheckpoint() {
-			return voters // this replica's checkpoints wait until it is a follower
+		if len(complete) > 0 || !rep.fetcher.NeedsCheckpoint() {
+			return complete
 		}
-		return complete
 	}
 
 	rep.leadership.mu.Lock()
@@ -168,6 +168,9 @@ func (rep *Replica) checkMembership() {
 		rep.snapshots.Wake() // a job may have waited for a peer that was removed since
 	default:
 		rep.fetcher.Notify()
+	}
+
+	if !alone {
 		rep.transferIfStuck()
 	}
 	rep.sent.Expire(rep.clock.mono())

@@ -2,6 +2,7 @@ package store
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"io/fs"
@@ -234,6 +235,7 @@ func (n *node3) Segment(_ context.Context, group uint32, id uint64, from int64) 
 	if n.block {
 		return nil, io.ErrNoProgress
 	}
+	failure := fs.ErrNotExist
 	for i := range n.c.nodes {
 		if n.nowhere {
 			break
@@ -244,6 +246,9 @@ func (n *node3) Segment(_ context.Context, group uint32, id uint64, from int64) 
 		}
 		f, size, err := g.OpenSegment(id)
 		if err != nil {
+			if !errors.Is(err, fs.ErrNotExist) {
+				failure = err
+			}
 			continue
 		}
 		n.from = append(n.from, from)
@@ -253,7 +258,7 @@ func (n *node3) Segment(_ context.Context, group uint32, id uint64, from int64) 
 		}
 		return &answer{io.NewSectionReader(f, from, length), f}, nil
 	}
-	return nil, fs.ErrNotExist
+	return nil, failure
 }
 
 // FullyReplicated returns the peers that have all segments.

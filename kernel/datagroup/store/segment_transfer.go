@@ -53,18 +53,22 @@ func (rep *Replica) OpenSegment(id uint64) (f SegmentFile, size int64, err error
 }
 
 // openCheckpoint opens the newest checkpoint for a peer that cannot get a segment, if that helps the peer.
+// The error matches fs.ErrNotExist only if waiting for this replica would not help the peer either.
 func (rep *Replica) openCheckpoint(segment uint64) (SegmentFile, int64, error) {
 	if rep.snapshots == nil {
 		return nil, 0, fmt.Errorf("store: a volatile group has no checkpoint: %w", fs.ErrNotExist)
 	}
-	if rep.isLearner() { // it does not create the new group of a split, which its checkpoint may pass
-		return nil, 0, fmt.Errorf("store: a learner sends no checkpoint: %w", fs.ErrNotExist)
-	}
 
 	st, listed := rep.fsm.Log().Segment(segment)
-	notCreatedYet := raftgroup.NewestCheckpoint(rep.snapshots.Store).Index < segment
-	if (listed && !st.Remote) || notCreatedYet {
-		return nil, 0, fmt.Errorf("store: no checkpoint replaces segment %s: %w", log.SegmentName(segment), fs.ErrNotExist)
+	switch name := log.SegmentName(segment); {
+	case listed && st.Remote:
+		return nil, 0, fmt.Errorf("store: segment %s is in the object store, as a later log entry says", name)
+	case listed:
+		return nil, 0, fmt.Errorf("store: no checkpoint replaces segment %s: %w", name, fs.ErrNotExist)
+	case raftgroup.NewestCheckpoint(rep.snapshots.Store).Index < segment:
+		return nil, 0, fmt.Errorf("store: this replica has not reached segment %s", name)
+	case rep.isLearner(): // it does not create the new group of a split, which its checkpoint may follow
+		return nil, 0, errors.New("store: a learner sends no checkpoint")
 	}
 
 	t, err := rep.snapshots.Store.Send()

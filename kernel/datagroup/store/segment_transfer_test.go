@@ -324,25 +324,29 @@ func TestCheckpointIsSentOnlyIfItReplacesTheSegment(t *testing.T) {
 	g, follower := c.nodes[lead], c.nodes[(lead+1)%3]
 	parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
 	writeSegments(t, g, parts, 1)
-	wait.For(t, "the follower's checkpoint", func() bool { return len(follower.snapshots.Store.List()) > 0 })
+	wait.For(t, "the follower's checkpoint", func() bool { return len(follower.snapshots.Store.List()) > 0 && len(follower.fsm.Log().Segments()) > 0 })
 	listed := g.fsm.Log().Segments()[0].ID
 
-	check := func(what string, segment uint64, want error) {
+	check := func(what string, segment uint64, want string) {
 		t.Helper()
+		got := "retry"
 		f, _, err := follower.OpenSegment(repair.CheckpointID(segment))
 		if err == nil {
+			got = "sent"
 			must(t, f.Close())
+		} else if errors.Is(err, fs.ErrNotExist) {
+			got = "none"
 		}
-		if !errors.Is(err, want) {
-			t.Errorf("checkpoint for %s: error %v, want %v", what, err, want)
+		if got != want {
+			t.Errorf("checkpoint for %s = %s (%v), want %s", what, got, err, want)
 		}
 	}
-	check("any segment", 0, nil)
-	check("a segment that is gone", listed-1, nil)
-	check("a segment that it lists", listed, fs.ErrNotExist)
-	check("a later segment", listed+1000, fs.ErrNotExist)
+	check("any segment", 0, "sent")
+	check("a segment that is gone", listed-1, "sent")
+	check("a segment that it lists", listed, "none")
+	check("a later segment", listed+1000, "retry")
 
 	must(t, g.Raft().DemoteServer(soon(t), follower.cfg.Raft.NodeID))
 	wait.For(t, "the follower to become a learner", follower.isLearner)
-	check("a segment that is gone, from a learner", listed-1, fs.ErrNotExist)
+	check("a segment that is gone, from a learner", listed-1, "retry")
 }

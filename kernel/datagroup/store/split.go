@@ -13,7 +13,10 @@ import (
 // A leader splits its group in three calls: PrepareSplit while it serves, then Resign and LogSplit. The
 // group serves again in its next term. See docs/internals/architecture.md.
 
-var errIncomplete = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "the leader is still fetching segments"}
+var (
+	errIncomplete         = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "the leader is still fetching segments"}
+	errIncompleteMajority = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "most replicas are down or still fetching segments"}
+)
 
 // PrepareSplit does the slow parts of a split while the replica serves in term. It needs s.Group and
 // s.Topics, and sets s.Copied. After it has succeeded, the replica moves no segments to the
@@ -21,6 +24,9 @@ var errIncomplete = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "the lea
 func (rep *Replica) PrepareSplit(ctx context.Context, term uint64, s *Split) error {
 	if rep.disk.low.Load() {
 		return errLowDisk
+	}
+	if !rep.majorityIsComplete(ctx) {
+		return errIncompleteMajority
 	}
 
 	err := rep.copySegments(ctx, s) // most objects are copied while uploads go on
@@ -42,6 +48,25 @@ func (rep *Replica) PrepareSplit(ctx context.Context, term uint64, s *Split) err
 	}
 	rep.tierHeld.Store(err == nil && rep.leading.Load() == term)
 	return err
+}
+
+// majorityIsComplete reports whether the new group of a split would get a quorum at once. A replica that
+// lacks segments creates its part of that group only after it has fetched them.
+func (rep *Replica) majorityIsComplete(ctx context.Context) bool {
+	status, ok := rep.cfg.Raft.Source.(ReplicaStatus)
+	if !ok || rep.alone() {
+		return true
+	}
+
+	whole := status.FullyReplicated(ctx, rep.cfg.ID)
+	voters := rep.Raft().Voters()
+	complete := 0
+	for _, voter := range voters {
+		if voter.ID == rep.cfg.Raft.NodeID || slices.Contains(whole, voter.ID) { // copySegments checks this replica
+			complete++
+		}
+	}
+	return complete > len(voters)/2
 }
 
 // copySegments copies the remote segments that the new group of s needs, except those in s.Copied.

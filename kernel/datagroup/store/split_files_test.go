@@ -1,6 +1,7 @@
 package store
 
 import (
+	"errors"
 	"os"
 	"path"
 	"path/filepath"
@@ -262,6 +263,25 @@ func TestIncompleteReplicaFetchesItsSegmentsBeforeASplit(t *testing.T) {
 	if len(want) == 0 || !slices.Equal(got, want) {
 		t.Errorf("segment files of the new group = %v, want those of the leader: %v", got, want)
 	}
+}
+
+func TestSplitIsNotPreparedUnlessAMajorityHasEverySegment(t *testing.T) {
+	c := newCluster(t, Limits{})
+	defer c.close()
+	lead := c.leader()
+	g := c.nodes[lead]
+	queue(t, g, 1, 1, kernel.RetainDay)
+	s := &Split{Topics: []SplitTopic{{ID: topicN(1)}}}
+	s.Group = 2
+
+	c.source.set(func() { c.source.none = true })
+	if err := g.PrepareSplit(soon(t), g.leading.Load(), s); !errors.Is(err, errIncompleteMajority) {
+		t.Errorf("PrepareSplit without a complete follower = %v, want %v", err, errIncompleteMajority)
+	}
+
+	c.source.set(func() { c.source.none = false })
+	c.stop((lead + 1) % 3)
+	must(t, g.PrepareSplit(soon(t), g.leading.Load(), s))
 }
 
 // An upload lets the replicas evict a segment that the new group has no object of.

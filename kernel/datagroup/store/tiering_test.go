@@ -649,6 +649,28 @@ func TestNewReplicaFetchesOnlySummaries(t *testing.T) {
 	c.sameState(lead, away)
 }
 
+// The checkpoint does not say that its last segment is remote, and no peer has the file any more.
+func TestNewReplicaLearnsOfLaterUploadsFromTheLog(t *testing.T) {
+	c, _, _ := tieredCluster(t)
+	lead := c.leader()
+	away, other := (lead+1)%3, (lead+2)%3
+	c.stop(away)
+	g := c.nodes[lead]
+	parts, _ := queue(t, g, 1, 1, kernel.Retention{})
+	writeSegments(t, g, parts, 5)
+	awaitEvicted(t, g)
+	c.waitApplied(lead, other)
+	awaitEvicted(t, c.nodes[other])
+
+	c.start(away)
+	back := c.nodes[away]
+	wait.For(t, "the replica to catch up", func() bool { return back.TierStatus().RemoteSegments == 5 && back.FullyReplicated() })
+	if got := back.Metrics().Repair.Rebased.Load(); got != 0 {
+		t.Errorf("the replica installed %d more checkpoints, want 0", got)
+	}
+	c.sameState(lead, away)
+}
+
 func TestDamagedObjectIsRepairedFromAPeer(t *testing.T) {
 	c, store, keep := tieredCluster(t)
 	lead := c.leader()

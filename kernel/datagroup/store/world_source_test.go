@@ -69,7 +69,10 @@ func (n *wlife) install(r io.Reader) error {
 
 // pull runs one step of the segment fetcher, and then does what transferIfStuck does.
 func (n *wlife) pull() {
-	_ = n.g.fetcher.Step(context.Background()) // retried by a later call
+	_ = n.g.fetcher.Step(context.Background())                                 // retried by a later call
+	if n.left == nil && !n.g.FullyReplicated() && !n.g.fetcher.Recoverable() { // it would skip a merge, or split without them
+		n.w.failf("data group %d, node %d: segments count as lost, but no history loses any: %v", n.data.id, n.i, n.g.fsm.Log().Missing())
+	}
 	if !n.raft.Leads() || n.raft.Transferring() || !n.g.fetcher.NeedsCheckpoint() {
 		return
 	}

@@ -51,7 +51,7 @@ type Fetcher struct {
 	install     func(io.Reader) error // installs a peer's checkpoint; nil until set
 	corrupt     map[uint64]bool       // segments to replace; true once verified as corrupt
 	unavailable map[uint64]struct{}   // segments that no peer has
-	lost        map[uint64]bool       // unavailable segments that no peer's checkpoint replaces
+	lost        map[uint64]bool       // unavailable segments that no checkpoint or object replaces
 	badCopies   map[uint64]int        // fetches that failed verification, by segment
 }
 
@@ -107,8 +107,11 @@ func (f *Fetcher) Step(ctx context.Context) error {
 		}
 		err := f.fetch(ctx, missing.ID)
 		errs = append(errs, err)
-		if err != nil && !missing.Remote {
-			failed = append(failed, failedFetch{id: missing.ID, noCopy: errors.Is(err, fs.ErrNotExist)})
+		switch noCopy := errors.Is(err, fs.ErrNotExist); {
+		case noCopy && missing.Remote: // no checkpoint would replace the object
+			f.setLost(missing.ID, true)
+		case !missing.Remote && (noCopy || errors.Is(err, errNotSent)):
+			failed = append(failed, failedFetch{id: missing.ID, noCopy: noCopy})
 		}
 	}
 
@@ -173,12 +176,18 @@ func (f *Fetcher) markRepaired(id uint64) {
 	f.mu.Unlock()
 }
 
-// Fetch replaces a segment by the copy of a peer now. The error matches fs.ErrNotExist if no peer has one.
+// Fetch replaces a segment by the copy of a peer now, because the object store has no intact one. The
+// error matches fs.ErrNotExist if no peer has one either.
 func (f *Fetcher) Fetch(ctx context.Context, id uint64) error {
 	if f.source == nil || !f.Peers() {
 		return fs.ErrNotExist
 	}
-	return f.fetch(ctx, id)
+
+	err := f.fetch(ctx, id)
+	if errors.Is(err, fs.ErrNotExist) {
+		f.setLost(id, true)
+	}
+	return err
 }
 
 // NeedInput schedules the fetch of an evicted segment that a compaction cannot read from the object
@@ -253,6 +262,9 @@ func (f *Fetcher) recordBadCopy(id uint64) bool {
 	return true
 }
 
+// errNotSent distinguishes a request that no peer has accepted from an interrupted transfer.
+var errNotSent = errors.New("no peer sends it")
+
 // receive streams a segment from a peer into fetch.
 func (f *Fetcher) receive(ctx context.Context, id uint64, fetch *log.Fetch) error {
 	r, err := f.source.Segment(ctx, f.Group, id, fetch.Offset())
@@ -262,7 +274,7 @@ func (f *Fetcher) receive(ctx context.Context, id uint64, fetch *log.Fetch) erro
 			f.unavailable[id] = struct{}{}
 			f.mu.Unlock()
 		}
-		return err
+		return fmt.Errorf("%w: %w", errNotSent, err)
 	}
 
 	buf := make([]byte, pullChunk)
@@ -312,13 +324,7 @@ func (f *Fetcher) Recoverable() bool {
 	f.Prioritize()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return slices.ContainsFunc(f.store.Log().Missing(), func(s log.MissingSegment) bool {
-		if s.Remote {
-			_, unavailable := f.unavailable[s.ID]
-			return !unavailable
-		}
-		return !f.lost[s.ID]
-	})
+	return slices.ContainsFunc(f.store.Log().Missing(), func(s log.MissingSegment) bool { return !f.lost[s.ID] })
 }
 
 // Prioritize lifts the rate limit because a reader waits for a missing segment.
@@ -381,7 +387,7 @@ func (f *Fetcher) RepairSegment(id uint64, cause error) bool {
 // Source fetches segment files from other replicas.
 type Source interface {
 	// Segment streams a segment file from offset from. Implementations should rotate among
-	// peers, because a copy may be corrupt. fs.ErrNotExist means that peers were reached
-	// and none has it. The ID may be a CheckpointID.
+	// peers, because a copy may be corrupt. The error may match fs.ErrNotExist only if
+	// every peer has answered with that error. The ID may be a CheckpointID.
 	Segment(ctx context.Context, group uint32, id uint64, from int64) (io.ReadCloser, error)
 }

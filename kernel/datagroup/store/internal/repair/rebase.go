@@ -20,7 +20,7 @@ import (
 const checkpointFlag = 1 << 63
 
 // CheckpointID returns the ID with which a Source selects the newest checkpoint, with its KV files, of a
-// peer that no longer needs a segment. Segment 0 selects that of any peer.
+// peer that has compacted or deleted a segment. Segment 0 selects that of any peer.
 func CheckpointID(segment uint64) uint64 { return segment | checkpointFlag }
 
 // ParseCheckpointID is the inverse of CheckpointID. ok is false for the ID of a segment.
@@ -28,10 +28,10 @@ func ParseCheckpointID(id uint64) (segment uint64, ok bool) {
 	return id &^ checkpointFlag, id&checkpointFlag != 0
 }
 
-// failedFetch is a missing segment that a Step could not fetch.
+// failedFetch is a missing segment that no peer has sent during a Step.
 type failedFetch struct {
 	id     uint64
-	noCopy bool // every peer has answered that it has no intact copy
+	noCopy bool // every peer lacks the file, or maxBadCopies downloads were corrupt
 }
 
 // NeedsCheckpoint reports whether only a peer's checkpoint can complete this replica. A
@@ -78,7 +78,7 @@ func (f *Fetcher) rebase(ctx context.Context, failed []failedFetch) error {
 	f.behind.Store(false)
 	f.offered.Store(false)
 	f.metrics.Rebased.Add(1)
-	f.Logger.Info().Uint32("data_group", f.Group).Msg("installed a peer's checkpoint because the peer no longer has the missing segments")
+	f.Logger.Info().Uint32("data_group", f.Group).Msg("installed a peer's checkpoint because segments that this replica needs have been compacted or deleted")
 	return nil
 }
 
@@ -94,6 +94,10 @@ func (f *Fetcher) findCheckpoint(ctx context.Context, failed []failedFetch) (io.
 	}
 
 	for _, segment := range failed {
+		if st, ok := f.store.Log().Segment(segment.id); !ok || !st.Missing {
+			continue // Raft has installed a checkpoint meanwhile
+		}
+
 		r, err := f.source.Segment(ctx, f.Group, CheckpointID(segment.id), 0)
 		switch {
 		case err == nil:

@@ -43,7 +43,8 @@ func (w *Writer) Splitting() bool { return w.splitAt.Load() != 0 }
 //
 // The new group gets its segments only from the replicas that carry out the split. A replica that
 // installs a later checkpoint skips it, and all but one may do so. Therefore no replica writes the
-// checkpoint of a split before it can give the new group every segment that is not lost.
+// checkpoint of a split while it may still fetch a segment, and the first to write it gives the new group
+// every segment that is not lost. A later one may have evicted some, which the new group then fetches.
 func (w *Writer) splitAwaitsSegments() bool {
 	lacksFile := slices.ContainsFunc(w.Machine.Log().Missing(), func(s log.MissingSegment) bool { return !s.Remote })
 	return lacksFile && !w.Alone() && w.Fetcher.Recoverable()
