@@ -37,6 +37,7 @@ func (m wmachine) Apply(entries []raftgroup.Entry) {
 		if split := n.data.splitAt(e.Index); split != nil {
 			n.g.fsm.Apply(entries[:i])
 			n.applySplit(split, e)
+			n.forgetTargetSets()
 			m.Apply(entries[i+1:])
 			return
 		}
@@ -52,10 +53,21 @@ func (m wmachine) Restore(meta checkpoint.Meta, r io.Reader) error {
 	}
 	clear(n.known)
 	err := n.g.fsm.Restore(meta, r)
+	n.forgetTargetSets()
 	if err == nil {
 		n.checkLoaded(meta.Index)
 	}
 	return err
+}
+
+// forgetTargetSets keeps a history independent of the garbage collector. A set that has survived a split
+// batches the appends for partitions that have left differently from a new one.
+func (n *wlife) forgetTargetSets() {
+	table := n.g.sets
+	table.mu.Lock()
+	defer table.mu.Unlock()
+	clear(table.sets)
+	clear(table.one)
 }
 
 // install installs a checkpoint received from a peer.
