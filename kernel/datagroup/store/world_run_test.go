@@ -148,8 +148,10 @@ func (w *world) leader(d *wdata) *wlife {
 			if l := n.replica(d); l.serves() && l.raft.Leads() {
 				return l
 			}
-			if l := n.replica(d); l != nil && l.g.snapshots.Splitting() && n.runs() {
-				l.pull() // an earlier merge may wait for a segment
+			for _, splitting := range w.data { // a node opens d only when no split of its source is pending
+				if l := n.replica(splitting); l != nil && l.g.snapshots.Splitting() && n.runs() {
+					l.pull() // the split or an earlier merge may wait for a segment
+				}
 			}
 		}
 		if w.over() {
