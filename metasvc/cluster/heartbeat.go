@@ -431,6 +431,9 @@ func (mgr *Manager) recordInfo(who Identity, info *Info, asked time.Time) error 
 	if refused != nil {
 		return refused
 	}
+	if ready {
+		mgr.rollback.noteLeader(info)
+	}
 	if !newest {
 		return nil
 	}

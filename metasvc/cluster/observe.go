@@ -34,9 +34,6 @@ func (mgr *Manager) observe() {
 		for i := range r.Groups {
 			id := r.Groups[i].ID
 			l := leaderOf(&r.Groups[i], self.Raft)
-			if l.raft != "" && l.raft != self.Raft && l == seen[id] { // seen twice, so the term is this leader's and not a later one
-				mgr.rollback.led(id, l.raft, l.term)
-			}
 			if l != seen[id] {
 				mgr.triggerHeartbeat()
 			}

@@ -1,22 +1,20 @@
 package cluster
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"path"
 	"slices"
 	"strings"
 	"sync"
 
+	"github.com/trivium-mq/trivium/storage/statefile"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
 const (
 	peerCacheName = "peers.json"
-	maxFileBytes  = 1 << 20
 )
 
 // peer is another member, as persisted across restarts.
@@ -63,7 +61,7 @@ func openPeerCache(fsys vfs.FS, dir, cluster string) (*peerCache, error) {
 	return c, nil
 }
 
-// readPeerCache reads peers.json. A missing or malformed file yields an empty result.
+// readPeerCache reads peers.json. A missing or corrupt file yields an empty result.
 func readPeerCache(fsys vfs.FS, dir string) (file peerCacheFile, err error) {
 	err = readFile(fsys, dir, peerCacheName, &file)
 	return file, err
@@ -133,33 +131,19 @@ func (c *peerCache) write() error {
 	return writeFile(c.fs, c.dir, peerCacheName, peerCacheFile{c.cluster, c.peers})
 }
 
-// writeFile atomically replaces a file with the JSON encoding of v.
+// writeFile atomically replaces a state file.
 func writeFile(fsys vfs.FS, dir, base string, v any) error {
-	data, err := json.Marshal(v)
-	if err != nil {
-		return err
-	}
-	return vfs.ReplaceFile(fsys, path.Join(dir, base), append(data, '\n'))
+	return statefile.Write(fsys, path.Join(dir, base), v)
 }
 
-// readFile decodes a JSON file into v. A missing or malformed file leaves v unchanged.
+// readFile decodes a state file into v. A missing or corrupt file leaves v unchanged, because the node
+// learns its content again from the cluster.
 func readFile(fsys vfs.FS, dir, base string, v any) error {
-	f, err := fsys.Open(path.Join(dir, base))
-	if errors.Is(err, fs.ErrNotExist) {
+	err := statefile.Read(fsys, path.Join(dir, base), v)
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, statefile.ErrCorrupt) {
 		return nil
-	} else if err != nil {
-		return err
 	}
-
-	data, err := io.ReadAll(io.NewSectionReader(f, 0, maxFileBytes))
-	if err = errors.Join(err, f.Close()); err != nil {
-		return err
-	}
-
-	if json.Valid(data) {
-		_ = json.Unmarshal(data, v) // fields of the wrong type are skipped
-	}
-	return nil
+	return err
 }
 
 // Forget deletes the peer cache and the peer watermarks from the data directory of a

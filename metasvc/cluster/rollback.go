@@ -3,7 +3,6 @@ package cluster
 import (
 	"cmp"
 	"fmt"
-	"math"
 	"slices"
 	"sync"
 	"time"
@@ -36,7 +35,6 @@ type watermark struct {
 	term  uint64 // highest term that the peer has persisted
 	in    uint64 // term in which the peer matched this node's log up to index
 	index uint64
-	led   uint64 // term in which the peer led this node, so it had all local entries of that term
 	floor uint64 // highest committed index that the peer is known to have had
 
 	heard   time.Time // last acknowledgment
@@ -76,9 +74,15 @@ func (d *rollbackDetector) Voted(group uint32, raftID string, term uint64) {
 	d.note(group, raftID, func(w *watermark) { w.term = max(w.term, term) })
 }
 
-// led records that a peer leads a group in a term.
-func (d *rollbackDetector) led(group uint32, raftID string, term uint64) {
-	d.note(group, raftID, func(w *watermark) { w.led = max(w.led, term) })
+// noteLeader raises the floors of a peer in the groups that it leads to the index that it has applied.
+// The entries that it has sent prove nothing about its disk, because a leader may send an entry before it
+// has synced it.
+func (d *rollbackDetector) noteLeader(info *Info) {
+	for _, g := range info.Groups {
+		if g.Leads && d.node.replicas.Load().group(g.Group) != nil {
+			d.update(watermarkKey{g.Group, g.Epoch, info.Raft}, func(w *watermark) { w.floor = max(w.floor, g.Applied) })
+		}
+	}
 }
 
 func (d *rollbackDetector) note(group uint32, raftID string, fn func(*watermark)) {
@@ -96,7 +100,7 @@ func (d *rollbackDetector) update(k watermarkKey, fn func(*watermark)) {
 // committed returns the index up to which the peer must still have the log. Only committed
 // entries count, because uncommitted ones may have been overwritten.
 func (w *watermark) committed(g *raftgroup.Group) uint64 {
-	return max(w.floor, g.CommittedIn(w.in, w.index), g.CommittedIn(w.led, math.MaxUint64))
+	return max(w.floor, g.CommittedIn(w.in, w.index))
 }
 
 // check returns a refusal if a peer's logs are behind its watermarks. A replica that the peer
@@ -120,7 +124,7 @@ func (d *rollbackDetector) check(info *Info) *Refusal {
 		if want := w.committed(mine.Raft); term < w.term || last < want {
 			return &Refusal{Code: transport.CodeRolledBack, Reason: fmt.Sprintf("the data directory of node %s is older than the state that node %s last saw "+
 				"(%s: term %d, last index %d; previously term %d, index %d): it was rolled back. Remove the node and let it join with an empty directory",
-				info.Raft, d.node.Self().Node, kernel.Location{Group: mine.ID}, term, last, max(w.term, w.led), want)}
+				info.Raft, d.node.Self().Node, kernel.Location{Group: mine.ID}, term, last, w.term, want)}
 		}
 	}
 	return nil

@@ -90,7 +90,7 @@ func TestRefusalIsNotSentBack(t *testing.T) {
 }
 
 // TestRolledBackLeader checks that followers reject a former leader that no longer has
-// the entries it sent them.
+// the entries that it reported as applied.
 func TestRolledBackLeader(t *testing.T) {
 	list := startThreeNodes(t)
 	propose(t, list...)
@@ -106,12 +106,12 @@ func TestRolledBackLeader(t *testing.T) {
 		for range 5 {
 			propose(t, list...)
 		}
-		all, index := lead.fsm.applied(), lead.dataGroup.CommitIndex()
+		all, index, applied := lead.fsm.applied(), lead.dataGroup.CommitIndex(), lead.dataGroup.AppliedIndex()
 		known := func(m *member) bool {
 			m.node.rollback.mu.Lock()
 			defer m.node.rollback.mu.Unlock()
 			return m == lead || m.fsm.applied() >= all && m.dataGroup.CommitIndex() >= index &&
-				m.node.rollback.of[watermarkKey{placedGroup, 0, lead.dir.identity.Raft}].led == term
+				m.node.rollback.of[watermarkKey{placedGroup, 0, lead.dir.identity.Raft}].floor >= applied
 		}
 		for placedLeader(list) == lead && lead.dataGroup.Term() == term {
 			if known(list[0]) && known(list[1]) && known(list[2]) {

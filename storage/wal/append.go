@@ -256,6 +256,16 @@ func (w *WAL) fail(cause error) error {
 	return err
 }
 
+// readFailed returns the error for a failed read of a live entry. If the entry is corrupt, the log fails:
+// the node has promised to keep that entry, and must neither vote nor lead without it. After an I/O error
+// the caller may try again.
+func (w *WAL) readFailed(err error) error {
+	if errors.Is(err, ErrCorrupt) {
+		return w.fail(err)
+	}
+	return err
+}
+
 // publish makes a durable round visible to readers.
 func (w *WAL) publish(f *file, accepted []*request) {
 	if w.cur != f {

@@ -55,7 +55,10 @@ func createFile(fs vfs.FS, dir string, seq uint64, size int64, salt uint32) (*fi
 
 	err = f.Preallocate(size)
 	if err == nil {
-		_, err = f.WriteAt(putFileHeader(seq, salt), 0)
+		err = syncFile(f) // before the header, because a file that is shorter than its header says is corrupt
+	}
+	if err == nil {
+		_, err = f.WriteAt(putFileHeader(seq, salt, size), 0)
 	}
 	if err == nil {
 		err = syncFile(f)
@@ -121,6 +124,10 @@ func openFile(fs vfs.FS, dir string, seq uint64) (f *file, blank bool, err error
 		return nil, false, corrupt(name, 0, err.Error())
 	}
 
+	if want := reservedSize(head); size < want {
+		return nil, false, corrupt(name, size, fmt.Sprintf("the file ends here, but was created with %d bytes", want))
+	}
+
 	f = &file{File: h, name: name, seq: seq, salt: salt, limit: size}
 	f.refs.Store(1)
 	return f, false, nil
@@ -165,7 +172,9 @@ func (f *file) release() error {
 // read reads and verifies the frame of the given size at off.
 func (f *file) read(off int64, size int64) (h frame, data, ext []byte, err error) {
 	buf := make([]byte, size)
-	if _, err := f.ReadAt(buf, off); err != nil {
+	if n, err := f.ReadAt(buf, off); errors.Is(err, io.EOF) && int64(n) < size {
+		return h, nil, nil, corrupt(f.name, off, "the file ends within the frame")
+	} else if err != nil && !errors.Is(err, io.EOF) {
 		return h, nil, nil, fmt.Errorf("wal: %s: %w", f.name, err)
 	}
 

@@ -104,16 +104,21 @@ func dataSum(data, ext []byte) uint32 {
 	return crc32.Update(crc32.Update(0, castagnoli, data), castagnoli, ext)
 }
 
-// putFileHeader returns the header of a file.
-func putFileHeader(seq uint64, salt uint32) []byte {
+// putFileHeader returns the header of a file that has size bytes.
+func putFileHeader(seq uint64, salt uint32, size int64) []byte {
 	b := make([]byte, fileHeaderSize)
 	copy(b, fileMagic)
 	b[4] = fileVersion
 	binary.LittleEndian.PutUint64(b[8:], seq)
 	binary.LittleEndian.PutUint32(b[16:], salt)
 	binary.LittleEndian.PutUint32(b[20:], crc32.Checksum(b[:20], castagnoli))
+	binary.LittleEndian.PutUint32(b[24:], uint32(size))
+	binary.LittleEndian.PutUint32(b[28:], crc32.Checksum(b[:28], castagnoli))
 	return b
 }
+
+// reservedSize returns the size of the file according to a header that getFileHeader has accepted.
+func reservedSize(header []byte) int64 { return int64(binary.LittleEndian.Uint32(header[24:])) }
 
 var (
 	errHeader  = errors.New("corrupt file header")
@@ -136,6 +141,7 @@ func getFileHeader(b []byte, seq uint64) (salt uint32, err error) {
 	}
 
 	if binary.LittleEndian.Uint32(b[20:]) != crc32.Checksum(b[:20], castagnoli) ||
+		binary.LittleEndian.Uint32(b[28:]) != crc32.Checksum(b[:28], castagnoli) ||
 		binary.LittleEndian.Uint64(b[8:]) != seq {
 		return 0, errHeader
 	}

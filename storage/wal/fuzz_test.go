@@ -65,7 +65,7 @@ func FuzzRecover(f *testing.F) {
 		must(t, disk.MkdirAll("wal"))
 		file, err := disk.Create(fileName("wal", 1))
 		must(t, err)
-		_, err = file.WritevAt([][]byte{putFileHeader(1, 0), body}, 0)
+		_, err = file.WritevAt([][]byte{putFileHeader(1, 0, fileHeaderSize), body}, 0)
 		must(t, err)
 		w, err := Open(disk, "wal", Options{FileSize: 4 << 10, NoPrecreate: true})
 		if err != nil {

@@ -80,7 +80,7 @@ func (g *Group) LastIndex() (uint64, error) {
 }
 
 // GetLog reads an entry, from memory if it is recent. For an absent entry it returns
-// raft.ErrLogNotFound unwrapped.
+// raft.ErrLogNotFound unwrapped. A corrupt entry fails the log.
 func (g *Group) GetLog(index uint64, l *raft.Log) error {
 	g.mu.RLock()
 	if index < g.first || index >= g.next {
@@ -98,12 +98,12 @@ func (g *Group) GetLog(index uint64, l *raft.Log) error {
 
 	h, data, ext, err := at.file.read(int64(at.off), int64(at.size))
 	_ = at.file.release() // a failed close after a read loses nothing
-	if err != nil {
-		return err
-	}
-	if h.index != index || h.group != g.id {
-		return corrupt(at.file.name, int64(at.off), fmt.Sprintf("entry %d of group %d, want entry %d of group %d",
+	if err == nil && (h.index != index || h.group != g.id) {
+		err = corrupt(at.file.name, int64(at.off), fmt.Sprintf("entry %d of group %d, want entry %d of group %d",
 			h.index, h.group, index, g.id))
+	}
+	if err != nil {
+		return g.w.readFailed(err)
 	}
 	h.toLog(data, ext, l)
 	return nil

@@ -127,7 +127,7 @@ func (w *WAL) copyEntries(g *Group, locs []loc) error {
 	for _, l := range locs {
 		h, data, ext, err := l.file.read(int64(l.off), int64(l.size))
 		if err != nil {
-			return err
+			return w.readFailed(err)
 		}
 		log := &raft.Log{}
 		h.toLog(data, ext, log)

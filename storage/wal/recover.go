@@ -139,10 +139,10 @@ func (w *WAL) discard() error {
 	return nil
 }
 
-// prepareAppend readies the last file for appending. It truncates bytes after the last
-// frame, so that a new frame can never be followed by stale ones. It syncs the file,
-// because after a process crash the data may be only in the page cache. Then it
-// preallocates the space again.
+// prepareAppend readies the last file for appending. It zeroes the bytes after the last frame, so that a
+// new frame can never be followed by stale ones. It does not truncate the file, because a short file is
+// corrupt. It syncs the file, because after a process crash the data may be only in the page cache. Then
+// it reserves the space again, which a copy of the file may lack.
 func (w *WAL) prepareAppend() error {
 	f := w.cur
 	s, err := newScanner(f)
@@ -162,16 +162,19 @@ func (w *WAL) prepareAppend() error {
 		if err := w.saveTail(f, f.end); err != nil {
 			return err
 		}
-		if err := f.Truncate(f.end); err != nil {
-			return fmt.Errorf("wal: truncate %s: %w", f.name, err)
-		}
+		err = zeroTail(f)
+	}
+	full := errors.Is(err, vfs.ErrNoSpace) // a copy-on-write file system needs space to overwrite
+	if err != nil && !full {
+		return fmt.Errorf("wal: zero the end of %s: %w", f.name, err)
 	}
 
 	if err := syncFile(f); err != nil {
 		return fmt.Errorf("wal: sync %s: %w", f.name, err)
 	}
-	f.limit = max(f.limit, f.end)
-	err = f.Preallocate(f.limit)
+	if !full {
+		err = f.Preallocate(f.limit)
+	}
 	if err == nil {
 		err = syncFile(f)
 	}

@@ -88,3 +88,19 @@ func (w *WAL) copyTail(f *file, off, n int64) (string, error) {
 	}
 	return name, nil
 }
+
+// zeroTail overwrites the bytes after the last frame of f with zeros.
+func zeroTail(f *file) error {
+	end, err := dataEnd(f, f.end)
+	if err != nil {
+		return err
+	}
+
+	zeros := make([]byte, min(scanWindow, end-f.end))
+	for off := f.end; off < end; off += scanWindow {
+		if _, err := f.WriteAt(zeros[:min(scanWindow, end-off)], off); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -81,7 +81,7 @@ type Options struct {
 	SlowWrite time.Duration
 
 	// OnFailure is called once with the error that fails the log, before the failing
-	// append returns.
+	// append, or the read of a corrupt entry, returns.
 	OnFailure func(error)
 
 	// firstSeq is the number of the first file of a new log; default 1.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/trivium-mq/trivium/metasvc/cluster"
 	"github.com/trivium-mq/trivium/metasvc/version"
+	"github.com/trivium-mq/trivium/storage/statefile"
 	"github.com/trivium-mq/trivium/storage/vfs"
 	"github.com/trivium-mq/trivium/storage/wal"
 )
@@ -65,12 +66,11 @@ type nodeFile struct {
 	Identity
 }
 
-const nodeFileFormat = 4
+const nodeFileFormat = 5
 
 const (
 	NodeFileName = "node.json"
 	LockFileName = "lock"
-	maxNodeFile  = 4096
 )
 
 // RaftID returns the node's name in its Raft groups.
@@ -99,7 +99,7 @@ func Open(fsys vfs.FS, dir, want string, join bool) (id Identity, lock io.Closer
 
 // LoadIdentity reads the node file, or writes it in a directory that is empty.
 func LoadIdentity(fsys vfs.FS, dir, want string, join bool) (id Identity, err error) {
-	f, err := fsys.Open(path.Join(dir, NodeFileName))
+	file, err := readNodeFile(fsys, dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		if err := Unused(fsys, dir); err != nil {
 			return id, err
@@ -119,16 +119,6 @@ func LoadIdentity(fsys vfs.FS, dir, want string, join bool) (id Identity, err er
 		return id, err
 	}
 
-	data, err := io.ReadAll(io.NewSectionReader(f, 0, maxNodeFile))
-	if err = errors.Join(err, f.Close()); err != nil {
-		return id, err
-	}
-
-	var file nodeFile
-	if err := json.Unmarshal(data, &file); err != nil {
-		return id, fmt.Errorf("%s: %w", NodeFileName, err)
-	}
-
 	id = file.Identity
 	if id.Cluster == "" && !id.Used { // it has no data, and may have been refused for its version
 		id.ClusterVersion = version.Latest
@@ -146,6 +136,27 @@ func LoadIdentity(fsys vfs.FS, dir, want string, join bool) (id Identity, err er
 		return id, fmt.Errorf("%w: %s, not %s", ErrIdentity, id.Node, want)
 	}
 	return id, nil
+}
+
+// readNodeFile reads node.json. It accepts a file of another format without a checksum, so that the
+// caller refuses it for its format or version.
+func readNodeFile(fsys vfs.FS, dir string) (file nodeFile, err error) {
+	name := path.Join(dir, NodeFileName)
+	err = statefile.Read(fsys, name, &file)
+	if !errors.Is(err, statefile.ErrCorrupt) {
+		return file, err
+	}
+
+	var unverified struct {
+		nodeFile
+		Checksum string `json:"crc32c"`
+	}
+	data, readErr := statefile.ReadUnverified(fsys, name)
+	hasNoChecksum := readErr == nil && json.Unmarshal(data, &unverified) == nil && unverified.Checksum == ""
+	if hasNoChecksum && unverified.Format < nodeFileFormat {
+		return unverified.nodeFile, nil
+	}
+	return file, err
 }
 
 // Bootstrap makes the node the first member of a new cluster.
@@ -232,11 +243,7 @@ func OpenLog(fsys vfs.FS, dir string, id Identity, opts wal.Options) (*wal.WAL, 
 // WriteIdentity atomically replaces node.json.
 func WriteIdentity(fsys vfs.FS, dir string, id Identity) error {
 	id.Release = cmp.Or(id.ClusterVersion.Release(), id.Release)
-	data, err := json.Marshal(nodeFile{nodeFileFormat, id})
-	if err != nil {
-		return err
-	}
-	if err := vfs.ReplaceFile(fsys, path.Join(dir, NodeFileName), append(data, '\n')); err != nil {
+	if err := statefile.Write(fsys, path.Join(dir, NodeFileName), nodeFile{nodeFileFormat, id}); err != nil {
 		return fmt.Errorf("write %s: %w", NodeFileName, err)
 	}
 	return nil

@@ -1,10 +1,8 @@
 package datadir
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"path"
 	"slices"
@@ -13,6 +11,7 @@ import (
 
 	"github.com/trivium-mq/trivium/metasvc"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
+	"github.com/trivium-mq/trivium/storage/statefile"
 	"github.com/trivium-mq/trivium/storage/vfs"
 	"github.com/trivium-mq/trivium/storage/wal"
 )
@@ -111,11 +110,7 @@ func DropGroup(fsys vfs.FS, dir string, log *wal.Group, epoch uint32, term, inde
 }
 
 func writeDropMark(fsys vfs.FS, dir string, id uint32, mark dropMark) error {
-	data, err := json.Marshal(mark)
-	if err != nil {
-		return err
-	}
-	return vfs.ReplaceFile(fsys, path.Join(dir, GroupDir(id)+dropSuffix), data)
+	return statefile.Write(fsys, path.Join(dir, GroupDir(id)+dropSuffix), mark)
 }
 
 // CreateGroup creates the replica of a group that is split off, by calling write with its directory. It
@@ -145,15 +140,12 @@ func CreateGroup(fsys vfs.FS, dir string, log *wal.Group, write func(dir string,
 // FinishDrop completes an interrupted DropGroup, and removes what an interrupted CreateGroup has left.
 func FinishDrop(fsys vfs.FS, dir string, log *wal.Group) error {
 	name := path.Join(dir, GroupDir(log.ID())+dropSuffix)
-	f, err := fsys.Open(name)
+	var mark dropMark
+	err := statefile.Read(fsys, name, &mark)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
-	} else if err != nil {
-		return err
 	}
 
-	var mark dropMark
-	err = errors.Join(json.NewDecoder(io.NewSectionReader(f, 0, maxNodeFile)).Decode(&mark), f.Close())
 	for _, step := range []func() error{
 		func() error { return eraseGroup(fsys, dir, log) },
 		func() error { return mark.retire(log) },

@@ -2,6 +2,7 @@ package datadir_test
 
 import (
 	"crypto/sha256"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -18,6 +19,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/brokertest"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/node/datadir"
+	"github.com/trivium-mq/trivium/storage/statefile"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
@@ -171,7 +173,7 @@ func TestRecoverLog(t *testing.T) {
 func TestRecoverMember(t *testing.T) {
 	dir := recoverable(t, 300)
 	peers := `{"cluster":"c","peers":[{"node":"2","raft":"2-abc","address":"h:1"}]}`
-	if err := os.WriteFile(filepath.Join(dir, "peers.json"), []byte(peers), 0o600); err != nil {
+	if err := statefile.Write(vfs.OS(), filepath.Join(dir, "peers.json"), json.RawMessage(peers)); err != nil {
 		t.Fatal(err)
 	}
 	log := files(t, filepath.Join(dir, "wal"), ".wal")

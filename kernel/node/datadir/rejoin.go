@@ -1,16 +1,15 @@
 package datadir
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"path"
 	"strings"
 	"time"
 
 	"github.com/trivium-mq/trivium/metasvc/cluster"
+	"github.com/trivium-mq/trivium/storage/statefile"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
@@ -22,8 +21,6 @@ const (
 	AsidePrefix = "corrupt-"
 	// RemovedPrefix starts the names of directories that hold the data of a removed node.
 	RemovedPrefix = "removed-"
-	// maxRejoin bounds the file in bytes.
-	maxRejoin = 64 << 10
 	// maxFound bounds the corruption description in bytes.
 	maxFound = 8 << 10
 )
@@ -67,12 +64,7 @@ func PlanRejoin(fsys vfs.FS, dir string, was Identity, found error, now time.Tim
 		Former: cluster.Former{Raft: was.RaftID(), Incarnation: was.Incarnation, Cluster: was.Cluster},
 	}
 	r.Raft = cluster.RaftName(was.Node, r.Incarnation)
-	data, err := json.Marshal(r)
-	if err == nil {
-		err = vfs.ReplaceFile(fsys, path.Join(dir, RejoinName), append(data, '\n'))
-	}
-
-	if err != nil {
+	if err := statefile.Write(fsys, path.Join(dir, RejoinName), r); err != nil {
 		return fmt.Errorf("write %s: %w", RejoinName, err)
 	}
 	return nil
@@ -80,22 +72,14 @@ func PlanRejoin(fsys vfs.FS, dir string, was Identity, found error, now time.Tim
 
 // ReadRejoin returns nil if there is no file.
 func ReadRejoin(fsys vfs.FS, dir string) (*Rejoin, error) {
-	f, err := fsys.Open(path.Join(dir, RejoinName))
+	r := &Rejoin{}
+	err := statefile.Read(fsys, path.Join(dir, RejoinName), r)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	} else if err != nil {
 		return nil, err
 	}
 
-	data, err := io.ReadAll(io.NewSectionReader(f, 0, maxRejoin))
-	if err = errors.Join(err, f.Close()); err != nil {
-		return nil, err
-	}
-
-	r := &Rejoin{}
-	if err := json.Unmarshal(data, r); err != nil {
-		return nil, fmt.Errorf("%s: %w", RejoinName, err)
-	}
 	if (!strings.HasPrefix(r.Aside, AsidePrefix) && !r.AfterRemoval()) || strings.ContainsAny(r.Aside, `/\`) {
 		return nil, fmt.Errorf("%s: invalid directory %q for corrupt data", RejoinName, r.Aside)
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 
+	"github.com/trivium-mq/trivium/storage/statefile"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
@@ -52,11 +53,7 @@ func (p *provider) restoreKeys() {
 }
 
 func readSavedKeys(path string) (saved savedKeys, keys []jose.JSONWebKey, err error) {
-	text, err := os.ReadFile(path)
-	if err != nil {
-		return saved, nil, err
-	}
-	if err := json.Unmarshal(text, &saved); err != nil {
+	if err := statefile.Read(vfs.OS(), path, &saved); err != nil {
 		return saved, nil, err
 	}
 	keys, err = parseKeySet(saved.KeySet)
@@ -72,11 +69,7 @@ func (p *provider) saveKeys(keySet []byte) {
 	}
 
 	p.saved = savedKeys{Issuer: p.cfg.URL, KeysURL: p.cfg.KeysURL, Fetched: time.Now(), KeySet: keySet}
-	text, err := json.Marshal(p.saved)
-	if err == nil {
-		err = vfs.ReplaceFile(vfs.OS(), p.cfg.SavedKeys, text)
-	}
-	if err != nil {
+	if err := statefile.Write(vfs.OS(), p.cfg.SavedKeys, p.saved); err != nil {
 		p.cfg.Log.Warn().Err(errors.Join(err, os.Remove(p.cfg.SavedKeys))).Str("file", p.cfg.SavedKeys).
 			Msg("failed to save the keys of an issuer; after a restart its tokens need an answer from the provider")
 	}

@@ -1,8 +1,6 @@
 package oidc
 
 import (
-	"encoding/json"
-	"os"
 	"path/filepath"
 	"testing"
 	"time"
@@ -10,6 +8,8 @@ import (
 	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/users/oidc/oidctest"
+	"github.com/trivium-mq/trivium/storage/statefile"
+	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
 // saveKeysOf returns a file in which an earlier process has saved the keys of p at that time.
@@ -22,9 +22,8 @@ func saveKeysOf(t *testing.T, p *oidctest.Issuer, fetched time.Time) func(*Confi
 	}
 
 	saved.Fetched = fetched
-	text, _ := json.Marshal(saved)
 	second := filepath.Join(t.TempDir(), "keys.json")
-	if err := os.WriteFile(second, text, 0o600); err != nil {
+	if err := statefile.Write(vfs.OS(), second, saved); err != nil {
 		t.Fatal(err)
 	}
 	return func(c *Config) { c.SavedKeys = second }
