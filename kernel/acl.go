@@ -89,7 +89,7 @@ func (t ResourceType) Operations() []Operation {
 	case ResourceGroup:
 		return []Operation{OpRead, OpDelete, OpDescribe, OpDescribeConfigs, OpAlterConfigs}
 	case ResourceCluster:
-		return []Operation{OpCreate, OpDelete, OpDescribe}
+		return []Operation{OpCreate, OpDelete, OpDescribe, OpDescribeConfigs}
 	case ResourceTransactionalID:
 		return []Operation{OpWrite, OpDescribe}
 	}

@@ -122,8 +122,6 @@ func TestOnlyAdministratorsChangeACLsAndOnlyInTheirTenant(t *testing.T) {
 	b.run("rule allow anna all cluster")
 	anna := b.kafka("anna")
 	expectError(t, "CreateAcls with all operations on the cluster", createACL(t, anna, "User:anna", "*", "secret"), kerr.ClusterAuthorizationFailed)
-	_, err := kadm.NewClient(anna).DescribeUserSCRAMs(t.Context())
-	expectError(t, "DescribeUserScramCredentials with all operations on the cluster", err, kerr.ClusterAuthorizationFailed)
 	b.api.As("anna", "secret-anna").Expect(t, 401, "GET", "rules", "")
 	b.run("rule test anna topic news", "the rule allow read topic news of all users", "an ACL on the cluster")
 
@@ -374,6 +372,72 @@ func TestACLsKnowATopicByBothOfItsNames(t *testing.T) {
 		expectAllowed(t, "a publish to "+queue, anna.publish("", queue, "x"), false)
 		expectError(t, "Produce to "+queue, b.produce(b.kafka("anna"), strings.Replace(queue, "/", "_x2F", 1)), kerr.TopicAuthorizationFailed)
 	}
+}
+
+func TestACLsOnTheClusterShowItWithoutOtherTenants(t *testing.T) {
+	b := startACLBroker(t)
+	b.api.Expect(t, 201, "PUT", "vhosts/shop", "{}")
+	b.addBareUser("ui", "")
+	b.addBareUser("stranger", "")
+	b.api.Must(t, "PUT", "permissions/shop/stranger", fullPermissions)
+	b.run("rule allow ui describe topic *")
+
+	root := kadm.NewClient(b.kafka("root"))
+	for _, user := range []string{"ui", "stranger"} {
+		entity := kadm.ClientQuotaEntity{{Type: "user", Name: &user}}
+		_, err := root.AlterClientQuotas(t.Context(), []kadm.AlterClientQuotaEntry{{Entity: entity, Ops: []kadm.AlterClientQuotaOp{{Key: "producer_byte_rate", Value: 1e6}}}})
+		harness.Must(t, err)
+	}
+
+	ui := kadm.NewClient(b.kafka("ui"))
+	look := func(want error) (shown string) {
+		t.Helper()
+		configs, err := ui.DescribeBrokerConfigs(t.Context(), 1)
+		if err == nil {
+			err = configs[0].Err
+		}
+		expectError(t, "DescribeConfigs of a broker", err, want)
+		_, err = ui.DescribeBrokerLogDirs(t.Context(), 1, nil)
+		expectError(t, "DescribeLogDirs", err, want)
+
+		credentials, err := ui.DescribeUserSCRAMs(t.Context())
+		expectError(t, "DescribeUserScramCredentials", err, want)
+		for user := range credentials {
+			shown += " credential:" + user
+		}
+		quotas, err := ui.DescribeClientQuotas(t.Context(), false, nil)
+		expectError(t, "DescribeClientQuotas", err, want)
+		for _, quota := range quotas {
+			shown += " quota:" + *quota.Entity[0].Name
+		}
+		return shown
+	}
+
+	look(kerr.ClusterAuthorizationFailed)
+	b.run("rule allow ui describe,describe_configs cluster")
+	if got := look(nil); !strings.Contains(got, "credential:ui") || !strings.Contains(got, "quota:ui") || strings.Contains(got, "stranger") {
+		t.Errorf("the listings: got %q, want the user ui and not the user of another tenant", got)
+	}
+
+	b.run("rule allow ui all cluster")
+	altered, err := ui.AlterUserSCRAMs(t.Context(), []kadm.DeleteSCRAM{{User: "root", Mechanism: kadm.ScramSha256}}, nil)
+	expectError(t, "AlterUserScramCredentials", errors.Join(err, altered.Error()), kerr.ClusterAuthorizationFailed)
+}
+
+func TestUserNameMayHaveAColon(t *testing.T) {
+	b := startACLBroker(t)
+	b.api.Expect(t, 201, "PUT", "vhosts/shop", "{}")
+	b.addBareUser("svc:orders", "")
+	b.run("rule allow svc:orders read topic orders")
+	logsIn := func(login string) bool {
+		c := b.DialKafka(t, kgo.SASL(scram.Auth{User: login, Pass: "secret-svc:orders"}.AsSha512Mechanism()), kgo.RequestRetries(0))
+		return c.Ping(t.Context()) == nil
+	}
+	expectAllowed(t, "a login to the default tenant", logsIn("svc:orders"), true)
+	expectAllowed(t, "a login to a tenant without access", logsIn("shop:svc:orders"), false)
+
+	b.api.Must(t, "PUT", "permissions/shop/svc:orders", fullPermissions)
+	expectAllowed(t, "a login to another tenant", logsIn("shop:svc:orders"), true)
 }
 
 func TestMonitoringTagShowsLagButNoRecord(t *testing.T) {

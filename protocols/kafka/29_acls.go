@@ -8,7 +8,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
@@ -33,10 +32,7 @@ func (c *conn) handleDescribeACLs(req *kmsg.DescribeACLsRequest, resp *kmsg.Desc
 		ResourceType: req.ResourceType, ResourceName: req.ResourceName, ResourcePatternType: patternTypeIn(req.Version, req.ResourcePatternType),
 		Principal: req.Principal, Host: req.Host, Operation: req.Operation, PermissionType: req.PermissionType,
 	}
-	err := c.awaitLease()
-	if err == nil && !c.client.access.HasTag(kernel.TagAdministrator) {
-		err = c.client.access.AllowOperation(kernel.OpDescribe, topology.KindCluster, kernel.ClusterName)
-	}
+	err := c.allowMonitor(kernel.OpDescribe)
 	if err == nil {
 		err = filter.check()
 	}

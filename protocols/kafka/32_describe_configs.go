@@ -63,7 +63,7 @@ func (c *conn) settingsOf(q *kmsg.DescribeConfigsRequestResource) (s []setting, 
 		return c.groupSettings(q.ResourceName)
 	case kmsg.ConfigResourceTypeBroker:
 		if c.client.access.AllowMonitor(kernel.OpDescribeConfigs) != nil {
-			return nil, kerr.ClusterAuthorizationFailed.Code, "describing broker configs requires the administrator or monitoring tag"
+			return nil, kerr.ClusterAuthorizationFailed.Code, "describing broker configs requires DescribeConfigs on the cluster, or the monitoring tag"
 		}
 		if q.ResourceName == "" { // the cluster's dynamic defaults: none are set
 			return nil, 0, ""

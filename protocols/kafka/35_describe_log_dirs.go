@@ -13,8 +13,8 @@ import (
 // v3: top-level error code (KIP-784)
 // v4: total and usable bytes of the volume (KIP-827)
 //
-// A node reports its own replicas, in one directory. The request needs the administrator
-// or monitoring tag, and lists only topics of the user's tenant on which the user has a
+// A node reports its own replicas, in one directory. The request needs Describe on the cluster
+// or the monitoring tag, and lists only topics of the user's tenant on which the user has a
 // permission. Null topics means all; unknown topics and partitions are omitted. A size
 // counts the retained batches on disk, after compression. A message routed to several queues counts for each.
 

@@ -54,6 +54,9 @@ func (c *conn) handleDescribeClientQuotas(req *kmsg.DescribeClientQuotasRequest,
 		if values == nil || scope.Tenant != "" || !matchesQuotaFilter(req, scope) {
 			return
 		}
+		if !scope.EachUser && !c.client.access.MaySeeUser(scope.User) {
+			return
+		}
 
 		entity := kmsg.DescribeClientQuotasResponseEntryEntity{Type: entityUser}
 		if !scope.EachUser {

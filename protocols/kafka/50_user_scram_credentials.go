@@ -12,14 +12,15 @@ import (
 
 // DescribeUserScramCredentials and AlterUserScramCredentials (keys 50 and 51), version 0 (KIP-554).
 //
-// Users belong to no tenant, so both need the administrator tag. The changes of one user are made
+// Users belong to no tenant, so a change needs the administrator tag. Describe on the cluster shows the
+// mechanisms and iterations of the users with access to the tenant. The changes of one user are made
 // together or not at all; see users.Manager.ChangeScramKeys.
 
 // scramMechanisms maps Kafka's codes to names.
 var scramMechanisms = map[int8]string{1: auth.ScramSHA256, 2: auth.ScramSHA512}
 
 func (c *conn) handleDescribeUserSCRAMCredentials(req *kmsg.DescribeUserSCRAMCredentialsRequest, resp *kmsg.DescribeUserSCRAMCredentialsResponse) {
-	if err := c.allowAdministrator(); err != nil {
+	if err := c.allowMonitor(kernel.OpDescribe); err != nil {
 		resp.ErrorCode, resp.ErrorMessage = clusterAdminCode(err), message(err)
 		for _, q := range req.Users {
 			resp.Results = append(resp.Results, kmsg.DescribeUserSCRAMCredentialsResponseResult{User: q.Name, ErrorCode: resp.ErrorCode})
@@ -30,6 +31,9 @@ func (c *conn) handleDescribeUserSCRAMCredentials(req *kmsg.DescribeUserSCRAMCre
 	keys := make(map[string][]kernel.ScramKey)
 	var names []string
 	for _, u := range c.client.users.Users() {
+		if !c.client.access.MaySeeUser(u.Name) {
+			continue
+		}
 		keys[u.Name] = u.Scram
 		if len(req.Users) == 0 && len(u.Scram) > 0 {
 			names = append(names, u.Name)

@@ -18,14 +18,14 @@ import (
 //
 // The quorum is the Raft group of the catalog, and its offsets are catalog revisions. A node that is
 // in sync is reported at the revision of the node that is asked; the position of any other is
-// unknown, -1. It needs the administrator or monitoring tag.
+// unknown, -1. It needs Describe on the cluster, or the monitoring tag.
 
 // quorumTopic is the name of Kafka's metadata log.
 const quorumTopic = "__cluster_metadata"
 
 func (c *conn) handleDescribeQuorum(req *kmsg.DescribeQuorumRequest, resp *kmsg.DescribeQuorumResponse) {
 	if c.client.access.AllowMonitor(kernel.OpDescribe) != nil {
-		resp.ErrorCode, resp.ErrorMessage = kerr.ClusterAuthorizationFailed.Code, new("describing the quorum requires the administrator or monitoring tag")
+		resp.ErrorCode, resp.ErrorMessage = kerr.ClusterAuthorizationFailed.Code, new("describing the quorum requires Describe on the cluster, or the monitoring tag")
 		return
 	}
 	if len(req.Topics) != 1 || len(req.Topics[0].Partitions) != 1 {

@@ -212,6 +212,7 @@ func (c *fakeClient) Close()                            {}
 func (c *fakeClient) Home() kernel.Location                                 { return kernel.Location{Group: 1} }
 func (c *fakeClient) MayDo(kernel.Operation, string, string) bool           { return true }
 func (c *fakeClient) MayDoByCluster(kernel.Operation, string, string) bool  { return true }
+func (c *fakeClient) MaySeeUser(string) bool                                { return true }
 func (c *fakeClient) MayMonitor(kernel.Operation) bool                      { return true }
 func (c *fakeClient) AllowOperation(kernel.Operation, string, string) error { return nil }
 func (c *fakeClient) AllowByCluster(kernel.Operation, string, string) error { return nil }

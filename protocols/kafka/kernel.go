@@ -101,6 +101,7 @@ type authorizer interface {
 	MayDo(op kernel.Operation, kind, name string) bool
 	MayDoByCluster(op kernel.Operation, kind, name string) bool
 	MayMonitor(op kernel.Operation) bool
+	MaySeeUser(name string) bool
 	AllowOperation(op kernel.Operation, kind, name string) error
 	AllowByCluster(op kernel.Operation, kind, name string) error
 	AllowMonitor(op kernel.Operation) error

@@ -83,3 +83,12 @@ func (c *conn) allowAdministrator() error {
 	}
 	return c.client.access.AllowTag(kernel.TagAdministrator)
 }
+
+// allowMonitor returns nil if this node's permissions are current and the user may perform a read-only
+// operation on the cluster.
+func (c *conn) allowMonitor(op kernel.Operation) error {
+	if err := c.awaitLease(); err != nil {
+		return err
+	}
+	return c.client.access.AllowMonitor(op)
+}

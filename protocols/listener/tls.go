@@ -135,7 +135,7 @@ func (t *TLS) handshake(c *conn, deadline time.Time) (net.Conn, error) {
 	c.serverName = state.ServerName
 	c.tls = TLSInfo{Version: tls.VersionName(state.Version), Cipher: tls.CipherSuiteName(state.CipherSuite)}
 	if chains := state.VerifiedChains; len(chains) > 0 && len(chains[0]) > 0 {
-		c.tls.PeerSubject, c.tls.PeerIssuer = chains[0][0].Subject.String(), chains[0][0].Issuer.String()
+		c.tls.PeerSubject, c.tls.PeerIssuer = distinguishedName(chains[0][0].RawSubject), distinguishedName(chains[0][0].RawIssuer)
 		c.user = PeerName(chains[0][0], t.opt.PeerName)
 		c.chains = chains
 	}
@@ -165,7 +165,7 @@ func PeerName(cert *x509.Certificate, field string) string {
 		}
 		return ""
 	case PeerNameDN:
-		return cert.Subject.String()
+		return distinguishedName(cert.RawSubject)
 	default:
 		return cert.Subject.CommonName
 	}

@@ -35,7 +35,7 @@ mqtt              a topic filter           read, write, readwrite
 topic             a name, a prefix or *    read, write, create, delete, alter, describe, describe_configs, alter_configs, all
 group             a name, a prefix or *    read, delete, describe, describe_configs, alter_configs, all
 transactional_id  a name, a prefix or *    write, describe, all
-cluster           none                     create, delete, describe, all
+cluster           none                     create, delete, describe, describe_configs, all
 
 A user with MQTT rules may use only the MQTT topics that one allows and none denies, and needs no other
 permission for MQTT. Filters may contain {username} and {client_id}.

@@ -116,18 +116,34 @@ func (c *Client) AllowByCluster(op kernel.Operation, kind, name string) error {
 }
 
 // MayMonitor reports whether the user may see what all tenants share, such as the nodes' settings. That
-// takes a tag, which no ACL replaces. A denial of op on the cluster overrides the monitoring tag.
+// takes a tag, or an ACL on the cluster that allows op. A denial of op there overrides the monitoring tag.
 func (c *Client) MayMonitor(op kernel.Operation) bool {
-	denied := c.Rights().Denies(op, kernel.ResourceCluster, kernel.ClusterName)
-	return c.HasTag(kernel.TagAdministrator) || (c.HasTag(kernel.TagMonitoring) && !denied)
+	if c.HasTag(kernel.TagAdministrator) {
+		return true
+	}
+
+	r := c.Rights()
+	if r.Denies(op, kernel.ResourceCluster, kernel.ClusterName) {
+		return false
+	}
+	return c.HasTag(kernel.TagMonitoring) || r.Grants(op, kernel.ResourceCluster, kernel.ClusterName)
 }
 
 // AllowMonitor is MayMonitor for a request.
 func (c *Client) AllowMonitor(op kernel.Operation) error {
-	if err := c.AllowTag(kernel.TagAdministrator, kernel.TagMonitoring); err != nil || c.MayMonitor(op) {
-		return err
+	if c.MayMonitor(op) {
+		return nil
 	}
 	return c.denied(c.refused(op.String(), KindCluster, kernel.ClusterName))
+}
+
+// MaySeeUser reports whether a listing that MayMonitor permits may name a local user. An ACL holds in one
+// tenant, so it shows only the users with access to that tenant.
+func (c *Client) MaySeeUser(name string) bool {
+	if c.HasTag(kernel.TagAdministrator) || c.HasTag(kernel.TagMonitoring) {
+		return true
+	}
+	return c.s.view.Directory().Rights(name, c.tenant.Name(), "") != nil
 }
 
 // AllowOneOf is AllowOperation for what several kinds of requests need. It reports the first operation

@@ -69,7 +69,7 @@ func (m *Manager) Identify(ctx context.Context, c auth.Credentials) (kernel.Iden
 	if c.Tenant == "" && strings.Contains(c.User, ":") {
 		// A certificate's name selects a tenant only for a local user.
 		if l, _ := m.claim(&c); len(c.Chains) == 0 || l == nil {
-			c.Tenant, c.User = splitUser("", c.User)
+			c.Tenant, c.User = m.splitLogin("", c.User)
 		}
 	}
 

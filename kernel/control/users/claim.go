@@ -1,6 +1,10 @@
 package users
 
-import "github.com/trivium-mq/trivium/kernel"
+import (
+	"strings"
+
+	"github.com/trivium-mq/trivium/kernel"
+)
 
 // Claimed returns the unverified identity in a login name of the form "user" or "tenant:user".
 func Claimed(login string) kernel.Identity {
@@ -10,3 +14,26 @@ func Claimed(login string) kernel.Identity {
 
 // ClaimedUser returns the unverified user name of the exchange, or "" before the first message.
 func (s *Scram) ClaimedUser() string { return s.user }
+
+// splitLogin is splitUser for a cluster whose user names may contain colons, as Kafka's do. It takes the last
+// colon that separates an existing tenant from a local user. Without one, a local user with the whole name
+// logs in to the default tenant.
+func (m *Manager) splitLogin(tenant, login string) (string, string) {
+	if tenant != "" || len(login) > 2*kernel.MaxName+1 {
+		return splitUser(tenant, login)
+	}
+
+	state, directory := m.cfg.View.State(), m.Directory()
+	for i := strings.LastIndexByte(login, ':'); i >= 0; i = strings.LastIndexByte(login[:i], ':') {
+		_, isTenant := state.Tenant(login[:i])
+		_, isUser := directory.User(login[i+1:])
+		if isTenant && isUser {
+			return login[:i], login[i+1:]
+		}
+	}
+
+	if _, isUser := directory.User(login); isUser {
+		return kernel.DefaultTenant, login
+	}
+	return splitUser("", login)
+}

@@ -76,7 +76,7 @@ func (s *Scram) Step(ctx context.Context, msg []byte) (answer []byte, done bool,
 
 // key finds the key of the name in the client's first message.
 func (s *Scram) key(name string) (kernel.ScramKey, bool) {
-	s.tenant, s.user = splitUser(s.tenant, name)
+	s.tenant, s.user = s.m.splitLogin(s.tenant, name)
 	u, _ := s.m.Directory().User(s.user)
 	return auth.ScramKeyOf(u, s.user, s.exchange.Mechanism(), s.m.cfg.Secret)
 }
