@@ -26,6 +26,12 @@ func CheckClientID(id string) error { return checkText("session", id, MaxClientI
 // MaxClientID is the longest MQTT client ID in bytes that fits in the keys of a session.
 const MaxClientID = 15000
 
+// MaxGroupID is the longest ID of a Kafka consumer group in bytes. It fits in the keys of the group's offsets.
+const MaxGroupID = 15000
+
+// CheckGroupID is CheckName for the ID of a Kafka consumer group, of at most MaxGroupID bytes.
+func CheckGroupID(id string) error { return checkText("group", id, MaxGroupID) }
+
 func checkText(object, name string, limit int) error {
 	switch {
 	case name == "":

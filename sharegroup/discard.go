@@ -300,26 +300,31 @@ func (w *Window) Available() iter.Seq[Span] {
 				}
 			}
 		}
+		w.eachUnread(f.next, yield)
+	}
+}
 
-		for off := f.next; off < f.end; {
-			to := f.end
-			for _, set := range []*spanSet{&w.settled, &f.closing} {
-				if sp, ok := set.from(off); ok && sp.First <= off {
-					off, to = sp.Last+1, -1
-					break
-				} else if ok {
-					to = min(to, sp.First)
-				}
+// eachUnread yields the ranges from an offset on, at least next, that are neither settled nor closing.
+func (w *Window) eachUnread(from int64, yield func(Span) bool) {
+	f := w.inFlight
+	for off := from; off < f.end; {
+		to := f.end
+		for _, set := range []*spanSet{&w.settled, &f.closing} {
+			if sp, ok := set.from(off); ok && sp.First <= off {
+				off, to = sp.Last+1, -1
+				break
+			} else if ok {
+				to = min(to, sp.First)
 			}
-			if to < 0 {
-				continue
-			}
-
-			if !yield(Span{off, to - 1}) {
-				return
-			}
-			off = to
 		}
+		if to < 0 {
+			continue
+		}
+
+		if !yield(Span{off, to - 1}) {
+			return
+		}
+		off = to
 	}
 }
 

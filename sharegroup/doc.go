@@ -31,7 +31,7 @@
 //	                          settlement, or waiting for its dead letter (Archiving)
 //	settled    Acknowledged,  below the ack floor or in a settled range; only the
 //	           Archived       Settlement distinguishes the two
-//	closing    -              a hole at or above next; archived when next passes it
+//	closing    -              a hole at or above next; archived when next passes it. Also see EvictFrom
 //
 //	unread, requeued -> held      Acquire (acquired count + 1)
 //	unread, requeued -> settling  auto-ack Acquire, Purge, PurgeBelow, EvictOldest, delivery limit

@@ -19,6 +19,7 @@ type inFlight struct {
 	ahead          int64 // settled offsets at or above next
 
 	closing spanSet // holes at or above next, archived when next steps over them
+	dying   spanSet // dead records that EvictFrom has put into closing; only Archive archives them
 
 	prioritized int64       // records below it may have a level above 0
 	ranked      *priorities // nil until a record is ranked
@@ -146,7 +147,7 @@ func (w *Window) advance() {
 			f.ahead -= sp.Last - f.next + 1
 			f.next = sp.Last + 1
 		} else if sp, ok := f.closing.front(); ok && sp.First <= f.next {
-			w.archive(f.next, sp.Last)
+			w.archiveClosing(f.next, sp.Last)
 			f.closing.popFront()
 			f.next = sp.Last + 1
 		} else if _, ok := f.aside.get(f.next); ok {
@@ -305,7 +306,7 @@ func (w *Window) Footprint() Footprint {
 		return f
 	}
 	f.Slots, f.Pages = inFlight.dir.count(), len(inFlight.dir.live())
-	f.Spans += inFlight.closing.spans
+	f.Spans += inFlight.closing.spans + inFlight.dying.spans
 	for _, h := range inFlight.holders {
 		f.Logged += len(h.log)
 	}

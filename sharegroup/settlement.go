@@ -189,5 +189,10 @@ func (w *Window) Archive(first, last int64) (ticket uint64) {
 			w.archive(off, off)
 		}
 	}
+	for off := max(first, f.next); f.dying.spans > 0 && off <= min(last, f.end-1); off++ {
+		if f.dying.contains(off) {
+			w.archive(off, off)
+		}
+	}
 	return f.pending.Seq
 }

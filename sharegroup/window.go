@@ -164,6 +164,7 @@ func (w *Window) settle(first, last int64) {
 	if w.inFlight != nil {
 		w.dropTracked(first, last, false)
 		w.inFlight.releaseKeys(first, last)
+		w.inFlight.forgetDying(first, last)
 	}
 }
 

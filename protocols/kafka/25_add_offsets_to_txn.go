@@ -35,5 +35,5 @@ func (c *conn) authorizeGroupInTransaction(id, group string) int16 {
 	if code := c.authorize(kernel.OpRead, topology.KindGroup, group); code != 0 {
 		return code
 	}
-	return groupCode(kernel.CheckName(topology.KindGroup, group))
+	return groupCode(kernel.CheckGroupID(group))
 }

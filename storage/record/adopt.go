@@ -3,6 +3,7 @@ package record
 import (
 	"encoding/binary"
 	"fmt"
+	"slices"
 )
 
 // adoptedAttributes are the attribute bits that Adopt keeps.
@@ -59,4 +60,18 @@ func Tail(batch []byte, from int64) ([]byte, error) {
 	tail := b.Bytes()
 	Stamp(tail, base, LeaderEpoch(batch))
 	return tail, nil
+}
+
+// Recompress returns a copy of a compressed batch that a Decompressor with the default limits can read, also
+// if batch expands by more than DefaultRatio. The error matches ErrTooLarge if its records have more than
+// DefaultMaxBytes.
+func Recompress(batch []byte) ([]byte, error) {
+	records, err := Records(batch, &Decompressor{Ratio: DefaultMaxBytes})
+	if err != nil {
+		return nil, err
+	}
+
+	plain := slices.Concat(batch[:HeaderSize], records)
+	binary.BigEndian.PutUint16(plain[posAttributes:], uint16(Attributes(batch)&^AttrCodecMask))
+	return new(Filter).Compress(plain, Lz4) // its ratio is at most 255
 }

@@ -94,7 +94,7 @@ func (c *Client) UpdateTopic(name string, retentionMs *int64) error {
 // GroupConfig returns the configs that are set for a Kafka group ID. The user must be allowed
 // to describe them, or to read the group. Errors: CodeInvalidName, CodeAccessRefused.
 func (c *Client) GroupConfig(group string) (map[string]string, error) {
-	if err := cmp.Or(kernel.CheckName(KindGroup, group), c.AllowOneOf(KindGroup, group, kernel.OpDescribeConfigs, kernel.OpRead)); err != nil {
+	if err := cmp.Or(kernel.CheckGroupID(group), c.AllowOneOf(KindGroup, group, kernel.OpDescribeConfigs, kernel.OpRead)); err != nil {
 		return nil, err
 	}
 	return c.groupConfig(c.s.view.State(), group)

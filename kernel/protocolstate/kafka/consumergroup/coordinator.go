@@ -71,7 +71,7 @@ func (s *Service) current(by Epoch) (*epoch, error) {
 
 // forGroup is current for a call about one group.
 func (s *Service) forGroup(by Epoch, group string) (*epoch, error) {
-	if err := kernel.CheckName(kindGroup, group); err != nil {
+	if err := kernel.CheckGroupID(group); err != nil {
 		return nil, err
 	}
 	return s.current(by)

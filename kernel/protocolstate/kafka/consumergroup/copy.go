@@ -30,7 +30,7 @@ func (s *Service) Copy(ctx context.Context, tenant, group string, offsets []Offs
 // Copy implements pb.ConsumerGroupsServer.
 func (st *state) Copy(_ context.Context, req *pb.CopyRequest) (*kernelpb.Empty, error) {
 	group := string(req.Group)
-	if err := kernel.CheckName(kindGroup, group); err != nil {
+	if err := kernel.CheckGroupID(group); err != nil {
 		return nil, err
 	}
 	if due, err := st.dueCopies(req); len(due) == 0 { // most groups have not moved, and must not delay commits

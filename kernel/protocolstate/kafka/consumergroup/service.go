@@ -166,7 +166,7 @@ func (s *Service) Reads(ctx context.Context, t *kernel.Topic) (bool, error) {
 
 // Offsets returns a group's committed offsets, by topic ID and partition.
 func (s *Service) Offsets(ctx context.Context, tenant, group string) ([]Offset, error) {
-	if kernel.CheckName(kindGroup, group) != nil {
+	if kernel.CheckGroupID(group) != nil {
 		return nil, nil // no such group can exist
 	}
 	groups, err := s.list(ctx, tenant, &pb.ListRequest{Group: []byte(group)})

@@ -125,7 +125,7 @@ func (st *state) commit(t *pb.Tenant, group string, offsets []*pb.Offset) error 
 // transaction makes these writes when it commits. Errors: CodeInvalidName, CodeTooLarge (metadata),
 // and *FullError on the node that coordinates the group.
 func (s *Service) OffsetWrites(tenant, group string, offsets []Offset) ([]kernel.KV, error) {
-	if err := kernel.CheckName(kindGroup, group); err != nil {
+	if err := kernel.CheckGroupID(group); err != nil {
 		return nil, err
 	}
 	t, home, err := s.home(tenant)
@@ -216,7 +216,7 @@ func (st *state) List(_ context.Context, req *pb.ListRequest) (*pb.ListResponse,
 
 // Reset implements pb.ConsumerGroupsServer.
 func (st *state) Reset(_ context.Context, req *pb.ResetRequest) (*kernelpb.Empty, error) {
-	if err := kernel.CheckName(kindGroup, string(req.Group)); err != nil {
+	if err := kernel.CheckGroupID(string(req.Group)); err != nil {
 		return nil, err
 	}
 	return &kernelpb.Empty{}, st.commit(req.Tenant, string(req.Group), req.Offsets)
