@@ -200,7 +200,7 @@ func (app *appender) appendAll(list []Append, j *joint) {
 // once, like kernel.Completion.Completed.
 func (a *appender) store(list []Append, finished func([]kernel.Result)) {
 	results := make([]kernel.Result, len(list))
-	j := &joint{to: completionFunc(func(kernel.Result) { finished(results) }), pending: 1, results: results}
+	j := &joint{to: &callback{func(kernel.Result) { finished(results) }}, pending: 1, results: results}
 	a.appendAll(list, j)
 	j.Release()
 }

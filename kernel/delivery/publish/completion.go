@@ -101,14 +101,15 @@ func (s *sink) close() {
 	s.to = nil
 }
 
-// completionFunc is a kernel.Completion for one outcome.
-type completionFunc func(kernel.Result)
+// callback is a kernel.Completion for one outcome. It is used by pointer, because the store compares
+// completions and keeps them in maps, which panics for a function.
+type callback struct{ call func(kernel.Result) }
 
 // Completed implements kernel.Completion.
-func (f completionFunc) Completed(_ uint64, res kernel.Result) { f(res) }
+func (c *callback) Completed(_ uint64, res kernel.Result) { c.call(res) }
 
 // Flush implements kernel.Completion.
-func (completionFunc) Flush() {}
+func (*callback) Flush() {}
 
 // joint collects the outcomes of a publish with several parts, whatever its source: appends to data
 // groups, and deliveries to subscribers on other nodes. It reports one outcome after the last.

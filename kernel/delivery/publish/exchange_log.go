@@ -162,7 +162,7 @@ func (p *Publisher) logReturned(route *resolvedRoute, r *kernel.Record, returned
 
 	outcome := make(chan error, 1)
 	p.request.More = false
-	if err := p.sendReturned(route, r, completionFunc(func(res kernel.Result) { outcome <- res.Err })); err != nil {
+	if err := p.sendReturned(route, r, &callback{func(res kernel.Result) { outcome <- res.Err }}); err != nil {
 		return err
 	}
 
