@@ -27,6 +27,7 @@ var allowedImports = []struct {
 	{"storage/vfs/vfstest", []string{"storage/vfs"}},
 	{"storage/record", nil},
 	{"storage/codec", nil},
+	{"storage/invariants", nil},
 	{"storage", []string{"storage"}},
 	{"sharegroup", []string{"sharegroup"}},
 	{"kernel/kernelpb", []string{"kernel"}},

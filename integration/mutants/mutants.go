@@ -54,9 +54,7 @@ type Run struct {
 // TEST_SKIP_MUTANTS is set, because each build takes about half a minute.
 func Check(t *testing.T, run Run, names ...string) {
 	t.Helper()
-	if os.Getenv("TEST_SKIP_MUTANTS") != "" {
-		t.Skip("TEST_SKIP_MUTANTS is set; make test-mutants runs this")
-	}
+	skipIfUnwanted(t)
 
 	bin, finding := build(t, names), regexp.MustCompile(run.Finding)
 	for _, name := range names {
@@ -83,6 +81,20 @@ func build(t *testing.T, names []string) string {
 func Broker(t *testing.T, names ...string) string {
 	t.Helper()
 	return compile(t, names, "github.com/trivium-mq/trivium/cmd/trivium", "build")
+}
+
+// CheckedBroker is like Broker, but the binary checks its invariants. It skips t if TEST_SKIP_MUTANTS is set.
+func CheckedBroker(t *testing.T, names ...string) string {
+	t.Helper()
+	skipIfUnwanted(t)
+	return compile(t, names, "github.com/trivium-mq/trivium/cmd/trivium", "build", "-tags", "invariants", "-ldflags", "-s -w")
+}
+
+func skipIfUnwanted(t *testing.T) {
+	t.Helper()
+	if os.Getenv("TEST_SKIP_MUTANTS") != "" {
+		t.Skip("TEST_SKIP_MUTANTS is set; make test-mutants runs this")
+	}
 }
 
 // compile runs a go command on a package with the named mutants, and returns the path of its output.

@@ -7,6 +7,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
+	"github.com/trivium-mq/trivium/storage/invariants"
 )
 
 // When a leader fails, the sender of an append cannot tell whether it was stored. Sending it again could
@@ -369,6 +370,9 @@ func (q *appendQueue) unsend() {
 
 // finish records the final result of e.
 func (q *appendQueue) finish(e *entry, res kernel.Result) {
+	if invariants.Enabled {
+		e.checkUnfinished()
+	}
 	e.result, e.complete = res, true
 	e.sequence.record(res.Err)
 	q.bytes -= e.size

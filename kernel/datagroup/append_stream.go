@@ -8,6 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
+	"github.com/trivium-mq/trivium/storage/invariants"
 )
 
 // maxSlots and maxSlotPartitions bound the target sets that a stream remembers.
@@ -130,6 +131,9 @@ func (s *appendStream) next(open bool) *datagrouppb.AppendBatch {
 		return nil
 	}
 
+	if invariants.Enabled {
+		s.checkSendable()
+	}
 	batch := make([]*datagrouppb.Append, 0, min(len(unsent), batchBytes/entryOverhead))
 	for _, e := range unsent {
 		if size >= batchBytes {

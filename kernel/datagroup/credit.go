@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/storage/invariants"
 )
 
 // A consumer has one credit, but does not know which of its data groups have records. If each member
@@ -91,6 +92,10 @@ func (t *topicConsumer) divide() {
 		return
 	}
 
+	if invariants.Enabled {
+		t.checkMembers()
+		defer t.checkDivision(t.busyCredit())
+	}
 	free, busy := t.credit, 0
 	for _, m := range t.members {
 		switch {

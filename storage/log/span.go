@@ -8,6 +8,7 @@ import (
 	"math/bits"
 	"slices"
 
+	"github.com/trivium-mq/trivium/storage/invariants"
 	"github.com/trivium-mq/trivium/storage/segment"
 )
 
@@ -117,6 +118,9 @@ func newSpan(index *runIndex, member int, first *segment.Run) run {
 
 // extend adds the run that begins at r.End to a span that is not in use yet.
 func (r *run) extend(member int, next *segment.Run) {
+	if invariants.Enabled {
+		invariants.Check(r.End == next.Base, "a span that ends at offset %d takes a run from %d", r.End, next.Base)
+	}
 	r.span.members.add(member)
 	r.End = next.End
 	r.LastAppended = next.LastAppended

@@ -10,6 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/kvstate"
+	"github.com/trivium-mq/trivium/storage/invariants"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
@@ -196,6 +197,9 @@ func (c *completer) answer(pr *proposal, now int64) {
 		return
 	}
 
+	if invariants.Enabled {
+		pr.checkOutcome()
+	}
 	pr.answered = true
 	if pr.proposedAt != 0 && pr.Err == nil {
 		c.commit.Observe(time.Duration(now - pr.proposedAt).Seconds())

@@ -6,6 +6,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/sharegroup"
+	"github.com/trivium-mq/trivium/storage/invariants"
 )
 
 // Package sharegroup assigns offsets to consumers, but knows no records. This file reads the assigned
@@ -132,6 +133,9 @@ func records(runs []sharegroup.Run) (n int) {
 
 // delivered accounts for the records in s.batch.
 func (s *shard) delivered(sg *shareGroup, c *Consumer, runs []sharegroup.Run, now int64) {
+	if invariants.Enabled {
+		s.checkDelivery(sg)
+	}
 	n := uint64(len(s.batch))
 	c.got += len(s.batch)
 	if c.rampUp.delivered(sg.group, c.id, len(s.batch), s.bytes) {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/storage/invariants"
 )
 
 // overtakeEvery is how often publishes are answered while a KV write is in progress.
@@ -90,6 +91,9 @@ func (c *completer) overtake(tasks []task) {
 			continue
 		}
 
+		if invariants.Enabled {
+			pr.checkOutcome()
+		}
 		pr.examined = true
 		for i := range pr.pend {
 			p := &pr.pend[i]

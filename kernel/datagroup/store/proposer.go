@@ -10,6 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/entry"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
+	"github.com/trivium-mq/trivium/storage/invariants"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
 	"github.com/trivium-mq/trivium/storage/record"
 )
@@ -324,6 +325,9 @@ func (p *proposer) start(e *pendingEntry, term uint64) {
 	p.proposals = append(p.proposals, pr)
 	p.running++
 	p.overlap.beginPause()
+	if invariants.Enabled {
+		p.checkProposals()
+	}
 }
 
 // send encodes and proposes an entry. The caller holds sendMu.

@@ -14,6 +14,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/repair"
 	"github.com/trivium-mq/trivium/sharegroup"
+	"github.com/trivium-mq/trivium/storage/invariants"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -383,6 +384,9 @@ func (s *shard) pump(sg *shareGroup, now int64) {
 
 // collect proposes the changed groups' settlements and publishes their statistics.
 func (s *shard) collect() {
+	if invariants.Enabled {
+		s.checkStep()
+	}
 	for _, sg := range s.touched {
 		sg.touched = false
 		if sg.gone {

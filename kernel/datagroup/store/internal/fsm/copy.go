@@ -6,6 +6,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/entry"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/storepb"
 	"github.com/trivium-mq/trivium/storage/codec"
+	"github.com/trivium-mq/trivium/storage/invariants"
 	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/record"
 )
@@ -130,6 +131,9 @@ func (m *Machine) applyCopy(d *entry.Decoder) {
 		m.link(p, b.base, &b.section)
 	}
 
+	if invariants.Enabled {
+		invariants.Check(p.Log.End() == end, "a copy up to offset %d leaves its partition at %d", end, p.Log.End())
+	}
 	if outcomes != nil {
 		m.emit(p.topic, Event{Kind: EventOutcomes, Partition: p, Outcomes: outcomes, Offset: end - from + p.transactions.unstable})
 		p.transactions.unstable = 0 // link has added a marker

@@ -1,0 +1,43 @@
+package datagroup
+
+import "github.com/trivium-mq/trivium/storage/invariants"
+
+// This file checks the invariants that append.go, reroute.go, credit.go and topic_consumer.go state. Callers
+// test invariants.Enabled first.
+
+// checkSendable checks that a group may number its unsent entries. The caller holds mu.
+func (g *group) checkSendable() {
+	invariants.Check(g.collected.Load(), "the uncollected group %v sends appends", g.loc)
+	invariants.Check(g.queue.sending, "group %v sends appends outside its sending goroutine", g.loc)
+}
+
+// checkUnfinished checks that an entry gets only one outcome.
+func (e *entry) checkUnfinished() {
+	invariants.Check(!e.complete, "an append gets a second outcome after %+v", e.result)
+}
+
+// checkMembers checks that there is exactly one member for each data group of the topic. The caller holds mu.
+func (t *topicConsumer) checkMembers() {
+	locations := t.topic.Locations()
+	invariants.Check(len(t.members) == len(locations), "a consumer has %d members in %d data groups", len(t.members), len(locations))
+	for i, m := range t.members {
+		invariants.Check(m.location() == locations[i], "member %d of a consumer is in %v instead of %v", i, m.location(), locations[i])
+	}
+}
+
+// busyCredit returns the credit of the busy members. The caller holds mu.
+func (t *topicConsumer) busyCredit() (sum int) {
+	for _, m := range t.members {
+		if m.busy() {
+			sum += max(m.credit, 0)
+		}
+	}
+	return sum
+}
+
+// checkDivision checks that divide has not granted the busy members more than the consumer has. They had
+// before at its start. The caller holds mu.
+func (t *topicConsumer) checkDivision(before int) {
+	after := t.busyCredit()
+	invariants.Check(after <= max(before, t.credit), "the busy members have the credit %d, and their consumer %d", after, t.credit)
+}

@@ -1,0 +1,114 @@
+package sharegroup
+
+import (
+	"fmt"
+	"math/bits"
+)
+
+// Check returns an error if the window's state breaks an invariant. It changes nothing, and visits
+// about Size items.
+func (w *Window) Check() error {
+	if err := w.checkSettled(); err != nil || w.inFlight == nil {
+		return err
+	}
+	if err := w.checkSlots(); err != nil {
+		return err
+	}
+	return w.checkWaiting()
+}
+
+// Size returns the number of settled ranges, pages and waiting records that the window keeps.
+func (w *Window) Size() int {
+	n := w.settled.spans
+	if f := w.inFlight; f != nil {
+		n += len(f.dir.live()) + f.aside.len + len(f.withheld.suspects) + len(f.withheld.last)
+	}
+	return n
+}
+
+// CheckDelivery returns an error unless a record may be passed to the consumer that has just acquired it.
+func (w *Window) CheckDelivery(offset int64) error {
+	if state := w.State(offset); state != RecordUnacked {
+		return fmt.Errorf("offset %d is delivered while it is %s", offset, state)
+	}
+	if w.inFlight.policy.ReadAhead > 0 && offset >= w.highestMark() {
+		return fmt.Errorf("offset %d is delivered beyond the delivery mark %d", offset, w.highestMark())
+	}
+	return nil
+}
+
+// checkSettled checks that the settled ranges are in order, and touch neither the floor nor each other.
+func (w *Window) checkSettled() error {
+	unsettled, count := w.ackFloor, int64(0)
+	for sp := range w.settled.all() {
+		if sp.First <= unsettled || sp.Last < sp.First {
+			return fmt.Errorf("the settled range %v is not above the unsettled offset %d", sp, unsettled)
+		}
+		unsettled = sp.Last + 1
+		count += sp.Len()
+	}
+
+	if count != w.settled.count {
+		return fmt.Errorf("the ranges have %d settled offsets, but their count is %d", count, w.settled.count)
+	}
+	return nil
+}
+
+// checkSlots checks that a record with a slot is either held or requeued, and is counted as that.
+func (w *Window) checkSlots() error {
+	f := w.inFlight
+	held, requeued := 0, 0
+	for _, ref := range f.dir.live() {
+		p := ref.p
+		if p.held&p.back != 0 {
+			return fmt.Errorf("the page at offset %d has records that are both held and requeued", p.base)
+		}
+		held += bits.OnesCount32(p.held)
+		requeued += bits.OnesCount32(p.back)
+
+		for mask := p.held | p.back; mask != 0; mask &= mask - 1 {
+			if offset := p.base + int64(bits.TrailingZeros32(mask)); w.Settled(offset) {
+				return fmt.Errorf("offset %d is settled, but is still held or requeued", offset)
+			}
+		}
+	}
+
+	if held != f.acquired || requeued != f.returned {
+		return fmt.Errorf("%d records are held and %d requeued, but their counts are %d and %d", held, requeued, f.acquired, f.returned)
+	}
+	return nil
+}
+
+// checkWaiting checks that a waiting record has no slot, and that a withheld one is listed for its release.
+func (w *Window) checkWaiting() error {
+	f := w.inFlight
+	if f.aside.len == 0 {
+		return nil
+	}
+
+	listed := map[int64]bool{}
+	for _, list := range [][]mark{f.withheld.suspects, f.withheld.last} {
+		for _, m := range list {
+			listed[m.offset] = true
+		}
+	}
+
+	var withheld int64
+	for offset, r := range f.aside.all() {
+		if p := f.dir.from(offset); p != nil && (p.held|p.back)&p.mask(offset, offset) != 0 {
+			return fmt.Errorf("offset %d waits, but is also held or requeued", offset)
+		}
+		if !r.withheld {
+			continue
+		}
+		if !listed[offset] {
+			return fmt.Errorf("offset %d is withheld, but is in no list", offset)
+		}
+		withheld++
+	}
+
+	if withheld != f.aside.withheld {
+		return fmt.Errorf("%d records are withheld, but their count is %d", withheld, f.aside.withheld)
+	}
+	return nil
+}
