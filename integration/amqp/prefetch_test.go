@@ -124,7 +124,11 @@ func TestBurstStaysWithHigherPriority(t *testing.T) {
 	for _, priority := range []int32{-1, 0, 1} {
 		for _, global := range []bool{false, true} {
 			t.Run(fmt.Sprintf("priority=%d,global=%v", priority, global), func(t *testing.T) {
-				testBurstStays(t, shared, priority, global)
+				at := shared
+				if global { // see docs/reference/limits.md
+					at = shared.Leader()
+				}
+				testBurstStays(t, at, priority, global)
 			})
 		}
 	}

@@ -41,8 +41,8 @@ func TestRestart(t *testing.T) {
 
 	b.Run()
 	c, ch := b.DialAMQP(t)
-	if !gone(t, c, "volatile") {
-		t.Error("non-durable queue survived the restart")
+	if got, want := gone(t, c, "volatile"), !harness.ThroughFollower(); got != want { // a cluster replicates it
+		t.Errorf("the non-durable queue is gone: got %v, want %v", got, want)
 	}
 	must(t, ch.Confirm(false))
 	confirmed(t, ch, "amq.direct", "k", amqp091.Publishing{Body: []byte("100")})

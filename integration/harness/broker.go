@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"testing"
 
@@ -34,7 +35,19 @@ func StartBinary(t testing.TB, bin string, args ...string) *Broker {
 	t.Helper()
 	b, err := NewBroker(bin, t.TempDir(), args...)
 	Must(t, err)
-	return b.runIn(t)
+	if !ThroughFollower() {
+		return b.runIn(t)
+	}
+
+	b.t = t
+	dir := t.TempDir()
+	b.KillOnCleanup(t)
+	others, err := b.startWithPeers(dir, args)
+	for _, peer := range others {
+		peer.KillOnCleanup(t)
+	}
+	Must(t, err)
+	return b
 }
 
 // NewBroker returns a broker on free ports that is not started yet. Programs other than tests
@@ -107,15 +120,24 @@ func runWithSharedBroker(m *testing.M, at *Addresses) (code int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	p, err := NewBroker(bin, dir)
+	p, err := NewBroker(bin, filepath.Join(dir, "data"))
 	if err != nil {
 		return 0, err
 	}
 	*at = p.Addresses
 	defer p.Kill()
-	if err := p.Start(); err != nil {
+
+	var others peers
+	defer func() { err = errors.Join(err, others.end()) }()
+	if ThroughFollower() {
+		others, err = p.startWithPeers(dir, nil)
+	} else {
+		err = p.Start()
+	}
+	if err != nil {
 		return 0, err
 	}
+
 	code = m.Run()
 	if code != 0 {
 		fmt.Fprintf(os.Stderr, "shared broker output (end):\n%s\n", p.Output())

@@ -49,13 +49,18 @@ func SumSeries(page, name string) (sum float64, found bool) {
 func (a Addresses) Discards(t testing.TB) map[string]int {
 	t.Helper()
 	counts := map[string]int{}
-	for line := range strings.Lines(a.Metrics(t)) {
+	page := a.Metrics(t)
+	for _, peer := range a.peers() {
+		page += peer.Metrics(t)
+	}
+
+	for line := range strings.Lines(page) {
 		if rest, ok := strings.CutPrefix(line, `trivium_messages_discarded_total{reason="`); ok {
 			reason, value, _ := strings.Cut(rest, `"}`)
 			n, err := strconv.ParseFloat(strings.TrimSpace(value), 64)
 			Must(t, err)
 			if n > 0 {
-				counts[reason] = int(n)
+				counts[reason] += int(n)
 			}
 		}
 	}

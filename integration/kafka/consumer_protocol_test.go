@@ -297,8 +297,8 @@ func TestAdminToolsFindTheirResources(t *testing.T) {
 			Topic: "__cluster_metadata", Partitions: []kmsg.DescribeQuorumRequestTopicPartition{{}},
 		}}}).(*kmsg.DescribeQuorumResponse)
 		p := resp.Topics[0].Partitions[0]
-		if p.ErrorCode != 0 || p.HighWatermark <= 0 || len(p.CurrentVoters) != 1 || p.CurrentVoters[0].ReplicaID != p.LeaderID {
-			t.Errorf("DescribeQuorum v%d: got %+v, want one voter that leads", version, p)
+		if p.ErrorCode != 0 || p.HighWatermark <= 0 || len(p.CurrentVoters) != harness.NodeCount() || p.CurrentVoters[0].ReplicaID != p.LeaderID {
+			t.Errorf("DescribeQuorum v%d: got %+v, want %d voters, of which the first leads", version, p, harness.NodeCount())
 		}
 	}
 }

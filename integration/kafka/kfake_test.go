@@ -10,6 +10,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/trivium-mq/trivium/integration/harness"
+
 	"github.com/trivium-mq/trivium/integration/wait"
 )
 
@@ -72,6 +74,7 @@ var knownDifferences = []difference{
 // TestResponsesMatchKfake runs one scenario against Trivium and kfake in every version of
 // every API, and compares all fields of all responses.
 func TestResponsesMatchKfake(t *testing.T) {
+	harness.SingleNode(t, "kfake has one broker")
 	t.Parallel()
 	results := &coverage{versions: map[[2]int16]bool{}, used: map[int]bool{}, reported: map[string]bool{}}
 	ranges := newComparison(t, 0, results).ranges

@@ -145,7 +145,8 @@ type shareMember struct {
 }
 
 func (f *shareFixture) newMember() *shareMember {
-	return &shareMember{shareFixture: f, client: f.at.DialKafka(f.t), member: rand.Text()}
+	// As in Kafka, only the leader of a partition answers ShareFetch.
+	return &shareMember{shareFixture: f, client: f.at.Leader().DialKafka(f.t), member: rand.Text()}
 }
 
 func (m *shareMember) request(req kmsg.Request) kmsg.Response {

@@ -31,10 +31,16 @@ func testFullQueue(t *testing.T, p *peer, durable bool) {
 	base := name("full")
 	full, other := base+"-full", base+"-other"
 	_, ch := shared.DialAMQP(t)
-	_, err := ch.QueueDeclare(full, durable, false, false, false, amqp.Table{"x-max-length": int32(1), "x-overflow": "reject-publish"})
+
+	// Only one data group can refuse a message as a whole.
+	home := int32(harness.HomeGroup)
+	_, err := ch.QueueDeclare(full, durable, false, false, false, amqp.Table{"x-max-length": int32(1), "x-overflow": "reject-publish", "x-data-group": home})
 	must(t, err)
-	must(t, ch.QueueBind(full, base+".x", "amq.topic", false, nil))
-	harness.Declare(t, ch, other, base+".x")
+	_, err = ch.QueueDeclare(other, true, false, false, false, amqp.Table{"x-data-group": home})
+	must(t, err)
+	for _, queue := range []string{full, other} {
+		must(t, ch.QueueBind(queue, base+".x", "amq.topic", false, nil))
+	}
 	count := func(queue string, durable bool) int {
 		t.Helper()
 		q, err := ch.QueueDeclarePassive(queue, durable, false, false, false, nil)

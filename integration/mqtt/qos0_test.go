@@ -60,6 +60,7 @@ func TestQoS0ReachesIdleSessionsWithoutBeingStored(t *testing.T) {
 }
 
 func TestRetainedQoS0ValuesShareCommits(t *testing.T) {
+	harness.SingleNode(t, "a cluster commits each retained value")
 	t.Parallel()
 	b := harness.Start(t)
 	pub := open(t, b.Addresses, clean(wire.V311))
