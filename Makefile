@@ -48,14 +48,43 @@ test-full: build clients ## all tests: every package, clusters, crashes, Python,
 	$(GOTEST) -timeout 25m $(or $(PACKAGES),$(ALL_PACKAGES))
 
 # test-ci leaves the rest of test-full to a job of its own, because all of it takes half an hour on two cores.
-CI_PACKAGES      = $(filter-out $(shell $(GO) list $(FAST_PACKAGES)),$(shell $(GO) list ./...))
-CI_CLUSTER_TESTS := LedgerOverPausesAndACrash|AddedNodesTakeOverLoad|SplitKeepsTheStateOfClients|(AMQP|MQTT)SurvivesFailover
+# race-short runs the unit tests of RACE_PACKAGES, so test-ci does not run them again.
+CI_PACKAGES      = $(filter-out $(shell $(GO) list $(FAST_PACKAGES)) $(RACE_PACKAGES),$(shell $(GO) list ./...))
+# These cluster tests have found faults, or cover a failover, a split or growth from end to end.
+CI_CLUSTER_TESTS := LedgerOverPausesAndACrash AddedNodesTakeOverLoad SplitKeepsTheStateOfClients AMQPSurvivesFailover MQTTSurvivesFailover \
+	QoS2RepeatedBeforeItsAnswer QoS2RepeatedBeforeItsRelease SettledBeforeAPlannedChange \
+	StepDownRefusesNoMQTTPublish SessionOrderAcrossNodes KafkaForwardedDeletionIsAudited
+CI_FOLLOWER_TESTS := RequeueKeepsOrder DeadLetterHops Overflow BindingsRoute TxPublish OutcomesOfPublishes OutcomesOfDeliveries \
+	Paho5 SessionKept Retained SharedSubscription FullQueueAmongOthers IdempotentProducer ShareMemberOfQueue TransactionsCommitAndAbortAcrossTopics
+empty :=
+any_of = '^Test($(subst $(empty) $(empty),|,$(strip $1)))$$'
 
 .PHONY: test-ci
-test-ci: build clients ## the fast tests of the packages that `make test` leaves out, crashes, an ordinary installation and five cluster tests
+test-ci: build clients ## the fast tests of the other packages, and a sample of the crash, cluster, tiered and follower tests
 	@$(GOTEST) -short -timeout 15m $(CI_PACKAGES)
 	$(GOTEST) -timeout 15m ./integration/crash ./integration/ordinary
-	$(GOTEST) -timeout 15m ./integration/cluster -run '^Test($(CI_CLUSTER_TESTS))$$'
+	$(GOTEST) -timeout 15m ./integration/tiered ./kernel/datagroup/store -run $(call any_of,ReadersWaitOutAnOutage SplitHistories)
+	$(GOTEST) -timeout 15m ./integration/cluster -run $(call any_of,$(CI_CLUSTER_TESTS))
+	$(MAKE) test-follower PACKAGES='$(filter-out %/mixed,$(PROTOCOL_PACKAGES))' RUN=$(subst $$,$$$$,$(call any_of,$(CI_FOLLOWER_TESTS)))
+
+# The tests of each protocol, and of what connects them.
+PROTOCOL_PACKAGES := $(addprefix ./integration/,amqp amqp10 mqtt kafka mixed)
+
+.PHONY: test-follower
+test-follower: build ## the protocol tests, through a follower of three nodes; RUN selects tests
+	TEST_FOLLOWER=1 $(GOTEST) -timeout 1h -run '$(RUN)' $(or $(PACKAGES),$(PROTOCOL_PACKAGES))
+
+.PHONY: build-checked test-laws test-laws-long
+build-checked: # the broker that checks its invariants at run time
+	$(GO) build -tags invariants -ldflags '$(LDFLAGS)' -o bin/trivium.checked ./cmd/trivium
+
+# LAWS holds further flags of the test: -known, -nodes N, -shrink DURATION, -steps.
+test-laws: build-checked ## check three laws on random installations: SEEDS (default 8) seeds from TEST_SEED (1), or new ones for MINUTES
+	TRIVIUM_BIN=$(abspath bin/trivium.checked) $(GO) test -count=1 -timeout 0 -v -run '^TestLaws$$' ./integration/laws \
+		-seeds $(or $(SEEDS),8) -minutes $(or $(MINUTES),0) $(LAWS)
+
+test-laws-long: # for the nightly workflow
+	$(MAKE) test-laws MINUTES=$(or $(MINUTES),60)
 
 ##@ Documentation
 
@@ -115,7 +144,7 @@ govulncheck: ## report known vulnerabilities in the code that Trivium calls; nee
 race: ## all unit tests under the race detector; needs a C compiler
 	CGO_ENABLED=1 $(GO) test -race -timeout 60m $(RACE_ROOTS)
 
-race-short: ## the part of `make race` that runs for each push
+race-short: ## the part of `make race` that CI runs
 	CGO_ENABLED=1 $(GO) test -race -short -p $(JOBS) -timeout 15m $(RACE_PACKAGES)
 
 .PHONY: race-binary
@@ -129,15 +158,12 @@ race-binary: ## the fast black-box tests of each protocol and some cluster tests
 clients: ## install the non-Go clients that the tests use (Debian packages, npm)
 	sh integration/clients/install.sh
 
-.PHONY: java test-java test-java-short
+.PHONY: java test-java
 java: # downloads and compiles what test-java needs
 	sh integration/java/install.sh kafka spring spring-amqp10
 
 test-java: build java ## Kafka's Java client, tools, Streams and Connect, and Spring Boot; needs a JDK and Maven
 	TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 30m -run '$(RUN)' ./integration/java -java
-
-test-java-short: ## the part of `make test-java` that CI runs
-	$(MAKE) test-java RUN='KafkaClient|KafkaTools|SpringBoot'
 
 DIFFERENTIAL = TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 2h ./integration/differential -first $(or $(FIRST),1) -seeds $(or $(SEEDS),300)
 
@@ -178,7 +204,7 @@ test-kgo: build ## run franz-go's own client tests against one node; RUN selects
 ##@ Long runs
 
 # The suites that CI skips. The nightly workflow runs each in a job of its own.
-LONG_SUITES ?= test-full test-orders test-ordinary test-cluster race race-binary test-java test-differential test-migration test-amqp091 test-amqp10 test-kgo test-tiered crash simulate soak
+LONG_SUITES ?= test-full test-laws-long test-follower test-orders test-ordinary test-cluster race race-binary test-java test-differential test-migration test-amqp091 test-amqp10 test-kgo test-tiered crash simulate soak
 
 .PHONY: test-long long-suites
 test-long: ## all suites that CI skips, or those in LONG_SUITES; goes on after a failure (hours; needs root and micromamba)
@@ -189,7 +215,7 @@ long-suites: # lists them for the nightly workflow
 
 .PHONY: test-mutants
 test-mutants: ## check that the simulations detect each planted bug; test-full does so too, unless TEST_SKIP_MUTANTS is set
-	TEST_SKIP_MUTANTS= $(GO) test -count=1 -timeout 1h -run 'Mutants|Catch|FindsEarlyConfirm' $$(git grep -l 'mutants\.Check(' -- '*_test.go' | xargs -n1 dirname | sed 's|^|./|' | sort -u)
+	TEST_SKIP_MUTANTS= $(GO) test -count=1 -timeout 1h -run 'Mutants|Catch|FindsEarlyConfirm' $$(git grep -lE 'mutants\.(Check|CheckedBroker)\(' -- '*_test.go' | xargs -n1 dirname | sed 's|^|./|' | sort -u)
 
 .PHONY: test-orders
 test-orders: build ## create, read, configure and delete a name in every order; test-full runs a sixth of the orders

@@ -20,7 +20,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        command: [.ci/run, TEST_SKIP_MUTANTS=1 make test-full, make race-short, make docs]
+        command: [.ci/run, TEST_SKIP_MUTANTS=1 make test-full, make docs]
     # .ci/run expects root on Debian. The cluster tests create network namespaces.
     container:
       image: golang:1.26-bookworm

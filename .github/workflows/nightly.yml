@@ -4,6 +4,7 @@ on:
   schedule:
     - cron: "17 1 * * *"
   workflow_dispatch:
+  workflow_call: # a release needs these suites on its commit
 
 permissions:
   contents: read

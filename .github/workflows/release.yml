@@ -11,8 +11,11 @@ jobs:
   test:
     uses: ./.github/workflows/ci.yml
 
+  test-long:
+    uses: ./.github/workflows/nightly.yml
+
   release:
-    needs: test
+    needs: [test, test-long]
     runs-on: ubuntu-latest
     timeout-minutes: 60
     permissions:
