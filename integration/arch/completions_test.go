@@ -2,6 +2,7 @@ package arch
 
 import (
 	"go/ast"
+	"strings"
 	"testing"
 )
 
@@ -12,6 +13,9 @@ func TestCompletionsAreComparable(t *testing.T) {
 	definitions := map[typeName]ast.Expr{}
 	var byValue []typeName
 	for _, s := range sources(t) {
+		if strings.HasSuffix(s.path, "_test.go") {
+			continue
+		}
 		ast.Inspect(s.file, func(n ast.Node) bool {
 			switch n := n.(type) {
 			case *ast.TypeSpec:

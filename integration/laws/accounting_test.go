@@ -40,8 +40,7 @@ func (r *run) checkAccounting() *violation {
 	})
 }
 
-// readAll reads every destination to its end. It reads them in the direction in which messages flow, because
-// room in a target would make a shovel race with the reader of its source.
+// readAll reads every destination to its end.
 func (r *run) readAll() error {
 	for {
 		backlogs, err := r.backlogs()
@@ -60,7 +59,7 @@ func (r *run) readAll() error {
 		}
 
 		taken := 0
-		for _, name := range waiting { // the names of sources sort before those of their targets
+		for _, name := range waiting {
 			n, err := r.drain(name, backlogs[name])
 			if err != nil {
 				return err
@@ -71,7 +70,10 @@ func (r *run) readAll() error {
 			return fmt.Errorf("%v have messages, and deliver none", waiting)
 		}
 	}
+	return r.readTopicsAndSessions()
+}
 
+func (r *run) readTopicsAndSessions() error {
 	for _, d := range r.destinations {
 		var result outcome
 		switch {
@@ -229,7 +231,6 @@ func (r *run) checkRetained() error {
 	stored := map[string]string{}
 	for _, m := range list.Messages {
 		stored[m.Topic] = m.Payload
-		r.receive("retained "+m.Topic, m.Payload)
 	}
 
 	sent := r.sent()

@@ -1,8 +1,10 @@
 package laws
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
+	"net/url"
 	"slices"
 	"testing"
 )
@@ -13,36 +15,38 @@ type difference struct {
 	detail        string
 }
 
-// interference checks the second law. Timing can still decide a result, such as which message a shovel has
-// taken from a queue before it overflowed. A difference therefore counts only if a second pair of runs has it too.
+// repetitions is the number of further pairs of runs in which a difference must appear.
+const repetitions = 3
+
+// interference checks the second law. Timing can still decide a result, such as which of two shovels gets the
+// last room in a queue. A difference therefore counts only if all plain runs agree, and all others do.
 func interference(t *testing.T, p plan, without, with *run) *violation {
-	first := differences(p, without, with)
-	if len(first) == 0 {
+	lasting := differences(p, without, with)
+	for i := 0; i < repetitions && len(lasting) > 0; i++ {
+		t.Logf("repeating the runs, because of %v", lasting)
+		without = execute(t, p, plain, without.patience)
+		with = execute(t, p, added, with.patience)
+		if found := cmp.Or(without.violation, with.violation); found != nil {
+			return found
+		}
+
+		again := differences(p, without, with)
+		lasting = slices.DeleteFunc(lasting, func(d difference) bool {
+			return !slices.ContainsFunc(again, func(e difference) bool { return e.kind == d.kind && e.subject == d.subject })
+		})
+	}
+
+	if len(lasting) == 0 {
 		return nil
 	}
-
-	without = execute(t, p, plain, without.patience)
-	with = execute(t, p, added, with.patience)
-	for _, r := range []*run{without, with} {
-		if r.violation != nil {
-			return r.violation
-		}
-	}
-
-	for _, d := range differences(p, without, with) {
-		if slices.ContainsFunc(first, func(e difference) bool { return e.kind == d.kind && e.subject == d.subject }) {
-			return d.violation(p)
-		}
-	}
-	t.Logf("the runs differed only once: %v", first)
-	return nil
+	return lasting[0].violation(p)
 }
 
 func (d difference) violation(p plan) *violation {
-	return &violation{law: noInterference, kind: d.kind, detail: fmt.Sprintf("with %s, %s %s", p.addition, d.subject, d.detail), part: added}
+	return &violation{law: noInterference, kind: d.kind, detail: fmt.Sprintf("with the added %s, %s %s", p.addition, d.subject, d.detail), part: added}
 }
 
-// differences compares the outcomes of the plain steps, and the messages that were read from each destination.
+// differences compares the outcomes of the plain steps, and the messages that each destination had at rest.
 func differences(p plan, without, with *run) (all []difference) {
 	for _, s := range p.steps {
 		before, taken := without.outcomes[s]
@@ -71,14 +75,52 @@ func differences(p plan, without, with *run) (all []difference) {
 	return all
 }
 
-// missing lists the messages that were read in one run and not in another.
+// missing lists the messages that one run had at rest, and another did not.
 func missing(one, other *run) (all []string) {
-	for _, name := range slices.Sorted(maps.Keys(one.received)) {
-		for _, body := range slices.Sorted(maps.Keys(one.received[name])) {
-			if !other.received[name][body] {
-				all = append(all, body+" in "+name)
-			}
+	for _, subject := range slices.Sorted(maps.Keys(one.atRest)) {
+		if !other.atRest[subject] {
+			all = append(all, subject)
 		}
 	}
 	return all
+}
+
+// takeStock records what each destination has delivered or holds. It takes nothing from the queues, because
+// room in one of them would set shovels, routes and dead letters going again.
+func (r *run) takeStock() error {
+	if err := r.readTopicsAndSessions(); err != nil {
+		return err
+	}
+
+	r.atRest = map[string]bool{}
+	for name, bodies := range r.received {
+		for body := range bodies {
+			r.atRest[body+" in "+name] = true
+		}
+	}
+
+	for cursor := ""; ; {
+		var page struct {
+			Cursor   string
+			Messages []struct {
+				Name, Payload string
+				Groups        []struct{ Kind, Name, State string }
+			}
+		}
+		if err := r.get("find/%2F?text=m&count=500&cursor="+url.QueryEscape(cursor), &page); err != nil {
+			return err
+		}
+
+		for _, m := range page.Messages {
+			for _, g := range m.Groups {
+				if (g.Kind == "queue" || g.Kind == "share") && g.State != "settled" {
+					r.atRest[m.Payload+" in the group "+g.Name+" of "+m.Name] = true
+				}
+			}
+		}
+		if page.Cursor == "" {
+			return nil
+		}
+		cursor = page.Cursor
+	}
 }

@@ -31,6 +31,7 @@ var (
 	seedCount   = flag.Uint64("seeds", 8, "number of seeds, from TEST_SEED or 1")
 	minutes     = flag.Int("minutes", 0, "run seeds for this long instead, from TEST_SEED or a random one")
 	nodeCount   = flag.Int("nodes", 0, "number of nodes; 0 gives every fourth seed three, and the others one")
+	onlyAdd     = flag.String("addition", "", "the addition of every seed: viewer, reader, rule or tenant")
 	knownToo    = flag.Bool("known", false, "also look for the known faults")
 	shrinkLimit = flag.Duration("shrink", 3*time.Minute, "time to spend on shrinking a failure")
 	patience    = flag.Duration("patience", time.Minute, "time for which a law may be false before it is broken")

@@ -1,6 +1,7 @@
 package laws
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"regexp"
@@ -21,10 +22,10 @@ const (
 type addition string
 
 const (
-	viewer       addition = "a viewer"
-	reader       addition = "a reader"
-	unusedRule   addition = "an unused rule"
-	secondTenant addition = "a second tenant"
+	viewer       addition = "viewer"
+	reader       addition = "reader"
+	unusedRule   addition = "rule"
+	secondTenant addition = "tenant"
 )
 
 // A step is one action of a client or an administrator. A plan stays valid when any of its steps are
@@ -59,7 +60,7 @@ func (p plan) script(with part) string {
 
 		var notes []string
 		if s.part == added {
-			notes = append(notes, "added: "+string(p.addition))
+			notes = append(notes, "the added "+string(p.addition))
 		}
 		if p.nodes > 1 {
 			notes = append(notes, fmt.Sprint("at node ", s.node%p.nodes+1))
@@ -101,7 +102,7 @@ func generate(seed uint64) plan { return draw(seed, avoidedFaults()) }
 // draw returns a plan without the steps that show the given faults.
 func draw(seed uint64, avoid []knownFault) plan {
 	g := &generator{Rand: rand.New(rand.NewPCG(seed, 0)), installation: newInstallation(), avoid: avoid}
-	g.plan.addition = pick(g, viewer, viewer, reader, reader, unusedRule, secondTenant)
+	g.plan.addition = cmp.Or(addition(*onlyAdd), pick(g, viewer, viewer, reader, reader, unusedRule, secondTenant))
 	g.plan.nodes = *nodeCount
 	if g.plan.nodes == 0 {
 		g.plan.nodes = 1

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"os/exec"
 	"slices"
@@ -54,6 +55,7 @@ type run struct {
 
 	outcomes  map[*step]outcome
 	received  map[string]map[string]bool // the bodies that were read from each destination
+	atRest    map[string]bool            // see takeStock
 	counted   map[string]int             // by reason, the discards of the processes that have stopped
 	violation *violation
 
@@ -106,6 +108,12 @@ func (r *run) perform(p plan) (found *violation) {
 
 	r.bursts.Wait()
 	if r.part != loaded {
+		if found := r.await(accounting, "a destination cannot be read", r.takeStock); found != nil {
+			return found
+		}
+		if *verbose {
+			r.t.Logf("at rest: %q", slices.Sorted(maps.Keys(r.atRest)))
+		}
 		return r.checkAccounting()
 	}
 
