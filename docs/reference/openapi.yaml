@@ -5086,6 +5086,16 @@ components:
         ack: {type: integer}
         ack_details: {$ref: '#/components/schemas/Rate'}
       required: [publish, publish_details, deliver, deliver_details, deliver_get, deliver_get_details, redeliver, redeliver_details, ack, ack_details]
+    MigrationReading:
+      type: object
+      nullable: true
+      properties:
+        ends:
+          additionalProperties: {items: {type: integer}, type: array, nullable: true}
+          type: object
+        groups:
+          additionalProperties: {type: object, properties: {kafka: {type: string}, here: {type: string}}}
+          type: object
     MigrationReport:
       type: object
       properties:
@@ -5096,6 +5106,18 @@ components:
         acls: {type: integer, description: how many are imported}
         new_acls: {items: {type: string}, type: array}
         not_copied: {items: {type: string}, type: array}
+        reading: {$ref: '#/components/schemas/MigrationReading'}
+        sides:
+          type: array
+          items:
+            type: object
+            properties: {name: {type: string}, kafka: {type: string}, here: {type: string}}
+        notes: {items: {type: string}, type: array}
+        advice:
+          type: array
+          items:
+            type: object
+            properties: {problem: {type: string}, commands: {items: {type: string}, type: array}}
       required: [topics, acls]
     MigrationRequest:
       type: object
@@ -5104,10 +5126,9 @@ components:
         topics: {items: {type: string}, type: array, nullable: true}
         user: {type: string}
         dry_run: {type: boolean}
-        ends:
-          additionalProperties: {items: {type: integer}, type: array, nullable: true}
-          type: object
-          nullable: true
+        reading: {$ref: '#/components/schemas/MigrationReading'}
+        keep_offsets: {items: {type: string}, type: array, nullable: true}
+        take_offsets: {items: {type: string}, type: array, nullable: true}
         all_acls: {type: boolean}
     MigrationTopicReport:
       type: object

@@ -18,7 +18,9 @@ type KafkaConfig struct {
 	Prefix     string   // the directory whose libs/ holds Kafka's jars
 	Nodes      int      // each is both broker and controller
 	Properties []string // lines of server.properties, which override the defaults
-	JVM        []string // options of the brokers' JVM; nil means those of kafka-server-start.sh
+	// Listener, if not nil, returns another listener for a node, such as SSL://HOST:PORT, and its properties.
+	Listener func(id int) (listener string, properties []string)
+	JVM      []string // options of the brokers' JVM; nil means those of kafka-server-start.sh
 }
 
 // SmallJVM holds the options of a JVM that starts with little CPU and memory. It is not for benchmarks.
@@ -91,12 +93,13 @@ func (c *KafkaCluster) Run() error { return each(c.Nodes, (*KafkaNode).Start) }
 func (n *KafkaNode) format(t testing.TB, config KafkaConfig, id int, voters []string) {
 	dir := t.TempDir()
 	n.Dir = dir
+	listeners := "PLAINTEXT://" + n.Kafka + ",CONTROLLER://" + n.controller
 	properties := []string{
 		"process.roles=broker,controller",
 		fmt.Sprint("node.id=", id),
 		"controller.quorum.voters=" + strings.Join(voters, ","),
 		"controller.listener.names=CONTROLLER",
-		"listeners=PLAINTEXT://" + n.Kafka + ",CONTROLLER://" + n.controller,
+		"listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL",
 		"log.dirs=" + filepath.Join(dir, "data"),
 	}
 	for _, name := range []string{"default", "offsets.topic", "transaction.state.log", "share.coordinator.state.topic"} {
@@ -105,7 +108,11 @@ func (n *KafkaNode) format(t testing.TB, config KafkaConfig, id int, voters []st
 	for _, name := range []string{"min.insync.replicas", "transaction.state.log.min.isr", "share.coordinator.state.topic.min.isr"} {
 		properties = append(properties, fmt.Sprintf("%s=%d", name, min(config.Nodes, 3)/2+1))
 	}
-	properties = append(properties, config.Properties...)
+	if config.Listener != nil {
+		listener, more := config.Listener(id)
+		listeners, properties = listeners+","+listener, append(properties, more...)
+	}
+	properties = slices.Concat(properties, []string{"listeners=" + listeners}, config.Properties)
 	file := filepath.Join(dir, "server.properties")
 	Must(t, os.WriteFile(file, []byte(strings.Join(properties, "\n")+"\n"), 0o600))
 

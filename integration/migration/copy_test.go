@@ -112,22 +112,18 @@ func TestCopyIsReadOnlyUntilItIsAborted(t *testing.T) {
 	if confirm, err := ch.PublishWithDeferredConfirm("", "events", false, false, amqp.Publishing{}); err == nil && confirm.Wait() {
 		t.Error("AMQP publish: got an ack, want a refusal")
 	}
-	_, ch = target.at.DialAMQP(t)
-	if _, err := ch.QueueDeclare("events", true, false, false, false, amqp.Table{"x-max-length": 5}); err == nil || !strings.Contains(err.Error(), "gaps") {
-		t.Errorf("a queue with a length limit: got %v, want a refusal because of gaps", err)
-	}
 	harness.ExpectOutput(t, 1, []string{"shovel", "delete", "migrate-kafka", "--url", "http://" + target.at.HTTP}, "--abort")
 
 	received := make(chan string, 1)
 	harness.WaitToken(t, target.at.DialMQTT(t, "reader").Subscribe("events", 1, func(_ mqtt.Client, m mqtt.Message) { received <- string(m.Payload()) }))
-	source.produce([]*kgo.Record{{Topic: "events", Value: []byte("new")}})
-	if got := harness.Receive(t, received); got != "new" {
-		t.Errorf("the MQTT subscriber: got %q, want new", got)
-	}
+	source.produce([]*kgo.Record{{Topic: "events", Value: []byte("copied")}})
+	expectSame(source, target, "events")
 
 	target.migrate(0, "--abort", "topic 'events': aborted")
-	expectSame(source, target, "events")
-	target.produce(records("events", 1, 1))
+	target.produce([]*kgo.Record{{Topic: "events", Value: []byte("live")}})
+	if got := harness.Receive(t, received); got != "live" {
+		t.Errorf("the first message of the MQTT subscriber: got %q, want live and no copied record", got)
+	}
 	target.migrate(1, source.uri(), "refused: the topic has records that were not copied")
 }
 
@@ -153,7 +149,9 @@ func TestCopyFollowsItsSource(t *testing.T) {
 	grown, err := source.admin.UpdatePartitions(t.Context(), 2, "events")
 	harness.Must(t, errors.Join(err, grown.Error()))
 	source.begin(records("events", 2, 10))(kgo.TryCommit)
-	wait.Equal(t, "the obstacles", "", func() string { return target.finish() })
+	wait.Equal(t, "the obstacles", "", func() string {
+		return target.finishWith(finishRequest{Reading: target.reading(), Keep: []string{"readers"}})
+	})
 
 	expectSame(source, target, "events")
 	if got, want := target.committed("readers", "events"), "12 (at 12)"; got != want {
@@ -177,10 +175,10 @@ func TestFinishNamesWhatIsLeftBehind(t *testing.T) {
 	harness.Must(t, err)
 	target.migrate(0, source.uri())
 
-	ends := target.ends()
+	earlier := target.reading()
 	source.produce(records("written", 1, 1))
 	source.create("late", 1)
-	got := target.finishAt(ends)
+	got := target.finishWith(finishRequest{Reading: earlier})
 	for _, want := range []string{"open transaction at offset 3", "group 'readers' has members", "a producer has written", "is not being migrated"} {
 		if !strings.Contains(got, want) {
 			t.Errorf("the obstacles: got %q, want %q among them", got, want)
@@ -198,7 +196,7 @@ func TestFinishNamesWhatIsLeftBehind(t *testing.T) {
 	end(kgo.TryAbort)
 	member.Close()
 	target.migrate(0, "", "topic 'quiet': finished")
-	target.migrate(0, "--finish", "cannot stop producers", "topic 'open': finished")
+	target.migrate(0, "--finish", "cannot stop producers", "topic 'open': finished", "KAFKA", "TRIVIUM")
 	expectSame(source, target, "open", "read", "written", "late")
 }
 

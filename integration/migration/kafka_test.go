@@ -98,7 +98,7 @@ func compact(s *side, topic string) {
 }
 
 func TestRunningKafkaMovesToThreeNodesAcrossALeaderKill(t *testing.T) {
-	source := connect(t, startKafka(t).Addresses)
+	source := startKafka(t)
 	topics := append(fill(source), "compacted", "live", "words", "counts")
 	compact(source, "compacted")
 	source.create("live", 4)
@@ -171,7 +171,7 @@ func TestRunningKafkaMovesToThreeNodesAcrossALeaderKill(t *testing.T) {
 // A broker without replicas that crashes may lose the end of a log, and then assigns its offsets again.
 func TestTruncatedSourceStopsItsCopy(t *testing.T) {
 	data := t.TempDir()
-	kafka := startKafka(t, "log.dirs="+data)
+	kafka := harness.StartKafkaCluster(t, kafkaConfig(t, 1, "log.dirs="+data)).Nodes[0]
 	source, node := connect(t, kafka.Addresses), harness.Start(t)
 	target := connect(t, node.Addresses)
 	for _, topic := range []string{"shorter", "rewritten"} {
@@ -202,8 +202,8 @@ func TestTruncatedSourceStopsItsCopy(t *testing.T) {
 }
 
 func TestACLsAreImportedUnlessADenialIsLost(t *testing.T) {
-	kafka := startKafka(t, "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:ANONYMOUS")
-	source, target := connect(t, kafka.Addresses), connect(t, harness.Start(t).Addresses)
+	source := startKafka(t, "offsets.retention.minutes=43200", "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:ANONYMOUS;User:migrator")
+	target := connect(t, harness.Start(t).Addresses)
 	source.create("orders", 1)
 	for _, acls := range []*kadm.ACLBuilder{
 		kadm.NewACLs().Allow("User:alice").Topics("orders").Groups("billing").ResourcePatternType(kadm.ACLPatternLiteral).Operations(kadm.OpRead),
@@ -228,7 +228,8 @@ func TestACLsAreImportedUnlessADenialIsLost(t *testing.T) {
 	}
 	wait.Equal(t, "the ACLs in Kafka", 5, func() int { return len(list(source)) })
 
-	target.migrate(0, source.uri(), "imported 3 ACLs", "it has a host", "'allow write topic-prefix ord' of User:bob: it overlaps", "create these users here: alice, bob")
+	target.migrate(0, source.uri(), "imported 3 ACLs", "it has a host", "'allow write topic-prefix ord' of User:bob: it overlaps",
+		"trivium user add alice", "trivium user add bob", "trivium rule deny bob write topic orders", "trivium serve --kafka-offsets-retention=43200m")
 	if got, want := strings.Join(list(target), ", "), "User:alice READ billing, User:alice READ orders, User:bob READ ord"; got != want {
 		t.Errorf("the imported ACLs: got %s, want %s", got, want)
 	}

@@ -3,12 +3,15 @@
 package migration
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
 	"net/http"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -17,8 +20,10 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/ports"
 	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel/delivery/migration"
 )
@@ -28,14 +33,59 @@ var kafkaPrefix = flag.String("kafka", "", "directory with the jars of Apache Ka
 // patience bounds a wait that includes the start of a JVM or a failover.
 const patience = 3 * time.Minute
 
-// startKafka starts Apache Kafka with further lines of server.properties, or skips the test.
-func startKafka(t *testing.T, properties ...string) *harness.KafkaNode {
+// kafkaConfig returns the configuration of Apache Kafka with further lines of server.properties, or skips the test.
+func kafkaConfig(t *testing.T, nodes int, properties ...string) harness.KafkaConfig {
 	if *kafkaPrefix == "" {
 		t.Skip("needs Apache Kafka; make test-migration runs it")
 	}
-	properties = append(properties, "offsets.topic.num.partitions=2", "transaction.state.log.num.partitions=2", "group.initial.rebalance.delay.ms=0",
-		"log.cleaner.backoff.ms=200", "log.cleaner.dedupe.buffer.size=8000000")
-	return harness.StartKafkaCluster(t, harness.KafkaConfig{Prefix: *kafkaPrefix, Nodes: 1, JVM: harness.SmallJVM, Properties: properties}).Nodes[0]
+	properties = append(properties, "offsets.topic.num.partitions=2", "transaction.state.log.num.partitions=2", "share.coordinator.state.topic.num.partitions=2",
+		"group.initial.rebalance.delay.ms=0", "log.cleaner.backoff.ms=200", "log.cleaner.dedupe.buffer.size=8000000", "broker.session.timeout.ms=60000")
+	return harness.KafkaConfig{Prefix: *kafkaPrefix, Nodes: nodes, JVM: harness.SmallJVM, Properties: properties}
+}
+
+// startKafka starts two brokers of Apache Kafka. The migration reaches them with SCRAM as the user migrator,
+// and each has a certificate for only its own address. The test's clients use another listener.
+func startKafka(t *testing.T, properties ...string) *side {
+	config, authority := kafkaConfig(t, 2, properties...), harness.NewAuthority(t)
+	var addresses []string
+	config.Listener = func(id int) (string, []string) {
+		host := fmt.Sprint("127.0.0.", id+1)
+		addresses = append(addresses, reserveOn(t, host))
+
+		certFile, keyFile := authority.Node(fmt.Sprint(id), host)
+		cert, certErr := os.ReadFile(certFile)
+		key, keyErr := os.ReadFile(keyFile)
+		store := filepath.Join(t.TempDir(), "keystore.pem")
+		harness.Must(t, errors.Join(certErr, keyErr, os.WriteFile(store, append(key, cert...), 0o600)))
+		return "SASL_SSL://" + addresses[id-1], []string{
+			"ssl.keystore.type=PEM", "ssl.keystore.location=" + store, "sasl.enabled.mechanisms=SCRAM-SHA-512",
+			"listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required;",
+		}
+	}
+
+	s := connect(t, harness.StartKafkaCluster(t, config).Nodes[0].Addresses)
+	s.secureURI = "kafkas://migrator:secret@" + strings.Join(addresses, ",") + "?mechanism=scram-sha-512&cacertfile=" + authority.CA
+	wait.NoError(wait.Within(t, patience), "the credentials of the migration", func() error {
+		altered, err := s.admin.AlterUserSCRAMs(t.Context(), nil, []kadm.UpsertSCRAM{{User: "migrator", Mechanism: kadm.ScramSha512, Iterations: 4096, Password: "secret"}})
+		return errors.Join(err, altered.Error())
+	})
+
+	for _, address := range addresses {
+		trust := authority.Trust()
+		trust.ServerName = ""
+		c, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.DialTLSConfig(trust), kgo.SASL(scram.Auth{User: "migrator", Pass: "secret"}.AsSha512Mechanism()))
+		harness.Must(t, err)
+		wait.NoError(wait.Within(t, patience), "a login at "+address, func() error { return c.Ping(t.Context()) })
+		c.Close()
+	}
+	return s
+}
+
+// reserveOn returns an address with a free port on a loopback host.
+func reserveOn(t *testing.T, host string) string {
+	address, err := ports.Reserve()
+	harness.Must(t, err)
+	return host + address[strings.LastIndexByte(address, ':'):]
 }
 
 // side is a Kafka client of the source or the target.
@@ -44,6 +94,8 @@ type side struct {
 	at      harness.Addresses
 	brokers []string
 	admin   *kadm.Client
+
+	secureURI string // for the migration; empty means the listener of the clients
 }
 
 func connect(t *testing.T, at harness.Addresses, others ...string) *side {
@@ -56,7 +108,7 @@ func connect(t *testing.T, at harness.Addresses, others ...string) *side {
 func startSides(t *testing.T) (source, target *side) {
 	target = connect(t, harness.Start(t).Addresses)
 	if *kafkaPrefix != "" {
-		return connect(t, startKafka(t).Addresses), target
+		return startKafka(t), target
 	}
 	t.Parallel()
 	return connect(t, harness.Start(t).Addresses), target
@@ -67,7 +119,7 @@ func (s *side) dial(opts ...kgo.Opt) *kgo.Client {
 	return s.at.DialKafka(s.t, append(base, opts...)...)
 }
 
-func (s *side) uri() string { return "kafka://" + s.at.Kafka }
+func (s *side) uri() string { return cmp.Or(s.secureURI, "kafka://"+s.at.Kafka) }
 
 // create creates a topic with settings of the form NAME=VALUE.
 func (s *side) create(topic string, partitions int32, settings ...string) {
@@ -153,18 +205,45 @@ func (s *side) bounds(topic string) (list [][2]int64) {
 	return list
 }
 
-// dump describes the bounds and the committed records of a topic. It reads up to each end.
+// dump describes the bounds and the committed records of a topic.
 func (s *side) dump(topic string) (lines []string) {
 	s.t.Helper()
-	ends, offsets := map[int32]int64{}, map[int32]kgo.Offset{}
-	for index, b := range s.bounds(topic) {
+	bounds := s.bounds(topic)
+	for index, b := range bounds {
 		lines = append(lines, fmt.Sprintf("%d: from %d to %d", index, b[0], b[1]))
+	}
+	for _, r := range s.read(topic, bounds) {
+		lines = append(lines, fmt.Sprintf("%d/%09d: %q=%q (null: %t) %v at %d, type %d",
+			r.Partition, r.Offset, r.Key, r.Value, r.Value == nil, r.Headers, r.Timestamp.UnixMilli(), r.Attrs.TimestampType()))
+	}
+	slices.Sort(lines)
+	return lines
+}
+
+// state returns the latest value of each key of a topic that is not deleted.
+func (s *side) state(topic string) map[string]string {
+	s.t.Helper()
+	values := map[string]string{}
+	for _, r := range s.read(topic, s.bounds(topic)) {
+		values[string(r.Key)] = fmt.Sprintf("%s at %d", r.Value, r.Offset)
+		if r.Value == nil {
+			delete(values, string(r.Key))
+		}
+	}
+	return values
+}
+
+// read returns the committed records of a topic within bounds.
+func (s *side) read(topic string, bounds [][2]int64) (list []*kgo.Record) {
+	s.t.Helper()
+	ends, offsets := map[int32]int64{}, map[int32]kgo.Offset{}
+	for index, b := range bounds {
 		if b[0] < b[1] {
 			ends[int32(index)], offsets[int32(index)] = b[1], kgo.NewOffset().At(b[0])
 		}
 	}
 	if len(ends) == 0 {
-		return lines
+		return nil
 	}
 
 	c := s.dial(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: offsets}), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords())
@@ -177,16 +256,14 @@ func (s *side) dump(topic string) (lines []string) {
 		harness.Must(s.t, fetches.Err())
 		for r := range fetches.RecordsAll() {
 			if !r.Attrs.IsControl() {
-				lines = append(lines, fmt.Sprintf("%d/%09d: %q=%q (null: %t) %v at %d, type %d",
-					r.Partition, r.Offset, r.Key, r.Value, r.Value == nil, r.Headers, r.Timestamp.UnixMilli(), r.Attrs.TimestampType()))
+				list = append(list, r)
 			}
 			if r.Offset+1 >= ends[r.Partition] {
 				delete(ends, r.Partition)
 			}
 		}
 	}
-	slices.Sort(lines)
-	return lines
+	return list
 }
 
 // expectSame checks that topics have the same bounds and committed records on both sides.
@@ -229,27 +306,47 @@ const apiPath = "kafka-migration/%2F"
 // finish finishes topics through the API, without a quiet time, and returns the obstacles.
 func (s *side) finish(topics ...string) string {
 	s.t.Helper()
-	return s.finishAt(s.ends(), topics...)
+	return s.finishWith(finishRequest{Topics: topics, Reading: s.reading(topics...)})
 }
 
-// ends returns the ends of the topics in the source.
-func (s *side) ends() map[string][]int64 {
-	ends := map[string][]int64{}
-	for _, topic := range harness.Get[migration.Report](s.t, s.at.API(), apiPath).Topics {
-		ends[topic.Name] = topic.Ends
-	}
-	return ends
+// finishRequest is the body of a request to finish.
+type finishRequest struct {
+	Topics  []string           `json:"topics"`
+	Reading *migration.Reading `json:"reading"`
+	Keep    []string           `json:"keep_offsets"`
+	Take    []string           `json:"take_offsets"`
 }
 
-func (s *side) finishAt(ends map[string][]int64, topics ...string) string {
+func (s *side) compare(req finishRequest) (report migration.Report) {
 	s.t.Helper()
-	var report migration.Report
-	body := s.at.API().Must(s.t, http.MethodPost, apiPath+"/finish", map[string]any{"topics": topics, "ends": ends})
-	harness.Must(s.t, json.Unmarshal([]byte(body), &report))
+	harness.Must(s.t, json.Unmarshal([]byte(s.at.API().Must(s.t, http.MethodPost, apiPath+"/finish", req)), &report))
+	return report
+}
+
+// reading returns the first of the two readings of a finish.
+func (s *side) reading(topics ...string) *migration.Reading {
+	s.t.Helper()
+	return s.compare(finishRequest{Topics: topics}).Reading
+}
+
+// finishWith sends a request to finish, and returns the obstacles.
+func (s *side) finishWith(req finishRequest) string {
+	s.t.Helper()
+	report := s.compare(req)
 	for _, topic := range report.Topics {
 		report.Obstacles = append(report.Obstacles, topic.Obstacles...)
 	}
 	return strings.Join(report.Obstacles, "; ")
+}
+
+// expectParts checks that a text has each of the parts.
+func expectParts(t *testing.T, what, got string, parts ...string) {
+	t.Helper()
+	for _, part := range parts {
+		if !strings.Contains(got, part) {
+			t.Errorf("%s: got %q, want %q in it", what, got, part)
+		}
+	}
 }
 
 func (s *side) status() string { return s.at.API().Must(s.t, http.MethodGet, apiPath, nil) }

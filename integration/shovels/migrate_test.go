@@ -283,7 +283,10 @@ func TestMigrationNamesAQueueThatTheSourceHasDeleted(t *testing.T) {
 
 	_, err = old.QueueDelete("auto", false, false, false)
 	harness.Must(t, err)
-	harness.ExpectOutput(t, 0, append(migrate, "--finish"),
+	for range 2 { // a failed run must not forget it
+		harness.ExpectOutput(t, 1, append(migrate, "--finish"), "left behind: queue 'auto' in vhost '/': RabbitMQ has deleted it", "RABBITMQ", "no queue")
+	}
+	harness.ExpectOutput(t, 0, append(migrate, "--finish", "--accept-deleted"),
 		"queue 'auto' in vhost '/': RabbitMQ has deleted it", "the messages of the queues that RabbitMQ still has")
 }
 

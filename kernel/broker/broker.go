@@ -225,7 +225,8 @@ func (b *Broker) startServices() {
 	})
 	b.Migrations = migration.New(migration.Config{
 		View: b.View, Groups: b.Groups, Publish: b.Publish, Quotas: b.Quotas, Shovels: b.Shovels, Users: b.Manager,
-		CopyOffsets: b.copyOffsets, Dial: cfg.DialKafka, Logger: b.log,
+		CopyOffsets: b.copyOffsets, ListGroups: b.listStoredGroups, MaxOffsetMetadata: consumergroup.MaxOffsetMetadata,
+		Defaults: cfg.KafkaDefaults, Dial: cfg.DialKafka, Logger: b.log,
 	})
 	b.Routes = topicroute.New(topicroute.Config{View: b.View, Host: b.Host, Topology: b.Topology, Publish: b.Publish, Discards: discards, Logger: b.log})
 	b.Inboxes = inbox.New(inbox.Config{
@@ -254,15 +255,6 @@ func (b *Broker) startServices() {
 	})
 	b.Controller.OnAvailable(b.onAvailable)
 	b.Quotas.Start()
-}
-
-// copyOffsets implements migration.Config.CopyOffsets. The leader epochs of Kafka mean nothing here.
-func (b *Broker) copyOffsets(ctx context.Context, tenant, group string, offsets []migration.Offset, finished bool) error {
-	list := make([]consumergroup.Offset, len(offsets))
-	for i, o := range offsets {
-		list[i] = consumergroup.Offset{Topic: o.Topic, Partition: o.Index, Offset: o.Offset, LeaderEpoch: -1, Metadata: o.Metadata}
-	}
-	return b.ConsumerGroups.Copy(ctx, tenant, group, list, finished)
 }
 
 // onCatalog implements metacache.Watcher.

@@ -57,6 +57,8 @@ type Config struct {
 	Remote shovel.Dialer
 	// DialKafka is migration.Config.Dial.
 	DialKafka migration.Dialer
+	// KafkaDefaults is migration.Config.Defaults.
+	KafkaDefaults migration.Defaults
 	// Diagnose is status.Config.Diagnose.
 	Diagnose status.Diagnose
 	// GroupMembers is consumergroup.Config.Members.

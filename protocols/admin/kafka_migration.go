@@ -1,7 +1,9 @@
 package admin
 
 import (
+	"errors"
 	"net/http"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel/delivery/migration"
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
@@ -17,12 +19,16 @@ var migrationResources = []resource{
 
 // migrationBody is the body of the requests that change a migration.
 type migrationBody struct {
-	URI     string             `json:"uri"`
-	Topics  []string           `json:"topics"`
-	User    string             `json:"user"`
-	DryRun  bool               `json:"dry_run"` // only for a start
-	Ends    map[string][]int64 `json:"ends"`    // only for a finish
-	AllACLs bool               `json:"all_acls"`
+	URI     string   `json:"uri"`
+	Topics  []string `json:"topics"`
+	User    string   `json:"user"`
+	DryRun  bool     `json:"dry_run"`
+	AllACLs bool     `json:"all_acls"`
+
+	// Only a finish has the rest.
+	Reading     *migration.Reading `json:"reading"`
+	KeepOffsets []string           `json:"keep_offsets"`
+	TakeOffsets []string           `json:"take_offsets"`
 }
 
 // changeMigration reads such a request, and responds with the report of change.
@@ -40,9 +46,21 @@ func (c *call) changeMigration(change func(*migration.Request, *migrationBody) (
 	if body.URI != "" {
 		audited["source"] = shovel.Redact(body.URI)
 	}
+	if len(body.KeepOffsets)+len(body.TakeOffsets) > 0 {
+		audited["keep_offsets"], audited["take_offsets"] = body.KeepOffsets, body.TakeOffsets
+	}
 	auditOf(c.r).add(audited)
 
-	report, err := change(&migration.Request{Tenant: c.args[0], User: user, URI: body.URI, Topics: body.Topics, AllACLs: body.AllACLs}, &body)
+	// Each request to Kafka has its own time limit, and a finish reads the compacted topics in full.
+	conn := http.NewResponseController(c.w)
+	if err := errors.Join(conn.SetReadDeadline(time.Time{}), conn.SetWriteDeadline(time.Time{})); err != nil {
+		return err
+	}
+
+	report, err := change(&migration.Request{
+		Tenant: c.args[0], User: user, URI: body.URI, Topics: body.Topics, AllACLs: body.AllACLs, KeepOffsets: body.KeepOffsets, TakeOffsets: body.TakeOffsets,
+	}, &body)
+	_ = conn.SetWriteDeadline(time.Now().Add(writeTimeout)) // it fails only if the connection is closed
 	if err != nil {
 		return err
 	}
@@ -69,7 +87,7 @@ func startMigration(c *call) error {
 // finishMigration is POST /api/kafka-migration/{vhost}/finish.
 func finishMigration(c *call) error {
 	return c.changeMigration(func(req *migration.Request, body *migrationBody) (*migration.Report, error) {
-		return c.s.broker.Migrations.Finish(c.r.Context(), req, body.Ends)
+		return c.s.broker.Migrations.Finish(c.r.Context(), req, body.Reading, body.DryRun)
 	})
 }
 

@@ -56,6 +56,8 @@ type Config struct {
 	OAuthBearer bool
 	// LoginTimeout limits the total time from accept to login; 0 is 30 s.
 	LoginTimeout time.Duration
+	// OffsetRetention and MaxTransactionTimeout are only reported, as settings of the broker.
+	OffsetRetention, MaxTransactionTimeout time.Duration
 	// MaxBatchBytes is the largest batch accepted; 0 is 1048588, Kafka's
 	// max.message.bytes.
 	MaxBatchBytes int

@@ -156,7 +156,9 @@ func brokerSettings(c *conn) []setting {
 		{name: "node.id", value: strconv.Itoa(int(cfg.NodeID)), kind: integer},
 		{name: "num.partitions", value: strconv.Itoa(int(c.srv.auto.AutoCreatePartitions)), kind: integer},
 		{name: "offset.metadata.max.bytes", value: strconv.Itoa(consumergroup.MaxOffsetMetadata), kind: integer},
+		{name: "offsets.retention.minutes", value: strconv.Itoa(int(cfg.OffsetRetention.Minutes())), kind: integer},
 		{name: "socket.request.max.bytes", value: strconv.Itoa(maxFrame), kind: integer},
+		{name: "transaction.max.timeout.ms", value: strconv.FormatInt(cfg.MaxTransactionTimeout.Milliseconds(), 10), kind: integer},
 	}
 
 	for i := range out {

@@ -43,8 +43,9 @@ func dialKafka(spec *shovel.Spec, u *url.URL, topic string, options ...kgo.Opt) 
 		return nil, err
 	}
 
-	options = append(options, kgo.SeedBrokers(hostPort(u, "9092", "9093")), kgo.ClientID(clientName(spec, "")), kgo.MetadataMinAge(time.Second))
+	options = append(options, kgo.SeedBrokers(seedBrokers(u)...), kgo.ClientID(clientName(spec, "")), kgo.MetadataMinAge(time.Second))
 	if secure != nil {
+		secure.ServerName = givenServerName(u) // if it is empty, the client verifies each broker under its own name
 		options = append(options, kgo.DialTLSConfig(secure))
 	}
 	c := &kafkaConn{topic: topic, tenant: kernel.DefaultTenant}
@@ -68,6 +69,14 @@ func dialKafka(spec *shovel.Spec, u *url.URL, topic string, options ...kgo.Opt) 
 	}
 	c.client, err = kgo.NewClient(options...)
 	return c, err
+}
+
+// seedBrokers returns the addresses in a URI, whose host may be a list like bootstrap.servers.
+func seedBrokers(u *url.URL) (addresses []string) {
+	for host := range strings.SplitSeq(u.Host, ",") {
+		addresses = append(addresses, hostPort(&url.URL{Scheme: u.Scheme, Host: host}, "9092", "9093"))
+	}
+	return addresses
 }
 
 // partitions returns the number of the topic's partitions.

@@ -215,7 +215,7 @@ func fetchRequest(reads []*migration.Read) *kmsg.FetchRequest {
 		}
 
 		p := kmsg.NewFetchRequestTopicPartition()
-		p.Partition, p.FetchOffset, p.PartitionMaxBytes = r.Partition, r.Offset, partitionFetchBytes
+		p.Partition, p.FetchOffset, p.PartitionMaxBytes = r.Partition, r.Offset, cmp.Or(r.MaxBytes, partitionFetchBytes)
 		p.CurrentLeaderEpoch, p.LastFetchedEpoch = r.Topic.Partitions[r.Partition].LeaderEpoch, r.Epoch
 		req.Topics[at].Partitions = append(req.Topics[at].Partitions, p)
 	}

@@ -46,6 +46,9 @@ func (c kafkaCluster) Groups(ctx context.Context, final bool) ([]migration.Group
 	}
 	for chunk := range slices.Chunk(groups, groupsPerRequest) {
 		c.fetchOffsets(ctx, chunk)
+		if final {
+			c.fetchShareOffsets(ctx, chunk)
+		}
 	}
 	return groups, nil
 }
@@ -117,9 +120,48 @@ func (c kafkaCluster) fetchOffsets(ctx context.Context, groups []migration.Group
 
 		fetched.Fetched.Each(func(o kadm.OffsetResponse) {
 			g.Err = cmp.Or(g.Err, o.Err)
-			if o.Err == nil && o.At >= 0 {
+			if o.Err != nil {
+				g.Unread = append(g.Unread, o.Topic)
+			} else if o.At >= 0 {
 				g.Offsets = append(g.Offsets, migration.GroupOffset{Topic: o.Topic, Partition: o.Partition, Offset: o.At, Metadata: o.Metadata})
 			}
 		})
+	}
+}
+
+// fetchShareOffsets sets the start offsets or the error of each share group (KIP-932).
+func (c kafkaCluster) fetchShareOffsets(ctx context.Context, groups []migration.Group) {
+	var names []string
+	for _, g := range groups {
+		if g.Share {
+			names = append(names, g.Name)
+		}
+	}
+	if len(names) == 0 { // the client would describe all
+		return
+	}
+
+	all, err := kadm.NewClient(c.client).DescribeShareGroupOffsets(ctx, names...)
+	for i := range groups {
+		g := &groups[i]
+		if !g.Share {
+			continue
+		}
+
+		described, ok := all[g.Name]
+		g.Err = described.Err
+		if !ok {
+			g.Err = cmp.Or(err, errNoAnswer)
+		}
+		for topic, partitions := range described.Offsets {
+			for index, o := range partitions {
+				g.Err = cmp.Or(g.Err, o.Err)
+				if o.Err != nil {
+					g.Unread = append(g.Unread, topic)
+				} else if o.StartOffset >= 0 {
+					g.Offsets = append(g.Offsets, migration.GroupOffset{Topic: topic, Partition: index, Offset: o.StartOffset})
+				}
+			}
+		}
 	}
 }

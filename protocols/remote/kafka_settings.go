@@ -74,3 +74,25 @@ func (t *kafkaTarget) createTopic(ctx context.Context, template shovel.Template)
 	template.Refused(refused)
 	return nil
 }
+
+// BrokerSettings implements migration.Kafka.
+func (c kafkaCluster) BrokerSettings(ctx context.Context) (map[string]string, error) {
+	admin := kadm.NewClient(c.client)
+	metadata, err := admin.BrokerMetadata(ctx)
+	if err != nil || len(metadata.Brokers) == 0 {
+		return nil, cmp.Or(err, errNoAnswer)
+	}
+
+	brokers, err := admin.DescribeBrokerConfigs(ctx, metadata.Brokers[0].NodeID)
+	if err != nil || len(brokers) == 0 {
+		return nil, cmp.Or(err, errNoAnswer)
+	}
+
+	settings := map[string]string{}
+	for _, config := range brokers[0].Configs {
+		if config.Value != nil {
+			settings[config.Key] = *config.Value
+		}
+	}
+	return settings, brokers[0].Err
+}

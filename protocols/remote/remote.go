@@ -3,6 +3,7 @@
 package remote
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -86,6 +87,14 @@ func hostPort(u *url.URL, plainPort, tlsPort string) string {
 
 func usesTLS(u *url.URL) bool { return strings.HasSuffix(u.Scheme, "s") }
 
+// givenServerName returns the name under which a URI asks to verify every server, or "".
+func givenServerName(u *url.URL) string {
+	if name := u.Query().Get("server_name_indication"); name != "disable" {
+		return name
+	}
+	return ""
+}
+
 // tlsConfig returns the TLS configuration of a URI, or nil for a plain connection. The query
 // parameters are those of RabbitMQ's URI specification. Unlike there, the server is verified by default.
 func tlsConfig(u *url.URL) (*tls.Config, error) {
@@ -94,9 +103,8 @@ func tlsConfig(u *url.URL) (*tls.Config, error) {
 	}
 
 	query := u.Query()
-	config := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: u.Hostname(), InsecureSkipVerify: query.Get("verify") == "verify_none"}
-	if name := query.Get("server_name_indication"); name != "" && name != "disable" {
-		config.ServerName = name
+	config := &tls.Config{
+		MinVersion: tls.VersionTLS12, ServerName: cmp.Or(givenServerName(u), u.Hostname()), InsecureSkipVerify: query.Get("verify") == "verify_none",
 	}
 
 	if file := query.Get("cacertfile"); file != "" {

@@ -38,6 +38,7 @@ type migration struct {
 	source *rabbitMQ
 
 	dryRun, overwrite, finish bool
+	acceptDeleted             bool
 	pull                      []string
 
 	resumed  bool                 // an earlier run has imported the definitions
@@ -74,6 +75,7 @@ or --finish. Run it again to resume, and with --finish when all clients have swi
 	f.BoolVar(&m.overwrite, "overwrite", false, "replace the users, permissions and policies that Trivium has with those of RabbitMQ")
 	f.StringArrayVar(&m.pull, "pull", nil, "move the messages of this `queue` now, even if its workers are still at RabbitMQ; may be repeated")
 	f.BoolVar(&m.finish, "finish", false, "pull every queue, compare both brokers, and succeed only if nothing is left behind")
+	f.BoolVar(&m.acceptDeleted, "accept-deleted", false, "with --finish, give up the messages of the queues that RabbitMQ has deleted during the migration")
 	f.StringVar(&amqpURL, "amqp-url", "", "`URL` of RabbitMQ's AMQP listener, for this command and for Trivium's nodes (default: ask RabbitMQ)")
 	f.StringVar(&caFile, "source-ca-file", "", "PEM `file` with the CA certificate that verifies RabbitMQ")
 	return noun("migrate", "Migrate from another broker", cmd, a.migrateKafkaCommand(), a.migrateMosquittoCommand())
@@ -137,6 +139,9 @@ func (m *migration) run() error {
 		}
 	}
 
+	if err := m.printSides(); err != nil {
+		return err
+	}
 	if len(foreign) > 0 {
 		m.printf("Clients can switch to Trivium now, except those named above, which need another protocol first.")
 	} else {

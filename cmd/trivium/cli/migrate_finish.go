@@ -1,7 +1,9 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"strings"
@@ -33,11 +35,15 @@ func (m *migration) runFinish() error {
 		return err
 	}
 
-	lost := m.reportDeletedQueues(last.orphans) // first, because only their shovels remember them
-	if len(last.pending) == 0 {
+	lost := m.reportDeletedQueues(last.orphans)
+	if len(last.pending) == 0 && len(lost) == 0 { // only their shovels remember the deleted queues
 		if err := m.retireShovels(last.streams); err != nil {
 			return err
 		}
+	}
+
+	if err := m.printSides(); err != nil {
+		return err
 	}
 
 	left := slices.Concat(last.pending, lost, dead, m.foreignConnections())
@@ -65,20 +71,57 @@ func (m *migration) runFinish() error {
 	return nil
 }
 
-// reportDeletedQueues prints the queues that RabbitMQ has deleted during the migration, as it does with
-// auto-delete queues and those with x-expires. It returns a line about each that is known to have had messages.
+// printSides prints the messages that each queue has at both brokers.
+func (m *migration) printSides() error {
+	theirs, err := m.source.queues()
+	if err != nil {
+		return err
+	}
+	ours, err := m.ownQueues()
+	if err != nil {
+		return err
+	}
+
+	byName := map[queueName][3]string{}
+	for side, queues := range [][]sourceQueue{theirs, ours} {
+		for _, q := range queues {
+			name := queueName{q.VHost, q.Name}
+			row := cmp.Or(byName[name], [3]string{name.String(), "no queue", "no queue"})
+			row[1+side] = messageCount(q.Messages)
+			if m.selects(q.VHost) {
+				byName[name] = row
+			}
+		}
+	}
+	return m.a.printSides("RabbitMQ", slices.SortedFunc(maps.Values(byName), func(a, b [3]string) int { return cmp.Compare(a[0], b[0]) }))
+}
+
+// ownQueues returns the queues of Trivium, with their names and messages.
+func (m *migration) ownQueues() (queues []sourceQueue, err error) {
+	err = m.c.get("queues?columns=name,vhost,messages", &queues)
+	return queues, err
+}
+
+// reportDeletedQueues returns a line about each queue that RabbitMQ has deleted during the migration, as it
+// does with auto-delete queues and those with x-expires. It prints the line instead if this run has seen the
+// queue empty, or if the user accepts the loss.
 func (m *migration) reportDeletedQueues(orphans []shovelStatus) (lost []string) {
 	for _, s := range orphans {
-		q := queueName{s.VHost, strings.TrimPrefix(s.Name, migrationPrefix)}
-		backlog := m.backlogs[queueName{s.VHost, s.Name}]
+		backlog, seen := m.backlogs[queueName{s.VHost, s.Name}]
 		if s.Lag != nil {
 			backlog = max(backlog, *s.Lag)
 		}
 
+		q := queueName{s.VHost, strings.TrimPrefix(s.Name, migrationPrefix)}
+		line := fmt.Sprintf("%s: RabbitMQ has deleted it; any messages that it still held were not moved", q)
 		if backlog > 0 {
-			lost = append(lost, fmt.Sprintf("%s: RabbitMQ has deleted it, and it last held %s", q, messageCount(backlog)))
+			line = fmt.Sprintf("%s: RabbitMQ has deleted it, and it last held %s", q, messageCount(backlog))
+		}
+
+		if m.acceptDeleted || (seen && backlog == 0) {
+			m.printf("%s", line)
 		} else {
-			m.printf("%s: RabbitMQ has deleted it; any messages that it still held were not moved", q)
+			lost = append(lost, line+"; --accept-deleted gives them up")
 		}
 	}
 	return lost
@@ -166,8 +209,8 @@ func unpulled(why string, messages int64) queueState {
 
 // deadLetters describes the messages that the shovels of the migration have not been able to deliver.
 func (m *migration) deadLetters() (lines []string, err error) {
-	var queues []sourceQueue
-	if err := m.c.get("queues?columns=name,vhost,messages", &queues); err != nil {
+	queues, err := m.ownQueues()
+	if err != nil {
 		return nil, err
 	}
 	for _, q := range queues {

@@ -18,7 +18,9 @@ import (
 )
 
 const (
-	// quietTime is how long the ends of Kafka's partitions must stand still before --finish opens the copies.
+	// envKafkaPassword holds the password for Kafka, if the URI has none.
+	envKafkaPassword = "KAFKA_PASSWORD"
+	// quietTime is how long the ends of the partitions and the offsets of the groups must stand still before --finish opens the copies.
 	quietTime = 30 * time.Second
 	// stallTime is how long the command waits for a copy that is blocked and makes no progress.
 	stallTime = 30 * time.Second
@@ -29,10 +31,11 @@ type kafkaMigration struct {
 	a *app
 	c *client
 
-	uri, runAs            string
-	topics                []string
-	dryRun, finish, abort bool
-	allACLs               bool
+	uri, runAs               string
+	topics                   []string
+	dryRun, finish, abort    bool
+	allACLs                  bool
+	keepOffsets, takeOffsets []string
 
 	lastLine string // about the progress
 }
@@ -51,16 +54,18 @@ func (a *app) migrateKafkaCommand() *cobra.Command {
 	})
 
 	cmd.Long = cmd.Short + `.
-URI is kafka://[USER:PASSWORD@]HOST:PORT, or kafkas:// for TLS, as for a shovel. Trivium's nodes connect to it.
-The password may be in $` + envSourcePassword + ` instead. A running migration remembers the URI.
+URI is kafka://[USER:PASSWORD@]HOST:PORT[,HOST:PORT...], or kafkas:// for TLS, as for a shovel. Trivium's nodes connect to it.
+The password may be in $` + envKafkaPassword + ` instead. A running migration remembers the URI.
 
 Records keep their offsets. The copies are read-only, and follow Kafka also after the command has ended.
 Run it again to add new topics, and with --finish when the producers and consumers have stopped.`
 	cmd.Example = "  trivium migrate kafka kafka://kafka:9092 --dry-run"
 	f := cmd.Flags()
 	f.StringArrayVar(&m.topics, "topic", nil, "only this `topic`; may be repeated (default: all)")
-	f.BoolVar(&m.dryRun, "dry-run", false, "show what would be copied, and change nothing")
+	f.BoolVar(&m.dryRun, "dry-run", false, "show what would be copied and what clients would miss, and change nothing")
 	f.BoolVar(&m.finish, "finish", false, "compare both sides for 30 seconds, and open the topics for writers if nothing is left behind")
+	f.StringArrayVar(&m.keepOffsets, "keep-offsets", nil, "with --finish, let this `group` keep the offsets that it has in Trivium; may be repeated")
+	f.StringArrayVar(&m.takeOffsets, "take-offsets", nil, "with --finish, replace the offsets of this `group` with those of Kafka; may be repeated")
 	f.BoolVar(&m.abort, "abort", false, "stop copying, and open the topics for writers as they are")
 	f.BoolVar(&m.allACLs, "all-acls", false, "also import the ACLs that apply to queues and topics outside the migration, and those that were removed here")
 	f.StringVar(&m.runAs, "run-as", "", "the `user` whose permissions create and write the topics (default: the caller)")
@@ -78,7 +83,7 @@ func kafkaURI(text string) (string, error) {
 	}
 
 	_, hasPassword := u.User.Password()
-	if password := os.Getenv(envSourcePassword); password != "" && u.User != nil && !hasPassword {
+	if password := os.Getenv(envKafkaPassword); password != "" && u.User != nil && !hasPassword {
 		u.User = url.UserPassword(u.User.Username(), password)
 	}
 	return u.String(), nil
@@ -89,7 +94,10 @@ func (m *kafkaMigration) printf(format string, args ...any) {
 }
 
 func (m *kafkaMigration) run() error {
+	m.c.http.Timeout = 0 // the node limits each of its steps, and their number grows with the data
 	switch {
+	case !m.finish && len(m.keepOffsets)+len(m.takeOffsets) > 0:
+		return usage("--keep-offsets and --take-offsets need --finish")
 	case m.abort && (m.finish || m.dryRun):
 		return usage("--abort cannot be combined with --finish or --dry-run")
 	case m.abort:
@@ -100,9 +108,12 @@ func (m *kafkaMigration) run() error {
 	return m.runStart()
 }
 
-// change sends a request that changes the migration. action is the end of its path, and ends may be nil.
-func (m *kafkaMigration) change(method, action string, ends map[string][]int64) (*kafkamigration.Report, error) {
-	body := map[string]any{"uri": m.uri, "topics": m.topics, "user": m.runAs, "dry_run": m.dryRun, "all_acls": m.allACLs, "ends": ends}
+// change sends a request that changes the migration. action is the end of its path, and earlier may be nil.
+func (m *kafkaMigration) change(method, action string, earlier *kafkamigration.Reading) (*kafkamigration.Report, error) {
+	body := map[string]any{
+		"uri": m.uri, "topics": m.topics, "user": m.runAs, "dry_run": m.dryRun, "all_acls": m.allACLs,
+		"reading": earlier, "keep_offsets": m.keepOffsets, "take_offsets": m.takeOffsets,
+	}
 	return m.call(method, action, body)
 }
 
@@ -152,10 +163,26 @@ func (m *kafkaMigration) runStart() error {
 	if n := countTopics(report, kafkamigration.Refused) + countTopics(report, kafkamigration.Failed); n > 0 {
 		return fmt.Errorf("%d of %d topics cannot be copied; see above", n, len(report.Topics))
 	}
+	if m.dryRun {
+		return predictedFailure(report)
+	}
 
-	if !m.dryRun && countTopics(report, kafkamigration.Copying) > 0 {
+	if countTopics(report, kafkamigration.Copying) > 0 {
 		m.printf("The copies have caught up. They follow Kafka, and are read-only.")
 		m.printf("To switch, stop the producers and consumers, and run this command with --finish.")
+	}
+	return nil
+}
+
+// predictedFailure returns why the copy would fail after a dry run that has refused no topic, or nil.
+func predictedFailure(report *kafkamigration.Report) error {
+	for _, t := range report.Topics {
+		if t.State == kafkamigration.Copying && t.Reason != "" {
+			return fmt.Errorf("topic '%s' cannot be copied now: %s", t.Name, t.Reason)
+		}
+	}
+	if report.Blocked != "" {
+		return fmt.Errorf("the migration would be blocked: %s", report.Blocked)
 	}
 	return nil
 }
@@ -198,13 +225,19 @@ func (m *kafkaMigration) printPlan(report *kafkamigration.Report) {
 	m.printf("Retention counts from the time of the copy, not from the timestamps of the records, so old records stay longer than in Kafka.")
 }
 
-// printImport prints the ACLs that a run adds, and what stays behind.
+// printImport prints the ACLs that a run adds, what stays behind, and what clients would miss.
 func (m *kafkaMigration) printImport(report *kafkamigration.Report) {
 	for _, acl := range report.NewACLs {
 		m.printf("new ACL: %s", acl)
 	}
 	for _, line := range report.NotCopied {
 		m.printf("not copied: %s", line)
+	}
+	for _, advice := range report.Advice {
+		m.printf("warning: %s", advice.Problem)
+		for _, command := range advice.Commands {
+			m.printf("    %s", command)
+		}
 	}
 }
 
@@ -284,42 +317,45 @@ func (m *kafkaMigration) runFinish() error {
 		}
 	}
 
-	if m.dryRun {
-		m.printImport(report)
+	m.printImport(report)
+	for _, line := range report.Notes {
+		m.printf("%s", line)
 	}
+	var rows [][3]string
+	for _, side := range report.Sides {
+		rows = append(rows, [3]string{side.Name, side.Kafka, side.Here})
+	}
+	if err := m.a.printSides("Kafka", rows); err != nil {
+		return err
+	}
+
 	if n := m.printObstacles("cannot finish", report); n > 0 {
 		return fmt.Errorf("the migration is not finished because of the %d obstacles above; no topic was opened", n)
 	}
 	if m.dryRun {
-		m.printf("Nothing is left behind now. Without --dry-run, the command also watches Kafka for %v.", quietTime)
+		m.printf("Nothing is left behind now. Without --dry-run, the command also watches both sides for %v.", quietTime)
 		return nil
 	}
 
 	for _, t := range report.Topics {
 		m.printf("topic '%s': finished", t.Name)
 	}
-	m.printImport(report)
 	m.printf("The topics are open for writers. Start the clients with the address of Trivium.")
 	return nil
 }
 
-// finishWhenQuiet waits for the copies and until a time, and then finishes the topics if Kafka still has the
-// ends of an earlier report.
+// finishWhenQuiet waits for the copies and until a time, and then finishes the topics if nothing has moved
+// since an earlier report.
 func (m *kafkaMigration) finishWhenQuiet(earlier *kafkamigration.Report, until time.Time) (*kafkamigration.Report, error) {
 	m.printObstacles("waiting", earlier)
-	m.printf("watching the ends of the partitions in Kafka for %v", quietTime)
+	m.printf("watching the partitions and groups of both sides for %v", quietTime)
 	if err := m.awaitCopy(earlier); err != nil {
 		return nil, err
 	}
 	if !kernel.Sleep(m.c.ctx, time.Until(until)) {
 		return nil, m.c.ctx.Err()
 	}
-
-	ends := map[string][]int64{}
-	for _, t := range earlier.Topics {
-		ends[t.Name] = t.Ends
-	}
-	return m.change(http.MethodPost, "/finish", ends)
+	return m.change(http.MethodPost, "/finish", earlier.Reading)
 }
 
 // printObstacles prints each obstacle of a report after a label, and returns their number.

@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -37,6 +38,7 @@ type mosquittoImport struct {
 
 	tenant   string
 	acl      *mosquitto.ACL
+	named    int             // the users in the files
 	problems map[string]bool // those that were printed
 }
 
@@ -122,12 +124,30 @@ func (m *mosquittoImport) run() error {
 		rest = rest[n:]
 	}
 
+	if err := m.printSides(list); err != nil {
+		return err
+	}
+
 	verb := "imported"
 	if m.dryRun {
 		verb = "would import"
 	}
 	fmt.Fprintf(m.a.out, "%s %d users and the role %s; problems: %d\n", verb, len(list), cell(m.role()), len(m.problems))
 	return nil
+}
+
+// printSides compares the files with the users that were imported.
+func (m *mosquittoImport) printSides(imported []importedUser) error {
+	inFile, here := len(m.acl.Patterns)+len(m.acl.Anonymous), len(m.acl.Patterns)
+	for _, lines := range m.acl.Users {
+		inFile += len(lines)
+	}
+	for _, u := range imported {
+		here += len(u.lines)
+	}
+	return m.a.printSides("Mosquitto", [][3]string{
+		{"users", strconv.Itoa(m.named), strconv.Itoa(len(imported))}, {"ACL lines", strconv.Itoa(inFile), strconv.Itoa(here)},
+	})
 }
 
 func (m *mosquittoImport) send(file map[string]any) error {
@@ -206,6 +226,7 @@ func (m *mosquittoImport) read() (list []importedUser, err error) {
 	case len(m.acl.Anonymous) > 0:
 		m.report("%s:%d: the access of anonymous clients is left out; see --anonymous-user", m.aclFile, m.acl.Anonymous[0].Line)
 	}
+	m.named = len(seen)
 	return list, nil
 }
 

@@ -12,6 +12,7 @@ import (
 	"net/url"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -48,8 +49,9 @@ func (m *mosquittoImport) compareRetained(uri, caFile string) error {
 		return err
 	}
 
-	total, differing := len(theirs), map[string]bool{}
+	total, here, differing := len(theirs), 0, map[string]bool{}
 	err = m.eachRetained(func(topic string, ours payloadDigest) {
+		here++
 		if digest, ok := theirs[topic]; ok && digest == ours {
 			delete(theirs, topic)
 		} else if ok {
@@ -66,6 +68,18 @@ func (m *mosquittoImport) compareRetained(uri, caFile string) error {
 		} else {
 			m.report("%s: missing in Trivium", topic)
 		}
+	}
+
+	same := total - len(theirs)
+	row := func(name string, theirs, ours int) [3]string {
+		return [3]string{name, strconv.Itoa(theirs), strconv.Itoa(ours)}
+	}
+	err = m.a.printSides("Mosquitto", [][3]string{
+		row("retained messages", total, here), row("with the same payload", same, same), row("with another payload", len(differing), len(differing)),
+		row("only on this side", len(theirs)-len(differing), here-same-len(differing)),
+	})
+	if err != nil {
+		return err
 	}
 
 	if len(theirs) > 0 {

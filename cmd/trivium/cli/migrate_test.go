@@ -4,6 +4,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -66,10 +67,16 @@ func TestQueueThatIsDeletedWithABacklogIsLeftBehind(t *testing.T) {
 	}
 
 	lost := m.reportDeletedQueues(last.orphans)
-	if want := "queue 'seen' in vhost '/': RabbitMQ has deleted it, and it last held 3 messages"; len(lost) != 1 || lost[0] != want {
-		t.Errorf("left behind: got %q, want only %q", lost, want)
+	want := []string{
+		"queue 'seen' in vhost '/': RabbitMQ has deleted it, and it last held 3 messages; --accept-deleted gives them up",
+		"queue 'unseen' in vhost '/': RabbitMQ has deleted it; any messages that it still held were not moved; --accept-deleted gives them up",
 	}
-	if want := "queue 'unseen' in vhost '/': RabbitMQ has deleted it"; !strings.Contains(out.String(), want) {
-		t.Errorf("output: got %q, want it to contain %q", out.String(), want)
+	if !slices.Equal(lost, want) {
+		t.Errorf("left behind: got %q, want %q", lost, want)
+	}
+
+	m.acceptDeleted = true
+	if lost := m.reportDeletedQueues(last.orphans); len(lost) > 0 || !strings.Contains(out.String(), "queue 'unseen'") {
+		t.Errorf("with --accept-deleted: got %q left behind and the output %q, want nothing and both queues", lost, out.String())
 	}
 }

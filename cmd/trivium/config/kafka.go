@@ -4,6 +4,8 @@ import (
 	"net"
 	"strconv"
 	"time"
+
+	"github.com/trivium-mq/trivium/kernel/delivery/migration"
 )
 
 // Kafka configures the Kafka listeners.
@@ -53,5 +55,14 @@ func checkAdvertised(p *problems, name, addr string) {
 	}
 	if ip := net.ParseIP(host); host == "" || (ip != nil && ip.IsUnspecified()) {
 		p.add(name, "clients cannot connect to %s", addr)
+	}
+}
+
+// KafkaDefaults returns the settings that a migration compares with those of Kafka's brokers.
+func (c *Config) KafkaDefaults() migration.Defaults {
+	s := c.Settings()
+	return migration.Defaults{
+		OffsetRetention: c.Kafka.OffsetsRetention, TransactionTimeout: c.Kafka.MaxTransactionTimeout, TransactionalIDExpiry: c.Kafka.TransactionalIDExpiry,
+		MaxBatchBytes: int(c.Kafka.MaxBatch), Partitions: s.AutoCreatePartitions, AutoCreateTopics: s.AutoCreateTopics, AnonymousUser: s.AnonymousUser,
 	}
 }

@@ -121,7 +121,8 @@ func openNode(ctx context.Context, loaded *config.Loaded, memory int64, log zero
 		Registerer: p.registry, Cluster: p.cluster(loaded), Settings: c.Settings(),
 		Admin:        p.administrator(),
 		GroupMembers: kafka.GroupMembers, Remote: remote.Dialer{}, DialKafka: remote.DialKafka, Authenticators: chain,
-		Diagnose: (&diagnostics{settings: loaded, metrics: p.registry, log: recent}).collect,
+		KafkaDefaults: c.KafkaDefaults(),
+		Diagnose:      (&diagnostics{settings: loaded, metrics: p.registry, log: recent}).collect,
 	})
 	if err != nil {
 		return p, Classify(err)

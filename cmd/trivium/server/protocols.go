@@ -66,6 +66,7 @@ func (p *process) openKafka(log zerolog.Logger) (*kafka.Server, error) {
 		NodeID: int32(c.Node.ID), Rack: c.Node.Zone, Node: p.broker.Node.ID(), ClusterID: p.broker.Node.ClusterID(), Log: log, MaxBatchBytes: int(c.Kafka.MaxBatch),
 		LoginTimeout: c.Connections.HandshakeTimeout, Advertise: c.Kafka.Advertise, AdvertiseTLS: c.Kafka.TLSAdvertise, AdvertiseExternal: c.Kafka.ExternalAdvertise,
 		Brokers: p.brokers, Leader: p.broker.Node.Leader, Replicas: p.replicasOf, Settings: c.Settings(),
+		OffsetRetention: c.Kafka.OffsetsRetention, MaxTransactionTimeout: c.Kafka.MaxTransactionTimeout,
 		OAuthBearer:   len(p.issuers) > 0,
 		TLSHost:       p.tlsHost,
 		Revision:      func() uint64 { return p.broker.View.State().Revision() },

@@ -6,21 +6,8 @@ import (
 	"maps"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/rules/metacache"
-	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
-
-// checkMigratedGroup refuses a length limit on a topic that was copied from Kafka. A limit counts offsets, so
-// it would drop or reject records because of gaps. l may be nil.
-func checkMigratedGroup(t *kernel.Topic, g *catalog.ShareGroup, l *kernel.Limits) error {
-	if t.Migration == nil || l == nil || (l.MaxLength < 0 && l.MaxBytes < 0) {
-		return nil
-	}
-	queue := metacache.QueueName(g.Address)
-	return kernel.Errorf(kernel.CodePrecondition, KindQueue, queue, "queue '%s' cannot have %s or %s, because topic '%s' has the offsets of a Kafka topic, with their gaps",
-		queue, queuesettings.MaxLength, queuesettings.MaxLengthBytes, t.Name)
-}
 
 // checkMigratedSettings refuses new settings for a topic that is being migrated, because the migration would
 // replace them with those of its source. It keeps only the placement.
@@ -50,15 +37,11 @@ func (c *Client) CheckMigration(spec TopicSpec) error {
 		c.AllowByCluster(kernel.OpCreate, KindTopic, spec.Name), c.Allow(kernel.Write, KindTopic, spec.Name),
 	)
 
-	state := c.s.view.State()
-	t, exists := state.Topic(c.tenant.Name(), kernel.Plain, spec.Name)
+	t, exists := c.s.view.State().Topic(c.tenant.Name(), kernel.Plain, spec.Name)
 	if err != nil || !exists {
 		return err
 	}
-
-	next := *t
-	next.Migration = spec.Migration
-	return cmp.Or(checkMigratable(t, spec), checkTopicLimits(state, c.tenant.Policies(), &next))
+	return checkMigratable(t, spec)
 }
 
 // checkMigratable returns CodePrecondition unless an existing topic can become the copy that spec describes.

@@ -38,7 +38,7 @@ func oneLeaderSetting(l *kernel.Limits) string {
 }
 
 // restrictsGroups reports whether the share groups of a topic cannot have all settings.
-func restrictsGroups(t *kernel.Topic) bool { return t.Spread != nil || t.Migration != nil }
+func restrictsGroups(t *kernel.Topic) bool { return t.Spread != nil }
 
 // checkGroupLimits returns CodePrecondition if g has a setting under the policies that its topic does not
 // allow.
@@ -48,10 +48,10 @@ func checkGroupLimits(policies *policy.Set, t *kernel.Topic, g *catalog.ShareGro
 	}
 
 	limits := metacache.LimitsUnder(policies, t, g)
-	if setting := oneLeaderSetting(limits); setting != "" && t.Spread != nil {
+	if setting := oneLeaderSetting(limits); setting != "" {
 		return t.ErrNeedsOneLeader(metacache.QueueName(g.Address), setting)
 	}
-	return checkMigratedGroup(t, g, limits)
+	return nil
 }
 
 // checkTopicLimits is checkGroupLimits for all share groups of a topic.

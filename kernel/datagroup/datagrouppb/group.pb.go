@@ -1100,7 +1100,6 @@ type CopyRequest struct {
 	Batches       []byte                 `protobuf:"bytes,5,opt,name=batches,proto3" json:"batches,omitempty"`
 	Start         int64                  `protobuf:"varint,6,opt,name=start,proto3" json:"start,omitempty"`
 	Epoch         int32                  `protobuf:"zigzag32,7,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	Forward       bool                   `protobuf:"varint,8,opt,name=forward,proto3" json:"forward,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1182,13 +1181,6 @@ func (x *CopyRequest) GetEpoch() int32 {
 		return x.Epoch
 	}
 	return 0
-}
-
-func (x *CopyRequest) GetForward() bool {
-	if x != nil {
-		return x.Forward
-	}
-	return false
 }
 
 // CopyResponse is a store.CopyPosition.
@@ -2401,7 +2393,7 @@ const file_kernel_datagroup_datagrouppb_group_proto_rawDesc = "" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x03R\x06offset\"-\n" +
 	"\x15DeleteRecordsResponse\x12\x14\n" +
-	"\x05start\x18\x01 \x01(\x03R\x05start\"\xee\x01\n" +
+	"\x05start\x18\x01 \x01(\x03R\x05start\"\xd4\x01\n" +
 	"\vCopyRequest\x12?\n" +
 	"\tpartition\x18\x01 \x01(\v2!.trivium.datagroup.TopicPartitionR\tpartition\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x12\n" +
@@ -2409,8 +2401,7 @@ const file_kernel_datagroup_datagrouppb_group_proto_rawDesc = "" +
 	"\x02to\x18\x04 \x01(\x03R\x02to\x12\x18\n" +
 	"\abatches\x18\x05 \x01(\fR\abatches\x12\x14\n" +
 	"\x05start\x18\x06 \x01(\x03R\x05start\x12\x14\n" +
-	"\x05epoch\x18\a \x01(\x11R\x05epoch\x12\x18\n" +
-	"\aforward\x18\b \x01(\bR\aforward\"d\n" +
+	"\x05epoch\x18\a \x01(\x11R\x05epoch\"d\n" +
 	"\fCopyResponse\x12\x14\n" +
 	"\x05start\x18\x01 \x01(\x03R\x05start\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\x03R\x03end\x12\x16\n" +

@@ -228,7 +228,7 @@ func (s service) Copy(ctx context.Context, req *datagrouppb.CopyRequest) (*datag
 
 	if p.topic.Migrating() {
 		err = s.l.store.Copy(ctx, s.l.term, p.Partition, &store.Copy{
-			From: req.From, To: req.To, Batches: req.Batches, Start: req.Start, Epoch: req.Epoch, Forward: req.Forward,
+			From: req.From, To: req.To, Batches: req.Batches, Start: req.Start, Epoch: req.Epoch,
 		})
 	} else if req.To > req.From {
 		err = kernel.Errorf(kernel.CodePrecondition, "topic", p.topic.Name, "the topic is not being migrated")

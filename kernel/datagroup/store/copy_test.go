@@ -100,3 +100,40 @@ func TestGapsOfACopyDoNotExpireAsRecords(t *testing.T) {
 		t.Errorf("the expired records: got %d, want 4", got)
 	}
 }
+
+func TestLengthLimitsSpareACopy(t *testing.T) {
+	size := int64(len(numbered(0).Value))
+	for name, c := range map[string]struct {
+		limit func(*kernel.Limits)
+		kept  []uint64
+	}{
+		"drop by count":   {func(l *kernel.Limits) { l.MaxLength = 2 }, []uint64{103, 104}},
+		"drop by size":    {func(l *kernel.Limits) { l.MaxBytes = 2 * size }, []uint64{103, 104}},
+		"reject by count": {func(l *kernel.Limits) { l.MaxLength, l.Overflow = 2, kernel.RejectPublish }, []uint64{100, 101}},
+		"reject by size":  {func(l *kernel.Limits) { l.MaxBytes, l.Overflow = 2*size, kernel.RejectPublish }, []uint64{100, 101}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newNode(t, vfstest.NewMem(), "data")
+			g := n.open()
+			defer n.close(g)
+			part, id := limitedQueue(t, g, 1, limited(c.limit))
+
+			copyRange(t, g, part, Copy{To: wideGap + 1}, []int64{0, 1, 2}, []int64{wideGap})
+			readySoon(t, g, id, 4)
+			for i := range uint64(5) {
+				publish(t, g, g.Targets(part), 100+i, 101+i)
+			}
+			readySoon(t, g, id, 6)
+
+			consumer := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
+			defer consumer.Leave()
+			var got []uint64
+			for range 4 {
+				got = append(got, take(t, consumer, 10)...)
+			}
+			if want := append([]uint64{0, 1, 2, wideGap}, c.kept...); !slices.Equal(got, want) {
+				t.Errorf("the delivered records: got %v, want %v", got, want)
+			}
+		})
+	}
+}

@@ -147,7 +147,7 @@ func (s *shard) enforceLength(sg *shareGroup) {
 	}
 
 	if l.MaxLength >= 0 {
-		for excess := sg.group.Ready() + sg.group.Delayed() - l.MaxLength; excess > 0; {
+		for excess := sg.length() - l.MaxLength; excess > 0; {
 			n := s.dropOldest(sg, excess)
 			if n == 0 {
 				break
@@ -172,12 +172,12 @@ func (s *shard) dropOldest(sg *shareGroup, n int64) int64 {
 	if w == nil {
 		return 0
 	}
-	return s.drop(sg, w, min(n, w.Ready()+w.Delayed()))
+	return s.drop(sg, w, min(n, w.length()))
 }
 
 // dropBytes drops records with at least that many bytes from the head of a window.
 func (s *shard) dropBytes(sg *shareGroup, w *window, bytes int64) (n int64) {
-	if !sg.mayPrioritize(w) && w.Waiting() == 0 {
+	if w.hasCopies() || (!sg.mayPrioritize(w) && w.Waiting() == 0) {
 		return s.drop(sg, w, w.over(bytes))
 	}
 	for sz := w.measured(w.known); bytes > 0; n++ {
@@ -191,7 +191,7 @@ func (s *shard) dropBytes(sg *shareGroup, w *window, bytes int64) (n int64) {
 }
 
 func (s *shard) drop(sg *shareGroup, w *window, n int64) int64 {
-	n = w.EvictHead(min(n, sg.deadLetterCapacity()), sharegroup.MaxLen)
+	n = w.evict(min(n, sg.deadLetterCapacity()))
 	s.countDead(sg, kernel.DiscardMaxLength, n)
 	return n
 }
@@ -200,7 +200,7 @@ func (s *shard) drop(sg *shareGroup, w *window, n int64) int64 {
 func (sg *shareGroup) longest() (longest *window) {
 	most := int64(0)
 	for _, w := range sg.windows {
-		if n := w.Ready() + w.Delayed(); n > most {
+		if n := w.length(); n > most {
 			most, longest = n, w
 		}
 	}

@@ -86,7 +86,7 @@ func (sg *shareGroup) updateGuard(g *maxLengthGuard) {
 		wanted = 0
 	}
 
-	ready += sg.group.Delayed()
+	ready = sg.length()
 	dead := int64(0)
 	if sg.limits.AtLeastOnce { // pending dead letters count until stored
 		dead = sg.waitingDead()
@@ -293,8 +293,8 @@ func (s *sizes) size(first, last int64) int64 { return s.to(last+1) - s.to(first
 
 // measured returns the sizes of the records below end.
 func (w *window) measured(end int64) *sizes {
-	if w.sizes == nil {
-		w.sizes = &sizes{base: w.AckFloor()}
+	if w.sizes == nil || w.sizes.base < w.part.CopiedEnd() {
+		w.sizes = &sizes{base: w.measuredFrom()}
 	}
 	s := w.sizes
 	if gone := w.AckFloor() - s.base; gone > 1024 && gone > int64(len(s.sums))/2 {
@@ -303,7 +303,7 @@ func (w *window) measured(end int64) *sizes {
 
 	next := s.base + int64(len(s.sums))
 	if s.partial && next < w.AckFloor() { // they were settled meanwhile
-		*s = sizes{base: w.AckFloor()}
+		*s = sizes{base: w.measuredFrom()}
 		next = s.base
 	}
 	if next >= end {
@@ -367,11 +367,11 @@ func (w *window) readyBytes() (n int64) {
 	if !w.Leading() {
 		return 0
 	}
-	if w.Waiting() > 0 {
+	if w.Waiting() > 0 && !w.hasCopies() {
 		n = w.WaitingBytes(func(offset int64) int64 { return w.measured(w.known).size(offset, offset) })
 	}
 	s := w.measured(w.known)
-	for sp := range w.Available() {
+	for sp := range w.droppable() {
 		n += s.size(sp.First, sp.Last)
 	}
 	return n
@@ -388,7 +388,7 @@ func (sg *shareGroup) readyBytes() (n int64) {
 // bytes together.
 func (w *window) over(bytes int64) (n int64) {
 	s := w.measured(w.known)
-	for sp := range w.Available() {
+	for sp := range w.droppable() {
 		for off := sp.First; off <= sp.Last; off++ {
 			n++
 			bytes -= s.size(off, off)

@@ -53,7 +53,7 @@ func (rep *Replica) Room(id ShareGroupID) (records, bytes int64, err error) {
 	records, bytes = math.MaxInt64, math.MaxInt64
 	err = rep.withLeadingGroup(id, func(_ *shard, sg *shareGroup) {
 		if limit := sg.limits.MaxLength; limit >= 0 {
-			records = max(limit-sg.group.Ready(), 0)
+			records = max(limit-min(sg.group.Ready(), sg.length()), 0)
 		}
 		if limit := sg.limits.MaxBytes; limit >= 0 {
 			bytes = max(limit-sg.readyBytes(), 0)

@@ -95,7 +95,8 @@ func (v *survey) readAccess(ctx context.Context, all bool) (*accessPlan, error) 
 
 	plan := &accessPlan{imported: here.imported}
 	acls, err := v.kafka.ACLs(ctx)
-	if err == nil || errors.Is(err, ErrNoAuthorizer) {
+	isOpen := errors.Is(err, ErrNoAuthorizer)
+	if err == nil || isOpen {
 		plan, err = here.plan(acls), nil
 	}
 
@@ -108,11 +109,14 @@ func (v *survey) readAccess(ctx context.Context, all bool) (*accessPlan, error) 
 		v.NotCopied = append(v.NotCopied, "the rights that super.users and allow.everyone.if.no.acl.found give in Kafka")
 	}
 
-	names, _ := v.kafka.SCRAMUsers(ctx) // they only add to the list, and older versions of Kafka cannot tell
-	for _, rule := range plan.rules {
-		names = append(names, rule.User)
+	v.NotCopied = append(v.NotCopied, "passwords, which Kafka does not reveal")
+
+	if isOpen {
+		v.advise("Kafka has no authorizer, so it allows every user everything; here each user needs permissions")
 	}
-	v.NotCopied = append(v.NotCopied, v.describePasswords(names))
+	scram, _ := v.kafka.SCRAMUsers(ctx) // they only add to the advice, and older versions of Kafka cannot tell
+	v.adviseOnUsers(acls, plan, scram, isOpen)
+	v.adviseOnACLs(acls, plan)
 	return plan, err
 }
 
@@ -137,19 +141,4 @@ func (v *survey) unrelatedTopics() (names []string) {
 	})
 	slices.Sort(names)
 	return names
-}
-
-// describePasswords returns the sentence about passwords, with those of the users that do not exist here.
-func (v *survey) describePasswords(names []string) string {
-	slices.Sort(names)
-	missing := slices.DeleteFunc(slices.Compact(names), func(name string) bool {
-		_, err := v.s.cfg.Users.User(name)
-		return err == nil || name == kernel.AnyUser
-	})
-
-	text := "passwords, which Kafka does not reveal"
-	if len(missing) > 0 {
-		text += "; create these users here: " + strings.Join(missing, ", ")
-	}
-	return text
 }

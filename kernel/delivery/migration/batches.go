@@ -69,9 +69,16 @@ func isComplete(b []byte) bool {
 
 // add appends the records of a batch that are not below the end of the chunk.
 func (c *chunk) add(batch []byte) (err error) {
-	if err := record.Adopt(batch); err != nil {
+	err = record.Adopt(batch)
+	if errors.Is(err, record.ErrTooLarge) { // Kafka allows any compression ratio
+		if batch, err = record.Recompress(batch); err == nil {
+			err = record.Adopt(batch)
+		}
+	}
+	if err != nil {
 		return err
 	}
+
 	if record.BaseOffset(batch) < c.to { // the source starts inside it
 		if batch, err = record.Tail(batch, c.to); batch == nil {
 			return err

@@ -1,9 +1,13 @@
 package migration
 
 import (
+	"bytes"
+	"encoding/binary"
 	"fmt"
 	"slices"
 	"testing"
+
+	"github.com/klauspost/compress/zstd"
 
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/storage/record"
@@ -80,5 +84,30 @@ func TestChunkHasTheCommittedBatchesOfARead(t *testing.T) {
 		if got != c.want {
 			t.Errorf("%s: got %s, want %s", c.name, got, c.want)
 		}
+	}
+}
+
+func TestBatchWithAnyCompressionRatioIsCopied(t *testing.T) {
+	const size = 20 << 20
+	var b record.Builder
+	b.Append(&record.Record{Value: make([]byte, size)})
+	plain := b.Bytes()
+
+	encoder, err := zstd.NewWriter(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	batch := encoder.EncodeAll(plain[record.HeaderSize:], bytes.Clone(plain[:record.HeaderSize]))
+	binary.BigEndian.PutUint32(batch[8:], uint32(len(batch)-12)) // the length
+	binary.BigEndian.PutUint16(batch[21:], uint16(record.Zstd))  // the attributes
+	record.ClearProducer(batch)                                  // sets the checksum
+
+	c, err := committed(&Read{Batches: batch})
+	if err != nil {
+		t.Fatalf("the batch of %d bytes: got %v, want no error", len(batch), err)
+	}
+	var it record.Iter
+	if err := it.Reset(c.batches, nil); err != nil || !it.Next() || len(it.View().Value) != size {
+		t.Errorf("the copy with the default limits: got the error %v or another value, want %d bytes", err, size)
 	}
 }

@@ -6,41 +6,144 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
 	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
 )
 
+// Reading is what the two sides had at one time. Finish compares two readings to see whether anything moves.
+type Reading struct {
+	Ends   map[string][]int64      `json:"ends"` // in Kafka, by topic and partition
+	Groups map[string]GroupReading `json:"groups"`
+}
+
 // Finish compares the two sides, and lists the obstacles. If there are none, it copies the settings, the ACLs
 // and the groups' offsets a last time, and opens the topics for writers. It opens all or none.
 //
-// ends holds the TopicReport.Ends of an earlier call, by topic. A topic that has other ends now has an
-// obstacle, so the caller decides for how long Kafka must have been quiet. With nil, Finish changes nothing.
-// An aborted topic is left out unless the request names it. Errors: those of Status.
-func (s *Service) Finish(ctx context.Context, req *Request, ends map[string][]int64) (*Report, error) {
-	v, err := s.newSurvey(ctx, req)
+// earlier is the Report.Reading of an earlier call for the same topics. Whatever has moved since is an
+// obstacle, so the caller decides for how long both sides must have been quiet. With nil or with dryRun,
+// Finish opens nothing. With earlier or with dryRun it reads the compacted topics in full, which has no time
+// limit. An aborted topic is left out unless the request names it. Errors: those of Status.
+func (s *Service) Finish(ctx context.Context, req *Request, earlier *Reading, dryRun bool) (*Report, error) {
+	for _, name := range req.KeepOffsets {
+		if slices.Contains(req.TakeOffsets, name) {
+			return nil, kernel.NewError(kernel.CodeInvalid, "group '%s' cannot both keep its offsets and take those of Kafka", name)
+		}
+	}
+
+	v, err := s.newVerdict(ctx, req, earlier)
 	if err != nil {
 		return nil, err
 	}
 	defer v.kafka.Close()
 
+	opens := earlier != nil && !dryRun
+	hasRead := v.isClear() && (opens || dryRun) && v.compareKeys(ctx)
+	if !opens || !v.isClear() {
+		return &v.Report, nil
+	}
+
+	if hasRead { // either side may have moved meanwhile
+		if v, err = s.newVerdict(ctx, req, earlier); err != nil {
+			return nil, err
+		}
+		defer v.kafka.Close()
+	}
+	if v.isClear() {
+		err = v.open(ctx)
+	}
+	return &v.Report, err
+}
+
+// verdict is a survey that has looked for the obstacles to finishing.
+type verdict struct {
+	*survey
+	req    *Request
+	groups []Group // in Kafka
+	sides  []*groupSides
+	access *accessPlan // nil if no topic is left to finish
+}
+
+// newVerdict compares the two sides once. earlier may be nil. The caller must close the client of Kafka.
+func (s *Service) newVerdict(ctx context.Context, req *Request, earlier *Reading) (*verdict, error) {
+	compared, err := s.newSurvey(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+
+	v := &verdict{survey: compared, req: req}
+	v.Reading = &Reading{Ends: map[string][]int64{}, Groups: map[string]GroupReading{}}
 	if len(req.Topics) == 0 {
 		v.Topics = slices.DeleteFunc(v.Topics, func(t *TopicReport) bool { return t.State == Aborted })
 	}
-	v.describeShovel(ctx)
 	for _, t := range v.Topics {
-		t.findObstacles(ends)
+		v.Reading.Ends[t.Name] = t.Ends
+		t.findObstacles(earlier)
 	}
-	groups := v.checkGroups(ctx)
-	access := v.checkAccess(ctx, req.AllACLs)
 
-	ready := len(v.Obstacles) == 0 && !slices.ContainsFunc(v.Topics, func(t *TopicReport) bool { return len(t.Obstacles) > 0 })
-	if ready && ends != nil {
-		err = v.open(ctx, groups, access)
+	v.checkShovel(ctx)
+	v.compareStarts(ctx)
+	for _, t := range v.Topics {
+		v.Sides = append(v.Sides, t.describeSides())
 	}
-	return &v.Report, err
+	if len(v.copying()) > 0 {
+		v.access = v.checkAccess(ctx, req.AllACLs)
+		v.groups = v.checkGroups(ctx)
+		v.compareGroups(ctx, earlier)
+	}
+	return v, nil
+}
+
+// isClear reports whether there is no obstacle.
+func (v *verdict) isClear() bool {
+	return len(v.Obstacles) == 0 && !slices.ContainsFunc(v.Topics, func(t *TopicReport) bool { return len(t.Obstacles) > 0 })
+}
+
+// objectf adds an obstacle that belongs to no topic.
+func (v *survey) objectf(format string, args ...any) {
+	v.Obstacles = append(v.Obstacles, fmt.Sprintf(format, args...))
+}
+
+// checkShovel adds an obstacle if the copy is stopped or blocked, unless only another topic's is.
+func (v *survey) checkShovel(ctx context.Context) {
+	v.describeShovel(ctx)
+	if v.Blocked == "" || len(v.copying()) == 0 {
+		return
+	}
+
+	for _, other := range v.s.migrated(v.spec.Tenant) {
+		isSelected := func(t *TopicReport) bool { return t.topic != nil && t.topic.ID == other.ID }
+		if strings.HasPrefix(v.Blocked, topicPart(other.Name)) && !slices.ContainsFunc(v.Topics, isSelected) {
+			v.Blocked = ""
+			return
+		}
+	}
+	v.objectf("the copy does not follow Kafka: %s", v.Blocked)
+}
+
+// describeSides returns the row of a topic.
+func (t *TopicReport) describeSides() Side {
+	side := Side{Name: fmt.Sprintf("topic '%s'", t.Name), Kafka: "unknown", Here: "none"}
+	describe := func(offsets int64, partitions int) string {
+		return fmt.Sprintf("%d offsets in %d partitions", offsets, partitions)
+	}
+
+	var inKafka, here int64
+	if len(t.Ends) > 0 {
+		for _, from := range t.source.Partitions {
+			inKafka += from.End - from.Start
+		}
+		side.Kafka = describe(inKafka, len(t.Ends))
+	}
+	if t.topic != nil {
+		for _, at := range t.positions {
+			here += at.GetEnd() - at.GetStart()
+		}
+		side.Here = describe(here, len(t.positions))
+	}
+	return side
 }
 
 // objectf adds an obstacle.
@@ -49,7 +152,7 @@ func (t *TopicReport) objectf(format string, args ...any) {
 }
 
 // findObstacles compares the partitions of a topic. earlier may be nil.
-func (t *TopicReport) findObstacles(earlier map[string][]int64) {
+func (t *TopicReport) findObstacles(earlier *Reading) {
 	switch {
 	case t.State == NotStarted || t.State == Aborted:
 		t.objectf("it is not being migrated")
@@ -66,7 +169,7 @@ func (t *TopicReport) findObstacles(earlier map[string][]int64) {
 		return
 	case t.hasOwnRecords():
 		t.objectf(reasonOwnRecords)
-	case earlier != nil && !slices.Equal(earlier[t.Name], t.Ends):
+	case earlier != nil && !slices.Equal(earlier.Ends[t.Name], t.Ends):
 		t.objectf("a producer has written to it in Kafka")
 	}
 
@@ -81,19 +184,15 @@ func (t *TopicReport) findObstacles(earlier map[string][]int64) {
 	}
 }
 
-// checkGroups adds the obstacles that groups cause, and returns the groups.
+// checkGroups adds the obstacles that members and errors in Kafka cause, and returns the groups.
 func (v *survey) checkGroups(ctx context.Context) []Group {
 	copying := v.copying()
-	if len(copying) == 0 {
-		return nil
-	}
-
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
 	groups, err := v.kafka.Groups(ctx, true)
 	if err != nil {
-		v.Obstacles = append(v.Obstacles, fmt.Sprintf("failed to list the groups of Kafka: %v", err))
+		v.objectf("failed to list the groups of Kafka: %v", err)
 	}
 	for i := range groups {
 		g := &groups[i]
@@ -107,23 +206,18 @@ func (v *survey) checkGroups(ctx context.Context) []Group {
 		}
 
 		if g.Err != nil && concerned {
-			v.Obstacles = append(v.Obstacles, fmt.Sprintf("failed to read the offsets of group '%s': %v", g.Name, g.Err))
+			v.objectf("failed to read the offsets of group '%s': %v", g.Name, g.Err)
 		}
 		g.Err = nil
 	}
 	return groups
 }
 
-// checkAccess adds the obstacles that ACLs cause, and returns their import. That is nil if no topic is left
-// to finish.
+// checkAccess adds the obstacles that ACLs cause, and returns their import.
 func (v *survey) checkAccess(ctx context.Context, all bool) *accessPlan {
-	if len(v.copying()) == 0 {
-		return nil
-	}
-
 	access, err := v.readAccess(ctx, all)
 	if err != nil {
-		v.Obstacles = append(v.Obstacles, fmt.Sprintf("failed to list the ACLs of Kafka, which takes Describe on the cluster: %v", err))
+		v.objectf("failed to list the ACLs of Kafka, which takes Describe on the cluster: %v", err)
 	}
 	return access
 }
@@ -148,7 +242,7 @@ func (v *survey) importAccess(ctx context.Context, access *accessPlan) error {
 // topics returns the topics in which a group has offsets or assignments. It returns nil if those may be any.
 func (g *Group) topics() map[string]bool {
 	unknown := g.Err != nil || (g.Active && g.Assigned == nil)
-	if unknown && len(g.Offsets)+len(g.Assigned) == 0 {
+	if unknown && len(g.Offsets)+len(g.Assigned)+len(g.Unread) == 0 {
 		return nil
 	}
 
@@ -156,6 +250,9 @@ func (g *Group) topics() map[string]bool {
 	maps.Copy(topics, g.Assigned)
 	for _, o := range g.Offsets {
 		topics[o.Topic] = true
+	}
+	for _, name := range g.Unread {
+		topics[name] = true
 	}
 	return topics
 }
@@ -166,15 +263,11 @@ func (v *survey) copying() []*TopicReport {
 }
 
 // open ends the migration of topics that have no obstacle.
-func (v *survey) open(ctx context.Context, groups []Group, access *accessPlan) error {
+func (v *verdict) open(ctx context.Context) error {
 	var ids []kernel.TopicID
-	positions := map[datagroup.Partition]*position{}
 	topics := v.copying()
 	for _, t := range topics {
 		ids = append(ids, t.topic.ID)
-		for index, at := range t.positions {
-			positions[datagroup.Partition{Topic: t.topic.ID, Index: int32(index)}] = at
-		}
 	}
 
 	v.describeSettings(ctx)
@@ -184,13 +277,12 @@ func (v *survey) open(ctx context.Context, groups []Group, access *accessPlan) e
 		return nil
 	}
 
-	if err := v.importAccess(ctx, access); err != nil {
+	if err := v.importAccess(ctx, v.access); err != nil {
 		return err
 	}
 
-	tenant := v.spec.Tenant
-	if err := v.s.copyOffsets(ctx, tenant, groups, positions, false); err != nil {
-		v.Obstacles = append(v.Obstacles, fmt.Sprintf("failed to store the offsets of %v", err))
+	if err := errors.Join(v.storeOffsets(ctx, ids, false), v.storeShareOffsets()); err != nil {
+		v.objectf("failed to store the offsets of %v", err)
 		return nil
 	}
 	if err := v.client.SetMigrationState(ids, kernel.MigrationFinished, ""); err != nil {
@@ -199,9 +291,10 @@ func (v *survey) open(ctx context.Context, groups []Group, access *accessPlan) e
 	for _, t := range topics {
 		t.State = Finished
 	}
+	v.describeResult()
 
 	// The shovel may have stored older offsets just before the topics were opened.
-	return errors.Join(v.s.copyOffsets(ctx, tenant, groups, positions, true), v.s.cfg.Shovels.EndMigration(ctx, tenant))
+	return errors.Join(v.storeOffsets(ctx, ids, true), v.s.cfg.Shovels.EndMigration(ctx, v.spec.Tenant))
 }
 
 // Abort stops the copies of topics and opens them for writers. It deletes nothing, and does not need Kafka.

@@ -27,12 +27,15 @@ type Kafka interface {
 	// most wait. The reads at the front take precedence.
 	Fetch(ctx context.Context, reads []*Read, wait time.Duration)
 	// Groups returns the groups with their offsets. With final, it also tells which topics their members
-	// read, and a group has an error while a transaction holds one of its offsets.
+	// read, share groups have their start offsets, and a group has an error while a transaction holds one of
+	// its offsets.
 	Groups(ctx context.Context, final bool) ([]Group, error)
 	// ACLs returns all ACLs. The error is ErrNoAuthorizer if the cluster checks none.
 	ACLs(ctx context.Context) ([]ACL, error)
 	// SCRAMUsers returns the names of the users that have SCRAM credentials.
 	SCRAMUsers(ctx context.Context) ([]string, error)
+	// BrokerSettings returns the settings of one broker, without the secret ones.
+	BrokerSettings(ctx context.Context) (map[string]string, error)
 	Close()
 }
 
@@ -61,6 +64,7 @@ type Read struct {
 	Partition int32
 	Offset    int64
 	Epoch     int32 // the leader epoch of the offset before, or -1
+	MaxBytes  int32 // 0 is the default; the first batch of a response may exceed it
 
 	// The result. Batches are as Kafka has stored them, and the last may be cut off. The caller may change them.
 	Batches []byte
@@ -85,9 +89,11 @@ type Group struct {
 	Active   bool
 	Assigned map[string]bool
 	Err      error
+	// Unread holds the topics whose offsets Err is about, if Kafka has named them.
+	Unread []string
 }
 
-// GroupOffset is a committed offset.
+// GroupOffset is a committed offset, or the start offset of a share group.
 type GroupOffset struct {
 	Topic     string
 	Partition int32

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -17,7 +18,7 @@ import (
 func (src *source) followOffsets(ctx context.Context) {
 	for pause := time.Duration(0); kernel.Sleep(ctx, pause); {
 		began := time.Now()
-		src.note("consumer groups", src.copyOffsetsOnce(ctx))
+		src.note(groupsPart, src.copyOffsetsOnce(ctx))
 		pause = min(max(refreshInterval, 4*time.Since(began)), requestTimeout)
 	}
 }
@@ -25,6 +26,13 @@ func (src *source) followOffsets(ctx context.Context) {
 func (src *source) copyOffsetsOnce(ctx context.Context) error {
 	listing, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
+
+	src.mu.Lock()
+	unknownCluster := src.unlisted != nil
+	src.mu.Unlock()
+	if unknownCluster { // another cluster may have taken the address
+		return nil
+	}
 
 	groups, err := src.kafka.Groups(listing, false)
 	if err != nil {
@@ -34,32 +42,36 @@ func (src *source) copyOffsetsOnce(ctx context.Context) error {
 	src.mu.Lock()
 	positions := maps.Clone(src.positions)
 	src.mu.Unlock()
-	return src.s.copyOffsets(ctx, src.spec.Tenant, groups, positions, false)
+	return src.s.copyOffsets(ctx, src.spec.Tenant, groups, func(_ string, c *OffsetCopy) {
+		c.Offsets = slices.DeleteFunc(c.Offsets, func(o Offset) bool { return positions[o.Partition] == nil })
+		for i, o := range c.Offsets { // a consumer that switches early must skip nothing
+			c.Offsets[i].Offset = min(o.Offset, positions[o.Partition].Copied)
+		}
+	})
 }
 
-// copyOffsets stores the offsets that groups have in the partitions with a position. An offset beyond the
-// position is lowered to it, so that a consumer which switches early skips nothing. It goes on after a
-// failure, and returns the first one.
-func (s *Service) copyOffsets(ctx context.Context, tenant string, groups []Group, positions map[datagroup.Partition]*position, finished bool) (failure error) {
+// copyOffsets stores the offsets that consumer groups have in Kafka. adjust selects those of each group, and
+// is called concurrently. copyOffsets goes on after a failure, and returns the first one.
+func (s *Service) copyOffsets(ctx context.Context, tenant string, groups []Group, adjust func(group string, c *OffsetCopy)) (failure error) {
 	state := s.cfg.View.State()
 	var first sync.Once
 	forEach(groups, func(g Group) {
-		var offsets []Offset
-		for _, o := range g.Offsets {
-			name, _ := kafkaname.ToTopic(o.Topic)
-			t, ok := state.Topic(tenant, kernel.Plain, name)
-			if !ok {
-				continue
-			}
-			id := datagroup.Partition{Topic: t.ID, Index: o.Partition}
-			if at := positions[id]; at != nil {
-				offsets = append(offsets, Offset{id, min(o.Offset, at.Copied), o.Metadata})
-			}
+		if g.Share {
+			return
 		}
 
+		var c OffsetCopy
+		for _, o := range g.Offsets {
+			name, _ := kafkaname.ToTopic(o.Topic)
+			if t, ok := state.Topic(tenant, kernel.Plain, name); ok {
+				c.Offsets = append(c.Offsets, Offset{Partition: datagroup.Partition{Topic: t.ID, Index: o.Partition}, Offset: o.Offset, Metadata: o.Metadata})
+			}
+		}
+		adjust(g.Name, &c)
+
 		err := g.Err
-		if len(offsets) > 0 {
-			err = errors.Join(err, s.cfg.CopyOffsets(ctx, tenant, g.Name, offsets, finished))
+		if len(c.Offsets)+len(c.Replace) > 0 {
+			err = errors.Join(err, s.cfg.CopyOffsets(ctx, tenant, g.Name, c))
 		}
 		if err != nil {
 			first.Do(func() { failure = fmt.Errorf("group '%s': %w", g.Name, err) })

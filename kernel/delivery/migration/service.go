@@ -11,6 +11,7 @@
 //   - The position of a copy is the end of its partition, and an append takes effect only at that end. A
 //     crash, a retry or a deposed leader therefore repeats no record.
 //   - A copied group offset is never above the end of the copy, and never replaces one that was committed here.
+//     Only Finish, which has compared the two sides, may do either.
 //   - Nothing is written to Kafka.
 //
 // The methods of Service keep no state, and work on any node.
@@ -39,6 +40,21 @@ type Offset struct {
 	datagroup.Partition
 	Offset   int64
 	Metadata string
+	Copied   bool // the migration has stored it, and no consumer has replaced it
+}
+
+// StoredGroup is a consumer group here.
+type StoredGroup struct {
+	Name    string
+	Offsets []Offset
+	Members int
+}
+
+// OffsetCopy is a consumergroup.Copy.
+type OffsetCopy struct {
+	Offsets  []Offset
+	Finished bool
+	Replace  []kernel.TopicID
 }
 
 // Config holds the dependencies of a Service.
@@ -49,10 +65,14 @@ type Config struct {
 	Quotas  *quota.Service
 	Shovels *shovel.Service
 	Users   *users.Manager
-	// CopyOffsets is consumergroup.Service.Copy.
-	CopyOffsets func(ctx context.Context, tenant, group string, offsets []Offset, finished bool) error
-	Dial        Dialer // nil turns migrations off
-	Logger      zerolog.Logger
+	// CopyOffsets is consumergroup.Service.Copy, and ListGroups is its List.
+	CopyOffsets func(ctx context.Context, tenant, group string, c OffsetCopy) error
+	ListGroups  func(ctx context.Context, tenant string) ([]StoredGroup, error)
+	// MaxOffsetMetadata is the longest Offset.Metadata that CopyOffsets accepts.
+	MaxOffsetMetadata int
+	Defaults          Defaults
+	Dial              Dialer // nil turns migrations off
+	Logger            zerolog.Logger
 }
 
 // Service starts, runs and ends migrations. It is safe for concurrent use.

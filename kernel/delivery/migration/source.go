@@ -8,6 +8,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -51,7 +52,14 @@ type source struct {
 	positions map[datagroup.Partition]*position
 	lag       int64
 	faults    map[string]*fault // by the part that fails
+	unlisted  error             // why the latest refresh has failed
 }
+
+// groupsPart names the copy of the groups' offsets in a fault.
+const groupsPart = "consumer groups"
+
+// topicPart names a topic in a fault. The names of its partitions begin with it.
+func topicPart(name string) string { return "topic '" + name + "'" }
 
 // partitionCopy is a partition that is being copied.
 type partitionCopy struct {
@@ -67,7 +75,7 @@ type partitionCopy struct {
 
 func (p *partitionCopy) from() *SourcePartition { return &p.source.Partitions[p.id.Index] }
 
-// fault is an error that may pass.
+// fault is an error that may pass. It ends when its part succeeds, or is no longer copied.
 type fault struct {
 	err         error
 	first, last time.Time
@@ -102,9 +110,7 @@ func (src *source) Close() {
 func (src *source) Receive(ctx context.Context) ([]*shovel.Message, error) {
 	for ctx.Err() == nil {
 		if time.Now().After(src.refreshAt) || src.hasNewTopics() {
-			if err := src.refresh(ctx); err != nil {
-				return nil, cmp.Or(ctx.Err(), err)
-			}
+			src.keepFresh(ctx)
 		}
 
 		batch := src.followStarts()
@@ -116,6 +122,41 @@ func (src *source) Receive(ctx context.Context) ([]*shovel.Message, error) {
 		}
 	}
 	return nil, ctx.Err()
+}
+
+// keepFresh calls refresh. After a failure the source reads nothing until the next one. It stays open, because
+// a new source would not know the other faults.
+func (src *source) keepFresh(ctx context.Context) {
+	err := src.refresh(ctx)
+	if err != nil {
+		src.partitions, src.refreshAt = nil, time.Now().Add(refreshInterval)
+	}
+
+	src.mu.Lock()
+	isNew := err != nil && src.unlisted == nil
+	src.unlisted = err
+	src.mu.Unlock()
+
+	if isNew && ctx.Err() == nil {
+		src.s.cfg.Logger.Warn().Err(err).Str("vhost", src.spec.Tenant).Msg("failed to follow Kafka; the migration copies nothing, and the attempt is repeated")
+	}
+}
+
+// forgetFaults ends the faults of the topics that are no longer being copied.
+func (src *source) forgetFaults() {
+	copied := map[string]bool{groupsPart: true}
+	for _, t := range src.s.migrated(src.spec.Tenant) {
+		copied[topicPart(t.Name)] = t.Migrating()
+	}
+
+	src.mu.Lock()
+	defer src.mu.Unlock()
+	maps.DeleteFunc(src.faults, func(part string, _ *fault) bool {
+		if i := strings.LastIndex(part, ", partition "); i >= 0 && copied[part[:i]] {
+			return false
+		}
+		return !copied[part]
+	})
 }
 
 // hasNewTopics reports whether more topics are being migrated than at its last call.
@@ -168,6 +209,7 @@ func (src *source) refresh(ctx context.Context) error {
 		}
 	}
 
+	src.forgetFaults()
 	src.publishProgress()
 	src.refreshAt = time.Now().Add(min(max(refreshInterval, 10*time.Since(began)), faultDelay))
 	return nil
@@ -219,7 +261,7 @@ func (src *source) prepare(cluster string, t *kernel.Topic, from *SourceTopic) b
 	}
 
 	err = cmp.Or(err, src.client.Allow(kernel.Write, topology.KindTopic, t.Name))
-	src.note("topic '"+t.Name+"'", err)
+	src.note(topicPart(t.Name), err)
 	return err == nil
 }
 
@@ -259,7 +301,7 @@ func (src *source) fail(p *partitionCopy, err error) {
 
 // String names the partition in a fault.
 func (p *partitionCopy) String() string {
-	return fmt.Sprintf("topic '%s', partition %d", p.topic.Name, p.id.Index)
+	return fmt.Sprintf("%s, partition %d", topicPart(p.topic.Name), p.id.Index)
 }
 
 // stopCopy ends the copy of a topic for good. The topic stays read-only.
@@ -269,7 +311,7 @@ func (src *source) stopCopy(t *kernel.Topic, reason string) {
 	}
 
 	err := src.client.SetMigrationState([]kernel.TopicID{t.ID}, kernel.MigrationCopying, reason)
-	src.note("topic '"+t.Name+"'", err) // the next refresh finds the reason again
+	src.note(topicPart(t.Name), err) // the next refresh finds the reason again
 	src.s.cfg.Logger.Error().Str("vhost", t.Tenant).Str("topic", t.Name).Str("reason", reason).
 		Msg("failed to migrate a topic from Kafka; its copy has stopped, and stays read-only until it is deleted or aborted")
 }
@@ -360,7 +402,7 @@ func (src *source) evaluate(step *fetchStep) *shovel.Message {
 		return newMessage(p, step.chunk)
 	case step.invalid != nil: // it passes if Kafka deletes the batch
 		src.fail(p, fmt.Errorf("the batch at offset %d cannot be stored: %w", r.Offset, step.invalid))
-	default:
+	case r.Offset >= p.from().Stable: // otherwise other partitions have filled the response
 		src.note(p.String(), nil)
 	}
 	return nil
@@ -436,14 +478,16 @@ func (src *source) note(part string, err error) {
 func (src *source) Fault() error {
 	for _, t := range src.s.migrated(src.spec.Tenant) {
 		if t.Migrating() && t.Migration.Failure != "" {
-			return fmt.Errorf("topic '%s': %s", t.Name, t.Migration.Failure)
+			return fmt.Errorf("%s: %s", topicPart(t.Name), t.Migration.Failure)
 		}
 	}
 
 	src.mu.Lock()
 	defer src.mu.Unlock()
 
-	maps.DeleteFunc(src.faults, func(_ string, f *fault) bool { return time.Since(f.last) > requestTimeout+faultDelay }) // its part has gone
+	if src.unlisted != nil {
+		return src.unlisted
+	}
 	for _, part := range slices.Sorted(maps.Keys(src.faults)) {
 		if f := src.faults[part]; f.last.Sub(f.first) >= faultDelay {
 			return fmt.Errorf("%s: %w", part, f.err)

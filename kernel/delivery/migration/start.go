@@ -1,6 +1,7 @@
 package migration
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,8 +18,8 @@ import (
 
 // Start begins or resumes the copies of topics, gives them the current settings of their sources, and
 // imports the ACLs. Finished and failed topics stay as they are. With dryRun it only reports what it would
-// do. A topic that cannot be copied is Refused, and does not stop the others. Errors: those of Status and of
-// shovel.Service.PutMigration.
+// do, after it has read the next batch of each partition. A topic that cannot be copied is Refused, and does not
+// stop the others. Errors: those of Status and of shovel.Service.PutMigration.
 func (s *Service) Start(ctx context.Context, req *Request, dryRun bool) (*Report, error) {
 	if err := users.CheckRunsAs("migration", req.User); err != nil {
 		return nil, err
@@ -35,7 +36,9 @@ func (s *Service) Start(ctx context.Context, req *Request, dryRun bool) (*Report
 	if err != nil {
 		v.NotCopied = append(v.NotCopied, fmt.Sprintf("the ACLs, which Kafka did not list; --finish needs them: %v", err))
 	}
+	v.adviseOnBrokers(ctx)
 	if dryRun {
+		v.probe(ctx)
 		forEach(v.Topics, func(t *TopicReport) { v.begin(ctx, t, true) })
 		return &v.Report, nil
 	}
@@ -60,12 +63,16 @@ func (s *Service) Start(ctx context.Context, req *Request, dryRun bool) (*Report
 	return &v.Report, errors.Join(putErr, s.cfg.Shovels.EndMigration(ctx, req.Tenant))
 }
 
-// describeSettings reads the settings of the topics, and names those that cannot be copied.
-func (v *survey) describeSettings(ctx context.Context) {
+// readSettings reads the settings of the topics.
+func (v *survey) readSettings(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-
 	v.kafka.DescribeSettings(ctx, v.sources())
+}
+
+// describeSettings is readSettings that also names the settings that cannot be copied.
+func (v *survey) describeSettings(ctx context.Context) {
+	v.readSettings(ctx)
 	for _, from := range v.sources() {
 		if _, refused := topology.AcceptSettings(from.Settings); len(refused) > 0 {
 			v.NotCopied = append(v.NotCopied, fmt.Sprintf("settings of topic '%s' that Trivium does not accept: %s", from.Name, strings.Join(refused, ", ")))
@@ -96,6 +103,8 @@ func (v *survey) begin(ctx context.Context, t *TopicReport, dryRun bool) {
 		err = errors.New(t.Reason)
 	case t.source.Err != nil:
 		err = t.source.Err
+	case dryRun && t.Reason != "":
+		err = errors.New(t.Reason)
 	case t.hasOwnRecords():
 		err = errors.New(reasonOwnRecords)
 	default:
@@ -116,14 +125,18 @@ func (v *survey) begin(ctx context.Context, t *TopicReport, dryRun bool) {
 	}
 }
 
-// listGroups names the groups whose offsets are copied, and the share groups.
+// listGroups names the groups whose offsets are copied, and sets Blocked if some cannot be.
 func (v *survey) listGroups(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
+	fail := func(what string, err error) {
+		text := fmt.Sprintf("the offsets of %s: %v", what, err)
+		v.NotCopied, v.Blocked = append(v.NotCopied, text), cmp.Or(v.Blocked, "failed to copy "+text)
+	}
 	groups, err := v.kafka.Groups(ctx, false)
 	if err != nil {
-		v.NotCopied = append(v.NotCopied, fmt.Sprintf("the offsets of groups, until Kafka lists them: %v", err))
+		fail("groups, until Kafka lists them", err)
 	}
 
 	selected := map[string]bool{}
@@ -131,13 +144,25 @@ func (v *survey) listGroups(ctx context.Context) {
 		selected[t.Name] = true
 	}
 	for _, g := range groups {
-		switch {
+		g.Offsets = slices.DeleteFunc(g.Offsets, func(o GroupOffset) bool { return !selected[o.Topic] })
+		switch err := v.s.checkOffsets(&g); {
 		case g.Share:
-			v.NotCopied = append(v.NotCopied, fmt.Sprintf("the state of share group '%s'; set its start offsets here before its consumers switch", g.Name))
-		case g.Err != nil:
-			v.NotCopied = append(v.NotCopied, fmt.Sprintf("the offsets of group '%s', until Kafka returns them: %v", g.Name, g.Err))
-		case slices.ContainsFunc(g.Offsets, func(o GroupOffset) bool { return selected[o.Topic] }):
+			v.NotCopied = append(v.NotCopied, fmt.Sprintf("the acknowledgements of share group '%s'; --finish copies its start offsets, and the jobs above them may repeat", g.Name))
+		case err != nil:
+			fail(fmt.Sprintf("group '%.300s'", g.Name), err)
+		case len(g.Offsets) > 0:
 			v.Groups = append(v.Groups, g.Name)
 		}
 	}
+}
+
+// checkOffsets returns why the offsets of a consumer group cannot be copied, or nil.
+func (s *Service) checkOffsets(g *Group) error {
+	if g.Err != nil || len(g.Offsets) == 0 {
+		return g.Err
+	}
+	if slices.ContainsFunc(g.Offsets, func(o GroupOffset) bool { return len(o.Metadata) > s.cfg.MaxOffsetMetadata }) {
+		return fmt.Errorf("the metadata of an offset is longer than %d bytes", s.cfg.MaxOffsetMetadata)
+	}
+	return kernel.CheckGroupID(g.Name)
 }

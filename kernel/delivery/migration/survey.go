@@ -28,6 +28,9 @@ type Request struct {
 	// AllACLs also imports the ACLs that apply to queues and topics outside the migration, and those that
 	// were removed here after their import.
 	AllACLs bool
+	// KeepOffsets and TakeOffsets name the groups whose offsets may differ when the migration finishes. The
+	// former keep those that they have here, and the latter get those of Kafka.
+	KeepOffsets, TakeOffsets []string
 }
 
 // State is how far the migration of a topic is.
@@ -46,18 +49,31 @@ const (
 // Report compares the two sides of a migration.
 type Report struct {
 	Topics []*TopicReport `json:"topics"` // by name
-	// Blocked is why the shovel does not copy all its topics and groups now.
+	// Blocked is why the shovel does not copy all its topics and groups now, or in a dry run why it would not.
 	Blocked string `json:"blocked,omitempty"`
 	// Obstacles holds the reasons against finishing that belong to no topic.
 	Obstacles []string `json:"obstacles,omitempty"`
 
-	// Start sets the rest, and Finish the last three.
+	// Only Finish sets Reading, Sides and Notes. Notes has a sentence about each thing that clients will notice.
+	Reading *Reading `json:"reading,omitempty"`
+	Sides   []Side   `json:"sides,omitempty"`
+	Notes   []string `json:"notes,omitempty"`
+
+	// Start sets the rest, and Finish all but Groups.
 	Groups []string `json:"groups,omitempty"` // whose offsets are copied
 	ACLs   int      `json:"acls"`             // how many are imported
 	// NewACLs names those of them that the tenant did not have before.
 	NewACLs []string `json:"new_acls,omitempty"`
 	// NotCopied has a sentence about each thing that stays behind.
 	NotCopied []string `json:"not_copied,omitempty"`
+	Advice    []Advice `json:"advice,omitempty"`
+}
+
+// Side describes a topic or a group in Kafka and here, for a table.
+type Side struct {
+	Name  string `json:"name"`
+	Kafka string `json:"kafka"`
+	Here  string `json:"here"`
 }
 
 // TopicReport compares the two sides of a topic.

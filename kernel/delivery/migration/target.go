@@ -47,7 +47,7 @@ func (t *target) store(ctx context.Context, x *transfer) (err error) {
 		return nil
 	}
 
-	if x.request.Forward, err = t.s.cfg.Publish.AdmitCopy(ctx, t.client, topic, len(x.request.Batches)); err != nil {
+	if err := t.s.cfg.Publish.AdmitCopy(ctx, t.client, topic, len(x.request.Batches)); err != nil {
 		return err
 	}
 	x.result, err = t.s.write(ctx, x.partition.id, x.request)

@@ -9,21 +9,16 @@ import (
 )
 
 // AdmitCopy checks that a user's migration may append size bytes to a topic now, as ToPartition does for a
-// producer. forward reports whether MQTT subscribers of the topic's name must get the records.
-func (s *Service) AdmitCopy(ctx context.Context, c *topology.Client, t *kernel.Topic, size int) (forward bool, err error) {
+// producer. The records are history, so they are not for the MQTT subscribers of the topic's name.
+func (s *Service) AdmitCopy(ctx context.Context, c *topology.Client, t *kernel.Topic, size int) error {
 	if err := s.admit(ctx.Done()); err != nil {
-		return false, err
+		return err
 	}
 	if err := c.Allow(kernel.Write, topology.KindTopic, t.Name); err != nil {
-		return false, err
+		return err
 	}
 	if st := s.cfg.Quotas.Storage(t.Tenant); st != nil && size > 0 {
-		if err := st.Admit(size, quota.Ordinary, ctx.Done()); err != nil {
-			return false, err
-		}
+		return st.Admit(size, quota.Ordinary, ctx.Done())
 	}
-
-	from := c.Sender()
-	forward = c.Tenant().Table().HasSubscribers(t.Name, from)
-	return forward, from.Rights.Err()
+	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -275,9 +276,15 @@ func (e *Endpoint) check(side string) error {
 	return nil
 }
 
-// ParseURI parses the URI of an endpoint. Its error does not quote the URI.
+// ParseURI parses the URI of an endpoint. The Host of a Kafka URI may be a list with commas, like
+// bootstrap.servers. The error does not quote the URI.
 func ParseURI(uri string) (*url.URL, error) {
-	u, err := url.Parse(uri)
+	parse := url.Parse
+	if strings.HasPrefix(uri, string(Kafka)) {
+		parse = parseBrokerList
+	}
+
+	u, err := parse(uri)
 	// A later @ means that an unescaped password has ended the authority.
 	if err != nil || u.Opaque != "" || u.Scheme == "" || strings.Contains(u.EscapedPath()+u.RawQuery+u.Fragment, "@") {
 		return nil, errors.New("invalid URI; special characters in a user name, password or path must be percent-encoded")
@@ -287,6 +294,29 @@ func ParseURI(uri string) (*url.URL, error) {
 
 // Redacted takes the place of a password in a URI.
 const Redacted = "REDACTED"
+
+// brokerList matches a URI as the part before its hosts, the hosts, and the rest.
+var brokerList = regexp.MustCompile(`^([^/]*//(?:[^/?#]*@)?)([^/?#@]*)(.*)$`)
+
+// parseBrokerList is url.Parse for a URI that may have several hosts.
+func parseBrokerList(uri string) (u *url.URL, err error) {
+	parts := brokerList.FindStringSubmatch(uri)
+	if parts == nil || !strings.Contains(parts[2], ",") {
+		return url.Parse(uri)
+	}
+
+	var hosts []string
+	for host := range strings.SplitSeq(parts[2], ",") {
+		if u, err = url.Parse(parts[1] + strings.TrimSpace(host) + parts[3]); err != nil {
+			return nil, err
+		}
+		if u.Host != "" {
+			hosts = append(hosts, u.Host)
+		}
+	}
+	u.Host = strings.Join(hosts, ",")
+	return u, nil
+}
 
 // Redact returns a URI without its password, and without that of its TLS key.
 func Redact(uri string) string {

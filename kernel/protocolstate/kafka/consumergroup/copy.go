@@ -3,7 +3,6 @@ package consumergroup
 import (
 	"bytes"
 	"context"
-	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
@@ -11,15 +10,27 @@ import (
 	pb "github.com/trivium-mq/trivium/kernel/protocolstate/kafka/consumergroup/consumergrouppb"
 )
 
-// Copy stores the offsets that a group has committed in Kafka. It leaves out the topics in which the group
-// has committed here and, unless finished is set, those that are not being migrated. Errors: those of
-// Reset, and *FullError.
-func (s *Service) Copy(ctx context.Context, tenant, group string, offsets []Offset, finished bool) error {
+// Copy is what a migration stores for a group.
+type Copy struct {
+	Offsets []Offset // that the group has committed in Kafka
+	// Finished is set if the migration of their topics has just ended.
+	Finished bool
+	// Replace holds the topics in which the group loses the offsets that it has here.
+	Replace []kernel.TopicID
+}
+
+// Copy stores the offsets of a migration atomically. It leaves out the topics in which the group has committed
+// here, except those in c.Replace, and, unless c.Finished is set, those that are not being migrated. Errors:
+// those of Reset, and *FullError.
+func (s *Service) Copy(ctx context.Context, tenant, group string, c Copy) error {
 	t, home, err := s.home(tenant)
 	if err != nil {
 		return err
 	}
-	req := &pb.CopyRequest{Tenant: t, Group: []byte(group), Offsets: s.encodeOffsets(offsets), Finished: finished}
+	req := &pb.CopyRequest{Tenant: t, Group: []byte(group), Offsets: s.encodeOffsets(c.Offsets), Finished: c.Finished}
+	for _, id := range c.Replace {
+		req.Replace = append(req.Replace, id[:])
+	}
 	for _, o := range req.Offsets {
 		o.Copied = true
 	}
@@ -33,14 +44,14 @@ func (st *state) Copy(_ context.Context, req *pb.CopyRequest) (*kernelpb.Empty, 
 	if err := kernel.CheckGroupID(group); err != nil {
 		return nil, err
 	}
-	if due, err := st.dueCopies(req); len(due) == 0 { // most groups have not moved, and must not delay commits
+	if due, stale, err := st.dueCopies(req); len(due)+len(stale) == 0 { // most groups have not moved, and must not delay commits
 		return &kernelpb.Empty{}, err
 	}
 
 	st.writing.Lock() // a commit must not come between the check and the write
 	defer st.writing.Unlock()
 
-	due, err := st.dueCopies(req)
+	due, stale, err := st.dueCopies(req)
 	if err != nil {
 		return nil, err
 	}
@@ -51,29 +62,50 @@ func (st *state) Copy(_ context.Context, req *pb.CopyRequest) (*kernelpb.Empty, 
 	if err != nil {
 		return nil, err
 	}
+
+	for _, o := range stale {
+		entries = append(entries, kernel.KV{Key: offsetKey(req.Tenant, group, o)})
+	}
 	return &kernelpb.Empty{}, st.put(req.Tenant, group, entries)
 }
 
-// dueCopies returns the offsets of a Copy that may be stored and differ from the stored ones.
-func (st *state) dueCopies(req *pb.CopyRequest) ([]*pb.Offset, error) {
+// dueCopies returns the offsets of a Copy that may be stored and differ from the stored ones, and the stored
+// ones that it deletes.
+func (st *state) dueCopies(req *pb.CopyRequest) (due, stale []*pb.Offset, err error) {
+	replaced := map[kernel.TopicID]bool{}
+	for _, id := range req.Replace {
+		replaced[kernelpb.TopicID(id)] = true
+	}
+
 	stored := map[datagroup.Partition]*pb.Offset{}
 	committedHere := map[kernel.TopicID]bool{}
-	err := st.offsets(req.Tenant, string(req.Group), func(_ string, o *pb.Offset) {
+	err = st.offsets(req.Tenant, string(req.Group), func(_ string, o *pb.Offset) {
 		topic := kernelpb.TopicID(o.Topic)
 		stored[datagroup.Partition{Topic: topic, Index: o.Partition}] = o
-		committedHere[topic] = committedHere[topic] || !o.Copied
+		committedHere[topic] = committedHere[topic] || (!o.Copied && !replaced[topic])
 	})
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 
 	state := st.service.cfg.View.State()
-	return slices.DeleteFunc(slices.Clone(req.Offsets), func(o *pb.Offset) bool {
-		t, ok := state.TopicByID(kernelpb.TopicID(o.Topic))
-		if !ok || (!t.Migrating() && !req.Finished) || committedHere[t.ID] {
-			return true
+	for _, o := range req.Offsets {
+		id := datagroup.Partition{Topic: kernelpb.TopicID(o.Topic), Index: o.Partition}
+		old := stored[id]
+		delete(stored, id)
+
+		t, ok := state.TopicByID(id.Topic)
+		mayStore := ok && (t.Migrating() || req.Finished) && !committedHere[id.Topic]
+		isStored := old != nil && old.Copied && old.Offset == o.Offset && bytes.Equal(old.Metadata, o.Metadata)
+		if mayStore && !isStored {
+			due = append(due, o)
 		}
-		old := stored[datagroup.Partition{Topic: t.ID, Index: o.Partition}]
-		return old != nil && old.Offset == o.Offset && bytes.Equal(old.Metadata, o.Metadata)
-	}), nil
+	}
+
+	for id, o := range stored {
+		if replaced[id.Topic] {
+			stale = append(stale, o)
+		}
+	}
+	return due, stale, nil
 }

@@ -39,6 +39,8 @@ type Offset struct {
 	Offset      int64
 	LeaderEpoch int32
 	Metadata    string
+	// Copied is set in a listing if a migration has stored the offset. Writes ignore it.
+	Copied bool
 }
 
 func (s *Service) encodeOffsets(offsets []Offset) []*pb.Offset {
@@ -55,7 +57,7 @@ func (s *Service) encodeOffsets(offsets []Offset) []*pb.Offset {
 }
 
 func decodeOffset(m *pb.Offset) Offset {
-	return Offset{kernelpb.TopicID(m.Topic), m.Partition, m.Offset, m.LeaderEpoch, string(m.Metadata)}
+	return Offset{kernelpb.TopicID(m.Topic), m.Partition, m.Offset, m.LeaderEpoch, string(m.Metadata), m.Copied}
 }
 
 // groupPrefix returns the start of a group's keys, or of all groups' keys if group is empty. It

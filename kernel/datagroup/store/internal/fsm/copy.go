@@ -31,7 +31,6 @@ type Copy struct {
 	Batches []byte
 	Start   int64 // the first offset of the source; at most To
 	Epoch   int32 // the source's leader epoch of the offset before To; -1 if it is unknown
-	Forward bool  // keep the records for MQTT subscribers
 }
 
 // CopyPosition is how far a partition is copied.
@@ -45,7 +44,7 @@ type CopyPosition struct {
 // CopyCommand appends a range to a partition. now is the timestamp of a closing marker, in ms. It fails
 // if a batch is malformed, out of order or outside the range.
 func CopyCommand(p PartitionID, c *Copy, now int64) ([]byte, error) {
-	row := &storepb.Copy{Partition: uint64(p), From: uint64(c.From), Start: uint64(c.Start), Epoch: c.Epoch, Forward: c.Forward}
+	row := &storepb.Copy{Partition: uint64(p), From: uint64(c.From), Start: uint64(c.Start), Epoch: c.Epoch}
 	if c.From < 0 || c.To <= c.From || c.To > maxCopiedOffset || c.Start < 0 || c.Start > c.To {
 		return nil, record.ErrInvalid
 	}
@@ -124,9 +123,6 @@ func (m *Machine) applyCopy(d *entry.Decoder) {
 
 	for i := range batches {
 		b := &batches[i]
-		if c.Forward && !record.IsControl(b.section.Body) {
-			m.keepBatch(p, b.base, b.section.Body)
-		}
 		p.topic.Ends.Add(b.base - p.Log.End())
 		m.link(p, b.base, &b.section)
 	}

@@ -22,7 +22,7 @@ func TestFormatOfEntries(t *testing.T) {
 	formats.Golden(t, "entries", func(version.Number) map[string][]byte {
 		topic, id := kernel.TopicID{1}, kernel.QoS2ID{PacketID: 2, Count: 3}
 		put := PutCommand([]kernel.KV{{Key: []byte("a"), Value: []byte("v")}, {Key: []byte("b")}, {Key: []byte("c"), UpTo: 4}})
-		copied, err := CopyCommand(1, &Copy{From: 2, To: 9, Start: 3, Epoch: 4, Forward: true}, 5)
+		copied, err := CopyCommand(1, &Copy{From: 2, To: 9, Start: 3, Epoch: 4}, 5)
 		if err != nil {
 			t.Fatal(err)
 		}

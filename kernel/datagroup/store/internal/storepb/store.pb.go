@@ -2308,7 +2308,6 @@ type Copy struct {
 	Gaps          []uint64               `protobuf:"varint,3,rep,packed,name=gaps,proto3" json:"gaps,omitempty"` // for each batch, the offsets without records that precede it
 	Start         uint64                 `protobuf:"varint,4,opt,name=start,proto3" json:"start,omitempty"`      // of the source; it becomes that of a partition that has no records
 	Epoch         int32                  `protobuf:"zigzag32,5,opt,name=epoch,proto3" json:"epoch,omitempty"`    // see Copied
-	Forward       bool                   `protobuf:"varint,6,opt,name=forward,proto3" json:"forward,omitempty"`  // keep the records until a Forwarded command
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2376,13 +2375,6 @@ func (x *Copy) GetEpoch() int32 {
 		return x.Epoch
 	}
 	return 0
-}
-
-func (x *Copy) GetForward() bool {
-	if x != nil {
-		return x.Forward
-	}
-	return false
 }
 
 // Start is the offset at which the group starts on one partition. It overrides from_start.
@@ -3078,14 +3070,13 @@ const file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc = "" +
 	"partitions\x18\x01 \x03(\x04R\n" +
 	"partitions\x12\x16\n" +
 	"\x06before\x18\x02 \x01(\x03R\x06before\x12\x14\n" +
-	"\x05early\x18\x03 \x01(\bR\x05early\"\x92\x01\n" +
+	"\x05early\x18\x03 \x01(\bR\x05early\"x\n" +
 	"\x04Copy\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\x04R\tpartition\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\x04R\x04from\x12\x12\n" +
 	"\x04gaps\x18\x03 \x03(\x04R\x04gaps\x12\x14\n" +
 	"\x05start\x18\x04 \x01(\x04R\x05start\x12\x14\n" +
-	"\x05epoch\x18\x05 \x01(\x11R\x05epoch\x12\x18\n" +
-	"\aforward\x18\x06 \x01(\bR\aforwardBGZEgithub.com/trivium-mq/trivium/kernel/datagroup/store/internal/storepbb\x06proto3"
+	"\x05epoch\x18\x05 \x01(\x11R\x05epochBGZEgithub.com/trivium-mq/trivium/kernel/datagroup/store/internal/storepbb\x06proto3"
 
 var (
 	file_kernel_datagroup_store_internal_storepb_store_proto_rawDescOnce sync.Once

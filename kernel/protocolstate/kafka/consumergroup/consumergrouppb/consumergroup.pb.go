@@ -313,6 +313,7 @@ type CopyRequest struct {
 	Group         []byte                 `protobuf:"bytes,2,opt,name=group,proto3" json:"group,omitempty"`
 	Offsets       []*Offset              `protobuf:"bytes,3,rep,name=offsets,proto3" json:"offsets,omitempty"`
 	Finished      bool                   `protobuf:"varint,4,opt,name=finished,proto3" json:"finished,omitempty"` // the migration of the topics has just finished
+	Replace       [][]byte               `protobuf:"bytes,5,rep,name=replace,proto3" json:"replace,omitempty"`    // the IDs of the topics in which the offsets replace all that the group has
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -373,6 +374,13 @@ func (x *CopyRequest) GetFinished() bool {
 		return x.Finished
 	}
 	return false
+}
+
+func (x *CopyRequest) GetReplace() [][]byte {
+	if x != nil {
+		return x.Replace
+	}
+	return nil
 }
 
 type ForwardRequest struct {
@@ -619,12 +627,13 @@ const file_kernel_protocolstate_kafka_consumergroup_consumergrouppb_consumergrou
 	"\fResetRequest\x125\n" +
 	"\x06tenant\x18\x01 \x01(\v2\x1d.trivium.consumergroup.TenantR\x06tenant\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\fR\x05group\x127\n" +
-	"\aoffsets\x18\x03 \x03(\v2\x1d.trivium.consumergroup.OffsetR\aoffsets\"\xaf\x01\n" +
+	"\aoffsets\x18\x03 \x03(\v2\x1d.trivium.consumergroup.OffsetR\aoffsets\"\xc9\x01\n" +
 	"\vCopyRequest\x125\n" +
 	"\x06tenant\x18\x01 \x01(\v2\x1d.trivium.consumergroup.TenantR\x06tenant\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\fR\x05group\x127\n" +
 	"\aoffsets\x18\x03 \x03(\v2\x1d.trivium.consumergroup.OffsetR\aoffsets\x12\x1a\n" +
-	"\bfinished\x18\x04 \x01(\bR\bfinished\"\x95\x01\n" +
+	"\bfinished\x18\x04 \x01(\bR\bfinished\x12\x18\n" +
+	"\areplace\x18\x05 \x03(\fR\areplace\"\x95\x01\n" +
 	"\x0eForwardRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\fR\x06tenant\x12\x12\n" +
 	"\x04user\x18\x02 \x01(\fR\x04user\x12\x1c\n" +

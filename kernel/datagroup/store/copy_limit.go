@@ -1,0 +1,58 @@
+package store
+
+import (
+	"iter"
+
+	"github.com/trivium-mq/trivium/sharegroup"
+)
+
+// A length limit counts only the records after the end of a copy, and drops no copied record. The offsets of
+// a copy have gaps, so its length is unknown, and no publisher has put its records into the queue.
+
+// hasCopies reports whether a window may have copied records that are available or waiting.
+func (w *window) hasCopies() bool {
+	if w.AckFloor() >= w.part.CopiedEnd() {
+		return false
+	}
+	oldest, ok := w.Oldest()
+	return !ok || oldest < w.part.CopiedEnd()
+}
+
+// length returns how many records of a window count against a length limit.
+func (w *window) length() (n int64) {
+	if !w.hasCopies() {
+		return w.Ready() + w.Delayed()
+	}
+	for sp := range w.QueuedFrom(w.part.CopiedEnd()) {
+		n += sp.Len()
+	}
+	return n
+}
+
+// length returns how many records of a group count against a length limit.
+func (sg *shareGroup) length() (n int64) {
+	for _, w := range sg.windows {
+		n += w.length()
+	}
+	return n
+}
+
+// droppable yields the available records that count against a byte limit. If the window has copies, it also
+// yields the waiting ones.
+func (w *window) droppable() iter.Seq[sharegroup.Span] {
+	if w.hasCopies() {
+		return w.QueuedFrom(w.part.CopiedEnd())
+	}
+	return w.Available()
+}
+
+// evict drops up to n records from the head of those that count against a length limit.
+func (w *window) evict(n int64) int64 {
+	if w.hasCopies() {
+		return w.EvictFrom(w.part.CopiedEnd(), n, sharegroup.MaxLen)
+	}
+	return w.EvictHead(n, sharegroup.MaxLen)
+}
+
+// measuredFrom returns the first offset whose size may count against a byte limit.
+func (w *window) measuredFrom() int64 { return max(w.AckFloor(), w.part.CopiedEnd()) }

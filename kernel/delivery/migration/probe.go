@@ -1,0 +1,68 @@
+package migration
+
+import (
+	"context"
+	"fmt"
+	"slices"
+)
+
+// probeBytes is how much of each partition a dry run asks for.
+const probeBytes = 64 << 10
+
+// probe reads from the leader of each partition where its copy would, and sets the Reason of the topics that
+// the copy could not read or store.
+func (v *survey) probe(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+
+	var reads []*Read
+	topics := map[*SourceTopic]*TopicReport{}
+	for _, t := range v.Topics {
+		if t.Reason != "" || t.State == Finished || t.hasOwnRecords() {
+			continue
+		}
+
+		topics[t.source] = t
+		for index, from := range t.source.Partitions {
+			r := &Read{Topic: t.source, Partition: int32(index), Offset: from.Start, Epoch: -1, MaxBytes: probeBytes}
+			if at := t.positionOf(index); at.GetCopied() > from.Start {
+				r.Offset, r.Epoch = at.Copied, at.Epoch
+			}
+			reads = append(reads, r)
+		}
+	}
+
+	// A response has no room for a batch of every partition, so those without one are read again.
+	for isFirst := true; len(reads) > 0; isFirst = false {
+		v.kafka.Fetch(ctx, reads, 0)
+		if ctx.Err() != nil && !isFirst { // every leader has answered before
+			return
+		}
+
+		asked := len(reads)
+		reads = slices.DeleteFunc(reads, func(r *Read) bool {
+			done, err := checkProbe(r)
+			if t := topics[r.Topic]; err != nil && t.Reason == "" {
+				t.Reason = fmt.Sprintf("partition %d in Kafka: %v", r.Partition, err)
+			}
+			r.Batches, r.Aborted = nil, nil
+			return done
+		})
+		if len(reads) == asked {
+			return
+		}
+	}
+}
+
+// checkProbe returns why the copy would fail after a read. done is false if the read shows nothing yet.
+func checkProbe(r *Read) (done bool, err error) {
+	if r.Err != nil {
+		return true, r.Err
+	}
+
+	c, err := committed(r)
+	if err != nil {
+		return true, fmt.Errorf("the batch at offset %d cannot be stored: %w", c.to, err)
+	}
+	return c.to > r.Offset || r.Offset >= r.Topic.Partitions[r.Partition].Stable, nil
+}
