@@ -37,7 +37,7 @@ func TestEachBrokerIsVerifiedUnderItsOwnName(t *testing.T) {
 	expectSame(source, target, "events")
 
 	target.run("shovel set mirror src-uri=" + uri + " src-topic=events dest-protocol=kafka dest-topic=mirror")
-	wait.Contains(t, "the shovel", `"moved":3`, func() string { return target.at.API().Must(t, http.MethodGet, "shovels/vhost/%2F/mirror", nil) })
+	wait.Contains(t, "the shovel", `"forwarded":3`, func() string { return target.at.API().Must(t, http.MethodGet, "shovels/vhost/%2F/mirror", nil) })
 }
 
 func TestDryRunFailsIfALeaderCannotBeRead(t *testing.T) {

@@ -108,6 +108,11 @@ func TestGroupsThatDifferOrMoveNeedADecision(t *testing.T) {
 		t.Errorf("the start of the share group: got %d, want 40", got)
 	}
 	expectSame(source, target, "orders")
+
+	first, err := harness.Records(t.Context(), target.dial(kgo.ConsumerGroup(long), kgo.ConsumeTopics("orders")), 1)
+	if err != nil || first[0].Offset != 10 {
+		t.Errorf("the first record of the group with a long ID: got %v, %v, want offset 10", first, err)
+	}
 }
 
 // eagerCompaction holds the settings of a topic that soon loses its superseded records and its tombstones.
@@ -188,7 +193,7 @@ func (r *randomRound) change() string {
 	case 5:
 		var offsets kadm.Offsets
 		offsets.AddOffset(r.plain, 0, r.offsetIn(target), -1)
-		_, err := target.admin.DeleteRecords(t.Context(), offsets) // a refusal is as good
+		_, err := target.admin.DeleteRecords(t.Context(), offsets)
 		harness.Must(t, err)
 		return "delete records here"
 	case 6, 7:

@@ -178,8 +178,10 @@ func (t *TopicReport) findObstacles(earlier *Reading) {
 		switch {
 		case from.Stable < from.End:
 			t.objectf("partition %d has an open transaction at offset %d", index, from.Stable)
-		case at == nil || at.Copied != from.End:
-			t.objectf("partition %d ends at offset %d in Kafka, and at %d here", index, from.End, at.GetCopied())
+		case at == nil:
+			t.objectf("partition %d does not exist here yet", index)
+		case at.Copied != from.End:
+			t.objectf("partition %d ends at offset %d in Kafka, and at %d here", index, from.End, at.Copied)
 		}
 	}
 }

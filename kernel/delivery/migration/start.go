@@ -146,18 +146,21 @@ func (v *survey) listGroups(ctx context.Context) {
 	for _, g := range groups {
 		g.Offsets = slices.DeleteFunc(g.Offsets, func(o GroupOffset) bool { return !selected[o.Topic] })
 		switch err := v.s.checkOffsets(&g); {
-		case g.Share:
-			v.NotCopied = append(v.NotCopied, fmt.Sprintf("the acknowledgements of share group '%s'; --finish copies its start offsets, and the jobs above them may repeat", g.Name))
 		case err != nil:
 			fail(fmt.Sprintf("group '%.300s'", g.Name), err)
+		case g.Share:
+			v.NotCopied = append(v.NotCopied, fmt.Sprintf("the acknowledgements of share group '%s'; --finish copies its start offsets, and the jobs above them may repeat", g.Name))
 		case len(g.Offsets) > 0:
 			v.Groups = append(v.Groups, g.Name)
 		}
 	}
 }
 
-// checkOffsets returns why the offsets of a consumer group cannot be copied, or nil.
+// checkOffsets returns why the offsets of a group cannot be copied, or nil.
 func (s *Service) checkOffsets(g *Group) error {
+	if g.Share {
+		return kernel.CheckName(topology.KindGroup, g.Name)
+	}
 	if g.Err != nil || len(g.Offsets) == 0 {
 		return g.Err
 	}

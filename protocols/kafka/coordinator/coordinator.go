@@ -5,11 +5,10 @@ import (
 	"container/heap"
 	"context"
 	"slices"
-	"strings"
 	"sync"
 	"time"
-	"unicode/utf8"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/account"
 )
 
@@ -45,7 +44,7 @@ func set[T int | time.Duration](p *T, v T) {
 	}
 }
 
-// maxID limits the length of group, member and instance IDs.
+// maxID limits the length of member and instance IDs.
 const maxID = 255
 
 // Key identifies a group within a tenant.
@@ -517,7 +516,7 @@ func (g *group) describe() Description {
 }
 
 func validName(name string) bool {
-	return name != "" && len(name) <= maxID && utf8.ValidString(name) && strings.IndexByte(name, 0) < 0
+	return kernel.CheckGroupID(name) == nil
 }
 
 // asMemberError maps NotFound to UnknownMember, which members of a missing group
