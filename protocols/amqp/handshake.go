@@ -35,6 +35,9 @@ var capabilities = wire.Table{
 // parse the version property as dotted numbers and enable features by it.
 const compatibleVersion = "4.2.0"
 
+// FirstMessage is the listener.FirstMessage of AMQP 0-9-1 and 1.0: the protocol header.
+func FirstMessage([]byte) int { return len(wire.ProtocolHeader) }
+
 // asksForVersion10 waits for the protocol header, and reports whether it is that of AMQP 1.0 with any
 // protocol ID.
 func (c *conn) asksForVersion10() bool {

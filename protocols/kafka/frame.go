@@ -173,3 +173,17 @@ func appendHeader(dst []byte, correlation int32, flexible bool) []byte {
 func patchSize(dst []byte, start, more int) {
 	binary.BigEndian.PutUint32(dst[start:], uint32(len(dst)-start-4+more))
 }
+
+// FirstMessage is the listener.FirstMessage of Kafka: a request with its size field.
+func FirstMessage(head []byte) int {
+	const sizeField = 4
+	if len(head) < sizeField {
+		return sizeField
+	}
+
+	size := binary.BigEndian.Uint32(head)
+	if size > maxPreAuthFrame { // it is refused, or its client is logged in as anonymous, before it is read
+		return 0
+	}
+	return sizeField + int(size)
+}

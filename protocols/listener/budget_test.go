@@ -6,9 +6,14 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"os"
+	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 func TestAcceptLimiter(t *testing.T) {
@@ -158,6 +163,82 @@ func TestInputBeforeLoginIsBounded(t *testing.T) {
 	go func() { _, _ = c.Write(make([]byte, 1<<20)) }() // fails when the server closes
 	if n, err := io.CopyN(io.Discard, l.next(), 1<<20); !errors.Is(err, net.ErrClosed) {
 		t.Errorf("read %d bytes with error %v, want net.ErrClosed", n, err)
+	}
+}
+
+// sendLarge opens a connection that sends n bytes, and reads them at the server. The result gets the error.
+func (l budgetListener) sendLarge(client string, n int64) (net.Conn, <-chan error) {
+	l.t.Helper()
+	c := dial(l.t, l.Listener)
+	go func() {
+		_, _ = io.WriteString(c, "PROXY TCP4 "+client+" 192.0.2.200 1 2\r\n"+strings.Repeat("x", int(n)))
+	}()
+
+	nc := l.next()
+	read := make(chan error, 1)
+	go func() {
+		_, err := io.CopyN(io.Discard, nc, n)
+		read <- err
+	}()
+	return nc, read
+}
+
+func TestLargeInputOfOneAddressKeepsNobodyOut(t *testing.T) {
+	l := listenWithRoom(t, 200, Options{Proxy: &Proxy{Trusted: loopback, Required: true}, HandshakeTimeout: time.Hour})
+	for range 150 {
+		l.sendLarge("192.0.2.1", 64000)
+	}
+	wait.For(t, "the address has its share of large input", func() bool {
+		u := l.opt.Unauthenticated
+		u.mu.Lock()
+		defer u.mu.Unlock()
+		return u.large.used >= u.limit/8*3/4
+	})
+
+	for i := range 20 {
+		nc, read := l.sendLarge(fmt.Sprint("192.0.2.", 2+i), 64000)
+		if err := <-read; err != nil {
+			t.Fatalf("large input of another address: got %v, want it read", err)
+		}
+		Authenticated(nc)
+	}
+	if n := l.Stats().Displaced.Load(); n != 0 {
+		t.Errorf("got %d displaced connections, want none", n)
+	}
+}
+
+func TestFleetWithLargeInputWaitsAndFinishes(t *testing.T) {
+	l := listenWithRoom(t, 50, Options{Proxy: &Proxy{Trusted: loopback, Required: true}, HandshakeTimeout: time.Hour})
+	var fleet sync.WaitGroup
+	start := make(chan struct{})
+	for i := range 20 { // together they need several times the room
+		nc, read := l.sendLarge("192.0.2.1", 100_000)
+		fleet.Go(func() {
+			<-start
+			if err := <-read; err != nil {
+				t.Errorf("connection %d: got %v, want its input read", i, err)
+			}
+			Authenticated(nc)
+		})
+	}
+	close(start)
+	fleet.Wait()
+
+	if u := l.opt.Unauthenticated; u.large.used != 0 || u.large.holders.Len() != 0 {
+		t.Errorf("after all logins: got %d bytes of large input and %d holders, want none", u.large.used, u.large.holders.Len())
+	}
+}
+
+func TestWaitForLargeInputEndsAtTheDeadline(t *testing.T) {
+	l := listenWithRoom(t, 4, Options{Proxy: &Proxy{Trusted: loopback, Required: true}})
+	if _, read := l.sendLarge("192.0.2.1", freeInput+2*inputStep); <-read != nil {
+		t.Fatal("the first connection cannot fill the shared room")
+	}
+
+	nc, read := l.sendLarge("192.0.2.1", 2*freeInput)
+	_ = nc.SetReadDeadline(time.Now().Add(50 * time.Millisecond))
+	if err := <-read; !errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Errorf("read without room: got %v, want a timeout", err)
 	}
 }
 

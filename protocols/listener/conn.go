@@ -42,11 +42,25 @@ func (c *conn) Read(b []byte) (int, error) {
 		return n, nil
 	}
 
+	if p := c.pending.Load(); p != nil {
+		return c.readBeforeLogin(p, b)
+	}
+
 	n, err := c.TCPConn.Read(b)
 	c.received += int64(n)
-	if p := c.pending.Load(); p != nil {
-		c.opt.Unauthenticated.chargeInput(p, n)
+	return n, err
+}
+
+// readBeforeLogin is Read within the budget of Options.Unauthenticated.
+func (c *conn) readBeforeLogin(p *pending, b []byte) (int, error) {
+	room, err := c.opt.Unauthenticated.awaitInputRoom(p)
+	if err != nil {
+		return 0, err
 	}
+
+	n, err := c.TCPConn.Read(b[:min(len(b), room)])
+	c.received += int64(n)
+	p.input.Add(int64(n))
 	return n, err
 }
 

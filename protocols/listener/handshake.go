@@ -85,7 +85,7 @@ func (h *handshaker) awaitInput(c *conn, deadline time.Time) {
 	case arrived && proxy != nil:
 		h.spawn(func() { h.identify(c) })
 	case arrived:
-		h.enqueue(c)
+		h.awaitMessage(c, 0, time.Time{})
 	case time.Now().Before(deadline):
 		AfterInput(c, func() { h.awaitInput(c, deadline) })
 	default:
@@ -99,7 +99,41 @@ func (h *handshaker) identify(c *conn) {
 		h.fail(c, fmt.Errorf("PROXY: %w", err))
 		return
 	}
-	h.enqueue(c)
+	h.awaitMessage(c, 0, time.Time{})
+}
+
+// awaitMessage continues with a connection when its FirstMessage is complete. An earlier call has waited
+// for the socket to hold awaited bytes, until deadline. Both are zero in the first call.
+func (h *handshaker) awaitMessage(c *conn, awaited int, deadline time.Time) {
+	first := h.l.opt.firstMessage()
+	if first == nil || h.l.opt.Unauthenticated == nil {
+		h.enqueue(c)
+		return
+	}
+
+	readable := awaited > 0 && HasInput(c)
+	has, wants := c.missingInput(first)
+	ended := readable && has < awaited // otherwise the socket would not count as readable
+	if has >= wants || ended {
+		if awaited > 0 {
+			_ = c.setLowWater(1) // the handshake reports a closed connection
+		}
+		h.enqueue(c)
+		return
+	}
+
+	if awaited == 0 {
+		deadline = time.Now().Add(h.l.opt.HandshakeTimeout)
+		_ = c.SetReadDeadline(deadline) // setLowWater reports a closed connection
+	}
+	switch err := c.setLowWater(wants); {
+	case err != nil:
+		h.fail(c, err)
+	case time.Now().Before(deadline):
+		AfterInput(c, func() { h.awaitMessage(c, wants, deadline) })
+	default:
+		h.fail(c, os.ErrDeadlineExceeded)
+	}
 }
 
 // enqueue runs the other handshakes when the connection is admitted.

@@ -38,6 +38,9 @@ type Options struct {
 	// Unauthenticated limits the connections that have not logged in; nil means no limit. They
 	// also give way to new ones when one of Budgets is full. See Authenticated.
 	Unauthenticated *Unauthenticated
+	// FirstMessage is that of the application protocol. It is not used beneath TLS or WebSocket, which
+	// have their own. If it is nil, one byte is enough.
+	FirstMessage FirstMessage
 	// PerSecond is the accept rate and burst size; 0 means no limit. Excess connections
 	// wait.
 	PerSecond int
@@ -50,8 +53,8 @@ type Options struct {
 	TLS *TLS
 	// WebSocket enables WebSocket framing if not nil.
 	WebSocket *WebSocket
-	// HandshakeTimeout limits the wait for the first bytes and the PROXY header, and again the TLS and
-	// WebSocket handshakes; 0 means 10 s. Time in which a connection waits for its turn does not count.
+	// HandshakeTimeout limits the wait for the first bytes and the PROXY header, again that for the rest of the
+	// FirstMessage, and again the TLS and WebSocket handshakes; 0 means 10 s. Time in which a connection waits for its turn does not count.
 	HandshakeTimeout time.Duration
 	// OnError, if not nil, is called for each temporary accept error, refused or closed connection
 	// (ErrBudget, ErrDisplaced) and failed handshake (ErrHandshake). It must not block and may be

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 )
 
 // ErrDisplaced is reported for a connection that was closed before its login to make room for another.
@@ -13,7 +14,7 @@ var ErrDisplaced = errors.New("closed before its login to make room for other co
 
 const (
 	// connectionCost is the memory that an admitted connection is assumed to need before its login. It
-	// covers the first freeInput bytes that the client sends. Further ones count twice, as buffers double.
+	// covers the first freeInput bytes that the client sends. Further ones are large input.
 	connectionCost = 64 << 10
 	freeInput      = 16 << 10
 	// sourceShare is the most that one source may hold, as a multiple of the memory that is free.
@@ -29,21 +30,23 @@ const (
 // Unauthenticated is the memory budget of the connections that have not logged in, on all listeners
 // that share it. It is safe for concurrent use.
 //
-// A connection is silent until its first bytes arrive. It then waits, unread, until it is admitted.
-// An admitted connection keeps its place until it logs in or reaches its own deadline, however many
-// others wait. Closing it for a newcomer would let no login finish during a storm.
+// A connection is silent until its first message is complete; see FirstMessage. It then waits, unread, until
+// it is admitted. An admitted connection keeps its place until it logs in or reaches its own deadline,
+// however many others wait. Closing it for a newcomer would let no login finish during a storm.
 //
 // The sources take turns. Half of the budget admits any connection, but no source may hold more than
 // sourceShare times what is free of that half. A quarter admits only the first connection of a source,
-// so a few addresses cannot keep the others out. The last quarter is for large requests.
+// so a few addresses cannot keep the others out. The last quarter is for large input, which counts
+// against nothing else; see largeInput.
 //
 // A connection is displaced only if it is idle (see SetIdle), if a limit on open connections is
-// reached, or if large requests exceed the whole budget.
+// reached, or if its own input is more than the budget could ever hold.
 type Unauthenticated struct {
 	limit int64
 
 	mu      sync.Mutex
-	used    int64
+	used    int64 // by the places of admitted connections
+	large   largeInput
 	count   int // connections in any state
 	sources map[sourceKey]*source
 	turns   list.List // *source with waiting connections, in the order of their turns
@@ -59,6 +62,7 @@ type sourceKey struct {
 type source struct {
 	key     sourceKey
 	used    int64
+	large   int64         // its part of largeInput.used
 	all     list.List     // *pending, oldest first
 	waiting list.List     // *pending, oldest first
 	turn    *list.Element // in Unauthenticated.turns, or nil
@@ -70,9 +74,12 @@ type pending struct {
 	start  func()
 	source *source // nil once it has left the budget
 	cost   int64   // 0 until it is admitted
-	input  int64
+	large  int64   // its part of largeInput.used
 
-	inAll, inWaiting, inIdle *list.Element // nil if it is not in that list
+	// input is how many more bytes it has read than it was granted as large input, since it was last idle.
+	input atomic.Int64
+
+	inAll, inWaiting, inIdle, inLarge *list.Element // nil if it is not in that list
 }
 
 // NewUnauthenticated returns a budget of the given bytes.
@@ -178,6 +185,7 @@ func (u *Unauthenticated) attach(p *pending) {
 	p.source = s
 	p.inAll = s.all.PushBack(p)
 	s.used += p.cost
+	s.large += p.large
 	u.count++
 }
 
@@ -186,6 +194,7 @@ func (u *Unauthenticated) detach(p *pending) {
 	s := p.source
 	s.all.Remove(p.inAll)
 	s.used -= p.cost
+	s.large -= p.large
 	u.count--
 	p.source = nil
 
@@ -234,6 +243,8 @@ func (u *Unauthenticated) setIdle(p *pending, idle bool) {
 	u.endIdle(p)
 	if idle && p.source != nil {
 		p.inIdle = u.idle.PushBack(p)
+		u.large.release(p)
+		p.input.Store(0)
 	}
 }
 
@@ -311,43 +322,7 @@ func (u *Unauthenticated) removeLocked(p *pending) {
 		u.endWait(p)
 	}
 	u.endIdle(p)
+	u.large.release(p)
 	u.setCost(p, 0)
 	u.detach(p)
-}
-
-// chargeInput charges n bytes that an admitted connection has read. While the budget is exceeded, it
-// displaces the largest request of the source that holds the most.
-func (u *Unauthenticated) chargeInput(p *pending, n int) {
-	p.input += int64(n) // only the reader uses it
-	if p.input <= freeInput {
-		return
-	}
-
-	var e effects
-	u.mu.Lock()
-	defer u.admitAndUnlock(&e)
-
-	if p.source != nil {
-		u.setCost(p, connectionCost+2*(p.input-freeInput))
-	}
-	for u.used > u.limit {
-		u.displace(u.largestRequest(), &e)
-	}
-}
-
-func (u *Unauthenticated) largestRequest() *pending {
-	var from *source
-	for _, s := range u.sources {
-		if from == nil || s.used > from.used {
-			from = s
-		}
-	}
-
-	largest := from.oldest()
-	for at := from.all.Front(); at != nil; at = at.Next() {
-		if p := at.Value.(*pending); p.cost > largest.cost {
-			largest = p
-		}
-	}
-	return largest
 }

@@ -2,6 +2,7 @@ package mqtt
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -23,6 +24,24 @@ func seconds(n uint32) time.Duration {
 		return kernel.SessionForever
 	}
 	return time.Duration(n) * time.Second
+}
+
+// FirstMessage returns the listener.FirstMessage of MQTT: a CONNECT packet of at most limit bytes.
+func FirstMessage(limit int) listener.FirstMessage {
+	return func(head []byte) int {
+		const maxLengthBytes = 4 // section 1.5.5
+		length := head[1:min(len(head), 1+maxLengthBytes)]
+		size, n := binary.Uvarint(length)
+		switch {
+		case head[0] != wire.Connect<<4:
+			return 0
+		case n == 0 && len(length) < maxLengthBytes:
+			return len(head) + 1
+		case n == 0 || 1+n+int(size) > limit:
+			return 0
+		}
+		return 1 + n + int(size)
+	}
 }
 
 // handshake reads CONNECT and answers it. After an error nothing more may be sent: a

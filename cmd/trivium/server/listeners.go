@@ -13,7 +13,10 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/cmd/trivium/config"
+	"github.com/trivium-mq/trivium/protocols/amqp"
+	"github.com/trivium-mq/trivium/protocols/kafka"
 	"github.com/trivium-mq/trivium/protocols/listener"
+	"github.com/trivium-mq/trivium/protocols/mqtt"
 )
 
 // webSocketOverhead is how many bytes a WebSocket message may exceed the maximum packet
@@ -73,10 +76,23 @@ func newBinder(c *config.Config, memory int64, log zerolog.Logger) (*binder, err
 	return b, nil
 }
 
+// firstMessage returns the listener.FirstMessage of a protocol.
+func (b *binder) firstMessage(protocol string) listener.FirstMessage {
+	switch protocol {
+	case "amqp":
+		return amqp.FirstMessage
+	case "mqtt":
+		return mqtt.FirstMessage(int(b.config.MQTT.MaxConnectPacket))
+	case "kafka":
+		return kafka.FirstMessage
+	}
+	return listener.HTTPRequest
+}
+
 // bind binds socket listener.
 func (b *binder) bind(socket config.Socket) (*listener.Listener, error) {
 	opt := listener.Options{
-		Budgets: b.limits(socket.Protocol), Unauthenticated: b.unauthenticated,
+		Budgets: b.limits(socket.Protocol), Unauthenticated: b.unauthenticated, FirstMessage: b.firstMessage(socket.Protocol),
 		PerSecond: b.config.Connections.PerSecond, HandshakeTimeout: b.config.Connections.HandshakeTimeout,
 		OnError: newAcceptLog(b.log.With().Str("listener", socket.Name).Logger()).report,
 	}
