@@ -14,7 +14,6 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/rules/auth"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
@@ -40,21 +39,6 @@ func (n *node) loginFrom(ctx context.Context, host byte, user, password string) 
 	_, err = io.ReadFull(conn, connack[:])
 	return connack[3], err
 }
-
-// loginPatiently repeats a login that is refused after it has waited as long as the node lets it. A machine
-// with less than half a free core cannot check the passwords of a fleet in that time.
-func (n *node) loginPatiently(ctx context.Context, user, password string) (byte, error) {
-	const serverUnavailable = 3
-	for {
-		begin := time.Now()
-		code, err := n.loginFrom(ctx, 1, user, password)
-		if code != serverUnavailable || time.Since(begin) < loginTimeout {
-			return code, err
-		}
-	}
-}
-
-var loginTimeout = auth.NewThrottle(auth.ThrottleLimits{}).Timeout()
 
 func TestFleetLogsInDuringFloodOfWrongPasswords(t *testing.T) {
 	slow.Skip(t)
@@ -100,7 +84,7 @@ func TestFleetLogsInDuringFloodOfWrongPasswords(t *testing.T) {
 	answered := make(chan struct{}, devices)
 	for i := range devices {
 		clients.Go(func() {
-			code, err := n.loginPatiently(ctx, fmt.Sprint("device", i), "secret")
+			code, err := n.loginFrom(ctx, 1, fmt.Sprint("device", i), "secret")
 			if ctx.Err() == nil && (code != 0 || err != nil) {
 				t.Errorf("device %d: got CONNACK %d and error %v, want success", i, code, err)
 			}

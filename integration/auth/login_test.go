@@ -250,21 +250,17 @@ func TestAdministratorOfConfiguration(t *testing.T) {
 	}
 }
 
-// Failed logins are throttled and then block the address in all protocols. Previously
-// authenticated clients and other addresses can still log in.
+// Guesses in all protocols add to one delay of their user and address. They refuse nobody.
 func TestCredentialBruteForce(t *testing.T) {
 	slow.Skip(t)
 	settings := broker.DefaultSettings()
-	settings.Logins.BanAfter = 12
 	settings.Logins.Floor = 50 * time.Millisecond
 	settings.Logins.MaxDelay = 500 * time.Millisecond
-	settings.Logins.BanTime = time.Hour
 	n := start(t, t.TempDir(), func(cfg *broker.Config) { cfg.Settings = settings })
 	n.user(t, "u")
 	n.grant(t, "/", "u", ".*", ".*", ".*")
-	n.user(t, "known")
-	n.grant(t, "/", "known", ".*", ".*", ".*")
-	n.dialMQTT(t, "known", "known")
+	n.user(t, "other")
+	n.grant(t, "/", "other", ".*", ".*", ".*")
 	begun := time.Now()
 	for i := range 4 {
 		if _, err := n.openAMQP(t, "u", fmt.Sprint("amqp", i), "/"); amqpCode(t, err) != 403 {
@@ -280,18 +276,18 @@ func TestCredentialBruteForce(t *testing.T) {
 	if took := time.Since(begun); took < 12*50*time.Millisecond+250*time.Millisecond+8*500*time.Millisecond {
 		t.Errorf("12 guesses took %v", took)
 	}
-	if _, reason := n.openMQTT(t, "x", "u", "u"); reason != 0x89 {
-		t.Errorf("MQTT after them: 0x%02x", reason)
+
+	delayed := n.LoginStats().Delayed.Load()
+	n.dialMQTT(t, "other", "other")
+	if _, err := n.Authenticate(soon(t), "", "u", "u", &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1)}); err != nil {
+		t.Errorf("the user from elsewhere: got %v, want a login", err)
 	}
-	if _, err := n.openAMQP(t, "u", "u", "/"); amqpCode(t, err) != 541 {
-		t.Errorf("AMQP after them: %v", err)
+	if got := n.LoginStats().Delayed.Load() - delayed; got != 0 {
+		t.Errorf("another user at the address, and the user elsewhere: got %d delays, want none", got)
 	}
-	if err := n.ask(t, plain.Auth{User: "u", Pass: "u"}.AsMechanism()); err == nil || errors.Is(err, kerr.SaslAuthenticationFailed) {
-		t.Errorf("Kafka after them: got %v, want a closed connection", err)
-	}
-	n.dialMQTT(t, "known", "known")
-	begun = time.Now()
-	if _, err := n.Authenticate(soon(t), "", "u", "u", &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1)}); err != nil || time.Since(begun) > time.Second {
-		t.Errorf("from elsewhere: %v after %v", err, time.Since(begun))
+
+	n.dialMQTT(t, "u", "u")
+	if got := n.LoginStats().Delayed.Load() - delayed; got != 1 {
+		t.Errorf("the user at the address: got %d delays, want 1", got)
 	}
 }

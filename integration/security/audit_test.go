@@ -93,14 +93,13 @@ func TestAuditFileCoversAllProtocols(t *testing.T) {
 	}
 }
 
-func TestFailedLoginsBehindProxyBanOnlyTheirClient(t *testing.T) {
+func TestFailedLoginsBehindProxyDelayOnlyTheirClient(t *testing.T) {
 	slow.Skip(t)
 	t.Parallel()
 	const forwarded, attacker, other = "X-Forwarded-For", "192.0.2.1", "192.0.2.2"
 	path, audit := auditFile(t)
 	b, at := harness.StartSecure(t, harness.NewAuthority(t),
-		"--audit-output", path, "--proxy-trusted", "127.0.0.0/8", "--proxy-header", "x-forwarded-for",
-		"--access-ban-after", "2", "--access-ban-time", "1h")
+		"--audit-output", path, "--proxy-trusted", "127.0.0.0/8", "--proxy-header", "x-forwarded-for")
 	g := guest(b.Addresses)
 	anna := addUser(t, g, "anna", "management", "%2F")
 	overWebSocket := func(from, user, password string) error {
@@ -113,14 +112,21 @@ func TestFailedLoginsBehindProxyBanOnlyTheirClient(t *testing.T) {
 	}
 
 	g.With(forwarded, "127.0.0.1, "+attacker).Expect(t, 401, "GET", "whoami", "")
-	for _, password := range []string{"guest", "other"} { // the first is a repetition, and no guess
-		if overWebSocket("127.0.0.1, "+attacker, "guest", password) == nil {
-			t.Error("guest behind a proxy: got a connection, want a refusal")
+	if overWebSocket("127.0.0.1, "+attacker, "guest", "guest") == nil {
+		t.Error("guest behind a proxy: got a connection, want a refusal")
+	}
+	for _, guess := range []string{"a", "b", "c"} {
+		if overWebSocket(other+", "+attacker, "anna", guess) == nil {
+			t.Error("a wrong password: got a connection, want a refusal")
 		}
 	}
-	anna.With(forwarded, other+", "+attacker).Expect(t, 429, "GET", "whoami", "")
+
 	anna.With(forwarded, other).Expect(t, 200, "GET", "whoami", "")
 	harness.Must(t, overWebSocket(other, "anna", anna.Password))
+	anna.With(forwarded, other+", "+attacker).Expect(t, 200, "GET", "whoami", "")
+	if got := b.Metric(t, "trivium_logins_delayed_total"); got != 1 {
+		t.Errorf("got %v delayed logins, want only the one from the guesser's address", got)
+	}
 	for _, protocol := range []string{`"http"`, `"mqtt"`} {
 		expectLog(t, audit, `"login_failed"`, protocol, attacker)
 		expectLog(t, audit, `"event":"login"`, protocol, other)

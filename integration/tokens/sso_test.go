@@ -99,7 +99,7 @@ func TestFailedSingleSignOnsAreThrottled(t *testing.T) {
 	for range 5 {
 		b.API().Anonymous().Expect(t, http.StatusUnauthorized, "POST", "/sso/finish", flow)
 	}
-	if took := time.Since(begin); took < 700*time.Millisecond {
-		t.Errorf("five failures took %v, want delays of 250 and 500 ms", took)
+	if took := time.Since(begin); took < 1250*time.Millisecond {
+		t.Errorf("five failures took %v, want 250 ms each", took)
 	}
 }

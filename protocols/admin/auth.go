@@ -38,7 +38,7 @@ type authenticator interface {
 var (
 	errNoCredentials = &apiError{http.StatusUnauthorized, "not_authorized", "Not_Authorized"}
 	errLoginFailed   = &apiError{http.StatusUnauthorized, "not_authorized", "Login failed"}
-	errTooManyLogins = &apiError{http.StatusTooManyRequests, "too_many_requests", "Too many failed logins from this address; try again later"}
+	errTooManyLogins = &apiError{http.StatusTooManyRequests, "too_many_requests", "Too many failed logins of this user from this address; try again later"}
 )
 
 // login authenticates a request with basic credentials, a bearer token, a console session or a client
@@ -70,7 +70,12 @@ func (c *call) login() error {
 
 func (c *call) checkCredentials(credentials auth.Credentials) (users.Account, error) {
 	credentials.Remote = remoteOf(c.r)
+	begin := time.Now()
 	u, err := c.s.logins.Login(c.r.Context(), credentials)
+	if time.Since(begin) > time.Second { // the wait for a turn does not count; an error shows in the write
+		_ = http.NewResponseController(c.w).SetWriteDeadline(time.Now().Add(writeTimeout))
+	}
+
 	if err == nil || kernel.CodeOf(err) == kernel.CodeUnavailable { // the node cannot verify credentials yet
 		return u, err
 	}

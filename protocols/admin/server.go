@@ -14,6 +14,7 @@ import (
 	"log"
 	"net"
 	"net/http"
+	"net/netip"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -98,10 +99,10 @@ type Server struct {
 	table  routeTable
 	memory *memoryBudget
 
-	searches    searchLimiter
-	watches     watchLimiter
-	ssoLog      zerolog.Logger // sampled, because anyone can fail to log in
-	ssoThrottle *auth.Throttle
+	searches searchLimiter
+	watches  watchLimiter
+	ssoLog   zerolog.Logger          // sampled, because anyone can fail to log in
+	ssoTurns *auth.Turns[netip.Addr] // see exchangeCode
 
 	importing chan struct{} // holds a token while a request imports definitions
 }
@@ -115,8 +116,8 @@ func NewServer(cfg Config) *Server {
 	s := &Server{
 		opened: make(chan struct{}), cfg: cfg, table: newTable(),
 		memory: newMemoryBudget(cmp.Or(cfg.Memory, defaultMemory)), importing: make(chan struct{}, 1),
-		ssoLog:      cfg.Log.Sample(&zerolog.BurstSampler{Burst: originWarnings, Period: time.Minute}),
-		ssoThrottle: auth.NewThrottle(auth.ThrottleLimits{Floor: time.Millisecond}), // the cause of a refusal is no secret
+		ssoLog:   cfg.Log.Sample(&zerolog.BurstSampler{Burst: originWarnings, Period: time.Minute}),
+		ssoTurns: auth.NewTurns[netip.Addr](maxExchanges),
 	}
 
 	s.http = &http.Server{

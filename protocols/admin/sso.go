@@ -5,8 +5,8 @@ import (
 	"encoding/json"
 	"errors"
 	"net/http"
+	"time"
 
-	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/kernel/control/users/oidc"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
@@ -116,24 +116,25 @@ func (c *call) redeem(issuer *oidc.Issuer, req ssoRequest) (users.Account, error
 	return account, err
 }
 
-// exchangeCode asks the provider for the token. Failures slow down further attempts from the address,
-// because anyone can make the broker call the provider in this way.
+// Anyone can make the broker call the provider with a forged code. A failed call therefore keeps its slot
+// for failedExchangePause, which limits such calls to 32 a second.
+const (
+	maxExchanges        = 8
+	failedExchangePause = 250 * time.Millisecond
+)
+
+// exchangeCode asks the provider for the token when the client's address has its turn.
 func (c *call) exchangeCode(issuer *oidc.Issuer, req ssoRequest) (string, error) {
 	ctx := c.r.Context()
-	attempt, err := c.s.ssoThrottle.Begin(ctx, req.State, remoteOf(c.r))
-	if err != nil {
-		return "", errTooManyLogins
+	if err := c.s.ssoTurns.Acquire(ctx, auth.ClientAddr(remoteOf(c.r))); err != nil {
+		return "", err
 	}
+	defer c.s.ssoTurns.Release()
 
 	flow := oidc.Flow{Secret: req.Secret, RedirectURI: req.RedirectURI}
 	token, err := issuer.Exchange(ctx, flow, oidc.Callback{Code: req.Code, State: req.State, Issuer: req.Issuer})
-	switch {
-	case err == nil:
-		attempt.Succeed()
-	case kernel.CodeOf(err) == kernel.CodeUnavailable && ctx.Err() == nil: // not the client's doing
-		attempt.Cancel()
-	default:
-		attempt.Fail(ctx)
+	if err != nil {
+		time.Sleep(failedExchangePause) // also if the client has gone
 	}
 	return token, err
 }

@@ -33,8 +33,6 @@ const (
 const (
 	// tenantPrefix begins a hostname in the open frame that selects a tenant.
 	tenantPrefix = "vhost:"
-	// maxLoginWait is longer than the kernel lets a login queue.
-	maxLoginWait = 3 * time.Minute
 	// minHeartbeat keeps a client from asking for a stream of empty frames.
 	minHeartbeat = 50 * time.Millisecond
 )
@@ -168,8 +166,7 @@ func (c *conn) authenticate(request *wire.SASLInit) (kernel.Identity, error) {
 		return kernel.Identity{}, err
 	}
 
-	ctx, cancel := context.WithTimeout(c.ctx, maxLoginWait)
-	defer cancel()
+	ctx := c.ctx
 	certified, hasCertificate := listener.PeerUser(c.nc)
 
 	switch {

@@ -40,7 +40,7 @@ func (c *conn) login(ctx context.Context, req *wire.ConnectRequest) (err error) 
 		given, c.mechanism = false, "EXTERNAL"
 		c.identity, err = c.server.node.Identify(ctx, auth.Credentials{User: certified, Chains: listener.PeerChains(c.net), Remote: remote})
 	case given:
-		// The queue of logins has its own, longer timeout.
+		// The wait for a turn does not count towards the timeout.
 		c.identity, err = c.server.node.Authenticate(c.ctx, "", req.User, string(req.Password), remote)
 	case listener.Rebindable(c.net):
 		err = kernel.Errorf(kernel.CodeAccessRefused, "user", "", "credentials are required: the host name is not in mqtt.ws_origins")
@@ -65,7 +65,7 @@ func loginError(err error, given bool) error {
 	case kernel.CodeOf(err) == kernel.CodeAccessRefused && given:
 		return newError(wire.BadCredentials, "bad user name or password")
 	case kernel.CodeOf(err) == kernel.CodeLimit:
-		return newError(wire.ServerBusy, "too many logins have failed or are waiting; try again later")
+		return newError(wire.ServerBusy, "too many logins of this user from this address have failed; try again later")
 	case kernel.CodeOf(err) == kernel.CodeInvalid:
 		return newError(wire.NotAuthorized, reasonString(err))
 	default:

@@ -23,9 +23,7 @@ type Access struct {
 	Anonymous     bool   `key:"anonymous" default:"true" about:"accept clients without credentials: local clients as guest, or any client as access.anonymous_user if that is set"`
 	AnonymousUser string `key:"anonymous_user" about:"treat clients without credentials, from any address, as this ''user''"`
 
-	MaxDelay time.Duration `key:"max_delay" default:"5s" min:"100ms" max:"1m" about:"maximum delay imposed on a login after earlier failed logins"`
-	BanAfter int           `key:"ban_after" default:"100" min:"0" max:"1000000" about:"number of wrong passwords, not counting repetitions, after which a client address (a /64 for IPv6) is banned for access.ban_time; 0 = never"`
-	BanTime  time.Duration `key:"ban_time" default:"1m" min:"1s" max:"24h" about:"how long a client address stays banned after access.ban_after failed logins"`
+	MaxDelay time.Duration `key:"max_delay" default:"5s" min:"100ms" max:"1m" about:"maximum delay imposed on a login after failed logins of its user from its address"`
 }
 
 // Definitions configures the import of definitions at startup.
@@ -56,11 +54,6 @@ func (c *Config) Settings() *broker.Settings {
 		s.AnonymousUser = auth.DefaultUser
 	}
 	s.Logins.MaxDelay = c.Access.MaxDelay
-	s.Logins.BanAfter = c.Access.BanAfter
-	s.Logins.BanTime = c.Access.BanTime
-	if c.Access.BanAfter == 0 {
-		s.Logins.BanAfter = -1
-	}
 
 	s.AutoCreateTopics = c.Topics.AutoCreate
 	s.AutoCreatePartitions = int32(c.Topics.Partitions)

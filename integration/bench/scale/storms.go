@@ -2,7 +2,6 @@ package main
 
 import (
 	"cmp"
-	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -53,12 +52,25 @@ func storms(o *options) error {
 		if _, err := n.start(); err != nil {
 			return err
 		}
-		return cmp.Or(addDevice(n), slowHandshakes(n, secure), simultaneousUploads(n), loginsBesideRetired(n))
+		if err := addDevice(n); err != nil {
+			return err
+		}
+		if !o.onlyLogins {
+			err = cmp.Or(slowHandshakes(n, secure), simultaneousUploads(n))
+		}
+		if !mosquitto {
+			err = cmp.Or(err, loginStorms(n, secure))
+		}
+		return err
 	}
 
 	err = run(func(dir string) (*harness.Broker, error) {
 		return harness.NewBroker(o.bin, filepath.Join(dir, "data"), "--tls-cert", cert, "--tls-key", key, "--mqtt-tls-listen", secure)
 	}, false)
+	if o.onlyLogins {
+		return err
+	}
+
 	bin, missing := exec.LookPath(o.mosquitto)
 	if missing != nil {
 		report("mosquitto", "skipped: -mosquitto %q names no program", o.mosquitto)
@@ -186,31 +198,5 @@ func simultaneousUploads(n *node) error {
 	return storm(n, "uploads of 1 MiB", cameras, func(i int) error {
 		_, err := conns[i].publish(1, false, func(int) (string, []byte) { return "image", image })
 		return err
-	})
-}
-
-// loginsBesideRetired logs in from an address at which ten devices have retried old passwords for 30 s.
-func loginsBesideRetired(n *node) error {
-	nat := sourceAddress(0)
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
-	for i := range 10 {
-		go func() {
-			for ; ctx.Err() == nil; time.Sleep(5 * time.Second) {
-				name := fmt.Sprint("retired", i)
-				_, _ = dial(n.MQTT, login{client: name, user: name, password: "old", clean: true, source: nat}) // it is refused
-			}
-		}()
-	}
-	time.Sleep(30 * time.Second)
-
-	return storm(n, "logins beside retired devices", 100, func(i int) error {
-		l := deviceLogin(i)
-		l.source = nat
-		c, err := dial(n.MQTT, l)
-		if err != nil {
-			return err
-		}
-		return c.Close()
 	})
 }

@@ -39,7 +39,6 @@ var (
 	descLoginsFailed  = desc("logins_failed_total", "Logins with wrong credentials.")
 	descLoginsDelayed = desc("logins_delayed_total", "Logins delayed because of earlier failures.")
 	descLoginsRefused = desc("logins_refused_total", "Logins refused without a password check after too many failures.")
-	descLoginsBans    = desc("logins_bans_total", "Addresses whose logins were refused for a while.")
 	descLoginsWaiting = desc("logins_waiting", "Logins currently delayed by the throttle.")
 
 	descPatternTimeouts = desc("pattern_timeouts_total", "Permission and policy matches that exceeded their time limit and counted as no match.")
@@ -87,7 +86,7 @@ func (s *Service) Collect(ch chan<- prometheus.Metric) {
 	for d, v := range map[*prometheus.Desc]uint64{
 		descRedelivered: s.redelivered(), descDeadLetters: deadLetters, descKept: kept, descPatternTimeouts: pattern.Timeouts(),
 		descLoginsFailed: logins.Failed.Load(), descLoginsDelayed: logins.Delayed.Load(), descLoginsRefused: logins.Refused.Load(),
-		descLoginsBans: logins.Bans.Load(), descDenied: s.cfg.DeadLetters.Denied(),
+		descDenied:   s.cfg.DeadLetters.Denied(),
 		descWithheld: s.cfg.Publish.WithheldFromLogs(),
 	} {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(v))

@@ -150,11 +150,8 @@ func (m *Manager) loginExternal(ctx context.Context, l *link, name string, c *au
 	user := kernel.ExternalUser(l.Name, name)
 	if len(c.Chains) > 0 { // the handshake has proved possession, so there is nothing to guess
 		id, err := m.verify(ctx, l, c)
-		return id, m.externalError(err, user, c.Remote)
+		return id, m.externalError(err, user, c.Remote, false)
 	}
-
-	ctx, late := context.WithTimeoutCause(ctx, l.throttle.Timeout(), errTooManyLogins)
-	defer late()
 
 	if l.Signed {
 		return m.loginSigned(ctx, l, user, c)
@@ -172,30 +169,33 @@ func (m *Manager) loginExternal(ctx context.Context, l *link, name string, c *au
 		attempt.Succeed()
 	case kernel.CodeOf(err) == kernel.CodeUnavailable:
 		attempt.Cancel()
-	case attempt.Fail(ctx):
-		m.cfg.Log.Warn().Str("peer", peerText(c.Remote)).Str("authenticator", l.Name).Msg("too many failed logins; temporarily blocking this address")
+	default:
+		attempt.Fail(ctx)
 	}
-	return id, m.externalError(err, user, c.Remote)
+	return id, m.externalError(err, user, c.Remote, attempt.Repeated())
 }
 
 // loginSigned verifies credentials that cannot be guessed. Only refusals are delayed, so that clients with
 // expired or forged tokens do not hold up those with valid ones, even of the same name and address.
 func (m *Manager) loginSigned(ctx context.Context, l *link, user string, c *auth.Credentials) (kernel.Identity, error) {
 	id, err := m.verify(ctx, l, c)
+	repeated := false
 	if err != nil && kernel.CodeOf(err) != kernel.CodeUnavailable {
 		if attempt, limited := l.throttle.Begin(ctx, user, c.Remote, c.Bearer()); limited == nil {
 			attempt.Fail(ctx)
+			repeated = attempt.Repeated()
 		}
 	}
-	return id, m.externalError(err, user, c.Remote)
+	return id, m.externalError(err, user, c.Remote, repeated)
 }
 
 // externalError logs why an external login failed, and returns the error for the client.
-func (m *Manager) externalError(err error, user string, remote net.Addr) error {
+func (m *Manager) externalError(err error, user string, remote net.Addr, repeated bool) error {
 	if err == nil {
 		return nil
 	}
-	m.logins.refusals.Info().Str("reason", shownName(err.Error())).Str("user", user).Str("peer", peerText(remote)).Msg("login refused")
+
+	m.logins.logRefusal(shownName(err.Error()), user, remote, repeated)
 	if kernel.CodeOf(err) == kernel.CodeUnavailable {
 		return kernel.NewError(kernel.CodeUnavailable, "cannot verify the login: the identity provider is unavailable")
 	}

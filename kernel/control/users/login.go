@@ -2,7 +2,6 @@ package users
 
 import (
 	"context"
-	"errors"
 	"net"
 	"strings"
 	"time"
@@ -69,9 +68,6 @@ func splitUser(tenant, user string) (string, string) {
 // and for throttling. The user must not be modified.
 func (m *Manager) checkPassword(ctx context.Context, user, password string, remote net.Addr) (*kernel.User, error) {
 	a := m.logins
-	ctx, late := context.WithTimeoutCause(ctx, a.throttle.Timeout(), errTooManyLogins)
-	defer late()
-
 	attempt, u, err := m.beginLocalAttempt(ctx, user, password, remote)
 	if err != nil {
 		return nil, err
@@ -80,7 +76,7 @@ func (m *Manager) checkPassword(ctx context.Context, user, password string, remo
 	verdict := auth.Wrong
 	if !attempt.Repeated() {
 		var lastTurn time.Time
-		verdict, lastTurn, err = a.verifier.Check(ctx, u, password)
+		verdict, lastTurn, err = a.verifier.Check(ctx, u, password, remote)
 		attempt.CheckedFrom(lastTurn)
 	}
 
@@ -88,10 +84,10 @@ func (m *Manager) checkPassword(ctx context.Context, user, password string, remo
 	case err != nil && verdict == auth.Wrong && (u != nil || m.current()):
 		// A client that gives up has still learned that the password is not the right one.
 		_ = a.failed(ctx, attempt, user, remote)
-		return nil, errLoginCut(ctx, err)
+		return nil, errLoginCanceled(err)
 	case err != nil:
 		attempt.Cancel()
-		return nil, errLoginCut(ctx, err)
+		return nil, errLoginCanceled(err)
 	case verdict == auth.Right:
 		attempt.Succeed()
 		return u, nil
@@ -147,16 +143,10 @@ func beginAttempt(ctx context.Context, throttle *auth.Throttle, user string, rem
 	if err == nil || kernel.CodeOf(err) == kernel.CodeLimit {
 		return attempt, err
 	}
-	return nil, errLoginCut(ctx, err)
+	return nil, errLoginCanceled(err)
 }
 
-// errTooManyLogins means that a login timed out in the queue.
-var errTooManyLogins = errors.New("too many concurrent logins; try again later")
-
-func errLoginCut(ctx context.Context, err error) error {
-	if errors.Is(context.Cause(ctx), errTooManyLogins) {
-		return kernel.NewError(kernel.CodeLimit, "%v", errTooManyLogins)
-	}
+func errLoginCanceled(err error) error {
 	return kernel.NewError(kernel.CodeUnavailable, "login canceled: %v", err)
 }
 
@@ -166,18 +156,24 @@ const remoteGuestAdvice = "Create a user for this client with `trivium user add`
 
 // failed records a failed attempt and waits until the refusal may be sent.
 func (a *authenticator) failed(ctx context.Context, attempt *auth.Attempt, user string, remote net.Addr) error {
-	banned := attempt.Fail(ctx)
-	from := peerText(remote)
+	attempt.Fail(ctx)
 	if a.mayComeFrom(user, remote) {
-		a.refusals.Info().Str("reason", "wrong user name or password").Str("user", shownName(user)).Str("peer", from).Msg("login refused")
+		a.logRefusal("wrong user name or password", shownName(user), remote, attempt.Repeated())
 	} else {
 		a.refusals.Warn().Str("reason", "guest may connect only from the node's own machine, whatever its password").
-			Str("user", user).Str("peer", from).Str("advice", remoteGuestAdvice).Msg("login refused")
-	}
-	if banned {
-		a.log.Warn().Str("peer", from).Msg("too many failed logins; temporarily blocking this address")
+			Str("user", user).Str("peer", peerText(remote)).Str("advice", remoteGuestAdvice).Msg("login refused")
 	}
 	return refusedLogin(user)
+}
+
+// logRefusal logs a refused login. Repetitions have a message and a limit of their own, so that retired
+// devices neither hide guesses nor make a tool such as fail2ban ban the address that they share with others.
+func (a *authenticator) logRefusal(reason, user string, remote net.Addr, repeated bool) {
+	log, message := &a.refusals, "login refused"
+	if repeated {
+		log, message = &a.repetitions, "login refused again"
+	}
+	log.Info().Str("reason", reason).Str("user", user).Str("peer", peerText(remote)).Msg(message)
 }
 
 // shownName truncates an untrusted name for logs and errors.

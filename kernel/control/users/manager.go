@@ -92,8 +92,8 @@ type authenticator struct {
 	verifier *auth.Verifier
 	throttle *auth.Throttle
 	counts   loginCounts
-	log      zerolog.Logger
-	refusals zerolog.Logger // sampled to refusalLines per minute
+	// These are each sampled to refusalLines per minute.
+	refusals, repetitions zerolog.Logger
 
 	remoteGuest bool // see Config.RemoteGuest
 }
@@ -103,8 +103,9 @@ const refusalLines = 60
 
 func newAuthenticator(l auth.ThrottleLimits, log zerolog.Logger) *authenticator {
 	return &authenticator{
-		verifier: auth.NewVerifier(), throttle: auth.NewThrottle(l), log: log,
-		refusals: log.Sample(&zerolog.BurstSampler{Burst: refusalLines, Period: time.Minute}),
+		verifier: auth.NewVerifier(), throttle: auth.NewThrottle(l),
+		repetitions: log.Sample(&zerolog.BurstSampler{Burst: refusalLines, Period: time.Minute}),
+		refusals:    log.Sample(&zerolog.BurstSampler{Burst: refusalLines, Period: time.Minute}),
 	}
 }
 

@@ -51,8 +51,6 @@ func (s *Scram) Step(ctx context.Context, msg []byte) (answer []byte, done bool,
 		return answer, false, err
 	}
 
-	ctx, late := context.WithTimeoutCause(ctx, s.m.logins.throttle.Timeout(), errTooManyLogins)
-	defer late()
 	defer func() { s.m.logins.counts.add(err) }()
 
 	attempt, err := beginAttempt(ctx, s.m.logins.throttle, s.user, s.remote)
@@ -60,8 +58,12 @@ func (s *Scram) Step(ctx context.Context, msg []byte) (answer []byte, done bool,
 		return nil, false, err
 	}
 
-	answer, ok, err := s.exchange.Final(msg)
+	var ok bool
+	canceled := s.m.logins.verifier.CheckProof(ctx, s.remote, func() { answer, ok, err = s.exchange.Final(msg) })
 	switch {
+	case canceled != nil:
+		attempt.Cancel()
+		return nil, false, errLoginCanceled(canceled)
 	case err != nil:
 		_ = s.m.logins.failed(ctx, attempt, s.user, s.remote)
 		return nil, false, kernel.NewError(kernel.CodeInvalid, "%v", err)

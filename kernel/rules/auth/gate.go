@@ -23,20 +23,11 @@ func (g *gate) enter(ctx context.Context, mu *sync.Mutex, limit func() int) erro
 
 	admitted := make(chan struct{})
 	place := g.waiting.PushBack(admitted)
-	mu.Unlock()
-	select {
-	case <-admitted:
-	case <-ctx.Done():
-	}
-	mu.Lock()
-
-	select {
-	case <-admitted:
-		return nil
-	default:
+	if !awaitUnlocked(ctx, mu, admitted) {
 		g.waiting.Remove(place)
 		return ctx.Err()
 	}
+	return nil
 }
 
 // leave frees a place and admits the logins that fit.

@@ -24,7 +24,7 @@ func TestMosquittoHashesVerify(t *testing.T) {
 		}
 		u := &kernel.User{Name: "u", Password: h}
 		for given, want := range map[string]Verdict{password: Right, password + "\x00": Wrong, "other": Wrong} {
-			if got, _, err := v.Check(t.Context(), u, given); got != want || err != nil {
+			if got, _, err := v.Check(t.Context(), u, given, nil); got != want || err != nil {
 				t.Errorf("password %q for %s: got %v, %v, want %v", given, text, got, err, want)
 			}
 		}

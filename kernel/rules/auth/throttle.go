@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"math"
@@ -23,53 +24,29 @@ type ThrottleLimits struct {
 	Floor time.Duration
 	// Forget is how long a failure counts after the last one (5 min).
 	Forget time.Duration
-	// BanAfter is the number of failures after which an address is refused for BanTime
-	// (defaults 100 and 1 min; negative disables bans).
-	BanAfter int
-	BanTime  time.Duration
-	// Entries is how many failing users, addresses and credentials are remembered, of each
+	// Entries is how many failing users and credentials are remembered, of each
 	// kind (65,536).
 	Entries int
 }
 
 func (l ThrottleLimits) withDefaults() ThrottleLimits {
-	set := func(v *int, d int) {
-		if *v == 0 {
-			*v = d
-		}
-	}
-	last := func(v *time.Duration, d time.Duration) {
-		if *v <= 0 {
-			*v = d
-		}
-	}
-	last(&l.MaxDelay, 5*time.Second)
-	last(&l.Floor, time.Second)
-	last(&l.Forget, 5*time.Minute)
-	last(&l.BanTime, time.Minute)
-	set(&l.BanAfter, 100)
-	set(&l.Entries, 65_536)
+	l.MaxDelay = cmp.Or(l.MaxDelay, 5*time.Second)
+	l.Floor = cmp.Or(l.Floor, time.Second)
+	l.Forget = cmp.Or(l.Forget, 5*time.Minute)
+	l.Entries = cmp.Or(l.Entries, 65_536)
 	return l
 }
 
-// The number of free failures and the first delay, which then doubles.
 const (
-	freeOfPair   = 2
-	freeOfClient = 20
-	perDoubling  = 8 // failures of an address
-	freeOfUser   = 20
-	firstDelay   = 250 * time.Millisecond
-	userDelay    = 250 * time.Millisecond // fixed, so that an attacker cannot lock the user out
-)
-
-const (
-	// delayedOfPair and delayedOfClient limit the attempts that serve their delay at once, per user
-	// and address, and per address. checksOfClient limits the concurrent checks of an address.
-	delayedOfPair   = 4
-	delayedOfClient = 64
-	checksOfClient  = 4
-	// queueTimeout is how long a login may queue in addition to its delay. Clients give up earlier.
-	queueTimeout = 2 * time.Minute
+	// After freeOfPair guesses at a user from one address, the delay is firstDelay, and then doubles.
+	freeOfPair = 2
+	firstDelay = 250 * time.Millisecond
+	// delayedOfPair limits the attempts of a user and address that serve that delay at once.
+	delayedOfPair = 4
+	// After freeOfUser guesses at a user from anywhere, the delay is userDelay. It is fixed, so that an
+	// attacker cannot lock the user out.
+	freeOfUser = 20
+	userDelay  = 250 * time.Millisecond
 	// knownLife is how long a successful login and wrong credentials are remembered, at least.
 	knownLife = 24 * time.Hour
 )
@@ -79,46 +56,46 @@ type ThrottleStats struct {
 	Failed  atomic.Uint64 // logins with wrong credentials
 	Delayed atomic.Uint64 // logins that were delayed by earlier failures
 	Refused atomic.Uint64 // logins refused without a check
-	Bans    atomic.Uint64 // addresses banned
 	Waiting atomic.Int64  // logins that are currently delayed or queued
 }
 
-// origin is the key for counting failures: a user and address, an address alone, or a
-// user alone.
-type origin struct {
+// pair is a user at a client address.
+type pair struct {
 	user string
 	addr netip.Addr
 }
 
-// record is an origin's login history, guarded by Throttle.mu.
+// record is the history of a pair or a user, guarded by Throttle.mu.
 type record struct {
 	failures int
 	last     time.Time // last failure
-	banned   time.Time // end of the ban
 
-	delays, checks gate
+	delays, checks gate // only of a pair
 }
 
-// Throttle slows password guessing. It is safe for concurrent use.
+// Throttle slows the guessing of one user's password. It is safe for concurrent use.
+//
+// An address is not a client: a NAT or a load balancer puts a whole fleet behind one. A failed login
+// therefore affects only later logins of the same user. Addresses share the capacity for checks by Turns.
 //
 // A guess is a failed login with credentials that have not failed from that address before. A device
 // that retries an old password therefore makes one guess, however long it goes on. Guesses count per
-// user and address, per address, and slightly per user, so that an attacker elsewhere cannot lock a
-// user out. A user who has logged in from an address is known there, and is not affected by others
-// behind the same proxy. Each such user also cancels one guess of the address.
+// user and address, and slightly per user, so that an attacker elsewhere cannot lock a user out. A user
+// who has logged in from an address is known there, and is not affected by guesses from elsewhere.
 //
 // An attempt first serves the delay that earlier guesses have caused, and is then checked. Both stages
-// admit only a few attempts of an origin at once, so concurrent guesses are hardly faster than
+// admit only a few attempts of a pair at once, so concurrent guesses are hardly faster than
 // sequential ones. The others wait. The listeners bound their number.
 type Throttle struct {
 	limits ThrottleLimits
 	stats  ThrottleStats
 	key    [32]byte // random, so that wrong reveals no password
 
-	mu                    sync.Mutex
-	pairs, clients, users generations[origin, *record]
-	known                 generations[origin, struct{}]
-	wrong                 generations[digest, struct{}] // credentials with the address that they failed from
+	mu    sync.Mutex
+	pairs generations[pair, *record]
+	users generations[string, *record]
+	known generations[pair, struct{}]
+	wrong generations[digest, struct{}] // credentials with the address that they failed from
 }
 
 // NewThrottle returns a Throttle that remembers nothing yet.
@@ -128,7 +105,6 @@ func NewThrottle(l ThrottleLimits) *Throttle {
 	_, _ = rand.Read(t.key[:]) // never fails
 
 	t.pairs.init(l.Entries, l.Forget)
-	t.clients.init(l.Entries, l.Forget)
 	t.users.init(l.Entries, l.Forget)
 	t.known.init(l.Entries, knownLife)
 	t.wrong.init(l.Entries, knownLife)
@@ -138,29 +114,24 @@ func NewThrottle(l ThrottleLimits) *Throttle {
 // Stats returns the counters, which may be read at any time.
 func (t *Throttle) Stats() *ThrottleStats { return &t.stats }
 
-// Timeout returns how long a login may wait before it is refused.
-func (t *Throttle) Timeout() time.Duration { return t.limits.MaxDelay + queueTimeout }
-
 // Attempt is one login in progress. Exactly one of Succeed, Cancel and Fail is called, once.
 type Attempt struct {
 	t           *Throttle
-	pair        origin
-	own, client *record
-	credentials digest // zero if a repetition cannot be recognized
-	known       bool
-	repeated    bool
-	inClient    bool      // it has a place in a gate of client
+	pair        pair
+	own         *record
+	credentials digest    // zero if a repetition cannot be recognized
+	repeated    bool      // it is no guess, and has no place in own.checks
 	delayedAt   time.Time // start of the first delay
 	checkedAt   time.Time // start of the check
 }
 
 // Begin waits until a login may be checked. It returns CodeLimit, which tells the client to try again,
-// if the address is banned or too many guesses wait. Any other error is ctx's.
+// if too many guesses at the user from that address wait. Any other error is ctx's.
 //
 // secret lists what the outcome depends on besides the user's name, such as the password and the stored
 // hash. Without it, every failure counts as a guess.
 func (t *Throttle) Begin(ctx context.Context, user string, remote net.Addr, secret ...string) (*Attempt, error) {
-	a := &Attempt{t: t, pair: origin{addr: clientAddr(remote)}}
+	a := &Attempt{t: t, pair: pair{addr: ClientAddr(remote)}}
 	if len(secret) > 0 {
 		a.credentials = keyedDigest(t.key[:], append([]string{a.pair.addr.String(), user}, secret...)...)
 	}
@@ -173,9 +144,7 @@ func (t *Throttle) Begin(ctx context.Context, user string, remote net.Addr, secr
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	now := time.Now()
-	a.own = t.touch(&t.pairs, a.pair, now)
-	a.client = t.touch(&t.clients, origin{addr: a.pair.addr}, now)
+	a.own = touch(&t.pairs, a.pair, t.limits.Forget)
 	if err := a.admit(ctx); err != nil {
 		return nil, err
 	}
@@ -184,168 +153,118 @@ func (t *Throttle) Begin(ctx context.Context, user string, remote net.Addr, secr
 	return a, nil
 }
 
-// admit serves the delay and enters the gates of the check. Throttle.mu is held, and released while
-// waiting. The delay may grow meanwhile.
+// admit serves the delay and enters the gate of the check. Throttle.mu is held, and released while
+// waiting. Meanwhile the delay may grow, or another attempt may fail with the same credentials.
 func (a *Attempt) admit(ctx context.Context) (err error) {
 	var served time.Duration
-	for {
-		switch {
-		case a.banned():
-			return a.refuse()
-		case a.delay() > served:
+	if a.userIsAttacked() && !a.hasFailedBefore() {
+		served = min(userDelay, a.t.limits.MaxDelay)
+		a.beginDelay()
+		if err := a.sleep(ctx, served); err != nil {
+			return err
+		}
+	}
+
+	for !a.hasFailedBefore() {
+		if a.delay() > served {
 			if served, err = a.serveDelay(ctx, served); err != nil {
 				return err
 			}
 			continue
 		}
 
-		if err := a.enter(ctx, a.checkStage()); err != nil {
+		if err := a.own.checks.enter(ctx, &a.t.mu, a.own.checkLimit); err != nil {
 			return err
 		}
-		if !a.banned() && a.delay() <= served {
+		if a.delay() <= served && !a.hasFailedBefore() {
 			return nil
 		}
-		a.leave(a.checkStage())
+		a.own.checks.leave(a.own.checkLimit)
 	}
+
+	a.repeated = true
+	return nil
 }
 
 // serveDelay waits for the part of the delay beyond served, and returns the new total. An attempt that
 // finds no place for two of the longest delays is refused: a valid login would have shortened them.
 func (a *Attempt) serveDelay(ctx context.Context, served time.Duration) (time.Duration, error) {
 	t := a.t
-	if a.delayedAt.IsZero() {
-		a.delayedAt = time.Now()
-		t.stats.Delayed.Add(1)
-	}
+	a.beginDelay()
 
 	patience, cancel := context.WithDeadline(ctx, a.delayedAt.Add(2*t.limits.MaxDelay))
 	defer cancel()
-	if a.enter(patience, a.delayStage()) != nil {
+	limit := func() int { return delayedOfPair }
+	if a.own.delays.enter(patience, &t.mu, limit) != nil {
 		if err := ctx.Err(); err != nil {
 			return 0, err
 		}
-		return 0, a.refuse()
+		t.stats.Refused.Add(1)
+		return 0, kernel.Errorf(kernel.CodeLimit, "user", a.pair.user, "too many failed logins of this user from this address; try again later")
 	}
-	defer a.leave(a.delayStage())
+	defer a.own.delays.leave(limit)
 
 	delay := a.delay()
-	if delay <= served || a.banned() {
+	if delay <= served || a.hasFailedBefore() {
 		return served, nil
 	}
-
-	t.mu.Unlock()
-	defer t.mu.Lock()
-	kernel.Sleep(ctx, delay-served)
-	return delay, ctx.Err()
+	return delay, a.sleep(ctx, delay-served)
 }
 
-// stage is the two gates through which an attempt passes to a delay or a check.
-type stage struct {
-	own, client           *gate
-	ownLimit, clientLimit func() int
+func (a *Attempt) beginDelay() {
+	if a.delayedAt.IsZero() {
+		a.delayedAt = time.Now()
+		a.t.stats.Delayed.Add(1)
+	}
 }
 
-func (a *Attempt) delayStage() stage {
-	return stage{&a.own.delays, &a.client.delays, func() int { return delayedOfPair }, func() int { return delayedOfClient }}
+// sleep releases Throttle.mu for d, or until ctx ends.
+func (a *Attempt) sleep(ctx context.Context, d time.Duration) error {
+	a.t.mu.Unlock()
+	defer a.t.mu.Lock()
+
+	kernel.Sleep(ctx, d)
+	return ctx.Err()
 }
 
-// checkStage lets a user at one address run as many checks at once as free failures remain, and then
+// checkLimit lets a user at one address run as many checks at once as free failures remain, and then
 // one at a time, so that each sees the earlier results.
-func (a *Attempt) checkStage() stage {
-	ownLimit := func() int { return max(1, freeOfPair+1-a.own.failures) }
-	return stage{&a.own.checks, &a.client.checks, ownLimit, func() int { return checksOfClient }}
+func (r *record) checkLimit() int { return max(1, freeOfPair+1-r.failures) }
+
+// hasFailedBefore reports whether the attempt's credentials have failed from its address.
+func (a *Attempt) hasFailedBefore() bool {
+	_, failed := a.t.wrong.get(a.credentials, time.Now())
+	return failed
 }
 
-// enter waits for the gates of a stage. A known user skips that of the address.
-func (a *Attempt) enter(ctx context.Context, s stage) error {
-	if err := s.own.enter(ctx, &a.t.mu, s.ownLimit); err != nil {
-		return err
-	}
-
-	a.recall()
-	a.inClient = !a.known
-	if !a.inClient {
-		return nil
-	}
-
-	err := s.client.enter(ctx, &a.t.mu, s.clientLimit)
-	if err != nil {
-		s.own.leave(s.ownLimit)
-	}
-	return err
-}
-
-func (a *Attempt) leave(s stage) {
-	s.own.leave(s.ownLimit)
-	if a.inClient {
-		s.client.leave(s.clientLimit)
-	}
-}
-
-// recall updates what earlier logins say about the attempt.
-func (a *Attempt) recall() {
+// userIsAttacked reports whether the attempt must serve userDelay.
+func (a *Attempt) userIsAttacked() bool {
 	now := time.Now()
-	_, a.known = a.t.known.get(a.pair, now)
-	_, a.repeated = a.t.wrong.get(a.credentials, now)
+	_, known := a.t.known.get(a.pair, now)
+	r, guessed := a.t.users.get(a.pair.user, now)
+	return !known && guessed && r.failures > freeOfUser && now.Sub(r.last) <= a.t.limits.Forget
 }
 
-// delay returns the attempt's current delay.
+// delay returns the current delay of the attempt's pair.
 func (a *Attempt) delay() time.Duration {
-	t := a.t
-	a.recall()
-	if a.repeated {
+	doublings := a.own.failures - freeOfPair - 1
+	if doublings < 0 {
 		return 0
 	}
-
-	delay := t.backoff(a.own.failures - freeOfPair)
-	if a.known {
-		return delay
-	}
-
-	delay = max(delay, t.backoff((a.client.failures-freeOfClient+perDoubling-1)/perDoubling))
-	if r := t.find(&t.users, origin{user: a.pair.user}, time.Now()); r != nil && r.failures > freeOfUser {
-		delay = max(delay, min(userDelay, t.limits.MaxDelay))
-	}
-	return delay
+	return time.Duration(min(float64(a.t.limits.MaxDelay), float64(firstDelay)*math.Exp2(float64(doublings))))
 }
 
-// touch returns the record of an origin, made if there is none.
-func (t *Throttle) touch(g *generations[origin, *record], s origin, now time.Time) *record {
-	r, ok := g.get(s, now)
+// touch returns the record of a key, made if there is none. Its failures end after forget without one.
+func touch[K comparable](g *generations[K, *record], key K, forget time.Duration) *record {
+	now := time.Now()
+	r, ok := g.get(key, now)
 	if !ok {
 		r = &record{}
-		g.put(s, r, now)
-	} else if now.Sub(r.last) > t.limits.Forget {
+		g.put(key, r, now)
+	} else if now.Sub(r.last) > forget {
 		r.failures = 0
 	}
 	return r
-}
-
-// find returns an origin's recent history, or nil.
-func (t *Throttle) find(g *generations[origin, *record], s origin, now time.Time) *record {
-	r, ok := g.get(s, now)
-	if !ok || now.Sub(r.last) > t.limits.Forget {
-		return nil
-	}
-	return r
-}
-
-func (a *Attempt) banned() bool {
-	a.recall()
-	return !a.known && time.Now().Before(a.client.banned)
-}
-
-func (a *Attempt) refuse() error {
-	a.t.stats.Refused.Add(1)
-	return kernel.Errorf(kernel.CodeLimit, "user", a.pair.user, "too many failed logins from this address; try again later")
-}
-
-// backoff returns the delay for the nth failure after the free ones.
-func (t *Throttle) backoff(n int) time.Duration {
-	if n <= 0 {
-		return 0
-	}
-	return time.Duration(min(float64(t.limits.MaxDelay), float64(firstDelay)*math.Exp2(float64(n-1))))
 }
 
 // Repeated reports whether the same credentials have failed from this address before.
@@ -360,43 +279,44 @@ func (a *Attempt) Succeed() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	a.recall()
 	a.own.failures = 0
 	t.wrong.remove(a.credentials)
-	if !a.known {
-		t.known.put(a.pair, struct{}{}, time.Now())
-		a.client.failures = max(a.client.failures-1, 0)
-	}
-	a.leave(a.checkStage())
+	t.known.put(a.pair, struct{}{}, time.Now())
+	a.leave()
 }
 
 // Cancel ends an attempt without a result.
 func (a *Attempt) Cancel() {
 	a.t.mu.Lock()
 	defer a.t.mu.Unlock()
-	a.leave(a.checkStage())
+	a.leave()
 }
 
 // Fail records a failure, and waits for the minimum refusal time or until ctx ends. It delays no other
-// login meanwhile. banned reports that the address is now banned.
-func (a *Attempt) Fail(ctx context.Context) (banned bool) {
+// login meanwhile.
+func (a *Attempt) Fail(ctx context.Context) {
 	t := a.t
 	t.stats.Failed.Add(1)
 
 	t.mu.Lock()
-	a.recall()
-	if !a.repeated {
-		banned = a.countGuess(time.Now())
+	if !a.repeated && !a.hasFailedBefore() {
+		a.countGuess(time.Now())
 	}
-	a.leave(a.checkStage()) // the next attempt sees the updated counts
+	a.leave() // the next attempt sees the updated counts
 	t.mu.Unlock()
 
 	kernel.Sleep(ctx, t.limits.Floor-time.Since(a.checkedAt))
-	return banned
 }
 
-// countGuess reports whether the guess has caused a ban. Throttle.mu is held.
-func (a *Attempt) countGuess(now time.Time) (banned bool) {
+// leave ends the check. Throttle.mu is held.
+func (a *Attempt) leave() {
+	if !a.repeated {
+		a.own.checks.leave(a.own.checkLimit)
+	}
+}
+
+// countGuess counts a failure of new credentials. Throttle.mu is held.
+func (a *Attempt) countGuess(now time.Time) {
 	t := a.t
 	if a.credentials != (digest{}) {
 		t.wrong.put(a.credentials, struct{}{}, now)
@@ -405,23 +325,8 @@ func (a *Attempt) countGuess(now time.Time) (banned bool) {
 	a.own.count(now)
 	t.pairs.put(a.pair, a.own, now)
 	if a.pair.user != "" {
-		t.touch(&t.users, origin{user: a.pair.user}, now).count(now)
+		touch(&t.users, a.pair.user, t.limits.Forget).count(now)
 	}
-	if a.known { // a known user's failures do not count against the address
-		return false
-	}
-
-	r := a.client
-	r.count(now)
-	t.clients.put(origin{addr: a.pair.addr}, r, now)
-	if t.limits.BanAfter <= 0 || r.failures < t.limits.BanAfter {
-		return false
-	}
-
-	r.failures = t.limits.BanAfter * 3 / 4
-	r.banned = now.Add(t.limits.BanTime)
-	t.stats.Bans.Add(1)
-	return true
 }
 
 // count counts a failure. Throttle.mu is held.
@@ -430,9 +335,9 @@ func (r *record) count(now time.Time) {
 	r.last = now
 }
 
-// clientAddr returns the throttling key of an address: the /64 for IPv6, and one shared
-// key for non-IP addresses.
-func clientAddr(remote net.Addr) netip.Addr {
+// ClientAddr returns the address under which logins are throttled and take turns: the /64 for IPv6, and
+// the zero value for all that are not IP addresses.
+func ClientAddr(remote net.Addr) netip.Addr {
 	if remote == nil {
 		return netip.Addr{}
 	}

@@ -9,8 +9,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/trivium-mq/trivium/kernel"
 )
 
 func at(ip string) net.Addr { return &net.TCPAddr{IP: net.ParseIP(ip), Port: 1} }
@@ -100,33 +98,59 @@ func TestConcurrentGuesses(t *testing.T) {
 	}
 }
 
-// A ban applies to attempts that were already waiting, and few attempts per address are
-// checked at once.
-func TestBanAppliesToWaitingAttempts(t *testing.T) {
+func TestFailuresOfOtherUsersDelayNobodyAtTheirAddress(t *testing.T) {
+	for _, failing := range []int{10, 300, 10_000, 100_000} {
+		synctest.Test(t, func(t *testing.T) {
+			th := NewThrottle(ThrottleLimits{})
+			var others sync.WaitGroup
+			for i := range failing {
+				others.Go(func() { retry(t, th, fmt.Sprint("retired", i), "192.0.2.1", "old") })
+			}
+			synctest.Wait()
+
+			took, err := try(t, th, "valid", "192.0.2.1", true)
+			wantTook(t, fmt.Sprintf("a login beside %d failures", failing), took, 0, err)
+			others.Wait()
+		})
+	}
+}
+
+// The checks of a fleet may wait long for their turn while its user is guessed from many other addresses.
+func TestGuessesElsewhereRefuseNoLoginOfAFleet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		th := NewThrottle(ThrottleLimits{})
-		var looked, now, most atomic.Int64
-		for i := range 500 {
-			go func() {
-				a, err := th.Begin(t.Context(), fmt.Sprint("u", i), at("192.0.2.1"))
+		for i := range 2 * freeOfUser {
+			retry(t, th, "device", fmt.Sprint("10.0.0.", i), "guess")
+		}
+
+		var fleet sync.WaitGroup
+		for i := range 1000 {
+			fleet.Go(func() {
+				a, err := th.Begin(t.Context(), "device", at("192.0.2.1"), "right")
 				if err != nil {
+					t.Errorf("device %d: got %v, want a check", i, err)
 					return
 				}
-				looked.Add(1)
-				most.Store(max(most.Load(), now.Add(1)))
-				time.Sleep(60 * time.Millisecond) // of the bubble's clock
-				now.Add(-1)
-				a.Fail(t.Context())
-			}()
+				time.Sleep(time.Minute) // of the bubble's clock
+				a.Succeed()
+			})
 		}
-		time.Sleep(time.Second)
-		took, err := try(t, th, "other", "192.0.2.2", true)
-		wantTook(t, "elsewhere meanwhile", took, 0, err)
-		time.Sleep(5 * time.Minute)
-		synctest.Wait()
-		if n := looked.Load(); n > 110 || most.Load() != checksOfClient {
-			t.Errorf("%d looked at, %d at one time", n, most.Load())
+		fleet.Wait()
+	})
+}
+
+func TestRetiredDevicesDoNotHoldUpTheirOwnUser(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		th := NewThrottle(ThrottleLimits{})
+		retry(t, th, "device", "192.0.2.1", "old")
+		for range 100 { // an HTTP backend is asked about each
+			if _, err := th.Begin(t.Context(), "device", at("192.0.2.1"), "old"); err != nil {
+				t.Fatal(err)
+			}
 		}
+
+		took, err := try(t, th, "device", "192.0.2.1", true)
+		wantTook(t, "the new password", took, 0, err)
 	})
 }
 
@@ -150,41 +174,6 @@ func TestConcurrentValidLogins(t *testing.T) {
 	})
 }
 
-func TestAddressIsBanned(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		th := NewThrottle(ThrottleLimits{})
-		if took, err := try(t, th, "known", "2001:db8::1", true); took != 0 || err != nil {
-			t.Fatal(took, err)
-		}
-		bans := 0
-		for i := 0; bans == 0; i++ {
-			a, err := th.Begin(t.Context(), fmt.Sprint("u", i), at(fmt.Sprintf("2001:db8::%x", i))) // one /64
-			if err != nil || i > 100 {
-				t.Fatalf("attempt %d: %v", i, err)
-			}
-			if a.Fail(t.Context()) {
-				bans++
-			}
-		}
-		for _, user := range []string{"u1", "new"} {
-			if took, err := try(t, th, user, "2001:db8::ff", true); kernel.CodeOf(err) != kernel.CodeLimit || took != 0 {
-				t.Errorf("%s: %v, %v", user, took, err)
-			}
-		}
-		took, err := try(t, th, "known", "2001:db8::2", true)
-		wantTook(t, "a user who is known there", took, 0, err)
-		took, err = try(t, th, "new", "2001:db8:0:1::1", true)
-		wantTook(t, "the next network", took, 0, err)
-		time.Sleep(time.Minute)
-		if took, err := try(t, th, "new", "2001:db8::ff", true); err != nil || took > 5*time.Second {
-			t.Errorf("after the ban: %v, %v", took, err)
-		}
-		if s := th.Stats(); s.Failed.Load() != 100 || s.Bans.Load() != 1 || s.Refused.Load() != 2 {
-			t.Errorf("%d failed, %d bans, %d refused", s.Failed.Load(), s.Bans.Load(), s.Refused.Load())
-		}
-	})
-}
-
 // Guessing a user's password from other addresses does not lock that user out.
 func TestGuessingDoesNotLockOutUser(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -203,7 +192,7 @@ func TestGuessingDoesNotLockOutUser(t *testing.T) {
 // Canceled attempts leave the queues, and remembered failures are bounded.
 func TestThrottleIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		th := NewThrottle(ThrottleLimits{Entries: 100, BanAfter: -1})
+		th := NewThrottle(ThrottleLimits{Entries: 100})
 		ctx, cancel := context.WithCancel(t.Context())
 		for i := range 100 {
 			go func() {
@@ -229,7 +218,7 @@ func TestThrottleIsBounded(t *testing.T) {
 			}
 		}
 		for name, n := range map[string]int{
-			"pairs": len(th.pairs.now) + len(th.pairs.before), "addresses": len(th.clients.now) + len(th.clients.before),
+			"pairs": len(th.pairs.now) + len(th.pairs.before),
 			"users": len(th.users.now) + len(th.users.before), "known": len(th.known.now) + len(th.known.before),
 			"passwords": len(th.wrong.now) + len(th.wrong.before),
 		} {
@@ -242,14 +231,14 @@ func TestThrottleIsBounded(t *testing.T) {
 
 func TestClientAddr(t *testing.T) {
 	for _, tc := range [][2]string{{"1.2.3.4", "1.2.3.4"}, {"::ffff:1.2.3.4", "1.2.3.4"}, {"2001:db8::1:2", "2001:db8::"}, {"::1", "::"}} {
-		if got := clientAddr(at(tc[0])).String(); got != tc[1] {
+		if got := ClientAddr(at(tc[0])).String(); got != tc[1] {
 			t.Errorf("%s: %s", tc[0], got)
 		}
 	}
 	near, far := net.Pipe()
 	defer near.Close()
 	defer far.Close()
-	if clientAddr(near.RemoteAddr()).IsValid() || clientAddr(nil).IsValid() {
+	if ClientAddr(near.RemoteAddr()).IsValid() || ClientAddr(nil).IsValid() {
 		t.Error("a pipe has an address")
 	}
 }
@@ -294,29 +283,4 @@ func TestRepeatedWrongPasswordIsNoGuess(t *testing.T) {
 			t.Error("another password or address is a repetition, want a guess")
 		}
 	})
-}
-
-func TestFleetWaitsBehindTheGuessesOfItsAddress(t *testing.T) {
-	for _, users := range []int{1, 5000} {
-		synctest.Test(t, func(t *testing.T) {
-			th := NewThrottle(ThrottleLimits{})
-			for i := range 90 {
-				retry(t, th, fmt.Sprint("old", i), "192.0.2.1", "pw")
-			}
-
-			begin := time.Now()
-			var fleet sync.WaitGroup
-			for i := range 5000 {
-				fleet.Go(func() {
-					if _, err := try(t, th, fmt.Sprint("device", i%users), "192.0.2.1", true); err != nil {
-						t.Errorf("device %d: got %v, want a login", i, err)
-					}
-				})
-			}
-			fleet.Wait()
-			if took := time.Since(begin); took > 10*time.Second {
-				t.Errorf("%d users took %v, want at most two delays", users, took)
-			}
-		})
-	}
 }

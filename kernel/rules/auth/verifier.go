@@ -7,6 +7,8 @@ import (
 	"crypto/sha256"
 	"crypto/subtle"
 	"encoding/binary"
+	"net"
+	"net/netip"
 	"runtime"
 	"strings"
 	"sync"
@@ -32,13 +34,13 @@ const (
 // about a fiftieth of the time of bcrypt. That gives an attacker nothing: the key is stored in
 // any case, and a SCRAM login tests a password against it.
 //
-// Successes are cached, so that one user's connections cost one check. Checks wait in order of
-// arrival for one of two sets of slots, each as large as half the CPUs. A Verifier is safe for
+// Successes are cached, so that one user's connections cost one check. Client addresses take turns
+// at two sets of slots, each as large as half the CPUs. A Verifier is safe for
 // concurrent use; create it with NewVerifier.
 type Verifier struct {
 	key         [32]byte // random, so that the cache reveals no password
-	scramSlots  slots
-	bcryptSlots slots
+	scramSlots  *Turns[netip.Addr]
+	bcryptSlots *Turns[netip.Addr]
 
 	mu    sync.Mutex
 	right map[account]digest
@@ -53,19 +55,19 @@ type digest [sha256.Size]byte
 // NewVerifier returns a Verifier that remembers nothing yet.
 func NewVerifier() *Verifier {
 	n := max(runtime.GOMAXPROCS(0)/2, 1)
-	v := &Verifier{scramSlots: make(slots, n), bcryptSlots: make(slots, n), right: make(map[account]digest)}
+	v := &Verifier{scramSlots: NewTurns[netip.Addr](n), bcryptSlots: NewTurns[netip.Addr](n), right: make(map[account]digest)}
 	_, _ = rand.Read(v.key[:]) // never fails
 	return v
 }
 
-// Check compares password with that of u, which is nil for an unknown user. Every failure derives a
+// Check compares the password of a client at remote with that of u, which is nil for an unknown user. Every failure derives a
 // SCRAM key and then waits for its turn at bcrypt, whether or not it needs one. lastTurn is when that
 // wait ended. If the caller answers a fixed time after it, the duration of a refusal reveals neither
 // whether the user exists nor which hashes it has.
 //
 // Check returns ctx's error if ctx ends while it waits for a slot. The verdict is then Unchecked,
 // or Wrong if the right password would not have had to wait.
-func (v *Verifier) Check(ctx context.Context, u *kernel.User, password string) (verdict Verdict, lastTurn time.Time, err error) {
+func (v *Verifier) Check(ctx context.Context, u *kernel.User, password string, remote net.Addr) (verdict Verdict, lastTurn time.Time, err error) {
 	lastTurn = time.Now()
 	if u == nil {
 		u = &kernel.User{}
@@ -86,19 +88,20 @@ func (v *Verifier) Check(ctx context.Context, u *kernel.User, password string) (
 		verdict = Wrong
 	}
 
-	if err := v.scramSlots.acquire(ctx); err != nil {
+	from := ClientAddr(remote)
+	if err := v.scramSlots.Acquire(ctx, from); err != nil {
 		return verdict, lastTurn, err
 	}
 	if byKey := v.checkKey(u, password); verdict == Unchecked {
 		verdict = byKey
 	}
-	v.scramSlots.release()
+	v.scramSlots.Release()
 
 	if verdict != Right {
-		if err := v.bcryptSlots.acquire(ctx); err != nil {
+		if err := v.bcryptSlots.Acquire(ctx, from); err != nil {
 			return verdict, lastTurn, err
 		}
-		defer v.bcryptSlots.release()
+		defer v.bcryptSlots.Release()
 		lastTurn = time.Now()
 	}
 
@@ -114,6 +117,18 @@ func (v *Verifier) Check(ctx context.Context, u *kernel.User, password string) (
 
 	v.remember(id, given)
 	return Right, lastTurn, nil
+}
+
+// CheckProof calls check, which verifies the SCRAM proof of a client at remote, when that address has its
+// turn. It returns ctx's error if ctx ends before.
+func (v *Verifier) CheckProof(ctx context.Context, remote net.Addr, check func()) error {
+	if err := v.scramSlots.Acquire(ctx, ClientAddr(remote)); err != nil {
+		return err
+	}
+	defer v.scramSlots.Release()
+
+	check()
+	return nil
 }
 
 // checkKey compares a password with the user's SCRAM-SHA-256 key, or with the newest key of a user
@@ -172,17 +187,3 @@ func (v *Verifier) remember(id account, right digest) {
 	}
 	v.right[id] = right
 }
-
-// slots limits concurrent work to its capacity.
-type slots chan struct{}
-
-func (s slots) acquire(ctx context.Context) error {
-	select {
-	case s <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
-func (s slots) release() { <-s }

@@ -2,6 +2,7 @@ package auth
 
 import (
 	"context"
+	"net/netip"
 	"sync"
 	"testing"
 	"time"
@@ -24,11 +25,7 @@ func userWith(t testing.TB, password string, scram bool) *kernel.User {
 	return u
 }
 
-func fill(s slots) {
-	for len(s) < cap(s) {
-		s <- struct{}{}
-	}
-}
+func fill(t *Turns[netip.Addr]) { t.free = 0 }
 
 func TestVerifier(t *testing.T) {
 	for _, scram := range []bool{false, true} {
@@ -36,7 +33,7 @@ func TestVerifier(t *testing.T) {
 		v := NewVerifier()
 		wantWrong := func(u *kernel.User, password string) {
 			t.Helper()
-			if got, _, err := v.Check(t.Context(), u, password); got != Wrong || err != nil {
+			if got, _, err := v.Check(t.Context(), u, password, nil); got != Wrong || err != nil {
 				t.Errorf("password %q of %v: got verdict %v and error %v, want Wrong", password, u, got, err)
 			}
 		}
@@ -45,7 +42,7 @@ func TestVerifier(t *testing.T) {
 		var wg sync.WaitGroup
 		for range 16 {
 			wg.Go(func() {
-				if got, _, err := v.Check(t.Context(), u, "right"); got != Right || err != nil {
+				if got, _, err := v.Check(t.Context(), u, "right", nil); got != Right || err != nil {
 					t.Errorf("the right password: got verdict %v and error %v", got, err)
 				}
 			})
@@ -66,7 +63,7 @@ func TestVerifier(t *testing.T) {
 func TestOnlyFailuresAndImportedHashesWaitForBcrypt(t *testing.T) {
 	v := NewVerifier()
 	fill(v.bcryptSlots)
-	if got, _, err := v.Check(t.Context(), userWith(t, "right", true), "right"); got != Right || err != nil {
+	if got, _, err := v.Check(t.Context(), userWith(t, "right", true), "right", nil); got != Right || err != nil {
 		t.Errorf("valid login with a SCRAM key: got verdict %v and error %v, want Right", got, err)
 	}
 	for name, tc := range map[string]struct {
@@ -79,7 +76,7 @@ func TestOnlyFailuresAndImportedHashesWaitForBcrypt(t *testing.T) {
 		"bcrypt only":   {userWith(t, "right", false), Unchecked},
 	} {
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-		if got, _, err := v.Check(ctx, tc.user, "wrong"); got != tc.want || err == nil {
+		if got, _, err := v.Check(ctx, tc.user, "wrong", nil); got != tc.want || err == nil {
 			t.Errorf("%s: got verdict %v and error %v, want %v and a timeout", name, got, err, tc.want)
 		}
 		cancel()
@@ -89,7 +86,7 @@ func TestOnlyFailuresAndImportedHashesWaitForBcrypt(t *testing.T) {
 func BenchmarkFirstLogin(b *testing.B) {
 	u := userWith(b, "right", true)
 	for b.Loop() {
-		if got, _, err := NewVerifier().Check(b.Context(), u, "right"); got != Right {
+		if got, _, err := NewVerifier().Check(b.Context(), u, "right", nil); got != Right {
 			b.Fatal(got, err)
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/netip"
 	"net/url"
 	"strings"
 	"sync/atomic"
@@ -27,8 +28,10 @@ import (
 )
 
 const (
-	// maxConnections limits the concurrent requests to one host.
-	maxConnections = 128
+	// maxRequests limits the concurrent requests. Logins take at most maxLogins of them, so that the clients
+	// that are connected still get their permissions while others try passwords.
+	maxRequests = 128
+	maxLogins   = 96
 	// maxAnswer is the longest response body in bytes.
 	maxAnswer = 1024
 	// A caller that works for many clients waits at most sharedWait for an answer. If it gets none,
@@ -50,7 +53,7 @@ type Config struct {
 
 	UseGet       bool           // send the parameters in the URL instead of a form
 	Roots        *x509.CertPool // for HTTPS; nil means the system's
-	Timeout      time.Duration  // of a request
+	Timeout      time.Duration  // of a request, from when it is sent
 	CacheTTL     time.Duration
 	CacheEntries int // at least 1; an entry takes about 250 bytes
 	Log          zerolog.Logger
@@ -69,6 +72,10 @@ type Backend struct {
 	calls      singleflight.Group
 	background chan struct{} // slots
 	restUntil  atomic.Int64  // Unix nanoseconds; see sharedRest
+
+	logins   *auth.Turns[netip.Addr]
+	requests *auth.Turns[string]       // by user
+	answered atomic.Pointer[time.Time] // when the service last responded; never nil
 }
 
 // digest identifies a request.
@@ -89,12 +96,13 @@ func New(ctx context.Context, cfg Config) (*Backend, error) {
 
 	failures, _ := lru.New(cfg.CacheEntries) // as above
 	transport := &http.Transport{
-		TLSClientConfig: &tls.Config{RootCAs: cfg.Roots, MinVersion: tls.VersionTLS12},
-		MaxConnsPerHost: maxConnections, MaxIdleConnsPerHost: maxConnections, IdleConnTimeout: 30 * time.Second,
+		TLSClientConfig:     &tls.Config{RootCAs: cfg.Roots, MinVersion: tls.VersionTLS12},
+		MaxIdleConnsPerHost: maxRequests, IdleConnTimeout: 30 * time.Second,
 		MaxResponseHeaderBytes: 64 << 10,
 	}
 	context.AfterFunc(ctx, transport.CloseIdleConnections)
-	return &Backend{
+	b := &Backend{
+		logins: auth.NewTurns[netip.Addr](maxLogins), requests: auth.NewTurns[string](maxRequests),
 		ctx: ctx, cfg: cfg, salt: rand.Text(), answers: answers, failures: failures, background: make(chan struct{}, maxBackground),
 		log: cfg.Log.Sample(&zerolog.BurstSampler{Burst: 10, Period: time.Minute}),
 		client: &http.Client{
@@ -102,7 +110,9 @@ func New(ctx context.Context, cfg Config) (*Backend, error) {
 			// A redirect would pass the password on.
 			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		},
-	}, nil
+	}
+	b.answered.Store(new(time.Now()))
+	return b, nil
 }
 
 // Claim implements auth.Authenticator. It claims every user name with a password.
@@ -120,7 +130,7 @@ func (b *Backend) Authenticate(ctx context.Context, c *auth.Credentials) (*auth.
 	a, _ := b.cached(r)
 	if !a.allowed || time.Now().After(a.expires) {
 		var err error
-		if a, err = b.send(ctx, r); err != nil {
+		if a, err = b.sendLogin(ctx, r, auth.ClientAddr(c.Remote)); err != nil {
 			return nil, kernel.NewError(kernel.CodeUnavailable, "%v", err)
 		}
 		if !a.allowed { // not cached, so that guesses evict nothing
@@ -216,12 +226,13 @@ func (b *Backend) cached(r request) (answer, bool) {
 
 type request struct {
 	url, form string
+	user      string
 	digest    digest
 }
 
 func (b *Backend) newRequest(address string, parameters url.Values) request {
 	form := parameters.Encode()
-	return request{address, form, sha256.Sum256([]byte(b.salt + address + "\x00" + form))}
+	return request{address, form, parameters.Get("username"), sha256.Sum256([]byte(b.salt + address + "\x00" + form))}
 }
 
 // requestFor returns the request for a question, with the parameters that RabbitMQ sends.
@@ -254,8 +265,46 @@ func (b *Backend) requestFor(q *auth.Question) request {
 	return b.newRequest(b.cfg.TopicURL, v)
 }
 
-// send makes a request. Its errors contain no parameters.
+// sendLogin is send for a login, which first waits for the turn of its client's address.
+func (b *Backend) sendLogin(ctx context.Context, r request, from netip.Addr) (answer, error) {
+	if err := awaitTurn(ctx, b, b.logins, from); err != nil {
+		return answer{}, err
+	}
+	defer b.logins.Release()
+
+	return b.send(ctx, r)
+}
+
+// awaitTurn waits for a slot as long as the service responds to others. It gives up once it has waited for
+// Config.Timeout without any response, so that requests do not pile up while the service hangs.
+func awaitTurn[Party comparable](ctx context.Context, b *Backend, turns *auth.Turns[Party], party Party) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	var watch func()
+	watch = func() {
+		left := b.cfg.Timeout - time.Since(*b.answered.Load())
+		if left <= 0 || ctx.Err() != nil {
+			cancel()
+			return
+		}
+		time.AfterFunc(left, watch)
+	}
+	defer time.AfterFunc(b.cfg.Timeout, watch).Stop()
+
+	if turns.Acquire(ctx, party) != nil {
+		return errNoAnswer
+	}
+	return nil
+}
+
+// send makes a request when its user has a turn. Its errors contain no parameters.
 func (b *Backend) send(ctx context.Context, r request) (answer, error) {
+	if err := awaitTurn(ctx, b, b.requests, r.user); err != nil {
+		return answer{}, err
+	}
+	defer b.requests.Release()
+
 	req, err := b.httpRequest(ctx, r)
 	if err != nil {
 		return answer{}, err
@@ -269,6 +318,7 @@ func (b *Backend) send(ctx context.Context, r request) (answer, error) {
 		return answer{}, fmt.Errorf("request to %s: %w", req.URL.Host, err)
 	}
 
+	b.answered.Store(new(time.Now()))
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer+1))
 	if err = cmp.Or(err, resp.Body.Close()); err != nil {
 		return answer{}, fmt.Errorf("response of %s: %w", req.URL.Host, err)

@@ -3,12 +3,14 @@ package httpauth
 import (
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -160,4 +162,67 @@ func TestSharedCallersDoNotWaitForAHangingService(t *testing.T) {
 func allows(b *Backend, q auth.Question, shared bool) bool {
 	allowed, _ := b.Decide(q, shared)
 	return allowed
+}
+
+// logInAll starts n logins of different users from one address. They end with the test.
+func logInAll(t *testing.T, b *Backend, from string, n int) {
+	for i := range n {
+		go func() {
+			_, _ = b.Authenticate(t.Context(), &auth.Credentials{User: fmt.Sprint(from, "-", i), Password: "pw", Remote: &net.TCPAddr{IP: net.ParseIP(from)}})
+		}()
+	}
+}
+
+func TestLoginsOfOneAddressLeaveRoomForQuestionsAndOtherAddresses(t *testing.T) {
+	const flood = 10 * maxLogins
+	arrived, answer := make(chan string, flood+1), make(chan struct{})
+	b := newBackend(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/user" {
+			arrived <- r.FormValue("username")
+			select {
+			case <-answer:
+			case <-t.Context().Done():
+			}
+		}
+		_, _ = io.WriteString(w, "allow")
+	}, func(c *Config) { c.Timeout = time.Hour })
+
+	logInAll(t, b, "192.0.2.1", flood)
+	for range maxLogins {
+		<-arrived
+	}
+	if !allows(b, readQueue, false) {
+		t.Error("a permission while all logins wait: got a denial, want the service's answer")
+	}
+
+	logInAll(t, b, "192.0.2.2", 1)
+	for range flood - maxLogins { // in order of arrival it would be the last
+		answer <- struct{}{}
+		if <-arrived == "192.0.2.2-0" {
+			return
+		}
+		time.Sleep(time.Millisecond) // its goroutine may not have run yet
+	}
+	t.Error("the login of another address has waited for all earlier ones")
+}
+
+func TestWaitForATurnEndsOnlyWhenTheServiceStopsResponding(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, err := New(t.Context(), Config{Timeout: 5 * time.Second, CacheEntries: 1})
+		if err != nil {
+			t.Fatal(err)
+		}
+		go func() {
+			for range 60 {
+				time.Sleep(time.Second)
+				b.answered.Store(new(time.Now()))
+			}
+		}()
+
+		begin := time.Now()
+		err = awaitTurn(t.Context(), b, auth.NewTurns[string](0), "u")
+		if took := time.Since(begin); err != errNoAnswer || took != 65*time.Second {
+			t.Errorf("got the error %v after %v, want errNoAnswer 5 s after the last response", err, took)
+		}
+	})
 }
