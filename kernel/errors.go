@@ -42,7 +42,7 @@ type Error struct {
 }
 
 // Rejections of a publish that are not resource alarms. Compare them with errors.Is, which also
-// matches a copy from another node.
+// matches a copy from another node, and one that names the queue.
 var (
 	ErrQueueFull = &Error{Code: CodeLimit, Object: "queue", Detail: "rejected by a full queue (x-max-length or x-max-length-bytes)"}
 	ErrBusy      = &Error{Code: CodeLimit, Detail: "too many bytes waiting to be committed (memory.in_flight)"}
@@ -61,10 +61,16 @@ func (e *Error) Error() string {
 }
 
 // Is lets errors.Is(err, &Error{Code: c}) match any error of code c. Other targets match
-// equal errors.
+// equal errors, and a target without a name matches every name.
 func (e *Error) Is(target error) bool {
 	t, ok := target.(*Error)
-	return ok && (*t == *e || (t.Code == e.Code && t.Object == "" && t.Detail == ""))
+	if !ok || t.Code != e.Code {
+		return false
+	}
+
+	onlyCode := t.Object == "" && t.Detail == ""
+	sameKind := t.Object == e.Object && t.Detail == e.Detail
+	return onlyCode || (sameKind && (t.Name == "" || t.Name == e.Name))
 }
 
 // Errorf makes an Error about an object.

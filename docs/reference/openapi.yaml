@@ -5384,6 +5384,7 @@ components:
         paused: {type: boolean}
         order_by: {type: string}
         delayed_retry: {$ref: '#/components/schemas/Retry'}
+        length_limit_ignored: {type: boolean, description: 'a length limit with reject-publish does not apply, because the group is not the queue''s own'}
         placement: {type: string}
         names: {$ref: '#/components/schemas/NamesByProtocol'}
         receives_mqtt: {type: boolean}
@@ -5448,6 +5449,7 @@ components:
         paused: {type: boolean}
         order_by: {type: string}
         delayed_retry: {$ref: '#/components/schemas/Retry'}
+        length_limit_ignored: {type: boolean, description: 'a length limit with reject-publish does not apply, because the group is not the queue''s own'}
         placement: {type: string}
         names: {$ref: '#/components/schemas/NamesByProtocol'}
         receives_mqtt: {type: boolean}

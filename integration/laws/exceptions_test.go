@@ -34,15 +34,6 @@ var knownFaults = []knownFault{
 	},
 
 	{
-		what:  "A second share group with reject-publish refuses the publishes of its topic.",
-		steps: `(queue declare '\$share|policy set \w+ ('\.\*'|audit) ).*reject-publish`,
-	},
-	{
-		what:  "The console's topic tree counts as a destination.",
-		steps: `api/mqtt/topics`,
-	},
-
-	{
 		what:     "The status does not name what refuses publishes.",
 		findings: `^refused`,
 	},

@@ -3,17 +3,21 @@ package pressure
 import (
 	"errors"
 	"fmt"
+	"net/http/httptest"
 	"sync"
 	"syscall"
 	"testing"
 	"time"
 
 	mqtt "github.com/eclipse/paho.mqtt.golang"
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
 	amqp091 "github.com/rabbitmq/amqp091-go"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
@@ -178,4 +182,45 @@ func TestWaitingPublishEndsWithItsConnection(t *testing.T) {
 	if err != nil || q.Messages != 1 {
 		t.Errorf("got %d messages in the queue and the error %v, want only the image", q.Messages, err)
 	}
+}
+
+// If QoS 0 went to the log whenever anything is being committed, each such message would cause the next one.
+func TestQoS0DoesNotWaitForTheCommitsOfOthers(t *testing.T) {
+	slow.Skip(t)
+	n, end := openFaultyWith(t, t.TempDir(), store.Limits{})
+	defer end()
+	_, ch := n.at.DialAMQP(t)
+	harness.Declare(t, ch, "q", "q")
+	camera, sensor := n.at.DialMQTT(t, "camera"), n.at.DialMQTT(t, "sensor")
+	dashboard := n.at.DialMQTT(t, "dashboard", func(o *mqtt.ClientOptions) { o.SetCleanSession(false) })
+	readings := make(chan struct{}, 1000)
+	harness.WaitToken(t, dashboard.Subscribe("sensors/#", 0, func(mqtt.Client, mqtt.Message) { readings <- struct{}{} }))
+
+	// After the start, messages are stored until the consumers of an earlier leader can no longer return.
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(n.broker.Inboxes)
+	stored := func() float64 {
+		page := httptest.NewRecorder()
+		promhttp.HandlerFor(registry, promhttp.HandlerOpts{}).ServeHTTP(page, httptest.NewRequest("GET", "/", nil))
+		sum, _ := harness.SumSeries(page.Body.String(), "trivium_inbox_stored_total")
+		return sum
+	}
+	wait.For(t, "a reading is delivered from memory", func() bool {
+		before := stored()
+		sensor.Publish("sensors/1", 0, false, "21.5")
+		harness.Receive(t, readings)
+		return stored() == before
+	})
+
+	stalled, resumed := make(chan struct{}, 1), make(chan struct{})
+	defer close(resumed)
+	n.fault.Add(vfstest.Rule{Op: vfstest.OpSync, Name: "*.wal", Times: 1, Before: func(vfstest.Op, string) {
+		stalled <- struct{}{}
+		<-resumed
+	}})
+	camera.Publish("q", 1, false, "image")
+	harness.Receive(t, stalled)
+
+	sensor.Publish("sensors/1", 0, false, "21.6")
+	harness.Receive(t, readings)
 }

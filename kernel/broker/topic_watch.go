@@ -28,8 +28,9 @@ type TopicActivity struct {
 	Size     int    // of the last payload
 }
 
-// TopicWatch is a non-durable subscription with QoS 0 that keeps only a count and the last value of each
-// topic. It therefore never makes a publisher wait. It is safe for concurrent use.
+// TopicWatch keeps a count and the last value of each MQTT topic that matches a filter. It is no
+// destination: it changes no outcome or counter of a publish, and never makes a publisher wait. It is safe
+// for concurrent use.
 type TopicWatch struct {
 	conn   *Conn
 	filter string
@@ -58,7 +59,7 @@ func (c *Conn) WatchTopics(ctx context.Context, filter string) (*TopicWatch, err
 	}
 
 	w := &TopicWatch{conn: c, filter: filter, topics: map[string]*TopicActivity{}}
-	w.sub = c.b.Transient.Subscribe(c.Client, transient.Spec{Filter: filter, To: w})
+	w.sub = c.b.Transient.Subscribe(c.Client, transient.Spec{Filter: filter, To: w, Watch: true})
 	_ = c.b.Transient.Sync(ctx) // a slow node learns the filter later
 	return w, nil
 }

@@ -11,6 +11,8 @@ type deliveryInfo struct {
 	Paused  bool       `json:"paused"`
 	OrderBy string     `json:"order_by,omitempty"`
 	Retry   *retryInfo `json:"delayed_retry,omitempty"`
+	// LimitIgnored is metacache.Tenant.IgnoresLengthLimit.
+	LimitIgnored bool `json:"length_limit_ignored,omitempty"`
 }
 
 type retryInfo struct {

@@ -246,6 +246,7 @@ func (c *call) describeQueue(q *status.ShareGroup) queueInfo {
 		info.Policy = policyName(p.Policy)
 		info.OperatorPol = policyName(p.Operator)
 		info.EffectivePol = fieldtable.ObjectOf(p.Definition())
+		info.LimitIgnored = t.IgnoresLengthLimit(q.Topic, q.Spec)
 	}
 
 	g := q.Stats

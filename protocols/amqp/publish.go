@@ -289,9 +289,6 @@ func (b *builder) build(m *wire.BasicPublish, p *wire.Properties, body []byte, u
 func (b *builder) publish(pub publisher, m *wire.BasicPublish, opt kernel.PublishOptions, token uint64) (matched int, err error) {
 	opt.Mandatory = m.Mandatory
 	b.SetOptions(&opt)
-	if b.Retain() {
-		return pub.RetainAt(m.Exchange, m.RoutingKey, &b.Record, opt, token)
-	}
 	return pub.ToExchange(m.Exchange, m.RoutingKey, &b.Record, opt, token)
 }
 

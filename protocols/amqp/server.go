@@ -274,7 +274,6 @@ type replyAddress interface {
 // publisher is the part of publish.Publisher that a channel uses.
 type publisher interface {
 	ToExchange(exchange, key string, r *kernel.Record, opt kernel.PublishOptions, token uint64) (matched int, err error)
-	RetainAt(exchange, key string, r *kernel.Record, opt kernel.PublishOptions, token uint64) (matched int, err error)
 	Settle(ctx context.Context) error
 	Close()
 }

@@ -355,13 +355,9 @@ func (m *message) store(to address) error {
 	opt := kernel.PublishOptions{Mandatory: !m.settled || to.Exchange == kernel.ExchangeDefault, Confirm: !m.settled, Returned: &b.returned}
 	b.SetOptions(&opt)
 
-	store := s.publisher.ToExchange
-	if b.Retain() {
-		store = s.publisher.RetainAt
-	}
 	token := m.token()
 	s.outcomes.begin(token)
-	matched, err := store(to.Exchange, to.Key, &b.Record, opt, token)
+	matched, err := s.publisher.ToExchange(to.Exchange, to.Key, &b.Record, opt, token)
 	if err == nil && matched == 0 && m.link.to.isQueue && !s.c.hasQueue(to.Key) {
 		err = s.c.errNoQueue(to.Key) // the default exchange has no log, so nothing is stored
 	}

@@ -76,7 +76,7 @@ func (s *shard) purge(sg *shareGroup) (int64, error) {
 	return s.purgeBelow(sg, below)
 }
 
-func IsQueueFull(err error) bool { return err == error(errQueueFull) }
+func IsQueueFull(err error) bool { return isQueueFull(err) }
 
 // partitionIDs lists all partitions in order.
 func (rep *Replica) partitionIDs() (ids []PartitionID) {

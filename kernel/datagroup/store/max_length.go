@@ -1,6 +1,7 @@
 package store
 
 import (
+	"errors"
 	"slices"
 	"sync/atomic"
 
@@ -10,8 +11,14 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// errQueueFull is the outcome of a publish that a full queue refuses.
-var errQueueFull = kernel.ErrQueueFull
+// queueFull returns the outcome of a publish that a full queue refuses.
+func queueFull(queue string) *kernel.Error {
+	err := *kernel.ErrQueueFull
+	err.Name = queue
+	return &err
+}
+
+func isQueueFull(err error) bool { return err != nil && errors.Is(err, kernel.ErrQueueFull) }
 
 // maxLengthGuard rejects publishes to a full queue. The shard reports how many records
 // are no longer ready; all others, including uncommitted ones, count as ready. The
@@ -19,7 +26,8 @@ var errQueueFull = kernel.ErrQueueFull
 // for confirms.
 type maxLengthGuard struct {
 	share       *shareGroup
-	max         int64 // records, negative is no bound
+	refusal     *kernel.Error // names the queue
+	max         int64         // records, negative is no bound
 	maxBytes    int64
 	deadLetters bool // a record that is refused is dead-lettered
 	gone        atomic.Int64
@@ -54,7 +62,7 @@ func (s *shard) guard(sg *shareGroup) {
 	}
 	old := sg.guard
 	sg.guard = &maxLengthGuard{
-		share: sg, max: l.MaxLength, maxBytes: l.MaxBytes,
+		share: sg, refusal: queueFull(sg.Address().Topic), max: l.MaxLength, maxBytes: l.MaxBytes,
 		deadLetters: l.Overflow == kernel.RejectPublishDeadLetter && l.DeadLetter,
 	}
 	sg.extend()
@@ -151,16 +159,16 @@ func (p *proposer) guard(parts []*partition, old, new *maxLengthGuard) {
 	}
 }
 
-// refuses reports whether a target of a set is full. The mutex is held.
-func (p *proposer) refuses(set *TargetSet, n, bytes int64) bool {
+// checkRoom returns the error of the first target of a set that is full, or nil. The mutex is held.
+func (p *proposer) checkRoom(set *TargetSet, n, bytes int64) error {
 	for _, t := range set.tails {
 		for _, g := range t.guards {
 			if g.full(n, bytes) {
-				return true
+				return g.refusal
 			}
 		}
 	}
-	return false
+	return nil
 }
 
 // enter counts an accepted publish against its guards. The mutex must be held.
@@ -204,13 +212,13 @@ func (p *proposer) sizeOf(set *TargetSet, raw []byte) (n, bytes int64) {
 	return int64(record.Count(raw)), bytes
 }
 
-// appendPartly appends to the targets that are not full. The outcome is always
-// errQueueFull.
+// appendPartly appends to the targets that are not full. The outcome is the error of
+// the first one that is.
 func (rep *Replica) appendPartly(p *publication) error {
 	for {
 		open, full := rep.prop.split(p.set, int64(len(p.r.Value)))
 		if len(full) > 0 && p.done != nil {
-			p.done = &Amended{To: p.done, Err: errQueueFull}
+			p.done = &Amended{To: p.done, Err: full[0].refusal}
 		}
 		rep.refused(full, p.r)
 
@@ -227,7 +235,7 @@ func (rep *Replica) appendPartly(p *publication) error {
 			return nil
 		}
 
-		if err := rep.prop.append(p, rep.limits.RecordBytes); err != error(errQueueFull) {
+		if err := rep.prop.append(p, rep.limits.RecordBytes); !isQueueFull(err) {
 			return err
 		}
 	}
@@ -243,7 +251,7 @@ func (rep *Replica) Full(set *TargetSet, r *kernel.Record, retried bool) error {
 	if !retried {
 		rep.refused(full, r)
 	}
-	return errQueueFull
+	return full[0].refusal
 }
 
 // refused makes the dead letters of a record that full queues have refused.

@@ -121,9 +121,9 @@ func (p *proposer) appendBatch(set *TargetSet, e *encodedBatch, done kernel.Comp
 		p.mu.Unlock()
 		return err
 	}
-	if p.refuses(set, n, size) {
+	if err := p.checkRoom(set, n, size); err != nil {
 		p.mu.Unlock()
-		return errQueueFull
+		return err
 	}
 
 	pending := p.entryFor(len(raw))
@@ -533,7 +533,7 @@ type publication struct {
 func (rep *Replica) publish(p *publication) error {
 	err := rep.prop.append(p, rep.limits.RecordBytes)
 	switch {
-	case err != error(errQueueFull), p.key.Retried:
+	case !isQueueFull(err), p.key.Retried:
 		return err
 	case p.key.Session == "" && !p.key.Atomic: // the targets that have room take it
 		return rep.appendLacking(p)
@@ -555,7 +555,7 @@ func (rep *Replica) appendLacking(p *publication) error {
 	switch {
 	case len(missing) > 0:
 		p.set = rep.Forwarding(rep.Targets(missing...), p.set.forward)
-		if err := rep.prop.append(p, rep.limits.RecordBytes); err != error(errQueueFull) {
+		if err := rep.prop.append(p, rep.limits.RecordBytes); !isQueueFull(err) {
 			return err
 		}
 		return rep.appendPartly(p)
@@ -571,8 +571,7 @@ func (rep *Replica) appendLacking(p *publication) error {
 	return nil
 }
 
-// append adds a publish to the open entry. errQueueFull: a target is full, and
-// nothing has been added.
+// append adds a publish to the open entry. After kernel.ErrQueueFull nothing has been added.
 func (p *proposer) append(pub *publication, most int) error {
 	size := len(pub.command)
 	if pub.set != nil {
@@ -588,9 +587,11 @@ func (p *proposer) append(pub *publication, most int) error {
 		p.mu.Unlock()
 		return err
 	}
-	if pub.set != nil && p.refuses(pub.set, 1, int64(len(pub.r.Value))) {
-		p.mu.Unlock()
-		return errQueueFull
+	if pub.set != nil {
+		if err := p.checkRoom(pub.set, 1, int64(len(pub.r.Value))); err != nil {
+			p.mu.Unlock()
+			return err
+		}
 	}
 
 	e := p.entryFor(size)

@@ -302,9 +302,6 @@ func (rep *Replica) appendBatch(set *TargetSet, b *encodedBatch, done kernel.Com
 // if twice the budget is still in flight.
 func (rep *Replica) Wait(stop <-chan struct{}) error { return rep.prop.wait(stop) }
 
-// Committing reports whether an append or a command that the replica has accepted may still be applied.
-func (rep *Replica) Committing() bool { return rep.prop.bytes.Load() > 0 }
-
 // Topics lists the topics in the data group.
 func (rep *Replica) Topics() []TopicInfo { return rep.fsm.TopicInfos() }
 

@@ -32,7 +32,7 @@ func TestSenderRemembersFirstOutcomes(t *testing.T) {
 	must(t, s.AppendBatch(part, batch(9), sender, 3))
 	sender.Completed(4, kernel.Result{Offset: -1, Err: errTooLarge})
 	sender.Completed(5, kernel.Result{Offset: -1, Unmatched: true})
-	must(t, s.Append(set, numbered(6), &Amended{To: sender, Err: errQueueFull}, 6))
+	must(t, s.Append(set, numbered(6), &Amended{To: sender, Err: kernel.ErrQueueFull}, 6))
 	must(t, s.Append(set, numbered(8), sender, 8)) // 7 is still in progress
 	for i := 1; i < len(s.log.entries); i++ {
 		s.commit(i, 1)
@@ -41,7 +41,7 @@ func TestSenderRemembersFirstOutcomes(t *testing.T) {
 	got := s.fsm.SenderOutcomes(5, 1, 20)
 	want := []kernel.Result{
 		{Offset: -1}, {Offset: 1}, {Offset: -1, Err: &kernel.Error{Code: kernel.CodeSequenceGap}}, {Offset: -1, Err: errTooLarge},
-		{Offset: -1, Unmatched: true}, {Offset: -1, Err: errQueueFull}, {Offset: -1, Err: errUnknown}, {Offset: -1},
+		{Offset: -1, Unmatched: true}, {Offset: -1, Err: kernel.ErrQueueFull}, {Offset: -1, Err: errUnknown}, {Offset: -1},
 	}
 	equal := func(a, b kernel.Result) bool {
 		return a.Offset == b.Offset && a.Unmatched == b.Unmatched && errors.Is(a.Err, b.Err)

@@ -65,6 +65,9 @@ func (a *attempt) publish(r *publish.Republisher, t *metacache.Tenant, from topo
 		return
 	}
 
+	if !state.Offered && !state.Held {
+		route.OfferToWatches()
+	}
 	if route.Live && !state.Offered {
 		state.Offered = true
 		route.Offer()

@@ -98,6 +98,7 @@ func (r *round) release(m *message) {
 
 	route.Offer()
 	route.OfferToLogs()
+	route.OfferToWatches()
 	for _, a := range appends {
 		r.add(m, a)
 	}

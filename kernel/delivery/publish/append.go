@@ -84,6 +84,8 @@ type appender struct {
 	// Unconfirmed and Sequence.
 	request   datagroup.Append
 	rewritten *kernel.Record // allocated on first use
+	// uncounted is set while the current publish has Options.Sporadic and is not known to be stored.
+	uncounted *sporadicRate
 }
 
 // append makes one append, with the binding options of its target. An error means that nothing was
@@ -101,6 +103,10 @@ func (app *appender) append(a *Append, done kernel.Completion, token uint64) err
 	if a.forLog {
 		done = logInboxOutcome{done}
 	}
+	if app.uncounted != nil {
+		done = app.countSporadic(a, done)
+	}
+
 	req := &app.request
 	req.Targets = a.set
 	req.Names = a.names

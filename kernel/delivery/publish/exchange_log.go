@@ -148,12 +148,13 @@ func (o logInboxOutcome) Completed(token uint64, res kernel.Result) {
 func (p *Publisher) logReturned(route *resolvedRoute, r *kernel.Record, returned *func(), token uint64) error {
 	if route.logs.logged == 0 {
 		p.s.reportWithheld(route.logs.withheld)
+		p.offerToWatches(route, r)
 		return nil
 	}
 
 	if returned != nil {
 		j := &joint{to: p.sink, token: token, pending: 2} // the logs and the return
-		if err := p.sendReturned(route, r, j); err != nil {
+		if _, err := p.send(route, r, j, 0); err != nil {
 			return err
 		}
 		*returned = j.Release
@@ -162,7 +163,7 @@ func (p *Publisher) logReturned(route *resolvedRoute, r *kernel.Record, returned
 
 	outcome := make(chan error, 1)
 	p.request.More = false
-	if err := p.sendReturned(route, r, &callback{func(res kernel.Result) { outcome <- res.Err }}); err != nil {
+	if _, err := p.send(route, r, &callback{func(res kernel.Result) { outcome <- res.Err }}, 0); err != nil {
 		return err
 	}
 
@@ -173,13 +174,4 @@ func (p *Publisher) logReturned(route *resolvedRoute, r *kernel.Record, returned
 	case <-p.stop:
 		return kernel.NewError(kernel.CodeUnknown, "the connection closed before the exchange log stored the message")
 	}
-}
-
-// sendReturned is send for a mandatory message without matches, which is not retained.
-func (p *Publisher) sendReturned(route *resolvedRoute, r *kernel.Record, done kernel.Completion) error {
-	retain := p.opt.Retain
-	p.opt.Retain = false
-	_, err := p.send(route, r, done, 0)
-	p.opt.Retain = retain
-	return err
 }

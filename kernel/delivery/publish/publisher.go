@@ -2,6 +2,7 @@ package publish
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -80,11 +81,11 @@ func (s *Service) System(t *metacache.Tenant, done kernel.Completion) *Publisher
 	return p.Essential()
 }
 
-// HasReaders reports whether a binding, or a subscription on any node, may match a $SYS topic.
+// HasReaders reports whether a binding, or a subscription or watch on any node, may match a $SYS topic.
 func (s *Service) HasReaders(t *metacache.Tenant, topic string) bool {
 	var m routing.Match
 	t.Table().RouteName(&m, topic, &routing.Message{System: true})
-	return m.Dynamic || len(m.Topics)+len(m.Live)+len(m.Inboxes) > 0
+	return m.Dynamic || len(m.Topics)+len(m.Live)+len(m.Watches)+len(m.Inboxes) > 0
 }
 
 // FailFast makes a publish that was accepted just before an alarm fail with CodePressure instead
@@ -139,11 +140,35 @@ func (p *Publisher) Close() { p.sink.close() }
 //
 // A target that has seen the message's deduplication ID confirms and drops it. Non-durable
 // subscribers get a duplicate unless this node has confirmed the message.
+//
+// If Retains is true, the message also replaces the retained message of the key's MQTT topic, as with
+// Options.Retain. The user must be allowed to publish to that topic. The retained message counts as a
+// match if there is no other, so such a publish is never unroutable.
 func (p *Publisher) ToExchange(exchange, key string, r *kernel.Record, opt kernel.PublishOptions, token uint64) (matched int, err error) {
+	retain := Retains(exchange, r)
+	if retain {
+		if err := p.client.AllowRetain(key); err != nil {
+			return 0, err
+		}
+		p.begin(Options{Retain: true})
+		defer p.end()
+	}
+
 	p.opt.ID, p.request.More = opt.ID, opt.More
 	matched, err = p.toExchange(exchange, key, r, &opt, token)
 	p.opt.ID, p.request.More = kernel.DedupID{}, false
+	if retain && err == nil {
+		matched = max(matched, 1)
+	}
 	return matched, err
+}
+
+// Retains reports whether ToExchange retains a record: it has the retain flag and is addressed to
+// kernel.ExchangeTopic. A message that gets there by a binding, as a dead letter or after a delay is not
+// retained, because it would replace a newer value.
+func Retains(exchange string, r *kernel.Record) bool {
+	isFlag := func(h kernel.Header) bool { return h.Key == kernel.HeaderRetain }
+	return exchange == kernel.ExchangeTopic && slices.ContainsFunc(r.Headers, isFlag)
 }
 
 func (p *Publisher) toExchange(exchange, key string, r *kernel.Record, opt *kernel.PublishOptions, token uint64) (matched int, err error) {
@@ -175,8 +200,8 @@ func (p *Publisher) toExchange(exchange, key string, r *kernel.Record, opt *kern
 	if len(route.replies) > 0 {
 		route = p.existingReplies(route, opt.Mandatory)
 	}
-	routed := route.matched > 0
-	if opt.Mandatory && route.onlyInboxes() {
+	routed := route.matched > 0 || p.opt.Retain
+	if opt.Mandatory && route.onlyInboxes() && !p.opt.Retain {
 		if routed, err = p.s.askInboxes(route.inboxes); err != nil {
 			return 0, err
 		}
@@ -213,21 +238,6 @@ func (p *Publisher) toExchange(exchange, key string, r *kernel.Record, opt *kern
 		traffic.count(matched - len(route.inboxes))
 	}
 	return matched, err
-}
-
-// RetainAt is ToExchange that also retains the message. Only amq.topic supports it
-// (CodeInvalid), and the user must be allowed to publish to the key's MQTT topic
-// (CodeAccessRefused). An unroutable mandatory message is not retained.
-func (p *Publisher) RetainAt(exchange, key string, r *kernel.Record, opt kernel.PublishOptions, token uint64) (matched int, err error) {
-	if exchange != kernel.ExchangeTopic {
-		return 0, kernel.Errorf(kernel.CodeInvalid, "exchange", exchange, "only messages to '%s' can be retained", kernel.ExchangeTopic)
-	}
-	if err := p.client.AllowRetain(key); err != nil {
-		return 0, err
-	}
-	p.begin(Options{Retain: true})
-	defer p.end()
-	return p.ToExchange(exchange, key, r, opt, token)
 }
 
 // ToTopic publishes to an MQTT topic: to matching subscriptions, amq.topic bindings, and the
@@ -327,7 +337,10 @@ func (p *Publisher) Retain(name string, r *kernel.Record, token uint64) (matched
 // begin sets the options of the current publish. It must precede routing; see transient.Barrier.
 func (p *Publisher) begin(opt Options) {
 	p.opt, p.joined = opt, false
-	p.request.More = opt.Sporadic && p.s.sporadic.add(p.tenant, time.Now())
+	if opt.Sporadic {
+		p.uncounted = p.s.sporadic.of(p.tenant)
+		p.request.More = p.uncounted.high(time.Now())
+	}
 	p.request.Unconfirmed = opt.Unconfirmed && p.sink.done.Load() >= p.sent
 	if opt.Retain {
 		p.generation = p.s.cfg.Transient.Retains.Begin()
@@ -340,4 +353,5 @@ func (p *Publisher) end() {
 	}
 	p.opt, p.request.More = Options{}, false
 	p.request.Unconfirmed = false
+	p.uncounted = nil
 }

@@ -181,6 +181,9 @@ func (r *Route) Offer() {
 	}
 }
 
+// OfferToWatches shows the message to watches, which do not count as targets.
+func (r *Route) OfferToWatches() { r.feed(r.to.watches) }
+
 // OfferToLogs is Offer for the subscribers to the topics of exchange logs. It also counts the logs
 // that the message is withheld from.
 func (r *Route) OfferToLogs() {

@@ -21,16 +21,17 @@ type resolvedRoute struct {
 	delayed      []Append  // one per delayed exchange; only in dynamic results
 	rewrites     []rewrite // their topics are in targets but not in partitioned
 	live         []*routing.Subscription
-	forward      []kernel.TopicID // see datagroup.Append.Forward
-	replies      []string         // direct reply-to addresses
-	key          string           // routing key or topic name
-	name         string           // topic name that live subscribers see
-	matched      int              // includes inboxes
-	partitioned  []*routing.Topic // all topics, if any has several partitions; nil else
-	reliableLink bool             // a confirm may have to wait for other nodes
-	dynamic      bool             // it depends on the whole message, see Publisher.dynamic
-	noQueue      bool             // to the default exchange, and no queue has that name
-	revision     uint64           // of the table
+	watches      []*routing.Subscription // not counted in matched
+	forward      []kernel.TopicID        // see datagroup.Append.Forward
+	replies      []string                // direct reply-to addresses
+	key          string                  // routing key or topic name
+	name         string                  // topic name that live subscribers see
+	matched      int                     // includes inboxes
+	partitioned  []*routing.Topic        // all topics, if any has several partitions; nil else
+	reliableLink bool                    // a confirm may have to wait for other nodes
+	dynamic      bool                    // it depends on the whole message, see Publisher.dynamic
+	noQueue      bool                    // to the default exchange, and no queue has that name
+	revision     uint64                  // of the table
 	err          error
 	traffic      *exchangeCounters // set on routes from resolveKey and resolveName
 	logs         routeLogs
@@ -83,7 +84,7 @@ func (p *Publisher) existingReplies(route *resolvedRoute, ask bool) *resolvedRou
 // compile builds a route from a match, without its inboxes. key selects the partition unless the
 // record has its own key.
 func (s *Service) compile(table *routing.Table, m routing.Match, key, name string) *resolvedRoute {
-	p := &resolvedRoute{live: m.Live, key: key, name: name, matched: len(m.Topics) + len(m.Live), dynamic: m.Dynamic}
+	p := &resolvedRoute{live: m.Live, watches: m.Watches, key: key, name: name, matched: len(m.Topics) + len(m.Live), dynamic: m.Dynamic}
 	p.revision, p.reliableLink = table.Revision(), transient.HasReliableLink(m.Live)
 	p.forward = slices.Clone(m.Forward)
 	p.addReplies(m.Replies)
@@ -337,7 +338,7 @@ func (d *dynamic) resolve(table *routing.Table, exchange, key string) *resolvedR
 	m := &d.match
 	noQueue := missesQueue(exchange, m)
 	logs := d.s.addLogs(&d.logs, table, m, &d.msg)
-	d.to = resolvedRoute{live: m.Live, key: key, matched: len(m.Topics) + len(m.Live) + len(m.Delayed), noQueue: noQueue, skip: m.Skipped()}
+	d.to = resolvedRoute{live: m.Live, watches: m.Watches, key: key, matched: len(m.Topics) + len(m.Live) + len(m.Delayed), noQueue: noQueue, skip: m.Skipped()}
 	if from, ok := d.msg.Sender.(topology.Sender); ok {
 		d.to.err = from.Rights.Err()
 	}
@@ -353,7 +354,7 @@ func (d *dynamic) resolve(table *routing.Table, exchange, key string) *resolvedR
 	d.msg.Release()
 	// A publish to ExchangeTopic may be retained under its name.
 	d.to.name = d.name
-	if d.name == "" && (len(m.Live)+len(m.Options) > 0 || exchange == kernel.ExchangeTopic) {
+	if d.name == "" && (len(m.Live)+len(m.Watches)+len(m.Options) > 0 || exchange == kernel.ExchangeTopic) {
 		d.to.name = nameAt(exchange, key)
 	}
 	if len(m.Topics) > 0 {

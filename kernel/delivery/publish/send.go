@@ -44,6 +44,8 @@ func (p *Publisher) send(route *resolvedRoute, r *kernel.Record, done kernel.Com
 			p.s.cfg.Replies.Send(p.tenant.Name(), name, r, receipt, p.stop)
 		}
 	}
+	p.offerToWatches(route, r)
+
 	if j != nil {
 		j.Release()
 	} else if appends == 0 {
@@ -54,6 +56,17 @@ func (p *Publisher) send(route *resolvedRoute, r *kernel.Record, done kernel.Com
 		p.sent++
 	}
 	return route.matched, nil
+}
+
+// offerToWatches shows a message to the watches of its route.
+func (p *Publisher) offerToWatches(route *resolvedRoute, r *kernel.Record) {
+	if len(route.watches) == 0 {
+		return
+	}
+
+	p.message = kernel.TransientMessage{Name: route.name, Record: r}
+	p.feeder.Feed(p.tenant.Name(), route.watches, &p.message, nil)
+	p.message = kernel.TransientMessage{}
 }
 
 // store makes p.appends. If the publish has several parts, it returns their joint, which the caller

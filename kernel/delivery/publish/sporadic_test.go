@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 )
 
@@ -14,9 +15,10 @@ func TestSporadicPublishesWaitOnlyAmongManyOfTheirTenant(t *testing.T) {
 	waiting := func(tenant *metacache.Tenant, n int, interval time.Duration) (waited int) {
 		for range n {
 			now = now.Add(interval)
-			if rates.add(tenant, now) {
+			if rates.of(tenant).high(now) {
 				waited++
 			}
+			rates.of(tenant).add(now)
 		}
 		return waited
 	}
@@ -32,5 +34,33 @@ func TestSporadicPublishesWaitOnlyAmongManyOfTheirTenant(t *testing.T) {
 	}
 	if got := waiting(fleet, 1, time.Second); got != 0 {
 		t.Error("a publish after a quiet second waits, want it sent at once")
+	}
+}
+
+func TestOnlySporadicPublishesThatReachTheDiskAreCounted(t *testing.T) {
+	disk, memory := kernel.Location{Group: 1}, kernel.Location{Process: 1}
+	record, names := new(kernel.Record), []kernel.InboxName{{Name: "a"}}
+	queue := Append{target: &target{location: disk}, record: record}
+	inbox := Append{target: &target{location: disk, names: names}, record: record}
+	for name, c := range map[string]struct {
+		appends []Append
+		offset  int64 // of their outcomes
+		want    int
+	}{
+		"no subscribers":              {nil, -1, 0},
+		"two queues":                  {[]Append{queue, queue}, 0, 1},
+		"exclusive queue":             {[]Append{{target: &target{location: memory}, record: record}}, 0, 0},
+		"retained only":               {[]Append{{target: &target{location: disk}}}, -1, 0},
+		"inbox that stores it":        {[]Append{inbox}, 0, 1},
+		"inbox that does not need to": {[]Append{inbox}, -1, 0},
+	} {
+		rate := new(sporadicRate)
+		app := appender{uncounted: rate}
+		for i := 0; i < len(c.appends) && app.uncounted != nil; i++ {
+			app.countSporadic(&c.appends[i], &callback{func(kernel.Result) {}}).Completed(0, kernel.Result{Offset: c.offset})
+		}
+		if rate.current != c.want {
+			t.Errorf("%s: got %d counted publishes, want %d", name, rate.current, c.want)
+		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/delivery/publish"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel/shovelpb"
+	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
@@ -117,6 +118,10 @@ func (t *localTarget) toExchange(m *Message, token uint64, keepKey bool) error {
 	copyRecord(&t.record, m.View)
 	from := m.address()
 	setAddress(&t.record, m.Exchange, m.Key, from.ownKey || (keepKey && from.exchange != kernel.ExchangeDefault))
+	if m.Exchange == kernel.ExchangeTopic {
+		amqpmessage.ApplyRetainHeader(&t.record)
+	}
+
 	opt := kernel.PublishOptions{Mandatory: true}
 	if table, ok := reserved(m.View, kernel.HeaderTable); ok {
 		opt.Fields = fieldtable.FieldsOf(table)

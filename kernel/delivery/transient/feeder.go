@@ -63,6 +63,7 @@ func NewFeeder(stop <-chan struct{}) Feeder { return Feeder{stop: stop} }
 // Feed delivers a message to matching subscriptions, on the caller's goroutine, and keeps no
 // reference to it. At a full buffer an at-most-once delivery is discarded. For any other, Feed
 // waits briefly, and a subscriber that is still full is disconnected. receipt may be nil.
+// The list has either only watches or none. Neither Feed nor Drain waits for a watch.
 func (f *Feeder) Feed(tenant string, list []*routing.Subscription, m *kernel.TransientMessage, receipt Receipt) {
 	for _, s := range list {
 		if s.Link == nil {
@@ -85,9 +86,11 @@ func (f *Feeder) Feed(tenant string, list []*routing.Subscription, m *kernel.Tra
 
 	record, _ := proto.Marshal(kernelpb.NewRecord(m.Record)) // it has no string that could be invalid
 	name := []byte(m.Name)
+	watched := list[0].Watch
 	for _, c := range f.copies {
 		c.message.Name, c.message.Record = name, record
-		if number := c.link.send(c.message, note{tenant, c.reliable}, receipt, f.stop); number != 0 {
+		number := c.link.send(c.message, note{tenant: tenant, reliable: c.reliable, watched: watched}, receipt, f.stop)
+		if number != 0 && !watched {
 			f.remember(lastBatch{c.link, number})
 		}
 	}
@@ -130,9 +133,14 @@ func (f *Feeder) Drain(ctx context.Context) error {
 
 // deliver hands a message to a subscriber of this node.
 func (f *Feeder) deliver(s *routing.Subscription, m *kernel.TransientMessage) {
+	if s.Watch {
+		s.Feed.To.Offer(m, s.Handle)
+		return
+	}
 	if s.Feed.Offer(m, s.Handle) {
 		return
 	}
+
 	reliable := mustDeliver(s, m)
 	if !reliable || s.Feed.Overflowed() || !f.awaitSpace(s, m) {
 		s.Feed.Drop(m, reliable)

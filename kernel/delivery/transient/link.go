@@ -27,6 +27,9 @@ const (
 	redialMax = 500 * time.Millisecond
 )
 
+// watchBytes is the part of linkBytes that messages for watches may fill. The rest stays free for subscribers.
+const watchBytes = linkBytes / 16
+
 // link sends this node's publishes to the subscribers of another process, and keeps that
 // process's filters in the routing tables. While the stream is broken, the filters stay and the
 // messages are kept for the next one, until the process ends or the link is full.
@@ -72,6 +75,7 @@ type batch struct {
 type note struct {
 	tenant   string
 	reliable bool
+	watched  bool // it is only for watches, so its loss is no discard
 }
 
 func (s *Service) startLink(self string, owner, process kernel.ProcessID) *link {
@@ -157,7 +161,8 @@ func (l *link) send(m *transientpb.Message, n note, receipt Receipt, stop <-chan
 		l.mu.Lock()
 	}
 
-	if l.closed || l.bytes >= linkBytes {
+	full := l.bytes >= linkBytes || (n.watched && l.bytes >= watchBytes)
+	if l.closed || full {
 		l.discard(m, n)
 		return 0
 	}
@@ -197,6 +202,10 @@ func (l *link) awaitBatch(ctx context.Context, number uint64) error {
 
 // discard counts a message that may not have been delivered. l.mu is held.
 func (l *link) discard(m *transientpb.Message, n note) {
+	if n.watched {
+		return
+	}
+
 	l.s.cfg.Discards.Add(kernel.DiscardUnreachable, 1, kernel.DiscardSource{Tenant: n.tenant})
 	if n.reliable {
 		for _, id := range m.Filters {
@@ -319,7 +328,7 @@ func (l *link) putFilter(f *transientpb.Filter) {
 		return
 	}
 
-	entry := &routing.Subscription{ID: l.s.ids.Add(1), Filter: string(f.Text), Handle: f.Id, Link: l}
+	entry := &routing.Subscription{ID: l.s.ids.Add(1), Filter: string(f.Text), Handle: f.Id, Watch: f.Watch, Link: l}
 	if old := l.filters[f.Id]; old != nil {
 		t, entry.ID = old.tenant, old.entry.ID
 	}

@@ -17,6 +17,8 @@ type Spec struct {
 	QoS    byte
 	Handle uint64 // passed to To.Offer
 	To     kernel.TransientSubscriber
+	// Watch is routing.Subscription.Watch. QoS must be 0. What a watch gets or misses is not counted.
+	Watch bool
 	// Replaces, if not nil, is the client's subscription to the same filter. It ends, and no
 	// message is missed in between.
 	Replaces *Subscription
@@ -36,6 +38,7 @@ type Subscription struct {
 type filterKey struct {
 	tenant *metacache.Tenant
 	text   string
+	watch  bool
 }
 
 // filter holds this node's subscriptions to one topic filter. Service.mu guards it.
@@ -60,7 +63,7 @@ func SubscriptionBytes(filter string) int64 {
 func (s *Service) Subscribe(c *topology.Client, spec Spec) *Subscription {
 	t, counters := c.Tenant(), c.Counters()
 	sub := &Subscription{entry: routing.Subscription{
-		Filter: spec.Filter, QoS: spec.QoS, Handle: spec.Handle, MayRead: c.PlainReader(spec.Filter),
+		Filter: spec.Filter, QoS: spec.QoS, Handle: spec.Handle, Watch: spec.Watch, MayRead: c.PlainReader(spec.Filter),
 		Feed: &routing.Feed{
 			To: spec.To, Out: &counters.Out, OutBytes: &counters.OutBytes,
 			Discards: s.cfg.Discards, Tenant: t.Name(), Client: c.Info().ClientID, User: c.Identity().User, Overlap: spec.Overlap,
@@ -74,7 +77,7 @@ func (s *Service) Subscribe(c *topology.Client, spec Spec) *Subscription {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	key := filterKey{t, spec.Filter}
+	key := filterKey{t, spec.Filter, spec.Watch}
 	f := s.filters[key]
 	if f == nil {
 		f = &filter{filterKey: key, id: s.ids.Add(1) << 1}

@@ -309,6 +309,16 @@ func isTrue(tag byte, v []byte) bool {
 	return (tag == 't' && v[0] != 0) || (tag == 'S' && (string(v) == "true" || string(v) == "1"))
 }
 
+// ApplyRetainHeader turns the header x-mqtt-retain of a stored message into the retain flag, as Build does
+// for a publish to kernel.ExchangeTopic. In a publish to another exchange it has stayed an ordinary header.
+func ApplyRetainHeader(r *kernel.Record) {
+	for i, h := range r.Headers {
+		if h.Key == headerRetain && isTrue('S', h.Value) {
+			r.Headers[i] = kernel.Header{Key: kernel.HeaderRetain, Value: bytesOf("1")}
+		}
+	}
+}
+
 // storedName returns the record header name for an application header.
 func (b *Builder) storedName(name string) string {
 	if !isPropertyName(name) && !strings.HasPrefix(name, kernel.HeaderReserved) {

@@ -112,6 +112,9 @@ func LimitsUnder(policies *policy.Set, t *kernel.Topic, g *catalog.ShareGroup) *
 		if !l.DeadLetter || l.Overflow != kernel.RejectPublish || q.Type != kernel.Quorum {
 			l.AtLeastOnce = false // otherwise the queue would grow without bound
 		}
+		if refusesForReader(g, &l) {
+			l.MaxLength, l.MaxBytes = kernel.Unlimited, kernel.Unlimited
+		}
 	case !g.Address.IsPrivate(): // an MQTT shared subscription
 		p := undeclaredLimits(policies, g)
 		l.Retry = p.Retry
@@ -124,6 +127,26 @@ func LimitsUnder(policies *policy.Set, t *kernel.Topic, g *catalog.ShareGroup) *
 		return nil
 	}
 	return &l
+}
+
+// refusesForReader reports whether l would let a group other than the queue's own refuse the publishes to
+// its topic. Such a group only reads the topic, and must not stop its producers or its other readers.
+// Its length limits then do not apply: to drop its oldest records instead would lose what
+// the overflow mode asks to keep.
+func refusesForReader(g *catalog.ShareGroup, l *kernel.Limits) bool {
+	return !g.Address.IsOwn() && l.Overflow != kernel.DropHead && (l.MaxLength >= 0 || l.MaxBytes >= 0)
+}
+
+// IgnoresLengthLimit reports whether a share group of topic has a length limit that does not apply,
+// because it would refuse publishes and the group is not the queue's own.
+func (t *Tenant) IgnoresLengthLimit(topic *kernel.Topic, g *catalog.ShareGroup) bool {
+	q := queueOf(topic, g)
+	if q == nil || g.Address.IsOwn() {
+		return false
+	}
+
+	l := queuePolicies(t.Policies(), topic, g, q).Limits(q)
+	return refusesForReader(g, &l)
 }
 
 // undeclaredLimits returns the limits that a share group would have as a classic queue.

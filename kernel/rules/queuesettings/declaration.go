@@ -116,6 +116,8 @@ func (d *Declaration) conflict(s *Setting, v any) string {
 		return "routing_key_but_no_dlx_defined"
 	case additional && (s.is(ofLog) || (stream && s.Name == MaxLengthBytes)):
 		return "not valid for a share address; set it on the queue that owns the topic"
+	case additional && s.Name == Overflow && v != overflowModes[kernel.DropHead] && d.hasLengthLimit():
+		return "not valid with a length limit on a share address, because only the queue that owns the topic may refuse publishes; use drop-head"
 	case !additional && s.Name == StartOffset:
 		return "valid only for an additional share group ($share/<group>/<queue>)"
 	case stream && s.Name == Retention:
@@ -174,6 +176,10 @@ func (d *Declaration) checkFlags(tenant string) error {
 	}
 
 	return refuse("invalid property '%s' for queue '%s' in vhost '%s'", property, d.Name, tenant)
+}
+
+func (d *Declaration) hasLengthLimit() bool {
+	return Find(d.Arguments, MaxLength) != nil || Find(d.Arguments, MaxLengthBytes) != nil
 }
 
 // isAdditionalGroup reports whether name is the address of a share group other than

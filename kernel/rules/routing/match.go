@@ -173,6 +173,8 @@ func (m *Message) fields() []kernel.Field {
 type Match struct {
 	Topics []*Topic
 	Live   []*Subscription
+	// Watches lists the subscriptions that see the message but are no destinations; see Subscription.Watch.
+	Watches []*Subscription
 	// Inboxes lists the inbox topics whose sessions may subscribe to one of Names. Only their
 	// leaders know whether one does. They are not in Topics.
 	Inboxes []*Topic
@@ -220,6 +222,7 @@ type redirect struct {
 func (m *Match) Release() {
 	clear(m.Topics)
 	clear(m.Live)
+	clear(m.Watches)
 	clear(m.Inboxes)
 	clear(m.Names)
 	clear(m.Replies)
@@ -230,6 +233,7 @@ func (m *Match) Release() {
 func (m *Match) reset() {
 	m.Topics = m.Topics[:0]
 	m.Live = m.Live[:0]
+	m.Watches = m.Watches[:0]
 	m.Inboxes = m.Inboxes[:0]
 	m.Names = m.Names[:0]
 	m.names.reset()
@@ -560,6 +564,11 @@ func (t *Table) filtered(m *Match, name string, several bool) {
 	t.live.match(&filterGrammar, name, func(s *Subscription) {
 		if (several && m.live.add(s)) || (!several && !m.live.has(s)) {
 			m.Live = append(m.Live, s)
+		}
+	})
+	t.watches.match(&filterGrammar, name, func(s *Subscription) {
+		if !several || m.live.add(s) {
+			m.Watches = append(m.Watches, s)
 		}
 	})
 }

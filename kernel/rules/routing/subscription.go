@@ -68,6 +68,9 @@ type Subscription struct {
 	QoS    byte
 	Handle uint64 // passed to Offer
 	Feed   *Feed
+	// Watch marks a subscription that only shows an operator what is published to MQTT topics. It is no
+	// destination, so it is matched in Match.Watches and nowhere else.
+	Watch bool
 	// MayRead reports whether the subscriber may read the queue or Kafka topic of a
 	// name. Nil allows all.
 	MayRead func(name string) bool
@@ -83,21 +86,31 @@ type Subscription struct {
 // PutSubscription adds a non-durable subscription.
 func (t *Table) PutSubscription(s *Subscription) *Table {
 	c := *t
-	c.live = c.live.put(&filterGrammar, s.Filter, s.id(), s)
+	list := c.listOf(s)
+	*list = list.put(&filterGrammar, s.Filter, s.id(), s)
 	return &c
 }
 
 // DropSubscription removes a non-durable subscription.
 func (t *Table) DropSubscription(s *Subscription) *Table {
 	c := *t
-	c.live = c.live.delete(&filterGrammar, s.Filter, s.id())
+	list := c.listOf(s)
+	*list = list.delete(&filterGrammar, s.Filter, s.id())
 	return &c
+}
+
+func (t *Table) listOf(s *Subscription) *trie[*Subscription] {
+	if s.Watch {
+		return &t.watches
+	}
+	return &t.live
 }
 
 // WithSubscriptionsOf replaces the non-durable subscriptions with those of other.
 func (t *Table) WithSubscriptionsOf(other *Table) *Table {
 	c := *t
 	c.live = other.live
+	c.watches = other.watches
 	return &c
 }
 

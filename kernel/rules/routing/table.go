@@ -36,7 +36,8 @@ type Table struct {
 	filters   trie[*Topic]
 	inboxes   inboxIndex
 	live      trie[*Subscription]
-	targets   pmap.Map[*edge] // all bindings, by target, exchange, ...
+	watches   trie[*Subscription] // see Subscription.Watch
+	targets   pmap.Map[*edge]     // all bindings, by target, exchange, ...
 	bindings  int
 
 	revision            uint64

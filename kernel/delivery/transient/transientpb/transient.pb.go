@@ -283,6 +283,7 @@ type Filter struct {
 	Tenant        []byte                 `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	Text          []byte                 `protobuf:"bytes,3,opt,name=text,proto3" json:"text,omitempty"`
 	Reliable      bool                   `protobuf:"varint,4,opt,name=reliable,proto3" json:"reliable,omitempty"` // a subscriber has QoS 1 or 2
+	Watch         bool                   `protobuf:"varint,5,opt,name=watch,proto3" json:"watch,omitempty"`       // the subscribers are watches, which are no destinations
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -345,6 +346,13 @@ func (x *Filter) GetReliable() bool {
 	return false
 }
 
+func (x *Filter) GetWatch() bool {
+	if x != nil {
+		return x.Watch
+	}
+	return false
+}
+
 var File_kernel_delivery_transient_transientpb_transient_proto protoreflect.FileDescriptor
 
 const file_kernel_delivery_transient_transientpb_transient_proto_rawDesc = "" +
@@ -368,12 +376,13 @@ const file_kernel_delivery_transient_transientpb_transient_proto_rawDesc = "" +
 	"\brevision\x18\x03 \x01(\x04R\brevision\x12\x12\n" +
 	"\x04more\x18\x04 \x01(\bR\x04more\x12\x18\n" +
 	"\aversion\x18\x05 \x01(\x04R\aversion\x12\x1c\n" +
-	"\tdelivered\x18\x06 \x01(\rR\tdelivered\"`\n" +
+	"\tdelivered\x18\x06 \x01(\rR\tdelivered\"v\n" +
 	"\x06Filter\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\fR\x06tenant\x12\x12\n" +
 	"\x04text\x18\x03 \x01(\fR\x04text\x12\x1a\n" +
-	"\breliable\x18\x04 \x01(\bR\breliable2L\n" +
+	"\breliable\x18\x04 \x01(\bR\breliable\x12\x14\n" +
+	"\x05watch\x18\x05 \x01(\bR\x05watch2L\n" +
 	"\tTransient\x12?\n" +
 	"\x04Feed\x12\x18.trivium.transient.Batch\x1a\x19.trivium.transient.Update(\x010\x01BEZCgithub.com/trivium-mq/trivium/kernel/delivery/transient/transientpbb\x06proto3"
 

@@ -14,9 +14,11 @@ import (
 // log, and the consumers get it at once with datagroup.NoOffset. That saves the commits of the message,
 // of the cursors and of the trim, each of which writes a page to the disk.
 //
-// Order is kept because the publisher has no earlier message in flight (datagroup.Append.Unconfirmed),
-// no other publisher has one in this data group, the lists have all committed records, and each session
-// has been given all its entries. The publisher's next message follows the return of Append.
+// The order of each publisher is kept (MQTT 5, section 4.6), because it has no earlier message in flight
+// (datagroup.Append.Unconfirmed), the lists have all committed records, and each session has been given
+// all its entries. The publisher's next message follows the return of Append. The message may overtake
+// one of another publisher that is being committed. Waiting for that would start the next commit, so on a
+// slow disk no message would bypass the log again.
 
 // recipient is a subscription that gets a message from memory.
 type recipient struct {
@@ -69,7 +71,7 @@ func (p *bypass) reserve(b *box, m *matcher, names []kernel.InboxName) bool {
 	defer b.mu.Unlock()
 	defer func() { clear(p.subscriptions) }()
 
-	mayDeliver := b.err() == nil && !b.x.paused.Load() && b.store.HasLease() && !b.store.Committing()
+	mayDeliver := b.err() == nil && !b.x.paused.Load() && b.store.HasLease()
 	if !mayDeliver || b.anyOnline() || b.indexed < b.end() || !p.findSubscriptions(b.lists, m.match(b.lists.index, names)) {
 		return false
 	}

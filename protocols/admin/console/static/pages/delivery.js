@@ -27,10 +27,13 @@ export function PauseButton({ queue }) {
   return html`<${Button} icon=${queue.paused ? "play" : "pause"} onClick=${() => togglePause(queue)}>${queue.paused ? "Resume" : "Pause"}<//>`;
 }
 
+const limitIgnored = "Does not apply: only the queue that owns the topic may refuse publishes";
+
 export function DeliveryBadges({ queue }) {
   return html`
     ${queue.state === "blocked" && html`<${Badge} tone="bad" title="Some of its messages are lost; see the Cluster page">blocked<//>`}
     ${queue.paused && html`<${Badge} tone="warn" title="Delivery is paused">paused<//>`}
+    ${queue.length_limit_ignored && html`<${Badge} tone="warn" title=${limitIgnored}>limit ignored<//>`}
     ${queue.order_by && html`<${Badge} title="Ordered by ${orderedBy(queue)}">ordered<//>`}
     ${queue.delayed_retry && html`<${Badge} title="Retries wait ${retryDelay(queue.delayed_retry)}">delayed retry<//>`}`;
 }
@@ -43,5 +46,9 @@ export function delayedStat({ delayed_retry, messages_delayed }) {
 /** Returns the items of Facts for a queue's delivery settings. */
 export function deliveryFacts(queue) {
   const retry = queue.delayed_retry;
-  return [queue.order_by && ["Ordered by", orderedBy(queue)], retry && ["Delayed retry", `${retried[retry.type]} wait ${retryDelay(retry)}`]];
+  return [
+    queue.length_limit_ignored && ["Length limit", limitIgnored],
+    queue.order_by && ["Ordered by", orderedBy(queue)],
+    retry && ["Delayed retry", `${retried[retry.type]} wait ${retryDelay(retry)}`],
+  ];
 }
