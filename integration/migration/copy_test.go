@@ -148,6 +148,7 @@ func TestCopyFollowsItsSource(t *testing.T) {
 	target.migrate(0, source.uri())
 	grown, err := source.admin.UpdatePartitions(t.Context(), 2, "events")
 	harness.Must(t, errors.Join(err, grown.Error()))
+	source.awaitPartitions("events", 2)
 	source.begin(records("events", 2, 10))(kgo.TryCommit)
 	wait.Equal(t, "the obstacles", "", func() string {
 		return target.finishWith(finishRequest{Reading: target.reading(), Keep: []string{"readers"}})

@@ -20,6 +20,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"github.com/trivium-mq/trivium/integration/harness"
@@ -133,6 +134,35 @@ func (s *side) create(topic string, partitions int32, settings ...string) {
 		_, err := s.admin.CreateTopic(s.t.Context(), partitions, 1, config, topic)
 		return err
 	})
+	s.awaitPartitions(topic, int(partitions))
+}
+
+// awaitPartitions waits until every broker knows n partitions of a topic, and their leaders answer.
+func (s *side) awaitPartitions(topic string, n int) {
+	s.t.Helper()
+	c := s.dial()
+	defer c.Close()
+
+	wait.NoError(s.t, "the partitions of "+topic, func() error {
+		req := kmsg.NewPtrMetadataRequest()
+		req.Topics = []kmsg.MetadataRequestTopic{{Topic: &topic}}
+		cluster, err := req.RequestWith(s.t.Context(), c)
+		if err != nil {
+			return err
+		}
+
+		for _, broker := range cluster.Brokers {
+			resp, err := req.RequestWith(s.t.Context(), c.Broker(int(broker.NodeID)))
+			if err != nil {
+				return err
+			}
+			if got := len(resp.Topics[0].Partitions); got != n {
+				return fmt.Errorf("broker %d: got %d partitions, want %d", broker.NodeID, got, n)
+			}
+		}
+		return nil
+	})
+	wait.Equal(s.t, "the partitions with offsets", n, func() int { return len(s.bounds(topic)) })
 }
 
 // records returns n records for the first partitions of a topic. Their timestamps are an hour old.

@@ -216,8 +216,10 @@ func (r *randomRound) change() string {
 		s.setShareStart(r.share, r.plain, r.offsetIn(s))
 		return fmt.Sprint("move the share group; in Kafka: ", s == source)
 	case 11:
-		_, err := source.admin.CreatePartitions(t.Context(), 1, r.plain)
+		count := len(source.bounds(r.plain)) + 1
+		_, err := source.admin.UpdatePartitions(t.Context(), count, r.plain)
 		harness.Must(t, err)
+		source.awaitPartitions(r.plain, count)
 		return "add a partition"
 	}
 
