@@ -1,6 +1,9 @@
 package kernel
 
-import "time"
+import (
+	"math"
+	"time"
+)
 
 // Outcome is a consumer's acknowledgement type (KIP-932).
 type Outcome uint8
@@ -14,7 +17,11 @@ const (
 	Cancel                 // requeue a record that never reached its consumer; the delivery is not counted
 	Nack                   // Release by basic.nack, which a group with delayed retry does not count
 	Fail                   // Release by basic.reject, which delayed retry treats like the loss of the consumer
+	PutBack                // requeue a record that its consumer got and did not try; no failure, but delayed retry treats it like Nack
 )
+
+// UnlimitedCapacity is the capacity of a consumer that holds any number of records.
+const UnlimitedCapacity = math.MaxInt32
 
 // Ack settles the records First to Last of a partition.
 type Ack struct {
@@ -63,8 +70,8 @@ type ConsumerOptions struct {
 	// OneCopy makes the consumer of a session's inbox receive a message once, for the subscription
 	// with the highest QoS, however many of them match it.
 	OneCopy bool
-	// Tag names the consumer in listings; Channel is the number of its channel
-	// there, and Prefetch how many records it may hold (0 = unlimited).
+	// Tag, Channel and Prefetch describe the consumer in listings: its name, the number of its
+	// channel, and the limit that its client has set (0 = none). They do not affect delivery.
 	Tag      string
 	Channel  int
 	Prefetch int

@@ -46,6 +46,9 @@ func NewPrefetchProxy(report func(unused, wanted int)) *SharedPrefetch {
 	return p
 }
 
+// IsProxy reports whether NewPrefetchProxy has made p. A proxy without units may get some after a round trip.
+func (p *SharedPrefetch) IsProxy() bool { return p.report != nil }
+
 func poolLimit(n int) int {
 	if n <= 0 {
 		return math.MaxInt32

@@ -249,4 +249,7 @@ type Queue struct {
 	// Declarer is the auth.Subject whose current permissions decide which MQTT topics and shared
 	// names the queue's dead letters may reach. It is empty for the operator, who has all.
 	Declarer string
+	// Implicit marks a durable queue that was declared for a client that only named it. No client has
+	// chosen its durability, so a declaration of a non-durable queue is accepted too.
+	Implicit bool
 }

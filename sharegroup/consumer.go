@@ -44,9 +44,6 @@ type Options struct {
 	// Connection, unless it is 0, identifies consumers that die together. Those batch limits
 	// apply to the sum of their suspect records.
 	Connection uint64
-	// Prefetch is how many records the consumer may hold, if its credit comes in smaller steps. See
-	// Group.Room.
-	Prefetch int
 }
 
 // consumer is one consumer in a Group.
@@ -93,7 +90,6 @@ func (g *Group) Join(opt Options) (ConsumerID, error) {
 		exclusive: opt.Exclusive && !opt.Pull, pull: opt.Pull, priority: opt.Priority, timeout: opt.Timeout,
 		wasActive: opt.WasActive && g.policy.DeferElection, joined: 1<<63 | g.joins, batch: opt.Batch,
 		throttle: throttleState{connection: opt.Connection, exempt: opt.Unthrottled || opt.Auto, fetchLimit: unlimited},
-		room:     room{prefetch: opt.Prefetch},
 	}
 
 	if opt.Since > 0 {

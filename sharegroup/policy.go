@@ -40,7 +40,7 @@ type Policy struct {
 	// RequeueLast puts a record that a consumer returns with Nack or Fail behind those that are ready, as
 	// RabbitMQ's quorum queues do without a delivery limit. It has no effect with OrderBy.
 	RequeueLast bool
-	// UnlimitedRoom is the free prefetch that Group.Room assumes for a consumer with UnlimitedPrefetch.
+	// UnlimitedRoom is the free capacity that Group.Room assumes for a consumer with UnlimitedCapacity.
 	UnlimitedRoom int
 	// Retry delays redeliveries.
 	Retry RetryPolicy

@@ -8,7 +8,7 @@ import (
 // RetryPolicy delays the redelivery of records, like RabbitMQ 4.3's delayed retry. The zero value
 // delays nothing. It needs Group.SetClock.
 type RetryPolicy struct {
-	// Returned delays the outcomes Return and Nack. Failed delays Fail, expired locks and the
+	// Returned delays the outcomes Return, Nack and PutBack. Failed delays Fail, expired locks and the
 	// records of lost consumers.
 	Returned, Failed bool
 	// The delay is Min times the failure count, at least Min and at most Max, in milliseconds.
@@ -22,7 +22,7 @@ type RetryPolicy struct {
 func (p RetryPolicy) Enabled() bool { return p.Returned || p.Failed }
 
 func (p RetryPolicy) delays(how Outcome) bool {
-	return (p.Failed && how == Fail) || (p.Returned && (how == Return || how == Nack))
+	return (p.Failed && how == Fail) || (p.Returned && (how == Return || how == Nack || how == PutBack))
 }
 
 func (p RetryPolicy) delay(acquired, failed uint16) int64 {

@@ -2,23 +2,23 @@ package sharegroup
 
 import "math"
 
-// An adapter grants credit in steps that are smaller than a consumer's prefetch, to bound its buffers. A
+// An adapter grants credit in steps that are smaller than a consumer's capacity, to bound its buffers. A
 // burst may therefore use up the credit of a consumer that has room for all of it. Length limits and TTLs
-// must not discard such records, so the rest of the prefetch counts as room too.
+// must not discard such records, so the rest of the capacity counts as room too.
 //
-// The next grant comes at once unless the client does not read. The rest of the prefetch therefore stops
+// The next grant comes at once unless the client does not read. The rest of the capacity therefore stops
 // counting if the group has not caught up within maxCreditWait after the consumer first ran out of credit.
-// That also bounds the backlog if the prefetch is unlimited.
+// That also bounds the backlog if the capacity is unlimited.
 
 // maxCreditWait is in nanoseconds.
 const maxCreditWait = 2_000_000_000
 
-// UnlimitedPrefetch is the Options.Prefetch of a consumer that may hold any number of records.
-const UnlimitedPrefetch = math.MaxInt32
+// UnlimitedCapacity is the capacity of a consumer that may hold any number of records.
+const UnlimitedCapacity = math.MaxInt32
 
 // room is a consumer's part of the state.
 type room struct {
-	prefetch int    // see Options.Prefetch
+	capacity int    // see SetCapacity
 	backlog  uint64 // 1 + groupRoom.backlog when it last ran out of credit
 	until    int64  // end of maxCreditWait in that backlog
 }
@@ -33,11 +33,19 @@ type groupRoom struct {
 
 // ranOut notes that a consumer has used up its credit.
 func (r *groupRoom) ranOut(c *consumer) {
-	if c.room.prefetch > 0 && c.room.backlog <= r.backlog {
+	if c.room.capacity > 0 && c.room.backlog <= r.backlog {
 		c.room.backlog = r.backlog + 1
 		c.room.until = r.now + maxCreditWait
 		r.until = c.room.until
 		r.behind = true
+	}
+}
+
+// ExpectCredit declares that a consumer without credit is about to get more. Its free capacity counts as if
+// it had just used up its credit.
+func (g *Group) ExpectCredit(id ConsumerID) {
+	if c := g.byID[id]; c != nil {
+		g.room.ranOut(c)
 	}
 }
 
@@ -49,15 +57,16 @@ func (g *Group) noteCaughtUp() {
 	}
 }
 
-// SetPrefetch changes Options.Prefetch.
-func (g *Group) SetPrefetch(id ConsumerID, prefetch int) {
+// SetCapacity says how many records a consumer's client would hold, including those that it has. It is 0 at
+// first, so that only the credit counts as room.
+func (g *Group) SetCapacity(id ConsumerID, capacity int) {
 	if c := g.byID[id]; c != nil {
-		c.room.prefetch = prefetch
+		c.room.capacity = capacity
 	}
 }
 
 // Room returns how many records the consumers are about to take without settling any: their credit and
-// the rest of their prefetch. It stops counting at most.
+// the rest of their capacity. It stops counting at most.
 func (g *Group) Room(most int64) int64 {
 	if g.policy.Paused {
 		return 0
@@ -72,17 +81,17 @@ func (g *Group) Room(most int64) int64 {
 		keepsUp := c.credit > 0 && c.room.backlog <= g.room.backlog
 		expected := keepsUp || g.room.now < c.room.until
 		if expected && !c.stopped && !c.throttle.paused && g.eligible(c) {
-			n += int64(max(g.freePrefetch(c)-c.credit, 0))
+			n += int64(max(g.freeCapacity(c)-c.credit, 0))
 		}
 	}
 	return min(n, most)
 }
 
-func (g *Group) freePrefetch(c *consumer) int {
-	if c.room.prefetch == UnlimitedPrefetch {
+func (g *Group) freeCapacity(c *consumer) int {
+	if c.room.capacity == UnlimitedCapacity {
 		return g.policy.UnlimitedRoom
 	}
-	return c.room.prefetch - g.Held(c.Consumer)
+	return c.room.capacity - g.Held(c.Consumer)
 }
 
 // AwaitsCredit reports whether Room may fall as time passes. A caller that relies on Room must call Pump

@@ -11,7 +11,8 @@ func wantRoom(t *testing.T, g *Group, when string, want int64) {
 
 func TestFreePrefetchIsRoomUntilCreditIsOverdue(t *testing.T) {
 	g, _ := newGroup(t, Policy{}, 100)
-	id := join(t, g, Options{Prefetch: 250}, 16)
+	id := join(t, g, Options{}, 16)
+	g.SetCapacity(id, 250)
 	wantRoom(t, g, "of an idle consumer", 250)
 
 	g.Pump(0, 1000)
@@ -33,9 +34,9 @@ func TestFreePrefetchIsRoomUntilCreditIsOverdue(t *testing.T) {
 	wantRoom(t, g, "after it has caught up", 150)
 }
 
-func TestUnlimitedPrefetchIsTheRoomOfThePolicy(t *testing.T) {
+func TestUnlimitedCapacityIsTheRoomOfThePolicy(t *testing.T) {
 	g, _ := newGroup(t, Policy{UnlimitedRoom: 50}, 100)
-	join(t, g, Options{Prefetch: UnlimitedPrefetch}, 80)
+	g.SetCapacity(join(t, g, Options{}, 80), UnlimitedCapacity)
 	wantRoom(t, g, "with more credit than that", 80)
 
 	g.Pump(0, 1000)

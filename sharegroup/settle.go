@@ -19,7 +19,8 @@ type Outcome uint8
 // (Kafka's type 0). Release and Fail requeue it; Fail counts a failure. Renew restarts
 // its lock. Cancel requeues a record that never reached the consumer and takes back its
 // delivery count. Return and Nack are Fail by a consumer that asks for a retry, which
-// RetryPolicy tells apart. Under an enabled RetryPolicy, Nack counts no failure.
+// RetryPolicy tells apart. Under an enabled RetryPolicy, Nack counts no failure. PutBack is
+// a Nack that never counts one.
 const (
 	Accept Outcome = iota + 1
 	Release
@@ -30,6 +31,7 @@ const (
 	Cancel
 	Return
 	Nack
+	PutBack
 )
 
 // fails reports whether an outcome requeues a record that its consumer did not process.
@@ -88,7 +90,7 @@ func (w *Window) Settle(a Ack, now int64) (Settled, error) {
 		return Settled{}, ErrStale
 	}
 
-	if a.Outcome == Release || a.Outcome.fails() || a.Outcome == Cancel {
+	if a.Outcome == Release || a.Outcome.fails() || a.Outcome == Cancel || a.Outcome == PutBack {
 		w.wake()
 	}
 	res := Settled{Records: n}
@@ -252,7 +254,7 @@ func (w *Window) requeue(p *page, i int, how Outcome, last bool) {
 	}
 
 	switch {
-	case f.policy.over(s.failed):
+	case how != PutBack && f.policy.over(s.failed):
 		w.markDead(Dead{offset, s.acquired, s.failed, OverLimit})
 	case f.policy.Retry.delays(how):
 		w.delay(offset, p.history(i))

@@ -35,7 +35,7 @@ func (w *Window) withholdSuspect(offset int64) {
 
 // requeuesLast reports whether a record that is settled in this way goes behind the ready ones.
 func (f *inFlight) requeuesLast(how Outcome) bool {
-	asked := how == Nack || how == Fail
+	asked := how == Nack || how == Fail || how == PutBack
 	othersWait := f.returned > 0 || f.unread() > 0 || f.aside.withheld > 0
 	return asked && othersWait && f.policy.RequeueLast && f.policy.OrderBy == ""
 }

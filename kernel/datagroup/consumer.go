@@ -81,14 +81,15 @@ type consumer struct {
 	// changed wakes the calls that wait for a leader, for the end of a pause or for a stop.
 	changed kernel.Notifier
 
-	stopped bool         // it gets no more deliveries
-	left    bool         // it has given up its records
-	reason  error        // why the leader has ended it, or nil
-	credit  int          // granted and not delivered
-	resume  []int64      // next offset by partition if it replays, else nil
-	acks    []kernel.Ack // wait for a leader
-	calls   *qos2State   // nil before the first QoS 2 call
-	ledger  ledger
+	stopped  bool         // it gets no more deliveries
+	left     bool         // it has given up its records
+	reason   error        // why the leader has ended it, or nil
+	credit   int          // granted and not delivered
+	capacity int          // see SetCapacity
+	resume   []int64      // next offset by partition if it replays, else nil
+	acks     []kernel.Ack // wait for a leader
+	calls    *qos2State   // nil before the first QoS 2 call
+	ledger   ledger
 
 	topic        *kernel.Topic // says which partitions a member expects; nil for other consumers
 	inherited    bool          // lastLink is a link of the data group from which its partitions came
@@ -279,6 +280,7 @@ func (a *attachment) start() {
 	c.requestConfirm()
 	c.flush()
 	if !c.stopped {
+		a.inner.SetCapacity(c.capacity)
 		a.inner.Credit(c.credit)
 	}
 
@@ -538,6 +540,16 @@ func (c *consumer) Credit(n int) {
 	c.credit += n
 	if c.attachment != nil {
 		c.attachment.inner.Credit(n)
+	}
+}
+
+// SetCapacity implements Consumer.
+func (c *consumer) SetCapacity(n int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.capacity = n
+	if c.attachment != nil {
+		c.attachment.inner.SetCapacity(n)
 	}
 }
 

@@ -274,6 +274,9 @@ func (served *servedConsumer) update(r *datagrouppb.ConsumerRequest) {
 		callQoS2(served.inner, qos2Call{q.Kind, id, kernel.RecordID{Partition: q.Partition, Offset: q.Offset}})
 	}
 
+	if r.Capacity != nil {
+		served.inner.SetCapacity(int(*r.Capacity))
+	}
 	if r.Credit > 0 {
 		c.mu.Lock()
 		served.grant()

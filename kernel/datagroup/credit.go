@@ -37,12 +37,13 @@ const (
 
 // creditState is the credit of a topicConsumer, whose mu guards it.
 type creditState struct {
-	credit  int  // granted and not delivered
-	exact   bool // excess records can be returned; those that are settled on delivery cannot
-	paused  bool // all deliveries are excess
-	turn    int  // the member that is served first
-	ticking bool // timer will call tick
-	timer   *time.Timer
+	credit   int  // granted and not delivered
+	capacity int  // see SetCapacity
+	exact    bool // excess records can be returned; those that are settled on delivery cannot
+	paused   bool // all deliveries are excess
+	turn     int  // the member that is served first
+	ticking  bool // timer will call tick
+	timer    *time.Timer
 }
 
 // memberCredit is the credit of a member. topicConsumer.mu guards it.
@@ -68,6 +69,16 @@ func (t *topicConsumer) Credit(n int) {
 		}
 	}
 	t.divide()
+}
+
+// SetCapacity implements Consumer. A burst may arrive in any one data group, so each member has all of it.
+func (t *topicConsumer) SetCapacity(n int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.capacity = n
+	for _, m := range t.members {
+		m.consumer.SetCapacity(n)
+	}
 }
 
 func (m *member) setCredit(n int) {

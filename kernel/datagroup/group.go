@@ -178,6 +178,10 @@ type Abandoner interface {
 type Consumer interface {
 	// Credit allows n more deliveries; a negative n withdraws unused credit. It never blocks.
 	Credit(n int)
+	// SetCapacity says how many unsettled records the client would hold, including those that it has, or
+	// kernel.UnlimitedCapacity. Credit may come in smaller steps, and length limits and TTLs spare the records
+	// that fit the rest. It is 0 at first, so that only the credit counts. It never blocks.
+	SetCapacity(n int)
 	// Settle settles the records first..last that the consumer holds. It never blocks.
 	Settle(o kernel.Outcome, partition int32, first, last int64)
 	// Commit is Settle that waits until these and all earlier acks are durable. It waits

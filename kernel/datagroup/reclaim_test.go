@@ -85,6 +85,7 @@ type modelConsumer struct {
 	auto bool
 }
 
+func (*modelConsumer) SetCapacity(int)      {}
 func (*modelConsumer) Credit(int)           {}
 func (*modelConsumer) Stop()                {}
 func (*modelConsumer) ReplayStart() []int64 { return nil }

@@ -225,6 +225,7 @@ func (t *topicConsumer) replaceMembers(replaced []*member, topic *kernel.Topic) 
 			m.consumer.stopped = t.stopped
 			m.consumer.left = t.stopped // unless it inherits a member, it holds nothing
 			m.consumer.reason = t.reason
+			m.consumer.capacity = t.capacity
 			added = append(added, m)
 		}
 

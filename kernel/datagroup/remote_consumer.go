@@ -58,6 +58,16 @@ func (c *remoteConsumer) Credit(n int) {
 	}
 }
 
+// SetCapacity implements Consumer.
+func (c *remoteConsumer) SetCapacity(n int) {
+	s := c.stream
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !c.closed {
+		s.request(c.id).Capacity = new(uint32(n))
+	}
+}
+
 // Settle implements Consumer.
 func (c *remoteConsumer) Settle(o kernel.Outcome, partition int32, first, last int64) {
 	c.stream.mu.Lock()

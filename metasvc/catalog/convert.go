@@ -321,7 +321,7 @@ func encodeQueue(v *kernel.Queue) *pb.Queue {
 		return nil
 	}
 	return &pb.Queue{
-		Type: uint32(v.Type), Durable: v.Durable, AutoDelete: v.AutoDelete, Exclusive: v.Exclusive,
+		Type: uint32(v.Type), Durable: v.Durable, AutoDelete: v.AutoDelete, Exclusive: v.Exclusive, Implicit: v.Implicit,
 		Owner: uint64(v.Owner), Arguments: pb.NewArguments(v.Arguments), Declarer: []byte(v.Declarer),
 	}
 }
@@ -331,7 +331,7 @@ func decodeQueue(m *pb.Queue) *kernel.Queue {
 		return nil
 	}
 	return &kernel.Queue{
-		Type: kernel.QueueType(m.Type), Durable: m.Durable, AutoDelete: m.AutoDelete, Exclusive: m.Exclusive,
+		Type: kernel.QueueType(m.Type), Durable: m.Durable, AutoDelete: m.AutoDelete, Exclusive: m.Exclusive, Implicit: m.Implicit,
 		Owner: kernel.ConnectionID(m.Owner), Arguments: pb.KernelArguments(m.Arguments), Declarer: string(m.Declarer),
 	}
 }

@@ -99,6 +99,7 @@ type nullConsumer struct{ settled int64 }
 
 func (m *nullConsumer) Type() kernel.QueueType { return kernel.Quorum }
 
+func (m *nullConsumer) SetCapacity(int)                                      {}
 func (m *nullConsumer) SetPrefetch(int)                                      {}
 func (m *nullConsumer) SetSharedPrefetch(*kernel.SharedPrefetch, func() int) {}
 

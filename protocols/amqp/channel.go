@@ -38,11 +38,12 @@ type channel struct {
 	reject wire.BasicReject
 
 	// guarded by the lock of out
-	consumers map[string]*consumer
-	lastTag   uint64
-	unacked   unacked
-	settled   uint64 // deliveries acked or rejected, for listings
-	confirmed uint64 // publishes acked or nacked, for listings
+	globalPrefetch int // the limit of pool, 0 = unlimited
+	consumers      map[string]*consumer
+	lastTag        uint64
+	unacked        unacked
+	settled        uint64 // deliveries acked or rejected, for listings
+	confirmed      uint64 // publishes acked or nacked, for listings
 
 	cancelsDeferred bool     // see deferCancels
 	deferredCancels []string // consumer tags

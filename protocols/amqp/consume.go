@@ -74,6 +74,21 @@ func (c *consumer) Room() int {
 	return max(limit-c.held, 0)
 }
 
+// Capacity implements flow.Consumer.
+func (c *consumer) Capacity() int {
+	capacity := kernel.UnlimitedCapacity
+	if c.prefetch > 0 && !c.noAck {
+		capacity = c.prefetch
+	}
+	if global := c.ch.globalPrefetch; global > 0 && !c.noAck {
+		capacity = min(capacity, global)
+	}
+	return capacity
+}
+
+// SetCapacity implements flow.Consumer.
+func (c *consumer) SetCapacity(n int) { c.handle.SetCapacity(n) }
+
 // Credit implements flow.Consumer.
 func (c *consumer) Credit(n int) { c.handle.Credit(n) }
 
@@ -214,6 +229,16 @@ func (ch *channel) updatePrefetch() {
 // setGlobalPrefetch sets the prefetch shared by all current and future consumers of
 // the channel. Zero means unlimited.
 func (ch *channel) setGlobalPrefetch(limit int) {
+	out := ch.c.out
+	out.Lock()
+	ch.globalPrefetch = limit
+	var all []*consumer
+	for _, c := range ch.consumers {
+		c.window.Refill()
+		all = append(all, c)
+	}
+	out.Unlock()
+
 	if ch.pool != nil {
 		ch.pool.SetLimit(limit)
 		return
@@ -223,14 +248,6 @@ func (ch *channel) setGlobalPrefetch(limit int) {
 	}
 
 	ch.pool = kernel.NewSharedPrefetch(limit)
-	out := ch.c.out
-	out.Lock()
-	var all []*consumer
-	for _, c := range ch.consumers {
-		all = append(all, c)
-	}
-	out.Unlock()
-
 	for _, c := range all {
 		c.handle.SetSharedPrefetch(ch.pool, func() int {
 			out.Lock()

@@ -430,6 +430,8 @@ func (m *fakeConsumer) Commit(_ context.Context, acks []kernel.Ack) error {
 
 func (m *fakeConsumer) SetPrefetch(int) {}
 
+func (m *fakeConsumer) SetCapacity(int) {}
+
 func (m *fakeConsumer) SetSharedPrefetch(*kernel.SharedPrefetch, func() int) {}
 
 // Credit neither blocks nor delivers on the caller's goroutine, like the kernel's.

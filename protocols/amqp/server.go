@@ -256,6 +256,7 @@ type publisherSource interface {
 type kernelConsumer interface {
 	Type() kernel.QueueType
 	Credit(n int)
+	SetCapacity(n int)
 	SetPrefetch(n int)
 	SetSharedPrefetch(pool *kernel.SharedPrefetch, held func() int)
 	Settle(o kernel.Outcome, partition int32, first, last int64)

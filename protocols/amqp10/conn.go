@@ -187,12 +187,7 @@ func (c *conn) errNotStored() *wire.Error {
 
 // flush passes the batched outcomes of deliveries to the kernel, and sends those of publishes.
 func (c *conn) flush() {
-	for _, l := range c.settling {
-		l.flushSettled()
-		l.listed = false
-	}
-	clear(c.settling)
-	c.settling = c.settling[:0]
+	c.flushSettled()
 
 	for _, s := range c.answering {
 		s.outcomes.Flush()
@@ -200,6 +195,22 @@ func (c *conn) flush() {
 	}
 	clear(c.answering)
 	c.answering = c.answering[:0]
+}
+
+func (c *conn) flushSettled() {
+	if len(c.settling) == 0 {
+		return
+	}
+
+	c.out.Lock()
+	defer c.out.Unlock()
+	for _, l := range c.settling {
+		l.flushSettled()
+		l.window.Refill()
+		l.listed = false
+	}
+	clear(c.settling)
+	c.settling = c.settling[:0]
 }
 
 // resumePublishers publishes what the gate holds, and grants credit again once it is empty.

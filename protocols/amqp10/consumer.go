@@ -44,6 +44,7 @@ type consumer struct {
 	credit        uint32
 	waiting       []outgoing
 	held          int // entries in session.unsettled
+	unflushed     int // outcomes in run
 	released      bool
 	endedBy       error // why the kernel has ended the consumer before its attach was answered
 	attached      bool
@@ -77,6 +78,18 @@ func (l *consumer) room() int {
 
 // prefetch returns how many records the consumer may hold. The caller holds the lock of the Outbox.
 func (l *consumer) prefetch() int { return l.held + int(min(l.credit, flow.MaxUnsettled)) }
+
+// Capacity implements flow.Consumer. Link credit is for one message each, so the capacity falls when the
+// kernel learns of an outcome. A credit beyond any prefetch of AMQP 0-9-1 counts as no limit.
+func (l *consumer) Capacity() int {
+	if l.credit > math.MaxUint16 {
+		return kernel.UnlimitedCapacity
+	}
+	return l.held + l.unflushed + int(l.credit)
+}
+
+// SetCapacity implements flow.Consumer.
+func (l *consumer) SetCapacity(n int) { l.member.SetCapacity(n) }
 
 // Credit implements flow.Consumer.
 func (l *consumer) Credit(n int) { l.member.Credit(n) }

@@ -38,7 +38,7 @@ func (s *session) onDisposition(fields wire.Value) error {
 	return nil
 }
 
-// outcomeOf maps a delivery state as RabbitMQ does. Settling without an outcome releases the message.
+// outcomeOf maps a delivery state (section 3.4). Settling without an outcome releases the message.
 func outcomeOf(d *wire.Disposition) (outcome kernel.Outcome, terminal bool, err error) {
 	switch kind, fields := d.State.Kind(); kind {
 	case wire.KindAccepted:
@@ -46,7 +46,7 @@ func outcomeOf(d *wire.Disposition) (outcome kernel.Outcome, terminal bool, err 
 	case wire.KindRejected:
 		return kernel.Reject, true, nil
 	case wire.KindReleased:
-		return kernel.Nack, true, nil
+		return kernel.PutBack, true, nil
 	case wire.KindTransactionState:
 		return 0, false, sessionError{errNoTransactions}
 	case wire.KindModified:
@@ -58,9 +58,9 @@ func outcomeOf(d *wire.Disposition) (outcome kernel.Outcome, terminal bool, err 
 		case m.Failed:
 			return kernel.Fail, true, err
 		}
-		return kernel.Nack, true, err
+		return kernel.PutBack, true, err
 	}
-	return kernel.Nack, d.Settled, nil
+	return kernel.PutBack, d.Settled, nil
 }
 
 // settle adds a delivery to its consumer's run of outcomes. The reader calls it with the Outbox locked.
@@ -68,29 +68,29 @@ func (s *session) settle(d delivery, outcome kernel.Outcome) {
 	s.settled++
 
 	l := d.link
-	l.held--
-	if l.held == flow.MaxUnsettled/2 {
-		l.resume()
-	}
-
 	continuesRun := l.hasRun && l.run.Outcome == outcome && l.run.Partition == d.id.Partition && l.run.Last+1 == d.id.Offset
 	if continuesRun {
 		l.run.Last++
-		return
+	} else {
+		l.flushSettled()
+		l.run, l.hasRun = kernel.Ack{Outcome: outcome, Partition: d.id.Partition, First: d.id.Offset, Last: d.id.Offset}, true
 	}
 
-	l.flushSettled()
-	l.run, l.hasRun = kernel.Ack{Outcome: outcome, Partition: d.id.Partition, First: d.id.Offset, Last: d.id.Offset}, true
+	l.held--
+	l.unflushed++
+	if l.held == flow.MaxUnsettled/2 {
+		l.resume()
+	}
 	if !l.listed {
 		l.listed = true
 		s.c.settling = append(s.c.settling, l)
 	}
 }
 
-// flushSettled passes the run of outcomes to the kernel.
+// flushSettled passes the run of outcomes to the kernel. The caller holds the lock of the Outbox.
 func (l *consumer) flushSettled() {
 	if l.hasRun {
-		l.hasRun = false
+		l.hasRun, l.unflushed = false, 0
 		l.member.Settle(l.run.Outcome, l.run.Partition, l.run.First, l.run.Last)
 	}
 }

@@ -13,6 +13,10 @@ const (
 type Consumer interface {
 	// Room returns how many more messages the client would take now.
 	Room() int
+	// Capacity returns how many unsettled messages the client would hold, including those that it has.
+	Capacity() int
+	// SetCapacity passes n to the kernel's consumer.
+	SetCapacity(n int)
 	// Credit passes n to the kernel's consumer.
 	Credit(n int)
 }
@@ -22,13 +26,15 @@ type Consumer interface {
 // A client may allow any number of messages, but each delivery is copied into the Outbox. The Window
 // therefore grants no more than the client's room, and no more than the consumer's share of the buffer
 // at the estimated size of its messages. When the buffer or the tenant's budget is full, the Window is
-// starved, and the writer refills it after its next write.
+// starved, and the writer refills it after its next write. So that length limits and TTLs spare
+// what the client has room for, the Window also tells the kernel the client's capacity.
 //
 // The caller of every method holds the lock of the Outbox.
 type Window struct {
 	out      *Outbox
 	consumer Consumer
 	credit   int  // granted and not delivered
+	capacity int  // last passed to SetCapacity
 	reserved int  // bytes of the budget that Admit has reserved for the next delivery
 	avgBytes int  // estimated size of an encoded delivery
 	starved  bool // in Outbox.starved
@@ -50,11 +56,12 @@ func (w *Window) Stop() {
 	}
 }
 
-// Refill grants or withdraws credit after the consumer's room has changed.
+// Refill grants or withdraws credit after the consumer's room has changed, and reports its capacity.
 func (w *Window) Refill() {
 	if !w.running {
 		return
 	}
+	w.reportCapacity()
 	if excess := w.credit - w.consumer.Room(); excess > 0 {
 		w.add(-excess)
 		return
@@ -67,6 +74,13 @@ func (w *Window) Refill() {
 		w.markStarved()
 	default:
 		w.add(n)
+	}
+}
+
+func (w *Window) reportCapacity() {
+	if n := w.consumer.Capacity(); n != w.capacity {
+		w.capacity = n
+		w.consumer.SetCapacity(n)
 	}
 }
 
@@ -133,6 +147,7 @@ func (w *Window) Delivered(credit, size int) {
 	if !w.running {
 		return
 	}
+	w.reportCapacity()
 
 	// The estimate rises at once and decays slowly.
 	w.avgBytes = max(size, w.avgBytes-w.avgBytes/4, 1)

@@ -11,8 +11,10 @@ import (
 // prefetcher is a consumer that may hold limit messages.
 type prefetcher struct{ limit, held, credit int }
 
-func (p *prefetcher) Room() int    { return p.limit - p.held }
-func (p *prefetcher) Credit(n int) { p.credit += n }
+func (p *prefetcher) Room() int       { return p.limit - p.held }
+func (p *prefetcher) Capacity() int   { return p.limit }
+func (p *prefetcher) SetCapacity(int) {}
+func (p *prefetcher) Credit(n int)    { p.credit += n }
 
 func TestCreditStaysWithinThePrefetchAndTheBuffer(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {

@@ -129,6 +129,8 @@ type countingConsumer struct {
 
 func (m *countingConsumer) Credit(int) {}
 
+func (m *countingConsumer) SetCapacity(int) {}
+
 func (m *countingConsumer) Settle(_ kernel.Outcome, _ int32, first, last int64) {
 	m.settled += last - first + 1
 }

@@ -456,6 +456,8 @@ func (m *fakeConsumer) note() {
 	}
 }
 
+func (m *fakeConsumer) SetCapacity(int) {}
+
 func (m *fakeConsumer) Credit(n int) {
 	m.mu.Lock()
 	m.credit += n

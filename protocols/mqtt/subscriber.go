@@ -176,6 +176,7 @@ func (sub *subscriber) activate(r session.Subscribed) {
 		s.inbox.put(sub)
 	case r.Consumer != nil:
 		sub.consumer = r.Consumer
+		sub.consumer.SetCapacity(s.win.capacity(sub))
 		s.win.join(sub)
 	}
 }

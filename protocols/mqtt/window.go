@@ -3,6 +3,7 @@ package mqtt
 import (
 	"slices"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/account"
 )
 
@@ -231,6 +232,14 @@ func (w *window) join(s *subscriber) {
 		w.subscribers++
 	}
 	w.requestCredit(s)
+}
+
+// capacity returns how many unsettled messages the client would hold for a consumer.
+func (w *window) capacity(s *subscriber) int {
+	if s.usesWindow() {
+		return w.quota
+	}
+	return kernel.UnlimitedCapacity
 }
 
 // leave returns the credit of a consumer that has left.

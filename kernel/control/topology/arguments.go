@@ -19,14 +19,16 @@ func (c *Client) sameQueue(q *QueueSpec, old *kernel.Queue) error {
 			"inequivalent arg '%s' for queue '%s' in vhost '%s': received %s but current is %s", what, q.Name, c.tenant.Name(), received, current)
 	}
 	flag := func(v bool) string { return "'" + strconv.FormatBool(v) + "'" }
+	durabilityIsFree := old.Implicit && !q.Durable // only a classic queue can be non-durable, so the type is free too
+
 	switch {
 	case q.Exclusive != old.Exclusive:
 		return locked(c.tenant.Name(), q.Name)
-	case q.Durable != old.Durable:
+	case q.Durable != old.Durable && !durabilityIsFree:
 		return differ("durable", flag(q.Durable), flag(old.Durable))
 	case q.AutoDelete != old.AutoDelete:
 		return differ("auto_delete", flag(q.AutoDelete), flag(old.AutoDelete))
-	case q.Type != old.Type:
+	case q.Type != old.Type && !durabilityIsFree:
 		return differ("x-queue-type", "'"+q.Type.String()+"'", "'"+old.Type.String()+"'")
 	}
 

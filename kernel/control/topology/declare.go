@@ -194,7 +194,7 @@ func (c *Client) redeclareShare(ch *change, g catalog.ShareGroup, q *QueueSpec) 
 func (c *Client) queue(q *QueueSpec) *kernel.Queue {
 	kq := &kernel.Queue{
 		Type: q.Type, Durable: q.Durable, AutoDelete: q.AutoDelete, Exclusive: q.Exclusive, Arguments: q.Arguments,
-		Declarer: c.declarer(),
+		Declarer: c.declarer(), Implicit: q.Implicit,
 	}
 	if q.Exclusive {
 		kq.Owner = c.id

@@ -801,6 +801,7 @@ type ConsumerRequest struct {
 	Qos2     []*QoS2Call            `protobuf:"bytes,3,rep,name=qos2,proto3" json:"qos2,omitempty"`
 	Credit   int64                  `protobuf:"zigzag64,4,opt,name=credit,proto3" json:"credit,omitempty"`
 	Prefetch uint32                 `protobuf:"varint,5,opt,name=prefetch,proto3" json:"prefetch,omitempty"`           // units of the shared prefetch, in answer to prefetch_wanted
+	Capacity *uint32                `protobuf:"varint,15,opt,name=capacity,proto3,oneof" json:"capacity,omitempty"`    // unsettled records that the client would hold, if that has changed
 	CallId   uint64                 `protobuf:"varint,6,opt,name=call_id,json=callId,proto3" json:"call_id,omitempty"` // echoed by the reply; 0 if none is expected
 	// Types that are valid to be assigned to Call:
 	//
@@ -877,6 +878,13 @@ func (x *ConsumerRequest) GetCredit() int64 {
 func (x *ConsumerRequest) GetPrefetch() uint32 {
 	if x != nil {
 		return x.Prefetch
+	}
+	return 0
+}
+
+func (x *ConsumerRequest) GetCapacity() uint32 {
+	if x != nil && x.Capacity != nil {
+		return *x.Capacity
 	}
 	return 0
 }
@@ -2055,13 +2063,14 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\x10ConsumerRequests\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\x06R\x06client\x12\x18\n" +
 	"\aprocess\x18\x02 \x01(\rR\aprocess\x12>\n" +
-	"\brequests\x18\x03 \x03(\v2\".trivium.datagroup.ConsumerRequestR\brequests\"\xd5\x04\n" +
+	"\brequests\x18\x03 \x03(\v2\".trivium.datagroup.ConsumerRequestR\brequests\"\x83\x05\n" +
 	"\x0fConsumerRequest\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\x04R\bconsumer\x122\n" +
 	"\x04acks\x18\x02 \x03(\v2\x1e.trivium.datagroup.ConsumerAckR\x04acks\x12/\n" +
 	"\x04qos2\x18\x03 \x03(\v2\x1b.trivium.datagroup.QoS2CallR\x04qos2\x12\x16\n" +
 	"\x06credit\x18\x04 \x01(\x12R\x06credit\x12\x1a\n" +
-	"\bprefetch\x18\x05 \x01(\rR\bprefetch\x12\x17\n" +
+	"\bprefetch\x18\x05 \x01(\rR\bprefetch\x12\x1f\n" +
+	"\bcapacity\x18\x0f \x01(\rH\x01R\bcapacity\x88\x01\x01\x12\x17\n" +
 	"\acall_id\x18\x06 \x01(\x04R\x06callId\x125\n" +
 	"\x04join\x18\a \x01(\v2\x1f.trivium.datagroup.ConsumerJoinH\x00R\x04join\x12\x1a\n" +
 	"\aacquire\x18\b \x01(\rH\x00R\aacquire\x129\n" +
@@ -2071,7 +2080,8 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\x04read\x18\v \x01(\v2\x1c.trivium.datagroup.RecordIDsH\x00R\x04read\x12;\n" +
 	"\x06action\x18\f \x01(\x0e2!.trivium.datagroup.ConsumerActionH\x00R\x06action\x12/\n" +
 	"\x06recall\x18\r \x01(\v2\x15.trivium.kernel.EmptyH\x00R\x06recallB\x06\n" +
-	"\x04call\"o\n" +
+	"\x04callB\v\n" +
+	"\t_capacity\"o\n" +
 	"\vConsumerAck\x12\x18\n" +
 	"\aoutcome\x18\x01 \x01(\rR\aoutcome\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12\x14\n" +

@@ -137,6 +137,9 @@ func (r *replayReader) Credit(n int) {
 	}
 }
 
+// SetCapacity implements datagroup.Consumer. No limit depends on a replay.
+func (r *replayReader) SetCapacity(int) {}
+
 // Wake implements kernel.PrefetchWaiter.
 func (r *replayReader) Wake() {
 	select {

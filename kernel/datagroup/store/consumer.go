@@ -32,6 +32,7 @@ type Consumer struct {
 	// Only the shard uses these.
 	fetching    *pendingFetch // nil between fetches
 	firstWindow int           // see acquirePartial
+	capacity    int           // the last value of reported that the shard has seen
 	rampUp      rampUp
 
 	// busy is held while the receiver is called.
@@ -42,6 +43,7 @@ type Consumer struct {
 	// the group had already used it.
 	mu           sync.Mutex
 	credit       int
+	reported     int // the argument of the last SetCapacity
 	acks         []kernel.Ack
 	spare        []kernel.Ack
 	qos2Requests []qos2Request
@@ -75,6 +77,23 @@ func (c *Consumer) Credit(n int) {
 	}
 }
 
+// SetCapacity says how many unsettled records the client would hold. It never blocks.
+func (c *Consumer) SetCapacity(n int) {
+	c.mu.Lock()
+	c.reported = n
+	c.mu.Unlock()
+	c.Wake()
+}
+
+// applyCapacity passes a new capacity to the share group. Only the shard calls it.
+func (c *Consumer) applyCapacity(n int) {
+	if n != c.capacity {
+		c.capacity = n
+		c.share.group.SetCapacity(c.id, n)
+		c.rampUp.expect(c.share.group, c.id, n)
+	}
+}
+
 // Settle settles the records first..last of a partition that the consumer holds;
 // any it does not hold are ignored. Never blocks.
 func (c *Consumer) Settle(o kernel.Outcome, partition int32, first, last int64) {
@@ -104,7 +123,7 @@ func continues(a *kernel.Ack, o kernel.Outcome, partition int32, first int64) bo
 }
 
 // fetch takes the queued requests. The acks are valid until the next fetch.
-func (c *Consumer) fetch() (credit int, acks []kernel.Ack, qos2Requests []qos2Request) {
+func (c *Consumer) fetch() (credit, capacity int, acks []kernel.Ack, qos2Requests []qos2Request) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	credit = c.credit
@@ -113,7 +132,7 @@ func (c *Consumer) fetch() (credit int, acks []kernel.Ack, qos2Requests []qos2Re
 	c.qos2Requests = nil
 	c.acks, c.spare = c.spare[:0], c.acks
 	c.credit, c.queued = 0, false
-	return credit, acks, qos2Requests
+	return credit, c.reported, acks, qos2Requests
 }
 
 // addDebt records that n of the withdrawn credit was already used.
@@ -221,6 +240,7 @@ func (c *Consumer) Leave() (remaining int) {
 type prefetchState struct {
 	units     *kernel.SharedPrefetch // nil = none
 	remaining int                    // unused credit
+	wanted    int                    // units asked for in this round
 	lent      int                    // credit lent to the group for this round
 	got       int                    // deliveries in this round
 	canceled  int                    // deliveries canceled by withdrawn credit
@@ -257,7 +277,6 @@ func (c *Consumer) SetSharedPrefetch(pool *kernel.SharedPrefetch, held func() in
 func (s *shard) joinPrefetch(c *Consumer, pool *kernel.SharedPrefetch) {
 	if pool != nil {
 		c.units = pool
-		c.share.group.SetPrefetch(c.id, 0) // other consumers may use it up
 		c.share.prefetchers = append(c.share.prefetchers, c)
 	}
 }
@@ -308,13 +327,31 @@ func (s *shard) lend(sg *shareGroup) {
 			}
 		}
 
-		c.lent = c.units.Take(c, want)
-		if c.remaining > 0 {
-			c.rampUp.lent(sg.group, c.id, c.lent == c.remaining)
+		c.wanted, c.lent = want, c.units.Take(c, want)
+		switch {
+		case c.remaining == 0:
+		case c.lent == c.remaining:
+			c.rampUp.expect(sg.group, c.id, c.capacity)
+		default: // it is busy once it has used what it got
+			c.rampUp.expect(sg.group, c.id, 0)
 		}
 		if c.lent > 0 {
 			sg.group.Grant(c.id, c.lent) //nolint:errcheck // the consumer is known to the group
 		}
+	}
+}
+
+// updateRoom tells the share group after a round whether the consumer is about to get more units. Its
+// capacity is no room while other consumers have used them up.
+func (c *Consumer) updateRoom() {
+	group := c.share.group
+	switch {
+	case c.wanted == 0:
+	case c.lent < c.wanted && !c.units.IsProxy():
+		group.SetCapacity(c.id, 0)
+	default:
+		group.SetCapacity(c.id, c.capacity)
+		group.ExpectCredit(c.id)
 	}
 }
 
@@ -324,6 +361,7 @@ func (s *shard) repay(sg *shareGroup) {
 		if left := sg.group.Credit(c.id); left > 0 {
 			sg.group.Grant(c.id, -left) //nolint:errcheck // the consumer is known to the group
 		}
+		c.updateRoom()
 		c.remaining -= c.got + c.canceled
 		more := c.lent > 0 && c.got == c.lent && c.remaining > 0 && sg.deliverable() > 0
 		if c.lent > c.got && sg.reserving() {

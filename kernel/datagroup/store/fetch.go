@@ -49,6 +49,7 @@ func (s *shard) startFetch(c *Consumer, f *kernel.Fetch) {
 	sg.fetchers = append(sg.fetchers, c)
 	sg.group.SetLock(c.id, int64(f.Lock))
 	sg.group.BeginFetch(c.id)
+	sg.group.SetCapacity(c.id, sg.group.Held(c.id)+p.left)
 	if !p.partial {
 		sg.group.Grant(c.id, p.left) //nolint:errcheck // it is a consumer
 	}
@@ -75,6 +76,9 @@ func (s *shard) endFetch(c *Consumer, err error) {
 	c.fetching = nil
 	sg.fetchers = slices.DeleteFunc(sg.fetchers, func(o *Consumer) bool { return o == c })
 	sg.withdrawCredit(c)
+	if p.taken && !p.partial { // a fetch ends with the first records of a burst, and the next one takes the rest
+		sg.group.ExpectCredit(c.id)
+	}
 	p.Done(err)
 }
 

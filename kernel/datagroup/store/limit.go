@@ -216,15 +216,3 @@ func unlimitedRoom(overflow kernel.Overflow) int {
 	}
 	return 2000
 }
-
-// prefetchOf returns the sharegroup.Options.Prefetch of a consumer. Only one on a channel states its
-// prefetch; the room of the others is their credit.
-func prefetchOf(opt *kernel.ConsumerOptions) int {
-	switch {
-	case opt.Channel == 0 || opt.Pull:
-		return 0
-	case opt.Prefetch == 0 || opt.AutoSettle:
-		return sharegroup.UnlimitedPrefetch
-	}
-	return opt.Prefetch
-}

@@ -1,11 +1,6 @@
 package store
 
-import (
-	"math"
-
-	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/sharegroup"
-)
+import "github.com/trivium-mq/trivium/sharegroup"
 
 // The ramp-up of a consumer ends after this many records or bytes.
 const (
@@ -17,47 +12,31 @@ const (
 // knows the size of the messages, so running out of credit does not yet mean that the consumer
 // cannot keep up. Consumers with a lower priority wait for its next grant.
 type rampUp struct {
-	prefetch int // 0 once the ramp-up is over
-	records  int
-	bytes    int
+	over    bool
+	records int
+	bytes   int
 }
 
-// start begins the ramp-up of a consumer that gets credit from its adapter.
-func (r *rampUp) start(g *sharegroup.Group, id sharegroup.ConsumerID, opt *kernel.ConsumerOptions) {
-	if opt.Pull || opt.Fetches {
-		return
+// expect declares that the consumer gets more credit as long as it holds fewer than capacity records.
+func (r *rampUp) expect(g *sharegroup.Group, id sharegroup.ConsumerID, capacity int) {
+	if !r.over {
+		g.ExpectRefill(id, capacity)
 	}
-	r.prefetch = opt.Prefetch
-	if opt.Prefetch == 0 || opt.AutoSettle {
-		r.prefetch = math.MaxInt
-	}
-	g.ExpectRefill(id, r.prefetch)
 }
 
 // delivered counts one delivery and reports whether it ended the ramp-up.
 func (r *rampUp) delivered(g *sharegroup.Group, id sharegroup.ConsumerID, records, bytes int) (ended bool) {
-	if r.prefetch == 0 {
+	if r.over {
 		return false
 	}
+
 	r.records += records
 	r.bytes += bytes
 	if r.records >= rampUpRecords || r.bytes >= rampUpBytes {
-		r.prefetch = 0
+		r.over = true
 		g.ExpectRefill(id, 0)
 	}
-	return r.prefetch == 0
-}
-
-// lent handles a consumer with a shared prefetch that was lent some or all of its credit. If the
-// shared prefetch withheld any, the consumer is busy once it has used the rest.
-func (r *rampUp) lent(g *sharegroup.Group, id sharegroup.ConsumerID, all bool) {
-	switch {
-	case r.prefetch == 0:
-	case all:
-		g.ExpectRefill(id, r.prefetch)
-	default:
-		g.ExpectRefill(id, 0)
-	}
+	return r.over
 }
 
 // refillWaits lists the groups in which consumers wait for another's credit, or limits wait

@@ -267,7 +267,7 @@ func (s *shard) queue(sg *shareGroup) {
 
 // processRequests applies a consumer's queued credit and acks.
 func (s *shard) processRequests(c *Consumer, now int64) {
-	credit, acks, qos2Requests := c.fetch()
+	credit, capacity, acks, qos2Requests := c.fetch()
 	sg := c.share
 	if sg.gone || sg.consumers[c.id] != c {
 		s.handleQoS2(c, qos2Requests, now) // finish started QoS 2 exchanges
@@ -279,6 +279,7 @@ func (s *shard) processRequests(c *Consumer, now int64) {
 		s.settle(c, &acks[i], now)
 	}
 	s.handleQoS2(c, qos2Requests, now)
+	c.applyCapacity(capacity)
 	if c.units != nil {
 		s.credited(c, credit)
 		return
@@ -302,6 +303,7 @@ var outcomes = [...]sharegroup.Outcome{
 	kernel.Reject:  sharegroup.Reject,
 	kernel.Renew:   sharegroup.Renew,
 	kernel.Cancel:  sharegroup.Cancel,
+	kernel.PutBack: sharegroup.PutBack,
 }
 
 func (s *shard) settle(c *Consumer, a *kernel.Ack, now int64) {
@@ -699,7 +701,6 @@ func (s *shard) join(sg *shareGroup, conn kernel.ConnectionID, opt kernel.Consum
 	id, err := sg.group.Join(sharegroup.Options{
 		Exclusive: opt.Exclusive, Pull: opt.Pull, Batch: opt.Fetches, Unthrottled: opt.AutoSettle, Connection: uint64(conn),
 		Priority: opt.Priority, WasActive: opt.WasActive, Since: opt.Since, Timeout: int64(max(opt.Timeout, 0)),
-		Prefetch: prefetchOf(&opt),
 	})
 	if errors.Is(err, sharegroup.ErrExclusive) {
 		return nil, kernel.Errorf(kernel.CodeAccessRefused, "group", sg.Address().Group, "conflict with an exclusive consumer")
@@ -720,7 +721,7 @@ func (s *shard) join(sg *shareGroup, conn kernel.ConnectionID, opt kernel.Consum
 	if sg.group.Timeout(id) > 0 {
 		s.watchTimeouts(sg)
 	}
-	c.rampUp.start(sg.group, id, &opt)
+	c.rampUp.over = opt.Pull || opt.Fetches
 	s.joinPrefetch(c, opt.SharedPrefetch)
 	s.subscribe(sg)
 	s.queue(sg)

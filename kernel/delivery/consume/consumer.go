@@ -43,7 +43,7 @@ func (c *Consumer) Options() kernel.ConsumerOptions {
 	return opt
 }
 
-// SetPrefetch changes the prefetch that listings show. The caller enforces it with Credit.
+// SetPrefetch changes the prefetch that listings show. It does not affect delivery; see SetCapacity.
 func (c *Consumer) SetPrefetch(n int) { c.prefetch.Store(int64(n)) }
 
 // Credit implements datagroup.Consumer.

@@ -17,6 +17,7 @@ type Declaration struct {
 	Durable    bool
 	Exclusive  bool
 	AutoDelete bool
+	Implicit   bool              // see kernel.Queue.Implicit
 	Retention  *kernel.Retention // nil = the default for its durability
 	// Start is where a new additional group begins; the zero value means the end. It gives
 	// CodePrecondition if a subscription already created the group.

@@ -194,6 +194,9 @@ func (c *consumer) Acquire(int, func([]kernel.Delivery, int64)) error {
 	return kernel.NewError(kernel.CodeInvalid, "the consumer of a session cannot pull")
 }
 
+// SetCapacity implements datagroup.Consumer. The limits of an inbox do not depend on it.
+func (c *consumer) SetCapacity(int) {}
+
 // SetSharedPrefetch implements datagroup.Consumer. Only AMQP channels share a limit.
 func (c *consumer) SetSharedPrefetch(*kernel.SharedPrefetch, func() int) {}
 

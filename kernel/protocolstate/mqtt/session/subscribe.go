@@ -54,6 +54,7 @@ type Subscribed struct {
 // Consumer is the part of a datagroup.Consumer that a subscriber uses. The session stops it.
 type Consumer interface {
 	Credit(n int)
+	SetCapacity(n int)
 	Settle(o kernel.Outcome, partition int32, first, last int64)
 	BindQoS2(id kernel.QoS2ID, partition int32, offset int64)
 	AcceptQoS2(id kernel.QoS2ID, partition int32, offset int64)
