@@ -4522,7 +4522,7 @@ components:
         active: {type: boolean}
         activity_status: {type: string, description: '"unknown" if the queue is down'}
         arguments: {additionalProperties: true, type: object, nullable: true}
-        protocol: {type: string, description: 'amqp, mqtt or kafka; not in RabbitMQ'}
+        protocol: {type: string, description: 'amqp, amqp10, mqtt or kafka; not in RabbitMQ'}
       required: [consumer_tag, queue, channel_details, ack_required, exclusive, prefetch_count, consumer_timeout, active, activity_status, arguments, protocol]
     ConsumerList:
       oneOf:

@@ -25,6 +25,7 @@ type Conn struct {
 	since     time.Time
 	charged   atomic.Int64 // bytes in the tenant's account
 	onAlarm   atomic.Pointer[func()]
+	onRevoke  atomic.Pointer[func()]
 	ended     func(reason error) // may be nil
 	endOnce   sync.Once
 
@@ -122,8 +123,14 @@ func (c *Conn) Revoke() error {
 	if !c.IsOperator() {
 		c.consumers.Revoke()
 	}
+	if fn := c.onRevoke.Load(); fn != nil {
+		(*fn)()
+	}
 	return nil
 }
+
+// WatchPermissions has fn called whenever the connection's permissions may have changed. fn must not block.
+func (c *Conn) WatchPermissions(fn func()) { c.onRevoke.Store(&fn) }
 
 // reauthorize closes the connection, or cancels the consumers, that its user may no longer
 // have. Publishes check permissions themselves.

@@ -126,6 +126,14 @@ func (g *group) Wait(stop <-chan struct{}) error {
 	return nil
 }
 
+// Congested implements Group.
+func (g *group) Congested() bool {
+	if l := g.directLeader(); l != nil {
+		return l.Congested()
+	}
+	return g.awaitRoom() != nil
+}
+
 // checkBusy returns kernel.ErrBusy if the queue is too long for a publisher that has waited.
 func (g *group) checkBusy() error {
 	g.mu.Lock()

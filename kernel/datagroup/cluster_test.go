@@ -253,6 +253,8 @@ type queueTerm struct {
 
 func (q *queueTerm) Wait(stop <-chan struct{}) error { return q.store.Wait(stop) }
 
+func (q *queueTerm) Congested() bool { return q.store.Congested() }
+
 func (q *queueTerm) Alone() bool { return true }
 
 func (q *queueTerm) NewSender(client, first uint64, done kernel.Completion) Sender {

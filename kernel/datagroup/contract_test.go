@@ -56,6 +56,8 @@ func contractAppend(t *testing.T, q *testQueue, node int) {
 // groupFunc is a Group that only appends.
 type groupFunc func(*Append, kernel.Completion, uint64) error
 
+func (groupFunc) Congested() bool { return false }
+
 func (groupFunc) Wait(<-chan struct{}) error { return nil }
 
 func (groupFunc) SyncAcks(context.Context) error { return nil }

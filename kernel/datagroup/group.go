@@ -22,6 +22,8 @@ type Group interface {
 	// until stop is closed. It returns kernel.ErrBusy if the group is then still so far behind
 	// that the publisher must wait again before it appends.
 	Wait(stop <-chan struct{}) error
+	// Congested reports whether Wait would delay a publisher now. It does not block.
+	Congested() bool
 	// Append stores a in one log entry, in the order of the calls, and copies what it keeps.
 	// An error means that nothing was stored. Otherwise done, which may be nil, gets exactly
 	// one outcome, possibly within the call. After kernel.ErrBusy the caller may Wait and try again.

@@ -48,7 +48,7 @@ type connectionInfo struct {
 }
 
 // protocolNames maps protocols to RabbitMQ's display names.
-var protocolNames = map[string]string{"amqp": "AMQP", "mqtt": "MQTT", "kafka": "Kafka"}
+var protocolNames = map[string]string{"amqp": "AMQP", "amqp10": "AMQP", "mqtt": "MQTT", "kafka": "Kafka"}
 
 func (s *Server) connectionInfo(x *statuspb.Connection) connectionInfo {
 	info := connectionInfo{
@@ -61,7 +61,7 @@ func (s *Server) connectionInfo(x *statuspb.Connection) connectionInfo {
 	if x.Version != "" {
 		info.Protocol += " " + x.Version
 	}
-	if x.Protocol == "amqp" {
+	if x.Protocol == "amqp10" {
 		info.Container = info.ClientID
 	}
 	if x.Closing {

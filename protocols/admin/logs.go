@@ -173,7 +173,7 @@ func describeLogConsumer(m *status.Consumer) logConsumerInfo {
 		Protocol: kernel.Protocol(x.Protocol), Name: cmp.Or(string(x.ClientId), string(m.Tag)), Host: x.Remote.GetHost(), Connection: x.Name,
 		User: string(x.User), Prefetch: int(m.Prefetch), Standby: isStandby(m.State), GivenName: string(x.GivenName),
 	}
-	if x.Protocol == "amqp" {
+	if x.Protocol == "amqp" || x.Protocol == "amqp10" {
 		info.Name = string(m.Tag)
 		if m.Pull {
 			info.Name = "basic.get"

@@ -42,6 +42,7 @@ type builder struct {
 	amqpmessage.Builder
 	message  wire.Message
 	props    amqpmessage.Properties
+	headers  headerWriter
 	returned func() // see kernel.PublishOptions.Returned
 
 	table, text, sections, stored []byte
@@ -65,18 +66,22 @@ func (b *builder) build(l *publisher, payload []byte) (address, error) {
 		return to, err
 	}
 
-	body, plain := m.PlainBody()
-	if !plain {
-		body = m.Body
-	}
+	body, _ := recordValue(m)
 	if limit := c.srv.cfg.MaxMessage; len(body) > limit {
 		return to, errorf(condMessageSize, "message size %d is larger than configured max size %d", len(body), limit)
 	}
 
-	b.translate(!plain && len(body) > 0)
 	b.Now = c.in.Now
+	return to, b.convert(to, user)
+}
+
+// convert builds the record for b.message.
+func (b *builder) convert(to address, user string) error {
+	m := &b.message
+	body, plain := recordValue(m)
+	b.translate(!plain && len(body) > 0)
 	if err := b.Build(to.Exchange, to.Key, &b.props, body, user); err != nil {
-		return to, err
+		return err
 	}
 
 	form := storedForm{
@@ -85,7 +90,22 @@ func (b *builder) build(l *publisher, payload []byte) (address, error) {
 	}
 	b.stored = form.append(b.stored[:0])
 	b.Record.Headers = append(b.Record.Headers, kernel.Header{Key: headerStored, Value: b.stored})
-	return to, nil
+	return nil
+}
+
+// recordValue returns the content of a plain body, and otherwise the body's sections.
+func recordValue(m *wire.Message) (value []byte, plain bool) {
+	if content, ok := m.PlainBody(); ok {
+		return content, true
+	}
+	return m.Body, false
+}
+
+// extraBytes returns the memory of the last record that a connection's own charge does not cover.
+func (b *builder) extraBytes() int64 {
+	const headerBytes = 40 // of a kernel.Header
+	size := cap(b.table) + cap(b.sections) + cap(b.stored) + headerBytes*cap(b.Record.Headers)
+	return int64(max(size-keptBuffer, 0))
 }
 
 // Trim frees the buffers that a large message has enlarged, and invalidates the record.
@@ -148,6 +168,7 @@ func (b *builder) checkUser(c *conn) (string, error) {
 func (b *builder) translate(encodedBody bool) {
 	m, p := &b.message, &b.props
 	b.table, b.text = b.table[:0], b.text[:0]
+	b.headers = newHeaderWriter(m)
 	*p = amqpmessage.Properties{}
 
 	if m.Header.Durable {
@@ -228,8 +249,7 @@ func (b *builder) setID(flag uint16, property *[]byte, id wire.Value, header str
 		text, ok = b.number(n), true
 	}
 	if !ok {
-		decoded, _ := id.Decode()
-		uuid, isUUID := decoded.(wire.UUID)
+		uuid, isUUID := id.Node().Scalar().(wire.UUID)
 		text, ok = []byte(uuidText(uuid)), isUUID
 	}
 
@@ -263,19 +283,14 @@ func (b *builder) translateHeaders(section wire.Value, annotations bool) {
 		case annotations && name == annotationType:
 			b.set(amqpmessage.HasType, &b.props.Type, text)
 		case annotations && name == annotationCC:
-			b.addHeader(headerCC, value)
+			b.table = b.headers.appendHeader(b.table, headerCC, value)
 		case name == headerCC || name == headerBCC: // only the annotation routes
 		case isText:
 			b.table = fieldtable.AppendLongstrField(b.table, name, text)
 		default:
-			b.addHeader(name, value)
+			b.table = b.headers.appendHeader(b.table, name, value)
 		}
 	}
-}
-
-func (b *builder) addHeader(name string, value wire.Value) {
-	decoded, _ := value.Decode() // Parse has checked it
-	b.table = append(b.table, fieldtable.Encode(fieldtable.Table{{Name: name, Value: toField(decoded)}})...)
 }
 
 // isSetOnDelivery reports whether the broker replaces a publisher's annotation of that name.

@@ -55,6 +55,9 @@ type conn struct {
 	opened atomic.Bool                // the open frame was sent, so a close frame may follow
 	forced atomic.Pointer[wire.Error] // why the server has closed the connection
 
+	lastDenial         atomic.Pointer[error]
+	permissionsChanged atomic.Bool
+
 	// These are guarded by the lock of out. Only the reader changes sessions, and reads it without the lock.
 	sessions         map[uint16]*session
 	encoder          encoder
@@ -213,18 +216,40 @@ func (c *conn) flushSettled() {
 	c.settling = c.settling[:0]
 }
 
-// resumePublishers publishes what the gate holds, and grants credit again once it is empty.
+// resumePublishers handles an interrupt. It publishes what the gate holds, lets the sessions without held
+// publishes go on, and applies a change of permissions.
 func (c *conn) resumePublishers() error {
 	err := c.gate.Retry()
 	c.flush()
+
+	reauthorize := c.permissionsChanged.Swap(false)
 	for _, s := range c.sessions {
+		s.adjustWindow()
 		for _, l := range s.links {
-			if p, ok := l.(*publisher); ok {
-				p.grant()
+			p, ok := l.(*publisher)
+			if !ok {
+				continue
 			}
+			if reauthorize {
+				p.reauthorize()
+			}
+			p.grant()
 		}
 	}
 	return err
+}
+
+// onPermissionsChanged is called on a kernel goroutine.
+func (c *conn) onPermissionsChanged() {
+	c.permissionsChanged.Store(true)
+	c.in.Interrupt()
+}
+
+// isDenial reports whether err has refused a request for a missing permission. As in RabbitMQ, that ends the
+// session, which its clients report as a security error.
+func (c *conn) isDenial(err error) bool {
+	last := c.lastDenial.Load()
+	return last != nil && errors.Is(err, *last)
 }
 
 // release returns the unsettled messages to their queues and closes the kernel's connection.
@@ -238,7 +263,7 @@ func (c *conn) release() {
 	if n := c.gate.Discard(); n > 0 {
 		c.counters.Discards.Add(kernel.DiscardPublishFailed, int64(n), kernel.DiscardSource{Tenant: c.who.Tenant})
 		c.srv.cfg.Logger.Warn().Int("messages", n).Stringer("peer", c.nc.RemoteAddr()).Str("user", c.who.User).
-			Msg("AMQP 1.0 connection ended during an alarm or over its rate quota; its blocked publishes are discarded")
+			Msg("AMQP 1.0 connection ended while an alarm, a rate quota or a slow disk held its publishes; they are discarded")
 	}
 
 	for _, s := range c.sessions {
@@ -286,10 +311,14 @@ func (c *conn) finish(err error) {
 // close sends the close frame, at most once. It does not block.
 func (c *conn) close(failure *wire.Error) {
 	if c.opened.Load() {
-		c.out.SendLast(wire.AppendFrame(nil, wire.FrameAMQP, 0, wire.Composite(wire.KindClose, failure.Value())))
+		c.out.SendLast(appendClose(nil, failure))
 	}
 	c.in.Close()
 	c.cancel()
+}
+
+func appendClose(b []byte, failure *wire.Error) []byte {
+	return wire.AppendFrame(b, wire.FrameAMQP, 0, wire.Composite(wire.KindClose, failure.Value()))
 }
 
 // force closes the connection from any goroutine. It does not block.
@@ -329,7 +358,8 @@ func (c *conn) holdsDeliveries() bool {
 func (c *conn) account() *account.Account { return c.client.Tenant().Account() }
 
 // Awaited implements account.Sender. The connection is also not read while its client leaves replies unread.
-func (c *conn) Awaited() bool { return c.in.Awaited() || c.out.Slow() }
+// A client with held publishes may have no window to complete its message.
+func (c *conn) Awaited() bool { return (c.in.Awaited() && !c.gate.Holding()) || c.out.Slow() }
 
 // Evict implements account.Sender.
 func (c *conn) Evict() { c.force(errorf(condLimit, "%v", account.ErrSlowHolder)) }

@@ -16,12 +16,20 @@ import (
 // change, so the broker cannot add it to the application properties.
 const identityPrefix = "x-opt-"
 
+// maxBodySections bounds the work of a delivery for a body that has passed through AMQP 0-9-1. One with
+// more sections is delivered as data.
+const maxBodySections = 256
+
 // encoder converts records to messages. A record from AMQP 1.0 has its bare message in its stored form.
 // Any other is translated from the form of AMQP 0-9-1. It is guarded by the lock of the Outbox.
+//
+// It runs in the kernel's delivery call, which other tenants wait for. So it copies, and neither checks nor
+// decodes what a publisher has nested.
 type encoder struct {
 	amqpmessage.Reader
 	stored storedForm
 	parsed wire.Message
+	deaths []kernel.Death // the dead-letter history, the most recent first
 
 	head      []byte // the message up to the record's value
 	bareStart int    // head[bareStart:bareEnd] are the properties and application properties
@@ -35,6 +43,7 @@ func (e *encoder) encode(d *kernel.Delivery, from *source) outgoing {
 	v := d.Record
 	e.Read(v, from.topic)
 	hasStoredForm := e.stored.read(v)
+	e.deaths = readDeaths(v)
 
 	e.head = e.head[:0]
 	e.appendHeader(d, from)
@@ -60,7 +69,7 @@ func (e *encoder) encode(d *kernel.Delivery, from *source) outgoing {
 
 // bare returns the properties and application properties of the last message.
 func (e *encoder) bare() *wire.Message {
-	if err := e.parsed.Parse(e.head[e.bareStart:e.bareEnd]); err != nil {
+	if err := e.parsed.ParseTrusted(e.head[e.bareStart:e.bareEnd]); err != nil {
 		e.parsed = wire.Message{} // unreachable: they were checked when they were published
 	}
 	return &e.parsed
@@ -69,17 +78,14 @@ func (e *encoder) bare() *wire.Message {
 // Trim frees the buffers that a large message has enlarged.
 func (e *encoder) Trim() {
 	e.Reader.Trim()
-	e.stored, e.parsed = storedForm{}, wire.Message{}
+	e.stored, e.parsed, e.deaths = storedForm{}, wire.Message{}, nil
 	trim(&e.head, &e.values)
 }
 
 // isEncodedBody reports whether value holds the body sections of a message that has passed through AMQP
 // 0-9-1. Other sections are not accepted, because they could forge the user-id.
 func (e *encoder) isEncodedBody(value []byte) bool {
-	if string(e.Properties.Type) != typeEncodedBody || len(value) == 0 {
-		return false
-	}
-	return e.parsed.Parse(value) == nil && len(e.parsed.Body) == len(value)
+	return string(e.Properties.Type) == typeEncodedBody && wire.IsBody(value, maxBodySections)
 }
 
 func (e *encoder) appendHeader(d *kernel.Delivery, from *source) {
@@ -87,8 +93,13 @@ func (e *encoder) appendHeader(d *kernel.Delivery, from *source) {
 	h := wire.Header{
 		Durable:       p.Has(amqpmessage.HasDeliveryMode) && p.DeliveryMode == 2,
 		Priority:      wire.Optional{Value: uint32(p.Priority), Set: p.Has(amqpmessage.HasPriority)},
-		FirstAcquirer: !d.Redelivered && !from.replays,
+		FirstAcquirer: !d.Redelivered && !from.replays && len(e.deaths) == 0,
 		DeliveryCount: uint32(max(d.Failed, 0)),
+	}
+	for i := range e.deaths {
+		if e.deaths[i].Reason == kernel.DiedRejected { // section 3.4.3
+			h.DeliveryCount += uint32(e.deaths[i].Count)
+		}
 	}
 
 	if p.Has(amqpmessage.HasExpiration) {
@@ -122,8 +133,8 @@ func (e *encoder) appendAnnotations(d *kernel.Delivery, from *source, hasStoredF
 	e.head = appendText(e.key(annotationKey), e.Key)
 	if from.replays {
 		e.head = wire.AppendLong(e.key(annotationOffset), d.Offset)
-	} else if from.quorum && d.Failed > 0 {
-		e.head = wire.AppendLong(e.key(amqpmessage.HeaderDeliveryCount), int64(d.Failed))
+	} else if returns := max(d.Failed, d.Acquired-1); from.quorum && returns > 0 { // as in RabbitMQ, releases count here
+		e.head = wire.AppendLong(e.key(amqpmessage.HeaderDeliveryCount), int64(returns))
 	}
 
 	if hasStoredForm {
@@ -132,12 +143,14 @@ func (e *encoder) appendAnnotations(d *kernel.Delivery, from *source, hasStoredF
 		e.head = appendText(e.key(annotationType), alias(p.Type))
 	}
 
-	for name, value := range e.headers {
+	entry := fieldtable.WalkTable(e.Properties.Headers)
+	for entry.Next() {
+		name, value := alias(entry.Name), &entry
 		isDeath := kernel.IsDeathHeader(name)
 		isPublishers := strings.HasPrefix(name, annotationPrefix) && !isSetOnDelivery(name)
 		switch {
 		case name == kernel.HeaderDeath:
-			e.appendDeaths(d.Record)
+			e.appendDeaths()
 		case kernel.IsPublisherHeader(name):
 			e.head = appendField(e.key(identityPrefix+name), value)
 		case name == headerCC && !hasStoredForm:
@@ -159,15 +172,21 @@ func (e *encoder) appendStoredAnnotations() {
 	}
 }
 
-// appendDeaths appends the dead-letter history of a record, the most recent first.
-func (e *encoder) appendDeaths(v *kernel.View) {
+func readDeaths(v *kernel.View) []kernel.Death {
 	encoded, ok := v.Header(kernel.HeaderDeath)
 	if !ok || !v.IsBrokerEncoded() {
+		return nil
+	}
+	return kernel.ReadDeaths(encoded)
+}
+
+func (e *encoder) appendDeaths() {
+	if len(e.deaths) == 0 {
 		return
 	}
 
 	var deaths []wire.Map
-	for _, d := range kernel.ReadDeaths(encoded) {
+	for _, d := range e.deaths {
 		at := wire.Timestamp(d.Time * 1000)
 		deaths = append(deaths, wire.Map{
 			{Key: wire.Symbol("queue"), Value: d.Queue},
@@ -180,33 +199,6 @@ func (e *encoder) appendDeaths(v *kernel.View) {
 		})
 	}
 	e.head = wire.Append(e.key(annotationDeaths), deaths)
-}
-
-// header is an entry of a header table.
-type header struct {
-	tag          byte
-	value, entry []byte
-}
-
-// headers iterates over the header table of the last record.
-func (e *encoder) headers(yield func(string, header) bool) {
-	rest := e.Properties.Headers
-	for w := fieldtable.WalkTable(rest); w.Next(); rest = w.Rest() {
-		if !yield(alias(w.Name), header{w.Tag, w.Value, rest[:len(rest)-len(w.Rest())]}) {
-			return
-		}
-	}
-}
-
-func appendField(b []byte, h header) []byte {
-	if h.tag == 'S' {
-		return appendText(b, alias(h.value))
-	}
-	table, err := fieldtable.Read(h.entry)
-	if err != nil || len(table) != 1 {
-		return wire.AppendNull(b) // unreachable: the walk has checked it
-	}
-	return wire.Append(b, fromField(table[0].Value))
 }
 
 // appendText appends a string, or a binary if text is not UTF-8.
@@ -267,10 +259,12 @@ func appendID(b, id []byte) []byte {
 func (e *encoder) appendApplicationProperties() {
 	b, start := wire.Begin(wire.AppendKind(e.head, wire.KindApplicationProperties))
 	count := 0
-	for name, h := range e.headers {
+	entry := fieldtable.WalkTable(e.Properties.Headers)
+	for entry.Next() {
+		name := alias(entry.Name)
 		isAnnotation := strings.HasPrefix(name, annotationPrefix) || kernel.IsPublisherHeader(name)
-		if !isAnnotation && h.tag != 'F' && h.tag != 'A' && utf8.ValidString(name) {
-			b = appendField(wire.AppendString(b, name), h)
+		if !isAnnotation && entry.Tag != 'F' && entry.Tag != 'A' && utf8.ValidString(name) {
+			b = appendField(wire.AppendString(b, name), &entry)
 			count++
 		}
 	}

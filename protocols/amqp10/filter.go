@@ -17,13 +17,14 @@ const (
 	filterUnfiltered  = "rabbitmq:stream-match-unfiltered"
 	filterProperties  = "amqp:properties-filter"
 	filterApplication = "amqp:application-properties-filter"
+	filterSelector    = "apache.org:selector-filter:string"
 
 	// maxConditions limits the work per record, as in RabbitMQ.
 	maxConditions = 16
 )
 
 // filterCodes are the numeric descriptors of AMQP Filter Expressions 1.0, section 4.2.
-var filterCodes = map[uint64]string{0x120: "amqp:sql-filter", 0x173: filterProperties, 0x174: filterApplication}
+var filterCodes = map[uint64]string{0x120: "amqp:sql-filter", 0x173: filterProperties, 0x174: filterApplication, 0x468c00000004: filterSelector}
 
 // propertyFilter selects the messages that meet all of its conditions.
 type propertyFilter []condition
@@ -58,6 +59,8 @@ func parseFilters(set wire.Value) (*kernel.Replay, propertyFilter, error) {
 			replay.Unfiltered, valid = value.(bool)
 		case filterProperties, filterApplication:
 			valid = filter.add(value, name == filterProperties)
+		case filterSelector:
+			return nil, nil, errorf(condNotImplemented, "JMS message selectors are not supported; route with a headers exchange, or filter a stream by its properties")
 		default:
 			return nil, nil, errorf(condNotImplemented, "the filter %.100q is not supported", name)
 		}
@@ -142,8 +145,6 @@ func comparableOf(v any) any {
 		return v
 	case wire.Value:
 		return []byte(v)
-	case wire.List, wire.Map:
-		return wire.Char(-1) // equals nothing that a filter can have
 	}
 	return toArgument(v)
 }
@@ -163,8 +164,7 @@ func (f propertyFilter) matches(e *encoder) bool {
 			encoded = m.Application.Get(c.key)
 		}
 
-		got, err := encoded.Decode()
-		if err != nil || !c.accepts(got) {
+		if !c.accepts(encoded.Node().Plain()) {
 			return false
 		}
 	}
@@ -173,11 +173,8 @@ func (f propertyFilter) matches(e *encoder) bool {
 
 // accepts applies AMQP Filter Expressions 1.0, section 4.1: null matches everything, and a text can have a
 // modifier for a prefix or a suffix.
-func (c *condition) accepts(value any) bool {
-	if described, ok := value.(wire.Described); ok {
-		return c.accepts(described.Value)
-	}
-	got := comparableOf(value)
+func (c *condition) accepts(value wire.Node) bool {
+	got := comparableOf(value.Scalar()) // nil for a list or a map, which no condition can have
 
 	switch want := c.want.(type) {
 	case nil:

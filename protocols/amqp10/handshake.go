@@ -64,14 +64,17 @@ func (c *conn) handshake() error {
 		err = c.connect(&open, id, mechanism)
 	}
 
-	// A refusal is a close frame, which must follow an open frame (section 2.4.1).
-	c.sendOpen()
 	if err != nil {
+		// A refusal is a close frame, which must follow an open frame (section 2.4.1). Clients that get them
+		// in separate reads report a success first.
+		c.out.SendLast(appendClose(c.openFrame(true), asError(err)))
 		c.counters.Refused.Add(1)
 		c.record(clientevent.LoginRefused, err.Error())
 		return err
 	}
 
+	c.out.Send(c.openFrame(false))
+	c.opened.Store(true)
 	if open.IdleTimeout > 0 {
 		c.out.SetInterval(max(time.Duration(open.IdleTimeout)*time.Millisecond/2, minHeartbeat))
 	}
@@ -220,6 +223,8 @@ func (c *conn) connect(open *wire.Open, id kernel.Identity, mechanism string) er
 	}
 	c.bodies = flow.Bodies{Gate: &c.gate, Limit: max(c.gate.Budget.Limit(), 2*c.maxPayload())}
 	client.WatchAlarms(c.gate.AlarmsChanged)
+	client.WatchPermissions(c.onPermissionsChanged)
+	client.WatchDenials(func(_ string, err error) { c.lastDenial.Store(&err) })
 	c.record(clientevent.Connected, "")
 	listener.Authenticated(c.nc)
 	return nil
@@ -227,7 +232,7 @@ func (c *conn) connect(open *wire.Open, id kernel.Identity, mechanism string) er
 
 // info describes the connection for listings.
 func (c *conn) info(open *wire.Open, mechanism string) kernel.ConnectionInfo {
-	properties, _ := open.Properties.Decode() // Parse has checked it
+	properties, _ := open.Properties.Decode() // too many are not listed
 	table, _ := toField(properties).(fieldtable.Table)
 	given, _ := open.Properties.Get("connection_name").Text()
 	name := string(given)
@@ -243,7 +248,8 @@ func (c *conn) info(open *wire.Open, mechanism string) kernel.ConnectionInfo {
 	}
 }
 
-func (c *conn) sendOpen() {
+// openFrame returns the server's open frame. refused announces that a close frame follows.
+func (c *conn) openFrame(refused bool) []byte {
 	cfg := &c.srv.cfg
 	node := nodeName(cfg.Broker.Node.Identity.Node)
 	capabilities := []wire.Symbol{"LINK_PAIR_V1_0", "ANONYMOUS-RELAY"}
@@ -254,11 +260,13 @@ func (c *conn) sendOpen() {
 		{Key: wire.Symbol("node"), Value: node},
 		{Key: wire.Symbol("platform"), Value: "Go"},
 	}
+	if refused {
+		properties = append(properties, wire.Pair{Key: wire.Symbol("amqp:connection-establishment-failed"), Value: true})
+	}
 
 	open := wire.Composite(wire.KindOpen, node, nil, uint32(cfg.FrameMax), uint16(cfg.ChannelMax), uint32(cfg.Heartbeat.Milliseconds()),
 		nil, nil, capabilities, nil, properties)
-	c.out.Send(wire.AppendFrame(nil, wire.FrameAMQP, 0, open))
-	c.opened.Store(true)
+	return wire.AppendFrame(nil, wire.FrameAMQP, 0, open)
 }
 
 // nodeName returns a node's name as the HTTP API gives it.

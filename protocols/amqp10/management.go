@@ -11,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/protocols/amqp10/wire"
+	"github.com/trivium-mq/trivium/protocols/flow"
 )
 
 // Management follows RabbitMQ's use of HTTP over AMQP 1.0. A client attaches two links with one name to
@@ -25,7 +26,7 @@ const tokensPath = "/auth/tokens"
 // request is a management request.
 type request struct {
 	method, path string
-	body         any
+	body         wire.Value
 }
 
 // response is the status and the body of a response.
@@ -44,7 +45,7 @@ func (l *publisher) onRequest(m *message) error {
 		l.fail(errorf(condMessageSize, "a management request is larger than %d bytes", maxSections))
 		return nil
 	}
-	if err := msg.Parse(m.payload); err != nil {
+	if err := msg.ParseRequest(m.payload); err != nil {
 		l.fail(asError(err))
 		return nil
 	}
@@ -56,23 +57,55 @@ func (l *publisher) onRequest(m *message) error {
 
 	method, _ := msg.Properties[wire.Subject].Text()
 	path, _ := msg.Properties[wire.To].Text()
-	body, _ := msg.BodyValue.Decode() // Parse has checked it
-	r := &request{method: string(method), path: string(path), body: body}
+	r := &request{method: string(method), path: string(path), body: msg.BodyValue}
 	if r.path != tokensPath { // a renewal must not wait for a failover
 		if err := s.c.awaitPublishes(); err != nil {
 			return err
 		}
 	}
-	res := s.c.manage(r)
+	if err := responses.serve(r, msg.Properties[wire.MessageID]); err != nil {
+		return err
+	}
 
 	if !m.settled {
 		s.outcomes.begin(m.token())
 		s.answer(m.token(), kernel.Result{})
 	}
-	if !responses.respond(res, msg.Properties[wire.MessageID]) {
+	return nil
+}
+
+// serve runs a request and sends its response. A small request can have a large response, so it waits until
+// the client has read the earlier ones, and a large response also for the tenant's output budget. An error
+// ends the session or the connection.
+func (l *consumer) serve(r *request, id wire.Value) error {
+	c := l.s.c
+	c.flush()
+	c.out.WaitDrained()
+	if c.awaitsResponseCredit() {
 		return sessionError{errorf(condLimit, "more than %d bytes of management responses wait for link credit", maxWaitingResponses)}
 	}
-	return nil
+
+	for {
+		res, err := c.manage(r)
+		if err != nil {
+			return err
+		}
+
+		mayRepeat := r.method == http.MethodGet // the response to a change is no larger than its request
+		if l.respond(res.encode(id), mayRepeat) {
+			return nil
+		}
+		if err := c.in.Park(nil, flow.PollInterval()); err != nil {
+			return err
+		}
+	}
+}
+
+// awaitsResponseCredit reports whether too many responses wait for the client's credit.
+func (c *conn) awaitsResponseCredit() bool {
+	c.out.Lock()
+	defer c.out.Unlock()
+	return c.waitingResponses > maxWaitingResponses
 }
 
 // pairOf returns the link for the responses to the requests on l, or nil.
@@ -85,22 +118,32 @@ func (s *session) pairOf(l *publisher) *consumer {
 	return nil
 }
 
-// respond sends a response, and reports false if too many are waiting.
-func (l *consumer) respond(res response, requestID wire.Value) bool {
+func (res response) encode(requestID wire.Value) []byte {
 	var p wire.Properties
 	p[wire.Subject] = wire.AppendString(nil, strconv.Itoa(res.status))
 	p[wire.CorrelationID] = requestID
 	b := p.Append(nil)
 	b = wire.Append(wire.AppendKind(b, wire.KindApplicationProperties), wire.Map{{Key: "http:response", Value: "1.1"}})
-	b = wire.Append(wire.AppendKind(b, wire.KindValue), res.body)
+	return wire.Append(wire.AppendKind(b, wire.KindValue), res.body)
+}
 
+// respond sends a response. If it may wait, it reports false for a large one that the budget has no room for.
+func (l *consumer) respond(b []byte, mayWait bool) bool {
 	out := l.s.c.out
 	out.Lock()
 	defer out.UnlockAndWake(len(out.Buf))
-	if l.usable() {
-		l.offer(&outgoing{parts: [3][]byte{b}})
+	if !l.usable() {
+		return true
 	}
-	return l.s.c.waitingResponses <= maxWaitingResponses
+
+	if mayWait && len(b) >= kernel.LargeDelivery {
+		if !out.Reserve(len(b)) {
+			return false
+		}
+		out.Charge(-len(b)) // replaced by the frames
+	}
+	l.offer(&outgoing{parts: [3][]byte{b}})
+	return true
 }
 
 // statuses maps the kernel's error codes. The others give status 500.
@@ -137,12 +180,16 @@ func (c *conn) awaitPublishes() error {
 	return nil
 }
 
-// manage runs a request.
-func (c *conn) manage(r *request) response {
+// manage runs a request. An error ends the session.
+func (c *conn) manage(r *request) (response, error) {
 	res, err := c.route(r)
 	if err == nil {
-		return res
+		return res, nil
 	}
+	if c.isDenial(err) {
+		return response{}, sessionError{asError(err)}
+	}
+
 	status, known := statuses[kernel.CodeOf(err)]
 	if !known {
 		status = http.StatusInternalServerError
@@ -150,7 +197,7 @@ func (c *conn) manage(r *request) response {
 	if status != http.StatusNotFound { // clients ask whether a queue exists
 		c.record(clientevent.RequestRefused, err.Error())
 	}
-	return response{status, strings.ToValidUTF8(err.Error(), "?")}
+	return response{status, strings.ToValidUTF8(err.Error(), "?")}, nil
 }
 
 func (c *conn) route(r *request) (response, error) {
@@ -198,8 +245,8 @@ func invalid(format string, args ...any) error {
 
 // renewToken replaces the connection's token. As in AMQP 0-9-1, a refused token closes the connection, and
 // a login that does not expire accepts any.
-func (c *conn) renewToken(body any) error {
-	token, ok := body.([]byte)
+func (c *conn) renewToken(body wire.Value) error {
+	token, ok := body.Binary()
 	if !ok {
 		return invalid("the token must be a binary")
 	}
@@ -224,9 +271,14 @@ type form struct {
 	err    error
 }
 
-func newForm(body any) *form {
-	fields, ok := toField(body).(fieldtable.Table)
-	if !ok && body != nil {
+func newForm(body wire.Value) *form {
+	decoded, err := body.Decode()
+	if err != nil {
+		return &form{err: invalid("%v", err)}
+	}
+
+	fields, ok := toField(decoded).(fieldtable.Table)
+	if !ok && decoded != nil {
 		return &form{err: invalid("the body must be a map")}
 	}
 	return &form{fields: fields}

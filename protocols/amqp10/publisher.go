@@ -9,13 +9,14 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/protocols/amqp10/wire"
 	"github.com/trivium-mq/trivium/protocols/flow"
 )
 
 const (
 	// publisherCredit is the link credit of a publisher. It is renewed when half of it is used, unless
-	// the gate holds publishes. The kernel limits the bytes in flight.
+	// the gate holds publishes of its session. The session's window limits the bytes.
 	publisherCredit = 1024
 	// maxSections limits the bytes of a message outside its body, as frame_max does in AMQP 0-9-1.
 	maxSections = 128 << 10
@@ -23,7 +24,8 @@ const (
 	minPartBuffer = 64 << 10
 )
 
-// maxPayload returns the most bytes of an encoded message.
+// maxPayload returns the most bytes of an encoded message. Clients are told the limit of the body, as
+// RabbitMQ tells them, so that they do not send what would be refused.
 func (c *conn) maxPayload() int { return c.srv.cfg.MaxMessage + maxSections }
 
 // publisher is a link on which the client sends. The reader owns all fields.
@@ -55,29 +57,27 @@ type message struct {
 
 func (s *session) attachPublisher(a *wire.Attach, charge int64) error {
 	l := &publisher{deliveryCount: a.InitialDeliveryCount, confirms: a.SenderMode != wire.SenderSettled}
-	target := a.Target.Encoded
+	created := terminus{kind: wire.KindTarget, address: a.Target.Address}
 	var err error
 
 	switch {
 	case a.Target.Dynamic:
-		l.temporary, err = s.c.declareTemporary()
-		l.to, target = queueAt(l.temporary), dynamicTerminus(&a.Target, l.temporary)
+		l.temporary, err = s.c.declareDynamic(&a.Target)
+		l.to, created = queueAt(l.temporary), dynamicTerminus(wire.KindTarget, l.temporary, capabilityTemporaryQueue)
 	case a.Target.Address == "":
 		l.anonymous = true
 	case a.Target.Address == managementAddress:
 		l.management = true
 	default:
 		l.to, err = s.c.resolveTarget(&a.Target)
+		created = s.c.terminusAt(&a.Target, l.to)
 	}
 	if err != nil {
 		return err
 	}
 
-	if a.Target.Kind != wire.KindTarget { // a null target in the answer would refuse the link
-		target = wire.Composite(wire.KindTarget)
-	}
 	s.addLink(l, a, charge)
-	s.answerAttach(a, a.Source.Encoded, target)
+	s.answerAttach(a, a.Source.Encoded, created.answer(&a.Target))
 	l.grant()
 	return nil
 }
@@ -95,7 +95,7 @@ func (c *conn) resolveTarget(t *wire.Terminus) (address, error) {
 	if err := c.client.CheckDestinations([]kernel.Destination{to.Destination}); err != nil {
 		return to, err
 	}
-	if err := c.declareIfMissing(to, t); err != nil {
+	if err := c.declareIfMissing(to); err != nil {
 		return to, err
 	}
 	if to.isQueue && !c.hasQueue(to.Key) {
@@ -104,10 +104,23 @@ func (c *conn) resolveTarget(t *wire.Terminus) (address, error) {
 	return to, nil
 }
 
+// reauthorize detaches the link if its user may no longer publish to its target. Clients expect that of an
+// idle link too.
+func (l *publisher) reauthorize() {
+	hasFixedTarget := !l.anonymous && !l.management && !l.to.useSubject && l.temporary == ""
+	if !hasFixedTarget || l.detached.Load() {
+		return
+	}
+
+	err := l.s.c.client.CheckDestinations([]kernel.Destination{l.to.Destination})
+	if kernel.CodeOf(err) == kernel.CodeAccessRefused {
+		l.fail(asError(err))
+	}
+}
+
 // grant renews the link's credit if that is due.
 func (l *publisher) grant() {
-	blocked := l.s.c.gate.Holding() && !l.management
-	if l.credit <= publisherCredit/2 && !blocked {
+	if l.credit <= publisherCredit/2 && l.s.held == 0 {
 		l.credit = publisherCredit
 		l.sendFlow()
 	}
@@ -144,7 +157,7 @@ func (s *session) onTransfer(fr *wire.Frame) error {
 	if err := t.Parse(fr.Fields); err != nil {
 		return err
 	}
-	s.nextIncomingID.Add(1)
+	s.incoming.received(fr.Size, s.c.in.Now)
 
 	found, err := s.link(t.Handle)
 	if err != nil {
@@ -278,7 +291,7 @@ func (l *publisher) dropIncomplete() {
 	l.incomplete, l.current = false, message{}
 }
 
-// receive publishes a complete message, or holds a copy during an alarm or over a rate quota.
+// receive publishes a complete message, or holds a copy during an alarm, over a rate quota or for a slow disk.
 func (l *publisher) receive(m *message) error {
 	c := l.s.c
 	if l.management {
@@ -296,6 +309,10 @@ func (l *publisher) receive(m *message) error {
 	held.payload = slices.Clone(m.payload)
 	l.dropIncomplete()
 	l.s.held++
+	l.s.heldBytes += held.Size()
+	if l.s.incoming.allowed() {
+		return c.gate.HoldAllowed(&held)
+	}
 	return c.gate.Hold(&held)
 }
 
@@ -311,6 +328,7 @@ func (m *message) Try() (pause time.Duration, err error) {
 
 	s := m.link.s
 	s.held--
+	s.heldBytes -= m.Size()
 	if s.ended && s.held == 0 {
 		s.publisher.Close()
 	}
@@ -329,6 +347,11 @@ func (m *message) publish() (pause time.Duration, err error) {
 		return 0, nil
 	}
 
+	if extra := b.extraBytes(); extra > 0 { // the kernel may make the record wait
+		c.account().Add(account.Buffers, extra)
+		defer c.account().Add(account.Buffers, -extra)
+	}
+
 	if !m.admitted && c.throttle.Limited() {
 		target := topology.ExchangePublish{Exchange: to.Exchange, Key: to.Key, MoreKeys: b.Keys(), Retain: b.Retain()}
 		if pause := c.throttle.Delay(quota.Publish{To: quota.ToExchange(target), Messages: 1, Bytes: len(m.payload)}); pause > 0 {
@@ -340,6 +363,8 @@ func (m *message) publish() (pause time.Duration, err error) {
 	switch err := m.store(to); {
 	case err != nil && kernel.CodeOf(err) == kernel.CodePressure:
 		return 0, flow.ErrBlocked
+	case errors.Is(err, kernel.ErrBusy):
+		return diskPause, nil
 	case err != nil:
 		m.refuse(err)
 	}
@@ -396,7 +421,7 @@ func (m *message) token() uint64 {
 func (m *message) refuse(err error) {
 	l, failure := m.link, asError(err)
 	targetIsGone := failure.Condition == condNotFound && !l.anonymous
-	if targetIsGone {
+	if targetIsGone && l.to.isQueue { // RabbitMQ reports a deleted exchange as not found
 		failure = &wire.Error{Condition: condDeleted, Description: failure.Description}
 	}
 

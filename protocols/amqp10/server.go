@@ -21,8 +21,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/account"
 )
 
-// protocol is the name in listings and metrics. The two versions differ in ConnectionInfo.Version.
-const protocol = "amqp"
+// protocol is the name in listings and metrics.
+const protocol = "amqp10"
 
 const (
 	// compatibleVersion is the RabbitMQ version whose features the server has. Clients enable them by it.

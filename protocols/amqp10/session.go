@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
@@ -15,9 +16,12 @@ import (
 )
 
 const (
-	// sessionWindow is the number of frames that the server allows in each direction. It never closes,
-	// because link credit and TCP limit publishers, and management requests must pass during an alarm.
-	sessionWindow = math.MaxInt32
+	// outgoingWindow is the number of frames that the server says it could send.
+	outgoingWindow = math.MaxInt32
+	// diskPatience is how long the reader waits for a slow disk before it holds a publish and reads on, and
+	// diskPause how long it then reads before it tries again.
+	diskPatience = 250 * time.Millisecond
+	diskPause    = 10 * time.Millisecond
 
 	// sessionBytes and linkBytes are the estimated memory of a session and of a link.
 	sessionBytes = 2048
@@ -65,9 +69,10 @@ type session struct {
 	outcomes  outcomes
 	listed    bool // in conn.answering
 	held      int  // publishes in the gate, which keep publisher open
+	heldBytes int
 
-	nextIncomingID atomic.Uint32 // of the client's next transfer frame
-	published      atomic.Uint64
+	incoming  incomingWindow
+	published atomic.Uint64
 
 	// These are guarded by the lock of the Outbox. Only the reader changes the first two, and reads them
 	// without the lock.
@@ -100,9 +105,9 @@ func (c *conn) onBegin(fr *wire.Frame) error {
 	}
 
 	s := &session{c: c, channel: fr.Channel, window: begin.IncomingWindow, links: make(map[uint32]link)}
-	s.nextIncomingID.Store(begin.NextOutgoingID)
+	s.incoming.open(begin.NextOutgoingID, c.srv.cfg.BlockedBuffer, c.srv.cfg.FrameMax)
 	s.outcomes.s = s
-	s.publisher = c.client.Publisher(&s.outcomes)
+	s.publisher = c.client.Publisher(&s.outcomes).GiveUpAfter(diskPatience)
 	c.account().Add(account.Connections, sessionBytes)
 
 	c.out.Lock()
@@ -112,7 +117,8 @@ func (c *conn) onBegin(fr *wire.Frame) error {
 		return err
 	}
 
-	s.send(wire.Composite(wire.KindBegin, s.channel, uint32(0), uint32(sessionWindow), uint32(sessionWindow), uint32(handleMax)))
+	_, window := s.incoming.state()
+	s.send(wire.Composite(wire.KindBegin, s.channel, uint32(0), window, uint32(outgoingWindow), uint32(handleMax)))
 	return nil
 }
 
@@ -134,6 +140,7 @@ func (s *session) handle(fr *wire.Frame) error {
 
 	switch fr.Kind {
 	case wire.KindTransfer:
+		defer s.adjustWindow()
 		return s.onTransfer(fr)
 	case wire.KindDisposition:
 		return s.onDisposition(fr.Fields)
@@ -223,13 +230,32 @@ func (s *session) appendFrame(performative wire.Value) {
 
 // appendFlow completes f with the session's state and appends it. The caller holds the lock of the Outbox.
 func (s *session) appendFlow(f *wire.Flow) {
-	f.NextIncomingID = some(s.nextIncomingID.Load())
-	f.IncomingWindow = sessionWindow
+	next, window := s.incoming.state()
+	f.NextIncomingID = some(next)
+	f.IncomingWindow = window
 	f.NextOutgoingID = s.nextOutgoingID
-	f.OutgoingWindow = sessionWindow
+	f.OutgoingWindow = outgoingWindow
 	if out := s.c.out; s.writable() {
 		out.Buf = f.AppendFrame(out.Buf, s.channel)
 	}
+}
+
+// adjustWindow renews the window for the client's frames, unless the gate holds a publish of the session.
+func (s *session) adjustWindow() {
+	var changed bool
+	if s.held == 0 {
+		changed = s.incoming.renew()
+	} else {
+		changed = s.incoming.closeIfOverrun(s.heldBytes)
+	}
+	if !changed {
+		return
+	}
+
+	out := s.c.out
+	out.Lock()
+	defer out.UnlockAndWake(len(out.Buf))
+	s.appendFlow(&wire.Flow{})
 }
 
 func some(n uint32) wire.Optional { return wire.Optional{Value: n, Set: true} }
@@ -314,8 +340,14 @@ func (s *session) onAttach(fields wire.Value) error {
 	if err == nil {
 		err = attach(&a, charge)
 	}
-	if err != nil {
-		s.c.record(event, err.Error())
+	if err == nil {
+		return nil
+	}
+
+	s.c.record(event, err.Error())
+	if s.c.isDenial(err) {
+		s.end(asError(err))
+	} else {
 		s.refuse(&a, charge, asError(err))
 	}
 	return nil
@@ -336,7 +368,7 @@ func checkAttach(a *wire.Attach) error {
 }
 
 var (
-	errNoTransactions = errorf(condNotImplemented, "transactions are not supported over AMQP 1.0")
+	errNoTransactions = errorf(condNotImplemented, "transactions, such as transacted JMS sessions, are not supported over AMQP 1.0; AMQP 0-9-1 has them")
 	errNoSecondMode   = errorf(condNotImplemented, "the receiver settle mode second is not supported")
 	errNoResumption   = errorf(condNotImplemented, "resuming a link is not supported")
 )
@@ -389,7 +421,7 @@ func (s *session) answerAttach(a *wire.Attach, source, target wire.Value) {
 	if a.IsReceiver {
 		deliveryCount = uint32(0)
 	} else {
-		maxMessage = uint64(s.c.maxPayload())
+		maxMessage = uint64(s.c.srv.cfg.MaxMessage)
 	}
 	if paired, _ := a.Properties.Get("paired").Bool(); paired {
 		properties = wire.Map{{Key: wire.Symbol("paired"), Value: true}}

@@ -9,12 +9,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/amqp10/wire"
 )
 
-const (
-	// volatileQueue is the capability with which a dynamic source asks for direct reply-to.
-	volatileQueue = "rabbitmq:volatile-queue"
-	// priorityProperty is the link property with a consumer's priority.
-	priorityProperty = "rabbitmq:priority"
-)
+// priorityProperty is the link property with a consumer's priority.
+const priorityProperty = "rabbitmq:priority"
 
 // source is what a consumer reads.
 type source struct {
@@ -27,14 +23,14 @@ type source struct {
 func (s *session) attachConsumer(a *wire.Attach, charge int64) error {
 	l := &consumer{presettled: a.SenderMode == wire.SenderSettled, maxMessage: a.MaxMessage}
 	l.s = s
-	terminus, err := l.open(a)
+	created, err := l.open(a)
 	if err != nil {
 		l.release()
 		return err
 	}
 
 	s.addLink(l, a, charge)
-	s.answerAttach(a, terminus, a.Target.Encoded)
+	s.answerAttach(a, created.answer(&a.Source), a.Target.Encoded)
 
 	out := s.c.out
 	out.Lock()
@@ -49,73 +45,80 @@ func (s *session) attachConsumer(a *wire.Attach, charge int64) error {
 }
 
 // open connects the consumer to its source, and returns the source for the answer.
-func (l *consumer) open(a *wire.Attach) (wire.Value, error) {
+func (l *consumer) open(a *wire.Attach) (terminus, error) {
 	c, t := l.s.c, &a.Source
 	replay, filter, err := parseFilters(t.Filter)
 	if err != nil {
-		return nil, err
+		return terminus{}, err
 	}
 	l.source.filter = filter
 	filters := t.Filter.Map()
-	isReplyAddress := t.Dynamic && slices.Contains(t.Capabilities, volatileQueue)
+	isReplyAddress := t.Dynamic && slices.Contains(t.Capabilities, capabilityVolatileQueue)
 
 	switch {
+	case t.Encoded.IsNull():
+		return terminus{}, errNoSubscription
 	case t.Kind != wire.KindSource || (!t.Dynamic && !t.HasAddress):
-		return nil, errorf(condInvalidField, "the source has no address")
+		return terminus{}, errorf(condInvalidField, "the source has no address")
 	case filters.More() && (t.Dynamic || t.Address == managementAddress):
-		return nil, errNeedsLog
+		return terminus{}, errFilterNeedsLog
 	case t.Address == managementAddress:
 		l.management, l.presettled = true, true
 		a.SenderMode = wire.SenderSettled
-		return t.Encoded, nil
+		return terminus{kind: t.Kind, address: t.Address}, nil
 	case isReplyAddress && !l.presettled:
-		return nil, errorf(condInvalidField, "direct reply-to needs the sender settle mode settled")
+		return terminus{}, errorf(condInvalidField, "direct reply-to needs the sender settle mode settled")
 	case isReplyAddress:
 		l.replies = c.client.ListenForReplies(l) // Reply does nothing before the attach is answered
 		l.source.topic = l.replies.Name()
-		return dynamicTerminus(t, l.replies.Name()), nil
+		return dynamicTerminus(t.Kind, l.replies.Name(), capabilityVolatileQueue), nil
 	}
 
-	queue, err := l.findQueue(t)
+	queue, created, err := l.findQueue(t)
 	if err != nil {
-		return nil, err
+		return terminus{}, err
 	}
-	if err := l.join(queue, a, replay); err != nil {
-		return nil, err
-	}
-	if t.Dynamic {
-		return dynamicTerminus(t, queue), nil
-	}
-	return t.Encoded, nil
+	err = l.join(queue, a, replay)
+	created.copies = l.source.replays
+	return created, err
 }
 
-// findQueue returns the queue behind a source. A dynamic source, and an exchange in an address of version
-// 1, get a queue that ends with the link.
-func (l *consumer) findQueue(t *wire.Terminus) (name string, err error) {
+// findQueue returns the queue behind a source. A dynamic source, and an exchange, get a queue that ends
+// with the link.
+func (l *consumer) findQueue(t *wire.Terminus) (name string, created terminus, err error) {
 	c := l.s.c
 	if t.Dynamic {
-		l.temporary, err = c.declareTemporary()
-		return l.temporary, err
+		l.temporary, err = c.declareDynamic(t)
+		return l.temporary, dynamicTerminus(t.Kind, l.temporary, capabilityTemporaryQueue), err
 	}
 
 	from, err := parseAddress(t.Address)
 	switch {
 	case err != nil:
-		return "", err
+		return "", created, err
 	case from.isQueue:
-		return from.Key, c.declareIfMissing(from, t)
+		err = c.declareIfMissing(from)
+		return from.Key, c.terminusAt(t, from), err
 	case from.Exchange == kernel.ExchangeDefault:
-		return "", errorf(condInvalidField, "the address %q names no queue", t.Address)
+		return "", created, errorf(condInvalidField, "the address %q names no queue", t.Address)
+	case t.Durable:
+		return "", created, errNoDurableSubscription
 	}
 
 	l.temporary, err = c.declareTemporary()
 	if err != nil {
-		return "", err
+		return "", created, err
 	}
-	return l.temporary, c.client.Bind(c.ctx, kernel.Binding{Exchange: from.Exchange, Key: from.Key, Queue: l.temporary})
+	err = c.client.Bind(c.ctx, kernel.Binding{Exchange: from.Exchange, Key: from.Key, Queue: l.temporary})
+	return l.temporary, c.terminusAt(t, from), err
 }
 
-var errNeedsLog = errorf(condNotImplemented, "filters and the distribution mode copy need a stream, or the filter %s", filterOffset)
+var (
+	errFilterNeedsLog = errorf(condNotImplemented, "filters need a stream, or the filter %s", filterOffset)
+	errNoBrowser      = errorf(condNotImplemented,
+		"browsing a queue, as a JMS QueueBrowser does with the distribution mode copy, is not supported; it needs a stream, or the filter %s", filterOffset)
+	errNoSubscription = errorf(condNotFound, "the attach has no source, so it names a durable subscription, as in JMS; those are not supported")
+)
 
 // join adds the consumer to the share group of a queue.
 func (l *consumer) join(queue string, a *wire.Attach, replay *kernel.Replay) error {
@@ -128,7 +131,10 @@ func (l *consumer) join(queue string, a *wire.Attach, replay *kernel.Replay) err
 	// A consumer that competes would take the messages that it does not want, or only wants to look at. It
 	// is refused before it joins, because its leaving would delete an auto-delete queue.
 	filters := a.Source.Filter.Map()
-	needsLog := filters.More() || a.Source.Distribution == "copy"
+	needsLog, errNeedsLog := filters.More(), errFilterNeedsLog
+	if a.Source.Distribution == "copy" {
+		needsLog, errNeedsLog = true, errNoBrowser
+	}
 	if needsLog && !replay.Applies(kernel.Classic) {
 		info, err := c.client.Queue(queue)
 		if err != nil {
@@ -143,7 +149,7 @@ func (l *consumer) join(queue string, a *wire.Attach, replay *kernel.Replay) err
 	if kernel.IsShare(queue) {
 		_, opt.Create, _ = kernel.ParseShare("", queue) // Address has checked it
 	}
-	priority, _ := a.Properties.Get(priorityProperty).Decode()
+	priority := a.Properties.Get(priorityProperty).Node().Plain().Scalar()
 	if n, ok := fieldtable.Argument(toField(priority)).(int64); ok {
 		opt.Priority = int(min(max(n, math.MinInt32), math.MaxInt32))
 	}

@@ -17,7 +17,7 @@ import (
 
 // This file has the management requests for queues, exchanges and bindings.
 
-func (c *conn) declareQueue(name string, body any) (response, error) {
+func (c *conn) declareQueue(name string, body wire.Value) (response, error) {
 	f := newForm(body)
 	spec := topology.QueueSpec{
 		Name: name, Durable: field(f, "durable", true), Exclusive: field(f, "exclusive", false),
@@ -94,7 +94,7 @@ var exchangeTypes = []kernel.ExchangeType{
 
 var errDefaultExchange = kernel.NewError(kernel.CodeAccessRefused, "operation not permitted on the default exchange")
 
-func (c *conn) declareExchange(name string, body any) error {
+func (c *conn) declareExchange(name string, body wire.Value) error {
 	f := newForm(body)
 	x := kernel.Exchange{
 		Name: name, Type: kernel.ExchangeType(field(f, "type", string(kernel.Direct))), Durable: field(f, "durable", true),
@@ -120,7 +120,7 @@ func (c *conn) deleteExchange(name string) error {
 	return c.client.DeleteExchange(c.ctx, name, false)
 }
 
-func (c *conn) bind(body any) error {
+func (c *conn) bind(body wire.Value) error {
 	f := newForm(body)
 	b, err := newBinding(field(f, "source", ""), field(f, "destination_queue", ""), field(f, "destination_exchange", ""), field(f, "binding_key", ""))
 	b.Arguments = fieldtable.Arguments(field[fieldtable.Table](f, "arguments", nil))

@@ -123,9 +123,6 @@ func describePayload(p *packettrace.Pairs, payload []byte) {
 		describeValue(p, wire.PropertyNames[i], v)
 	}
 	describeValue(p, "application_properties", m.Application)
-	body, plain := m.PlainBody()
-	if !plain {
-		body = m.Body
-	}
+	body, _ := recordValue(&m)
 	p.Bytes("payload", body)
 }

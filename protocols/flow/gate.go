@@ -2,6 +2,7 @@ package flow
 
 import (
 	"errors"
+	"math"
 	"sync/atomic"
 	"time"
 
@@ -18,8 +19,8 @@ var (
 )
 
 const (
-	// heldOverhead is the estimated memory of a held publish beyond its size, in bytes.
-	heldOverhead = 512
+	// HeldOverhead is the estimated memory of a held publish beyond its size, in bytes.
+	HeldOverhead = 512
 	// parkTime is how often a reader that waits looks at the alarms again.
 	parkTime = time.Second
 )
@@ -29,7 +30,7 @@ type Publish interface {
 	// Size returns its bytes.
 	Size() int
 	// Try passes it to the kernel, unless it returns ErrBlocked or the pause until its turn under a
-	// rate quota. Any other error ends the connection.
+	// rate quota or its next attempt. Any other error ends the connection.
 	Try() (pause time.Duration, err error)
 }
 
@@ -77,9 +78,14 @@ func (g *Gate) AlarmsChanged() {
 }
 
 // Hold keeps p until it can be published, and waits while too much is held.
-func (g *Gate) Hold(p Publish) error {
-	size := p.Size() + heldOverhead
-	keep := g.Limit
+func (g *Gate) Hold(p Publish) error { return g.hold(p, g.Limit) }
+
+// HoldAllowed is Hold for a publish that the protocol's flow control has allowed. Only the budget limits
+// those, because the client is about to stop by itself.
+func (g *Gate) HoldAllowed(p Publish) error { return g.hold(p, math.MaxInt) }
+
+func (g *Gate) hold(p Publish, keep int) error {
+	size := p.Size() + HeldOverhead
 	if len(g.held) == 0 {
 		keep = max(keep, size)
 	}
@@ -151,8 +157,8 @@ func (g *Gate) Retry() error {
 
 		g.held[0] = nil
 		g.held = g.held[1:]
-		g.bytes -= p.Size() + heldOverhead
-		g.Budget.Add(-p.Size() - heldOverhead)
+		g.bytes -= p.Size() + HeldOverhead
+		g.Budget.Add(-p.Size() - HeldOverhead)
 		if err != nil {
 			return err
 		}

@@ -80,6 +80,11 @@ func (l *Leader) Wait(stop <-chan struct{}) error {
 	return l.store.Wait(stop)
 }
 
+// Congested implements datagroup.Group.
+func (l *Leader) Congested() bool {
+	return l.delayed.bytes.Load() > delayedBytes || l.store.Congested()
+}
+
 // NewSender implements datagroup.Leader.
 func (l *Leader) NewSender(client, first uint64, done kernel.Completion) datagroup.Sender {
 	return store.NewSender(l.store, l.term, client, first, done)

@@ -302,6 +302,9 @@ func (rep *Replica) appendBatch(set *TargetSet, b *encodedBatch, done kernel.Com
 // if twice the budget is still in flight.
 func (rep *Replica) Wait(stop <-chan struct{}) error { return rep.prop.wait(stop) }
 
+// Congested reports whether Wait would delay a publisher now.
+func (rep *Replica) Congested() bool { return rep.prop.congested() }
+
 // Topics lists the topics in the data group.
 func (rep *Replica) Topics() []TopicInfo { return rep.fsm.TopicInfos() }
 

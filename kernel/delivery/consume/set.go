@@ -119,6 +119,9 @@ func (s *Set) join(ctx context.Context, join joinFunc, t topology.JoinTarget, re
 	opt := req.Options
 	c := &Consumer{set: s, counters: s.client.Counters(), address: t.Address, options: opt, kind: t.Type, location: t.Location}
 	size := consumerBytes + 2*(int64(len(opt.Tag)+len(opt.Session))+kernel.ArgumentBytes(opt.Arguments))
+	if opt.Replay != nil {
+		size += filterBytes(opt.Replay.Filter)
+	}
 	memory := s.client.Tenant().Account()
 	if err := memory.Charge(account.Consumers, size); err != nil {
 		return nil, err
@@ -156,6 +159,15 @@ func (s *Set) join(ctx context.Context, join joinFunc, t topology.JoinTarget, re
 	defer s.mu.Unlock()
 	s.consumers.Add(c)
 	return c, nil
+}
+
+// filterBytes returns the estimated memory of a replay's filter, which its leader has too.
+func filterBytes(values []string) (n int64) {
+	const perValue = 48
+	for _, v := range values {
+		n += 2 * int64(perValue+len(v))
+	}
+	return n
 }
 
 func (s *Set) remove(c *Consumer) {

@@ -55,6 +55,8 @@ type Publisher struct {
 	message kernel.TransientMessage
 	appends []Append      // empty between publishes
 	outcome *inboxOutcome // of the last publish to an inbox
+
+	patience time.Duration // see GiveUpAfter
 }
 
 // NewPublisher returns a publisher that acts with c's permissions and reports outcomes to done,

@@ -174,7 +174,7 @@ func (p *Publisher) planRetain(name string, r *kernel.Record) error {
 func (p *Publisher) prepare(r *kernel.Record, hasInboxes bool) error {
 	for i := range p.appends {
 		a := &p.appends[i]
-		if err := p.awaitRoom(a.group); err != nil {
+		if err := p.awaitRoomBriefly(a.group); err != nil {
 			return err
 		}
 

@@ -25,6 +25,8 @@ type fakeGroup struct {
 	token   uint64
 }
 
+func (g *fakeGroup) Congested() bool { return false }
+
 func (g *fakeGroup) Wait(<-chan struct{}) error { return nil }
 
 func (g *fakeGroup) Append(a *datagroup.Append, done kernel.Completion, token uint64) error {

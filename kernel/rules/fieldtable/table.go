@@ -96,11 +96,14 @@ func (c *Cursor) array(depth int) Array {
 	return a
 }
 
-// value reads a tagged value. The tags are RabbitMQ's: where they differ from
+// value reads a tag and its value.
+func (c *Cursor) value(depth int) any { return c.tagged(c.Octet(), depth) }
+
+// tagged reads the value of a tag. The tags are RabbitMQ's: where they differ from
 // the specification, clients follow RabbitMQ ('s' is a short, 'l' and 'L' are
 // the same signed 64 bits).
-func (c *Cursor) value(depth int) any {
-	switch tag := c.Octet(); tag {
+func (c *Cursor) tagged(tag byte, depth int) any {
+	switch tag {
 	case 't':
 		return c.Octet() != 0
 	case 'b':
@@ -148,13 +151,14 @@ func Append(b []byte, t Table) []byte {
 	b = append(b, 0, 0, 0, 0)
 	for i := range t {
 		b = appendShortstr(b, t[i].Name)
-		b = appendValue(b, t[i].Value)
+		b = AppendValue(b, t[i].Value)
 	}
 	binary.BigEndian.PutUint32(b[start:], uint32(len(b)-start-4))
 	return b
 }
 
-func appendValue(b []byte, v any) []byte {
+// AppendValue appends the tag and the bytes of a value, as Append does for each field.
+func AppendValue(b []byte, v any) []byte {
 	switch v := v.(type) {
 	case bool:
 		return appendBool(b, v)
@@ -188,7 +192,7 @@ func appendValue(b []byte, v any) []byte {
 		b = append(b, 'A', 0, 0, 0, 0)
 		start := len(b)
 		for _, e := range v {
-			b = appendValue(b, e)
+			b = AppendValue(b, e)
 		}
 		binary.BigEndian.PutUint32(b[start-4:], uint32(len(b)-start))
 		return b

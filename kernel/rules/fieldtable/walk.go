@@ -39,6 +39,20 @@ func (w *Walk) Next() bool {
 	return w.c.Err == nil
 }
 
+// Scalar returns a copy of the entry's value, or nil for a table or an array.
+func (w *Walk) Scalar() any {
+	switch w.Tag {
+	case 'A', 'F':
+		return nil
+	case 'S':
+		return string(w.Value)
+	case 'x':
+		return append([]byte{}, w.Value...)
+	}
+	c := Cursor{Rest: w.Value}
+	return c.tagged(w.Tag, 0)
+}
+
 // Rest returns the bytes not yet visited.
 func (w *Walk) Rest() []byte { return w.c.Rest }
 
@@ -118,6 +132,18 @@ func AppendBoolField[N string | []byte](b []byte, name N, value bool) []byte {
 // AppendLongField appends a table entry with a 64 bit integer.
 func AppendLongField[N string | []byte](b []byte, name N, value int64) []byte {
 	return binary.BigEndian.AppendUint64(append(appendShortstr(b, name), 'l'), uint64(value))
+}
+
+// AppendName appends the name of a table entry, which its value must follow.
+func AppendName[N string | []byte](b []byte, name N) []byte { return appendShortstr(b, name) }
+
+// Begin starts a value with the tag 'F' or 'A'. The caller appends its entries and passes start to End.
+func Begin(b []byte, tag byte) (_ []byte, start int) { return append(b, tag, 0, 0, 0, 0), len(b) + 5 }
+
+// End completes a table or an array.
+func End(b []byte, start int) []byte {
+	binary.BigEndian.PutUint32(b[start-4:], uint32(len(b)-start))
+	return b
 }
 
 // AppendVoidField appends a table entry without value.

@@ -183,17 +183,20 @@ func (f *fields) table() Value {
 	return v
 }
 
+// maxSymbols is the most symbols of a field that are kept.
+const maxSymbols = 32
+
 // symbols returns a field with multiple="true" (section 1.4).
 func (f *fields) symbols() (list []Symbol) {
-	decoded, _ := f.checked().Decode()
-	elements, ok := decoded.(List)
-	if !ok {
-		elements = List{decoded}
+	n := f.checked().Node()
+	if text, ok := n.Text(); ok {
+		return []Symbol{Symbol(text)}
 	}
 
-	for _, element := range elements {
-		if symbol, ok := element.(Symbol); ok {
-			list = append(list, symbol)
+	elements := n.Children()
+	for range min(elements.Len(), maxSymbols) {
+		if text, ok := elements.Next().Text(); ok {
+			list = append(list, Symbol(text))
 		}
 	}
 	return list

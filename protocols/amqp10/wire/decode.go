@@ -23,87 +23,57 @@ type (
 	Described struct{ Descriptor, Value any }
 )
 
-// maxEmptyElements is the most elements of an array whose elements take no bytes, such as nulls.
-const maxEmptyElements = 16
+const (
+	// MaxValues is the most values that Decode builds, because a Go value takes many times the bytes of
+	// its encoding.
+	MaxValues = 8192
+	// freeValues is how many values Decode builds beyond one for each byte.
+	freeValues = 256
+)
 
-// Decode returns a copy of v as a Go value.
-func (v Value) Decode() (any, error) { return decoder{build: true}.value(v) }
+var errTooManyValues = malformed("a value contains more than %d others, or more than it has bytes", MaxValues)
 
-// Check reports whether v and all that it contains is well formed.
-func (v Value) Check() error {
-	_, err := decoder{}.value(v)
-	return err
+// Decode returns a copy of v as a Go value. It refuses one that contains more than MaxValues others, or
+// far more than it has bytes.
+func (v Value) Decode() (any, error) {
+	if err := v.Check(); err != nil {
+		return nil, err
+	}
+	d := decoder{left: uint64(min(len(v)+freeValues, MaxValues))}
+	return d.decode(v.Node())
 }
 
-// decoder walks a value recursively. Unless build is set, it only checks.
+// decoder builds checked values.
 type decoder struct {
-	build bool
-	depth int
+	left uint64 // values that it may still build
 }
 
-func (d decoder) value(v Value) (any, error) {
-	code, data := v.split()
-	return d.data(code, data)
-}
-
-func (d decoder) data(code byte, data []byte) (any, error) {
-	if d.depth > MaxDepth {
-		return nil, malformed("values are nested deeper than %d", MaxDepth)
+func (d *decoder) decode(n Node) (any, error) {
+	if !n.IsList() && !n.IsMap() && n.code != codeDescribed {
+		return n.Scalar(), nil
 	}
 
-	d.depth++
-	switch code {
-	case codeDescribed:
-		return d.described(data)
-	case codeList8, codeList32, codeMap8, codeMap32:
-		return d.compound(code, data)
-	case codeArray8, codeArray32:
-		return d.array(code, data)
+	children := n.Children()
+	if children.Len() > d.left {
+		return nil, errTooManyValues
 	}
+	d.left -= children.Len()
 
-	if !d.build {
-		return nil, nil
-	}
-	return scalar(code, data), nil
-}
-
-func (d decoder) described(data []byte) (any, error) {
-	first, second, err := Cut(data)
-	if err != nil {
-		return nil, err
-	}
-	descriptor, err := d.value(first)
-	if err != nil {
-		return nil, err
-	}
-
-	value, err := d.value(second)
-	if err != nil || !d.build {
-		return nil, err
-	}
-	return Described{descriptor, value}, nil
-}
-
-func (d decoder) compound(code byte, data []byte) (any, error) {
-	list := List{}
-	elements := elementsOf(code, data)
-	for elements.More() {
-		element, err := d.value(elements.Next())
+	list := make(List, children.Len())
+	for i := range list {
+		element, err := d.decode(children.Next())
 		if err != nil {
 			return nil, err
 		}
-		if d.build {
-			list = append(list, element)
-		}
+		list[i] = element
 	}
 
-	if elements.err != nil || !d.build {
-		return nil, elements.err
-	}
-	if code&^wide == codeList8 {
+	switch {
+	case n.IsList():
 		return list, nil
+	case n.code == codeDescribed:
+		return Described{list[0], list[1]}, nil
 	}
-
 	pairs := make(Map, len(list)/2)
 	for i := range pairs {
 		pairs[i] = Pair{list[2*i], list[2*i+1]}
@@ -111,37 +81,12 @@ func (d decoder) compound(code byte, data []byte) (any, error) {
 	return pairs, nil
 }
 
-// array decodes elements that share one constructor. Their descriptor, if any, is dropped.
-func (d decoder) array(code byte, data []byte) (any, error) {
-	count, rest, err := cutNumber(code, data)
-	for err == nil && len(rest) > 1 && rest[0] == codeDescribed {
-		_, rest, err = cutData(rest[1], rest[2:])
+// Scalar returns a copy of n as a Go value, or nil if n can contain other values.
+func (n Node) Scalar() any {
+	if n.IsList() || n.IsMap() || n.code == codeDescribed {
+		return nil
 	}
-
-	list := List{}
-	switch {
-	case err != nil:
-		return nil, err
-	case count == 0:
-		return list, nil
-	case len(rest) == 0, count > max(uint64(len(rest)), maxEmptyElements):
-		return nil, malformed("an array has more elements than bytes")
-	}
-
-	code, rest = rest[0], rest[1:]
-	for range count {
-		if data, rest, err = cutData(code, rest); err != nil {
-			return nil, err
-		}
-		element, err := d.data(code, data)
-		if err != nil {
-			return nil, err
-		}
-		if d.build {
-			list = append(list, element)
-		}
-	}
-	return list, nil
+	return scalar(n.code, n.data)
 }
 
 func scalar(code byte, data []byte) any {
@@ -156,8 +101,6 @@ func scalar(code byte, data []byte) any {
 		return UUID(data)
 	case codeDecimal32, codeDecimal64, codeDecimal128:
 		return append(Value{code}, data...)
-	case codeList0:
-		return List{}
 	}
 
 	switch n := bigEndian(data); code {

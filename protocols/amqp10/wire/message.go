@@ -1,5 +1,7 @@
 package wire
 
+import "cmp"
+
 // Header is the header section of a message (section 3.2.1).
 type Header struct {
 	Durable       bool
@@ -83,9 +85,60 @@ type Message struct {
 	BodyKind  Kind
 }
 
-// Parse checks a whole message and its order of sections. A message without a body is accepted, because
+// Parse checks a message and its order of sections. Of the body it checks only the kinds and boundaries
+// of the sections, because the broker does not read it. A message without a body is accepted, because
 // several clients send one. Delivery annotations are for the next hop and are dropped.
-func (m *Message) Parse(payload []byte) error {
+func (m *Message) Parse(payload []byte) error { return m.parse(payload, true) }
+
+// ParseTrusted is Parse for sections that it has accepted before. It does not look into their values.
+func (m *Message) ParseTrusted(payload []byte) error { return m.parse(payload, false) }
+
+// ParseRequest is Parse for a management request. As in RabbitMQ, its sections may have any order, the last
+// of each kind counts, and only an amqp-value is a body. RabbitMQ's Python client sends the body first.
+func (m *Message) ParseRequest(payload []byte) error {
+	*m = Message{}
+	for len(payload) > 0 {
+		section, rest, err := Cut(payload)
+		if err != nil {
+			return err
+		}
+		payload = rest
+
+		kind, value := section.Kind()
+		if err := cmp.Or(checkSection(kind, value), m.section(kind, section, value)); err != nil {
+			return err
+		}
+		if kind == KindValue {
+			m.Body, m.BodyValue, m.BodyKind = section, value, kind
+		}
+	}
+	return nil
+}
+
+// IsBody reports whether b is a body of at most that many sections, and nothing else. Its cost does not
+// depend on their sizes.
+func IsBody(b []byte, sections int) bool {
+	first := Unknown
+	for ; len(b) > 0 && sections > 0; sections-- {
+		section, rest, err := Cut(b)
+		if err != nil {
+			return false
+		}
+		b = rest
+
+		kind, value := section.Kind()
+		follows := first == Unknown || (kind == first && kind != KindValue)
+		if !kind.isBody() || !follows || checkBody(kind, value) != nil {
+			return false
+		}
+		first = kind
+	}
+	return len(b) == 0 && first != Unknown
+}
+
+func (k Kind) isBody() bool { return k >= KindData && k <= KindValue }
+
+func (m *Message) parse(payload []byte, check bool) error {
 	*m = Message{}
 	previous := Unknown
 	bodyStart := 0
@@ -99,7 +152,7 @@ func (m *Message) Parse(payload []byte) error {
 		rest = after
 
 		kind, value := section.Kind()
-		isBody := kind >= KindData && kind <= KindValue
+		isBody := kind.isBody()
 		continuesBody := kind == previous && (kind == KindData || kind == KindSequence)
 		inOrder := kind > previous && (!isBody || m.Body == nil)
 		if kind < KindHeader || kind > KindFooter || (!inOrder && !continuesBody) {
@@ -107,6 +160,11 @@ func (m *Message) Parse(payload []byte) error {
 		}
 		previous = kind
 
+		if check {
+			if err := checkSection(kind, value); err != nil {
+				return err
+			}
+		}
 		if err := m.section(kind, section, value); err != nil {
 			return err
 		}
@@ -119,11 +177,46 @@ func (m *Message) Parse(payload []byte) error {
 	return nil
 }
 
-func (m *Message) section(kind Kind, section []byte, value Value) error {
+// checkSection checks what a section describes.
+func checkSection(kind Kind, value Value) error {
+	if kind.isBody() {
+		return checkBody(kind, value)
+	}
 	if err := value.Check(); err != nil {
 		return err
 	}
+	if kind == KindMessageAnnotations || kind == KindFooter {
+		return checkAnnotationKeys(value)
+	}
+	return nil
+}
 
+func checkBody(kind Kind, value Value) error {
+	if _, isBinary := value.Binary(); kind == KindData && !isBinary {
+		return malformed("a data section is not a binary")
+	}
+	if kind == KindSequence {
+		return value.List().err
+	}
+	return nil
+}
+
+// checkAnnotationKeys allows the symbols and ulongs of section 3.2.10, and the strings that some clients
+// send. Other keys crash receivers that put annotations into a hash table.
+func checkAnnotationKeys(annotations Value) error {
+	for pairs := annotations.Map(); pairs.More(); pairs.Next() {
+		key := pairs.Next().Node()
+		_, isText := key.Text()
+		isUlong := key.code == codeUlong0 || key.code == codeSmallUlong || key.code == codeUlong
+		if !isText && !isUlong {
+			return malformed("the key of an annotation has format code 0x%02x, want a symbol, a string or a ulong", key.code)
+		}
+	}
+	return nil
+}
+
+// section keeps a section that is not a part of the body.
+func (m *Message) section(kind Kind, section []byte, value Value) error {
 	switch kind {
 	case KindHeader:
 		f := fields{value.List()}
@@ -142,12 +235,6 @@ func (m *Message) section(kind Kind, section []byte, value Value) error {
 	case KindApplicationProperties:
 		m.Application, m.ApplicationSection = value, section
 		return value.Map().err
-	case KindData:
-		if _, ok := value.Binary(); !ok {
-			return malformed("a data section is not a binary")
-		}
-	case KindSequence:
-		return value.List().err
 	case KindFooter:
 		m.Footer = section
 		return value.Map().err

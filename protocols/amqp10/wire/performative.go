@@ -96,7 +96,7 @@ type Terminus struct {
 	Kind         Kind  // Unknown if it is null
 	Address      string
 	HasAddress   bool
-	Durable      bool
+	Durable      bool // its configuration or more is to be kept
 	Dynamic      bool
 	Distribution string // of a source: "move", "copy" or empty
 	Filter       Value  // of a source: a map

@@ -2,8 +2,8 @@
 // performatives (part 2), message sections (part 3) and SASL frames (part 5).
 //
 // Decoding is lazy. A Value is the encoding of one value and aliases the input, so that transfers and
-// dispositions need no allocation. No input causes a panic, nesting is limited to MaxDepth, and what is
-// allocated is proportional to the input.
+// dispositions need no allocation. No input causes a panic, nesting is limited to MaxDepth, and both time and
+// memory are proportional to the input.
 package wire
 
 import (
@@ -65,7 +65,11 @@ const MaxDepth = 32
 // ErrDecode is wrapped by every error for malformed input.
 var ErrDecode = errors.New("malformed AMQP 1.0 data")
 
-var errTruncated = malformed("a value is truncated")
+var (
+	errTruncated = malformed("a value is truncated")
+	errTooDeep   = malformed("values are nested deeper than %d", MaxDepth)
+	errExcess    = malformed("a list, map or array has bytes after its last element")
+)
 
 func malformed(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", ErrDecode, fmt.Sprintf(format, args...))
@@ -197,13 +201,7 @@ func bigEndian(data []byte) (n uint64) {
 }
 
 // Text returns a string or a symbol, which aliases v.
-func (v Value) Text() (text []byte, ok bool) {
-	code, data := v.split()
-	if code&^wide != codeString8 && code&^wide != codeSymbol8 {
-		return nil, false
-	}
-	return data, true
-}
+func (v Value) Text() (text []byte, ok bool) { return v.Node().Text() }
 
 // Binary returns a binary, which aliases v.
 func (v Value) Binary() (b []byte, ok bool) {

@@ -14,7 +14,7 @@ const depthSeries = [
   { label: "Unacknowledged", color: "warn", value: (point) => point.messages_unacknowledged },
 ];
 
-function byProtocol(field, protocols = ["amqp", "mqtt", "kafka"]) {
+function byProtocol(field, protocols = ["amqp", "amqp10", "mqtt", "kafka"]) {
   return protocols.map((name) => ({ label: protocolNames[name], color: name, value: (point) => point.protocols[name]?.[field] ?? 0 }));
 }
 
@@ -29,7 +29,7 @@ function BrokerCharts({ seconds }) {
   const common = { points, seconds };
   return html`
     <div class="columns">
-      <${Chart} title="Published" series=${byProtocol("publish_rate", ["amqp", "mqtt", "kafka", "http"])} format=${rate} ...${common} />
+      <${Chart} title="Published" series=${byProtocol("publish_rate", ["amqp", "amqp10", "mqtt", "kafka", "http"])} format=${rate} ...${common} />
       <${Chart} title="Delivered" series=${byProtocol("deliver_rate")} format=${rate} ...${common} />
       <${Chart} title="Queued messages" series=${depthSeries} ...${common} />
       <${Chart} title="Connections" series=${byProtocol("connections")} ...${common} />

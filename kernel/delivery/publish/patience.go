@@ -1,0 +1,34 @@
+package publish
+
+import (
+	"context"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
+)
+
+// GiveUpAfter makes a publish fail with kernel.ErrBusy, and without effect, if a data group has had no room
+// for it for that long. It is for protocols that can slow a publisher while they read on, and whose caller
+// tries again. Call it before publishing. It returns p.
+func (p *Publisher) GiveUpAfter(patience time.Duration) *Publisher {
+	p.patience = patience
+	return p
+}
+
+// awaitRoomBriefly is awaitRoom within the limit of GiveUpAfter, for a publish that has stored nothing yet.
+func (p *Publisher) awaitRoomBriefly(g datagroup.Group) error {
+	if p.patience == 0 {
+		return p.awaitRoom(g)
+	}
+	if !g.Congested() {
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(context.Background(), p.patience)
+	defer cancel()
+	if err := g.Wait(ctx.Done()); err != nil || ctx.Err() == nil {
+		return err
+	}
+	return kernel.ErrBusy
+}
