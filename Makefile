@@ -194,8 +194,9 @@ test-amqp091: build ## run amqp091-go's own integration tests against one node
 	TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 0 -v -run AMQP091Suite ./integration/amqp -suite
 
 .PHONY: test-amqp10
-test-amqp10: build ## run the tests of RabbitMQ's Go client for AMQP 1.0 against one node, on ports 5672 and 15672
-	TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 0 -v -run RabbitMQClientSuite ./integration/amqp10 -suite
+test-amqp10: build ## RabbitMQ's Go, Python and Java clients for AMQP 1.0, and Qpid JMS; needs ports 5672 and 15672, Python, a JDK and Maven
+	sh integration/java/install.sh amqp10
+	TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 0 -v -run Suite ./integration/amqp10 -suite
 
 .PHONY: test-kgo
 test-kgo: build ## run franz-go's own client tests against one node; RUN selects tests

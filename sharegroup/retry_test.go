@@ -16,6 +16,7 @@ func TestRetryTypeSelectsDelayedOutcomes(t *testing.T) {
 		failed  int
 	}{
 		{RetryPolicy{}, Nack, 0, 1},
+		{RetryPolicy{}, PutBack, 0, 0}, {returned, PutBack, 1, 0}, {failed, PutBack, 0, 0},
 		{returned, Nack, 1, 0}, {returned, Return, 1, 1}, {returned, Fail, 0, 1}, {returned, Cancel, 0, 0},
 		{failed, Nack, 0, 0}, {failed, Return, 0, 1}, {failed, Fail, 1, 1}, {failed, Release, 0, 0},
 	} {

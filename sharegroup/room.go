@@ -19,6 +19,7 @@ const UnlimitedCapacity = math.MaxInt32
 // room is a consumer's part of the state.
 type room struct {
 	capacity int    // see SetCapacity
+	borrows  bool   // see SetBorrowing
 	backlog  uint64 // 1 + groupRoom.backlog when it last ran out of credit
 	until    int64  // end of maxCreditWait in that backlog
 }
@@ -65,6 +66,14 @@ func (g *Group) SetCapacity(id ConsumerID, capacity int) {
 	}
 }
 
+// SetBorrowing declares that a consumer has credit only during a Pump, so that it keeps up although it has
+// none. The caller must call ExpectCredit after each Pump that leaves records ready.
+func (g *Group) SetBorrowing(id ConsumerID) {
+	if c := g.byID[id]; c != nil {
+		c.room.borrows = true
+	}
+}
+
 // Room returns how many records the consumers are about to take without settling any: their credit and
 // the rest of their capacity. It stops counting at most.
 func (g *Group) Room(most int64) int64 {
@@ -78,7 +87,7 @@ func (g *Group) Room(most int64) int64 {
 			break
 		}
 
-		keepsUp := c.credit > 0 && c.room.backlog <= g.room.backlog
+		keepsUp := (c.credit > 0 || c.room.borrows) && c.room.backlog <= g.room.backlog
 		expected := keepsUp || g.room.now < c.room.until
 		if expected && !c.stopped && !c.throttle.paused && g.eligible(c) {
 			n += int64(max(g.freeCapacity(c)-c.credit, 0))

@@ -36,7 +36,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - name: Install Node.js, Python and iproute2
-        run: apt-get update -qq && apt-get install -y -qq nodejs npm python3 iproute2 bzip2
+        run: apt-get update -qq && apt-get install -y -qq nodejs npm python3 python3-venv iproute2 bzip2
       - uses: mamba-org/setup-micromamba@v2 # installs RabbitMQ for the comparisons
       - name: Let git read the checkout, which belongs to another user
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"

@@ -8,6 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/wait"
+	"github.com/trivium-mq/trivium/protocols/amqp10/wire"
 )
 
 func TestLoginsTenantsAndPermissions(t *testing.T) {
@@ -28,10 +29,17 @@ func TestLoginsTenantsAndPermissions(t *testing.T) {
 
 	c := dial(t, shared, func(o *amqp.ConnOptions) { *o = *as("secret", "vhost:"+name) })
 	c.expect(201, "PUT", "/queues/mine", nil)
-	c.expect(403, "PUT", "/queues/other", nil)
-	_, err = c.NewReceiver(soon(t), "/queues/mine", nil)
+	c.expect(403, "PUT", "/exchanges/", nil)
+
+	// As in RabbitMQ, a missing permission ends the session.
+	session := func() *client {
+		return dial(t, shared, func(o *amqp.ConnOptions) { *o = *as("secret", "vhost:"+name) })
+	}
+	_, err = session().tryManage("PUT", "/queues/other", nil)
+	want(t, "declaration without configure", condition(err), amqp.ErrCondUnauthorizedAccess)
+	_, err = session().NewReceiver(soon(t), "/queues/mine", nil)
 	want(t, "receiver without read", condition(err), amqp.ErrCondUnauthorizedAccess)
-	_, err = c.NewSender(soon(t), "/exchanges/amq.direct", nil)
+	_, err = session().NewSender(soon(t), "/exchanges/amq.direct", nil)
 	want(t, "sender without write", condition(err), amqp.ErrCondUnauthorizedAccess)
 
 	s := c.sender("/queues/mine")
@@ -44,6 +52,26 @@ func TestLoginsTenantsAndPermissions(t *testing.T) {
 
 	wait.Contains(t, "connections", `"AMQP 1.0"`, func() string { return api.Must(t, "GET", "/api/vhosts/"+name+"/connections", nil) })
 	dial(t, shared, func(o *amqp.ConnOptions) { o.SASLType = amqp.SASLTypeAnonymous() }).declare(nil)
+}
+
+func TestRevokedPermissionDetachesAnIdleSender(t *testing.T) {
+	b := harness.Start(t)
+	raw := dialRawAt(t, b.Addresses, 100)
+	raw.attachSender(0, "/exchanges/amq.direct/key")
+
+	b.API().Must(t, "PUT", "permissions/%2F/guest", `{"configure":".*","write":"^$","read":".*"}`)
+	want(t, "condition", raw.expectError(wire.KindDetach), "amqp:unauthorized-access")
+}
+
+func TestMissingTenantFailsTheOpen(t *testing.T) {
+	raw := connectRaw(t, shared, "vhost:missing")
+	var open wire.Open
+	harness.Must(t, open.Parse(raw.expect(wire.KindOpen)))
+
+	failed, _ := open.Properties.Get("amqp:connection-establishment-failed").Bool()
+	want(t, "the open frame announces the failure", failed, true)
+	want(t, "the close frame has arrived with it", raw.frames.Ready(), true)
+	want(t, "condition", raw.expectError(wire.KindClose), "amqp:not-found")
 }
 
 // closed returns a channel that has a value once conn is closed.

@@ -3,6 +3,7 @@ package amqp10
 import (
 	"math"
 	"net"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -17,12 +18,33 @@ type rawClient struct {
 	t      *testing.T
 	nc     net.Conn
 	frames *wire.FrameReader
+
+	firstWindow uint32 // the server's
+	transfers   uint32 // sent so far
 }
 
 // dialRaw logs in and begins a session that accepts window transfer frames.
 func dialRaw(t *testing.T, window uint32) *rawClient {
 	t.Helper()
-	nc, err := net.Dial("tcp", shared.AMQP)
+	return dialRawAt(t, shared, window)
+}
+
+func dialRawAt(t *testing.T, at harness.Addresses, window uint32) *rawClient {
+	t.Helper()
+	c := connectRaw(t, at, "localhost")
+	c.expect(wire.KindOpen)
+	c.send(wire.KindBegin, nil, uint32(0), window, uint32(1000))
+
+	var begin wire.BeginSession
+	harness.Must(t, begin.Parse(c.expect(wire.KindBegin)))
+	c.firstWindow = begin.IncomingWindow
+	return c
+}
+
+// connectRaw logs in and sends the open frame.
+func connectRaw(t *testing.T, at harness.Addresses, hostname string) *rawClient {
+	t.Helper()
+	nc, err := net.Dial("tcp", at.AMQP)
 	harness.Must(t, err)
 	t.Cleanup(func() { nc.Close() })
 	nc.SetDeadline(time.Now().Add(harness.Timeout))
@@ -30,15 +52,14 @@ func dialRaw(t *testing.T, window uint32) *rawClient {
 
 	login := wire.Composite(wire.KindSASLInit, wire.Symbol("PLAIN"), []byte("\x00guest\x00guest"))
 	c.write(append(wire.AppendFrame([]byte(wire.HeaderSASL), wire.FrameSASL, 0, login), wire.HeaderAMQP...))
-	c.send(wire.KindOpen, "raw")
-	c.send(wire.KindBegin, nil, uint32(0), window, uint32(1000))
+	c.send(wire.KindOpen, "raw", hostname)
 
-	for _, kinds := range [][]wire.Kind{{wire.KindSASLMechanisms, wire.KindSASLOutcome}, {wire.KindOpen, wire.KindBegin}} {
-		_, err := c.frames.Header()
-		harness.Must(t, err)
-		c.expect(kinds[0])
-		c.expect(kinds[1])
-	}
+	_, err = c.frames.Header()
+	harness.Must(t, err)
+	c.expect(wire.KindSASLMechanisms)
+	c.expect(wire.KindSASLOutcome)
+	_, err = c.frames.Header()
+	harness.Must(t, err)
 	return c
 }
 
@@ -56,13 +77,24 @@ func (c *rawClient) send(kind wire.Kind, fields ...any) {
 // expect returns the fields of the next frame, which must be of that kind.
 func (c *rawClient) expect(kind wire.Kind) wire.Value {
 	c.t.Helper()
+	return c.expectFrame(kind).Fields
+}
+
+// expectFrame is expect for the whole frame. It skips the flow frames that only renew the session's window.
+func (c *rawClient) expectFrame(kind wire.Kind) wire.Frame {
+	c.t.Helper()
 	fr, err := c.frames.Next()
 	harness.Must(c.t, err)
+
+	var flow wire.Flow
+	if fr.Kind == wire.KindFlow && flow.Parse(fr.Fields) == nil && !flow.Handle.Set {
+		return c.expectFrame(kind)
+	}
 	if fr.Kind != kind {
 		fields, _ := fr.Fields.Decode()
 		c.t.Fatalf("got %v %v, want %v", fr.Kind, fields, kind)
 	}
-	return fr.Fields
+	return fr
 }
 
 // expectError returns the condition in the last field of the next frame.
@@ -83,6 +115,37 @@ func (c *rawClient) attachReceiver(queue string) {
 	c.t.Helper()
 	c.send(wire.KindAttach, "link", uint32(0), true, nil, nil, wire.Composite(wire.KindSource, queueAddress(queue)), wire.Composite(wire.KindTarget))
 	c.expect(wire.KindAttach)
+}
+
+// attachSender attaches a handle to an address, and returns the fields of the answer.
+func (c *rawClient) attachSender(handle uint32, address string) (answer wire.Attach) {
+	c.t.Helper()
+	c.send(wire.KindAttach, "link", handle, false, nil, nil, wire.Composite(wire.KindSource), wire.Composite(wire.KindTarget, address), nil, nil, uint32(0))
+	harness.Must(c.t, answer.Parse(slices.Clone(c.expect(wire.KindAttach))))
+	c.expect(wire.KindFlow)
+	return answer
+}
+
+// attachManagement attaches handle 0 for responses and handle 1 for requests.
+func (c *rawClient) attachManagement() {
+	c.t.Helper()
+	c.send(wire.KindAttach, "link", uint32(0), true, nil, nil, wire.Composite(wire.KindSource, "/management"), wire.Composite(wire.KindTarget))
+	c.expect(wire.KindAttach)
+	c.attachSender(1, "/management")
+}
+
+// transfer sends copies of a message of one frame in one write.
+func (c *rawClient) transfer(handle uint32, settled bool, payload []byte, copies int) {
+	c.t.Helper()
+	var b []byte
+	for range copies {
+		var start int
+		b, start = wire.BeginFrame(b, wire.FrameAMQP, 0)
+		t := wire.Transfer{Handle: handle, DeliveryID: wire.Optional{Value: c.transfers, Set: true}, Settled: settled}
+		b = wire.EndFrame(append(t.Append(b), payload...), start)
+		c.transfers++
+	}
+	c.write(b)
 }
 
 // flow grants credit on handle 0 after received messages of one frame each.
@@ -185,17 +248,37 @@ func TestOneDispositionSettlesAnyRange(t *testing.T) {
 
 func TestManagementResponsesWithoutCreditEndTheSession(t *testing.T) {
 	raw := dialRaw(t, 100)
-	raw.send(wire.KindAttach, "pair", uint32(0), true, nil, nil, wire.Composite(wire.KindSource, "/management"), wire.Composite(wire.KindTarget))
-	raw.send(wire.KindAttach, "pair", uint32(1), false, nil, nil, wire.Composite(wire.KindSource), wire.Composite(wire.KindTarget, "/management"), nil, nil, uint32(0))
-	for _, kind := range []wire.Kind{wire.KindAttach, wire.KindAttach, wire.KindFlow} {
-		raw.expect(kind)
-	}
+	raw.attachManagement()
 
-	request := wire.Composite(wire.KindProperties, strings.Repeat("i", 100_000), nil, "/queues/none", "GET", "$me")
-	for id := range uint32(3) {
-		b, start := wire.BeginFrame(nil, wire.FrameAMQP, 0)
-		transfer := wire.Transfer{Handle: 1, DeliveryID: wire.Optional{Value: id, Set: true}, Settled: true}
-		raw.write(wire.EndFrame(append(transfer.Append(b), request...), start))
-	}
+	raw.transfer(1, true, wire.Composite(wire.KindProperties, strings.Repeat("i", 100_000), nil, "/queues/none", "GET", "$me"), 4)
 	want(t, "condition", raw.expectError(wire.KindEnd), "amqp:resource-limit-exceeded")
+}
+
+func TestManagementRequestMayBeginWithItsBody(t *testing.T) {
+	queue := dial(t, shared).declare(nil)
+	raw := dialRaw(t, 100)
+	raw.attachManagement()
+	raw.flow(0, 100, 1, false)
+
+	body := wire.Append(wire.AppendKind(nil, wire.KindValue), nil)
+	raw.transfer(1, true, append(body, wire.Composite(wire.KindProperties, "1", nil, queueAddress(queue), "DELETE", "$me")...), 1)
+
+	var response wire.Message
+	harness.Must(t, response.Parse(raw.expectFrame(wire.KindTransfer).Payload))
+	status, _ := response.Properties[wire.Subject].Text()
+	want(t, "status", string(status), "200")
+}
+
+func TestAnnotationWithABinaryKeyIsRejected(t *testing.T) {
+	c := dial(t, shared)
+	queue := c.declare(nil)
+	raw := dialRaw(t, 100)
+	raw.attachSender(0, queueAddress(queue))
+
+	raw.transfer(0, false, wire.Append(wire.AppendKind(nil, wire.KindMessageAnnotations), wire.Map{{Key: []byte("key"), Value: true}}), 1)
+	var d wire.Disposition
+	harness.Must(t, d.Parse(raw.expect(wire.KindDisposition)))
+	outcome, _ := d.State.Kind()
+	want(t, "outcome", outcome, wire.KindRejected)
+	want(t, "messages", c.ready(queue), 0)
 }

@@ -97,8 +97,36 @@ func TestOutcomesOfDeliveries(t *testing.T) {
 		letter := c.receive(letters)
 		want(t, "dead letter", string(letter.GetData()), strconv.Itoa(i))
 		want(t, "x-first-death-reason", letter.Annotations["x-first-death-reason"], any("rejected"))
+		want(t, "delivery-count of a rejected message", letter.Header.DeliveryCount, 1)
 		want(t, "it has x-opt-deaths", letter.Annotations["x-opt-deaths"] != nil, true)
 	}
+}
+
+func TestReleaseIsNoFailure(t *testing.T) {
+	c := dial(t, shared)
+	queue := c.declare(map[string]any{"x-queue-type": "quorum", "x-delivery-limit": 1})
+	c.publish(queue, text("job"))
+	r := c.receiver(queueAddress(queue), nil)
+
+	for i := range 30 {
+		m := c.receive(r)
+		want(t, "delivery-count", m.Header.DeliveryCount, 0)
+		want(t, "first-acquirer", m.Header.FirstAcquirer, i == 0)
+		if i%2 == 0 {
+			harness.Must(t, r.ReleaseMessage(soon(t), m))
+		} else {
+			harness.Must(t, r.ModifyMessage(soon(t), m, nil))
+		}
+	}
+}
+
+func TestDeletedExchangeIsNotFound(t *testing.T) {
+	c, exchange := dial(t, shared), "/exchanges/"+harness.Name("exchange")
+	c.expect(204, "PUT", exchange, nil)
+	s := c.sender(exchange)
+	c.expect(204, "DELETE", exchange, nil)
+
+	want(t, "condition", condition(s.Send(soon(t), text(""), nil)), amqp.ErrCondNotFound)
 }
 
 func TestDetachRequeuesUnsettledMessages(t *testing.T) {

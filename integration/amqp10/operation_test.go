@@ -68,7 +68,7 @@ func TestOperatorsSeeLinksAndMessages(t *testing.T) {
 		wait.Contains(t, path, text, func() string { return b.API().Must(t, "GET", path, nil) })
 	}
 	wait.Contains(t, "links", `{"name":"invoices","role":"receiver","address":"/queues/`+queue, func() string { return b.API().Must(t, "GET", "channels", nil) })
-	wait.Contains(t, "metrics", `trivium_connections_opened_total{protocol="amqp"} 1`, func() string { return b.Metrics(t) })
+	wait.Contains(t, "metrics", `trivium_connections_opened_total{protocol="amqp10"} 1`, func() string { return b.Metrics(t) })
 
 	command := func(line string) []string { return append(strings.Fields(line), "--url", "http://"+b.HTTP) }
 	harness.ExpectOutput(t, 0, command("find 4711"), queue)

@@ -102,9 +102,10 @@ const maxProduceParts = 100_000
 func checkProduce(version int16, body []byte) error {
 	flexible := version >= 9
 	b := kbin.Reader{Src: body}
+	tags := int64(0) // the decoder keeps unknown ones in maps
 	length, skip := b.ArrayLen, func() {}
 	if flexible {
-		length, skip = b.CompactArrayLen, func() { kmsg.SkipTags(&b) }
+		length, skip = b.CompactArrayLen, func() { tags += skipCountedTags(&b) }
 		b.UnsafeCompactNullableString()
 	} else {
 		b.UnsafeNullableString()
@@ -140,11 +141,23 @@ func checkProduce(version int16, body []byte) error {
 		}
 		skip()
 	}
+	skip()
 
+	if tags > maxProduceParts {
+		return fmt.Errorf("%w: produce request with more than %d tagged fields", errFrame, maxProduceParts)
+	}
 	if !b.Ok() {
 		return fmt.Errorf("%w: produce request of %d bytes", errFrame, len(body))
 	}
 	return nil
+}
+
+// skipCountedTags skips tagged fields and returns their number.
+func skipCountedTags(b *kbin.Reader) int64 {
+	ahead := *b
+	count := ahead.Uvarint()
+	kmsg.SkipTags(b)
+	return int64(count)
 }
 
 // produceTarget returns the topic to produce to, or the error code for all its

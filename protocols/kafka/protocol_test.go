@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/trivium-mq/trivium/integration/cost"
 	"github.com/trivium-mq/trivium/kernel"
 )
 
@@ -340,6 +341,17 @@ func TestProduceArraysAreBounded(t *testing.T) {
 	}
 }
 
+// Each unknown tag becomes an entry of a map, and no memory is reserved for those of a Produce request.
+func TestProduceWithTooManyTagsIsRefused(t *testing.T) {
+	req := kmsg.ProduceRequest{Version: 9}
+	for key := range uint32(maxProduceParts + 1) {
+		req.UnknownTags.Set(key, nil)
+	}
+	if err := checkProduce(9, req.AppendTo(nil)); err == nil {
+		t.Error("got no error, want one")
+	}
+}
+
 func FuzzHeader(f *testing.F) {
 	f.Add([]byte{0, 18, 0, 3, 0, 0, 0, 1, 0, 1, 'x', 0})
 	f.Add([]byte{0, 0, 0, 9, 0, 0, 0, 1, 0xff, 0xff, 0})
@@ -359,6 +371,8 @@ func FuzzHeader(f *testing.F) {
 		if !ok || h.version < a.min || h.version > a.max {
 			return
 		}
+		cost.Check(t, len(frame), 256, func() { _, _ = decode(h, rest) })
+
 		req := kmsg.RequestForKey(h.key)
 		req.SetVersion(h.version)
 		if req.IsFlexible() {

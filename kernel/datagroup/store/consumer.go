@@ -277,6 +277,7 @@ func (c *Consumer) SetSharedPrefetch(pool *kernel.SharedPrefetch, held func() in
 func (s *shard) joinPrefetch(c *Consumer, pool *kernel.SharedPrefetch) {
 	if pool != nil {
 		c.units = pool
+		c.share.group.SetBorrowing(c.id)
 		c.share.prefetchers = append(c.share.prefetchers, c)
 	}
 }
@@ -341,16 +342,19 @@ func (s *shard) lend(sg *shareGroup) {
 	}
 }
 
-// updateRoom tells the share group after a round whether the consumer is about to get more units. Its
-// capacity is no room while other consumers have used them up.
+// updateRoom tells the share group after a round how many records the consumer is about to take. Its capacity
+// is no room as far as other consumers have used up the units.
 func (c *Consumer) updateRoom() {
 	group := c.share.group
 	switch {
 	case c.wanted == 0:
 	case c.lent < c.wanted && !c.units.IsProxy():
-		group.SetCapacity(c.id, 0)
+		group.SetCapacity(c.id, group.Held(c.id)+c.lent-c.got)
 	default:
 		group.SetCapacity(c.id, c.capacity)
+	}
+
+	if group.Ready() > 0 {
 		group.ExpectCredit(c.id)
 	}
 }

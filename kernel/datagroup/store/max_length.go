@@ -89,23 +89,24 @@ func (sg *shareGroup) updateGuard(g *maxLengthGuard) {
 	}
 
 	ready := sg.group.Ready()
-	wanted := max(0, sg.group.Room(sharegroup.MaxOffset)-ready) // consumers will take so many more at once
+	wanted := sg.group.Room(sharegroup.MaxOffset) // consumers are about to take so many, the ready ones first
 	if sg.group.WaitingForKeys() > 0 {
 		wanted = 0
 	}
 
+	wantsMore := wanted > ready
 	ready = sg.length()
 	dead := int64(0)
 	if sg.limits.AtLeastOnce { // pending dead letters count until stored
 		dead = sg.waitingDead()
 	}
 	if sg.deadLetterCapacity() == 0 || (dead > 0 && g.max >= 0 && dead >= g.max) || (g.maxBytes >= 0 && sg.deadLetterBytes > 0 && sg.deadLetterBytes >= g.maxBytes) {
-		wanted = 0
+		wanted, wantsMore = 0, false
 	}
 
 	g.gone.Store(ends - ready - dead + wanted)
 	if g.maxBytes >= 0 {
-		g.goneBytes.Store(sg.goneBytes(wanted > 0 && sg.group.Delayed() == 0))
+		g.goneBytes.Store(sg.goneBytes(wantsMore && sg.group.Delayed() == 0))
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/trivium-mq/trivium/integration/mutants"
 	"github.com/trivium-mq/trivium/integration/slow"
@@ -24,8 +25,6 @@ type fakeGroup struct {
 	done    kernel.Completion
 	token   uint64
 }
-
-func (g *fakeGroup) Congested() bool { return false }
 
 func (g *fakeGroup) Wait(<-chan struct{}) error { return nil }
 
@@ -176,6 +175,41 @@ func (g *crowdedGroup) Append(a *datagroup.Append, done kernel.Completion, token
 		return kernel.ErrBusy
 	}
 	return g.fakeGroup.Append(a, done, token)
+}
+
+// congestedGroup has no room until its channel is closed.
+type congestedGroup struct {
+	fakeGroup
+	room chan struct{}
+}
+
+func (g *congestedGroup) Congested() bool { return true }
+
+func (g *congestedGroup) Wait(stop <-chan struct{}) error {
+	select {
+	case <-g.room:
+	case <-stop:
+	}
+	return nil
+}
+
+func TestImpatientPublishFailsWithoutEffect(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		free, slow := &congestedGroup{room: make(chan struct{})}, &congestedGroup{room: make(chan struct{})}
+		close(free.room)
+		p, route := fanOut(&outcomes{}, &free.fakeGroup, &slow.fakeGroup)
+		route.targets[0].group, route.targets[1].group = free, slow
+		p.GiveUpAfter(time.Second)
+
+		if _, err := p.send(route, &kernel.Record{}, p.sink, 1); !errors.Is(err, kernel.ErrBusy) || free.done != nil {
+			t.Fatalf("got the error %v and an append=%v, want ErrBusy and none", err, free.done != nil)
+		}
+
+		time.AfterFunc(time.Second/2, func() { close(slow.room) })
+		if _, err := p.send(route, &kernel.Record{}, p.sink, 1); err != nil || slow.done == nil {
+			t.Errorf("after a shorter wait: got the error %v, want both appends made", err)
+		}
+	})
 }
 
 func TestPublishWaitsAgainIfOthersTakeTheRoom(t *testing.T) {

@@ -7,6 +7,8 @@ import (
 	"math"
 	"strings"
 	"testing"
+
+	"github.com/trivium-mq/trivium/integration/cost"
 )
 
 var tableCases = []struct {
@@ -131,6 +133,9 @@ func FuzzTable(f *testing.F) {
 	}
 	f.Add(nested('A', 70))
 	f.Fuzz(func(t *testing.T, content []byte) {
+		cost.Check(t, len(content), 0, func() { _ = Check(content) })
+		cost.Check(t, len(content), 128, func() { _, _ = Read(content) })
+
 		table, err := Read(content)
 		if checked := Check(content); (checked == nil) != (err == nil) {
 			t.Fatalf("read: %v, checked: %v", err, checked)

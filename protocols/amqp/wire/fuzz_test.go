@@ -3,6 +3,9 @@ package wire
 import (
 	"bytes"
 	"testing"
+
+	"github.com/trivium-mq/trivium/integration/cost"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 )
 
 // FuzzMethod: whatever decodes encodes to something that decodes to the same.
@@ -11,7 +14,11 @@ func FuzzMethod(f *testing.F) {
 		b := unhex(f, tc.wire)
 		f.Add(b[7 : len(b)-1])
 	}
+	declare := QueueDeclare{Arguments: fieldtable.Table{{Name: "voids", Value: make(fieldtable.Array, 4000)}}}
+	f.Add(declare.append(nil))
+
 	f.Fuzz(func(t *testing.T, payload []byte) {
+		cost.Check(t, len(payload), 128, func() { _, _ = ReadMethod(payload) })
 		m, err := ReadMethod(payload)
 		if err != nil {
 			return
@@ -35,6 +42,7 @@ func FuzzHeader(f *testing.F) {
 	f.Add([]byte{0, 60, 0, 0, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0})
 	f.Fuzz(func(t *testing.T, payload []byte) {
 		var p Properties
+		cost.Check(t, len(payload), 0, func() { _, _, _ = ParseHeader(payload, &p) })
 		_, _, err := ParseHeader(payload, &p)
 		if err != nil {
 			return

@@ -5,12 +5,13 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/trivium-mq/trivium/integration/cost"
 	. "github.com/trivium-mq/trivium/protocols/mqtt/wire"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
-// FuzzPacket runs all parsers on arbitrary bytes. They must not panic, errors must be
-// *Error with an error code, and an accepted PUBLISH must survive a round trip.
+// FuzzPacket runs all parsers on arbitrary bytes. They must not panic or cost more than in
+// proportion, errors must be *Error with an error code, and an accepted PUBLISH must survive a round trip.
 func FuzzPacket(f *testing.F) {
 	seed := func(b []byte) { f.Add(b) }
 	connect := wiretest.ConnectRequest{Version: V5, ClientID: "c", HasUser: true, User: "u", Will: &Will{Topic: "w", QoS: 1}}
@@ -37,7 +38,7 @@ func FuzzPacket(f *testing.F) {
 			}
 			if ok {
 				for _, v := range []byte{V311, V5} {
-					parse(t, v, first, body)
+					cost.Check(t, len(body), 64, func() { parse(t, v, first, body) })
 				}
 				continue
 			}
