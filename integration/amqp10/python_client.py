@@ -8,6 +8,8 @@ import unittest
 
 import rabbitmq_amqp_python_client as amqp
 from rabbitmq_amqp_python_client import AddressHelper, Message, OutcomeState
+from rabbitmq_amqp_python_client.qpid.proton import ConnectionException
+from rabbitmq_amqp_python_client.qpid.proton.utils import SendException
 
 URI = f"amqp://guest:guest@{sys.argv[1]}/"
 
@@ -81,7 +83,8 @@ class ClientTest(unittest.TestCase):
         location = self.management.bind(binding)
         self.assertEqual(self.publish(address, Message(body=b"routed")), OutcomeState.ACCEPTED)
         self.management.unbind(location)
-        self.assertEqual(self.publish(address, Message(body=b"unrouted")), OutcomeState.RELEASED)
+        with self.assertRaises(SendException):
+            self.publish(address, Message(body=b"unrouted"))
         self.management.delete_exchange(self.name)
 
     def test_address_in_each_message(self):
@@ -120,7 +123,7 @@ class ClientTest(unittest.TestCase):
         self.assertEqual(self.publish(consumer.address, Message(body=b"reply")), OutcomeState.ACCEPTED)
 
     def test_missing_tenant(self):
-        with self.assertRaises(Exception):
+        with self.assertRaises(ConnectionException):
             amqp.Environment(uri=URI + "missing").connection().dial()
 
     def test_asyncio(self):

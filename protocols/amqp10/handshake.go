@@ -65,9 +65,7 @@ func (c *conn) handshake() error {
 	}
 
 	if err != nil {
-		// A refusal is a close frame, which must follow an open frame (section 2.4.1). Clients that get them
-		// in separate reads report a success first.
-		c.out.SendLast(appendClose(c.openFrame(true), asError(err)))
+		c.refuseOpen(err)
 		c.counters.Refused.Add(1)
 		c.record(clientevent.LoginRefused, err.Error())
 		return err
@@ -83,6 +81,17 @@ func (c *conn) handshake() error {
 		return forced
 	}
 	return nil
+}
+
+// refuseOpen tells the client why it is refused, in a close frame that must follow an open frame (section
+// 2.4.1). Clients that get the two in separate reads report a success first.
+//
+// RabbitMQ only closes the socket, and its Python client takes any close frame as a reason to connect again,
+// for ever. That client insists on RabbitMQ's product name, so a server with that name sends nothing either.
+func (c *conn) refuseOpen(reason error) {
+	if c.srv.cfg.Product != "RabbitMQ" {
+		c.out.SendLast(appendClose(c.openFrame(true), asError(reason)))
+	}
 }
 
 // exchangeHeaders answers the client's protocol header with want, and fails if they differ (section 2.2).

@@ -178,6 +178,19 @@ func argumentsID(b *kernel.Binding) string {
 	return base64.RawURLEncoding.EncodeToString(sum[:16])
 }
 
+// bindingArguments returns the arguments of a binding for a listing. The catalog does not keep the width of
+// an integer. RabbitMQ's Java client unbinds only if the arguments equal its own, where a number is mostly an int.
+func bindingArguments(b *kernel.Binding) wire.Map {
+	pairs := make(wire.Map, len(b.Arguments))
+	for i, a := range b.Arguments {
+		pairs[i] = wire.Pair{Key: a.Name, Value: fromField(a.Value)}
+		if n, ok := a.Value.(int64); ok && n == int64(int32(n)) {
+			pairs[i].Value = int32(n)
+		}
+	}
+	return pairs
+}
+
 func (c *conn) listBindings(query string) (response, error) {
 	like, _, err := parseBinding(query)
 	if err != nil {
@@ -198,7 +211,7 @@ func (c *conn) listBindings(query string) (response, error) {
 			{Key: "source", Value: b.Exchange},
 			{Key: destination, Value: b.Queue},
 			{Key: "binding_key", Value: b.Key},
-			{Key: "arguments", Value: fromField(fieldtable.Table(b.Arguments))},
+			{Key: "arguments", Value: bindingArguments(&b)},
 			{Key: "location", Value: location},
 		})
 	}
