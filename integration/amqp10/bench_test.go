@@ -102,7 +102,7 @@ func (c *delayedConn) Read(b []byte) (int, error) {
 		if !ok {
 			return 0, net.ErrClosed
 		}
-		time.Sleep(time.Until(next.due))
+		<-time.After(time.Until(next.due))
 		c.unread = next.data
 	}
 

@@ -38,6 +38,18 @@ func (c *client) flood(queue string, size int) *atomic.Int64 {
 	return &sent
 }
 
+// awaitSteady waits until a value has not changed for a second.
+func awaitSteady(t *testing.T, what string, get func() int64) {
+	t.Helper()
+	last, since := get(), time.Now()
+	wait.For(t, what, func() bool {
+		if now := get(); now != last {
+			last, since = now, time.Now()
+		}
+		return time.Since(since) >= time.Second
+	})
+}
+
 // receiveAll receives and accepts count messages, each of which needs a frame from the client first.
 func (c *client) receiveAll(queue string, count int) {
 	c.t.Helper()
@@ -94,11 +106,8 @@ func TestSlowDiskStopsASenderAndNotItsConnection(t *testing.T) {
 	harness.Must(t, node.InjectFault(harness.Rule{Op: "sync", Name: "*.wal", Delay: 4 * time.Second}))
 
 	sent := c.flood(out, 100_000)
-	wait.For(t, "the sender stops", func() bool {
-		before := sent.Load()
-		time.Sleep(time.Second)
-		return before > 0 && sent.Load() == before
-	})
+	wait.AtLeast(t, "sent messages", 1, sent.Load)
+	awaitSteady(t, "the sender stops", sent.Load)
 
 	// A node that stopped reading would answer when the disk has taken the frames before these.
 	ctx, cancel := context.WithTimeout(t.Context(), harness.Timeout)
@@ -185,11 +194,7 @@ func TestUnreadManagementResponsesStayWithinTheMemoryLimit(t *testing.T) {
 	raw.write([]byte(strings.Repeat(wire.Heartbeat, 30_000))) // they enlarge the read buffer
 	raw.transfer(1, true, wire.Composite(wire.KindProperties, "1", nil, "/bindings?src=amq.direct&dstq=q&key=k", "GET", "$me"), requests)
 
-	wait.For(t, "the broker waits for the client", func() bool {
-		before := b.CPU()
-		time.Sleep(time.Second)
-		return b.CPU()-before < 50*time.Millisecond
-	})
+	awaitSteady(t, "the broker waits for the client", func() int64 { return int64(b.CPU() / (200 * time.Millisecond)) })
 	wantPeakWithin(t, b)
 
 	for answered := 0; answered < 20; {

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"strconv"
 	"testing"
+	"time"
 
 	amqp "github.com/Azure/go-amqp"
 
@@ -221,7 +222,7 @@ func TestStreamOffsetsAndPropertyFilters(t *testing.T) {
 	stream := c.declare(map[string]any{"x-queue-type": "stream"})
 	messages := numbered(40)
 	for i, m := range messages {
-		m.ApplicationProperties = map[string]any{"tens": int32(i / 10)}
+		m.ApplicationProperties = map[string]any{"tens": int32(i / 10), "at": int64(5000)}
 		m.Properties = &amqp.MessageProperties{Subject: new("s" + strconv.Itoa(i%10) + ".x")}
 	}
 	c.publish(stream, messages...)
@@ -232,7 +233,7 @@ func TestStreamOffsetsAndPropertyFilters(t *testing.T) {
 
 	r = c.receiver(queueAddress(stream), &amqp.ReceiverOptions{Filters: []amqp.LinkFilter{
 		offset("first"),
-		amqp.NewLinkFilter("amqp:application-properties-filter", 0, map[string]any{"tens": int64(3)}),
+		amqp.NewLinkFilter("amqp:application-properties-filter", 0, map[string]any{"tens": int64(3), "at": time.UnixMilli(5000)}),
 		amqp.NewLinkFilter("amqp:properties-filter", 0, map[amqp.Symbol]any{"subject": "&p:s4"}),
 	}})
 	want(t, "first match with a credit of 1", string(c.receive(r).GetData()), "34")

@@ -141,7 +141,9 @@ func (f *propertyFilter) add(value any, ofProperties bool) bool {
 // comparableOf returns a value that equals that of the same number or text in another encoding.
 func comparableOf(v any) any {
 	switch v := v.(type) {
-	case wire.Timestamp, wire.UUID:
+	case wire.Timestamp: // as in RabbitMQ, it equals a long
+		return int64(v)
+	case wire.UUID:
 		return v
 	case wire.Value:
 		return []byte(v)
