@@ -22,7 +22,11 @@ func dialAMQP10(t *testing.T, at harness.Addresses, token string) (*session, err
 		s.ended <- fmt.Sprint(conn.Err())
 	}()
 	s.write = func(name string) error {
-		sender, err := links.NewSender(t.Context(), "/exchanges/amq.topic/"+name, nil)
+		own, err := conn.NewSession(t.Context(), nil) // a refusal ends it
+		if err != nil {
+			return err
+		}
+		sender, err := own.NewSender(t.Context(), "/exchanges/amq.topic/"+name, nil)
 		if err != nil {
 			return err
 		}
