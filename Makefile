@@ -53,7 +53,8 @@ CI_PACKAGES      = $(filter-out $(shell $(GO) list $(FAST_PACKAGES)) $(RACE_PACK
 # These cluster tests have found faults, or cover a failover, a split or growth from end to end.
 CI_CLUSTER_TESTS := LedgerOverPausesAndACrash AddedNodesTakeOverLoad SplitKeepsTheStateOfClients AMQPSurvivesFailover MQTTSurvivesFailover \
 	QoS2RepeatedBeforeItsAnswer QoS2RepeatedBeforeItsRelease SettledBeforeAPlannedChange \
-	StepDownRefusesNoMQTTPublish SessionOrderAcrossNodes KafkaForwardedDeletionIsAudited
+	InputPrecedesWillAndTakeover PublishAcrossDataGroups PublishDoesNotRecreateQueueDeletedOnAnotherNode \
+	SessionOrderAcrossNodes KafkaForwardedDeletionIsAudited
 CI_FOLLOWER_TESTS := RequeueKeepsOrder DeadLetterHops Overflow BindingsRoute TxPublish OutcomesOfPublishes OutcomesOfDeliveries \
 	Paho5 SessionKept Retained SharedSubscription FullQueueAmongOthers IdempotentProducer ShareMemberOfQueue TransactionsCommitAndAbortAcrossTopics
 empty :=

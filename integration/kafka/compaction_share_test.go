@@ -44,6 +44,7 @@ func TestShareConsumerOfCompactedTopic(t *testing.T) {
 	wait.For(wait.Within(t, longTimeout), "the topic is compacted", compacted)
 	b.Kill()
 	b.Run()
+	f.cl = b.DialKafka(t) // the library does not repeat every request that finds its connection closed
 	wait.For(wait.Within(t, longTimeout), "the topic is compacted after the restart", compacted)
 
 	for _, limit := range []int32{1, 500} {

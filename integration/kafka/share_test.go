@@ -475,6 +475,7 @@ func TestShareGroupAdministration(t *testing.T) {
 
 // Acknowledgements, delivery counts and group configs survive kill -9.
 func TestShareGroupSurvivesCrash(t *testing.T) {
+	harness.SingleNode(t, "it kills the leader")
 	t.Parallel()
 	b := harness.Start(t)
 	f := newShareFixture(t, b.Addresses, 1, "share.auto.offset.reset", "earliest")
