@@ -18,8 +18,8 @@ type difference struct {
 // repetitions is the number of further pairs of runs in which a difference must appear.
 const repetitions = 3
 
-// interference checks the second law. Timing can still decide a result, such as which of two shovels gets the
-// last room in a queue. A difference therefore counts only if all plain runs agree, and all others do.
+// interference checks the second law. Timing may decide a result in a way that racesForRoom does not know,
+// so a difference counts only if all plain runs agree, and all others do.
 func interference(t *testing.T, p plan, without, with *run) *violation {
 	lasting := differences(p, without, with)
 	for i := 0; i < repetitions && len(lasting) > 0; i++ {
@@ -47,8 +47,13 @@ func (d difference) violation(p plan) *violation {
 }
 
 // differences compares the outcomes of the plain steps, and the messages that each destination had at rest.
+// It ends where the plain run begins to depend on timing.
 func differences(p plan, without, with *run) (all []difference) {
 	for _, s := range p.steps {
+		if s.id > without.raceFrom {
+			break
+		}
+
 		before, taken := without.outcomes[s]
 		after := with.outcomes[s]
 		if !taken || before.answer == after.answer || before.answer == unknown || after.answer == unknown {
@@ -64,6 +69,9 @@ func differences(p plan, without, with *run) (all []difference) {
 		}
 	}
 
+	if without.raceFrom != forever {
+		return all
+	}
 	for _, subject := range missing(without, with) {
 		all = append(all, difference{"a new loss", subject, "is missing"})
 	}

@@ -89,11 +89,35 @@ func (r *run) awaitRest() *violation {
 			previous := last
 			last = fmt.Sprint(backlogs)
 			if last == previous {
+				if r.racesForRoom(backlogs) {
+					r.raceFrom = min(r.raceFrom, r.now)
+				}
 				return nil
 			}
 		}
 		return fmt.Errorf("the backlogs keep changing: %s", last)
 	})
+}
+
+// racesForRoom reports whether, at rest, messages wait for room in more than one line. Timing then decides
+// which of them goes first.
+func (r *run) racesForRoom(backlogs map[string]backlog) bool {
+	lines := 0
+	for _, d := range r.destinations {
+		b := backlogs[d.name]
+		shovelWaits := d.onward != nil && !d.onward.stopped && b.Ready+b.Unacked > 0
+		switch {
+		case d.kind == routeKind:
+			lines += b.Lag // each may be in another partition
+		case d.holds && shovelWaits:
+			lines += b.Unacked + 1
+		case d.holds:
+			lines += b.Unacked // each dead letter is tried again by itself
+		case shovelWaits:
+			lines++
+		}
+	}
+	return lines > 1
 }
 
 // busy reports whether the broker is about to remove a message from a queue or route.

@@ -56,6 +56,7 @@ type run struct {
 	outcomes  map[*step]outcome
 	received  map[string]map[string]bool // the bodies that were read from each destination
 	atRest    map[string]bool            // see takeStock
+	raceFrom  int                        // the step after which results depend on timing; see racesForRoom
 	counted   map[string]int             // by reason, the discards of the processes that have stopped
 	violation *violation
 
@@ -74,7 +75,7 @@ type run struct {
 
 func newRun(t *testing.T, cluster *harness.Cluster, with part, patience time.Duration) *run {
 	r := &run{
-		installation: newInstallation(), t: t, cluster: cluster, part: with, patience: patience, dir: t.TempDir(),
+		installation: newInstallation(), t: t, cluster: cluster, part: with, patience: patience, dir: t.TempDir(), raceFrom: forever,
 		outcomes: map[*step]outcome{}, received: map[string]map[string]bool{}, counted: map[string]int{}, started: map[string]bool{},
 	}
 	r.ctx, r.cancel = context.WithCancel(t.Context())

@@ -178,7 +178,7 @@ func testOpenTransactionHoldsUpQueueOnly(t *testing.T, at, backend harness.Addre
 	if at == backend { // only the leader has the metric
 		const want = `trivium_topic_open_transaction_messages{topic="held",transactional_id="holder",vhost="/"} 2`
 		wait.Contains(t, "a metric names the transaction", want, func() string {
-			return at.API().Must(t, "GET", "/metrics", "")
+			return at.Leader().API().Must(t, "GET", "/metrics", "")
 		})
 	}
 
