@@ -32,6 +32,10 @@ var knownFaults = []knownFault{
 		what:  "A binding that is skipped for the MQTT rules of its author counts nothing.",
 		steps: `rule deny backend \w+ mqtt`,
 	},
+	{
+		what:  "A publish that denials keep from several queues counts as one discard; routing.Match keeps only one skip.",
+		steps: `rule deny \w+ write topic`,
+	},
 
 	{
 		what:     "The status does not name what refuses publishes.",
