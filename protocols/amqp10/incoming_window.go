@@ -25,9 +25,9 @@ const (
 	// minWindow is the smallest window in frames.
 	minWindow = 2
 	// ratePeriod is the round trip, in milliseconds, up to which the window does not slow a fast session.
-	// Its window has the bytes of one such period, up to maxWindowFactor times the buffer. The rate of a node
-	// bounds what that adds for all sessions together.
-	ratePeriod      = 100
+	// Its window has the bytes of one such period, up to maxWindowFactor times the buffer and a quarter of
+	// the tenant's budget. The rate of a node bounds what that adds for all sessions together.
+	ratePeriod      = 250
 	maxWindowFactor = 8
 )
 
@@ -39,14 +39,17 @@ type incomingWindow struct {
 
 	furthest   uint32 // the furthest limit so far
 	buffer     int    // amqp.blocked_buffer
+	most       int    // bytes of the largest window
 	frameBytes int    // moving average of the memory that a held frame would take
 
 	period                 int64 // the current ratePeriod since 1970
 	periodBytes, lastBytes int   // received in it, and in the one before
 }
 
-// open sets the first window, which assumes frames of the largest size.
-func (w *incomingWindow) open(first uint32, buffer, maxFrame int) {
+// open sets the first window, which assumes frames of the largest size. budget is the tenant's memory
+// for held publishes. All sizes are in bytes.
+func (w *incomingWindow) open(first uint32, buffer, budget, maxFrame int) {
+	w.most = max(buffer, min(maxWindowFactor*buffer, budget/4))
 	w.buffer, w.frameBytes, w.furthest = buffer, maxFrame, first
 	w.next.Store(first)
 	w.limit.Store(first)
@@ -79,7 +82,7 @@ func (w *incomingWindow) allowed() bool { return int32(w.furthest-w.next.Load())
 
 // bytes returns the size of a whole window.
 func (w *incomingWindow) bytes() int {
-	return min(max(w.buffer, w.lastBytes, w.periodBytes), maxWindowFactor*w.buffer)
+	return min(max(w.buffer, w.lastBytes, w.periodBytes), w.most)
 }
 
 // renew opens a whole window once an eighth of it is used, and reports whether the client must be told.

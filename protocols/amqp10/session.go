@@ -105,7 +105,7 @@ func (c *conn) onBegin(fr *wire.Frame) error {
 	}
 
 	s := &session{c: c, channel: fr.Channel, window: begin.IncomingWindow, links: make(map[uint32]link)}
-	s.incoming.open(begin.NextOutgoingID, c.srv.cfg.BlockedBuffer, c.srv.cfg.FrameMax)
+	s.incoming.open(begin.NextOutgoingID, c.srv.cfg.BlockedBuffer, c.gate.Budget.Limit(), c.srv.cfg.FrameMax)
 	s.outcomes.s = s
 	s.publisher = c.client.Publisher(&s.outcomes).GiveUpAfter(diskPatience)
 	c.account().Add(account.Connections, sessionBytes)
