@@ -54,6 +54,20 @@ func TestDryRunFailsWithoutThePermissionToRead(t *testing.T) {
 	target.migrate(1, "kafka://migrator:secret@"+source.at.Kafka+" --dry-run", "topic 'events': refused: partition 0 in Kafka: TOPIC_AUTHORIZATION_FAILED")
 }
 
+func TestDryRunFailsIfTheTopicsExceedTheQuota(t *testing.T) {
+	source, target := startNodes(t)
+	source.create("news", 1)
+	target.run("queue declare jobs")
+
+	target.run("quota set max-queues=2")
+	target.migrate(1, source.uri()+" --dry-run", "topic 'news': refused: the tenant would have 3 queues and topics, and its quota max-queues is 2")
+
+	target.run("quota set max-queues=3")
+	target.migrate(0, source.uri()+" --dry-run")
+	target.migrate(0, source.uri())
+	target.migrate(0, source.uri()+" --dry-run")
+}
+
 func TestDryRunSaysWhatClientsWouldMiss(t *testing.T) {
 	source := connect(t, harness.Start(t, "--kafka-offsets-retention", "720h", "--kafka-max-transaction-timeout", "1h").Addresses)
 	target := connect(t, harness.Start(t).Addresses)

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"slices"
+
+	"github.com/trivium-mq/trivium/kernel"
 )
 
 // probeBytes is how much of each partition a dry run asks for.
@@ -65,4 +67,29 @@ func checkProbe(r *Read) (done bool, err error) {
 		return true, fmt.Errorf("the batch at offset %d cannot be stored: %w", c.to, err)
 	}
 	return c.to > r.Offset || r.Offset >= r.Topic.Partitions[r.Partition].Stable, nil
+}
+
+// checkTopicQuota refuses the topics of a dry run that the tenant's quota has no room for.
+func (v *survey) checkTopicQuota() {
+	stored, exists := v.s.cfg.View.State().Tenant(v.spec.Tenant)
+	if !exists {
+		return
+	}
+	limit, limited := stored.Quotas.Limit(kernel.QuotaQueues)
+	if !limited {
+		return
+	}
+
+	count := int64(v.client.Tenant().Table().Queues())
+	for _, t := range v.Topics {
+		if t.topic != nil || t.State == Refused {
+			continue
+		}
+
+		count++
+		if count > limit {
+			t.State = Refused
+			t.Reason = fmt.Sprintf("the tenant would have %d queues and topics, and its quota %s is %d", count, kernel.QuotaQueues, limit)
+		}
+	}
 }

@@ -40,6 +40,7 @@ func (s *Service) Start(ctx context.Context, req *Request, dryRun bool) (*Report
 	if dryRun {
 		v.probe(ctx)
 		forEach(v.Topics, func(t *TopicReport) { v.begin(ctx, t, true) })
+		v.checkTopicQuota()
 		return &v.Report, nil
 	}
 
