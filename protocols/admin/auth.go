@@ -72,8 +72,8 @@ func (c *call) checkCredentials(credentials auth.Credentials) (users.Account, er
 	credentials.Remote = remoteOf(c.r)
 	begin := time.Now()
 	u, err := c.s.logins.Login(c.r.Context(), credentials)
-	if time.Since(begin) > time.Second { // the wait for a turn does not count; an error shows in the write
-		_ = http.NewResponseController(c.w).SetWriteDeadline(time.Now().Add(writeTimeout))
+	if time.Since(begin) > time.Second { // the wait for a turn does not count
+		c.renewDeadlines(err == nil)
 	}
 
 	if err == nil || kernel.CodeOf(err) == kernel.CodeUnavailable { // the node cannot verify credentials yet
@@ -84,6 +84,18 @@ func (c *call) checkCredentials(credentials auth.Credentials) (users.Account, er
 		return users.Account{}, errTooManyLogins
 	}
 	return users.Account{}, errLoginFailed
+}
+
+// renewDeadlines gives a request its full time again. Only a client that has logged in gets more time for
+// its body. An error shows in the next read or write.
+func (c *call) renewDeadlines(loggedIn bool) {
+	conn := http.NewResponseController(c.w)
+	_ = conn.SetWriteDeadline(time.Now().Add(writeTimeout))
+
+	// Without a body, net/http reads only to detect a disconnect, and a deadline would cancel the request.
+	if loggedIn && c.r.ContentLength != 0 {
+		_ = conn.SetReadDeadline(time.Now().Add(readTimeout))
+	}
 }
 
 // authorize is login followed by requireRole.
