@@ -8,10 +8,10 @@ import (
 	"strings"
 )
 
-// ResourceType is the kind of object that an ACL is about. The values are Kafka's codes.
+// ResourceType is the kind of object that an ACL is about. Kafka's types have its codes.
 type ResourceType uint8
 
-// The resource types. A queue counts as the topic of its name.
+// Kafka's resource types.
 const (
 	ResourceTopic ResourceType = iota + 2
 	ResourceGroup
@@ -19,7 +19,17 @@ const (
 	ResourceTransactionalID
 )
 
+// The resource types that Kafka lacks. Their codes leave room for further ones of Kafka.
+const (
+	ResourceQueue ResourceType = iota + 32
+	ResourceExchange
+)
+
+// IsKafka reports whether Kafka has the type, so that its tools may see and change such ACLs.
+func (t ResourceType) IsKafka() bool { return t < ResourceQueue }
+
 var resourceNames = [...]string{
+	ResourceQueue: "queue", ResourceExchange: "exchange",
 	ResourceTopic: "topic", ResourceGroup: "group", ResourceCluster: "cluster", ResourceTransactionalID: "transactional_id",
 }
 
@@ -86,6 +96,10 @@ func (t ResourceType) Operations() []Operation {
 	switch t {
 	case ResourceTopic:
 		return []Operation{OpRead, OpWrite, OpCreate, OpDelete, OpAlter, OpDescribe, OpDescribeConfigs, OpAlterConfigs}
+	case ResourceQueue:
+		return []Operation{OpRead, OpWrite, OpCreate, OpDelete, OpAlter, OpDescribe}
+	case ResourceExchange:
+		return []Operation{OpRead, OpWrite, OpCreate, OpDelete, OpDescribe}
 	case ResourceGroup:
 		return []Operation{OpRead, OpDelete, OpDescribe, OpDescribeConfigs, OpAlterConfigs}
 	case ResourceCluster:
@@ -148,7 +162,8 @@ type ACLs struct {
 func NewACLs(list ...ACL) (s ACLs) {
 	s.list = slices.Compact(slices.SortedFunc(slices.Values(list), compareACLs))
 	for _, acl := range s.list {
-		reads := acl.Resource == ResourceTopic && (acl.Operation == OpRead || acl.Operation == OpAll)
+		hasMessages := acl.Resource == ResourceTopic || !acl.Resource.IsKafka()
+		reads := hasMessages && (acl.Operation == OpRead || acl.Operation == OpAll)
 		s.allows = s.allows || !acl.Deny
 		s.deniesRead = s.deniesRead || (acl.Deny && reads)
 	}
@@ -164,7 +179,7 @@ func (s ACLs) All() iter.Seq[ACL] { return slices.Values(s.list) }
 // Allows reports whether any ACL is not a denial.
 func (s ACLs) Allows() bool { return s.allows }
 
-// DeniesRead reports whether reading some topic is denied.
+// DeniesRead reports whether reading some topic, queue or exchange is denied.
 func (s ACLs) DeniesRead() bool { return s.deniesRead }
 
 // Matching yields the ACLs that apply to a resource, some possibly twice. They must not be modified.

@@ -47,6 +47,7 @@ const (
 	DiscardMQTTOff                             // the queue of an MQTT topic's name does not receive that topic
 	DiscardRuleDenied                          // a deny rule of its publisher keeps it from a bound queue
 	DiscardMigrating                           // a binding or its MQTT name leads to a topic that is being migrated
+	DiscardOwnerDenied                         // the owner of a binding or an exchange log may not read it
 	numDiscardReasons
 )
 
@@ -81,6 +82,7 @@ var discardReasons = [numDiscardReasons]struct{ label, warning string }{
 	DiscardCorrupt:        {"corrupt", "data is corrupt"},
 	DiscardWriteDenied:    {"write_denied", "the publisher of an MQTT topic may not write to the queue or Kafka topic of that name, which is skipped"},
 	DiscardRuleDenied:     {"rule_denied", "a deny rule of the publisher keeps the message from a queue, exchange or log that a binding leads to"},
+	DiscardOwnerDenied:    {"owner_denied", "the user who made a binding or an exchange log may not read the message, so that destination is skipped"},
 	DiscardMigrating:      {"migrating", "a binding or the name of an MQTT topic leads to a topic that is read-only during its migration from Kafka, which is skipped"},
 	DiscardMQTTOff:        {"mqtt_off", "a queue or Kafka topic does not receive the MQTT topic of its name, because its creator could not subscribe to that"},
 }
@@ -98,7 +100,7 @@ func (r DiscardReason) Warning() string { return discardReasons[r].warning }
 // are optional. The strings are not retained, so they may alias a read buffer.
 type DiscardSource struct {
 	Tenant, Client, Queue, Exchange, Topic string
-	User                                   string // the publisher
+	User                                   string // the publisher, or the owner for DiscardOwnerDenied
 	Err                                    error  // the cause, if any
 	// Copy is set if the message has other destinations, which got it.
 	Copy bool

@@ -37,6 +37,9 @@ func (r DiscardReason) Advice(from *DiscardSource) string {
 	case DiscardPublishDenied:
 		return "Correct the topic in the client, or allow it. To see which rule or permission decides, run: " +
 			Command(from.Tenant, []string{"rule", "test"}, cmp.Or(from.User, "USER"), "mqtt", from.Topic)
+	case DiscardOwnerDenied:
+		return "If the message should arrive, give the user the right to read it, or make the binding or log again as another user. To see the user's rules, run: " +
+			Command(from.Tenant, []string{"rule", "list"}, cmp.Or(from.User, "USER"))
 	case DiscardMQTTOff:
 		return "If the queue's readers may have the MQTT topic, run: " + Command(from.Tenant, []string{"topic", "receive-mqtt"}, from.Queue)
 	case DiscardUnroutable:

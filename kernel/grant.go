@@ -71,7 +71,7 @@ type Rule struct {
 	Tenant                 string
 	Configure, Write, Read string
 	Topics                 []TopicRule
-	MQTT                   []MQTTRule // if there are any, they restrict as with RuleSet.HasMQTT
+	MQTT                   []MQTTRule
 	ACLs                   ACLs
 }
 

@@ -35,8 +35,9 @@ type Limits struct {
 	DeadLetter         bool
 	DeadLetterExchange string
 	DeadLetterKey      *string
-	// DeadLetterAuthor is Policy.Author if a policy sets the exchange or the key.
-	DeadLetterAuthor string
+	// DeadLetterAuthor is Policy.Author if a policy sets the exchange or the key, and otherwise Unrestricted.
+	// It is set only with DeadLetter.
+	DeadLetterAuthor Owner
 	// AtLeastOnce keeps a record until a queue accepts its dead letter. Otherwise an
 	// unroutable dead letter is dropped.
 	AtLeastOnce bool

@@ -22,9 +22,9 @@ type Policy struct {
 	Pattern  string // regular expression, found anywhere in the name
 	ApplyTo  PolicyTarget
 	Priority int
-	// Author is the auth.Subject that set the policy, or empty for the operator and administrators. Messages
+	// Author is the user who set the policy, or Unrestricted for the operator and administrators. Messages
 	// that the policy redirects need the author's current permissions to enter MQTT and shared names.
-	Author string
+	Author Owner
 	// Definition is sorted by name. Values are int64, bool or string, or Raw for ignored
 	// settings.
 	Definition []Argument

@@ -1,5 +1,7 @@
 package kernel
 
+import "slices"
+
 // MQTTRule allows or denies actions on the MQTT topics that match a filter. It is immutable.
 //
 // In its filters, {username} and {client_id} stand for the connection's, and "{{" for "{".
@@ -9,7 +11,12 @@ type MQTTRule struct {
 	Filter  string
 	// Except lists the filters of topics to which a denial does not apply.
 	Except []string
+	// Others marks DenyOtherTopics.
+	Others bool
 }
+
+// DenyOtherTopics denies every MQTT topic that no MQTT rule allows, whatever else would permit it.
+var DenyOtherTopics = MQTTRule{Deny: true, Actions: Actions(0).With(Read).With(Write), Others: true}
 
 // AnyUser as the user of a RuleSet stands for everyone who has access to its tenant in another way.
 // No user has this name.
@@ -19,13 +26,14 @@ const AnyUser = "*"
 // exist, and may be AnyUser or an external identity.
 type RuleSet struct {
 	Tenant, User string
-	// HasMQTT gives access to the tenant, and is set only for a local user. That user may then use only
-	// the MQTT topics that a rule in MQTT or of a role allows and none denies, even if MQTT is empty.
-	HasMQTT bool
-	MQTT    []MQTTRule
-	// ACLs give access to the tenant if one of them is not a denial.
-	ACLs ACLs
+	MQTT         []MQTTRule
+	ACLs         ACLs
 }
 
 // IsEmpty reports whether the set has no effect.
-func (s *RuleSet) IsEmpty() bool { return !s.HasMQTT && s.ACLs.Len() == 0 }
+func (s *RuleSet) IsEmpty() bool { return len(s.MQTT)+s.ACLs.Len() == 0 }
+
+// Allows reports whether any rule is not a denial. Only then does the set give access to its tenant.
+func (s *RuleSet) Allows() bool {
+	return s.ACLs.Allows() || slices.ContainsFunc(s.MQTT, func(r MQTTRule) bool { return !r.Deny })
+}

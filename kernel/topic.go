@@ -246,9 +246,9 @@ type Queue struct {
 	Exclusive  bool
 	Owner      ConnectionID // of an exclusive queue, else 0
 	Arguments  []Argument   // the accepted ones, sorted by name
-	// Declarer is the auth.Subject whose current permissions decide which MQTT topics and shared
-	// names the queue's dead letters may reach. It is empty for the operator, who has all.
-	Declarer string
+	// Declarer's current permissions decide which MQTT topics and shared names the queue's dead letters
+	// may reach.
+	Declarer Owner
 	// Implicit marks a durable queue that was declared for a client that only named it. No client has
 	// chosen its durability, so a declaration of a non-durable queue is accepted too.
 	Implicit bool

@@ -20,11 +20,7 @@ type TopicRoute struct {
 	// DeadLetter names the queue or topic for unusable records. If it is empty they are
 	// discarded.
 	DeadLetter string
-	// User owns the route. Its current permissions apply, unless Subject is set.
-	User string
-	// Subject is the auth.Subject with the permissions that User had when it set the route, if it was
-	// an administrator.
-	Subject string
+	Owner      Owner
 }
 
 // Address returns the address of the route's share group.

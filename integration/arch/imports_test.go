@@ -34,7 +34,8 @@ var allowedImports = []struct {
 	{"kernel/rules/routing", []string{"kernel", "storage/codec", "metasvc/pmap"}},
 	{"kernel/rules/policy", []string{"kernel"}},
 	{"kernel/rules/predicate", []string{"kernel"}},
-	{"kernel/rules/auth", []string{"kernel", "kernel/kernelpb"}},
+	{"kernel/rules/access", []string{"kernel", "kernel/kernelpb", "kernel/rules/kafkaname", "kernel/rules/routing"}},
+	{"kernel/rules/auth", []string{"kernel", "kernel/rules/access"}},
 	{"kernel/protocolstate/kafka", append([]string{"kernel/protocolstate/kafka"}, belowProtocolState...)},
 	{"kernel/protocolstate/mqtt", append([]string{"kernel/protocolstate/mqtt"}, belowProtocolState...)},
 	{"kernel", []string{"kernel", "metasvc", "sharegroup", "storage"}},
@@ -43,8 +44,8 @@ var allowedImports = []struct {
 	{"protocols/amqp10", append([]string{"protocols/amqp10", "protocols/flow"}, adapterImports...)},
 	{"protocols/flow", []string{"kernel", "kernel/broker/packettrace", "kernel/node/alarm", "kernel/rules/account", "protocols/listener"}},
 	{"protocols/mqtt", append([]string{"protocols/mqtt"}, adapterImports...)},
-	{"protocols/kafka", append([]string{"protocols/kafka", "kernel/rules/auth/pattern", "kernel/datagroup/datagrouppb"}, adapterImports...)},
-	{"protocols/admin", append([]string{"protocols/admin", "kernel/broker/definitions", "kernel/broker/problem", "kernel/node/backup", "kernel/delivery/migration", "kernel/delivery/shovel", "kernel/control/users/oidc", "kernel/rules/auth/pattern", "kernel/datagroup/datagrouppb"}, adapterImports...)},
+	{"protocols/kafka", append([]string{"protocols/kafka", "kernel/rules/access/pattern", "kernel/datagroup/datagrouppb"}, adapterImports...)},
+	{"protocols/admin", append([]string{"protocols/admin", "kernel/broker/definitions", "kernel/broker/problem", "kernel/node/backup", "kernel/delivery/migration", "kernel/delivery/shovel", "kernel/control/users/oidc", "kernel/rules/access/pattern", "kernel/datagroup/datagrouppb"}, adapterImports...)},
 	{"protocols/listener", nil},
 	{"protocols/remote", []string{"kernel", "kernel/datagroup", "kernel/delivery/migration", "kernel/delivery/shovel", "kernel/rules/amqpmessage", "kernel/rules/fieldtable", "protocols/mqtt"}},
 	{"cmd", []string{"cmd", "protocols", "kernel", "metasvc", "sharegroup", "storage"}},
@@ -58,7 +59,7 @@ var belowProtocolState = []string{
 
 // adapterImports are the packages whose types appear in the broker's API.
 var adapterImports = []string{
-	"kernel", "kernel/control/audit", "kernel/rules/auth", "kernel/broker/clientevent", "kernel/broker/packettrace", "kernel/control/users", "kernel/node/alarm", "kernel/broker", "kernel/delivery/consume", "kernel/protocolstate/kafka/consumergroup", "kernel/datagroup", "kernel/delivery/directreply", "kernel/delivery/publish",
+	"kernel", "kernel/control/audit", "kernel/rules/access", "kernel/rules/auth", "kernel/broker/clientevent", "kernel/broker/packettrace", "kernel/control/users", "kernel/node/alarm", "kernel/broker", "kernel/delivery/consume", "kernel/protocolstate/kafka/consumergroup", "kernel/datagroup", "kernel/delivery/directreply", "kernel/delivery/publish",
 	"kernel/delivery/quota", "kernel/rules/account", "kernel/protocolstate/mqtt/session", "kernel/broker/status", "kernel/control/topology", "kernel/protocolstate/kafka/transaction", "kernel/rules/metacache", "kernel/rules/predicate", "protocols/listener",
 	"kernel/rules/amqpmessage", "kernel/rules/fieldtable", "kernel/rules/kafkaname", "kernel/rules/queuesettings",
 }

@@ -89,7 +89,7 @@ async function whichRuleDecides() {
   await open("Rules");
   await button("Set rules").click();
   await page.getByRole("dialog").getByLabel("User", { exact: true }).fill("*");
-  await page.getByRole("dialog").getByLabel("ACLs", { exact: true }).fill("deny read topic-prefix payroll.");
+  await page.getByRole("dialog").getByLabel("Other rules", { exact: true }).fill("deny read topic-prefix payroll.");
   await button("Save").click();
   await row("All users", "deny read topic-prefix payroll.");
   await screenshot("rules");

@@ -36,7 +36,7 @@ var adminStates = []state{
 		c.api(http.MethodPut, "users/alice@", `{"password": "secret", "tags": "management", "roles": ["clerk@"]}`)
 		c.api(http.MethodPut, "permissions/%2F/alice@", `{"configure": "", "write": "^w", "read": ".*"}`)
 		c.api(http.MethodPut, "topic-permissions/%2F/alice@", `{"exchange": "amq.topic", "write": "^alice", "read": ".*"}`)
-		c.api(http.MethodPut, "mqtt-permissions/shop@/alice@", `{"rules": [{"effect": "deny", "access": "read", "filter": "a/#", "except": ["a/b"]}]}`)
+		c.api(http.MethodPut, "rules/shop@/alice@", `{"mqtt": [{"effect": "deny", "access": "read", "filter": "a/#", "except": ["a/b"]}, {"effect": "deny", "others": true}]}`)
 		c.api(http.MethodPost, "rules/shop@/alice@", `{"acls": [{"effect": "deny", "access": "write", "resource": "topic", "name": "pay", "prefix": true}]}`)
 	}, func(c *clients) {
 		ch, err := c.login(c.name("alice"), c.name("shop"))
@@ -48,7 +48,8 @@ var adminStates = []state{
 		}
 		c.await("queues/shop@/mine", `"type":"quorum"`)
 		c.await("users/alice@/topic-permissions", `"write":"^alice"`)
-		c.await("users/alice@/mqtt-permissions", `"except":["a/b"]`)
+		c.await("users/alice@/rules", `"except":["a/b"]`)
+		c.await("users/alice@/rules", `"others":true`)
 		c.await("users/alice@/rules", `{"effect":"deny","access":"write","resource":"topic","name":"pay","prefix":true}`)
 		c.must(c.DialKafka(c.T, kgo.SASL(scram.Auth{User: c.name("alice"), Pass: "secret"}.AsSha256Mechanism())).Ping(c.context()))
 	}},

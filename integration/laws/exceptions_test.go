@@ -25,19 +25,6 @@ type knownFault struct {
 
 var knownFaults = []knownFault{
 	{
-		what:  "A user's first MQTT rule that allows takes its other MQTT rights away.",
-		steps: `rule allow backend \w+ mqtt`,
-	},
-	{
-		what:  "A binding that is skipped for the MQTT rules of its author counts nothing.",
-		steps: `rule deny backend \w+ mqtt`,
-	},
-	{
-		what:  "A publish that denials keep from several queues counts as one discard; routing.Match keeps only one skip.",
-		steps: `rule deny \w+ write topic`,
-	},
-
-	{
 		what:     "The status does not name what refuses publishes.",
 		findings: `^refused`,
 	},

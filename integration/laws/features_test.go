@@ -156,7 +156,7 @@ var features = []feature{
 	{name: "reading group", weight: 6, only: reader, draw: drawSecondGroup},
 	{name: "unused rule", weight: 5, only: unusedRule, draw: func(g *generator) {
 		who := pick(g, "backend", "backend", "device", "--role fleet")
-		g.admin("rule allow "+who+" "+pick(g, "write mqtt unused/#", "read mqtt unused/#", "read topic unused", "read group unused"), nil, "backend", "device")
+		g.admin("rule allow "+who+" "+pick(g, "write mqtt unused/#", "read mqtt unused/#", "read topic unused", "read group unused", "all queue unused", "all exchange unused"), nil, "backend", "device")
 	}},
 	{name: "second tenant", weight: 5, only: secondTenant, draw: func(g *generator) {
 		// It uses the same names, and fills its quota.

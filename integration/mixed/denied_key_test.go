@@ -14,7 +14,7 @@ func TestDeniedTopicCannotBeForgedWithDots(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t)
 	b.API().Must(t, "PUT", "users/device", `{"password":"secret","tags":[]}`)
-	b.API().Must(t, "PUT", "mqtt-permissions/%2F/device", `{"rules":[
+	b.API().Must(t, "PUT", "rules/%2F/device", `{"mqtt":[
 		{"effect":"allow","access":"write","filter":"#"},
 		{"effect":"deny","access":"write","filter":"admin/#"},
 		{"effect":"deny","access":"write","filter":"v1.0/keys"}]}`)

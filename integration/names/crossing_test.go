@@ -92,7 +92,7 @@ func TestOnlyItsCreatorTurnsMQTTOnByDeclaring(t *testing.T) {
 func TestAdministratorTurnsMQTTOnAndDenialsApply(t *testing.T) {
 	name := harness.Name("temperature")
 	app := userWith(t, harness.Name("app"), name, grant{configure: "^temp", write: "^temp", read: "^temp"})
-	full.api().Must(t, http.MethodPut, "mqtt-permissions/%2F/"+string(app), object{"rules": []object{{"effect": "deny", "access": "read", "filter": name}}})
+	full.api().Must(t, http.MethodPut, "rules/%2F/"+string(app), object{"mqtt": []object{{"effect": "deny", "access": "read", "filter": name}}})
 	harness.Must(t, app.declare(t, name, nil))
 	ch := app.channel(t)
 	cancelled := ch.NotifyCancel(make(chan string, 1))

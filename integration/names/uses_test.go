@@ -44,7 +44,7 @@ func userWith(t *testing.T, login, name string, g grant) user {
 	api.Must(t, http.MethodPut, "users/"+login, object{"password": login, "tags": "management"})
 	api.Must(t, http.MethodPut, "permissions/%2F/"+login, object{"configure": g.configure, "write": g.write, "read": g.read})
 	if g.mqtt != "" {
-		api.Must(t, http.MethodPut, "mqtt-permissions/%2F/"+login, object{"rules": []object{{"effect": "allow", "access": g.mqtt, "filter": name}}})
+		api.Must(t, http.MethodPut, "rules/%2F/"+login, object{"mqtt": []object{{"effect": "allow", "access": g.mqtt, "filter": name}}})
 	}
 	return user(login)
 }

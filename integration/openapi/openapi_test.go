@@ -144,7 +144,7 @@ func (c *checker) createSamples() {
 		{"PUT", "users/{user}", `{"password":"secret","tags":[],"roles":["sample"]}`},
 		{"PUT", "permissions/{tenant}/{user}", `{"configure":".*","write":".*","read":".*"}`},
 		{"PUT", "topic-permissions/{tenant}/{user}", `{"exchange":"sample","write":".*","read":".*"}`},
-		{"PUT", "mqtt-permissions/{tenant}/{user}", `{"rules":[{"effect":"allow","access":"read","filter":"#"}]}`},
+		{"PUT", "rules/{tenant}/{user}", `{"mqtt":[{"effect":"allow","access":"readwrite","filter":"#"},{"effect":"deny","others":true}]}`},
 		{"POST", "rules/{tenant}/{user}", `{"acls":[{"effect":"allow","access":"read","resource":"topic","name":"a"}]}`},
 		{"PUT", "user-limits/{user}/{name}", `{"value":10}`},
 		{"PUT", "quotas", `{"vhost":"/","limits":{"max-queues":100}}`},

@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"flag"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/trivium-mq/trivium/integration/harness"
@@ -77,15 +78,21 @@ func TestThreeNodes(t *testing.T) {
 // define creates the queues, and users that may do only what the scenario needs.
 func (in *installation) define(t *testing.T) {
 	api := in.nodes[0].API()
-	for _, user := range []string{"device", "backend", "analyst"} {
-		api.Must(t, "PUT", "users/"+user, map[string]any{"password": password, "tags": []string{}})
+	for _, line := range []string{
+		"rule allow --role device write mqtt telemetry/{client_id} image/{client_id}",
+		"rule allow --role device read mqtt firmware",
+		"rule deny --role device mqtt --others",
+		"rule allow --role backend read queue telemetry images jobs failed latest orders",
+		"rule allow --role backend write queue jobs latest orders",
+		"rule allow --role backend write mqtt firmware",
+		"rule allow --role analyst read topic telemetry",
+		"rule allow --role analyst read group analytics",
+	} {
+		harness.ExpectOutput(t, 0, append(strings.Fields(line), "--url", "http://"+in.nodes[0].HTTP))
 	}
-	api.Must(t, "PUT", "mqtt-permissions/%2F/device", `{"rules":[
-		{"effect":"allow","access":"write","filter":"telemetry/{client_id}"},
-		{"effect":"allow","access":"write","filter":"image/{client_id}"},
-		{"effect":"allow","access":"read","filter":"firmware"}]}`)
-	api.Must(t, "PUT", "permissions/%2F/backend", `{"configure":"","write":"^amq\\.(default|topic)$","read":"^(telemetry|images|jobs|failed|latest|orders)$"}`)
-	api.Must(t, "PUT", "permissions/%2F/analyst", `{"configure":"","write":"","read":"^(telemetry|analytics)$"}`)
+	for _, user := range []string{"device", "backend", "analyst"} {
+		api.Must(t, "PUT", "users/"+user, map[string]any{"password": password, "tags": []string{}, "roles": []string{user}})
+	}
 
 	for queue, arguments := range map[string]map[string]any{
 		"telemetry": {},

@@ -22,7 +22,7 @@ func startWithObjectsOfBoss(t *testing.T) *harness.Broker {
 	b := harness.Start(t)
 	b.API().Must(t, http.MethodPut, "roles/all", object{"permissions": []object{{"vhost": "*", "configure": ".*", "write": ".*", "read": ".*"}}})
 	run(t, b.Addresses, "user add boss secret --tags administrator --roles all",
-		"mqtt-permission allow boss readwrite #", "mqtt-permission deny boss read secret/#",
+		"rule deny boss read mqtt secret/#",
 		"topic create commands", "queue declare in",
 		"exchange log amq.topic --topic history"+asBoss, "route set to-devices commands dev/cmd"+asBoss,
 		"shovel set relay src-queue=in dest-queue=commands"+asBoss)
@@ -43,7 +43,9 @@ func checkObjectsOfBoss(t *testing.T, b *harness.Broker) {
 	if err != nil || string(records[0].Value) != "reboot" {
 		t.Fatalf("the log: got %v and error %v, want only the command", records, err)
 	}
-	awaitNone(t, b.API())
+
+	await(t, b.API(), "discards", "warning", "history")
+	wantStatus(t, b.Addresses, 0, "owner_denied")
 }
 
 func TestObjectsOutliveTheirAdministratorAndKeepItsDenials(t *testing.T) {
@@ -119,14 +121,68 @@ func TestLogOfGuestSurvivesSettingAdminUser(t *testing.T) {
 	}
 }
 
-func TestImportOfUnchangedObjectsKeepsTheirPermissions(t *testing.T) {
+func TestObjectsOfAnAdministratorStopWithItsPermissions(t *testing.T) {
 	b := startWithObjectsOfBoss(t)
-	export := harness.Get[object](t, b.API(), "definitions")
-	for _, key := range []string{"users", "permissions", "topic_permissions", "mqtt_permissions"} {
-		delete(export, key)
+	for _, line := range []string{"user roles boss --dry-run", "role delete all --dry-run", "role clear all --tenant * --dry-run"} {
+		if out := run(t, b.Addresses, line); strings.Count(out, "stops") != 3 {
+			t.Errorf("%s: got %q, want three objects that stop", line, out)
+		}
+	}
+	if out := run(t, b.Addresses, "rule deny boss read queue in --dry-run"); strings.Count(out, "stops") != 1 || !strings.Contains(out, "relay") {
+		t.Errorf("a denial of the shovel's source: got %q, want only the shovel to stop", out)
+	}
+	checkObjectsOfBoss(t, b)
+
+	if out := run(t, b.Addresses, "user roles boss"); strings.Count(out, "stops") != 3 {
+		t.Errorf("user roles: got %q, want three objects that stop", out)
+	}
+	await(t, b.API(), "exchange_log", "error", "'boss'")
+	await(t, b.API(), "shovel", "error", "'relay'")
+}
+
+func TestNewUserOfADeletedAdministratorsNameInheritsNothing(t *testing.T) {
+	b := startWithObjectsOfBoss(t)
+	run(t, b.Addresses, "user delete boss", "user add boss secret --tags policymaker", "permission set boss ^$ ^$ ^$")
+	checkObjectsOfBoss(t, b)
+
+	run(t, b.Addresses, "shovel stop relay")
+	if out, code := trivium(t, b.Addresses, strings.Fields("shovel start relay"+asBoss)...); code != 1 {
+		t.Errorf("starting the shovel as the new user: got exit code %d and %q, want a refusal", code, out)
 	}
 
-	b.API().Must(t, http.MethodPut, "users/boss", object{"password": "secret", "tags": "", "roles": []string{}})
-	b.API().Must(t, http.MethodPost, "definitions", export)
-	checkObjectsOfBoss(t, b)
+	if out := run(t, b.Addresses, "rule deny * write topic history"); !strings.Contains(out, "exchange_log") {
+		t.Errorf("a later denial: got %q, want the log to stop", out)
+	}
+	await(t, b.API(), "exchange_log", "error", "'boss'")
+}
+
+func TestBindingThatItsAuthorMayNotReadIsCountedAndListed(t *testing.T) {
+	const asApp = " --user app --password secret"
+	b := harness.Start(t)
+	run(t, b.Addresses, "user add app secret --tags management", "permission set app .* .* .*",
+		"queue declare readings"+asApp, "binding create amq.topic readings --key sensors/#"+asApp)
+	publish := func() {
+		harness.WaitToken(t, b.DialMQTT(t, harness.Name("sensor")).Publish("sensors/1", 1, false, "x"))
+	}
+
+	out := run(t, b.Addresses, "rule allow app read mqtt other/#")
+	if !strings.Contains(out, "adds nothing") || !strings.Contains(out, "trivium rule deny app mqtt --others") {
+		t.Errorf("a rule that the patterns cover: got %q, want a notice that names --others", out)
+	}
+	publish()
+
+	if out := run(t, b.Addresses, "rule deny app mqtt --others"); !strings.Contains(out, "sensors/# -> readings") {
+		t.Errorf("the denial: got %q, want it to list the binding", out)
+	}
+	publish()
+	wait.Equal(t, "the skipped binding to be counted", 1, func() int { return b.Discards(t)["owner_denied"] })
+	wait.Contains(t, "the problems", "readings", func() string { return b.API().Must(t, http.MethodGet, "problems", nil) })
+	wait.Contains(t, "the log", "owner_denied", b.Output)
+	if out := run(t, b.Addresses, "route test sensors/1"); !strings.Contains(out, "deny mqtt --others") {
+		t.Errorf("route test: got %q, want it to name the denial", out)
+	}
+
+	run(t, b.Addresses, "rule remove app mqtt --others")
+	publish()
+	wait.Equal(t, "the messages in the queue", any(2.0), func() any { return harness.Get[object](t, b.API(), "queues/%2F/readings")["messages"] })
 }

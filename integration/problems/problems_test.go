@@ -176,7 +176,7 @@ func TestBlockedLogRouteAndShovel(t *testing.T) {
 func TestDiscardsAreShownToTheirTenant(t *testing.T) {
 	b := harness.Start(t)
 	run(t, b.Addresses, "exchange declare logged", "exchange log logged", "queue declare temperature",
-		"user add d1 secret", "mqtt-permission allow d1 write temperature",
+		"user add d1 secret", "rule allow d1 write mqtt temperature",
 		"tenant add shop", "user add own secret --tags management", "permission set own .* .* .*",
 		"user add other secret --tags management", "permission set other .* .* .* -t shop")
 	_, ch := b.DialAMQP(t)

@@ -123,7 +123,7 @@ func TestOnlyAdministratorsChangeACLsAndOnlyInTheirTenant(t *testing.T) {
 	anna := b.kafka("anna")
 	expectError(t, "CreateAcls with all operations on the cluster", createACL(t, anna, "User:anna", "*", "secret"), kerr.ClusterAuthorizationFailed)
 	b.api.As("anna", "secret-anna").Expect(t, 401, "GET", "rules", "")
-	b.run("rule test anna topic news", "the rule allow read topic news of all users", "an ACL on the cluster")
+	b.run("rule test anna topic news", "the rule allow read topic news of all users", "the rule allow all cluster")
 
 	want := []string{"User:* READ news", "User:anna ALL kafka-cluster", "User:ben WRITE news", "User:later READ news"}
 	if got := listACLs(t, anna); !slices.Equal(got, want) {

@@ -14,10 +14,10 @@ import (
 	"github.com/trivium-mq/trivium/integration/wait"
 )
 
-// rulesCommand runs `trivium mqtt-permission` with the words of line.
+// rulesCommand runs `trivium rule` with the words of line.
 func rulesCommand(t *testing.T, b *harness.Broker, line string, want ...string) {
 	t.Helper()
-	harness.ExpectOutput(t, 0, slices.Concat([]string{"mqtt-permission", "--url", "http://" + b.HTTP}, strings.Fields(line)), want...)
+	harness.ExpectOutput(t, 0, slices.Concat([]string{"rule", "--url", "http://" + b.HTTP}, strings.Fields(line)), want...)
 }
 
 func TestMQTTRulesApplyToOpenSessionsAndWills(t *testing.T) {
@@ -26,7 +26,7 @@ func TestMQTTRulesApplyToOpenSessionsAndWills(t *testing.T) {
 	b := harness.Start(t)
 	g := guest(b.Addresses)
 	addUser(t, g, "root", "", "%2F")
-	rulesCommand(t, b, "allow --role device readwrite dev/{username}/# id/{client_id} done")
+	rulesCommand(t, b, "allow --role device readwrite mqtt dev/{username}/# id/{client_id} done")
 	g.Expect(t, 201, "PUT", "users/d1", `{"password":"secret-d1","tags":"","roles":["device"]}`)
 	root := connectDevice(t, b.Addresses, "root", "root").subscribe("#")
 	live := connectDevice(t, b.Addresses, "d1", "live").subscribe("dev/d1/#", "id/+", "done")
@@ -40,7 +40,7 @@ func TestMQTTRulesApplyToOpenSessionsAndWills(t *testing.T) {
 	stored.expect("done 1", "dev/d1/key 1")
 	root.until("done 1")
 
-	rulesCommand(t, b, "deny d1 readwrite dev/+/key")
+	rulesCommand(t, b, "deny d1 readwrite mqtt dev/+/key")
 	root.publish("dev/d1/key", "2", false)
 	for qos := range byte(3) {
 		harness.WaitToken(t, live.Publish("dev/d1/key", qos, true, "denied"))
@@ -54,8 +54,8 @@ func TestMQTTRulesApplyToOpenSessionsAndWills(t *testing.T) {
 		t.Errorf("discards: got %v, want 4 publish_denied and some read_denied", got)
 	}
 	contains(t, "client events", g.Expect(t, 200, "GET", "client-events", ""), "dev/d1/key")
-	rulesCommand(t, b, "test d1 dev/d1/key", "false", "deny readwrite dev/+/key")
-	rulesCommand(t, b, "test d1 id/x --client-id x", "true", "of the role device")
+	rulesCommand(t, b, "test d1 mqtt dev/d1/key", "false", "deny readwrite mqtt dev/+/key")
+	rulesCommand(t, b, "test d1 mqtt id/x --client-id x", "true", "of the role device")
 
 	exported := g.Expect(t, 200, "GET", "definitions", "")
 	rulesCommand(t, b, "clear d1")
@@ -64,13 +64,13 @@ func TestMQTTRulesApplyToOpenSessionsAndWills(t *testing.T) {
 	b.Stop()
 	b.Run()
 	rulesCommand(t, b, "list", "dev/+/key", "id/{client_id}")
-	g.Expect(t, 400, "PUT", "mqtt-permissions/%2F/d1", `{"rules":[{"effect":"deny","access":"read","filter":"a/{user}"}]}`)
+	g.Expect(t, 400, "PUT", "rules/%2F/d1", `{"mqtt":[{"effect":"deny","access":"read","filter":"a/{user}"}]}`)
 
 	root = connectDevice(t, b.Addresses, "root", "root").subscribe("#")
 	for _, topic := range []string{"later/will", "dev/d1/key"} {
 		_, socket, err := b.OpenMQTT("will", as("d1", "secret-d1"), func(o *mqtt.ClientOptions) { o.SetWill(topic, "gone", 1, false) })
 		harness.Must(t, err)
-		rulesCommand(t, b, "allow d1 write later/#")
+		rulesCommand(t, b, "allow d1 write mqtt later/#")
 		harness.Must(t, socket.Close())
 		if topic == "later/will" {
 			root.expect("later/will gone")
@@ -84,7 +84,8 @@ func TestDeniedPublishClosesAnMQTT3ConnectionOnRequest(t *testing.T) {
 	t.Parallel()
 	b := harness.Start(t, "--mqtt-close-on-denial")
 	addUser(t, guest(b.Addresses), "d1", "", "%2F")
-	rulesCommand(t, b, "allow d1 write own/#")
+	rulesCommand(t, b, "allow d1 write mqtt own/#")
+	rulesCommand(t, b, "deny d1 mqtt --others")
 	for qos := range byte(3) {
 		d := connectDevice(t, b.Addresses, "d1", "d1")
 		d.Publish("other", qos, false, "x")
@@ -99,8 +100,9 @@ func TestMQTTRulesHoldOnIndirectWays(t *testing.T) {
 	g := guest(b.Addresses)
 	addUser(t, g, "root", "", "%2F")
 	api := addUser(t, g, "u", "policymaker", "%2F")
-	rulesCommand(t, b, "allow u readwrite own/# id/{client_id}")
-	rulesCommand(t, b, "deny u readwrite alarm")
+	rulesCommand(t, b, "allow u readwrite mqtt own/# id/{client_id}")
+	rulesCommand(t, b, "deny u readwrite mqtt alarm")
+	rulesCommand(t, b, "deny u mqtt --others")
 	u, admin := connectAMQP(t, b.Addresses, "u"), connectAMQP(t, b.Addresses, "root")
 	must := func(what string, got, want bool) {
 		t.Helper()
@@ -218,8 +220,8 @@ func TestNewDenialNarrowsEarlierBindingsAndDeadLetters(t *testing.T) {
 			}
 		}
 	}
-	rulesCommand(t, b, "allow u read dev/#")
-	rulesCommand(t, b, "deny u read dev/key")
+	rulesCommand(t, b, "allow u read mqtt dev/#")
+	rulesCommand(t, b, "deny u read mqtt dev/key")
 	check("after the denial", "state")
 	wait.Above(t, "the withheld dead letter", 0, func() float64 { return b.MetricOrZero(t, "trivium_dead_letters_denied_total") })
 	if got := u.drain("dead"); len(got) > 0 {
@@ -243,7 +245,8 @@ func TestDeclaringAQueueOnATopicDoesNotLiftMQTTRules(t *testing.T) {
 	g := guest(b.Addresses)
 	addUser(t, g, "root", "", "%2F")
 	api := addUser(t, g, "u", "management", "%2F")
-	rulesCommand(t, b, "allow u readwrite own/#")
+	rulesCommand(t, b, "allow u readwrite mqtt own/#")
+	rulesCommand(t, b, "deny u mqtt --others")
 	connectDevice(t, b.Addresses, "root", "root", persistent).subscribe("$share/alarm/alarm")
 	for _, topic := range []string{"secret%2Flog", "own%2Flog", "orders"} {
 		g.Must(t, "PUT", "topics/%2F/"+topic, `{}`)

@@ -180,7 +180,7 @@ func (b *Broker) startServices() {
 	b.Manager = users.NewManager(b.ctx, users.Config{
 		Controller: b.Controller, View: b.View, Secret: n.Identity.Secret, AwaitCaughtUp: n.AwaitCaughtUp, Now: cfg.Now, Log: b.log,
 		Anonymous: b.settings.Anonymous, AnonymousUser: b.settings.AnonymousUser, Logins: b.settings.Logins, Authenticators: cfg.Authenticators,
-		RemoteGuest: b.settings.RemoteGuest, Audit: cfg.Audit,
+		RemoteGuest: b.settings.RemoteGuest, Audit: cfg.Audit, Keepers: []users.Keeper{topology.KeepOwned, shovel.KeepOwned},
 	})
 	b.ConsumerGroups = consumergroup.New(consumergroup.Config{
 		Router: router, View: b.View, Host: b.Host, Members: cfg.GroupMembers, Retention: cfg.Limits.OffsetRetention, Now: cfg.Now, Logger: b.log,

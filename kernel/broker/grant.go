@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
 
@@ -48,7 +49,7 @@ func (c *Conn) Adopt(id kernel.Identity) error {
 	id.Tenant = old.Tenant
 	c.SetGrant(id.Grant)
 	c.scheduleExpiry()
-	if auth.Subject(id) == auth.Subject(old) {
+	if access.Subject(id) == access.Subject(old) {
 		return nil
 	}
 

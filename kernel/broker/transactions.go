@@ -11,7 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/consumergroup"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/transaction"
-	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 )
 
 // The methods in this file are those of transaction.Service for the connection's user. A
@@ -20,7 +20,7 @@ import (
 func (c *Conn) transactionCaller(id string, p transaction.Producer) (transaction.Caller, error) {
 	by := transaction.Caller{Tenant: c.Tenant().Name(), User: c.Identity().User, ID: id, Producer: p}
 	if identity := c.Identity(); identity.Grant != nil {
-		by.Subject = auth.Subject(identity)
+		by.Subject = access.Subject(identity)
 	}
 	return by, c.Allow(kernel.Write, topology.KindTransaction, id)
 }

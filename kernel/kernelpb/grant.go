@@ -31,7 +31,7 @@ func KernelRules(list []*Rule) (rules []kernel.Rule) {
 // NewMQTTRules converts MQTT rules.
 func NewMQTTRules(rules []kernel.MQTTRule) (list []*MqttRule) {
 	for _, r := range rules {
-		list = append(list, &MqttRule{Deny: r.Deny, Actions: uint32(r.Actions), Filter: []byte(r.Filter), Except: convertNames[[]byte](r.Except)})
+		list = append(list, &MqttRule{Deny: r.Deny, Actions: uint32(r.Actions), Filter: []byte(r.Filter), Except: convertNames[[]byte](r.Except), Others: r.Others})
 	}
 	return list
 }
@@ -39,7 +39,7 @@ func NewMQTTRules(rules []kernel.MQTTRule) (list []*MqttRule) {
 // KernelMQTTRules is the inverse of NewMQTTRules.
 func KernelMQTTRules(list []*MqttRule) (rules []kernel.MQTTRule) {
 	for _, m := range list {
-		rules = append(rules, kernel.MQTTRule{Deny: m.Deny, Actions: kernel.Actions(m.Actions), Filter: string(m.Filter), Except: convertNames[string](m.Except)})
+		rules = append(rules, kernel.MQTTRule{Deny: m.Deny, Actions: kernel.Actions(m.Actions), Filter: string(m.Filter), Except: convertNames[string](m.Except), Others: m.Others})
 	}
 	return rules
 }

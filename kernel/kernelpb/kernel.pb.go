@@ -549,6 +549,7 @@ type MqttRule struct {
 	Actions       uint32                 `protobuf:"varint,2,opt,name=actions,proto3" json:"actions,omitempty"` // 2 for write, plus 4 for read
 	Filter        []byte                 `protobuf:"bytes,3,opt,name=filter,proto3" json:"filter,omitempty"`
 	Except        [][]byte               `protobuf:"bytes,4,rep,name=except,proto3" json:"except,omitempty"`
+	Others        bool                   `protobuf:"varint,5,opt,name=others,proto3" json:"others,omitempty"` // denies what no MQTT rule allows, and has no filter
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -609,6 +610,13 @@ func (x *MqttRule) GetExcept() [][]byte {
 		return x.Except
 	}
 	return nil
+}
+
+func (x *MqttRule) GetOthers() bool {
+	if x != nil {
+		return x.Others
+	}
+	return false
 }
 
 // TopicRule restricts the routing keys of a Rule at an exchange.
@@ -808,12 +816,13 @@ const file_kernel_kernelpb_kernel_proto_rawDesc = "" +
 	"\bresource\x18\x02 \x01(\rR\bresource\x12\x1c\n" +
 	"\toperation\x18\x03 \x01(\rR\toperation\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\fR\x04name\x12\x16\n" +
-	"\x06prefix\x18\x05 \x01(\bR\x06prefix\"h\n" +
+	"\x06prefix\x18\x05 \x01(\bR\x06prefix\"\x80\x01\n" +
 	"\bMqttRule\x12\x12\n" +
 	"\x04deny\x18\x01 \x01(\bR\x04deny\x12\x18\n" +
 	"\aactions\x18\x02 \x01(\rR\aactions\x12\x16\n" +
 	"\x06filter\x18\x03 \x01(\fR\x06filter\x12\x16\n" +
-	"\x06except\x18\x04 \x03(\fR\x06except\"Q\n" +
+	"\x06except\x18\x04 \x03(\fR\x06except\x12\x16\n" +
+	"\x06others\x18\x05 \x01(\bR\x06others\"Q\n" +
 	"\tTopicRule\x12\x1a\n" +
 	"\bexchange\x18\x01 \x01(\fR\bexchange\x12\x14\n" +
 	"\x05write\x18\x02 \x01(\fR\x05write\x12\x12\n" +

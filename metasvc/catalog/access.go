@@ -35,8 +35,7 @@ type PutTopicPermission struct{ Permission kernel.TopicPermission }
 // permissions are not an error.
 type DropTopicPermission struct{ Tenant, User, Exchange string }
 
-// PutRuleSet sets a user's rules in a tenant. It fails with CodeNotFound if the tenant is missing, or
-// if the set has MQTT rules and the user is missing.
+// PutRuleSet sets a user's rules in a tenant. It fails with CodeNotFound if the tenant is missing.
 type PutRuleSet struct{ Set kernel.RuleSet }
 
 // DropRuleSet removes a user's rules in a tenant. Missing rules are not an error.
@@ -140,10 +139,8 @@ func (op DropTopicPermission) apply(s *State, res *Result) error {
 
 func (op PutRuleSet) apply(s *State, res *Result) error {
 	set := op.Set
-	if set.HasMQTT || !s.tenants.Has(set.Tenant) {
-		if err := s.checkTenantAndUser(set.Tenant, set.User); err != nil {
-			return err
-		}
+	if !s.tenants.Has(set.Tenant) {
+		return kernel.Errorf(kernel.CodeNotFound, "tenant", set.Tenant, "not found")
 	}
 	s.ruleSets = s.ruleSets.Put(join(set.Tenant, set.User), &set)
 	return res.changed(op)

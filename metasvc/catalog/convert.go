@@ -59,7 +59,7 @@ func encodeOp(op Op) *pb.Op {
 	case PutRuleSet:
 		m.Op = &pb.Op_PutRuleSet{PutRuleSet: &pb.RuleSet{
 			Tenant: []byte(op.Set.Tenant), User: []byte(op.Set.User),
-			HasMqtt: op.Set.HasMQTT, Mqtt: kernelpb.NewMQTTRules(op.Set.MQTT), Acls: kernelpb.NewACLs(op.Set.ACLs),
+			Mqtt: kernelpb.NewMQTTRules(op.Set.MQTT), Acls: kernelpb.NewACLs(op.Set.ACLs),
 		}}
 	case DropRuleSet:
 		m.Op = &pb.Op_DropRuleSet{DropRuleSet: &pb.RuleSet{Tenant: []byte(op.Tenant), User: []byte(op.User)}}
@@ -169,7 +169,7 @@ func decodeOp(m *pb.Op) Op {
 	case *pb.Op_PutRuleSet:
 		p := m.PutRuleSet
 		return PutRuleSet{kernel.RuleSet{
-			Tenant: string(p.Tenant), User: string(p.User), HasMQTT: p.HasMqtt, MQTT: kernelpb.KernelMQTTRules(p.Mqtt), ACLs: kernelpb.KernelACLs(p.Acls),
+			Tenant: string(p.Tenant), User: string(p.User), MQTT: kernelpb.KernelMQTTRules(p.Mqtt), ACLs: kernelpb.KernelACLs(p.Acls),
 		}}
 	case *pb.Op_DropRuleSet:
 		return DropRuleSet{string(m.DropRuleSet.Tenant), string(m.DropRuleSet.User)}
@@ -246,12 +246,12 @@ func decodeExchange(m *pb.Exchange) kernel.Exchange {
 func encodeBinding(v *Binding) *pb.Binding {
 	return &pb.Binding{
 		Tenant: []byte(v.Tenant), Exchange: []byte(v.Exchange), Destination: []byte(v.Queue), ToExchange: v.ToExchange,
-		Key: []byte(v.Key), Arguments: pb.NewArguments(v.Arguments), Author: []byte(v.Author),
+		Key: []byte(v.Key), Arguments: pb.NewArguments(v.Arguments), Author: []byte(v.Author.Encode()), ByRule: v.ByRule,
 	}
 }
 
 func decodeBinding(m *pb.Binding) Binding {
-	return Binding{Tenant: string(m.Tenant), Author: string(m.Author), Binding: kernel.Binding{
+	return Binding{Tenant: string(m.Tenant), Author: decodeOwner(m.Author), ByRule: m.ByRule, Binding: kernel.Binding{
 		Exchange: string(m.Exchange), Queue: string(m.Destination), ToExchange: m.ToExchange,
 		Key: string(m.Key), Arguments: pb.KernelArguments(m.Arguments),
 	}}
@@ -322,7 +322,7 @@ func encodeQueue(v *kernel.Queue) *pb.Queue {
 	}
 	return &pb.Queue{
 		Type: uint32(v.Type), Durable: v.Durable, AutoDelete: v.AutoDelete, Exclusive: v.Exclusive, Implicit: v.Implicit,
-		Owner: uint64(v.Owner), Arguments: pb.NewArguments(v.Arguments), Declarer: []byte(v.Declarer),
+		Owner: uint64(v.Owner), Arguments: pb.NewArguments(v.Arguments), Declarer: []byte(v.Declarer.Encode()),
 	}
 }
 
@@ -332,20 +332,20 @@ func decodeQueue(m *pb.Queue) *kernel.Queue {
 	}
 	return &kernel.Queue{
 		Type: kernel.QueueType(m.Type), Durable: m.Durable, AutoDelete: m.AutoDelete, Exclusive: m.Exclusive, Implicit: m.Implicit,
-		Owner: kernel.ConnectionID(m.Owner), Arguments: pb.KernelArguments(m.Arguments), Declarer: string(m.Declarer),
+		Owner: kernel.ConnectionID(m.Owner), Arguments: pb.KernelArguments(m.Arguments), Declarer: decodeOwner(m.Declarer),
 	}
 }
 
 func encodeGroup(v *ShareGroup) *pb.Group {
 	m := &pb.Group{
 		Topic: v.Topic[:], Owner: v.Owner, FromStart: v.FromStart, Auto: v.Auto, AcquiredLimit: int64(v.AcquiredLimit),
-		Queue: encodeQueue(v.Queue), Creator: []byte(v.Creator), Paused: v.Paused, Arguments: pb.NewArguments(v.Arguments),
+		Queue: encodeQueue(v.Queue), Creator: []byte(v.Creator.Encode()), Paused: v.Paused, Arguments: pb.NewArguments(v.Arguments),
 		Address: kernelpb.NewGroupAddress(v.Address), Start: kernelpb.NewPosition(v.Start),
 	}
 	if r := v.Route; r != nil {
 		m.Route = &pb.Route{
-			Exchange: []byte(r.Exchange), Template: []byte(r.Template), DeadLetter: []byte(r.DeadLetter), User: []byte(r.User),
-			Qos: uint32(r.QoS), ToExchange: r.ToExchange, Retain: r.Retain, Subject: []byte(r.Subject),
+			Exchange: []byte(r.Exchange), Template: []byte(r.Template), DeadLetter: []byte(r.DeadLetter), Owner: []byte(r.Owner.Encode()),
+			Qos: uint32(r.QoS), ToExchange: r.ToExchange, Retain: r.Retain,
 		}
 	}
 	return m
@@ -354,7 +354,7 @@ func encodeGroup(v *ShareGroup) *pb.Group {
 func decodeGroup(m *pb.Group) ShareGroup {
 	v := ShareGroup{
 		Topic: kernelpb.TopicID(m.Topic), Owner: m.Owner, FromStart: m.FromStart, Auto: m.Auto,
-		AcquiredLimit: int(m.AcquiredLimit), Queue: decodeQueue(m.Queue), Creator: string(m.Creator),
+		AcquiredLimit: int(m.AcquiredLimit), Queue: decodeQueue(m.Queue), Creator: decodeOwner(m.Creator),
 		Paused: m.Paused, Arguments: pb.KernelArguments(m.Arguments),
 		Address: m.Address.Kernel(), Start: m.Start.Kernel(),
 	}
@@ -363,8 +363,8 @@ func decodeGroup(m *pb.Group) ShareGroup {
 		name, _ := v.Address.Route()
 		v.Route = &kernel.TopicRoute{
 			Tenant: v.Address.Tenant, Name: name, Topic: v.Address.Topic,
-			Exchange: string(r.Exchange), Template: string(r.Template), DeadLetter: string(r.DeadLetter), User: string(r.User),
-			QoS: uint8(r.Qos), ToExchange: r.ToExchange, Retain: r.Retain, Subject: string(r.Subject),
+			Exchange: string(r.Exchange), Template: string(r.Template), DeadLetter: string(r.DeadLetter), Owner: decodeOwner(r.Owner),
+			QoS: uint8(r.Qos), ToExchange: r.ToExchange, Retain: r.Retain,
 		}
 	}
 	return v
@@ -473,7 +473,7 @@ func encodePolicy(v *kernel.Policy) *pb.Policy {
 	return &pb.Policy{
 		Tenant: []byte(v.Tenant), Name: []byte(v.Name), Operator: v.Operator, Pattern: []byte(v.Pattern),
 		ApplyTo: []byte(v.ApplyTo), Priority: int64(v.Priority), Definition: pb.NewArguments(v.Definition),
-		Author: []byte(v.Author),
+		Author: []byte(v.Author.Encode()),
 	}
 }
 
@@ -481,7 +481,7 @@ func decodePolicy(m *pb.Policy) kernel.Policy {
 	return kernel.Policy{
 		Tenant: string(m.Tenant), Name: string(m.Name), Operator: m.Operator, Pattern: string(m.Pattern),
 		ApplyTo: kernel.PolicyTarget(m.ApplyTo), Priority: int(m.Priority),
-		Definition: pb.KernelArguments(m.Definition), Author: string(m.Author),
+		Definition: pb.KernelArguments(m.Definition), Author: decodeOwner(m.Author),
 	}
 }
 
@@ -601,3 +601,5 @@ func convert[A, B any](list []A, fn func(A) B) (out []B) {
 
 func toBytes(s string) []byte  { return []byte(s) }
 func toString(b []byte) string { return string(b) }
+
+func decodeOwner(encoded []byte) kernel.Owner { return kernel.DecodeOwner(string(encoded)) }

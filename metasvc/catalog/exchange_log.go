@@ -9,11 +9,8 @@ import (
 // most one. It is dropped with the exchange and with the topic.
 type ExchangeLog struct {
 	Tenant, Exchange, Topic string
-	// User owns the log. Its current permissions apply to each message, unless Subject is set. It is
-	// empty for the operator, who has all.
-	User string
-	// Subject is as in kernel.TopicRoute.
-	Subject string
+	// Owner's permissions apply to each message.
+	Owner kernel.Owner
 }
 
 // PutExchangeLog sets or replaces the log of an exchange. It fails with CodeNotFound if the
@@ -62,9 +59,9 @@ func (s *State) ExchangeLogsTo(tenant, topic string, fn func(*ExchangeLog)) {
 }
 
 func encodeExchangeLog(l *ExchangeLog) *pb.ExchangeLog {
-	return &pb.ExchangeLog{Tenant: []byte(l.Tenant), Exchange: []byte(l.Exchange), Topic: []byte(l.Topic), User: []byte(l.User), Subject: []byte(l.Subject)}
+	return &pb.ExchangeLog{Tenant: []byte(l.Tenant), Exchange: []byte(l.Exchange), Topic: []byte(l.Topic), Owner: []byte(l.Owner.Encode())}
 }
 
 func decodeExchangeLog(m *pb.ExchangeLog) ExchangeLog {
-	return ExchangeLog{Tenant: string(m.Tenant), Exchange: string(m.Exchange), Topic: string(m.Topic), User: string(m.User), Subject: string(m.Subject)}
+	return ExchangeLog{Tenant: string(m.Tenant), Exchange: string(m.Exchange), Topic: string(m.Topic), Owner: decodeOwner(m.Owner)}
 }

@@ -37,7 +37,7 @@ type ShareGroup struct {
 	Route *kernel.TopicRoute
 	// Creator takes the place of kernel.Queue.Declarer in a group that a Kafka client or a
 	// publish created, until the group is declared as a queue.
-	Creator string
+	Creator kernel.Owner
 	// Created is the revision that created the group. It distinguishes a recreated group from
 	// its predecessor. PutShareGroup sets it.
 	Created uint64
@@ -47,9 +47,10 @@ type ShareGroup struct {
 type Binding struct {
 	Tenant string
 	kernel.Binding
-	// Author is the auth.Subject that made a binding from kernel.ExchangeTopic, which carries only what
-	// its MQTT rules allow it to read. It may be empty, and is not part of the binding's identity.
-	Author string
+	// Author made a binding from kernel.ExchangeTopic, which carries only what the author's MQTT rules leave
+	// it. ByRule is set if only an MQTT rule allowed the binding. Neither is part of the binding's identity.
+	Author kernel.Owner
+	ByRule bool
 }
 
 // topicEntry is a topic with the values that the catalog derives for it.
@@ -185,13 +186,9 @@ func (s *State) HasBinding(b *Binding) bool {
 	return s.bindings.Has(bindingKey(b, target(b), b.Exchange))
 }
 
-// BindingAuthor returns the stored Author of a binding. ok is false if the binding does not exist.
-func (s *State) BindingAuthor(b *Binding) (author string, ok bool) {
-	stored, ok := s.bindings.Get(bindingKey(b, target(b), b.Exchange))
-	if !ok {
-		return "", false
-	}
-	return stored.Author, true
+// StoredBinding returns the binding with the identity of b.
+func (s *State) StoredBinding(b *Binding) (*Binding, bool) {
+	return s.bindings.Get(bindingKey(b, target(b), b.Exchange))
 }
 
 // BindingsFrom calls fn for the bindings whose source is an exchange.

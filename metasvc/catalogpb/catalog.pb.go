@@ -1380,8 +1380,7 @@ type ExchangeLog struct {
 	Tenant        []byte                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	Exchange      []byte                 `protobuf:"bytes,2,opt,name=exchange,proto3" json:"exchange,omitempty"`
 	Topic         []byte                 `protobuf:"bytes,3,opt,name=topic,proto3" json:"topic,omitempty"`
-	User          []byte                 `protobuf:"bytes,4,opt,name=user,proto3" json:"user,omitempty"`
-	Subject       []byte                 `protobuf:"bytes,5,opt,name=subject,proto3" json:"subject,omitempty"` // the kept permissions of an administrator; empty if the user's current ones apply
+	Owner         []byte                 `protobuf:"bytes,4,opt,name=owner,proto3" json:"owner,omitempty"` // an encoded kernel.Owner, like every owner, author, declarer and creator of a group
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1437,16 +1436,9 @@ func (x *ExchangeLog) GetTopic() []byte {
 	return nil
 }
 
-func (x *ExchangeLog) GetUser() []byte {
+func (x *ExchangeLog) GetOwner() []byte {
 	if x != nil {
-		return x.User
-	}
-	return nil
-}
-
-func (x *ExchangeLog) GetSubject() []byte {
-	if x != nil {
-		return x.Subject
+		return x.Owner
 	}
 	return nil
 }
@@ -1459,7 +1451,8 @@ type Binding struct {
 	ToExchange    bool                   `protobuf:"varint,4,opt,name=to_exchange,json=toExchange,proto3" json:"to_exchange,omitempty"`
 	Key           []byte                 `protobuf:"bytes,5,opt,name=key,proto3" json:"key,omitempty"`
 	Arguments     []*Argument            `protobuf:"bytes,6,rep,name=arguments,proto3" json:"arguments,omitempty"`
-	Author        []byte                 `protobuf:"bytes,7,opt,name=author,proto3" json:"author,omitempty"` // the subject whose MQTT rules limit a binding from amq.topic; not part of its identity
+	Author        []byte                 `protobuf:"bytes,7,opt,name=author,proto3" json:"author,omitempty"`                // its MQTT rules limit a binding from amq.topic; not part of the binding's identity
+	ByRule        bool                   `protobuf:"varint,8,opt,name=by_rule,json=byRule,proto3" json:"by_rule,omitempty"` // only an MQTT rule allowed the author to bind
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1541,6 +1534,13 @@ func (x *Binding) GetAuthor() []byte {
 		return x.Author
 	}
 	return nil
+}
+
+func (x *Binding) GetByRule() bool {
+	if x != nil {
+		return x.ByRule
+	}
+	return false
 }
 
 type Topic struct {
@@ -2145,11 +2145,10 @@ type Route struct {
 	Exchange      []byte                 `protobuf:"bytes,1,opt,name=exchange,proto3" json:"exchange,omitempty"`
 	Template      []byte                 `protobuf:"bytes,2,opt,name=template,proto3" json:"template,omitempty"`
 	DeadLetter    []byte                 `protobuf:"bytes,3,opt,name=dead_letter,json=deadLetter,proto3" json:"dead_letter,omitempty"`
-	User          []byte                 `protobuf:"bytes,4,opt,name=user,proto3" json:"user,omitempty"`
+	Owner         []byte                 `protobuf:"bytes,4,opt,name=owner,proto3" json:"owner,omitempty"`
 	Qos           uint32                 `protobuf:"varint,5,opt,name=qos,proto3" json:"qos,omitempty"`
 	ToExchange    bool                   `protobuf:"varint,6,opt,name=to_exchange,json=toExchange,proto3" json:"to_exchange,omitempty"`
 	Retain        bool                   `protobuf:"varint,7,opt,name=retain,proto3" json:"retain,omitempty"`
-	Subject       []byte                 `protobuf:"bytes,8,opt,name=subject,proto3" json:"subject,omitempty"` // as in ExchangeLog
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2205,9 +2204,9 @@ func (x *Route) GetDeadLetter() []byte {
 	return nil
 }
 
-func (x *Route) GetUser() []byte {
+func (x *Route) GetOwner() []byte {
 	if x != nil {
-		return x.User
+		return x.Owner
 	}
 	return nil
 }
@@ -2231,13 +2230,6 @@ func (x *Route) GetRetain() bool {
 		return x.Retain
 	}
 	return false
-}
-
-func (x *Route) GetSubject() []byte {
-	if x != nil {
-		return x.Subject
-	}
-	return nil
 }
 
 type Holder struct {
@@ -2874,8 +2866,7 @@ type RuleSet struct {
 	Tenant        []byte                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	User          []byte                 `protobuf:"bytes,2,opt,name=user,proto3" json:"user,omitempty"`
 	Mqtt          []*kernelpb.MqttRule   `protobuf:"bytes,3,rep,name=mqtt,proto3" json:"mqtt,omitempty"`
-	HasMqtt       bool                   `protobuf:"varint,4,opt,name=has_mqtt,json=hasMqtt,proto3" json:"has_mqtt,omitempty"`
-	Acls          []*kernelpb.Acl        `protobuf:"bytes,5,rep,name=acls,proto3" json:"acls,omitempty"`
+	Acls          []*kernelpb.Acl        `protobuf:"bytes,4,rep,name=acls,proto3" json:"acls,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2929,13 +2920,6 @@ func (x *RuleSet) GetMqtt() []*kernelpb.MqttRule {
 		return x.Mqtt
 	}
 	return nil
-}
-
-func (x *RuleSet) GetHasMqtt() bool {
-	if x != nil {
-		return x.HasMqtt
-	}
-	return false
 }
 
 func (x *RuleSet) GetAcls() []*kernelpb.Acl {
@@ -3967,13 +3951,12 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\vauto_delete\x18\x05 \x01(\bR\n" +
 	"autoDelete\x12\x1a\n" +
 	"\binternal\x18\x06 \x01(\bR\binternal\x127\n" +
-	"\targuments\x18\a \x03(\v2\x19.trivium.catalog.ArgumentR\targuments\"\x85\x01\n" +
+	"\targuments\x18\a \x03(\v2\x19.trivium.catalog.ArgumentR\targuments\"m\n" +
 	"\vExchangeLog\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\fR\x06tenant\x12\x1a\n" +
 	"\bexchange\x18\x02 \x01(\fR\bexchange\x12\x14\n" +
-	"\x05topic\x18\x03 \x01(\fR\x05topic\x12\x12\n" +
-	"\x04user\x18\x04 \x01(\fR\x04user\x12\x18\n" +
-	"\asubject\x18\x05 \x01(\fR\asubject\"\xe3\x01\n" +
+	"\x05topic\x18\x03 \x01(\fR\x05topic\x12\x14\n" +
+	"\x05owner\x18\x04 \x01(\fR\x05owner\"\xfc\x01\n" +
 	"\aBinding\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\fR\x06tenant\x12\x1a\n" +
 	"\bexchange\x18\x02 \x01(\fR\bexchange\x12 \n" +
@@ -3982,7 +3965,8 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"toExchange\x12\x10\n" +
 	"\x03key\x18\x05 \x01(\fR\x03key\x127\n" +
 	"\targuments\x18\x06 \x03(\v2\x19.trivium.catalog.ArgumentR\targuments\x12\x16\n" +
-	"\x06author\x18\a \x01(\fR\x06author\"\xfa\x05\n" +
+	"\x06author\x18\a \x01(\fR\x06author\x12\x17\n" +
+	"\aby_rule\x18\b \x01(\bR\x06byRule\"\xfa\x05\n" +
 	"\x05Topic\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\fR\x06tenant\x12\x12\n" +
@@ -4047,18 +4031,17 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\acreator\x18\n" +
 	" \x01(\fR\acreator\x12\x16\n" +
 	"\x06paused\x18\x14 \x01(\bR\x06paused\x127\n" +
-	"\targuments\x18\x15 \x03(\v2\x19.trivium.catalog.ArgumentR\targuments\"\xd9\x01\n" +
+	"\targuments\x18\x15 \x03(\v2\x19.trivium.catalog.ArgumentR\targuments\"\xc1\x01\n" +
 	"\x05Route\x12\x1a\n" +
 	"\bexchange\x18\x01 \x01(\fR\bexchange\x12\x1a\n" +
 	"\btemplate\x18\x02 \x01(\fR\btemplate\x12\x1f\n" +
 	"\vdead_letter\x18\x03 \x01(\fR\n" +
-	"deadLetter\x12\x12\n" +
-	"\x04user\x18\x04 \x01(\fR\x04user\x12\x10\n" +
+	"deadLetter\x12\x14\n" +
+	"\x05owner\x18\x04 \x01(\fR\x05owner\x12\x10\n" +
 	"\x03qos\x18\x05 \x01(\rR\x03qos\x12\x1f\n" +
 	"\vto_exchange\x18\x06 \x01(\bR\n" +
 	"toExchange\x12\x16\n" +
-	"\x06retain\x18\a \x01(\bR\x06retain\x12\x18\n" +
-	"\asubject\x18\b \x01(\fR\asubject\"L\n" +
+	"\x06retain\x18\a \x01(\bR\x06retain\"L\n" +
 	"\x06Holder\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\fR\x05group\x12\x16\n" +
@@ -4112,13 +4095,12 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\bexchange\x18\x03 \x01(\fR\bexchange\x12\x1c\n" +
 	"\tconfigure\x18\x04 \x01(\fR\tconfigure\x12\x14\n" +
 	"\x05write\x18\x05 \x01(\fR\x05write\x12\x12\n" +
-	"\x04read\x18\x06 \x01(\fR\x04read\"\xa7\x01\n" +
+	"\x04read\x18\x06 \x01(\fR\x04read\"\x8c\x01\n" +
 	"\aRuleSet\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\fR\x06tenant\x12\x12\n" +
 	"\x04user\x18\x02 \x01(\fR\x04user\x12,\n" +
-	"\x04mqtt\x18\x03 \x03(\v2\x18.trivium.kernel.MqttRuleR\x04mqtt\x12\x19\n" +
-	"\bhas_mqtt\x18\x04 \x01(\bR\ahasMqtt\x12'\n" +
-	"\x04acls\x18\x05 \x03(\v2\x13.trivium.kernel.AclR\x04acls\"\xf4\x01\n" +
+	"\x04mqtt\x18\x03 \x03(\v2\x18.trivium.kernel.MqttRuleR\x04mqtt\x12'\n" +
+	"\x04acls\x18\x04 \x03(\v2\x13.trivium.kernel.AclR\x04acls\"\xf4\x01\n" +
 	"\x06Policy\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\fR\x06tenant\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x1a\n" +

@@ -41,6 +41,12 @@ func (tx *Tx) RLock(key string) {
 // Add appends ops to the command.
 func (tx *Tx) Add(ops ...catalog.Op) { tx.ops = append(tx.ops, ops...) }
 
+// Outcome returns the catalog as the ops added so far would leave it, or the error of one that it refuses.
+func (tx *Tx) Outcome() (*catalog.State, error) {
+	after, _, err := tx.State.Apply(tx.ops)
+	return after, err
+}
+
 // Update commits the command that fn computes and returns its revision, or the revision that fn
 // read if it added no ops. It returns once every process with a lease has applied that revision.
 //

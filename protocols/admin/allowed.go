@@ -86,8 +86,9 @@ func (c *call) isAllowed(conn *broker.Conn, p permissionCheck) bool {
 	case p.kind == kindMQTT && p.action == kernel.Read:
 		return conn.MayReadTopic(kernel.Filter, p.name)
 	case p.kind == kindMQTT:
-		return p.action == kernel.Write && !kernel.IsSystem(p.name) &&
-			conn.May(kernel.Write, topology.KindExchange, kernel.ExchangeTopic) && conn.Rights().MayName(kernel.Write, p.name)
+		return p.action == kernel.Write && conn.MayPublishName(p.name)
+	case p.kind == topology.KindExchange && p.action == kernel.Write:
+		return conn.Checker().Publisher(p.name).Allowed
 	case p.kind == topology.KindQueue && p.action == kernel.Read:
 		if q, ok := c.s.status.Queue(p.vhost, p.name); ok && !conn.MayReadTopic(q.Address.Kind, q.Address.Topic) {
 			return false

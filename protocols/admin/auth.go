@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"context"
 	"net/http"
-	"net/netip"
-	"net/url"
 	"strings"
 	"time"
 
@@ -14,6 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
 // role is the user tag that a route requires. The administrator tag satisfies every role.
@@ -250,11 +249,14 @@ func checkOrigin(r *http.Request) *apiError {
 	if isCrossOriginWrite(r) {
 		return errCrossOrigin
 	}
-	// After DNS rebinding, a foreign page is same-origin and connects from the loopback
-	// address. Its GET requests carry no Origin header, so only Host identifies it. Whether guest may come
-	// from other addresses is decided at its login.
-	if user, _, ok := r.BasicAuth(); ok && users.LoopbackOnly(user) && kernel.Loopback(remoteOf(r)) && isRebindable(r.Host) {
-		return &apiError{http.StatusUnauthorized, "not_authorized", "User can only log in via localhost: use localhost or a loopback address in the URL"}
+
+	// After DNS rebinding, a foreign page is same-origin. Its GET requests carry no Origin header, so only Host
+	// identifies it. It connects from the loopback address, or from any other behind a container's port mapping. A
+	// guest who has a password of its own may come from elsewhere by any name, because no page knows that password.
+	user, password, _ := r.BasicAuth()
+	guessable := users.LoopbackOnly(user) && (password == auth.DefaultPassword || kernel.Loopback(remoteOf(r)))
+	if guessable && listener.IsRebindableHost(r.Host) {
+		return &apiError{http.StatusUnauthorized, "not_authorized", "User can only log in via localhost: use localhost or an IP address in the URL, or another user"}
 	}
 	return nil
 }
@@ -267,12 +269,4 @@ func isCrossOriginWrite(r *http.Request) bool {
 		r.Method = http.MethodPost
 	}
 	return new(http.CrossOriginProtection).Check(r) != nil
-}
-
-// isRebindable reports whether a Host header holds a DNS name that its owner could point
-// at this machine.
-func isRebindable(hostPort string) bool {
-	host := (&url.URL{Host: hostPort}).Hostname()
-	_, err := netip.ParseAddr(host)
-	return err != nil && host != "" && !strings.EqualFold(host, "localhost")
 }

@@ -93,3 +93,11 @@ func listConsumers(c *call) error {
 func (c *call) canSee(owner, vhost string) bool {
 	return c.hasRole(roleMonitoring) || (owner == c.user.Name && c.hasAccess(vhost))
 }
+
+// canSeeOwned is canSee for an object that acts without a connection.
+func (c *call) canSeeOwned(owner kernel.Owner, vhost string) bool {
+	return c.hasRole(roleMonitoring) || (c.owns(owner) && c.hasAccess(vhost))
+}
+
+// owns reports whether an object acts with the caller's permissions.
+func (c *call) owns(owner kernel.Owner) bool { return owner.User() == c.user.Name && !owner.Kept() }

@@ -62,7 +62,7 @@ func exportDefinitions(c *call) error {
 	ruleSets := c.s.broker.RuleSets()
 	e.array("mqtt_permissions", func(add func(any)) {
 		for _, set := range ruleSets {
-			if set.HasMQTT {
+			if len(set.MQTT) > 0 {
 				add(definitions.DescribeMQTTPermission(&set))
 			}
 		}
@@ -298,7 +298,7 @@ func (e *exporter) topology(vhosts []string, named bool) {
 		for _, g := range s.topicRoutes(vhosts...) {
 			r := g.Spec.Route
 			route := definitions.DescribeRoute(r, tag(r.Tenant))
-			route.Kept = definitions.DescribeKept(s.broker.View.Directory(), r.User, r.Subject, r.Tenant)
+			route.Kept = definitions.DescribeKept(r.Owner)
 			add(route)
 		}
 	})
@@ -360,7 +360,7 @@ func (e *exporter) policies(vhosts []string, tag func(string) string) {
 	for _, spec := range s.definedShovels(vhosts...) {
 		if spec.Result == nil {
 			p := definitions.DescribeShovel(spec, tag(spec.Tenant))
-			p.Kept = definitions.DescribeKept(s.broker.View.Directory(), spec.User, spec.Subject, spec.Tenants()...)
+			p.Kept = definitions.DescribeKept(spec.Owner)
 			parameters = append(parameters, p)
 		}
 	}

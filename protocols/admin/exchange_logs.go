@@ -30,15 +30,15 @@ func (s *Server) exchangeLog(vhost, exchange string) *exchangeLogInfo {
 		return nil
 	}
 
-	info := &exchangeLogInfo{ExchangeLog: definitions.ExchangeLog{Exchange: l.Exchange, VHost: l.Tenant, Topic: l.Topic, User: l.User}, State: "running"}
+	info := &exchangeLogInfo{ExchangeLog: definitions.ExchangeLog{Exchange: l.Exchange, VHost: l.Tenant, Topic: l.Topic, User: l.Owner.User()}, State: "running"}
 	if t, ok := state.Topic(vhost, kernel.Plain, l.Topic); ok {
 		info.Partitions = t.Partitions
 		info.Retention = retentionMillis(t.Config.Cleanup(t.Retention))
 	}
-	info.OutlivesUser = l.User == "" || l.Subject != ""
-	if topology.ExchangeLogRights(s.broker.View.Directory(), l) == nil {
+	info.OutlivesUser = s.broker.View.Directory().Outlives(l.Owner, l.Tenant)
+	if d := s.broker.View.Directory().OwnerRights(l.Owner, l.Tenant, "").ExchangeLog(l.Exchange, l.Topic); !d.Allowed {
 		info.State = "blocked"
-		info.Reason = fmt.Sprintf("user '%s' no longer exists, or may not read the exchange or write to the topic", l.User)
+		info.Reason = fmt.Sprintf("user '%s' no longer exists, or lacks %s on %s '%s'", l.Owner.User(), d.Need.Permission, d.Need.Kind, d.Need.Name)
 	}
 	return info
 }
@@ -89,7 +89,7 @@ func putExchangeLog(c *call) error {
 				return err
 			}
 		}
-		if created, err = conn.PutExchangeLog(topology.ExchangeLogSpec{Exchange: exchange, Topic: spec, User: body.User}); err != nil {
+		if created, err = conn.PutExchangeLog(topology.ExchangeLogSpec{Exchange: exchange, Topic: spec, Owner: kernel.NewOwner(body.User)}); err != nil {
 			return err
 		}
 
@@ -122,8 +122,8 @@ func deleteExchangeLog(c *call) error {
 func (e *exporter) exchangeLogs(vhosts []string, tag func(string) string) {
 	e.array("exchange_logs", func(add func(any)) {
 		for _, l := range e.c.s.status.ExchangeLogs(vhosts...) {
-			kept := definitions.DescribeKept(e.c.s.broker.View.Directory(), l.User, l.Subject, l.Tenant)
-			add(definitions.ExchangeLog{Exchange: l.Exchange, VHost: tag(l.Tenant), Topic: l.Topic, User: l.User, Kept: kept})
+			kept := definitions.DescribeKept(l.Owner)
+			add(definitions.ExchangeLog{Exchange: l.Exchange, VHost: tag(l.Tenant), Topic: l.Topic, User: l.Owner.User(), Kept: kept})
 		}
 	})
 }

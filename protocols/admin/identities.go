@@ -8,7 +8,6 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
-	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
 
 // maxIdentitySessions is how many MQTT sessions a listing of identities examines.
@@ -70,7 +69,7 @@ func (c *call) addActiveIdentities(all identityTable) error {
 	}
 	c.s.broker.View.State().Topics(func(t *kernel.Topic) {
 		if t.Queue != nil {
-			all.of(auth.UserOf(t.Queue.Declarer)).Queues++
+			all.of(t.Queue.Declarer.User()).Queues++
 		}
 	})
 	l, err := newSessionList(c, url.Values{})

@@ -15,7 +15,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/trivium-mq/trivium/kernel/rules/auth/pattern"
+	"github.com/trivium-mq/trivium/kernel/rules/access/pattern"
 )
 
 // Pagination limits. The page sizes are RabbitMQ's.

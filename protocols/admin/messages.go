@@ -52,7 +52,7 @@ func publish(c *call) error {
 	}
 	defer conn.Close()
 
-	if err := conn.Allow(kernel.Write, topology.KindExchange, definitions.ExchangeName(c.args[1])); err != nil {
+	if err := conn.AllowPublisher(definitions.ExchangeName(c.args[1])); err != nil {
 		return err
 	}
 	raw, err := c.readBody(publishLimit, maxDecoded)

@@ -5,7 +5,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/definitions"
-	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 )
 
@@ -62,9 +62,11 @@ func putPolicy(operator bool) handler {
 			return err
 		}
 
-		if !c.hasRole(roleAdministrator) { // an administrator could grant itself any permission
-			p.Author = auth.Subject(c.user.Identity(p.Tenant))
+		p.Author = access.OwnerOf(c.user.Identity(p.Tenant))
+		if c.hasRole(roleAdministrator) { // an administrator could grant itself any permission
+			p.Author = kernel.Unrestricted
 		}
+
 		auditOf(c.r).add(definitions.PolicyFields(&p))
 		if err := c.s.topology.CheckPolicyDenials(p); err != nil {
 			return err

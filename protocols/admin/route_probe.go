@@ -39,6 +39,17 @@ type routeSkipInfo struct {
 	Name   string `json:"name"`
 	Reason string `json:"reason"`
 	Advice string `json:"advice"`
+	// Decision names the missing permission and the rule. Only administrators get it, because the rule may be
+	// another user's.
+	Decision string `json:"decision,omitempty"`
+}
+
+func (c *call) describeSkip(skip publishing.ExplainedSkip) routeSkipInfo {
+	info := routeSkipInfo{Name: skip.Name, Reason: skip.Reason, Advice: skip.Advice}
+	if skip.Decision != nil && c.hasRole(roleAdministrator) {
+		info.Decision = skip.Decision.Explain()
+	}
+	return info
 }
 
 // routeStepInfo is a binding that the message follows, or the way to an alternate exchange.
@@ -87,7 +98,7 @@ func testRoute(c *call) error {
 	info := routeTestInfo{Steps: []routeStepInfo{}, Destinations: c.probeDestinations(x), Subscriptions: []routeSubscriberInfo{}}
 	info.Refused, info.Skipped = x.Refused, []routeSkipInfo{}
 	for _, skip := range x.Skipped[:min(len(x.Skipped), maxProbeRows)] {
-		info.Skipped = append(info.Skipped, routeSkipInfo(skip))
+		info.Skipped = append(info.Skipped, c.describeSkip(skip))
 	}
 	info.Incomplete = max(len(x.Steps), len(info.Destinations), len(x.Skipped)) > maxProbeRows
 	info.Destinations = info.Destinations[:min(len(info.Destinations), maxProbeRows)]

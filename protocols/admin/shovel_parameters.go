@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"slices"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
 )
@@ -60,10 +61,12 @@ func putShovelParameter(c *call) error {
 	if err != nil {
 		return badRequest(err.Error())
 	}
-	if spec.User, err = c.runAs("shovel", body.User); err != nil {
+	user, err := c.runAs("shovel", body.User)
+	if err != nil {
 		return err
 	}
 
+	spec.Owner = kernel.NewOwner(user)
 	spec.Stopped = bool(body.Stopped)
 	auditOf(c.r).add(definitions.ShovelFields(&spec))
 	if old, ok := c.s.broker.Shovels.Get(spec.Tenant, spec.Name); spec.Remote() || (ok && old.Remote()) {

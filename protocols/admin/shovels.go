@@ -10,7 +10,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
-	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/predicate"
 )
 
@@ -88,7 +88,8 @@ func (c *call) describeShovels(specs []*shovel.Spec) []shovelInfo {
 		spec := specs[i]
 		from, to := &spec.Source, &spec.Target
 		info := shovelInfo{
-			Name: spec.Name, VHost: spec.Tenant, Type: "dynamic", User: spec.User, OutlivesUser: spec.OutlivesUser(), Filter: spec.Filter, Remote: spec.Remote(),
+			Name: spec.Name, VHost: spec.Tenant, Type: "dynamic", User: spec.Owner.User(), OutlivesUser: spec.OutlivesUser(c.s.broker.View.Directory()),
+			Filter: spec.Filter, Remote: spec.Remote(),
 			SourceProtocol: from.Protocol, SourceURI: endpointURI(from), SourceQueue: from.Queue, SourceExchange: from.Exchange, SourceKey: from.Key, SourceTopic: from.Topic,
 			TargetProtocol: to.Protocol, TargetURI: endpointURI(to), TargetQueue: to.Queue, TargetExchange: to.Exchange, TargetKey: to.Key, TargetTopic: to.Topic,
 			State: status.State, Reason: status.Reason, LastError: status.LastError, Moved: status.Moved, Refused: status.Refused, Looped: status.Looped,
@@ -121,7 +122,7 @@ func (c *call) describeShovels(specs []*shovel.Spec) []shovelInfo {
 // canSeeShovel reports whether the user may see a shovel of a visible virtual host. Its filter and
 // its errors may quote messages.
 func (c *call) canSeeShovel(spec *shovel.Spec) bool {
-	return c.canSee(spec.User, spec.Tenant) || (c.hasRole(rolePolicymaker) && spec.Parameters != nil)
+	return c.canSeeOwned(spec.Owner, spec.Tenant) || (c.hasRole(rolePolicymaker) && spec.Parameters != nil)
 }
 
 // listShovels is GET /api/shovels[/{vhost}].
@@ -169,7 +170,7 @@ func (c *call) changeableShovel(start bool) (*shovel.Spec, error) {
 		return nil, err
 	case spec.Remote():
 		err = c.requireRemoteShovels()
-	case start && spec.OutlivesUser(), spec.User != c.user.Name && (start || spec.Parameters == nil):
+	case !c.owns(spec.Owner) && (start || spec.Parameters == nil):
 		err = c.requireRole(roleAdministrator)
 	case spec.Parameters != nil:
 		err = c.requireRole(rolePolicymaker)
@@ -229,7 +230,8 @@ func startMove(redrive bool) handler {
 		}
 
 		spec := shovel.Spec{
-			Tenant: c.args[0], Name: kind + "-" + strings.ToLower(rand.Text()[:10]), User: c.user.Name,
+			Tenant: c.args[0], Name: kind + "-" + strings.ToLower(rand.Text()[:10]),
+			Owner:  access.OwnerOf(c.user.Identity(c.args[0])), // a move ends by itself, so it may keep the caller's grant
 			Source: shovel.Endpoint{Protocol: shovel.AMQP, Tenant: c.args[0], Queue: c.args[1], Predeclared: true},
 			Target: shovel.Endpoint{
 				Protocol: shovel.AMQP, Tenant: cmp.Or(body.VHost, c.args[0]), Queue: body.Queue, Exchange: body.Exchange, Key: body.Key, Predeclared: true,
@@ -237,9 +239,6 @@ func startMove(redrive bool) handler {
 			Until: shovel.QueueLength, Redrive: redrive, KeepAddress: true, WaitForRoom: true,
 		}
 
-		if c.user.Grant != nil { // a move ends by itself, so it may keep the caller's grant
-			spec.Subject = auth.Subject(c.user.Identity(spec.Tenant))
-		}
 		if !body.Filter.IsZero() {
 			spec.Filter = &body.Filter
 		}

@@ -31,7 +31,7 @@ type routeStats struct {
 
 func (c *call) describeRoute(g *status.ShareGroup) routeInfo {
 	info := routeInfo{Route: definitions.DescribeRoute(g.Spec.Route, g.Address.Tenant), State: stateOf(g.Stats != nil)}
-	info.OutlivesUser = g.Spec.Route.Subject != ""
+	info.OutlivesUser = c.s.broker.View.Directory().Outlives(g.Spec.Route.Owner, g.Address.Tenant)
 	if g.Stats == nil {
 		return info
 	}
@@ -40,8 +40,7 @@ func (c *call) describeRoute(g *status.ShareGroup) routeInfo {
 	if err := r.GetBlocked().Err(); err != nil {
 		info.State, info.Reason = "blocked", err.Error()
 	}
-	// A rejection quotes the record, which kept permissions may have read but their user no longer can.
-	mayQuote := c.hasRole(roleMonitoring) || (!info.OutlivesUser && c.canSee(info.User, g.Address.Tenant))
+	mayQuote := c.canSeeOwned(g.Spec.Route.Owner, g.Address.Tenant) // a rejection quotes the record
 	if err := r.GetLastRejection().Err(); err != nil && mayQuote {
 		info.LastRejection = err.Error()
 	}

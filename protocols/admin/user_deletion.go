@@ -2,16 +2,16 @@ package admin
 
 import (
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/rules/auth"
 	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
 )
 
-// ownedInfo is an element of GET /api/users/{name}/deletion: an object that acts with a user's permissions.
+// ownedInfo is an object that acts with a user's permissions, and what a change does to it.
 type ownedInfo struct {
 	VHost string `json:"vhost"`
-	Kind  string `json:"kind"` // exchange_log, route, shovel, policy or queue
+	Kind  string `json:"kind"` // binding, exchange_log, route, shovel, policy or queue
 	Name  string `json:"name"`
-	// Stops is set if the object, or the part of it that Effect names, ends with the user.
+	User  string `json:"user"`
+	// Stops is set if the object, or the part of it that Effect names, ends.
 	Stops  bool   `json:"stops"`
 	Effect string `json:"effect"`
 }
@@ -34,25 +34,27 @@ func (s *Server) workersOf(user string, vhosts []string) (rows []ownedInfo) {
 	add := func(vhost, kind, name string, outlives bool) {
 		effect := "stops until another user sets it"
 		if outlives {
-			effect = "goes on with the permissions that the user had when setting it"
+			effect = "goes on with a copy of the permissions and denials that the user has now"
 		}
-		rows = append(rows, ownedInfo{vhost, kind, name, !outlives, effect})
+		rows = append(rows, ownedInfo{vhost, kind, name, user, !outlives, effect})
 	}
 
+	dir := s.broker.View.Directory()
+	owns := func(owner kernel.Owner) bool { return owner == kernel.NewOwner(user) }
 	for _, l := range s.status.ExchangeLogs(vhosts...) {
-		if l.User == user {
-			add(l.Tenant, "exchange_log", l.Exchange, l.Subject != "")
+		if owns(l.Owner) {
+			add(l.Tenant, "exchange_log", l.Exchange, dir.Outlives(l.Owner, l.Tenant))
 		}
 	}
 	for _, g := range s.topicRoutes(vhosts...) {
-		if r := g.Spec.Route; r.User == user {
-			add(r.Tenant, "route", r.Name, r.Subject != "")
+		if r := g.Spec.Route; owns(r.Owner) {
+			add(r.Tenant, "route", r.Name, dir.Outlives(r.Owner, r.Tenant))
 		}
 	}
 	for _, vhost := range vhosts {
 		for _, spec := range s.broker.Shovels.List(vhost) {
-			if spec.User == user && spec.Result == nil {
-				add(vhost, "shovel", spec.Name, spec.OutlivesUser())
+			if owns(spec.Owner) && spec.Result == nil {
+				add(vhost, "shovel", spec.Name, spec.OutlivesUser(dir))
 			}
 		}
 	}
@@ -62,15 +64,15 @@ func (s *Server) workersOf(user string, vhosts []string) (rows []ownedInfo) {
 // redirectsOf returns the policies and queues whose redirected messages need a user's permissions.
 func (s *Server) redirectsOf(user string, vhosts []string) (rows []ownedInfo) {
 	s.broker.View.State().Policies(func(p *kernel.Policy) {
-		if auth.UserOf(p.Author) == user {
-			rows = append(rows, ownedInfo{p.Tenant, "policy", p.Name, false, "goes on, but what it redirects no longer reaches MQTT until another user sets it"})
+		if p.Author.User() == user {
+			rows = append(rows, ownedInfo{p.Tenant, "policy", p.Name, user, false, "goes on, but what it redirects no longer reaches MQTT until another user sets it"})
 		}
 	})
 
 	for _, g := range s.status.Queues(vhosts...) {
 		q := g.Queue()
-		if q != nil && q.Declarer == user && queuesettings.Find(q.Arguments, queuesettings.DeadLetterExchange) != nil {
-			rows = append(rows, ownedInfo{g.Address.Tenant, "queue", g.Name, false, "goes on, but its dead letters no longer reach MQTT until another user declares it"})
+		if q != nil && q.Declarer.User() == user && queuesettings.Find(q.Arguments, queuesettings.DeadLetterExchange) != nil {
+			rows = append(rows, ownedInfo{g.Address.Tenant, "queue", g.Name, user, false, "goes on, but its dead letters no longer reach MQTT until another user declares it"})
 		}
 	}
 	return rows

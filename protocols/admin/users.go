@@ -36,7 +36,7 @@ func listUsersWithoutPermissions(c *call) error {
 	}
 
 	for _, set := range c.s.broker.RuleSets() {
-		has[set.User] = has[set.User] || set.HasMQTT || set.ACLs.Allows()
+		has[set.User] = has[set.User] || set.Allows()
 	}
 	var rows []kernel.User
 	for _, u := range c.s.broker.Users() {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/users"
-	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 )
 
 // DescribeAcls, CreateAcls and DeleteAcls (keys 29 to 31), versions 0-3.
@@ -148,6 +148,8 @@ func decodeACL(version int16, q *kmsg.CreateACLsRequestCreation) (acl users.User
 	}}
 
 	switch {
+	case !acl.Resource.IsKafka():
+		return acl, invalidRequest("the resource type is not known")
 	case !isUser || kernel.CheckName("user", user) != nil:
 		return acl, invalidRequest("the principal must be User:NAME or User:*")
 	case q.Host != anyHost:
@@ -157,7 +159,7 @@ func decodeACL(version int16, q *kmsg.CreateACLsRequestCreation) (acl users.User
 	case !acl.Deny && q.PermissionType != kmsg.ACLPermissionTypeAllow:
 		return acl, invalidRequest("the permission type must be ALLOW or DENY")
 	}
-	return acl, auth.CheckACL(acl.ACL)
+	return acl, access.CheckACL(acl.ACL)
 }
 
 func encodeACL(acl *users.UserACL) kmsg.DeleteACLsResponseResultMatchingACL {

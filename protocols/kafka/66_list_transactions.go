@@ -8,7 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/transaction"
-	"github.com/trivium-mq/trivium/kernel/rules/auth/pattern"
+	"github.com/trivium-mq/trivium/kernel/rules/access/pattern"
 )
 
 // ListTransactions, versions 0-2 (KIP-664).

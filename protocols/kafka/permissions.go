@@ -3,6 +3,7 @@ package kafka
 import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/kafkaname"
 )
 
@@ -50,7 +51,7 @@ func (c *conn) operations(resource kernel.ResourceType, name string) (ops int32)
 		return 0
 	}
 	for _, op := range resource.Operations() {
-		if c.client.access.MayDo(op, topology.KindOf(resource), name) {
+		if c.client.access.MayDo(op, access.KindOf(resource), name) {
 			ops |= 1 << op
 		}
 	}

@@ -120,8 +120,8 @@ func (w *WebSocket) allows(r *http.Request) bool {
 	return host != "" && strings.EqualFold(u.Hostname(), host)
 }
 
-// rebindable reports whether a page connects to its own host by a name that is neither
-// localhost nor a configured origin. DNS rebinding can point such a name at this broker to
+// rebindable reports whether a page connects to its own host by a public name that is not
+// a configured origin. DNS rebinding can point such a name at this broker to
 // pass the origin check.
 func (w *WebSocket) rebindable(r *http.Request) bool {
 	origin := r.Header.Get("Origin")
@@ -130,9 +130,20 @@ func (w *WebSocket) rebindable(r *http.Request) bool {
 	}) {
 		return false
 	}
-	host := (&url.URL{Host: r.Host}).Hostname()
-	_, err := netip.ParseAddr(host)
-	return err != nil && !strings.EqualFold(host, "localhost")
+	return IsRebindableHost(r.Host)
+}
+
+// privateSuffixes end the names of containers and services, which nobody can register in the public DNS.
+var privateSuffixes = []string{".svc", ".cluster.local", ".internal"}
+
+// IsRebindableHost reports whether a Host header holds a DNS name that a stranger could own, and could point at this
+// machine. IP addresses, names without a dot and private names are not.
+func IsRebindableHost(hostPort string) bool {
+	host := strings.ToLower(strings.TrimSuffix((&url.URL{Host: hostPort}).Hostname(), "."))
+	if _, err := netip.ParseAddr(host); err == nil || !strings.Contains(host, ".") {
+		return false
+	}
+	return !slices.ContainsFunc(privateSuffixes, func(suffix string) bool { return strings.HasSuffix(host, suffix) })
 }
 
 // response answers one request on a connection that is then closed or upgraded.

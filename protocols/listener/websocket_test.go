@@ -86,6 +86,12 @@ func TestRebinding(t *testing.T) {
 	}{
 		{"evil.example:8083", "http://evil.example:8083", true},
 		{"localhost:8083", "http://localhost:8080", false},
+		{"broker:8083", "http://broker:8083", false},
+		{"broker.default.svc", "http://broker.default.svc", false},
+		{"broker.default.svc.cluster.local", "http://broker.default.svc.cluster.local", false},
+		{"host.docker.internal", "http://host.docker.internal", false},
+		{"internal.evil.example", "http://internal.evil.example", true},
+		{"evil.notinternal", "http://evil.notinternal", true},
 		{"127.0.0.1:8083", "http://127.0.0.1", false},
 		{"[::1]:8083", "http://[::1]", false},
 		{"app.example.com", "https://app.example.com", false},

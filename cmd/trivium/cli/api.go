@@ -29,6 +29,7 @@ type client struct {
 	user, password string
 	token          string // replaces user and password
 	http           *http.Client
+	preview        *accessPreview // nil unless the command may take rights away
 }
 
 func (a *app) client(ctx context.Context) (*client, error) {
@@ -87,12 +88,26 @@ func isNotFound(err error) bool {
 	return ok && e.status == http.StatusNotFound
 }
 
-func (c *client) get(path string, out any) error  { return c.do(http.MethodGet, path, nil, out, nil) }
-func (c *client) put(path string, body any) error { return c.do(http.MethodPut, path, body, nil, nil) }
-func (c *client) post(path string, body any) error {
-	return c.do(http.MethodPost, path, body, nil, nil)
+func (c *client) get(path string, out any) error   { return c.do(http.MethodGet, path, nil, out, nil) }
+func (c *client) put(path string, body any) error  { return c.change(http.MethodPut, path, body) }
+func (c *client) post(path string, body any) error { return c.change(http.MethodPost, path, body) }
+func (c *client) remove(path string) error         { return c.change(http.MethodDelete, path, nil) }
+
+// change sends a request whose response has no body. With a preview, it first asks what that would stop.
+func (c *client) change(method, path string, body any) error {
+	if p := c.preview; p != nil {
+		var stops rawList
+		if err := c.do(method, path+"?dry_run=true", body, &stops, nil); err != nil {
+			return err
+		}
+
+		p.stops = append(p.stops, stops...)
+		if p.dryRun {
+			return nil
+		}
+	}
+	return c.do(method, path, body, nil, nil)
 }
-func (c *client) remove(path string) error { return c.do(http.MethodDelete, path, nil, nil, nil) }
 
 // do sends a request and decodes the JSON response into out, unless out is nil.
 func (c *client) do(method, path string, body, out any, header http.Header) error {

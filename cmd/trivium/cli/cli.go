@@ -66,7 +66,7 @@ func Commands(in io.Reader, out io.Writer) []*cobra.Command {
 		a.queueCommand(), a.exchangeCommand(), a.bindingCommand(), a.topicCommand(), a.routeCommand(), a.groupCommand(),
 		a.connectionCommand(), a.channelCommand(), a.consumerCommand(), a.sessionCommand(), a.transactionCommand(), a.userCommand(), a.tenantCommand(),
 		a.roleCommand(), a.identityCommand(), a.findCommand(),
-		a.permissionCommand(), a.topicPermissionCommand(), a.ruleCommand(), a.mqttPermissionCommand(), a.policyCommand(), a.quotaCommand(), a.definitionsCommand(), a.nodeCommand(),
+		a.permissionCommand(), a.topicPermissionCommand(), a.ruleCommand(), a.policyCommand(), a.quotaCommand(), a.definitionsCommand(), a.nodeCommand(),
 		a.clusterCommand(), a.tieredStorageCommand(), a.backupCommand(), a.shovelCommand(), a.migrateCommand(), a.logLevelCommand(),
 		a.traceCommand(), a.debugCommand(), a.statusCommand(), a.retainedCommand(),
 	}

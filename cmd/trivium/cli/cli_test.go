@@ -22,10 +22,16 @@ const queues = `[{"name":"orders","vhost":"/","type":"quorum","durable":true,"me
 type asked struct{ method, path, body, user, reason string }
 
 // run executes a command line against a fake node that replies to every request
-// with status and answer. It returns the requests and the command's output.
+// with status and answer. It returns the requests and the command's output. By the
+// node's previews nothing stops, and they are not among the requests.
 func run(t *testing.T, status int, answer, input string, args ...string) (got []asked, out string, err error) {
 	t.Helper()
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.RawQuery == "dry_run=true" && r.Method != http.MethodPost {
+			_, _ = io.WriteString(w, "[]")
+			return
+		}
+
 		b, _ := io.ReadAll(r.Body)
 		user, password, _ := r.BasicAuth()
 		got = append(got, asked{r.Method, r.URL.RequestURI(), string(b), user + ":" + password, r.Header.Get("X-Reason")})
@@ -123,9 +129,8 @@ func TestRoleIsDescribedInTables(t *testing.T) {
 		"mqtt":[{"effect":"allow","access":"write","filter":"dev/#"}]}]}`
 	_, out, err := run(t, 200, answer, "", "role", "describe", "device")
 	want := "NAME TAGS DESCRIPTION device management Pumps " +
-		"TENANT CONFIGURE WRITE READ / ^$ ^amq .* " +
-		"TENANT EXCHANGE TOPIC-WRITE TOPIC-READ / amq.topic ^up ^down " +
-		"TENANT EFFECT ACCESS RESOURCE NAME PREFIX FILTER EXCEPT / allow write mqtt dev/#"
+		"TENANT EFFECT ACCESS RESOURCE MATCH / allow write any pattern ^amq / allow read any pattern .* " +
+		"/ narrow write routing_key pattern ^up on amq.topic / narrow read routing_key pattern ^down on amq.topic / allow write mqtt dev/#"
 	if got := strings.Join(strings.Fields(out), " "); err != nil || got != want {
 		t.Errorf("role describe: got %q and error %v, want the cells %q", out, err, want)
 	}
@@ -193,6 +198,15 @@ func TestUserCommands(t *testing.T) {
 	}
 	if _, _, err = run(t, 200, `{}`, "", "user", "add", "u", "p"); err == nil {
 		t.Error("adding an existing user succeeded, want an error")
+	}
+}
+
+func TestDryRunSendsNoChange(t *testing.T) {
+	for _, line := range []string{"permission clear u", "topic-permission set u x w r", "rule clear u", "role delete r", "identity revoke ext:a:b"} {
+		got, out, err := run(t, 200, "[]", "", append(strings.Fields(line), "--dry-run")...)
+		if err != nil || len(got) > 0 || !strings.Contains(out, "would stop") {
+			t.Errorf("%s --dry-run: got requests %v, output %q and error %v; want only a preview", line, got, out, err)
+		}
 	}
 }
 

@@ -59,7 +59,7 @@ func (a *app) printRouteTest(raw json.RawMessage) error {
 
 	var result struct {
 		Steps, Destinations, Subscriptions rawList
-		Skipped                            []struct{ Name, Reason, Advice string }
+		Skipped                            []struct{ Name, Reason, Advice, Decision string }
 		Refused                            string
 		Incomplete                         bool
 	}
@@ -85,7 +85,11 @@ func (a *app) printRouteTest(raw json.RawMessage) error {
 	}
 
 	for _, skip := range result.Skipped {
-		fmt.Fprintf(a.out, "Skipped %s: %s\n  %s\n\n", cell(skip.Name), skip.Reason, cell(skip.Advice))
+		fmt.Fprintf(a.out, "Skipped %s: %s\n", cell(skip.Name), skip.Reason)
+		if skip.Decision != "" {
+			fmt.Fprintf(a.out, "  It needs %s.\n", cell(skip.Decision))
+		}
+		fmt.Fprintf(a.out, "  %s\n\n", cell(skip.Advice))
 	}
 
 	switch {

@@ -20,7 +20,7 @@ var commandGroups = []struct {
 	{"Manage queues, topics and routing", []string{"queue", "topic", "exchange", "binding", "group", "retained", "route", "shovel", "policy", "definitions"}},
 	{"Inspect clients", []string{"connection", "channel", "consumer", "session", "transaction"}},
 	{"Find out what is wrong", []string{"status", "find", "trace", "log-level", "debug"}},
-	{"Control access", []string{"user", "role", "identity", "tenant", "permission", "topic-permission", "rule", "mqtt-permission", "quota"}},
+	{"Control access", []string{"user", "role", "identity", "tenant", "permission", "topic-permission", "rule", "quota"}},
 	{"Operate a cluster", []string{"cluster", "node", "backup", "restore", "recover", "tiered-storage", "migrate"}},
 	{"Set up this tool", []string{"profile", "version"}},
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/control/users"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
 
@@ -109,7 +110,7 @@ func (m *mosquittoImport) run() error {
 	}
 
 	patterns := mosquitto.Translate(nil, m.acl.Patterns)
-	if err := auth.CheckMQTTRules(patterns); err != nil {
+	if err := access.CheckMQTTRules(patterns); err != nil {
 		return fmt.Errorf("%s: %w", m.aclFile, err)
 	}
 	if err := m.sendRole(patterns); err != nil {
@@ -261,7 +262,7 @@ func (m *mosquittoImport) reconcile(list []importedUser) ([]importedUser, error)
 		return nil, err
 	}
 
-	hasRules, err := m.permitted("mqtt-permissions")
+	hasRules, err := m.permitted("rules")
 	if err != nil {
 		return nil, err
 	}
@@ -302,8 +303,8 @@ func (m *mosquittoImport) translate(u *importedUser) error {
 		u.Roles = []string{m.role()}
 		return nil
 	}
-	u.rules = mosquitto.Translate(u.lines, patterns)
-	return auth.CheckMQTTRules(u.rules)
+	u.rules = append(mosquitto.Translate(u.lines, patterns), kernel.DenyOtherTopics)
+	return access.CheckMQTTRules(u.rules)
 }
 
 // patternsOf returns the pattern lines that Mosquitto applies to a user.
@@ -320,9 +321,11 @@ func (m *mosquittoImport) patternsOf(user string) []mosquitto.Rule {
 // sendRole imports the role. It is written even without patterns, so that it loses those of an
 // earlier import.
 func (m *mosquittoImport) sendRole(rules []kernel.MQTTRule) error {
-	p := definitions.Rule{VHost: m.tenant, Configure: noName, Write: noName, Read: noName, MQTT: definitions.DescribeMQTTRules(rules)}
+	p := definitions.Rule{VHost: m.tenant, Configure: noName, Write: noName, Read: noName}
 	if m.noACL { // no list of rules covers all topics that start with "$"
 		p.Write, p.Read = `^amq\.topic$`, `^(amq\.topic$|\$share/)`
+	} else {
+		p.MQTT = definitions.DescribeMQTTRules(append(slices.Clip(rules), kernel.DenyOtherTopics))
 	}
 	return m.send(map[string]any{"roles": []any{map[string]any{"name": m.role(), "tags": []string{}, "permissions": []any{p}}}})
 }
@@ -332,27 +335,17 @@ func (m *mosquittoImport) sendUsers(batch []importedUser) error {
 	var permissions []definitions.Permission
 	var rules []definitions.MQTTPermission
 	for _, u := range batch {
-		if u.hadPermissions {
+		// Denials give no access to the tenant, but Mosquitto lets a user without topics connect.
+		onlyConnects := len(u.Roles) == 0 && !(&kernel.RuleSet{MQTT: u.rules}).Allows()
+		if u.hadPermissions || onlyConnects {
 			permissions = append(permissions, definitions.Permission{User: u.Name, VHost: m.tenant, Configure: noName, Write: noName, Read: noName})
 		}
-		if len(u.Roles) == 0 {
+		if len(u.Roles) == 0 || u.hadRules { // one who has the role loses the rules of an earlier import
 			rules = append(rules, definitions.MQTTPermission{User: u.Name, VHost: m.tenant, Rules: definitions.DescribeMQTTRules(u.rules)})
 		}
 	}
 
-	if err := m.send(map[string]any{"users": batch, "permissions": permissions, "mqtt_permissions": rules}); err != nil {
-		return err
-	}
-
-	for _, u := range batch {
-		if !u.hadRules || len(u.Roles) == 0 || m.dryRun {
-			continue
-		}
-		if err := m.c.remove(path("mqtt-permissions", m.tenant, u.Name)); err != nil {
-			return err
-		}
-	}
-	return nil
+	return m.send(map[string]any{"users": batch, "permissions": permissions, "mqtt_permissions": rules})
 }
 
 // batchLength returns how many of the users one request imports.
@@ -360,7 +353,7 @@ func batchLength(list []importedUser) (n int) {
 	const ruleOverhead = 64 // bytes of JSON
 	for size := 0; n < min(len(list), importBatch) && size < importBytes; n++ {
 		for i := range list[n].rules {
-			size += ruleOverhead + auth.MQTTRuleBytes(&list[n].rules[i])
+			size += ruleOverhead + access.MQTTRuleBytes(&list[n].rules[i])
 		}
 	}
 	return n

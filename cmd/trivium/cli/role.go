@@ -67,15 +67,15 @@ func (a *app) roleCommand() *cobra.Command {
 		return a.printRole(row)
 	})
 
-	tags := a.verb("tags NAME [TAG...]", "Replace the tags that a role confers, creating the role if necessary", 1, many, func(c *client, args []string) error {
+	tags := a.accessVerb("tags NAME [TAG...]", "Replace the tags that a role confers, creating the role if necessary", 1, many, func(c *client, args []string) error {
 		return changeRole(c, args[0], true, func(r *role) { r.Tags = args[1:] })
 	})
-	clearCmd := a.verb("clear NAME", "Remove a role's permissions in the tenant", 1, 1, func(c *client, args []string) error {
+	clearCmd := a.accessVerb("clear NAME", "Remove a role's permissions in the tenant", 1, 1, func(c *client, args []string) error {
 		return changeRole(c, args[0], false, func(r *role) {
 			r.Permissions = slices.DeleteFunc(r.Permissions, func(p rolePermission) bool { return p.VHost == cmp.Or(a.tenant, defaultTenant) })
 		})
 	})
-	remove := a.verb("delete NAME", "Delete a role and take it from all users", 1, 1, func(c *client, args []string) error {
+	remove := a.accessVerb("delete NAME", "Delete a role and take it from all users", 1, 1, func(c *client, args []string) error {
 		return c.remove(path("roles", args[0]))
 	})
 	list := a.listCommand("List roles", "roles", false, roleColumns...)
@@ -84,61 +84,33 @@ func (a *app) roleCommand() *cobra.Command {
 
 var roleColumns = []column{{"name", "name"}, {"tags", "tags"}, {"description", "description"}}
 
-// printRole prints a role, followed by a table for each kind of permission that it has.
+// printRole prints a role, followed by the table of what it allows and denies.
 func (a *app) printRole(row json.RawMessage) error {
-	var r role
+	var r definitions.Role
 	if err := json.Unmarshal(row, &r); err != nil {
 		return fmt.Errorf("unexpected response from the node: %w", err)
 	}
 
-	type tenantTopic struct {
-		VHost string `json:"vhost"`
-		roleTopic
-	}
-
-	var patterns, topics, rules rawList
-	add := func(list *rawList, v any) {
-		text, _ := json.Marshal(v) // it has no field that can fail
-		*list = append(*list, text)
-	}
-	for _, p := range r.Permissions {
-		if p.Configure+p.Write+p.Read != "" {
-			add(&patterns, p)
-		}
-		for _, t := range p.Topics {
-			add(&topics, tenantTopic{p.VHost, t})
-		}
-		for _, rule := range new(ruleCommands).rows(ruleRow{VHost: p.VHost}, p.MQTT, p.ACLs) {
-			add(&rules, rule)
+	var rules rawList
+	for i := range r.Permissions {
+		for _, rule := range r.Permissions[i].Rows(definitions.AccessRow{}) {
+			text, _ := json.Marshal(rule) // it has no field that can fail
+			rules = append(rules, text)
 		}
 	}
 
-	tenant := column{"tenant", "vhost"}
-	err := a.print(rawList{row}, roleColumns)
-	for _, table := range []struct {
-		rows    rawList
-		columns []column
-	}{
-		{patterns, []column{tenant, {"configure", "configure"}, {"write", "write"}, {"read", "read"}}},
-		{topics, []column{tenant, {"exchange", "exchange"}, {"topic-write", "write"}, {"topic-read", "read"}}},
-		{rules, []column{
-			tenant, {"effect", "effect"}, {"access", "access"}, {"resource", "resource"},
-			{"name", "name"}, {"prefix", "prefix"}, {"filter", "filter"}, {"except", "except"},
-		}},
-	} {
-		if err == nil && len(table.rows) > 0 {
-			fmt.Fprintln(a.out)
-			err = a.print(table.rows, table.columns)
-		}
+	if err := a.print(rawList{row}, roleColumns); err != nil || len(rules) == 0 {
+		return err
 	}
-	return err
+	fmt.Fprintln(a.out)
+	return a.print(rules, append([]column{{"tenant", "vhost"}}, ruleColumns...))
 }
 
 func (a *app) setRole() *cobra.Command {
 	var topic roleTopic
 	var description string
 	var cmd *cobra.Command
-	cmd = a.verb("set NAME CONFIGURE WRITE READ", "Set a role's permissions in the tenant, creating the role if necessary", 4, 4, func(c *client, args []string) error {
+	cmd = a.accessVerb("set NAME CONFIGURE WRITE READ", "Set a role's permissions in the tenant, creating the role if necessary", 4, 4, func(c *client, args []string) error {
 		changed := cmd.Flags().Changed
 		if changed("topic-write") != changed("topic-read") || (changed("exchange") && !changed("topic-read")) {
 			return usage("a topic permission needs both --topic-write and --topic-read")
@@ -166,7 +138,7 @@ func (a *app) setRole() *cobra.Command {
 
 func (a *app) userRoles() *cobra.Command {
 	const many = 100
-	return a.verb("roles NAME [ROLE...]", "Replace a user's roles", 1, many, func(c *client, args []string) error {
+	return a.accessVerb("roles NAME [ROLE...]", "Replace a user's roles", 1, many, func(c *client, args []string) error {
 		var u struct {
 			Tags []string `json:"tags"`
 		}
@@ -180,7 +152,7 @@ func (a *app) userRoles() *cobra.Command {
 func (a *app) identityCommand() *cobra.Command {
 	list := a.listCommand("List external identities that are connected or revoked, or have queues or sessions", "identities", false,
 		column{"name", "name"}, column{"connections", "connections"}, column{"sessions", "sessions"}, column{"queues", "queues"}, column{"revoked", "revoked"})
-	revoke := a.verb("revoke ext:AUTHENTICATOR:NAME", "Refuse an identity's logins, close its connections and delete its MQTT sessions", 1, 1, func(c *client, args []string) error {
+	revoke := a.accessVerb("revoke ext:AUTHENTICATOR:NAME", "Refuse an identity's logins, close its connections and delete its MQTT sessions", 1, 1, func(c *client, args []string) error {
 		return c.put(path("identities", args[0], "revocation"), struct{}{})
 	})
 	restore := a.verb("restore ext:AUTHENTICATOR:NAME", "Let a revoked identity log in again", 1, 1, func(c *client, args []string) error {

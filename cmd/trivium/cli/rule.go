@@ -13,6 +13,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/definitions"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 )
 
 // resourceMQTT is the resource of MQTT rules. All others are those of ACLs.
@@ -20,76 +21,74 @@ const resourceMQTT = "mqtt"
 
 // ruleCommands builds the commands for the rules of users and roles.
 type ruleCommands struct {
-	a *app
-	// onlyMQTT leaves out the argument RESOURCE, which is then resourceMQTT.
-	onlyMQTT bool
-	isRole   bool
+	a      *app
+	isRole bool
+	others bool // the command is about kernel.DenyOtherTopics
 }
 
 func (a *app) ruleCommand() *cobra.Command {
-	cmd := (&ruleCommands{a: a}).noun("rule", "Manage the allow and deny rules of users and roles")
+	e := &ruleCommands{a: a}
+	edits := []*cobra.Command{e.add("allow", "Allow"), e.add("deny", "Deny"), e.remove(), e.clear()}
+	for _, cmd := range edits {
+		cmd.Flags().BoolVar(&e.isRole, "role", false, "NAME is a role")
+	}
+
+	cmd := noun("rule", "Manage the allow and deny rules of users and roles", append(edits, e.list(), e.test())...)
 	cmd.Long = cmd.Short + `.
+
+A user may do what one of its rules allows and none denies. Adding an allow rule never takes a right away, and
+adding a denial never gives one. This holds in every protocol.
 
 RESOURCE          PATTERN                  ACCESS
 mqtt              a topic filter           read, write, readwrite
+queue             a name, a prefix or *    read, write, configure (create, delete and alter), describe, all
+exchange          a name, a prefix or *    read, write, configure (create and delete), describe, all
 topic             a name, a prefix or *    read, write, create, delete, alter, describe, describe_configs, alter_configs, all
 group             a name, a prefix or *    read, delete, describe, describe_configs, alter_configs, all
 transactional_id  a name, a prefix or *    write, describe, all
 cluster           none                     create, delete, describe, describe_configs, all
 
-A user with MQTT rules may use only the MQTT topics that one allows and none denies, and needs no other
-permission for MQTT. Filters may contain {username} and {client_id}.
-
-The other rules are Kafka's ACLs. They add to permissions, and a denial overrides all of them, also for the
-queue of a topic's name. The user * stands for everyone who has access to the tenant.`
+Filters may contain {username} and {client_id}. The user * stands for everyone who has access to the tenant.
+The last four resources are those of Kafka's ACLs.`
 	cmd.Example = `  trivium rule allow --role device readwrite mqtt 'dev/{username}/#'
-  trivium rule allow billing read,write topic --prefix invoices.
+  trivium rule deny --role device mqtt --others
+  trivium rule allow billing all queue --prefix invoices.
   trivium rule allow billing read group billing
   trivium rule deny '*' delete topic '*'
-  trivium rule test billing topic invoices.eu`
+  trivium rule test billing queue invoices.eu`
 	return cmd
 }
 
-func (a *app) mqttPermissionCommand() *cobra.Command {
-	cmd := (&ruleCommands{a: a, onlyMQTT: true}).noun("mqtt-permission", "Short for `trivium rule` with the resource mqtt")
-	cmd.Hidden = true
-	return cmd
-}
-
-func (e *ruleCommands) noun(name, short string) *cobra.Command {
-	edits := []*cobra.Command{e.add("allow", "Allow"), e.add("deny", "Deny"), e.remove(), e.clear()}
-	for _, cmd := range edits {
-		cmd.Flags().BoolVar(&e.isRole, "role", false, "NAME is a role")
-	}
-	return noun(name, short, append(edits, e.list(), e.test())...)
-}
+// makeVerb is app.verb or app.accessVerb.
+type makeVerb func(use, short string, minArgs, maxArgs int, run func(c *client, args []string) error) *cobra.Command
 
 // verb returns a command whose arguments are some words, RESOURCE and patterns. It has one pattern unless
-// many is set.
-func (e *ruleCommands) verb(use, short string, many bool, run func(c *client, words []string, resource string, patterns []string) error) *cobra.Command {
+// many is set. With --others, it has only the first word and the resource mqtt.
+func (e *ruleCommands) verb(newVerb makeVerb, use, short string, many bool, run func(c *client, words []string, resource string, patterns []string) error) *cobra.Command {
 	const maxPatterns = 1000
 	words := strings.Count(use, " ")
-	most := words + 1
-	if e.onlyMQTT {
-		use += " FILTER"
-	} else {
-		use += " RESOURCE PATTERN"
-		most++
-	}
+	most := words + 2
+	use += " RESOURCE PATTERN"
 	if many {
 		use += "..."
 		most += maxPatterns
 	}
 
-	return e.a.verb(use, short, words+1, most, func(c *client, args []string) error {
-		if e.onlyMQTT {
-			return run(c, args[:words], resourceMQTT, args[words:])
+	return newVerb(use, short, 2, most, func(c *client, args []string) error {
+		if e.others {
+			if !slices.Equal(args[1:], []string{resourceMQTT}) && !slices.Equal(args[1:], []string{"readwrite", resourceMQTT}) {
+				return usage("--others takes the arguments NAME mqtt")
+			}
+			return run(c, args[:1], resourceMQTT, nil)
+		}
+		if len(args) <= words {
+			return usage("usage: trivium rule %s", use)
 		}
 
 		resource, patterns := strings.ReplaceAll(args[words], "-", "_"), args[words+1:]
 		switch kind := kernel.ParseResourceType(resource); {
 		case kind.String() == "" && resource != resourceMQTT:
-			return usage("RESOURCE must be mqtt, topic, group, transactional_id or cluster")
+			return usage("RESOURCE must be mqtt, queue, exchange, topic, group, transactional_id or cluster")
 		case len(patterns) == 0 && kind == kernel.ResourceCluster:
 			patterns = []string{kernel.ClusterName}
 		case len(patterns) == 0:
@@ -138,13 +137,16 @@ func (e *ruleCommands) change(c *client, name string, create bool, change func(*
 func (e *ruleCommands) add(effect, verb string) *cobra.Command {
 	var except []string
 	var prefix bool
-	cmd := e.verb(effect+" NAME ACCESS", verb+" access to what the patterns match", true, func(c *client, words []string, resource string, patterns []string) error {
+	cmd := e.verb(e.a.accessVerb, effect+" NAME ACCESS", verb+" access to what the patterns match", true, func(c *client, words []string, resource string, patterns []string) error {
 		isMQTT := resource == resourceMQTT
 		if (isMQTT && prefix) || (!isMQTT && len(except) > 0) {
 			return usage("--except is only for MQTT rules, and --prefix only for the others")
 		}
 
 		var added definitions.RuleSet
+		if e.others {
+			added.MQTT = []definitions.MQTTRule{{Effect: effect, Access: "readwrite", Except: except, Others: true}}
+		}
 		for _, pattern := range patterns {
 			for access := range strings.SplitSeq(strings.ReplaceAll(words[1], "-", "_"), ",") {
 				if isMQTT {
@@ -154,15 +156,18 @@ func (e *ruleCommands) add(effect, verb string) *cobra.Command {
 				}
 			}
 		}
-		return e.addRules(c, words[0], added)
+
+		if effect == "deny" {
+			return e.addRules(c, words[0], added)
+		}
+		return e.addAllowRules(c, words[0], added)
 	})
 
 	if effect == "deny" {
 		cmd.Flags().StringArrayVar(&except, "except", nil, "`filter` of MQTT topics to which the denial does not apply; may be repeated")
+		cmd.Flags().BoolVar(&e.others, "others", false, "with the arguments NAME mqtt: deny every MQTT topic that no MQTT rule allows")
 	}
-	if !e.onlyMQTT {
-		cmd.Flags().BoolVar(&prefix, "prefix", false, "the patterns are prefixes of names")
-	}
+	cmd.Flags().BoolVar(&prefix, "prefix", false, "the patterns are prefixes of names")
 	return cmd
 }
 
@@ -191,139 +196,90 @@ func (e *ruleCommands) remove() *cobra.Command {
 	selected := func(ruleEffect, ruleAccess string) bool {
 		return cmp.Or(effect, ruleEffect) == ruleEffect && cmp.Or(strings.ReplaceAll(access, "-", "_"), ruleAccess) == ruleAccess
 	}
+	selectedACL := func(r definitions.ACL) bool {
+		named := definitions.ACL{Resource: r.Resource, Access: access}
+		return selected(r.Effect, r.Access) || (selected(r.Effect, access) && slices.Contains(named.Operations(), kernel.ParseOperation(r.Access)))
+	}
 
-	cmd := e.verb("remove NAME", "Remove the rules with a filter, name or prefix", false, func(c *client, words []string, resource string, patterns []string) error {
+	cmd := e.verb(e.a.accessVerb, "remove NAME", "Remove the rules with a filter, name or prefix", false, func(c *client, words []string, resource string, patterns []string) error {
+		pattern := strings.Join(patterns, "") // the denial of the other topics has none
 		return e.change(c, words[0], false, func(set *definitions.RuleSet) error {
 			before := len(set.MQTT) + len(set.ACLs)
 			set.MQTT = slices.DeleteFunc(set.MQTT, func(r definitions.MQTTRule) bool {
-				return resource == resourceMQTT && r.Filter == patterns[0] && selected(r.Effect, r.Access)
+				return resource == resourceMQTT && r.Filter == pattern && selected(r.Effect, r.Access)
 			})
 			set.ACLs = slices.DeleteFunc(set.ACLs, func(r definitions.ACL) bool {
-				return resource == r.Resource && r.Name == patterns[0] && selected(r.Effect, r.Access)
+				return resource == r.Resource && r.Name == pattern && selectedACL(r)
 			})
 
 			if len(set.MQTT)+len(set.ACLs) == before {
-				return fmt.Errorf("%q has no rule with the pattern %q", words[0], patterns[0])
+				return fmt.Errorf("%q has no rule with the pattern %q", words[0], cmp.Or(pattern, "--others"))
 			}
 			return nil
 		})
 	})
 	cmd.Flags().StringVar(&effect, "effect", "", "remove only the rules that allow, or that deny")
 	cmd.Flags().StringVar(&access, "access", "", "remove only the rules with this access")
+	cmd.Flags().BoolVar(&e.others, "others", false, "with the arguments NAME mqtt: remove the denial of the other MQTT topics")
 	return cmd
 }
 
 func (e *ruleCommands) clear() *cobra.Command {
-	onlyMQTT := e.onlyMQTT
-	cmd := e.a.verb("clear NAME", "Remove all rules in the tenant, so that other permissions decide again", 1, 1, func(c *client, args []string) error {
-		switch {
-		case e.isRole:
-			return e.change(c, args[0], false, func(set *definitions.RuleSet) error {
-				set.MQTT = nil
-				if !onlyMQTT {
-					set.ACLs = nil
-				}
-				return nil
-			})
-		case onlyMQTT:
-			return c.remove(e.a.tenantPath("mqtt-permissions", args[0]))
+	var onlyMQTT bool
+	cmd := e.a.accessVerb("clear NAME", "Remove all rules in the tenant; patterns and roles stay", 1, 1, func(c *client, args []string) error {
+		if !e.isRole && !onlyMQTT {
+			return c.remove(e.a.tenantPath("rules", args[0]))
 		}
-		return c.remove(e.a.tenantPath("rules", args[0]))
-	})
 
-	if !e.onlyMQTT {
-		cmd.Flags().BoolVar(&onlyMQTT, "mqtt", false, "remove only the MQTT rules")
-	}
+		return e.change(c, args[0], false, func(set *definitions.RuleSet) error {
+			set.MQTT = nil
+			if !onlyMQTT {
+				set.ACLs = nil
+			}
+			return nil
+		})
+	})
+	cmd.Flags().BoolVar(&onlyMQTT, "mqtt", false, "remove only the MQTT rules")
 	return cmd
 }
 
-// ruleRow is a rule in a listing.
-type ruleRow struct {
-	VHost    string   `json:"vhost"`
-	User     string   `json:"user,omitempty"`
-	Role     string   `json:"role,omitempty"`
-	Effect   string   `json:"effect"`
-	Access   string   `json:"access"`
-	Resource string   `json:"resource"`
-	Filter   string   `json:"filter,omitempty"`
-	Except   []string `json:"except,omitempty"`
-	Name     string   `json:"name,omitempty"`
-	Prefix   string   `json:"prefix,omitempty"`
-}
-
-// rows returns a copy of owner for each rule.
-func (e *ruleCommands) rows(owner ruleRow, mqtt []definitions.MQTTRule, acls []definitions.ACL) (rows []ruleRow) {
-	for _, r := range mqtt {
-		row := owner
-		row.Effect, row.Access, row.Resource = r.Effect, r.Access, resourceMQTT
-		row.Filter, row.Except = r.Filter, r.Except
-		rows = append(rows, row)
-	}
-	if e.onlyMQTT {
-		return rows
-	}
-
-	for _, r := range acls {
-		row := owner
-		row.Effect, row.Access, row.Resource = r.Effect, r.Access, r.Resource
-		if r.Prefix {
-			row.Prefix = r.Name
-		} else {
-			row.Name = r.Name
-		}
-		rows = append(rows, row)
-	}
-	return rows
-}
+// ruleColumns show a definitions.AccessRow without its tenant and its holder.
+var ruleColumns = []column{{"effect", "effect"}, {"access", "access"}, {"resource", "resource"}, {"match", "match"}}
 
 func (e *ruleCommands) list() *cobra.Command {
-	return e.a.verb("list", "List the rules of users and roles", 0, 0, func(c *client, _ []string) error {
-		var sets []definitions.RuleSet
-		var roles []definitions.Role
-		if err := cmp.Or(c.get("rules", &sets), c.get("roles", &roles)); err != nil {
+	return e.a.verb("list [USER]", "List the rules, patterns and tags of all users and roles, or all that apply to one user", 0, 1, func(c *client, args []string) error {
+		at := "access"
+		if len(args) > 0 {
+			at = path("users", args[0], "access")
+		}
+		var rows rawList
+		if err := c.get(at, &rows); err != nil {
 			return err
 		}
 
-		var rows []ruleRow
-		for _, set := range sets {
-			if set.MQTT != nil && len(set.MQTT) == 0 { // the user is restricted all the same
-				set.MQTT = []definitions.MQTTRule{{}}
-			}
-			rows = append(rows, e.rows(ruleRow{VHost: set.VHost, User: set.User}, set.MQTT, set.ACLs)...)
-		}
-		for _, r := range roles {
-			for _, p := range r.Permissions {
-				rows = append(rows, e.rows(ruleRow{VHost: p.VHost, Role: r.Name}, p.MQTT, p.ACLs)...)
-			}
-		}
-
-		var shown rawList
-		for _, row := range rows {
-			if e.a.tenant == "" || e.a.tenant == row.VHost || row.VHost == "*" {
-				text, _ := json.Marshal(row) // it has no field that can fail
-				shown = append(shown, text)
-			}
-		}
-
-		columns := []column{{"tenant", "vhost"}, {"user", "user"}, {"role", "role"}, {"effect", "effect"}, {"access", "access"}}
-		if !e.onlyMQTT {
-			columns = append(columns, column{"resource", "resource"}, column{"name", "name"}, column{"prefix", "prefix"})
-		}
-		return e.a.print(shown, append(columns, column{"filter", "filter"}, column{"except", "except"}))
+		rows = slices.DeleteFunc(rows, func(text json.RawMessage) bool {
+			var row definitions.AccessRow
+			return e.a.tenant != "" && json.Unmarshal(text, &row) == nil && !access.MatchAny([]string{row.VHost}, e.a.tenant)
+		})
+		return e.a.print(rows, append([]column{{"tenant", "vhost"}, {"user", "user"}, {"role", "role"}}, ruleColumns...))
 	})
+}
+
+// testPath returns the path that tests the rules of a user for a resource.
+func (e *ruleCommands) testPath(user string, roles []string, clientID, resource, name string) string {
+	query := url.Values{"resource": {resource}, "name": {name}, "role": roles}
+	if resource == resourceMQTT {
+		query = url.Values{"topic": {name}, "client_id": {clientID}, "role": roles}
+	}
+	return e.a.tenantPath("rules", user, "test") + "?" + query.Encode()
 }
 
 func (e *ruleCommands) test() *cobra.Command {
 	var clientID string
 	var roles []string
-	cmd := e.verb("test USER", "Show what a user may do to a resource, and why", false, func(c *client, words []string, resource string, patterns []string) error {
-		query := url.Values{"resource": {resource}, "name": patterns, "role": roles}
-		if resource == resourceMQTT {
-			query = url.Values{"topic": patterns, "client_id": {clientID}, "role": roles}
-		}
-
+	cmd := e.verb(e.a.verb, "test USER", "Show what a user may do to a resource, and why", false, func(c *client, words []string, resource string, patterns []string) error {
 		var rows rawList
-		if err := c.get(e.a.tenantPath("rules", words[0], "test")+"?"+query.Encode(), &rows); err != nil {
+		if err := c.get(e.testPath(words[0], roles, clientID, resource, patterns[0]), &rows); err != nil {
 			return err
 		}
 		return e.a.print(rows, []column{{"access", "access"}, {"allowed", "allowed"}, {"reason", "reason"}})

@@ -48,7 +48,7 @@ func (a *app) deleteUser() *cobra.Command {
 		if len(owned) == 0 && a.format == "table" {
 			return nil
 		}
-		return a.print(owned, []column{{"tenant", "vhost"}, {"kind", "kind"}, {"name", "name"}, {"effect", "effect"}})
+		return a.print(owned, ownedColumns)
 	})
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only list the user's exchange logs, routes, shovels, policies and queues with dead letters")
 	return cmd
@@ -72,7 +72,7 @@ func (a *app) userPassword() *cobra.Command {
 
 func (a *app) userTags() *cobra.Command {
 	const many = 100
-	return a.verb("tags NAME [TAG...]", "Replace a user's tags", 1, many, func(c *client, args []string) error {
+	return a.accessVerb("tags NAME [TAG...]", "Replace a user's tags", 1, many, func(c *client, args []string) error {
 		if err := c.get(path("users", args[0]), nil); err != nil {
 			return err
 		}
@@ -130,10 +130,10 @@ func (a *app) tenantCommand() *cobra.Command {
 }
 
 func (a *app) permissionCommand() *cobra.Command {
-	set := a.verb("set USER CONFIGURE WRITE READ", "Set a user's permissions as regular expressions over resource names", 4, 4, func(c *client, args []string) error {
+	set := a.accessVerb("set USER CONFIGURE WRITE READ", "Set a user's permissions as regular expressions over resource names", 4, 4, func(c *client, args []string) error {
 		return c.put(a.tenantPath("permissions", args[0]), map[string]any{"configure": args[1], "write": args[2], "read": args[3]})
 	})
-	clearCmd := a.verb("clear USER", "Remove a user's permissions in the tenant; its roles and rules stay", 1, 1, func(c *client, args []string) error {
+	clearCmd := a.accessVerb("clear USER", "Remove a user's permissions in the tenant; its roles and rules stay", 1, 1, func(c *client, args []string) error {
 		return c.remove(a.tenantPath("permissions", args[0]))
 	})
 	return noun("permission", "Manage user permissions", a.listCommand("List permissions", "permissions", false,
@@ -142,10 +142,10 @@ func (a *app) permissionCommand() *cobra.Command {
 }
 
 func (a *app) topicPermissionCommand() *cobra.Command {
-	set := a.verb("set USER EXCHANGE WRITE READ", "Restrict the routing keys that a user may use on a topic exchange", 4, 4, func(c *client, args []string) error {
+	set := a.accessVerb("set USER EXCHANGE WRITE READ", "Restrict the routing keys that a user may use on a topic exchange", 4, 4, func(c *client, args []string) error {
 		return c.put(a.tenantPath("topic-permissions", args[0]), map[string]any{"exchange": args[1], "write": args[2], "read": args[3]})
 	})
-	clearCmd := a.verb("clear USER [EXCHANGE]", "Remove a user's topic permissions for one exchange or all", 1, 2, func(c *client, args []string) error {
+	clearCmd := a.accessVerb("clear USER [EXCHANGE]", "Remove a user's topic permissions for one exchange or all", 1, 2, func(c *client, args []string) error {
 		return c.remove(a.tenantPath("topic-permissions", args...))
 	})
 	return noun("topic-permission", "Manage topic permissions", a.listCommand("List topic permissions", "topic-permissions", false,

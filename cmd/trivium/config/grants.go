@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 )
 
 // checkTags checks the tags of an authenticator that is limited to some tenants. A tag that reaches
@@ -17,7 +17,7 @@ func checkTags(p *problems, section string, tenants, tags []string) {
 		switch named := slices.Contains(tags, tag); {
 		case named && len(tenants) > 0:
 			p.warn(section+".tags", "the tag %s gives access to all tenants, not only those in %s.tenants", tag, section)
-		case !named && auth.MatchAny(tags, tag):
+		case !named && access.MatchAny(tags, tag):
 			p.add(section+".tags", "a pattern matches the tag %s, which gives access to all tenants; list the tags by name", tag)
 		}
 	}

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 )
 
 // Translate returns the MQTT rules of a client with its own topic lines and the pattern lines.
@@ -58,11 +58,11 @@ func (r Rule) denial(act kernel.Action, allowed []kernel.MQTTRule) kernel.MQTTRu
 	rule := kernel.MQTTRule{Deny: true, Actions: kernel.Actions(0).With(act), Filter: r.filter()}
 	// A value may have several levels, so only the text before the first variable is known.
 	before, _, variable := strings.Cut(r.Filter, "%")
-	before = auth.QuoteFilter(before[:strings.LastIndexByte(before, '/')+1])
+	before = access.QuoteFilter(before[:strings.LastIndexByte(before, '/')+1])
 	for _, own := range allowed {
-		overlaps := auth.Overlaps(rule.Filter, own.Filter)
+		overlaps := access.Overlaps(rule.Filter, own.Filter)
 		if variable {
-			overlaps = before == "" || auth.Overlaps(before+"#", own.Filter)
+			overlaps = before == "" || access.Overlaps(before+"#", own.Filter)
 		}
 		if overlaps && own.Actions.Has(act) {
 			rule.Except = append(rule.Except, own.Filter)
@@ -71,12 +71,12 @@ func (r Rule) denial(act kernel.Action, allowed []kernel.MQTTRule) kernel.MQTTRu
 	return rule
 }
 
-var variables = strings.NewReplacer("%u", auth.PlaceholderUser, "%c", auth.PlaceholderClient)
+var variables = strings.NewReplacer("%u", access.PlaceholderUser, "%c", access.PlaceholderClient)
 
 // filter returns the line's filter in the syntax of an MQTT rule.
 func (r Rule) filter() string {
 	if r.Pattern {
-		return variables.Replace(auth.QuoteFilter(r.Filter))
+		return variables.Replace(access.QuoteFilter(r.Filter))
 	}
-	return auth.QuoteFilter(r.Filter)
+	return access.QuoteFilter(r.Filter)
 }

@@ -9,29 +9,29 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
 // rightsOf translates the rules of user u, whose client ID is c.
-func rightsOf(t rapid.TB, text string) (*ACL, *auth.Rights) {
+func rightsOf(t rapid.TB, text string) (*ACL, *access.Rights) {
 	acl, err := ParseACL(text)
 	if err != nil {
 		t.Fatal(err)
 	}
 	rules := Translate(acl.Users["u"], acl.Patterns)
-	if err := auth.CheckMQTTRules(rules); err != nil {
+	if err := access.CheckMQTTRules(rules); err != nil {
 		t.Fatal(err)
 	}
 	state, _, err := new(catalog.State).Apply([]catalog.Op{
 		catalog.PutTenant{Tenant: kernel.Tenant{Name: "/"}},
 		catalog.PutUser{User: kernel.User{Name: "u"}},
-		catalog.PutRuleSet{Set: kernel.RuleSet{Tenant: "/", User: "u", HasMQTT: true, MQTT: rules}},
+		catalog.PutRuleSet{Set: kernel.RuleSet{Tenant: "/", User: "u", MQTT: append(rules, kernel.DenyOtherTopics)}},
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return acl, auth.NewDirectory(state).MQTTRightsOf(kernel.Identity{User: "u", Tenant: "/"}, "c")
+	return acl, access.NewDirectory(state, nil).MQTTRightsOf(kernel.Identity{User: "u", Tenant: "/"}, "c")
 }
 
 // matches implements section 4.7 of MQTT 5.
@@ -95,15 +95,15 @@ func TestTranslationAllowsExactlyWhatTheACLDoes(t *testing.T) {
 		text := "user u\n" + strings.Join(rapid.SliceOfN(line, 1, 6).Draw(t, "lines"), "\n")
 		acl, rights := rightsOf(t, text)
 		for _, name := range rapid.SliceOfN(rapid.SampledFrom(names), 100, 100).Draw(t, "names") {
-			if got, want := rights.MayName(kernel.Read, name), mosquittoAllows(acl, "read", name); got != want {
+			if got, want := rights.MQTT(kernel.Read, name).Allowed, mosquittoAllows(acl, "read", name); got != want {
 				t.Fatalf("read %q: got %t, want %t", name, got, want)
 			}
-			if got, want := rights.MayName(kernel.Write, name), mosquittoAllows(acl, "write", name); got != want {
+			if got, want := rights.MQTT(kernel.Write, name).Allowed, mosquittoAllows(acl, "write", name); got != want {
 				t.Fatalf("write %q: got %t, want %t", name, got, want)
 			}
 		}
 		for _, filter := range rapid.SliceOfN(rapid.SampledFrom(filters), 40, 40).Draw(t, "filters") {
-			if !rights.MayName(kernel.Read, filter) {
+			if !rights.MQTT(kernel.Read, filter).Allowed {
 				continue
 			}
 			for _, name := range names {
@@ -118,7 +118,7 @@ func TestTranslationAllowsExactlyWhatTheACLDoes(t *testing.T) {
 func TestFiltersWithinARuleAreAllowed(t *testing.T) {
 	_, rights := rightsOf(t, "pattern read dev/%u/#\nuser u\ntopic #\ntopic deny $SYS/#\ntopic deny secret/+")
 	for filter, want := range map[string]bool{"dev/u/#": true, "a/+/b": true, "+": true, "secret/a/+": true, "#": false, "+/a": false, "secret/#": false} {
-		if got := rights.MayName(kernel.Read, filter); got != want {
+		if got := rights.MQTT(kernel.Read, filter).Allowed; got != want {
 			t.Errorf("subscribe to %s: got %t, want %t", filter, got, want)
 		}
 	}
@@ -131,7 +131,7 @@ func TestLongACLWithDotsIsTranslatedCompletely(t *testing.T) {
 	}
 	_, rights := rightsOf(t, text)
 	for name, want := range map[string]bool{"spBv1.0/10.0.0.5/x": true, "spBv1/0/x/y": false, "a/599/status": true, "a.599/status": false} {
-		if got := rights.MayName(kernel.Write, name); got != want {
+		if got := rights.MQTT(kernel.Write, name).Allowed; got != want {
 			t.Errorf("write %s: got %t, want %t", name, got, want)
 		}
 	}

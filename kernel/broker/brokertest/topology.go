@@ -28,7 +28,7 @@ func Bind(t testing.TB, c *broker.Conn, exchange, queue, key string) {
 
 // PolicyOf returns a policy of the default tenant. args alternates names and values.
 func PolicyOf(name, pattern string, to kernel.PolicyTarget, args ...any) kernel.Policy {
-	p := kernel.Policy{Tenant: kernel.DefaultTenant, Name: name, Pattern: pattern, ApplyTo: to}
+	p := kernel.Policy{Tenant: kernel.DefaultTenant, Name: name, Pattern: pattern, ApplyTo: to, Author: kernel.Unrestricted}
 	for i := 0; i < len(args); i += 2 {
 		value := args[i+1]
 		if n, ok := value.(int); ok {

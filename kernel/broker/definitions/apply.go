@@ -1,7 +1,6 @@
 package definitions
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -191,6 +190,7 @@ func (p *Plan) applyAccess(ctx context.Context) error {
 func (p *Plan) applyPolicies(ctx context.Context) error {
 	byVHost := map[string][]kernel.Policy{}
 	for _, policy := range p.policies {
+		policy.Author = kernel.Unrestricted // only administrators import
 		byVHost[policy.Tenant] = append(byVHost[policy.Tenant], policy)
 	}
 
@@ -277,7 +277,7 @@ func (p *Plan) applyTopology(ctx context.Context) error {
 		err = declareAll(ctx, &conns, p.exchangeLogs, func(c *broker.Conn, l topology.ExchangeLogSpec) error {
 			_, err := c.PutExchangeLog(l)
 			if err == nil {
-				p.by.record("exchange_log.set", fields{"tenant": c.Tenant().Name(), "name": l.Exchange, "topic": l.Topic.Name, "log_user": l.User})
+				p.by.record("exchange_log.set", fields{"tenant": c.Tenant().Name(), "name": l.Exchange, "topic": l.Topic.Name, "log_user": l.Owner.User()})
 			}
 			return withObject("exchange log", l.Exchange, err)
 		})
@@ -301,7 +301,10 @@ func (p *Plan) applyTopology(ctx context.Context) error {
 
 	if err == nil {
 		err = declareAll(ctx, &conns, p.shovels, func(c *broker.Conn, spec shovel.Spec) error {
-			spec.User = cmp.Or(spec.User, c.Identity().User) // the importer, or the operator for the configuration's file
+			if importer := c.Identity().User; spec.Owner == kernel.Unrestricted && importer != "" {
+				spec.Owner = kernel.NewOwner(importer)
+			}
+
 			_, err := c.Broker().Shovels.Put(ctx, spec, false)
 			if err == nil {
 				p.by.record("shovel.set", ShovelFields(&spec))

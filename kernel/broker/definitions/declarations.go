@@ -64,7 +64,7 @@ type PolicySettings struct {
 	Priority   Int                `json:"priority"`
 }
 
-// Policy converts and validates a PolicySettings.
+// Policy converts and validates a PolicySettings. The result has no author, so the caller must set one.
 func (s *PolicySettings) Policy(vhost string, operator bool, name string) (kernel.Policy, error) {
 	p := kernel.Policy{Tenant: vhost, Name: name, Operator: operator, ApplyTo: kernel.PolicyTarget(s.ApplyTo), Priority: int(s.Priority)}
 	if err := RequireKeys("pattern", s.Pattern == nil, "definition", s.Definition == nil); err != nil {

@@ -26,7 +26,7 @@ func (p *Plan) addExchangeLog(d *ExchangeLog) error {
 		return err
 	}
 
-	subject, err := p.ownerSubject(d.User, d.VHost, d.Kept)
+	owner, err := p.owner(d.User, d.VHost, d.Kept)
 	if err != nil {
 		return err
 	}
@@ -40,7 +40,7 @@ func (p *Plan) addExchangeLog(d *ExchangeLog) error {
 		return err
 	}
 
-	spec := topology.ExchangeLogSpec{Exchange: exchange, User: d.User, Subject: subject, Topic: topology.TopicSpec{Name: name, Partitions: 1, Retention: kernel.RetainWeek}}
+	spec := topology.ExchangeLogSpec{Exchange: exchange, Owner: owner, Topic: topology.TopicSpec{Name: name, Partitions: 1, Retention: kernel.RetainWeek}}
 	p.exchangeLogs = append(p.exchangeLogs, inVHost[topology.ExchangeLogSpec]{d.VHost, spec})
 	return nil
 }

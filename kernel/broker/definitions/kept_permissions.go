@@ -1,36 +1,34 @@
 package definitions
 
 import (
+	"cmp"
+
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 )
 
-// KeptPermissions are the permissions that an exchange log, a route or a shovel has kept from the
-// administrator who set it. A definitions file has them only if they differ from that user's current
-// ones, as after the user was deleted.
+// KeptPermissions are the permissions that an exchange log, a route or a shovel has kept from an
+// administrator who was deleted or disabled.
 type KeptPermissions []Rule
 
-// DescribeKept returns the KeptPermissions of an object that acts in some tenants.
-func DescribeKept(dir *auth.Directory, user, subject string, tenants ...string) KeptPermissions {
-	if subject == "" || subject == dir.KeptSubject(user, tenants...) {
+// DescribeKept returns the KeptPermissions of an owner, or nil if it has its user's current ones.
+func DescribeKept(owner kernel.Owner) KeptPermissions {
+	if !owner.Kept() {
 		return nil
 	}
-	return DescribeRole(&kernel.Role{Rules: auth.RulesOfSubject(subject)}).Permissions
+	return DescribeRole(&kernel.Role{Rules: access.KeptRules(owner)}).Permissions
 }
 
-// ownerSubject checks the user of an imported object, and returns the auth.Subject of its kept
-// permissions, or "" if it has none. With them, the user need not exist.
-func (p *Plan) ownerSubject(user, vhost string, kept KeptPermissions) (string, error) {
+// owner checks the user of an imported object, and returns its owner. With kept permissions, the user need not
+// exist. An object that names no user is the operator's.
+func (p *Plan) owner(user, vhost string, kept KeptPermissions) (kernel.Owner, error) {
 	if user == "" {
-		return "", nil
+		return kernel.Unrestricted, nil
 	}
 	if len(kept) == 0 {
-		return "", p.checkGrant(user, vhost)
+		return kernel.NewOwner(user), p.checkGrant(user, vhost)
 	}
 
-	if err := p.needVHost(vhost); err != nil {
-		return "", err
-	}
 	role, err := (&Role{Name: "kept", Permissions: kept}).Parse()
-	return auth.SubjectWithRules(user, role.Rules), err
+	return access.KeptOwner(user, role.Rules), cmp.Or(p.needVHost(vhost), kernel.CheckName("user", user), err)
 }

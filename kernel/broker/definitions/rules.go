@@ -10,15 +10,16 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/users"
-	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 )
 
 // MQTTRule describes a kernel.MQTTRule.
 type MQTTRule struct {
 	Effect string   `json:"effect"`
 	Access string   `json:"access"`
-	Filter string   `json:"filter"`
+	Filter string   `json:"filter,omitempty"`
 	Except []string `json:"except,omitempty"`
+	Others bool     `json:"others,omitempty"` // it is kernel.DenyOtherTopics, whose access may be omitted
 }
 
 // UnmarshalJSON refuses unknown fields, so that no rule means something else than was written.
@@ -35,8 +36,8 @@ func decodeStrictly(text []byte, v any) error {
 
 // DescribeMQTTRule returns the JSON form of a rule.
 func DescribeMQTTRule(r *kernel.MQTTRule) MQTTRule {
-	effect, access := auth.MQTTRuleWords(r)
-	return MQTTRule{Effect: effect, Access: access, Filter: r.Filter, Except: r.Except}
+	effect, access := access.MQTTRuleWords(r)
+	return MQTTRule{Effect: effect, Access: access, Filter: r.Filter, Except: r.Except, Others: r.Others}
 }
 
 // DescribeMQTTRules returns the JSON form of rules, which is never nil.
@@ -48,15 +49,26 @@ func DescribeMQTTRules(rules []kernel.MQTTRule) []MQTTRule {
 	return list
 }
 
+func (r *MQTTRule) parse() (kernel.MQTTRule, error) {
+	if !r.Others {
+		return access.NewMQTTRule(r.Effect, r.Access, r.Filter, r.Except...)
+	}
+
+	if r.Effect != "deny" || cmp.Or(r.Access, readWrite) != readWrite || r.Filter != "" || len(r.Except) > 0 {
+		return kernel.MQTTRule{}, kernel.NewError(kernel.CodeInvalid, "an MQTT rule for the other topics denies readwrite, and has no filter")
+	}
+	return kernel.DenyOtherTopics, nil
+}
+
 func parseMQTTRules(list []MQTTRule) (rules []kernel.MQTTRule, err error) {
 	for _, info := range list {
-		rule, err := auth.NewMQTTRule(info.Effect, info.Access, info.Filter, info.Except...)
+		rule, err := info.parse()
 		if err != nil {
 			return nil, err
 		}
 		rules = append(rules, rule)
 	}
-	return rules, auth.CheckMQTTRules(rules)
+	return rules, access.CheckMQTTRules(rules)
 }
 
 // ACL describes a kernel.ACL.
@@ -92,27 +104,47 @@ func DescribeACLs(acls kernel.ACLs) []ACL {
 	return list
 }
 
+// The accesses that stand for several operations.
+const (
+	readWrite = "readwrite"
+	configure = "configure" // as in RabbitMQ
+)
+
+// Operations returns the operations that an ACL names. One that is unknown is zero.
+func (a *ACL) Operations() []kernel.Operation {
+	resource := kernel.ParseResourceType(a.Resource)
+	switch {
+	case a.Access == readWrite:
+		return []kernel.Operation{kernel.OpRead, kernel.OpWrite}
+	case a.Access == configure && resource == kernel.ResourceQueue:
+		return []kernel.Operation{kernel.OpCreate, kernel.OpDelete, kernel.OpAlter}
+	case a.Access == configure && resource == kernel.ResourceExchange:
+		return []kernel.Operation{kernel.OpCreate, kernel.OpDelete}
+	}
+	return []kernel.Operation{kernel.ParseOperation(a.Access)}
+}
+
 func parseACLs(list []ACL) (kernel.ACLs, error) {
-	acls := make([]kernel.ACL, len(list))
-	for i, info := range list {
-		acl := kernel.ACL{
-			Deny: info.Effect == "deny", Operation: kernel.ParseOperation(info.Access),
-			Resource: kernel.ParseResourceType(info.Resource), Name: info.Name, Prefix: info.Prefix,
-		}
+	acls := make([]kernel.ACL, 0, len(list))
+	for _, info := range list {
+		acl := kernel.ACL{Deny: info.Effect == "deny", Resource: kernel.ParseResourceType(info.Resource), Name: info.Name, Prefix: info.Prefix}
 		if !acl.Deny && info.Effect != "allow" {
 			return kernel.ACLs{}, kernel.NewError(kernel.CodeInvalid, "ACL '%.200s': the effect must be allow or deny", info.Name)
 		}
 		if acl.Resource == kernel.ResourceCluster {
 			acl.Name = cmp.Or(acl.Name, kernel.ClusterName)
 		}
-		acls[i] = acl
+
+		for _, acl.Operation = range info.Operations() {
+			acls = append(acls, acl)
+		}
 	}
 
 	set := kernel.NewACLs(acls...)
-	return set, auth.CheckACLs(set)
+	return set, access.CheckACLs(set)
 }
 
-// RuleSet describes a kernel.RuleSet. MQTT is nil unless the user is restricted by MQTT rules.
+// RuleSet describes a kernel.RuleSet.
 type RuleSet struct {
 	User  string     `json:"user"`
 	VHost string     `json:"vhost"`
@@ -128,18 +160,14 @@ func (info *RuleSet) UnmarshalJSON(text []byte) error {
 
 // DescribeRuleSet returns the JSON form of a user's rules.
 func DescribeRuleSet(set *kernel.RuleSet) RuleSet {
-	info := RuleSet{User: set.User, VHost: set.Tenant, ACLs: DescribeACLs(set.ACLs)}
-	if set.HasMQTT {
-		info.MQTT = DescribeMQTTRules(set.MQTT)
-	}
-	return info
+	return RuleSet{User: set.User, VHost: set.Tenant, MQTT: DescribeMQTTRules(set.MQTT), ACLs: DescribeACLs(set.ACLs)}
 }
 
 // Parse returns the rules that info describes. Errors: CodeInvalid, CodeInvalidName.
 func (info *RuleSet) Parse() (kernel.RuleSet, error) {
 	mqtt, mqttErr := parseMQTTRules(info.MQTT)
 	acls, err := parseACLs(info.ACLs)
-	set := kernel.RuleSet{Tenant: info.VHost, User: info.User, HasMQTT: info.MQTT != nil, MQTT: mqtt, ACLs: acls}
+	set := kernel.RuleSet{Tenant: info.VHost, User: info.User, MQTT: mqtt, ACLs: acls}
 	return set, cmp.Or(kernel.CheckName("user", info.User), mqttErr, err)
 }
 
@@ -149,7 +177,7 @@ func RuleSetFields(set *kernel.RuleSet) fields {
 	return fields{"tenant": set.Tenant, "name": set.User, "mqtt": info.MQTT, "acls": info.ACLs}
 }
 
-// MQTTPermission describes the MQTT rules of a kernel.RuleSet.
+// MQTTPermission describes the MQTT rules of a kernel.RuleSet in definitions.
 type MQTTPermission struct {
 	User  string     `json:"user"`
 	VHost string     `json:"vhost"`
@@ -164,17 +192,11 @@ func DescribeMQTTPermission(set *kernel.RuleSet) MQTTPermission {
 // Parse returns a set with the MQTT rules that info describes. Errors: CodeInvalid.
 func (info *MQTTPermission) Parse() (kernel.RuleSet, error) {
 	rules, err := parseMQTTRules(info.Rules)
-	return kernel.RuleSet{Tenant: info.VHost, User: info.User, HasMQTT: true, MQTT: rules}, cmp.Or(RequireKeys("rules", info.Rules == nil), err)
+	return kernel.RuleSet{Tenant: info.VHost, User: info.User, MQTT: rules}, cmp.Or(RequireKeys("rules", info.Rules == nil), err)
 }
 
-// MQTTPermissionFields returns the audit details of a user's MQTT rules.
-func MQTTPermissionFields(set *kernel.RuleSet) fields {
-	return fields{"tenant": set.Tenant, "name": set.User, "rules": DescribeMQTTRules(set.MQTT)}
-}
-
-// ReplaceMQTT returns the change that gives a user the MQTT rules of set, and keeps its ACLs.
-func ReplaceMQTT(set kernel.RuleSet) users.RuleChange {
-	return users.RuleChange{Tenant: set.Tenant, User: set.User, Edit: func(s *kernel.RuleSet) { s.HasMQTT, s.MQTT = set.HasMQTT, set.MQTT }}
+func replaceMQTT(set kernel.RuleSet) users.RuleChange {
+	return users.RuleChange{Tenant: set.Tenant, User: set.User, Edit: func(s *kernel.RuleSet) { s.MQTT = set.MQTT }}
 }
 
 func replaceACLs(set kernel.RuleSet) users.RuleChange {
@@ -188,12 +210,12 @@ type UserACLs struct {
 	Rules []ACL  `json:"rules"`
 }
 
-// addMQTTPermissions plans the users' MQTT rules. Invalid ones are replaced by a denial of all topics:
-// leaving them out would give the user all that its roles and permissions allow.
+// addMQTTPermissions plans the MQTT rules of users, who need not exist. Invalid ones are replaced by a denial of all
+// topics: leaving them out would give the user all that its roles and permissions allow.
 func (p *Plan) addMQTTPermissions(f *File) {
 	for i := range f.MQTTPermissions {
 		v := &f.MQTTPermissions[i]
-		if err := p.checkGrant(v.User, v.VHost); err != nil {
+		if err := cmp.Or(p.needVHost(v.VHost), kernel.CheckName("user", v.User)); err != nil {
 			p.check("MQTT permission", v.VHost, v.User, err)
 			continue
 		}
@@ -204,9 +226,10 @@ func (p *Plan) addMQTTPermissions(f *File) {
 		}
 		p.mqttPermissions = append(p.mqttPermissions, set)
 	}
+	slices.SortStableFunc(p.mqttPermissions, func(a, b kernel.RuleSet) int { return users.AnyUserFirst(a.User, b.User) })
 }
 
-// addACLs is addMQTTPermissions for ACLs, whose user need not exist.
+// addACLs is addMQTTPermissions for ACLs.
 func (p *Plan) addACLs(f *File) {
 	for _, v := range f.ACLs {
 		if err := cmp.Or(p.needVHost(v.VHost), kernel.CheckName("user", v.User)); err != nil {
@@ -215,8 +238,8 @@ func (p *Plan) addACLs(f *File) {
 		}
 		acls, err := parseACLs(v.Rules)
 		if err = cmp.Or(RequireKeys("rules", v.Rules == nil), err); err != nil {
-			p.check("ACLs", v.VHost, v.User, errors.New(err.Error()+"; the user is denied all queues, topics, groups and transactional IDs"))
-			acls = denyAll(kernel.ResourceTopic, kernel.ResourceGroup, kernel.ResourceTransactionalID)
+			p.check("ACLs", v.VHost, v.User, errors.New(err.Error()+"; the user is denied all queues, exchanges, topics, groups and transactional IDs"))
+			acls = denyAll(kernel.ResourceQueue, kernel.ResourceExchange, kernel.ResourceTopic, kernel.ResourceGroup, kernel.ResourceTransactionalID)
 		}
 		p.acls = append(p.acls, kernel.RuleSet{Tenant: v.VHost, User: v.User, ACLs: acls})
 	}
@@ -247,8 +270,8 @@ func (p *Plan) applyRules(ctx context.Context, sets []kernel.RuleSet, replace fu
 }
 
 func (p *Plan) applyMQTTPermissions(ctx context.Context) error {
-	return p.applyRules(ctx, p.mqttPermissions, ReplaceMQTT, func(set *kernel.RuleSet) {
-		p.by.record("mqtt_permission.set", MQTTPermissionFields(set))
+	return p.applyRules(ctx, p.mqttPermissions, replaceMQTT, func(set *kernel.RuleSet) {
+		p.by.record("mqtt_permission.set", fields{"tenant": set.Tenant, "name": set.User, "rules": DescribeMQTTRules(set.MQTT)})
 	})
 }
 

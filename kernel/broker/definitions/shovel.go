@@ -247,7 +247,7 @@ type ShovelParameter struct {
 
 // DescribeShovel returns the parameter that defines a shovel, with vhost in place of its tenant.
 func DescribeShovel(spec *shovel.Spec, vhost string) ShovelParameter {
-	return ShovelParameter{Parameter{vhost, ComponentShovel, spec.Name, spec.Parameters}, spec.User, spec.Stopped, nil}
+	return ShovelParameter{Parameter{vhost, ComponentShovel, spec.Name, spec.Parameters}, spec.Owner.User(), spec.Stopped, nil}
 }
 
 // addShovel plans a shovel of a definitions file.
@@ -259,10 +259,10 @@ func (p *Plan) addShovel(v *parameterImport) error {
 	if spec.Remote() {
 		v.Kept = nil // it stops with its user
 	}
-	if spec.Subject, err = p.ownerSubject(v.User, v.VHost, v.Kept); err != nil {
+	if spec.Owner, err = p.owner(v.User, v.VHost, v.Kept); err != nil {
 		return err
 	}
-	spec.User, spec.Stopped = v.User, bool(v.Stopped)
+	spec.Stopped = bool(v.Stopped)
 	p.shovels = append(p.shovels, inVHost[shovel.Spec]{v.VHost, spec})
 	return nil
 }

@@ -26,7 +26,7 @@ type Route struct {
 
 // DescribeRoute returns the JSON form of a route, with vhost in place of its tenant.
 func DescribeRoute(r *kernel.TopicRoute, vhost string) Route {
-	route := Route{r.Name, vhost, r.Topic, nil, r.Template, &r.QoS, r.Retain, r.DeadLetter, r.User, nil}
+	route := Route{r.Name, vhost, r.Topic, nil, r.Template, &r.QoS, r.Retain, r.DeadLetter, r.Owner.User(), nil}
 	if r.ToExchange {
 		route.Exchange = &r.Exchange
 	}
@@ -36,7 +36,8 @@ func DescribeRoute(r *kernel.TopicRoute, vhost string) Route {
 // Parse returns the route that r describes. It does not validate it.
 func (r *Route) Parse() kernel.TopicRoute {
 	topicRoute := kernel.TopicRoute{
-		Tenant: r.VHost, Name: r.Name, Topic: r.Topic, Template: r.Template, QoS: 1, Retain: r.Retain, DeadLetter: r.DeadLetter, User: r.User,
+		Tenant: r.VHost, Name: r.Name, Topic: r.Topic, Template: r.Template, QoS: 1, Retain: r.Retain, DeadLetter: r.DeadLetter,
+		Owner: kernel.NewOwner(r.User),
 	}
 	if r.Exchange != nil {
 		topicRoute.ToExchange, topicRoute.Exchange = true, *r.Exchange
@@ -53,11 +54,11 @@ func (r *Route) Parse() kernel.TopicRoute {
 // addRoute plans a route of a definitions file.
 func (p *Plan) addRoute(route *Route) error {
 	r := route.Parse()
-	subject, err := p.ownerSubject(r.User, r.Tenant, route.Kept)
+	owner, err := p.owner(route.User, r.Tenant, route.Kept)
 	if err := cmp.Or(topology.CheckRoute(&r), err); err != nil {
 		return err
 	}
-	r.Subject = subject
+	r.Owner = owner
 
 	for _, name := range []string{r.Topic, r.DeadLetter} {
 		if name != "" && !p.hasDestination(r.Tenant, name) {

@@ -76,8 +76,7 @@ func (f *finder) readableEnvelope(v *kernel.View) *envelope.Envelope {
 		return nil
 	}
 	x, ok := f.s.cfg.View.State().Exchange(f.client.Tenant().Name(), e.Exchange)
-	if !ok || x.Created != e.Created || !f.client.May(kernel.Read, topology.KindExchange, e.Exchange) ||
-		!f.client.Rights().MayKey(kernel.Read, e.Exchange, e.Keys[0]) {
+	if !ok || x.Created != e.Created || !f.client.Rights().MayReceiveKey(e.Exchange, e.Keys[0]) {
 		return nil
 	}
 	return &e

@@ -7,7 +7,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
-	"github.com/trivium-mq/trivium/kernel/rules/auth/pattern"
+	"github.com/trivium-mq/trivium/kernel/rules/access/pattern"
 )
 
 var descs []*prometheus.Desc

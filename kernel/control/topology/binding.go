@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
@@ -35,9 +36,9 @@ func checkBinding(b *kernel.Binding) error {
 // exchange type rejects. What it adds is BindingFor(b).
 func (c *Client) Bind(_ context.Context, b kernel.Binding) error {
 	var added bool
-	b = c.BindingFor(b)
-	err := c.changeBinding(b, func(ch *change, binding catalog.Binding) error {
-		added = false
+	asked := b
+	err := c.changeBinding(asked, func(ch *change, binding catalog.Binding) error {
+		added, b = false, binding.Binding
 		x, err := c.bindingSource(ch, &b)
 		if err != nil {
 			return err
@@ -46,8 +47,8 @@ func (c *Client) Bind(_ context.Context, b kernel.Binding) error {
 			return err
 		}
 
-		author, exists := ch.state.BindingAuthor(&binding)
-		if exists && !c.isNarrowed(b, author) {
+		old, exists := ch.state.StoredBinding(&binding)
+		if exists && decideBinding(c.s.view.Directory(), old).Allowed {
 			ch.found(bindingKey(&binding))
 			return nil
 		}
@@ -59,7 +60,9 @@ func (c *Client) Bind(_ context.Context, b kernel.Binding) error {
 		if exists { // this user may read all that it matches, and takes it over
 			ch.add(catalog.DropBinding{Binding: binding})
 		}
-		binding.Author = c.bindingAuthor(&b)
+		if b.Exchange == kernel.ExchangeTopic {
+			binding.Author, binding.ByRule = c.Owner(), c.Rights().NeedsMQTTRule(asked, b)
+		}
 		ch.add(catalog.PutBinding{Binding: binding})
 		if t, ok := ch.state.Topic(binding.Tenant, kernel.Plain, b.Queue); ok && !b.ToExchange {
 			ch.keep(t.ID)
@@ -77,10 +80,13 @@ func (c *Client) Bind(_ context.Context, b kernel.Binding) error {
 // Unbind removes a binding. A missing binding, source or destination is not an error.
 func (c *Client) Unbind(_ context.Context, b kernel.Binding) error {
 	var found bool
-	if !c.s.view.State().HasBinding(&catalog.Binding{Tenant: c.tenant.Name(), Binding: b}) {
-		b = c.BindingFor(b)
-	}
 	err := c.changeBinding(b, func(ch *change, binding catalog.Binding) error {
+		// The user's rights may have changed since the key was stored, with dots or as a filter.
+		binding.Binding = b
+		if exact, ok := routing.AsFilterBinding(b); ok && b.Exchange == kernel.ExchangeTopic && c.Rights().HasMQTTRules() && !ch.state.HasBinding(&binding) {
+			binding.Binding = exact
+		}
+
 		found = ch.state.HasBinding(&binding)
 		if !found {
 			return nil
@@ -96,15 +102,33 @@ func (c *Client) Unbind(_ context.Context, b kernel.Binding) error {
 	return err
 }
 
-// changeBinding authorizes a change of a binding and locks both its ends for reading.
+// BindingFor returns the binding that Bind adds for b; see access.Rights.BindingKey.
+func (c *Client) BindingFor(b kernel.Binding) kernel.Binding {
+	if b.Exchange == kernel.ExchangeTopic && c.Rights().HasMQTTRules() {
+		b, _ = c.Rights().BindingKey(b)
+	}
+	return b
+}
+
+// decideBinding says whether the rules of a binding's author leave it all that it matches.
+func decideBinding(dir *access.Directory, b *catalog.Binding) access.Decision {
+	if b.Exchange != kernel.ExchangeTopic {
+		return access.Decision{Allowed: true}
+	}
+	return dir.Author(b.Author, b.Tenant).Binding(b.Binding, b.ByRule)
+}
+
+// changeBinding authorizes a change of a binding and locks both its ends for reading. fn gets BindingFor(b).
 func (c *Client) changeBinding(b kernel.Binding, fn func(*change, catalog.Binding) error) error {
 	if err := checkBinding(&b); err != nil {
 		return err
 	}
 	return c.change(func(ch *change) error {
-		if err := c.allowBinding(&b); err != nil { // it depends on the exchange's type
+		b, d := c.Checker().Bind(b) // it depends on the exchange's type
+		if err := c.Enforce(d); err != nil {
 			return err
 		}
+
 		ch.rlock(lockExchange, b.Exchange)
 		if b.ToExchange {
 			ch.rlock(lockExchange, b.Queue)

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 )
 
@@ -20,15 +20,16 @@ const closeTimeout = 10 * time.Second
 // itself. Its methods are safe for concurrent use. A change that has begun is finished even
 // when its caller's context ends.
 type Client struct {
-	s        *Service
-	id       kernel.ConnectionID
-	identity kernel.Identity // its Grant is in grant
-	grant    atomic.Pointer[kernel.Grant]
-	info     kernel.ConnectionInfo
-	tenant   *metacache.Tenant
-	counters *kernel.TrafficCounters
-	operator bool // skips permission checks
-	rights   atomic.Pointer[Permissions]
+	s         *Service
+	id        kernel.ConnectionID
+	identity  kernel.Identity // its Grant is in grant
+	grant     atomic.Pointer[kernel.Grant]
+	info      kernel.ConnectionInfo
+	tenant    *metacache.Tenant
+	counters  *kernel.TrafficCounters
+	operator  bool              // skips permission checks
+	directory *access.Directory // replaces the current one if set; see ActorIn
+	rights    atomic.Pointer[Permissions]
 	// hadMQTTRules stays set, because subscriptions that only rules permit can outlast those briefly.
 	hadMQTTRules atomic.Bool
 	onDenial     atomic.Pointer[func(permission string, err error)]
@@ -66,32 +67,41 @@ func (s *Service) NewClient(identity kernel.Identity, info kernel.ConnectionInfo
 	return c, nil
 }
 
-// Actor returns a client that acts for a local user without a connection. If the user has no
-// access to the tenant, it has no permissions. Its traffic is not reported.
-func (s *Service) Actor(tenant *metacache.Tenant, user string) *Client {
-	return &Client{
-		s: s, identity: kernel.Identity{User: user, Tenant: tenant.Name()}, tenant: tenant,
+// Actor returns a client that acts for an owner without a connection. If the owner has no access to the
+// tenant, it has no permissions. Its traffic is not reported.
+func (s *Service) Actor(tenant *metacache.Tenant, owner kernel.Owner) *Client {
+	id := access.ParseSubject(owner.Subject(), tenant.Name())
+	c := &Client{
+		s: s, identity: kernel.Identity{User: id.User, Tenant: id.Tenant}, tenant: tenant, operator: owner == kernel.Unrestricted,
 		counters: &kernel.TrafficCounters{Discards: s.cfg.Discards}, done: make(chan struct{}),
 	}
-}
-
-// StoredActor is Actor for an auth.Subject.
-func (s *Service) StoredActor(tenant *metacache.Tenant, subject string) *Client {
-	id := auth.ParseSubject(subject, tenant.Name())
-	c := s.Actor(tenant, id.User)
 	c.grant.Store(id.Grant)
 	return c
 }
 
-// ProbeActor is Actor with the permissions that a connection of the user would have. Its methods named
-// Allow must not be called, because they would report denials.
-func (s *Service) ProbeActor(tenant *metacache.Tenant, user, clientID string, mqtt bool) *Client {
-	c := s.Actor(tenant, user)
+// ActorIn is Actor with the permissions of dir, or with the current ones if dir is nil.
+func (s *Service) ActorIn(dir *access.Directory, tenant *metacache.Tenant, owner kernel.Owner) *Client {
+	c := s.Actor(tenant, owner)
+	c.directory = dir
+	return c
+}
+
+// Probe returns a client without a connection, which decides requests as a connection of an identity would.
+func (s *Service) Probe(tenant *metacache.Tenant, id kernel.Identity, clientID string, mqtt bool) *Client {
+	c := s.Actor(tenant, access.OwnerOf(id))
 	c.info.ClientID = clientID
 	if mqtt {
 		c.info.Protocol = kernel.ProtocolMQTT
 	}
 	return c
+}
+
+// Owner returns the owner of what the client defines.
+func (c *Client) Owner() kernel.Owner {
+	if c.operator {
+		return kernel.Unrestricted
+	}
+	return access.OwnerOf(c.Identity())
 }
 
 // ID returns the connection's ID.

@@ -194,7 +194,7 @@ func (c *Client) redeclareShare(ch *change, g catalog.ShareGroup, q *QueueSpec) 
 func (c *Client) queue(q *QueueSpec) *kernel.Queue {
 	kq := &kernel.Queue{
 		Type: q.Type, Durable: q.Durable, AutoDelete: q.AutoDelete, Exclusive: q.Exclusive, Arguments: q.Arguments,
-		Declarer: c.declarer(), Implicit: q.Implicit,
+		Declarer: c.Owner(), Implicit: q.Implicit,
 	}
 	if q.Exclusive {
 		kq.Owner = c.id
@@ -209,18 +209,18 @@ func (c *Client) adoptTopic(ch *change, t *kernel.Topic, q *QueueSpec) error {
 	if t.Internal {
 		return locked(t.Tenant, q.Name)
 	}
-	if err := c.allowKeeping(t); err != nil {
+	if err := c.Enforce(c.Checker().Keep(t)); err != nil {
 		return err
 	}
 	if t.Log { // the declaration may change its retention and limit its length
-		if err := c.allowUnlessDenied(kernel.OpAlterConfigs, t.Name); err != nil {
+		if err := c.Enforce(c.Rights().UnlessQueueDenied(kernel.OpAlterConfigs, t.Name)); err != nil {
 			return err
 		}
 	}
 
 	// Its dead letters would carry what the MQTT topic of that name has put into the log.
-	if namesDeadLetterExchange(q.Arguments) && c.isGuardedAsMQTT(t.Name) {
-		if err := c.AllowMQTTName(kernel.Read, t.Name); err != nil {
+	if namesDeadLetterExchange(q.Arguments) && c.Checker().IsGuardedAsMQTT(t.Name) {
+		if err := c.Enforce(c.Rights().UnlessMQTTDenied(kernel.Read, t.Name)); err != nil {
 			return err
 		}
 	}
@@ -274,7 +274,7 @@ func (c *Client) declareShare(ch *change, addr kernel.ShareGroupAddress, q *Queu
 	if err := c.AllowTopic(addr.Kind, addr.Topic); err != nil {
 		return err
 	}
-	if err := c.denied(c.checkGroupACLs(addr)); err != nil {
+	if err := c.Enforce(c.Checker().UnlessGroupWithheld(addr)); err != nil {
 		return err
 	}
 

@@ -122,7 +122,7 @@ func (c *Client) DeleteExchange(_ context.Context, name string, ifUnused bool) e
 	if kernel.Reserved(name) {
 		return kernel.Errorf(kernel.CodeAccessRefused, "exchange", name, "exchange name '%s' contains reserved prefix 'amq.*'", name)
 	}
-	if err := c.Allow(kernel.Configure, KindExchange, name); err != nil {
+	if err := c.AllowOperation(kernel.OpDelete, KindExchange, name); err != nil {
 		return err
 	}
 

@@ -5,7 +5,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/users"
-	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
@@ -14,11 +14,9 @@ type ExchangeLogSpec struct {
 	Exchange string
 	// Topic is created if it is missing. Of an existing topic only the name is used.
 	Topic TopicSpec
-	// User is catalog.ExchangeLog.User for an operator. For other clients it defaults to their
-	// own user, and only an administrator may name another.
-	User string
-	// Subject is catalog.ExchangeLog.Subject, if an operator imports it. Others cannot set it.
-	Subject string
+	// Owner is the client's own if it is zero. Only an operator may give a kept or unrestricted one, and only
+	// an administrator another user.
+	Owner kernel.Owner
 }
 
 // DefaultLogTopic returns the name of an exchange's log topic unless another is chosen.
@@ -34,14 +32,9 @@ func CheckExchangeLog(exchange, topic string) error {
 
 // ExchangeLogRights returns the permissions of an exchange log, or nil if they do not allow reading
 // the exchange and writing to the topic, so that nothing is logged.
-func ExchangeLogRights(dir *auth.Directory, l *catalog.ExchangeLog) *auth.Rights {
-	if l.User == "" {
-		return dir.AllRights()
-	}
-
-	r := dir.StoredRights(cmp.Or(l.Subject, l.User), l.Tenant, "")
-	writes := mayWrite(r, l.Topic) && (!hasLevels(l.Topic) || r.MayName(kernel.Write, l.Topic))
-	if !writes || !r.MayExchange(kernel.Read, l.Exchange) {
+func ExchangeLogRights(dir *access.Directory, l *catalog.ExchangeLog) *access.Rights {
+	r := dir.OwnerRights(l.Owner, l.Tenant, "")
+	if !r.ExchangeLog(l.Exchange, l.Topic).Allowed {
 		return nil
 	}
 	return r
@@ -59,30 +52,22 @@ func (c *Client) allowExchangeLog(exchange, topic string) error {
 }
 
 // PutExchangeLog starts or replaces the log of an exchange, and reports whether there was none.
-// Replacing a log also needs the permissions to end it. The log of an administrator keeps that
-// user's permissions; see auth.Directory.KeptSubject. Errors: those of CheckExchangeLog and
+// Replacing a log also needs the permissions to end it. Errors: those of CheckExchangeLog and
 // CreateTopic, CodeNotFound, and CodePrecondition if the topic is a queue.
 func (c *Client) PutExchangeLog(spec ExchangeLogSpec) (created bool, err error) {
-	l := catalog.ExchangeLog{Tenant: c.tenant.Name(), Exchange: spec.Exchange, Topic: spec.Topic.Name, User: c.identity.User}
-	if c.operator {
-		l.User, l.Subject = spec.User, spec.Subject
-	} else if spec.User != "" && spec.User != l.User {
+	l := catalog.ExchangeLog{Tenant: c.tenant.Name(), Exchange: spec.Exchange, Topic: spec.Topic.Name, Owner: cmp.Or(spec.Owner, c.Owner())}
+	if !c.operator && l.Owner != c.Owner() {
 		if err := c.AllowTag(kernel.TagAdministrator); err != nil {
 			return false, err
 		}
-		l.User = spec.User
+		l.Owner = kernel.NewOwner(l.Owner.User())
 	}
 
-	if err := cmp.Or(users.CheckRunsAs("exchange log", l.User), CheckExchangeLog(l.Exchange, l.Topic), c.checkPartitions(spec.Topic)); err != nil {
+	if err := cmp.Or(users.CheckRunsAs("exchange log", l.Owner.User()), CheckExchangeLog(l.Exchange, l.Topic), c.checkPartitions(spec.Topic)); err != nil {
 		return false, err
 	}
 	if err := c.allowExchangeLog(l.Exchange, l.Topic); err != nil {
 		return false, err
-	}
-
-	// A log that starts out blocked follows its user, so that a later grant starts it.
-	if dir := c.s.view.Directory(); l.Subject == "" && ExchangeLogRights(dir, &l) != nil {
-		l.Subject = dir.KeptSubject(l.User, l.Tenant)
 	}
 
 	var topic *kernel.Topic
@@ -102,9 +87,6 @@ func (c *Client) PutExchangeLog(spec ExchangeLogSpec) (created bool, err error) 
 		}
 		if topic, err = c.logTopic(ch, spec.Topic, sameTopic); err != nil {
 			return err
-		}
-		if c.operator && sameTopic && l.Subject == "" && l.User == old.User {
-			l.Subject = old.Subject // importing an unchanged log keeps its permissions
 		}
 		ch.add(catalog.PutExchangeLog{Log: l})
 		return nil
@@ -129,7 +111,7 @@ func (c *Client) logTopic(ch *change, spec TopicSpec, inUse bool) (*kernel.Topic
 	if (IsQueue(ch.state, t) && !inUse && (!c.operator || !t.Log)) || !IsLog(t) {
 		return nil, kernel.Errorf(kernel.CodePrecondition, KindTopic, t.Name, "'%s' is a queue; an exchange log needs a topic of its own", t.Name)
 	}
-	if err := c.allowKeeping(t); err != nil {
+	if err := c.Enforce(c.Checker().Keep(t)); err != nil {
 		return nil, err
 	}
 

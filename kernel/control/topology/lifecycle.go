@@ -193,7 +193,7 @@ func (c *Client) Provision(name string) error {
 			return nil
 		}
 		group := ownGroup(c.tenant.Name(), name, kernel.Classic)
-		group.Creator = c.declarer()
+		group.Creator = c.Owner()
 		t := &kernel.Topic{Name: name, Partitions: 1, Retention: kernel.RetainDay, ExpiresAt: s.cfg.Now().Add(provisionalTTL).Truncate(time.Millisecond)}
 		return ch.createTopic(ch.creator(c, name).mark(t), group)
 	})
@@ -227,7 +227,7 @@ func (c *Client) KeepAsLog(name string) error {
 		if !IsTemporary(t) {
 			return nil
 		}
-		if err := c.allowKeeping(t); err != nil {
+		if err := c.Enforce(c.Checker().Keep(t)); err != nil {
 			return err
 		}
 		ch.add(catalog.PutTopic{Topic: keptAsLog(t)})

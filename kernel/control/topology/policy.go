@@ -86,7 +86,7 @@ var deletingSettings = []string{
 // policy's author changing the settings of that queue, or deleting what the policy would delete.
 func (s *Service) CheckPolicyDenials(p kernel.Policy) (err error) {
 	tenant, ok := s.view.Tenant(p.Tenant)
-	if !ok || p.Author == "" {
+	if !ok || p.Author == kernel.Unrestricted {
 		return nil
 	}
 
@@ -96,13 +96,13 @@ func (s *Service) CheckPolicyDenials(p kernel.Policy) (err error) {
 	}
 
 	p.Operator = false // both kinds match alike
-	state, author, set := s.view.State(), s.StoredActor(tenant, p.Author), policy.New([]*kernel.Policy{&p})
+	state, author, set := s.view.State(), s.Actor(tenant, p.Author), policy.New([]*kernel.Policy{&p})
 	state.TopicsOf(p.Tenant, func(t *kernel.Topic) {
 		state.ShareGroupsOf(t.ID, func(g *catalog.ShareGroup) {
 			q, name := metacache.Declaration(t, g), metacache.QueueName(g.Address)
 			for _, op := range ops {
-				if err == nil && q != nil && author.Rights().DeniesQueue(op, name) && set.Queue(name, q.Type).Policy != nil {
-					err = author.refused(op.String(), KindQueue, name)
+				if err == nil && q != nil && set.Queue(name, q.Type).Policy != nil {
+					err = author.refusal(author.Rights().UnlessQueueDenied(op, name))
 				}
 			}
 		})

@@ -1,7 +1,10 @@
 package topology
 
 import (
+	"time"
+
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 )
 
@@ -24,32 +27,64 @@ func (c *Client) MayPublish(table *routing.Table, p *ExchangePublish) bool {
 }
 
 func (c *Client) checkPublish(table *routing.Table, p *ExchangePublish) error {
-	if err := c.check(kernel.Write, KindExchange, p.Exchange); err != nil {
-		return err
-	}
-	if x, _, ok := table.Exchange(p.Exchange); ok && x.Internal {
+	checker := c.checkerOf(table)
+	if x, _, ok := table.Exchange(p.Exchange); ok && x.Internal && checker.Publisher(p.Exchange).Allowed {
 		return kernel.Errorf(kernel.CodeAccessRefused, "exchange", p.Exchange,
 			"cannot publish to internal exchange '%s' in vhost '%s'", p.Exchange, c.tenant.Name())
 	}
-	if err := c.checkKeys(table, p.Exchange, p.Key); err != nil {
-		return err
+	return c.refusal(p.Decide(checker))
+}
+
+// Decide returns the answer of the permissions to p.
+func (p *ExchangePublish) Decide(checker access.Checker) access.Decision {
+	d := checker.Publish(p.Exchange, p.Key)
+	if !d.Allowed {
+		return d
 	}
-	if err := c.checkKeys(table, p.Exchange, p.MoreKeys...); err != nil {
-		return err
+	if more := checker.Keys(p.Exchange, p.MoreKeys...); !more.Allowed {
+		return more
 	}
 
 	if p.Retain {
-		return c.checkRetain(p.Key)
+		return checker.Retain(p.Key)
 	}
-	return nil
+	return d
+}
+
+// checkerOf is Checker with the table that a publish is routed by.
+func (c *Client) checkerOf(table *routing.Table) access.Checker {
+	return access.Checker{Rights: c.Rights(), Table: table}
+}
+
+// AllowPublisher checks that the user may publish to an exchange with some key. It is for refusing a request
+// before its message is read.
+func (c *Client) AllowPublisher(exchange string) error {
+	return c.Enforce(c.Checker().Publisher(exchange))
+}
+
+// AllowKeys checks further keys of a publish that has passed AllowPublish.
+func (c *Client) AllowKeys(table *routing.Table, exchange string, keys ...string) error {
+	return c.Enforce(c.checkerOf(table).Keys(exchange, keys...))
 }
 
 // AllowRetain checks that a message to ExchangeTopic may be retained, if its key is permitted.
-func (c *Client) AllowRetain(key string) error { return c.denied(c.checkRetain(key)) }
+func (c *Client) AllowRetain(key string) error { return c.Enforce(c.Checker().Retain(key)) }
 
-func (c *Client) checkRetain(key string) error {
-	if kernel.KeyIsName(key) { // checkKeys also accepts it if it is permitted as a routing key
-		return c.checkName(key)
+// AllowMQTTPublish checks a publish to an MQTT topic.
+func (c *Client) AllowMQTTPublish(name string) error { return c.Enforce(c.Checker().MQTTName(name)) }
+
+// AllowReply checks an MQTT reply to a queue, or another write to it that needs no exchange.
+func (c *Client) AllowReply(queue string) error { return c.Enforce(c.Checker().Reply(queue)) }
+
+// MayPublishName reports whether AllowMQTTPublish would succeed, and for the address of a queue AllowReply too.
+func (c *Client) MayPublishName(name string) bool { return c.Checker().MQTTPublish(name).Allowed }
+
+// IsDeniedName reports whether the user definitely may not publish to an MQTT topic. It is false if
+// the permission cannot be determined, or if the login is no longer valid.
+func (c *Client) IsDeniedName(name string) bool {
+	if g := c.grant.Load(); g != nil && !g.Expires.IsZero() && !time.Now().Before(g.Expires) {
+		return false
 	}
-	return nil
+	checker := c.Checker()
+	return !checker.MQTTPublish(name).Allowed && checker.Rights.Definite()
 }

@@ -209,7 +209,7 @@ func (c *Client) PurgeQueue(_ context.Context, name string) (purged int64, err e
 		if metacache.QueueType(g.topic, g.ShareGroup) == kernel.Stream {
 			return kernel.Errorf(kernel.CodeNotImplemented, "queue", name, "queue.purge not supported by stream queues queue '%s' in vhost '%s'", name, c.tenant.Name())
 		}
-		if err := c.allowUnlessDenied(kernel.OpDelete, name); err != nil {
+		if err := c.Enforce(c.Rights().UnlessQueueDenied(kernel.OpDelete, metacache.QueueName(g.Address))); err != nil {
 			return err
 		}
 
@@ -267,7 +267,7 @@ func (c *Client) RewindGroup(_ context.Context, name string, to kernel.Position)
 		return kernel.Errorf(kernel.CodeInvalid, "position", "", "the position must be start, end, or a non-negative offset or time")
 	}
 	return c.withQueue(name, func(ctx context.Context, g shareGroup) error {
-		if err := c.allowRewind(g.Address); err != nil {
+		if err := c.AllowOperation(kernel.OpAlter, KindQueue, metacache.QueueName(g.Address)); err != nil {
 			return err
 		}
 		return c.s.ops(g).Rewind(ctx, to)

@@ -21,7 +21,7 @@ type creator struct {
 // not known, because the result is stored.
 func (ch *change) creator(c *Client, name string) creator {
 	r := c.Rights()
-	if r.MayExchange(kernel.Read, kernel.ExchangeTopic) && r.MayName(kernel.Read, name) {
+	if r.MQTT(kernel.Read, name).Allowed {
 		return creator{}
 	}
 	if err := r.Err(); err != nil {
@@ -63,7 +63,7 @@ func (c *Client) ReceiveMQTT(name string) error {
 	if err := c.AllowTag(kernel.TagAdministrator); err != nil {
 		return err
 	}
-	if err := cmp.Or(c.AllowOperation(kernel.OpAlter, KindQueue, name), c.denied(c.checkFilter(name))); err != nil {
+	if err := cmp.Or(c.AllowOperation(kernel.OpAlter, KindQueue, name), c.AllowTopic(kernel.Filter, name)); err != nil {
 		return err
 	}
 

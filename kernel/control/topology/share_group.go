@@ -10,6 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
@@ -23,18 +24,13 @@ import (
 // name and on the topic. Moving or deleting a group also requires configure on its queue name. An ACL
 // on the group ID replaces the permissions on the queue name, unless the group is a queue's own.
 
-// groupUse is what a request does with a share group.
-type groupUse struct {
-	group, topic kernel.Operation // that Kafka's ACLs must allow
-	moves        bool             // it changes the group's position
-}
-
+// What a request does with a share group.
 var (
-	describing = groupUse{group: kernel.OpDescribe, topic: kernel.OpDescribe}
-	consuming  = groupUse{group: kernel.OpRead, topic: kernel.OpRead}
-	rewinding  = groupUse{group: kernel.OpRead, topic: kernel.OpRead, moves: true}
+	describing = access.GroupUse{Group: kernel.OpDescribe, Topic: kernel.OpDescribe}
+	consuming  = access.GroupUse{Group: kernel.OpRead, Topic: kernel.OpRead}
+	rewinding  = access.GroupUse{Group: kernel.OpRead, Topic: kernel.OpRead, Queue: kernel.OpAlter}
 	// The next consumer of a deleted group creates it at another position.
-	deleting = groupUse{group: kernel.OpDelete, topic: kernel.OpDescribe, moves: true}
+	deleting = access.GroupUse{Group: kernel.OpDelete, Topic: kernel.OpDescribe, Queue: kernel.OpDelete}
 )
 
 // maxKafkaShareGroups limits the groups on a topic to which Kafka may add another.
@@ -54,25 +50,25 @@ type ShareGroupSpec struct {
 }
 
 // checkShareGroupID validates a group ID and checks the permission on it.
-func (c *Client) checkShareGroupID(use groupUse, name string) error {
+func (c *Client) checkShareGroupID(use access.GroupUse, name string) error {
 	if err := kernel.CheckName(KindGroup, name); err != nil {
 		return err
 	}
 	if (kernel.ShareGroupAddress{Group: name}).IsPrivate() {
 		return kernel.Errorf(kernel.CodeInvalidName, KindGroup, name, "group name '%s' is reserved", name)
 	}
-	return c.checkOperation(use.group, KindGroup, name)
+	return c.refusal(c.Checker().Operation(use.Group, KindGroup, name))
 }
 
 // shareGroupAddress authorizes a group on a topic and returns its address. If an MQTT shared
 // subscription created the group first, it reads the kernel.Linked topic of the same name.
-func (c *Client) shareGroupAddress(s *catalog.State, use groupUse, name string, id kernel.TopicID) (kernel.ShareGroupAddress, error) {
+func (c *Client) shareGroupAddress(s *catalog.State, use access.GroupUse, name string, id kernel.TopicID) (kernel.ShareGroupAddress, error) {
 	addr, err := c.checkShareGroup(s, use, name, id)
 	return addr, c.denied(err)
 }
 
 // checkShareGroup is shareGroupAddress for listings: it reports no denial.
-func (c *Client) checkShareGroup(s *catalog.State, use groupUse, name string, id kernel.TopicID) (addr kernel.ShareGroupAddress, err error) {
+func (c *Client) checkShareGroup(s *catalog.State, use access.GroupUse, name string, id kernel.TopicID) (addr kernel.ShareGroupAddress, err error) {
 	if err := c.checkShareGroupID(use, name); err != nil {
 		return addr, err
 	}
@@ -81,35 +77,18 @@ func (c *Client) checkShareGroup(s *catalog.State, use groupUse, name string, id
 		return addr, NoTopic(id.String())
 	}
 
-	onlyDescribes := use == describing && c.Rights().Grants(kernel.OpDescribe, kernel.ResourceTopic, t.Name) && !c.MayReadPlain(t.Name)
+	onlyDescribes := use == describing && c.Rights().OnlyDescribes(t.Name)
 	addr, _ = metacache.ExistingGroup(s, kernel.ShareGroupAddress{Tenant: t.Tenant, Group: name, Topic: t.Name}, func(a kernel.ShareGroupAddress) bool {
 		return a.Kind != kernel.Filter && (onlyDescribes || c.MayReadTopic(a.Kind, a.Topic))
 	})
-	return addr, cmp.Or(c.checkKafkaGroup(s, use, addr), c.checkOwner(t))
+	return addr, cmp.Or(c.refusal(c.decideKafkaGroup(s, use, addr)), c.checkOwner(t))
 }
 
-// checkKafkaGroup checks the permissions on a share group that a Kafka client names.
-func (c *Client) checkKafkaGroup(s *catalog.State, use groupUse, addr kernel.ShareGroupAddress) error {
-	if err := cmp.Or(c.checkOperation(use.group, KindGroup, addr.Group), c.checkGroupDenials(use.group, addr)); err != nil {
-		return err
-	}
-
+// decideKafkaGroup decides about a share group that a Kafka client names.
+func (c *Client) decideKafkaGroup(s *catalog.State, use access.GroupUse, addr kernel.ShareGroupAddress) access.Decision {
 	t, ok := s.Topic(addr.Tenant, kernel.Plain, addr.Topic)
 	isQueue := addr.IsOwn() && (!ok || t.Queue != nil || !t.Log)
-	if c.Rights().Grants(use.group, kernel.ResourceGroup, addr.Group) && (use == describing || !isQueue) {
-		if use.topic == kernel.OpRead {
-			return c.checkTopic(addr.Kind, addr.Topic)
-		}
-		return c.checkOperation(use.topic, KindTopic, addr.Topic)
-	}
-
-	if err := c.checkGroup(addr); err != nil || !use.moves {
-		return err
-	}
-	if use == deleting {
-		return c.checkOperation(kernel.OpDelete, KindQueue, metacache.QueueName(addr))
-	}
-	return c.checkOperation(kernel.OpAlter, KindQueue, metacache.QueueName(addr))
+	return c.Checker().KafkaGroup(use, addr, isQueue)
 }
 
 // openShareGroup returns a group after creating it or updating its delivery limit. Heartbeats
@@ -142,7 +121,7 @@ func (c *Client) openShareGroup(ctx context.Context, spec ShareGroupSpec, keep b
 		case !ok && ch.state.ShareGroupCount(spec.Topic) >= maxKafkaShareGroups:
 			return kernel.Errorf(kernel.CodeNotAllowed, KindGroup, spec.Group, "too many share groups on topic '%s' (limit %d)", addr.Topic, maxKafkaShareGroups)
 		case !ok:
-			return ch.createGroup(g.topic, catalog.ShareGroup{Address: addr, Start: spec.Start, AcquiredLimit: spec.MaxDeliveries, Arguments: spec.Arguments, Creator: c.declarer()})
+			return ch.createGroup(g.topic, catalog.ShareGroup{Address: addr, Start: spec.Start, AcquiredLimit: spec.MaxDeliveries, Arguments: spec.Arguments, Creator: c.Owner()})
 		case stale(g):
 			next := *g.ShareGroup
 			next.AcquiredLimit = spec.MaxDeliveries

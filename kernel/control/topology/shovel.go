@@ -8,10 +8,3 @@ const ShovelPrefix = metacache.ShovelKeyPrefix
 // ShovelKey returns the key of a shovel. With an empty name it is the prefix of a tenant's shovels,
 // which are deleted with the tenant.
 func ShovelKey(tenant, name string) string { return ShovelPrefix + tenant + "\x00" + name }
-
-// Operator is Actor for the operator, who has all permissions.
-func (s *Service) Operator(tenant *metacache.Tenant) *Client {
-	c := s.Actor(tenant, "")
-	c.operator = true
-	return c
-}

@@ -31,7 +31,7 @@ func (s *Service) HasTenant(name string) bool {
 }
 
 // MayEnter returns CodeAccessRefused unless the identity has access to its tenant, and
-// CodeNotFound if there is no such tenant. It may wait for an auth.Authorizer.
+// CodeNotFound if there is no such tenant. It may wait for an access.Authorizer.
 func (s *Service) MayEnter(id kernel.Identity) error {
 	if !s.HasTenant(id.Tenant) {
 		return NoTenant(id.Tenant)

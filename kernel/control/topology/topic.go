@@ -130,7 +130,7 @@ func (c *Client) changeTopic(op kernel.Operation, name, action string, fn func(*
 		if !ok || !IsLog(t) {
 			return NoTopic(name)
 		}
-		if err := c.allowKeeping(t); err != nil {
+		if err := c.Enforce(c.Checker().Keep(t)); err != nil {
 			return err
 		}
 

@@ -38,7 +38,7 @@ func CheckRoute(r *kernel.TopicRoute) error {
 		problem = "only a route to MQTT can retain messages"
 	case r.DeadLetter == r.Topic:
 		problem = "a route cannot dead-letter to its own topic"
-	case r.User == "":
+	case r.Owner.User() == "":
 		problem = "a route needs a user whose permissions apply"
 	default:
 		return nil
@@ -54,7 +54,7 @@ func (c *Client) AllowRoute(r *kernel.TopicRoute) error {
 	if r.ToExchange {
 		exchange = r.Exchange
 	}
-	if err := cmp.Or(c.Allow(kernel.Read, KindTopic, r.Topic), c.Allow(kernel.Write, KindExchange, exchange)); err != nil {
+	if err := cmp.Or(c.Allow(kernel.Read, KindTopic, r.Topic), c.AllowPublisher(exchange)); err != nil {
 		return err
 	}
 
@@ -67,7 +67,7 @@ func (c *Client) AllowRoute(r *kernel.TopicRoute) error {
 	if r.DeadLetter == "" {
 		return nil
 	}
-	if err := c.Allow(kernel.Write, KindTopic, r.DeadLetter); err != nil {
+	if err := c.Enforce(c.Checker().WriteLog(r.DeadLetter)); err != nil {
 		return err
 	}
 
@@ -81,21 +81,17 @@ func (c *Client) AllowRoute(r *kernel.TopicRoute) error {
 // PutRoute creates or replaces a route in the client's tenant. A new route starts at the end of
 // its topic unless fromStart is set; a replaced one keeps its position.
 //
-// The caller decides who may name r.User. That user needs the permissions of AllowRoute, unless
-// the client is an operator, which may create a route that starts out blocked and may set r.Subject.
-// The route of an administrator keeps that user's permissions. Errors: those of
+// The caller decides who may name r.Owner. That owner needs the permissions of AllowRoute, unless
+// the client is an operator, which may create a route that starts out blocked. Errors: those of
 // CheckRoute, CodeAccessRefused, CodeNotFound, CodeLimit, and CodePrecondition if the route
 // exists on another topic.
 func (c *Client) PutRoute(r kernel.TopicRoute, fromStart bool) (created bool, err error) {
 	r.Tenant = c.tenant.Name()
-	if err := cmp.Or(CheckRoute(&r), users.CheckRunsAs("route", r.User)); err != nil {
+	if err := cmp.Or(CheckRoute(&r), users.CheckRunsAs("route", r.Owner.User())); err != nil {
 		return false, err
 	}
-	if !c.operator || r.Subject == "" {
-		switch err := c.s.Actor(c.tenant, r.User).AllowRoute(&r); {
-		case err == nil:
-			r.Subject = c.s.view.Directory().KeptSubject(r.User, r.Tenant)
-		case !c.operator:
+	if !c.operator {
+		if err := c.s.Actor(c.tenant, r.Owner).AllowRoute(&r); err != nil {
 			return false, err
 		}
 	}
@@ -127,12 +123,6 @@ func (c *Client) PutRoute(r kernel.TopicRoute, fromStart bool) (created bool, er
 		created = !exists
 		if created {
 			return ch.createGroup(t, catalog.ShareGroup{Address: r.Address(), Owner: true, FromStart: fromStart, Route: &r})
-		}
-
-		unchanged := r
-		unchanged.Subject = old.Route.Subject
-		if c.operator && r.Subject == "" && unchanged == *old.Route {
-			r = unchanged // importing an unchanged route keeps its permissions
 		}
 
 		next := *old

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
 
@@ -222,7 +223,7 @@ func (m *Manager) verify(ctx context.Context, l *link, c *auth.Credentials) (ker
 		id.Grant.Generation = r.Revision
 	}
 
-	if n := len(auth.Subject(id)); n > maxSubject {
+	if n := len(access.Subject(id)); n > maxSubject {
 		return kernel.Identity{}, fmt.Errorf("the roles and permissions take %d bytes (limit %d)", n, maxSubject)
 	}
 	return id, nil

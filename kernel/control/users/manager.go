@@ -11,6 +11,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/audit"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
@@ -32,6 +33,8 @@ type Config struct {
 	Logins      auth.ThrottleLimits
 	// Authenticators verify the clients that are not local users; see Identify.
 	Authenticators []auth.Link
+	// Keepers has one for each kind of object that outlives an administrator.
+	Keepers []Keeper
 	// AwaitCaughtUp delays a Login on a node without a lease while its catalog catches up with
 	// a reachable leader. It may be nil.
 	AwaitCaughtUp func(context.Context) error
@@ -68,6 +71,10 @@ const changeTimeout = 30 * time.Second
 func (m *Manager) update(ctx context.Context, fn func(tx *controller.Tx) error) error {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
+	if p, ok := ctx.Value(previewKey{}).(*preview); ok {
+		return p.apply(ctx, m.cfg.Controller, fn)
+	}
+
 	_, err := m.cfg.Controller.Update(ctx, func(tx *controller.Tx) error {
 		tx.Lock("access")
 		return fn(tx)
@@ -119,7 +126,7 @@ type Admin struct {
 }
 
 // Directory returns an immutable snapshot of users and permissions.
-func (m *Manager) Directory() *auth.Directory { return m.cfg.View.Directory() }
+func (m *Manager) Directory() *access.Directory { return m.cfg.View.Directory() }
 
 // Bootstrap creates the default tenant and user in a new cluster and applies the configured
 // administrator. Call it at startup until it succeeds.

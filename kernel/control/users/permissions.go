@@ -5,7 +5,7 @@ import (
 	"context"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
@@ -97,7 +97,7 @@ func (m *Manager) DropTopicPermission(ctx context.Context, tenant, user, exchang
 // CheckPatterns returns CodeInvalid if a permission pattern is invalid.
 func CheckPatterns(patterns ...string) error {
 	for _, text := range patterns {
-		if err := auth.CheckPattern(text); err != nil {
+		if err := access.CheckPattern(text); err != nil {
 			return err
 		}
 	}

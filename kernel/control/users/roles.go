@@ -5,7 +5,7 @@ import (
 	"context"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
 )
@@ -75,7 +75,7 @@ func CheckRole(r *kernel.Role) error {
 		acls = append(acls, rule.ACLs)
 	}
 
-	if err := cmp.Or(auth.CheckMQTTRules(mqtt), auth.CheckACLs(acls...)); err != nil {
+	if err := cmp.Or(access.CheckMQTTRules(mqtt), access.CheckACLs(acls...)); err != nil {
 		return err
 	}
 	if entries > maxRoleEntries || len(r.Tags) > maxRoleEntries || len(r.Description) > maxDescription {

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
 )
@@ -46,7 +46,7 @@ const (
 
 // ChangeRules applies changes in their order, each atomically. They are durable on return and apply to
 // open connections immediately. After an error, the first ones may have been made. Errors:
-// CodeNotFound (tenant, or the user of MQTT rules), CodeInvalid, CodeInvalidName.
+// CodeNotFound (tenant), CodeInvalid, CodeInvalidName.
 func (m *Manager) ChangeRules(ctx context.Context, changes ...RuleChange) error {
 	for len(changes) > 0 {
 		var done int
@@ -91,13 +91,13 @@ func addRuleChanges(tx *controller.Tx, changes []RuleChange) (n int, err error) 
 
 // CheckRuleSet validates a user's rules. Errors: CodeInvalid, CodeInvalidName.
 func CheckRuleSet(set *kernel.RuleSet) error {
-	return cmp.Or(kernel.CheckName("user", set.User), auth.CheckMQTTRules(set.MQTT), auth.CheckACLs(set.ACLs))
+	return cmp.Or(kernel.CheckName("user", set.User), access.CheckMQTTRules(set.MQTT), access.CheckACLs(set.ACLs))
 }
 
 func ruleSetBytes(set *kernel.RuleSet) int {
 	size := ruleOverhead + len(set.Tenant) + len(set.User)
 	for i := range set.MQTT {
-		size += ruleOverhead + auth.MQTTRuleBytes(&set.MQTT[i])
+		size += ruleOverhead + access.MQTTRuleBytes(&set.MQTT[i])
 	}
 	for acl := range set.ACLs.All() {
 		size += ruleOverhead + len(acl.Name)
@@ -111,11 +111,13 @@ type UserACL struct {
 	kernel.ACL
 }
 
-// ACLs lists the ACLs of the users in a tenant, by user.
+// ACLs lists those ACLs of the users in a tenant that Kafka has, by user.
 func (m *Manager) ACLs(tenant string) (list []UserACL) {
 	m.cfg.View.State().RuleSetsOf(tenant, func(set *kernel.RuleSet) {
 		for acl := range set.ACLs.All() {
-			list = append(list, UserACL{set.User, acl})
+			if acl.Resource.IsKafka() {
+				list = append(list, UserACL{set.User, acl})
+			}
 		}
 	})
 	return list
@@ -162,28 +164,4 @@ func AnyUserFirst(a, b string) int {
 		return user
 	}
 	return cmp.Compare(key(a), key(b))
-}
-
-// MQTTCheck says whether an identity may read or write an MQTT topic, and why.
-type MQTTCheck struct {
-	auth.Decision
-	HasAccess bool // to the tenant
-	HasRules  bool // otherwise permissions and topic permissions have decided
-	Reserved  bool // no client may publish to the topic
-}
-
-// CheckMQTT reports whether an MQTT client may publish to a topic name (kernel.Write), or read all
-// that a name or filter matches (kernel.Read).
-func (m *Manager) CheckMQTT(id kernel.Identity, clientID string, act kernel.Action, name string) MQTTCheck {
-	r := m.cfg.View.Directory().MQTTRightsOf(id, clientID)
-	c := MQTTCheck{HasAccess: r != nil, HasRules: r.HasMQTTRules()}
-	switch {
-	case act == kernel.Write && (kernel.IsSystem(name) || kernel.IsShare(name) || kernel.HasWildcard(name)):
-		c.Reserved = true
-	case c.HasRules:
-		c.Decision = r.Decide(act, name)
-	default:
-		c.Allowed = r.MayExchange(act, kernel.ExchangeTopic) && r.MayName(act, name)
-	}
-	return c
 }

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
@@ -29,7 +30,7 @@ const TokenLifetime = 12 * time.Hour
 // and are not stored, so logging in works on any node, without a leader or disk space.
 // The signature covers the user's password hash: changing the password invalidates them.
 type Token struct {
-	User   string // for an external identity, its auth.Subject, a NUL and its expiry in Unix milliseconds
+	User   string // for an external identity, its access.Subject, a NUL and its expiry in Unix milliseconds
 	Issued int64  // Unix milliseconds
 	ID     string // random
 }
@@ -166,7 +167,7 @@ func (m *Manager) IssueToken(a *Account) (token, proof string, err error) {
 		if expires.IsZero() {
 			expires = now.Add(unverifiedLifetime)
 		}
-		u = &kernel.User{Name: fmt.Sprintf("%s\x00%d", auth.Subject(a.Identity("")), expires.UnixMilli())}
+		u = &kernel.User{Name: fmt.Sprintf("%s\x00%d", access.Subject(a.Identity("")), expires.UnixMilli())}
 	}
 
 	token, proof = IssueToken(m.cfg.Secret, u, now)
@@ -192,7 +193,7 @@ func (m *Manager) tokenAccount(u *kernel.User) (Account, error) {
 		return m.localAccount(u), nil
 	}
 	last := strings.LastIndexByte(u.Name, 0)
-	id := auth.ParseSubject(u.Name[:max(last, 0)], "")
+	id := access.ParseSubject(u.Name[:max(last, 0)], "")
 	expires, err := strconv.ParseInt(u.Name[last+1:], 10, 64)
 	if err != nil || id.Grant == nil || m.cfg.Now().UnixMilli() >= expires || m.Directory().Revoked(id) {
 		return Account{}, errInvalidToken

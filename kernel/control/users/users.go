@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
@@ -183,9 +184,22 @@ func (m *Manager) DropUser(ctx context.Context, name string) error {
 		if _, ok := tx.State.User(name); !ok {
 			return noUser(name)
 		}
+		m.keepOwned(tx, name)
 		tx.Add(catalog.DropUser{Name: name})
 		return nil
 	})
+}
+
+// A Keeper adds to the deletion of a user the ops that give each of its objects the owner that dir.Keep returns.
+// It may be called several times, and must lock what it changes.
+type Keeper func(tx *controller.Tx, dir *access.Directory, user string)
+
+// keepOwned lets an administrator's objects go on when tx deletes or disables that user.
+func (m *Manager) keepOwned(tx *controller.Tx, user string) {
+	dir := m.Directory().Next(tx.State)
+	for _, keep := range m.cfg.Keepers {
+		keep(tx, dir, user)
+	}
 }
 
 // Check validates spec as PutUser does. Errors: CodeInvalidName, CodeInvalid.
@@ -279,6 +293,7 @@ func (m *Manager) disableGuest(tx *controller.Tx, admin Admin) (disabled bool) {
 		return false
 	}
 
+	m.keepOwned(tx, auth.DefaultUser)
 	tx.Add(catalog.PutUser{User: kernel.User{Name: auth.DefaultUser, Quotas: guest.Quotas}})
 	if m.cfg.AnonymousUser != auth.DefaultUser { // otherwise the configuration relies on them
 		for _, tenant := range guestTenants(tx.State) {

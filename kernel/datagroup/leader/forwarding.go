@@ -26,7 +26,7 @@ const (
 // Forwarder gives stored records to the MQTT subscribers of their topic's name. It must be safe for
 // concurrent use.
 type Forwarder interface {
-	// HasSubscribers reports whether the records of an auth.Subject would reach anyone. certain is
+	// HasSubscribers reports whether the records of an access.Subject would reach anyone. certain is
 	// false while its permission is not known.
 	HasSubscribers(ctx context.Context, topic *kernel.Topic, subject string) (found, certain bool, err error)
 	// Forward returns once a stored batch has reached all subscribers. It checks the permission of

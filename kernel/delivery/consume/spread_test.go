@@ -335,7 +335,7 @@ func testRoute(t *testing.T, b *broker.Broker) {
 	q := newSpreadQueue(t, b, 2, topology.QueueSpec{})
 	s, _ := brokertest.AttachSession(t, brokertest.Connect(t, b), "routed", false, time.Hour)
 	in := brokertest.Subscribe(t, s, "out", 1)
-	_, err := q.c.PutRoute(kernel.TopicRoute{Name: "r", Topic: q.name, Template: "out", QoS: 1, User: "guest"}, false)
+	_, err := q.c.PutRoute(kernel.TopicRoute{Name: "r", Topic: q.name, Template: "out", QoS: 1, Owner: kernel.NewOwner("guest")}, false)
 	brokertest.Must(t, err)
 	brokertest.Must(t, q.c.AddPartitions(q.name, 6, false))
 	q.produce(2, 1)

@@ -66,7 +66,7 @@ func (a *attempt) publish(r *publish.Republisher, t *metacache.Tenant, from topo
 	}
 
 	if !state.Offered && !state.Held {
-		route.OfferToWatches()
+		route.Observe()
 	}
 	if route.Live && !state.Offered {
 		state.Offered = true

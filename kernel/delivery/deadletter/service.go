@@ -17,7 +17,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/delivery/publish"
-	"github.com/trivium-mq/trivium/kernel/rules/auth"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 )
 
@@ -69,16 +68,9 @@ func (s *Service) publishBatch(b *store.DeadLetterBatch) {
 	stale := s.cfg.Publish.AwaitLease(ctx) != nil // the view may lack the target
 	cancel()
 	t, ok := s.cfg.View.Tenant(b.Address.Tenant)
-	from := s.cfg.Topology.DeadLetterSender(b.Address)
-	readable := !ok || s.cfg.Topology.DeclarerMayRead(t, b.Address)
 
 	// The author comes from the batch, like the exchange: the view may have another policy by now.
-	if author := b.Limits.DeadLetterAuthor; author != "" {
-		from.Tenant = b.Address.Tenant
-		from.Authors = []string{author}
-		readable = readable && (!ok || s.cfg.Topology.AuthorMayRead(t, author, b.Address))
-	}
-
+	from, readable := s.cfg.Topology.DeadLetterSender(b.Address, b.Limits.DeadLetterAuthor)
 	r := s.cfg.Publish.NewRepublisher(s.ctx.Done(), publish.Eager)
 	for i := range b.Letters {
 		a := attempt{s: s, batch: b, index: i}
@@ -87,7 +79,7 @@ func (s *Service) publishBatch(b *store.DeadLetterBatch) {
 			a.retry()
 		case !ok:
 			a.drop()
-		case !readable:
+		case !readable.Allowed:
 			a.withhold(from)
 		default:
 			a.publish(r, t, from)
@@ -97,11 +89,11 @@ func (s *Service) publishBatch(b *store.DeadLetterBatch) {
 
 // ReportDenied counts and logs a dead letter that is kept because the permissions of
 // its declarer or of the authors of policies leave it without a target. Call it once per dead letter.
-func (s *Service) ReportDenied(tenant, declarer string, authorSubjects []string, queue, exchange, key string) {
-	user := auth.UserOf(declarer)
+func (s *Service) ReportDenied(tenant string, declarer kernel.Owner, policyAuthors []kernel.Owner, queue, exchange, key string) {
+	user := declarer.User()
 	var authors []string
-	for _, subject := range authorSubjects {
-		authors = append(authors, auth.UserOf(subject))
+	for _, author := range policyAuthors {
+		authors = append(authors, author.User())
 	}
 	s.denied.Add(1)
 	s.retries.Add(1)

@@ -7,7 +7,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/delivery/deadletter"
 	"github.com/trivium-mq/trivium/kernel/delivery/publish"
-	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 )
 
@@ -24,7 +24,7 @@ type round struct {
 	exchanges []string // of each append
 
 	last   *message // the last message that was released
-	rights *auth.Rights
+	rights *access.Rights
 }
 
 // move stores each message in its next level or, if it is due, in its queues. It returns
@@ -80,7 +80,7 @@ func (r *round) release(m *message) {
 		return
 	case m.DeadLetter && !route.Routed && (m.Denied > 0 || r.publisher.Denied(r.t, due)):
 		if m.Denied == 0 && len(due.Deaths) > 0 {
-			r.s.cfg.DeadLetters.ReportDenied(r.t.Name(), m.User, m.Authors, due.Deaths[0].Queue, m.Exchange, m.Keys[0])
+			r.s.cfg.DeadLetters.ReportDenied(r.t.Name(), m.Owner, m.Authors, due.Deaths[0].Queue, m.Exchange, m.Keys[0])
 		}
 		delay := int64(deniedDelay) << min(m.Denied, deniedDoublings)
 		m.Denied++
@@ -98,7 +98,7 @@ func (r *round) release(m *message) {
 
 	route.Offer()
 	route.OfferToLogs()
-	route.OfferToWatches()
+	route.Observe()
 	for _, a := range appends {
 		r.add(m, a)
 	}
@@ -128,15 +128,11 @@ func (r *round) dueMessage(m *message) *publish.Message {
 }
 
 // rightsOf returns the current permissions of a message's sender.
-func (r *round) rightsOf(m *message) *auth.Rights {
+func (r *round) rightsOf(m *message) *access.Rights {
 	last := r.last
 	r.last = m
-	switch dir := r.s.cfg.View.Directory(); {
-	case last != nil && m.User == last.User && m.Client == last.Client && m.Unrestricted == last.Unrestricted:
-	case m.Unrestricted:
-		r.rights = dir.AllRights()
-	default:
-		r.rights = dir.StoredRights(m.User, r.t.Name(), m.Client)
+	if last == nil || m.Owner != last.Owner || m.Client != last.Client {
+		r.rights = r.s.cfg.View.Directory().OwnerRights(m.Owner, r.t.Name(), m.Client)
 	}
 	return r.rights
 }

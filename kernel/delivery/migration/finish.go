@@ -303,7 +303,7 @@ func (v *verdict) open(ctx context.Context) error {
 // The report has only the names and states. Errors: CodeAccessRefused, and CodePrecondition if a named topic
 // is not being migrated.
 func (s *Service) Abort(ctx context.Context, req *Request) (*Report, error) {
-	client, err := s.cfg.Shovels.Client(&shovel.Spec{Tenant: req.Tenant, User: req.User})
+	client, err := s.cfg.Shovels.Client(&shovel.Spec{Tenant: req.Tenant, Owner: kernel.NewOwner(req.User)})
 	if err != nil {
 		return nil, err
 	}

@@ -6,10 +6,8 @@ import (
 	"sync/atomic"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/control/audit"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
-	"github.com/trivium-mq/trivium/kernel/control/users"
-	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
@@ -26,9 +24,9 @@ type logMatch struct {
 
 // logAccess holds the permissions of a log's user.
 type logAccess struct {
-	dir       *auth.Directory
-	rights    *auth.Rights // nil if the user may not read the exchange or write to the topic
-	publishes bool         // the user may publish to the MQTT topic with the name of the log's topic
+	dir       *access.Directory
+	rights    *access.Rights // nil if the user may not read the exchange or write to the topic
+	publishes bool           // the user may publish to the MQTT topic with the name of the log's topic
 }
 
 // exchangeLogs applies the permissions of the logs' users. It is safe for concurrent use.
@@ -37,7 +35,7 @@ type exchangeLogs struct {
 	withheld atomic.Uint64
 }
 
-func (logs *exchangeLogs) accessOf(dir *auth.Directory, l *routing.ExchangeLog) *logAccess {
+func (logs *exchangeLogs) accessOf(dir *access.Directory, l *routing.ExchangeLog) *logAccess {
 	if v, ok := logs.access.Load(l); ok && v.(*logAccess).dir == dir {
 		return v.(*logAccess)
 	}
@@ -126,10 +124,9 @@ func (s *Service) WithheldFromLogs() uint64 { return s.logs.withheld.Load() }
 func (s *Service) reportWithheld(logs []*routing.ExchangeLog) {
 	for _, l := range logs {
 		s.logs.withheld.Add(1)
-		if s.denials.Admit(&users.Denial{By: audit.Actor{User: l.User}, Tenant: l.Tenant, Kind: topology.KindExchange, Name: l.Exchange}) {
-			s.cfg.Logger.Warn().Str("vhost", l.Tenant).Str("exchange", l.Exchange).Str("topic", l.Topic).Str("user", l.User).
-				Msg("permission denied: the user of an exchange log may not read a message or write to the topic; the message is not logged")
-		}
+		s.cfg.Discards.Add(kernel.DiscardOwnerDenied, 1, kernel.DiscardSource{
+			Tenant: l.Tenant, Exchange: l.Exchange, Queue: l.Topic, User: l.Owner.User(), Copy: true,
+		})
 	}
 }
 
@@ -148,7 +145,7 @@ func (o logInboxOutcome) Completed(token uint64, res kernel.Result) {
 func (p *Publisher) logReturned(route *resolvedRoute, r *kernel.Record, returned *func(), token uint64) error {
 	if route.logs.logged == 0 {
 		p.s.reportWithheld(route.logs.withheld)
-		p.offerToWatches(route, r)
+		p.observe(route, r)
 		return nil
 	}
 

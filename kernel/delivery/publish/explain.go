@@ -1,6 +1,7 @@
 package publish
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 )
 
@@ -53,15 +55,16 @@ func (s *Service) Explain(tenant string, p Probe) (*Explanation, error) {
 	x := &Explanation{}
 	m := routing.Match{Trace: &x.Trace}
 	msg := routing.Message{Key: p.Key, More: p.Options.Keys, Record: &r, Fields: p.Options.Fields, Draw: rand.Uint64(), System: kernel.IsSystem(p.Name)}
-	msg.Sender = topology.Sender{Rights: s.cfg.View.Directory().AllRights()}
+	rights := s.cfg.View.Directory().AllRights()
 	if p.User != "" {
-		c := s.cfg.Topology.ProbeActor(t, p.User, p.ClientID, p.Name != "")
-		x.Refused = refusal(c, table, &p)
+		checker := s.cfg.Topology.Probe(t, kernel.Identity{User: p.User, Tenant: tenant}, p.ClientID, p.Name != "").Checker()
+		x.Refused = refusal(checker, &p)
 		if x.Refused != "" {
 			return x, nil
 		}
-		msg.Sender = c.Sender()
+		rights = checker.Rights
 	}
+	msg.Sender = topology.Sender{Rights: rights}
 
 	switch queue, toQueue := strings.CutPrefix(p.Name, kernel.QueueAddressPrefix); {
 	case toQueue:
@@ -88,25 +91,39 @@ func (s *Service) Explain(tenant string, p Probe) (*Explanation, error) {
 		}
 	}
 
-	x.Skipped = explainSkips(tenant, x)
+	topic := cmp.Or(p.Name, kernel.NameOfKey(p.Key))
+	x.Skipped = explainSkips(tenant, x, rights, topic)
+	for _, w := range m.Withheld() {
+		x.Skipped = append(x.Skipped, explainWithheld(s.cfg.View.Directory(), tenant, topic, w))
+	}
 	return x, nil
 }
 
-// refusal says why c may not publish p, or returns "".
-func refusal(c *topology.Client, table *routing.Table, p *Probe) string {
-	switch {
-	case c.CheckAccess() != nil:
+// refusal says why a user may not publish p, or returns "".
+func refusal(checker access.Checker, p *Probe) string {
+	if checker.Rights == nil {
 		return fmt.Sprintf("User '%s' does not exist or has no permissions in this tenant.", p.User)
-	case p.Name != "" && !c.MayPublishName(p.Name):
-		return fmt.Sprintf("User '%s' may not publish to this MQTT topic. That needs an MQTT rule, or write permission on amq.topic and on the topic.", p.User)
-	case p.Name == "" && !c.MayPublish(table, &topology.ExchangePublish{Exchange: p.Exchange, Key: p.Key, MoreKeys: p.Options.Keys}):
-		return fmt.Sprintf("User '%s' may not publish to this exchange with this routing key.", p.User)
+	}
+
+	if p.Name != "" {
+		if d := checker.MQTTPublish(p.Name); !d.Allowed {
+			return fmt.Sprintf("User '%s' may not publish to this MQTT topic. That needs %s.", p.User, d.Explain())
+		}
+		return ""
+	}
+
+	publish := topology.ExchangePublish{Exchange: p.Exchange, Key: p.Key, MoreKeys: p.Options.Keys}
+	if d := publish.Decide(checker); !d.Allowed {
+		return fmt.Sprintf("User '%s' may not publish to this exchange with this routing key. That needs %s.", p.User, d.Explain())
+	}
+	if x, _, ok := checker.Table.Exchange(p.Exchange); ok && x.Internal {
+		return fmt.Sprintf("User '%s' may not publish to this exchange, because it is internal.", p.User)
 	}
 	return ""
 }
 
 // explainSkips describes the skips of x, except those of queues that it reaches in another way.
-func explainSkips(tenant string, x *Explanation) (list []ExplainedSkip) {
+func explainSkips(tenant string, x *Explanation, publisher *access.Rights, topic string) (list []ExplainedSkip) {
 	reached := map[string]bool{}
 	for _, t := range x.Topics {
 		reached[t.Name] = reached[t.Name] || t.Kind == kernel.Plain
@@ -115,7 +132,9 @@ func explainSkips(tenant string, x *Explanation) (list []ExplainedSkip) {
 	for _, skip := range x.Skips {
 		ofSubscribers := skip.Reason == routing.SkipPublishDenied || skip.Reason == routing.SkipSubscribers
 		if ofSubscribers || !reached[skip.Name] {
-			list = append(list, explainSkip(tenant, skip))
+			explained := explainSkip(tenant, skip)
+			explained.Decision = decideSkip(publisher, skip, topic)
+			list = append(list, explained)
 		}
 	}
 	return list

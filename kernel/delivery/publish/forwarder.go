@@ -18,9 +18,9 @@ const forwardDrainTime = time.Second
 // gap before a later batch. Durable targets drop a repeated batch by its deduplication ID.
 type forwarder struct{ s *Service }
 
-// sender returns the permissions of an auth.Subject in a topic's tenant.
+// sender returns the permissions of an access.Subject in a topic's tenant.
 func (f forwarder) sender(topic *kernel.Topic, subject string) topology.Sender {
-	return topology.Sender{Rights: f.s.cfg.View.Directory().StoredRights(subject, topic.Tenant, "")}
+	return topology.Sender{Rights: f.s.cfg.View.Directory().OwnerRights(kernel.NewOwner(subject), topic.Tenant, "")}
 }
 
 // HasSubscribers implements leader.Forwarder.

@@ -42,9 +42,9 @@ func (s *Service) holdBack(table *routing.Table, m *routing.Match, msg *routing.
 }
 
 func setSender(e *envelope.Envelope, from topology.Sender) {
-	e.User, e.Client, e.Unrestricted = from.Rights.Subject()
+	e.Owner, e.Client = from.Rights.Owner()
 	if from.DeadLetter {
-		e.User = from.Declarer
+		e.Owner = from.Declarer
 	}
 	e.DeadLetter = from.DeadLetter
 	e.Authors = from.Authors

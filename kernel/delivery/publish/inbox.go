@@ -157,7 +157,7 @@ func (p *Publisher) completion(route *resolvedRoute, traffic *exchangeCounters, 
 
 	var discards *kernel.Discards
 	alone := route.onlyInboxes() && !p.opt.Retain
-	if alone && route.skip.Reason == 0 && (reason == kernel.DiscardUnroutable || route.logs.logged == 0) {
+	if alone && !route.skips() && (reason == kernel.DiscardUnroutable || route.logs.logged == 0) {
 		discards = p.s.cfg.Discards
 	}
 	if o := p.outcome; o == nil || o.Completion != done || o.traffic != traffic || o.alone != alone || o.discards != discards || o.reason != reason {

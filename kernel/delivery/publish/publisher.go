@@ -78,7 +78,7 @@ func (s *Service) newPublisher(c *topology.Client, stop <-chan struct{}, done ke
 // no permissions, because readers were checked when they subscribed or bound. It supports only
 // ToTopic and Send.
 func (s *Service) System(t *metacache.Tenant, done kernel.Completion) *Publisher {
-	p := s.newPublisher(s.cfg.Topology.Actor(t, ""), s.ctx.Done(), done)
+	p := s.newPublisher(s.cfg.Topology.Actor(t, kernel.Owner{}), s.ctx.Done(), done)
 	p.client = nil
 	return p.Essential()
 }

@@ -181,8 +181,14 @@ func (r *Route) Offer() {
 	}
 }
 
-// OfferToWatches shows the message to watches, which do not count as targets.
-func (r *Route) OfferToWatches() { r.feed(r.to.watches) }
+// Observe shows the message to watches, which do not count as targets, and counts the bindings that it is
+// withheld from.
+func (r *Route) Observe() {
+	r.feed(r.to.watches)
+	if r.Routed { // otherwise the caller keeps or counts the message
+		r.s.reportWithheldBindings(r.tenant.Name(), r.to)
+	}
+}
 
 // OfferToLogs is Offer for the subscribers to the topics of exchange logs. It also counts the logs
 // that the message is withheld from.

@@ -37,7 +37,8 @@ type resolvedRoute struct {
 	logs         routeLogs
 	keyless      keylessTargets
 	byChannel    *resolvedRoute // see Publisher.spread
-	skip         routing.Skip   // see routing.Match.Skipped
+	withheld     []routing.Withheld
+	skipped      []routing.Skip // see routing.Match.Skipped
 }
 
 // targetsFor returns route.targets for the partitions that key selects.
@@ -193,7 +194,7 @@ func (s *Service) resolveKey(c *topology.Client, table *routing.Table, exchange,
 
 	p := s.compileFor(identityOf(c), table, m, partitionKey(exchange, key), nameAt(exchange, key))
 	p.key = key
-	p.skip = m.Skipped()
+	p.skipped, p.withheld = m.Skipped(), m.Withheld()
 	p.setLogs(logs)
 	p.addInboxes(s, m.Inboxes, m.Names)
 	p.noQueue = noQueue
@@ -249,7 +250,7 @@ func (s *Service) resolveName(c *topology.Client, table *routing.Table, name str
 	}
 
 	p := s.compileFor(identityOf(c), table, m, name, name)
-	p.skip = m.Skipped()
+	p.skipped, p.withheld = m.Skipped(), m.Withheld()
 	p.setLogs(logs)
 	p.addInboxes(s, m.Inboxes, m.Names)
 	p.traffic = s.countersOf(c.Tenant().Name(), kernel.ExchangeTopic)
@@ -338,7 +339,7 @@ func (d *dynamic) resolve(table *routing.Table, exchange, key string) *resolvedR
 	m := &d.match
 	noQueue := missesQueue(exchange, m)
 	logs := d.s.addLogs(&d.logs, table, m, &d.msg)
-	d.to = resolvedRoute{live: m.Live, watches: m.Watches, key: key, matched: len(m.Topics) + len(m.Live) + len(m.Delayed), noQueue: noQueue, skip: m.Skipped()}
+	d.to = resolvedRoute{live: m.Live, watches: m.Watches, key: key, matched: len(m.Topics) + len(m.Live) + len(m.Delayed), noQueue: noQueue, skipped: m.Skipped(), withheld: m.Withheld()}
 	if from, ok := d.msg.Sender.(topology.Sender); ok {
 		d.to.err = from.Rights.Err()
 	}

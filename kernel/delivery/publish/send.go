@@ -24,8 +24,8 @@ func (p *Publisher) send(route *resolvedRoute, r *kernel.Record, done kernel.Com
 	}
 
 	p.counters.Received(1, len(r.Value))
-	if route.skip.Reason != 0 {
-		p.reportSkip(route)
+	if len(route.skipped) > 0 {
+		p.reportSkips(route)
 	}
 	if len(route.logs.withheld) > 0 {
 		p.s.reportWithheld(route.logs.withheld)
@@ -44,7 +44,7 @@ func (p *Publisher) send(route *resolvedRoute, r *kernel.Record, done kernel.Com
 			p.s.cfg.Replies.Send(p.tenant.Name(), name, r, receipt, p.stop)
 		}
 	}
-	p.offerToWatches(route, r)
+	p.observe(route, r)
 
 	if j != nil {
 		j.Release()
@@ -58,8 +58,11 @@ func (p *Publisher) send(route *resolvedRoute, r *kernel.Record, done kernel.Com
 	return route.matched, nil
 }
 
-// offerToWatches shows a message to the watches of its route.
-func (p *Publisher) offerToWatches(route *resolvedRoute, r *kernel.Record) {
+// observe is Route.Observe for the current publish.
+func (p *Publisher) observe(route *resolvedRoute, r *kernel.Record) {
+	if len(route.withheld) > 0 {
+		p.s.reportWithheldBindings(p.tenant.Name(), route)
+	}
 	if len(route.watches) == 0 {
 		return
 	}

@@ -34,11 +34,11 @@ func (p *Publisher) ToQueue(name string, r *kernel.Record, token uint64) error {
 		return topology.NoQueue(p.tenant.Name(), name)
 	}
 
-	if !p.client.May(kernel.Write, topology.KindTopic, name) {
+	if d := p.client.Checker().WriteLog(name); !d.Allowed {
 		var m routing.Match
 		table.Route(&m, kernel.ExchangeDefault, &routing.Message{Key: name, Sender: p.client.Sender()})
 		if !slices.Contains(m.Topics, topic) {
-			return p.client.Allow(kernel.Write, topology.KindTopic, name)
+			return p.client.Enforce(d)
 		}
 	}
 

@@ -4,22 +4,38 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 )
 
 // unmatched reports whether the current publish has no destination other than exchange logs, and no
 // better reason than that to be counted under.
 func (p *Publisher) unmatched(route *resolvedRoute) bool {
-	return route.matched == 0 && !p.opt.Retain && route.skip.Reason == 0
+	return route.matched == 0 && !p.opt.Retain && !route.skips()
 }
 
-// reportSkip counts and logs a message that is kept from the queue or Kafka topic of its MQTT name,
-// or from a destination by a denial or a migration.
-func (p *Publisher) reportSkip(route *resolvedRoute) {
-	p.s.cfg.Discards.Add(discardReasonOf(route.skip.Reason), 1, kernel.DiscardSource{
-		Tenant: p.tenant.Name(), Queue: route.skip.Name, User: p.client.Identity().User,
-		Copy: route.matched > 0 || route.logs.logged > 0 || p.opt.Retain,
-	})
+// skips reports whether the message is counted for a destination that it is kept from.
+func (route *resolvedRoute) skips() bool { return len(route.skipped) > 0 || len(route.withheld) > 0 }
+
+// reportWithheldBindings counts and logs a message for each destination whose binding's author may not read it.
+func (s *Service) reportWithheldBindings(tenant string, route *resolvedRoute) {
+	for _, w := range route.withheld {
+		s.cfg.Discards.Add(kernel.DiscardOwnerDenied, 1, kernel.DiscardSource{
+			Tenant: tenant, Queue: w.Destination, Exchange: kernel.ExchangeTopic, Topic: route.name, User: w.Author.Owner.User(),
+			Copy: route.matched > 0 || route.logs.logged > 0,
+		})
+	}
+}
+
+// reportSkips counts and logs a message for each destination that it is kept from: by a denial or a migration, or
+// as the queue or Kafka topic of its MQTT name.
+func (p *Publisher) reportSkips(route *resolvedRoute) {
+	for _, skip := range route.skipped {
+		p.s.cfg.Discards.Add(discardReasonOf(skip.Reason), 1, kernel.DiscardSource{
+			Tenant: p.tenant.Name(), Queue: skip.Name, User: p.client.Identity().User,
+			Copy: route.matched > 0 || route.logs.logged > 0 || p.opt.Retain,
+		})
+	}
 }
 
 // discardReasonOf returns the reason under which a routing.Match.Skipped is counted.
@@ -40,6 +56,17 @@ type ExplainedSkip struct {
 	Name   string
 	Reason string // a sentence
 	Advice string // what lets the message through
+	// Decision is the answer of the permissions that causes the skip, or nil if none does.
+	Decision *access.Decision
+}
+
+// explainWithheld describes a destination of a message on an MQTT topic.
+func explainWithheld(dir *access.Directory, tenant, topic string, w routing.Withheld) ExplainedSkip {
+	d := dir.Author(w.Author.Owner, tenant).Message(topic, w.Author.ByRule)
+	return ExplainedSkip{
+		Name: w.Destination, Reason: "The MQTT rules of the user who created the binding to it deny this topic.",
+		Advice: "Allow that user to read the topic, or create the binding again as another user.", Decision: &d,
+	}
 }
 
 // explainSkip describes a skip in a tenant.
@@ -70,16 +97,28 @@ func explainSkip(tenant string, skip routing.Skip) ExplainedSkip {
 		x.Advice = "Subscribe to the exact name as a user with read permission on it, or publish to amq.topic."
 	case routing.SkipDenied:
 		x.Reason = "An ACL denies the publisher writing to this queue or Kafka topic."
-		x.Advice = "Remove the denial, which `trivium rule test USER topic NAME` shows."
+		x.Advice = "Remove the denial, which `trivium rule test USER queue NAME` shows."
 	case routing.SkipDeniedAsKey:
 		x.Reason = "Dots separate levels in AMQP, and an MQTT rule of the publisher denies the topic when it is read so. Only MQTT subscribers get the message."
 		x.Advice = "Publish to a topic without these dots, or give the denial an exception for this topic."
 	case routing.SkipMigrating:
 		x.Reason = "The topic is read-only during its migration from Kafka."
 		x.Advice = kernel.DiscardMigrating.Advice(&kernel.DiscardSource{Tenant: tenant, Queue: skip.Name})
-	case routing.SkipBindingAuthor:
-		x.Reason = "The MQTT rules of the user who created the binding to it deny this topic."
-		x.Advice = "Allow that user to read the topic, or create the binding again as another user."
 	}
 	return x
+}
+
+// decideSkip returns the answer that causes a skip for a publisher, or nil.
+func decideSkip(r *access.Rights, skip routing.Skip, topic string) *access.Decision {
+	switch skip.Reason {
+	case routing.SkipWriteDenied:
+		return new(r.Log(kernel.OpWrite, skip.Name))
+	case routing.SkipPublishDenied:
+		return new(r.MQTT(kernel.Write, skip.Name))
+	case routing.SkipDenied:
+		return new(r.UnlessQueueDenied(kernel.OpWrite, skip.Name))
+	case routing.SkipDeniedAsKey:
+		return new(r.UnlessDeniedAsKey(topic))
+	}
+	return nil
 }

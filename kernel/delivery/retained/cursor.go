@@ -149,7 +149,7 @@ func (s *Service) Browse(ctx context.Context, c *topology.Client, filter, after 
 			return err
 		}
 		for i := range list {
-			if m := &list[i]; m.Name != after && c.Rights().MayName(kernel.Read, m.Name) && !fn(m.Name, &m.Record) {
+			if m := &list[i]; m.Name != after && c.Rights().MayReceive(m.Name) && !fn(m.Name, &m.Record) {
 				return nil
 			}
 		}

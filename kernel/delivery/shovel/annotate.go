@@ -94,8 +94,10 @@ func setProperties(p *amqpmessage.Properties, spec *Spec) error {
 			return err
 		}
 	}
-	if _, ok := values["user_id"]; ok && spec.User != "" && string(p.UserID) != spec.User && !spec.Target.Remote() {
-		return fmt.Errorf("user_id is set to '%s', but the shovel's user is '%s'", p.UserID, spec.User)
+
+	user := spec.Owner.User()
+	if _, ok := values["user_id"]; ok && user != "" && string(p.UserID) != user && !spec.Target.Remote() {
+		return fmt.Errorf("user_id is set to '%s', but the shovel's user is '%s'", p.UserID, user)
 	}
 	return nil
 }

@@ -124,14 +124,14 @@ func (s *Service) change(ctx context.Context, tenant, name string, edit func(tx 
 // same and it has not finished, and each password for which the new URI has Redacted. A shovel that
 // lacks a password is stored as stopped.
 //
-// The caller decides who may name spec.User and who may reach other brokers. If authorize is set,
+// The caller decides who may name spec.Owner and who may reach other brokers. If authorize is set,
 // that user must now have the permissions that the shovel needs; otherwise it may start out
-// blocked. The local shovel of an administrator keeps that user's permissions. Errors: those of Spec.Check, CodeAccessRefused, CodeNotFound, CodeLimit.
+// blocked. Errors: those of Spec.Check, CodeAccessRefused, CodeNotFound, CodeLimit.
 func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created bool, err error) {
 	if err := spec.Check(); err != nil {
 		return false, err
 	}
-	if err := users.CheckRunsAs(kindShovel, spec.User); err != nil && spec.Subject == "" {
+	if err := users.CheckRunsAs(kindShovel, spec.Owner.User()); err != nil && !spec.IsMove() {
 		return false, err
 	}
 
@@ -144,7 +144,7 @@ func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created b
 	}
 
 	if authorize {
-		if err := s.authorize(&spec); err != nil {
+		if err := s.authorize(nil, &spec); err != nil {
 			return false, err
 		}
 	}
@@ -163,7 +163,6 @@ func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created b
 		next := spec
 		next.ID, next.Created = newID(), kernel.Now()
 		if old == nil {
-			s.keepPermissions(&next)
 			next.Stopped = next.Stopped || next.LacksPassword()
 			return &next, s.makeRoom(tx, &next)
 		}
@@ -173,10 +172,6 @@ func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created b
 		next.Stopped = next.Stopped || next.LacksPassword()
 		if err := next.inherit(old); err != nil {
 			return nil, err
-		}
-		s.keepPermissions(&next)
-		if !authorize && next.Subject == "" && next.User == old.User && sameJSON(next.Parameters, old.Parameters) {
-			next.Subject = old.Subject // importing an unchanged shovel keeps its permissions
 		}
 		return &next, nil
 	})
@@ -206,7 +201,7 @@ func (s *Service) makeRoom(tx *controller.Tx, spec *Spec) error {
 		case other.Parameters != nil:
 		case other.Result != nil:
 			finished = append(finished, other)
-		case other.User == spec.User:
+		case other.Owner.User() == spec.Owner.User():
 			moves++
 		}
 	}
@@ -215,7 +210,7 @@ func (s *Service) makeRoom(tx *controller.Tx, spec *Spec) error {
 	case len(all) >= maxShovels:
 		return kernel.Errorf(kernel.CodeLimit, kindShovel, spec.Name, "too many shovels in the tenant (limit %d)", maxShovels)
 	case spec.Parameters == nil && moves >= maxUserMoves:
-		return kernel.NewError(kernel.CodeLimit, "too many unfinished moves of user '%s' in the tenant (limit %d)", spec.User, maxUserMoves)
+		return kernel.NewError(kernel.CodeLimit, "too many unfinished moves of user '%s' in the tenant (limit %d)", spec.Owner.User(), maxUserMoves)
 	}
 
 	slices.SortFunc(finished, func(a, b *Spec) int { return a.Created.Compare(b.Created) })

@@ -8,6 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
@@ -40,17 +41,16 @@ func (s *Spec) nameIn(tenant string) string {
 
 // client returns a client with the current permissions of a shovel's user in a tenant.
 func (s *Service) client(spec *Spec, tenant string) (*topology.Client, error) {
+	return s.clientIn(nil, spec, tenant)
+}
+
+// clientIn is client with the permissions of dir, unless that is nil.
+func (s *Service) clientIn(dir *access.Directory, spec *Spec, tenant string) (*topology.Client, error) {
 	t, ok := s.cfg.View.Tenant(tenant)
 	if !ok {
 		return nil, topology.NoTenant(tenant)
 	}
-	if spec.User == "" {
-		return s.cfg.Topology.Operator(t), nil
-	}
-	c := s.cfg.Topology.Actor(t, spec.User)
-	if spec.Subject != "" {
-		c = s.cfg.Topology.StoredActor(t, spec.Subject)
-	}
+	c := s.cfg.Topology.ActorIn(dir, t, spec.Owner)
 	return c, c.CheckAccess()
 }
 
@@ -107,9 +107,9 @@ func locate(state *catalog.State, spec *Spec) kernel.Location {
 }
 
 // authorize checks the permissions of a shovel's user, as far as they do not depend on a message.
-func (s *Service) authorize(spec *Spec) error {
+func (s *Service) authorize(dir *access.Directory, spec *Spec) error {
 	if !spec.Source.Remote() {
-		if err := s.authorizeSource(spec); err != nil {
+		if err := s.authorizeSource(dir, spec); err != nil {
 			return err
 		}
 	}
@@ -119,7 +119,7 @@ func (s *Service) authorize(spec *Spec) error {
 		return nil
 	}
 
-	c, err := s.client(spec, e.Tenant)
+	c, err := s.clientIn(dir, spec, e.Tenant)
 	switch {
 	case err != nil:
 		return err
@@ -130,7 +130,7 @@ func (s *Service) authorize(spec *Spec) error {
 		_, _, err = s.queueFor(c, e.Queue)
 		return err
 	case e.Exchange != nil:
-		return c.Allow(kernel.Write, topology.KindExchange, *e.Exchange)
+		return c.AllowPublisher(*e.Exchange)
 	case e.Protocol == Kafka:
 		return c.Allow(kernel.Write, topology.KindTopic, e.Topic)
 	case e.Protocol == MQTT:
@@ -140,9 +140,9 @@ func (s *Service) authorize(spec *Spec) error {
 }
 
 // authorizeSource checks that a shovel's user may read its source in this cluster.
-func (s *Service) authorizeSource(spec *Spec) error {
+func (s *Service) authorizeSource(dir *access.Directory, spec *Spec) error {
 	e := &spec.Source
-	c, err := s.client(spec, e.Tenant)
+	c, err := s.clientIn(dir, spec, e.Tenant)
 	if err != nil {
 		return err
 	}

@@ -41,7 +41,7 @@ func (s *Service) SetMigrator(m Migrator) { s.migrator = m }
 // CodeInvalid, which does not quote the URI.
 func NewMigration(tenant, user, uri string) (*Spec, error) {
 	spec := &Spec{
-		Tenant: tenant, Name: MigrationName, User: user, Migration: &Migration{},
+		Tenant: tenant, Name: MigrationName, Owner: kernel.NewOwner(user), Migration: &Migration{},
 		Source: Endpoint{Protocol: Kafka, URIs: []string{uri}}, Target: Endpoint{Protocol: Kafka, Tenant: tenant},
 	}
 	if err := spec.Source.check("source"); err != nil {
@@ -64,7 +64,7 @@ func (s *Service) Client(spec *Spec) (*topology.Client, error) {
 // PutMigration creates, replaces or starts the shovel of a migration. Errors: those of Put, and
 // CodePrecondition if another shovel has its name.
 func (s *Service) PutMigration(ctx context.Context, spec *Spec) error {
-	if err := users.CheckRunsAs(kindShovel, spec.User); err != nil {
+	if err := users.CheckRunsAs(kindShovel, spec.Owner.User()); err != nil {
 		return err
 	}
 

@@ -1,9 +1,24 @@
 package shovel
 
-import "github.com/trivium-mq/trivium/kernel"
+import (
+	"cmp"
+	"encoding/json"
 
-// OutlivesUser reports whether a shovel that parameters define goes on when its user is deleted.
-func (s *Spec) OutlivesUser() bool { return s.Parameters != nil && (s.User == "" || s.Subject != "") }
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/controller"
+)
+
+// mayBeKept reports whether a shovel goes on when its owner is deleted as an administrator. One that connects to
+// another broker does not, so that deleting the user stops what leaves the cluster. Neither does a move.
+func (s *Spec) mayBeKept() bool { return s.Parameters != nil && !s.Remote() }
+
+// OutlivesUser reports whether a shovel would go on if its user were deleted now.
+func (s *Spec) OutlivesUser(dir *access.Directory) bool {
+	return (s.Parameters != nil && s.Owner == kernel.Unrestricted) || (s.mayBeKept() && dir.Outlives(s.Owner, s.Tenants()...))
+}
 
 // Tenants returns the tenants in which a shovel acts, possibly with duplicates.
 func (s *Spec) Tenants() []string {
@@ -16,30 +31,47 @@ func (s *Spec) Tenants() []string {
 	return tenants
 }
 
-// keepPermissions sets the Subject of a shovel that an administrator defines within this cluster. One that
-// connects to another broker follows its user, so that deleting the user stops what leaves the cluster.
-// So does one that starts out blocked, so that a later grant starts it.
-func (s *Service) keepPermissions(spec *Spec) {
-	if spec.Parameters != nil && !spec.Remote() && spec.Subject == "" && s.authorize(spec) == nil {
-		spec.Subject = s.cfg.View.Directory().KeptSubject(spec.User, spec.Tenants()...)
+// KeepOwned is a users.Keeper for shovels.
+func KeepOwned(tx *controller.Tx, dir *access.Directory, user string) {
+	tx.State.Values(topology.ShovelPrefix, func(key string, value []byte) {
+		spec, ok := decodeSpec(value)
+		if !ok || spec.Owner.User() != user || !spec.mayBeKept() {
+			return
+		}
+
+		spec.Owner, _ = dir.Keep(spec.Owner, spec.Tenants()...)
+		if encoded, err := json.Marshal(spec); err == nil { // it was decoded from JSON
+			tx.Lock(topology.ShovelKey(spec.Tenant, ""))
+			tx.Add(catalog.PutValue{Key: key, Value: encoded})
+		}
+	})
+}
+
+// Stops is topology.Service.Stops for shovels.
+func (s *Service) Stops(after *access.Directory) (list []topology.Stop) {
+	check := func(dir *access.Directory, spec *Spec) error {
+		return cmp.Or(checkOwner(dir, spec), s.authorize(dir, spec))
 	}
+	for _, spec := range s.specs(s.cfg.View.State(), topology.ShovelPrefix) {
+		if err := check(after, spec); err != nil && spec.Result == nil && check(s.cfg.View.Directory(), spec) == nil {
+			list = append(list, topology.Stop{Tenant: spec.Tenant, Kind: kindShovel, Name: spec.Name, User: spec.Owner.User(), Effect: "stops: " + err.Error()})
+		}
+	}
+	return list
 }
 
 // checkOwner returns CodeAccessRefused if a shovel connects to another broker, and its user was deleted
 // or disabled. A shovel between two other brokers needs no permission that would show this.
-func (s *Service) checkOwner(spec *Spec) error {
-	if !spec.Remote() || spec.User == "" {
+func checkOwner(dir *access.Directory, spec *Spec) error {
+	user := spec.Owner.User()
+	if !spec.Remote() || spec.Owner == kernel.Unrestricted || dir.IsAdministrator(user) {
 		return nil
 	}
 
-	dir := s.cfg.View.Directory()
-	if dir.IsAdministrator(spec.User) {
-		return nil
-	}
 	for _, tenant := range spec.Tenants() {
-		if dir.Rights(spec.User, tenant, "") != nil {
+		if dir.Rights(user, tenant, "") != nil {
 			return nil
 		}
 	}
-	return kernel.Errorf(kernel.CodeAccessRefused, kindShovel, spec.Name, "access to vhost '%s' refused for user '%s'", spec.Tenant, spec.User)
+	return kernel.Errorf(kernel.CodeAccessRefused, kindShovel, spec.Name, "access to vhost '%s' refused for user '%s'", spec.Tenant, user)
 }

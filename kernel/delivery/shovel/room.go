@@ -148,7 +148,7 @@ func (s *Service) room(ctx context.Context, spec *Spec, sample *shovelpb.Sample)
 // that depends on the message, and they are those of the last one that had to wait. It fails if the
 // target is missing or not permitted.
 func (s *Service) boundedTargets(ctx context.Context, spec *Spec, sample *shovelpb.Sample) (queues []boundedQueue, certain bool, err error) {
-	if err := s.authorize(spec); err != nil {
+	if err := s.authorize(nil, spec); err != nil {
 		return nil, false, err
 	}
 

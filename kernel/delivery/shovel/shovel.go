@@ -116,7 +116,7 @@ func (t *shovelTask) Admit(ctx context.Context) error {
 		return errReplaced
 	}
 
-	if err := t.s.checkOwner(t.spec); err != nil {
+	if err := checkOwner(t.s.cfg.View.Directory(), t.spec); err != nil {
 		return err
 	}
 
@@ -131,7 +131,7 @@ func (t *shovelTask) Admit(ctx context.Context) error {
 	if t.spec.Source.Remote() {
 		return nil
 	}
-	return t.s.authorizeSource(t.spec)
+	return t.s.authorizeSource(nil, t.spec)
 }
 
 // update changes the progress.
@@ -264,7 +264,7 @@ func (t *shovelTask) openLocalSource(ctx context.Context) (Source, error) {
 			return nil, err
 		}
 	}
-	if err := t.s.authorizeSource(t.spec); err != nil {
+	if err := t.s.authorizeSource(nil, t.spec); err != nil {
 		return nil, err
 	}
 

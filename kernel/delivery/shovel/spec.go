@@ -91,14 +91,10 @@ const (
 type Spec struct {
 	Tenant string `json:"tenant"`
 	Name   string `json:"name"`
-	// User owns the shovel. Its current permissions apply to the endpoints in this cluster, unless
-	// Subject is set. It is empty for the operator.
-	User string `json:"user"`
-	// Subject is the auth.Subject of User for a move of an external identity. For an administrator's
-	// shovel within this cluster, it has the permissions that User had when it set the shovel.
-	Subject string   `json:"subject,omitempty"`
-	Source  Endpoint `json:"source"`
-	Target  Endpoint `json:"target"`
+	// Owner's permissions apply to the endpoints in this cluster.
+	Owner  kernel.Owner `json:"owner"`
+	Source Endpoint     `json:"source"`
+	Target Endpoint     `json:"target"`
 
 	Until Until `json:"until,omitempty"`
 	Count int64 `json:"count,omitempty"`

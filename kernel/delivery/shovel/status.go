@@ -173,7 +173,7 @@ func (t *shovelTask) fault() error {
 			return err
 		}
 	}
-	if err := t.s.checkOwner(t.spec); err != nil {
+	if err := checkOwner(t.s.cfg.View.Directory(), t.spec); err != nil {
 		return err
 	}
 	return t.s.bindingFault(t.definition)

@@ -1,7 +1,6 @@
 package topicroute
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -69,7 +68,7 @@ func (r *routeTask) Admit(ctx context.Context) error {
 		return errors.New("the route was deleted")
 	}
 	if r.route != g.Route {
-		r.route, r.client = g.Route, r.s.cfg.Topology.StoredActor(r.tenant, cmp.Or(g.Route.Subject, g.Route.User))
+		r.route, r.client = g.Route, r.s.cfg.Topology.Actor(r.tenant, g.Route.Owner)
 		r.CloseTarget()
 	}
 	return r.client.AllowRoute(r.route)

@@ -66,7 +66,7 @@ type nodeFile struct {
 	Identity
 }
 
-const nodeFileFormat = 5
+const nodeFileFormat = 6
 
 const (
 	NodeFileName = "node.json"

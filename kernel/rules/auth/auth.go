@@ -1,6 +1,5 @@
-// Package auth implements password checks, SCRAM, login throttling and permission
-// matching, and defines the interfaces of external authenticators. It does no I/O; users and
-// permissions come from a Source.
+// Package auth implements password checks, SCRAM and login throttling, and defines the interfaces of external
+// authenticators. It does no I/O. Package access decides what an identity may do.
 package auth
 
 // The default user, made at the first start unless another administrator is

@@ -8,10 +8,10 @@ import (
 	"net/netip"
 	"regexp"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 )
 
 // Credentials are what a client presents at a login: a user name and password, a token, or a
@@ -84,7 +84,7 @@ func CheckAuthenticatorName(name string) error {
 
 // Grant returns the part of the claims that the link may grant.
 func (l *Link) Grant(c *Claims, from netip.Addr) *kernel.Grant {
-	_, delegated := l.Authenticator.(Authorizer)
+	_, delegated := l.Authenticator.(access.Authorizer)
 	return &kernel.Grant{
 		Roles: permitted(l.Allow.Roles, c.Roles), Tags: permitted(l.Allow.Tags, c.Tags), Rules: c.Rules,
 		Tenants: l.Allow.Tenants, RoleTags: l.Allow.Tags, Delegated: delegated,
@@ -95,7 +95,7 @@ func (l *Link) Grant(c *Claims, from netip.Addr) *kernel.Grant {
 // permitted returns the names that match a pattern, sorted so that equal grants have equal subjects.
 func permitted(patterns, names []string) (list []string) {
 	for _, name := range names {
-		if MatchAny(patterns, name) {
+		if access.MatchAny(patterns, name) {
 			list = append(list, name)
 		}
 	}
@@ -103,26 +103,13 @@ func permitted(patterns, names []string) (list []string) {
 	return slices.Compact(list)
 }
 
-// MatchAny reports whether name matches one of the patterns, in which "*" matches any text.
-func MatchAny(patterns []string, name string) bool {
-	return slices.ContainsFunc(patterns, func(p string) bool { return matchWildcard(p, name) })
-}
-
-// matchWildcard reports whether all of name matches a pattern in which "*" matches any text.
-func matchWildcard(pattern, name string) bool {
-	prefix, pattern, more := strings.Cut(pattern, "*")
-	if !more {
-		return name == prefix
-	}
-
-	name, ok := strings.CutPrefix(name, prefix)
-	for ok {
-		var part string
-		part, pattern, more = strings.Cut(pattern, "*")
-		if !more {
-			return strings.HasSuffix(name, part)
+// Authorizers returns those of the links that also decide permissions, by name.
+func Authorizers(links []Link) map[string]access.Authorizer {
+	authorizers := make(map[string]access.Authorizer)
+	for _, l := range links {
+		if a, ok := l.Authenticator.(access.Authorizer); ok {
+			authorizers[l.Name] = a
 		}
-		_, name, ok = strings.Cut(name, part)
 	}
-	return false
+	return authorizers
 }

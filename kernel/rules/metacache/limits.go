@@ -96,6 +96,7 @@ func LimitsUnder(policies *policy.Set, t *kernel.Topic, g *catalog.ShareGroup) *
 			l.DeadLetter = true
 			l.DeadLetterExchange = kernel.ExchangeDefault
 			l.DeadLetterKey = &r.DeadLetter
+			l.DeadLetterAuthor = kernel.Unrestricted
 		}
 	case CreatedByKafka(g):
 		// Policies may set no TTL or length limit: such a group must not block the topic's producers.

@@ -120,7 +120,7 @@ func shareGroupSize(t *kernel.Topic, g *catalog.ShareGroup) int64 {
 	}
 	n := shareGroupBytes + sharePartitionBytes*int64(t.Partitions) + 4*int64(len(g.Address.Group))
 	if g.Route != nil {
-		n += runnerBytes + int64(len(g.Route.Subject))
+		n += runnerBytes + int64(len(g.Route.Owner.Subject()))
 	}
 	return n + argumentCopies*kernel.ArgumentBytes(g.Arguments) + queueSize(g.Queue)
 }
@@ -136,7 +136,7 @@ func queueSize(q *kernel.Queue) int64 {
 func bindingSize(b *catalog.Binding) int64 {
 	levels := int64(strings.Count(b.Key, ".") + strings.Count(b.Key, "/"))
 	return bindingBytes + bindingLevelBytes*levels + 4*int64(len(b.Exchange)+len(b.Queue)+len(b.Key)) +
-		bindingArgumentCopies*kernel.ArgumentBytes(b.Arguments) + argumentCopies*int64(len(b.Author))
+		bindingArgumentCopies*kernel.ArgumentBytes(b.Arguments) + argumentCopies*int64(len(b.Author.Subject()))
 }
 
 // eachGrowth calls fn with the bytes by which changes grow or shrink the objects of a tenant. changes

@@ -90,7 +90,7 @@ func (u *update) apply(op catalog.Op) {
 		d.table = d.table.SetLog(op.Exchange, nil)
 	case catalog.PutBinding:
 		d := u.draft(op.Binding.Tenant)
-		d.table, _ = d.table.BindAs(op.Binding.Binding, op.Binding.Author)
+		d.table, _ = d.table.BindAs(op.Binding.Binding, routing.Author{Owner: op.Binding.Author, ByRule: op.Binding.ByRule})
 	case catalog.DropBinding:
 		d := u.draft(op.Binding.Tenant)
 		d.table, _ = d.table.Unbind(op.Binding.Binding)

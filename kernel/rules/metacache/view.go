@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
@@ -20,7 +21,7 @@ import (
 type View struct {
 	state     atomic.Pointer[catalog.State]
 	revision  atomic.Uint64
-	directory atomic.Pointer[auth.Directory]
+	directory atomic.Pointer[access.Directory]
 	tenants   atomic.Pointer[map[string]*Tenant] // copy on write
 	accounts  *account.Ledger
 
@@ -32,11 +33,11 @@ type View struct {
 // that anything may differ between before and after. It must not block or call Watch.
 type Watcher func(before, after *catalog.State, changes []catalog.Op)
 
-// New returns the view of an empty catalog. links are those of auth.NewDirectory.
+// New returns the view of an empty catalog. Those links that are authorizers decide about their identities.
 func New(links ...auth.Link) *View {
 	v, empty := &View{accounts: account.NewLedger()}, &catalog.State{}
 	v.state.Store(empty)
-	v.directory.Store(auth.NewDirectory(empty, links...))
+	v.directory.Store(access.NewDirectory(empty, auth.Authorizers(links)))
 	v.tenants.Store(&map[string]*Tenant{})
 	return v
 }
@@ -52,7 +53,7 @@ func (v *View) Revision() uint64 { return v.revision.Load() }
 
 // Directory returns the users and permissions. The pointer changes only when they do, so
 // results may be cached by it.
-func (v *View) Directory() *auth.Directory { return v.directory.Load() }
+func (v *View) Directory() *access.Directory { return v.directory.Load() }
 
 // Tenant returns a tenant. The value stays the same until the tenant is deleted.
 func (v *View) Tenant(name string) (*Tenant, bool) {

@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/rules/auth/pattern"
+	"github.com/trivium-mq/trivium/kernel/rules/access/pattern"
 	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
 )
 

@@ -9,7 +9,7 @@ import (
 
 // Limits returns the limits of a declared queue under the policies; see queuesettings.Limits.
 func (e Effective) Limits(q *kernel.Queue) kernel.Limits {
-	author := ""
+	author := kernel.Unrestricted
 	if e.Policy != nil { // operator policies cannot set a dead letter's address
 		author = e.Policy.Author
 	}

@@ -20,13 +20,13 @@ type value struct {
 	number int64
 	text   string
 	on     bool
-	author string // of the policy that it comes from
+	author kernel.Owner // of the policy that it comes from, or else kernel.Unrestricted
 }
 
 // Limits returns the limits of a valid declaration under the definition of its policies. Of two
 // numbers the smaller wins; otherwise the declaration takes precedence. Policy keys that the queue's
 // type lacks are ignored. author is kernel.Policy.Author.
-func Limits(q *kernel.Queue, definition []kernel.Argument, author string) kernel.Limits {
+func Limits(q *kernel.Queue, definition []kernel.Argument, author kernel.Owner) kernel.Limits {
 	l := kernel.NoLimits()
 	switch q.Type {
 	case kernel.Stream:
@@ -48,7 +48,7 @@ func Limits(q *kernel.Queue, definition []kernel.Argument, author string) kernel
 			continue
 		}
 
-		var v value
+		v := value{author: kernel.Unrestricted}
 		chosen := Find(q.Arguments, s.Name)
 		if p := s.inPolicy(definition, q.Type); p != nil && (chosen == nil || s.tighter(p.Value, chosen.Value)) {
 			chosen, v.author = p, author

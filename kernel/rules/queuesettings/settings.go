@@ -114,7 +114,9 @@ var table = []Setting{
 		Name: DeadLetterKey, Type: text, queues: classicAndQuorum, flags: compared | byPolicy,
 		apply: func(l *kernel.Limits, v value) {
 			l.DeadLetterKey = new(v.text)
-			l.DeadLetterAuthor = cmp.Or(v.author, l.DeadLetterAuthor)
+			if l.DeadLetter && v.author != kernel.Unrestricted {
+				l.DeadLetterAuthor = v.author
+			}
 		},
 	},
 	{

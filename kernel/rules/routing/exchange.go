@@ -12,7 +12,7 @@ type edge struct {
 	seed    uint64   // consistent hash
 	weight  uint32
 	options Options
-	author  string // see BindAs
+	author  Author // see BindAs
 }
 
 func newEdge(kind kernel.ExchangeType, b kernel.Binding) *edge {

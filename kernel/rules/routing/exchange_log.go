@@ -3,7 +3,10 @@ package routing
 import "github.com/trivium-mq/trivium/kernel"
 
 // ExchangeLog is catalog.ExchangeLog in a table. It is immutable.
-type ExchangeLog struct{ Tenant, Exchange, Topic, User, Subject string }
+type ExchangeLog struct {
+	Tenant, Exchange, Topic string
+	Owner                   kernel.Owner
+}
 
 // ReachedLog is the log of an exchange that a message has reached.
 type ReachedLog struct {
@@ -12,10 +15,10 @@ type ReachedLog struct {
 	keyed  bool   // topic permissions apply at the exchange
 }
 
-// Reader holds a user's topic permissions. *auth.Rights implements it.
+// Reader holds a user's right to read messages. *access.Rights implements it.
 type Reader interface {
-	MayKey(act kernel.Action, exchange, key string) bool
-	MayName(act kernel.Action, name string) bool
+	MayReceiveKey(exchange, key string) bool
+	MayReceive(topic string) bool
 }
 
 // SetLog sets the log of an exchange, or removes it if l is nil.
@@ -39,28 +42,21 @@ func (m *Match) addLog(e *exchange, msg *Message) {
 	}
 }
 
-// Readable reports whether r's topic permissions would let it receive msg from the exchange. msg
+// Readable reports whether r may receive msg from the exchange. msg
 // must be the message that was routed.
 func (l ReachedLog) Readable(msg *Message, r Reader) bool {
 	if !l.keyed {
 		return true
 	}
 	if l.Exchange == kernel.ExchangeTopic && msg.name != "" {
-		return r.MayName(kernel.Read, msg.name)
+		return r.MayReceive(msg.name)
 	}
 	for i := range msg.keys() {
-		if l.mayReadKey(msg.key(i), r) {
+		if r.MayReceiveKey(l.Exchange, msg.key(i)) {
 			return true
 		}
 	}
 	return false
-}
-
-func (l ReachedLog) mayReadKey(key string, r Reader) bool {
-	if l.Exchange == kernel.ExchangeTopic {
-		return r.MayName(kernel.Read, kernel.NameOfKey(key))
-	}
-	return r.MayKey(kernel.Read, l.Exchange, key)
 }
 
 // AddLogSubscribers adds to m the MQTT subscriptions to the name of a log's topic, as a binding to

@@ -29,11 +29,11 @@ type Sender interface {
 	// DeniedQueue reports whether an ACL denies it writing to a queue or Kafka topic. Unlike a missing
 	// permission, that also guards the bindings to it.
 	DeniedQueue(name string) bool
-	// AuthorMayRead reports whether the MQTT rules of the author of a policy or binding, if there are
-	// any, allow reading a message on an MQTT topic.
-	AuthorMayRead(tenant, author, name string) bool
+	// AuthorMayRead reports whether the MQTT rules of the author of a policy or binding leave it a message
+	// on an MQTT topic.
+	AuthorMayRead(tenant string, author Author, name string) bool
 	// WithAuthor returns a Sender that also needs the permissions of a policy's author.
-	WithAuthor(tenant, author string) Sender
+	WithAuthor(tenant string, author kernel.Owner) Sender
 }
 
 // Message is the input to routing.
@@ -106,9 +106,9 @@ func (m *Message) barred() bool {
 
 // readableBy reports whether the author of a policy or binding may take the message from
 // kernel.ExchangeTopic. One readable key is enough.
-func (m *Message) readableBy(tenant, author string) bool {
+func (m *Message) readableBy(tenant string, author Author) bool {
 	switch {
-	case author == "" || m.Sender == nil:
+	case author.Owner == kernel.Unrestricted || m.Sender == nil:
 		return true
 	case m.name != "":
 		return m.Sender.AuthorMayRead(tenant, author, m.name)
@@ -198,6 +198,10 @@ type Match struct {
 	// Logs lists the logs of the exchanges that the message reached. They are not routes, so their
 	// topics are not in Topics.
 	Logs []ReachedLog
+	// withheld lists what the message would have reached but for the rules of an author; see Withheld.
+	withheld []Withheld
+	denials  []Skip // see Skipped
+	omitted  map[omission]bool
 	// Trace may be set by the caller. Routing adds to it, and never resets it.
 	Trace *Trace
 
@@ -241,6 +245,7 @@ func (m *Match) reset() {
 	m.Replies = m.Replies[:0]
 	m.Dynamic = false
 	m.skip, m.skipped = Skip{}, nil
+	m.withheld, m.denials, m.omitted = nil, nil, nil
 	m.Delayed, m.Options = m.Delayed[:0], m.Options[:0]
 	m.topics.reset()
 	m.live.reset()
@@ -357,8 +362,8 @@ func (t *Table) traverse(m *Match, msg *Message) (atTopic Sender) {
 		if msg.hides(e, b) {
 			return
 		}
-		if !msg.readableBy(t.tenant, b.author) {
-			m.Trace.addSkip(SkipBindingAuthor, b.Queue)
+		if e.Name == kernel.ExchangeTopic && !msg.readableBy(t.tenant, b.author) {
+			m.withhold(t, b, msg)
 			return
 		}
 		if b.ToExchange {
@@ -426,10 +431,11 @@ func (t *Table) traverse(m *Match, msg *Message) (atTopic Sender) {
 
 		switch to := e.alternate; {
 		case matched > 0 || to.Exchange == "" || (msg.System && e.Name == kernel.ExchangeTopic):
-		case to.Author == "" || msg.Sender == nil:
+		case to.Author == kernel.Unrestricted || msg.Sender == nil:
 			m.Trace.addAlternate(e.Name, to.Exchange)
 			t.enter(m, to.Exchange)
-		case e.Name == kernel.ExchangeTopic && !msg.readableBy(to.Tenant, to.Author):
+		case e.Name == kernel.ExchangeTopic && !msg.readableBy(to.Tenant, Author{Owner: to.Author}):
+			m.addWithheld(Withheld{Destination: to.Exchange, Author: Author{Owner: to.Author}}, msg)
 		default:
 			m.redirects = append(m.redirects, redirect{to.Exchange, msg.Sender.WithAuthor(to.Tenant, to.Author)})
 		}

@@ -18,7 +18,6 @@ const (
 	SkipUnsubscribed                        // it gets publishes to kernel.ExchangeTopic only while an MQTT client consumes it
 	SkipPublishDenied                       // the sender may not publish to the MQTT topic, which has subscribers
 	SkipSubscribers                         // MQTT subscriptions have a wildcard, or may not read the queue of that name
-	SkipBindingAuthor                       // the MQTT rules of a binding's author deny the topic
 	SkipDenied                              // an ACL denies the sender writing to the queue
 	SkipDeniedAsKey                         // an MQTT rule denies the topic if its dots separate levels
 	SkipMigrating                           // the topic is kernel.Topic.Migrating, and the publish does not name it
@@ -30,14 +29,59 @@ type Skip struct {
 	Name   string // of the queue, Kafka topic or MQTT topic
 }
 
-// Skipped returns one destination that the message is kept from by a denial or a migration, or the queue or Kafka
-// topic of its MQTT name if it lacks a permission and no binding leads there. Otherwise it returns
-// the zero Skip.
-func (m *Match) Skipped() Skip {
-	if m.skipped != nil && m.topics.has(m.skipped) {
-		return Skip{}
+// Skipped returns the destinations that the message is kept from by a denial or a migration, and the queue or Kafka
+// topic of its MQTT name if it lacks a permission and no binding leads there. The caller may keep the result.
+func (m *Match) Skipped() []Skip {
+	skips := slices.Clone(m.denials)
+	if m.skipped != nil && !m.topics.has(m.skipped) {
+		skips = append(skips, m.skip)
 	}
-	return m.skip
+	return skips
+}
+
+// omission identifies a destination in Match.denials or Match.withheld.
+type omission struct {
+	name              string
+	withheld, isTopic bool
+}
+
+// omitOnce reports whether a destination is omitted for the first time. Several bindings may lead to it.
+func (m *Match) omitOnce(o omission) bool {
+	if m.omitted[o] {
+		return false
+	}
+	if m.omitted == nil {
+		m.omitted = map[omission]bool{}
+	}
+	m.omitted[o] = true
+	return true
+}
+
+// Withheld is a queue or an exchange that a binding or policy would lead to, if its author might read the message.
+type Withheld struct {
+	Destination string
+	Author      Author
+	topic       *Topic // nil for an exchange
+}
+
+// Withheld returns those that the message reaches in no other way. The caller may keep the result.
+func (m *Match) Withheld() []Withheld {
+	return slices.DeleteFunc(slices.Clone(m.withheld), func(w Withheld) bool { return w.topic != nil && m.topics.has(w.topic) })
+}
+
+// withhold records a binding whose author may not read the message.
+func (m *Match) withhold(t *Table, b *edge, msg *Message) {
+	w := Withheld{Destination: b.Queue, Author: b.author}
+	if !b.ToExchange {
+		w.topic, _ = t.topics.Get(b.Queue)
+	}
+	m.addWithheld(w, msg)
+}
+
+func (m *Match) addWithheld(w Withheld, msg *Message) {
+	if !msg.System && m.omitOnce(omission{name: w.Destination, withheld: true, isTopic: w.topic != nil}) {
+		m.withheld = append(m.withheld, w)
+	}
 }
 
 // skipDenied records a skip and returns true if an ACL keeps the message from a queue or Kafka topic.
@@ -75,7 +119,9 @@ func (m *Match) skipDeniedAsKey(e *exchange, msg *Message) bool {
 func (m *Match) addDenial(reason SkipReason, name string) {
 	name = strings.Clone(name) // a routing key may alias a network buffer
 	m.Trace.addSkip(reason, name)
-	m.skip, m.skipped = Skip{reason, name}, nil
+	if m.omitOnce(omission{name: name}) {
+		m.denials = append(m.denials, Skip{reason, name})
+	}
 }
 
 // enterByName adds t, the plain topic with the name of the message's MQTT topic, or records why the

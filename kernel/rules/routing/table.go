@@ -194,7 +194,7 @@ func (t *Table) PutExchange(x kernel.Exchange) *Table {
 	}
 	e.Exchange = x
 	e.kind = x.RoutingType()
-	e.alternate = Alternate{Exchange: x.Text(kernel.ArgAlternate)}
+	e.alternate = Alternate{Exchange: x.Text(kernel.ArgAlternate), Author: kernel.Unrestricted}
 	c.exchanges = c.exchanges.Put(x.Name, e)
 	return &c
 }
@@ -221,11 +221,19 @@ func (t *Table) Exchanges(fn func(kernel.Exchange)) {
 
 // Bind adds a binding. It reports false, and changes nothing, if an equal one
 // is there or an end is missing.
-func (t *Table) Bind(b kernel.Binding) (*Table, bool) { return t.BindAs(b, "") }
+func (t *Table) Bind(b kernel.Binding) (*Table, bool) {
+	return t.BindAs(b, Author{Owner: kernel.Unrestricted})
+}
 
-// BindAs is Bind for a binding that matches only the messages that its author may read; see
-// Sender.AuthorMayRead. An empty author may read all.
-func (t *Table) BindAs(b kernel.Binding, author string) (*Table, bool) {
+// Author is the user whose binding or policy takes messages from kernel.ExchangeTopic.
+type Author struct {
+	Owner  kernel.Owner
+	ByRule bool // see catalog.Binding
+}
+
+// BindAs is Bind for a binding that, at kernel.ExchangeTopic, matches only the messages that its author may
+// read; see Sender.AuthorMayRead.
+func (t *Table) BindAs(b kernel.Binding, author Author) (*Table, bool) {
 	e, ok := t.exchanges.Get(b.Exchange)
 	if !ok || !t.HasTarget(&b) || t.HasBinding(b) {
 		return t, false
@@ -324,8 +332,10 @@ func bindingID(b *kernel.Binding) string {
 // Alternate says where messages go that no binding of an exchange matches.
 type Alternate struct {
 	Exchange string // empty for nowhere
-	// Tenant and Author are those of the kernel.Policy that names Exchange, if one does.
-	Tenant, Author string
+	// Tenant and Author are those of the kernel.Policy that names Exchange. If the exchange's own argument
+	// does, Author is kernel.Unrestricted.
+	Tenant string
+	Author kernel.Owner
 }
 
 // SetAlternate sets the alternate of an exchange, unless its own argument names one.
@@ -336,7 +346,7 @@ func (t *Table) SetAlternate(exchange string, alternate Alternate) *Table {
 	}
 
 	if own := old.Text(kernel.ArgAlternate); own != "" {
-		alternate = Alternate{Exchange: own}
+		alternate = Alternate{Exchange: own, Author: kernel.Unrestricted}
 	}
 	if old.alternate == alternate {
 		return t

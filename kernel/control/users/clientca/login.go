@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
 
@@ -35,7 +36,7 @@ func (s *Store) subjectOf(c *auth.Credentials) (subject, error) {
 	name := s.cfg.Name(c.Chains[0][0])
 	a, err := s.current.Load().authorityOf(c.Chains)
 	// c.User differs from name if that has the form "tenant:user".
-	return subject{name, a, err == nil && auth.MatchAny(a.LocalUsers, name) && auth.MatchAny(a.LocalUsers, c.User)}, err
+	return subject{name, a, err == nil && access.MatchAny(a.LocalUsers, name) && access.MatchAny(a.LocalUsers, c.User)}, err
 }
 
 // roleLogin gives roles to the certificates of one authority.

@@ -24,6 +24,7 @@ import (
 	"golang.org/x/sync/singleflight"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
 
@@ -59,7 +60,7 @@ type Config struct {
 	Log          zerolog.Logger
 }
 
-// Backend implements auth.Authenticator and auth.Authorizer. It is safe for concurrent use.
+// Backend implements auth.Authenticator and access.Authorizer. It is safe for concurrent use.
 type Backend struct {
 	ctx    context.Context
 	cfg    Config
@@ -144,9 +145,9 @@ func (b *Backend) Authenticate(ctx context.Context, c *auth.Credentials) (*auth.
 
 var errNoAnswer = errors.New("the authentication service has not answered")
 
-// Decide implements auth.Authorizer. A shared caller gets the last answer, however old, while a new
+// Decide implements access.Authorizer. A shared caller gets the last answer, however old, while a new
 // one is fetched.
-func (b *Backend) Decide(q auth.Question, shared bool) (allowed bool, err error) {
+func (b *Backend) Decide(q access.Question, shared bool) (allowed bool, err error) {
 	failed, ok := b.failures.Peek(q.User)
 	if ok && !shared && time.Since(failed.(time.Time)) < failureRest {
 		return false, errNoAnswer
@@ -236,9 +237,9 @@ func (b *Backend) newRequest(address string, parameters url.Values) request {
 }
 
 // requestFor returns the request for a question, with the parameters that RabbitMQ sends.
-func (b *Backend) requestFor(q *auth.Question) request {
+func (b *Backend) requestFor(q *access.Question) request {
 	v := url.Values{"username": {q.User}, "vhost": {q.Tenant}, "tags": {q.Tags}}
-	if q.Resource == auth.ResourceTenant {
+	if q.Resource == access.ResourceTenant {
 		v.Set("ip", "unknown")
 		if q.Address.IsValid() {
 			v.Set("ip", q.Address.String())
@@ -249,7 +250,7 @@ func (b *Backend) requestFor(q *auth.Question) request {
 	v.Set("resource", string(q.Resource))
 	v.Set("name", q.Name)
 	v.Set("permission", q.Action.String())
-	if q.Resource != auth.ResourceTopic {
+	if q.Resource != access.ResourceTopic {
 		if q.ClientID != "" {
 			v.Set("client_id", q.ClientID)
 		}

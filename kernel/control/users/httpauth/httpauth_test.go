@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
 
@@ -33,7 +34,7 @@ func newBackend(t *testing.T, service http.HandlerFunc, change func(*Config)) *B
 	return b
 }
 
-var readQueue = auth.Question{User: "u", Tenant: "/", Resource: auth.ResourceQueue, Action: kernel.Read, Name: "q"}
+var readQueue = access.Question{User: "u", Tenant: "/", Resource: access.ResourceQueue, Action: kernel.Read, Name: "q"}
 
 // The parameters are those in the README of rabbitmq_auth_backend_http.
 func TestRequestsHaveRabbitMQsParameters(t *testing.T) {
@@ -55,13 +56,13 @@ func TestRequestsHaveRabbitMQsParameters(t *testing.T) {
 			t.Fatalf("claims = %v, %v; want two tags", claims, err)
 		}
 		check("/user?password=a%26b&username=u")
-		for want, q := range map[string]auth.Question{
+		for want, q := range map[string]access.Question{
 			"/vhost?ip=192.0.2.1&tags=a+b&username=u&vhost=v": {
-				User: "u", Tags: "a b", Tenant: "v", Resource: auth.ResourceTenant, Address: netip.MustParseAddr("192.0.2.1"),
+				User: "u", Tags: "a b", Tenant: "v", Resource: access.ResourceTenant, Address: netip.MustParseAddr("192.0.2.1"),
 			},
 			"/resource?name=q&permission=read&resource=queue&tags=&username=u&vhost=%2F": readQueue,
 			"/topic?name=x&permission=write&resource=topic&routing_key=a.b&tags=&username=u&variable_map.client_id=c&variable_map.username=u&variable_map.vhost=v&vhost=v": {
-				User: "u", Tenant: "v", ClientID: "c", Resource: auth.ResourceTopic, Action: kernel.Write, Name: "x", Key: "a.b",
+				User: "u", Tenant: "v", ClientID: "c", Resource: access.ResourceTopic, Action: kernel.Write, Name: "x", Key: "a.b",
 			},
 		} {
 			if !allows(b, q, false) {
@@ -159,7 +160,7 @@ func TestSharedCallersDoNotWaitForAHangingService(t *testing.T) {
 	}
 }
 
-func allows(b *Backend, q auth.Question, shared bool) bool {
+func allows(b *Backend, q access.Question, shared bool) bool {
 	allowed, _ := b.Decide(q, shared)
 	return allowed
 }

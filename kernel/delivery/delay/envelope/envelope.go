@@ -24,11 +24,11 @@ type Envelope struct {
 	Created  uint64   // kernel.Exchange.Created
 	Keys     []string // routing keys; at least one
 	TTL      int64    // milliseconds from due; negative if there is none
-	// The publisher's auth.Subject, whose permissions decide where the message may cross to MQTT.
-	User, Client string
-	Unrestricted bool
-	DeadLetter   bool
-	Authors      []string // topology.Sender.Authors
+	// The publisher and its client ID, whose permissions decide where the message may cross to MQTT.
+	Owner      kernel.Owner
+	Client     string
+	DeadLetter bool
+	Authors    []kernel.Owner // topology.Sender.Authors
 	// Denied counts how often permissions left the dead letter without a target.
 	Denied uint64
 	// Origin is where the message first waited, or zero while it does. It tells the copies that a failover
@@ -59,7 +59,7 @@ func (o Origin) appendTo(b []byte) []byte {
 // Encode returns the value of Header.
 func (e *Envelope) Encode() []byte {
 	b := codec.AppendInt(codec.AppendInt(codec.AppendInt(nil, e.Leave), e.Due), e.TTL)
-	b = codec.AppendFlags(codec.AppendString(codec.AppendString(b, e.User), e.Client), e.Unrestricted, e.DeadLetter)
+	b = codec.AppendFlags(codec.AppendString(codec.AppendString(b, e.Owner.Encode()), e.Client), e.DeadLetter)
 	b = codec.AppendUint(codec.AppendUint(b, e.Denied), e.Created)
 	b = e.Origin.appendTo(b)
 	b = codec.AppendUint(codec.AppendString(b, e.Exchange), uint64(len(e.Keys)))
@@ -69,7 +69,7 @@ func (e *Envelope) Encode() []byte {
 
 	b = codec.AppendUint(b, uint64(len(e.Authors)))
 	for _, author := range e.Authors {
-		b = codec.AppendString(b, author)
+		b = codec.AppendString(b, author.Encode())
 	}
 
 	b = codec.AppendUint(b, uint64(len(e.Logged)))
@@ -91,9 +91,9 @@ func Read(v *kernel.View) (e Envelope, ok bool) {
 	e.Leave = r.Int()
 	e.Due = r.Int()
 	e.TTL = r.Int()
-	e.User = r.String()
+	e.Owner = kernel.DecodeOwner(r.String())
 	e.Client = r.String()
-	r.Flags(&e.Unrestricted, &e.DeadLetter)
+	r.Flags(&e.DeadLetter)
 	e.Denied = r.Uint()
 	e.Created = r.Uint()
 	e.Origin = Origin{Due: r.Int(), Level: r.Int(), Offset: r.Int()}
@@ -103,7 +103,7 @@ func Read(v *kernel.View) (e Envelope, ok bool) {
 	}
 
 	for range r.Count() {
-		e.Authors = append(e.Authors, r.String())
+		e.Authors = append(e.Authors, kernel.DecodeOwner(r.String()))
 	}
 	for range r.Count() {
 		e.Logged = append(e.Logged, r.String())

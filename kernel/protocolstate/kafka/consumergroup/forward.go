@@ -5,7 +5,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	pb "github.com/trivium-mq/trivium/kernel/protocolstate/kafka/consumergroup/consumergrouppb"
-	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
@@ -37,7 +37,7 @@ func (s *Service) Ask(ctx context.Context, id kernel.Identity, clientHost string
 	}
 
 	resp, err := pb.NewConsumerGroupsClient(s.cfg.Router.At(home)).Forward(ctx, &pb.ForwardRequest{
-		Tenant: []byte(id.Tenant), User: []byte(auth.Subject(id)), Anonymous: id.Anonymous, ClientHost: clientHost, Request: request,
+		Tenant: []byte(id.Tenant), User: []byte(access.Subject(id)), Anonymous: id.Anonymous, ClientHost: clientHost, Request: request,
 	}, rpc.Once)
 	return resp.GetResponse(), err
 }
@@ -48,7 +48,7 @@ func (st *state) Forward(ctx context.Context, req *pb.ForwardRequest) (*pb.Forwa
 	if handle == nil {
 		return nil, kernel.NewError(kernel.CodePrecondition, "the group coordinator has no Kafka listener")
 	}
-	id := auth.ParseSubject(string(req.User), string(req.Tenant))
+	id := access.ParseSubject(string(req.User), string(req.Tenant))
 	id.Anonymous = req.Anonymous
 	response, err := (*handle)(ctx, id, req.ClientHost, req.Request)
 	return &pb.ForwardResponse{Response: response}, err

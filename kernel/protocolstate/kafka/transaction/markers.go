@@ -83,5 +83,5 @@ func (c *coordinator) deliverMarkers(k key, loc kernel.Location, req *datagroupp
 	}
 }
 
-// subjectOf returns the auth.Subject whose permissions let a transaction's records reach MQTT.
+// subjectOf returns the access.Subject whose permissions let a transaction's records reach MQTT.
 func subjectOf(r *pb.Record) string { return cmp.Or(string(r.Subject), string(r.User)) }

@@ -122,7 +122,7 @@ func decodeProducer(p *pb.Producer) Producer { return Producer{p.GetId(), int16(
 // Caller is a producer that uses a transactional ID.
 type Caller struct {
 	Tenant, User string
-	Subject      string // the auth.Subject of an external identity; empty for a local user
+	Subject      string // the access.Subject of an external identity; empty for a local user
 	ID           string // transactional ID
 	Producer     Producer
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/inbox"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session/sessionpb"
-	"github.com/trivium-mq/trivium/kernel/rules/auth/pattern"
+	"github.com/trivium-mq/trivium/kernel/rules/access/pattern"
 	"github.com/trivium-mq/trivium/storage/kv"
 )
 

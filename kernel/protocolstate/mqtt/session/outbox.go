@@ -11,7 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/delivery/publish"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session/sessionpb"
-	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 )
 
 // Wills and presence events enter a session's outbox in the commit that causes them, and leave
@@ -165,7 +165,7 @@ func (r *record) send(msg *sessionpb.Message) error {
 			return err
 		}
 
-		author := auth.ParseSubject(string(w.Subject), t.Name())
+		author := access.ParseSubject(string(w.Subject), t.Name())
 		author.Anonymous = w.Anonymous
 		if cfg.View.State().UserCreated(author.User) > r.Revision {
 			return kernel.Errorf(kernel.CodeAccessRefused, "user", author.User, "the user who set the will was deleted")

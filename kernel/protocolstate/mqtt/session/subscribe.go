@@ -295,7 +295,7 @@ func (sess *Session) isSuspended(s *subscription) bool {
 	}
 	addr := sess.shareGroup(s)
 	_, g := metacache.Lookup(sess.s.cfg.View.State(), addr)
-	return g != nil && g.Auto && sess.client.Rights().DeniesGroup(kernel.OpRead, addr)
+	return g != nil && g.Auto && !sess.client.Rights().UnlessGroupDenied(kernel.OpRead, addr).Allowed
 }
 
 // checkLimits returns CodeLimit unless the session may add sub, after which it would have count

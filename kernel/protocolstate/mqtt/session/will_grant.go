@@ -8,8 +8,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session/sessionpb"
 )
 
-// willSubject returns the auth.Subject that publishes the will of c to a topic. Errors: those of
-// auth.Rights.Err.
+// willSubject returns the access.Subject that publishes the will of c to a topic. Errors: those of
+// access.Rights.Err.
 func willSubject(c *topology.Client, topic string) ([]byte, error) {
 	r := c.Rights()
 	if r == nil || c.IsOperator() || (r.Delegated() && !(topology.Sender{Rights: r}).MayPublish(topic)) {

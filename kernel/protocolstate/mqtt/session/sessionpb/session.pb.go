@@ -450,7 +450,7 @@ type Will struct {
 	Retain         bool                   `protobuf:"varint,3,opt,name=retain,proto3" json:"retain,omitempty"`
 	Delay          int64                  `protobuf:"varint,4,opt,name=delay,proto3" json:"delay,omitempty"`
 	Expiry         int64                  `protobuf:"varint,5,opt,name=expiry,proto3" json:"expiry,omitempty"`
-	Subject        []byte                 `protobuf:"bytes,6,opt,name=subject,proto3" json:"subject,omitempty"` // an auth.Subject
+	Subject        []byte                 `protobuf:"bytes,6,opt,name=subject,proto3" json:"subject,omitempty"` // an access.Subject
 	Anonymous      bool                   `protobuf:"varint,7,opt,name=anonymous,proto3" json:"anonymous,omitempty"`
 	Protocol       string                 `protobuf:"bytes,8,opt,name=protocol,proto3" json:"protocol,omitempty"`
 	SetAt          int64                  `protobuf:"varint,20,opt,name=set_at,json=setAt,proto3" json:"set_at,omitempty"`                            // Unix milliseconds

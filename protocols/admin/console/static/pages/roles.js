@@ -1,4 +1,5 @@
 // Roles and external identities.
+import { accessChange, accessSubmitter } from "../access.js";
 import { path, request, useApi } from "../api.js";
 import { Badge, Button, Card, Empty, Link, List, Loaded, Muted, Page, Table, html, numberColumn } from "../components.js";
 import { confirm, openForm } from "../dialogs.js";
@@ -6,10 +7,15 @@ import { defaultVhost, navigate } from "../state.js";
 import { RuleList, RuleTest, parseACLs, parseMQTT, ruleFields } from "./rules.js";
 import { Tags } from "./users.js";
 
-const save = (role) => request("PUT", path`roles/${role.name}`, { body: role });
+/** Returns the function with which a form saves a role. */
+function roleSaver() {
+  const send = accessSubmitter();
+  return (role) => send("PUT", path`roles/${role.name}`, role);
+}
 
 /** Creates a role, or edits the description and tags of the given one. */
 function editRole(role) {
+  const save = roleSaver();
   openForm({
     title: role ? `Edit ${role.name}` : "Create a role",
     action: role ? "Save" : "Create",
@@ -28,13 +34,8 @@ function editRole(role) {
 }
 
 function deleteRole({ name }) {
-  confirm({
-    title: `Delete ${name}?`,
-    text: "Everyone with this role loses its permissions and tags, also on open connections.",
-    action: "Delete",
-    done: `Deleted ${name}.`,
-    run: () => request("DELETE", path`roles/${name}`).then(() => navigate("roles")),
-  });
+  const { text, run } = accessChange("Everyone with this role loses its permissions and tags, also on open connections.", "DELETE", path`roles/${name}`);
+  confirm({ title: `Delete ${name}?`, text, action: "Delete", done: `Deleted ${name}.`, run: () => run().then(() => navigate("roles")) });
 }
 
 export function Roles() {
@@ -56,6 +57,7 @@ const actions = { configure: "Configure", write: "Write", read: "Read" };
 
 /** Adds permissions to a role, or edits the given ones. The form has the first topic permission, and keeps the others. */
 function editPermissions(role, old) {
+  const save = roleSaver();
   const [topic, ...otherTopics] = old?.topics ?? [];
   const restricted = (values) => values.restrict;
   openForm({
@@ -83,10 +85,12 @@ function editPermissions(role, old) {
 function Permissions({ role }) {
   const remove = (old) => confirm({
     title: `Remove the permissions in ${old.vhost}?`,
-    text: "Connections that have no other permissions there are closed.",
     action: "Remove",
     done: "Removed the permissions.",
-    run: () => save({ ...role, permissions: role.permissions.filter((p) => p !== old) }),
+    ...accessChange("Connections that have no other permissions there are closed.", "PUT", path`roles/${role.name}`, {
+      ...role,
+      permissions: role.permissions.filter((p) => p !== old),
+    }),
   });
   const topics = (p) => p.topics.map((t) => html`<div>${t.exchange}: write <code>${t.write}</code>, read <code>${t.read}</code></div>`);
   const columns = [
@@ -120,6 +124,7 @@ export function Role({ args: [name] }) {
 
 /** Revokes the given identity, or asks for its name. */
 function revoke(identity) {
+  const send = accessSubmitter();
   openForm({
     title: identity ? `Revoke ${identity.name}?` : "Revoke an identity",
     text: "Its logins are refused and its connections are closed. Its MQTT sessions are deleted, with their wills and stored messages.",
@@ -127,7 +132,7 @@ function revoke(identity) {
     danger: true,
     fields: [!identity && { name: "name", label: "Name", placeholder: "ext:authenticator:name", required: true }],
     async submit({ name = identity.name }) {
-      await request("PUT", path`identities/${name}/revocation`);
+      await send("PUT", path`identities/${name}/revocation`);
       return `Revoked ${name}.`;
     },
   });

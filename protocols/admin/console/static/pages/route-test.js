@@ -37,7 +37,7 @@ function Result({ vhost, url, client }) {
     <${Loaded} result=${useApi(url, 0)}>${(r) => html`
       ${r.incomplete && html`<${Alert} tone="warning">The result is incomplete. Enter a client ID to look for one client’s subscriptions.<//>`}
       ${r.refused && html`<${Alert}>The publish is refused. ${r.refused}<//>`}
-      ${r.skipped.map((s) => html`<${Alert} tone="warning"><strong>Skipped ${s.name}.</strong> ${s.reason} ${s.advice}<//>`)}
+      ${r.skipped.map((s) => html`<${Alert} tone="warning"><strong>Skipped ${s.name}.</strong> ${s.reason} ${s.decision && `It needs ${s.decision}.`} ${s.advice}<//>`)}
       <${Card} title="Queues, topics and shared subscriptions">
         <${Table} columns=${destinations} rows=${r.destinations} empty=${html`<${Empty} title="None would store the message" />`} />
       <//>

@@ -1,16 +1,18 @@
 // The MQTT rules and ACLs of users and roles, and their test.
 import { useState } from "../lib/preact-hooks.js";
+import { accessChange, accessSubmitter } from "../access.js";
 import { path, request, useApi, withQuery } from "../api.js";
 import { Badge, Button, Card, Empty, Link, List, Loaded, Muted, Page, Table, html } from "../components.js";
 import { confirm, openForm, vhostField } from "../dialogs.js";
 import { defaultVhost } from "../state.js";
 
-const mqttLines = (rules) => (rules ?? []).flatMap((r) => [`${r.effect} ${r.access} ${r.filter}`, ...(r.except ?? []).map((filter) => `except ${filter}`)]);
+const denyOthers = "deny --others";
+const mqttLines = (rules) => (rules ?? []).flatMap((r) => [r.others ? denyOthers : `${r.effect} ${r.access} ${r.filter}`, ...(r.except ?? []).map((filter) => `except ${filter}`)]);
 const aclLines = (acls) => (acls ?? []).map((a) => `${a.effect} ${a.access} ${a.resource}${a.prefix ? "-prefix" : ""} ${a.name}`);
 const splitLines = (text) => text.split("\n").map((s) => s.trim()).filter(Boolean);
 
 /** Returns a line of text for each rule of a user, or of a role's entry. */
-export const ruleLines = ({ mqtt, acls }) => [...mqttLines(mqtt), ...aclLines(acls)];
+const ruleLines = ({ mqtt, acls }) => [...mqttLines(mqtt), ...aclLines(acls)];
 
 /** Returns the form fields mqtt and acls, which parseMQTT and parseACLs read. */
 export function ruleFields(old) {
@@ -21,23 +23,23 @@ export function ruleFields(old) {
       type: "textarea",
       value: mqttLines(old?.mqtt).join("\n"),
       placeholder: "allow readwrite dev/{username}/#\ndeny read dev/+/keys",
-      help: "One per line: allow or deny; read, write or readwrite; and a topic filter, which may contain {username} and {client_id}. “except FILTER” limits the denial above it.",
+      help: "One per line: allow or deny; read, write or readwrite; and a topic filter, which may contain {username} and {client_id}. “except FILTER” limits the denial above it, and “deny --others” denies every topic that no MQTT rule allows.",
     },
     {
       name: "acls",
-      label: "ACLs",
+      label: "Other rules",
       type: "textarea",
       value: aclLines(old?.acls).join("\n"),
-      placeholder: "allow read topic-prefix invoices.\nallow read group billing\ndeny delete topic *",
-      help: "One per line: allow or deny; an operation such as read, write, describe or all; topic, group, transactional_id or cluster, with -prefix for a prefix; and a name or *.",
+      placeholder: "allow all queue-prefix invoices.\nallow read group billing\ndeny delete topic *",
+      help: "One per line: allow or deny; an operation such as read, write, configure or all; queue, exchange, topic, group, transactional_id or cluster, with -prefix for a prefix; and a name or *.",
     },
   ];
 }
 
 export function parseACLs(text) {
   return splitLines(text).map((line) => {
-    const acl = line.match(/^(allow|deny) +(\w+) +(topic|group|transactional_id|cluster)(-prefix)?(?: +(.+))?$/);
-    if (!acl) throw new Error(`“${line}” is not an ACL.`);
+    const acl = line.match(/^(allow|deny) +(\w+) +(queue|exchange|topic|group|transactional_id|cluster)(-prefix)?(?: +(.+))?$/);
+    if (!acl) throw new Error(`“${line}” is not a rule.`);
     return { effect: acl[1], access: acl[2], resource: acl[3], prefix: Boolean(acl[4]), name: acl[5] };
   });
 }
@@ -47,7 +49,8 @@ export function parseMQTT(text) {
   for (const line of splitLines(text)) {
     const rule = line.match(/^(allow|deny) +(read|write|readwrite) +(.+)$/);
     const except = line.match(/^except +(.+)$/);
-    if (rule) rules.push({ effect: rule[1], access: rule[2], filter: rule[3] });
+    if (/^deny +(mqtt +)?--others$/.test(line)) rules.push({ effect: "deny", access: "readwrite", others: true });
+    else if (rule) rules.push({ effect: rule[1], access: rule[2], filter: rule[3] });
     else if (except && rules.length) (rules.at(-1).except ??= []).push(except[1]);
     else throw new Error(`“${line}” is not a rule.`);
   }
@@ -65,21 +68,20 @@ export function RuleList({ rules }) {
 
 /** Edits the given rules, or sets new ones. It asks for the user if none is given. */
 function editRules(user, old) {
+  const send = accessSubmitter();
   openForm({
     title: user ? `Rules of ${user}${old ? ` in ${old.vhost}` : ""}` : "Set rules",
-    text: "With MQTT rules, the user may use only the MQTT topics that one allows and none denies. ACLs add to permissions, and a denial overrides all of them.",
+    text: "A user may do what one of its rules, patterns or roles allows and none denies.",
     action: "Save",
     fields: [
       !user && { name: "name", label: "User", required: true, help: "* stands for everyone who has access to the tenant." },
       !old && vhostField(),
       ...ruleFields(old),
-      old?.mqtt && { name: "restrict", label: "Without MQTT rules, allow only the MQTT topics of the user’s roles", type: "checkbox", value: true },
     ],
-    async submit({ name = user, vhost = old.vhost, mqtt, acls, restrict }) {
+    async submit({ name = user, vhost = old.vhost, mqtt, acls }) {
       const url = path`rules/${vhost}/${name}`;
       if (!old && (await request("GET", url).catch(() => null))) throw new Error(`The user has rules in ${vhost} already. Edit those.`);
-      const rules = parseMQTT(mqtt);
-      await request("PUT", url, { body: { mqtt: rules.length > 0 || restrict ? rules : null, acls: parseACLs(acls) } });
+      await send("PUT", url, { mqtt: parseMQTT(mqtt), acls: parseACLs(acls) });
       return "Saved the rules.";
     },
   });
@@ -88,10 +90,9 @@ function editRules(user, old) {
 function removeRules({ user, vhost }) {
   confirm({
     title: `Remove the rules of ${user} in ${vhost}?`,
-    text: "Roles and other permissions decide again, which may allow more.",
     action: "Remove",
     done: "Removed the rules.",
-    run: () => request("DELETE", path`rules/${vhost}/${user}`),
+    ...accessChange("The user’s patterns and roles stay. Without these denials they may allow more.", "DELETE", path`rules/${vhost}/${user}`),
   });
 }
 
@@ -109,9 +110,32 @@ const editColumn = {
 export function UserRules({ user }) {
   const empty = html`<${Empty} icon="shield" title="No rules">Roles, permissions and the rules for all users decide.<//>`;
   return html`
-    <${Card} title="Rules" note="MQTT topics, Kafka topics, groups and transactional IDs that the user may or may not use, in every protocol."
+    <${Card} title="Rules" note="The user’s own rules on MQTT topics, queues, exchanges and Kafka’s resources."
       actions=${html`<${Button} icon="plus" onClick=${() => editRules(user)}>Set rules<//>`}>
       <${Loaded} result=${useApi(path`users/${user}/rules`)}>${(rows) => html`<${Table} columns=${[...ruleColumns, editColumn]} rows=${rows} empty=${empty} />`}<//>
+    <//>`;
+}
+
+/** All that applies to a user, from every source. */
+export function UserAccess({ user }) {
+  const source = (r) => (r.role ? html`Role <${Link} to=${["roles", r.role]}>${r.role}<//>` : r.user === user ? "The user" : "All users");
+  const tones = { allow: "good", deny: "warn", narrow: "neutral" };
+  const columns = [
+    { title: "Tenant", cell: (r) => r.vhost },
+    { title: "From", cell: source },
+    { title: "Effect", cell: (r) => html`<${Badge} tone=${tones[r.effect]}>${r.effect}<//>` },
+    { title: "Access", cell: (r) => r.access },
+    { title: "Resource", cell: (r) => r.resource.replace("_", " ") },
+    { title: "Match", cell: (r) => r.match && html`<code>${r.match}</code>` },
+  ];
+  const shown = 200;
+  const empty = html`<${Empty} icon="shield" title="No access">The user cannot connect to any tenant.<//>`;
+  return html`
+    <${Card} title="Access" note="The user may do what one line allows and none denies.">
+      <${Loaded} result=${useApi(path`users/${user}/access`)}>${(rows) => html`
+        <${Table} columns=${columns} rows=${rows.slice(0, shown)} empty=${empty} />
+        ${rows.length > shown && html`<${Muted}>The command trivium rule list shows ${rows.length - shown} more.<//>`}`}
+      <//>
     <//>`;
 }
 
@@ -120,7 +144,7 @@ export function Rules() {
   const roleColumn = { title: "Role", cell: (p) => html`<${Link} to=${["roles", p.role]}>${p.role}<//>` };
   const ofRoles = (roles) => roles.flatMap((role) => role.permissions.filter((p) => p.mqtt || p.acls).map((p) => ({ ...p, role: role.name })));
   return html`
-    <${Page} title="Rules" description="MQTT rules and Kafka’s ACLs. A denial overrides every permission."
+    <${Page} title="Rules" description="A user may do what one of its rules allows and none denies, in every protocol."
       actions=${html`<${Button} variant="primary" icon="plus" onClick=${() => editRules()}>Set rules<//>`}>
       <${List} url="rules" noun="users with rules" icon="shield" columns=${[userColumn, ...ruleColumns, editColumn]} rowKey=${(p) => `${p.vhost}\0${p.user}`} />
       <${Card} title="Rules of roles">
@@ -140,7 +164,7 @@ function TestResult({ url }) {
   return html`<${Loaded} result=${useApi(url, 0)}>${(rows) => html`<${Table} columns=${columns} rows=${rows} />`}<//>`;
 }
 
-const resources = { mqtt: "MQTT topic", topic: "Kafka topic", group: "Group", transactional_id: "Transactional ID" };
+const resources = { mqtt: "MQTT topic", queue: "Queue", exchange: "Exchange", topic: "Kafka topic", group: "Group", transactional_id: "Transactional ID" };
 
 /** Tests a resource for a local user, or for an identity that has only the given role. */
 export function RuleTest({ user, role }) {

@@ -1,10 +1,11 @@
 // Users, their permissions, and tenants.
+import { accessChange, accessSubmitter, describeOwned } from "../access.js";
 import { path, request, session, useApi } from "../api.js";
 import { Badge, Button, Card, Empty, Link, List, Loaded, Muted, Page, Table, html, numberColumn } from "../components.js";
 import { confirm, openForm, vhostField } from "../dialogs.js";
 import { plural } from "../format.js";
 import { navigate } from "../state.js";
-import { RuleTest, UserRules, ruleLines } from "./rules.js";
+import { RuleTest, UserAccess, UserRules } from "./rules.js";
 
 export function Tags({ tags }) {
   return html`<span class="badges">${tags.map((tag) => html`<${Badge} tone=${tag === "administrator" ? "accent" : "neutral"}>${tag}<//>`)}</span>`;
@@ -12,6 +13,7 @@ export function Tags({ tags }) {
 
 /** Creates a user, or edits the given one. */
 function editUser(user) {
+  const send = accessSubmitter();
   openForm({
     title: user ? `Edit ${user.name}` : "Create a user",
     action: user ? "Save" : "Create",
@@ -30,7 +32,7 @@ function editUser(user) {
       const url = path`users/${name}`;
       if (!user && (await request("GET", url).catch(() => null))) throw new Error(`The user ${name} already exists.`);
       const body = { tags, roles: roles.split(",").map((role) => role.trim()).filter(Boolean) };
-      await request("PUT", url, { body: password ? { ...body, password } : { ...body, keep_password: true } });
+      await send("PUT", url, password ? { ...body, password } : { ...body, keep_password: true });
       if (!user) navigate("users", name);
       return user ? `Saved ${name}.` : `Created ${name}. Grant permissions to give access.`;
     },
@@ -45,8 +47,7 @@ function deleteUser({ name }) {
       return [
         name === session.get().name && "This is your own user.",
         "The user’s connections are closed, and their permissions and MQTT sessions are deleted, with the messages stored for those sessions.",
-        ...owned.slice(0, 10).map((o) => `The ${o.kind.replace("_", " ")} ${o.name} in ${o.vhost} ${o.effect}.`),
-        owned.length > 10 && `The command trivium user delete --dry-run lists ${plural(owned.length - 10, "more object")}.`,
+        describeOwned(owned),
       ].filter(Boolean).join(" ");
     },
     action: "Delete",
@@ -84,7 +85,7 @@ const permissionKinds = {
   },
   "topic-permissions": {
     title: "Topic permissions",
-    note: "Regular expressions over routing keys. Without MQTT rules, MQTT topics are checked on amq.topic.",
+    note: "Regular expressions over routing keys. They narrow the patterns above. MQTT topics count as keys of amq.topic.",
     empty: "All routing keys are allowed.",
     patterns: { write: "Write", read: "Read" },
     revoked: "All routing keys on this exchange will be allowed.",
@@ -95,7 +96,7 @@ const permissionKinds = {
 function Permissions({ user, resource }) {
   const kind = permissionKinds[resource];
   const patterns = Object.entries(kind.patterns);
-  const edit = (old) => openForm({
+  const edit = (old, send = accessSubmitter()) => openForm({
     title: `${kind.title} of ${user}${old ? ` in ${old.vhost}` : ""}`,
     text: "Use .* to allow everything and ^$ to allow nothing.",
     action: "Save",
@@ -105,16 +106,15 @@ function Permissions({ user, resource }) {
       ...patterns.map(([name, label]) => ({ name, label, value: old?.[name] ?? ".*" })),
     ],
     async submit({ vhost = old.vhost, ...body }) {
-      await request("PUT", path`${resource}/${vhost}/${user}`, { body });
+      await send("PUT", path`${resource}/${vhost}/${user}`, body);
       return "Saved the permissions.";
     },
   });
   const remove = (p) => confirm({
     title: `Remove the ${kind.title.toLowerCase()} in ${p.vhost}?`,
-    text: kind.revoked,
     action: "Remove",
     done: "Removed the permissions.",
-    run: () => request("DELETE", path`${resource}/${p.vhost}/${user}` + (kind.perExchange ? path`/${p.exchange}` : "")),
+    ...accessChange(kind.revoked, "DELETE", path`${resource}/${p.vhost}/${user}` + (kind.perExchange ? path`/${p.exchange}` : "")),
   });
   const columns = [
     { title: "Tenant", cell: (p) => p.vhost },
@@ -134,31 +134,6 @@ function Permissions({ user, resource }) {
     <//>`;
 }
 
-/** What a user may do through its roles, in addition to its own permissions. */
-function RolePermissions({ roles }) {
-  const pattern = (title, field) => ({ title, cell: (p) => html`<code>${p[field]}</code>` });
-  const limits = (p) => [
-    ...p.topics.map((t) => `${t.exchange}: write ${t.write}, read ${t.read}`),
-    ...ruleLines(p).slice(0, 5),
-    ...(ruleLines(p).length > 5 ? [plural(ruleLines(p).length - 5, "more rule")] : []),
-  ];
-  const columns = [
-    { title: "Role", cell: (p) => html`<${Link} to=${["roles", p.role]}>${p.role}<//>` },
-    { title: "Tenant", cell: (p) => p.vhost },
-    pattern("Configure", "configure"),
-    pattern("Write", "write"),
-    pattern("Read", "read"),
-    { title: "Topics", cell: (p) => html`<span class="pairs">${limits(p).map((text) => html`<code>${text}</code>`)}</span>` },
-  ];
-  const rows = (all) => all.filter((role) => roles.includes(role.name)).flatMap((role) => role.permissions.map((p) => ({ ...p, role: role.name })));
-  return html`
-    <${Card} title="Permissions from roles" note="They add to the user’s own. A denial in a rule overrides all of them.">
-      <${Loaded} result=${useApi("roles", 30000)}>${(all) => html`
-        <${Table} columns=${columns} rows=${rows(all)} empty=${html`<${Empty} icon="shield" title="The roles have no permissions" />`} />`}
-      <//>
-    <//>`;
-}
-
 export function User({ args: [name] }) {
   const result = useApi(path`users/${name}?columns=name,tags,roles`);
   const user = result.data;
@@ -168,9 +143,9 @@ export function User({ args: [name] }) {
   return html`
     <${Page} title=${name} parent=${["Users", "users"]} badges=${user && html`<${Tags} tags=${user.tags} />`} actions=${actions}>
       <${Loaded} result=${result}>${() => html`
-        ${Object.keys(permissionKinds).map((resource) => html`<${Permissions} user=${name} resource=${resource} />`)}
-        ${user.roles?.length > 0 && html`<${RolePermissions} roles=${user.roles} />`}
+        <${UserAccess} user=${name} />
         <${UserRules} user=${name} />
+        ${Object.keys(permissionKinds).map((resource) => html`<${Permissions} user=${name} resource=${resource} />`)}
         <${RuleTest} key=${name} user=${name} />`}
       <//>
     <//>`;

@@ -1,4 +1,4 @@
-package auth
+package access
 
 import (
 	"net/netip"
@@ -9,7 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// An Authorizer is an Authenticator that also decides each permission of its identities.
+// An Authorizer decides each permission of the identities of an authenticator, in place of their patterns.
 type Authorizer interface {
 	// Decide answers a question, or returns false and an error if it cannot. It may block, but
 	// only briefly if shared is set: the caller then also works for other clients.
@@ -91,7 +91,7 @@ func (r *Rights) WillSubject(topic string) string {
 		return Subject(r.id)
 	}
 	write := regexp.QuoteMeta(kernel.ExchangeTopic)
-	if len(topic) <= kernel.MaxName && r.Permits(kernel.Write, topic) {
+	if len(topic) <= kernel.MaxName && r.byPattern(Need{Name: topic}, ResourceQueue, kernel.Write).Allowed {
 		write += "|" + regexp.QuoteMeta(topic)
 	}
 	id := r.id

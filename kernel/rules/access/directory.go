@@ -1,4 +1,4 @@
-package auth
+package access
 
 import (
 	"slices"
@@ -7,9 +7,9 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// Source is where users and permissions come from (catalog.State): an immutable
+// Catalog is where users and permissions come from (catalog.State): an immutable
 // snapshot.
-type Source interface {
+type Catalog interface {
 	Tenant(name string) (*kernel.Tenant, bool)
 	User(name string) (*kernel.User, bool)
 	Permission(tenant, user string) (*kernel.Permission, bool)
@@ -23,26 +23,20 @@ type Source interface {
 // Directory is an immutable snapshot of users and permissions, so results can be cached
 // for as long as it is current. It is safe for concurrent use.
 type Directory struct {
-	src         Source
+	src         Catalog
 	compiled    *patterns
-	authorizers map[string]Authorizer // by Link.Name
+	authorizers map[string]Authorizer
 	authors     authorCache
 }
 
-// NewDirectory returns the directory of a source. It asks those links that are Authorizers about
-// their identities.
-func NewDirectory(src Source, links ...Link) *Directory {
-	d := &Directory{src: src, compiled: &patterns{}, authorizers: make(map[string]Authorizer)}
-	for _, l := range links {
-		if a, ok := l.Authenticator.(Authorizer); ok {
-			d.authorizers[l.Name] = a
-		}
-	}
-	return d
+// NewDirectory returns the directory of a source. It asks the authorizers, which are given by the names of
+// their authenticators and may be nil, about their identities.
+func NewDirectory(src Catalog, authorizers map[string]Authorizer) *Directory {
+	return &Directory{src: src, compiled: &patterns{}, authorizers: authorizers}
 }
 
 // Next returns the directory of a newer source, sharing d's compiled patterns.
-func (d *Directory) Next(src Source) *Directory {
+func (d *Directory) Next(src Catalog) *Directory {
 	return &Directory{src: src, compiled: d.compiled, authorizers: d.authorizers}
 }
 
@@ -55,9 +49,16 @@ func (d *Directory) Rights(user, tenant, clientID string) *Rights {
 	return d.RightsOf(kernel.Identity{User: user, Tenant: tenant}, clientID)
 }
 
-// StoredRights is Rights for a Subject, and for callers that work for many clients.
-func (d *Directory) StoredRights(subject, tenant, clientID string) *Rights {
-	r := d.RightsOf(ParseSubject(subject, tenant), clientID)
+// OwnerRights is Rights for an owner, and for callers that work for many clients.
+func (d *Directory) OwnerRights(owner kernel.Owner, tenant, clientID string) *Rights {
+	switch owner {
+	case kernel.Unrestricted:
+		return d.AllRights()
+	case kernel.Owner{}:
+		return nil
+	}
+
+	r := d.RightsOf(ParseSubject(owner.Subject(), tenant), clientID)
 	if r.Delegated() {
 		r.delegation.shared = true
 	}
@@ -66,6 +67,15 @@ func (d *Directory) StoredRights(subject, tenant, clientID string) *Rights {
 
 // RightsOf is Rights for any identity.
 func (d *Directory) RightsOf(id kernel.Identity, clientID string) *Rights {
+	if r := d.rulesOf(id, clientID); r.hasAccess() {
+		return r
+	}
+	return nil
+}
+
+// rulesOf is RightsOf also for an identity that has no access to the tenant. It is nil only if the identity
+// or the tenant is gone.
+func (d *Directory) rulesOf(id kernel.Identity, clientID string) *Rights {
 	if _, ok := d.src.Tenant(id.Tenant); !ok {
 		return nil
 	}
@@ -78,7 +88,7 @@ func (d *Directory) RightsOf(id kernel.Identity, clientID string) *Rights {
 			return nil
 		}
 		if p, ok := d.src.Permission(id.Tenant, id.User); ok {
-			r.rules = []rule{{acts: [...]matcher{d.compiled.get(p.Configure), d.compiled.get(p.Write), d.compiled.get(p.Read)}}}
+			r.addPatterns(patternRule{texts: [...]string{p.Configure, p.Write, p.Read}}, d.compiled.get)
 		}
 		r.addRuleSet()
 		d.eachRole(u.Roles, func(role *kernel.Role) { r.addRules(role, role.Rules) })
@@ -97,15 +107,14 @@ func (d *Directory) RightsOf(id kernel.Identity, clientID string) *Rights {
 		if kernel.IsExternal(id.User) {
 			r.addRuleSet()
 		} else {
-			r.addCurrentDenials()
+			r.addLaterDenials()
 		}
 	}
 
-	if len(r.rules)+len(r.mqtt) == 0 && r.delegation == nil {
-		return nil
-	}
 	if set, ok := d.src.RuleSet(id.Tenant, kernel.AnyUser); ok {
-		r.addACLs(aclSource{acls: set.ACLs, anyUser: true})
+		denialsOnly := !r.hasAccess()
+		r.addACLs(aclSource{acls: set.ACLs, anyUser: true, onlyDenials: denialsOnly})
+		r.addMQTT(mqttRules{list: set.MQTT, anyUser: true, onlyDenials: denialsOnly})
 	}
 	return r
 }
@@ -166,9 +175,3 @@ func (d *Directory) Tags(id kernel.Identity) (tags []string) {
 
 // AllRights returns unrestricted permissions.
 func (d *Directory) AllRights() *Rights { return &Rights{dir: d, all: true} }
-
-// May reports whether a local user may do something to the resource of that name. The
-// default exchange's is kernel.DefaultExchangeResource.
-func (d *Directory) May(user, tenant string, act kernel.Action, name string) bool {
-	return d.Rights(user, tenant, "").May(act, name)
-}

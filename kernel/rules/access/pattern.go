@@ -1,4 +1,4 @@
-package auth
+package access
 
 import (
 	"regexp"
@@ -6,7 +6,7 @@ import (
 	"sync"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/rules/auth/pattern"
+	"github.com/trivium-mq/trivium/kernel/rules/access/pattern"
 )
 
 const (

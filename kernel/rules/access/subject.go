@@ -1,4 +1,4 @@
-package auth
+package access
 
 import (
 	"encoding/base64"
@@ -38,8 +38,5 @@ func ParseSubject(subject, tenant string) kernel.Identity {
 	return id
 }
 
-// UserOf returns the user name of a subject.
-func UserOf(subject string) string {
-	user, _, _ := strings.Cut(subject, "\x00")
-	return user
-}
+// OwnerOf returns the owner that acts as an identity.
+func OwnerOf(id kernel.Identity) kernel.Owner { return kernel.NewOwner(Subject(id)) }

@@ -1,6 +1,7 @@
-package auth
+package access
 
 import (
+	"iter"
 	"strings"
 	"unsafe"
 
@@ -88,6 +89,12 @@ func MQTTRuleBytes(rule *kernel.MQTTRule) int {
 }
 
 func checkMQTTRule(rule *kernel.MQTTRule) error {
+	if rule.Others {
+		if !rule.Deny || rule.Actions != kernel.DenyOtherTopics.Actions || rule.Filter != "" || len(rule.Except) > 0 {
+			return invalidRule(rule.Filter, "a rule for the other topics denies readwrite, and has no filter")
+		}
+		return nil
+	}
 	if accessNames[rule.Actions] == "" {
 		return invalidRule(rule.Filter, "the access must be read, write or readwrite")
 	}
@@ -110,49 +117,91 @@ func invalidRule(filter, problem string) error {
 	return kernel.NewError(kernel.CodeInvalid, "MQTT rule '%.200s': %s", filter, problem)
 }
 
-// mqttRules refers to the rules of a role, or without one to those of the identity itself. They are
+// mqttRules refers to the rules of a role, of kernel.AnyUser, or else of the identity itself. They are
 // shared between connections, so placeholders are replaced at each check.
 type mqttRules struct {
-	role *kernel.Role
-	list []kernel.MQTTRule
+	list        []kernel.MQTTRule
+	role        *kernel.Role
+	anyUser     bool
+	onlyDenials bool
 }
 
-// HasMQTTRules reports whether MQTT rules decide which MQTT topics the identity may use.
+func (r *Rights) addMQTT(s mqttRules) {
+	if len(s.list) > 0 {
+		r.mqtt = append(r.mqtt, s)
+	}
+}
+
+func (s *mqttRules) rule(rule *kernel.MQTTRule) Rule {
+	return Rule{Source: MQTTRule, MQTT: rule, Role: s.role, AnyUser: s.anyUser}
+}
+
+// HasMQTTRules reports whether any MQTT rule, which may be a denial, applies to the identity.
 func (r *Rights) HasMQTTRules() bool { return r != nil && len(r.mqtt) > 0 }
 
-// Decision is the answer of the MQTT rules.
-type Decision struct {
-	Allowed bool
-	Rule    *kernel.MQTTRule // that decided; nil if none applies
-	Role    *kernel.Role     // that has Rule; nil for the identity's own
-}
-
-// Decide applies the MQTT rules, which r must have, to writing a topic name or to reading all that a
-// name or filter matches. For that, one rule must allow the whole filter and no denial may overlap it.
-func (r *Rights) Decide(act kernel.Action, name string) (d Decision) {
-	if act == kernel.Write && kernel.HasWildcard(name) {
-		name = literalWildcards.Replace(name)
-	}
-	for _, rules := range r.mqtt {
-		for i := range rules.list {
-			switch rule := &rules.list[i]; {
-			case !rule.Actions.Has(act):
-			case rule.Deny && r.denies(rule, name, false):
-				return Decision{Rule: rule, Role: rules.role}
-			case !rule.Deny && !d.Allowed && r.covers(rule.Filter, name):
-				d = Decision{Allowed: true, Rule: rule, Role: rules.role}
+// mqttRules yields the MQTT rules for an action, each with its source.
+func (r *Rights) mqttRules(act kernel.Action) iter.Seq2[*mqttRules, *kernel.MQTTRule] {
+	return func(yield func(*mqttRules, *kernel.MQTTRule) bool) {
+		for i := 0; r != nil && i < len(r.mqtt); i++ {
+			s := &r.mqtt[i]
+			for j := range s.list {
+				rule := &s.list[j]
+				if rule.Actions.Has(act) && (rule.Deny || !s.onlyDenials) && !yield(s, rule) {
+					return
+				}
 			}
 		}
 	}
-	return d
 }
 
-// MayReadMessage is Decide for reading a message, in whose topic "+" and "#" are no wildcards.
-func (r *Rights) MayReadMessage(topic string) bool {
-	if kernel.HasWildcard(topic) {
-		topic = literalWildcards.Replace(topic)
+// mqttRuleFor returns the MQTT rule that decides about writing a topic name, or about reading all that a name
+// or filter matches. That is a denial that overlaps it, else one rule that allows all of it, else
+// kernel.DenyOtherTopics. It does not block.
+func (r *Rights) mqttRuleFor(act kernel.Action, name string) (decided Rule, found bool) {
+	if act == kernel.Write {
+		name = literal(name)
 	}
-	return r.Decide(kernel.Read, topic).Allowed
+
+	allowed := false
+	for s, rule := range r.mqttRules(act) {
+		switch {
+		case rule.Others && !found:
+			decided, found = s.rule(rule), true
+		case rule.Deny && !rule.Others && r.denies(rule, name, false):
+			return s.rule(rule), true
+		case !rule.Deny && !allowed && r.covers(rule.Filter, name):
+			decided, found, allowed = s.rule(rule), true, true
+		}
+	}
+	return decided, found
+}
+
+// literal returns the name of a message's topic, in which "+" and "#" are no wildcards.
+func literal(topic string) string {
+	if kernel.HasWildcard(topic) {
+		return literalWildcards.Replace(topic)
+	}
+	return topic
+}
+
+// someAllowRule returns an MQTT rule that allows the action on some topic.
+func (r *Rights) someAllowRule(act kernel.Action) (Rule, bool) {
+	for s, rule := range r.mqttRules(act) {
+		if !rule.Deny {
+			return s.rule(rule), true
+		}
+	}
+	return Rule{}, false
+}
+
+// othersDenial returns kernel.DenyOtherTopics if the identity has it.
+func (r *Rights) othersDenial() (Rule, bool) {
+	for s, rule := range r.mqttRules(kernel.Read) {
+		if rule.Others {
+			return s.rule(rule), true
+		}
+	}
+	return Rule{}, false
 }
 
 func (r *Rights) covers(filter, name string) bool {
@@ -164,24 +213,15 @@ func (r *Rights) covers(filter, name string) bool {
 	return exact && Covers(unsafe.String(unsafe.SliceData(own), len(own)), name)
 }
 
-// DeniesAsKey reports whether an MQTT rule denies writing a topic name if dots separate levels too.
+// denialAsKey returns an MQTT rule that denies an action on a topic name or filter if dots separate levels too.
 // They do for AMQP bindings, so "admin.reset" would reach the same queues as "admin/reset".
-func (r *Rights) DeniesAsKey(name string) bool {
-	if !r.HasMQTTRules() {
-		return false
-	}
-	if kernel.HasWildcard(name) {
-		name = literalWildcards.Replace(name)
-	}
-
-	for _, rules := range r.mqtt {
-		for i := range rules.list {
-			if rule := &rules.list[i]; rule.Deny && rule.Actions.Has(kernel.Write) && r.denies(rule, name, true) {
-				return true
-			}
+func (r *Rights) denialAsKey(act kernel.Action, name string) (Rule, bool) {
+	for s, rule := range r.mqttRules(act) {
+		if rule.Deny && !rule.Others && r.denies(rule, name, true) {
+			return s.rule(rule), true
 		}
 	}
-	return false
+	return Rule{}, false
 }
 
 // denies reports whether a denial applies to a name, or with asKey to its routing key.
@@ -257,31 +297,4 @@ func (r *Rights) appendLevel(dst []byte, level string) (_ []byte, ok bool) {
 		}
 		dst, level = append(dst, value...), level[len(placeholder):]
 	}
-}
-
-// impliedByMQTTRules reports whether the rules give a permission that their topics need: that on
-// kernel.ExchangeTopic, or read on a shared subscription to a permitted filter.
-func (r *Rights) impliedByMQTTRules(kind Resource, act kernel.Action, name string) bool {
-	if !r.HasMQTTRules() {
-		return false
-	}
-	if kind == ResourceExchange {
-		return name == kernel.ExchangeTopic && r.allowsSomeTopic(act)
-	}
-	if act != kernel.Read || !kernel.IsShare(name) {
-		return false
-	}
-	addr, create, err := kernel.ParseShare("", name)
-	return err == nil && create && r.Decide(act, addr.Topic).Allowed
-}
-
-func (r *Rights) allowsSomeTopic(act kernel.Action) bool {
-	for _, rules := range r.mqtt {
-		for i := range rules.list {
-			if !rules.list[i].Deny && rules.list[i].Actions.Has(act) {
-				return true
-			}
-		}
-	}
-	return false
 }

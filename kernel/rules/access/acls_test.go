@@ -1,4 +1,4 @@
-package auth
+package access
 
 import (
 	"testing"
@@ -18,7 +18,7 @@ func directoryWith(t *testing.T, ops ...catalog.Op) *Directory {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return NewDirectory(state)
+	return NewDirectory(state, nil)
 }
 
 func putACL(user string, acl kernel.ACL) catalog.Op {
@@ -34,14 +34,18 @@ func TestOnlyADenialOfReadingHidesTheContentOfTraces(t *testing.T) {
 	}
 }
 
-func TestKeptSubjectHasEarlierAndLaterDenials(t *testing.T) {
+func TestKeptOwnerHasEarlierAndLaterDenials(t *testing.T) {
 	denial := putACL("anna", kernel.ACL{Deny: true, Resource: kernel.ResourceTopic, Operation: kernel.OpRead, Name: "payroll"})
 	plain, denying := directoryWith(t), directoryWith(t, denial)
+	kept := func(d *Directory) kernel.Owner {
+		owner, _ := d.Keep(kernel.NewOwner("anna"), "/")
+		return owner
+	}
 	for when, r := range map[string]*Rights{
-		"earlier": plain.StoredRights(denying.KeptSubject("anna", "/"), "/", ""),
-		"later":   denying.StoredRights(plain.KeptSubject("anna", "/"), "/", ""),
+		"earlier": plain.OwnerRights(kept(denying), "/", ""),
+		"later":   denying.OwnerRights(kept(plain), "/", ""),
 	} {
-		if denied, other := r.May(kernel.Read, "payroll"), r.May(kernel.Read, "orders"); denied || !other {
+		if denied, other := r.may(kernel.Read, "payroll"), r.may(kernel.Read, "orders"); denied || !other {
 			t.Errorf("reading with the %s denial: got %t for its queue and %t for another, want false and true", when, denied, other)
 		}
 	}
@@ -52,8 +56,18 @@ func TestExternalIdentityHasTheACLsOfItsNameOnlyInItsTenants(t *testing.T) {
 	d := directoryWith(t, putACL(user, kernel.ACL{Resource: kernel.ResourceTopic, Operation: kernel.OpRead, Name: "orders"}))
 	for tenants, want := range map[string]bool{"*": true, "shop": false} {
 		r := d.RightsOf(kernel.Identity{User: user, Tenant: "/", Grant: &kernel.Grant{Tenants: []string{tenants}}}, "")
-		if got := r.MayDo(kernel.OpRead, kernel.ResourceTopic, "orders"); got != want {
+		if got := r.Resource(kernel.OpRead, kernel.ResourceTopic, "orders").Allowed; got != want {
 			t.Errorf("reading with an authenticator for the tenants %s: got %t, want %t", tenants, got, want)
+		}
+	}
+}
+
+func TestZeroOwnerMayDoNothing(t *testing.T) {
+	d := directoryWith(t)
+	for owner, want := range map[kernel.Owner]bool{{}: false, kernel.DecodeOwner("anna"): false, kernel.Unrestricted: true, kernel.NewOwner("anna"): true} {
+		reads, binds := d.OwnerRights(owner, "/", "").may(kernel.Read, "orders"), d.Author(owner, "/").Message("a/b", false).Allowed
+		if reads != want || binds != want {
+			t.Errorf("the owner %q: got %t for reading and %t for its binding, want %t", owner.Encode(), reads, binds, want)
 		}
 	}
 }

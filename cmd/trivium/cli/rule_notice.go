@@ -1,0 +1,131 @@
+package cli
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
+)
+
+const (
+	// maxTestedRules limits how many new rules of a command are tested, because each takes some requests.
+	maxTestedRules = 20
+	// roleHolder is the identity that stands for a user who has only one role.
+	roleHolder = "ext:test:user"
+	// otherName ends a name that only a prefix or a wide pattern matches.
+	otherName = "~other"
+)
+
+// testedRule is a new allow rule, with names that it should allow.
+type testedRule struct {
+	text     string
+	resource string
+	names    []string
+	accesses []string // as rule test names them; nil stands for all
+}
+
+// testAnswer is a row of rule test.
+type testAnswer struct {
+	Access  string
+	Allowed bool
+	Reason  string
+	Rule    *definitions.MQTTRule
+	ACL     *definitions.ACL
+}
+
+// addAllowRules is addRules, and says which of the rules add nothing.
+func (e *ruleCommands) addAllowRules(c *client, name string, added definitions.RuleSet) error {
+	if !c.preview.dryRun {
+		c.preview = nil // an allow rule stops nothing
+	}
+
+	user, roles := name, []string(nil)
+	if e.isRole {
+		user, roles = roleHolder, []string{name}
+	}
+	rules := testedRules(user, added)
+
+	// The filters in an allow rule of a user with wide patterns look like a limit, but are none.
+	var notices []string
+	isRedundant := false
+	for _, rule := range rules {
+		answers := e.answers(c, user, roles, rule)
+		if len(answers) > 0 && !slices.ContainsFunc(answers, func(a testAnswer) bool { return !a.Allowed }) {
+			notices = append(notices, fmt.Sprintf("the rule %s adds nothing: %s already allows this", rule.text, answers[0].Reason))
+			isRedundant = isRedundant || (rule.resource == resourceMQTT && answers[0].Rule == nil)
+		}
+	}
+	if isRedundant {
+		words := []string{"rule", "deny", "--others"}
+		if e.isRole {
+			words = append(words, "--role")
+		}
+		notices = append(notices, "to allow only the MQTT topics that rules name, run: "+kernel.Command(e.a.tenant, words, name, resourceMQTT))
+	}
+
+	if err := e.addRules(c, name, added); err != nil {
+		return err
+	}
+
+	for _, rule := range rules {
+		answers := e.answers(c, user, roles, rule)
+		isNotDenied := func(a testAnswer) bool {
+			return a.Allowed || (a.Rule == nil && a.ACL == nil) || (a.Rule != nil && a.Rule.Others)
+		}
+		partly := rule.resource == resourceMQTT && kernel.HasWildcard(rule.names[0]) // a denial may overlap only a part
+		if len(answers) > 0 && !partly && !slices.ContainsFunc(answers, isNotDenied) {
+			notices = append(notices, fmt.Sprintf("the rule %s adds nothing: %s overrides it", rule.text, answers[0].Reason))
+		}
+	}
+
+	for _, notice := range notices {
+		fmt.Fprintln(os.Stderr, "trivium:", cell(notice))
+	}
+	return nil
+}
+
+// testedRules returns the tests of the first rules of a user.
+func testedRules(user string, added definitions.RuleSet) (rules []testedRule) {
+	values := strings.NewReplacer("{{", "{", access.PlaceholderUser, kernel.Identity{User: user}.Name(), access.PlaceholderClient, otherName)
+	for _, r := range added.MQTT {
+		rule := testedRule{text: r.Effect + " " + r.Access + " mqtt " + r.Filter, resource: resourceMQTT, names: []string{values.Replace(r.Filter)}}
+		if r.Access != "readwrite" {
+			rule.accesses = []string{r.Access}
+		}
+		rules = append(rules, rule)
+	}
+
+	for _, r := range added.ACLs {
+		rule := testedRule{text: strings.Join([]string{r.Effect, r.Access, r.Resource, r.Name}, " "), resource: r.Resource, names: []string{r.Name}}
+		if r.Prefix || r.Name == kernel.AnyName {
+			rule.names = append(rule.names, r.Name+otherName)
+		}
+		for _, op := range r.Operations() {
+			if op != kernel.OpAll {
+				rule.accesses = append(rule.accesses, op.String())
+			}
+			if op == kernel.OpWrite {
+				rule.accesses = append(rule.accesses, "bind")
+			}
+		}
+		rules = append(rules, rule)
+	}
+	return rules[:min(len(rules), maxTestedRules)]
+}
+
+// answers returns what a user may now do of what a rule allows. It is empty if that cannot be tested, as for a user
+// who does not exist.
+func (e *ruleCommands) answers(c *client, user string, roles []string, rule testedRule) (all []testAnswer) {
+	for _, name := range rule.names {
+		var rows []testAnswer
+		if c.get(e.testPath(user, roles, otherName, rule.resource, name), &rows) != nil {
+			return nil
+		}
+		all = append(all, rows...)
+	}
+	return slices.DeleteFunc(all, func(a testAnswer) bool { return rule.accesses != nil && !slices.Contains(rule.accesses, a.Access) })
+}

@@ -1,0 +1,112 @@
+package topology
+
+import (
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/controller"
+)
+
+// KeepOwned is a users.Keeper for exchange logs and routes.
+func KeepOwned(tx *controller.Tx, dir *access.Directory, user string) {
+	tx.State.ExchangeLogs(func(l *catalog.ExchangeLog) {
+		if l.Owner.User() != user {
+			return
+		}
+
+		next := *l
+		next.Owner, _ = dir.Keep(l.Owner, l.Tenant)
+		tx.Lock(l.Tenant) // so that it cannot undo another change of the log
+		tx.Add(catalog.PutExchangeLog{Log: next})
+	})
+
+	tx.State.ShareGroups(func(g *catalog.ShareGroup) {
+		if g.Route == nil || g.Route.Owner.User() != user {
+			return
+		}
+
+		next, route := *g, *g.Route
+		route.Owner, _ = dir.Keep(route.Owner, route.Tenant)
+		next.Route = &route
+		tx.Lock(route.Tenant)
+		tx.Add(catalog.PutShareGroup{Group: next})
+	})
+}
+
+// Stop is an object that a change of permissions stops, wholly or for some messages.
+type Stop struct {
+	Tenant string
+	Kind   string // binding, exchange_log, queue, route or shovel
+	Name   string
+	User   string // its owner
+	Effect string // a clause, such as "stops: ..."
+}
+
+// Stops lists the bindings, exchange logs, routes and dead letters that work with the current permissions, but
+// not with those of after.
+func (s *Service) Stops(after *access.Directory) (list []Stop) {
+	now, state := s.view.Directory(), s.view.State()
+	// compare adds an object if its owner loses a right.
+	compare := func(stop Stop, decide func(*access.Directory) access.Decision) bool {
+		d := decide(after)
+		lost := !d.Allowed && decide(now).Allowed
+		if lost {
+			stop.Effect += ": it needs " + d.Explain()
+			list = append(list, stop)
+		}
+		return lost
+	}
+
+	state.Tenants(func(t *kernel.Tenant) {
+		state.BindingsFrom(t.Name, kernel.ExchangeTopic, func(b *catalog.Binding) {
+			stop := Stop{b.Tenant, "binding", b.Key + " -> " + b.Queue, b.Author.User(), "skips messages"}
+			compare(stop, func(dir *access.Directory) access.Decision { return decideBinding(dir, b) })
+		})
+	})
+
+	state.ExchangeLogs(func(l *catalog.ExchangeLog) {
+		stop := Stop{l.Tenant, "exchange_log", l.Exchange, l.Owner.User(), "stops"}
+		stores := func(dir *access.Directory) access.Decision {
+			return dir.OwnerRights(l.Owner, l.Tenant, "").ExchangeLog(l.Exchange, l.Topic)
+		}
+		if !compare(stop, stores) && stores(after).Allowed && l.Exchange == kernel.ExchangeTopic {
+			stop.Effect = "skips messages"
+			compare(stop, func(dir *access.Directory) access.Decision {
+				return dir.OwnerRights(l.Owner, l.Tenant, "").MQTT(kernel.Read, "#")
+			})
+		}
+	})
+
+	state.ShareGroups(func(g *catalog.ShareGroup) {
+		topic, _ := state.TopicByID(g.Topic)
+		tenant, ok := s.view.Tenant(g.Address.Tenant)
+		if r := g.Route; ok && r != nil {
+			if err := s.ActorIn(after, tenant, r.Owner).AllowRoute(r); err != nil && s.Actor(tenant, r.Owner).AllowRoute(r) == nil {
+				list = append(list, Stop{r.Tenant, "route", r.Name, r.Owner.User(), "stops: " + err.Error()})
+			}
+		} else if limits := s.view.Limits(topic, g); limits != nil && limits.DeadLetter {
+			owner, _ := shareGroup{topic: topic, ShareGroup: g}.deadLetterOwner()
+			stop := Stop{g.Address.Tenant, "queue", metacache.QueueName(g.Address), owner.User(), "keeps or skips dead letters"}
+			compare(stop, func(dir *access.Directory) access.Decision { return s.decideDeadLetters(dir, g.Address, limits) })
+		}
+	})
+	return list
+}
+
+// decideDeadLetters says whether permissions let a group's dead letters go where its limits name. Where they go by
+// bindings, or by their own keys, is not known before they are routed.
+func (s *Service) decideDeadLetters(dir *access.Directory, addr kernel.ShareGroupAddress, limits *kernel.Limits) access.Decision {
+	from, d := s.deadLetterSender(dir, addr, limits.DeadLetterAuthor)
+	switch key := limits.DeadLetterKey; {
+	case !d.Allowed:
+		return d
+	case limits.DeadLetterExchange == kernel.ExchangeDefault && key != nil:
+		return from.Rights.UnlessQueueDenied(kernel.OpWrite, *key)
+	case limits.DeadLetterExchange != kernel.ExchangeTopic:
+		return d
+	case key != nil:
+		return from.Rights.RoutingKey(kernel.ExchangeTopic, *key)
+	}
+	return from.Rights.MQTT(kernel.Write, "#")
+}

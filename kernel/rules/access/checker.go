@@ -1,0 +1,161 @@
+package access
+
+import (
+	"strings"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/routing"
+)
+
+// Checker decides requests, which may need several permissions and depend on what exists in the tenant. It
+// reports nothing, and is cheap to make.
+type Checker struct {
+	Rights *Rights
+	Table  *routing.Table
+	// IgnoresTopicDenials lets the patterns decide where an ACL denies an operation on a Kafka topic.
+	IgnoresTopicDenials bool
+}
+
+// Operation decides an operation on one object.
+func (c Checker) Operation(op kernel.Operation, kind, name string) Decision {
+	switch kind {
+	case KindExchange:
+		return c.Rights.Exchange(op, name)
+	case KindQueue:
+		d := c.Rights.Queue(op, canonicalQueue(name))
+		d.Need.Name = name
+		return d
+	case KindTopic:
+		return c.topic(op, name)
+	}
+	return c.Rights.Resource(op, resourceOf(kind), name)
+}
+
+// canonicalQueue returns the name that rules are matched against, which for "$queue/q" is "q".
+func canonicalQueue(name string) string {
+	if !kernel.IsShare(name) {
+		return name
+	}
+	if addr, _, err := kernel.ParseShare("", name); err == nil {
+		return queueName(addr)
+	}
+	return name
+}
+
+// topic decides an operation on a Kafka topic, which the permissions on the MQTT topic of its name may prevent.
+func (c Checker) topic(op kernel.Operation, name string) Decision {
+	r, actions := c.Rights, actionsFor(op, kernel.ResourceTopic)
+	d := r.byKafkaRule(op, kernel.ResourceTopic, name)
+	switch {
+	case d.Allowed && op.Describes(), d.Rule.Denies() && !c.IgnoresTopicDenials:
+		return d
+	case d.Allowed:
+		return c.leftByMQTT(d, actions[0])
+	}
+
+	n := needOf(op, KindTopic, name)
+	var refusal Decision
+	for _, act := range actions {
+		d = c.leftByMQTT(r.byPattern(n, ResourceQueue, act), act)
+		if d.Allowed {
+			return d
+		}
+		if refusal.Rule.Source == NoRule {
+			refusal = d
+		}
+	}
+	return refusal
+}
+
+// leftByMQTT returns d, unless the permissions on the MQTT topic with the name of its object withhold the action.
+func (c Checker) leftByMQTT(d Decision, act kernel.Action) Decision {
+	name := d.Need.Name
+	mqtt := Decision{Allowed: true}
+	switch {
+	case !d.Allowed:
+		return d
+	case !HasLevels(name) && act == kernel.Read:
+		mqtt = c.unlessWithheld(name)
+	case !HasLevels(name):
+	case act == kernel.Configure:
+		if mqtt = c.Rights.UnlessMQTTDenied(kernel.Read, name); !mqtt.Allowed {
+			mqtt = c.Rights.UnlessMQTTDenied(kernel.Write, name)
+		}
+	default:
+		mqtt = c.Rights.UnlessMQTTDenied(act, name)
+	}
+
+	if !mqtt.Allowed {
+		return Decision{Need: d.Need, Rule: mqtt.Rule}
+	}
+	return d
+}
+
+// HasLevels reports whether a name is written like an MQTT topic. The permissions on MQTT topics
+// follow such names into the other protocols. They cannot follow all names: a user limited to some MQTT
+// topics would lose every ordinary queue.
+func HasLevels(name string) bool { return strings.Contains(name, "/") }
+
+// unlessWithheld refuses if MQTT rules keep the user from reading a queue or Kafka topic whose name has no
+// levels, and which receives the MQTT topic of that name. Most such names are ordinary queues, so
+// kernel.DenyOtherTopics counts only if the topic exists just for its subscribers.
+func (c Checker) unlessWithheld(name string) Decision {
+	d := Decision{Allowed: true, Need: Need{Permission: kernel.Read.String(), Kind: KindMQTT, Name: name}}
+	if !c.Rights.HasMQTTRules() || kernel.HasWildcard(name) {
+		return d
+	}
+	topic, ok := c.Table.Topic(kernel.Plain, name)
+	if !ok || topic.Isolated || !topic.Visible() {
+		return d
+	}
+
+	if rule, _ := c.Rights.mqttRuleFor(kernel.Read, name); rule.Denies() && (!rule.MQTT.Others || topic.Auto) {
+		return d.Need.decide(rule)
+	}
+	return d
+}
+
+// IsGuardedAsMQTT reports whether reading a queue or Kafka topic is subject to the permissions on the MQTT
+// topic of its name.
+func (c Checker) IsGuardedAsMQTT(name string) bool {
+	topic, ok := c.Table.Topic(kernel.Plain, name)
+	return ok && !topic.Isolated && (HasLevels(name) || !c.unlessWithheld(name).Allowed)
+}
+
+// Keep decides making a permanent queue or Kafka topic of t. If t exists only for the subscribers of an MQTT
+// topic, that would end what unlessWithheld does for them.
+func (c Checker) Keep(t *kernel.Topic) Decision {
+	if t.Auto && !HasLevels(t.Name) && c.Rights.Log(kernel.OpRead, t.Name).Allowed {
+		return c.unlessWithheld(t.Name)
+	}
+	return Decision{Allowed: true}
+}
+
+// ByCluster is Operation for what an ACL on the cluster allows too: creating and deleting topics, and
+// listing groups. Unlike in Kafka, a denial on the resource overrides that ACL.
+func (c Checker) ByCluster(op kernel.Operation, kind, name string) Decision {
+	r, resource := c.Rights, resourceOf(kind)
+	own := r.byKafkaRule(op, resource, name)
+	if d := r.byKafkaRule(op, kernel.ResourceCluster, kernel.ClusterName); d.Allowed && !own.Rule.Denies() {
+		d.Need = own.Need
+		if kind == KindTopic {
+			return c.leftByMQTT(d, kernel.Configure)
+		}
+		return d
+	}
+
+	if hidden := r.byKafkaRule(kernel.OpDescribe, resource, name); op == kernel.OpDelete && hidden.Rule.Denies() { // as in Kafka
+		return Decision{Need: own.Need, Rule: hidden.Rule}
+	}
+	return c.Operation(op, kind, name)
+}
+
+// Monitor decides seeing what all tenants share, such as the nodes' settings. That takes a tag, or an ACL on the
+// cluster that allows op. A denial of op there overrides the monitoring tag.
+func (c Checker) Monitor(op kernel.Operation) Decision {
+	d := c.Rights.byKafkaRule(op, kernel.ResourceCluster, kernel.ClusterName)
+	if c.Rights.HasTag(kernel.TagAdministrator) || (c.Rights.HasTag(kernel.TagMonitoring) && !d.Rule.Denies()) {
+		return d.Need.decide(Rule{Source: Tag})
+	}
+	return d
+}

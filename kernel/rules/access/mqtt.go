@@ -1,0 +1,234 @@
+package access
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/routing"
+)
+
+// This file decides about MQTT topics, and about the keys of topic exchanges. An MQTT rule decides if one
+// applies. Otherwise a topic counts as a key of kernel.ExchangeTopic, which needs a right on that exchange.
+
+// MQTT decides publishing to an MQTT topic name (kernel.Write), or reading all that a name or filter
+// matches (kernel.Read).
+func (r *Rights) MQTT(act kernel.Action, name string) Decision {
+	n := Need{Permission: act.String(), Kind: KindMQTT, Name: name}
+	if rule, denied := r.denial(act.Operation(), kernel.ResourceExchange, kernel.ExchangeTopic); denied {
+		return n.decide(rule)
+	}
+	if rule, found := r.mqttRuleFor(act, name); found {
+		return n.decide(rule)
+	}
+
+	d := r.withoutMQTTRules(act, name)
+	if r.HasMQTTRules() { // its user thinks in topics
+		d.Need = n
+	}
+	return d
+}
+
+// withoutMQTTRules is MQTT for a user who has no MQTT rules.
+func (r *Rights) withoutMQTTRules(act kernel.Action, name string) Decision {
+	return r.WholeExchange(act.Operation(), kernel.ExchangeTopic).narrow(func() Decision { return r.nameByPattern(act, name) })
+}
+
+// narrow applies a topic permission to the right on an exchange. It is a part of a pattern, so it leaves what an
+// ACL allows.
+func (d Decision) narrow(byKey func() Decision) Decision {
+	if !d.Allowed || d.Rule.Source == ACL {
+		return d
+	}
+	if key := byKey(); !key.Allowed || key.Rule.Source == TopicPermission {
+		return key
+	}
+	return d
+}
+
+// Message is MQTT for reading a message, in whose topic "+" and "#" are no wildcards.
+func (r *Rights) Message(topic string) Decision {
+	if r.HasMQTTRules() {
+		topic = literal(topic)
+	}
+	return r.MQTT(kernel.Read, topic)
+}
+
+// UnlessMQTTDenied is MQTT for a request that needs no right on kernel.ExchangeTopic, such as one for the Kafka
+// topic of the same name. It refuses only what a denial or a topic permission keeps from the user.
+func (r *Rights) UnlessMQTTDenied(act kernel.Action, name string) Decision {
+	if rule, found := r.mqttRuleFor(act, name); found {
+		return Need{Permission: act.String(), Kind: KindMQTT, Name: name}.decide(rule)
+	}
+	if rule, found := r.aclFor(act.Operation(), kernel.ResourceExchange, kernel.ExchangeTopic); found && !rule.Denies() {
+		return Decision{Allowed: true, Rule: rule}
+	}
+	return r.nameByPattern(act, name)
+}
+
+// UnlessDeniedAsKey refuses only if an MQTT rule denies writing a topic name when dots separate levels too, as they
+// do for the bindings and the log of kernel.ExchangeTopic. It does not block.
+func (r *Rights) UnlessDeniedAsKey(name string) Decision {
+	rule, denied := r.denialAsKey(kernel.Write, literal(name))
+	return Decision{Allowed: !denied, Need: Need{Permission: kernel.Write.String(), Kind: KindMQTT, Name: name}, Rule: rule}
+}
+
+// UnlessKeyDenied refuses only if an MQTT rule denies publishing to kernel.ExchangeTopic with a routing key. It
+// does not block.
+func (r *Rights) UnlessKeyDenied(key string) Decision {
+	if !r.HasMQTTRules() {
+		return Decision{Allowed: true}
+	}
+
+	name := kernel.NameOfKey(key)
+	d := r.UnlessDeniedAsKey(name)
+	if rule, found := r.mqttRuleFor(kernel.Write, name); found && d.Allowed {
+		d = d.Need.decide(rule)
+	}
+	d.Need = Need{Permission: kernel.Write.String(), Kind: KindKey, Name: key, Exchange: kernel.ExchangeTopic}
+	return d
+}
+
+// RoutingKey decides publishing to a topic exchange with a key. At kernel.ExchangeTopic the key stands for
+// an MQTT topic.
+func (r *Rights) RoutingKey(exchange, key string) Decision {
+	whole := r.WholeExchange(kernel.OpWrite, exchange)
+	if exchange != kernel.ExchangeTopic || whole.Rule.Denies() {
+		return whole.narrow(func() Decision { return r.keyByPattern(kernel.Write, exchange, key) })
+	}
+	if d := r.UnlessKeyDenied(key); d.Rule.Source == MQTTRule {
+		return d
+	}
+
+	if !whole.Allowed && r.HasMQTTRules() { // it may have the implied right on the exchange
+		whole.Need = Need{Permission: kernel.Write.String(), Kind: KindKey, Name: key, Exchange: exchange}
+	}
+	return whole.narrow(func() Decision {
+		if kernel.KeyIsName(key) {
+			if d := r.nameByPattern(kernel.Write, key); d.Allowed {
+				return d
+			}
+		}
+		return r.keyByPattern(kernel.Write, exchange, key)
+	})
+}
+
+// ReceiveKey decides reading a message that was published to a topic exchange with a key.
+func (r *Rights) ReceiveKey(exchange, key string) Decision {
+	if exchange == kernel.ExchangeTopic {
+		return r.Message(kernel.NameOfKey(key))
+	}
+	return r.keyOfExchange(exchange, key)
+}
+
+func (r *Rights) keyOfExchange(exchange, key string) Decision {
+	return r.WholeExchange(kernel.OpRead, exchange).narrow(func() Decision { return r.keyByPattern(kernel.Read, exchange, key) })
+}
+
+// MayReceiveKey and MayReceive implement routing.Reader.
+func (r *Rights) MayReceiveKey(exchange, key string) bool { return r.ReceiveKey(exchange, key).Allowed }
+
+// MayReceive is Message without the rule.
+func (r *Rights) MayReceive(topic string) bool { return r.Message(topic).Allowed }
+
+// BindingKey decides the key of a binding from a topic exchange, and returns the binding to store.
+//
+// At kernel.ExchangeTopic the dots of a key match both "/" and ".", so the key would match topics that an
+// MQTT rule with the same words does not allow. If only such a rule allows it, the key is written as a filter.
+func (r *Rights) BindingKey(b kernel.Binding) (kernel.Binding, Decision) {
+	switch {
+	case b.Exchange != kernel.ExchangeTopic:
+		return b, r.keyOfExchange(b.Exchange, b.Key)
+	case routing.IsFilterBinding(&b):
+		return b, r.MQTT(kernel.Read, b.Key)
+	case !r.HasMQTTRules():
+		return b, r.keyOfExchange(b.Exchange, b.Key)
+	}
+
+	n := Need{Permission: kernel.Read.String(), Kind: KindKey, Name: b.Key, Exchange: b.Exchange}
+	var asKey Decision
+	if rule, denied := r.keyDenial(b); denied {
+		asKey = n.decide(rule)
+	} else {
+		asKey = r.keyOfExchange(b.Exchange, b.Key)
+		asKey.Need = n
+	}
+
+	exact, ok := routing.AsFilterBinding(b)
+	if _, byRule := r.mqttRuleFor(kernel.Read, exact.Key); asKey.Allowed || !ok || !byRule {
+		return b, asKey
+	}
+	return exact, r.MQTT(kernel.Read, exact.Key)
+}
+
+// keyDenial returns an MQTT denial that may cover some of what a binding key with dots matches.
+func (r *Rights) keyDenial(b kernel.Binding) (Rule, bool) {
+	if rule, denied := r.othersDenial(); denied {
+		return rule, true
+	}
+
+	levels := strings.Split(b.Key, ".")
+	if rest := slices.Index(levels, "#"); rest >= 0 {
+		levels = levels[:rest+1]
+	}
+	for i, word := range levels {
+		if word == "*" {
+			levels[i] = "+"
+		}
+	}
+	return r.denialAsKey(kernel.Read, strings.Join(levels, "/"))
+}
+
+// NeedsMQTTRule reports whether only an MQTT rule lets the identity make a binding that BindingKey has allowed.
+// b is the binding that was asked for, and stored the result.
+func (r *Rights) NeedsMQTTRule(b, stored kernel.Binding) bool {
+	if b.Exchange != kernel.ExchangeTopic || !r.HasMQTTRules() {
+		return false
+	}
+	if _, denied := r.othersDenial(); denied || stored.Key != b.Key {
+		return true
+	}
+
+	if routing.IsFilterBinding(&b) {
+		return !r.withoutMQTTRules(kernel.Read, b.Key).Allowed
+	}
+	return !r.keyOfExchange(b.Exchange, b.Key).Allowed
+}
+
+// PrivateSubscription decides an MQTT subscription that is not shared. Each of its messages must pass
+// Delivery, so a user with a rule that allows may use any filter. An Authorizer cannot be asked about each
+// message, so its users need the right on the whole filter.
+func (r *Rights) PrivateSubscription(filter string) Decision {
+	d := r.MQTT(kernel.Read, filter)
+	if d.Allowed || !r.HasMQTTRules() || d.Rule.Source == ACL {
+		return d
+	}
+
+	for _, act := range anyAction {
+		if rule, ok := r.someAllowRule(act); ok && !r.Delegated() {
+			return d.Need.decide(rule)
+		}
+	}
+	if other := r.withoutMQTTRules(kernel.Read, filter); other.Allowed {
+		return other
+	}
+	return d
+}
+
+// WholeDelivery reports whether Delivery allows every message of a filter that PrivateSubscription has allowed.
+// It does not block.
+func (r *Rights) WholeDelivery(filter string) bool {
+	if r.Delegated() {
+		rule, _ := r.mqttRuleFor(kernel.Read, filter)
+		return !rule.Denies()
+	}
+	return r.MQTT(kernel.Read, filter).Allowed
+}
+
+// Delivery reports whether a subscription that PrivateSubscription has allowed gets a message. It does not block.
+func (r *Rights) Delivery(filter, topic string) bool {
+	if rule, found := r.mqttRuleFor(kernel.Read, literal(topic)); found {
+		return !rule.Denies()
+	}
+	return r.Delegated() || r.withoutMQTTRules(kernel.Read, filter).Allowed || r.withoutMQTTRules(kernel.Read, topic).Allowed
+}

@@ -1,0 +1,53 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"slices"
+
+	"github.com/trivium-mq/trivium/kernel/control/topology"
+)
+
+// isDryRun reports whether a request has the parameter dry_run=true.
+func isDryRun(r *http.Request) bool { return r.URL.Query().Get("dry_run") == "true" }
+
+// previewable adds the parameter dry_run to a handler that changes users, roles or permissions. With it, the change
+// is checked but not made, and the response lists the objects that it would stop. The handler must make its changes
+// only through the users.Manager.
+func previewable(change handler) handler {
+	return func(c *call) error {
+		if !isDryRun(c.r) {
+			return change(c)
+		}
+
+		after, err := c.s.broker.Preview(c.r.Context(), func(ctx context.Context) error {
+			trial := *c
+			trial.w, trial.r = discardedResponse{c.w}, c.r.WithContext(ctx)
+			defer func() { c.memory = trial.memory }()
+
+			return change(&trial)
+		})
+		auditOf(c.r).add(fields{"dry_run": true})
+		if err != nil {
+			return err
+		}
+
+		stops := append(c.s.broker.Topology.Stops(after), c.s.broker.Shovels.Stops(after)...)
+		slices.SortFunc(stops, func(a, b topology.Stop) int {
+			return cmp.Or(cmp.Compare(a.Tenant, b.Tenant), cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Name, b.Name))
+		})
+		return list(c, stops, func(s *topology.Stop) string { return s.Name }, func(s *topology.Stop) any {
+			return ownedInfo{VHost: s.Tenant, Kind: s.Kind, Name: s.Name, User: s.User, Stops: true, Effect: s.Effect}
+		})
+	}
+}
+
+// discardedResponse drops the status that a previewed handler answers with.
+type discardedResponse struct{ http.ResponseWriter }
+
+// WriteHeader implements http.ResponseWriter.
+func (discardedResponse) WriteHeader(int) {}
+
+// Unwrap supports http.ResponseController.
+func (d discardedResponse) Unwrap() http.ResponseWriter { return d.ResponseWriter }

@@ -1,0 +1,120 @@
+package admin
+
+import (
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
+)
+
+// ruleCheck is the answer of testRules for one access.
+type ruleCheck struct {
+	Access  string                `json:"access"`
+	Allowed bool                  `json:"allowed"`
+	Reason  string                `json:"reason"`
+	Rule    *definitions.MQTTRule `json:"rule,omitempty"`
+	ACL     *definitions.ACL      `json:"acl,omitempty"`
+	Role    string                `json:"role,omitempty"`
+}
+
+// describeDecision returns the answer about an object with a name. If the decision is about another object, the
+// reason names that.
+func describeDecision(what, name string, d access.Decision) ruleCheck {
+	check := ruleCheck{Access: what, Allowed: d.Allowed, Reason: d.Rule.String()}
+	if d.Need.Name != name && d.Need.Name != "" && d.Rule.Source != access.NoAccess {
+		check.Reason = d.Explain()
+	}
+
+	if d.Rule.MQTT != nil {
+		check.Rule = new(definitions.DescribeMQTTRule(d.Rule.MQTT))
+	}
+	if d.Rule.ACL != nil {
+		check.ACL = new(definitions.DescribeACL(*d.Rule.ACL))
+	}
+	if d.Rule.Role != nil {
+		check.Role = d.Rule.Role.Name
+	}
+	return check
+}
+
+// testRules is GET /api/rules/{vhost}/{user}/test, for an MQTT topic or for a resource and a name. An
+// external identity is tested with the roles in the query, because only its login tells which it has.
+func testRules(c *call) error {
+	query := c.r.URL.Query()
+	isMQTT := !query.Has("resource")
+	resource := kernel.ParseResourceType(query.Get("resource"))
+	switch {
+	case !isMQTT && resource.String() == "":
+		return badRequest("resource must be queue, exchange, topic, group, transactional_id or cluster")
+	case isMQTT && kernel.CheckFilter(query.Get("topic")) != nil:
+		return badRequest("topic must be an MQTT topic name or filter")
+	}
+
+	id := kernel.Identity{Tenant: c.args[0], User: c.args[1]}
+	if kernel.IsExternal(id.User) {
+		id.Grant = &kernel.Grant{Roles: query["role"], Tenants: []string{"*"}}
+	} else if _, err := c.s.broker.User(id.User); err != nil {
+		return errNotFound
+	}
+	tenant, ok := c.s.broker.View.Tenant(id.Tenant)
+	if !ok {
+		return errNotFound
+	}
+
+	client := c.s.broker.Topology.Probe(tenant, id, query.Get("client_id"), isMQTT)
+	if isMQTT {
+		return c.writeJSON(checkMQTT(client, query.Get("topic")))
+	}
+	return c.writeJSON(checkResource(client, resource, query.Get("name")))
+}
+
+// checkMQTT tests subscribing and publishing to an MQTT topic.
+func checkMQTT(client *topology.Client, topic string) []ruleCheck {
+	checker := client.Checker()
+	write := describeDecision(kernel.Write.String(), topic, checker.MQTTPublish(topic))
+	if addr, _, err := kernel.ParseShare(client.Tenant().Name(), topic); err == nil {
+		d := checker.SharedSubscription(client.ResolveSubscription(addr))
+		return []ruleCheck{describeDecision(kernel.Read.String(), topic, d), write}
+	}
+
+	read := describeDecision(kernel.Read.String(), topic, checker.Rights.MQTT(kernel.Read, topic))
+	if !read.Allowed && kernel.HasWildcard(topic) && checker.Rights.PrivateSubscription(topic).Allowed {
+		read.Reason += "; a private subscription gets the permitted topics, and a shared one is refused"
+	}
+	return []ruleCheck{read, write}
+}
+
+// checkResource tests each operation on an object.
+func checkResource(client *topology.Client, resource kernel.ResourceType, name string) (checks []ruleCheck) {
+	if resource == kernel.ResourceCluster {
+		name = kernel.ClusterName
+	}
+	for _, op := range resource.Operations() {
+		checks = append(checks, describeDecision(op.String(), name, decideOperation(client, op, resource, name)))
+	}
+
+	if resource == kernel.ResourceQueue { // RabbitMQ's write pattern on a queue allows only this
+		checks = append(checks, describeDecision("bind", name, client.Checker().Operation(kernel.OpWrite, access.KindQueue, name)))
+	}
+	return checks
+}
+
+// decideOperation decides the request that clients usually make for an operation.
+func decideOperation(client *topology.Client, op kernel.Operation, resource kernel.ResourceType, name string) access.Decision {
+	checker := client.Checker()
+	switch {
+	case resource == kernel.ResourceQueue && op == kernel.OpRead:
+		if addr, err := client.Address(name); err == nil {
+			return checker.Group(addr)
+		}
+	case resource == kernel.ResourceQueue && op == kernel.OpWrite:
+		return checker.Publish(kernel.ExchangeDefault, name)
+	case resource == kernel.ResourceExchange && op == kernel.OpWrite:
+		return checker.Publisher(definitions.ExchangeName(name))
+	case resource == kernel.ResourceTopic && (op == kernel.OpCreate || op == kernel.OpDelete):
+		return checker.ByCluster(op, access.KindTopic, name)
+	case resource == kernel.ResourceCluster && op.Describes():
+		return checker.Monitor(op)
+	}
+	return checker.Operation(op, access.KindOf(resource), name)
+}
