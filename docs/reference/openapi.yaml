@@ -25,6 +25,25 @@ tags:
   - {name: MQTT}
   - {name: Clients}
 paths:
+  /api/access:
+    get:
+      operationId: getAccess
+      tags: [Access]
+      summary: List the rules, patterns and tags of all users and roles
+      description: Needs the tag administrator.
+      parameters:
+        - {$ref: '#/components/parameters/page'}
+        - {$ref: '#/components/parameters/page_size'}
+        - {$ref: '#/components/parameters/name'}
+        - {$ref: '#/components/parameters/use_regex'}
+        - {$ref: '#/components/parameters/sort'}
+        - {$ref: '#/components/parameters/sort_reverse'}
+        - {$ref: '#/components/parameters/columns'}
+      responses:
+        '200':
+          description: OK
+          content: {application/json: {schema: {$ref: '#/components/schemas/AccessRowList'}}}
+        default: {$ref: '#/components/responses/Error'}
   /api/aliveness-test/{vhost}:
     parameters:
       - {$ref: '#/components/parameters/vhost'}
@@ -1469,7 +1488,10 @@ paths:
       tags: [Access]
       summary: Revoke an external identity
       description: Needs the tag administrator.
+      parameters:
+        - {$ref: '#/components/parameters/dry_run'}
       responses:
+        '200': {$ref: '#/components/responses/Stops'}
         '204': {description: Done}
         default: {$ref: '#/components/responses/Error'}
     delete:
@@ -1752,78 +1774,6 @@ paths:
         '200':
           description: OK
           content: {application/json: {schema: {$ref: '#/components/schemas/MemoryList'}}}
-        default: {$ref: '#/components/responses/Error'}
-  /api/mqtt-permissions:
-    get:
-      operationId: getMqttPermissions
-      tags: [Access]
-      summary: List MQTT rules
-      description: Needs the tag administrator.
-      parameters:
-        - {$ref: '#/components/parameters/page'}
-        - {$ref: '#/components/parameters/page_size'}
-        - {$ref: '#/components/parameters/name'}
-        - {$ref: '#/components/parameters/use_regex'}
-        - {$ref: '#/components/parameters/sort'}
-        - {$ref: '#/components/parameters/sort_reverse'}
-        - {$ref: '#/components/parameters/columns'}
-      responses:
-        '200':
-          description: OK
-          content: {application/json: {schema: {$ref: '#/components/schemas/MQTTPermissionList'}}}
-        default: {$ref: '#/components/responses/Error'}
-  /api/mqtt-permissions/{tenant}/{user}:
-    parameters:
-      - {$ref: '#/components/parameters/tenant'}
-      - {name: user, in: path, required: true, schema: {type: string}}
-    get:
-      operationId: getMqttPermissionsByTenantByUser
-      tags: [Access]
-      summary: Get a user's MQTT rules in a tenant
-      description: Needs the tag administrator.
-      responses:
-        '200':
-          description: OK
-          content: {application/json: {schema: {$ref: '#/components/schemas/MQTTPermission'}}}
-        default: {$ref: '#/components/responses/Error'}
-    put:
-      operationId: putMqttPermissionsByTenantByUser
-      tags: [Access]
-      summary: Replace a user's MQTT rules in a tenant
-      description: Needs the tag administrator.
-      requestBody:
-        content: {application/json: {schema: {$ref: '#/components/schemas/MQTTPermission'}}}
-      responses:
-        '201': {description: Created}
-        '204': {description: Done}
-        default: {$ref: '#/components/responses/Error'}
-    delete:
-      operationId: deleteMqttPermissionsByTenantByUser
-      tags: [Access]
-      summary: Delete a user's MQTT rules in a tenant
-      description: Needs the tag administrator.
-      responses:
-        '204': {description: Done}
-        default: {$ref: '#/components/responses/Error'}
-  /api/mqtt-permissions/{tenant}/{user}/test:
-    parameters:
-      - {$ref: '#/components/parameters/tenant'}
-      - {name: user, in: path, required: true, schema: {type: string}}
-    get:
-      operationId: getMqttPermissionsByTenantByUserTest
-      tags: [Access]
-      summary: Test a user's MQTT rules
-      description: Needs the tag administrator.
-      parameters:
-        - {name: topic, in: query, schema: {type: string}}
-        - {name: resource, in: query, schema: {type: string}}
-        - {name: role, in: query, schema: {type: array, items: {type: string}}}
-        - {name: client_id, in: query, schema: {type: string}}
-        - {name: name, in: query, schema: {type: string}}
-      responses:
-        '200':
-          description: OK
-          content: {application/json: {schema: {items: {$ref: '#/components/schemas/RuleCheck'}, type: array}}}
         default: {$ref: '#/components/responses/Error'}
   /api/mqtt/retained/{vhost}:
     parameters:
@@ -2364,6 +2314,8 @@ paths:
       tags: [Access]
       summary: Create or change a permission
       description: Needs the tag administrator.
+      parameters:
+        - {$ref: '#/components/parameters/dry_run'}
       requestBody:
         content:
           application/json:
@@ -2374,6 +2326,7 @@ paths:
                 write: {type: string, nullable: true}
                 read: {type: string, nullable: true}
       responses:
+        '200': {$ref: '#/components/responses/Stops'}
         '201': {description: Created}
         '204': {description: Done}
         default: {$ref: '#/components/responses/Error'}
@@ -2382,7 +2335,10 @@ paths:
       tags: [Access]
       summary: Delete a permission
       description: Needs the tag administrator.
+      parameters:
+        - {$ref: '#/components/parameters/dry_run'}
       responses:
+        '200': {$ref: '#/components/responses/Stops'}
         '204': {description: Done}
         default: {$ref: '#/components/responses/Error'}
   /api/policies:
@@ -2870,9 +2826,12 @@ paths:
       tags: [Access]
       summary: Create or change a role
       description: Needs the tag administrator.
+      parameters:
+        - {$ref: '#/components/parameters/dry_run'}
       requestBody:
         content: {application/json: {schema: {$ref: '#/components/schemas/Role'}}}
       responses:
+        '200': {$ref: '#/components/responses/Stops'}
         '201': {description: Created}
         '204': {description: Done}
         default: {$ref: '#/components/responses/Error'}
@@ -2881,7 +2840,10 @@ paths:
       tags: [Access]
       summary: Delete a role
       description: Needs the tag administrator.
+      parameters:
+        - {$ref: '#/components/parameters/dry_run'}
       responses:
+        '200': {$ref: '#/components/responses/Stops'}
         '204': {description: Done}
         default: {$ref: '#/components/responses/Error'}
   /api/route-test/{vhost}:
@@ -3031,9 +2993,12 @@ paths:
       tags: [Access]
       summary: Replace a user's rules in a tenant
       description: Needs the tag administrator.
+      parameters:
+        - {$ref: '#/components/parameters/dry_run'}
       requestBody:
         content: {application/json: {schema: {$ref: '#/components/schemas/RuleSet'}}}
       responses:
+        '200': {$ref: '#/components/responses/Stops'}
         '201': {description: Created}
         '204': {description: Done}
         default: {$ref: '#/components/responses/Error'}
@@ -3042,9 +3007,12 @@ paths:
       tags: [Access]
       summary: Add to a user's rules in a tenant
       description: Needs the tag administrator.
+      parameters:
+        - {$ref: '#/components/parameters/dry_run'}
       requestBody:
         content: {application/json: {schema: {$ref: '#/components/schemas/RuleSet'}}}
       responses:
+        '200': {$ref: '#/components/responses/Stops'}
         '204': {description: Done}
         default: {$ref: '#/components/responses/Error'}
     delete:
@@ -3052,7 +3020,10 @@ paths:
       tags: [Access]
       summary: Delete a user's rules in a tenant
       description: Needs the tag administrator.
+      parameters:
+        - {$ref: '#/components/parameters/dry_run'}
       responses:
+        '200': {$ref: '#/components/responses/Stops'}
         '204': {description: Done}
         default: {$ref: '#/components/responses/Error'}
   /api/rules/{tenant}/{user}/test:
@@ -3284,6 +3255,8 @@ paths:
       tags: [Access]
       summary: Create or change a topic permission
       description: Needs the tag administrator.
+      parameters:
+        - {$ref: '#/components/parameters/dry_run'}
       requestBody:
         content:
           application/json:
@@ -3294,6 +3267,7 @@ paths:
                 write: {type: string, nullable: true}
                 read: {type: string, nullable: true}
       responses:
+        '200': {$ref: '#/components/responses/Stops'}
         '201': {description: Created}
         '204': {description: Done}
         default: {$ref: '#/components/responses/Error'}
@@ -3302,7 +3276,10 @@ paths:
       tags: [Access]
       summary: Delete a user's topic permissions in a tenant
       description: Needs the tag administrator.
+      parameters:
+        - {$ref: '#/components/parameters/dry_run'}
       responses:
+        '200': {$ref: '#/components/responses/Stops'}
         '204': {description: Done}
         default: {$ref: '#/components/responses/Error'}
   /api/topic-permissions/{tenant}/{user}/{exchange}:
@@ -3315,7 +3292,10 @@ paths:
       tags: [Access]
       summary: Delete a topic permission
       description: Needs the tag administrator.
+      parameters:
+        - {$ref: '#/components/parameters/dry_run'}
       responses:
+        '200': {$ref: '#/components/responses/Stops'}
         '204': {description: Done}
         default: {$ref: '#/components/responses/Error'}
   /api/topics:
@@ -3728,9 +3708,12 @@ paths:
       tags: [Access]
       summary: Create or change a user
       description: Needs the tag administrator.
+      parameters:
+        - {$ref: '#/components/parameters/dry_run'}
       requestBody:
         content: {application/json: {schema: {$ref: '#/components/schemas/UserSettings'}}}
       responses:
+        '200': {$ref: '#/components/responses/Stops'}
         '201': {description: Created}
         '204': {description: Done}
         default: {$ref: '#/components/responses/Error'}
@@ -3739,8 +3722,32 @@ paths:
       tags: [Access]
       summary: Delete a user
       description: Needs the tag administrator.
+      parameters:
+        - {$ref: '#/components/parameters/dry_run'}
       responses:
+        '200': {$ref: '#/components/responses/Stops'}
         '204': {description: Done}
+        default: {$ref: '#/components/responses/Error'}
+  /api/users/{user}/access:
+    parameters:
+      - {name: user, in: path, required: true, schema: {type: string}}
+    get:
+      operationId: getUsersByUserAccess
+      tags: [Access]
+      summary: List all that applies to a user, from every source
+      description: Needs the tag administrator.
+      parameters:
+        - {$ref: '#/components/parameters/page'}
+        - {$ref: '#/components/parameters/page_size'}
+        - {$ref: '#/components/parameters/name'}
+        - {$ref: '#/components/parameters/use_regex'}
+        - {$ref: '#/components/parameters/sort'}
+        - {$ref: '#/components/parameters/sort_reverse'}
+        - {$ref: '#/components/parameters/columns'}
+      responses:
+        '200':
+          description: OK
+          content: {application/json: {schema: {$ref: '#/components/schemas/AccessRowList'}}}
         default: {$ref: '#/components/responses/Error'}
   /api/users/{user}/deletion:
     parameters:
@@ -3762,27 +3769,6 @@ paths:
         '200':
           description: OK
           content: {application/json: {schema: {$ref: '#/components/schemas/OwnedList'}}}
-        default: {$ref: '#/components/responses/Error'}
-  /api/users/{user}/mqtt-permissions:
-    parameters:
-      - {name: user, in: path, required: true, schema: {type: string}}
-    get:
-      operationId: getUsersByUserMqttPermissions
-      tags: [Access]
-      summary: List the MQTT rules of a user
-      description: Needs the tag administrator.
-      parameters:
-        - {$ref: '#/components/parameters/page'}
-        - {$ref: '#/components/parameters/page_size'}
-        - {$ref: '#/components/parameters/name'}
-        - {$ref: '#/components/parameters/use_regex'}
-        - {$ref: '#/components/parameters/sort'}
-        - {$ref: '#/components/parameters/sort_reverse'}
-        - {$ref: '#/components/parameters/columns'}
-      responses:
-        '200':
-          description: OK
-          content: {application/json: {schema: {$ref: '#/components/schemas/MQTTPermissionList'}}}
         default: {$ref: '#/components/responses/Error'}
   /api/users/{user}/permissions:
     parameters:
@@ -3970,27 +3956,6 @@ paths:
       description: Needs the tag administrator.
       responses:
         '204': {description: Done}
-        default: {$ref: '#/components/responses/Error'}
-  /api/vhosts/{tenant}/mqtt-permissions:
-    parameters:
-      - {$ref: '#/components/parameters/tenant'}
-    get:
-      operationId: getVhostsByTenantMqttPermissions
-      tags: [Access]
-      summary: List the MQTT rules of a tenant
-      description: Needs the tag administrator.
-      parameters:
-        - {$ref: '#/components/parameters/page'}
-        - {$ref: '#/components/parameters/page_size'}
-        - {$ref: '#/components/parameters/name'}
-        - {$ref: '#/components/parameters/use_regex'}
-        - {$ref: '#/components/parameters/sort'}
-        - {$ref: '#/components/parameters/sort_reverse'}
-        - {$ref: '#/components/parameters/columns'}
-      responses:
-        '200':
-          description: OK
-          content: {application/json: {schema: {$ref: '#/components/schemas/MQTTPermissionList'}}}
         default: {$ref: '#/components/responses/Error'}
   /api/vhosts/{tenant}/permissions:
     parameters:
@@ -4189,6 +4154,7 @@ components:
       in: query
       description: Selects a page, from 1. The response is then an object with the list in items.
       schema: {type: integer}
+    dry_run: {name: dry_run, in: query, description: 'Changes nothing, and lists what the change would stop.', schema: {type: boolean}}
     page_size: {name: page_size, in: query, description: '100 by default, and at most 500.', schema: {type: integer}}
     name:
       name: name
@@ -4208,6 +4174,9 @@ components:
       description: The fields to return, separated by commas. The others are omitted even if they are required.
       schema: {type: string}
   responses:
+    Stops:
+      description: With dry_run, the objects that the change would stop
+      content: {application/json: {schema: {$ref: '#/components/schemas/OwnedList'}}}
     Error:
       description: The request has failed. http.md lists the status codes.
       content: {application/json: {schema: {$ref: '#/components/schemas/Error'}}}
@@ -4220,6 +4189,31 @@ components:
         resource: {type: string}
         name: {type: string, description: may be omitted for the cluster}
         prefix: {type: boolean}
+    AccessRow:
+      type: object
+      properties:
+        vhost: {type: string}
+        user: {type: string}
+        role: {type: string}
+        effect: {type: string, description: 'allow, deny, or narrow for a topic permission'}
+        access: {type: string}
+        resource: {type: string}
+        match: {type: string, description: says in words what the other fields select}
+        filter: {type: string}
+        except: {items: {type: string}, type: array}
+        others: {type: boolean}
+        name: {type: string}
+        prefix: {type: string}
+        pattern: {type: string}
+        exchange: {type: string}
+      required: [vhost, effect, access, resource, match]
+    AccessRowList:
+      oneOf:
+        - {type: array, items: {$ref: '#/components/schemas/AccessRow'}}
+        - allOf:
+            - {$ref: '#/components/schemas/Page'}
+            - type: object
+              properties: {items: {type: array, items: {$ref: '#/components/schemas/AccessRow'}}}
     Application:
       type: object
       properties: {name: {type: string}, description: {type: string}, version: {type: string}}
@@ -4969,19 +4963,6 @@ components:
         last_offset: {type: integer}
         messages: {type: integer}
       required: [object]
-    MQTTPermission:
-      type: object
-      properties:
-        user: {type: string}
-        vhost: {type: string}
-        rules: {items: {$ref: '#/components/schemas/MQTTRule'}, type: array, nullable: true}
-    MQTTPermissionList:
-      oneOf:
-        - {type: array, items: {$ref: '#/components/schemas/MQTTPermission'}}
-        - allOf:
-            - {$ref: '#/components/schemas/Page'}
-            - type: object
-              properties: {items: {type: array, items: {$ref: '#/components/schemas/MQTTPermission'}}}
     MQTTRule:
       type: object
       properties:
@@ -4989,6 +4970,7 @@ components:
         access: {type: string}
         filter: {type: string}
         except: {items: {type: string}, type: array}
+        others: {type: boolean, description: denies every topic that no MQTT rule allows}
     MQTTSession:
       type: object
       properties:
@@ -5255,8 +5237,9 @@ components:
       type: object
       properties:
         vhost: {type: string}
-        kind: {type: string, description: 'exchange_log, route, shovel, policy or queue'}
+        kind: {type: string, description: 'binding, exchange_log, route, shovel, policy or queue'}
         name: {type: string}
+        user: {type: string}
         stops: {type: boolean}
         effect: {type: string}
       required: [vhost, kind, name, stops, effect]
@@ -5645,7 +5628,7 @@ components:
               properties: {items: {type: array, items: {$ref: '#/components/schemas/Route'}}}
     RouteSkip:
       type: object
-      properties: {name: {type: string}, reason: {type: string}, advice: {type: string}}
+      properties: {name: {type: string}, reason: {type: string}, advice: {type: string}, decision: {type: string}}
       required: [name, reason, advice]
     RouteStep:
       type: object
