@@ -78,7 +78,8 @@ func (c Checker) leftByMQTT(d Decision, act kernel.Action) Decision {
 		mqtt = c.unlessWithheld(name)
 	case !HasLevels(name):
 	case act == kernel.Configure:
-		if mqtt = c.Rights.UnlessMQTTDenied(kernel.Read, name); !mqtt.Allowed {
+		mqtt = c.Rights.UnlessMQTTDenied(kernel.Read, name)
+		if !mqtt.Allowed {
 			mqtt = c.Rights.UnlessMQTTDenied(kernel.Write, name)
 		}
 	default:
