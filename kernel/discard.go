@@ -37,7 +37,7 @@ const (
 	DiscardWill                                // publishing a will failed
 	DiscardDelayed                             // a delayed message lost its exchange, or no queue took it
 	DiscardRouteFailed                         // a topic route could not publish it
-	DiscardCorrupt                             // unreadable
+	DiscardCorrupt                             // intact, but cannot be decoded
 	DiscardCompacted                           // superseded by a later record before a share group consumed it
 	DiscardUnreachable                         // the node of a live subscriber or exclusive queue was unreachable
 	DiscardLost                                // an operator accepted the loss of its segment

@@ -22,7 +22,7 @@ var discardAdvice = map[DiscardReason]string{
 	DiscardRouteFailed:    "See the latest rejection with `trivium route describe`, and set the route again with --dead-letter.",
 	DiscardUnreachable:    "Check the network between the nodes, or use persistent sessions and durable queues.",
 	DiscardLost:           "Restore a backup if the messages are needed.",
-	DiscardCorrupt:        "Check the node's disk, and see its log for the damaged file.",
+	DiscardCorrupt:        "The messages match their checksums but cannot be decoded. See the node's log, and check their publisher.",
 }
 
 // Advice says how to stop the discards of a reason that is logged, given one of their sources.

@@ -1735,6 +1735,28 @@ paths:
                   scanned_bytes: {type: integer}
                 required: [messages]
         default: {$ref: '#/components/responses/Error'}
+  /api/losses:
+    get:
+      operationId: getLosses
+      tags: [Backups and tiered storage]
+      summary: List the messages that cannot be read or restored
+      description: Needs the tag monitoring.
+      responses:
+        '200':
+          description: OK
+          content: {application/json: {schema: {items: {$ref: '#/components/schemas/Loss'}, type: array}}}
+        default: {$ref: '#/components/responses/Error'}
+  /api/losses/accept:
+    post:
+      operationId: postLossesAccept
+      tags: [Backups and tiered storage]
+      summary: Give up the messages that cannot be read or restored
+      description: Needs the tag administrator.
+      responses:
+        '200':
+          description: OK
+          content: {application/json: {schema: {items: {$ref: '#/components/schemas/Loss'}, type: array}}}
+        default: {$ref: '#/components/responses/Error'}
   /api/memory:
     get:
       operationId: getMemory
@@ -3183,17 +3205,6 @@ paths:
         '200':
           description: OK
           content: {application/json: {schema: {$ref: '#/components/schemas/TieredStorage'}}}
-        default: {$ref: '#/components/responses/Error'}
-  /api/tiered-storage/accept-loss:
-    post:
-      operationId: postTieredStorageAcceptLoss
-      tags: [Backups and tiered storage]
-      summary: Give up the messages of lost objects
-      description: Needs the tag administrator.
-      responses:
-        '200':
-          description: OK
-          content: {application/json: {schema: {items: {$ref: '#/components/schemas/Loss'}, type: array}}}
         default: {$ref: '#/components/responses/Error'}
   /api/tiered-storage/relocate:
     post:
@@ -4956,6 +4967,7 @@ components:
       type: object
       properties:
         object: {type: string}
+        cause: {type: string}
         vhost: {type: string}
         topic: {type: string}
         partition: {type: integer}

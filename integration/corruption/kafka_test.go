@@ -2,13 +2,12 @@ package corruption
 
 import (
 	"context"
-	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 	"testing"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
@@ -22,8 +21,8 @@ import (
 var lost = []int{10, 11, 12, 40}
 
 // corruptLog starts a node whose topic "log" has corrupt records in a segment.
-func corruptLog(t *testing.T) (b *harness.Broker, count int) {
-	b = harness.Start(t)
+func corruptLog(t *testing.T, args ...string) (b *harness.Broker, count int) {
+	b = harness.Start(t, args...)
 	count = produceUntilFlushed(t, b, "log")
 	if code := b.Stop(); code != 0 {
 		t.Fatalf("exit code %d", code)
@@ -56,47 +55,58 @@ func fetch(t *testing.T, c *kgo.Client, offset int64) (code int16, first int64) 
 	if got.ErrorCode != 0 {
 		return got.ErrorCode, -1
 	}
+	if len(got.RecordBatches) == 0 {
+		return 0, -1
+	}
 	var batch kmsg.RecordBatch
 	must(t, batch.ReadFrom(got.RecordBatches))
 	return 0, batch.FirstOffset
 }
 
-// The first fetch of a corrupt record fails and later reads skip it. Logs and metrics
-// report the loss.
-func TestFetchAroundCorruption(t *testing.T) {
-	slow.Skip(t)
-	b, count := corruptLog(t)
-	c := b.DialKafka(t, kgo.MaxVersions(kversion.V2_8_0())) // topics by name
-	for i, want := range []struct {
-		offset int64
-		code   int16
-		first  int64
-	}{{9, 0, 9}, {10, kerr.CorruptMessage.Code, -1}, {10, 0, 13}, {11, 0, 13}, {40, kerr.CorruptMessage.Code, -1}, {40, 0, 41}} {
-		if code, first := fetch(t, c, want.offset); code != want.code || first != want.first {
-			t.Errorf("fetch %d at %d: code %d, from %d", i, want.offset, code, first)
-		}
+// acceptLoss waits until the node reports the corrupt records, and gives them up.
+func acceptLoss(t *testing.T, b *harness.Broker) {
+	t.Helper()
+	const records = "4 messages, such as offsets 10 to 40 of partition 0"
+	wait.Contains(t, "the problems", records, func() string { return b.API().Must(t, http.MethodGet, "problems", nil) })
+	command := []string{"accept-loss", "--url", "http://" + b.HTTP}
+	expectOutput(t, 1, command, "log", ".seg", "nothing was changed")
+	if got := b.Discards(t)["lost"]; got != 0 {
+		t.Errorf("%d records count as lost before that is accepted, want 0", got)
 	}
-	reader := b.DialKafka(t, kgo.ConsumeTopics("log"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
-	rest(t, count, offsets(t, reader, count-len(lost)))
-	expectMetrics(t, b, `trivium_log_corrupt_records{first="10",last="12",partition="0",topic_id="`+corruptTopicID(t, b)+`"} 3`,
-		`trivium_log_corrupt_records{first="40",last="40",partition="0",topic_id="`+corruptTopicID(t, b)+`"} 1`, "trivium_log_corruption_skips_total")
-	if out := b.Output(); !strings.Contains(out, "records lost to disk corruption") {
-		t.Errorf("log does not report the lost records:\n%s", out)
+
+	expectOutput(t, 0, append(command, "--yes"), "log", ".seg")
+	expectOutput(t, 0, command)
+	if got := b.Discards(t)["lost"]; got != len(lost) {
+		t.Errorf("%d records count as lost, want %d", got, len(lost))
 	}
 }
 
-// Real clients continue past corruption that they are the first to hit.
-func TestConsumersSkipCorruption(t *testing.T) {
+func TestFetchWaitsAtCorruptRecordsUntilTheirLossIsAccepted(t *testing.T) {
 	slow.Skip(t)
-	b, count := corruptLog(t)
+	b, _ := corruptLog(t)
+	c := b.DialKafka(t, kgo.MaxVersions(kversion.V2_8_0())) // topics by name
+	check := func(want map[int64]int64) {
+		t.Helper()
+		for offset, wantFirst := range want {
+			if code, first := fetch(t, c, offset); code != 0 || first != wantFirst {
+				t.Errorf("fetch at %d: code %d, from %d; want no error, from %d", offset, code, first, wantFirst)
+			}
+		}
+	}
+
+	check(map[int64]int64{9: 9, 10: -1, 11: -1, 13: 13, 40: -1, 41: 41})
+	acceptLoss(t, b)
+	check(map[int64]int64{9: 9, 10: 13, 11: 13, 40: 41})
+}
+
+// Real clients continue past corruption that they are the first to hit, if the node may give it up.
+func TestConsumersContinueWithDiscardCorrupt(t *testing.T) {
+	slow.Skip(t)
+	b, count := corruptLog(t, "--storage-discard-corrupt")
 	t.Run("franz-go", func(t *testing.T) {
 		reader := b.DialKafka(t, kgo.ConsumeTopics("log"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 		rest(t, count, offsets(t, reader, count-len(lost)))
 	})
-	if code := b.Stop(); code != 0 {
-		t.Fatalf("exit code %d", code)
-	}
-	b.Run() // the node has not detected the corruption yet
 	t.Run("confluent", func(t *testing.T) {
 		harness.NeedPython(t, "confluent_kafka")
 		out := harness.Client(t, 3*harness.Timeout, harness.Python, "confluent_corruption.py", b.Kafka, fmt.Sprint(count-1))
@@ -112,14 +122,14 @@ func TestConsumersSkipCorruption(t *testing.T) {
 	})
 }
 
-// offsets consumes records, tolerating corruption errors.
+// offsets consumes records.
 func offsets(t *testing.T, c *kgo.Client, want int) (got []int64) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 3*harness.Timeout)
 	defer cancel()
 	for len(got) < want {
 		records, err := harness.Records(ctx, c, want-len(got))
-		if err != nil && !errors.Is(err, kerr.CorruptMessage) {
+		if err != nil {
 			t.Fatalf("after %v: %v", got, err)
 		}
 		for _, r := range records {
@@ -144,13 +154,4 @@ func rest(t *testing.T, count int, got []int64) {
 	if !slices.Equal(got, want) {
 		t.Errorf("offsets %v of %d", got, count)
 	}
-}
-
-// corruptTopicID returns the ID that the broker logs for the corrupt topic.
-func corruptTopicID(t *testing.T, b *harness.Broker) string {
-	t.Helper()
-	const field = "topic=log topic_id="
-	wait.Contains(t, "a log line with "+field, field, func() string { return b.Output() })
-	_, rest, _ := strings.Cut(b.Output(), field)
-	return strings.Fields(rest)[0]
 }

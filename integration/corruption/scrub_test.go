@@ -13,8 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/wait"
 )
 
-// The scrub finds and reports corruption in unread segments. Later consumers skip it
-// without an error.
+// The scrub finds and reports corruption in unread segments.
 func TestScrub(t *testing.T) {
 	slow.Skip(t)
 	b := harness.Start(t, "--storage-scrub-interval", "1s", "--storage-scrub-rate", "1GiB")
@@ -34,13 +33,9 @@ func TestScrub(t *testing.T) {
 	}
 
 	b.Run()
-	wait.For(t, "corruption to be detected", func() bool {
-		return strings.Contains(b.Metrics(t), `trivium_log_scrub_corrupt_segments{data_group="1"} 1`) &&
-			strings.Contains(b.Metrics(t), `trivium_log_corrupt_records{first="40"`)
-	})
-	expectMetrics(t, b, `trivium_log_corrupt_records{first="10",last="12",partition="0",topic_id="`+corruptTopicID(t, b)+`"} 3`,
-		`trivium_log_corrupt_records{first="40",last="40",partition="0",topic_id="`+corruptTopicID(t, b)+`"} 1`)
-	for _, want := range []string{"scrub found a corrupt segment", "records lost to disk corruption"} {
+	wait.Contains(t, "the metrics", `trivium_log_scrub_corrupt_segments{data_group="1"} 1`, func() string { return b.Metrics(t) })
+	acceptLoss(t, b)
+	for _, want := range []string{"scrub found a corrupt segment", "failed to read records"} {
 		if out := b.Output(); !strings.Contains(out, want) {
 			t.Errorf("the log lacks %q:\n%s", want, out)
 		}

@@ -112,8 +112,8 @@ func TestLostObjectIsReportedUntilItsLossIsAccepted(t *testing.T) {
 				restored.Kill()
 			}
 
-			harness.ExpectOutput(t, 2, cli(b.Addresses, "tiered-storage", "accept-loss"), "--yes")
-			harness.ExpectOutput(t, 0, cli(b.Addresses, "tiered-storage", "accept-loss", "--yes"), "jobs", key)
+			harness.ExpectOutput(t, 1, cli(b.Addresses, "accept-loss"), "--yes", "jobs", key)
+			harness.ExpectOutput(t, 0, cli(b.Addresses, "accept-loss", "--yes"), "jobs", key)
 			expectAllBut(t, b.Addresses, n, lost)
 			harness.ExpectOutput(t, 0, cli(b.Addresses, "tiered-storage", "status"))
 			wait.Value(t, "the problems without the loss", problems, func(list string) bool { return !strings.Contains(list, "lost_records") })

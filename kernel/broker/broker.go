@@ -144,7 +144,7 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 			return err
 		},
 		OnFailure: b.fail, OnCatalog: b.View.Apply,
-		OnLead: b.Host.Lead, OnYield: b.Host.Yield, OnDeadLetters: b.Host.DeadLetters, OnKV: b.Host.Written, OnCorruption: b.Host.Scrubbed,
+		OnLead: b.Host.Lead, OnYield: b.Host.Yield, OnDeadLetters: b.Host.DeadLetters, OnKV: b.Host.Written,
 	})
 	if err != nil {
 		return nil, err
@@ -157,7 +157,7 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 	b.workers.Go(b.bootstrap)
 	b.workers.Go(b.watch)
 	if r := cfg.Registerer; r != nil {
-		if err := errors.Join(r.Register(b.Backups), r.Register(b.Status), r.Register(b.Problems), r.Register(b.Host), r.Register(b.Inboxes), r.Register(b.Shovels.Metrics()), r.Register(b.Transactions), r.Register(b.ConsumerGroups.Metrics()), r.Register(b.Quotas)); err != nil {
+		if err := errors.Join(r.Register(b.Backups), r.Register(b.Status), r.Register(b.Problems), r.Register(b.Inboxes), r.Register(b.Shovels.Metrics()), r.Register(b.Transactions), r.Register(b.ConsumerGroups.Metrics()), r.Register(b.Quotas)); err != nil {
 			return nil, errors.Join(fmt.Errorf("register metrics: %w", err), b.Close(ctx))
 		}
 	}
@@ -582,7 +582,6 @@ func (b *Broker) close(ctx context.Context) error {
 		b.cfg.Registerer.Unregister(b.Backups)
 		b.cfg.Registerer.Unregister(b.Status)
 		b.cfg.Registerer.Unregister(b.Problems)
-		b.cfg.Registerer.Unregister(b.Host)
 		b.cfg.Registerer.Unregister(b.Inboxes)
 		b.cfg.Registerer.Unregister(b.Shovels.Metrics())
 		b.cfg.Registerer.Unregister(b.Transactions)

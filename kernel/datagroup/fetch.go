@@ -74,9 +74,6 @@ type Log interface {
 	Stable() (offset int64, aborted func(offset int64) bool)
 	Read(offset int64, maxBytes int, dst []byte) ([]byte, error)
 	ReadUncached(offset int64, maxBytes int, dst []byte) ([]byte, error)
-	// SkipCorrupt returns the offset at which to continue after CodeCorrupt. That is past the
-	// range once it is known to be lost, and offset otherwise.
-	SkipCorrupt(offset int64) (next int64)
 	Watch(offset int64, ready chan<- struct{}) (cancel func())
 	WatchStable(offset int64, ready chan<- struct{}) (cancel func())
 }
@@ -250,16 +247,8 @@ func (l *logReader) readPart(part *LogPart, p Log) (more bool) {
 
 	at := len(l.r.Data)
 	data, err := l.r.readLog(p, part.Offset, max(room, 1))
-	for err != nil && kernel.CodeOf(err) == kernel.CodeCorrupt {
-		next := p.SkipCorrupt(part.Offset)
-		if next <= part.Offset {
-			break
-		}
-		part.Offset = next // it may be the end: then there is nothing yet
-		data, err = l.r.readLog(p, part.Offset, max(room, 1))
-	}
 	if log.AsPending(err) != nil {
-		return false // like a partition without new records; Watch waits for the object store
+		return false // like a partition without new records; Watch waits until the read is worth repeating
 	}
 
 	if err != nil {
@@ -267,6 +256,9 @@ func (l *logReader) readPart(part *LogPart, p Log) (more bool) {
 		return false
 	}
 
+	if len(data) == at { // the last records are lost
+		part.Offset = max(part.Offset, l.r.limit(part))
+	}
 	if l.r.Committed {
 		data = data[:at+stableSize(data[at:], stable)]
 		if len(data) == at { // compaction has removed the stable records

@@ -55,7 +55,7 @@ func (c *Client) Scan(ctx context.Context, s *Scan, fn func(*kernel.View) bool) 
 		}
 
 		if r.loading() {
-			return kernel.Errorf(kernel.CodeUnavailable, "topic", p.Topic.String(), "partition %d, offset %d: the records are in the object store and cannot be read now", p.Index, part.Offset)
+			return kernel.Errorf(kernel.CodeUnavailable, "topic", p.Topic.String(), "partition %d, offset %d: the records cannot be read now", p.Index, part.Offset)
 		}
 
 		if part.Err != nil {

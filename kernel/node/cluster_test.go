@@ -58,7 +58,6 @@ func testConfig(t *testing.T, id, dir string) Config {
 		OnYield:       func(context.Context, uint32) func() { return func() {} },
 		OnKV:          func(uint32, uint64, []kernel.KV) {},
 		OnDeadLetters: func(uint32, *store.DeadLetterBatch) { t.Error("unexpected dead letters") },
-		OnCorruption:  func(uint32, kernel.TopicID, int32, store.CorruptRange) { t.Error("unexpected corruption") },
 	}
 }
 

@@ -73,10 +73,9 @@ type Config struct {
 	OnYield func(ctx context.Context, group uint32) (resume func())
 	// UpdateCatalog is controller.Client.Update. Only tiered storage needs it.
 	UpdateCatalog func(context.Context, func(*controller.Tx) error) error
-	// OnDeadLetters, OnKV and OnCorruption are the callbacks of store.Config.
+	// OnDeadLetters and OnKV are the callbacks of store.Config.
 	OnDeadLetters func(group uint32, b *store.DeadLetterBatch)
 	OnKV          func(group uint32, index uint64, written []kernel.KV)
-	OnCorruption  func(group uint32, topic kernel.TopicID, partition int32, bad store.CorruptRange)
 }
 
 // Cluster configures communication between nodes.

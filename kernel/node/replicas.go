@@ -199,18 +199,13 @@ func (n *Node) storeConfig(id uint32, bootstrap bool) store.Config {
 				n.cfg.OnKV(id, index, written)
 			}
 		},
-		OnCorruption: func(topic kernel.TopicID, partition int32, bad store.CorruptRange) {
-			if n.awaitStart() {
-				n.cfg.OnCorruption(id, topic, partition, bad)
-			}
-		},
 	}
 }
 
 // VolatileConfig returns the configuration of a process's in-memory group.
 func (n *Node) VolatileConfig(id kernel.ProcessID) store.Config {
 	return store.Config{
-		FS: n.fs, Dir: path.Join(n.cfg.DataDir, datadir.ScratchDir(id)), Cache: n.cache, Account: n.topicAccount,
+		FS: n.fs, Dir: path.Join(n.cfg.DataDir, datadir.ScratchDir(id)), Cache: n.cache, TopicName: n.topicName, Account: n.topicAccount,
 		Logger: n.log, Now: n.cfg.Now, Limits: n.cfg.Limits, Discards: n.Discards,
 		OnFailure: n.Fail, Hold: n.Alarms.PublishError,
 		OnDisk: func(low bool, free, floor int64) {

@@ -2,8 +2,6 @@ package admin
 
 import (
 	"net/http"
-
-	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 )
 
 // tierInfo describes tiered storage on the node that was asked.
@@ -15,32 +13,6 @@ type tierInfo struct {
 	CacheBytes     int64             `json:"cache_bytes"`
 	Replicas       []tierReplicaInfo `json:"replicas"`
 	Lost           []lossInfo        `json:"lost"` // in the whole cluster
-}
-
-// lossInfo describes the records of one partition in an object that has no intact copy.
-type lossInfo struct {
-	Object       string `json:"object"`
-	*lostOffsets        // nil if they are unknown, or no longer retained
-}
-
-type lostOffsets struct {
-	VHost     string `json:"vhost"`
-	Topic     string `json:"topic"`
-	Partition int32  `json:"partition"`
-	First     int64  `json:"first_offset"`
-	Last      int64  `json:"last_offset"`
-	Messages  int64  `json:"messages"`
-}
-
-func describeLosses(losses []*statuspb.Loss) []lossInfo {
-	list := make([]lossInfo, len(losses))
-	for i, l := range losses {
-		list[i].Object = string(l.Object)
-		if l.Count > 0 {
-			list[i].lostOffsets = &lostOffsets{string(l.Tenant), string(l.Topic), l.Partition, l.First, l.Last, l.Count}
-		}
-	}
-	return list
 }
 
 type tierReplicaInfo struct {
@@ -70,26 +42,6 @@ func getTieredStorage(c *call) error {
 		})
 	}
 	writeJSON(c.w, http.StatusOK, info)
-	return nil
-}
-
-// acceptLoss is POST /api/tiered-storage/accept-loss.
-func acceptLoss(c *call) error {
-	if err := c.removeDeadlines(); err != nil {
-		return err
-	}
-
-	losses, err := c.s.status.AcceptLosses(c.r.Context())
-	var messages int64
-	for _, l := range losses {
-		messages += l.Count
-	}
-
-	auditOf(c.r).add(fields{"messages": messages})
-	if err != nil {
-		return err
-	}
-	writeJSON(c.w, http.StatusOK, describeLosses(losses))
 	return nil
 }
 

@@ -1,7 +1,6 @@
 package log
 
 import (
-	"errors"
 	"fmt"
 	"sort"
 
@@ -23,18 +22,17 @@ type AppendBoundary struct {
 // not decrease, and its limits must not be inside a batch. Record timestamps play no part. It reads
 // index pages only if the boundary is inside a run.
 //
-// With ErrMissing or a *CorruptionError, the boundary is still valid but may be too low.
-// With Options.SoleReplica these are not reported, because a retry would not help.
+// With a *PendingError, the boundary is still valid but may be too low.
 func (p *Partition) AppendBoundary(time, from, to int64) (AppendBoundary, error) {
 	for try := 1; ; try++ {
 		w := walker{p: p, snapshot: p.snapshot()}
 		b, err := w.appendBoundary(boundarySearch{time, from, to})
 		b.Offset = max(b.Offset, from, w.start)
-		if err == nil || (errors.Is(err, ErrCorrupt) && p.SoleReplica()) {
+		if err == nil {
 			return b, nil
 		}
 		if !stale(err) || try == maxTries {
-			return b, fmt.Errorf("log: partition %d at append time %d: %w", p.id, time, err)
+			return b, fmt.Errorf("log: partition %d at append time %d: %w", p.id, time, p.log.readerError(err))
 		}
 	}
 }
@@ -76,7 +74,7 @@ func (w *walker) appendBoundary(s boundarySearch) (AppendBoundary, error) {
 	switch {
 	case !w.inHead() && !s.reached(w.run.Base, w.run.FirstAppended):
 		return w.searchRun(b, s)
-	case w.absent: // a missing run may lie at the boundary
+	case w.absent(): // a missing run may lie at the boundary
 		return b, w.seek(max(b.Offset, w.start))
 	case !w.inHead():
 		b.Next = w.run.FirstAppended
@@ -112,7 +110,7 @@ func (p *Partition) AppendTime(offset int64) (int64, error) {
 		case err == nil:
 			return w.entry.Appended, nil
 		case !stale(err) || try == maxTries:
-			return 0, fmt.Errorf("log: partition %d at offset %d: %w", p.id, offset, err)
+			return 0, fmt.Errorf("log: partition %d at offset %d: %w", p.id, offset, p.log.readerError(err))
 		}
 	}
 }

@@ -122,7 +122,7 @@ func (b *Body) peek() ([]byte, error) {
 func (b *Body) read() ([]byte, error) {
 	data, err := b.log.source.Data(b.index)
 	if err != nil {
-		return nil, fmt.Errorf("%w: read entry %d: %w", errGone, b.index, err)
+		return nil, &entryError{b.index, err}
 	}
 	if len(data) != b.size {
 		return nil, fmt.Errorf("%w: entry %d has %d bytes, want %d", errGone, b.index, len(data), b.size)

@@ -83,7 +83,7 @@ type DueCompaction struct {
 // so a repeated call does no I/O.
 func (p *Partition) MayCompact(policy CompactionPolicy) bool {
 	s := p.snapshot()
-	if s.absent || len(s.runs) == 0 {
+	if s.absent() || len(s.runs) == 0 {
 		return false
 	}
 
@@ -121,7 +121,7 @@ func (p *Partition) NextCompaction(policy CompactionPolicy) (due DueCompaction, 
 	}
 
 	s := p.snapshot()
-	if s.absent || s.expand() != nil || len(s.runs) == 0 {
+	if s.absent() || s.expand() != nil || len(s.runs) == 0 {
 		return due, false
 	}
 
@@ -228,7 +228,7 @@ func (l *Log) Compact(index uint64, step CompactionStep) *Plan {
 	if p := l.parts[step.Partition]; p != nil {
 		plan.parts = []capture{{p: p, start: p.start.Load()}}
 		plan.compaction.last = p.End() - 1
-		if s := p.snapshot(); len(l.plans) == 0 && !s.absent {
+		if s := p.snapshot(); len(l.plans) == 0 && !s.absent() {
 			plan.compaction.runs = s.runs
 		}
 	}
@@ -273,7 +273,7 @@ func (c *compaction) selected(runs []run) []run {
 // that were trimmed or dropped since.
 func (p *Plan) runsAtIndex(c *capture) ([]run, error) {
 	now := c.p.snapshot()
-	if now.absent {
+	if now.absent() {
 		return nil, fmt.Errorf("%w: compaction needs all segments", ErrMissing)
 	}
 	if now.start == c.start && !now.dropped {
@@ -326,7 +326,7 @@ func (p *Plan) offsets(c *capture, from int64) (*offsetMap, error) {
 	m.to = limit
 	var it record.Iter
 	errFull := errors.New("offset map is full")
-	err := scanRuns(c.runs, from, limit, p.pace, func(r *run, e *segment.Entry, batch []byte) error {
+	err := scanRuns(c.runs, from, limit, p.pace, func(e *segment.Entry, batch []byte) error {
 		if p.compaction.isAborted(e.Base, batch) {
 			return nil
 		}
@@ -340,7 +340,7 @@ func (p *Plan) offsets(c *capture, from int64) (*offsetMap, error) {
 				return errFull
 			}
 		}
-		return r.malformed(e, it.Err())
+		return malformed(e, it.Err())
 	})
 	if err != nil && err != errFull {
 		return nil, err
@@ -349,16 +349,16 @@ func (p *Plan) offsets(c *capture, from int64) (*offsetMap, error) {
 }
 
 // malformed wraps an error in the records of a batch; nil stays nil.
-func (r *run) malformed(e *segment.Entry, err error) error {
+func malformed(e *segment.Entry, err error) error {
 	if err == nil {
 		return nil
 	}
-	return &CorruptionError{File: r.seg.file().Name(), Pos: e.Pos, Length: e.StoredLen(), First: e.Base, Last: e.Last(), Err: err, Permanent: true}
+	return &DecodeError{First: e.Base, Last: e.Last(), Err: err}
 }
 
 // scanRuns calls fn for each batch of runs that overlaps [from, to), bypassing the cache. The
 // batch is valid only during the call. pace may be nil.
-func scanRuns(runs []run, from, to int64, pace func(int) error, fn func(*run, *segment.Entry, []byte) error) error {
+func scanRuns(runs []run, from, to int64, pace func(int) error, fn func(*segment.Entry, []byte) error) error {
 	var (
 		pending []segment.Entry // not read yet
 		size    int             // of those batches
@@ -373,7 +373,7 @@ func scanRuns(runs []run, from, to int64, pace func(int) error, fn func(*run, *s
 		for i, rest := 0, buf; i < len(pending); i++ {
 			e := &pending[i]
 			applyAppendTime(rest[:e.Length], e)
-			if err := fn(r, e, rest[:e.Length]); err != nil {
+			if err := fn(e, rest[:e.Length]); err != nil {
 				return err
 			}
 			rest = rest[e.Length:]
@@ -457,7 +457,7 @@ func (p *Plan) fillCompacted(file vfs.File) error {
 	}
 
 	compacted := max(from, keys.to)
-	err = scanRuns(runs, c.start, end, p.pace, func(r *run, e *segment.Entry, batch []byte) error {
+	err = scanRuns(runs, c.start, end, p.pace, func(e *segment.Entry, batch []byte) error {
 		if record.IsControl(batch) {
 			if step.markerExpired(e) && e.Last()+1 < end {
 				return nil
@@ -474,7 +474,7 @@ func (p *Plan) fillCompacted(file vfs.File) error {
 
 		out, tombstones, err := filter.Apply(batch, fresh, keep)
 		if err != nil {
-			return r.malformed(e, err)
+			return malformed(e, err)
 		}
 
 		// The step's last batch stays even if it is empty, so that the run keeps its end.

@@ -156,7 +156,7 @@ func TestCorruption(t *testing.T) {
 	}
 }
 
-// A batch with a valid CRC but undecodable records is reported as corrupt.
+// A batch with a valid CRC but undecodable records is reported as undecodable.
 func TestCorruptRecordsWithValidCRC(t *testing.T) {
 	f := newFixture(t, 0)
 	p := f.create(1)
@@ -175,8 +175,7 @@ func TestCorruptRecordsWithValidCRC(t *testing.T) {
 		var lost []string
 		for len(got) < len(want) {
 			v, err := c.Next()
-			var e *CorruptionError
-			if errors.As(err, &e) {
+			if e := AsDecodeError(err); e != nil {
 				lost = append(lost, fmt.Sprint(e.First, "-", e.Last))
 				c.SeekTo(e.Last + 1)
 				continue
@@ -268,9 +267,7 @@ func TestMissingSegment(t *testing.T) {
 	}
 }
 
-// If there is no replica to fetch it from, a missing segment is reported as corruption
-// so that readers can skip it.
-func TestMissingSegmentWithoutReplicas(t *testing.T) {
+func TestReadersWaitForMissingSegmentsUntilTheyAreDropped(t *testing.T) {
 	f := newFixture(t, 0)
 	p := f.create(1)
 	var m *Manifest
@@ -282,16 +279,36 @@ func TestMissingSegmentWithoutReplicas(t *testing.T) {
 		t.Fatal(err)
 	}
 	flip(t, f.fs, f.log.path(m.Segments[3].ID), m.Segments[3].Size-segment.FooterSize-5)
-	l, err := Open(f.fs, dir, Options{Cache: NewCache(0), Source: f.wal, SoleReplica: true}, m)
+	l, err := Open(f.fs, dir, Options{Cache: NewCache(0), Source: f.wal}, m)
 	if err != nil {
 		t.Fatal(err)
 	}
 	p = l.Partition(1)
-	got, lost := readSkippingCorruption(t, p)
-	equal(t, got, append(numbered("a", 2, 0), numbered("c", 2, 4)...))
-	if len(lost) != 2 || lost[0].First != 2 || lost[0].Last != 3 || lost[1].First != 6 || lost[1].Last != 7 {
-		t.Fatalf("corrupt ranges = %+v, want offsets 2-3 and 6-7", lost)
+	for i, lost := range map[int]OffsetRange{1: {2, 3}, 3: {6, 7}} {
+		_, err := p.Read(lost.First, 1, nil)
+		if last, known := UnreadableEnd(err, lost.First); !known || last != lost.Last {
+			t.Fatalf("Read(%d) = %v, want to wait for the offsets up to %d", lost.First, err, lost.Last)
+		}
+		if got, err := l.WholeLosses(m.Segments[i].ID); err != nil || fmt.Sprint(got) != fmt.Sprint([]Loss{{Partition: 1, Ranges: []OffsetRange{lost}}}) {
+			t.Fatalf("WholeLosses of segment %d = %+v, %v; want %v", i, got, err, lost)
+		}
 	}
+	if at, _, err := p.TimeOffset(11); at > 2 || AsPending(err) == nil {
+		t.Errorf("TimeOffset(11) = %d, %v; want to wait, and at most 2", at, err)
+	}
+
+	for _, i := range []int{1, 3} {
+		plan := l.Merge(m.Index+uint64(i), m.Segments[i].ID)
+		plan.OmitAll()
+		if err := errors.Join(plan.Write(), l.Install(plan)); err != nil {
+			t.Fatal(err)
+		}
+		plan.Release()
+	}
+	if !l.Complete() || len(l.Segments()) != 2 {
+		t.Errorf("segments after the drops = %+v, want two intact ones", l.Segments())
+	}
+	equal(t, scan(t, p, 0), append(numbered("a", 2, 0), numbered("c", 2, 4)...))
 	for ts, want := range map[int64]int64{1: 1, 2: 4, 11: 4, 21: 5, 30: 8} {
 		if at, _, err := p.TimeOffset(ts); at != want || err != nil {
 			t.Errorf("TimeOffset(%d) = %d, %v; want %d", ts, at, err, want)
@@ -311,7 +328,7 @@ func TestSegmentPermissionError(t *testing.T) {
 		t.Fatal(err)
 	}
 	disk := vfstest.NewFault(f.fs, vfstest.Rule{Op: vfstest.OpOpen, Name: "*.seg", Err: fs.ErrPermission})
-	if _, err := Open(disk, dir, Options{Source: f.wal, SoleReplica: true}, m); !errors.Is(err, fs.ErrPermission) {
+	if _, err := Open(disk, dir, Options{Source: f.wal}, m); !errors.Is(err, fs.ErrPermission) {
 		t.Fatalf("Open = %v, want ErrPermission", err)
 	}
 }

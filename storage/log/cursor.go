@@ -58,8 +58,8 @@ func (c *Cursor) Release() {
 // Next returns the next record, or nil if there is none yet. The next call on the cursor
 // overwrites the view, but the bytes that it refers to never change.
 //
-// The error is ErrDropped, ErrMissing (retry later; see PendingError) or a *CorruptionError with the
-// unreadable offsets. After an error the cursor does not advance until SeekTo moves it.
+// The error is ErrDropped, a *PendingError or a *DecodeError. After an error the cursor does not
+// advance until SeekTo moves it.
 func (c *Cursor) Next() (*record.View, error) {
 	if c.it.Next() {
 		v := c.it.View()
@@ -74,7 +74,7 @@ func (c *Cursor) advance() (*record.View, error) {
 	for try := 1; ; {
 		if c.open {
 			if err := c.it.Err(); err != nil {
-				e := c.w.corruption(err)
+				e := c.w.undecodable(err)
 				e.First = c.next // earlier records were already returned
 				return nil, fmt.Errorf("log: partition %d: %w", c.w.p.id, e)
 			}
@@ -88,7 +88,7 @@ func (c *Cursor) advance() (*record.View, error) {
 				try++
 				continue
 			}
-			return nil, fmt.Errorf("log: partition %d at %d: %w", c.w.p.id, c.next, err)
+			return nil, fmt.Errorf("log: partition %d at %d: %w", c.w.p.id, c.next, c.w.p.log.readerError(err))
 		}
 
 		if !more {

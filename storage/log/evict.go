@@ -210,9 +210,12 @@ func (p *Plan) rewriteError(err error) error {
 		return pending
 	}
 	if e, ok := errors.AsType[*CorruptionError](err); ok {
-		name, evicted := segmentOfSummary(path.Base(e.File))
+		name := path.Base(e.File)
+		if whole, evicted := segmentOfSummary(name); evicted {
+			name = whole
+		}
 		id, _ := SegmentID(name)
-		if s, _ := p.log.wanted(id); evicted && s != nil {
+		if s, _ := p.log.wanted(id); s != nil {
 			return p.log.readError(s, err)
 		}
 	}

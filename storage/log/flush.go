@@ -7,6 +7,7 @@ import (
 	"iter"
 	"maps"
 	"slices"
+	"sync/atomic"
 
 	"github.com/trivium-mq/trivium/storage/segment"
 )
@@ -25,11 +26,15 @@ type Plan struct {
 	pinned   []*segmentFile // segments listed in the manifest
 	needs    []*Plan        // older plans with live data that were not installed when this one began
 	ids      []uint64       // IDs of the segments to merge
+	present  []*segmentFile // those of them whose runs the partitions had at the index
 	sources  []*segmentFile // segments to merge, resolved by prepare
 	pace     func(bytes int) error
 
 	compaction *compaction // nil unless the plan is a compaction step
 	merge      bool        // the plan rewrites runs: a merge or a compaction step
+	drops      bool        // see OmitAll
+	cancelled  atomic.Bool // see Log.Cancel
+	abandoned  bool        // see Abandon
 	resolved   bool        // parts and sources are set
 	prepared   bool
 	written    bool
@@ -47,6 +52,7 @@ type capture struct {
 	start, end int64
 	refs       []ref
 	runs       []run
+	held       []run // all that the partition had at the index of a merge
 	loss       *Loss // what a merge omits; may be nil
 }
 
@@ -148,7 +154,7 @@ func (p *Plan) Write() error {
 			return fmt.Errorf("log: write segment %s: %w", SegmentName(p.index), p.rewriteError(err))
 		}
 	}
-	if !p.Empty() {
+	if !p.Empty() && !p.drops {
 		if err := p.writeFile(); err != nil {
 			return fmt.Errorf("log: write segment %s: %w", SegmentName(p.index), p.rewriteError(err))
 		}
@@ -215,11 +221,18 @@ func (p *Plan) Manifest() (*Manifest, error) {
 // Install switches readers to the plan's segment and removes its records from the heads.
 // It must follow Write and the installation of all older plans. Writer only.
 func (l *Log) Install(p *Plan) error {
-	if !p.written || len(l.plans) == 0 || l.plans[0] != p {
+	if !p.written || p.Cancelled() || len(l.plans) == 0 || l.plans[0] != p {
 		return fmt.Errorf("%w: install of plan %d", ErrOrder, p.index)
 	}
 
 	l.plans = slices.Delete(l.plans, 0, 1)
+	if p.drops {
+		p.parts = nil
+		for _, s := range p.sources {
+			l.drop(s)
+		}
+	}
+
 	runs := p.runs
 	for i := range p.parts {
 		c := &p.parts[i]
@@ -243,6 +256,7 @@ func (l *Log) Install(p *Plan) error {
 	p.parts = nil
 	p.runs = nil
 	p.needs = nil
+	p.present = nil
 	p.sources = nil
 	return nil
 }
@@ -294,6 +308,7 @@ func (p *Plan) complete() {
 	switch {
 	case !p.merge: // exactly the older plans are installed, as on every replica
 		p.manifest.Superseded = l.pruneSuperseded(&p.manifest)
+		p.manifest.Aborted = l.aborted
 	case p.compaction == nil:
 		for _, s := range p.sources {
 			s.replaced = true

@@ -25,19 +25,16 @@ var (
 	ErrOutOfRange = errors.New("log: offset out of range")
 	// ErrDropped is returned after the partition was dropped.
 	ErrDropped = errors.New("log: partition dropped")
-	// ErrMissing reports that the records may be in a segment file that this node does
-	// not have. The caller may retry or read from another replica. The error is a
-	// *MissingError, a *PendingError, or a *CorruptionError with Options.SoleReplica.
+	// ErrMissing reports that records cannot be read at present. A read returns it as a *PendingError.
 	ErrMissing = errors.New("log: segment file missing")
 	// ErrExists is returned by Create for an existing partition.
 	ErrExists = errors.New("log: partition exists")
-	// ErrCorrupt matches errors caused by corrupt data on disk. Reads return it as a
-	// *CorruptionError.
+	// ErrCorrupt matches errors caused by damaged data on disk. In the error of a read it is
+	// the cause of a *PendingError.
 	ErrCorrupt = segment.ErrCorrupt
 )
 
-// CorruptionError identifies unreadable records. A reader can skip them by continuing
-// after Last.
+// CorruptionError identifies bytes of a segment that cannot be read.
 type CorruptionError = segment.CorruptionError
 
 // MissingError identifies the offsets that cannot be read while a segment file is
@@ -63,9 +60,8 @@ type Options struct {
 	// Retained lists the manifests of older checkpoints that are kept for fallback.
 	// Their segment files stay on disk until Sweep is called without them.
 	Retained []*Manifest
-	// SoleReplica means that no other node has the records. Reading a missing segment
-	// then returns a *CorruptionError, because the records are lost.
-	SoleReplica bool
+	// Repairer is told what readers wait for. It may be nil.
+	Repairer Repairer
 	// Decompressor limits the decompressed size of batches. If nil, the defaults of
 	// package record apply.
 	Decompressor *record.Decompressor
@@ -75,12 +71,15 @@ type Options struct {
 
 // Log holds the records of one data group on this node.
 type Log struct {
-	fs          vfs.FS
-	dir         string
-	cache       *Cache
-	source      Source
-	decomp      *record.Decompressor
-	soleReplica atomic.Bool
+	fs       vfs.FS
+	dir      string
+	cache    *Cache
+	source   Source
+	decomp   *record.Decompressor
+	repairer Repairer
+
+	readFailed  atomic.Bool   // a reader has waited for local data
+	failedEntry atomic.Uint64 // see CheckEntries
 
 	remote    Remote
 	tiered    atomic.Bool // see Tiered
@@ -92,12 +91,14 @@ type Log struct {
 
 	repaired   []uint64 // segments repaired by Open
 	markedLost []uint64 // see MarkedLost
+	abandoned  []uint64 // merges that Open found marked; see Plan.Abandon
 
 	indexes    runIndexes
 	placements atomic.Uint64 // counts the changes of where segments are stored; see placement
 	// changes is incremented after each change of the segments or their counters; see derived.
 	changes      atomic.Uint64
 	listing      derived[listing]
+	order        derived[map[*segmentFile]int] // positions in segments
 	linkOverhead derived[map[uint64]int64]
 	// largeShrinks means that the last flush compressed many large batches; see Plan.link.
 	largeShrinks atomic.Bool
@@ -107,8 +108,9 @@ type Log struct {
 	compactionKeys int        // limit of an offsetMap
 
 	// Owned by the writer.
-	dirty []*Partition // partitions with a non-empty head
-	plans []*Plan      // begun but not installed, oldest first
+	dirty   []*Partition // partitions with a non-empty head
+	plans   []*Plan      // begun but not installed, oldest first
+	aborted uint64       // see Manifest.Aborted
 
 	mu       sync.RWMutex // guards the maps; only the writer changes parts
 	parts    map[uint64]*Partition
@@ -134,6 +136,7 @@ type Log struct {
 func Open(fs vfs.FS, dir string, opts Options, m *Manifest) (*Log, error) {
 	l := newLog(opts)
 	l.fs, l.dir = fs, dir
+	l.aborted = m.Aborted
 	if err := fs.MkdirAll(dir); err != nil {
 		return nil, fmt.Errorf("log: open %s: %w", dir, err)
 	}
@@ -156,15 +159,15 @@ func Open(fs vfs.FS, dir string, opts Options, m *Manifest) (*Log, error) {
 	return l, nil
 }
 
-// SetSoleReplica updates Options.SoleReplica after a membership change.
-func (l *Log) SetSoleReplica(soleReplica bool) { l.soleReplica.Store(soleReplica) }
-
 func newLog(opts Options) *Log {
 	l := &Log{cache: opts.Cache, source: opts.Source, decomp: opts.Decompressor, compactionKeys: defaultCompactionKeys,
 		parts: make(map[uint64]*Partition), byID: make(map[uint64]*segmentFile), missing: make(map[uint64]*segmentFile),
 		superseded: make(map[uint64]supersededRanges)}
 	l.indexes.segmentsDue = indexSegments
-	l.soleReplica.Store(opts.SoleReplica)
+	l.repairer = opts.Repairer
+	if l.repairer == nil {
+		l.repairer = noRepairer{}
+	}
 	l.remote = opts.Remote
 	if l.remote == nil {
 		l.remote = noRemote{}

@@ -1,9 +1,11 @@
 package log
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"path"
 	"slices"
 	"strings"
@@ -24,6 +26,11 @@ type Loss struct {
 	Partition uint64
 	Ranges    []OffsetRange // ascending; they begin and end with batches
 	Pages     []int         // unreadable index pages, ascending
+
+	// ReadFailed means that some of the bytes could not be read at all, so they may be intact.
+	ReadFailed bool
+	// Shared means that the offsets may also be in another missing segment.
+	Shared bool
 }
 
 // covers reports whether first to last are lost. l may be nil.
@@ -42,10 +49,14 @@ func (l *Loss) skipsPage(r *segment.Run, page int) bool {
 
 // FindLosses reads a segment and returns the unreadable parts of its live runs. It reads the local
 // copy, or else object. If that is nil, all of an evicted segment is lost. Every error of object
-// counts as a loss. The error matches fs.ErrNotExist if the segment's run table is missing too.
+// counts as a loss. The error matches fs.ErrNotExist if the segment's run table is missing too;
+// see WholeLosses.
 func (l *Log) FindLosses(id uint64, object io.ReaderAt) (losses []Loss, err error) {
 	runs, err := l.LiveRuns(id)
 	s, _ := l.wanted(id)
+	if errors.Is(err, ErrCorrupt) && s != nil {
+		runs, err = heldRuns(s, l.captureAll(), err)
+	}
 	if err != nil || s == nil {
 		return nil, err
 	}
@@ -88,6 +99,7 @@ func findLoss(file *segment.File, r *segment.Run) (Loss, error) {
 		if pages[n], err = file.Page(r, n); segment.Transient(err) { // nil if it is lost
 			return loss, err
 		}
+		loss.note(err)
 	}
 
 	next, lost := r.Base, false // the offset after the last intact batch, and whether some are lost since
@@ -104,6 +116,7 @@ func findLoss(file *segment.File, r *segment.Run) (Loss, error) {
 				return loss, err
 			}
 			if err != nil {
+				loss.note(err)
 				lost = true
 				continue
 			}
@@ -120,6 +133,127 @@ func findLoss(file *segment.File, r *segment.Run) (Loss, error) {
 	}
 	loss.Ranges = joinRanges(loss.Ranges, maxLossRanges)
 	return loss, nil
+}
+
+// note records the kind of an error, which may be nil.
+func (l *Loss) note(err error) {
+	if corrupt, ok := errors.AsType[*CorruptionError](err); ok && !corrupt.Permanent {
+		l.ReadFailed = true
+	}
+}
+
+// captureAll returns the runs that the partitions have now, by partition.
+func (l *Log) captureAll() []capture {
+	l.mu.RLock()
+	partitions := maps.Clone(l.parts)
+	l.mu.RUnlock()
+
+	all := make([]capture, 0, len(partitions))
+	for _, id := range slices.Sorted(maps.Keys(partitions)) {
+		all = append(all, capture{p: partitions[id], held: partitions[id].snapshot().runs})
+	}
+	return all
+}
+
+// heldRuns stands in for the run table of a segment that cannot be read. It returns the segment's runs among those
+// that the partitions hold in memory, or else cause.
+func heldRuns(s *segmentFile, parts []capture, cause error) (table []segment.Run, err error) {
+	for i := range parts {
+		for _, r := range parts[i].held {
+			switch {
+			case r.seg == s:
+				table = append(table, r.Run)
+			case r.span != nil && r.isIn(func(member *segmentFile) bool { return member == s }):
+				return nil, cause
+			}
+		}
+	}
+	return table, nil
+}
+
+// WholeLosses returns the offsets that are lost if a missing segment is dropped, by partition. They are all gaps that
+// it may fill, including those that compaction has left.
+func (l *Log) WholeLosses(id uint64) (losses []Loss, err error) {
+	for _, c := range l.captureAll() {
+		loss := Loss{Partition: c.p.id}
+		if err := c.p.addGaps(&loss, id); err != nil {
+			return nil, fmt.Errorf("log: find the records of segment %x: %w", id, err)
+		}
+		if len(loss.Ranges) > 0 {
+			losses = append(losses, loss)
+		}
+	}
+
+	if _, missing := l.wanted(id); !missing {
+		return nil, fmt.Errorf("log: segment %x is not missing: %w", id, ErrInUse)
+	}
+	return losses, nil
+}
+
+// addGaps adds the offsets to loss that a missing segment may have.
+func (p *Partition) addGaps(loss *Loss, id uint64) error {
+	s := p.snapshot()
+	for i := range len(s.runs) + 1 {
+		g, ok := s.gapBefore(i)
+		if !ok {
+			continue
+		}
+
+		ids, err := p.log.missingIn(p.id, &s, g)
+		if err != nil {
+			return err
+		}
+		if slices.Contains(ids, id) {
+			loss.Ranges = append(loss.Ranges, g.OffsetRange)
+			loss.Shared = loss.Shared || len(ids) > 1
+		}
+	}
+	return nil
+}
+
+// OmitAll makes the merge of one segment drop it, with all its records. The merge then reads nothing and
+// writes no file, so the segment may be missing. Call it before Write.
+func (p *Plan) OmitAll() { p.drops = true }
+
+// prepareDrop resolves the source of a merge that drops it.
+func (p *Plan) prepareDrop() error {
+	p.log.mu.RLock()
+	defer p.log.mu.RUnlock()
+	if s := p.log.byID[p.ids[0]]; s != nil && !s.replaced {
+		p.sources = []*segmentFile{s}
+	}
+	return nil
+}
+
+// drop removes a segment's runs from the partitions, and the segment from the manifests of later plans. Writer only.
+func (l *Log) drop(s *segmentFile) {
+	for _, p := range l.parts { // all of them, because the segment may have been adopted since the plan began
+		p.mu.Lock()
+		if from, to := p.runsIn([]*segmentFile{s}); from < to {
+			p.releaseRuns(p.runs[from:to])
+			p.setRuns(slices.Concat(p.runs[:from], p.runs[to:]))
+		}
+		p.mu.Unlock()
+	}
+
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	id := s.meta.ID
+	for _, later := range l.plans {
+		later.manifest.Segments = slices.DeleteFunc(later.manifest.Segments, func(meta SegmentMeta) bool { return meta.ID == id })
+	}
+	if l.missing[id] == nil {
+		return // Sweep removes it like any other source
+	}
+
+	l.segments = slices.DeleteFunc(slices.Clone(l.segments), func(other *segmentFile) bool { return other == s })
+	l.spare = append(l.spare, id)
+	delete(l.byID, id)
+	delete(l.missing, id)
+	l.absent.Add(-1)
+	l.placements.Add(1)
+	l.changes.Add(1)
 }
 
 // Omit makes the merge of one segment leave out its losses. Call it before Write.

@@ -10,7 +10,7 @@ import (
 )
 
 // ManifestVersion is the version byte of an encoded manifest.
-const ManifestVersion = 3
+const ManifestVersion = 4
 
 // ErrManifest is returned for a malformed manifest or one of an unknown version.
 var ErrManifest = errors.New("log: invalid manifest")
@@ -32,7 +32,9 @@ type PartitionMeta struct {
 // records up to that index are in the listed segments. Partitions are sorted by ID,
 // segments by content, oldest first.
 type Manifest struct {
-	Index      uint64
+	Index uint64
+	// Aborted is the index of the last merge or compaction step before Index that was not installed, or 0.
+	Aborted    uint64
 	Segments   []SegmentMeta
 	Partitions []PartitionMeta
 	// Superseded covers the runs in Segments that compaction has rewritten elsewhere. It is sorted by
@@ -57,6 +59,7 @@ func (m *Manifest) Append(dst []byte) []byte {
 	dst = slices.Grow(dst, manifestItem*(1+len(m.Segments)+len(m.Partitions)+len(m.Superseded)))
 	dst = append(dst, ManifestVersion)
 	dst = binary.BigEndian.AppendUint64(dst, m.Index)
+	dst = binary.BigEndian.AppendUint64(dst, m.Aborted)
 	dst = binary.BigEndian.AppendUint32(dst, uint32(len(m.Segments)))
 	for _, s := range m.Segments {
 		dst = binary.BigEndian.AppendUint64(dst, s.ID)
@@ -114,15 +117,15 @@ const (
 // DecodeManifest decodes the output of Append and returns the remaining bytes. It checks
 // counts against the input size before it allocates.
 func DecodeManifest(b []byte) (m *Manifest, rest []byte, err error) {
-	if len(b) < 13 {
+	if len(b) < 21 {
 		return nil, nil, fmt.Errorf("%w: %d bytes", ErrManifest, len(b))
 	}
 	if b[0] != ManifestVersion {
 		return nil, nil, fmt.Errorf("%w: version %d", ErrManifest, b[0])
 	}
 
-	m = &Manifest{Index: binary.BigEndian.Uint64(b[1:])}
-	b = b[9:]
+	m = &Manifest{Index: binary.BigEndian.Uint64(b[1:]), Aborted: binary.BigEndian.Uint64(b[9:])}
+	b = b[17:]
 	items := func(add func(a, b, c uint64)) error {
 		if len(b) < 4 {
 			return fmt.Errorf("%w: truncated", ErrManifest)

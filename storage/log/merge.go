@@ -23,7 +23,12 @@ func (l *Log) Merge(index uint64, ids ...uint64) *Plan {
 	plan := &Plan{log: l, index: index, manifest: Manifest{Index: index}, ids: slices.Clone(ids), merge: true}
 	for _, p := range l.parts {
 		if start := p.start.Load(); start < p.end.Load() {
-			plan.parts = append(plan.parts, capture{p: p, start: start})
+			plan.parts = append(plan.parts, capture{p: p, start: start, held: p.snapshot().runs})
+		}
+	}
+	for _, id := range ids {
+		if s, missing := l.wanted(id); s != nil && !missing {
+			plan.present = append(plan.present, s)
 		}
 	}
 	l.begin(plan)
@@ -44,6 +49,8 @@ func (p *Plan) prepare() error {
 	resolve := p.prepareMerge
 	if p.compaction != nil {
 		resolve = p.prepareCompaction
+	} else if p.drops {
+		resolve = p.prepareDrop
 	}
 	if !p.resolved {
 		if err := resolve(); err != nil {
@@ -74,6 +81,9 @@ func (p *Plan) prepareMerge() error {
 
 	for _, s := range sources {
 		runs, err := p.log.runTable(s)
+		if errors.Is(err, ErrCorrupt) && slices.Contains(p.present, s) {
+			runs, err = heldRuns(s, p.parts, err)
+		}
 		if err != nil {
 			return err
 		}
@@ -162,7 +172,7 @@ func (p *Partition) replace(sources []*segmentFile, r run) {
 	}
 }
 
-// AbortMerge cancels a merge or compaction step that cannot be written because a source is corrupt. The
+// AbortMerge cancels a merge or compaction step that cannot be written. The
 // sources stay unchanged. The caller must still call Release. Writer only.
 func (l *Log) AbortMerge(p *Plan) error {
 	at := slices.Index(l.plans, p)
@@ -171,6 +181,7 @@ func (l *Log) AbortMerge(p *Plan) error {
 	}
 	l.plans = slices.Delete(l.plans, at, at+1)
 	p.aborted = true
+	l.aborted = max(l.aborted, p.index)
 	l.indexes.endRewrite(p)
 	for _, later := range l.plans {
 		later.needs = slices.DeleteFunc(later.needs, func(q *Plan) bool { return q == p })

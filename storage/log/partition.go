@@ -80,9 +80,6 @@ type Partition struct {
 // ID returns the partition's ID in its log.
 func (p *Partition) ID() uint64 { return p.id }
 
-// SoleReplica reports whether corrupt records are lost because no other node has them.
-func (p *Partition) SoleReplica() bool { return p.log.soleReplica.Load() }
-
 // Start returns the lowest readable offset.
 func (p *Partition) Start() int64 { return p.start.Load() }
 

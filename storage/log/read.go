@@ -1,7 +1,6 @@
 package log
 
 import (
-	"errors"
 	"fmt"
 
 	"github.com/trivium-mq/trivium/storage/record"
@@ -13,9 +12,8 @@ import (
 // stamped with its base offset. Kafka clients skip the records below
 // offset themselves. At End, Read returns dst unchanged.
 //
-// The error is ErrOutOfRange, ErrDropped, ErrMissing, or a *CorruptionError if the first
-// batch is unreadable. A later unreadable batch only ends the result; the next Read
-// reports it.
+// The error is ErrOutOfRange, ErrDropped, or a *PendingError if the first batch is unreadable.
+// A later unreadable batch only ends the result; the next Read reports it.
 func (p *Partition) Read(offset int64, maxBytes int, dst []byte) ([]byte, error) {
 	return p.read(offset, maxBytes, dst, false)
 }
@@ -32,7 +30,7 @@ func (p *Partition) read(offset int64, maxBytes int, dst []byte, uncached bool) 
 		out, err := w.read(offset, maxBytes, dst)
 		if err == nil || !stale(err) || try == maxTries {
 			if err != nil {
-				err = fmt.Errorf("log: read partition %d at %d: %w", p.id, offset, err)
+				err = fmt.Errorf("log: read partition %d at %d: %w", p.id, offset, p.log.readerError(err))
 			}
 			return out, err
 		}
@@ -138,7 +136,7 @@ func (r *readBlocks) Block(file *segment.File, e *segment.Entry) ([]byte, error)
 
 // TimeOffset returns the offset and timestamp of the first record whose timestamp is at
 // least ts (ms), or End and -1 if there is none. It skips batches by their indexed
-// maximum timestamp. With Options.SoleReplica it skips corrupt records. With a
+// maximum timestamp. It skips records that cannot be decoded. With a
 // PendingError, the offset is a lower bound.
 func (p *Partition) TimeOffset(ts int64) (offset, timestamp int64, err error) {
 	for try := 1; ; try++ {
@@ -146,7 +144,7 @@ func (p *Partition) TimeOffset(ts int64) (offset, timestamp int64, err error) {
 		offset, timestamp, err = w.timeOffset(ts)
 		if err == nil || !stale(err) || try == maxTries {
 			if err != nil {
-				err = fmt.Errorf("log: partition %d at time %d: %w", p.id, ts, err)
+				err = fmt.Errorf("log: partition %d at time %d: %w", p.id, ts, p.log.readerError(err))
 			}
 			return offset, timestamp, err
 		}
@@ -171,14 +169,14 @@ func (w *walker) timeOffset(ts int64) (offset, timestamp int64, err error) {
 
 	for {
 		offset, timestamp, err = w.timeFrom(from, ts)
-		if AsPending(err) != nil {
+		switch undecodable := AsDecodeError(err); {
+		case undecodable != nil:
+			from = max(from, undecodable.Last) + 1
+		case err != nil:
 			return from, -1, err
+		default:
+			return offset, timestamp, nil
 		}
-		e, lost := errors.AsType[*CorruptionError](err)
-		if !lost || !w.p.log.soleReplica.Load() || e.Last < from {
-			return offset, timestamp, err
-		}
-		from = e.Last + 1 // no replica can supply these records
 	}
 }
 
@@ -206,7 +204,7 @@ func (w *walker) timeFrom(from, ts int64) (offset, timestamp int64, err error) {
 		}
 
 		if err := it.Err(); err != nil {
-			return 0, 0, w.corruption(err)
+			return 0, 0, w.undecodable(err)
 		}
 	}
 	return w.end, -1, err
@@ -219,7 +217,7 @@ func (p *Partition) RetainedOffset(keep int64) (int64, error) {
 		w := walker{p: p, snapshot: p.snapshot()}
 		base, err := w.batchExceeding(keep - 1)
 		if err == nil || !stale(err) || try == maxTries {
-			return max(w.start, base), err
+			return max(w.start, base), p.log.readerError(err)
 		}
 	}
 }

@@ -34,31 +34,6 @@ type Remote interface {
 	Damaged(meta SegmentMeta, cause *CorruptionError) *PendingError
 }
 
-// PendingError reports that records are in the object store and cannot be read yet. They are
-// never to be skipped. It matches ErrMissing.
-type PendingError struct {
-	Segment uint64
-	// Ready is closed when the read should be repeated, within a few seconds.
-	Ready <-chan struct{}
-	// Err is nil while the records are loading. Otherwise it says why the wait may be long.
-	Err error
-}
-
-func (e *PendingError) Error() string {
-	if e.Err == nil {
-		return fmt.Sprintf("segment %s is loading from the object store", SegmentName(e.Segment))
-	}
-	return fmt.Sprintf("segment %s cannot be read from the object store now: %v", SegmentName(e.Segment), e.Err)
-}
-
-func (e *PendingError) Unwrap() error { return ErrMissing }
-
-// AsPending returns the PendingError in err, or nil.
-func AsPending(err error) *PendingError {
-	pending, _ := errors.AsType[*PendingError](err)
-	return pending
-}
-
 // Await repeats read for as long as its records are loading, and returns its last error. It
 // gives up when ctx ends or the object store fails.
 func Await(ctx context.Context, read func() error) error {
@@ -200,18 +175,6 @@ func (l *Log) hasObject(s *segmentFile) bool {
 	return s.remote
 }
 
-// missesRemote reports whether a missing segment is in the object store, and so is not lost.
-func (l *Log) missesRemote() bool {
-	l.mu.RLock()
-	defer l.mu.RUnlock()
-	for _, s := range l.missing {
-		if s.remote {
-			return true
-		}
-	}
-	return false
-}
-
 // Refers reports whether a segment is live, in a retained checkpoint, pinned or being written. Any other
 // segment of an applied entry is never needed again. Writer only.
 func (l *Log) Refers(id uint64) bool {
@@ -263,11 +226,13 @@ func (p *Partition) FirstRemote() (first segment.Run, in SegmentMeta, ok bool) {
 
 // Pending returns the PendingError that a read at offset gives, or nil.
 func (p *Partition) Pending(offset int64) *PendingError {
-	if !p.log.tiered.Load() {
-		return nil
-	}
-	if runs := p.snapshot().runs; len(runs) == 0 || runs[len(runs)-1].End <= offset {
-		return nil
+	if !p.log.readFailed.Load() {
+		if !p.log.tiered.Load() {
+			return nil
+		}
+		if runs := p.snapshot().runs; len(runs) == 0 || runs[len(runs)-1].End <= offset {
+			return nil
+		}
 	}
 	_, err := p.Read(offset, 1, nil)
 	return AsPending(err)
@@ -287,22 +252,6 @@ func (p *Partition) EvictedTime(offset int64) (appended int64, ok bool) {
 	r := w.run
 	fraction := float64(max(offset-r.Base, 0)) / float64(r.End-r.Base)
 	return r.FirstAppended + int64(fraction*float64(r.LastAppended-r.FirstAppended)), true
-}
-
-// readError converts the error of a read from s. A remote segment has another copy or can get
-// one, so it never gives a CorruptionError, which would make readers skip records.
-func (l *Log) readError(s *segmentFile, err error) error {
-	if err == nil || !l.tiered.Load() {
-		return err
-	}
-	if pending := AsPending(err); pending != nil {
-		return pending
-	}
-	e, ok := errors.AsType[*CorruptionError](err)
-	if _, none := l.remote.(noRemote); ok && (s.evicted.Load() || (!none && l.hasObject(s))) {
-		return l.remote.Damaged(s.meta, e)
-	}
-	return err
 }
 
 // Limits of reads from evicted segments, in bytes.

@@ -54,7 +54,7 @@ type measurement struct {
 // is returned. It skips unreadable runs, and returns nothing while a segment is missing.
 func (rt *Retainer) Next(p *Partition, policy RetainPolicy, stop func() error) (due DueCompaction, ok bool, err error) {
 	s := p.snapshot()
-	if s.absent || s.expand() != nil {
+	if s.absent() || s.expand() != nil {
 		return due, false, nil
 	}
 
@@ -146,7 +146,7 @@ func (rt *Retainer) measure(p *Partition, runs []run, live liveSet, now int64, s
 	var kept int64
 	var it record.Iter
 	pace := func(int) error { return stop() }
-	err := scanRuns(runs, live.start, r.End, pace, func(_ *run, e *segment.Entry, batch []byte) error {
+	err := scanRuns(runs, live.start, r.End, pace, func(e *segment.Entry, batch []byte) error {
 		switch n := live.count(e.Base, e.Last()+1); {
 		case n == 0 && e.Last()+1 == r.End:
 			kept += record.HeaderSize
@@ -261,7 +261,7 @@ func (p *Plan) fillRetained(file vfs.File) error {
 	keep := func(v *record.View) bool { return live.has(v.Offset) }
 	w := runWriter{Writer: segment.NewWriter(file, p.index), pace: p.pace}
 	filter := record.Filter{Decompressor: p.log.decomp}
-	err := scanRuns(runs, c.start, end, p.pace, func(r *run, e *segment.Entry, batch []byte) error {
+	err := scanRuns(runs, c.start, end, p.pace, func(e *segment.Entry, batch []byte) error {
 		// The step's last batch stays even if it is empty, so that the run keeps its end.
 		last := e.Last()+1 == end
 		if !last && live.count(e.Base, e.Last()+1) == 0 {
@@ -270,7 +270,7 @@ func (p *Plan) fillRetained(file vfs.File) error {
 
 		out, _, err := filter.Apply(batch, 0, keep)
 		if err != nil {
-			return r.malformed(e, err)
+			return malformed(e, err)
 		}
 		if !last && record.Count(out) == 0 {
 			return nil

@@ -314,7 +314,7 @@ func (l *Log) noteUnreadable(err error, files []*runIndex) error {
 	}
 
 	table.seg.unreadable.Store(true)
-	_ = l.readError(table.seg, table.error) // starts the repair of a remote segment
+	_ = l.readError(table.seg, table.error) // starts the repair
 	for _, file := range files {
 		if file.damaged.Load() {
 			_ = l.fs.Remove(file.file.name) // it may be gone

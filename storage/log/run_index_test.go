@@ -134,8 +134,8 @@ func TestSearchesInOldRunsAreExact(t *testing.T) {
 		if got := p.EndIn(oldest); got != 2*i+2 {
 			t.Fatalf("EndIn of %d segments = %d, want %d", i+1, got, 2*i+2)
 		}
-		if got := h.log.Extents(list[i].ID); len(got) != 3 || got[1].Base != 2*i {
-			t.Fatalf("Extents of segment %d = %+v, want three from offset %d", i, got, 2*i)
+		if got, err := h.log.LiveRuns(list[i].ID); err != nil || len(got) != 3 || got[1].Base != 2*i {
+			t.Errorf("the runs of segment %d = %+v, %v; want three from offset %d", i, got, err, 2*i)
 		}
 	}
 
@@ -339,7 +339,6 @@ func TestLackOfFileDescriptorsIsNotCorruption(t *testing.T) {
 	for _, name := range []string{"*.seg", "*.idx"} {
 		disk := vfstest.NewFault(h.fs)
 		h.restart(disk)
-		h.log.SetSoleReplica(true)
 		for _, x := range h.log.indexes.list() {
 			x.file = h.log.newLazyFile(x.file.name, x.file.size)
 		}

@@ -94,13 +94,18 @@ func SegmentID(name string) (id uint64, ok bool) {
 
 func (l *Log) path(id uint64) string { return path.Join(l.dir, SegmentName(id)) }
 
+// Path returns the name of a segment's file.
+func (l *Log) Path(id uint64) string { return l.path(id) }
+
 func (l *Log) partPath(id uint64) string { return l.path(id) + partSuffix[len(suffix):] }
 
 // openSegments opens the segments of m and removes the files that neither m nor a
 // retained manifest lists.
 func (l *Log) openSegments(m *Manifest, kept []*Manifest) error {
 	spare := make(map[string]uint64)
+	oldest := m.Index
 	for _, older := range kept {
+		oldest = min(oldest, older.Index)
 		if older.Index >= m.Index {
 			continue // replay recreates newer segments
 		}
@@ -153,7 +158,7 @@ func (l *Log) openSegments(m *Manifest, kept []*Manifest) error {
 		}
 	}
 
-	return errors.Join(l.readLostMarks(names), l.removeOrphanLinks(listed))
+	return errors.Join(l.readLostMarks(names), l.readAbandoned(names, oldest), l.removeOrphanLinks(listed))
 }
 
 // refused reports whether opening a file failed for a reason unrelated to its content.

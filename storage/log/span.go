@@ -133,8 +133,7 @@ func (r *run) extend(member int, next *segment.Run) {
 	r.Horizon = earlierHorizon(r.Horizon, next.Horizon)
 }
 
-// errSpan reports that neither the index file nor the run tables have the runs of a span. It is not
-// ErrCorrupt, because the records may be intact and must not be skipped.
+// errSpan reports that neither the index file nor the run tables have the runs of a span.
 var errSpan = errors.New("log: the index of old runs cannot be read")
 
 // visit calls fn for each run of a span, with its member number, until fn returns false. If the page is
@@ -155,9 +154,13 @@ func (r *run) visit(fn func(member int, one *segment.Run) bool) error {
 		if segment.Transient(err) {
 			return err
 		}
+		if err != nil {
+			return fmt.Errorf("%w: %w", errSpan, index.log.readError(index.segments[member], err))
+		}
+
 		i := slices.IndexFunc(table, func(one segment.Run) bool { return one.Partition == r.Partition })
 		if i < 0 {
-			return fmt.Errorf("%w: %s: %v", errSpan, SegmentName(index.segments[member].meta.ID), err) //nolint:errorlint // see errSpan
+			return fmt.Errorf("%w: %s", errSpan, SegmentName(index.segments[member].meta.ID))
 		}
 		if !fn(member, &table[i]) {
 			break

@@ -146,7 +146,7 @@ func (p *Partition) Usage() (u Usage) {
 // FirstRunTime returns when the record at Start was appended, in ms, if it begins a run. It does no I/O.
 func (p *Partition) FirstRunTime() (appended int64, ok bool) {
 	s := p.snapshot()
-	if s.absent || len(s.runs) == 0 || s.runs[0].Base < s.start {
+	if s.absent() || len(s.runs) == 0 || s.runs[0].Base < s.start {
 		return 0, false
 	}
 	return s.runs[0].FirstAppended, true

@@ -13,10 +13,10 @@ func NewVolatile() *Log { return newLog(Options{}) }
 
 // NewScratch returns a volatile log whose flushes and merges write segment files to dir.
 // The files are not synced and cannot be opened as a log again. NewScratch does no I/O:
-// the caller creates dir before the first Write and removes it after Close. cache may be
-// nil, as in Options.
-func NewScratch(fs vfs.FS, dir string, cache *Cache) *Log {
-	l := newLog(Options{Cache: cache, SoleReplica: true})
+// the caller creates dir before the first Write and removes it after Close. cache and
+// repairer may be nil, as in Options.
+func NewScratch(fs vfs.FS, dir string, cache *Cache, repairer Repairer) *Log {
+	l := newLog(Options{Cache: cache, Repairer: repairer})
 	l.fs = unsyncedFS{fs}
 	l.dir = dir
 	return l

@@ -17,15 +17,18 @@ type snapshot struct {
 	runs       []run
 	head       []ref
 	dropped    bool
-	absent     bool // runs may be missing
+	missing    int32 // number of missing segments, whose runs are not listed
 }
 
 func (p *Partition) snapshot() snapshot {
-	absent := p.log.absent.Load() > 0 // loaded first, because Adopt may add runs at any time
+	missing := p.log.absent.Load() // loaded first, because Adopt may add runs at any time
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return snapshot{p.start.Load(), p.end.Load(), p.runs, p.head, p.dropped.Load(), absent}
+	return snapshot{p.start.Load(), p.end.Load(), p.runs, p.head, p.dropped.Load(), missing}
 }
+
+// absent reports whether runs may be missing.
+func (s *snapshot) absent() bool { return s.missing > 0 }
 
 // expand replaces the spans of the snapshot by their runs.
 func (s *snapshot) expand() (err error) {
@@ -107,17 +110,19 @@ func (w *walker) seek(offset int64) error {
 // checkMissing returns an error if the walker skipped offsets that may be in a missing
 // segment.
 func (w *walker) checkMissing(offset int64) error {
-	if !w.absent || (!w.done && w.entry.Base <= offset) || (w.done && offset >= w.end) {
+	if !w.absent() || (!w.done && w.entry.Base <= offset) || (w.done && offset >= w.end) {
 		return nil
 	}
-	gap := &MissingError{First: offset, Last: w.end - 1}
-	if !w.done {
-		gap.Last = w.entry.Base - 1
+
+	g, ok := w.gapBefore(sort.Search(len(w.runs), func(i int) bool { return w.runs[i].End > offset }))
+	if !ok || offset > g.Last { // compaction has removed the records from within a run
+		return nil
 	}
-	if w.p.log.soleReplica.Load() && !w.p.log.missesRemote() {
-		return &CorruptionError{File: w.p.log.dir, First: gap.First, Last: gap.Last, Err: gap}
+	ids, err := w.p.log.missingIn(w.p.id, &w.snapshot, g)
+	if len(ids) == 0 {
+		return err
 	}
-	return gap
+	return &MissingError{First: offset, Last: g.Last}
 }
 
 // seekRun moves to the first entry of the current run whose last offset is at least
@@ -309,7 +314,7 @@ func (w *walker) storedRecords() (header, records []byte, err error) {
 			return nil, nil, err
 		}
 		if _, _, err = record.Split(batch); err != nil {
-			return nil, nil, w.corruption(err)
+			return nil, nil, w.undecodable(err)
 		}
 		if record.BatchCodec(batch) == record.None {
 			return batch, batch[record.HeaderSize:], nil
@@ -320,7 +325,7 @@ func (w *walker) storedRecords() (header, records []byte, err error) {
 			return record.Records(batch, l.decomp)
 		})
 		if err != nil {
-			return nil, nil, w.corruption(err)
+			return nil, nil, w.undecodable(err)
 		}
 		return batch, records, nil
 	}
@@ -345,7 +350,7 @@ func (w *walker) storedRecords() (header, records []byte, err error) {
 		}
 		records, err := record.Records(batch, l.decomp)
 		if err != nil {
-			return nil, w.corruption(err)
+			return nil, w.undecodable(err)
 		}
 		return append(batch[:record.HeaderSize:record.HeaderSize], records...), nil
 	})
@@ -387,13 +392,9 @@ func (w *walker) batchError(err error) error {
 	return w.p.log.readError(w.run.seg, err)
 }
 
-// corruption wraps an error in the current batch.
-func (w *walker) corruption(err error) *CorruptionError {
-	e := &CorruptionError{File: "log head", Pos: w.entry.Pos, Length: w.entry.StoredLen(), First: w.entry.Base, Last: w.entry.Last(), Err: err}
-	if !w.inHead() {
-		e.File = w.run.seg.file().Name()
-	}
-	return e
+// undecodable wraps an error in the records of the current batch, which has matched its checksum.
+func (w *walker) undecodable(err error) *DecodeError {
+	return &DecodeError{First: w.entry.Base, Last: w.entry.Last(), Err: err}
 }
 
 // stale reports whether a read failed because the batch was flushed, trimmed or merged

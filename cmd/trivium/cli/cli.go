@@ -67,7 +67,7 @@ func Commands(in io.Reader, out io.Writer) []*cobra.Command {
 		a.connectionCommand(), a.channelCommand(), a.consumerCommand(), a.sessionCommand(), a.transactionCommand(), a.userCommand(), a.tenantCommand(),
 		a.roleCommand(), a.identityCommand(), a.findCommand(),
 		a.permissionCommand(), a.topicPermissionCommand(), a.ruleCommand(), a.policyCommand(), a.quotaCommand(), a.definitionsCommand(), a.nodeCommand(),
-		a.clusterCommand(), a.tieredStorageCommand(), a.backupCommand(), a.shovelCommand(), a.migrateCommand(), a.logLevelCommand(),
+		a.clusterCommand(), a.tieredStorageCommand(), a.acceptLossCommand(), a.backupCommand(), a.shovelCommand(), a.migrateCommand(), a.logLevelCommand(),
 		a.traceCommand(), a.debugCommand(), a.statusCommand(), a.retainedCommand(),
 	}
 	for _, cmd := range list {

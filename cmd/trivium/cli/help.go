@@ -21,7 +21,7 @@ var commandGroups = []struct {
 	{"Inspect clients", []string{"connection", "channel", "consumer", "session", "transaction"}},
 	{"Find out what is wrong", []string{"status", "find", "trace", "log-level", "debug"}},
 	{"Control access", []string{"user", "role", "identity", "tenant", "permission", "topic-permission", "rule", "quota"}},
-	{"Operate a cluster", []string{"cluster", "node", "backup", "restore", "recover", "tiered-storage", "migrate"}},
+	{"Operate a cluster", []string{"cluster", "node", "backup", "restore", "recover", "accept-loss", "tiered-storage", "migrate"}},
 	{"Set up this tool", []string{"profile", "version"}},
 }
 

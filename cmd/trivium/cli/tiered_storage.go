@@ -12,25 +12,7 @@ import (
 
 func (a *app) tieredStorageCommand() *cobra.Command {
 	status := a.verb("status", "Show where the segments of the node at --url are; fails while readers wait for the object store", 0, 0, a.tierStatus)
-	return noun("tiered-storage", "Manage the segments in the object store", status, a.acceptLossCommand(), a.relocateCommand())
-}
-
-// lostRecords is the API's description of the records of one partition in a lost object.
-type lostRecords struct {
-	Object, VHost, Topic string
-
-	Partition int32
-	First     int64 `json:"first_offset"`
-	Last      int64 `json:"last_offset"`
-	Messages  int64
-}
-
-func (l lostRecords) String() string {
-	if l.Messages == 0 {
-		return fmt.Sprintf("no known messages, in %s", cell(l.Object))
-	}
-	return fmt.Sprintf("%d messages of %s (tenant %s, partition %d, offsets %d to %d), in %s",
-		l.Messages, cell(l.Topic), cell(l.VHost), l.Partition, l.First, l.Last, cell(l.Object))
+	return noun("tiered-storage", "Manage the segments in the object store", status, a.relocateCommand())
 }
 
 func (a *app) tierStatus(c *client, _ []string) error {
@@ -62,28 +44,9 @@ func (a *app) tierStatus(c *client, _ []string) error {
 	case info.Outage != "":
 		return fmt.Errorf("readers of remote segments wait: %s", info.Outage)
 	case len(info.Lost) > 0:
-		return errors.New("readers of the lost messages wait; put the objects back, or run `trivium tiered-storage accept-loss --yes`")
+		return errors.New("readers of the lost messages wait; put the objects back, or run `trivium accept-loss --yes`")
 	}
 	return nil
-}
-
-func (a *app) acceptLossCommand() *cobra.Command {
-	var yes bool
-	cmd := a.verb("accept-loss", "Give up the messages that status lists as lost, so that their readers continue", 0, 0, func(c *client, _ []string) error {
-		if !yes {
-			return usage("accept-loss cannot be undone; check `trivium tiered-storage status`, and add --yes")
-		}
-		var rows rawList
-		if err := c.doWithProgress(http.MethodPost, "tiered-storage/accept-loss", nil, &rows, newProgress("rewriting", mebibytes)); err != nil {
-			return err
-		}
-		return a.print(rows, []column{
-			{"tenant", "vhost"}, {"topic", "topic"}, {"partition", "partition"}, {"first", "first_offset"}, {"last", "last_offset"},
-			{"messages", "messages"}, {"object", "object"},
-		})
-	})
-	cmd.Flags().BoolVar(&yes, "yes", false, "confirm that the messages are given up")
-	return cmd
 }
 
 func (a *app) relocateCommand() *cobra.Command {

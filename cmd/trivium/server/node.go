@@ -188,6 +188,7 @@ func (p *process) limits(memory int64) broker.Limits {
 	l.Store.DiskFloor = int64(p.config.Disk.Low)
 	l.Store.FlushBytes = int64(p.config.Storage.FlushSize)
 	l.Store.ScrubEvery, l.Store.ScrubRate = p.config.Storage.ScrubInterval, int64(p.config.Storage.ScrubRate)
+	l.Store.DiscardCorrupt = p.config.Storage.DiscardCorrupt
 	return l
 }
 

@@ -83,19 +83,31 @@ func messages(n int64) string {
 	return fmt.Sprintf("%d messages", n)
 }
 
-// ofRecords returns one problem for each topic with records that have no intact copy.
+// ofRecords returns one problem for each topic with records that cannot be read or restored.
 func (s *Service) ofRecords(ctx context.Context) (list []Problem) {
 	type key struct{ tenant, topic string }
-	counts := map[key]int64{}
+	losses := map[key][]*statuspb.Loss{}
 	for _, loss := range s.cfg.Status.Losses(ctx) {
-		counts[key{string(loss.Tenant), string(loss.Topic)}] += loss.Count
+		k := key{string(loss.Tenant), string(loss.Topic)}
+		losses[k] = append(losses[k], loss)
 	}
 
-	for k, n := range counts {
-		message := fmt.Sprintf("Topic '%s' has no intact copy of %s. Its consumers wait there.", k.topic, messages(n))
+	for k, ofTopic := range losses {
+		var n int64
+		for _, loss := range ofTopic {
+			n += loss.Count
+		}
+
+		first := ofTopic[0]
+		summary := "Stored data cannot be read. Its readers wait."
+		if n > 0 {
+			summary = fmt.Sprintf("Topic '%s' has no readable copy of %s, such as offsets %d to %d of partition %d. Its consumers wait there.",
+				k.topic, messages(n), first.First, first.Last, first.Partition)
+		}
 		list = append(list, Problem{
-			Kind: LostRecords, Severity: Error, Tenant: k.tenant, Name: k.topic, Message: message, Summary: message,
-			Advice: "Restore the object that `trivium tiered-storage status` names, or give the messages up with `trivium tiered-storage accept-loss --yes`.",
+			Kind: LostRecords, Severity: Error, Tenant: k.tenant, Name: k.topic, Message: summary, Summary: summary,
+			Advice: "`trivium accept-loss` names the files or objects and the causes. Repair the disk, start the nodes that are down or put an intact copy back. " +
+				"Otherwise give the messages up with `trivium accept-loss --yes`.",
 		})
 	}
 	return list

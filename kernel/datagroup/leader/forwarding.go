@@ -145,13 +145,6 @@ func (f *forwarding) forwardRange(p *partitionLog, r store.ForwardRange) (next i
 	var buf []byte
 	for next = r.First; next <= r.Last; {
 		buf, err = p.Read(next, forwardRead, buf[:0])
-		if kernel.CodeOf(err) == kernel.CodeCorrupt {
-			if after := p.SkipCorrupt(next); after > next {
-				next = after
-				continue
-			}
-		}
-
 		if err != nil {
 			return next, err
 		}

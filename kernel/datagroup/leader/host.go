@@ -17,7 +17,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -45,15 +44,13 @@ type Config struct {
 }
 
 // Host runs a node's leaders. It is created before the node's replicas open.
-// Hooks must be set before Start. Host is safe for concurrent use, and is a
-// prometheus.Collector of the corrupt ranges that reads have found.
+// Hooks must be set before Start. Host is safe for concurrent use.
 type Host struct {
 	cfg     Config
 	ctx     context.Context // ends with Close
 	cancel  context.CancelFunc
 	unwatch func()
 	workers sync.WaitGroup
-	corrupt corruptRanges
 
 	deletionLog zerolog.Logger // rate-limited
 
@@ -160,13 +157,6 @@ func (h *Host) Lead(group uint32, store *store.Replica, term uint64) {
 func (h *Host) Written(group uint32, index uint64, kvs []kernel.KV) {
 	for _, fn := range h.onKV {
 		fn(group, index, kvs)
-	}
-}
-
-// Scrubbed records a corrupt range that the integrity check found.
-func (h *Host) Scrubbed(_ uint32, topic kernel.TopicID, partition int32, bad store.CorruptRange) {
-	if t, ok := h.cfg.View.State().TopicByID(topic); ok {
-		h.corrupt.record(&h.cfg.Logger, t, partition, bad, true)
 	}
 }
 
@@ -335,12 +325,3 @@ func (h *Host) observe(before, after *catalog.State, changes []catalog.Op) {
 	close(h.advanced)
 	h.advanced = make(chan struct{})
 }
-
-// Describe implements prometheus.Collector.
-func (h *Host) Describe(ch chan<- *prometheus.Desc) {
-	ch <- descCorrupt
-	ch <- descSkips
-}
-
-// Collect implements prometheus.Collector.
-func (h *Host) Collect(ch chan<- prometheus.Metric) { h.corrupt.collect(ch) }

@@ -23,6 +23,8 @@ type Inboxes interface {
 	SyncAcks(ctx context.Context) error
 	// PauseDelivery stops or resumes all deliveries.
 	PauseDelivery(paused bool)
+	// CheckSplit returns an error while the sessions of an inbox topic must not move to another data group.
+	CheckSplit(topic kernel.TopicID) error
 }
 
 // SetInboxes sets the server of the leader's inbox topics. Only TermConfig.Open may call it.

@@ -12,19 +12,7 @@ import (
 // partitionLog is a partition that the leader reads for a client.
 type partitionLog struct {
 	*store.Partition
-	host  *Host
 	topic *kernel.Topic
-}
-
-// SkipCorrupt implements datagroup.Log. It also logs and counts the corruption.
-func (p *partitionLog) SkipCorrupt(offset int64) int64 {
-	bad, ok := p.CheckCorrupt(offset)
-	h := p.host
-	if !ok || !h.corrupt.record(&h.cfg.Logger, p.topic, p.Index(), bad, false) {
-		return offset
-	}
-	h.corrupt.skipped.Add(1)
-	return bad.Last + 1
 }
 
 // openPartition opens a partition that existed at a catalog revision.
@@ -45,7 +33,7 @@ func (l *Leader) openPartition(ctx context.Context, id datagroup.Partition, revi
 	if err != nil {
 		return nil, kernel.Errorf(kernel.CodeNotFound, "topic", topic.Name, "partition %d does not exist", id.Index)
 	}
-	return &partitionLog{p, l.host, topic}, nil
+	return &partitionLog{p, topic}, nil
 }
 
 // OpenLog implements datagroup.LogSource.
@@ -122,12 +110,5 @@ func (s replicaSource) OpenLog(_ context.Context, id datagroup.Partition, _ uint
 	if err != nil {
 		return nil, 0, err
 	}
-	return replicaLog{p}, int32(s.store.Raft().Term()), nil
+	return p, int32(s.store.Raft().Term()), nil
 }
-
-// replicaLog is a partition of a replica. It does not skip corrupt ranges, because the leader may
-// have them.
-type replicaLog struct{ *store.Partition }
-
-// SkipCorrupt implements datagroup.Log.
-func (replicaLog) SkipCorrupt(offset int64) int64 { return offset }

@@ -124,7 +124,7 @@ func (r *replayReader) open() error {
 		if err != nil {
 			return err
 		}
-		r.parts = append(r.parts, replayPartition{partitionLog: &partitionLog{p, r.l.host, topic}, cursor: store.CommittedCursor{Cursor: p.Cursor(0)}})
+		r.parts = append(r.parts, replayPartition{partitionLog: &partitionLog{p, topic}, cursor: store.CommittedCursor{Cursor: p.Cursor(0)}})
 	}
 	return nil
 }
@@ -326,12 +326,11 @@ func (r *replayReader) read(p *replayPartition, limit int) (bytes int, next repl
 	for examined := 0; examined < replayRecords && len(r.views) < limit && bytes < replayBytes && next == waitNothing; examined++ {
 		switch v, err := p.cursor.Next(); {
 		case log.AsPending(err) != nil:
-			next = waitAppend // the watch waits for the object store
+			next = waitAppend // the watch waits until the read is worth repeating
+		case log.AsDecodeError(err) != nil:
+			r.skipUndecodable(p, log.AsDecodeError(err))
 		case err != nil:
 			next = waitRetry
-			if kernel.CodeOf(err) == kernel.CodeCorrupt {
-				p.cursor.SeekTo(p.SkipCorrupt(p.cursor.Offset()))
-			}
 		case v == nil:
 			next = waitAppend
 		case r.selects(v):
@@ -344,6 +343,14 @@ func (r *replayReader) read(p *replayPartition, limit int) (bytes int, next repl
 		r.batch = append(r.batch, kernel.Delivery{Record: &r.views[i], Partition: p.Index(), Offset: r.views[i].Offset, Acquired: 1})
 	}
 	return bytes, next
+}
+
+// skipUndecodable moves the cursor past intact records that cannot be decoded, and counts them.
+func (r *replayReader) skipUndecodable(p *replayPartition, undecodable *log.DecodeError) {
+	from := p.cursor.Offset()
+	next := max(undecodable.Last, from) + 1
+	r.l.store.Discards().Add(kernel.DiscardCorrupt, next-from, kernel.DiscardSource{Tenant: p.topic.Tenant, Topic: p.topic.Name, Err: undecodable})
+	p.cursor.SeekTo(next)
 }
 
 // resolveStart moves the cursor to p.from, if that is set, and reports whether reading can begin.

@@ -186,7 +186,14 @@ func (l *Leader) prepareSplit(ctx context.Context, request *catalog.Split) (*sto
 	}
 	s := new(store.Split)
 	l.describeSplit(request, s)
-	return s, l.store.PrepareSplit(ctx, l.term, s)
+	err := l.store.PrepareSplit(ctx, l.term, s)
+	for _, slots := range request.Slots {
+		inbox, exists := l.host.cfg.View.State().Topic(slots.Tenant, kernel.Inbox, routing.InboxTopic(request.Source))
+		if err == nil && exists && l.inboxes != nil {
+			err = l.inboxes.CheckSplit(inbox.ID)
+		}
+	}
+	return s, err
 }
 
 // describeSplit sets the fields of s that follow from the view and the members of the group.

@@ -29,7 +29,7 @@ type Backup struct {
 	// ahead of the checkpoint. Last is First-1 if there are none.
 	First, Last uint64
 	Files       []BackupFile
-	// Missing names the segment files that a single node has already lost, unless an operator
+	// Missing names the segment files that no replica has, unless an operator
 	// has accepted that.
 	Missing []string
 	// Split is the new group of the last split that the backup may contain, or 0.
@@ -153,7 +153,7 @@ func (b *Backup) list() error {
 			b.Files[len(b.Files)-1].Checksum = s.Checksum
 			continue
 		}
-		if !b.group.alone() {
+		if !b.group.alone() && !b.group.fetcher.NoCopy(s.ID) {
 			return kernel.Errorf(kernel.CodeUnavailable, "segment", log.SegmentName(s.ID), "this node is still fetching the segment; retry later or back up another node")
 		}
 		if slices.Contains(records.MarkedLost(), s.ID) {
@@ -174,17 +174,19 @@ func (b *Backup) Entries(fn func(*raft.Log) error) error {
 }
 
 // Check verifies a segment file; other files are verified when read. pace is called
-// every few hundred KiB and can abort the check. Corruption gives ErrCorruptSegment on a
-// single node, and CodeUnavailable in a cluster, which repairs it.
+// every few hundred KiB and can abort the check. Corruption gives ErrCorruptSegment if no replica
+// has an intact copy, and CodeUnavailable while one may.
 func (b *Backup) Check(f BackupFile, pace func(bytes int) error) error {
 	if f.segment == 0 {
 		return nil
 	}
 	err := b.group.fsm.Log().CheckPaced(f.segment, pace)
-	switch {
-	case err == nil || !errors.Is(err, log.ErrCorrupt):
+	if !errors.Is(err, log.ErrCorrupt) {
 		return err
-	case b.group.fetcher.RepairSegment(f.segment, err):
+	}
+
+	b.group.fsm.Log().ReportDamage(f.segment, err)
+	if !b.group.alone() && !b.group.fetcher.NoCopy(f.segment) {
 		return kernel.Errorf(kernel.CodeUnavailable, "segment", log.SegmentName(f.segment), "the segment is corrupt and is being repaired; retry later or back up another node")
 	}
 	return fmt.Errorf("%w: %w", ErrCorruptSegment, err)

@@ -65,9 +65,6 @@ type Config struct {
 	// the last. free and floor are bytes. It must not block or call the replica, and may be
 	// nil.
 	OnDisk func(low bool, free, floor int64)
-	// OnCorruption reports each unreadable range that a scrub pass finds. It must not block,
-	// and may be nil.
-	OnCorruption func(topic kernel.TopicID, partition int32, bad CorruptRange)
 	// Hold returns an error while publishes are to be refused, for a reason outside
 	// the replica. It is called for each publish, and must not block. May be nil.
 	Hold func() error
@@ -116,6 +113,8 @@ type Limits struct {
 	// their read rate in bytes per second (default 4 MiB).
 	ScrubEvery time.Duration
 	ScrubRate  int64
+	// DiscardCorrupt lets the only replica of a group give up the records that fail their checksum.
+	DiscardCorrupt bool
 	// RetentionBudget limits evictable records in bytes (default a fifth of the volume, at
 	// most 50 GiB, or none with tiered storage). Unsettled records do not count.
 	RetentionBudget int64

@@ -8,6 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/sharegroup"
+	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -169,7 +170,7 @@ func (s *shard) sendDeadLetters(sg *shareGroup) {
 	}
 }
 
-// readDeadLetters reads the next batch. Deleted records are archived; an unreadable one
+// readDeadLetters reads the next batch. Deleted and undecodable records are archived; an unreadable one
 // ends the batch until the next tick.
 func (s *shard) readDeadLetters(sg *shareGroup) (letters []DeadLetter, pending []pendingDeadLetter) {
 	bytes, taken := 0, 0
@@ -192,8 +193,8 @@ func (s *shard) readDeadLetters(sg *shareGroup) (letters []DeadLetter, pending [
 
 		v, err := w.peekCursor.Next()
 		if err != nil {
-			if _, corrupt := badEnd(err, g.offset); !corrupt {
-				w.part.awaitRemote(err)
+			if log.AsDecodeError(err) == nil {
+				w.part.awaitReadable(err)
 				s.postpone(sg)
 				break
 			}

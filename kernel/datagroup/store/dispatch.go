@@ -44,7 +44,7 @@ func (s *shard) deliver(sg *shareGroup, c *Consumer, runs []sharegroup.Run, now 
 		return
 	}
 	for {
-		if sg.readFailed && sg.holdsOrder { // the unreadable records must go first
+		if sg.readFailed { // the unreadable records must go first
 			s.cancelDelivery(sg, c, runs, now)
 			return
 		}
@@ -182,7 +182,7 @@ func (s *shard) read(sg *shareGroup, c *Consumer, runs []sharegroup.Run, limit i
 		r := &runs[i]
 		next := s.readRun(sg, c, *r, &limit, now)
 		if next > r.Last {
-			if sg.readFailed && sg.holdsOrder {
+			if sg.readFailed {
 				return runs[:i+1], runs[i+1:]
 			}
 			continue
@@ -360,11 +360,11 @@ func (s *shard) acquire(a *acquisition) {
 // expectsRecords reports whether a pull that got nothing only has to wait a moment: for the commit of a
 // delivery mark, or for a segment that is being loaded from the object store.
 func (sg *shareGroup) expectsRecords() bool {
-	if sg.remote == remoteFailing {
+	if sg.readWait == readFailing {
 		return false
 	}
 
-	loading := sg.readFailed && sg.remote == remoteLoading
+	loading := sg.readFailed && sg.readWait == readLoading
 	return loading || sg.reserving()
 }
 
@@ -373,7 +373,7 @@ func (s *shard) retry(sg *shareGroup) {
 	if len(sg.parked) == 0 {
 		return
 	}
-	if sg.waiting() && sg.remote != remoteFailing { // they would be parked again
+	if sg.waiting() && sg.readWait != readFailing { // they would be parked again
 		return
 	}
 

@@ -46,9 +46,12 @@ func (d *drivers) start(rep *Replica) {
 	d.run(rep.out.box.wake, rep.out.step)
 	d.wg.Go(func() { d.time(rep) })
 
-	if rep.snapshots != nil {
-		rep.snapshots.Pause, rep.fetcher.Pause = d.sleep, d.sleep
+	rep.fetcher.Pause = d.sleep
+	if rep.snapshots != nil || rep.spiller != nil {
 		d.wg.Go(func() { d.pull(rep.fetcher) })
+	}
+	if rep.snapshots != nil {
+		rep.snapshots.Pause = d.sleep
 		d.wg.Go(func() { rep.snapshots.Run(d.ctx, rep.prop.unblocked.Broadcast) }) // delayed publishers check again after each step
 		d.wg.Go(func() { d.compact(rep.compactor) })
 		d.wg.Go(func() { newScrubber(rep, d.sleep).run(rep.limits.ScrubEvery) })
@@ -138,7 +141,7 @@ func (d *drivers) compact(c *compactor) {
 	for {
 		select {
 		case <-c.wake:
-			c.g.losses.acceptMarked(d.ctx)
+			c.g.losses.step(d.ctx)
 			c.step(d.ctx)
 		case <-d.ctx.Done():
 			return

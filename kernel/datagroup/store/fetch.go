@@ -132,7 +132,7 @@ func (s *shard) deliverFetched(sg *shareGroup, c *Consumer, runs []sharegroup.Ru
 	if p == nil { // a record that it held was found missing, which refunds credit
 		sg.withdrawCredit(c)
 	}
-	for p != nil && len(runs) > 0 && p.left > 0 && !(sg.readFailed && sg.holdsOrder) {
+	for p != nil && len(runs) > 0 && p.left > 0 && !sg.readFailed {
 		var part []sharegroup.Run
 		part, runs = s.read(sg, c, runs, deliverBytes, now)
 		batch, n := s.batch, 0

@@ -29,6 +29,9 @@ func (rep *Replica) newSnapshotWriter(store *checkpoint.Store, kept []snapshot.F
 			_, err := rep.prop.command(fsm.MergeCommand(segments))
 			return err
 		},
+		ProposeCancel: func(index uint64) {
+			rep.prop.command(fsm.CancelMergeCommand(index)) //nolint:errcheck // it fails on a follower, and the Writer asks again
+		},
 		CompactFailed: rep.compactor.failed,
 		CompactEnded:  func() { kernel.Signal(rep.compactor.wake) },
 	}, kept)

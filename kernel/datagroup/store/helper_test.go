@@ -32,8 +32,7 @@ type node struct {
 	onDeadLetters func(*DeadLetterBatch)
 	onDisk        func(low bool, free, floor int64)
 
-	onCorruption func(topic kernel.TopicID, partition int32, bad CorruptRange)
-	configure    func(*Config) // may be nil
+	configure func(*Config) // may be nil
 }
 
 func newNode(t testing.TB, fs vfs.FS, dir string) *node {
@@ -69,7 +68,7 @@ func (n *node) tryOpen() (*Replica, error) {
 	cfg := Config{
 		ID: 1, FS: n.fs, Dir: filepath.Join(n.dir, "p1"), WAL: n.wal.Group(1), KV: n.kv,
 		Raft:   Raft{NodeID: "n1", Bootstrap: []raftgroup.Server{{ID: "n1", Address: "n1"}}, KeepBytes: n.keep},
-		Shards: 2, Logger: zerolog.Nop(), Limits: n.limits, Now: n.now, OnDeadLetters: n.onDeadLetters, OnDisk: n.onDisk, OnCorruption: n.onCorruption,
+		Shards: 2, Logger: zerolog.Nop(), Limits: n.limits, Now: n.now, OnDeadLetters: n.onDeadLetters, OnDisk: n.onDisk,
 	}
 	if n.configure != nil {
 		n.configure(&cfg)

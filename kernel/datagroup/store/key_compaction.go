@@ -78,7 +78,7 @@ func (c *compactor) step(ctx context.Context) {
 		return
 	}
 
-	if !g.FullyReplicated() { // NextCompaction finds no work
+	if !g.fsm.Log().Complete() { // NextCompaction finds no work
 		c.logPause(now, "a segment file is missing")
 	}
 	started := cmp.Or(c.burstStart, now)

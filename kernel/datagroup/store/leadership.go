@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/repair"
 	"github.com/trivium-mq/trivium/sharegroup"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
 )
@@ -16,6 +17,10 @@ type ReplicaStatus interface {
 	// segment.
 	FullyReplicated(ctx context.Context, group uint32) []string
 }
+
+// repairPatience is how long a leader tries to restore what it cannot read before it gives way to a replica
+// that lacks nothing.
+const repairPatience = 3 * time.Second
 
 // transferTimeout is how long an incomplete replica tries to transfer leadership.
 const transferTimeout = 3 * time.Second
@@ -38,6 +43,7 @@ func (rep *Replica) onLeadership(l raftgroup.Leadership) {
 	if l.Leader && !rep.FullyReplicated() && !rep.alone() {
 		rep.drivers.spawn(func() {
 			if !rep.transferToComplete() {
+				rep.cfg.Logger.Warn().Uint32("data_group", rep.cfg.ID).Msg("leading with missing segments because no other replica can; fetching them on demand")
 				rep.fetcher.Prioritize()
 				rep.serve(l)
 			}
@@ -47,10 +53,10 @@ func (rep *Replica) onLeadership(l raftgroup.Leadership) {
 	rep.setLeader(l)
 }
 
-// transferIfStuck starts a transfer if this leader lacks a segment that its peers have
-// already compacted or merged. As a follower it then installs a peer's checkpoint.
-func (rep *Replica) transferIfStuck() {
-	if !rep.fetcher.NeedsCheckpoint() {
+// transferIfStuck starts a transfer if this leader has lacked something for too long, or needs a
+// peer's checkpoint, which only a follower can install.
+func (rep *Replica) transferIfStuck(lacking time.Duration) {
+	if lacking < repairPatience && !rep.fetcher.NeedsCheckpoint() {
 		return
 	}
 	rep.leadership.mu.Lock()
@@ -107,7 +113,6 @@ func (rep *Replica) transferToComplete() bool {
 		}
 		log.Warn().Err(err).Str("to", id).Msg("failed to transfer leadership to a complete replica")
 	}
-	log.Warn().Msg("leading with missing segments because no other replica can; fetching them on demand")
 	return false
 }
 
@@ -145,7 +150,7 @@ func (rep *Replica) alone() bool {
 	if rg := rep.raft.Load(); rg != nil {
 		return rg.Alone()
 	}
-	return rep.sole
+	return rep.sole || rep.volatile
 }
 
 // isLearner reports whether this replica is a member without a vote.
@@ -156,22 +161,16 @@ func (rep *Replica) isLearner() bool {
 
 // checkMembership runs every second, because replicas are added and removed.
 func (rep *Replica) checkMembership() {
-	if rep.fetcher == nil {
-		return
-	}
-	alone := rep.alone()
-	log := rep.fsm.Log()
-	log.SetSoleReplica(alone)
-	switch {
-	case log.Complete():
-	case alone:
-		rep.snapshots.Wake() // a job may have waited for a peer that was removed since
-	default:
+	alone, lacking := rep.alone(), rep.fetcher.Lacking()
+	if !rep.FullyReplicated() {
 		rep.fetcher.Notify()
+	}
+	if rep.fetcher.Stuck() != (repair.Stuck{}) {
+		rep.requestCheckpoint()
 	}
 
 	if !alone {
-		rep.transferIfStuck()
+		rep.transferIfStuck(lacking)
 	}
 	rep.sent.Expire(rep.clock.mono())
 }

@@ -6,28 +6,34 @@ import (
 	"io/fs"
 	"slices"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/repair"
 	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/tier"
 )
 
-// Losses reports the records of a replica that have no intact copy. Their readers wait until an
-// operator restores a copy or accepts the loss. It is safe for concurrent use.
+// Losses reports the records that a leader can neither read nor restore, and gives them up on request. Until
+// then their readers wait. It is safe for concurrent use.
 type Losses struct {
 	rep *Replica
 
-	mu     sync.Mutex // held while a loss is accepted
+	mu     sync.Mutex // held while segments are examined, or a loss is accepted
 	marked []uint64   // what is left to do of log.Log.MarkedLost
+
+	local atomic.Pointer[[]finding] // in the segments that are not remote; written under mu
 }
 
 // Losses returns the replica's Losses.
 func (rep *Replica) Losses() *Losses { return &rep.losses }
 
-// LostRecords describes the unreadable records of one partition in one object.
+// LostRecords describes the unreadable records of one partition in one segment.
 type LostRecords struct {
-	Object string // its key
+	Object string // the key of the segment's object, or the path of its file
+	Cause  string
 	// The other fields are zero if no retained record is affected, or if that is unknown.
 	Tenant, Topic string
 	Partition     int32
@@ -35,59 +41,101 @@ type LostRecords struct {
 	Count         int64 // of the lost offsets among those
 }
 
-func (l *Losses) damage() []tier.Damage {
-	if l.rep.tier == nil {
-		return nil
-	}
-	return l.rep.tier.Damage()
+// finding is the unreadable part of one segment.
+type finding struct {
+	segment log.SegmentMeta
+	name    string // see LostRecords.Object
+	cause   error
+	losses  []log.Loss
+	whole   bool  // the segment is missing, so it can only be dropped
+	at      int64 // monotonic
 }
 
-// List returns the lost records that this replica has found. The leader looks for them every hour.
-func (l *Losses) List() (list []LostRecords) {
-	for _, d := range l.damage() {
-		list = append(list, l.describe(d.Key, d.Losses)...)
+// count returns the number of lost offsets that are still retained.
+func (l *Losses) count(f *finding) (n int64) {
+	for _, r := range l.describe(nil, f) {
+		n += r.Count
+	}
+	return n
+}
+
+// findings returns what is known to be unreadable, without I/O.
+func (l *Losses) findings() (list []finding) {
+	if local := l.local.Load(); local != nil && len(*local) > 0 {
+		damage := l.rep.fetcher.Damage()
+		list = slices.DeleteFunc(slices.Clone(*local), func(f finding) bool {
+			return !slices.ContainsFunc(damage, func(d repair.Damage) bool { return d.ID == f.segment.ID })
+		})
+	}
+
+	if l.rep.tier != nil {
+		for _, d := range l.rep.tier.Damage() {
+			list = append(list, finding{segment: d.Segment, name: d.Key, cause: d.Cause, losses: d.Losses, whole: d.Unknown})
+		}
 	}
 	return list
 }
 
-// describe returns at least one item.
-func (l *Losses) describe(key string, losses []log.Loss) (list []LostRecords) {
-	for _, loss := range losses {
+// List returns the unreadable records that this replica has found and failed to restore.
+func (l *Losses) List() (list []LostRecords) {
+	for _, f := range l.findings() {
+		list = l.describe(list, &f)
+	}
+	if err := l.rep.fetcher.EntryFailure(); err != nil {
+		list = append(list, LostRecords{Object: "the write-ahead log", Cause: err.Error()})
+	}
+	return list
+}
+
+// describe appends at least one item to list. It omits offsets that the list has already, because adjacent missing
+// segments cannot be told apart.
+func (l *Losses) describe(list []LostRecords, f *finding) []LostRecords {
+	earlier, object := list, LostRecords{Object: f.name}
+	if f.cause != nil {
+		object.Cause = f.cause.Error()
+	}
+
+	for _, loss := range f.losses {
 		p := l.rep.partition(PartitionID(loss.Partition))
 		if p == nil {
 			continue
 		}
 
-		start := p.Log.Start()
-		r := LostRecords{Object: key, Partition: p.Index, First: max(loss.Ranges[0].First, start), Last: loss.Ranges[len(loss.Ranges)-1].Last}
+		r, start := object, p.Log.Start()
+		r.Partition = p.Index
+		r.First, r.Last = max(loss.Ranges[0].First, start), loss.Ranges[len(loss.Ranges)-1].Last
 		for _, lost := range loss.Ranges {
 			r.Count += max(lost.Last+1-max(lost.First, start), 0)
 		}
-
 		if name := l.rep.cfg.TopicName; name != nil {
 			r.Tenant, r.Topic = name(p.topic.ID)
 		}
-		if r.Count > 0 {
+
+		listed := loss.Shared && slices.ContainsFunc(earlier, func(other LostRecords) bool {
+			other.Object, other.Cause = r.Object, r.Cause
+			return other == r
+		})
+		if r.Count > 0 && !listed {
 			list = append(list, r)
 		}
 	}
 
-	if len(list) == 0 {
-		return []LostRecords{{Object: key}}
+	if len(list) == len(earlier) {
+		return append(list, object)
 	}
 	return list
 }
 
 // Blocks reports whether a share group has lost records ahead of it, at which it waits.
 func (l *Losses) Blocks(id ShareGroupID) bool {
-	damage, sg := l.damage(), l.rep.shareGroup(id)
-	if len(damage) == 0 || sg == nil || sg.stat.windows.Load() == nil {
+	findings, sg := l.findings(), l.rep.shareGroup(id)
+	if len(findings) == 0 || sg == nil || sg.stat.windows.Load() == nil {
 		return false
 	}
 
 	for _, w := range *sg.stat.windows.Load() {
-		for _, d := range damage {
-			for _, loss := range d.Losses {
+		for _, f := range findings {
+			for _, loss := range f.losses {
 				if PartitionID(loss.Partition) == w.part.ID && loss.Ranges[len(loss.Ranges)-1].Last >= w.stat.floor.Load() {
 					return true
 				}
@@ -102,96 +150,227 @@ const reportedPartitions = 4
 
 // report logs an object that has no intact copy.
 func (l *Losses) report(d tier.Damage) {
-	list := l.describe(d.Key, d.Losses)
+	l.log(&finding{name: d.Key, cause: d.Cause, losses: d.Losses}, "object",
+		"an object is damaged or absent, and no replica or backup has a copy; its readers wait until it is put back or `trivium accept-loss` is run")
+}
+
+// log logs a finding. field is the key for its name.
+func (l *Losses) log(f *finding, field, message string) {
+	list := l.describe(nil, f)
 	for _, r := range list[:min(len(list), reportedPartitions)] {
-		e := l.rep.cfg.Logger.Error().Err(d.Cause).Uint32("data_group", l.rep.cfg.ID).Str("object", d.Key)
+		e := l.rep.cfg.Logger.Error().Err(f.cause).Uint32("data_group", l.rep.cfg.ID).Str(field, f.name)
 		if r.Count > 0 {
 			e = e.Str("vhost", r.Tenant).Str("topic", r.Topic).Int32("partition", r.Partition).Int64("first", r.First).Int64("last", r.Last).Int("affected_partitions", len(list))
 		}
-		e.Msg("an object is damaged or absent, and no replica or backup has a copy; its readers wait until it is put back or `trivium tiered-storage accept-loss` is run")
+		e.Msg(message)
 	}
 }
 
-// Accept gives up the records that List reports, on all replicas, and returns them. Readers then
-// continue after them. They are counted as kernel.DiscardLost. Errors: CodeUnavailable, and
-// CodePrecondition if the lost offsets are unknown.
-func (l *Losses) Accept(ctx context.Context) (list []LostRecords, err error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, d := range l.damage() {
-		lost, err := l.accept(ctx, d.Segment)
-		if err != nil {
-			return list, err
-		}
-		list = append(list, lost...)
-	}
-	return list, nil
-}
+// reexamineAfter is how long the finding in a damaged segment is kept. Each examination reads the whole file.
+const reexamineAfter = 30 * time.Second
 
-// acceptMarked gives up the records whose loss a restore or a recovery has accepted. It is called
+// step examines the local segments that cannot be restored, and gives up what needs no operator. It is called
 // every second at the leader.
-func (l *Losses) acceptMarked(ctx context.Context) {
+func (l *Losses) step(ctx context.Context) {
 	if !l.mu.TryLock() {
 		return
 	}
 	defer l.mu.Unlock()
 
-	l.marked = slices.DeleteFunc(l.marked, func(id uint64) (done bool) {
-		st, ok := l.rep.fsm.Log().Segment(id)
-		if !ok {
-			return true
-		}
+	for _, f := range l.unattended() {
+		_, _ = l.accept(ctx, &f) // List reports the records until it succeeds
+	}
+	l.checkMarked()
+}
 
-		if st.Runs == 0 && !(st.Missing && st.Remote) { // readers skip a missing local file
-			return true
-		}
-		if st.Remote && l.rep.tier != nil && !slices.ContainsFunc(l.damage(), func(d tier.Damage) bool { return d.Segment.ID == id }) {
-			return false // there may be a copy in the object store
-		}
-
-		_, err := l.accept(ctx, st.SegmentMeta)
-		if errors.Is(err, log.ErrCorrupt) {
-			l.rep.cfg.Logger.Error().Err(err).Uint32("data_group", l.rep.cfg.ID).Str("segment", log.SegmentName(id)).
-				Msg("failed to accept the loss of records; unless another replica has the segment, the next start treats it as missing")
-			return true
-		}
-		return err == nil
+// unattended examines the local segments, and returns the findings that need no further decision. The caller holds mu.
+func (l *Losses) unattended() []finding {
+	damage := l.examineAll()
+	return slices.DeleteFunc(l.findings(), func(f finding) bool {
+		at := slices.IndexFunc(damage, func(d repair.Damage) bool { return d.ID == f.segment.ID })
+		return !slices.Contains(l.marked, f.segment.ID) && (at < 0 || !l.needsNoOperator(&damage[at], &f))
 	})
 }
 
-// accept gives up the unreadable records of a segment. The caller holds mu.
-func (l *Losses) accept(ctx context.Context, meta log.SegmentMeta) ([]LostRecords, error) {
-	rep := l.rep
-	term, records, name := tierReplica{rep}.Term(), rep.fsm.Log(), log.SegmentName(meta.ID)
-	if term == 0 {
-		return nil, errNotLeading
-	}
+// examineAll updates the findings in the local segments, and returns their damage. The caller holds mu.
+func (l *Losses) examineAll() []repair.Damage {
+	known, now := l.findings(), l.rep.clock.mono()
+	damage := slices.DeleteFunc(l.rep.fetcher.Damage(), func(d repair.Damage) bool {
+		return d.Missing && !d.Lost && !l.rep.fetcher.Urgent.Load() // a new replica is still fetching it
+	})
 
-	var losses []log.Loss
-	var err error
-	if _, remote := records.RemoteSegment(meta.ID); remote && rep.tier != nil {
-		name = rep.tier.Key(meta)
-		losses, err = rep.tier.FindLosses(ctx, records, meta)
+	var found []finding
+	for _, d := range damage {
+		at := slices.IndexFunc(known, func(f finding) bool { return f.segment == d.SegmentMeta })
+		if at >= 0 && now-known[at].at < int64(reexamineAfter) {
+			found = append(found, known[at])
+			continue
+		}
+
+		f, err := l.examine(context.Background(), d.SegmentMeta, d.Cause)
+		if err != nil {
+			f = finding{segment: d.SegmentMeta, name: f.name, cause: errors.Join(d.Cause, err), at: now}
+		}
+		if at < 0 && l.count(&f) > 0 {
+			l.log(&f, "segment", "failed to read records or to get them from another replica; their readers wait until they can be read or `trivium accept-loss` is run")
+		}
+		found = append(found, f)
+	}
+	l.local.Store(&found)
+	return damage
+}
+
+// examine reads a segment and returns its unreadable part.
+func (l *Losses) examine(ctx context.Context, meta log.SegmentMeta, cause error) (f finding, err error) {
+	rep, records := l.rep, l.rep.fsm.Log()
+	f = finding{segment: meta, name: records.Path(meta.ID), cause: cause, at: rep.clock.mono()}
+	_, remote := records.RemoteSegment(meta.ID)
+	if remote && rep.tier != nil {
+		f.name = rep.tier.Key(meta)
+		f.losses, err = rep.tier.FindLosses(ctx, records, meta)
 	} else {
-		losses, err = records.FindLosses(meta.ID, nil)
+		f.losses, err = records.FindLosses(meta.ID, nil)
 	}
 
+	if st, _ := records.Segment(meta.ID); st.Missing && errors.Is(err, fs.ErrNotExist) {
+		f.whole = true
+		f.losses, err = records.WholeLosses(meta.ID)
+	}
+	return f, err
+}
+
+// needsNoOperator reports whether the leader gives up the damaged part of a local segment by itself: because it
+// holds no retained record, or because Limits.DiscardCorrupt allows it.
+func (l *Losses) needsNoOperator(d *repair.Damage, f *finding) bool {
+	if !d.Lost || d.Remote {
+		return false
+	}
+	if l.count(f) == 0 {
+		return d.Missing || d.Corrupt()
+	}
+
+	readFailed := slices.ContainsFunc(f.losses, func(loss log.Loss) bool { return loss.ReadFailed })
+	return l.rep.limits.DiscardCorrupt && l.rep.alone() && d.Corrupt() && !readFailed
+}
+
+// checkMarked makes the fetcher check the segments whose loss a restore or a recovery has accepted, and forgets
+// those that are gone or intact. The caller holds mu.
+func (l *Losses) checkMarked() {
+	l.marked = slices.DeleteFunc(l.marked, func(id uint64) (done bool) {
+		switch st, listed := l.rep.fsm.Log().Segment(id); {
+		case !listed || (st.Runs == 0 && !st.Missing):
+			return true
+		case st.Missing || st.Evicted:
+			return false
+		}
+		return l.rep.fetcher.Verify(id) == nil
+	})
+}
+
+// Accept gives up the records that List reports, on all replicas, and returns them. Readers then
+// continue after them. They are counted as kernel.DiscardLost. Errors: CodeUnavailable, and
+// CodePrecondition if a replica that may have the records has not answered.
+func (l *Losses) Accept(ctx context.Context) (list []LostRecords, err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	for _, f := range l.findings() {
+		accepted, err := l.accept(ctx, &f)
+		if err != nil {
+			return list, err
+		}
+		list = l.describe(list, &accepted)
+	}
+	if err := l.rep.fetcher.EntryFailure(); err != nil {
+		return list, kernel.NewError(kernel.CodePrecondition, "records of the write-ahead log cannot be given up while the node runs; stop it and run `trivium recover --check`: %v", err)
+	}
+	return list, nil
+}
+
+// confirm examines a segment again before its loss is accepted. It fails if a replica may have a copy, or if more
+// would be lost than has been reported.
+func (l *Losses) confirm(ctx context.Context, reported *finding) (finding, error) {
+	rep, meta := l.rep, reported.segment
+	refuse := func(code kernel.Code, format string, args ...any) (finding, error) {
+		return finding{}, kernel.Errorf(code, "segment", reported.name, format, args...)
+	}
+
+	_, remote := rep.fsm.Log().RemoteSegment(meta.ID)
+	if remote && rep.tier == nil && !slices.Contains(l.marked, meta.ID) {
+		return refuse(kernel.CodePrecondition, "the segment is in the object store, but none is configured")
+	}
+	if !remote && !slices.ContainsFunc(rep.fetcher.Damage(), func(d repair.Damage) bool { return d.ID == meta.ID && d.Lost }) {
+		return refuse(kernel.CodePrecondition, "a replica that may have an intact copy has not answered; start its node, or remove it from the cluster")
+	}
+
+	f, err := l.examine(ctx, meta, reported.cause)
 	switch {
-	case errors.Is(err, fs.ErrNotExist) && rep.alone(): // it becomes a missing local file, which readers skip
-		_, err = rep.do(ctx, fsm.ForgetRemoteCommand([]uint64{meta.ID}))
-		return l.describe(name, nil), err
-	case errors.Is(err, fs.ErrNotExist):
-		return nil, kernel.Errorf(kernel.CodePrecondition, "object", name, "the leader has never had this segment; move the leadership to an older replica")
-	case errors.Is(err, log.ErrCorrupt): // the run table, of which no index file has a copy
-		rep.fetcher.RepairSegment(meta.ID, err)
-		return nil, errors.Join(kernel.Errorf(kernel.CodeUnavailable, "object", name, "the run table of the segment is corrupt"), err)
 	case err != nil:
-		return nil, kernel.Errorf(kernel.CodeUnavailable, "object", name, "%v", err)
+		return refuse(kernel.CodeUnavailable, "%v", err)
+	case remote && f.whole && !rep.alone():
+		return refuse(kernel.CodePrecondition, "the leader has never had this segment; move the leadership to an older replica")
+	case !remote && l.count(&f) > l.count(reported):
+		l.local.Store(nil)
+		return refuse(kernel.CodeUnavailable, "more records are unreadable than were reported; list them again")
+	}
+	return f, nil
+}
+
+// accept gives up the unreadable records of a segment, and returns them. The caller holds mu.
+func (l *Losses) accept(ctx context.Context, reported *finding) (finding, error) {
+	rep := l.rep
+	term := rep.leading.Load()
+	if term == 0 || (rep.snapshots != nil && tierReplica{rep}.Term() != term) {
+		return finding{}, errNotLeading
+	}
+
+	f, err := l.confirm(ctx, reported)
+	if err != nil {
+		return f, err
 	}
 
 	// The share groups count first, because they would pass the gaps without counting.
-	var unread []log.Loss
+	unread := finding{name: f.name}
+	archive := func() (err error) {
+		unread.losses, err = l.archiveAll(f.losses)
+		return err
+	}
+	if rep.snapshots != nil {
+		err = rep.compactor.rewrite(ctx, term, f.segment.ID, f.command(), archive)
+	} else if err = archive(); err == nil {
+		err = rep.spiller.omit(ctx, &f)
+	}
+	if err != nil {
+		return f, err
+	}
+
+	for _, r := range l.describe(nil, &unread) {
+		rep.cfg.Discards.Add(kernel.DiscardLost, r.Count, kernel.DiscardSource{Tenant: r.Tenant, Topic: r.Topic})
+	}
+	for _, r := range l.describe(nil, &f) {
+		rep.cfg.Logger.Warn().Uint32("data_group", rep.cfg.ID).Str("segment", f.name).Str("vhost", r.Tenant).Str("topic", r.Topic).Int32("partition", r.Partition).
+			Int64("first", r.First).Int64("last", r.Last).Int64("records", r.Count).Msg("accepted the loss of records; readers continue after them")
+	}
+	rep.fetcher.Notify()
+	return f, nil
+}
+
+// command returns the log command that gives up the unreadable records.
+func (f *finding) command() []byte {
+	if f.whole {
+		return fsm.DropSegmentCommand(f.segment.ID)
+	}
+	return fsm.MergeCommand([]uint64{f.segment.ID}, f.losses...)
+}
+
+// archiveAll calls archive, and returns the losses that no share group has counted. It leaves out offsets that
+// may be in another missing segment. They are archived with the last such segment.
+func (l *Losses) archiveAll(losses []log.Loss) (unread []log.Loss, err error) {
 	for _, loss := range losses {
+		if loss.Shared {
+			continue
+		}
+
 		counted, err := l.archive(loss)
 		if err != nil {
 			return nil, err
@@ -200,20 +379,7 @@ func (l *Losses) accept(ctx context.Context, meta log.SegmentMeta) ([]LostRecord
 			unread = append(unread, loss)
 		}
 	}
-
-	if err := rep.compactor.rewrite(ctx, term, meta.ID, losses); err != nil {
-		return nil, err
-	}
-
-	for _, r := range l.describe(name, unread) {
-		rep.cfg.Discards.Add(kernel.DiscardLost, r.Count, kernel.DiscardSource{Tenant: r.Tenant, Topic: r.Topic})
-	}
-	list := l.describe(name, losses)
-	for _, r := range list {
-		rep.cfg.Logger.Warn().Uint32("data_group", rep.cfg.ID).Str("segment", name).Str("vhost", r.Tenant).Str("topic", r.Topic).Int32("partition", r.Partition).
-			Int64("first", r.First).Int64("last", r.Last).Int64("records", r.Count).Msg("accepted the loss of records; readers continue after them")
-	}
-	return list, nil
+	return unread, nil
 }
 
 // archive settles lost records in the share groups of their partition, and counts those that were

@@ -61,6 +61,7 @@ func TestAcceptedLossSkipsOnlyUnreadableRecordsOnAllReplicas(t *testing.T) {
 			join(t, g, id, kernel.ConsumerOptions{}, to).Credit(3 * perSegment)
 			want := []LostRecords{{Object: key, First: perSegment, Last: perSegment + lost - 1, Count: lost}}
 			wait.Above(t, "the report of the loss", 0, func() int { return len(g.Losses().List()) })
+			want[0].Cause = g.Losses().List()[0].Cause
 			if got := g.Losses().List(); !slices.Equal(got, want) || !g.Losses().Blocks(id) {
 				t.Fatalf("the losses are %+v, blocking the queue: %v; want %+v and true", got, g.Losses().Blocks(id), want)
 			}
@@ -145,7 +146,7 @@ func TestBudgetCountsLinkedFiles(t *testing.T) {
 	}
 }
 
-func TestMarkedSegmentWithACorruptRunTableIsNotRetriedForEver(t *testing.T) {
+func TestMarkedSegmentWithACorruptRunTableIsRewritten(t *testing.T) {
 	for name, segments := range map[string]uint64{"with an index file": 36, "without": 2} {
 		t.Run(name, func(t *testing.T) {
 			n := newNode(t, vfstest.NewMem(), "data")
@@ -166,12 +167,12 @@ func TestMarkedSegmentWithACorruptRunTableIsNotRetriedForEver(t *testing.T) {
 			g.losses.marked = []uint64{st.ID}
 			g.losses.mu.Unlock()
 			wait.Equal(t, "the number of marked segments", 0, func() int {
-				g.losses.acceptMarked(soon(t))
+				g.losses.step(soon(t))
 				g.losses.mu.Lock()
 				defer g.losses.mu.Unlock()
 				return len(g.losses.marked)
 			})
-			if now, _ := g.fsm.Log().Segment(st.ID); segments > 2 && now.Runs > 0 {
+			if now, _ := g.fsm.Log().Segment(st.ID); now.Runs > 0 {
 				t.Errorf("the segment = %+v, want it replaced by an intact one", now)
 			}
 			consumeAll(t, g, id, int(segments*segmentRecords))

@@ -284,7 +284,7 @@ func (p *proposer) split(set *TargetSet, bytes int64) (open []PartitionID, full 
 type sizes struct {
 	base int64   // offset of the first
 	sums []int64 // sums[i] is the bytes of the records base..base+i
-	// partial means that further records are loading from the object store. They count as empty.
+	// partial means that further records cannot be read now. They count as empty.
 	partial bool
 }
 
@@ -328,16 +328,15 @@ func (w *window) measured(end int64) *sizes {
 	for next < end {
 		w.peekCursor.SeekTo(next)
 		v, err := w.peekCursor.Next()
-		if w.part.awaitRemote(err) {
+		if w.part.awaitReadable(err) {
 			s.partial = true
 			break
 		}
 
-		reach, size := end, int64(0) // unreadable records count as empty
+		reach, size := end, int64(0) // undecodable records count as empty
 		switch {
 		case err != nil:
-			last, _ := badEnd(err, next)
-			reach = min(end, last+1)
+			reach = min(end, undecodableEnd(err, next)+1)
 		case v != nil:
 			reach = min(end, v.Offset)
 			size = int64(len(v.Value))

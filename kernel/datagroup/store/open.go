@@ -8,7 +8,6 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/kvstate"
-	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/repair"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/snapshot"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	"github.com/trivium-mq/trivium/storage/log"
@@ -100,12 +99,12 @@ func openState(cfg Config) (*Replica, *checkpoint.Store, checkpoint.Meta, error)
 	}
 
 	// open opens the log as of the last manifest. The others are those of retained checkpoints.
-	open := func(alone bool, kept ...*log.Manifest) (*log.Log, error) {
+	open := func(kept ...*log.Manifest) (*log.Log, error) {
 		newest := kept[len(kept)-1]
-		opts := log.Options{Cache: cfg.Cache, Source: cfg.WAL, SoleReplica: alone, Retained: kept[:len(kept)-1], Remote: remote}
+		opts := log.Options{Cache: cfg.Cache, Source: cfg.WAL, Repairer: rep.fetcher, Retained: kept[:len(kept)-1], Remote: remote}
 		return log.Open(cfg.FS, path.Join(cfg.Dir, snapshot.SegmentDir), opts, newest)
 	}
-	records, err := open(sole, snapshot.Manifests(kept)...)
+	records, err := open(snapshot.Manifests(kept)...)
 	if err != nil {
 		return nil, nil, none, fmt.Errorf("store: open data group %d: %w", cfg.ID, err)
 	}
@@ -116,7 +115,7 @@ func openState(cfg Config) (*Replica, *checkpoint.Store, checkpoint.Meta, error)
 		if missing.Remote && remote != nil {
 			continue // only its summary is missing, which the object store has
 		}
-		text := "a segment file is missing or corrupt; its records cannot be read"
+		text := "a segment file is missing or corrupt; its readers wait until it is put back or `trivium accept-loss` is run"
 		if !sole && cfg.Raft.Source != nil {
 			text = "a segment file is missing or corrupt; fetching it from another replica"
 		}
@@ -130,19 +129,13 @@ func openState(cfg Config) (*Replica, *checkpoint.Store, checkpoint.Meta, error)
 		cfg.Logger.Error().Str("segment", log.SegmentName(id)).Msg("repaired a corrupt segment file without data loss; check the disk")
 	}
 
-	rep.fetcher = repair.NewFetcher(cfg.ID, cfg.Raft.Source, rep.fsm, &rep.metrics.Repair, cfg.Logger)
 	rep.fetcher.HasBucket = remote != nil
-	rep.fetcher.Peers = func() bool { return !rep.alone() }
-	rep.fetcher.IsLeader = func() bool { return rep.leading.Load() != 0 }
 	rep.compactor = &compactor{g: rep, wake: make(chan struct{}, 1), retryAt: make(map[PartitionID]int64)}
 	rep.snapshots = rep.newSnapshotWriter(store, kept)
 	rep.fsm.Attach(fsm.Storage{
 		Writer: rep.snapshots, Keys: keys, Fetcher: rep.fetcher, Logger: cfg.Logger,
-		OpenLog: func(m *log.Manifest) (*log.Log, error) { return open(false, m) }, // the leader has the segments
+		OpenLog: func(m *log.Manifest) (*log.Log, error) { return open(m) },
 	}, meta.Index)
-	for _, s := range rep.shards {
-		s.fetcher = rep.fetcher
-	}
 
 	rep.disk.writeFailed = func() bool { return cfg.WAL.RetrySpace() != nil || rep.snapshots.Full() }
 	rep.disk.leads = func() bool { return rep.leading.Load() != 0 }

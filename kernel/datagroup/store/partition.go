@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/repair"
 	"github.com/trivium-mq/trivium/storage/log"
 )
 
@@ -38,8 +37,8 @@ func (p *Partition) Bounds() (start, end int64) { return p.p.Log.Start(), p.p.Lo
 // Read appends whole stored batches to dst, beginning with the one that
 // contains offset, until maxBytes is reached; at least one batch if there is
 // any, even if larger. Nothing is appended at end. CodeOutOfRange,
-// CodeCorrupt, CodeDropped, CodeUnavailable (not at the moment). The latter wraps a
-// log.PendingError if the records are in the object store; Watch then waits for them.
+// CodeDropped, CodeUnavailable (not at the moment). The latter wraps a
+// log.PendingError if the records cannot be read now; Watch then waits for them.
 func (p *Partition) Read(offset int64, maxBytes int, dst []byte) ([]byte, error) {
 	dst, err := p.p.Log.Read(offset, maxBytes, dst)
 	return dst, p.translate(err)
@@ -54,29 +53,16 @@ func (p *Partition) ReadUncached(offset int64, maxBytes int, dst []byte) ([]byte
 // Index returns the partition's number in its topic.
 func (p *Partition) Index() int32 { return p.p.Index }
 
-// CheckCorrupt rereads offset and returns the corrupt range; ok is false if it is
-// readable.
-func (p *Partition) CheckCorrupt(offset int64) (d CorruptRange, ok bool) {
-	_, err := p.p.Log.Read(offset, 1, nil)
-	if err == nil {
-		return d, false
-	}
-	d.First = offset
-	d.Alone = p.p.Log.SoleReplica() || p.puller().Lost(err)
-	d.Permanent = isPermanent(err)
-	d.Last, ok = badEnd(err, offset)
-	return d, ok
-}
-
-func (p *Partition) puller() *repair.Fetcher { return p.p.topic.shard.fetcher }
-
 // translate converts a log error to a kernel error.
 func (p *Partition) translate(err error) error {
 	if err == nil {
 		return nil
 	}
 	if pending := log.AsPending(err); pending != nil {
-		return fmt.Errorf("%w: %w", kernel.Errorf(kernel.CodeUnavailable, "partition", fmt.Sprint(p.p.ID), "the records are in the object store and cannot be read now"), pending)
+		return fmt.Errorf("%w: %w", kernel.Errorf(kernel.CodeUnavailable, "partition", fmt.Sprint(p.p.ID), "the records cannot be read now"), pending)
+	}
+	if undecodable := log.AsDecodeError(err); undecodable != nil {
+		return fmt.Errorf("%w: %w", kernel.Errorf(kernel.CodeCorrupt, "partition", fmt.Sprint(p.p.ID), "the records cannot be decoded"), undecodable)
 	}
 
 	code := kernel.CodeInternal
@@ -88,14 +74,6 @@ func (p *Partition) translate(err error) error {
 		if p.p.Replaced.Load() {
 			code = kernel.CodeUnavailable // the caller must look it up again
 		}
-	case errors.Is(err, log.ErrCorrupt):
-		code = kernel.CodeCorrupt
-		if p.puller().Repair(err) {
-			code = kernel.CodeUnavailable // it comes from another replica
-		}
-	case errors.Is(err, log.ErrMissing):
-		code = kernel.CodeUnavailable
-		p.puller().Prioritize()
 	}
 
 	return kernel.Errorf(code, "partition", fmt.Sprint(p.p.ID), "%v", err)
@@ -123,10 +101,15 @@ func awaitLoaded(search func() error) error {
 
 // Watch sends on ready (without blocking; give it capacity 1) as soon as end >
 // offset, the start moves or the partition is dropped, at once if there is
-// something to read already. If that is in the object store, it sends when a read is
+// something to read already. If that cannot be read now, it sends when a read is
 // worth repeating. cancel ends the watch.
 func (p *Partition) Watch(offset int64, ready chan<- struct{}) (cancel func()) {
-	if pending := p.p.Log.Pending(offset); pending != nil {
+	pending := p.p.Log.Pending(offset)
+	if pending != nil && pending.Ready == nil {
+		retry := time.AfterFunc(tickEvery, func() { kernel.Signal(ready) })
+		return func() { retry.Stop() }
+	}
+	if pending != nil {
 		ctx, cancel := context.WithCancel(context.Background())
 		go func() {
 			select {
@@ -180,7 +163,7 @@ func (p *Partition) Cursor(offset int64) Cursor {
 	return c
 }
 
-// Next is log.Cursor.Next with the errors of Partition.Read.
+// Next is log.Cursor.Next with the errors of Partition.Read, and CodeCorrupt, which wraps a log.DecodeError.
 func (c Cursor) Next() (*kernel.View, error) {
 	v, err := c.Cursor.Next()
 	return v, c.p.translate(err)

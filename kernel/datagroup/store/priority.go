@@ -1,7 +1,6 @@
 package store
 
 import (
-	"errors"
 	"math"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -85,14 +84,10 @@ func (s *shard) rankBelow(sg *shareGroup, w *window, below int64, budget int) {
 		w.peekCursor.SeekTo(next)
 
 		switch v, err := w.peekCursor.Next(); {
-		case sg.stallForRemote(w, err):
+		case sg.stallForRead(w, err):
 			return
-		case errors.Is(err, log.ErrMissing):
-			s.fetcher.Prioritize()
-			s.stall(sg)
-			return
-		case err != nil: // delivery retries or skips the records and reports the error
-			last, _ := badEnd(err, next)
+		case err != nil: // delivery discards the records
+			last := undecodableEnd(err, next)
 			for ; unranked && next <= last; next, unranked = w.Unranked() {
 				w.Rank(0)
 			}

@@ -80,7 +80,7 @@ func (c *Consumer) Reacquire(places []kernel.RecordID) []bool {
 
 // Read calls fn with one record of the group's topic, and reports whether it was
 // there. It waits for the group's goroutine, on which fn runs. The error is
-// CodeUnavailable while the record is in the object store and not loaded.
+// CodeUnavailable while the record cannot be read.
 func (c *Consumer) Read(p kernel.RecordID, fn func(*kernel.View)) (ok bool, err error) {
 	c.shard.call(func() {
 		w := c.share.window(p.Partition)

@@ -74,15 +74,22 @@ func (c *compactor) readBack(ctx context.Context, run segment.Run, in log.Segmen
 	return true
 }
 
-// rewrite replaces a segment by a copy of its live records, without losses, and waits until this
-// replica has written it.
-func (c *compactor) rewrite(ctx context.Context, term, id uint64, losses []log.Loss) error {
+// rewrite logs a command that merges one segment, and waits until this replica has carried it out. It calls
+// prepare, which may be nil, when no other compaction is pending.
+func (c *compactor) rewrite(ctx context.Context, term, id uint64, command []byte, prepare func() error) error {
 	g := c.g
-	if g.sent.Any() || !c.awaitMerge(ctx) || !g.snapshots.ClaimMerge(g.clock.mono()) {
-		return kernel.Errorf(kernel.CodeUnavailable, "segment", log.SegmentName(id), "the data group is compacting or sending other segments; try again")
+	if !c.awaitMerge(ctx) || !g.snapshots.ClaimMerge(g.clock.mono()) {
+		return kernel.Errorf(kernel.CodeUnavailable, "segment", log.SegmentName(id), "the data group is compacting other segments; try again")
 	}
 
-	applied, err := g.prop.commandIn(term, fsm.MergeCommand([]uint64{id}, losses...))
+	var err error
+	var applied <-chan fsm.CommandResult
+	if prepare != nil {
+		err = prepare()
+	}
+	if err == nil {
+		applied, err = g.prop.commandIn(term, command)
+	}
 	if err == nil {
 		_, err = result(ctx, applied)
 	}
@@ -94,7 +101,7 @@ func (c *compactor) rewrite(ctx context.Context, term, id uint64, losses []log.L
 
 	for {
 		pending := g.snapshots.MergePending(g.clock.mono())
-		if st, _ := g.fsm.Log().Segment(id); st.Runs == 0 {
+		if st, _ := g.fsm.Log().Segment(id); st.Runs == 0 && !st.Missing {
 			return nil
 		}
 		if !pending || ctx.Err() != nil {

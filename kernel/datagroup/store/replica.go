@@ -39,9 +39,9 @@ type Replica struct {
 	disk        disk
 	budget      budget
 	kv          *kvstate.State
-	fetcher     *repair.Fetcher // nil for an in-memory group
-	tier        *tier.Manager   // nil without Config.Bucket
-	tierHeld    atomic.Bool     // see PrepareSplit
+	fetcher     *repair.Fetcher
+	tier        *tier.Manager // nil without Config.Bucket
+	tierHeld    atomic.Bool   // see PrepareSplit
 	sent        repair.SentCheckpoints
 	leadership  leadershipState
 	sole        bool                            // sole member at startup; see alone
@@ -91,6 +91,10 @@ func newReplica(cfg Config) *Replica {
 		Group: cfg.ID, Dispatcher: newDispatcher(rep.shards), Proposer: rep.prop, Completer: rep.out,
 		FlushBytes: rep.limits.FlushBytes, Metrics: &rep.metrics.machineMetrics, Discards: cfg.Discards, Fail: rep.fail, Account: cfg.Account,
 	})
+	rep.fetcher = repair.NewFetcher(cfg.ID, cfg.Raft.Source, rep.fsm, &rep.metrics.Repair, cfg.Logger)
+	rep.fetcher.Peers = func() bool { return !rep.alone() }
+	rep.fetcher.IsLeader = func() bool { return rep.leading.Load() != 0 }
+	rep.fetcher.Now = rep.clock.mono
 	for _, s := range rep.shards {
 		s.isFenced = rep.fsm.IsFenced
 		s.shareGroupInfo = rep.fsm.ShareGroupInfo
@@ -238,6 +242,9 @@ func (rep *Replica) Ready() error { return rep.ready.err() }
 // WaitReady waits until the replica leads and serves: the whole log has been
 // applied to the share groups and to the KV state.
 func (rep *Replica) WaitReady(ctx context.Context) error { return rep.ready.wait(ctx) }
+
+// Discards returns the counters of discarded records.
+func (rep *Replica) Discards() *kernel.Discards { return rep.cfg.Discards }
 
 // Metrics returns the replica's counters.
 func (rep *Replica) Metrics() *Metrics { return &rep.metrics }

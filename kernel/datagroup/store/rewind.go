@@ -124,7 +124,6 @@ func (w *window) onSeek() {
 	w.seeks++
 	w.head = headMemo{}
 	w.sizes = nil
-	w.bad = nil
 	w.reservedTo = 0
 }
 

@@ -14,38 +14,28 @@ import (
 
 const (
 	scrubDelay = time.Minute // delay from startup to the first pass
-	scrubTries = 3           // read attempts, one second apart
-	scrubRetry = time.Second
+	scrubPause = time.Second // least pause between passes
 )
 
 // errScrubStopped ends a pass when the group stops.
 var errScrubStopped = errors.New("store: the scrub has been stopped")
 
 // scrubber periodically reads all segments at a limited rate to detect corruption early.
-// It changes nothing and runs on one goroutine.
+// It reports the damage to the log, which starts the repair. It runs on one goroutine.
 type scrubber struct {
 	log     func() *log.Log
-	part    func(PartitionID) *partition
-	tell    func(*partition, CorruptRange)
-	repair  func(id uint64, cause error) bool // returns false if no peer has the segment
-	rate    int64                             // bytes a second
-	sleep   func(time.Duration) bool          // false: the group stops
+	rate    int64                    // bytes a second
+	sleep   func(time.Duration) bool // false: the group stops
 	metrics *Metrics
 	logger  zerolog.Logger
 }
 
 func newScrubber(rep *Replica, sleep func(time.Duration) bool) *scrubber {
-	s := &scrubber{part: rep.partition, rate: rep.limits.ScrubRate, sleep: sleep, metrics: &rep.metrics, logger: rep.cfg.Logger}
+	s := &scrubber{rate: rep.limits.ScrubRate, sleep: sleep, metrics: &rep.metrics, logger: rep.cfg.Logger}
 	s.log = func() *log.Log { // installing a checkpoint replaces the log
 		rep.fsm.Lock()
 		defer rep.fsm.Unlock()
 		return rep.fsm.Log()
-	}
-	s.repair = rep.fetcher.RepairSegment
-	s.tell = func(p *partition, bad CorruptRange) {
-		if rep.cfg.OnCorruption != nil {
-			rep.cfg.OnCorruption(p.topic.ID, p.Index, bad)
-		}
 	}
 	return s
 }
@@ -60,7 +50,7 @@ func (s *scrubber) run(every time.Duration) {
 		if s.pass() != nil {
 			return
 		}
-		wait = max(every-time.Since(begin), scrubRetry)
+		wait = max(every-time.Since(begin), scrubPause)
 	}
 }
 
@@ -120,7 +110,7 @@ func (s *scrubber) summary(records *log.Log, meta log.SegmentMeta) error {
 	return nil
 }
 
-// segment verifies a segment and, if it is corrupt, finds the affected ranges.
+// segment verifies a segment and, if it is damaged, reports it.
 func (s *scrubber) segment(records *log.Log, id uint64) (bad bool, err error) {
 	err = records.CheckPaced(id, s.pace)
 	switch {
@@ -133,55 +123,8 @@ func (s *scrubber) segment(records *log.Log, id uint64) (bad bool, err error) {
 	}
 
 	s.logger.Error().Err(err).Str("segment", log.SegmentName(id)).Msg("scrub found a corrupt segment; check the disk")
-	if s.repair(id, err) {
-		return true, nil // it comes from another replica
-	}
-
-	for _, held := range records.Extents(id) {
-		p := s.part(PartitionID(held.Partition.ID()))
-		if p == nil {
-			continue
-		}
-
-		var list []CorruptRange
-		err := held.FindCorruption(s.pace, func(e *log.CorruptionError) {
-			list = append(list, CorruptRange{e.First, e.Last, e.Permanent, held.Partition.SoleReplica()})
-		})
-		if errors.Is(err, errScrubStopped) {
-			return true, err
-		} else if err != nil {
-			s.logger.Error().Err(err).Str("segment", log.SegmentName(id)).Msg("failed to read a corrupt segment; the affected offsets are unknown")
-		}
-
-		for _, d := range list {
-			if d, err = s.confirm(p, d); err != nil {
-				return true, err
-			}
-			if d.First <= d.Last {
-				s.tell(p, d)
-			}
-		}
-	}
+	records.ReportDamage(id, err)
 	return true, nil
-}
-
-// confirm retries an unreadable range, because I/O errors can be transient. It returns
-// an empty range on success.
-func (s *scrubber) confirm(p *partition, d CorruptRange) (CorruptRange, error) {
-	for range scrubTries - 1 {
-		if d.Permanent {
-			return d, nil
-		}
-		if !s.sleep(scrubRetry) {
-			return d, errScrubStopped
-		}
-		again, ok := (&Partition{p}).CheckCorrupt(d.First)
-		if !ok {
-			return CorruptRange{First: 0, Last: -1}, nil
-		}
-		d = again
-	}
-	return d, nil
 }
 
 // pace waits after n bytes.

@@ -2,7 +2,6 @@ package store
 
 import (
 	"errors"
-	"sync"
 	"testing"
 	"time"
 
@@ -16,8 +15,6 @@ import (
 type scrubbed struct {
 	g     *Replica
 	fs    *vfstest.Fault
-	mu    sync.Mutex
-	found []CorruptRange
 	slept time.Duration
 }
 
@@ -25,14 +22,6 @@ func newScrubbed(t *testing.T) (s *scrubbed, n *node, scrub *scrubber) {
 	s = &scrubbed{fs: vfstest.NewFault(vfstest.NewMem())}
 	n = newNode(t, s.fs, "data")
 	n.limits.FlushBytes = 8 << 10
-	n.onCorruption = func(id kernel.TopicID, partition int32, bad CorruptRange) {
-		if id != topicN(1) || partition != 0 {
-			t.Errorf("corruption reported for topic %v, partition %d, want topic 1, partition 0", id, partition)
-		}
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.found = append(s.found, bad)
-	}
 	s.g = n.open()
 	parts, _ := queue(t, s.g, 1, 1, kernel.RetainDay)
 	fillSegments(t, s.g, s.g.Targets(parts...), 3)
@@ -51,8 +40,8 @@ func TestScrubFindsCorruption(t *testing.T) {
 	}
 	must(t, scrub.pass())
 	m := s.g.Metrics()
-	if read := m.ScrubBytes.Load(); len(s.found) > 0 || m.ScrubCorrupt.Load() != 0 || read < size || size == 0 || s.slept < time.Duration(read)*time.Second>>10-time.Millisecond {
-		t.Fatalf("clean pass: reports %v, %d corrupt segments, %d bytes in %v; want no corruption and at least %d bytes at 1 KiB/s", s.found, m.ScrubCorrupt.Load(), read, s.slept, size)
+	if read := m.ScrubBytes.Load(); !s.g.FullyReplicated() || m.ScrubCorrupt.Load() != 0 || read < size || size == 0 || s.slept < time.Duration(read)*time.Second>>10-time.Millisecond {
+		t.Fatalf("clean pass: reports %v, %d corrupt segments, %d bytes in %v; want no corruption and at least %d bytes at 1 KiB/s", s.g.Losses().List(), m.ScrubCorrupt.Load(), read, s.slept, size)
 	}
 	id := s.g.fsm.Log().Segments()[1].ID
 	f, err := s.fs.OpenFile("data/p1/segments/" + log.SegmentName(id))
@@ -60,31 +49,13 @@ func TestScrubFindsCorruption(t *testing.T) {
 	_, err = f.WriteAt([]byte{0xff, 0xff}, 300)
 	must(t, errors.Join(err, f.Close()))
 	must(t, scrub.pass())
-	held := s.g.fsm.Log().Extents(id)[0]
-	if len(s.found) != 1 || m.ScrubCorrupt.Load() != 1 || m.ScrubPasses.Load() != 2 {
-		t.Fatalf("got reports %v and %d corrupt segments, want one of each after 2 passes", s.found, m.ScrubCorrupt.Load())
+	runs, err := s.g.fsm.Log().LiveRuns(id)
+	must(t, err)
+	if m.ScrubCorrupt.Load() != 1 || m.ScrubPasses.Load() != 2 {
+		t.Fatalf("got %d corrupt segments after %d passes, want one after 2", m.ScrubCorrupt.Load(), m.ScrubPasses.Load())
 	}
-	if d := s.found[0]; !d.Permanent || !d.Alone || d.First < held.Base || d.Last >= held.End || d.Last < d.First {
-		t.Errorf("report = %+v, want permanent corruption with no other copy within %d to %d", d, held.Base, held.End)
-	}
-}
-
-// TestScrubRetriesReads checks that a transient read error is not reported as
-// corruption.
-func TestScrubRetriesReads(t *testing.T) {
-	s, n, scrub := newScrubbed(t)
-	defer n.close(s.g)
-	s.fs.Add(vfstest.Rule{Op: vfstest.OpRead, Name: "*.seg", After: 6, Times: 2, Err: errors.New("injected read error")})
-	must(t, scrub.pass())
-	must(t, scrub.pass())
-	if len(s.found) > 0 {
-		t.Errorf("reports after transient errors = %v, want none", s.found)
-	}
-	s.fs.Clear()
-	s.fs.Add(vfstest.Rule{Op: vfstest.OpRead, Name: log.SegmentName(s.g.fsm.Log().Segments()[0].ID), Err: errors.New("injected read error")})
-	must(t, scrub.pass())
-	if len(s.found) == 0 || s.found[0].Permanent {
-		t.Errorf("reports after repeated errors = %v, want a non-permanent one", s.found)
+	if lost := awaitLoss(t, s.g); lost.First < runs[0].Base || lost.Last >= runs[0].End || lost.Count == 0 {
+		t.Errorf("report = %+v, want offsets within %d to %d", lost, runs[0].Base, runs[0].End)
 	}
 }
 

@@ -23,60 +23,104 @@ type SegmentFile interface {
 // Raft returns the replica's Raft group, or nil for an in-memory group.
 func (rep *Replica) Raft() *raftgroup.Group { return rep.raft.Load() }
 
-// FullyReplicated reports whether this replica has every segment file. Reads of missing
-// segments return CodeUnavailable.
-func (rep *Replica) FullyReplicated() bool { return rep.fsm.Log().Complete() }
+// FullyReplicated reports whether this replica lacks nothing: it has every segment file, knows of no damage, and
+// waits for no checkpoint.
+func (rep *Replica) FullyReplicated() bool { return rep.fetcher.Whole() }
 
 // MissingBytes returns the size of the segment files that this replica has yet to fetch.
 func (rep *Replica) MissingBytes() (size int64) {
-	if rep.FullyReplicated() {
-		return 0
-	}
 	for _, s := range rep.fsm.Log().Missing() {
 		size += s.Size
 	}
 	return size
 }
 
-// OpenSegment opens a segment file for sending to a peer. The file is not deleted until
-// it is closed. The error matches fs.ErrNotExist if this replica lacks it.
+// OpenSegment opens what a peer asks for with the ID of a repair.Request: a segment file or a checkpoint.
+// The file is not deleted until it is closed. The error matches fs.ErrNotExist only if waiting for this
+// replica would not help the peer.
 func (rep *Replica) OpenSegment(id uint64) (f SegmentFile, size int64, err error) {
-	if segment, ok := repair.ParseCheckpointID(id); ok {
-		return rep.openCheckpoint(segment)
+	request := repair.ParseRequest(id)
+	if request.Kind != repair.SegmentFile && request.Kind != repair.VerifiedSegment {
+		return rep.openCheckpoint(request)
 	}
-	rep.sent.Touch(id, rep.clock.mono())
-	r, release, err := rep.fsm.Log().Send(id)
+
+	rep.sent.Touch(request.Index, rep.clock.mono())
+	r, release, err := rep.fsm.Log().Send(request.Index)
 	if err != nil {
 		return nil, 0, err
 	}
-	return &sentSegment{SectionReader: r, release: sync.OnceFunc(release)}, r.Size(), nil
+
+	err = rep.fetcher.Failure(request.Index)
+	if request.Kind == repair.VerifiedSegment {
+		err = rep.fetcher.Verify(request.Index)
+	}
+	if err != nil {
+		release()
+		if repair.IsCorrupt(err) {
+			err = errors.Join(fs.ErrNotExist, err)
+		}
+		return nil, 0, err
+	}
+	return &sentSegment{SectionReader: r, release: sync.OnceFunc(release), failed: func(err error) { rep.fsm.Log().ReportDamage(request.Index, err) }}, r.Size(), nil
 }
 
-// openCheckpoint opens the newest checkpoint for a peer that cannot get a segment, if that helps the peer.
-// The error matches fs.ErrNotExist only if waiting for this replica would not help the peer either.
-func (rep *Replica) openCheckpoint(segment uint64) (SegmentFile, int64, error) {
-	if rep.snapshots == nil {
-		return nil, 0, fmt.Errorf("store: a volatile group has no checkpoint: %w", fs.ErrNotExist)
+// checkRequest returns nil if the newest checkpoint is one that a peer asks for.
+func (rep *Replica) checkRequest(request repair.Request) error {
+	stuck := rep.fetcher.Stuck()
+	newest := raftgroup.NewestCheckpoint(rep.snapshots.Store).Index
+	if request.Kind == repair.CheckpointWithout {
+		return rep.checkReplaces(request.Index, newest)
 	}
 
+	abandonedEarlier := stuck.Kind == repair.CheckpointAfterMerge && request.Kind == stuck.Kind && stuck.Index < request.Index
+	switch {
+	case rep.isLearner():
+		return fmt.Errorf("store: a learner has no say in a compaction: %w", fs.ErrNotExist)
+	case newest >= request.Index:
+		return nil
+	case stuck == request || abandonedEarlier:
+		return fmt.Errorf("store: this replica is stuck at entry %d: %w", stuck.Index, fs.ErrNotExist)
+	}
+
+	rep.requestCheckpoint()
+	return fmt.Errorf("store: this replica has no checkpoint after entry %d yet", request.Index)
+}
+
+// checkReplaces returns nil if the newest checkpoint, which has that index, does not need a segment.
+func (rep *Replica) checkReplaces(segment, newest uint64) error {
 	st, listed := rep.fsm.Log().Segment(segment)
 	switch name := log.SegmentName(segment); {
 	case listed && st.Remote:
-		return nil, 0, fmt.Errorf("store: segment %s is in the object store, as a later log entry says", name)
+		return fmt.Errorf("store: segment %s is in the object store, as a later log entry says", name)
 	case listed:
-		return nil, 0, fmt.Errorf("store: no checkpoint replaces segment %s: %w", name, fs.ErrNotExist)
-	case raftgroup.NewestCheckpoint(rep.snapshots.Store).Index < segment:
-		return nil, 0, fmt.Errorf("store: this replica has not reached segment %s", name)
+		return fmt.Errorf("store: no checkpoint replaces segment %s: %w", name, fs.ErrNotExist)
+	case newest < segment:
+		return fmt.Errorf("store: this replica has not reached segment %s", name)
 	case rep.isLearner(): // it does not create the new group of a split, which its checkpoint may follow
-		return nil, 0, errors.New("store: a learner sends no checkpoint")
+		return errors.New("store: a learner sends no checkpoint")
+	}
+	return nil
+}
+
+// requestCheckpoint makes a leader log a flush, unless one is pending, because a replica waits for a checkpoint.
+func (rep *Replica) requestCheckpoint() {
+	if rep.leading.Load() != 0 && !rep.snapshots.Pending() {
+		rep.prop.RequestFlush()
+	}
+}
+
+// openCheckpoint opens the newest checkpoint for a peer, if that helps the peer.
+func (rep *Replica) openCheckpoint(request repair.Request) (SegmentFile, int64, error) {
+	if rep.snapshots == nil {
+		return nil, 0, fmt.Errorf("store: a volatile group has no checkpoint: %w", fs.ErrNotExist)
+	}
+	if err := rep.checkRequest(request); err != nil {
+		return nil, 0, err
 	}
 
 	t, err := rep.snapshots.Store.Send()
-	if errors.Is(err, checkpoint.ErrNone) {
-		err = fs.ErrNotExist
-	}
 	if err != nil {
-		return nil, 0, fmt.Errorf("store: send checkpoint: %w", err)
+		return nil, 0, fmt.Errorf("store: send checkpoint: %v", err) //nolint:errorlint // a missing file must not count as an answer
 	}
 	return t, t.Size(), nil
 }
@@ -85,6 +129,15 @@ func (rep *Replica) openCheckpoint(segment uint64) (SegmentFile, int64, error) {
 type sentSegment struct {
 	*io.SectionReader
 	release func()
+	failed  func(error) // a read has failed
+}
+
+func (s *sentSegment) ReadAt(b []byte, pos int64) (int, error) {
+	n, err := s.SectionReader.ReadAt(b, pos)
+	if err != nil && pos+int64(n) < s.Size() {
+		s.failed(err)
+	}
+	return n, err
 }
 
 func (s *sentSegment) Close() error {

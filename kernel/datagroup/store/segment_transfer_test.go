@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"io/fs"
+	"slices"
 	"testing"
 
 	"github.com/trivium-mq/trivium/integration/slow"
@@ -206,18 +207,15 @@ func TestCorruptSegmentIsRefetched(t *testing.T) {
 	for i := range c.nodes {
 		c.corrupt(i, segments[0].ID)
 	}
-	c.source.set(func() { c.source.nowhere = true })
 	q, err := third.Partition(parts[0])
 	must(t, err)
 	at, err = unread(q)
 	code(t, err, kernel.CodeUnavailable)
-	wait.Equal(t, "Read to return CodeCorrupt", kernel.CodeCorrupt, func() kernel.Code {
-		_, err := q.Read(at, 1, nil)
-		return kernel.CodeOf(err)
+	wait.For(t, "the segment to count as lost", func() bool {
+		return slices.ContainsFunc(third.fetcher.Damage(), func(d repair.Damage) bool { return d.Lost && d.Corrupt() })
 	})
-	if d, ok := q.CheckCorrupt(at); !ok || !d.Alone || !d.Permanent {
-		t.Fatalf("CheckCorrupt = %+v, %v, want permanent corruption with no other copy", d, ok)
-	}
+	_, err = q.Read(at, 1, nil)
+	code(t, err, kernel.CodeUnavailable)
 	consumer.Leave()
 }
 
@@ -330,7 +328,7 @@ func TestCheckpointIsSentOnlyIfItReplacesTheSegment(t *testing.T) {
 	check := func(what string, segment uint64, want string) {
 		t.Helper()
 		got := "retry"
-		f, _, err := follower.OpenSegment(repair.CheckpointID(segment))
+		f, _, err := follower.OpenSegment(repair.Request{Kind: repair.CheckpointWithout, Index: segment}.ID())
 		if err == nil {
 			got = "sent"
 			must(t, f.Close())
@@ -341,7 +339,6 @@ func TestCheckpointIsSentOnlyIfItReplacesTheSegment(t *testing.T) {
 			t.Errorf("checkpoint for %s = %s (%v), want %s", what, got, err, want)
 		}
 	}
-	check("any segment", 0, "sent")
 	check("a segment that is gone", listed-1, "sent")
 	check("a segment that it lists", listed, "none")
 	check("a later segment", listed+1000, "retry")

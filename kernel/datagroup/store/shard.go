@@ -12,7 +12,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/entry"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
-	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/repair"
 	"github.com/trivium-mq/trivium/sharegroup"
 	"github.com/trivium-mq/trivium/storage/invariants"
 	"github.com/trivium-mq/trivium/storage/record"
@@ -74,14 +73,14 @@ type shard struct {
 	runQueue          []*shareGroup // groups with records to deliver
 	spare             []*shareGroup
 	touched           []*shareGroup
-	ticks             uint64
 	failedReads       []*shareGroup // whose records could not be read; the next tick tries again
 	trims             []*partition  // whose floors have moved
 	marksAhead        []*shareGroup // that have reserved ahead
 	withTimeouts      []*shareGroup // whose consumers may time out
 	locked            []*shareGroup // that have records with a lock timeout
 	refilling         refillWaits
-	remote            remoteWaits
+	readWaits         readWaits
+	ticks             uint64
 	dues              dueHeap
 	deadLetters       *deadLetterWorker
 	deadLetterRetries []*shareGroup // groups whose dead letters wait for the next tick
@@ -98,10 +97,9 @@ type shard struct {
 	finished bool // nothing is delivered any more
 	claims   claimPeriod
 
-	fetcher *repair.Fetcher // nil for an in-memory group
-	lease   func() int64    // see raftgroup.Group.Lease; nil without peers
-	lapsed  bool            // the lease had lapsed at the last check
-	held    []*acquisition  // acquires waiting for the lease
+	lease  func() int64   // see raftgroup.Group.Lease; nil without peers
+	lapsed bool           // the lease had lapsed at the last check
+	held   []*acquisition // acquires waiting for the lease
 
 	// Scratch of one step.
 	settlement sharegroup.Settlement
@@ -770,6 +768,7 @@ func (s *shard) stopConsumer(c *Consumer) {
 // tick does periodic work.
 func (s *shard) tick() {
 	s.ticks++
+	s.readWaits.resume(nil)
 	for _, sg := range s.failedReads {
 		sg.readFailed = false
 		if !sg.gone {

@@ -56,8 +56,7 @@ type shareGroup struct {
 	markAhead      bool                                   // in the shard's list of those that have reserved ahead
 	hasTimeout     bool                                   // in the shard's list of those with a consumer timeout
 	readFailed     bool                                   // its records cannot be read now
-	holdsOrder     bool                                   // later records wait for them
-	remote         remoteWait                             // they are in the object store
+	readWait       readWait                               // why they cannot
 	withheld       bool                                   // see claimPeriod
 	reserver       sharegroup.ConsumerID                  // holds the unclaimed records, or 0; see claimPeriod
 	gone           bool
@@ -88,8 +87,7 @@ type window struct {
 
 	otherCursor *log.Cursor // see cursorFor
 
-	bad   []badRange // unreadable ranges, newest last
-	seeks uint64     // how often it has been moved since the process started
+	seeks uint64 // how often it has been moved since the process started
 
 	reservedTo   int64       // records below it are reserved for waiting consumers
 	peekCursor   *log.Cursor // for reading single records

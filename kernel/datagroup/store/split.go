@@ -73,7 +73,7 @@ func (rep *Replica) majorityIsComplete(ctx context.Context) bool {
 func (rep *Replica) copySegments(ctx context.Context, s *Split) error {
 	records := rep.fsm.Log()
 	used, _, complete := rep.segmentsOf(s)
-	if !complete {
+	if !complete || !rep.FullyReplicated() {
 		return errIncomplete
 	}
 

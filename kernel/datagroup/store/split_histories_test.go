@@ -24,3 +24,8 @@ func TestSplitHistoriesCatch(t *testing.T) {
 	}, "split-no-fence", "split-early-drop", "split-early-key-drop", "split-resets-term", "split-replaces-replica", "split-keeps-partial-replica",
 		"split-keeps-senders", "split-omits-segments", "split-ignores-withdrawal", "split-withdrawn-late", "split-while-incomplete")
 }
+
+// TestStorageFaultHistories is TestClusterHistories with damaged files and I/O errors, and with a split in some histories.
+func TestStorageFaultHistories(t *testing.T) {
+	store.RunStorageHistories(t, store.DataDir{CreateGroup: datadir.CreateGroup, FinishDrop: datadir.FinishDrop, GroupDir: datadir.GroupDir})
+}

@@ -166,16 +166,20 @@ func (t tierReplica) Separate(ctx context.Context, term uint64, run segment.Run)
 
 func (t tierReplica) Rewrite(ctx context.Context, term uint64, st log.SegmentStat) bool {
 	c := t.rep.compactor
-	return t.mayCompact() && c.download(ctx, st.SegmentMeta, st.LiveBytes) == nil && c.rewrite(ctx, term, st.ID, nil) == nil
+	return t.mayCompact() && c.download(ctx, st.SegmentMeta, st.LiveBytes) == nil && c.rewrite(ctx, term, st.ID, fsm.MergeCommand([]uint64{st.ID}), nil) == nil
 }
 
 func (t tierReplica) mayCompact() bool {
 	rep := t.rep
-	return !rep.disk.low.Load() && !rep.snapshots.Full() && !rep.sent.Any() && rep.FullyReplicated()
+	return !rep.disk.low.Load() && !rep.snapshots.Full() && !rep.sent.Any() && rep.fsm.Log().Complete()
 }
 
 func (t tierReplica) Lost(d tier.Damage) { t.rep.losses.report(d) }
 
 func (t tierReplica) FetchFromPeer(ctx context.Context, id uint64) error {
-	return t.rep.fetcher.Fetch(ctx, id)
+	err := t.rep.fetcher.Fetch(ctx, id)
+	if _, remote := t.Log().RemoteSegment(id); err != nil && !remote { // its upload has found the local copy corrupt
+		t.rep.fetcher.Suspect(id)
+	}
+	return err
 }

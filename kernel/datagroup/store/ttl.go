@@ -130,7 +130,7 @@ func (w *window) peek(offset int64) *record.View {
 	w.peekCursor.SeekTo(offset)
 	v, err := w.peekCursor.Next()
 	if err != nil || v == nil || v.Offset != offset {
-		w.part.awaitRemote(err)
+		w.part.awaitReadable(err)
 		return nil
 	}
 	return v

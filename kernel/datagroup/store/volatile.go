@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io/fs"
 	"path"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -60,14 +61,16 @@ type spiller struct {
 	full    atomic.Bool // the last spill ran out of space
 	failing atomic.Bool // the last spill failed
 
+	writing sync.Mutex // held by write
+	segment uint64     // ID of the last segment written
+
 	// Owned by run.
-	segment  uint64          // ID of the last segment written
 	excluded map[uint64]bool // corrupt segments, which cannot be merged
 }
 
 func newSpiller(rep *Replica) *spiller {
 	return &spiller{
-		g: rep, log: log.NewScratch(rep.cfg.FS, rep.cfg.Dir, rep.cfg.Cache),
+		g: rep, log: log.NewScratch(rep.cfg.FS, rep.cfg.Dir, rep.cfg.Cache, rep.fetcher),
 		wake: make(chan struct{}, 1), excluded: make(map[uint64]bool),
 	}
 }
@@ -103,6 +106,7 @@ func (s *spiller) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
+		s.g.losses.step(ctx)
 		ok := s.step(ctx)
 		s.g.prop.unblocked.Broadcast()
 		if !ok && !s.g.drivers.sleep(spillRetry) {
@@ -171,9 +175,21 @@ func (s *spiller) merge(ctx context.Context) {
 	}
 }
 
+// omit rewrites a segment without its unreadable records.
+func (s *spiller) omit(ctx context.Context, f *finding) error {
+	return s.write(ctx, func(id uint64) *log.Plan {
+		plan := s.log.Merge(id, f.segment.ID)
+		plan.Omit(f.losses)
+		return plan
+	})
+}
+
 // write writes and installs the segment that begin plans. After an error the records stay
 // where they were.
 func (s *spiller) write(ctx context.Context, begin func(id uint64) *log.Plan) error {
+	s.writing.Lock()
+	defer s.writing.Unlock()
+
 	if err := s.g.cfg.FS.MkdirAll(s.g.cfg.Dir); err != nil {
 		return err
 	}

@@ -26,6 +26,11 @@ func (w *world) settleDown() {
 			c.leave()
 		}
 	}
+	if w.disks != nil {
+		if w.disks.endFaults(); w.over() {
+			return
+		}
+	}
 	for _, g := range w.truth.groups {
 		for _, part := range w.truth.partsOf(g.topic) {
 			w.subscribe(g, false).fixed = part
@@ -60,6 +65,7 @@ func (w *world) settleDown() {
 	}
 	for _, d := range w.data {
 		w.compare(d)
+		w.disks.compareSegments(d)
 		w.truth.check(w.nodes[0].replica(d))
 	}
 	for _, l := range w.lives() {
@@ -122,6 +128,8 @@ func (n *wlife) stuck() string {
 		return "the replica is lagging"
 	case !n.g.FullyReplicated():
 		return "the replica lacks segments"
+	case n.w.disks != nil && n.g.snapshots.Queued() > 0:
+		return "a flush or a merge is pending"
 	case n.g.snapshots.Splitting():
 		return "the replica has not written the files of a split"
 	}
@@ -193,7 +201,7 @@ func (t *truth) check(n *wlife) {
 	}
 	there := t.read(deadLetters)
 	for token := range n.data.tombed {
-		if !slices.Contains(there, token) {
+		if !slices.Contains(there, token) && !t.lostDeadLetters {
 			t.w.failf("committed dead letter of record %d is missing", token)
 		}
 	}
@@ -218,18 +226,27 @@ func (t *truth) read(p *partition) (tokens []uint64) {
 // checkPartition checks that each confirmed record is stored once, in connection order,
 // and after all records that were confirmed before it was sent.
 func (t *truth) checkPartition(p *partition) {
-	stored := t.read(p)
-	if want := p.Log.End() - p.Log.Start(); int64(len(stored)) != want {
-		t.w.failf("partition %d: read %d records, want %d", p.ID, len(stored), want)
+	cursor := p.Log.Cursor()
+	for offset := p.Log.Start(); offset < p.Log.End(); offset++ {
+		cursor.SeekTo(offset)
+		switch v, err := cursor.Next(); {
+		case v != nil && v.Offset == offset:
+			t.is(place{p.ID, offset}, numberOf(v))
+		case err != nil || !t.lost[place{p.ID, offset}]:
+			t.w.failf("partition %d: offset %d is not stored: %v", p.ID, offset, err)
+		}
 	}
-	for i, token := range stored {
-		t.is(place{p.ID, p.Log.Start() + int64(i)}, token)
-	}
+
+	unobserved := false // some records were lost before any replica had read them
 	places := make(map[uint64]int64)
 	last := make(map[*int]uint64)
 	began := 0
 	for o := range p.Log.End() {
 		token, ok := t.content[place{p.ID, o}]
+		if !ok && t.lost[place{p.ID, o}] {
+			unobserved = true
+			continue
+		}
 		if !ok {
 			t.w.failf("partition %d: offset %d was never observed", p.ID, o)
 			return
@@ -253,7 +270,7 @@ func (t *truth) checkPartition(p *partition) {
 	}
 	for _, s := range t.sent {
 		_, there := places[s.token]
-		if s.confirmed > 0 && !there && slices.Contains(s.parts, p.ID) {
+		if s.confirmed > 0 && !there && !unobserved && slices.Contains(s.parts, p.ID) {
 			t.w.failf("partition %d: record %d of %v was confirmed and is missing", p.ID, s.token, s.parts)
 		}
 	}

@@ -40,7 +40,7 @@ func (w *world) run() error {
 }
 
 func (w *world) over() bool {
-	return w.err != nil || slices.ContainsFunc(w.data, func(d *wdata) bool { return d.net.Broken != "" })
+	return w.err != nil || (w.disks != nil && w.disks.void > 0) || slices.ContainsFunc(w.data, func(d *wdata) bool { return d.net.Broken != "" })
 }
 
 // setUp starts the nodes and creates the topics, groups and clients.
@@ -212,6 +212,9 @@ func (w *world) act() {
 	n := w.nodes[w.rng.Intn(len(w.nodes))]
 	if w.splits.dir != nil {
 		w.actOnSplits(n)
+	}
+	if w.disks != nil {
+		w.disks.act(n)
 	}
 	runs := n.runs()
 	if w.jumps && runs && w.rng.Intn(40) == 0 {

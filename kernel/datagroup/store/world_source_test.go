@@ -48,6 +48,7 @@ func (m wmachine) Apply(entries []raftgroup.Entry) {
 func (m wmachine) Restore(meta checkpoint.Meta, r io.Reader) error {
 	n := m.n
 	n.w.seen.installs++
+	n.w.disks.noteInstall(n.wnode)
 	if n.data.origin != nil && n.raft.AppliedIndex() == 0 {
 		n.w.seen.missed++
 	}
@@ -81,8 +82,8 @@ func (n *wlife) install(r io.Reader) error {
 
 // pull runs one step of the segment fetcher, and then does what transferIfStuck does.
 func (n *wlife) pull() {
-	_ = n.g.fetcher.Step(context.Background())                                 // retried by a later call
-	if n.left == nil && !n.g.FullyReplicated() && !n.g.fetcher.Recoverable() { // it would skip a merge, or split without them
+	_ = n.g.fetcher.Step(context.Background())                                                     // retried by a later call
+	if n.left == nil && n.w.disks == nil && !n.g.FullyReplicated() && !n.g.fetcher.Recoverable() { // it would skip a merge, or split without them
 		n.w.failf("data group %d, node %d: segments count as lost, but no history loses any: %v", n.data.id, n.i, n.g.fsm.Log().Missing())
 	}
 	if !n.raft.Leads() || n.raft.Transferring() || !n.g.fetcher.NeedsCheckpoint() {
@@ -105,7 +106,7 @@ func (n *wlife) Segment(_ context.Context, _ uint32, id uint64, from int64) (io.
 	all := true
 	for k := range n.w.nodes {
 		o := n.w.nodes[(n.i+1+k)%len(n.w.nodes)]
-		if o.i == n.i {
+		if o.i == n.i || n.w.disks.absent(o) {
 			continue
 		}
 		if !o.runs() || !n.w.net.Connected(n.i, o.i) || o.replica(n.data) == nil {

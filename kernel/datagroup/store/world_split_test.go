@@ -378,7 +378,7 @@ func (n *wlife) createReplica(id uint32, write func(dir string, log *wal.Group) 
 	if slices.ContainsFunc(n.lives, func(l *wlife) bool { return l.data.id == id }) {
 		return nil
 	}
-	if !n.g.FullyReplicated() { // the other replicas may skip the split
+	if !n.g.FullyReplicated() && (w.disks == nil || n.g.fetcher.Recoverable()) { // the other replicas may skip the split
 		w.failf("data group %d, node %d: created data group %d while segments were missing: %v", n.data.id, n.i, id, n.g.fsm.Log().Missing())
 	}
 	switch k := w.rng.Intn(6); {
@@ -427,7 +427,7 @@ func (n *wprocess) openSplitOff() {
 	if err == nil && (d.ready || term > 0) {
 		err = n.openReplica(d)
 	}
-	if err != nil && n.left == nil && !errors.Is(err, vfs.ErrNoSpace) {
+	if err != nil && n.left == nil && !errors.Is(err, vfs.ErrNoSpace) && !n.stopsFor(err) {
 		w.failf("data group %d, node %d: open: %v", d.id, n.i, err)
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	"github.com/trivium-mq/trivium/storage/kv"
+	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
 	"github.com/trivium-mq/trivium/storage/raftgroup/raftsim"
 	"github.com/trivium-mq/trivium/storage/vfs"
@@ -44,6 +45,7 @@ type world struct {
 
 	catalog []catalog.Op // catalog log; see hear
 	splits  wsplits
+	disks   *wdisks // nil in a history without storage faults
 	truth   truth
 	clients []client
 	seen    wseen
@@ -109,6 +111,9 @@ type wlife struct {
 	splitting *wsplitting // may be nil
 }
 
+// worldLogFile is the size of the files of a write-ahead log.
+const worldLogFile = 8 << 10
+
 // maxWorldNodes is the size of the largest simulated cluster.
 const maxWorldNodes = 5
 
@@ -165,6 +170,10 @@ func (n *wprocess) clockStep() time.Duration { return n.step }
 // start starts a node. Power may fail at any disk operation, including during startup.
 func (n *wnode) start() {
 	w := n.w
+	if !w.disks.mayStart(n) {
+		return
+	}
+
 	skew := int64(3 * time.Second)
 	if w.jumps {
 		skew = int64(5 * time.Hour)
@@ -183,7 +192,7 @@ func (n *wnode) start() {
 		l.fault.Add(vfstest.Rule{Op: vfstest.OpWrite, Name: "*.tmp", After: w.rng.Intn(10), Times: 1 + w.rng.Intn(3), Err: vfs.ErrNoSpace})
 	}
 	if err := l.open(); err != nil {
-		if l.left == nil {
+		if l.left == nil && !l.stopsFor(err) {
 			w.failf("node %d: open: %v", n.i, err)
 		}
 		n.crash()
@@ -209,7 +218,12 @@ func (n *wprocess) losePowerAfter(operations int) {
 
 // open opens the log and the replica of the first data group. The others follow; see openSplitOff.
 func (n *wprocess) open() (err error) {
-	n.wal, err = wal.Open(n.fs, "wal", wal.Options{FileSize: 8 << 10, NoPrecreate: true, Rand: n.w.rng, Now: n.now})
+	opts := wal.Options{FileSize: worldLogFile, NoPrecreate: true, Rand: n.w.rng, Now: n.now}
+	if n.w.disks != nil { // reads must reach the disk
+		opts.TailCacheBytes = 1 << 10
+		opts.OnFailure = func(err error) { n.stopsFor(err) }
+	}
+	n.wal, err = wal.Open(n.fs, "wal", opts)
 	if err != nil {
 		return err
 	}
@@ -239,10 +253,13 @@ func (n *wnode) replica(d *wdata) *wlife {
 func (n *wlife) open() error {
 	w := n.w
 	w.boots++
-	log := n.wal.Group(n.data.id)
+	entries := n.wal.Group(n.data.id)
 	cfg := Config{
-		ID: n.data.id, FS: n.fs, Dir: n.data.dir, WAL: log, KV: n.keys, Boot: w.boots, CreateReplica: n.createReplica,
+		ID: n.data.id, FS: n.fs, Dir: n.data.dir, WAL: entries, KV: n.keys, Boot: w.boots, CreateReplica: n.createReplica,
 		Shards: 1 + n.i%3, Logger: zerolog.Nop(), Now: n.now, ClockStep: n.clockStep, Limits: Limits{FlushBytes: 4 << 10}, OnDeadLetters: n.publishDeadLetters, AwaitClaims: true,
+	}
+	if w.disks != nil {
+		cfg.Cache = log.NewCache(1 << 10)
 	}
 	cfg.Raft.NodeID, cfg.Raft.Source = w.net.Servers()[n.i].ID, n
 	cfg.Raft.Transport = func() (raft.Transport, error) { return nil, errors.New("no transport in the simulation") }
@@ -257,7 +274,7 @@ func (n *wlife) open() error {
 	g.prop.delay = func() { n.delay = true }
 	g.out.failed, g.fsm.Fail = n.failed, n.failed
 	n.raft, err = n.data.net.Start(n.i, raftsim.SimConfig{
-		Log: log, Checkpoints: store, Machine: wmachine{n}, Restored: meta, KeepBytes: 1,
+		Log: entries, Checkpoints: store, Machine: wmachine{n}, Restored: meta, KeepBytes: 1,
 		Mono: g.clock.mono, Watch: n.turned, OnLease: g.onLease,
 	})
 	if err != nil {
@@ -277,7 +294,7 @@ func (n *wlife) open() error {
 
 // failed handles a fatal group error, which is expected only after a power loss.
 func (n *wlife) failed(err error) {
-	if n.left == nil {
+	if n.left == nil && !n.stopsFor(err) {
 		n.w.failf("node %d has failed: %v", n.i, err)
 	}
 }
@@ -374,7 +391,7 @@ func (n *wlife) step(part int) (busy bool) {
 	switch part {
 	case 0:
 		k, err := n.raft.Step(1 + n.w.rng.Intn(8))
-		if err != nil && n.left == nil {
+		if err != nil && n.left == nil && !n.stopsFor(err) {
 			n.w.failf("node %d: step: %v", n.i, err)
 		}
 		n.w.truth.observe(n)
@@ -402,7 +419,7 @@ const wparts = 9
 
 func (n *wlife) flush() {
 	_, err := n.g.snapshots.Step()
-	if err != nil && n.left == nil && !errors.Is(err, vfs.ErrNoSpace) && n.g.FullyReplicated() && n.g.fetcher != nil {
+	if err != nil && n.left == nil && !errors.Is(err, vfs.ErrNoSpace) && n.g.FullyReplicated() && !n.w.disks.excusesFlush(err) {
 		n.w.failf("node %d: flush: %v", n.i, err)
 	}
 }

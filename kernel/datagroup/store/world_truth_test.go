@@ -31,6 +31,9 @@ type truth struct {
 	deadLetterPart PartitionID
 	groups         []*wgroup
 	byID           map[ShareGroupID]*wgroup
+
+	lost            map[place]bool // an operator has accepted their loss
+	lostDeadLetters bool           // the same for some dead letters
 }
 
 // wsent is a message of a publisher.
@@ -89,6 +92,7 @@ func (t *truth) init(w *world) {
 	t.byID = map[ShareGroupID]*wgroup{}
 	t.topics = map[PartitionID]kernel.TopicID{}
 	t.starts = map[PartitionID]int64{}
+	t.lost = map[place]bool{}
 }
 
 func (t *truth) addPart(id PartitionID, topic kernel.TopicID, index int32) {
@@ -171,6 +175,9 @@ func (t *truth) committed(d *wdata, l *raft.Log) {
 			}
 		case entry.SectionCommand:
 			t.command(r.Body)
+			if t.w.disks != nil && r.Body[0] == fsm.CancelMergeCommand(0)[0] {
+				t.w.disks.cancelled++
+			}
 			t.w.withdrawalCommitted(d, fsm.WithdrawnGroup(r.Body))
 			if id := fsm.SplitGroup(l.Data); id != 0 && r.Term == l.Term {
 				t.w.splitCommitted(d, id, l)
@@ -272,6 +279,7 @@ func (t *truth) settle(d *wdata, g *wgroup, at place, o kernel.Outcome, l *raft.
 		t.w.failf("group %d, partition %d: offset %d was settled in term %d but delivered in later term %d", g.id, at.part, at.offset, l.Term, g.handed[at])
 	case o == kernel.Accept && !said:
 		t.w.failf("group %d, partition %d: offset %d is accepted but no consumer acked it in term %d", g.id, at.part, at.offset, l.Term)
+	case o == kernel.Reject && (t.lost[at] || (g.dying && t.lostDeadLetters)):
 	case o == kernel.Reject && g.dying:
 		if token, ok := t.content[at]; !ok || !d.tombed[token] {
 			t.w.failf("group %d: offset %d (record %d) is archived and has no dead letter", g.id, at.offset, token)

@@ -42,6 +42,7 @@ type delayer struct {
 	leader *leader.Leader
 	topic  *routing.Topic
 	levels []level
+	passed []*level      // the unreadable ranges of the levels; see unreadable.go
 	wake   chan struct{} // signaled by an append to an empty level
 }
 
@@ -56,6 +57,10 @@ type level struct {
 	unread  []byte      // batches from next on, kept while the level is busy
 	unwatch func()      // not nil while the level is empty and watched
 	watched int64       // start offset when the watch was set
+
+	end          int64  // the offset after an unreadable range, and math.MaxInt64 for a whole level
+	failingSince int64  // when a read has first failed, or 0
+	stored       []byte // the value of the level's key, or nil
 }
 
 // mayLeave reports whether the message at an offset, which is to leave the level at a time, does so now.
@@ -97,6 +102,12 @@ func (d *delayer) Run(ctx context.Context) {
 		}
 		d.levels[i].part = part
 		d.levels[i].index = int32(i)
+		d.levels[i].end = math.MaxInt64
+	}
+	for d.loadPassed() != nil {
+		if !kernel.Sleep(ctx, retryPause) {
+			return
+		}
 	}
 
 	defer func() {
@@ -134,9 +145,8 @@ func (l *level) stopWatching() {
 // order in which they are due.
 func (d *delayer) collect(now int64) (list []message) {
 	var ready []*level
-	for i := range d.levels {
-		l := &d.levels[i]
-		start, end := l.part.Bounds()
+	for l := range d.all() {
+		start, end := l.bounds()
 		l.next = max(l.next, start)
 		if l.next < end && (l.mayLeave(l.next, l.leave, now) || (l.head.created != 0 && d.deleted(l.head))) {
 			l.stopWatching()
@@ -163,30 +173,35 @@ func (d *delayer) collect(now int64) (list []message) {
 func (d *delayer) read(l *level, now int64, limit int, list []message) (_ []message, size int) {
 	l.leave = min(l.leave, now)
 	l.head = exchangeRef{}
-	for size < limit {
+	for size < limit && l.next < l.end {
 		run := l.unread
-		var err error
 		l.unread = nil
 		if run == nil {
-			run, err = l.part.Read(l.next, readBytes, nil)
-		}
-		if err == nil && len(run) == 0 {
-			l.leave = 0
-			break
-		}
-
-		for err == nil && len(run) > 0 {
-			var batch kernel.Batch
-			var it record.Iter
-			rest := run
-			if batch, run, err = kernel.SplitBatch(run); err == nil {
-				err = it.Reset(batch, nil)
-			}
-			if err != nil {
+			_, end := l.bounds()
+			var err error
+			if run, err = l.part.Read(l.next, readBytes, nil); err != nil {
+				d.unreadable(l, now, err)
 				break
 			}
+			if len(run) == 0 {
+				l.next, l.leave = max(l.next, end), 0 // the messages before end are lost
+				break
+			}
+		}
 
-			for it.SkipTo(l.next); it.Next(); {
+		l.failingSince = 0
+		for len(run) > 0 && l.next < l.end {
+			rest := run
+			batch, after, err := kernel.SplitBatch(run)
+			if err != nil {
+				d.unreadable(l, now, err)
+				return list, size
+			}
+			run = after
+
+			var it record.Iter
+			_ = it.Reset(batch, nil) // Err reports a failure
+			for it.SkipTo(l.next); it.Next() && it.View().Offset < l.end; {
 				v := it.View()
 				e, ok := envelope.Read(v)
 				exchange := exchangeRef{e.Exchange, e.Created}
@@ -211,29 +226,15 @@ func (d *delayer) read(l *level, now int64, limit int, list []message) (_ []mess
 					d.discard(kernel.DiscardCorrupt, 1, "", nil)
 				}
 			}
-			err = it.Err()
-		}
 
-		if err != nil {
-			d.unreadable(l, now, err)
-			break
+			next := min(batch.LastOffset()+1, l.end)
+			if err := it.Err(); err != nil && next > l.next {
+				d.discard(kernel.DiscardCorrupt, next-l.next, "", err)
+			}
+			l.next = max(l.next, next)
 		}
 	}
 	return list, size
-}
-
-// unreadable skips messages that are corrupt on every replica. After any other read
-// error the level is retried later.
-func (d *delayer) unreadable(l *level, now int64, err error) {
-	if bad, ok := l.part.CheckCorrupt(l.next); ok && bad.Permanent && bad.Alone {
-		d.discard(kernel.DiscardCorrupt, bad.Last+1-l.next, "", err)
-		l.next = bad.Last + 1
-		return
-	}
-	if code := kernel.CodeOf(err); code != kernel.CodeUnavailable && code != kernel.CodeDropped {
-		d.s.cfg.Logger.Warn().Err(err).Str("vhost", d.t.Name()).Msg("failed to read delayed messages; retrying")
-	}
-	l.leave = now + maxSleep.Milliseconds()
 }
 
 func (d *delayer) discard(reason kernel.DiscardReason, n int64, exchange string, err error) {
@@ -244,12 +245,20 @@ func (d *delayer) discard(reason kernel.DiscardReason, n int64, exchange string,
 // the time until the next round; ok is false if only a new message can need one.
 func (d *delayer) trim() (wait time.Duration, ok bool) {
 	now, next := kernel.Millis(), int64(math.MaxInt64)
+	d.passed = slices.DeleteFunc(d.passed, func(r *level) bool { return r.next >= r.end })
+	for _, r := range d.passed {
+		next, ok = min(next, r.leave), true
+	}
+
 	for i := range d.levels {
 		l := &d.levels[i]
 		start, end := l.part.Bounds()
-		if start < l.next {
-			l.part.Trim(l.next)
+		if needed := d.firstNeeded(l); start < needed {
+			l.part.Trim(needed)
 			ok = true // check that the trim was applied
+		}
+		if d.storePassed(l, start) != nil {
+			ok = true
 		}
 
 		if l.next < end {

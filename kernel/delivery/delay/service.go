@@ -6,7 +6,7 @@
 // passes through one level per unit of its delay; 90.5 s is 1 min, 30 s and 500 ms.
 //
 // A level is trimmed once its messages are stored in the next level or in their
-// queues. Its start offset is the only progress state, so after a failover before the trim
+// queues. Its start offset is the only progress state, unless it has unreadable messages, so after a failover before the trim
 // those messages move again. Each is released with a deduplication ID, by which its queues
 // drop the second copy. See docs/internals/formats/delayed.md.
 package delay

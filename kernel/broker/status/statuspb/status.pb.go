@@ -125,6 +125,7 @@ type Loss struct {
 	First         int64                  `protobuf:"varint,5,opt,name=first,proto3" json:"first,omitempty"`
 	Last          int64                  `protobuf:"varint,6,opt,name=last,proto3" json:"last,omitempty"`
 	Count         int64                  `protobuf:"varint,7,opt,name=count,proto3" json:"count,omitempty"`
+	Cause         []byte                 `protobuf:"bytes,8,opt,name=cause,proto3" json:"cause,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -206,6 +207,13 @@ func (x *Loss) GetCount() int64 {
 		return x.Count
 	}
 	return 0
+}
+
+func (x *Loss) GetCause() []byte {
+	if x != nil {
+		return x.Cause
+	}
+	return nil
 }
 
 // Measure holds an object's counts and their rates per second, both indexed by
@@ -3786,7 +3794,7 @@ const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"\rLossesRequest\x12\x16\n" +
 	"\x06accept\x18\x01 \x01(\bR\x06accept\"8\n" +
 	"\bLossList\x12,\n" +
-	"\x06losses\x18\x01 \x03(\v2\x14.trivium.status.LossR\x06losses\"\xaa\x01\n" +
+	"\x06losses\x18\x01 \x03(\v2\x14.trivium.status.LossR\x06losses\"\xc0\x01\n" +
 	"\x04Loss\x12\x16\n" +
 	"\x06object\x18\x01 \x01(\fR\x06object\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\fR\x06tenant\x12\x14\n" +
@@ -3794,7 +3802,8 @@ const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"\tpartition\x18\x04 \x01(\x05R\tpartition\x12\x14\n" +
 	"\x05first\x18\x05 \x01(\x03R\x05first\x12\x12\n" +
 	"\x04last\x18\x06 \x01(\x03R\x04last\x12\x14\n" +
-	"\x05count\x18\a \x01(\x03R\x05count\"V\n" +
+	"\x05count\x18\a \x01(\x03R\x05count\x12\x14\n" +
+	"\x05cause\x18\b \x01(\fR\x05cause\"V\n" +
 	"\aMeasure\x12\x16\n" +
 	"\x06counts\x18\x01 \x03(\x03R\x06counts\x12\x14\n" +
 	"\x05rates\x18\x02 \x03(\x01R\x05rates\x12\x1d\n" +

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 	"github.com/trivium-mq/trivium/storage/kv"
@@ -43,10 +42,10 @@ type box struct {
 	// These are constant once opened is closed.
 	opened    chan struct{}
 	partition *store.Partition
-	log       datagroup.Log
 	termStart int64 // the end of the log when the box opened
 
-	exact atomic.Bool // lists has all subscriptions: they are registered, and no other box has any
+	blocked atomic.Bool // the indexer waits for a record
+	exact   atomic.Bool // lists has all subscriptions: they are registered, and no other box has any
 
 	registered chan struct{}   // closed when all subscriptions are in lists
 	progress   kernel.Notifier // indexed has risen
@@ -54,10 +53,11 @@ type box struct {
 
 	mu       sync.Mutex
 	sessions map[string]*session
-	moved    map[*session]bool // whose floors are out of date; true if the stored cursor is too
-	loading  *loadProgress     // nil once loaded
-	indexed  int64             // the lists have all earlier records; -1 until loaded
-	stalled  []*consumer       // wait for the lease, the end of a pause or a readable log
+	moved    map[*session]bool    // whose floors are out of date; true if the stored cursor is too
+	loading  *loadProgress        // nil once loaded
+	indexed  int64                // the lists have all earlier records; -1 until loaded
+	stalled  []*consumer          // wait for the lease, the end of a pause or a readable log
+	passed   []kernel.OffsetRange // ascending; see unreadable.go
 	saver    saver
 	widest   int   // the most subscriptions that a session has had
 	largest  usage // no session has more stored entries, as of the sweeper's last scan

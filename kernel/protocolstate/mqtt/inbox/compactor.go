@@ -26,12 +26,13 @@ type compactor struct {
 	next  time.Time // of the next call without a change
 }
 
-// run also rebuilds the superset and limits the sessions, which is slow too.
+// run also returns to unreadable records, rebuilds the superset and limits the sessions, which is slow too.
 func (c *compactor) run() {
 	coverage := c.x.coverageOf(c.tenant)
 	limiter := &limiter{box: c.box}
 	var next time.Time // of a compaction
 	for kernel.Sleep(c.ctx, compactInterval) {
+		c.returnToPassed()
 		err := limiter.run()
 		if err == nil && !time.Now().Before(next) {
 			var scanned time.Duration
@@ -76,7 +77,7 @@ func (c *compactor) compact() (scanned time.Duration, err error) {
 	return scanned, c.store.Retain(c.ctx, c.x.leader.Term(), c.partition.ID(), end, c.live)
 }
 
-// liveRanges returns the offsets below end that are in a block.
+// liveRanges returns the offsets below end that are in a block, or that the indexer has passed.
 func (c *compactor) liveRanges(end int64) ([]kernel.OffsetRange, error) {
 	live := make(offsetSet)
 	err := c.eachBlock(func(_ []byte, _ *filter, entries []entry) {
@@ -84,7 +85,7 @@ func (c *compactor) liveRanges(end int64) ([]kernel.OffsetRange, error) {
 			live.add(e.offset)
 		}
 	})
-	return live.ranges(), err
+	return c.withPassed(live.ranges()), err
 }
 
 // offsetSet is a sparse bitmap.

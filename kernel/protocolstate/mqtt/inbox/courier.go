@@ -9,6 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
+	"github.com/trivium-mq/trivium/storage/log"
 )
 
 const (
@@ -244,13 +245,13 @@ func findView(views []kernel.View, offset int64) *kernel.View {
 	return nil
 }
 
-// readRecord returns a record, or nil if it is gone. It counts a corrupt one as discarded; the
+// readRecord returns a record, or nil if it is gone. It counts an undecodable one as discarded; the
 // sweeper has counted those that it removed.
 func (b *box) readRecord(cursor store.Cursor, offset int64, clientID string) (*kernel.View, error) {
 	cursor.SeekTo(offset)
 	v, err := cursor.Next()
 	switch {
-	case kernel.CodeOf(err) == kernel.CodeCorrupt && b.log.SkipCorrupt(offset) > offset:
+	case log.AsDecodeError(err) != nil:
 		b.discard(kernel.DiscardCorrupt, 1, clientID)
 		return nil, nil
 	case v == nil || v.Offset != offset:

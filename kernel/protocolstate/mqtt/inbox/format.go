@@ -24,6 +24,11 @@ func (k keys) kind(kind byte, room int) []byte {
 func (k keys) watermark() []byte { return k.kind('w', 0) }
 func (k keys) sessions() []byte  { return k.kind('s', 0) }
 func (k keys) blocks() []byte    { return k.kind('b', 0) }
+func (k keys) allPassed() []byte { return k.kind('u', 0) }
+
+func (k keys) passed(last int64) []byte {
+	return binary.BigEndian.AppendUint64(k.kind('u', 8), uint64(last))
+}
 
 // cursor is also the prefix of the session's subscriptions.
 func (k keys) cursor(clientID string) []byte {

@@ -2,6 +2,7 @@ package inbox
 
 import (
 	"bytes"
+	"slices"
 	"strconv"
 	"time"
 
@@ -28,9 +29,16 @@ type indexer struct {
 	matcher matcher
 	direct  []*consumer
 	courier courier
+
+	earlier      []kernel.OffsetRange // what earlier indexers have passed, and this one has not reached
+	failingSince time.Time            // zero while the log can be read
 }
 
 func (ix *indexer) run(offset int64) {
+	ix.mu.Lock()
+	ix.earlier = slices.Clone(ix.passed)
+	ix.mu.Unlock()
+
 	cursor := ix.partition.Cursor(offset)
 	appended := make(chan struct{}, 1)
 	for ix.ctx.Err() == nil {
@@ -63,16 +71,21 @@ func (ix *indexer) read(cursor store.Cursor) error {
 	ix.views = ix.views[:0]
 	for size := 0; len(ix.views) < roundRecords && size < roundBytes; {
 		v, err := cursor.Next()
-		if kernel.CodeOf(err) == kernel.CodeCorrupt {
-			offset := cursor.Offset()
-			next := ix.log.SkipCorrupt(offset)
-			ix.discard(kernel.DiscardCorrupt, next-offset, "")
-			cursor.SeekTo(next)
+		if len(ix.earlier) > 0 && ix.skipPassed(cursor, v) {
+			continue
 		}
 
+		if err != nil && len(ix.views) == 0 {
+			if err = ix.passUnreadable(cursor, err); err == nil {
+				continue
+			}
+		}
+		ix.blocked.Store(err != nil)
 		if v == nil {
 			return err
 		}
+
+		ix.failingSince = time.Time{}
 		ix.views = append(ix.views, *v)
 		size += v.Size
 	}

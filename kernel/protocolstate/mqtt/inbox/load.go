@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/inbox/superset"
 )
 
@@ -37,9 +36,6 @@ func (b *box) load() (watermark int64, err error) {
 	if b.partition, err = l.Partition(b.topic, 0); err != nil {
 		return 0, err
 	}
-	if b.log, _, err = l.OpenLog(b.ctx, datagroup.Partition{Topic: b.topic}, 0); err != nil {
-		return 0, err
-	}
 	b.termStart = b.end()
 	close(b.opened)
 
@@ -47,6 +43,9 @@ func (b *box) load() (watermark int64, err error) {
 		return 0, err
 	}
 	if err := b.loadBlocks(); err != nil {
+		return 0, err
+	}
+	if err := b.loadPassed(); err != nil {
 		return 0, err
 	}
 	value, err := b.store.Get(b.keys.watermark())

@@ -349,6 +349,10 @@ func (sw *sweeper) scan(now int64) (first int64, expiring []*filter) {
 	sw.nextDue = never
 
 	first = sw.watermark.Load()
+	if len(sw.passed) > 0 {
+		first = min(first, sw.passed[0].First)
+	}
+
 	var pending, unacked int64
 	for slot := uint32(0); slot < sw.lists.index.used; slot++ {
 		sw.yield(int(slot))

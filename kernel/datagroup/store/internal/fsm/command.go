@@ -27,6 +27,7 @@ const (
 	cmdFlush            = 9
 	cmdSetLimits        = 11
 	cmdMark             = 12 // set a mark on a share group, optionally only if it is still empty
+	cmdCancelMerge      = 14 // cancel a merge or a compaction step, and flush
 	cmdMerge            = 15
 	cmdCompact          = 16 // one step of compaction by key or by offset
 
@@ -147,6 +148,16 @@ func MergeCommand(ids []uint64, losses ...log.Loss) []byte {
 	return encodeCommand(cmdMerge, c)
 }
 
+// DropSegmentCommand gives up a segment with all its records.
+func DropSegmentCommand(id uint64) []byte {
+	return encodeCommand(cmdMerge, &storepb.Merge{Segments: []uint64{id}, OmitAll: true})
+}
+
+// CancelMergeCommand cancels the merge or compaction step at a log index, which every voter has abandoned.
+func CancelMergeCommand(index uint64) []byte {
+	return encodeCommand(cmdCancelMerge, &storepb.CancelMerge{Index: index})
+}
+
 // fromRanges is the inverse of toRanges.
 func fromRanges(ranges []log.OffsetRange) (distances []uint64) {
 	var last int64
@@ -228,6 +239,8 @@ func (m *Machine) applyCommand(body []byte) error {
 		m.compact(d)
 	case cmdMerge:
 		m.merge(d)
+	case cmdCancelMerge:
+		m.cancelMerge(d)
 	case cmdSplit:
 		res = m.requestSplit(d)
 	case cmdWithdrawSplit:

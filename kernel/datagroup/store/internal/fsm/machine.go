@@ -72,6 +72,7 @@ type Machine struct {
 	sinceFlush    atomic.Int64
 	nextFlush     int64
 	flushDue      bool // requested by the current entry
+	diverged      bool // the entry has cancelled a merge that this replica has installed
 	mergeDue      *dueMerge
 	compactDue    *log.CompactionStep
 	splitDue      *storepb.Split // requested by the current entry

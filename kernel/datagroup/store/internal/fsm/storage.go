@@ -32,11 +32,11 @@ func (m *Machine) merge(d *entry.Decoder) {
 	if len(c.Segments) > snapshot.MaxMerge {
 		d.Fail("too many segments to merge")
 	}
-	if len(c.Losses) > 0 && len(c.Segments) != 1 {
+	if (len(c.Losses) > 0 || c.OmitAll) && len(c.Segments) != 1 {
 		d.Fail("losses need exactly one segment")
 	}
 
-	due := &dueMerge{segments: c.Segments}
+	due := &dueMerge{segments: c.Segments, omitAll: c.OmitAll}
 	for _, encoded := range c.Losses {
 		loss := log.Loss{Partition: encoded.Partition, Ranges: toRanges(d, encoded.Ranges)}
 		for _, page := range encoded.Pages {
@@ -54,6 +54,18 @@ func (m *Machine) merge(d *entry.Decoder) {
 type dueMerge struct {
 	segments []uint64
 	losses   []log.Loss
+	omitAll  bool
+}
+
+// cancelMerge cancels a merge or a compaction step, and starts a flush at the end of the entry. A replica
+// that has carried the step out replaces its state by that flush's checkpoint, or a later one.
+func (m *Machine) cancelMerge(d *entry.Decoder) {
+	var c storepb.CancelMerge
+	decodeCommand(d, &c)
+	if d.Err() == nil {
+		m.flushDue = true
+		m.diverged = !m.log.Cancel(c.Index) || m.diverged
+	}
 }
 
 // compact starts a compaction step at the end of the entry, unless that has a flush.
@@ -108,12 +120,16 @@ func (m *Machine) startFiles() {
 	case m.mergeDue != nil:
 		plan := m.log.Merge(index, m.mergeDue.segments...)
 		plan.Omit(m.mergeDue.losses)
+		if m.mergeDue.omitAll {
+			plan.OmitAll()
+		}
 		m.startMerge(plan, m.mergeDue.segments, 0)
 	case m.compactDue != nil:
 		m.startMerge(m.log.Compact(index, *m.compactDue), nil, PartitionID(m.compactDue.Partition))
 	}
 
 	m.flushDue = false
+	m.diverged = false
 	m.mergeDue = nil
 	m.compactDue = nil
 }
@@ -132,6 +148,9 @@ func (m *Machine) beginFlush() {
 		m.splitIndex.Store(m.entry.Index)
 	}
 	job := m.storage.Writer.NewFlush(m.entry.Index, bytes, m.log.BeginFlush(m.entry.Index), m.Snapshot(), m.Dispatcher.Shards())
+	if m.diverged {
+		job.SetDiverged()
+	}
 	m.Dispatcher.Notify(Event{Kind: EventFlush, Job: job})
 	m.Completer.AddCall(job.Reached)
 	if m.splitDue != nil {
@@ -170,4 +189,8 @@ func (m *Machine) Adopt(l *log.Log, id uint64) error {
 }
 
 // Repaired implements repair.SegmentStore.
-func (m *Machine) Repaired() { m.storage.Writer.Wake() }
+func (m *Machine) Repaired() {
+	if m.storage.Writer != nil {
+		m.storage.Writer.Wake()
+	}
+}

@@ -1,4 +1,4 @@
-// Package repair fetches missing and corrupt segments from other replicas.
+// Package repair restores the segments that a replica cannot read. See ../../DESIGN.md.
 package repair
 
 import (
@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"path"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -26,8 +24,9 @@ const (
 	pullChunk       = 256 << 10
 )
 
-// Fetcher copies missing or corrupt segments from other replicas. A background goroutine
-// calls Step. Interrupted transfers resume where they stopped.
+// Fetcher restores missing and damaged segments: it reads the local file again, or copies the segment from
+// another replica. A background goroutine calls Step. Interrupted transfers resume where they stopped.
+// It implements log.Repairer.
 type Fetcher struct {
 	Group    uint32
 	source   Source // nil: nothing can be pulled
@@ -36,28 +35,37 @@ type Fetcher struct {
 	Logger   zerolog.Logger
 	Peers    func() bool // there are other replicas
 	IsLeader func() bool
+	Now      func() int64             // monotonic nanoseconds
 	Pause    func(time.Duration) bool // false: the group stops; nil: nothing waits
 	Wake     chan struct{}            // capacity 1
-	Urgent   atomic.Bool              // a reader waits for a missing segment
+	Urgent   atomic.Bool              // a reader waits
 	// HasBucket means that missing segments which are remote need not be fetched.
 	HasBucket bool
 
 	fetching sync.Mutex    // held during a download
-	behind   atomic.Bool   // see Rebase
 	offered  atomic.Bool   // a peer has a checkpoint that this replica needs and has not installed
 	input    atomic.Uint64 // see NeedInput
 
-	mu          sync.Mutex
-	install     func(io.Reader) error // installs a peer's checkpoint; nil until set
-	corrupt     map[uint64]bool       // segments to replace; true once verified as corrupt
-	unavailable map[uint64]struct{}   // segments that no peer has
-	lost        map[uint64]bool       // unavailable segments that no checkpoint or object replaces
-	badCopies   map[uint64]int        // fetches that failed verification, by segment
+	mu       sync.Mutex
+	install  func(io.Reader) error // installs a peer's checkpoint; nil until set
+	suspects map[uint64]*suspect   // by segment
+	answers  map[uint64]answer     // of the peers, by segment
+	verify   map[uint64]bool       // segments of which a peer has sent a corrupt copy
+	entries  error                 // why a log entry cannot be read, or nil
+	lacking  int64                 // since when the replica has not been whole, or 0
+	stuck    Stuck
+	allStuck bool // every peer has answered that it is stuck too
 }
 
-// maxBadCopies is the number of corrupt copies after which a segment counts as
-// unavailable: about two per replica.
-const maxBadCopies = 6
+// answer is the outcome of the last request for a segment that no peer has sent.
+type answer uint8
+
+const (
+	notAsked  answer = iota
+	undecided        // a peer may have it
+	noCopy           // no peer has an intact copy
+	lost             // nor a checkpoint that replaces it
+)
 
 // SegmentStore is the local replica that a Fetcher repairs.
 type SegmentStore interface {
@@ -76,11 +84,12 @@ type Metrics struct {
 	Rebased     atomic.Uint64 // checkpoints installed because no peer had a missing segment
 }
 
-// NewFetcher returns a fetcher for a data group. Set Peers and IsLeader before use.
+// NewFetcher returns a fetcher for a data group. Set Peers, IsLeader and Now before use.
 func NewFetcher(group uint32, source Source, store SegmentStore, metrics *Metrics, logger zerolog.Logger) *Fetcher {
-	return &Fetcher{Group: group, source: source, store: store, metrics: metrics, Logger: logger,
-		Wake: make(chan struct{}, 1), corrupt: make(map[uint64]bool), unavailable: make(map[uint64]struct{}),
-		lost: make(map[uint64]bool), badCopies: make(map[uint64]int)}
+	return &Fetcher{
+		Group: group, source: source, store: store, metrics: metrics, Logger: logger, Wake: make(chan struct{}, 1),
+		suspects: make(map[uint64]*suspect), answers: make(map[uint64]answer), verify: make(map[uint64]bool),
+	}
 }
 
 // Notify signals Wake without blocking.
@@ -91,107 +100,82 @@ func (f *Fetcher) Notify() {
 	}
 }
 
-// Step fetches all missing and corrupt segments. After an error the caller retries
-// later.
+// Step tries to restore all missing and damaged segments. After an error the caller retries later. It
+// returns none for what it cannot change, so the caller also calls it from time to time unless the replica is Whole.
 func (f *Fetcher) Step(ctx context.Context) error {
-	if f.source == nil || !f.Peers() {
-		return nil
-	}
 	defer f.store.Repaired() // a merge or a split may have waited
 
+	f.checkEntries()
 	var errs []error
-	var failed []failedFetch
-	for _, missing := range f.store.Log().Missing() {
-		if missing.Remote && f.HasBucket {
+	var unsent []uint64
+	for _, st := range f.due() {
+		if f.recheck(st) {
 			continue
 		}
-		err := f.fetch(ctx, missing.ID)
-		errs = append(errs, err)
-		switch noCopy := errors.Is(err, fs.ErrNotExist); {
-		case noCopy && missing.Remote: // no checkpoint would replace the object
-			f.setLost(missing.ID, true)
-		case !missing.Remote && (noCopy || errors.Is(err, errNotSent)):
-			failed = append(failed, failedFetch{id: missing.ID, noCopy: noCopy})
-		}
-	}
 
-	if id := f.input.Load(); id != 0 {
-		if err := f.fetch(ctx, id); err != nil {
+		err := f.Fetch(ctx, st.ID)
+		if errors.Is(err, errNotSent) && !st.Remote { // no checkpoint would replace an object
+			unsent = append(unsent, st.ID)
+		}
+		if !errors.Is(err, fs.ErrNotExist) {
 			errs = append(errs, err)
-		} else {
-			f.input.CompareAndSwap(id, 0)
 		}
 	}
 
-	errs = append(errs, f.rebase(ctx, failed))
-	if f.store.Log().Complete() {
-		f.Urgent.Store(false)
+	if id := f.input.Load(); id != 0 && !f.isSuspect(id) {
+		if err := f.Fetch(ctx, id); err != nil {
+			errs = append(errs, err)
+		}
 	}
 
-	for _, id := range f.suspects() {
-		if !f.confirmed(id) { // the error was transient or is repaired
-			f.markRepaired(id)
-			continue
-		}
-		err := f.fetch(ctx, id)
-		if err == nil || errors.Is(err, fs.ErrNotExist) {
-			f.markRepaired(id)
-			continue
-		}
-		errs = append(errs, err)
-	}
-
+	errs = append(errs, f.rebase(ctx, unsent))
+	f.noteProgress()
 	return errors.Join(errs...)
 }
 
-func (f *Fetcher) suspects() (ids []uint64) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	for id := range f.corrupt {
-		ids = append(ids, id)
-	}
-	return ids
-}
+// hasPeers reports whether there is anyone to ask.
+func (f *Fetcher) hasPeers() bool { return f.source != nil && f.Peers() }
 
-// confirmed reports whether a segment is really corrupt. It reads the file only once.
-func (f *Fetcher) confirmed(id uint64) bool {
-	f.mu.Lock()
-	known := f.corrupt[id]
-	f.mu.Unlock()
-	if known {
-		return true
-	}
-	if f.store.Log().Check(id) == nil {
-		return false
-	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.corrupt[id] = true
-	return true
-}
-
-func (f *Fetcher) markRepaired(id uint64) {
-	f.mu.Lock()
-	delete(f.corrupt, id)
-	f.mu.Unlock()
-}
-
-// Fetch replaces a segment by the copy of a peer now, because the object store has no intact one. The
-// error matches fs.ErrNotExist if no peer has one either.
+// Fetch replaces a segment by the copy of a peer now. The error matches fs.ErrNotExist if no peer has an
+// intact one.
 func (f *Fetcher) Fetch(ctx context.Context, id uint64) error {
-	if f.source == nil || !f.Peers() {
-		return fs.ErrNotExist
+	err := fs.ErrNotExist
+	if f.hasPeers() {
+		err = f.fetch(ctx, id)
+	}
+	if err == nil {
+		f.forget(id)
+		return nil
 	}
 
-	err := f.fetch(ctx, id)
-	if errors.Is(err, fs.ErrNotExist) {
-		f.setLost(id, true)
+	st, _ := f.store.Log().Segment(id)
+	final := st.Remote || !f.hasPeers() // no checkpoint would replace it
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	switch {
+	case !errors.Is(err, fs.ErrNotExist):
+		f.answers[id] = undecided
+	case final:
+		f.answers[id] = lost
+	default:
+		f.answers[id] = max(f.answers[id], noCopy)
 	}
 	return err
 }
 
-// NeedInput schedules the fetch of an evicted segment that a compaction cannot read from the object
-// store. It replaces the previous request; 0 only cancels that.
+// forget ends all work on a segment that can be read again, or is no longer needed.
+func (f *Fetcher) forget(id uint64) {
+	f.input.CompareAndSwap(id, 0)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	delete(f.suspects, id)
+	delete(f.answers, id)
+	delete(f.verify, id)
+}
+
+// NeedInput schedules the fetch of a segment that a merge or a compaction step cannot read, even if it has no live
+// records. It replaces the previous request; 0 only cancels that.
 func (f *Fetcher) NeedInput(id uint64) {
 	if f.input.Swap(id) != id && id != 0 {
 		f.Notify()
@@ -222,8 +206,10 @@ func (f *Fetcher) fetch(ctx context.Context, id uint64) error {
 		}
 	}
 	if err == nil {
-		if err = fetch.Finish(); errors.Is(err, log.ErrCorrupt) && f.recordBadCopy(id) {
-			return fmt.Errorf("store: pull segment %s: %w: %w", log.SegmentName(id), fs.ErrNotExist, err)
+		if err = fetch.Finish(); errors.Is(err, log.ErrCorrupt) {
+			f.mu.Lock()
+			f.verify[id] = true
+			f.mu.Unlock()
 		}
 	}
 
@@ -238,28 +224,9 @@ func (f *Fetcher) fetch(ctx context.Context, id uint64) error {
 		return fmt.Errorf("store: pull segment %s: %w", log.SegmentName(id), err)
 	}
 
-	f.mu.Lock()
-	delete(f.unavailable, id)
-	delete(f.lost, id)
-	delete(f.badCopies, id)
-	f.mu.Unlock()
-
 	f.metrics.Pulled.Add(1)
 	f.Logger.Info().Uint32("data_group", f.Group).Str("segment", log.SegmentName(id)).Int64("bytes", fetch.Size()).Msg("fetched a segment from another replica")
 	return nil
-}
-
-// recordBadCopy counts a corrupt download and reports whether the limit is reached.
-func (f *Fetcher) recordBadCopy(id uint64) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.badCopies[id]++
-	if f.badCopies[id] < maxBadCopies {
-		return false
-	}
-	f.badCopies[id] = 0
-	f.unavailable[id] = struct{}{}
-	return true
 }
 
 // errNotSent distinguishes a request that no peer has accepted from an interrupted transfer.
@@ -267,13 +234,15 @@ var errNotSent = errors.New("no peer sends it")
 
 // receive streams a segment from a peer into fetch.
 func (f *Fetcher) receive(ctx context.Context, id uint64, fetch *log.Fetch) error {
-	r, err := f.source.Segment(ctx, f.Group, id, fetch.Offset())
+	request := Request{Kind: SegmentFile, Index: id}
+	f.mu.Lock()
+	if f.verify[id] {
+		request.Kind = VerifiedSegment
+	}
+	f.mu.Unlock()
+
+	r, err := f.source.Segment(ctx, f.Group, request.ID(), fetch.Offset())
 	if err != nil {
-		if errors.Is(err, fs.ErrNotExist) {
-			f.mu.Lock()
-			f.unavailable[id] = struct{}{}
-			f.mu.Unlock()
-		}
 		return fmt.Errorf("%w: %w", errNotSent, err)
 	}
 
@@ -315,79 +284,17 @@ func (f *Fetcher) pace(n int) error {
 	return nil
 }
 
-// Recoverable reports whether a missing segment may still be fetched, or be replaced through a peer's
-// checkpoint. It also calls Prioritize.
-func (f *Fetcher) Recoverable() bool {
-	if f.source == nil {
-		return false
-	}
-	f.Prioritize()
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return slices.ContainsFunc(f.store.Log().Missing(), func(s log.MissingSegment) bool { return !f.lost[s.ID] })
-}
-
-// Prioritize lifts the rate limit because a reader waits for a missing segment.
+// Prioritize implements log.Repairer. It lifts the rate limit.
 func (f *Fetcher) Prioritize() {
-	if f != nil && !f.Urgent.Swap(true) {
+	if !f.Urgent.Swap(true) {
 		f.Notify()
 	}
-}
-
-// corruptSegment returns the number of the segment that an error names.
-func corruptSegment(cause error) (id uint64, ok bool) {
-	e, ok := errors.AsType[*log.CorruptionError](cause)
-	if !ok {
-		return 0, false
-	}
-	return log.SegmentID(path.Base(e.File))
-}
-
-// Lost reports whether peers were asked for the corrupt segment and none has it.
-func (f *Fetcher) Lost(cause error) bool {
-	id, ok := corruptSegment(cause)
-	if !ok || f == nil {
-		return false
-	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	_, lost := f.unavailable[id]
-	return lost
-}
-
-// Repair schedules a fetch of the segment named in cause. It returns false if there are
-// no peers or none has the segment.
-func (f *Fetcher) Repair(cause error) bool {
-	id, ok := corruptSegment(cause)
-	return ok && f.RepairSegment(id, cause)
-}
-
-// RepairSegment is Repair for a known segment ID.
-func (f *Fetcher) RepairSegment(id uint64, cause error) bool {
-	if f == nil || f.source == nil || !f.Peers() {
-		return false
-	}
-
-	f.mu.Lock()
-	defer f.mu.Unlock()
-
-	if _, known := f.corrupt[id]; known {
-		return true
-	}
-	if _, lost := f.unavailable[id]; lost {
-		return false
-	}
-
-	f.corrupt[id] = false
-	f.Logger.Error().Err(cause).Uint32("data_group", f.Group).Msg("segment file is corrupt; fetching it from another replica; check the disk")
-	f.Notify()
-	return true
 }
 
 // Source fetches segment files from other replicas.
 type Source interface {
 	// Segment streams a segment file from offset from. Implementations should rotate among
 	// peers, because a copy may be corrupt. The error may match fs.ErrNotExist only if
-	// every peer has answered with that error. The ID may be a CheckpointID.
+	// every peer has answered with that error. The ID is that of a Request.
 	Segment(ctx context.Context, group uint32, id uint64, from int64) (io.ReadCloser, error)
 }

@@ -8,40 +8,37 @@ import (
 	"io/fs"
 )
 
-// If its peers have compacted or deleted a missing segment, a replica cannot complete its current
-// checkpoint. It installs the newest checkpoint of such a peer instead and continues from there.
+// A replica installs the newest checkpoint of a peer, and continues from there, if its peers have merged or
+// deleted a segment that it cannot read, or if it is stuck at a log entry.
 //
-// A segment is lost only if every peer answers that it has neither the file nor a checkpoint that
-// replaces it. Until then the replica neither skips a compaction of the segment nor carries out a split.
-// Its next checkpoint would lack records that a peer still has, and that peer would delete them if it
-// installed the checkpoint.
+// A segment is lost only if every peer answers that it has neither an intact copy nor a checkpoint that
+// replaces it. Until then the replica does not carry out a split. Its next checkpoint would lack records that a
+// peer still has, and that peer would delete them if it installed the checkpoint.
 
-// checkpointFlag marks a CheckpointID. Segment IDs are log indexes, which never reach it.
-const checkpointFlag = 1 << 63
+// Stuck is the request for a checkpoint of a replica that can write none until it has one: CheckpointAfterMerge
+// or CheckpointAfterCancellation. The zero value means that the replica is not stuck.
+type Stuck = Request
 
-// CheckpointID returns the ID with which a Source selects the newest checkpoint, with its KV files, of a
-// peer that has compacted or deleted a segment. Segment 0 selects that of any peer.
-func CheckpointID(segment uint64) uint64 { return segment | checkpointFlag }
-
-// ParseCheckpointID is the inverse of CheckpointID. ok is false for the ID of a segment.
-func ParseCheckpointID(id uint64) (segment uint64, ok bool) {
-	return id &^ checkpointFlag, id&checkpointFlag != 0
-}
-
-// failedFetch is a missing segment that no peer has sent during a Step.
-type failedFetch struct {
-	id     uint64
-	noCopy bool // every peer lacks the file, or maxBadCopies downloads were corrupt
-}
-
-// NeedsCheckpoint reports whether only a peer's checkpoint can complete this replica. A
+// NeedsCheckpoint reports whether a peer has a checkpoint that this replica needs. A
 // leader cannot install one, and must first transfer its leadership.
-func (f *Fetcher) NeedsCheckpoint() bool { return f.offered.Load() || f.behind.Load() }
+func (f *Fetcher) NeedsCheckpoint() bool { return f.offered.Load() }
 
-// Rebase schedules the installation of a peer's checkpoint.
-func (f *Fetcher) Rebase() {
-	f.behind.Store(true)
-	f.Notify()
+// SetStuck records what the replica waits for, and reports whether every peer has answered that it cannot send that.
+func (f *Fetcher) SetStuck(stuck Stuck) (all bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.stuck != stuck {
+		f.stuck, f.allStuck = stuck, false
+		f.Notify()
+	}
+	return f.allStuck
+}
+
+// Stuck returns what was passed to SetStuck.
+func (f *Fetcher) Stuck() Stuck {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.stuck
 }
 
 // SetInstall sets the function that installs a peer's checkpoint. None is installed before.
@@ -51,12 +48,12 @@ func (f *Fetcher) SetInstall(fn func(io.Reader) error) {
 	f.install = fn
 }
 
-// rebase installs a peer's checkpoint if Rebase was called, or if one replaces a segment that could not be fetched.
-func (f *Fetcher) rebase(ctx context.Context, failed []failedFetch) error {
-	r, err := f.findCheckpoint(ctx, failed)
+// rebase installs a peer's checkpoint if the replica is stuck, or if one replaces a segment that could not be fetched.
+func (f *Fetcher) rebase(ctx context.Context, unsent []uint64) error {
+	r := f.findCheckpoint(ctx, unsent)
 	f.offered.Store(r != nil)
 	if r == nil {
-		return err
+		return nil
 	}
 
 	f.mu.Lock()
@@ -71,47 +68,55 @@ func (f *Fetcher) rebase(ctx context.Context, failed []failedFetch) error {
 	}
 
 	f.mu.Lock()
-	clear(f.unavailable)
-	clear(f.lost)
+	clear(f.answers)
 	f.mu.Unlock()
 
-	f.behind.Store(false)
 	f.offered.Store(false)
 	f.metrics.Rebased.Add(1)
-	f.Logger.Info().Uint32("data_group", f.Group).Msg("installed a peer's checkpoint because segments that this replica needs have been compacted or deleted")
+	f.Logger.Info().Uint32("data_group", f.Group).Msg("installed a peer's checkpoint because this replica cannot read segments that the others have merged or deleted")
 	return nil
 }
 
-// findCheckpoint opens the checkpoint that rebase installs, or returns nil. It records which of the
-// segments are lost.
-func (f *Fetcher) findCheckpoint(ctx context.Context, failed []failedFetch) (io.ReadCloser, error) {
-	if f.behind.Load() {
-		r, err := f.source.Segment(ctx, f.Group, CheckpointID(0), 0)
-		if err != nil {
-			return nil, fmt.Errorf("repair: fetch a peer's checkpoint: %w", err)
-		}
-		return r, nil
+// findCheckpoint opens the checkpoint that rebase installs, or returns nil. It records the answers of the peers.
+func (f *Fetcher) findCheckpoint(ctx context.Context, unsent []uint64) io.ReadCloser {
+	if !f.hasPeers() {
+		return nil
 	}
 
-	for _, segment := range failed {
-		if st, ok := f.store.Log().Segment(segment.id); !ok || !st.Missing {
+	if stuck := f.Stuck(); stuck != (Stuck{}) {
+		r, err := f.source.Segment(ctx, f.Group, stuck.ID(), 0)
+		f.mu.Lock()
+		f.allStuck = f.stuck == stuck && errors.Is(err, fs.ErrNotExist)
+		f.mu.Unlock()
+		if err == nil {
+			return r
+		}
+	}
+
+	for _, id := range unsent {
+		if _, listed := f.store.Log().Segment(id); !listed {
 			continue // Raft has installed a checkpoint meanwhile
 		}
 
-		r, err := f.source.Segment(ctx, f.Group, CheckpointID(segment.id), 0)
-		switch {
-		case err == nil:
-			f.setLost(segment.id, false)
-			return r, nil
-		case segment.noCopy && errors.Is(err, fs.ErrNotExist):
-			f.setLost(segment.id, true)
+		r, err := f.source.Segment(ctx, f.Group, Request{Kind: CheckpointWithout, Index: id}.ID(), 0)
+		f.noteReplacement(id, errors.Is(err, fs.ErrNotExist))
+		if err == nil {
+			return r
 		}
 	}
-	return nil, nil // Step reports the errors of the fetches
+	return nil
 }
 
-func (f *Fetcher) setLost(id uint64, lost bool) {
+// noteReplacement records whether every peer has answered that no checkpoint replaces a segment.
+func (f *Fetcher) noteReplacement(id uint64, none bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.lost[id] = lost
+
+	switch {
+	case f.answers[id] < noCopy:
+	case none:
+		f.answers[id] = lost
+	default:
+		f.answers[id] = noCopy
+	}
 }

@@ -3,8 +3,10 @@ package snapshot
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/repair"
 	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/objectstore"
 	"github.com/trivium-mq/trivium/storage/vfs"
@@ -23,32 +25,42 @@ const (
 // CompactRetry is how long a partition is skipped after its key compaction failed.
 const CompactRetry = 10 * time.Minute
 
-var errStopped = errors.New("the data group has stopped")
+var (
+	errStopped   = errors.New("the data group has stopped")
+	errCancelled = errors.New("no replica can carry it out")
+)
 
-// merge carries out the merge at the front of the queue.
+// merge carries out the merge at the front of the queue. If it cannot, and the group has other replicas, it
+// waits: for its input, for a peer's checkpoint or for a cancellation. Flushes wait behind it.
 func (w *Writer) merge(j *Job) (more bool, err error) {
 	defer w.CheckDisk()
-	err = j.plan.WritePaced(func(n int) error { return w.pace(n) })
-	w.Machine.Lock()
+	alone := w.Alone()
+	switch {
+	case j.plan.Cancelled(), alone && j.plan.Abandoned():
+		return w.abort(j, errCancelled), nil
+	case j.plan.Abandoned():
+		w.awaitDecision(j)
+		return false, nil
+	case !alone && j.input != 0 && w.Fetcher.Failure(j.input) != nil:
+		return false, w.abandonIf(j, w.Fetcher.NoCopy(j.input), w.Fetcher.Failure(j.input))
+	}
+
+	if err = j.plan.WritePaced(func(n int) error { return w.pace(n) }); err == nil {
+		w.Machine.Lock()
+		err = w.Machine.Log().Install(j.plan)
+		w.Machine.Unlock()
+	}
+
 	switch {
 	case err == nil:
-		err = w.Machine.Log().Install(j.plan)
-	case !w.Alone() && log.AsPending(err) != nil: // retried, because all replicas must compact identically
-		w.askPeers(log.AsPending(err))
-	case !w.Alone() && w.awaited(err):
-		w.Machine.Unlock()
-		return false, nil // the fetcher wakes the Writer
-	case w.isPermanent(err):
-		err = errors.Join(err, w.Machine.Log().AbortMerge(j.plan))
-		w.Machine.Unlock()
-		w.exclude(j, err)
-		return w.finish(j), nil
-	}
-	w.Machine.Unlock()
-
-	if err != nil {
+	case j.plan.Cancelled(), alone && isPermanent(err):
+		return w.abort(j, err), nil
+	case !alone:
+		return false, w.awaitInput(j, err)
+	default:
 		return false, fmt.Errorf("store: merge %d: %w", j.index, err)
 	}
+
 	if j.partition != 0 {
 		w.Metrics.KeyCompactions.Add(1)
 	} else {
@@ -60,6 +72,7 @@ func (w *Writer) merge(j *Job) (more bool, err error) {
 // finish ends a merge, and reports whether there is more to do.
 func (w *Writer) finish(j *Job) (more bool) {
 	w.Fetcher.NeedInput(0)
+	w.Fetcher.SetStuck(repair.Stuck{})
 	j.plan.Release()
 	more = w.pop(j)
 	w.merging.Store(0)
@@ -92,35 +105,100 @@ func (w *Writer) Excluded() int {
 	return len(w.excluded)
 }
 
-// awaited reports whether a compaction's missing input is being fetched. Flushes wait,
-// because all replicas must compact identically.
-func (w *Writer) awaited(err error) bool {
-	if errors.Is(err, log.ErrMissing) {
-		return w.Fetcher.Recoverable()
-	}
-	return w.Fetcher.Repair(err)
+// abort ends a merge without its result, and reports whether there is more to do.
+func (w *Writer) abort(j *Job, cause error) (more bool) {
+	w.Machine.Lock()
+	err := w.Machine.Log().AbortMerge(j.plan)
+	w.Machine.Unlock()
+
+	w.exclude(j, errors.Join(cause, err))
+	return w.finish(j)
 }
 
-// askPeers asks for the input of a compaction that the object store does not serve. The leader that
-// proposed it has a copy. If this replica is so far behind that the object has been deleted, it asks
-// for a peer's checkpoint instead.
-func (w *Writer) askPeers(input *log.PendingError) {
-	if _, remote := w.Machine.Log().RemoteSegment(input.Segment); !remote && errors.Is(input.Err, objectstore.ErrNotFound) {
-		w.Fetcher.NeedInput(0)
-		w.Fetcher.Rebase()
-	} else if input.Err != nil {
-		w.Fetcher.NeedInput(input.Segment)
+// awaitInput asks the peers for what a merge has failed to read, and abandons the merge if none has it. It returns
+// an error if the merge should be tried again after a pause. Otherwise the fetcher wakes the Writer.
+func (w *Writer) awaitInput(j *Job, cause error) error {
+	records := w.Machine.Log()
+	input, damaged := log.DamagedSegment(cause)
+	switch remote := log.AsPending(cause); {
+	case remote != nil && remote.Err != nil: // the leader that proposed the step has a copy
+		_, listed := records.RemoteSegment(remote.Segment)
+		deleted := !listed && errors.Is(remote.Err, objectstore.ErrNotFound)
+		w.Fetcher.NeedInput(remote.Segment)
+		if deleted || w.Fetcher.NoCopy(remote.Segment) {
+			return w.abandonIf(j, true, cause)
+		}
+	case remote != nil:
+	case damaged:
+		j.input = input
+		w.Fetcher.NeedInput(input)
+		w.Fetcher.Suspect(input)
+	case errors.Is(cause, log.ErrMissing):
+		w.Fetcher.Prioritize()
+		missing := records.Missing()
+		fetching := slices.ContainsFunc(missing, func(s log.MissingSegment) bool { return !w.Fetcher.NoCopy(s.ID) })
+		return w.abandonIf(j, len(missing) > 0 && !fetching, cause)
+	case errors.Is(cause, log.ErrNotAdjacent), log.AsDecodeError(cause) != nil:
+		return w.abandonIf(j, true, cause)
+	}
+	return fmt.Errorf("store: merge %d: %w", j.index, cause)
+}
+
+// abandonIf promises never to carry out a merge if it is hopeless.
+func (w *Writer) abandonIf(j *Job, hopeless bool, cause error) error {
+	if !hopeless {
+		return nil
+	}
+	if err := j.plan.Abandon(); err != nil {
+		return err
+	}
+
+	w.Logger.Warn().Err(cause).Uint64("index", j.index).
+		Msg("failed to compact segments; flushes wait until another replica sends its checkpoint, or the leader cancels the compaction")
+	w.awaitDecision(j)
+	return nil
+}
+
+// cancelRetry is the pause between proposals of the same cancellation.
+const cancelRetry = time.Second
+
+// awaitDecision asks the peers for a checkpoint that follows an abandoned merge. If every voter has abandoned
+// it too, the leader proposes its cancellation.
+func (w *Writer) awaitDecision(j *Job) {
+	w.Fetcher.NeedInput(0)
+	allAbandoned := w.Fetcher.SetStuck(repair.Stuck{Kind: repair.CheckpointAfterMerge, Index: j.index})
+	if now := w.Now(); allAbandoned && now >= j.cancelAt {
+		j.cancelAt = now + int64(cancelRetry)
+		w.ProposeCancel(j.index)
 	}
 }
 
-// isPermanent reports whether retrying a compaction would not help soon.
-func (w *Writer) isPermanent(err error) bool {
+// SetDiverged marks the flush of a cancellation that has come too late for this replica. It must precede Reached.
+func (j *Job) SetDiverged() { j.diverged = true }
+
+// awaitsCheckpoint reports whether a flush must not be written, because the replica has installed a merge that
+// the others have cancelled. That takes a replica that had no vote at the time. If all have installed it after
+// all, they do not differ, and continue.
+func (w *Writer) awaitsCheckpoint(j *Job) bool {
+	if !j.diverged {
+		return false
+	}
+	if !w.Alone() && !w.Fetcher.SetStuck(repair.Stuck{Kind: repair.CheckpointAfterCancellation, Index: j.index}) {
+		return true
+	}
+
+	j.diverged = false
+	w.Fetcher.SetStuck(repair.Stuck{})
+	return false
+}
+
+// isPermanent reports whether retrying a compaction would not help a single replica soon.
+func isPermanent(err error) bool {
 	return errors.Is(err, log.ErrCorrupt) || errors.Is(err, log.ErrMissing) || errors.Is(err, log.ErrNotAdjacent) ||
-		(w.Alone() && errors.Is(err, vfs.ErrNoSpace))
+		errors.Is(err, vfs.ErrNoSpace) || log.AsDecodeError(err) != nil
 }
 
-// exclude marks corrupt segments as not compactable, so that readers still see the
-// corruption.
+// exclude keeps the input of a failed compaction from being chosen again.
 func (w *Writer) exclude(j *Job, err error) {
 	if j.partition != 0 {
 		w.Logger.Warn().Err(err).Uint64("partition", uint64(j.partition)).Dur("retry_in", CompactRetry).

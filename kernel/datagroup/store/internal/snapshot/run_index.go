@@ -18,7 +18,6 @@ func (w *Writer) updateIndex() {
 		err = records.IndexRuns()
 	}
 	if err != nil && records == w.Machine.Log() {
-		w.Fetcher.Repair(err) // if the cause is a corrupt run table
 		w.indexRetryAt = w.Now() + int64(indexRetry)
 		w.Logger.Warn().Err(err).Dur("retry_in", indexRetry).Msg("failed to update the index of old segments; it takes more memory until the next attempt")
 	}

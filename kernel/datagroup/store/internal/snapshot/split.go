@@ -46,8 +46,11 @@ func (w *Writer) Splitting() bool { return w.splitAt.Load() != 0 }
 // checkpoint of a split while it may still fetch a segment, and the first to write it gives the new group
 // every segment that is not lost. A later one may have evicted some, which the new group then fetches.
 func (w *Writer) splitAwaitsSegments() bool {
-	lacksFile := slices.ContainsFunc(w.Machine.Log().Missing(), func(s log.MissingSegment) bool { return !s.Remote })
-	return lacksFile && !w.Alone() && w.Fetcher.Recoverable()
+	lacksFile := w.Fetcher.Recoverable()
+	if lacksFile {
+		w.Fetcher.Prioritize()
+	}
+	return lacksFile && !w.Alone()
 }
 
 // writeSplit creates the new group's replica and then removes the keys that it takes. The group's own

@@ -66,6 +66,7 @@ type Config struct {
 	CheckDisk     func()                            // called after each write
 	ProposeFlush  func()                            // may fail silently; a later Apply asks again
 	ProposeMerge  func(segments []uint64) error     // does not wait for the commit
+	ProposeCancel func(index uint64)                // may fail silently
 	CompactFailed func(partition entry.PartitionID) // a key compaction has failed permanently
 	CompactEnded  func()                            // a key compaction has left the queue
 }
@@ -217,7 +218,7 @@ func (w *Writer) Step() (more bool, err error) {
 	if j.merge {
 		return w.merge(j)
 	}
-	if j.split != nil && w.splitAwaitsSegments() {
+	if w.awaitsCheckpoint(j) || (j.split != nil && w.splitAwaitsSegments()) {
 		return false, nil // the fetcher wakes the Writer
 	}
 	defer w.CheckDisk()
@@ -341,6 +342,7 @@ func (w *Writer) Reset(manifest *log.Manifest) {
 	w.resets.Add(1)
 	w.splitAt.Store(0)
 	w.Fetcher.NeedInput(0)
+	w.Fetcher.SetStuck(repair.Stuck{})
 	w.waiting.Store(0)
 	w.merging.Store(0)
 }
@@ -403,15 +405,18 @@ type Job struct {
 	left   atomic.Int32 // shards and completer that have not reached index
 
 	// Fields of a flush.
-	bytes   int64 // log bytes since the previous flush
-	tables  Tables
-	windows [][]Window // by shard
-	split   *Split     // may be nil
+	bytes    int64 // log bytes since the previous flush
+	tables   Tables
+	windows  [][]Window // by shard
+	split    *Split     // may be nil
+	diverged bool       // see SetDiverged
 
 	// Fields of a compaction, which writes no checkpoint.
 	merge     bool
 	ids       []uint64          // segments to compact
 	partition entry.PartitionID // partition of a key compaction, or 0
+	input     uint64            // the segment that it has last failed to read, or 0
+	cancelAt  int64             // monotonic; see awaitDecision
 }
 
 // NewFlush returns the job that writes plan and a checkpoint at index. bytes is the log

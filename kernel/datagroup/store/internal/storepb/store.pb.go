@@ -1088,7 +1088,8 @@ func (x *Mark) GetHolders() *Mark_Holders {
 type Merge struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Segments      []uint64               `protobuf:"varint,1,rep,packed,name=segments,proto3" json:"segments,omitempty"`
-	Losses        []*Merge_Loss          `protobuf:"bytes,2,rep,name=losses,proto3" json:"losses,omitempty"` // what the merge of one segment omits
+	Losses        []*Merge_Loss          `protobuf:"bytes,2,rep,name=losses,proto3" json:"losses,omitempty"`                   // what the merge of one segment omits
+	OmitAll       bool                   `protobuf:"varint,3,opt,name=omit_all,json=omitAll,proto3" json:"omit_all,omitempty"` // the merge of one segment drops it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1137,6 +1138,58 @@ func (x *Merge) GetLosses() []*Merge_Loss {
 	return nil
 }
 
+func (x *Merge) GetOmitAll() bool {
+	if x != nil {
+		return x.OmitAll
+	}
+	return false
+}
+
+// CancelMerge cancels a merge or a compaction step that no voter can carry out.
+type CancelMerge struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"` // of its entry
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CancelMerge) Reset() {
+	*x = CancelMerge{}
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CancelMerge) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CancelMerge) ProtoMessage() {}
+
+func (x *CancelMerge) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CancelMerge.ProtoReflect.Descriptor instead.
+func (*CancelMerge) Descriptor() ([]byte, []int) {
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *CancelMerge) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
 // AddRemote records that a segment is in the object store.
 type AddRemote struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1150,7 +1203,7 @@ type AddRemote struct {
 
 func (x *AddRemote) Reset() {
 	*x = AddRemote{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[14]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1162,7 +1215,7 @@ func (x *AddRemote) String() string {
 func (*AddRemote) ProtoMessage() {}
 
 func (x *AddRemote) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[14]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1175,7 +1228,7 @@ func (x *AddRemote) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddRemote.ProtoReflect.Descriptor instead.
 func (*AddRemote) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{14}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *AddRemote) GetSegment() uint64 {
@@ -1216,7 +1269,7 @@ type ForgetRemote struct {
 
 func (x *ForgetRemote) Reset() {
 	*x = ForgetRemote{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[15]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1228,7 +1281,7 @@ func (x *ForgetRemote) String() string {
 func (*ForgetRemote) ProtoMessage() {}
 
 func (x *ForgetRemote) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[15]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1241,7 +1294,7 @@ func (x *ForgetRemote) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetRemote.ProtoReflect.Descriptor instead.
 func (*ForgetRemote) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{15}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ForgetRemote) GetSegments() []uint64 {
@@ -1270,7 +1323,7 @@ type Compact struct {
 
 func (x *Compact) Reset() {
 	*x = Compact{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[16]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1282,7 +1335,7 @@ func (x *Compact) String() string {
 func (*Compact) ProtoMessage() {}
 
 func (x *Compact) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[16]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1295,7 +1348,7 @@ func (x *Compact) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Compact.ProtoReflect.Descriptor instead.
 func (*Compact) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{16}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Compact) GetPartition() uint64 {
@@ -1366,7 +1419,7 @@ type FenceSession struct {
 
 func (x *FenceSession) Reset() {
 	*x = FenceSession{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[17]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1378,7 +1431,7 @@ func (x *FenceSession) String() string {
 func (*FenceSession) ProtoMessage() {}
 
 func (x *FenceSession) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[17]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1391,7 +1444,7 @@ func (x *FenceSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceSession.ProtoReflect.Descriptor instead.
 func (*FenceSession) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{17}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *FenceSession) GetSession() []byte {
@@ -1426,7 +1479,7 @@ type ForgetSession struct {
 
 func (x *ForgetSession) Reset() {
 	*x = ForgetSession{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[18]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1438,7 +1491,7 @@ func (x *ForgetSession) String() string {
 func (*ForgetSession) ProtoMessage() {}
 
 func (x *ForgetSession) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[18]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1451,7 +1504,7 @@ func (x *ForgetSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetSession.ProtoReflect.Descriptor instead.
 func (*ForgetSession) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{18}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ForgetSession) GetSession() []byte {
@@ -1488,7 +1541,7 @@ type Split struct {
 
 func (x *Split) Reset() {
 	*x = Split{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[19]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1500,7 +1553,7 @@ func (x *Split) String() string {
 func (*Split) ProtoMessage() {}
 
 func (x *Split) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[19]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1513,7 +1566,7 @@ func (x *Split) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Split.ProtoReflect.Descriptor instead.
 func (*Split) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{19}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Split) GetGroup() uint32 {
@@ -1596,7 +1649,7 @@ type WithdrawSplit struct {
 
 func (x *WithdrawSplit) Reset() {
 	*x = WithdrawSplit{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[20]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1608,7 +1661,7 @@ func (x *WithdrawSplit) String() string {
 func (*WithdrawSplit) ProtoMessage() {}
 
 func (x *WithdrawSplit) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[20]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1621,7 +1674,7 @@ func (x *WithdrawSplit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WithdrawSplit.ProtoReflect.Descriptor instead.
 func (*WithdrawSplit) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{20}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *WithdrawSplit) GetGroup() uint32 {
@@ -1646,7 +1699,7 @@ type Tables struct {
 
 func (x *Tables) Reset() {
 	*x = Tables{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[21]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1658,7 +1711,7 @@ func (x *Tables) String() string {
 func (*Tables) ProtoMessage() {}
 
 func (x *Tables) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[21]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1671,7 +1724,7 @@ func (x *Tables) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tables.ProtoReflect.Descriptor instead.
 func (*Tables) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{21}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Tables) GetTime() int64 {
@@ -1729,7 +1782,7 @@ type Topic struct {
 
 func (x *Topic) Reset() {
 	*x = Topic{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[22]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1741,7 +1794,7 @@ func (x *Topic) String() string {
 func (*Topic) ProtoMessage() {}
 
 func (x *Topic) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[22]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1754,7 +1807,7 @@ func (x *Topic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topic.ProtoReflect.Descriptor instead.
 func (*Topic) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{22}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Topic) GetId() []byte {
@@ -1798,7 +1851,7 @@ type Partition struct {
 
 func (x *Partition) Reset() {
 	*x = Partition{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[23]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1810,7 +1863,7 @@ func (x *Partition) String() string {
 func (*Partition) ProtoMessage() {}
 
 func (x *Partition) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[23]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1823,7 +1876,7 @@ func (x *Partition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Partition.ProtoReflect.Descriptor instead.
 func (*Partition) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{23}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Partition) GetId() uint64 {
@@ -1865,7 +1918,7 @@ type Copied struct {
 
 func (x *Copied) Reset() {
 	*x = Copied{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[24]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1877,7 +1930,7 @@ func (x *Copied) String() string {
 func (*Copied) ProtoMessage() {}
 
 func (x *Copied) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[24]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1890,7 +1943,7 @@ func (x *Copied) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Copied.ProtoReflect.Descriptor instead.
 func (*Copied) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{24}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Copied) GetEnd() uint64 {
@@ -1919,7 +1972,7 @@ type PartitionTracking struct {
 
 func (x *PartitionTracking) Reset() {
 	*x = PartitionTracking{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[25]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1931,7 +1984,7 @@ func (x *PartitionTracking) String() string {
 func (*PartitionTracking) ProtoMessage() {}
 
 func (x *PartitionTracking) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[25]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1944,7 +1997,7 @@ func (x *PartitionTracking) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionTracking.ProtoReflect.Descriptor instead.
 func (*PartitionTracking) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{25}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *PartitionTracking) GetPrioritized() uint64 {
@@ -1985,7 +2038,7 @@ type ShareGroup struct {
 
 func (x *ShareGroup) Reset() {
 	*x = ShareGroup{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[26]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1997,7 +2050,7 @@ func (x *ShareGroup) String() string {
 func (*ShareGroup) ProtoMessage() {}
 
 func (x *ShareGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[26]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2010,7 +2063,7 @@ func (x *ShareGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareGroup.ProtoReflect.Descriptor instead.
 func (*ShareGroup) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{26}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ShareGroup) GetId() uint64 {
@@ -2081,7 +2134,7 @@ type TTLSpan struct {
 
 func (x *TTLSpan) Reset() {
 	*x = TTLSpan{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[27]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2093,7 +2146,7 @@ func (x *TTLSpan) String() string {
 func (*TTLSpan) ProtoMessage() {}
 
 func (x *TTLSpan) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[27]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2106,7 +2159,7 @@ func (x *TTLSpan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TTLSpan.ProtoReflect.Descriptor instead.
 func (*TTLSpan) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{27}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *TTLSpan) GetPartition() uint64 {
@@ -2142,7 +2195,7 @@ type WriteMarkers struct {
 
 func (x *WriteMarkers) Reset() {
 	*x = WriteMarkers{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[28]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2154,7 +2207,7 @@ func (x *WriteMarkers) String() string {
 func (*WriteMarkers) ProtoMessage() {}
 
 func (x *WriteMarkers) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[28]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2167,7 +2220,7 @@ func (x *WriteMarkers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteMarkers.ProtoReflect.Descriptor instead.
 func (*WriteMarkers) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{28}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *WriteMarkers) GetTargets() []*WriteMarkers_Target {
@@ -2195,7 +2248,7 @@ type Forwarded struct {
 
 func (x *Forwarded) Reset() {
 	*x = Forwarded{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[29]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2207,7 +2260,7 @@ func (x *Forwarded) String() string {
 func (*Forwarded) ProtoMessage() {}
 
 func (x *Forwarded) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[29]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2220,7 +2273,7 @@ func (x *Forwarded) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forwarded.ProtoReflect.Descriptor instead.
 func (*Forwarded) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{29}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Forwarded) GetPartition() uint64 {
@@ -2250,7 +2303,7 @@ type ForgetProducers struct {
 
 func (x *ForgetProducers) Reset() {
 	*x = ForgetProducers{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[30]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2262,7 +2315,7 @@ func (x *ForgetProducers) String() string {
 func (*ForgetProducers) ProtoMessage() {}
 
 func (x *ForgetProducers) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[30]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2275,7 +2328,7 @@ func (x *ForgetProducers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetProducers.ProtoReflect.Descriptor instead.
 func (*ForgetProducers) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{30}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ForgetProducers) GetPartitions() []uint64 {
@@ -2314,7 +2367,7 @@ type Copy struct {
 
 func (x *Copy) Reset() {
 	*x = Copy{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[31]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2326,7 +2379,7 @@ func (x *Copy) String() string {
 func (*Copy) ProtoMessage() {}
 
 func (x *Copy) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[31]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2339,7 +2392,7 @@ func (x *Copy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Copy.ProtoReflect.Descriptor instead.
 func (*Copy) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{31}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Copy) GetPartition() uint64 {
@@ -2388,7 +2441,7 @@ type CreateShareGroup_Start struct {
 
 func (x *CreateShareGroup_Start) Reset() {
 	*x = CreateShareGroup_Start{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[32]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2400,7 +2453,7 @@ func (x *CreateShareGroup_Start) String() string {
 func (*CreateShareGroup_Start) ProtoMessage() {}
 
 func (x *CreateShareGroup_Start) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[32]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2440,7 +2493,7 @@ type Mark_End struct {
 
 func (x *Mark_End) Reset() {
 	*x = Mark_End{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[33]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2452,7 +2505,7 @@ func (x *Mark_End) String() string {
 func (*Mark_End) ProtoMessage() {}
 
 func (x *Mark_End) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[33]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2491,7 +2544,7 @@ type Mark_Holders struct {
 
 func (x *Mark_Holders) Reset() {
 	*x = Mark_Holders{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[34]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2503,7 +2556,7 @@ func (x *Mark_Holders) String() string {
 func (*Mark_Holders) ProtoMessage() {}
 
 func (x *Mark_Holders) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[34]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2538,7 +2591,7 @@ type Merge_Loss struct {
 
 func (x *Merge_Loss) Reset() {
 	*x = Merge_Loss{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[35]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2550,7 +2603,7 @@ func (x *Merge_Loss) String() string {
 func (*Merge_Loss) ProtoMessage() {}
 
 func (x *Merge_Loss) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[35]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2598,7 +2651,7 @@ type Split_Topic struct {
 
 func (x *Split_Topic) Reset() {
 	*x = Split_Topic{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[36]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2610,7 +2663,7 @@ func (x *Split_Topic) String() string {
 func (*Split_Topic) ProtoMessage() {}
 
 func (x *Split_Topic) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[36]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2623,7 +2676,7 @@ func (x *Split_Topic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Split_Topic.ProtoReflect.Descriptor instead.
 func (*Split_Topic) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{19, 0}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{20, 0}
 }
 
 func (x *Split_Topic) GetId() []byte {
@@ -2661,7 +2714,7 @@ type Split_Keys struct {
 
 func (x *Split_Keys) Reset() {
 	*x = Split_Keys{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[37]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2673,7 +2726,7 @@ func (x *Split_Keys) String() string {
 func (*Split_Keys) ProtoMessage() {}
 
 func (x *Split_Keys) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[37]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2686,7 +2739,7 @@ func (x *Split_Keys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Split_Keys.ProtoReflect.Descriptor instead.
 func (*Split_Keys) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{19, 1}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{20, 1}
 }
 
 func (x *Split_Keys) GetPrefix() []byte {
@@ -2734,7 +2787,7 @@ type Split_Member struct {
 
 func (x *Split_Member) Reset() {
 	*x = Split_Member{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[38]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2746,7 +2799,7 @@ func (x *Split_Member) String() string {
 func (*Split_Member) ProtoMessage() {}
 
 func (x *Split_Member) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[38]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2759,7 +2812,7 @@ func (x *Split_Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Split_Member.ProtoReflect.Descriptor instead.
 func (*Split_Member) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{19, 2}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{20, 2}
 }
 
 func (x *Split_Member) GetId() []byte {
@@ -2787,7 +2840,7 @@ type WriteMarkers_Target struct {
 
 func (x *WriteMarkers_Target) Reset() {
 	*x = WriteMarkers_Target{}
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[39]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2799,7 +2852,7 @@ func (x *WriteMarkers_Target) String() string {
 func (*WriteMarkers_Target) ProtoMessage() {}
 
 func (x *WriteMarkers_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[39]
+	mi := &file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2812,7 +2865,7 @@ func (x *WriteMarkers_Target) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteMarkers_Target.ProtoReflect.Descriptor instead.
 func (*WriteMarkers_Target) Descriptor() ([]byte, []int) {
-	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{28, 0}
+	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP(), []int{29, 0}
 }
 
 func (x *WriteMarkers_Target) GetPartition() uint64 {
@@ -2951,14 +3004,17 @@ const file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc = "" +
 	"\tpartition\x18\x01 \x01(\x04R\tpartition\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x04R\x06offset\x1a'\n" +
 	"\aHolders\x12\x1c\n" +
-	"\tprocesses\x18\x01 \x03(\rR\tprocesses\"\xaa\x01\n" +
+	"\tprocesses\x18\x01 \x03(\rR\tprocesses\"\xc5\x01\n" +
 	"\x05Merge\x12\x1a\n" +
 	"\bsegments\x18\x01 \x03(\x04R\bsegments\x121\n" +
-	"\x06losses\x18\x02 \x03(\v2\x19.trivium.store.Merge.LossR\x06losses\x1aR\n" +
+	"\x06losses\x18\x02 \x03(\v2\x19.trivium.store.Merge.LossR\x06losses\x12\x19\n" +
+	"\bomit_all\x18\x03 \x01(\bR\aomitAll\x1aR\n" +
 	"\x04Loss\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\x04R\tpartition\x12\x16\n" +
 	"\x06ranges\x18\x02 \x03(\x04R\x06ranges\x12\x14\n" +
-	"\x05pages\x18\x03 \x03(\rR\x05pages\"m\n" +
+	"\x05pages\x18\x03 \x03(\rR\x05pages\"#\n" +
+	"\vCancelMerge\x12\x14\n" +
+	"\x05index\x18\x01 \x01(\x04R\x05index\"m\n" +
 	"\tAddRemote\x12\x18\n" +
 	"\asegment\x18\x01 \x01(\x04R\asegment\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\x03R\x04size\x12\x1a\n" +
@@ -3090,7 +3146,7 @@ func file_kernel_datagroup_store_internal_storepb_store_proto_rawDescGZIP() []by
 	return file_kernel_datagroup_store_internal_storepb_store_proto_rawDescData
 }
 
-var file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
+var file_kernel_datagroup_store_internal_storepb_store_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
 var file_kernel_datagroup_store_internal_storepb_store_proto_goTypes = []any{
 	(*Retention)(nil),              // 0: trivium.store.Retention
 	(*Compaction)(nil),             // 1: trivium.store.Compaction
@@ -3106,32 +3162,33 @@ var file_kernel_datagroup_store_internal_storepb_store_proto_goTypes = []any{
 	(*SetLimits)(nil),              // 11: trivium.store.SetLimits
 	(*Mark)(nil),                   // 12: trivium.store.Mark
 	(*Merge)(nil),                  // 13: trivium.store.Merge
-	(*AddRemote)(nil),              // 14: trivium.store.AddRemote
-	(*ForgetRemote)(nil),           // 15: trivium.store.ForgetRemote
-	(*Compact)(nil),                // 16: trivium.store.Compact
-	(*FenceSession)(nil),           // 17: trivium.store.FenceSession
-	(*ForgetSession)(nil),          // 18: trivium.store.ForgetSession
-	(*Split)(nil),                  // 19: trivium.store.Split
-	(*WithdrawSplit)(nil),          // 20: trivium.store.WithdrawSplit
-	(*Tables)(nil),                 // 21: trivium.store.Tables
-	(*Topic)(nil),                  // 22: trivium.store.Topic
-	(*Partition)(nil),              // 23: trivium.store.Partition
-	(*Copied)(nil),                 // 24: trivium.store.Copied
-	(*PartitionTracking)(nil),      // 25: trivium.store.PartitionTracking
-	(*ShareGroup)(nil),             // 26: trivium.store.ShareGroup
-	(*TTLSpan)(nil),                // 27: trivium.store.TTLSpan
-	(*WriteMarkers)(nil),           // 28: trivium.store.WriteMarkers
-	(*Forwarded)(nil),              // 29: trivium.store.Forwarded
-	(*ForgetProducers)(nil),        // 30: trivium.store.ForgetProducers
-	(*Copy)(nil),                   // 31: trivium.store.Copy
-	(*CreateShareGroup_Start)(nil), // 32: trivium.store.CreateShareGroup.Start
-	(*Mark_End)(nil),               // 33: trivium.store.Mark.End
-	(*Mark_Holders)(nil),           // 34: trivium.store.Mark.Holders
-	(*Merge_Loss)(nil),             // 35: trivium.store.Merge.Loss
-	(*Split_Topic)(nil),            // 36: trivium.store.Split.Topic
-	(*Split_Keys)(nil),             // 37: trivium.store.Split.Keys
-	(*Split_Member)(nil),           // 38: trivium.store.Split.Member
-	(*WriteMarkers_Target)(nil),    // 39: trivium.store.WriteMarkers.Target
+	(*CancelMerge)(nil),            // 14: trivium.store.CancelMerge
+	(*AddRemote)(nil),              // 15: trivium.store.AddRemote
+	(*ForgetRemote)(nil),           // 16: trivium.store.ForgetRemote
+	(*Compact)(nil),                // 17: trivium.store.Compact
+	(*FenceSession)(nil),           // 18: trivium.store.FenceSession
+	(*ForgetSession)(nil),          // 19: trivium.store.ForgetSession
+	(*Split)(nil),                  // 20: trivium.store.Split
+	(*WithdrawSplit)(nil),          // 21: trivium.store.WithdrawSplit
+	(*Tables)(nil),                 // 22: trivium.store.Tables
+	(*Topic)(nil),                  // 23: trivium.store.Topic
+	(*Partition)(nil),              // 24: trivium.store.Partition
+	(*Copied)(nil),                 // 25: trivium.store.Copied
+	(*PartitionTracking)(nil),      // 26: trivium.store.PartitionTracking
+	(*ShareGroup)(nil),             // 27: trivium.store.ShareGroup
+	(*TTLSpan)(nil),                // 28: trivium.store.TTLSpan
+	(*WriteMarkers)(nil),           // 29: trivium.store.WriteMarkers
+	(*Forwarded)(nil),              // 30: trivium.store.Forwarded
+	(*ForgetProducers)(nil),        // 31: trivium.store.ForgetProducers
+	(*Copy)(nil),                   // 32: trivium.store.Copy
+	(*CreateShareGroup_Start)(nil), // 33: trivium.store.CreateShareGroup.Start
+	(*Mark_End)(nil),               // 34: trivium.store.Mark.End
+	(*Mark_Holders)(nil),           // 35: trivium.store.Mark.Holders
+	(*Merge_Loss)(nil),             // 36: trivium.store.Merge.Loss
+	(*Split_Topic)(nil),            // 37: trivium.store.Split.Topic
+	(*Split_Keys)(nil),             // 38: trivium.store.Split.Keys
+	(*Split_Member)(nil),           // 39: trivium.store.Split.Member
+	(*WriteMarkers_Target)(nil),    // 40: trivium.store.WriteMarkers.Target
 }
 var file_kernel_datagroup_store_internal_storepb_store_proto_depIdxs = []int32{
 	1,  // 0: trivium.store.Retention.compaction:type_name -> trivium.store.Compaction
@@ -3140,20 +3197,20 @@ var file_kernel_datagroup_store_internal_storepb_store_proto_depIdxs = []int32{
 	3,  // 3: trivium.store.CreatePartitions.partitions:type_name -> trivium.store.PartitionSpec
 	0,  // 4: trivium.store.SetRetention.retention:type_name -> trivium.store.Retention
 	4,  // 5: trivium.store.CreateShareGroup.spec:type_name -> trivium.store.ShareGroupSpec
-	32, // 6: trivium.store.CreateShareGroup.starts:type_name -> trivium.store.CreateShareGroup.Start
+	33, // 6: trivium.store.CreateShareGroup.starts:type_name -> trivium.store.CreateShareGroup.Start
 	2,  // 7: trivium.store.SetLimits.limits:type_name -> trivium.store.Limits
-	33, // 8: trivium.store.Mark.ends:type_name -> trivium.store.Mark.End
-	34, // 9: trivium.store.Mark.holders:type_name -> trivium.store.Mark.Holders
-	35, // 10: trivium.store.Merge.losses:type_name -> trivium.store.Merge.Loss
-	38, // 11: trivium.store.Split.members:type_name -> trivium.store.Split.Member
-	36, // 12: trivium.store.Split.topics:type_name -> trivium.store.Split.Topic
-	37, // 13: trivium.store.Split.keys:type_name -> trivium.store.Split.Keys
+	34, // 8: trivium.store.Mark.ends:type_name -> trivium.store.Mark.End
+	35, // 9: trivium.store.Mark.holders:type_name -> trivium.store.Mark.Holders
+	36, // 10: trivium.store.Merge.losses:type_name -> trivium.store.Merge.Loss
+	39, // 11: trivium.store.Split.members:type_name -> trivium.store.Split.Member
+	37, // 12: trivium.store.Split.topics:type_name -> trivium.store.Split.Topic
+	38, // 13: trivium.store.Split.keys:type_name -> trivium.store.Split.Keys
 	3,  // 14: trivium.store.Partition.spec:type_name -> trivium.store.PartitionSpec
-	25, // 15: trivium.store.Partition.tracking:type_name -> trivium.store.PartitionTracking
-	24, // 16: trivium.store.Partition.copied:type_name -> trivium.store.Copied
+	26, // 15: trivium.store.Partition.tracking:type_name -> trivium.store.PartitionTracking
+	25, // 16: trivium.store.Partition.copied:type_name -> trivium.store.Copied
 	4,  // 17: trivium.store.ShareGroup.spec:type_name -> trivium.store.ShareGroupSpec
-	27, // 18: trivium.store.ShareGroup.ttl_history:type_name -> trivium.store.TTLSpan
-	39, // 19: trivium.store.WriteMarkers.targets:type_name -> trivium.store.WriteMarkers.Target
+	28, // 18: trivium.store.ShareGroup.ttl_history:type_name -> trivium.store.TTLSpan
+	40, // 19: trivium.store.WriteMarkers.targets:type_name -> trivium.store.WriteMarkers.Target
 	20, // [20:20] is the sub-list for method output_type
 	20, // [20:20] is the sub-list for method input_type
 	20, // [20:20] is the sub-list for extension type_name
@@ -3173,7 +3230,7 @@ func file_kernel_datagroup_store_internal_storepb_store_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc), len(file_kernel_datagroup_store_internal_storepb_store_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   40,
+			NumMessages:   41,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

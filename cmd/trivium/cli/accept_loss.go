@@ -1,0 +1,63 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+
+	"github.com/spf13/cobra"
+)
+
+// lostRecords is the API's description of the records of one partition in a lost segment.
+type lostRecords struct {
+	Object, VHost, Topic string
+
+	Partition int32
+	First     int64 `json:"first_offset"`
+	Last      int64 `json:"last_offset"`
+	Messages  int64
+}
+
+func (l lostRecords) String() string {
+	if l.Messages == 0 {
+		return fmt.Sprintf("no known messages, in %s", cell(l.Object))
+	}
+	return fmt.Sprintf("%d messages of %s (tenant %s, partition %d, offsets %d to %d), in %s",
+		l.Messages, cell(l.Topic), cell(l.VHost), l.Partition, l.First, l.Last, cell(l.Object))
+}
+
+var lossColumns = []column{
+	{"tenant", "vhost"}, {"topic", "topic"}, {"partition", "partition"}, {"first", "first_offset"}, {"last", "last_offset"},
+	{"messages", "messages"}, {"segment", "object"}, {"cause", "cause"},
+}
+
+func (a *app) acceptLossCommand() *cobra.Command {
+	var yes bool
+	cmd := a.verb("accept-loss", "List the messages that cannot be read, or give them up so that their readers continue", 0, 0, func(c *client, _ []string) error {
+		if !yes {
+			return a.listLosses(c)
+		}
+
+		var rows rawList
+		if err := c.doWithProgress(http.MethodPost, "losses/accept", nil, &rows, newProgress("rewriting", mebibytes)); err != nil {
+			return err
+		}
+		return a.print(rows, lossColumns)
+	})
+	cmd.Long = "Lists the messages of which no replica and no bucket has a readable copy, and fails if there are any.\n" +
+		"With --yes it gives them up on all replicas, which cannot be undone."
+	cmd.Flags().BoolVar(&yes, "yes", false, "give the listed messages up")
+	return cmd
+}
+
+// listLosses prints what accept-loss would give up.
+func (a *app) listLosses(c *client) error {
+	var rows rawList
+	if err := c.get("losses", &rows); err != nil {
+		return err
+	}
+	if err := a.print(rows, lossColumns); err != nil || len(rows) == 0 {
+		return err
+	}
+	return errors.New("nothing was changed; readers wait until these messages can be read, or you give them up with --yes, which cannot be undone")
+}

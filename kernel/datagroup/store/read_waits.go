@@ -1,0 +1,94 @@
+package store
+
+import (
+	"github.com/trivium-mq/trivium/sharegroup"
+	"github.com/trivium-mq/trivium/storage/log"
+)
+
+// readWaits resumes the share groups of a shard whose records cannot be read: when a load from the
+// object store has ended, and otherwise at the next tick. The shard itself never waits. It owns its readWaits, whose zero value is empty.
+type readWaits struct {
+	topics map[<-chan struct{}]map[*topic]struct{} // by log.PendingError.Ready, which may be nil
+}
+
+// readWait is why a stalled share group waits.
+type readWait uint8
+
+const (
+	readNone    readWait = iota
+	readLoading          // the records will be there soon, so a pull waits for them
+	readFailing
+)
+
+// awaitReadable reports whether a read failed because its records cannot be read now. If so,
+// the share groups of the partition run again when the read can be repeated.
+func (p *partition) awaitReadable(err error) bool {
+	pending := log.AsPending(err)
+	if pending != nil {
+		p.topic.shard.readWaits.add(p.topic, pending.Ready)
+	}
+	return pending != nil
+}
+
+// stallForRead is awaitReadable for a read that delivery depends on. It stalls the group.
+func (sg *shareGroup) stallForRead(w *window, err error) bool {
+	if !w.part.awaitReadable(err) {
+		return false
+	}
+	sg.readWait = readLoading
+	if log.AsPending(err).Err != nil {
+		sg.readWait = readFailing
+	}
+	sg.topic.shard.stall(sg)
+	return true
+}
+
+// requeueOutcome returns the outcome for assigned records that are not delivered after all. A wait for
+// unreadable records must not mark them as redelivered.
+func (sg *shareGroup) requeueOutcome() sharegroup.Outcome {
+	if sg.readFailed && sg.readWait != readNone {
+		return sharegroup.Cancel
+	}
+	return sharegroup.Release
+}
+
+func (r *readWaits) add(t *topic, ready <-chan struct{}) {
+	if r.topics == nil {
+		r.topics = make(map[<-chan struct{}]map[*topic]struct{})
+	}
+	if r.topics[ready] == nil {
+		r.topics[ready] = make(map[*topic]struct{})
+		if ready != nil {
+			go func() {
+				<-ready
+				t.shard.ask(func() { r.resume(ready) })
+			}()
+		}
+	}
+	r.topics[ready][t] = struct{}{}
+}
+
+func (r *readWaits) resume(ready <-chan struct{}) {
+	topics := r.topics[ready]
+	delete(r.topics, ready)
+	for t := range topics {
+		for _, sg := range t.state.shares {
+			if sg.readWait != readNone {
+				sg.readWait = readNone
+				sg.readFailed = false
+			}
+			sg.postponed = false
+			if sg.group == nil {
+				continue
+			}
+
+			if sg.measuring() {
+				for _, w := range sg.windows {
+					w.ForgetSizes()
+				}
+			}
+			t.shard.queue(sg)
+			t.shard.retry(sg)
+		}
+	}
+}

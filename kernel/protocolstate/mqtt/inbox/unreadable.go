@@ -1,0 +1,210 @@
+package inbox
+
+import (
+	"cmp"
+	"encoding/binary"
+	"slices"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
+	"github.com/trivium-mq/trivium/storage/log"
+)
+
+// The indexer serves all sessions of a tenant, and does not know which of them want a record that it cannot
+// read. It therefore waits only briefly, and then passes the range. When the records can be read again, they
+// are appended to the log once more, because lists and cursors only move forward.
+//
+// The invariants are:
+//
+//   - A range is stored before the indexer passes it, and its records are neither trimmed nor compacted away
+//     while it is stored.
+//   - No indexer reads a stored range. It shrinks only once the watermark is beyond it, so none ever will.
+//   - A record leaves its range in the log entry that appends it again.
+
+// readPatience is how long the indexer waits for an unreadable record, which keeps the order if another replica
+// or a second read restores it.
+const readPatience = 3 * time.Second
+
+var errUnreadable = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "some messages of MQTT sessions cannot be read"}
+
+// loadPassed reads the stored ranges.
+func (b *box) loadPassed() error {
+	var passed []kernel.OffsetRange
+	err := b.store.Iterate(b.keys.allPassed(), func(key, value []byte) error {
+		d := decoder{rest: value}
+		passed = append(passed, kernel.OffsetRange{First: d.int(), Last: int64(binary.BigEndian.Uint64(key[len(key)-8:]))})
+		return d.err
+	})
+
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.passed = passed
+	return err
+}
+
+// passedWrite returns the write that stores a range, or deletes it if it is empty.
+func (b *box) passedWrite(r kernel.OffsetRange) kernel.KV {
+	write := kernel.KV{Key: b.keys.passed(r.Last)}
+	if r.First <= r.Last {
+		write.Value = appendInts(nil, r.First)
+	}
+	return write
+}
+
+// skipPassed moves the cursor past a range that an earlier indexer has passed, if it has reached one, and reports
+// whether it did. v is the result of the last read, and may be nil.
+func (ix *indexer) skipPassed(cursor store.Cursor, v *kernel.View) bool {
+	at := cursor.Offset()
+	if v != nil {
+		at = v.Offset
+	}
+
+	ix.earlier = slices.DeleteFunc(ix.earlier, func(r kernel.OffsetRange) bool { return r.Last < at })
+	if len(ix.earlier) == 0 || at < ix.earlier[0].First {
+		return false
+	}
+	cursor.SeekTo(ix.earlier[0].Last + 1)
+	return true
+}
+
+// passUnreadable moves the cursor past the records that have caused a read error, or returns an error if the
+// indexer must read them again.
+func (ix *indexer) passUnreadable(cursor store.Cursor, cause error) error {
+	offset := cursor.Offset()
+	if undecodable := log.AsDecodeError(cause); undecodable != nil {
+		next := max(undecodable.Last, offset) + 1
+		ix.discard(kernel.DiscardCorrupt, next-offset, "")
+		cursor.SeekTo(next)
+		return nil
+	}
+
+	if ix.failingSince.IsZero() {
+		ix.failingSince = time.Now()
+	}
+	last, known := log.UnreadableEnd(cause, offset)
+	if !known || time.Since(ix.failingSince) < readPatience {
+		return cause
+	}
+	if len(ix.earlier) > 0 {
+		last = min(last, ix.earlier[0].First-1)
+	}
+
+	ix.mu.Lock()
+	defer ix.mu.Unlock()
+	if err := ix.writable(); err != nil {
+		return err
+	}
+
+	r := kernel.OffsetRange{First: offset, Last: last}
+	at, _ := slices.BinarySearchFunc(ix.passed, r, compareRanges)
+	ix.passed = slices.Insert(ix.passed, at, r)
+	if err := ix.commit([]kernel.KV{ix.passedWrite(r)}, nil); err != nil {
+		return err
+	}
+	cursor.SeekTo(last + 1)
+	return nil
+}
+
+func compareRanges(a, b kernel.OffsetRange) int { return cmp.Compare(a.First, b.First) }
+
+// withPassed adds the stored ranges to ascending ranges that do not overlap. The result does not either.
+func (b *box) withPassed(ranges []kernel.OffsetRange) (joined []kernel.OffsetRange) {
+	b.mu.Lock()
+	ranges = append(ranges, b.passed...)
+	b.mu.Unlock()
+
+	slices.SortFunc(ranges, compareRanges)
+	for _, r := range ranges {
+		if n := len(joined); n > 0 && r.First <= joined[n-1].Last {
+			joined[n-1].Last = max(joined[n-1].Last, r.Last)
+		} else {
+			joined = append(joined, r)
+		}
+	}
+	return joined
+}
+
+// returnToPassed appends the records of the stored ranges that can be read now.
+func (b *box) returnToPassed() {
+	b.mu.Lock()
+	ranges := slices.Clone(b.passed)
+	b.mu.Unlock()
+
+	for _, r := range ranges {
+		for r.First <= r.Last && r.Last < b.watermark.Load() && b.ctx.Err() == nil {
+			next := b.appendAgain(r)
+			if next <= r.First {
+				break
+			}
+			r.First = next
+			b.shrinkPassed(r)
+		}
+	}
+}
+
+// shrinkPassed replaces the range with the same last offset in memory.
+func (b *box) shrinkPassed(r kernel.OffsetRange) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	at := slices.IndexFunc(b.passed, func(other kernel.OffsetRange) bool { return other.Last == r.Last })
+	b.passed[at] = r
+	if r.First > r.Last {
+		b.passed = slices.Delete(b.passed, at, at+1)
+	}
+}
+
+// outcomes is the kernel.Completion of up to roundRecords appends.
+type outcomes chan error
+
+func (o outcomes) Completed(_ uint64, res kernel.Result) { o <- res.Err }
+func (o outcomes) Flush()                                {}
+
+// appendAgain appends the first records of a stored range, as far as they can be read, and returns the offset at
+// which the range then begins. If an append fails, it ends the box and returns -1.
+func (b *box) appendAgain(r kernel.OffsetRange) (first int64) {
+	cursor, target := b.partition.Cursor(r.First), b.store.Targets(b.partition.ID())
+	done, sent := make(outcomes, roundRecords), 0
+	for size := 0; sent < roundRecords && size < roundBytes && r.First <= r.Last; sent++ {
+		v, err := cursor.Next()
+		rest, set, record := kernel.OffsetRange{First: r.Last + 1, Last: r.Last}, (*store.TargetSet)(nil), kernel.Record{}
+		undecodable := log.AsDecodeError(err)
+		switch {
+		case undecodable != nil:
+			rest.First = min(max(undecodable.Last, r.First), r.Last) + 1
+			cursor.SeekTo(rest.First)
+			err = nil
+		case err != nil && cursor.Offset() > r.Last:
+			err = nil
+		case v != nil && v.Offset <= r.Last:
+			rest.First, set, record = v.Offset+1, target, v.Record()
+			size += v.Size
+		}
+
+		if err != nil || b.store.AppendWithKV(set, &record, []kernel.KV{b.passedWrite(rest)}, kernel.IdempotencyKey{}, done, 0) != nil {
+			break
+		}
+		if undecodable != nil {
+			b.discard(kernel.DiscardCorrupt, rest.First-r.First, "")
+		}
+		r = rest
+	}
+
+	first = r.First
+	for range sent {
+		if err := <-done; err != nil {
+			b.fail(err)
+			first = -1
+		}
+	}
+	return first
+}
+
+// CheckSplit implements leader.Inboxes. The new group would not return to what the indexer has passed.
+func (ib *Inboxes) CheckSplit(topic kernel.TopicID) error {
+	if slices.ContainsFunc(ib.allBoxes(), func(b *box) bool { return b.topic == topic && b.blocked.Load() }) {
+		return errUnreadable
+	}
+	return ib.leader.Store().Iterate(keysOf(topic).allPassed(), func(_, _ []byte) error { return errUnreadable })
+}

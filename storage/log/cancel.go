@@ -1,0 +1,69 @@
+package log
+
+import (
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/trivium-mq/trivium/storage/vfs"
+)
+
+// Replicas must agree on whether a merge or compaction step has happened. One that cannot write it
+// abandons it, which is a durable promise never to write it. The step is cancelled on all replicas once all
+// voters have abandoned it.
+
+// abandonedSuffix ends the name of the empty file that marks a step as abandoned.
+const abandonedSuffix = ".abandoned"
+
+// Abandon durably records that this replica will not write the plan, also after a restart.
+func (p *Plan) Abandon() error {
+	if p.Abandoned() {
+		return nil
+	}
+
+	name := path.Join(p.log.dir, fmt.Sprintf("%016x%s", p.index, abandonedSuffix))
+	if err := vfs.ReplaceFile(p.log.fs, name, nil); err != nil {
+		return fmt.Errorf("log: abandon merge %d: %w", p.index, err)
+	}
+	p.abandoned = true
+	return nil
+}
+
+// Abandoned reports whether Abandon has been called for the plan's index, in this process or an earlier one.
+func (p *Plan) Abandoned() bool { return p.abandoned || slices.Contains(p.log.abandoned, p.index) }
+
+// readAbandoned finds the marks of Abandon among the directory's entries. It removes those up to the index of the
+// oldest checkpoint, which are never replayed.
+func (l *Log) readAbandoned(names []string, oldest uint64) error {
+	for _, name := range names {
+		stem, marks := strings.CutSuffix(name, abandonedSuffix)
+		index, ok := SegmentID(stem + suffix)
+		switch {
+		case !marks || !ok:
+		case index > oldest:
+			l.abandoned = append(l.abandoned, index)
+		default:
+			if err := l.fs.Remove(path.Join(l.dir, name)); err != nil {
+				return fmt.Errorf("remove the mark of a past merge: %w", err)
+			}
+		}
+	}
+	return nil
+}
+
+// Cancel prevents the installation of the merge or compaction step at a log index. The caller of Write must
+// then pass its plan to AbortMerge. Cancel returns false if it is too late: the log has installed the step,
+// or was opened from the manifest of a log that has. Writer only.
+func (l *Log) Cancel(index uint64) bool {
+	for _, p := range l.plans {
+		if p.index == index && p.merge {
+			p.cancelled.Store(true)
+			return true
+		}
+	}
+	return l.aborted >= index
+}
+
+// Cancelled reports whether Cancel has been called for the plan. It is safe for concurrent use.
+func (p *Plan) Cancelled() bool { return p.cancelled.Load() }
