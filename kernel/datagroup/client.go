@@ -49,6 +49,7 @@ type Client struct {
 	cfg     Config
 	id      uint64
 	process atomic.Uint32 // this node's kernel.ProcessID, or 0
+	streams atomic.Uint64 // the number of its latest consumer stream
 	ctx     context.Context
 	cancel  context.CancelFunc
 	// leaderWait is how long appends and joins wait for a leader.

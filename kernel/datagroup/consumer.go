@@ -3,6 +3,7 @@ package datagroup
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -14,7 +15,7 @@ import (
 
 // A client's consumer must survive a change of the leader, but a leader logs neither who holds a
 // record nor how much credit a consumer has. The consumer's own node therefore keeps that state, and
-// gives it to each new leader. DESIGN.md follows a delivery and its ack through such a change.
+// gives it to each new leader, or to the same one after a broken stream. DESIGN.md follows a delivery and its ack through such a change.
 //
 // Towards its leader, a consumer is in one of three states:
 //
@@ -74,7 +75,7 @@ type consumer struct {
 	attachment *attachment
 
 	// lastLink leads to the leader that the consumer joined last, and is where the roster counts it.
-	// It outlives the attachment, so that a rejoin can tell whether the leader has changed. It is nil
+	// It outlives the attachment, so that the leader can tell that the consumer has yet to rejoin. It is nil
 	// before the first join, and once the consumer needs no leader.
 	lastLink *link
 
@@ -127,6 +128,7 @@ func (g *group) Join(ctx context.Context, req *JoinRequest, to kernel.Receiver) 
 func (g *group) newConsumer(req *JoinRequest, to kernel.Receiver) *consumer {
 	c := &consumer{group: g, to: to, req: *req, auto: req.Options.AutoSettle, exclusive: req.Options.Exclusive, inbox: req.IsInbox()}
 	c.qos2Methods.caller = c
+	c.req.ID = rand.Uint64()
 	return c
 }
 
@@ -232,10 +234,7 @@ func (c *consumer) request(l *link) JoinRequest {
 		return req
 	}
 
-	req.Rejoin = NewLeader
-	if c.lastLink.leader == l.leader {
-		req.Rejoin = SameLeader
-	}
+	req.Rejoin = LaterJoin
 	req.Held = c.ledger.claims(c.calls.repeatedBinds())
 	o := &req.Options
 	o.Since = c.since
@@ -332,9 +331,12 @@ func (c *consumer) unregisterIfDone() {
 // for records. The caller holds mu.
 func (c *consumer) replays() bool { return c.resume != nil }
 
-// keepsLedger reports whether the consumer claims its records at the next leader. A replay holds none,
-// and an in-memory group has no next leader. The caller holds mu.
-func (c *consumer) keepsLedger() bool { return !c.replays() && !c.group.loc.IsProcess() }
+// keepsLedger reports whether the consumer claims its records when it joins again. A replay holds none,
+// and an in-memory group has no next leader, so only a broken stream makes its consumers join again. The caller holds mu.
+func (c *consumer) keepsLedger() bool {
+	needsNoStream := c.group.loc.IsProcess() && c.lastLink != nil && c.lastLink.stream == 0
+	return !c.replays() && !needsNoStream
+}
 
 // detach ends the attachment and reports whether it was the consumer's current one. No delivery
 // follows.

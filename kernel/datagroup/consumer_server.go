@@ -22,8 +22,8 @@ type consumerServer struct {
 	cancel  context.CancelFunc
 	wake    chan struct{}
 	process atomic.Uint32  // of the client
-	joined  sync.WaitGroup // consumers that have not been abandoned
-	done    chan struct{}  // closed when the stream has ended and all consumers have left
+	joined  sync.WaitGroup // consumers that have not been abandoned or suspended
+	done    chan struct{}  // closed when the stream has ended and all consumers have left or are suspended
 	paused  bool           // the client has confirmed a pause; guarded by server.mu
 
 	mu        sync.Mutex
@@ -52,11 +52,11 @@ func (s *server) Consume(stream datagrouppb.Streams_ConsumeServer) error {
 		c.setPaused(true)
 	}
 	s.mu.Unlock()
-	if previous != nil { // its consumers would exclude their successors and keep their records
+	if previous != nil { // its consumers must be suspended before their successors join
 		previous.cancel()
 		<-previous.done
 	}
-	go c.watch(hello.Client)
+	go c.watch(hello.Client, hello.Stream)
 	if err := stream.Send(&datagrouppb.ConsumerEvents{Leader: s.link.leader, Epoch: s.link.recoveryEpoch}); err != nil {
 		return err
 	}
@@ -80,9 +80,9 @@ func (s *server) Consume(stream datagrouppb.Streams_ConsumeServer) error {
 	}
 }
 
-// watch abandons the consumers when the stream or the client's process ends. It runs beside the
-// sender, which blocks while the client is unresponsive.
-func (c *consumerServer) watch(client uint64) {
+// watch suspends the consumers when the stream or the client's process ends, and abandons those that do not
+// join again. It runs beside the sender, which blocks while the client is unresponsive.
+func (c *consumerServer) watch(client, stream uint64) {
 	s := c.server
 	for c.ctx.Err() == nil {
 		changed := s.router.Changed()
@@ -103,17 +103,29 @@ func (c *consumerServer) watch(client uint64) {
 	c.mu.Unlock()
 
 	for _, c := range consumers {
-		go c.forget()
+		go c.suspend()
 	}
 	c.joined.Wait()
 	close(c.done)
 
 	s.mu.Lock()
-	defer s.mu.Unlock()
-
 	if s.consumerServers[client] == c {
 		delete(s.consumerServers, client)
 		s.changed.Broadcast()
+	}
+	s.mu.Unlock()
+
+	var suspended []Suspender
+	for _, served := range consumers {
+		if inner, ok := served.inner.(Suspender); ok {
+			suspended = append(suspended, inner)
+		}
+	}
+	if len(suspended) > 0 {
+		s.awaitClaims(kernel.ProcessID(c.process.Load()), stream)
+	}
+	for _, inner := range suspended {
+		go inner.Abandon()
 	}
 }
 
@@ -365,6 +377,20 @@ func (c *servedConsumer) forget() {
 	c.joining.Lock()
 	defer c.joining.Unlock()
 	if c.inner != nil {
+		abandon(c.inner)
+	}
+}
+
+// suspend is forget for a stream that has ended. Only the consumers that compete for records need to wait
+// for their node.
+func (c *servedConsumer) suspend() {
+	defer c.stream.joined.Done()
+	c.joining.Lock()
+	defer c.joining.Unlock()
+
+	if inner, ok := c.inner.(Suspender); ok {
+		inner.Suspend()
+	} else if c.inner != nil {
 		abandon(c.inner)
 	}
 }

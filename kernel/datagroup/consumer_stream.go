@@ -39,9 +39,10 @@ func (g *group) openConsumers() (*consumerStream, error) {
 	defer time.AfterFunc(openTimeout, cancel).Stop()
 
 	var hello *datagrouppb.ConsumerEvents
+	number := c.streams.Add(1)
 	stream, err := g.streams().Consume(ctx)
 	if err == nil {
-		_ = stream.Send(&datagrouppb.ConsumerRequests{Client: c.id, Process: c.process.Load()}) // Recv gets the cause
+		_ = stream.Send(&datagrouppb.ConsumerRequests{Client: c.id, Process: c.process.Load(), Stream: number}) // Recv gets the cause
 		hello, err = stream.Recv()
 	}
 	if err != nil {
@@ -57,6 +58,7 @@ func (g *group) openConsumers() (*consumerStream, error) {
 	s.link = c.newLink(linked, hello.Leader, s.join, func(ctx context.Context) error {
 		return s.call(ctx, action(0, datagrouppb.ConsumerAction_CONSUMER_ACTION_SYNC_ACKS), nil)
 	})
+	s.link.stream = number
 	s.link.recoveryEpoch = hello.Epoch
 	go s.send(stream, c)
 	go func() {

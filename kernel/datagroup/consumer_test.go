@@ -42,8 +42,8 @@ func TestRejoinWithRemainingCredit(t *testing.T) {
 		q.moveTo(next)
 		c.expect(0, 1, 2, 3)
 		q.awaitCounts(1, 3)
-		if got := q.joined()[1]; got.Rejoin != NewLeader || len(got.Held) != 2 || c.ended != nil {
-			t.Errorf("Rejoin = %v, Held = %v, ended = %v; want NewLeader, two records and nil", got.Rejoin, got.Held, c.ended)
+		if got := q.joined()[1]; got.Rejoin != LaterJoin || len(got.Held) != 2 || c.ended != nil {
+			t.Errorf("Rejoin = %v, Held = %v, ended = %v; want LaterJoin, two records and nil", got.Rejoin, got.Held, c.ended)
 		}
 	})
 }

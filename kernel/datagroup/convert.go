@@ -161,6 +161,7 @@ func encodeJoin(req *JoinRequest) *datagrouppb.ConsumerJoin {
 		SharedPrefetch: o.SharedPrefetch != nil, Pull: o.Pull, Priority: int64(o.Priority), Timeout: int64(o.Timeout),
 		WasActive: o.WasActive, Session: []byte(o.Session), Tag: []byte(o.Tag), OneCopy: o.OneCopy,
 		Channel: int64(o.Channel), Prefetch: int64(o.Prefetch), Rejoin: uint32(req.Rejoin), Since: o.Since, Partitions: req.Partitions,
+		Id: req.ID,
 	}
 
 	if r := o.Replay; r != nil {
@@ -177,7 +178,7 @@ func decodeJoin(msg *datagrouppb.ConsumerJoin) *JoinRequest {
 	req := &JoinRequest{
 		Topic: kernelpb.TopicID(msg.Topic), Group: string(msg.Group), Revision: msg.Revision,
 		Connection: kernel.ConnectionID(msg.Connection), SessionEpoch: msg.Epoch, Held: decodeIDs(msg.Held), Remote: true,
-		Rejoin: Rejoin(msg.Rejoin), Partitions: msg.Partitions,
+		ID: msg.Id, Rejoin: Rejoin(msg.Rejoin), Partitions: msg.Partitions,
 		Options: kernel.ConsumerOptions{
 			AutoSettle: msg.AutoSettle, Exclusive: msg.Exclusive, Pull: msg.Pull, Priority: int(msg.Priority),
 			Timeout: time.Duration(msg.Timeout), WasActive: msg.WasActive, Session: string(msg.Session), OneCopy: msg.OneCopy,

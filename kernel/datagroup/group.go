@@ -11,6 +11,7 @@ package datagroup
 import (
 	"context"
 	"sync/atomic"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 )
@@ -138,6 +139,8 @@ type JoinRequest struct {
 	// SessionEpoch numbers the connection of Options.Session. Joining ends the session's consumers of
 	// earlier epochs in that share group.
 	SessionEpoch uint64
+	// ID is the same in each join of a consumer, and tells it from all others. The Client sets it.
+	ID uint64
 	// Rejoin says whether the consumer has joined before.
 	Rejoin Rejoin
 	// Held lists the records that a consumer that rejoins has received, except those whose acks
@@ -158,9 +161,8 @@ type Rejoin uint8
 
 // The reasons for a join.
 const (
-	FirstJoin  Rejoin = iota
-	NewLeader         // the consumer last joined in an earlier term
-	SameLeader        // the consumer's stream broke, and the leader abandoned it
+	FirstJoin Rejoin = iota
+	LaterJoin        // the consumer has lost its leader, or only the stream to it
 )
 
 // IsInbox reports whether the consumer reads the inbox of Options.Session in the kernel.Inbox
@@ -173,6 +175,19 @@ type Abandoner interface {
 	// Abandon is Leave, except that an auto-delete queue waits for the consumer to return. It
 	// may follow Leave, and then does nothing.
 	Abandon()
+}
+
+// MaxClaimPeriod ends the wait for the claims of a process which neither answers nor ends, for example
+// because the catalog has no quorum. It is shorter than rpc.Timeout so that the requests that wait still succeed.
+const MaxClaimPeriod = 28 * time.Second
+
+// Suspender is a Consumer that can wait for its node, after the stream to that node has ended.
+type Suspender interface {
+	// Suspend ends delivery. The consumer keeps its records and its role, and a join with the same
+	// JoinRequest.ID takes them over.
+	Suspend()
+	// After Suspend, Abandon counts no failed delivery, and does nothing once a join has taken over.
+	Abandoner
 }
 
 // Consumer is one client of a share group. It is safe for concurrent use. Methods that wait

@@ -18,6 +18,7 @@ type joinFunc func(context.Context, *JoinRequest, kernel.Receiver) (Consumer, er
 type link struct {
 	ctx           context.Context
 	leader        uint64 // identifies the leader and its term
+	stream        uint64 // the number of its consumer stream, or 0 for a local term
 	recoveryEpoch uint32 // see Config.RecoveryEpoch
 	join          joinFunc
 	paused        atomic.Bool // a leadership transfer is under way

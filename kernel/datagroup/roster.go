@@ -89,9 +89,42 @@ func (c *Client) AwaitRejoins(ctx context.Context, loc kernel.Location, process 
 	}
 }
 
+// awaitClaims waits until the consumers of an ended stream have joined again or need no leader, their process or
+// the term has ended, or MaxClaimPeriod has passed.
+func (s *server) awaitClaims(process kernel.ProcessID, stream uint64) {
+	ctx, cancel := context.WithTimeout(s.link.ctx, MaxClaimPeriod)
+	defer cancel()
+
+	if process == 0 { // it cannot be asked
+		<-ctx.Done()
+		return
+	}
+	node := datagrouppb.NewStreamsClient(s.router.At(kernel.Location{Process: process}))
+	req := &datagrouppb.AwaitRejoinsRequest{DataGroup: s.location.Group, Process: uint32(s.location.Process), Stream: stream}
+	for retry := (backoff{}); ctx.Err() == nil; retry.wait(ctx, nil, nil) {
+		if _, err := node.AwaitRejoins(ctx, req); err == nil || err == rpc.ErrGone {
+			return
+		}
+	}
+}
+
+// awaitSuccessors waits until no consumer is on the stream with a number or on an earlier one, and reports false if
+// ctx ends first. This node may not have noticed yet that the stream has ended.
+func (g *group) awaitSuccessors(ctx context.Context, stream uint64) bool {
+	return g.consumers.await(ctx, func(l *link) bool { return l.ended() || (l.stream != 0 && l.stream <= stream) })
+}
+
 // AwaitRejoins implements datagrouppb.StreamsServer.
 func (s *server) AwaitRejoins(ctx context.Context, req *datagrouppb.AwaitRejoinsRequest) (*kernelpb.Empty, error) {
-	if !s.client.group(kernel.Location{Group: req.DataGroup}).awaitRejoins(ctx, req.Leader) {
+	g := s.client.group(kernel.Location{Group: req.DataGroup, Process: kernel.ProcessID(req.Process)})
+	var rejoined bool
+	if req.Stream != 0 {
+		rejoined = g.awaitSuccessors(ctx, req.Stream)
+	} else {
+		rejoined = g.awaitRejoins(ctx, req.Leader)
+	}
+
+	if !rejoined {
 		return nil, rpc.ErrNotLeader
 	}
 	return &kernelpb.Empty{}, nil

@@ -15,10 +15,11 @@ const drainTimeout = 2 * time.Second
 
 // server serves a local Group to all nodes for one term.
 type server struct {
-	group  Leader
-	client *Client
-	router *rpc.Router
-	link   *link // of this node's consumers; its context is the term
+	group    Leader
+	location kernel.Location
+	client   *Client
+	router   *rpc.Router
+	link     *link // of this node's consumers; its context is the term
 
 	mu              sync.Mutex
 	admit           context.Context // ends with the term or at a pause
@@ -32,7 +33,7 @@ type server struct {
 
 func newServer(ctx context.Context, g *group, local Leader) *server {
 	s := &server{
-		group: local, client: g.client, router: g.client.cfg.Router, link: g.client.newLink(ctx, rand.Uint64(), local.Join, local.SyncAcks),
+		group: local, location: g.loc, client: g.client, router: g.client.cfg.Router, link: g.client.newLink(ctx, rand.Uint64(), local.Join, local.SyncAcks),
 		appenders: make(map[uint64]*appendServer), consumerServers: make(map[uint64]*consumerServer),
 	}
 	if epoch := g.client.cfg.RecoveryEpoch; epoch != nil {

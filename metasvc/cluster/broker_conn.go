@@ -8,8 +8,8 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/connectivity"
-	"google.golang.org/grpc/keepalive"
 
+	"github.com/trivium-mq/trivium/kernel/kernelpb"
 	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
@@ -146,15 +146,15 @@ func (b *brokerConns) serve(mux *transport.Mux) {
 	b.work.Go(func() { b.accept(mux.Listener(transport.KindTunnel), b.node.serveTunnel) })
 	b.server = serveGRPC(l, rpc.MaxMessage, &clusterpb.Peer_ServiceDesc, peerService{b.node},
 		grpc.UnknownServiceHandler(b.handle), grpc.MaxConcurrentStreams(maxBrokerStreams),
-		// A leader requeues the records of a node's consumers when their stream breaks, so the
-		// connection of a silent node must outlast its process.
-		grpc.KeepaliveParams(keepalive.ServerParameters{Time: keepaliveTime / 2, Timeout: maxNodeTimeout}),
 		grpc.InitialWindowSize(streamWindow), grpc.InitialConnWindowSize(connWindow),
 		grpc.ReadBufferSize(brokerBuffer), grpc.WriteBufferSize(brokerBuffer))
 }
 
 // handle passes a member's call to the handler.
 func (b *brokerConns) handle(srv any, s grpc.ServerStream) error {
+	if method, _ := grpc.MethodFromServerStream(s); method == pingMethod {
+		return s.SendMsg(&kernelpb.Empty{})
+	}
 	if _, err := b.node.memberCaller(s.Context()); err != nil { // it may have been removed since its hello
 		return err
 	}

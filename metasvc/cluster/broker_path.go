@@ -20,7 +20,7 @@ const (
 	// directRetry is the pause between attempts to return to the direct link.
 	directRetry = 2 * time.Second
 	// maxStall is how long a connection may stay without a working path.
-	maxStall = 2 * keepaliveTime
+	maxStall = 20 * time.Second
 )
 
 // pathKeeper keeps this node's connection to another broker on a working path, and on the direct

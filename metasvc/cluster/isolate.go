@@ -9,6 +9,9 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
 )
 
+// settleTime is how long Isolate waits for a data group that is changing its replicas.
+const settleTime = operateTime * 3 / 4
+
 // Isolate splits a topic off into a dedicated data group, unless it is in one, and returns that group once
 // it has a leader. Errors: CodeNotFound, CodePrecondition and CodeInvalid (no effect), CodeUnavailable, and
 // CodeUnknown if the split is still pending after operateTime.
@@ -16,13 +19,13 @@ func (mgr *Manager) Isolate(ctx context.Context, topic kernel.TopicID) (group ui
 	ctx, cancel := context.WithTimeout(ctx, operateTime)
 	defer cancel()
 
-	for {
+	for begun := time.Now(); ; {
 		out, err := mgr.operate(ctx, &clusterpb.Operation{Kind: clusterpb.Operation_ISOLATE, Topic: topic[:]})
 		if err != nil {
 			return 0, err
 		}
 
-		// The pending split may be another one, after which the request is repeated.
+		// The pending split may be another one, or the group may not be settled. The request is then repeated.
 		requested := false
 		done := mgr.await(ctx, func(s *catalog.State) bool {
 			t, ok := s.TopicByID(topic)
@@ -43,7 +46,10 @@ func (mgr *Manager) Isolate(ctx context.Context, topic kernel.TopicID) (group ui
 			return group, nil
 		case requested:
 			return 0, kernel.NewError(kernel.CodePrecondition, "the split was withdrawn; the log of the data group's leader has the reason")
+		case time.Since(begun) > settleTime:
+			return 0, kernel.NewError(kernel.CodeUnavailable, "the topic's data group is changing its replicas; try again when trivium cluster status shows that it is done")
 		}
+		kernel.Sleep(ctx, operatePause)
 	}
 }
 
@@ -56,7 +62,7 @@ func dedicatedGroup(s *catalog.State, t *kernel.Topic) uint32 {
 }
 
 // requestIsolation runs on the catalog leader. It begins the split unless the topic's group has a pending
-// one, and returns the catalog's revision.
+// one or is not settled, and returns the catalog's revision.
 func (mgr *Manager) requestIsolation(ctx context.Context, topic kernel.TopicID) (uint64, error) {
 	mgr.planning.Lock()
 	defer mgr.planning.Unlock()
@@ -78,8 +84,8 @@ func (mgr *Manager) requestIsolation(ctx context.Context, topic kernel.TopicID) 
 		return state.Revision(), nil
 	}
 
-	if err := mgr.checkRoomToSplit(t.Location.Group); err != nil {
-		return 0, err
+	if ready, err := mgr.readyToSplit(t.Location.Group); !ready {
+		return state.Revision(), err
 	}
 
 	split := catalog.Split{Source: t.Location.Group, Group: state.NextDataGroupID(), Topics: []catalog.SplitTopic{{ID: topic}}, Dedicated: true}
@@ -87,8 +93,8 @@ func (mgr *Manager) requestIsolation(ctx context.Context, topic kernel.TopicID) 
 	return res.Revision, err
 }
 
-// checkRoomToSplit returns CodePrecondition if a split of a data group could raise a disk alarm.
-func (mgr *Manager) checkRoomToSplit(group uint32) error {
+// readyToSplit reports whether a data group is settled. The error is CodePrecondition if a split could raise a disk alarm.
+func (mgr *Manager) readyToSplit(group uint32) (bool, error) {
 	v := mgr.view()
 	p := mgr.newPlanner(v, time.Now())
 	for _, g := range p.Groups {
@@ -96,8 +102,9 @@ func (mgr *Manager) checkRoomToSplit(group uint32) error {
 			continue
 		}
 		if id := p.Cramped(g); id != "" {
-			return kernel.NewError(kernel.CodePrecondition, "node %s has no room to split data group %d, which takes up to %d MiB for a while", v.name(id), group, g.Peak()>>20)
+			return false, kernel.NewError(kernel.CodePrecondition, "node %s has no room to split data group %d, which takes up to %d MiB for a while", v.name(id), group, g.Peak()>>20)
 		}
+		return g.Settled(), nil
 	}
-	return nil
+	return false, nil
 }

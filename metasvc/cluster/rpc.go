@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"net"
 	"sync"
 	"time"
@@ -21,10 +22,6 @@ import (
 const (
 	maxMessage = 1 << 20 // bytes
 	maxStreams = 64      // concurrent calls per connection
-	// keepaliveTime is the idle time after which the dialing side sends a ping. The
-	// accepting side times out within the same period, which releases the resources held
-	// for a dead node.
-	keepaliveTime = 10 * time.Second
 )
 
 // handshakeCredentials exposes the identity from a connection's hello to gRPC.
@@ -43,7 +40,10 @@ func (handshakeCredentials) ServerHandshake(c net.Conn) (net.Conn, credentials.A
 	if !ok {
 		return nil, nil, errors.New("cluster: connection has no hello")
 	}
-	return c, caller{in.Hello}, nil
+
+	watched := newWatchedConn(c)
+	go watched.watch(listenerPatience, func() bool { return true })
+	return watched, caller{in.Hello}, nil
 }
 
 func (handshakeCredentials) Info() credentials.ProtocolInfo {
@@ -80,8 +80,7 @@ func serveGRPC(l net.Listener, limit int, desc *grpc.ServiceDesc, impl any, more
 	s := &rpcServer{done: make(chan struct{}), grpc: grpc.NewServer(append([]grpc.ServerOption{
 		grpc.Creds(handshakeCredentials{}), grpc.MaxRecvMsgSize(limit), grpc.MaxSendMsgSize(limit),
 		grpc.MaxHeaderListSize(16 << 10), grpc.ConnectionTimeout(5 * time.Second), grpc.WaitForHandlers(true),
-		grpc.KeepaliveParams(keepalive.ServerParameters{Time: keepaliveTime / 2, Timeout: keepaliveTime / 2}),
-		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: keepaliveTime / 2, PermitWithoutStream: true}),
+		grpc.KeepaliveParams(keepalive.ServerParameters{Time: math.MaxInt64}), // off; see pingInterval
 	}, more...)...)}
 	s.grpc.RegisterService(desc, impl)
 	go func() {
@@ -235,7 +234,8 @@ func newCaller(c net.Conn) (*grpc.ClientConn, error) {
 // newClient creates a gRPC client that uses c and never redials.
 func newClient(c net.Conn, more ...grpc.DialOption) (*grpc.ClientConn, error) {
 	once := make(chan net.Conn, 1)
-	once <- c
+	watched := newWatchedConn(c)
+	once <- watched
 	conn, err := grpc.NewClient("passthrough:///node", append(more,
 		grpc.WithTransportCredentials(handshakeCredentials{}),
 		grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) {
@@ -246,12 +246,12 @@ func newClient(c net.Conn, more ...grpc.DialOption) (*grpc.ClientConn, error) {
 				return nil, errors.New("connection closed")
 			}
 		}),
-		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: keepaliveTime, Timeout: keepaliveTime / 2}),
 		grpc.WithIdleTimeout(0), grpc.WithDisableServiceConfig(), grpc.WithNoProxy(),
 	)...)
 
 	if err == nil {
 		conn.Connect()
+		go watched.watch(dialerPatience, func() bool { return ping(conn) })
 	}
 	return conn, err
 }

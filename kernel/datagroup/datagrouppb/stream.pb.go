@@ -139,9 +139,13 @@ func (QoS2Call_Kind) EnumDescriptor() ([]byte, []int) {
 }
 
 type AwaitRejoinsRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	DataGroup     uint32                 `protobuf:"varint,1,opt,name=data_group,json=dataGroup,proto3" json:"data_group,omitempty"`
-	Leader        uint64                 `protobuf:"fixed64,2,opt,name=leader,proto3" json:"leader,omitempty"` // see ConsumerEvents
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	DataGroup uint32                 `protobuf:"varint,1,opt,name=data_group,json=dataGroup,proto3" json:"data_group,omitempty"`
+	Leader    uint64                 `protobuf:"fixed64,2,opt,name=leader,proto3" json:"leader,omitempty"` // see ConsumerEvents
+	// stream, if not 0, is the number of a consumer stream that has ended. The answer then waits only for the
+	// consumers of that stream and of earlier ones.
+	Stream        uint64 `protobuf:"varint,3,opt,name=stream,proto3" json:"stream,omitempty"`
+	Process       uint32 `protobuf:"varint,4,opt,name=process,proto3" json:"process,omitempty"` // set instead of data_group for an in-memory group
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -186,6 +190,20 @@ func (x *AwaitRejoinsRequest) GetDataGroup() uint32 {
 func (x *AwaitRejoinsRequest) GetLeader() uint64 {
 	if x != nil {
 		return x.Leader
+	}
+	return 0
+}
+
+func (x *AwaitRejoinsRequest) GetStream() uint64 {
+	if x != nil {
+		return x.Stream
+	}
+	return 0
+}
+
+func (x *AwaitRejoinsRequest) GetProcess() uint32 {
+	if x != nil {
+		return x.Process
 	}
 	return 0
 }
@@ -738,6 +756,7 @@ type ConsumerRequests struct {
 	Client        uint64             `protobuf:"fixed64,1,opt,name=client,proto3" json:"client,omitempty"`
 	Process       uint32             `protobuf:"varint,2,opt,name=process,proto3" json:"process,omitempty"` // the stream ends with this process
 	Requests      []*ConsumerRequest `protobuf:"bytes,3,rep,name=requests,proto3" json:"requests,omitempty"`
+	Stream        uint64             `protobuf:"varint,4,opt,name=stream,proto3" json:"stream,omitempty"` // in the first message; the client numbers its streams from 1
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -791,6 +810,13 @@ func (x *ConsumerRequests) GetRequests() []*ConsumerRequest {
 		return x.Requests
 	}
 	return nil
+}
+
+func (x *ConsumerRequests) GetStream() uint64 {
+	if x != nil {
+		return x.Stream
+	}
+	return 0
 }
 
 // ConsumerRequest applies its acks, QoS 2 calls and credit, and then starts its call.
@@ -1277,6 +1303,7 @@ type ConsumerJoin struct {
 	Since          int64                  `protobuf:"varint,20,opt,name=since,proto3" json:"since,omitempty"`
 	OneCopy        bool                   `protobuf:"varint,21,opt,name=one_copy,json=oneCopy,proto3" json:"one_copy,omitempty"`
 	Partitions     []int32                `protobuf:"varint,22,rep,packed,name=partitions,proto3" json:"partitions,omitempty"`
+	Id             uint64                 `protobuf:"fixed64,30,opt,name=id,proto3" json:"id,omitempty"` // the same in each join of a consumer
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1463,6 +1490,13 @@ func (x *ConsumerJoin) GetPartitions() []int32 {
 		return x.Partitions
 	}
 	return nil
+}
+
+func (x *ConsumerJoin) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
 }
 
 type ConsumerReplay struct {
@@ -2012,11 +2046,13 @@ var File_kernel_datagroup_datagrouppb_stream_proto protoreflect.FileDescriptor
 
 const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\n" +
-	")kernel/datagroup/datagrouppb/stream.proto\x12\x11trivium.datagroup\x1a\x1ckernel/kernelpb/kernel.proto\"L\n" +
+	")kernel/datagroup/datagrouppb/stream.proto\x12\x11trivium.datagroup\x1a\x1ckernel/kernelpb/kernel.proto\"~\n" +
 	"\x13AwaitRejoinsRequest\x12\x1d\n" +
 	"\n" +
 	"data_group\x18\x01 \x01(\rR\tdataGroup\x12\x16\n" +
-	"\x06leader\x18\x02 \x01(\x06R\x06leader\"\xa0\x01\n" +
+	"\x06leader\x18\x02 \x01(\x06R\x06leader\x12\x16\n" +
+	"\x06stream\x18\x03 \x01(\x04R\x06stream\x12\x18\n" +
+	"\aprocess\x18\x04 \x01(\rR\aprocess\"\xa0\x01\n" +
 	"\vAppendBatch\x123\n" +
 	"\aappends\x18\x01 \x03(\v2\x19.trivium.datagroup.AppendR\aappends\x12\x16\n" +
 	"\x06client\x18\x02 \x01(\x06R\x06client\x12\x14\n" +
@@ -2059,11 +2095,12 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\x05count\x18\x02 \x01(\rR\x05count\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x12R\x06offset\x12+\n" +
 	"\x05error\x18\x04 \x01(\v2\x15.trivium.kernel.ErrorR\x05error\x12\x1c\n" +
-	"\tunmatched\x18\x05 \x01(\bR\tunmatched\"\x84\x01\n" +
+	"\tunmatched\x18\x05 \x01(\bR\tunmatched\"\x9c\x01\n" +
 	"\x10ConsumerRequests\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\x06R\x06client\x12\x18\n" +
 	"\aprocess\x18\x02 \x01(\rR\aprocess\x12>\n" +
-	"\brequests\x18\x03 \x03(\v2\".trivium.datagroup.ConsumerRequestR\brequests\"\x83\x05\n" +
+	"\brequests\x18\x03 \x03(\v2\".trivium.datagroup.ConsumerRequestR\brequests\x12\x16\n" +
+	"\x06stream\x18\x04 \x01(\x04R\x06stream\"\x83\x05\n" +
 	"\x0fConsumerRequest\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\x04R\bconsumer\x122\n" +
 	"\x04acks\x18\x02 \x03(\v2\x1e.trivium.datagroup.ConsumerAckR\x04acks\x12/\n" +
@@ -2106,7 +2143,7 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\n" +
 	"partitions\x18\x01 \x03(\x05R\n" +
 	"partitions\x12\x18\n" +
-	"\aoffsets\x18\x02 \x03(\x03R\aoffsets\"\x95\x05\n" +
+	"\aoffsets\x18\x02 \x03(\x03R\aoffsets\"\xa5\x05\n" +
 	"\fConsumerJoin\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\fR\x05group\x12\x1a\n" +
@@ -2136,7 +2173,8 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\bone_copy\x18\x15 \x01(\bR\aoneCopy\x12\x1e\n" +
 	"\n" +
 	"partitions\x18\x16 \x03(\x05R\n" +
-	"partitions\"\x8e\x01\n" +
+	"partitions\x12\x0e\n" +
+	"\x02id\x18\x1e \x01(\x06R\x02id\"\x8e\x01\n" +
 	"\x0eConsumerReplay\x12,\n" +
 	"\x04from\x18\x01 \x01(\v2\x18.trivium.kernel.PositionR\x04from\x12\x16\n" +
 	"\x06resume\x18\x02 \x03(\x03R\x06resume\x12\x16\n" +

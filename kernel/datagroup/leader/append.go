@@ -92,6 +92,7 @@ func (l *Leader) NewSender(client, first uint64, done kernel.Completion) datagro
 
 // Append implements datagroup.Group. It never blocks.
 func (l *Leader) Append(a *datagroup.Append, done kernel.Completion, token uint64) error {
+	a = startTTL(a)
 	if len(a.Puts) > 0 {
 		// Postponed writes must not overtake delayed appends.
 		mayPostpone := a.Unconfirmed && a.Targets == nil && l.delayed.bytes.Load() == 0

@@ -19,7 +19,13 @@ type consumer struct {
 	g       *shareGroup
 	req     datagroup.JoinRequest
 	counted bool // in g.consumers; guarded by l.mu
-	left    sync.Once
+
+	// leaving is held while the consumer leaves or is succeeded. It is taken before shareGroup.entering.
+	leaving sync.Mutex
+	left    bool
+
+	// predecessor is the suspended consumer whose place this one takes while it joins, or nil.
+	predecessor *consumer
 }
 
 var _ datagroup.Fetcher = (*consumer)(nil)
@@ -39,7 +45,14 @@ func (l *Leader) Join(ctx context.Context, req *datagroup.JoinRequest, to kernel
 	if err == nil {
 		err = l.checkSpread(g, &req.Options)
 	}
-	if err == nil {
+	if err != nil {
+		return nil, err
+	}
+
+	predecessor := l.lockSuspended(g, req.ID)
+	if predecessor != nil {
+		defer predecessor.leaving.Unlock()
+	} else {
 		err = l.admit(ctx, g, req)
 	}
 	if err == nil {
@@ -55,11 +68,13 @@ func (l *Leader) Join(ctx context.Context, req *datagroup.JoinRequest, to kernel
 	g.joining++
 	l.mu.Unlock()
 
-	c := &consumer{l: l, g: g, req: *req, counted: !req.Options.Pull}
-	c.req.Held = nil
+	c := &consumer{l: l, g: g, req: *req, counted: !req.Options.Pull, predecessor: predecessor}
 	c.req.Partitions = nil
 	holder := len(req.Held) > 0 && c.isHolder()
 	replaced, err := c.enterAndLog(to)
+	if predecessor != nil {
+		predecessor.leaveLocked(err != nil) // it has nothing left, unless the join has failed
+	}
 	for _, old := range replaced {
 		old.End(errFenced)
 		old.Leave()
@@ -67,7 +82,9 @@ func (l *Leader) Join(ctx context.Context, req *datagroup.JoinRequest, to kernel
 	if err != nil {
 		return nil, err
 	}
-	c.reclaim(req.Held, holder, to)
+	if predecessor == nil {
+		c.reclaim(req.Held, holder, to)
+	}
 	return c, nil
 }
 
@@ -80,7 +97,14 @@ func (c *consumer) enter(to kernel.Receiver) (replaced []*consumer, err error) {
 	options := c.req.Options
 	options.AutoSettle = options.AutoSettle && !c.req.Remote
 
-	c.Consumer, err = l.store.JoinFrom(c.req.Connection, g.id, options, to)
+	if c.predecessor != nil {
+		c.Consumer, err = c.predecessor.Resume(options, c.req.Held, to)
+	} else {
+		c.Consumer, err = l.store.JoinFrom(c.req.Connection, g.id, options, to)
+	}
+	c.predecessor = nil
+	c.req.Held = nil
+
 	switch {
 	case kernel.CodeOf(err) == kernel.CodeAccessRefused:
 		err = errExclusiveUse(g)
@@ -148,6 +172,9 @@ func (g *shareGroup) add(c *consumer) {
 // remove reverses add, except for the consumer count. Leader.mu is held.
 func (g *shareGroup) remove(c *consumer) {
 	delete(g.consumers, c)
+	if g.suspended[c.req.ID] == c {
+		delete(g.suspended, c.req.ID)
+	}
 	if id := c.process(); g.processes[id] > 1 {
 		g.processes[id]--
 	} else if id != 0 {
@@ -211,14 +238,55 @@ func (c *consumer) Stop() {
 // delay, because Kafka clients close and reopen their share sessions after errors.
 func (c *consumer) Leave() { c.leave(c.req.Options.Fetches) }
 
+// Suspend implements datagroup.Suspender.
+func (c *consumer) Suspend() {
+	c.leaving.Lock()
+	defer c.leaving.Unlock()
+	if c.left {
+		return
+	}
+
+	c.Consumer.Suspend()
+	c.l.mu.Lock()
+	defer c.l.mu.Unlock()
+	if c.g.suspended == nil {
+		c.g.suspended = make(map[uint64]*consumer)
+	}
+	c.g.suspended[c.req.ID] = c
+}
+
+// lockSuspended returns the suspended consumer with a JoinRequest.ID, with its mutex leaving held, or nil.
+func (l *Leader) lockSuspended(g *shareGroup, id uint64) *consumer {
+	l.mu.Lock()
+	c := g.suspended[id]
+	l.mu.Unlock()
+	if c == nil {
+		return nil
+	}
+
+	c.leaving.Lock()
+	if c.left {
+		c.leaving.Unlock()
+		return nil
+	}
+	return c
+}
+
 // Abandon implements datagroup.Abandoner.
 func (c *consumer) Abandon() { c.leave(true) }
 
 func (c *consumer) leave(mayRejoin bool) {
-	c.left.Do(func() {
+	c.leaving.Lock()
+	defer c.leaving.Unlock()
+	c.leaveLocked(mayRejoin)
+}
+
+func (c *consumer) leaveLocked(mayRejoin bool) {
+	if !c.left {
+		c.left = true
 		c.Consumer.Leave()
 		c.release(true, mayRejoin)
-	})
+	}
 }
 
 // release stops counting the consumer, and deletes its share group if that is idle.

@@ -28,6 +28,7 @@ import (
 //     holders have rejoined or ended; see holders.go.
 //   - An exclusive consumer rejoins only if the log names it, and a new leader takes it only while it
 //     still waits for holders. Otherwise it is cancelled, because others may have received records.
+//   - A consumer whose stream has broken keeps its place while it is suspended, and needs no admission.
 
 var errLateExclusive = kernel.NewError(kernel.CodeFenced,
 	"exclusive consumer cancelled: its node was cut off from the queue's leader, and other consumers may have received messages")
@@ -83,7 +84,6 @@ func (l *Leader) admit(ctx context.Context, g *shareGroup, req *datagroup.JoinRe
 		}
 	case last != consumerID(req): // it was replaced, possibly under another leader
 		return errLateExclusive
-	case req.Rejoin == datagroup.SameLeader: // this leader would have logged any other consumer
 	case !l.awaitsHolders(g): // the share group no longer waits for it
 		return errLateExclusive
 	}

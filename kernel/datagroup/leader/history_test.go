@@ -320,7 +320,7 @@ func (h *history) checkReserved() {
 }
 
 func (h *history) rejoin(m *member) (lost []kernel.RecordID, err error) {
-	req := datagroup.JoinRequest{Options: m.options, Connection: connectionOf(m.node), Rejoin: datagroup.NewLeader, Held: m.held}
+	req := datagroup.JoinRequest{Options: m.options, Connection: connectionOf(m.node), Rejoin: datagroup.LaterJoin, Held: m.held}
 	req.Options.WasActive = m.options.Tag == h.active
 	var in *inbox
 	m.Consumer, in, err = m.q.tryJoin(req)

@@ -2,22 +2,16 @@ package leader
 
 import (
 	"context"
-	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 )
 
-// maxClaimPeriod ends a claim period that waits for a process which neither answers nor ends, for
-// example because the catalog has no quorum. It is shorter than rpc.Timeout so that the requests
-// that wait still succeed.
-const maxClaimPeriod = 28 * time.Second
-
 // collectClaims runs the claim period: it waits until each process has rejoined its consumers or
 // has ended.
 func (l *Leader) collectClaims() {
 	if !l.location.IsProcess() {
-		ctx, cancel := context.WithTimeout(l.ctx, maxClaimPeriod)
+		ctx, cancel := context.WithTimeout(l.ctx, datagroup.MaxClaimPeriod)
 		defer cancel()
 		if missing := l.awaitNodes(ctx); len(missing) > 0 && l.ctx.Err() == nil {
 			l.host.cfg.Logger.Warn().Uint32("data_group", l.location.Group).Strs("nodes", missing).
@@ -119,10 +113,7 @@ func (c *consumer) reclaim(held []kernel.RecordID, holder bool, to kernel.Receiv
 	}
 
 	lost := held
-	switch {
-	case c.req.Rejoin == datagroup.SameLeader: // they were requeued when the consumer was abandoned
-		lost = except(held, c.Reacquire(held))
-	case holder:
+	if holder {
 		lost = except(held, c.Reclaim(held))
 		if len(lost) > 0 && c.l.awaits(c.process()) { // nobody else has had them, so its own acks have settled them
 			lost = except(lost, c.Settled(lost))

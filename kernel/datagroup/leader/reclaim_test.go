@@ -42,7 +42,7 @@ func (f *fixture) endClaims() {
 // rejoin joins with ample credit, as a consumer of the previous leader.
 func (q queue) rejoin(opt kernel.ConsumerOptions, held ...int64) *inbox {
 	q.f.t.Helper()
-	req := datagroup.JoinRequest{Options: opt, Rejoin: datagroup.NewLeader}
+	req := datagroup.JoinRequest{Options: opt, Rejoin: datagroup.LaterJoin}
 	for _, offset := range held {
 		req.Held = append(req.Held, kernel.RecordID{Offset: offset})
 	}
@@ -136,7 +136,7 @@ func TestClaimsOfAProcessThatIsNoHolderAreRefused(t *testing.T) {
 	f := newFixture(t)
 	q := f.inFlight("q")
 	f.beginClaims()
-	_, in, err := q.tryJoin(datagroup.JoinRequest{Connection: connectionOf(otherProcess + 1), Rejoin: datagroup.NewLeader, Held: []kernel.RecordID{{}}})
+	_, in, err := q.tryJoin(datagroup.JoinRequest{Connection: connectionOf(otherProcess + 1), Rejoin: datagroup.LaterJoin, Held: []kernel.RecordID{{}}})
 	must(t, err)
 	if len(in.lost) != 1 {
 		t.Errorf("lost = %v, want the record", in.lost)
@@ -234,29 +234,13 @@ func TestClaimsAfterThePeriodAreRefused(t *testing.T) {
 	q := f.inFlight("q")
 	f.beginClaims()
 	f.endClaims()
-	_, _, err := q.tryJoin(datagroup.JoinRequest{Options: kernel.ConsumerOptions{Exclusive: true}, Rejoin: datagroup.NewLeader})
+	_, _, err := q.tryJoin(datagroup.JoinRequest{Options: kernel.ConsumerOptions{Exclusive: true}, Rejoin: datagroup.LaterJoin})
 	wantCode(t, err, kernel.CodeFenced)
 	in := q.rejoin(kernel.ConsumerOptions{}, 0, 1)
 	if len(in.lost) != 2 {
 		t.Errorf("lost = %v, want both records", in.lost)
 	}
 	in.want(t, "a", "b")
-}
-
-func TestExclusiveConsumerReturnsUnlessAnotherHasJoined(t *testing.T) {
-	f := newFixture(t)
-	q := f.declare("q", kernel.Queue{})
-	req := datagroup.JoinRequest{Options: kernel.ConsumerOptions{Exclusive: true, Tag: "x"}}
-	for range 2 {
-		m, _, err := q.tryJoin(req)
-		must(t, err)
-		m.(datagroup.Abandoner).Abandon()
-		req.Rejoin = datagroup.SameLeader
-	}
-	other, _ := q.consume(kernel.ConsumerOptions{})
-	other.Leave()
-	_, _, err := q.tryJoin(req)
-	wantCode(t, err, kernel.CodeFenced)
 }
 
 // A node that was cut off from one leader may return during the claim period of a later one.
@@ -284,26 +268,12 @@ func TestReplacedExclusiveConsumerIsCancelledByALaterLeader(t *testing.T) {
 			current := kernel.ConsumerOptions{Exclusive: c.exclusive, Tag: "current"}
 			q.consume(current)
 			f.beginClaims()
-			_, _, err := q.tryJoin(datagroup.JoinRequest{Options: old, Rejoin: datagroup.NewLeader})
+			_, _, err := q.tryJoin(datagroup.JoinRequest{Options: old, Rejoin: datagroup.LaterJoin})
 			wantCode(t, err, kernel.CodeFenced)
 			q.publish("a")
 			q.rejoin(current).want(t, "a")
 		})
 	}
-}
-
-func TestRemoteExclusiveConsumerReturnsToALeaderWithoutPeers(t *testing.T) {
-	f := newFixture(t)
-	f.alone = true
-	f.failOver(f.revision())
-	q := f.declare("q", kernel.Queue{})
-	req := datagroup.JoinRequest{Options: kernel.ConsumerOptions{Exclusive: true, Tag: "x"}, Remote: true}
-	m, _, err := q.tryJoin(req)
-	must(t, err)
-	m.(datagroup.Abandoner).Abandon()
-	req.Rejoin = datagroup.SameLeader
-	_, _, err = q.tryJoin(req)
-	must(t, err)
 }
 
 func TestReplacedSharedConsumerDoesNotDisplaceTheExclusiveOne(t *testing.T) {
@@ -314,7 +284,7 @@ func TestReplacedSharedConsumerDoesNotDisplaceTheExclusiveOne(t *testing.T) {
 	exclusive := kernel.ConsumerOptions{Exclusive: true}
 	q.consume(exclusive)
 	f.beginClaims()
-	_, _, err := q.tryJoin(datagroup.JoinRequest{Rejoin: datagroup.NewLeader})
+	_, _, err := q.tryJoin(datagroup.JoinRequest{Rejoin: datagroup.LaterJoin})
 	wantCode(t, err, kernel.CodeAccessRefused)
 	q.publish("a")
 	q.rejoin(exclusive).want(t, "a")

@@ -33,6 +33,7 @@ type shareGroup struct {
 	consumers map[*consumer]struct{}
 	sessions  map[string]map[*consumer]struct{} // consumers by ConsumerOptions.Session
 	processes map[kernel.ProcessID]int          // number of consumers by consumer.process, except 0
+	suspended map[uint64]*consumer              // by JoinRequest.ID
 	readers   map[*replayReader]struct{}
 	active    int // consumers that neither pull nor have stopped
 	idleState

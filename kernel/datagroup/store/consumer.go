@@ -34,6 +34,8 @@ type Consumer struct {
 	firstWindow int           // see acquirePartial
 	capacity    int           // the last value of reported that the shard has seen
 	rampUp      rampUp
+	suspended   bool  // see Suspend
+	timedOut    error // nil unless its consumer timeout has ended it
 
 	// busy is held while the receiver is called.
 	busy    sync.Mutex
@@ -219,7 +221,7 @@ func (c *Consumer) Stop() {
 	c.shard.call(func() { c.shard.stopConsumer(c) })
 }
 
-// Leave removes the consumer, requeues its records as failed deliveries, and returns the
+// Leave removes the consumer, requeues its records, as failed deliveries unless it is suspended, and returns the
 // number of remaining active push consumers. No Deliver call follows. Leave is
 // idempotent.
 func (c *Consumer) Leave() (remaining int) {
@@ -262,7 +264,7 @@ func (c *Consumer) Wake() {
 func (c *Consumer) SetSharedPrefetch(pool *kernel.SharedPrefetch, held func() int) {
 	c.shard.call(func() {
 		sg := c.share
-		if c.units != nil || sg.gone || sg.consumers[c.id] != c {
+		if c.units != nil || c.suspended || sg.gone || sg.consumers[c.id] != c {
 			return
 		}
 		c.remaining = sg.group.Credit(c.id)

@@ -33,12 +33,14 @@ func (s *shard) timeOut(c *Consumer, timeout time.Duration) {
 	address := c.share.Address()
 	s.log.Warn().Str("vhost", address.Tenant).Stringer("share_group", address).Str("consumer", c.tag).Stringer("timeout", timeout).
 		Msg("consumer did not acknowledge a delivery within consumer-timeout; its messages are requeued")
+	c.timedOut = kernel.NewError(kernel.CodeTimeout, "no acknowledgement within %d ms (x-consumer-timeout or the consumer-timeout policy)", timeout.Milliseconds())
+
 	// Unlike end, this also reaches a stopped consumer, whose acks would otherwise be
 	// ignored without notice.
 	c.busy.Lock()
 	c.stopped = true
 	if c.to != nil {
-		c.to.Ended(kernel.NewError(kernel.CodeTimeout, "no acknowledgement within %d ms (x-consumer-timeout or the consumer-timeout policy)", timeout.Milliseconds()))
+		c.to.Ended(c.timedOut)
 	}
 	c.busy.Unlock()
 	s.leave(c)

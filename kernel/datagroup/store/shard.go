@@ -277,6 +277,10 @@ func (s *shard) processRequests(c *Consumer, now int64) {
 		s.settle(c, &acks[i], now)
 	}
 	s.handleQoS2(c, qos2Requests, now)
+	if c.suspended { // the end of its stream has overtaken these requests
+		s.queue(sg)
+		return
+	}
 	c.applyCapacity(capacity)
 	if c.units != nil {
 		s.credited(c, credit)
@@ -707,6 +711,11 @@ func (s *shard) join(sg *shareGroup, conn kernel.ConnectionID, opt kernel.Consum
 		return nil, kernel.Errorf(kernel.CodeInternal, "group", sg.Address().Group, "%v", err)
 	}
 
+	return s.addConsumer(sg, id, opt, to), nil
+}
+
+// addConsumer connects a receiver to a consumer that the share group has.
+func (s *shard) addConsumer(sg *shareGroup, id sharegroup.ConsumerID, opt kernel.ConsumerOptions, to kernel.Receiver) *Consumer {
 	c := &Consumer{share: sg, shard: s, id: id, to: to, auto: opt.AutoSettle, pull: opt.Pull, fetches: opt.Fetches, tag: opt.Tag, priority: opt.Priority}
 	if opt.Session != "" {
 		c.session = kernel.SessionName(sg.Address().Tenant, opt.Session)
@@ -724,7 +733,7 @@ func (s *shard) join(sg *shareGroup, conn kernel.ConnectionID, opt kernel.Consum
 	s.subscribe(sg)
 	s.queue(sg)
 	sg.publish() // Leave and Stats count it from now on
-	return c, nil
+	return c
 }
 
 // leave removes a consumer after processing its queued acks.
@@ -737,7 +746,7 @@ func (s *shard) leave(c *Consumer) {
 	s.processRequests(c, s.clock.mono()) // it may have acked since this step began
 	s.leavePrefetch(c)
 	s.endFetch(c, errNotLeading)
-	sg.group.Leave(c.id, true) //nolint:errcheck // the consumer is known to the group
+	sg.group.Leave(c.id, !c.suspended || c.timedOut != nil) //nolint:errcheck // the consumer is known to the group
 	delete(sg.consumers, c.id)
 	delete(sg.stale, c.id)
 	s.closeSessionHolder(sg, c.session)

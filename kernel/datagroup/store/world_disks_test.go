@@ -405,13 +405,12 @@ func (d *wdisks) await(what string, pending func(*wlife) string) {
 		var work string
 		for _, group := range w.data {
 			for _, n := range w.nodes {
-				if l := n.replica(group); !d.absent(n) && work == "" {
-					if work = "closed"; l != nil {
-						work = pending(l)
-					}
-					if work != "" {
-						work = fmt.Sprintf("data group %d, node %d: %s: %v", group.id, n.i, work, l)
-					}
+				l, own := n.replica(group), "closed"
+				if l != nil && !d.absent(n) {
+					own = pending(l)
+				}
+				if own != "" && !d.absent(n) {
+					work += fmt.Sprintf("\ndata group %d, node %d: %s: %v", group.id, n.i, own, l)
 				}
 			}
 		}
