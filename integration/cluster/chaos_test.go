@@ -31,17 +31,17 @@ func TestLinks(t *testing.T) {
 	a.verify()
 }
 
-// TestDisks injects each disk and clock fault once.
+// TestDisks injects each disk and clock fault once, and resets connections.
 func TestDisks(t *testing.T) {
 	requireNemeses(t)
 	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3, Faults: true, LoseUnsynced: true}, 3)
-	for _, n := range diskFaults {
+	for _, n := range slices.Concat(diskFaults, unnoticedFaults) {
 		a.inject(n)
 	}
 	a.verify()
 }
 
-// TestBits: a bit of the log and of the segments of a node has changed, under load.
+// TestBits: the log and the segments of a node are damaged, under load.
 func TestBits(t *testing.T) {
 	requireNemeses(t)
 	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3}, 9)
@@ -61,7 +61,7 @@ func TestChaos(t *testing.T) {
 		t.Skip("make chaos runs this")
 	}
 	s, left := seed(t), time.Duration(minutes*float64(time.Minute))
-	all := slices.Concat(processFaults, networkFaults, diskFaults, longFaults, corruptionFaults)
+	all := slices.Concat(processFaults, networkFaults, diskFaults, longFaults, corruptionFaults, unnoticedFaults)
 	for round := uint64(0); left > 0; round++ {
 		length := min(left, 5*time.Minute)
 		left -= length

@@ -25,6 +25,8 @@ func requireNemeses(t testing.TB) {
 
 // testCluster is a cluster with an optional client workload.
 type testCluster struct {
+	badDisk *harness.Node // see withBadDisk; nil until it is chosen
+
 	t   *testing.T
 	c   *harness.Cluster
 	l   *load

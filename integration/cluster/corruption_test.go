@@ -1,8 +1,11 @@
 package cluster
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
+	"errors"
+	"io/fs"
 	"math/rand/v2"
 	"os"
 	"os/exec"
@@ -153,11 +156,7 @@ func TestBitFlipInSegments(t *testing.T) {
 
 // TestTruncatedSegments: the segments of one node are half as long.
 func TestTruncatedSegments(t *testing.T) {
-	testCorruptFiles(t, ".seg", func(name string) {
-		st, err := os.Stat(name)
-		harness.Must(t, err)
-		harness.Must(t, os.Truncate(name, st.Size()/2))
-	})
+	testCorruptFiles(t, ".seg", func(name string) { harness.Must(t, halve(name)) })
 }
 
 // A node with corrupt checkpoints rejoins automatically, and no queue is lost.
@@ -248,11 +247,11 @@ func TestCorruptMemberUnderLoad(t *testing.T) {
 	a.verify()
 }
 
-// flipLog corrupts the log of a member in the middle: it joins again by itself.
-func (a *testCluster) flipLog(n *harness.Node) {
+// spoilLog corrupts the log of a member in the middle: it joins again by itself.
+func (a *testCluster) spoilLog(n *harness.Node, spoil func(t *testing.T, name string)) {
 	n.Kill()
 	if log := files(a.t, n, ".wal"); len(log) > 0 {
-		flip(a.t, log[0])
+		spoil(a.t, log[0])
 	}
 	a.must(n.Run(), "start node %d with a corrupt log", n.ID)
 	a.waitHealthy()
@@ -261,15 +260,70 @@ func (a *testCluster) flipLog(n *harness.Node) {
 	}
 }
 
-// flipSegments corrupts all segments that a member has.
-func (a *testCluster) flipSegments(n *harness.Node) {
-	n.Kill()
+// truncateLog cuts a log file in the middle of what it holds.
+func truncateLog(t *testing.T, name string) {
+	t.Helper()
+	b, err := os.ReadFile(name)
+	harness.Must(t, err)
+	harness.Must(t, os.Truncate(name, int64(len(bytes.TrimRight(b, "\x00"))/2)))
+}
+
+// withBadDisk returns the only node whose segments are damaged. Damage may stay unnoticed for long, so on
+// changing nodes it would add up to the loss of all copies.
+func (a *testCluster) withBadDisk() *harness.Node {
+	if a.badDisk == nil || a.badDisk.Removed {
+		a.badDisk = a.target()
+	}
+	return a.badDisk
+}
+
+// spoilSegments damages all segments that a member has.
+func (a *testCluster) spoilSegments(n *harness.Node, spoil func(name string) error) {
 	segments := files(a.t, n, ".seg")
 	for _, name := range segments {
-		flip(a.t, name)
+		if err := spoil(name); !errors.Is(err, fs.ErrNotExist) { // a running node deletes some
+			a.must(err, "damage %s", name)
+		}
 	}
-	a.must(n.Run(), "start node %d with corrupt segments", n.ID)
-	a.t.Logf("node %d: %d segments are corrupt", n.ID, len(segments))
+	a.t.Logf("node %d: %d segments are damaged", n.ID, len(segments))
+	a.readFromStart()
+}
+
+// whileStopped is spoilSegments on a node that is killed before and started afterwards.
+func (a *testCluster) whileStopped(n *harness.Node, spoil func(name string) error) {
+	n.Kill()
+	a.spoilSegments(n, spoil)
+	a.must(n.Run(), "start node %d with damaged segments", n.ID)
+}
+
+// flipAnywhere changes one bit of a file in place.
+func (a *testCluster) flipAnywhere(name string) error {
+	b, err := os.ReadFile(name)
+	if err != nil || len(b) == 0 {
+		return err
+	}
+	return flipAt(name, int64(a.rng.IntN(len(b))))
+}
+
+func flipAt(name string, at int64) error {
+	f, err := os.OpenFile(name, os.O_RDWR, 0)
+	if err != nil {
+		return err
+	}
+	b := make([]byte, 1)
+	if _, err = f.ReadAt(b, at); err == nil {
+		b[0] ^= 1 << 3
+		_, err = f.WriteAt(b, at)
+	}
+	return errors.Join(err, f.Close())
+}
+
+func halve(name string) error {
+	st, err := os.Stat(name)
+	if err != nil {
+		return err
+	}
+	return os.Truncate(name, st.Size()/2)
 }
 
 // A corrupt member leaves its files untouched and waits until its peers have a quorum.

@@ -2,8 +2,10 @@ package cluster
 
 import (
 	"errors"
+	"os"
 	"slices"
 	"sync"
+	"testing"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -52,11 +54,23 @@ var longFaults = []nemesis{
 	{"replace a node", (*testCluster).replace},
 }
 
-// corruptionFaults flip bits in the files of a stopped node.
+// corruptionFaults damage the files of one node at a time.
 var corruptionFaults = []nemesis{
-	{"a bit of a follower's log", func(a *testCluster) { a.flipLog(a.bystander()) }},
-	{"a bit of the leader's log", func(a *testCluster) { a.flipLog(a.target()) }},
-	{"bits of a follower's segments", func(a *testCluster) { a.flipSegments(a.bystander()) }},
+	{"a bit of a follower's log", func(a *testCluster) { a.spoilLog(a.bystander(), flip) }},
+	{"a bit of the leader's log", func(a *testCluster) { a.spoilLog(a.target(), flip) }},
+	{"the leader's log is truncated", func(a *testCluster) { a.spoilLog(a.target(), truncateLog) }},
+	{"bits of segments", func(a *testCluster) { a.whileStopped(a.withBadDisk(), a.flipAnywhere) }},
+	{"truncated segments", func(a *testCluster) { a.whileStopped(a.withBadDisk(), halve) }},
+	{"missing segments", func(a *testCluster) { a.whileStopped(a.withBadDisk(), os.Remove) }},
+	{"bits of segments in use", func(a *testCluster) { a.spoilSegments(a.withBadDisk(), a.flipAnywhere) }},
+	{"segments in use are truncated", func(a *testCluster) { a.spoilSegments(a.withBadDisk(), halve) }},
+}
+
+// unnoticedFaults must cause no error and no repeat. They need builds with faults.
+var unnoticedFaults = []nemesis{
+	{"connections are reset", func(a *testCluster) { a.unnoticed(a.resetAll) }},
+	{"leader's clock is set back", func(a *testCluster) { a.unnoticed(func() { a.stepBack(a.target()) }) }},
+	{"follower's clock is set back", func(a *testCluster) { a.unnoticed(func() { a.stepBack(a.bystander()) }) }},
 }
 
 // replace swaps a node for a new one if the network has a spare host.
@@ -244,6 +258,9 @@ var diskFaults = []nemesis{
 	}},
 	{"a sync fails at the leader", func(a *testCluster) { a.failSync(a.target()) }},
 	{"a sync fails at a follower", func(a *testCluster) { a.failSync(a.bystander()) }},
+	{"reads fail at the leader", func(a *testCluster) { a.failReads(a.target(), "*.seg") }},
+	{"reads fail at a follower", func(a *testCluster) { a.failReads(a.bystander(), "*.seg") }},
+	{"log reads fail at the leader", func(a *testCluster) { a.failReads(a.target(), "*.wal") }},
 	{"full disk at the leader", func(a *testCluster) { a.full(a.target()) }},
 	{"full disk at a follower", func(a *testCluster) { a.full(a.bystander()) }},
 	{"power loss of all", func(a *testCluster) { a.kill(a.nodes()...) }},
@@ -292,6 +309,72 @@ func (a *testCluster) failSync(n *harness.Node) {
 	a.hold(2 * time.Second)
 	n.Kill()
 	a.must(n.Run(), "start node %d after a sync had failed", n.ID)
+}
+
+// failReads fails the reads of some files for a while. A node that needs an entry of its log stops, and is restarted.
+func (a *testCluster) failReads(n *harness.Node, name string) {
+	rule := harness.Rule{Op: "read", Name: name, Error: "EIO"}
+	if name != "*.wal" {
+		a.must(n.InjectFault(rule), "break node %d", n.ID)
+		a.readFromStart()
+		a.hold(2 * time.Second)
+		a.must(n.ClearFaults(), "clear faults of node %d", n.ID)
+		return
+	}
+
+	n.ExpectExit()
+	a.must(n.InjectFault(rule), "break node %d", n.ID)
+	a.readFromStart()
+	a.hold(2 * time.Second)
+	n.Kill()
+	a.must(n.Run(), "start node %d after its reads had failed", n.ID)
+}
+
+// readFromStart replays a topic in the background, because the load reads only recent records.
+func (a *testCluster) readFromStart() {
+	n := a.nodes()[0]
+	go func() { _, _ = replay(n, "work") }() // verify judges the records
+}
+
+// unnoticed checks that consumers keep their deliveries during a fault, and that all publishes are confirmed.
+func (a *testCluster) unnoticed(fault func()) {
+	a.t.Run("unnoticed", func(t *testing.T) { // its clients end with it
+		n := a.bystander()
+		checks := map[string]func(){}
+		for _, name := range []string{"competing consumers", "exclusive consumer", "single active consumer"} {
+			checks[name] = holdings[name](t, n)
+		}
+
+		before := a.l.work.Counts().Unknown
+		fault()
+		for _, check := range checks {
+			check()
+		}
+		if failed := a.l.work.Counts().Unknown - before; failed > 0 {
+			t.Errorf("%d publishes have failed", failed)
+		}
+	})
+}
+
+// resetAll resets all connections between nodes, three times.
+func (a *testCluster) resetAll() {
+	for range 3 {
+		for _, n := range a.nodes() {
+			count, err := n.ResetConnections()
+			a.must(err, "reset the connections of node %d", n.ID)
+			if count == 0 {
+				a.t.Logf("node %d: no connection was reset", n.ID)
+			}
+		}
+		a.hold(time.Second)
+	}
+}
+
+// stepBack sets a clock back by a minute, for longer than it takes to declare a connection dead.
+func (a *testCluster) stepBack(n *harness.Node) {
+	a.must(n.StepClock(-time.Minute), "set the clock of node %d back", n.ID)
+	pause(a.t.Context(), 26*time.Second)
+	a.must(n.StepClock(0), "correct the clock of node %d", n.ID)
 }
 
 func (a *testCluster) full(n *harness.Node) {

@@ -131,6 +131,18 @@ func (n *Node) StepClock(ahead time.Duration) error {
 	return n.sendFaultCommand(map[string]any{"clock": true, "step": ahead})
 }
 
+// ResetConnections resets the TCP connections that other nodes have opened to this one, and returns their number.
+// That is 0 without the privilege or the kernel's support.
+func (n *Node) ResetConnections() (int, error) {
+	_, port, _ := net.SplitHostPort(n.Peers)
+	argv := []string{"ss", "--kill", "--no-header", "--tcp", "state", "established", "sport", "=", ":" + port}
+	if n.cluster.Net != nil {
+		argv = n.cluster.Net.Command(n.ID, argv...)
+	}
+	out, err := exec.Command(argv[0], argv[1:]...).Output()
+	return strings.Count(string(out), "\n"), err
+}
+
 func (n *Node) sendFaultCommand(o any) error {
 	c, err := net.DialTimeout("unix", n.faults(), Timeout)
 	if err != nil {
