@@ -227,9 +227,10 @@ crash: build ## long crash run: many rounds of kill -9, many more simulated hist
 	TRIVIUM_BIN=$(abspath $(BIN)) TEST_CRASH_ROUNDS=200 $(GO) test -count=1 -timeout 2h -run 'Kill' -v ./integration/crash
 	TEST_HISTORIES=200000 $(GO) test -count=1 -timeout 2h -run '^TestHistories$$' -v ./kernel/datagroup/store
 
-simulate: ## simulate SEEDS cluster histories (default 200000), SPLITS with splits (10000) and STREAMS stream histories (1000), from seed FIRST (1)
+simulate: ## simulate SEEDS cluster histories (default 200000), SPLITS with splits (10000), DISKS with storage faults (20000) and STREAMS stream histories (1000), from seed FIRST (1)
 	TEST_HISTORIES=$(or $(SEEDS),200000) TEST_SEED=$(or $(FIRST),1) $(GO) test -count=1 -timeout 24h -run '^Test(Cluster|Catalog)Histories$$' -v ./kernel/datagroup/store ./metasvc
 	TEST_HISTORIES=$(or $(SPLITS),10000) TEST_SEED=$(or $(FIRST),1) $(GO) test -count=1 -timeout 24h -run '^TestSplitHistories$$' -v ./kernel/datagroup/store
+	TEST_HISTORIES=$(or $(DISKS),20000) TEST_SEED=$(or $(FIRST),1) $(GO) test -count=1 -timeout 24h -run '^TestStorageFaultHistories$$' -v ./kernel/datagroup/store
 	TEST_HISTORIES=$(or $(STREAMS),1000) TEST_SEED=$(or $(FIRST),1) $(GO) test -count=1 -timeout 24h -run 'Histories$$' -v ./kernel/datagroup ./kernel/datagroup/leader ./metasvc/controller
 
 test-cluster: build ## inject each fault once on three nodes and measure failover (an hour; needs root)

@@ -217,7 +217,7 @@ func (c *testCluster) newQueue(loc kernel.Location, leader int) *testQueue {
 }
 
 func (q *testQueue) moveTo(node int) {
-	q.lead(q.loc, node, func(ctx context.Context) Leader { return &queueTerm{q, ctx} })
+	q.lead(q.loc, node, func(ctx context.Context) Leader { return &queueTerm{testQueue: q, ctx: ctx} })
 }
 
 // fill appends n records of a size.
@@ -248,7 +248,8 @@ func (q *testQueue) joined() []JoinRequest {
 // queueTerm serves a testQueue like a leader.
 type queueTerm struct {
 	*testQueue
-	ctx context.Context
+	ctx       context.Context
+	suspended sync.Map // *queueConsumer by JoinRequest.ID
 }
 
 func (q *queueTerm) Wait(stop <-chan struct{}) error { return q.store.Wait(stop) }
@@ -278,17 +279,25 @@ func (q *queueTerm) Join(_ context.Context, req *JoinRequest, to kernel.Receiver
 	}
 	opt := req.Options
 	opt.AutoSettle = opt.AutoSettle && !req.Remote
-	c, err := q.store.Join(q.id, opt, to)
+	var c *store.Consumer
+	var err error
+	claims := req.Held
+	if old, ok := q.suspended.LoadAndDelete(req.ID); ok {
+		c, err = old.(*queueConsumer).Resume(opt, claims, to)
+		claims = nil
+	} else {
+		c, err = q.store.Join(q.id, opt, to)
+	}
 	if err != nil {
 		return nil, err
 	}
 	c.SetEpoch(req.SessionEpoch)
-	m := &queueConsumer{Consumer: c, queue: q.testQueue}
+	m := &queueConsumer{Consumer: c, queue: q.testQueue, term: q, id: req.ID}
 	if opt.Replay != nil {
 		m.replayStart = append([]int64{0}[:1-len(opt.Replay.Resume)], opt.Replay.Resume...)
 	}
 	var lost []kernel.RecordID
-	for i, ok := range c.Reacquire(req.Held) {
+	for i, ok := range c.Reacquire(claims) {
 		if !ok {
 			lost = append(lost, req.Held[i])
 		}
@@ -303,6 +312,8 @@ func (q *queueTerm) Join(_ context.Context, req *JoinRequest, to kernel.Receiver
 type queueConsumer struct {
 	*store.Consumer
 	queue       *testQueue
+	term        *queueTerm
+	id          uint64
 	replayStart []int64
 	left        sync.Once
 }
@@ -311,8 +322,14 @@ func (m *queueConsumer) ReplayStart() []int64 { return m.replayStart }
 
 func (m *queueConsumer) Leave() { m.left.Do(func() { m.Consumer.Leave() }) }
 
+func (m *queueConsumer) Suspend() {
+	m.Consumer.Suspend()
+	m.term.suspended.Store(m.id, m)
+}
+
 func (m *queueConsumer) Abandon() {
 	m.left.Do(func() {
+		m.term.suspended.CompareAndDelete(m.id, m)
 		m.Consumer.Leave()
 		m.queue.joinMu.Lock()
 		defer m.queue.joinMu.Unlock()

@@ -203,6 +203,28 @@ func TestCommitWaitsForALeader(t *testing.T) {
 	})
 }
 
+func TestConsumerKeepsItsRecordsOverABrokenStream(t *testing.T) {
+	for name, loc := range map[string]kernel.Location{"data group": group1, "in-memory group": {Process: 1}} {
+		t.Run(name, func(t *testing.T) {
+			q := newCluster(t).newQueue(loc, 0)
+			q.fill(2, 1)
+			c := q.join(1, kernel.ConsumerOptions{})
+			c.Credit(2)
+			c.expect(0, 1)
+			idle := q.join(0, kernel.ConsumerOptions{})
+			idle.Credit(10)
+
+			q.nodes[1].breakStreams()
+			wait.Equal(t, "the consumer has joined again", 3, func() int { return len(q.joined()) })
+			if err := c.Commit(t.Context(), []kernel.Ack{{Outcome: kernel.Accept, First: 0, Last: 1}}); err != nil {
+				t.Errorf("Commit = %v, want success", err)
+			}
+			q.fill(1, 1)
+			idle.expect(2)
+		})
+	}
+}
+
 func TestConsumerOfAProcess(t *testing.T) {
 	q := newCluster(t).newQueue(kernel.Location{Process: 1}, 0)
 	c := q.join(1, kernel.ConsumerOptions{Exclusive: true})

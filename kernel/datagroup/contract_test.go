@@ -115,7 +115,7 @@ func contractAppendFields(t *testing.T, q *testQueue, node int) {
 
 func contractJoinRequest(t *testing.T, q *testQueue, node int) {
 	want := JoinRequest{
-		Topic: kernel.TopicID{1}, Group: "\xff", Revision: 2, Connection: 3, SessionEpoch: 4, Rejoin: LaterJoin, ID: 7, Held: []kernel.RecordID{{Partition: 5, Offset: 6}},
+		Topic: kernel.TopicID{1}, Group: "\xff", Revision: 2, Connection: 3, SessionEpoch: 4, Rejoin: LaterJoin, Held: []kernel.RecordID{{Partition: 5, Offset: 6}},
 		Options: kernel.ConsumerOptions{
 			AutoSettle: true, Exclusive: true, Priority: -7, Timeout: time.Hour, WasActive: true, Since: 12, Session: "s", Tag: "t", Channel: 8, Prefetch: 9,
 			Replay: &kernel.Replay{From: kernel.Position{Kind: 1, Value: 10}, Resume: []int64{11}, Filter: []string{"f"}, Unfiltered: true},
@@ -126,6 +126,7 @@ func contractJoinRequest(t *testing.T, q *testQueue, node int) {
 		t.Fatal(err)
 	}
 	want.Remote = node != 0
+	want.ID = m.(*consumer).req.ID
 	if !reflect.DeepEqual(q.joined()[0], want) {
 		t.Errorf("the leader got %+v, want %+v", q.joined()[0], want)
 	}

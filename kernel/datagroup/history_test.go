@@ -52,7 +52,7 @@ func refusedByModel(id uint64) bool { return id%37 == 5 }
 func (l *modelLog) newTerm(ctx context.Context) Leader {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.term = &logTerm{queueTerm: queueTerm{l.queue, ctx}, log: l}
+	l.term = &logTerm{queueTerm: queueTerm{testQueue: l.queue, ctx: ctx}, log: l}
 	return l.term
 }
 

@@ -25,7 +25,7 @@ func TestManifestCodec(t *testing.T) {
 		t.Fatalf("DecodeManifest with an unsupported version = %v, want ErrManifest", err)
 	}
 	b[0]--
-	binary.BigEndian.PutUint32(b[9:], 1<<31)
+	binary.BigEndian.PutUint32(b[17:], 1<<31)
 	if _, _, err := DecodeManifest(b); !errors.Is(err, ErrManifest) {
 		t.Fatalf("DecodeManifest with a huge count = %v, want ErrManifest", err)
 	}

@@ -29,3 +29,13 @@ func TestSplitHistoriesCatch(t *testing.T) {
 func TestStorageFaultHistories(t *testing.T) {
 	store.RunStorageHistories(t, store.DataDir{CreateGroup: datadir.CreateGroup, FinishDrop: datadir.FinishDrop, GroupDir: datadir.GroupDir})
 }
+
+// TestStorageFaultHistoriesCatch checks that the histories detect each mutant within 1000 seeds.
+func TestStorageFaultHistoriesCatch(t *testing.T) {
+	slow.Skip(t)
+	mutants.Check(t, mutants.Run{
+		Test:    "TestStorageFaultHistories",
+		Env:     []string{"TEST_HISTORIES=1000", "TEST_SEED=1"},
+		Finding: `--- FAIL: TestStorageFaultHistories.*\n.*TEST_SEED.*`,
+	}, "unreadable-skipped", "loss-without-operator", "merge-given-up-alone", "merge-never-cancelled", "short-log-opens")
+}

@@ -27,7 +27,8 @@ func (w *world) settleDown() {
 		}
 	}
 	if w.disks != nil {
-		if w.disks.endFaults(); w.over() {
+		w.disks.endFaults()
+		if w.over() {
 			return
 		}
 	}
@@ -237,14 +238,15 @@ func (t *truth) checkPartition(p *partition) {
 		}
 	}
 
-	unobserved := false // some records were lost before any replica had read them
+	unobserved := 0 // records that were lost or trimmed before any replica could read them
 	places := make(map[uint64]int64)
 	last := make(map[*int]uint64)
 	began := 0
 	for o := range p.Log.End() {
 		token, ok := t.content[place{p.ID, o}]
-		if !ok && t.lost[place{p.ID, o}] {
-			unobserved = true
+		trimmed := t.w.disks != nil && o < p.Log.Start()
+		if !ok && (trimmed || t.lost[place{p.ID, o}]) {
+			unobserved++
 			continue
 		}
 		if !ok {
@@ -270,7 +272,11 @@ func (t *truth) checkPartition(p *partition) {
 	}
 	for _, s := range t.sent {
 		_, there := places[s.token]
-		if s.confirmed > 0 && !there && !unobserved && slices.Contains(s.parts, p.ID) {
+		if s.confirmed == 0 || there || !slices.Contains(s.parts, p.ID) {
+			continue
+		}
+		unobserved-- // it may be one of those
+		if unobserved < 0 {
 			t.w.failf("partition %d: record %d of %v was confirmed and is missing", p.ID, s.token, s.parts)
 		}
 	}

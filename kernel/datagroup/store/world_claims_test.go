@@ -22,7 +22,7 @@ func (g *wgroup) checkWithheld(w *world, sg *shareGroup) {
 		return
 	}
 	for at := range g.handed {
-		if g.unclaimed(sg, at) {
+		if g.unclaimed(sg, at) && !w.truth.lost[at] {
 			w.failf("group %d delivered a record during the claim period while others are unclaimed", g.id)
 			return
 		}
@@ -37,7 +37,7 @@ func (s *wmember) reclaim() {
 	s.claims = nil
 	for _, at := range claims {
 		shard.call(func() {}) // applies what has committed
-		if s.ended || g.qos2Requests || g.heldIn[at.place] != at.epoch || !g.unclaimed(s.sh, at.place) {
+		if s.ended || s.w.truth.lost[at.place] || g.qos2Requests || g.heldIn[at.place] != at.epoch || !g.unclaimed(s.sh, at.place) {
 			continue
 		}
 		open := shard.claims.open

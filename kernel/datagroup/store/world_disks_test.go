@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"path"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -78,6 +79,7 @@ type wdisks struct {
 	shortFile  string // the victim's log file that was truncated, or ""
 	isRemoved  bool   // the victim is no member at present
 	installed  bool   // another node has installed a checkpoint, whose segments only the victim may have
+	refusal    error  // of the last loss that was to be accepted
 	accepts    bool   // the operator accepts losses, and does not put files back
 }
 
@@ -271,14 +273,14 @@ func (d *wdisks) hasOtherCopies(n *wnode, meta log.SegmentMeta) bool {
 	for _, group := range d.w.data {
 		name := path.Join(group.dir, snapshot.SegmentDir, log.SegmentName(meta.ID))
 		_, err := n.disk.Size(name)
-		inherits := group.origin != nil && meta.ID <= group.origin.index && !group.createdOn(n)
+		inherits := group.origin != nil && meta.ID <= group.origin.index && group.checkpointOn(n) == 0
 		if err != nil && !inherits {
 			continue
 		}
 
 		if !slices.ContainsFunc(d.w.nodes, func(o *wnode) bool {
 			other, ok := intact(o.disk, name)
-			return o != n && o != d.victim && ok && other == meta
+			return o != n && o != d.victim && ok && other == meta && group.checkpointOn(o) >= meta.ID
 		}) {
 			return false
 		}
@@ -286,10 +288,15 @@ func (d *wdisks) hasOtherCopies(n *wnode, meta log.SegmentMeta) bool {
 	return true
 }
 
-// createdOn reports whether a node has a checkpoint of the data group.
-func (d *wdata) createdOn(n *wnode) bool {
+// checkpointOn returns the index of a node's newest checkpoint of the data group, or 0. A restart deletes later segments.
+func (d *wdata) checkpointOn(n *wnode) (index uint64) {
 	names, _ := n.disk.List(path.Join(d.dir, snapshot.CheckpointDir))
-	return len(names) > 0
+	for _, name := range names {
+		if i, err := strconv.ParseUint(name[:min(len(name), 16)], 16, 64); err == nil && strings.HasSuffix(name, ".ckpt") {
+			index = max(index, i)
+		}
+	}
+	return index
 }
 
 // damageState damages the victim's log, or a checkpoint while it is stopped.
@@ -350,7 +357,11 @@ func (n *wlife) giveUp(findings []finding) {
 			return
 		}
 		f, err := losses.confirm(context.Background(), &reported)
-		if err != nil || !n.g.snapshots.ClaimMerge(n.g.clock.mono()) {
+		if err == nil && !n.g.snapshots.ClaimMerge(n.g.clock.mono()) {
+			err = errors.New("another merge is pending")
+		}
+		n.w.disks.refusal = err
+		if err != nil {
 			continue
 		}
 
@@ -385,6 +396,11 @@ func (t *truth) lose(d *wdata, losses []log.Loss) {
 // round runs all nodes for a moment, with their periodic work.
 func (d *wdisks) round() {
 	w := d.w
+	for _, n := range w.nodes {
+		if !n.alive() { // it has stopped for an earlier read error
+			n.start()
+		}
+	}
 	for range 10 {
 		w.quiet()
 	}
@@ -489,7 +505,7 @@ func (d *wdisks) help(l *wlife) string {
 			d.must(vfs.ReplaceFile(l.disk, l.g.fsm.Log().Path(one.ID), d.originals[one.SegmentMeta]))
 		}
 	}
-	return fmt.Sprintf("damage: %+v", damage)
+	return fmt.Sprintf("repairable %v, accepts %v, refusal %v, damage: %+v", d.repairable, d.accepts, d.refusal, damage)
 }
 
 // compareSegments checks that the replicas of a data group have the same live segments. d may be nil.

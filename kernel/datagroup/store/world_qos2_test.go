@@ -111,7 +111,7 @@ func (p *worldQoS2Reader) sync() {
 			p.w.failf("packet ID %d has an unexpected binding: offset %d, use count %d", n, is.Offset, is.Count)
 		case x.state == simIn && (!ours || is.Received), x.state == simTaken && (!ours || !is.Received), x.state == simTaking && !ours:
 			p.w.failf("packet ID %d lost its QoS 2 state for offset %d", n, x.at.offset)
-		case ours && !is.Received && p.g.settled[x.at] != 0 && !p.took[x.at]: // a failed settlement is proposed again, a QoS 2 command is not
+		case ours && !is.Received && p.g.settled[x.at] != 0 && !p.took[x.at] && !p.w.truth.lost[x.at]: // a failed settlement is proposed again, a QoS 2 command is not
 			p.w.failf("offset %d is settled while awaiting PUBREC", x.at.offset)
 		case !ours:
 			x.state, x.id = simFree, kernel.QoS2ID{}

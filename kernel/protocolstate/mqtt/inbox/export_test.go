@@ -36,3 +36,16 @@ func (ib *Inboxes) SpoilLastBlock(topic kernel.TopicID) error {
 	}
 	return ib.leader.Put(ib.leader.Context(), []kernel.KV{{Key: last, Value: []byte{0xff}}})
 }
+
+// ForgetIndex deletes the blocks and the watermark of a topic, so that all its messages are indexed again.
+func (ib *Inboxes) ForgetIndex(topic kernel.TopicID) error {
+	writes := []kernel.KV{{Key: keysOf(topic).watermark()}}
+	err := ib.leader.Store().Iterate(keysOf(topic).blocks(), func(key, _ []byte) error {
+		writes = append(writes, kernel.KV{Key: bytes.Clone(key)})
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return ib.leader.Put(ib.leader.Context(), writes)
+}
