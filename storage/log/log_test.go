@@ -59,8 +59,8 @@ func batch(label string, n int, ts int64) []byte {
 	return stamped(b.Finish(nil))
 }
 
-// batchEpoch is the leader epoch of test batches, which reads must preserve.
-const batchEpoch = 3
+// batchEpoch is the leader epoch of stored batches.
+const batchEpoch = 0
 
 func stamped(batch []byte) []byte {
 	record.Stamp(batch, 0, batchEpoch)

@@ -153,6 +153,10 @@ func (f *File) Checksum() uint64 { return f.checksum }
 // Close closes the file. Concurrent reads may fail.
 func (f *File) Close() error { return f.file.Close() }
 
+// storedEpoch is the leader epoch of every stored batch. Its CRC does not cover that field, so reads overwrite it.
+// Otherwise a merge would copy a flipped bit, and the replicas would differ.
+const storedEpoch = 0
+
 // Batches appends the batches of entries to dst and stamps each with its base offset. It reads
 // those that are contiguous in the file with one call. If a batch is corrupt, Batches returns those
 // before it and a *CorruptionError.
@@ -184,7 +188,7 @@ func (f *File) appendFromBlock(dst []byte, blocks BlockReader, e *Entry) ([]byte
 
 	at := len(dst)
 	dst = append(dst, batch...)
-	record.Stamp(dst[at:], e.Base, record.LeaderEpoch(batch))
+	record.Stamp(dst[at:], e.Base, storedEpoch)
 	return dst, nil
 }
 
@@ -208,7 +212,7 @@ func (f *File) appendContiguous(dst []byte, entries []Entry) ([]byte, error) {
 		if err := record.CheckCRC(batch); err != nil {
 			return dst[:start+int(at)], f.corruption(e, err, true)
 		}
-		record.Stamp(batch, e.Base, record.LeaderEpoch(batch))
+		record.Stamp(batch, e.Base, storedEpoch)
 	}
 	return dst[:start+int(n)], nil
 }

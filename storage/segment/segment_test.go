@@ -147,12 +147,12 @@ func TestRoundTrip(t *testing.T) {
 	}
 
 	want := map[uint64][]byte{9: batch("nine")}
-	record.Stamp(want[9], 4, record.LeaderEpoch(want[9]))
+	record.Stamp(want[9], 4, 0)
 	for i := range 300 {
 		b := batch(value(i))
-		record.Stamp(b, int64(10*i), record.LeaderEpoch(b))
+		record.Stamp(b, int64(10*i), 0)
 		want[3] = append(want[3], b...)
-		record.Stamp(b, int64(6+2*i), record.LeaderEpoch(b))
+		record.Stamp(b, int64(6+2*i), 0)
 		if i < 2 {
 			want[9] = append(want[9], b...)
 		}

@@ -93,6 +93,9 @@ func (rep *Replica) checkReplaces(segment, newest uint64) error {
 	case listed && st.Remote:
 		return fmt.Errorf("store: segment %s is in the object store, as a later log entry says", name)
 	case listed:
+		if st.Runs == 0 && !st.Missing { // only checkpoints need it, so this replica would not repair it
+			rep.requestCheckpoint()
+		}
 		return fmt.Errorf("store: no checkpoint replaces segment %s: %w", name, fs.ErrNotExist)
 	case newest < segment:
 		return fmt.Errorf("store: this replica has not reached segment %s", name)
