@@ -1,6 +1,10 @@
 package store
 
 import (
+	"bytes"
+	"maps"
+	"slices"
+
 	"github.com/trivium-mq/trivium/sharegroup"
 	"github.com/trivium-mq/trivium/storage/log"
 )
@@ -69,9 +73,11 @@ func (r *readWaits) add(t *topic, ready <-chan struct{}) {
 }
 
 func (r *readWaits) resume(ready <-chan struct{}) {
-	topics := r.topics[ready]
+	topics := slices.SortedFunc(maps.Keys(r.topics[ready]), func(a, b *topic) int { // histories replay in the same order
+		return bytes.Compare(a.ID[:], b.ID[:])
+	})
 	delete(r.topics, ready)
-	for t := range topics {
+	for _, t := range topics {
 		for _, sg := range t.state.shares {
 			if sg.readWait != readNone {
 				sg.readWait = readNone

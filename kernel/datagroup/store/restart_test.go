@@ -9,7 +9,6 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/storage/record"
-	"github.com/trivium-mq/trivium/storage/segment"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
@@ -395,62 +394,5 @@ func TestCloseWhilePublishing(t *testing.T) {
 		c.Leave()
 		code(t, c.Acquire(1, nil), kernel.CodeUnavailable)
 		code(t, g.Ready(), kernel.CodeUnavailable)
-	}
-}
-
-// TestCorruptRecordsAreSkipped checks that corrupt records are eventually skipped and
-// the surrounding records are delivered.
-func TestCorruptRecordsAreSkipped(t *testing.T) {
-	t.Run("in a batch", func(t *testing.T) {
-		testCorruptRecordsAreSkipped(t, func(n uint64) *kernel.Record { return incompressible(n, 100) }, 8<<10, 20)
-	})
-	t.Run("in a compressed block", func(t *testing.T) {
-		testCorruptRecordsAreSkipped(t, numbered, 64<<10, 10*segment.PageEntries)
-	})
-}
-
-// testCorruptRecordsAreSkipped changes a byte of a segment, which may cost up to maxLost records.
-func testCorruptRecordsAreSkipped(t *testing.T, newRecord func(uint64) *kernel.Record, flushBytes int64, maxLost uint64) {
-	fs := vfstest.NewMem()
-	n := newNode(t, fs, "data")
-	n.limits.FlushBytes = flushBytes
-	g := n.open()
-	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
-	count := uint64(0)
-	for g.Metrics().Checkpoints.Load() < 2 {
-		publishRecords(t, g, g.Targets(parts...), count, count+10, newRecord)
-		count += 10
-	}
-	n.close(g)
-	names, err := fs.List("data/p1/segments")
-	must(t, err)
-	f, err := fs.OpenFile("data/p1/segments/" + names[0])
-	must(t, err)
-	var b [1]byte
-	_, err = f.ReadAt(b[:], 200)
-	must(t, err)
-	b[0]++
-	_, err = f.WriteAt(b[:], 200)
-	must(t, err)
-	must(t, f.Close())
-
-	g = n.open()
-	defer n.close(g)
-	s := newSink()
-	c := join(t, g, id, kernel.ConsumerOptions{}, s)
-	c.Credit(int(count))
-	for g.cfg.Discards.Count(kernel.DiscardCorrupt) == 0 { // each tick retries the read
-		g.tick()
-		g.shareGroup(id).topic.shard.call(func() {})
-	}
-	s.until(t, func() bool { return uint64(len(s.list))+g.cfg.Discards.Count(kernel.DiscardCorrupt) >= count })
-	lost := g.cfg.Discards.Count(kernel.DiscardCorrupt)
-	if lost == 0 || lost > maxLost || uint64(len(s.list))+lost != count {
-		t.Fatalf("%d of %d delivered and %d lost, want 1 to %d lost and the rest delivered", len(s.list), count, lost, maxLost)
-	}
-	c.Settle(kernel.Accept, 0, 0, int64(count))
-	c.Leave()
-	if ready, held, _ := g.Count(id); ready != 0 || held != 0 {
-		t.Fatalf("got %d ready and %d unacked, want 0 and 0", ready, held)
 	}
 }

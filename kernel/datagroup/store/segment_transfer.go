@@ -44,7 +44,6 @@ func (rep *Replica) OpenSegment(id uint64) (f SegmentFile, size int64, err error
 		return rep.openCheckpoint(request)
 	}
 
-	rep.sent.Touch(request.Index, rep.clock.mono())
 	r, release, err := rep.fsm.Log().Send(request.Index)
 	if err != nil {
 		return nil, 0, err
@@ -61,6 +60,8 @@ func (rep *Replica) OpenSegment(id uint64) (f SegmentFile, size int64, err error
 		}
 		return nil, 0, err
 	}
+
+	rep.sent.Touch(request.Index, rep.clock.mono())
 	return &sentSegment{SectionReader: r, release: sync.OnceFunc(release), failed: func(err error) { rep.fsm.Log().ReportDamage(request.Index, err) }}, r.Size(), nil
 }
 

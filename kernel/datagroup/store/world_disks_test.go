@@ -434,7 +434,7 @@ func (d *wdisks) await(what string, pending func(*wlife) string) {
 		if work == "" {
 			return
 		}
-		if round == 200 {
+		if round == 700 { // a merge whose proposal was lost holds up the next one for two minutes
 			w.failf("%s: %s", what, work)
 		}
 	}

@@ -50,7 +50,7 @@ type Fetcher struct {
 	install  func(io.Reader) error // installs a peer's checkpoint; nil until set
 	suspects map[uint64]*suspect   // by segment
 	answers  map[uint64]answer     // of the peers, by segment
-	verify   map[uint64]bool       // segments of which a peer has sent a corrupt copy
+	verify   map[uint64]bool       // segments of which a peer has sent a corrupt or incomplete copy
 	entries  error                 // why a log entry cannot be read, or nil
 	lacking  int64                 // since when the replica has not been whole, or 0
 	stuck    Stuck
@@ -206,11 +206,12 @@ func (f *Fetcher) fetch(ctx context.Context, id uint64) error {
 		}
 	}
 	if err == nil {
-		if err = fetch.Finish(); errors.Is(err, log.ErrCorrupt) {
-			f.mu.Lock()
-			f.verify[id] = true
-			f.mu.Unlock()
-		}
+		err = fetch.Finish()
+	}
+	if err != nil && !errors.Is(err, errNotSent) { // the peer's copy may be corrupt or truncated
+		f.mu.Lock()
+		f.verify[id] = true
+		f.mu.Unlock()
 	}
 
 	if err != nil {

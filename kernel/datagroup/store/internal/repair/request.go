@@ -14,7 +14,7 @@ type RequestKind uint8
 const (
 	// SegmentFile asks for a segment. A peer cannot send it if it lacks it, or knows that its copy is corrupt.
 	SegmentFile RequestKind = iota
-	// VerifiedSegment is SegmentFile after a corrupt copy has arrived. The peer checks its copy first.
+	// VerifiedSegment is SegmentFile after a corrupt or incomplete copy has arrived. The peer checks its copy first.
 	VerifiedSegment
 	// CheckpointWithout asks for the newest checkpoint of a peer that has merged or deleted a segment.
 	// A peer cannot send it if it still lists that segment.
