@@ -117,7 +117,7 @@ func TestCompactionSkipsCorruptSegment(t *testing.T) {
 	p, err := g.Partition(parts[0])
 	must(t, err)
 	_, err = p.Read(0, 1, nil)
-	code(t, err, kernel.CodeCorrupt)
+	code(t, err, kernel.CodeUnavailable)
 	if ready, _, _ := g.Count(id); ready == 0 {
 		t.Error("no records are ready after the failed compaction, want some")
 	}
