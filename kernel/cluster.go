@@ -13,6 +13,8 @@ type ClusterStatus struct {
 	Nodes   []ClusterNode
 	Groups  []ClusterGroup
 
+	ReplicationFactor int // the replicas that a data group should have, if there are enough nodes
+
 	Rebalancing Rebalancing
 	// ClocksDisagree is set if the answering node has measured enough clocks and no majority of them agrees.
 	ClocksDisagree bool

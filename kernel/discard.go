@@ -104,7 +104,12 @@ type DiscardSource struct {
 	Err                                    error  // the cause, if any
 	// Copy is set if the message has other destinations, which got it.
 	Copy bool
+	// Unattended is set if the messages belonged to a share group without consumers, which may be abandoned.
+	Unattended bool
 }
+
+// harmless reports whether nobody is known to miss the messages.
+func (s *DiscardSource) harmless() bool { return s.Copy || s.Unattended }
 
 // In each discardWarnInterval, a reason logs once per source, for at most
 // discardWarnSources sources.

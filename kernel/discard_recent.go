@@ -26,8 +26,11 @@ type RecentDiscards struct {
 	// Count is the number of messages since the last pause of RecentDiscardTime.
 	Count   int64
 	Example DiscardSource
-	// OnlyCopies is set if each recent message had another destination; see DiscardSource.Copy.
-	OnlyCopies bool
+	Since   time.Time // of the first of those messages
+	// Harmless is set if each recent message was a DiscardSource.Copy or DiscardSource.Unattended.
+	Harmless bool
+	// Losing is set if one that was neither has been discarded within SymptomTime.
+	Losing bool
 }
 
 // recentState is the state behind a RecentDiscards.
@@ -35,27 +38,28 @@ type recentState struct {
 	count    int64
 	example  DiscardSource
 	sampled  time.Time // when example was copied
+	first    time.Time
 	last     time.Time
-	lastLoss time.Time // of the last message that was not a copy
+	lastLoss time.Time // of the last message that was not harmless
 }
 
 // remember adds n messages to the recent discards. The caller holds s.mu.
 func (s *discardState) remember(now time.Time, n int64, from *DiscardSource) {
 	r := s.recentOf(now, from.Tenant)
 	if now.Sub(r.last) >= RecentDiscardTime {
-		*r = recentState{}
+		*r = recentState{first: now}
 	}
 	r.count += n
 	r.last = now
 
-	// The example shows a lost message rather than a copy, if there is one.
+	// The example shows a lost message rather than a harmless one, if there is one.
 	hasLoss := now.Sub(r.lastLoss) < RecentDiscardTime
-	if !from.Copy {
+	if !from.harmless() {
 		r.lastLoss = now
 	}
 	switch {
-	case from.Copy && hasLoss:
-	case now.Sub(r.sampled) >= exampleInterval, r.example.Copy && !from.Copy:
+	case from.harmless() && hasLoss:
+	case now.Sub(r.sampled) >= exampleInterval, r.example.harmless() && !from.harmless():
 		r.sampled = now
 		r.example = from.clone()
 	}
@@ -107,7 +111,9 @@ func (d *Discards) Recent() (list []RecentDiscards) {
 			if now.Sub(r.last) >= RecentDiscardTime {
 				continue
 			}
-			recent := RecentDiscards{Reason: reason, Count: r.count, Example: r.example, OnlyCopies: now.Sub(r.lastLoss) >= RecentDiscardTime}
+			recent := RecentDiscards{Reason: reason, Count: r.count, Example: r.example, Since: r.first}
+			recent.Harmless = now.Sub(r.lastLoss) >= RecentDiscardTime
+			recent.Losing = now.Sub(r.lastLoss) < SymptomTime
 			recent.Example.Tenant = tenant
 			list = append(list, recent)
 		}

@@ -18,6 +18,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/storage/background"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
 	"github.com/trivium-mq/trivium/storage/vfs"
@@ -63,6 +64,7 @@ type Config struct {
 	// OnFailure is called once if the catalog fails permanently. It may be nil.
 	OnFailure func(error)
 	Logger    zerolog.Logger
+	Tasks     *background.Registry // may be nil
 }
 
 // Catalog is this node's replica of the catalog. It is safe for concurrent use.
@@ -425,12 +427,17 @@ func (m machine) Restore(meta checkpoint.Meta, payload io.Reader) error {
 	return nil
 }
 
+var checkpointTask = background.Task{
+	Name: "flush", Title: "Checkpoints of the catalog fail", Patience: background.Retried, Advice: "Free disk space, or check the disk.",
+}
+
 // checkpoints writes requested checkpoints, and periodic ones while the catalog is small.
 func (c *Catalog) checkpoints() {
 	defer close(c.done)
 	soon := time.NewTicker(checkpointSoon)
 	defer soon.Stop()
 
+	tasks := c.cfg.Tasks.Reporter(context.Background(), background.Object{})
 	seen := c.view.Load() // the state at the previous tick, which the group counts as applied by now
 	for {
 		v := seen
@@ -447,7 +454,9 @@ func (c *Catalog) checkpoints() {
 			}
 		}
 
-		if err := c.checkpoint(v); err != nil {
+		err := c.checkpoint(v)
+		tasks.Report(checkpointTask, err)
+		if err != nil {
 			c.cfg.Logger.Error().Err(err).Msg("failed to write catalog checkpoint; the log is kept until the next one succeeds")
 		}
 	}

@@ -1940,6 +1940,7 @@ paths:
       parameters:
         - {name: seconds, in: query, schema: {type: integer}}
         - {name: filter, in: query, schema: {type: string}}
+        - {name: topic, in: query, schema: {type: string}}
       responses:
         '200':
           description: OK
@@ -3219,6 +3220,21 @@ paths:
           description: OK
           content:
             application/json: {schema: {type: object, properties: {location: {type: string}}, required: [location]}}
+        default: {$ref: '#/components/responses/Error'}
+  /api/topic-key:
+    get:
+      operationId: getTopicKey
+      tags: [Exchanges and bindings]
+      summary: Explain a binding key on amq.topic
+      description: Needs the tag management.
+      parameters:
+        - {name: key, in: query, schema: {type: string}}
+      responses:
+        '200':
+          description: OK
+          content:
+            application/json:
+              schema: {type: object, properties: {matches: {type: string}, warning: {type: string}}, required: [matches]}
         default: {$ref: '#/components/responses/Error'}
   /api/topic-permissions:
     get:
@@ -5334,7 +5350,11 @@ components:
         name: {type: string}
         message: {type: string}
         advice: {type: string}
-      required: [severity, kind, message, advice]
+        title: {type: string}
+        object_type: {type: string}
+        object: {type: string}
+        since: {type: integer, description: Unix milliseconds}
+      required: [severity, kind, title, since, message, advice]
     ProblemList:
       oneOf:
         - {type: array, items: {$ref: '#/components/schemas/Problem'}}
@@ -5366,6 +5386,7 @@ components:
     Queue:
       type: object
       properties:
+        full: {type: boolean, description: its length limit refuses publishes; absent otherwise}
         name: {type: string}
         vhost: {type: string}
         type: {type: string}

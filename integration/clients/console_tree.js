@@ -1,4 +1,4 @@
-// Goes from the topic tree to a record in a Kafka topic, and checks the overview's problems, the phone
+// Goes from the topic tree to a record in a Kafka topic, opens a topic, and checks the problems, the phone
 // layout and the contrast. Arguments: the broker's HTTP, AMQP, MQTT and Kafka addresses.
 const assert = require("assert");
 const axe = require("axe-core");
@@ -36,6 +36,53 @@ async function treeToKafka(page, device) {
   await row(page, "19.0").waitFor();
   const record = await firstRecord("plant");
   assert.deepStrictEqual([String(record.key), String(record.value)], ["plant/2/temperature", "19.0"]);
+}
+
+async function leafOfTheTree(page, device) {
+  const long = JSON.stringify({ celsius: -3.5, note: "x".repeat(1000) + "end of the note" });
+  await device.publishAsync("plant/1/climate", long, { qos: 1, retain: true });
+  await openPage(page, "Topic tree");
+  await page.getByRole("button", { name: "Open plant/1/climate" }).click();
+  const leaf = page.getByRole("region", { name: "Topic plant/1/climate" });
+  await leaf.locator("pre", { hasText: "end of the note" }).waitFor();
+
+  // The watch of the topic may begin a moment after the retained value is shown.
+  await eventually("a recent value", async () => {
+    await device.publishAsync("plant/1/climate", long, { qos: 1 });
+    return (await row(leaf, "celsius").count()) > 0;
+  }, true);
+  await device.publishAsync("plant/1/climate", '{"air":{"celsius":-7.25}}', { qos: 1 });
+  await leaf.getByRole("listitem").filter({ hasText: "air.celsius" }).getByText("-7.25").waitFor();
+
+  const received = new Promise((resolve) => device.on("message", (_, payload) => String(payload) === "from the console" && resolve()));
+  await device.subscribeAsync("plant/1/climate", { qos: 1 });
+  await leaf.getByRole("button", { name: "Publish" }).click();
+  await page.getByRole("dialog").getByLabel("Payload").fill("from the console");
+  await page.getByRole("dialog").getByRole("button", { name: "Publish" }).click();
+  await received;
+
+  await leaf.getByRole("button", { name: "Clear retained" }).click();
+  await page.getByRole("dialog").getByRole("button", { name: "Clear" }).click();
+  await leaf.getByRole("button", { name: "Clear retained" }).waitFor({ state: "detached" });
+}
+
+async function fullQueueAndMixedWildcards(page) {
+  await api("PUT", "queues/%2F/jobs", { durable: true, arguments: { "x-max-length": 1, "x-overflow": "reject-publish" } });
+  await api("POST", "exchanges/%2F/amq.default/publish", { routing_key: "jobs", payload: "", payload_encoding: "string", properties: {} });
+  await openPage(page, "Queues");
+  await row(page, "jobs").getByText("full", { exact: true }).waitFor();
+  await openPage(page, "Overview");
+  await page.locator(".problem", { hasText: "A queue is full" }).getByRole("link", { name: "jobs" }).click();
+  await page.getByRole("heading", { name: "jobs", exact: true }).waitFor();
+  await page.getByText("A queue is full").waitFor();
+
+  await page.getByRole("link", { name: "Bindings" }).click();
+  await page.getByRole("button", { name: "Add binding" }).click();
+  const dialog = page.getByRole("dialog");
+  await dialog.getByLabel("From exchange").fill("amq.topic");
+  await dialog.getByLabel("Routing key").fill("home/*/temperature");
+  await dialog.getByText("Did you mean 'home/+/temperature'?").waitFor();
+  await dialog.getByRole("button", { name: "Cancel" }).click();
 }
 
 async function problemsAndRoles(page) {
@@ -104,7 +151,9 @@ run(async (page) => {
   const device = await mqtt.connectAsync(`mqtt://${mqttAddr}`);
   await api("PUT", "queues/%2F/a-queue-with-a-rather-long-name", { durable: true });
   await treeToKafka(page, device);
+  await leafOfTheTree(page, device);
   await problemsAndRoles(page);
+  await fullQueueAndMixedWildcards(page);
   await contrast(page);
   await depthsOnAPhone(page);
   await treeOfALimitedUser(page, device);

@@ -68,6 +68,7 @@ func TestChaos(t *testing.T) {
 		if !t.Run(strconv.FormatUint(s+round, 10), func(t *testing.T) {
 			t.Logf("replay with TEST_SEED=%d", s+round)
 			a := newSplittingCluster(t, harness.ClusterConfig{Nodes: 3, Network: true, Faults: true, LoseUnsynced: (s+round)%2 == 1}, s+round)
+			a.checksStatus = true
 			rng, end := rand.New(rand.NewPCG(s+round, 7)), time.Now().Add(length)
 			for i := 0; time.Now().Before(end) && !t.Failed(); i++ {
 				faults := all
@@ -77,6 +78,7 @@ func TestChaos(t *testing.T) {
 				a.inject(faults[rng.IntN(len(faults))])
 			}
 			a.verify()
+			a.wantCleanStatus()
 		}) {
 			return
 		}

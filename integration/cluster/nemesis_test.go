@@ -80,6 +80,7 @@ func (a *testCluster) replace() {
 	}
 	lost := a.nodes()[a.rng.IntN(3)]
 	lost.Kill()
+	a.wantNamed(lost, "missing_replica")
 	lost.Removed = true
 	a.hold(time.Second)
 	a.must(a.nodes()[0].RemoveNode(lost), "remove node %d", lost.ID)
@@ -118,6 +119,9 @@ func (a *testCluster) kill(nodes ...*harness.Node) {
 		all.Go(n.Kill)
 	}
 	all.Wait()
+	if len(nodes) == 1 {
+		a.wantNamed(nodes[0], "missing_node")
+	}
 	a.hold(2 * time.Second)
 	a.must(a.c.RunAll(nodes...), "start after a kill")
 }
@@ -146,6 +150,9 @@ func (a *testCluster) pauseNode(n *harness.Node, d time.Duration) {
 	a.must(n.Pause(), "pause node %d", n.ID)
 	since := time.Now()
 	a.hold(d)
+	if d >= time.Minute { // the checker relies on the length of shorter pauses
+		a.wantNamed(n, "missing_node")
+	}
 	a.must(n.Continue(), "continue node %d", n.ID)
 	a.l.objects.Slept(since)
 }
@@ -173,6 +180,10 @@ func (a *testCluster) links(link func(from, to int) harness.Link, served ...*har
 	}
 	a.hold(5 * time.Second)
 	a.waitAllGroups(served)
+	if cut && len(served) == len(a.nodes())-1 {
+		isServed := func(n *harness.Node) bool { return slices.Contains(served, n) }
+		a.wantNamed(slices.DeleteFunc(a.nodes(), isServed)[0], "missing_node")
+	}
 	a.c.Net.Heal()
 	if cut {
 		a.noteOutage(begin)
@@ -379,12 +390,14 @@ func (a *testCluster) stepBack(n *harness.Node) {
 
 func (a *testCluster) full(n *harness.Node) {
 	a.must(n.FillDisk(), "fill the disk of node %d", n.ID)
+	a.wantNamed(n, "alarm")
 	a.hold(4 * time.Second)
 	a.must(n.ClearFaults(), "clear faults of node %d", n.ID)
 }
 
 func (a *testCluster) clock(n *harness.Node, ahead time.Duration) {
 	a.must(n.StepClock(ahead), "set the clock of node %d", n.ID)
+	a.wantNamed(n, "clock")
 	a.hold(4 * time.Second)
 	a.must(n.StepClock(0), "set the clock of node %d back", n.ID)
 }

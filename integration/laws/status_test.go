@@ -37,7 +37,7 @@ func (r *run) checkSymptoms() *violation {
 			return err
 		}
 		for _, s := range symptoms {
-			if !isKnown(s.kind+": "+s.detail) && !s.namedIn(problems) {
+			if !s.namedIn(problems) {
 				detail := fmt.Sprintf("%s; got the problems %s, want one that names any of %q", s.detail, problems, s.names)
 				return &violation{law: trueStatus, kind: s.kind, detail: detail}
 			}
@@ -107,7 +107,7 @@ func (r *run) checkNoError() *violation {
 			if err := json.Unmarshal(text, &p); err != nil {
 				return err
 			}
-			if p.Severity == "error" && !isKnown("error: "+string(text)) {
+			if p.Severity == "error" {
 				return &violation{law: trueStatus, kind: "an error outlasts its cause", detail: string(text)}
 			}
 		}

@@ -11,7 +11,6 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -63,15 +62,7 @@ func TestPrometheusScrapesLoadedBroker(t *testing.T) {
 	load := startLoad(t, b.Addresses)
 
 	queries := dashboardQueries(t)
-	onlyInCluster := []string{
-		"trivium_cluster_certificate_expiry_timestamp_seconds", "trivium_raft_quorum", "trivium_raft_voters_lagging",
-		"trivium_clock_offset_seconds", "trivium_clock_agreed",
-	}
-	for _, name := range regexp.MustCompile(`\b(trivium|rabbitmq|process)_\w+`).FindAllString(read(t, filepath.Join(deployDir, "alerts.yml")), -1) {
-		if !slices.Contains(onlyInCluster, name) {
-			queries = append(queries, name)
-		}
-	}
+	queries = append(queries, regexp.MustCompile(`\b(trivium|rabbitmq|process)_\w+`).FindAllString(read(t, filepath.Join(deployDir, "alerts.yml")), -1)...)
 	var failure error
 	defer func() {
 		if failure != nil {

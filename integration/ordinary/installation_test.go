@@ -116,6 +116,8 @@ func (in *installation) run(t *testing.T) {
 
 	in.define(t)
 	defer in.retryOldPasswords()()
+	status := in.watchStatus(t)
+	defer status.stop()
 
 	f := newFleet(t, in)
 	f.connect(func(*device) bool { return true })
@@ -134,7 +136,7 @@ func (in *installation) run(t *testing.T) {
 	for i, n := range in.nodes {
 		onNode := func(d *device) bool { return d.node == i }
 		f.expectDisconnect(onNode)
-		n.restart()
+		status.allowErrorsDuring(n.restart)
 		f.connect(onNode)
 		f.report()
 	}

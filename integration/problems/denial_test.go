@@ -1,6 +1,7 @@
 package problems
 
 import (
+	"regexp"
 	"strings"
 	"testing"
 
@@ -38,5 +39,20 @@ func TestDeniedPublishIsAWarningThatNamesItsRule(t *testing.T) {
 				t.Errorf("the advice %q: got the output %q, want it to name what decides", p.Advice, out)
 			}
 		})
+	}
+}
+
+func TestProblemsHideOtherUsersAndTheirTopics(t *testing.T) {
+	b := harness.Start(t)
+	run(t, b.Addresses, "user add viewer secret --tags management", "permission set viewer ^$ ^$ ^$",
+		"user add thermostat secret", "rule allow thermostat write mqtt dev/#", "exchange log amq.fanout --run-as thermostat")
+	device := b.DialMQTT(t, "bedroom", func(o *mqtt.ClientOptions) { o.SetUsername("thermostat").SetPassword("secret") })
+	harness.WaitToken(t, device.Publish("patients/4711", 1, false, "x"))
+	await(t, b.API(), "discards", "warning", "patients/4711")
+	await(t, b.API(), "exchange_log", "error", "thermostat")
+
+	got := b.API().As("viewer", "secret").Must(t, "GET", "problems", nil)
+	if !strings.Contains(got, "publish_denied") || regexp.MustCompile("thermostat|bedroom|patients").MatchString(got) {
+		t.Errorf("without the monitoring tag: got %s, want the discard without its user, client and topic", got)
 	}
 }

@@ -25,7 +25,10 @@ import (
 
 type object = map[string]any
 
-type problem struct{ Severity, Kind, VHost, Node, Name, Message, Advice string }
+type problem struct {
+	Severity, Kind, VHost, Node, Name, Title, Object, Message, Advice string
+	Since                                                             int64
+}
 
 // trivium runs a command against a node, and returns its output and exit code.
 func trivium(t *testing.T, at harness.Addresses, args ...string) (string, int) {
@@ -61,15 +64,15 @@ func await(t *testing.T, api harness.API, kind, severity, text string) problem {
 		func(list []problem) bool { return slices.ContainsFunc(list, matches) })
 
 	found := list[slices.IndexFunc(list, matches)]
-	if found.Advice == "" {
-		t.Errorf("got %+v, want advice", found)
+	if found.Advice == "" || found.Title == "" || found.Since == 0 {
+		t.Errorf("got %+v, want a title, a time and advice", found)
 	}
 	return found
 }
 
 func awaitNone(t *testing.T, api harness.API) {
 	t.Helper()
-	wait.Value(t, "the problems to clear", problemsAt(t, api), func(list []problem) bool { return len(list) == 0 })
+	wait.Value(wait.Within(t, clearTime), "the problems to clear", problemsAt(t, api), func(list []problem) bool { return len(list) == 0 })
 }
 
 func problemsAt(t *testing.T, api harness.API) func() []problem {
@@ -107,7 +110,7 @@ func TestAlarm(t *testing.T) {
 	if out := run(t, b.Addresses, "node list"); !regexp.MustCompile(`true +false\s*$`).MatchString(out) {
 		t.Errorf("node list: got %q, want a disk alarm and no memory alarm", out)
 	}
-	wait.Equal(t, "trivium_problems", 1, func() float64 { return b.Metric(t, "trivium_problems") })
+	wait.AtLeast(t, "trivium_problems", 1, func() float64 { return b.Metric(t, "trivium_problems") })
 
 	for protocol, address := range map[string]string{"amqp": b.AMQP, "kafka": b.Kafka, "mqtt": b.MQTT} {
 		pub := exec.CommandContext(t.Context(), harness.Binary(t), "pub", "-p", protocol, "-s", address, "jobs", "x")
@@ -142,7 +145,8 @@ func TestMissingNodesAndReplicas(t *testing.T) {
 
 	c.Nodes[1].Kill()
 	await(t, api, "missing_node", "error", "Node 2")
-	await(t, api, "missing_replica", "warning", "node 2")
+	await(t, api, "missing_node", "error", "Not checked")
+	await(t, api, "missing_replica", "error", "node 2")
 	c.Nodes[2].Kill()
 	await(t, api, "no_quorum", "error", "the catalog")
 	await(t, api, "not_ready", "error", "majority")
@@ -187,7 +191,7 @@ func TestDiscardsAreShownToTheirTenant(t *testing.T) {
 
 	harness.Must(t, exec.Command(harness.Binary(t), "pub", "-p", "mqtt", "-s", b.MQTT, "--user", "d1", "--password", "secret", "temperature", "21.5").Run())
 	const fix = "trivium binding create amq.topic temperature --key=temperature"
-	wantStatus(t, b.Addresses, 1, fix)
+	wantStatus(t, b.Addresses, 0, fix)
 	wait.Contains(t, "the log", fix, b.Output)
 
 	own := b.API().As("own", "secret").Must(t, http.MethodGet, "problems", nil)
@@ -217,7 +221,7 @@ func TestGroupThatRetentionHasOvertaken(t *testing.T) {
 
 	_, err := admin.DeleteRecords(t.Context(), at(10))
 	harness.Must(t, err)
-	p := await(t, b.API(), "overtaken_group", "error", "8 messages")
+	p := await(t, b.API(), "overtaken_group", "warning", "8 messages")
 	if lag := harness.Get[object](t, b.API(), "groups/%2F/readers")["lag"]; lag != 8.0 {
 		t.Errorf("lag: got %v, want 8", lag)
 	}
@@ -255,4 +259,18 @@ func TestLoopbackAddressAdvertisedToOtherHosts(t *testing.T) {
 	await(t, b.API(), "loopback_address", "warning", "localhost:9092")
 	restart("--kafka-advertise", "broker.example.com:9092")
 	awaitNone(t, b.API())
+}
+
+func TestBindingWithMixedWildcardsIsMadeWithAWarning(t *testing.T) {
+	b := harness.Start(t)
+	run(t, b.Addresses, "queue declare readings")
+	for key, want := range map[string]string{
+		"home/+/temperature": "such as 'home/x/temperature'",
+		"home/*/temperature": "Did you mean 'home/+/temperature'?",
+		"home.+.temperature": "Did you mean 'home/+/temperature'?",
+	} {
+		if got := run(t, b.Addresses, "binding create amq.topic readings --key "+key); !strings.Contains(got, want) {
+			t.Errorf("binding create with %s: got %q, want %q", key, got, want)
+		}
+	}
 }

@@ -48,6 +48,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
+	"github.com/trivium-mq/trivium/storage/background"
 )
 
 // Broker serves the clients of one node for the life of the process. It is safe for concurrent
@@ -109,6 +110,9 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 	if cfg.Now == nil {
 		cfg.Now = kernel.Now
 	}
+	cfg.Tasks = cmp.Or(cfg.Tasks, new(background.Registry))
+	cfg.Refusals = cmp.Or(cfg.Refusals, new(kernel.Refusals))
+
 	b := &Broker{
 		cfg: cfg, settings: *cmp.Or(cfg.Settings, DefaultSettings()), log: cfg.Logger, View: metacache.New(cfg.Authenticators...),
 		started: make(chan struct{}), failed: make(chan struct{}), catalogChanged: make(chan struct{}, 1),
@@ -119,10 +123,11 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 	b.traffic = kernel.NewTraffic(discards)
 	b.events = clientevent.NewLog()
 	b.events.OnRefusedLogin = b.auditRefusedLogin
+	b.events.Refusals = cfg.Refusals
 	limits := cfg.Limits.Store
 	limits.RetentionBudget = cmp.Or(limits.RetentionBudget, b.settings.RetentionBudget)
 	b.Host = leader.NewHost(leader.Config{
-		View: b.View, Discards: discards, Logger: b.log, Now: systemClock,
+		View: b.View, Discards: discards, Tasks: cfg.Tasks, Logger: b.log, Now: systemClock,
 		Barrier: func(ctx context.Context) (uint64, error) {
 			res, err := b.Controller.Submit(ctx, catalog.PutValue{Key: "barrier"}) // deletes a key that is never set
 			return res.Revision, err
@@ -138,7 +143,7 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 		DataDir: cfg.DataDir, FS: cfg.FS, KV: cfg.KV, ObjectStore: cfg.ObjectStore, NodeID: cfg.NodeID, Version: cfg.Version, Starting: cfg.Starting, Cluster: cfg.Cluster,
 		Limits: limits, CacheBytes: cmp.Or(cfg.Limits.CacheBytes, 64<<20), MemoryBytes: cfg.Limits.MemoryBytes, Now: systemClock,
 		Logger: b.log, Registerer: cfg.Registerer, Traffic: status.TrafficCollector{Traffic: b.traffic}, Discards: discards,
-		Tier: cfg.Tier, Accounts: b.View.Accounts(),
+		Tier: cfg.Tier, Accounts: b.View.Accounts(), Tasks: cfg.Tasks,
 		UpdateCatalog: func(ctx context.Context, change func(*controller.Tx) error) error {
 			_, err := b.Controller.Update(ctx, change)
 			return err
@@ -181,6 +186,7 @@ func (b *Broker) startServices() {
 		Controller: b.Controller, View: b.View, Secret: n.Identity.Secret, AwaitCaughtUp: n.AwaitCaughtUp, Now: cfg.Now, Log: b.log,
 		Anonymous: b.settings.Anonymous, AnonymousUser: b.settings.AnonymousUser, Logins: b.settings.Logins, Authenticators: cfg.Authenticators,
 		RemoteGuest: b.settings.RemoteGuest, Audit: cfg.Audit, Keepers: []users.Keeper{topology.KeepOwned, shovel.KeepOwned},
+		Refusals: cfg.Refusals, Tasks: cfg.Tasks,
 	})
 	b.ConsumerGroups = consumergroup.New(consumergroup.Config{
 		Router: router, View: b.View, Host: b.Host, Members: cfg.GroupMembers, Retention: cfg.Limits.OffsetRetention, Now: cfg.Now, Logger: b.log,
@@ -192,7 +198,7 @@ func (b *Broker) startServices() {
 
 	b.Topology = topology.New(topology.Config{
 		Controller: b.Controller, View: b.View, Groups: b.Groups, Host: b.Host, Alarms: n.Alarms, Traffic: b.traffic, Standalone: n.Alone,
-		Audit: cfg.Audit, Loads: n.Loads,
+		Audit: cfg.Audit, Loads: n.Loads, Tasks: cfg.Tasks,
 		AutoCreateTopics: b.settings.AutoCreateTopics, AutoCreatePartitions: b.settings.AutoCreatePartitions, HasConsumerGroup: b.ConsumerGroups.Reads,
 		SpreadByDefault: b.settings.SpreadByDefault, AutoCreateQueues: b.settings.AutoCreateQueues, Limits: cfg.Limits.Topology, Discards: discards, Now: cfg.Now, Logger: b.log,
 	})
@@ -213,12 +219,12 @@ func (b *Broker) startServices() {
 	})
 	b.Publish = publish.New(publish.Config{
 		View: b.View, Controller: b.Controller, Groups: b.Groups, Host: b.Host, Topology: b.Topology, Transient: b.Transient, Alarms: n.Alarms,
-		Replies: b.replies, Quotas: b.Quotas, Discards: discards, Logger: b.log,
+		Replies: b.replies, Quotas: b.Quotas, Discards: discards, Refusals: cfg.Refusals, Logger: b.log,
 	})
 	b.DeadLetters = deadletter.New(deadletter.Config{
 		View: b.View, Host: b.Host, Topology: b.Topology, Publish: b.Publish, Discards: discards, Now: cfg.Now, Logger: b.log,
 	})
-	b.delays = delay.New(delay.Config{View: b.View, Host: b.Host, Publish: b.Publish, DeadLetters: b.DeadLetters, Discards: discards, Logger: b.log})
+	b.delays = delay.New(delay.Config{View: b.View, Host: b.Host, Publish: b.Publish, DeadLetters: b.DeadLetters, Discards: discards, Tasks: cfg.Tasks, Logger: b.log})
 	b.Shovels = shovel.New(shovel.Config{
 		View: b.View, Controller: b.Controller, Router: router, Groups: b.Groups, Host: b.Host, Topology: b.Topology, Publish: b.Publish,
 		Quotas: b.Quotas, Retained: b.Retained, Transient: b.Transient, Remote: cfg.Remote, ClusterID: n.ClusterID, Discards: discards, Logger: b.log,
@@ -240,13 +246,15 @@ func (b *Broker) startServices() {
 	})
 	b.Status = status.New(status.Config{
 		Node: n, View: b.View, Router: router, Groups: b.Groups, Host: b.Host, Users: b.Manager, Publish: b.Publish, Retained: b.Retained,
-		Sessions: b.Sessions, Routes: b.Routes, DeadLetters: b.DeadLetters, Traffic: b.traffic, Clients: &b.clients, Events: b.events,
+		Sessions: b.Sessions, Inboxes: b.Inboxes, Routes: b.Routes, DeadLetters: b.DeadLetters, Traffic: b.traffic, Clients: &b.clients, Events: b.events,
 		Tracer: &b.tracer, Diagnose: cfg.Diagnose, Logger: b.log,
 	})
-	b.Problems = problem.New(problem.Config{Node: n, View: b.View, Status: b.Status, Shovels: b.Shovels, ConsumerGroups: b.ConsumerGroups, Ready: b.Ready})
 	b.Backups = backup.NewService(backup.Config{
 		Write: n.Backup, HoldCommits: b.Transactions.HoldCommits, Controller: b.Controller, Objects: cfg.ObjectStore,
 		Cluster: n.Identity.Cluster, Node: n.Identity.Node, Schedule: cfg.Backups, Now: cfg.Now, Logger: b.log,
+	})
+	b.Problems = problem.New(problem.Config{
+		Node: n, View: b.View, Status: b.Status, Shovels: b.Shovels, ConsumerGroups: b.ConsumerGroups, Backups: b.Backups, Ready: b.Ready,
 	})
 	b.meter = load.New(load.Config{Node: n, View: b.View, Host: b.Host, Sessions: b.Sessions})
 	b.Host.Start(router, b.Groups)
@@ -341,6 +349,7 @@ func (b *Broker) bootstrap() {
 		if err == nil {
 			close(b.started)
 			b.workers.Go(func() { b.Backups.Run(b.ctx) })
+			b.workers.Go(b.Problems.Watch)
 			return
 		}
 

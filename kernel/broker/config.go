@@ -19,6 +19,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/transaction"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/storage/background"
 	"github.com/trivium-mq/trivium/storage/kv"
 	"github.com/trivium-mq/trivium/storage/objectstore"
 	"github.com/trivium-mq/trivium/storage/vfs"
@@ -43,6 +44,9 @@ type Config struct {
 	Starting func() bool
 	Logger   zerolog.Logger
 	Audit    *audit.Log // nil = none
+	// Tasks and Refusals feed the list of problems. The caller sets them if it reports to them too.
+	Tasks    *background.Registry
+	Refusals *kernel.Refusals
 	// Registerer takes the metrics; nil = none.
 	Registerer prometheus.Registerer
 	Cluster    node.Cluster

@@ -2,6 +2,7 @@ package broker
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"sync"
 
@@ -19,6 +20,10 @@ const (
 
 	// topicWatchBytes is the memory of a full TopicWatch.
 	topicWatchBytes = maxWatchedTopics * (maxWatchedName + maxWatchedValue + 128)
+
+	// A watch of one topic uses that memory for up to maxWholeValues messages.
+	maxWholeValue  = 256 << 10 // bytes
+	maxWholeValues = 100
 )
 
 // TopicActivity is what was published to an MQTT topic between two calls of TopicWatch.Take.
@@ -26,6 +31,19 @@ type TopicActivity struct {
 	Messages int64
 	Value    []byte // the start of the last payload
 	Size     int    // of the last payload
+	// Earlier holds some of the payloads before the last one, oldest first. Only WatchTopic sets it.
+	Earlier [][]byte
+
+	earlierBytes int
+}
+
+// keepLast moves the last payload to Earlier, if there is one, and if it is whole and fits.
+func (a *TopicActivity) keepLast() {
+	fits := len(a.Earlier) < maxWholeValues-1 && a.earlierBytes+a.Size <= maxWholeValue
+	if a.Messages > 0 && fits {
+		a.Earlier = append(a.Earlier, slices.Clone(a.Value))
+		a.earlierBytes += a.Size
+	}
 }
 
 // TopicWatch keeps a count and the last value of each MQTT topic that matches a filter. It is no
@@ -34,6 +52,7 @@ type TopicActivity struct {
 type TopicWatch struct {
 	conn   *Conn
 	filter string
+	whole  bool // see WatchTopic
 	sub    *transient.Subscription
 
 	mu      sync.Mutex
@@ -45,6 +64,18 @@ type TopicWatch struct {
 // WatchTopics subscribes to an MQTT topic filter with the connection's permissions. The caller must close
 // the result. Errors: CodeInvalidName, CodeAccessRefused, CodeLimit.
 func (c *Conn) WatchTopics(ctx context.Context, filter string) (*TopicWatch, error) {
+	return c.watchTopics(ctx, filter, false)
+}
+
+// WatchTopic is WatchTopics for one topic, of which it keeps whole payloads and more than the last.
+func (c *Conn) WatchTopic(ctx context.Context, topic string) (*TopicWatch, error) {
+	if kernel.HasWildcard(topic) {
+		return nil, kernel.Errorf(kernel.CodeInvalidName, "topic", "", "the topic must have no wildcard")
+	}
+	return c.watchTopics(ctx, topic, true)
+}
+
+func (c *Conn) watchTopics(ctx context.Context, filter string, whole bool) (*TopicWatch, error) {
 	if err := kernel.CheckFilter(filter); err != nil {
 		return nil, err
 	}
@@ -58,7 +89,7 @@ func (c *Conn) WatchTopics(ctx context.Context, filter string) (*TopicWatch, err
 		return nil, err
 	}
 
-	w := &TopicWatch{conn: c, filter: filter, topics: map[string]*TopicActivity{}}
+	w := &TopicWatch{conn: c, filter: filter, whole: whole, topics: map[string]*TopicActivity{}}
 	w.sub = c.b.Transient.Subscribe(c.Client, transient.Spec{Filter: filter, To: w, Watch: true})
 	_ = c.b.Transient.Sync(ctx) // a slow node learns the filter later
 	return w, nil
@@ -102,9 +133,15 @@ func (w *TopicWatch) Offer(m *kernel.TransientMessage, _ uint64) bool {
 		w.topics[strings.Clone(m.Name)] = a
 	}
 
+	limit := maxWatchedValue
+	if w.whole {
+		limit = maxWholeValue
+		a.keepLast()
+	}
+
 	a.Messages++
 	a.Size = len(m.Record.Value)
-	a.Value = append(a.Value[:0], m.Record.Value[:min(a.Size, maxWatchedValue)]...)
+	a.Value = append(a.Value[:0], m.Record.Value[:min(a.Size, limit)]...)
 	return true
 }
 

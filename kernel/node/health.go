@@ -1,11 +1,16 @@
 package node
 
 import (
+	"fmt"
+	"path"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel/node/alarm"
+	"github.com/trivium-mq/trivium/kernel/node/datadir"
 	"github.com/trivium-mq/trivium/metasvc/placement"
+	"github.com/trivium-mq/trivium/storage/background"
 	"github.com/trivium-mq/trivium/storage/raftgroup/beat"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
@@ -114,4 +119,31 @@ func include(set map[uint32]bool, group uint32, in bool) {
 	} else {
 		delete(set, group)
 	}
+}
+
+// stalledWrite is how long a write to the WAL takes before the disk counts as failing.
+const stalledWrite = 15 * time.Second
+
+// Failures returns the background tasks of the node that are failing. A write to the WAL that hangs
+// cannot report itself, so it is added here.
+func (n *Node) Failures() []background.Failure {
+	list := n.cfg.Tasks.Failures()
+	if took := n.WAL.WriteDuration(); took >= stalledWrite {
+		list = append(list, background.Failure{
+			Task:  background.Task{Name: "disk", Title: "The disk does not answer", Advice: "Check the disk. In a cluster, stop the node until it works again."},
+			Error: fmt.Sprintf("a write to the log has taken %v so far", took.Round(time.Second)), Since: time.Now().Add(-took),
+		})
+	}
+	return list
+}
+
+// SetAside returns the paths of the directories in which the node keeps data that it has found corrupt.
+func (n *Node) SetAside() (paths []string) {
+	names, _ := n.fs.List(n.cfg.DataDir) // a failing disk is reported by those who write to it
+	for _, name := range names {
+		if strings.HasPrefix(name, datadir.AsidePrefix) {
+			paths = append(paths, path.Join(n.cfg.DataDir, name))
+		}
+	}
+	return paths
 }

@@ -25,6 +25,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/cluster"
 	"github.com/trivium-mq/trivium/metasvc/controller"
 	"github.com/trivium-mq/trivium/metasvc/version"
+	"github.com/trivium-mq/trivium/storage/background"
 	"github.com/trivium-mq/trivium/storage/kv"
 	"github.com/trivium-mq/trivium/storage/objectstore"
 	"github.com/trivium-mq/trivium/storage/vfs"
@@ -55,6 +56,7 @@ type Config struct {
 	Registerer prometheus.Registerer // may be nil
 	Traffic    prometheus.Collector  // client metrics, exported with the node's own; may be nil
 	Discards   *kernel.Discards
+	Tasks      *background.Registry // may be nil
 
 	// OnFailure is called when the replicas fail permanently. It may run before Open returns.
 	OnFailure func(error)

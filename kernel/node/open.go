@@ -79,6 +79,7 @@ func (n *Node) openDir(ctx context.Context, fsys vfs.FS) (err error) {
 		WAL: n.WAL, FS: fsys, Dir: path.Join(dir, datadir.CatalogDir), NodeID: n.ID(), Bootstrap: n.bootstrapServers(!n.Identity.Joined()),
 		Transport: n.transport(metasvc.CatalogGroup), Timing: n.timing(),
 		OnApply: n.onCatalog, OnLead: func(l raftgroup.Leadership) { n.leaders.SetLocal(metasvc.CatalogGroup, l) }, OnFailure: n.Fail, Logger: n.log,
+		Tasks: n.cfg.Tasks,
 	})
 	if err != nil {
 		return err

@@ -126,7 +126,7 @@ func (n *Node) openCluster(ctx context.Context, fsys vfs.FS, dir string) error {
 		Settings: catalog.Settings{
 			DataGroups: c.DataGroups, ReplicationFactor: c.ReplicationFactor, ReplaceAfter: c.ReplaceAfter, Heartbeat: c.Heartbeat, NodeTimeout: c.NodeTimeout,
 		},
-		Defaulted: c.Defaulted, Compared: c.Compared, Zone: c.Zone,
+		Defaulted: c.Defaulted, Compared: c.Compared, Zone: c.Zone, Tasks: n.cfg.Tasks,
 		Leaders: &n.leaders, Secret: f.Secret, Version: n.cfg.Version, Starting: n.cfg.Starting, Low: n.lowOnDisk, Disk: n.volume(fsys, dir), VolatileLow: n.volatileLow, Slow: n.SlowDisk, OnClock: c.OnClock, OnRefused: n.onRejected, Logger: n.log,
 	})
 	if err != nil {

@@ -181,7 +181,7 @@ func (n *Node) storeConfig(id uint32, bootstrap bool) store.Config {
 			KeepBytes: 1,             // the log from the older checkpoint on is enough
 			KeepPeers: n.logUnit / 2, // several groups share the WAL
 		},
-		Logger: n.log, Now: n.cfg.Now, Limits: limits, Discards: n.Discards,
+		Logger: n.log, Now: n.cfg.Now, Limits: limits, Discards: n.Discards, Tasks: n.cfg.Tasks,
 		OnFailure: n.Fail, Hold: n.Alarms.PublishError, AwaitClaims: true, CreateReplica: n.createReplica,
 		OnDisk: func(low bool, free, floor int64) {
 			n.updateDisk(func(d *diskState) {
@@ -206,7 +206,7 @@ func (n *Node) storeConfig(id uint32, bootstrap bool) store.Config {
 func (n *Node) VolatileConfig(id kernel.ProcessID) store.Config {
 	return store.Config{
 		FS: n.fs, Dir: path.Join(n.cfg.DataDir, datadir.ScratchDir(id)), Cache: n.cache, TopicName: n.topicName, Account: n.topicAccount,
-		Logger: n.log, Now: n.cfg.Now, Limits: n.cfg.Limits, Discards: n.Discards,
+		Logger: n.log, Now: n.cfg.Now, Limits: n.cfg.Limits, Discards: n.Discards, Tasks: n.cfg.Tasks,
 		OnFailure: n.Fail, Hold: n.Alarms.PublishError,
 		OnDisk: func(low bool, free, floor int64) {
 			n.updateDisk(func(d *diskState) {

@@ -23,6 +23,7 @@ func (n *Node) openBucket() *tier.Bucket {
 	}
 	return tier.NewBucket(tier.Config{
 		Settings: n.cfg.Tier, Store: n.cfg.ObjectStore, Cluster: n.Identity.Cluster, Former: n.Identity.FormerClusters, Home: objectHome{n}, Logger: n.log,
+		Tasks: n.cfg.Tasks,
 	})
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/placement"
 	"github.com/trivium-mq/trivium/metasvc/version"
+	"github.com/trivium-mq/trivium/storage/background"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
 	"github.com/trivium-mq/trivium/storage/vfs"
 	"github.com/trivium-mq/trivium/storage/wal"
@@ -79,6 +80,7 @@ type Config struct {
 	// Close. It may be nil.
 	OnRefused func(*Refusal)
 	Logger    zerolog.Logger
+	Tasks     *background.Registry // may be nil
 }
 
 // Catalog is the replicated metadata: *metasvc.Catalog.

@@ -10,6 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/version"
+	"github.com/trivium-mq/trivium/storage/background"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
 	"github.com/trivium-mq/trivium/storage/raftgroup/beat"
 )
@@ -155,6 +156,11 @@ func (mgr *Manager) reconcileOnce(records *task, groups map[uint32]*groupTasks) 
 	}
 }
 
+var membershipTask = background.Task{
+	Name: "membership", Title: "The replicas of a Raft group cannot be changed", Patience: 3 * changeTime, Expiry: changeTime + 2*changePause,
+	Advice: "See `trivium cluster status`, and check the network and the disks of the group's nodes.",
+}
+
 // start runs a step, which may be nil, in the background.
 func (mgr *Manager) start(t *task, group uint32, do step) {
 	if do == nil {
@@ -165,7 +171,9 @@ func (mgr *Manager) start(t *task, group uint32, do step) {
 	mgr.work.Go(func() {
 		ctx, cancel := context.WithTimeout(mgr.ctx, changeTime)
 		defer cancel()
-		if err := do(ctx); err != nil && mgr.ctx.Err() == nil {
+		err := do(ctx)
+		mgr.cfg.Tasks.Reporter(mgr.ctx, background.DataGroup(group)).Report(membershipTask, err)
+		if err != nil && mgr.ctx.Err() == nil {
 			if t.logged.due(err) {
 				mgr.log.Warn().Err(err).Uint32("data_group", group).Msg("failed to reconcile cluster membership; retrying")
 			}

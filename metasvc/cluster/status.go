@@ -40,6 +40,7 @@ func (mgr *Manager) status(since time.Time) kernel.ClusterStatus {
 	v := mgr.viewSince(since)
 	clocks := mgr.clocks.comparison()
 	out.ClocksDisagree = clocks.disagree
+	out.ReplicationFactor = mgr.settings.effective(v.state).ReplicationFactor
 	groups := v.groups()
 	for _, d := range groups {
 		out.Groups = append(out.Groups, v.describeGroup(d))

@@ -271,6 +271,11 @@ func postBinding(toExchange bool) handler {
 	}
 }
 
+// explainTopicKey is GET /api/topic-key.
+func explainTopicKey(c *call) error {
+	return c.writeJSON(broker.ExplainTopicKey(c.r.URL.Query().Get("key")))
+}
+
 // binding returns the binding named in the path.
 func (c *call) binding(toExchange bool) (*bindingRow, error) {
 	rows, err := c.bindingsBetween(toExchange)

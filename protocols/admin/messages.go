@@ -45,12 +45,13 @@ func (b *publishBody) body() ([]byte, error) {
 
 // publish is POST /api/exchanges/{vhost}/{name}/publish. An unroutable message is not
 // stored, and the response has "routed": false.
-func publish(c *call) error {
+func publish(c *call) (err error) {
 	conn, err := c.connect(c.args[0])
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
+	defer func() { c.recordRefusal(kernel.RefusedPublish, c.args[0], err) }()
 
 	if err := conn.AllowPublisher(definitions.ExchangeName(c.args[1])); err != nil {
 		return err

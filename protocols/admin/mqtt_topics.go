@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"sync"
 	"time"
+	"unicode/utf8"
 
 	"github.com/trivium-mq/trivium/kernel/broker"
 )
@@ -20,6 +21,8 @@ const (
 	maxUserWatches = 4
 	// watchedPayload is how much of a payload is shown. It leaves room to find the end of a character.
 	watchedPayload = 250
+	// wholePayload is the same for a watch of one topic.
+	wholePayload = 256<<10 - utf8.UTFMax
 )
 
 // topicActivityLine is a line of GET /api/mqtt/topics/{vhost}.
@@ -57,7 +60,11 @@ func watchTopics(c *call) error {
 	}
 	defer conn.Close()
 
-	w, err := conn.WatchTopics(ctx, cmp.Or(q.Get("filter"), "#"))
+	watch, name, limit := conn.WatchTopics, cmp.Or(q.Get("filter"), "#"), watchedPayload
+	if topic := q.Get("topic"); topic != "" {
+		watch, name, limit = conn.WatchTopic, topic, wholePayload
+	}
+	w, err := watch(ctx, name)
 	if err != nil {
 		return err
 	}
@@ -67,12 +74,12 @@ func watchTopics(c *call) error {
 	setJSONHeaders(c.w)
 	c.w.Header().Set("Content-Type", "application/x-ndjson")
 	c.w.Header().Set("X-Accel-Buffering", "no") // nginx would hold the lines back
-	streamActivity(ctx, c.w, w, seconds)
+	streamActivity(ctx, c.w, w, seconds, limit)
 	return nil
 }
 
 // streamActivity ends early if the client leaves or loses its permission. Its next request gets the error.
-func streamActivity(ctx context.Context, out http.ResponseWriter, w *broker.TopicWatch, seconds int) {
+func streamActivity(ctx context.Context, out http.ResponseWriter, w *broker.TopicWatch, seconds, limit int) {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 
@@ -83,7 +90,7 @@ func streamActivity(ctx context.Context, out http.ResponseWriter, w *broker.Topi
 			return
 		}
 		now := time.Now()
-		line := topicActivityLine{Millis: now.Sub(last).Milliseconds(), Topics: describeActivity(topics), Omitted: omitted}
+		line := topicActivityLine{Millis: now.Sub(last).Milliseconds(), Topics: describeActivity(topics, limit), Omitted: omitted}
 		last = now
 		if json.NewEncoder(out).Encode(line) != nil || http.NewResponseController(out).Flush() != nil || n == seconds {
 			return
@@ -97,12 +104,17 @@ func streamActivity(ctx context.Context, out http.ResponseWriter, w *broker.Topi
 	}
 }
 
-func describeActivity(topics map[string]*broker.TopicActivity) []topicActivityInfo {
+func describeActivity(topics map[string]*broker.TopicActivity, limit int) []topicActivityInfo {
 	list := make([]topicActivityInfo, 0, len(topics))
 	for name, a := range topics {
-		payload := describePayload(a.Value, watchedPayload)
+		for _, value := range a.Earlier {
+			payload := describePayload(value, limit)
+			list = append(list, topicActivityInfo{name, 1, payload.Payload, payload})
+		}
+
+		payload := describePayload(a.Value, limit)
 		payload.Bytes = a.Size
-		list = append(list, topicActivityInfo{name, a.Messages, payload.Payload, payload})
+		list = append(list, topicActivityInfo{name, a.Messages - int64(len(a.Earlier)), payload.Payload, payload})
 	}
 	return list
 }

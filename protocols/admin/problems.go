@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"errors"
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -11,13 +12,17 @@ import (
 
 // problemInfo is an element of GET /api/problems.
 type problemInfo struct {
-	Severity problem.Severity `json:"severity"`
-	Kind     problem.Kind     `json:"kind"`
-	VHost    string           `json:"vhost,omitempty"`
-	Node     string           `json:"node,omitempty"`
-	Name     string           `json:"name,omitempty"`
-	Message  string           `json:"message"`
-	Advice   string           `json:"advice"`
+	Severity   problem.Severity   `json:"severity"`
+	Kind       problem.Kind       `json:"kind"`
+	VHost      string             `json:"vhost,omitempty"`
+	Node       string             `json:"node,omitempty"`
+	Name       string             `json:"name,omitempty"`
+	Title      string             `json:"title"`
+	ObjectType problem.ObjectType `json:"object_type,omitempty"`
+	Object     string             `json:"object,omitempty"`
+	Since      int64              `json:"since"` // Unix milliseconds
+	Message    string             `json:"message"`
+	Advice     string             `json:"advice"`
 }
 
 // listProblems is GET /api/problems and /api/problems/{vhost}. Both include the problems of the cluster.
@@ -33,7 +38,14 @@ func listProblems(c *call) error {
 		if p.Tenant != "" && len(c.args) > 0 && p.Tenant != c.args[0] {
 			continue
 		}
-		if info, ok := c.describeProblem(p); ok && (p.Tenant != "" || !slices.Contains(rows, info)) {
+
+		// Without their nodes and objects, several problems of the cluster can look alike.
+		info, ok := c.describeProblem(p)
+		repeats := func(other problemInfo) bool {
+			other.Since = info.Since
+			return other == info
+		}
+		if ok && (p.Tenant != "" || !slices.ContainsFunc(rows, repeats)) {
 			rows = append(rows, info)
 		}
 	}
@@ -43,23 +55,27 @@ func listProblems(c *call) error {
 // describeProblem returns what the user may see of a problem. Users without the monitoring tag see those
 // of their virtual hosts, and that the cluster makes their clients wait.
 func (c *call) describeProblem(p *problem.Problem) (_ problemInfo, visible bool) {
-	info := problemInfo{Severity: p.Severity, Kind: p.Kind, VHost: p.Tenant, Name: p.Name, Message: p.Message, Advice: p.Advice}
+	info := problemInfo{Severity: p.Severity, Kind: p.Kind, VHost: p.Tenant, Title: p.Title, Since: p.Since.UnixMilli()}
 	if c.hasRole(roleMonitoring) {
+		info.Name, info.ObjectType, info.Object = p.Name, p.Object.Type, p.Object.Name
+		info.Message, info.Advice = p.Message, p.Advice
 		if p.Node != "" {
 			info.Node = nodeName(p.Node)
 		}
 		return info, true
 	}
 
-	info.Message = p.Summary
-	switch {
-	case p.Summary == "":
-		return info, false
-	case p.Tenant == "":
-		info.Name, info.Advice = "", "Tell the operator of the cluster."
-		return info, true
-	case p.Kind == problem.Discards && p.Name == kernel.DiscardUnroutable.String(): // the advice has another client's routing key
-		info.Advice = "Bind a queue, or correct the routing key. `trivium route test` shows where a key leads."
+	info.Message, info.Advice = p.Public.Message, p.Public.Advice
+	if p.Tenant == "" || p.Public.Message == "" {
+		return info, p.Public.Message != ""
+	}
+
+	switch p.Object.Type {
+	case problem.QueueObject, problem.TopicObject, problem.ExchangeObject, problem.RouteObject, problem.ShovelObject, problem.GroupObject:
+		info.ObjectType, info.Object = p.Object.Type, p.Object.Name
+	}
+	if p.Name == info.Object || p.Kind == problem.Discards || p.Kind == problem.Refusals { // those are named by their reason
+		info.Name = p.Name
 	}
 	return info, c.hasAccess(p.Tenant) && c.canSeeObjectOf(p)
 }
@@ -78,4 +94,15 @@ func (c *call) canSeeObjectOf(p *problem.Problem) (visible bool) {
 		return visible
 	}
 	return true
+}
+
+// recordRefusal records the error of a request for the list of problems, which adapters do by their client events.
+func (c *call) recordRefusal(operation kernel.RefusedOperation, vhost string, err error) {
+	e, ok := errors.AsType[*kernel.Error](err)
+	if !ok || !c.s.broker.HasTenant(vhost) {
+		return
+	}
+	c.s.broker.ClientEvents().Refusals.Add(kernel.Refusal{
+		Operation: operation, Reason: kernel.RefusalReasonOf(err), Tenant: vhost, User: c.user.Name, Object: e.Name, Text: err.Error(),
+	})
 }

@@ -27,6 +27,7 @@ type queueInfo struct {
 	Policy       *string        `json:"policy"`
 	OperatorPol  *string        `json:"operator_policy"`
 	EffectivePol map[string]any `json:"effective_policy_definition"`
+	Full         bool           `json:"full,omitempty"` // its length limit refuses publishes
 	deliveryInfo
 	// Placement is "spread" or absent. The placementInfo of a spread topic's queue is that of partition 0.
 	Placement string `json:"placement,omitempty"`
@@ -257,6 +258,7 @@ func (c *call) describeQueue(q *status.ShareGroup) queueInfo {
 	if g.Blocked {
 		info.State = "blocked"
 	}
+	info.Full = g.Full
 	info.queueStats = &queueStats{
 		Transaction: newOpenTransaction(g.Transaction),
 

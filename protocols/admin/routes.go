@@ -135,6 +135,7 @@ var topologyResources = []resource{
 	{"queues/{vhost}/{name}/resume", roleManagement, methods{onPost: pauseQueue(false)}},
 	{"queues/{vhost}/{name}/get", roleManagement, methods{onPost: getMessages}},
 	{"queues/{vhost}/{name}/bindings", roleManagement, methods{onGet: listQueueBindings}},
+	{"topic-key", roleManagement, methods{onGet: explainTopicKey}},
 	{"bindings", roleManagement, methods{onGet: listBindings}},
 	{"bindings/{vhost}", roleManagement, methods{onGet: listVHostBindings}},
 	{"bindings/{vhost}/e/{source}/q/{queue}", roleManagement, methods{onGet: listBetween(false), onPost: postBinding(false)}},

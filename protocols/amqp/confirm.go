@@ -79,7 +79,7 @@ func (cf *confirms) grow() {
 // assume that the message was not stored.
 func (cf *confirms) Completed(seq uint64, res kernel.Result) {
 	if res.Err != nil {
-		cf.ch.c.record(clientevent.PublishRefused, res.Err.Error())
+		cf.ch.c.recordError(clientevent.PublishRefused, res.Err)
 		cf.finish(seq, nacked)
 		return
 	}
@@ -103,7 +103,7 @@ func (u unconfirmed) Completed(_ uint64, res kernel.Result) {
 	case !errors.Is(res.Err, kernel.ErrQueueFull):
 		u.ch.reportAsyncError(res.Err)
 	default:
-		c.record(clientevent.PublishRefused, res.Err.Error())
+		c.recordError(clientevent.PublishRefused, res.Err)
 	}
 }
 

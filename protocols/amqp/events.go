@@ -20,10 +20,17 @@ type eventState struct {
 }
 
 // record adds a client event. After the handshake it may be called from any goroutine.
-func (c *conn) record(kind clientevent.Kind, reason string) {
+func (c *conn) record(kind clientevent.Kind, reason string) { c.recordWithCause(kind, reason, nil) }
+
+// recordError records a refusal with its error.
+func (c *conn) recordError(kind clientevent.Kind, err error) {
+	c.recordWithCause(kind, err.Error(), err)
+}
+
+func (c *conn) recordWithCause(kind clientevent.Kind, reason string, cause error) {
 	if c.events.log != nil {
 		who := clientevent.Client{Protocol: protocol, Tenant: c.vhost, User: cmp.Or(c.user, c.events.claimedUser), ID: c.clientName}
-		c.events.log.Add(who, c.nc.RemoteAddr(), kind, reason)
+		c.events.log.AddWithCause(who, c.nc.RemoteAddr(), kind, reason, cause)
 		c.out.Tap.Event(who, c.nc.RemoteAddr(), kind, reason)
 	}
 }
@@ -37,7 +44,7 @@ func (c *conn) recordException(e *exception) {
 	case wire.IDBasicConsume, wire.IDBasicGet, wire.IDQueueBind:
 		kind = clientevent.SubscribeRefused
 	}
-	c.record(kind, e.Error())
+	c.recordWithCause(kind, e.Error(), e.cause)
 }
 
 // recordEnd records why the connection ends. A peer that only opens a socket leaves no event.
@@ -45,7 +52,7 @@ func (c *conn) recordEnd(err error) {
 	e, isException := errors.AsType[*exception](err)
 	if c.counters == nil { // the handshake did not complete
 		if isException && !c.events.loginRefused {
-			c.record(clientevent.LoginRefused, e.Error())
+			c.recordWithCause(clientevent.LoginRefused, e.Error(), e.cause)
 		}
 		return
 	}

@@ -12,9 +12,10 @@ import (
 // exception is an error reported to the client (specification section 4.8.1). A soft
 // code closes the channel; a hard code closes the connection.
 type exception struct {
-	code wire.Code
-	text string  // after the code's name
-	id   wire.ID // the failed method, or 0
+	code  wire.Code
+	text  string  // after the code's name
+	id    wire.ID // the failed method, or 0
+	cause error   // the kernel's error, or nil
 }
 
 // Error returns the reply text.
@@ -54,6 +55,12 @@ var replyCodes = [...]wire.Code{
 // fromKernelError converts a kernel error to an exception. A detail that already names
 // the object is used unchanged.
 func fromKernelError(vhost string, err error) *exception {
+	e := translateKernelError(vhost, err)
+	e.cause = err
+	return e
+}
+
+func translateKernelError(vhost string, err error) *exception {
 	e, ok := errors.AsType[*kernel.Error](err)
 	if !ok {
 		return exceptionf(wire.InternalError, "%v", err)

@@ -210,11 +210,11 @@ func (c *conn) tune() error {
 func checkTuned(name string, got, low, high uint32) error {
 	switch {
 	case got == 0:
-		return &exception{wire.NotAllowed, sprintf("negotiated %s = 0 (no limit) is higher than the maximum allowed value (%d)", name, high), wire.IDConnectionTuneOk}
+		return &exception{code: wire.NotAllowed, text: sprintf("negotiated %s = 0 (no limit) is higher than the maximum allowed value (%d)", name, high), id: wire.IDConnectionTuneOk}
 	case got > high:
-		return &exception{wire.NotAllowed, sprintf("negotiated %s = %d is higher than the maximum allowed value (%d)", name, got, high), wire.IDConnectionTuneOk}
+		return &exception{code: wire.NotAllowed, text: sprintf("negotiated %s = %d is higher than the maximum allowed value (%d)", name, got, high), id: wire.IDConnectionTuneOk}
 	case got < low:
-		return &exception{wire.NotAllowed, sprintf("negotiated %s = %d is lower than the minimum allowed value (%d)", name, got, low), wire.IDConnectionTuneOk}
+		return &exception{code: wire.NotAllowed, text: sprintf("negotiated %s = %d is lower than the minimum allowed value (%d)", name, got, low), id: wire.IDConnectionTuneOk}
 	}
 	return nil
 }
@@ -375,7 +375,7 @@ func isUnavailable(err error) bool {
 // capability get connection.close. Others are disconnected after a delay that slows
 // down password guessing.
 func (c *conn) loginRefused(mechanism string, err error) error {
-	c.record(clientevent.LoginRefused, err.Error())
+	c.recordError(clientevent.LoginRefused, err)
 	c.events.loginRefused = true
 	c.srv.backend.Counters(protocol).Refused.Add(1)
 	if isUnavailable(err) || kernel.CodeOf(err) == kernel.CodeLimit {

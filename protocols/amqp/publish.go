@@ -327,13 +327,13 @@ func (ch *channel) publishFailed(confirms *confirms, seq uint64, err error) erro
 		}
 		return ch.c.kernelException(err)
 	case confirms == nil && quota.IsFull(err): // the consumers on other channels must go on
-		ch.c.record(clientevent.PublishRefused, err.Error())
+		ch.c.recordError(clientevent.PublishRefused, err)
 		return ch.c.kernelException(err)
 	case confirms == nil:
 		return exceptionf(wire.ResourceError, "the message was not stored: %v", err)
 	}
 
-	ch.c.record(clientevent.PublishRefused, err.Error())
+	ch.c.recordError(clientevent.PublishRefused, err)
 	confirms.resolve(seq, nacked)
 	return nil
 }

@@ -16,11 +16,11 @@ func (c *conn) updateSecret(m *wire.ConnectionUpdateSecret) error {
 		defer cancel()
 		if err := c.client.Renew(ctx, auth.Credentials{Token: m.NewSecret, Remote: c.nc.RemoteAddr()}); err != nil {
 			c.counters.Refused.Add(1)
-			c.record(clientevent.LoginRefused, "re-authentication: "+err.Error())
+			c.recordWithCause(clientevent.LoginRefused, "re-authentication: "+err.Error(), err)
 			if isUnavailable(err) {
-				return &exception{wire.InternalError, "authentication is temporarily unavailable, try again", m.ID()}
+				return &exception{code: wire.InternalError, text: "authentication is temporarily unavailable, try again", id: m.ID()}
 			}
-			return &exception{wire.NotAllowed, "New secret was refused by one of the backends", m.ID()}
+			return &exception{code: wire.NotAllowed, text: "New secret was refused by one of the backends", id: m.ID()}
 		}
 	}
 	c.send(0, &wire.ConnectionUpdateSecretOk{})

@@ -336,9 +336,16 @@ func (c *conn) onKernelClose(reason error) {
 }
 
 // record adds a client event. After the handshake it may be called from any goroutine.
-func (c *conn) record(kind clientevent.Kind, reason string) {
+func (c *conn) record(kind clientevent.Kind, reason string) { c.recordWithCause(kind, reason, nil) }
+
+// recordError records a refusal with its error.
+func (c *conn) recordError(kind clientevent.Kind, err error) {
+	c.recordWithCause(kind, err.Error(), err)
+}
+
+func (c *conn) recordWithCause(kind clientevent.Kind, reason string, cause error) {
 	if log := c.srv.cfg.Broker.ClientEvents(); log != nil {
-		log.Add(c.who, c.nc.RemoteAddr(), kind, reason)
+		log.AddWithCause(c.who, c.nc.RemoteAddr(), kind, reason, cause)
 		c.out.Tap.Event(c.who, c.nc.RemoteAddr(), kind, reason)
 	}
 }

@@ -67,7 +67,7 @@ func (c *conn) handshake() error {
 	if err != nil {
 		c.refuseOpen(err)
 		c.counters.Refused.Add(1)
-		c.record(clientevent.LoginRefused, err.Error())
+		c.recordError(clientevent.LoginRefused, err)
 		return err
 	}
 
@@ -140,7 +140,7 @@ func (c *conn) logIn() (id kernel.Identity, mechanism string, err error) {
 	if err != nil {
 		outcome = saslRefused
 		c.counters.Refused.Add(1)
-		c.record(clientevent.LoginRefused, err.Error())
+		c.recordError(clientevent.LoginRefused, err)
 	}
 	if isTemporary(err) { // clients do not retry after saslRefused
 		outcome = saslTemporary

@@ -195,7 +195,7 @@ func (c *conn) manage(r *request) (response, error) {
 		status = http.StatusInternalServerError
 	}
 	if status != http.StatusNotFound { // clients ask whether a queue exists
-		c.record(clientevent.RequestRefused, err.Error())
+		c.recordError(clientevent.RequestRefused, err)
 	}
 	return response{status, strings.ToValidUTF8(err.Error(), "?")}, nil
 }
@@ -259,7 +259,7 @@ func (c *conn) renewToken(body wire.Value) error {
 	err := c.client.Renew(ctx, auth.Credentials{Token: string(token), Remote: c.nc.RemoteAddr()})
 	if err != nil && !isTemporary(err) {
 		c.counters.Refused.Add(1)
-		c.record(clientevent.LoginRefused, "re-authentication: "+err.Error())
+		c.recordWithCause(clientevent.LoginRefused, "re-authentication: "+err.Error(), err)
 		c.force(errorf(condUnauthorized, "the new token was refused"))
 	}
 	return err

@@ -66,7 +66,7 @@ func (o *outcomes) markUnroutable(token uint64) {
 // message was not stored.
 func (o *outcomes) Completed(token uint64, res kernel.Result) {
 	if res.Err != nil {
-		o.s.c.record(clientevent.PublishRefused, res.Err.Error())
+		o.s.c.recordError(clientevent.PublishRefused, res.Err)
 	}
 	if token == settledToken {
 		o.checkSettled(res.Err)

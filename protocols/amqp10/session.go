@@ -344,7 +344,7 @@ func (s *session) onAttach(fields wire.Value) error {
 		return nil
 	}
 
-	s.c.record(event, err.Error())
+	s.c.recordError(event, err)
 	if s.c.isDenial(err) {
 		s.end(asError(err))
 	} else {

@@ -414,7 +414,7 @@ func (call *produceCall) failed(part *kmsg.ProduceResponseTopicPartition, code i
 	part.ErrorCode = code
 	part.ErrorMessage = message(err)
 	if err != nil && kernel.CodeOf(err) != kernel.CodeAccessRefused { // see recordDenials
-		call.conn.record(clientevent.PublishRefused, err.Error())
+		call.conn.recordError(clientevent.PublishRefused, err)
 	}
 	part.LogStartOffset = -1
 	part.LogAppendTime = -1

@@ -152,7 +152,7 @@ func (c *conn) sasl(msg []byte) (challenge []byte, err error) {
 	if err != nil {
 		c.srv.node.monitor.Counters(protocol).Refused.Add(1)
 		if c.client != nil {
-			c.record(clientevent.LoginRefused, "re-authentication: "+err.Error())
+			c.recordWithCause(clientevent.LoginRefused, "re-authentication: "+err.Error(), err)
 		}
 		return nil, err
 	}

@@ -18,9 +18,16 @@ func (c *conn) identifyAs(id kernel.Identity) {
 }
 
 // record adds a client event. After the login it may be called from any goroutine.
-func (c *conn) record(kind clientevent.Kind, reason string) {
+func (c *conn) record(kind clientevent.Kind, reason string) { c.recordWithCause(kind, reason, nil) }
+
+// recordError records a refusal with its error.
+func (c *conn) recordError(kind clientevent.Kind, err error) {
+	c.recordWithCause(kind, err.Error(), err)
+}
+
+func (c *conn) recordWithCause(kind clientevent.Kind, reason string, cause error) {
 	if c.net != nil {
-		c.srv.node.monitor.ClientEvents().Add(c.who, c.net.RemoteAddr(), kind, reason)
+		c.srv.node.monitor.ClientEvents().AddWithCause(c.who, c.net.RemoteAddr(), kind, reason, cause)
 		c.tap.Event(c.who, c.net.RemoteAddr(), kind, reason)
 	}
 }
@@ -30,7 +37,7 @@ func (c *conn) recordRefusedLogin(err error) {
 	if c.client == nil {
 		c.who.Protocol = protocol
 		c.who.ID = c.clientID
-		c.record(clientevent.LoginRefused, err.Error())
+		c.recordError(clientevent.LoginRefused, err)
 	}
 }
 
@@ -60,6 +67,6 @@ func recordDenials(c *broker.Conn) {
 		case kernel.Read.String():
 			kind = clientevent.SubscribeRefused
 		}
-		c.Broker().ClientEvents().Add(who, info.Remote, kind, err.Error())
+		c.Broker().ClientEvents().AddWithCause(who, info.Remote, kind, err.Error(), err)
 	})
 }

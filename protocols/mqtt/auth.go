@@ -191,7 +191,7 @@ func (c *conn) auth(body []byte) error {
 	}
 	answer, done, err := c.step(a.Data, first)
 	if err != nil {
-		c.record(clientevent.LoginRefused, "re-authentication: "+err.Error())
+		c.recordWithCause(clientevent.LoginRefused, "re-authentication: "+err.Error(), err)
 		c.server.node.Counters(protocol).Refused.Add(1)
 		return err
 	}

@@ -12,12 +12,15 @@ import (
 )
 
 // record adds a client event. After CONNACK it may be called from any goroutine.
-func (c *conn) record(kind clientevent.Kind, reason string) {
-	c.recordAs(clientevent.Client{Protocol: protocol, Tenant: c.identity.Tenant, User: c.identity.User, ID: c.clientID}, kind, reason)
+func (c *conn) record(kind clientevent.Kind, reason string) { c.recordWithCause(kind, reason, nil) }
+
+// recordWithCause is record for a refusal with its error.
+func (c *conn) recordWithCause(kind clientevent.Kind, reason string, cause error) {
+	c.recordAs(clientevent.Client{Protocol: protocol, Tenant: c.identity.Tenant, User: c.identity.User, ID: c.clientID}, kind, reason, cause)
 }
 
-func (c *conn) recordAs(who clientevent.Client, kind clientevent.Kind, reason string) {
-	c.server.node.ClientEvents().Add(who, c.net.RemoteAddr(), kind, reason)
+func (c *conn) recordAs(who clientevent.Client, kind clientevent.Kind, reason string, cause error) {
+	c.server.node.ClientEvents().AddWithCause(who, c.net.RemoteAddr(), kind, reason, cause)
 	c.tap.Event(who, c.net.RemoteAddr(), kind, reason)
 }
 
@@ -33,7 +36,7 @@ func (c *conn) recordRefusal(kind clientevent.Kind, topic string, err error) {
 	if topic != "" && !strings.Contains(reason, "'"+topic+"'") {
 		reason = topic[:min(len(topic), maxEventTopic)] + ": " + reason
 	}
-	c.record(kind, reason)
+	c.recordWithCause(kind, reason, err)
 }
 
 // recordRefusedConnect records why a CONNECT is refused.
@@ -47,7 +50,7 @@ func (c *conn) recordRefusedConnect(req *wire.ConnectRequest, err error) {
 		reason = e.Text
 	}
 	who := clientevent.Client{Protocol: protocol, Tenant: id.Tenant, User: id.User, ID: cmp.Or(c.clientID, req.ClientID)}
-	c.recordAs(who, clientevent.LoginRefused, reason)
+	c.recordAs(who, clientevent.LoginRefused, reason, err)
 }
 
 // recordDisconnect records why a connection has ended.

@@ -67,7 +67,7 @@ func (c *conn) renewToken(data []byte) error {
 	}
 
 	c.server.node.Counters(protocol).Refused.Add(1)
-	c.record(clientevent.LoginRefused, "re-authentication: "+err.Error())
+	c.recordWithCause(clientevent.LoginRefused, "re-authentication: "+err.Error(), err)
 	if kernel.UnavailableOrUnknown(err) {
 		return newError(wire.ServerBusy, reasonString(err))
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/trivium-mq/trivium/storage/background"
 	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/objectstore"
 )
@@ -40,6 +41,7 @@ type Config struct {
 	// Home records where the objects are. If it is nil, the location of Store is not checked.
 	Home   Home
 	Logger zerolog.Logger
+	Tasks  *background.Registry // may be nil
 }
 
 // Metrics holds a Bucket's counters.
@@ -59,7 +61,9 @@ type Bucket struct {
 
 	cfg       Config
 	cache     *cache
+	ctx       context.Context // ends with Close
 	cancel    context.CancelFunc
+	tasks     *background.Reporter
 	outage    atomic.Pointer[error] // nil while the store answers
 	nextProbe atomic.Int64          // Unix nanoseconds
 	misplaced atomic.Bool           // the result of CheckLocation that was logged last
@@ -68,7 +72,7 @@ type Bucket struct {
 // NewBucket returns a Bucket. It sends no request.
 func NewBucket(cfg Config) *Bucket {
 	ctx, cancel := context.WithCancel(context.Background())
-	b := &Bucket{cfg: cfg, cancel: cancel}
+	b := &Bucket{cfg: cfg, ctx: ctx, cancel: cancel, tasks: cfg.Tasks.Reporter(ctx, background.Object{})}
 	b.cache = newCache(ctx, b)
 	return b
 }
@@ -120,6 +124,12 @@ const (
 	probeTimeout = 10 * time.Second
 )
 
+// The store is probed only while a replica uses it.
+var probeTask = background.Task{
+	Name: "tiered_storage", Title: "The object store cannot be used", Patience: probeEvery, Expiry: 3 * probeTimeout,
+	Advice: "Readers of old messages wait, and the disk fills up. Check the store and the object_store settings; see `trivium tiered-storage status`.",
+}
+
 // probe checks whether the store answers, unless another caller has just done so.
 func (b *Bucket) probe(ctx context.Context) {
 	b.logLocation()
@@ -132,6 +142,7 @@ func (b *Bucket) probe(ctx context.Context) {
 	defer cancel()
 	_, err := b.cfg.Store.Stat(ctx, b.cfg.Cluster+"/segments/probe") // there is no such object
 	b.observe(err)
+	b.tasks.Report(probeTask, b.Outage())
 }
 
 // groupPrefix returns the start of the keys of a data group's segments.

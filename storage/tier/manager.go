@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/rs/zerolog"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/trivium-mq/trivium/storage/background"
 	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/segment"
 )
@@ -76,6 +78,7 @@ type Manager struct {
 	prefix  string
 	replica Replica
 	logger  zerolog.Logger
+	tasks   *background.Reporter
 	wake    chan struct{} // capacity 1
 	nextLog atomic.Int64  // Unix nanoseconds
 
@@ -94,6 +97,7 @@ func (b *Bucket) NewManager(group uint32, replica Replica) *Manager {
 	return &Manager{
 		bucket: b, group: group, prefix: groupPrefix(b.cfg.Cluster, group), replica: replica,
 		logger: b.cfg.Logger.With().Uint32("data_group", group).Logger(), wake: make(chan struct{}, 1),
+		tasks:     b.cfg.Tasks.Reporter(b.ctx, background.DataGroup(group)),
 		evictions: search{remote: true},
 		damage:    make(map[uint64]*damage), verified: make(map[uint64]time.Time), waiting: make(map[uint64]time.Time),
 	}
@@ -244,11 +248,21 @@ func (m *Manager) each(list []log.SegmentMeta, limit int, failure string, fn fun
 // ErrNotLeader matches the errors of a Replica whose term has ended.
 var ErrNotLeader = errors.New("tier: the replica does not lead")
 
-// report counts and logs a failure, unless the work has merely become unnecessary or must wait.
+// report records an outcome. It counts and logs a failure, unless the work has merely become unnecessary or must wait.
 func (m *Manager) report(err error, text string) {
-	if err == nil || errors.Is(err, fs.ErrNotExist) || errors.Is(err, log.ErrInUse) || errors.Is(err, ErrNotLeader) || errors.Is(err, context.Canceled) {
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, log.ErrInUse) || errors.Is(err, ErrNotLeader) || errors.Is(err, context.Canceled) {
 		return
 	}
+
+	action, _, _ := strings.Cut(text, ";") // the rest is the consequence
+	m.tasks.Report(background.Task{
+		Name: "tiered_storage", Title: "Tiered storage has " + action, Patience: background.Retried, Expiry: 30 * time.Second,
+		Advice: "Check the permissions of the bucket, and see `trivium tiered-storage status`.",
+	}, err)
+	if err == nil {
+		return
+	}
+
 	m.bucket.Metrics.Errors.Add(1)
 	due := m.nextLog.Load()
 	if now := time.Now(); now.UnixNano() >= due && m.nextLog.CompareAndSwap(due, now.Add(logEvery).UnixNano()) {

@@ -5,6 +5,9 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker"
 )
 
 func (a *app) queueCommand() *cobra.Command {
@@ -115,12 +118,24 @@ func (a *app) bindingCommand() *cobra.Command {
 		return a.tenantPath("bindings", "e", args[0], kind, args[1])
 	}
 
-	create := a.verb("create EXCHANGE QUEUE", "Bind a queue, or an exchange, to an exchange", 2, 2, func(c *client, args []string) error {
+	var create *cobra.Command
+	create = a.verb("create EXCHANGE QUEUE", "Bind a queue, or an exchange, to an exchange", 2, 2, func(c *client, args []string) error {
 		values, err := arguments(pairs)
 		if err != nil {
 			return err
 		}
-		return c.post(between(args), map[string]any{"routing_key": key, "arguments": values})
+		if err := c.post(between(args), map[string]any{"routing_key": key, "arguments": values}); err != nil {
+			return err
+		}
+
+		if args[0] == kernel.ExchangeTopic {
+			explanation := broker.ExplainTopicKey(key)
+			fmt.Fprintln(create.ErrOrStderr(), cell(explanation.Matches))
+			if explanation.Warning != "" {
+				fmt.Fprintln(create.ErrOrStderr(), "Warning:", cell(explanation.Warning))
+			}
+		}
+		return nil
 	})
 
 	create.Flags().StringArrayVar(&pairs, "argument", nil, "`NAME=VALUE`; may be repeated")

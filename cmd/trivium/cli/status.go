@@ -4,12 +4,18 @@ import (
 	"encoding/json"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 )
 
 // problem is an element of GET /api/problems.
-type problem struct{ Severity, Kind, VHost, Message, Advice string }
+type problem struct {
+	Severity, VHost, Node, Title, Object string
+	ObjectType                           string `json:"object_type"`
+	Since                                int64
+	Message, Advice                      string
+}
 
 func (a *app) statusCommand() *cobra.Command {
 	cmd := a.verb("status", "List what is wrong with the cluster, and what to do about it", 0, 0, func(c *client, _ []string) error {
@@ -44,9 +50,9 @@ func (a *app) statusCommand() *cobra.Command {
 		return nil
 	})
 
-	cmd.Long = "List alarms, missing nodes and replicas, blocked shovels, routes and exchange logs, recent discards and\n" +
-		"other problems, each with what to do. Exit with 1 if one of them is an error. Users without the\n" +
-		"monitoring tag see the problems of their tenants."
+	cmd.Long = "List what is refused, discarded, stuck or failing, missing nodes and replicas, and other problems,\n" +
+		"each with its object, its age and what to do. Exit with 1 if one of them is an error, which needs an\n" +
+		"operator now. Users without the monitoring tag see the problems of their tenants."
 	return cmd
 }
 
@@ -55,10 +61,40 @@ func (a *app) printProblems(problems []problem) {
 		fmt.Fprintln(a.out, "No problems.")
 	}
 	for _, p := range problems {
-		where := ""
-		if p.VHost != "" {
-			where = " in tenant " + cell(p.VHost)
+		since := time.UnixMilli(p.Since)
+		fmt.Fprintf(a.out, "%s: %s\n", strings.ToUpper(cell(p.Severity)), cell(p.Title))
+		if where := p.where(); where != "" {
+			fmt.Fprintf(a.out, "  Where:  %s\n", cell(where))
 		}
-		fmt.Fprintf(a.out, "%s %s%s\n  %s\n  %s\n\n", strings.ToUpper(cell(p.Severity)), cell(p.Kind), where, cell(p.Message), cell(p.Advice))
+		fmt.Fprintf(a.out, "  Since:  %s (%v)\n", since.Format(time.DateTime), max(time.Since(since), 0).Round(time.Second))
+		fmt.Fprintf(a.out, "  Detail: %s\n", onLines(p.Message, " For example: ", " Cause: ", " Last success: ", " Not checked: "))
+		fmt.Fprintf(a.out, "  To do:  %s\n\n", strings.Replace(cell(p.Advice), "run: ", "run:"+nextLine, 1))
 	}
+}
+
+// nextLine continues the value of a problem's field.
+const nextLine = "\n          "
+
+// onLines returns a text with a new line at each of the labels, which begin with a space.
+func onLines(text string, labels ...string) string {
+	text = cell(text)
+	for _, label := range labels {
+		text = strings.Replace(text, label, nextLine+label[1:], 1)
+	}
+	return text
+}
+
+// where names the object, the tenant and the node of a problem, as far as it has them.
+func (p *problem) where() string {
+	var parts []string
+	if p.Object != "" {
+		parts = append(parts, strings.ReplaceAll(p.ObjectType, "_", " ")+" "+p.Object)
+	}
+	if p.VHost != "" {
+		parts = append(parts, "tenant "+p.VHost)
+	}
+	if p.Node != "" && p.ObjectType != "node" {
+		parts = append(parts, "node "+p.Node)
+	}
+	return strings.Join(parts, ", ")
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/trivium-mq/trivium/cmd/trivium/config"
 	"github.com/trivium-mq/trivium/kernel/control/audit"
 	"github.com/trivium-mq/trivium/kernel/node/loglevel"
+	"github.com/trivium-mq/trivium/storage/background"
 )
 
 // auditCloseTimeout is how long a stopping node waits for the audit log's output.
@@ -30,7 +31,7 @@ type auditLog struct {
 	log  zerolog.Logger
 }
 
-func openAuditLog(c *config.Config, log zerolog.Logger) (*auditLog, error) {
+func openAuditLog(c *config.Config, log zerolog.Logger, tasks *background.Registry) (*auditLog, error) {
 	a := &auditLog{log: log}
 	var output io.Writer
 	switch c.Audit.Output {
@@ -48,7 +49,7 @@ func openAuditLog(c *config.Config, log zerolog.Logger) (*auditLog, error) {
 		}
 		output = a.file
 	}
-	a.Log = audit.Open(audit.Config{Output: output, Events: c.Audit.Selected(), Node: strconv.Itoa(c.Node.ID), Logger: log})
+	a.Log = audit.Open(audit.Config{Output: output, Events: c.Audit.Selected(), Node: strconv.Itoa(c.Node.ID), Logger: log, Tasks: tasks})
 	return a, nil
 }
 

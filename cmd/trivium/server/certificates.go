@@ -9,6 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/protocols/admin"
 	"github.com/trivium-mq/trivium/protocols/listener"
+	"github.com/trivium-mq/trivium/storage/background"
 )
 
 // certPollInterval is how often the certificate files are checked for changes.
@@ -18,6 +19,13 @@ const certPollInterval = 2 * time.Second
 type certReloader struct {
 	certificates *listener.Certificates
 	log          zerolog.Logger
+	tasks        *background.Reporter
+}
+
+// reloadTask is the loading of a changed file of certificates or keys.
+var reloadTask = background.Task{
+	Name: "reload", Title: "A file of certificates or keys cannot be loaded",
+	Advice: "Correct the file. The node uses its previous content until then, and may not start with this one.",
 }
 
 // run watches the files until ctx is done.
@@ -41,6 +49,7 @@ func (r certReloader) run(ctx context.Context) {
 func (r certReloader) reload() { r.logResult(r.certificates.Reload()) }
 
 func (r certReloader) logResult(err error) {
+	r.tasks.Report(reloadTask, err)
 	if err != nil {
 		r.log.Error().Err(err).Msg("failed to reload the TLS certificate; keeping the current one")
 		return

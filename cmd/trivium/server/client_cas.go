@@ -2,6 +2,8 @@ package server
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"sync/atomic"
 	"time"
 
@@ -12,6 +14,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/control/audit"
 	"github.com/trivium-mq/trivium/kernel/control/users/clientca"
 	"github.com/trivium-mq/trivium/protocols/listener"
+	"github.com/trivium-mq/trivium/storage/background"
 )
 
 // clientCAs keeps the CAs and revocation lists of clients current, and applies them to the open
@@ -49,7 +52,7 @@ func openClientCAs(cfg clientca.Config, auditLog *audit.Log, log zerolog.Logger)
 }
 
 // run watches the files and the connections until ctx is done.
-func (c *clientCAs) run(ctx context.Context) {
+func (c *clientCAs) run(ctx context.Context, tasks *background.Registry) {
 	tick := time.NewTicker(certPollInterval)
 	defer tick.Stop()
 
@@ -74,8 +77,25 @@ func (c *clientCAs) run(ctx context.Context) {
 				c.log.Error().Str("file", f.Path).Time("due", f.NextUpdate).Msg("a revocation list is overdue; certificates that were revoked since are accepted")
 			}
 			overdue[f.Path] = late
+			tasks.Reporter(ctx, background.File(f.Path)).Report(clientFileTask, staleness(f))
 		}
 	}
+}
+
+var clientFileTask = background.Task{
+	Name: "reload", Title: "A client CA or revocation list is out of date",
+	Advice: "Replace the file. Until then, certificates that were revoked recently are accepted.",
+}
+
+// staleness returns why the node lacks the current content of a file, or nil.
+func staleness(f clientca.FileStatus) error {
+	switch {
+	case f.Failed:
+		return errors.New("the file is invalid; see the node's log")
+	case f.Overdue(time.Now()):
+		return fmt.Errorf("a newer revocation list was due on %s UTC", f.NextUpdate.UTC().Format(time.DateTime))
+	}
+	return nil
 }
 
 // requestReload makes run read the files even if they seem unchanged.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel/control/users/filestamp"
 	"github.com/trivium-mq/trivium/kernel/control/users/oidc"
+	"github.com/trivium-mq/trivium/storage/background"
 )
 
 // keysReloader reloads the static keys of an issuer when their file changes, and on request.
@@ -16,6 +17,7 @@ type keysReloader struct {
 	path   string
 	stamp  filestamp.Stamp // before the file was last read
 	log    zerolog.Logger
+	tasks  *background.Reporter
 	hangup chan struct{} // capacity 1
 }
 
@@ -41,6 +43,7 @@ func (r *keysReloader) run(ctx context.Context) {
 func (r *keysReloader) reload() {
 	r.stamp = filestamp.Of(r.path)
 	keys, err := oidc.ReadKeys(r.path)
+	r.tasks.Report(reloadTask, err)
 	if err != nil {
 		r.log.Error().Err(err).Str("file", r.path).Msg("failed to reload the keys of an issuer; keeping the current ones")
 		return

@@ -9,6 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/control/users/filestamp"
 	"github.com/trivium-mq/trivium/kernel/control/users/oidc"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/storage/background"
 )
 
 // openIssuers returns the authenticators of the configured issuers of tokens. runIssuers must follow.
@@ -22,11 +23,13 @@ func (p *process) openIssuers() ([]auth.Link, error) {
 		}
 
 		cfg.Log = p.log
+		cfg.Tasks = &p.tasks
 		cfg.SavedKeys = filepath.Join(p.dataDir, "issuer-"+url.PathEscape(cfg.Name)+".json")
 		issuer := oidc.NewIssuer(cfg)
 		p.issuers = append(p.issuers, issuer)
 		if section.KeysFile != "" {
 			r := &keysReloader{issuer: issuer, path: section.KeysFile, stamp: stamp, log: p.log, hangup: make(chan struct{}, 1)}
+			r.tasks = p.tasks.Reporter(p.ctx, background.File(r.path))
 			p.keyFiles = append(p.keyFiles, r)
 			p.wg.Go(func() { r.run(p.ctx) })
 		}

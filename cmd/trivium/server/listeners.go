@@ -7,12 +7,14 @@ import (
 	"math"
 	"os"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/cmd/trivium/config"
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/protocols/amqp"
 	"github.com/trivium-mq/trivium/protocols/kafka"
 	"github.com/trivium-mq/trivium/protocols/listener"
@@ -40,6 +42,7 @@ type boundListener struct {
 type binder struct {
 	config              *config.Config
 	log                 zerolog.Logger
+	refusals            *kernel.Refusals
 	node                *listener.Budget
 	clients             *listener.Budget // all connections except HTTP
 	protocols           map[string]*listener.Budget
@@ -51,13 +54,13 @@ type binder struct {
 }
 
 // newBinder returns a binder for a node whose memory limit is memory bytes, or 0 if it has none.
-func newBinder(c *config.Config, memory int64, log zerolog.Logger) (*binder, error) {
+func newBinder(c *config.Config, memory int64, log zerolog.Logger, refusals *kernel.Refusals) (*binder, error) {
 	limit := c.Connections.Max
 	if files := connectionBudget(openFileLimit()); limit == 0 || (files > 0 && files < limit) {
 		limit = files
 	}
 	b := &binder{
-		config: c, log: log, node: listener.NewBudget(limit), clients: listener.NewBudget(clientBudget(limit)),
+		config: c, log: log, refusals: refusals, node: listener.NewBudget(limit), clients: listener.NewBudget(clientBudget(limit)),
 		unauthenticated: listener.NewUnauthenticated(loginBudget(memory)), unauthenticatedHTTP: listener.NewUnauthenticated(loginBudget(memory) / httpLoginShare),
 		handshakes: listener.NewHandshakes(0), protocols: map[string]*listener.Budget{
 			"amqp": listener.NewBudget(c.AMQP.MaxConnections), "mqtt": listener.NewBudget(c.MQTT.MaxConnections),
@@ -91,10 +94,14 @@ func (b *binder) firstMessage(protocol string) listener.FirstMessage {
 
 // bind binds socket listener.
 func (b *binder) bind(socket config.Socket) (*listener.Listener, error) {
+	rejections := newAcceptLog(b.log.With().Str("listener", socket.Name).Logger())
 	opt := listener.Options{
 		Budgets: b.limits(socket.Protocol), Unauthenticated: b.unauthenticated, FirstMessage: b.firstMessage(socket.Protocol),
 		PerSecond: b.config.Connections.PerSecond, HandshakeTimeout: b.config.Connections.HandshakeTimeout,
-		OnError: newAcceptLog(b.log.With().Str("listener", socket.Name).Logger()).report,
+		OnError: func(err error) {
+			rejections.report(err)
+			b.recordRefusal(socket, err)
+		},
 	}
 	if socket.Protocol == "http" { // health checks and operators must not wait behind devices
 		opt.Unauthenticated = b.unauthenticatedHTTP
@@ -124,6 +131,24 @@ func (b *binder) bind(socket config.Socket) (*listener.Listener, error) {
 		return nil, fmt.Errorf("%s: %w", socket.Name, err)
 	}
 	return l, nil
+}
+
+// recordRefusal records a connection that a listener has rejected, except for health checks and port scans.
+func (b *binder) recordRefusal(socket config.Socket, err error) {
+	c := b.config
+	limits := map[string]int{"amqp": c.AMQP.MaxConnections, "mqtt": c.MQTT.MaxConnections, "kafka": c.Kafka.MaxConnections, "http": c.HTTP.MaxConnections}
+	configured := c.Connections.Max > 0 || limits[socket.Protocol] > 0
+
+	reason := kernel.RefusalOther
+	switch {
+	case errors.Is(err, listener.ErrNoHandshake):
+		return
+	case errors.Is(err, listener.ErrDisplaced), errors.Is(err, listener.ErrBudget) && configured:
+		reason = kernel.RefusalLimit
+	case errors.Is(err, listener.ErrBudget), errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE): // the limit on open files
+		reason = kernel.RefusalUnavailable
+	}
+	b.refusals.Add(kernel.Refusal{Operation: kernel.RefusedConnection, Reason: reason, Text: "listener " + socket.Name + ": " + err.Error()})
 }
 
 func (b *binder) tlsOptions(socket config.Socket) (*listener.TLS, error) {

@@ -19,6 +19,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/cmd/trivium/config"
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/control/users/oidc"
 	"github.com/trivium-mq/trivium/kernel/node/backup"
@@ -28,6 +29,7 @@ import (
 	"github.com/trivium-mq/trivium/protocols/admin"
 	"github.com/trivium-mq/trivium/protocols/kafka"
 	"github.com/trivium-mq/trivium/protocols/remote"
+	"github.com/trivium-mq/trivium/storage/background"
 )
 
 // clusterName is shown in listings.
@@ -45,6 +47,8 @@ type process struct {
 	memory    config.Memory // with defaults applied
 	dataDir   string        // node.data, or with --dev a temporary directory
 	log       zerolog.Logger
+	tasks     background.Registry
+	refusals  kernel.Refusals
 	audit     *auditLog
 	broker    *broker.Broker
 	binder    *binder
@@ -81,7 +85,7 @@ func openNode(ctx context.Context, loaded *config.Loaded, memory int64, log zero
 		}
 	}()
 
-	if p.audit, err = openAuditLog(c, log); err != nil {
+	if p.audit, err = openAuditLog(c, log, &p.tasks); err != nil {
 		return p, ConfigError{err}
 	}
 	if err := p.chooseDataDir(); err != nil {
@@ -115,7 +119,7 @@ func openNode(ctx context.Context, loaded *config.Loaded, memory int64, log zero
 	p.acceptClients("http") // health checks must work while the node waits to join
 	p.broker, err = broker.Open(ctx, broker.Config{
 		Limits: p.limits(memory), ObjectStore: bucket, Backups: c.Backup.Schedule(),
-		Audit:   p.audit.Log,
+		Audit: p.audit.Log, Tasks: &p.tasks, Refusals: &p.refusals,
 		Tier:    c.TieredStorage.Settings(),
 		DataDir: p.dataDir, NodeID: strconv.Itoa(c.Node.ID), Version: Version, Starting: p.starting, Logger: log,
 		Registerer: p.registry, Cluster: p.cluster(loaded), Settings: c.Settings(),
@@ -194,7 +198,7 @@ func (p *process) limits(memory int64) broker.Limits {
 
 // bind binds the enabled client listeners. The broker binds the cluster listener.
 func (p *process) bind(memory int64) (err error) {
-	if p.binder, err = newBinder(p.config, memory, p.log); err != nil {
+	if p.binder, err = newBinder(p.config, memory, p.log, &p.refusals); err != nil {
 		return err
 	}
 	if p.clientCAs, err = openClientCAs(p.config.ClientCAs(), p.audit.Log, p.log); err != nil {
@@ -203,7 +207,7 @@ func (p *process) bind(memory int64) (err error) {
 
 	if p.clientCAs != nil {
 		p.binder.clientCertificates = p.clientCAs.verifier
-		p.wg.Go(func() { p.clientCAs.run(p.ctx) })
+		p.wg.Go(func() { p.clientCAs.run(p.ctx, &p.tasks) })
 	}
 	for _, s := range p.config.Sockets() {
 		if s.Address.Off() || s.Protocol == "cluster" {
@@ -345,7 +349,9 @@ func (p *process) fail(err error) {
 	}
 }
 
-func (p *process) certReloader() certReloader { return certReloader{p.binder.certificates, p.log} }
+func (p *process) certReloader() certReloader {
+	return certReloader{p.binder.certificates, p.log, p.tasks.Reporter(p.ctx, background.File(p.config.TLS.Cert))}
+}
 
 // Classify wraps errors that the operator must fix in a ConfigError.
 func Classify(err error) error {

@@ -4,6 +4,7 @@ package clientevent
 
 import (
 	"cmp"
+	"errors"
 	"net"
 	"slices"
 	"strings"
@@ -56,6 +57,8 @@ const (
 type Log struct {
 	// OnRefusedLogin, if set before the first event, is called for each LoginRefused. It must not block.
 	OnRefusedLogin func(c Client, remote net.Addr, reason string)
+	// Refusals, if set before the first event, gets each refusal.
+	Refusals *kernel.Refusals
 
 	connections, refusals *pool
 }
@@ -68,6 +71,11 @@ func NewLog() *Log {
 // Add records an event of the client at remote, which may be nil. It copies the strings that it
 // keeps, and does nothing if l is nil.
 func (l *Log) Add(c Client, remote net.Addr, kind Kind, reason string) {
+	l.AddWithCause(c, remote, kind, reason, nil)
+}
+
+// AddWithCause is Add for a refusal whose error is known, which classifies it in the list of problems. cause may be nil.
+func (l *Log) AddWithCause(c Client, remote net.Addr, kind Kind, reason string, cause error) {
 	if l == nil {
 		return
 	}
@@ -82,7 +90,30 @@ func (l *Log) Add(c Client, remote net.Addr, kind Kind, reason string) {
 		l.connections.add(c, host, e, false)
 	} else {
 		l.refusals.add(c, host, e, true)
+		l.countRefusal(c, kind, e.reason, cause)
 	}
+}
+
+var refusedOperations = map[Kind]kernel.RefusedOperation{
+	LoginRefused: kernel.RefusedLogin, SubscribeRefused: kernel.RefusedSubscription,
+	PublishRefused: kernel.RefusedPublish, RequestRefused: kernel.RefusedRequest,
+}
+
+func (l *Log) countRefusal(c Client, kind Kind, reason string, cause error) {
+	refusal := kernel.Refusal{
+		Operation: refusedOperations[kind], Reason: kernel.RefusalReasonOf(cause), Tenant: c.Tenant, User: c.User, Client: c.ID, Text: reason,
+	}
+	if e, ok := errors.AsType[*kernel.Error](cause); ok {
+		refusal.Object = e.Name
+	}
+
+	switch {
+	case kind == RequestRefused && kernel.CodeOf(cause) == kernel.CodeNotFound: // clients ask whether an object exists
+		return
+	case kind == LoginRefused: // anyone can claim a tenant
+		refusal.Tenant = ""
+	}
+	l.Refusals.Add(refusal)
 }
 
 func cut(s string, limit int) string { return s[:min(len(s), limit)] }

@@ -38,7 +38,7 @@ func (s *Service) overtakenGroups(ctx context.Context, t *metacache.Tenant) (lis
 
 	groups, err := s.cfg.ConsumerGroups.ListOffsets(atHome, t.Name())
 	if err != nil {
-		return nil // a home group without a leader shows as a missing quorum
+		return nil // a home group without a leader shows as unchecked
 	}
 
 	topics := s.measureTopicsOf(ctx, groups)
@@ -56,11 +56,17 @@ func (s *Service) overtakenGroups(ctx context.Context, t *metacache.Tenant) (lis
 		}
 
 		message := fmt.Sprintf("Kafka consumer group '%s' has not committed %s that retention has deleted, for example in topic '%s'.", g.Name, messages(missed), topic)
-		list = append(list, Problem{
-			Kind: OvertakenGroup, Severity: Error, Tenant: t.Name(), Name: g.Name, Message: message, Summary: message,
-			Advice: "Raise the topic's retention or add consumers, and delete the group if it is unused. To continue at the oldest record, run: " +
-				kernel.Command(t.Name(), []string{"group", "rewind", "--topic=" + topic}, g.Name, "start"),
-		})
+		advice := "Raise the topic's retention or add consumers, and delete the group if it is unused. To continue at the oldest record, run: " +
+			kernel.Command(t.Name(), []string{"group", "rewind", "--topic=" + topic}, g.Name, "start")
+		p := Problem{
+			Kind: OvertakenGroup, Severity: Error, Tenant: t.Name(), Name: g.Name,
+			Title: "Retention has overtaken a Kafka group", Object: Object{GroupObject, g.Name},
+			Message: message, Advice: advice, Public: Text{message, advice},
+		}
+		if g.Members == 0 { // it may have been used once, and never again
+			p.Severity = Warning
+		}
+		list = append(list, p)
 	}
 	return list
 }

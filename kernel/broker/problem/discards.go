@@ -1,16 +1,26 @@
 package problem
 
 import (
+	"cmp"
 	"context"
 	"fmt"
-	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 )
 
-// discards returns one problem for each reason and tenant among the recent discards of all nodes.
-func discards(nodes []*statuspb.NodeFigures) (list []Problem) {
+// expectedDiscards are the reasons that a limit or a permission was set for, or that affect only the client that
+// causes them. Any other reason is an error while messages are being lost.
+var expectedDiscards = map[kernel.DiscardReason]bool{
+	kernel.DiscardUnroutable: true, kernel.DiscardPublishFailed: true, kernel.DiscardWill: true,
+	kernel.DiscardPublishDenied: true, kernel.DiscardWriteDenied: true, kernel.DiscardRuleDenied: true, kernel.DiscardMQTTOff: true,
+	kernel.DiscardSlowSubscriber: true, kernel.DiscardTooLarge: true, kernel.DiscardAbandoned: true,
+	kernel.DiscardSessionBacklog: true, kernel.DiscardDeliveryLimit: true,
+	kernel.DiscardLost: true, // an operator has asked for it
+}
+
+// ofDiscards returns one problem for each reason and tenant among the recent discards of all nodes.
+func (s *Service) ofDiscards(nodes []*statuspb.NodeFigures) (list []Problem) {
 	type key struct {
 		reason kernel.DiscardReason
 		tenant string
@@ -20,10 +30,8 @@ func discards(nodes []*statuspb.NodeFigures) (list []Problem) {
 		for _, m := range n.Discards {
 			recent := m.Kernel()
 			k := key{recent.Reason, recent.Example.Tenant}
-			earlier, ok := sums[k]
-			recent.Count += earlier.Count
-			if ok && !earlier.OnlyCopies {
-				recent.Example, recent.OnlyCopies = earlier.Example, false
+			if earlier, ok := sums[k]; ok {
+				recent = addDiscards(earlier, recent)
 			}
 			sums[k] = recent
 		}
@@ -31,23 +39,38 @@ func discards(nodes []*statuspb.NodeFigures) (list []Problem) {
 
 	for _, recent := range sums {
 		if recent.Reason.Known() {
-			list = append(list, describeDiscards(&recent))
+			list = append(list, s.describeDiscards(&recent))
 		}
 	}
 	return list
 }
 
-func describeDiscards(d *kernel.RecentDiscards) Problem {
-	from := &d.Example
-	p := Problem{Kind: Discards, Severity: Error, Tenant: from.Tenant, Name: d.Reason.String(), Advice: d.Reason.Advice(from)}
+// addDiscards combines the discards of two nodes. The example is that of the worse loss.
+func addDiscards(a, b kernel.RecentDiscards) kernel.RecentDiscards {
+	if (b.Losing && !a.Losing) || (a.Harmless && !b.Harmless) {
+		a, b = b, a
+	}
+	a.Count += b.Count
+	a.Since = earliest(a.Since, b.Since)
+	return a
+}
 
-	// Many applications publish whether or not a queue is bound. A denial is access control at work: any
-	// client can cause one, and protocols that can refuse the publish report no problem at all.
-	if d.OnlyCopies || d.Reason == kernel.DiscardUnroutable || d.Reason == kernel.DiscardPublishDenied {
-		p.Severity = Warning
+func (s *Service) describeDiscards(d *kernel.RecentDiscards) Problem {
+	from := &d.Example
+	queue, exchange := s.queueOrTopic(from.Tenant, from.Queue), s.exchange(from.Tenant, from.Exchange)
+	p := Problem{
+		Kind: Discards, Severity: Warning, Tenant: from.Tenant, Name: d.Reason.String(), Since: d.Since,
+		Title: fmt.Sprintf("Messages were discarded (%s)", d.Reason), Object: cmp.Or(queue, exchange, s.queueOrTopic(from.Tenant, from.Topic)),
+		Advice: d.Reason.Advice(from), user: from.User,
+	}
+	if d.Losing && !expectedDiscards[d.Reason] {
+		p.Severity = Error
+	}
+	if d.Reason == kernel.DiscardSessionBacklog && from.Client != "" {
+		p.Object = Object{SessionObject, from.Client}
 	}
 
-	what := fmt.Sprintf("Discarded %s recently (%s): %s.", messages(d.Count), d.Reason, d.Reason.Warning())
+	what := fmt.Sprintf("%s: %s.", messages(d.Count), d.Reason.Warning())
 	topicLabel := "topic"
 	if d.Reason == kernel.DiscardUnroutable {
 		topicLabel = "routing key"
@@ -56,31 +79,12 @@ func describeDiscards(d *kernel.RecentDiscards) Problem {
 	if from.Err != nil {
 		p.Message += fmt.Sprintf(" Cause: %v.", from.Err)
 	}
+
 	if from.Tenant != "" {
-		p.Summary = what + example("queue", from.Queue, "exchange", from.Exchange)
+		listed := kernel.DiscardSource{Tenant: from.Tenant, Queue: cmp.Or(queue.Name, "QUEUE"), Exchange: exchange.Name, Topic: "TOPIC", User: "USER"}
+		p.Public = Text{what + example("queue", queue.Name, "exchange", exchange.Name), d.Reason.Advice(&listed)}
 	}
 	return p
-}
-
-// example returns a sentence with those of alternating labels and names that are not empty.
-func example(pairs ...string) string {
-	var parts []string
-	for i := 0; i < len(pairs); i += 2 {
-		if pairs[i+1] != "" {
-			parts = append(parts, fmt.Sprintf("%s '%s'", pairs[i], pairs[i+1]))
-		}
-	}
-	if len(parts) == 0 {
-		return ""
-	}
-	return " For example: " + strings.Join(parts, ", ") + "."
-}
-
-func messages(n int64) string {
-	if n == 1 {
-		return "1 message"
-	}
-	return fmt.Sprintf("%d messages", n)
 }
 
 // ofRecords returns one problem for each topic with records that cannot be read or restored.
@@ -105,7 +109,8 @@ func (s *Service) ofRecords(ctx context.Context) (list []Problem) {
 				k.topic, messages(n), first.First, first.Last, first.Partition)
 		}
 		list = append(list, Problem{
-			Kind: LostRecords, Severity: Error, Tenant: k.tenant, Name: k.topic, Message: summary, Summary: summary,
+			Kind: LostRecords, Severity: Error, Tenant: k.tenant, Name: k.topic, Message: summary,
+			Title: "Stored messages cannot be read", Object: s.queueOrTopic(k.tenant, k.topic), Public: Text{"Their consumers wait.", askOperator},
 			Advice: "`trivium accept-loss` names the files or objects and the causes. Repair the disk, start the nodes that are down or put an intact copy back. " +
 				"Otherwise give the messages up with `trivium accept-loss --yes`.",
 		})

@@ -25,7 +25,7 @@ func (s *Service) Collect(ch chan<- prometheus.Metric) {
 	ctx, cancel := context.WithTimeout(s.ctx, scrapeWait)
 	defer cancel()
 
-	list, err := s.listSince(ctx, time.Now().Add(-scrapeAge))
+	list, err := s.listSince(ctx, time.Now().Add(-scrapeAge), true)
 	if err != nil {
 		list = s.previousList()
 	}

@@ -20,8 +20,9 @@ func (s *Service) ofNodes(ctx context.Context) (list []Problem) {
 	if err := s.cfg.Ready(); err != nil {
 		list = append(list, Problem{
 			Kind: NotReady, Severity: Error, Node: s.cfg.Node.Identity.Node,
+			Title: "The node cannot serve clients", Object: Object{NodeObject, s.cfg.Node.Identity.Node},
 			Message: fmt.Sprintf("Node %s cannot serve clients: %v.", s.cfg.Node.Identity.Node, err),
-			Summary: "This node cannot serve clients.",
+			Public:  Text{"This node cannot serve clients.", askOperator},
 			Advice:  "Start the missing nodes, or check the network between the nodes.",
 		})
 	}
@@ -34,9 +35,12 @@ func (s *Service) ofNodes(ctx context.Context) (list []Problem) {
 
 	nodes := s.cfg.Status.Nodes(ctx)
 	for _, n := range nodes {
-		list = slices.Concat(list, alarms(n), certificates(n, kernel.Now()), loopbackAddresses(n, severalHosts))
+		list = slices.Concat(list, alarms(n), certificates(n, kernel.Now()), openFiles(n), loopbackAddresses(n, severalHosts), failures(n))
 	}
-	return slices.Concat(list, missingNodes(&cluster, nodes), missingReplicas(&cluster), wrongClocks(&cluster), discards(nodes))
+	return slices.Concat(
+		list, missingNodes(&cluster, nodes), missingQuorums(&cluster), missingReplicas(&cluster, nodes), wrongClocks(&cluster),
+		s.ofDiscards(nodes), s.ofRefusals(nodes),
+	)
 }
 
 // alarmAdvice holds what to do about each alarm.
@@ -48,12 +52,17 @@ var alarmAdvice = map[string]string{
 
 func alarms(n *statuspb.NodeFigures) (list []Problem) {
 	for resource, reason := range n.Alarms {
-		list = append(list, Problem{
+		p := Problem{
 			Kind: Alarm, Severity: Error, Node: n.Name, Name: resource,
-			Message: fmt.Sprintf("Node %s has a %s alarm, which can block publishers: %s.", n.Name, resource, reason),
-			Summary: fmt.Sprintf("A node has a %s alarm, which can block publishers.", resource),
+			Title: fmt.Sprintf("A node has a %s alarm", resource), Object: Object{NodeObject, n.Name},
+			Message: fmt.Sprintf("It can block publishers: %s.", reason),
 			Advice:  alarmAdvice[resource],
-		})
+			Public:  Text{fmt.Sprintf("The %s alarm can block publishers.", resource), askOperator},
+		}
+		if since, ok := n.AlarmsSince[resource]; ok {
+			p.Since = time.UnixMilli(since)
+		}
+		list = append(list, p)
 	}
 	return list
 }
@@ -61,21 +70,33 @@ func alarms(n *statuspb.NodeFigures) (list []Problem) {
 func certificates(n *statuspb.NodeFigures, now time.Time) (list []Problem) {
 	for _, c := range n.Certificates {
 		expires := time.Unix(c.Expires, 0)
-		severity, verb := Warning, "expires"
+		severity, title, verb := Warning, "A certificate expires soon", "expires"
 		switch {
 		case expires.After(now.Add(certificateNotice)):
 			continue
 		case expires.Before(now):
-			severity, verb = Error, "expired"
+			severity, title, verb = Error, "A certificate has expired", "expired"
 		}
 
 		list = append(list, Problem{
-			Kind: Certificate, Severity: severity, Node: n.Name, Name: string(c.File),
+			Kind: Certificate, Severity: severity, Node: n.Name, Name: string(c.File), Title: title, Object: Object{NodeObject, n.Name},
 			Message: fmt.Sprintf("A certificate in %s of node %s %s on %s UTC.", c.File, n.Name, verb, expires.UTC().Format(time.DateTime)),
 			Advice:  "Replace the file. The node loads it without a restart.",
 		})
 	}
 	return list
+}
+
+// openFiles warns of a node that has used four fifths of its file descriptors.
+func openFiles(n *statuspb.NodeFigures) []Problem {
+	if n.FilesLimit <= 0 || n.FilesUsed < n.FilesLimit-n.FilesLimit/5 {
+		return nil
+	}
+	return []Problem{{
+		Kind: OpenFiles, Severity: Warning, Node: n.Name, Title: "A node is short of file descriptors", Object: Object{NodeObject, n.Name},
+		Message: fmt.Sprintf("It uses %d of %d, and will refuse connections before it has none left.", n.FilesUsed, n.FilesLimit),
+		Advice:  "Raise the limit on open files, and restart the node.",
+	}}
 }
 
 // loopbackAddresses finds the listeners that send clients on other hosts to a loopback address. There are
@@ -89,6 +110,7 @@ func loopbackAddresses(n *statuspb.NodeFigures, severalHosts bool) (list []Probl
 
 		list = append(list, Problem{
 			Kind: Loopback, Severity: Warning, Node: n.Name, Name: l.Protocol,
+			Title: "Kafka clients are sent to a loopback address", Object: Object{NodeObject, n.Name},
 			Message: fmt.Sprintf("Node %s advertises %s for its listener %s. Clients on other hosts are sent to themselves, unless they forward that port.", n.Name, l.Advertised, l.Protocol),
 			Advice:  "Listen on an address that the clients can reach, and set kafka.advertise or kafka.tls_advertise to it.",
 		})
@@ -105,7 +127,7 @@ func isLoopback(address string) bool {
 // missingNodes finds the members that the cluster cannot reach, or whose figures are missing from the list.
 func missingNodes(cluster *kernel.ClusterStatus, answered []*statuspb.NodeFigures) (list []Problem) {
 	for _, n := range cluster.Nodes {
-		p := Problem{Kind: MissingNode, Severity: Error, Node: n.Name}
+		p := Problem{Kind: MissingNode, Severity: Error, Node: n.Name, Title: "A node is missing", Object: Object{NodeObject, n.Name}}
 		switch {
 		case n.State == kernel.NodeRefused:
 			p.Message = fmt.Sprintf("The cluster refuses node %s, because its data directory was rolled back.", n.Name)
@@ -113,46 +135,17 @@ func missingNodes(cluster *kernel.ClusterStatus, answered []*statuspb.NodeFigure
 		case n.State == kernel.NodeUnreachable:
 			p.Message = fmt.Sprintf("Node %s at %s is unreachable.", n.Name, n.Address)
 			p.Advice = "Start it, or check the network. If it is lost for good, run: " + kernel.Command("", []string{"cluster", "remove"}, n.Name)
-		case !slices.ContainsFunc(answered, func(f *statuspb.NodeFigures) bool { return f.Name == n.Name }):
-			p.Message = fmt.Sprintf("Node %s at %s does not answer, so its problems are missing from this list.", n.Name, n.Address)
+		case figuresOf(answered, n.Name) == nil:
+			p.Message = fmt.Sprintf("Node %s at %s does not answer.", n.Name, n.Address)
 			p.Advice = "Wait if it is starting. Otherwise see its log."
 		default:
 			continue
 		}
+
+		if figuresOf(answered, n.Name) == nil {
+			p.Message += " Not checked: its alarms, certificates, background work, refusals, discards and exclusive queues."
+		}
 		list = append(list, p)
-	}
-	return list
-}
-
-// missingReplicas finds the Raft groups without a quorum, and the nodes whose replicas do not count
-// towards one.
-func missingReplicas(cluster *kernel.ClusterStatus) (list []Problem) {
-	lagging := map[string][]string{} // groups by node
-	for _, g := range cluster.Groups {
-		if !g.Serves() {
-			continue
-		}
-
-		name := kernel.Location{Group: g.Group}.String()
-		for _, node := range g.Lagging {
-			lagging[node] = append(lagging[node], name)
-		}
-		if !g.Quorum {
-			list = append(list, Problem{
-				Kind: NoQuorum, Severity: Error, Name: name,
-				Message: fmt.Sprintf("There is no quorum in %s, whose voters are the nodes %s. Its clients wait.", name, strings.Join(g.Voters, ", ")),
-				Summary: "A part of the cluster has no quorum. Its clients wait.",
-				Advice:  "Start a majority of its nodes. If they are lost for good, see `trivium cluster recover --help`.",
-			})
-		}
-	}
-
-	for node, groups := range lagging {
-		list = append(list, Problem{
-			Kind: MissingReplica, Severity: Warning, Node: node,
-			Message: fmt.Sprintf("The replicas of node %s are down or behind in %s.", node, strings.Join(groups, ", ")),
-			Advice:  "Stop no other node until they have caught up. `trivium cluster status` shows their progress.",
-		})
 	}
 	return list
 }
@@ -160,12 +153,17 @@ func missingReplicas(cluster *kernel.ClusterStatus) (list []Problem) {
 // wrongClocks finds the nodes whose system clocks disagree with the cluster's time. That is an error only
 // if no majority agrees, because a node with a wrong clock uses the time of the others.
 func wrongClocks(cluster *kernel.ClusterStatus) (list []Problem) {
-	for _, text := range cluster.ClockProblems() {
+	wrong := slices.DeleteFunc(slices.Clone(cluster.Nodes), func(n kernel.ClusterNode) bool { return !n.WrongClock() })
+	for i, text := range cluster.ClockProblems() {
 		cause, _, _ := strings.Cut(text, ";") // the rest is advice
-		p := Problem{Kind: Clock, Severity: Warning, Message: strings.ToUpper(cause[:1]) + cause[1:] + ".", Advice: "Synchronize the nodes' clocks with NTP."}
+		p := Problem{Kind: Clock, Message: capitalized(cause) + ".", Advice: "Synchronize the nodes' clocks with NTP."}
 		if cluster.ClocksDisagree {
-			p.Severity = Error
-			p.Summary = "The nodes' clocks disagree, so expiry and retention wait."
+			p.Severity, p.Title = Error, "The clocks disagree"
+			p.Public = Text{"The nodes' clocks disagree, so expiry and retention wait.", askOperator}
+		} else {
+			p.Severity, p.Title = Warning, "A clock is wrong"
+			p.Node = wrong[i].Name
+			p.Object = Object{NodeObject, p.Node}
 		}
 		list = append(list, p)
 	}

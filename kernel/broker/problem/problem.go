@@ -1,8 +1,15 @@
 // Package problem computes the list of what is wrong with a cluster. The command trivium status, the
 // console, the HTTP API and the metric trivium_problems all show this list.
 //
-// The list has no state: it is derived on request from the catalog and from what the nodes and the leaders
-// of data groups report, so a problem clears with its cause. Nothing here checks permissions.
+// Problems are derived from symptoms, so that a feature need not know this package to be covered:
+//
+//   - Refused: kernel.Refusals has what clients were refused, and kernel.Discards what was discarded.
+//   - Stuck: the leaders of data groups find the work that waits without progress; see status.Service.Obstacles.
+//   - Failing: background work reports its outcomes to a background.Registry.
+//   - Exposed: a Raft group has fewer complete voters than it should.
+//
+// The list is computed anew from those sources and the catalog, so a problem clears with its cause. Only the
+// time at which a problem was first seen is carried from one list to the next. Nothing here checks permissions.
 package problem
 
 import (
@@ -15,6 +22,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
 	"github.com/trivium-mq/trivium/kernel/node"
+	"github.com/trivium-mq/trivium/kernel/node/backup"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/kafka/consumergroup"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 )
@@ -24,8 +32,11 @@ type Severity string
 
 // The severities.
 const (
-	Error   Severity = "error"   // messages are lost or stuck, or a node is missing
-	Warning Severity = "warning" // that may follow, or may be intended
+	// Error needs an operator now: accepted messages are being lost against the configuration, work is stuck
+	// or failing, the node refuses valid clients, or redundancy is gone.
+	Error Severity = "error"
+	// Warning is what one client causes or a limit was set to do, and what may become an error.
+	Warning Severity = "warning"
 )
 
 // Kind classifies problems. To add one, add it to kinds and to docs/guides/monitoring.md.
@@ -47,12 +58,18 @@ const (
 	Shovel         Kind = "shovel"
 	Discards       Kind = "discards"
 	OvertakenGroup Kind = "overtaken_group"
+	OpenFiles      Kind = "open_files"
+	Failing        Kind = "failing"
+	Stuck          Kind = "stuck"
+	FullQueue      Kind = "full_queue"
+	Refusals       Kind = "refusals"
+	Unchecked      Kind = "unchecked"
 )
 
 // kinds lists the kinds in the order in which problems of one severity are shown: causes first.
 var kinds = []Kind{
-	NotReady, Alarm, MissingNode, NoQuorum, MissingReplica, Clock, Certificate, Loopback,
-	LostRecords, ExchangeLog, Route, Shovel, Discards, OvertakenGroup,
+	NotReady, Alarm, MissingNode, NoQuorum, MissingReplica, Clock, Certificate, OpenFiles, Loopback,
+	Failing, LostRecords, ExchangeLog, Route, Shovel, Stuck, FullQueue, Discards, Refusals, OvertakenGroup, Unchecked,
 }
 
 // Problem is one thing that is wrong.
@@ -61,13 +78,24 @@ type Problem struct {
 	Severity Severity
 	Tenant   string // empty if it concerns the cluster
 	Node     string // the node.id setting, if it concerns one node
-	Name     string // of the exchange, route, shovel, group or topic, or the alarm or discard reason
-	// Message says what is wrong, and Advice what to do. Both are sentences.
+	Name     string // of its object, or of the alarm, task or reason
+
+	Title  string // what is wrong, in a few words and without names
+	Object Object
+	// Since is when it began, or when this node first saw it if the cause does not say.
+	Since time.Time
+	// Message has the details, and Advice says what to do. Both are sentences.
 	Message, Advice string
-	// Summary replaces Message for users who may not monitor the cluster. It has no names of clients, MQTT
-	// topics or other tenants. A problem without one is hidden from those users.
-	Summary string
+	// Public replaces them for users who may not monitor the cluster. It names no users, clients, MQTT
+	// topics, nodes or other tenants. A problem without it is hidden from those users.
+	Public Text
+
+	errorAfter time.Duration // unless it is 0, the age at which a warning becomes an error
+	user       string        // of the example
 }
+
+// Text is the message and the advice of a problem.
+type Text struct{ Message, Advice string }
 
 // Config holds the dependencies of a Service. All are required.
 type Config struct {
@@ -76,6 +104,7 @@ type Config struct {
 	Status         *status.Service
 	Shovels        *shovel.Service
 	ConsumerGroups *consumergroup.Service
+	Backups        *backup.Service
 	// Ready returns why this node cannot serve clients, or nil.
 	Ready func() error
 }
@@ -94,8 +123,9 @@ type Service struct {
 
 // survey is one computation of the list.
 type survey struct {
-	started time.Time
-	done    chan struct{}
+	started   time.Time
+	done      chan struct{}
+	requested bool // it was not started by Watch
 
 	// These are set before done is closed.
 	list  []Problem
@@ -130,12 +160,15 @@ func (s *Service) Close() {
 // List returns the cluster's problems, errors first. It also works without a quorum, and waits a few
 // seconds for nodes that do not answer. The caller must not modify the result. The error is that of
 // ctx, or context.Canceled after Close.
-func (s *Service) List(ctx context.Context) ([]Problem, error) { return s.listSince(ctx, time.Now()) }
+func (s *Service) List(ctx context.Context) ([]Problem, error) {
+	return s.listSince(ctx, time.Now(), true)
+}
 
-// listSince returns the result of a survey that started after a time, or that may be reused.
-func (s *Service) listSince(ctx context.Context, since time.Time) ([]Problem, error) {
+// listSince returns the result of a survey that started after a time, or that may be reused. requested
+// says that a client asks.
+func (s *Service) listSince(ctx context.Context, since time.Time, requested bool) ([]Problem, error) {
 	for {
-		finished, pending, err := s.findOrStartSurvey(since)
+		finished, pending, err := s.findOrStartSurvey(since, requested)
 		if err != nil {
 			return nil, err
 		}
@@ -152,7 +185,7 @@ func (s *Service) listSince(ctx context.Context, since time.Time) ([]Problem, er
 }
 
 // findOrStartSurvey returns either a finished survey for listSince, or one to wait for.
-func (s *Service) findOrStartSurvey(since time.Time) (finished, pending *survey, err error) {
+func (s *Service) findOrStartSurvey(since time.Time, requested bool) (finished, pending *survey, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -163,7 +196,7 @@ func (s *Service) findOrStartSurvey(since time.Time) (finished, pending *survey,
 		return last, nil, nil
 	}
 	if s.current == nil {
-		next := &survey{started: time.Now(), done: make(chan struct{})}
+		next := &survey{started: time.Now(), done: make(chan struct{}), requested: requested}
 		s.current = next
 		s.running.Go(func() { s.run(next) })
 	}
@@ -175,7 +208,9 @@ func (s *Service) run(v *survey) {
 	ctx, cancel := context.WithTimeout(s.ctx, surveyTimeout)
 	defer cancel()
 
-	checks := []func(context.Context) []Problem{s.ofNodes, s.ofRecords, s.ofExchangeLogs, s.ofRoutes, s.ofShovels, s.ofConsumerGroups}
+	checks := []func(context.Context) []Problem{
+		s.ofNodes, s.ofBackups, s.ofObstacles, s.ofRecords, s.ofExchangeLogs, s.ofRoutes, s.ofShovels, s.ofConsumerGroups,
+	}
 	found := make([][]Problem, len(checks))
 	var calls sync.WaitGroup
 	for i, check := range checks {
@@ -183,9 +218,9 @@ func (s *Service) run(v *survey) {
 	}
 	calls.Wait()
 
-	v.list = slices.Concat(found...)
+	v.list = date(withoutRepeatedRefusals(slices.Concat(found...)), s.previousList(), time.Now())
 	slices.SortStableFunc(v.list, compare)
-	if took := time.Since(v.started); took > cheapSurvey {
+	if took := time.Since(v.started); took > cheapSurvey && v.requested {
 		v.reuse = time.Now().Add(min(restFactor*took, maxRest))
 	}
 
@@ -200,5 +235,6 @@ func compare(a, b Problem) int {
 		cmp.Compare(a.Severity, b.Severity), // Error sorts before Warning
 		cmp.Compare(slices.Index(kinds, a.Kind), slices.Index(kinds, b.Kind)),
 		cmp.Compare(a.Tenant, b.Tenant), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Node, b.Node),
+		cmp.Compare(a.Object.Name, b.Object.Name), cmp.Compare(a.Title, b.Title),
 	)
 }

@@ -22,7 +22,9 @@ func (s *Service) ofExchangeLogs(context.Context) (list []Problem) {
 		message := fmt.Sprintf("The log of exchange '%s' omits all messages, because user '%s' no longer exists, or may not read the exchange or write to topic '%s'.",
 			l.Exchange, l.Owner.User(), l.Topic)
 		list = append(list, Problem{
-			Kind: ExchangeLog, Severity: Error, Tenant: l.Tenant, Name: l.Exchange, Message: message, Summary: message,
+			Kind: ExchangeLog, Severity: Error, Tenant: l.Tenant, Name: l.Exchange, Message: message,
+			Title: "An exchange log is blocked", Object: Object{ExchangeObject, l.Exchange},
+			Public: Text{"It omits all messages, because its owner lacks a permission.", "Take it over with `trivium exchange log`."},
 			Advice: "Grant the permissions, or take the log over: " + kernel.Command(l.Tenant, []string{"exchange", "log"}, l.Exchange),
 		})
 	})
@@ -51,7 +53,9 @@ func (s *Service) ofRoutes(ctx context.Context) (list []Problem) {
 		r := g.Spec.Route
 		message := fmt.Sprintf("Route '%s' of user '%s' is blocked: %v.", r.Name, r.Owner.User(), err)
 		list = append(list, Problem{
-			Kind: Route, Severity: Error, Tenant: r.Tenant, Name: r.Name, Message: message, Summary: message,
+			Kind: Route, Severity: Error, Tenant: r.Tenant, Name: r.Name, Message: message,
+			Title: "A route is blocked", Object: Object{RouteObject, r.Name},
+			Public: Text{fmt.Sprintf("Route '%s' is blocked.", r.Name), "See the cause with `trivium route describe`."},
 			Advice: "Remove the cause; the route then continues. If its user lacks a permission, take it over with `trivium route set`.",
 		})
 	}
@@ -72,9 +76,9 @@ func (s *Service) ofShovels(ctx context.Context) (list []Problem) {
 		}
 
 		list = append(list, Problem{
-			Kind: Shovel, Severity: Error, Tenant: spec.Tenant, Name: spec.Name,
+			Kind: Shovel, Severity: Error, Tenant: spec.Tenant, Name: spec.Name, Title: "A shovel is blocked", Object: Object{ShovelObject, spec.Name},
 			Message: fmt.Sprintf("Shovel '%s' of user '%s' is blocked: %s.", spec.Name, spec.Owner.User(), state.Reason),
-			Summary: fmt.Sprintf("Shovel '%s' is blocked.", spec.Name), // the reason may quote a message
+			Public:  Text{fmt.Sprintf("Shovel '%s' is blocked.", spec.Name), "See the cause with `trivium shovel describe`."}, // it may quote a message
 			Advice: "Remove the cause; the shovel then continues. If its user lacks a permission, take it over with `trivium shovel set`. For details, run: " +
 				kernel.Command(spec.Tenant, []string{"shovel", "describe"}, spec.Name),
 		})

@@ -23,6 +23,7 @@ type leaderServer struct {
 	topics  series[kernel.TopicID]
 	history queueHistory
 	sampled atomic.Pointer[statuspb.GroupTotals] // nil before the first sample
+	waits   atomic.Pointer[waits]                // likewise
 }
 
 // ShareGroups implements statuspb.LeaderServer. An unknown share group is reported as empty.
@@ -65,6 +66,7 @@ func (s *leaderServer) describe(g *statuspb.ShareGroup, id store.ShareGroupID, a
 	g.ConsumerCount, g.DeliveryLimit = int32(consumers), int64(limits.DeliveryLimit)
 	g.Transaction = s.oldestTransaction(topic.ID)
 	g.Blocked = store.Losses().Blocks(id)
+	g.Full = store.Obstacles(id).Full
 	if tag, ok := store.ActiveTag(id); ok {
 		g.ActiveTag = []byte(tag)
 	}
@@ -209,13 +211,19 @@ func (s *leaderServer) totals(each func(store.ShareGroupInfo)) *statuspb.GroupTo
 // sample samples the share groups and topics. historySpans is its part of queueHistorySpans.
 func (s *leaderServer) sample(now time.Time, historySpans int) {
 	state, replica := s.s.cfg.View.State(), s.l.Store()
+	waiting := waits{}
 	s.sampled.Store(s.totals(func(g store.ShareGroupInfo) {
+		waiting.observeShareGroup(replica, g.ID, g.Spec.Address)
 		if topic, ok := state.TopicByID(g.Spec.Topic); ok {
 			current, _ := s.counts(g.ID, g.Spec.Address, topic)
 			s.queues.record(g.ID, now, current)
 			s.history.record(g.ID, now, newQueueCounts(&current))
 		}
 	}))
+
+	s.observeSessionLogs(waiting)
+	waiting.follow(s.lastWaits(), now)
+	s.waits.Store(&waiting)
 
 	for _, id := range replica.TopicIDs() {
 		if n := replica.Published(id); n > 0 {

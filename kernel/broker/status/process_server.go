@@ -9,6 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
+	"github.com/trivium-mq/trivium/kernel/node/alarm"
 	"github.com/trivium-mq/trivium/metasvc/catalogpb"
 )
 
@@ -149,6 +150,23 @@ func (s *processServer) Node(context.Context, *kernelpb.Empty) (*statuspb.NodeFi
 	figures.Connections = s.s.cfg.Clients.Count()
 	for _, recent := range s.s.cfg.Node.Discards.Recent() {
 		figures.Discards = append(figures.Discards, statuspb.NewRecentDiscards(&recent))
+	}
+	for _, recent := range s.s.cfg.Events.Refusals.Recent() {
+		figures.Refusals = append(figures.Refusals, statuspb.NewRecentRefusals(&recent))
+	}
+	for _, failure := range s.s.cfg.Node.Failures() {
+		figures.Failures = append(figures.Failures, statuspb.NewFailure(&failure))
+	}
+	for _, path := range s.s.cfg.Node.SetAside() {
+		figures.SetAside = append(figures.SetAside, []byte(path))
+	}
+
+	alarms := s.s.cfg.Node.Alarms.Load()
+	figures.AlarmsSince = map[string]int64{}
+	for resource, state := range map[string]alarm.State{"memory": alarms.Memory, "replicas": alarms.Replicas, "disk": alarms.Disk} {
+		if state.On {
+			figures.AlarmsSince[resource] = state.Since.UnixMilli()
+		}
 	}
 	return figures, nil
 }

@@ -15,6 +15,7 @@ func addShareGroup(sum, part *statuspb.ShareGroup, maxConsumers int) {
 	sum.ConsumerCount = max(sum.ConsumerCount, part.ConsumerCount) // each joins every data group
 	sum.Space = addSpaces(sum.Space, part.Space)
 	sum.Blocked = sum.Blocked || part.Blocked
+	sum.Full = sum.Full || part.Full
 	sum.Transaction = olderTransaction(sum.Transaction, part.Transaction)
 	sum.History = addHistories(sum.History, part.History)
 	sum.Consumers = addConsumers(sum.Consumers, part.Consumers, maxConsumers)

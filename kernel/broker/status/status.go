@@ -33,6 +33,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/delivery/retained"
 	"github.com/trivium-mq/trivium/kernel/delivery/topicroute"
 	"github.com/trivium-mq/trivium/kernel/node"
+	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/inbox"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
@@ -70,6 +71,7 @@ type Config struct {
 	DeadLetters *deadletter.Service
 	Retained    *retained.Service
 	Sessions    *session.Service
+	Inboxes     *inbox.Service
 	Routes      *topicroute.Service
 	Traffic     *kernel.Traffic
 	Clients     Clients

@@ -2,12 +2,15 @@ package audit
 
 import (
 	"context"
+	"errors"
 	"io"
 	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
+
+	"github.com/trivium-mq/trivium/storage/background"
 )
 
 const (
@@ -34,7 +37,8 @@ type Config struct {
 	Output io.Writer
 	Events []Event // those that are recorded
 	Node   string
-	Logger zerolog.Logger // for failures of Output
+	Logger zerolog.Logger       // for failures of Output
+	Tasks  *background.Registry // may be nil
 }
 
 // Log is a node's audit log. It is safe for concurrent use. A nil Log records nothing.
@@ -115,6 +119,7 @@ func (l *Log) enqueue(q queued) {
 	s := &l.events[q.event]
 	if s.bytes >= queueBytes {
 		s.dropped[queueFull]++
+		l.tasks().Report(queueTask, errQueueFull)
 		return
 	}
 	s.bytes += len(q.line)
@@ -169,6 +174,7 @@ func (l *Log) output(line []byte) (ok bool) {
 	if err != nil && !l.failing {
 		l.cfg.Logger.Error().Err(err).Msg("failed to write the audit log; entries are dropped until a write succeeds")
 	}
+	l.tasks().Report(writeTask, err)
 	l.failing = err != nil
 	return err == nil
 }
@@ -241,4 +247,17 @@ func (l *Log) Collect(out chan<- prometheus.Metric) {
 			out <- prometheus.MustNewConstMetric(descDropped, prometheus.CounterValue, float64(n), eventNames[event], reasonNames[reason])
 		}
 	}
+}
+
+// The ways in which the audit log can lose entries, other than by its rate limit.
+var (
+	writeTask = background.Task{Name: "audit", Title: "The audit log cannot be written", Advice: "Check the disk or the reader of audit.output."}
+	queueTask = background.Task{
+		Name: "audit", Title: "The audit log drops entries", Expiry: time.Minute, Advice: "Check the disk or the reader of audit.output.",
+	}
+	errQueueFull = errors.New("its output is too slow")
+)
+
+func (l *Log) tasks() *background.Reporter {
+	return l.cfg.Tasks.Reporter(context.Background(), background.Object{})
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/storage/background"
 )
 
 const (
@@ -71,7 +72,9 @@ func (s *Service) runCleanup() {
 	s.cleanup.scan.Store(true)
 	for s.ctx.Err() == nil {
 		wake, pause := s.cleanup.wake, cleanupInterval
-		if err := s.clean(); err != nil && s.ctx.Err() == nil {
+		err := s.clean()
+		s.cfg.Tasks.Reporter(s.ctx, background.Object{}).Report(cleanupTask, err)
+		if err != nil && s.ctx.Err() == nil {
 			s.limitLog.Warn().Err(err).Msg("failed to delete unused queues and topics; will retry")
 			wake, pause = nil, cleanupRetry
 		}
@@ -213,4 +216,9 @@ func (s *Service) DropNonDurable(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+var cleanupTask = background.Task{
+	Name: "cleanup", Title: "Unused queues and topics cannot be deleted", Patience: 3 * background.Retried,
+	Advice: "Start the nodes that are down, or see the node's log.",
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
+	"github.com/trivium-mq/trivium/storage/background"
 )
 
 // Config holds the dependencies and settings of a Service.
@@ -34,6 +35,7 @@ type Config struct {
 	Alarms     *alarm.Monitor
 	Traffic    *kernel.Traffic
 	Discards   *kernel.Discards
+	Tasks      *background.Registry // may be nil
 	// Standalone reports whether the node is the only member of its cluster.
 	Standalone func() bool
 	// Loads returns the loads of the data groups, by which new topics are placed. It may be nil.

@@ -14,6 +14,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/storage/background"
 )
 
 // maxSubject limits the encoded grant of an identity, which its wills and queues store.
@@ -100,6 +101,7 @@ func (m *Manager) Login(ctx context.Context, c auth.Credentials) (Account, error
 func (m *Manager) identify(ctx context.Context, c *auth.Credentials) (a Account, tenant string, err error) {
 	ctx, cancel := m.untilStop(ctx)
 	defer cancel()
+	defer m.recordLongWait(c.User, time.Now())
 
 	if l, name := m.claim(c); l != nil {
 		id, err := m.loginExternal(ctx, l, name, c)
@@ -125,6 +127,15 @@ func (m *Manager) identify(ctx context.Context, c *auth.Credentials) (a Account,
 		return Account{}, "", err
 	}
 	return m.localAccount(u), "", nil
+}
+
+// recordLongWait records a login that has just ended, if it began long ago.
+func (m *Manager) recordLongWait(user string, begin time.Time) {
+	if took := time.Since(begin); took >= kernel.LongWait {
+		m.cfg.Refusals.Add(kernel.Refusal{
+			Operation: kernel.RefusedLogin, Reason: kernel.RefusalWaiting, User: user, Text: fmt.Sprintf("its check took %v", took.Round(time.Second)),
+		})
+	}
 }
 
 // claim returns the link that decides about the credentials, or nil if the local users do.
@@ -206,6 +217,9 @@ func (m *Manager) externalError(err error, user string, remote net.Addr, repeate
 // verify authenticates credentials with a link, and applies its limits and the revocations.
 func (m *Manager) verify(ctx context.Context, l *link, c *auth.Credentials) (kernel.Identity, error) {
 	claims, err := l.Authenticator.Authenticate(ctx, c)
+	if ctx.Err() == nil {
+		m.reportAnswer(l, err)
+	}
 	if err != nil {
 		return kernel.Identity{}, err
 	}
@@ -227,6 +241,19 @@ func (m *Manager) verify(ctx context.Context, l *link, c *auth.Credentials) (ker
 		return kernel.Identity{}, fmt.Errorf("the roles and permissions take %d bytes (limit %d)", n, maxSubject)
 	}
 	return id, nil
+}
+
+var providerTask = background.Task{
+	Name: "authenticator", Title: "Logins cannot be checked", Expiry: kernel.SymptomTime,
+	Advice: "Check that the identity provider or authentication service runs, and that the node can reach it.",
+}
+
+// reportAnswer records whether the provider of a link has answered a login, given the login's error.
+func (m *Manager) reportAnswer(l *link, err error) {
+	if kernel.CodeOf(err) != kernel.CodeUnavailable {
+		err = nil
+	}
+	m.cfg.Tasks.Reporter(context.Background(), background.Object{Type: "authenticator", Name: l.Name}).Report(providerTask, err)
 }
 
 func addressOf(remote net.Addr) netip.Addr {

@@ -16,6 +16,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/controller"
+	"github.com/trivium-mq/trivium/storage/background"
 )
 
 // Config configures a Manager.
@@ -40,7 +41,9 @@ type Config struct {
 	AwaitCaughtUp func(context.Context) error
 	Now           func() time.Time
 	Log           zerolog.Logger
-	Audit         *audit.Log // may be nil
+	Audit         *audit.Log           // may be nil
+	Refusals      *kernel.Refusals     // may be nil
+	Tasks         *background.Registry // may be nil
 }
 
 // Manager changes users and permissions and authenticates clients, on any node. It is safe for

@@ -25,6 +25,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
+	"github.com/trivium-mq/trivium/storage/background"
 )
 
 // Config configures a Host.
@@ -36,6 +37,7 @@ type Config struct {
 	// Commit commits catalog ops and returns when the change is complete. Only splits need it.
 	Commit   func(context.Context, ...catalog.Op) error
 	Discards *kernel.Discards
+	Tasks    *background.Registry // may be nil
 	Logger   zerolog.Logger
 	Now      func() time.Time // the system clock, without corrections; nil means time.Now
 	// RejoinWait is how long an auto-delete queue waits for consumers that lost their leader or

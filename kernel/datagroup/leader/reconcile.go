@@ -297,6 +297,7 @@ func (l *Leader) finish(id kernel.TopicID, c *comparison) {
 		return
 	}
 
+	l.Tasks().Report(reconcileTask, c.err)
 	if !kernel.UnavailableOrUnknown(c.err) {
 		l.host.cfg.Logger.Error().Err(c.err).Stringer("topic_id", id).Msg("failed to apply a catalog change to a topic; will retry")
 	}

@@ -58,6 +58,7 @@ func (l *Leader) finishSplit() bool {
 			err = h.cfg.Commit(l.ctx, command.Ops...)
 		}
 		if err != nil && l.ctx.Err() == nil && !h.cfg.View.State().SplitDone(group) {
+			l.Tasks().Report(splitTask, err)
 			h.cfg.Logger.Warn().Err(err).Uint32("data_group", l.location.Group).
 				Msg("failed to record a split in the catalog; the data group does not serve until it succeeds")
 			kernel.Sleep(l.ctx, retryWait)

@@ -70,10 +70,14 @@ type sweepTerm struct {
 // what names the state in the log.
 func NewSweeper(h *Host, what string, pause time.Duration, sweep func(context.Context, *Leader) error) *Sweeper {
 	open := func(ctx context.Context, l *Leader) *sweepTerm { return &sweepTerm{ctx, l, make(chan struct{}, 1)} }
+	task := RetriedTask("cleanup", "The node cannot delete "+what)
+	task.Expiry = 0 // its successes are reported
+
 	run := func(t *sweepTerm) {
 		retry := kernel.Backoff{Min: pause, Max: max(pause, maxSweepRetry)}
 		for {
 			for err := sweep(t.ctx, t.leader); err != nil; err = sweep(t.ctx, t.leader) {
+				t.leader.Tasks().Report(task, err)
 				if !retry.Wait(t.ctx) {
 					return
 				}
@@ -81,6 +85,7 @@ func NewSweeper(h *Host, what string, pause time.Duration, sweep func(context.Co
 					Msgf("failed to delete %s, which use disk space; trying again", what)
 			}
 
+			t.leader.Tasks().Report(task, nil)
 			retry.Reset()
 			select {
 			case <-t.due:

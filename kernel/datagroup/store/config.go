@@ -10,6 +10,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/account"
+	"github.com/trivium-mq/trivium/storage/background"
 	"github.com/trivium-mq/trivium/storage/kv"
 	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
@@ -52,6 +53,7 @@ type Config struct {
 	Limits Limits
 	// Discards counts discarded records; nil = a counter of the replica's own.
 	Discards *kernel.Discards
+	Tasks    *background.Registry // may be nil
 	// AwaitClaims makes each term begin with a claim period, which lasts until Replica.EndClaims.
 	AwaitClaims bool
 	// Watch receives KV writes, including replayed ones, in log order: after Get sees them

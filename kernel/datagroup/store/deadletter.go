@@ -260,6 +260,7 @@ func (s *shard) finishDeadLetters(sg *shareGroup, b *DeadLetterBatch, term uint6
 }
 
 func (s *shard) archiveAll(sg *shareGroup, list []pendingDeadLetter) {
+	sg.stat.obstacles.deadLettered.Add(uint64(len(list)))
 	for _, g := range list {
 		if w := sg.window(g.partition); w != nil {
 			w.Archive(g.offset, g.offset)

@@ -9,7 +9,9 @@ import (
 // counts, so that followers and log replay do not count them again.
 func (s *shard) countDiscarded(sg *shareGroup, reason kernel.DiscardReason, n int64) {
 	if s.term != 0 && n > 0 {
-		s.discards.Add(reason, n, sg.Address().DiscardSource())
+		from := sg.Address().DiscardSource()
+		from.Unattended = reason == kernel.DiscardRetention && len(sg.consumers) == 0
+		s.discards.Add(reason, n, from)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/repair"
+	"github.com/trivium-mq/trivium/storage/background"
 	"github.com/trivium-mq/trivium/storage/raftgroup/beat"
 )
 
@@ -30,6 +31,12 @@ type drivers struct {
 
 func (d *drivers) start(rep *Replica) {
 	d.ctx, d.cancel = context.WithCancel(context.Background())
+	var object background.Object
+	if rep.cfg.ID != 0 { // an in-memory group has no number
+		object = background.DataGroup(rep.cfg.ID)
+	}
+	rep.tasks = *rep.cfg.Tasks.Reporter(d.ctx, object)
+
 	d.settle = make(chan struct{}, 1)
 	d.started = true
 	rep.prop.delay = func() { kernel.Signal(d.settle) }
@@ -48,7 +55,7 @@ func (d *drivers) start(rep *Replica) {
 
 	rep.fetcher.Pause = d.sleep
 	if rep.snapshots != nil || rep.spiller != nil {
-		d.wg.Go(func() { d.pull(rep.fetcher) })
+		d.wg.Go(func() { d.pull(rep.fetcher, &rep.tasks) })
 	}
 	if rep.snapshots != nil {
 		rep.snapshots.Pause = d.sleep
@@ -156,7 +163,7 @@ const (
 )
 
 // pull brings segments as they are found to be missing.
-func (d *drivers) pull(f *repair.Fetcher) {
+func (d *drivers) pull(f *repair.Fetcher, tasks *background.Reporter) {
 	pause := pullRetry
 	retry := time.NewTimer(0) // fetch segments missing at startup
 	defer retry.Stop()
@@ -170,6 +177,7 @@ func (d *drivers) pull(f *repair.Fetcher) {
 		}
 
 		err := f.Step(d.ctx)
+		tasks.Report(repairTask, err)
 		if err == nil || d.ctx.Err() != nil {
 			pause = pullRetry
 			continue
@@ -193,6 +201,7 @@ const (
 
 // pause waits a moment; it returns false when the group stops.
 func (d *drivers) pause(rep *Replica, err error, tries int) bool {
+	rep.tasks.Report(stateWriteTask, err)
 	if tries%kvLogEvery == 0 {
 		rep.cfg.Logger.Error().Err(err).Uint32("data_group", rep.cfg.ID).Msg("failed to write KV state; changes to sessions, retained messages and offsets fail until it succeeds")
 	}

@@ -16,7 +16,7 @@ func (rep *Replica) newSnapshotWriter(store *checkpoint.Store, kept []snapshot.F
 	return snapshot.NewWriter(snapshot.Config{
 		FS: rep.cfg.FS, NodeID: rep.cfg.Raft.NodeID, Create: rep.cfg.CreateReplica, FormerIndex: raftgroup.FormerIndex(rep.cfg.WAL),
 		Machine: rep.fsm, Store: store, Keys: rep.kv, Fetcher: rep.fetcher, FlushBytes: rep.limits.FlushBytes,
-		Metrics: &rep.metrics.snapshotMetrics, Logger: rep.cfg.Logger,
+		Metrics: &rep.metrics.snapshotMetrics, Logger: rep.cfg.Logger, Tasks: &rep.tasks,
 		Now: rep.clock.mono, Alone: rep.alone, Sending: rep.sent.Any,
 		CheckDisk: func() {
 			rep.disk.check()

@@ -67,6 +67,7 @@ func (s *shard) guard(sg *shareGroup) {
 	}
 	sg.extend()
 	sg.updateGuard(sg.guard)
+	sg.stat.obstacles.guard.Store(sg.guard)
 	s.prop.guard(sg.topic.state.parts, old, sg.guard)
 }
 
@@ -74,6 +75,7 @@ func (s *shard) unguard(sg *shareGroup) {
 	if sg.guard != nil {
 		s.prop.guard(sg.topic.state.parts, sg.guard, nil)
 		sg.guard = nil
+		sg.stat.obstacles.guard.Store(nil)
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/kvstate"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/repair"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/snapshot"
+	"github.com/trivium-mq/trivium/storage/background"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
 	"github.com/trivium-mq/trivium/storage/record"
 	"github.com/trivium-mq/trivium/storage/tier"
@@ -52,6 +53,8 @@ type Replica struct {
 	ready   readiness
 	drivers drivers
 	close   sync.Once
+	tasks   background.Reporter // records nothing until the goroutines start
+
 	closing func() error // closes the replica's log
 }
 

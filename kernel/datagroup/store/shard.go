@@ -565,6 +565,7 @@ func (s *shard) dropShare(sg *shareGroup) {
 	sg.stat.delayed.Store(0)
 	sg.stat.seen.Store(-1)
 	sg.stat.consumers.Store(0)
+	sg.publishObstacles(false)
 }
 
 // endConsumers ends all consumers of a group.

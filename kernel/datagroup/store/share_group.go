@@ -76,6 +76,7 @@ type shareStat struct {
 	windows            atomic.Pointer[[]*window] // immutable copy of shareGroup.windows
 	singleActive       atomic.Bool
 	active             atomic.Pointer[Consumer] // the single active consumer
+	obstacles          obstacleStat
 }
 
 // window is a share's window on one partition.
@@ -166,7 +167,10 @@ func (sg *shareGroup) publish() {
 		w.stat.floor.Store(w.AckFloor())
 	}
 
-	sg.stat.saturated.set(consumers > 0 && ready > 0 && !sg.policy.Paused && sg.group.Demand() == 0)
+	active := consumers > 0 && ready > 0 && !sg.policy.Paused
+	wanted := active && sg.group.Demand() > 0
+	sg.stat.saturated.set(active && !wanted)
+	sg.publishObstacles(wanted)
 	sg.stat.ready.Store(ready)
 	sg.stat.seen.Store(seen)
 	sg.stat.held.Store(held + delayed)

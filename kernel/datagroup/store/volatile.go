@@ -141,6 +141,7 @@ func (s *spiller) step(ctx context.Context) bool {
 	s.full.Store(errors.Is(err, vfs.ErrNoSpace))
 	s.g.disk.check()
 	s.failing.Store(err != nil)
+	s.g.tasks.Report(spillTask, err)
 	if err != nil {
 		s.g.metrics.FlushFailures.Add(1)
 		s.g.cfg.Logger.Error().Err(err).Msg("failed to write the messages of non-durable queues to disk; they stay in memory, will retry")

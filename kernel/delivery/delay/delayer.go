@@ -44,6 +44,8 @@ type delayer struct {
 	levels []level
 	passed []*level      // the unreadable ranges of the levels; see unreadable.go
 	wake   chan struct{} // signaled by an append to an empty level
+
+	postponedUntil int64 // when the last postponed message is due again
 }
 
 // level is one partition of the delay topic.
@@ -130,6 +132,8 @@ func (d *delayer) Run(ctx context.Context) {
 		}
 		if wait, ok := d.trim(); ok {
 			timer.Reset(wait)
+		} else {
+			d.tasks().Report(releaseTask, nil) // postponed messages may have been discarded
 		}
 	}
 }

@@ -1,6 +1,8 @@
 package delay
 
 import (
+	"errors"
+	"fmt"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -9,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/delivery/publish"
 	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
+	"github.com/trivium-mq/trivium/storage/background"
 )
 
 // stopWait is how long a stopping delayer waits for the current round, so that a clean restart does
@@ -48,6 +51,10 @@ func (d *delayer) move(list []message) bool {
 			return false
 		}
 	}
+
+	if r.now >= d.postponedUntil {
+		d.tasks().Report(releaseTask, nil)
+	}
 	return true
 }
 
@@ -63,12 +70,30 @@ func (r *round) nextLevel(m *message) {
 	r.add(m, r.s.cfg.Publish.ToLevel(r.topic, level, &m.record))
 }
 
+var releaseTask = background.Task{
+	Name: "delayed", Title: "Delayed messages are stuck", Patience: background.Retried,
+	Advice: "Remove the cause, such as a missing permission of their publisher or a full tenant. They are then delivered.",
+}
+
+// tasks returns the reporter of releaseTask, which succeeds once no message is postponed.
+func (d *delayer) tasks() *background.Reporter {
+	return d.s.cfg.Tasks.Reporter(d.ctx, background.Object{Tenant: d.t.Name()})
+}
+
 // postpone has a due message wait for another delay in milliseconds.
-func (r *round) postpone(m *message, delay int64) {
+func (r *round) postpone(m *message, delay int64, cause error) {
 	m.Leave = r.now
 	m.Due = r.now + delay
+	r.postponedUntil = max(r.postponedUntil, m.Due)
+	r.tasks().Report(releaseTask, fmt.Errorf("exchange '%s': %w", m.Exchange, cause))
 	r.nextLevel(m)
 }
+
+// Why a due message is postponed.
+var (
+	errDenied = errors.New("a dead letter has no permitted target")
+	errNoRoom = errors.New("the tenant's storage quota is used up")
+)
 
 // release routes a due message by the current bindings of its exchange.
 func (r *round) release(m *message) {
@@ -76,7 +101,7 @@ func (r *round) release(m *message) {
 	route := r.publisher.Route(r.t, due)
 	switch {
 	case route.Err != nil:
-		r.postpone(m, deniedDelay)
+		r.postpone(m, deniedDelay, route.Err)
 		return
 	case m.DeadLetter && !route.Routed && (m.Denied > 0 || r.publisher.Denied(r.t, due)):
 		if m.Denied == 0 && len(due.Deaths) > 0 {
@@ -84,7 +109,7 @@ func (r *round) release(m *message) {
 		}
 		delay := int64(deniedDelay) << min(m.Denied, deniedDoublings)
 		m.Denied++
-		r.postpone(m, delay)
+		r.postpone(m, delay, errDenied)
 		return
 	case !route.Routed && !route.Logged:
 		r.discard(kernel.DiscardDelayed, 1, m.Exchange, nil)
@@ -92,7 +117,7 @@ func (r *round) release(m *message) {
 
 	appends := route.Appends(false)
 	if !route.Admit(appends, true) {
-		r.postpone(m, deniedDelay)
+		r.postpone(m, deniedDelay, errNoRoom)
 		return
 	}
 
@@ -158,6 +183,7 @@ func (r *round) store() bool {
 		if publish.Rejected(res.Err) {
 			r.discard(kernel.DiscardDelayed, 1, r.exchanges[i], res.Err)
 		} else if res.Err != nil {
+			r.tasks().Report(releaseTask, res.Err)
 			r.appends[kept], r.exchanges[kept] = r.appends[i], r.exchanges[i]
 			kept++
 		}

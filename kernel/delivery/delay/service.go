@@ -21,6 +21,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/storage/background"
 )
 
 // Config holds the dependencies of a Service.
@@ -30,6 +31,7 @@ type Config struct {
 	Publish     *publish.Service
 	DeadLetters *deadletter.Service
 	Discards    *kernel.Discards
+	Tasks       *background.Registry // may be nil
 	Logger      zerolog.Logger
 }
 

@@ -152,12 +152,19 @@ func (app *appender) mayRetry(err error) bool {
 
 // awaitRoom waits until a data group can take an append, however slow its disk is.
 func (app *appender) awaitRoom(g datagroup.Group) error {
+	var since time.Time // the end of the first wait, so that a publish with room does not read the clock
 	for {
 		if err := g.Wait(app.stop); err == nil || !errors.Is(err, kernel.ErrBusy) {
 			return err
 		}
 		if app.publisher == nil {
 			continue
+		}
+
+		if since.IsZero() {
+			since = time.Now()
+		} else if time.Since(since) >= kernel.LongWait {
+			app.publisher.recordLongWait()
 		}
 		if err := app.publisher.checkWaiting(); err != nil {
 			return err

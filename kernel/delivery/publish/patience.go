@@ -32,3 +32,15 @@ func (p *Publisher) awaitRoomBriefly(g datagroup.Group) error {
 	}
 	return kernel.ErrBusy
 }
+
+// recordLongWait records that the current publish has waited for kernel.LongWait.
+func (p *Publisher) recordLongWait() {
+	refusal := kernel.Refusal{
+		Operation: kernel.RefusedPublish, Reason: kernel.RefusalWaiting, Tenant: p.tenant.Name(), Text: kernel.ErrBusy.Detail,
+	}
+	if p.client != nil {
+		refusal.User = p.client.Identity().User
+		refusal.Client = p.client.Info().ClientID
+	}
+	p.s.cfg.Refusals.Add(refusal)
+}

@@ -41,6 +41,7 @@ type Config struct {
 	Quotas     *quota.Service
 	Alarms     *alarm.Monitor
 	Discards   *kernel.Discards
+	Refusals   *kernel.Refusals // may be nil
 	Logger     zerolog.Logger
 }
 

@@ -39,10 +39,13 @@ func newIndexer(ctx context.Context, s *Service, l *leader.Leader) *indexer {
 	}
 }
 
+var loadTask = leader.RetriedTask("retained", "Retained messages cannot be loaded")
+
 // run loads the indexes and then sweeps until the term ends.
 func (ix *indexer) run() {
 	defer ix.release()
 	for err := ix.load(); err != nil; err = ix.load() {
+		ix.leader.Tasks().Report(loadTask, err)
 		if ix.ctx.Err() == nil {
 			ix.s.cfg.Logger.Error().Err(err).Msg("failed to load retained messages; subscribers wait for them until a retry succeeds")
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/node/backup/backuppb"
 	"github.com/trivium-mq/trivium/metasvc/controller"
+	"github.com/trivium-mq/trivium/storage/background"
 	"github.com/trivium-mq/trivium/storage/objectstore"
 )
 
@@ -49,6 +50,7 @@ type Config struct {
 // It is safe for concurrent use, and is a prometheus.Collector. Its errors have a kernel code.
 type Service struct {
 	cfg     Config
+	started time.Time
 	lock    bucketLock
 	running sync.Mutex // held during a backup of this node
 }
@@ -56,7 +58,7 @@ type Service struct {
 // NewService returns a Service. The schedule needs Run.
 func NewService(cfg Config) *Service {
 	cfg.Schedule.Keep = cmp.Or(cfg.Schedule.Keep, defaultKeep)
-	return &Service{cfg: cfg, lock: bucketLock{controller: cfg.Controller, cluster: cfg.Cluster, node: cfg.Node, now: cfg.Now}}
+	return &Service{cfg: cfg, started: time.Now(), lock: bucketLock{controller: cfg.Controller, cluster: cfg.Cluster, node: cfg.Node, now: cfg.Now}}
 }
 
 // Write makes a backup; see Node.Backup. A backup to the bucket also prunes the older ones, and
@@ -183,6 +185,42 @@ func (s *Service) Status() Status {
 		status.Next = time.UnixMilli(max(s.next(state).UnixMilli(), s.cfg.Now().UnixMilli()))
 	}
 	return status
+}
+
+var backupTask = background.Task{
+	Name: "backup", Title: "Scheduled backups fail",
+	Advice: "Check the object store and the object_store settings, and see `trivium backup status`. Raise backup.rate if a backup takes too long.",
+}
+
+// overdueGrace is how long a backup may take beyond two intervals, or after the start of the node.
+const overdueGrace = 30 * time.Minute
+
+// Failures returns the failure of the scheduled backups, if they fail or are overdue. Any node may make them, so
+// their outcomes are in the catalog and not in a background.Registry. It does no I/O.
+func (s *Service) Failures() []background.Failure {
+	status := s.Status()
+	if status.Next.IsZero() {
+		return nil
+	}
+
+	f := background.Failure{Task: backupTask}
+	if status.Success != nil {
+		f.LastSuccess = time.UnixMilli(status.Success.Begun)
+	}
+
+	due := f.LastSuccess.Add(2 * status.Schedule.Interval)
+	overdue := status.Success != nil && min(s.cfg.Now().Sub(due), time.Since(s.started)) > overdueGrace
+	switch {
+	case status.Failure != nil && status.Failure.Begun >= status.Success.GetBegun():
+		f.Error = string(status.Failure.Error)
+		f.Since = time.UnixMilli(status.Failure.Ended)
+	case overdue:
+		f.Error = "the latest complete backup is older than two intervals"
+		f.Since = due
+	default:
+		return nil
+	}
+	return []background.Failure{f}
 }
 
 // List returns the cluster's complete backups in the bucket, oldest first.

@@ -3,6 +3,7 @@ package statuspb
 import (
 	"errors"
 	"math"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 )
@@ -11,7 +12,7 @@ import (
 func NewRecentDiscards(d *kernel.RecentDiscards) *RecentDiscards {
 	from := &d.Example
 	m := &RecentDiscards{
-		Reason: uint32(d.Reason), Count: d.Count, OnlyCopies: d.OnlyCopies,
+		Reason: uint32(d.Reason), Count: d.Count, Harmless: d.Harmless, Losing: d.Losing, Since: d.Since.UnixMilli(),
 		Tenant: []byte(from.Tenant), Client: []byte(from.Client), User: []byte(from.User),
 		Queue: []byte(from.Queue), Exchange: []byte(from.Exchange), Topic: []byte(from.Topic),
 	}
@@ -24,7 +25,7 @@ func NewRecentDiscards(d *kernel.RecentDiscards) *RecentDiscards {
 // Kernel decodes m. The reason may be unknown to this program.
 func (m *RecentDiscards) Kernel() kernel.RecentDiscards {
 	d := kernel.RecentDiscards{
-		Reason: kernel.DiscardReason(min(m.Reason, math.MaxUint8)), Count: m.Count, OnlyCopies: m.OnlyCopies,
+		Reason: kernel.DiscardReason(min(m.Reason, math.MaxUint8)), Count: m.Count, Harmless: m.Harmless, Losing: m.Losing, Since: time.UnixMilli(m.Since),
 		Example: kernel.DiscardSource{
 			Tenant: string(m.Tenant), Client: string(m.Client), User: string(m.User),
 			Queue: string(m.Queue), Exchange: string(m.Exchange), Topic: string(m.Topic),

@@ -27,6 +27,188 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type Obstacle_Kind int32
+
+const (
+	Obstacle_KIND_UNSPECIFIED       Obstacle_Kind = 0
+	Obstacle_KIND_FULL              Obstacle_Kind = 1
+	Obstacle_KIND_DELIVERY          Obstacle_Kind = 2
+	Obstacle_KIND_DEAD_LETTERS      Obstacle_Kind = 3
+	Obstacle_KIND_HELD_DEAD_LETTERS Obstacle_Kind = 4 // they have no permitted target
+	Obstacle_KIND_SESSION_LOG       Obstacle_Kind = 5 // the address has only a tenant
+	Obstacle_KIND_TRANSACTION       Obstacle_Kind = 6 // consumers wait behind an open Kafka transaction
+)
+
+// Enum value maps for Obstacle_Kind.
+var (
+	Obstacle_Kind_name = map[int32]string{
+		0: "KIND_UNSPECIFIED",
+		1: "KIND_FULL",
+		2: "KIND_DELIVERY",
+		3: "KIND_DEAD_LETTERS",
+		4: "KIND_HELD_DEAD_LETTERS",
+		5: "KIND_SESSION_LOG",
+		6: "KIND_TRANSACTION",
+	}
+	Obstacle_Kind_value = map[string]int32{
+		"KIND_UNSPECIFIED":       0,
+		"KIND_FULL":              1,
+		"KIND_DELIVERY":          2,
+		"KIND_DEAD_LETTERS":      3,
+		"KIND_HELD_DEAD_LETTERS": 4,
+		"KIND_SESSION_LOG":       5,
+		"KIND_TRANSACTION":       6,
+	}
+)
+
+func (x Obstacle_Kind) Enum() *Obstacle_Kind {
+	p := new(Obstacle_Kind)
+	*p = x
+	return p
+}
+
+func (x Obstacle_Kind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Obstacle_Kind) Descriptor() protoreflect.EnumDescriptor {
+	return file_kernel_broker_status_statuspb_status_proto_enumTypes[0].Descriptor()
+}
+
+func (Obstacle_Kind) Type() protoreflect.EnumType {
+	return &file_kernel_broker_status_statuspb_status_proto_enumTypes[0]
+}
+
+func (x Obstacle_Kind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Obstacle_Kind.Descriptor instead.
+func (Obstacle_Kind) EnumDescriptor() ([]byte, []int) {
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{1, 0}
+}
+
+type ObstacleList struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Obstacles     []*Obstacle            `protobuf:"bytes,1,rep,name=obstacles,proto3" json:"obstacles,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ObstacleList) Reset() {
+	*x = ObstacleList{}
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ObstacleList) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ObstacleList) ProtoMessage() {}
+
+func (x *ObstacleList) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ObstacleList.ProtoReflect.Descriptor instead.
+func (*ObstacleList) Descriptor() ([]byte, []int) {
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *ObstacleList) GetObstacles() []*Obstacle {
+	if x != nil {
+		return x.Obstacles
+	}
+	return nil
+}
+
+// Obstacle is a share group that is full, or work that has made no progress for some time.
+type Obstacle struct {
+	state         protoimpl.MessageState      `protogen:"open.v1"`
+	Kind          Obstacle_Kind               `protobuf:"varint,1,opt,name=kind,proto3,enum=trivium.status.Obstacle_Kind" json:"kind,omitempty"`
+	Address       *kernelpb.ShareGroupAddress `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	Messages      int64                       `protobuf:"varint,3,opt,name=messages,proto3" json:"messages,omitempty"` // that wait
+	Since         int64                       `protobuf:"varint,4,opt,name=since,proto3" json:"since,omitempty"`       // Unix milliseconds
+	Omitted       int64                       `protobuf:"varint,5,opt,name=omitted,proto3" json:"omitted,omitempty"`   // further obstacles of this kind and tenant that the list lacks
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Obstacle) Reset() {
+	*x = Obstacle{}
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Obstacle) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Obstacle) ProtoMessage() {}
+
+func (x *Obstacle) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Obstacle.ProtoReflect.Descriptor instead.
+func (*Obstacle) Descriptor() ([]byte, []int) {
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Obstacle) GetKind() Obstacle_Kind {
+	if x != nil {
+		return x.Kind
+	}
+	return Obstacle_KIND_UNSPECIFIED
+}
+
+func (x *Obstacle) GetAddress() *kernelpb.ShareGroupAddress {
+	if x != nil {
+		return x.Address
+	}
+	return nil
+}
+
+func (x *Obstacle) GetMessages() int64 {
+	if x != nil {
+		return x.Messages
+	}
+	return 0
+}
+
+func (x *Obstacle) GetSince() int64 {
+	if x != nil {
+		return x.Since
+	}
+	return 0
+}
+
+func (x *Obstacle) GetOmitted() int64 {
+	if x != nil {
+		return x.Omitted
+	}
+	return 0
+}
+
 type LossesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Accept        bool                   `protobuf:"varint,1,opt,name=accept,proto3" json:"accept,omitempty"`
@@ -36,7 +218,7 @@ type LossesRequest struct {
 
 func (x *LossesRequest) Reset() {
 	*x = LossesRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[0]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -48,7 +230,7 @@ func (x *LossesRequest) String() string {
 func (*LossesRequest) ProtoMessage() {}
 
 func (x *LossesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[0]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -61,7 +243,7 @@ func (x *LossesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LossesRequest.ProtoReflect.Descriptor instead.
 func (*LossesRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{0}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *LossesRequest) GetAccept() bool {
@@ -80,7 +262,7 @@ type LossList struct {
 
 func (x *LossList) Reset() {
 	*x = LossList{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[1]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -92,7 +274,7 @@ func (x *LossList) String() string {
 func (*LossList) ProtoMessage() {}
 
 func (x *LossList) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[1]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -105,7 +287,7 @@ func (x *LossList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LossList.ProtoReflect.Descriptor instead.
 func (*LossList) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{1}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *LossList) GetLosses() []*Loss {
@@ -132,7 +314,7 @@ type Loss struct {
 
 func (x *Loss) Reset() {
 	*x = Loss{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[2]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -144,7 +326,7 @@ func (x *Loss) String() string {
 func (*Loss) ProtoMessage() {}
 
 func (x *Loss) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[2]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -157,7 +339,7 @@ func (x *Loss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Loss.ProtoReflect.Descriptor instead.
 func (*Loss) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{2}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Loss) GetObject() []byte {
@@ -230,7 +412,7 @@ type Measure struct {
 
 func (x *Measure) Reset() {
 	*x = Measure{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[3]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -242,7 +424,7 @@ func (x *Measure) String() string {
 func (*Measure) ProtoMessage() {}
 
 func (x *Measure) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[3]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -255,7 +437,7 @@ func (x *Measure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Measure.ProtoReflect.Descriptor instead.
 func (*Measure) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{3}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Measure) GetCounts() []int64 {
@@ -289,7 +471,7 @@ type ShareGroupsRequest struct {
 
 func (x *ShareGroupsRequest) Reset() {
 	*x = ShareGroupsRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[4]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -301,7 +483,7 @@ func (x *ShareGroupsRequest) String() string {
 func (*ShareGroupsRequest) ProtoMessage() {}
 
 func (x *ShareGroupsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[4]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -314,7 +496,7 @@ func (x *ShareGroupsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareGroupsRequest.ProtoReflect.Descriptor instead.
 func (*ShareGroupsRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{4}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ShareGroupsRequest) GetGroups() []*datagrouppb.ShareGroup {
@@ -344,7 +526,7 @@ type Detail struct {
 
 func (x *Detail) Reset() {
 	*x = Detail{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[5]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -356,7 +538,7 @@ func (x *Detail) String() string {
 func (*Detail) ProtoMessage() {}
 
 func (x *Detail) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[5]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -369,7 +551,7 @@ func (x *Detail) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Detail.ProtoReflect.Descriptor instead.
 func (*Detail) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{5}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Detail) GetBacklog() bool {
@@ -410,7 +592,7 @@ type ShareGroupList struct {
 
 func (x *ShareGroupList) Reset() {
 	*x = ShareGroupList{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[6]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -422,7 +604,7 @@ func (x *ShareGroupList) String() string {
 func (*ShareGroupList) ProtoMessage() {}
 
 func (x *ShareGroupList) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[6]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -435,7 +617,7 @@ func (x *ShareGroupList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareGroupList.ProtoReflect.Descriptor instead.
 func (*ShareGroupList) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{6}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ShareGroupList) GetGroups() []*ShareGroup {
@@ -458,6 +640,7 @@ type ShareGroup struct {
 	Route         *Route                  `protobuf:"bytes,8,opt,name=route,proto3" json:"route,omitempty"`
 	Space         *Space                  `protobuf:"bytes,41,opt,name=space,proto3" json:"space,omitempty"`      // of its topic; with Detail.backlog
 	Blocked       bool                    `protobuf:"varint,40,opt,name=blocked,proto3" json:"blocked,omitempty"` // it has records ahead that have no intact copy
+	Full          bool                    `protobuf:"varint,42,opt,name=full,proto3" json:"full,omitempty"`       // its length limit refuses publishes
 	Transaction   *Transaction            `protobuf:"bytes,30,opt,name=transaction,proto3" json:"transaction,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -465,7 +648,7 @@ type ShareGroup struct {
 
 func (x *ShareGroup) Reset() {
 	*x = ShareGroup{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[7]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -477,7 +660,7 @@ func (x *ShareGroup) String() string {
 func (*ShareGroup) ProtoMessage() {}
 
 func (x *ShareGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[7]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -490,7 +673,7 @@ func (x *ShareGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareGroup.ProtoReflect.Descriptor instead.
 func (*ShareGroup) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{7}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ShareGroup) GetMeasure() *Measure {
@@ -570,6 +753,13 @@ func (x *ShareGroup) GetBlocked() bool {
 	return false
 }
 
+func (x *ShareGroup) GetFull() bool {
+	if x != nil {
+		return x.Full
+	}
+	return false
+}
+
 func (x *ShareGroup) GetTransaction() *Transaction {
 	if x != nil {
 		return x.Transaction
@@ -592,7 +782,7 @@ type Transaction struct {
 
 func (x *Transaction) Reset() {
 	*x = Transaction{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[8]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -604,7 +794,7 @@ func (x *Transaction) String() string {
 func (*Transaction) ProtoMessage() {}
 
 func (x *Transaction) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[8]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -617,7 +807,7 @@ func (x *Transaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transaction.ProtoReflect.Descriptor instead.
 func (*Transaction) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{8}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Transaction) GetProducerId() int64 {
@@ -677,7 +867,7 @@ type QueuePoint struct {
 
 func (x *QueuePoint) Reset() {
 	*x = QueuePoint{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[9]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -689,7 +879,7 @@ func (x *QueuePoint) String() string {
 func (*QueuePoint) ProtoMessage() {}
 
 func (x *QueuePoint) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[9]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -702,7 +892,7 @@ func (x *QueuePoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueuePoint.ProtoReflect.Descriptor instead.
 func (*QueuePoint) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{9}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *QueuePoint) GetTime() int64 {
@@ -758,7 +948,7 @@ type BacklogSize struct {
 
 func (x *BacklogSize) Reset() {
 	*x = BacklogSize{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[10]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -770,7 +960,7 @@ func (x *BacklogSize) String() string {
 func (*BacklogSize) ProtoMessage() {}
 
 func (x *BacklogSize) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[10]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -783,7 +973,7 @@ func (x *BacklogSize) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BacklogSize.ProtoReflect.Descriptor instead.
 func (*BacklogSize) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{10}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *BacklogSize) GetBytes() int64 {
@@ -816,7 +1006,7 @@ type ConsumerState struct {
 
 func (x *ConsumerState) Reset() {
 	*x = ConsumerState{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[11]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -828,7 +1018,7 @@ func (x *ConsumerState) String() string {
 func (*ConsumerState) ProtoMessage() {}
 
 func (x *ConsumerState) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[11]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -841,7 +1031,7 @@ func (x *ConsumerState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerState.ProtoReflect.Descriptor instead.
 func (*ConsumerState) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{11}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ConsumerState) GetConnection() uint64 {
@@ -906,7 +1096,7 @@ type Route struct {
 
 func (x *Route) Reset() {
 	*x = Route{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[12]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -918,7 +1108,7 @@ func (x *Route) String() string {
 func (*Route) ProtoMessage() {}
 
 func (x *Route) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[12]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -931,7 +1121,7 @@ func (x *Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Route.ProtoReflect.Descriptor instead.
 func (*Route) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{12}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Route) GetRouted() uint64 {
@@ -971,7 +1161,7 @@ type TopicsRequest struct {
 
 func (x *TopicsRequest) Reset() {
 	*x = TopicsRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[13]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -983,7 +1173,7 @@ func (x *TopicsRequest) String() string {
 func (*TopicsRequest) ProtoMessage() {}
 
 func (x *TopicsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[13]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -996,7 +1186,7 @@ func (x *TopicsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicsRequest.ProtoReflect.Descriptor instead.
 func (*TopicsRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{13}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *TopicsRequest) GetIds() [][]byte {
@@ -1016,7 +1206,7 @@ type TopicList struct {
 
 func (x *TopicList) Reset() {
 	*x = TopicList{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[14]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1028,7 +1218,7 @@ func (x *TopicList) String() string {
 func (*TopicList) ProtoMessage() {}
 
 func (x *TopicList) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[14]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1041,7 +1231,7 @@ func (x *TopicList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicList.ProtoReflect.Descriptor instead.
 func (*TopicList) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{14}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *TopicList) GetTopics() []*Topic {
@@ -1063,7 +1253,7 @@ type Topic struct {
 
 func (x *Topic) Reset() {
 	*x = Topic{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[15]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1075,7 +1265,7 @@ func (x *Topic) String() string {
 func (*Topic) ProtoMessage() {}
 
 func (x *Topic) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[15]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1088,7 +1278,7 @@ func (x *Topic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topic.ProtoReflect.Descriptor instead.
 func (*Topic) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{15}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Topic) GetMeasure() *Measure {
@@ -1131,7 +1321,7 @@ type Space struct {
 
 func (x *Space) Reset() {
 	*x = Space{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[16]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1143,7 +1333,7 @@ func (x *Space) String() string {
 func (*Space) ProtoMessage() {}
 
 func (x *Space) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[16]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1156,7 +1346,7 @@ func (x *Space) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Space.ProtoReflect.Descriptor instead.
 func (*Space) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{16}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Space) GetDisk() int64 {
@@ -1191,7 +1381,7 @@ type Bounds struct {
 
 func (x *Bounds) Reset() {
 	*x = Bounds{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[17]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1203,7 +1393,7 @@ func (x *Bounds) String() string {
 func (*Bounds) ProtoMessage() {}
 
 func (x *Bounds) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[17]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1216,7 +1406,7 @@ func (x *Bounds) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bounds.ProtoReflect.Descriptor instead.
 func (*Bounds) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{17}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Bounds) GetStart() int64 {
@@ -1244,7 +1434,7 @@ type BacklogRequest struct {
 
 func (x *BacklogRequest) Reset() {
 	*x = BacklogRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[18]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1256,7 +1446,7 @@ func (x *BacklogRequest) String() string {
 func (*BacklogRequest) ProtoMessage() {}
 
 func (x *BacklogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[18]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1269,7 +1459,7 @@ func (x *BacklogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BacklogRequest.ProtoReflect.Descriptor instead.
 func (*BacklogRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{18}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *BacklogRequest) GetTopic() []byte {
@@ -1308,7 +1498,7 @@ type ConnectionsRequest struct {
 
 func (x *ConnectionsRequest) Reset() {
 	*x = ConnectionsRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[19]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1320,7 +1510,7 @@ func (x *ConnectionsRequest) String() string {
 func (*ConnectionsRequest) ProtoMessage() {}
 
 func (x *ConnectionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[19]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1333,7 +1523,7 @@ func (x *ConnectionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConnectionsRequest.ProtoReflect.Descriptor instead.
 func (*ConnectionsRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{19}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ConnectionsRequest) GetIds() []uint64 {
@@ -1387,7 +1577,7 @@ type ConnectionList struct {
 
 func (x *ConnectionList) Reset() {
 	*x = ConnectionList{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[20]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1399,7 +1589,7 @@ func (x *ConnectionList) String() string {
 func (*ConnectionList) ProtoMessage() {}
 
 func (x *ConnectionList) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[20]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1412,7 +1602,7 @@ func (x *ConnectionList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConnectionList.ProtoReflect.Descriptor instead.
 func (*ConnectionList) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{20}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ConnectionList) GetConnections() []*Connection {
@@ -1452,7 +1642,7 @@ type Connection struct {
 
 func (x *Connection) Reset() {
 	*x = Connection{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[21]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1464,7 +1654,7 @@ func (x *Connection) String() string {
 func (*Connection) ProtoMessage() {}
 
 func (x *Connection) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[21]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1477,7 +1667,7 @@ func (x *Connection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Connection.ProtoReflect.Descriptor instead.
 func (*Connection) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{21}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Connection) GetId() uint64 {
@@ -1637,7 +1827,7 @@ type Address struct {
 
 func (x *Address) Reset() {
 	*x = Address{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[22]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1649,7 +1839,7 @@ func (x *Address) String() string {
 func (*Address) ProtoMessage() {}
 
 func (x *Address) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[22]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1662,7 +1852,7 @@ func (x *Address) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Address.ProtoReflect.Descriptor instead.
 func (*Address) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{22}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Address) GetHost() string {
@@ -1691,7 +1881,7 @@ type TLS struct {
 
 func (x *TLS) Reset() {
 	*x = TLS{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[23]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1703,7 +1893,7 @@ func (x *TLS) String() string {
 func (*TLS) ProtoMessage() {}
 
 func (x *TLS) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[23]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1716,7 +1906,7 @@ func (x *TLS) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TLS.ProtoReflect.Descriptor instead.
 func (*TLS) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{23}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *TLS) GetVersion() string {
@@ -1764,7 +1954,7 @@ type Channel struct {
 
 func (x *Channel) Reset() {
 	*x = Channel{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[24]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1776,7 +1966,7 @@ func (x *Channel) String() string {
 func (*Channel) ProtoMessage() {}
 
 func (x *Channel) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[24]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1789,7 +1979,7 @@ func (x *Channel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Channel.ProtoReflect.Descriptor instead.
 func (*Channel) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{24}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Channel) GetNumber() int32 {
@@ -1860,7 +2050,7 @@ type Link struct {
 
 func (x *Link) Reset() {
 	*x = Link{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[25]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1872,7 +2062,7 @@ func (x *Link) String() string {
 func (*Link) ProtoMessage() {}
 
 func (x *Link) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[25]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1885,7 +2075,7 @@ func (x *Link) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Link.ProtoReflect.Descriptor instead.
 func (*Link) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{25}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Link) GetName() []byte {
@@ -1926,7 +2116,7 @@ type Consumer struct {
 
 func (x *Consumer) Reset() {
 	*x = Consumer{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[26]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1938,7 +2128,7 @@ func (x *Consumer) String() string {
 func (*Consumer) ProtoMessage() {}
 
 func (x *Consumer) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[26]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1951,7 +2141,7 @@ func (x *Consumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Consumer.ProtoReflect.Descriptor instead.
 func (*Consumer) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{26}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Consumer) GetAddress() *kernelpb.ShareGroupAddress {
@@ -2025,7 +2215,7 @@ type ClientEventsRequest struct {
 
 func (x *ClientEventsRequest) Reset() {
 	*x = ClientEventsRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[27]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2037,7 +2227,7 @@ func (x *ClientEventsRequest) String() string {
 func (*ClientEventsRequest) ProtoMessage() {}
 
 func (x *ClientEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[27]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2050,7 +2240,7 @@ func (x *ClientEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientEventsRequest.ProtoReflect.Descriptor instead.
 func (*ClientEventsRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{27}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ClientEventsRequest) GetTenant() []byte {
@@ -2104,7 +2294,7 @@ type ClientEventList struct {
 
 func (x *ClientEventList) Reset() {
 	*x = ClientEventList{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[28]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2116,7 +2306,7 @@ func (x *ClientEventList) String() string {
 func (*ClientEventList) ProtoMessage() {}
 
 func (x *ClientEventList) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[28]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2129,7 +2319,7 @@ func (x *ClientEventList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientEventList.ProtoReflect.Descriptor instead.
 func (*ClientEventList) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{28}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ClientEventList) GetEvents() []*ClientEvent {
@@ -2158,7 +2348,7 @@ type ClientEvent struct {
 
 func (x *ClientEvent) Reset() {
 	*x = ClientEvent{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[29]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2170,7 +2360,7 @@ func (x *ClientEvent) String() string {
 func (*ClientEvent) ProtoMessage() {}
 
 func (x *ClientEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[29]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2183,7 +2373,7 @@ func (x *ClientEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientEvent.ProtoReflect.Descriptor instead.
 func (*ClientEvent) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{29}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ClientEvent) GetTime() int64 {
@@ -2270,7 +2460,7 @@ type StartTraceRequest struct {
 
 func (x *StartTraceRequest) Reset() {
 	*x = StartTraceRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[30]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2282,7 +2472,7 @@ func (x *StartTraceRequest) String() string {
 func (*StartTraceRequest) ProtoMessage() {}
 
 func (x *StartTraceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[30]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2295,7 +2485,7 @@ func (x *StartTraceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartTraceRequest.ProtoReflect.Descriptor instead.
 func (*StartTraceRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{30}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *StartTraceRequest) GetId() string {
@@ -2352,7 +2542,7 @@ type ReadTraceRequest struct {
 
 func (x *ReadTraceRequest) Reset() {
 	*x = ReadTraceRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[31]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2364,7 +2554,7 @@ func (x *ReadTraceRequest) String() string {
 func (*ReadTraceRequest) ProtoMessage() {}
 
 func (x *ReadTraceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[31]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2377,7 +2567,7 @@ func (x *ReadTraceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadTraceRequest.ProtoReflect.Descriptor instead.
 func (*ReadTraceRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{31}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ReadTraceRequest) GetId() string {
@@ -2423,7 +2613,7 @@ type TracePart struct {
 
 func (x *TracePart) Reset() {
 	*x = TracePart{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[32]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2435,7 +2625,7 @@ func (x *TracePart) String() string {
 func (*TracePart) ProtoMessage() {}
 
 func (x *TracePart) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[32]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2448,7 +2638,7 @@ func (x *TracePart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TracePart.ProtoReflect.Descriptor instead.
 func (*TracePart) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{32}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *TracePart) GetNode() string {
@@ -2513,7 +2703,7 @@ type TracedPacket struct {
 
 func (x *TracedPacket) Reset() {
 	*x = TracedPacket{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[33]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2525,7 +2715,7 @@ func (x *TracedPacket) String() string {
 func (*TracedPacket) ProtoMessage() {}
 
 func (x *TracedPacket) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[33]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2538,7 +2728,7 @@ func (x *TracedPacket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TracedPacket.ProtoReflect.Descriptor instead.
 func (*TracedPacket) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{33}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *TracedPacket) GetTime() int64 {
@@ -2627,7 +2817,7 @@ type DiagnosticsRequest struct {
 
 func (x *DiagnosticsRequest) Reset() {
 	*x = DiagnosticsRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[34]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2639,7 +2829,7 @@ func (x *DiagnosticsRequest) String() string {
 func (*DiagnosticsRequest) ProtoMessage() {}
 
 func (x *DiagnosticsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[34]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2652,7 +2842,7 @@ func (x *DiagnosticsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiagnosticsRequest.ProtoReflect.Descriptor instead.
 func (*DiagnosticsRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{34}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *DiagnosticsRequest) GetCpu() int64 {
@@ -2671,7 +2861,7 @@ type DiagnosticFiles struct {
 
 func (x *DiagnosticFiles) Reset() {
 	*x = DiagnosticFiles{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[35]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2683,7 +2873,7 @@ func (x *DiagnosticFiles) String() string {
 func (*DiagnosticFiles) ProtoMessage() {}
 
 func (x *DiagnosticFiles) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[35]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2696,7 +2886,7 @@ func (x *DiagnosticFiles) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiagnosticFiles.ProtoReflect.Descriptor instead.
 func (*DiagnosticFiles) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{35}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *DiagnosticFiles) GetFiles() map[string][]byte {
@@ -2716,7 +2906,7 @@ type LogLevelRequest struct {
 
 func (x *LogLevelRequest) Reset() {
 	*x = LogLevelRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[36]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2728,7 +2918,7 @@ func (x *LogLevelRequest) String() string {
 func (*LogLevelRequest) ProtoMessage() {}
 
 func (x *LogLevelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[36]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2741,7 +2931,7 @@ func (x *LogLevelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogLevelRequest.ProtoReflect.Descriptor instead.
 func (*LogLevelRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{36}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *LogLevelRequest) GetLevel() string {
@@ -2768,7 +2958,7 @@ type NodeLogLevel struct {
 
 func (x *NodeLogLevel) Reset() {
 	*x = NodeLogLevel{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[37]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2780,7 +2970,7 @@ func (x *NodeLogLevel) String() string {
 func (*NodeLogLevel) ProtoMessage() {}
 
 func (x *NodeLogLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[37]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2793,7 +2983,7 @@ func (x *NodeLogLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeLogLevel.ProtoReflect.Descriptor instead.
 func (*NodeLogLevel) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{37}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *NodeLogLevel) GetNode() string {
@@ -2820,7 +3010,7 @@ type CloseRequest struct {
 
 func (x *CloseRequest) Reset() {
 	*x = CloseRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[38]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2832,7 +3022,7 @@ func (x *CloseRequest) String() string {
 func (*CloseRequest) ProtoMessage() {}
 
 func (x *CloseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[38]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2845,7 +3035,7 @@ func (x *CloseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseRequest.ProtoReflect.Descriptor instead.
 func (*CloseRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{38}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *CloseRequest) GetId() uint64 {
@@ -2873,7 +3063,7 @@ type UsageRequest struct {
 
 func (x *UsageRequest) Reset() {
 	*x = UsageRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[39]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2885,7 +3075,7 @@ func (x *UsageRequest) String() string {
 func (*UsageRequest) ProtoMessage() {}
 
 func (x *UsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[39]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2898,7 +3088,7 @@ func (x *UsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageRequest.ProtoReflect.Descriptor instead.
 func (*UsageRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{39}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *UsageRequest) GetTenant() []byte {
@@ -2934,7 +3124,7 @@ type UsageCounts struct {
 
 func (x *UsageCounts) Reset() {
 	*x = UsageCounts{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[40]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2946,7 +3136,7 @@ func (x *UsageCounts) String() string {
 func (*UsageCounts) ProtoMessage() {}
 
 func (x *UsageCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[40]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2959,7 +3149,7 @@ func (x *UsageCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageCounts.ProtoReflect.Descriptor instead.
 func (*UsageCounts) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{40}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *UsageCounts) GetTenantConnections() int64 {
@@ -2993,7 +3183,7 @@ type ExchangeList struct {
 
 func (x *ExchangeList) Reset() {
 	*x = ExchangeList{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[41]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3005,7 +3195,7 @@ func (x *ExchangeList) String() string {
 func (*ExchangeList) ProtoMessage() {}
 
 func (x *ExchangeList) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[41]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3018,7 +3208,7 @@ func (x *ExchangeList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeList.ProtoReflect.Descriptor instead.
 func (*ExchangeList) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{41}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ExchangeList) GetExchanges() []*Exchange {
@@ -3039,7 +3229,7 @@ type Exchange struct {
 
 func (x *Exchange) Reset() {
 	*x = Exchange{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[42]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3051,7 +3241,7 @@ func (x *Exchange) String() string {
 func (*Exchange) ProtoMessage() {}
 
 func (x *Exchange) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[42]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3064,7 +3254,7 @@ func (x *Exchange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exchange.ProtoReflect.Descriptor instead.
 func (*Exchange) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{42}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Exchange) GetTenant() []byte {
@@ -3101,7 +3291,7 @@ type TotalsRequest struct {
 
 func (x *TotalsRequest) Reset() {
 	*x = TotalsRequest{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[43]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3113,7 +3303,7 @@ func (x *TotalsRequest) String() string {
 func (*TotalsRequest) ProtoMessage() {}
 
 func (x *TotalsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[43]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3126,7 +3316,7 @@ func (x *TotalsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TotalsRequest.ProtoReflect.Descriptor instead.
 func (*TotalsRequest) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{43}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *TotalsRequest) GetExact() bool {
@@ -3156,7 +3346,7 @@ type NodeTotals struct {
 
 func (x *NodeTotals) Reset() {
 	*x = NodeTotals{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[44]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3168,7 +3358,7 @@ func (x *NodeTotals) String() string {
 func (*NodeTotals) ProtoMessage() {}
 
 func (x *NodeTotals) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[44]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3181,7 +3371,7 @@ func (x *NodeTotals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeTotals.ProtoReflect.Descriptor instead.
 func (*NodeTotals) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{44}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *NodeTotals) GetTraffic() []*Traffic {
@@ -3226,7 +3416,7 @@ type Traffic struct {
 
 func (x *Traffic) Reset() {
 	*x = Traffic{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[45]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3238,7 +3428,7 @@ func (x *Traffic) String() string {
 func (*Traffic) ProtoMessage() {}
 
 func (x *Traffic) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[45]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3251,7 +3441,7 @@ func (x *Traffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Traffic.ProtoReflect.Descriptor instead.
 func (*Traffic) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{45}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Traffic) GetNode() string {
@@ -3298,7 +3488,7 @@ type GroupTotals struct {
 
 func (x *GroupTotals) Reset() {
 	*x = GroupTotals{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[46]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3310,7 +3500,7 @@ func (x *GroupTotals) String() string {
 func (*GroupTotals) ProtoMessage() {}
 
 func (x *GroupTotals) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[46]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3323,7 +3513,7 @@ func (x *GroupTotals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupTotals.ProtoReflect.Descriptor instead.
 func (*GroupTotals) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{46}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *GroupTotals) GetGroup() uint32 {
@@ -3396,13 +3586,17 @@ type NodeFigures struct {
 	Listeners     []*Listener            `protobuf:"bytes,16,rep,name=listeners,proto3" json:"listeners,omitempty"`
 	Discards      []*RecentDiscards      `protobuf:"bytes,17,rep,name=discards,proto3" json:"discards,omitempty"`
 	Certificates  []*Certificate         `protobuf:"bytes,18,rep,name=certificates,proto3" json:"certificates,omitempty"`
+	Refusals      []*RecentRefusals      `protobuf:"bytes,19,rep,name=refusals,proto3" json:"refusals,omitempty"`
+	Failures      []*Failure             `protobuf:"bytes,20,rep,name=failures,proto3" json:"failures,omitempty"`
+	SetAside      [][]byte               `protobuf:"bytes,21,rep,name=set_aside,json=setAside,proto3" json:"set_aside,omitempty"`                                                                                     // the paths of the directories with corrupt data
+	AlarmsSince   map[string]int64       `protobuf:"bytes,22,rep,name=alarms_since,json=alarmsSince,proto3" json:"alarms_since,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // Unix milliseconds, by resource
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeFigures) Reset() {
 	*x = NodeFigures{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[47]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3414,7 +3608,7 @@ func (x *NodeFigures) String() string {
 func (*NodeFigures) ProtoMessage() {}
 
 func (x *NodeFigures) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[47]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3427,7 +3621,7 @@ func (x *NodeFigures) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeFigures.ProtoReflect.Descriptor instead.
 func (*NodeFigures) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{47}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *NodeFigures) GetName() string {
@@ -3556,12 +3750,266 @@ func (x *NodeFigures) GetCertificates() []*Certificate {
 	return nil
 }
 
+func (x *NodeFigures) GetRefusals() []*RecentRefusals {
+	if x != nil {
+		return x.Refusals
+	}
+	return nil
+}
+
+func (x *NodeFigures) GetFailures() []*Failure {
+	if x != nil {
+		return x.Failures
+	}
+	return nil
+}
+
+func (x *NodeFigures) GetSetAside() [][]byte {
+	if x != nil {
+		return x.SetAside
+	}
+	return nil
+}
+
+func (x *NodeFigures) GetAlarmsSince() map[string]int64 {
+	if x != nil {
+		return x.AlarmsSince
+	}
+	return nil
+}
+
+// RecentRefusals is a kernel.RecentRefusals.
+type RecentRefusals struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Operation     string                 `protobuf:"bytes,1,opt,name=operation,proto3" json:"operation,omitempty"`
+	Reason        string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
+	Count         int64                  `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
+	First         int64                  `protobuf:"varint,4,opt,name=first,proto3" json:"first,omitempty"` // Unix milliseconds, like the following
+	Last          int64                  `protobuf:"varint,5,opt,name=last,proto3" json:"last,omitempty"`
+	Tenant        []byte                 `protobuf:"bytes,6,opt,name=tenant,proto3" json:"tenant,omitempty"` // this and the following describe the example
+	User          []byte                 `protobuf:"bytes,7,opt,name=user,proto3" json:"user,omitempty"`
+	Client        []byte                 `protobuf:"bytes,8,opt,name=client,proto3" json:"client,omitempty"`
+	Object        []byte                 `protobuf:"bytes,9,opt,name=object,proto3" json:"object,omitempty"`
+	Text          []byte                 `protobuf:"bytes,10,opt,name=text,proto3" json:"text,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecentRefusals) Reset() {
+	*x = RecentRefusals{}
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[50]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecentRefusals) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecentRefusals) ProtoMessage() {}
+
+func (x *RecentRefusals) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[50]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecentRefusals.ProtoReflect.Descriptor instead.
+func (*RecentRefusals) Descriptor() ([]byte, []int) {
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{50}
+}
+
+func (x *RecentRefusals) GetOperation() string {
+	if x != nil {
+		return x.Operation
+	}
+	return ""
+}
+
+func (x *RecentRefusals) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *RecentRefusals) GetCount() int64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *RecentRefusals) GetFirst() int64 {
+	if x != nil {
+		return x.First
+	}
+	return 0
+}
+
+func (x *RecentRefusals) GetLast() int64 {
+	if x != nil {
+		return x.Last
+	}
+	return 0
+}
+
+func (x *RecentRefusals) GetTenant() []byte {
+	if x != nil {
+		return x.Tenant
+	}
+	return nil
+}
+
+func (x *RecentRefusals) GetUser() []byte {
+	if x != nil {
+		return x.User
+	}
+	return nil
+}
+
+func (x *RecentRefusals) GetClient() []byte {
+	if x != nil {
+		return x.Client
+	}
+	return nil
+}
+
+func (x *RecentRefusals) GetObject() []byte {
+	if x != nil {
+		return x.Object
+	}
+	return nil
+}
+
+func (x *RecentRefusals) GetText() []byte {
+	if x != nil {
+		return x.Text
+	}
+	return nil
+}
+
+// Failure is a background.Failure.
+type Failure struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Task          string                 `protobuf:"bytes,1,opt,name=task,proto3" json:"task,omitempty"`
+	Title         string                 `protobuf:"bytes,2,opt,name=title,proto3" json:"title,omitempty"`
+	Advice        string                 `protobuf:"bytes,3,opt,name=advice,proto3" json:"advice,omitempty"`
+	Tenant        []byte                 `protobuf:"bytes,4,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	ObjectType    string                 `protobuf:"bytes,5,opt,name=object_type,json=objectType,proto3" json:"object_type,omitempty"`
+	Object        []byte                 `protobuf:"bytes,6,opt,name=object,proto3" json:"object,omitempty"`
+	Error         []byte                 `protobuf:"bytes,7,opt,name=error,proto3" json:"error,omitempty"`
+	Since         int64                  `protobuf:"varint,8,opt,name=since,proto3" json:"since,omitempty"`                                // Unix milliseconds
+	LastSuccess   int64                  `protobuf:"varint,9,opt,name=last_success,json=lastSuccess,proto3" json:"last_success,omitempty"` // Unix milliseconds; 0 if none is known
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Failure) Reset() {
+	*x = Failure{}
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[51]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Failure) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Failure) ProtoMessage() {}
+
+func (x *Failure) ProtoReflect() protoreflect.Message {
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[51]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Failure.ProtoReflect.Descriptor instead.
+func (*Failure) Descriptor() ([]byte, []int) {
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{51}
+}
+
+func (x *Failure) GetTask() string {
+	if x != nil {
+		return x.Task
+	}
+	return ""
+}
+
+func (x *Failure) GetTitle() string {
+	if x != nil {
+		return x.Title
+	}
+	return ""
+}
+
+func (x *Failure) GetAdvice() string {
+	if x != nil {
+		return x.Advice
+	}
+	return ""
+}
+
+func (x *Failure) GetTenant() []byte {
+	if x != nil {
+		return x.Tenant
+	}
+	return nil
+}
+
+func (x *Failure) GetObjectType() string {
+	if x != nil {
+		return x.ObjectType
+	}
+	return ""
+}
+
+func (x *Failure) GetObject() []byte {
+	if x != nil {
+		return x.Object
+	}
+	return nil
+}
+
+func (x *Failure) GetError() []byte {
+	if x != nil {
+		return x.Error
+	}
+	return nil
+}
+
+func (x *Failure) GetSince() int64 {
+	if x != nil {
+		return x.Since
+	}
+	return 0
+}
+
+func (x *Failure) GetLastSuccess() int64 {
+	if x != nil {
+		return x.LastSuccess
+	}
+	return 0
+}
+
 // RecentDiscards is a kernel.RecentDiscards.
 type RecentDiscards struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Reason        uint32                 `protobuf:"varint,1,opt,name=reason,proto3" json:"reason,omitempty"`
 	Count         int64                  `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
-	OnlyCopies    bool                   `protobuf:"varint,3,opt,name=only_copies,json=onlyCopies,proto3" json:"only_copies,omitempty"`
+	Harmless      bool                   `protobuf:"varint,3,opt,name=harmless,proto3" json:"harmless,omitempty"`
 	Tenant        []byte                 `protobuf:"bytes,4,opt,name=tenant,proto3" json:"tenant,omitempty"` // this and the following describe the example
 	Client        []byte                 `protobuf:"bytes,5,opt,name=client,proto3" json:"client,omitempty"`
 	User          []byte                 `protobuf:"bytes,6,opt,name=user,proto3" json:"user,omitempty"`
@@ -3569,13 +4017,15 @@ type RecentDiscards struct {
 	Exchange      []byte                 `protobuf:"bytes,8,opt,name=exchange,proto3" json:"exchange,omitempty"`
 	Topic         []byte                 `protobuf:"bytes,9,opt,name=topic,proto3" json:"topic,omitempty"`
 	Cause         []byte                 `protobuf:"bytes,10,opt,name=cause,proto3" json:"cause,omitempty"`
+	Since         int64                  `protobuf:"varint,11,opt,name=since,proto3" json:"since,omitempty"` // Unix milliseconds
+	Losing        bool                   `protobuf:"varint,12,opt,name=losing,proto3" json:"losing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RecentDiscards) Reset() {
 	*x = RecentDiscards{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[48]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3587,7 +4037,7 @@ func (x *RecentDiscards) String() string {
 func (*RecentDiscards) ProtoMessage() {}
 
 func (x *RecentDiscards) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[48]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3600,7 +4050,7 @@ func (x *RecentDiscards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecentDiscards.ProtoReflect.Descriptor instead.
 func (*RecentDiscards) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{48}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *RecentDiscards) GetReason() uint32 {
@@ -3617,9 +4067,9 @@ func (x *RecentDiscards) GetCount() int64 {
 	return 0
 }
 
-func (x *RecentDiscards) GetOnlyCopies() bool {
+func (x *RecentDiscards) GetHarmless() bool {
 	if x != nil {
-		return x.OnlyCopies
+		return x.Harmless
 	}
 	return false
 }
@@ -3673,6 +4123,20 @@ func (x *RecentDiscards) GetCause() []byte {
 	return nil
 }
 
+func (x *RecentDiscards) GetSince() int64 {
+	if x != nil {
+		return x.Since
+	}
+	return 0
+}
+
+func (x *RecentDiscards) GetLosing() bool {
+	if x != nil {
+		return x.Losing
+	}
+	return false
+}
+
 // Certificate says when a file of certificates stops being usable.
 type Certificate struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3684,7 +4148,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[49]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3696,7 +4160,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[49]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3709,7 +4173,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{49}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Certificate) GetFile() []byte {
@@ -3737,7 +4201,7 @@ type Listener struct {
 
 func (x *Listener) Reset() {
 	*x = Listener{}
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[50]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3749,7 +4213,7 @@ func (x *Listener) String() string {
 func (*Listener) ProtoMessage() {}
 
 func (x *Listener) ProtoReflect() protoreflect.Message {
-	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[50]
+	mi := &file_kernel_broker_status_statuspb_status_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3762,7 +4226,7 @@ func (x *Listener) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Listener.ProtoReflect.Descriptor instead.
 func (*Listener) Descriptor() ([]byte, []int) {
-	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{50}
+	return file_kernel_broker_status_statuspb_status_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Listener) GetProtocol() string {
@@ -3790,7 +4254,23 @@ var File_kernel_broker_status_statuspb_status_proto protoreflect.FileDescriptor
 
 const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"\n" +
-	"*kernel/broker/status/statuspb/status.proto\x12\x0etrivium.status\x1a(kernel/datagroup/datagrouppb/group.proto\x1a\x1ckernel/kernelpb/kernel.proto\x1a9kernel/protocolstate/mqtt/session/sessionpb/listing.proto\x1a\x1fmetasvc/catalogpb/catalog.proto\"'\n" +
+	"*kernel/broker/status/statuspb/status.proto\x12\x0etrivium.status\x1a(kernel/datagroup/datagrouppb/group.proto\x1a\x1ckernel/kernelpb/kernel.proto\x1a9kernel/protocolstate/mqtt/session/sessionpb/listing.proto\x1a\x1fmetasvc/catalogpb/catalog.proto\"F\n" +
+	"\fObstacleList\x126\n" +
+	"\tobstacles\x18\x01 \x03(\v2\x18.trivium.status.ObstacleR\tobstacles\"\xe6\x02\n" +
+	"\bObstacle\x121\n" +
+	"\x04kind\x18\x01 \x01(\x0e2\x1d.trivium.status.Obstacle.KindR\x04kind\x12;\n" +
+	"\aaddress\x18\x02 \x01(\v2!.trivium.kernel.ShareGroupAddressR\aaddress\x12\x1a\n" +
+	"\bmessages\x18\x03 \x01(\x03R\bmessages\x12\x14\n" +
+	"\x05since\x18\x04 \x01(\x03R\x05since\x12\x18\n" +
+	"\aomitted\x18\x05 \x01(\x03R\aomitted\"\x9d\x01\n" +
+	"\x04Kind\x12\x14\n" +
+	"\x10KIND_UNSPECIFIED\x10\x00\x12\r\n" +
+	"\tKIND_FULL\x10\x01\x12\x11\n" +
+	"\rKIND_DELIVERY\x10\x02\x12\x15\n" +
+	"\x11KIND_DEAD_LETTERS\x10\x03\x12\x1a\n" +
+	"\x16KIND_HELD_DEAD_LETTERS\x10\x04\x12\x14\n" +
+	"\x10KIND_SESSION_LOG\x10\x05\x12\x14\n" +
+	"\x10KIND_TRANSACTION\x10\x06\"'\n" +
 	"\rLossesRequest\x12\x16\n" +
 	"\x06accept\x18\x01 \x01(\bR\x06accept\"8\n" +
 	"\bLossList\x12,\n" +
@@ -3818,7 +4298,7 @@ const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"\tconsumers\x18\x03 \x01(\x05R\tconsumers\x12\x18\n" +
 	"\ahistory\x18\x0f \x01(\bR\ahistory\"D\n" +
 	"\x0eShareGroupList\x122\n" +
-	"\x06groups\x18\x01 \x03(\v2\x1a.trivium.status.ShareGroupR\x06groups\"\xd6\x04\n" +
+	"\x06groups\x18\x01 \x03(\v2\x1a.trivium.status.ShareGroupR\x06groups\"\xea\x04\n" +
 	"\n" +
 	"ShareGroup\x121\n" +
 	"\ameasure\x18\x01 \x01(\v2\x17.trivium.status.MeasureR\ameasure\x12%\n" +
@@ -3832,7 +4312,8 @@ const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"\tconsumers\x18\a \x03(\v2\x1d.trivium.status.ConsumerStateR\tconsumers\x12+\n" +
 	"\x05route\x18\b \x01(\v2\x15.trivium.status.RouteR\x05route\x12+\n" +
 	"\x05space\x18) \x01(\v2\x15.trivium.status.SpaceR\x05space\x12\x18\n" +
-	"\ablocked\x18( \x01(\bR\ablocked\x12=\n" +
+	"\ablocked\x18( \x01(\bR\ablocked\x12\x12\n" +
+	"\x04full\x18* \x01(\bR\x04full\x12=\n" +
 	"\vtransaction\x18\x1e \x01(\v2\x1b.trivium.status.TransactionR\vtransactionB\r\n" +
 	"\v_active_tag\"\xca\x01\n" +
 	"\vTransaction\x12\x1f\n" +
@@ -4070,7 +4551,7 @@ const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"\aunacked\x18\x04 \x01(\x03R\aunacked\x12\x1c\n" +
 	"\tconsumers\x18\x05 \x01(\x03R\tconsumers\x12\x16\n" +
 	"\x06queues\x18\x06 \x01(\x03R\x06queues\x12\x18\n" +
-	"\adelayed\x18\x14 \x01(\x03R\adelayed\"\xce\x05\n" +
+	"\adelayed\x18\x14 \x01(\x03R\adelayed\"\xed\a\n" +
 	"\vNodeFigures\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x14\n" +
@@ -4098,15 +4579,44 @@ const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"\x06alarms\x18\x0f \x03(\v2'.trivium.status.NodeFigures.AlarmsEntryR\x06alarms\x126\n" +
 	"\tlisteners\x18\x10 \x03(\v2\x18.trivium.status.ListenerR\tlisteners\x12:\n" +
 	"\bdiscards\x18\x11 \x03(\v2\x1e.trivium.status.RecentDiscardsR\bdiscards\x12?\n" +
-	"\fcertificates\x18\x12 \x03(\v2\x1b.trivium.status.CertificateR\fcertificates\x1a9\n" +
+	"\fcertificates\x18\x12 \x03(\v2\x1b.trivium.status.CertificateR\fcertificates\x12:\n" +
+	"\brefusals\x18\x13 \x03(\v2\x1e.trivium.status.RecentRefusalsR\brefusals\x123\n" +
+	"\bfailures\x18\x14 \x03(\v2\x17.trivium.status.FailureR\bfailures\x12\x1b\n" +
+	"\tset_aside\x18\x15 \x03(\fR\bsetAside\x12O\n" +
+	"\falarms_since\x18\x16 \x03(\v2,.trivium.status.NodeFigures.AlarmsSinceEntryR\valarmsSince\x1a9\n" +
 	"\vAlarmsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\x81\x02\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\x1a>\n" +
+	"\x10AlarmsSinceEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xf6\x01\n" +
+	"\x0eRecentRefusals\x12\x1c\n" +
+	"\toperation\x18\x01 \x01(\tR\toperation\x12\x16\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x14\n" +
+	"\x05count\x18\x03 \x01(\x03R\x05count\x12\x14\n" +
+	"\x05first\x18\x04 \x01(\x03R\x05first\x12\x12\n" +
+	"\x04last\x18\x05 \x01(\x03R\x04last\x12\x16\n" +
+	"\x06tenant\x18\x06 \x01(\fR\x06tenant\x12\x12\n" +
+	"\x04user\x18\a \x01(\fR\x04user\x12\x16\n" +
+	"\x06client\x18\b \x01(\fR\x06client\x12\x16\n" +
+	"\x06object\x18\t \x01(\fR\x06object\x12\x12\n" +
+	"\x04text\x18\n" +
+	" \x01(\fR\x04text\"\xeb\x01\n" +
+	"\aFailure\x12\x12\n" +
+	"\x04task\x18\x01 \x01(\tR\x04task\x12\x14\n" +
+	"\x05title\x18\x02 \x01(\tR\x05title\x12\x16\n" +
+	"\x06advice\x18\x03 \x01(\tR\x06advice\x12\x16\n" +
+	"\x06tenant\x18\x04 \x01(\fR\x06tenant\x12\x1f\n" +
+	"\vobject_type\x18\x05 \x01(\tR\n" +
+	"objectType\x12\x16\n" +
+	"\x06object\x18\x06 \x01(\fR\x06object\x12\x14\n" +
+	"\x05error\x18\a \x01(\fR\x05error\x12\x14\n" +
+	"\x05since\x18\b \x01(\x03R\x05since\x12!\n" +
+	"\flast_success\x18\t \x01(\x03R\vlastSuccess\"\xaa\x02\n" +
 	"\x0eRecentDiscards\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\rR\x06reason\x12\x14\n" +
-	"\x05count\x18\x02 \x01(\x03R\x05count\x12\x1f\n" +
-	"\vonly_copies\x18\x03 \x01(\bR\n" +
-	"onlyCopies\x12\x16\n" +
+	"\x05count\x18\x02 \x01(\x03R\x05count\x12\x1a\n" +
+	"\bharmless\x18\x03 \x01(\bR\bharmless\x12\x16\n" +
 	"\x06tenant\x18\x04 \x01(\fR\x06tenant\x12\x16\n" +
 	"\x06client\x18\x05 \x01(\fR\x06client\x12\x12\n" +
 	"\x04user\x18\x06 \x01(\fR\x04user\x12\x14\n" +
@@ -4114,7 +4624,9 @@ const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"\bexchange\x18\b \x01(\fR\bexchange\x12\x14\n" +
 	"\x05topic\x18\t \x01(\fR\x05topic\x12\x14\n" +
 	"\x05cause\x18\n" +
-	" \x01(\fR\x05cause\";\n" +
+	" \x01(\fR\x05cause\x12\x14\n" +
+	"\x05since\x18\v \x01(\x03R\x05since\x12\x16\n" +
+	"\x06losing\x18\f \x01(\bR\x06losing\";\n" +
 	"\vCertificate\x12\x12\n" +
 	"\x04file\x18\x01 \x01(\fR\x04file\x12\x18\n" +
 	"\aexpires\x18\x02 \x01(\x03R\aexpires\"y\n" +
@@ -4123,12 +4635,13 @@ const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"\aaddress\x18\x02 \x01(\v2\x17.trivium.status.AddressR\aaddress\x12\x1e\n" +
 	"\n" +
 	"advertised\x18\x03 \x01(\tR\n" +
-	"advertised2\xaa\x02\n" +
+	"advertised2\xec\x02\n" +
 	"\x06Leader\x12Q\n" +
 	"\vShareGroups\x12\".trivium.status.ShareGroupsRequest\x1a\x1e.trivium.status.ShareGroupList\x12B\n" +
 	"\x06Topics\x12\x1d.trivium.status.TopicsRequest\x1a\x19.trivium.status.TopicList\x12F\n" +
 	"\aBacklog\x12\x1e.trivium.status.BacklogRequest\x1a\x1b.trivium.status.BacklogSize\x12A\n" +
-	"\x06Losses\x12\x1d.trivium.status.LossesRequest\x1a\x18.trivium.status.LossList2\x87\a\n" +
+	"\x06Losses\x12\x1d.trivium.status.LossesRequest\x1a\x18.trivium.status.LossList\x12@\n" +
+	"\tObstacles\x12\x15.trivium.kernel.Empty\x1a\x1c.trivium.status.ObstacleList2\x87\a\n" +
 	"\aProcess\x12Q\n" +
 	"\vConnections\x12\".trivium.status.ConnectionsRequest\x1a\x1e.trivium.status.ConnectionList\x12F\n" +
 	"\x0fCloseConnection\x12\x1c.trivium.status.CloseRequest\x1a\x15.trivium.kernel.Empty\x12B\n" +
@@ -4156,158 +4669,173 @@ func file_kernel_broker_status_statuspb_status_proto_rawDescGZIP() []byte {
 	return file_kernel_broker_status_statuspb_status_proto_rawDescData
 }
 
-var file_kernel_broker_status_statuspb_status_proto_msgTypes = make([]protoimpl.MessageInfo, 55)
+var file_kernel_broker_status_statuspb_status_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_kernel_broker_status_statuspb_status_proto_msgTypes = make([]protoimpl.MessageInfo, 60)
 var file_kernel_broker_status_statuspb_status_proto_goTypes = []any{
-	(*LossesRequest)(nil),                // 0: trivium.status.LossesRequest
-	(*LossList)(nil),                     // 1: trivium.status.LossList
-	(*Loss)(nil),                         // 2: trivium.status.Loss
-	(*Measure)(nil),                      // 3: trivium.status.Measure
-	(*ShareGroupsRequest)(nil),           // 4: trivium.status.ShareGroupsRequest
-	(*Detail)(nil),                       // 5: trivium.status.Detail
-	(*ShareGroupList)(nil),               // 6: trivium.status.ShareGroupList
-	(*ShareGroup)(nil),                   // 7: trivium.status.ShareGroup
-	(*Transaction)(nil),                  // 8: trivium.status.Transaction
-	(*QueuePoint)(nil),                   // 9: trivium.status.QueuePoint
-	(*BacklogSize)(nil),                  // 10: trivium.status.BacklogSize
-	(*ConsumerState)(nil),                // 11: trivium.status.ConsumerState
-	(*Route)(nil),                        // 12: trivium.status.Route
-	(*TopicsRequest)(nil),                // 13: trivium.status.TopicsRequest
-	(*TopicList)(nil),                    // 14: trivium.status.TopicList
-	(*Topic)(nil),                        // 15: trivium.status.Topic
-	(*Space)(nil),                        // 16: trivium.status.Space
-	(*Bounds)(nil),                       // 17: trivium.status.Bounds
-	(*BacklogRequest)(nil),               // 18: trivium.status.BacklogRequest
-	(*ConnectionsRequest)(nil),           // 19: trivium.status.ConnectionsRequest
-	(*ConnectionList)(nil),               // 20: trivium.status.ConnectionList
-	(*Connection)(nil),                   // 21: trivium.status.Connection
-	(*Address)(nil),                      // 22: trivium.status.Address
-	(*TLS)(nil),                          // 23: trivium.status.TLS
-	(*Channel)(nil),                      // 24: trivium.status.Channel
-	(*Link)(nil),                         // 25: trivium.status.Link
-	(*Consumer)(nil),                     // 26: trivium.status.Consumer
-	(*ClientEventsRequest)(nil),          // 27: trivium.status.ClientEventsRequest
-	(*ClientEventList)(nil),              // 28: trivium.status.ClientEventList
-	(*ClientEvent)(nil),                  // 29: trivium.status.ClientEvent
-	(*StartTraceRequest)(nil),            // 30: trivium.status.StartTraceRequest
-	(*ReadTraceRequest)(nil),             // 31: trivium.status.ReadTraceRequest
-	(*TracePart)(nil),                    // 32: trivium.status.TracePart
-	(*TracedPacket)(nil),                 // 33: trivium.status.TracedPacket
-	(*DiagnosticsRequest)(nil),           // 34: trivium.status.DiagnosticsRequest
-	(*DiagnosticFiles)(nil),              // 35: trivium.status.DiagnosticFiles
-	(*LogLevelRequest)(nil),              // 36: trivium.status.LogLevelRequest
-	(*NodeLogLevel)(nil),                 // 37: trivium.status.NodeLogLevel
-	(*CloseRequest)(nil),                 // 38: trivium.status.CloseRequest
-	(*UsageRequest)(nil),                 // 39: trivium.status.UsageRequest
-	(*UsageCounts)(nil),                  // 40: trivium.status.UsageCounts
-	(*ExchangeList)(nil),                 // 41: trivium.status.ExchangeList
-	(*Exchange)(nil),                     // 42: trivium.status.Exchange
-	(*TotalsRequest)(nil),                // 43: trivium.status.TotalsRequest
-	(*NodeTotals)(nil),                   // 44: trivium.status.NodeTotals
-	(*Traffic)(nil),                      // 45: trivium.status.Traffic
-	(*GroupTotals)(nil),                  // 46: trivium.status.GroupTotals
-	(*NodeFigures)(nil),                  // 47: trivium.status.NodeFigures
-	(*RecentDiscards)(nil),               // 48: trivium.status.RecentDiscards
-	(*Certificate)(nil),                  // 49: trivium.status.Certificate
-	(*Listener)(nil),                     // 50: trivium.status.Listener
-	nil,                                  // 51: trivium.status.ReadTraceRequest.FromEntry
-	nil,                                  // 52: trivium.status.DiagnosticFiles.FilesEntry
-	nil,                                  // 53: trivium.status.Traffic.ProtocolsEntry
-	nil,                                  // 54: trivium.status.NodeFigures.AlarmsEntry
-	(*datagrouppb.ShareGroup)(nil),       // 55: trivium.datagroup.ShareGroup
-	(*datagrouppb.Progress)(nil),         // 56: trivium.datagroup.Progress
-	(*kernelpb.Error)(nil),               // 57: trivium.kernel.Error
-	(*catalogpb.Argument)(nil),           // 58: trivium.catalog.Argument
-	(*kernelpb.ShareGroupAddress)(nil),   // 59: trivium.kernel.ShareGroupAddress
-	(*kernelpb.Empty)(nil),               // 60: trivium.kernel.Empty
-	(*sessionpb.SubscribersRequest)(nil), // 61: trivium.session.SubscribersRequest
-	(*sessionpb.SubscriberList)(nil),     // 62: trivium.session.SubscriberList
+	(Obstacle_Kind)(0),                   // 0: trivium.status.Obstacle.Kind
+	(*ObstacleList)(nil),                 // 1: trivium.status.ObstacleList
+	(*Obstacle)(nil),                     // 2: trivium.status.Obstacle
+	(*LossesRequest)(nil),                // 3: trivium.status.LossesRequest
+	(*LossList)(nil),                     // 4: trivium.status.LossList
+	(*Loss)(nil),                         // 5: trivium.status.Loss
+	(*Measure)(nil),                      // 6: trivium.status.Measure
+	(*ShareGroupsRequest)(nil),           // 7: trivium.status.ShareGroupsRequest
+	(*Detail)(nil),                       // 8: trivium.status.Detail
+	(*ShareGroupList)(nil),               // 9: trivium.status.ShareGroupList
+	(*ShareGroup)(nil),                   // 10: trivium.status.ShareGroup
+	(*Transaction)(nil),                  // 11: trivium.status.Transaction
+	(*QueuePoint)(nil),                   // 12: trivium.status.QueuePoint
+	(*BacklogSize)(nil),                  // 13: trivium.status.BacklogSize
+	(*ConsumerState)(nil),                // 14: trivium.status.ConsumerState
+	(*Route)(nil),                        // 15: trivium.status.Route
+	(*TopicsRequest)(nil),                // 16: trivium.status.TopicsRequest
+	(*TopicList)(nil),                    // 17: trivium.status.TopicList
+	(*Topic)(nil),                        // 18: trivium.status.Topic
+	(*Space)(nil),                        // 19: trivium.status.Space
+	(*Bounds)(nil),                       // 20: trivium.status.Bounds
+	(*BacklogRequest)(nil),               // 21: trivium.status.BacklogRequest
+	(*ConnectionsRequest)(nil),           // 22: trivium.status.ConnectionsRequest
+	(*ConnectionList)(nil),               // 23: trivium.status.ConnectionList
+	(*Connection)(nil),                   // 24: trivium.status.Connection
+	(*Address)(nil),                      // 25: trivium.status.Address
+	(*TLS)(nil),                          // 26: trivium.status.TLS
+	(*Channel)(nil),                      // 27: trivium.status.Channel
+	(*Link)(nil),                         // 28: trivium.status.Link
+	(*Consumer)(nil),                     // 29: trivium.status.Consumer
+	(*ClientEventsRequest)(nil),          // 30: trivium.status.ClientEventsRequest
+	(*ClientEventList)(nil),              // 31: trivium.status.ClientEventList
+	(*ClientEvent)(nil),                  // 32: trivium.status.ClientEvent
+	(*StartTraceRequest)(nil),            // 33: trivium.status.StartTraceRequest
+	(*ReadTraceRequest)(nil),             // 34: trivium.status.ReadTraceRequest
+	(*TracePart)(nil),                    // 35: trivium.status.TracePart
+	(*TracedPacket)(nil),                 // 36: trivium.status.TracedPacket
+	(*DiagnosticsRequest)(nil),           // 37: trivium.status.DiagnosticsRequest
+	(*DiagnosticFiles)(nil),              // 38: trivium.status.DiagnosticFiles
+	(*LogLevelRequest)(nil),              // 39: trivium.status.LogLevelRequest
+	(*NodeLogLevel)(nil),                 // 40: trivium.status.NodeLogLevel
+	(*CloseRequest)(nil),                 // 41: trivium.status.CloseRequest
+	(*UsageRequest)(nil),                 // 42: trivium.status.UsageRequest
+	(*UsageCounts)(nil),                  // 43: trivium.status.UsageCounts
+	(*ExchangeList)(nil),                 // 44: trivium.status.ExchangeList
+	(*Exchange)(nil),                     // 45: trivium.status.Exchange
+	(*TotalsRequest)(nil),                // 46: trivium.status.TotalsRequest
+	(*NodeTotals)(nil),                   // 47: trivium.status.NodeTotals
+	(*Traffic)(nil),                      // 48: trivium.status.Traffic
+	(*GroupTotals)(nil),                  // 49: trivium.status.GroupTotals
+	(*NodeFigures)(nil),                  // 50: trivium.status.NodeFigures
+	(*RecentRefusals)(nil),               // 51: trivium.status.RecentRefusals
+	(*Failure)(nil),                      // 52: trivium.status.Failure
+	(*RecentDiscards)(nil),               // 53: trivium.status.RecentDiscards
+	(*Certificate)(nil),                  // 54: trivium.status.Certificate
+	(*Listener)(nil),                     // 55: trivium.status.Listener
+	nil,                                  // 56: trivium.status.ReadTraceRequest.FromEntry
+	nil,                                  // 57: trivium.status.DiagnosticFiles.FilesEntry
+	nil,                                  // 58: trivium.status.Traffic.ProtocolsEntry
+	nil,                                  // 59: trivium.status.NodeFigures.AlarmsEntry
+	nil,                                  // 60: trivium.status.NodeFigures.AlarmsSinceEntry
+	(*kernelpb.ShareGroupAddress)(nil),   // 61: trivium.kernel.ShareGroupAddress
+	(*datagrouppb.ShareGroup)(nil),       // 62: trivium.datagroup.ShareGroup
+	(*datagrouppb.Progress)(nil),         // 63: trivium.datagroup.Progress
+	(*kernelpb.Error)(nil),               // 64: trivium.kernel.Error
+	(*catalogpb.Argument)(nil),           // 65: trivium.catalog.Argument
+	(*kernelpb.Empty)(nil),               // 66: trivium.kernel.Empty
+	(*sessionpb.SubscribersRequest)(nil), // 67: trivium.session.SubscribersRequest
+	(*sessionpb.SubscriberList)(nil),     // 68: trivium.session.SubscriberList
 }
 var file_kernel_broker_status_statuspb_status_proto_depIdxs = []int32{
-	2,  // 0: trivium.status.LossList.losses:type_name -> trivium.status.Loss
-	55, // 1: trivium.status.ShareGroupsRequest.groups:type_name -> trivium.datagroup.ShareGroup
-	5,  // 2: trivium.status.ShareGroupsRequest.detail:type_name -> trivium.status.Detail
-	7,  // 3: trivium.status.ShareGroupList.groups:type_name -> trivium.status.ShareGroup
-	3,  // 4: trivium.status.ShareGroup.measure:type_name -> trivium.status.Measure
-	10, // 5: trivium.status.ShareGroup.backlog:type_name -> trivium.status.BacklogSize
-	9,  // 6: trivium.status.ShareGroup.history:type_name -> trivium.status.QueuePoint
-	56, // 7: trivium.status.ShareGroup.progress:type_name -> trivium.datagroup.Progress
-	11, // 8: trivium.status.ShareGroup.consumers:type_name -> trivium.status.ConsumerState
-	12, // 9: trivium.status.ShareGroup.route:type_name -> trivium.status.Route
-	16, // 10: trivium.status.ShareGroup.space:type_name -> trivium.status.Space
-	8,  // 11: trivium.status.ShareGroup.transaction:type_name -> trivium.status.Transaction
-	56, // 12: trivium.status.ConsumerState.replay:type_name -> trivium.datagroup.Progress
-	57, // 13: trivium.status.Route.blocked:type_name -> trivium.kernel.Error
-	57, // 14: trivium.status.Route.last_rejection:type_name -> trivium.kernel.Error
-	15, // 15: trivium.status.TopicList.topics:type_name -> trivium.status.Topic
-	3,  // 16: trivium.status.Topic.measure:type_name -> trivium.status.Measure
-	17, // 17: trivium.status.Topic.partitions:type_name -> trivium.status.Bounds
-	16, // 18: trivium.status.Topic.space:type_name -> trivium.status.Space
-	8,  // 19: trivium.status.Topic.transaction:type_name -> trivium.status.Transaction
-	21, // 20: trivium.status.ConnectionList.connections:type_name -> trivium.status.Connection
-	22, // 21: trivium.status.Connection.remote:type_name -> trivium.status.Address
-	22, // 22: trivium.status.Connection.local:type_name -> trivium.status.Address
-	23, // 23: trivium.status.Connection.tls:type_name -> trivium.status.TLS
-	58, // 24: trivium.status.Connection.properties:type_name -> trivium.catalog.Argument
-	3,  // 25: trivium.status.Connection.traffic:type_name -> trivium.status.Measure
-	24, // 26: trivium.status.Connection.channels:type_name -> trivium.status.Channel
-	26, // 27: trivium.status.Connection.consumers:type_name -> trivium.status.Consumer
-	3,  // 28: trivium.status.Channel.measure:type_name -> trivium.status.Measure
-	25, // 29: trivium.status.Channel.links:type_name -> trivium.status.Link
-	59, // 30: trivium.status.Consumer.address:type_name -> trivium.kernel.ShareGroupAddress
-	58, // 31: trivium.status.Consumer.arguments:type_name -> trivium.catalog.Argument
-	29, // 32: trivium.status.ClientEventList.events:type_name -> trivium.status.ClientEvent
-	22, // 33: trivium.status.ClientEvent.remote:type_name -> trivium.status.Address
-	51, // 34: trivium.status.ReadTraceRequest.from:type_name -> trivium.status.ReadTraceRequest.FromEntry
-	33, // 35: trivium.status.TracePart.packets:type_name -> trivium.status.TracedPacket
-	52, // 36: trivium.status.DiagnosticFiles.files:type_name -> trivium.status.DiagnosticFiles.FilesEntry
-	42, // 37: trivium.status.ExchangeList.exchanges:type_name -> trivium.status.Exchange
-	3,  // 38: trivium.status.Exchange.measure:type_name -> trivium.status.Measure
-	45, // 39: trivium.status.NodeTotals.traffic:type_name -> trivium.status.Traffic
-	46, // 40: trivium.status.NodeTotals.groups:type_name -> trivium.status.GroupTotals
-	53, // 41: trivium.status.Traffic.protocols:type_name -> trivium.status.Traffic.ProtocolsEntry
-	54, // 42: trivium.status.NodeFigures.alarms:type_name -> trivium.status.NodeFigures.AlarmsEntry
-	50, // 43: trivium.status.NodeFigures.listeners:type_name -> trivium.status.Listener
-	48, // 44: trivium.status.NodeFigures.discards:type_name -> trivium.status.RecentDiscards
-	49, // 45: trivium.status.NodeFigures.certificates:type_name -> trivium.status.Certificate
-	22, // 46: trivium.status.Listener.address:type_name -> trivium.status.Address
-	3,  // 47: trivium.status.Traffic.ProtocolsEntry.value:type_name -> trivium.status.Measure
-	4,  // 48: trivium.status.Leader.ShareGroups:input_type -> trivium.status.ShareGroupsRequest
-	13, // 49: trivium.status.Leader.Topics:input_type -> trivium.status.TopicsRequest
-	18, // 50: trivium.status.Leader.Backlog:input_type -> trivium.status.BacklogRequest
-	0,  // 51: trivium.status.Leader.Losses:input_type -> trivium.status.LossesRequest
-	19, // 52: trivium.status.Process.Connections:input_type -> trivium.status.ConnectionsRequest
-	38, // 53: trivium.status.Process.CloseConnection:input_type -> trivium.status.CloseRequest
-	39, // 54: trivium.status.Process.Usage:input_type -> trivium.status.UsageRequest
-	60, // 55: trivium.status.Process.Exchanges:input_type -> trivium.kernel.Empty
-	43, // 56: trivium.status.Process.Totals:input_type -> trivium.status.TotalsRequest
-	60, // 57: trivium.status.Process.Node:input_type -> trivium.kernel.Empty
-	27, // 58: trivium.status.Process.ClientEvents:input_type -> trivium.status.ClientEventsRequest
-	36, // 59: trivium.status.Process.LogLevel:input_type -> trivium.status.LogLevelRequest
-	30, // 60: trivium.status.Process.StartTrace:input_type -> trivium.status.StartTraceRequest
-	31, // 61: trivium.status.Process.ReadTrace:input_type -> trivium.status.ReadTraceRequest
-	34, // 62: trivium.status.Process.Diagnostics:input_type -> trivium.status.DiagnosticsRequest
-	61, // 63: trivium.status.Process.Subscribers:input_type -> trivium.session.SubscribersRequest
-	6,  // 64: trivium.status.Leader.ShareGroups:output_type -> trivium.status.ShareGroupList
-	14, // 65: trivium.status.Leader.Topics:output_type -> trivium.status.TopicList
-	10, // 66: trivium.status.Leader.Backlog:output_type -> trivium.status.BacklogSize
-	1,  // 67: trivium.status.Leader.Losses:output_type -> trivium.status.LossList
-	20, // 68: trivium.status.Process.Connections:output_type -> trivium.status.ConnectionList
-	60, // 69: trivium.status.Process.CloseConnection:output_type -> trivium.kernel.Empty
-	40, // 70: trivium.status.Process.Usage:output_type -> trivium.status.UsageCounts
-	41, // 71: trivium.status.Process.Exchanges:output_type -> trivium.status.ExchangeList
-	44, // 72: trivium.status.Process.Totals:output_type -> trivium.status.NodeTotals
-	47, // 73: trivium.status.Process.Node:output_type -> trivium.status.NodeFigures
-	28, // 74: trivium.status.Process.ClientEvents:output_type -> trivium.status.ClientEventList
-	37, // 75: trivium.status.Process.LogLevel:output_type -> trivium.status.NodeLogLevel
-	60, // 76: trivium.status.Process.StartTrace:output_type -> trivium.kernel.Empty
-	32, // 77: trivium.status.Process.ReadTrace:output_type -> trivium.status.TracePart
-	35, // 78: trivium.status.Process.Diagnostics:output_type -> trivium.status.DiagnosticFiles
-	62, // 79: trivium.status.Process.Subscribers:output_type -> trivium.session.SubscriberList
-	64, // [64:80] is the sub-list for method output_type
-	48, // [48:64] is the sub-list for method input_type
-	48, // [48:48] is the sub-list for extension type_name
-	48, // [48:48] is the sub-list for extension extendee
-	0,  // [0:48] is the sub-list for field type_name
+	2,  // 0: trivium.status.ObstacleList.obstacles:type_name -> trivium.status.Obstacle
+	0,  // 1: trivium.status.Obstacle.kind:type_name -> trivium.status.Obstacle.Kind
+	61, // 2: trivium.status.Obstacle.address:type_name -> trivium.kernel.ShareGroupAddress
+	5,  // 3: trivium.status.LossList.losses:type_name -> trivium.status.Loss
+	62, // 4: trivium.status.ShareGroupsRequest.groups:type_name -> trivium.datagroup.ShareGroup
+	8,  // 5: trivium.status.ShareGroupsRequest.detail:type_name -> trivium.status.Detail
+	10, // 6: trivium.status.ShareGroupList.groups:type_name -> trivium.status.ShareGroup
+	6,  // 7: trivium.status.ShareGroup.measure:type_name -> trivium.status.Measure
+	13, // 8: trivium.status.ShareGroup.backlog:type_name -> trivium.status.BacklogSize
+	12, // 9: trivium.status.ShareGroup.history:type_name -> trivium.status.QueuePoint
+	63, // 10: trivium.status.ShareGroup.progress:type_name -> trivium.datagroup.Progress
+	14, // 11: trivium.status.ShareGroup.consumers:type_name -> trivium.status.ConsumerState
+	15, // 12: trivium.status.ShareGroup.route:type_name -> trivium.status.Route
+	19, // 13: trivium.status.ShareGroup.space:type_name -> trivium.status.Space
+	11, // 14: trivium.status.ShareGroup.transaction:type_name -> trivium.status.Transaction
+	63, // 15: trivium.status.ConsumerState.replay:type_name -> trivium.datagroup.Progress
+	64, // 16: trivium.status.Route.blocked:type_name -> trivium.kernel.Error
+	64, // 17: trivium.status.Route.last_rejection:type_name -> trivium.kernel.Error
+	18, // 18: trivium.status.TopicList.topics:type_name -> trivium.status.Topic
+	6,  // 19: trivium.status.Topic.measure:type_name -> trivium.status.Measure
+	20, // 20: trivium.status.Topic.partitions:type_name -> trivium.status.Bounds
+	19, // 21: trivium.status.Topic.space:type_name -> trivium.status.Space
+	11, // 22: trivium.status.Topic.transaction:type_name -> trivium.status.Transaction
+	24, // 23: trivium.status.ConnectionList.connections:type_name -> trivium.status.Connection
+	25, // 24: trivium.status.Connection.remote:type_name -> trivium.status.Address
+	25, // 25: trivium.status.Connection.local:type_name -> trivium.status.Address
+	26, // 26: trivium.status.Connection.tls:type_name -> trivium.status.TLS
+	65, // 27: trivium.status.Connection.properties:type_name -> trivium.catalog.Argument
+	6,  // 28: trivium.status.Connection.traffic:type_name -> trivium.status.Measure
+	27, // 29: trivium.status.Connection.channels:type_name -> trivium.status.Channel
+	29, // 30: trivium.status.Connection.consumers:type_name -> trivium.status.Consumer
+	6,  // 31: trivium.status.Channel.measure:type_name -> trivium.status.Measure
+	28, // 32: trivium.status.Channel.links:type_name -> trivium.status.Link
+	61, // 33: trivium.status.Consumer.address:type_name -> trivium.kernel.ShareGroupAddress
+	65, // 34: trivium.status.Consumer.arguments:type_name -> trivium.catalog.Argument
+	32, // 35: trivium.status.ClientEventList.events:type_name -> trivium.status.ClientEvent
+	25, // 36: trivium.status.ClientEvent.remote:type_name -> trivium.status.Address
+	56, // 37: trivium.status.ReadTraceRequest.from:type_name -> trivium.status.ReadTraceRequest.FromEntry
+	36, // 38: trivium.status.TracePart.packets:type_name -> trivium.status.TracedPacket
+	57, // 39: trivium.status.DiagnosticFiles.files:type_name -> trivium.status.DiagnosticFiles.FilesEntry
+	45, // 40: trivium.status.ExchangeList.exchanges:type_name -> trivium.status.Exchange
+	6,  // 41: trivium.status.Exchange.measure:type_name -> trivium.status.Measure
+	48, // 42: trivium.status.NodeTotals.traffic:type_name -> trivium.status.Traffic
+	49, // 43: trivium.status.NodeTotals.groups:type_name -> trivium.status.GroupTotals
+	58, // 44: trivium.status.Traffic.protocols:type_name -> trivium.status.Traffic.ProtocolsEntry
+	59, // 45: trivium.status.NodeFigures.alarms:type_name -> trivium.status.NodeFigures.AlarmsEntry
+	55, // 46: trivium.status.NodeFigures.listeners:type_name -> trivium.status.Listener
+	53, // 47: trivium.status.NodeFigures.discards:type_name -> trivium.status.RecentDiscards
+	54, // 48: trivium.status.NodeFigures.certificates:type_name -> trivium.status.Certificate
+	51, // 49: trivium.status.NodeFigures.refusals:type_name -> trivium.status.RecentRefusals
+	52, // 50: trivium.status.NodeFigures.failures:type_name -> trivium.status.Failure
+	60, // 51: trivium.status.NodeFigures.alarms_since:type_name -> trivium.status.NodeFigures.AlarmsSinceEntry
+	25, // 52: trivium.status.Listener.address:type_name -> trivium.status.Address
+	6,  // 53: trivium.status.Traffic.ProtocolsEntry.value:type_name -> trivium.status.Measure
+	7,  // 54: trivium.status.Leader.ShareGroups:input_type -> trivium.status.ShareGroupsRequest
+	16, // 55: trivium.status.Leader.Topics:input_type -> trivium.status.TopicsRequest
+	21, // 56: trivium.status.Leader.Backlog:input_type -> trivium.status.BacklogRequest
+	3,  // 57: trivium.status.Leader.Losses:input_type -> trivium.status.LossesRequest
+	66, // 58: trivium.status.Leader.Obstacles:input_type -> trivium.kernel.Empty
+	22, // 59: trivium.status.Process.Connections:input_type -> trivium.status.ConnectionsRequest
+	41, // 60: trivium.status.Process.CloseConnection:input_type -> trivium.status.CloseRequest
+	42, // 61: trivium.status.Process.Usage:input_type -> trivium.status.UsageRequest
+	66, // 62: trivium.status.Process.Exchanges:input_type -> trivium.kernel.Empty
+	46, // 63: trivium.status.Process.Totals:input_type -> trivium.status.TotalsRequest
+	66, // 64: trivium.status.Process.Node:input_type -> trivium.kernel.Empty
+	30, // 65: trivium.status.Process.ClientEvents:input_type -> trivium.status.ClientEventsRequest
+	39, // 66: trivium.status.Process.LogLevel:input_type -> trivium.status.LogLevelRequest
+	33, // 67: trivium.status.Process.StartTrace:input_type -> trivium.status.StartTraceRequest
+	34, // 68: trivium.status.Process.ReadTrace:input_type -> trivium.status.ReadTraceRequest
+	37, // 69: trivium.status.Process.Diagnostics:input_type -> trivium.status.DiagnosticsRequest
+	67, // 70: trivium.status.Process.Subscribers:input_type -> trivium.session.SubscribersRequest
+	9,  // 71: trivium.status.Leader.ShareGroups:output_type -> trivium.status.ShareGroupList
+	17, // 72: trivium.status.Leader.Topics:output_type -> trivium.status.TopicList
+	13, // 73: trivium.status.Leader.Backlog:output_type -> trivium.status.BacklogSize
+	4,  // 74: trivium.status.Leader.Losses:output_type -> trivium.status.LossList
+	1,  // 75: trivium.status.Leader.Obstacles:output_type -> trivium.status.ObstacleList
+	23, // 76: trivium.status.Process.Connections:output_type -> trivium.status.ConnectionList
+	66, // 77: trivium.status.Process.CloseConnection:output_type -> trivium.kernel.Empty
+	43, // 78: trivium.status.Process.Usage:output_type -> trivium.status.UsageCounts
+	44, // 79: trivium.status.Process.Exchanges:output_type -> trivium.status.ExchangeList
+	47, // 80: trivium.status.Process.Totals:output_type -> trivium.status.NodeTotals
+	50, // 81: trivium.status.Process.Node:output_type -> trivium.status.NodeFigures
+	31, // 82: trivium.status.Process.ClientEvents:output_type -> trivium.status.ClientEventList
+	40, // 83: trivium.status.Process.LogLevel:output_type -> trivium.status.NodeLogLevel
+	66, // 84: trivium.status.Process.StartTrace:output_type -> trivium.kernel.Empty
+	35, // 85: trivium.status.Process.ReadTrace:output_type -> trivium.status.TracePart
+	38, // 86: trivium.status.Process.Diagnostics:output_type -> trivium.status.DiagnosticFiles
+	68, // 87: trivium.status.Process.Subscribers:output_type -> trivium.session.SubscriberList
+	71, // [71:88] is the sub-list for method output_type
+	54, // [54:71] is the sub-list for method input_type
+	54, // [54:54] is the sub-list for extension type_name
+	54, // [54:54] is the sub-list for extension extendee
+	0,  // [0:54] is the sub-list for field type_name
 }
 
 func init() { file_kernel_broker_status_statuspb_status_proto_init() }
@@ -4315,19 +4843,20 @@ func file_kernel_broker_status_statuspb_status_proto_init() {
 	if File_kernel_broker_status_statuspb_status_proto != nil {
 		return
 	}
-	file_kernel_broker_status_statuspb_status_proto_msgTypes[7].OneofWrappers = []any{}
+	file_kernel_broker_status_statuspb_status_proto_msgTypes[9].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kernel_broker_status_statuspb_status_proto_rawDesc), len(file_kernel_broker_status_statuspb_status_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   55,
+			NumEnums:      1,
+			NumMessages:   60,
 			NumExtensions: 0,
 			NumServices:   2,
 		},
 		GoTypes:           file_kernel_broker_status_statuspb_status_proto_goTypes,
 		DependencyIndexes: file_kernel_broker_status_statuspb_status_proto_depIdxs,
+		EnumInfos:         file_kernel_broker_status_statuspb_status_proto_enumTypes,
 		MessageInfos:      file_kernel_broker_status_statuspb_status_proto_msgTypes,
 	}.Build()
 	File_kernel_broker_status_statuspb_status_proto = out.File

@@ -27,6 +27,7 @@ const (
 	Leader_Topics_FullMethodName      = "/trivium.status.Leader/Topics"
 	Leader_Backlog_FullMethodName     = "/trivium.status.Leader/Backlog"
 	Leader_Losses_FullMethodName      = "/trivium.status.Leader/Losses"
+	Leader_Obstacles_FullMethodName   = "/trivium.status.Leader/Obstacles"
 )
 
 // LeaderClient is the client API for Leader service.
@@ -41,6 +42,8 @@ type LeaderClient interface {
 	Backlog(ctx context.Context, in *BacklogRequest, opts ...grpc.CallOption) (*BacklogSize, error)
 	// Losses lists the records that have no intact copy, or gives them up.
 	Losses(ctx context.Context, in *LossesRequest, opts ...grpc.CallOption) (*LossList, error)
+	// Obstacles lists the full share groups and the work that is stuck.
+	Obstacles(ctx context.Context, in *kernelpb.Empty, opts ...grpc.CallOption) (*ObstacleList, error)
 }
 
 type leaderClient struct {
@@ -91,6 +94,16 @@ func (c *leaderClient) Losses(ctx context.Context, in *LossesRequest, opts ...gr
 	return out, nil
 }
 
+func (c *leaderClient) Obstacles(ctx context.Context, in *kernelpb.Empty, opts ...grpc.CallOption) (*ObstacleList, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ObstacleList)
+	err := c.cc.Invoke(ctx, Leader_Obstacles_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // LeaderServer is the server API for Leader service.
 // All implementations should embed UnimplementedLeaderServer
 // for forward compatibility.
@@ -103,6 +116,8 @@ type LeaderServer interface {
 	Backlog(context.Context, *BacklogRequest) (*BacklogSize, error)
 	// Losses lists the records that have no intact copy, or gives them up.
 	Losses(context.Context, *LossesRequest) (*LossList, error)
+	// Obstacles lists the full share groups and the work that is stuck.
+	Obstacles(context.Context, *kernelpb.Empty) (*ObstacleList, error)
 }
 
 // UnimplementedLeaderServer should be embedded to have
@@ -123,6 +138,9 @@ func (UnimplementedLeaderServer) Backlog(context.Context, *BacklogRequest) (*Bac
 }
 func (UnimplementedLeaderServer) Losses(context.Context, *LossesRequest) (*LossList, error) {
 	return nil, status.Error(codes.Unimplemented, "method Losses not implemented")
+}
+func (UnimplementedLeaderServer) Obstacles(context.Context, *kernelpb.Empty) (*ObstacleList, error) {
+	return nil, status.Error(codes.Unimplemented, "method Obstacles not implemented")
 }
 func (UnimplementedLeaderServer) testEmbeddedByValue() {}
 
@@ -216,6 +234,24 @@ func _Leader_Losses_Handler(srv interface{}, ctx context.Context, dec func(inter
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Leader_Obstacles_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(kernelpb.Empty)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(LeaderServer).Obstacles(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Leader_Obstacles_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(LeaderServer).Obstacles(ctx, req.(*kernelpb.Empty))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Leader_ServiceDesc is the grpc.ServiceDesc for Leader service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -238,6 +274,10 @@ var Leader_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Losses",
 			Handler:    _Leader_Losses_Handler,
+		},
+		{
+			MethodName: "Obstacles",
+			Handler:    _Leader_Obstacles_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -19,6 +19,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/storage/background"
 )
 
 // MaxToken is the size of the largest token in bytes.
@@ -59,6 +60,7 @@ type Config struct {
 	// Client is the registration for browser logins. Without an ID there are none.
 	Client Client
 	Log    zerolog.Logger
+	Tasks  *background.Registry // may be nil
 }
 
 // Issuer verifies the tokens of one issuer. It is safe for concurrent use.

@@ -19,6 +19,7 @@ import (
 	"github.com/go-jose/go-jose/v4"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/storage/background"
 )
 
 const (
@@ -120,12 +121,18 @@ func (p *provider) unavailable() error {
 	return kernel.NewError(kernel.CodeUnavailable, "cannot verify the login: the identity provider of '%s' is not available", p.cfg.Name)
 }
 
+var refreshTask = background.Task{
+	Name: "key_refresh", Title: "The keys of an identity provider cannot be fetched", Patience: background.Retried,
+	Advice: "Only tokens that are signed with cached keys are accepted. Check that the provider runs, and that the node can reach it.",
+}
+
 func (p *provider) run(ctx context.Context) {
 	if len(p.cfg.Keys) > 0 && p.cfg.Client.ID == "" {
 		return
 	}
 	defer p.client.CloseIdleConnections()
 
+	tasks := p.cfg.Tasks.Reporter(ctx, background.Object{Type: "authenticator", Name: p.cfg.Name})
 	failing := false
 	for {
 		f := p.start()
@@ -135,6 +142,7 @@ func (p *provider) run(ctx context.Context) {
 			return
 		}
 
+		tasks.Report(refreshTask, f.err)
 		interval := p.cfg.Refresh
 		if f.err != nil {
 			p.failures.Add(1)

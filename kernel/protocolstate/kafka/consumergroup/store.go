@@ -208,7 +208,7 @@ func (st *state) List(_ context.Context, req *pb.ListRequest) (*pb.ListResponse,
 	}
 	resp, size := &pb.ListResponse{}, st.service.size.Load()
 	for _, name := range slices.Sorted(maps.Keys(groups)) {
-		if size != nil && req.Metadata {
+		if size != nil {
 			groups[name].Members = int32((*size)(string(req.Tenant.GetName()), name))
 		}
 		resp.Groups = append(resp.Groups, groups[name])

@@ -128,11 +128,18 @@ func (ib *Inboxes) box(id kernel.TopicID) *box {
 	return b
 }
 
+// The background tasks of a box.
+var (
+	stateTask   = leader.RetriedTask("sessions", "The messages of MQTT sessions cannot be read or written")
+	compactTask = leader.RetriedTask("cleanup", "The space of MQTT sessions cannot be freed")
+)
+
 // serve runs a box, and replaces it after a failure.
 func (ib *Inboxes) serve(b *box) {
 	l := ib.leader
 	err := b.run()
 	if !errors.Is(err, errDropped) && kernel.Sleep(l.Context(), retryPause) {
+		l.TenantTasks(b.tenant).Report(stateTask, err)
 		ib.service.warnings.Warn().Err(err).Str("vhost", b.tenant).Msg("failed to read or write the state of MQTT sessions; loading it again")
 	}
 

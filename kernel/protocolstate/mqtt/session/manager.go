@@ -98,6 +98,12 @@ func (m *manager) run() {
 	}
 }
 
+// The background tasks of a manager.
+var (
+	readTask   = leader.RetriedTask("sessions", "MQTT sessions cannot be read")
+	updateTask = leader.RetriedTask("sessions", "MQTT sessions cannot be updated")
+)
+
 // retry calls fn until it succeeds, and returns false if the term ends first.
 func (m *manager) retry(fn func() error) bool {
 	for {
@@ -108,6 +114,7 @@ func (m *manager) retry(fn func() error) bool {
 		if !kernel.Sleep(m.ctx, retryPause) {
 			return false
 		}
+		m.leader.Tasks().Report(readTask, err)
 		m.limitLog.Warn().Err(err).Msg("failed to read the MQTT sessions; will retry")
 	}
 }

@@ -308,6 +308,7 @@ func (r *record) settle() error {
 func (r *record) finish() {
 	if !r.failed {
 		if err := r.settle(); err != nil && !kernel.UnavailableOrUnknown(err) && r.m.ctx.Err() == nil {
+			r.m.leader.Tasks().Report(updateTask, err)
 			r.m.limitLog.Warn().Err(err).Str("session", r.clientID).Msg("failed to update an MQTT session; will retry")
 		}
 	}

@@ -15,6 +15,7 @@ import { Queue, Topic } from "./pages/log.js";
 import { Retained, Session, Sessions } from "./pages/mqtt.js";
 import { Overview } from "./pages/overview.js";
 import { Policies } from "./pages/policies.js";
+import { PageProblems } from "./pages/problems.js";
 import { Queues, Topics } from "./pages/queues.js";
 import { Memory } from "./pages/memory.js";
 import { Quotas } from "./pages/quotas.js";
@@ -191,6 +192,7 @@ function Shell({ user }) {
       <main class="stack" ref=${main} tabindex="-1">
         ${page?.list !== Overview && html`<${Alarms} />`}
         ${args.length === 0 && html`<${PageTabs} entry=${entry} current=${page} />`}
+        <${PageProblems} key=${"problems of " + path} segments=${[segment, ...args]} />
         ${ready ? html`<${Content} key=${[path, query.kind, selected].join("\0")} page=${page} args=${args} />` : html`<${Loading} />`}
       </main>
     </div>`;

@@ -12,7 +12,13 @@ const color = (name) => getComputedStyle(document.documentElement).getPropertyVa
 
 const clock = (seconds, withSeconds) => new Date(seconds * 1000).toLocaleTimeString("sv-SE").slice(0, withSeconds ? 8 : 5);
 
-function options(series, width, onCursor) {
+/** Returns a range around the values, which may be negative or far from zero. */
+function fitted(_, min, max) {
+  const margin = (max - min) / 10 || 1;
+  return [(min ?? 0) - margin, (max ?? 0) + margin];
+}
+
+function options(series, width, onCursor, fit) {
   const axis = { stroke: color("muted"), font: "11px Inter, sans-serif", ticks: { show: false } };
   return {
     width,
@@ -21,20 +27,20 @@ function options(series, width, onCursor) {
     legend: { show: false },
     cursor: { y: false, drag: { x: false, y: false } },
     hooks: { setCursor: [(plot) => onCursor(plot.cursor.idx)] },
-    scales: { y: { range: (_, min, max) => [0, Math.max(max ?? 0, 1) * 1.1] } },
+    scales: { y: { range: fit ? fitted : (_, min, max) => [0, Math.max(max ?? 0, 1) * 1.1] } },
     axes: [
       { ...axis, size: 28, space: 80, grid: { show: false }, values: (_, ticks, i, space, step) => ticks.map((t) => clock(t, step < 60)) },
       { ...axis, size: 52, space: 36, grid: { stroke: color("line"), width: 1 }, values: (_, ticks) => ticks.map(compact) },
     ],
-    series: [{}, ...series.map((s) => ({ stroke: color(s.color), fill: series.length < 3 ? color(s.color) + "14" : null, width: 1.75, points: { show: false } }))],
+    series: [{}, ...series.map((s) => ({ stroke: color(s.color), fill: series.length < 3 && !fit ? color(s.color) + "14" : null, width: 1.75, points: { show: Boolean(fit), size: 4 } }))],
   };
 }
 
 /**
  * Draws the last `seconds` of points, each with a timestamp in ms. series is a list of {label, color, value(point)}.
- * The legend shows the values under the pointer, or else the latest.
+ * The legend shows the values under the pointer, or else the latest. With fit, the scale does not start at zero.
  */
-export function Chart({ title, points, series, seconds, format = count }) {
+export function Chart({ title, points, series, seconds, format = count, actions, fit }) {
   const container = useRef();
   const plot = useRef();
   const [cursor, setCursor] = useState(null);
@@ -43,7 +49,7 @@ export function Chart({ title, points, series, seconds, format = count }) {
   const shown = points.filter((point) => point.timestamp >= end - seconds * 1000);
 
   useLayoutEffect(() => {
-    const created = new uPlot(options(series, container.current.clientWidth, setCursor), [[], ...series.map(() => [])], container.current);
+    const created = new uPlot(options(series, container.current.clientWidth, setCursor, fit), [[], ...series.map(() => [])], container.current);
     const resize = new ResizeObserver(([entry]) => created.setSize({ width: entry.contentRect.width, height }));
     resize.observe(container.current);
     plot.current = created;
@@ -62,7 +68,7 @@ export function Chart({ title, points, series, seconds, format = count }) {
 
   const current = shown[cursor] ?? shown.at(-1);
   return html`
-    <${Card} title=${title} actions=${shown[cursor] && html`<span class="chart-time">${clock(current.timestamp / 1000, true)}</span>`}>
+    <${Card} title=${title} actions=${shown[cursor] ? html`<span class="chart-time">${clock(current.timestamp / 1000, true)}</span>` : actions}>
       <div class="chart" ref=${container} role="img" aria-label="${title} over time" />
       <ul class="legend">
         ${series.map((s) => html`

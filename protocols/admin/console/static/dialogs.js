@@ -18,7 +18,8 @@ export function notify(text) {
 
 /**
  * Opens a form: {title, text, fields, action, danger, submit}. Each field is {name, label, type, value, options, help,
- * required, when(values)}, where type is an input type, "textarea" or "json". submit(values) returns the
+ * required, when(values)}, where type is an input type, "textarea" or "json", and help may be a function of the values.
+ * submit(values) returns the
  * notification to show. If it throws, the form stays open and shows the error. text may be a function that returns a
  * promise of the text; the action is disabled until it has settled.
  */
@@ -46,11 +47,11 @@ function parseObject(field, text) {
   throw new Error(`${field.label} must be a JSON object.`);
 }
 
-function Field({ field: { label, type = "text", options, help, required, placeholder, readOnly }, value, onChange }) {
+function Field({ field: { label, type = "text", options, help, required, placeholder, readOnly }, value, values, onChange }) {
   const id = useId();
   const common = { id, required, placeholder, readOnly, "aria-describedby": help && id + "-help" };
   const text = { ...common, value, spellcheck: false, onInput: (event) => onChange(event.target.value) };
-  const note = help && html`<div class="form-text" id="${id}-help">${help}</div>`;
+  const note = help && html`<div class="form-text" id="${id}-help">${typeof help === "function" ? help(values) : help}</div>`;
   if (type === "checkbox") {
     return html`
       <div class="form-check">
@@ -100,7 +101,7 @@ function FormDialog({ form: { title, text, fields = [], action, danger, submit }
         <h2 id="dialog-title">${title}</h2>
         ${text && html`<p>${loads ? loaded ?? "Checking what would be lost…" : text}</p>`}
         ${shown.map((field) => html`
-          <${Field} key=${field.name} field=${field} value=${values[field.name]} onChange=${(value) => setValues((all) => ({ ...all, [field.name]: value }))} />`)}
+          <${Field} key=${field.name} field=${field} value=${values[field.name]} values=${values} onChange=${(value) => setValues((all) => ({ ...all, [field.name]: value }))} />`)}
         ${status.error && html`<${Alert}>${status.error.message}<//>`}
         <div class="actions">
           <${Button} onClick=${() => element.current.close()}>Cancel<//>

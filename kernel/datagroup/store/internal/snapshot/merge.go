@@ -63,8 +63,10 @@ func (w *Writer) merge(j *Job) (more bool, err error) {
 
 	if j.partition != 0 {
 		w.Metrics.KeyCompactions.Add(1)
+		w.Tasks.Report(mergeTask, nil)
 	} else {
 		w.Metrics.Merges.Add(1)
+		w.Tasks.Report(mergeTask, nil)
 	}
 	return w.finish(j), nil
 }
@@ -200,6 +202,7 @@ func isPermanent(err error) bool {
 
 // exclude keeps the input of a failed compaction from being chosen again.
 func (w *Writer) exclude(j *Job, err error) {
+	w.Tasks.Report(mergeTask, err)
 	if j.partition != 0 {
 		w.Logger.Warn().Err(err).Uint64("partition", uint64(j.partition)).Dur("retry_in", CompactRetry).
 			Msg("failed to compact a partition; superseded records stay until the next attempt")

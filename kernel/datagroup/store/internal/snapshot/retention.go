@@ -1,6 +1,7 @@
 package snapshot
 
 import (
+	"errors"
 	"io/fs"
 	"slices"
 	"sync"
@@ -35,14 +36,10 @@ func (w *Writer) Kept() []Files {
 // disk space until the next call.
 func (w *Writer) clean(kept []Files) {
 	kept, oldest := w.withHolds(kept)
-	if err := w.Machine.Log().Sweep(Manifests(kept)...); err != nil {
-		w.Logger.Warn().Err(err).Msg("failed to delete old segment files; will retry at the next checkpoint")
-	}
-	if err := w.Keys.Sweep(KVFiles(kept)); err != nil {
-		w.Logger.Warn().Err(err).Msg("failed to delete old KV files; will retry at the next checkpoint")
-	}
-	if err := w.Raft.TruncatePrefix(oldest); err != nil {
-		w.Logger.Warn().Err(err).Msg("failed to truncate the log; will retry at the next checkpoint")
+	err := errors.Join(w.Machine.Log().Sweep(Manifests(kept)...), w.Keys.Sweep(KVFiles(kept)), w.Raft.TruncatePrefix(oldest))
+	w.Tasks.Report(cleanTask, err)
+	if err != nil {
+		w.Logger.Warn().Err(err).Msg("failed to delete old segment files, KV files or log entries; will retry at the next checkpoint")
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/entry"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/kvstate"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/repair"
+	"github.com/trivium-mq/trivium/storage/background"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/vfs"
@@ -58,6 +59,7 @@ type Config struct {
 	FlushBytes  int64 // log size at which a flush is due
 	Metrics     *Metrics
 	Logger      zerolog.Logger
+	Tasks       *background.Reporter // may be nil
 
 	Now           func() int64                      // monotonic nanoseconds
 	Pause         func(time.Duration) bool          // paces compaction; false means the group is stopping
@@ -138,6 +140,7 @@ func (w *Writer) Run(ctx context.Context, stepped func()) {
 			var err error
 			made := w.Metrics.Checkpoints.Load()
 			more, err = w.Step()
+			w.Tasks.Report(flushTask, err)
 			w.failing.Store(err != nil && pause >= flushLogThreshold)
 			stepped()
 			w.stepped.Broadcast()

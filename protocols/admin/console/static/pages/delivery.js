@@ -32,6 +32,7 @@ const limitIgnored = "Does not apply: only the queue that owns the topic may ref
 export function DeliveryBadges({ queue }) {
   return html`
     ${queue.state === "blocked" && html`<${Badge} tone="bad" title="Some of its messages are lost; see the Cluster page">blocked<//>`}
+    ${queue.full && html`<${Badge} tone="warn" title="Its length limit refuses publishes">full<//>`}
     ${queue.paused && html`<${Badge} tone="warn" title="Delivery is paused">paused<//>`}
     ${queue.length_limit_ignored && html`<${Badge} tone="warn" title=${limitIgnored}>limit ignored<//>`}
     ${queue.order_by && html`<${Badge} title="Ordered by ${orderedBy(queue)}">ordered<//>`}

@@ -9,6 +9,7 @@ import { Allowed, AllowedToCreate } from "../permissions.js";
 import { defaultVhost, href, inSelectedVhost, navigate, route, setQuery } from "../state.js";
 import { ExchangeLog } from "./exchange-log.js";
 import { publishMessage } from "./messages.js";
+import { TopicKey } from "./topic-key.js";
 
 const maxGraphBindings = 150;
 const maxListedBindings = 500;
@@ -100,7 +101,7 @@ function addBinding({ vhost, queue, exchange }) {
       { name: "source", label: "From exchange", value: exchange, readOnly: Boolean(exchange), required: true },
       exchange && { name: "type", label: "Destination type", options: { q: "Queue", e: "Exchange" } },
       { name: "destination", label: "Destination", value: queue, readOnly: Boolean(queue), required: true },
-      { name: "key", label: "Routing key", help: "To receive MQTT messages, bind to amq.topic with . for / and * for +." },
+      { name: "key", label: "Routing key", help: ({ source, key }) => (source === "amq.topic" ? html`<${TopicKey} value=${key} />` : "To receive MQTT messages, bind to amq.topic.") },
       { name: "args", label: "Arguments", type: "json" },
     ],
     async submit({ source, type = "q", destination, key, args }) {

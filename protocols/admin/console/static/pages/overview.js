@@ -83,8 +83,7 @@ export function Overview() {
         <${Missing} overview=${o} />
         <${Stats} items=${[
           ["Publish rate", rate(stats.publish_details.rate), `${count(stats.publish)} in total`],
-          ["Delivery rate", rate(stats.deliver_get_details.rate), `${count(stats.deliver_get)} in total`],
-          ["Redelivery rate", rate(stats.redeliver_details.rate), `${count(stats.redeliver)} in total`],
+          ["Delivery rate", rate(stats.deliver_get_details.rate), `${rate(stats.redeliver_details.rate)} redelivered`],
           monitor && ["Unroutable rate", rate(stats.drop_unroutable_details.rate + stats.return_unroutable_details.rate),
             `${count(stats.drop_unroutable)} dropped, ${count(stats.return_unroutable)} returned`],
           ["Ready messages", count(depth.messages_ready), `${count(depth.messages_unacknowledged)} unacknowledged`],

@@ -1,18 +1,22 @@
 // The list of problems, as `trivium status` shows it.
 import { path, useApi } from "../api.js";
 import { Alert, Badge, Card, Link, Muted, html } from "../components.js";
-import { plural } from "../format.js";
+import { dateTime, duration, plural } from "../format.js";
 import { selectedVhost } from "../state.js";
 
 const maxShown = 20;
 
-// The page of a problem's object, by kind.
+// The page of a problem's object, by its type.
 const pages = {
-  exchange_log: (p) => ["exchanges", p.vhost, p.name],
+  queue: (p) => ["queues", p.vhost, p.object],
+  topic: (p) => ["topics", p.vhost, p.object],
+  exchange: (p) => ["exchanges", p.vhost, p.object],
+  consumer_group: (p) => ["groups", p.vhost, p.object],
+  session: (p) => ["sessions", p.vhost, p.object],
   route: () => ["routes"],
   shovel: () => ["shovels"],
-  overtaken_group: (p) => ["groups", p.vhost, p.name],
-  lost_records: (p) => ["topics", p.vhost, p.name],
+  node: () => ["cluster"],
+  data_group: () => ["cluster"],
 };
 
 function useProblems(interval) {
@@ -20,15 +24,42 @@ function useProblems(interval) {
   return useApi(vhost ? path`problems/${vhost}` : "problems", interval);
 }
 
+function Subject({ problem: p }) {
+  const name = pages[p.object_type] ? html`<${Link} to=${pages[p.object_type](p)}>${p.object}<//>` : p.object;
+  return html`
+    <span>
+      ${p.object && html`<${Muted}>${p.object_type.replace("_", " ")}<//> ${name} · `}
+      <${Muted}>${p.vhost && `tenant ${p.vhost} · `}<span title=${dateTime(p.since)}>for ${duration(Date.now() - p.since)}</span><//>
+    </span>`;
+}
+
 function Problem({ problem: p }) {
   return html`
     <li class="problem">
       <${Badge} tone=${p.severity === "error" ? "bad" : "warn"}>${p.severity}<//>
       <div>
-        <div>${p.message} ${p.vhost && html`<${Muted}>Tenant ${p.vhost}.<//>`} ${pages[p.kind] && html`<${Link} to=${pages[p.kind](p)}>Open<//>`}</div>
+        <div class="problem-title"><strong>${p.title}</strong><${Subject} problem=${p} /></div>
+        <div>${p.message}</div>
         <${Muted}>${p.advice}<//>
       </div>
     </li>`;
+}
+
+function ProblemList({ problems }) {
+  return html`
+    <${Card} title="Problems">
+      <ul class="problems">${problems.slice(0, maxShown).map((p) => html`<${Problem} problem=${p} />`)}</ul>
+      ${problems.length > maxShown && html`<div class="card-footer">${plural(problems.length - maxShown, "more problem")}; run trivium status to see all.</div>`}
+    <//>`;
+}
+
+/** Shows the problems whose objects link to a page. A queue and its topic have the same problems. */
+export function PageProblems({ segments }) {
+  const address = ([page, ...args]) => [page === "topics" ? "queues" : page, ...args].join("\0");
+  const hasObjects = Object.values(pages).map((page) => page({})).some((to) => to[0] === segments[0] && to.length === segments.length);
+  const { data } = useApi(hasObjects ? (segments.length > 1 ? path`problems/${segments[1]}` : "problems") : null, 5000);
+  const own = data?.filter((p) => pages[p.object_type] && address(pages[p.object_type](p)) === address(segments));
+  return own?.length > 0 && html`<${ProblemList} problems=${own} />`;
 }
 
 export function Problems() {
@@ -36,9 +67,5 @@ export function Problems() {
   if (error) return html`<${Alert}>The list of problems is not available. ${error.message}<//>`;
   if (!data) return null;
   if (!data.length) return html`<p class="no-problems mb-0"><${Badge} tone="good">No problems<//></p>`;
-  return html`
-    <${Card} title="Problems">
-      <ul class="problems">${data.slice(0, maxShown).map((p) => html`<${Problem} problem=${p} />`)}</ul>
-      ${data.length > maxShown && html`<div class="card-footer">${plural(data.length - maxShown, "more problem")}; run trivium status to see all.</div>`}
-    <//>`;
+  return html`<${ProblemList} problems=${data} />`;
 }

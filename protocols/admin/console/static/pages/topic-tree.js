@@ -6,6 +6,8 @@ import { openForm } from "../dialogs.js";
 import { count, plural, rate } from "../format.js";
 import { defaultVhost, navigate, route, setQuery } from "../state.js";
 import { preview } from "./messages.js";
+import { TopicKey } from "./topic-key.js";
+import { TopicLeaf } from "./topic-leaf.js";
 
 const maxNodes = 10000; // levels that the page keeps
 const maxRows = 500;
@@ -97,7 +99,7 @@ function bindBranch(vhost, node) {
     text: "Later messages on these topics are stored in a queue or Kafka topic, which is created if it is missing.",
     action: "Bind",
     fields: [
-      { name: "filter", label: "Topic filter", value: node.children.size ? `${node.topic}/#` : node.topic, required: true },
+      { name: "filter", label: "Topic filter", value: node.children.size ? `${node.topic}/#` : node.topic, required: true, help: ({ filter }) => html`<${TopicKey} value=${filter} />` },
       { name: "kind", label: "Store in", options: { topics: "Kafka topic", queues: "Queue" } },
       { name: "name", label: "Name", value: node.topic.replace(/[^\w.-]+/g, "."), required: true },
     ],
@@ -126,17 +128,22 @@ function flatten(node, depth, isOpen, rows) {
   return rows;
 }
 
+/** Returns the node of a topic, or undefined. */
+const find = (tree, topic) => topic.split("/").reduce((node, level) => node?.children.get(level), tree?.root);
+
 function Row({ vhost, row: { node, depth, open, hidden }, onToggle }) {
   const indent = { paddingLeft: `${1 + Math.min(depth, 12) * 1.1}rem` };
   if (!node) return html`<tr><td colspan="5" style=${indent}><${Muted}>${plural(hidden, "more level")}; narrow the filter to see them<//></td></tr>`;
   const name = node.level ? html`<span class="name">${node.level}</span>` : html`<${Muted}>(empty)<//>`;
+  const select = () => setQuery({ topic: node.topic });
   return html`
-    <tr>
+    <tr aria-current=${route.get().query.topic === node.topic ? "true" : null}>
       <td style=${indent}>
         ${node.children.size
           ? html`<button type="button" aria-expanded=${open} onClick=${() => onToggle(node.topic, !open)}><${Icon} name=${open ? "chevron-down" : "chevron-right"} />${name}</button>
-            <${Muted}> ${plural(node.topics, "topic")}<//>`
-          : html`<span class="leaf">${name}</span>`}
+            <${Muted}> ${plural(node.topics, "topic")}<//>
+            ${node.last && html` <${Button} variant="quiet" icon="search" label="Open ${node.topic}" onClick=${select} />`}`
+          : html`<button type="button" class="leaf" aria-label="Open ${node.topic}" onClick=${select}>${name}</button>`}
       </td>
       <td class="clipped preview">${node.last?.retained && html`<${Badge}>retained<//> `}${node.last && preview(node.last)}</td>
       <td class="text-end">${rate(node.rate)}</td>
@@ -164,11 +171,11 @@ function Tree({ vhost, tree }) {
 
 export function TopicTree() {
   const vhost = defaultVhost();
-  const { search } = route.use().query;
+  const { search, topic } = route.use().query;
   const { tree, error } = useTree(vhost, search || "#");
   return html`
-    <${Page} title="Topic tree" description="The MQTT topics that you may read, with their last values. This page is a subscriber while it is open.">
-      <${Card}>
+    <${Page} title="Topic tree" description="The MQTT topics that you may read, with their last values. Select a topic to see more of it.">
+      <div class="columns topic-columns"><${Card}>
         <div class="toolbar">
           <${Search} label="Topic filter, such as sensors/#" value=${search} onChange=${(text) => setQuery({ search: text })} />
           <${Muted}>Tenant ${vhost}<//>
@@ -176,5 +183,6 @@ export function TopicTree() {
         ${error && html`<${Alert}>${error.message}${error.status === 401 && " Enter a filter that you may subscribe to."}<//>`}
         ${tree ? (!error || tree.nodes > 0) && html`<${Tree} vhost=${vhost} tree=${tree} />` : html`<${Loading} />`}
       <//>
+      ${topic && html`<${TopicLeaf} key=${topic} vhost=${vhost} topic=${topic} last=${find(tree, topic)?.last} onClose=${() => setQuery({ topic: null })} />`}</div>
     <//>`;
 }

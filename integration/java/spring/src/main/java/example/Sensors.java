@@ -34,7 +34,7 @@ public class Sensors {
     @Bean
     Declarables readings() {
         var queue = QueueBuilder.durable("readings").quorum().build();
-        return new Declarables(queue, BindingBuilder.bind(queue).to(new TopicExchange("amq.topic")).with("sensors.#"));
+        return new Declarables(queue, BindingBuilder.bind(queue).to(new TopicExchange("amq.topic")).with("sensors/#"));
     }
 
     @Bean

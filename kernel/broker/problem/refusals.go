@@ -1,0 +1,132 @@
+package problem
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
+)
+
+// outageTime is for how long a node must have been unable to serve valid clients before that is an error. A
+// failover or a restart takes less.
+const outageTime = 15 * time.Second
+
+// refusalTexts holds the end of the title and the advice for each reason.
+var refusalTexts = map[kernel.RefusalReason]struct{ title, advice string }{
+	kernel.RefusalDenied:      {"are denied", "Correct the client's credentials or what it asks for, or grant the permission."},
+	kernel.RefusalQueueFull:   {"are refused by a full queue", fullAdvice},
+	kernel.RefusalLimit:       {"are refused by a limit", "If the load is intended, raise the limit or quota that the clients are told."},
+	kernel.RefusalUnavailable: {"cannot be served", "Remove the cause, which the clients are told. Other problems may give its details."},
+	kernel.RefusalWaiting:     {"wait for long", "Lower the load, or check the disks and processors of the nodes."},
+	kernel.RefusalOther:       {"are refused", "Correct the client, or create what it uses."},
+}
+
+// ofRefusals returns one problem for each operation, reason and tenant among the recent refusals of all nodes.
+func (s *Service) ofRefusals(nodes []*statuspb.NodeFigures) (list []Problem) {
+	type key struct {
+		operation kernel.RefusedOperation
+		reason    kernel.RefusalReason
+		tenant    string
+	}
+	sums := map[key]kernel.RecentRefusals{}
+	outages := map[key]bool{}
+	for _, n := range nodes {
+		for _, m := range n.Refusals {
+			recent := m.Kernel()
+			k := key{recent.Example.Operation, recent.Example.Reason, recent.Example.Tenant}
+
+			// Nodes are judged one by one, because a rolling restart has each of them refuse briefly.
+			if k.reason == kernel.RefusalUnavailable && recent.Last.Sub(recent.First) >= outageTime {
+				outages[k] = true
+			}
+			if earlier, ok := sums[k]; ok {
+				recent = addRefusals(earlier, recent)
+			}
+			sums[k] = recent
+		}
+	}
+
+	for k, recent := range sums {
+		p := s.describeRefusals(&recent)
+		if outages[k] {
+			p.Severity = Error
+		}
+		list = append(list, p)
+	}
+	return list
+}
+
+// addRefusals combines the refusals of two nodes. The example is the later one.
+func addRefusals(a, b kernel.RecentRefusals) kernel.RecentRefusals {
+	if b.Last.After(a.Last) {
+		a, b = b, a
+	}
+	a.Count += b.Count
+	a.First = earliest(a.First, b.First)
+	return a
+}
+
+func (s *Service) describeRefusals(r *kernel.RecentRefusals) Problem {
+	e := &r.Example
+	texts, known := refusalTexts[e.Reason]
+	if !known {
+		texts = refusalTexts[kernel.RefusalOther]
+	}
+
+	p := Problem{
+		Kind: Refusals, Severity: Warning, Tenant: e.Tenant, Name: refusalName(e.Operation, e.Reason), Since: r.First,
+		Title:  capitalized(fmt.Sprintf("%s %s", pluralOf(e.Operation), texts.title)),
+		Object: cmp.Or(s.queueOrTopic(e.Tenant, e.Object), s.exchange(e.Tenant, e.Object)),
+		Advice: texts.advice,
+		user:   e.User,
+	}
+	what := fmt.Sprintf("It has happened %s.", counted(r.Count, "time"))
+	p.Message = what + example("user", e.User, "client", e.Client) + fmt.Sprintf(" Cause: %s.", e.Text)
+	if e.Tenant != "" {
+		p.Public = Text{what, texts.advice}
+	}
+	return p
+}
+
+func refusalName(operation kernel.RefusedOperation, reason kernel.RefusalReason) string {
+	return string(operation) + "_" + string(reason)
+}
+
+func pluralOf(operation kernel.RefusedOperation) string {
+	switch operation {
+	case kernel.RefusedPublish:
+		return "publishes"
+	case kernel.RefusedRequest:
+		return "declarations and other requests"
+	}
+	return string(operation) + "s"
+}
+
+// withoutRepeatedRefusals removes the refusals of which another problem in the list says more.
+func withoutRepeatedRefusals(list []Problem) []Problem {
+	type cause struct {
+		name, tenant, user string
+		object             Object
+	}
+	full := refusalName(kernel.RefusedPublish, kernel.RefusalQueueFull)
+	denied := refusalName(kernel.RefusedPublish, kernel.RefusalDenied)
+
+	explained := map[cause]bool{}
+	for _, p := range list {
+		switch {
+		case p.Kind == FullQueue:
+			explained[cause{name: full, tenant: p.Tenant, object: p.Object}] = true
+		case p.Kind == Discards && p.Name == kernel.DiscardPublishDenied.String():
+			explained[cause{name: denied, tenant: p.Tenant, user: p.user}] = true
+		}
+	}
+
+	return slices.DeleteFunc(list, func(p Problem) bool {
+		byObject := cause{name: p.Name, tenant: p.Tenant, object: p.Object}
+		byUser := cause{name: p.Name, tenant: p.Tenant, user: p.user}
+		return p.Kind == Refusals && (explained[byObject] || explained[byUser])
+	})
+}

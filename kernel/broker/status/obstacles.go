@@ -1,0 +1,202 @@
+package status
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
+	"github.com/trivium-mq/trivium/kernel/kernelpb"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
+// Work is stuck if it waits, someone is there to do it, and its position has not moved for stuckTime. The
+// leader needs no knowledge of the cause for that: each sample notes what waits and at which position, and
+// a sample that finds another position, or nothing waiting, starts the time again.
+//
+// A query looks only at what the last sample has noted, so its cost does not grow with the healthy share
+// groups. It observes those objects again, so an obstacle clears at once.
+
+const (
+	// stuckTime outlasts a failover, including the claims of consumers.
+	stuckTime = 20 * time.Second
+	// longTransaction is far longer than the transactions of a running producer usually take.
+	longTransaction = 45 * time.Second
+	// maxObstacles limits the obstacles of one kind and tenant that a data group reports.
+	maxObstacles = 20
+)
+
+// waitKey identifies something that can wait.
+type waitKey struct {
+	kind   statuspb.Obstacle_Kind
+	tenant string
+	group  store.ShareGroupID // 0 for the log of the tenant's sessions
+}
+
+// wait is an observation of something that waits.
+type wait struct {
+	address  kernel.ShareGroupAddress
+	messages int64
+	position uint64    // changes with each progress
+	since    time.Time // when it was first observed at that position
+}
+
+// waits holds the observations of one round.
+type waits map[waitKey]wait
+
+// observeShareGroup adds what waits in a share group.
+func (w waits) observeShareGroup(replica *store.Replica, id store.ShareGroupID, address kernel.ShareGroupAddress) {
+	o := replica.Obstacles(id)
+	if !o.Full && !o.Unserved && o.DeadLetters == 0 {
+		return
+	}
+
+	add := func(kind statuspb.Obstacle_Kind, messages int64, position uint64) {
+		w[waitKey{kind, address.Tenant, id}] = wait{address: address, messages: messages, position: position}
+	}
+	stats := replica.Stats(id)
+	if o.Full {
+		add(statuspb.Obstacle_KIND_FULL, stats.Ready, 0)
+	}
+	if o.Unserved {
+		add(statuspb.Obstacle_KIND_DELIVERY, stats.Ready, stats.Delivered)
+	}
+
+	// Other dead letters overtake those that are held, so their progress does not count.
+	if o.HeldDeadLetters > 0 {
+		add(statuspb.Obstacle_KIND_HELD_DEAD_LETTERS, o.HeldDeadLetters, 0)
+	} else if o.DeadLetters > 0 {
+		add(statuspb.Obstacle_KIND_DEAD_LETTERS, o.DeadLetters, o.DeadLettered)
+	}
+}
+
+// observeSessionLogs adds the logs of MQTT sessions in which messages wait.
+func (s *leaderServer) observeSessionLogs(w waits) {
+	inboxes := s.s.cfg.Inboxes.At(s.l)
+	if inboxes == nil {
+		return
+	}
+	for _, p := range inboxes.LogPositions() {
+		if p.Waiting > 0 {
+			key := waitKey{kind: statuspb.Obstacle_KIND_SESSION_LOG, tenant: p.Tenant}
+			w[key] = wait{address: kernel.ShareGroupAddress{Tenant: p.Tenant}, messages: p.Waiting, position: uint64(p.Next)}
+		}
+	}
+}
+
+// follow sets the times of w, given the observations of an earlier round.
+func (w waits) follow(earlier waits, now time.Time) {
+	for key, current := range w {
+		current.since = now
+		if before, ok := earlier[key]; ok && before.position == current.position {
+			current.since = before.since
+		}
+		w[key] = current
+	}
+}
+
+// lastWaits returns the observations of the last sample, which must not be changed.
+func (s *leaderServer) lastWaits() waits {
+	if last := s.waits.Load(); last != nil {
+		return *last
+	}
+	return nil
+}
+
+// Obstacles implements statuspb.LeaderServer.
+func (s *leaderServer) Obstacles(context.Context, *kernelpb.Empty) (*statuspb.ObstacleList, error) {
+	last, current, now := s.lastWaits(), waits{}, time.Now()
+	for key, w := range last {
+		if key.group != 0 {
+			current.observeShareGroup(s.l.Store(), key.group, w.address)
+		}
+	}
+	s.observeSessionLogs(current)
+	current.follow(last, now)
+
+	list := append(current.obstacles(now), s.longTransactions()...)
+	return &statuspb.ObstacleList{Obstacles: list}, s.checkTerm()
+}
+
+// longTransactions returns the oldest of the topics that an open transaction has held up for longTransaction.
+func (s *leaderServer) longTransactions() (list []*statuspb.Obstacle) {
+	open := s.l.Store().OpenTransactions()
+	slices.SortFunc(open, func(a, b store.OpenTransaction) int { return cmp.Compare(a.Start, b.Start) })
+
+	state, listed := s.s.cfg.View.State(), map[kernel.TopicID]bool{}
+	for _, t := range open {
+		if kernel.Now().Sub(time.UnixMilli(t.Start)) < longTransaction || len(list) == maxTransactionSeries {
+			break
+		}
+		if topic, ok := state.TopicByID(t.Topic); ok && topic.Kind == kernel.Plain && !listed[t.Topic] {
+			listed[t.Topic] = true
+			address := kernelpb.NewGroupAddress(kernel.QueueAddress(topic.Tenant, topic.Name))
+			list = append(list, &statuspb.Obstacle{Kind: statuspb.Obstacle_KIND_TRANSACTION, Address: address, Messages: t.Waiting, Since: t.Start})
+		}
+	}
+	return list
+}
+
+// obstacles returns the full share groups and the work that is stuck, oldest first.
+func (w waits) obstacles(now time.Time) (list []*statuspb.Obstacle) {
+	keys := slices.SortedFunc(maps.Keys(w), func(a, b waitKey) int {
+		return cmp.Or(w[a].since.Compare(w[b].since), cmp.Compare(a.group, b.group))
+	})
+
+	listed := map[waitKey][]*statuspb.Obstacle{} // by kind and tenant
+	for _, key := range keys {
+		observed := w[key]
+		if key.kind != statuspb.Obstacle_KIND_FULL && now.Sub(observed.since) < stuckTime {
+			continue
+		}
+
+		class := waitKey{kind: key.kind, tenant: key.tenant}
+		if len(listed[class]) == maxObstacles {
+			listed[class][maxObstacles-1].Omitted++
+			continue
+		}
+		o := &statuspb.Obstacle{
+			Kind: key.kind, Address: kernelpb.NewGroupAddress(observed.address), Messages: observed.messages, Since: observed.since.UnixMilli(),
+		}
+		listed[class] = append(listed[class], o)
+		list = append(list, o)
+	}
+	return list
+}
+
+// Obstacles returns the full share groups and the stuck work of all data groups and in-memory groups. It also
+// returns, in order, the data groups whose leaders did not answer.
+func (s *Service) Obstacles(ctx context.Context) (list []*statuspb.Obstacle, missing []uint32) {
+	var mu sync.Mutex
+	var calls sync.WaitGroup
+	ask := func(loc kernel.Location) {
+		calls.Go(func() {
+			resp, err := call(ctx, s, loc, &kernelpb.Empty{}, s.leaderAt(loc).Obstacles)
+			mu.Lock()
+			defer mu.Unlock()
+
+			if err == nil {
+				list = append(list, resp.Obstacles...)
+			} else if !loc.IsProcess() { // a process that does not answer is missing from Nodes
+				missing = append(missing, loc.Group)
+			}
+		})
+	}
+
+	state := s.cfg.View.State()
+	state.DataGroups(func(g *catalog.DataGroup) {
+		if g.Ready {
+			ask(kernel.Location{Group: g.ID})
+		}
+	})
+	state.Processes(func(id kernel.ProcessID, _ string) { ask(kernel.Location{Process: id}) })
+
+	calls.Wait()
+	slices.Sort(missing)
+	return list, missing
+}
