@@ -27,10 +27,7 @@ func (s *Service) ofNodes(ctx context.Context) (list []Problem) {
 		})
 	}
 
-	var cluster kernel.ClusterStatus
-	if s.cfg.Node.Cluster != nil {
-		cluster = s.cfg.Node.Cluster.Status()
-	}
+	cluster := s.clusterStatus(ctx)
 	severalHosts := len(cluster.Nodes) > 1 && slices.ContainsFunc(cluster.Nodes, func(n kernel.ClusterNode) bool { return !isLoopback(n.Address) })
 
 	nodes := s.cfg.Status.Nodes(ctx)
@@ -41,6 +38,40 @@ func (s *Service) ofNodes(ctx context.Context) (list []Problem) {
 		list, missingNodes(&cluster, nodes), missingQuorums(&cluster), missingReplicas(&cluster, nodes), wrongClocks(&cluster),
 		s.ofDiscards(nodes), s.ofRefusals(nodes),
 	)
+}
+
+// electionTime is how long a group may lack a quorum before that is reported.
+const electionTime = 2 * time.Second
+
+// clusterStatus returns the status of the cluster, which is zero for a single node. An election, a move of a
+// leader or one late heartbeat is no outage, so a status that looks like one is taken again after electionTime.
+// A group then lacks its quorum only if it did so both times.
+func (s *Service) clusterStatus(ctx context.Context) kernel.ClusterStatus {
+	if s.cfg.Node.Cluster == nil {
+		return kernel.ClusterStatus{}
+	}
+
+	first := s.cfg.Node.Cluster.Status()
+	lacking := map[uint32]bool{}
+	for _, g := range first.Groups {
+		if g.Serves() && !g.Quorum {
+			lacking[g.Group] = true
+		}
+	}
+
+	// A node that the heartbeats have also missed is not merely late.
+	isUnreachable := func(n kernel.ClusterNode) bool { return n.State == kernel.NodeUnreachable }
+	late := slices.ContainsFunc(first.Nodes, isUnreachable) && !slices.ContainsFunc(s.cfg.Node.Cluster.Known().Nodes, isUnreachable)
+	if (len(lacking) == 0 && !late) || !kernel.Sleep(ctx, electionTime) {
+		return first
+	}
+
+	second := s.cfg.Node.Cluster.Status()
+	for i := range second.Groups {
+		g := &second.Groups[i]
+		g.Quorum = g.Quorum || !lacking[g.Group]
+	}
+	return second
 }
 
 // alarmAdvice holds what to do about each alarm.
