@@ -86,9 +86,15 @@ type Message struct {
 }
 
 // Parse checks a message and its order of sections. Of the body it checks only the kinds and boundaries
-// of the sections, because the broker does not read it. A message without a body is accepted, because
-// several clients send one. Delivery annotations are for the next hop and are dropped.
-func (m *Message) Parse(payload []byte) error { return m.parse(payload, true) }
+// of the sections, because the broker does not read it, unless the body may hide another section. A message
+// without a body is accepted, because several clients send one. Delivery annotations are for the next hop and
+// are dropped.
+func (m *Message) Parse(payload []byte) error {
+	if err := m.parse(payload, true); err != nil {
+		return err
+	}
+	return checkHiddenSections(m.Body, fullEffort)
+}
 
 // ParseTrusted is Parse for sections that it has accepted before. It does not look into their values.
 func (m *Message) ParseTrusted(payload []byte) error { return m.parse(payload, false) }
@@ -115,10 +121,10 @@ func (m *Message) ParseRequest(payload []byte) error {
 	return nil
 }
 
-// IsBody reports whether b is a body of at most that many sections, and nothing else. Its cost does not
-// depend on their sizes.
-func IsBody(b []byte, sections int) bool {
-	first := Unknown
+// IsBody reports whether body has at most that many body sections, and nothing else. Its cost is bounded,
+// so it also reports false for a body that is too large to rule out a hidden section.
+func IsBody(body []byte, sections int) bool {
+	b, first := body, Unknown
 	for ; len(b) > 0 && sections > 0; sections-- {
 		section, rest, err := Cut(b)
 		if err != nil {
@@ -133,7 +139,7 @@ func IsBody(b []byte, sections int) bool {
 		}
 		first = kind
 	}
-	return len(b) == 0 && first != Unknown
+	return len(b) == 0 && first != Unknown && checkHiddenSections(body, boundedEffort) == nil
 }
 
 func (k Kind) isBody() bool { return k >= KindData && k <= KindValue }

@@ -1,5 +1,7 @@
 package wire
 
+import "math"
+
 // Node is a value without its constructor, so that it can also be an element of an array. It aliases the
 // input. Walking nodes allocates nothing.
 type Node struct {
@@ -65,13 +67,16 @@ func (n Node) Children() Children {
 func arrayElements(code byte, data []byte) Children {
 	count, rest, err := cutNumber(code, data)
 	for err == nil && len(rest) > 1 && rest[0] == codeDescribed {
+		if rest[1] >= codeList8 {
+			return Children{Elements: Elements{err: errArrayDescriptor}}
+		}
 		_, rest, err = cutData(rest[1], rest[2:])
 	}
 
 	switch {
-	case err != nil, count == 0:
+	case err != nil:
 		return Children{Elements: Elements{err: err}}
-	case len(rest) == 0:
+	case len(rest) == 0: // an empty array has a constructor too
 		return Children{Elements: Elements{err: errTruncated}}
 	}
 	return Children{Elements: Elements{left: count, rest: rest[1:]}, isArray: true, code: rest[0]}
@@ -100,16 +105,28 @@ func (c *Children) takeNoBytes() bool { return c.isArray && c.code >= codeNull &
 
 // Check reports whether v and all that it contains is well formed. It takes time in proportion to the
 // bytes of v, and allocates nothing.
-func (v Value) Check() error { return v.Node().check(0) }
+func (v Value) Check() error {
+	c := checker{left: math.MaxInt}
+	return c.check(v.Node(), 0)
+}
 
-func (n Node) check(depth int) error {
+// checker checks values.
+type checker struct {
+	left int // values that it may still visit
+}
+
+func (c *checker) check(n Node, depth int) error {
 	if depth > MaxDepth {
 		return errTooDeep
 	}
+	if c.left == 0 {
+		return errTooManyValues
+	}
+	c.left--
 
 	children := n.Children()
 	for children.More() && !children.takeNoBytes() {
-		if err := children.Next().check(depth + 1); err != nil {
+		if err := c.check(children.Next(), depth+1); err != nil {
 			return err
 		}
 	}

@@ -69,6 +69,8 @@ var (
 	errTruncated = malformed("a value is truncated")
 	errTooDeep   = malformed("values are nested deeper than %d", MaxDepth)
 	errExcess    = malformed("a list, map or array has bytes after its last element")
+
+	errArrayDescriptor = malformed("the descriptor of an array's elements is a list, map or array")
 )
 
 func malformed(format string, args ...any) error {
