@@ -109,6 +109,27 @@ func TestManagementOfExchangesAndBindings(t *testing.T) {
 	c.expect(404, "GET", queueAddress(queue), nil)
 }
 
+// RabbitMQ's Java client unbinds the entry whose arguments equal its own, in their types too.
+func TestJavaClientFindsABindingWithAnIntOrALong(t *testing.T) {
+	c := dial(t, shared, func(o *amqp.ConnOptions) { o.Properties = map[string]any{"platform": "Java"} })
+	queue := c.declare(nil)
+	listing := "/bindings?src=amq.direct&dstq=" + queue + "&key=k"
+
+	for _, n := range []any{int32(1), int64(1), int64(1 << 40)} {
+		c.expect(204, "POST", "/bindings", map[string]any{"source": "amq.direct", "destination_queue": queue, "binding_key": "k", "arguments": map[string]any{"n": n}})
+		for _, entry := range c.expect(200, "GET", listing, nil).([]any) {
+			binding := entry.(map[string]any)
+			if binding["arguments"].(map[string]any)["n"] == n {
+				c.expect(204, "DELETE", binding["location"].(string), nil)
+			}
+		}
+
+		if left := c.expect(200, "GET", listing, nil).([]any); len(left) > 0 {
+			t.Fatalf("after unbinding with %T(%v): got the bindings %v, want none", n, n, left)
+		}
+	}
+}
+
 func TestShutdownClosesConnectionsAndKeepsAcceptedMessages(t *testing.T) {
 	b := harness.Start(t)
 	c := dial(t, b.Addresses)

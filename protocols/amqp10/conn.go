@@ -43,6 +43,7 @@ type conn struct {
 	who        clientevent.Client
 	maxFrame   int // bytes of a frame to the client
 	channelMax int
+	isJava     bool // the client names Java as its platform
 
 	gate       flow.Gate
 	throttle   quota.Throttle

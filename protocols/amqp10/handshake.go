@@ -207,6 +207,8 @@ func (c *conn) connect(open *wire.Open, id kernel.Identity, mechanism string) er
 	}
 	c.maxFrame = int(min(open.MaxFrame, uint32(cfg.FrameMax)))
 	c.channelMax = min(int(open.ChannelMax), cfg.ChannelMax)
+	platform, _ := open.Properties.Get("platform").Text()
+	c.isJava = string(platform) == "Java"
 
 	id.Tenant = kernel.DefaultTenant
 	if name, ok := strings.CutPrefix(open.Hostname, tenantPrefix); ok {

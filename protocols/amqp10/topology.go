@@ -178,17 +178,24 @@ func argumentsID(b *kernel.Binding) string {
 	return base64.RawURLEncoding.EncodeToString(sum[:16])
 }
 
-// bindingArguments returns the arguments of a binding for a listing. The catalog does not keep the width of
-// an integer. RabbitMQ's Java client unbinds only if the arguments equal its own, where a number is mostly an int.
-func bindingArguments(b *kernel.Binding) wire.Map {
-	pairs := make(wire.Map, len(b.Arguments))
+// argumentForms returns the arguments of a binding for a listing. The catalog does not keep the width of an
+// integer, but RabbitMQ's Java client unbinds only an entry whose arguments equal its own in their types too,
+// and otherwise reports a success. So it gets small integers in two forms: as ints and as longs.
+func (c *conn) argumentForms(b *kernel.Binding) []wire.Map {
+	longs, ints := make(wire.Map, len(b.Arguments)), make(wire.Map, len(b.Arguments))
+	differ := false
 	for i, a := range b.Arguments {
-		pairs[i] = wire.Pair{Key: a.Name, Value: fromField(a.Value)}
+		longs[i] = wire.Pair{Key: a.Name, Value: fromField(a.Value)}
+		ints[i] = longs[i]
 		if n, ok := a.Value.(int64); ok && n == int64(int32(n)) {
-			pairs[i].Value = int32(n)
+			ints[i].Value, differ = int32(n), true
 		}
 	}
-	return pairs
+
+	if differ && c.isJava {
+		return []wire.Map{ints, longs}
+	}
+	return []wire.Map{ints}
 }
 
 func (c *conn) listBindings(query string) (response, error) {
@@ -207,13 +214,15 @@ func (c *conn) listBindings(query string) (response, error) {
 	list := wire.List{}
 	for _, b := range c.bindingsLike(like) {
 		location := "/bindings/src=" + escape(b.Exchange) + ";" + parameter + "=" + escape(b.Queue) + ";key=" + escape(b.Key) + ";args=" + argumentsID(&b)
-		list = append(list, wire.Map{
-			{Key: "source", Value: b.Exchange},
-			{Key: destination, Value: b.Queue},
-			{Key: "binding_key", Value: b.Key},
-			{Key: "arguments", Value: bindingArguments(&b)},
-			{Key: "location", Value: location},
-		})
+		for _, arguments := range c.argumentForms(&b) {
+			list = append(list, wire.Map{
+				{Key: "source", Value: b.Exchange},
+				{Key: destination, Value: b.Queue},
+				{Key: "binding_key", Value: b.Key},
+				{Key: "arguments", Value: arguments},
+				{Key: "location", Value: location},
+			})
+		}
 	}
 	return response{http.StatusOK, list}, nil
 }

@@ -80,6 +80,9 @@ public final class RabbitMQClient {
 
         management.unbind().sourceExchange("events").destinationQueue("bound").key("a.*").argument("n", 1).unbind();
         equal("outcome without the binding", publish(publisher, publisher.message()), Publisher.Status.RELEASED);
+        management.binding().sourceExchange("events").destinationQueue("bound").key("a.*").argument("n", 1L).bind();
+        management.unbind().sourceExchange("events").destinationQueue("bound").key("a.*").argument("n", 1L).unbind();
+        equal("outcome without the binding with a long", publish(publisher, publisher.message()), Publisher.Status.RELEASED);
         equal("purged messages", management.queuePurge("bound").messageCount(), 1L);
         fails(AmqpException.class, "409", () -> management.queue("bound").type(Management.QueueType.CLASSIC).declare());
 
