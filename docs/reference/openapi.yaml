@@ -3687,6 +3687,8 @@ paths:
       tags: [Access]
       summary: Delete several users
       description: Needs the tag administrator.
+      parameters:
+        - {$ref: '#/components/parameters/dry_run'}
       requestBody:
         content:
           application/json:
@@ -3694,6 +3696,7 @@ paths:
               type: object
               properties: {users: {items: {type: string}, type: array, nullable: true}}
       responses:
+        '200': {$ref: '#/components/responses/Stops'}
         '204': {description: Done}
         default: {$ref: '#/components/responses/Error'}
   /api/users/without-permissions:

@@ -9,15 +9,27 @@ import (
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 )
 
-// isDryRun reports whether a request has the parameter dry_run=true.
-func isDryRun(r *http.Request) bool { return r.URL.Query().Get("dry_run") == "true" }
+// isDryRun reports whether a request has the parameter dry_run=true. It refuses any value but true and false,
+// because a misread one would make the change.
+func isDryRun(r *http.Request) (bool, error) {
+	query := r.URL.Query()
+	value := query.Get("dry_run")
+	if query.Has("dry_run") && value != "true" && value != "false" {
+		return false, badRequest("dry_run must be true or false")
+	}
+	return value == "true", nil
+}
 
 // previewable adds the parameter dry_run to a handler that changes users, roles or permissions. With it, the change
 // is checked but not made, and the response lists the objects that it would stop. The handler must make its changes
 // only through the users.Manager.
 func previewable(change handler) handler {
 	return func(c *call) error {
-		if !isDryRun(c.r) {
+		dryRun, err := isDryRun(c.r)
+		if err != nil {
+			return err
+		}
+		if !dryRun {
 			return change(c)
 		}
 

@@ -91,7 +91,7 @@ var accessResources = []resource{
 	{"vhosts/{vhost}/channels", roleManagement, methods{onGet: listChannels(connectionInVHost)}},
 	{"users", roleAdministrator, methods{onGet: listUsers}},
 	{"users/without-permissions", roleAdministrator, methods{onGet: listUsersWithoutPermissions}},
-	{"users/bulk-delete", roleAdministrator, methods{onPost: deleteUsers}},
+	{"users/bulk-delete", roleAdministrator, methods{onPost: previewable(deleteUsers)}},
 	{"users/{user}", roleAdministrator, methods{onGet: getUser, onPut: previewable(putUser), onDelete: previewable(deleteUser)}},
 	{"users/{user}/access", roleAdministrator, methods{onGet: userAccess}},
 	{"users/{user}/deletion", roleAdministrator, methods{onGet: previewUserDeletion}},

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/definitions"
@@ -100,7 +101,8 @@ func putRules(c *call) error {
 	return c.createdOrUpdated(old.IsEmpty())
 }
 
-// addRules is POST /api/rules/{vhost}/{user}. An MQTT rule replaces one that differs only in its exceptions.
+// addRules is POST /api/rules/{vhost}/{user}. A denial with other exceptions is added beside the existing one,
+// because adding a denial never gives a right.
 func addRules(c *call) error {
 	added, err := c.readRuleSet()
 	if err != nil {
@@ -111,14 +113,17 @@ func addRules(c *call) error {
 		deny    bool
 		actions kernel.Actions
 		filter  string
+		except  string
 	}
+	keyOf := func(r kernel.MQTTRule) key { return key{r.Deny, r.Actions, r.Filter, strings.Join(r.Except, "\x00")} }
+
 	isAdded := make(map[key]bool)
 	for _, r := range added.MQTT {
-		isAdded[key{r.Deny, r.Actions, r.Filter}] = true
+		isAdded[keyOf(r)] = true
 	}
 
 	err = c.changeRules(func(set *kernel.RuleSet) {
-		kept := slices.DeleteFunc(slices.Clone(set.MQTT), func(r kernel.MQTTRule) bool { return isAdded[key{r.Deny, r.Actions, r.Filter}] })
+		kept := slices.DeleteFunc(slices.Clone(set.MQTT), func(r kernel.MQTTRule) bool { return isAdded[keyOf(r)] })
 		set.MQTT = append(kept, added.MQTT...)
 		set.ACLs = kernel.NewACLs(slices.AppendSeq(slices.Collect(set.ACLs.All()), added.ACLs.All())...)
 	})

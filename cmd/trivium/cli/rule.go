@@ -104,7 +104,7 @@ func (e *ruleCommands) change(c *client, name string, create bool, change func(*
 		var set definitions.RuleSet
 		at := e.a.tenantPath("rules", name)
 		if err := c.get(at, &set); err != nil {
-			return err
+			return e.explainNoRules(err, name)
 		}
 		if err := change(&set); err != nil {
 			return err
@@ -132,6 +132,14 @@ func (e *ruleCommands) change(c *client, name string, create bool, change func(*
 		r.Permissions = slices.Delete(r.Permissions, i, i+1)
 	}
 	return c.put(path("roles", name), r)
+}
+
+// explainNoRules replaces the API's answer for a user without rules, which names only a path.
+func (e *ruleCommands) explainNoRules(err error, user string) error {
+	if !isNotFound(err) {
+		return err
+	}
+	return fmt.Errorf("user %q has no rules in tenant %q; for a role, add --role", user, cmp.Or(e.a.tenant, defaultTenant))
 }
 
 func (e *ruleCommands) add(effect, verb string) *cobra.Command {
@@ -182,7 +190,7 @@ func (e *ruleCommands) addRules(c *client, name string, added definitions.RuleSe
 	return e.change(c, name, true, func(set *definitions.RuleSet) error {
 		for _, rule := range added.MQTT {
 			set.MQTT = slices.DeleteFunc(set.MQTT, func(r definitions.MQTTRule) bool {
-				return r.Effect == rule.Effect && r.Access == rule.Access && r.Filter == rule.Filter
+				return r.Effect == rule.Effect && r.Access == rule.Access && r.Filter == rule.Filter && slices.Equal(r.Except, rule.Except)
 			})
 			set.MQTT = append(set.MQTT, rule)
 		}
@@ -228,7 +236,7 @@ func (e *ruleCommands) clear() *cobra.Command {
 	var onlyMQTT bool
 	cmd := e.a.accessVerb("clear NAME", "Remove all rules in the tenant; patterns and roles stay", 1, 1, func(c *client, args []string) error {
 		if !e.isRole && !onlyMQTT {
-			return c.remove(e.a.tenantPath("rules", args[0]))
+			return e.explainNoRules(c.remove(e.a.tenantPath("rules", args[0])), args[0])
 		}
 
 		return e.change(c, args[0], false, func(set *definitions.RuleSet) error {
@@ -279,7 +287,11 @@ func (e *ruleCommands) test() *cobra.Command {
 	var roles []string
 	cmd := e.verb(e.a.verb, "test USER", "Show what a user may do to a resource, and why", false, func(c *client, words []string, resource string, patterns []string) error {
 		var rows rawList
-		if err := c.get(e.testPath(words[0], roles, clientID, resource, patterns[0]), &rows); err != nil {
+		err := c.get(e.testPath(words[0], roles, clientID, resource, patterns[0]), &rows)
+		if isNotFound(err) {
+			return fmt.Errorf("user %q or tenant %q not found", words[0], cmp.Or(e.a.tenant, defaultTenant))
+		}
+		if err != nil {
 			return err
 		}
 		return e.a.print(rows, []column{{"access", "access"}, {"allowed", "allowed"}, {"reason", "reason"}})

@@ -88,6 +88,10 @@ func (c *Client) PutExchangeLog(spec ExchangeLogSpec) (created bool, err error) 
 		if topic, err = c.logTopic(ch, spec.Topic, sameTopic); err != nil {
 			return err
 		}
+
+		if c.operator && sameTopic && c.s.view.Directory().StaysKept(old.Owner, l.Owner, l.Tenant) {
+			l.Owner = old.Owner
+		}
 		ch.add(catalog.PutExchangeLog{Log: l})
 		return nil
 	})

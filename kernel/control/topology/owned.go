@@ -67,14 +67,13 @@ func (s *Service) Stops(after *access.Directory) (list []Stop) {
 
 	state.ExchangeLogs(func(l *catalog.ExchangeLog) {
 		stop := Stop{l.Tenant, "exchange_log", l.Exchange, l.Owner.User(), "stops"}
-		stores := func(dir *access.Directory) access.Decision {
-			return dir.OwnerRights(l.Owner, l.Tenant, "").ExchangeLog(l.Exchange, l.Topic)
+		rights := func(dir *access.Directory) *access.Rights {
+			return dir.OwnerRights(now.OwnerAfter(dir, l.Owner, l.Tenant), l.Tenant, "")
 		}
+		stores := func(dir *access.Directory) access.Decision { return rights(dir).ExchangeLog(l.Exchange, l.Topic) }
 		if !compare(stop, stores) && stores(after).Allowed && l.Exchange == kernel.ExchangeTopic {
 			stop.Effect = "skips messages"
-			compare(stop, func(dir *access.Directory) access.Decision {
-				return dir.OwnerRights(l.Owner, l.Tenant, "").MQTT(kernel.Read, "#")
-			})
+			compare(stop, func(dir *access.Directory) access.Decision { return rights(dir).MQTT(kernel.Read, "#") })
 		}
 	})
 
@@ -82,7 +81,8 @@ func (s *Service) Stops(after *access.Directory) (list []Stop) {
 		topic, _ := state.TopicByID(g.Topic)
 		tenant, ok := s.view.Tenant(g.Address.Tenant)
 		if r := g.Route; ok && r != nil {
-			if err := s.ActorIn(after, tenant, r.Owner).AllowRoute(r); err != nil && s.Actor(tenant, r.Owner).AllowRoute(r) == nil {
+			next := s.ActorIn(after, tenant, now.OwnerAfter(after, r.Owner, r.Tenant))
+			if err := next.AllowRoute(r); err != nil && s.Actor(tenant, r.Owner).AllowRoute(r) == nil {
 				list = append(list, Stop{r.Tenant, "route", r.Name, r.Owner.User(), "stops: " + err.Error()})
 			}
 		} else if limits := s.view.Limits(topic, g); limits != nil && limits.DeadLetter {

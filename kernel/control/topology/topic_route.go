@@ -125,6 +125,12 @@ func (c *Client) PutRoute(r kernel.TopicRoute, fromStart bool) (created bool, er
 			return ch.createGroup(t, catalog.ShareGroup{Address: r.Address(), Owner: true, FromStart: fromStart, Route: &r})
 		}
 
+		unchanged := r
+		unchanged.Owner = old.Route.Owner
+		if c.operator && unchanged == *old.Route && c.s.view.Directory().StaysKept(old.Route.Owner, r.Owner, r.Tenant) {
+			r = unchanged
+		}
+
 		next := *old
 		next.Route = &r
 		ch.add(catalog.PutShareGroup{Group: next})

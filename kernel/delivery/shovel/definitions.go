@@ -173,6 +173,11 @@ func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created b
 		if err := next.inherit(old); err != nil {
 			return nil, err
 		}
+
+		isReimported := !authorize && sameJSON(next.Parameters, old.Parameters)
+		if isReimported && s.cfg.View.Directory().StaysKept(old.Owner, next.Owner, next.Tenant) {
+			next.Owner = old.Owner
+		}
 		return &next, nil
 	})
 

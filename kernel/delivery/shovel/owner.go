@@ -52,8 +52,15 @@ func (s *Service) Stops(after *access.Directory) (list []topology.Stop) {
 	check := func(dir *access.Directory, spec *Spec) error {
 		return cmp.Or(checkOwner(dir, spec), s.authorize(dir, spec))
 	}
+
+	now := s.cfg.View.Directory()
 	for _, spec := range s.specs(s.cfg.View.State(), topology.ShovelPrefix) {
-		if err := check(after, spec); err != nil && spec.Result == nil && check(s.cfg.View.Directory(), spec) == nil {
+		next := *spec
+		if spec.mayBeKept() {
+			next.Owner = now.OwnerAfter(after, spec.Owner, spec.Tenants()...)
+		}
+
+		if err := check(after, &next); err != nil && spec.Result == nil && check(now, spec) == nil {
 			list = append(list, topology.Stop{Tenant: spec.Tenant, Kind: kindShovel, Name: spec.Name, User: spec.Owner.User(), Effect: "stops: " + err.Error()})
 		}
 	}

@@ -63,6 +63,22 @@ func (d *Directory) Outlives(owner kernel.Owner, tenants ...string) bool {
 	return kept || owner == kernel.Unrestricted
 }
 
+// OwnerAfter returns the owner that an object in some tenants has after a change from d to next, which may delete
+// its user.
+func (d *Directory) OwnerAfter(next *Directory, owner kernel.Owner, tenants ...string) kernel.Owner {
+	_, existed := d.User(owner.User())
+	if _, exists := next.User(owner.User()); existed && !exists {
+		owner, _ = d.Keep(owner, tenants...)
+	}
+	return owner
+}
+
+// StaysKept reports whether an object that is imported again unchanged keeps its stored owner. It does if the
+// definitions still name the disabled administrator whose rules it has, because it would stop otherwise.
+func (d *Directory) StaysKept(stored, imported kernel.Owner, tenant string) bool {
+	return stored.Kept() && imported == kernel.NewOwner(stored.User()) && d.Rights(stored.User(), tenant, "") == nil
+}
+
 // KeptOwner returns the owner of a name that has exactly these rules. Without rules, it is the user of that name.
 func KeptOwner(user string, rules []kernel.Rule) kernel.Owner {
 	if len(rules) == 0 {

@@ -73,9 +73,12 @@ func (r *Rights) UnlessDeniedAsKey(name string) Decision {
 	return Decision{Allowed: !denied, Need: Need{Permission: kernel.Write.String(), Kind: KindMQTT, Name: name}, Rule: rule}
 }
 
-// UnlessKeyDenied refuses only if an MQTT rule denies publishing to kernel.ExchangeTopic with a routing key. It
-// does not block.
+// UnlessKeyDenied refuses only if an MQTT rule, or a rule on the exchange, denies publishing to
+// kernel.ExchangeTopic with a routing key. It does not block.
 func (r *Rights) UnlessKeyDenied(key string) Decision {
+	if rule, denied := r.denial(kernel.OpWrite, kernel.ResourceExchange, kernel.ExchangeTopic); denied {
+		return needOf(kernel.OpWrite, KindExchange, kernel.ExchangeTopic).decide(rule)
+	}
 	if !r.HasMQTTRules() {
 		return Decision{Allowed: true}
 	}
