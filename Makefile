@@ -249,8 +249,8 @@ chaos: build ## inject random faults on three nodes for MINUTES (default 60); TE
 
 .PHONY: test-ordinary
 test-ordinary: build ## an ordinary installation with 3,000 devices; fails on any refusal, discard or disconnect; with DURATION=40m also on growth
-	TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 0 -v ./integration/ordinary -run ThreeNodes -devices 3000 -cameras 400 -duration $(or $(DURATION),0)
-	TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 30m -v ./integration/ordinary -run OneSmallNode -devices 500 -cameras 100
+	TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 0 -v ./integration/ordinary -idle-machine -run ThreeNodes -devices 3000 -cameras 400 -duration $(or $(DURATION),0)
+	TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 30m -v ./integration/ordinary -idle-machine -run OneSmallNode -devices 500 -cameras 100
 
 .PHONY: soak
 soak: build ## churn retained messages, sessions, queues and connections for DURATION (default 10m); fails on growth
