@@ -13,8 +13,8 @@ import (
 func TestQuickStarts(t *testing.T) {
 	t.Parallel()
 	for page, want := range map[string]string{
-		"README.md":               "21.5\n21.5\n",
-		"docs/getting-started.md": "sensors.kitchen.temp 21.5\n21.5\n22.0\n",
+		"README.md":               "The key matches the MQTT topics 'home/+/temperature', such as 'home/x/temperature'.\n21.5\n21.5\n",
+		"docs/getting-started.md": "The key matches the MQTT topics 'sensors/#', such as 'sensors/y/z'.\nsensors.kitchen.temp 21.5\n21.5\n22.0\n",
 	} {
 		text, err := os.ReadFile("../../" + page)
 		harness.Must(t, err)
