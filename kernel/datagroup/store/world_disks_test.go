@@ -499,11 +499,18 @@ func (d *wdisks) help(l *wlife) string {
 	l.giveUp(l.g.losses.unattended())
 	if d.accepts {
 		l.giveUp(l.g.losses.findings())
-	} else if !d.repairable {
-		for _, one := range slices.DeleteFunc(slices.Clone(damage), func(one repair.Damage) bool { return !one.Lost }) {
-			d.putBack++
-			d.must(vfs.ReplaceFile(l.disk, l.g.fsm.Log().Path(one.ID), d.originals[one.SegmentMeta]))
+	}
+	for _, one := range damage {
+		// The replica with the last intact copy may have missed the split. DESIGN.md lists that limit.
+		notInherited := d.repairable && d.w.seen.missed > 0 && l.data.origin != nil && one.ID <= l.data.origin.index
+		switch {
+		case !one.Lost || d.accepts || (d.repairable && !notInherited):
+			continue
+		case notInherited:
+			d.void++
 		}
+		d.putBack++
+		d.must(vfs.ReplaceFile(l.disk, l.g.fsm.Log().Path(one.ID), d.originals[one.SegmentMeta]))
 	}
 	return fmt.Sprintf("repairable %v, accepts %v, refusal %v, damage: %+v", d.repairable, d.accepts, d.refusal, damage)
 }

@@ -281,7 +281,9 @@ func (t *truth) settle(d *wdata, g *wgroup, at place, o kernel.Outcome, l *raft.
 		t.w.failf("group %d, partition %d: offset %d is accepted but no consumer acked it in term %d", g.id, at.part, at.offset, l.Term)
 	case o == kernel.Reject && (t.lost[at] || (g.dying && t.lostDeadLetters)):
 	case o == kernel.Reject && g.dying:
-		if token, ok := t.content[at]; !ok || !d.tombed[token] {
+		token, ok := t.content[at]
+		unreadable := !ok && t.w.disks != nil // when it was to be observed
+		if !unreadable && (!ok || !d.tombed[token]) {
 			t.w.failf("group %d: offset %d (record %d) is archived and has no dead letter", g.id, at.offset, token)
 		}
 	case o == kernel.Reject && !said && !g.purged[l.Term] && at.offset >= t.starts[at.part]:
