@@ -177,7 +177,7 @@ func (l *Losses) step(ctx context.Context) {
 	}
 	defer l.mu.Unlock()
 
-	for _, f := range l.unattended() {
+	for _, f := range append(l.unattended(), l.markedWithoutBucket()...) {
 		_, _ = l.accept(ctx, &f) // List reports the records until it succeeds
 	}
 	l.checkMarked()
@@ -190,6 +190,18 @@ func (l *Losses) unattended() []finding {
 		at := slices.IndexFunc(damage, func(d repair.Damage) bool { return d.ID == f.segment.ID })
 		return !slices.Contains(l.marked, f.segment.ID) && (at < 0 || !l.needsNoOperator(&damage[at], &f))
 	})
+}
+
+// markedWithoutBucket returns the marked segments that are only in the object store, if none is configured. Nothing
+// else reports those. The caller holds mu.
+func (l *Losses) markedWithoutBucket() (list []finding) {
+	records := l.rep.fsm.Log()
+	for _, id := range l.marked {
+		if st, _ := records.Segment(id); l.rep.tier == nil && st.Evicted && st.Runs > 0 {
+			list = append(list, finding{segment: st.SegmentMeta, name: records.Path(id)})
+		}
+	}
+	return list
 }
 
 // examineAll updates the findings in the local segments, and returns their damage. The caller holds mu.
