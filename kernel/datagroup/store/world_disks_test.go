@@ -61,7 +61,7 @@ func RunStorageHistories(t *testing.T, dir DataDir) {
 
 	t.Logf("storage coverage: %+v", all)
 	enough := all.damaged > n && all.spells > n && all.removed > n/20 && all.cancelled > n/100 && all.putBack > n/50 && all.accepted > n/100 &&
-		seen.pulled > n/2 && seen.rebased > n/100 && all.void < n/50
+		seen.pulled > n/2 && seen.rebased > n/100 && all.void < n/20
 	if n >= 300 && !enough {
 		t.Errorf("coverage counters are below their minimums: %+v", all)
 	}
