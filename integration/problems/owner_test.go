@@ -136,6 +136,8 @@ func TestObjectsOfAnAdministratorStopWithItsPermissions(t *testing.T) {
 	if out := run(t, b.Addresses, "user roles boss"); strings.Count(out, "stops") != 3 {
 		t.Errorf("user roles: got %q, want three objects that stop", out)
 	}
+	_, ch := b.DialAMQP(t)
+	harness.Must(t, ch.Publish("", "in", false, false, amqp.Publishing{}))
 	await(t, b.API(), "exchange_log", "error", "'boss'")
 	await(t, b.API(), "shovel", "error", "'relay'")
 }
