@@ -62,9 +62,8 @@ func (c *call) login() error {
 	}
 
 	auditOf(c.r).setUser(u.Name)
-	markAuthenticated(c.r)
 	c.user = u
-	return nil
+	return c.markAuthenticated()
 }
 
 func (c *call) checkCredentials(credentials auth.Credentials) (users.Account, error) {

@@ -255,8 +255,16 @@ func (w lineWriter) Write(p []byte) (int, error) {
 
 type connKey struct{}
 
-// markAuthenticated lifts the limits on the connection of a request whose user is known.
-func markAuthenticated(r *http.Request) { listener.Authenticated(connOf(r)) }
+// markAuthenticated lifts the limits on the connection of a request whose user is known. It fails if too many
+// connections have logged in.
+func (c *call) markAuthenticated() error {
+	if listener.Authenticated(connOf(c.r)) {
+		return nil
+	}
+
+	c.w.Header().Set("Connection", "close")
+	return &apiError{http.StatusServiceUnavailable, "unavailable", "Too many HTTP connections (http.max_connections)"}
+}
 
 // remoteOf returns the address of a request's client.
 func remoteOf(r *http.Request) net.Addr {

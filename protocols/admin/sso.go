@@ -94,7 +94,9 @@ func finishSSO(c *call) error {
 		return err
 	}
 
-	markAuthenticated(c.r)
+	if err := c.markAuthenticated(); err != nil {
+		return err
+	}
 	if err := c.requireRole(roleManagement); err != nil {
 		return err
 	}

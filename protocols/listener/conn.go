@@ -32,6 +32,9 @@ type conn struct {
 	pending atomic.Pointer[pending] // nil unless it counts against opt.Unauthenticated
 	once    sync.Once
 	wait    inputWait
+
+	login    sync.Once // the first login, or the close if there was none
+	loggedIn bool      // it counts against opt.LoggedIn
 }
 
 // Read returns the read-ahead bytes first and then reads from the socket.
@@ -98,6 +101,11 @@ func (c *conn) Close() error {
 			b.release()
 		}
 		c.listener.stats.Open.Add(-1)
+
+		c.login.Do(func() {})
+		if c.loggedIn {
+			c.opt.LoggedIn.release()
+		}
 	})
 	c.markAuthenticated()
 	return err
@@ -214,11 +222,25 @@ func PeerUser(nc net.Conn) (user string, ok bool) {
 }
 
 // Authenticated records that the client has logged in, so that nc no longer counts against
-// Options.Unauthenticated. It is idempotent and ignores connections from other packages.
-func Authenticated(nc net.Conn) {
-	if c := socketOf(nc); c != nil {
+// Options.Unauthenticated. It reports false if Options.LoggedIn is full, and the caller must then refuse the
+// client and close nc. It is idempotent and ignores connections from other packages.
+func Authenticated(nc net.Conn) bool {
+	c := socketOf(nc)
+	if c == nil {
+		return true
+	}
+
+	c.login.Do(func() {
+		c.loggedIn = c.opt.LoggedIn.acquire()
+		if !c.loggedIn {
+			c.listener.stats.Refused.Add(1)
+			c.listener.report(fmt.Errorf("%s -> %s: %w (limit %d)", c.RemoteAddr(), c.LocalAddr(), ErrBudget, c.opt.LoggedIn.limit))
+		}
+	})
+	if c.loggedIn {
 		c.markAuthenticated()
 	}
+	return c.loggedIn
 }
 
 // SetIdle records whether a client that has not logged in is between two requests, as with HTTP

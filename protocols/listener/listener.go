@@ -35,6 +35,9 @@ const (
 type Options struct {
 	// Budgets limit the open connections; all of them apply. Listeners may share a Budget.
 	Budgets []*Budget
+	// LoggedIn limits the connections that have logged in; nil means no limit. Unlike one of Budgets, a small
+	// limit is never reached by failing logins, so they displace nobody. See Authenticated.
+	LoggedIn *Budget
 	// Unauthenticated limits the connections that have not logged in; nil means no limit. They
 	// also give way to new ones when one of Budgets is full. See Authenticated.
 	Unauthenticated *Unauthenticated

@@ -48,6 +48,7 @@ type binder struct {
 	protocols           map[string]*listener.Budget
 	unauthenticated     *listener.Unauthenticated // all connections except HTTP
 	unauthenticatedHTTP *listener.Unauthenticated
+	loggedInHTTP        *listener.Budget
 	certificates        *listener.Certificates       // nil without TLS listeners
 	clientCertificates  *listener.ClientCertificates // nil without a CA
 	handshakes          *listener.Handshakes
@@ -62,9 +63,9 @@ func newBinder(c *config.Config, memory int64, log zerolog.Logger, refusals *ker
 	b := &binder{
 		config: c, log: log, refusals: refusals, node: listener.NewBudget(limit), clients: listener.NewBudget(clientBudget(limit)),
 		unauthenticated: listener.NewUnauthenticated(loginBudget(memory)), unauthenticatedHTTP: listener.NewUnauthenticated(loginBudget(memory) / httpLoginShare),
-		handshakes: listener.NewHandshakes(0), protocols: map[string]*listener.Budget{
+		loggedInHTTP: listener.NewBudget(c.HTTP.MaxConnections), handshakes: listener.NewHandshakes(0), protocols: map[string]*listener.Budget{
 			"amqp": listener.NewBudget(c.AMQP.MaxConnections), "mqtt": listener.NewBudget(c.MQTT.MaxConnections),
-			"kafka": listener.NewBudget(c.Kafka.MaxConnections), "http": listener.NewBudget(c.HTTP.MaxConnections),
+			"kafka": listener.NewBudget(c.Kafka.MaxConnections),
 		},
 	}
 
@@ -104,7 +105,7 @@ func (b *binder) bind(socket config.Socket) (*listener.Listener, error) {
 		},
 	}
 	if socket.Protocol == "http" { // health checks and operators must not wait behind devices
-		opt.Unauthenticated = b.unauthenticatedHTTP
+		opt.Unauthenticated, opt.LoggedIn = b.unauthenticatedHTTP, b.loggedInHTTP
 	}
 	if socket.Proxy != "off" {
 		opt.Proxy = &listener.Proxy{Trusted: b.config.Proxy.Trusted, Required: socket.Proxy == "required"}
@@ -171,7 +172,7 @@ func (b *binder) tlsOptions(socket config.Socket) (*listener.TLS, error) {
 func (b *binder) limits(protocol string) []*listener.Budget {
 	// The narrowest comes first, because a connection that gives way in it makes room in all.
 	if protocol == "http" {
-		return []*listener.Budget{b.protocols[protocol], b.node}
+		return []*listener.Budget{b.node}
 	}
 	return []*listener.Budget{b.protocols[protocol], b.clients, b.node}
 }
