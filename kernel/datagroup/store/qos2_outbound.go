@@ -14,6 +14,12 @@ import (
 // connections. After a restart or failover the holders reacquire their records before
 // any delivery.
 
+// qos2Binding is the session and the packet ID to which a record is bound.
+type qos2Binding struct {
+	session string
+	id      kernel.QoS2ID
+}
+
 // qos2Request is a consumer's QoS 2 operation on a record.
 type qos2Request struct {
 	op        byte
@@ -130,7 +136,10 @@ func (s *shard) handleQoS2(c *Consumer, acts []qos2Request, now int64) {
 		switch a.op {
 		case fsm.OpBind:
 			w := sg.window(a.partition)
-			repeat := sg.bound[kernel.RecordID{Partition: a.partition, Offset: a.offset}] == c.session // after a leader change
+
+			// A consumer repeats its binds after a leader change. One that had failed must not succeed if the
+			// record was bound again meanwhile, because the client would get the record under both packet IDs.
+			repeat := sg.bound[kernel.RecordID{Partition: a.partition, Offset: a.offset}] == qos2Binding{c.session, a.id}
 			if w == nil || sg.takeStale(c, a.partition, a.offset) || (!repeat && !sg.group.Pass(c.id, s.sessionHolder(sg, c.session), a.partition, a.offset)) {
 				c.notifyBound([]uint16{a.id.PacketID}, errNotHeld)
 				continue
@@ -231,7 +240,7 @@ func (s *shard) closeSessionHolder(sg *shareGroup, session string) {
 func (s *shard) reacquireBound(sg *shareGroup) {
 	sg.sessionHolders = nil
 	for _, p := range sortedIDs(sg.bound) {
-		s.reacquire(sg, s.sessionHolder(sg, sg.bound[p]), p)
+		s.reacquire(sg, s.sessionHolder(sg, sg.bound[p].session), p)
 	}
 	s.rejectAllAbandoned(sg)
 }
@@ -257,9 +266,9 @@ func (s *shard) onQoS2Event(sg *shareGroup, e *event) {
 		s.onAbandoned(sg, at, &abandonedDelivery{name: e.Session, id: e.QoS2ID})
 	default:
 		if sg.bound == nil {
-			sg.bound = make(map[kernel.RecordID]string)
+			sg.bound = make(map[kernel.RecordID]qos2Binding)
 		}
-		sg.bound[at] = e.Session
+		sg.bound[at] = qos2Binding{e.Session, e.QoS2ID}
 	}
 }
 

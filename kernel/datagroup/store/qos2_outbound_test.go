@@ -7,6 +7,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
+	"github.com/trivium-mq/trivium/storage/raftgroup"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
@@ -143,6 +144,58 @@ func TestEndOfASessionKeepsTheBindingsOfItsSuccessor(t *testing.T) {
 	to.waitCallbacks(t, 2, 0)
 	if ready, held, _ := s.Count(id); ready != 0 || held != 1 {
 		t.Errorf("records: got %d ready and %d held, want 0 and 1", ready, held)
+	}
+}
+
+// Raft refuses a bind during a leadership transfer that then fails, so the record is delivered and bound
+// again. The consumer repeats both binds at the next leader, and its client gets a PUBLISH for each success.
+func TestRepeatedBindGivesARecordNoSecondPacketID(t *testing.T) {
+	s := newStepped(t)
+	part := s.topic(t, 1)[0]
+	spec := ShareGroupSpec{Address: kernel.ShareGroupAddress{Tenant: "/"}, Topic: topicN(1), FromStart: true}
+	id := ShareGroupID(s.command(t, fsm.CreateShareGroupCommand(spec, 1)).IDs[0])
+	must(t, s.Append(s.Targets(part), numbered(0), nil, 0))
+	next := len(s.log.entries) - 1
+	commitAll := func() {
+		s.step()
+		for s.prop.settleTimeout(); next < len(s.log.entries); next++ {
+			s.commit(next, s.log.term)
+			s.prop.settleTimeout()
+		}
+	}
+	commitAll()
+
+	to := newQoS2Receiver()
+	c := join(t, s.Replica, id, kernel.ConsumerOptions{Session: "c"}, to)
+	c.Credit(2)
+	commitAll()
+
+	refused, committed := pid(1), pid(2)
+	c.BindQoS2(refused, 0, 0)
+	s.step()
+	s.log.entries[next].failed(raftgroup.ErrNotApplied)
+	next++
+	commitAll()
+	to.sink.wait(t, 2)
+	c.BindQoS2(committed, 0, 0)
+	commitAll()
+
+	s.onUnlead()
+	s.step()
+	s.log.term = 2
+	s.onLead(2)
+	to = newQoS2Receiver()
+	c = join(t, s.Replica, id, kernel.ConsumerOptions{Session: "c"}, to)
+	c.BindQoS2(refused, 0, 0)
+	c.BindQoS2(committed, 0, 0)
+	commitAll()
+
+	to.waitCallbacks(t, 2, 0)
+	if got := s.QoS2Deliveries(c.session); len(got) != 1 || got[0].QoS2ID != committed {
+		t.Errorf("deliveries of the session: got %+v, want only %+v", got, committed)
+	}
+	if len(to.errs) != 1 || to.errs[0] != errNotHeld {
+		t.Errorf("errors of the repeated binds: got %v, want only %v", to.errs, errNotHeld)
 	}
 }
 

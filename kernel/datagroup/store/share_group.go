@@ -43,7 +43,7 @@ type shareGroup struct {
 	consumers      map[sharegroup.ConsumerID]*Consumer
 	stale          map[sharegroup.ConsumerID]staleDeliveries // deliveries from before a rewind
 	parked         []*acquisition
-	bound          map[kernel.RecordID]string             // session of each QoS 2 record
+	bound          map[kernel.RecordID]qos2Binding        // records of QoS 2 deliveries
 	abandoned      map[kernel.RecordID]*abandonedDelivery // bound to ended sessions
 	sessionHolders map[string]sharegroup.ConsumerID       // by session; "" holds abandoned records
 	prefetchers    []*Consumer                            // consumers with a shared prefetch
