@@ -12,6 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
+	"github.com/trivium-mq/trivium/storage/segment"
 )
 
 // SegmentFile is the raw bytes of a segment.
@@ -61,6 +62,22 @@ func (rep *Replica) OpenSegment(id uint64) (f SegmentFile, size int64, err error
 		return nil, 0, err
 	}
 
+	if request.Kind == repair.VerifiedSegment {
+		// The check has read the file in the directory. The log may still have a damaged one open that it has replaced.
+		file, err := segment.OpenContent(rep.cfg.FS, rep.fsm.Log().Path(request.Index))
+		if err != nil {
+			release()
+			return nil, 0, fmt.Errorf("store: send segment: %v", err) //nolint:errorlint // only the check's result counts as an answer
+		}
+
+		unpin := release
+		r = io.NewSectionReader(file, 0, r.Size())
+		release = func() {
+			_ = file.Close() // it was only read
+			unpin()
+		}
+	}
+
 	rep.sent.Touch(request.Index, rep.clock.mono())
 	return &sentSegment{SectionReader: r, release: sync.OnceFunc(release), failed: func(err error) { rep.fsm.Log().ReportDamage(request.Index, err) }}, r.Size(), nil
 }
@@ -88,9 +105,9 @@ func (rep *Replica) checkRequest(request repair.Request) error {
 }
 
 // checkReplaces returns nil if the newest checkpoint, which has that index, does not need a segment.
-func (rep *Replica) checkReplaces(segment, newest uint64) error {
-	st, listed := rep.fsm.Log().Segment(segment)
-	switch name := log.SegmentName(segment); {
+func (rep *Replica) checkReplaces(id, newest uint64) error {
+	st, listed := rep.fsm.Log().Segment(id)
+	switch name := log.SegmentName(id); {
 	case listed && st.Remote:
 		return fmt.Errorf("store: segment %s is in the object store, as a later log entry says", name)
 	case listed:
@@ -98,7 +115,7 @@ func (rep *Replica) checkReplaces(segment, newest uint64) error {
 			rep.requestCheckpoint()
 		}
 		return fmt.Errorf("store: no checkpoint replaces segment %s: %w", name, fs.ErrNotExist)
-	case newest < segment:
+	case newest < id:
 		return fmt.Errorf("store: this replica has not reached segment %s", name)
 	case rep.isLearner(): // it does not create the new group of a split, which its checkpoint may follow
 		return errors.New("store: a learner sends no checkpoint")

@@ -2,8 +2,10 @@ package store
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"io"
+	"io/fs"
 	"math"
 	"path"
 	"strings"
@@ -13,6 +15,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/repair"
 	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/segment"
 	"github.com/trivium-mq/trivium/storage/vfs"
@@ -193,6 +196,64 @@ func TestLossIsNotAcceptedWhileAReplicaIsDown(t *testing.T) {
 		t.Errorf("accepting the loss gives %v, want CodePrecondition", err)
 	}
 	wait.For(t, "another leader", func() bool { return c.leader() != lead })
+}
+
+func TestVerifiedSegmentIsSentFromTheFileThatWasChecked(t *testing.T) {
+	disk := vfstest.NewFault(vfstest.NewMem())
+	n := newNode(t, disk, "data")
+	g := n.open()
+	defer n.close(g)
+	parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
+	writeSegments(t, g, parts, 1)
+	id := g.fsm.Log().Segments()[0].ID
+	name := g.fsm.Log().Path(id)
+
+	send := func(kind repair.RequestKind) []byte {
+		f, size, err := g.OpenSegment(repair.Request{Kind: kind, Index: id}.ID())
+		must(t, err)
+		data, err := io.ReadAll(io.NewSectionReader(f, 0, size))
+		must(t, errors.Join(err, f.Close()))
+		return data
+	}
+
+	want := send(repair.SegmentFile) // the log keeps the file open
+	replaced, err := disk.OpenFile(name)
+	must(t, err)
+	must(t, vfs.ReplaceFile(disk, name, want))
+	_, err = replaced.WriteAt([]byte{^want[segment.HeaderSize]}, segment.HeaderSize)
+	must(t, errors.Join(err, replaced.Close()))
+
+	if !bytes.Equal(send(repair.VerifiedSegment), want) {
+		t.Error("the replica sent the damaged file that it has open, want the intact one that has replaced it")
+	}
+}
+
+// stuckPeers is a Source whose furthest peer has abandoned the merge at this index, and has no checkpoint.
+type stuckPeers uint64
+
+func (p stuckPeers) Segment(_ context.Context, _ uint32, id uint64, _ int64) (io.ReadCloser, error) {
+	if repair.ParseRequest(id).Index < uint64(p) {
+		return nil, errors.New("no checkpoint yet")
+	}
+	return nil, fs.ErrNotExist
+}
+
+func TestLeaderFindsTheFirstMergeThatNoVoterCanPass(t *testing.T) {
+	g := volatileGroup(t, Limits{})
+	stuck, later := repair.Stuck{Kind: repair.CheckpointAfterMerge, Index: 10}, []uint64{20, 30, 40}
+	for peers, want := range map[stuckPeers]uint64{20: 20, 30: 30, 40: 40, 50: 0} {
+		f := repair.NewFetcher(1, peers, g.fsm, new(repair.Metrics), g.cfg.Logger)
+		f.Peers = func() bool { return true }
+		f.IsLeader = func() bool { return true }
+		f.Now = g.clock.mono
+		f.SetStuck(stuck)
+		f.SetLaterMerges(later)
+		must(t, f.Step(soon(t)))
+
+		if all, got := f.SetStuck(stuck), f.SetLaterMerges(later); all || got != want {
+			t.Errorf("a peer is stuck at %d: all are stuck at 10 = %v, merge to cancel = %d, want false and %d", peers, all, got, want)
+		}
+	}
 }
 
 func TestUndecodableRecordsAreDiscardedAndCounted(t *testing.T) {

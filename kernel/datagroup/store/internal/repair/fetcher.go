@@ -54,7 +54,9 @@ type Fetcher struct {
 	entries  error                 // why a log entry cannot be read, or nil
 	lacking  int64                 // since when the replica has not been whole, or 0
 	stuck    Stuck
-	allStuck bool // every peer has answered that it is stuck too
+	allStuck bool     // every peer has answered that it is stuck too
+	later    []uint64 // see SetLaterMerges
+	furthest uint64   // the result of SetLaterMerges
 }
 
 // answer is the outcome of the last request for a segment that no peer has sent.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"slices"
 )
 
 // A replica installs the newest checkpoint of a peer, and continues from there, if its peers have merged or
@@ -29,9 +30,44 @@ func (f *Fetcher) SetStuck(stuck Stuck) (all bool) {
 	defer f.mu.Unlock()
 	if f.stuck != stuck {
 		f.stuck, f.allStuck = stuck, false
+		f.later, f.furthest = nil, 0
 		f.Notify()
 	}
 	return f.allStuck
+}
+
+// SetLaterMerges records the log indexes, in order, of the merges that follow the one at which the replica is stuck.
+// It keeps the slice. At a leader it returns the first of them that no voter can pass, because each has abandoned
+// that merge or an earlier one. Otherwise it returns 0.
+func (f *Fetcher) SetLaterMerges(indexes []uint64) (furthest uint64) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.later = indexes
+	return f.furthest
+}
+
+// findFurthest asks the peers for the result of SetLaterMerges. It starts at the last merge, because a peer that
+// may pass that one may pass them all.
+func (f *Fetcher) findFurthest(ctx context.Context) (furthest uint64) {
+	if !f.IsLeader() {
+		return 0
+	}
+
+	f.mu.Lock()
+	later := f.later
+	f.mu.Unlock()
+
+	for _, index := range slices.Backward(later) {
+		r, err := f.source.Segment(ctx, f.Group, Request{Kind: CheckpointAfterMerge, Index: index}.ID(), 0)
+		if err == nil {
+			_ = r.Close() // findCheckpoint asks for it next
+		}
+		if !errors.Is(err, fs.ErrNotExist) {
+			break
+		}
+		furthest = index
+	}
+	return furthest
 }
 
 // Stuck returns what was passed to SetStuck.
@@ -84,9 +120,15 @@ func (f *Fetcher) findCheckpoint(ctx context.Context, unsent []uint64) io.ReadCl
 	}
 
 	if stuck := f.Stuck(); stuck != (Stuck{}) {
+		furthest := f.findFurthest(ctx)
 		r, err := f.source.Segment(ctx, f.Group, stuck.ID(), 0)
+
 		f.mu.Lock()
 		f.allStuck = f.stuck == stuck && errors.Is(err, fs.ErrNotExist)
+		f.furthest = 0
+		if f.stuck == stuck && err != nil { // with a checkpoint, this replica may still carry out the later merges
+			f.furthest = furthest
+		}
 		f.mu.Unlock()
 		if err == nil {
 			return r

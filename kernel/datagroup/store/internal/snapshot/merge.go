@@ -165,14 +165,38 @@ func (w *Writer) abandonIf(j *Job, hopeless bool, cause error) error {
 const cancelRetry = time.Second
 
 // awaitDecision asks the peers for a checkpoint that follows an abandoned merge. If every voter has abandoned
-// it too, the leader proposes its cancellation.
+// it too, the leader proposes its cancellation. If a voter has passed it and abandoned a later one, the leader
+// cancels that one, because the voter can write no checkpoint until then.
 func (w *Writer) awaitDecision(j *Job) {
 	w.Fetcher.NeedInput(0)
 	allAbandoned := w.Fetcher.SetStuck(repair.Stuck{Kind: repair.CheckpointAfterMerge, Index: j.index})
-	if now := w.Now(); allAbandoned && now >= j.cancelAt {
-		j.cancelAt = now + int64(cancelRetry)
-		w.ProposeCancel(j.index)
+	blocking := w.laterAbandoned(j)
+	if allAbandoned {
+		blocking = j
 	}
+
+	if now := w.Now(); blocking != nil && now >= j.cancelAt {
+		j.cancelAt = now + int64(cancelRetry)
+		w.ProposeCancel(blocking.index)
+	}
+}
+
+// laterAbandoned returns the first merge behind j that no voter can pass, unless it is cancelled already, or nil.
+func (w *Writer) laterAbandoned(j *Job) *Job {
+	w.mu.Lock()
+	later := slices.DeleteFunc(slices.Clone(w.queue), func(q *Job) bool { return !q.merge || q.index <= j.index })
+	w.mu.Unlock()
+
+	indexes := make([]uint64, len(later))
+	for i, q := range later {
+		indexes[i] = q.index
+	}
+
+	at := slices.Index(indexes, w.Fetcher.SetLaterMerges(indexes))
+	if at < 0 || later[at].plan.Cancelled() {
+		return nil
+	}
+	return later[at]
 }
 
 // SetDiverged marks the flush of a cancellation that has come too late for this replica. It must precede Reached.
