@@ -37,8 +37,8 @@ func TestDeniedTopicCannotBeForgedWithDots(t *testing.T) {
 	if logged := b.API().Must(t, "GET", "logs/%2F/all/messages", nil); strings.Contains(logged, "admin") || !strings.Contains(logged, "state") {
 		t.Errorf("the exchange log: got %s, want only dev/1.2/state", logged)
 	}
-	if got := b.Discards(t)["rule_denied"]; got != 3 {
-		t.Errorf("rule_denied: got %d, want 3", got)
+	if got := b.Discards(t)["rule_denied"]; got != 6 {
+		t.Errorf("rule_denied: got %d, want 6: three messages, each for the queue and the log", got)
 	}
 	harness.ExpectOutput(t, 0, []string{"route", "test", "admin.reset", "--as", "device", "--url", "http://" + b.HTTP}, "backend", "Dots separate levels")
 }

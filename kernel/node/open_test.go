@@ -1,7 +1,6 @@
 package node
 
 import (
-	"encoding/json"
 	"errors"
 	"path/filepath"
 	"testing"
@@ -11,6 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/node/datadir"
 	"github.com/trivium-mq/trivium/metasvc/cluster"
 	"github.com/trivium-mq/trivium/metasvc/version"
+	"github.com/trivium-mq/trivium/storage/statefile"
 	"github.com/trivium-mq/trivium/storage/vfs"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
@@ -116,11 +116,7 @@ func member(t *testing.T, fsys vfs.FS) (r *datadir.Rejoin, fresh datadir.Identit
 	}
 	r = &datadir.Rejoin{Raft: "2-new", Incarnation: "new", Aside: datadir.AsidePrefix + "1", Found: "rot",
 		Former: cluster.Former{Raft: old.Raft, Incarnation: old.Incarnation, Cluster: old.Cluster}}
-	data, err := json.Marshal(r)
-	if err == nil {
-		err = vfs.ReplaceFile(fsys, datadir.RejoinName, data)
-	}
-	if err != nil {
+	if err := statefile.Write(fsys, datadir.RejoinName, r); err != nil {
 		t.Fatal(err)
 	}
 	return r, datadir.Identity{ClusterVersion: version.Latest, Release: version.Latest.Release(), Node: "2", Raft: r.Raft, Incarnation: r.Incarnation, Cluster: "c", Secret: []byte("s")}
