@@ -70,7 +70,7 @@ func (c *call) changeMigration(change func(*migration.Request, *migrationBody) (
 
 // getMigration is GET /api/kafka-migration/{vhost}.
 func getMigration(c *call) error {
-	report, err := c.s.broker.Migrations.Status(c.r.Context(), &migration.Request{Tenant: c.args[0]})
+	report, err := c.s.broker.Migrations.Status(c.r.Context(), c.args[0])
 	if err != nil {
 		return err
 	}

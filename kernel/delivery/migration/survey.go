@@ -31,6 +31,8 @@ type Request struct {
 	// KeepOffsets and TakeOffsets name the groups whose offsets may differ when the migration finishes. The
 	// former keep those that they have here, and the latter get those of Kafka.
 	KeepOffsets, TakeOffsets []string
+
+	asOperator bool // it only reads, and needs no User
 }
 
 // State is how far the migration of a topic is.
@@ -141,6 +143,10 @@ func (s *Service) newSurvey(ctx context.Context, req *Request) (_ *survey, err e
 	if err != nil {
 		return nil, err
 	}
+	if req.asOperator {
+		v.spec.Owner = kernel.Unrestricted
+	}
+
 	v.client, err = s.cfg.Shovels.Client(v.spec)
 	if err != nil {
 		return nil, err
@@ -312,8 +318,8 @@ func (v *survey) describeShovel(ctx context.Context) {
 
 // Status compares the topics of a migration. Errors: CodeNotFound, CodeInvalid (the URI), CodeAccessRefused,
 // and CodePrecondition if Kafka does not answer, is another cluster or lacks a named topic.
-func (s *Service) Status(ctx context.Context, req *Request) (*Report, error) {
-	v, err := s.newSurvey(ctx, req)
+func (s *Service) Status(ctx context.Context, tenant string) (*Report, error) {
+	v, err := s.newSurvey(ctx, &Request{Tenant: tenant, asOperator: true})
 	if err != nil {
 		return nil, err
 	}
