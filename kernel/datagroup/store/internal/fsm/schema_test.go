@@ -37,6 +37,11 @@ func load(from *Machine, tables []byte) (*Machine, error) {
 // fill sets every field below v to a different value that is not zero.
 func fill(v reflect.Value, n *int64) {
 	*n++
+	if owner, ok := v.Addr().Interface().(*kernel.Owner); ok {
+		*owner = kernel.NewOwner(fmt.Sprint("\xff", *n))
+		return
+	}
+
 	switch v.Kind() {
 	case reflect.Struct:
 		for i := range v.NumField() {
