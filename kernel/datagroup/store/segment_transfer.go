@@ -50,8 +50,12 @@ func (rep *Replica) OpenSegment(id uint64) (f SegmentFile, size int64, err error
 		return nil, 0, err
 	}
 
+	// The fetcher forgets the damage of a segment without live records, so only a check can tell the peer.
+	st, _ := rep.fsm.Log().Segment(request.Index)
+	verify := request.Kind == repair.VerifiedSegment || st.Runs == 0
+
 	err = rep.fetcher.Failure(request.Index)
-	if request.Kind == repair.VerifiedSegment {
+	if verify {
 		err = rep.fetcher.Verify(request.Index)
 	}
 	if err != nil {
@@ -62,7 +66,7 @@ func (rep *Replica) OpenSegment(id uint64) (f SegmentFile, size int64, err error
 		return nil, 0, err
 	}
 
-	if request.Kind == repair.VerifiedSegment {
+	if verify {
 		// The check has read the file in the directory. The log may still have a damaged one open that it has replaced.
 		file, err := segment.OpenContent(rep.cfg.FS, rep.fsm.Log().Path(request.Index))
 		if err != nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/fsm"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/repair"
 	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/segment"
@@ -225,6 +226,30 @@ func TestVerifiedSegmentIsSentFromTheFileThatWasChecked(t *testing.T) {
 
 	if !bytes.Equal(send(repair.VerifiedSegment), want) {
 		t.Error("the replica sent the damaged file that it has open, want the intact one that has replaced it")
+	}
+}
+
+func TestReplicaAnswersThatItHasNoCopyOfADamagedSegmentWithoutLiveRecords(t *testing.T) {
+	disk := vfstest.NewFault(vfstest.NewMem())
+	n := newNode(t, disk, "data")
+	g := n.open()
+	defer n.close(g)
+	parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
+	writeSegments(t, g, parts, 1)
+	records := g.fsm.Log()
+	st := records.Segments()[0]
+	defer records.Pin(&log.Manifest{Segments: []log.SegmentMeta{st.SegmentMeta}})()
+
+	_, err := g.do(soon(t), fsm.MergeCommand([]uint64{st.ID}))
+	must(t, err)
+	wait.For(t, "the merge", func() bool {
+		st, _ := records.Segment(st.ID)
+		return st.Runs == 0
+	})
+	must(t, disk.Remove(records.Path(st.ID)))
+
+	if _, _, err := g.OpenSegment(st.ID); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("OpenSegment = %v, want ErrNotExist", err)
 	}
 }
 
