@@ -108,7 +108,7 @@ func (r *run) checkNoError() *violation {
 				return err
 			}
 			if p.Severity == "error" {
-				return &violation{law: trueStatus, kind: "an error outlasts its cause", detail: string(text)}
+				return &violation{law: trueStatus, kind: "an error remains after its cause", detail: string(text)}
 			}
 		}
 		return nil

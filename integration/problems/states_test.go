@@ -23,7 +23,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// clearTime is how long a problem may outlast its cause, on a busy machine.
+// clearTime is how long a problem may remain after its cause, on a busy machine.
 const clearTime = kernel.SymptomTime + wait.Timeout
 
 // A patient is a node, with what the sick states need to harm and to cure it.

@@ -22,7 +22,7 @@ const (
 	pingMethod = "/trivium.Keepalive/Ping"
 
 	// The dialing side closes a connection after this many silent intervals, and then dials again. The accepting
-	// side only frees its resources, and outlasts the longest node timeout.
+	// side only frees its resources, and is longer than the longest node timeout.
 	dialerPatience   = 3
 	listenerPatience = 5
 )

@@ -25,7 +25,7 @@ type Task struct {
 	Expiry time.Duration
 }
 
-// Retried is the Patience of work that is repeated within seconds. It outlasts an election.
+// Retried is the Patience of work that is repeated within seconds. It is longer than an election.
 const Retried = 10 * time.Second
 
 // Object is what a task works on. All fields are optional.

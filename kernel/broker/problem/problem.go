@@ -8,7 +8,7 @@
 //   - Failing: background work reports its outcomes to a background.Registry.
 //   - Exposed: a Raft group has fewer complete voters than it should.
 //
-// The list is computed anew from those sources and the catalog, so a problem clears with its cause. Only the
+// The list is computed again from those sources and the catalog, so a problem clears with its cause. Only the
 // time at which a problem was first seen is carried from one list to the next. Nothing here checks permissions.
 package problem
 

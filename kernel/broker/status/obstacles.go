@@ -23,7 +23,7 @@ import (
 // groups. It observes those objects again, so an obstacle clears at once.
 
 const (
-	// stuckTime outlasts a failover, including the claims of consumers.
+	// stuckTime is longer than a failover, including the claims of consumers.
 	stuckTime = 20 * time.Second
 	// longTransaction is far longer than the transactions of a running producer usually take.
 	longTransaction = 45 * time.Second

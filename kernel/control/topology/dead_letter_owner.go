@@ -34,7 +34,7 @@ func (g shareGroup) deadLetterOwner() (kernel.Owner, *kernel.Argument) {
 }
 
 // DeadLetterSender returns the current permissions with which a share group's dead letters are routed. author
-// is kernel.Limits.DeadLetterAuthor. The decision refuses if the owner or the author, whoever has chosen the
+// is kernel.Limits.DeadLetterAuthor. The decision refuses if the owner or the author that has chosen the
 // exchange, may not read the group's messages. They must then stay in it.
 func (s *Service) DeadLetterSender(addr kernel.ShareGroupAddress, author kernel.Owner) (Sender, access.Decision) {
 	return s.deadLetterSender(s.view.Directory(), addr, author)

@@ -133,7 +133,7 @@ func (n *wlife) describePartition(state wstate, p *partition) {
 		if outcomes != nil && outcomes.IsAborted(at) {
 			add("aborted offsets", at)
 		}
-		if !g.FullyReplicated() || n.w.disks != nil { // a compaction may encode a batch anew
+		if !g.FullyReplicated() || n.w.disks != nil { // a compaction may encode a batch again
 			continue
 		}
 		batch, err := p.Log.Read(at, 1, nil)
