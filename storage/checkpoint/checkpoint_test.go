@@ -163,9 +163,6 @@ func TestCorruption(t *testing.T) {
 		clone := disk.CrashClone(nil)
 		flip(t, clone, name, off)
 		s, err := Open(clone, "c")
-		if errors.Is(err, ErrVersion) && off == 4 {
-			continue
-		}
 		must(t, err)
 		if got := latest(t, s); got != 7 {
 			t.Errorf("byte %d corrupt: latest index = %d, want 7", off, got)

@@ -6,7 +6,6 @@ import (
 	"hash/crc32"
 	"io"
 	"path"
-	"slices"
 
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
@@ -155,9 +154,6 @@ func readMeta(f vfs.File) (Meta, error) {
 	}
 
 	m, configuration, err := decodeFixed(head)
-	if errors.Is(err, ErrVersion) && onlyVersionCorrupt(f, head, size) {
-		err = fmt.Errorf("%w: corrupt version byte", ErrCorrupt)
-	}
 	if err != nil {
 		return Meta{}, err
 	}
@@ -170,10 +166,8 @@ func readMeta(f vfs.File) (Meta, error) {
 		return Meta{}, err
 	}
 
-	want := encodeHeader(Meta{Index: m.Index, Term: m.Term, ConfigurationIndex: m.ConfigurationIndex,
-		Configuration: all[headerSize:]})
-	if string(want) != string(all) {
-		return Meta{}, fmt.Errorf("%w: header checksum mismatch", ErrCorrupt)
+	if err := checkHeader(all); err != nil {
+		return Meta{}, err
 	}
 
 	m.Configuration = all[headerSize:]
@@ -185,23 +179,6 @@ func readMeta(f vfs.File) (Meta, error) {
 		return Meta{}, fmt.Errorf("%w: payload of %d bytes in a file of %d", ErrCorrupt, m.Size, size)
 	}
 	return m, nil
-}
-
-// onlyVersionCorrupt reports whether the header checksum matches once the version byte
-// is restored. The file is then corrupt rather than of another version.
-func onlyVersionCorrupt(f vfs.File, head []byte, size int64) bool {
-	fixed := slices.Clone(head)
-	fixed[4] = version
-	m, configuration, err := decodeFixed(fixed)
-	if err != nil || size < int64(headerSize+configuration+footerSize) {
-		return false
-	}
-	all := make([]byte, headerSize+configuration)
-	if _, err := f.ReadAt(all, 0); err != nil {
-		return false
-	}
-	all[4] = version
-	return string(all) == string(encodeHeader(Meta{Index: m.Index, Term: m.Term, ConfigurationIndex: m.ConfigurationIndex, Configuration: all[headerSize:]}))
 }
 
 func readFooter(f vfs.File, size int64) (payload int64, sum uint32, err error) {

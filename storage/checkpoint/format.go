@@ -57,13 +57,10 @@ func headerSum(b []byte) uint32 {
 }
 
 // decodeFixed decodes the fixed part of the header and returns the length of the
-// configuration. It cannot verify the checksum, which also covers the configuration.
+// configuration. The caller passes the header with the configuration to checkHeader.
 func decodeFixed(b []byte) (m Meta, configuration int, err error) {
 	if len(b) < headerSize || string(b[:4]) != magic {
 		return m, 0, fmt.Errorf("%w: no header", ErrCorrupt)
-	}
-	if b[4] != version {
-		return m, 0, fmt.Errorf("%w %d", ErrVersion, b[4])
 	}
 
 	n := binary.LittleEndian.Uint32(b[32:])
@@ -75,6 +72,18 @@ func decodeFixed(b []byte) (m Meta, configuration int, err error) {
 	m.Term = binary.LittleEndian.Uint64(b[16:])
 	m.ConfigurationIndex = binary.LittleEndian.Uint64(b[24:])
 	return m, int(n), nil
+}
+
+// checkHeader checks the header and the configuration behind it. The checksum comes first, so that a
+// corrupt version byte counts as corruption.
+func checkHeader(b []byte) error {
+	if binary.LittleEndian.Uint32(b[headerSize-4:]) != headerSum(b) {
+		return fmt.Errorf("%w: header checksum mismatch", ErrCorrupt)
+	}
+	if b[4] != version {
+		return fmt.Errorf("%w %d", ErrVersion, b[4])
+	}
+	return nil
 }
 
 func encodeFooter(payload int64, sum uint32) []byte {

@@ -127,8 +127,8 @@ func receiveHeader(r io.Reader) (Meta, error) {
 	if _, err := io.ReadFull(r, m.Configuration); err != nil {
 		return Meta{}, err
 	}
-	if want := encodeHeader(m); !bytes.Equal(want[:headerSize], head[8:]) {
-		return Meta{}, fmt.Errorf("%w: header checksum mismatch", ErrCorrupt)
+	if err := checkHeader(append(head[8:], m.Configuration...)); err != nil {
+		return Meta{}, err
 	}
 	return m, nil
 }

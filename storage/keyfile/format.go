@@ -103,10 +103,9 @@ func (m Meta) checkHeader(b []byte) error {
 	switch {
 	case string(b[:7]) != magic:
 		return fmt.Errorf("%w: no header", ErrCorrupt)
+	case binary.BigEndian.Uint32(b[28:]) != crc32.Checksum(b[:28], castagnoli):
+		return fmt.Errorf("%w: header checksum mismatch", ErrCorrupt)
 	case b[7] != Version:
-		if string(b[8:]) == string(m.header()[8:]) { // the checksum matches the current version
-			return fmt.Errorf("%w: corrupt version byte", ErrCorrupt)
-		}
 		return fmt.Errorf("%w %d", ErrVersion, b[7])
 	case string(b) != string(m.header()):
 		return fmt.Errorf("%w: header does not match the checkpoint", ErrCorrupt)

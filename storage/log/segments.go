@@ -257,8 +257,7 @@ func (l *Log) inspectOrRepair(meta SegmentMeta) (segmentInfo, []segment.Run, err
 // repairEnds rewrites the header and footer of a file that failed to open with cause, and reports
 // whether that has repaired it.
 func (l *Log) repairEnds(meta SegmentMeta, cause error) bool {
-	damaged := errors.Is(cause, ErrCorrupt) || errors.Is(cause, segment.ErrVersion)
-	return damaged && segment.Repair(l.fs, l.path(meta.ID), meta.ID, meta.Size, meta.Checksum) == nil
+	return errors.Is(cause, ErrCorrupt) && segment.Repair(l.fs, l.path(meta.ID), meta.ID, meta.Size, meta.Checksum) == nil
 }
 
 // insertRun adds a run in offset order.

@@ -72,15 +72,16 @@ func encodeHeader(id uint64) []byte {
 	return b
 }
 
+// decodeHeader checks the checksum before the version, so that a corrupt version byte counts as corruption.
 func decodeHeader(b []byte) (id uint64, err error) {
 	if string(b[:len(headMagic)]) != headMagic {
 		return 0, fmt.Errorf("%w: no segment header", ErrCorrupt)
 	}
-	if v := b[len(headMagic)]; v != Version {
-		return 0, fmt.Errorf("%w: %d", ErrVersion, v)
-	}
 	if binary.BigEndian.Uint32(b[HeaderSize-crcSize:]) != crc(b[:HeaderSize-crcSize]) {
 		return 0, fmt.Errorf("%w: header checksum mismatch", ErrCorrupt)
+	}
+	if v := b[len(headMagic)]; v != Version {
+		return 0, fmt.Errorf("%w: %d", ErrVersion, v)
 	}
 	return binary.BigEndian.Uint64(b[8:]), nil
 }

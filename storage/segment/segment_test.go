@@ -184,6 +184,7 @@ func TestWrongVersion(t *testing.T) {
 	build(t, fs)
 	b := raw(t, fs)
 	b[len(headMagic)]++
+	binary.BigEndian.PutUint32(b[HeaderSize-crcSize:], crc(b[:HeaderSize-crcSize]))
 	if _, _, err := Open(with(t, b), name); !errors.Is(err, ErrVersion) {
 		t.Fatalf("Open = %v, want ErrVersion", err)
 	}
@@ -211,8 +212,8 @@ func TestCorruptionIsDetected(t *testing.T) {
 		b[pos] ^= 4
 		g, _, err := Open(with(t, b), name)
 		if table {
-			if !errors.Is(err, ErrCorrupt) && !errors.Is(err, ErrVersion) {
-				t.Fatalf("byte %d corrupt: Open = %v, want a corruption or version error", pos, err)
+			if !errors.Is(err, ErrCorrupt) {
+				t.Fatalf("byte %d corrupt: Open = %v, want a corruption error", pos, err)
 			}
 			continue
 		}

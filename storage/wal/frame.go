@@ -130,18 +130,15 @@ func getFileHeader(b []byte, seq uint64) (salt uint32, err error) {
 		return 0, errHeader
 	}
 
-	if v := b[4]; v != fileVersion {
-		b[4] = fileVersion
-		sum := crc32.Checksum(b[:20], castagnoli)
-		b[4] = v
-		if binary.LittleEndian.Uint32(b[20:]) == sum {
-			return 0, errHeader // only the version byte is corrupt
-		}
+	// All versions have the first checksum, which tells another version from a corrupt version byte.
+	if binary.LittleEndian.Uint32(b[20:]) != crc32.Checksum(b[:20], castagnoli) {
+		return 0, errHeader
+	}
+	if b[4] != fileVersion {
 		return 0, errVersion
 	}
 
-	if binary.LittleEndian.Uint32(b[20:]) != crc32.Checksum(b[:20], castagnoli) ||
-		binary.LittleEndian.Uint32(b[28:]) != crc32.Checksum(b[:28], castagnoli) ||
+	if binary.LittleEndian.Uint32(b[28:]) != crc32.Checksum(b[:28], castagnoli) ||
 		binary.LittleEndian.Uint64(b[8:]) != seq {
 		return 0, errHeader
 	}

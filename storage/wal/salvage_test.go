@@ -34,9 +34,6 @@ func TestSalvage(t *testing.T) {
 		_, err = f.WriteAt([]byte{0xde, 0xad}, rng.Int63n(size))
 		must(t, errors.Join(err, f.Sync(), f.Close()))
 		w, err := Open(clone, "wal", opts)
-		if errors.Is(err, ErrVersion) {
-			continue
-		}
 		corrupt := errors.Is(err, ErrCorrupt)
 		if err == nil {
 			must(t, w.Close())

@@ -187,8 +187,8 @@ func TestCorruption(t *testing.T) {
 			must(t, err)
 			w, err := Open(clone, "wal", Options{FileSize: 4 << 10, NoPrecreate: true})
 			if err != nil {
-				if !errors.Is(err, ErrCorrupt) && !errors.Is(err, ErrVersion) {
-					t.Fatalf("%s corrupt at %d: Open = %v, want ErrCorrupt or ErrVersion", name, off, err)
+				if !errors.Is(err, ErrCorrupt) {
+					t.Fatalf("%s corrupt at %d: Open = %v, want ErrCorrupt", name, off, err)
 				}
 				continue
 			}
