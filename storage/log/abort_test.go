@@ -58,6 +58,33 @@ func TestAbortPlans(t *testing.T) {
 	}
 }
 
+func TestCancelOfAnInstalledMergeFailsAlsoAfterALaterOneWasAborted(t *testing.T) {
+	f := newFixture(t, 0)
+	f.publish(batch("a", 2, 0), f.create(1))
+	input := f.flush().Segments[0].ID
+
+	installed := f.wal.append([]byte("merge"))
+	plan := f.log.Merge(installed, input)
+	if err := errors.Join(plan.Write(), f.log.Install(plan)); err != nil {
+		t.Fatal(err)
+	}
+	plan.Release()
+
+	aborted := f.wal.append([]byte("merge"))
+	plan = f.log.Merge(aborted, installed)
+	if err := f.log.AbortMerge(plan); err != nil {
+		t.Fatal(err)
+	}
+	plan.Release()
+
+	if !f.log.Cancel(aborted) {
+		t.Error("Cancel of the aborted merge = false, want true")
+	}
+	if f.log.Cancel(installed) {
+		t.Error("Cancel of the installed merge = true, want false")
+	}
+}
+
 // On a full disk, a flush succeeds once the failed plan is aborted and all its records
 // are trimmed.
 func TestAbortPlansOnFullDisk(t *testing.T) {

@@ -53,8 +53,9 @@ func (l *Log) readAbandoned(names []string, oldest uint64) error {
 }
 
 // Cancel prevents the installation of the merge or compaction step at a log index. The caller of Write must
-// then pass its plan to AbortMerge. Cancel returns false if it is too late: the log has installed the step,
-// or was opened from the manifest of a log that has. Writer only.
+// then pass its plan to AbortMerge. Cancel returns false if it may be too late: the log has installed the step,
+// or was opened from the manifest of a log that has. Steps are not cancelled in order, and the log remembers only the
+// last that it has aborted, so it returns false for earlier ones too. Writer only.
 func (l *Log) Cancel(index uint64) bool {
 	for _, p := range l.plans {
 		if p.index == index && p.merge {
@@ -62,7 +63,7 @@ func (l *Log) Cancel(index uint64) bool {
 			return true
 		}
 	}
-	return l.aborted >= index
+	return l.aborted == index
 }
 
 // Cancelled reports whether Cancel has been called for the plan. It is safe for concurrent use.
