@@ -87,7 +87,14 @@ func (w *Writer) finish(j *Job) (more bool) {
 // MergePending reports whether a compaction was proposed and has not finished.
 func (w *Writer) MergePending(now int64) bool {
 	asked := w.merging.Load()
-	return asked > 0 && (now-asked < int64(compactTimeout) || w.waiting.Load() > 0)
+	if asked > 0 && (now-asked < int64(compactTimeout) || w.waiting.Load() > 0) {
+		return true
+	}
+
+	// A replica that has lagged can have several merges queued, and the end of the first clears merging.
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.ContainsFunc(w.queue, func(j *Job) bool { return j.merge })
 }
 
 // ClaimMerge reserves the right to propose a compaction. Only one may be pending, because

@@ -7,6 +7,16 @@ import (
 	"github.com/trivium-mq/trivium/storage/log"
 )
 
+// A peer may have carried out a queued merge, so the loss of its input must not be accepted.
+func TestNoMergeIsClaimedWhileOneIsQueued(t *testing.T) {
+	w := new(Writer)
+	w.queue = []*Job{{merge: true}}
+	w.ReleaseMerge() // as the end of an earlier merge does
+	if w.ClaimMerge(1) {
+		t.Error("ClaimMerge with a merge in the queue = true, want false")
+	}
+}
+
 // TestChooseSegmentsToCompact checks which segments qualify for compaction.
 func TestChooseSegmentsToCompact(t *testing.T) {
 	seg := func(id uint64, size, live int64) log.SegmentStat {
