@@ -17,6 +17,7 @@ import (
 type Consumer struct {
 	share    *shareGroup
 	shard    *shard
+	group    *sharegroup.Group // share.group in the term in which it has joined
 	id       sharegroup.ConsumerID
 	to       kernel.Receiver
 	auto     bool

@@ -124,8 +124,13 @@ func (s *shard) handleQoS2(c *Consumer, acts []qos2Request, now int64) {
 
 	// Consumer requests precede events, so the group may be deleted without the shard
 	// knowing yet.
-	if c.share.group == nil || c.share.Deleted.Load() {
+	if c.share.gone || c.share.Deleted.Load() {
 		s.handleQoS2Deleted(c, acts)
+		return
+	}
+
+	// A consumer of an earlier term repeats its requests when it joins again. Its ID may now be that of another one.
+	if c.group != c.share.group {
 		return
 	}
 
@@ -137,16 +142,21 @@ func (s *shard) handleQoS2(c *Consumer, acts []qos2Request, now int64) {
 		case fsm.OpBind:
 			w := sg.window(a.partition)
 
-			// A consumer repeats its binds after a leader change. One that had failed must not succeed if the
-			// record was bound again meanwhile, because the client would get the record under both packet IDs.
-			repeat := sg.bound[kernel.RecordID{Partition: a.partition, Offset: a.offset}] == qos2Binding{c.session, a.id}
+			// A consumer repeats its binds after a leader change or a broken stream. One that had failed must not succeed
+			// if the record was bound again meanwhile, because the client would get the record under both packet IDs.
+			at, binding := kernel.RecordID{Partition: a.partition, Offset: a.offset}, qos2Binding{c.session, a.id}
+			repeat := sg.bound[at] == binding || sg.binding[at] == binding
 			if w == nil || sg.takeStale(c, a.partition, a.offset) || (!repeat && !sg.group.Pass(c.id, s.sessionHolder(sg, c.session), a.partition, a.offset)) {
 				c.notifyBound([]uint16{a.id.PacketID}, errNotHeld)
 				continue
 			}
+
+			if !repeat {
+				sg.noteBinding(at, binding)
+			}
 			changes = fsm.AppendBind(changes, a.id, c.epoch.Load(), sg.ID, w.part.ID, a.offset)
 			wait.bound = append(wait.bound, a.id.PacketID)
-			wait.offsets = append(wait.offsets, kernel.RecordID{Partition: a.partition, Offset: a.offset})
+			wait.offsets = append(wait.offsets, at)
 		case fsm.OpAccept:
 			changes = s.settleBound(c, a, changes, &wait, now)
 		default:
@@ -165,6 +175,14 @@ func (s *shard) handleQoS2(c *Consumer, acts []qos2Request, now int64) {
 	if len(wait.bound)+len(wait.taken) > 0 {
 		s.waits = append(s.waits, wait)
 	}
+}
+
+// noteBinding records a bind until it is applied or has failed.
+func (sg *shareGroup) noteBinding(at kernel.RecordID, b qos2Binding) {
+	if sg.binding == nil {
+		sg.binding = make(map[kernel.RecordID]qos2Binding)
+	}
+	sg.binding[at] = b
 }
 
 // handleQoS2Deleted processes requests for a deleted group, whose deliveries count as
@@ -239,6 +257,7 @@ func (s *shard) closeSessionHolder(sg *shareGroup, session string) {
 // reacquireBound gives bound records to their holders at the start of a term.
 func (s *shard) reacquireBound(sg *shareGroup) {
 	sg.sessionHolders = nil
+	sg.binding = nil
 	for _, p := range sortedIDs(sg.bound) {
 		s.reacquire(sg, s.sessionHolder(sg, sg.bound[p].session), p)
 	}
@@ -269,6 +288,7 @@ func (s *shard) onQoS2Event(sg *shareGroup, e *event) {
 			sg.bound = make(map[kernel.RecordID]qos2Binding)
 		}
 		sg.bound[at] = qos2Binding{e.Session, e.QoS2ID}
+		delete(sg.binding, at)
 	}
 }
 
@@ -335,11 +355,12 @@ func (s *shard) undoBinds(waits []qos2Wait) {
 		w := &waits[i]
 		sg := w.consumer.share
 		id, ok := sg.sessionHolders[w.consumer.session]
-		if sg.gone || sg.group == nil || !ok {
+		if sg.group != w.consumer.group || !ok {
 			continue
 		}
 
 		for _, p := range w.offsets {
+			delete(sg.binding, p)
 			if _, bound := sg.bound[p]; !bound {
 				sg.group.Settle(p.Partition, sharegroup.Ack{ //nolint:errcheck // a stale ack is harmless
 					Consumer: id, First: p.Offset, Last: p.Offset, Outcome: sharegroup.Release,

@@ -199,6 +199,81 @@ func TestRepeatedBindGivesARecordNoSecondPacketID(t *testing.T) {
 	}
 }
 
+// boundQueue is a stepped replica with one record, which a consumer with a session has received.
+type boundQueue struct {
+	*stepped
+	id   ShareGroupID
+	next int // the first entry that is not committed
+	to   *qos2Receiver
+	c    *Consumer
+}
+
+func newBoundQueue(t *testing.T) *boundQueue {
+	q := &boundQueue{stepped: newStepped(t), to: newQoS2Receiver()}
+	part := q.topic(t, 1)[0]
+	spec := ShareGroupSpec{Address: kernel.ShareGroupAddress{Tenant: "/"}, Topic: topicN(1), FromStart: true}
+	q.id = ShareGroupID(q.command(t, fsm.CreateShareGroupCommand(spec, 1)).IDs[0])
+	must(t, q.Append(q.Targets(part), numbered(0), nil, 0))
+	q.next = len(q.log.entries) - 1
+	q.commitAll()
+
+	q.c = join(t, q.Replica, q.id, kernel.ConsumerOptions{Session: "c"}, q.to)
+	q.c.Credit(1)
+	q.commitAll()
+	q.to.sink.wait(t, 1)
+	return q
+}
+
+func (q *boundQueue) commitAll() {
+	q.step()
+	for q.prop.settleTimeout(); q.next < len(q.log.entries); q.next++ {
+		q.commit(q.next, q.log.term)
+		q.prop.settleTimeout()
+	}
+}
+
+func TestBindThatIsRepeatedBeforeItsCommitSucceeds(t *testing.T) {
+	q := newBoundQueue(t)
+	q.c.BindQoS2(pid(1), 0, 0)
+	q.step()
+	q.c.Suspend()
+
+	to := newQoS2Receiver()
+	c, err := q.c.Resume(kernel.ConsumerOptions{Session: "c"}, []kernel.RecordID{{}}, to)
+	must(t, err)
+	c.BindQoS2(pid(1), 0, 0)
+	q.commitAll()
+
+	to.waitCallbacks(t, 1, 0)
+	if len(to.errs) > 0 {
+		t.Errorf("errors of the repeated bind: got %v, want none", to.errs)
+	}
+	if got := q.QoS2Deliveries(c.session); len(got) != 1 || got[0].QoS2ID != pid(1) {
+		t.Errorf("deliveries of the session: got %+v, want only %+v", got, pid(1))
+	}
+	if got := q.shareGroup(q.id).binding; len(got) > 0 {
+		t.Errorf("binds in flight after their commit: got %v, want none", got)
+	}
+}
+
+func TestAcceptFromAnEarlierTermIsNotConfirmed(t *testing.T) {
+	q := newBoundQueue(t)
+	q.c.BindQoS2(pid(1), 0, 0)
+	q.commitAll()
+
+	q.onUnlead()
+	q.step()
+	q.log.term = 2
+	q.onLead(2)
+	q.step()
+	q.c.AcceptQoS2(pid(1), 0, 0)
+	q.commitAll()
+
+	if settled := q.shareGroup(q.id).window(0).Settled(0); len(q.to.taken) > 0 && !settled {
+		t.Errorf("confirmed accepts: got %v, want none, because the record is not settled", q.to.taken)
+	}
+}
+
 // orphans counts the abandoned QoS 2 deliveries that are not yet rejected.
 func (rep *Replica) orphans() (n int) {
 	for _, name := range rep.fsm.Sessions() {

@@ -556,6 +556,7 @@ func (s *shard) dropShare(sg *shareGroup) {
 	sg.notifyDeadLettersDone()
 	sg.sessionHolders = nil
 	sg.bound = nil
+	sg.binding = nil
 	sg.abandoned = nil
 	l := &sg.topic.state
 	l.shares = removeShare(l.shares, sg)
@@ -717,7 +718,7 @@ func (s *shard) join(sg *shareGroup, conn kernel.ConnectionID, opt kernel.Consum
 
 // addConsumer connects a receiver to a consumer that the share group has.
 func (s *shard) addConsumer(sg *shareGroup, id sharegroup.ConsumerID, opt kernel.ConsumerOptions, to kernel.Receiver) *Consumer {
-	c := &Consumer{share: sg, shard: s, id: id, to: to, auto: opt.AutoSettle, pull: opt.Pull, fetches: opt.Fetches, tag: opt.Tag, priority: opt.Priority}
+	c := &Consumer{share: sg, shard: s, group: sg.group, id: id, to: to, auto: opt.AutoSettle, pull: opt.Pull, fetches: opt.Fetches, tag: opt.Tag, priority: opt.Priority}
 	if opt.Session != "" {
 		c.session = kernel.SessionName(sg.Address().Tenant, opt.Session)
 	}

@@ -44,6 +44,7 @@ type shareGroup struct {
 	stale          map[sharegroup.ConsumerID]staleDeliveries // deliveries from before a rewind
 	parked         []*acquisition
 	bound          map[kernel.RecordID]qos2Binding        // records of QoS 2 deliveries
+	binding        map[kernel.RecordID]qos2Binding        // binds of this term that are not yet applied
 	abandoned      map[kernel.RecordID]*abandonedDelivery // bound to ended sessions
 	sessionHolders map[string]sharegroup.ConsumerID       // by session; "" holds abandoned records
 	prefetchers    []*Consumer                            // consumers with a shared prefetch
