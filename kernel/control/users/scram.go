@@ -59,7 +59,10 @@ func (s *Scram) Step(ctx context.Context, msg []byte) (answer []byte, done bool,
 	}
 
 	var ok bool
-	canceled := s.m.logins.verifier.CheckProof(ctx, s.remote, func() { answer, ok, err = s.exchange.Final(msg) })
+	canceled := s.m.logins.verifier.CheckProof(ctx, s.remote, func() bool {
+		answer, ok, err = s.exchange.Final(msg)
+		return ok
+	})
 	switch {
 	case canceled != nil:
 		attempt.Cancel()

@@ -55,3 +55,48 @@ func TestOnePartyGetsAllSlotsAndDelaysOthersByOneTurn(t *testing.T) {
 		}
 	})
 }
+
+func TestFleetAtOneAddressGetsHalfOfTheTurnsBesideManyThatFail(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const guessers, devices, fleet, newcomer = 1000, 300, -1, -2
+		turns := NewTurns[int](0)
+		served := make(chan int)
+		ask := func(party int) {
+			go func() {
+				if turns.Acquire(t.Context(), party) == nil {
+					served <- party
+				}
+			}()
+			synctest.Wait()
+		}
+
+		for party := range guessers {
+			ask(party)
+		}
+		for range devices {
+			ask(fleet)
+		}
+		ask(newcomer)
+
+		lastTurn := map[int]int{}
+		for turn := range guessers + 2*devices {
+			turns.Release()
+			party := <-served
+			lastTurn[party] = turn
+			switch party {
+			case fleet:
+				turns.Reward(fleet)
+			case newcomer:
+			default:
+				ask(party)
+			}
+		}
+
+		if turns.queues[fleet] != nil || turns.extra.Len() != 0 {
+			t.Errorf("after one round and two turns per device: got %d extra turns and the queue %v, want none", turns.extra.Len(), turns.queues[fleet])
+		}
+		if got, want := lastTurn[newcomer], guessers+2; got != want {
+			t.Errorf("turn of a client that came after the fleet: got %d, want %d", got, want)
+		}
+	})
+}

@@ -95,15 +95,21 @@ func (v *Verifier) Check(ctx context.Context, u *kernel.User, password string, r
 	if byKey := v.checkKey(u, password); verdict == Unchecked {
 		verdict = byKey
 	}
+	if verdict == Right {
+		v.scramSlots.Reward(from)
+	}
 	v.scramSlots.Release()
 
-	if verdict != Right {
-		if err := v.bcryptSlots.Acquire(ctx, from); err != nil {
-			return verdict, lastTurn, err
-		}
-		defer v.bcryptSlots.Release()
-		lastTurn = time.Now()
+	if verdict == Right {
+		v.remember(id, given)
+		return Right, lastTurn, nil
 	}
+
+	if err := v.bcryptSlots.Acquire(ctx, from); err != nil {
+		return verdict, lastTurn, err
+	}
+	defer v.bcryptSlots.Release()
+	lastTurn = time.Now()
 
 	if verdict == Unchecked {
 		verdict = v.recall(id, given) // another login may have verified it meanwhile
@@ -115,19 +121,25 @@ func (v *Verifier) Check(ctx context.Context, u *kernel.User, password string, r
 		return Wrong, lastTurn, nil
 	}
 
+	// The other logins from this address may still wait for the first kind of slot.
+	v.scramSlots.Reward(from)
+	v.bcryptSlots.Reward(from)
 	v.remember(id, given)
 	return Right, lastTurn, nil
 }
 
 // CheckProof calls check, which verifies the SCRAM proof of a client at remote, when that address has its
 // turn. It returns ctx's error if ctx ends before.
-func (v *Verifier) CheckProof(ctx context.Context, remote net.Addr, check func()) error {
-	if err := v.scramSlots.Acquire(ctx, ClientAddr(remote)); err != nil {
+func (v *Verifier) CheckProof(ctx context.Context, remote net.Addr, check func() (valid bool)) error {
+	from := ClientAddr(remote)
+	if err := v.scramSlots.Acquire(ctx, from); err != nil {
 		return err
 	}
 	defer v.scramSlots.Release()
 
-	check()
+	if check() {
+		v.scramSlots.Reward(from)
+	}
 	return nil
 }
 

@@ -273,7 +273,11 @@ func (b *Backend) sendLogin(ctx context.Context, r request, from netip.Addr) (an
 	}
 	defer b.logins.Release()
 
-	return b.send(ctx, r)
+	a, err := b.send(ctx, r)
+	if err == nil && a.allowed {
+		b.logins.Reward(from)
+	}
+	return a, err
 }
 
 // awaitTurn waits for a slot as long as the service responds to others. It gives up once it has waited for
