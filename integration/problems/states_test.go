@@ -118,6 +118,26 @@ var refusedStates = []sickState{
 	{name: "a Kafka password is wrong", kind: "refusals", severity: "warning", text: "Logins are denied", cause: func(p patient) {
 		p.refused("pub -p kafka jobs x --user stranger --password wrong")
 	}},
+	{name: "an HTTP password is wrong", kind: "refusals", severity: "warning", text: "stranger", cause: func(p patient) {
+		_, _ = p.API().As("stranger", "wrong").Try(http.MethodGet, "whoami", nil) // it is refused
+	}},
+	{name: "a declaration over HTTP differs", kind: "refusals", severity: "warning", text: "x-max-length", cause: func(p patient) {
+		p.run("queue declare jobs")
+		_, _ = p.API().Try(http.MethodPut, "queues/%2F/jobs", object{"durable": true, "arguments": object{"x-max-length": 1}}) // it is refused
+	}},
+	{name: "a Kafka topic has an invalid config", kind: "refusals", severity: "warning", text: "retention.ms", cause: func(p patient) {
+		client, err := kgo.NewClient(kgo.SeedBrokers(p.Kafka))
+		harness.Must(p.t, err)
+		defer client.Close()
+		_, _ = kadm.NewClient(client).CreateTopic(p.t.Context(), 1, 1, map[string]*string{"retention.ms": new("soon")}, "orders") // it is refused
+	}},
+	{name: "a rate delays a publish for long", kind: "refusals", severity: "warning", text: "quota", cure: commands("quota clear --tenant / max-byte-rate"), cause: func(p patient) {
+		p.run("queue declare jobs", "quota set --tenant / max-byte-rate=1000")
+		ch := p.channel()
+		for range 2 {
+			harness.Must(p.t, ch.Publish("", "jobs", false, false, amqp.Publishing{Body: make([]byte, 60_000)}))
+		}
+	}},
 	{name: "a publish is denied", kind: "refusals", severity: "warning", text: "Publishes are denied", cause: func(p patient) {
 		p.run(appUser, "permission set app .* ^$ .*", "queue declare jobs")
 		p.refused("pub -p amqp jobs x --user app --password secret")

@@ -215,7 +215,7 @@ func (b *Broker) startServices() {
 	})
 	b.Quotas = quota.New(quota.Config{
 		Router: router, View: b.View, Controller: b.Controller, Host: b.Host, Topology: b.Topology, Users: b.Manager, Retained: b.Retained,
-		OffsetBytes: b.ConsumerGroups.Bytes, Count: b.countUsage, Logger: b.log,
+		OffsetBytes: b.ConsumerGroups.Bytes, Count: b.countUsage, Refusals: cfg.Refusals, Logger: b.log,
 	})
 	b.Publish = publish.New(publish.Config{
 		View: b.View, Controller: b.Controller, Groups: b.Groups, Host: b.Host, Topology: b.Topology, Transient: b.Transient, Alarms: n.Alarms,

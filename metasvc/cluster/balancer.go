@@ -15,6 +15,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
 	"github.com/trivium-mq/trivium/metasvc/placement"
+	"github.com/trivium-mq/trivium/storage/background"
 	"github.com/trivium-mq/trivium/storage/raftgroup/beat"
 )
 
@@ -105,6 +106,12 @@ func (s *slowDisks) endRun(nodes int, now time.Time) {
 	}
 }
 
+// balanceTask expires, because another node may take over the work.
+var balanceTask = background.Task{
+	Name: "balance", Title: "The cluster cannot be balanced", Patience: 3 * changeTime, Expiry: changeTime + 2*changePause,
+	Advice: "See `trivium cluster status`, and check the network and the disks of the nodes.",
+}
+
 // run runs until Close.
 func (b *balancer) run() {
 	mgr := b.mgr
@@ -124,7 +131,9 @@ func (b *balancer) run() {
 			continue
 		}
 
-		if err := b.round(); err != nil && mgr.ctx.Err() == nil && b.logged.due(err) {
+		err := b.round()
+		mgr.cfg.Tasks.Reporter(mgr.ctx, background.Object{}).Report(balanceTask, err)
+		if err != nil && mgr.ctx.Err() == nil && b.logged.due(err) {
 			mgr.log.Warn().Err(err).Msg("failed to balance the cluster; retrying")
 		}
 	}

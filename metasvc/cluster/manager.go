@@ -19,6 +19,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc"
 	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
 	"github.com/trivium-mq/trivium/metasvc/placement"
+	"github.com/trivium-mq/trivium/storage/background"
 	"github.com/trivium-mq/trivium/storage/raftgroup"
 	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
 )
@@ -122,6 +123,7 @@ func newNode(cfg Config) (*Manager, error) {
 			return nil, err
 		}
 		n.keys.log = n.log
+		n.keys.tasks = cfg.Tasks.Reporter(context.Background(), background.File(cfg.TLS.Cert))
 	}
 
 	if n.peerCache, err = openPeerCache(cfg.FS, cfg.Dir, cfg.Identity.Cluster); err != nil {

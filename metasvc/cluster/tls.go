@@ -17,6 +17,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/trivium-mq/trivium/storage/background"
 	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
 )
 
@@ -38,6 +39,12 @@ func CertificateName(node string) string { return "trivium-node-" + node }
 // reloadInterval is how long loaded TLS files are cached.
 const reloadInterval = 10 * time.Second
 
+// reloadTask has patience, because the files of a new certificate are replaced one by one.
+var reloadTask = background.Task{
+	Name: "reload", Title: "The cluster's TLS files cannot be loaded", Patience: reloadInterval,
+	Advice: "Correct the files. The node uses their previous content until then, and cannot start with these.",
+}
+
 // keys holds the loaded TLS files.
 type keys struct {
 	files TLS
@@ -55,6 +62,7 @@ type keys struct {
 	lastError   time.Time // when a reload failure was last logged
 	lastWarning time.Time // when the expiry warning was last logged
 	log         zerolog.Logger
+	tasks       *background.Reporter // may be nil
 }
 
 // openKeys loads the files and checks that they belong to this node.
@@ -101,7 +109,9 @@ func (k *keys) current() (*tls.Certificate, *x509.CertPool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if time.Since(k.read) > reloadInterval {
-		if err := k.load(); err == nil {
+		err := k.load()
+		k.tasks.Report(reloadTask, err)
+		if err == nil {
 			k.lastError = time.Time{}
 		} else if time.Since(k.lastError) > logInterval {
 			k.lastError = time.Now()

@@ -78,6 +78,7 @@ func (c *call) checkCredentials(credentials auth.Credentials) (users.Account, er
 		return u, err
 	}
 	c.s.refused.Add(1)
+	c.recordRefusedLogin(credentials.User, err)
 	if kernel.CodeOf(err) == kernel.CodeLimit {
 		return users.Account{}, errTooManyLogins
 	}

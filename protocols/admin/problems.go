@@ -97,12 +97,32 @@ func (c *call) canSeeObjectOf(p *problem.Problem) (visible bool) {
 }
 
 // recordRefusal records the error of a request for the list of problems, which adapters do by their client events.
+// Only the first call for a request counts.
 func (c *call) recordRefusal(operation kernel.RefusedOperation, vhost string, err error) {
 	e, ok := errors.AsType[*kernel.Error](err)
-	if !ok || !c.s.broker.HasTenant(vhost) {
+	if !ok || c.refusalRecorded || !c.s.broker.HasTenant(vhost) {
 		return
 	}
+
+	c.refusalRecorded = true
 	c.s.broker.ClientEvents().Refusals.Add(kernel.Refusal{
 		Operation: operation, Reason: kernel.RefusalReasonOf(err), Tenant: vhost, User: c.user.Name, Object: e.Name, Text: err.Error(),
 	})
+}
+
+// recordRefusedChange records the error of a user's request to change an object of a tenant, such as a declaration.
+func (c *call) recordRefusedChange(err error) {
+	changesObject := !c.isRead() && c.user.Name != "" && len(c.args) > 1
+	if changesObject && kernel.CodeOf(err) != kernel.CodeNotFound {
+		c.recordRefusal(kernel.RefusedRequest, c.args[0], err)
+	}
+}
+
+// recordRefusedLogin records a login whose credentials were refused, unless its client has left.
+func (c *call) recordRefusedLogin(user string, err error) {
+	if c.r.Context().Err() == nil {
+		c.s.broker.ClientEvents().Refusals.Add(kernel.Refusal{
+			Operation: kernel.RefusedLogin, Reason: kernel.RefusalReasonOf(err), User: user, Text: "HTTP API: " + err.Error(),
+		})
+	}
 }

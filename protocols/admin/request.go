@@ -26,6 +26,8 @@ type call struct {
 	memory  reservation
 	largest *atomic.Int64 // the most memory that a response of this route has needed
 
+	refusalRecorded bool // see recordRefusal
+
 	placements map[kernel.Location]placementInfo // cache of placement
 }
 

@@ -180,6 +180,7 @@ func (s *Server) handle(fn handler) http.HandlerFunc {
 		}
 		if err != nil {
 			c.memory.release()
+			c.recordRefusedChange(err)
 			c.refuse(err)
 		}
 	}

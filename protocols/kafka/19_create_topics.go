@@ -103,6 +103,7 @@ func (c *conn) create(q *kmsg.CreateTopicsRequestTopic, validate, twice bool) (t
 
 	config, err := kernel.TopicConfig(nil).With(changes)
 	if err != nil {
+		c.recordRefusedDeclaration(err)
 		return nil, kerr.InvalidConfig.Code, err.Error()
 	}
 
@@ -117,6 +118,7 @@ func (c *conn) create(q *kmsg.CreateTopicsRequestTopic, validate, twice bool) (t
 	}
 
 	t, err = c.client.admin.CreateTopic(c.ctx, spec)
+	c.recordRefusedDeclaration(err)
 	switch {
 	case err == nil:
 		return t, 0, ""

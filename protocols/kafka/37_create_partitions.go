@@ -61,6 +61,7 @@ func (c *conn) createPartitions(q *kmsg.CreatePartitionsRequestTopic, validate b
 	}
 
 	err := c.client.admin.AddPartitions(t.Name, q.Count, validate)
+	c.recordRefusedDeclaration(err)
 	if err != nil && kernel.CodeOf(err) == kernel.CodeInvalid {
 		return kerr.InvalidPartitions.Code, message(err)
 	}

@@ -70,3 +70,11 @@ func recordDenials(c *broker.Conn) {
 		c.Broker().ClientEvents().AddWithCause(who, info.Remote, kind, err.Error(), err)
 	})
 }
+
+// recordRefusedDeclaration records the failure, if there is one, to create a topic or partitions. Clients
+// create a topic to make sure that it exists, and recordDenials has the denials.
+func (c *conn) recordRefusedDeclaration(err error) {
+	if code := kernel.CodeOf(err); err != nil && code != kernel.CodeExists && code != kernel.CodeAccessRefused {
+		c.recordError(clientevent.RequestRefused, err)
+	}
+}

@@ -69,5 +69,6 @@ func (c *conn) createTopic(k string) (*kernel.Topic, int16) {
 		return nil, kerr.InvalidTopicException.Code
 	}
 	t, err := c.client.topics.AutoCreateTopic(c.ctx, name)
+	c.recordRefusedDeclaration(err)
 	return t, topicCode(err)
 }

@@ -52,8 +52,10 @@ type Config struct {
 	OffsetBytes func(tenant string) int64
 	// Count returns this node's part of a subject's connections, channels, sessions and
 	// subscriptions, by quota name. It is first called after Start.
-	Count  func(Subject) map[string]int64
-	Logger zerolog.Logger
+	Count func(Subject) map[string]int64
+	// Refusals gets the publishes that a rate delays for long. It may be nil.
+	Refusals *kernel.Refusals
+	Logger   zerolog.Logger
 }
 
 // Service is a node's access to quotas. It is safe for concurrent use, and is a

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota/quotapb"
 	"github.com/trivium-mq/trivium/kernel/rules/account"
@@ -44,6 +45,7 @@ type throttleState struct {
 
 	// These describe the publish that is waiting, if one is.
 	waiting   bool
+	since     time.Time
 	cost      [units]float64
 	passed    int // stages that have let it proceed
 	hasTicket bool
@@ -180,10 +182,7 @@ func (t *Throttle) delay(cost [units]float64) time.Duration {
 
 		if l.hasTicket {
 			if wait := st.bucket.poll(l.ticket, cost[st.unit], now); wait > 0 {
-				if !l.waiting {
-					l.counters.delayed.Add(1)
-				}
-				l.waiting = true
+				t.noteWait(now)
 				return min(max(wait, minPause), maxPause)
 			}
 		}
@@ -194,6 +193,24 @@ func (t *Throttle) delay(cost [units]float64) time.Duration {
 	l.passed = 0
 	l.waiting = false
 	return 0
+}
+
+// noteWait counts a publish that begins to wait, and records one that has waited for kernel.LongWait.
+func (t *Throttle) noteWait(now time.Time) {
+	l := t.limits
+	if !l.waiting {
+		l.counters.delayed.Add(1)
+		l.waiting = true
+		l.since = now
+	}
+	if now.Sub(l.since) < kernel.LongWait {
+		return
+	}
+
+	t.s.cfg.Refusals.Add(kernel.Refusal{
+		Operation: kernel.RefusedPublish, Reason: kernel.RefusalWaiting, Tenant: l.subject.Tenant, User: l.subject.User,
+		Text: "a quota limits the rate of publishes",
+	})
 }
 
 // Wait waits until the publishes of one request may proceed, and counts them. It reports false if stop

@@ -39,7 +39,10 @@ func newIndexer(ctx context.Context, s *Service, l *leader.Leader) *indexer {
 	}
 }
 
-var loadTask = leader.RetriedTask("retained", "Retained messages cannot be loaded")
+var (
+	loadTask  = leader.RetriedTask("retained", "Retained messages cannot be loaded")
+	sweepTask = leader.RetriedTask("retained", "Expired retained messages cannot be deleted")
+)
 
 // run loads the indexes and then sweeps until the term ends.
 func (ix *indexer) run() {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	pb "github.com/trivium-mq/trivium/kernel/protocolstate/kafka/consumergroup/consumergrouppb"
+	"github.com/trivium-mq/trivium/storage/background"
 )
 
 const (
@@ -36,6 +37,12 @@ func (st *state) activity(t *pb.Tenant, group string) kernel.KV {
 	return kernel.KV{Key: groupPrefix(activityPrefix, t, group), Value: binary.AppendVarint(nil, st.service.cfg.Now().UnixMilli())}
 }
 
+// expiryTask is failing after two checks in a row have failed.
+var expiryTask = background.Task{
+	Name: "cleanup", Title: "Expired consumer group offsets cannot be deleted", Patience: background.Retried,
+	Advice: "Check the disk and the log of the node that leads the data group.",
+}
+
 // run does the background work of a term. The first check for expired offsets comes after an
 // interval, so that members have found the new coordinator.
 func (st *state) run() {
@@ -47,7 +54,9 @@ func (st *state) run() {
 		case <-st.sizes.due:
 			st.measure()
 		case <-expiry.C:
-			if err := st.expire(); err != nil && st.ctx.Err() == nil {
+			err := st.expire()
+			st.leader.Tasks().Report(expiryTask, err)
+			if err != nil && st.ctx.Err() == nil {
 				st.service.cfg.Logger.Warn().Err(err).Msg("failed to delete expired consumer group offsets; they stay until the next check")
 			}
 		case <-st.ctx.Done():

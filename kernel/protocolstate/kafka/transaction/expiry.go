@@ -31,6 +31,7 @@ func (c *coordinator) run() {
 		if !kernel.Sleep(ctx, tickInterval) {
 			return
 		}
+		c.leader.Tasks().Report(loadTask, err)
 		c.s.abortLog.Error().Err(err).Uint32("data_group", c.leader.Location().Group).
 			Msg("failed to read the transactional IDs; transactional producers wait")
 	}
@@ -65,6 +66,7 @@ func (c *coordinator) visit(ctx context.Context, keys []key, fn func(e *entry, r
 	}
 
 	if err := writes.Wait(); err != nil && ctx.Err() == nil && c.leader.Store().HasLease() {
+		c.leader.Tasks().Report(updateTask, err)
 		c.s.abortLog.Warn().Err(err).Msg("failed to update a transactional ID; its timeout or expiry is delayed")
 	}
 }

@@ -49,6 +49,7 @@ func (s *Service) endHanging(l *leader.Leader) {
 
 		cancel()
 		if err != nil && l.Context().Err() == nil {
+			l.TenantTasks(tenant).Report(endTask, err)
 			s.abortLog.Warn().Err(err).Str("tenant", tenant).Msg("failed to check unfinished transactions with their coordinator; trying again later")
 		}
 	}

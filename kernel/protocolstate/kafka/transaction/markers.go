@@ -78,6 +78,7 @@ func (c *coordinator) deliverMarkers(k key, loc kernel.Location, req *datagroupp
 		if err == nil || errors.Is(err, rpc.ErrMoved) || !retry.Wait(ctx) {
 			return err
 		}
+		c.leader.TenantTasks(k.tenant.name).Report(endTask, err)
 		c.s.abortLog.Warn().Err(err).Str("tenant", k.tenant.name).Str("transactional_id", k.id).Uint32("data_group", loc.Group).
 			Msg("failed to end a transaction in a data group; its consumers and its producer wait")
 	}

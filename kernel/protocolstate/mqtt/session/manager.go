@@ -102,6 +102,7 @@ func (m *manager) run() {
 var (
 	readTask   = leader.RetriedTask("sessions", "MQTT sessions cannot be read")
 	updateTask = leader.RetriedTask("sessions", "MQTT sessions cannot be updated")
+	outboxTask = leader.RetriedTask("sessions", "Wills or presence events cannot be published")
 )
 
 // retry calls fn until it succeeds, and returns false if the term ends first.

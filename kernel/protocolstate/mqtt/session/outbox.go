@@ -115,6 +115,9 @@ func (r *record) flush() error {
 			continue
 		}
 		r.Failures++
+		if kernel.CodeOf(err) != kernel.CodeLimit { // a limit does what it was set to do
+			r.m.leader.TenantTasks(r.tenant).Report(outboxTask, err)
+		}
 		if r.Failures == 1 && r.m.ctx.Err() == nil {
 			r.m.limitLog.Warn().Err(err).Str("session", r.clientID).Bytes("topic", msg.Topic).Msg("failed to publish a will or presence event; will retry")
 		}
