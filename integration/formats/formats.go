@@ -28,7 +28,7 @@ import (
 )
 
 // Advice ends the message of a test that finds a changed format.
-const Advice = `see "Changing a format" in CONTRIBUTING.md, or run "make formats" if the version is not released`
+const Advice = `see docs/internals/changing-a-format.md, or run "make formats" if the version is not released`
 
 // Writing reports whether the tests are to write the files of version.Latest.
 func Writing() bool { return os.Getenv("WRITE_FORMATS") != "" }
