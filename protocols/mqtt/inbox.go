@@ -9,6 +9,29 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 )
 
+// The subscriptions of a persistent session that are not shared have one consumer in the kernel, so that their
+// messages arrive in publish order. This file decides how much credit that consumer gets, and what becomes of a
+// delivery whose subscription changes while it is on its way.
+//
+// Credit is normally the free part of the connection's window, the QoS 1 and 2 messages that the client allows
+// in flight. A QoS 0 message needs no place in the window, but may follow one that waits for a place. Once that is
+// likely, the connection therefore reads ahead, and keeps the QoS 1 and 2 messages in its queue.
+//
+// A delivery takes one of these ways:
+//
+//	delivered  Its subscriber sends or queues it.
+//	deferred   A SUBSCRIBE is in progress. It waits for the SUBACK, and then takes another way.
+//	withheld   The user may no longer read its subscription. The connection holds it without sending it.
+//	canceled   The connection has ended, or the withheld subscription is made again. The kernel delivers it again.
+//	rejected   Its subscription was removed, or too many are withheld. The kernel counts it as discarded.
+//
+// These invariants hold:
+//
+//   - inbox.credit is what the consumer was granted, less the deliveries that have arrived. Only setCredit
+//     grants and revokes it.
+//   - window.durableBytes includes the deferred deliveries.
+//   - A delivery with datagroup.NoOffset is in no log, so the connection itself counts it if it is not sent.
+
 // lookAhead and lookAheadBytes limit the deliveries that a connection takes from its inbox beyond
 // the window, so that the QoS 0 messages among them need not wait for an acknowledgement.
 const (
@@ -29,15 +52,20 @@ type inbox struct {
 	conn        *conn
 	consumer    consumer
 	subscribers []*subscriber // by ascending number
-	credit      int           // granted, not delivered
-	reserved    int           // see subscriber.reserved
-	throttled   bool
-	hasQoS0     bool   // it has delivered a QoS 0 message
-	watching    bool   // a timer checks for a stall
-	stalledAt   uint64 // window.count at the last stall
+
+	credit    int  // granted, not delivered
+	reserved  int  // see subscriber.reserved
+	throttled bool // Admit has refused a batch, and the sender has not had room since
+
+	// These decide about reading ahead.
+	hasQoS0   bool   // it has delivered a QoS 0 message
+	watching  bool   // a timer checks for a stall
+	stalledAt uint64 // window.count at the last stall
+
 	// deferred holds the deliveries that arrived during a SUBSCRIBE, which may be adding or
 	// replacing their subscriptions.
 	deferred []kernel.Delivery
+
 	// withheld holds the deliveries of subscriptions that are no longer permitted. They are neither
 	// sent nor settled, so that the client gets them once the permission is restored.
 	withheld []kernel.RecordID
@@ -54,18 +82,22 @@ func (c *conn) joinInbox() error {
 	if c.out.inbox != nil {
 		return nil
 	}
+
 	in := &inbox{conn: c}
-	m, err := c.session.filters.JoinInbox(c.ctx, in)
-	if m == nil {
+	joined, err := c.session.filters.JoinInbox(c.ctx, in)
+	if joined == nil {
 		return err
 	}
+
 	c.out.mu.Lock()
 	defer c.out.mu.Unlock()
-	in.consumer = m
+
+	in.consumer = joined
 	c.out.inbox = in
 	return nil
 }
 
+// search returns the index that the subscriber with a number has or would get.
 func (in *inbox) search(number int32) (int, bool) {
 	return slices.BinarySearchFunc(in.subscribers, number, func(s *subscriber, n int32) int { return cmp.Compare(s.number, n) })
 }
@@ -115,12 +147,14 @@ func (in *inbox) Deliver(batch []kernel.Delivery) {
 	s.memory.reserved -= in.reserved // the batch replaces the reservation
 	in.reserved = 0
 	in.credit -= len(batch)
+
 	wasOpen := s.win.open()
 	for i := range batch {
 		s.win.observe(batch[i].Record.Size)
 		in.deliver(&batch[i], now)
 	}
 
+	// The batch may have used places in the window for which other subscriptions have credit.
 	if wasOpen && !s.closed {
 		for _, r := range s.win.recallIfFull() {
 			r.to.Credit(r.n)
@@ -129,25 +163,35 @@ func (in *inbox) Deliver(batch []kernel.Delivery) {
 	in.adjustCredit()
 }
 
+// deliver sends one delivery on its way.
 func (in *inbox) deliver(d *kernel.Delivery, now int64) {
 	s := &in.conn.out
-	switch sub := in.find(d.Partition); {
+	sub := in.find(d.Partition)
+	unknown := sub == nil // removed, or being added
+	denied := sub != nil && sub.gone
+
+	switch {
 	case s.closed:
 		in.cancel(d.Partition, d.Offset)
-	case s.win.subscribing && (sub == nil || !sub.gone):
-		later := *d
-		later.Record = d.Record.Clone()
-		in.deferred = append(in.deferred, later)
-		s.win.durableBytes += d.Record.Size
-	case (sub == nil || sub.gone) && d.Offset == datagroup.NoOffset: // the inbox can neither keep nor count it
-		s.discard(kernel.DiscardRejected, "")
-	case sub != nil && sub.gone && len(in.withheld) < maxWithheld:
-		in.withheld = append(in.withheld, kernel.RecordID{Partition: d.Partition, Offset: d.Offset})
-	case sub == nil || sub.gone: // removed, or no longer permitted
-		in.consumer.Settle(kernel.Reject, d.Partition, d.Offset, d.Offset)
-	default:
+	case s.win.subscribing && !denied:
+		in.postpone(d)
+	case !unknown && !denied:
 		s.deliver(sub, d, now)
+	case d.Offset == datagroup.NoOffset:
+		s.discard(kernel.DiscardRejected, "")
+	case denied && len(in.withheld) < maxWithheld:
+		in.withheld = append(in.withheld, kernel.RecordID{Partition: d.Partition, Offset: d.Offset})
+	default:
+		in.consumer.Settle(kernel.Reject, d.Partition, d.Offset, d.Offset)
 	}
+}
+
+// postpone adds a copy of a delivery to deferred, because its record is valid only during Deliver.
+func (in *inbox) postpone(d *kernel.Delivery) {
+	later := *d
+	later.Record = d.Record.Clone()
+	in.deferred = append(in.deferred, later)
+	in.conn.out.win.durableBytes += d.Record.Size
 }
 
 // deliverDeferred handles the deliveries that arrived during a SUBSCRIBE. in may be nil.
@@ -155,6 +199,7 @@ func (in *inbox) deliverDeferred() {
 	if in == nil {
 		return
 	}
+
 	now := kernel.Millis()
 	deferred := in.deferred
 	in.deferred = nil
@@ -169,7 +214,8 @@ func (in *inbox) cancel(partition int32, offset int64) {
 	if offset == datagroup.NoOffset { // the inbox does not have it
 		in.conn.out.discard(kernel.DiscardDeleted, "")
 	}
-	in.setCredit(0)
+
+	in.setCredit(0) // or the kernel would deliver it again at once
 	in.consumer.Settle(kernel.Cancel, partition, offset, offset)
 }
 
@@ -194,6 +240,7 @@ func (s *sender) returnUnsent() {
 	in.deliverDeferred()
 }
 
+// setCredit grants or revokes the difference to n.
 func (in *inbox) setCredit(n int) {
 	if n != in.credit {
 		in.consumer.Credit(n - in.credit)
@@ -211,24 +258,33 @@ func (in *inbox) adjustCredit() {
 	s := &in.conn.out
 	w := &s.win
 	congested := s.backlog() >= s.capped(lowMark)
-	switch bySize := w.creditBySize(); {
-	case s.closed || (congested && s.total.Over()):
+	mustStop := s.closed || (congested && s.total.Over())
+	mustWait := congested || in.throttled || w.subscribing || w.resending()
+	bySize := w.creditBySize()
+
+	switch {
+	case mustStop:
 		in.setCredit(min(in.credit, 0))
 	case in.credit > 2*bySize:
 		in.setCredit(bySize)
-	case congested || in.throttled || w.subscribing || w.resending():
-	default:
+	case !mustWait:
 		in.watchStall()
-		if target := min(in.room(), bySize); target > 0 && 2*in.credit <= target {
-			in.setCredit(target)
-		}
+		in.topUp(min(in.room(), bySize))
+	}
+}
+
+// topUp raises the credit to target once half of that is used, so that one grant covers many deliveries.
+func (in *inbox) topUp(target int) {
+	if target > 0 && 2*in.credit <= target {
+		in.setCredit(target)
 	}
 }
 
 // readsAhead reports whether the connection may take more than the window has room for.
 func (in *inbox) readsAhead() bool {
 	w := &in.conn.out.win
-	return in.hasQoS0 || (w.exhausted() && in.stalledAt == w.count)
+	stalled := w.exhausted() && in.stalledAt == w.count
+	return in.hasQoS0 || stalled
 }
 
 // watchStall starts the look-ahead after stallTime, unless the window moves meanwhile.
@@ -237,11 +293,13 @@ func (in *inbox) watchStall() {
 	if in.watching || !s.win.exhausted() || in.readsAhead() {
 		return
 	}
+
 	in.watching = true
 	count := s.win.count
 	time.AfterFunc(stallTime, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
+
 		in.watching = false
 		in.stalledAt = count
 		in.adjustCredit()
@@ -253,14 +311,19 @@ func (in *inbox) room() int {
 	s := &in.conn.out
 	w := &s.win
 	n := -w.queuedInbox
-	if in.readsAhead() && !s.total.Over() && w.durableBytes < lookAheadBytes {
+
+	hasMemory := !s.total.Over() && w.durableBytes < lookAheadBytes
+	if in.readsAhead() && hasMemory {
 		n += min(lookAhead, lookAheadBytes/w.sizeHint)
 	}
-	if w.pauses == 0 {
-		n += max(0, w.quota-w.inFlight)
-		if w.queuedInbox == 0 && w.queued.len() > 0 {
-			n = max(n, 1) // other subscriptions must not keep the inbox from the window
-		}
+	if w.pauses != 0 {
+		return n
+	}
+
+	n += max(0, w.quota-w.inFlight)
+	onlyOthersWait := w.queuedInbox == 0 && w.queued.len() > 0
+	if onlyOthersWait {
+		n = max(n, 1) // other subscriptions must not keep the inbox from the window
 	}
 	return n
 }
@@ -270,6 +333,7 @@ func (in *inbox) Admit(records, bytes int) bool {
 	s := &in.conn.out
 	s.mu.Lock()
 	defer s.unlock()
+
 	if s.closed { // Deliver cancels it
 		return true
 	}
@@ -277,6 +341,8 @@ func (in *inbox) Admit(records, bytes int) bool {
 		in.reserved = bytes
 		return true
 	}
+
+	// The kernel gives the credit of a refused batch back, so that is revoked too.
 	in.setCredit(min(0, in.credit-records))
 	in.throttled = true
 	return false
@@ -285,12 +351,13 @@ func (in *inbox) Admit(records, bytes int) bool {
 // Ended implements kernel.Receiver.
 func (in *inbox) Ended(reason error) { in.conn.endSubscription("the subscriptions ended", reason) }
 
-// Lost implements kernel.Holder.
+// Lost implements kernel.Holder. The next leader may deliver these records again, so their unsent copies are dropped.
 func (in *inbox) Lost(records []kernel.RecordID) {
 	lost := recordSet(records)
 	s := &in.conn.out
 	s.mu.Lock()
 	defer s.unlock()
+
 	in.deferred = slices.DeleteFunc(in.deferred, func(d kernel.Delivery) bool {
 		drop := lost[kernel.RecordID{Partition: d.Partition, Offset: d.Offset}]
 		if drop {
@@ -298,6 +365,7 @@ func (in *inbox) Lost(records []kernel.RecordID) {
 		}
 		return drop
 	})
+
 	s.dropUnsent((*subscriber).inInbox, lost)
 	in.adjustCredit()
 }

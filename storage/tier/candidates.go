@@ -10,8 +10,20 @@ import (
 )
 
 // Whether a local segment is due for an upload or an eviction depends on all its runs, and a segment may
-// wait for days. The Manager therefore reads its run table once, and keeps one reason why it is not due. It
-// reads the table again when that reason no longer holds, or the segment has lost runs.
+// wait for days. Reading the run tables of thousands of segments in each step would keep the disk busy. The
+// Manager therefore reads a table once, and keeps one reason why the segment is not due: its obstacle.
+//
+// For a search, a segment is in one of these states:
+//
+//	unexamined  It has no verdict, or one that is out of date. The next step reads its run table.
+//	resting     It has a verdict, and is ignored until verdict.next.
+//	blocked     That time has passed, but its obstacle still holds. It rests again, without I/O.
+//
+// These invariants hold:
+//
+//   - A verdict can only delay a segment. One is returned as due only after its run table was read in the same call.
+//   - A verdict is out of date once its obstacle has ended, the segment has lost runs, or rereadEvery has passed.
+//   - There are at most twice as many verdicts as segments that the search considers, when a step begins.
 
 const (
 	// examineTime is the pause per local segment before one that is not due is considered again. It
@@ -29,7 +41,7 @@ func transient() bool { return false }
 
 // search is the state of the search for uploads or evictions. Only Step uses it.
 type search struct {
-	remote bool // the segments that it considers are
+	remote bool // it considers the segments that have been uploaded, and otherwise the others
 
 	// The verdicts are void once one of these changes.
 	log *log.Log
@@ -46,8 +58,31 @@ type verdict struct {
 	next      time.Time // when it is considered again
 }
 
+// current reports whether the verdict still stands for a segment.
+func (v *verdict) current(st *log.SegmentStat, now time.Time) bool {
+	sameRuns := v.liveBytes == st.LiveBytes
+	recent := now.Sub(v.read) < rereadEvery
+	return sameRuns && recent && v.holds()
+}
+
+// considers reports whether the search is about a segment.
 func (s *search) considers(st log.SegmentStat) bool {
 	return isLocal(st) && st.Runs > 0 && st.Remote == s.remote
+}
+
+// begin drops the verdicts that are void at the start of a step, and returns how many of the segments it considers.
+func (s *search) begin(l *log.Log, segments []log.SegmentStat, low bool) (considered int) {
+	if s.log != l || s.low != low {
+		*s = search{remote: s.remote, log: l, low: low, verdicts: make(map[uint64]*verdict)}
+	}
+
+	for i := range segments {
+		if s.considers(segments[i]) {
+			considered++
+		}
+	}
+	s.forgetOthers(considered)
+	return considered
 }
 
 // forgetOthers drops the verdicts on segments that are no longer considered, once they are as many as the others.
@@ -55,41 +90,38 @@ func (s *search) forgetOthers(considered int) {
 	if len(s.verdicts) <= 2*considered {
 		return
 	}
+
 	for id := range s.verdicts {
-		if st, _ := s.log.Segment(id); !s.considers(st) {
+		st, _ := s.log.Segment(id)
+		if !s.considers(st) {
 			delete(s.verdicts, id)
 		}
 	}
 }
 
 // candidates returns the oldest segments for which examine finds no obstacle, as many as one step handles.
-// examine gets the live runs.
+// examine gets the live runs. low is Replica.LowOnSpace.
 func (m *Manager) candidates(l *log.Log, s *search, low bool, examine func(log.SegmentStat, []segment.Run) obstacle) (list []log.SegmentMeta) {
-	if s.log != l || s.low != low {
-		*s = search{remote: s.remote, log: l, low: low, verdicts: make(map[uint64]*verdict)}
+	segments := l.Segments()
+	considered := s.begin(l, segments, low)
+	if considered == 0 {
+		return nil
 	}
-
-	segments, considered := l.Segments(), 0
-	for i := range segments {
-		if s.considers(segments[i]) {
-			considered++
-		}
-	}
-	s.forgetOthers(considered)
 
 	now := m.replica.Now()
 	next := now.Add(time.Duration(considered) * examineTime)
-	for i := 0; considered > 0 && i < len(segments) && len(list) < transfers; i++ {
+	for i := 0; i < len(segments) && len(list) < transfers; i++ {
 		st := &segments[i]
 		if !s.considers(*st) {
 			continue
 		}
 
 		v := s.verdicts[st.ID]
-		if (v != nil && now.Before(v.next)) || m.isWaiting(st.ID) || m.isDamaged(st.ID) {
+		resting := v != nil && now.Before(v.next)
+		if resting || m.isWaiting(st.ID) || m.isDamaged(st.ID) {
 			continue
 		}
-		if v != nil && v.liveBytes == st.LiveBytes && now.Sub(v.read) < rereadEvery && v.holds() {
+		if v != nil && v.current(st, now) {
 			v.next = next
 			continue
 		}
@@ -98,6 +130,7 @@ func (m *Manager) candidates(l *log.Log, s *search, low bool, examine func(log.S
 		if runs, err := l.LiveRuns(st.ID); err == nil {
 			holds = examine(*st, runs)
 		}
+
 		if holds == nil {
 			list = append(list, st.SegmentMeta)
 		} else {
@@ -140,20 +173,28 @@ type retainedRun struct {
 	p            *log.Partition
 	lastAppended int64 // ms
 
+	// Measuring needs I/O, so it is done once, and only under a limit of bytes.
 	measured  bool
 	following int64 // bytes after the run, if measured
 	appended  int64 // Partition.Appended at that time
 }
 
+// holds is the obstacle: the run has reached neither limit of its current local retention. A negative limit is none.
 func (r retainedRun) holds() bool {
 	policy := r.m.replica.Policy(r.p.ID())
+	age := r.m.replica.Now().Sub(time.UnixMilli(r.lastAppended))
+
 	switch {
 	case policy.Compacted:
 		return true
-	case policy.Age >= 0 && r.m.replica.Now().Sub(time.UnixMilli(r.lastAppended)) >= policy.Age:
+	case policy.Age >= 0 && age >= policy.Age:
 		return false
 	case policy.Bytes < 0:
 		return true
+	case !r.measured: // the limit is new, so the segment must be examined again
+		return false
 	}
-	return r.measured && r.following+r.p.Appended()-r.appended < policy.Bytes
+
+	appendedSince := r.p.Appended() - r.appended
+	return r.following+appendedSince < policy.Bytes
 }

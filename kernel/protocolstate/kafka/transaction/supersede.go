@@ -13,9 +13,27 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
-// As in Kafka, a group has the committed offset that was sent last, whenever its transaction ended.
-// Each write of an offset therefore supersedes the earlier ones in open transactions, in the same
-// log entry.
+// As in Kafka, a consumer group has the committed offset that was sent last, whenever its transaction ended.
+// Suppose that a transaction adds offset 5 for a partition, and a consumer then commits 9 outside it. When the
+// transaction commits, the group must keep 9. Kafka gets that from the order of its offsets topic. Here the
+// offsets of a transaction wait in its record, and a commit copies them to the group's keys.
+//
+// Each write of committed offsets therefore changes the open transactions that have earlier offsets for the
+// same keys. An offset in a transaction is in one of these states:
+//
+//	pending     The commit of its transaction writes it.
+//	superseded  A later offset was committed. The commit of its transaction leaves it out.
+//	removed     The group's offset was deleted, so the transaction no longer has it.
+//
+// These invariants hold:
+//
+//   - The write and the changed records are in one log entry, so no leader sees one without the other.
+//   - The writer has the turn of each ID that it changes, from before it reads the record until the entry is
+//     committed. No such transaction can end in between.
+//   - Only the holder of coordinator.superseding has several turns, and it has none when it acquires that. Two
+//     writers therefore cannot wait for each other.
+//   - table.groups has exactly the entries whose records name each group, so a write to a group without
+//     open transactions takes no turn.
 
 // groupKey names a consumer group.
 type groupKey struct {
@@ -32,6 +50,7 @@ func (t *table) index(e *entry, next *pb.Record) {
 			delete(t.groups, k)
 		}
 	}
+
 	for _, g := range next.GetGroups() {
 		k := groupKey{e.key.tenant, string(g.Name)}
 		if t.groups[k] == nil {
@@ -44,9 +63,29 @@ func (t *table) index(e *entry, next *pb.Record) {
 // laterWrite describes a write of committed offsets. The zero value writes none.
 type laterWrite struct {
 	groups []groupKey
-	orders map[string]uint64 // pb.Offset.Order by key; nil for all offsets of the groups
+
+	// orders holds the pb.Offset.Order of each key that is written. It is nil if all offsets of the groups are.
+	orders map[string]uint64
+
 	// deletes is set if the offsets are deleted. Earlier ones then also cease to be pending.
 	deletes bool
+}
+
+// writeOf returns the write of entries outside a transaction, which is later than any offset in one. If entries is
+// nil, it deletes all offsets of the group.
+func writeOf(group groupKey, entries []kernel.KV) laterWrite {
+	w := laterWrite{groups: []groupKey{group}}
+	if entries == nil {
+		w.deletes = true
+		return w
+	}
+
+	w.deletes = entries[0].Value == nil
+	w.orders = make(map[string]uint64, len(entries))
+	for _, e := range entries {
+		w.orders[string(e.Key)] = math.MaxUint64
+	}
+	return w
 }
 
 // commitOf returns the write that commits the transaction of r, which may be nil.
@@ -63,7 +102,9 @@ func commitOf(k key, r *pb.Record) laterWrite {
 
 // supersedes reports whether the write changes an offset of one of its groups.
 func (w laterWrite) supersedes(o *pb.Offset) bool {
-	return (w.deletes || !o.Superseded) && (w.orders == nil || w.orders[string(o.Key)] > o.Order)
+	isEarlier := w.orders == nil || w.orders[string(o.Key)] > o.Order
+	changesState := w.deletes || !o.Superseded
+	return isEarlier && changesState
 }
 
 // apply returns a copy of r that the write has changed.
@@ -89,9 +130,11 @@ func (t *table) affected(w laterWrite) map[key]bool {
 	var keys map[key]bool
 	for _, g := range w.groups {
 		for e := range t.groups[g] {
-			if !slices.ContainsFunc(findGroup(e.record, []byte(g.name)).Offsets, w.supersedes) {
+			offsets := findGroup(e.record, []byte(g.name)).Offsets
+			if !slices.ContainsFunc(offsets, w.supersedes) {
 				continue
 			}
+
 			if keys == nil {
 				keys = make(map[key]bool)
 			}
@@ -129,16 +172,19 @@ func (c *coordinator) supersede(ctx context.Context, w laterWrite) (s superseded
 	return s, nil
 }
 
+// add takes the turn of an ID and prepares its next record, unless its transaction has ended since affected saw it.
 func (s *superseded) add(ctx context.Context, k key, w laterWrite) error {
 	e, err := s.c.enter(ctx, k)
 	if err != nil {
 		return err
 	}
+
 	r, _ := s.c.ids.read(e)
 	if r.GetState() != pb.State_ONGOING {
 		s.c.ids.release(e)
 		return nil
 	}
+
 	s.next[e] = w.apply(r)
 	value, err := proto.Marshal(s.next[e])
 	s.writes = append(s.writes, kernel.KV{Key: k.encode(), Value: value})
@@ -153,11 +199,12 @@ func (s *superseded) stored() {
 	s.release()
 }
 
-// release may be called repeatedly.
+// release gives up the turns and coordinator.superseding. It may be called repeatedly.
 func (s *superseded) release() {
 	if s.c == nil {
 		return
 	}
+
 	for e := range s.next {
 		s.c.ids.release(e)
 	}
@@ -181,27 +228,22 @@ func (s *Service) WriteOffsets(ctx context.Context, l *leader.Leader, tenant str
 		return rpc.ErrNotLeader
 	}
 
-	w := laterWrite{groups: []groupKey{{tenantKey{tenant, created}, group}}, deletes: entries == nil || entries[0].Value == nil}
-	if entries != nil {
-		w.orders = make(map[string]uint64, len(entries))
-	}
-	for _, e := range entries {
-		w.orders[string(e.Key)] = math.MaxUint64
-	}
-
-	earlier, err := c.supersede(ctx, w)
+	earlier, err := c.supersede(ctx, writeOf(groupKey{tenantKey{tenant, created}, group}, entries))
 	if err != nil {
 		return err
 	}
 	defer earlier.release()
 
-	switch {
-	case len(earlier.writes) > 0:
-		if err = c.put(append(earlier.writes, entries...)); err == nil {
-			earlier.stored()
+	if len(earlier.writes) == 0 {
+		if len(entries) == 0 {
+			return nil
 		}
-	case len(entries) > 0:
-		err = l.Put(ctx, entries)
+		return l.Put(ctx, entries)
 	}
-	return err
+
+	if err := c.put(append(earlier.writes, entries...)); err != nil {
+		return err
+	}
+	earlier.stored()
+	return nil
 }

@@ -4,7 +4,7 @@
 // The messages for a tenant's sessions in one data group are in one log. The group's leader keeps,
 // for each topic filter, a list of the offsets that match it, and for each session a cursor. Both
 // are key-value state (docs/internals/formats/inbox.md). An offline session takes no memory apart
-// from its filters.
+// from its filters. DESIGN.md follows a message through the package, and states the invariants.
 package inbox
 
 import (

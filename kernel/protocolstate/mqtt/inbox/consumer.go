@@ -8,70 +8,104 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 )
 
+// A consumer connects a session's cursor to the connection that receives its messages. The cursor has what
+// is held and settled, so a consumer has only its credit and the state of its delivery. DESIGN.md has the context.
+//
+// A node has a consumer for each connected session, and most have nothing to do. A consumer therefore has no
+// goroutine of its own, and is in one of these states:
+//
+//	idle     It has no credit or no message. An ack, new credit or the indexer wakes it.
+//	running  One goroutine delivers to it: the indexer if it has no backlog, and otherwise one that ends
+//	         with the backlog or the credit.
+//	stalled  The leader has no lease or is paused, or a record cannot be read. A timer of the box wakes it.
+//	stopped  It gets no more deliveries, but holds its records and may ack them until it leaves or is replaced.
+//
+// These invariants hold:
+//
+//   - Only session.consumer holds deliveries. When it is removed they are released, so the acks and claims of
+//     an earlier consumer change nothing.
+//   - The QoS 2 calls belong to the attachment and not to the consumer, so they work until the epoch changes.
+//   - The receiver gets one batch at a time, and none after Ended or after Stop has returned.
+//   - The receiver is never called under box.mu, so it may call Credit and Settle.
+
 var (
 	errFenced  = &kernel.Error{Code: kernel.CodeFenced, Detail: "the session has ended or a newer connection has taken it over"}
 	errNotHeld = &kernel.Error{Code: kernel.CodePrecondition, Detail: "the consumer does not hold the message"}
 )
 
-// consumer implements datagroup.Consumer for an inbox. It has a goroutine only while it reads a
-// backlog.
+// consumer implements datagroup.Consumer for an inbox. The partition of a delivery is the number of its
+// subscription.
 type consumer struct {
 	box     *box
 	session *session
 	to      kernel.Receiver
-	epoch   uint64
-	remote  bool // its client is on another node
+	epoch   uint64 // of the attachment that it belongs to
+	remote  bool   // its client is on another node
 
 	busy  sync.Mutex // held during a delivery; acquired before box.mu
 	quiet bool       // the receiver gets no more calls; guarded by busy
 
 	// box.mu guards these.
-	credit  int
+	credit  int  // granted and not delivered; negative if granted credit was revoked too late
 	running bool // a goroutine delivers to it
 	stalled bool // in box.stalled
 	stopped bool
 }
 
-// join implements Inboxes.Join.
+// join implements Inboxes.Join. It returns errFenced if the request's attachment has ended.
 func (b *box) join(req *datagroup.JoinRequest, to kernel.Receiver) (*consumer, error) {
-	b.mu.Lock()
-	s, err := b.use(req.Options.Session)
+	c := &consumer{box: b, to: to, epoch: req.SessionEpoch, remote: req.Remote, stopped: req.Options.Pull}
+
+	var replaced *consumer
+	var lost []kernel.RecordID
+	err := b.with(req.Options.Session, func(s *session) error {
+		if !s.admits(c) {
+			return errFenced
+		}
+
+		replaced = b.removeConsumer(s)
+		b.setConsumer(s, c, req)
+		lost = c.claimAll(req.Held)
+		return nil
+	})
 	if err != nil {
-		b.mu.Unlock()
 		return nil, err
 	}
-	// A consumer that has stopped joins only to send its acks, possibly after Detach.
-	stopped := req.Options.Pull
-	if !s.exists || req.SessionEpoch != s.epoch || (!stopped && !s.attached) || (stopped && s.consumer != nil && !s.consumer.stopped) {
-		b.done(s)
-		b.mu.Unlock()
-		return nil, errFenced
-	}
-	replaced := b.removeConsumer(s)
-	if req.Rejoin != datagroup.FirstJoin {
-		s.inherited = false // Held tells what was delivered
-	}
-	b.resolveInherited(s)
-	if s.attached {
-		b.setOnline(s)
-	}
-	c := &consumer{box: b, session: s, to: to, epoch: req.SessionEpoch, remote: req.Remote, stopped: stopped}
-	s.consumer = c
-	s.oneCopy = req.Options.OneCopy
-	var lost []kernel.RecordID
-	for _, r := range req.Held {
-		if !c.claim(r) {
-			lost = append(lost, r)
-		}
-	}
-	b.done(s)
-	b.mu.Unlock()
 
 	replaced.end(errFenced)
 	if holder, ok := to.(kernel.Holder); ok && len(lost) > 0 {
 		holder.Lost(lost)
 	}
 	return c, nil
+}
+
+// admits reports whether a consumer may become that of the session.
+func (s *session) admits(c *consumer) bool {
+	if !s.exists || c.epoch != s.epoch {
+		return false
+	}
+
+	// A consumer that has stopped joins only to send its acks, possibly after Detach. It must not replace
+	// one that still gets deliveries.
+	if c.stopped {
+		return s.consumer == nil || s.consumer.stopped
+	}
+	return s.attached
+}
+
+// setConsumer gives a session without a consumer a new one. The caller holds mu.
+func (b *box) setConsumer(s *session, c *consumer, req *datagroup.JoinRequest) {
+	if req.Rejoin != datagroup.FirstJoin {
+		s.inherited = false // its claims say exactly what an earlier leader has delivered
+	}
+	b.resolveInherited(s)
+	if s.attached {
+		b.setOnline(s)
+	}
+
+	c.session = s
+	s.consumer = c
+	s.oneCopy = req.Options.OneCopy
 }
 
 // removeConsumer releases the deliveries of a session's consumer and returns it, or nil. The caller
@@ -86,13 +120,26 @@ func (b *box) removeConsumer(s *session) *consumer {
 	return c
 }
 
-// claim holds a record that the client has received. The caller holds box.mu.
+// claimAll claims records, and returns those that it could not. The caller holds box.mu.
+func (c *consumer) claimAll(records []kernel.RecordID) (lost []kernel.RecordID) {
+	for _, r := range records {
+		if !c.claim(r) {
+			lost = append(lost, r)
+		}
+	}
+	return lost
+}
+
+// claim holds a record that the client has received. It reports false if the record is settled, is bound to
+// a packet ID, or is none of the session's. The caller holds box.mu.
 func (c *consumer) claim(r kernel.RecordID) bool {
 	s := c.session
 	sub := s.subscription(r.Partition)
-	if s.consumer != c || sub == nil || r.Offset < sub.start || r.Offset >= c.box.end() {
+	isSubscribed := sub != nil && r.Offset >= sub.start && r.Offset < c.box.end()
+	if s.consumer != c || !isSubscribed {
 		return false
 	}
+
 	c.box.moved[s] = true
 	return s.claim(position{r.Offset, r.Partition})
 }
@@ -102,8 +149,11 @@ func (c *consumer) runnable() bool {
 	if c == nil || c.credit <= 0 || c.stopped || c.stalled {
 		return false
 	}
+
 	b, s := c.box, c.session
-	return (len(s.ready) > 0 || s.counts[released] > 0) && b.indexed >= b.termStart && b.ctx.Err() == nil
+	hasWork := len(s.ready) > 0 || s.counts[released] > 0
+	listsRecovered := b.indexed >= b.termStart
+	return hasWork && listsRecovered && b.ctx.Err() == nil
 }
 
 // wake starts delivery if it is possible. c may be nil. The caller holds box.mu.
@@ -114,6 +164,8 @@ func (c *consumer) wake() {
 	}
 }
 
+// run delivers batches for as long as that is possible. It takes a reader's slot for each batch, so that a
+// long backlog takes turns with the others.
 func (c *consumer) run() {
 	b := c.box
 	for again := true; again; {
@@ -122,6 +174,7 @@ func (c *consumer) run() {
 		co.deliver(c, nil)
 		couriers.Put(co)
 		<-b.x.readers
+
 		b.mu.Lock()
 		again = c.runnable()
 		c.running = again
@@ -129,21 +182,23 @@ func (c *consumer) run() {
 	}
 }
 
-// finishRun ends a delivery by the indexer.
+// finishRun ends a delivery by the indexer. What remains is a backlog, which the indexer leaves to run.
 func (c *consumer) finishRun() {
 	c.box.mu.Lock()
 	defer c.box.mu.Unlock()
+
 	c.running = false
 	c.wake()
 }
 
-// end tells the receiver that no delivery follows. c may be nil.
+// end tells the receiver that no delivery follows. c may be nil. The caller must not hold box.mu.
 func (c *consumer) end(reason error) {
 	if c == nil {
 		return
 	}
 	c.busy.Lock()
 	defer c.busy.Unlock()
+
 	if !c.quiet && c.to != nil {
 		c.to.Ended(reason)
 	}
@@ -154,6 +209,7 @@ func (c *consumer) end(reason error) {
 func (c *consumer) Credit(n int) {
 	c.box.mu.Lock()
 	defer c.box.mu.Unlock()
+
 	c.credit += n
 	c.wake()
 }
@@ -162,6 +218,7 @@ func (c *consumer) Credit(n int) {
 func (c *consumer) Settle(o kernel.Outcome, partition int32, first, last int64) {
 	c.box.mu.Lock()
 	defer c.box.mu.Unlock()
+
 	n := c.settle(kernel.Ack{Outcome: o, Partition: partition, First: first, Last: last})
 	if o == kernel.Reject {
 		c.box.discard(kernel.DiscardRejected, n, c.session.clientID)
@@ -181,7 +238,7 @@ func (c *consumer) settle(a kernel.Ack) (n int64) {
 	return n
 }
 
-// Commit implements datagroup.Consumer.
+// Commit implements datagroup.Consumer. It waits for the cursors of all sessions of the box, which share commits.
 func (c *consumer) Commit(ctx context.Context, acks []kernel.Ack) error {
 	for _, a := range acks {
 		c.Settle(a.Outcome, a.Partition, a.First, a.Last)
@@ -208,6 +265,7 @@ func (c *consumer) Stop() {
 	c.busy.Lock()
 	defer c.busy.Unlock()
 	c.quiet = true
+
 	c.box.mu.Lock()
 	defer c.box.mu.Unlock()
 	c.stopped = true
@@ -216,9 +274,11 @@ func (c *consumer) Stop() {
 // Leave implements datagroup.Consumer.
 func (c *consumer) Leave() {
 	c.Stop()
+
 	b, s := c.box, c.session
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	if s.consumer == c {
 		b.removeConsumer(s)
 		b.evict(s)
@@ -231,6 +291,7 @@ func (c *consumer) Reacquire(records []kernel.RecordID) []bool {
 	defer c.busy.Unlock()
 	c.box.mu.Lock()
 	defer c.box.mu.Unlock()
+
 	claimed := make([]bool, len(records))
 	for i, r := range records {
 		claimed[i] = c.claim(r)
@@ -244,6 +305,7 @@ func (c *consumer) Read(r kernel.RecordID, fn func(*kernel.View)) (ok bool, err 
 	if err := b.err(); err != nil {
 		return false, err
 	}
+
 	v, err := b.readRecord(b.partition.Cursor(r.Offset), r.Offset, c.session.clientID)
 	if v != nil {
 		fn(v)
@@ -255,7 +317,8 @@ func (c *consumer) Read(r kernel.RecordID, fn func(*kernel.View)) (ok bool, err 
 func (c *consumer) BindQoS2(id kernel.QoS2ID, partition int32, offset int64) {
 	c.changeFlow(&outcome{packetID: id.PacketID, bind: true}, func(s *session) error {
 		switch {
-		case s.subscription(partition) == nil: // it was just removed
+		case s.subscription(partition) == nil:
+			// UNSUBSCRIBE has just discarded the delivery. The packet ID stays in use until the client completes it.
 			s.putFlow(kernel.QoS2Delivery{QoS2ID: id, Received: true, Partition: partition, Offset: offset})
 		case !s.bind(id, position{offset, partition}):
 			return errNotHeld
@@ -291,11 +354,14 @@ func (c *consumer) changeFlow(o *outcome, change func(*session) error) {
 	b, s := c.box, c.session
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	var err error = errFenced
-	if b.sessions[s.clientID] == s && s.exists && s.epoch == c.epoch {
+	isAttachment := b.sessions[s.clientID] == s && s.exists && s.epoch == c.epoch
+	if isAttachment {
 		err = change(s)
 		b.saveSoon(s)
 	}
+
 	if o != nil {
 		o.consumer = c
 		o.err = err
