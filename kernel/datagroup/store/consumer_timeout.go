@@ -1,31 +1,20 @@
 package store
 
 import (
-	"slices"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// watchTimeouts makes ticks check a group for consumers that hold a record too long.
-func (s *shard) watchTimeouts(sg *shareGroup) {
-	if !sg.hasTimeout {
-		sg.hasTimeout = true
-		s.withTimeouts = append(s.withTimeouts, sg)
+// checkTimeouts removes overdue consumers and requeues their records. It repeats while the group has consumers.
+func (s *shard) checkTimeouts(sg *shareGroup) {
+	if len(sg.consumers) == 0 {
+		return
 	}
-}
 
-// checkTimeouts removes overdue consumers and requeues their records.
-func (s *shard) checkTimeouts() {
-	now := s.clock.mono()
-	s.withTimeouts = slices.DeleteFunc(s.withTimeouts, func(sg *shareGroup) bool {
-		sg.hasTimeout = len(sg.consumers) > 0
-		return !sg.hasTimeout
-	})
-	for _, sg := range s.withTimeouts {
-		for _, id := range sg.group.Overdue(now) {
-			s.timeOut(sg.consumers[id], time.Duration(sg.group.Timeout(id)))
-		}
+	s.atNextTick(sg, checkTimeouts)
+	for _, id := range sg.group.Overdue(s.clock.mono()) {
+		s.timeOut(sg.consumers[id], time.Duration(sg.group.Timeout(id)))
 	}
 }
 

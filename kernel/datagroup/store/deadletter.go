@@ -270,23 +270,16 @@ func (s *shard) archiveAll(sg *shareGroup, list []pendingDeadLetter) {
 
 // postpone delays a group's dead letters until the next tick.
 func (s *shard) postpone(sg *shareGroup) {
-	if !sg.postponed {
-		sg.postponed = true
-		s.deadLetterRetries = append(s.deadLetterRetries, sg)
-	}
+	sg.postponed = true
+	s.atNextTick(sg, retryDeadLetters)
 }
 
 // retryDeadLetters retries postponed dead letters.
-func (s *shard) retryDeadLetters() {
-	for _, sg := range s.deadLetterRetries {
-		sg.postponed = false
-		if !sg.gone && sg.group != nil {
-			s.queue(sg)
-		}
+func (s *shard) retryDeadLetters(sg *shareGroup) {
+	sg.postponed = false
+	if !sg.gone && sg.group != nil {
+		s.queue(sg)
 	}
-	clear(s.deadLetterRetries)
-	s.deadLetterRetries = s.deadLetterRetries[:0]
-	s.retryHeldDeadLetters()
 }
 
 // deadLetterRejected dead-letters a publish that a full queue rejected, without waiting.

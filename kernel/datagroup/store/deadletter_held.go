@@ -1,7 +1,5 @@
 package store
 
-import "slices"
-
 // A dead letter that permissions leave without a target is held: it waits apart from the other
 // pending dead letters, so that it does not delay them. Each tick retries one batch of a group's
 // held dead letters, in rotation, which bounds the work however many there are.
@@ -10,22 +8,16 @@ import "slices"
 func (s *shard) holdDeadLetter(sg *shareGroup, g pendingDeadLetter) {
 	g.held = true
 	sg.heldDeadLetters = append(sg.heldDeadLetters, g)
-	if !sg.holding {
-		sg.holding = true
-		s.holding = append(s.holding, sg)
-	}
+	s.atNextTick(sg, retryHeld)
 }
 
-// retryHeldDeadLetters retries one batch of each group that holds dead letters.
-func (s *shard) retryHeldDeadLetters() {
-	s.holding = slices.DeleteFunc(s.holding, func(sg *shareGroup) bool {
-		sg.holding = len(sg.heldDeadLetters) > 0
-		if sg.holding {
-			sg.retryHeldDeadLetters()
-			s.queue(sg)
-		}
-		return !sg.holding
-	})
+// retryHeld retries one batch of a group's held dead letters. It repeats while there are any.
+func (s *shard) retryHeld(sg *shareGroup) {
+	if len(sg.heldDeadLetters) > 0 {
+		s.atNextTick(sg, retryHeld)
+		sg.retryHeldDeadLetters()
+		s.queue(sg)
+	}
 }
 
 // retryHeldDeadLetters moves the next batch of held dead letters behind the other pending ones.

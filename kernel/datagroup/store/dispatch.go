@@ -400,32 +400,16 @@ func (s *shard) checkConsumer(c *Consumer) error {
 	return nil
 }
 
-// watchMark tracks a group whose delivery mark is ahead of its deliveries, until ticks make
-// it exact.
-func (s *shard) watchMark(sg *shareGroup) {
-	if !sg.markAhead {
-		sg.markAhead = true
-		s.marksAhead = append(s.marksAhead, sg)
-	}
-}
-
-// lowerMarks makes delivery marks exact where the rate has dropped.
-func (s *shard) lowerMarks() {
+// lowerMarks makes a group's delivery marks exact where the rate has dropped. It repeats while one is ahead.
+func (s *shard) lowerMarks(sg *shareGroup) {
 	now := s.clock.mono()
-	list := s.marksAhead
-	s.marksAhead = s.marksAhead[:0]
-
-	for _, sg := range list {
-		sg.markAhead = false
-		for _, w := range sg.windows {
-			w.Decay(now)
-			if w.Ahead() {
-				s.watchMark(sg)
-				s.touch(sg)
-			}
+	for _, w := range sg.windows {
+		w.Decay(now)
+		if w.Ahead() {
+			s.atNextTick(sg, lowerMarks)
+			s.touch(sg)
 		}
 	}
-	clear(list[len(s.marksAhead):])
 }
 
 // releaseInheritedMarks lowers delivery marks that an earlier leader has reserved beyond the

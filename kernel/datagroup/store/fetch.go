@@ -144,7 +144,7 @@ func (s *shard) deliverFetched(sg *shareGroup, c *Consumer, runs []sharegroup.Ru
 			p.left, p.taken = max(0, p.left-n), true
 			s.batch = batch[:n]
 			s.delivered(sg, c, nil, now)
-			s.watchLocks(sg)
+			s.atNextTick(sg, expireLocks)
 		}
 
 		if n < len(batch) {
@@ -175,27 +175,18 @@ func (sg *shareGroup) setDeliveryCounts(batch []kernel.Delivery) {
 	}
 }
 
-// watchLocks tracks a group that has records with a lock timeout.
-func (s *shard) watchLocks(sg *shareGroup) {
-	if !sg.locksWatched {
-		sg.locksWatched = true
-		s.locked = append(s.locked, sg)
+// expireLocks releases the records whose locks have expired. It repeats while the group has locks.
+func (s *shard) expireLocks(sg *shareGroup) {
+	if sg.group == nil {
+		return
 	}
-}
 
-// expireLocks releases the records whose locks have expired. It runs once per tick.
-func (s *shard) expireLocks() {
-	now := s.clock.mono()
-	s.locked = slices.DeleteFunc(s.locked, func(sg *shareGroup) bool {
-		sg.locksWatched = false
-		if sg.group != nil {
-			if sg.group.Expire(now) > 0 {
-				s.queue(sg)
-			}
-			_, sg.locksWatched = sg.group.NextDeadline()
-		}
-		return !sg.locksWatched
-	})
+	if sg.group.Expire(s.clock.mono()) > 0 {
+		s.queue(sg)
+	}
+	if _, locked := sg.group.NextDeadline(); locked {
+		s.atNextTick(sg, expireLocks)
+	}
 }
 
 // Held returns the number of records that the consumer has not settled. It waits for the

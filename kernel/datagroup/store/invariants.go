@@ -15,9 +15,7 @@ func (s *shard) checkStep() {
 
 	checkList("changed groups", s.touched, func(sg *shareGroup) bool { return sg.touched })
 	checkList("run queue", s.runQueue, func(sg *shareGroup) bool { return sg.queued })
-	checkList("groups with marks ahead", s.marksAhead, func(sg *shareGroup) bool { return sg.markAhead })
-	checkList("groups with timeouts", s.withTimeouts, func(sg *shareGroup) bool { return sg.hasTimeout })
-	checkList("groups with locks", s.locked, func(sg *shareGroup) bool { return sg.locksWatched })
+	checkList("groups with work for the next tick", s.withTickWork, func(sg *shareGroup) bool { return sg.tickWork != 0 })
 }
 
 // checkWindows checks the windows of a share group, and that their in-flight state is of the current term.

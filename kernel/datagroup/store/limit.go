@@ -65,7 +65,7 @@ func (s *shard) applyLimits(sg *shareGroup, change *fsm.LimitsChange) {
 		sg.group.SetPolicy(sg.policy)
 		sg.extend()
 		if sg.limits.ConsumerTimeout > 0 {
-			s.watchTimeouts(sg)
+			s.atNextTick(sg, checkTimeouts)
 		}
 	}
 

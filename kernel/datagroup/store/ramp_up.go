@@ -38,24 +38,3 @@ func (r *rampUp) delivered(g *sharegroup.Group, id sharegroup.ConsumerID, record
 	}
 	return r.over
 }
-
-// refillWaits lists the groups in which consumers wait for another's credit, or limits wait
-// for a consumer's. Each tick serves them again, so that the wait can time out.
-type refillWaits []*shareGroup
-
-func (w *refillWaits) add(sg *shareGroup) {
-	if !sg.refillWatched {
-		sg.refillWatched = true
-		*w = append(*w, sg)
-	}
-}
-
-// take empties the list and returns its groups.
-func (w *refillWaits) take() []*shareGroup {
-	groups := *w
-	*w = nil
-	for _, sg := range groups {
-		sg.refillWatched = false
-	}
-	return groups
-}

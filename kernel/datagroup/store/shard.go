@@ -68,23 +68,17 @@ type shard struct {
 
 	events eventQueue
 
-	term              uint64 // 0 while not leading
-	topics            []*topic
-	runQueue          []*shareGroup // groups with records to deliver
-	spare             []*shareGroup
-	touched           []*shareGroup
-	failedReads       []*shareGroup // whose records could not be read; the next tick tries again
-	trims             []*partition  // whose floors have moved
-	marksAhead        []*shareGroup // that have reserved ahead
-	withTimeouts      []*shareGroup // whose consumers may time out
-	locked            []*shareGroup // that have records with a lock timeout
-	refilling         refillWaits
-	readWaits         readWaits
-	ticks             uint64
-	dues              dueHeap
-	deadLetters       *deadLetterWorker
-	deadLetterRetries []*shareGroup // groups whose dead letters wait for the next tick
-	holding           []*shareGroup // groups that may have held dead letters
+	term         uint64 // 0 while not leading
+	topics       []*topic
+	runQueue     []*shareGroup // groups with records to deliver
+	spare        []*shareGroup
+	touched      []*shareGroup
+	withTickWork []*shareGroup // whose tickWork is not empty
+	trims        []*partition  // whose floors have moved
+	readWaits    readWaits
+	ticks        uint64
+	dues         dueHeap
+	deadLetters  *deadLetterWorker
 
 	qos2Ops []byte     // this step's QoS 2 operations
 	waits   []qos2Wait // consumers to notify of their commit
@@ -375,7 +369,7 @@ func (s *shard) pump(sg *shareGroup, now int64) {
 	s.repay(sg)
 	s.serveFetches(sg, more, now)
 	if sg.group.AwaitsRefill() || (sg.enforced && sg.group.AwaitsCredit()) {
-		s.refilling.add(sg)
+		s.atNextTick(sg, endRefillWait)
 	}
 	if len(outs) > 0 {
 		s.releaseBuffers(sg)
@@ -430,7 +424,7 @@ func (s *shard) encodeSettlements(sg *shareGroup) {
 		s.urgent = s.urgent || w.Blocked() || w.ReleasesKeys() || w.Delays()
 		taken := w.Take(&s.settlement)
 		if w.Ahead() {
-			s.watchMark(sg)
+			s.atNextTick(sg, lowerMarks)
 		}
 		if !taken {
 			continue
@@ -728,7 +722,7 @@ func (s *shard) addConsumer(sg *shareGroup, id sharegroup.ConsumerID, opt kernel
 
 	sg.consumers[id] = c
 	if sg.group.Timeout(id) > 0 {
-		s.watchTimeouts(sg)
+		s.atNextTick(sg, checkTimeouts)
 	}
 	c.rampUp.over = opt.Pull || opt.Fetches
 	s.joinPrefetch(c, opt.SharedPrefetch)
@@ -780,21 +774,6 @@ func (s *shard) stopConsumer(c *Consumer) {
 func (s *shard) tick() {
 	s.ticks++
 	s.readWaits.resume(nil)
-	for _, sg := range s.failedReads {
-		sg.readFailed = false
-		if !sg.gone {
-			s.queue(sg)
-		}
-	}
-
-	clear(s.failedReads)
-	s.failedReads = s.failedReads[:0]
-	s.retryDeadLetters()
-	s.checkTimeouts()
-	s.expireLocks()
-	for _, sg := range s.refilling.take() {
-		s.queue(sg)
-	}
-	s.lowerMarks()
+	s.tickGroups()
 	s.sweep()
 }

@@ -30,7 +30,6 @@ type shareGroup struct {
 
 	deadLetters       []pendingDeadLetter // awaiting their dead-letter copies
 	heldDeadLetters   []pendingDeadLetter // without a permitted target
-	holding           bool                // listed in shard.holding
 	deadLetterBytes   int64               // size of waiting and in-flight dead letters
 	deadLetterBatch   *DeadLetterBatch    // in flight
 	postponed         bool                // dead letters wait for the next tick
@@ -49,13 +48,10 @@ type shareGroup struct {
 	sessionHolders map[string]sharegroup.ConsumerID       // by session; "" holds abandoned records
 	prefetchers    []*Consumer                            // consumers with a shared prefetch
 	fetchers       []*Consumer                            // consumers with a pending fetch
-	locksWatched   bool                                   // in the shard's list of groups with lock timeouts
-	refillWatched  bool                                   // in the shard's refillWaits
+	tickWork       tickWork                               // the shard lists the group while this is not empty
 	active         bool                                   // notified of appends
 	queued         bool                                   // in the shard's run queue
 	touched        bool                                   // changed in this step
-	markAhead      bool                                   // in the shard's list of those that have reserved ahead
-	hasTimeout     bool                                   // in the shard's list of those with a consumer timeout
 	readFailed     bool                                   // its records cannot be read now
 	readWait       readWait                               // why they cannot
 	withheld       bool                                   // see claimPeriod

@@ -28,7 +28,15 @@ func (s *shard) unreadable(sg *shareGroup, c *Consumer, w *window, next, last in
 func (s *shard) stall(sg *shareGroup) {
 	if !sg.readFailed {
 		sg.readFailed = true
-		s.failedReads = append(s.failedReads, sg)
+		s.atNextTick(sg, retryRead)
+	}
+}
+
+// retryRead ends the pause of stall.
+func (s *shard) retryRead(sg *shareGroup) {
+	sg.readFailed = false
+	if !sg.gone {
+		s.queue(sg)
 	}
 }
 
