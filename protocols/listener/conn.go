@@ -12,7 +12,7 @@ import (
 // conn is an accepted socket. Close releases its share of the connection limits. It embeds
 // the concrete type so that net.Buffers still uses writev.
 type conn struct {
-	*net.TCPConn
+	rawSocket
 	opt      *Options
 	listener *Listener
 
@@ -49,7 +49,7 @@ func (c *conn) Read(b []byte) (int, error) {
 		return c.readBeforeLogin(p, b)
 	}
 
-	n, err := c.TCPConn.Read(b)
+	n, err := c.rawSocket.Read(b)
 	c.received += int64(n)
 	return n, err
 }
@@ -61,7 +61,7 @@ func (c *conn) readBeforeLogin(p *pending, b []byte) (int, error) {
 		return 0, err
 	}
 
-	n, err := c.TCPConn.Read(b[:min(len(b), room)])
+	n, err := c.rawSocket.Read(b[:min(len(b), room)])
 	c.received += int64(n)
 	p.input.Add(int64(n))
 	return n, err

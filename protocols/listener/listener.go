@@ -197,7 +197,7 @@ func (l *Listener) accept() (*conn, error) {
 
 		l.stats.Accepted.Add(1)
 		l.stats.Open.Add(1)
-		return &conn{TCPConn: tcp, opt: &l.opt, listener: l}, nil
+		return &conn{rawSocket: newRawSocket(tcp), opt: &l.opt, listener: l}, nil
 	}
 }
 

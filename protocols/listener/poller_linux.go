@@ -4,6 +4,7 @@ import (
 	"os"
 	"sync"
 	"time"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
@@ -87,7 +88,7 @@ func (p *poller) run(set *os.File) {
 	var events [128]unix.EpollEvent
 	var n int
 	poll := func(fd uintptr) bool {
-		n, err = unix.EpollWait(int(fd), events[:], 0)
+		n, err = pollEvents(fd, events[:])
 		return n > 0 || err == unix.EINTR
 	}
 
@@ -102,4 +103,13 @@ func (p *poller) run(set *os.File) {
 			}
 		}
 	}
+}
+
+// pollEvents is epoll_wait(2) without a wait, as a raw call; see rawSocket.
+func pollEvents(set uintptr, events []unix.EpollEvent) (int, error) {
+	n, _, errno := unix.RawSyscall6(unix.SYS_EPOLL_PWAIT, set, uintptr(unsafe.Pointer(&events[0])), uintptr(len(events)), 0, 0, 0)
+	if errno != 0 {
+		return 0, errno
+	}
+	return int(n), nil
 }

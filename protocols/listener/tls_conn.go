@@ -58,6 +58,21 @@ func (c *tlsConn) Write(b []byte) (n int, err error) {
 	}
 }
 
+// tryWrite is TryWrite. It takes all of b or nothing.
+func (c *tlsConn) tryWrite(b []byte) int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	// The reader holds the lock of tls.Conn while it flushes a response. Once the socket is corked, it cannot
+	// begin that, so the Write does not wait for the client.
+	if !c.wire.corkIfIdle() {
+		return 0
+	}
+	n, _ := c.Conn.Write(b) // tls.Conn repeats the error
+	c.wire.uncorkWithoutWait()
+	return n
+}
+
 // writeRecords sends each buffer in records of its own, with as few system calls as Write needs.
 func (c *tlsConn) writeRecords(bufs net.Buffers) error {
 	c.mu.Lock()
@@ -161,7 +176,7 @@ func (s *tlsSocket) flushLocked() (err error) {
 		s.mu.Unlock()
 
 		var n int
-		n, err = s.conn.TCPConn.Write(out.b)
+		n, err = s.conn.Write(out.b)
 		s.mu.Lock()
 		if n < len(out.b) {
 			out.b = append(out.b[:0], out.b[n:]...)
@@ -184,6 +199,33 @@ func (s *tlsSocket) cork(on bool) {
 	s.mu.Lock()
 	s.corked = on
 	s.mu.Unlock()
+}
+
+// corkIfIdle corks the socket and reports true, unless it has bytes to send.
+func (s *tlsSocket) corkIfIdle() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.corked = !s.flushing && s.pending == nil && !s.closing
+	return s.corked
+}
+
+// uncorkWithoutWait follows corkIfIdle. It sends the pending bytes, and starts a goroutine for those that do not fit.
+func (s *tlsSocket) uncorkWithoutWait() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.corked = false
+	out := s.pending
+	if out == nil {
+		return
+	}
+
+	out.b = append(out.b[:0], out.b[s.tryWrite(out.b):]...)
+	if len(out.b) > 0 {
+		go func() { _ = s.flush() }() // the bytes stay pending, so the next Write fails too
+		return
+	}
+	s.pending = nil
+	chunks.Put(out)
 }
 
 // beginClose shortens the write deadline for the close_notify alert.

@@ -23,6 +23,19 @@ func WriteBuffers(nc net.Conn, bufs net.Buffers) error {
 	return err
 }
 
+// TryWrite sends a few bytes if that needs no wait, and returns how many the caller need not write again. It
+// returns 0 for a WebSocket connection and one that is not from a Listener. The next Write reports any error.
+// It must not run concurrently with another write to nc.
+func TryWrite(nc net.Conn, b []byte) int {
+	switch c := nc.(type) {
+	case *conn:
+		return c.tryWrite(b)
+	case *tlsConn:
+		return c.tryWrite(b)
+	}
+	return 0
+}
+
 // WriteWhileMoving sends bufs, and fails only if the client reads nothing for the timeout. It modifies
 // the slice, but not the bytes. nc must not be a WebSocket connection, which cannot resume a write.
 func WriteWhileMoving(nc net.Conn, bufs net.Buffers, timeout time.Duration) error {
