@@ -121,7 +121,7 @@ func (a *ackQueue) span() (oldest, next uint64) {
 
 func (a *ackQueue) grow() {
 	old := a.ring
-	a.ring = make([]ack, max(16, 2*len(old)))
+	a.ring = make([]ack, max(4, 2*len(old)))
 	for t := a.head; t < a.next; t++ {
 		*a.at(t) = old[t&uint64(len(old)-1)]
 	}

@@ -53,6 +53,7 @@ type conn struct {
 	legacy          bool // MQTT 3.1, which is otherwise treated as 3.1.1
 	bridge          bool // see wire.ConnectRequest.Bridge
 	alive           bool // input has arrived since lastInput was set
+	wasIdle         bool // the connection has been idle at least once
 	waitTimedOut    bool // the wait for a leader timed out
 
 	*readerState                                    // nil while the connection is idle
@@ -70,6 +71,7 @@ type conn struct {
 	lastInput   time.Time // when input last arrived
 	inputBytes  int64     // listener.Received at that time
 	reads       activity
+	kept        keptPublisher
 
 	readAfterTakeover int // bytes
 
@@ -348,6 +350,7 @@ func (c *conn) stop() {
 func (c *conn) teardown() {
 	c.reader.Release() // others may be waiting for its memory
 	c.setUnfinished(false)
+	c.chargePublisher(0)
 
 	if c.session != nil {
 		c.flushSettlement() // acknowledged just before the end
@@ -401,7 +404,7 @@ func (c *conn) ping(body []byte) error {
 	if len(body) > 0 {
 		return newError(wire.MalformedPacket, "PINGREQ with a body")
 	}
-	c.out.packet(pingresp)
+	c.out.pingresp()
 	return nil
 }
 

@@ -6,7 +6,8 @@
 // to the kernel and settles acknowledged deliveries; it owns the connection and waits for
 // the writer. The writer wakes when the output buffer becomes non-empty, swaps it for an
 // empty one and writes it. Kernel goroutines append deliveries and acks to that buffer and
-// never touch the socket. An idle connection has no writer and no buffers (idle.go).
+// never wait for the socket; they only try to write the acks of a quiet connection in place. An idle
+// connection has no goroutines and no buffers, and keeps its publisher for a minute (idle.go).
 //
 // A durable subscription reads from the log through a share group consumer. A transient
 // subscription receives messages from memory.
@@ -17,5 +18,5 @@
 // reader (failover.go).
 //
 // Lock order: ackQueue.mu, then sender.mu. ackQueue.mu is never held across a kernel call,
-// and sender.mu only across non-blocking consumer calls.
+// and sender.mu only across non-blocking consumer calls and writes.
 package mqtt

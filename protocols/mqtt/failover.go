@@ -148,7 +148,7 @@ func (c *conn) answerPings() bool {
 		if c.tap.On() {
 			c.trace(packettrace.In, c.version, wire.Pingreq<<4, nil)
 		}
-		c.out.packet(pingresp)
+		c.out.pingresp()
 	}
 	ne, ok := errors.AsType[net.Error](err)
 	return err == nil || (ok && ne.Timeout())

@@ -7,6 +7,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -38,6 +39,7 @@ type fakeNode struct {
 	alarms    alarm.Snapshot
 	last      *fakeClient
 	subErr    error
+	trims     atomic.Int32 // publishers that were freed while their connections were idle
 	// inboxes puts subscriptions in an inbox. Otherwise each durable one has its own consumer.
 	inboxes     bool
 	onSubscribe func()                       // called before Subscribe returns
@@ -160,7 +162,7 @@ func (c *fakeClient) Attach(_ context.Context, a session.Request, done kernel.Co
 	s.onTakeover = onTakeover
 	s.detached = make(chan struct{})
 	s.will = a.Will
-	p := &fakePublisher{s, c, done}
+	p := &fakePublisher{fakeSession: s, client: c, done: done}
 	return &attachment{sessionState: p, publisher: p, filters: p}, present, nil
 }
 
@@ -169,6 +171,7 @@ type fakePublisher struct {
 	*fakeSession
 	client *fakeClient
 	done   kernel.Completion
+	shrunk bool // since the last Trim
 }
 
 func (p *fakePublisher) publish(name string, r *kernel.Record, opt publish.Options, token uint64) (int, error) {
@@ -194,7 +197,21 @@ func (p *fakePublisher) publish(name string, r *kernel.Record, opt publish.Optio
 
 func (p *fakePublisher) Drain(context.Context) error { return nil }
 
-func (p *fakePublisher) Trim() bool { return true }
+// fakePublisherBytes is the size of a fakePublisher.
+const fakePublisherBytes = 3000
+
+func (p *fakePublisher) Shrink() int {
+	p.shrunk = true
+	return fakePublisherBytes
+}
+
+func (p *fakePublisher) Trim() bool {
+	if p.shrunk {
+		p.shrunk = false
+		p.client.node.trims.Add(1)
+	}
+	return true
+}
 
 func (p *fakePublisher) Publish(number uint16, name string, r *kernel.Record, opt publish.Options, token uint64) (int, error) {
 	if number == 0 {

@@ -13,13 +13,15 @@ const (
 	// idleAfter is how long a busy connection keeps its buffers and goroutines without traffic. It
 	// must be shorter than the shortest keep alive timeout, 1.5 s.
 	idleAfter = 400 * time.Millisecond
-	// quietIdleAfter is the same for the reader of any other connection, whose writer does not wait
-	// at all. Many clients that connect or report at once then do not hold that memory together.
-	// A sporadic publish is usually committed within it.
+	// quietIdleAfter is the same for any other connection that is likely to send more: it has just logged in,
+	// or is within a packet. The rest do not wait at all, so that many clients that report at once do
+	// not hold that memory together.
 	quietIdleAfter = 25 * time.Millisecond
 	// busyAfter is the number of reads or writes, less than idleAfter apart, that make a
 	// connection busy.
 	busyAfter = 6
+	// keepPublisherFor is how long an idle connection keeps its publisher and routes after a publish.
+	keepPublisherFor = time.Minute
 )
 
 // activity tells a busy direction of a connection from a quiet one.
@@ -68,19 +70,26 @@ func (c *conn) arm() error {
 
 		if !wasBusy || c.lastInput.Sub(c.renewed) >= idleAfter/4 {
 			c.renewed = c.lastInput
-			deadline := c.renewed.Add(quietIdleAfter)
-			if c.reads.busy() {
-				deadline = c.renewed.Add(idleAfter)
-			}
-			if !listener.CanAwaitInput(c.net) {
-				deadline = c.keepAliveDeadline(idleAfter / 4)
-			}
-			if err := c.net.SetReadDeadline(deadline); err != nil {
+			if err := c.net.SetReadDeadline(c.idleDeadline()); err != nil {
 				return err
 			}
 		}
 	}
 	return c.checkOpen()
+}
+
+// idleDeadline returns when the connection becomes idle without further input. A read with a deadline
+// in the past makes no system call, and still returns what TLS has buffered.
+func (c *conn) idleDeadline() time.Time {
+	switch {
+	case !listener.CanAwaitInput(c.net):
+		return c.keepAliveDeadline(idleAfter / 4)
+	case c.reads.busy():
+		return c.lastInput.Add(idleAfter)
+	case !c.wasIdle || c.reader.Buffered() > 0:
+		return c.lastInput.Add(quietIdleAfter)
+	}
+	return past
 }
 
 // checkOpen must follow each change of the read deadline. end sets its flag and then a
@@ -120,8 +129,8 @@ func (c *conn) readTimedOut() error {
 		return newError(wire.KeepAliveTimeout, "keep alive timeout")
 	}
 
-	if canAwait && !c.session.publisher.Trim() { // try again once the publishes have completed
-		if again := time.Now().Add(idleAfter); deadline.IsZero() || again.Before(deadline) {
+	if canAwait {
+		if again := c.trimPublisher(); !again.IsZero() && (deadline.IsZero() || again.Before(deadline)) {
 			deadline = again
 		}
 	}
@@ -141,7 +150,56 @@ func (c *conn) readTimedOut() error {
 	c.cancelReader.Store(nil)
 	c.acks.shrink()
 	c.out.shrink()
+	c.wasIdle = true
 	return errIdle
+}
+
+// keptPublisher is the state of a publisher that an idle connection keeps for its next message.
+type keptPublisher struct {
+	used    bool      // there was a publish since the connection was last idle
+	until   time.Time // zero unless it is kept
+	charged int       // bytes in Server.keptPublishers
+}
+
+// trimPublisher frees the publisher unless it was used recently and its tenant has room for it. It returns when
+// it must be called again, or the zero time if the publisher is gone. That time becomes the read
+// deadline, so it needs no timer besides that of the keep alive.
+func (c *conn) trimPublisher() time.Time {
+	now, kept := time.Now(), &c.kept
+	if kept.used {
+		kept.used = false
+		kept.until = now.Add(c.server.keepPublisherFor)
+		if !c.chargePublisher(c.session.publisher.Shrink()) {
+			kept.until = time.Time{}
+		}
+	}
+	if now.Before(kept.until) {
+		return kept.until
+	}
+
+	kept.until = time.Time{}
+	if !c.session.publisher.Trim() {
+		return now.Add(idleAfter) // its publishes have not completed
+	}
+	c.chargePublisher(0)
+	return time.Time{}
+}
+
+// chargePublisher sets the charge for the kept publisher to n bytes, and reports whether there was room.
+func (c *conn) chargePublisher(n int) bool {
+	more := n - c.kept.charged
+	if more == 0 {
+		return true
+	}
+
+	buffer := c.server.keptPublishers.Of(c.client.Account())
+	if more < 0 {
+		buffer.Add(more)
+	} else if !buffer.TryAdd(more) {
+		return false
+	}
+	c.kept.charged = n
+	return true
 }
 
 // growStack gives a new goroutine the stack that a publish needs, while there is little to copy. Doubling it

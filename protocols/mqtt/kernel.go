@@ -73,6 +73,8 @@ type publisher interface {
 	Publish(packetID uint16, topic string, r *kernel.Record, opt publish.Options, token uint64) (matched int, err error)
 	// Drain is publish.Publisher.Drain.
 	Drain(ctx context.Context) error
+	// Shrink is publish.Publisher.Shrink.
+	Shrink() int
 	// Trim releases the memory for publishing, and reports false if publishes still need it.
 	Trim() bool
 	Release(packetIDs []uint16, done func(unknown []uint16, err error))
@@ -119,7 +121,7 @@ type brokerSession struct {
 	*session.Session
 	conn *broker.Conn
 	done kernel.Completion
-	// publisher is nil while the connection is idle. Its caches would keep old routing tables.
+	// publisher is nil unless the connection has published recently; see conn.trimPublisher.
 	publisher *publish.Publisher
 }
 
@@ -140,6 +142,13 @@ func (s *brokerSession) Drain(ctx context.Context) error {
 		return nil
 	}
 	return s.publisher.Drain(ctx)
+}
+
+func (s *brokerSession) Shrink() int {
+	if s.publisher == nil {
+		return 0
+	}
+	return s.publisher.Shrink()
 }
 
 func (s *brokerSession) Trim() bool {

@@ -156,6 +156,7 @@ func (c *conn) submit(topic string, m *wire.Message, token uint64) (matched int,
 	opt.WillTopic = m.Retain && topic == c.retainedWill
 	opt.Sporadic = c.isSporadic()
 	opt.Unconfirmed = m.QoS == 0
+	c.kept.used = true
 	return c.session.publisher.Publish(packetID, topic, &c.in.rec, opt, token)
 }
 
@@ -242,7 +243,7 @@ func (c *conn) releaseAcks() (bad ack) {
 	defer a.mu.Unlock()
 
 	s.mu.Lock()
-	defer s.unlock()
+	defer s.unlockAfterAcks()
 
 	for e := a.due(); e != nil; e = a.due() {
 		if e.outcomeUnknown || (c.version != wire.V5 && e.code >= wire.UnspecifiedError) {

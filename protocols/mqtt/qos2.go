@@ -46,7 +46,7 @@ func (c *conn) completed(ids, unknown []uint16, err error) {
 	c.acks.completed(ids)
 	s := &c.out
 	s.mu.Lock()
-	defer s.unlock()
+	defer s.unlockAfterAcks()
 
 	for _, id := range ids {
 		code := wire.Success

@@ -4,10 +4,12 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/rules/account"
+	"github.com/trivium-mq/trivium/protocols/listener"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
@@ -24,6 +26,8 @@ const (
 	// output budget. tightBytes is the limit per connection while that budget is exceeded.
 	accountStep = 32 << 10
 	tightBytes  = 64 << 10
+	// maxInPlace is the most bytes of acknowledgements that are written without the writer.
+	maxInPlace = 128
 )
 
 // sender is the output side of a connection: the buffer for the writer and the window of
@@ -72,7 +76,7 @@ type sender struct {
 	aliasBytes  int               // their charge
 	discards    *kernel.Discards  // nil until the login
 
-	writes     activity    // only the writer uses it
+	writes     activity    // the writer uses it, or the holder of mu while there is none
 	overflowed atomic.Bool // the connection ends because its buffer was full
 }
 
@@ -105,6 +109,31 @@ func (s *sender) unlock() {
 
 	if wake != nil {
 		wake <- struct{}{} // capacity 1, and idle says it is empty
+	}
+}
+
+// unlockAfterAcks is unlock for a caller that has appended only acknowledgements. Those of a quiet connection
+// are written in place, which costs less than starting a writer. The writer gets what the socket does not
+// take at once. It also serves a busy connection, whose writes would delay the caller's other connections.
+func (s *sender) unlockAfterAcks() {
+	defer s.unlock()
+
+	hasWriter := !s.idle || s.wake != nil
+	onlyAcks := len(s.buf) > 0 && len(s.buf) <= maxInPlace && len(s.buf) == s.control
+	if hasWriter || !onlyAcks || s.closed || s.conn.tap.On() {
+		return
+	}
+
+	writes := s.writes
+	writes.record(time.Now())
+	if writes.busy() {
+		return
+	}
+
+	if n := listener.TryWrite(s.conn.net, s.buf); n > 0 {
+		s.writes = writes
+		s.buf = s.buf[:copy(s.buf, s.buf[n:])]
+		s.control -= n
 	}
 }
 
@@ -162,6 +191,16 @@ func (s *sender) packet(p []byte) {
 		s.control += len(p)
 	}
 	s.unlock()
+}
+
+// pingresp answers a PINGREQ.
+func (s *sender) pingresp() {
+	s.mu.Lock()
+	defer s.unlockAfterAcks()
+	if !s.closed {
+		s.buf = append(s.buf, pingresp...)
+		s.control += len(pingresp)
+	}
 }
 
 // ackLocked appends an acknowledgement.

@@ -138,6 +138,9 @@ type Server struct {
 	allowDuplicates  bool
 	queued           *account.Pool  // budget of Limits.OutTotal, accurate to accountStep per connection
 	inbound          *account.Input // bytes of Limits.InTotal
+	// keptPublishers is the budget for the publishers of idle connections. Beyond it they are rebuilt for each message.
+	keptPublishers   *account.Pool
+	keepPublisherFor time.Duration // tests shorten it
 
 	mu       sync.Mutex
 	open     map[*conn]struct{}
@@ -160,6 +163,8 @@ func newServer(n node, l Limits, log zerolog.Logger) *Server {
 	s.limitLog = log.Sample(&zerolog.BurstSampler{Burst: 10, Period: 5 * time.Second})
 	s.queued = &account.Pool{Limit: s.limits.OutTotal}
 	s.inbound = account.NewInput(s.limits.InTotal)
+	s.keptPublishers = &account.Pool{Limit: s.limits.InTotal / 4}
+	s.keepPublisherFor = keepPublisherFor
 	return s
 }
 

@@ -85,7 +85,7 @@ func (c *conn) answerUnreadPing() {
 		return
 	}
 	if !c.pingedAt.IsZero() { // a short wait needs none
-		c.out.packet(pingresp)
+		c.out.pingresp()
 	}
 	c.pingedAt = now
 }

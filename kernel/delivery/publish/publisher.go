@@ -115,6 +115,15 @@ func (p *Publisher) Drain(ctx context.Context) error {
 // Drained reports whether Drain would return at once.
 func (p *Publisher) Drained() bool { return p.sink.done.Load() >= p.sent && p.feeder.Drained() }
 
+// Shrink prepares the publisher for a pause, and estimates the bytes that it still holds. It keeps its cached
+// routes, but no routing table. Publishes may be pending.
+func (p *Publisher) Shrink() int {
+	const publisherBytes = 1536
+	p.dynamicRouter = nil
+	p.logs = logCache{}
+	return publisherBytes + p.cache.bytes()
+}
+
 // Track calls publish, which uses Options.QoS2, and makes Settle wait for its outcome. Unless
 // publish returns an error, it must have one outcome reported to done.
 func (p *Publisher) Track(publish func(done kernel.Completion) (matched int, err error)) (int, error) {

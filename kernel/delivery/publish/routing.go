@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"weak"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
@@ -102,7 +103,7 @@ func (s *Service) compile(table *routing.Table, m routing.Match, key, name strin
 // Lookups do not allocate. Collisions replace entries and grow the cache up to maxSlots.
 // Beyond that, colliding routes go to the overflow cache.
 type routeCache struct {
-	table       *routing.Table
+	table       weak.Pointer[routing.Table] // so that quiet publishers do not each keep an old table
 	permissions *topology.Permissions
 	slots       []cacheSlot // a power of two of them
 	overflow    overflowCache
@@ -125,8 +126,8 @@ var cacheSeed = maphash.MakeSeed()
 
 // slot returns a route's cache slot, which is empty on a miss.
 func (c *routeCache) slot(table *routing.Table, permissions *topology.Permissions, byName bool, exchange, key string) *cacheSlot {
-	if c.table != table || c.permissions != permissions {
-		c.table, c.permissions = table, permissions
+	if c.table.Value() != table || c.permissions != permissions {
+		c.table, c.permissions = weak.Make(table), permissions
 		if c.slots == nil {
 			c.slots = make([]cacheSlot, minSlots)
 		}
@@ -146,6 +147,22 @@ func (c *routeCache) slot(table *routing.Table, permissions *topology.Permission
 		*s = cacheSlot{}
 	}
 	return s
+}
+
+// bytes estimates the memory of the routes, without the overflow cache.
+func (c *routeCache) bytes() int {
+	const slotBytes, routeBytes, targetBytes, destinationBytes = 64, 768, 192, 32
+	n := len(c.slots) * slotBytes
+	for i := range c.slots {
+		route := c.slots[i].resolved
+		if route == nil {
+			continue
+		}
+
+		destinations := route.matched + len(route.watches) + len(route.withheld) + len(route.skipped)
+		n += routeBytes + 2*len(c.slots[i].key) + len(route.targets)*targetBytes + destinations*destinationBytes
+	}
+	return n
 }
 
 // fill stores a route and returns it. It copies the strings, which may alias a network buffer.

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"sync"
 )
 
 // Sizes of a Reader's buffer in bytes.
@@ -14,8 +13,6 @@ const (
 
 	shrinkAfter = 32 // consecutive small reads after which the buffer shrinks
 )
-
-var smallBuffers = sync.Pool{New: func() any { return new([readerSmall]byte) }}
 
 // Reader cuts a byte stream into packets in place. What Take returns aliases
 // its buffer and is valid until the next Fill. A length that a peer announces
@@ -188,9 +185,7 @@ func (r *Reader) Release() {
 		r.Memory.Free()
 		r.Memory.ReadAhead(0)
 	}
-	if len(r.buf) == readerSmall {
-		smallBuffers.Put((*[readerSmall]byte)(r.buf))
-	}
+	freeBuffer(r.buf)
 	r.buf = nil
 	r.r = 0
 	r.w = 0
@@ -199,7 +194,7 @@ func (r *Reader) Release() {
 // prepareBuffer moves unread bytes to the front and resizes the buffer for the load.
 func (r *Reader) prepareBuffer() error {
 	if r.buf == nil {
-		r.buf = smallBuffers.Get().(*[readerSmall]byte)[:]
+		r.buf = newBuffer(readerSmall)
 		r.usual = readerSmall
 	}
 
@@ -260,9 +255,10 @@ func (r *Reader) growForPacket() error {
 }
 
 func (r *Reader) resize(size int) {
-	resized := make([]byte, size)
+	resized := newBuffer(size)
 	r.w = copy(resized, r.buf[r.r:r.w])
 	r.r = 0
+	freeBuffer(r.buf)
 	r.buf = resized
 	r.smallReads = 0
 }
