@@ -30,6 +30,11 @@ func (b *Builder) Reset() {
 	*b = Builder{buf: b.buf[:0]}
 }
 
+// ResetTo empties the builder and makes it encode into the capacity of buf, for as long as that suffices.
+func (b *Builder) ResetTo(buf []byte) {
+	*b = Builder{buf: buf[:0]}
+}
+
 // Count returns the number of appended records.
 func (b *Builder) Count() int { return int(b.count) }
 

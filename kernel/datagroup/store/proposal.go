@@ -143,6 +143,7 @@ type batch struct {
 	index        int32                 // position in the entry
 	key          kernel.IdempotencyKey // idempotency key, if any
 	transaction  Transaction           // of a pre-encoded batch, if any
+	buffer       []byte                // see reserveEntry; nil for most batches
 	kept         int                   // bytes it holds while it waits for reuse
 
 	attributes int16 // record.AttrExpiring and record.AttrPrioritized
@@ -227,8 +228,7 @@ func (e *pendingEntry) addCompletion(done kernel.Completion, token uint64, b *ba
 	}
 }
 
-// encode makes the entry. The slice is new: the log keeps it. Unlike make, bytes.Join does not clear
-// the memory first.
+// encode makes the entry. The slice is new: the log keeps it.
 func (e *pendingEntry) encode(h entry.Header) []byte {
 	framing := h.Append(e.framing[:0])
 	for i := range e.senders {
@@ -263,12 +263,59 @@ func (e *pendingEntry) encode(h entry.Header) []byte {
 	}
 
 	parts = append(parts, framing[joined:])
-	data := bytes.Join(parts, nil)
+	data := e.join(parts)
 	clear(parts)
 	if cap(framing) <= keepFraming {
 		e.framing, e.parts = framing, parts
 	}
 	return data
+}
+
+const (
+	// largeRecord is the size in bytes from which a record is encoded straight into the buffer of its entry.
+	// No other record follows it.
+	largeRecord = entryCap
+	// entryMargin is the room for the rest of that entry on each side of the record's batch, in bytes.
+	entryMargin = 2 << 10
+)
+
+// reserveEntry gives a new batch for a record of size bytes a buffer that can become the entry.
+func (b *batch) reserveEntry(size int) {
+	end := entryMargin + record.HeaderSize + size
+	b.buffer = make([]byte, end+entryMargin)
+	b.builder.ResetTo(b.buffer[entryMargin:entryMargin:end])
+	b.builder.SetAttributes(record.AttrBrokerEncoded)
+}
+
+// join concatenates the parts of the entry, which are framing and batches in turn. If the other parts fit into the
+// margins of a batch with a buffer, that batch is not copied.
+func (e *pendingEntry) join(parts [][]byte) []byte {
+	for i, b := range e.batches {
+		before, batch, after := parts[:2*i+1], parts[2*i+1], parts[2*i+2:]
+		inBuffer := b.buffer != nil && &batch[0] == &b.buffer[entryMargin]
+		if !inBuffer || totalLength(before) > entryMargin || totalLength(after) > entryMargin {
+			continue
+		}
+
+		begin := entryMargin - totalLength(before)
+		data := b.buffer[begin:begin]
+		for _, part := range before {
+			data = append(data, part...)
+		}
+		data = data[:len(data)+len(batch)]
+		for _, part := range after {
+			data = append(data, part...)
+		}
+		return data
+	}
+	return bytes.Join(parts, nil) // unlike make, it does not clear the memory first
+}
+
+func totalLength(parts [][]byte) (n int) {
+	for _, part := range parts {
+		n += len(part)
+	}
+	return n
 }
 
 // keepFraming is the size in bytes up to which a pending entry keeps its framing buffer.

@@ -636,6 +636,9 @@ func (p *proposer) addRecord(e *pendingEntry, pub *publication) {
 	}
 	if b == nil {
 		b = e.open(pub.set, p.newBatch())
+		if len(pub.r.Value) >= largeRecord {
+			b.reserveEntry(record.EncodedSize(pub.r))
+		}
 	}
 	if idempotent {
 		b.set, b.key = nil, pub.key // nothing joins it
@@ -695,7 +698,7 @@ func (p *proposer) recycle(e *pendingEntry) {
 		b.pendingEntry = nil
 		b.targets = nil
 		b.kept = max(b.builder.Size(), cap(b.raw))
-		if p.kept+b.kept <= keepBatches {
+		if b.buffer == nil && p.kept+b.kept <= keepBatches { // the log may keep the buffer
 			p.kept += b.kept
 			p.batches = append(p.batches, b)
 		} else {
