@@ -102,7 +102,7 @@ type Limits struct {
 	// MemoryBytes is the process memory limit. Publishers are blocked above 70 % of it; 0
 	// means unlimited.
 	MemoryBytes int64
-	// CacheBytes is the memory for records not yet flushed to segments. Default 64 MiB.
+	// CacheBytes is the most memory for cached records and index pages; see log.Cache. Default 64 MiB.
 	CacheBytes int64
 
 	Store    node.StoreLimits

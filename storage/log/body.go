@@ -14,6 +14,11 @@ type Source interface {
 	Data(index uint64) ([]byte, error)
 }
 
+// bufferSource is a Source that can read into the caller's buffer. See package wal for the method.
+type bufferSource interface {
+	DataInto(index uint64, scratch *[]byte) ([]byte, error)
+}
+
 // errGone reports that a batch is no longer where the reader's snapshot says. The reader
 // retries with a new snapshot.
 var errGone = errors.New("log: batch was flushed or trimmed during the read")
@@ -100,27 +105,33 @@ func (b *Body) load() ([]byte, error) {
 	if data := b.get(); data != nil {
 		return data, nil
 	}
-	data, err := b.read()
+	data, err := b.read(nil)
 	if err == nil {
+		b.log.cache.recordMiss(b, blockBody)
 		b.log.cache.put(&b.item, data)
 	}
 	return data, err
 }
 
 // peek is like load but does not fill the cache, because a flush or a scan reads each
-// body only once.
-func (b *Body) peek() ([]byte, error) {
+// body only once. If scratch is not nil, the result may be valid only until its next use.
+func (b *Body) peek(scratch *[]byte) ([]byte, error) {
 	if p := b.data.Load(); p != nil {
 		return *p, nil
 	}
 	if b.log.source == nil {
 		return nil, errGone
 	}
-	return b.read()
+	b.log.cache.recordMiss(b, blockPeekedBody)
+	return b.read(scratch)
 }
 
-func (b *Body) read() ([]byte, error) {
-	data, err := b.log.source.Data(b.index)
+func (b *Body) read(scratch *[]byte) (data []byte, err error) {
+	if source, ok := b.log.source.(bufferSource); ok && scratch != nil {
+		data, err = source.DataInto(b.index, scratch)
+	} else {
+		data, err = b.log.source.Data(b.index)
+	}
 	if err != nil {
 		return nil, &entryError{b.index, err}
 	}

@@ -13,12 +13,12 @@ import (
 // and limits their total size in bytes. Evicted slices stay valid for readers that still
 // hold them. It also limits their open files.
 //
-// Eviction uses the second-chance algorithm.
+// Eviction uses the second-chance algorithm. See cacheLimit for how much it holds.
 type Cache struct {
-	max   int64
 	files openFiles
 
 	mu     sync.Mutex
+	limit  cacheLimit
 	size   int64
 	ring   item // sentinel of the eviction list; ring.next is the newest item
 	blocks map[blockKey]*blockItem
@@ -54,20 +54,24 @@ const (
 	blockBatch                        // batch or block of a segment, decompressed
 	blockRunPage                      // page of an index file
 	blockRecords                      // record section of a head batch, decompressed
+
+	// These only identify misses.
+	blockBody       // body that a reader needed
+	blockPeekedBody // body that a flush or a scan needed
 )
 
 // itemOverhead is the estimated memory use of an item without its data, in bytes.
 const itemOverhead = 128
 
-// DefaultCacheBytes is the default cache size.
+// DefaultCacheBytes is the default of the most that a cache holds.
 const DefaultCacheBytes = 64 << 20
 
-// NewCache returns a cache of max bytes; 0 means DefaultCacheBytes.
+// NewCache returns a cache of at most max bytes; 0 means DefaultCacheBytes.
 func NewCache(max int64) *Cache {
 	if max <= 0 {
 		max = DefaultCacheBytes
 	}
-	c := &Cache{max: max, blocks: make(map[blockKey]*blockItem)}
+	c := &Cache{limit: newCacheLimit(max), blocks: make(map[blockKey]*blockItem)}
 	c.ring.prev, c.ring.next = &c.ring, &c.ring
 	return c
 }
@@ -113,7 +117,7 @@ func (c *Cache) link(it *item, data []byte, size int64) {
 // evict removes items until the cache is within its limit. It keeps newest, which the
 // caller is about to use.
 func (c *Cache) evict(newest *item) {
-	for c.size > c.max {
+	for limit := c.limit.bytes(); c.size > limit; {
 		it := c.ring.prev
 		if it == newest || it == &c.ring {
 			return
@@ -189,10 +193,18 @@ func (c *Cache) add(key blockKey, it *blockItem, data []byte, size int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.blocks[key] == nil {
+		c.limit.recordMiss(key, size)
 		it.key = key
 		c.blocks[key] = it
 		c.link(&it.item, data, size)
 	}
+}
+
+// recordMiss records that a body was read from its Source.
+func (c *Cache) recordMiss(b *Body, kind blockKind) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.limit.recordMiss(blockKey{log: b.log, kind: kind, index: b.index}, int64(b.size))
 }
 
 // forget drops all blocks of a closed log.

@@ -77,6 +77,7 @@ type layout struct {
 	w       *segment.Writer
 	pace    func(bytes int) error // may be nil
 	window  []byte
+	scratch []byte // for the evicted body that is being copied
 	pieces  []piece
 	order   []int32 // of the pieces in their sources
 	blocks  segment.RecentBlocks
@@ -180,7 +181,7 @@ func (lay *layout) place(from source, e segment.Entry) (int32, error) {
 
 // writeDirectly writes a batch without copying it into the window, which must be empty.
 func (lay *layout) writeDirectly(pc *piece) error {
-	data, err := pc.from.body.peek()
+	data, err := pc.from.body.peek(&lay.scratch)
 	if err == nil {
 		err = lay.write(pc, data[pc.from.pos:][:pc.entry.Length])
 	}
@@ -252,7 +253,7 @@ func (lay *layout) fillWindow() error {
 		if pc.from.body != body {
 			body = pc.from.body
 			var err error
-			if data, err = body.peek(); err != nil {
+			if data, err = body.peek(&lay.scratch); err != nil {
 				return err
 			}
 		}

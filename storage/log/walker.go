@@ -277,7 +277,7 @@ func (w *walker) loadBody(b *Body) ([]byte, error) {
 		return b.load()
 	}
 	if w.peeked != b {
-		data, err := b.peek()
+		data, err := b.peek(nil)
 		if err != nil {
 			return nil, err
 		}

@@ -171,7 +171,12 @@ func (f *file) release() error {
 
 // read reads and verifies the frame of the given size at off.
 func (f *file) read(off int64, size int64) (h frame, data, ext []byte, err error) {
-	buf := make([]byte, size)
+	return f.readInto(make([]byte, size), off)
+}
+
+// readInto is read for a frame of len(buf) bytes. The results alias buf.
+func (f *file) readInto(buf []byte, off int64) (h frame, data, ext []byte, err error) {
+	size := int64(len(buf))
 	if n, err := f.ReadAt(buf, off); errors.Is(err, io.EOF) && int64(n) < size {
 		return h, nil, nil, corrupt(f.name, off, "the file ends within the frame")
 	} else if err != nil && !errors.Is(err, io.EOF) {

@@ -81,7 +81,10 @@ func (g *Group) LastIndex() (uint64, error) {
 
 // GetLog reads an entry, from memory if it is recent. For an absent entry it returns
 // raft.ErrLogNotFound unwrapped. A corrupt entry fails the log.
-func (g *Group) GetLog(index uint64, l *raft.Log) error {
+func (g *Group) GetLog(index uint64, l *raft.Log) error { return g.getLog(index, l, new([]byte)) }
+
+// getLog is GetLog with a buffer for the read, which it grows as needed.
+func (g *Group) getLog(index uint64, l *raft.Log, scratch *[]byte) error {
 	g.mu.RLock()
 	if index < g.first || index >= g.next {
 		g.mu.RUnlock()
@@ -96,7 +99,8 @@ func (g *Group) GetLog(index uint64, l *raft.Log) error {
 	at.file.refs.Add(1)
 	g.mu.RUnlock()
 
-	h, data, ext, err := at.file.read(int64(at.off), int64(at.size))
+	*scratch = slices.Grow((*scratch)[:0], int(at.size))[:at.size]
+	h, data, ext, err := at.file.readInto(*scratch, int64(at.off))
 	_ = at.file.release() // a failed close after a read loses nothing
 	if err == nil && (h.index != index || h.group != g.id) {
 		err = corrupt(at.file.name, int64(at.off), fmt.Sprintf("entry %d of group %d, want entry %d of group %d",
@@ -122,9 +126,13 @@ func (g *Group) Term(index uint64) (uint64, error) {
 
 // Data returns the payload of one entry. It may be shared and must not be
 // changed.
-func (g *Group) Data(index uint64) ([]byte, error) {
+func (g *Group) Data(index uint64) ([]byte, error) { return g.DataInto(index, new([]byte)) }
+
+// DataInto is Data for a caller that reads many entries in turn. A read from the disk uses *scratch, which grows as
+// needed, so the result is valid only until its next use.
+func (g *Group) DataInto(index uint64, scratch *[]byte) ([]byte, error) {
 	var l raft.Log
-	if err := g.GetLog(index, &l); err != nil {
+	if err := g.getLog(index, &l, scratch); err != nil {
 		return nil, err
 	}
 	return l.Data, nil
