@@ -47,6 +47,7 @@ func Run(loaded *config.Loaded) error {
 	recent := &recentLog{}
 	log := c.Log.Logger(io.MultiWriter(recent, os.Stderr))
 	memory := limitMemory(int64(c.Memory.Limit))
+	tuneCollector(signals)
 	p, err := openNode(signals, loaded, memory, log, recent)
 	if err != nil && signals.Err() != nil && errors.Is(err, context.Canceled) {
 		log.Info().Msg("stopped during startup")
