@@ -18,6 +18,8 @@ import (
 
 var outstanding = flag.Int("outstanding", 1000, "unconfirmed messages in BenchmarkPeers, BenchmarkPeerClusters and the franz-go rows of BenchmarkKafka")
 
+var countSyncs = flag.Bool("count-syncs", true, "count the fsyncs of each row of BenchmarkPeers in a further run")
+
 // BenchmarkScenarios prints the result of each scenario for one node.
 func BenchmarkScenarios(b *testing.B) {
 	node := triviumTarget(b, "Trivium", harness.Binary(b))
@@ -67,7 +69,7 @@ func BenchmarkPeers(b *testing.B) {
 		peers["Mosquitto"] = target{name: "Mosquitto", Addresses: m.Addresses, Process: &m.Process}
 		peers["RabbitMQ"] = rabbitMQTargets(b, 1)[0]
 	}
-	printHeader(append(comparisonColumns(), "CPU µs per message", "fsyncs per message")...)
+	printHeader(append(comparisonColumns(), "CPU µs per message", "Peak MiB", "fsyncs per message")...)
 	for _, row := range peerRows {
 		peer, ok := peers[row.peer]
 		if !ok || !selected(b, row.title) {
@@ -75,10 +77,21 @@ func BenchmarkPeers(b *testing.B) {
 		}
 		pair := [2]target{ours, peer}
 		args := loadArguments(row.args)
-		results := alternate(*runs, func(i int) bench.Result { return pair[i].run(b, row.scenario, args...) })
+		var peaks [2]int64
+		results := alternate(*runs, func(i int) bench.Result {
+			pair[i].ResetPeak()
+			result := pair[i].run(b, row.scenario, args...)
+			_, peak, _ := pair[i].Memory()
+			peaks[i] = max(peaks[i], peak)
+			return result
+		})
+		memory := fmt.Sprintf("%d / %d", peaks[0]>>20, peaks[1]>>20)
 		cpu := medians("%.1f / %.1f", results, func(r bench.Result) float64 { return r.CPUMicros })
-		syncs := syncsPerMessage(b, ours, row.scenario, args) + " / " + syncsPerMessage(b, peer, row.scenario, args)
-		printRow(append(comparison(row.title, peer.name, results), cpu, syncs)...)
+		syncs := ""
+		if *countSyncs {
+			syncs = syncsPerMessage(b, ours, row.scenario, args) + " / " + syncsPerMessage(b, peer, row.scenario, args)
+		}
+		printRow(append(comparison(row.title, peer.name, results), cpu, memory, syncs)...)
 	}
 }
 

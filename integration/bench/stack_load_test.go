@@ -2,6 +2,7 @@ package bench
 
 import (
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"fmt"
 	"math/rand/v2"
@@ -20,8 +21,9 @@ import (
 )
 
 const (
-	workerCount    = 4
-	workerPrefetch = 100
+	workerCount      = 4
+	workerPrefetch   = 100
+	concurrentLogins = 16
 )
 
 // fleet is the clients of BenchmarkStack: devices, the workers of their queue, and a Kafka consumer.
@@ -36,15 +38,45 @@ type fleet struct {
 	latencies []time.Duration // from a publish to its delivery, in this run
 }
 
-func newFleet(b *testing.B, at harness.Addresses, devices int) *fleet {
-	f := &fleet{b: b, at: at}
-	for i := range devices {
-		f.devices = append(f.devices, wiretest.Open(b, at.MQTT, wiretest.ConnectRequest{Version: wire.V311, ClientID: fmt.Sprint("device-", i)}))
+// newFleet connects the clients. The devices use TLS unless secure is nil.
+func newFleet(b *testing.B, at harness.Addresses, secure *tls.Config, devices int) *fleet {
+	f := &fleet{b: b, at: at, devices: make([]*wiretest.Client, devices)}
+	var connecting sync.WaitGroup
+	for first := range concurrentLogins {
+		connecting.Go(func() {
+			for i := first; i < devices; i += concurrentLogins {
+				f.devices[i] = f.connectDevice(fmt.Sprint("device-", i), secure)
+			}
+		})
 	}
+	connecting.Wait()
+	if b.Failed() {
+		b.FailNow()
+	}
+
 	for range workerCount {
 		f.startWorker()
 	}
 	return f
+}
+
+func (f *fleet) connectDevice(id string, secure *tls.Config) *wiretest.Client {
+	login := wiretest.ConnectRequest{Version: wire.V311, ClientID: id}
+	if secure == nil {
+		return wiretest.Open(f.b, f.at.MQTT, login)
+	}
+
+	conn, err := tls.Dial("tcp", f.at.MQTT, secure)
+	harness.Must(f.b, err)
+	f.b.Cleanup(func() { _ = conn.Close() })
+
+	device := wiretest.NewClient(f.b, conn, login.Version)
+	answer, err := device.Handshake(login)
+	harness.Must(f.b, err)
+	if answer.Code != wire.Success {
+		f.b.Fatalf("got CONNACK 0x%02x for %s, want success", answer.Code, id)
+	}
+	return device
 }
 
 // startWorker acknowledges each delivery by itself.

@@ -24,7 +24,7 @@ type options struct {
 	rounds   int
 	users    int
 
-	onlyLogins bool
+	onlyLogins, onlyUploads bool
 
 	wearTime             time.Duration
 	segments, historyGiB int
@@ -81,6 +81,7 @@ func main() {
 	flag.IntVar(&o.rounds, "rounds", 8, "pairs of 10-second runs with the console closed and open")
 	flag.IntVar(&o.users, "users", 1000, "users who log in at once")
 	flag.BoolVar(&o.onlyLogins, "only-logins", false, "run only the storms of failed logins and handshakes")
+	flag.BoolVar(&o.onlyUploads, "only-uploads", false, "run only the storm of large uploads")
 	flag.IntVar(&o.segments, "segments", 16_000, "segments of the history")
 	flag.DurationVar(&o.wearTime, "wear-time", time.Minute, "length of each case of the wear scenario")
 	flag.IntVar(&o.historyGiB, "gib", 20, "size of the history in segments of the full size")

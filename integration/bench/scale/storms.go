@@ -55,6 +55,9 @@ func storms(o *options) error {
 		if err := addDevice(n); err != nil {
 			return err
 		}
+		if o.onlyUploads {
+			return simultaneousUploads(n)
+		}
 		if !o.onlyLogins {
 			err = cmp.Or(slowHandshakes(n, secure), simultaneousUploads(n))
 		}
@@ -195,6 +198,11 @@ func simultaneousUploads(n *node) error {
 
 	image := make([]byte, 1<<20)
 	rand.Read(image)
+	n.ResetPeak()
+	defer func() {
+		_, peak, _ := n.Memory()
+		report(n.name()+": peak memory with the uploads", "%d MiB", peak>>20)
+	}()
 	return storm(n, "uploads of 1 MiB", cameras, func(i int) error {
 		_, err := conns[i].publish(1, false, func(int) (string, []byte) { return "image", image })
 		return err
