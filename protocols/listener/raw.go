@@ -12,7 +12,7 @@ import (
 // An ordinary system call tells the Go runtime that it may block. The first one after a pause wakes the
 // runtime's monitor thread, which then polls every 20 µs for a while. On a lightly loaded node that costs more
 // than the reads and writes themselves. A socket never blocks, so short reads and writes use raw calls,
-// of which the runtime knows nothing. Waits and deadlines are still those of package net.
+// of which the runtime knows nothing. Waits and deadlines are still those of net.TCPConn.
 
 // maxRawBytes is the largest buffer of a raw call. The goroutine cannot be preempted during the call, so a
 // long copy would delay the garbage collector and all that waits for it.
@@ -75,7 +75,7 @@ func (s *rawSocket) tryWrite(b []byte) int {
 	return t.n
 }
 
-// opError returns the error of package net for a failed wait, or else for a failed call.
+// opError returns the error of net.TCPConn for a failed wait, or else for a failed call.
 func (s *rawSocket) opError(op string, wait, call error) error {
 	if e, ok := errors.AsType[*net.OpError](wait); ok {
 		e.Op = op // in place of "raw-read" or "raw-write"
