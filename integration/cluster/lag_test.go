@@ -51,13 +51,13 @@ func TestBacklogBeyondTheCacheReachesFollowersAndConsumers(t *testing.T) {
 
 	harness.Must(t, follower.Run())
 	harness.Must(t, c.WaitHealthy(harness.Timeout))
-	harness.Must(t, c.SameChecksums(harness.Timeout))
 	for _, n := range c.Nodes {
 		if got := n.Metric(t, "trivium_log_cache_bytes"); got > 9<<20 {
 			t.Errorf("the cache of node %d holds %.0f bytes, want about 8 MiB", n.ID, got)
 		}
 	}
 
+	harness.Must(t, c.SameChecksums(harness.Timeout)) // reads each queue, which lets the caches grow
 	harness.Must(t, follower.Lead())
 	_, ch = follower.DialAMQP(t)
 	harness.Must(t, ch.Qos(100, 0, false))
