@@ -82,6 +82,7 @@ type member struct {
 	node      *Manager
 	listener  *firewallListener
 	wal       *wal.WAL
+	logFaults *vfstest.Fault // the disk as wal sees it
 	catalog   *metasvc.Catalog
 	dataGroup *raftgroup.Group
 	fsm       *countingFSM
@@ -155,7 +156,8 @@ func (m *member) open() {
 	t, d := m.t, m.dir
 	t.Helper()
 	var err error
-	if m.wal, err = wal.Open(d.disk, "wal", wal.Options{FileSize: 1 << 20}); err != nil {
+	m.logFaults = vfstest.NewFault(d.disk)
+	if m.wal, err = wal.Open(m.logFaults, "wal", wal.Options{FileSize: 1 << 20}); err != nil {
 		t.Fatal(err)
 	}
 	var bootstrap []raftgroup.Server

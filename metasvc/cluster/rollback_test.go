@@ -1,10 +1,15 @@
 package cluster
 
 import (
+	"errors"
+	"slices"
 	"testing"
 	"time"
 
+	"github.com/trivium-mq/trivium/integration/mutants"
+	slowtest "github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // TestDelayedStatusIsNotRollback checks that a status report overtaken by later
@@ -129,6 +134,50 @@ func TestRolledBackLeader(t *testing.T) {
 	}
 	lead.stop()
 	wantRollbackRefusal(t, old, "", seeds...)
+}
+
+// A leader sends an entry before it has synced it. A power loss that drops the entry is not a rollback.
+func TestUnsyncedEntryOfLeaderIsNotRollback(t *testing.T) {
+	slowtest.Skip(t)
+	list := startThreeNodes(t)
+	propose(t, list...)
+	var lead *member
+	until(t, "a leader", func() bool {
+		lead = placedLeader(list)
+		return lead != nil
+	})
+	followers := slices.DeleteFunc(slices.Clone(list), func(m *member) bool { return m == lead })
+
+	powerOff := make(chan struct{})
+	lead.logFaults.Add(vfstest.Rule{Op: vfstest.OpSync, Err: errors.New("power lost"), Before: func(vfstest.Op, string) { <-powerOff }})
+	index := lead.dataGroup.LastIndex() + 1
+	lead.dataGroup.Propose([]byte("unsynced"), func(error) {})
+	for _, m := range followers {
+		until(t, "a follower has the entry, or another write has stalled the leader", func() bool {
+			return m.dataGroup.LastIndex() >= index || !lead.dataGroup.Leadership().Leader
+		})
+		m.node.rollback.noteLeader(lead.node.info())
+	}
+
+	close(powerOff)
+	lead.stop()
+	propose(t, followers...)
+	left := &dir{disk: lead.dir.disk.CrashClone(nil), identity: lead.dir.identity}
+	back, err := start(t, left, lead.address(), followers[0].address(), followers[1].address())
+	if err != nil {
+		t.Fatalf("the former leader is refused: %v", err)
+	}
+	until(t, "the former leader catches up", func() bool {
+		if len(back.refused) > 0 {
+			t.Fatalf("the former leader is refused: %v", <-back.refused)
+		}
+		return back.dataGroup.AppliedIndex() > index
+	})
+}
+
+func TestRollbackMutants(t *testing.T) {
+	slowtest.Skip(t)
+	mutants.Check(t, mutants.Run{Test: "TestUnsyncedEntryOfLeaderIsNotRollback", Finding: "the former leader is refused: .*"}, "leader-has-what-it-sent")
 }
 
 // placedLeader returns the leader of the data group, or nil.

@@ -1,5 +1,6 @@
 // Package raftgroup runs one Raft group. It wraps hashicorp/raft ("the library") in a
-// small interface and holds the workarounds that the library needs.
+// small interface and holds the workarounds that the library needs. A leader syncs
+// its log while it replicates; DESIGN.md explains why that is safe.
 //
 // The library's snapshot scheduling is not used. The owner of the state machine writes
 // checkpoints with [checkpoint.Store.Write] and then calls [Group.TruncatePrefix]. At

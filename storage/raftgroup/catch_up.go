@@ -29,10 +29,11 @@ type catchUpTransport struct {
 	last        func() uint64                         // last index of the local log
 	most        uint64                                // entries per append
 	extendBatch func(*raft.AppendEntriesRequest, int) // see Group.extendBatch
+	synced      func(uint64) uint64                   // see wal.Group.LimitToSynced
 
 	period time.Duration // heartbeat period
 
-	calls sync.WaitGroup // TimeoutNow calls in progress
+	calls sync.WaitGroup // TimeoutNow calls and announcements in progress
 
 	mu       sync.Mutex
 	timeout  time.Duration // timeout of those calls
@@ -54,6 +55,9 @@ type followerState struct {
 	answered time.Time // time of the last response
 	lastSent time.Time // when an append near the end of the log was last sent
 	upTo     uint64    // last index of that append
+
+	announcement *raft.AppendEntriesRequest // the next one to send; may be nil
+	announcing   bool                       // a goroutine sends the announcements
 }
 
 var (
@@ -62,7 +66,8 @@ var (
 )
 
 func newCatchUpTransport(t *leaseTransport, last func() uint64, extendBatch func(*raft.AppendEntriesRequest, int), cfg *Config) *catchUpTransport {
-	return &catchUpTransport{leaseTransport: t, last: last, extendBatch: extendBatch, most: uint64(cfg.MaxAppendEntries), period: cfg.Timing.Heartbeat / heartbeatDivisor,
+	return &catchUpTransport{leaseTransport: t, last: last, extendBatch: extendBatch, synced: cfg.Group.LimitToSynced,
+		most: uint64(cfg.MaxAppendEntries), period: cfg.Timing.Heartbeat / heartbeatDivisor,
 		timeout: cfg.Timing.Heartbeat, peers: map[raft.ServerID]*followerState{}, released: make(chan struct{})}
 }
 
@@ -92,6 +97,9 @@ func (t *catchUpTransport) AppendEntries(id raft.ServerID, addr raft.ServerAddre
 		return errUnreachable
 	}
 
+	if !beat {
+		req.LeaderCommitIndex = t.synced(req.LeaderCommitIndex)
+	}
 	t.extendBatch(req, t.known(id).batchLimit)
 	begin := time.Now()
 	err := t.leaseTransport.AppendEntries(id, addr, req, resp)
@@ -207,6 +215,8 @@ func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.Appe
 	if n >= p.s.most && p.s.last() > req.PrevLogEntry+n+8*p.s.most {
 		return nil, errBehind
 	}
+
+	req.LeaderCommitIndex = p.s.synced(req.LeaderCommitIndex)
 
 	// The library ignores the returned future and reads responses from Consumer.
 	if !p.lastAppend.redundant(req, p.s.known(p.id)) {

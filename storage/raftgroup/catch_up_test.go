@@ -9,6 +9,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/trivium-mq/trivium/storage/wal"
+
 	"github.com/trivium-mq/trivium/storage/vfs"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
@@ -50,6 +52,7 @@ func newFaulty(last *uint64) (*faulty, *catchUpTransport) {
 	f := &faulty{}
 	cfg := Config{Timing: Timing{Lease: time.Second, Heartbeat: time.Second}, MaxAppendEntries: 16}
 	t := &leaseTransport{f, f, NewLease(&cfg)}
+	cfg.Group = new(wal.Group) // has no unsynced entries
 	return f, newCatchUpTransport(t, func() uint64 { return *last }, func(*raft.AppendEntriesRequest, int) {}, &cfg)
 }
 

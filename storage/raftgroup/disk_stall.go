@@ -15,8 +15,8 @@ var errDiskStalled = errors.New("disk stalled: leader is muted")
 
 // muteTransport suppresses the outgoing appends of a leader whose disk has stalled. Such a
 // leader cannot commit, possibly forever, but its heartbeats need no disk and would
-// prevent an election. Incoming RPCs need no muting: they go through Raft's main loop,
-// which is stalled too.
+// prevent an election. Incoming RPCs need no muting: the node can neither vote nor follow
+// a new leader before it has written the new term.
 type muteTransport struct {
 	raft.Transport
 	pre raft.WithPreVote // the same transport
@@ -35,8 +35,8 @@ func (g *Group) diskStalled() bool {
 
 // checkDiskStall reports a loss of leadership to Watch if the disk has stalled, and then
 // mutes the transport. The node stays muted until the library steps down, which it does
-// once the write returns, because another leader may have been elected meanwhile. Only
-// supervise calls it.
+// for lack of responses as soon as it is not blocked in a write, because another leader may
+// have been elected meanwhile. Only supervise calls it.
 func (g *Group) checkDiskStall() {
 	l := g.leadership.Load()
 	if !l.Leader || !g.diskStalled() || g.Lease() == Forever { // the library never steps down without another voter

@@ -55,7 +55,9 @@ func testLeaderDiskStall(t *testing.T, op vfstest.Op) {
 	c.nodes[next].propose(t, "after", 5, 10)
 	hung.Store(nil)
 	proceed <- struct{}{}
-	if err := <-failed; !errors.Is(err, ErrUnknown) {
+	if op == vfstest.OpSync { // the followers have stored the entry meanwhile
+		old.machine.waitFor(t, "the in-flight proposal", func() bool { return old.machine.seen["hangs"] != 0 })
+	} else if err := <-failed; !errors.Is(err, ErrUnknown) {
 		t.Errorf("in-flight proposal: got %v, want ErrUnknown", err)
 	}
 	c.waitEqual(t, next, (next+1)%3, (next+2)%3)

@@ -19,6 +19,9 @@ type fsm struct {
 	restored chan<- struct{} // signals an installed checkpoint; capacity 1
 	// configured is called with each applied configuration.
 	configured func(raft.Configuration)
+	// sync waits until the local log is synced up to an index.
+	sync   func(index uint64) error
+	halted error // the first error of sync; nothing is applied after it
 
 	dispatched atomic.Uint64                 // highest index passed to the machine
 	applied    atomic.Uint64                 // highest index that the machine has finished applying
@@ -40,7 +43,17 @@ var _ raft.BatchingFSM = (*fsm)(nil)
 
 // ApplyBatch implements raft.BatchingFSM. It skips entries that are already applied,
 // because a restarted library replays from the last checkpoint.
+//
+// The library counts a leader's entries toward the quorum before they are synced, so ApplyBatch first
+// waits for that sync. If it fails, the response to each entry is the error.
 func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
+	if f.halted == nil {
+		f.halted = f.sync(logs[len(logs)-1].Index)
+	}
+	if f.halted != nil {
+		return slices.Repeat([]any{f.halted}, len(logs))
+	}
+
 	applied := f.applied.Load()
 	f.entries = f.entries[:0]
 	for _, l := range logs {

@@ -37,6 +37,7 @@ type Group struct {
 
 	collector collector
 	verifier  verifier
+	syncer    *syncer
 	lease     *Lease
 	resume    resumeGuard
 	current   atomic.Pointer[raft.Transport]
@@ -84,14 +85,17 @@ func Open(cfg Config) (*Group, error) {
 			cfg.Group.ID(), cfg.Restored, c.Index)
 	}
 
-	g.fsm = &fsm{machine: cfg.Machine, restored: g.restored, configured: g.lease.configure}
+	g.fsm = &fsm{machine: cfg.Machine, restored: g.restored, configured: g.lease.configure, sync: cfg.Group.Sync}
 	g.fsm.begin(c)
+	g.syncer = newSyncer(g)
+	g.store.syncer = g.syncer
 	if err := g.start(c); err != nil {
 		return nil, fmt.Errorf("raftgroup: group %d: %w", cfg.Group.ID(), err)
 	}
 
 	g.collector.start(&g.inflight)
 	g.verifier.start(g)
+	go g.syncer.run()
 	go g.supervise()
 	return g, nil
 }
@@ -350,6 +354,7 @@ func (g *Group) Close() error {
 	g.verifier.close()
 	g.release(true)
 	err := g.raft.Load().Shutdown().Error()
+	g.syncer.close()
 	g.collector.close()
 	if err != nil {
 		return fmt.Errorf("raftgroup: close: %w", err)

@@ -83,6 +83,13 @@ func (l *Lease) setVoters(c raft.Configuration) {
 	}
 }
 
+// hasOtherVoters reports whether the last configuration has a voter other than this node.
+func (l *Lease) hasOtherVoters() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.others) > 0
+}
+
 // Acked records that a member has accepted an append sent at the given time.
 func (l *Lease) Acked(id string, term uint64, sent int64) {
 	l.mu.Lock()

@@ -111,6 +111,20 @@ func (m *hashFSM) state() (index, count, sum uint64) {
 	return m.index, m.count, m.sum
 }
 
+// observedFSM calls nodeOptions.applying.
+type observedFSM struct {
+	*hashFSM
+	id       string
+	applying func(id string, entries []Entry)
+}
+
+func (m observedFSM) Apply(entries []Entry) {
+	if m.applying != nil {
+		m.applying(m.id, entries)
+	}
+	m.hashFSM.Apply(entries)
+}
+
 // waitTimeout bounds waits for expected events. Only a failing test reaches it.
 const waitTimeout = time.Minute
 
@@ -132,7 +146,9 @@ type nodeOptions struct {
 	keep      int64
 	timing    Timing
 	fileSize  int64
-	disk      func(id string, fs vfs.FS) vfs.FS // optional file system wrapper
+	disk      func(id string, fs vfs.FS) vfs.FS   // optional file system wrapper
+	wire      func(raft.Transport) raft.Transport // optional transport wrapper in a cluster
+	applying  func(id string, entries []Entry)    // optional; called before each Apply
 }
 
 func startNode(t testing.TB, id string, fs vfs.FS, o nodeOptions) *node {
@@ -167,7 +183,7 @@ func openNode(t testing.TB, id string, fs vfs.FS, o nodeOptions) (*node, error) 
 		o.servers = []Server{{ID: id, Address: id}}
 	}
 	n.group, err = Open(Config{
-		Group: n.wal.Group(7), NodeID: id, Checkpoints: n.store, Machine: n.machine, Restored: meta.Index,
+		Group: n.wal.Group(7), NodeID: id, Checkpoints: n.store, Machine: observedFSM{n.machine, id, o.applying}, Restored: meta.Index,
 		Bootstrap: o.servers, Transport: o.transport, KeepBytes: o.keep, KeepPeers: o.keep, Timing: o.timing,
 		Logger: zerolog.New(zerolog.NewTestWriter(t)).With().Timestamp().Str("node", id).Logger().Level(testLevel),
 		Watch:  func(l Leadership) { n.watch <- l },
@@ -183,7 +199,7 @@ func (n *node) close(t testing.TB) {
 	if err := n.group.Close(); err != nil {
 		t.Error(err)
 	}
-	if err := n.wal.Close(); err != nil && n.wal.Err() == nil {
+	if err := n.wal.Close(); err != nil && n.wal.Err() == nil && !errors.Is(err, errPower) {
 		t.Error(err)
 	}
 	n.machine.mu.Lock()
@@ -282,7 +298,12 @@ func newCluster(t testing.TB, o nodeOptions) *cluster {
 func (c *cluster) start(t testing.TB, i int, fs vfs.FS) {
 	t.Helper()
 	o, id := c.opts, fmt.Sprintf("n%d", i)
-	o.transport = func() (raft.Transport, error) { return c.net.Join(id), nil }
+	o.transport = func() (raft.Transport, error) {
+		if o.wire != nil {
+			return o.wire(c.net.Join(id)), nil
+		}
+		return c.net.Join(id), nil
+	}
 	c.nodes[i] = startNode(t, id, fs, o)
 }
 

@@ -33,8 +33,19 @@ func (g *Group) Propose(data []byte, failed func(error)) {
 
 // outcome is an in-flight proposal.
 type outcome struct {
-	future raft.Future // nil if it was never submitted
+	future raft.ApplyFuture // nil if it was never submitted
 	failed func(error)
+}
+
+// wait returns nil once the proposal is applied, or else its classified error.
+func (o outcome) wait() error {
+	if err := o.future.Error(); err != nil {
+		return ClassifyError(err)
+	}
+	if err, failed := o.future.Response().(error); failed {
+		return fmt.Errorf("%w: %w", ErrUnknown, err) // followers have the entry; see fsm.ApplyBatch
+	}
+	return nil
 }
 
 // collector waits for proposal results, which arrive in log order.
@@ -83,7 +94,7 @@ func (c *collector) run(inflight *sync.WaitGroup) {
 				o.failed(ErrNotApplied)
 				continue
 			}
-			if err := ClassifyError(o.future.Error()); err != nil {
+			if err := o.wait(); err != nil {
 				o.failed(err)
 			}
 			inflight.Done()

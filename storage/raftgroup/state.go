@@ -38,8 +38,9 @@ func (g *Group) Term() uint64 { return g.raft.Load().CurrentTerm() }
 // elected since.
 func (g *Group) Candidacy() uint64 { return g.store.candidacy.Load() }
 
-// CommitIndex returns the highest index known to be committed.
-func (g *Group) CommitIndex() uint64 { return g.raft.Load().CommitIndex() }
+// CommitIndex returns the highest index known to be committed, which a majority has synced. The
+// library's own commit index can be higher on a leader, and must not be used elsewhere.
+func (g *Group) CommitIndex() uint64 { return g.cfg.Group.LimitToSynced(g.raft.Load().CommitIndex()) }
 
 // AppliedIndex returns the index up to which the machine has applied the log:
 // that of the last command or configuration.
@@ -51,7 +52,7 @@ func (g *Group) Stats() Stats {
 	s := Stats{
 		State:        r.State().String(),
 		Term:         r.CurrentTerm(),
-		CommitIndex:  r.CommitIndex(),
+		CommitIndex:  g.CommitIndex(),
 		AppliedIndex: g.AppliedIndex(),
 	}
 	s.FirstIndex, _ = g.cfg.Group.FirstIndex() // never fails
@@ -137,8 +138,7 @@ func TruncatePrefix(log truncatableLog, index uint64, keep int64) error {
 
 // CommittedIn returns the highest committed index up to limit whose entry has exactly the
 // given term, or 0 if there is none. A peer that matched this node's log up to limit in
-// that term, or led it in that term, had every entry up to the result, by Raft's log
-// matching property.
+// that term had every entry up to the result, by Raft's log matching property.
 func (g *Group) CommittedIn(term, limit uint64) uint64 {
 	first, _ := g.cfg.Group.FirstIndex() // never fails
 	end := min(limit, g.CommitIndex())
@@ -168,7 +168,8 @@ func (g *Group) CommittedIn(term, limit uint64) uint64 {
 	return last
 }
 
-// LastIndex returns the last index of the log, or of the checkpoint if the log is empty.
+// LastIndex returns the last index of the log, or of the checkpoint if the log is empty. A leader
+// may not have synced that entry yet.
 func (g *Group) LastIndex() uint64 {
 	last, _ := g.cfg.Group.LastIndex() // never fails
 	return max(last, g.AppliedIndex())

@@ -18,6 +18,7 @@ import (
 type store struct {
 	*wal.Group
 	unsaved atomic.Bool
+	syncer  *syncer // nil if every append is synced at once
 
 	// A restarted library has forgotten the leader it last heard from, whose lease relies
 	// on this node not voting. The node therefore does not vote until that lease must have
@@ -83,6 +84,9 @@ func (s *store) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l})
 func (s *store) StoreLogs(logs []*raft.Log) error {
 	if s.unsaved.Load() {
 		return errTerm
+	}
+	if s.syncer != nil && s.syncer.mayDefer(logs) {
+		return s.syncer.write(logs)
 	}
 	return s.Group.StoreLogs(logs)
 }

@@ -141,6 +141,7 @@ func (t *catchUpTransport) TimeoutNow(id raft.ServerID, addr raft.ServerAddress,
 
 // Close implements raft.WithClose.
 func (t *catchUpTransport) Close() error {
+	t.release(true)
 	defer t.calls.Wait()
 	return t.leaseTransport.Close()
 }

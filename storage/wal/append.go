@@ -21,6 +21,8 @@ type request struct {
 	index uint64      // kindTruncatePrefix, kindTruncateSuffix
 	data  []byte      // kindStable
 
+	deferred bool // kindEntry: the caller does not wait for the sync
+
 	err  error
 	wake chan bool // true: become the writer; false: done
 }
@@ -55,7 +57,7 @@ func (r *request) size() int64 {
 	return n
 }
 
-// submit queues r and returns its result once it is durable.
+// submit queues r and returns its result once it is durable, or written if r is deferred.
 func (w *WAL) submit(r *request) error {
 	w.mu.Lock()
 	if w.closed {
@@ -83,18 +85,22 @@ func (w *WAL) runRound() {
 	}
 	w.mu.Unlock()
 
+	deferred := batch[0].deferred
 	if err != nil {
 		for _, r := range batch {
 			r.err = err
 		}
 	} else {
 		w.write(batch)
+		w.serveSyncs(batch)
 	}
 
 	w.mu.Lock()
 	for _, r := range batch[1:] {
 		r.wake <- false
 	}
+	w.releaseSyncs()
+	w.prefer(!deferred)
 	w.handOver()
 	w.mu.Unlock()
 }
@@ -110,41 +116,42 @@ func (w *WAL) handOver() {
 }
 
 // takeBatch dequeues the requests for one round: at most MaxSyncBytes, and at most one
-// per group, so that each is checked against the result of the previous one.
+// change per group, so that each is checked against the result of the previous one. Either all
+// of them are deferred or none.
 func (w *WAL) takeBatch() []*request {
-	n, bytes := 0, int64(0)
-take:
-	for n < len(w.queue) {
-		r := w.queue[n]
-		size := r.size()
-		if n > 0 && bytes+size > w.opts.MaxSyncBytes {
-			break
+	batch, rest := w.round.batch[:0], w.queue[:0]
+	deferred := w.queue[0].deferred
+	bytes, closed := int64(0), false
+	for _, r := range w.queue {
+		if r.deferred == deferred && !closed {
+			bytes += r.size()
+			closed = len(batch) > 0 && (bytes > w.opts.MaxSyncBytes || slices.ContainsFunc(batch, r.conflicts))
 		}
-
-		for _, earlier := range w.queue[:n] {
-			if earlier.group == r.group {
-				break take
-			}
+		if r.deferred == deferred && !closed {
+			batch = append(batch, r)
+		} else {
+			rest = append(rest, r)
 		}
-		bytes += size
-		n++
 	}
 
-	w.round.batch = append(w.round.batch[:0], w.queue[:n]...)
-	rest := copy(w.queue, w.queue[n:])
-	clear(w.queue[rest:])
-	w.queue = w.queue[:rest]
-	return w.round.batch
+	clear(w.queue[len(rest):])
+	w.queue, w.round.batch = rest, batch
+	return batch
+}
+
+// conflicts reports whether two requests change the same group.
+func (r *request) conflicts(other *request) bool {
+	return r.group == other.group && !r.isSync() && !other.isSync()
 }
 
 // write runs one round: check, select a file, write, sync, publish. It sets err in every
-// request.
+// request. A round of deferred requests leaves out the sync.
 func (w *WAL) write(batch []*request) {
 	accepted, total := w.round.accept(batch)
 	if len(accepted) == 0 {
 		return
 	}
-	defer w.endWrite(w.beginWrite(), int64(total))
+	defer w.endWrite(w.beginWrite(), w.unsyncedBytes()+total, batch[0].deferred)
 
 	target, err := w.fileFor(total, accepted)
 	if full(err) {
@@ -202,15 +209,19 @@ func (w *WAL) fileFor(total int64, accepted []*request) (*file, error) {
 	if cur.end == fileHeaderSize {
 		begin = w.preambleSize()
 	}
-	if cur.end+begin+total+reserve <= cur.limit {
-		return cur, nil
-	}
+	fits := cur.end+begin+total+reserve <= cur.limit
 
-	if cur.durable < cur.end { // SkipSync: only the last file may be torn
+	leavesUnsynced := !fits && cur.durable < cur.end // only the last file may be torn
+	exceedsLimit := len(w.unsynced) > 0 && w.unsyncedBytes()+total > w.opts.MaxSyncBytes
+	if leavesUnsynced || exceedsLimit {
 		if err := w.sync(cur); err != nil {
 			return nil, w.fail(err)
 		}
 	}
+	if fits {
+		return cur, nil
+	}
+
 	need := fileHeaderSize + w.preambleSize() + total + w.opts.reserve()
 	return w.nextFile(cur.seq+1, max(need, w.opts.FileSize))
 }
@@ -218,6 +229,7 @@ func (w *WAL) fileFor(total int64, accepted []*request) (*file, error) {
 // flush writes and syncs the round. SkipSync applies only to entries: votes must be
 // durable, and so must truncations and copies before files are removed.
 func (w *WAL) flush(f *file, accepted []*request) error {
+	beginsFile := f.end == fileHeaderSize
 	n, err := f.WritevAt(w.round.buffers(), f.end)
 	if err != nil {
 		return fmt.Errorf("wal: write %s: %w", f.name, err)
@@ -225,6 +237,12 @@ func (w *WAL) flush(f *file, accepted []*request) error {
 	w.appended.Add(int64(n))
 	f.end += int64(n)
 	if w.opts.SkipSync && !slices.ContainsFunc(accepted, func(r *request) bool { return r.kind != kindEntry }) {
+		return nil
+	}
+
+	// The preamble of a file must be durable before reclaim can remove the files that it replaces.
+	if accepted[0].deferred && !beginsFile {
+		w.markUnsynced(accepted)
 		return nil
 	}
 	return w.sync(f)
@@ -238,6 +256,7 @@ func (w *WAL) sync(f *file) error {
 	w.syncs.Add(1)
 	w.syncTime.Add(w.age() - start)
 	f.durable = f.end
+	w.markSynced()
 	return nil
 }
 
@@ -266,7 +285,7 @@ func (w *WAL) readFailed(err error) error {
 	return err
 }
 
-// publish makes a durable round visible to readers.
+// publish makes a round visible to readers.
 func (w *WAL) publish(f *file, accepted []*request) {
 	if w.cur != f {
 		w.mu.Lock()

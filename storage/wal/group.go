@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/hashicorp/raft"
 )
@@ -16,6 +17,8 @@ import (
 type Group struct {
 	w  *WAL
 	id uint32
+
+	firstUnsynced atomic.Uint64 // index of the first entry that awaits a deferred sync; 0 if none
 
 	mu    sync.RWMutex
 	first uint64 // first index; the log is empty if first == next
@@ -155,7 +158,9 @@ func (g *Group) StoreLog(l *raft.Log) error { return g.StoreLogs([]*raft.Log{l})
 
 // StoreLogs appends entries. When it returns nil they are durable. The indexes
 // must continue the log; an empty log may begin anywhere.
-func (g *Group) StoreLogs(logs []*raft.Log) error {
+func (g *Group) StoreLogs(logs []*raft.Log) error { return g.appendLogs(logs, false) }
+
+func (g *Group) appendLogs(logs []*raft.Log, deferred bool) error {
 	if len(logs) == 0 {
 		return nil
 	}
@@ -163,7 +168,7 @@ func (g *Group) StoreLogs(logs []*raft.Log) error {
 	r := newRequest(g, kindEntry)
 	defer r.free()
 
-	r.logs = logs
+	r.logs, r.deferred = logs, deferred
 	if n := r.size(); n > maxAppend {
 		return fmt.Errorf("wal: append of %d bytes to group %d exceeds the limit of %d", n, g.id, maxAppend)
 	}
@@ -245,11 +250,13 @@ func (g *Group) check(r *request) (proceed bool, err error) {
 		return r.index > g.first && r.index <= g.next, nil
 	case kindTruncateSuffix:
 		return r.index >= g.first && r.index < g.next, nil
+	case kindSync:
+		return false, nil
 	}
 	return true, nil
 }
 
-// publish applies a durable request and returns how many of locs it consumed.
+// publish applies a written request and returns how many of locs it consumed.
 func (g *Group) publish(r *request, locs []loc) int {
 	g.mu.Lock()
 	defer g.mu.Unlock()

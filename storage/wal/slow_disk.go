@@ -44,10 +44,15 @@ func (w *WAL) beginWrite() (start int64) {
 	return start
 }
 
-func (w *WAL) endWrite(start, bytes int64) {
+// endWrite scores a round. A fast round whose sync was deferred says nothing about the disk.
+func (w *WAL) endWrite(start, bytes int64, deferred bool) {
 	end := w.age()
 	w.times.begun.Store(0)
 	added := w.scoreOf(time.Duration(end-start) - time.Duration(bytes)*timePerByte)
+	if deferred && added < 0 {
+		return
+	}
+
 	score := min(max(w.times.score.Load()+added, 0), maxScore)
 	w.times.score.Store(score)
 	if added > 0 && score >= slowScore {

@@ -4,6 +4,7 @@
 // There is no writer goroutine. The first caller to find the log idle becomes the writer
 // and also writes the requests that others queue meanwhile, with one pwritev and one
 // fdatasync (group commit). Appends from a single goroutine are therefore deterministic.
+// [Group.WriteLogs] defers the sync, so that a Raft leader can replicate while it syncs.
 //
 // A failed write or sync is final, because the kernel may have dropped the pages: every
 // later append fails with [ErrFailed], and the process should stop. A full disk is not
@@ -149,6 +150,7 @@ type WAL struct {
 	// Owned by the writer.
 	cur         *file // file being appended to
 	round       round
+	unsynced    []*Group       // groups with entries in cur that await a deferred sync
 	spare       chan spareFile // capacity 1; receives the precreated file
 	precreating bool
 	ahead       sync.WaitGroup

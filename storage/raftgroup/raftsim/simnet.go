@@ -19,8 +19,8 @@ import (
 // It provides only Raft's guarantees: a term has at most one leader, which has every
 // committed entry; an entry is committed once a quorum has synced it; messages can be
 // lost, delayed and reordered; and an uncommitted log tail may or may not survive. It also
-// mirrors package raftgroup: Propose outcomes, Watch, the lease, Install, and checkpoints
-// for lagging followers. Membership is fixed.
+// mirrors package raftgroup: Propose outcomes, Watch, the lease, Install, checkpoints
+// for lagging followers, and a leader that sends entries before it has synced them. Membership is fixed.
 //
 // It is not safe for concurrent use.
 type SimNet struct {
@@ -43,6 +43,8 @@ type SimNet struct {
 	Broken string
 
 	Elections, Truncations, Installs, Transfers int
+	// Unsynced counts the nodes that were dropped while only their own sync kept an entry from being committed.
+	Unsynced int
 }
 
 // SimLink is one direction between two nodes.
@@ -59,6 +61,8 @@ const (
 	SimLease     = 80 * time.Millisecond
 	simBeat      = 20 * time.Millisecond
 	simQuantum   = 5 * time.Millisecond // timer resolution
+	simSync      = 6 * time.Millisecond // longest usual duration of a leader's sync
+	simSlowSyncs = 40                   // one in so many takes much longer
 	simBatch     = 16                   // entries per message
 )
 
@@ -104,7 +108,12 @@ func (n *SimNet) Connected(a, b int) bool {
 }
 
 // Drop stops a node as if its process were killed.
-func (n *SimNet) Drop(i int) { n.nodes[i] = nil }
+func (n *SimNet) Drop(i int) {
+	if node := n.nodes[i]; node != nil && node.counted > node.commit {
+		n.Unsynced++
+	}
+	n.nodes[i] = nil
+}
 
 // Advance advances the simulated time, delivering messages and firing timers.
 func (n *SimNet) Advance(d time.Duration) {

@@ -223,10 +223,14 @@ func TestSimNet(t *testing.T) {
 		all.Truncations += w.net.Truncations
 		all.Installs += w.net.Installs
 		all.Transfers += w.net.Transfers
+		all.Unsynced += w.net.Unsynced
 		all.committed += w.net.committed
 	}
 	t.Logf("%d elections, %d log truncations, %d checkpoints sent, %d transfers, %d entries", all.Elections, all.Truncations, all.Installs, all.Transfers, all.committed)
 	if all.Elections < 1000 || all.Truncations < 30 || all.Installs < 50 || all.Transfers < 100 {
 		t.Error("want at least 1000 elections, 30 truncations, 50 checkpoints sent and 100 transfers")
+	}
+	if all.Unsynced < 10 {
+		t.Errorf("%d leaders lost power between replicating an entry and syncing it, want at least 10", all.Unsynced)
 	}
 }

@@ -49,6 +49,10 @@ type SimNode struct {
 	commit, applied uint64
 	base            checkpoint.Meta // the log continues after this checkpoint
 
+	// A leader sends commands before it has synced them, as in raftgroup/DESIGN.md.
+	counted uint64        // the commit index if the leader's own entries were all synced
+	syncAt  time.Duration // when the deferred sync ends; 0 if there is none
+
 	votes    []bool
 	peers    []simPeer
 	first    uint64 // index of the first entry of this leadership
@@ -161,6 +165,7 @@ func (n *SimNode) setTerm(term uint64) bool {
 	if !n.ok(n.cfg.Log.SetUint64([]byte(raftgroup.KeyCurrentTerm), term)) {
 		return false
 	}
+	n.commitSynced() // the write of the term has synced all entries
 	n.stepDown()
 	n.term = term
 	n.voted = -1
@@ -198,16 +203,25 @@ func (n *SimNode) stepDown() {
 		n.resetElectionTimer()
 	}
 	n.state = simFollower
+
+	// Entries that only await this node's sync will be applied, unless its disk has failed.
+	var waiting []simProposal
 	for _, p := range n.pending {
-		if p.index > n.commit {
+		switch {
+		case p.index <= n.commit:
+		case p.index <= n.counted && n.Err == nil:
+			waiting = append(waiting, p)
+		default:
 			n.calls = append(n.calls, func() { p.failed(raftgroup.ErrUnknown) })
 		}
 	}
-	n.pending = nil
+	n.pending = waiting
 }
 
 // tick checks the timers.
 func (n *SimNode) tick() {
+	n.finishSync()
+
 	now := n.cfg.Mono()
 	switch {
 	case n.Err != nil:

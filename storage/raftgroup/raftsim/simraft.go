@@ -1,6 +1,7 @@
 package raftsim
 
 import (
+	"math"
 	"slices"
 	"time"
 
@@ -157,10 +158,16 @@ func (n *SimNode) count() {
 // store appends an entry of this leader and sends it.
 func (n *SimNode) store(l *raft.Log) error {
 	l.Index, l.Term = n.LastIndex()+1, n.term
-	if err := n.cfg.Log.StoreLog(l); err != nil {
+	write := n.cfg.Log.StoreLogs
+	if l.Type == raft.LogCommand && len(n.peers) > 1 {
+		write = n.cfg.Log.WriteLogs
+		n.startSync()
+	}
+	if err := write([]*raft.Log{l}); err != nil {
 		n.ok(err)
 		return err
 	}
+
 	n.advance()
 	for i := range n.peers {
 		if !n.peers[i].busy {
@@ -168,6 +175,40 @@ func (n *SimNode) store(l *raft.Log) error {
 		}
 	}
 	return nil
+}
+
+// startSync chooses when the deferred sync ends. Most are about as fast as the network, and some
+// take long enough for an election.
+func (n *SimNode) startSync() {
+	if n.syncAt != 0 {
+		return
+	}
+	longest := simSync
+	if n.net.rng.Intn(simSlowSyncs) == 0 {
+		longest = 3 * SimHeartbeat
+	}
+	n.syncAt = n.net.now + 1 + time.Duration(n.net.rng.Int63n(int64(longest)))
+}
+
+// finishSync performs the deferred sync if it is due. Another write to the log may have made it unnecessary.
+func (n *SimNode) finishSync() {
+	if n.syncAt == 0 || n.Err != nil {
+		return
+	}
+	if n.net.now >= n.syncAt {
+		n.syncAt = 0
+		n.ok(n.cfg.Log.Sync(math.MaxUint64))
+	}
+	n.commitSynced()
+}
+
+// commitSynced commits the entries that a quorum has, as far as this node has synced them. It may have
+// stopped leading since it counted them.
+func (n *SimNode) commitSynced() {
+	if index := n.cfg.Log.LimitToSynced(n.counted); index > n.commit {
+		n.commit = index
+		n.net.commit(n, index)
+	}
 }
 
 // replicate sends a follower its next entries, or a checkpoint if they have been
@@ -273,8 +314,8 @@ func (n *SimNode) advance() {
 	have[n.self] = n.LastIndex()
 	slices.Sort(have)
 	index := have[(len(have)-1)/2]
-	if term, ok := n.termAt(index); ok && term == n.term && index > n.commit {
-		n.commit = index
-		n.net.commit(n, index)
+	if term, ok := n.termAt(index); ok && term == n.term {
+		n.counted = max(n.counted, index)
 	}
+	n.commitSynced()
 }
