@@ -35,13 +35,11 @@ func runService(ctx context.Context, cfg *Config, term uint64) {
 }
 
 // announceCommits makes followers apply commands at once. Raft sends the commit index only
-// with the next entry or after a timeout, so a barrier entry follows the commands.
+// with the next entry or after a timeout.
 func (s *service) announceCommits() {
 	for s.ctx.Err() == nil {
 		changed := s.cfg.Catalog.Changed()
-		if group := s.cfg.Catalog.Raft(); !group.Alone() {
-			_ = group.Barrier(s.ctx) // after a failure the followers wait for the timeout
-		}
+		s.cfg.Catalog.Raft().AnnounceCommit()
 		select {
 		case <-changed:
 		case <-s.ctx.Done():

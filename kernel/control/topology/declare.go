@@ -65,10 +65,6 @@ func (c *Client) DeclareQueue(_ context.Context, q QueueSpec) (info QueueInfo, e
 	return info, err
 }
 
-// newQueueWait bounds the wait for the leader of a new topic, which may have failed. The counts
-// are known without it.
-const newQueueWait = 250 * time.Millisecond
-
 // declare makes one attempt at DeclareQueue.
 func (c *Client) declare(ctx context.Context, name string, addr kernel.ShareGroupAddress, q *QueueSpec, generated bool) (QueueInfo, error) {
 	var existed, empty bool
@@ -100,14 +96,12 @@ func (c *Client) declare(ctx context.Context, name string, addr kernel.ShareGrou
 		return QueueInfo{}, err
 	}
 
-	if empty {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, newQueueWait)
-		defer cancel()
+	if empty { // asking its leader would wait for the commit that creates the partition
+		return QueueInfo{Name: name, Type: q.Type}, nil
 	}
 
 	info, err := c.queueInfo(ctx, name, addr)
-	if err = closedIfMissing(err); (err == errClosed && !existed) || (empty && kernel.UnavailableOrUnknown(err)) {
+	if err = closedIfMissing(err); err == errClosed && !existed {
 		// After errClosed the queue was created and deleted since. Another attempt would undo that.
 		return QueueInfo{Name: name, Type: q.Type}, nil
 	}
