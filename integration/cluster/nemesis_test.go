@@ -276,6 +276,12 @@ var diskFaults = []nemesis{
 	{"full disk at a follower", func(a *testCluster) { a.full(a.bystander()) }},
 	{"power loss of all", func(a *testCluster) { a.kill(a.nodes()...) }},
 	{"power loss of the leader", func(a *testCluster) { a.kill(a.target()) }},
+	{"power loss in a leader's sync", func(a *testCluster) {
+		n := a.target()
+		a.must(n.InjectFault(harness.Rule{Op: "sync", Name: "*.wal", Delay: 2 * time.Second}), "break node %d", n.ID)
+		a.hold(time.Second) // its followers store the entries meanwhile
+		a.kill(n)
+	}},
 	{"leader's clock ahead", func(a *testCluster) { a.clock(a.target(), time.Hour) }},
 	{"leader's clock behind", func(a *testCluster) { a.clock(a.target(), -time.Hour) }},
 	{"follower's clock ahead", func(a *testCluster) { a.clock(a.bystander(), time.Hour) }},
