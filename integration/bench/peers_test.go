@@ -98,14 +98,15 @@ func BenchmarkPeers(b *testing.B) {
 // BenchmarkPeerClusters compares three nodes with three RabbitMQ nodes and a quorum queue, or with
 // the build that -baseline names. Clients use the node that leads the queue, except in the last row.
 func BenchmarkPeerClusters(b *testing.B) {
-	ours := clusterTargets(b, "")
+	launcher := prepareDisk(b)
+	ours := clusterTargets(b, "", launcher...)
 	name := "baseline"
 	var peer func(distance int) target
 	if *baseline != "" {
-		peer = clusterTargets(b, *baseline)
+		peer = clusterTargets(b, *baseline, launcher...)
 	} else {
 		name = "RabbitMQ"
-		peers := rabbitMQTargets(b, 3)
+		peers := rabbitMQTargets(b, 3, launcher...)
 		peer = func(distance int) target { return peers[distance] }
 	}
 	printHeader(comparisonColumns()...)
@@ -117,6 +118,7 @@ func BenchmarkPeerClusters(b *testing.B) {
 		{"AMQP confirm 100 B, batched writes", "", 0},
 		{"AMQP confirm 1 KiB, batched writes", "--size 1024", 0},
 		{"AMQP confirm 100 B at 2,000 msg/s", "--rate 2000", 0},
+		{"AMQP confirm 100 B, one at a time", "--outstanding 1 --batch 1", 0},
 		{"AMQP confirm 100 B through another node, batched writes", "", 1},
 	} {
 		if !selected(b, row.title) {
@@ -132,8 +134,8 @@ func BenchmarkPeerClusters(b *testing.B) {
 
 // clusterTargets starts three nodes of a binary; "" selects the default. The result returns the node
 // at a distance from the leader of all queues.
-func clusterTargets(b *testing.B, binary string) func(distance int) target {
-	c := harness.StartCluster(b, harness.ClusterConfig{Nodes: 3, Guest: true, Binary: binary})
+func clusterTargets(b *testing.B, binary string, launcher ...string) func(distance int) target {
+	c := harness.StartCluster(b, harness.ClusterConfig{Nodes: 3, Guest: true, Binary: binary, Launcher: launcher})
 	harness.Must(b, c.WaitHealthy(clusterTimeout))
 	harness.Must(b, c.Nodes[0].Put("/api/policies/%2F/bench", fmt.Sprintf(`{"pattern":"","definition":{"data-group":%d}}`, harness.HomeGroup)))
 	return func(distance int) target {
@@ -147,8 +149,9 @@ func nodeTarget(n *harness.Node) target {
 	return target{name: fmt.Sprint("node ", n.ID), Addresses: n.Addresses, Process: &n.Process}
 }
 
+// loadArguments returns the flags of a row. Its own come last, and override the others.
 func loadArguments(args string) []string {
-	return append(strings.Fields(args), duration(5), "--outstanding", strconv.Itoa(*outstanding))
+	return append([]string{duration(5), "--outstanding", strconv.Itoa(*outstanding)}, strings.Fields(args)...)
 }
 
 func comparisonColumns() []string {
