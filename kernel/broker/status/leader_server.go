@@ -26,8 +26,14 @@ type leaderServer struct {
 	waits   atomic.Pointer[waits]                // likewise
 }
 
+// creationWait bounds how long a query waits for share groups that are declared and not stored yet.
+const creationWait = 500 * time.Millisecond
+
 // ShareGroups implements statuspb.LeaderServer. An unknown share group is reported as empty.
-func (s *leaderServer) ShareGroups(_ context.Context, req *statuspb.ShareGroupsRequest) (*statuspb.ShareGroupList, error) {
+func (s *leaderServer) ShareGroups(ctx context.Context, req *statuspb.ShareGroupsRequest) (*statuspb.ShareGroupList, error) {
+	ctx, cancel := context.WithTimeout(ctx, creationWait)
+	defer cancel()
+
 	state, now := s.s.cfg.View.State(), time.Now()
 	out := &statuspb.ShareGroupList{Groups: make([]*statuspb.ShareGroup, len(req.Groups))}
 	for i, key := range req.Groups {
@@ -37,7 +43,11 @@ func (s *leaderServer) ShareGroups(_ context.Context, req *statuspb.ShareGroupsR
 			continue
 		}
 		addr := kernel.ShareGroupAddress{Tenant: topic.Tenant, Kind: topic.Kind, Group: string(key.Group), Topic: topic.Name}
-		if g, ok := s.l.Store().ShareGroupByName(topic.ID, addr.Group); ok {
+		g, ok := s.l.Store().ShareGroupByName(topic.ID, addr.Group)
+		if !ok && s.l.Sync(ctx, topic.ID, state.Revision()) == nil { // a declaration does not wait for the leader
+			g, ok = s.l.Store().ShareGroupByName(topic.ID, addr.Group)
+		}
+		if ok {
 			s.describe(out.Groups[i], g.ID, addr, topic, req.Detail, now)
 		}
 	}
