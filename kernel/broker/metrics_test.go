@@ -33,7 +33,10 @@ func TestNodeReportsTraffic(t *testing.T) {
 // and those of the stores once for its replica and once for its memory.
 func TestNodeReportsStoreMetrics(t *testing.T) {
 	b, reg := measured(t)
-	brokertest.DeclareQueue(t, brokertest.Connect(t, b), topology.QueueSpec{Name: "q", Durable: true})
+	c := brokertest.Connect(t, b)
+	for range 2 { // the second declaration waits until the leader has stored the queue
+		brokertest.DeclareQueue(t, c, topology.QueueSpec{Name: "q", Durable: true})
+	}
 	families, err := reg.Gather() // fails on duplicates
 	if err != nil {
 		t.Fatal(err)
