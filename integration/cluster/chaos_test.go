@@ -31,10 +31,16 @@ func TestLinks(t *testing.T) {
 	a.verify()
 }
 
+// With smallFlushes the load writes segments every few seconds, and bulkRecords fill some that are never deleted.
+// Otherwise the faults of segment files would find none.
+var smallFlushes = []string{"--storage-flush-size", "1MiB"}
+
+const bulkRecords = 20
+
 // TestDisks injects each disk and clock fault once, and resets connections.
 func TestDisks(t *testing.T) {
 	requireNemeses(t)
-	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3, Faults: true, LoseUnsynced: true}, 3)
+	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3, Faults: true, LoseUnsynced: true, Args: smallFlushes}, 3)
 	for _, n := range slices.Concat(diskFaults, unnoticedFaults) {
 		a.inject(n)
 	}
@@ -67,7 +73,8 @@ func TestChaos(t *testing.T) {
 		left -= length
 		if !t.Run(strconv.FormatUint(s+round, 10), func(t *testing.T) {
 			t.Logf("replay with TEST_SEED=%d", s+round)
-			a := newSplittingCluster(t, harness.ClusterConfig{Nodes: 3, Network: true, Faults: true, LoseUnsynced: (s+round)%2 == 1}, s+round)
+			a := newSplittingCluster(t, harness.ClusterConfig{Nodes: 3, Network: true, Faults: true, LoseUnsynced: (s+round)%2 == 1, Args: smallFlushes}, s+round)
+			produceBulk(t, a.nodes(), 0, bulkRecords)
 			a.checksStatus = true
 			rng, end := rand.New(rand.NewPCG(s+round, 7)), time.Now().Add(length)
 			for i := 0; time.Now().Before(end) && !t.Failed(); i++ {
@@ -78,6 +85,7 @@ func TestChaos(t *testing.T) {
 				a.inject(faults[rng.IntN(len(faults))])
 			}
 			a.verify()
+			readBulk(t, a.leader(), bulkRecords)
 			a.wantCleanStatus()
 		}) {
 			return

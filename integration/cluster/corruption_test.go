@@ -280,6 +280,9 @@ func (a *testCluster) withBadDisk() *harness.Node {
 // spoilSegments damages all segments that a member has.
 func (a *testCluster) spoilSegments(n *harness.Node, spoil func(name string) error) {
 	segments := files(a.t, n, ".seg")
+	if len(segments) == 0 {
+		a.t.Errorf("node %d has no segment to damage", n.ID)
+	}
 	for _, name := range segments {
 		if err := spoil(name); !errors.Is(err, fs.ErrNotExist) { // a running node deletes some
 			a.must(err, "damage %s", name)
