@@ -134,7 +134,11 @@ func (r *run) busy(d *destination, backlogs map[string]backlog) bool {
 		b.Unacked = 0
 	}
 	if d.onward != nil && !d.onward.stopped {
-		return b.size() > 0 && len(r.fullQueues(backlogs, d.onward.to...)) == 0
+		// A shovel drops none of its dead letters, so it waits at their queue's limit whatever the overflow.
+		deadLetters := backlogs["shovel-dead-letters."+d.onward.name]
+		deadLetterLimit, _ := deadLetters.limit()
+		hasRoom := deadLetters.size() < deadLetterLimit && len(r.fullQueues(backlogs, d.onward.to...)) == 0
+		return b.size() > 0 && hasRoom
 	}
 	return b.Unacked > 0
 }
