@@ -10,7 +10,7 @@ import (
 
 // hear applies catalog commands on this node up to revision. Nodes do so at different
 // times, so they apply the same data entry with different catalog states.
-func (n *wlife) hear(revision int) {
+func (n *worldReplica) hear(revision int) {
 	for k := int(n.knows.Revision()); k < min(revision, len(n.w.catalog)); k++ {
 		next, _, err := n.knows.Apply([]catalog.Op{n.w.catalog[k]})
 		if err != nil {
@@ -25,13 +25,13 @@ func (n *wlife) hear(revision int) {
 }
 
 // declare appends a catalog command and brings this node's catalog up to date.
-func (n *wlife) declare(op catalog.Op) {
+func (n *worldReplica) declare(op catalog.Op) {
 	n.w.catalog = append(n.w.catalog, op)
 	n.hear(len(n.w.catalog))
 }
 
 // retentionOf returns a topic's retention from this node's catalog.
-func (n *wlife) retentionOf(id kernel.TopicID) (kernel.Retention, bool) {
+func (n *worldReplica) retentionOf(id kernel.TopicID) (kernel.Retention, bool) {
 	t, ok := n.knows.TopicByID(id)
 	if !ok {
 		return kernel.Retention{}, false
@@ -41,7 +41,7 @@ func (n *wlife) retentionOf(id kernel.TopicID) (kernel.Retention, bool) {
 
 // churn purges a group, or creates, changes or drops a topic that only the replica
 // comparison checks. Like the broker, it updates the catalog before the data group.
-func (n *wlife) churn() {
+func (n *worldReplica) churn() {
 	if !n.serves() {
 		return
 	}
@@ -71,7 +71,7 @@ func (n *wlife) churn() {
 }
 
 // purge archives the ready records of g.
-func (n *wlife) purge(g *wgroup) {
+func (n *worldReplica) purge(g *worldShareGroup) {
 	sg := n.g.shareGroup(g.id)
 	if sg == nil || g.dying {
 		return // the model expects a dead letter, and a purge creates none

@@ -8,10 +8,10 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// settleDown clears all faults, lets the clients finish and drains the groups. It then
+// converge clears all faults, lets the clients finish and drains the groups. It then
 // checks that no record is missing and the replicas are equal.
-func (w *world) settleDown() {
-	w.last = true
+func (w *world) converge() {
+	w.faultless = true
 	w.net.Heal()
 	for _, n := range w.nodes {
 		if n.alive() {
@@ -51,41 +51,41 @@ func (w *world) settleDown() {
 			return
 		}
 		for _, c := range w.clients {
-			if s, ok := c.(*wmember); ok {
+			if s, ok := c.(*worldConsumer); ok {
 				s.drain()
 			}
 		}
-		w.quiet()
-		for _, l := range w.lives() {
+		w.advance()
+		for _, l := range w.replicas() {
 			l.pull()
 			l.g.tick()
 			l.endClaims()
 		}
 		w.net.Advance(100 * time.Millisecond)
-		w.quiet()
+		w.advance()
 	}
 	for _, d := range w.data {
 		w.compare(d)
 		w.disks.compareSegments(d)
 		w.truth.check(w.nodes[0].replica(d))
 	}
-	for _, l := range w.lives() {
+	for _, l := range w.replicas() {
 		w.count(l)
 	}
 }
 
-// lives returns all open replicas.
-func (w *world) lives() (all []*wlife) {
+// replicas returns all open replicas.
+func (w *world) replicas() (all []*worldReplica) {
 	for _, n := range w.nodes {
 		if n.alive() {
-			all = append(all, n.process.lives...)
+			all = append(all, n.process.replicas...)
 		}
 	}
 	return all
 }
 
 // drain rejoins if necessary and acks all deliveries.
-func (s *wmember) drain() {
+func (s *worldConsumer) drain() {
 	switch {
 	case s.ended && s.life != nil:
 		s.leave()
@@ -104,7 +104,7 @@ func (w *world) done() bool { return w.stuck() == "" }
 
 // stuck describes the outstanding work, or returns "" if there is none.
 func (w *world) stuck() string {
-	for i := 0; i < len(w.clients); i++ { // a wsender may add another
+	for i := 0; i < len(w.clients); i++ { // a worldSender may add another
 		if p, ok := w.clients[i].(interface{ done() bool }); ok && !p.done() {
 			return fmt.Sprintf("%T", p)
 		}
@@ -123,7 +123,7 @@ func (w *world) stuck() string {
 }
 
 // stuck is world.stuck for one replica, which may be nil. That of node 0 must not be stuck.
-func (n *wlife) stuck() string {
+func (n *worldReplica) stuck() string {
 	switch {
 	case n == nil || n.raft.Behind() || n.raft.AppliedIndex() < n.data.committed || n.raft.AppliedIndex() != n.w.nodes[0].replica(n.data).raft.AppliedIndex():
 		return "the replica is lagging"
@@ -145,7 +145,7 @@ func (n *wlife) stuck() string {
 }
 
 // windows returns the replica's windows of a share group.
-func (n *wlife) windows(g *wgroup) []*window {
+func (n *worldReplica) windows(g *worldShareGroup) []*window {
 	if sg := n.g.shareGroup(g.id); sg != nil {
 		return sg.windows
 	}
@@ -153,7 +153,7 @@ func (n *wlife) windows(g *wgroup) []*window {
 }
 
 // compare checks that all replicas of a data group are equal.
-func (w *world) compare(d *wdata) {
+func (w *world) compare(d *worldDataGroup) {
 	var want digest
 	for i, n := range w.nodes {
 		got, err := digestOf(n.replica(d).g)
@@ -169,7 +169,7 @@ func (w *world) compare(d *wdata) {
 		}
 		w.note(int(got.tables), int(got.windows), int(got.keys), int(got.records))
 		for _, c := range w.clients {
-			if k, ok := c.(*wkeys); ok {
+			if k, ok := c.(*worldKVWriter); ok {
 				k.check(n.replica(d))
 			}
 		}
@@ -177,7 +177,7 @@ func (w *world) compare(d *wdata) {
 }
 
 // check verifies the final state of a data group.
-func (t *truth) check(n *wlife) {
+func (t *truth) check(n *worldReplica) {
 	owned := n.data.owns()
 	for id := range t.topics {
 		if has := n.g.partition(id) != nil; has != owned.has(id) {
@@ -285,7 +285,7 @@ func (t *truth) checkPartition(p *partition) {
 
 // checkWindow checks that the window has exactly the settlements that truth.settle and
 // truth.moved recorded.
-func (t *truth) checkWindow(g *wgroup, w *window) {
+func (t *truth) checkWindow(g *worldShareGroup, w *window) {
 	for o := w.part.Log.Start(); o < w.part.Log.End(); o++ {
 		if w.Settled(o) != (g.settled[place{w.part.ID, o}] != 0) {
 			t.w.failf("group %d, partition %d: Settled(%d) = %v, want the opposite", g.id, w.part.ID, o, w.Settled(o))

@@ -3,11 +3,11 @@ package store
 import "github.com/trivium-mq/trivium/kernel"
 
 // endClaims ends the claim period, as the leader does when all nodes have answered.
-func (n *wlife) endClaims() { n.g.EndClaims(n.g.leading.Load()) }
+func (n *worldReplica) endClaims() { n.g.EndClaims(n.g.leading.Load()) }
 
 // unclaimed reports whether an earlier leader has delivered a record that nobody has settled,
 // claimed or rewound since.
-func (g *wgroup) unclaimed(sg *shareGroup, at place) bool {
+func (g *worldShareGroup) unclaimed(sg *shareGroup, at place) bool {
 	for _, w := range sg.windows {
 		if w.part.ID == at.part {
 			return g.handed[at] < sg.topic.shard.term && g.heldIn[at] == w.SeekEpoch() && !w.Settled(at.offset)
@@ -17,7 +17,7 @@ func (g *wgroup) unclaimed(sg *shareGroup, at place) bool {
 }
 
 // checkWithheld checks that a group delivers nothing while a consumer can still claim a record.
-func (g *wgroup) checkWithheld(w *world, sg *shareGroup) {
+func (g *worldShareGroup) checkWithheld(w *world, sg *shareGroup) {
 	if !sg.topic.shard.claims.open || g.qos2Requests {
 		return
 	}
@@ -31,7 +31,7 @@ func (g *wgroup) checkWithheld(w *world, sg *shareGroup) {
 
 // reclaim claims the records that the consumer held at an earlier leader. That must succeed
 // during the claim period, and fail afterwards.
-func (s *wmember) reclaim() {
+func (s *worldConsumer) reclaim() {
 	g, shard := s.group, s.m.shard
 	claims := s.claims
 	s.claims = nil

@@ -6,32 +6,32 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// wmember is a simulated consumer that rejoins its group on the leader after a
+// worldConsumer is a simulated consumer that rejoins its group on the leader after a
 // disconnect.
-type wmember struct {
-	wconn
-	group  *wgroup
+type worldConsumer struct {
+	worldConn
+	group  *worldShareGroup
 	m      *Consumer
 	sh     *shareGroup
 	auto   bool
 	fixed  PartitionID // if not 0, it always joins the data group of this partition
 	ended  bool
-	held   []wheld
+	held   []worldHeld
 	term   uint64
-	claims []wheld // what it held when it lost its leader
+	claims []worldHeld // what it held when it lost its leader
 }
 
-func (w *world) subscribe(g *wgroup, auto bool) *wmember {
-	s := &wmember{wconn: wconn{w: w}, group: g, auto: auto}
+func (w *world) subscribe(g *worldShareGroup, auto bool) *worldConsumer {
+	s := &worldConsumer{worldConn: worldConn{w: w}, group: g, auto: auto}
 	w.clients = append(w.clients, s)
 	return s
 }
 
 // at returns the connected process, or nil.
-func (s *wmember) at() *wlife { return s.life }
+func (s *worldConsumer) at() *worldReplica { return s.life }
 
 // leave disconnects. The node requeues unacked deliveries if it is still running.
-func (s *wmember) leave() {
+func (s *worldConsumer) leave() {
 	if len(s.held) > 0 && (s.ended || s.life.gone) {
 		s.claims = s.held
 	}
@@ -47,7 +47,7 @@ func (s *wmember) leave() {
 	}
 }
 
-func (s *wmember) act() {
+func (s *worldConsumer) act() {
 	if s.m == nil || s.life == nil {
 		s.join()
 		return
@@ -64,7 +64,7 @@ func (s *wmember) act() {
 	}
 }
 
-func (s *wmember) join() bool {
+func (s *worldConsumer) join() bool {
 	switch parts := s.w.truth.partsOf(s.group.topic); {
 	case s.fixed != 0:
 		s.part = s.fixed
@@ -95,10 +95,10 @@ func (s *wmember) join() bool {
 	return true
 }
 
-func (s *wmember) Ended(error) { s.ended = true }
+func (s *worldConsumer) Ended(error) { s.ended = true }
 
 // Deliver checks each delivery against the model.
-func (s *wmember) Deliver(batch []kernel.Delivery) {
+func (s *worldConsumer) Deliver(batch []kernel.Delivery) {
 	if s.m != nil && s.life == nil {
 		s.w.failf("group %d: delivery after Leave", s.group.id)
 	}
@@ -115,7 +115,7 @@ func (s *wmember) Deliver(batch []kernel.Delivery) {
 }
 
 // handOut checks and records a delivery.
-func (g *wgroup) handOut(w *world, sg *shareGroup, d *kernel.Delivery) wheld {
+func (g *worldShareGroup) handOut(w *world, sg *shareGroup, d *kernel.Delivery) worldHeld {
 	term := sg.topic.shard.term
 	at := place{sg.window(d.Partition).part.ID, d.Offset}
 	epoch := sg.window(d.Partition).SeekEpoch()
@@ -133,27 +133,29 @@ func (g *wgroup) handOut(w *world, sg *shareGroup, d *kernel.Delivery) wheld {
 		w.failf("group %d, partition %d: offset %d was delivered in term %d after its settlement at index %d", g.id, at.part, at.offset, term, g.settled[at])
 	case g.bound[at]:
 		w.failf("group %d, partition %d: offset %d was delivered while bound to a QoS 2 session", g.id, at.part, at.offset)
-	case slices.ContainsFunc(said, func(x wordlet) bool { return x.term == term && x.epoch == epoch && x.outcome != kernel.Release }):
+	case slices.ContainsFunc(said, func(x worldOutcome) bool { return x.term == term && x.epoch == epoch && x.outcome != kernel.Release }):
 		w.failf("group %d, partition %d: offset %d was redelivered after it was settled", g.id, at.part, at.offset)
 	case g.delivered[at] && !d.Redelivered:
 		w.failf("group %d, partition %d: redelivery of offset %d lacks the redelivered flag", g.id, at.part, at.offset)
 	}
-	if slices.ContainsFunc(said, func(x wordlet) bool { return x.outcome == kernel.Accept }) {
+	if slices.ContainsFunc(said, func(x worldOutcome) bool { return x.outcome == kernel.Accept }) {
 		w.seen.pairs++ // an earlier ack was lost in a failover or undone by a rewind
 	}
 	g.delivered[at], g.handed[at] = true, term
-	return wheld{at, epoch}
+	return worldHeld{at, epoch}
 }
 
-func (g *wgroup) hold(c client, at wheld) { g.held[at.place], g.heldIn[at.place] = c, at.epoch }
+func (g *worldShareGroup) hold(c client, at worldHeld) {
+	g.held[at.place], g.heldIn[at.place] = c, at.epoch
+}
 
-func (g *wgroup) say(at wheld, term uint64, o kernel.Outcome) {
-	g.said[at.place] = append(g.said[at.place], wordlet{term, at.epoch, o})
+func (g *worldShareGroup) say(at worldHeld, term uint64, o kernel.Outcome) {
+	g.said[at.place] = append(g.said[at.place], worldOutcome{term, at.epoch, o})
 }
 
 // settle settles a random range of the consumer's unacked deliveries, which may be
 // stale.
-func (s *wmember) settle() {
+func (s *worldConsumer) settle() {
 	if len(s.held) == 0 {
 		return
 	}
@@ -168,7 +170,7 @@ func (s *wmember) settle() {
 	s.settleRun(o, from, 1+s.w.rng.Intn(len(s.held)-from))
 }
 
-func (s *wmember) settleRun(o kernel.Outcome, from, n int) {
+func (s *worldConsumer) settleRun(o kernel.Outcome, from, n int) {
 	for range n {
 		at := *s.oldest(from)
 		s.held = slices.Delete(s.held, from, from+1)

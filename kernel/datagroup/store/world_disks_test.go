@@ -45,11 +45,11 @@ func RunStorageHistories(t *testing.T, dir DataDir) {
 		usual = 40
 	}
 
-	var all wdiskSeen
-	var last *wdisks
+	var all worldDiskCoverage
+	var last *worldDisks
 	n, seen := runHistories(t, usual, func(w *world) {
 		all.add(last)
-		last = &wdisks{w: w, repairable: w.rng.Intn(3) > 0, originals: map[log.SegmentMeta][]byte{}}
+		last = &worldDisks{w: w, repairable: w.rng.Intn(3) > 0, originals: map[log.SegmentMeta][]byte{}}
 		if w.rng.Intn(4) == 0 {
 			last.victim = w.nodes[w.rng.Intn(len(w.nodes))]
 		}
@@ -67,43 +67,43 @@ func RunStorageHistories(t *testing.T, dir DataDir) {
 	}
 }
 
-// wdisks is the state of a world's storage faults.
-type wdisks struct {
+// worldDisks is the state of a world's storage faults.
+type worldDisks struct {
 	w          *world
 	repairable bool
 	originals  map[log.SegmentMeta][]byte // of the damaged segments
-	wdiskSeen
+	worldDiskCoverage
 
-	victim     *wnode // may be nil
-	logDamaged bool   // the victim's log is
-	shortFile  string // the victim's log file that was truncated, or ""
-	isRemoved  bool   // the victim is no member at present
-	installed  bool   // another node has installed a checkpoint, whose segments only the victim may have
-	refusal    error  // of the last loss that was to be accepted
-	accepts    bool   // the operator accepts losses, and does not put files back
+	victim     *worldNode // may be nil
+	logDamaged bool       // the victim's log is
+	shortFile  string     // the victim's log file that was truncated, or ""
+	isRemoved  bool       // the victim is no member at present
+	installed  bool       // another node has installed a checkpoint, whose segments only the victim may have
+	refusal    error      // of the last loss that was to be accepted
+	accepts    bool       // the operator accepts losses, and does not put files back
 }
 
-// wdiskSeen holds the coverage counters of storage faults.
-type wdiskSeen struct{ damaged, spells, removed, cancelled, putBack, accepted, void int }
+// worldDiskCoverage holds the coverage counters of storage faults.
+type worldDiskCoverage struct{ damaged, spells, removed, cancelled, putBack, accepted, void int }
 
-func (s *wdiskSeen) add(d *wdisks) {
+func (s *worldDiskCoverage) add(d *worldDisks) {
 	if d != nil {
-		*s = wdiskSeen{s.damaged + d.damaged, s.spells + d.spells, s.removed + d.removed, s.cancelled + d.cancelled, s.putBack + d.putBack, s.accepted + d.accepted, s.void + d.void}
+		*s = worldDiskCoverage{s.damaged + d.damaged, s.spells + d.spells, s.removed + d.removed, s.cancelled + d.cancelled, s.putBack + d.putBack, s.accepted + d.accepted, s.void + d.void}
 	}
 }
 
 var errRead = errors.New("injected I/O error")
 
 // absent reports whether a node is removed from the cluster at present. d may be nil.
-func (d *wdisks) absent(n *wnode) bool { return d != nil && d.isRemoved && n == d.victim }
+func (d *worldDisks) absent(n *worldNode) bool { return d != nil && d.isRemoved && n == d.victim }
 
 // excuses reports whether a storage fault explains an error. d may be nil.
-func (d *wdisks) excuses(n *wnode, err error) bool {
+func (d *worldDisks) excuses(n *worldNode, err error) bool {
 	return d != nil && (errors.Is(err, errRead) || (n == d.victim && isCorruptState(err)))
 }
 
 // excusesFlush reports whether a storage fault explains the failure of a flush or a merge. d may be nil.
-func (d *wdisks) excusesFlush(err error) bool {
+func (d *worldDisks) excusesFlush(err error) bool {
 	return d != nil && (errors.Is(err, errRead) || errors.Is(err, fs.ErrNotExist) || repair.IsCorrupt(err))
 }
 
@@ -112,9 +112,9 @@ func isCorruptState(err error) bool {
 }
 
 // stopsFor stops the process and returns true if a storage fault explains a fatal error.
-func (n *wprocess) stopsFor(err error) bool {
+func (n *worldProcess) stopsFor(err error) bool {
 	d := n.w.disks
-	if !d.excuses(n.wnode, err) {
+	if !d.excuses(n.worldNode, err) {
 		return false
 	}
 	if n.left == nil {
@@ -126,7 +126,7 @@ func (n *wprocess) stopsFor(err error) bool {
 	return true
 }
 
-func (d *wdisks) remove() {
+func (d *worldDisks) remove() {
 	if !d.isRemoved {
 		d.isRemoved = true
 		d.removed++
@@ -134,7 +134,7 @@ func (d *wdisks) remove() {
 }
 
 // noteInstall is called when a node installs a checkpoint. d may be nil.
-func (d *wdisks) noteInstall(n *wnode) {
+func (d *worldDisks) noteInstall(n *worldNode) {
 	if d == nil || n == d.victim {
 		return
 	}
@@ -145,7 +145,7 @@ func (d *wdisks) noteInstall(n *wnode) {
 }
 
 // mayStart reports whether a stopped node starts. d may be nil.
-func (d *wdisks) mayStart(n *wnode) bool {
+func (d *worldDisks) mayStart(n *worldNode) bool {
 	if d == nil || n != d.victim {
 		return true
 	}
@@ -164,10 +164,10 @@ func (d *wdisks) mayStart(n *wnode) bool {
 }
 
 // act may inject a storage fault on a node, or do what its replicas do about one.
-func (d *wdisks) act(n *wnode) {
+func (d *worldDisks) act(n *worldNode) {
 	w := d.w
 	group := w.data[w.rng.Intn(len(w.data))]
-	var l *wlife
+	var l *worldReplica
 	if n.runs() {
 		l = n.replica(group)
 	}
@@ -197,7 +197,7 @@ func (d *wdisks) act(n *wnode) {
 }
 
 // pick returns the path of a random file with a suffix, or "".
-func (d *wdisks) pick(n *wnode, dir, suffix string) string {
+func (d *worldDisks) pick(n *worldNode, dir, suffix string) string {
 	names, _ := n.disk.List(dir) // it may not exist
 	names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasSuffix(name, suffix) })
 	if len(names) == 0 {
@@ -207,7 +207,7 @@ func (d *wdisks) pick(n *wnode, dir, suffix string) string {
 }
 
 // spoil flips a bit of a file, truncates it or removes it. It reports whether it has truncated it to some bytes.
-func (d *wdisks) spoil(n *wnode, name string) (truncated bool) {
+func (d *worldDisks) spoil(n *worldNode, name string) (truncated bool) {
 	rng := d.w.rng
 	data, err := readAll(n.disk, name)
 	if err != nil || len(data) == 0 {
@@ -233,7 +233,7 @@ func (d *wdisks) spoil(n *wnode, name string) (truncated bool) {
 	return kind == 1 && at > 0
 }
 
-func (d *wdisks) must(err error) {
+func (d *worldDisks) must(err error) {
 	if err != nil {
 		d.w.failf("inject a fault: %v", err)
 	}
@@ -249,7 +249,7 @@ func intact(disk vfs.FS, name string) (meta log.SegmentMeta, ok bool) {
 }
 
 // damageSegment damages a segment on one node or, in some histories, on all.
-func (d *wdisks) damageSegment(n *wnode, group *wdata) {
+func (d *worldDisks) damageSegment(n *worldNode, group *worldDataGroup) {
 	name := d.pick(n, path.Join(group.dir, snapshot.SegmentDir), ".seg")
 	meta, ok := intact(n.disk, name)
 	if !ok || (d.repairable && !d.hasOtherCopies(n, meta)) {
@@ -269,7 +269,7 @@ func (d *wdisks) damageSegment(n *wnode, group *wdata) {
 
 // hasOtherCopies reports whether a node other than n and the victim has an intact copy of a segment in each data group that
 // shares the file of n, or will. A replica that misses a split does not give its copy to the new group.
-func (d *wdisks) hasOtherCopies(n *wnode, meta log.SegmentMeta) bool {
+func (d *worldDisks) hasOtherCopies(n *worldNode, meta log.SegmentMeta) bool {
 	for _, group := range d.w.data {
 		name := path.Join(group.dir, snapshot.SegmentDir, log.SegmentName(meta.ID))
 		_, err := n.disk.Size(name)
@@ -278,7 +278,7 @@ func (d *wdisks) hasOtherCopies(n *wnode, meta log.SegmentMeta) bool {
 			continue
 		}
 
-		if !slices.ContainsFunc(d.w.nodes, func(o *wnode) bool {
+		if !slices.ContainsFunc(d.w.nodes, func(o *worldNode) bool {
 			other, ok := intact(o.disk, name)
 			return o != n && o != d.victim && ok && other == meta && group.checkpointOn(o) >= meta.ID
 		}) {
@@ -289,7 +289,7 @@ func (d *wdisks) hasOtherCopies(n *wnode, meta log.SegmentMeta) bool {
 }
 
 // checkpointOn returns the index of a node's newest checkpoint of the data group, or 0. A restart deletes later segments.
-func (d *wdata) checkpointOn(n *wnode) (index uint64) {
+func (d *worldDataGroup) checkpointOn(n *worldNode) (index uint64) {
 	names, _ := n.disk.List(path.Join(d.dir, snapshot.CheckpointDir))
 	for _, name := range names {
 		if i, err := strconv.ParseUint(name[:min(len(name), 16)], 16, 64); err == nil && strings.HasSuffix(name, ".ckpt") {
@@ -300,7 +300,7 @@ func (d *wdata) checkpointOn(n *wnode) (index uint64) {
 }
 
 // damageState damages the victim's log, or a checkpoint while it is stopped.
-func (d *wdisks) damageState(group *wdata) {
+func (d *worldDisks) damageState(group *worldDataGroup) {
 	n := d.victim
 	if !n.alive() && d.w.rng.Intn(2) == 0 {
 		if name := d.pick(n, path.Join(group.dir, snapshot.CheckpointDir), ".ckpt"); name != "" && group.origin == nil {
@@ -319,7 +319,7 @@ func (d *wdisks) damageState(group *wdata) {
 }
 
 // scrub checks the local segments as a scrubber does.
-func (n *wlife) scrub() {
+func (n *worldReplica) scrub() {
 	records := n.g.fsm.Log()
 	for _, st := range records.Segments() {
 		if err := records.Check(st.ID); err != nil && !st.Missing && !errors.Is(err, fs.ErrNotExist) {
@@ -329,7 +329,7 @@ func (n *wlife) scrub() {
 }
 
 // compactOrMerge makes a leader log a merge of some adjacent segments, or a compaction step that removes nothing.
-func (n *wlife) compactOrMerge() {
+func (n *worldReplica) compactOrMerge() {
 	rng := n.w.rng
 	live := slices.DeleteFunc(slices.Clone(n.g.fsm.Log().Segments()), func(st log.SegmentStat) bool { return st.Runs == 0 && !st.Missing })
 	if !n.serves() || len(live) == 0 || !n.g.snapshots.ClaimMerge(n.g.clock.mono()) {
@@ -350,7 +350,7 @@ func (n *wlife) compactOrMerge() {
 }
 
 // giveUp takes the steps of Losses.accept for the first finding that allows it, without waiting for the outcome.
-func (n *wlife) giveUp(findings []finding) {
+func (n *worldReplica) giveUp(findings []finding) {
 	losses := &n.g.losses
 	for _, reported := range findings {
 		if !n.serves() {
@@ -379,7 +379,7 @@ func (n *wlife) giveUp(findings []finding) {
 }
 
 // lose records that an operator has accepted losses.
-func (t *truth) lose(d *wdata, losses []log.Loss) {
+func (t *truth) lose(d *worldDataGroup, losses []log.Loss) {
 	for _, loss := range losses {
 		if PartitionID(loss.Partition) == t.deadLetterPart {
 			clear(d.tombed)
@@ -394,7 +394,7 @@ func (t *truth) lose(d *wdata, losses []log.Loss) {
 }
 
 // round runs all nodes for a moment, with their periodic work.
-func (d *wdisks) round() {
+func (d *worldDisks) round() {
 	w := d.w
 	for _, n := range w.nodes {
 		if !n.alive() { // it has stopped for an earlier read error
@@ -402,9 +402,9 @@ func (d *wdisks) round() {
 		}
 	}
 	for range 10 {
-		w.quiet()
+		w.advance()
 	}
-	for _, l := range w.lives() {
+	for _, l := range w.replicas() {
 		if l.runs() {
 			l.pull()
 			l.g.tick()
@@ -414,7 +414,7 @@ func (d *wdisks) round() {
 }
 
 // await runs rounds until pending returns "".
-func (d *wdisks) await(what string, pending func(*wlife) string) {
+func (d *worldDisks) await(what string, pending func(*worldReplica) string) {
 	w := d.w
 	for round := 0; !w.over(); round++ {
 		d.round()
@@ -441,7 +441,7 @@ func (d *wdisks) await(what string, pending func(*wlife) string) {
 }
 
 // pendingJobs describes what a replica has yet to apply or write.
-func pendingJobs(l *wlife) string {
+func pendingJobs(l *worldReplica) string {
 	switch {
 	case l.raft.Behind() || l.raft.LastIndex() != l.data.committed:
 		return "the replica is lagging"
@@ -453,7 +453,7 @@ func pendingJobs(l *wlife) string {
 
 // endFaults lets the cluster finish its flushes and merges, which it must do whatever is damaged, and brings
 // the victim back. The network is healed, and the other nodes run.
-func (d *wdisks) endFaults() {
+func (d *worldDisks) endFaults() {
 	w := d.w
 	if v := d.victim; v != nil && (d.logDamaged || d.isRemoved) {
 		if v.alive() {
@@ -479,7 +479,7 @@ func (d *wdisks) endFaults() {
 	}
 
 	d.accepts = !d.repairable && w.rng.Intn(2) == 0
-	d.await("the segments are not repaired", func(l *wlife) string {
+	d.await("the segments are not repaired", func(l *worldReplica) string {
 		if work := pendingJobs(l); work != "" {
 			return work
 		}
@@ -488,7 +488,7 @@ func (d *wdisks) endFaults() {
 }
 
 // help does what a scrubber and an operator do for a replica, and describes what it still lacks.
-func (d *wdisks) help(l *wlife) string {
+func (d *worldDisks) help(l *worldReplica) string {
 	l.scrub()
 	l.pull()
 	if l.g.FullyReplicated() {
@@ -516,7 +516,7 @@ func (d *wdisks) help(l *wlife) string {
 }
 
 // compareSegments checks that the replicas of a data group have the same live segments. d may be nil.
-func (d *wdisks) compareSegments(group *wdata) {
+func (d *worldDisks) compareSegments(group *worldDataGroup) {
 	if d == nil {
 		return
 	}

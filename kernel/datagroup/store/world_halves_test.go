@@ -30,11 +30,11 @@ func RunSplitHistories(t *testing.T, dir DataDir) {
 	}
 }
 
-// wstate describes the replicated state of a replica at one log index.
-type wstate map[wfact]string
+// worldState describes the replicated state of a replica at one log index.
+type worldState map[worldFact]string
 
-// wfact names a part of a wstate.
-type wfact struct {
+// worldFact names a part of a worldState.
+type worldFact struct {
 	part PartitionID // 0 for what belongs to no partition
 	what string
 }
@@ -44,10 +44,10 @@ const (
 	factSender  = "numbered appends"
 )
 
-func factKey(k int) wfact { return wfact{what: fmt.Sprint("key ", k)} }
+func factKey(k int) worldFact { return worldFact{what: fmt.Sprint("key ", k)} }
 
 // applySplit applies the entry of a split, and compares the state after it with that before.
-func (n *wlife) applySplit(s *wsplit, e raftgroup.Entry) {
+func (n *worldReplica) applySplit(s *worldSplit, e raftgroup.Entry) {
 	if s.whole == nil {
 		before := s.staying.keys
 		for _, selector := range s.Keys {
@@ -61,7 +61,7 @@ func (n *wlife) applySplit(s *wsplit, e raftgroup.Entry) {
 
 // checkLoaded compares the replica's state with its half of the whole, if index is that of a split. It
 // skips some calls, because it makes the shards and the completer catch up.
-func (n *wlife) checkLoaded(index uint64) {
+func (n *worldReplica) checkLoaded(index uint64) {
 	s := n.data.splitAt(index)
 	if origin := n.data.origin; origin != nil && origin.index == index {
 		s = origin
@@ -80,14 +80,14 @@ func (n *wlife) checkLoaded(index uint64) {
 	n.w.seen.halves++
 	owned := n.data.owned[s.Group]
 	want := maps.Clone(s.whole)
-	maps.DeleteFunc(want, func(f wfact, _ string) bool { return f.part != 0 && !owned.has(f.part) })
+	maps.DeleteFunc(want, func(f worldFact, _ string) bool { return f.part != 0 && !owned.has(f.part) })
 	for k := range keys {
 		if keys[k] == nil {
 			delete(want, factKey(k))
 		}
 	}
 	if s == n.data.origin {
-		want[wfact{what: factSender}] = fmt.Sprint([]kernel.Result(nil))
+		want[worldFact{what: factSender}] = fmt.Sprint([]kernel.Result(nil))
 	}
 	for _, f := range slices.Concat(slices.Collect(maps.Keys(got)), slices.Collect(maps.Keys(want))) {
 		if unreadable := strings.HasPrefix(f.what, factRecords) && (got[f] == "" || want[f] == ""); got[f] != want[f] && !unreadable {
@@ -97,13 +97,13 @@ func (n *wlife) checkLoaded(index uint64) {
 }
 
 // describe returns the replica's state with the given keys, or nil if the node has lost power.
-func (n *wlife) describe(keys [worldKeys][]byte) wstate {
+func (n *worldReplica) describe(keys [worldKeys][]byte) worldState {
 	g := n.g
 	for _, s := range g.shards {
 		s.call(func() {})
 	}
 	_ = g.out.Run(func() error { return nil }) // fails only after Close
-	state := wstate{
+	state := worldState{
 		{what: "inbound packet IDs"}: fmt.Sprint(g.fsm.PacketIDs(simPublisher)),
 		{what: factSender}:           fmt.Sprint(g.fsm.SenderOutcomes(simSender, 1, 1<<20)),
 	}
@@ -124,9 +124,9 @@ func (n *wlife) describe(keys [worldKeys][]byte) wstate {
 	return state
 }
 
-func (n *wlife) describePartition(state wstate, p *partition) {
+func (n *worldReplica) describePartition(state worldState, p *partition) {
 	g := n.g
-	add := func(what string, values ...any) { state[wfact{p.ID, what}] += fmt.Sprintf("%+v", values) }
+	add := func(what string, values ...any) { state[worldFact{p.ID, what}] += fmt.Sprintf("%+v", values) }
 	stable, outcomes := p.Stable()
 	add("offsets", p.Index, p.Log.Start(), stable, p.Log.End(), p.trim.retention)
 	for at := p.Log.Start(); at < p.Log.End(); at++ {
@@ -163,7 +163,7 @@ func (n *wlife) describePartition(state wstate, p *partition) {
 }
 
 // checkOnlyName checks that the replica has key k under no other name than the given one, which may be nil.
-func (n *wlife) checkOnlyName(k int, name []byte) {
+func (n *worldReplica) checkOnlyName(k int, name []byte) {
 	for id := range maxWorldGroups {
 		other := []byte{byte(k), byte(id)}
 		if value, err := n.g.Get(other); !bytes.Equal(other, name) && (value != nil || err != nil) {
@@ -172,10 +172,10 @@ func (n *wlife) checkOnlyName(k int, name []byte) {
 	}
 }
 
-// wtransactor writes transactions to one partition, for splits to carry over. It continues from the
+// worldTransactor writes transactions to one partition, for splits to carry over. It continues from the
 // leader's state, and ignores the outcomes.
-type wtransactor struct {
-	wconn
+type worldTransactor struct {
+	worldConn
 	number uint64
 }
 
@@ -185,7 +185,7 @@ const (
 	untracked = 1 << 30
 )
 
-func (p *wtransactor) act() {
+func (p *worldTransactor) act() {
 	if !p.connect() {
 		return
 	}

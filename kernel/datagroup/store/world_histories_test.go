@@ -31,7 +31,7 @@ func TestHistoriesWithOverlappingEntries(t *testing.T) {
 
 // runHistories runs the histories that the environment selects, or else the usual number. prepare is
 // called with each new world.
-func runHistories(t *testing.T, usual int64, prepare func(*world)) (count int, all wseen) {
+func runHistories(t *testing.T, usual int64, prepare func(*world)) (count int, all worldCoverage) {
 	keys := openWorldKeys(t)
 	run := func(seed int64) *world {
 		w := newWorld(seed, keys)
@@ -57,14 +57,14 @@ func runHistories(t *testing.T, usual int64, prepare func(*world)) (count int, a
 }
 
 // enough reports whether n histories reached the minimum coverage.
-func (s *wseen) enough(n int) bool {
+func (s *worldCoverage) enough(n int) bool {
 	return s.crashes > 3*n && s.powers > n/10 && s.blackouts > n/3 && s.sleeps > n/2 && s.restored > n && s.installs > n/100 &&
 		s.elections > 2*n && s.truncations > n/10 && s.transfers > n/10 && s.unknown > n/200 && s.confirmed > 10*n && s.accepted > 20*n &&
 		s.late > n/10 && s.pairs > n/2 && s.again > n && s.deadLettered > n && s.bound > n/100 && s.stored > n/2 && s.merges > n/10 && s.turns > n/2 && s.moves > n/2 &&
 		s.reclaimed > n/10
 }
 
-func (s *wseen) add(o *wseen) {
+func (s *worldCoverage) add(o *worldCoverage) {
 	for _, p := range []struct{ to, from *int }{
 		{&s.crashes, &o.crashes}, {&s.powers, &o.powers}, {&s.blackouts, &o.blackouts}, {&s.sleeps, &o.sleeps},
 		{&s.restored, &o.restored}, {&s.installs, &o.installs}, {&s.elections, &o.elections}, {&s.truncations, &o.truncations},

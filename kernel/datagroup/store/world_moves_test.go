@@ -6,14 +6,14 @@ import (
 	"github.com/trivium-mq/trivium/sharegroup"
 )
 
-// wheld is an unacked delivery with the group's rewind epoch at delivery time.
-type wheld struct {
+// worldHeld is an unacked delivery with the group's rewind epoch at delivery time.
+type worldHeld struct {
 	place
 	epoch uint32
 }
 
 // move rewinds a random group to random offsets.
-func (n *wlife) move() {
+func (n *worldReplica) move() {
 	t := &n.w.truth
 	g := t.groups[n.w.rng.Intn(len(t.groups))]
 	sg := n.g.shareGroup(g.id)
@@ -34,7 +34,7 @@ func (n *wlife) move() {
 
 // moved records a committed rewind, after which exactly the offsets below the target are
 // settled.
-func (t *truth) moved(g *wgroup, part PartitionID, s *sharegroup.Settlement, index uint64) {
+func (t *truth) moved(g *worldShareGroup, part PartitionID, s *sharegroup.Settlement, index uint64) {
 	if s.SeekEpoch != g.epochs[part]+1 {
 		return // another rewind committed first
 	}
@@ -57,16 +57,16 @@ func (t *truth) moved(g *wgroup, part PartitionID, s *sharegroup.Settlement, ind
 
 // oldest swaps the oldest delivery of the same record into held[i] and returns it,
 // because an ack applies to the oldest delivery first.
-func (s *wmember) oldest(i int) *wheld {
+func (s *worldConsumer) oldest(i int) *worldHeld {
 	at := &s.held[i]
-	if j := slices.IndexFunc(s.held, func(x wheld) bool { return x.place == at.place }); j < i {
+	if j := slices.IndexFunc(s.held, func(x worldHeld) bool { return x.place == at.place }); j < i {
 		s.held[j].epoch, at.epoch = at.epoch, s.held[j].epoch
 	}
 	return at
 }
 
 // release clears the record's holder if it is c in the same epoch.
-func (g *wgroup) release(c client, at *wheld) {
+func (g *worldShareGroup) release(c client, at *worldHeld) {
 	if g.held[at.place] == c && g.heldIn[at.place] == at.epoch {
 		delete(g.held, at.place)
 	}

@@ -9,20 +9,20 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// wconn is a client's connection. The count pointer identifies each new connection.
-type wconn struct {
+// worldConn is a client's connection. The count pointer identifies each new connection.
+type worldConn struct {
 	w     *world
-	life  *wlife
+	life  *worldReplica
 	count *int
 	// The client connects only to the leader of this data group, and of this partition. Either may be zero.
-	data *wdata
+	data *worldDataGroup
 	part PartitionID
 }
 
-func (c *wconn) at() *wlife { return c.life }
+func (c *worldConn) at() *worldReplica { return c.life }
 
 // connect tries to connect to a replica that considers itself the leader.
-func (c *wconn) connect() bool {
+func (c *worldConn) connect() bool {
 	if c.life != nil && !c.accepts(c.life) {
 		c.leave() // a former leader disconnects its clients
 	}
@@ -37,16 +37,16 @@ func (c *wconn) connect() bool {
 	return c.life != nil
 }
 
-func (c *wconn) accepts(l *wlife) bool {
+func (c *worldConn) accepts(l *worldReplica) bool {
 	return l.serves() && (c.data == nil || c.data == l.data) && (c.part == 0 || l.view.has(c.part))
 }
 
-func (c *wconn) leave() { c.life = nil }
+func (c *worldConn) leave() { c.life = nil }
 
-// wplain is a publisher that never retries.
-type wplain struct{ wconn }
+// worldPublisher is a publisher that never retries.
+type worldPublisher struct{ worldConn }
 
-func (p *wplain) act() {
+func (p *worldPublisher) act() {
 	t := &p.w.truth
 	p.part = t.someParts()[0]
 	if !p.connect() {
@@ -89,18 +89,18 @@ func (t *truth) someParts() []PartitionID {
 	}
 }
 
-// wnamer publishes messages with deduplication IDs and repeats them until they are
+// worldDedupPublisher publishes messages with deduplication IDs and repeats them until they are
 // confirmed, and sometimes afterwards.
-type wnamer struct {
-	wconn
-	list []*wsent
+type worldDedupPublisher struct {
+	worldConn
+	list []*worldMessage
 }
 
-func (p *wnamer) act() {
+func (p *worldDedupPublisher) act() {
 	if p.w.jumps || !p.connect() { // large clock skew would expire the IDs
 		return
 	}
-	var s *wsent
+	var s *worldMessage
 	if n := len(p.list); n > 0 && (p.list[n-1].confirmed == 0 || p.w.rng.Intn(3) == 0) {
 		s = p.list[max(0, n-1-p.w.rng.Intn(4))]
 	} else {
@@ -111,7 +111,7 @@ func (p *wnamer) act() {
 }
 
 // publish sends s to one of the data groups that have its partitions.
-func (p *wnamer) publish(s *wsent) {
+func (p *worldDedupPublisher) publish(s *worldMessage) {
 	p.part = s.parts[p.w.rng.Intn(len(s.parts))]
 	if len(s.pending) > 0 {
 		p.part = s.pending[0]
@@ -127,34 +127,36 @@ func (p *wnamer) publish(s *wsent) {
 	a.begin(p.life.g.AppendIdempotent(p.life.g.Targets(parts...), numbered(s.token), kernel.IdempotencyKey{ID: dedupIDOf(s)}, a, 0))
 }
 
-func dedupIDOf(s *wsent) kernel.DedupID { return kernel.DedupID{byte(s.token), byte(s.token >> 8), 1} }
+func dedupIDOf(s *worldMessage) kernel.DedupID {
+	return kernel.DedupID{byte(s.token), byte(s.token >> 8), 1}
+}
 
 // done retries unconfirmed messages and reports whether all are confirmed.
-func (p *wnamer) done() bool {
+func (p *worldDedupPublisher) done() bool {
 	for _, s := range p.list {
 		if s.confirmed == 0 {
 			p.publish(s)
 		}
 	}
-	return !slices.ContainsFunc(p.list, func(s *wsent) bool { return s.confirmed == 0 })
+	return !slices.ContainsFunc(p.list, func(s *worldMessage) bool { return s.confirmed == 0 })
 }
 
-// wproducer is an idempotent producer with at most five batches in flight. It resends
+// worldProducer is an idempotent producer with at most five batches in flight. It resends
 // all of them in order after an error or a disconnect.
-type wproducer struct {
-	wconn
+type worldProducer struct {
+	worldConn
 	next  int32
-	open  []*wbatch
+	open  []*worldBatch
 	again bool
 	first bool // nothing is confirmed yet
 }
 
-type wbatch struct {
-	s        *wsent
+type worldBatch struct {
+	s        *worldMessage
 	sequence int32
 }
 
-func (p *wproducer) act() {
+func (p *worldProducer) act() {
 	before := p.life
 	if !p.connect() {
 		return
@@ -169,17 +171,17 @@ func (p *wproducer) act() {
 	if p.first {
 		most = 1 // like Kafka, the log accepts any first sequence from a new producer
 	}
-	if len(p.open) < most && !p.again && !p.w.last {
-		b := &wbatch{p.w.truth.newSent(p.w.truth.parts[0]), p.next}
+	if len(p.open) < most && !p.again && !p.w.faultless {
+		b := &worldBatch{p.w.truth.newSent(p.w.truth.parts[0]), p.next}
 		p.next++
 		p.open = append(p.open, b)
 		p.send(b)
 	}
 }
 
-func (p *wproducer) leave() { p.life, p.again = nil, true }
+func (p *worldProducer) leave() { p.life, p.again = nil, true }
 
-func (p *wproducer) send(b *wbatch) {
+func (p *worldProducer) send(b *worldBatch) {
 	if p.life == nil {
 		return
 	}
@@ -200,44 +202,44 @@ func (p *wproducer) send(b *wbatch) {
 	a.begin(p.life.g.AppendBatch(b.s.parts[0], raw.Bytes(), a, 0))
 }
 
-func (p *wproducer) done() bool {
+func (p *worldProducer) done() bool {
 	p.act()
 	return len(p.open) == 0
 }
 
-// wsession is a QoS 2 publisher that releases each packet ID after the confirm. After a
+// worldQoS2Publisher is a QoS 2 publisher that releases each packet ID after the confirm. After a
 // reconnect it waits for a barrier and reloads the IDs in use, like Replica.Used.
-type wsession struct {
-	wconn
-	synced *wlife // process from which the IDs were loaded
+type worldQoS2Publisher struct {
+	worldConn
+	synced *worldReplica // process from which the IDs were loaded
 	wait   <-chan fsm.CommandResult
 	count  uint64
 	epoch  uint64
-	uses   [4]wuse
+	uses   [4]worldPacketUse
 }
 
-type wuse struct {
-	s         *wsent // nil if the packet ID is free
+type worldPacketUse struct {
+	s         *worldMessage // nil if the packet ID is free
 	count     uint64
 	stored    bool
 	sent      bool // in this connection
 	releasing bool // likewise; a repeated release could free the next use of the packet ID
 }
 
-func (p *wsession) leave() {
+func (p *worldQoS2Publisher) leave() {
 	p.life = nil
 	p.synced = nil
 	p.wait = nil
 }
 
-func (p *wsession) act() {
+func (p *worldQoS2Publisher) act() {
 	if p.sync() {
 		p.use(p.w.rng.Intn(len(p.uses)))
 	}
 }
 
 // sync connects, fences earlier connections and loads the packet IDs in use.
-func (p *wsession) sync() bool {
+func (p *worldQoS2Publisher) sync() bool {
 	if p.life != nil && !p.accepts(p.life) {
 		p.leave()
 	}
@@ -282,7 +284,7 @@ func (p *wsession) sync() bool {
 	return true
 }
 
-func (p *wsession) use(n int) {
+func (p *worldQoS2Publisher) use(n int) {
 	u := &p.uses[n]
 	switch {
 	case u.releasing:
@@ -290,7 +292,7 @@ func (p *wsession) use(n int) {
 	case u.s != nil && u.stored:
 		epoch := p.epoch
 		u.releasing = true
-		done := wdone(func(res kernel.Result) {
+		done := worldCompletion(func(res kernel.Result) {
 			switch {
 			case p.epoch != epoch:
 			case res.Err == nil:
@@ -303,7 +305,7 @@ func (p *wsession) use(n int) {
 			p.leave()
 		}
 		return
-	case u.s == nil && p.w.last, u.s != nil && u.sent:
+	case u.s == nil && p.w.faultless, u.s != nil && u.sent:
 		return
 	case u.s == nil:
 		u.s, u.stored = p.w.truth.newSent(p.w.truth.parts[1]), false
@@ -312,13 +314,13 @@ func (p *wsession) use(n int) {
 	u.count, u.sent = p.count, true
 	s := u.s
 	count := u.count
-	conn := p.wconn.count
+	conn := p.worldConn.count
 	a := p.w.truth.try(s, s.parts, p.life, conn, func(res kernel.Result) {
 		switch {
 		case res.Err == nil && u.count == count:
 			u.stored = true
 			p.w.seen.stored++
-		case res.Err != nil && conn == p.wconn.count:
+		case res.Err != nil && conn == p.worldConn.count:
 			p.leave()
 		}
 	})
@@ -326,7 +328,7 @@ func (p *wsession) use(n int) {
 	a.begin(p.life.g.AppendIdempotent(p.life.g.Targets(s.parts...), numbered(s.token), key, a, 0))
 }
 
-func (p *wsession) done() bool {
+func (p *worldQoS2Publisher) done() bool {
 	free := true
 	for n := range p.uses {
 		if p.uses[n].s != nil {
@@ -339,29 +341,29 @@ func (p *wsession) done() bool {
 	return free
 }
 
-// wdone adapts a function to kernel.Completion.
-type wdone func(kernel.Result)
+// worldCompletion adapts a function to kernel.Completion.
+type worldCompletion func(kernel.Result)
 
-func (d *wdone) Completed(_ uint64, res kernel.Result) { (*d)(res) }
-func (d *wdone) Flush()                                {}
+func (d *worldCompletion) Completed(_ uint64, res kernel.Result) { (*d)(res) }
+func (d *worldCompletion) Flush()                                {}
 
 // worldKeys is the number of keys in the KV state.
 const worldKeys = 4
 
-// wkeys is a client that writes KV state.
-type wkeys struct {
-	wconn
-	puts [worldKeys][]*wput
+// worldKVWriter is a client that writes KV state.
+type worldKVWriter struct {
+	worldConn
+	puts [worldKeys][]*worldPut
 }
 
-// wput is a write of a unique value. The value is stale if another confirmed write began
+// worldPut is a write of a unique value. The value is stale if another confirmed write began
 // after this one was confirmed.
-type wput struct {
+type worldPut struct {
 	began, confirmed int
 	refused          bool
 }
 
-func (p *wkeys) act() {
+func (p *worldKVWriter) act() {
 	if !p.connect() {
 		return
 	}
@@ -371,9 +373,9 @@ func (p *wkeys) act() {
 		p.leave()
 		return
 	}
-	x := &wput{began: t.event()}
+	x := &worldPut{began: t.event()}
 	p.puts[k] = append(p.puts[k], x)
-	done := wdone(func(res kernel.Result) {
+	done := worldCompletion(func(res kernel.Result) {
 		switch kernel.CodeOf(res.Err) {
 		case kernel.CodeUnavailable:
 			x.refused = res.Err != nil
@@ -391,7 +393,7 @@ func (p *wkeys) act() {
 }
 
 // check compares a replica's KV state with the confirmed writes.
-func (p *wkeys) check(n *wlife) {
+func (p *worldKVWriter) check(n *worldReplica) {
 	for k, puts := range p.puts {
 		key := n.data.owns().keys[k]
 		n.checkOnlyName(k, key)

@@ -11,9 +11,9 @@ import (
 // worldQoS2Reader is a QoS 2 consumer session that binds, accepts and completes deliveries.
 // After a reconnect it waits for a barrier and reloads its in-flight state.
 type worldQoS2Reader struct {
-	wconn
-	g            *wgroup
-	link         *wlink // nil while disconnected
+	worldConn
+	g            *worldShareGroup
+	link         *worldQoS2Conn // nil while disconnected
 	wait         <-chan fsm.CommandResult
 	qos2Requests [4]worldDelivery
 	order        uint64
@@ -27,8 +27,8 @@ type worldDelivery struct {
 	at    place
 }
 
-// wlink is one connection of a worldQoS2Reader.
-type wlink struct {
+// worldQoS2Conn is one connection of a worldQoS2Reader.
+type worldQoS2Conn struct {
 	p      *worldQoS2Reader
 	m      *Consumer
 	sh     *shareGroup
@@ -61,7 +61,7 @@ func (p *worldQoS2Reader) here() bool {
 		return false
 	}
 	if p.link == nil {
-		l := &wlink{p: p}
+		l := &worldQoS2Conn{p: p}
 		c, err := p.life.g.Join(p.g.id, kernel.ConsumerOptions{Session: "c"}, l)
 		if err != nil {
 			p.leave()
@@ -100,7 +100,7 @@ func (p *worldQoS2Reader) told() bool {
 // sync compares the node's QoS 2 deliveries with the session's.
 func (p *worldQoS2Reader) sync() {
 	first := !p.link.synced
-	p.link.synced, p.final = true, p.w.last
+	p.link.synced, p.final = true, p.w.faultless
 	deliveries := p.life.g.deliveriesOf(simReader)
 	for n := range p.qos2Requests {
 		x := &p.qos2Requests[n]
@@ -128,12 +128,12 @@ func (p *worldQoS2Reader) sync() {
 func (p *worldQoS2Reader) act() {
 	for range 4 { // each record takes several steps
 		if p.here() {
-			p.some()
+			p.actInBackground()
 		}
 	}
 }
 
-func (p *worldQoS2Reader) some() {
+func (p *worldQoS2Reader) actInBackground() {
 	n := p.w.rng.Intn(len(p.qos2Requests))
 	switch k := p.w.rng.Intn(16); {
 	case k < 3:
@@ -177,12 +177,12 @@ func (p *worldQoS2Reader) take(n int, refuse bool) {
 	term := p.link.sh.topic.shard.term
 	if refuse {
 		x.state = simEnding
-		p.g.say(wheld{place: x.at}, term, kernel.Reject)
+		p.g.say(worldHeld{place: x.at}, term, kernel.Reject)
 		p.link.m.RejectQoS2(x.id, 0, x.at.offset)
 		return
 	}
 	x.state = simTaking
-	p.g.say(wheld{place: x.at}, term, kernel.Accept)
+	p.g.say(worldHeld{place: x.at}, term, kernel.Accept)
 	p.link.m.AcceptQoS2(x.id, 0, x.at.offset)
 }
 
@@ -209,7 +209,7 @@ func (p *worldQoS2Reader) done() bool {
 	return false
 }
 
-func (l *wlink) Deliver(batch []kernel.Delivery) {
+func (l *worldQoS2Conn) Deliver(batch []kernel.Delivery) {
 	if l.p.link != l && l.m != nil {
 		l.p.w.failf("QoS 2 session got a delivery after Leave")
 	}
@@ -220,10 +220,10 @@ func (l *wlink) Deliver(batch []kernel.Delivery) {
 	}
 }
 
-func (l *wlink) Ended(error) { l.ended = true }
+func (l *worldQoS2Conn) Ended(error) { l.ended = true }
 
 // Bound receives the results of BindQoS2.
-func (l *wlink) Bound(packetIDs []uint16, err error) {
+func (l *worldQoS2Conn) Bound(packetIDs []uint16, err error) {
 	for _, n := range packetIDs {
 		x := &l.p.qos2Requests[n]
 		switch {
@@ -240,7 +240,7 @@ func (l *wlink) Bound(packetIDs []uint16, err error) {
 }
 
 // Received receives the results of AcceptQoS2.
-func (l *wlink) Received(packetIDs []uint16, err error) {
+func (l *worldQoS2Conn) Received(packetIDs []uint16, err error) {
 	for _, n := range packetIDs {
 		x := &l.p.qos2Requests[n]
 		switch {
@@ -260,17 +260,17 @@ func TestBindQoS2FromStaleTerm(t *testing.T) {
 	if !w.setUp() {
 		t.Fatal(w.err)
 	}
-	w.last = true
+	w.faultless = true
 	l := w.leader(w.data[0])
 	g := w.truth.groups[len(w.truth.groups)-1]
 	part := w.truth.parts[len(w.truth.parts)-1]
 	l.g.prop.lead(l.raft.Term() - 1) // as if the proposer had missed a leader change
 	var told error
-	done := wdone(func(res kernel.Result) { told = res.Err })
+	done := worldCompletion(func(res kernel.Result) { told = res.Err })
 	body := fsm.AppendQoS2Run(fsm.QoS2Command(nil), simReader, 1, fsm.AppendBind(nil, kernel.QoS2ID{PacketID: 1, Count: 1}, 0, g.id, part, 0))
 	must(t, l.g.prop.append(&publication{command: body, done: &done}, 0))
 	for range 20 {
-		w.quiet()
+		w.advance()
 	}
 	if kernel.CodeOf(told) != kernel.CodeUnknown || told == nil {
 		t.Errorf("stale bind = %v, want CodeUnknown", told)
@@ -289,7 +289,7 @@ func TestQoS2CommandsDiscardedOnStepDown(t *testing.T) {
 	if !w.setUp() {
 		t.Fatal(w.err)
 	}
-	w.last = true
+	w.faultless = true
 	l := w.leader(w.data[0])
 	s := l.g.shards[0]
 	s.qos2Ops = fsm.AppendQoS2Run(s.qos2Ops, simReader, 1, fsm.AppendQoS2Op(nil, fsm.OpAccept, kernel.QoS2ID{PacketID: 1, Count: 1}))

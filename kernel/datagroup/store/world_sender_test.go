@@ -10,34 +10,34 @@ import (
 
 const simSender = 9
 
-// wsender numbers its appends. After an error or a disconnect it asks the leader which were applied,
+// worldSender numbers its appends. After an error or a disconnect it asks the leader which were applied,
 // and sends the others again. Each data group has one.
-type wsender struct {
-	wconn
+type worldSender struct {
+	worldConn
 	order  *int // the connection of all attempts, which keep their order
 	sender *Sender
 	recall <-chan fsm.CommandResult // of the barrier of Sender.Recall
-	queue  []*wappend               // not confirmed; the first len(tries) have the numbers from base on
+	queue  []*worldAppend           // not confirmed; the first len(tries) have the numbers from base on
 	tries  []*attempt
 	base   uint64
 	splits int // of its data group that it knows
 }
 
-// wappend is a message for those of its partitions that one data group has.
-type wappend struct {
-	s      *wsent
+// worldAppend is a message for those of its partitions that one data group has.
+type worldAppend struct {
+	s      *worldMessage
 	parts  []PartitionID
 	stored bool
 }
 
-func (p *wsender) leave() {
+func (p *worldSender) leave() {
 	if p.sender != nil {
 		p.sender.Close()
 	}
 	p.life, p.sender, p.recall = nil, nil, nil
 }
 
-func (p *wsender) act() {
+func (p *worldSender) act() {
 	if p.life != nil && (p.life.gone || !p.life.serves()) {
 		p.leave()
 	}
@@ -49,11 +49,11 @@ func (p *wsender) act() {
 		p.base++
 	}
 	p.sender.Forget(p.base)
-	for n := p.w.rng.Intn(4); n > 0 && !p.w.last && len(p.queue) < 12; n-- {
+	for n := p.w.rng.Intn(4); n > 0 && !p.w.faultless && len(p.queue) < 12; n-- {
 		if parts := p.life.view.among(p.w.truth.someParts()); len(parts) > 0 {
 			s := p.w.truth.newSent(parts...)
 			s.numbered = true
-			p.queue = append(p.queue, &wappend{s: s, parts: parts})
+			p.queue = append(p.queue, &worldAppend{s: s, parts: parts})
 		}
 	}
 	for sender, g := p.sender, p.life.g; p.sender == sender && len(p.tries) < len(p.queue); {
@@ -66,10 +66,10 @@ func (p *wsender) act() {
 }
 
 // resume opens a Sender, and resolves the appends in doubt as Sender.Recall does, but without blocking.
-func (p *wsender) resume() bool {
+func (p *worldSender) resume() bool {
 	g, first := p.life.g, p.base+uint64(len(p.tries))
 	if p.sender == nil {
-		done := &wsenderOutcomes{p: p}
+		done := &worldSenderOutcomes{p: p}
 		p.sender = NewSender(g, g.prop.term, simSender, first, done)
 		done.sender = p.sender
 		var err error
@@ -99,7 +99,7 @@ func (p *wsender) resume() bool {
 			a.Completed(0, applied[i])
 		}
 	}
-	p.queue = slices.DeleteFunc(p.queue, func(a *wappend) bool { return a.stored })
+	p.queue = slices.DeleteFunc(p.queue, func(a *worldAppend) bool { return a.stored })
 	p.recall, p.tries, p.base = nil, nil, first
 	for ; p.splits < p.life.view.splits; p.splits++ {
 		p.divide(p.data.splits[p.splits].to)
@@ -109,32 +109,32 @@ func (p *wsender) resume() bool {
 
 // divide passes the queued appends for the partitions that have left to a sender of the new group.
 // None is in doubt.
-func (p *wsender) divide(to *wdata) {
-	next := &wsender{wconn: wconn{w: p.w, data: to}, order: p.order, base: 1}
+func (p *worldSender) divide(to *worldDataGroup) {
+	next := &worldSender{worldConn: worldConn{w: p.w, data: to}, order: p.order, base: 1}
 	p.w.clients = append(p.w.clients, next)
 	leaving := to.owned[to.id]
-	p.queue = slices.DeleteFunc(p.queue, func(a *wappend) bool {
+	p.queue = slices.DeleteFunc(p.queue, func(a *worldAppend) bool {
 		if parts := leaving.among(a.parts); len(parts) > 0 {
 			p.w.seen.divided++
-			next.queue = append(next.queue, &wappend{s: a.s, parts: parts})
+			next.queue = append(next.queue, &worldAppend{s: a.s, parts: parts})
 		}
 		a.parts = slices.DeleteFunc(slices.Clone(a.parts), leaving.has)
 		return len(a.parts) == 0
 	})
 }
 
-func (p *wsender) done() bool {
+func (p *worldSender) done() bool {
 	p.act()
 	return len(p.queue) == 0
 }
 
-// wsenderOutcomes receives the outcomes of one Sender. Those of an earlier one are lost.
-type wsenderOutcomes struct {
-	p      *wsender
+// worldSenderOutcomes receives the outcomes of one Sender. Those of an earlier one are lost.
+type worldSenderOutcomes struct {
+	p      *worldSender
 	sender *Sender
 }
 
-func (o *wsenderOutcomes) Completed(number uint64, res kernel.Result) {
+func (o *worldSenderOutcomes) Completed(number uint64, res kernel.Result) {
 	switch p := o.p; {
 	case p.sender != o.sender:
 	case res.Err != nil:
@@ -144,10 +144,10 @@ func (o *wsenderOutcomes) Completed(number uint64, res kernel.Result) {
 	}
 }
 
-func (*wsenderOutcomes) Flush() {}
+func (*worldSenderOutcomes) Flush() {}
 
 // continues reports whether an entry has an effect, given its sender section.
-func (d *wdata) continues(r *entry.Reader, term uint64) bool {
+func (d *worldDataGroup) continues(r *entry.Reader, term uint64) bool {
 	var a entry.Appends
 	entry.NewDecoder(r.Body).Appends(&a)
 	if r.Term != term || a.First != d.lastNumber+1 && (a.First <= d.lastNumber || a.Floor < a.First) {

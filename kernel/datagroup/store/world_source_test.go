@@ -13,24 +13,24 @@ import (
 
 // Propose, Candidacy, CheckpointMeta and TruncatePrefix implement replicator.
 
-func (n *wlife) Propose(data []byte, failed func(error)) {
+func (n *worldReplica) Propose(data []byte, failed func(error)) {
 	n.w.note(n.i, len(data))
 	n.w.trace.Write(data)
 	n.raft.Propose(data, failed)
 }
 
-func (n *wlife) Candidacy() uint64 { return n.raft.Candidacy() }
+func (n *worldReplica) Candidacy() uint64 { return n.raft.Candidacy() }
 
-func (n *wlife) CheckpointMeta(index uint64) (checkpoint.Meta, error) {
+func (n *worldReplica) CheckpointMeta(index uint64) (checkpoint.Meta, error) {
 	return n.raft.CheckpointMeta(index)
 }
 
-func (n *wlife) TruncatePrefix(index uint64) error { return n.raft.TruncatePrefix(index) }
+func (n *worldReplica) TruncatePrefix(index uint64) error { return n.raft.TruncatePrefix(index) }
 
-// wmachine wraps the FSM and checks that all replicas apply the same entries.
-type wmachine struct{ n *wlife }
+// worldMachine wraps the FSM and checks that all replicas apply the same entries.
+type worldMachine struct{ n *worldReplica }
 
-func (m wmachine) Apply(entries []raftgroup.Entry) {
+func (m worldMachine) Apply(entries []raftgroup.Entry) {
 	n := m.n
 	for i, e := range entries {
 		n.w.truth.applied(n, e)
@@ -45,10 +45,10 @@ func (m wmachine) Apply(entries []raftgroup.Entry) {
 	n.g.fsm.Apply(entries)
 }
 
-func (m wmachine) Restore(meta checkpoint.Meta, r io.Reader) error {
+func (m worldMachine) Restore(meta checkpoint.Meta, r io.Reader) error {
 	n := m.n
 	n.w.seen.installs++
-	n.w.disks.noteInstall(n.wnode)
+	n.w.disks.noteInstall(n.worldNode)
 	if n.data.origin != nil && n.raft.AppliedIndex() == 0 {
 		n.w.seen.missed++
 	}
@@ -63,7 +63,7 @@ func (m wmachine) Restore(meta checkpoint.Meta, r io.Reader) error {
 
 // forgetTargetSets keeps a history independent of the garbage collector. A set that has survived a split
 // batches the appends for partitions that have left differently from a new one.
-func (n *wlife) forgetTargetSets() {
+func (n *worldReplica) forgetTargetSets() {
 	table := n.g.sets
 	table.mu.Lock()
 	defer table.mu.Unlock()
@@ -72,7 +72,7 @@ func (n *wlife) forgetTargetSets() {
 }
 
 // install installs a checkpoint received from a peer.
-func (n *wlife) install(r io.Reader) error {
+func (n *worldReplica) install(r io.Reader) error {
 	w, err := n.store.Receive(r)
 	if err != nil {
 		return err
@@ -81,7 +81,7 @@ func (n *wlife) install(r io.Reader) error {
 }
 
 // pull runs one step of the segment fetcher, and then does what transferIfStuck does.
-func (n *wlife) pull() {
+func (n *worldReplica) pull() {
 	_ = n.g.fetcher.Step(context.Background())                                                     // retried by a later call
 	if n.left == nil && n.w.disks == nil && !n.g.FullyReplicated() && !n.g.fetcher.Recoverable() { // it would skip a merge, or split without them
 		n.w.failf("data group %d, node %d: segments count as lost, but no history loses any: %v", n.data.id, n.i, n.g.fsm.Log().Missing())
@@ -102,7 +102,7 @@ var errApart = errors.New("peer unreachable")
 
 // Segment reads a segment from a peer and truncates it at random. It returns ErrNotExist
 // only if every peer does.
-func (n *wlife) Segment(_ context.Context, _ uint32, id uint64, from int64) (io.ReadCloser, error) {
+func (n *worldReplica) Segment(_ context.Context, _ uint32, id uint64, from int64) (io.ReadCloser, error) {
 	all := true
 	for k := range n.w.nodes {
 		o := n.w.nodes[(n.i+1+k)%len(n.w.nodes)]

@@ -38,69 +38,69 @@ type DataDir struct {
 	GroupDir    func(id uint32) string
 }
 
-// wsplits is a world's plan for splits.
-type wsplits struct {
+// worldSplits is a world's plan for splits.
+type worldSplits struct {
 	dir    *DataDir // nil in a history without splits
 	left   int      // to request
 	lastID uint32
 }
 
-// wdata is a data group as of its committed log.
-type wdata struct {
+// worldDataGroup is a data group as of its committed log.
+type worldDataGroup struct {
 	id    uint32
 	dir   string
 	net   *raftsim.SimNet
 	ready bool                  // the catalog has it
 	terms [maxWorldNodes]uint64 // that the nodes had stored when they last crashed
 
-	origin    *wsplit   // that created it; nil for the first
-	splits    []*wsplit // of which it is the source
-	lastSplit *wsplit   // of those two; may be nil
-	request   *wsplit   // may be nil
+	origin    *worldSplit   // that created it; nil for the first
+	splits    []*worldSplit // of which it is the source
+	lastSplit *worldSplit   // of those two; may be nil
+	request   *worldSplit   // may be nil
 	// withdrawals holds the withdrawals that leaders have proposed and whose results are unchecked.
-	withdrawals []wwithdrawal
+	withdrawals []worldWithdrawal
 	// owned holds what it owns after each split, by the ID of the new group, or 0 before any.
-	owned map[uint32]*wowned
+	owned map[uint32]*worldOwned
 
 	committed       uint64
 	entries         map[uint64]uint64 // hashes of committed entries by index
-	lastNumber      uint64            // of the applied appends of wsender
+	lastNumber      uint64            // of the applied appends of worldSender
 	tombed          map[uint64]bool   // records with a committed dead letter
 	deadLetterTopic kernel.TopicID    // each split copies it
 }
 
-// wowned is what a data group owns between two splits.
-type wowned struct {
+// worldOwned is what a data group owns between two splits.
+type worldOwned struct {
 	splits int // of which the group was the source so far
 	parts  []PartitionID
-	keys   [worldKeys][]byte // the names of the keys of wkeys; nil if another group has one
+	keys   [worldKeys][]byte // the names of the keys of worldKVWriter; nil if another group has one
 }
 
-func (o *wowned) has(id PartitionID) bool { return slices.Contains(o.parts, id) }
+func (o *worldOwned) has(id PartitionID) bool { return slices.Contains(o.parts, id) }
 
 // among returns the owned ones of some partitions.
-func (o *wowned) among(parts []PartitionID) []PartitionID {
+func (o *worldOwned) among(parts []PartitionID) []PartitionID {
 	return slices.DeleteFunc(slices.Clone(parts), func(id PartitionID) bool { return !o.has(id) })
 }
 
-// wsplit is a requested split.
-type wsplit struct {
+// worldSplit is a requested split.
+type worldSplit struct {
 	Split
-	staying, leaving *wowned
+	staying, leaving *worldOwned
 
 	unwanted  bool // leaders try to withdraw it while it is pending
 	withdrawn bool // its withdrawal has committed first
 
 	// These are set when it commits.
-	to          *wdata
+	to          *worldDataGroup
 	index, term uint64
-	whole       wstate // of the source before it; nil until a replica applies it
+	whole       worldState // of the source before it; nil until a replica applies it
 }
 
-func (w *world) addData(id uint32, net *raftsim.SimNet) *wdata {
-	d := &wdata{
+func (w *world) addData(id uint32, net *raftsim.SimNet) *worldDataGroup {
+	d := &worldDataGroup{
 		id: id, dir: "first", net: net, deadLetterTopic: topicN(90),
-		owned: map[uint32]*wowned{}, entries: map[uint64]uint64{}, tombed: map[uint64]bool{},
+		owned: map[uint32]*worldOwned{}, entries: map[uint64]uint64{}, tombed: map[uint64]bool{},
 	}
 	net.Seen = func(l *raft.Log) { w.truth.committed(d, l) }
 	w.data = append(w.data, d)
@@ -108,7 +108,7 @@ func (w *world) addData(id uint32, net *raftsim.SimNet) *wdata {
 }
 
 // owns returns what the data group owns now.
-func (d *wdata) owns() *wowned {
+func (d *worldDataGroup) owns() *worldOwned {
 	if d.lastSplit == nil {
 		return d.owned[0]
 	}
@@ -116,15 +116,15 @@ func (d *wdata) owns() *wowned {
 }
 
 // splitAt returns the split of this group at a log index, or nil.
-func (d *wdata) splitAt(index uint64) *wsplit {
-	if i := slices.IndexFunc(d.splits, func(s *wsplit) bool { return s.index == index }); i >= 0 {
+func (d *worldDataGroup) splitAt(index uint64) *worldSplit {
+	if i := slices.IndexFunc(d.splits, func(s *worldSplit) bool { return s.index == index }); i >= 0 {
 		return d.splits[i]
 	}
 	return nil
 }
 
 // actOnSplits may request a split, begin one on n, disturb one, or open a new replica on n.
-func (w *world) actOnSplits(n *wnode) {
+func (w *world) actOnSplits(n *worldNode) {
 	d := w.data[w.rng.Intn(len(w.data))]
 	if !n.runs() {
 		return
@@ -136,7 +136,7 @@ func (w *world) actOnSplits(n *wnode) {
 		n.process.openSplitOff()
 	case !l.serves():
 	case l.raft.Leads() && l.view != d.owns(): // it takes appends for what has left
-		(&wplain{wconn{w: w, life: l, count: new(int)}}).act()
+		(&worldPublisher{worldConn{w: w, life: l, count: new(int)}}).act()
 	case k < 32 && w.splits.left > 0 && d.request == nil && (d.lastSplit == nil || d.lastSplit.to.ready):
 		w.splits.left--
 		w.splits.lastID++
@@ -153,7 +153,7 @@ func (w *world) actOnSplits(n *wnode) {
 
 // dropWithdrawnSplit ends a request that was withdrawn, as the catalog does. Another takes its place while
 // the history has IDs.
-func (w *world) dropWithdrawnSplit(d *wdata) {
+func (w *world) dropWithdrawnSplit(d *worldDataGroup) {
 	if d.request == nil || !d.request.withdrawn {
 		return
 	}
@@ -163,14 +163,14 @@ func (w *world) dropWithdrawnSplit(d *wdata) {
 	w.splits.left = min(w.splits.left+1, unusedIDs)
 }
 
-// wwithdrawal is a proposed withdrawal of a split.
-type wwithdrawal struct {
-	split  *wsplit
+// worldWithdrawal is a proposed withdrawal of a split.
+type worldWithdrawal struct {
+	split  *worldSplit
 	result <-chan fsm.CommandResult
 }
 
 // withdrawSplit proposes the withdrawal of the requested split or, as from an outdated view, of the last one.
-func (n *wlife) withdrawSplit() {
+func (n *worldReplica) withdrawSplit() {
 	d := n.data
 	s := d.request
 	if s == nil && len(d.splits) > 0 {
@@ -180,12 +180,12 @@ func (n *wlife) withdrawSplit() {
 		return
 	}
 	if result, err := n.g.prop.commandIn(n.viewTerm, fsm.WithdrawSplitCommand(s.Group)); err == nil {
-		d.withdrawals = append(d.withdrawals, wwithdrawal{s, result})
+		d.withdrawals = append(d.withdrawals, worldWithdrawal{s, result})
 	}
 }
 
 // withdrawalCommitted records a withdrawal in a committed entry.
-func (w *world) withdrawalCommitted(d *wdata, id uint32) {
+func (w *world) withdrawalCommitted(d *worldDataGroup, id uint32) {
 	if s := d.request; s != nil && s.Group == id && !s.withdrawn {
 		s.withdrawn = true
 		w.seen.withdrawn++
@@ -193,8 +193,8 @@ func (w *world) withdrawalCommitted(d *wdata, id uint32) {
 }
 
 // checkWithdrawals checks that a withdrawal succeeds only if it precedes the split in the log.
-func (w *world) checkWithdrawals(d *wdata) {
-	d.withdrawals = slices.DeleteFunc(d.withdrawals, func(x wwithdrawal) bool {
+func (w *world) checkWithdrawals(d *worldDataGroup) {
+	d.withdrawals = slices.DeleteFunc(d.withdrawals, func(x worldWithdrawal) bool {
 		select {
 		case res := <-x.result:
 			if res.Err == nil && !x.split.withdrawn {
@@ -208,9 +208,9 @@ func (w *world) checkWithdrawals(d *wdata) {
 }
 
 // newSplit selects what leaves a data group.
-func (w *world) newSplit(d *wdata, id uint32) *wsplit {
+func (w *world) newSplit(d *worldDataGroup, id uint32) *worldSplit {
 	t, owned := &w.truth, d.owns()
-	s := &wsplit{staying: &wowned{splits: owned.splits + 1}, leaving: new(wowned), unwanted: w.rng.Intn(5) == 0}
+	s := &worldSplit{staying: &worldOwned{splits: owned.splits + 1}, leaving: new(worldOwned), unwanted: w.rng.Intn(5) == 0}
 	s.Split = Split{Note: fmt.Append(nil, "note ", id)}
 	s.Group = id
 	s.Members = d.net.Servers()
@@ -247,7 +247,7 @@ func (w *world) newSplit(d *wdata, id uint32) *wsplit {
 }
 
 // disturbSplit may inject a fault that aims at a split which was just requested from a leader.
-func (w *world) disturbSplit(leader *wlife) {
+func (w *world) disturbSplit(leader *worldReplica) {
 	other := w.nodes[(leader.i+1+w.rng.Intn(len(w.nodes)-1))%len(w.nodes)]
 	switch w.rng.Intn(3) {
 	case 0: // it misses the split
@@ -261,7 +261,7 @@ func (w *world) disturbSplit(leader *wlife) {
 }
 
 // splitCommitted records the split in a committed entry.
-func (w *world) splitCommitted(d *wdata, id uint32, l *raft.Log) {
+func (w *world) splitCommitted(d *worldDataGroup, id uint32, l *raft.Log) {
 	s := d.request
 	if s == nil || s.Group != id || s.withdrawn {
 		return // a repetition, or too late
@@ -281,7 +281,7 @@ func (w *world) splitCommitted(d *wdata, id uint32, l *raft.Log) {
 }
 
 // finishSplit does what a leader does before it serves in a term, and reports whether it may.
-func (n *wlife) finishSplit() bool {
+func (n *worldReplica) finishSplit() bool {
 	term := n.g.leading.Load()
 	if n.viewTerm == term {
 		return true
@@ -303,8 +303,8 @@ func (n *wlife) finishSplit() bool {
 	return true
 }
 
-// wsplitting is a leader's attempt to split.
-type wsplitting struct {
+// worldSplitAttempt is a leader's attempt to split.
+type worldSplitAttempt struct {
 	split   Split
 	term    uint64
 	steps   int                      // taken so far
@@ -312,15 +312,15 @@ type wsplitting struct {
 }
 
 // beginSplit starts to carry out the requested split, if there is one.
-func (n *wlife) beginSplit() {
+func (n *worldReplica) beginSplit() {
 	if s := n.data.request; s != nil && n.splitting == nil && n.serves() && n.view.splits == len(n.data.splits) {
-		n.splitting = &wsplitting{split: s.Split, term: n.viewTerm}
+		n.splitting = &worldSplitAttempt{split: s.Split, term: n.viewTerm}
 	}
 }
 
 // stepSplit takes the next step of PrepareSplit, Resign and LogSplit without blocking. The node may lose
 // power after each.
-func (n *wlife) stepSplit() (busy bool) {
+func (n *worldReplica) stepSplit() (busy bool) {
 	s := n.splitting
 	var err error
 	if s.applied != nil {
@@ -352,7 +352,7 @@ func (n *wlife) stepSplit() (busy bool) {
 	if err != nil && s.steps <= 3 { // a leader that has resigned goes on to the election
 		n.splitting = nil
 	}
-	if !n.w.last && n.w.rng.Intn(30) == 0 {
+	if !n.w.faultless && n.w.rng.Intn(30) == 0 {
 		n.losePowerAfter(0)
 	}
 	return true
@@ -360,7 +360,7 @@ func (n *wlife) stepSplit() (busy bool) {
 
 // transferToStalled lets a replica that takes itself for the leader of an earlier term win the election
 // after a split.
-func (n *wlife) transferToStalled() {
+func (n *worldReplica) transferToStalled() {
 	for _, o := range n.w.nodes {
 		if l := o.replica(n.data); l.serves() && l.raft.Stalled() {
 			n.raft.Transfer(o.i)
@@ -369,20 +369,20 @@ func (n *wlife) transferToStalled() {
 }
 
 // createReplica implements Config.CreateReplica. In half of the calls the disk fails during the split.
-func (n *wlife) createReplica(id uint32, write func(dir string, log *wal.Group) error) error {
+func (n *worldReplica) createReplica(id uint32, write func(dir string, log *wal.Group) error) error {
 	w := n.w
-	if !slices.ContainsFunc(w.data, func(d *wdata) bool { return d.id == id }) {
+	if !slices.ContainsFunc(w.data, func(d *worldDataGroup) bool { return d.id == id }) {
 		w.failf("data group %d, node %d: the split to group %d took effect after its withdrawal", n.data.id, n.i, id)
 		return nil
 	}
-	if slices.ContainsFunc(n.lives, func(l *wlife) bool { return l.data.id == id }) {
+	if slices.ContainsFunc(n.replicas, func(l *worldReplica) bool { return l.data.id == id }) {
 		return nil
 	}
 	if !n.g.FullyReplicated() && (w.disks == nil || n.g.fetcher.Recoverable()) { // the other replicas may skip the split
 		w.failf("data group %d, node %d: created data group %d while segments were missing: %v", n.data.id, n.i, id, n.g.fsm.Log().Missing())
 	}
 	switch k := w.rng.Intn(6); {
-	case w.last:
+	case w.faultless:
 	case k < 2:
 		n.losePowerAfter(w.rng.Intn(splitOperations))
 	case k < 3:
@@ -405,9 +405,9 @@ func (n *wlife) createReplica(id uint32, write func(dir string, log *wal.Group) 
 // openSplitOff may open a replica of a group that was split off. A broker waits until its replica of the
 // source has had the chance to create it, but safety must not depend on that. After a restart it also opens
 // one that the catalog does not have yet.
-func (n *wprocess) openSplitOff() {
+func (n *worldProcess) openSplitOff() {
 	w := n.w
-	if len(n.lives) == len(w.data) {
+	if len(n.replicas) == len(w.data) {
 		return
 	}
 	d := w.data[w.rng.Intn(len(w.data))]
@@ -416,7 +416,7 @@ func (n *wprocess) openSplitOff() {
 	}
 	log := n.wal.Group(d.id)
 	term, _ := raftgroup.Retired(log)
-	if early := !d.ready || n.awaitsSplit(d); !d.ready && term == 0 || early && (w.last || w.rng.Intn(20) > 0) {
+	if early := !d.ready || n.awaitsSplit(d); !d.ready && term == 0 || early && (w.faultless || w.rng.Intn(20) > 0) {
 		return
 	}
 	err := w.splits.dir.FinishDrop(n.fs, ".", log)
@@ -433,8 +433,8 @@ func (n *wprocess) openSplitOff() {
 }
 
 // awaitsSplit reports whether the node's replica of the source of d may still create that of d.
-func (n *wprocess) awaitsSplit(d *wdata) bool {
-	for _, l := range n.lives {
+func (n *worldProcess) awaitsSplit(d *worldDataGroup) bool {
+	for _, l := range n.replicas {
 		if slices.Contains(l.data.splits, d.origin) {
 			last, _, pending := l.g.LastSplit()
 			return last < d.id || pending
@@ -446,7 +446,7 @@ func (n *wprocess) awaitsSplit(d *wdata) bool {
 // linkingFS is the disk of a process with hard links.
 type linkingFS struct {
 	*vfstest.Fault
-	process *wprocess
+	process *worldProcess
 }
 
 func (f linkingFS) Link(from, to string) error {

@@ -31,73 +31,73 @@ import (
 // It excludes the broker, protocols and sessions. Leadership transfer by a replica with
 // missing segments needs a goroutine, so only its outcome is simulated.
 type world struct {
-	rng     *rand.Rand
-	trace   hash.Hash64
-	net     *raftsim.SimNet // of the first data group; the others share its time and links
-	nodes   []*wnode
-	data    []*wdata
-	last    bool // final phase: no more faults
-	jumps   bool // wall clocks are hours apart, and step both ways
-	distant bool // small entries overlap
-	absence int  // a stopped node restarts with probability 1/absence per turn
-	boots   uint64
-	err     error
+	rng       *rand.Rand
+	trace     hash.Hash64
+	net       *raftsim.SimNet // of the first data group; the others share its time and links
+	nodes     []*worldNode
+	data      []*worldDataGroup
+	faultless bool // during the set-up, and while it converges
+	jumps     bool // wall clocks are hours apart, and step both ways
+	distant   bool // small entries overlap
+	absence   int  // a stopped node restarts with probability 1/absence per turn
+	boots     uint64
+	err       error
 
 	catalog []catalog.Op // catalog log; see hear
-	splits  wsplits
-	disks   *wdisks // nil in a history without storage faults
+	splits  worldSplits
+	disks   *worldDisks // nil in a history without storage faults
 	truth   truth
 	clients []client
-	seen    wseen
+	seen    worldCoverage
 }
 
 // client is a simulated client of one node.
 type client interface {
 	act()
 	leave() // disconnects
-	at() *wlife
+	at() *worldReplica
 }
 
-// wseen holds the coverage counters of cluster histories.
-type wseen struct {
+// worldCoverage holds the coverage counters of cluster histories.
+type worldCoverage struct {
 	crashes, powers, blackouts, sleeps, restored, installs, elections, truncations, transfers  int
 	unknown, refused, confirmed, delivered, accepted, late, again, deadLettered, bound, stored int
 	rebased, pulled, merges, checkpoints, pairs, turns, moves, reclaimed                       int
 	splits, missed, interrupted, repeated, fenced, halves, divided, withdrawn                  int
 }
 
-// wnode is a node with its disk.
-type wnode struct {
+// worldNode is a node with its disk.
+type worldNode struct {
 	w       *world
 	i       int
 	disk    *vfstest.MemFS
 	keys    *kv.Store
-	process *wprocess // nil while the node is down
+	process *worldProcess // nil while the node is down
 	// knew is the catalog as of a checkpoint.
 	knew *catalog.State
 }
 
-// wprocess is one process of a node.
-type wprocess struct {
-	*wnode
-	fault  *vfstest.Fault
-	fs     vfs.FS         // fault, perhaps with hard links
-	left   *vfstest.MemFS // crash image; set when power is lost
-	wal    *wal.WAL
-	lives  []*wlife // in the order of their opening
-	began  time.Duration
-	asleep time.Duration // it is paused until this time
-	rate   int64         // clock speed in thousandths
-	wall   time.Time
-	step   time.Duration  // added to the wall clock since the start
-	knows  *catalog.State // this node's current catalog
-	gone   bool
+// worldProcess is one process of a node.
+type worldProcess struct {
+	*worldNode
+	fault    *vfstest.Fault
+	fs       vfs.FS         // fault, perhaps with hard links
+	left     *vfstest.MemFS // crash image; set when power is lost
+	wal      *wal.WAL
+	replicas []*worldReplica // in the order of their opening
+	began    time.Duration
+	asleep   time.Duration // it is paused until this time
+	rate     int64         // clock speed in thousandths
+	wall     time.Time
+	step     time.Duration  // added to the wall clock since the start
+	knows    *catalog.State // this node's current catalog
+	gone     bool
 }
 
-// wlife is a replica during one process of its node.
-type wlife struct {
-	*wprocess
-	data  *wdata
+// worldReplica is a replica during one process of its node.
+type worldReplica struct {
+	*worldProcess
+	data  *worldDataGroup
 	raft  *raftsim.SimNode
 	g     *Replica
 	store *checkpoint.Store
@@ -106,9 +106,9 @@ type wlife struct {
 	// offered is the leadership being transferred to a peer.
 	offered raftgroup.Leadership
 	// view is what the data group owned when this replica began to serve in viewTerm.
-	view      *wowned
+	view      *worldOwned
 	viewTerm  uint64
-	splitting *wsplitting // may be nil
+	splitting *worldSplitAttempt // may be nil
 }
 
 // worldLogFile is the size of the files of a write-ahead log.
@@ -137,12 +137,12 @@ func newWorld(seed int64, keys []*kv.Store) *world {
 	w.net = raftsim.NewSimNet(w.rng, ids...)
 	w.truth.init(w)
 	for i := range ids {
-		w.nodes = append(w.nodes, &wnode{w: w, i: i, disk: vfstest.NewMem(), keys: keys[i], knew: &catalog.State{}})
+		w.nodes = append(w.nodes, &worldNode{w: w, i: i, disk: vfstest.NewMem(), keys: keys[i], knew: &catalog.State{}})
 	}
 	w.splits.lastID = uint32(seed)*maxWorldGroups + 1 // deleted keys of earlier histories would slow the stores down
 	first := w.addData(w.splits.lastID, w.net)
 	first.ready = true
-	first.owned[0] = &wowned{keys: [worldKeys][]byte{{0, 0}, {1, 0}, {2, 0}, {3, 0}}}
+	first.owned[0] = &worldOwned{keys: [worldKeys][]byte{{0, 0}, {1, 0}, {2, 0}, {3, 0}}}
 	return w
 }
 
@@ -161,14 +161,14 @@ func (w *world) failf(format string, args ...any) {
 }
 
 // now returns the process's clock, which has its own drift and skew.
-func (n *wprocess) now() time.Time {
+func (n *worldProcess) now() time.Time {
 	return n.wall.Add((n.w.net.Now() - n.began) * time.Duration(n.rate) / 1000)
 }
 
-func (n *wprocess) clockStep() time.Duration { return n.step }
+func (n *worldProcess) clockStep() time.Duration { return n.step }
 
 // start starts a node. Power may fail at any disk operation, including during startup.
-func (n *wnode) start() {
+func (n *worldNode) start() {
 	w := n.w
 	if !w.disks.mayStart(n) {
 		return
@@ -178,14 +178,14 @@ func (n *wnode) start() {
 	if w.jumps {
 		skew = int64(5 * time.Hour)
 	}
-	l := &wprocess{wnode: n, fault: vfstest.NewFault(n.disk), began: w.net.Now(), rate: 960 + w.rng.Int63n(81), knows: n.knew,
+	l := &worldProcess{worldNode: n, fault: vfstest.NewFault(n.disk), began: w.net.Now(), rate: 960 + w.rng.Int63n(81), knows: n.knew,
 		wall: time.UnixMilli(1_700_000_000_000).Add(w.net.Now() + time.Duration(w.rng.Int63n(2*skew)-skew))}
 	l.fs = l.fault
 	if n.i%2 == 0 {
 		l.fs = linkingFS{l.fault, l}
 	}
 	n.process = l
-	if !w.last {
+	if !w.faultless {
 		l.arm()
 	}
 	if w.rng.Intn(6) == 0 { // the disk is full for a while
@@ -200,14 +200,14 @@ func (n *wnode) start() {
 }
 
 // arm schedules a power loss at a random disk operation in half of the calls.
-func (n *wprocess) arm() {
+func (n *worldProcess) arm() {
 	if n.w.rng.Intn(2) == 0 {
 		n.losePowerAfter(n.w.rng.Intn(800 * len(n.w.data)))
 	}
 }
 
 // losePowerAfter schedules a power loss after a number of disk operations.
-func (n *wprocess) losePowerAfter(operations int) {
+func (n *worldProcess) losePowerAfter(operations int) {
 	n.fault.Add(vfstest.Rule{After: operations, Err: errPower, Before: func(vfstest.Op, string) {
 		if n.left == nil {
 			n.w.seen.powers++
@@ -217,7 +217,7 @@ func (n *wprocess) losePowerAfter(operations int) {
 }
 
 // open opens the log and the replica of the first data group. The others follow; see openSplitOff.
-func (n *wprocess) open() (err error) {
+func (n *worldProcess) open() (err error) {
 	opts := wal.Options{FileSize: worldLogFile, NoPrecreate: true, Rand: n.w.rng, Now: n.now}
 	if n.w.disks != nil { // reads must reach the disk
 		opts.TailCacheBytes = 1 << 10
@@ -230,27 +230,27 @@ func (n *wprocess) open() (err error) {
 	return n.openReplica(n.w.data[0])
 }
 
-func (n *wprocess) openReplica(d *wdata) error {
-	l := &wlife{wprocess: n, data: d, known: make(map[PartitionID]int64)}
+func (n *worldProcess) openReplica(d *worldDataGroup) error {
+	l := &worldReplica{worldProcess: n, data: d, known: make(map[PartitionID]int64)}
 	if err := l.open(); err != nil {
 		return err
 	}
-	n.lives = append(n.lives, l)
+	n.replicas = append(n.replicas, l)
 	return nil
 }
 
 // replica returns the node's open replica of a data group, or nil.
-func (n *wnode) replica(d *wdata) *wlife {
+func (n *worldNode) replica(d *worldDataGroup) *worldReplica {
 	if n.process == nil {
 		return nil
 	}
-	if i := slices.IndexFunc(n.process.lives, func(l *wlife) bool { return l.data == d }); i >= 0 {
-		return n.process.lives[i]
+	if i := slices.IndexFunc(n.process.replicas, func(l *worldReplica) bool { return l.data == d }); i >= 0 {
+		return n.process.replicas[i]
 	}
 	return nil
 }
 
-func (n *wlife) open() error {
+func (n *worldReplica) open() error {
 	w := n.w
 	w.boots++
 	entries := n.wal.Group(n.data.id)
@@ -274,7 +274,7 @@ func (n *wlife) open() error {
 	g.prop.delay = func() { n.delay = true }
 	g.out.failed, g.fsm.Fail = n.failed, n.failed
 	n.raft, err = n.data.net.Start(n.i, raftsim.SimConfig{
-		Log: entries, Checkpoints: store, Machine: wmachine{n}, Restored: meta, KeepBytes: 1,
+		Log: entries, Checkpoints: store, Machine: worldMachine{n}, Restored: meta, KeepBytes: 1,
 		Mono: g.clock.mono, Watch: n.turned, OnLease: g.onLease,
 	})
 	if err != nil {
@@ -293,7 +293,7 @@ func (n *wlife) open() error {
 }
 
 // failed handles a fatal group error, which is expected only after a power loss.
-func (n *wlife) failed(err error) {
+func (n *worldReplica) failed(err error) {
 	if n.left == nil && !n.stopsFor(err) {
 		n.w.failf("node %d has failed: %v", n.i, err)
 	}
@@ -301,7 +301,7 @@ func (n *wlife) failed(err error) {
 
 // turned handles a leadership change synchronously. A new leader with missing segments
 // may transfer leadership to a fully replicated peer.
-func (n *wlife) turned(l raftgroup.Leadership) {
+func (n *worldReplica) turned(l raftgroup.Leadership) {
 	n.offered = raftgroup.Leadership{}
 	n.w.note(n.i, int(l.Term))
 	if l.Leader && n.data.origin != nil && l.Term <= n.data.origin.term {
@@ -321,7 +321,7 @@ func (n *wlife) turned(l raftgroup.Leadership) {
 }
 
 // keep assumes leadership if the transfer failed.
-func (n *wlife) keep() {
+func (n *worldReplica) keep() {
 	if l := n.offered; l.Leader && !n.raft.Transferring() {
 		n.offered = raftgroup.Leadership{}
 		if n.raft.Leads() && n.raft.Term() == l.Term {
@@ -332,10 +332,10 @@ func (n *wlife) keep() {
 }
 
 // crash cuts the node's power.
-func (n *wnode) crash() {
+func (n *worldNode) crash() {
 	p := n.process
 	n.w.seen.crashes++
-	for _, l := range p.lives {
+	for _, l := range p.replicas {
 		n.w.count(l)
 		l.data.terms[n.i] = l.raft.Term()
 	}
@@ -348,14 +348,14 @@ func (n *wnode) crash() {
 	}
 	n.disk = p.left
 	for _, c := range n.w.clients {
-		if l := c.at(); l != nil && l.wprocess == p {
+		if l := c.at(); l != nil && l.worldProcess == p {
 			c.leave()
 		}
 	}
 	n.w.note(-1, n.i)
 }
 
-func (w *world) count(l *wlife) {
+func (w *world) count(l *worldReplica) {
 	w.seen.merges += int(l.g.metrics.Merges.Load())
 	w.seen.checkpoints += int(l.g.metrics.Checkpoints.Load())
 	w.seen.rebased += int(l.g.metrics.Repair.Rebased.Load())
@@ -363,7 +363,7 @@ func (w *world) count(l *wlife) {
 }
 
 // alive reports whether the node is running, after crashing it if it has lost power.
-func (n *wnode) alive() bool {
+func (n *worldNode) alive() bool {
 	if n.process != nil && n.process.left != nil {
 		n.crash()
 	}
@@ -371,23 +371,23 @@ func (n *wnode) alive() bool {
 }
 
 // runs reports whether the node is alive and not paused.
-func (n *wnode) runs() bool { return n.alive() && n.w.net.Now() >= n.process.asleep }
+func (n *worldNode) runs() bool { return n.alive() && n.w.net.Now() >= n.process.asleep }
 
 // sleep pauses the process.
-func (n *wprocess) sleep(d time.Duration) {
+func (n *worldProcess) sleep(d time.Duration) {
 	n.asleep = n.w.net.Now() + d
-	for _, l := range n.lives {
+	for _, l := range n.replicas {
 		l.raft.Sleep(d)
 	}
 }
 
 // serves reports whether the replica is ready as leader. It may be called on nil.
-func (n *wlife) serves() bool {
+func (n *worldReplica) serves() bool {
 	return n != nil && !n.gone && n.left == nil && n.g.Ready() == nil && n.finishSplit()
 }
 
 // step runs one component of the process and reports whether it had work.
-func (n *wlife) step(part int) (busy bool) {
+func (n *worldReplica) step(part int) (busy bool) {
 	switch part {
 	case 0:
 		k, err := n.raft.Step(1 + n.w.rng.Intn(8))
@@ -414,10 +414,10 @@ func (n *wlife) step(part int) (busy bool) {
 	}
 }
 
-// wparts is the number of components for step. The last ones are shards.
-const wparts = 9
+// worldReplicaParts is the number of components for step. The last ones are shards.
+const worldReplicaParts = 9
 
-func (n *wlife) flush() {
+func (n *worldReplica) flush() {
 	_, err := n.g.snapshots.Step()
 	if err != nil && n.left == nil && !errors.Is(err, vfs.ErrNoSpace) && n.g.FullyReplicated() && !n.w.disks.excusesFlush(err) {
 		n.w.failf("node %d: flush: %v", n.i, err)

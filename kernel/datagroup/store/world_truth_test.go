@@ -22,22 +22,22 @@ type truth struct {
 	w              *world
 	events         int              // logical clock
 	tokens         map[uint64]bool  // committed records
-	sent           []*wsent         // by token
+	sent           []*worldMessage  // by token
 	content        map[place]uint64 // token at an offset
 	parts          []PartitionID    // those whose records the model tracks
 	indexes        map[PartitionID]int32
 	topics         map[PartitionID]kernel.TopicID
 	starts         map[PartitionID]int64 // committed start offsets
 	deadLetterPart PartitionID
-	groups         []*wgroup
-	byID           map[ShareGroupID]*wgroup
+	groups         []*worldShareGroup
+	byID           map[ShareGroupID]*worldShareGroup
 
 	lost            map[place]bool // an operator has accepted their loss
 	lostDeadLetters bool           // the same for some dead letters
 }
 
-// wsent is a message of a publisher.
-type wsent struct {
+// worldMessage is a message of a publisher.
+type worldMessage struct {
 	token     uint64
 	parts     []PartitionID
 	pending   []PartitionID // those that have not confirmed it
@@ -50,7 +50,7 @@ type wsent struct {
 // attempt is one publish of a message.
 type attempt struct {
 	t        *truth
-	s        *wsent
+	s        *worldMessage
 	parts    []PartitionID // those of s in one data group
 	boot     uint64
 	conn     *int // identifies the connection
@@ -59,8 +59,8 @@ type attempt struct {
 	then     func(kernel.Result)
 }
 
-// wgroup is the expected state of a share group.
-type wgroup struct {
+// worldShareGroup is the expected state of a share group.
+type worldShareGroup struct {
 	id           ShareGroupID
 	owner, dying bool
 	turns        bool // the owner flag changes during the history
@@ -68,17 +68,17 @@ type wgroup struct {
 	epochs       map[PartitionID]uint32
 	topic        kernel.TopicID
 	delivered    map[place]bool
-	handed       map[place]uint64    // highest term in which the record was delivered
-	held         map[place]client    // its consumer in that term
-	heldIn       map[place]uint32    // rewind epoch of that delivery
-	bound        map[place]bool      // bound to the QoS 2 session
-	said         map[place][]wordlet // outcomes sent by consumers
-	settled      map[place]uint64    // index of the entry that settled it
-	purged       map[uint64]bool     // terms with a purge
+	handed       map[place]uint64         // highest term in which the record was delivered
+	held         map[place]client         // its consumer in that term
+	heldIn       map[place]uint32         // rewind epoch of that delivery
+	bound        map[place]bool           // bound to the QoS 2 session
+	said         map[place][]worldOutcome // outcomes sent by consumers
+	settled      map[place]uint64         // index of the entry that settled it
+	purged       map[uint64]bool          // terms with a purge
 }
 
-// wordlet is an outcome sent by a consumer, with its term and rewind epoch.
-type wordlet struct {
+// worldOutcome is an outcome sent by a consumer, with its term and rewind epoch.
+type worldOutcome struct {
 	term    uint64
 	epoch   uint32
 	outcome kernel.Outcome
@@ -89,7 +89,7 @@ func (t *truth) init(w *world) {
 	t.indexes = map[PartitionID]int32{}
 	t.tokens = map[uint64]bool{}
 	t.content = map[place]uint64{}
-	t.byID = map[ShareGroupID]*wgroup{}
+	t.byID = map[ShareGroupID]*worldShareGroup{}
 	t.topics = map[PartitionID]kernel.TopicID{}
 	t.starts = map[PartitionID]int64{}
 	t.lost = map[place]bool{}
@@ -114,8 +114,8 @@ func (t *truth) partsOf(topic kernel.TopicID) []PartitionID {
 }
 
 func (t *truth) addGroup(id ShareGroupID, topic kernel.TopicID, owner, dying bool) {
-	g := &wgroup{id: id, topic: topic, owner: owner, dying: dying, delivered: map[place]bool{}, handed: map[place]uint64{}, held: map[place]client{}, heldIn: map[place]uint32{}, epochs: map[PartitionID]uint32{}, bound: map[place]bool{},
-		said: map[place][]wordlet{}, settled: map[place]uint64{}, purged: map[uint64]bool{}}
+	g := &worldShareGroup{id: id, topic: topic, owner: owner, dying: dying, delivered: map[place]bool{}, handed: map[place]uint64{}, held: map[place]client{}, heldIn: map[place]uint32{}, epochs: map[PartitionID]uint32{}, bound: map[place]bool{},
+		said: map[place][]worldOutcome{}, settled: map[place]uint64{}, purged: map[uint64]bool{}}
 	t.groups, t.byID[id] = append(t.groups, g), g
 }
 
@@ -132,14 +132,14 @@ func entryHash(term uint64, data []byte) uint64 {
 }
 
 // applied checks that a replica applies the committed entry.
-func (t *truth) applied(n *wlife, e raftgroup.Entry) {
+func (t *truth) applied(n *worldReplica, e raftgroup.Entry) {
 	if h, ok := n.data.entries[e.Index]; !ok || h != entryHash(e.Term, e.Data) {
 		t.w.failf("node %d: applied entry %d does not match the committed log (index committed: %v)", n.i, e.Index, ok)
 	}
 }
 
 // committed records an entry that a quorum has stored.
-func (t *truth) committed(d *wdata, l *raft.Log) {
+func (t *truth) committed(d *worldDataGroup, l *raft.Log) {
 	d.committed = l.Index
 	if l.Type != raft.LogCommand {
 		return
@@ -189,7 +189,7 @@ func (t *truth) committed(d *wdata, l *raft.Log) {
 	}
 }
 
-func (t *truth) batch(d *wdata, r *entry.Reader) {
+func (t *truth) batch(d *worldDataGroup, r *entry.Reader) {
 	var it record.Iter
 	if err := it.Reset(r.Body, nil); err != nil {
 		t.w.failf("batch: %v", err)
@@ -212,7 +212,7 @@ func (t *truth) batch(d *wdata, r *entry.Reader) {
 	}
 }
 
-func (t *truth) settlement(d *wdata, group ShareGroupID, part PartitionID, body []byte, l *raft.Log) {
+func (t *truth) settlement(d *worldDataGroup, group ShareGroupID, part PartitionID, body []byte, l *raft.Log) {
 	g := t.byID[group]
 	if g == nil {
 		return
@@ -270,8 +270,8 @@ func (t *truth) command(body []byte) {
 
 // settle records a settlement and checks that the record's last consumer, a purge, a
 // trim or a committed dead letter justifies it.
-func (t *truth) settle(d *wdata, g *wgroup, at place, o kernel.Outcome, l *raft.Log) {
-	said := slices.Contains(g.said[at], wordlet{l.Term, g.epochs[at.part], o})
+func (t *truth) settle(d *worldDataGroup, g *worldShareGroup, at place, o kernel.Outcome, l *raft.Log) {
+	said := slices.Contains(g.said[at], worldOutcome{l.Term, g.epochs[at.part], o})
 	switch {
 	case g.settled[at] != 0:
 		t.w.failf("group %d, partition %d: offset %d was settled twice, at indexes %d and %d", g.id, at.part, at.offset, g.settled[at], l.Index)
@@ -293,7 +293,7 @@ func (t *truth) settle(d *wdata, g *wgroup, at place, o kernel.Outcome, l *raft.
 }
 
 // observe records a replica's new appends.
-func (t *truth) observe(n *wlife) {
+func (t *truth) observe(n *worldReplica) {
 	for _, id := range t.parts {
 		p := n.g.partition(id)
 		if p == nil || n.known[id] >= p.Log.End() {
@@ -321,14 +321,14 @@ func (t *truth) is(at place, token uint64) {
 	t.content[at] = token
 }
 
-func (t *truth) newSent(parts ...PartitionID) *wsent {
-	s := &wsent{token: uint64(len(t.sent)), parts: parts, pending: slices.Clone(parts), began: t.event()}
+func (t *truth) newSent(parts ...PartitionID) *worldMessage {
+	s := &worldMessage{token: uint64(len(t.sent)), parts: parts, pending: slices.Clone(parts), began: t.event()}
 	t.sent = append(t.sent, s)
 	return s
 }
 
 // try returns the completion for a new attempt to publish s to some of its partitions on n.
-func (t *truth) try(s *wsent, parts []PartitionID, n *wlife, conn *int, then func(kernel.Result)) *attempt {
+func (t *truth) try(s *worldMessage, parts []PartitionID, n *worldReplica, conn *int, then func(kernel.Result)) *attempt {
 	a := &attempt{t: t, s: s, parts: parts, boot: n.g.prop.boot, conn: conn, then: then}
 	s.tries = append(s.tries, a)
 	return a
@@ -371,7 +371,7 @@ func (a *attempt) Completed(_ uint64, res kernel.Result) {
 func (a *attempt) Flush() {}
 
 // confirm records the time of a message's first confirm.
-func (t *truth) confirm(s *wsent) {
+func (t *truth) confirm(s *worldMessage) {
 	if s.confirmed == 0 {
 		s.confirmed = t.event()
 	}
