@@ -2211,7 +2211,10 @@ paths:
       operationId: putParametersShovelByVhostByName
       tags: [Routes and shovels]
       summary: Create or change a shovel
-      description: Needs the tag policymaker.
+      description: >-
+        Needs the tag policymaker, or administrator for another broker or a webhook. The value has the keys of RabbitMQ's dynamic shovels, and src-filter,
+        which is a MessageFilter. A webhook has an http or https dest-uri, and may have dest-secret, dest-headers, dest-concurrency, dest-max-attempts,
+        dest-timeout, dest-cacertfile, dest-certfile and dest-keyfile.
       requestBody:
         content:
           application/json:
@@ -2476,6 +2479,36 @@ paths:
         '200':
           description: OK
           content: {application/json: {schema: {$ref: '#/components/schemas/ProblemList'}}}
+        default: {$ref: '#/components/responses/Error'}
+  /api/publish/{tenant}:
+    parameters:
+      - {name: tenant, in: path, required: true, schema: {type: string}}
+    post:
+      operationId: postPublishByTenant
+      tags: [Messages]
+      summary: Publish the body to an MQTT topic, a queue, an exchange or a Kafka topic
+      description: >-
+        Needs no tag, only the permission that the same publish needs in its own protocol. The query has exactly one of mqtt_topic, queue, exchange
+        and kafka_topic. Errors have the statuses 400, 401, 403, 404, 413, 429 and 503.
+      parameters:
+        - {name: mqtt_topic, in: query, schema: {type: string}}
+        - {name: qos, in: query, description: with mqtt_topic; the default is 1, schema: {type: integer, minimum: 0, maximum: 2}}
+        - {name: retain, in: query, description: with mqtt_topic, schema: {type: boolean}}
+        - {name: queue, in: query, schema: {type: string}}
+        - {name: exchange, in: query, schema: {type: string}}
+        - {name: routing_key, in: query, description: with exchange, schema: {type: string}}
+        - {name: kafka_topic, in: query, schema: {type: string}}
+        - {name: key, in: query, description: the record key; not with mqtt_topic, schema: {type: string}}
+        - {name: Idempotency-Key, in: header, description: with the user and the destination it is the deduplication ID, schema: {type: string}}
+        - {name: traceparent, in: header, schema: {type: string}}
+        - {name: tracestate, in: header, schema: {type: string}}
+      requestBody:
+        content: {'*/*': {schema: {type: string, format: binary}}}
+      responses:
+        '200':
+          description: The message is confirmed
+          content:
+            application/json: {schema: {type: object, properties: {routed: {type: boolean, description: false if nothing received it}}, required: [routed]}}
         default: {$ref: '#/components/responses/Error'}
   /api/queues:
     get:
@@ -5764,10 +5797,11 @@ components:
         timestamp: {type: string}
         unroutable: {type: integer}
         dead_lettered: {type: integer}
+        filtered: {type: integer, description: copies that did not match the filter}
         dead_letter_queue: {type: string, description: it exists once it has had a message}
         dead_letter_vhost: {type: string}
       required: [name, vhost, type, user, outlives_user, remote, src_protocol, src_uri, dest_protocol, dest_uri, state, forwarded, refused, looped, lag, timestamp, unroutable,
-        dead_lettered]
+        dead_lettered, filtered]
     ShovelList:
       oneOf:
         - {type: array, items: {$ref: '#/components/schemas/Shovel'}}

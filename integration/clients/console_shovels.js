@@ -2,6 +2,8 @@
 // Args: the HTTP and AMQP addresses of an empty broker. Screenshots go to $SCREENSHOTS, if it is set.
 const assert = require("assert");
 const { execFileSync } = require("child_process");
+const { once } = require("events");
+const http = require("http");
 const amqp = require("amqplib");
 const { chromium } = require("playwright-core");
 const { openPage } = require("./console_session.js");
@@ -72,6 +74,26 @@ async function manageShovel(channel) {
   await submit("Delete", {}, "Deleted archive.");
 }
 
+async function createWebhook(channel) {
+  let server;
+  const request = new Promise((resolve) => {
+    server = http.createServer((req, res) => resolve(res.end() && req)).listen(0, "127.0.0.1");
+  });
+  await once(server, "listening");
+  await button("Create shovel").click();
+  await submit("Create", {
+    Name: "alarms", Source: { option: "exchange" }, "Source name": "amq.fanout", Messages: { option: "text" }, Value: "fire", Target: { option: "http" },
+    URL: `http://127.0.0.1:${server.address().port}/hidden`, Headers: '{"X-Token": "42"}', "Requests at once": "4",
+  }, "Created alarms.");
+  for (const text of ["calm", "fire"]) channel.publish("amq.fanout", text, Buffer.from(text));
+  const { url, headers } = await request;
+  assert.deepStrictEqual([url, headers["x-token"], headers["trivium-topic"]], ["/hidden", "42", "fire"]);
+  const row = page.getByRole("row", { name: /^alarms/ });
+  await row.getByText("1 message filtered out").waitFor();
+  assert.doesNotMatch(await row.innerText(), /hidden/);
+  await screenshot("webhook");
+}
+
 async function main() {
   const browser = await chromium.launch({
     executablePath: execFileSync("sh", ["-c", "command -v chromium"], { encoding: "utf8" }).trim(),
@@ -88,6 +110,7 @@ async function main() {
     const channel = await (await amqp.connect(`amqp://${amqpAddr}`)).createChannel();
     await sendDeadLettersBack(channel);
     await manageShovel(channel);
+    await createWebhook(channel);
     assert.deepStrictEqual(problems, []);
   } catch (error) {
     console.error("Browser errors:", problems, "\nPage:\n", await page?.locator("body").innerText());

@@ -89,7 +89,7 @@ async function problemsAndRoles(page) {
   await api("PUT", "roles/plant", { permissions: [{ vhost: "/", mqtt: [{ effect: "allow", access: "read", filter: "plant/#" }] }] });
   await api("PUT", "users/viewer", { password: "viewer", tags: "management", roles: ["plant"] });
   await page.goto(`${origin}/#/users/viewer`);
-  await row(page, "allow read plant/#").waitFor();
+  await row(page, "plant/#").first().waitFor();
 
   await openPage(page, "Overview");
   await page.getByText("No problems").waitFor();

@@ -82,6 +82,8 @@ func (r *run) readTopicsAndSessions() error {
 			result = r.readTopic(d.name)
 		case d.kind == sessionKind:
 			result = r.resume(0, d.name)
+		case d.kind == endpointKind:
+			result = r.readEndpoint(d)
 		}
 		if result.err != nil {
 			return fmt.Errorf("%s %s: %w", d.kind, d.name, result.err)
@@ -104,7 +106,7 @@ func (r *run) discards() map[string]int {
 
 	add(r.counted)
 	for _, n := range r.cluster.Nodes {
-		add(n.Discards(r.t))
+		add(r.discardsOf(n))
 	}
 	return sums
 }
@@ -156,6 +158,10 @@ func (r *run) explain(l *loss, d *destination) {
 			l.reasons = append(l.reasons, reason)
 			l.excused = l.excused || slices.ContainsFunc(exceptions, func(e exception) bool { return e.kind == d.kind && e.reason == reason })
 		}
+	}
+
+	if d.kind == queueKind && !strings.Contains(l.message.body, d.filter) {
+		l.reasons = append(l.reasons, filtered)
 	}
 
 	users := append([]string{l.message.user}, d.users...)

@@ -13,7 +13,8 @@ import (
 //
 //	sensors/... -> history (topics) -> route -> events (an exchange) -> jobs (queues) -> shovel -> cmd/... -> store (queues), sessions
 //
-// Clients publish to each of these, bindings skip stages, and dead letters go from jobs to a store.
+// Clients publish to each of these, bindings skip stages, and dead letters go from jobs to a store. Webhooks
+// read jobs, events and sensors.
 const events = "events"
 
 var (
@@ -117,6 +118,7 @@ var features = []feature{
 	}},
 	{name: "route", weight: 1, draw: drawRoute},
 	{name: "shovel", weight: 2, draw: drawShovel},
+	{name: "webhook", weight: 3, draw: drawWebhook},
 	{name: "shovel stop and start", weight: 1, draw: func(g *generator) {
 		if source := g.destination(g.some("jobs")); source != nil && source.onward != nil {
 			verb := pick(g, "stop", "start")
@@ -308,7 +310,7 @@ func drawUnbinding(g *generator) {
 		return
 	}
 	l := *pick(g, g.links...)
-	if g.destination(l.to).kind != queueKind {
+	if g.destination(l.to).kind != queueKind || strings.HasPrefix(l.to, ownQueue) { // a shovel binds again
 		return
 	}
 
@@ -401,6 +403,8 @@ func (g *generator) publication() publication {
 	default:
 		p.to = address{key: g.some("jobs", "store")}
 	}
+
+	p.raw = p.protocol != httpAPI && g.oneIn(4)
 	return p
 }
 

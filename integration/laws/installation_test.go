@@ -41,6 +41,7 @@ type destination struct {
 	reasons     map[string]int // the reasons to discard a message, each with the last step at which it applied
 	deadLetters []address      // where its dead letters have gone at any time
 	onward      *transfer      // the shovel or route that takes its messages, or nil
+	filter      string         // a webhook passes on only the messages with this text
 	shortTTL    bool           // it is empty at rest
 	holds       bool           // it keeps the dead letters that their target refuses
 }

@@ -34,6 +34,7 @@ type publication struct {
 	protocol protocol
 	to       address
 	retain   bool
+	raw      bool // it uses the HTTP route for the protocol's destinations
 }
 
 // A message is a publish that has ended. Its body is unique in the run.
@@ -89,6 +90,8 @@ func (p publication) routingKey() string { return strings.ReplaceAll(p.to.key, "
 func (p publication) command(body string) string {
 	line := "pub -p " + string(p.protocol)
 	switch {
+	case p.raw:
+		return curl(p.user, p.rawPath(), body)
 	case p.protocol == httpAPI:
 		return curl(p.user, p.httpPath(), p.httpBody(body))
 	case p.protocol == mqtt || p.to.exchange == "":
@@ -126,16 +129,18 @@ func (r *run) publishWith(c *clients, node int, p publication, body string) (res
 	from := int(r.clock.Load())
 
 	l := login{r.node(node), p.user, p.protocol}
-	switch p.protocol {
-	case amqp091:
+	switch {
+	case p.raw:
+		result = r.publishRaw(node, p, body)
+	case p.protocol == amqp091:
 		result = c.publishAMQP(ctx, l, p, body)
-	case amqp10:
+	case p.protocol == amqp10:
 		result = c.publishAMQP10(ctx, l, p, body)
-	case mqtt:
+	case p.protocol == mqtt:
 		result = c.publishMQTT(ctx, l, p, body)
-	case kafka:
+	case p.protocol == kafka:
 		result = c.publishKafka(ctx, l, p, body)
-	case httpAPI:
+	case p.protocol == httpAPI:
 		var response string
 		response, result = r.request(node, p.user, http.MethodPost, p.httpPath(), p.httpBody(body))
 		if strings.Contains(response, "false") {

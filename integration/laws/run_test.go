@@ -52,6 +52,7 @@ type run struct {
 	patience time.Duration
 	dir      string // working directory of commands
 	clients  *clients
+	service  webService
 
 	outcomes  map[*step]outcome
 	received  map[string]map[string]bool // the bodies that were read from each destination
@@ -224,9 +225,14 @@ func (r *run) restart(s *step) outcome {
 		return outcome{unknown, found}
 	}
 
+	startWebhooks, found := r.stopBlockedWebhooks(s)
+	if found != nil {
+		return outcome{unknown, found}
+	}
+
 	n := r.node(s.node)
 	r.clients.close()
-	for reason, count := range n.Discards(r.t) {
+	for reason, count := range r.discardsOf(n) {
 		r.counted[reason] += count
 	}
 
@@ -234,6 +240,7 @@ func (r *run) restart(s *step) outcome {
 	harness.Must(r.t, err)
 	harness.Must(r.t, n.Run())
 	harness.Must(r.t, r.cluster.WaitHealthy(3*harness.Timeout))
+	startWebhooks()
 	return outcome{answer: accepted}
 }
 

@@ -163,6 +163,7 @@ func (c *checker) createSamples() {
 		c.call(r[0], r[1], r[2])
 	}
 
+	c.call("POST", "publish/{tenant}?mqtt_topic=unused", "")
 	if trace, ok := c.call("POST", "packet-traces", `{"user":"guest","seconds":600}`).(map[string]any); ok {
 		c.arguments["packet-traces/id"] = fmt.Sprint(trace["id"])
 	}

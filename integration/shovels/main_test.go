@@ -63,7 +63,7 @@ type status struct {
 	State, Reason              string
 	LastError                  string `json:"last_error"`
 	Forwarded, Refused, Looped int
-	Unroutable                 int
+	Unroutable, Filtered       int
 	DeadLettered               int    `json:"dead_lettered"`
 	DeadLetterQueue            string `json:"dead_letter_queue"`
 	Lag                        *int

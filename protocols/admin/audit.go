@@ -57,7 +57,7 @@ func auditEvent(r *http.Request) (event audit.Event, ok bool) {
 	copy(path[:], segments)
 
 	switch {
-	case path[0] == "exchanges" && path[3] == "publish":
+	case path[0] == "exchanges" && path[3] == "publish", path[0] == "publish":
 		return 0, false
 	case path[0] == "definitions" && read, path[0] == "backup" && !read, path[0] == "diagnostics" && !read:
 		return audit.Export, true

@@ -27,6 +27,8 @@ const (
 	// These are for resources that RabbitMQ does not have. They differ only in the error text.
 	roleNodeMonitoring
 	roleNodeAdministrator
+
+	roleNone // no tag; the handler checks permissions, and reserves its own memory
 )
 
 // authenticator checks credentials.
@@ -132,6 +134,8 @@ func (c *call) hasAnyTag(tags ...string) bool {
 // hasRole reports whether the user's tags satisfy a role.
 func (c *call) hasRole(l role) bool {
 	switch l {
+	case roleNone:
+		return true
 	case roleAdministrator, roleNodeAdministrator:
 		return c.hasAnyTag(kernel.TagAdministrator)
 	case roleMonitoring, roleNodeMonitoring:

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"context"
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/delivery/consume"
+	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
@@ -43,15 +45,15 @@ func (b *publishBody) body() ([]byte, error) {
 	return nil, badRequest(fmt.Sprintf("unsupported_encoding: %.40s", *b.Encoding))
 }
 
-// publish is POST /api/exchanges/{vhost}/{name}/publish. An unroutable message is not
+// publishJSON is POST /api/exchanges/{vhost}/{name}/publish. An unroutable message is not
 // stored, and the response has "routed": false.
-func publish(c *call) (err error) {
+func publishJSON(c *call) (err error) {
 	conn, err := c.connect(c.args[0])
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
-	defer func() { c.recordRefusal(kernel.RefusedPublish, c.args[0], err) }()
+	defer func() { c.recordRefusedPublish(c.args[0], err) }()
 
 	if err := conn.AllowPublisher(definitions.ExchangeName(c.args[1])); err != nil {
 		return err
@@ -85,7 +87,7 @@ func publish(c *call) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := c.awaitTurn(conn, topology.ExchangePublish{Exchange: x.Name, Key: *b.Key, MoreKeys: opt.Keys}, len(raw)); err != nil {
+	if err := c.awaitTurn(conn, quota.ToExchange(topology.ExchangePublish{Exchange: x.Name, Key: *b.Key, MoreKeys: opt.Keys}), len(raw)); err != nil {
 		return err
 	}
 
@@ -108,24 +110,29 @@ func publish(c *call) (err error) {
 }
 
 // publishResult receives the result of one publish.
-type publishResult chan error
+type publishResult chan kernel.Result
 
 // Completed implements kernel.Completion.
-func (r publishResult) Completed(_ uint64, res kernel.Result) { r <- res.Err }
+func (r publishResult) Completed(_ uint64, res kernel.Result) { r <- res }
 
 // Flush implements kernel.Completion.
 func (r publishResult) Flush() {}
 
+// wait returns the error of the publish, for which it waits at most publishTimeout.
 func (r publishResult) wait(c *call) error {
-	limit := time.NewTimer(publishTimeout)
-	defer limit.Stop()
+	ctx, cancel := context.WithTimeout(c.r.Context(), publishTimeout)
+	defer cancel()
+	return r.receive(ctx).Err
+}
+
+// receive returns the result, or CodeUnknown if ctx ends first.
+func (r publishResult) receive(ctx context.Context) kernel.Result {
 	select {
-	case err := <-r:
-		return err
-	case <-limit.C:
-	case <-c.r.Context().Done():
+	case res := <-r:
+		return res
+	case <-ctx.Done():
 	}
-	return kernel.NewError(kernel.CodeUnknown, "timed out waiting for the publish to be confirmed; the message may have been stored")
+	return kernel.Result{Err: kernel.NewError(kernel.CodeUnknown, "timed out waiting for the publish to be confirmed; the message may have been stored")}
 }
 
 // ackModes maps the ackmode parameter to the outcome of the fetched messages.

@@ -11,7 +11,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/definitions"
-	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	"github.com/trivium-mq/trivium/kernel/rules/account"
 )
@@ -116,14 +115,14 @@ func putQuotas(c *call) error {
 const publishTurnWait = 50 * time.Millisecond
 
 // awaitTurn applies the rate quotas to a publish of size bytes.
-func (c *call) awaitTurn(conn *broker.Conn, to topology.ExchangePublish, size int) error {
+func (c *call) awaitTurn(conn *broker.Conn, to quota.Destination, size int) error {
 	throttle := conn.Throttle()
 	if !throttle.Limited() {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(c.r.Context(), publishTurnWait)
 	defer cancel()
-	if throttle.Wait(ctx.Done(), quota.Publish{To: quota.ToExchange(to), Messages: 1, Bytes: size}) {
+	if throttle.Wait(ctx.Done(), quota.Publish{To: to, Messages: 1, Bytes: size}) {
 		return nil
 	}
 	c.w.Header().Set("Retry-After", strconv.Itoa(int(throttle.Backlog()/time.Second)+1))

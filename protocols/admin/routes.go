@@ -121,7 +121,7 @@ var topologyResources = []resource{
 	{"exchanges", roleManagement, methods{onGet: listExchanges}},
 	{"exchanges/{vhost}", roleManagement, methods{onGet: listExchanges}},
 	{"exchanges/{vhost}/{name}", roleManagement, methods{onGet: getExchange, onPut: putExchange, onDelete: deleteExchange}},
-	{"exchanges/{vhost}/{name}/publish", roleManagement, methods{onPost: publish}},
+	{"exchanges/{vhost}/{name}/publish", roleManagement, methods{onPost: publishJSON}},
 	{"exchanges/{vhost}/{name}/log", roleManagement, methods{onGet: getExchangeLog, onPut: putExchangeLog, onDelete: deleteExchangeLog}},
 	{"exchanges/{vhost}/{name}/bindings/source", roleManagement, methods{onGet: listSource}},
 	{"exchanges/{vhost}/{name}/bindings/destination", roleManagement, methods{onGet: listDestination}},
@@ -163,6 +163,7 @@ var topologyResources = []resource{
 }
 
 var trafficResources = []resource{
+	{"publish/{tenant}", roleNone, methods{onPost: publishRaw}},
 	{"connections", roleManagement, methods{onGet: listConnections(everyConnection)}},
 	{"connections/username/{user}", roleManagement, methods{onGet: listConnections(connectionOfUser), onDelete: deleteUserConnections}},
 	{"connections/{name}", roleManagement, methods{onGet: getConnection, onDelete: deleteConnection}},
@@ -375,7 +376,10 @@ func dispatch(c *call) error {
 			return err
 		}
 	}
-	if !e.check { // a health check has a short response and must not wait for other requests
+
+	// A health check has a short response and must not wait for other requests. Users without a tag must
+	// not take the allowances of operators.
+	if !e.check && e.need != roleNone {
 		if err := c.admit(); err != nil {
 			return err
 		}

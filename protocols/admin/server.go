@@ -83,6 +83,8 @@ type Config struct {
 	// Memory is the budget of all requests and responses in bytes. Zero means 256 MiB, and
 	// the least is 64 MiB.
 	Memory int64
+	// MaxBody limits the bodies of POST /api/publish.
+	MaxBody BodyLimits
 	// Forwarding names the clients of reverse proxies.
 	Forwarding listener.Forwarding
 	Audit      *audit.Log // may be nil

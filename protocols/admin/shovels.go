@@ -66,6 +66,7 @@ type shovelInfo struct {
 
 	Unroutable      uint64 `json:"unroutable"`
 	DeadLettered    uint64 `json:"dead_lettered"`
+	Filtered        uint64 `json:"filtered"`
 	DeadLetterQueue string `json:"dead_letter_queue,omitempty"` // it exists once it has had a message
 	DeadLetterVHost string `json:"dead_letter_vhost,omitempty"`
 }
@@ -93,7 +94,7 @@ func (c *call) describeShovels(specs []*shovel.Spec) []shovelInfo {
 			SourceProtocol: from.Protocol, SourceURI: endpointURI(from), SourceQueue: from.Queue, SourceExchange: from.Exchange, SourceKey: from.Key, SourceTopic: from.Topic,
 			TargetProtocol: to.Protocol, TargetURI: endpointURI(to), TargetQueue: to.Queue, TargetExchange: to.Exchange, TargetKey: to.Key, TargetTopic: to.Topic,
 			State: status.State, Reason: status.Reason, LastError: status.LastError, Moved: status.Moved, Refused: status.Refused, Looped: status.Looped,
-			Created: spec.Created.UTC().Format(time.DateTime), Unroutable: status.Unroutable, DeadLettered: status.DeadLettered, Warning: spec.Warning,
+			Created: spec.Created.UTC().Format(time.DateTime), Unroutable: status.Unroutable, DeadLettered: status.DeadLettered, Filtered: status.Filtered, Warning: spec.Warning,
 		}
 
 		if vhost, queue := spec.DeadLetters(); queue != "" {
@@ -158,7 +159,7 @@ func (c *call) requireRemoteShovels() error {
 	if c.hasRole(roleAdministrator) {
 		return nil
 	}
-	return c.denyTag(kernel.TagAdministrator, "Only an administrator may manage a shovel that connects to another broker")
+	return c.denyTag(kernel.TagAdministrator, "Only an administrator may manage a shovel that connects to another broker or calls a webhook")
 }
 
 // changeableShovel returns the shovel that the path names, if the user may stop or delete it. With
@@ -256,6 +257,7 @@ var (
 	metricShovelMoved        = total("trivium_shovel_forwarded_total", "Messages that the shovel's target has confirmed.")
 	metricShovelUnroutable   = total("trivium_shovel_unroutable_total", "Copies that the shovel's target exchange did not route.")
 	metricShovelDeadLettered = total("trivium_shovel_dead_lettered_total", "Messages that went to the shovel's dead-letter queue.")
+	metricShovelFiltered     = total("trivium_shovel_filtered_total", "Copies that did not match the shovel's filter.")
 	metricShovelLag          = gauge("trivium_shovel_lag", "Messages that wait at the shovel's source.")
 	metricShovelBlocked      = gauge("trivium_shovel_blocked", "1 if the shovel repeats an attempt that fails.")
 )
@@ -278,6 +280,7 @@ func (p *metricsPage) addShovels(c *call, vhosts []string) {
 		p.add(metricShovelMoved, float64(info.Moved), labels)
 		p.add(metricShovelUnroutable, float64(info.Unroutable), labels)
 		p.add(metricShovelDeadLettered, float64(info.DeadLettered), labels)
+		p.add(metricShovelFiltered, float64(info.Filtered), labels)
 		p.add(metricShovelBlocked, blocked, labels)
 		if info.Lag != nil {
 			p.add(metricShovelLag, float64(*info.Lag), labels)

@@ -1,5 +1,6 @@
 // Package remote connects shovels to other brokers, as a client: AMQP 0-9-1 with amqp091-go, MQTT 5
 // with paho.golang, MQTT 3.1.1 with the packets of paho.mqtt.golang, and Kafka with franz-go. It converts messages as the adapters do.
+// It also calls webhooks.
 package remote
 
 import (
@@ -66,6 +67,8 @@ func (Dialer) OpenTarget(ctx context.Context, spec *shovel.Spec, uri string) (sh
 		return openMQTT(ctx, spec, u, openMQTTTarget, openMQTT3Target)
 	case shovel.Kafka:
 		return openKafkaTarget(ctx, spec, u)
+	case shovel.HTTP:
+		return openWebhook(spec.Webhook, u)
 	}
 	return openAMQPTarget(ctx, spec, u)
 }

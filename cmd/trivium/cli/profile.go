@@ -42,6 +42,9 @@ func (p *profile) address(protocol string, secure bool) string {
 	if own != "" || err != nil {
 		return own
 	}
+	if protocol == pubsub.HTTP {
+		return net.JoinHostPort(u.Hostname(), firstOf(u.Port(), map[string]string{"http": "80", "https": "443"}[u.Scheme]))
+	}
 	_, port, _ := net.SplitHostPort(pubsub.DefaultAddress(protocol, secure)) // the caller checks the protocol
 	return net.JoinHostPort(u.Hostname(), port)
 }

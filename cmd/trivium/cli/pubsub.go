@@ -12,6 +12,7 @@ import (
 	"net"
 	"os"
 	"os/signal"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -32,7 +33,7 @@ type serverFlags struct {
 
 func (s *serverFlags) register(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringVarP(&s.Protocol, "protocol", "p", pubsub.AMQP, "`protocol`: amqp, amqp10, mqtt or kafka")
+	f.StringVarP(&s.Protocol, "protocol", "p", pubsub.AMQP, "`protocol`: amqp, amqp10, mqtt or kafka; pub also takes http")
 	f.StringVarP(&s.Address, "server", "s", "", "`host:port` of the broker (default: the protocol's port on this machine)")
 	f.StringVar(&s.login.user, "user", "", "user `name` (default $"+envUser+", or anonymous)")
 	f.StringVar(&s.login.password, "password", "", "password (default $"+envPassword+")")
@@ -45,17 +46,43 @@ func (s *serverFlags) register(cmd *cobra.Command) {
 // protocolFlags lists the flags that only some protocols have.
 var protocolFlags = []struct{ flag, protocols string }{
 	{"exchange", "amqp or amqp10"}, {"qos", "mqtt"}, {"retain", "mqtt"}, {"key", "kafka"}, {"group", "kafka"}, {"from-beginning", "amqp or amqp10 or kafka"},
+	{"to", "http"},
+}
+
+// httpFlags lists those of them that each kind of destination has over HTTP.
+var httpFlags = map[string][]string{
+	pubsub.ToQueue: {"to", "exchange", "key"}, pubsub.ToMQTT: {"to", "qos", "retain"}, pubsub.ToKafka: {"to", "key"},
+}
+
+// checkFlags refuses the flags that the protocol lacks.
+func (s *serverFlags) checkFlags(cmd *cobra.Command) error {
+	kind, err := cmd.Flags().GetString("to")
+	if s.Protocol == pubsub.HTTP && err != nil {
+		return usage("--protocol http only publishes; a shovel delivers messages to a URL")
+	}
+	if s.Protocol == pubsub.HTTP && httpFlags[kind] == nil {
+		return usage("--to must be queue, mqtt or kafka, not %q", kind)
+	}
+
+	for _, f := range protocolFlags {
+		switch {
+		case !cmd.Flags().Changed(f.flag):
+		case s.Protocol == pubsub.HTTP && !slices.Contains(httpFlags[kind], f.flag):
+			return usage("--%s does not go with --to %s", f.flag, kind)
+		case s.Protocol != pubsub.HTTP && !strings.Contains(f.protocols, s.Protocol):
+			return usage("--%s needs --protocol %s", f.flag, f.protocols)
+		}
+	}
+	return nil
 }
 
 // resolve validates the flags and fills in defaults.
 func (s *serverFlags) resolve(cmd *cobra.Command, qos uint8) (err error) {
 	if pubsub.DefaultAddress(s.Protocol, false) == "" {
-		return usage("--protocol must be amqp, amqp10, mqtt or kafka, not %q", s.Protocol)
+		return usage("--protocol must be amqp, amqp10, mqtt, kafka or http, not %q", s.Protocol)
 	}
-	for _, f := range protocolFlags {
-		if cmd.Flags().Changed(f.flag) && !strings.Contains(f.protocols, s.Protocol) {
-			return usage("--%s needs --protocol %s", f.flag, f.protocols)
-		}
+	if err := s.checkFlags(cmd); err != nil {
+		return err
 	}
 	if qos > 2 {
 		return usage("--qos must be 0, 1 or 2")
@@ -67,7 +94,11 @@ func (s *serverFlags) resolve(cmd *cobra.Command, qos uint8) (err error) {
 	}
 	s.secure = s.secure || s.login.caFile != ""
 	if p != nil {
-		s.secure = s.secure || (p.TLS && !cmd.Flags().Changed("tls"))
+		usesTLS := p.TLS
+		if s.Protocol == pubsub.HTTP {
+			usesTLS = strings.HasPrefix(p.URL, "https:")
+		}
+		s.secure = s.secure || (usesTLS && !cmd.Flags().Changed("tls"))
 		s.Address = firstOf(s.Address, p.address(s.Protocol, s.secure))
 		s.login.caFile = firstOf(s.login.caFile, p.CAFile)
 	}
@@ -123,6 +154,11 @@ func needName(maxArgs int) cobra.PositionalArgs {
 	}
 }
 
+const idempotencyKey = "idempotency-key"
+
+// httpHeaders are the headers that a publish over HTTP can have.
+var httpHeaders = []string{"content-type", idempotencyKey, "traceparent", "tracestate"}
+
 func pubCommand() *cobra.Command {
 	var server serverFlags
 	var to pubsub.Target
@@ -130,13 +166,15 @@ func pubCommand() *cobra.Command {
 	var file string
 	cmd := &cobra.Command{
 		Use:   "pub NAME [MESSAGE]",
-		Short: "Publish messages over AMQP, MQTT or Kafka",
+		Short: "Publish messages over AMQP, MQTT, Kafka or HTTP",
 		Long: "Publish MESSAGE, the content of --file, or each line of standard input. NAME is a queue (AMQP),\n" +
 			"a routing key (AMQP with --exchange) or a topic (MQTT, Kafka). The command succeeds once the\n" +
-			"broker has confirmed every message.",
+			"broker has confirmed every message.\n\n" +
+			"Over HTTP, --to says what NAME is, and --header sets Content-Type, Idempotency-Key, traceparent or tracestate.",
 		Example: "  trivium pub orders '{\"id\": 1}'\n" +
 			"  trivium pub -p mqtt sensors/kitchen/temp 21.5\n" +
-			"  seq 1000 | trivium pub -p kafka events --key user-7",
+			"  seq 1000 | trivium pub -p kafka events --key user-7\n" +
+			"  trivium pub -p http --to mqtt --retain lamps/7/state on",
 		Args: needName(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := server.resolve(cmd, to.QoS); err != nil {
@@ -157,6 +195,12 @@ func pubCommand() *cobra.Command {
 				name, value, ok := strings.Cut(h, "=")
 				if !ok || name == "" {
 					return usage("--header must be NAME=VALUE, not %q", h)
+				}
+				if server.Protocol == pubsub.HTTP && !slices.Contains(httpHeaders, strings.ToLower(name)) {
+					return usage("over HTTP, --header takes only %s", strings.Join(httpHeaders, ", "))
+				}
+				if server.Protocol == pubsub.HTTP && strings.EqualFold(name, idempotencyKey) && len(args) == 1 && file == "" {
+					return usage("%s identifies one message; give MESSAGE or --file", name)
 				}
 				to.Headers = append(to.Headers, [2]string{name, value})
 			}
@@ -197,6 +241,7 @@ func pubCommand() *cobra.Command {
 	f := cmd.Flags()
 	f.StringVarP(&file, "file", "f", "", "publish this `file` as one message")
 	f.StringArrayVarP(&headers, "header", "H", nil, "`NAME=VALUE` header or MQTT user property; may be repeated")
+	f.StringVar(&to.Kind, "to", pubsub.ToQueue, "HTTP: `kind` of NAME: queue, mqtt or kafka")
 	f.StringVarP(&to.Exchange, "exchange", "e", "", "AMQP: publish to this exchange; an unroutable message is an error")
 	f.Uint8VarP(&to.QoS, "qos", "q", 1, "MQTT: QoS `level`")
 	f.BoolVar(&to.Retain, "retain", false, "MQTT: publish a retained message")

@@ -40,7 +40,7 @@ func (a *app) findShovel(name string, err error) error {
 func (a *app) shovelCommand() *cobra.Command {
 	list := a.listCommand("List shovels and moves", "shovels", true,
 		column{"tenant", "vhost"}, column{"name", "name"}, column{"from", "src_uri"}, column{"to", "dest_uri"}, column{"state", "state"},
-		column{"moved", "forwarded"}, column{"unroutable", "unroutable"}, column{"dead letters", "dead_lettered"}, column{"lag", "lag"}, column{"reason", "reason"})
+		column{"moved", "forwarded"}, column{"filtered", "filtered"}, column{"unroutable", "unroutable"}, column{"dead letters", "dead_lettered"}, column{"lag", "lag"}, column{"reason", "reason"})
 	describe := a.verb("describe NAME", "Show a shovel with its latest error", 1, 1, func(c *client, args []string) error {
 		var row json.RawMessage
 		if err := c.get(a.shovelPath(args[0]), &row); err != nil {
@@ -57,17 +57,25 @@ func (a *app) shovelCommand() *cobra.Command {
 	remove := a.verb("delete NAME", "Delete a shovel, or cancel a move; a dead-letter queue with messages stays", 1, 1, func(c *client, args []string) error {
 		return a.findShovel(args[0], c.remove(a.shovelPath(args[0])))
 	})
-	return noun("shovel", "Move messages within the cluster, or to and from other brokers", list, a.setShovel(), describe,
+	return noun("shovel", "Move messages within the cluster, to and from other brokers, or to webhooks", list, a.setShovel(), describe,
 		change("start", "Start a stopped shovel"), change("stop", "Stop a shovel, which keeps its position"), remove)
 }
 
 func (a *app) setShovel() *cobra.Command {
 	var stopped bool
 	var user string
+	var filter filterFlags
 	cmd := a.verb("set NAME KEY=VALUE...", "Create or replace a shovel, with the keys of RabbitMQ's dynamic shovels", 2, 64, func(c *client, args []string) error {
 		value, err := arguments(args[1:])
 		if err != nil {
 			return usage("each setting must be KEY=VALUE") // err would quote a password
+		}
+
+		if spec := filter.spec(); !spec.IsZero() {
+			if value["src-filter"] != nil {
+				return usage("give either src-filter or the flags that select messages")
+			}
+			value["src-filter"] = spec
 		}
 
 		tenant := firstOf(a.tenant, defaultTenant)
@@ -100,30 +108,48 @@ func (a *app) setShovel() *cobra.Command {
 		return nil
 	})
 
-	cmd.Long = cmd.Short + ".\nAn endpoint without a URI is in the shovel's tenant."
+	cmd.Long = cmd.Short + ".\nAn endpoint without a URI is in the shovel's tenant. An http or https URI as the target is a webhook.\n" +
+		"The flags that select messages apply to an exchange, a topic or an MQTT filter as the source."
 	cmd.Example = `  trivium shovel set orders src-uri=amqp://app:secret@rabbitmq/shop src-queue=orders dest-queue=orders
   trivium shovel set sensors src-uri=mqtt://mosquitto 'src-topic=sensors/#' dest-protocol=mqtt
-  trivium shovel set events src-uri=kafka://kafka:9092 src-topic=events dest-protocol=kafka dest-topic=events`
+  trivium shovel set events src-uri=kafka://kafka:9092 src-topic=events dest-protocol=kafka dest-topic=events
+  trivium shovel set alarms src-protocol=mqtt 'src-topic=alarms/#' --field level=high dest-uri=https://example.com/hook dest-timeout=30s`
+	filter.addTo(cmd)
 	cmd.Flags().BoolVar(&stopped, "stopped", false, "define the shovel without starting it")
 	cmd.Flags().StringVar(&user, "run-as", "", "`user` whose permissions apply (default: you); only for administrators")
 	return cmd
 }
 
-// moveFlags are the flags that queue move and queue redrive share.
-type moveFlags struct {
+// filterFlags select the messages of a shovel or a move.
+type filterFlags struct {
 	filter          predicate.Spec
 	headers, fields []string
-	detach          bool
 }
 
-func (m *moveFlags) addTo(cmd *cobra.Command) {
+func (m *filterFlags) spec() predicate.Spec {
+	spec := m.filter
+	spec.Headers, spec.Fields = predicate.ParseConditions(m.headers), predicate.ParseConditions(m.fields)
+	return spec
+}
+
+func (m *filterFlags) addTo(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringVar(&m.filter.Text, "text", "", "only messages with this `text` in the payload, key or header values")
 	f.BoolVarP(&m.filter.IgnoreCase, "ignore-case", "i", false, "ignore the case of the text")
 	f.StringVar(&m.filter.Key, "key", "", "only messages with this record `key` or routing key")
 	f.StringArrayVar(&m.headers, "header", nil, "only messages with the header or property `NAME[=VALUE]`; may be repeated")
 	f.StringArrayVar(&m.fields, "field", nil, "only messages with `PATH[=VALUE]` in a JSON payload; may be repeated")
-	f.BoolVar(&m.detach, "detach", false, "print the name of the shovel that does the work, and do not wait")
+}
+
+// moveFlags are the flags that queue move and queue redrive share.
+type moveFlags struct {
+	filterFlags
+	detach bool
+}
+
+func (m *moveFlags) addTo(cmd *cobra.Command) {
+	m.filterFlags.addTo(cmd)
+	cmd.Flags().BoolVar(&m.detach, "detach", false, "print the name of the shovel that does the work, and do not wait")
 }
 
 func (a *app) moveMessages() *cobra.Command {
@@ -163,8 +189,7 @@ const pollInterval = 200 * time.Millisecond
 
 // runMove starts a move and waits until it has finished.
 func (a *app) runMove(c *client, at string, body map[string]any, flags *moveFlags) error {
-	flags.filter.Headers, flags.filter.Fields = predicate.ParseConditions(flags.headers), predicate.ParseConditions(flags.fields)
-	body["filter"] = flags.filter
+	body["filter"] = flags.spec()
 	var move shovelStatus
 	if err := c.do(http.MethodPost, at, body, &move, nil); err != nil {
 		return err

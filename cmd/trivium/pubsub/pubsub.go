@@ -17,6 +17,7 @@ const (
 	AMQP10 = "amqp10"
 	MQTT   = "mqtt"
 	Kafka  = "kafka"
+	HTTP   = "http" // Trivium's own API, which only publishes
 )
 
 const (
@@ -40,7 +41,7 @@ type Server struct {
 // DefaultAddress returns a protocol's standard port on the loopback address, or "" for an
 // unknown protocol.
 func DefaultAddress(protocol string, secure bool) string {
-	ports, ok := map[string][2]string{AMQP: {"5672", "5671"}, AMQP10: {"5672", "5671"}, MQTT: {"1883", "8883"}, Kafka: {"9092", "9093"}}[protocol]
+	ports, ok := map[string][2]string{AMQP: {"5672", "5671"}, AMQP10: {"5672", "5671"}, MQTT: {"1883", "8883"}, Kafka: {"9092", "9093"}, HTTP: {"15672", "15671"}}[protocol]
 	switch {
 	case !ok:
 		return ""
@@ -93,10 +94,11 @@ type Message struct {
 type Target struct {
 	Name     string // AMQP routing key, or MQTT or Kafka topic
 	Headers  [][2]string
-	Exchange string // AMQP only
-	QoS      byte   // MQTT only
-	Retain   bool   // MQTT only
-	Key      string // Kafka only
+	Kind     string // HTTP only: ToQueue, ToMQTT or ToKafka
+	Exchange string // AMQP and HTTP
+	QoS      byte   // MQTT and HTTP
+	Retain   bool   // MQTT and HTTP
+	Key      string // Kafka and HTTP
 	// QueueUndeclared, if not nil, is called after an AMQP publish to a queue that is missing or provisional.
 	QueueUndeclared func()
 	// Blocked, if not nil, is called on another goroutine when the broker makes the publisher wait.
@@ -116,6 +118,8 @@ func Publish(ctx context.Context, s *Server, to *Target, payloads <-chan []byte)
 		return publishMQTT(ctx, s, to, payloads)
 	case Kafka:
 		return publishKafka(ctx, s, to, payloads)
+	case HTTP:
+		return publishHTTP(ctx, s, to, payloads)
 	}
 	return 0, fmt.Errorf("unknown protocol %q", s.Protocol)
 }

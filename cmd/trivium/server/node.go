@@ -27,6 +27,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/cluster"
 	"github.com/trivium-mq/trivium/metasvc/version"
 	"github.com/trivium-mq/trivium/protocols/admin"
+	"github.com/trivium-mq/trivium/protocols/amqp"
 	"github.com/trivium-mq/trivium/protocols/kafka"
 	"github.com/trivium-mq/trivium/protocols/remote"
 	"github.com/trivium-mq/trivium/storage/background"
@@ -382,7 +383,8 @@ func (p *process) newHTTP() *admin.Server {
 		Cluster: clusterName, Version: Version, Product: p.config.AMQP.Product, Ready: p.ready, Listeners: p.listeners, Gatherer: p.registry,
 		OpenFiles: openFiles, KafkaMembers: kafka.GroupMembers, KafkaGroupType: kafka.GroupType, DeleteKafkaGroup: kafka.DeleteGroup,
 		Audit: p.audit.Log, Forwarding: p.config.Proxy.Forwarding(), Issuers: p.issuers, TLSListeners: p.tlsListeners,
-		Memory: int64(p.memory.HTTP), Log: p.log.With().Str("listener", "http").Logger(),
+		MaxBody: admin.BodyLimits{AMQP: amqp.DefaultMaxMessage, MQTT: int64(p.config.MQTT.MaxPacket), Kafka: int64(p.config.Kafka.MaxBatch)},
+		Memory:  int64(p.memory.HTTP), Log: p.log.With().Str("listener", "http").Logger(),
 	})
 }
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	stdlog "log"
 	"os"
 	"os/signal"
 	"runtime/pprof"
@@ -43,6 +44,9 @@ func Run(loaded *config.Loaded) error {
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP)
 	defer signal.Stop(hangups)
+
+	// The HTTP client logs what a server sends after a response, which may repeat the secrets of a webhook.
+	stdlog.SetOutput(io.Discard)
 
 	recent := &recentLog{}
 	log := c.Log.Logger(io.MultiWriter(recent, os.Stderr))

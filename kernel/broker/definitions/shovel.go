@@ -1,6 +1,7 @@
 package definitions
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
@@ -14,6 +15,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
 	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
+	"github.com/trivium-mq/trivium/kernel/rules/predicate"
 )
 
 // ComponentShovel is the component of the runtime parameters that define shovels.
@@ -108,7 +110,7 @@ func (r *shovelReader) endpoint(side, vhost string) (e shovel.Endpoint) {
 		e.Protocol = shovel.AMQP
 	}
 	if protocol != "" && protocol != "local" && protocol != e.Protocol {
-		r.fail("'%s-protocol' must be amqp091, local, mqtt or kafka, and agree with the scheme of the URI", side)
+		r.fail("'%s-protocol' must be amqp091, local, mqtt, kafka or http, and agree with the scheme of the URI", side)
 	}
 
 	switch {
@@ -146,6 +148,55 @@ func (r *shovelReader) end(spec *shovel.Spec) {
 	}
 }
 
+// filter reads src-filter. It refuses an unknown selector, which would otherwise select every message.
+func (r *shovelReader) filter() *predicate.Spec {
+	var raw json.RawMessage
+	if !r.read("src-filter", &raw) {
+		return nil
+	}
+
+	var filter predicate.Spec
+	decoder := json.NewDecoder(bytes.NewReader(raw))
+	decoder.DisallowUnknownFields()
+	if decoder.Decode(&filter) != nil {
+		r.fail("'src-filter' must be an object with text, ignore_case, key, trace, headers, fields, since or until")
+	}
+	if filter.IsZero() {
+		return nil
+	}
+	return &filter
+}
+
+// The keys whose values are secret.
+const (
+	keySecret  = "dest-secret"
+	keyHeaders = "dest-headers"
+)
+
+// webhook reads the keys of an HTTP target.
+func (r *shovelReader) webhook() *shovel.Webhook {
+	hook := new(shovel.Webhook)
+	r.read(keySecret, &hook.Secret)
+	r.read(keyHeaders, &hook.Headers)
+	r.read("dest-cacertfile", &hook.CAFile)
+	r.read("dest-certfile", &hook.CertFile)
+	r.read("dest-keyfile", &hook.KeyFile)
+
+	var concurrency, attempts Int
+	r.read("dest-concurrency", &concurrency)
+	r.read("dest-max-attempts", &attempts)
+	hook.Concurrency, hook.MaxAttempts = int(concurrency), int(attempts)
+
+	var timeout string
+	if r.read("dest-timeout", &timeout) {
+		var err error
+		if hook.Timeout, err = kernel.ParseDuration(timeout); err != nil {
+			r.fail("'dest-timeout' must be a duration such as 30s")
+		}
+	}
+	return hook
+}
+
 // publishProperties are the keys of dest-publish-properties.
 var publishProperties = []string{
 	"content_type", "content_encoding", "delivery_mode", "priority", "correlation_id", "reply_to", "expiration", "message_id", "timestamp",
@@ -167,6 +218,11 @@ func ParseShovel(vhost, name string, value json.RawMessage) (shovel.Spec, error)
 
 	spec.Source, spec.Target = r.endpoint("src", vhost), r.endpoint("dest", vhost)
 	r.end(&spec)
+	spec.Filter = r.filter()
+	if spec.Target.Protocol == shovel.HTTP {
+		spec.Webhook = r.webhook()
+	}
+
 	var arguments, properties fieldtable.Object
 	spec.Source.ConsumerArguments, arguments = r.object("src-consumer-args")
 	_, spec.Source.Stream = arguments["x-stream-offset"]
@@ -202,7 +258,7 @@ func ParseShovel(vhost, name string, value json.RawMessage) (shovel.Spec, error)
 	if r.err != nil {
 		return spec, r.err
 	}
-	spec.Parameters = withURIs(given, &spec, shovel.Redact)
+	spec.Parameters = withSecrets(given, &spec, spec.Webhook.Redact(), shovel.Redact)
 	return spec, spec.Check()
 }
 
@@ -212,11 +268,19 @@ func ShovelWithSecrets(spec *shovel.Spec) json.RawMessage {
 	if json.Unmarshal(spec.Parameters, &value) != nil {
 		return spec.Parameters
 	}
-	return withURIs(value, spec, func(uri string) string { return uri })
+	return withSecrets(value, spec, spec.Webhook, func(uri string) string { return uri })
 }
 
-// withURIs encodes a valid parameter value with the URIs of spec, as show presents them.
-func withURIs(value map[string]json.RawMessage, spec *shovel.Spec, show func(uri string) string) json.RawMessage {
+// withSecrets encodes a valid parameter value with the URIs of spec, as show presents them, and with the
+// secret and the headers of hook, which may be nil.
+func withSecrets(value map[string]json.RawMessage, spec *shovel.Spec, hook *shovel.Webhook, show func(uri string) string) json.RawMessage {
+	if hook != nil && hook.Secret != "" {
+		value[keySecret], _ = json.Marshal(hook.Secret) // a string
+	}
+	if hook != nil && value[keyHeaders] != nil {
+		value[keyHeaders], _ = json.Marshal(hook.Headers) // strings only
+	}
+
 	for key, e := range map[string]*shovel.Endpoint{"src-uri": &spec.Source, "dest-uri": &spec.Target} {
 		uris := slices.Concat(e.URIs, e.LocalURIs)
 		if len(uris) == 0 {

@@ -44,6 +44,27 @@ func (p *Publisher) ToPartition(kt *kernel.Topic, partition int32, batch []byte,
 	return p.InTransaction(kt, partition, batch, datagroup.Transaction{}, token)
 }
 
+// Produce is ToPartition for one record, which it stores as if a Kafka producer had sent it. The record's
+// key selects the partition, or else its deduplication ID, which may be zero. Errors: also CodeInvalid.
+func (p *Publisher) Produce(kt *kernel.Topic, r *kernel.Record, id kernel.DedupID, token uint64) error {
+	key := r.Key
+	if key == nil && kt.Config.Compacts() {
+		return kernel.Errorf(kernel.CodeInvalid, topology.KindTopic, kt.Name, "a compacted topic cannot accept a record without a key")
+	}
+	if key == nil && id != (kernel.DedupID{}) {
+		key = id[:]
+	}
+
+	var b record.Builder
+	b.Append(r)
+	batch := kernel.Batch(b.Bytes())
+	batch.SetMaxTimestamp(r.Timestamp, kt.Config.UsesLogAppendTime())
+
+	p.begin(Options{ID: id})
+	defer p.end()
+	return p.ToPartition(kt, PartitionOf(key, kt.Partitions), batch, token)
+}
+
 // InTransaction is ToPartition for a batch of a transaction, unless txn is zero. MQTT subscribers
 // get its records after the commit; see forwarder.
 func (p *Publisher) InTransaction(kt *kernel.Topic, partition int32, batch []byte, txn datagroup.Transaction, token uint64) error {
@@ -76,7 +97,7 @@ func (p *Publisher) InTransaction(kt *kernel.Topic, partition int32, batch []byt
 	}
 
 	var done kernel.Completion = p.sink
-	a := Append{target: &to.target, batch: batch, transaction: txn, forward: to.forward}
+	a := Append{target: &to.target, batch: batch, key: kernel.IdempotencyKey{ID: p.opt.ID}, transaction: txn, forward: to.forward}
 	if txn.Number != 0 {
 		a.target = &to.alone
 		a.forward = nil // the marker decides
@@ -90,7 +111,13 @@ func (p *Publisher) InTransaction(kt *kernel.Topic, partition int32, batch []byt
 			p.copier = &copier{sink: p.sink, copied: &p.s.copied, feed: p.s.newBatchFeed(p.tenant.Name(), p.origin, p.stop)}
 			p.copier.request.FailFast = p.request.FailFast
 		}
-		done = &batchCopy{copier: p.copier, from: to.target.set.Partitions[0], to: to.copies, live: to.live, name: name, batch: bytes.Clone(batch)}
+		copies := &batchCopy{copier: p.copier, from: to.target.set.Partitions[0], to: to.copies, live: to.live, name: name, batch: bytes.Clone(batch), id: p.opt.ID}
+
+		var retry bool
+		retry, done = p.checkRetry(&resolvedRoute{name: name, live: to.live}, copies)
+		if retry {
+			copies.live = nil
+		}
 	}
 
 	p.request.Sequence = nil
@@ -238,6 +265,7 @@ type batchCopy struct {
 	live   []*routing.Subscription
 	name   string // of the topic
 	batch  []byte
+	id     kernel.DedupID // the publisher's; may be zero
 	token  uint64
 	offset int64
 }
@@ -268,7 +296,7 @@ func (b *batchCopy) appendCopies() {
 	}
 
 	b.feed.send(b.live, b.name, b.batch)
-	var id kernel.DedupID
+	id := b.id
 	if outcome.idempotent {
 		id = copyID(outcome.id, b.batch)
 	}

@@ -167,6 +167,7 @@ func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created b
 			return &next, s.makeRoom(tx, &next)
 		}
 
+		next.restoreWebhookSecrets(old)
 		next.Source.restorePasswords(&old.Source)
 		next.Target.restorePasswords(&old.Target)
 		next.Stopped = next.Stopped || next.LacksPassword()
@@ -260,7 +261,7 @@ func (s *Service) SetStopped(ctx context.Context, tenant, name string, stopped b
 	return err
 }
 
-const reasonNoPassword = "has a URI whose password is " + Redacted + "; set it again with the password"
+const reasonNoPassword = "has a URI whose password is " + Redacted + ", or another such secret; set it again with the password or secret"
 
 // finish records the result of a shovel, or deletes it, unless it has been replaced.
 func (s *Service) finish(ctx context.Context, spec *Spec, result Status) error {

@@ -35,7 +35,7 @@ func (s *Spec) sources() []*Spec {
 	for _, e := range s.Former {
 		former := *s
 		former.Source, former.Former = e, nil
-		former.Until, former.Filter = Never, nil
+		former.Until, former.Filter = Never, e.FormerFilter
 		list = append(list, &former)
 	}
 	return list
@@ -65,6 +65,7 @@ func (s *Spec) inherit(old *Spec) error {
 			s.Warning = fmt.Sprintf("messages that the former source has collected stay at %s until its queue or session expires; set that source again to move them", Redact(e.URIs[0]))
 		}
 	default:
+		e.FormerFilter = old.Filter
 		s.Former = append(s.Former, e)
 	}
 

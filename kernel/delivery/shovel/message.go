@@ -36,10 +36,15 @@ type Message struct {
 
 	// Err is the outcome of the latest attempt. It is nil once the target has stored the message.
 	Err error
+	// Stored says that the target has the message, which waits behind another one and is not sent again.
+	Stored bool
+
+	// Call is set before Target.Send if the target is a webhook.
+	Call *Call
 
 	received *kernel.View // View before the shovel changed it; may be nil
 	looped   bool         // omitted because the target has had it
-	stored   bool         // the target has it, and it waits behind a refused message
+	filtered bool         // omitted because it does not match the filter
 	atSource bool         // a dead letter that is stored at the source's broker
 }
 
@@ -60,6 +65,10 @@ func isRefusal(err error) bool {
 
 // ErrUnroutable is the outcome of a publish that reached nobody.
 var ErrUnroutable = Refusal(errors.New("no queue matches the routing key"))
+
+// ErrPostponed is the outcome of a message that a slow target leaves for the next attempt, so that the
+// earlier ones are settled. It is no failure, and the first message of a batch must not have it.
+var ErrPostponed = errors.New("the message was postponed")
 
 // NewView encodes a record. With brokerEncoded its reserved headers count, as for a record that an
 // adapter has built. Without, it is like a Kafka producer's. The result does not alias r.

@@ -5,8 +5,8 @@
 // and all earlier ones have an outcome. A retry, a restart or a new leader therefore repeats a
 // suffix and skips nothing. Each runner lives at the leader of one data group, for one term.
 //
-// The package has the sources and targets within the cluster. Those at other brokers come from
-// a [Dialer]. The definition of a shovel is in the catalog, and its progress is in the KV state of
+// The package has the sources and targets within the cluster. Those at other brokers, and webhooks,
+// come from a [Dialer]. The definition of a shovel is in the catalog, and its progress is in the KV state of
 // its data group; see docs/internals/formats/kv.md.
 package shovel
 
@@ -126,6 +126,7 @@ type Task interface {
 type Runner struct {
 	task       Task
 	log        zerolog.Logger
+	minBackoff time.Duration
 	maxBackoff time.Duration
 
 	target Target          // nil while it is closed
@@ -143,7 +144,7 @@ type Runner struct {
 
 // NewRunner returns a runner whose longest pause between two attempts is maxBackoff; 0 means a second.
 func NewRunner(task Task, maxBackoff time.Duration, log zerolog.Logger) *Runner {
-	return &Runner{task: task, log: log, maxBackoff: cmp.Or(maxBackoff, defaultMaxBackoff)}
+	return &Runner{task: task, log: log, minBackoff: minBackoff, maxBackoff: cmp.Or(maxBackoff, defaultMaxBackoff)}
 }
 
 // Move moves messages until ctx ends, or until the source does, which it reports.
@@ -206,7 +207,7 @@ func (r *Runner) forward(ctx, grace context.Context, source Source, batch []*Mes
 			return err
 		}
 
-		if failure == nil {
+		if failure == nil || failure == ErrPostponed {
 			r.window = min(2*r.window, MaxBatch)
 		} else {
 			r.window = 1
@@ -252,7 +253,7 @@ func (r *Runner) attempt(ctx, grace context.Context, batch []*Message) (int, err
 	send := make([]*Message, 0, len(batch))
 	for _, m := range batch {
 		switch {
-		case m.Omit, m.stored:
+		case m.Omit, m.Stored:
 			m.Err = nil
 		case m.Invalid != nil:
 			m.Err = Refusal(m.Invalid)
@@ -303,7 +304,7 @@ func (r *Runner) refuse(ctx context.Context, batch []*Message) (int, error) {
 
 	n := slices.Index(batch, refused[accepted])
 	for _, m := range batch[n:] {
-		m.stored = m.Err == nil
+		m.Stored = m.Err == nil
 	}
 	return n, err
 }
@@ -351,7 +352,7 @@ func (r *Runner) block(failure error) time.Duration {
 	r.blocked, r.lastError = failure, failure
 	r.mu.Unlock()
 	if r.retry == nil {
-		r.retry = &kernel.Backoff{Min: minBackoff, Max: r.maxBackoff}
+		r.retry = &kernel.Backoff{Min: r.minBackoff, Max: r.maxBackoff}
 	}
 	pause := r.retry.Next()
 	if pause == r.maxBackoff && !r.logged {

@@ -37,10 +37,12 @@ type shovelTask struct {
 	leader     *leader.Leader
 	refusals   zerolog.Logger // rate-limited
 
-	sourceBroker, targetBroker string       // see brokerOf
-	position                   Log          // the open source, if it is a log
-	configured                 Configured   // the open source, if it is a topic at another broker
-	paced                      *pacedSource // the open source, if it is paced
+	sourceBroker, targetBroker string               // see brokerOf
+	position                   Log                  // the open source, if it is a log
+	configured                 Configured           // the open source, if it is a topic at another broker
+	paced                      *pacedSource         // the open source, if it is paced
+	sourceTopic                kernel.TopicID       // of the open source, if it is in this cluster
+	filter                     *predicate.Predicate // nil if the source has none
 	saved                      time.Time
 	omitsAppendTime            bool // from the latest result of Settings
 
@@ -56,6 +58,9 @@ func newShovelTask(s *Service, spec *Spec, l *leader.Leader) *shovelTask {
 		task = migrationTask{t}
 	}
 	t.Runner = NewRunner(task, spec.MaxBackoff, log)
+	if spec.Webhook != nil {
+		t.minBackoff = MinWebhookPause
+	}
 	return t
 }
 
@@ -173,6 +178,11 @@ func (t *shovelTask) OpenSource(ctx context.Context) (source Source, err error) 
 	if _, g := findSource(t.s.cfg.View.State(), t.spec); g == nil && t.readsFormer() {
 		return nil, io.EOF
 	}
+	if t.spec.Filter != nil {
+		if t.filter, err = predicate.Compile(*t.spec.Filter); err != nil {
+			return nil, err
+		}
+	}
 
 	if e.Remote() {
 		source, err = dial(e, func(uri string) (Source, error) {
@@ -273,6 +283,7 @@ func (t *shovelTask) openLocalSource(ctx context.Context) (Source, error) {
 	if g == nil || topic.Location != t.leader.Location() {
 		return nil, errors.New("the queue has changed, and the shovel follows it to its leader")
 	}
+	t.sourceTopic = topic.ID
 
 	switch {
 	case t.spec.IsMove():
@@ -292,12 +303,8 @@ func (t *shovelTask) openLocalSource(ctx context.Context) (Source, error) {
 		return store.ExpiryOf(v, restores, limits != nil && limits.KeepExpired) <= kernel.ExpiryTime(kernel.Millis())
 	}
 
-	if t.spec.Filter != nil {
-		f, err := predicate.Compile(*t.spec.Filter)
-		if err != nil {
-			return nil, err
-		}
-		scan.match = f.Match
+	if t.filter != nil {
+		scan.match = t.filter.Match
 	}
 
 	if err := scan.start(ctx, t.progress.Next, t.progress.End); err != nil {
@@ -307,8 +314,14 @@ func (t *shovelTask) openLocalSource(ctx context.Context) (Source, error) {
 	return scan, nil
 }
 
-// Prepare implements Task. It chooses the destination of a message, and adds the shovel's headers.
+// Prepare implements Task. It applies the filter, chooses the destination of a message, and adds the
+// shovel's headers.
 func (t *shovelTask) Prepare(m *Message) {
+	if t.filter != nil && !t.spec.IsMove() && !t.filter.Match(m.View) { // the source of a move selects its messages
+		m.Omit, m.filtered = true, true
+		return
+	}
+
 	spec, from := t.spec, m.address()
 	m.received, m.Template = m.View, t
 	m.Codec = cmp.Or(m.Codec, record.Codec(m.View.Attributes&record.AttrCodecMask))
@@ -316,7 +329,7 @@ func (t *shovelTask) Prepare(m *Message) {
 	if m.Invalid == nil && (spec.ForwardHeaders || spec.TimestampHeader || spec.Properties != nil) {
 		m.Invalid = annotate(spec, t.s.cfg.ClusterID(), m)
 	}
-	if m.Invalid != nil || !spec.PreventLoops || spec.IsMove() {
+	if m.Invalid != nil || !spec.PreventLoops || spec.IsMove() || spec.Webhook != nil {
 		return
 	}
 
@@ -348,6 +361,8 @@ func (t *shovelTask) setDestination(m *Message, from address) error {
 		}
 		m.Key = death.Queue
 		return kernel.CheckName("queue", death.Queue)
+	case e.Protocol == HTTP:
+		m.Call = t.newCall(m, from)
 	case e.Protocol == MQTT:
 		m.Key = e.Prefix + cmp.Or(e.Topic, strings.TrimPrefix(from.name, t.spec.Source.Prefix))
 		if m.Key == "" || len(m.Key) > math.MaxUint16 || strings.ContainsAny(m.Key, "+#\x00") || !utf8.ValidString(m.Key) {
@@ -393,6 +408,8 @@ func (t *shovelTask) Settled(ctx context.Context, batch []*Message) error {
 		switch {
 		case m.looped:
 			n[outcomeLooped]++
+		case m.filtered:
+			n[outcomeFiltered]++
 		case m.Omit:
 		case t.spec.Migration != nil:
 			n[outcomeMoved] += uint64(m.Records)
@@ -428,6 +445,7 @@ func (t *shovelTask) Settled(ctx context.Context, batch []*Message) error {
 		p.Looped += n[outcomeLooped]
 		p.Unroutable += n[outcomeUnroutable]
 		p.DeadLettered += n[outcomeDeadLettered]
+		p.Filtered += n[outcomeFiltered]
 		if refusal != nil {
 			p.LastRefusal = refusal
 		}

@@ -23,6 +23,7 @@ const (
 	AMQP  Protocol = "amqp091"
 	MQTT  Protocol = "mqtt"
 	Kafka Protocol = "kafka"
+	HTTP  Protocol = "http" // only for a target; see Webhook
 )
 
 // ParameterVersion is the parameter of an MQTT URI that selects the protocol version: MQTT5 or MQTT311.
@@ -63,9 +64,11 @@ type Endpoint struct {
 	// Retained makes an MQTT source in this cluster begin with the retained messages of its filter, as
 	// one at another broker always does.
 	Retained bool `json:"retained,omitempty"`
+	// FormerFilter is set only in Spec.Former. It is the Spec.Filter that the shovel had with this source.
+	FormerFilter *predicate.Spec `json:"former_filter,omitempty"`
 }
 
-// Remote reports whether the endpoint is at another broker.
+// Remote reports whether the endpoint is at another broker, or is a webhook.
 func (e *Endpoint) Remote() bool { return len(e.URIs) > 0 }
 
 // queueName returns the queue that a target names, also as a key of the default exchange, or "".
@@ -95,12 +98,15 @@ type Spec struct {
 	Owner  kernel.Owner `json:"owner"`
 	Source Endpoint     `json:"source"`
 	Target Endpoint     `json:"target"`
+	// Webhook is set if, and only if, the protocol of Target is HTTP.
+	Webhook *Webhook `json:"webhook,omitempty"`
 
 	Until Until `json:"until,omitempty"`
 	Count int64 `json:"count,omitempty"`
 	// DeleteWhenDone deletes a finished shovel, unless it has left messages behind.
 	DeleteWhenDone bool `json:"delete_when_done,omitempty"`
-	// Filter selects the messages of a move; see IsMove.
+	// Filter selects the messages of a move, which leaves the others in its queue, or those of a source
+	// that is copied, whose others are counted and passed over.
 	Filter *predicate.Spec `json:"filter,omitempty"`
 	// Redrive makes a move return each dead letter to the queue that it came from, in the tenant
 	// of Target.
@@ -156,7 +162,7 @@ const (
 	defaultPrefetch = 1000
 )
 
-// Remote reports whether the shovel connects to another broker.
+// Remote reports whether the shovel connects to another broker or to a webhook.
 func (s *Spec) Remote() bool { return s.Source.Remote() || s.Target.Remote() }
 
 // IsMove reports whether the shovel takes the messages that wait in a queue of this cluster, and
@@ -184,7 +190,7 @@ func (s *Spec) Check() error {
 	if s.Name == "" || len(s.Name) > maxName {
 		return kernel.Errorf(kernel.CodeInvalidName, kindShovel, s.Name, "the name of a shovel must have 1 to %d bytes", maxName)
 	}
-	if err := cmp.Or(s.checkSource(), s.checkTarget(), s.checkOptions()); err != nil {
+	if err := cmp.Or(s.checkSource(), s.checkTarget(), s.checkWebhook(), s.checkOptions()); err != nil {
 		return kernel.Errorf(kernel.CodeInvalid, kindShovel, s.Name, "%v", err)
 	}
 	return nil
@@ -193,6 +199,8 @@ func (s *Spec) Check() error {
 func (s *Spec) checkSource() error {
 	e := &s.Source
 	switch {
+	case e.Protocol == HTTP:
+		return errors.New("only the target can have an http or https URI")
 	case e.Protocol == AMQP && (e.Queue == "") == (e.Exchange == nil):
 		return errors.New("the source needs either a queue or an exchange")
 	case e.Protocol != AMQP && e.Topic == "":
@@ -222,9 +230,13 @@ func (s *Spec) checkTarget() error {
 }
 
 func (s *Spec) checkOptions() error {
+	from := &s.Source
+	hasOnlyCopy := (from.Queue != "" && !(from.Stream && from.Remote())) || kernel.IsShare(from.Topic)
 	switch {
-	case (s.Filter != nil || s.Redrive) && !s.IsMove():
-		return errors.New("only a move from a queue of this cluster can have a filter or return dead letters")
+	case s.Filter != nil && hasOnlyCopy && !s.IsMove():
+		return errors.New("a filter would discard the other messages of a queue or shared subscription; read an exchange, a topic or an MQTT filter, or use a move")
+	case s.Redrive && !s.IsMove():
+		return errors.New("only a move from a queue of this cluster can return dead letters")
 	case s.Redrive && s.Target.Remote():
 		return errors.New("dead letters return only to queues of this cluster")
 	case s.Prefetch < 0 || s.MaxBackoff < 0 || s.Count < 0:
@@ -240,14 +252,14 @@ func (s *Spec) checkOptions() error {
 	return nil
 }
 
-var schemes = map[Protocol][]string{AMQP: {"amqp", "amqps"}, MQTT: {"mqtt", "mqtts"}, Kafka: {"kafka", "kafkas"}}
+var schemes = map[Protocol][]string{AMQP: {"amqp", "amqps"}, MQTT: {"mqtt", "mqtts"}, Kafka: {"kafka", "kafkas"}, HTTP: {"http", "https"}}
 
 func (e *Endpoint) check(side string) error {
 	isAMQP := e.Queue != "" || e.Exchange != nil || e.Key != nil
 	switch {
 	case schemes[e.Protocol] == nil:
-		return fmt.Errorf("the protocol of the %s must be amqp091, mqtt or kafka", side)
-	case isAMQP && e.Protocol != AMQP, e.Topic != "" && e.Protocol == AMQP, e.Prefix != "" && e.Protocol != MQTT:
+		return fmt.Errorf("the protocol of the %s must be amqp091, mqtt, kafka or http", side)
+	case isAMQP && e.Protocol != AMQP, e.Topic != "" && (e.Protocol == AMQP || e.Protocol == HTTP), e.Prefix != "" && e.Protocol != MQTT:
 		return fmt.Errorf("the %s has a setting of another protocol than %s", side, e.Protocol)
 	}
 
@@ -281,14 +293,24 @@ func ParseURI(uri string) (*url.URL, error) {
 	}
 
 	u, err := parse(uri)
-	// A later @ means that an unescaped password has ended the authority.
-	if err != nil || u.Opaque != "" || u.Scheme == "" || strings.Contains(u.EscapedPath()+u.RawQuery+u.Fragment, "@") {
+	if err != nil || u.Opaque != "" || u.Scheme == "" || hasUnescapedPassword(u) {
 		return nil, errors.New("invalid URI; special characters in a user name, password or path must be percent-encoded")
 	}
 	return u, nil
 }
 
-// Redacted takes the place of a password in a URI.
+// hasUnescapedPassword reports whether an @ follows the authority of a URI, which a special character in
+// a password has then ended. The paths of some webhooks have one, but no user or port before it.
+func hasUnescapedPassword(u *url.URL) bool {
+	if isHTTP(u) && u.User == nil && !strings.Contains(u.Host, ":") {
+		return false
+	}
+	return strings.Contains(u.EscapedPath()+u.RawQuery+u.Fragment, "@")
+}
+
+func isHTTP(u *url.URL) bool { return slices.Contains(schemes[HTTP], u.Scheme) }
+
+// Redacted takes the place of a password in a URI, and of each secret of a webhook.
 const Redacted = "REDACTED"
 
 // brokerList matches a URI as the part before its hosts, the hosts, and the rest.
@@ -314,11 +336,18 @@ func parseBrokerList(uri string) (u *url.URL, err error) {
 	return u, nil
 }
 
-// Redact returns a URI without its password, and without that of its TLS key.
+// Redact returns a URI without its password, and without that of its TLS key. Of the URI of a
+// webhook it keeps only the scheme and the host.
 func Redact(uri string) string {
 	u, err := ParseURI(uri)
 	if err != nil {
 		return Redacted
+	}
+	if isHTTP(u) {
+		if origin := originOf(u); strings.TrimSuffix(uri, "/") != origin {
+			return origin + "/" + Redacted
+		}
+		return uri
 	}
 
 	_, hasPassword := u.User.Password()
@@ -337,11 +366,16 @@ func Redact(uri string) string {
 	return u.String()
 }
 
-func isRedacted(uri string) bool { return strings.Contains(uri, ":"+Redacted+"@") }
+func originOf(u *url.URL) string { return u.Scheme + "://" + u.Host }
 
-// LacksPassword reports whether a URI has Redacted as its password. Such a shovel cannot start.
+func isRedacted(uri string) bool {
+	u, err := ParseURI(uri)
+	return strings.Contains(uri, ":"+Redacted+"@") || (err == nil && isHTTP(u) && u.Path == "/"+Redacted)
+}
+
+// LacksPassword reports whether the shovel has Redacted in place of a secret. Such a shovel cannot start.
 func (s *Spec) LacksPassword() bool {
-	return slices.ContainsFunc(slices.Concat(s.Source.URIs, s.Target.URIs), isRedacted)
+	return slices.ContainsFunc(slices.Concat(s.Source.URIs, s.Target.URIs), isRedacted) || s.Webhook.lacksSecret()
 }
 
 // restorePasswords replaces each redacted URI by the one of old that it stands for.

@@ -38,6 +38,7 @@ type Status struct {
 	// messages that went to the dead-letter queue.
 	Unroutable   uint64 `json:"unroutable"`
 	DeadLettered uint64 `json:"dead_lettered"`
+	Filtered     uint64 `json:"filtered"` // copies that did not match the filter
 	// LastError is the latest failure in this term, or why the latest message was refused.
 	LastError string `json:"last_error,omitempty"`
 }
@@ -49,11 +50,12 @@ const (
 	outcomeLooped
 	outcomeUnroutable
 	outcomeDeadLettered
+	outcomeFiltered
 	numOutcomes
 )
 
 // outcomeLabels are their values in metrics.
-var outcomeLabels = [numOutcomes]string{"moved", "refused", "looped", "unroutable", "dead_lettered"}
+var outcomeLabels = [numOutcomes]string{"moved", "refused", "looped", "unroutable", "dead_lettered", "filtered"}
 
 const (
 	// describeTimeout limits the wait for a leader, and lagTimeout its wait for remote sources.
@@ -66,14 +68,14 @@ const (
 func counts(p *shovelpb.Progress) *shovelpb.Status {
 	return &shovelpb.Status{
 		State: string(Starting), Lag: -1, Moved: p.GetMoved(), Refused: p.GetRefused(), Looped: p.GetLooped(), LastError: p.GetLastRefusal(),
-		Unroutable: p.GetUnroutable(), DeadLettered: p.GetDeadLettered(),
+		Unroutable: p.GetUnroutable(), DeadLettered: p.GetDeadLettered(), Filtered: p.GetFiltered(),
 	}
 }
 
 func statusOf(m *shovelpb.Status) Status {
 	return Status{
 		State: State(m.State), Reason: string(m.Reason), Moved: m.Moved, Refused: m.Refused, Looped: m.Looped, Lag: m.Lag, LastError: string(m.LastError),
-		Unroutable: m.Unroutable, DeadLettered: m.DeadLettered,
+		Unroutable: m.Unroutable, DeadLettered: m.DeadLettered, Filtered: m.Filtered,
 	}
 }
 

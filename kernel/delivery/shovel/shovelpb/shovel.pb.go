@@ -130,6 +130,7 @@ type Status struct {
 	Looped        uint64                 `protobuf:"varint,7,opt,name=looped,proto3" json:"looped,omitempty"`
 	Unroutable    uint64                 `protobuf:"varint,8,opt,name=unroutable,proto3" json:"unroutable,omitempty"`
 	DeadLettered  uint64                 `protobuf:"varint,9,opt,name=dead_lettered,json=deadLettered,proto3" json:"dead_lettered,omitempty"`
+	Filtered      uint64                 `protobuf:"varint,10,opt,name=filtered,proto3" json:"filtered,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -223,6 +224,13 @@ func (x *Status) GetUnroutable() uint64 {
 func (x *Status) GetDeadLettered() uint64 {
 	if x != nil {
 		return x.DeadLettered
+	}
+	return 0
+}
+
+func (x *Status) GetFiltered() uint64 {
+	if x != nil {
+		return x.Filtered
 	}
 	return 0
 }
@@ -346,6 +354,7 @@ type Progress struct {
 	DeadLettered  uint64                 `protobuf:"varint,10,opt,name=dead_lettered,json=deadLettered,proto3" json:"dead_lettered,omitempty"`
 	Sample        *Sample                `protobuf:"bytes,11,opt,name=sample,proto3" json:"sample,omitempty"`
 	RetainedSent  bool                   `protobuf:"varint,12,opt,name=retained_sent,json=retainedSent,proto3" json:"retained_sent,omitempty"` // the target has the messages that were retained when the shovel began
+	Filtered      uint64                 `protobuf:"varint,13,opt,name=filtered,proto3" json:"filtered,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -464,6 +473,13 @@ func (x *Progress) GetRetainedSent() bool {
 	return false
 }
 
+func (x *Progress) GetFiltered() uint64 {
+	if x != nil {
+		return x.Filtered
+	}
+	return 0
+}
+
 // Sample is what a shovel expects of its next message, to tell how many fit into its target.
 type Sample struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -551,7 +567,7 @@ const file_kernel_delivery_shovel_shovelpb_shovel_proto_rawDesc = "" +
 	"\vwithout_lag\x18\x02 \x01(\bR\n" +
 	"withoutLag\"D\n" +
 	"\x10DescribeResponse\x120\n" +
-	"\ashovels\x18\x01 \x03(\v2\x16.trivium.shovel.StatusR\ashovels\"\xf4\x01\n" +
+	"\ashovels\x18\x01 \x03(\v2\x16.trivium.shovel.StatusR\ashovels\"\x90\x02\n" +
 	"\x06Status\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\fR\x06reason\x12\x1d\n" +
@@ -564,13 +580,15 @@ const file_kernel_delivery_shovel_shovelpb_shovel_proto_rawDesc = "" +
 	"\n" +
 	"unroutable\x18\b \x01(\x04R\n" +
 	"unroutable\x12#\n" +
-	"\rdead_lettered\x18\t \x01(\x04R\fdeadLettered\"9\n" +
+	"\rdead_lettered\x18\t \x01(\x04R\fdeadLettered\x12\x1a\n" +
+	"\bfiltered\x18\n" +
+	" \x01(\x04R\bfiltered\"9\n" +
 	"\vRoomRequest\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\fR\x05group\"@\n" +
 	"\fRoomResponse\x12\x1a\n" +
 	"\bmessages\x18\x01 \x01(\x03R\bmessages\x12\x14\n" +
-	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\"\xb4\x04\n" +
+	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\"\xd0\x04\n" +
 	"\bProgress\x12\x14\n" +
 	"\x05moved\x18\x01 \x01(\x04R\x05moved\x12\x18\n" +
 	"\arefused\x18\x02 \x01(\x04R\arefused\x12\x16\n" +
@@ -586,7 +604,8 @@ const file_kernel_delivery_shovel_shovelpb_shovel_proto_rawDesc = "" +
 	"\rdead_lettered\x18\n" +
 	" \x01(\x04R\fdeadLettered\x12.\n" +
 	"\x06sample\x18\v \x01(\v2\x16.trivium.shovel.SampleR\x06sample\x12#\n" +
-	"\rretained_sent\x18\f \x01(\bR\fretainedSent\x1a7\n" +
+	"\rretained_sent\x18\f \x01(\bR\fretainedSent\x12\x1a\n" +
+	"\bfiltered\x18\r \x01(\x04R\bfiltered\x1a7\n" +
 	"\tNextEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x05R\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\x1a6\n" +

@@ -73,14 +73,45 @@ export function MoveActions({ queue }) {
 
 function endpointFields(side, title) {
   const kinds = { queue: "A queue or stream", exchange: "An exchange", mqtt: "MQTT", kafka: "A Kafka topic" };
+  if (side === "dest" && hasRole("administrator")) kinds.http = "A webhook";
+  const isBroker = (v) => v[side + "Kind"] !== "http";
   const hint = side === "src" ? "For MQTT, a topic filter." : "For MQTT, leave it empty to keep each message's topic.";
   return [
     { name: side + "Kind", label: title, options: kinds },
-    { name: side + "Name", label: `${title} name`, required: side === "src", help: hint },
+    { name: side + "Name", label: `${title} name`, required: side === "src", help: hint, when: isBroker },
     { name: side + "Key", label: `${title} key`, when: (v) => v[side + "Kind"] === "exchange" },
-    hasRole("administrator") && { name: side + "Uri", label: `${title} broker`, placeholder: "amqp://user:password@host/vhost", help: "Leave empty for this tenant." },
+    hasRole("administrator") && { name: side + "Uri", label: `${title} broker`, placeholder: "amqp://user:password@host/vhost", help: "Leave empty for this tenant.", when: isBroker },
   ];
 }
+
+const isWebhook = (v) => v.destKind === "http";
+
+const webhookFields = [
+  { name: "url", label: "URL", required: true, placeholder: "https://example.com/hook", help: "Each message is one POST request." },
+  { name: "secret", label: "Signing secret", type: "password", placeholder: "whsec_...", help: "Leave empty to send requests without a signature." },
+  { name: "fixed", label: "Headers", type: "json", placeholder: '{"Authorization": "Bearer ..."}' },
+  { name: "concurrency", label: "Requests at once", type: "number", placeholder: "1", help: "With more than one, only the messages of each key or MQTT topic keep their order." },
+  { name: "attempts", label: "Attempts", type: "number", help: "A message that fails this often is a dead letter. Leave empty to try forever." },
+].map((field) => ({ ...field, when: isWebhook }));
+
+function webhookOf(v) {
+  return {
+    "dest-uri": v.url,
+    "dest-secret": v.secret || undefined,
+    "dest-headers": Object.keys(v.fixed ?? {}).length ? v.fixed : undefined,
+    "dest-concurrency": Number(v.concurrency) || undefined,
+    "dest-max-attempts": Number(v.attempts) || undefined,
+  };
+}
+
+/** Only a source that is copied can have a filter. */
+const isCopied = (v) => v.srcKind !== "queue";
+
+const sourceFilterFields = [
+  { ...filterFields[0], options: { ...filterFields[0].options, all: "All" }, when: isCopied },
+  { ...filterFields[1], when: (v) => isCopied(v) && filterFields[1].when(v) },
+  { ...filterFields[2], when: (v) => isCopied(v) && filterFields[2].when(v), help: "The other messages are counted and passed over." },
+];
 
 function endpointOf(side, v) {
   const [kind, name, key] = ["Kind", "Name", "Key"].map((field) => v[side + field]);
@@ -101,13 +132,22 @@ function createShovel() {
       { name: "name", label: "Name", required: true },
       vhostField(),
       ...endpointFields("src", "Source"),
+      ...sourceFilterFields,
       ...endpointFields("dest", "Target"),
+      ...webhookFields,
       { name: "dead", label: "Dead-letter queue", help: "For messages that the target refuses for good. Leave empty for one with the shovel's name." },
       hasRole("administrator") && { name: "user", label: "Run as", help: "A local user. Leave empty to use your own." },
       { name: "more", label: "Other settings", type: "json", placeholder: '{"src-delete-after": "queue-length"}' },
     ],
     async submit(v) {
-      await request("PUT", path`parameters/shovel/${v.vhost}/${v.name}`, { body: { user: v.user, value: { ...endpointOf("src", v), ...endpointOf("dest", v), ...(v.dead && { "dead-letter-queue": v.dead }), ...v.more } } });
+      const value = {
+        ...endpointOf("src", v),
+        ...(isCopied(v) && v.by !== "all" && { "src-filter": filterOf(v) }),
+        ...(isWebhook(v) ? webhookOf(v) : endpointOf("dest", v)),
+        ...(v.dead && { "dead-letter-queue": v.dead }),
+        ...v.more,
+      };
+      await request("PUT", path`parameters/shovel/${v.vhost}/${v.name}`, { body: { user: v.user, value } });
       return `Created ${v.name}.`;
     },
   });
@@ -137,7 +177,8 @@ function Endpoint({ shovel: s, side }) {
   const [uri, queue, exchange, topic] = ["uri", "queue", "exchange", "topic"].map((field) => s[`${side}_${field}`]);
   if (side === "dest" && s.type === "redrive") return html`<${Muted}>Where each came from<//>`;
   const [, host, vhost] = uri.match(/^\w+:\/\/([^/]*)\/?(.*)$/);
-  const name = s.type === "migration" ? "Migrated topics" : queue ?? topic ?? (exchange === "" ? "Default exchange" : exchange) ?? "Original address";
+  const unnamed = s[side + "_protocol"] === "http" ? "Webhook" : "Original address";
+  const name = s.type === "migration" ? "Migrated topics" : queue ?? topic ?? (exchange === "" ? "Default exchange" : exchange) ?? unnamed;
   if (host) return html`<span class="name">${name}</span><div><${Muted}>${uri.replace(/\/\/.*@/, "//").replace(/\?.*/, "")}<//></div>`;
   return queue ? html`<${Link} to=${["queues", vhost || "/", queue]}>${queue}<//>` : html`<span class="name">${name}</span>`;
 }
@@ -157,6 +198,7 @@ function DeadLetters({ shovel: s }) {
 function Undelivered({ shovel: s }) {
   return html`
     ${s.dead_lettered > 0 && html`<div><${DeadLetters} shovel=${s} /></div>`}
+    ${s.filtered > 0 && html`<div><${Muted}>${plural(s.filtered, "message")} filtered out<//></div>`}
     ${s.unroutable > 0 && html`<div><${Muted}>${plural(s.unroutable, "unroutable message")}<//></div>`}`;
 }
 
@@ -181,7 +223,7 @@ export function Shovels() {
     { cell: (s) => html`<${Actions} shovel=${s} />` },
   ];
   return html`
-    <${Page} title="Shovels" description="A shovel moves messages within the cluster, or to and from another broker.">
+    <${Page} title="Shovels" description="A shovel moves messages within the cluster, to and from another broker, or to a webhook.">
       <${List} url=${inSelectedVhost("shovels")} noun="shovels" icon="upload" columns=${columns} hint="Moves that you start on a queue's page appear here too."
         actions=${hasRole("policymaker") && html`<${Button} variant="primary" icon="plus" onClick=${createShovel}>Create shovel<//>`} />
     <//>`;

@@ -81,12 +81,12 @@ function publishTo(vhost, topic, last) {
     action: "Publish",
     fields: [
       { name: "payload", label: "Payload", type: "textarea", value: last?.payload_encoding === "string" ? last.payload : "" },
+      { name: "qos", label: "QoS", options: { 0: "0", 1: "1", 2: "2" }, value: "1" },
       { name: "retain", label: "Retain", type: "checkbox", value: false },
     ],
-    async submit({ payload, retain }) {
-      const properties = { delivery_mode: 2, headers: retain ? { "x-mqtt-retain": true } : undefined };
-      const body = { routing_key: topic, payload, payload_encoding: "string", properties };
-      const { routed } = await request("POST", path`exchanges/${vhost}/amq.topic/publish`, { body });
+    async submit({ payload, qos, retain }) {
+      const url = withQuery(path`publish/${vhost}`, { mqtt_topic: topic, qos, retain });
+      const { routed } = await request("POST", url, { body: payload, headers: { "Content-Type": "" } });
       return routed ? "Published the message." : "No subscription or binding matches the topic, so nobody got the message.";
     },
   });

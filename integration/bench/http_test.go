@@ -1,0 +1,149 @@
+package bench
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/trivium-mq/trivium/integration/harness"
+)
+
+const (
+	httpClients = 64
+	httpPayload = 100 // bytes
+)
+
+// postAll makes n requests from some goroutines, and returns their rate. user may be empty.
+func postAll(b *testing.B, url, user string, clients, n int) float64 {
+	transport := &http.Transport{MaxIdleConnsPerHost: clients}
+	defer transport.CloseIdleConnections()
+	post := func() error {
+		req, err := http.NewRequest(http.MethodPost, url, bytes.NewReader(make([]byte, httpPayload)))
+		if err != nil {
+			return err
+		}
+		if user != "" {
+			req.SetBasicAuth(user, "secret")
+		}
+
+		resp, err := transport.RoundTrip(req)
+		if err != nil {
+			return err
+		}
+		defer resp.Body.Close()
+		if body, err := io.ReadAll(resp.Body); err != nil || resp.StatusCode != http.StatusOK {
+			return fmt.Errorf("got status %d, %q and %v, want 200", resp.StatusCode, body, err)
+		}
+		return nil
+	}
+
+	var started atomic.Int64
+	var running sync.WaitGroup
+	begin := time.Now()
+	for range clients {
+		running.Go(func() {
+			for started.Add(1) <= int64(n) && !b.Failed() {
+				if err := post(); err != nil {
+					b.Error(err)
+				}
+			}
+		})
+	}
+	running.Wait()
+	return float64(n) / time.Since(begin).Seconds()
+}
+
+// httpRuns holds the figures of alternating runs by unit.
+type httpRuns map[string][]float64
+
+func (runs httpRuns) add(unit string, value float64) { runs[unit] = append(runs[unit], value) }
+
+// report reports the medians.
+func (runs httpRuns) report(b *testing.B) {
+	for unit, values := range runs {
+		slices.Sort(values)
+		b.ReportMetric(values[len(values)/2], unit)
+		b.Logf("%s: %.5g", unit, values)
+	}
+	b.ReportMetric(0, "ns/op")
+}
+
+// BenchmarkHTTPWebhook alternates between a bare client and a signed webhook that drains a backlog with
+// 1,000 keys. Both make 64 requests at once to an endpoint that takes 20 ms. Run it with -benchtime 5x.
+func BenchmarkHTTPWebhook(b *testing.B) {
+	const messages, keys, latency = 8000, 1000, 20 * time.Millisecond
+	var answered atomic.Int64
+	finished := make(chan struct{}, 1)
+	endpoint := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		_, _ = io.Copy(io.Discard, r.Body)
+		<-time.After(latency)
+		if answered.Add(1)%messages == 0 {
+			finished <- struct{}{}
+		}
+	}))
+	defer endpoint.Close()
+
+	broker := harness.Start(b)
+	_, ch := broker.DialAMQP(b)
+	producer := broker.DialKafka(b)
+	runs := httpRuns{}
+	for b.Loop() {
+		bare := postAll(b, endpoint.URL, "", httpClients, messages)
+		harness.Receive(b, finished)
+
+		queue := harness.Name("backlog")
+		harness.Declare(b, ch, queue)
+		var records []*kgo.Record
+		for i := range messages {
+			records = append(records, &kgo.Record{Topic: queue, Key: fmt.Append(nil, i%keys), Value: make([]byte, httpPayload)})
+		}
+		harness.Must(b, producer.ProduceSync(b.Context(), records...).FirstErr())
+
+		begin := time.Now()
+		broker.API().Must(b, "PUT", "parameters/shovel/%2F/"+queue, map[string]any{"value": map[string]any{
+			"src-queue": queue, "dest-uri": endpoint.URL, "dest-concurrency": httpClients, "dest-secret": "whsec_dGhlIGtleSBvZiB0aGUgYmVuY2htYXJr",
+		}})
+		harness.Receive(b, finished)
+		rate := messages / time.Since(begin).Seconds()
+
+		runs.add("bare-msg/s", bare)
+		runs.add("webhook-msg/s", rate)
+		runs.add("ratio", rate/bare)
+	}
+	runs.report(b)
+}
+
+// BenchmarkHTTPPublish alternates between one publisher and 64, which send a password with each request
+// and wait for its confirm. Run it with -benchtime 5x.
+func BenchmarkHTTPPublish(b *testing.B) {
+	const syncs, alone, together = "trivium_wal_syncs_total", 500, 10_000
+	broker := harness.Start(b)
+	_, ch := broker.DialAMQP(b)
+	harness.Declare(b, ch, "orders")
+	broker.API().Must(b, "PUT", "users/app", `{"password":"secret","tags":""}`)
+	broker.API().Must(b, "PUT", "permissions/%2F/app", `{"configure":"","write":".*","read":""}`)
+	url := "http://" + broker.HTTP + "/api/publish/%2F?queue=orders"
+
+	runs := httpRuns{}
+	for b.Loop() {
+		one := postAll(b, url, "app", 1, alone)
+		before, cpu := broker.Metric(b, syncs), broker.CPU()
+		many := postAll(b, url, "app", httpClients, together)
+
+		runs.add("one-msg/s", one)
+		runs.add("64-msg/s", many)
+		runs.add("ratio", many/one)
+		runs.add("cpu-µs/msg", float64((broker.CPU()-cpu).Microseconds())/together)
+		runs.add("msg/sync", together/(broker.Metric(b, syncs)-before))
+	}
+	runs.report(b)
+}

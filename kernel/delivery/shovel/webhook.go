@@ -1,0 +1,189 @@
+package shovel
+
+import (
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+)
+
+// Webhook holds the settings of a target that gets each message in an HTTP request, as the Standard
+// Webhooks specification describes. Secret, the values of Headers, and all of the target's URI but its
+// scheme and host are treated as passwords.
+type Webhook struct {
+	// Secret signs the requests, unless it is empty; see Key.
+	Secret string `json:"secret,omitempty"`
+	// Headers are added to each request. They replace a message's content type and trace context.
+	Headers map[string]string `json:"headers,omitempty"`
+	// Concurrency is the most requests at once; 0 means one.
+	Concurrency int `json:"concurrency,omitempty"`
+	// MaxAttempts is the number of failures of a message after which it is a dead letter; 0 is no limit.
+	MaxAttempts int `json:"max_attempts,omitempty"`
+	// Timeout limits each request; 0 selects a default.
+	Timeout time.Duration `json:"timeout,omitempty"`
+
+	// These name PEM files on every node. Without CAFile, the system's authorities verify the server.
+	CAFile   string `json:"ca_file,omitempty"`
+	CertFile string `json:"cert_file,omitempty"`
+	KeyFile  string `json:"key_file,omitempty"`
+}
+
+// MinWebhookPause is the shortest pause after a failed request.
+const MinWebhookPause = 100 * time.Millisecond
+
+const (
+	maxConcurrency = 256
+	minKeyBytes    = 16
+)
+
+var (
+	// The syntax of a header is that of RFC 9110, section 5.
+	headerName  = regexp.MustCompile("^[0-9A-Za-z!#$%&'*+.^_`|~-]+$")
+	headerValue = regexp.MustCompile(`^[^\x00-\x08\x0a-\x1f\x7f]*$`)
+	// ownHeader matches the headers that frame a request, and those that identify its message.
+	ownHeader = regexp.MustCompile(`(?i)^(host|content-length|transfer-encoding|trailer|te|connection|upgrade|expect|webhook-(id|timestamp|signature)|trivium-.*)$`)
+)
+
+// Key returns the key of the signature, which is empty without a secret. The error does not quote the secret.
+func (w *Webhook) Key() ([]byte, error) {
+	key, err := base64.StdEncoding.DecodeString(strings.TrimPrefix(w.Secret, "whsec_"))
+	if w.Secret != "" && (err != nil || len(key) < minKeyBytes) {
+		return nil, fmt.Errorf("the secret must be whsec_ and the base64 of at least %d random bytes", minKeyBytes)
+	}
+	return key, nil
+}
+
+// Redact returns a copy of w with Redacted in place of its secrets, or nil if w is nil.
+func (w *Webhook) Redact() *Webhook {
+	if w == nil {
+		return nil
+	}
+
+	shown := *w
+	if w.Secret != "" {
+		shown.Secret = Redacted
+	}
+	shown.Headers = maps.Clone(w.Headers)
+	for name := range shown.Headers {
+		shown.Headers[name] = Redacted
+	}
+	return &shown
+}
+
+// lacksSecret reports whether w, which may be nil, has Redacted in place of a secret.
+func (w *Webhook) lacksSecret() bool {
+	return w != nil && (w.Secret == Redacted || slices.Contains(slices.Collect(maps.Values(w.Headers)), Redacted))
+}
+
+// restoreWebhookSecrets replaces each redacted secret by that of the definition which s replaces, unless
+// that would send it to another server.
+func (s *Spec) restoreWebhookSecrets(old *Spec) {
+	if s.Webhook == nil || old.Webhook == nil || s.Target.origin() != old.Target.origin() {
+		return
+	}
+
+	w := *s.Webhook
+	if w.Secret == Redacted && old.Webhook.Secret != "" {
+		w.Secret = old.Webhook.Secret
+	}
+	w.Headers = maps.Clone(w.Headers)
+	for name, value := range old.Webhook.Headers {
+		if w.Headers[name] == Redacted {
+			w.Headers[name] = value
+		}
+	}
+	s.Webhook = &w
+}
+
+// origin returns the scheme and host of a remote endpoint.
+func (e *Endpoint) origin() string {
+	u, err := ParseURI(e.URIs[0])
+	if err != nil {
+		return ""
+	}
+	return originOf(u)
+}
+
+// checkWebhook validates the settings of a webhook. Its errors quote none of them.
+func (s *Spec) checkWebhook() error {
+	w := s.Webhook
+	switch {
+	case w == nil && s.Target.Protocol != HTTP:
+		return nil
+	case w == nil || s.Target.Protocol != HTTP || len(s.Target.URIs) != 1:
+		return errors.New("a webhook needs one http or https URI with a host")
+	case w.Concurrency < 0 || w.Concurrency > maxConcurrency:
+		return fmt.Errorf("the concurrency of a webhook must be between 1 and %d", maxConcurrency)
+	case w.MaxAttempts < 0 || w.Timeout < 0:
+		return errors.New("the attempts and the timeout of a webhook must not be negative")
+	}
+
+	for name, value := range w.Headers {
+		if !headerName.MatchString(name) || !headerValue.MatchString(value) {
+			return errors.New("a header of the webhook has an invalid name or value")
+		}
+		if ownHeader.MatchString(name) {
+			return fmt.Errorf("the shovel sets the header %.64s itself", name)
+		}
+	}
+
+	if w.Secret == Redacted {
+		return nil
+	}
+	_, err := w.Key()
+	return err
+}
+
+// Call describes a message to a webhook.
+type Call struct {
+	// ID identifies the message. It has only letters, digits and an underscore.
+	ID string
+	// Topic is the MQTT topic, routing key or Kafka topic, and Key the record key if the publisher
+	// chose one. Either may have any bytes.
+	Topic, Key string
+	// Sequence is equal in the messages that must arrive in order, and empty if there is no such order.
+	Sequence string
+	// Failures is for the target, which counts them for Webhook.MaxAttempts.
+	Failures int
+}
+
+// newCall describes a message as it was received.
+func (t *shovelTask) newCall(m *Message, from address) *Call {
+	call := &Call{ID: t.messageID(m), Topic: from.name}
+	isMQTT := t.spec.Source.Protocol == MQTT
+	if _, isAMQP := reserved(m.View, kernel.HeaderExchange); isAMQP && !isMQTT {
+		call.Topic = from.key
+	}
+	if from.ownKey {
+		call.Key = string(m.View.Key)
+	}
+
+	// The routing key of the default exchange is the name of the queue, which all its messages share.
+	call.Sequence = call.Key
+	if call.Key == "" && (isMQTT || from.exchange != kernel.ExchangeDefault) {
+		call.Sequence = from.name
+	}
+	return call
+}
+
+// messageID returns Call.ID. In this cluster it follows from the place of the record, so every leader
+// derives the same one. The content is part of it, because a restored cluster uses offsets again, and a
+// retained message has none. Other brokers do not identify their messages.
+func (t *shovelTask) messageID(m *Message) string {
+	if t.spec.Source.Remote() {
+		return "msg_" + rand.Text()
+	}
+
+	place := fmt.Appendf(nil, "%q %q %s %q %d %d %d %x %x", t.spec.Tenant, t.spec.Name, t.sourceTopic, m.Topic, m.Partition, m.Offset,
+		m.View.Timestamp, sha256.Sum256(m.View.Key), sha256.Sum256(m.View.Value))
+	sum := sha256.Sum256(place)
+	return fmt.Sprintf("msg_%x", sum[:16])
+}

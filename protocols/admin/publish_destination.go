@@ -1,0 +1,199 @@
+package admin
+
+import (
+	"cmp"
+	"net/url"
+	"slices"
+	"strconv"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
+	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/delivery/publish"
+	"github.com/trivium-mq/trivium/kernel/delivery/quota"
+	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
+)
+
+// destination is where publishRaw sends a message, as a client of the destination's own protocol would.
+type destination interface {
+	// address identifies the destination among those of a tenant.
+	address() []string
+	// admit checks the permission before the body is read, and returns the limit on its size.
+	admit(conn *broker.Conn, limits BodyLimits) (int64, error)
+	forQuota() quota.Destination
+	// publish publishes m, and calls wait if the publisher reports an outcome.
+	publish(p *publish.Publisher, m *rawMessage, wait func() kernel.Result) (routed bool, err error)
+}
+
+// destinationOptions lists the parameters that name a destination, and the others that each allows.
+var destinationOptions = map[string][]string{
+	"mqtt_topic": {"qos", "retain"}, "queue": {"key"}, "exchange": {"routing_key", "key"}, "kafka_topic": {"key"},
+}
+
+var errNoDestination = badRequest("the query needs one of mqtt_topic (with qos and retain), queue (with key), " +
+	"exchange (with routing_key and key) or kafka_topic (with key), and no other or repeated parameter")
+
+// parseDestination reads the query of publishRaw. A misspelled option is an error, because the message
+// would otherwise arrive without it.
+func parseDestination(rawQuery string) (destination, error) {
+	query, err := url.ParseQuery(rawQuery)
+	if err != nil {
+		return nil, badRequest("the query is not properly percent-encoded")
+	}
+
+	kind := ""
+	for name := range destinationOptions {
+		if query.Has(name) {
+			kind = name
+		}
+	}
+	for name, values := range query {
+		if len(values) > 1 || (name != kind && !slices.Contains(destinationOptions[kind], name)) {
+			return nil, errNoDestination
+		}
+	}
+
+	switch name, key := query.Get(kind), query.Get("key"); kind {
+	case "mqtt_topic":
+		return parseMQTTTopic(name, query)
+	case "queue":
+		return &toExchange{routingKey: name, key: key, isQueue: true}, kernel.CheckName(topology.KindQueue, name)
+	case "exchange":
+		return &toExchange{exchange: definitions.ExchangeName(name), routingKey: query.Get("routing_key"), key: key}, nil
+	case "kafka_topic":
+		return &toKafkaTopic{name: name, key: key}, kernel.CheckName(topology.KindTopic, name)
+	}
+	return nil, errNoDestination
+}
+
+// toMQTTTopic is an MQTT topic.
+type toMQTTTopic struct {
+	name, qos string
+	retain    bool
+}
+
+func parseMQTTTopic(name string, query url.Values) (destination, error) {
+	qos := cmp.Or(query.Get("qos"), "1")
+	retain, err := strconv.ParseBool(cmp.Or(query.Get("retain"), "false"))
+	switch {
+	case err != nil || !slices.Contains([]string{"0", "1", "2"}, qos):
+		return nil, badRequest("qos must be 0, 1 or 2, and retain must be true or false")
+	case kernel.HasWildcard(name) || kernel.CheckFilter(name) != nil:
+		return nil, badRequest("mqtt_topic must be UTF-8 text without wildcards")
+	case kernel.IsShare(name) || kernel.IsSystem(name):
+		return nil, kernel.Errorf(kernel.CodeInvalidName, topology.KindTopic, name, "the name is reserved")
+	}
+	return &toMQTTTopic{name, qos, retain}, nil
+}
+
+func (to *toMQTTTopic) address() []string { return []string{"mqtt", to.name} }
+
+func (to *toMQTTTopic) forQuota() quota.Destination { return quota.ToMQTT(to.name) }
+
+func (to *toMQTTTopic) admit(conn *broker.Conn, limits BodyLimits) (int64, error) {
+	return limits.MQTT, conn.AllowMQTTPublish(to.name)
+}
+
+func (to *toMQTTTopic) publish(p *publish.Publisher, m *rawMessage, wait func() kernel.Result) (bool, error) {
+	headers := []kernel.Header{{Key: kernel.HeaderQoS, Value: []byte(to.qos)}}
+	if to.retain {
+		headers = append(headers, kernel.Header{Key: kernel.HeaderRetain, Value: []byte("1")})
+	}
+
+	r := &kernel.Record{Key: []byte(to.name), Value: m.payload, Timestamp: kernel.Millis(), Headers: append(headers, m.headers...)}
+	matched, err := p.Send(to.name, r, publish.Options{Retain: to.retain, ID: m.id}, 0)
+	if err != nil {
+		return false, err
+	}
+	res := wait()
+	return to.retain || (matched > 0 && !res.Unmatched), res.Err
+}
+
+// toExchange is an exchange, or a queue behind the default exchange.
+type toExchange struct {
+	exchange, routingKey string
+	key                  string // of the record; may be empty
+	isQueue              bool
+}
+
+func (to *toExchange) address() []string { return []string{"amqp", to.exchange, to.routingKey} }
+
+func (to *toExchange) request() topology.ExchangePublish {
+	return topology.ExchangePublish{Exchange: to.exchange, Key: to.routingKey}
+}
+
+func (to *toExchange) forQuota() quota.Destination { return quota.ToExchange(to.request()) }
+
+func (to *toExchange) admit(conn *broker.Conn, limits BodyLimits) (int64, error) {
+	return limits.AMQP, conn.AllowPublish(conn.Tenant().Table(), new(to.request()))
+}
+
+func (to *toExchange) publish(p *publish.Publisher, m *rawMessage, wait func() kernel.Result) (bool, error) {
+	const persistent = 2
+	properties, headers := fields{"delivery_mode": int64(persistent)}, fields{}
+	for _, h := range m.headers {
+		if h.Key == kernel.HeaderContentType {
+			properties["content_type"] = string(h.Value)
+		} else {
+			headers[h.Key] = string(h.Value)
+		}
+	}
+	if to.key != "" {
+		headers[kernel.HeaderKey] = to.key
+	}
+	if len(headers) > 0 {
+		properties["headers"] = headers
+	}
+
+	r, opt, err := amqpmessage.FromJSON(to.exchange, to.routingKey, properties, m.payload, "")
+	if err != nil {
+		return false, err
+	}
+	opt.Mandatory, opt.ID = true, m.id
+
+	switch matched, err := p.ToExchange(to.exchange, to.routingKey, r, opt, 0); {
+	case err == nil && matched == 0 && to.isQueue:
+		return false, kernel.Errorf(kernel.CodeNotFound, topology.KindQueue, to.routingKey, "it does not exist")
+	case err != nil || matched == 0:
+		return false, err
+	}
+	res := wait()
+	return !res.Unmatched, res.Err
+}
+
+// toKafkaTopic is a Kafka topic, or the log of a queue.
+type toKafkaTopic struct {
+	name, key string
+	topic     *kernel.Topic // set by admit
+}
+
+func (to *toKafkaTopic) address() []string { return []string{"kafka", to.name} }
+
+func (to *toKafkaTopic) forQuota() quota.Destination { return quota.ToTopic(to.name) }
+
+func (to *toKafkaTopic) admit(conn *broker.Conn, limits BodyLimits) (int64, error) {
+	if err := conn.Allow(kernel.Write, topology.KindTopic, to.name); err != nil {
+		return 0, err
+	}
+
+	var ok bool
+	if to.topic, ok = conn.Topic(to.name); !ok {
+		return 0, topology.NoTopic(to.name)
+	}
+	if config := to.topic.Config; config.Has(kernel.MaxMessageBytes) {
+		return max(config.Int(kernel.MaxMessageBytes), 1), nil
+	}
+	return limits.Kafka, nil
+}
+
+func (to *toKafkaTopic) publish(p *publish.Publisher, m *rawMessage, wait func() kernel.Result) (bool, error) {
+	r := &kernel.Record{Value: m.payload, Timestamp: kernel.Millis(), Headers: m.headers}
+	if to.key != "" {
+		r.Key = []byte(to.key)
+	}
+	if err := p.Produce(to.topic, r, m.id, 0); err != nil {
+		return false, err
+	}
+	return true, wait().Err
+}

@@ -1,0 +1,225 @@
+package remote
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/hmac"
+	"crypto/sha256"
+	"crypto/tls"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io"
+	"mime"
+	"net"
+	"net/http"
+	"net/url"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
+)
+
+const (
+	// defaultRequestTimeout is within the range that the Standard Webhooks specification recommends.
+	defaultRequestTimeout = 15 * time.Second
+	// maxResponse limits the header and the body of a response, each. The body is read only so that
+	// the connection can be used again, and for at most drainTimeout.
+	maxResponse  = 64 << 10
+	drainTimeout = time.Second
+	// idleTimeout is how long an unused connection stays open.
+	idleTimeout = 30 * time.Second
+	// maxAddress limits the encoded topic and key together. A server may close the connection of a request
+	// with a large header instead of answering, and one message would then block the shovel.
+	maxAddress = 16 << 10
+	// maxRetryAfter limits the pause that an endpoint can ask for.
+	maxRetryAfter = time.Hour
+)
+
+// endpoint makes the requests of a webhook. It is safe for concurrent use.
+//
+// Its errors quote neither the URL nor anything that the server has sent, which may repeat the URL or a
+// header. They reach users who may not know these.
+type endpoint struct {
+	url     string
+	headers http.Header // the fixed ones
+	key     []byte      // empty if requests are not signed
+	timeout time.Duration
+	// transport is used without an http.Client, which would follow redirects and put the URL into errors.
+	transport *http.Transport
+}
+
+func newEndpoint(hook *shovel.Webhook, u *url.URL) (*endpoint, error) {
+	key, err := hook.Key()
+	if err != nil {
+		return nil, err
+	}
+
+	// The query of u belongs to the endpoint.
+	files := url.Values{"cacertfile": {hook.CAFile}, "certfile": {hook.CertFile}, "keyfile": {hook.KeyFile}}
+	config, err := tlsConfig(&url.URL{Scheme: u.Scheme, Host: u.Host, RawQuery: files.Encode()})
+	if err != nil {
+		return nil, err
+	}
+
+	e := &endpoint{url: u.String(), headers: http.Header{"User-Agent": {"Trivium"}}, key: key, timeout: cmp.Or(hook.Timeout, defaultRequestTimeout)}
+	if u.User != nil {
+		password, _ := u.User.Password()
+		(&http.Request{Header: e.headers}).SetBasicAuth(u.User.Username(), password)
+	}
+	for name, value := range hook.Headers {
+		e.headers.Set(name, value)
+	}
+
+	// A connection attempt outlives its request, so it has timeouts of its own.
+	connections := max(hook.Concurrency, 1)
+	e.transport = &http.Transport{
+		DialContext: (&net.Dialer{Timeout: e.timeout}).DialContext, TLSClientConfig: config, TLSHandshakeTimeout: e.timeout,
+		MaxConnsPerHost: connections, MaxIdleConnsPerHost: connections, IdleConnTimeout: idleTimeout,
+		MaxResponseHeaderBytes: maxResponse, DisableCompression: true,
+	}
+	return e, nil
+}
+
+// verdict says what an answer means for its message.
+type verdict uint8
+
+const (
+	delivered   verdict = iota
+	refused             // the message is at fault, and is a dead letter
+	failed              // either may be at fault; it counts towards the limit on attempts
+	unavailable         // the endpoint or its settings are at fault
+)
+
+func verdictOf(status int) verdict {
+	switch status {
+	case http.StatusBadRequest, http.StatusRequestEntityTooLarge, http.StatusUnsupportedMediaType, http.StatusUnprocessableEntity,
+		http.StatusRequestHeaderFieldsTooLarge:
+		return refused
+	case http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound, http.StatusRequestTimeout, http.StatusTooManyRequests,
+		http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
+		return unavailable
+	}
+	if status >= http.StatusOK && status < http.StatusMultipleChoices {
+		return delivered
+	}
+	return failed
+}
+
+// answer is the outcome of one request.
+type answer struct {
+	verdict    verdict
+	reason     error         // nil if the message was delivered
+	retryAfter time.Duration // may be negative
+}
+
+// post sends a message once.
+func (e *endpoint) post(ctx context.Context, m *shovel.Message) answer {
+	ctx, cancel := context.WithTimeout(ctx, e.timeout)
+	defer cancel()
+
+	req, err := e.request(ctx, m)
+	if err != nil {
+		return answer{verdict: refused, reason: fmt.Errorf("the request cannot be built: %w", err)}
+	}
+	resp, err := e.transport.RoundTrip(req)
+	if err != nil {
+		return answer{verdict: unavailable, reason: e.explain(err)}
+	}
+	defer resp.Body.Close()
+
+	defer time.AfterFunc(drainTimeout, cancel).Stop()
+	_, _ = io.CopyN(io.Discard, resp.Body, maxResponse) // the status has decided
+
+	a := answer{verdict: verdictOf(resp.StatusCode)}
+	if a.verdict != delivered {
+		a.reason = errors.New(strings.TrimSpace(fmt.Sprintf("the endpoint answered %d %s", resp.StatusCode, http.StatusText(resp.StatusCode))))
+		a.retryAfter = parseRetryAfter(resp.Header.Get("Retry-After"))
+	}
+	return a
+}
+
+// explain describes why a request had no answer.
+func (e *endpoint) explain(err error) error {
+	if failure, ok := errors.AsType[net.Error](err); ok && failure.Timeout() {
+		return fmt.Errorf("the endpoint did not answer within %v", e.timeout)
+	}
+	if failure, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
+		return fmt.Errorf("the endpoint cannot be trusted: %.300v", failure)
+	}
+	if failure, ok := errors.AsType[*net.OpError](err); ok {
+		return fmt.Errorf("the endpoint did not answer: %w", failure)
+	}
+	return errors.New("the endpoint closed the connection, or did not answer in the protocol of its URI")
+}
+
+// parseRetryAfter returns the pause that a Retry-After header asks for (RFC 9110, section 10.2.3).
+func parseRetryAfter(text string) time.Duration {
+	if at, err := http.ParseTime(text); err == nil {
+		return min(time.Until(at), maxRetryAfter)
+	}
+	seconds, _ := strconv.ParseUint(text, 10, 32) // 0 for invalid text, and the largest value for a larger one
+	return min(time.Duration(seconds)*time.Second, maxRetryAfter)
+}
+
+// request builds the request of one attempt.
+func (e *endpoint) request(ctx context.Context, m *shovel.Message) (*http.Request, error) {
+	topic, key := percentEncode(m.Call.Topic), percentEncode(m.Call.Key)
+	if len(topic)+len(key) > maxAddress {
+		return nil, fmt.Errorf("its topic and key exceed %d bytes", maxAddress)
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, e.url, bytes.NewReader(m.View.Value))
+	if err != nil {
+		return nil, errors.New("the URL is invalid")
+	}
+
+	h := req.Header
+	h.Set("Trivium-Topic", topic)
+	if key != "" {
+		h.Set("Trivium-Key", key)
+	}
+	if value, _ := m.View.Header(kernel.HeaderContentType); isContentType(value) {
+		h.Set("Content-Type", string(value))
+	}
+	if value, _ := m.View.Header("traceparent"); traceParent.Match(value) && !invalidTraceParent.Match(value) {
+		h.Set("Traceparent", string(value))
+	}
+	for name, values := range e.headers {
+		h[name] = values
+	}
+
+	timestamp := strconv.FormatInt(kernel.Now().Unix(), 10)
+	h.Set("Webhook-Id", m.Call.ID)
+	h.Set("Webhook-Timestamp", timestamp)
+	if len(e.key) > 0 {
+		mac := hmac.New(sha256.New, e.key)
+		mac.Write([]byte(m.Call.ID + "." + timestamp + "."))
+		mac.Write(m.View.Value)
+		h.Set("Webhook-Signature", "v1,"+base64.StdEncoding.EncodeToString(mac.Sum(nil)))
+	}
+	return req, nil
+}
+
+var (
+	// These follow W3C Trace Context, section 3.2.2.
+	traceParent        = regexp.MustCompile(`^[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}$`)
+	invalidTraceParent = regexp.MustCompile(`^ff|-0{32}-|-0{16}-`)
+
+	printable    = regexp.MustCompile(`^[ -~]+$`)
+	afterEscaped = strings.NewReplacer("+", "%20", "%2F", "/")
+)
+
+func isContentType(value []byte) bool {
+	if len(value) > kernel.MaxName || !printable.Match(value) {
+		return false
+	}
+	mediaType, _, err := mime.ParseMediaType(string(value))
+	return err == nil && strings.Contains(mediaType, "/")
+}
+
+// percentEncode escapes every byte but the slash and the unreserved characters of RFC 3986.
+func percentEncode(s string) string { return afterEscaped.Replace(url.QueryEscape(s)) }
