@@ -23,7 +23,14 @@ func TestHelpGroupsCommandsAndFlags(t *testing.T) {
 	if out := command(t, 0, "help", "Run a node:", "Control access:"); strings.Contains(out, "Additional Commands") {
 		t.Errorf("got a command without a group:\n%s", out)
 	}
-	command(t, 0, "serve --help", "Common flags:", "--dev", "Flags of the section mqtt:")
+	command(t, 0, "serve --help-all", "Common flags:", "Flags of the section mqtt:", "Advanced flags", "--mqtt-max-takeovers")
+
+	for _, line := range []string{"serve --help", "config check --help", "config show --help"} {
+		out := command(t, 0, line, "Common flags:", "--dev", "--join", "--help-all")
+		if lines := strings.Count(out, "\n"); lines > 40 {
+			t.Errorf("trivium %s: got %d lines, want at most 40", line, lines)
+		}
+	}
 }
 
 func TestProfileServesAllCommandsAndOnlyItsOwnAddress(t *testing.T) {

@@ -37,7 +37,7 @@ func configCheckCommand() *cobra.Command {
 		},
 	}
 
-	flags.Register(cmd.Flags())
+	addSettingFlags(cmd, &flags)
 	cmd.Flags().BoolVar(&allowWarnings, "allow-warnings", false, "succeed if the node would start despite the problems")
 	return cmd
 }
@@ -81,7 +81,7 @@ func configShowCommand() *cobra.Command {
 		},
 	}
 
-	flags.Register(cmd.Flags())
+	addSettingFlags(cmd, &flags)
 	cmd.Flags().StringVarP(&output, "output", "o", output, "output `format`: yaml or json")
 	return cmd
 }

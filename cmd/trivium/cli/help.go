@@ -2,7 +2,9 @@ package cli
 
 import (
 	"fmt"
+	"io"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -41,21 +43,58 @@ func groupCommands(root *cobra.Command) {
 	root.SetCompletionCommandGroupID(last)
 }
 
-// commonFlags are the flags of serve that its help shows first.
-var commonFlags = []string{"dev", "config", "data", "amqp", "mqtt", "kafka", "http", "admin-user", "admin-password", "admin-password-file", "help"}
+// commonFlags are the flags of settings that the help shows. The others need --help-all.
+var commonFlags = []string{
+	"data", "amqp", "mqtt", "kafka", "http", "admin-user", "admin-password-file", "tls-cert", "tls-key", "node-id", "cluster", "join", "log-level",
+}
 
-// printFlagsBySection is a usage function that lists the common flags, and then the others by the
-// sections of the configuration file.
-func printFlagsBySection(cmd *cobra.Command) error {
-	const common = "Common flags"
-	titles := []string{common}
-	sets := map[string]*pflag.FlagSet{common: {}}
+// helpAllFlag asks for the help with the flags of all settings.
+const helpAllFlag = "help-all"
+
+// helpWidth is the number of columns at which descriptions of flags are wrapped.
+const helpWidth = 120
+
+// addSettingFlags gives a command, which must have its RunE, a flag for each setting. Its help shows the common ones.
+func addSettingFlags(cmd *cobra.Command, flags *config.Flags) {
+	flags.Register(cmd.Flags())
+	all := cmd.Flags().Bool(helpAllFlag, false, "show the flags of all settings")
+	cmd.SetUsageFunc(func(cmd *cobra.Command) error { return printFlags(cmd, *all) })
+
+	run := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if *all {
+			return cmd.Help()
+		}
+		return run(cmd, args)
+	}
+}
+
+// The titles in the help that are not those of a section.
+const (
+	commonTitle   = "Common flags"
+	advancedTitle = "Advanced flags, which a minor release may change"
+)
+
+// titleOf returns the title under which the help lists a flag.
+func titleOf(f *pflag.Flag) string {
+	section := f.Annotations[config.SectionAnnotation]
+	_, advanced := f.Annotations[config.AdvancedAnnotation]
+	switch {
+	case len(section) == 0 || slices.Contains(commonFlags, f.Name):
+		return commonTitle
+	case advanced:
+		return advancedTitle
+	}
+	return "Flags of the section " + section[0]
+}
+
+// printFlags prints the usage with the common flags. With all, the others follow by the sections of the configuration file.
+func printFlags(cmd *cobra.Command, all bool) error {
+	titles := []string{commonTitle}
+	sets := map[string]*pflag.FlagSet{commonTitle: {}, advancedTitle: {}}
 	cmd.Flags().SortFlags = false
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
-		title := common
-		if section := f.Annotations[config.SectionAnnotation]; len(section) > 0 && !slices.Contains(commonFlags, f.Name) {
-			title = "Flags of the section " + section[0]
-		}
+		title := titleOf(f)
 		if sets[title] == nil {
 			titles = append(titles, title)
 			sets[title] = &pflag.FlagSet{}
@@ -63,10 +102,20 @@ func printFlagsBySection(cmd *cobra.Command) error {
 		sets[title].AddFlag(f)
 	})
 
-	w := cmd.OutOrStderr()
-	_, err := fmt.Fprintf(w, "Usage:\n  %s\n", cmd.UseLine())
-	for _, title := range titles {
-		fmt.Fprintf(w, "\n%s:\n%s", title, sets[title].FlagUsages())
+	titles = append(titles, advancedTitle)
+	if !all {
+		titles = titles[:1]
 	}
+
+	var text strings.Builder
+	fmt.Fprintf(&text, "Usage:\n  %s\n", cmd.UseLine())
+	for _, title := range titles {
+		fmt.Fprintf(&text, "\n%s:\n%s", title, sets[title].FlagUsagesWrapped(helpWidth))
+	}
+	if !all {
+		fmt.Fprintf(&text, "\nEach setting has a flag, a variable and a key in the configuration file. --%s lists them all.\n", helpAllFlag)
+	}
+
+	_, err := io.WriteString(cmd.OutOrStderr(), text.String())
 	return err
 }

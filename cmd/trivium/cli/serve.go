@@ -16,7 +16,8 @@ func serveCommand() *cobra.Command {
 		Use:   "serve",
 		Short: "Run a broker node",
 		Long: "Run a broker node. By default it listens on loopback addresses, stores data in ./data and\n" +
-			"accepts the login guest/guest. The address `off` disables a listener. For development and tests, use --dev.",
+			"accepts the login guest/guest. The address `off` disables a listener.\n" +
+			"For development and tests, use --dev.",
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			loaded, err := config.Load(&flags, os.Environ())
@@ -28,7 +29,6 @@ func serveCommand() *cobra.Command {
 			return server.Run(loaded)
 		},
 	}
-	flags.Register(cmd.Flags())
-	cmd.SetUsageFunc(printFlagsBySection)
+	addSettingFlags(cmd, &flags)
 	return cmd
 }

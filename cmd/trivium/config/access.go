@@ -23,7 +23,7 @@ type Access struct {
 	Anonymous     bool   `key:"anonymous" default:"true" about:"accept clients without credentials: local clients as guest, or any client as access.anonymous_user if that is set"`
 	AnonymousUser string `key:"anonymous_user" about:"treat clients without credentials, from any address, as this ''user''"`
 
-	MaxDelay time.Duration `key:"max_delay" default:"5s" min:"100ms" max:"1m" about:"maximum delay imposed on a login after failed logins of its user from its address"`
+	MaxDelay time.Duration `key:"max_delay" advanced:"true" default:"5s" min:"100ms" max:"1m" about:"maximum delay imposed on a login after failed logins of its user from its address"`
 }
 
 // Definitions configures the import of definitions at startup.
@@ -37,7 +37,7 @@ type Topics struct {
 	AutoCreate bool   `key:"auto_create" default:"true" about:"create a topic when a Kafka client first uses its name"`
 	Partitions int    `key:"partitions" default:"1" min:"1" max:"1000" about:"number of partitions of automatically created topics"`
 	Placement  string `key:"placement" default:"single" choice:"single|spread" about:"placement of the topics that are created with several partitions and do not set it"`
-	MaxRoutes  int    `key:"max_routes" default:"1000" min:"1" about:"maximum topic routes per tenant"`
+	MaxRoutes  int    `key:"max_routes" advanced:"true" default:"1000" min:"1" about:"maximum topic routes per tenant"`
 }
 
 // Queues configures automatic queue creation.

@@ -11,9 +11,9 @@ type AMQP struct {
 	MaxConnections int           `key:"max_connections" default:"0" min:"0" max:"10000000" about:"maximum open AMQP connections; 0 = only connections.max applies"`
 	Product        string        `key:"product" default:"Trivium" about:"product name in the server properties; set it to RabbitMQ for clients that require that name"`
 	Heartbeat      time.Duration `key:"heartbeat" default:"60s" min:"1s" max:"18h" about:"heartbeat timeout proposed to AMQP clients, in whole seconds"`
-	FrameMax       Bytes         `key:"frame_max" default:"128KiB" min:"8KiB" max:"16MiB" about:"maximum AMQP frame size"`
-	ChannelMax     int           `key:"channel_max" default:"2047" min:"1" max:"65535" about:"maximum channels per AMQP connection"`
-	BlockedBuffer  Bytes         `key:"blocked_buffer" default:"4MiB" min:"64KiB" about:"size of publishes buffered per AMQP connection while an alarm blocks publishing"`
+	FrameMax       Bytes         `key:"frame_max" advanced:"true" default:"128KiB" min:"8KiB" max:"16MiB" about:"maximum AMQP frame size"`
+	ChannelMax     int           `key:"channel_max" advanced:"true" default:"2047" min:"1" max:"65535" about:"maximum channels per AMQP connection"`
+	BlockedBuffer  Bytes         `key:"blocked_buffer" advanced:"true" default:"4MiB" min:"64KiB" about:"size of publishes buffered per AMQP connection while an alarm blocks publishing"`
 }
 
 func (a *AMQP) check(p *problems) {

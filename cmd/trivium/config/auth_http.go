@@ -28,7 +28,7 @@ type AuthHTTP struct {
 
 	Timeout      time.Duration `key:"timeout" default:"5s" min:"100ms" max:"1m" about:"timeout of a request to the HTTP backend, after which the login or operation is refused"`
 	CacheTTL     time.Duration `key:"cache_ttl" default:"1m" min:"1s" max:"24h" about:"how long an answer of the HTTP backend is used"`
-	CacheEntries int           `key:"cache_entries" default:"100000" min:"100" max:"100000000" about:"maximum cached answers of the HTTP backend"`
+	CacheEntries int           `key:"cache_entries" advanced:"true" default:"100000" min:"100" max:"100000000" about:"maximum cached answers of the HTTP backend"`
 }
 
 // Load reads the CA file and returns the backend's configuration.

@@ -20,11 +20,11 @@ type Cluster struct {
 	CA        string        `key:"ca" about:"PEM ''file'' with the CA certificate that signed all node certificates; required unless the cluster uses only loopback addresses"`
 	Cert      string        `key:"cert" about:"PEM ''file'' with this node's cluster certificate, issued for the name trivium-node-ID"`
 	Key       string        `key:"key" about:"PEM ''file'' with the private key of cluster.cert"`
-	Rejoin    string        `key:"rejoin" default:"auto" choice:"auto|off" about:"action when a cluster member finds its log or checkpoints corrupt: auto moves them aside and rejoins as a new node, off refuses to start"`
-	Instance  string        `key:"instance" about:"''ID'' of the pod or machine that runs the node; a removed node that starts with a new one moves its data aside and joins again; empty keeps it out"`
+	Rejoin    string        `key:"rejoin" advanced:"true" default:"auto" choice:"auto|off" about:"action when a cluster member finds its log or checkpoints corrupt: auto moves them aside and rejoins as a new node, off refuses to start"`
+	Instance  string        `key:"instance" advanced:"true" about:"''ID'' of the pod or machine that runs the node; a removed node that starts with a new one moves its data aside and joins again; empty keeps it out"`
 	Heartbeat time.Duration `key:"heartbeat" default:"500ms" min:"100ms" max:"30s" about:"time without contact to the leader after which the nodes elect a new one; cluster-wide"`
 
-	DataGroups        int           `key:"data_groups" default:"0" min:"0" max:"256" about:"fixed number of Raft groups that store messages; 0 lets the cluster add, split and delete them; cluster-wide"`
+	DataGroups        int           `key:"data_groups" advanced:"true" default:"0" min:"0" max:"256" about:"fixed number of Raft groups that store messages; 0 lets the cluster add, split and delete them; cluster-wide"`
 	ReplicationFactor int           `key:"replication_factor" default:"3" choice:"3|5" about:"number of nodes that store each data group; cluster-wide"`
 	ReplaceAfter      time.Duration `key:"replace_after" default:"5m" min:"1s" about:"time after which the replicas of an unreachable node are moved to other nodes, if there are any; cluster-wide"`
 	NodeTimeout       time.Duration `key:"node_timeout" default:"10s" min:"5s" max:"20s" about:"time after which a silent node loses its exclusive queues, unacknowledged deliveries and connections; cluster-wide"`

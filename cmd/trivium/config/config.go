@@ -97,6 +97,6 @@ func (p *Proxy) Forwarding() listener.Forwarding {
 // Connections limits client connections on all listeners.
 type Connections struct {
 	Max              int           `key:"max" default:"0" min:"0" max:"10000000" about:"maximum open connections on all listeners together; 0 = derived from the open file limit"`
-	PerSecond        int           `key:"per_second" default:"2000" min:"0" max:"1000000" about:"maximum connections that each listener accepts per second, also the burst size; further clients wait; 0 = no limit"`
-	HandshakeTimeout time.Duration `key:"handshake_timeout" default:"10s" min:"1s" max:"10m" about:"timeout for a client's first bytes, for the WebSocket handshake and for the login; a TLS handshake gets three times as long"`
+	PerSecond        int           `key:"per_second" advanced:"true" default:"2000" min:"0" max:"1000000" about:"maximum connections that each listener accepts per second, also the burst size; further clients wait; 0 = no limit"`
+	HandshakeTimeout time.Duration `key:"handshake_timeout" advanced:"true" default:"10s" min:"1s" max:"10m" about:"timeout for a client's first bytes, for the WebSocket handshake and for the login; a TLS handshake gets three times as long"`
 }

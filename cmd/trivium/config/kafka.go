@@ -25,8 +25,8 @@ type Kafka struct {
 
 	OffsetsRetention time.Duration `key:"offsets_retention" default:"168h" min:"1s" about:"time after which a consumer group without members or commits loses its offsets"`
 
-	MaxTransactionTimeout time.Duration `key:"max_transaction_timeout" default:"15m" min:"1s" about:"longest transaction timeout that a Kafka producer may ask for; an open transaction delays the queues that it has written to"`
-	TransactionalIDExpiry time.Duration `key:"transactional_id_expiry" default:"168h" min:"1s" about:"time after which an unused transactional ID is deleted"`
+	MaxTransactionTimeout time.Duration `key:"max_transaction_timeout" advanced:"true" default:"15m" min:"1s" about:"longest transaction timeout that a Kafka producer may ask for; an open transaction delays the queues that it has written to"`
+	TransactionalIDExpiry time.Duration `key:"transactional_id_expiry" advanced:"true" default:"168h" min:"1s" about:"time after which an unused transactional ID is deleted"`
 }
 
 func (k *Kafka) check(p *problems) {

@@ -52,6 +52,9 @@ type flagArg struct{ name, text string }
 // SectionAnnotation is the key under which the flag of a setting has the name of its section.
 const SectionAnnotation = "section"
 
+// AdvancedAnnotation is a key that the flag of an advanced setting has.
+const AdvancedAnnotation = "advanced"
+
 // Register adds --config, --dev and a flag for every setting.
 func (f *Flags) Register(to *pflag.FlagSet) {
 	to.StringVar(&f.file, "config", "", "YAML configuration `file` (default $TRIVIUM_CONFIG)")
@@ -64,6 +67,9 @@ func (f *Flags) Register(to *pflag.FlagSet) {
 		v := to.VarPF(&flagValue{to: f, setting: s}, s.Flag, "", about)
 		section, _, _ := strings.Cut(s.Name, ".")
 		v.Annotations = map[string][]string{SectionAnnotation: {section}}
+		if s.Advanced {
+			v.Annotations[AdvancedAnnotation] = nil
+		}
 		if s.field.Kind() == reflect.Bool {
 			v.NoOptDefVal = "true"
 		}

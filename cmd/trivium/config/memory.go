@@ -4,11 +4,13 @@ package config
 // from the process limit; see WithDefaults.
 type Memory struct {
 	Limit    Bytes `key:"limit" default:"0" about:"memory limit of the process; one tenant can hold about half of it, and publishes are refused above 70% of it; 0 = GOMEMLIMIT, or 3/4 of the machine's or cgroup's memory"`
-	InFlight Bytes `key:"in_flight" default:"0" about:"memory per store for publishes that are not yet committed; above it publishers are slowed down; 0 = 1/32 of memory.limit, at most 16MiB"`
-	Volatile Bytes `key:"volatile" default:"0" about:"memory for the messages of exclusive and non-durable auto-delete queues, which move to disk at half of it; 0 = 1/8 of memory.limit, at most 64MiB"`
-	Cache    Bytes `key:"cache" default:"0" about:"most memory for cached log records and index pages; the cache holds 8MiB, or 1/8 of a larger value, and grows only while the same data is read from disk repeatedly; 0 = 1/8 of memory.limit, at most 64MiB"`
-	Retained Bytes `key:"retained" default:"0" about:"memory for caching small MQTT retained messages; 0 = 1/16 of memory.limit, at most 64MiB"`
-	HTTP     Bytes `key:"http" default:"0" about:"memory for HTTP requests and responses, raised to 64MiB if lower; 0 = 1/4 of memory.limit, at most 256MiB"`
+	InFlight Bytes `key:"in_flight" advanced:"true" default:"0" about:"memory per store for publishes that are not yet committed; above it publishers are slowed down; 0 = 1/32 of memory.limit, at most 16MiB"`
+	Volatile Bytes `key:"volatile" advanced:"true" default:"0" about:"memory for the messages of exclusive and non-durable auto-delete queues, which move to disk at half of it; 0 = 1/8 of memory.limit, at most 64MiB"`
+	Cache    Bytes `key:"cache" advanced:"true" default:"0" about:"most memory for cached log records and index pages; the cache holds 8MiB, or 1/8 of a larger value, and grows only while the same data is read from disk repeatedly; 0 = 1/8 of memory.limit, at most 64MiB"`
+	HTTP     Bytes `key:"http" advanced:"true" default:"0" about:"memory for HTTP requests and responses, raised to 64MiB if lower; 0 = 1/4 of memory.limit, at most 256MiB"`
+
+	// Retained is the memory for caching small retained messages. It is no setting; WithDefaults derives it.
+	Retained Bytes
 }
 
 // minMemory is the lowest usable value of memory.limit.

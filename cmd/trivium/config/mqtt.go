@@ -22,31 +22,31 @@ type MQTT struct {
 	CloseOnDenial    bool          `key:"close_on_denial" default:"false" about:"close an MQTT 3 connection that publishes without permission, instead of acknowledging and dropping the message"`
 	MaxConnections   int           `key:"max_connections" default:"0" min:"0" max:"10000000" about:"maximum open MQTT connections; 0 = only connections.max applies"`
 	MaxPacket        Bytes         `key:"max_packet" default:"16MiB" min:"1024" max:"268435455" about:"maximum MQTT packet size"`
-	ReceiveMaximum   int           `key:"receive_maximum" default:"4096" min:"1" max:"65535" about:"maximum unacknowledged QoS 1 and 2 publishes per MQTT client"`
+	ReceiveMaximum   int           `key:"receive_maximum" advanced:"true" default:"4096" min:"1" max:"65535" about:"maximum unacknowledged QoS 1 and 2 publishes per MQTT client"`
 	MaxInFlight      int           `key:"max_in_flight" default:"1024" min:"1" max:"32768" about:"maximum unacknowledged deliveries to an MQTT 5 client, if its Receive Maximum is not lower"`
 	MaxInFlightV3    int           `key:"max_in_flight_v3" default:"256" min:"1" max:"32768" about:"maximum unacknowledged deliveries to an MQTT 3.1 or 3.1.1 client"`
-	TopicAliases     int           `key:"topic_aliases" default:"64" min:"0" max:"65535" about:"maximum MQTT 5 topic aliases per connection and direction; 0 disables them"`
-	SubscriberBuffer Bytes         `key:"subscriber_buffer" default:"0" about:"size of messages buffered per clean-session MQTT subscriber; above it QoS 0 messages are discarded and QoS 1 or 2 messages disconnect the client; 0 = 32MiB, at most 1/16 of memory.limit"`
+	TopicAliases     int           `key:"topic_aliases" advanced:"true" default:"64" min:"0" max:"65535" about:"maximum MQTT 5 topic aliases per connection and direction; 0 disables them"`
+	SubscriberBuffer Bytes         `key:"subscriber_buffer" advanced:"true" default:"0" about:"size of messages buffered per clean-session MQTT subscriber; above it QoS 0 messages are discarded and QoS 1 or 2 messages disconnect the client; 0 = 32MiB, at most 1/16 of memory.limit"`
 	MaxKeepAlive     time.Duration `key:"max_keep_alive" default:"0s" min:"0s" max:"65535s" about:"maximum MQTT keep alive, in whole seconds; 0 = no limit"`
 
-	MaxConnectPacket       Bytes         `key:"max_connect_packet" default:"256KiB" min:"1024" max:"16777216" about:"maximum size of an MQTT CONNECT packet, including the will"`
-	MaxClientID            Bytes         `key:"max_client_id" default:"8KiB" min:"64" max:"15000" about:"maximum length of an MQTT client ID"`
+	MaxConnectPacket       Bytes         `key:"max_connect_packet" advanced:"true" default:"256KiB" min:"1024" max:"16777216" about:"maximum size of an MQTT CONNECT packet, including the will"`
+	MaxClientID            Bytes         `key:"max_client_id" advanced:"true" default:"8KiB" min:"64" max:"15000" about:"maximum length of an MQTT client ID"`
 	MaxSessions            int           `key:"max_sessions" default:"2000000" min:"1" about:"maximum MQTT sessions per tenant, connected or not, unless the tenant has the limit max-sessions"`
-	MaxUserSessions        int           `key:"max_user_sessions" default:"0" min:"0" about:"maximum MQTT sessions per user, unless the user has the limit max-sessions; 0 = no limit"`
-	MaxVhostSubscriptions  int           `key:"max_vhost_subscriptions" default:"10000000" min:"1" about:"maximum MQTT subscriptions per tenant, unless the tenant has the limit max-subscriptions"`
-	MaxUserSubscriptions   int           `key:"max_user_subscriptions" default:"0" min:"0" about:"maximum MQTT subscriptions per user, unless the user has the limit max-subscriptions; 0 = no limit"`
+	MaxUserSessions        int           `key:"max_user_sessions" advanced:"true" default:"0" min:"0" about:"maximum MQTT sessions per user, unless the user has the limit max-sessions; 0 = no limit"`
+	MaxVhostSubscriptions  int           `key:"max_vhost_subscriptions" advanced:"true" default:"10000000" min:"1" about:"maximum MQTT subscriptions per tenant, unless the tenant has the limit max-subscriptions"`
+	MaxUserSubscriptions   int           `key:"max_user_subscriptions" advanced:"true" default:"0" min:"0" about:"maximum MQTT subscriptions per user, unless the user has the limit max-subscriptions; 0 = no limit"`
 	MaxSessionExpiry       time.Duration `key:"max_session_expiry" default:"0s" min:"0s" about:"maximum time that a persistent MQTT session outlives its connection, in whole seconds; also applies to MQTT 3 and to stored sessions; 0 = no limit"`
 	QueueQoS0              bool          `key:"queue_qos0" default:"false" about:"queue QoS 0 messages for persistent MQTT sessions that are offline"`
-	MaxSubscriptions       int           `key:"max_subscriptions" default:"20000" min:"1" max:"100000" about:"maximum subscriptions per MQTT session, and filters per SUBSCRIBE or UNSUBSCRIBE"`
-	MaxSubscriptionBytes   Bytes         `key:"max_subscription_bytes" default:"4MiB" min:"1" max:"134217728" about:"maximum total length of the filters of an MQTT session"`
-	MaxFilterLevels        int           `key:"max_filter_levels" default:"200" min:"1" max:"65536" about:"maximum levels in the filter of an MQTT subscription"`
-	MaxOverlappingFilters  int           `key:"max_overlapping_filters" default:"64" min:"1" max:"100000" about:"maximum filters with wildcards of a persistent MQTT session that can match one topic"`
+	MaxSubscriptions       int           `key:"max_subscriptions" advanced:"true" default:"20000" min:"1" max:"100000" about:"maximum subscriptions per MQTT session, and filters per SUBSCRIBE or UNSUBSCRIBE"`
+	MaxSubscriptionBytes   Bytes         `key:"max_subscription_bytes" advanced:"true" default:"4MiB" min:"1" max:"134217728" about:"maximum total length of the filters of an MQTT session"`
+	MaxFilterLevels        int           `key:"max_filter_levels" advanced:"true" default:"200" min:"1" max:"65536" about:"maximum levels in the filter of an MQTT subscription"`
+	MaxOverlappingFilters  int           `key:"max_overlapping_filters" advanced:"true" default:"64" min:"1" max:"100000" about:"maximum filters with wildcards of a persistent MQTT session that can match one topic"`
 	AllowDuplicateMessages bool          `key:"allow_duplicate_messages" default:"false" about:"send an MQTT 3 client a copy of a message for each of its subscriptions that matches, instead of one"`
-	MaxUserProperties      int           `key:"max_user_properties" default:"1024" min:"1" max:"16384" about:"maximum user properties per MQTT CONNECT, will, PUBLISH, SUBSCRIBE or UNSUBSCRIBE"`
-	MaxAwaitingPubrel      int           `key:"max_awaiting_pubrel" default:"8192" min:"1" max:"65535" about:"maximum QoS 2 publishes awaiting PUBREL per MQTT session"`
-	MaxAwaitingPubrelTotal int           `key:"max_awaiting_pubrel_total" default:"2000000" min:"1" about:"maximum QoS 2 publishes awaiting PUBREL over all MQTT sessions"`
-	MaxTakeovers           int           `key:"max_takeovers" default:"30" min:"1" about:"maximum takeovers of one MQTT session per minute, after the first ten"`
-	WriteTimeout           time.Duration `key:"write_timeout" default:"0s" min:"0s" about:"time after which an MQTT client with pending output is closed if it neither reads nor sends; 0 = only if others wait for its memory"`
+	MaxUserProperties      int           `key:"max_user_properties" advanced:"true" default:"1024" min:"1" max:"16384" about:"maximum user properties per MQTT CONNECT, will, PUBLISH, SUBSCRIBE or UNSUBSCRIBE"`
+	MaxAwaitingPubrel      int           `key:"max_awaiting_pubrel" advanced:"true" default:"8192" min:"1" max:"65535" about:"maximum QoS 2 publishes awaiting PUBREL per MQTT session"`
+	MaxAwaitingPubrelTotal int           `key:"max_awaiting_pubrel_total" advanced:"true" default:"2000000" min:"1" about:"maximum QoS 2 publishes awaiting PUBREL over all MQTT sessions"`
+	MaxTakeovers           int           `key:"max_takeovers" advanced:"true" default:"30" min:"1" about:"maximum takeovers of one MQTT session per minute, after the first ten"`
+	WriteTimeout           time.Duration `key:"write_timeout" advanced:"true" default:"0s" min:"0s" about:"time after which an MQTT client with pending output is closed if it neither reads nor sends; 0 = only if others wait for its memory"`
 	SysInterval            time.Duration `key:"sys_interval" default:"10s" min:"1s" about:"time between updates of the statistics under $SYS/broker"`
 }
 

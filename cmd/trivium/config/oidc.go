@@ -22,7 +22,7 @@ type OIDC struct {
 	JWKSURL     string        `key:"jwks_url" about:"''URL'' of the issuer's keys; empty uses discovery"`
 	KeysFile    string        `key:"keys_file" about:"''file'' with the issuer's public keys, as PEM or a JWK Set; no keys are fetched if it is set"`
 	CAFile      string        `key:"ca_file" about:"PEM ''file'' with the CA certificates that verify the provider; empty uses the system's"`
-	KeysRefresh time.Duration `key:"keys_refresh" default:"5m" min:"1s" max:"24h" about:"interval at which the issuer's keys are fetched, and so how long a removed key may still be accepted"`
+	KeysRefresh time.Duration `key:"keys_refresh" advanced:"true" default:"5m" min:"1s" max:"24h" about:"interval at which the issuer's keys are fetched, and so how long a removed key may still be accepted"`
 
 	Tenants []string `key:"tenants" about:"''tenants'' in which this issuer may grant permissions; * matches any text"`
 	Roles   []string `key:"roles" about:"''roles'' that this issuer may grant; * matches any text"`

@@ -24,8 +24,10 @@ type Setting struct {
 	About   string // plain text
 	Arg     string // name of the flag's argument; "" uses the type
 	Secret  bool
-	Origin  string // one of the From constants
-	Where   string // file and line, variable name or flag
+	// Advanced marks a setting that few installations need. A minor release may change or remove it.
+	Advanced bool
+	Origin   string // one of the From constants
+	Where    string // file and line, variable name or flag
 
 	field  reflect.Value
 	choice []string // allowed values; nil allows any
@@ -91,7 +93,12 @@ func settings(c *Config) []*Setting {
 func sectionSettings(section string, fields reflect.Value) []*Setting {
 	var out []*Setting
 	for i := range fields.NumField() {
-		s := newSetting(section, fields.Type().Field(i).Tag, fields.Field(i))
+		tag := fields.Type().Field(i).Tag
+		if tag.Get("key") == "" { // it is derived from the settings
+			continue
+		}
+
+		s := newSetting(section, tag, fields.Field(i))
 		if s.Default != "" {
 			if err := s.set(s.Default, FromDefault, FromDefault); err != nil {
 				panic("config: default of " + s.Name + ": " + err.Error())
@@ -106,7 +113,7 @@ func newSetting(section string, tag reflect.StructTag, field reflect.Value) *Set
 	key := tag.Get("key")
 	s := &Setting{
 		Name: section + "." + key, Default: tag.Get("default"), Flag: tag.Get("flag"),
-		Env: envPrefix + strings.ToUpper(section+"_"+key), Secret: tag.Get("secret") != "",
+		Env: envPrefix + strings.ToUpper(section+"_"+key), Secret: tag.Get("secret") != "", Advanced: tag.Get("advanced") != "",
 		Origin: FromDefault, Where: FromDefault,
 		field: field, lo: tag.Get("min"), hi: tag.Get("max"),
 	}

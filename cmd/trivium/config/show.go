@@ -123,15 +123,27 @@ func Reference() string {
 
 	b.WriteString("\n" + referenceIntro)
 	section := ""
+	var advanced strings.Builder
 	for _, s := range l.Settings {
+		row := s.referenceRow("`" + s.Name + "`")
+		if s.Advanced {
+			advanced.WriteString(row)
+			continue
+		}
+
 		if name, _ := s.sectionAndKey(); name != section {
 			section = name
 			b.WriteString("\n## " + name + "\n\n" + referenceHeader)
 		}
-		b.WriteString(s.referenceRow("`" + s.Name + "`"))
+		b.WriteString(row)
 	}
+
+	b.WriteString("\n## Advanced settings\n\n" + advancedIntro + "\n\n" + referenceHeader + advanced.String())
 	return b.String()
 }
+
+const advancedIntro = "Their defaults suit almost all installations. Change one if a log line, an error or a guide names it.\n" +
+	"Unlike those above, a [minor release](compatibility.md) may change or remove them, and its changelog then says so."
 
 // referenceRow returns the setting's row of a table. title is its first cell.
 func (s *Setting) referenceRow(title string) string {

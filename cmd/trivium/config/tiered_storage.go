@@ -10,8 +10,8 @@ import (
 type TieredStorage struct {
 	Enabled        bool          `key:"enabled" default:"false" about:"upload segments to the object store, and delete their local copies after the local retention or when the disk fills up"`
 	LocalRetention time.Duration `key:"local_retention" default:"24h" min:"0s" about:"time for which uploaded messages also stay on the local disks, unless their topic sets local.retention.ms"`
-	DeleteDelay    time.Duration `key:"delete_delay" default:"1h" min:"0s" about:"time for which an object stays after its messages were deleted, so that running backups can finish"`
-	Cache          Bytes         `key:"cache" default:"64MiB" min:"8MiB" about:"memory for data read from the object store, including read-ahead"`
+	DeleteDelay    time.Duration `key:"delete_delay" advanced:"true" default:"1h" min:"0s" about:"time for which an object stays after its messages were deleted, so that running backups can finish"`
+	Cache          Bytes         `key:"cache" advanced:"true" default:"64MiB" min:"8MiB" about:"memory for data read from the object store, including read-ahead"`
 }
 
 // Settings returns the settings for the broker.
