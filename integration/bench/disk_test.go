@@ -12,27 +12,20 @@ import (
 )
 
 var (
-	syncDelay = flag.Duration("sync-delay", 0, "time that BenchmarkPeerClusters adds to each sync of both brokers; needs strace")
+	syncDelay = flag.Duration("sync-delay", 0, "time that BenchmarkPeerClusters adds to each sync of both brokers; needs Linux 5.7")
 	journal   = flag.Bool("journal", false, "run BenchmarkPeerClusters on an ext4 file system with a journal, on a loop device; needs root")
 )
 
-// prepareDisk applies -journal and -sync-delay. It must precede the first call of b.TempDir, and returns
-// the launcher for the nodes of both brokers.
-func prepareDisk(b *testing.B) (launcher []string) {
+// prepareDisk applies -journal and -sync-delay. It must precede the first call of b.TempDir and the start of
+// the brokers.
+func prepareDisk(b *testing.B) {
 	if *journal {
 		useJournal(b)
 		fmt.Println("\nThe file system is ext4 with a journal, on a loop device.")
 	}
-	if *syncDelay == 0 {
-		return nil
-	}
-
-	fmt.Printf("\nEach sync takes %v longer.\n", *syncDelay)
-	// With -D the broker keeps the process ID. With --seccomp-bpf its other system calls do not stop.
-	const calls = "fsync,fdatasync"
-	return []string{
-		"strace", "-D", "-f", "-qq", "-o", os.DevNull, "--seccomp-bpf", "-e", "trace=" + calls,
-		"-e", fmt.Sprintf("inject=%s:delay_exit=%d", calls, syncDelay.Microseconds()),
+	if *syncDelay > 0 {
+		harness.Must(b, delaySyncs(*syncDelay))
+		fmt.Printf("\nEach sync takes %v longer.\n", *syncDelay)
 	}
 }
 

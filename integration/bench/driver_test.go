@@ -39,11 +39,11 @@ func triviumTarget(b *testing.B, name, bin string) target {
 	return target{name: name, Addresses: node.Addresses, Process: &node.Process}
 }
 
-func rabbitMQTargets(b *testing.B, nodes int, launcher ...string) (targets []target) {
+func rabbitMQTargets(b *testing.B, nodes int) (targets []target) {
 	if *rabbitMQ == "" {
 		b.Skip("-rabbitmq does not name an installation")
 	}
-	c := harness.StartRabbitMQCluster(b, harness.RabbitMQConfig{Prefix: *rabbitMQ, Nodes: nodes, MQTT: true, Launcher: launcher})
+	c := harness.StartRabbitMQCluster(b, harness.RabbitMQConfig{Prefix: *rabbitMQ, Nodes: nodes, MQTT: true})
 	wait.AtLeast(wait.Within(b, recoveryLimit), "RabbitMQ has all nodes and a leader", 0, func() int { return c.MetadataLeader() })
 	for _, n := range c.Nodes {
 		targets = append(targets, target{"RabbitMQ", n.Addresses, &n.Process, []string{"--user", "guest", "--password", "guest"}})

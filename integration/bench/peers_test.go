@@ -98,15 +98,15 @@ func BenchmarkPeers(b *testing.B) {
 // BenchmarkPeerClusters compares three nodes with three RabbitMQ nodes and a quorum queue, or with
 // the build that -baseline names. Clients use the node that leads the queue, except in the last row.
 func BenchmarkPeerClusters(b *testing.B) {
-	launcher := prepareDisk(b)
-	ours := clusterTargets(b, "", launcher...)
+	prepareDisk(b)
+	ours := clusterTargets(b, "")
 	name := "baseline"
 	var peer func(distance int) target
 	if *baseline != "" {
-		peer = clusterTargets(b, *baseline, launcher...)
+		peer = clusterTargets(b, *baseline)
 	} else {
 		name = "RabbitMQ"
-		peers := rabbitMQTargets(b, 3, launcher...)
+		peers := rabbitMQTargets(b, 3)
 		peer = func(distance int) target { return peers[distance] }
 	}
 	printHeader(comparisonColumns()...)
@@ -134,8 +134,8 @@ func BenchmarkPeerClusters(b *testing.B) {
 
 // clusterTargets starts three nodes of a binary; "" selects the default. The result returns the node
 // at a distance from the leader of all queues.
-func clusterTargets(b *testing.B, binary string, launcher ...string) func(distance int) target {
-	c := harness.StartCluster(b, harness.ClusterConfig{Nodes: 3, Guest: true, Binary: binary, Launcher: launcher})
+func clusterTargets(b *testing.B, binary string) func(distance int) target {
+	c := harness.StartCluster(b, harness.ClusterConfig{Nodes: 3, Guest: true, Binary: binary})
 	harness.Must(b, c.WaitHealthy(clusterTimeout))
 	harness.Must(b, c.Nodes[0].Put("/api/policies/%2F/bench", fmt.Sprintf(`{"pattern":"","definition":{"data-group":%d}}`, harness.HomeGroup)))
 	return func(distance int) target {

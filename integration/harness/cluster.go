@@ -42,8 +42,6 @@ type ClusterConfig struct {
 	Dirs   []string // data directories of the first nodes
 	Args   []string // extra arguments for every node
 	Binary string   // initial binary; empty selects the default
-	// Launcher is a command that precedes that of each node, and must replace itself with it.
-	Launcher []string
 }
 
 // Cluster is a cluster with one process per node.
@@ -192,7 +190,7 @@ func (n *Node) Run() error {
 		argv = append(argv, "--node-id", strconv.Itoa(n.ID))
 	}
 	argv = append(argv, n.peerArguments()...)
-	argv = slices.Concat(n.cluster.config.Launcher, argv, n.cluster.config.Args, n.Args)
+	argv = slices.Concat(argv, n.cluster.config.Args, n.Args)
 	if n.cluster.Net != nil {
 		argv = n.cluster.Net.Command(n.ID, argv...)
 	}

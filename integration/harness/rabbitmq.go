@@ -23,7 +23,6 @@ type RabbitMQConfig struct {
 	MQTT       bool     // enable the MQTT plugin
 	Management bool     // enable the HTTP API, without statistics
 	Settings   []string // further lines of rabbitmq.conf
-	Launcher   []string // as in ClusterConfig
 }
 
 // RabbitMQCluster is one or more RabbitMQ nodes.
@@ -129,7 +128,7 @@ func (c *RabbitMQCluster) configure(n *RabbitMQNode, home, epmdPort string) {
 	Must(c.t, os.WriteFile(configFile, []byte(strings.Join(settings, "\n")+"\n"), 0o600))
 	Must(c.t, os.WriteFile(pluginsFile, []byte("["+strings.Join(plugins, ",")+"].\n"), 0o600))
 	_, distributionPort := c.listener(n.id)
-	n.Argv = slices.Concat(c.config.Launcher, c.command(n, "lib/rabbitmq/sbin/rabbitmq-server"))
+	n.Argv = c.command(n, "lib/rabbitmq/sbin/rabbitmq-server")
 	n.Ready = Listening(listeners...)
 	n.StartTimeout = 5 * time.Minute
 	n.Env = append(os.Environ(),
