@@ -2489,7 +2489,7 @@ paths:
       summary: Publish the body to an MQTT topic, a queue, an exchange or a Kafka topic
       description: >-
         Needs no tag, only the permission that the same publish needs in its own protocol. The query has exactly one of mqtt_topic, queue, exchange
-        and kafka_topic. Errors have the statuses 400, 401, 403, 404, 413, 429 and 503.
+        and kafka_topic. Errors have the statuses 400, 401, 403, 404, 408, 413, 429 and 503.
       parameters:
         - {name: mqtt_topic, in: query, schema: {type: string}}
         - {name: qos, in: query, description: with mqtt_topic; the default is 1, schema: {type: integer, minimum: 0, maximum: 2}}

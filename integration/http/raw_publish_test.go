@@ -2,14 +2,17 @@ package http
 
 import (
 	"fmt"
+	"io"
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	mqtt "github.com/eclipse/paho.mqtt.golang"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/integration/wait"
 )
 
@@ -177,6 +180,27 @@ func TestRawPublishRefusals(t *testing.T) {
 		}
 	}
 	wait.For(t, "the status to name the full queue", func() bool { return strings.Contains(admin.Must(t, "GET", "problems", nil), "'full'") })
+}
+
+func TestRawPublishWaitsForASlowLink(t *testing.T) {
+	slow.Skip(t)
+	b := harness.Start(t)
+	body, upload := io.Pipe()
+	go func() {
+		_, _ = upload.Write(make([]byte, 100<<10)) // a failure shows in the response
+		time.Sleep(3 * time.Second)
+		_ = upload.Close()
+	}()
+
+	req, err := http.NewRequestWithContext(t.Context(), "POST", "http://"+b.HTTP+"/api/"+rawPublish+"mqtt_topic=camera", body)
+	harness.Must(t, err)
+	req.SetBasicAuth("guest", "guest")
+	resp, err := http.DefaultClient.Do(req)
+	harness.Must(t, err)
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		t.Errorf("got status %d for a body with a pause, want 200", resp.StatusCode)
+	}
 }
 
 func TestRawPublishTakesACertificate(t *testing.T) {

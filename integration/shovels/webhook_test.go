@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/url"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -334,6 +335,55 @@ func TestWebhookVerifiesTLS(t *testing.T) {
 	value["dest-certfile"], value["dest-keyfile"] = authority.ClientFiles("broker")
 	a.Must(t, "PUT", "parameters/shovel/%2F/"+name, object{"value": value})
 	e.await(t, 1)
+}
+
+// The endpoint keeps the connection open, and sends nothing more.
+func TestWebhookIsNotHeldByASwitchOfProtocols(t *testing.T) {
+	a, c := guest(t, shared), dial(t, shared)
+	e := startEndpoint(t, func(w http.ResponseWriter, _ hookRequest, attempt int) {
+		if attempt > 1 {
+			return
+		}
+		conn, _, err := http.NewResponseController(w).Hijack()
+		if err != nil {
+			return
+		}
+		defer conn.Close()
+
+		_, _ = io.WriteString(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
+		<-t.Context().Done()
+	})
+
+	queue := c.queue(nil)
+	c.publish("", queue, "message")
+	name := a.webhook(object{"src-queue": queue, "dest-uri": e.URL})
+	a.await(name, "the second attempt", func(s status) bool { return s.Forwarded == 1 })
+}
+
+func TestWebhookUsesTheProxyOfTheEnvironment(t *testing.T) {
+	proxy := startEndpoint(t, func(w http.ResponseWriter, r hookRequest, _ int) {
+		if r.id() == "" { // CONNECT
+			w.WriteHeader(http.StatusProxyAuthRequired)
+		}
+	})
+	b := harness.Start(t)
+	b.Stop()
+	b.Env = append(os.Environ(), "HTTP_PROXY="+proxy.URL, "HTTPS_PROXY="+proxy.URL, "NO_PROXY=other.invalid")
+	b.Run()
+
+	a, c := guest(t, b.Addresses), dial(t, b.Addresses)
+	queue := c.queue(nil)
+	c.publish("", queue, "plain")
+	name := a.shovel(object{"src-queue": queue, "dest-uri": "http://service.invalid/in"})
+	if got, want := proxy.await(t, 1)[0].uri, "http://service.invalid/in"; got != want {
+		t.Errorf("the proxy got a request for %s, want %s", got, want)
+	}
+	a.await(name, "the plain message", func(s status) bool { return s.Forwarded == 1 })
+
+	queue = c.queue(nil)
+	c.publish("", queue, "encrypted")
+	name = a.shovel(object{"src-queue": queue, "dest-uri": "https://service.invalid/in"})
+	a.await(name, "the refusal of the proxy", func(s status) bool { return strings.Contains(s.Reason, "proxy") && strings.Contains(s.Reason, "407") })
 }
 
 func TestWebhookNeedsAnAdministratorAndValidSettings(t *testing.T) {

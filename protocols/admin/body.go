@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"os"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel/broker/definitions"
@@ -122,13 +123,14 @@ func (c *call) readBody(limit, decoded int64) ([]byte, error) {
 	return raw.Bytes(), nil
 }
 
-// copyBody copies the remainder of a large body, with a deadline for each chunk.
+// copyBody copies the remainder of a large body, with a deadline for each chunk. A publish has none but
+// readTimeout, because a device may have a slow link, and tenantShares limits what such uploads hold.
 func (c *call) copyBody(to io.Writer, body io.Reader) error {
 	control := http.NewResponseController(c.w)
 	end := time.Now().Add(readTimeout)
 	for {
 		step := time.Now().Add(bodyChunkTimeout)
-		if step.After(end) {
+		if step.After(end) || c.publishesTo != "" {
 			step = end
 		}
 		if err := control.SetReadDeadline(step); err != nil {
@@ -168,6 +170,9 @@ func (c *call) refuse(err error) {
 func bodyError(err error) error {
 	if large, ok := errors.AsType[*http.MaxBytesError](err); ok {
 		return tooLarge("request body exceeds the limit of %d bytes", large.Limit)
+	}
+	if errors.Is(err, os.ErrDeadlineExceeded) { // clients do not repeat a request after 400
+		return &apiError{http.StatusRequestTimeout, "request_timeout", "the request body did not arrive in time"}
 	}
 	return badRequest("failed to read the request body")
 }

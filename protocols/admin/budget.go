@@ -17,6 +17,9 @@ const (
 	memoryTimeout = 15 * time.Second
 	// maxRequests limits one user's requests that hold or wait for memory in one pool.
 	maxRequests = 512
+	// tenantShares leaves a share of the large pool to operators and other tenants, however many of one
+	// tenant's devices upload slowly.
+	tenantShares = 2
 )
 
 var errNoMemory = &apiError{http.StatusServiceUnavailable, "unavailable", "too many concurrent requests or unread responses (see the setting memory.http)"}
@@ -43,78 +46,109 @@ func (b *memoryBudget) allowance(read bool) int64 {
 	return b.small.share / 32
 }
 
-// memoryPool is a number of bytes of which one user may hold only a share. It is safe for
-// concurrent use.
+// memoryPool is a number of bytes of which one user may hold only a share, and the publishes to one
+// tenant only tenantShares. It is safe for concurrent use.
 type memoryPool struct {
 	free  *semaphore.Weighted
 	share int64
 
-	mu    sync.Mutex
-	users map[string]*userShare // users that hold or wait for memory
+	mu      sync.Mutex
+	holders map[holder]*holding // those that hold or wait for memory
 }
 
-type userShare struct {
+// holder is a user or a tenant.
+type holder struct {
+	name     string
+	isTenant bool
+}
+
+// holding is what is left of the memory that a holder may have.
+type holding struct {
+	holder
 	free     *semaphore.Weighted
 	requests int
 }
 
 func newMemoryPool(size, shares int64) *memoryPool {
-	return &memoryPool{free: semaphore.NewWeighted(size), share: size / shares, users: map[string]*userShare{}}
+	return &memoryPool{free: semaphore.NewWeighted(size), share: size / shares, holders: map[holder]*holding{}}
 }
 
-// acquire waits for n bytes, or for the user's whole share if that is less. The error is
-// errNoMemory.
-func (p *memoryPool) acquire(ctx context.Context, user string, n int64) (reservation, error) {
-	r := reservation{pool: p, user: user, own: p.join(user)}
-	if r.own == nil {
-		return reservation{}, errNoMemory
+// acquire waits for n bytes, or for the user's whole share if that is less. tenant is empty unless they are
+// for a publish. A request for no bytes is only counted, and never waits. The error is errNoMemory.
+func (p *memoryPool) acquire(ctx context.Context, user, tenant string, n int64) (reservation, error) {
+	r := p.join(user, tenant)
+	if r.pool == nil {
+		return r, errNoMemory
+	}
+	if n == 0 {
+		return r, nil
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, memoryTimeout)
 	defer cancel()
 
 	n = min(n, p.share)
-	// The user's share comes first, so that a user's backlog does not queue ahead of other users.
-	if r.own.free.Acquire(ctx, n) == nil {
-		if p.free.Acquire(ctx, n) == nil {
-			r.bytes = n
-			return r, nil
+	limits := r.limits()
+	for i, limit := range limits {
+		if limit.Acquire(ctx, n) == nil {
+			continue
 		}
-		r.own.free.Release(n)
+		for _, acquired := range limits[:i] {
+			acquired.Release(n)
+		}
+		r.release()
+		return r, errNoMemory
 	}
-	r.release()
-	return reservation{}, errNoMemory
+
+	r.bytes = n
+	return r, nil
 }
 
-// join counts a request of user. It returns nil if the user has too many.
-func (p *memoryPool) join(user string) *userShare {
+// join counts a request, and returns its empty reservation. That is zero if the user has too many.
+func (p *memoryPool) join(user, tenant string) reservation {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	own := p.users[user]
-	if own == nil {
-		own = &userShare{free: semaphore.NewWeighted(p.share)}
-		p.users[user] = own
+	if own := p.holders[holder{name: user}]; own != nil && own.requests == maxRequests {
+		return reservation{}
 	}
-	if own.requests == maxRequests {
-		return nil
+
+	r := reservation{pool: p}
+	add := func(who holder, size int64) {
+		if p.holders[who] == nil {
+			p.holders[who] = &holding{holder: who, free: semaphore.NewWeighted(size)}
+		}
+		p.holders[who].requests++
+		r.holdings = append(r.holdings, p.holders[who])
 	}
-	own.requests++
-	return own
+	add(holder{name: user}, p.share)
+	if tenant != "" {
+		add(holder{name: tenant, isTenant: true}, tenantShares*p.share)
+	}
+	return r
 }
 
 // reservation is the memory that one request holds. The zero value holds none.
 type reservation struct {
-	pool  *memoryPool
-	user  string
-	own   *userShare
-	bytes int64
+	pool     *memoryPool
+	holdings []*holding // the user's, and for a publish the tenant's
+	bytes    int64
+}
+
+// limits returns what the reservation counts against. The narrowest comes first, so that the backlog of
+// a user or a tenant does not queue ahead of others.
+func (r *reservation) limits() (list []*semaphore.Weighted) {
+	for _, h := range r.holdings {
+		list = append(list, h.free)
+	}
+	return append(list, r.pool.free)
 }
 
 // shrink returns all but n bytes to the pool.
 func (r *reservation) shrink(n int64) {
 	if excess := r.bytes - n; excess > 0 {
-		r.pool.free.Release(excess)
-		r.own.free.Release(excess)
+		for _, limit := range r.limits() {
+			limit.Release(excess)
+		}
 		r.bytes = n
 	}
 }
@@ -126,11 +160,14 @@ func (r *reservation) release() {
 		return
 	}
 	r.shrink(0)
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	r.own.requests--
-	if r.own.requests == 0 {
-		delete(p.users, r.user)
+	for _, h := range r.holdings {
+		h.requests--
+		if h.requests == 0 {
+			delete(p.holders, h.holder)
+		}
 	}
 	*r = reservation{}
 }
@@ -140,10 +177,10 @@ func (r *reservation) release() {
 func (c *call) admit() (err error) {
 	n := c.s.memory.allowance(c.isRead())
 	if c.isRead() && c.largest.Load() > n {
-		c.memory, err = c.s.memory.large.acquire(c.r.Context(), c.user.Name, c.largest.Load())
+		c.memory, err = c.s.memory.large.acquire(c.r.Context(), c.user.Name, "", c.largest.Load())
 		return err
 	}
-	c.memory, err = c.s.memory.small.acquire(c.r.Context(), c.user.Name, n)
+	c.memory, err = c.s.memory.small.acquire(c.r.Context(), c.user.Name, "", n)
 	return err
 }
 
@@ -165,7 +202,7 @@ func (c *call) charge(n int64) error {
 	if c.memory.pool == large { // two requests that wait for more could block each other
 		c.memory.release()
 	}
-	r, err := large.acquire(c.r.Context(), c.user.Name, n)
+	r, err := large.acquire(c.r.Context(), c.user.Name, c.publishesTo, n)
 	c.memory.release()
 	c.memory = r
 	return err

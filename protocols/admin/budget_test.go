@@ -3,6 +3,11 @@ package admin
 import (
 	"bufio"
 	"encoding/json"
+	"errors"
+	"net"
+	"net/http"
+	"os"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -13,24 +18,24 @@ import (
 func TestOneUsersBacklogDoesNotDelayOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newMemoryPool(300, 3)
-		held, err := p.acquire(t.Context(), "slow", 1000)
+		held, err := p.acquire(t.Context(), "slow", "", 1000)
 		if err != nil || held.bytes != 100 {
 			t.Fatalf("a request larger than a share: got %d bytes and %v, want 100", held.bytes, err)
 		}
 		var waiting sync.WaitGroup
 		for range maxRequests - 1 {
 			waiting.Go(func() {
-				if _, err := p.acquire(t.Context(), "slow", 50); err == nil {
+				if _, err := p.acquire(t.Context(), "slow", "", 50); err == nil {
 					t.Error("a user got more than a share")
 				}
 			})
 		}
 		synctest.Wait()
 		begin := time.Now()
-		if _, err := p.acquire(t.Context(), "slow", 1); err == nil {
+		if _, err := p.acquire(t.Context(), "slow", "", 1); err == nil {
 			t.Error("a request beyond maxRequests was admitted")
 		}
-		other, err := p.acquire(t.Context(), "other", 100)
+		other, err := p.acquire(t.Context(), "other", "", 100)
 		if err != nil || time.Since(begin) > 0 {
 			t.Errorf("another user: got %v after %v, want memory at once", err, time.Since(begin))
 		}
@@ -39,10 +44,63 @@ func TestOneUsersBacklogDoesNotDelayOthers(t *testing.T) {
 		other.release()
 		held.release()
 		held.release()
-		if len(p.users) != 0 || !p.free.TryAcquire(300) {
-			t.Errorf("after release: got users %v or memory in use, want none", p.users)
+		if len(p.holders) != 0 || !p.free.TryAcquire(300) {
+			t.Errorf("after release: got users %v or memory in use, want none", p.holders)
 		}
 	})
+}
+
+func TestPublishesToOneTenantLeaveMemoryToOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newMemoryPool(300, 3)
+		var uploads sync.WaitGroup
+		for device := range 10 {
+			uploads.Go(func() {
+				r, _ := p.acquire(t.Context(), strconv.Itoa(device), "busy", 100) // some give up
+				time.Sleep(memoryTimeout * 2 / 3)
+				r.release()
+			})
+		}
+		synctest.Wait()
+
+		begin := time.Now()
+		for _, tenant := range []string{"", "other"} {
+			r, err := p.acquire(t.Context(), "busy", tenant, 100)
+			if err != nil || time.Since(begin) > 0 {
+				t.Errorf("tenant %q: got %v after %v, want memory at once", tenant, err, time.Since(begin))
+			}
+			r.release()
+		}
+
+		uploads.Wait()
+		if len(p.holders) != 0 || !p.free.TryAcquire(300) {
+			t.Errorf("after release: got holders %v or memory in use, want none", p.holders)
+		}
+	})
+}
+
+func TestRequestWithoutMemoryDoesNotWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newMemoryPool(100, 1)
+		var requests sync.WaitGroup
+		for range 2 {
+			requests.Go(func() { _, _ = p.acquire(t.Context(), "operator", "", 100) })
+		}
+		synctest.Wait()
+
+		begin := time.Now()
+		if _, err := p.acquire(t.Context(), "operator", "", 0); err != nil || time.Since(begin) > 0 {
+			t.Errorf("got %v after %v, want no error at once", err, time.Since(begin))
+		}
+		requests.Wait()
+	})
+}
+
+func TestBodyThatTimesOutMayBeSentAgain(t *testing.T) {
+	err := bodyError(&net.OpError{Op: "read", Err: os.ErrDeadlineExceeded})
+	if e, ok := errors.AsType[*apiError](err); !ok || e.status != http.StatusRequestTimeout {
+		t.Errorf("got %#v, want status 408", err)
+	}
 }
 
 func TestDecodedSize(t *testing.T) {

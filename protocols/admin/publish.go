@@ -38,9 +38,10 @@ func publishRaw(c *call) error {
 func (c *call) publishPayload() (routed bool, err error) {
 	// A small body needs no reservation, because http.max_connections bounds their sum. This one
 	// only limits the requests of the user.
-	if c.memory, err = c.s.memory.small.acquire(c.r.Context(), c.user.Name, 0); err != nil {
+	if c.memory, err = c.s.memory.small.acquire(c.r.Context(), c.user.Name, "", 0); err != nil {
 		return false, err
 	}
+	c.publishesTo = c.args[0]
 
 	to, err := parseDestination(c.r.URL.RawQuery)
 	if err != nil {
@@ -67,6 +68,7 @@ func (c *call) publishPayload() (routed bool, err error) {
 	if m.payload, err = c.readBody(limit, 0); err != nil {
 		return false, err
 	}
+	c.memory.shrink(bodyCopies * int64(len(m.payload))) // a body of unknown length has reserved for the limit
 	if m.payload == nil {
 		m.payload = []byte{} // null would be a tombstone
 	}
@@ -142,7 +144,7 @@ func (c *call) publishError(err error) error {
 
 // refusalCodes classifies the refusals that the API makes itself.
 var refusalCodes = map[int]kernel.Code{
-	http.StatusBadRequest: kernel.CodeInvalid, http.StatusRequestEntityTooLarge: kernel.CodeTooLarge,
+	http.StatusBadRequest: kernel.CodeInvalid, http.StatusRequestTimeout: kernel.CodeInvalid, http.StatusRequestEntityTooLarge: kernel.CodeTooLarge,
 	http.StatusTooManyRequests: kernel.CodeLimit, http.StatusServiceUnavailable: kernel.CodeUnavailable,
 }
 

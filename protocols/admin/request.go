@@ -25,6 +25,8 @@ type call struct {
 
 	memory  reservation
 	largest *atomic.Int64 // the most memory that a response of this route has needed
+	// publishesTo is the tenant of publishRaw, whose share of the memory the request counts against.
+	publishesTo string
 
 	refusalRecorded bool // see recordRefusal
 

@@ -65,6 +65,9 @@ func newEndpoint(hook *shovel.Webhook, u *url.URL) (*endpoint, error) {
 	if err != nil {
 		return nil, err
 	}
+	if config != nil {
+		config.ServerName = "" // the transport sets that of the endpoint, or of a proxy
+	}
 
 	e := &endpoint{url: u.String(), headers: http.Header{"User-Agent": {"Trivium"}}, key: key, timeout: cmp.Or(hook.Timeout, defaultRequestTimeout)}
 	if u.User != nil {
@@ -81,8 +84,19 @@ func newEndpoint(hook *shovel.Webhook, u *url.URL) (*endpoint, error) {
 		DialContext: (&net.Dialer{Timeout: e.timeout}).DialContext, TLSClientConfig: config, TLSHandshakeTimeout: e.timeout,
 		MaxConnsPerHost: connections, MaxIdleConnsPerHost: connections, IdleConnTimeout: idleTimeout,
 		MaxResponseHeaderBytes: maxResponse, DisableCompression: true,
+		Proxy: http.ProxyFromEnvironment, OnProxyConnectResponse: checkTunnel,
 	}
 	return e, nil
+}
+
+var errNoTunnel = errors.New("the proxy did not connect to the endpoint")
+
+// checkTunnel returns errNoTunnel with the status, if a proxy has refused a CONNECT request.
+func checkTunnel(_ context.Context, _ *url.URL, _ *http.Request, resp *http.Response) error {
+	if resp.StatusCode == http.StatusOK {
+		return nil
+	}
+	return fmt.Errorf("%w: it answered %d", errNoTunnel, resp.StatusCode)
 }
 
 // verdict says what an answer means for its message.
@@ -132,8 +146,11 @@ func (e *endpoint) post(ctx context.Context, m *shovel.Message) answer {
 	}
 	defer resp.Body.Close()
 
-	defer time.AfterFunc(drainTimeout, cancel).Stop()
-	_, _ = io.CopyN(io.Discard, resp.Body, maxResponse) // the status has decided
+	// After a switch of protocols the body is the connection itself, and ctx no longer ends a read.
+	if resp.StatusCode != http.StatusSwitchingProtocols {
+		defer time.AfterFunc(drainTimeout, cancel).Stop()
+		_, _ = io.CopyN(io.Discard, resp.Body, maxResponse) // the status has decided
+	}
 
 	a := answer{verdict: verdictOf(resp.StatusCode)}
 	if a.verdict != delivered {
@@ -145,6 +162,9 @@ func (e *endpoint) post(ctx context.Context, m *shovel.Message) answer {
 
 // explain describes why a request had no answer.
 func (e *endpoint) explain(err error) error {
+	if errors.Is(err, errNoTunnel) {
+		return err
+	}
 	if failure, ok := errors.AsType[net.Error](err); ok && failure.Timeout() {
 		return fmt.Errorf("the endpoint did not answer within %v", e.timeout)
 	}
