@@ -167,3 +167,47 @@ func TestWebhookGetsEveryConfirmedMessageAcrossALeaderKill(t *testing.T) {
 		t.Errorf("got %d repeats and %d dead letters, want some and none", repeats, s.DeadLettered)
 	}
 }
+
+// The other nodes lead most partitions, and keep the deliveries of the dead one until they time out.
+func TestWebhookKeepsTheOrderOfASpreadTopicWhenItsNodeDies(t *testing.T) {
+	slow.Skip(t)
+	const keys = 12
+	cluster := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 3, Guest: true})
+	a := guest(t, cluster.Nodes[0].Addresses)
+	a.Must(t, "PUT", "topics/%2F/events", object{"partitions": 6, "placement": "spread"})
+
+	verifier, err := webhooks.NewWebhook(signingSecret)
+	harness.Must(t, err)
+	e := &unreliableEndpoint{t: t, verifier: verifier, next: map[int]int{}, ids: map[string]string{}, bodies: map[string]string{}}
+	address := ports.Address(t)
+	name := a.shovel(object{"src-uri": "kafka://", "src-topic": "events", "dest-uri": "http://" + address, "dest-secret": signingSecret})
+
+	publish := func(n int) {
+		for key := range keys {
+			harness.Must(t, wait.Poll(time.Minute, func() error {
+				_, err := a.With("Idempotency-Key", fmt.Sprint(key, n)).Try("POST", fmt.Sprint("publish/%2F?kafka_topic=events&key=", key), fmt.Sprint(key, n))
+				return err
+			}))
+		}
+	}
+	publish(0)
+	a.await(name, "a refused connection", func(s status) bool { return s.State == "blocked" })
+
+	at := harness.Get[struct{ Node string }](t, a.API, statusPath(name)).Node
+	for _, n := range cluster.Nodes {
+		if at == fmt.Sprint("trivium@", n.ID) {
+			n.Kill()
+		} else {
+			a = guest(t, n.Addresses)
+		}
+	}
+	e.serve(address)
+	publish(1)
+
+	harness.Must(t, wait.Poll(3*time.Minute, func() error {
+		if got, _ := e.counts(); got < 2*keys && !t.Failed() {
+			return fmt.Errorf("the endpoint has accepted %d messages, want %d", got, 2*keys)
+		}
+		return nil
+	}))
+}
