@@ -1,8 +1,9 @@
 package http
 
 import (
+	"bufio"
 	"fmt"
-	"io"
+	"net"
 	"net/http"
 	"strings"
 	"testing"
@@ -185,21 +186,26 @@ func TestRawPublishRefusals(t *testing.T) {
 func TestRawPublishWaitsForASlowLink(t *testing.T) {
 	slow.Skip(t)
 	b := harness.Start(t)
-	body, upload := io.Pipe()
-	go func() {
-		_, _ = upload.Write(make([]byte, 100<<10)) // a failure shows in the response
-		time.Sleep(3 * time.Second)
-		_ = upload.Close()
-	}()
+	conn, err := net.Dial("tcp", b.HTTP)
+	harness.Must(t, err)
+	defer conn.Close()
 
-	req, err := http.NewRequestWithContext(t.Context(), "POST", "http://"+b.HTTP+"/api/"+rawPublish+"mqtt_topic=camera", body)
+	const guest = "Z3Vlc3Q6Z3Vlc3Q="
+	half := strings.Repeat("x", 50<<10)
+	_, err = fmt.Fprintf(conn, "POST /api/%smqtt_topic=camera HTTP/1.1\r\nHost: localhost\r\nAuthorization: Basic %s\r\nContent-Length: %d\r\n\r\n%s",
+		rawPublish, guest, 2*len(half), half)
 	harness.Must(t, err)
-	req.SetBasicAuth("guest", "guest")
-	resp, err := http.DefaultClient.Do(req)
+
+	harness.Must(t, conn.SetReadDeadline(time.Now().Add(3*time.Second)))
+	if line, _ := bufio.NewReader(conn).ReadString('\n'); line != "" {
+		t.Fatalf("during a pause in the body: got %q, want no response", line)
+	}
+
+	_, err = fmt.Fprint(conn, half)
 	harness.Must(t, err)
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		t.Errorf("got status %d for a body with a pause, want 200", resp.StatusCode)
+	harness.Must(t, conn.SetReadDeadline(time.Now().Add(harness.Timeout)))
+	if line, err := bufio.NewReader(conn).ReadString('\n'); !strings.Contains(line, " 200 ") {
+		t.Errorf("got %q and %v, want status 200", line, err)
 	}
 }
 
