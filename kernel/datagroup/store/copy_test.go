@@ -120,6 +120,8 @@ func TestLengthLimitsSpareACopy(t *testing.T) {
 
 			copyRange(t, g, part, Copy{To: wideGap + 1}, []int64{0, 1, 2}, []int64{wideGap})
 			readySoon(t, g, id, 4)
+			// The count can include the copy before the shard has told the guard of the limit about it.
+			wait.Equal(t, "the refusal of a publish", nil, func() error { return g.Full(g.Targets(part), numbered(0), true) })
 			for i := range uint64(5) {
 				publish(t, g, g.Targets(part), 100+i, 101+i)
 			}
