@@ -251,3 +251,19 @@ func TestPreallocationFailureIsReportedEarly(t *testing.T) {
 	must(t, g.StoreLogs(entries(next+1, next+20, 1000)))
 	must(t, w.Close())
 }
+
+func TestLostFileThatIsNoLongerNeededIsNoFailure(t *testing.T) {
+	disk := vfstest.NewMem()
+	w := openTest(t, disk, Options{FileSize: 16 << 10})
+	defer w.Close()
+	g := w.Group(1)
+	for index := uint64(1); index <= 100; index++ {
+		must(t, g.StoreLogs(entries(index, index, 1000)))
+	}
+
+	must(t, disk.Remove(w.files[0].name))
+	must(t, g.DeleteRange(1, 99))
+	if n := w.Stats().Files; n > 2 {
+		t.Errorf("files after the truncation: got %d, want at most 2", n)
+	}
+}

@@ -3,6 +3,7 @@ package wal
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 
 	"github.com/hashicorp/raft"
 )
@@ -85,7 +86,8 @@ func (w *WAL) removeOldest(f *file) error {
 		w.dirDirty = false
 	}
 
-	if err := w.fs.Remove(f.name); err != nil {
+	// Nothing in the file is needed, so it does not matter if it has been lost.
+	if err := w.fs.Remove(f.name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("wal: remove file: %w", err)
 	}
 	w.dirDirty = true

@@ -206,8 +206,9 @@ func (n *SimNode) finishSync() {
 // stopped leading since it counted them.
 func (n *SimNode) commitSynced() {
 	if index := n.cfg.Log.LimitToSynced(n.counted); index > n.commit {
-		n.commit = index
+		// If the node cannot read an entry for SimNet.Seen, it stops, and must not announce that entry first.
 		n.net.commit(n, index)
+		n.commit = min(index, n.net.committed)
 	}
 }
 
