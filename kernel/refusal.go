@@ -1,6 +1,7 @@
 package kernel
 
 import (
+	"context"
 	"errors"
 	"maps"
 	"sync"
@@ -13,6 +14,10 @@ const SymptomTime = 40 * time.Second
 
 // LongWait is how long a publish or login waits before that is recorded as RefusalWaiting.
 const LongWait = 10 * time.Second
+
+// outagePause is the longest pause between two refusals with RefusalUnavailable that belong to one outage. The
+// failovers of a rolling restart are further apart.
+const outagePause = 8 * time.Second
 
 // RefusedOperation is what a client was refused.
 type RefusedOperation string
@@ -42,7 +47,7 @@ const (
 // RefusalReasonOf classifies the error of an operation. err may be nil if the cause is unknown.
 func RefusalReasonOf(err error) RefusalReason {
 	e, ok := errors.AsType[*Error](err)
-	if !ok {
+	if !ok || errors.Is(err, context.Canceled) { // the client has left
 		return RefusalOther
 	}
 	if errors.Is(err, ErrQueueFull) {
@@ -70,7 +75,7 @@ type Refusal struct {
 }
 
 // RecentRefusals describes the refusals of one operation, reason and tenant since the last pause of
-// SymptomTime.
+// SymptomTime. For RefusalUnavailable they are those of the latest outage, which a shorter pause ends.
 type RecentRefusals struct {
 	Example     Refusal
 	Count       int64
@@ -110,7 +115,11 @@ func (r *Refusals) Add(refusal Refusal) {
 	defer r.mu.Unlock()
 
 	s := r.stateOf(now, refusalKey{refusal.Operation, refusal.Reason, refusal.Tenant})
-	if now.Sub(s.Last) >= SymptomTime {
+	pause := SymptomTime
+	if refusal.Reason == RefusalUnavailable {
+		pause = outagePause
+	}
+	if now.Sub(s.Last) >= pause {
 		s.Count = 0
 		s.First = now
 	}

@@ -1,6 +1,8 @@
 package kernel
 
 import (
+	"context"
+	"fmt"
 	"strconv"
 	"testing"
 	"testing/synctest"
@@ -39,5 +41,31 @@ func TestRefusalsAreBounded(t *testing.T) {
 	}
 	if len(list) != maxRecentRefusals+1 || sum != tenants {
 		t.Errorf("got %d entries with %d refusals, want %d with %d", len(list), sum, maxRecentRefusals+1, tenants)
+	}
+}
+
+func TestSeparateFailoversAreNotOneOutage(t *testing.T) {
+	for pause, want := range map[time.Duration]time.Duration{5 * time.Second: 20 * time.Second, 20 * time.Second: 0} {
+		synctest.Test(t, func(t *testing.T) {
+			var r Refusals
+			for range 5 {
+				time.Sleep(pause)
+				r.Add(Refusal{Operation: RefusedPublish, Reason: RefusalUnavailable})
+			}
+
+			recent := r.Recent()[0]
+			if got := recent.Last.Sub(recent.First); got != want {
+				t.Errorf("the outage of refusals every %v: got %v, want %v", pause, got, want)
+			}
+		})
+	}
+}
+
+func TestClientThatLeavesIsNoOutage(t *testing.T) {
+	for cause, want := range map[error]RefusalReason{context.Canceled: RefusalOther, context.DeadlineExceeded: RefusalUnavailable} {
+		err := fmt.Errorf("%w: %w", NewError(CodeUnavailable, "login canceled"), cause)
+		if got := RefusalReasonOf(err); got != want {
+			t.Errorf("the reason of %q: got %s, want %s", err, got, want)
+		}
 	}
 }

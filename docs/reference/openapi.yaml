@@ -4449,9 +4449,10 @@ components:
         version: {$ref: '#/components/schemas/ClusterVersion'}
         nodes: {items: {$ref: '#/components/schemas/ClusterNode'}, type: array, nullable: true}
         groups: {items: {$ref: '#/components/schemas/ClusterGroup'}, type: array, nullable: true}
+        replication_factor: {type: integer}
         rebalance: {$ref: '#/components/schemas/Rebalance'}
         clock_problems: {items: {type: string}, type: array}
-      required: [cluster, node, version, nodes, groups, rebalance]
+      required: [cluster, node, version, nodes, groups, replication_factor, rebalance]
     ClusterGroup:
       type: object
       properties:

@@ -143,7 +143,15 @@ func TestMissingNodesAndReplicas(t *testing.T) {
 	harness.Must(t, ch.Publish("amq.direct", "nowhere", false, false, amqp.Publishing{}))
 	await(t, api, "discards", "warning", "nowhere") // on another node
 
+	// Each restart of a node drops the messages that are on their way to its exclusive queues.
+	_, listener := c.Nodes[1].DialAMQP(t)
+	exclusive, err := listener.QueueDeclare("", false, false, true, false, nil)
+	harness.Must(t, err)
+	_, sender := c.Nodes[2].DialAMQP(t)
+
 	c.Nodes[1].Kill()
+	harness.Must(t, sender.Publish("", exclusive.Name, false, false, amqp.Publishing{}))
+	await(t, api, "discards", "warning", "exclusive queue is unreachable")
 	await(t, api, "missing_node", "error", "Node 2")
 	await(t, api, "missing_node", "error", "Not checked")
 	await(t, api, "missing_replica", "error", "node 2")

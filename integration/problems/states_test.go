@@ -1,11 +1,14 @@
 package problems
 
 import (
+	"bytes"
 	"context"
+	"crypto/rand"
 	"fmt"
 	"net"
 	"net/http"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -21,6 +24,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/integration/wait"
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/users/oidc/oidctest"
 )
 
 // clearTime is how long a problem may remain after its cause, on a busy machine.
@@ -96,6 +100,36 @@ func (p patient) rejectOne(queue string) {
 	harness.Must(p.t, d.Reject(false))
 }
 
+// segments returns the directory of the segment files.
+func (p patient) segments() string { return filepath.Join(p.Dir, "group-1", "segments") }
+
+// publishFlushable publishes more than smallSegments holds, in messages that begin with "payload" and cannot be compressed.
+func (p patient) publishFlushable(queue string) {
+	ch := p.channel()
+	body := append([]byte("payload"), make([]byte, 10<<10)...)
+	for range 120 {
+		_, _ = rand.Read(body[len("payload"):]) // it never fails
+		harness.Must(p.t, ch.Publish("", queue, false, false, amqp.Publishing{Body: body, DeliveryMode: amqp.Persistent}))
+	}
+	p.publish(queue, 1)
+}
+
+// corruptFirstMessage damages the first message of publishFlushable in its segment file, and restarts the node.
+func (p patient) corruptFirstMessage() {
+	files := wait.Value(p.t, "a segment file", func() []string {
+		files, _ := filepath.Glob(filepath.Join(p.segments(), "*.seg")) // the pattern is valid
+		return files
+	}, func(files []string) bool { return len(files) > 0 })
+	p.Stop()
+
+	content, err := os.ReadFile(files[0])
+	harness.Must(p.t, err)
+	harness.Must(p.t, os.WriteFile(files[0], bytes.Replace(content, []byte("payload"), []byte("damaged"), 1), 0o600))
+	p.Run()
+}
+
+var smallSegments = []string{"--storage-flush-size", "1MiB"}
+
 const appUser = "user add app secret --tags management"
 
 var unreachableStore = []string{"--object-store-bucket", "b", "--object-store-endpoint", "http://127.0.0.1:1", "--object-store-region", "local"}
@@ -166,6 +200,28 @@ var refusedStates = []sickState{
 }
 
 var stuckStates = []sickState{
+	{name: "a consumer waits at a corrupt message", kind: "stuck", severity: "error", text: "Delivery is stuck", args: smallSegments, cause: func(p patient) {
+		p.run("queue declare jobs")
+		p.publishFlushable("jobs")
+		p.corruptFirstMessage()
+		_, err := p.channel().Consume("jobs", "", true, false, false, false, nil)
+		harness.Must(p.t, err)
+	}, cure: commands("accept-loss --yes")},
+	{name: "delayed messages have no room", kind: "failing", severity: "error", text: "Delayed messages are stuck", cause: func(p patient) {
+		ch := p.channel()
+		harness.Must(p.t, ch.ExchangeDeclare("later", "x-delayed-message", true, false, false, false, amqp.Table{"x-delayed-type": "fanout"}))
+		p.run("queue declare first", "queue declare second", "binding create later first", "binding create later second")
+		harness.PublishConfirmed(p.t, ch, "later", "", amqp.Publishing{Headers: amqp.Table{"x-delay": 15_000}, Body: make([]byte, 100_000)})
+		p.run("quota set --tenant / max-stored-bytes=1000")
+	}, cure: commands("quota clear --tenant / max-stored-bytes")},
+	{name: "the target of a shovel confirms nothing", kind: "shovel", severity: "error", text: "does not confirm", cause: func(p patient) {
+		p.run("queue declare in", "tenant add far", "permission set guest .* .* .* -t far", "quota set --tenant far max-byte-rate=1000")
+		ch := p.channel()
+		for range 2 {
+			harness.PublishConfirmed(p.t, ch, "", "in", amqp.Publishing{Body: make([]byte, 200_000)})
+		}
+		p.run("shovel set relay src-queue=in dest-queue=out dest-uri=amqp://guest:guest@" + p.AMQP + "/far")
+	}, cure: commands("quota clear --tenant far max-byte-rate")},
 	{name: "dead letters have no target", kind: "stuck", severity: "error", text: "jobs", cure: commands("queue declare failed", "binding create amq.fanout failed"), cause: func(p patient) {
 		p.declare(p.channel(), "jobs", amqp.Table{
 			"x-queue-type": "quorum", "x-overflow": "reject-publish", "x-dead-letter-strategy": "at-least-once", "x-dead-letter-exchange": "amq.fanout",
@@ -221,6 +277,11 @@ var lossStates = []sickState{
 }
 
 var failingStates = []sickState{
+	{name: "flushes fail", kind: "failing", severity: "error", text: "Checkpoints fail", args: smallSegments, cause: func(p patient) {
+		p.run("queue declare jobs")
+		harness.Must(p.t, os.Rename(p.segments(), p.segments()+".moved"))
+		p.publishFlushable("jobs")
+	}, cure: func(p patient) { harness.Must(p.t, os.Rename(p.segments()+".moved", p.segments())) }},
 	{name: "backups fail", kind: "failing", severity: "error", text: "backups", args: append([]string{"--backup-interval", "2s"}, unreachableStore...),
 		cause: func(patient) {}, cure: restartWith("--backup-interval", "0")},
 	{name: "the object store is down", kind: "failing", severity: "error", text: "object store", args: append([]string{"--tiered-storage-enabled"}, unreachableStore...),
@@ -248,6 +309,7 @@ func TestSickStatesAreNamedAndClear(t *testing.T) {
 	start("a certificate file is invalid", testInvalidCertificate)
 	start("a certificate has expired", testExpiredCertificate)
 	start("a revocation list is overdue", testOverdueRevocationList)
+	start("keys cannot be refreshed", testFailingKeyRefresh)
 	start("a healthy fleet has no error", testOrdinaryTroubles)
 }
 
@@ -310,6 +372,16 @@ func testOverdueRevocationList(t *testing.T) {
 	})
 }
 
+func testFailingKeyRefresh(t *testing.T) {
+	issuer := oidctest.Start(t)
+	s := sickState{
+		kind: "failing", severity: "error", text: "keys of an identity provider",
+		cause: func(patient) { issuer.Down.Store(true) },
+		cure:  func(patient) { issuer.Down.Store(false) },
+	}
+	s.check(patient{harness.Start(t, "--oidc-issuer", issuer.URL, "--oidc-tenants", "/", "--oidc-keys-refresh", "1s"), t})
+}
+
 // testOrdinaryTroubles gives one node the troubles that every fleet has, for longer than work takes to count as stuck.
 func testOrdinaryTroubles(t *testing.T) {
 	p := patient{harness.Start(t, "--backlog-age", "2s"), t}
@@ -355,6 +427,32 @@ func testOrdinaryTroubles(t *testing.T) {
 	_, err := admin.DeleteRecords(t.Context(), kadm.OffsetsList{{Topic: "replayed", At: 3}}.Offsets())
 	harness.Must(t, err)
 
+	// A group has moved on from that topic to another.
+	p.run("topic create current")
+	p.publish("current", 1)
+	harness.Must(t, admin.CommitAllOffsets(t.Context(), "moved", kadm.OffsetsList{{Topic: "replayed", At: 1, LeaderEpoch: -1}}.Offsets()))
+	_, err = harness.Records(t.Context(), p.DialKafka(t, kgo.ConsumerGroup("moved"), kgo.ConsumeTopics("current")), 1)
+	harness.Must(t, err)
+
+	// A group has read a transaction, and has not committed its marker.
+	p.run("topic create ledger")
+	producer := p.DialKafka(t, kgo.TransactionalID("ledger"))
+	harness.Must(t, producer.BeginTransaction())
+	harness.Must(t, producer.ProduceSync(t.Context(), &kgo.Record{Topic: "ledger"}).FirstErr())
+	harness.Must(t, producer.EndTransaction(t.Context(), kgo.TryCommit))
+	reader := p.DialKafka(t, kgo.ConsumerGroup("auditor"), kgo.ConsumeTopics("ledger"), kgo.DisableAutoCommit(), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+	records, err := harness.Records(t.Context(), reader, 1)
+	harness.Must(t, err)
+	harness.Must(t, reader.CommitRecords(t.Context(), records[0]))
+	_, err = admin.DeleteRecords(t.Context(), kadm.OffsetsList{{Topic: "ledger", At: -1}}.Offsets())
+	harness.Must(t, err)
+
+	// A shovel waits for room again and again, because the consumer of its target is slow.
+	p.declare(p.channel(), "bounded", amqp.Table{"x-max-length": 1, "x-overflow": "reject-publish"})
+	p.run("queue declare backlog")
+	p.publish("backlog", 30)
+	p.run("shovel set feeder src-queue=backlog dest-queue=bounded")
+
 	ctx, cancel := context.WithTimeout(t.Context(), 35*time.Second)
 	defer cancel()
 	backend, ch := p.DialMQTT(t, "backend"), p.channel()
@@ -367,9 +465,15 @@ func testOrdinaryTroubles(t *testing.T) {
 		harness.Must(t, err)
 		harness.Must(t, scan.Close())
 		harness.Must(t, p.API().NoErrors())
+
+		_, _, err = ch.Get("bounded", true)
+		harness.Must(t, err)
 	}
 
 	await(t, p.API(), "discards", "warning", "session backlog")
 	await(t, p.API(), "overtaken_group", "warning", "finished")
+	await(t, p.API(), "overtaken_group", "warning", "moved")
+	await(t, p.API(), "overtaken_group", "warning", "auditor")
+	p.run("shovel delete feeder")
 	wantStatus(t, p.Addresses, 0, "WARNING")
 }

@@ -179,7 +179,8 @@ type clusterInfo struct {
 	Nodes   []clusterNodeInfo  `json:"nodes"`
 	Groups  []clusterGroupInfo `json:"groups"`
 
-	Rebalance rebalanceInfo `json:"rebalance"`
+	ReplicationFactor int           `json:"replication_factor"`
+	Rebalance         rebalanceInfo `json:"rebalance"`
 
 	ClockProblems []string `json:"clock_problems,omitempty"`
 }
@@ -251,6 +252,7 @@ func clusterStatus(c *call) error {
 	s := c.s.cluster.Status()
 	out := clusterInfo{Cluster: s.Cluster, Node: s.Node, Refused: s.Refused, Version: c.clusterVersion(), Nodes: []clusterNodeInfo{}, Groups: []clusterGroupInfo{}}
 	out.Rebalance = newRebalanceInfo(s.Rebalancing)
+	out.ReplicationFactor = s.ReplicationFactor
 	out.ClockProblems = s.ClockProblems()
 
 	for _, n := range s.Nodes {

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"net/url"
 	"slices"
+	"sync/atomic"
+	"time"
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
@@ -16,7 +18,10 @@ import (
 // headerOriginalUser holds a user_id that the other broker would refuse.
 const headerOriginalUser = "x-original-user-id"
 
-var errNack = errors.New("the broker has rejected the message; a queue may be full")
+var (
+	errNack        = errors.New("the broker has rejected the message; a queue may be full")
+	errUnconfirmed = errors.New("the broker does not confirm the messages; it may have a disk or memory alarm")
+)
 
 // amqpTarget publishes mandatory messages to another broker, with confirms.
 type amqpTarget struct {
@@ -26,6 +31,9 @@ type amqpTarget struct {
 	isTrivium bool
 	returned  chan amqp091.Return // has room for maxUnconfirmed
 	limit     queueLimit          // of the queue that last rejected a message
+
+	// progressed is when send last wrote a message or got a confirm, in Unix nanoseconds. It is 0 between calls.
+	progressed atomic.Int64
 }
 
 // maxUnconfirmed bounds the publishes in flight, and with them the buffer for returns.
@@ -64,9 +72,12 @@ func (t *amqpTarget) Send(ctx context.Context, batch []*shovel.Message) error {
 
 // send publishes messages and waits for their confirms.
 func (t *amqpTarget) send(batch []*shovel.Message) error {
+	defer t.progressed.Store(0)
+
 	var confirms []*amqp091.DeferredConfirmation
 	var broken error
 	for _, m := range batch {
+		t.progressed.Store(time.Now().UnixNano())
 		p, err := t.publishing(m)
 		if err != nil {
 			m.Err = shovel.Refusal(err)
@@ -81,6 +92,7 @@ func (t *amqpTarget) send(batch []*shovel.Message) error {
 	}
 
 	for i, confirm := range confirms {
+		t.progressed.Store(time.Now().UnixNano())
 		if confirm.Wait() { // a close of the channel ends the wait too
 			batch[i].Err = nil
 		} else if !t.channel.IsClosed() {
@@ -102,6 +114,15 @@ func (t *amqpTarget) send(batch []*shovel.Message) error {
 		batch[0].Err = shovel.Refusal(e)
 	}
 	return broken
+}
+
+// Stall returns an error if Send has made no progress for shovel.StuckTime. A broker with an alarm keeps the
+// connection open and confirms nothing, so no attempt fails. It is safe for concurrent use.
+func (t *amqpTarget) Stall() error {
+	if at := t.progressed.Load(); at != 0 && time.Since(time.Unix(0, at)) >= shovel.StuckTime {
+		return errUnconfirmed
+	}
+	return nil
 }
 
 func (t *amqpTarget) publishing(m *shovel.Message) (amqp091.Publishing, error) {

@@ -21,7 +21,8 @@ type clusterInfo struct {
 	Groups                 []raftGroupInfo
 	Rebalance              rebalanceInfo
 
-	ClockProblems []string `json:"clock_problems"`
+	ReplicationFactor int      `json:"replication_factor"`
+	ClockProblems     []string `json:"clock_problems"`
 }
 
 // raftGroupInfo is one Raft group of a clusterInfo.

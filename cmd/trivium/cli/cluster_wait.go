@@ -50,7 +50,7 @@ func awaitLeader(c *client, group uint32, node string) error {
 
 // awaitHealthy waits until the cluster is healthy.
 func awaitHealthy(c *client) error {
-	late := fmt.Errorf("after %v a group lacks its leader or a replica, or a node is unreachable or not caught up; run without --wait for details", moveTimeout)
+	late := fmt.Errorf("after %v a group lacks its leader or a replica, or a node is unreachable or not caught up; see `trivium status`, or run without --wait for details", moveTimeout)
 	return await(c, late, (*clusterInfo).healthy)
 }
 
@@ -59,7 +59,11 @@ const minCatalogVoters = 3
 
 // healthy reports whether all nodes are caught up, and every group has a leader and its voters.
 func (info *clusterInfo) healthy() bool {
+	staying := 0
 	for _, n := range info.Nodes {
+		if n.Removal == nil {
+			staying++
+		}
 		if n.State != kernel.NodeLeader && n.State != kernel.NodeFollower && n.State != kernel.NodeLearner {
 			return false
 		}
@@ -67,6 +71,7 @@ func (info *clusterInfo) healthy() bool {
 
 	for _, g := range info.Groups {
 		settled := g.Ready && len(g.Learners) == 0 && slices.Equal(slices.Sorted(slices.Values(g.Voters)), slices.Sorted(slices.Values(g.Replicas)))
+		settled = settled && len(g.Voters) >= min(staying, info.ReplicationFactor) // a node without room is assigned no replica
 		if g.Group == 0 {
 			settled = len(g.Voters) >= min(len(info.Nodes), minCatalogVoters)
 		}

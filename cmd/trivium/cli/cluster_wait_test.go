@@ -52,10 +52,16 @@ func TestStatusWaitCondition(t *testing.T) {
 		"lagging voter":        {func(info *clusterInfo) { info.Groups[1].Lagging = []string{"1"} }, false},
 		"group not ready":      {func(info *clusterInfo) { info.Groups[1].Ready = false }, false},
 		"replica moving":       {func(info *clusterInfo) { info.Groups[1].Replicas = []string{"1", "2", "4"} }, false},
+		"no room for a replica": {func(info *clusterInfo) {
+			info.Groups[1].Voters = []string{"1", "2"}
+			info.Groups[1].Replicas = []string{"1", "2"}
+		}, false},
+		"fewer nodes than the factor": {func(info *clusterInfo) { info.ReplicationFactor = 5 }, true},
 	} {
 		all := []string{"1", "2", "3"}
 		info := clusterInfo{
-			Nodes: []nodeInfo{{State: kernel.NodeLeader}, {State: kernel.NodeLeader}, {State: kernel.NodeFollower}},
+			ReplicationFactor: 3,
+			Nodes:             []nodeInfo{{State: kernel.NodeLeader}, {State: kernel.NodeLeader}, {State: kernel.NodeFollower}},
 			Groups: []raftGroupInfo{
 				{Group: 0, Leader: "1", Voters: all}, {Group: 1, Leader: "2", Voters: all, Replicas: []string{"2", "3", "1"}, Ready: true},
 			},

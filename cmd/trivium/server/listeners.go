@@ -302,7 +302,10 @@ func (m *listenerMetrics) Collect(out chan<- prometheus.Metric) {
 // openFiles returns the number of open file descriptors and their limit. Either is 0 if
 // it is unknown.
 func openFiles() (used, limit int) {
-	if dir, err := os.Open("/dev/fd"); err == nil {
+	// Since Linux 6.2 the size of this directory is the number of its entries. Listing them takes long with many connections.
+	if info, err := os.Stat("/proc/self/fd"); err == nil && info.Size() > 0 {
+		used = int(info.Size())
+	} else if dir, err := os.Open("/dev/fd"); err == nil {
 		names, _ := dir.Readdirnames(0) // an error leaves a partial count
 		used = len(names)
 		_ = dir.Close()

@@ -43,32 +43,47 @@ func (s *Service) overtakenGroups(ctx context.Context, t *metacache.Tenant) (lis
 
 	topics := s.measureTopicsOf(ctx, groups)
 	for _, g := range groups {
-		var missed int64
-		var topic string
+		var missed, widest int64
+		var overtaken []string
 		for _, o := range g.Offsets {
 			if n := missedRecords(topics[o.Topic], o); n > 0 {
 				missed += n
-				topic = topics[o.Topic].Name
+				widest = max(widest, n)
+				overtaken = append(overtaken, topics[o.Topic].Name)
 			}
 		}
 		if missed == 0 {
 			continue
 		}
 
+		// The group may have been used once and never again, or have moved on to other topics.
+		topic, reading := s.topicInUse(ctx, t.Name(), &g, slices.Compact(overtaken))
+		onlyMarkers := widest == 1 // many clients do not commit the marker that ends the last transaction
+
 		message := fmt.Sprintf("Kafka consumer group '%s' has not committed %s that retention has deleted, for example in topic '%s'.", g.Name, messages(missed), topic)
 		advice := "Raise the topic's retention or add consumers, and delete the group if it is unused. To continue at the oldest record, run: " +
 			kernel.Command(t.Name(), []string{"group", "rewind", "--topic=" + topic}, g.Name, "start")
-		p := Problem{
-			Kind: OvertakenGroup, Severity: Error, Tenant: t.Name(), Name: g.Name,
+		list = append(list, Problem{
+			Kind: OvertakenGroup, Severity: errorIf(reading && !onlyMarkers), Tenant: t.Name(), Name: g.Name,
 			Title: "Retention has overtaken a Kafka group", Object: Object{GroupObject, g.Name},
 			Message: message, Advice: advice, Public: Text{message, advice},
-		}
-		if g.Members == 0 { // it may have been used once, and never again
-			p.Severity = Warning
-		}
-		list = append(list, p)
+		})
 	}
 	return list
+}
+
+// topicInUse returns one of topics that is assigned to a member of a group. If there is none, it returns the first
+// and false.
+func (s *Service) topicInUse(ctx context.Context, tenant string, g *consumergroup.Group, topics []string) (topic string, ok bool) {
+	if g.Members == 0 {
+		return topics[0], false
+	}
+
+	assigned, _ := s.cfg.ConsumerGroups.AssignedTopics(ctx, tenant, g.Name) // a home group without a leader shows as unchecked
+	if i := slices.IndexFunc(topics, func(name string) bool { return assigned[name] }); i >= 0 {
+		return topics[i], true
+	}
+	return topics[0], false
 }
 
 // measureTopicsOf returns the topics in which groups have offsets, and which delete old records.

@@ -16,7 +16,8 @@ var expectedDiscards = map[kernel.DiscardReason]bool{
 	kernel.DiscardPublishDenied: true, kernel.DiscardWriteDenied: true, kernel.DiscardRuleDenied: true, kernel.DiscardMQTTOff: true,
 	kernel.DiscardSlowSubscriber: true, kernel.DiscardTooLarge: true, kernel.DiscardAbandoned: true,
 	kernel.DiscardSessionBacklog: true, kernel.DiscardDeliveryLimit: true,
-	kernel.DiscardLost: true, // an operator has asked for it
+	kernel.DiscardLost:        true, // an operator has asked for it
+	kernel.DiscardUnreachable: true, // their receivers are not durable and end with their node, as in each restart
 }
 
 // ofDiscards returns one problem for each reason and tenant among the recent discards of all nodes.

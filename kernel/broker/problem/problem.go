@@ -39,6 +39,14 @@ const (
 	Warning Severity = "warning"
 )
 
+// errorIf returns Error if a condition holds, and Warning otherwise.
+func errorIf(urgent bool) Severity {
+	if urgent {
+		return Error
+	}
+	return Warning
+}
+
 // Kind classifies problems. To add one, add it to kinds and to docs/guides/monitoring.md.
 type Kind string
 

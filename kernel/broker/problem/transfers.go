@@ -53,7 +53,7 @@ func (s *Service) ofRoutes(ctx context.Context) (list []Problem) {
 		r := g.Spec.Route
 		message := fmt.Sprintf("Route '%s' of user '%s' is blocked: %v.", r.Name, r.Owner.User(), err)
 		list = append(list, Problem{
-			Kind: Route, Severity: Error, Tenant: r.Tenant, Name: r.Name, Message: message,
+			Kind: Route, Severity: errorIf(g.Stats.GetRoute().GetStuck()), Tenant: r.Tenant, Name: r.Name, Message: message,
 			Title: "A route is blocked", Object: Object{RouteObject, r.Name},
 			Public: Text{fmt.Sprintf("Route '%s' is blocked.", r.Name), "See the cause with `trivium route describe`."},
 			Advice: "Remove the cause; the route then continues. If its user lacks a permission, take it over with `trivium route set`.",
@@ -76,7 +76,8 @@ func (s *Service) ofShovels(ctx context.Context) (list []Problem) {
 		}
 
 		list = append(list, Problem{
-			Kind: Shovel, Severity: Error, Tenant: spec.Tenant, Name: spec.Name, Title: "A shovel is blocked", Object: Object{ShovelObject, spec.Name},
+			Kind: Shovel, Severity: errorIf(state.Stuck || spec.LacksPassword()), Tenant: spec.Tenant, Name: spec.Name,
+			Title: "A shovel is blocked", Object: Object{ShovelObject, spec.Name},
 			Message: fmt.Sprintf("Shovel '%s' of user '%s' is blocked: %s.", spec.Name, spec.Owner.User(), state.Reason),
 			Public:  Text{fmt.Sprintf("Shovel '%s' is blocked.", spec.Name), "See the cause with `trivium shovel describe`."}, // it may quote a message
 			Advice: "Remove the cause; the shovel then continues. If its user lacks a permission, take it over with `trivium shovel set`. For details, run: " +

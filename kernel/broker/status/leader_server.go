@@ -82,7 +82,9 @@ func (s *leaderServer) describe(g *statuspb.ShareGroup, id store.ShareGroupID, a
 	}
 	if name, ok := addr.Route(); ok {
 		r := s.s.cfg.Routes.Status(addr.Tenant, name, s.l.Location()) // zero until the route runs
-		g.Route = &statuspb.Route{Routed: r.Routed, Rejected: r.Rejected, Blocked: kernelpb.NewError(r.Blocked), LastRejection: kernelpb.NewError(r.LastRejection)}
+		g.Route = &statuspb.Route{
+			Routed: r.Routed, Rejected: r.Rejected, Blocked: kernelpb.NewError(r.Blocked), LastRejection: kernelpb.NewError(r.LastRejection), Stuck: r.Stuck,
+		}
 	}
 
 	if detail.GetBacklog() && current[statuspb.Ready]+current[statuspb.Unacked]+current[statuspb.Delayed] > 0 {

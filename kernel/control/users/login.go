@@ -2,6 +2,7 @@ package users
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"strings"
 	"time"
@@ -146,8 +147,9 @@ func beginAttempt(ctx context.Context, throttle *auth.Throttle, user string, rem
 	return nil, errLoginCanceled(err)
 }
 
-func errLoginCanceled(err error) error {
-	return kernel.NewError(kernel.CodeUnavailable, "login canceled: %v", err)
+// errLoginCanceled wraps its cause, which tells a client that has left from one that has waited in vain.
+func errLoginCanceled(cause error) error {
+	return fmt.Errorf("%w: %w", kernel.NewError(kernel.CodeUnavailable, "login canceled"), cause)
 }
 
 // remoteGuestAdvice is for the log only. The client gets the answer to a wrong password.

@@ -88,6 +88,12 @@ type Target interface {
 	Close()
 }
 
+// stallingTarget is a Target whose Send has no time limit.
+type stallingTarget interface {
+	// Stall returns an error if Send has made no progress for StuckTime. It is safe for concurrent use.
+	Stall() error
+}
+
 // The limits of a batch.
 const (
 	MaxBatch      = 4096
@@ -102,6 +108,10 @@ const (
 	// repeat it.
 	stopWait = time.Second
 )
+
+// StuckTime is for how long a runner may make no progress before it is stuck. It is longer than a failover, and than
+// the retries after one failed attempt.
+const StuckTime = 20 * time.Second
 
 var errNotSent = errors.New("the target did not confirm the message")
 
@@ -137,9 +147,12 @@ type Runner struct {
 	window int
 
 	mu        sync.Mutex
-	source    Source // nil while it is closed
+	source    Source         // nil while it is closed
+	stalling  stallingTarget // the target, if it is open and is one
 	blocked   error
 	lastError error
+	// firstFailure and lastFailure bound the current series of failures. The first is zero after progress.
+	firstFailure, lastFailure time.Time
 }
 
 // NewRunner returns a runner whose longest pause between two attempts is maxBackoff; 0 means a second.
@@ -316,16 +329,24 @@ func (r *Runner) ready(ctx context.Context) error {
 	}
 	target, err := r.task.OpenTarget(ctx)
 	if err == nil {
-		r.target = target
+		r.setTarget(target)
 	}
 	return err
+}
+
+func (r *Runner) setTarget(target Target) {
+	r.target = target
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.stalling, _ = target.(stallingTarget)
 }
 
 // CloseTarget makes the next attempt open the target again. Only the Task may call it.
 func (r *Runner) CloseTarget() {
 	if r.target != nil {
 		r.target.Close()
-		r.target = nil
+		r.setTarget(nil)
 	}
 }
 
@@ -348,9 +369,16 @@ func (r *Runner) pause(ctx context.Context, failure error) {
 
 // block reports a failure, logs it once it has lasted, and returns the pause that is due.
 func (r *Runner) block(failure error) time.Duration {
+	now := time.Now()
 	r.mu.Lock()
+	recovered := r.blocked == nil && now.Sub(r.lastFailure) >= StuckTime // its source was opened again, and has been idle
+	if r.firstFailure.IsZero() || recovered {
+		r.firstFailure = now
+	}
+	r.lastFailure = now
 	r.blocked, r.lastError = failure, failure
 	r.mu.Unlock()
+
 	if r.retry == nil {
 		r.retry = &kernel.Backoff{Min: r.minBackoff, Max: r.maxBackoff}
 	}
@@ -371,6 +399,7 @@ func (r *Runner) resume() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.blocked = nil
+	r.firstFailure = time.Time{}
 }
 
 func (r *Runner) forgetFailure() {
@@ -384,5 +413,17 @@ func (r *Runner) forgetFailure() {
 func (r *Runner) State() (source Source, blocked, last error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
+	if r.blocked == nil && r.stalling != nil {
+		return r.source, r.stalling.Stall(), r.lastError
+	}
 	return r.source, r.blocked, r.lastError
+}
+
+// MayRecover reports whether the runner is blocked by a failure that may pass by itself: one that has not lasted
+// for StuckTime, and is not a missing permission. It is safe for concurrent use.
+func (r *Runner) MayRecover() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.blocked != nil && kernel.CodeOf(r.blocked) != kernel.CodeAccessRefused && time.Since(r.firstFailure) < StuckTime
 }

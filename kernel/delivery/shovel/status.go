@@ -41,6 +41,8 @@ type Status struct {
 	Filtered     uint64 `json:"filtered"` // copies that did not match the filter
 	// LastError is the latest failure in this term, or why the latest message was refused.
 	LastError string `json:"last_error,omitempty"`
+	// Stuck is set if it is blocked, and is not expected to recover by itself.
+	Stuck bool `json:"-"`
 }
 
 // The outcomes of a message at a shovel.
@@ -75,7 +77,7 @@ func counts(p *shovelpb.Progress) *shovelpb.Status {
 func statusOf(m *shovelpb.Status) Status {
 	return Status{
 		State: State(m.State), Reason: string(m.Reason), Moved: m.Moved, Refused: m.Refused, Looped: m.Looped, Lag: m.Lag, LastError: string(m.LastError),
-		Unroutable: m.Unroutable, DeadLettered: m.DeadLettered, Filtered: m.Filtered,
+		Unroutable: m.Unroutable, DeadLettered: m.DeadLettered, Filtered: m.Filtered, Stuck: m.Stuck,
 	}
 }
 
@@ -156,8 +158,10 @@ func (t *shovelTask) status(ctx context.Context, withoutLag bool) *shovelpb.Stat
 	if last != nil {
 		status.LastError = []byte(last.Error())
 	}
+	mayRecover := t.MayRecover() // the failure may end before it is read, or begin
 	if blocked := t.fault(); blocked != nil {
 		status.State, status.Reason = string(Blocked), []byte(blocked.Error())
+		status.Stuck = !mayRecover && !t.MayRecover()
 	} else if source != nil {
 		status.State = string(Running)
 	}

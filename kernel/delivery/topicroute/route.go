@@ -23,6 +23,8 @@ type Status struct {
 	// Blocked is why the route is waiting, and LastRejection why the latest unusable record
 	// was rejected. Both may be nil.
 	Blocked, LastRejection error
+	// Stuck is set if it is blocked, and is not expected to recover by itself.
+	Stuck bool
 }
 
 // routeTask runs a topic route. Its source is the route's share group. It dead-letters or discards
@@ -54,7 +56,10 @@ func (r *routeTask) status() Status {
 	r.countsMu.Lock()
 	status := r.counts
 	r.countsMu.Unlock()
+
+	mayRecover := r.MayRecover() // the failure may end before it is read, or begin
 	_, status.Blocked, _ = r.State()
+	status.Stuck = status.Blocked != nil && !mayRecover && !r.MayRecover()
 	return status
 }
 

@@ -1090,6 +1090,7 @@ type Route struct {
 	Rejected      uint64                 `protobuf:"varint,2,opt,name=rejected,proto3" json:"rejected,omitempty"`
 	Blocked       *kernelpb.Error        `protobuf:"bytes,3,opt,name=blocked,proto3" json:"blocked,omitempty"` // why the route is waiting
 	LastRejection *kernelpb.Error        `protobuf:"bytes,4,opt,name=last_rejection,json=lastRejection,proto3" json:"last_rejection,omitempty"`
+	Stuck         bool                   `protobuf:"varint,5,opt,name=stuck,proto3" json:"stuck,omitempty"` // it is blocked, and is not expected to recover by itself
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1150,6 +1151,13 @@ func (x *Route) GetLastRejection() *kernelpb.Error {
 		return x.LastRejection
 	}
 	return nil
+}
+
+func (x *Route) GetStuck() bool {
+	if x != nil {
+		return x.Stuck
+	}
+	return false
 }
 
 type TopicsRequest struct {
@@ -4344,12 +4352,13 @@ const file_kernel_broker_status_statuspb_status_proto_rawDesc = "" +
 	"\bactivity\x18\x04 \x01(\rR\bactivity\x12\x18\n" +
 	"\aunacked\x18\x05 \x01(\x05R\aunacked\x12\x18\n" +
 	"\atimeout\x18\x06 \x01(\x03R\atimeout\x123\n" +
-	"\x06replay\x18\a \x03(\v2\x1b.trivium.datagroup.ProgressR\x06replay\"\xaa\x01\n" +
+	"\x06replay\x18\a \x03(\v2\x1b.trivium.datagroup.ProgressR\x06replay\"\xc0\x01\n" +
 	"\x05Route\x12\x16\n" +
 	"\x06routed\x18\x01 \x01(\x04R\x06routed\x12\x1a\n" +
 	"\brejected\x18\x02 \x01(\x04R\brejected\x12/\n" +
 	"\ablocked\x18\x03 \x01(\v2\x15.trivium.kernel.ErrorR\ablocked\x12<\n" +
-	"\x0elast_rejection\x18\x04 \x01(\v2\x15.trivium.kernel.ErrorR\rlastRejection\"!\n" +
+	"\x0elast_rejection\x18\x04 \x01(\v2\x15.trivium.kernel.ErrorR\rlastRejection\x12\x14\n" +
+	"\x05stuck\x18\x05 \x01(\bR\x05stuck\"!\n" +
 	"\rTopicsRequest\x12\x10\n" +
 	"\x03ids\x18\x01 \x03(\fR\x03ids\":\n" +
 	"\tTopicList\x12-\n" +

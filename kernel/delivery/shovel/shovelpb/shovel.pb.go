@@ -131,6 +131,7 @@ type Status struct {
 	Unroutable    uint64                 `protobuf:"varint,8,opt,name=unroutable,proto3" json:"unroutable,omitempty"`
 	DeadLettered  uint64                 `protobuf:"varint,9,opt,name=dead_lettered,json=deadLettered,proto3" json:"dead_lettered,omitempty"`
 	Filtered      uint64                 `protobuf:"varint,10,opt,name=filtered,proto3" json:"filtered,omitempty"`
+	Stuck         bool                   `protobuf:"varint,11,opt,name=stuck,proto3" json:"stuck,omitempty"` // it is blocked, and is not expected to recover by itself
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -233,6 +234,13 @@ func (x *Status) GetFiltered() uint64 {
 		return x.Filtered
 	}
 	return 0
+}
+
+func (x *Status) GetStuck() bool {
+	if x != nil {
+		return x.Stuck
+	}
+	return false
 }
 
 type RoomRequest struct {
@@ -567,7 +575,7 @@ const file_kernel_delivery_shovel_shovelpb_shovel_proto_rawDesc = "" +
 	"\vwithout_lag\x18\x02 \x01(\bR\n" +
 	"withoutLag\"D\n" +
 	"\x10DescribeResponse\x120\n" +
-	"\ashovels\x18\x01 \x03(\v2\x16.trivium.shovel.StatusR\ashovels\"\x90\x02\n" +
+	"\ashovels\x18\x01 \x03(\v2\x16.trivium.shovel.StatusR\ashovels\"\xa6\x02\n" +
 	"\x06Status\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\fR\x06reason\x12\x1d\n" +
@@ -582,7 +590,8 @@ const file_kernel_delivery_shovel_shovelpb_shovel_proto_rawDesc = "" +
 	"unroutable\x12#\n" +
 	"\rdead_lettered\x18\t \x01(\x04R\fdeadLettered\x12\x1a\n" +
 	"\bfiltered\x18\n" +
-	" \x01(\x04R\bfiltered\"9\n" +
+	" \x01(\x04R\bfiltered\x12\x14\n" +
+	"\x05stuck\x18\v \x01(\bR\x05stuck\"9\n" +
 	"\vRoomRequest\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\fR\x05group\"@\n" +

@@ -144,6 +144,24 @@ func (s *Service) ListOffsets(ctx context.Context, tenant string) ([]Group, erro
 	return s.list(ctx, tenant, &pb.ListRequest{})
 }
 
+// AssignedTopics returns the names of the topics that have a partition assigned to a member of a group.
+func (s *Service) AssignedTopics(ctx context.Context, tenant, group string) (map[string]bool, error) {
+	groups, err := s.List(ctx, tenant, group)
+	if len(groups) == 0 || groups[0].Metadata == nil || s.cfg.Members == nil {
+		return nil, err
+	}
+
+	topics := map[string]bool{}
+	for _, m := range s.cfg.Members(groups[0].Metadata) {
+		for topic, partitions := range m.Assignment {
+			if len(partitions) > 0 {
+				topics[topic] = true
+			}
+		}
+	}
+	return topics, err
+}
+
 // Reads reports whether any group has an offset in a topic, or a member that is assigned one of
 // its partitions.
 func (s *Service) Reads(ctx context.Context, t *kernel.Topic) (bool, error) {
