@@ -14,7 +14,7 @@ var discardAdvice = map[DiscardReason]string{
 	DiscardAbandoned:      "Give the client a persistent session.",
 	DiscardSlowSubscriber: "Let the client read faster or use a persistent session, or raise mqtt.subscriber_buffer.",
 	DiscardTooLarge:       "Raise the client's Maximum Packet Size, or publish smaller messages.",
-	DiscardRuleDenied:     "If the message should arrive, find the denial with `trivium rule list` and remove it. `trivium route test --as USER` explains the skip.",
+	DiscardRuleDenied:     "If the message should arrive, find the denial with `trivium rule list` and remove it. `trivium explain --as USER` explains the skip.",
 	DiscardMigrating:      "If the topic should get these messages, end its migration with `trivium migrate kafka --finish` or `--abort`.",
 	DiscardPublishFailed:  "Remove the cause, which the log gives, and publish with confirms or QoS 1 so that the client can retry.",
 	DiscardWill:           "Remove the cause, which the log gives, such as a full queue or a missing permission.",
@@ -44,7 +44,7 @@ func (r DiscardReason) Advice(from *DiscardSource) string {
 		return "If the queue's readers may have the MQTT topic, run: " + Command(from.Tenant, []string{"topic", "receive-mqtt"}, from.Queue)
 	case DiscardUnroutable:
 		return "Bind a queue, or correct the routing key. To see where it leads, run: " +
-			Command(from.Tenant, []string{"route", "test", "--exchange=" + cmp.Or(from.Exchange, DefaultExchangeResource)}, from.Topic)
+			Command(from.Tenant, []string{"explain", "--exchange=" + cmp.Or(from.Exchange, DefaultExchangeResource)}, from.Topic)
 	}
 	return cmp.Or(discardAdvice[r], "See the warnings in the node's log.")
 }

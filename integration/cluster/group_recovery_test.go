@@ -41,7 +41,7 @@ func TestRecoverOneDataGroup(t *testing.T) {
 	survivor, lost := voters[0], voters[1:]
 	rest := slices.DeleteFunc(slices.Clone(a.c.Nodes), func(n *harness.Node) bool { return slices.Contains(lost, n) })
 	other := rest[slices.IndexFunc(rest, func(n *harness.Node) bool { return n != survivor })]
-	wantCommand(t, other, "cluster recover 5 --accept-loss", 1, "has a quorum")
+	wantCommand(t, other, "cluster force-quorum 5 --accept-loss", 1, "has a quorum")
 
 	holder := openAMQP(t, other, false)
 	_, err := holder.ch.QueueDeclare("held", true, false, false, false, amqp.Table{"x-data-group": group})
@@ -85,12 +85,12 @@ func TestRecoverOneDataGroup(t *testing.T) {
 		t.Fatalf("no group of %+v has kept its quorum", before.Groups)
 	}
 	wait.For(wait.Within(t, recoveryTimeout), "the command names the survivor", func() bool {
-		out, code := command(t, other, "cluster recover 5")
+		out, code := command(t, other, "cluster force-quorum 5")
 		return code == 1 && strings.Contains(out, fmt.Sprintf("would continue from node %d", survivor.ID))
 	})
 	publishBody(t, other, "during", serving...)
 	for _, id := range stopped {
-		wantCommand(t, other, fmt.Sprintf("cluster recover %d --accept-loss", id), 0, "continues from node")
+		wantCommand(t, other, fmt.Sprintf("cluster force-quorum %d --accept-loss", id), 0, "continues from node")
 	}
 	publishBody(t, other, "after", queue, "held")
 

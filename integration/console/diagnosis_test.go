@@ -64,8 +64,8 @@ func TestRouteTestFollowsBindingsAndPublishesNothing(t *testing.T) {
 	t.Parallel()
 	x := harness.Name("x")
 	for _, command := range []string{
-		"exchange create X-rest --type fanout", "exchange add X --type headers --argument alternate-exchange=X-rest", "queue create X-q",
-		"topic declare X-t", "binding add X X-q --argument n=1", "binding declare X-rest X-t", "exchange log X",
+		"exchange create X-rest --type fanout", "exchange declare X --type headers --argument alternate-exchange=X-rest", "queue create X-q",
+		"topic create X-t", "binding create X X-q --argument n=1", "binding declare X-rest X-t", "exchange log X",
 	} {
 		trivium(t, 0, strings.ReplaceAll(command, "X", x))
 	}
@@ -73,7 +73,7 @@ func TestRouteTestFollowsBindingsAndPublishesNothing(t *testing.T) {
 	expectRoute(t, guest(), "exchange=X&routing_key=k", x, "{[{X X-rest  true} {X-rest X-t  false}] [{exchange_log X.log X} {topic X-t binding}] []}")
 	expectRoute(t, guest(), "exchange=amq.default&routing_key=X-q", x, "{[] [{queue X-q name}] []}")
 	expectRoute(t, guest(), "exchange=amq.default&routing_key=X-missing", x, "{[] [] []}")
-	trivium(t, 0, "route test k -H n=1 --exchange "+x, x+"-q", "exchange_log")
+	trivium(t, 0, "explain k -H n=1 --exchange "+x, x+"-q", "exchange_log")
 	guest().Expect(t, http.StatusNotFound, "GET", "route-test/%2F?exchange=missing", "")
 	guest().Expect(t, http.StatusBadRequest, "GET", "route-test/%2F?mqtt_topic=a/%23", "")
 	guest().Expect(t, http.StatusNotFound, "GET", "queues/%2F/"+x+"-missing", "")
@@ -215,7 +215,7 @@ func TestQueueHistoryAndDescription(t *testing.T) {
 func TestTopicAlter(t *testing.T) {
 	t.Parallel()
 	topic := harness.Name("t")
-	trivium(t, 0, "topic add "+topic)
+	trivium(t, 0, "topic create "+topic)
 	trivium(t, 0, "topic alter "+topic+" --partitions 3 --retention 1h --config cleanup.policy=compact,delete")
 	trivium(t, 1, "topic alter "+topic+" --partitions 2 --retention 1s", "can only increase")
 	trivium(t, 1, "topic alter "+topic+" --partitions 4 --config missing=1", "unknown topic setting")

@@ -35,7 +35,7 @@ func TestSystemdPackageLifecycle(t *testing.T) {
 	for name, p := range map[string]packageCommands{"deb": deb, "rpm": rpm} {
 		t.Run(name, func(t *testing.T) {
 			installPackage(t, p)
-			sh(t, "systemctl is-enabled trivium; trivium queue declare kept; trivium pub kept hello")
+			sh(t, "systemctl is-enabled trivium; trivium queue create kept; trivium pub kept hello")
 
 			edited := read(t, packagedConfig) + "# edited\n"
 			sh(t, "echo '# edited' >>%s", packagedConfig)
@@ -103,7 +103,7 @@ func TestSystemdRetriesUntilTheListenAddressExists(t *testing.T) {
 
 func TestSystemdStartsFromARestoreByRoot(t *testing.T) {
 	installPackage(t, deb)
-	sh(t, `trivium queue declare saved
+	sh(t, `trivium queue create saved
 		trivium pub saved hello
 		trivium backup --file %[1]s
 		systemctl stop trivium

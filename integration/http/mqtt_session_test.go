@@ -198,11 +198,11 @@ func TestSessionBacklogInCommandsAndMetrics(t *testing.T) {
 		line, want string
 		code       int
 	}{
-		{"session list --prefix dev", "dev/1 " + vhost + " false 3 3 0 -1", 0},
-		{"session list --owner nobody -o json", "[]", 0},
-		{"session show dev/1", "$share/g/jobs/# 1 share 1 0 dev/1/cfg/# 1 session 1 0 dev/1/cmd 1 session 2 0", 0},
+		{"session list --prefix dev", "dev/1 " + vhost + " false 3 3 0 forever", 0},
+		{"session list --of-user nobody -o json", "[]", 0},
+		{"session describe dev/1", "$share/g/jobs/# 1 share 1 0 dev/1/cfg/# 1 session 1 0 dev/1/cmd 1 session 2 0", 0},
 		{"session delete dev/1", "", 0},
-		{"session show dev/1", "session 'dev/1' not found in tenant", 1},
+		{"session describe dev/1", "session 'dev/1' not found in tenant", 1},
 		{"session delete dev/1", "not found", 1},
 		{"session list --limit 1", "publisher", 0},
 	} {

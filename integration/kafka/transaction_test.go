@@ -372,7 +372,7 @@ func TestAdministratorAbortsATransaction(t *testing.T) {
 		harness.ExpectOutput(t, code, append([]string{"transaction", "--url", "http://" + shared.HTTP}, args...), want)
 	}
 	command(0, topic, "list")
-	command(0, "Ongoing", "show", p.id)
+	command(0, "Ongoing", "describe", p.id)
 
 	at := "transactions/%2F/" + p.id
 	_, user := producerOfNewUser(t, "", ".*")

@@ -229,7 +229,7 @@ func TestACLsAreImportedUnlessADenialIsLost(t *testing.T) {
 	wait.Equal(t, "the ACLs in Kafka", 5, func() int { return len(list(source)) })
 
 	target.migrate(0, source.uri(), "imported 3 ACLs", "it has a host", "'allow write topic-prefix ord' of User:bob: it overlaps",
-		"trivium user add alice", "trivium user add bob", "trivium rule deny bob write topic orders", "trivium serve --kafka-offsets-retention=43200m")
+		"trivium user create alice", "trivium user create bob", "trivium rule deny bob write topic orders", "trivium serve --kafka-offsets-retention=43200m")
 	if got, want := strings.Join(list(target), ", "), "User:alice READ billing, User:alice READ orders, User:bob READ ord"; got != want {
 		t.Errorf("the imported ACLs: got %s, want %s", got, want)
 	}

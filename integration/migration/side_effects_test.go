@@ -69,8 +69,8 @@ func TestFinishRespectsACLsThatWereRemovedOnEitherSide(t *testing.T) {
 	target.run("rule allow local read topic events")
 	target.migrate(0, source.uri(), "new ACL: 'allow read topic events' of User:eve")
 
-	source.run("rule remove eve topic events")
-	target.run("rule remove bob topic events")
+	source.run("rule remove eve read topic events")
+	target.run("rule remove bob read topic events")
 	target.migrate(1, "--finish --dry-run", "of User:bob: it was removed here")
 	obstacles := target.finish()
 	_, remove, found := strings.Cut(obstacles, "it was deleted in Kafka; run: trivium ")

@@ -79,7 +79,7 @@ func TestDryRunSaysWhatClientsWouldMiss(t *testing.T) {
 
 	t.Setenv("KAFKA_PASSWORD", "secret")
 	target.migrate(0, "kafka://migrator@"+source.at.Kafka+" --dry-run",
-		"user 'reader' could not log in", "trivium user add reader", "trivium permission set reader '^$' '^$' '^$'",
+		"user 'reader' could not log in", "trivium user create reader", "trivium permission set reader '^$' '^$' '^$'",
 		"'allow read topic news' of User:* has no effect on a user without access", "trivium user tags migrator administrator",
 		"trivium serve --kafka-offsets-retention=43200m", "trivium serve --kafka-max-transaction-timeout=3600000ms")
 }
@@ -106,7 +106,7 @@ func TestFaultStaysVisibleUntilItIsOver(t *testing.T) {
 		return strings.Contains(status, "TOPIC_AUTHORIZATION_FAILED")
 	})
 
-	source.run("rule remove migrator topic events")
+	source.run("rule remove migrator read topic events")
 	wait.Contains(t, "the shovel", `"running"`, shovel)
 }
 

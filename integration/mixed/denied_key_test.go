@@ -40,5 +40,5 @@ func TestDeniedTopicCannotBeForgedWithDots(t *testing.T) {
 	if got := b.Discards(t)["rule_denied"]; got != 6 {
 		t.Errorf("rule_denied: got %d, want 6: three messages, each for the queue and the log", got)
 	}
-	harness.ExpectOutput(t, 0, []string{"route", "test", "admin.reset", "--as", "device", "--url", "http://" + b.HTTP}, "backend", "Dots separate levels")
+	harness.ExpectOutput(t, 0, []string{"explain", "admin.reset", "--as", "device", "--url", "http://" + b.HTTP}, "backend", "Dots separate levels")
 }

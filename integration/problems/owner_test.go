@@ -180,8 +180,8 @@ func TestBindingThatItsAuthorMayNotReadIsCountedAndListed(t *testing.T) {
 	wait.Equal(t, "the skipped binding to be counted", 1, func() int { return b.Discards(t)["owner_denied"] })
 	wait.Contains(t, "the problems", "readings", func() string { return b.API().Must(t, http.MethodGet, "problems", nil) })
 	wait.Contains(t, "the log", "owner_denied", b.Output)
-	if out := run(t, b.Addresses, "route test sensors/1"); !strings.Contains(out, "deny mqtt --others") {
-		t.Errorf("route test: got %q, want it to name the denial", out)
+	if out := run(t, b.Addresses, "explain sensors/1"); !strings.Contains(out, "deny mqtt --others") {
+		t.Errorf("explain: got %q, want it to name the denial", out)
 	}
 
 	run(t, b.Addresses, "rule remove app mqtt --others")

@@ -137,7 +137,7 @@ func TestOnlyAdministratorsChangeACLsAndOnlyInTheirTenant(t *testing.T) {
 	exported := b.api.Expect(t, 200, "GET", "definitions", "")
 	b.run("rule clear *")
 	b.run("user delete anna")
-	b.run("rule remove ben topic news")
+	b.run("rule remove ben write topic news")
 	b.run("rule clear --role limited")
 	if got := listACLs(t, root); len(got) != 1 {
 		t.Errorf("ACLs after the removals: got %q, want only that of the missing user", got)
@@ -257,7 +257,7 @@ func TestWriteDenialHoldsInEveryProtocol(t *testing.T) {
 	if got := b.Discards(t)["rule_denied"]; got != 3 {
 		t.Errorf("rule_denied: got %d, want 3", got)
 	}
-	b.run("route test pay/mqtt --as anna", "An ACL denies")
+	b.run("explain pay/mqtt --as anna", "An ACL denies")
 }
 
 // putShovel reports whether an administrator may set a shovel between two queues.
@@ -321,7 +321,7 @@ func TestReadDenialKeepsTheBacklogOfASharedSubscription(t *testing.T) {
 	publisher.publish("jobs", "during", false)
 	denied.Disconnect(1000)
 
-	b.run("rule remove anna topic jobs")
+	b.run("rule remove anna read topic jobs")
 	worker := connectDevice(t, b.Addresses, "anna", "worker", persistent)
 	publisher.publish("jobs", "after", false)
 	worker.expect("jobs after", "jobs before", "jobs during")

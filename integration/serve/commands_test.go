@@ -67,7 +67,7 @@ func TestRetainedMessagesAreListedAndClearedByFilter(t *testing.T) {
 	if out := command(t, 0, "retained list old/+/state"); strings.Count(out, "old/") != topics || strings.Contains(out, "kept") {
 		t.Errorf("got %s, want the %d topics that match", out, topics)
 	}
-	command(t, 0, "retained clear old/#", fmt.Sprint("cleared: ", topics))
+	command(t, 0, "retained delete old/#", fmt.Sprint("deleted: ", topics))
 	if out := command(t, 0, "retained list", "kept"); strings.Contains(out, "old/") {
 		t.Errorf("after the clear: got %s, want only the topic that does not match", out)
 	}

@@ -82,8 +82,8 @@ func TestMigrationAcrossAKill(t *testing.T) {
 
 	migrate := []string{"migrate", "rabbitmq", "http://guest:guest@" + source.HTTP, "--url", "http://" + node.HTTP}
 	migrate = slices.Clip(append(migrate, "--pull", "classic", "--pull", "quorum", "--pull", "limited"))
-	harness.ExpectOutput(t, 0, append(migrate, "--dry-run"), "would import", "'classic' in vhost '/': would pull 10000 messages",
-		"'busy' in vhost '/': left for --finish", "'retry' in vhost '/': left for --finish", "skipped: it is an MQTT subscription")
+	harness.ExpectOutput(t, 0, append(migrate, "--dry-run"), "would import", "'classic' in tenant '/': would pull 10000 messages",
+		"'busy' in tenant '/': left for --finish", "'retry' in tenant '/': left for --finish", "skipped: it is an MQTT subscription")
 	a.Expect(t, http.StatusNotFound, "GET", "queues/%2F/classic", nil)
 
 	stop, published := make(chan struct{}), make(chan int, 1)
@@ -202,7 +202,7 @@ func TestMigrationLeavesNothingBehind(t *testing.T) {
 	}
 	finish := []string{"--finish"}
 
-	run(0, []string{"--pull", "limited"}, "Clients can switch", "'work' in vhost '/': left for --finish: it has a message TTL", "'retry' in vhost '/': left for --finish")
+	run(0, []string{"--pull", "limited"}, "Clients can switch", "'work' in tenant '/': left for --finish: it has a message TTL", "'retry' in tenant '/': left for --finish")
 	_, err = c.QueueDeclare("witness", true, false, false, false, nil)
 	harness.Must(t, err)
 	a.Must(t, "PUT", "policies/%2F/expires", object{"pattern": "^(expiring|witness)$", "definition": object{"expires": 100}})
@@ -215,8 +215,8 @@ func TestMigrationLeavesNothingBehind(t *testing.T) {
 	declare("late", false, nil, five...)
 	exchange := old.fanout("late")
 
-	run(1, finish, "left behind: queue 'mqtt-subscription-xqos1' in vhost '/': it holds 1 message", "left behind: queue 'work' in vhost '/': it still has consumers",
-		"left behind: queue 'limited' in vhost '/': its shovel is blocked")
+	run(1, finish, "left behind: queue 'mqtt-subscription-xqos1' in tenant '/': it holds 1 message", "left behind: queue 'work' in tenant '/': it still has consumers",
+		"left behind: queue 'limited' in tenant '/': its shovel is blocked")
 	c.expectSequence("limited", len(five), nil)
 	harness.Must(t, worker.Close())
 	old.expect("mqtt-subscription-xqos1", "unread")
@@ -253,7 +253,7 @@ func TestMigrationLeavesJobsToAPollingWorker(t *testing.T) {
 	migrate := []string{"migrate", "rabbitmq", "http://guest:guest@" + source.HTTP, "--url", "http://" + node.HTTP}
 
 	old.publish("", "work", five...)
-	harness.ExpectOutput(t, 0, migrate, "'work' in vhost '/': left for --finish", "Clients can switch")
+	harness.ExpectOutput(t, 0, migrate, "'work' in tenant '/': left for --finish", "Clients can switch")
 	old.expect("work", five...)
 
 	c.publish("amq.fanout", "", five...)
@@ -284,10 +284,10 @@ func TestMigrationNamesAQueueThatTheSourceHasDeleted(t *testing.T) {
 	_, err = old.QueueDelete("auto", false, false, false)
 	harness.Must(t, err)
 	for range 2 { // a failed run must not forget it
-		harness.ExpectOutput(t, 1, append(migrate, "--finish"), "left behind: queue 'auto' in vhost '/': RabbitMQ has deleted it", "RABBITMQ", "no queue")
+		harness.ExpectOutput(t, 1, append(migrate, "--finish"), "left behind: queue 'auto' in tenant '/': RabbitMQ has deleted it", "RABBITMQ", "no queue")
 	}
 	harness.ExpectOutput(t, 0, append(migrate, "--finish", "--accept-deleted"),
-		"queue 'auto' in vhost '/': RabbitMQ has deleted it", "the messages of the queues that RabbitMQ still has")
+		"queue 'auto' in tenant '/': RabbitMQ has deleted it", "the messages of the queues that RabbitMQ still has")
 }
 
 func TestMigrationBringsBackNoLengthLimit(t *testing.T) {

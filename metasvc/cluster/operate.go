@@ -112,7 +112,7 @@ func (v *view) leaderless(group uint32) error {
 
 	remedy := "trivium recover --force-new-cluster continues with one node"
 	if group != metasvc.CatalogGroup {
-		remedy = fmt.Sprintf("trivium cluster recover %d continues with one replica", group)
+		remedy = fmt.Sprintf("trivium cluster force-quorum %d continues with one replica", group)
 	}
 	return leaderless{kernel.NewError(kernel.CodeUnavailable, "%s has no leader: of its %d voters, %d are reachable%s; "+
 		"changes require a quorum; if the quorum is lost permanently, %s", kernel.Location{Group: group}, len(g.GetVoters()), up, including, remedy)}

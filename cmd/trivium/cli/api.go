@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"net/url"
 	"os"
+	"regexp"
 	"strings"
 	"time"
 )
@@ -206,6 +207,8 @@ func describeError(reason string, at *url.URL) string {
 		return "tenant not found"
 	case "vhost_or_user_not_found":
 		return "tenant or user not found"
+	case "User not authorised to access virtual host":
+		return "you have no permissions in this tenant"
 	case "Not management user":
 		return "this action requires the management, policymaker, monitoring or administrator tag"
 	case "Not monitor user":
@@ -217,6 +220,12 @@ func describeError(reason string, at *url.URL) string {
 	}
 	return reason
 }
+
+// vhostWord matches RabbitMQ's word where the broker's messages have it, and so not in the names that they quote.
+var vhostWord = regexp.MustCompile(`(^|[ (])vhost( '| limit )`)
+
+// sayTenant rewords a message of the broker, which has RabbitMQ's texts for the sake of its clients.
+func sayTenant(message string) string { return vhostWord.ReplaceAllString(message, "${1}tenant${2}") }
 
 // describeNotFound returns the message for a 404 response from an API URL.
 func describeNotFound(at *url.URL) string {

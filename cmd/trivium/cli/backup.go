@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -74,7 +73,7 @@ func (a *app) backupCommand() *cobra.Command {
 	f.TextVar(&rate, "rate", rate, "read limit in `bytes` per second, such as 32MiB; 0 = no limit")
 	cmd.AddCommand(
 		a.listCommand("List the cluster's backups in the object store", "backups", false,
-			column{"id", "id"}, column{"cluster", "cluster"}, column{"node", "node"}, column{"files", "files"}, column{"bytes", "bytes"}, column{"error", "error"}),
+			column{"id", "id"}, column{"cluster", "cluster"}, column{"node", "node"}, column{"files", "files"}, column{"size", "bytes"}, column{"error", "error"}),
 		a.verb("status", "Show the schedule and the latest backups to the object store", 0, 0, a.backupStatus),
 		a.verb("verify [ID]", "Read a backup in the object store, by default the latest, and check its checksums", 0, 1, a.verifyBackup),
 	)
@@ -165,30 +164,34 @@ func (a *app) backupStatus(c *client, _ []string) error {
 	if err := json.Unmarshal(raw, &s); err != nil {
 		return fmt.Errorf("unexpected response from the node: %w", err)
 	}
-	w := tabwriter.NewWriter(a.out, 0, 0, 2, ' ', 0)
+
+	var list fieldList
 	switch {
 	case !s.Bucket:
-		fmt.Fprintln(w, "schedule\tnone; this node has no object store")
+		list.add("schedule", textCell("none; this node has no object store"))
 	case s.Interval == 0:
-		fmt.Fprintf(w, "schedule\tnone, keeping %d\n", s.Keep)
+		list.add("schedule", textCell(fmt.Sprintf("none, keeping %d", s.Keep)))
 	default:
-		fmt.Fprintf(w, "schedule\tevery %v, keeping %d\nnext\t%s\n", time.Duration(s.Interval*float64(time.Second)), s.Keep, s.Next.Format(time.RFC3339))
+		interval := formatDuration(time.Duration(s.Interval * float64(time.Second)))
+		list.add("schedule", textCell(fmt.Sprintf("every %s, keeping %d", interval, s.Keep)))
+		list.add("next", textCell(s.Next.Format(time.RFC3339)))
 	}
 
-	line := func(title string, r *run) {
+	addRun := func(title string, r *run) {
 		if r == nil {
-			fmt.Fprintf(w, "%s\tnone\n", title)
+			list.add(title, textCell("none"))
 			return
 		}
-		fmt.Fprintf(w, "%s\t%s on node %s", title, r.Begun.Format(time.RFC3339), cell(r.Node))
+
+		text := fmt.Sprintf("%s on node %s", r.Begun.Format(time.RFC3339), r.Node)
 		if detail := strings.TrimSpace(r.ID + " " + r.Error); detail != "" {
-			fmt.Fprint(w, ": ", cell(detail))
+			text += ": " + detail
 		}
-		fmt.Fprintln(w)
+		list.add(title, textCell(text))
 	}
 
-	line("running", s.Running)
-	line("last success", s.Success)
-	line("last failure", s.Failure)
-	return w.Flush()
+	addRun("running", s.Running)
+	addRun("last success", s.Success)
+	addRun("last failure", s.Failure)
+	return list.write(a.out)
 }

@@ -56,7 +56,7 @@ func benchCommand() *cobra.Command {
 	f.StringVar(&o.Password, "password", "", "password")
 	f.IntVar(&o.Size, "size", 100, "payload `bytes`")
 	f.StringVar(&o.Payload, "payload", bench.PayloadRepeated, "content of the messages: repeated, random or json")
-	f.DurationVar(&o.Duration, "duration", 10*time.Second, "how long to publish")
+	durationVar(f, &o.Duration, "duration", 10*time.Second, "how long to publish")
 	f.IntVar(&o.Messages, "messages", 0, "number of messages to publish; overrides --duration")
 	f.IntVar(&o.Publishers, "publishers", 1, "number of publishing connections")
 	f.IntVar(&o.Consumers, "consumers", 1, "number of consuming connections for amqp-live")

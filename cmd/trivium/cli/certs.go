@@ -31,7 +31,7 @@ const (
 
 func (a *app) clusterCerts() *cobra.Command {
 	var out, caDir string
-	var days, caDays int
+	var life, caLife time.Duration
 	var renew, keep bool
 	cmd := &cobra.Command{
 		Use: "certs --out DIR NODE[=HOST,...]...", Short: "Create TLS certificates for cluster nodes",
@@ -48,14 +48,14 @@ func (a *app) clusterCerts() *cobra.Command {
 			return nil
 		},
 		RunE: func(_ *cobra.Command, args []string) error {
-			return a.makeCerts(out, cmp.Or(caDir, out), args, time.Duration(days)*24*time.Hour, time.Duration(caDays)*24*time.Hour, renew, keep)
+			return a.makeCerts(out, cmp.Or(caDir, out), args, life, caLife, renew, keep)
 		},
 	}
 
 	cmd.Flags().StringVar(&out, "out", "", "`directory` to write to")
 	cmd.Flags().StringVar(&caDir, "ca-dir", "", "`directory` of the CA, if not --out; --out then gets ca.pem but not ca-key.pem")
-	cmd.Flags().IntVar(&days, "days", 825, "validity of the node certificates, in days")
-	cmd.Flags().IntVar(&caDays, "ca-days", 3650, "validity of a newly created CA, in days")
+	durationVar(cmd.Flags(), &life, "validity", 825*day, "how long the node certificates are valid")
+	durationVar(cmd.Flags(), &caLife, "ca-validity", 3650*day, "how long a newly created CA is valid")
 	cmd.Flags().BoolVar(&renew, "renew", false, "replace existing node certificates using the directory's CA; running nodes reload them")
 	cmd.Flags().BoolVar(&keep, "keep", false, "skip nodes that already have a certificate instead of failing")
 	return cmd
@@ -63,7 +63,7 @@ func (a *app) clusterCerts() *cobra.Command {
 
 func (a *app) makeCerts(dir, caDir string, args []string, life, caLife time.Duration, renew, keep bool) error {
 	if life <= 0 || caLife <= 0 {
-		return usage("--days and --ca-days must be positive")
+		return usage("--validity and --ca-validity must be positive")
 	}
 
 	nodes := map[string][]string{}

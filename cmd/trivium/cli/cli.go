@@ -65,7 +65,7 @@ func Commands(in io.Reader, out io.Writer) []*cobra.Command {
 	list := []*cobra.Command{
 		a.queueCommand(), a.exchangeCommand(), a.bindingCommand(), a.topicCommand(), a.routeCommand(), a.groupCommand(),
 		a.connectionCommand(), a.channelCommand(), a.consumerCommand(), a.sessionCommand(), a.transactionCommand(), a.userCommand(), a.tenantCommand(),
-		a.roleCommand(), a.identityCommand(), a.findCommand(),
+		a.roleCommand(), a.identityCommand(), a.findCommand(), a.explainCommand(),
 		a.permissionCommand(), a.topicPermissionCommand(), a.ruleCommand(), a.policyCommand(), a.quotaCommand(), a.definitionsCommand(), a.nodeCommand(),
 		a.clusterCommand(), a.tieredStorageCommand(), a.acceptLossCommand(), a.backupCommand(), a.shovelCommand(), a.migrateCommand(), a.logLevelCommand(),
 		a.traceCommand(), a.debugCommand(), a.statusCommand(), a.retainedCommand(),
@@ -99,18 +99,16 @@ func noun(use, short string, subcommands ...*cobra.Command) *cobra.Command {
 			return usage("%s: missing subcommand; see --help", cmd.CommandPath())
 		},
 	}
-
-	for _, sub := range subcommands {
-		if slices.Contains(createVerbs, sub.Name()) {
-			sub.Aliases = slices.DeleteFunc(slices.Clone(createVerbs), func(verb string) bool { return verb == sub.Name() })
-		}
-	}
 	cmd.AddCommand(subcommands...)
 	return cmd
 }
 
-// createVerbs are synonyms: each protocol's tools have their own.
-var createVerbs = []string{"create", "declare", "add"}
+// withRabbitMQForms lets cmd answer to the names that RabbitMQ's tools have for it, and says so in its help.
+func withRabbitMQForms(cmd *cobra.Command, aliases ...string) *cobra.Command {
+	cmd.Aliases = aliases
+	cmd.Long = fmt.Sprintf("%s\nRabbitMQ's form works too: %s.", firstOf(cmd.Long, cmd.Short+"."), strings.Join(aliases, " or "))
+	return cmd
+}
 
 // verb returns an API command that takes minArgs to maxArgs arguments.
 func (a *app) verb(use, short string, minArgs, maxArgs int, run func(c *client, args []string) error) *cobra.Command {

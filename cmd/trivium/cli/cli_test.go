@@ -58,9 +58,9 @@ func execute(input string, args ...string) (string, error) {
 
 func TestFormats(t *testing.T) {
 	for format, want := range map[string]string{
-		"table": `TENANT  NAME      TYPE     DURABLE  STATE  LEADER  READY        UNACKED  DELAYED  CONSUMERS  PAUSED  RECEIVES-MQTT  DISK-BYTES  POLICY  ARGUMENTS
-/       orders    quorum   true                    5            2                 1                                                     {"x-queue-type":"quorum"}
-a/b     odd?[31m  classic  false                   12345678901  0                 0                                             p       
+		"table": `TENANT  NAME      TYPE     STATE  LEADER  READY        UNACKED  DELAYED  CONSUMERS  PAUSED  RECEIVES-MQTT  DISK  POLICY
+/       orders    quorum                  5            2                 1
+a/b     odd?[31m  classic                 12345678901  0                 0                                       p
 `,
 		"json": `[
   {
@@ -122,7 +122,6 @@ a/b     odd?[31m  classic  false                   12345678901  0               
 	}
 }
 
-// TestRequests checks the HTTP request that each command sends.
 func TestRoleIsDescribedInTables(t *testing.T) {
 	const answer = `{"name":"device","description":"Pumps","tags":["management"],"permissions":[{"vhost":"/",
 		"configure":"^$","write":"^amq","read":".*","topics":[{"exchange":"amq.topic","write":"^up","read":"^down"}],
@@ -136,6 +135,7 @@ func TestRoleIsDescribedInTables(t *testing.T) {
 	}
 }
 
+// TestRequests checks the HTTP request that each command sends.
 func TestRequests(t *testing.T) {
 	for line, want := range map[string]asked{
 		"queue list":                      {"GET", "/api/queues", "", "", ""},

@@ -60,7 +60,7 @@ type replicaInfo struct {
 
 func (a *app) clusterCommand() *cobra.Command {
 	cmd := noun("cluster", "Manage the cluster", a.clusterStatus(), a.clusterRemove(), a.clusterShrink(), a.clusterDrain(),
-		a.clusterRebalance(), a.clusterIsolate(), a.clusterMove(), a.clusterSettings(), a.clusterSet(), a.clusterRecover(), a.clusterVersion(), a.clusterFinalize(), a.clusterCerts())
+		a.clusterRebalance(), a.clusterIsolate(), a.clusterMove(), a.clusterSettings(), a.clusterSet(), a.clusterForceQuorum(), a.clusterVersion(), a.clusterFinalize(), a.clusterCerts())
 	cmd.Long = "Manage the cluster. --url may name any node; every node serves clients.\n" +
 		"\n" +
 		"Raft group 0 is the catalog, which holds the metadata. The other groups hold the messages. Each\n" +

@@ -222,7 +222,7 @@ func (a *app) printLoads(nodes []nodeInfo) error {
 		l := n.Load
 		row, err := json.Marshal(map[string]any{
 			"node": n.Name, "queues": l.Queues, "partitions": l.Partitions, "sessions": l.Sessions, "rate": l.MessageRate,
-			"led": l.Bytes >> 20, "stored": n.StoredBytes >> 20,
+			"led_bytes": l.Bytes, "stored_bytes": n.StoredBytes,
 		})
 		if err != nil {
 			return fmt.Errorf("print: %w", err)
@@ -230,5 +230,5 @@ func (a *app) printLoads(nodes []nodeInfo) error {
 		rows = append(rows, row)
 	}
 	return a.print(rows, []column{{"node", "node"}, {"queues", "queues"}, {"partitions", "partitions"}, {"sessions", "sessions"},
-		{"messages/s", "rate"}, {"led mib", "led"}, {"stored mib", "stored"}})
+		{"messages/s", "rate"}, {"led", "led_bytes"}, {"stored", "stored_bytes"}})
 }

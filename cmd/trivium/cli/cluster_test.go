@@ -32,7 +32,7 @@ NODE  STATE     LEADS  DRAINING  DISK LOW  DISK SLOW  ADDRESS  VERSION
 2     follower         true      true      false      h2:7420  1.0
 
 DATA GROUP  LEADER  TERM  COMMIT  VOTERS  LAGGING  LEARNERS  REPLICAS
-0           1       3     17      1,2                        
+0           1       3     17      1,2
 1           1       4     99      1                2         1,2
 `
 	if out != want {
@@ -200,7 +200,7 @@ func TestCerts(t *testing.T) {
 	if err := (cluster.TLS{CA: file("ca.pem"), Cert: file("3.pem"), Key: file("3-key.pem")}).Check("3"); err != nil {
 		t.Error(err)
 	}
-	for _, args := range [][]string{{"1"}, {"--out", dir}, {"--out", dir, "a/b"}, {"--out", dir, "node4"}, {"--out", dir, "04"}, {"--out", dir, "4="}, {"--out", dir, "4", "4"}, {"--out", dir, "--days", "0", "4"}} {
+	for _, args := range [][]string{{"1"}, {"--out", dir}, {"--out", dir, "a/b"}, {"--out", dir, "node4"}, {"--out", dir, "04"}, {"--out", dir, "4="}, {"--out", dir, "4", "4"}, {"--out", dir, "--validity", "0", "4"}} {
 		if _, err := execute("", append([]string{"cluster", "certs"}, args...)...); !isUsage(err) {
 			t.Errorf("cluster certs %v: got error %v, want a usage error", args, err)
 		}

@@ -19,7 +19,7 @@ func (a *app) connectionCommand() *cobra.Command {
 	return noun("connection", "List and close client connections, and show their recent events", a.listCommand("List connections", "connections", false,
 		column{"name", "name"}, column{"protocol", "protocol"}, column{"user", "user"}, column{"tenant", "vhost"},
 		column{"client", "client_id"}, column{"channels", "channels"}, column{"consumers", "consumer_count"}, column{"state", "state"},
-		column{"in-bytes/s", "recv_oct_details.rate"}, column{"out-bytes/s", "send_oct_details.rate"},
+		column{"in/s", "recv_oct_details.rate"}, column{"out/s", "send_oct_details.rate"},
 	), closeCmd, a.clientEvents())
 }
 
@@ -40,7 +40,7 @@ func (a *app) consumerCommand() *cobra.Command {
 
 func (a *app) nodeCommand() *cobra.Command {
 	return noun("node", "List cluster nodes", a.listCommand("List nodes", "nodes", false,
-		column{"name", "name"}, column{"running", "running"}, column{"uptime-ms", "uptime"}, column{"memory", "mem_used"},
+		column{"name", "name"}, column{"running", "running"}, column{"uptime", "uptime"}, column{"memory", "mem_used"},
 		column{"connections", "sockets_used"}, column{"disk-alarm", "disk_free_alarm"}, column{"memory-alarm", "mem_alarm"},
 	))
 }

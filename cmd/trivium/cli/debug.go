@@ -69,7 +69,7 @@ func (a *app) debugCommand() *cobra.Command {
 		"profiles of each node. It has no passwords, keys or message content, but it has the names of users,\n" +
 		"queues and topics, and the addresses of clients. What cannot be collected is listed in errors.txt."
 	cmd.Flags().StringVar(&file, "file", "", "`name` of the archive, or - for standard output (default trivium-debug-TIME.tar.gz)")
-	cmd.Flags().DurationVar(&cpu, "cpu", 5*time.Second, "length of the CPU profiles; 0 omits them")
+	durationVar(cmd.Flags(), &cpu, "cpu", 5*time.Second, "length of the CPU profiles; 0 omits them")
 	return noun("debug", "Collect data for a bug report", cmd)
 }
 

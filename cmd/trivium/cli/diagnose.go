@@ -12,11 +12,11 @@ import (
 	"github.com/spf13/cobra"
 )
 
-func (a *app) testRoute() *cobra.Command {
+func (a *app) explainCommand() *cobra.Command {
 	var exchange, clientID, user, publisherID string
 	var pairs []string
 	var cmd *cobra.Command
-	cmd = a.verb("test KEY", "Show where an MQTT topic, or with --exchange a routing key, leads; nothing is published", 1, 1, func(c *client, args []string) error {
+	cmd = a.verb("explain KEY", "Show where an MQTT topic, or with --exchange a routing key, leads; nothing is published", 1, 1, func(c *client, args []string) error {
 		headers, err := arguments(pairs)
 		if err != nil {
 			return usage("--header must be NAME=VALUE")
@@ -39,20 +39,20 @@ func (a *app) testRoute() *cobra.Command {
 		if err := c.get(a.tenantPath("route-test")+"?"+query.Encode(), &result); err != nil {
 			return err
 		}
-		return a.printRouteTest(result)
+		return a.printExplanation(result)
 	})
 
-	cmd.Example = "  trivium route test dev/42/cmd\n  trivium route test temperature --as device-7\n  trivium route test order.created --exchange events --header region=eu"
+	cmd.Example = "  trivium explain dev/42/cmd\n  trivium explain temperature --as device-7\n  trivium explain order.created --exchange events --header region=eu"
 	f := cmd.Flags()
-	f.StringVarP(&exchange, "exchange", "e", "", "route KEY through this `exchange`")
+	f.StringVarP(&exchange, "exchange", "e", "", "send KEY through this `exchange`")
 	f.StringArrayVarP(&pairs, "header", "H", nil, "`NAME=VALUE` header; may be repeated")
 	f.StringVar(&user, "as", "", "apply the permissions of this `user` (default: all permissions); only administrators may name others")
 	f.StringVar(&publisherID, "as-client", "", "client `ID` of the publisher, for rules with {client_id}")
-	f.StringVar(&clientID, "client", "", "list only the subscriptions of this client `ID`")
+	f.StringVar(&clientID, "client-id", "", "list only the subscriptions of this client `ID`")
 	return cmd
 }
 
-func (a *app) printRouteTest(raw json.RawMessage) error {
+func (a *app) printExplanation(raw json.RawMessage) error {
 	if a.format != "table" {
 		return a.printOne(raw)
 	}
@@ -87,16 +87,16 @@ func (a *app) printRouteTest(raw json.RawMessage) error {
 	for _, skip := range result.Skipped {
 		fmt.Fprintf(a.out, "Skipped %s: %s\n", cell(skip.Name), skip.Reason)
 		if skip.Decision != "" {
-			fmt.Fprintf(a.out, "  It needs %s.\n", cell(skip.Decision))
+			fmt.Fprintf(a.out, "  It needs %s.\n", cell(sayTenant(skip.Decision)))
 		}
 		fmt.Fprintf(a.out, "  %s\n\n", cell(skip.Advice))
 	}
 
 	switch {
 	case result.Refused != "":
-		fmt.Fprintln(a.out, "The publish is refused.", cell(result.Refused))
+		fmt.Fprintln(a.out, "The publish is refused.", cell(sayTenant(result.Refused)))
 	case result.Incomplete:
-		fmt.Fprintln(a.out, "The result is incomplete. Use --client to look for one client's subscriptions.")
+		fmt.Fprintln(a.out, "The result is incomplete. Use --client-id to look for one client's subscriptions.")
 	case len(result.Destinations)+len(result.Subscriptions) == 0:
 		fmt.Fprintln(a.out, "The message reaches no queue, topic or subscription that you may see.")
 	}
@@ -132,7 +132,7 @@ func (a *app) clientEvents() *cobra.Command {
 	})
 
 	f := cmd.Flags()
-	f.StringVar(&owner, "owner", "", "list only the events of this `user`")
+	f.StringVar(&owner, "of-user", "", "list only the events of this `user`")
 	f.StringVar(&address, "address", "", "list only the events of this `IP` address")
 	f.IntVar(&limit, "limit", 100, "list at most this many events")
 	return cmd

@@ -11,7 +11,7 @@ func (a *app) logExchange() *cobra.Command {
 	var partitions int
 	var off bool
 	var cmd *cobra.Command
-	cmd = a.verb("log EXCHANGE", "Keep everything that is published to an exchange in a Kafka topic", 1, 1, func(c *client, args []string) error {
+	cmd = a.verb("log NAME", "Keep everything that is published to an exchange in a Kafka topic", 1, 1, func(c *client, args []string) error {
 		at := a.tenantPath("exchanges", args[0], "log")
 		body := map[string]any{}
 		if topic != "" {
@@ -46,9 +46,9 @@ func (a *app) logExchange() *cobra.Command {
 
 	cmd.Example = "  trivium exchange log events\n  trivium exchange log events --topic history --partitions 6 --retention 30d\n  trivium exchange log events --off"
 	f := cmd.Flags()
-	f.StringVar(&topic, "topic", "", "`name` of the topic (default: the current one, or EXCHANGE.log)")
+	f.StringVar(&topic, "topic", "", "`name` of the topic (default: the current one, or NAME.log)")
 	f.IntVar(&partitions, "partitions", 1, "number of partitions; that of an existing topic can only grow")
-	f.StringVar(&retention, "retention", "", "how long to keep records: a `duration` or forever (default 168h for a new topic)")
+	f.StringVar(&retention, "retention", "", "how long to keep records: a `duration` or forever (default 7d for a new topic)")
 	f.StringVar(&user, "run-as", "", "`user` whose permissions apply (default: you); only for administrators")
 	f.BoolVar(&off, "off", false, "stop logging; the topic stays")
 	return cmd

@@ -3,6 +3,8 @@ package cli
 import (
 	"encoding/json"
 	"fmt"
+	"strconv"
+	"time"
 
 	"github.com/spf13/cobra"
 )
@@ -19,8 +21,11 @@ func (a *app) groupCommand() *cobra.Command {
 
 func (a *app) rewindGroup() *cobra.Command {
 	var topic string
-	cmd := a.verb("rewind NAME TO", "Move a group to start, end, an offset, or a time such as 2026-01-31T12:00:00Z", 2, 2, func(c *client, args []string) error {
+	cmd := a.verb("rewind NAME TO", "Move a group to start, end, an offset, a time such as 2026-01-31T12:00:00Z, or an age such as 1h", 2, 2, func(c *client, args []string) error {
 		body := map[string]string{"to": args[1]}
+		if at, ok := parseTime(args[1], time.Now()); ok && !isOffset(args[1]) {
+			body["to"] = at
+		}
 		if topic != "" {
 			body["topic"] = topic
 		}
@@ -28,6 +33,12 @@ func (a *app) rewindGroup() *cobra.Command {
 	})
 	cmd.Flags().StringVar(&topic, "topic", "", "move a Kafka consumer group in this topic only (default: all its topics)")
 	return cmd
+}
+
+// isOffset reports whether text is a whole number. 0 is also a valid duration.
+func isOffset(text string) bool {
+	_, err := strconv.ParseInt(text, 10, 64)
+	return err == nil
 }
 
 func (a *app) describeGroup() *cobra.Command {

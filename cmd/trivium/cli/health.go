@@ -53,7 +53,7 @@ func healthCommand() *cobra.Command {
 	f.StringVar(&h.url, "url", "", "`URL` of the node's HTTP listener (default $"+envURL+" or the local node's)")
 	f.StringVar(&h.caFile, "ca-file", "", "PEM `file` with the CA certificate that verifies the node")
 	f.BoolVar(&h.live, "live", false, "only check that the process responds")
-	f.DurationVar(&h.timeout, "timeout", 5*time.Second, "time to wait for the response")
+	durationVar(f, &h.timeout, "timeout", 5*time.Second, "time to wait for the response")
 	return cmd
 }
 

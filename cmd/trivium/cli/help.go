@@ -21,7 +21,7 @@ var commandGroups = []struct {
 	{"Send and read messages", []string{"pub", "sub", "bench"}},
 	{"Manage queues, topics and routing", []string{"queue", "topic", "exchange", "binding", "group", "retained", "route", "shovel", "policy", "definitions"}},
 	{"Inspect clients", []string{"connection", "channel", "consumer", "session", "transaction"}},
-	{"Find out what is wrong", []string{"status", "find", "trace", "log-level", "debug"}},
+	{"Find out what is wrong", []string{"status", "find", "explain", "trace", "log-level", "debug"}},
 	{"Control access", []string{"user", "role", "identity", "tenant", "permission", "topic-permission", "rule", "quota"}},
 	{"Operate a cluster", []string{"cluster", "node", "backup", "restore", "recover", "accept-loss", "tiered-storage", "migrate"}},
 	{"Set up this tool", []string{"profile", "version"}},

@@ -51,7 +51,7 @@ type migration struct {
 type queueName struct{ vhost, name string }
 
 // String names the queue in the output.
-func (q queueName) String() string { return fmt.Sprintf("queue '%s' in vhost '%s'", q.name, q.vhost) }
+func (q queueName) String() string { return fmt.Sprintf("queue '%s' in tenant '%s'", q.name, q.vhost) }
 
 func (a *app) migrateCommand() *cobra.Command {
 	m := &migration{a: a, reported: map[queueName]string{}, backlogs: map[queueName]int64{}}
@@ -84,7 +84,7 @@ or --finish. Run it again to resume, and with --finish when all clients have swi
 func (m *migration) selects(vhost string) bool { return m.a.tenant == "" || vhost == m.a.tenant }
 
 func (m *migration) printf(format string, args ...any) {
-	fmt.Fprintln(m.a.out, cell(fmt.Sprintf(format, args...)))
+	fmt.Fprintln(m.a.out, cell(sayTenant(fmt.Sprintf(format, args...))))
 }
 
 func (m *migration) run() error {
@@ -174,7 +174,7 @@ func (m *migration) checkPulledExist() error {
 		case len(vhosts) == 0:
 			return usage("--pull: RabbitMQ has no queue '%s'", name)
 		case len(vhosts) > 1:
-			return usage("--pull: RabbitMQ has a queue '%s' in the vhosts '%s'; choose one with --tenant", name, strings.Join(vhosts, "', '"))
+			return usage("--pull: RabbitMQ has a queue '%s' in the tenants '%s'; choose one with --tenant", name, strings.Join(vhosts, "', '"))
 		}
 	}
 	return nil
@@ -189,7 +189,7 @@ func (m *migration) foreignConnections() (lines []string) {
 
 	for _, c := range connections {
 		if m.selects(c.VHost) && !supportsProtocol(c.Protocol) {
-			lines = append(lines, fmt.Sprintf("connection '%s' of user '%s' in vhost '%s' uses %s, which Trivium does not support", c.Name, c.User, c.VHost, c.Protocol))
+			lines = append(lines, fmt.Sprintf("connection '%s' of user '%s' in tenant '%s' uses %s, which Trivium does not support", c.Name, c.User, c.VHost, c.Protocol))
 		}
 	}
 	return lines
@@ -388,7 +388,7 @@ func (m *migration) startPulling(q *sourceQueue, s *shovelStatus, ready int64) (
 	state := queueState{text: "pulling", left: ready, starting: true}
 	if !q.isStream() || s == nil { // the address of RabbitMQ may have changed, but a stream must keep its position
 		if err := m.c.put(path("parameters", "shovel", q.VHost, shovelName(q.Name)), map[string]any{"value": m.shovelValue(q)}); err != nil {
-			return state, fmt.Errorf("create the shovel for queue '%s' in vhost '%s': %w", q.Name, q.VHost, err)
+			return state, fmt.Errorf("create the shovel for queue '%s' in tenant '%s': %w", q.Name, q.VHost, err)
 		}
 	}
 	if s == nil {

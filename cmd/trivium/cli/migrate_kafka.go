@@ -90,7 +90,7 @@ func kafkaURI(text string) (string, error) {
 }
 
 func (m *kafkaMigration) printf(format string, args ...any) {
-	fmt.Fprintln(m.a.out, cell(fmt.Sprintf(format, args...)))
+	fmt.Fprintln(m.a.out, cell(sayTenant(fmt.Sprintf(format, args...))))
 }
 
 func (m *kafkaMigration) run() error {

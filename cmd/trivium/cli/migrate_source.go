@@ -179,7 +179,7 @@ func (r *rabbitMQ) declarePassive(q *sourceQueue) (amqp091.Queue, error) {
 			return amqp091.Queue{}, err
 		}
 		if conn, err = amqp091.DialTLS(r.uri(q.VHost), config); err != nil {
-			return amqp091.Queue{}, fmt.Errorf("connect to vhost '%s' of RabbitMQ: %w", q.VHost, err)
+			return amqp091.Queue{}, fmt.Errorf("connect to RabbitMQ for tenant '%s': %w", q.VHost, err)
 		}
 		r.conns[q.VHost] = conn
 	}

@@ -68,8 +68,8 @@ func TestQueueThatIsDeletedWithABacklogIsLeftBehind(t *testing.T) {
 
 	lost := m.reportDeletedQueues(last.orphans)
 	want := []string{
-		"queue 'seen' in vhost '/': RabbitMQ has deleted it, and it last held 3 messages; --accept-deleted gives them up",
-		"queue 'unseen' in vhost '/': RabbitMQ has deleted it; any messages that it still held were not moved; --accept-deleted gives them up",
+		"queue 'seen' in tenant '/': RabbitMQ has deleted it, and it last held 3 messages; --accept-deleted gives them up",
+		"queue 'unseen' in tenant '/': RabbitMQ has deleted it; any messages that it still held were not moved; --accept-deleted gives them up",
 	}
 	if !slices.Equal(lost, want) {
 		t.Errorf("left behind: got %q, want %q", lost, want)

@@ -4,9 +4,9 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
-	"sort"
+	"maps"
+	"slices"
 	"strings"
-	"text/tabwriter"
 
 	"go.yaml.in/yaml/v3"
 )
@@ -38,30 +38,24 @@ func (a *app) print(rows rawList, columns []column) error {
 		return a.printYAML(list)
 	}
 
-	w := tabwriter.NewWriter(a.out, 0, 0, 2, ' ', 0)
-	for i, c := range columns {
-		fmt.Fprint(w, separator(i), strings.ToUpper(c.title))
+	var t table
+	for _, c := range columns {
+		t.titles = append(t.titles, c.title)
 	}
 
-	fmt.Fprintln(w)
 	for _, row := range rows {
 		v, err := decode(row)
 		if err != nil {
 			return err
 		}
-		for i, c := range columns {
-			fmt.Fprint(w, separator(i), cell(field(v, c.field)))
-		}
-		fmt.Fprintln(w)
-	}
-	return w.Flush()
-}
 
-func separator(i int) string {
-	if i == 0 {
-		return ""
+		cells := make([]tableCell, len(columns))
+		for i, c := range columns {
+			cells[i] = listCell(c.field, field(v, c.field))
+		}
+		t.add(cells...)
 	}
-	return "\t"
+	return t.write(a.out)
 }
 
 // printOne prints one resource; as a table it is one line per field.
@@ -87,17 +81,16 @@ func (a *app) printOne(row json.RawMessage) error {
 		return fmt.Errorf("unexpected response: not a JSON object")
 	}
 
-	names := make([]string, 0, len(m))
-	for name := range m {
-		names = append(names, name)
+	values := make(map[string]tableCell, len(m))
+	for name, value := range m {
+		values[strings.ReplaceAll(name, "vhost", "tenant")] = fieldCell(name, value)
 	}
 
-	sort.Strings(names)
-	w := tabwriter.NewWriter(a.out, 0, 0, 2, ' ', 0)
-	for _, name := range names {
-		fmt.Fprintf(w, "%s\t%s\n", name, cell(m[name]))
+	var list fieldList
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		list.add(name, values[name])
 	}
-	return w.Flush()
+	return list.write(a.out)
 }
 
 func (a *app) printJSON(v any) error {
@@ -174,6 +167,8 @@ func cell(v any) string {
 		return ""
 	case string:
 		text = v
+	case float64:
+		text = roundFigure(v)
 	case []any:
 		parts := make([]string, len(v))
 		for i := range v {

@@ -12,22 +12,24 @@ import (
 
 func (a *app) queueCommand() *cobra.Command {
 	return noun("queue", "Manage queues", a.listCommand("List queues and share groups", "queues", true,
-		column{"tenant", "vhost"}, column{"name", "name"}, column{"type", "type"}, column{"durable", "durable"},
+		column{"tenant", "vhost"}, column{"name", "name"}, column{"type", "type"},
 		column{"state", "state"}, column{"leader", "leader"}, column{"ready", "messages_ready"}, column{"unacked", "messages_unacknowledged"}, column{"delayed", "messages_delayed"},
 		column{"consumers", "consumers"}, column{"paused", "paused"}, column{"receives-mqtt", "receives_mqtt"},
-		column{"disk-bytes", "disk_bytes"}, column{"policy", "policy"}, column{"arguments", "arguments"},
-	), a.describeQueue(), a.declareQueue(), a.deleteQueue(), a.purgeQueue(), a.deleteSettled(), a.moveMessages(), a.redriveMessages(), a.pauseQueue(), a.resumeQueue(), a.searchCommand("queue", "plain"), a.receiveMQTT())
+		column{"disk", "disk_bytes"}, column{"policy", "policy"},
+	), a.describeQueue(), a.createQueue(), a.deleteQueue(), a.purgeQueue(), a.deleteSettled(), a.moveMessages(), a.redriveMessages(), a.pauseQueue(), a.resumeQueue(), a.searchCommand("queue", "plain"), a.receiveMQTT())
 }
 
-func (a *app) declareQueue() *cobra.Command {
+func (a *app) createQueue() *cobra.Command {
 	var durable, autoDelete bool
 	var kind string
 	var pairs []string
-	cmd := a.verb("declare NAME", "Create a queue, or verify that an existing one has these properties", 1, 1, func(c *client, args []string) error {
+	cmd := a.verb("create NAME", "Create a queue, or verify that an existing one has these properties", 1, 1, func(c *client, args []string) error {
 		values, err := arguments(pairs)
 		if err != nil {
 			return err
 		}
+
+		convertDurations(values)
 		if kind != "" {
 			values["x-queue-type"] = kind
 		}
@@ -38,8 +40,8 @@ func (a *app) declareQueue() *cobra.Command {
 	f.BoolVar(&durable, "durable", true, "survive broker restarts")
 	f.BoolVar(&autoDelete, "auto-delete", false, "delete the queue when its last consumer leaves")
 	f.StringVar(&kind, "type", "", "queue type: classic, quorum or stream")
-	f.StringArrayVar(&pairs, "argument", nil, "`NAME=VALUE`, such as x-message-ttl=60000; may be repeated")
-	return cmd
+	f.StringArrayVar(&pairs, "argument", nil, "`NAME=VALUE`, such as x-message-ttl=1h; may be repeated")
+	return withRabbitMQForms(cmd, "declare")
 }
 
 func (a *app) deleteQueue() *cobra.Command {
@@ -75,7 +77,7 @@ func (a *app) exchangeCommand() *cobra.Command {
 	var kind string
 	var durable, autoDelete, internal, unused bool
 	var pairs []string
-	declare := a.verb("declare NAME", "Create an exchange, or verify that an existing one has these properties", 1, 1, func(c *client, args []string) error {
+	create := a.verb("create NAME", "Create an exchange, or verify that an existing one has these properties", 1, 1, func(c *client, args []string) error {
 		values, err := arguments(pairs)
 		if err != nil {
 			return err
@@ -85,7 +87,7 @@ func (a *app) exchangeCommand() *cobra.Command {
 		})
 	})
 
-	f := declare.Flags()
+	f := create.Flags()
 	f.StringVar(&kind, "type", "direct", "exchange type, such as direct, fanout, topic or headers")
 	f.BoolVar(&durable, "durable", true, "survive broker restarts")
 	f.BoolVar(&autoDelete, "auto-delete", false, "delete the exchange when its last binding is removed")
@@ -103,7 +105,7 @@ func (a *app) exchangeCommand() *cobra.Command {
 	return noun("exchange", "Manage exchanges", a.listCommand("List exchanges", "exchanges", true,
 		column{"tenant", "vhost"}, column{"name", "name"}, column{"type", "type"}, column{"durable", "durable"},
 		column{"auto-delete", "auto_delete"}, column{"internal", "internal"}, column{"log", "log.topic"}, column{"arguments", "arguments"},
-	), declare, remove, a.logExchange())
+	), withRabbitMQForms(create, "declare"), remove, a.logExchange())
 }
 
 func (a *app) bindingCommand() *cobra.Command {
@@ -119,7 +121,7 @@ func (a *app) bindingCommand() *cobra.Command {
 	}
 
 	var create *cobra.Command
-	create = a.verb("create EXCHANGE QUEUE", "Bind a queue, or an exchange, to an exchange", 2, 2, func(c *client, args []string) error {
+	create = a.verb("create EXCHANGE QUEUE", "Create a binding from an exchange to a queue, or to another exchange", 2, 2, func(c *client, args []string) error {
 		values, err := arguments(pairs)
 		if err != nil {
 			return err
@@ -139,7 +141,7 @@ func (a *app) bindingCommand() *cobra.Command {
 	})
 
 	create.Flags().StringArrayVar(&pairs, "argument", nil, "`NAME=VALUE`; may be repeated")
-	remove := a.verb("delete EXCHANGE QUEUE", "Remove a binding", 2, 2, func(c *client, args []string) error {
+	remove := a.verb("delete EXCHANGE QUEUE", "Delete a binding", 2, 2, func(c *client, args []string) error {
 		at := between(args)
 		if propertiesKey == "" {
 			var err error
@@ -159,7 +161,7 @@ func (a *app) bindingCommand() *cobra.Command {
 	return noun("binding", "Manage bindings", a.listCommand("List bindings", "bindings", true,
 		column{"tenant", "vhost"}, column{"source", "source"}, column{"destination", "destination"}, column{"to", "destination_type"},
 		column{"key", "routing_key"}, column{"properties-key", "properties_key"}, column{"arguments", "arguments"},
-	), create, remove)
+	), withRabbitMQForms(create, "declare"), remove)
 }
 
 // findBinding returns the properties key of the only binding with the given routing key.

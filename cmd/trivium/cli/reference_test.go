@@ -21,6 +21,23 @@ const referenceIntro = `# Commands
 
 This page has the text of ` + "`trivium COMMAND --help`" + ` for every command. Each exits with 0 on success, 1 if it failed or the broker
 refused it, 2 for invalid flags or configuration, and 3 if the node could not be reached.
+
+A command is ` + "`trivium OBJECT VERB NAME ...`" + `, and its verbs mean the same for every object:
+
+| Verb | Meaning |
+|---|---|
+| list, describe | Show all objects, or one |
+| create, set | Make an object; set also replaces one that exists |
+| delete | Delete the object that is named |
+| clear | Take away what a user, role or tenant was given, and keep that user, role or tenant |
+| remove | Take a rule or a node out, with the arguments that named it before |
+
+Other verbs, such as purge or drain, are actions of their objects. RabbitMQ's forms, such as declare and add, work where the help says so.
+A duration is written as 90s, 1h or 7d, also as the value of an argument, policy key or Kafka setting that counts milliseconds.
+A point in time is written as 2026-01-31T12:00:00Z, or as an age such as 2h.
+
+Tables are for reading: lists round sizes, rates and durations. A table that is wider than 120 characters leaves out its empty columns, and moves those that
+still do not fit below each row. Names are never cut. Scripts should use ` + "`-o json`" + `, which has the exact values and the field names of the HTTP API.
 `
 
 func TestCommandReferenceIsCurrent(t *testing.T) {

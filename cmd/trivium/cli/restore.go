@@ -13,7 +13,6 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -130,8 +129,7 @@ func (r *restorer) printList(ctx context.Context, store objectstore.Store) error
 		return err
 	}
 
-	w := tabwriter.NewWriter(r.out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "BACKUP\tNODE\tFILES\tBYTES")
+	t := table{titles: []string{"backup", "node", "files", "size"}}
 	for _, b := range list {
 		if b.Err != nil {
 			fmt.Fprintln(os.Stderr, "trivium: warning:", cell(b.Err.Error()))
@@ -140,10 +138,10 @@ func (r *restorer) printList(ctx context.Context, store objectstore.Store) error
 		if err := b.Incomplete(); err != nil {
 			fmt.Fprintf(os.Stderr, "trivium: warning: %s/%s: %s\n", cell(b.Cluster), cell(b.ID), cell(err.Error()))
 		}
-		fmt.Fprintf(w, "%s/%s\t%s\t%d\t%d\n", cell(b.Cluster), cell(b.ID), cell(b.Node), b.Files, b.Bytes)
+		t.add(nameCell(b.Cluster+"/"+b.ID), nameCell(b.Node), nameCell(b.Files), listCell("bytes", b.Bytes))
 	}
 
-	return w.Flush()
+	return t.write(r.out)
 }
 
 func (r *restorer) verify(ctx context.Context, origin backup.Origin) error {

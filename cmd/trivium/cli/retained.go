@@ -9,7 +9,7 @@ import (
 )
 
 func (a *app) retainedCommand() *cobra.Command {
-	return noun("retained", "List and clear retained MQTT messages", a.listRetained(), a.clearRetained())
+	return noun("retained", "List and delete retained MQTT messages", a.listRetained(), a.deleteRetained())
 }
 
 func (a *app) listRetained() *cobra.Command {
@@ -32,27 +32,27 @@ func (a *app) listRetained() *cobra.Command {
 		if more {
 			fmt.Fprintf(cmd.ErrOrStderr(), "More than %d messages match; raise --limit or narrow the filter.\n", limit)
 		}
-		return a.print(rows, []column{{"topic", "topic"}, {"qos", "qos"}, {"bytes", "payload_bytes"}, {"encoding", "payload_encoding"}, {"payload", "payload"}})
+		return a.print(rows, []column{{"topic", "topic"}, {"qos", "qos"}, {"size", "payload_bytes"}, {"encoding", "payload_encoding"}, {"payload", "payload"}})
 	})
 	cmd.Flags().IntVar(&limit, "limit", 1000, "list at most this many; 0 = no limit")
 	return cmd
 }
 
-func (a *app) clearRetained() *cobra.Command {
-	cmd := a.verb("clear FILTER", "Delete the retained messages that match an MQTT topic filter", 1, 1, func(c *client, args []string) error {
+func (a *app) deleteRetained() *cobra.Command {
+	cmd := a.verb("delete FILTER", "Delete the retained messages that match an MQTT topic filter", 1, 1, func(c *client, args []string) error {
 		if args[0] == "" {
 			return usage("the filter is empty; # matches all topics")
 		}
 
-		cleared := 0
+		deleted := 0
 		err := a.eachRetained(c, args[0], func(topic string, _ json.RawMessage) (bool, error) {
 			if err := c.remove("mqtt/" + a.tenantPath("retained", topic)); err != nil {
-				return false, fmt.Errorf("clear %q: %w", topic, err)
+				return false, fmt.Errorf("delete %q: %w", topic, err)
 			}
-			cleared++
+			deleted++
 			return true, nil
 		})
-		fmt.Fprintf(a.out, "Retained messages cleared: %d\n", cleared)
+		fmt.Fprintf(a.out, "Retained messages deleted: %d\n", deleted)
 		return err
 	})
 	cmd.Long = "Delete the retained messages that match an MQTT topic filter, and that you may read. As in MQTT, this\n" +

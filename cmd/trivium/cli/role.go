@@ -126,7 +126,8 @@ func (a *app) setRole() *cobra.Command {
 		})
 	})
 
-	cmd.Long = cmd.Short + ".\nThe patterns may contain {username}, {vhost} and {client_id}. In the tenant's name, * matches any text."
+	cmd.Long = cmd.Short + ".\nThe patterns are regular expressions in RabbitMQ's form, and may contain {username}, {vhost} and {client_id}.\n" +
+		"In the tenant's name, * matches any text. `trivium rule allow --role` needs no regular expressions."
 	cmd.Example = `  trivium role set device '^$' '^amq\.topic$' '^amq\.topic$' --topic-write '^dev\.{username}\.' --topic-read '^dev\.{username}\.'`
 	f := cmd.Flags()
 	f.StringVar(&topic.Write, "topic-write", "", "`pattern` of the routing keys that the role may publish with")

@@ -34,7 +34,7 @@ func Run() int {
 // describe returns the message of a command's error. If the system denied access, it adds the IDs of
 // the process, which in a container are seldom those of a mounted file's owner.
 func describe(err error) string {
-	text := err.Error()
+	text := sayTenant(err.Error())
 	// The problems of a configuration keep only the text of their causes.
 	if errors.Is(err, fs.ErrPermission) || (exitCode(err) == exitUsage && strings.Contains(text, syscall.EACCES.Error())) {
 		text += fmt.Sprintf("; this process runs with user ID %d and group ID %d, which need access", os.Geteuid(), os.Getegid())
@@ -58,7 +58,7 @@ func exitCode(err error) int {
 func root() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:           "trivium",
-		Short:         "AMQP 0-9-1, MQTT and Kafka on one log",
+		Short:         "AMQP 0-9-1, AMQP 1.0, MQTT and Kafka on one log",
 		Version:       server.Version,
 		SilenceUsage:  true,
 		SilenceErrors: true,

@@ -6,10 +6,10 @@ func (a *app) routeCommand() *cobra.Command {
 	remove := a.verb("delete NAME", "Delete a route", 1, 1, func(c *client, args []string) error {
 		return c.remove(a.tenantPath("routes", args[0]))
 	})
-	return noun("route", "Route the records of a topic to MQTT or to an exchange, and test where a message goes", a.listCommand("List routes", "routes", true,
+	return noun("route", "Route the records of a topic to MQTT or to an exchange", a.listCommand("List routes", "routes", true,
 		column{"tenant", "vhost"}, column{"name", "name"}, column{"topic", "topic"}, column{"exchange", "exchange"}, column{"template", "template"},
 		column{"state", "state"}, column{"lag", "lag"}, column{"routed", "routed"}, column{"rejected", "rejected"},
-	), a.setRoute(), a.testRoute(), remove, a.describeCommand("describe NAME", "Show a route with its latest error", "routes"))
+	), a.setRoute(), remove, a.describeCommand("describe NAME", "Show a route with its latest error", "routes"))
 }
 
 func (a *app) setRoute() *cobra.Command {

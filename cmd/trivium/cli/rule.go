@@ -54,6 +54,7 @@ The last four resources are those of Kafka's ACLs.`
   trivium rule deny --role device mqtt --others
   trivium rule allow billing all queue --prefix invoices.
   trivium rule allow billing read group billing
+  trivium rule remove billing read group billing
   trivium rule deny '*' delete topic '*'
   trivium rule test billing queue invoices.eu`
 	return cmd
@@ -199,37 +200,54 @@ func (e *ruleCommands) addRules(c *client, name string, added definitions.RuleSe
 	})
 }
 
+// remove takes back what allow or deny adds with the same arguments.
 func (e *ruleCommands) remove() *cobra.Command {
-	var effect, access string
-	selected := func(ruleEffect, ruleAccess string) bool {
-		return cmp.Or(effect, ruleEffect) == ruleEffect && cmp.Or(strings.ReplaceAll(access, "-", "_"), ruleAccess) == ruleAccess
-	}
-	selectedACL := func(r definitions.ACL) bool {
-		named := definitions.ACL{Resource: r.Resource, Access: access}
-		return selected(r.Effect, r.Access) || (selected(r.Effect, access) && slices.Contains(named.Operations(), kernel.ParseOperation(r.Access)))
-	}
+	var effect string
+	var prefix bool
+	cmd := e.verb(e.a.accessVerb, "remove NAME ACCESS", "Remove the rules that allow or deny has added with the same arguments", true, func(c *client, words []string, resource string, patterns []string) error {
+		if effect != "" && effect != "allow" && effect != "deny" {
+			return usage("--effect must be allow or deny, not %q", effect)
+		}
+		if resource == resourceMQTT && prefix {
+			return usage("--prefix is not for MQTT rules")
+		}
+		if e.others {
+			words, patterns = []string{words[0], "readwrite"}, []string{""} // that denial has no filter
+		}
 
-	cmd := e.verb(e.a.accessVerb, "remove NAME", "Remove the rules with a filter, name or prefix", false, func(c *client, words []string, resource string, patterns []string) error {
-		pattern := strings.Join(patterns, "") // the denial of the other topics has none
 		return e.change(c, words[0], false, func(set *definitions.RuleSet) error {
-			before := len(set.MQTT) + len(set.ACLs)
-			set.MQTT = slices.DeleteFunc(set.MQTT, func(r definitions.MQTTRule) bool {
-				return resource == resourceMQTT && r.Filter == pattern && selected(r.Effect, r.Access)
-			})
-			set.ACLs = slices.DeleteFunc(set.ACLs, func(r definitions.ACL) bool {
-				return resource == r.Resource && r.Name == pattern && selectedACL(r)
-			})
-
-			if len(set.MQTT)+len(set.ACLs) == before {
-				return fmt.Errorf("%q has no rule with the pattern %q", words[0], cmp.Or(pattern, "--others"))
+			for _, pattern := range patterns {
+				for access := range strings.SplitSeq(strings.ReplaceAll(words[1], "-", "_"), ",") {
+					if !removeRules(set, definitions.ACL{Effect: effect, Access: access, Resource: resource, Name: pattern, Prefix: prefix}) {
+						return fmt.Errorf("%q has no rule for %s %s %q, so nothing was removed; see `trivium rule list`", words[0], access, resource, cmp.Or(pattern, "--others"))
+					}
+				}
 			}
 			return nil
 		})
 	})
+
 	cmd.Flags().StringVar(&effect, "effect", "", "remove only the rules that allow, or that deny")
-	cmd.Flags().StringVar(&access, "access", "", "remove only the rules with this access")
+	cmd.Flags().BoolVar(&prefix, "prefix", false, "the patterns are prefixes of names")
 	cmd.Flags().BoolVar(&e.others, "others", false, "with the arguments NAME mqtt: remove the denial of the other MQTT topics")
 	return cmd
+}
+
+// removeRules removes the rules that named stands for, and reports whether there were any. Its resource
+// may be resourceMQTT, and its effect is empty for both.
+func removeRules(set *definitions.RuleSet, named definitions.ACL) bool {
+	before := len(set.MQTT) + len(set.ACLs)
+	hasEffect := func(effect string) bool { return named.Effect == "" || named.Effect == effect }
+
+	set.MQTT = slices.DeleteFunc(set.MQTT, func(r definitions.MQTTRule) bool {
+		return named.Resource == resourceMQTT && r.Filter == named.Name && r.Access == named.Access && hasEffect(r.Effect)
+	})
+	set.ACLs = slices.DeleteFunc(set.ACLs, func(r definitions.ACL) bool {
+		sameResource := r.Resource == named.Resource && r.Name == named.Name && r.Prefix == named.Prefix
+		sameAccess := r.Access == named.Access || slices.Contains(named.Operations(), kernel.ParseOperation(r.Access))
+		return sameResource && sameAccess && hasEffect(r.Effect)
+	})
+	return len(set.MQTT)+len(set.ACLs) < before
 }
 
 func (e *ruleCommands) clear() *cobra.Command {

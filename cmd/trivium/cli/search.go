@@ -10,8 +10,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-
-	"github.com/trivium-mq/trivium/kernel"
 )
 
 const (
@@ -93,12 +91,12 @@ func (s *searchFlags) query(args []string, now time.Time) (url.Values, error) {
 		if text == "" {
 			continue
 		}
-		if age, err := kernel.ParseDuration(text); err == nil {
-			text = now.Add(-age).Format(time.RFC3339Nano)
-		} else if _, err := time.Parse(time.RFC3339, text); err != nil {
+
+		at, ok := parseTime(text, now)
+		if !ok {
 			return nil, usage("--%s must be a time such as 2026-01-31T12:00:00Z or an age such as 2h, not %q", name, text)
 		}
-		query.Set(name, text)
+		query.Set(name, at)
 	}
 	return query, nil
 }
@@ -137,7 +135,7 @@ func (a *app) search(c *client, at string, query url.Values, limit int) error {
 	printCursor(query)
 	return errors.Join(err, a.print(found, []column{
 		{"partition", "partition"}, {"offset", "offset"}, {"state", "state"}, {"routing-key", "routing_key"}, {"key", "key"},
-		{"bytes", "payload_bytes"}, {"payload", "payload"},
+		{"size", "payload_bytes"}, {"payload", "payload"},
 	}))
 }
 

@@ -17,18 +17,17 @@ const (
 )
 
 func (a *app) sessionCommand() *cobra.Command {
-	show := a.verb("show CLIENT-ID", "Show a session with its subscriptions", 1, 1, func(c *client, args []string) error {
+	describe := a.verb("describe CLIENT-ID", "Show a session with its subscriptions", 1, 1, func(c *client, args []string) error {
 		var row json.RawMessage
 		if err := c.get(a.sessionPath(args[0]), &row); err != nil {
 			return err
 		}
 		return a.printSession(row)
 	})
-	show.Aliases = []string{"describe"}
 	remove := a.verb("delete CLIENT-ID", "Delete a session with its messages, and disconnect its client", 1, 1, func(c *client, args []string) error {
 		return c.remove(a.sessionPath(args[0]))
 	})
-	return noun("session", "List and delete MQTT sessions", a.listSessions(), show, remove)
+	return noun("session", "List and delete MQTT sessions", a.listSessions(), describe, remove)
 }
 
 func (a *app) sessionPath(clientID string) string {
@@ -54,7 +53,7 @@ func (a *app) listSessions() *cobra.Command {
 
 		err = a.print(rows, []column{
 			{"tenant", "vhost"}, {"client", "client_id"}, {"user", "user"}, {"connected", "connected"}, {"subscriptions", "subscriptions"},
-			{"ready", "messages_ready"}, {"unacked", "messages_unacknowledged"}, {"expiry-s", "expiry_seconds"}, {"data-group", "data_group"},
+			{"ready", "messages_ready"}, {"unacked", "messages_unacknowledged"}, {"expiry", "expiry_seconds"}, {"data-group", "data_group"},
 		})
 		if err == nil && len(missing) > 0 {
 			return fmt.Errorf("the list is incomplete: the data groups %v did not answer", missing)
@@ -63,7 +62,7 @@ func (a *app) listSessions() *cobra.Command {
 	})
 
 	cmd.Flags().StringVar(&prefix, "prefix", "", "list only the client IDs that begin with this `text`")
-	cmd.Flags().StringVar(&owner, "owner", "", "list only the sessions of this `user`")
+	cmd.Flags().StringVar(&owner, "of-user", "", "list only the sessions of this `user`")
 	cmd.Flags().IntVar(&limit, "limit", 0, "list at most this many sessions (default: all)")
 	return cmd
 }

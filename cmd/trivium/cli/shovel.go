@@ -40,7 +40,7 @@ func (a *app) findShovel(name string, err error) error {
 func (a *app) shovelCommand() *cobra.Command {
 	list := a.listCommand("List shovels and moves", "shovels", true,
 		column{"tenant", "vhost"}, column{"name", "name"}, column{"from", "src_uri"}, column{"to", "dest_uri"}, column{"state", "state"},
-		column{"moved", "forwarded"}, column{"filtered", "filtered"}, column{"unroutable", "unroutable"}, column{"dead letters", "dead_lettered"}, column{"lag", "lag"}, column{"reason", "reason"})
+		column{"moved", "forwarded"}, column{"filtered", "filtered"}, column{"unroutable", "unroutable"}, column{"dead-letters", "dead_lettered"}, column{"lag", "lag"}, column{"reason", "reason"})
 	describe := a.verb("describe NAME", "Show a shovel with its latest error", 1, 1, func(c *client, args []string) error {
 		var row json.RawMessage
 		if err := c.get(a.shovelPath(args[0]), &row); err != nil {
@@ -71,6 +71,7 @@ func (a *app) setShovel() *cobra.Command {
 			return usage("each setting must be KEY=VALUE") // err would quote a password
 		}
 
+		convertDurations(value)
 		if spec := filter.spec(); !spec.IsZero() {
 			if value["src-filter"] != nil {
 				return usage("give either src-filter or the flags that select messages")
@@ -103,7 +104,7 @@ func (a *app) setShovel() *cobra.Command {
 		var status struct{ Warning string }
 		_ = c.get(a.shovelPath(args[0]), &status) // it may have finished already
 		if status.Warning != "" {
-			fmt.Fprintln(os.Stderr, "trivium: warning:", cell(status.Warning))
+			fmt.Fprintln(os.Stderr, "trivium: warning:", cell(sayTenant(status.Warning)))
 		}
 		return nil
 	})
@@ -157,7 +158,7 @@ func (a *app) moveMessages() *cobra.Command {
 	var toExchange bool
 	var key, tenant string
 	var cmd *cobra.Command
-	cmd = a.verb("move QUEUE TARGET", "Move the messages that wait in a queue to another queue, or to an exchange", 2, 2, func(c *client, args []string) error {
+	cmd = a.verb("move NAME TARGET", "Move the messages that wait in a queue to another queue, or to an exchange", 2, 2, func(c *client, args []string) error {
 		body := map[string]any{"queue": args[1], "vhost": tenant}
 		if toExchange {
 			body = map[string]any{"exchange": args[1], "vhost": tenant}
@@ -171,13 +172,13 @@ func (a *app) moveMessages() *cobra.Command {
 	flags.addTo(cmd)
 	cmd.Flags().BoolVar(&toExchange, "to-exchange", false, "TARGET is an exchange")
 	cmd.Flags().StringVar(&key, "routing-key", "", "routing `key` for the exchange (default: that of each message)")
-	cmd.Flags().StringVar(&tenant, "to-tenant", "", "`tenant` of TARGET (default: that of QUEUE)")
+	cmd.Flags().StringVar(&tenant, "to-tenant", "", "`tenant` of TARGET (default: that of NAME)")
 	return cmd
 }
 
 func (a *app) redriveMessages() *cobra.Command {
 	var flags moveFlags
-	cmd := a.verb("redrive QUEUE", "Send the dead letters in a queue back to the queues that they came from", 1, 1, func(c *client, args []string) error {
+	cmd := a.verb("redrive NAME", "Send the dead letters in a queue back to the queues that they came from", 1, 1, func(c *client, args []string) error {
 		return a.runMove(c, a.tenantPath("queues", args[0], "redrive"), map[string]any{}, &flags)
 	})
 	flags.addTo(cmd)
@@ -217,7 +218,7 @@ func (a *app) runMove(c *client, at string, body map[string]any, flags *moveFlag
 
 		if move.Reason != reason && move.Reason != "" && a.format == "table" {
 			reason = move.Reason
-			fmt.Fprintf(a.out, "waiting: %s; `trivium shovel delete %s` cancels the move\n", cell(reason), name)
+			fmt.Fprintf(a.out, "waiting: %s; `trivium shovel delete %s` cancels the move\n", cell(sayTenant(reason)), name)
 		}
 	}
 

@@ -67,7 +67,7 @@ func (a *app) printProblems(problems []problem) {
 			fmt.Fprintf(a.out, "  Where:  %s\n", cell(where))
 		}
 		fmt.Fprintf(a.out, "  Since:  %s (%v)\n", since.Format(time.DateTime), max(time.Since(since), 0).Round(time.Second))
-		fmt.Fprintf(a.out, "  Detail: %s\n", onLines(p.Message, " For example: ", " Cause: ", " Last success: ", " Not checked: "))
+		fmt.Fprintf(a.out, "  Detail: %s\n", onLines(sayTenant(p.Message), " For example: ", " Cause: ", " Last success: ", " Not checked: "))
 		fmt.Fprintf(a.out, "  To do:  %s\n\n", strings.Replace(cell(p.Advice), "run: ", "run:"+nextLine, 1))
 	}
 }

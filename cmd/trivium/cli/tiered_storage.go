@@ -31,8 +31,8 @@ func (a *app) tierStatus(c *client, _ []string) error {
 	}
 
 	err := a.print(info.Replicas, []column{
-		{"data-group", "data_group"}, {"remote-segments", "remote_segments"}, {"remote-bytes", "remote_bytes"},
-		{"local-bytes", "local_bytes"}, {"local-only-bytes", "local_only_bytes"}, {"damaged", "damaged_objects"},
+		{"data-group", "data_group"}, {"remote-segments", "remote_segments"}, {"remote", "remote_bytes"},
+		{"local", "local_bytes"}, {"local-only", "local_only_bytes"}, {"damaged", "damaged_objects"},
 	})
 	for _, l := range info.Lost {
 		fmt.Fprintln(os.Stderr, "trivium: lost:", l)

@@ -23,15 +23,15 @@ func (a *app) topicCommand() *cobra.Command {
 	})
 
 	create.Flags().IntVar(&partitions, "partitions", 1, "number of partitions")
-	create.Flags().StringVar(&retention, "retention", "", "how long to keep acknowledged records: a `duration`, 0 or forever (default 168h)")
+	create.Flags().StringVar(&retention, "retention", "", "how long to keep acknowledged records: a `duration`, 0 or forever (default 7d)")
 	create.Flags().StringVar(&placement, "placement", "", "single keeps all partitions in one data group; spread distributes them (default: topics.placement)")
 	remove := a.verb("delete NAME", "Delete a topic", 1, 1, func(c *client, args []string) error {
 		return c.remove(a.tenantPath("topics", args[0]))
 	})
 	return noun("topic", "Manage topics", a.listCommand("List topics", "topics", true,
 		column{"tenant", "vhost"}, column{"name", "name"}, column{"kind", "kind"}, column{"partitions", "partitions"},
-		column{"leader", "leader"}, column{"durable", "durable"}, column{"queue", "queue"}, column{"groups", "groups"}, column{"retention-ms", "retention_ms"},
-		column{"disk-bytes", "disk_bytes"}, column{"bucket-bytes", "bucket_bytes"}, column{"oldest-ms", "oldest_record_age_ms"}, column{"rate", "publish_rate"},
+		column{"leader", "leader"}, column{"queue", "queue"}, column{"groups", "groups"}, column{"retention", "retention_ms"},
+		column{"disk", "disk_bytes"}, column{"bucket", "bucket_bytes"}, column{"oldest", "oldest_record_age_ms"}, column{"rate", "publish_rate"},
 		column{"receives-mqtt", "receives_mqtt"}, column{"kafka-name", "names.kafka"},
 	), create, a.alterTopic(), remove, a.deleteSettled(), a.describeCommand("describe NAME", "Show a topic with its partitions", "topics"), a.searchCommand("topic", ""), a.receiveMQTT())
 }

@@ -31,6 +31,9 @@ func (a *app) alterTopic() *cobra.Command {
 			if !ok {
 				return usage("--config must be NAME=VALUE, not %q", pair)
 			}
+			if number, ok := convertDuration(name, value); ok {
+				value = number
+			}
 			config[name] = value
 		}
 

@@ -55,7 +55,7 @@ func (a *app) traceCommand() *cobra.Command {
 		"shown if you may read everything in the client's tenant. With --output json, each line is a packet."
 	cmd.Flags().StringVar(&clientID, "client-id", "", "MQTT or Kafka client `ID`, or AMQP connection name")
 	cmd.Flags().StringVar(&user, "of-user", "", "`name` of the user whose connections to trace")
-	cmd.Flags().DurationVar(&duration, "duration", time.Minute, "length of the trace, at most 1h")
+	durationVar(cmd.Flags(), &duration, "duration", time.Minute, "length of the trace, at most 1h")
 	return cmd
 }
 

@@ -20,13 +20,13 @@ func (a *app) transactionCommand() *cobra.Command {
 		}
 
 		return a.print(rows, []column{
-			{"tenant", "vhost"}, {"id", "transactional_id"}, {"user", "user"}, {"state", "state"}, {"age-ms", "age_ms"},
-			{"timeout-ms", "timeout_ms"}, {"topics", "topics"},
+			{"tenant", "vhost"}, {"id", "transactional_id"}, {"user", "user"}, {"state", "state"}, {"age", "age_ms"},
+			{"timeout", "timeout_ms"}, {"topics", "topics"},
 		})
 	})
 
 	list.Flags().BoolVar(&all, "all", false, "also list the transactional IDs without such a transaction")
-	show := a.verb("show ID", "Show a transactional ID and its transaction", 1, 1, func(c *client, args []string) error {
+	describe := a.verb("describe ID", "Show a transactional ID and its transaction", 1, 1, func(c *client, args []string) error {
 		var row json.RawMessage
 		if err := c.get(a.transactionPath(args[0]), &row); err != nil {
 			return err
@@ -34,11 +34,10 @@ func (a *app) transactionCommand() *cobra.Command {
 		return a.printOne(row)
 	})
 
-	show.Aliases = []string{"describe"}
 	abort := a.verb("abort ID", "Abort an open transaction in all its partitions, and fence its producer", 1, 1, func(c *client, args []string) error {
 		return c.post(a.transactionPath(args[0])+"/abort", nil)
 	})
-	return noun("transaction", "List and abort Kafka transactions", list, show, abort)
+	return noun("transaction", "List and abort Kafka transactions", list, describe, abort)
 }
 
 func (a *app) transactionPath(id string) string {

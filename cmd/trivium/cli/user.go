@@ -13,7 +13,7 @@ import (
 
 func (a *app) userCommand() *cobra.Command {
 	var tags, roles []string
-	add := a.verb("add NAME [PASSWORD]", "Create a user; without PASSWORD it is read from standard input", 1, 2, func(c *client, args []string) error {
+	create := a.verb("create NAME [PASSWORD]", "Create a user; without PASSWORD it is read from standard input", 1, 2, func(c *client, args []string) error {
 		if err := c.get(path("users", args[0]), nil); err == nil {
 			return fmt.Errorf("user %q already exists", args[0])
 		} else if !isNotFound(err) {
@@ -26,10 +26,10 @@ func (a *app) userCommand() *cobra.Command {
 		return c.put(path("users", args[0]), map[string]any{"password": password, "tags": tags, "roles": roles})
 	})
 
-	add.Flags().StringSliceVar(&tags, "tags", []string{}, "comma-separated tags, such as administrator, monitoring, policymaker or management")
-	add.Flags().StringSliceVar(&roles, "roles", nil, "comma-separated roles")
+	create.Flags().StringSliceVar(&tags, "tags", []string{}, "comma-separated tags, such as administrator, monitoring, policymaker or management")
+	create.Flags().StringSliceVar(&roles, "roles", nil, "comma-separated roles")
 	return noun("user", "Manage users", a.listCommand("List users", "users", false, column{"name", "name"}, column{"tags", "tags"}, column{"roles", "roles"}),
-		add, a.deleteUser(), a.userPassword(), a.userTags(), a.userRoles())
+		withRabbitMQForms(create, "add", "declare"), a.deleteUser(), a.userPassword(), a.userTags(), a.userRoles())
 }
 
 func (a *app) deleteUser() *cobra.Command {
@@ -103,7 +103,7 @@ func (a *app) passwordArg(args []string) (string, error) {
 
 func (a *app) tenantCommand() *cobra.Command {
 	var about, queueType string
-	add := a.verb("add NAME", "Create a tenant and grant yourself all permissions in it", 1, 1, func(c *client, args []string) error {
+	create := a.verb("create NAME", "Create a tenant and grant yourself all permissions in it", 1, 1, func(c *client, args []string) error {
 		body := map[string]any{"description": about}
 		if queueType != "" {
 			body["default_queue_type"] = queueType
@@ -111,8 +111,8 @@ func (a *app) tenantCommand() *cobra.Command {
 		return c.put(path("vhosts", args[0]), body)
 	})
 
-	add.Flags().StringVar(&about, "description", "", "description of the tenant")
-	add.Flags().StringVar(&queueType, "default-queue-type", "", "type of durable queues declared without one: classic, quorum or stream")
+	create.Flags().StringVar(&about, "description", "", "description of the tenant")
+	create.Flags().StringVar(&queueType, "default-queue-type", "", "type of durable queues declared without one: classic, quorum or stream")
 	var yes bool
 	remove := a.verb("delete NAME", "Delete a tenant with everything in it", 1, 1, func(c *client, args []string) error {
 		if args[0] == defaultTenant && !yes {
@@ -124,9 +124,8 @@ func (a *app) tenantCommand() *cobra.Command {
 	remove.Flags().BoolVar(&yes, "yes", false, "allow deleting the default tenant "+defaultTenant)
 	cmd := noun("tenant", "Manage tenants, which RabbitMQ calls virtual hosts", a.listCommand("List tenants", "vhosts", false,
 		column{"name", "name"}, column{"description", "description"}, column{"tags", "tags"},
-	), add, remove)
-	cmd.Aliases = []string{"vhost"}
-	return cmd
+	), withRabbitMQForms(create, "add", "declare"), remove)
+	return withRabbitMQForms(cmd, "vhost")
 }
 
 func (a *app) permissionCommand() *cobra.Command {
@@ -136,7 +135,7 @@ func (a *app) permissionCommand() *cobra.Command {
 	clearCmd := a.accessVerb("clear USER", "Remove a user's permissions in the tenant; its roles and rules stay", 1, 1, func(c *client, args []string) error {
 		return c.remove(a.tenantPath("permissions", args[0]))
 	})
-	return noun("permission", "Manage user permissions", a.listCommand("List permissions", "permissions", false,
+	return noun("permission", "Manage permissions in RabbitMQ's form, as regular expressions; see also rule", a.listCommand("List permissions", "permissions", false,
 		column{"tenant", "vhost"}, column{"user", "user"}, column{"configure", "configure"}, column{"write", "write"}, column{"read", "read"},
 	), set, clearCmd)
 }
@@ -148,7 +147,7 @@ func (a *app) topicPermissionCommand() *cobra.Command {
 	clearCmd := a.accessVerb("clear USER [EXCHANGE]", "Remove a user's topic permissions for one exchange or all", 1, 2, func(c *client, args []string) error {
 		return c.remove(a.tenantPath("topic-permissions", args...))
 	})
-	return noun("topic-permission", "Manage topic permissions", a.listCommand("List topic permissions", "topic-permissions", false,
+	return noun("topic-permission", "Manage permissions for routing keys in RabbitMQ's form; see also rule", a.listCommand("List topic permissions", "topic-permissions", false,
 		column{"tenant", "vhost"}, column{"user", "user"}, column{"exchange", "exchange"}, column{"write", "write"}, column{"read", "read"},
 	), set, clearCmd)
 }
@@ -169,14 +168,21 @@ func (a *app) policyCommand() *cobra.Command {
 		if err := json.Unmarshal([]byte(args[2]), &definition); err != nil {
 			return usage("the definition is not a JSON object: %v", err)
 		}
+
+		for key, value := range definition {
+			if number, ok := convertDuration(key, strings.Trim(string(value), `"`)); ok {
+				definition[key] = json.RawMessage(number)
+			}
+		}
 		return c.put(a.tenantPath(kind(), args[0]), map[string]any{
 			"pattern": args[1], "definition": definition, "priority": priority, "apply-to": applyTo,
 		})
 	})
 
+	set.Example = `  trivium policy set short-lived '^jobs\.' '{"message-ttl": "1h", "max-length": 10000}' --apply-to queues`
 	set.Flags().StringVar(&applyTo, "apply-to", "all", "all, queues, classic_queues, quorum_queues, streams or exchanges")
 	set.Flags().IntVar(&priority, "priority", 0, "priority; the matching policy with the highest priority applies")
-	clearCmd := a.verb("clear NAME", "Delete a policy", 1, 1, func(c *client, args []string) error {
+	remove := a.verb("delete NAME", "Delete a policy", 1, 1, func(c *client, args []string) error {
 		return c.remove(a.tenantPath(kind(), args[0]))
 	})
 	list := a.verb("list", "List policies", 0, 0, func(c *client, _ []string) error {
@@ -192,7 +198,7 @@ func (a *app) policyCommand() *cobra.Command {
 			{"priority", "priority"}, {"definition", "definition"}})
 	})
 
-	cmd := noun("policy", "Manage policies for queues and exchanges", list, set, clearCmd)
+	cmd := noun("policy", "Manage policies for queues and exchanges", list, set, withRabbitMQForms(remove, "clear"))
 	cmd.PersistentFlags().BoolVar(&operator, "operator", false, "manage operator policies, which cap the values of arguments and ordinary policies")
 	return cmd
 }

@@ -14,7 +14,7 @@ func simultaneousLogins(o *options) error {
 	password := func(i int) string { return fmt.Sprintf("password-of-device-%d", i) }
 	return withNode(o, func(n *node) error {
 		err := inParallel(o.users, 4, func(i int) error {
-			// The first request is that of `trivium user add`.
+			// The first request is that of `trivium user create`.
 			if _, err := n.api().Try(http.MethodPut, "/api/users/"+deviceID(i), fmt.Sprintf(`{"password":%q,"tags":[]}`, password(i))); err != nil {
 				return err
 			}

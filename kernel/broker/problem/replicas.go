@@ -33,7 +33,7 @@ func missingQuorums(cluster *kernel.ClusterStatus) (list []Problem) {
 		list = append(list, Problem{
 			Kind: NoQuorum, Severity: Error, Name: name, Title: "A Raft group has no quorum", Object: groupObject(g.Group),
 			Message: fmt.Sprintf("There is no quorum in %s, whose voters are the nodes %s. Its clients wait.", name, strings.Join(g.Voters, ", ")),
-			Advice:  "Start a majority of its nodes. If they are lost for good, see `trivium cluster recover --help`.",
+			Advice:  "Start a majority of its nodes. If they are lost for good, see `trivium cluster force-quorum --help`.",
 			Public:  Text{"A part of the cluster has no quorum. Its clients wait.", askOperator},
 		})
 	}

@@ -153,7 +153,7 @@ func errLoginCanceled(cause error) error {
 }
 
 // remoteGuestAdvice is for the log only. The client gets the answer to a wrong password.
-const remoteGuestAdvice = "Create a user for this client with `trivium user add`, and give it permissions. " +
+const remoteGuestAdvice = "Create a user for this client with `trivium user create`, and give it permissions. " +
 	"To admit guest from any address, set admin.user to guest and set admin.password, or use --dev for tests."
 
 // failed records a failed attempt and waits until the refusal may be sent.

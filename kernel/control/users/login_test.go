@@ -59,7 +59,7 @@ func TestOnlyTheLogExplainsTheRefusalOfARemoteGuest(t *testing.T) {
 		t.Errorf("error for a remote guest: got %q, want that of a wrong password, %q", refused, wrong)
 	}
 
-	for _, want := range []string{"only from the node's own machine", "trivium user add", "admin.user"} {
+	for _, want := range []string{"only from the node's own machine", "trivium user create", "admin.user"} {
 		if got := out.String(); strings.Count(got, want) != 1 {
 			t.Errorf("warnings: got %q, want %q once", got, want)
 		}

@@ -149,8 +149,12 @@ func (a *tenantAccess) checkRules(p *accessPlan, acls, lostDenials []ACL) {
 		}
 
 		if err != nil && !rule.Deny {
-			words := []string{"rule", "remove", "--effect=allow", "--access=" + rule.Operation.String()}
-			remove := kernel.Command(a.tenant, words, rule.User, rule.Resource.String(), rule.Name)
+			words := []string{"rule", "remove", "--effect=allow"}
+			if rule.Prefix {
+				words = append(words, "--prefix")
+			}
+
+			remove := kernel.Command(a.tenant, words, rule.User, rule.Operation.String(), rule.Resource.String(), rule.Name)
 			p.obstacles = append(p.obstacles, fmt.Sprintf("the ACL %v is in force here, but %v; run: %s", aclOf(rule), err, remove))
 		}
 	}

@@ -69,7 +69,7 @@ func TestImportedAllowThatOverlapsALaterLostDenialIsAnObstacle(t *testing.T) {
 	first := new(tenantAccess).plan([]ACL{allow})
 	here := tenantAccess{rules: first.added, imported: first.imported}
 	p := here.plan([]ACL{allow, parseACL("User:a read topic x", true, "10.0.0.1")})
-	if got, want := strings.Join(p.obstacles, "; "), "trivium rule remove a topic x"; !strings.Contains(got, want) {
+	if got, want := strings.Join(p.obstacles, "; "), "trivium rule remove a read topic x"; !strings.Contains(got, want) {
 		t.Errorf("the obstacles: got %q, want %q among them", got, want)
 	}
 }

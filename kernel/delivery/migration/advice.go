@@ -97,7 +97,7 @@ func (v *survey) adviseOnUser(name string, usesSCRAM, admitted bool, pattern str
 	directory := v.s.cfg.Users.Directory()
 	switch u, exists := directory.User(name); {
 	case !exists:
-		add("it does not exist here", kernel.Command("", []string{"user", "add"}, name))
+		add("it does not exist here", kernel.Command("", []string{"user", "create"}, name))
 	case auth.LoopbackOnly(name):
 		add("it may connect only from a node's own machine", kernel.Command("", []string{"serve", "--admin-user=" + name, "--admin-password-file=FILE"}))
 	case usesSCRAM && len(u.Scram) == 0:

@@ -8,9 +8,9 @@ import (
 	"github.com/spf13/cobra"
 )
 
-func (a *app) clusterRecover() *cobra.Command {
+func (a *app) clusterForceQuorum() *cobra.Command {
 	var accept bool
-	cmd := a.verb("recover GROUP", "Continue a data group that has lost its quorum from a surviving replica", 1, 1, func(c *client, args []string) error {
+	cmd := a.verb("force-quorum GROUP", "Continue a data group that has lost its quorum from a surviving replica", 1, 1, func(c *client, args []string) error {
 		group, err := strconv.ParseUint(args[0], 10, 32)
 		if err != nil {
 			return usage("%q is not the number of a data group", args[0])

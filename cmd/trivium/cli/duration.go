@@ -1,0 +1,114 @@
+package cli
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
+)
+
+const day = 24 * time.Hour
+
+// durationValue is a flag that takes days too, unlike those of pflag.
+type durationValue time.Duration
+
+// durationVar defines a flag for a duration such as 90s, 1h or 7d.
+func durationVar(f *pflag.FlagSet, p *time.Duration, name string, value time.Duration, help string) {
+	*p = value
+	f.Var((*durationValue)(p), name, help)
+}
+
+func (d *durationValue) Type() string   { return "duration" }
+func (d *durationValue) String() string { return formatDuration(time.Duration(*d)) }
+
+func (d *durationValue) Set(text string) error {
+	parsed, err := kernel.ParseDuration(text)
+	if err != nil {
+		return fmt.Errorf("%q is not a duration such as 90s, 1h or 7d", text)
+	}
+	*d = durationValue(parsed)
+	return nil
+}
+
+// formatDuration returns d in its largest unit and the next, such as 7d, 1h30m or 2.5s.
+func formatDuration(d time.Duration) string {
+	for _, u := range []struct {
+		large, small         time.Duration
+		largeName, smallName string
+	}{{day, time.Hour, "d", "h"}, {time.Hour, time.Minute, "h", "m"}, {time.Minute, time.Second, "m", "s"}} {
+		if d < u.large {
+			continue
+		}
+
+		text := fmt.Sprintf("%d%s", d/u.large, u.largeName)
+		if rest := d % u.large / u.small; rest > 0 {
+			text += fmt.Sprintf("%d%s", rest, u.smallName)
+		}
+		return text
+	}
+
+	switch {
+	case d == 0:
+		return "0"
+	case d >= time.Second:
+		d = d.Truncate(100 * time.Millisecond)
+	}
+	return d.String()
+}
+
+// parseTime returns a time in the form of RFC 3339. text is such a time, or an age such as 2h.
+func parseTime(text string, now time.Time) (_ string, ok bool) {
+	if age, err := kernel.ParseDuration(text); err == nil {
+		return now.Add(-age).Format(time.RFC3339Nano), true
+	}
+	_, err := time.Parse(time.RFC3339, text)
+	return text, err == nil
+}
+
+// settingUnit returns the unit of an argument, policy key, shovel key or Kafka setting that the API takes as a
+// number. It returns 0 if that is not a duration.
+func settingUnit(name string) time.Duration {
+	switch strings.TrimPrefix(name, queuesettings.ArgumentPrefix) {
+	case queuesettings.Expires, queuesettings.MessageTTL, queuesettings.ConsumerTimeout, queuesettings.RetryMin,
+		queuesettings.RetryMax, queuesettings.RetentionAge, queuesettings.DedupWindow:
+		return time.Millisecond
+	case "reconnect-delay":
+		return time.Second
+	}
+
+	if strings.HasSuffix(name, ".ms") {
+		return time.Millisecond
+	}
+	return 0
+}
+
+// convertDuration returns the number for a setting whose value is a duration such as 1h. It rounds up, because
+// 0 has a meaning of its own.
+func convertDuration(name, value string) (number string, ok bool) {
+	unit := settingUnit(name)
+	d, err := kernel.ParseDuration(value)
+	if unit == 0 || err != nil || d < 0 {
+		return "", false
+	}
+
+	n := d / unit
+	if d%unit > 0 {
+		n++
+	}
+	return fmt.Sprint(int64(n)), true
+}
+
+// convertDurations applies convertDuration to the strings among the values.
+func convertDurations(settings map[string]any) {
+	for name, value := range settings {
+		text, _ := value.(string)
+		if number, ok := convertDuration(name, text); ok {
+			settings[name] = json.Number(number)
+		}
+	}
+}

@@ -1,0 +1,215 @@
+package cli
+
+import (
+	"encoding/json"
+	"net/http"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/trivium-mq/trivium/cmd/trivium/config"
+)
+
+// commonVerbs are those of the command reference, with the words that may begin their help.
+var commonVerbs = map[string][]string{
+	"list": {"List"}, "describe": {"Show"}, "create": {"Create"}, "set": {"Create", "Set", "Change", "Restrict"},
+	"delete": {"Delete"}, "clear": {"Remove"}, "remove": {"Remove", "Permanently"},
+}
+
+// actions are the other subcommands. Before you add one, check that no common verb has its meaning.
+var actions = map[string]string{
+	"backup":         "status verify",
+	"cluster":        "certs drain finalize force-quorum isolate move rebalance settings shrink status version",
+	"config":         "check show",
+	"connection":     "close events",
+	"debug":          "bundle",
+	"definitions":    "export import",
+	"exchange":       "log",
+	"group":          "rewind",
+	"identity":       "restore revoke",
+	"migrate":        "kafka mosquitto rabbitmq",
+	"profile":        "use",
+	"queue":          "delete-settled move pause purge receive-mqtt redrive resume search",
+	"role":           "tags",
+	"rule":           "allow deny test",
+	"shovel":         "start stop",
+	"tiered-storage": "relocate status",
+	"topic":          "alter delete-settled receive-mqtt search",
+	"transaction":    "abort",
+	"user":           "password roles tags",
+}
+
+// allCommands returns cmd and the commands below it.
+func allCommands(cmd *cobra.Command) []*cobra.Command {
+	list := []*cobra.Command{cmd}
+	for _, sub := range cmd.Commands() {
+		list = append(list, allCommands(sub)...)
+	}
+	return list
+}
+
+func TestVerbsAreThoseOfTheReference(t *testing.T) {
+	for _, object := range root().Commands() {
+		for _, cmd := range object.Commands() {
+			openings, isCommon := commonVerbs[cmd.Name()]
+			opening, _, _ := strings.Cut(cmd.Short, " ")
+			switch {
+			case isCommon && !slices.Contains(openings, opening):
+				t.Errorf("%s: got the help %q, want one that begins with one of %q", cmd.CommandPath(), cmd.Short, openings)
+			case !isCommon && !slices.Contains(strings.Fields(actions[object.Name()]), cmd.Name()):
+				t.Errorf("%s: got an unknown verb, want a common one or an action of %s", cmd.CommandPath(), object.Name())
+			}
+		}
+	}
+}
+
+func TestVerbsOfAnObjectBeginWithTheSameArguments(t *testing.T) {
+	required := regexp.MustCompile(` [A-Z-]+`)
+	for _, object := range root().Commands() {
+		// The verb that ends an object has just the arguments that identify it.
+		i := slices.IndexFunc(object.Commands(), func(cmd *cobra.Command) bool { return cmd.Name() == "delete" || cmd.Name() == "clear" })
+		if i < 0 {
+			continue
+		}
+		want := strings.Join(required.FindAllString(object.Commands()[i].Use, -1), "")
+
+		for _, cmd := range object.Commands() {
+			// These two take what to look at, which need not be one of the objects.
+			if cmd.Name() == "list" || cmd.Name() == "test" {
+				continue
+			}
+			if got := strings.TrimPrefix(cmd.Use, cmd.Name()); !strings.HasPrefix(got, want) {
+				t.Errorf("%s: got the arguments %q, want them to begin with %q", cmd.CommandPath(), got, want)
+			}
+		}
+	}
+}
+
+func TestAliasesAreMarkedAsRabbitMQForms(t *testing.T) {
+	for _, cmd := range allCommands(root()) {
+		_, forms, _ := strings.Cut(cmd.Long, "RabbitMQ's form works too:")
+		for _, alias := range cmd.Aliases {
+			if !strings.Contains(forms, alias) {
+				t.Errorf("%s: got the alias %s, want only those that the help marks as RabbitMQ's", cmd.CommandPath(), alias)
+			}
+		}
+	}
+}
+
+func TestFlagsTakeDurationsAndNoNumbersOfTimeUnits(t *testing.T) {
+	timeUnit := regexp.MustCompile(`\b(ms|milliseconds|seconds|minutes|hours|days)\b`)
+	for _, cmd := range allCommands(root()) {
+		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
+			kind := f.Value.Type()
+			switch {
+			case len(f.Annotations[config.SectionAnnotation]) > 0: // the package config checks the settings
+			case kind == "duration":
+				if err := f.Value.Set("1d12h"); err != nil {
+					t.Errorf("%s --%s 1d12h: %v", cmd.CommandPath(), f.Name, err)
+				}
+			case (strings.Contains(kind, "int") || strings.Contains(kind, "float")) && timeUnit.MatchString(f.Name+" "+f.Usage):
+				t.Errorf("%s --%s: got a number, want a duration", cmd.CommandPath(), f.Name)
+			}
+		})
+	}
+}
+
+func TestDurationsAreSentInTheUnitOfTheAPI(t *testing.T) {
+	for line, want := range map[string]string{
+		"queue create q --argument x-message-ttl=1h --argument note=1h":  `{"note":"1h","x-message-ttl":3600000}`,
+		"queue create q --argument x-expires=1us":                        `{"x-expires":1}`,
+		`policy set p ^q {"expires":"1d","max-age":"1h","message-ttl":5}`: `{"expires":86400000,"max-age":"1h","message-ttl":5}`,
+		"topic alter t --config segment.ms=1m --config retention.ms=-1":  `{"retention.ms":"-1","segment.ms":"60000"}`,
+		"shovel set s reconnect-delay=1m --stopped":                      `{"reconnect-delay":60}`,
+		"group rewind g 0":                    `{"to":"0"}`,
+		"group rewind g 2026-01-31T12:00:00Z": `{"to":"2026-01-31T12:00:00Z"}`,
+	} {
+		got, _, err := run(t, http.StatusOK, "{}", "", strings.Fields(line)...)
+		if err != nil || !slices.ContainsFunc(got, func(a asked) bool { return strings.Contains(a.body, want) }) {
+			t.Errorf("%s: got requests %v, error %v; want one with %s", line, got, err, want)
+		}
+	}
+
+	before := time.Now()
+	got, _, err := run(t, http.StatusOK, "", "", "group", "rewind", "g", "1h")
+	var body struct{ To time.Time }
+	if err != nil || json.Unmarshal([]byte(got[0].body), &body) != nil {
+		t.Fatalf("group rewind g 1h: got requests %v, error %v; want one with a time", got, err)
+	}
+	if now := body.To.Add(time.Hour); now.Before(before) || now.After(time.Now()) {
+		t.Errorf("group rewind g 1h at %v: got %v, want an hour earlier", before, body.To)
+	}
+}
+
+func TestHelpAndMessagesSayTenant(t *testing.T) {
+	term := regexp.MustCompile(`(?i)[^{]vhost|virtual host`)
+	for _, cmd := range allCommands(root()) {
+		help := strings.Join([]string{cmd.Use, cmd.Short, cmd.Long, cmd.Example, cmd.LocalFlags().FlagUsages()}, "\n")
+		for line := range strings.Lines(help) {
+			if term.MatchString(line) && !strings.Contains(line, "RabbitMQ") {
+				t.Errorf("%s: got %q, want \"tenant\"", cmd.CommandPath(), line)
+			}
+		}
+	}
+
+	for reason, want := range map[string]string{
+		"vhost 'a' not found":                               "tenant 'a' not found",
+		"no queue 'my vhost' in vhost 'vhost'":              "no queue 'my vhost' in tenant 'vhost'",
+		"the limit is reached (vhost limit max-queues)":     "the limit is reached (tenant limit max-queues)",
+		"User not authorised to access virtual host":        "you have no permissions in this tenant",
+	} {
+		_, _, err := run(t, http.StatusBadRequest, `{"error":"bad_request","reason":"`+reason+`"}`, "", "queue", "create", "q")
+		if err == nil || describe(err) != want {
+			t.Errorf("the reason %q: got %v, want it printed as %q", reason, err, want)
+		}
+	}
+
+	_, out, err := run(t, http.StatusOK, `{"vhost":"a","name":"vhost","last_error":"no queue 'q' in vhost 'a'"}`, "", "route", "describe", "r")
+	if want := "last_error  no queue 'q' in tenant 'a'\nname        vhost\ntenant      a\n"; err != nil || out != want {
+		t.Errorf("route describe: got %q, error %v; want %q", out, err, want)
+	}
+}
+
+func TestRuleRemoveTakesBackWhatAllowAdds(t *testing.T) {
+	// The role is read, changed and written, so the request has the rules that remain.
+	const others = `{"permissions":[{"vhost":"/","mqtt":[{"effect":"allow","access":"read","filter":"a"}],"acls":[
+		{"effect":"allow","access":"read","resource":"queue","name":"a"},
+		{"effect":"allow","access":"write","resource":"queue","name":"a","prefix":true}]}]}`
+	change := func(verb, arguments, role string) (string, error) {
+		got, _, err := run(t, http.StatusOK, role, "", strings.Fields("rule "+verb+" --role r "+arguments)...)
+		i := slices.IndexFunc(got, func(a asked) bool { return a.method == http.MethodPut })
+		if i < 0 {
+			return "", err
+		}
+		return got[i].body, nil
+	}
+
+	var r role
+	if err := json.Unmarshal([]byte(others), &r); err != nil {
+		t.Fatal(err)
+	}
+	want, _ := json.Marshal(r)
+
+	for verb, list := range map[string][]string{
+		"allow": {"write mqtt a b", "readwrite mqtt a", "write,describe queue a", "read queue a --prefix", "configure queue a", "all cluster"},
+		"deny":  {"mqtt --others", "all queue a"},
+	} {
+		for _, arguments := range list {
+			added, err := change(verb, arguments, others)
+			if err != nil {
+				t.Fatalf("rule %s %s: %v", verb, arguments, err)
+			}
+			if got, err := change("remove", arguments, added); err != nil || got != string(want) {
+				t.Errorf("rule remove %s: got %s, error %v; want %s", arguments, got, err, want)
+			}
+			if got, err := change("remove", arguments, others); err == nil {
+				t.Errorf("rule remove %s without such a rule: got %s, want an error", arguments, got)
+			}
+		}
+	}
+}
