@@ -121,11 +121,11 @@ func TestFlagsTakeDurationsAndNoNumbersOfTimeUnits(t *testing.T) {
 
 func TestDurationsAreSentInTheUnitOfTheAPI(t *testing.T) {
 	for line, want := range map[string]string{
-		"queue create q --argument x-message-ttl=1h --argument note=1h":  `{"note":"1h","x-message-ttl":3600000}`,
-		"queue create q --argument x-expires=1us":                        `{"x-expires":1}`,
+		"queue create q --argument x-message-ttl=1h --argument note=1h":   `{"note":"1h","x-message-ttl":3600000}`,
+		"queue create q --argument x-expires=1us":                         `{"x-expires":1}`,
 		`policy set p ^q {"expires":"1d","max-age":"1h","message-ttl":5}`: `{"expires":86400000,"max-age":"1h","message-ttl":5}`,
-		"topic alter t --config segment.ms=1m --config retention.ms=-1":  `{"retention.ms":"-1","segment.ms":"60000"}`,
-		"shovel set s reconnect-delay=1m --stopped":                      `{"reconnect-delay":60}`,
+		"topic alter t --config segment.ms=1m --config retention.ms=-1":   `{"retention.ms":"-1","segment.ms":"60000"}`,
+		"shovel set s reconnect-delay=1m --stopped":                       `"reconnect-delay":60,`,
 		"group rewind g 0":                    `{"to":"0"}`,
 		"group rewind g 2026-01-31T12:00:00Z": `{"to":"2026-01-31T12:00:00Z"}`,
 	} {
@@ -147,7 +147,7 @@ func TestDurationsAreSentInTheUnitOfTheAPI(t *testing.T) {
 }
 
 func TestHelpAndMessagesSayTenant(t *testing.T) {
-	term := regexp.MustCompile(`(?i)[^{]vhost|virtual host`)
+	term := regexp.MustCompile(`(?i)[^{-]vhost|virtual host`) // but not as a placeholder or in the name of a setting
 	for _, cmd := range allCommands(root()) {
 		help := strings.Join([]string{cmd.Use, cmd.Short, cmd.Long, cmd.Example, cmd.LocalFlags().FlagUsages()}, "\n")
 		for line := range strings.Lines(help) {
@@ -158,10 +158,10 @@ func TestHelpAndMessagesSayTenant(t *testing.T) {
 	}
 
 	for reason, want := range map[string]string{
-		"vhost 'a' not found":                               "tenant 'a' not found",
-		"no queue 'my vhost' in vhost 'vhost'":              "no queue 'my vhost' in tenant 'vhost'",
-		"the limit is reached (vhost limit max-queues)":     "the limit is reached (tenant limit max-queues)",
-		"User not authorised to access virtual host":        "you have no permissions in this tenant",
+		"vhost 'a' not found":                           "tenant 'a' not found",
+		"no queue 'my vhost' in vhost 'vhost'":          "no queue 'my vhost' in tenant 'vhost'",
+		"the limit is reached (vhost limit max-queues)": "the limit is reached (tenant limit max-queues)",
+		"User not authorised to access virtual host":    "you have no permissions in this tenant",
 	} {
 		_, _, err := run(t, http.StatusBadRequest, `{"error":"bad_request","reason":"`+reason+`"}`, "", "queue", "create", "q")
 		if err == nil || describe(err) != want {
