@@ -170,11 +170,21 @@ func TestWebhookGetsEveryConfirmedMessageAcrossALeaderKill(t *testing.T) {
 
 // The other nodes lead most partitions, and keep the deliveries of the dead one until they time out.
 func TestWebhookKeepsTheOrderOfASpreadTopicWhenItsNodeDies(t *testing.T) {
+	killWebhookOfSpreadTopic(t, 6)
+}
+
+// The new leader of the only partition waits for the dead node's claims, and must not deliver later records meanwhile.
+func TestWebhookKeepsTheOrderOfASpreadTopicDuringTheClaimPeriod(t *testing.T) {
+	killWebhookOfSpreadTopic(t, 1)
+}
+
+// killWebhookOfSpreadTopic kills the node of a webhook that holds the first message of each key.
+func killWebhookOfSpreadTopic(t *testing.T, partitions int) {
 	slow.Skip(t)
 	const keys = 12
 	cluster := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, DataGroups: 3, Guest: true})
 	a := guest(t, cluster.Nodes[0].Addresses)
-	a.Must(t, "PUT", "topics/%2F/events", object{"partitions": 6, "placement": "spread"})
+	a.Must(t, "PUT", "topics/%2F/events", object{"partitions": partitions, "placement": "spread"})
 
 	verifier, err := webhooks.NewWebhook(signingSecret)
 	harness.Must(t, err)

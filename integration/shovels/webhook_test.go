@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -23,6 +24,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/integration/wait"
+	"github.com/trivium-mq/trivium/kernel"
 )
 
 const signingSecret = "whsec_dGhlIGtleSBvZiB0aGUgd2ViaG9vayB0ZXN0cw=="
@@ -402,6 +404,67 @@ func TestWebhookNeedsAnAdministratorAndValidSettings(t *testing.T) {
 	} {
 		if text := a.Expect(t, http.StatusBadRequest, "PUT", path, `{"value":{"src-queue":"q",`+value+`}}`); strings.Contains(text, "hidden") {
 			t.Errorf("%s: got the error %s, want none that quotes a secret", value, text)
+		}
+	}
+}
+
+func TestWebhookTimeoutWithoutAUnitIsExplained(t *testing.T) {
+	for _, timeout := range []any{30, "30"} {
+		value := object{"src-queue": "q", "dest-uri": "http://host", "dest-timeout": timeout}
+		text := guest(t, shared).Expect(t, http.StatusBadRequest, "PUT", "parameters/shovel/%2F/"+harness.Name("shovel"), object{"value": value})
+		if !strings.Contains(text, "such as 30s") {
+			t.Errorf("dest-timeout %#v: got the error %s, want one with an example", timeout, text)
+		}
+	}
+}
+
+func TestRedriveSendsDeadLettersOnlyToTheirWebhook(t *testing.T) {
+	for _, source := range []struct{ uri, parameter, filter, suffix string }{
+		{"mqtt://", "mqtt_topic", "/#", "/v1.2/alarm"},
+		{"kafka://", "key=k&kafka_topic", "", ""},
+	} {
+		a, c := guest(t, shared), dial(t, shared)
+		root := harness.Name("topic")
+		a.Must(t, "PUT", "topics/%2F/"+root, object{"partitions": 1})
+		topic := root + source.suffix
+		publish := func(body string) { a.Must(t, "POST", "publish/%2F?"+source.parameter+"="+topic, body) }
+
+		var repaired atomic.Bool
+		e, other := startEndpoint(t, func(w http.ResponseWriter, r hookRequest, _ int) {
+			if !repaired.Load() || r.body == "bad" {
+				w.WriteHeader(http.StatusBadRequest)
+			}
+		}), startEndpoint(t, nil)
+		name := a.webhook(object{"src-uri": source.uri, "src-topic": root + source.filter, "dest-uri": e.URL, "dest-headers": object{"X-Token": "fixed"}})
+		a.webhook(object{"src-uri": source.uri, "src-topic": root + source.filter, "dest-uri": other.URL})
+		for _, body := range []string{"1", "bad", "2"} {
+			publish(body)
+		}
+		dead := a.await(name, "three dead letters", func(s status) bool { return s.DeadLettered == 3 }).DeadLetterQueue
+		forged := amqp.Table{kernel.HeaderReserved + "webhook": name, kernel.HeaderReserved + "webhook-topic": topic}
+		harness.PublishConfirmed(t, c.Channel, "", dead, amqp.Publishing{Body: []byte("forged"), Headers: forged})
+		repaired.Store(true)
+
+		a.addUser("management", ".*").run(dead, "redrive", object{}, 0, 4)
+		a.Must(t, "POST", statusPath(name)+"/stop", nil)
+		a.run(dead, "redrive", object{}, 0, 4)
+		a.Must(t, "POST", statusPath(name)+"/start", nil)
+		a.run(dead, "redrive", object{}, 2, 2)
+		c.expect(dead, "bad", "forged")
+
+		publish("last")
+		requests := e.await(t, 7)
+		if got, want := bodiesOf(requests), []string{"1", "bad", "2", "1", "bad", "2", "last"}; !slices.Equal(got, want) {
+			t.Fatalf("%s: the webhook got %q, want %q", topic, got, want)
+		}
+		for i, r := range requests[3:6] {
+			h, first := r.header, requests[i]
+			if h.Get("Trivium-Topic") != topic || h.Get("Trivium-Key") != first.header.Get("Trivium-Key") || h.Get("X-Token") != "fixed" || r.id() == first.id() {
+				t.Errorf("%s: got the headers %v, want those of %v with a new ID", topic, h, first.header)
+			}
+		}
+		if got, want := bodiesOf(other.await(t, 4)), []string{"1", "bad", "2", "last"}; !slices.Equal(got, want) {
+			t.Errorf("%s: the other subscriber got %q, want %q", topic, got, want)
 		}
 	}
 }

@@ -187,11 +187,12 @@ func (r *shovelReader) webhook() *shovel.Webhook {
 	r.read("dest-max-attempts", &attempts)
 	hook.Concurrency, hook.MaxAttempts = int(concurrency), int(attempts)
 
-	var timeout string
+	var timeout any
 	if r.read("dest-timeout", &timeout) {
+		text, isText := timeout.(string)
 		var err error
-		if hook.Timeout, err = kernel.ParseDuration(timeout); err != nil {
-			r.fail("'dest-timeout' must be a duration such as 30s")
+		if hook.Timeout, err = kernel.ParseDuration(text); err != nil || !isText {
+			r.fail("'dest-timeout' must be a duration with a unit, such as 30s")
 		}
 	}
 	return hook

@@ -172,6 +172,9 @@ func (g *shareGroup) add(c *consumer) {
 // remove reverses add, except for the consumer count. Leader.mu is held.
 func (g *shareGroup) remove(c *consumer) {
 	delete(g.consumers, c)
+	if isSpreadShovel(&c.req) {
+		c.l.shovelLeft.Broadcast()
+	}
 	if g.suspended[c.req.ID] == c {
 		delete(g.suspended, c.req.ID)
 	}

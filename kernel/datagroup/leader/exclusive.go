@@ -72,6 +72,8 @@ func (l *Leader) admit(ctx context.Context, g *shareGroup, req *datagroup.JoinRe
 	last := l.lastConsumer(g)
 	hadExclusive := last > sharedConsumer
 	switch {
+	case req.Rejoin == datagroup.FirstJoin && isSpreadShovel(req):
+		return l.awaitPreviousShovel(ctx, g, o.Tag)
 	case req.Rejoin == datagroup.FirstJoin:
 		predatesTerm := g.created <= l.inherited
 		mayConflict := hadExclusive || (o.Exclusive && predatesTerm)

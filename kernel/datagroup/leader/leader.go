@@ -32,6 +32,7 @@ type Leader struct {
 
 	claimsEnded chan struct{} // closed when the claim period is over
 	awaited     awaitedProcesses
+	shovelLeft  kernel.Notifier // see awaitPreviousShovel
 
 	inboxes Inboxes // nil in an in-memory group; constant once the leader serves
 

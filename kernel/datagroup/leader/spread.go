@@ -1,9 +1,12 @@
 package leader
 
 import (
+	"context"
 	"slices"
+	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 )
 
@@ -42,4 +45,48 @@ func (l *Leader) needsOneLeader(g *shareGroup) bool {
 		}
 	}
 	return len(g.readers) > 0
+}
+
+// A shovel keeps the order of each partition. On an ordinary topic its consumer ends with the leader's term,
+// and so do its deliveries. On a spread topic the deliveries outlive it: other leaders keep them for its node,
+// and a new leader waits for its claims. Both would give later records to the shovel's next consumer.
+//
+// The invariant is that a shovel has one consumer at a time in each data group. The next one joins only
+// when the previous one has left, and can no longer rejoin.
+
+// isSpreadShovel reports whether a consumer is that of a shovel on a spread topic. It names a process but no
+// connection in it, so a client cannot pose as one.
+func isSpreadShovel(req *datagroup.JoinRequest) bool {
+	onlyProcess := req.Connection != 0 && uint32(req.Connection) == 0
+	return onlyProcess && strings.HasPrefix(req.Options.Tag, metacache.ShovelPrefix)
+}
+
+// awaitPreviousShovel waits until no earlier consumer of the shovel with a tag holds records or may claim
+// them. The error is CodeUnavailable.
+func (l *Leader) awaitPreviousShovel(ctx context.Context, g *shareGroup, tag string) error {
+	if err := l.awaitHolders(ctx, g); err != nil {
+		return err
+	}
+
+	for {
+		left := l.shovelLeft.Wait()
+		if !l.hasShovel(g, tag) {
+			return nil
+		}
+		if err := l.await(ctx, left, "the shovel's previous consumer to leave"); err != nil {
+			return err
+		}
+	}
+}
+
+// hasShovel reports whether a share group has a consumer of the shovel with a tag, even a suspended one.
+func (l *Leader) hasShovel(g *shareGroup, tag string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for c := range g.consumers {
+		if c.req.Options.Tag == tag && isSpreadShovel(&c.req) {
+			return true
+		}
+	}
+	return false
 }

@@ -63,7 +63,8 @@ func JoinAtLeader(ctx context.Context, l *leader.Leader, t *kernel.Topic, g *cat
 	return s, err
 }
 
-// joinSpread is JoinAtLeader for all partitions of a spread topic, wherever they are.
+// joinSpread is JoinAtLeader for all partitions of a spread topic, wherever they are. Each leader lets it
+// wait for the previous consumer with its tag, which may hold older messages.
 func (s *Service) joinSpread(ctx context.Context, t *kernel.Topic, g *catalog.ShareGroup, tag string, prefetch int) (source *GroupSource, err error) {
 	source = newGroupSource(t, prefetch)
 	source.lag = func(ctx context.Context) (int64, error) {
@@ -76,32 +77,10 @@ func (s *Service) joinSpread(ctx context.Context, t *kernel.Topic, g *catalog.Sh
 		return n.Ready + n.Held, err
 	}
 
-	awaitReturns(ctx, s.cfg.Groups.ShareGroup(t, g.Address.Group, g.Created, s.cfg.View.State().Revision()))
 	req := joinRequest(g, tag)
 	req.Connection = kernel.ConnectionID(s.cfg.Controller.Process()) << 32 // so that new leaders wait for its claims
 	source.consumer, err = s.cfg.Groups.Join(ctx, req, source)
 	return source, err
-}
-
-const (
-	// returnTimeout exceeds the longest cluster.node_timeout, after which a dead node's deliveries return.
-	returnTimeout  = 30 * time.Second
-	returnInterval = 100 * time.Millisecond
-)
-
-// awaitReturns waits until no consumer holds a message of a spread topic's share group. The leaders of its
-// partitions outlive the node of a shovel, and would give its successor later messages before the ones that
-// the dead node holds. What is still held after returnTimeout belongs to other consumers.
-func awaitReturns(ctx context.Context, queue datagroup.ShareGroup) {
-	ctx, cancel := context.WithTimeout(ctx, returnTimeout)
-	defer cancel()
-
-	for ctx.Err() == nil {
-		if n, err := queue.Count(ctx, false); err == nil && n.Held == 0 {
-			return
-		}
-		kernel.Sleep(ctx, returnInterval)
-	}
 }
 
 // Deliver implements kernel.Receiver.

@@ -42,6 +42,7 @@ type Message struct {
 	// Call is set before Target.Send if the target is a webhook.
 	Call *Call
 
+	webhook  *Spec        // that a redrive sends it to; nil if it returns to a queue
 	received *kernel.View // View before the shovel changed it; may be nil
 	looped   bool         // omitted because the target has had it
 	filtered bool         // omitted because it does not match the filter

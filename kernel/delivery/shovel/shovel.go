@@ -43,6 +43,7 @@ type shovelTask struct {
 	paced                      *pacedSource         // the open source, if it is paced
 	sourceTopic                kernel.TopicID       // of the open source, if it is in this cluster
 	filter                     *predicate.Predicate // nil if the source has none
+	webhooks                   map[string]*Spec     // of a redrive; see webhooksOf
 	saved                      time.Time
 	omitsAppendTime            bool // from the latest result of Settings
 
@@ -169,6 +170,10 @@ func (t *shovelTask) OpenTarget(ctx context.Context) (target Target, err error) 
 		return nil, fmt.Errorf("target: %w", err)
 	}
 	t.targetBroker = t.s.brokerOf(e, target)
+	if t.spec.Redrive {
+		t.webhooks = t.s.webhooksOf(&t.spec.Source)
+		return &redriveTarget{s: t.s, owner: t.spec.Owner, queues: target}, nil
+	}
 	return target, nil
 }
 
@@ -288,7 +293,7 @@ func (t *shovelTask) openLocalSource(ctx context.Context) (Source, error) {
 	switch {
 	case t.spec.IsMove():
 	case topic.Spread != nil:
-		return t.s.joinSpread(ctx, topic, g, ownPrefix+t.spec.Name, t.spec.PrefetchCount())
+		return t.s.joinSpread(ctx, topic, g, ownName(t.spec), t.spec.PrefetchCount())
 	default:
 		return JoinAtLeader(ctx, t.leader, topic, g, ownPrefix+t.spec.Name, t.spec.PrefetchCount())
 	}
@@ -351,6 +356,8 @@ func (t *shovelTask) Prepare(m *Message) {
 
 func (t *shovelTask) setDestination(m *Message, from address) error {
 	switch e := &t.spec.Target; {
+	case t.spec.Redrive && t.webhookOf(m) != nil:
+		m.webhook, m.Call = t.webhookOf(m), t.repeatCall(m, from)
 	case t.spec.Redrive:
 		death, ok := t.s.lastDeath(m.View)
 		if !ok {
