@@ -144,7 +144,7 @@ func (l *Loaded) Defaulted() (names []string) {
 // comparedPrefixes select the settings that each node applies to shared data. If they differ, what
 // is kept or created depends on which node leads or is asked.
 var comparedPrefixes = []string{"backlog.", "retained.", "topics.", "queues.", "mqtt.max_sessions", "mqtt.max_session_expiry",
-	"mqtt.max_user_sessions", "mqtt.max_user_subscriptions", "mqtt.max_vhost_subscriptions", "mqtt.queue_qos0"}
+	"mqtt.max_user_sessions", "mqtt.max_user_subscriptions", "mqtt.max_tenant_subscriptions", "mqtt.queue_qos0"}
 
 // Compared returns the settings that should be equal on all nodes, by name.
 func (l *Loaded) Compared() map[string]string {

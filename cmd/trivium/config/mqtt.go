@@ -33,7 +33,7 @@ type MQTT struct {
 	MaxClientID            Bytes         `key:"max_client_id" advanced:"true" default:"8KiB" min:"64" max:"15000" about:"maximum length of an MQTT client ID"`
 	MaxSessions            int           `key:"max_sessions" default:"2000000" min:"1" about:"maximum MQTT sessions per tenant, connected or not, unless the tenant has the limit max-sessions"`
 	MaxUserSessions        int           `key:"max_user_sessions" advanced:"true" default:"0" min:"0" about:"maximum MQTT sessions per user, unless the user has the limit max-sessions; 0 = no limit"`
-	MaxVhostSubscriptions  int           `key:"max_vhost_subscriptions" advanced:"true" default:"10000000" min:"1" about:"maximum MQTT subscriptions per tenant, unless the tenant has the limit max-subscriptions"`
+	MaxTenantSubscriptions int           `key:"max_tenant_subscriptions" advanced:"true" default:"10000000" min:"1" about:"maximum MQTT subscriptions per tenant, unless the tenant has the limit max-subscriptions"`
 	MaxUserSubscriptions   int           `key:"max_user_subscriptions" advanced:"true" default:"0" min:"0" about:"maximum MQTT subscriptions per user, unless the user has the limit max-subscriptions; 0 = no limit"`
 	MaxSessionExpiry       time.Duration `key:"max_session_expiry" default:"0s" min:"0s" about:"maximum time that a persistent MQTT session outlives its connection, in whole seconds; also applies to MQTT 3 and to stored sessions; 0 = no limit"`
 	QueueQoS0              bool          `key:"queue_qos0" default:"false" about:"queue QoS 0 messages for persistent MQTT sessions that are offline"`

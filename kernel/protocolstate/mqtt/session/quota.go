@@ -73,7 +73,7 @@ func (s *Service) appendQuotas(list []quota, what resource, tenant, user string)
 	ofUser := quota{subject{user: user}, what, int64(l.UserSessions), "mqtt.max_user_sessions"}
 	if what == resourceSubscriptions {
 		name = kernel.QuotaSubscriptions
-		ofTenant = quota{subject{tenant: tenant}, what, int64(l.TenantSubscriptions), "mqtt.max_vhost_subscriptions"}
+		ofTenant = quota{subject{tenant: tenant}, what, int64(l.TenantSubscriptions), "mqtt.max_tenant_subscriptions"}
 		ofUser = quota{subject{user: user}, what, int64(l.UserSubscriptions), "mqtt.max_user_subscriptions"}
 	}
 
