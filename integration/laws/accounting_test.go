@@ -156,7 +156,7 @@ func (r *run) explain(l *loss, d *destination) {
 	for _, reason := range slices.Sorted(maps.Keys(d.reasons)) {
 		if d.reasons[reason] >= l.message.during.from {
 			l.reasons = append(l.reasons, reason)
-			l.excused = l.excused || slices.ContainsFunc(exceptions, func(e exception) bool { return e.kind == d.kind && e.reason == reason })
+			l.excused = l.excused || excused(l.message, d, reason)
 		}
 	}
 
@@ -170,6 +170,7 @@ func (r *run) explain(l *loss, d *destination) {
 	}
 	if slices.ContainsFunc(users, func(user string) bool { return r.denied[user] }) {
 		l.reasons = append(l.reasons, denied)
+		l.excused = l.excused || excused(l.message, d, denied)
 	}
 
 	for _, next := range r.possible(l.message.during.from, d.targets()...) {
