@@ -106,6 +106,7 @@ func (f *Fetcher) rebase(ctx context.Context, unsent []uint64) error {
 	f.mu.Lock()
 	clear(f.answers)
 	f.mu.Unlock()
+	f.wanted() // forgets the segments that the checkpoint has replaced, so that the replica is Whole again
 
 	f.offered.Store(false)
 	f.metrics.Rebased.Add(1)
