@@ -14,7 +14,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
 )
 
-// confirmTimeout is how long publishRaw waits for room and for its confirm. It outlasts a failover.
+// confirmTimeout is how long publishRaw waits for capacity and for its confirm. It is longer than a failover.
 const confirmTimeout = 30 * time.Second
 
 // BodyLimits are the sizes in bytes of the largest messages that the protocols accept. Zero leaves
@@ -65,7 +65,8 @@ func (c *call) publishPayload() (routed bool, err error) {
 	if m.headers, err = messageHeaders(c.r.Header); err != nil {
 		return false, err
 	}
-	if m.payload, err = c.readBody(limit, 0); err != nil {
+	m.payload, err = c.readBody(limit, 0)
+	if err != nil {
 		return false, err
 	}
 	c.memory.shrink(bodyCopies * int64(len(m.payload))) // a body of unknown length has reserved for the limit

@@ -178,7 +178,8 @@ func (to *toKafkaTopic) admit(conn *broker.Conn, limits BodyLimits) (int64, erro
 	}
 
 	var ok bool
-	if to.topic, ok = conn.Topic(to.name); !ok {
+	to.topic, ok = conn.Topic(to.name)
+	if !ok {
 		return 0, topology.NoTopic(to.name)
 	}
 	if config := to.topic.Config; config.Has(kernel.MaxMessageBytes) {

@@ -191,7 +191,8 @@ func (r *shovelReader) webhook() *shovel.Webhook {
 	if r.read("dest-timeout", &timeout) {
 		text, isText := timeout.(string)
 		var err error
-		if hook.Timeout, err = kernel.ParseDuration(text); err != nil || !isText {
+		hook.Timeout, err = kernel.ParseDuration(text)
+		if err != nil || !isText {
 			r.fail("'dest-timeout' must be a duration with a unit, such as 30s")
 		}
 	}

@@ -184,7 +184,8 @@ func (t *shovelTask) OpenSource(ctx context.Context) (source Source, err error) 
 		return nil, io.EOF
 	}
 	if t.spec.Filter != nil {
-		if t.filter, err = predicate.Compile(*t.spec.Filter); err != nil {
+		t.filter, err = predicate.Compile(*t.spec.Filter)
+		if err != nil {
 			return nil, err
 		}
 	}

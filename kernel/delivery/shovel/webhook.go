@@ -151,7 +151,7 @@ type Call struct {
 	Topic, Key string
 	// Sequence is equal in the messages that must arrive in order, and empty if there is no such order.
 	Sequence string
-	// Failures is for the target, which counts them for Webhook.MaxAttempts.
+	// Failures is the number of failed attempts that count towards Webhook.MaxAttempts. The target updates it.
 	Failures int
 }
 

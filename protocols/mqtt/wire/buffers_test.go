@@ -24,7 +24,8 @@ func TestReusedBuffersDoNotMixPackets(t *testing.T) {
 		for i, r := range readers {
 			for ok := false; !ok; {
 				var err error
-				if _, bodies[i], ok, err = r.Take(); err == nil && !ok {
+				_, bodies[i], ok, err = r.Take()
+				if err == nil && !ok {
 					_, err = r.Fill()
 				}
 				if err != nil {
