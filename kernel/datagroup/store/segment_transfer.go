@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"slices"
 	"sync"
 
 	"github.com/trivium-mq/trivium/kernel/datagroup/store/internal/repair"
@@ -114,7 +115,7 @@ func (rep *Replica) checkReplaces(id, newest uint64) error {
 	switch name := log.SegmentName(id); {
 	case listed && st.Remote:
 		return fmt.Errorf("store: segment %s is in the object store, as a later log entry says", name)
-	case listed:
+	case listed && !rep.isObsolete(st):
 		if st.Runs == 0 && !st.Missing { // only checkpoints need it, so this replica would not repair it
 			rep.requestCheckpoint()
 		}
@@ -125,6 +126,14 @@ func (rep *Replica) checkReplaces(id, newest uint64) error {
 		return errors.New("store: a learner sends no checkpoint")
 	}
 	return nil
+}
+
+// isObsolete reports whether neither the replica nor its newest checkpoint needs a segment. The log still lists
+// such a segment while an older checkpoint, a backup or a checkpoint that was sent to a peer keeps its file.
+func (rep *Replica) isObsolete(st log.SegmentStat) bool {
+	kept := rep.snapshots.Kept()
+	newest := kept[len(kept)-1].Manifest
+	return st.Runs == 0 && !st.Missing && newest.Index >= st.ID && !slices.Contains(newest.Segments, st.SegmentMeta)
 }
 
 // requestCheckpoint makes a leader log a flush, unless one is pending, because a replica waits for a checkpoint.

@@ -253,6 +253,29 @@ func TestReplicaAnswersThatItHasNoCopyOfADamagedSegmentWithoutLiveRecords(t *tes
 	}
 }
 
+func TestCheckpointReplacesASegmentWhoseFileIsKeptOnlyForAPeer(t *testing.T) {
+	n := newNode(t, vfstest.NewMem(), "data")
+	g := n.open()
+	defer n.close(g)
+	parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
+	writeSegments(t, g, parts, 1)
+	records := g.fsm.Log()
+	st := records.Segments()[0]
+	g.sent.Keep(&log.Manifest{Segments: []log.SegmentMeta{st.SegmentMeta}}, records, g.clock.mono())
+
+	request := repair.Request{Kind: repair.CheckpointWithout, Index: st.ID}
+	if err := g.checkRequest(request); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("answer while the segment has live records = %v, want ErrNotExist", err)
+	}
+
+	_, err := g.do(soon(t), fsm.MergeCommand([]uint64{st.ID}))
+	must(t, err)
+	wait.NoError(t, "a checkpoint that replaces the segment", func() error { return g.checkRequest(request) })
+	if _, listed := records.Segment(st.ID); !listed {
+		t.Error("the segment was deleted, want it kept for the peer")
+	}
+}
+
 // stuckPeers is a Source whose furthest peer has abandoned the merge at this index, and has no checkpoint.
 type stuckPeers uint64
 

@@ -17,7 +17,7 @@ const (
 	// VerifiedSegment is SegmentFile after a corrupt or incomplete copy has arrived. The peer checks its copy first.
 	VerifiedSegment
 	// CheckpointWithout asks for the newest checkpoint of a peer that has merged or deleted a segment.
-	// A peer cannot send it if it still lists that segment.
+	// A peer cannot send it if that checkpoint still lists the segment.
 	CheckpointWithout
 	// CheckpointAfterMerge asks for a checkpoint that follows a merge or a compaction step. A peer cannot
 	// send it if it has abandoned that step or an earlier one, or has no vote.
