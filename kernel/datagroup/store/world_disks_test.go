@@ -37,6 +37,9 @@ import (
 // One node, the victim, may also have its log or a checkpoint damaged. If that stops it, it counts as removed from
 // the cluster, and returns with an empty disk when the others have the same log. So does a victim whose log opens
 // in spite of the damage, which its peers would refuse as rolled back.
+//
+// A replica that has never had its group's log is not an intact log. If only the victim has carried out a split, the
+// new group is lost with it, and the history ends.
 
 // RunStorageHistories is TestStorageFaultHistories.
 func RunStorageHistories(t *testing.T, dir DataDir) {
@@ -142,6 +145,16 @@ func (d *worldDisks) noteInstall(n *worldNode) {
 	if d.victim != nil && (d.logDamaged || d.shortFile != "") && !d.isRemoved {
 		d.void++ // the only copy of a segment may be on a node that is about to be removed
 	}
+}
+
+// hasNoLog reports whether the victim is removed and all other nodes have opened a split-off group empty. None of
+// them can create it any more. They must not elect a leader, which would start the group without its records.
+func (d *worldDisks) hasNoLog(group *worldDataGroup) bool {
+	mayHaveLog := func(n *worldNode) bool {
+		l := n.replica(group)
+		return n != d.victim && (l == nil || l.raft.LastIndex() > 0)
+	}
+	return d.isRemoved && group.origin != nil && !slices.ContainsFunc(d.w.nodes, mayHaveLog)
 }
 
 // mayStart reports whether a stopped node starts. d may be nil.
@@ -419,7 +432,7 @@ func (d *worldDisks) await(what string, pending func(*worldReplica) string) {
 	for round := 0; !w.over(); round++ {
 		d.round()
 		var work string
-		for _, group := range w.data {
+		for _, group := range slices.DeleteFunc(slices.Clone(w.data), d.hasNoLog) {
 			for _, n := range w.nodes {
 				l, own := n.replica(group), "closed"
 				if l != nil && !d.absent(n) {
@@ -431,10 +444,13 @@ func (d *worldDisks) await(what string, pending func(*worldReplica) string) {
 			}
 		}
 
-		if work == "" {
+		switch {
+		case work == "" && !slices.ContainsFunc(w.data, d.hasNoLog):
 			return
-		}
-		if round == 700 { // a merge whose proposal was lost holds up the next one for two minutes
+		case round < 700: // a merge whose proposal was lost holds up the next one for two minutes
+		case work == "": // a group without a log has stayed empty
+			d.void++
+		default:
 			w.failf("%s: %s", what, work)
 		}
 	}
