@@ -189,7 +189,7 @@ func TestOverTCP(t *testing.T) {
 		muxes[i] = transport.NewMux(transport.MuxConfig{Listener: l, Logger: zerolog.Nop()})
 		servers = append(servers, Server{ID: fmt.Sprintf("n%d", i), Address: l.Addr().String()})
 	}
-	c := &cluster{}
+	c := &cluster{nodes: make([]*node, 3)}
 	for i := range opts {
 		opts[i] = nodeOptions{servers: servers, keep: 1, fileSize: 32 << 10,
 			timing:    Timing{Heartbeat: 300 * time.Millisecond},

@@ -55,9 +55,9 @@ func (g *Group) firstBarrier(r *raft.Raft) (index uint64, err error) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		f := r.Barrier(0)
+		f := g.barrier(r)
 		if err = f.Error(); err == nil {
-			index = f.(raft.IndexFuture).Index()
+			index = f.Index()
 		}
 	}()
 

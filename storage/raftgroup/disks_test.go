@@ -2,7 +2,9 @@ package raftgroup
 
 import (
 	"errors"
+	"maps"
 	"math/rand"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -80,7 +82,11 @@ func (d *disks) cutPower(n *node, rng *rand.Rand) vfs.FS {
 
 // copies returns how many nodes would have an entry after a power loss of all. Its term must not be 0.
 func (d *disks) copies(t *testing.T, index, term uint64) (count int) {
-	for _, id := range []string{"n0", "n1", "n2"} {
+	d.mu.Lock()
+	ids := slices.Sorted(maps.Keys(d.of))
+	d.mu.Unlock()
+
+	for _, id := range ids {
 		log, err := wal.Open(d.disk(id).mem.CrashClone(nil), id+"/wal", wal.Options{FileSize: smallFile, NoPrecreate: true})
 		if err != nil {
 			t.Errorf("open a crash copy of %s: %v", id, err)

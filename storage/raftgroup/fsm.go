@@ -23,6 +23,7 @@ type fsm struct {
 	sync   func(index uint64) error
 	halted error // the first error of sync; nothing is applied after it
 
+	skipped    atomic.Bool                   // entries were left out because of halted
 	dispatched atomic.Uint64                 // highest index passed to the machine
 	applied    atomic.Uint64                 // highest index that the machine has finished applying
 	servers    atomic.Pointer[[]raft.Server] // of the last applied configuration; may be nil
@@ -51,6 +52,7 @@ func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 		f.halted = f.sync(logs[len(logs)-1].Index)
 	}
 	if f.halted != nil {
+		f.skipped.Store(true)
 		return slices.Repeat([]any{f.halted}, len(logs))
 	}
 

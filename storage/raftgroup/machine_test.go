@@ -143,6 +143,7 @@ type node struct {
 type nodeOptions struct {
 	servers   []Server
 	transport func() (raft.Transport, error)
+	size      int // of a cluster; at least 3
 	keep      int64
 	timing    Timing
 	fileSize  int64
@@ -270,7 +271,7 @@ func (n *node) checkpoint(t testing.TB) checkpoint.Meta {
 // cluster is three nodes on an in-memory network.
 type cluster struct {
 	net   *memnet.Memory
-	nodes [3]*node
+	nodes []*node
 	opts  nodeOptions
 }
 
@@ -281,6 +282,7 @@ func newCluster(t testing.TB, o nodeOptions) *cluster {
 	if c.opts.timing == (Timing{}) {
 		c.opts.timing = fastTiming
 	}
+	c.nodes = make([]*node, max(o.size, 3))
 	for i := range c.nodes {
 		id := fmt.Sprintf("n%d", i)
 		c.opts.servers = append(c.opts.servers, Server{ID: id, Address: id})

@@ -151,7 +151,28 @@ func (g *Group) call(ctx context.Context, begin func(*raft.Raft) raft.Future) er
 
 // Barrier waits until all earlier commits are applied. It succeeds only on the leader.
 func (g *Group) Barrier(ctx context.Context) error {
-	return g.call(ctx, func(r *raft.Raft) raft.Future { return r.Barrier(0) })
+	return g.call(ctx, func(r *raft.Raft) raft.Future { return g.barrier(r) })
+}
+
+var errSkipped = errors.New("raftgroup: committed entries were not applied because the log has failed")
+
+// barrierFuture fails if earlier entries were not applied. The library does not pass a barrier to
+// fsm.ApplyBatch, so its own future reports success even then.
+type barrierFuture struct {
+	raft.IndexFuture
+	fsm *fsm
+}
+
+func (g *Group) barrier(r *raft.Raft) barrierFuture {
+	return barrierFuture{r.Barrier(0).(raft.IndexFuture), g.fsm}
+}
+
+func (b barrierFuture) Error() error {
+	err := b.IndexFuture.Error()
+	if err == nil && b.fsm.skipped.Load() {
+		return errSkipped
+	}
+	return err
 }
 
 // VerifyLeader confirms with a quorum that this node was the leader at the time of the

@@ -1,10 +1,12 @@
 package raftgroup
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"math/rand"
 	"os"
+	"slices"
 	"strconv"
 	"sync"
 	"testing"
@@ -36,11 +38,19 @@ func startSyncCluster(t *testing.T, d *disks, o nodeOptions) *syncCluster {
 	c := &syncCluster{cluster: newCluster(t, o), disks: d}
 	t.Cleanup(func() { c.close(t) })
 
-	c.lead = c.leader(t, 0, 1, 2)
-	c.first, c.followers = c.nodes[c.lead], []*node{c.nodes[(c.lead+1)%3], c.nodes[(c.lead+2)%3]}
+	c.lead = c.leader(t, c.from(0)...)
+	c.first, c.followers = c.nodes[c.lead], slices.Concat(c.nodes[c.lead+1:], c.nodes[:c.lead])
 	c.first.propose(t, "before", 1, 10)
-	c.waitEqual(t, c.lead, 0, 1, 2)
+	c.waitEqual(t, c.from(c.lead)...)
 	return c
+}
+
+// from returns the indexes of all nodes, beginning with first.
+func (c *syncCluster) from(first int) (indexes []int) {
+	for i := range c.nodes {
+		indexes = append(indexes, (first+i)%len(c.nodes))
+	}
+	return indexes
 }
 
 // submit proposes a command, and returns its index and a channel for its failure.
@@ -102,7 +112,7 @@ func TestSyncOfLeaderPrecedesCommit(t *testing.T) {
 				if got := c.copies(t, index, c.first.group.Term()); got != 1 {
 					t.Errorf("%d disks have the entry, want that of one follower", got)
 				}
-				wantUncommitted(t, index, c.nodes[:]...)
+				wantUncommitted(t, index, c.nodes...)
 
 				release()
 				c.first.waitApplied(t, "held")
@@ -121,7 +131,7 @@ func TestSyncOfFollowerPrecedesCommit(t *testing.T) {
 
 		index, _ := c.first.submit("held")
 		time.Sleep(fastTiming.Lease / 2)
-		wantUncommitted(t, index, c.nodes[:]...)
+		wantUncommitted(t, index, c.nodes...)
 	})
 }
 
@@ -210,6 +220,43 @@ func TestSyncCutByPowerLoss(t *testing.T) {
 	})
 }
 
+// The target of a transfer commits an entry that the first leader has yet to sync, and then loses.
+func TestSyncOutlastsTransfer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startSyncCluster(t, new(disks), nodeOptions{})
+		release := c.hold(c.first)
+		defer release()
+		index, _ := c.first.submit("unsynced")
+		time.Sleep(settleTime)
+
+		ctx, cancel := context.WithTimeout(t.Context(), settleTime)
+		defer cancel()
+		_ = c.first.group.TransferLeadershipTo(ctx, c.followers[0].id) // the first leader cannot store the new term
+		c.leader(t, (c.lead+1)%3)
+		c.followers[0].waitApplied(t, "unsynced")
+		wantUncommitted(t, index, c.first)
+
+		left := c.cutPower(c.first, nil)
+		release()
+		c.restartAndCompare(t, left)
+	})
+}
+
+// A wait for a sync can fail after that sync has covered a later barrier, if the log fails or closes in between.
+func TestSyncErrorFailsBarrier(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startSyncCluster(t, new(disks), nodeOptions{})
+		synctest.Wait()
+		c.first.group.fsm.sync = func(uint64) error { return errPower }
+
+		_, failed := c.first.submit("skipped")
+		<-failed
+		if err := c.first.group.Barrier(t.Context()); !errors.Is(err, errSkipped) {
+			t.Errorf("violation: Barrier after an entry that was not applied = %v, want %v", err, errSkipped)
+		}
+	})
+}
+
 // restartAndCompare restarts the first leader after a failover, and checks that it gets the entry "unsynced" back.
 func (c *syncCluster) restartAndCompare(t *testing.T, left vfs.FS) {
 	c.first.close(t)
@@ -232,7 +279,8 @@ func TestSyncErrorLeavesNoGap(t *testing.T) {
 	}
 }
 
-// TestSyncHistories runs the library with random delays of syncs, partitions, elections and power losses.
+// TestSyncHistories runs the library with random delays of syncs, partitions, elections, membership changes
+// and power losses, on three nodes for even seeds and five for odd ones.
 // Whenever a node applies an entry or reports it as committed, crash copies of a majority of the disks must
 // have it. A seed fixes the faults, but not the order of goroutines.
 func TestSyncHistories(t *testing.T) {
@@ -249,7 +297,7 @@ func TestSyncHistories(t *testing.T) {
 
 	for seed := first; seed < first+histories; seed++ {
 		h := &syncHistory{t: t, rng: rand.New(rand.NewSource(seed)), delays: rand.New(rand.NewSource(-seed)),
-			applied: map[string]bool{}, refused: map[string]bool{}}
+			size: 3 + 2*int(seed&1), applied: map[string]bool{}, refused: map[string]bool{}}
 		synctest.Test(t, h.run)
 		if t.Failed() {
 			t.Fatalf("TEST_SEED=%d TEST_HISTORIES=1", seed)
@@ -262,6 +310,7 @@ type syncHistory struct {
 	t     *testing.T
 	rng   *rand.Rand
 	disks disks
+	size  int // nodes
 
 	mu      sync.Mutex
 	delays  *rand.Rand
@@ -271,7 +320,7 @@ type syncHistory struct {
 
 func (h *syncHistory) run(t *testing.T) {
 	h.t, h.disks.beforeSync = t, h.delaySync
-	h.syncCluster = startSyncCluster(t, &h.disks, nodeOptions{applying: h.checkApply})
+	h.syncCluster = startSyncCluster(t, &h.disks, nodeOptions{size: h.size, applying: h.checkApply})
 	for round := range 200 {
 		time.Sleep(time.Duration(h.rng.Intn(30)) * time.Millisecond)
 		h.disturb()
@@ -301,13 +350,13 @@ func (h *syncHistory) delaySync() {
 }
 
 func (h *syncHistory) disturb() {
-	i := h.rng.Intn(3)
+	i := h.rng.Intn(h.size)
 	n := h.nodes[i]
 	switch h.rng.Intn(50) {
 	case 0:
 		h.net.Isolate(n.id)
 	case 1:
-		h.net.Cut(n.id, h.nodes[(i+1)%3].id)
+		h.net.Cut(n.id, h.nodes[(i+1)%h.size].id)
 	case 2, 3, 4, 5:
 		for _, other := range h.nodes {
 			h.net.Rejoin(other.id)
@@ -320,6 +369,21 @@ func (h *syncHistory) disturb() {
 		_ = n.group.Campaign(n.group.Term()) // fails unless the node leads; a transfer would spin while fake time stands still
 	case 9, 10, 11, 12, 13:
 		n.group.AnnounceCommit()
+	case 14, 15, 16, 17:
+		h.changeMembership(n)
+	}
+}
+
+// changeMembership asks n to demote or promote the last node, which leaves the size of a majority as it is. The
+// change fails unless n leads, and may still be pending on return.
+func (h *syncHistory) changeMembership(n *node) {
+	ctx, cancel := context.WithTimeout(h.t.Context(), time.Millisecond)
+	defer cancel()
+
+	if last := h.opts.servers[h.size-1]; slices.Contains(n.group.Servers(), last) {
+		_ = n.group.DemoteServer(ctx, last.ID)
+	} else {
+		_ = n.group.AddServer(ctx, last)
 	}
 }
 
@@ -337,8 +401,8 @@ func (h *syncHistory) propose(n *node, prefix string) {
 // checkApply checks the last entry. A log that has it has the earlier ones too.
 func (h *syncHistory) checkApply(id string, entries []Entry) {
 	last := entries[len(entries)-1]
-	if got := h.disks.copies(h.t, last.Index, last.Term); got < 2 {
-		h.t.Errorf("violation: %s applies entry %d, which %d of 3 disks have", id, last.Index, got)
+	if got := h.disks.copies(h.t, last.Index, last.Term); got <= h.size/2 {
+		h.t.Errorf("violation: %s applies entry %d, which %d of %d disks have", id, last.Index, got, h.size)
 	}
 
 	h.mu.Lock()
@@ -354,19 +418,19 @@ func (h *syncHistory) checkCommit(n *node) {
 		return
 	}
 	term, _ := n.wal.Group(7).Term(index)
-	if got := h.disks.copies(h.t, index, term); term == 0 || got < 2 {
-		h.t.Errorf("violation: %s reports entry %d of term %d as committed, which %d of 3 disks have", n.id, index, term, got)
+	if got := h.disks.copies(h.t, index, term); term == 0 || got <= h.size/2 {
+		h.t.Errorf("violation: %s reports entry %d of term %d as committed, which %d of %d disks have", n.id, index, term, got, h.size)
 	}
 }
 
 // checkEnd checks that all nodes end with every command that any has applied, and with none that was refused.
 func (h *syncHistory) checkEnd() {
-	lead := h.leader(h.t, 0, 1, 2)
+	lead := h.leader(h.t, h.from(0)...)
 	for h.nodes[lead].group.Barrier(h.t.Context()) != nil {
 		time.Sleep(fastTiming.Heartbeat)
-		lead = h.leader(h.t, 0, 1, 2)
+		lead = h.leader(h.t, h.from(0)...)
 	}
-	h.waitEqual(h.t, lead, 0, 1, 2)
+	h.waitEqual(h.t, h.from(lead)...)
 
 	machine := h.nodes[lead].machine
 	machine.mu.Lock()

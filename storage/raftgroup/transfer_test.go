@@ -46,7 +46,7 @@ func wired(t *testing.T, timing Timing, before func(*raft.InmemTransport) raft.T
 		_, wires[i] = raft.NewInmemTransport(raft.ServerAddress(id))
 		servers = append(servers, Server{ID: id, Address: id})
 	}
-	c := &cluster{}
+	c := &cluster{nodes: make([]*node, 3)}
 	for i, wire := range wires {
 		for _, other := range wires {
 			wire.Connect(other.LocalAddr(), other)
