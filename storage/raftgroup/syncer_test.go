@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -312,6 +313,8 @@ type syncHistory struct {
 	disks disks
 	size  int // nodes
 
+	started atomic.Bool // the cluster is set up
+
 	mu      sync.Mutex
 	delays  *rand.Rand
 	applied map[string]bool // commands that any node has applied
@@ -321,6 +324,8 @@ type syncHistory struct {
 func (h *syncHistory) run(t *testing.T) {
 	h.t, h.disks.beforeSync = t, h.delaySync
 	h.syncCluster = startSyncCluster(t, &h.disks, nodeOptions{size: h.size, applying: h.checkApply})
+	h.started.Store(true)
+
 	for round := range 200 {
 		time.Sleep(time.Duration(h.rng.Intn(30)) * time.Millisecond)
 		h.disturb()
@@ -340,6 +345,10 @@ func (h *syncHistory) run(t *testing.T) {
 
 // delaySync makes most syncs take a few milliseconds, and some longer than an election.
 func (h *syncHistory) delaySync() {
+	if !h.started.Load() {
+		return // the first leader must last until its first commit
+	}
+
 	h.mu.Lock()
 	delay := time.Duration(h.delays.Int63n(int64(20 * time.Millisecond)))
 	if h.delays.Intn(60) == 0 {
