@@ -20,39 +20,72 @@ func isDryRun(r *http.Request) (bool, error) {
 	return value == "true", nil
 }
 
-// previewable adds the parameter dry_run to a handler that changes users, roles or permissions. With it, the change
-// is checked but not made, and the response lists the objects that it would stop. The handler must make its changes
-// only through the users.Manager.
-func previewable(change handler) handler {
-	return func(c *call) error {
-		dryRun, err := isDryRun(c.r)
-		if err != nil {
-			return err
-		}
-		if !dryRun {
-			return change(c)
-		}
+// route is a method and the path of a resource.
+type route struct{ method, path string }
 
-		after, err := c.s.broker.Preview(c.r.Context(), func(ctx context.Context) error {
-			trial := *c
-			trial.w, trial.r = discardedResponse{c.w}, c.r.WithContext(ctx)
-			defer func() { c.memory = trial.memory }()
+// accessChanges are the routes that previewStops can try. Their handlers must make changes only through the
+// users.Manager.
+var accessChanges = map[route]bool{
+	{onPost, "users/bulk-delete"}:                              true,
+	{onPut, "users/{user}"}:                                    true,
+	{onDelete, "users/{user}"}:                                 true,
+	{onPut, "roles/{name}"}:                                    true,
+	{onDelete, "roles/{name}"}:                                 true,
+	{onPut, "identities/{user}/revocation"}:                    true,
+	{onPut, "permissions/{tenant}/{user}"}:                     true,
+	{onDelete, "permissions/{tenant}/{user}"}:                  true,
+	{onPut, "rules/{tenant}/{user}"}:                           true,
+	{onPost, "rules/{tenant}/{user}"}:                          true,
+	{onDelete, "rules/{tenant}/{user}"}:                        true,
+	{onPut, "topic-permissions/{tenant}/{user}"}:               true,
+	{onDelete, "topic-permissions/{tenant}/{user}"}:            true,
+	{onDelete, "topic-permissions/{tenant}/{user}/{exchange}"}: true,
+}
 
-			return change(&trial)
-		})
-		auditOf(c.r).add(fields{"dry_run": true})
-		if err != nil {
-			return err
-		}
+// ownPreviews are the paths whose handlers read the parameter dry_run themselves.
+var ownPreviews = map[string]bool{"definitions": true, "definitions/{vhost}": true}
 
-		stops := append(c.s.broker.Topology.Stops(after), c.s.broker.Shovels.Stops(after)...)
-		slices.SortFunc(stops, func(a, b topology.Stop) int {
-			return cmp.Or(cmp.Compare(a.Tenant, b.Tenant), cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Name, b.Name))
-		})
-		return list(c, stops, func(s *topology.Stop) string { return s.Name }, func(s *topology.Stop) any {
-			return ownedInfo{VHost: s.Tenant, Kind: s.Kind, Name: s.Name, User: s.User, Stops: true, Effect: s.Effect}
-		})
+// changeOrPreview runs the handler of a request that may change something. With dry_run=true it changes nothing:
+// a route answers with its preview, or refuses the request if it has none.
+func (c *call) changeOrPreview(r route, change handler) error {
+	if ownPreviews[r.path] {
+		return change(c)
 	}
+
+	dryRun, err := isDryRun(c.r)
+	switch {
+	case err != nil:
+		return err
+	case !dryRun:
+		return change(c)
+	case accessChanges[r]:
+		return c.previewStops(change)
+	}
+	return badRequest("this request does not take the query parameter dry_run; nothing was changed")
+}
+
+// previewStops checks a change of users, roles or permissions without making it, and responds with the objects that
+// it would stop.
+func (c *call) previewStops(change handler) error {
+	after, err := c.s.broker.Preview(c.r.Context(), func(ctx context.Context) error {
+		trial := *c
+		trial.w, trial.r = discardedResponse{c.w}, c.r.WithContext(ctx)
+		defer func() { c.memory = trial.memory }()
+
+		return change(&trial)
+	})
+	auditOf(c.r).add(fields{"dry_run": true})
+	if err != nil {
+		return err
+	}
+
+	stops := append(c.s.broker.Topology.Stops(after), c.s.broker.Shovels.Stops(after)...)
+	slices.SortFunc(stops, func(a, b topology.Stop) int {
+		return cmp.Or(cmp.Compare(a.Tenant, b.Tenant), cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Name, b.Name))
+	})
+	return list(c, stops, func(s *topology.Stop) string { return s.Name }, func(s *topology.Stop) any {
+		return ownedInfo{VHost: s.Tenant, Kind: s.Kind, Name: s.Name, User: s.User, Stops: true, Effect: s.Effect}
+	})
 }
 
 // discardedResponse drops the status that a previewed handler answers with.

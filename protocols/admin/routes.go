@@ -91,30 +91,30 @@ var accessResources = []resource{
 	{"vhosts/{vhost}/channels", roleManagement, methods{onGet: listChannels(connectionInVHost)}},
 	{"users", roleAdministrator, methods{onGet: listUsers}},
 	{"users/without-permissions", roleAdministrator, methods{onGet: listUsersWithoutPermissions}},
-	{"users/bulk-delete", roleAdministrator, methods{onPost: previewable(deleteUsers)}},
-	{"users/{user}", roleAdministrator, methods{onGet: getUser, onPut: previewable(putUser), onDelete: previewable(deleteUser)}},
+	{"users/bulk-delete", roleAdministrator, methods{onPost: deleteUsers}},
+	{"users/{user}", roleAdministrator, methods{onGet: getUser, onPut: putUser, onDelete: deleteUser}},
 	{"users/{user}/access", roleAdministrator, methods{onGet: userAccess}},
 	{"users/{user}/deletion", roleAdministrator, methods{onGet: previewUserDeletion}},
 	{"users/{user}/permissions", roleAdministrator, methods{onGet: listPermissions(permissionOf)}},
 	{"users/{user}/rules", roleAdministrator, methods{onGet: userRules}},
 	{"users/{user}/topic-permissions", roleAdministrator, methods{onGet: listTopicPermissions(topicPermissionOf)}},
 	{"roles", roleAdministrator, methods{onGet: listRoles}},
-	{"roles/{name}", roleAdministrator, methods{onGet: getRole, onPut: previewable(putRole), onDelete: previewable(deleteRole)}},
+	{"roles/{name}", roleAdministrator, methods{onGet: getRole, onPut: putRole, onDelete: deleteRole}},
 	{"identities", roleAdministrator, methods{onGet: listIdentities}},
-	{"identities/{user}/revocation", roleAdministrator, methods{onPut: previewable(revokeIdentity), onDelete: restoreIdentity}},
+	{"identities/{user}/revocation", roleAdministrator, methods{onPut: revokeIdentity, onDelete: restoreIdentity}},
 	{"permissions", roleAdministrator, methods{onGet: listPermissions(everyPermission)}},
-	{"permissions/{tenant}/{user}", roleAdministrator, methods{onGet: getPermission, onPut: previewable(putPermission), onDelete: previewable(deletePermission)}},
+	{"permissions/{tenant}/{user}", roleAdministrator, methods{onGet: getPermission, onPut: putPermission, onDelete: deletePermission}},
 	{"access", roleAdministrator, methods{onGet: listAccess}},
 	{"rules", roleAdministrator, methods{onGet: listRules}},
 	{"rules/{tenant}/{user}", roleAdministrator, methods{
-		onGet: getRules, onPut: previewable(putRules), onPost: previewable(addRules), onDelete: previewable(deleteRules),
+		onGet: getRules, onPut: putRules, onPost: addRules, onDelete: deleteRules,
 	}},
 	{"rules/{tenant}/{user}/test", roleAdministrator, methods{onGet: testRules}},
 	{"topic-permissions", roleAdministrator, methods{onGet: listTopicPermissions(everyTopicPermission)}},
 	{"topic-permissions/{tenant}/{user}", roleAdministrator, methods{
-		onGet: getTopicPermissions, onPut: previewable(putTopicPermission), onDelete: previewable(deleteTopicPermissions),
+		onGet: getTopicPermissions, onPut: putTopicPermission, onDelete: deleteTopicPermissions,
 	}},
-	{"topic-permissions/{tenant}/{user}/{exchange}", roleAdministrator, methods{onDelete: previewable(deleteTopicPermissions)}},
+	{"topic-permissions/{tenant}/{user}/{exchange}", roleAdministrator, methods{onDelete: deleteTopicPermissions}},
 }
 
 var topologyResources = []resource{
@@ -384,5 +384,9 @@ func dispatch(c *call) error {
 			return err
 		}
 	}
-	return fn(c)
+
+	if method == http.MethodGet {
+		return fn(c)
+	}
+	return c.changeOrPreview(route{method, e.path}, fn)
 }
