@@ -32,7 +32,7 @@ func previewUserDeletion(c *call) error {
 // workersOf returns the exchange logs, routes and shovels of a user.
 func (s *Server) workersOf(user string, vhosts []string) (rows []ownedInfo) {
 	add := func(vhost, kind, name string, outlives bool) {
-		effect := "stops until another user sets it"
+		effect := "stops until another user sets it, or a user of this name is created"
 		if outlives {
 			effect = "goes on with a copy of the permissions and denials that the user has now"
 		}
