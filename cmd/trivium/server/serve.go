@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	stdlog "log"
+	"maps"
 	"os"
 	"os/signal"
 	"runtime/pprof"
@@ -18,6 +19,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/cmd/trivium/config"
+	"github.com/trivium-mq/trivium/kernel"
 )
 
 // Version is the program version, set at link time.
@@ -86,7 +88,12 @@ func Run(loaded *config.Loaded) error {
 
 	stop() // after a failure, the first signal kills the process
 	notifySystemd(daemon.SdNotifyStopping, log)
-	if err := errors.Join(failure, closeWithin(c.Node.DrainTimeout+storageStopTimeout, p.close, log)); err != nil {
+
+	discards := p.broker.Node.Discards
+	before := maps.Collect(discards.All())
+	err = errors.Join(failure, closeWithin(c.Node.DrainTimeout+storageStopTimeout, p.close, log))
+	logDiscardsSince(before, discards, log)
+	if err != nil {
 		stopped := fmt.Errorf("stopped: %s", oneLine(err))
 		if p.broker.Node.Refused() != nil {
 			return ConfigError{stopped} // same exit code as a rejection at startup
@@ -95,6 +102,16 @@ func Run(loaded *config.Loaded) error {
 	}
 	log.Info().Msg("stopped")
 	return nil
+}
+
+// logDiscardsSince logs the messages that a stopping node has discarded, because no scrape reads its counters any
+// more. For example, a queue drops what its consumers return beyond its length limit.
+func logDiscardsSince(before map[kernel.DiscardReason]uint64, discards *kernel.Discards, log zerolog.Logger) {
+	for reason, total := range discards.All() {
+		if total > before[reason] {
+			log.Info().Stringer("reason", reason).Uint64("messages", total-before[reason]).Msg("the node has discarded messages while it stopped")
+		}
+	}
 }
 
 // notifySystemd reports a state to the service manager, if NOTIFY_SOCKET names one; see sd_notify(3).
