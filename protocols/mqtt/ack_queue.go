@@ -2,9 +2,11 @@ package mqtt
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
@@ -44,6 +46,7 @@ type ack struct {
 	// outcomeUnknown means that no ack may be sent; see the function of that name.
 	outcomeUnknown bool
 	retained       bool
+	queueFull      bool // the reason for code
 	// resent marks a QoS 2 publish with DUP, which an earlier connection may have stored.
 	resent bool
 	// duplicate marks a repeat of a QoS 2 publish on this connection. It gets the result
@@ -143,6 +146,7 @@ func (a *ackQueue) complete(token uint64, err error, lost bool) {
 		e.done = true
 		if err != nil {
 			e.code, e.outcomeUnknown = publishReason(err), lost || (e.resent && failedBeforeDedup(err))
+			e.queueFull = errors.Is(err, kernel.ErrQueueFull)
 		}
 	}
 }

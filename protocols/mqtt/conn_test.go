@@ -271,6 +271,36 @@ func TestPubackReasons(t *testing.T) {
 	}
 }
 
+func TestRefusalByAFullQueueSaysSoWithoutItsName(t *testing.T) {
+	full := *kernel.ErrQueueFull
+	full.Name = "payroll"
+	r := newRig(t, Limits{})
+	r.node.onPublish = func(p published) (int, error) {
+		p.done.Completed(p.token, kernel.Result{Err: &full})
+		p.done.Flush()
+		return 1, nil
+	}
+
+	for maxPacket, wantReason := range map[uint32]bool{0: true, 64: false} {
+		req := v5(fmt.Sprint("client", maxPacket))
+		req.MaximumPacketSize = maxPacket
+		p, _ := r.connect(req)
+		for qos, pt := range map[byte]byte{1: wire.Puback, 2: wire.Pubrec} {
+			p.send(publishPacket(wire.V5, qos, uint16(qos), "t", "x"))
+			body := p.want(pt)
+			id, code, err := wire.ParseAck(pt, wire.V5, body)
+			if err != nil || id != uint16(qos) || code != wire.QuotaExceeded {
+				t.Errorf("QoS %d: got ID %d, code 0x%02x and error %v, want its ID and 0x97", qos, id, code, err)
+			}
+
+			hasReason := bytes.Contains(body, []byte("full queue"))
+			if hasReason != wantReason || bytes.Contains(body, []byte(full.Name)) {
+				t.Errorf("QoS %d with a maximum packet size of %d: got %q, want no name, and a reason: %v", qos, maxPacket, body, wantReason)
+			}
+		}
+	}
+}
+
 func TestReceiveMaximum(t *testing.T) {
 	r := newRig(t, Limits{ReceiveMaximum: 2})
 	var held []published

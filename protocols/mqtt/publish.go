@@ -249,7 +249,12 @@ func (c *conn) releaseAcks() (bad ack) {
 		if e.outcomeUnknown || (c.version != wire.V5 && e.code >= wire.UnspecifiedError) {
 			return *e
 		}
-		if !a.outdated(e) {
+		switch {
+		case a.outdated(e):
+		case e.queueFull && c.reasonStrings:
+			// It does not name the queue, which may be another user's, behind a binding.
+			s.refuseLocked(e.pt, e.id, e.code, kernel.ErrQueueFull.Detail)
+		default:
 			s.ackLocked(e.pt, e.id, e.code)
 		}
 		a.drop()

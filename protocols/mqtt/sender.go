@@ -213,6 +213,19 @@ func (s *sender) ackLocked(pt byte, id uint16, code wire.Code) {
 	s.control += len(s.buf) - n
 }
 
+// refuseLocked is ackLocked with a Reason String, for a client of version 5. It leaves the reason out if the packet
+// would be too large, or if it could bring a client with many publishes in flight to maxUnreadAcks.
+func (s *sender) refuseLocked(pt byte, id uint16, code wire.Code, reason string) {
+	p := wire.AppendAckWithReason(nil, pt, id, code, reason)
+	if s.closed || s.tooLarge(len(p)) || s.control > maxUnreadAcks/2 {
+		s.ackLocked(pt, id, code)
+		return
+	}
+
+	s.buf = append(s.buf, p...)
+	s.control += len(p)
+}
+
 // deliver writes one record of a durable subscription, or queues it if the window is full.
 func (s *sender) deliver(sub *subscriber, d *kernel.Delivery, now int64) {
 	m := s.scratch()

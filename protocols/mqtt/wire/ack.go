@@ -15,6 +15,14 @@ func AppendAck(dst []byte, pt, version byte, id uint16, code Code) []byte {
 	return append(dst, first, 3, byte(id>>8), byte(id), byte(code))
 }
 
+// AppendAckWithReason appends a PUBACK or PUBREC of version 5 that has a Reason String (3.4.2.2.2).
+func AppendAckWithReason(dst []byte, pt byte, id uint16, code Code, reason string) []byte {
+	properties := AppendText(nil, PropReasonString, reason)
+	dst = AppendVarint(append(dst, pt<<4), 3+varintLen(len(properties))+len(properties))
+	dst = append(binary.BigEndian.AppendUint16(dst, id), byte(code))
+	return append(AppendVarint(dst, len(properties)), properties...)
+}
+
 // ParseAck reads the body of a PUBACK, PUBREC, PUBREL or PUBCOMP.
 func ParseAck(pt, version byte, body []byte) (id uint16, code Code, err error) {
 	if len(body) < 2 || (version != V5 && len(body) != 2) {
