@@ -61,6 +61,21 @@ func (s *side) deleteGroup(group string) {
 	}
 }
 
+func TestMisspelledGroupGetsAWarning(t *testing.T) {
+	source, target := startSides(t)
+	source.create("orders", 1)
+	source.produce(records("orders", 1, 10))
+	source.commit("billing", "orders", 5)
+	target.migrate(0, source.uri())
+
+	report := target.compare(finishRequest{Keep: []string{"billing", "biling"}, Take: []string{"shiping"}})
+	notes := strings.Join(report.Notes, "; ")
+	expectParts(t, "the notes", notes, "--keep-offsets has no effect on group 'biling'", "--take-offsets has no effect on group 'shiping'")
+	if strings.Contains(notes, "'billing'") {
+		t.Errorf("the notes: got %q, want none about a group that exists", notes)
+	}
+}
+
 func TestGroupsThatDifferOrMoveNeedADecision(t *testing.T) {
 	source, target := startSides(t)
 	source.create("orders", 1)

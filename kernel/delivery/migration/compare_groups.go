@@ -118,6 +118,8 @@ func (v *verdict) compareGroups(ctx context.Context, earlier *Reading) {
 		return
 	}
 
+	v.noteUnknownGroups("--keep-offsets", v.req.KeepOffsets)
+	v.noteUnknownGroups("--take-offsets", v.req.TakeOffsets)
 	for _, g := range v.sides {
 		now := GroupReading{Kafka: g.kafka.digest(), Here: g.own.digest()}
 		v.Reading.Groups[g.name] = now
@@ -137,6 +139,16 @@ func (v *verdict) compareGroups(ctx context.Context, earlier *Reading) {
 	for _, name := range slices.Sorted(maps.Keys(earlier.Groups)) {
 		if _, exists := v.Reading.Groups[name]; !exists && earlier.Groups[name].Kafka != "" {
 			v.objectf("the offsets of group '%s' were deleted in Kafka", name)
+		}
+	}
+}
+
+// noteUnknownGroups adds a note for each name of a flag that is not among the compared groups. That is no obstacle,
+// because a group that was meant keeps its own, and the same flags may be given for each set of topics.
+func (v *verdict) noteUnknownGroups(flag string, names []string) {
+	for _, name := range names {
+		if !slices.ContainsFunc(v.sides, func(g *groupSides) bool { return g.name == name }) {
+			v.Notes = append(v.Notes, fmt.Sprintf("warning: %s has no effect on group '%s', which has no offsets from Kafka in these topics; check its name", flag, name))
 		}
 	}
 }

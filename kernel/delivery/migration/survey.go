@@ -56,7 +56,8 @@ type Report struct {
 	// Obstacles holds the reasons against finishing that belong to no topic.
 	Obstacles []string `json:"obstacles,omitempty"`
 
-	// Only Finish sets Reading, Sides and Notes. Notes has a sentence about each thing that clients will notice.
+	// Only Finish sets Reading, Sides and Notes. Notes has a sentence about each thing that clients will notice,
+	// and about each group of the Request that is unknown.
 	Reading *Reading `json:"reading,omitempty"`
 	Sides   []Side   `json:"sides,omitempty"`
 	Notes   []string `json:"notes,omitempty"`
