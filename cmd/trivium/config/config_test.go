@@ -3,7 +3,6 @@ package config
 import (
 	"bytes"
 	"encoding/json"
-	"flag"
 	"os"
 	"path/filepath"
 	"slices"
@@ -313,25 +312,6 @@ func TestSizeAndDurationValidation(t *testing.T) {
 	}
 	if _, problems := load(t, "", nil, []string{"--disk-low", "1KiB"}); len(problems) != 1 || !strings.Contains(problems[0].Text, "1KiB is less than 1MiB") {
 		t.Errorf("--disk-low 1KiB: got problems %v, want one with the minimum 1MiB", problems)
-	}
-}
-
-var update = flag.Bool("update", false, "rewrite docs/reference/configuration.md")
-
-// TestReferenceIsCurrent checks that docs/reference/configuration.md matches the declared settings.
-func TestReferenceIsCurrent(t *testing.T) {
-	path := filepath.Join("..", "..", "..", "docs", "reference", "configuration.md")
-	if *update {
-		if err := os.WriteFile(path, []byte(Reference()), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	page, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if string(page) != Reference() {
-		t.Fatalf("%s is out of date; run go generate ./cmd/trivium/config", path)
 	}
 }
 

@@ -17,9 +17,6 @@ type Clock struct{ Ahead atomic.Int64 }
 // Now returns the time of the clock.
 func (c *Clock) Now() time.Time { return time.Now().Add(time.Duration(c.Ahead.Load())) }
 
-// Add advances the clock.
-func (c *Clock) Add(d time.Duration) { c.Ahead.Add(int64(d)) }
-
 // Pass advances the clock and runs the expiries that are due.
 func (c *Clock) Pass(t *testing.T, b *broker.Broker, d time.Duration) {
 	t.Helper()

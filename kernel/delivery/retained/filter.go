@@ -1,10 +1,6 @@
 package retained
 
-import (
-	"strings"
-
-	"github.com/trivium-mq/trivium/kernel"
-)
+import "strings"
 
 // Filter is a parsed topic filter. It is not safe for concurrent use.
 type Filter struct {
@@ -83,9 +79,6 @@ func (f *Filter) leave(name string, pos int) verdict {
 	f.target = append(append(f.target[:0], name[:pos-1]...), 0)
 	return seek
 }
-
-// Before reports whether a name comes before another one in the order of Page.
-func Before(a, b string) bool { return kernel.CompareTopics(a, b) < 0 }
 
 // Matches reports whether the filter matches a topic name.
 func (f *Filter) Matches(name string) bool { return f.match(name) == matches }

@@ -56,8 +56,8 @@ func TestTables(t *testing.T) {
 				}
 				walked++
 			}
-			if walked != len(tc.table) || w.Err() != nil {
-				t.Errorf("walked %d, %v", walked, w.Err())
+			if walked != len(tc.table) || w.c.Err != nil {
+				t.Errorf("walked %d, %v", walked, w.c.Err)
 			}
 		})
 	}
@@ -148,8 +148,8 @@ func FuzzTable(f *testing.F) {
 		for w.Next() {
 			n++
 		}
-		if w.Err() != nil || n != len(table) {
-			t.Fatalf("walked %d of %d: %v", n, len(table), w.Err())
+		if w.c.Err != nil || n != len(table) {
+			t.Fatalf("walked %d of %d: %v", n, len(table), w.c.Err)
 		}
 		if again, err := Read(Append(nil, table)[4:]); err != nil || !equalTables(again, table) {
 			t.Fatalf("round trip = %v, %v; want the original table", again, err)

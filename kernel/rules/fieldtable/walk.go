@@ -56,9 +56,6 @@ func (w *Walk) Scalar() any {
 // Rest returns the bytes not yet visited.
 func (w *Walk) Rest() []byte { return w.c.Rest }
 
-// Err returns the error that ended the iteration, if any.
-func (w *Walk) Err() error { return w.c.Err }
-
 // skip steps over a value of that tag and returns its bytes.
 func (c *Cursor) skip(tag byte) []byte {
 	switch tag {
