@@ -30,6 +30,14 @@ func Start(t testing.TB, args ...string) *Broker {
 	return StartBinary(t, Binary(t), args...)
 }
 
+// StartAlone is like Start, but starts a single node also if the tests run through a follower.
+func StartAlone(t testing.TB, args ...string) *Broker {
+	t.Helper()
+	b, err := NewBroker(Binary(t), t.TempDir(), args...)
+	Must(t, err)
+	return b.runIn(t)
+}
+
 // StartBinary is like Start but runs the given build.
 func StartBinary(t testing.TB, bin string, args ...string) *Broker {
 	t.Helper()

@@ -17,7 +17,7 @@ import (
 
 // ThroughFollower reports whether TEST_FOLLOWER is set. The broker of Start and Shared is then the third
 // node of a cluster whose first node leads every Raft group, so that no request takes the shortcuts of a
-// single node. Kill, Stop and Metric concern only the follower, and Discards all three nodes.
+// single node. Kill, Stop, Output and Metric concern only the follower, and AllOutput and Discards all three nodes.
 func ThroughFollower() bool { return os.Getenv("TEST_FOLLOWER") != "" }
 
 // NodeCount returns the number of nodes that Start and Shared start.
@@ -112,6 +112,15 @@ func (a Addresses) peers() peers {
 	others, _ := followers.Load(a)
 	list, _ := others.(peers)
 	return list
+}
+
+// AllOutput returns Output, followed by that of the other nodes if the tests run through a follower.
+func (b *Broker) AllOutput() string {
+	all := b.Output()
+	for _, peer := range b.peers() {
+		all += peer.Output()
+	}
+	return all
 }
 
 // Leader returns the addresses of the node that leads. They are a's own, unless the tests run through a follower.

@@ -22,10 +22,11 @@ import (
 // watchedGroup runs members of one group. It fails the test if a partition has two owners, or if a
 // member loses partitions without revoking them.
 type watchedGroup struct {
-	t    *testing.T
-	ctx  context.Context
-	adm  *kadm.Client
-	name string // also of a topic with six partitions
+	t      *testing.T
+	ctx    context.Context
+	client *kgo.Client // not a member
+	adm    *kadm.Client
+	name   string // also of a topic with six partitions
 
 	mu     sync.Mutex
 	owners map[string]*kgo.Client // by "topic/partition"
@@ -33,7 +34,11 @@ type watchedGroup struct {
 }
 
 func newWatchedGroup(t *testing.T) *watchedGroup {
-	g := &watchedGroup{t: t, ctx: limited(t), adm: admin(t, shared), name: harness.Name("kip848"), owners: map[string]*kgo.Client{}, seen: map[string]int{}}
+	client := shared.DialKafka(t)
+	g := &watchedGroup{
+		t: t, ctx: limited(t), client: client, adm: kadm.NewClient(client), name: harness.Name("kip848"),
+		owners: map[string]*kgo.Client{}, seen: map[string]int{},
+	}
 	_, err := g.adm.CreateTopic(g.ctx, 6, 1, nil, g.name)
 	must(t, err)
 	g.configure("consumer.heartbeat.interval.ms", "100")
@@ -117,19 +122,29 @@ func (g *watchedGroup) waitShares(want ...int) {
 	})
 }
 
-// waitListed waits until ListGroups reports the group with a type and a state.
+// waitListed waits until ListGroups reports the group with a type and a state. As in Kafka, a broker lists
+// only the groups that it coordinates, so the client asks all of them. Only one may have the group.
 func (g *watchedGroup) waitListed(kind, state string) {
 	g.t.Helper()
-	conn := dialRaw(g.t, shared.Kafka)
-	wait.For(wait.Within(g.t, longTimeout), fmt.Sprintf("the group is listed as %s and %s", kind, state), func() bool {
-		resp := conn.request(&kmsg.ListGroupsRequest{Version: 5, TypesFilter: []string{kind}, StatesFilter: []string{state}})
-		return slices.ContainsFunc(resp.(*kmsg.ListGroupsResponse).Groups, func(l kmsg.ListGroupsResponseGroup) bool { return l.Group == g.name })
+	what := fmt.Sprintf("brokers that list the group as %s and %s", kind, state)
+	wait.Equal(wait.Within(g.t, longTimeout), what, 1, func() (brokers int) {
+		for _, shard := range g.client.RequestSharded(g.ctx, &kmsg.ListGroupsRequest{TypesFilter: []string{kind}, StatesFilter: []string{state}}) {
+			must(g.t, shard.Err)
+			listed := shard.Resp.(*kmsg.ListGroupsResponse).Groups
+			if slices.ContainsFunc(listed, func(l kmsg.ListGroupsResponseGroup) bool { return l.Group == g.name }) {
+				brokers++
+			}
+		}
+		return brokers
 	})
 }
 
+// describe asks the group's coordinator.
 func (g *watchedGroup) describe() kmsg.ConsumerGroupDescribeResponseGroup {
-	resp := dialRaw(g.t, shared.Kafka).request(&kmsg.ConsumerGroupDescribeRequest{Version: 1, Groups: []string{g.name}})
-	return resp.(*kmsg.ConsumerGroupDescribeResponse).Groups[0]
+	g.t.Helper()
+	resp, err := (&kmsg.ConsumerGroupDescribeRequest{Groups: []string{g.name}}).RequestWith(g.ctx, g.client)
+	must(g.t, err)
+	return resp.Groups[0]
 }
 
 // flow produces a record to each partition of the group's topic, and waits until all are read and
@@ -241,7 +256,9 @@ func TestStaticConsumerRestartsWithoutRebalance(t *testing.T) {
 	stop := g.join(kgo.ServerSideBalancer(), kgo.InstanceID("b"))
 	g.waitShares(3, 3)
 	g.waitListed("consumer", "Stable")
-	before := g.describe().Epoch
+	described := g.describe()
+	must(t, kerr.ErrorForCode(described.ErrorCode))
+	before := described.Epoch
 	stop()
 	g.waitShares(3)
 	g.join(kgo.ServerSideBalancer(), kgo.InstanceID("b"))

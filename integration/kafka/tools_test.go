@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"fmt"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -36,7 +37,7 @@ func TestKcatGroupListAndLogin(t *testing.T) {
 		ctx := limited(t)
 		login := []string{"-b", shared.Kafka, "-X", "security.protocol=SASL_PLAINTEXT", "-X", "sasl.mechanisms=PLAIN", "-X", "sasl.username=guest"}
 		out, err := exec.CommandContext(ctx, kcat, append(login, "-X", "sasl.password=guest", "-L")...).Output()
-		if err != nil || !strings.Contains(string(out), "broker 1 at "+shared.Kafka) {
+		if want := fmt.Sprintf("broker %d at %s", harness.NodeCount(), shared.Kafka); err != nil || !strings.Contains(string(out), want) {
 			t.Errorf("with a password: %v\n%s", err, out)
 		}
 		if out, err := exec.CommandContext(ctx, kcat, append(login, "-X", "sasl.password=wrong", "-L", "-m", "3")...).CombinedOutput(); err == nil {

@@ -292,7 +292,7 @@ func TestRestoreAbortsOpenTransactions(t *testing.T) {
 	data := filepath.Join(t.TempDir(), "data")
 	harness.ExpectOutput(t, 0, []string{"backup", "--url", "http://" + b.HTTP, "--to", backup})
 	harness.ExpectOutput(t, 0, []string{"restore", "--data", data, "--from", backup})
-	restored := harness.Start(t, "--data", data)
+	restored := harness.StartAlone(t, "--data", data) // a restored node is the only member of its cluster
 	wantCommitted(t, restored.Addresses, topic, "committed")
 	p.rawConn = dialRaw(t, restored.Kafka)
 	wantError(t, "commit after the restore", p.end(true), kerr.ProducerFenced)

@@ -12,7 +12,8 @@ import (
 	"github.com/trivium-mq/trivium/integration/wait"
 )
 
-// Each step discards one message, which must show under exactly one reason.
+// Each step discards one message, which must show under exactly one reason. The node that discards it
+// warns, which for a stored message is the leader of its queue.
 func TestDiscardsAreCountedByReason(t *testing.T) {
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
@@ -28,10 +29,10 @@ func TestDiscardsAreCountedByReason(t *testing.T) {
 		if named != "" {
 			warnings++
 			line := regexp.MustCompile("discarded messages.*" + named)
-			wait.For(t, "a warning naming "+named, func() bool { return line.MatchString(b.Output()) })
+			wait.For(t, "a warning naming "+named, func() bool { return line.MatchString(b.AllOutput()) })
 		}
-		if got := strings.Count(b.Output(), "discarded messages"); got != warnings {
-			t.Fatalf("warnings: got %d, want %d:\n%s", got, warnings, b.Output())
+		if got := strings.Count(b.AllOutput(), "discarded messages"); got != warnings {
+			t.Fatalf("warnings: got %d, want %d:\n%s", got, warnings, b.AllOutput())
 		}
 	}
 	fill := func(queue string, n int, args, headers amqp.Table) {

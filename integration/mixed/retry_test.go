@@ -86,7 +86,8 @@ func TestDelayedRetry(t *testing.T) {
 			wantPull(t, ch, kind, "next")
 			awaitState(t, b, kind, deliveryState{Messages: 3, Unacked: 2, Delayed: 1})
 		}
-		if _, page := b.API().Call(t, http.MethodGet, "/metrics/per-object", nil); !strings.Contains(page, `trivium_queue_messages_delayed{queue="failed",vhost="/"} 1`) {
+		// Only the leader of a queue reports it, so that a sum over the nodes counts it once.
+		if _, page := b.Leader().API().Call(t, http.MethodGet, "/metrics/per-object", nil); !strings.Contains(page, `trivium_queue_messages_delayed{queue="failed",vhost="/"} 1`) {
 			t.Error("the metrics lack the delayed message")
 		}
 	})

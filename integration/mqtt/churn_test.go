@@ -28,6 +28,13 @@ func TestClientsCutOffLoseNothing(t *testing.T) {
 	holder.Subscribe(wire.Filter{Name: share, QoS: 1})
 	open(t, shared, session).Subscribe(wire.Filter{Name: topic, QoS: 1})
 
+	// The test gives up when no new message has been acknowledged for so long.
+	const patience = 2 * harness.Timeout
+	var late atomic.Bool
+	stall := time.AfterFunc(patience, func() { late.Store(true) })
+	defer stall.Stop()
+	defer late.Store(true)
+
 	var mu sync.Mutex
 	acked := map[string]map[int]bool{"share": {}, "session": {}}
 	note := func(kind string, payload []byte) {
@@ -35,18 +42,21 @@ func TestClientsCutOffLoseNothing(t *testing.T) {
 		if err != nil {
 			t.Error(err)
 		}
+
 		mu.Lock()
-		acked[kind][n] = true
-		mu.Unlock()
+		defer mu.Unlock()
+		if !acked[kind][n] {
+			acked[kind][n] = true
+			stall.Reset(patience)
+		}
 	}
 	all := func() bool {
 		mu.Lock()
 		defer mu.Unlock()
 		return len(acked["share"]) == total && len(acked["session"]) == total
 	}
-	var late atomic.Bool
 	over := func() bool { return late.Load() || all() }
-	defer late.Store(true)
+
 	var clients sync.WaitGroup
 	for i := range 4 {
 		kind, req := "share", func() wiretest.ConnectRequest { return clean(wire.V5) }
@@ -55,12 +65,12 @@ func TestClientsCutOffLoseNothing(t *testing.T) {
 		}
 		clients.Go(func() {
 			for seed := uint64(i); !over(); seed += 4 {
-				life(t, req(), share, kind, rand.New(rand.NewPCG(seed, 0)), note)
+				life(t, req(), share, kind, rand.New(rand.NewPCG(seed, 0)), note, over)
 			}
 		})
 	}
 	clients.Go(func() {
-		for m := range poll(holder, time.Now().Add(time.Hour), over) {
+		for m := range poll(holder, over) {
 			note("share", m.Payload)
 			holder.Puback(m, wire.Success)
 		}
@@ -71,16 +81,16 @@ func TestClientsCutOffLoseNothing(t *testing.T) {
 			t.Fatalf("PUBACK 0x%02x, want success", code)
 		}
 	}
-	// From here: publishing takes as long as the disk does.
-	defer time.AfterFunc(2*harness.Timeout, func() { late.Store(true) }).Stop()
 	clients.Wait()
 	if !all() {
 		t.Errorf("acknowledged: share %d, session %d of %d", len(acked["share"]), len(acked["session"]), total)
 	}
 }
 
-// life is one connection: some messages, some of them acknowledged, then cut.
-func life(t *testing.T, req wiretest.ConnectRequest, share, kind string, rnd *rand.Rand, note func(string, []byte)) {
+// life is one connection: some messages, some of them acknowledged, then cut. Its time counts from the first
+// message. Otherwise, on a slow machine, the client would give up each connection before its CONNACK, and be
+// refused for too many takeovers.
+func life(t *testing.T, req wiretest.ConnectRequest, share, kind string, rnd *rand.Rand, note func(string, []byte), over func() bool) {
 	c, err := net.Dial("tcp", shared.MQTT)
 	if err != nil {
 		t.Error(err)
@@ -93,9 +103,21 @@ func life(t *testing.T, req wiretest.ConnectRequest, share, kind string, rnd *ra
 		sub := wiretest.SubscribeRequest{ID: 1, Filters: []wire.Filter{{Name: share, QoS: 1}}}
 		p.Send(sub.Append(nil, wire.V5))
 	}
+
+	reads, lifetime := rnd.IntN(300), time.Duration(50+rnd.IntN(100))*time.Millisecond
+	var firstAt time.Time
+	cut := func() bool {
+		reads--
+		expired := !firstAt.IsZero() && time.Since(firstAt) > lifetime
+		return reads < 0 || expired || over()
+	}
+
 	last := -1
-	budget := rnd.IntN(300)
-	for m := range poll(p, time.Now().Add(time.Duration(50+rnd.IntN(100))*time.Millisecond), func() bool { budget--; return budget < 0 }) {
+	for m := range poll(p, cut) {
+		if firstAt.IsZero() {
+			firstAt = time.Now()
+		}
+
 		n, err := strconv.Atoi(string(m.Payload))
 		if err != nil {
 			t.Error(err)
@@ -112,10 +134,10 @@ func life(t *testing.T, req wiretest.ConnectRequest, share, kind string, rnd *ra
 	}
 }
 
-// poll yields the messages that come until a deadline or until done.
-func poll(p *peer, deadline time.Time, done func() bool) func(yield func(wire.Message) bool) {
+// poll yields the messages that come until done.
+func poll(p *peer, done func() bool) func(yield func(wire.Message) bool) {
 	return func(yield func(wire.Message) bool) {
-		for !done() && time.Now().Before(deadline) {
+		for !done() {
 			first, body, err := p.ReadPacketWithin(20 * time.Millisecond)
 			if errors.Is(err, os.ErrDeadlineExceeded) {
 				continue
