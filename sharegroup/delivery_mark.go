@@ -77,7 +77,7 @@ func (g *Group) expect() {
 	before := f.expected
 	f.expected = 0
 	if len(g.windows) == 1 && !g.suspended() && f.ranked == nil && f.keys.order == nil {
-		if n := g.credit(int64(min(g.policy.ReadAhead, maxExpected))); n > 0 {
+		if n := g.lastingCredit(int64(min(g.policy.ReadAhead, maxExpected))); n > 0 {
 			f.expected = f.next + n
 		}
 	}
@@ -89,6 +89,23 @@ func (g *Group) expect() {
 	if withdrawn || f.readTarget() > f.logged {
 		w.markDirty()
 	}
+}
+
+// lastingCredit is like credit, but leaves out borrowed credit, which ends with the Pump. The next Pump would
+// take that for a withdrawal and lower the mark, just before the consumer has borrowed again for the same records.
+func (g *Group) lastingCredit(most int64) (n int64) {
+	for _, first := range g.rings {
+		for c := first; n < most; {
+			if !c.room.borrows {
+				n += min(int64(c.credit), most-n)
+			}
+			c = c.next
+			if c == first {
+				break
+			}
+		}
+	}
+	return n
 }
 
 // blocked reports whether a delivery waits for deliveryMark. It becomes false when next

@@ -68,6 +68,30 @@ func TestWithdrawnCreditLowersTheMark(t *testing.T) {
 	}
 }
 
+// A consumer on another node borrows its credit from a shared prefetch there. It returns the credit while the
+// mark commits, and needs a round trip to get it again.
+func TestMarkOutlastsBorrowedCredit(t *testing.T) {
+	g, w := newGroup(t, Policy{ReadAhead: 100}, 2)
+	id := join(t, g, Options{}, 0)
+	g.SetBorrowing(id)
+	grant := func(n int) {
+		if err := g.Grant(id, n); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	grant(2)
+	wantPump(t, g, 100, false)
+	grant(-2)
+	commitMarks(w)
+
+	wantPump(t, g, 100, false)
+	commitMarks(w)
+
+	grant(2)
+	wantPump(t, g, 100, false, "0 1 ")
+}
+
 // Large messages make commits slow and credit small. Publishers append many records per commit,
 // so a consumer that got only its credit per commit would fall behind without limit.
 func TestFastConsumerKeepsUpWithSlowCommits(t *testing.T) {
