@@ -21,14 +21,14 @@ GOTEST = TRIVIUM_BIN=$(abspath $(BIN)) $(GO) run ./integration/testreport -skipp
 ALL_PACKAGES := ./kernel/datagroup/store ./kernel/control/topology ./kernel/protocolstate/mqtt/session ./kernel/broker ./metasvc/cluster ./integration/cluster ./storage/raftgroup ./metasvc/... ./...
 # `make test` runs the black-box tests of each protocol, and the unit tests that link little. Each further
 # package costs seconds of compiling and linking on a new machine, so the others are left to test-full.
-FAST_PACKAGES := $(addprefix ./integration/,mqtt amqp amqp10 kafka http mixed pubsub shovels quota exchangelog routes problems serve formats arch mutants) \
+FAST_PACKAGES := $(addprefix ./integration/,mqtt amqp amqp10 kafka http mixed pubsub shovels quota exchangelog routes problems serve formats arch mutants bench/page) \
 	./sharegroup/... ./storage/... ./kernel ./kernel/rules/... ./protocols/amqp/wire ./protocols/amqp10/wire ./protocols/mqtt/wire ./cmd/trivium/config
 # race-short leaves out these packages, whose tests take too long under the race detector. `make race` has them all.
 RACE_EXCLUDED := kernel/datagroup/leader kernel/datagroup/store kernel/node metasvc metasvc/cluster metasvc/controller metasvc/placement
 RACE_ROOTS    := ./kernel/... ./metasvc/... ./sharegroup/... ./storage/... ./protocols/...
 RACE_PACKAGES ?= $(filter-out $(addprefix %/trivium/,$(RACE_EXCLUDED)),$(shell $(GO) list $(RACE_ROOTS)))
 
-.PHONY: help build demo test test-full check race race-short clients crash simulate test-cluster chaos fuzz bench bench-peers bench-cluster scale clean
+.PHONY: help build demo test test-full check race race-short clients crash simulate test-cluster chaos fuzz bench clean
 
 ##@ Build and test
 
@@ -261,66 +261,12 @@ fuzz: ## every fuzz target for FUZZTIME (default 1m) each
 
 ##@ Benchmarks
 
-# The benchmarks of integration/bench run in this directory, so that BENCH may name relative paths.
-# BENCH holds their flags: -only REGEXP, -runs N, -seconds S, and -baseline BINARY in place of the peers.
-benchmark = TRIVIUM_BIN=$(abspath $(BIN)) bin/bench.test -test.run '^$$' -test.benchtime 1x -test.bench '^Benchmark$1'
-RABBITMQ = $(if $(findstring -baseline,$(BENCH) $(SWEEP)),,-rabbitmq "$$(sh integration/differential/install.sh)")
+# docs/reference/benchmarks.md lists the parts and the variables. A trial uses TRIVIUM_BIN if that is set.
+TRIAL_BIN := $(if $(TRIAL),$(TRIVIUM_BIN))
 
-.PHONY: bench-driver bench-baseline
-bench-driver: build
-	$(GO) test -c -o bin/bench.test ./integration/bench
-
-bench: bench-driver ## run every benchmark scenario against Trivium
-	$(call benchmark,Scenarios) $(BENCH)
-
-bench-peers: bench-driver ## compare one node with RabbitMQ and Mosquitto
-	{ command -v mosquitto && command -v strace; } >/dev/null || { apt-get update -qq && apt-get install -y -qq --no-install-recommends mosquitto strace; }
-	$(call benchmark,Peers) $(RABBITMQ) $(BENCH)
-
-bench-baseline: bench-driver ## compare one node with the build BASELINE in alternating runs
-	$(call benchmark,Peers) -baseline $(abspath $(or $(BASELINE),$(error set BASELINE))) $(BENCH)
-
-.PHONY: bench-kafka bench-perftest
-bench-kafka: bench-driver ## compare one node and three with Apache Kafka, using Kafka's performance tools; needs a JDK and Maven
-	sh integration/java/install.sh kafka
-	$(call benchmark,Kafka) -kafka "$$(sh integration/differential/kafka/install.sh)" $(BENCH)
-
-bench-perftest: bench-driver ## compare one node with RabbitMQ 4.2, using RabbitMQ's PerfTest; needs a JDK and Maven
-	sh integration/java/install.sh perftest
-	$(call benchmark,PerfTest) $(RABBITMQ) $(BENCH)
-
-.PHONY: bench-stack
-bench-stack: bench-driver ## carry the readings of 5,000 devices to AMQP and Kafka, and compare with Mosquitto, RabbitMQ, Kafka and a bridge
-	command -v mosquitto >/dev/null || { apt-get update -qq && apt-get install -y -qq --no-install-recommends mosquitto; }
-	$(GO) build -o bin/bridge ./integration/bench/bridge
-	$(call benchmark,Stack) $(RABBITMQ) -kafka "$$(sh integration/differential/kafka/install.sh)" -bridge $(abspath bin/bridge) $(BENCH)
-
-.PHONY: bench-sweep
-bench-sweep: bench-driver ## compare message sizes and queue counts with RabbitMQ 4.2; SWEEP='--csv FILE --charts DIR' saves the results
-	$(call benchmark,Sweep) $(RABBITMQ) $(BENCH) $(SWEEP)
-
-.PHONY: bench-tx-streams
-bench-tx-streams: build ## compare transactions and stream replay with RabbitMQ 4.2, MESSAGES (default 500000) each
-	rabbitmq=$$(sh integration/differential/install.sh) && TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -timeout 1h -run '^$$' \
-		-bench 'Transactions|StreamReplay' -benchtime $(or $(MESSAGES),500000)x ./integration/amqp -rabbitmq "$$rabbitmq"
-
-.PHONY: bench-failures
-bench-failures: bench-driver ## errors, repeats and waits of clients during failures, beside RabbitMQ (needs root); ONLY=Trivium, RabbitMQ or Trivium/kill
-	$(call benchmark,FailedNode/$(ONLY)) $(if $(filter Trivium%,$(ONLY)),,$(RABBITMQ))
-
-.PHONY: bench-growth
-bench-growth: bench-driver ## grow one filled node to six: the longest wait, and the busiest node's share of the bytes sent
-	$(call benchmark,Growth)
-
-bench-cluster: bench-driver ## compare three nodes with three RabbitMQ nodes
-	$(call benchmark,PeerClusters) $(RABBITMQ) $(BENCH)
-
-.PHONY: bench-distant
-bench-distant: bench-driver ## compare confirms with RabbitMQ on three nodes with a round trip of 30 ms; needs root
-	$(call benchmark,DistantNodes) $(RABBITMQ) $(BENCH)
-
-scale: build ## memory, files and restarts with large backlogs, many queues, connections, retained messages and devices
-	$(GO) run ./integration/bench/scale -bin $(BIN) $(SCALE)
+bench: $(if $(TRIAL_BIN)$(filter none,$(ONLY)),,build) ## compare with the peers on an idle machine and write the figures (40 minutes; needs root); takes ONLY, RUNS, BASELINE, ARGS and TRIAL
+	$(GO) run ./integration/bench/run -bin $(abspath $(or $(TRIAL_BIN),$(BIN))) -only '$(ONLY)' -runs $(or $(RUNS),$(if $(TRIAL),1,3)) \
+		$(if $(BASELINE),-baseline $(abspath $(BASELINE))) $(if $(TRIAL),-trial) -- $(ARGS)
 
 ##@ Releases
 

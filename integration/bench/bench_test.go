@@ -1,5 +1,5 @@
 // Package bench checks the results that `trivium bench` reports, and holds the benchmarks that
-// compare Trivium with its peers or with another build.
+// compare Trivium with its peers or with another build. `make bench` runs them; see integration/bench/run.
 package bench
 
 import (

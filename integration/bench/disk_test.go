@@ -2,7 +2,6 @@ package bench
 
 import (
 	"flag"
-	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -12,7 +11,7 @@ import (
 )
 
 var (
-	syncDelay = flag.Duration("sync-delay", 0, "time that BenchmarkPeerClusters adds to each sync of both brokers; needs Linux 5.7")
+	syncDelay = flag.Duration("sync-delay", 0, "time that BenchmarkPeerClusters and BenchmarkSyncs add to each sync of both brokers; needs Linux 5.7")
 	journal   = flag.Bool("journal", false, "run BenchmarkPeerClusters on an ext4 file system with a journal, on a loop device; needs root")
 )
 
@@ -21,11 +20,9 @@ var (
 func prepareDisk(b *testing.B) {
 	if *journal {
 		useJournal(b)
-		fmt.Println("\nThe file system is ext4 with a journal, on a loop device.")
 	}
 	if *syncDelay > 0 {
 		harness.Must(b, delaySyncs(*syncDelay))
-		fmt.Printf("\nEach sync takes %v longer.\n", *syncDelay)
 	}
 }
 

@@ -2,14 +2,13 @@ package bench
 
 import (
 	"flag"
-	"fmt"
 	"strings"
 	"testing"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/trivium-mq/trivium/cmd/trivium/bench"
+	"github.com/trivium-mq/trivium/integration/bench/results"
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/wait"
 )
@@ -19,14 +18,13 @@ var roundTrip = flag.Duration("round-trip", 30*time.Millisecond, "round-trip tim
 // BenchmarkDistantNodes measures confirms on three nodes with delayed links, beside three RabbitMQ nodes or
 // the build that -baseline names. Clients use the node that leads all queues, without a delay. It needs root.
 func BenchmarkDistantNodes(b *testing.B) {
-	pair := [2]target{distantTrivium(b, "Trivium", "")}
+	pair := [2]target{distantTrivium(b, results.Trivium, "")}
 	if *baseline != "" {
-		pair[1] = distantTrivium(b, "baseline", *baseline)
+		pair[1] = distantTrivium(b, results.Baseline, *baseline)
 	} else {
 		pair[1] = distantRabbitMQ(b)
 	}
 
-	printHeader(append([]string{fmt.Sprintf("Trivium / peer, round trip of %v", *roundTrip)}, comparisonColumns()[1:]...)...)
 	for _, row := range []struct {
 		title, args string
 		busy        bool
@@ -39,7 +37,7 @@ func BenchmarkDistantNodes(b *testing.B) {
 		if !selected(b, row.title) {
 			continue
 		}
-		results := alternate(*runs, func(i int) bench.Result {
+		alternate(len(pair), func(i int) {
 			var other errgroup.Group
 			if row.busy {
 				other.Go(func() error {
@@ -50,9 +48,8 @@ func BenchmarkDistantNodes(b *testing.B) {
 			result, err := pair[i].tryRun(b, "amqp-confirm", distantArguments(row.args)...)
 			harness.Must(b, other.Wait())
 			harness.Must(b, err)
-			return result
+			recordLoad(b, row.title, pair[i].name, result)
 		})
-		printRow(comparison(row.title, pair[1].name, results)...)
 	}
 }
 
@@ -75,12 +72,12 @@ func distantTrivium(b *testing.B, name, binary string) target {
 // distantRabbitMQ returns the first node, which leads the queues that its clients declare.
 func distantRabbitMQ(b *testing.B) target {
 	if *rabbitMQ == "" {
-		b.Skip("-rabbitmq does not name an installation")
+		b.Fatal("-rabbitmq does not name an installation")
 	}
 	c := harness.StartRabbitMQCluster(b, harness.RabbitMQConfig{Prefix: *rabbitMQ, Nodes: 3, Network: true})
 	wait.AtLeast(wait.Within(b, recoveryLimit), "RabbitMQ has three nodes and a leader", 0, c.MetadataLeader)
 	delayLinks(c.Net)
-	return target{name: "RabbitMQ", Addresses: c.Nodes[0].Addresses, Process: &c.Nodes[0].Process}
+	return target{name: results.RabbitMQ, Addresses: c.Nodes[0].Addresses, Process: &c.Nodes[0].Process}
 }
 
 func delayLinks(network *harness.Network) {

@@ -8,12 +8,12 @@ import (
 	"os"
 	"os/exec"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/trivium-mq/trivium/cmd/trivium/bench"
+	"github.com/trivium-mq/trivium/integration/bench/results"
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/wait"
 )
@@ -39,14 +39,22 @@ func triviumTarget(b *testing.B, name, bin string) target {
 	return target{name: name, Addresses: node.Addresses, Process: &node.Process}
 }
 
+// peerTarget starts one node of RabbitMQ, or of the build that -baseline names.
+func peerTarget(b *testing.B) target {
+	if *baseline != "" {
+		return triviumTarget(b, results.Baseline, *baseline)
+	}
+	return rabbitMQTargets(b, 1)[0]
+}
+
 func rabbitMQTargets(b *testing.B, nodes int) (targets []target) {
 	if *rabbitMQ == "" {
-		b.Skip("-rabbitmq does not name an installation")
+		b.Fatal("-rabbitmq does not name an installation")
 	}
 	c := harness.StartRabbitMQCluster(b, harness.RabbitMQConfig{Prefix: *rabbitMQ, Nodes: nodes, MQTT: true})
 	wait.AtLeast(wait.Within(b, recoveryLimit), "RabbitMQ has all nodes and a leader", 0, func() int { return c.MetadataLeader() })
 	for _, n := range c.Nodes {
-		targets = append(targets, target{"RabbitMQ", n.Addresses, &n.Process, []string{"--user", "guest", "--password", "guest"}})
+		targets = append(targets, target{results.RabbitMQ, n.Addresses, &n.Process, []string{"--user", "guest", "--password", "guest"}})
 	}
 	return targets
 }
@@ -91,25 +99,43 @@ func duration(defaultSeconds float64) string {
 	return fmt.Sprintf("--duration=%gs", cmp.Or(*runSeconds, defaultSeconds))
 }
 
-// alternate measures two brokers in turn. The one that goes first changes with each round.
-func alternate[T any](rounds int, measure func(broker int) T) (results [2][]T) {
-	for round := range rounds {
-		for _, i := range [2]int{round % 2, 1 - round%2} {
-			results[i] = append(results[i], measure(i))
+// alternate measures each of some brokers -runs times, in turn. The one that goes first changes with each round.
+func alternate(brokers int, measure func(broker int)) {
+	for round := range *runs {
+		for turn := range brokers {
+			measure((round + turn) % brokers)
 		}
 	}
-	return results
 }
 
-// median returns the median of one figure of the results.
-func median[T any](results []T, figure func(T) float64) float64 {
-	values := make([]float64, len(results))
-	for i, r := range results {
-		values[i] = figure(r)
+// isolate calls measure in a sub-benchmark, so that the processes that it starts have ended when isolate returns.
+func isolate(b *testing.B, name string, measure func(*testing.B)) {
+	finished := false
+	succeeded := b.Run(name, func(b *testing.B) {
+		measure(b)
+		finished = true
+	})
+	if !succeeded || !finished {
+		b.Fatalf("%s has failed or was skipped", name)
 	}
-	slices.Sort(values)
-	return (values[(len(values)-1)/2] + values[len(values)/2]) / 2
 }
+
+// record reports one run of a broker.
+func record(b *testing.B, row, broker string, figures results.Figures) {
+	harness.Must(b, results.Record(row, broker, figures))
+}
+
+// recordLoad reports one run of `trivium bench`, which must not have lost a message.
+func recordLoad(b *testing.B, row, broker string, r bench.Result) {
+	if r.Lost > 0 {
+		b.Fatalf("%s, %s: got %d lost messages, want none", broker, row, r.Lost)
+	}
+	record(b, row, broker, results.Figures{
+		results.Rate: r.Rate, results.P50: r.P50, results.P99: r.P99, results.CPUPerMessage: r.CPUMicros, results.Repeats: float64(r.Duplicates),
+	})
+}
+
+func mebibytes(bytes int64) float64 { return float64(bytes) / (1 << 20) }
 
 // selected reports whether -only selects a row.
 func selected(b *testing.B, title string) bool {
@@ -117,12 +143,3 @@ func selected(b *testing.B, title string) bool {
 	harness.Must(b, err)
 	return matched
 }
-
-// printHeader starts a Markdown table.
-func printHeader(columns ...string) {
-	fmt.Println()
-	printRow(columns...)
-	fmt.Println("|" + strings.Repeat("---|", len(columns)))
-}
-
-func printRow(cells ...string) { fmt.Printf("| %s |\n", strings.Join(cells, " | ")) }

@@ -1,13 +1,11 @@
 package bench
 
 import (
-	"cmp"
-	"fmt"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
+	"github.com/trivium-mq/trivium/integration/bench/results"
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/ledger"
 	"github.com/trivium-mq/trivium/integration/wait"
@@ -16,7 +14,7 @@ import (
 const (
 	pauseTime = 3 * time.Second
 	// waitLimit is the longest wait that is measured.
-	waitLimit     = 20 * time.Second
+	waitLimit     = results.WaitLimit * time.Second
 	recoveryLimit = 3 * time.Minute
 )
 
@@ -24,7 +22,6 @@ const (
 type failingNode interface {
 	Kill()
 	Terminate() (code int, err error)
-	Run() error
 	Pause() error
 	Continue() error
 }
@@ -40,30 +37,26 @@ type failingCluster struct {
 	prepare func(b *testing.B, controller bool) (victim int)
 }
 
-// failure is a column of the table.
+// failure is what happens to the victim.
 type failure struct {
-	name       string // of the sub-benchmark
 	title      string
 	controller bool
-	lasting    bool // the victim is lost until the failure is undone
-	// start returns the function that undoes the failure.
-	start func(b *testing.B, c *failingCluster, victim int) (undo func() error)
+	lasting    bool // the victim does not return
+	start      func(b *testing.B, c *failingCluster, victim int)
 }
 
 var failures = []failure{
-	{name: "pause-one", title: "3 s pause of one node", controller: true, start: pauseOne},
-	{name: "pause-all", title: "3 s pause of all", start: pauseAll},
-	{name: "kill", title: "kill -9", controller: true, lasting: true, start: kill},
-	{name: "stop", title: "SIGTERM", controller: true, lasting: true, start: terminate},
-	{name: "hang-follower", title: "Hang", lasting: true, start: suspend},
-	{name: "hang-controller", title: "Hang, controller", controller: true, lasting: true, start: suspend},
-	{name: "cut-off", title: "Cut off", lasting: true, start: cutOff},
-	{name: "cut-link", title: "One link cut", controller: true, start: cutLink},
+	{title: "3 s pause of one node", controller: true, start: pauseOne},
+	{title: "3 s pause of all", start: pauseAll},
+	{title: "kill -9", controller: true, lasting: true, start: kill},
+	{title: "SIGTERM", controller: true, lasting: true, start: terminate},
+	{title: "Hang", lasting: true, start: suspend},
+	{title: "Hang of the controller", controller: true, lasting: true, start: suspend},
+	{title: "Cut off", lasting: true, start: cutOff},
+	{title: "One link cut", controller: true, start: cutLink},
 }
 
-func nothingToUndo() error { return nil }
-
-func pauseNodes(b *testing.B, nodes ...failingNode) func() error {
+func pauseNodes(b *testing.B, nodes ...failingNode) {
 	for _, n := range nodes {
 		harness.Must(b, n.Pause())
 	}
@@ -71,125 +64,87 @@ func pauseNodes(b *testing.B, nodes ...failingNode) func() error {
 	for _, n := range nodes {
 		harness.Must(b, n.Continue())
 	}
-	return nothingToUndo
 }
 
-func pauseOne(b *testing.B, c *failingCluster, victim int) func() error {
-	return pauseNodes(b, c.nodes[victim])
-}
+func pauseOne(b *testing.B, c *failingCluster, victim int) { pauseNodes(b, c.nodes[victim]) }
 
-func pauseAll(b *testing.B, c *failingCluster, _ int) func() error { return pauseNodes(b, c.nodes...) }
+func pauseAll(b *testing.B, c *failingCluster, _ int) { pauseNodes(b, c.nodes...) }
 
-func kill(_ *testing.B, c *failingCluster, victim int) func() error {
-	c.nodes[victim].Kill()
-	return c.nodes[victim].Run
-}
+func kill(_ *testing.B, c *failingCluster, victim int) { c.nodes[victim].Kill() }
 
-func terminate(b *testing.B, c *failingCluster, victim int) func() error {
+func terminate(b *testing.B, c *failingCluster, victim int) {
 	_, err := c.nodes[victim].Terminate()
 	harness.Must(b, err)
-	return c.nodes[victim].Run
 }
 
-func suspend(b *testing.B, c *failingCluster, victim int) func() error {
-	harness.Must(b, c.nodes[victim].Pause())
-	return c.nodes[victim].Continue
-}
+func suspend(b *testing.B, c *failingCluster, victim int) { harness.Must(b, c.nodes[victim].Pause()) }
 
 // cutLink cuts the victim's link to one of the other nodes.
-func cutLink(_ *testing.B, c *failingCluster, victim int) func() error {
+func cutLink(_ *testing.B, c *failingCluster, victim int) {
 	c.network.Both(victim+1, (victim+1)%3+1, harness.Link{Cut: true})
-	return func() error {
-		c.network.Heal()
-		return nil
-	}
 }
 
-func cutOff(b *testing.B, c *failingCluster, victim int) func() error {
+func cutOff(b *testing.B, c *failingCluster, victim int) {
 	c.network.Both(victim+1, (victim+2)%3+1, harness.Link{Cut: true})
-	return cutLink(b, c, victim)
+	cutLink(b, c, victim)
 }
 
-// BenchmarkFailedNode runs a ledger on two nodes while the third fails. It prints the longest wait,
-// the errors and the repeats of each kind of client. It measures RabbitMQ too if -rabbitmq is set,
-// and needs root.
+// BenchmarkFailedNode runs a ledger on two nodes while the third fails, in Trivium and in RabbitMQ or the build that
+// -baseline names. It records the longest wait, the errors and the repeats of each kind of client. Each run has a new
+// cluster. It needs root.
 func BenchmarkFailedNode(b *testing.B) {
-	var brokers []string
-	cells := make(map[[3]string]string) // by kind, failure and broker
-	run := func(broker string, start func(*testing.B) *failingCluster) {
-		b.Run(broker, func(b *testing.B) {
-			c := start(b)
-			brokers = append(brokers, broker)
-			undo := nothingToUndo
-			for _, f := range failures {
-				b.Run(f.name, func(b *testing.B) {
-					harness.Must(b, undo())
-					undo = nothingToUndo
-					var results []ledger.Result
-					results, undo = c.measure(b, f)
-					for _, r := range results {
-						cells[[3]string{r.Kind, f.name, broker}] = describeResult(r)
-						if len(r.Errors) > 0 {
-							b.Logf("%s: %v", r.Kind, r.Errors[0])
-						}
-					}
-				})
-			}
+	type broker struct {
+		name  string
+		start func(*testing.B) *failingCluster
+	}
+	brokers := []broker{
+		{results.Trivium, func(b *testing.B) *failingCluster { return startTrivium(b, "") }},
+		{results.RabbitMQ, startRabbitMQ},
+	}
+	if *baseline != "" {
+		brokers[1] = broker{results.Baseline, func(b *testing.B) *failingCluster { return startTrivium(b, *baseline) }}
+	}
+
+	for _, f := range failures {
+		if !selected(b, f.title) {
+			continue
+		}
+
+		alternate(len(brokers), func(i int) {
+			isolate(b, f.title+", "+brokers[i].name, func(b *testing.B) {
+				for _, r := range brokers[i].start(b).measure(b, f) {
+					record(b, f.title+": "+r.Kind, brokers[i].name, ledgerFigures(r))
+				}
+			})
 		})
 	}
-	run("Trivium", startTrivium)
-	if *rabbitMQ != "" {
-		run("RabbitMQ", startRabbitMQ)
-	}
-	columns := []string{"Longest wait in seconds, " + strings.Join(brokers, " / ")}
-	for _, f := range failures {
-		columns = append(columns, f.title)
-	}
-	printHeader(columns...)
-	for _, kind := range ledger.Kinds() {
-		row := []string{kind}
-		for _, f := range failures {
-			var cell []string
-			for _, broker := range brokers {
-				cell = append(cell, cmp.Or(cells[[3]string{kind, f.name, broker}], "-"))
-			}
-			row = append(row, strings.Join(cell, " / "))
-		}
-		printRow(row...)
-	}
 }
 
-// measure runs a ledger during a failure. It returns the results and the function that undoes the failure.
-func (c *failingCluster) measure(b *testing.B, f failure) (results []ledger.Result, undo func() error) {
+// measure runs a ledger during a failure.
+func (c *failingCluster) measure(b *testing.B, f failure) []ledger.Result {
 	victim := c.prepare(b, f.controller)
 	others := slices.Delete(slices.Clone(c.addresses), victim, victim+1)
 	l := ledger.Start(b, ledger.Config{Nodes: others, Victim: &c.addresses[victim], RabbitMQ: c.rabbitMQ, Timeout: waitLimit})
-	fail := func() { undo = f.start(b, c, victim) }
+	fail := func() { f.start(b, c, victim) }
 	if f.lasting {
 		l.Lose(fail)
 	} else {
 		fail()
 	}
 	<-time.After(pauseTime) // a broker may react late
-	return l.Finish(), undo
+	return l.Finish()
 }
 
-func describeResult(r ledger.Result) string {
-	text := fmt.Sprintf("%.1f", r.Longest.Seconds())
-	if r.TimedOut || r.Longest > waitLimit {
-		text = fmt.Sprintf("over %.0f", waitLimit.Seconds())
+func ledgerFigures(r ledger.Result) results.Figures {
+	longest := min(r.Longest, waitLimit)
+	if r.TimedOut {
+		longest = waitLimit
 	}
-	if len(r.Errors) > 0 {
-		text += fmt.Sprintf(", errors: %d", len(r.Errors))
-	}
-	if r.Repeats > 0 {
-		text += fmt.Sprintf(", repeats: %d", r.Repeats)
-	}
-	return text
+	return results.Figures{results.LongestWait: longest.Seconds(), results.Errors: float64(len(r.Errors)), results.Repeats: float64(r.Repeats)}
 }
 
-func startTrivium(b *testing.B) *failingCluster {
-	cluster := harness.StartCluster(b, harness.ClusterConfig{Nodes: 3, Network: true})
+func startTrivium(b *testing.B, binary string) *failingCluster {
+	cluster := harness.StartCluster(b, harness.ClusterConfig{Nodes: 3, Network: true, Binary: binary})
 	c := &failingCluster{network: cluster.Net}
 	for _, n := range cluster.Nodes {
 		c.nodes = append(c.nodes, n)

@@ -6,7 +6,6 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/trivium-mq/trivium/integration/bench/results"
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
@@ -62,23 +62,8 @@ func postAll(b *testing.B, url, user string, clients, n int) float64 {
 	return float64(n) / time.Since(begin).Seconds()
 }
 
-// httpRuns holds the figures of alternating runs by unit.
-type httpRuns map[string][]float64
-
-func (runs httpRuns) add(unit string, value float64) { runs[unit] = append(runs[unit], value) }
-
-// report reports the medians.
-func (runs httpRuns) report(b *testing.B) {
-	for unit, values := range runs {
-		slices.Sort(values)
-		b.ReportMetric(values[len(values)/2], unit)
-		b.Logf("%s: %.5g", unit, values)
-	}
-	b.ReportMetric(0, "ns/op")
-}
-
 // BenchmarkHTTPWebhook alternates between a bare client and a signed webhook that drains a backlog with
-// 1,000 keys. Both make 64 requests at once to an endpoint that takes 20 ms. Run it with -benchtime 5x.
+// 1,000 keys. Both make 64 requests at once to an endpoint that takes 20 ms.
 func BenchmarkHTTPWebhook(b *testing.B) {
 	const messages, keys, latency = 8000, 1000, 20 * time.Millisecond
 	var answered atomic.Int64
@@ -95,8 +80,7 @@ func BenchmarkHTTPWebhook(b *testing.B) {
 	broker := harness.Start(b)
 	_, ch := broker.DialAMQP(b)
 	producer := broker.DialKafka(b)
-	runs := httpRuns{}
-	for b.Loop() {
+	for range *runs {
 		bare := postAll(b, endpoint.URL, "", httpClients, messages)
 		harness.Receive(b, finished)
 
@@ -115,15 +99,13 @@ func BenchmarkHTTPWebhook(b *testing.B) {
 		harness.Receive(b, finished)
 		rate := messages / time.Since(begin).Seconds()
 
-		runs.add("bare-msg/s", bare)
-		runs.add("webhook-msg/s", rate)
-		runs.add("ratio", rate/bare)
+		record(b, "Signed webhook", results.Trivium, results.Figures{results.Rate: rate})
+		record(b, "Signed webhook", "Bare client", results.Figures{results.Rate: bare})
 	}
-	runs.report(b)
 }
 
 // BenchmarkHTTPPublish alternates between one publisher and 64, which send a password with each request
-// and wait for its confirm. Run it with -benchtime 5x.
+// and wait for its confirm.
 func BenchmarkHTTPPublish(b *testing.B) {
 	const syncs, alone, together = "trivium_wal_syncs_total", 500, 10_000
 	broker := harness.Start(b)
@@ -133,17 +115,16 @@ func BenchmarkHTTPPublish(b *testing.B) {
 	broker.API().Must(b, "PUT", "permissions/%2F/app", `{"configure":"","write":".*","read":""}`)
 	url := "http://" + broker.HTTP + "/api/publish/%2F?queue=orders"
 
-	runs := httpRuns{}
-	for b.Loop() {
+	for range *runs {
 		one := postAll(b, url, "app", 1, alone)
 		before, cpu := broker.Metric(b, syncs), broker.CPU()
 		many := postAll(b, url, "app", httpClients, together)
 
-		runs.add("one-msg/s", one)
-		runs.add("64-msg/s", many)
-		runs.add("ratio", many/one)
-		runs.add("cpu-µs/msg", float64((broker.CPU()-cpu).Microseconds())/together)
-		runs.add("msg/sync", together/(broker.Metric(b, syncs)-before))
+		record(b, "One publisher", results.Trivium, results.Figures{results.Rate: one})
+		record(b, "64 publishers", results.Trivium, results.Figures{
+			results.Rate:            many,
+			results.CPUPerMessage:   float64((broker.CPU() - cpu).Microseconds()) / together,
+			results.MessagesPerSync: together / (broker.Metric(b, syncs) - before),
+		})
 	}
-	runs.report(b)
 }

@@ -100,7 +100,7 @@ func (l *kafkaLoad) result(b *testing.B, want int, got, rate, cpu float64) kafka
 	if int(got) < want {
 		b.Fatalf("the tool handled %.0f records at %s, want %d", got, l.name, want)
 	}
-	return kafkaResult{rate: rate, records: int(got), cpu: cpu / got}
+	return kafkaResult{rate: rate, cpu: cpu / got}
 }
 
 func (l *kafkaLoad) produce(b *testing.B, records int) kafkaResult {

@@ -2,16 +2,11 @@ package bench
 
 import (
 	"encoding/binary"
-	"slices"
-	"sync"
-	"sync/atomic"
 	"testing"
-	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
-	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // BenchmarkNonDurableBacklog fills a non-durable and an exclusive queue of one node with 2 GiB
@@ -67,120 +62,4 @@ func BenchmarkNonDurableBacklog(b *testing.B) {
 	if peak >= mark {
 		b.Errorf("peak resident memory = %d MiB, want less than %d", peak>>20, mark>>20)
 	}
-}
-
-// BenchmarkNonDurableRates compares this build with the one that -baseline names while
-// consumers keep up. It fails if the median ratio of alternating runs is below 0.9.
-func BenchmarkNonDurableRates(b *testing.B) {
-	const (
-		rounds = 9
-		mark   = 0.9
-	)
-	if *baseline == "" {
-		b.Skip("-baseline does not name a binary")
-	}
-	for _, load := range []struct {
-		name string
-		rate func(*testing.B, harness.Addresses) float64
-	}{{"transient", transientRate}, {"rpc", rpcRate}} {
-		b.Run(load.name, func(b *testing.B) {
-			nodes := [2]*harness.Broker{harness.Start(b), harness.StartBinary(b, *baseline)}
-			rates := alternate(rounds, func(i int) float64 { return load.rate(b, nodes[i].Addresses) })
-			b.Logf("rates %.0f, baseline %.0f", rates[0], rates[1])
-			var ratios []float64
-			for round := range rounds {
-				ratios = append(ratios, rates[0][round]/rates[1][round])
-			}
-			slices.Sort(ratios)
-			median := ratios[rounds/2]
-			b.ReportMetric(median, "ratio")
-			if median < mark {
-				b.Errorf("median ratio to the baseline = %.2f, want at least %.1f", median, mark)
-			}
-		})
-	}
-}
-
-// rateRun is the duration of one run of BenchmarkNonDurableRates.
-const rateRun = 1500 * time.Millisecond
-
-// consumeNew declares a server-named non-durable queue on a new connection and consumes it.
-func consumeNew(b *testing.B, at harness.Addresses, exclusive, noAck bool) (*amqp.Channel, string, <-chan amqp.Delivery) {
-	b.Helper()
-	_, ch := at.DialAMQP(b)
-	q, err := ch.QueueDeclare("", false, true, exclusive, false, nil)
-	harness.Must(b, err)
-	from, err := ch.Consume(q.Name, "", noAck, false, false, false, nil)
-	harness.Must(b, err)
-	return ch, q.Name, from
-}
-
-// transientRate returns the messages per second through a non-durable queue, with 1,000
-// messages of 100 bytes in flight.
-func transientRate(b *testing.B, at harness.Addresses) float64 {
-	const batch, window = 100, 10
-	_, queue, from := consumeNew(b, at, false, false)
-	batches := make(chan struct{}, window) // one element per batch in flight
-	go func() {
-		n := 0
-		for d := range from {
-			n++
-			if n%batch == 0 {
-				_ = d.Ack(true) // fails only when the benchmark ends
-				<-batches
-			}
-		}
-	}()
-	_, ch := at.DialAMQP(b)
-	message := amqp.Publishing{Body: make([]byte, 100)}
-	sent := 0
-	start := time.Now()
-	for ; time.Since(start) < rateRun; sent += batch {
-		batches <- struct{}{}
-		for range batch {
-			harness.Must(b, ch.Publish("", queue, false, false, message))
-		}
-	}
-	wait.Equal(b, "the last deliveries", 0, func() int { return len(batches) })
-	return float64(sent) / time.Since(start).Seconds()
-}
-
-// rpcRate returns the calls per second of eight clients with exclusive reply queues, each of
-// which waits for its reply.
-func rpcRate(b *testing.B, at harness.Addresses) float64 {
-	server, queue, requests := consumeNew(b, at, false, true)
-	go func() {
-		for d := range requests {
-			_ = server.Publish("", d.ReplyTo, false, false, amqp.Publishing{Body: d.Body}) // the client reports a missing reply
-		}
-	}()
-	var calls atomic.Int64
-	var clients sync.WaitGroup
-	begin := make(chan struct{})
-	var start time.Time
-	for range 8 {
-		ch, replyTo, replies := consumeNew(b, at, true, true)
-		request := amqp.Publishing{ReplyTo: replyTo, Body: make([]byte, 100)}
-		clients.Go(func() {
-			<-begin
-			timeout := time.After(rateRun + harness.Timeout)
-			for time.Since(start) < rateRun {
-				if err := ch.Publish("", queue, false, false, request); err != nil {
-					b.Error(err)
-					return
-				}
-				select {
-				case <-replies:
-					calls.Add(1)
-				case <-timeout:
-					b.Error("timed out waiting for a reply")
-					return
-				}
-			}
-		})
-	}
-	start = time.Now()
-	close(begin)
-	clients.Wait()
-	return float64(calls.Load()) / time.Since(start).Seconds()
 }

@@ -3,133 +3,134 @@ package bench
 import (
 	"flag"
 	"fmt"
-	"os"
-	"os/exec"
-	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"testing"
 
-	"github.com/trivium-mq/trivium/cmd/trivium/bench"
+	"github.com/trivium-mq/trivium/integration/bench/results"
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-var outstanding = flag.Int("outstanding", 1000, "unconfirmed messages in BenchmarkPeers, BenchmarkPeerClusters and the franz-go rows of BenchmarkKafka")
+var outstanding = flag.Int("outstanding", 1000, "unconfirmed messages, in rows that do not set their own number")
 
-var countSyncs = flag.Bool("count-syncs", true, "count the fsyncs of each row of BenchmarkPeers in a further run")
-
-// BenchmarkScenarios prints the result of each scenario for one node.
-func BenchmarkScenarios(b *testing.B) {
-	node := triviumTarget(b, "Trivium", harness.Binary(b))
-	for _, scenario := range []string{"amqp-confirm", "mqtt-qos1", "kafka-produce", "kafka-consume", "mixed"} {
-		if selected(b, scenario) {
-			cmd := node.command(b, scenario, duration(10))
-			cmd.Stdout = os.Stdout
-			harness.Must(b, cmd.Run())
-		}
-	}
-}
+// loadRow is a scenario of `trivium bench` with its flags.
+type loadRow struct{ title, scenario, args string }
 
 // peerRows are the rows of BenchmarkPeers. Those without a peer need -baseline.
-var peerRows = []struct{ title, scenario, peer, args string }{
-	{"AMQP confirm 100 B, a write per publish", "amqp-confirm", "RabbitMQ", "--batch 1"},
-	{"AMQP confirm 100 B, batched writes", "amqp-confirm", "RabbitMQ", ""},
-	{"AMQP confirm 1 KiB, a write per publish", "amqp-confirm", "RabbitMQ", "--size 1024 --batch 1"},
-	{"AMQP confirm 1 KiB, batched writes", "amqp-confirm", "RabbitMQ", "--size 1024"},
-	{"AMQP confirm 100 B at 2,000 msg/s", "amqp-confirm", "RabbitMQ", "--rate 2000"},
-	{"AMQP backlog 100 B, 10 priorities", "amqp-backlog", "RabbitMQ", "--queue-type classic --priorities 10"},
-	{"AMQP 1.0 accepted 100 B, Azure's client", "amqp10-confirm", "RabbitMQ", ""},
-	{"MQTT QoS 1 100 B, a write per publish", "mqtt-qos1", "Mosquitto", "--batch 1"},
-	{"MQTT QoS 1 100 B, batched writes", "mqtt-qos1", "Mosquitto", ""},
-	{"MQTT QoS 1 in, AMQP out, a write per publish", "mixed", "RabbitMQ", "--batch 1"},
-	{"MQTT QoS 1 in, AMQP out, batched writes", "mixed", "RabbitMQ", ""},
-	{"Kafka produce 100 B", "kafka-produce", "", ""},
-	{"Kafka fetch 100 B", "kafka-consume", "", ""},
-	{"AMQP confirm, random payload of 100 B", "amqp-confirm", "", "--payload random"},
-	{"AMQP confirm, random payload of 1 KiB", "amqp-confirm", "", "--payload random --size 1024"},
-	{"MQTT QoS 1, random payload of 100 B", "mqtt-qos1", "", "--payload random"},
-	{"Kafka produce, random payload of 100 B, 16 partitions", "kafka-produce", "", "--payload random --partitions 16"},
-	{"AMQP confirm, JSON payload of 100 B", "amqp-confirm", "", "--payload json"},
-	{"AMQP backlog, JSON payload of 100 B", "amqp-backlog", "", "--payload json"},
-	{"Kafka fetch, JSON payload of 100 B, 16 partitions", "kafka-consume", "", "--payload json --partitions 16"},
+var peerRows = []struct {
+	peer string
+	loadRow
+}{
+	{results.RabbitMQ, loadRow{"AMQP", "amqp-confirm", "--batch 1"}},
+	{results.RabbitMQ, loadRow{"AMQP, batched", "amqp-confirm", ""}},
+	{results.RabbitMQ, loadRow{"AMQP 1.0", "amqp10-confirm", ""}},
+	{results.RabbitMQ, loadRow{"MQTT in, AMQP out", "mixed", "--batch 1"}},
+	{results.Mosquitto, loadRow{"MQTT QoS 1", "mqtt-qos1", "--batch 1"}},
+	{results.Mosquitto, loadRow{"MQTT QoS 1, one at a time", "mqtt-qos1", "--batch 1 --outstanding 1"}},
+	{"", loadRow{"AMQP, 1 KiB, batched", "amqp-confirm", "--size 1024"}},
+	{"", loadRow{"AMQP, random payload, batched", "amqp-confirm", "--payload random"}},
+	{"", loadRow{"AMQP backlog, JSON payload", "amqp-backlog", "--payload json"}},
+	{"", loadRow{"AMQP backlog, ten priorities", "amqp-backlog", "--queue-type classic --priorities 10"}},
+	{"", loadRow{"MQTT QoS 1, batched", "mqtt-qos1", ""}},
+	{"", loadRow{"Kafka produce, random payload", "kafka-produce", "--payload random --partitions 16"}},
+	{"", loadRow{"Kafka replay, JSON payload", "kafka-consume", "--payload json --partitions 16"}},
 }
 
-// BenchmarkPeers prints the medians of alternating runs of one node and RabbitMQ or Mosquitto, or
-// the build that -baseline names. With strace and root, a further short run counts fsyncs.
+// BenchmarkPeers compares one node with RabbitMQ and Mosquitto, or with the build that -baseline names.
 func BenchmarkPeers(b *testing.B) {
-	ours := triviumTarget(b, "Trivium", harness.Binary(b))
-	peers := map[string]target{}
+	ours, other := triviumTarget(b, results.Trivium, harness.Binary(b)), peerTarget(b)
+	peers := map[string]target{results.RabbitMQ: other}
 	if *baseline != "" {
-		other := triviumTarget(b, "baseline", *baseline)
-		peers = map[string]target{"RabbitMQ": other, "Mosquitto": other, "": other}
+		peers[results.Mosquitto], peers[""] = other, other
 	} else {
 		m := harness.StartMosquitto(b, "persistence true", "max_inflight_messages 0", "max_queued_messages 0")
-		peers["Mosquitto"] = target{name: "Mosquitto", Addresses: m.Addresses, Process: &m.Process}
-		peers["RabbitMQ"] = rabbitMQTargets(b, 1)[0]
+		peers[results.Mosquitto] = target{name: results.Mosquitto, Addresses: m.Addresses, Process: &m.Process}
 	}
-	printHeader(append(comparisonColumns(), "CPU µs per message", "Peak MiB", "fsyncs per message")...)
+
 	for _, row := range peerRows {
 		peer, ok := peers[row.peer]
 		if !ok || !selected(b, row.title) {
 			continue
 		}
-		pair := [2]target{ours, peer}
-		args := loadArguments(row.args)
-		var peaks [2]int64
-		results := alternate(*runs, func(i int) bench.Result {
-			pair[i].ResetPeak()
-			result := pair[i].run(b, row.scenario, args...)
-			_, peak, _ := pair[i].Memory()
-			peaks[i] = max(peaks[i], peak)
-			return result
+
+		pair := []target{ours, peer}
+		alternate(len(pair), func(i int) {
+			recordLoad(b, row.title, pair[i].name, pair[i].run(b, row.scenario, loadArguments(row.args)...))
 		})
-		memory := fmt.Sprintf("%d / %d", peaks[0]>>20, peaks[1]>>20)
-		cpu := medians("%.1f / %.1f", results, func(r bench.Result) float64 { return r.CPUMicros })
-		syncs := ""
-		if *countSyncs {
-			syncs = syncsPerMessage(b, ours, row.scenario, args) + " / " + syncsPerMessage(b, peer, row.scenario, args)
-		}
-		printRow(append(comparison(row.title, peer.name, results), cpu, memory, syncs)...)
 	}
 }
 
-// BenchmarkPeerClusters compares three nodes with three RabbitMQ nodes and a quorum queue, or with
-// the build that -baseline names. Clients use the node that leads the queue, except in the last row.
-func BenchmarkPeerClusters(b *testing.B) {
-	prepareDisk(b)
-	ours := clusterTargets(b, "")
-	name := "baseline"
-	var peer func(distance int) target
-	if *baseline != "" {
-		peer = clusterTargets(b, *baseline)
-	} else {
-		name = "RabbitMQ"
-		peers := rabbitMQTargets(b, 3)
-		peer = func(distance int) target { return peers[distance] }
+// BenchmarkPeakMemory measures a new node at full rate, beside the build that -baseline names if it is set.
+func BenchmarkPeakMemory(b *testing.B) {
+	builds := []struct{ name, binary string }{{results.Trivium, harness.Binary(b)}, {results.Baseline, *baseline}}
+	if *baseline == "" {
+		builds = builds[:1]
 	}
-	printHeader(comparisonColumns()...)
-	for _, row := range []struct {
-		title, args string
-		distance    int // from the leader, in the list of nodes
-	}{
-		{"AMQP confirm 100 B, a write per publish", "--batch 1", 0},
-		{"AMQP confirm 100 B, batched writes", "", 0},
-		{"AMQP confirm 1 KiB, batched writes", "--size 1024", 0},
-		{"AMQP confirm 100 B at 2,000 msg/s", "--rate 2000", 0},
-		{"AMQP confirm 100 B, one at a time", "--outstanding 1 --batch 1", 0},
-		{"AMQP confirm 100 B through another node, batched writes", "", 1},
+
+	for _, row := range []loadRow{
+		{"AMQP, batched", "amqp-confirm", ""},
+		{"AMQP, 1 KiB, batched", "amqp-confirm", "--size 1024"},
+		{"MQTT QoS 1", "mqtt-qos1", "--batch 1"},
+		{"Kafka produce, 16 partitions", "kafka-produce", "--payload random --partitions 16"},
+		{"Kafka replay", "kafka-consume", ""},
 	} {
 		if !selected(b, row.title) {
 			continue
 		}
-		results := alternate(*runs, func(i int) bench.Result {
-			pair := [2]target{ours(row.distance), peer(row.distance)}
-			return pair[i].run(b, "amqp-confirm", loadArguments(row.args)...)
+
+		alternate(len(builds), func(i int) {
+			isolate(b, row.title, func(b *testing.B) {
+				node := triviumTarget(b, builds[i].name, builds[i].binary)
+				r := node.run(b, row.scenario, loadArguments(row.args)...)
+				_, peak, _ := node.Memory()
+				record(b, row.title, node.name, results.Figures{results.Rate: r.Rate, results.PeakMemory: mebibytes(peak)})
+			})
 		})
-		printRow(comparison(row.title, name, results)...)
 	}
+}
+
+// BenchmarkPeerClusters compares the confirms of three nodes with those of three RabbitMQ nodes, or of the
+// build that -baseline names.
+func BenchmarkPeerClusters(b *testing.B) {
+	clusters := startClusters(b)
+	for _, row := range []struct {
+		title, args string
+		distance    int
+	}{
+		{"AMQP", "--batch 1", 0},
+		{"AMQP, batched", "", 0},
+		{"AMQP, batched, through a follower", "", 1},
+		{"AMQP, 1 KiB, batched", "--size 1024", 0},
+		{"One confirm at a time", "--outstanding 1 --batch 1", 0},
+	} {
+		if !selected(b, row.title) {
+			continue
+		}
+
+		alternate(len(clusters), func(i int) {
+			r := clusters[i].node(row.distance).run(b, "amqp-confirm", loadArguments(row.args)...)
+			recordLoad(b, row.title, clusters[i].name, r)
+		})
+	}
+}
+
+// threeNodes is a cluster of either broker.
+type threeNodes struct {
+	name string
+	// node returns the node at a distance from the leader of the queues, in the list of nodes.
+	node func(distance int) target
+}
+
+// startClusters starts Trivium and its peer on the disk that the flags describe.
+func startClusters(b *testing.B) []threeNodes {
+	prepareDisk(b)
+	ours := threeNodes{results.Trivium, clusterTargets(b, "")}
+	if *baseline != "" {
+		return []threeNodes{ours, {results.Baseline, clusterTargets(b, *baseline)}}
+	}
+
+	nodes := rabbitMQTargets(b, 3)
+	return []threeNodes{ours, {results.RabbitMQ, func(distance int) target { return nodes[distance] }}}
 }
 
 // clusterTargets starts three nodes of a binary; "" selects the default. The result returns the node
@@ -151,64 +152,5 @@ func nodeTarget(n *harness.Node) target {
 
 // loadArguments returns the flags of a row. Its own come last, and override the others.
 func loadArguments(args string) []string {
-	return append([]string{duration(5), "--outstanding", strconv.Itoa(*outstanding)}, strings.Fields(args)...)
-}
-
-func comparisonColumns() []string {
-	return []string{fmt.Sprintf("Trivium / peer, %d unconfirmed", *outstanding), "Peer", "msg/s", "Ratio", "p50 ms", "p99 ms", "Lost, duplicates"}
-}
-
-// comparison returns the cells of comparisonColumns.
-func comparison(title, peer string, results [2][]bench.Result) []string {
-	rate := func(r bench.Result) float64 { return r.Rate }
-	var faults []string
-	for _, list := range results {
-		var lost, duplicates uint64
-		for _, r := range list {
-			lost += r.Lost
-			duplicates += r.Duplicates
-		}
-		faults = append(faults, fmt.Sprintf("%d, %d", lost, duplicates))
-	}
-	return []string{
-		title, peer, medians("%.0f / %.0f", results, rate),
-		fmt.Sprintf("%.2f", median(results[0], rate)/median(results[1], rate)),
-		medians("%.2f / %.2f", results, func(r bench.Result) float64 { return r.P50 }),
-		medians("%.2f / %.2f", results, func(r bench.Result) float64 { return r.P99 }),
-		strings.Join(faults, " / "),
-	}
-}
-
-func medians(format string, results [2][]bench.Result, figure func(bench.Result) float64) string {
-	return fmt.Sprintf(format, median(results[0], figure), median(results[1], figure))
-}
-
-// syncsPerMessage counts a broker's fsyncs in a short run. It returns "?" if strace cannot.
-func syncsPerMessage(b *testing.B, t target, scenario string, args []string) string {
-	if _, err := exec.LookPath("strace"); err != nil {
-		return "?"
-	}
-	summary := filepath.Join(b.TempDir(), "strace")
-	tracer := &harness.Process{Argv: []string{
-		"strace", "-f", "-c", "-e", "trace=fsync,fdatasync,msync,sync_file_range", "-o", summary, "-p", strconv.Itoa(t.PID()),
-	}}
-	tracer.Ready = func() bool { return strings.Contains(tracer.Output(), "attached") }
-	if tracer.Start() != nil {
-		return "?"
-	}
-	defer tracer.Kill()
-	result := t.run(b, scenario, append(slices.Clip(args), "--duration=2s")...)
-	harness.Must(b, tracer.Signal(syscall.SIGINT))
-	<-tracer.Ended()
-	text, err := os.ReadFile(summary)
-	harness.Must(b, err)
-	calls := 0
-	for line := range strings.Lines(string(text)) {
-		if columns := strings.Fields(line); len(columns) > 4 && strings.Contains(columns[len(columns)-1], "sync") {
-			n, err := strconv.Atoi(columns[3])
-			harness.Must(b, err)
-			calls += n
-		}
-	}
-	return fmt.Sprintf("%.4f", float64(calls)/float64(max(result.Published, 1)))
+	return append([]string{duration(2), "--outstanding", strconv.Itoa(*outstanding)}, strings.Fields(args)...)
 }

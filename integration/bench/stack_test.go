@@ -5,11 +5,8 @@ import (
 	"crypto/tls"
 	"flag"
 	"fmt"
-	"io/fs"
 	"math"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"syscall"
@@ -18,8 +15,8 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/twmb/franz-go/pkg/kadm"
-	"golang.org/x/sys/unix"
 
+	"github.com/trivium-mq/trivium/integration/bench/results"
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/wait"
 )
@@ -34,7 +31,6 @@ const readingsName = "readings"
 
 // stack is the processes that carry readings from MQTT to AMQP and Kafka.
 type stack struct {
-	name string
 	harness.Addresses
 	parts []part
 	tls   *tls.Config // of the devices; nil for none
@@ -44,50 +40,6 @@ type stack struct {
 type part struct {
 	name string
 	*harness.Process
-	dir string // of its data; empty for none
-}
-
-// usage is what a process has used. memory and kept are levels, and the others are sums.
-type usage struct {
-	cpu                   time.Duration
-	calls                 float64 // system calls per message; NaN if unknown
-	memory, written, kept int64   // bytes
-}
-
-func (p part) usage() usage {
-	memory, _, _ := p.Memory()
-	u := usage{cpu: p.CPU(), memory: memory, written: p.WrittenBytes()}
-	if p.dir == "" {
-		return u
-	}
-
-	_ = filepath.Walk(p.dir, func(path string, info fs.FileInfo, err error) error {
-		if err == nil && info.Mode().IsRegular() { // a broker may delete a file meanwhile
-			u.kept += dataBytes(path)
-		}
-		return nil
-	})
-	return u
-}
-
-// dataBytes returns the bytes of a file without its holes, which include preallocated space.
-func dataBytes(path string) (sum int64) {
-	f, err := os.Open(path)
-	if err != nil {
-		return 0
-	}
-	defer f.Close()
-
-	for end := int64(0); ; {
-		begin, err := f.Seek(end, unix.SEEK_DATA)
-		if err != nil {
-			return sum
-		}
-		if end, err = f.Seek(begin, unix.SEEK_HOLE); err != nil {
-			return sum
-		}
-		sum += end - begin
-	}
 }
 
 func declareReadings(b *testing.B, at harness.Addresses) *amqp.Channel {
@@ -101,27 +53,24 @@ func bindReadings(b *testing.B, at harness.Addresses) {
 	harness.Must(b, declareReadings(b, at).QueueBind(readingsName, "sensors.#", "amq.topic", false, nil))
 }
 
-func singleNodeStack(b *testing.B, name string, node *harness.Broker) *stack {
+func singleNodeStack(b *testing.B, node *harness.Broker) *stack {
 	bindReadings(b, node.Addresses)
-	return &stack{name: name, Addresses: node.Addresses, parts: []part{{name, &node.Process, node.Dir}}}
+	return &stack{Addresses: node.Addresses, parts: []part{{Process: &node.Process}}}
 }
 
 func startTriviumStack(b *testing.B) *stack {
-	return singleNodeStack(b, "Trivium", harness.Start(b, "--log-level", "warn"))
+	return singleNodeStack(b, harness.Start(b, "--log-level", "warn"))
 }
 
 func startBaselineStack(b *testing.B) *stack {
-	if *baseline == "" {
-		b.Skip("needs -baseline")
-	}
-	return singleNodeStack(b, "Baseline", harness.StartBinary(b, *baseline, "--log-level", "warn"))
+	return singleNodeStack(b, harness.StartBinary(b, *baseline, "--log-level", "warn"))
 }
 
 // startTLSStack starts one node to which the devices connect with TLS.
 func startTLSStack(b *testing.B) *stack {
 	authority := harness.NewAuthority(b)
 	node, secure := harness.StartSecure(b, authority, "--log-level", "warn")
-	s := singleNodeStack(b, "Trivium with TLS", node)
+	s := singleNodeStack(b, node)
 	s.MQTT = secure.MQTT
 	s.tls = authority.Trust()
 	return s
@@ -131,10 +80,10 @@ func startTLSStack(b *testing.B) *stack {
 func startClusterStack(b *testing.B) *stack {
 	c := harness.StartCluster(b, harness.ClusterConfig{Nodes: 3, Guest: true})
 	harness.Must(b, c.WaitHealthy(clusterTimeout))
-	s := &stack{name: "Trivium on three nodes", Addresses: c.Nodes[0].Addresses}
+	s := &stack{Addresses: c.Nodes[0].Addresses}
 	bindReadings(b, s.Addresses)
 	for _, n := range c.Nodes {
-		s.parts = append(s.parts, part{fmt.Sprint("Node ", n.ID), &n.Process, n.Dir})
+		s.parts = append(s.parts, part{fmt.Sprint("Node ", n.ID), &n.Process})
 	}
 	return s
 }
@@ -143,7 +92,7 @@ func startClusterStack(b *testing.B) *stack {
 // withholds the messages of the bridge.
 func startPeerStack(b *testing.B) *stack {
 	if *rabbitMQ == "" || *kafkaPrefix == "" || *bridge == "" {
-		b.Skip("needs -rabbitmq, -kafka and -bridge")
+		b.Fatal("needs -rabbitmq, -kafka and -bridge")
 	}
 	mosquitto := harness.StartMosquitto(b, "persistence true", "max_inflight_messages 0", "max_queued_messages 0", "log_type error")
 	rabbit := harness.StartRabbitMQCluster(b, harness.RabbitMQConfig{Prefix: *rabbitMQ, Nodes: 1}).Nodes[0]
@@ -162,80 +111,84 @@ func startPeerStack(b *testing.B) *stack {
 	harness.Must(b, copier.Start())
 
 	return &stack{
-		name: "Three brokers and the bridge", Addresses: harness.Addresses{MQTT: mosquitto.MQTT, AMQP: rabbit.AMQP, Kafka: kafka.Kafka},
-		parts: []part{
-			{"Mosquitto", &mosquitto.Process, mosquitto.Dir}, {"RabbitMQ", &rabbit.Process, rabbit.Dir},
-			{"Kafka", &kafka.Process, kafka.Dir}, {"Bridge", copier, ""},
-		},
+		Addresses: harness.Addresses{MQTT: mosquitto.MQTT, AMQP: rabbit.AMQP, Kafka: kafka.Kafka},
+		parts:     []part{{results.Mosquitto, &mosquitto.Process}, {results.RabbitMQ, &rabbit.Process}, {results.Kafka, &kafka.Process}, {"Bridge", copier}},
 	}
 }
 
-// BenchmarkStack prints what the README's three uses cost in Trivium, and in Mosquitto, RabbitMQ and Kafka with
-// a bridge. Trivium runs as one node, as three, with TLS, and as the build that -baseline names. Only one
-// stack runs at a time.
+// stackKind is a way to start a stack.
+type stackKind struct {
+	name  string
+	start func(*testing.B) *stack
+}
+
+// BenchmarkStack measures what the README's three uses cost in one node, and in Mosquitto, RabbitMQ and Kafka with
+// a bridge, or in the build that -baseline names.
 func BenchmarkStack(b *testing.B) {
-	length := time.Duration(cmp.Or(*runSeconds, 60) * float64(time.Second))
-	var rows [][]string
-	for _, start := range []struct {
-		name string
-		run  func(*testing.B) *stack
-	}{
-		{"Trivium", startTriviumStack}, {"baseline", startBaselineStack}, {"peers", startPeerStack},
-		{"cluster", startClusterStack}, {"TLS", startTLSStack},
-	} {
-		if !selected(b, start.name) {
-			continue
+	peer := stackKind{"Three brokers and a bridge", startPeerStack}
+	if *baseline != "" {
+		peer = stackKind{results.Baseline, startBaselineStack}
+	}
+	compareStacks(b, stackKind{results.Trivium, startTriviumStack}, peer)
+}
+
+// BenchmarkStackVariants is BenchmarkStack for Trivium with TLS and on three nodes.
+func BenchmarkStackVariants(b *testing.B) {
+	compareStacks(b, stackKind{"Trivium with TLS", startTLSStack}, stackKind{"Trivium on three nodes", startClusterStack})
+}
+
+// compareStacks starts a new stack for each run. Only one is running at a time.
+func compareStacks(b *testing.B, kinds ...stackKind) {
+	length := time.Duration(cmp.Or(*runSeconds, 15) * float64(time.Second))
+	alternate(len(kinds), func(i int) {
+		if !selected(b, kinds[i].name) {
+			return
 		}
 
-		b.Run(start.name, func(b *testing.B) {
-			s := start.run(b)
+		isolate(b, kinds[i].name, func(b *testing.B) {
+			s := kinds[i].start(b)
 			f := newFleet(b, s.Addresses, s.tls, *deviceCount)
 			f.run(5000, length/3) // warms up the JVM and the Erlang VM
 			f.replay()
-			for _, rate := range []int{500, 5000} {
-				rows = append(rows, s.measure(f, rate, length)...)
-			}
+			s.measure(f, "500 readings a second", kinds[i].name, 500, length)
+			s.measure(f, "5,000 readings a second", kinds[i].name, 5000, length)
 		})
-	}
-
-	printHeader("Messages a second", "Process", "CPU, % of a core", "System calls per message", "Memory, MiB", "Written, MiB", "Kept, MiB", "p50 ms", "p99 ms")
-	for _, row := range rows {
-		printRow(row...)
-	}
+	})
 }
 
-// measure returns a row for the stack, and one for each of several processes. The CPU time includes the replay.
-func (s *stack) measure(f *fleet, rate int, length time.Duration) (rows [][]string) {
-	var before []usage
-	for _, p := range s.parts {
-		before = append(before, p.usage())
+// measure records the figures of the stack, and those of each of several processes. The CPU time includes the replay.
+func (s *stack) measure(f *fleet, row, name string, rate int, length time.Duration) {
+	cpu, written := make([]time.Duration, len(s.parts)), make([]int64, len(s.parts))
+	for i, p := range s.parts {
+		cpu[i], written[i] = p.CPU(), p.WrittenBytes()
 	}
 	latencies := f.run(rate, length)
 	f.replay()
 
-	var after []usage
-	for _, p := range s.parts {
-		after = append(after, p.usage())
-	}
-	calls := s.callsPerMessage(f, rate, length/10)
-
-	row := func(name string, u usage) []string {
-		mebibytes := func(n int64) string { return fmt.Sprintf("%.1f", float64(n)/(1<<20)) }
-		cpu := fmt.Sprintf("%.1f", 100*u.cpu.Seconds()/length.Seconds())
-		return []string{fmt.Sprint(rate), name, cpu, fmt.Sprintf("%.1f", u.calls), mebibytes(u.memory), mebibytes(u.written), mebibytes(u.kept)}
-	}
-	var total usage
+	used := make([]results.Figures, len(s.parts))
 	for i, p := range s.parts {
-		now := after[i]
-		used := usage{now.cpu - before[i].cpu, calls[i], now.memory, now.written - before[i].written, now.kept - before[i].kept}
-		total = usage{total.cpu + used.cpu, total.calls + used.calls, total.memory + used.memory, total.written + used.written, total.kept + used.kept}
-		if len(s.parts) > 1 {
-			rows = append(rows, append(row(p.name, used), "", ""))
+		memory, _, _ := p.Memory()
+		used[i] = results.Figures{
+			results.CPUShare: 100 * (p.CPU() - cpu[i]).Seconds() / length.Seconds(),
+			results.Memory:   mebibytes(memory),
+			results.Written:  mebibytes(p.WrittenBytes()-written[i]) / length.Minutes(),
 		}
 	}
+	for i, calls := range s.callsPerMessage(f, rate, length/10) {
+		used[i][results.SystemCalls] = calls
+	}
 
-	percentile := func(p int) string { return fmt.Sprintf("%.2f", latencies[len(latencies)*p/100].Seconds()*1000) }
-	return append(rows, append(row(s.name, total), percentile(50), percentile(99)))
+	percentile := func(p int) float64 { return latencies[len(latencies)*p/100].Seconds() * 1000 }
+	total := results.Figures{results.P50: percentile(50), results.P99: percentile(99)}
+	for i, p := range s.parts {
+		for figure, value := range used[i] {
+			total[figure] += value
+		}
+		if len(s.parts) > 1 {
+			record(f.b, row, p.name, used[i])
+		}
+	}
+	record(f.b, row, name, total)
 }
 
 // callsPerMessage counts the system calls of each part in a run of its own, because counting costs CPU time.

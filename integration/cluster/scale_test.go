@@ -31,7 +31,7 @@ func (a *testCluster) declareSpread(n *harness.Node, prefix string, count int) m
 }
 
 // Each of three nodes leads some queues, and the loss of one node, even of the catalog leader,
-// fails no publish to the queues that the others lead. make bench-failures measures the delay.
+// fails no publish to the queues that the others lead. `make bench ONLY=failures` measures the delay.
 func TestKillFailsNoPublishToOtherQueues(t *testing.T) {
 	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3})
 	victim := a.groupLeader(harness.CatalogGroup)

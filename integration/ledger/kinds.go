@@ -48,15 +48,6 @@ var kinds = []struct {
 	{name: "Confirms, with a copy for the failed node's exclusive queue", connect: (*flow).fanOutToVictim, needsVictim: true},
 }
 
-// Kinds returns all values of Result.Kind.
-func Kinds() []string {
-	var names []string
-	for _, k := range kinds {
-		names = append(names, k.name)
-	}
-	return append(names, QueueFreed, DeliveryFreed)
-}
-
 // dial opens an AMQP connection that outlasts any pause. The end of the test closes its socket, since
 // a node that hangs does not answer connection.close.
 func (f *flow) dial(at harness.Addresses) *amqp.Connection {

@@ -122,7 +122,7 @@ func (l *Ledger) AwaitProgress() {
 }
 
 // Finish waits for progress, stops the senders, and waits for the messages that they have sent.
-// It returns a result for each kind that ran, in the order of Kinds.
+// It returns a result for each kind that ran.
 func (l *Ledger) Finish() []Result {
 	l.AwaitProgress()
 	l.stop()

@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/trivium-mq/trivium/integration/bench/results"
 )
 
 // fleetPhases lists the phases in run order. The first always runs.
@@ -95,6 +97,12 @@ func (f *fleet) run(n *node) error {
 		}
 		if err := phase.run(); err != nil {
 			return fmt.Errorf("%s: %s: %w", n.name(), phase.name, err)
+		}
+
+		r := f.results[phase.name]
+		figures := results.Figures{results.Elapsed: r.took.Seconds(), results.CPUTime: r.cpu.Seconds(), results.PeakMemory: float64(r.peak >> 20)}
+		if err := n.record(phase.name, figures); err != nil {
+			return err
 		}
 	}
 	return nil

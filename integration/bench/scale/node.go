@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/trivium-mq/trivium/integration/bench/results"
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
@@ -47,6 +48,14 @@ func (n *node) name() string {
 		return "mosquitto"
 	}
 	return "trivium"
+}
+
+// record reports one run to `make bench`.
+func (n *node) record(row string, figures results.Figures) error {
+	if n.mosquitto {
+		return results.Record(row, results.Mosquitto, figures)
+	}
+	return results.Record(row, results.Trivium, figures)
 }
 
 // start starts the process and returns the time until it is ready.

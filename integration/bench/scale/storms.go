@@ -19,6 +19,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/trivium-mq/trivium/integration/bench/results"
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/ports"
 )
@@ -199,12 +200,13 @@ func simultaneousUploads(n *node) error {
 	image := make([]byte, 1<<20)
 	rand.Read(image)
 	n.ResetPeak()
-	defer func() {
-		_, peak, _ := n.Memory()
-		report(n.name()+": peak memory with the uploads", "%d MiB", peak>>20)
-	}()
-	return storm(n, "uploads of 1 MiB", cameras, func(i int) error {
+	begin := time.Now()
+	err = storm(n, "uploads of 1 MiB", cameras, func(i int) error {
 		_, err := conns[i].publish(1, false, func(int) (string, []byte) { return "image", image })
 		return err
 	})
+	took, peak := time.Since(begin), n.peak()>>20
+
+	report(n.name()+": peak memory with the uploads", "%d MiB", peak)
+	return cmp.Or(err, n.record("400 uploads of 1 MiB", results.Figures{results.Elapsed: took.Seconds(), results.PeakMemory: float64(peak)}))
 }

@@ -1,4 +1,4 @@
-package bench
+package page
 
 import (
 	"fmt"
@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/trivium-mq/trivium/integration/bench/results"
 )
 
 // The size of a chart and the edges of its plot area.
@@ -21,15 +23,48 @@ var chartColors = [2]string{"#1f6feb", "#e8590c"}
 // chart is a line chart with two logarithmic axes.
 type chart struct {
 	xTitle string
-	xLabel func(int) string
-	xs     []int // at least two positive values, in increasing order
+	xs     []chartPoint // at least two, in increasing order
 }
 
-// chartLine has a positive value for each of a chart's xs.
+// chartPoint is a positive value on the horizontal axis.
+type chartPoint struct {
+	label string
+	value float64
+}
+
+// chartLine has runs with positive values for each of a chart's xs. It joins their medians, and shows their ranges as bars.
 type chartLine struct {
 	name, color string
 	dashed      bool
-	ys          []float64
+	ys          []results.Runs
+}
+
+// charts returns the documents of the charts by path. Their labels are rows of the part "sizes".
+func (r *renderer) charts() map[string]string {
+	c := chart{"Message size", []chartPoint{
+		{"100 B", 100}, {"1 KiB", 1 << 10}, {"16 KiB", 16 << 10}, {"64 KiB", 64 << 10}, {"256 KiB", 256 << 10}, {"1 MiB", 1 << 20},
+	}}
+	lines := func(figure results.Figure, suffix string, dashed bool) (list []chartLine) {
+		for i, broker := range []string{results.Trivium, results.RabbitMQ} {
+			line := chartLine{name: broker + suffix, color: chartColors[i], dashed: dashed}
+			for _, x := range c.xs {
+				runs := r.part("sizes").Get(x.label, broker, figure)
+				if len(runs) == 0 || slices.Min(runs) <= 0 {
+					r.fail("the part sizes has no positive %s of %s in the row %q", figure, broker, x.label)
+					runs = results.Runs{1}
+				}
+				line.ys = append(line.ys, runs)
+			}
+			list = append(list, line)
+		}
+		return list
+	}
+
+	latencies := append(lines(results.P99, " p99", false), lines(results.P50, " p50", true)...)
+	return map[string]string{
+		imageDir + "/rate-by-size.svg":    c.svg("Messages per second", lines(results.Rate, "", false)),
+		imageDir + "/latency-by-size.svg": c.svg("End-to-end latency at full rate, ms", latencies),
+	}
 }
 
 // logScale returns a function that maps low..high logarithmically to start..end.
@@ -41,11 +76,11 @@ func logScale(low, high, start, end float64) func(float64) float64 {
 func (c chart) svg(title string, lines []chartLine) string {
 	var ys []float64
 	for _, line := range lines {
-		ys = append(ys, line.ys...)
+		ys = append(ys, slices.Concat(line.ys...)...)
 	}
 	low := int(math.Floor(math.Log10(slices.Min(ys))))
 	high := max(int(math.Ceil(math.Log10(slices.Max(ys)))), low+1)
-	toX := logScale(float64(c.xs[0]), float64(c.xs[len(c.xs)-1]), plotLeft, plotRight)
+	toX := logScale(c.xs[0].value, c.xs[len(c.xs)-1].value, plotLeft, plotRight)
 	toY := logScale(math.Pow10(low), math.Pow10(high), plotBottom, plotTop)
 
 	var out svgWriter
@@ -63,15 +98,16 @@ func (c chart) svg(title string, lines []chartLine) string {
 		out.polyline("#d0d7de", 1, false, plotLeft, toY(value), plotRight, toY(value))
 		out.text(plotLeft-8, toY(value)+4, "end", label)
 	}
-	for _, value := range c.xs {
-		x := toX(float64(value))
+	for _, point := range c.xs {
+		x := toX(point.value)
 		out.polyline("#eaeef2", 1, false, x, plotTop, x, plotBottom)
-		out.text(x, plotBottom+20, "middle", c.xLabel(value))
+		out.text(x, plotBottom+20, "middle", point.label)
 	}
 	for i, line := range lines {
 		var points []float64
-		for j, value := range line.ys {
-			x, y := toX(float64(c.xs[j])), toY(value)
+		for j, runs := range line.ys {
+			x, y := toX(c.xs[j].value), toY(runs.Median())
+			out.polyline(line.color, 2, false, x, toY(slices.Min(runs)), x, toY(slices.Max(runs)))
 			points = append(points, x, y)
 			out.add(`<circle cx="%.1f" cy="%.1f" r="3" fill="%s"/>`, x, y, line.color)
 		}

@@ -1,0 +1,178 @@
+// Package results holds the figures of `make bench`: how a benchmark reports them, and the data file
+// that keeps every run.
+package results
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+)
+
+// Path is the data file, relative to the root of the repository.
+const Path = "docs/reference/benchmarks.json"
+
+// The brokers whose figures the pages tell apart.
+const (
+	Trivium   = "Trivium"
+	Baseline  = "Baseline" // another build, in place of the peers
+	RabbitMQ  = "RabbitMQ"
+	Mosquitto = "Mosquitto"
+	Kafka     = "Kafka"
+)
+
+// Figure names a quantity and its unit.
+type Figure string
+
+// More is better for Rate and MessagesPerSync, and less for the others.
+const (
+	Rate            Figure = "messages_per_second"
+	MessagesPerSync Figure = "messages_per_sync"
+	P50             Figure = "p50_ms"
+	P99             Figure = "p99_ms"
+	MeanLatency     Figure = "mean_latency_ms"
+	CPUPerMessage   Figure = "cpu_us_per_message"
+	CPUShare        Figure = "cpu_percent_of_core"
+	CPUTime         Figure = "cpu_seconds"
+	SystemCalls     Figure = "system_calls_per_message"
+	Memory          Figure = "resident_mib"
+	PeakMemory      Figure = "peak_resident_mib"
+	Written         Figure = "written_mib_per_minute"
+	Elapsed         Figure = "seconds"
+	LongestWait     Figure = "longest_wait_seconds" // at most WaitLimit
+	Syncs           Figure = "syncs_in_a_row"
+	Errors          Figure = "errors"
+	Repeats         Figure = "repeats"
+)
+
+// WaitLimit is the LongestWait of a client that was given up.
+const WaitLimit = 20
+
+// File is the data file.
+type File struct {
+	// Commit is that of the latest measurement. A part with another one is of an earlier build.
+	Commit string `json:"commit"`
+	Parts  []Part `json:"parts"`
+}
+
+// Part is what one part of `make bench` has measured in one sitting.
+type Part struct {
+	Name     string            `json:"name"`
+	Commit   string            `json:"commit"` // the last one that changed the broker
+	Date     string            `json:"date"`   // YYYY-MM-DD in UTC
+	Runs     int               `json:"runs"`
+	Idle     bool              `json:"idle"`              // the machine did no other work
+	Seconds  int               `json:"seconds,omitempty"` // that the part took
+	Note     string            `json:"note,omitempty"`    // the source of figures that `make bench` did not write
+	Machine  Machine           `json:"machine"`
+	Versions map[string]string `json:"versions"` // by program
+	Cells    []Cell            `json:"cells"`
+}
+
+// Machine describes the computer, and the file system that holds the brokers' data.
+type Machine struct {
+	CPU        string `json:"cpu"`
+	Cores      int    `json:"cores"`
+	MemoryGiB  int    `json:"memory_gib"`
+	System     string `json:"system"`
+	FileSystem string `json:"file_system"` // says whether ext4 has a journal
+}
+
+// Cell holds the runs of one broker in one scenario.
+type Cell struct {
+	Row     string          `json:"row"`
+	Broker  string          `json:"broker"`
+	Figures map[Figure]Runs `json:"figures"`
+}
+
+// Runs holds a figure of each run, in the order of the runs.
+type Runs []float64
+
+// Median needs at least one run.
+func (r Runs) Median() float64 {
+	sorted := slices.Sorted(slices.Values(r))
+	return (sorted[(len(r)-1)/2] + sorted[len(r)/2]) / 2
+}
+
+// Part returns the part with a name, or nil.
+func (f *File) Part(name string) *Part {
+	for i := range f.Parts {
+		if f.Parts[i].Name == name {
+			return &f.Parts[i]
+		}
+	}
+	return nil
+}
+
+// Put adds a part that was just measured, or replaces the one with its name.
+func (f *File) Put(part Part) {
+	f.Commit = part.Commit
+	if old := f.Part(part.Name); old != nil {
+		*old = part
+		return
+	}
+	f.Parts = append(f.Parts, part)
+}
+
+// Rows returns the titles of the scenarios, in the order in which they were measured.
+func (p *Part) Rows() (rows []string) {
+	for _, c := range p.Cells {
+		if !slices.Contains(rows, c.Row) {
+			rows = append(rows, c.Row)
+		}
+	}
+	return rows
+}
+
+// Get returns the runs of a figure, or nil if it was not measured.
+func (p *Part) Get(row, broker string, figure Figure) Runs {
+	for _, c := range p.Cells {
+		if c.Row == row && c.Broker == broker {
+			return c.Figures[figure]
+		}
+	}
+	return nil
+}
+
+// Load reads the data file below root.
+func Load(root string) (*File, error) {
+	text, err := os.ReadFile(filepath.Join(root, Path))
+	if err != nil {
+		return nil, err
+	}
+
+	var f File
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.DisallowUnknownFields()
+	if err := decoder.Decode(&f); err != nil {
+		return nil, fmt.Errorf("read %s: %w", Path, err)
+	}
+	return &f, nil
+}
+
+// cellText matches a Cell in indented JSON.
+var cellText = regexp.MustCompile(`(?s)\{\s+"row":.*?\}\s+\}`)
+
+// Save replaces the data file below root atomically. Each cell takes one line.
+func (f *File) Save(root string) error {
+	text, err := json.MarshalIndent(f, "", "  ")
+	if err != nil {
+		return err
+	}
+	text = cellText.ReplaceAllFunc(text, func(cell []byte) []byte {
+		var line bytes.Buffer
+		if json.Compact(&line, cell) != nil {
+			return cell
+		}
+		return line.Bytes()
+	})
+
+	path := filepath.Join(root, Path)
+	if err := os.WriteFile(path+".new", append(text, '\n'), 0o644); err != nil {
+		return err
+	}
+	return os.Rename(path+".new", path)
+}
