@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"time"
@@ -20,6 +21,8 @@ import (
 	"github.com/trivium-mq/trivium/integration/bench/page"
 	"github.com/trivium-mq/trivium/integration/bench/results"
 )
+
+var errBecameBusy = errors.New("the machine became busy, so the figures are not saved")
 
 // session is one call of the command.
 type session struct {
@@ -78,7 +81,12 @@ func (s *session) run(ctx context.Context, only string) error {
 		}
 
 		fmt.Printf("\n== %s, at %s\n", p.name, time.Now().Format(time.TimeOnly))
-		if err := s.runPart(ctx, p); err != nil {
+		err := s.runPart(ctx, p)
+		if errors.Is(err, errBecameBusy) { // a background job of the system must not leave a gap in a long run
+			fmt.Printf("== %s runs once more: %v\n", p.name, err)
+			err = s.runPart(ctx, p)
+		}
+		if err != nil {
 			fmt.Printf("== %s has failed: %v\n", p.name, err)
 			failed = append(failed, p.name)
 		}
@@ -125,7 +133,7 @@ func (s *session) runPart(ctx context.Context, p part) error {
 	case len(measured.Cells) == 0:
 		return errors.New("it has reported no figures")
 	case strict && !measured.Idle:
-		return errors.New("the machine became busy, so its figures are not saved")
+		return errBecameBusy
 	}
 	return s.save(measured)
 }
@@ -143,6 +151,6 @@ func (s *session) save(measured results.Part) error {
 	if err := page.Write(s.root); err != nil {
 		return fmt.Errorf("its figures are saved, but the pages are not written: %w", err)
 	}
-	fmt.Printf("%s is saved.\n", measured.Name)
+	fmt.Printf("%s is saved in %s.\n", measured.Name, filepath.Join(s.root, results.Path))
 	return nil
 }
