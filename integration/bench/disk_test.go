@@ -34,7 +34,7 @@ func useJournal(b *testing.B) {
 		}
 	}
 
-	dir, err := os.MkdirTemp("", "journal")
+	dir, err := os.MkdirTemp(os.Getenv("GOTMPDIR"), "journal")
 	harness.Must(b, err)
 	b.Cleanup(func() { harness.Must(b, os.RemoveAll(dir)) })
 	image, mounted := filepath.Join(dir, "image"), filepath.Join(dir, "fs")

@@ -80,6 +80,9 @@ func (s *session) command(ctx context.Context, p part) (argv []string, err error
 		argv = append(argv, flags...)
 	}
 
+	if p.mounts {
+		argv = slices.Insert(argv, 0, "unshare", "--mount")
+	}
 	argv = append(argv, p.args...)
 	if s.trial && p.benchmark != "" {
 		argv = append(argv, "-seconds", "0.5")

@@ -12,6 +12,7 @@ type part struct {
 	benchmark string // without the prefix Benchmark; empty for scale
 	needs     []*need
 	args      []string
+	mounts    bool    // it runs in a mount namespace, so that its mounts end with it
 	scenario  string  // of scale
 	trial     string  // further flags that make a trial small
 	minutes   float64 // that three runs take on two idle cores; 0 for a part that is not on the page
@@ -43,7 +44,7 @@ var parts = []part{
 		args: []string{"-only", oneAtATime, "-seconds", "3", "-sync-delay", "2ms"},
 	},
 	{
-		name: "journal", minutes: 0.6, benchmark: "PeerClusters", needs: []*need{superuser, rabbitMQ},
+		name: "journal", minutes: 0.6, benchmark: "PeerClusters", needs: []*need{superuser, rabbitMQ}, mounts: true,
 		args: []string{"-only", oneAtATime, "-seconds", "3", "-journal"},
 	},
 	{
