@@ -525,8 +525,12 @@ func (d *worldDisks) help(l *worldReplica) string {
 		case notInherited:
 			d.void++
 		}
-		d.putBack++
-		d.must(vfs.ReplaceFile(l.disk, l.g.fsm.Log().Path(one.ID), d.originals[one.SegmentMeta]))
+
+		// The only copy also counts as lost during a spell of I/O errors. It is intact, and needs no operator.
+		if original, damaged := d.originals[one.SegmentMeta]; damaged {
+			d.putBack++
+			d.must(vfs.ReplaceFile(l.disk, l.g.fsm.Log().Path(one.ID), original))
+		}
 	}
 	return fmt.Sprintf("repairable %v, accepts %v, refusal %v, damage: %+v", d.repairable, d.accepts, d.refusal, damage)
 }
