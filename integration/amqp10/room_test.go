@@ -104,7 +104,8 @@ func TestLimitsSpareWhatAConsumerHasRoomFor(t *testing.T) {
 	const limit, burst = 10, 100
 	cluster := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true, DataGroups: 1, Args: []string{"--mqtt-max-in-flight-v3", "120"}})
 	leader := cluster.Nodes[0]
-	harness.Must(t, leader.Lead())
+	harness.Must(t, cluster.WaitHealthy(3*harness.Timeout))
+	harness.Must(t, wait.Poll(harness.Timeout, leader.Lead))
 
 	consumers := map[string]startConsumer{
 		"AMQP 1.0 on the first session": receiveOnSession(0),
