@@ -260,26 +260,30 @@ const topicTreePath = "mqtt/topics/%2F?seconds=45"
 
 // openTopicTree keeps the topic tree open until the run ends, and returns once it has subscribed.
 func (r *run) openTopicTree(s *step) outcome {
-	opened := make(chan struct{})
-	open := sync.OnceFunc(func() { close(opened) })
+	opened := make(chan error, 1)
+	var once sync.Once
+	open := func(err error) { once.Do(func() { opened <- err }) }
 	api := r.node(s.node).API()
 
 	first := r.keepDoing(s, func() {
-		defer open()
 		resp, err := api.Open(http.MethodGet, topicTreePath, nil)
 		if err != nil {
+			open(err)
 			return // the node restarts
 		}
 		defer resp.Body.Close()
 		defer context.AfterFunc(r.ctx, func() { _ = resp.Body.Close() })()
 
 		lines := bufio.NewReader(resp.Body)
-		_, _ = lines.ReadString('\n') // an error ends the copy too
-		open()
+		line, err := lines.ReadString('\n')
+		if resp.StatusCode != http.StatusOK {
+			err = fmt.Errorf("status %d: %s", resp.StatusCode, line)
+		}
+		open(err)
 		_, _ = io.Copy(io.Discard, lines)
 	})
 	if first {
-		<-opened
+		r.topicTree = failure(refused, <-opened)
 	}
-	return outcome{answer: accepted}
+	return r.topicTree
 }

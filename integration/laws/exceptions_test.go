@@ -9,7 +9,16 @@ type exception struct {
 	why     string
 }
 
-// exceptions are all the exceptions to the laws. Before you add one, ask whether a user would call it a bug.
+// exceptions are the losses that need no counted discard. Before you add one, ask whether a user would call it a bug.
+//
+// The laws make four more allowances, which are not about one loss:
+//
+//   - A route's copy and a retained message need no subscriber, so a transfer without one is no loss. See arrived.
+//   - A denial keeps a message from a log, so it is counted once for all readers of that log. See firstUncounted.
+//   - Two runs are compared only until several transfers wait for room, because timing decides between them. See
+//     racesForRoom.
+//   - Blocked webhooks are stopped before a restart, because what a node discards while it stops is counted after
+//     its counters were read. See stopBlockedWebhooks.
 var exceptions = []exception{
 	{atKind(topicKind), "retention", "Nobody waits for a record of a Kafka topic, so its deletion discards nothing."},
 	{atKind(sessionKind), "deleted", "The backlog of an ended MQTT subscription is only estimated."},

@@ -265,7 +265,7 @@ func drawSecondGroup(g *generator) {
 func drawPolicy(g *generator) {
 	name := pick(g, "first", "second")
 	if g.oneIn(4) {
-		g.admin("policy clear "+name, nil)
+		g.admin("policy clear "+name, nil, name)
 		return
 	}
 
@@ -287,7 +287,10 @@ func drawPolicy(g *generator) {
 	}
 	definition, _ := json.Marshal(s) // numbers and strings cannot fail
 	line := fmt.Sprintf("policy set %s %s %s --apply-to queues --priority %d", name, expression, definition, len(name))
-	g.admin(line, func(in *installation) { in.addPolicy(policy{expression, apply}) }, s.needs()...)
+	g.admin(line, func(in *installation) {
+		creates(name)(in)
+		in.addPolicy(policy{expression, apply})
+	}, s.needs()...)
 }
 
 func drawBinding(g *generator) {

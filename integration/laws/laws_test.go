@@ -27,8 +27,11 @@ import (
 	"github.com/trivium-mq/trivium/integration/slow"
 )
 
+// defaultSeeds is the number of seeds that CI runs.
+const defaultSeeds = 8
+
 var (
-	seedCount   = flag.Uint64("seeds", 8, "number of seeds, from TEST_SEED or 1")
+	seedCount   = flag.Uint64("seeds", defaultSeeds, "number of seeds, from TEST_SEED or 1")
 	minutes     = flag.Int("minutes", 0, "run seeds for this long instead, from TEST_SEED or a random one")
 	nodeCount   = flag.Int("nodes", 0, "number of nodes; 0 gives every fourth seed three, and the others one")
 	onlyAdd     = flag.String("addition", "", "the addition of every seed: viewer, reader, rule or tenant")
@@ -81,16 +84,21 @@ func TestLaws(t *testing.T) {
 	}
 
 	var done uint64
+	steps := tally{}
 	for ; more(done); done++ {
 		seed := first + done
-		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { testSeed(t, seed) })
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { testSeed(t, seed, steps) })
 	}
 	t.Logf("ran %d seeds, from %d", done, first)
+
+	if done >= defaultSeeds {
+		steps.check(t)
+	}
 }
 
-func testSeed(t *testing.T, seed uint64) {
+func testSeed(t *testing.T, seed uint64, steps tally) {
 	p := generate(seed)
-	found := check(t, p)
+	found := check(t, p, steps)
 	if found == nil {
 		return
 	}
@@ -100,7 +108,7 @@ func testSeed(t *testing.T, seed uint64) {
 }
 
 // check returns the first violation in the runs of a plan, or nil.
-func check(t *testing.T, p plan) *violation {
+func check(t *testing.T, p plan, steps tally) *violation {
 	without := execute(t, p, plain, *patience)
 	if without.violation != nil {
 		return without.violation
@@ -110,11 +118,15 @@ func check(t *testing.T, p plan) *violation {
 	if with.violation != nil {
 		return with.violation
 	}
+	steps.add(with)
 
 	if found := interference(t, p, without, with); found != nil {
 		return found
 	}
-	return execute(t, p, loaded, *patience).violation
+
+	underLoad := execute(t, p, loaded, *patience)
+	steps.add(underLoad)
+	return underLoad.violation
 }
 
 func TestSeedFixesThePlan(t *testing.T) {
@@ -136,6 +148,22 @@ func TestEveryFeatureIsDrawn(t *testing.T) {
 	for _, f := range features {
 		if !drawn[f.name] {
 			t.Errorf("no plan of 200 has the feature %q", f.name)
+		}
+	}
+}
+
+func TestDefaultSeedsHaveEveryAddition(t *testing.T) {
+	if *onlyAdd != "" {
+		t.Skip("-addition selects one")
+	}
+
+	drawn := map[addition]bool{}
+	for seed := range uint64(defaultSeeds) {
+		drawn[generate(seed+1).addition] = true
+	}
+	for _, want := range []addition{viewer, reader, unusedRule, secondTenant} {
+		if !drawn[want] {
+			t.Errorf("none of the first %d seeds adds a %s", defaultSeeds, want)
 		}
 	}
 }

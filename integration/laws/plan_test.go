@@ -102,7 +102,7 @@ func generate(seed uint64) plan { return draw(seed, avoidedFaults()) }
 // draw returns a plan without the steps that show the given faults.
 func draw(seed uint64, avoid []knownFault) plan {
 	g := &generator{Rand: rand.New(rand.NewPCG(seed, 0)), installation: newInstallation(), avoid: avoid}
-	g.plan.addition = cmp.Or(addition(*onlyAdd), pick(g, viewer, viewer, reader, reader, unusedRule, secondTenant))
+	g.plan.addition = cmp.Or(addition(*onlyAdd), pick(g, viewer, viewer, secondTenant, reader, unusedRule, reader))
 	g.plan.nodes = *nodeCount
 	if g.plan.nodes == 0 {
 		g.plan.nodes = 1

@@ -69,6 +69,7 @@ type run struct {
 	cancel     context.CancelFunc
 	background sync.WaitGroup
 	started    map[string]bool
+	topicTree  outcome // of the step that has opened it
 
 	mu       sync.Mutex
 	messages []message

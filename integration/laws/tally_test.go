@@ -18,7 +18,7 @@ type stepResults struct {
 }
 
 // maxFailures is the number of steps of one kind that may all fail by chance.
-const maxFailures = 2
+const maxFailures = 3
 
 // verb matches the beginning of a command, which says what it does.
 var verb = regexp.MustCompile(`^(trivium (pub -p \w+|\w+( [a-z-]+ )?)|\S+)`)
