@@ -28,7 +28,7 @@ var parts = []part{
 	{name: "stack-variants", minutes: 4.5, benchmark: "StackVariants", trial: "-devices 100"},
 	{name: "rates", minutes: 2.2, benchmark: "Peers", needs: []*need{mosquitto, rabbitMQ}},
 	{name: "memory", minutes: 0.8, benchmark: "PeakMemory"},
-	{name: "sizes", minutes: 3, benchmark: "Sweep", needs: []*need{rabbitMQ}},
+	{name: "sizes", minutes: 3.5, benchmark: "Sweep", needs: []*need{rabbitMQ}},
 	{
 		name: "kafka", minutes: 4.5, benchmark: "Kafka", needs: []*need{kafka, kafkaTools}, trial: "-warmup 0s -seconds 0.1",
 		args: []string{"-only", "^(Produce|Consume),|(franz-go|Share consume|latency), 100 B"},
@@ -53,7 +53,7 @@ var parts = []part{
 	},
 	{name: "uploads", minutes: 0.3, scenario: "storms", needs: []*need{mosquitto}, args: []string{"-only-uploads"}},
 	{name: "http", minutes: 0.4, benchmark: "HTTP.*"},
-	{name: "failures", minutes: 6, benchmark: "FailedNode", needs: []*need{superuser, rabbitMQ}, args: []string{"-only", "^(kill -9|Hang)$"}},
+	{name: "failures", minutes: 8, benchmark: "FailedNode", needs: []*need{superuser, rabbitMQ}, args: []string{"-only", "^(kill -9|Hang)$"}},
 
 	{name: "distant", benchmark: "DistantNodes", needs: []*need{superuser, rabbitMQ}},
 	{name: "perftest", benchmark: "PerfTest", needs: []*need{rabbitMQ, perfTest}},
