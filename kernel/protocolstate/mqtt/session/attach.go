@@ -248,8 +248,11 @@ func (m *manager) Detach(ctx context.Context, req *sessionpb.DetachRequest) (*ke
 
 	if req.DropWill {
 		r.Will = nil
-		// A client that disconnects normally may reconnect before this call, which looks like a
-		// takeover. Clients that compete for the session do not disconnect normally.
+	}
+
+	// A client that ends its connection may reconnect before this call, which looks like a takeover.
+	// The connections of clients that compete for the session end only by takeovers.
+	if endedByItself := req.DropWill || req.Reason != ReasonTakenOver; endedByItself {
 		r.entry.takeovers = nil
 	}
 

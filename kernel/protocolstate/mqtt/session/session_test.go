@@ -420,7 +420,7 @@ func TestTakeoverStorm(t *testing.T) {
 						mu.Lock()
 						defer mu.Unlock()
 						if s != nil {
-							detach(s, time.Hour)
+							s.Detach(session.Ending{Expiry: time.Hour, Reason: session.ReasonTakenOver})
 						}
 					}()
 				}
@@ -453,9 +453,7 @@ func TestTakeoverRateLimit(t *testing.T) {
 			c.Limits.Sessions.TakeoverBurst = 2
 		})
 		take := func() error {
-			c := brokertest.Connect(t, b)
-			_, _, err := c.AttachSession(brokertest.Soon(t), session.Request{ClientID: "c", Expiry: time.Hour}, func() { go c.Close() })
-			return err
+			return attachUntilAsked(t, b, session.Ending{Expiry: time.Hour, Reason: session.ReasonTakenOver})
 		}
 		for range 3 { // the first is no takeover
 			brokertest.Must(t, take())
@@ -468,17 +466,29 @@ func TestTakeoverRateLimit(t *testing.T) {
 	})
 }
 
-// A client that reconnects before its DISCONNECT is committed is not limited.
+// A client that reconnects before the end of its last connection is committed is not limited.
 func TestReconnectIsNoTakeover(t *testing.T) {
-	b := brokertest.Open(t, t.TempDir(), func(c *broker.Config) { c.Limits.Sessions.Takeovers, c.Limits.Sessions.TakeoverBurst = 1, 1 })
-	for range 5 {
-		attached := make(chan *session.Session, 1)
-		s, _, err := brokertest.Connect(t, b).AttachSession(brokertest.Soon(t), session.Request{ClientID: "c", Expiry: time.Hour}, func() {
-			go func() { (<-attached).Detach(session.Ending{Expiry: time.Hour, DropWill: true}) }()
+	for name, ending := range map[string]session.Ending{
+		"after a DISCONNECT":      {Expiry: time.Hour, Reason: session.ReasonTakenOver, DropWill: true},
+		"after a lost connection": {Expiry: time.Hour, Reason: session.ReasonConnectionLost},
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := brokertest.Open(t, t.TempDir(), func(c *broker.Config) { c.Limits.Sessions.Takeovers, c.Limits.Sessions.TakeoverBurst = 1, 1 })
+			for range 5 {
+				brokertest.Must(t, attachUntilAsked(t, b, ending))
+			}
 		})
-		brokertest.Must(t, err)
-		attached <- s
 	}
+}
+
+// attachUntilAsked attaches a new connection to the session "c". It detaches with ending when the next one arrives.
+func attachUntilAsked(t *testing.T, b *broker.Broker, ending session.Ending) error {
+	attached := make(chan *session.Session, 1)
+	s, _, err := brokertest.Connect(t, b).AttachSession(brokertest.Soon(t), session.Request{ClientID: "c", Expiry: time.Hour}, func() {
+		go func() { (<-attached).Detach(ending) }()
+	})
+	attached <- s
+	return err
 }
 
 // TestSessionExpirySurvivesRestart checks that expiry counts from the disconnect.
