@@ -268,13 +268,13 @@ func TestDedupWithPacketID(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
-	a := newAnswers()
 	send := func(count uint64, id string, want int64) {
 		t.Helper()
 		idempotency := named(id)
 		idempotency.Session, idempotency.PacketID = "s", uint16(count)
-		must(t, g.AppendIdempotent(g.Targets(parts...), numbered(1), idempotency, a, uint64(len(a.results))))
-		a.wait(t, len(a.results))
+		a := newAnswers()
+		must(t, g.AppendIdempotent(g.Targets(parts...), numbered(1), idempotency, a, 0))
+		a.wait(t, 1)
 		barrier(t, g)
 		wantEnds(t, g, parts, want)
 	}
