@@ -251,7 +251,12 @@ func TestSyncErrorFailsBarrier(t *testing.T) {
 		c.first.group.fsm.sync = func(uint64) error { return errPower }
 
 		_, failed := c.first.submit("skipped")
-		<-failed
+		select {
+		case <-failed:
+		case <-time.After(time.Minute):
+			t.Fatal("violation: the proposal has not failed after its sync did")
+		}
+
 		if err := c.first.group.Barrier(t.Context()); !errors.Is(err, errSkipped) {
 			t.Errorf("violation: Barrier after an entry that was not applied = %v, want %v", err, errSkipped)
 		}
