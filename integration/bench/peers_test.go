@@ -117,7 +117,7 @@ func BenchmarkPeerClusters(b *testing.B) {
 // threeNodes is a cluster of either broker.
 type threeNodes struct {
 	name string
-	// node returns the node at a distance from the leader of the queues, in the list of nodes.
+	// node returns the leader of the queues for distance 0, and the nodes that follow it in the list for 1 and 2.
 	node func(distance int) target
 }
 

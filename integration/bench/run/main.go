@@ -64,7 +64,8 @@ func (s *session) run(ctx context.Context, only string) error {
 		return errors.New("the number of runs must be at least 1")
 	}
 	if s.trial {
-		if s.root, err = page.Copy("."); err != nil {
+		s.root, err = page.Copy(".")
+		if err != nil {
 			return err
 		}
 		defer fmt.Println("\nThe pages of this trial are in", s.root)
