@@ -13,6 +13,7 @@ import (
 	"net/url"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 )
@@ -29,6 +30,7 @@ type client struct {
 	base           string
 	user, password string
 	token          string // replaces user and password
+	tenant         string // the selected one, or empty
 	http           *http.Client
 	preview        *accessPreview // nil unless the command may take rights away
 }
@@ -37,7 +39,7 @@ func (a *app) client(ctx context.Context) (*client, error) {
 	if err := a.resolveFlags(); err != nil {
 		return nil, err
 	}
-	c := &client{ctx: ctx, base: strings.TrimSuffix(a.url, "/") + "/api/", user: a.user, password: a.password, token: a.token}
+	c := &client{ctx: ctx, base: strings.TrimSuffix(a.url, "/") + "/api/", user: a.user, password: a.password, token: a.token, tenant: a.tenant}
 	transport, err := newTransport(a.local, a.host, a.caFile)
 	if err != nil {
 		return nil, err
@@ -170,19 +172,19 @@ func (c *client) send(method, path string, body any, header http.Header) (*http.
 	if resp.StatusCode >= 300 {
 		defer resp.Body.Close()
 		payload, _ := io.ReadAll(io.LimitReader(resp.Body, maxResponse)) // the status is enough
-		return nil, newAPIError(resp, payload)
+		return nil, c.newAPIError(resp, payload)
 	}
 	return resp, nil
 }
 
-func newAPIError(resp *http.Response, payload []byte) error {
+func (c *client) newAPIError(resp *http.Response, payload []byte) error {
 	var failure struct {
 		Error  string `json:"error"`
 		Reason any    `json:"reason"`
 	}
 	reason := resp.Status
 	if json.Unmarshal(payload, &failure) == nil && failure.Error != "" {
-		reason = describeError(fmt.Sprint(failure.Reason), resp.Request.URL)
+		reason = describeError(fmt.Sprint(failure.Reason), resp.Request.URL, c.tenant)
 	}
 	return &apiError{resp.StatusCode, reason}
 }
@@ -195,14 +197,16 @@ var resourceKinds = map[string]struct {
 	"backups": {"backup", false}, "connections": {"connection", false}, "users": {"user", false}, "vhosts": {"tenant", false},
 	"queues": {"queue", true}, "exchanges": {"exchange", true}, "topics": {"topic", true}, "groups": {"group", true},
 	"routes": {"route", true}, "logs": {"queue or topic", true}, "policies": {"policy", true}, "operator-policies": {"operator policy", true},
+	"roles": {"role", false}, "transactions": {"transactional ID", true},
+	"permissions": {"permissions of user", true}, "topic-permissions": {"topic permissions of user", true},
 }
 
 // describeError replaces the API's RabbitMQ-compatible reasons by a message that names the
-// missing resource or user tag. It returns other reasons unchanged.
-func describeError(reason string, at *url.URL) string {
+// missing resource or user tag. It returns other reasons without RabbitMQ's heading.
+func describeError(reason string, at *url.URL, tenant string) string {
 	switch reason {
 	case "Not Found":
-		return describeNotFound(at)
+		return describeNotFound(at, tenant)
 	case "vhost_not_found":
 		return "tenant not found"
 	case "vhost_or_user_not_found":
@@ -218,17 +222,17 @@ func describeError(reason string, at *url.URL) string {
 	case "Not administrator user":
 		return "this action requires the administrator tag"
 	}
-	return reason
+	return strings.TrimSpace(strings.TrimPrefix(reason, "Validation failed\n"))
 }
 
 // vhostWord matches RabbitMQ's word where the broker's messages have it, and so not in the names that they quote.
-var vhostWord = regexp.MustCompile(`(^|[ (])vhost( '| limit )`)
+var vhostWord = regexp.MustCompile(`(^|[ (])vhost( '| limit | [^' ]+ not found)`)
 
 // sayTenant rewords a message of the broker, which has RabbitMQ's texts for the sake of its clients.
 func sayTenant(message string) string { return vhostWord.ReplaceAllString(message, "${1}tenant${2}") }
 
-// describeNotFound returns the message for a 404 response from an API URL.
-func describeNotFound(at *url.URL) string {
+// describeNotFound returns the message for a 404 response from an API URL. tenant is the selected one, or empty.
+func describeNotFound(at *url.URL, tenant string) string {
 	_, below, _ := strings.Cut(at.EscapedPath(), "/api/")
 	parts := strings.Split(below, "/")
 	for i, p := range parts {
@@ -247,6 +251,10 @@ func describeNotFound(at *url.URL) string {
 		return fmt.Sprintf("%s '%s' not found", list.one, parts[1])
 	case parts[0] == "cluster": // a cluster member never returns a bare 404 here
 		return "clustering is disabled: the node was started without --cluster"
+	case parts[0] == "bindings" && len(parts) > 5:
+		return fmt.Sprintf("exchange '%s' or destination '%s' not found in tenant '%s'", parts[3], parts[5], parts[1])
+	case len(parts) > 1 && slices.Index(parts, tenant) == len(parts)-1: // the path names nothing in the tenant
+		return fmt.Sprintf("tenant '%s' not found", tenant)
 	}
 	return "not found: " + at.Path
 }

@@ -157,7 +157,7 @@ func (a *app) listCommand(short, path string, scoped bool, columns ...column) *c
 	return a.verb("list", short, 0, 0, func(c *client, _ []string) error {
 		at := path
 		if scoped && a.tenant != "" {
-			at += "/" + url.PathEscape(a.tenant)
+			at = listInTenant(path, a.tenant)
 		}
 		var rows rawList
 		if err := c.get(at, &rows); err != nil {
@@ -165,6 +165,15 @@ func (a *app) listCommand(short, path string, scoped bool, columns ...column) *c
 		}
 		return a.print(rows, columns)
 	})
+}
+
+// listInTenant returns the API path of one tenant's part of a list.
+func listInTenant(list, tenant string) string {
+	switch list {
+	case "connections", "channels", "permissions", "topic-permissions":
+		return path("vhosts", tenant, list)
+	}
+	return list + "/" + url.PathEscape(tenant)
 }
 
 // tenantPath returns the API path of a resource in the selected tenant.

@@ -284,9 +284,32 @@ func TestNotFoundErrorNamesResource(t *testing.T) {
 		{notFound, "cluster status", "clustering is disabled: the node was started without --cluster"},
 		{notFound, "policy clear p --operator", "operator policy 'p' not found in tenant '/'"},
 		{`{"error":"bad_request","reason":"vhost_not_found"}`, "queue declare q -t x", "tenant not found"},
+		{notFound, "queue list -t x", "tenant 'x' not found"},
+		{notFound, "session list -t a/b", "tenant 'a/b' not found"},
+		{notFound, "connection list -t x", "tenant 'x' not found"},
+		{notFound, "queue delete x -t x", "queue 'x' not found in tenant 'x'"},
+		{notFound, "binding delete e x -t x", "exchange 'e' or destination 'x' not found in tenant 'x'"},
+		{notFound, "role describe r", "role 'r' not found"},
+		{notFound, "permission clear u", "permissions of user 'u' not found in tenant '/'"},
+		{`{"error":"bad_request","reason":"Validation failed\n\npolicy 'p': no keys\n"}`, "policy set p a {}", "policy 'p': no keys"},
 	} {
 		if _, _, err := run(t, http.StatusNotFound, c.answer, "", strings.Fields(c.line)...); err == nil || err.Error() != c.want {
 			t.Errorf("trivium %s: %v, want %q", c.line, err, c.want)
+		}
+	}
+}
+
+func TestListsAskForTheSelectedTenant(t *testing.T) {
+	for object, want := range map[string]string{
+		"queue":            "/api/queues/a%2Fb",
+		"connection":       "/api/vhosts/a%2Fb/connections",
+		"channel":          "/api/vhosts/a%2Fb/channels",
+		"permission":       "/api/vhosts/a%2Fb/permissions",
+		"topic-permission": "/api/vhosts/a%2Fb/topic-permissions",
+	} {
+		got, _, err := run(t, http.StatusOK, "[]", "", object, "list", "--tenant", "a/b")
+		if err != nil || len(got) != 1 || got[0].path != want {
+			t.Errorf("%s list --tenant a/b: got requests %v, error %v; want one for %s", object, got, err, want)
 		}
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/trivium-mq/trivium/kernel"
 )
 
 func (a *app) clusterSettings() *cobra.Command {
@@ -22,7 +24,12 @@ func (a *app) clusterSet() *cobra.Command {
 	cmd := a.verb("set SETTING VALUE", "Change a cluster-wide setting", 2, 2, func(c *client, args []string) error {
 		start := time.Now()
 		name := "cluster." + strings.TrimPrefix(args[0], "cluster.")
-		if err := c.put("cluster/settings", map[string]string{name: args[1]}); err != nil {
+		value := args[1]
+		if d, err := kernel.ParseDuration(value); err == nil && d >= day {
+			value = d.String() // the API has no unit for days
+		}
+
+		if err := c.put("cluster/settings", map[string]string{name: value}); err != nil {
 			return err
 		}
 		text := "%s is %s"

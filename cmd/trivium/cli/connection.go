@@ -16,7 +16,7 @@ func (a *app) connectionCommand() *cobra.Command {
 		return c.do(http.MethodDelete, path("connections", args[0]), nil, nil, header)
 	})
 	closeCmd.Flags().StringVar(&reason, "reason", "", "reason sent to the client")
-	return noun("connection", "List and close client connections, and show their recent events", a.listCommand("List connections", "connections", false,
+	return noun("connection", "List and close client connections, and show their recent events", a.listCommand("List connections", "connections", true,
 		column{"name", "name"}, column{"protocol", "protocol"}, column{"user", "user"}, column{"tenant", "vhost"},
 		column{"client", "client_id"}, column{"channels", "channels"}, column{"consumers", "consumer_count"}, column{"state", "state"},
 		column{"in/s", "recv_oct_details.rate"}, column{"out/s", "send_oct_details.rate"},
@@ -24,7 +24,7 @@ func (a *app) connectionCommand() *cobra.Command {
 }
 
 func (a *app) channelCommand() *cobra.Command {
-	return noun("channel", "List AMQP channels", a.listCommand("List channels", "channels", false,
+	return noun("channel", "List AMQP channels", a.listCommand("List channels", "channels", true,
 		column{"name", "name"}, column{"user", "user"}, column{"tenant", "vhost"}, column{"consumers", "consumer_count"},
 		column{"unacked", "messages_unacknowledged"}, column{"prefetch", "prefetch_count"}, column{"confirm", "confirm"},
 	))

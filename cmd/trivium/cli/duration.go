@@ -70,8 +70,8 @@ func parseTime(text string, now time.Time) (_ string, ok bool) {
 	return text, err == nil
 }
 
-// settingUnit returns the unit of an argument, policy key, shovel key or Kafka setting that the API takes as a
-// number. It returns 0 if that is not a duration.
+// settingUnit returns the unit of an argument, header, policy key, shovel key or Kafka setting that the broker takes
+// as a number. It returns 0 if that is not a duration.
 func settingUnit(name string) time.Duration {
 	switch strings.TrimPrefix(name, queuesettings.ArgumentPrefix) {
 	case queuesettings.Expires, queuesettings.MessageTTL, queuesettings.ConsumerTimeout, queuesettings.RetryMin,
@@ -81,7 +81,7 @@ func settingUnit(name string) time.Duration {
 		return time.Second
 	}
 
-	if strings.HasSuffix(name, ".ms") {
+	if name == kernel.HeaderDelay || strings.HasSuffix(name, ".ms") {
 		return time.Millisecond
 	}
 	return 0
@@ -103,12 +103,46 @@ func convertDuration(name, value string) (number string, ok bool) {
 	return fmt.Sprint(int64(n)), true
 }
 
-// convertDurations applies convertDuration to the strings among the values.
+// convertHeader returns the value to send for a header. Only x-delay is converted, because the broker does not
+// read the other headers as durations.
+func convertHeader(name, value string) string {
+	if number, ok := convertDuration(name, value); ok && name == kernel.HeaderDelay {
+		return number
+	}
+	return value
+}
+
+// convertAge rewrites a duration such as 7d for the settings that the API takes in the syntax of RabbitMQ's
+// x-max-age, such as 7D. What the API accepts stays as it is, because a redeclaration must repeat it.
+func convertAge(name, value string) (age string, ok bool) {
+	_, accepted := kernel.ParseAge(value)
+	switch strings.TrimPrefix(name, queuesettings.ArgumentPrefix) {
+	case queuesettings.MaxAge, queuesettings.StartOffset:
+	case queuesettings.Retention:
+		_, err := time.ParseDuration(value)
+		accepted = accepted || err == nil
+	default:
+		return "", false
+	}
+
+	d, err := kernel.ParseDuration(value)
+	switch {
+	case accepted || err != nil || d <= 0:
+		return "", false
+	case d%day == 0:
+		return fmt.Sprintf("%dD", d/day), true
+	}
+	return fmt.Sprintf("%ds", (d-1)/time.Second+1), true
+}
+
+// convertDurations applies convertDuration and convertAge to the strings among the values.
 func convertDurations(settings map[string]any) {
 	for name, value := range settings {
 		text, _ := value.(string)
 		if number, ok := convertDuration(name, text); ok {
 			settings[name] = json.Number(number)
+		} else if age, ok := convertAge(name, text); ok {
+			settings[name] = age
 		}
 	}
 }

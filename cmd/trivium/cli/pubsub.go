@@ -202,7 +202,7 @@ func pubCommand() *cobra.Command {
 				if server.Protocol == pubsub.HTTP && strings.EqualFold(name, idempotencyKey) && len(args) == 1 && file == "" {
 					return usage("%s identifies one message; give MESSAGE or --file", name)
 				}
-				to.Headers = append(to.Headers, [2]string{name, value})
+				to.Headers = append(to.Headers, [2]string{name, convertHeader(name, value)})
 			}
 
 			ctx, cancel := context.WithCancelCause(cmd.Context())

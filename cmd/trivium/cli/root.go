@@ -34,7 +34,8 @@ func Run() int {
 // describe returns the message of a command's error. If the system denied access, it adds the IDs of
 // the process, which in a container are seldom those of a mounted file's owner.
 func describe(err error) string {
-	text := sayTenant(err.Error())
+	// Run prints the program's name, with which the path of a command begins too.
+	text := sayTenant(strings.TrimPrefix(err.Error(), "trivium "))
 	// The problems of a configuration keep only the text of their causes.
 	if errors.Is(err, fs.ErrPermission) || (exitCode(err) == exitUsage && strings.Contains(text, syscall.EACCES.Error())) {
 		text += fmt.Sprintf("; this process runs with user ID %d and group ID %d, which need access", os.Geteuid(), os.Getegid())

@@ -59,6 +59,9 @@ func durationCell(n int64, unit time.Duration) tableCell {
 func fieldCell(field string, v any) tableCell {
 	switch v := v.(type) {
 	case string:
+		if field == "kind" && v == "vhost" {
+			return tableCell{"tenant"}
+		}
 		if slices.ContainsFunc(messageFields, func(suffix string) bool { return strings.HasSuffix(field, suffix) }) {
 			return textCell(sayTenant(v))
 		}

@@ -135,7 +135,7 @@ func (a *app) permissionCommand() *cobra.Command {
 	clearCmd := a.accessVerb("clear USER", "Remove a user's permissions in the tenant; its roles and rules stay", 1, 1, func(c *client, args []string) error {
 		return c.remove(a.tenantPath("permissions", args[0]))
 	})
-	return noun("permission", "Manage permissions in RabbitMQ's form, as regular expressions; see also rule", a.listCommand("List permissions", "permissions", false,
+	return noun("permission", "Manage permissions in RabbitMQ's form, as regular expressions; see also rule", a.listCommand("List permissions", "permissions", true,
 		column{"tenant", "vhost"}, column{"user", "user"}, column{"configure", "configure"}, column{"write", "write"}, column{"read", "read"},
 	), set, clearCmd)
 }
@@ -147,7 +147,7 @@ func (a *app) topicPermissionCommand() *cobra.Command {
 	clearCmd := a.accessVerb("clear USER [EXCHANGE]", "Remove a user's topic permissions for one exchange or all", 1, 2, func(c *client, args []string) error {
 		return c.remove(a.tenantPath("topic-permissions", args...))
 	})
-	return noun("topic-permission", "Manage permissions for routing keys in RabbitMQ's form; see also rule", a.listCommand("List topic permissions", "topic-permissions", false,
+	return noun("topic-permission", "Manage permissions for routing keys in RabbitMQ's form; see also rule", a.listCommand("List topic permissions", "topic-permissions", true,
 		column{"tenant", "vhost"}, column{"user", "user"}, column{"exchange", "exchange"}, column{"write", "write"}, column{"read", "read"},
 	), set, clearCmd)
 }
@@ -170,8 +170,11 @@ func (a *app) policyCommand() *cobra.Command {
 		}
 
 		for key, value := range definition {
-			if number, ok := convertDuration(key, strings.Trim(string(value), `"`)); ok {
+			text := strings.Trim(string(value), `"`)
+			if number, ok := convertDuration(key, text); ok {
 				definition[key] = json.RawMessage(number)
+			} else if age, ok := convertAge(key, text); ok {
+				definition[key] = json.RawMessage(`"` + age + `"`)
 			}
 		}
 		return c.put(a.tenantPath(kind(), args[0]), map[string]any{

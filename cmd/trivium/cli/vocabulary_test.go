@@ -121,13 +121,19 @@ func TestFlagsTakeDurationsAndNoNumbersOfTimeUnits(t *testing.T) {
 
 func TestDurationsAreSentInTheUnitOfTheAPI(t *testing.T) {
 	for line, want := range map[string]string{
-		"queue create q --argument x-message-ttl=1h --argument note=1h":   `{"note":"1h","x-message-ttl":3600000}`,
-		"queue create q --argument x-expires=1us":                         `{"x-expires":1}`,
-		`policy set p ^q {"expires":"1d","max-age":"1h","message-ttl":5}`: `{"expires":86400000,"max-age":"1h","message-ttl":5}`,
-		"topic alter t --config segment.ms=1m --config retention.ms=-1":   `{"retention.ms":"-1","segment.ms":"60000"}`,
-		"shovel set s reconnect-delay=1m --stopped":                       `"reconnect-delay":60,`,
-		"group rewind g 0":                    `{"to":"0"}`,
-		"group rewind g 2026-01-31T12:00:00Z": `{"to":"2026-01-31T12:00:00Z"}`,
+		"queue create q --argument x-message-ttl=1h --argument note=1h":          `{"note":"1h","x-message-ttl":3600000}`,
+		"queue create q --argument x-expires=1us":                                `{"x-expires":1}`,
+		`policy set p ^q {"expires":"1d","max-age":"1h","message-ttl":5}`:        `{"expires":86400000,"max-age":"1h","message-ttl":5}`,
+		"topic alter t --config segment.ms=1m --config retention.ms=-1":          `{"retention.ms":"-1","segment.ms":"60000"}`,
+		"shovel set s reconnect-delay=1m --stopped":                              `"reconnect-delay":60,`,
+		"queue create q --argument x-max-age=7d --argument x-retention=1d12h":    `{"x-max-age":"7D","x-retention":"129600s"}`,
+		"queue create q --argument x-max-age=1h30m --argument x-retention=1h30m": `{"x-max-age":"5400s","x-retention":"1h30m"}`,
+		`policy set p ^q {"max-age":"7d"}`:                                       `{"max-age":"7D"}`,
+		"cluster set replace_after 1d":                                           `{"cluster.replace_after":"24h0m0s"}`,
+		"queue create q --argument x-start-offset=2d":                            `{"x-start-offset":"2D"}`,
+		"cluster set data_groups 0":                                              `{"cluster.data_groups":"0"}`,
+		"group rewind g 0":                                                       `{"to":"0"}`,
+		"group rewind g 2026-01-31T12:00:00Z":                                    `{"to":"2026-01-31T12:00:00Z"}`,
 	} {
 		got, _, err := run(t, http.StatusOK, "{}", "", strings.Fields(line)...)
 		if err != nil || !slices.ContainsFunc(got, func(a asked) bool { return strings.Contains(a.body, want) }) {
@@ -146,6 +152,15 @@ func TestDurationsAreSentInTheUnitOfTheAPI(t *testing.T) {
 	}
 }
 
+func TestOnlyTheDelayHeaderTakesADuration(t *testing.T) {
+	for header, want := range map[string]string{"x-delay=1h": "3600000", "x-delay=2000": "2000", "x-expires=1h": "1h", "delay=1h": "1h"} {
+		name, value, _ := strings.Cut(header, "=")
+		if got := convertHeader(name, value); got != want {
+			t.Errorf("--header %s: got the value %q, want %q", header, got, want)
+		}
+	}
+}
+
 func TestHelpAndMessagesSayTenant(t *testing.T) {
 	term := regexp.MustCompile(`(?i)[^{-]vhost|virtual host`) // but not as a placeholder or in the name of a setting
 	for _, cmd := range allCommands(root()) {
@@ -158,6 +173,7 @@ func TestHelpAndMessagesSayTenant(t *testing.T) {
 	}
 
 	for reason, want := range map[string]string{
+		"NOT_ALLOWED - vhost a not found":               "NOT_ALLOWED - tenant a not found",
 		"vhost 'a' not found":                           "tenant 'a' not found",
 		"no queue 'my vhost' in vhost 'vhost'":          "no queue 'my vhost' in tenant 'vhost'",
 		"the limit is reached (vhost limit max-queues)": "the limit is reached (tenant limit max-queues)",
