@@ -242,7 +242,8 @@ func TestMigrationLeavesJobsToAPollingWorker(t *testing.T) {
 	t.Parallel()
 	source, node := startSource(t), harness.Start(t)
 	a, old, c := guest(t, node.Addresses), dial(t, source), dial(t, node.Addresses)
-	for name, arguments := range map[string]amqp.Table{"work": nil, "events": {"x-expires": 3000}} {
+	expiring := amqp.Table{"x-expires": 3000}
+	for name, arguments := range map[string]amqp.Table{"work": nil, "events": expiring} {
 		_, err := old.QueueDeclare(name, true, false, false, false, arguments)
 		harness.Must(t, err)
 	}
@@ -264,10 +265,31 @@ func TestMigrationLeavesJobsToAPollingWorker(t *testing.T) {
 	old.expect("work", "polled")
 
 	old.publish("", "work", "last")
+	dial(t, source).renew("events", expiring) // on a busy machine, the command may take longer to start than the queue to expire
 	harness.Must(t, listener.Close())
 	harness.ExpectOutput(t, 0, append(migrate, "--finish"), "The migration is complete")
 	c.expect("events", five...)
 	c.expect("work", "last")
+}
+
+// renew declares a durable queue again and again until the test ends, which restarts its x-expires timer.
+func (c client) renew(queue string, arguments amqp.Table) {
+	ticker := time.NewTicker(200 * time.Millisecond)
+	ended := c.t.Context().Done()
+
+	go func() {
+		defer ticker.Stop()
+		for {
+			if _, err := c.QueueDeclare(queue, true, false, false, false, arguments); err != nil {
+				return
+			}
+			select {
+			case <-ticker.C:
+			case <-ended:
+				return
+			}
+		}
+	}()
 }
 
 func TestMigrationNamesAQueueThatTheSourceHasDeleted(t *testing.T) {
