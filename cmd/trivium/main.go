@@ -1,4 +1,4 @@
-// Command trivium is a message broker in which AMQP 0-9-1, MQTT and Kafka
+// Command trivium is a message broker in which AMQP, MQTT and Kafka
 // clients share one log, and the tools that go with it.
 package main
 

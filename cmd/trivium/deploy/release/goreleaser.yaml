@@ -57,7 +57,7 @@ nfpms:
     license: Apache-2.0
     homepage: https://github.com/trivium-mq/trivium
     description: |-
-      Message broker for AMQP 0-9-1, MQTT and Kafka
+      Message broker for AMQP, MQTT and Kafka
       Clients of all three protocols share one replicated log.
     overrides:
       deb: {dependencies: [passwd]}

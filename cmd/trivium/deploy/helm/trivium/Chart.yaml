@@ -1,6 +1,6 @@
 apiVersion: v2
 name: trivium
-description: A message broker in which AMQP 0-9-1, MQTT and Kafka share one log
+description: A message broker in which AMQP, MQTT and Kafka share one log
 type: application
 version: 0.1.0
 appVersion: 0.1.0
