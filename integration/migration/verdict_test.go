@@ -46,8 +46,14 @@ func (s *side) setShareStart(group, topic string, offset int64) {
 // shareStart returns the start offset of a share group in partition 0, or -1.
 func (s *side) shareStart(group, topic string) int64 {
 	s.t.Helper()
-	described, err := s.admin.DescribeShareGroupOffsets(s.t.Context(), group)
-	harness.Must(s.t, err)
+
+	// Kafka has no share coordinator until it has created the topic of the share groups' state.
+	var described kadm.DescribedShareGroupsOffsets
+	wait.NoError(s.t, "describe the offsets of "+group, func() (err error) {
+		described, err = s.admin.DescribeShareGroupOffsets(s.t.Context(), group)
+		return err
+	})
+
 	if o, ok := described[group].Offsets.Lookup(topic, 0); ok {
 		return o.StartOffset
 	}
