@@ -15,8 +15,8 @@ export CGO_ENABLED := 0
 # fsync, so this exceeds the core count of a small machine.
 JOBS ?= 4
 # -count=1 because go test's result cache does not notice changes to $(BIN).
-GOTEST = TRIVIUM_BIN=$(abspath $(BIN)) $(GO) run ./integration/testreport -skipped bin/$@-skipped.txt \
-	$(GO) test -json -count=1 -p $(JOBS)
+GOTEST = TRIVIUM_BIN=$(abspath $(BIN)) $(REPORT) $(GO) test -json -count=1 -p $(JOBS)
+REPORT = $(GO) run ./integration/testreport -skipped bin/$@-skipped.txt
 # The longest-running packages start first. PACKAGES selects others.
 ALL_PACKAGES := ./kernel/datagroup/store ./kernel/control/topology ./kernel/protocolstate/mqtt/session ./kernel/broker ./metasvc/cluster ./integration/cluster ./storage/raftgroup ./metasvc/... ./...
 # `make test` runs the black-box tests of each protocol, and the unit tests that link little. Each further
@@ -206,7 +206,7 @@ test-kgo: build ## run franz-go's own client tests against one node; RUN selects
 ##@ Long runs
 
 # The suites that CI skips. The nightly workflow runs each in a job of its own.
-LONG_SUITES ?= test-full test-laws-long test-follower test-orders test-ordinary test-cluster race race-binary test-java test-differential test-migration test-amqp091 test-amqp10 test-kgo test-tiered crash simulate soak
+LONG_SUITES ?= test-full test-laws-long test-follower test-orders test-ordinary test-cluster race race-binary test-java test-differential test-migration test-amqp091 test-amqp10 test-kgo test-tiered test-arm64 crash simulate soak
 
 .PHONY: test-long long-suites
 test-long: ## all suites that CI skips, or those in LONG_SUITES; goes on after a failure (hours; needs root and micromamba)
@@ -243,6 +243,19 @@ test-cluster: build ## inject each fault once on three nodes and measure failove
 .PHONY: test-tiered
 test-tiered: build clients ## write SIZE MiB (default 5120) through volumes of a fifth of that to an S3 server, and replay it (needs root)
 	TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 60m -v -run HistoryLargerThanTheVolume ./integration/tiered -size $(or $(SIZE),5120)
+
+# The black-box tests stay native. They start the emulated broker through a script.
+# TestResponsesMatchKfake expects no throttle time, which the broker reports when a produce request is slow.
+EMULATED_BIN := $(abspath bin/trivium.emulated)
+
+.PHONY: test-arm64
+test-arm64: build ## fast unit, format and protocol tests on arm64 under QEMU, and a cluster of both architectures; needs qemu-user-static, or root to install it
+	command -v qemu-aarch64-static >/dev/null || { apt-get update -qq && apt-get install -y -qq --no-install-recommends qemu-user-static; }
+	GOARCH=arm64 $(MAKE) build BIN=bin/trivium.arm64
+	printf '#!/bin/sh\nexec qemu-aarch64-static "%s" "$$@"\n' $(abspath bin/trivium.arm64) >$(EMULATED_BIN) && chmod +x $(EMULATED_BIN)
+	$(REPORT) env GOARCH=arm64 $(GO) test -json -count=1 -p 1 -exec qemu-aarch64-static -short -timeout 30m $(filter-out ./integration/%,$(FAST_PACKAGES))
+	TRIVIUM_BIN=$(EMULATED_BIN) $(REPORT) $(GO) test -json -count=1 -p 1 -short -timeout 30m -skip ResponsesMatchKfake ./integration/formats $(PROTOCOL_PACKAGES)
+	TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 30m -v -run TwoArchitectures ./integration/cluster -other-architecture $(EMULATED_BIN)
 
 chaos: build ## inject random faults on three nodes for MINUTES (default 60); TEST_SEED replays a round
 	TRIVIUM_BIN=$(abspath $(BIN)) TEST_CHAOS=$(or $(MINUTES),60) $(GO) test -count=1 -timeout 24h -run '^TestChaos$$' -v ./integration/cluster

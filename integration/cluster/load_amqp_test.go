@@ -59,7 +59,7 @@ func (l *load) publishOn(ctx context.Context, c *client, conn *connection) {
 		}
 		settled <- unsure
 	}()
-	tick := time.NewTicker(pace)
+	tick := time.NewTicker(l.pace)
 	defer tick.Stop()
 	for n := 200 + c.rng.IntN(2000); n > 0 && ctx.Err() == nil && !conn.conn.IsClosed(); n-- {
 		<-tick.C

@@ -104,7 +104,7 @@ func (r *repeater) overAMQP(fresh, ctx context.Context) error {
 	if err := conn.ch.Confirm(false); err != nil {
 		return err
 	}
-	tick := time.NewTicker(pace)
+	tick := time.NewTicker(r.client.load.pace)
 	defer tick.Stop()
 	var line []inFlight
 	settle := func(most int) {
@@ -175,7 +175,7 @@ func (r *repeater) overMQTT(fresh, ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		pause(ctx, pace)
+		pause(ctx, r.client.load.pace)
 	}
 	return nil
 }

@@ -47,7 +47,7 @@ func (l *load) produce(ctx context.Context, c *client, topic historyOf, opts ...
 
 func (l *load) produceOn(ctx context.Context, c *client, topic historyOf, producer *kgo.Client) {
 	failed := make(chan error, 1)
-	tick := time.NewTicker(pace)
+	tick := time.NewTicker(l.pace)
 	defer tick.Stop()
 	for seq := 0; ctx.Err() == nil && len(failed) == 0; {
 		<-tick.C

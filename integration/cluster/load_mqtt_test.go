@@ -84,7 +84,7 @@ func (l *load) publishMQTT(ctx context.Context, c *client) {
 			if err != nil || isClosed(broken) {
 				break
 			}
-			pause(ctx, pace)
+			pause(ctx, l.pace)
 		}
 		leave(m)
 		if len(c.pending) > 0 {

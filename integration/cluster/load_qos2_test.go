@@ -143,7 +143,7 @@ func (p *qos2Publisher) run(ctx context.Context) error {
 	for time.Now().Before(p.until) && (ctx.Err() == nil || len(p.flights) > 0) {
 		var err error
 		if len(p.flights) < qos2Window && ctx.Err() == nil {
-			pause(ctx, 2*pace)
+			pause(ctx, 2*p.load.pace)
 			err = p.send(p.next())
 		} else {
 			err = p.receive()

@@ -27,9 +27,6 @@ const grace = 15 * time.Second
 // slowClient is the wait for a client from which the test logs it.
 const slowClient = 5 * time.Second
 
-// pace is how often a publisher publishes.
-const pace = 5 * time.Millisecond
-
 // load runs clients of all protocols and records their history. Its topics are:
 //   - work: published over AMQP and MQTT, consumed by groups work and audit
 //   - events: published by idempotent Kafka producers
@@ -42,8 +39,9 @@ const pace = 5 * time.Millisecond
 type load struct {
 	t        testing.TB
 	seed     uint64
-	groups   []uint32 // data groups at the start
-	unpinned bool     // the queues may leave their data groups
+	pace     time.Duration // how often a publisher publishes
+	groups   []uint32      // data groups at the start
+	unpinned bool          // the queues may leave their data groups
 	work     *history.Topic
 	events   *history.Topic
 	once     *history.Topic
@@ -83,6 +81,7 @@ func newLoad(t testing.TB, nodes []*harness.Node, seed uint64) *load {
 		once: history.NewTopic("once"), objects: history.NewObjects(), locks: newLocks(), progress: map[string]*atomic.Int64{},
 		fan:   []*history.Topic{history.NewTopic("fan-a"), history.NewTopic("fan-b")},
 		exact: []*history.Topic{history.NewTopic("exact-a"), history.NewTopic("exact-b")},
+		pace:  5 * time.Millisecond,
 	}
 }
 
