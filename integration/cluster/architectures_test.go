@@ -15,8 +15,9 @@ var otherArchitecture = flag.String("other-architecture", "", "command that runs
 // emulatedTimeout replaces recoveryTimeout for nodes that run in an emulator.
 const emulatedTimeout = 2 * time.Minute
 
-// With clients of all three protocols, each architecture leads two nodes of the other one, fails over to
-// them, and has its data directory opened by the other one. Nothing confirmed is lost, and the replicas agree.
+// A leader of one architecture has two followers of the other. It is killed, and restarts on its data directory
+// with the followers' binary. Then the architectures change roles. Clients of all three protocols run throughout.
+// No confirmed message is lost, and the replicas agree.
 func TestTwoArchitecturesFormOneCluster(t *testing.T) {
 	if *otherArchitecture == "" {
 		t.Skip("make test-arm64 runs this")
