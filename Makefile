@@ -8,7 +8,8 @@ LDFLAGS := -s -w -X github.com/trivium-mq/trivium/cmd/trivium/server.Version=$(V
 # Every go command, including those that tests start, uses the same flags, so each
 # package is compiled once. Only `make check` runs vet, in golangci-lint. With fewer
 # garbage collections, the compiler and the linker take a fifth less time.
-export GOFLAGS     := -trimpath -buildvcs=false -vet=off '-toolexec=env GOGC=400 GOMEMLIMIT=1GiB' $(shell $(GO) env GOFLAGS)
+# The linker discards debug data (-w), so the compiler does not produce it.
+export GOFLAGS     := -trimpath -buildvcs=false -vet=off -gcflags=all=-dwarf=false '-toolexec=env GOGC=400 GOMEMLIMIT=1GiB' $(shell $(GO) env GOFLAGS)
 export CGO_ENABLED := 0
 
 # JOBS is the number of packages tested at once. Most tests wait on timers and
