@@ -101,6 +101,7 @@ func (t *catchUpTransport) AppendEntries(id raft.ServerID, addr raft.ServerAddre
 		req.LeaderCommitIndex = t.synced(req.LeaderCommitIndex)
 	}
 	t.extendBatch(req, t.known(id).batchLimit)
+	limitCommitToMatch(req)
 	begin := time.Now()
 	err := t.leaseTransport.AppendEntries(id, addr, req, resp)
 	took := time.Since(begin)
@@ -217,6 +218,7 @@ func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.Appe
 	}
 
 	req.LeaderCommitIndex = p.s.synced(req.LeaderCommitIndex)
+	limitCommitToMatch(req)
 
 	// The library ignores the returned future and reads responses from Consumer.
 	if !p.lastAppend.redundant(req, p.s.known(p.id)) {

@@ -466,10 +466,10 @@ func (h *syncHistory) checkEnd() {
 func TestSafeguardMutants(t *testing.T) {
 	slow.Skip(t)
 	const finding = `violation: .*`
-	mutants.Check(t, mutants.Run{Test: "Test(Sync(Of|Precedes|Failure|Error)|Announce).*", Finding: finding},
+	mutants.Check(t, mutants.Run{Test: "Test(Sync(Of|Precedes|Failure|Error)|Announce|FollowerCommits).*", Finding: finding},
 		"apply-before-sync", "apply-after-gap", "commit-index-unsynced", "append-reports-unsynced", "pipeline-reports-unsynced",
 		"follower-defers-sync", "every-entry-deferred", "failed-sync-keeps-leading", "failed-sync-no-outcome", "failed-sync-not-applied",
-		"announce-without-position")
+		"announce-without-position", "commit-beyond-match")
 	mutants.Check(t, mutants.Run{Test: "TestSyncHistories", Env: []string{"TEST_HISTORIES=100"}, Finding: finding},
 		"apply-before-sync", "commit-index-unsynced", "pipeline-reports-unsynced", "follower-defers-sync")
 }
