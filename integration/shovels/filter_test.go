@@ -2,6 +2,8 @@ package shovels
 
 import (
 	"net/http"
+	"net/url"
+	"strings"
 	"testing"
 
 	"github.com/trivium-mq/trivium/integration/harness"
@@ -26,6 +28,24 @@ func TestFilterSelectsCopiesAndCountsTheOthers(t *testing.T) {
 		a.await(shovel, "all outcomes", func(s status) bool { return s.Forwarded == 1 && s.Filtered == 2 && s.idle() })
 		c.expect(target, `{"level":"high"}`)
 	}
+}
+
+func TestComparisonSelectsTheSameInShovelsMovesAndSearches(t *testing.T) {
+	const hot, exact = `{"temp":100}`, `{"temp":30.0}`
+	a, c := guest(t, shared), dial(t, shared)
+	queue, copies, moved := c.queue(nil), c.queue(nil), c.queue(nil)
+	exchange := c.fanout(queue)
+	trivium(t, shared, 0, "", "shovel", "set", copies, "src-exchange="+exchange, "dest-queue="+copies, "--field", "temp>=30")
+	c.publish(exchange, "", `{"temp":4}`, hot, `{"other":100}`, exact)
+
+	found := a.Must(t, "GET", "logs/%2F/"+queue+"/search?field="+url.QueryEscape("temp>=30"), nil)
+	trivium(t, shared, 0, "moved 2 messages", "queue", "move", queue, moved, "--field", "temp>=30")
+
+	if got := strings.Count(found, "temp"); got != 2 || strings.Contains(found, "other") {
+		t.Errorf("search: got %s, want two messages", found)
+	}
+	c.expect(moved, hot, exact)
+	c.expect(copies, hot, exact)
 }
 
 func TestFilterCannotDiscardTheOnlyCopy(t *testing.T) {

@@ -63,7 +63,7 @@ func (s *searchFlags) register(cmd *cobra.Command, event string) {
 	f.StringVar(&s.key, "key", "", "record `key` or routing key")
 	f.StringVar(&s.trace, "traceparent", "", "`traceparent` or trace ID; matches all messages of the trace")
 	f.StringArrayVar(&s.headers, "header", nil, "`NAME[=VALUE]` of a header or property; may be repeated")
-	f.StringArrayVar(&s.fields, "field", nil, "`PATH[=VALUE]` in a JSON payload, such as items.*.sku=A7; may be repeated")
+	f.StringArrayVar(&s.fields, "field", nil, "`PATH[=VALUE]` in a JSON payload, such as items.*.sku=A7; also !=, <, <=, > and >=; may be repeated")
 	f.StringVar(&s.since, "since", "", "earliest `time`, such as 2026-01-31T12:00:00Z, or an age such as 2h")
 	f.StringVar(&s.until, "until", "", "`time` or age before which the messages "+event)
 	f.IntVar(&s.limit, "limit", 100, "stop after this `number` of matches; 0 for all")

@@ -139,7 +139,7 @@ func (m *filterFlags) addTo(cmd *cobra.Command) {
 	f.BoolVarP(&m.filter.IgnoreCase, "ignore-case", "i", false, "ignore the case of the text")
 	f.StringVar(&m.filter.Key, "key", "", "only messages with this record `key` or routing key")
 	f.StringArrayVar(&m.headers, "header", nil, "only messages with the header or property `NAME[=VALUE]`; may be repeated")
-	f.StringArrayVar(&m.fields, "field", nil, "only messages with `PATH[=VALUE]` in a JSON payload; may be repeated")
+	f.StringArrayVar(&m.fields, "field", nil, "only messages with `PATH[=VALUE]` in a JSON payload; also !=, <, <=, > and >=; may be repeated")
 }
 
 // moveFlags are the flags that queue move and queue redrive share.

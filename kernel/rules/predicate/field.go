@@ -17,12 +17,12 @@ const anyElement = "*"
 // field is a condition on a JSON payload.
 type field struct {
 	steps []string // anyElement, or a gjson path of literal names
-	value *string
+	comparison
 }
 
 // compileField escapes every name, because gjson's queries and modifiers have no bound on their cost.
 func compileField(c Condition) (field, error) {
-	f := field{value: c.Value}
+	f := field{comparison: compileComparison(c)}
 	elements := splitPath(strings.TrimPrefix(c.Name, "$."))
 	if len(elements) > maxPathElements {
 		return f, invalid("the JSON path %q has more than %d elements", c.Name, maxPathElements)
@@ -76,10 +76,11 @@ func (f *field) match(payload []byte) bool {
 	if len(payload) == 0 || (payload[0] != '{' && payload[0] != '[') {
 		return false
 	}
-	// The string does not outlive the call, and a stored payload never changes.
-	text := unsafe.String(unsafe.SliceData(payload), len(payload))
-	return f.matchAt(gjson.Result{Type: gjson.JSON, Raw: text}, f.steps)
+	return f.matchAt(gjson.Result{Type: gjson.JSON, Raw: stringOf(payload)}, f.steps)
 }
+
+// stringOf converts without copying. The string must not outlive a call of Match; a stored record never changes.
+func stringOf(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
 
 func (f *field) matchAt(node gjson.Result, steps []string) bool {
 	switch {
@@ -100,11 +101,11 @@ func (f *field) matchAt(node gjson.Result, steps []string) bool {
 }
 
 func (f *field) matchValue(node gjson.Result) bool {
-	switch {
-	case f.value == nil:
-		return true
-	case node.Type == gjson.String:
-		return node.Str == *f.value
+	switch node.Type {
+	case gjson.String:
+		return f.matchText(node.Str)
+	case gjson.Number:
+		return f.matchNumber(node.Raw)
 	}
-	return node.Raw == *f.value
+	return f.matchUnordered(node.Raw)
 }

@@ -40,27 +40,6 @@ type Spec struct {
 	Until int64 `json:"until,omitempty"`
 }
 
-// Condition requires that a header or JSON field exists and, unless Value is nil, has that value.
-// Numbers are compared as they are written, so that 64-bit integers are exact.
-type Condition struct {
-	Name  string  `json:"name"`
-	Value *string `json:"value,omitempty"`
-}
-
-// ParseConditions parses each text as "name" or "name=value".
-func ParseConditions(texts []string) []Condition {
-	var conditions []Condition
-	for _, text := range texts {
-		name, value, hasValue := strings.Cut(text, "=")
-		c := Condition{Name: name}
-		if hasValue {
-			c.Value = &value
-		}
-		conditions = append(conditions, c)
-	}
-	return conditions
-}
-
 // IsZero reports whether s has no condition.
 func (s Spec) IsZero() bool {
 	return s.Text == "" && s.Key == "" && s.Trace == "" && len(s.Headers) == 0 && len(s.Fields) == 0 && s.Since == 0 && s.Until == 0
@@ -81,8 +60,8 @@ func (s Spec) validate() error {
 			return invalid("a filter can have at most %d headers and %d JSON fields", maxConditions, maxConditions)
 		}
 		for _, c := range conditions {
-			if c.Name == "" {
-				return invalid("a header or JSON field of the filter has no name")
+			if err := c.validate(); err != nil {
+				return err
 			}
 			texts = append(texts, c.Name)
 			if c.Value != nil {
@@ -101,11 +80,12 @@ func (s Spec) validate() error {
 
 // Predicate is a compiled Spec. It is not safe for concurrent use.
 type Predicate struct {
-	spec   Spec
-	text   []byte
-	trace  []byte
-	fields []field
-	lower  []byte // buffer for IgnoreCase
+	spec    Spec
+	text    []byte
+	trace   []byte
+	headers []header
+	fields  []field
+	lower   []byte // buffer for IgnoreCase
 }
 
 // Compile checks and compiles s, which must not change afterwards. Errors: CodeInvalid.
@@ -125,6 +105,9 @@ func Compile(s Spec) (*Predicate, error) {
 		}
 	}
 
+	for _, c := range s.Headers {
+		p.headers = append(p.headers, header{name: unescapeOperators.Replace(c.Name), comparison: compileComparison(c)})
+	}
 	for _, c := range s.Fields {
 		f, err := compileField(c)
 		if err != nil {
@@ -149,8 +132,8 @@ func (p *Predicate) Match(v *kernel.View) bool {
 		return false
 	}
 
-	for _, c := range s.Headers {
-		if !hasHeader(v, c) {
+	for i := range p.headers {
+		if !p.headers[i].match(v) {
 			return false
 		}
 	}
@@ -178,7 +161,15 @@ func hasKey(v *kernel.View, key string) bool {
 	return string(route) == key
 }
 
-func hasHeader(v *kernel.View, c Condition) bool {
+// header is a condition on a header.
+type header struct {
+	name string
+	comparison
+}
+
+var unescapeOperators = strings.NewReplacer(`\=`, "=", `\!`, "!", `\<`, "<", `\>`, ">")
+
+func (h *header) match(v *kernel.View) bool {
 	for headers := v.Headers(); ; {
 		name, value, ok := headers.Next()
 		if !ok {
@@ -187,7 +178,7 @@ func hasHeader(v *kernel.View, c Condition) bool {
 		if v.IsBrokerEncoded() {
 			name = bytes.TrimPrefix(name, []byte(kernel.HeaderUser))
 		}
-		if string(name) == c.Name && (c.Value == nil || string(value) == *c.Value) {
+		if string(name) == h.name && h.matchText(stringOf(value)) {
 			return true
 		}
 	}

@@ -2,8 +2,11 @@ package predicate
 
 import (
 	"encoding/json"
+	"math/big"
 	"strings"
 	"testing"
+
+	"pgregory.net/rapid"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/storage/record"
@@ -20,6 +23,8 @@ func message(t *testing.T, payload string) *kernel.View {
 		{Key: kernel.HeaderExpiresAt, Value: []byte("555666")},
 		{Key: kernel.HeaderUser + "type", Value: []byte("rush")},
 		{Key: "trace", Value: []byte("abc=def")},
+		{Key: "tries", Value: []byte("10")},
+		{Key: "a<b", Value: []byte("1")},
 	}})
 	var it record.Iter
 	if err := it.Reset(b.Bytes(), nil); err != nil || !it.Next() {
@@ -70,6 +75,48 @@ func TestConditionsSelectMessagesAfterSerialization(t *testing.T) {
 	}
 }
 
+func TestOperatorsCompareNumbersByValueAndTextsAsWritten(t *testing.T) {
+	v := message(t, `{"temp":35.0,"id":18446744073709551615,"level":"high","code":"007","at":"2026-03-01","on":true,"x>y":1,"list":[1,50]}`)
+	for want, specs := range map[bool][]Spec{
+		true: {
+			fields("temp>30", "temp>=35", "temp<=35", "temp<1e2", "temp=35", "temp=3.5e1", "temp!=36", "temp!=warm"),
+			fields("temp > 30", "temp = 35", "temp>-40", "list.*>49", `x\>y>0`),
+			fields("id>18446744073709551614", "id!=18446744073709551614", "id<18446744073709551615.5"),
+			fields("level!=low", "code=007", "code!=7", "code<10", "at>=2026-02-28", "on!=false"),
+			headers("tries>9", "tries!=10.0", "type!=slow", `a\<b=1`),
+		},
+		false: {
+			fields("temp>35"), fields("temp<35"), fields("temp!=35"), fields("temp<warm"), fields("list.*>50"),
+			fields("id=18446744073709551614"), fields("id>18446744073709551615"),
+			fields("level!=high"), fields("level>30"), fields("level<30"), fields("code=7"), fields("on>false"),
+			fields("missing!=1"), fields("missing<1"), fields("missing>=1"),
+			headers("tries=10.0"), headers("tries<9"), headers("missing!=1"),
+		},
+	} {
+		for _, spec := range specs {
+			if got := compile(t, spec).Match(v); got != want {
+				text, _ := json.Marshal(spec)
+				t.Errorf("Match of %s: got %v, want %v", text, got, want)
+			}
+		}
+	}
+}
+
+func TestDecimalsCompareLikeRationals(t *testing.T) {
+	number := rapid.StringMatching(`-?[019]{1,3}(\.[019]{1,3})?([eE][-+]?0?[0-3])?`)
+	rapid.Check(t, func(t *rapid.T) {
+		a, b := number.Draw(t, "a"), number.Draw(t, "b")
+		exactA, _ := new(big.Rat).SetString(a)
+		exactB, _ := new(big.Rat).SetString(b)
+
+		x, okA := parseDecimal(a)
+		y, okB := parseDecimal(b)
+		if got, want := x.compare(y), exactA.Cmp(exactB); got != want || !okA || !okB {
+			t.Fatalf("compare %s with %s: got %d (parsed: %t, %t), want %d", a, b, got, okA, okB, want)
+		}
+	})
+}
+
 func TestFieldsDoNotMatchOtherPayloads(t *testing.T) {
 	p := compile(t, fields("id"))
 	for _, payload := range []string{"", `log: {"id":1}`, `"id"`, strings.Repeat("[", 1<<20)} {
@@ -83,6 +130,10 @@ func TestInvalidSpecsAreRefused(t *testing.T) {
 	for _, spec := range []Spec{
 		{Text: strings.Repeat("x", maxTextBytes+1)}, {Key: "\xff"}, {Since: 2, Until: 2}, headers("=1"), fields("a..b"),
 		fields(strings.Repeat("*.", maxPathElements) + "a"), headers(strings.Split("abcdefghi", "")...),
+		fields("temp>"), fields("temp<>30"), fields("temp!30"), fields(">30"),
+		{Fields: []Condition{{Name: "temp>30"}}},
+		{Fields: []Condition{{Name: "temp", Operator: Less}}},
+		{Fields: []Condition{{Name: "temp", Operator: "~", Value: new("1")}}},
 	} {
 		if _, err := Compile(spec); kernel.CodeOf(err) != kernel.CodeInvalid {
 			t.Errorf("Compile(%+v): got %v, want CodeInvalid", spec, err)
@@ -104,11 +155,11 @@ func TestLowerCaseAgreesWithStandardLibrary(t *testing.T) {
 
 func TestMatchDoesNotAllocate(t *testing.T) {
 	v := message(t, order)
-	spec := fields("id=9007199254740993", "items.*.sku=y")
+	spec := fields("id=9007199254740993", "id>1.5e3", "items.*.sku=y")
 	spec.Text = "ABC"
 	spec.IgnoreCase = true
 	spec.Key = "orders.eu"
-	spec.Headers = ParseConditions([]string{"type=rush"})
+	spec.Headers = ParseConditions([]string{"type=rush", "tries>9"})
 	p := compile(t, spec)
 	if n := testing.AllocsPerRun(10, func() { p.Match(v) }); n != 0 || !p.Match(v) {
 		t.Errorf("got %v allocations and match %v, want 0 and true", n, p.Match(v))

@@ -1,0 +1,163 @@
+package predicate
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+)
+
+// Operator compares a header or a JSON field with the value of a Condition.
+type Operator string
+
+// The operators.
+const (
+	Equal          Operator = "="
+	NotEqual       Operator = "!="
+	Less           Operator = "<"
+	LessOrEqual    Operator = "<="
+	Greater        Operator = ">"
+	GreaterOrEqual Operator = ">="
+)
+
+// operators lists each operator before its prefixes.
+var operators = []Operator{NotEqual, LessOrEqual, GreaterOrEqual, Equal, Less, Greater}
+
+// operatorCharacters need a backslash in a name.
+const operatorCharacters = "=!<>"
+
+// Condition requires that a header or JSON field exists and, unless Value is nil, compares with
+// Value as Operator says.
+//
+// Equal and NotEqual compare a JSON number by its exact value, and everything else as text. The other
+// operators compare numbers if Value is one, including those in strings and headers. Otherwise they
+// compare strings and headers bytewise, which orders ISO 8601 times.
+type Condition struct {
+	Name     string   `json:"name"`
+	Operator Operator `json:"operator,omitempty"` // Equal if it is empty
+	Value    *string  `json:"value,omitempty"`
+}
+
+// ParseConditions parses each text as a name, which an operator and a value may follow, as in "temp>30"
+// or "temp > 30". Compile reports what is invalid.
+func ParseConditions(texts []string) []Condition {
+	var conditions []Condition
+	for _, text := range texts {
+		conditions = append(conditions, parseCondition(text))
+	}
+	return conditions
+}
+
+func parseCondition(text string) Condition {
+	at := indexOperator(text)
+	if at < 0 {
+		return Condition{Name: text}
+	}
+
+	for _, operator := range operators {
+		value, found := strings.CutPrefix(text[at:], string(operator))
+		if !found {
+			continue
+		}
+
+		c := Condition{Name: strings.TrimRight(text[:at], " "), Value: &value}
+		if operator != Equal {
+			c.Operator = operator
+		}
+		if len(c.Name) < at || operator.orders() {
+			value = strings.TrimLeft(value, " ")
+		}
+		return c
+	}
+	return Condition{Name: text}
+}
+
+// indexOperator returns the index of the first operator character that is not escaped, or -1.
+func indexOperator(text string) int {
+	for i := 0; i < len(text); i++ {
+		if text[i] == '\\' {
+			i++
+		} else if strings.IndexByte(operatorCharacters, text[i]) >= 0 {
+			return i
+		}
+	}
+	return -1
+}
+
+// orders reports whether o is one of <, <=, > and >=.
+func (o Operator) orders() bool { return o != "" && o != Equal && o != NotEqual }
+
+// holds reports whether o is true of two operands whose order is that of cmp.Compare.
+func (o Operator) holds(order int) bool {
+	switch o {
+	case NotEqual:
+		return order != 0
+	case Less:
+		return order < 0
+	case LessOrEqual:
+		return order <= 0
+	case Greater:
+		return order > 0
+	case GreaterOrEqual:
+		return order >= 0
+	}
+	return order == 0
+}
+
+// validate refuses the conditions that are probably mistyped, because they would match nothing.
+func (c Condition) validate() error {
+	switch {
+	case c.Name == "":
+		return invalid("a header or JSON field of the filter has no name")
+	case indexOperator(c.Name) >= 0:
+		return invalid("the name %.100q in the filter needs a backslash before each =, !, < and >", c.Name)
+	case c.Operator != "" && !slices.Contains(operators, c.Operator):
+		return invalid("the operator of %.100q in the filter must be =, !=, <, <=, > or >=", c.Name)
+	case c.Operator != "" && c.Value == nil:
+		return invalid("the operator of %.100q in the filter needs a value", c.Name)
+	case c.Operator.orders() && (*c.Value == "" || indexOperator(*c.Value) == 0):
+		return invalid("the operator %s of %.100q in the filter needs a number or a text after it", c.Operator, c.Name)
+	}
+	return nil
+}
+
+// comparison is the compiled operator and value of a Condition.
+type comparison struct {
+	operator Operator // empty if the condition has no value
+	text     string
+	number   decimal
+	isNumber bool
+}
+
+func compileComparison(c Condition) comparison {
+	if c.Value == nil {
+		return comparison{}
+	}
+	compiled := comparison{operator: cmp.Or(c.Operator, Equal), text: *c.Value}
+	compiled.number, compiled.isNumber = parseDecimal(*c.Value)
+	return compiled
+}
+
+// matchText compares a header or a JSON string.
+func (c *comparison) matchText(text string) bool {
+	switch {
+	case c.operator == "":
+		return true
+	case c.operator.orders() && c.isNumber:
+		return c.matchNumber(text)
+	}
+	return c.operator.holds(strings.Compare(text, c.text))
+}
+
+// matchNumber compares the text of a number.
+func (c *comparison) matchNumber(text string) bool {
+	number, ok := parseDecimal(text)
+	if !ok || !c.isNumber {
+		return c.matchUnordered(text)
+	}
+	return c.operator.holds(number.compare(c.number))
+}
+
+// matchUnordered compares a value that is neither less nor greater than that of the condition.
+func (c *comparison) matchUnordered(text string) bool {
+	return !c.operator.orders() && c.matchText(text)
+}
