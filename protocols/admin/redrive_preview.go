@@ -8,6 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
 )
 
 // A preview of a redrive examines the oldest messages of a queue up to these limits.
@@ -57,7 +58,8 @@ func (c *call) beginsWithDeadLetters(b *status.Browser, q status.ShareGroup) (fo
 	records, bytes := 0, 0
 	_, err = b.Read(c.r.Context(), progress[i].Partition, kernel.Position{Kind: kernel.AtOffset, Value: progress[i].Floor}, func(v *kernel.View) bool {
 		_, died := v.Header(kernel.HeaderDeath)
-		found = died && v.IsBrokerEncoded()
+		_, refused := v.Header(shovel.HeaderError) // one from another broker has no death
+		found = (died || refused) && v.IsBrokerEncoded()
 		records++
 		bytes += v.Size
 		return !found && records < redriveSample && bytes < redriveSampleBytes

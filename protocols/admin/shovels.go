@@ -67,6 +67,7 @@ type shovelInfo struct {
 	Unroutable      uint64 `json:"unroutable"`
 	DeadLettered    uint64 `json:"dead_lettered"`
 	Filtered        uint64 `json:"filtered"`
+	Expired         uint64 `json:"expired"`
 	DeadLetterQueue string `json:"dead_letter_queue,omitempty"` // it exists once it has had a message
 	DeadLetterVHost string `json:"dead_letter_vhost,omitempty"`
 }
@@ -95,6 +96,7 @@ func (c *call) describeShovels(specs []*shovel.Spec) []shovelInfo {
 			TargetProtocol: to.Protocol, TargetURI: endpointURI(to), TargetQueue: to.Queue, TargetExchange: to.Exchange, TargetKey: to.Key, TargetTopic: to.Topic,
 			State: status.State, Reason: status.Reason, LastError: status.LastError, Moved: status.Moved, Refused: status.Refused, Looped: status.Looped,
 			Created: spec.Created.UTC().Format(time.DateTime), Unroutable: status.Unroutable, DeadLettered: status.DeadLettered, Filtered: status.Filtered, Warning: spec.Warning,
+			Expired: status.Expired,
 		}
 
 		if vhost, queue := spec.DeadLetters(); queue != "" {

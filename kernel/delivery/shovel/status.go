@@ -39,6 +39,7 @@ type Status struct {
 	Unroutable   uint64 `json:"unroutable"`
 	DeadLettered uint64 `json:"dead_lettered"`
 	Filtered     uint64 `json:"filtered"` // copies that did not match the filter
+	Expired      uint64 `json:"expired"`  // messages whose MQTT expiry passed while the shovel held them
 	// LastError is the latest failure in this term, or why the latest message was refused.
 	LastError string `json:"last_error,omitempty"`
 	// Stuck is set if it is blocked, and is not expected to recover by itself.
@@ -70,14 +71,14 @@ const (
 func counts(p *shovelpb.Progress) *shovelpb.Status {
 	return &shovelpb.Status{
 		State: string(Starting), Lag: -1, Moved: p.GetMoved(), Refused: p.GetRefused(), Looped: p.GetLooped(), LastError: p.GetLastRefusal(),
-		Unroutable: p.GetUnroutable(), DeadLettered: p.GetDeadLettered(), Filtered: p.GetFiltered(),
+		Unroutable: p.GetUnroutable(), DeadLettered: p.GetDeadLettered(), Filtered: p.GetFiltered(), Expired: p.GetExpired(),
 	}
 }
 
 func statusOf(m *shovelpb.Status) Status {
 	return Status{
 		State: State(m.State), Reason: string(m.Reason), Moved: m.Moved, Refused: m.Refused, Looped: m.Looped, Lag: m.Lag, LastError: string(m.LastError),
-		Unroutable: m.Unroutable, DeadLettered: m.DeadLettered, Filtered: m.Filtered, Stuck: m.Stuck,
+		Unroutable: m.Unroutable, DeadLettered: m.DeadLettered, Filtered: m.Filtered, Expired: m.Expired, Stuck: m.Stuck,
 	}
 }
 

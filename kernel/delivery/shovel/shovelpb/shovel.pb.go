@@ -132,6 +132,7 @@ type Status struct {
 	DeadLettered  uint64                 `protobuf:"varint,9,opt,name=dead_lettered,json=deadLettered,proto3" json:"dead_lettered,omitempty"`
 	Filtered      uint64                 `protobuf:"varint,10,opt,name=filtered,proto3" json:"filtered,omitempty"`
 	Stuck         bool                   `protobuf:"varint,11,opt,name=stuck,proto3" json:"stuck,omitempty"` // it is blocked, and is not expected to recover by itself
+	Expired       uint64                 `protobuf:"varint,12,opt,name=expired,proto3" json:"expired,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -241,6 +242,13 @@ func (x *Status) GetStuck() bool {
 		return x.Stuck
 	}
 	return false
+}
+
+func (x *Status) GetExpired() uint64 {
+	if x != nil {
+		return x.Expired
+	}
+	return 0
 }
 
 type RoomRequest struct {
@@ -363,6 +371,7 @@ type Progress struct {
 	Sample        *Sample                `protobuf:"bytes,11,opt,name=sample,proto3" json:"sample,omitempty"`
 	RetainedSent  bool                   `protobuf:"varint,12,opt,name=retained_sent,json=retainedSent,proto3" json:"retained_sent,omitempty"` // the target has the messages that were retained when the shovel began
 	Filtered      uint64                 `protobuf:"varint,13,opt,name=filtered,proto3" json:"filtered,omitempty"`
+	Expired       uint64                 `protobuf:"varint,14,opt,name=expired,proto3" json:"expired,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -488,6 +497,13 @@ func (x *Progress) GetFiltered() uint64 {
 	return 0
 }
 
+func (x *Progress) GetExpired() uint64 {
+	if x != nil {
+		return x.Expired
+	}
+	return 0
+}
+
 // Sample is what a shovel expects of its next message, to tell how many fit into its target.
 type Sample struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -575,7 +591,7 @@ const file_kernel_delivery_shovel_shovelpb_shovel_proto_rawDesc = "" +
 	"\vwithout_lag\x18\x02 \x01(\bR\n" +
 	"withoutLag\"D\n" +
 	"\x10DescribeResponse\x120\n" +
-	"\ashovels\x18\x01 \x03(\v2\x16.trivium.shovel.StatusR\ashovels\"\xa6\x02\n" +
+	"\ashovels\x18\x01 \x03(\v2\x16.trivium.shovel.StatusR\ashovels\"\xc0\x02\n" +
 	"\x06Status\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\fR\x06reason\x12\x1d\n" +
@@ -591,13 +607,14 @@ const file_kernel_delivery_shovel_shovelpb_shovel_proto_rawDesc = "" +
 	"\rdead_lettered\x18\t \x01(\x04R\fdeadLettered\x12\x1a\n" +
 	"\bfiltered\x18\n" +
 	" \x01(\x04R\bfiltered\x12\x14\n" +
-	"\x05stuck\x18\v \x01(\bR\x05stuck\"9\n" +
+	"\x05stuck\x18\v \x01(\bR\x05stuck\x12\x18\n" +
+	"\aexpired\x18\f \x01(\x04R\aexpired\"9\n" +
 	"\vRoomRequest\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\fR\x05group\"@\n" +
 	"\fRoomResponse\x12\x1a\n" +
 	"\bmessages\x18\x01 \x01(\x03R\bmessages\x12\x14\n" +
-	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\"\xd0\x04\n" +
+	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\"\xea\x04\n" +
 	"\bProgress\x12\x14\n" +
 	"\x05moved\x18\x01 \x01(\x04R\x05moved\x12\x18\n" +
 	"\arefused\x18\x02 \x01(\x04R\arefused\x12\x16\n" +
@@ -614,7 +631,8 @@ const file_kernel_delivery_shovel_shovelpb_shovel_proto_rawDesc = "" +
 	" \x01(\x04R\fdeadLettered\x12.\n" +
 	"\x06sample\x18\v \x01(\v2\x16.trivium.shovel.SampleR\x06sample\x12#\n" +
 	"\rretained_sent\x18\f \x01(\bR\fretainedSent\x12\x1a\n" +
-	"\bfiltered\x18\r \x01(\x04R\bfiltered\x1a7\n" +
+	"\bfiltered\x18\r \x01(\x04R\bfiltered\x12\x18\n" +
+	"\aexpired\x18\x0e \x01(\x04R\aexpired\x1a7\n" +
 	"\tNextEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x05R\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\x1a6\n" +

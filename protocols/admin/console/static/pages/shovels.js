@@ -8,15 +8,18 @@ import { inSelectedVhost } from "../state.js";
 
 const statusUrl = ({ vhost, name }) => path`shovels/vhost/${vhost}/${name}`;
 
+const operators = { "=": "Is", "!=": "Is not", "<": "Is less than", "<=": "Is at most", ">": "Is greater than", ">=": "Is at least" };
+
 const filterFields = [
   { name: "by", label: "Messages", options: { all: "All that are ready", text: "With a text", key: "With a key", headers: "With a header", fields: "With a JSON field" } },
   { name: "part", label: "Name", required: true, placeholder: "order.id", when: (v) => v.by === "headers" || v.by === "fields" },
+  { name: "operator", label: "Comparison", options: operators, when: (v) => v.by === "headers" || v.by === "fields" },
   { name: "value", label: "Value", required: true, when: (v) => v.by !== "all", help: "The other messages stay as they are." },
 ];
 
-function filterOf({ by, part, value }) {
+function filterOf({ by, part, operator, value }) {
   if (by === "all") return {};
-  return { [by]: by === "text" || by === "key" ? value : [{ name: part, value }] };
+  return { [by]: by === "text" || by === "key" ? value : [{ name: part, value, ...(operator !== "=" && { operator }) }] };
 }
 
 /** How long a dialog waits for a move before it leaves the rest to the list of shovels, in ms. */
@@ -110,7 +113,8 @@ const isCopied = (v) => v.srcKind !== "queue";
 const sourceFilterFields = [
   { ...filterFields[0], options: { ...filterFields[0].options, all: "All" }, when: isCopied },
   { ...filterFields[1], when: (v) => isCopied(v) && filterFields[1].when(v) },
-  { ...filterFields[2], when: (v) => isCopied(v) && filterFields[2].when(v), help: "The other messages are counted and passed over." },
+  { ...filterFields[2], when: (v) => isCopied(v) && filterFields[2].when(v) },
+  { ...filterFields[3], when: (v) => isCopied(v) && filterFields[3].when(v), help: "The other messages are counted and passed over." },
 ];
 
 function endpointOf(side, v) {
@@ -199,6 +203,7 @@ function Undelivered({ shovel: s }) {
   return html`
     ${s.dead_lettered > 0 && html`<div><${DeadLetters} shovel=${s} /></div>`}
     ${s.filtered > 0 && html`<div><${Muted}>${plural(s.filtered, "message")} filtered out<//></div>`}
+    ${s.expired > 0 && html`<div><${Muted}>${plural(s.expired, "message")} expired<//></div>`}
     ${s.unroutable > 0 && html`<div><${Muted}>${plural(s.unroutable, "unroutable message")}<//></div>`}`;
 }
 
