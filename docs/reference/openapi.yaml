@@ -2499,6 +2499,8 @@ paths:
         - {name: routing_key, in: query, description: with exchange, schema: {type: string}}
         - {name: kafka_topic, in: query, schema: {type: string}}
         - {name: key, in: query, description: the record key; not with mqtt_topic, schema: {type: string}}
+        - {name: expiry, in: query, description: 'a duration with its unit, such as 30s; not with kafka_topic', schema: {type: string}}
+        - {name: Content-Encoding, in: header, description: becomes that of the message, schema: {type: string}}
         - {name: Idempotency-Key, in: header, description: with the user and the destination it is the deduplication ID, schema: {type: string}}
         - {name: traceparent, in: header, schema: {type: string}}
         - {name: tracestate, in: header, schema: {type: string}}
@@ -4734,7 +4736,7 @@ components:
               properties: {items: {type: array, items: {$ref: '#/components/schemas/FeatureFlag'}}}
     FilterCondition:
       type: object
-      properties: {name: {type: string}, value: {type: string}}
+      properties: {name: {type: string}, operator: {type: string, enum: ['=', '!=', '<', '<=', '>', '>=']}, value: {type: string}}
     FoundCopy:
       type: object
       properties:
@@ -5799,10 +5801,11 @@ components:
         unroutable: {type: integer}
         dead_lettered: {type: integer}
         filtered: {type: integer, description: copies that did not match the filter}
+        expired: {type: integer, description: messages whose MQTT expiry passed while the shovel held them}
         dead_letter_queue: {type: string, description: it exists once it has had a message}
         dead_letter_vhost: {type: string}
       required: [name, vhost, type, user, outlives_user, remote, src_protocol, src_uri, dest_protocol, dest_uri, state, forwarded, refused, looped, lag, timestamp, unroutable,
-        dead_lettered, filtered]
+        dead_lettered, filtered, expired]
     ShovelList:
       oneOf:
         - {type: array, items: {$ref: '#/components/schemas/Shovel'}}

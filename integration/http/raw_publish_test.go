@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -78,6 +79,27 @@ func TestRawPublishReachesEachKindOfDestination(t *testing.T) {
 		t.Errorf("from trivium pub: got %q, want on", m.Payload())
 	}
 	harness.ExpectOutput(t, 1, []string{"pub", "-p", "http", "-s", b.HTTP, "missing", "lost"}, "404")
+}
+
+func TestRawPublishKeepsItsExpiryAndContentEncoding(t *testing.T) {
+	b := harness.Start(t)
+	_, ch := b.DialAMQP(t)
+	harness.Declare(t, ch, "commands", "lamps.*")
+	api := b.API().With("Content-Encoding", "gzip")
+
+	for _, query := range []string{"queue=commands", "exchange=amq.topic&routing_key=lamps.1", "mqtt_topic=lamps/1"} {
+		expectRouted(t, api, query+"&expiry=1h", "compressed", true)
+
+		d, _, err := ch.Get("commands", true)
+		harness.Must(t, err)
+		left, _ := strconv.Atoi(d.Expiration)
+		if string(d.Body) != "compressed" || d.ContentEncoding != "gzip" || left < 3_000_000 || left > 3_600_000 {
+			t.Errorf("%s: got %+v, want the body with the encoding gzip and about an hour to live", query, d)
+		}
+	}
+
+	harness.ExpectOutput(t, 0, []string{"pub", "-p", "http", "-s", b.HTTP, "--to", "mqtt", "--expiry", "1ms", "lamps/1", "late"})
+	wait.Equal(t, "expired messages", 1, func() int { return b.Discards(t)["expired"] })
 }
 
 func TestIdempotencyKeyBelongsToItsUserAndDestination(t *testing.T) {
@@ -161,6 +183,9 @@ func TestRawPublishRefusals(t *testing.T) {
 		{app, "mqtt_topic=", 1, http.StatusBadRequest},
 		{app, "mqtt_topic=a&retained=true", 1, http.StatusBadRequest},
 		{app, "mqtt_topic=a&queue=full", 1, http.StatusBadRequest},
+		{app, "mqtt_topic=a&expiry=30", 1, http.StatusBadRequest},
+		{app, "mqtt_topic=a&expiry=0s", 1, http.StatusBadRequest},
+		{app, "kafka_topic=table&key=k&expiry=1s", 1, http.StatusBadRequest},
 		{app, "", 1, http.StatusBadRequest},
 		{app.With("Content-Type", "\xff"), "mqtt_topic=a", 1, http.StatusBadRequest},
 	} {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 	"time"
 	"unicode/utf8"
 
@@ -102,14 +103,18 @@ type rawMessage struct {
 
 // messageHeaders returns the headers of a request that become those of its message.
 func messageHeaders(h http.Header) (list []kernel.Header, err error) {
-	for _, name := range []string{kernel.HeaderContentType, "traceparent", "tracestate"} {
+	for _, name := range []string{kernel.HeaderContentType, kernel.HeaderContentEncoding, "traceparent", "tracestate"} {
 		value := h.Get(name)
+		if name == kernel.HeaderContentEncoding { // each line may name some of the codings
+			value = strings.Join(h.Values(name), ", ")
+		}
 		if value == "" {
 			continue
 		}
 
 		// Every protocol must be able to deliver it.
-		if !utf8.ValidString(value) || (name == kernel.HeaderContentType && len(value) > kernel.MaxName) {
+		isProperty := name == kernel.HeaderContentType || name == kernel.HeaderContentEncoding
+		if !utf8.ValidString(value) || (isProperty && len(value) > kernel.MaxName) {
 			return nil, badRequest("the header " + name + " is too long, or is not UTF-8")
 		}
 		list = append(list, kernel.Header{Key: name, Value: []byte(value)})

@@ -5,6 +5,7 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
@@ -13,6 +14,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/delivery/publish"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
+	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
 )
 
 // destination is where publishRaw sends a message, as a client of the destination's own protocol would.
@@ -28,11 +30,14 @@ type destination interface {
 
 // destinationOptions lists the parameters that name a destination, and the others that each allows.
 var destinationOptions = map[string][]string{
-	"mqtt_topic": {"qos", "retain"}, "queue": {"key"}, "exchange": {"routing_key", "key"}, "kafka_topic": {"key"},
+	"mqtt_topic":  {"qos", "retain", "expiry"},
+	"queue":       {"key", "expiry"},
+	"exchange":    {"routing_key", "key", "expiry"},
+	"kafka_topic": {"key"},
 }
 
-var errNoDestination = badRequest("the query needs one of mqtt_topic (with qos and retain), queue (with key), " +
-	"exchange (with routing_key and key) or kafka_topic (with key), and no other or repeated parameter")
+var errNoDestination = badRequest("the query needs one of mqtt_topic (with qos, retain and expiry), queue (with key and expiry), " +
+	"exchange (with routing_key, key and expiry) or kafka_topic (with key), and no other or repeated parameter")
 
 // parseDestination reads the query of publishRaw. A misspelled option is an error, because the message
 // would otherwise arrive without it.
@@ -54,26 +59,44 @@ func parseDestination(rawQuery string) (destination, error) {
 		}
 	}
 
+	expiry, err := parseExpiry(query)
+	if err != nil {
+		return nil, err
+	}
+
 	switch name, key := query.Get(kind), query.Get("key"); kind {
 	case "mqtt_topic":
-		return parseMQTTTopic(name, query)
+		return parseMQTTTopic(name, query, expiry)
 	case "queue":
-		return &toExchange{routingKey: name, key: key, isQueue: true}, kernel.CheckName(topology.KindQueue, name)
+		return &toExchange{routingKey: name, key: key, expiry: expiry, isQueue: true}, kernel.CheckName(topology.KindQueue, name)
 	case "exchange":
-		return &toExchange{exchange: definitions.ExchangeName(name), routingKey: query.Get("routing_key"), key: key}, nil
+		return &toExchange{exchange: definitions.ExchangeName(name), routingKey: query.Get("routing_key"), key: key, expiry: expiry}, nil
 	case "kafka_topic":
 		return &toKafkaTopic{name: name, key: key}, kernel.CheckName(topology.KindTopic, name)
 	}
 	return nil, errNoDestination
 }
 
+// parseExpiry returns the parameter expiry in milliseconds, or 0 if the message does not expire.
+func parseExpiry(query url.Values) (int64, error) {
+	if !query.Has("expiry") {
+		return 0, nil
+	}
+	expiry, err := kernel.ParseDuration(query.Get("expiry"))
+	if err != nil || expiry < time.Millisecond || expiry.Milliseconds() > queuesettings.MaxTTL {
+		return 0, badRequest("expiry must be a duration with a unit, such as 30s, between a millisecond and ten years")
+	}
+	return expiry.Milliseconds(), nil
+}
+
 // toMQTTTopic is an MQTT topic.
 type toMQTTTopic struct {
 	name, qos string
 	retain    bool
+	expiry    int64 // see parseExpiry
 }
 
-func parseMQTTTopic(name string, query url.Values) (destination, error) {
+func parseMQTTTopic(name string, query url.Values, expiry int64) (destination, error) {
 	qos := cmp.Or(query.Get("qos"), "1")
 	retain, err := strconv.ParseBool(cmp.Or(query.Get("retain"), "false"))
 	switch {
@@ -84,7 +107,7 @@ func parseMQTTTopic(name string, query url.Values) (destination, error) {
 	case kernel.IsShare(name) || kernel.IsSystem(name):
 		return nil, kernel.Errorf(kernel.CodeInvalidName, topology.KindTopic, name, "the name is reserved")
 	}
-	return &toMQTTTopic{name, qos, retain}, nil
+	return &toMQTTTopic{name, qos, retain, expiry}, nil
 }
 
 func (to *toMQTTTopic) address() []string { return []string{"mqtt", to.name} }
@@ -100,6 +123,9 @@ func (to *toMQTTTopic) publish(p *publish.Publisher, m *rawMessage, wait func() 
 	if to.retain {
 		headers = append(headers, kernel.Header{Key: kernel.HeaderRetain, Value: []byte("1")})
 	}
+	if to.expiry > 0 {
+		headers = append(headers, kernel.Header{Key: kernel.HeaderExpiresAt, Value: strconv.AppendInt(nil, kernel.Millis()+to.expiry, 10)})
+	}
 
 	r := &kernel.Record{Key: []byte(to.name), Value: m.payload, Timestamp: kernel.Millis(), Headers: append(headers, m.headers...)}
 	matched, err := p.Send(to.name, r, publish.Options{Retain: to.retain, ID: m.id}, 0)
@@ -114,6 +140,7 @@ func (to *toMQTTTopic) publish(p *publish.Publisher, m *rawMessage, wait func() 
 type toExchange struct {
 	exchange, routingKey string
 	key                  string // of the record; may be empty
+	expiry               int64  // see parseExpiry
 	isQueue              bool
 }
 
@@ -133,11 +160,17 @@ func (to *toExchange) publish(p *publish.Publisher, m *rawMessage, wait func() k
 	const persistent = 2
 	properties, headers := fields{"delivery_mode": int64(persistent)}, fields{}
 	for _, h := range m.headers {
-		if h.Key == kernel.HeaderContentType {
+		switch h.Key {
+		case kernel.HeaderContentType:
 			properties["content_type"] = string(h.Value)
-		} else {
+		case kernel.HeaderContentEncoding:
+			properties["content_encoding"] = string(h.Value)
+		default:
 			headers[h.Key] = string(h.Value)
 		}
+	}
+	if to.expiry > 0 {
+		properties["expiration"] = strconv.FormatInt(to.expiry, 10)
 	}
 	if to.key != "" {
 		headers[kernel.HeaderKey] = to.key

@@ -157,7 +157,7 @@ func needName(maxArgs int) cobra.PositionalArgs {
 const idempotencyKey = "idempotency-key"
 
 // httpHeaders are the headers that a publish over HTTP can have.
-var httpHeaders = []string{"content-type", idempotencyKey, "traceparent", "tracestate"}
+var httpHeaders = []string{"content-type", "content-encoding", idempotencyKey, "traceparent", "tracestate"}
 
 func pubCommand() *cobra.Command {
 	var server serverFlags
@@ -170,7 +170,8 @@ func pubCommand() *cobra.Command {
 		Long: "Publish MESSAGE, the content of --file, or each line of standard input. NAME is a queue (AMQP),\n" +
 			"a routing key (AMQP with --exchange) or a topic (MQTT, Kafka). The command succeeds once the\n" +
 			"broker has confirmed every message.\n\n" +
-			"Over HTTP, --to says what NAME is, and --header sets Content-Type, Idempotency-Key, traceparent or tracestate.",
+			"Over HTTP, --to says what NAME is, and --header sets Content-Type, Content-Encoding,\n" +
+			"Idempotency-Key, traceparent or tracestate.",
 		Example: "  trivium pub orders '{\"id\": 1}'\n" +
 			"  trivium pub -p mqtt sensors/kitchen/temp 21.5\n" +
 			"  seq 1000 | trivium pub -p kafka events --key user-7\n" +
@@ -179,6 +180,10 @@ func pubCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := server.resolve(cmd, to.QoS); err != nil {
 				return err
+			}
+
+			if to.Expiry != "" && server.Protocol != pubsub.HTTP {
+				return usage("--expiry needs --protocol http")
 			}
 
 			to.Name = args[0]
@@ -242,6 +247,7 @@ func pubCommand() *cobra.Command {
 	f.StringVarP(&file, "file", "f", "", "publish this `file` as one message")
 	f.StringArrayVarP(&headers, "header", "H", nil, "`NAME=VALUE` header or MQTT user property; may be repeated")
 	f.StringVar(&to.Kind, "to", pubsub.ToQueue, "HTTP: `kind` of NAME: queue, mqtt or kafka")
+	f.StringVar(&to.Expiry, "expiry", "", "HTTP: `duration` after which the message expires, such as 30s")
 	f.StringVarP(&to.Exchange, "exchange", "e", "", "AMQP: publish to this exchange; an unroutable message is an error")
 	f.Uint8VarP(&to.QoS, "qos", "q", 1, "MQTT: QoS `level`")
 	f.BoolVar(&to.Retain, "retain", false, "MQTT: publish a retained message")

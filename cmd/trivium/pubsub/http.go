@@ -38,6 +38,9 @@ func (t *Target) query() url.Values {
 	if t.Key != "" {
 		query.Set("key", t.Key)
 	}
+	if t.Expiry != "" {
+		query.Set("expiry", t.Expiry)
+	}
 	return query
 }
 

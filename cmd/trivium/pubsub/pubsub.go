@@ -95,6 +95,7 @@ type Target struct {
 	Name     string // AMQP routing key, or MQTT or Kafka topic
 	Headers  [][2]string
 	Kind     string // HTTP only: ToQueue, ToMQTT or ToKafka
+	Expiry   string // HTTP only: a duration with its unit
 	Exchange string // AMQP and HTTP
 	QoS      byte   // MQTT and HTTP
 	Retain   bool   // MQTT and HTTP
