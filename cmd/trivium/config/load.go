@@ -143,6 +143,9 @@ func Load(f *Flags, environ []string) (*Loaded, error) {
 	return l, p.err()
 }
 
+// IsSet reports whether the file, the environment or a flag gives a value to a setting, such as "disk.low".
+func (l *Loaded) IsSet(name string) bool { return l.byName[name].Origin != FromDefault }
+
 // Reload calls Load with the same arguments, which reads the file again. It does not change l.
 func (l *Loaded) Reload() (*Loaded, error) { return Load(l.flags, l.environ) }
 

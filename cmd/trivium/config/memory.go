@@ -57,5 +57,5 @@ func BufferLimit(limit int64, ceiling int) int {
 
 // Disk configures the disk alarm for the volume of the data directory.
 type Disk struct {
-	Low Bytes `key:"low" default:"192MiB" min:"1MiB" about:"free disk space below which publishes are refused; capped at a quarter of the volume"`
+	Low Bytes `key:"low" default:"192MiB" min:"1MiB" about:"free disk space below which publishes are refused; the default is lowered to a quarter of a smaller volume"`
 }

@@ -50,6 +50,11 @@ type MQTT struct {
 	SysInterval            time.Duration `key:"sys_interval" default:"10s" min:"1s" about:"time between updates of the statistics under $SYS/broker"`
 }
 
+// sessionExpiry returns MaxSessionExpiry, rounded up to the whole seconds in which MQTT states it.
+func (m *MQTT) sessionExpiry() time.Duration {
+	return (m.MaxSessionExpiry + time.Second - 1).Truncate(time.Second)
+}
+
 func (m *MQTT) check(p *problems) {
 	wholeSeconds(p, "mqtt.max_keep_alive", m.MaxKeepAlive)
 	if m.WSPath != "" && m.WSPath[0] != '/' {

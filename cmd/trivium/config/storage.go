@@ -45,7 +45,7 @@ func (c *Config) Limits() broker.Limits {
 			BacklogBytes: int64(c.Backlog.Bytes), BacklogMessages: int64(c.Backlog.Messages), BacklogAge: c.Backlog.Age, SystemInterval: c.MQTT.SysInterval,
 			Sessions: c.MQTT.MaxSessions, Takeovers: c.MQTT.MaxTakeovers,
 			UserSessions: c.MQTT.MaxUserSessions, TenantSubscriptions: c.MQTT.MaxTenantSubscriptions, UserSubscriptions: c.MQTT.MaxUserSubscriptions,
-			Expiry: (c.MQTT.MaxSessionExpiry + time.Second - 1).Truncate(time.Second), QueueQoS0: c.MQTT.QueueQoS0,
+			Expiry: c.MQTT.sessionExpiry(), QueueQoS0: c.MQTT.QueueQoS0,
 			Subscriptions: c.MQTT.MaxSubscriptions, SubscriptionBytes: int(c.MQTT.MaxSubscriptionBytes), FilterLevels: c.MQTT.MaxFilterLevels,
 			PacketIDs: c.MQTT.MaxAwaitingPubrel, AllPacketIDs: c.MQTT.MaxAwaitingPubrelTotal, Overlap: c.MQTT.MaxOverlappingFilters,
 		},

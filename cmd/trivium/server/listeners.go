@@ -56,10 +56,7 @@ type binder struct {
 
 // newBinder returns a binder for a node whose memory limit is memory bytes, or 0 if it has none.
 func newBinder(c *config.Config, memory int64, log zerolog.Logger, refusals *kernel.Refusals) (*binder, error) {
-	limit := c.Connections.Max
-	if files := connectionBudget(openFileLimit()); limit == 0 || (files > 0 && files < limit) {
-		limit = files
-	}
+	limit := connectionLimit(c.Connections.Max, openFileLimit())
 	b := &binder{
 		config: c, log: log, refusals: refusals, node: listener.NewBudget(limit), clients: listener.NewBudget(clientBudget(limit)),
 		unauthenticated: listener.NewUnauthenticated(loginBudget(memory)), unauthenticatedHTTP: listener.NewUnauthenticated(loginBudget(memory) / httpLoginShare),
@@ -175,6 +172,16 @@ func (b *binder) limits(protocol string) []*listener.Budget {
 		return []*listener.Budget{b.node}
 	}
 	return []*listener.Budget{b.protocols[protocol], b.clients, b.node}
+}
+
+// connectionLimit returns the most connections of a node, or 0 for no limit. configured is connections.max,
+// and files is the limit on open files.
+func connectionLimit(configured int, files uint64) int {
+	possible := connectionBudget(files)
+	if configured == 0 || (possible > 0 && possible < configured) {
+		return possible
+	}
+	return configured
 }
 
 // connectionBudget returns the connection limit for an open file limit, or 0 for no limit.

@@ -119,7 +119,7 @@ func openNode(ctx context.Context, loaded *config.Loaded, memory int64, log zero
 	p.http = p.newHTTP()
 	p.acceptClients("http") // health checks must work while the node waits to join
 	p.broker, err = broker.Open(ctx, broker.Config{
-		Limits: p.limits(memory), ObjectStore: bucket, Backups: c.Backup.Schedule(),
+		Limits: p.limits(loaded, memory), ObjectStore: bucket, Backups: c.Backup.Schedule(),
 		Audit: p.audit.Log, Tasks: &p.tasks, Refusals: &p.refusals,
 		Tier:    c.TieredStorage.Settings(),
 		DataDir: p.dataDir, NodeID: strconv.Itoa(c.Node.ID), Version: Version, Starting: p.starting, Logger: log,
@@ -132,6 +132,7 @@ func openNode(ctx context.Context, loaded *config.Loaded, memory int64, log zero
 	if err != nil {
 		return p, Classify(err)
 	}
+	p.logAdjustments(loaded)
 	p.runIssuers()
 
 	if err := p.openServers(); err != nil {
@@ -184,16 +185,18 @@ func (p *process) awaitPromotion(ctx context.Context) {
 }
 
 // limits returns the broker's memory and disk limits.
-func (p *process) limits(memory int64) broker.Limits {
+func (p *process) limits(loaded *config.Loaded, memory int64) broker.Limits {
 	l := p.config.Limits()
 	l.MemoryBytes = memory
 	l.CacheBytes = int64(p.memory.Cache)
 	l.Retained.Memory = int64(p.memory.Retained)
 	l.Store.InFlightBytes, l.Store.VolatileBytes = int64(p.memory.InFlight), int64(p.memory.Volatile)
-	l.Store.DiskFloor = int64(p.config.Disk.Low)
 	l.Store.FlushBytes = int64(p.config.Storage.FlushSize)
 	l.Store.ScrubEvery, l.Store.ScrubRate = p.config.Storage.ScrubInterval, int64(p.config.Storage.ScrubRate)
 	l.Store.DiscardCorrupt = p.config.Storage.DiscardCorrupt
+	if loaded.IsSet("disk.low") { // otherwise the store adapts the default to the volume
+		l.Store.DiskFloor = int64(p.config.Disk.Low)
+	}
 	return l
 }
 

@@ -109,7 +109,7 @@ type Limits struct {
 	// due when that much has been applied since the last one, 64 MiB.
 	FlushBytes int64
 	// DiskFloor is the free space below which publishes are refused, reserved for
-	// operations that free space. Default 192 MiB, at most a quarter of the volume.
+	// operations that free space. The default depends on the volume; see FloorOf.
 	DiskFloor int64
 	// ScrubEvery is the interval between integrity checks; 0 disables them. ScrubRate is
 	// their read rate in bytes per second (default 4 MiB).
@@ -135,7 +135,6 @@ func (l Limits) withDefaults() Limits {
 	def(&l.InFlightBytes, 16<<20)
 	def(&l.VolatileBytes, 64<<20)
 	def(&l.FlushBytes, 64<<20)
-	def(&l.DiskFloor, 192<<20)
 	def(&l.ScrubRate, 4<<20)
 	return l
 }

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"sync"
 	"sync/atomic"
 
@@ -33,10 +34,13 @@ type disk struct {
 // diskCheckBytes is the log growth that triggers a check.
 const diskCheckBytes = 8 << 20
 
-// open begins to watch the volume of an existing directory. floor is in bytes.
+// defaultDiskFloor is the default of Limits.DiskFloor on a volume of at least four times that size.
+const defaultDiskFloor = 192 << 20
+
+// open begins to watch the volume of an existing directory. floor is Limits.DiskFloor.
 func (d *disk) open(cfg Config, dir string, floor int64) {
 	d.logger = cfg.Logger
-	d.floor = floor
+	d.floor = cmp.Or(floor, defaultDiskFloor)
 	d.notify = cfg.OnDisk
 	d.free = func() (int64, error) { return cfg.FS.Free(dir) }
 	if size, err := cfg.FS.Capacity(dir); err == nil {
@@ -46,7 +50,8 @@ func (d *disk) open(cfg Config, dir string, floor int64) {
 }
 
 // FloorOf returns the free space below which a volume of the given size raises the disk alarm, in bytes.
-func (l Limits) FloorOf(size int64) int64 { return min(l.withDefaults().DiskFloor, size/4) }
+// It is DiskFloor if that is set. Only the default adapts to a small volume.
+func (l Limits) FloorOf(size int64) int64 { return cmp.Or(l.DiskFloor, min(defaultDiskFloor, size/4)) }
 
 // wrote checks free space if the log has grown by diskCheckBytes. Only one goroutine may
 // call it.

@@ -296,3 +296,16 @@ func TestDiskAlarmAndRejectionAreAtomic(t *testing.T) {
 		t.Error("publish was accepted, or rejected before the alarm was raised")
 	}
 }
+
+func TestOnlyTheDefaultFloorAdaptsToTheVolume(t *testing.T) {
+	for _, c := range []struct{ configured, volume, want int64 }{
+		{0, 100 << 30, 192 << 20},
+		{0, 400 << 20, 100 << 20},
+		{192 << 20, 400 << 20, 192 << 20},
+		{1 << 40, 100 << 30, 1 << 40},
+	} {
+		if got := (Limits{DiskFloor: c.configured}).FloorOf(c.volume); got != c.want {
+			t.Errorf("the floor for a setting of %d on a volume of %d bytes: got %d, want %d", c.configured, c.volume, got, c.want)
+		}
+	}
+}

@@ -1,0 +1,59 @@
+package server
+
+import (
+	"fmt"
+	"strconv"
+
+	"github.com/trivium-mq/trivium/cmd/trivium/config"
+	"github.com/trivium-mq/trivium/kernel/datagroup/store"
+	"github.com/trivium-mq/trivium/storage/vfs"
+)
+
+// logAdjustments logs each setting for which the node uses another value than the configured one. The cluster
+// manager does so for the cluster-wide settings.
+func (p *process) logAdjustments(loaded *config.Loaded) {
+	adjustments := loaded.Adjustments()
+
+	configured, files := p.config.Connections.Max, openFileLimit()
+	if used := connectionLimit(configured, files); used < configured {
+		adjustments = append(adjustments, config.Adjustment{
+			Setting:    "connections.max",
+			Configured: strconv.Itoa(configured),
+			Used:       strconv.Itoa(used),
+			Reason:     fmt.Sprintf("the process may open only %d files (ulimit -n)", files),
+		})
+	}
+
+	for _, a := range adjustments {
+		p.log.Warn().
+			Str("setting", a.Setting).
+			Str("configured", a.Configured).
+			Str("used", a.Used).
+			Str("reason", a.Reason).
+			Msg("the node uses another value than the configured one")
+	}
+	p.logDiskThreshold(loaded)
+}
+
+// logDiskThreshold logs a disk.low that is large for the volume, and a default that was lowered for it.
+func (p *process) logDiskThreshold(loaded *config.Loaded) {
+	size, err := vfs.OS().Capacity(p.dataDir)
+	if err != nil { // the store logs that it cannot watch the volume
+		return
+	}
+
+	low := p.config.Disk.Low
+	switch {
+	case int64(low) <= size/4:
+	case loaded.IsSet("disk.low"):
+		p.log.Warn().
+			Int64("configured_mib", int64(low)>>20).
+			Int64("volume_mib", size>>20).
+			Msg("disk.low exceeds a quarter of the volume; publishes are refused whenever less than that is free")
+	default:
+		p.log.Info().
+			Int64("used_mib", store.Limits{}.FloorOf(size)>>20).
+			Int64("volume_mib", size>>20).
+			Msg("the default of disk.low is lowered to a quarter of the volume")
+	}
+}
