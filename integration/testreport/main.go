@@ -1,32 +1,66 @@
-// Command testreport runs a `go test -json` command line, prints the results as
-// plain go test does, and ends with a summary of the slowest, skipped and failed tests.
+// Command testreport runs a `go test -json` command line, and prints a line for each package. It ends with a
+// summary of the slowest, skipped and failed tests, in which each failed test has only its own output.
 //
-//	testreport [-skipped FILE] go test -json ./...
+//	testreport [-skipped FILE] [-failures FILE] go test -json ./...
 //
 // It fails if the command fails.
 package main
 
 import (
+	"bytes"
 	"errors"
 	"flag"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
+	"time"
 )
+
+// progressInterval is how often the report shows that it is still running.
+const progressInterval = 15 * time.Second
 
 func main() {
 	skipFile := flag.String("skipped", "", "write every skipped test and its reason to this `file`")
+	failureFile := flag.String("failures", "", "write the whole output of the failed packages to this `file`")
 	flag.Parse()
-	if err := run(flag.Args(), *skipFile); err != nil {
+
+	if err := run(flag.Args(), *skipFile, *failureFile); err != nil {
 		fmt.Fprintln(os.Stderr, "FAIL:", err)
 		os.Exit(1)
 	}
 }
 
-func run(argv []string, skipFile string) error {
+func run(argv []string, skipFile, failureFile string) error {
 	if len(argv) == 0 {
-		return errors.New("usage: testreport [-skipped FILE] go test -json PACKAGES")
+		return errors.New("usage: testreport [-skipped FILE] [-failures FILE] go test -json PACKAGES")
 	}
+
+	var failures bytes.Buffer
+	var full io.Writer = &failures
+	if os.Getenv("CI") != "" || failureFile == "" { // a CI system keeps only what is printed
+		full = io.MultiWriter(full, os.Stdout)
+	}
+
+	r := newReport(os.Stdout, full)
+	err := collect(argv, r)
+	r.summarize()
+
+	if skipFile != "" {
+		err = errors.Join(err, os.WriteFile(skipFile, r.skipList(), 0o644))
+		fmt.Println("Every skipped test is listed in", skipFile)
+	}
+	if failureFile != "" {
+		err = errors.Join(err, os.WriteFile(failureFile, failures.Bytes(), 0o644))
+		if len(r.failures) > 0 {
+			fmt.Println("The whole output of the failed packages is in", failureFile)
+		}
+	}
+	return err
+}
+
+// collect runs the command, and passes its events to r.
+func collect(argv []string, r *report) error {
 	cmd := exec.Command(argv[0], argv[1:]...)
 	cmd.Stderr = os.Stderr
 	events, err := cmd.StdoutPipe()
@@ -36,12 +70,16 @@ func run(argv []string, skipFile string) error {
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	r := newReport(os.Stdout)
-	err = errors.Join(r.read(events), cmd.Wait())
-	r.summarize()
-	if skipFile != "" {
-		err = errors.Join(err, os.WriteFile(skipFile, r.skipList(), 0o644))
-		fmt.Println("Every skipped test is listed in", skipFile)
+
+	done := make(chan error)
+	go func() { done <- errors.Join(r.read(events), cmd.Wait()) }()
+
+	for began, tick := time.Now(), time.Tick(progressInterval); ; {
+		select {
+		case err := <-done:
+			return err
+		case <-tick:
+			r.progress(time.Since(began))
+		}
 	}
-	return err
 }

@@ -10,14 +10,14 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
+	"time"
 )
 
 const (
 	module       = "github.com/trivium-mq/trivium/"
 	slowestShown = 5
 	namesShown   = 3 // per skip reason; more tests are counted by package
-	// messagesShown is the number of messages of a failed test that the summary repeats.
-	messagesShown = 10
 )
 
 // logLine matches the first line of a message from t.Log or t.Skip.
@@ -30,47 +30,47 @@ type event struct {
 	Test    string // empty in an event of the whole package
 	Output  string
 	Elapsed float64 // seconds
+	// ImportPath identifies the build of a build-output event, and FailedBuild the one that has failed a package.
+	ImportPath, FailedBuild string
 }
 
 func (e event) dir() string  { return strings.TrimPrefix(e.Package, module) }
 func (e event) name() string { return e.dir() + " " + e.Test }
 
-// report collects the results of one go test run.
+// report collects the results of one go test run. It is safe to call progress during read.
 type report struct {
 	out io.Writer
+	// full gets the whole output of the failed packages.
+	full io.Writer
+
+	mu sync.Mutex
 	// pending is each running package's output, less that of passed and skipped tests.
-	pending        map[string][]event
-	passed, failed []event            // top-level tests
-	skipped        map[string][]event // tests and subtests by reason
-	// messages holds the first line of each message of the failed tests, by event.name.
-	messages map[string][]string
+	pending  map[string][]event
+	builds   map[string][]string // the compiler's output by event.ImportPath
+	passed   []event             // top-level tests
+	failed   map[string][]string // the names of top-level tests by package
+	skipped  map[string][]event  // tests and subtests by reason
+	failures []failure           // those of the packages that have ended
+	printed  bool                // a result was printed since the last call of progress
 }
 
-func newReport(out io.Writer) *report {
-	return &report{out: out, pending: map[string][]event{}, skipped: map[string][]event{}, messages: map[string][]string{}}
+func newReport(out, full io.Writer) *report {
+	return &report{
+		out:     out,
+		full:    full,
+		pending: map[string][]event{},
+		builds:  map[string][]string{},
+		failed:  map[string][]string{},
+		skipped: map[string][]event{},
+	}
 }
 
 // read consumes events until EOF and prints each package's result when it ends.
-// Lines that are not JSON are printed unchanged.
 func (r *report) read(events io.Reader) error {
 	lines := bufio.NewReader(events)
 	for {
 		line, err := lines.ReadBytes('\n')
-		var e event
-		switch {
-		case json.Unmarshal(line, &e) != nil:
-			fmt.Fprintf(r.out, "%s", line)
-		case e.Action == "build-output":
-			fmt.Fprint(r.out, e.Output)
-		case e.Action == "output" && !strings.HasPrefix(e.Output, "=== "):
-			r.pending[e.Package] = append(r.pending[e.Package], e)
-		case e.Action == "pass" || e.Action == "fail" || e.Action == "skip":
-			if e.Test == "" {
-				r.endPackage(e)
-			} else {
-				r.endTest(e)
-			}
-		}
+		r.add(line)
 		if err == io.EOF {
 			return nil
 		}
@@ -80,13 +80,88 @@ func (r *report) read(events io.Reader) error {
 	}
 }
 
-func (r *report) endPackage(e event) {
-	for _, line := range r.pending[e.Package] {
-		if e.Action == "fail" || strings.HasPrefix(line.Output, "ok  \t") {
-			fmt.Fprint(r.out, line.Output)
+// add records one event. A line that is not JSON is printed unchanged.
+func (r *report) add(line []byte) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	var e event
+	switch {
+	case json.Unmarshal(line, &e) != nil:
+		fmt.Fprintf(r.out, "%s", line)
+	case e.Action == "build-output":
+		fmt.Fprint(r.full, e.Output)
+		r.builds[e.ImportPath] = append(r.builds[e.ImportPath], strings.TrimSuffix(e.Output, "\n"))
+	case e.Action == "output" && !strings.HasPrefix(e.Output, "=== "):
+		r.pending[e.Package] = append(r.pending[e.Package], e)
+	case e.Action == "pass" || e.Action == "fail" || e.Action == "skip":
+		if e.Test == "" {
+			r.endPackage(e)
+		} else {
+			r.endTest(e)
 		}
 	}
+}
+
+// progress prints a line if no package has ended since the last call, so that a slow machine does not seem to hang.
+func (r *report) progress(elapsed time.Duration) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	if !r.printed {
+		fmt.Fprintf(r.out, "  %.0f s: compiling and testing; %d tests have passed\n", elapsed.Seconds(), len(r.passed))
+	}
+	r.printed = false
+}
+
+func (r *report) endPackage(e event) {
+	for _, line := range r.pending[e.Package] {
+		if e.Action == "fail" {
+			fmt.Fprint(r.full, line.Output)
+		}
+		if strings.HasPrefix(line.Output, "ok  \t") || strings.HasPrefix(line.Output, "FAIL\t") {
+			fmt.Fprint(r.out, line.Output)
+			r.printed = true
+		}
+	}
+
+	if e.Action == "fail" {
+		r.failures = append(r.failures, r.failuresOf(e)...)
+	}
 	delete(r.pending, e.Package)
+}
+
+// failuresOf returns the failed tests of a package with their own output. If no test explains the failure, as after a
+// timeout, it returns the package itself with the output that is left.
+func (r *report) failuresOf(e event) (list []failure) {
+	byTest := map[string][]string{}
+	var others []string
+	for _, line := range r.pending[e.Package] {
+		text := strings.TrimSuffix(line.Output, "\n")
+		test, _, _ := strings.Cut(line.Test, "/")
+		switch {
+		case strings.HasPrefix(text, "--- FAIL: "+test+" "): // failure.print names the test
+		case slices.Contains(r.failed[e.Package], test):
+			byTest[test] = append(byTest[test], text)
+		default:
+			others = append(others, text)
+		}
+	}
+
+	for _, test := range r.failed[e.Package] {
+		list = append(list, failure{name: e.dir() + " " + test, lines: byTest[test]})
+	}
+
+	// The other output is mostly the log of a broker that all tests of the package have shared.
+	panicAt := slices.IndexFunc(others, func(text string) bool { return strings.HasPrefix(text, "panic: ") })
+	switch {
+	case panicAt >= 0:
+		list = append(list, failure{name: e.dir(), lines: others[panicAt:]})
+	case len(list) == 0:
+		list = append(list, failure{name: e.dir(), lines: slices.Concat(r.builds[e.FailedBuild], others)})
+		delete(r.builds, e.FailedBuild) // one compile error can fail many packages
+	}
+	return list
 }
 
 func (r *report) endTest(e event) {
@@ -97,8 +172,7 @@ func (r *report) endTest(e event) {
 	case e.Action == "pass" && topLevel:
 		r.passed = append(r.passed, e)
 	case e.Action == "fail" && topLevel:
-		r.failed = append(r.failed, e)
-		r.messages[e.name()] = r.messagesOf(e)
+		r.failed[e.Package] = append(r.failed[e.Package], e.Test)
 	}
 	if e.Action != "fail" {
 		r.pending[e.Package] = slices.DeleteFunc(r.pending[e.Package], func(line event) bool { return line.Test == e.Test })
@@ -115,20 +189,7 @@ func (r *report) skipReason(e event) string {
 	return "no reason given"
 }
 
-// messagesOf returns the first line of each message that a test and its failed subtests logged.
-func (r *report) messagesOf(e event) []string {
-	var messages []string
-	for _, line := range r.pending[e.Package] {
-		test, _, _ := strings.Cut(line.Test, "/")
-		if test == e.Test && logLine.MatchString(line.Output) {
-			messages = append(messages, strings.TrimSpace(line.Output))
-		}
-	}
-	return messages
-}
-
-// summarize ends with the messages of the failed tests. In the output above, broker logs follow
-// them, and a CI system may keep only the end of it.
+// summarize prints the slowest and the skipped tests, and last the failed ones.
 func (r *report) summarize() {
 	fmt.Fprintln(r.out, "\nSlowest:")
 	slices.SortStableFunc(r.passed, func(a, b event) int { return cmp.Compare(b.Elapsed, a.Elapsed) })
@@ -144,17 +205,11 @@ func (r *report) summarize() {
 			fmt.Fprintf(r.out, "  %s\n", strings.Join(row, ", "))
 		}
 	}
-	for _, e := range r.failed {
-		fmt.Fprintln(r.out, "Failed:", e.name())
-		messages := r.messages[e.name()]
-		if len(messages) > messagesShown {
-			messages = slices.Concat(messages[:messagesShown/2], []string{"..."}, messages[len(messages)-messagesShown/2:])
-		}
-		for _, message := range messages {
-			fmt.Fprintf(r.out, "  %.400s\n", message)
-		}
+
+	for _, f := range r.failures {
+		f.print(r.out)
 	}
-	fmt.Fprintf(r.out, "%d passed, %d failed, %d skipped\n", len(r.passed), len(r.failed), skipped)
+	fmt.Fprintf(r.out, "\n%d passed, %d failed, %d skipped\n", len(r.passed), len(r.failures), skipped)
 }
 
 // describe names the tests or, if there are many, their packages with counts.
