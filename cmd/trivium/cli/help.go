@@ -17,7 +17,7 @@ var commandGroups = []struct {
 	title    string
 	commands []string
 }{
-	{"Run a node", []string{"serve", "config", "health", "hash-password"}},
+	{"Run a node", []string{"demo", "serve", "config", "health", "hash-password"}},
 	{"Send and read messages", []string{"pub", "sub", "bench"}},
 	{"Manage queues, topics and routing", []string{"queue", "topic", "exchange", "binding", "group", "retained", "route", "shovel", "policy", "definitions"}},
 	{"Inspect clients", []string{"connection", "channel", "consumer", "session", "transaction"}},

@@ -69,7 +69,7 @@ func root() *cobra.Command {
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return UsageError{err} })
 	cmd.AddCommand(serveCommand(), healthCommand(), pubCommand(), subCommand(), configCommand(), benchCommand(), hashCommand(), recoverCommand(os.Stdout), restoreCommand(os.Stdout), versionCommand())
 	cmd.AddCommand(Commands(os.Stdin, os.Stdout)...)
-	cmd.AddCommand(profileCommand())
+	cmd.AddCommand(demoCommand(), profileCommand())
 	groupCommands(cmd)
 	return cmd
 }

@@ -29,7 +29,7 @@ func dialAMQP(ctx context.Context, s *Server) (*amqpClient, error) {
 		Dial:       func(string, string) (net.Conn, error) { return socket, nil },
 		SASL:       []amqp.Authentication{&amqp.PlainAuth{Username: cmp.Or(s.User, "guest"), Password: cmp.Or(s.Password, "guest")}},
 		Vhost:      cmp.Or(s.Tenant, "/"),
-		Properties: amqp.Table{"connection_name": clientName},
+		Properties: amqp.Table{"connection_name": s.clientName()},
 	})
 	if err != nil {
 		_ = socket.Close()
@@ -177,7 +177,7 @@ func subscribeAMQP(ctx context.Context, s *Server, from *Source, handle func(*Me
 		args = amqp.Table{"x-stream-offset": "first"}
 	}
 
-	deliveries, err := c.Consume(queue, clientName, false, false, false, false, args)
+	deliveries, err := c.Consume(queue, s.clientName(), false, false, false, false, args)
 	if err != nil {
 		return err
 	}
@@ -189,7 +189,7 @@ func subscribeAMQP(ctx context.Context, s *Server, from *Source, handle func(*Me
 	var heldBack uint64
 	defer func() {
 		if heldBack > 0 {
-			_ = c.Cancel(clientName, false)
+			_ = c.Cancel(s.clientName(), false)
 			_ = c.Ack(heldBack, true) // on failure the messages are redelivered
 		}
 	}()

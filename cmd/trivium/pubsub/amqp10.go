@@ -29,7 +29,7 @@ func dialAMQP10(ctx context.Context, s *Server) (*amqp10Client, error) {
 	conn, err := amqp10.NewConn(ctx, socket, &amqp10.ConnOptions{
 		SASLType:   amqp10.SASLTypePlain(cmp.Or(s.User, "guest"), cmp.Or(s.Password, "guest")),
 		HostName:   "vhost:" + cmp.Or(s.Tenant, "/"),
-		Properties: map[string]any{"connection_name": clientName},
+		Properties: map[string]any{"connection_name": s.clientName()},
 	})
 	if err != nil {
 		_ = socket.Close()
@@ -162,7 +162,7 @@ func subscribeAMQP10(ctx context.Context, s *Server, from *Source, handle func(*
 	}
 	defer c.close()
 
-	options := &amqp10.ReceiverOptions{Name: clientName, Credit: -1} // so that no message beyond the limit is taken
+	options := &amqp10.ReceiverOptions{Name: s.clientName(), Credit: -1} // so that no message beyond the limit is taken
 	if from.FromBeginning {
 		options.Filters = []amqp10.LinkFilter{amqp10.NewLinkFilter("rabbitmq:stream-offset-spec", 0, "first")}
 	}

@@ -24,7 +24,7 @@ func kafkaTopic(name string) string {
 }
 
 func dialKafka(ctx context.Context, s *Server, opts ...kgo.Opt) (*kgo.Client, error) {
-	opts = append(opts, kgo.SeedBrokers(s.Address), kgo.ClientID(clientName), kgo.MetadataMinAge(100*time.Millisecond),
+	opts = append(opts, kgo.SeedBrokers(s.Address), kgo.ClientID(s.clientName()), kgo.MetadataMinAge(100*time.Millisecond),
 		kgo.Dialer(func(ctx context.Context, _, address string) (net.Conn, error) { return s.dial(ctx, address) }))
 	if s.User != "" {
 		opts = append(opts, kgo.SASL(plain.Auth{User: s.login(), Pass: s.Password}.AsMechanism()))

@@ -54,7 +54,7 @@ func dialMQTT(ctx context.Context, s *Server, receiveMaximum int, received chan<
 	defer cancel()
 
 	ack, err := c.Connect(login, &paho.Connect{
-		CleanStart: true, KeepAlive: 30, // the broker assigns a client ID, which works with every mqtt.client_id
+		ClientID: s.Name, CleanStart: true, KeepAlive: 30,
 		Username: s.login(), UsernameFlag: s.User != "", Password: []byte(s.Password), PasswordFlag: s.Password != "",
 		Properties: &paho.ConnectProperties{ReceiveMaximum: new(uint16(receiveMaximum)), RequestProblemInfo: true},
 	})

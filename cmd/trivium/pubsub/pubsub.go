@@ -3,6 +3,7 @@
 package pubsub
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -25,8 +26,8 @@ const (
 	connectTimeout = 10 * time.Second
 	// window limits the unconfirmed publishes and the unacknowledged deliveries.
 	window = 100
-	// clientName identifies the connections in the broker's listings.
-	clientName = "trivium-cli"
+	// defaultName identifies the connections in the broker's listings.
+	defaultName = "trivium-cli"
 )
 
 // Server says where and how to connect.
@@ -36,7 +37,12 @@ type Server struct {
 	User, Password string // empty for anonymous access; AMQP then uses guest
 	Tenant         string // empty for the default tenant
 	TLS            *tls.Config
+	// Name is the AMQP connection name, or the MQTT or Kafka client ID. If it is empty, the broker assigns an
+	// MQTT client ID, which works with every mqtt.client_id.
+	Name string
 }
+
+func (s *Server) clientName() string { return cmp.Or(s.Name, defaultName) }
 
 // DefaultAddress returns a protocol's standard port on the loopback address, or "" for an
 // unknown protocol.
