@@ -196,6 +196,12 @@ func TestRawPublishRefusals(t *testing.T) {
 	app.Expect(t, http.StatusForbidden, "POST", "publish/other?mqtt_topic=a", "x")
 	app.Expect(t, http.StatusUnauthorized, "GET", "queues", nil)
 
+	// The status keeps one example of a tenant's refusals for limits, which those of the quota would replace.
+	wait.Contains(t, "the problems", "'full'", func() string {
+		app.Expect(t, http.StatusTooManyRequests, "POST", rawPublish+"queue=full", "x")
+		return admin.Must(t, "GET", "problems", nil)
+	})
+
 	admin.Must(t, "PUT", "quotas", `{"vhost":"/","limits":{"max-message-rate":1}}`)
 	wait.Equal(t, "the status beyond a rate quota", http.StatusTooManyRequests, func() int { return app.Status(t, "POST", rawPublish+"mqtt_topic=a") })
 
@@ -205,7 +211,6 @@ func TestRawPublishRefusals(t *testing.T) {
 			t.Errorf("got the client events %s, want one with %q", events, want)
 		}
 	}
-	wait.For(t, "the status to name the full queue", func() bool { return strings.Contains(admin.Must(t, "GET", "problems", nil), "'full'") })
 }
 
 func TestRawPublishWaitsForASlowLink(t *testing.T) {

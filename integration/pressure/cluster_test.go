@@ -9,7 +9,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/trivium-mq/trivium/integration/harness"
@@ -29,13 +28,8 @@ func onSmallVolume(t *testing.T, n *harness.Node, size string) {
 		}
 	}
 	copied(n.Dir, aside)
-	if err := syscall.Mount("tmpfs", n.Dir, "tmpfs", 0, "size="+size); err != nil {
-		t.Skipf("a volume of its own cannot be mounted: %v", err)
-	}
-	t.Cleanup(func() {
-		n.Kill()
-		_ = syscall.Unmount(n.Dir, syscall.MNT_DETACH)
-	})
+	harness.MountVolume(t, n.Dir, size)
+	t.Cleanup(n.Kill)
 	copied(aside, n.Dir)
 	harness.Must(t, n.Run())
 }

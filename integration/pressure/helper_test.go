@@ -9,7 +9,6 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"syscall"
 	"testing"
 	"time"
 
@@ -26,14 +25,7 @@ import (
 func smallVolume(t *testing.T, size string) string {
 	t.Helper()
 	dir := t.TempDir()
-	if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, "size="+size); err != nil {
-		t.Skipf("a volume of its own cannot be mounted: %v", err)
-	}
-	t.Cleanup(func() {
-		if err := syscall.Unmount(dir, syscall.MNT_DETACH); err != nil {
-			t.Errorf("unmount: %v", err)
-		}
-	})
+	harness.MountVolume(t, dir, size)
 	return dir
 }
 
@@ -41,14 +33,7 @@ func smallVolume(t *testing.T, size string) string {
 func fill(t *testing.T, dir string, free int64) (empty func()) {
 	t.Helper()
 	name := filepath.Join(dir, harness.Name("filler"))
-	f, err := os.Create(name)
-	harness.Must(t, err)
-	defer f.Close()
-	var st syscall.Statfs_t
-	harness.Must(t, syscall.Statfs(dir, &st))
-	if n := int64(st.Bavail)*st.Bsize - free; n > 0 {
-		harness.Must(t, syscall.Fallocate(int(f.Fd()), 0, 0, n))
-	}
+	harness.FillVolume(t, name, free)
 	return func() { harness.Must(t, os.Remove(name)) }
 }
 

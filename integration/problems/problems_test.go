@@ -11,7 +11,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -89,17 +88,12 @@ func wantStatus(t *testing.T, at harness.Addresses, code int, text string) {
 func TestAlarm(t *testing.T) {
 	slow.Skip(t)
 	dir := t.TempDir()
-	if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, "size=300m"); err != nil {
-		t.Skipf("a volume of its own cannot be mounted: %v", err)
-	}
-	t.Cleanup(func() { harness.Must(t, syscall.Unmount(dir, syscall.MNT_DETACH)) })
+	harness.MountVolume(t, dir, "300m")
 	b := harness.Start(t, "--data", dir, "--disk-low", "64MiB")
 	run(t, b.Addresses, "queue declare jobs", "user add app secret --tags management", "permission set app .* .* .*")
 	wantStatus(t, b.Addresses, 0, "No problems")
 	filler := filepath.Join(dir, "filler")
-	var volume syscall.Statfs_t
-	harness.Must(t, syscall.Statfs(dir, &volume))
-	harness.Must(t, os.WriteFile(filler, make([]byte, int64(volume.Bavail)*int64(volume.Bsize)-20<<20), 0o600))
+	harness.FillVolume(t, filler, 20<<20)
 
 	await(t, b.API(), "alarm", "error", "disk.low")
 	if p := await(t, b.API().As("app", "secret"), "alarm", "error", "disk alarm"); p.Node != "" || strings.Contains(p.Message, "MiB") {

@@ -34,9 +34,7 @@ func TestHelpGroupsCommandsAndFlags(t *testing.T) {
 }
 
 func TestProfileServesAllCommandsAndOnlyItsOwnAddress(t *testing.T) {
-	home := t.TempDir()
-	t.Setenv("HOME", home)
-	t.Setenv("XDG_CONFIG_HOME", home)
+	home := withoutProfiles(t)
 	password := filepath.Join(home, "password")
 	harness.Must(t, os.WriteFile(password, []byte("secret\n"), 0o600))
 	b := harness.Start(t, "--admin-user", "admin", "--admin-password-file", password)

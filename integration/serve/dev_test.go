@@ -109,6 +109,9 @@ func TestKafkaOverTLSAdvertisesANameOfItsCertificate(t *testing.T) {
 	authority := harness.NewAuthority(t)
 	cert, key := authority.Server("broker") // for localhost and 127.0.0.1
 	address := strings.Replace(ports.Address(t), "127.0.0.1", "127.0.0.2", 1)
+	if !canListen(address) {
+		t.Skip("needs the loopback address 127.0.0.2, which macOS lacks")
+	}
 	harness.Start(t, "--kafka-tls-listen", address, "--tls-cert", cert, "--tls-key", key)
 
 	trust := authority.Trust()

@@ -24,7 +24,9 @@ func TestSystemdIsNotifiedOnceThePortsAreOpen(t *testing.T) {
 	harness.Must(t, err)
 	defer os.RemoveAll(dir)
 	systemd, err := net.ListenPacket("unixgram", dir+"/socket")
-	harness.Must(t, err)
+	if err != nil {
+		t.Skipf("needs a temporary directory that can hold a Unix socket: %v", err)
+	}
 	defer systemd.Close()
 	expect := func(want string) {
 		t.Helper()
@@ -47,9 +49,18 @@ func TestSystemdIsNotifiedOnceThePortsAreOpen(t *testing.T) {
 	expect("STOPPING=1")
 }
 
+func canListen(address string) bool {
+	l, err := net.Listen("tcp", address)
+	return err == nil && l.Close() == nil
+}
+
 // The unit does not restart after exit code 2, and at boot an address may arrive late.
 func TestMissingListenAddressIsNoConfigurationError(t *testing.T) {
 	const missing = "192.0.2.1:7420"
+	if canListen(missing) {
+		t.Skip("this machine lets a program listen on an address that it lacks")
+	}
+
 	ca := harness.NewAuthority(t)
 	cert, key := ca.Node("1", "192.0.2.1")
 	for _, args := range [][]string{
@@ -70,14 +81,29 @@ func TestUnwritableDataDirectoryNamesTheUserID(t *testing.T) {
 		user = 65532
 		program, err := os.ReadFile(cmd.Path)
 		cmd.Path = dir + "/trivium"
-		harness.Must(t, errors.Join(err, os.WriteFile(cmd.Path, program, 0o755)))
+		harness.Must(t, errors.Join(err, os.WriteFile(cmd.Path, program, 0o700), os.Chmod(cmd.Path, 0o755))) // whatever the umask
 		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65532, Gid: 65532}}
 	}
 	harness.Must(t, os.Chmod(dir, 0o555))
+
 	out, err := cmd.CombinedOutput()
+	if cmd.ProcessState == nil && cmd.SysProcAttr != nil {
+		t.Skipf("needs a temporary directory from which another user can run a program: %v", err)
+	}
 	if want := "user ID " + strconv.Itoa(user); cmd.ProcessState.ExitCode() != 2 || !strings.Contains(string(out), want) {
 		t.Errorf("got %v and %q, want exit code 2 and %s", err, out, want)
 	}
+}
+
+// withoutProfiles gives the test an empty home directory, so that a command without an address cannot reach
+// the cluster of the user's current profile. It returns that directory.
+func withoutProfiles(t *testing.T) string {
+	harness.Binary(t) // a build needs the real home directory
+
+	home := t.TempDir()
+	t.Setenv("HOME", home)
+	t.Setenv("XDG_CONFIG_HOME", home)
+	return home
 }
 
 // A container has the node's variables and no shell.
@@ -85,6 +111,7 @@ func TestCommandsFindTheLocalNode(t *testing.T) {
 	ca := harness.NewAuthority(t)
 	cert, key := ca.Server("broker")
 	https := ports.Address(t)
+	withoutProfiles(t)
 	t.Setenv("TRIVIUM_ADMIN_USER", "admin")
 	t.Setenv("TRIVIUM_ADMIN_PASSWORD", "secret")
 	b := harness.Start(t, "--http-tls-listen", https, "--tls-cert", cert, "--tls-key", key)

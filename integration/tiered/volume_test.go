@@ -4,7 +4,6 @@ import (
 	"context"
 	"flag"
 	"fmt"
-	"syscall"
 	"testing"
 	"time"
 
@@ -21,8 +20,7 @@ const minVolume = 256
 func mountVolume(t *testing.T, mib int) string {
 	t.Helper()
 	dir := t.TempDir()
-	harness.Must(t, syscall.Mount("tmpfs", dir, "tmpfs", 0, fmt.Sprintf("size=%dm", mib)))
-	t.Cleanup(func() { harness.Must(t, syscall.Unmount(dir, syscall.MNT_DETACH)) })
+	harness.MountVolume(t, dir, fmt.Sprintf("%dm", mib))
 	return dir
 }
 

@@ -1,0 +1,36 @@
+package harness
+
+import (
+	"os"
+	"syscall"
+	"testing"
+)
+
+// MountVolume mounts an empty volume of a size such as "300m" on dir until the test ends. It skips the test
+// without the rights for that.
+func MountVolume(t testing.TB, dir, size string) {
+	t.Helper()
+	if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, "size="+size); err != nil {
+		t.Skipf("needs the rights to mount a volume: %v", err)
+	}
+
+	t.Cleanup(func() {
+		if err := syscall.Unmount(dir, syscall.MNT_DETACH); err != nil {
+			t.Errorf("unmount %s: %v", dir, err)
+		}
+	})
+}
+
+// FillVolume creates a file that leaves only free bytes on its volume.
+func FillVolume(t testing.TB, path string, free int64) {
+	t.Helper()
+	f, err := os.Create(path)
+	Must(t, err)
+	defer f.Close()
+
+	var volume syscall.Statfs_t
+	Must(t, syscall.Statfs(path, &volume))
+	if size := int64(volume.Bavail)*int64(volume.Bsize) - free; size > 0 {
+		Must(t, syscall.Fallocate(int(f.Fd()), 0, 0, size))
+	}
+}
