@@ -12,12 +12,17 @@ LDFLAGS := -s -w -X github.com/trivium-mq/trivium/cmd/trivium/server.Version=$(V
 export GOFLAGS     := -trimpath -buildvcs=false -vet=off -gcflags=all=-dwarf=false '-toolexec=env GOGC=400 GOMEMLIMIT=1GiB' $(shell $(GO) env GOFLAGS)
 export CGO_ENABLED := 0
 
+# absolute returns the absolute path of a file as one word of the shell. The path of the checkout may have spaces.
+absolute = '$(subst ','\'',$(if $(filter /%,$(firstword $1)),,$(CURDIR)/)$1)'
+# USE_BIN makes the black-box tests run the binary that `make build` has built.
+USE_BIN = TRIVIUM_BIN=$(call absolute,$(BIN))
+
 # JOBS is the number of packages tested at once. Most tests wait on timers and
 # fsync, so this exceeds the core count of a small machine.
 JOBS ?= 4
 # -count=1 because go test's result cache does not notice changes to $(BIN).
-GOTEST = TRIVIUM_BIN=$(abspath $(BIN)) $(REPORT) $(GO) test -json -count=1 -p $(JOBS)
-REPORT = $(GO) run ./integration/testreport -skipped bin/$@-skipped.txt
+GOTEST = $(USE_BIN) $(REPORT) $(GO) test -json -count=1 -p $(JOBS)
+REPORT = $(GO) run ./integration/testreport -skipped bin/$@-skipped.txt -failures bin/$@-failures.txt
 # The longest-running packages start first. PACKAGES selects others.
 ALL_PACKAGES := ./kernel/datagroup/store ./kernel/control/topology ./kernel/protocolstate/mqtt/session ./kernel/broker ./metasvc/cluster ./integration/cluster ./storage/raftgroup ./metasvc/... ./...
 # `make test` runs the black-box tests of each protocol, and the unit tests that link little. Each further
@@ -37,13 +42,15 @@ help: ## list the targets
 	@awk -F ':.*## ' '/^##@ / { printf "\n%s\n", substr($$0, 5) } /^[a-z0-9-]+:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 build: ## build bin/trivium
-	$(GO) build -ldflags '$(LDFLAGS)' -o $(BIN) ./cmd/trivium
+	@test -e $(BIN) || echo "Building $(BIN). The first build downloads and compiles everything, which takes a few minutes."
+	@sh .ci/progress.sh $(GO) build -v -ldflags '$(LDFLAGS)' -o $(BIN) ./cmd/trivium
 
-demo: build ## publish over MQTT, consume over AMQP, replay over Kafka; then all three share one queue
-	$(GO) run ./integration/demo -bin $(BIN) $(ARGS)
+demo: build ## publish over MQTT, consume over AMQP, replay over Kafka; ARGS=--watch keeps it running for the console
+	$(BIN) demo $(ARGS)
 
 test: build ## the fast tests, with Go clients against the real binary; needs only Go
-	$(GOTEST) -short -timeout 15m $(or $(PACKAGES),$(FAST_PACKAGES))
+	@echo "Running the fast tests. The first run compiles them, which takes a few minutes."
+	@$(GOTEST) -short -timeout 30m $(or $(PACKAGES),$(FAST_PACKAGES))
 
 test-full: build clients ## all tests: every package, clusters, crashes, Python, Node.js and C clients
 	$(GOTEST) -timeout 25m $(or $(PACKAGES),$(ALL_PACKAGES))
@@ -82,7 +89,7 @@ build-checked: # the broker that checks its invariants at run time
 
 # LAWS holds further flags of the test: -known, -nodes N, -addition NAME, -shrink DURATION, -steps.
 test-laws: build-checked ## check three laws on random installations: SEEDS (default 8) seeds from TEST_SEED (1), or new ones for MINUTES
-	TRIVIUM_BIN=$(abspath bin/trivium.checked) $(GO) test -count=1 -timeout 0 -v -run '^TestLaws$$' ./integration/laws \
+	TRIVIUM_BIN=$(call absolute,bin/trivium.checked) $(GO) test -count=1 -timeout 0 -v -run '^TestLaws$$' ./integration/laws \
 		-seeds $(or $(SEEDS),8) -minutes $(or $(MINUTES),0) $(LAWS)
 
 test-laws-long: # for the nightly workflow
@@ -106,12 +113,12 @@ generate: ## regenerate the protobuf and gRPC code from the .proto files
 
 .PHONY: formats test-rollback
 formats: build ## rewrite the fixtures, golden files and protobuf baseline of an unreleased cluster version; needs `make clients`
-	TRIVIUM_BIN=$(abspath $(BIN)) WRITE_FORMATS=1 $(GO) test -count=1 -run '^TestWriteFixtures$$' ./integration/formats
+	$(USE_BIN) WRITE_FORMATS=1 $(GO) test -count=1 -run '^TestWriteFixtures$$' ./integration/formats
 	WRITE_FORMATS=1 $(GO) test -count=1 -run '^TestFormat' $$(git grep -l 'formats\.Golden(' -- '*_test.go' | xargs -n1 dirname | sed 's|^|./|' | sort -u) ./integration/formats
-	TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 ./integration/formats
+	$(USE_BIN) $(GO) test -count=1 ./integration/formats
 
 test-rollback: build ## check that the binary PREVIOUS, of the last release, reads what this program writes
-	TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -run '^TestRollback$$' ./integration/formats -previous $(abspath $(or $(PREVIOUS),$(error set PREVIOUS)))
+	$(USE_BIN) $(GO) test -count=1 -run '^TestRollback$$' ./integration/formats -previous $(call absolute,$(or $(PREVIOUS),$(error set PREVIOUS)))
 
 ##@ Static checks and the race detector
 
@@ -135,6 +142,10 @@ check: ## gofmt, golangci-lint, actionlint, buf breaking, import rules, and refe
 	for baseline in integration/formats/testdata/v*/schema.binpb; do $(BUF) breaking --config .ci/tools/buf.yaml --against $$baseline || exit; done
 	$(GO) test -count=1 ./integration/arch
 
+.PHONY: vet-darwin
+vet-darwin: ## check that the program and all tests compile for macOS
+	GOOS=darwin GOARCH=arm64 $(GO) vet ./...
+
 .PHONY: linters govulncheck
 linters: ## install the linters with micromamba, so that `make check` need not compile them
 	ls $(LINT_DIR)/conda-meta/golangci-lint-$(GOLANGCI_LINT_VERSION)-*.json $(LINT_DIR)/conda-meta/actionlint-$(ACTIONLINT_VERSION)-*.json $(LINT_DIR)/conda-meta/buf-$(BUF_VERSION)-*.json >/dev/null 2>&1 || \
@@ -152,8 +163,8 @@ race-short: ## the part of `make race` that CI runs
 .PHONY: race-binary
 race-binary: ## the fast black-box tests of each protocol and some cluster tests, against a binary with the race detector
 	CGO_ENABLED=1 $(GO) build -race -o bin/trivium.race ./cmd/trivium
-	TRIVIUM_BIN=$(abspath bin/trivium.race) $(GO) test -count=1 -short -p 2 -timeout 30m $(addprefix ./integration/,mqtt amqp amqp10 kafka mixed shovels routes)
-	TRIVIUM_BIN=$(abspath bin/trivium.race) $(GO) test -count=1 -timeout 30m ./integration/cluster -run '^Test(QoS2Repeated|LedgerOverPausesAndACrash|AddedNodesTakeOverLoad)'
+	TRIVIUM_BIN=$(call absolute,bin/trivium.race) $(GO) test -count=1 -short -p 2 -timeout 30m $(addprefix ./integration/,mqtt amqp amqp10 kafka mixed shovels routes)
+	TRIVIUM_BIN=$(call absolute,bin/trivium.race) $(GO) test -count=1 -timeout 30m ./integration/cluster -run '^Test(QoS2Repeated|LedgerOverPausesAndACrash|AddedNodesTakeOverLoad)'
 
 ##@ Other clients and brokers
 
@@ -165,9 +176,9 @@ java: # downloads and compiles what test-java needs
 	sh integration/java/install.sh kafka spring spring-amqp10
 
 test-java: build java ## Kafka's Java client, tools, Streams and Connect, and Spring Boot; needs a JDK and Maven
-	TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 30m -run '$(RUN)' ./integration/java -java
+	$(USE_BIN) $(GO) test -count=1 -timeout 30m -run '$(RUN)' ./integration/java -java
 
-DIFFERENTIAL = TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 2h ./integration/differential -first $(or $(FIRST),1) -seeds $(or $(SEEDS),300)
+DIFFERENTIAL = $(USE_BIN) $(GO) test -count=1 -timeout 2h ./integration/differential -first $(or $(FIRST),1) -seeds $(or $(SEEDS),300)
 
 .PHONY: test-differential
 test-differential: build ## compare SEEDS (default 300) random sequences, from FIRST (1), with RabbitMQ 4.2 and Kafka 4.4; PEER=rabbitmq or kafka selects one
@@ -182,32 +193,32 @@ endif
 .PHONY: test-migration
 test-migration: build ## migrate a running RabbitMQ 4.2 and Kafka 4.4 across a kill -9; PEER=rabbitmq or kafka selects one
 ifneq ($(PEER),kafka)
-	rabbitmq=$$(sh integration/differential/install.sh) && TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -v -timeout 20m \
+	rabbitmq=$$(sh integration/differential/install.sh) && $(USE_BIN) $(GO) test -count=1 -v -timeout 20m \
 		./integration/shovels -run 'TestMigration|TestOversized' -rabbitmq "$$rabbitmq"
 endif
 ifneq ($(PEER),rabbitmq)
 	sh integration/java/install.sh kafka
-	kafka=$$(sh integration/differential/kafka/install.sh) && TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -v -timeout 30m \
+	kafka=$$(sh integration/differential/kafka/install.sh) && $(USE_BIN) $(GO) test -count=1 -v -timeout 30m \
 		./integration/migration -run '$(RUN)' -kafka "$$kafka"
 endif
 
 .PHONY: test-amqp091
 test-amqp091: build ## run amqp091-go's own integration tests against one node
-	TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 0 -v -run AMQP091Suite ./integration/amqp -suite
+	$(USE_BIN) $(GO) test -count=1 -timeout 0 -v -run AMQP091Suite ./integration/amqp -suite
 
 .PHONY: test-amqp10
 test-amqp10: build ## RabbitMQ's Go, Python and Java clients for AMQP 1.0, and Qpid JMS; needs ports 5672 and 15672, Python, a JDK and Maven
 	sh integration/java/install.sh amqp10
-	TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 0 -v -run Suite ./integration/amqp10 -suite
+	$(USE_BIN) $(GO) test -count=1 -timeout 0 -v -run Suite ./integration/amqp10 -suite
 
 .PHONY: test-kgo
 test-kgo: build ## run franz-go's own client tests against one node; RUN selects tests
-	TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 0 -v -run KgoSuite ./integration/kafka -suite -args -- -test.run '$(RUN)'
+	$(USE_BIN) $(GO) test -count=1 -timeout 0 -v -run KgoSuite ./integration/kafka -suite -args -- -test.run '$(RUN)'
 
 ##@ Long runs
 
 # The suites that CI skips. The nightly workflow runs each in a job of its own.
-LONG_SUITES ?= test-full test-laws-long test-follower test-orders test-ordinary test-cluster race race-binary test-java test-differential test-migration test-amqp091 test-amqp10 test-kgo test-tiered test-arm64 crash simulate soak
+LONG_SUITES ?= test-full test-laws-long test-follower test-orders test-ordinary test-cluster race race-binary test-java test-differential test-migration test-amqp091 test-amqp10 test-kgo test-tiered test-arm64 vet-darwin crash simulate soak
 
 .PHONY: test-long long-suites
 test-long: ## all suites that CI skips, or those in LONG_SUITES; goes on after a failure (hours; needs root and micromamba)
@@ -222,10 +233,10 @@ test-mutants: ## check that the simulations detect each planted bug; test-full d
 
 .PHONY: test-orders
 test-orders: build ## create, read, configure and delete a name in every order; test-full runs a sixth of the orders
-	TRIVIUM_BIN=$(abspath $(BIN)) TEST_ALL_ORDERS=1 $(GO) test -count=1 -timeout 1h -run '^Test(OnlyOwnersDeleteRecords|SharedNameRules)$$' ./integration/names
+	$(USE_BIN) TEST_ALL_ORDERS=1 $(GO) test -count=1 -timeout 1h -run '^Test(OnlyOwnersDeleteRecords|SharedNameRules)$$' ./integration/names
 
 crash: build ## long crash run: many rounds of kill -9, many more simulated histories
-	TRIVIUM_BIN=$(abspath $(BIN)) TEST_CRASH_ROUNDS=200 $(GO) test -count=1 -timeout 2h -run 'Kill' -v ./integration/crash
+	$(USE_BIN) TEST_CRASH_ROUNDS=200 $(GO) test -count=1 -timeout 2h -run 'Kill' -v ./integration/crash
 	TEST_HISTORIES=200000 $(GO) test -count=1 -timeout 2h -run '^TestHistories$$' -v ./kernel/datagroup/store
 
 simulate: ## simulate SEEDS cluster histories (default 200000), SPLITS with splits (10000), DISKS with storage faults (20000) and STREAMS stream histories (1000), from seed FIRST (1)
@@ -235,7 +246,7 @@ simulate: ## simulate SEEDS cluster histories (default 200000), SPLITS with spli
 	TEST_HISTORIES=$(or $(STREAMS),1000) TEST_SEED=$(or $(FIRST),1) $(GO) test -count=1 -timeout 24h -run 'Histories$$' -v ./kernel/datagroup ./kernel/datagroup/leader ./metasvc/controller
 
 test-cluster: build ## inject each fault once on three nodes and measure failover (an hour; needs root)
-	export TRIVIUM_BIN=$(abspath $(BIN)) TEST_NEMESES=1; status=0; \
+	export $(USE_BIN) TEST_NEMESES=1; status=0; \
 	$(GO) test -count=1 -p 1 -timeout 3h -v ./integration/cluster/... ./integration/harness || status=1; \
 	$(GO) test -count=1 -p 1 -timeout 1h -v ./integration/backup ./integration/mixed ./integration/pressure \
 		-run 'BackupAfterADeletedGroup|OrderByKeyAcrossLeaderKill|HostileTenantInACluster' || status=1; \
@@ -243,32 +254,32 @@ test-cluster: build ## inject each fault once on three nodes and measure failove
 
 .PHONY: test-tiered
 test-tiered: build clients ## write SIZE MiB (default 5120) through volumes of a fifth of that to an S3 server, and replay it (needs root)
-	TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 60m -v -run HistoryLargerThanTheVolume ./integration/tiered -size $(or $(SIZE),5120)
+	$(USE_BIN) $(GO) test -count=1 -timeout 60m -v -run HistoryLargerThanTheVolume ./integration/tiered -size $(or $(SIZE),5120)
 
 # The black-box tests stay native. They start the emulated broker through a script.
 # TestResponsesMatchKfake expects no throttle time, which the broker reports when a produce request is slow.
-EMULATED_BIN := $(abspath bin/trivium.emulated)
+EMULATED_BIN := $(call absolute,bin/trivium.emulated)
 
 .PHONY: test-arm64
 test-arm64: build ## fast unit, format and protocol tests on arm64 under QEMU, and a cluster of both architectures; needs qemu-user-static, or root to install it
 	command -v qemu-aarch64-static >/dev/null || { apt-get update -qq && apt-get install -y -qq --no-install-recommends qemu-user-static; }
 	GOARCH=arm64 $(MAKE) build BIN=bin/trivium.arm64
-	printf '#!/bin/sh\nexec qemu-aarch64-static "%s" "$$@"\n' $(abspath bin/trivium.arm64) >$(EMULATED_BIN) && chmod +x $(EMULATED_BIN)
+	printf '#!/bin/sh\nexec qemu-aarch64-static "%s" "$$@"\n' $(call absolute,bin/trivium.arm64) >$(EMULATED_BIN) && chmod +x $(EMULATED_BIN)
 	$(REPORT) env GOARCH=arm64 $(GO) test -json -count=1 -p 1 -exec qemu-aarch64-static -short -timeout 30m $(filter-out ./integration/%,$(FAST_PACKAGES))
 	TRIVIUM_BIN=$(EMULATED_BIN) $(REPORT) $(GO) test -json -count=1 -p 1 -short -timeout 30m -skip ResponsesMatchKfake ./integration/formats $(PROTOCOL_PACKAGES)
-	TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 30m -v -run TwoArchitectures ./integration/cluster -other-architecture $(EMULATED_BIN)
+	$(USE_BIN) $(GO) test -count=1 -timeout 30m -v -run TwoArchitectures ./integration/cluster -other-architecture $(EMULATED_BIN)
 
 chaos: build ## inject random faults on three nodes for MINUTES (default 60); TEST_SEED replays a round
-	TRIVIUM_BIN=$(abspath $(BIN)) TEST_CHAOS=$(or $(MINUTES),60) $(GO) test -count=1 -timeout 24h -run '^TestChaos$$' -v ./integration/cluster
+	$(USE_BIN) TEST_CHAOS=$(or $(MINUTES),60) $(GO) test -count=1 -timeout 24h -run '^TestChaos$$' -v ./integration/cluster
 
 .PHONY: test-ordinary
 test-ordinary: build ## an ordinary installation with 3,000 devices; fails on any refusal, discard or disconnect; with DURATION=40m also on growth
-	TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 0 -v ./integration/ordinary -idle-machine -run ThreeNodes -devices 3000 -cameras 400 -duration $(or $(DURATION),0)
-	TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 30m -v ./integration/ordinary -idle-machine -run OneSmallNode -devices 500 -cameras 100
+	$(USE_BIN) $(GO) test -count=1 -timeout 0 -v ./integration/ordinary -idle-machine -run ThreeNodes -devices 3000 -cameras 400 -duration $(or $(DURATION),0)
+	$(USE_BIN) $(GO) test -count=1 -timeout 30m -v ./integration/ordinary -idle-machine -run OneSmallNode -devices 500 -cameras 100
 
 .PHONY: soak
 soak: build ## churn retained messages, sessions, queues and connections for DURATION (default 10m); fails on growth
-	TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 0 -v ./integration/soak -duration $(or $(DURATION),10m)
+	$(USE_BIN) $(GO) test -count=1 -timeout 0 -v ./integration/soak -duration $(or $(DURATION),10m)
 
 fuzz: ## every fuzz target for FUZZTIME (default 1m) each
 	sh integration/fuzz.sh $(or $(FUZZTIME),1m)
@@ -279,8 +290,8 @@ fuzz: ## every fuzz target for FUZZTIME (default 1m) each
 TRIAL_BIN := $(if $(TRIAL),$(TRIVIUM_BIN))
 
 bench: $(if $(TRIAL_BIN)$(filter none,$(ONLY)),,build) ## compare with the peers on an idle machine and write the figures (40 minutes; needs root); takes ONLY, RUNS, BASELINE, ARGS and TRIAL
-	$(GO) run ./integration/bench/run -bin $(abspath $(or $(TRIAL_BIN),$(BIN))) -only '$(ONLY)' -runs $(or $(RUNS),$(if $(TRIAL),1,3)) \
-		$(if $(BASELINE),-baseline $(abspath $(BASELINE))) $(if $(TRIAL),-trial) -- $(ARGS)
+	$(GO) run ./integration/bench/run -bin $(call absolute,$(or $(TRIAL_BIN),$(BIN))) -only '$(ONLY)' -runs $(or $(RUNS),$(if $(TRIAL),1,3)) \
+		$(if $(BASELINE),-baseline $(call absolute,$(BASELINE))) $(if $(TRIAL),-trial) -- $(ARGS)
 
 ##@ Releases
 
