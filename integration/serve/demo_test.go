@@ -4,7 +4,6 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"strings"
 	"testing"
 
 	"github.com/trivium-mq/trivium/integration/harness"
@@ -24,8 +23,8 @@ func TestDemoIgnoresTheConfigurationAndLeavesNothing(t *testing.T) {
 	out := harness.ExpectOutput(t, 0, []string{"demo", "--count", "300"},
 		"300 readings published", "300 readings consumed", "300 readings replayed", "300 orders replayed")
 
-	if strings.Contains(out, "WRN") || strings.Contains(out, "ERR") {
-		t.Errorf("the output: got a warning or an error, want none:\n%s", out)
+	if regexp.MustCompile(`INF|WRN|ERR`).MatchString(out) {
+		t.Errorf("the output: got lines of the log, want none:\n%s", out)
 	}
 	if left, _ := os.ReadDir(temp); len(left) > 0 {
 		t.Errorf("temporary files after the demo: got %v, want none", left)
@@ -49,7 +48,7 @@ func TestDemoGoesOnAsAHealthyInstallation(t *testing.T) {
 	for path, want := range map[string]string{
 		"connections":              "sensor-3",
 		"queues/%2F/jobs.dead":     `"messages":[1-9]`,
-		"kafka-groups/%2F":               "analytics",
+		"kafka-groups/%2F":         "analytics",
 		"exchanges/%2F/orders/log": "orders.log",
 	} {
 		wait.Value(t, path, func() string { return at.API().Must(t, "GET", path, nil) }, regexp.MustCompile(want).MatchString)

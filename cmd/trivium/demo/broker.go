@@ -29,7 +29,8 @@ type broker struct {
 // startBroker starts a node with temporary data. With standardPorts it listens where the other commands look for
 // it, if those ports are free. Otherwise it avoids them, so that no client of another broker connects by mistake.
 func startBroker(ctx context.Context, out io.Writer, standardPorts bool) (*broker, error) {
-	args := []string{"--dev", "--node-drain-timeout=0s"}
+	// Audit entries ignore the log level, so the events that the demo itself causes are left out.
+	args := []string{"--dev", "--node-drain-timeout=0s", "--audit-events=denial"}
 	for _, protocol := range []string{pubsub.AMQP, pubsub.MQTT, pubsub.Kafka, pubsub.HTTP} {
 		address := "127.0.0.1:0"
 		if standard := pubsub.DefaultAddress(protocol, false); standardPorts && isFree(standard) {

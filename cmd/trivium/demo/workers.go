@@ -88,6 +88,7 @@ func (d *demo) workOverKafka(ctx context.Context) error {
 		kgo.ShareGroup(jobQueue),
 		kgo.ConsumeTopics(jobQueue),
 		kgo.ShareMaxRecords(jobWindow),
+		kgo.ShareMaxRecordsStrict(),
 	)
 	if err != nil {
 		return err
