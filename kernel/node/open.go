@@ -7,7 +7,9 @@ import (
 	"io"
 	"path"
 	"sync"
+	"time"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/node/datadir"
 	"github.com/trivium-mq/trivium/metasvc"
 	"github.com/trivium-mq/trivium/metasvc/cluster"
@@ -72,6 +74,9 @@ func (n *Node) openDir(ctx context.Context, fsys vfs.FS) (err error) {
 			Msg("truncated the write-ahead log at an incomplete or corrupt frame; confirmed messages may be lost if the cause is disk corruption")
 	}
 
+	if err := n.awaitDurableLog(ctx); err != nil {
+		return err
+	}
 	if err := n.openKV(fsys, dir, unit); err != nil {
 		return err
 	}
@@ -94,6 +99,33 @@ func (n *Node) openDir(ctx context.Context, fsys vfs.FS) (err error) {
 	}
 	n.attach(groups)
 	return nil
+}
+
+const (
+	// rewritePause is the time between attempts to make the log durable on a full disk.
+	rewritePause = time.Second
+	// rewriteLogInterval is the time between the log messages about it.
+	rewriteLogInterval = time.Minute
+)
+
+// awaitDurableLog waits while the disk has no space to rewrite the end of the log. The replicas must stay
+// closed meanwhile, because a follower acknowledges entries that it already has without writing.
+func (n *Node) awaitDurableLog(ctx context.Context) error {
+	var logged time.Time
+	for {
+		err := n.WAL.FinishRecovery()
+		if !errors.Is(err, vfs.ErrNoSpace) {
+			return err
+		}
+
+		if time.Since(logged) >= rewriteLogInterval {
+			logged = time.Now()
+			n.log.Error().Err(err).Msg("failed to make the write-ahead log durable; the node confirms nothing until its disk has free space")
+		}
+		if !kernel.Sleep(ctx, rewritePause) {
+			return fmt.Errorf("%w (%w)", ctx.Err(), err)
+		}
+	}
 }
 
 // bootstrapAlone makes a node that has not joined a cluster a single node, unless it has met a member.

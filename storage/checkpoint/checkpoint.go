@@ -86,6 +86,14 @@ func Open(fsys vfs.FS, dir string) (*Store, error) {
 			}
 		}
 	}
+
+	// The last process may have ended before the name of its checkpoint was durable. The caller may now
+	// truncate the log up to it.
+	if len(s.files) > 0 {
+		if err := fsys.SyncDir(dir); err != nil {
+			return nil, fmt.Errorf("checkpoint: %w", err)
+		}
+	}
 	s.sort()
 	return s, nil
 }

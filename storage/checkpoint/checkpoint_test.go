@@ -295,3 +295,23 @@ func FuzzOpen(f *testing.F) {
 		}
 	})
 }
+
+// A process can end between the rename of a checkpoint and the sync of its directory.
+func TestCheckpointFoundAtOpenIsDurable(t *testing.T) {
+	disk := vfstest.NewMem()
+	s, err := Open(vfstest.NewFault(disk, vfstest.Rule{Op: vfstest.OpSyncDir, Err: io.ErrUnexpectedEOF}), "found")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := s.Write(Meta{Index: 7, Term: 1}, func(io.Writer) error { return nil }); !errors.Is(err, io.ErrUnexpectedEOF) {
+		t.Fatalf("Write = %v, want the error of the sync", err)
+	}
+
+	if _, err := Open(disk, "found"); err != nil {
+		t.Fatal(err)
+	}
+
+	if s, err = Open(disk.CrashClone(nil), "found"); err != nil || len(s.List()) != 1 {
+		t.Errorf("Open after a power loss = %v, want the checkpoint that the last Open has found", err)
+	}
+}

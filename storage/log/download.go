@@ -3,13 +3,15 @@ package log
 import (
 	"errors"
 	"fmt"
+	"io/fs"
+
 	"github.com/trivium-mq/trivium/storage/segment"
 	"github.com/trivium-mq/trivium/storage/vfs"
-	"io/fs"
 )
 
 // fetchSync is the number of bytes written between syncs. One large sync at the end
-// would delay other syncs on the same disk.
+// would delay other syncs on the same disk. All but the last fetchSync bytes of a partial file
+// are durable.
 const fetchSync = 4 << 20
 
 // Fetch receives a segment file from another node. A partial file survives an
@@ -45,10 +47,31 @@ func (l *Log) Fetch(id uint64) (*Fetch, error) {
 	if f.at, err = file.Size(); err == nil && f.at > f.meta.Size {
 		f.at, err = 0, file.Truncate(0)
 	}
+	if err == nil {
+		err = f.rewriteTail()
+	}
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("log: fetch %s: %w", f.name, err), file.Close())
 	}
 	return f, nil
+}
+
+// rewriteTail writes the end of a partial file again. If its sync has failed, the bytes are readable, but
+// no later sync would make them durable.
+func (f *Fetch) rewriteTail() error {
+	tail := make([]byte, min(f.at, fetchSync))
+	if len(tail) == 0 {
+		return nil
+	}
+
+	off := f.at - int64(len(tail))
+	if n, err := f.file.ReadAt(tail, off); n < len(tail) {
+		return err
+	}
+	if _, err := f.file.WriteAt(tail, off); err != nil {
+		return err
+	}
+	return f.file.Sync()
 }
 
 // wanted returns the segment with the given ID, or nil, and whether its file is missing.
@@ -75,22 +98,28 @@ func (f *Fetch) Offset() int64 { return f.at }
 func (f *Fetch) Size() int64 { return f.meta.Size }
 
 // Write appends b to the file. Writing beyond Size returns an error matching ErrCorrupt.
+// After any error the caller must call Stop.
 func (f *Fetch) Write(b []byte) (int, error) {
 	if int64(len(b)) > f.meta.Size-f.at {
 		return 0, fmt.Errorf("log: fetch %s: %w: more than %d bytes", f.name, ErrCorrupt, f.meta.Size)
 	}
 
-	n, err := f.file.WriteAt(b, f.at)
-	f.at += int64(n)
-	f.unsynced += n
-	if err == nil && f.unsynced >= fetchSync {
-		f.unsynced = 0
-		err = f.file.Sync()
+	written := 0
+	for written < len(b) {
+		part := b[written:min(len(b), written+fetchSync-f.unsynced)]
+		n, err := f.file.WriteAt(part, f.at)
+		f.at += int64(n)
+		f.unsynced += n
+		written += n
+		if err == nil && f.unsynced == fetchSync {
+			f.unsynced = 0
+			err = f.file.Sync()
+		}
+		if err != nil {
+			return written, fmt.Errorf("log: fetch: %w", err)
+		}
 	}
-	if err != nil {
-		return n, fmt.Errorf("log: fetch: %w", err)
-	}
-	return n, nil
+	return written, nil
 }
 
 // Finish verifies the file against the manifest and renames it for Adopt. If the error

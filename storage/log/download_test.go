@@ -4,6 +4,9 @@ import (
 	"errors"
 	"io/fs"
 	"testing"
+
+	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // raw returns the contents of a segment file.
@@ -80,6 +83,42 @@ func TestFetch(t *testing.T) {
 	}
 	if names, _ := g.fs.List(dir); len(names) != 1 || !g.log.Complete() {
 		t.Fatalf("files after the fetch = %v, want one and a fully replicated log", names)
+	}
+}
+
+func TestFetchThatResumesAfterFailedSyncIsDurable(t *testing.T) {
+	disk := vfstest.NewMem()
+	fault := vfstest.NewFault(disk)
+	f := newFixture(t, 0)
+	f.publish(batch("a", 300, 0), f.create(1))
+	m := f.flush()
+	id := m.Segments[0].ID
+	content := raw(t, f.log, id)
+	l, err := Open(fault, dir, Options{}, m)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+
+	fault.Add(vfstest.Rule{Op: vfstest.OpSync, Times: 1, Err: vfs.ErrNoSpace})
+	for _, want := range []error{vfs.ErrNoSpace, nil} {
+		part, err := l.Fetch(id)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = part.Write(content[part.Offset():])
+		if err = errors.Join(err, part.Finish()); !errors.Is(err, want) {
+			t.Fatalf("fetch = %v, want %v", err, want)
+		}
+	}
+
+	after, err := Open(disk.CrashClone(nil), dir, Options{}, m)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer after.Close()
+	if err := after.Check(id); err != nil || !after.Complete() {
+		t.Errorf("check of the segment after a power loss = %v, complete = %t; want it intact", err, after.Complete())
 	}
 }
 

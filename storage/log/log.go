@@ -141,6 +141,13 @@ func Open(fs vfs.FS, dir string, opts Options, m *Manifest) (*Log, error) {
 		return nil, fmt.Errorf("log: open %s: %w", dir, err)
 	}
 
+	// The last process may have ended before the name of a fetched segment was durable.
+	if len(m.Segments) > 0 {
+		if err := fs.SyncDir(dir); err != nil {
+			return nil, fmt.Errorf("log: open %s: %w", dir, err)
+		}
+	}
+
 	for _, pm := range m.Partitions {
 		if _, err := l.Create(pm.ID, pm.Start); err != nil {
 			return nil, fmt.Errorf("log: open %s: partition %d: %w", dir, pm.ID, err)

@@ -198,6 +198,10 @@ func full(err error) bool {
 // fileFor returns a file with space for total more bytes: the current one, or a new one
 // that is not yet part of the log.
 func (w *WAL) fileFor(total int64, accepted []*request) (*file, error) {
+	if err := w.rewriteTail(); err != nil {
+		return nil, err
+	}
+
 	cur, reserve := w.cur, int64(0)
 	for _, r := range accepted {
 		if !r.control() {

@@ -189,14 +189,22 @@ func (h *history) check() error {
 }
 
 // runUntilCrash uses the WAL until the power fails at a random disk operation, and
-// returns the disk as it is after the crash.
+// returns the disk as it is after the crash. In a third of the calls, that operation fails
+// and only the process ends.
 func (h *history) runUntilCrash(disk *vfstest.MemFS, keepAll bool) (*vfstest.MemFS, error) {
 	h.left = nil
 	countdown := 1 + h.rng.Intn(120)
 	fault := vfstest.NewFault(disk)
-	fault.Add(vfstest.Rule{Before: func(vfstest.Op, string) {
+	keepsPower := h.rng.Intn(3) == 0
+	fault.Add(vfstest.Rule{Before: func(op vfstest.Op, name string) {
 		countdown--
-		if countdown == 0 {
+		if countdown == 0 && keepsPower {
+			h.left = disk.RestartClone()
+			if op == vfstest.OpSync {
+				failSync(h.left, name)
+			}
+			fault.Add(vfstest.Rule{Err: errCrash})
+		} else if countdown == 0 {
 			rng := h.rng
 			if keepAll {
 				rng = nil
@@ -231,6 +239,13 @@ func (h *history) runUntilCrash(disk *vfstest.MemFS, keepAll bool) (*vfstest.Mem
 	return h.left, nil
 }
 
+// failSync fails a sync of a file, which exists.
+func failSync(disk *vfstest.MemFS, name string) {
+	f, _ := vfstest.NewFault(disk, vfstest.Rule{Op: vfstest.OpSync, Err: errCrash}).Open(name)
+	_ = f.Sync()
+	_ = f.Close()
+}
+
 // crashHistory runs several cycles of crash and recovery on one disk.
 func crashHistory(seed int64) error {
 	h := &history{rng: rand.New(rand.NewSource(seed)), models: map[uint32]*model{}}
@@ -253,7 +268,7 @@ func crashHistory(seed int64) error {
 	return errors.Join(h.check(), w.Close())
 }
 
-// TestCrash simulates power losses at random disk operations. The recovered log must
+// TestCrash simulates power losses and failed syncs at random disk operations. The recovered log must
 // hold every acknowledged entry and no unwritten one, and accept further appends.
 func TestCrash(t *testing.T) {
 	n := int64(600)

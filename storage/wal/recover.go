@@ -28,6 +28,7 @@ func (w *WAL) recover() error {
 	}
 
 	rp := &replay{w: w, moved: map[uint32]map[uint64]loc{}}
+	var synced int64 // of the last file that is kept
 	for i, f := range w.files {
 		end, empty, err := rp.file(f, i)
 		if err != nil {
@@ -48,6 +49,7 @@ func (w *WAL) recover() error {
 			break
 		}
 		f.end, f.durable = end, end
+		synced = rp.synced
 	}
 
 	w.cur = w.files[len(w.files)-1]
@@ -55,7 +57,7 @@ func (w *WAL) recover() error {
 	if err := rp.finish(); err != nil {
 		return err
 	}
-	return w.prepareAppend()
+	return w.prepareAppend(synced)
 }
 
 func (w *WAL) listFiles() ([]uint64, error) {
@@ -139,11 +141,11 @@ func (w *WAL) discard() error {
 	return nil
 }
 
-// prepareAppend readies the last file for appending. It zeroes the bytes after the last frame, so that a
-// new frame can never be followed by stale ones. It does not truncate the file, because a short file is
-// corrupt. It syncs the file, because after a process crash the data may be only in the page cache. Then
-// it reserves the space again, which a copy of the file may lack.
-func (w *WAL) prepareAppend() error {
+// prepareAppend readies the last file for appending. synced is the offset up to which it is known to be durable.
+// The frames after it are rewritten, and the bytes after the last frame are zeroed, so that a new frame can never
+// be followed by stale ones. It does not truncate the file, because a short file is corrupt. Then it reserves
+// the space again, which a copy of the file may lack.
+func (w *WAL) prepareAppend(synced int64) error {
 	f := w.cur
 	s, err := newScanner(f)
 	if err != nil {
@@ -158,31 +160,34 @@ func (w *WAL) prepareAppend() error {
 		return corrupt(f.name, f.end, "invalid frame followed by frames that were synced later")
 	}
 
-	if dirty {
-		if err := w.saveTail(f, f.end); err != nil {
-			return err
-		}
-		err = zeroTail(f)
+	if w.uncertain, err = w.readUncertainTail(synced); err != nil {
+		return err
 	}
-	full := errors.Is(err, vfs.ErrNoSpace) // a copy-on-write file system needs space to overwrite
-	if err != nil && !full {
-		return fmt.Errorf("wal: zero the end of %s: %w", f.name, err)
+	if w.uncertain.zeros, err = w.staleBytes(f, dirty); err != nil {
+		return err
 	}
 
-	if err := syncFile(f); err != nil {
-		return fmt.Errorf("wal: sync %s: %w", f.name, err)
+	// The last process may have ended before the creation or the removal of a file was durable.
+	if err := w.fs.SyncDir(w.dir); err != nil {
+		return fmt.Errorf("wal: %w", err)
 	}
-	if !full {
-		err = f.Preallocate(f.limit)
+
+	err = w.rewriteTail()
+	if errors.Is(err, vfs.ErrNoSpace) { // a copy-on-write file system or a thin volume needs space to overwrite
+		f.limit = f.end // the space is not reserved, so the log continues in a new file
+		return nil
 	}
-	if err == nil {
+	if err != nil {
+		return err
+	}
+
+	if err = f.Preallocate(f.limit); err == nil {
 		err = syncFile(f)
 	}
 	if errors.Is(err, vfs.ErrNoSpace) {
 		f.limit = f.end // the disk is full; the next append needs a new file and reports it
 		return nil
 	}
-
 	if err != nil {
 		return fmt.Errorf("wal: reserve %s: %w", f.name, err)
 	}
@@ -193,6 +198,7 @@ func (w *WAL) prepareAppend() error {
 type replay struct {
 	w       *WAL
 	entries int
+	synced  int64 // durable offset in the last frame that was read; 0 if there was none
 
 	// moved holds, by group, the copies of entries whose original file was removed. They
 	// fill the gap at the start of the group's log.
@@ -221,6 +227,7 @@ func (rp *replay) file(f *file, i int) (end int64, empty bool, err error) {
 		if (off == fileHeaderSize) != (h.kind == kindRoll) {
 			return 0, false, corrupt(f.name, off, "misplaced roll frame")
 		}
+		rp.synced = min(max(int64(h.durable), fileHeaderSize), off)
 
 		if h.kind == kindRoll {
 			if i > 0 {

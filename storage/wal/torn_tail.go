@@ -63,18 +63,12 @@ func dataEnd(f *file, off int64) (int64, error) {
 
 // copyTail writes n bytes of f at off to a new file beside it and returns its name.
 func (w *WAL) copyTail(f *file, off, n int64) (string, error) {
-	var name string
-	for i := 1; ; i++ { // the log may have been truncated at this offset before
-		name = fmt.Sprintf("%s.%d.%d.truncated", f.name, off, i)
-		_, err := w.fs.Size(name)
-		if errors.Is(err, fs.ErrNotExist) {
-			break
-		}
-		if err != nil {
-			return "", err
-		}
+	earlier, _, err := w.savedCopies(f, off) // the log may have been truncated at this offset before
+	if err != nil {
+		return "", err
 	}
 
+	name := copyName(f, off, earlier+1)
 	out, err := w.fs.Create(name)
 	if err != nil {
 		return "", err
@@ -89,16 +83,49 @@ func (w *WAL) copyTail(f *file, off, n int64) (string, error) {
 	return name, nil
 }
 
-// zeroTail overwrites the bytes after the last frame of f with zeros.
-func zeroTail(f *file) error {
-	end, err := dataEnd(f, f.end)
+// copyName returns the name of the nth copy of bytes that were removed from f at off, counting from 1.
+func copyName(f *file, off int64, n int) string {
+	return fmt.Sprintf("%s.%d.%d.truncated", f.name, off, n)
+}
+
+// savedCopies returns how many copies there are of bytes that were removed from f at off, and the size of the largest.
+func (w *WAL) savedCopies(f *file, off int64) (count int, largest int64, err error) {
+	for ; ; count++ {
+		size, err := w.fs.Size(copyName(f, off, count+1))
+		if errors.Is(err, fs.ErrNotExist) {
+			return count, largest, nil
+		}
+		if err != nil {
+			return 0, 0, err
+		}
+		largest = max(largest, size)
+	}
+}
+
+// staleBytes returns how many bytes after the last frame of f must be zeroed. If dirty, some of them are not
+// zero, and it saves them. It includes those that an earlier recovery has zeroed, whose sync may have failed.
+func (w *WAL) staleBytes(f *file, dirty bool) (int64, error) {
+	_, stale, err := w.savedCopies(f, f.end)
 	if err != nil {
-		return err
+		return 0, fmt.Errorf("wal: %w", err)
+	}
+	stale = min(stale, f.limit-f.end)
+	if !dirty {
+		return stale, nil
 	}
 
-	zeros := make([]byte, min(scanWindow, end-f.end))
-	for off := f.end; off < end; off += scanWindow {
-		if _, err := f.WriteAt(zeros[:min(scanWindow, end-off)], off); err != nil {
+	if err := w.saveTail(f, f.end); err != nil {
+		return 0, err
+	}
+	end, err := dataEnd(f, f.end)
+	return max(stale, end-f.end), err
+}
+
+// zeroRange overwrites the bytes of f in [from, to) with zeros.
+func zeroRange(f *file, from, to int64) error {
+	zeros := make([]byte, min(scanWindow, to-from))
+	for off := from; off < to; off += scanWindow {
+		if _, err := f.WriteAt(zeros[:min(scanWindow, to-off)], off); err != nil {
 			return err
 		}
 	}

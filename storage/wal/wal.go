@@ -148,7 +148,8 @@ type WAL struct {
 	dirDirty   bool       // a removal is not yet durable; under reclaiming
 
 	// Owned by the writer.
-	cur         *file // file being appended to
+	cur         *file          // file being appended to
+	uncertain   *uncertainTail // nil once recovery has rewritten it
 	round       round
 	unsynced    []*Group       // groups with entries in cur that await a deferred sync
 	spare       chan spareFile // capacity 1; receives the precreated file
@@ -182,7 +183,8 @@ type Stats struct {
 
 // Open opens the log in dir, makes it if there is none, and recovers it. An invalid
 // last write is removed (see [Truncation]); corruption anywhere else is an error
-// matching ErrCorrupt. When it returns, everything it found is durable.
+// matching ErrCorrupt. When it returns, everything it found is durable, unless
+// the disk is full; see [WAL.FinishRecovery].
 func Open(fs vfs.FS, dir string, opts Options) (*WAL, error) {
 	if err := fs.MkdirAll(dir); err != nil {
 		return nil, fmt.Errorf("wal: %w", err)

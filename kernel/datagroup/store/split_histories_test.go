@@ -37,5 +37,5 @@ func TestStorageFaultHistoriesCatch(t *testing.T) {
 		Test:    "TestStorageFaultHistories",
 		Env:     []string{"TEST_HISTORIES=1000", "TEST_SEED=1"},
 		Finding: `--- FAIL: TestStorageFaultHistories.*\n.*TEST_SEED.*`,
-	}, "unreadable-skipped", "loss-without-operator", "merge-given-up-alone", "merge-never-cancelled", "short-log-opens")
+	}, "unreadable-skipped", "loss-without-operator", "merge-given-up-alone", "merge-never-cancelled", "short-log-opens", "tail-not-rewritten")
 }

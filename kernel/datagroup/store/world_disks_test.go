@@ -26,7 +26,8 @@ import (
 )
 
 // Histories with storage faults flip bits in files, truncate and remove them, and make reads fail for a while,
-// on running and stopped nodes. There are two kinds:
+// on running and stopped nodes. A sync of the log may also fail, which ends the process without a power loss.
+// There are two kinds:
 //
 //   - In a repairable history each segment keeps an intact copy. Every check of the other histories holds, and the
 //     replicas end with the same segments, all intact, although nobody helps them.
@@ -64,7 +65,7 @@ func RunStorageHistories(t *testing.T, dir DataDir) {
 
 	t.Logf("storage coverage: %+v", all)
 	enough := all.damaged > n && all.spells > n && all.removed > n/20 && all.cancelled > n/100 && all.putBack > n/50 && all.accepted > n/100 &&
-		seen.pulled > n/2 && seen.rebased > n/100 && all.void < n/20
+		seen.pulled > n/2 && seen.rebased > n/100 && all.void < n/20 && all.failedSyncs > n/10
 	if n >= 300 && !enough {
 		t.Errorf("coverage counters are below their minimums: %+v", all)
 	}
@@ -87,22 +88,26 @@ type worldDisks struct {
 }
 
 // worldDiskCoverage holds the coverage counters of storage faults.
-type worldDiskCoverage struct{ damaged, spells, removed, cancelled, putBack, accepted, void int }
+type worldDiskCoverage struct{ damaged, spells, removed, cancelled, putBack, accepted, void, failedSyncs int }
 
 func (s *worldDiskCoverage) add(d *worldDisks) {
 	if d != nil {
-		*s = worldDiskCoverage{s.damaged + d.damaged, s.spells + d.spells, s.removed + d.removed, s.cancelled + d.cancelled, s.putBack + d.putBack, s.accepted + d.accepted, s.void + d.void}
+		*s = worldDiskCoverage{s.damaged + d.damaged, s.spells + d.spells, s.removed + d.removed, s.cancelled + d.cancelled, s.putBack + d.putBack, s.accepted + d.accepted, s.void + d.void,
+			s.failedSyncs + d.failedSyncs}
 	}
 }
 
-var errRead = errors.New("injected I/O error")
+var (
+	errRead = errors.New("injected I/O error")
+	errSync = errors.New("injected failure of a sync")
+)
 
 // absent reports whether a node is removed from the cluster at present. d may be nil.
 func (d *worldDisks) absent(n *worldNode) bool { return d != nil && d.isRemoved && n == d.victim }
 
 // excuses reports whether a storage fault explains an error. d may be nil.
 func (d *worldDisks) excuses(n *worldNode, err error) bool {
-	return d != nil && (errors.Is(err, errRead) || (n == d.victim && isCorruptState(err)))
+	return d != nil && (errors.Is(err, errRead) || errors.Is(err, errSync) || (n == d.victim && isCorruptState(err)))
 }
 
 // excusesFlush reports whether a storage fault explains the failure of a flush or a merge. d may be nil.
@@ -119,6 +124,10 @@ func (n *worldProcess) stopsFor(err error) bool {
 	d := n.w.disks
 	if !d.excuses(n.worldNode, err) {
 		return false
+	}
+	if n.left == nil && errors.Is(err, errSync) {
+		d.failedSyncs++
+		n.left = n.disk.RestartClone()
 	}
 	if n.left == nil {
 		n.left = n.disk.CrashClone(n.w.rng)
@@ -206,6 +215,8 @@ func (d *worldDisks) act(n *worldNode) {
 		l.g.prop.command(fsm.FlushCommand()) //nolint:errcheck // fails without leadership
 	case k < 40:
 		l.giveUp(l.g.losses.unattended())
+	case k < 41:
+		n.process.fault.Add(vfstest.Rule{Op: vfstest.OpSync, Name: "*.wal", After: w.rng.Intn(10), Times: 1, Err: errSync})
 	}
 }
 

@@ -90,7 +90,11 @@ func Open(fsys vfs.FS, dir, want string, join bool) (id Identity, lock io.Closer
 	if err != nil {
 		return id, nil, err
 	}
-	id, err = LoadIdentity(fsys, dir, want, join)
+
+	// The last process may have ended before the replacement of a state file was durable.
+	if err = fsys.SyncDir(dir); err == nil {
+		id, err = LoadIdentity(fsys, dir, want, join)
+	}
 	if err != nil {
 		return id, nil, errors.Join(fmt.Errorf("%s: %w", dir, err), lock.Close())
 	}

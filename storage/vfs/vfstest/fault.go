@@ -44,7 +44,8 @@ type Rule struct {
 	Before func(op Op, name string) // called before anything else; may block
 }
 
-// Fault wraps a file system and injects faults according to rules.
+// Fault wraps a file system and injects faults according to rules. If it fails a sync of a [MemFS], the
+// file's unsynced writes stay readable and never become durable, as on Linux.
 type Fault struct {
 	fs vfs.FS
 
@@ -250,9 +251,17 @@ func (f *faultFile) WritevAt(bufs [][]byte, off int64) (int, error) {
 
 func (f *faultFile) Sync() error {
 	if _, err := f.fs.check(OpSync, f.name); err != nil {
+		f.failSync()
 		return err
 	}
 	return f.File.Sync()
+}
+
+// failSync passes a failed sync on to a file that simulates its effect.
+func (f *faultFile) failSync() {
+	if simulated, ok := f.File.(interface{ failSync() }); ok {
+		simulated.failSync()
+	}
 }
 
 func (f *faultFile) Truncate(size int64) error {

@@ -350,6 +350,36 @@ func (m *MemFS) CrashClone(rng *rand.Rand) *MemFS {
 	return out
 }
 
+// RestartClone returns a new file system with the state that the next process would find if this one ended
+// now; m is unchanged. Unsynced changes are still there and still unsynced, and locks are released.
+func (m *MemFS) RestartClone() *MemFS {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	copies := map[*memNode]*memNode{}
+	copyOf := func(node *memNode) *memNode {
+		if node != nil && copies[node] == nil {
+			copies[node] = node.clone()
+		}
+		return copies[node]
+	}
+
+	out := NewMem()
+	out.free = m.free
+	maps.Copy(out.dirs, m.dirs)
+	for name, node := range m.names {
+		out.names[name] = copyOf(node)
+	}
+	for name, node := range m.durable {
+		out.durable[name] = copyOf(node)
+	}
+	for _, op := range m.pending {
+		op.node = copyOf(op.node)
+		out.pending = append(out.pending, op)
+	}
+	return out
+}
+
 // String lists the files with their sizes, for failure messages.
 func (m *MemFS) String() string {
 	m.mu.Lock()

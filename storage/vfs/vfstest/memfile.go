@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
@@ -76,6 +77,15 @@ func (n *memNode) crash(keep func() bool) *memNode {
 	}
 
 	return &memNode{data: data, size: size, synced: append([]byte(nil), data...), syncedSize: size}
+}
+
+// clone returns a copy of the node, with its unsynced changes.
+func (n *memNode) clone() *memNode {
+	c := *n
+	c.data = slices.Clone(n.data)
+	c.synced = slices.Clone(n.synced)
+	c.pending = slices.Clone(n.pending) // their data never changes
+	return &c
 }
 
 // resize changes the size with the lock held.
@@ -204,6 +214,14 @@ func (f *memFile) Sync() error {
 	clear(n.pending)
 	n.pending, n.syncedSize = n.pending[:0], n.size
 	return nil
+}
+
+// failSync has the effect of a failed sync on Linux: the unsynced writes stay readable, but no later sync
+// makes them durable.
+func (f *memFile) failSync() {
+	f.fs.mu.Lock()
+	defer f.fs.mu.Unlock()
+	f.node.pending = slices.DeleteFunc(f.node.pending, func(op nodeOp) bool { return op.data != nil })
 }
 
 func (f *memFile) Truncate(size int64) error {
