@@ -106,15 +106,19 @@ func (t *peerTable) replace(before, id Identity) {
 	}
 }
 
-// recordInfo stores the status that a process has reported. It returns false if a later one
-// has overtaken it.
-func (t *peerTable) recordInfo(info *Info, checked bool, refused *Refusal) (newest bool) {
+// recordInfo stores the status that a process has reported, with the outcome of its rollback check. newest
+// is false if a later status has overtaken it. The refusal is dropped if another status of the process has
+// passed the check meanwhile, because the watermarks have risen since, and this status may be older than they are.
+func (t *peerTable) recordInfo(info *Info, checked bool, refused *Refusal) (newest bool, _ *Refusal) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
 	one := t.list[info.Raft]
 	if one == nil || one.id.Boot != info.Boot {
-		return false
+		return false, refused
+	}
+	if one.checked {
+		refused = nil
 	}
 
 	newest = info.Sequence >= one.info.GetSequence()
@@ -127,7 +131,7 @@ func (t *peerTable) recordInfo(info *Info, checked bool, refused *Refusal) (newe
 	if refused == nil {
 		one.seen = one.at
 	}
-	return newest
+	return newest, refused
 }
 
 // note updates the status of a known peer.
@@ -427,7 +431,7 @@ func (mgr *Manager) recordInfo(who Identity, info *Info, asked time.Time) error 
 		mgr.recordClock(info, asked) // before the peer may replicate, and thus before this node may lead it
 	}
 
-	newest := mgr.peers.recordInfo(info, ready && refused == nil, refused)
+	newest, refused := mgr.peers.recordInfo(info, ready && refused == nil, refused)
 	if refused != nil {
 		return refused
 	}

@@ -37,6 +37,29 @@ func TestDelayedStatusIsNotRollback(t *testing.T) {
 	}
 }
 
+// Two statuses of a new process can be checked at the same time. The newer one passes and raises the
+// watermarks, against which the older one then fails.
+func TestRefusalIsDroppedIfProcessHasPassedMeanwhile(t *testing.T) {
+	peers := newPeerTable()
+	for _, raftID := range []string{"2-a", "3-a"} {
+		if _, err := peers.register(Identity{Raft: raftID, Boot: 7}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	refusal := &Refusal{Code: transport.CodeRolledBack}
+
+	peers.recordInfo(&Info{Raft: "2-a", Boot: 7, Sequence: 2}, true, nil)
+	_, passed := peers.recordInfo(&Info{Raft: "2-a", Boot: 7, Sequence: 1}, false, refusal)
+	_, other := peers.recordInfo(&Info{Raft: "3-a", Boot: 7, Sequence: 1}, false, refusal)
+
+	if passed != nil || peers.get("2-a").refused != nil {
+		t.Error("a process that has passed the check was refused")
+	}
+	if other == nil || peers.get("3-a").refused == nil {
+		t.Error("a process that has failed the check was not refused")
+	}
+}
+
 // TestHeartbeatDoesNotRaiseTermWatermark checks that heartbeat responses do not raise a
 // peer's recorded term. A peer with a failing disk may answer in a term it could not
 // persist, and restart without it.
