@@ -82,7 +82,10 @@ func (mgr *Manager) Join(ctx context.Context) (JoinResponse, error) {
 		default:
 		}
 
-		if mgr.peerCache.hasMet() {
+		if mgr.cfg.Former != nil {
+			err = fmt.Errorf("%w; this node waits to rejoin and keeps its former data; do not empty its data directory, which may hold the last copy; "+
+				"if a majority of the nodes waits like this, stop one and run trivium recover --force-new-cluster --accept-loss", err)
+		} else if mgr.peerCache.hasMet() {
 			err = fmt.Errorf("%w; this node has met a member of an existing cluster and waits for it; to start a new cluster instead, empty its data directory", err)
 		} else if first && !memberAnswered(err) {
 			n := countNonMembers(err)
