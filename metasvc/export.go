@@ -3,6 +3,7 @@ package metasvc
 import (
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
@@ -58,14 +59,15 @@ func Replay(fsys vfs.FS, dir string, log *wal.Group) (*catalog.State, error) {
 
 // Isolate makes a node the only member of a stopped catalog whose state Replay has returned.
 // It removes all node records, assigns the ready data groups to the node and abandons the
-// others, and applies more. It writes a checkpoint, so that the next start sees none of the old members.
-func Isolate(fsys vfs.FS, dir string, log *wal.Group, state *catalog.State, nodeID string, more ...catalog.Op) error {
+// others, records a recovery at now, and applies more. It writes a checkpoint, so that the next start sees
+// the recovery and none of the old members.
+func Isolate(fsys vfs.FS, dir string, log *wal.Group, state *catalog.State, nodeID string, now time.Time, more ...catalog.Op) error {
 	store, err := checkpoint.Open(fsys, dir)
 	if err != nil {
 		return fmt.Errorf("catalog: %w", err)
 	}
 
-	forget := catalog.Command{Ops: append([]catalog.Op{catalog.ForgetNodes{}}, more...)}
+	forget := catalog.Command{Ops: append([]catalog.Op{catalog.ForgetNodes{}, state.AddRecovery(now)}, more...)}
 	state.DataGroups(func(old *catalog.DataGroup) {
 		g := catalog.DataGroup{ID: old.ID, Bootstrap: old.Bootstrap, Ready: old.Ready, Dedicated: old.Dedicated, Epoch: old.Epoch} // new members replay the log, so the epoch must not fall
 		if g.Ready {

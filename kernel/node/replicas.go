@@ -95,6 +95,10 @@ func (n *Node) openReplica(id uint32, bootstrap bool) (*cluster.Replica, error) 
 	defer close(opened)
 
 	cfg := n.storeConfig(id, bootstrap)
+	if bootstrap { // this node is the group's only member
+		cfg.Raft.Recovered = n.Catalog.State().LastRecovery().Time
+	}
+
 	var term uint64 // in which this node leads
 	cfg.OnLead = func(l raftgroup.Leadership) {
 		<-opened
@@ -150,6 +154,10 @@ func (n *Node) Epoch(group uint32) uint32 { return raftgroup.Epoch(n.WAL.Group(g
 
 // startEpoch implements cluster.Replicas.StartEpoch.
 func (n *Node) startEpoch(id, epoch uint32) error {
+	n.newGroups.markOpened(id)
+	if err := datadir.FinishDrop(n.fs, n.cfg.DataDir, n.WAL.Group(id)); err != nil {
+		return err
+	}
 	return datadir.StartEpoch(n.fs, n.cfg.DataDir, n.WAL.Group(id), n.ID(), epoch)
 }
 

@@ -53,6 +53,12 @@ func (s *State) NamesDataGroup(id uint32) bool {
 	return named
 }
 
+// HasSessionSlots reports whether a data group stores some of the MQTT sessions of a tenant.
+func (s *State) HasSessionSlots(tenant string, group uint32) bool {
+	slots, _ := s.Value(SlotsKey(tenant))
+	return slices.Contains(slotGroups(slots), group)
+}
+
 // slotGroups returns the data groups of a tenant's slots, possibly with repeats.
 func slotGroups(slots []byte) (ids []uint32) {
 	for ; len(slots) >= SlotSize; slots = slots[SlotSize:] {

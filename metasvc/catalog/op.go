@@ -320,8 +320,8 @@ func (s *State) dropBinding(b *Binding, res *Result) {
 }
 
 func (op TakeProducers) apply(s *State, res *Result) error {
-	res.Producers = s.producers
-	s.producers += op.Count
+	res.Producers = max(s.producers, s.LastRecovery().FirstProducer)
+	s.producers = res.Producers + op.Count
 	return nil
 }
 

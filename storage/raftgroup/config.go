@@ -28,6 +28,10 @@ type Config struct {
 	// identical on all of them. With nil, the node waits for a leader to add it.
 	Bootstrap []Server
 
+	// Recovered is the time of the last recovery that may have lost this group's latest terms, or zero.
+	// Open then skips terms, once for each such time. Set it only for a group's sole voter.
+	Recovered time.Time
+
 	// Transport creates the transport, and is called again whenever the library is
 	// restarted. The group closes each transport. With nil, this node is the only member
 	// and opens no socket.

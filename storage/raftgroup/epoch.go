@@ -1,15 +1,15 @@
 package raftgroup
 
 import (
+	"time"
+
+	"github.com/hashicorp/raft"
+
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
 const keyEpoch = "Epoch"
-
-// epochTermGap is the number of terms that a new epoch skips. Replicas of the previous epoch may
-// have held elections that this node missed, and a term must not have two leaders.
-const epochTermGap = 10_000
 
 // Epoch returns the epoch of a replica: how often its group had been recovered from a loss of quorum
 // when the replica was created. Logs of different epochs may have diverged in committed entries.
@@ -26,19 +26,29 @@ func SetEpoch(log *wal.Group, epoch uint32) error {
 	return log.SetUint64([]byte(keyEpoch), uint64(epoch))
 }
 
-// StartEpoch makes a node the only member of a stopped group in a new epoch; see Isolate. After a
-// crash the replica may be in the new epoch with its old members, where it has no quorum.
+// StartEpoch makes a node the only member of a stopped group in a new epoch; see Isolate. An empty replica
+// begins the group again without data. After a crash the replica may be in the new epoch with its old
+// members or none, where it has no quorum.
 func StartEpoch(log *wal.Group, newest checkpoint.Meta, nodeID string, epoch uint32) error {
-	_, _, term, err := End(log, newest)
+	index, _, term, err := End(log, newest)
 	if err != nil {
 		return err
 	}
-	term += epochTermGap * uint64(epoch-Epoch(log))
+
+	// Replicas of earlier epochs may have held elections that this node missed, and a term must not have two leaders.
+	now := time.Now()
+	for skipped := Epoch(log); skipped < epoch; skipped++ {
+		term = termAfterRecovery(term, now, now)
+	}
+
 	if err := SetEpoch(log, epoch); err != nil {
 		return err
 	}
-	if err := Begin(log, term); err != nil {
+	if err := Retire(log, term, 0); err != nil {
 		return err
+	}
+	if index == 0 {
+		return log.StoreLog(&raft.Log{Index: 1, Term: term, Type: raft.LogConfiguration, Data: SoleConfiguration(nodeID)})
 	}
 	_, err = Isolate(log, newest, nodeID)
 	return err

@@ -108,6 +108,9 @@ func (g *Group) start(c checkpoint.Meta) error {
 	if err := bootstrap(g.store, c, g.cfg.Bootstrap); err != nil {
 		return err
 	}
+	if err := g.skipTerms(c); err != nil {
+		return err
+	}
 
 	trans, err := g.transport()
 	if err != nil {
@@ -129,11 +132,12 @@ func (g *Group) start(c checkpoint.Meta) error {
 }
 
 // newLibrary starts a library instance and makes it the current one.
-func (g *Group) newLibrary(trans raft.Transport) (*raft.Raft, error) {
+func (g *Group) newLibrary(trans raft.Transport) (_ *raft.Raft, err error) {
+	defer recoverReadError(&err)
 	g.startMu.Lock()
 	defer g.startMu.Unlock()
 	g.replayEnd = g.AppliedIndex()
-	r, err := raft.NewRaft(g.raftConfig(), g.fsm, g.store, g.store, snapshots{g.cfg.Checkpoints}, trans)
+	r, err := raft.NewRaft(g.raftConfig(), g.fsm, retryingStore{g.store, g}, g.store, snapshots{g.cfg.Checkpoints}, trans)
 	if err != nil {
 		return nil, err
 	}

@@ -147,6 +147,7 @@ type nodeOptions struct {
 	keep      int64
 	timing    Timing
 	fileSize  int64
+	recovered time.Time
 	disk      func(id string, fs vfs.FS) vfs.FS   // optional file system wrapper
 	wire      func(raft.Transport) raft.Transport // optional transport wrapper in a cluster
 	applying  func(id string, entries []Entry)    // optional; called before each Apply
@@ -185,7 +186,7 @@ func openNode(t testing.TB, id string, fs vfs.FS, o nodeOptions) (*node, error) 
 	}
 	n.group, err = Open(Config{
 		Group: n.wal.Group(7), NodeID: id, Checkpoints: n.store, Machine: observedFSM{n.machine, id, o.applying}, Restored: meta.Index,
-		Bootstrap: o.servers, Transport: o.transport, KeepBytes: o.keep, KeepPeers: o.keep, Timing: o.timing,
+		Bootstrap: o.servers, Transport: o.transport, KeepBytes: o.keep, KeepPeers: o.keep, Timing: o.timing, Recovered: o.recovered,
 		Logger: zerolog.New(zerolog.NewTestWriter(t)).With().Timestamp().Str("node", id).Logger().Level(testLevel),
 		Watch:  func(l Leadership) { n.watch <- l },
 	})

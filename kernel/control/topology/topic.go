@@ -350,7 +350,7 @@ func (s *Service) NewProducerID(context.Context) (int64, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	if p.next == p.end {
+	if p.next == p.end || p.next < s.cfg.View.State().LastRecovery().FirstProducer {
 		res, err := s.cfg.Controller.Do(ctx, catalog.TakeProducers{Count: producerBlock})
 		if err != nil {
 			return 0, err

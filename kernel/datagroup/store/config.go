@@ -86,6 +86,7 @@ type Config struct {
 type Raft struct {
 	NodeID    string
 	Bootstrap []raftgroup.Server
+	Recovered time.Time                      // see raftgroup.Config
 	Transport func() (raft.Transport, error) // nil: the only member
 	// Source fetches segments that this node lacks from other replicas; nil: none.
 	Source    Source

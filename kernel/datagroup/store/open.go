@@ -35,7 +35,8 @@ func Open(cfg Config) (*Replica, error) {
 		Machine: deferredFSM{wired, g.fsm}, Restored: meta.Index,
 		Bootstrap: cfg.Raft.Bootstrap, Transport: cfg.Raft.Transport, Timing: cfg.Raft.Timing,
 		KeepBytes: cfg.Raft.KeepBytes, KeepPeers: cfg.Raft.KeepPeers, Logger: cfg.Logger,
-		OnLease: g.onLease, Mono: g.clock.mono,
+		Recovered: cfg.Raft.Recovered,
+		OnLease:   g.onLease, Mono: g.clock.mono,
 		Watch: func(l raftgroup.Leadership) {
 			<-wired
 			g.onLeadership(l)

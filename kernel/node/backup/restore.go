@@ -184,7 +184,7 @@ func (r *restoreJob) isolate(w *wal.WAL) error {
 	dir, log := path.Join(r.Dir, datadir.CatalogDir), w.Group(metasvc.CatalogGroup)
 	state, err := metasvc.Replay(r.FS, dir, log)
 	if err == nil {
-		err = metasvc.Isolate(r.FS, dir, log, state, r.node.RaftID(), r.changes(state)...)
+		err = metasvc.Isolate(r.FS, dir, log, state, r.node.RaftID(), r.now(), r.changes(state)...)
 	}
 	for _, g := range r.from.manifest.Groups {
 		if err == nil && g.Group != metasvc.CatalogGroup {
@@ -194,17 +194,20 @@ func (r *restoreJob) isolate(w *wal.WAL) error {
 	return r.invalid(err)
 }
 
+func (r *restoreJob) now() time.Time {
+	if r.Now != nil {
+		return r.Now()
+	}
+	return time.Now()
+}
+
 // changes returns what a restore changes in the catalog, besides the members.
 func (r *restoreJob) changes(state *catalog.State) []catalog.Op {
-	now := time.Now
-	if r.Now != nil {
-		now = r.Now
-	}
 	location := catalog.PutValue{Key: catalog.ObjectLocationKey}
 	if len(r.objects) > 0 {
 		location.Value = []byte(r.Objects.Location())
 	}
-	ops := []catalog.Op{location, state.AddRestore(r.from.manifest.Begun.UnixMilli(), now().UnixMilli())}
+	ops := []catalog.Op{location, state.AddRestore(r.from.manifest.Begun.UnixMilli(), r.now().UnixMilli())}
 	if r.Adjust != nil {
 		ops = append(ops, r.Adjust(state)...)
 	}

@@ -60,7 +60,7 @@ func ForceNewCluster(fsys vfs.FS, dir string, accept bool, now time.Time) (NewCl
 	}
 
 	if err == nil {
-		err = c.isolate(fsys, dir, accept)
+		err = c.isolate(fsys, dir, accept, now)
 	}
 	switch {
 	case err == nil:
@@ -72,7 +72,7 @@ func ForceNewCluster(fsys vfs.FS, dir string, accept bool, now time.Time) (NewCl
 	return c, errors.Join(err, lock.Close())
 }
 
-func (c *NewCluster) isolate(fsys vfs.FS, dir string, accept bool) error {
+func (c *NewCluster) isolate(fsys vfs.FS, dir string, accept bool, now time.Time) error {
 	f, err := fsys.Open(path.Join(dir, NodeFileName))
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("%w: %s is missing", ErrIncomplete, NodeFileName)
@@ -97,12 +97,12 @@ func (c *NewCluster) isolate(fsys vfs.FS, dir string, accept bool) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(c.rewrite(fsys, dir, file, w, accept), w.Close())
+	return errors.Join(c.rewrite(fsys, dir, file, w, accept, now), w.Close())
 }
 
 // rewrite changes the identity first and then the Raft configurations, the catalog's last. A
 // node with the new cluster ID and the old members cannot become leader.
-func (c *NewCluster) rewrite(fsys vfs.FS, dir string, file Identity, w *wal.WAL, accept bool) error {
+func (c *NewCluster) rewrite(fsys vfs.FS, dir string, file Identity, w *wal.WAL, accept bool, now time.Time) error {
 	if err := finishDrops(fsys, dir, w); err != nil {
 		return err
 	}
@@ -156,7 +156,7 @@ func (c *NewCluster) rewrite(fsys vfs.FS, dir string, file Identity, w *wal.WAL,
 		}
 	}
 	if err == nil {
-		err = metasvc.Isolate(fsys, catalogDir, catalogLog, state, file.RaftID())
+		err = metasvc.Isolate(fsys, catalogDir, catalogLog, state, file.RaftID(), now)
 	}
 
 	if err != nil {

@@ -100,7 +100,9 @@ func Recover(fsys vfs.FS, dir, nodeID string, accept bool, now time.Time) (Recov
 	case !accept:
 		err = fmt.Errorf("%s: %w", dir, ErrCorrupt)
 	default:
-		err = r.repair()
+		if err = r.repair(); err == nil {
+			err = r.record()
+		}
 	}
 	return r.out, errors.Join(err, lock.Close())
 }
@@ -163,6 +165,42 @@ func (r *recovery) repair() error {
 	err := r.run()
 	r.out.Findings = found
 	return errors.Join(err, r.clean())
+}
+
+// record notes the recovery in the repaired catalog of a single node, so that producer IDs and terms jump ahead.
+func (r *recovery) record() error {
+	id, err := LoadIdentity(r.fs, r.dir, "", false)
+	if err != nil {
+		return err
+	}
+
+	w, err := wal.Open(r.fs, path.Join(r.dir, WALDir), wal.Options{FileSize: LogUnit(r.fs, r.dir), MustExist: true})
+	if err != nil {
+		return err
+	}
+	return errors.Join(r.recordIn(w.Group(metasvc.CatalogGroup), id.RaftID()), w.Close())
+}
+
+func (r *recovery) recordIn(log *wal.Group, raftID string) error {
+	dir := path.Join(r.dir, CatalogDir)
+	newest, err := newestCheckpoint(r.fs, dir)
+	if err != nil {
+		return err
+	}
+	if err := raftgroup.BootstrapLog(log, newest, []raftgroup.Server{{ID: raftID, Address: raftID}}); err != nil { // if all of it is lost
+		return err
+	}
+
+	members, err := raftgroup.Members(log, newest)
+	if err != nil || len(members) != 1 {
+		return err // only ForceNewCluster may separate a node from other members
+	}
+
+	state, err := metasvc.Replay(r.fs, dir, log)
+	if err != nil {
+		return err
+	}
+	return metasvc.Isolate(r.fs, dir, log, state, members[0], r.now)
 }
 
 // run repairs the files in r.work. Checkpoints come first, because they determine which

@@ -15,7 +15,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
 	pb "github.com/trivium-mq/trivium/kernel/protocolstate/kafka/transaction/transactionpb"
-	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
@@ -98,8 +97,7 @@ func (c *coordinator) ready(ctx context.Context) error {
 // step returns the inputs for a transition that happens now.
 func (c *coordinator) step(ctx context.Context) step {
 	cfg := &c.s.cfg
-	lineage := &pb.Lineage{Cluster: cfg.ClusterID}
-	cfg.View.State().DataGroups(func(g *catalog.DataGroup) { lineage.Recoveries += uint64(g.Epoch) })
+	lineage := &pb.Lineage{Cluster: cfg.ClusterID, Recoveries: cfg.View.State().LastRecovery().Count}
 	return step{now: cfg.Now().UnixMilli(), lineage: lineage, newID: func() (int64, error) {
 		id, err := cfg.NewProducerID(ctx)
 		return firstProducerID + id, err

@@ -298,7 +298,7 @@ func (x *Record) GetSubject() []byte {
 type Lineage struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`        // a restore gives a new cluster ID
-	Recoveries    uint64                 `protobuf:"varint,2,opt,name=recoveries,proto3" json:"recoveries,omitempty"` // sum of the epochs of the data groups
+	Recoveries    uint64                 `protobuf:"varint,2,opt,name=recoveries,proto3" json:"recoveries,omitempty"` // Count of catalog.Recovery
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
