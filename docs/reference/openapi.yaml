@@ -466,7 +466,7 @@ paths:
       summary: Recover a data group that has lost its quorum
       description: Needs the tag administrator.
       requestBody:
-        content: {application/json: {schema: {type: object, properties: {accept_loss: {type: boolean}}}}}
+        content: {application/json: {schema: {type: object, properties: {accept_loss: {type: boolean}, start_empty: {type: boolean}}}}}
       responses:
         '200':
           description: OK

@@ -31,7 +31,7 @@ func TestRecoveredGroupIsAnOrdinaryGroup(t *testing.T) {
 	c.stop(0)
 	c.stop(1)
 	wait.NoError(t, "the cluster settles", func() error {
-		from, err := c.nodes[4].Cluster.Recover(t.Context(), 1, true)
+		from, err := c.nodes[4].Cluster.Recover(t.Context(), 1, true, false)
 		if err == nil && from.Node != "3" {
 			t.Errorf("the group continues from node %s, want 3", from.Node)
 		}

@@ -24,9 +24,11 @@ import (
 
 // Recover continues a data group that has lost its quorum from the reachable replica with the most
 // data, and returns once the group has a leader. Writes that this replica lacks are lost, even if
-// other replicas return. It fails with CodePrecondition if the group has a quorum or no reachable
-// replica, and without acceptLoss, in which case the error names the replica.
-func (mgr *Manager) Recover(ctx context.Context, group uint32, acceptLoss bool) (kernel.GroupRecovery, error) {
+// other replicas return. startEmpty gives up a group that has no reachable replica.
+//
+// It fails with CodePrecondition if the group has a quorum, if startEmpty does not match the state of
+// the group, and without acceptLoss. The error then names the replica, or lists what the group has stored.
+func (mgr *Manager) Recover(ctx context.Context, group uint32, acceptLoss, startEmpty bool) (kernel.GroupRecovery, error) {
 	var none kernel.GroupRecovery
 	r := mgr.replicas.Load()
 	if r == nil {
@@ -42,7 +44,8 @@ func (mgr *Manager) Recover(ctx context.Context, group uint32, acceptLoss bool) 
 	}
 
 	epoch := d.Epoch + 1
-	out, err := mgr.operate(ctx, &clusterpb.Operation{Kind: clusterpb.Operation_RECOVER, Target: group, Epoch: epoch, AcceptLoss: acceptLoss})
+	op := &clusterpb.Operation{Kind: clusterpb.Operation_RECOVER, Target: group, Epoch: epoch, AcceptLoss: acceptLoss, Force: startEmpty}
+	out, err := mgr.operate(ctx, op)
 	if err != nil {
 		return none, err
 	}
@@ -80,19 +83,14 @@ func (mgr *Manager) recoverGroup(ctx context.Context, op *clusterpb.Operation) (
 		return outcome(d.Survivor), nil
 	}
 
-	survivor, err := v.survivor(d)
+	survivor, err := v.approvedSurvivor(d, op.AcceptLoss, op.Force)
 	if err != nil {
 		return nil, err
 	}
 
 	out := outcome(survivor)
-	if !op.AcceptLoss {
-		return nil, kernel.NewError(kernel.CodePrecondition, "data group %d would continue from node %s, whose log ends at index %d; "+
-			"confirmed messages that it lacks would be lost, even if the other replicas return; pass --accept-loss to proceed", d.ID, out.Node, out.Index)
-	}
-
 	next := catalog.DataGroup{ID: d.ID, Replicas: []string{survivor}, Bootstrap: d.Bootstrap, Ready: true, Epoch: d.Epoch + 1, Survivor: survivor}
-	if _, err := mgr.replicas.Load().Catalog.Do(ctx, catalog.PutDataGroup{Group: next}); err != nil {
+	if _, err := mgr.replicas.Load().Catalog.Do(ctx, catalog.PutDataGroup{Group: next}, v.state.AddRecovery(kernel.Now())); err != nil {
 		return nil, err
 	}
 
@@ -102,8 +100,32 @@ func (mgr *Manager) recoverGroup(ctx context.Context, op *clusterpb.Operation) (
 	return out, nil
 }
 
+// approvedSurvivor returns the Raft ID of the node that begins a group's next epoch, if the operator has
+// agreed to what that loses. Otherwise the error describes the loss.
+func (v *view) approvedSurvivor(d *catalog.DataGroup, acceptLoss, startEmpty bool) (string, error) {
+	survivor, err := v.survivor(d)
+	switch {
+	case err != nil:
+		return "", err
+	case survivor == "":
+		if survivor, err = v.emptySurvivor(d); err == nil && !(acceptLoss && startEmpty) {
+			return "", v.previewEmptyStart(d)
+		}
+		return survivor, err
+	case startEmpty:
+		return "", kernel.NewError(kernel.CodePrecondition, "node %s has a replica of data group %d, so the group need not start empty; leave out --start-empty",
+			v.name(survivor), d.ID)
+	case !acceptLoss:
+		return "", kernel.NewError(kernel.CodePrecondition, "data group %d would continue from node %s, whose log ends at index %d; "+
+			"confirmed messages that it lacks would be lost, even if the other replicas return; pass --accept-loss to proceed",
+			d.ID, v.name(survivor), v.anyReplica(survivor, d.ID).GetLast())
+	}
+	return survivor, nil
+}
+
 // survivor returns the Raft ID of the replica from which a group should continue: in the latest
-// epoch, the one with every segment and the newest log. The view must be new.
+// epoch, the one with every segment and the newest log. It is empty if no reachable node has one. The
+// view must be new.
 func (v *view) survivor(d *catalog.DataGroup) (string, error) {
 	g, leader := v.group(d.ID)
 	alive := 0
@@ -121,7 +143,7 @@ func (v *view) survivor(d *catalog.DataGroup) (string, error) {
 		}
 	}
 	if len(holders) == 0 {
-		return "", kernel.NewError(kernel.CodePrecondition, "no reachable node has a replica of data group %d", d.ID)
+		return "", nil
 	}
 
 	return slices.MaxFunc(holders, func(x, y string) int {

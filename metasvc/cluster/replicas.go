@@ -102,6 +102,8 @@ func (mgr *Manager) changeGroups(ctx context.Context, change func(*view) []catal
 func (mgr *Manager) replicaStep(v *view, d *catalog.DataGroup) step {
 	r := mgr.replicas.Load().group(d.ID)
 	switch assigned := slices.Contains(d.Replicas, v.self); {
+	case assigned && r == nil && mgr.startsEmpty(v, d):
+		return mgr.emptyStartStep(d)
 	case assigned && r == nil && mgr.awaitsSplit(d):
 		return nil
 	case assigned && r != nil && r.Epoch == d.Epoch && mayCampaign(v, d, r):

@@ -57,7 +57,7 @@ type clusterAdmin interface {
 	Undrain(ctx context.Context, node string) error
 	Move(ctx context.Context, group uint32, node string) error
 	rebalancer
-	Recover(ctx context.Context, group uint32, acceptLoss bool) (kernel.GroupRecovery, error)
+	Recover(ctx context.Context, group uint32, acceptLoss, startEmpty bool) (kernel.GroupRecovery, error)
 	Settings() map[string]string
 	Configure(ctx context.Context, values map[string]string) error
 }

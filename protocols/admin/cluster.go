@@ -132,13 +132,14 @@ func clusterRecover(c *call) error {
 
 	var body struct {
 		AcceptLoss bool `json:"accept_loss"`
+		StartEmpty bool `json:"start_empty"`
 	}
 	if err := c.read(&body); err != nil {
 		return err
 	}
 
-	auditOf(c.r).add(fields{"accept_loss": body.AcceptLoss})
-	from, err := c.s.cluster.Recover(c.r.Context(), uint32(group), body.AcceptLoss)
+	auditOf(c.r).add(fields{"accept_loss": body.AcceptLoss, "start_empty": body.StartEmpty})
+	from, err := c.s.cluster.Recover(c.r.Context(), uint32(group), body.AcceptLoss, body.StartEmpty)
 	if err != nil {
 		return err
 	}

@@ -122,7 +122,7 @@ func (f *fakeCluster) PauseRebalance(_ context.Context, paused bool) error {
 	return nil
 }
 
-func (f *fakeCluster) Recover(_ context.Context, _ uint32, acceptLoss bool) (kernel.GroupRecovery, error) {
+func (f *fakeCluster) Recover(_ context.Context, _ uint32, acceptLoss, _ bool) (kernel.GroupRecovery, error) {
 	if !acceptLoss {
 		return kernel.GroupRecovery{}, kernel.NewError(kernel.CodePrecondition, "messages would be lost")
 	}

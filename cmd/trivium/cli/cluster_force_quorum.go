@@ -9,7 +9,7 @@ import (
 )
 
 func (a *app) clusterForceQuorum() *cobra.Command {
-	var accept bool
+	var accept, empty bool
 	cmd := a.verb("force-quorum GROUP", "Continue a data group that has lost its quorum from a surviving replica", 1, 1, func(c *client, args []string) error {
 		group, err := strconv.ParseUint(args[0], 10, 32)
 		if err != nil {
@@ -21,16 +21,24 @@ func (a *app) clusterForceQuorum() *cobra.Command {
 			Node  string
 			Index uint64
 		}
-		if err := c.do(http.MethodPost, path("cluster", "groups", args[0], "recover"), map[string]bool{"accept_loss": accept}, &from, nil); err != nil {
+		body := map[string]bool{"accept_loss": accept, "start_empty": empty}
+		if err := c.do(http.MethodPost, path("cluster", "groups", args[0], "recover"), body, &from, nil); err != nil {
 			return err
 		}
-		return a.report(start, map[string]any{"data_group": group, "node": from.Node, "index": from.Index},
-			"data group %d continues from node %s at index %d", group, cell(from.Node), from.Index)
+
+		result := map[string]any{"data_group": group, "node": from.Node, "index": from.Index}
+		if empty {
+			return a.report(start, result, "data group %d has started empty on node %s", group, cell(from.Node))
+		}
+		return a.report(start, result, "data group %d continues from node %s at index %d", group, cell(from.Node), from.Index)
 	})
 
 	cmd.Long = "Continue a data group that has lost its quorum from the reachable replica with the most data. The\n" +
 		"other groups keep serving. Confirmed messages that this replica lacks are lost, even if the other\n" +
-		"replicas return. Without --accept-loss the command names the replica and changes nothing."
+		"replicas return. Without --accept-loss the command names the replica and changes nothing.\n\n" +
+		"If no reachable node has a replica, the command lists what the group has stored. With --start-empty\n" +
+		"and --accept-loss it gives all of that up, and the group's queues and topics start empty."
 	cmd.Flags().BoolVar(&accept, "accept-loss", false, "proceed although confirmed messages may be lost")
+	cmd.Flags().BoolVar(&empty, "start-empty", false, "give up a data group that has lost all its replicas")
 	return cmd
 }

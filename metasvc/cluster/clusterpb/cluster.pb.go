@@ -1460,7 +1460,7 @@ type Operation struct {
 	Group         uint32                 `protobuf:"varint,2,opt,name=group,proto3" json:"group,omitempty"` // the group whose leader runs the operation
 	Node          []byte                 `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`    // node ID
 	Target        uint32                 `protobuf:"varint,4,opt,name=target,proto3" json:"target,omitempty"`
-	Force         bool                   `protobuf:"varint,5,opt,name=force,proto3" json:"force,omitempty"`                                                                                 // REMOVE and DRAIN: skip the check that the node is not needed
+	Force         bool                   `protobuf:"varint,5,opt,name=force,proto3" json:"force,omitempty"`                                                                                 // REMOVE and DRAIN: skip the check that the node is not needed; RECOVER: start empty
 	Undo          bool                   `protobuf:"varint,6,opt,name=undo,proto3" json:"undo,omitempty"`                                                                                   // REMOVE: cancel the removal; DRAIN: clear the mark; PAUSE: resume
 	Again         bool                   `protobuf:"varint,7,opt,name=again,proto3" json:"again,omitempty"`                                                                                 // a retry: an earlier attempt may have succeeded
 	Settings      map[string]string      `protobuf:"bytes,20,rep,name=settings,proto3" json:"settings,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // CONFIGURE: new values by name
