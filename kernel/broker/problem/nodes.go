@@ -36,7 +36,7 @@ func (s *Service) ofNodes(ctx context.Context) (list []Problem) {
 	}
 	return slices.Concat(
 		list, missingNodes(&cluster, nodes), missingQuorums(&cluster), missingReplicas(&cluster, nodes), wrongClocks(&cluster),
-		s.ofDiscards(nodes), s.ofRefusals(nodes),
+		criticalZones(&cluster), s.ofDiscards(nodes), s.ofRefusals(nodes),
 	)
 }
 

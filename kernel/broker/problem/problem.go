@@ -57,6 +57,7 @@ const (
 	MissingNode    Kind = "missing_node"
 	NoQuorum       Kind = "no_quorum"
 	MissingReplica Kind = "missing_replica"
+	CriticalZone   Kind = "critical_zone"
 	Clock          Kind = "clock"
 	Certificate    Kind = "certificate"
 	Loopback       Kind = "loopback_address"
@@ -76,7 +77,7 @@ const (
 
 // kinds lists the kinds in the order in which problems of one severity are shown: causes first.
 var kinds = []Kind{
-	NotReady, Alarm, MissingNode, NoQuorum, MissingReplica, Clock, Certificate, OpenFiles, Loopback,
+	NotReady, Alarm, MissingNode, NoQuorum, MissingReplica, CriticalZone, Clock, Certificate, OpenFiles, Loopback,
 	Failing, LostRecords, ExchangeLog, Route, Shovel, Stuck, FullQueue, Discards, Refusals, OvertakenGroup, Unchecked,
 }
 
