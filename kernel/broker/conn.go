@@ -39,18 +39,18 @@ type Conn struct {
 
 // Connect registers a connection. end is called at most once, on a kernel goroutine, when a
 // shutdown, an operator, a permission change or ErrExpired closes the connection; it must not block.
-// Errors: CodeNotFound (tenant), CodeAccessRefused, CodeLimit (quota), CodeUnavailable.
+// Errors: CodeNotFound (tenant), CodeAccessRefused, CodeLimit (quota), CodeUnavailable. The adapter passes
+// them to its login.Attempt.
 func (b *Broker) Connect(id kernel.Identity, info kernel.ConnectionInfo, end func(reason error)) (*Conn, error) {
-	err := b.Topology.AllowEnter(id, &info)
-	if err == nil {
-		var c *Conn
-		if c, err = b.connect(id, info, end, false); err == nil {
-			b.auditLogin(id, &info)
-			return c, nil
-		}
+	if err := b.Topology.AllowEnter(id, &info); err != nil {
+		return nil, err
 	}
-	b.Counters(info.Protocol).Refused.Add(1)
-	return nil, err
+
+	c, err := b.connect(id, info, end, false)
+	if err == nil {
+		b.auditLogin(id, &info)
+	}
+	return c, err
 }
 
 // Operate is Connect without permission checks, for administrative work.

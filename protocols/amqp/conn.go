@@ -12,6 +12,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/login"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
@@ -107,6 +108,7 @@ func (c *conn) run() {
 	})
 
 	c.events.log = c.srv.backend.ClientEvents()
+	c.events.attempt = login.Begin(c.srv.backend, &c.out.Tap, c.nc.RemoteAddr())
 	err := c.handshake()
 	if err == nil {
 		err = c.serve()

@@ -8,15 +8,26 @@ import (
 	"sync/atomic"
 
 	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
+	"github.com/trivium-mq/trivium/kernel/broker/login"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
 // eventState holds what a connection needs only for its client events.
 type eventState struct {
-	log          *clientevent.Log          // may be nil
-	claimedUser  string                    // from connection.start-ok
-	loginRefused bool                      // that is recorded already
-	forced       atomic.Pointer[exception] // why the server has closed the connection
+	log         *clientevent.Log // may be nil
+	attempt     login.Attempt
+	claimedUser string                    // from connection.start-ok
+	forced      atomic.Pointer[exception] // why the server has closed the connection
+}
+
+// who returns the client of the connection's events.
+func (c *conn) who() clientevent.Client {
+	return clientevent.Client{
+		Protocol: protocol,
+		Tenant:   c.vhost,
+		User:     cmp.Or(c.user, c.events.claimedUser),
+		ID:       c.clientName,
+	}
 }
 
 // record adds a client event. After the handshake it may be called from any goroutine.
@@ -29,7 +40,7 @@ func (c *conn) recordError(kind clientevent.Kind, err error) {
 
 func (c *conn) recordWithCause(kind clientevent.Kind, reason string, cause error) {
 	if c.events.log != nil {
-		who := clientevent.Client{Protocol: protocol, Tenant: c.vhost, User: cmp.Or(c.user, c.events.claimedUser), ID: c.clientName}
+		who := c.who()
 		c.events.log.AddWithCause(who, c.nc.RemoteAddr(), kind, reason, cause)
 		c.out.Tap.Event(who, c.nc.RemoteAddr(), kind, reason)
 	}
@@ -51,8 +62,8 @@ func (c *conn) recordException(e *exception) {
 func (c *conn) recordEnd(err error) {
 	e, isException := errors.AsType[*exception](err)
 	if c.counters == nil { // the handshake did not complete
-		if isException && !c.events.loginRefused {
-			c.recordWithCause(clientevent.LoginRefused, e.Error(), e.cause)
+		if isException {
+			c.events.attempt.Refuse(c.who(), e.Error(), e.cause)
 		}
 		return
 	}

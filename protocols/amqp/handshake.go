@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
@@ -221,27 +220,15 @@ func checkTuned(name string, got, low, high uint32) error {
 
 // open handles connection.open.
 func (c *conn) open(m *wire.ConnectionOpen, id kernel.Identity) error {
-	refuse := func(format string, args ...any) error {
-		c.srv.backend.Counters(protocol).Refused.Add(1)
-		return &exception{code: wire.NotAllowed, text: sprintf(format, args...), id: m.ID()}
-	}
-	fail := func(err error) error {
-		if isUnavailable(err) {
-			return &exception{code: wire.InternalError, text: err.Error(), id: m.ID()}
-		}
-		return refuse("%v", err)
-	}
-
 	if !c.srv.backend.HasTenant(m.VirtualHost) {
-		return refuse("vhost %s not found", m.VirtualHost)
+		return &exception{code: wire.NotAllowed, text: sprintf("vhost %s not found", m.VirtualHost), id: m.ID()}
 	}
 	id.Tenant = m.VirtualHost
 	c.vhost = m.VirtualHost
+
 	l, err := c.srv.backend.Connect(id, c.info(), c.onKernelClose)
-	if kernel.CodeOf(err) == kernel.CodeAccessRefused {
-		return refuse("access to vhost '%s' refused for user '%s'", m.VirtualHost, id.User)
-	} else if err != nil {
-		return fail(err)
+	if err != nil {
+		return openException(id, err)
 	}
 
 	c.client, c.counters = l, c.srv.backend.Counters(protocol)
@@ -249,12 +236,24 @@ func (c *conn) open(m *wire.ConnectionOpen, id kernel.Identity) error {
 	c.limitInput()
 	c.out.ChargeTo(c.srv.out.Of(l.account))
 	c.throttle = l.publishers.Throttle()
-	c.record(clientevent.Connected, "")
+	c.events.attempt.Accept(c.who())
 	c.watchAlarms()
 	listener.Authenticated(c.nc)
 	c.in.SetTimeout(c.heartbeatTimeout)
 	c.send(0, &wire.ConnectionOpenOk{})
 	return nil
+}
+
+// openException translates the kernel's refusal of connection.open.
+func openException(id kernel.Identity, cause error) *exception {
+	e := &exception{code: wire.NotAllowed, text: cause.Error(), id: wire.IDConnectionOpen, cause: cause}
+	switch {
+	case kernel.CodeOf(cause) == kernel.CodeAccessRefused:
+		e.text = sprintf("access to vhost '%s' refused for user '%s'", id.Tenant, id.User)
+	case isUnavailable(cause):
+		e.code = wire.InternalError
+	}
+	return e
 }
 
 // SASL mechanisms. The last two are offered only to clients that can use them.
@@ -331,7 +330,8 @@ func (c *conn) authenticate(mechanism string, response []byte) (kernel.Identity,
 // checkPassword may wait behind other logins. That does not count towards the handshake timeout.
 func (c *conn) checkPassword(user, password string) (kernel.Identity, error) {
 	left := time.Until(c.openBy)
-	id, err := c.srv.backend.Authenticate(c.login, kernel.DefaultTenant, user, password, c.nc.RemoteAddr())
+	ctx := auth.WithAbandoned(c.login, func() bool { return listener.Abandoned(c.nc, 0) })
+	id, err := c.srv.backend.Authenticate(ctx, kernel.DefaultTenant, user, password, c.nc.RemoteAddr())
 	if left > 0 { // otherwise mechanisms has allowed time to report the error
 		c.in.SetDeadline(time.Now().Add(left))
 	}
@@ -375,9 +375,7 @@ func isUnavailable(err error) bool {
 // capability get connection.close. Others are disconnected after a delay that slows
 // down password guessing.
 func (c *conn) loginRefused(mechanism string, err error) error {
-	c.recordError(clientevent.LoginRefused, err)
-	c.events.loginRefused = true
-	c.srv.backend.Counters(protocol).Refused.Add(1)
+	c.events.attempt.Refuse(c.who(), err.Error(), err)
 	if isUnavailable(err) || kernel.CodeOf(err) == kernel.CodeLimit {
 		return exceptionf(wire.InternalError, "authentication is temporarily unavailable, try again")
 	}

@@ -3,7 +3,7 @@ package amqp
 import (
 	"context"
 
-	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
+	"github.com/trivium-mq/trivium/kernel/broker/login"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
@@ -15,8 +15,7 @@ func (c *conn) updateSecret(m *wire.ConnectionUpdateSecret) error {
 		ctx, cancel := context.WithTimeout(c.ctx, c.srv.cfg.HandshakeTimeout)
 		defer cancel()
 		if err := c.client.Renew(ctx, auth.Credentials{Token: m.NewSecret, Remote: c.nc.RemoteAddr()}); err != nil {
-			c.counters.Refused.Add(1)
-			c.recordWithCause(clientevent.LoginRefused, "re-authentication: "+err.Error(), err)
+			login.RefuseRenewal(c.srv.backend, &c.out.Tap, c.nc.RemoteAddr(), c.who(), err)
 			if isUnavailable(err) {
 				return &exception{code: wire.InternalError, text: "authentication is temporarily unavailable, try again", id: m.ID()}
 			}

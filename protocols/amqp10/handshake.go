@@ -4,11 +4,12 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"io"
 	"strings"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
+	"github.com/trivium-mq/trivium/kernel/broker/login"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/protocols/amqp10/wire"
@@ -43,7 +44,9 @@ func (c *conn) handshake() error {
 	if err := c.exchangeHeaders(wire.HeaderSASL); err != nil {
 		return err
 	}
-	id, mechanism, err := c.logIn()
+
+	attempt := login.Begin(c.srv.cfg.Broker, &c.out.Tap, c.nc.RemoteAddr())
+	id, mechanism, err := c.logIn(&attempt)
 	if err != nil {
 		return err
 	}
@@ -66,11 +69,13 @@ func (c *conn) handshake() error {
 
 	if err != nil {
 		c.refuseOpen(err)
-		c.counters.Refused.Add(1)
-		c.recordError(clientevent.LoginRefused, err)
+		if !errors.Is(err, io.EOF) { // a client that leaves was not refused
+			attempt.Refuse(c.who, err.Error(), err)
+		}
 		return err
 	}
 
+	attempt.Accept(c.who)
 	c.out.Send(c.openFrame(false))
 	c.opened.Store(true)
 	if open.IdleTimeout > 0 {
@@ -124,7 +129,7 @@ func (c *conn) await(frameType byte, kind wire.Kind) (wire.Value, error) {
 }
 
 // logIn runs the SASL exchange.
-func (c *conn) logIn() (id kernel.Identity, mechanism string, err error) {
+func (c *conn) logIn(attempt *login.Attempt) (id kernel.Identity, mechanism string, err error) {
 	c.out.Send(wire.AppendFrame(nil, wire.FrameSASL, 0, wire.Composite(wire.KindSASLMechanisms, c.mechanisms())))
 	fields, err := c.await(wire.FrameSASL, wire.KindSASLInit)
 	if err != nil {
@@ -139,8 +144,7 @@ func (c *conn) logIn() (id kernel.Identity, mechanism string, err error) {
 	outcome := saslOK
 	if err != nil {
 		outcome = saslRefused
-		c.counters.Refused.Add(1)
-		c.recordError(clientevent.LoginRefused, err)
+		attempt.Refuse(c.who, err.Error(), err)
 	}
 	if isTemporary(err) { // clients do not retry after saslRefused
 		outcome = saslTemporary
@@ -178,7 +182,7 @@ func (c *conn) authenticate(request *wire.SASLInit) (kernel.Identity, error) {
 		return kernel.Identity{}, err
 	}
 
-	ctx := c.ctx
+	ctx := auth.WithAbandoned(c.ctx, func() bool { return listener.Abandoned(c.nc, 0) })
 	certified, hasCertificate := listener.PeerUser(c.nc)
 
 	switch {
@@ -236,7 +240,6 @@ func (c *conn) connect(open *wire.Open, id kernel.Identity, mechanism string) er
 	client.WatchAlarms(c.gate.AlarmsChanged)
 	client.WatchPermissions(c.onPermissionsChanged)
 	client.WatchDenials(func(_ string, err error) { c.lastDenial.Store(&err) })
-	c.record(clientevent.Connected, "")
 	listener.Authenticated(c.nc)
 	return nil
 }

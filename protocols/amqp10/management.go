@@ -8,6 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
+	"github.com/trivium-mq/trivium/kernel/broker/login"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/protocols/amqp10/wire"
@@ -258,8 +259,7 @@ func (c *conn) renewToken(body wire.Value) error {
 	defer cancel()
 	err := c.client.Renew(ctx, auth.Credentials{Token: string(token), Remote: c.nc.RemoteAddr()})
 	if err != nil && !isTemporary(err) {
-		c.counters.Refused.Add(1)
-		c.recordWithCause(clientevent.LoginRefused, "re-authentication: "+err.Error(), err)
+		login.RefuseRenewal(c.srv.cfg.Broker, &c.out.Tap, c.nc.RemoteAddr(), c.who, err)
 		c.force(errorf(condUnauthorized, "the new token was refused"))
 	}
 	return err

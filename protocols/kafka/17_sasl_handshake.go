@@ -38,7 +38,7 @@ func (c *conn) handleSASLHandshake(req *kmsg.SASLHandshakeRequest, resp *kmsg.SA
 		resp.ErrorCode = kerr.IllegalSaslState.Code
 	case !slices.Contains(resp.SupportedMechanisms, req.Mechanism):
 		resp.ErrorCode = kerr.UnsupportedSaslMechanism.Code
-		c.logRefused(fmt.Errorf("unsupported SASL mechanism %.40q", req.Mechanism))
+		c.refuseLogin(fmt.Errorf("unsupported SASL mechanism %.40q", req.Mechanism))
 	default:
 		c.auth = saslState{mechanism: req.Mechanism, bare: req.Version == 0}
 	}

@@ -10,8 +10,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
 	"github.com/trivium-mq/trivium/kernel/control/users"
+	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
 // SaslAuthenticate, versions 0-2.
@@ -45,7 +46,7 @@ func (c *conn) handleSASLAuthenticate(req *kmsg.SASLAuthenticateRequest, r *repl
 	mechanism := c.auth.mechanism
 	challenge, err := c.sasl(req.SASLAuthBytes)
 	if isTransient(err) {
-		c.logRefused(err)
+		c.refuseLogin(err)
 		r.noResponse(true)
 		return
 	}
@@ -56,7 +57,7 @@ func (c *conn) handleSASLAuthenticate(req *kmsg.SASLAuthenticateRequest, r *repl
 			text = fmt.Sprintf("Authentication failed with SASL mechanism %s: %v", mechanism, err)
 		}
 		resp.ErrorCode, resp.ErrorMessage = kerr.SaslAuthenticationFailed.Code, &text
-		c.logRefused(err)
+		c.refuseLogin(err)
 	}
 
 	resp.SASLAuthBytes = challenge
@@ -117,7 +118,7 @@ func (c *conn) bareSASL(frame []byte) error {
 // sasl handles one message of the exchange. The last message logs the connection in or
 // renews its login, and an error ends the exchange. It may block for seconds.
 func (c *conn) sasl(msg []byte) (challenge []byte, err error) {
-	ctx, cancel := context.WithCancel(c.ctx)
+	ctx, cancel := context.WithCancel(auth.WithAbandoned(c.ctx, func() bool { return listener.Abandoned(c.net, 0) }))
 	defer cancel()
 	defer context.AfterFunc(c.drain, cancel)()
 	defer c.postponeLogin(time.Now())
@@ -150,10 +151,6 @@ func (c *conn) sasl(msg []byte) (challenge []byte, err error) {
 	}
 
 	if err != nil {
-		c.srv.node.monitor.Counters(protocol).Refused.Add(1)
-		if c.client != nil {
-			c.recordWithCause(clientevent.LoginRefused, "re-authentication: "+err.Error(), err)
-		}
 		return nil, err
 	}
 	return challenge, nil

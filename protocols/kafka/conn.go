@@ -16,6 +16,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
+	"github.com/trivium-mq/trivium/kernel/broker/login"
 	"github.com/trivium-mq/trivium/kernel/broker/packettrace"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
@@ -131,7 +132,6 @@ func (s *Server) serveConn(nc net.Conn, external bool) {
 		c.recordDisconnect(err)
 	}
 	if c.auth.refusal != nil { // most clients disconnect instead of acknowledging the error
-		c.srv.node.monitor.Counters(protocol).Refused.Add(1)
 		err = fmt.Errorf("%w: %w", errLoginRefused, c.auth.refusal)
 	}
 	c.logClose(err)
@@ -142,7 +142,7 @@ func (s *Server) serveConn(nc net.Conn, external bool) {
 // at debug level only.
 func (c *conn) logClose(err error) {
 	if errors.Is(err, errLoginRefused) {
-		c.logRefused(err)
+		c.refuseLogin(err)
 		return
 	}
 	event := c.log.Debug()
@@ -154,12 +154,6 @@ func (c *conn) logClose(err error) {
 
 // errLoginRefused is wrapped by the error that closes a connection after a failed login.
 var errLoginRefused = errors.New("login failed")
-
-// logRefused logs a failed login with its reason, at a limited rate.
-func (c *conn) logRefused(reason error) {
-	c.recordRefusedLogin(reason)
-	c.srv.clientLog.Warn().Err(reason).Stringer("peer", c.net.RemoteAddr()).Str("client", c.clientID).Msg("Kafka connection refused")
-}
 
 // read decodes and handles requests, and returns the error that ended the connection.
 func (c *conn) read() error {
@@ -343,7 +337,6 @@ func (c *conn) requireLogin(key int16) error {
 		err = c.login(id, how)
 	}
 	if err != nil {
-		c.srv.node.monitor.Counters(protocol).Refused.Add(1)
 		return fmt.Errorf("%w without SASL: %w", errLoginRefused, err)
 	}
 	return nil
@@ -405,7 +398,8 @@ func (c *conn) login(id kernel.Identity, mechanism string) error {
 	c.client = client
 	c.mechanism = mechanism
 	c.throttle = client.writes.Throttle()
-	c.record(clientevent.Connected, "")
+	attempt := login.Begin(c.srv.node.monitor, &c.tap, c.net.RemoteAddr())
+	attempt.Accept(c.who)
 	listener.Authenticated(c.net)
 	c.produce.to = client.writes.Publisher(&c.produce)
 	return nil

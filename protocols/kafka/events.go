@@ -8,6 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
+	"github.com/trivium-mq/trivium/kernel/broker/login"
 )
 
 // identifyAs sets the client of the connection's events. It does not change after the login.
@@ -32,13 +33,19 @@ func (c *conn) recordWithCause(kind clientevent.Kind, reason string, cause error
 	}
 }
 
-// recordRefusedLogin records why a login has failed.
-func (c *conn) recordRefusedLogin(err error) {
-	if c.client == nil {
+// refuseLogin records the outcome of an attempt to log in or to renew the login, and logs it at a limited rate. A
+// connection can make several attempts, and the first error ends each.
+func (c *conn) refuseLogin(err error) {
+	remote := c.net.RemoteAddr()
+	if c.client != nil {
+		login.RefuseRenewal(c.srv.node.monitor, &c.tap, remote, c.who, err)
+	} else {
 		c.who.Protocol = protocol
 		c.who.ID = c.clientID
-		c.recordError(clientevent.LoginRefused, err)
+		attempt := login.Begin(c.srv.node.monitor, &c.tap, remote)
+		attempt.Refuse(c.who, err.Error(), err)
 	}
+	c.srv.clientLog.Warn().Err(err).Stringer("peer", remote).Str("client", c.clientID).Msg("Kafka connection refused")
 }
 
 // recordDisconnect records why the connection has ended.

@@ -2,11 +2,11 @@ package mqtt
 
 import (
 	"context"
+	"errors"
 	"io"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 	"github.com/trivium-mq/trivium/protocols/listener"
@@ -27,7 +27,6 @@ func (c *conn) login(ctx context.Context, req *wire.ConnectRequest) (err error) 
 	certified, shown := listener.PeerUser(c.net)
 	remote := c.net.RemoteAddr()
 	if err = c.server.node.WaitReady(ctx); err != nil {
-		c.server.node.Counters(protocol).Refused.Add(1)
 		return err
 	}
 
@@ -40,8 +39,7 @@ func (c *conn) login(ctx context.Context, req *wire.ConnectRequest) (err error) 
 		given, c.mechanism = false, "EXTERNAL"
 		c.identity, err = c.server.node.Identify(ctx, auth.Credentials{User: certified, Chains: listener.PeerChains(c.net), Remote: remote})
 	case given:
-		// The wait for a turn does not count towards the timeout.
-		c.identity, err = c.server.node.Authenticate(c.ctx, "", req.User, string(req.Password), remote)
+		c.identity, err = c.checkPassword(req)
 	case listener.Rebindable(c.net):
 		err = kernel.Errorf(kernel.CodeAccessRefused, "user", "", "credentials are required: the host name is not in mqtt.ws_origins")
 	default:
@@ -51,23 +49,58 @@ func (c *conn) login(ctx context.Context, req *wire.ConnectRequest) (err error) 
 	if err == nil && listener.Rebindable(c.net) && users.LoopbackOnly(c.identity.User) {
 		err = kernel.Errorf(kernel.CodeAccessRefused, "user", c.identity.User, "may connect only from localhost: the host name is not in mqtt.ws_origins")
 	}
-	if err == nil {
-		return nil
-	}
-	c.server.node.Counters(protocol).Refused.Add(1)
 	return loginError(err, given)
 }
 
+// checkPassword may wait behind other logins, which does not count towards the timeout. A client that has closed
+// the connection by the time of its turn is not checked, unless it has sent a publish without waiting for CONNACK.
+func (c *conn) checkPassword(req *wire.ConnectRequest) (kernel.Identity, error) {
+	check := func(ctx context.Context) (kernel.Identity, error) {
+		return c.server.node.Authenticate(ctx, "", req.User, string(req.Password), c.net.RemoteAddr())
+	}
+	if c.publishFollows() {
+		return check(c.ctx)
+	}
+
+	id, err := check(c.untilAbandoned())
+	if errors.Is(err, auth.ErrAbandoned) {
+		c.readAfterClose() // the publish may have arrived after CONNECT was read
+		if c.publishFollows() {
+			return check(c.ctx)
+		}
+	}
+	return id, err
+}
+
+// untilAbandoned returns the context of a login that is not checked if the client has closed the connection.
+func (c *conn) untilAbandoned() context.Context {
+	return auth.WithAbandoned(c.ctx, func() bool { return listener.Abandoned(c.net, 0) })
+}
+
+// loginRefusal is the reply to a failed login, together with the kernel's error, which classifies the refusal.
+type loginRefusal struct{ reply, cause error }
+
+func (r loginRefusal) Error() string   { return r.reply.Error() }
+func (r loginRefusal) Unwrap() []error { return []error{r.reply, r.cause} }
+
+// badCredentials returns the refusal of credentials that the adapter itself has found wrong.
+func badCredentials(text string) error {
+	return loginRefusal{newError(wire.BadCredentials, text), kernel.NewError(kernel.CodeAccessRefused, "%s", text)}
+}
+
 // loginError maps a failed login to the reason code for the client. given is true if the
-// client supplied a password or a proof.
+// client supplied a password or a proof. It returns nil for nil.
 func loginError(err error, given bool) error {
-	switch {
-	case kernel.CodeOf(err) == kernel.CodeAccessRefused && given:
-		return newError(wire.BadCredentials, "bad user name or password")
-	case kernel.CodeOf(err) == kernel.CodeLimit:
-		return newError(wire.ServerBusy, "too many logins of this user from this address have failed; try again later")
-	case kernel.CodeOf(err) == kernel.CodeInvalid:
-		return newError(wire.NotAuthorized, reasonString(err))
+	_, hasReply := errors.AsType[*wire.Error](err)
+	switch code := kernel.CodeOf(err); {
+	case hasReply:
+		return err
+	case code == kernel.CodeAccessRefused && given:
+		return loginRefusal{newError(wire.BadCredentials, "bad user name or password"), err}
+	case code == kernel.CodeLimit:
+		return loginRefusal{newError(wire.ServerBusy, "too many logins of this user from this address have failed; try again later"), err}
+	case code == kernel.CodeInvalid:
+		return loginRefusal{newError(wire.NotAuthorized, reasonString(err)), err}
 	default:
 		return err
 	}
@@ -102,7 +135,7 @@ func (c *conn) exchange(req *wire.ConnectRequest) error {
 	}
 
 	if id := c.identity; req.User != "" && req.User != id.User && req.User != id.Tenant+":"+id.User {
-		return newError(wire.BadCredentials, "the user name in CONNECT differs from the authenticated user")
+		return badCredentials("the user name in CONNECT differs from the authenticated user")
 	}
 	return nil
 }
@@ -121,7 +154,7 @@ func (c *conn) beginExchange(method string) error {
 func (c *conn) step(data []byte, first bool) (answer []byte, done bool, err error) {
 	e := &c.enhanced
 	if len(data) > 0 || !first {
-		if answer, done, err = e.scram.Step(c.ctx, data); err != nil {
+		if answer, done, err = e.scram.Step(c.untilAbandoned(), data); err != nil {
 			return nil, false, loginError(err, true)
 		}
 	}
@@ -191,8 +224,7 @@ func (c *conn) auth(body []byte) error {
 	}
 	answer, done, err := c.step(a.Data, first)
 	if err != nil {
-		c.recordWithCause(clientevent.LoginRefused, "re-authentication: "+err.Error(), err)
-		c.server.node.Counters(protocol).Refused.Add(1)
+		c.recordRefusedRenewal(err)
 		return err
 	}
 	if !done {

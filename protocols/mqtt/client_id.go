@@ -66,7 +66,6 @@ func (c *conn) chooseClientID(requested string) error {
 	certified, _ := listener.PeerUser(c.net)
 	id, err := c.server.clientIDs.apply(requested, c.identity.Name(), certified, c.expiry > 0)
 	if err != nil {
-		c.server.node.Counters(protocol).Refused.Add(1)
 		return err
 	}
 	c.clientID = id

@@ -91,8 +91,8 @@ func TestConnectRefused(t *testing.T) {
 			if n := len(r.node.messages()); n != 0 {
 				t.Errorf("%d messages published", n)
 			}
-			if n := r.node.counters.Refused.Load(); n != 0 != (strings.Contains(c.name, "password") || c.name == "auth method") {
-				t.Errorf("%d refused logins counted", n)
+			if n := r.node.counters.Refused.Load(); n > 1 || (n == 0 && c.want != "") {
+				t.Errorf("refused logins: got %d, want 1 for a CONNECT that is refused", n)
 			}
 		})
 	}

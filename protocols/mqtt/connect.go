@@ -1,6 +1,7 @@
 package mqtt
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -10,7 +11,6 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session"
 	"github.com/trivium-mq/trivium/protocols/listener"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
@@ -56,7 +56,8 @@ func (c *conn) handshake() error {
 		return err
 	}
 
-	req, err := wire.ParseConnect(body, c.server.limits.UserProperties)
+	// The request refers to the body, and the login may read further packets into the buffer.
+	req, err := wire.ParseConnect(bytes.Clone(body), c.server.limits.UserProperties)
 	c.version = req.Version
 	c.legacy = req.Legacy
 	c.bridge = req.Bridge
@@ -157,9 +158,25 @@ const staleConnect = 2 * time.Second
 // since opened on another node. A client without session expiry that publishes and closes
 // without waiting for CONNACK has not given up.
 func (c *conn) abandoned(req *wire.ConnectRequest) bool {
+	if req.ClientID == "" || !listener.Abandoned(c.net, staleConnect) {
+		return false
+	}
+
+	c.readAfterClose()
+	return !c.publishFollows() || c.expiry > 0
+}
+
+// publishFollows reports whether the packet after CONNECT has been read, and is a PUBLISH.
+func (c *conn) publishFollows() bool {
 	next, ok := c.reader.First()
-	fireAndForget := ok && next>>4 == wire.Publish && c.expiry == 0
-	return req.ClientID != "" && !fireAndForget && listener.Abandoned(c.net, staleConnect)
+	return ok && next>>4 == wire.Publish
+}
+
+// readAfterClose reads what follows CONNECT on a connection that the client has closed.
+func (c *conn) readAfterClose() {
+	if c.reader.Buffered() == 0 && c.net.SetReadDeadline(time.Now().Add(c.server.limits.ConnectTimeout)) == nil {
+		_ = c.fill() // an error means that nothing follows
+	}
 }
 
 // accept authenticates the client, attaches its session, sends CONNACK and resumes the
@@ -327,6 +344,7 @@ func (c *conn) sendConnack(req *wire.ConnectRequest, present bool) {
 
 	s.unlock()
 	c.connected = true
-	c.record(clientevent.Connected, "")
+	attempt := c.beginLogin()
+	attempt.Accept(c.who())
 	c.alive = true
 }

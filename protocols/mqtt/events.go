@@ -7,19 +7,32 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
+	"github.com/trivium-mq/trivium/kernel/broker/login"
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
+
+// who returns the client of the connection's events.
+func (c *conn) who() clientevent.Client {
+	return clientevent.Client{Protocol: protocol, Tenant: c.identity.Tenant, User: c.identity.User, ID: c.clientID}
+}
+
+// beginLogin returns the connection's attempt to log in. It is not stored, because an idle connection must be small.
+func (c *conn) beginLogin() login.Attempt {
+	return login.Begin(c.server.node, &c.tap, c.net.RemoteAddr())
+}
+
+// recordRefusedRenewal records a failed re-authentication.
+func (c *conn) recordRefusedRenewal(err error) {
+	login.RefuseRenewal(c.server.node, &c.tap, c.net.RemoteAddr(), c.who(), err)
+}
 
 // record adds a client event. After CONNACK it may be called from any goroutine.
 func (c *conn) record(kind clientevent.Kind, reason string) { c.recordWithCause(kind, reason, nil) }
 
 // recordWithCause is record for a refusal with its error.
 func (c *conn) recordWithCause(kind clientevent.Kind, reason string, cause error) {
-	c.recordAs(clientevent.Client{Protocol: protocol, Tenant: c.identity.Tenant, User: c.identity.User, ID: c.clientID}, kind, reason, cause)
-}
-
-func (c *conn) recordAs(who clientevent.Client, kind clientevent.Kind, reason string, cause error) {
+	who := c.who()
 	c.server.node.ClientEvents().AddWithCause(who, c.net.RemoteAddr(), kind, reason, cause)
 	c.tap.Event(who, c.net.RemoteAddr(), kind, reason)
 }
@@ -50,7 +63,8 @@ func (c *conn) recordRefusedConnect(req *wire.ConnectRequest, err error) {
 		reason = e.Text
 	}
 	who := clientevent.Client{Protocol: protocol, Tenant: id.Tenant, User: id.User, ID: cmp.Or(c.clientID, req.ClientID)}
-	c.recordAs(who, clientevent.LoginRefused, reason, err)
+	attempt := c.beginLogin()
+	attempt.Refuse(who, reason, err)
 }
 
 // recordDisconnect records why a connection has ended.

@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
@@ -28,7 +27,7 @@ func (c *conn) identifyToken(data []byte, tenant string) (id kernel.Identity, er
 		}
 	}
 	if o.Token == "" {
-		return id, newError(wire.BadCredentials, "the authentication data has no token")
+		return id, badCredentials("the authentication data has no token")
 	}
 
 	id, err = c.server.node.Identify(c.ctx, auth.Credentials{Tenant: cmp.Or(o.Tenant, tenant), Token: o.Token, Remote: c.net.RemoteAddr()})
@@ -66,8 +65,7 @@ func (c *conn) renewToken(data []byte) error {
 		return nil
 	}
 
-	c.server.node.Counters(protocol).Refused.Add(1)
-	c.recordWithCause(clientevent.LoginRefused, "re-authentication: "+err.Error(), err)
+	c.recordRefusedRenewal(err)
 	if kernel.UnavailableOrUnknown(err) {
 		return newError(wire.ServerBusy, reasonString(err))
 	}

@@ -96,7 +96,7 @@ func (s *Service) Collect(ch chan<- prometheus.Metric) {
 		ch <- prometheus.MustNewConstMetric(descLogins, prometheus.CounterValue, float64(n), authenticator, result)
 	})
 	gauges := s.ledGauges()
-	gauges[descLoginsWaiting], gauges[descRetained] = logins.Waiting.Load(), int64(s.cfg.Retained.Len())
+	gauges[descLoginsWaiting], gauges[descRetained] = s.cfg.Users.WaitingLogins(), int64(s.cfg.Retained.Len())
 	gauges[descConnections], gauges[descReplicas] = s.cfg.Clients.Count(), int64(len(s.cfg.Node.Replicas()))
 	for d, v := range gauges {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, float64(v))

@@ -35,6 +35,7 @@ func (c *loginCounts) add(err error) {
 	switch {
 	case err == nil:
 		c.accepted.Add(1)
+	case errors.Is(err, auth.ErrAbandoned): // the authenticator was not asked
 	case kernel.CodeOf(err) == kernel.CodeUnavailable:
 		c.unavailable.Add(1)
 	default:
@@ -54,6 +55,15 @@ func (m *Manager) LoginCounts(fn func(authenticator, result string, n uint64)) {
 	for _, l := range m.chain {
 		report(l.Name, &l.counts)
 	}
+}
+
+// WaitingLogins returns the number of logins that are delayed or queued, for all authenticators.
+func (m *Manager) WaitingLogins() int64 {
+	n := m.logins.throttle.Stats().Waiting.Load()
+	for _, l := range m.chain {
+		n += l.throttle.Stats().Waiting.Load()
+	}
+	return n
 }
 
 // Identify authenticates a client. A password for the name of a local user is checked only against
@@ -203,8 +213,8 @@ func (m *Manager) loginSigned(ctx context.Context, l *link, user string, c *auth
 
 // externalError logs why an external login failed, and returns the error for the client.
 func (m *Manager) externalError(err error, user string, remote net.Addr, repeated bool) error {
-	if err == nil {
-		return nil
+	if err == nil || errors.Is(err, auth.ErrAbandoned) {
+		return err
 	}
 
 	m.logins.logRefusal(shownName(err.Error()), user, remote, repeated)
@@ -217,7 +227,7 @@ func (m *Manager) externalError(err error, user string, remote net.Addr, repeate
 // verify authenticates credentials with a link, and applies its limits and the revocations.
 func (m *Manager) verify(ctx context.Context, l *link, c *auth.Credentials) (kernel.Identity, error) {
 	claims, err := l.Authenticator.Authenticate(ctx, c)
-	if ctx.Err() == nil {
+	if ctx.Err() == nil && !errors.Is(err, auth.ErrAbandoned) {
 		m.reportAnswer(l, err)
 	}
 	if err != nil {

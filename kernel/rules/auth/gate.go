@@ -6,35 +6,80 @@ import (
 	"sync"
 )
 
-// gate limits the logins that are in one stage, and admits the others in order of arrival. Its limit
-// may change, so each call names it. The mutex of its Throttle guards it.
+// gate limits the logins that are in one stage. Its limit may change, so each call names it. The mutex of its
+// Throttle guards it.
+//
+// The waiting logins are admitted in order of arrival, until a client gives up. That shows that the queue is longer
+// than the clients' patience. The oldest login is then always about to be given up, and would be while it is
+// checked, so that no client ever gets in. From then on the newest login is admitted first, until the queue is empty.
 type gate struct {
-	inside  int
-	waiting list.List // chan struct{}, closed on admission
+	inside      int
+	waiting     list.List // *waiter, oldest first
+	newestFirst bool
 }
 
-// enter waits for a place, with mu released meanwhile. Unless it returns ctx's error, the caller must
-// call leave.
+// waiter is a login in the queue of a gate.
+type waiter struct {
+	ctx     context.Context
+	decided chan struct{} // closed when it leaves the queue
+	err     error         // nil if it was admitted
+}
+
+// enter waits for a place, with mu released meanwhile. Unless it returns ctx's error or ErrAbandoned, the caller
+// must call leave.
 func (g *gate) enter(ctx context.Context, mu *sync.Mutex, limit func() int) error {
-	if g.waiting.Len() == 0 && g.inside < limit() {
-		g.inside++
-		return nil
+	if g.waiting.Len() == 0 {
+		g.newestFirst = false
+		if g.inside < limit() {
+			g.inside++
+			return nil
+		}
 	}
 
-	admitted := make(chan struct{})
-	place := g.waiting.PushBack(admitted)
-	if !awaitUnlocked(ctx, mu, admitted) {
-		g.waiting.Remove(place)
-		return ctx.Err()
+	w := &waiter{ctx: ctx, decided: make(chan struct{})}
+	place := g.waiting.PushBack(w)
+	if awaitUnlocked(ctx, mu, w.decided) {
+		return w.err
 	}
-	return nil
+
+	g.waiting.Remove(place)
+	g.newestFirst = g.newestFirst || ctx.Err() == context.Canceled
+	return ctx.Err()
 }
 
 // leave frees a place and admits the logins that fit.
 func (g *gate) leave(limit func() int) {
 	g.inside--
-	for g.waiting.Len() > 0 && g.inside < limit() {
-		g.inside++
-		close(g.waiting.Remove(g.waiting.Front()).(chan struct{}))
+
+	// The oldest logins are examined in either order, so that their connections do not pile up.
+	for g.waiting.Len() > 0 && g.dismissIfAbandoned(g.waiting.Front()) {
 	}
+
+	for g.waiting.Len() > 0 && g.inside < limit() {
+		next := g.waiting.Front()
+		if g.newestFirst {
+			next = g.waiting.Back()
+		}
+		if !g.dismissIfAbandoned(next) {
+			g.inside++
+			g.decide(next, nil)
+		}
+	}
+}
+
+// dismissIfAbandoned ends the wait of a login whose client has given up, and reports whether it has.
+func (g *gate) dismissIfAbandoned(place *list.Element) bool {
+	if !isAbandoned(place.Value.(*waiter).ctx) {
+		return false
+	}
+
+	g.newestFirst = true
+	g.decide(place, ErrAbandoned)
+	return true
+}
+
+func (g *gate) decide(place *list.Element, err error) {
+	w := g.waiting.Remove(place).(*waiter)
+	w.err = err
+	close(w.decided)
 }

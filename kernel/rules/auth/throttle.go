@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"errors"
 	"math"
 	"net"
 	"net/netip"
@@ -126,7 +127,7 @@ type Attempt struct {
 }
 
 // Begin waits until a login may be checked. It returns CodeLimit, which tells the client to try again,
-// if too many guesses at the user from that address wait. Any other error is ctx's.
+// if too many guesses at the user from that address wait. Any other error is ctx's, or ErrAbandoned.
 //
 // secret lists what the outcome depends on besides the user's name, such as the password and the stored
 // hash. Without it, every failure counts as a guess.
@@ -195,9 +196,9 @@ func (a *Attempt) serveDelay(ctx context.Context, served time.Duration) (time.Du
 	patience, cancel := context.WithDeadline(ctx, a.delayedAt.Add(2*t.limits.MaxDelay))
 	defer cancel()
 	limit := func() int { return delayedOfPair }
-	if a.own.delays.enter(patience, &t.mu, limit) != nil {
-		if err := ctx.Err(); err != nil {
-			return 0, err
+	if err := a.own.delays.enter(patience, &t.mu, limit); err != nil {
+		if errors.Is(err, ErrAbandoned) || ctx.Err() != nil {
+			return 0, cmp.Or(ctx.Err(), err)
 		}
 		t.stats.Refused.Add(1)
 		return 0, kernel.Errorf(kernel.CodeLimit, "user", a.pair.user, "too many failed logins of this user from this address; try again later")

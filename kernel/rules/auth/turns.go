@@ -37,7 +37,7 @@ func NewTurns[Party comparable](slots int) *Turns[Party] {
 	return &Turns[Party]{free: slots, queues: make(map[Party]*queue[Party])}
 }
 
-// Acquire waits for a slot. Unless it returns ctx's error, the caller must call Release.
+// Acquire waits for a slot. Unless it returns ctx's error or ErrAbandoned, the caller must call Release.
 func (t *Turns[Party]) Acquire(ctx context.Context, party Party) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -60,6 +60,11 @@ func (t *Turns[Party]) Acquire(ctx context.Context, party Party) error {
 		t.remove(q, request)
 		return ctx.Err()
 	}
+
+	if isAbandoned(ctx) {
+		t.passOn()
+		return ErrAbandoned
+	}
 	return nil
 }
 
@@ -78,7 +83,11 @@ func (t *Turns[Party]) Reward(party Party) {
 func (t *Turns[Party]) Release() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	t.passOn()
+}
 
+// passOn is Release for a caller that holds mu.
+func (t *Turns[Party]) passOn() {
 	if t.rotation.Len() == 0 {
 		t.free++
 		return

@@ -132,7 +132,7 @@ func (b *Backend) Authenticate(ctx context.Context, c *auth.Credentials) (*auth.
 	if !a.allowed || time.Now().After(a.expires) {
 		var err error
 		if a, err = b.sendLogin(ctx, r, auth.ClientAddr(c.Remote)); err != nil {
-			return nil, kernel.NewError(kernel.CodeUnavailable, "%v", err)
+			return nil, loginFailure(err)
 		}
 		if !a.allowed { // not cached, so that guesses evict nothing
 			return nil, errors.New("the authentication service denied the login")
@@ -141,6 +141,14 @@ func (b *Backend) Authenticate(ctx context.Context, c *auth.Credentials) (*auth.
 	}
 
 	return &auth.Claims{Name: c.User, Tags: strings.Fields(a.tags)}, nil
+}
+
+// loginFailure returns the error of a login about which the service has not decided.
+func loginFailure(cause error) error {
+	if errors.Is(cause, auth.ErrAbandoned) {
+		return fmt.Errorf("%w: %w", kernel.NewError(kernel.CodeUnavailable, "login canceled"), cause)
+	}
+	return kernel.NewError(kernel.CodeUnavailable, "%v", cause)
 }
 
 var errNoAnswer = errors.New("the authentication service has not answered")
@@ -297,10 +305,11 @@ func awaitTurn[Party comparable](ctx context.Context, b *Backend, turns *auth.Tu
 	}
 	defer time.AfterFunc(b.cfg.Timeout, watch).Stop()
 
-	if turns.Acquire(ctx, party) != nil {
+	err := turns.Acquire(ctx, party)
+	if err != nil && !errors.Is(err, auth.ErrAbandoned) {
 		return errNoAnswer
 	}
-	return nil
+	return err
 }
 
 // send makes a request when its user has a turn. Its errors contain no parameters.
