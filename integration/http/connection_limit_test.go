@@ -2,10 +2,14 @@ package http
 
 import (
 	"bufio"
+	"encoding/base64"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
+	"os"
 	"testing"
+	"time"
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/wait"
@@ -45,11 +49,100 @@ func TestFailingLoginsDoNotCountAgainstTheConnectionLimit(t *testing.T) {
 			t.Errorf("a failing login: got status %d, want 401", got)
 		}
 	}
+}
 
-	status(send("guest", "guest"))
-	if got := status(send("guest", "guest")); got != http.StatusServiceUnavailable {
-		t.Errorf("a third login: got status %d, want 503", got)
+// keptConnection is a connection on which a test sends raw requests.
+type keptConnection struct {
+	net.Conn
+	responses *bufio.Reader
+}
+
+// beginPublish sends a publish of two bytes as a user with the password secret, or only its first part.
+func beginPublish(t *testing.T, at harness.Addresses, user, tenant, body string) keptConnection {
+	t.Helper()
+	c, err := net.Dial("tcp", at.HTTP)
+	harness.Must(t, err)
+	t.Cleanup(func() { _ = c.Close() })
+
+	login := base64.StdEncoding.EncodeToString([]byte(user + ":secret"))
+	_, err = fmt.Fprintf(c, "POST /api/publish/%s?mqtt_topic=a HTTP/1.1\r\nHost: localhost\r\nAuthorization: Basic %s\r\nContent-Length: 2\r\n\r\n%s",
+		tenant, login, body)
+	harness.Must(t, err)
+	return keptConnection{c, bufio.NewReader(c)}
+}
+
+// status returns the status of the next response, or 0 if the broker closes the connection.
+func (c keptConnection) status(t *testing.T) int {
+	t.Helper()
+	harness.Must(t, c.SetReadDeadline(time.Now().Add(harness.Timeout)))
+	response, err := http.ReadResponse(c.responses, nil)
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Fatal("got no response, and the connection is still open")
 	}
-	harness.Must(t, valid.Close())
-	wait.Equal(t, "a login after another has ended", http.StatusOK, func() int { return status(send("guest", "guest")) })
+	if err != nil {
+		return 0
+	}
+
+	harness.Must(t, response.Body.Close())
+	return response.StatusCode
+}
+
+// startWithTwoTenants returns a broker with the tenants fleet and shop, each with a publisher of the same name.
+func startWithTwoTenants(t *testing.T, args ...string) *harness.Broker {
+	b := harness.StartAlone(t, args...)
+	for _, name := range []string{"fleet", "shop"} {
+		b.API().Must(t, "PUT", "vhosts/"+name, nil)
+		b.API().Must(t, "PUT", "users/"+name, `{"password":"secret","tags":""}`)
+		b.API().Must(t, "PUT", "permissions/"+name+"/"+name, `{"configure":"","write":".*","read":""}`)
+	}
+	return b
+}
+
+func TestIdleConnectionsKeepNobodyOut(t *testing.T) {
+	for _, limit := range []string{"--http-max-connections", "--connections-max"} {
+		t.Run(limit, func(t *testing.T) {
+			b := startWithTwoTenants(t, limit, "20")
+
+			var kept []keptConnection
+			for i := range 50 {
+				kept = append(kept, beginPublish(t, b.Addresses, "fleet", "fleet", "on"))
+				if got := kept[i].status(t); got != http.StatusOK {
+					t.Fatalf("publisher %d: got status %d, want 200", i, got)
+				}
+			}
+
+			if got := kept[0].status(t); got != 0 {
+				t.Errorf("the longest idle connection: got status %d, want it closed", got)
+			}
+			harness.ExpectOutput(t, 0, []string{"user", "delete", "fleet", "--url", "http://" + b.HTTP})
+		})
+	}
+}
+
+func TestBusyPublishersLeaveRoomForOperatorsAndOtherTenants(t *testing.T) {
+	const limit = 20
+	b := startWithTwoTenants(t, "--http-max-connections", fmt.Sprint(limit))
+
+	var uploads []keptConnection
+	for range 2 * limit {
+		uploads = append(uploads, beginPublish(t, b.Addresses, "fleet", "fleet", "o"))
+	}
+	wait.AtLeast(t, "open connections", 2*limit, func() float64 {
+		open, _ := harness.SumSeries(b.API().Must(t, "GET", "/metrics", nil), `trivium_listener_connections{listener="http"}`)
+		return open
+	})
+
+	harness.ExpectOutput(t, 0, []string{"user", "list", "--url", "http://" + b.HTTP}, "fleet")
+	if got := beginPublish(t, b.Addresses, "shop", "shop", "on").status(t); got != http.StatusOK {
+		t.Errorf("the publisher of another tenant: got status %d, want 200", got)
+	}
+
+	for _, c := range uploads {
+		_, _ = c.Write([]byte("n")) // on a slow machine, one that waited may have been refused
+	}
+	for i, c := range uploads {
+		if got := c.status(t); got != http.StatusOK && got != http.StatusServiceUnavailable {
+			t.Errorf("upload %d: got status %d, want 200, or 503 after a long wait", i, got)
+		}
+	}
 }

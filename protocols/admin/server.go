@@ -261,10 +261,11 @@ type connKey struct{}
 // markAuthenticated lifts the limits on the connection of a request whose user is known. It fails if too many
 // connections have logged in.
 func (c *call) markAuthenticated() error {
-	if listener.Authenticated(connOf(c.r)) {
+	if c.s.occupyPlace(c.r, c.user) {
 		return nil
 	}
 
+	c.w.Header().Set("Retry-After", "1")
 	c.w.Header().Set("Connection", "close")
 	return &apiError{http.StatusServiceUnavailable, "unavailable", "Too many HTTP connections (http.max_connections)"}
 }

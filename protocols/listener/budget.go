@@ -22,6 +22,7 @@ type Budget struct {
 
 	mu      sync.Mutex
 	pending []*Unauthenticated // of the listeners that use the budget
+	places  []*Places          // the same
 }
 
 // NewBudget returns a budget of n connections; n <= 0 is no limit.
@@ -52,25 +53,32 @@ func (b *Budget) release() {
 	}
 }
 
-// register lets the connections in u give way when the budget is full.
-func (b *Budget) register(u *Unauthenticated) {
-	if b == nil || u == nil {
+// register lets the connections in u, and the idle ones in p, give way when the budget is full. Either may be nil.
+func (b *Budget) register(u *Unauthenticated, p *Places) {
+	if b == nil {
 		return
 	}
 
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if !slices.Contains(b.pending, u) {
+	if u != nil && !slices.Contains(b.pending, u) {
 		b.pending = append(b.pending, u)
+	}
+	if p != nil && !slices.Contains(b.places, p) {
+		b.places = append(b.places, p)
 	}
 }
 
-// makeRoom closes a connection that has not logged in: the oldest of the source that has the most. It
-// reports whether there was one.
+// makeRoom closes a connection, and reports whether there was one that can give way. An idle one goes first, because
+// its client loses nothing. Otherwise it is one that has not logged in: the oldest of the source that has the most.
 func (b *Budget) makeRoom() bool {
 	b.mu.Lock()
-	all := b.pending
+	all, places := b.pending, b.places
 	b.mu.Unlock()
+
+	if slices.ContainsFunc(places, (*Places).closeIdle) {
+		return true
+	}
 
 	var victim *pending
 	most := 0

@@ -32,9 +32,7 @@ type conn struct {
 	pending atomic.Pointer[pending] // nil unless it counts against opt.Unauthenticated
 	once    sync.Once
 	wait    inputWait
-
-	login    sync.Once // the first login, or the close if there was none
-	loggedIn bool      // it counts against opt.LoggedIn
+	place   *place // nil without opt.Places
 }
 
 // Read returns the read-ahead bytes first and then reads from the socket.
@@ -101,12 +99,10 @@ func (c *conn) Close() error {
 			b.release()
 		}
 		c.listener.stats.Open.Add(-1)
-
-		c.login.Do(func() {})
-		if c.loggedIn {
-			c.opt.LoggedIn.release()
-		}
 	})
+	if c.opt.Places != nil {
+		c.opt.Places.remove(c)
+	}
 	c.markAuthenticated()
 	return err
 }
@@ -222,36 +218,26 @@ func PeerUser(nc net.Conn) (user string, ok bool) {
 }
 
 // Authenticated records that the client has logged in, so that nc no longer counts against
-// Options.Unauthenticated. It reports false if Options.LoggedIn is full, and the caller must then refuse the
-// client and close nc. It is idempotent and ignores connections from other packages.
-func Authenticated(nc net.Conn) bool {
-	c := socketOf(nc)
-	if c == nil {
-		return true
-	}
-
-	c.login.Do(func() {
-		c.loggedIn = c.opt.LoggedIn.acquire()
-		if !c.loggedIn {
-			c.listener.stats.Refused.Add(1)
-			c.listener.report(fmt.Errorf("%s -> %s: %w (limit %d)", c.RemoteAddr(), c.LocalAddr(), ErrBudget, c.opt.LoggedIn.limit))
-		}
-	})
-	if c.loggedIn {
+// Options.Unauthenticated. It is idempotent and ignores connections from other packages.
+func Authenticated(nc net.Conn) {
+	if c := socketOf(nc); c != nil {
 		c.markAuthenticated()
 	}
-	return c.loggedIn
 }
 
-// SetIdle records whether a client that has not logged in is between two requests, as with HTTP
-// keep-alive. An idle connection is closed when others wait for Options.Unauthenticated.
+// SetIdle records whether a client is between two requests, as with HTTP keep-alive. An idle connection is
+// closed when others wait for Options.Unauthenticated, or after its login for Options.Places.
 func SetIdle(nc net.Conn, idle bool) {
 	c := socketOf(nc)
 	if c == nil {
 		return
 	}
+
 	if p := c.pending.Load(); p != nil {
 		c.opt.Unauthenticated.setIdle(p, idle)
+	}
+	if c.opt.Places != nil {
+		c.opt.Places.noteActivity(c, idle)
 	}
 }
 

@@ -35,9 +35,10 @@ const (
 type Options struct {
 	// Budgets limit the open connections; all of them apply. Listeners may share a Budget.
 	Budgets []*Budget
-	// LoggedIn limits the connections that have logged in; nil means no limit. Unlike one of Budgets, a small
-	// limit is never reached by failing logins, so they displace nobody. See Authenticated.
-	LoggedIn *Budget
+	// Places limits the connections that have logged in; nil means no limit. Unlike one of Budgets, a small
+	// limit is never reached by failing logins. Its idle connections also give way to new ones when one of
+	// Budgets is full. See Occupy.
+	Places *Places
 	// Unauthenticated limits the connections that have not logged in; nil means no limit. They
 	// also give way to new ones when one of Budgets is full. See Authenticated.
 	Unauthenticated *Unauthenticated
@@ -113,7 +114,7 @@ func Listen(addr string, opt Options) (*Listener, error) {
 	}
 
 	for _, b := range opt.Budgets {
-		b.register(opt.Unauthenticated)
+		b.register(opt.Unauthenticated, opt.Places)
 	}
 
 	l := &Listener{tcp: tcp, opt: opt, acceptLimiter: newAcceptLimiter(opt.PerSecond), closed: make(chan struct{})}
@@ -197,7 +198,11 @@ func (l *Listener) accept() (*conn, error) {
 
 		l.stats.Accepted.Add(1)
 		l.stats.Open.Add(1)
-		return &conn{rawSocket: newRawSocket(tcp), opt: &l.opt, listener: l}, nil
+		c := &conn{rawSocket: newRawSocket(tcp), opt: &l.opt, listener: l}
+		if l.opt.Places != nil {
+			c.place = new(place)
+		}
+		return c, nil
 	}
 }
 

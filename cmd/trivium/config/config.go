@@ -77,7 +77,7 @@ type HTTP struct {
 	TLSListen      Address `key:"tls_listen" default:"off" about:"HTTPS API listen address (''host:port'' or off), usually port 15671"`
 	ProxyProtocol  string  `key:"proxy_protocol" default:"off" choice:"off|optional|required" about:"whether HTTP connections start with a PROXY protocol header"`
 	ClientAuth     string  `key:"client_auth" choice:"|off|request|require" about:"client certificate policy for HTTPS; empty uses tls.client_auth"`
-	MaxConnections int     `key:"max_connections" default:"1000" min:"0" max:"10000000" about:"maximum open HTTP connections that have logged in; 0 = only connections.max applies"`
+	MaxConnections int     `key:"max_connections" default:"1000" min:"0" max:"10000000" about:"maximum open HTTP connections that have logged in; above it the longest idle one is closed; 0 = only connections.max applies"`
 }
 
 // Proxy configures support for load balancers.

@@ -15,12 +15,23 @@ func (p *process) logAdjustments(loaded *config.Loaded) {
 	adjustments := loaded.Adjustments()
 
 	configured, files := p.config.Connections.Max, openFileLimit()
-	if used := connectionLimit(configured, files); used < configured {
+	used := connectionLimit(configured, files)
+	if used < configured {
 		adjustments = append(adjustments, config.Adjustment{
 			Setting:    "connections.max",
 			Configured: strconv.Itoa(configured),
 			Used:       strconv.Itoa(used),
 			Reason:     fmt.Sprintf("the process may open only %d files (ulimit -n)", files),
+		})
+	}
+
+	configured = p.config.HTTP.MaxConnections
+	if places := httpLimit(configured, used); places < configured && loaded.IsSet("http.max_connections") {
+		adjustments = append(adjustments, config.Adjustment{
+			Setting:    "http.max_connections",
+			Configured: strconv.Itoa(configured),
+			Used:       strconv.Itoa(places),
+			Reason:     fmt.Sprintf("the node takes only %d connections in all (connections.max)", used),
 		})
 	}
 

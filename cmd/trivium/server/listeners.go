@@ -48,7 +48,7 @@ type binder struct {
 	protocols           map[string]*listener.Budget
 	unauthenticated     *listener.Unauthenticated // all connections except HTTP
 	unauthenticatedHTTP *listener.Unauthenticated
-	loggedInHTTP        *listener.Budget
+	httpPlaces          *listener.Places
 	certificates        *listener.Certificates       // nil without TLS listeners
 	clientCertificates  *listener.ClientCertificates // nil without a CA
 	handshakes          *listener.Handshakes
@@ -60,7 +60,7 @@ func newBinder(c *config.Config, memory int64, log zerolog.Logger, refusals *ker
 	b := &binder{
 		config: c, log: log, refusals: refusals, node: listener.NewBudget(limit), clients: listener.NewBudget(clientBudget(limit)),
 		unauthenticated: listener.NewUnauthenticated(loginBudget(memory)), unauthenticatedHTTP: listener.NewUnauthenticated(loginBudget(memory) / httpLoginShare),
-		loggedInHTTP: listener.NewBudget(c.HTTP.MaxConnections), handshakes: listener.NewHandshakes(0), protocols: map[string]*listener.Budget{
+		httpPlaces: listener.NewPlaces(httpLimit(c.HTTP.MaxConnections, limit)), handshakes: listener.NewHandshakes(0), protocols: map[string]*listener.Budget{
 			"amqp": listener.NewBudget(c.AMQP.MaxConnections), "mqtt": listener.NewBudget(c.MQTT.MaxConnections),
 			"kafka": listener.NewBudget(c.Kafka.MaxConnections),
 		},
@@ -102,7 +102,7 @@ func (b *binder) bind(socket config.Socket) (*listener.Listener, error) {
 		},
 	}
 	if socket.Protocol == "http" { // health checks and operators must not wait behind devices
-		opt.Unauthenticated, opt.LoggedIn = b.unauthenticatedHTTP, b.loggedInHTTP
+		opt.Unauthenticated, opt.Places = b.unauthenticatedHTTP, b.httpPlaces
 	}
 	if socket.Proxy != "off" {
 		opt.Proxy = &listener.Proxy{Trusted: b.config.Proxy.Trusted, Required: socket.Proxy == "required"}
@@ -201,6 +201,15 @@ func clientBudget(node int) int {
 		return 0
 	}
 	return max(node-max(min(node/8, 64), 1), 1)
+}
+
+// httpLimit returns the most HTTP connections that have logged in, or 0 for no limit. configured is
+// http.max_connections, and node is the limit of all connections. The result leaves newcomers room to log in.
+func httpLimit(configured, node int) int {
+	if possible := clientBudget(node); configured == 0 || (possible > 0 && possible < configured) {
+		return possible
+	}
+	return configured
 }
 
 // loginBudget returns the bytes that connections may use before their login, on a node with a memory

@@ -1,0 +1,45 @@
+package admin
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/control/users"
+	"github.com/trivium-mq/trivium/protocols/listener"
+)
+
+// placeTimeout is how long a request waits while its party's share of http.max_connections is busy.
+const placeTimeout = 5 * time.Second
+
+// occupyPlace gives the connection of a request whose user is known one of http.max_connections. It reports
+// false if none became free in time. The caller must then refuse the request and close the connection.
+func (s *Server) occupyPlace(r *http.Request, user users.Account) bool {
+	ctx, cancel := context.WithTimeout(r.Context(), placeTimeout)
+	defer cancel()
+	return listener.Occupy(ctx, connOf(r), s.partyOf(r, user)) == nil
+}
+
+// partyOf returns the party in whose share a request counts. Publishers count by tenant, whoever their user is,
+// because a fleet may have a user for each device, or use an administrator's.
+func (s *Server) partyOf(r *http.Request, user users.Account) listener.Party {
+	// The path has not been routed yet. A tenant follows the kind of resource, as in /api/queues/{tenant}.
+	kind, rest, _ := strings.Cut(strings.TrimPrefix(r.URL.EscapedPath(), "/api/"), "/")
+	escaped, _, _ := strings.Cut(rest, "/")
+	tenant, _ := url.PathUnescape(escaped)
+
+	publishes := kind == "publish" || (kind == "exchanges" && strings.HasSuffix(rest, "/publish"))
+	isOperator := user.HasTag(kernel.TagAdministrator) || user.HasTag(kernel.TagMonitoring)
+	switch {
+	case isOperator && !publishes:
+		return listener.Party{Name: user.Name, Operator: true}
+	case tenant != "" && s.topology.MayEnter(user.Identity(tenant)) == nil: // anyone can name a tenant
+		return listener.Party{Name: "tenant " + tenant}
+	case user.HasTag(kernel.TagManagement) || user.HasTag(kernel.TagPolicymaker):
+		return listener.Party{Name: "management"}
+	}
+	return listener.Party{Name: "refused"}
+}
