@@ -9,9 +9,11 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/ports"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 var shared harness.Addresses
@@ -139,6 +141,44 @@ func TestTenantsAndTLS(t *testing.T) {
 		harness.ExpectOutput(t, 0, []string{"pub", "-p", protocol, "-s", server, "--ca-file", ca.CA, "-t", "shop", "orders", "\xff" + protocol})
 		harness.ExpectOutput(t, 0, []string{"sub", "-s", b.AMQP, "-t", "shop", "orders", "-n", "1", "-o", "json"}, `"payload_encoding":"base64"`)
 	}
+}
+
+func TestClientCertificateLogsIn(t *testing.T) {
+	t.Parallel()
+	ca := harness.NewAuthority(t)
+	b, at := harness.StartSecure(t, ca, "--tls-client-auth", "require")
+	api := b.API()
+	api.Must(t, "PUT", "users/device", `{"password":"unused","tags":""}`)
+	api.Must(t, "PUT", "permissions/%2F/device", `{"configure":".*","write":".*","read":".*"}`)
+	api.Must(t, "PUT", "queues/%2F/orders", `{"durable":true}`)
+	cert, key := ca.ClientFiles("device")
+	unknownCert, unknownKey := ca.ClientFiles("unknown")
+
+	for protocol, server := range map[string]string{"amqp": at.AMQP, "amqp10": at.AMQP, "mqtt": at.MQTT, "kafka": at.Kafka, "http": at.HTTP} {
+		pub := []string{"pub", "-p", protocol, "-s", server, "--ca-file", ca.CA, "orders", protocol}
+		harness.ExpectOutput(t, 0, append(pub, "--cert-file", cert, "--key-file", key))
+		harness.ExpectOutput(t, 0, []string{"sub", "-s", at.AMQP, "--ca-file", ca.CA, "--cert-file", cert, "--key-file", key, "orders", "-n", "1"}, protocol)
+
+		if protocol != "kafka" { // whose client retries for ten seconds
+			harness.ExpectOutput(t, 1, append(pub, "--cert-file", unknownCert, "--key-file", unknownKey))
+		}
+	}
+}
+
+func TestKafkaReadsSinceATime(t *testing.T) {
+	t.Parallel()
+	topic := harness.Name("since")
+	harness.ExpectOutput(t, 0, arguments("pub", "kafka", topic, "before"))
+	since := time.Now().Add(time.Millisecond) // timestamps have whole milliseconds
+	wait.For(t, "the next millisecond", func() bool { return time.Now().After(since) })
+	harness.ExpectOutput(t, 0, arguments("pub", "kafka", topic, "after"))
+
+	for value, want := range map[string]string{since.Format(time.RFC3339Nano): "after\n", "1h": "before\n"} {
+		if got := harness.ExpectOutput(t, 0, arguments("sub", "kafka", topic, "--since", value, "-n", "1")); got != want {
+			t.Errorf("the first message since %s: got %q, want %q", value, got, want)
+		}
+	}
+	harness.ExpectOutput(t, 2, arguments("sub", "kafka", topic, "--since", "1h", "--group", "g"), "no effect")
 }
 
 func TestFailures(t *testing.T) {

@@ -90,3 +90,15 @@ func TestGroupIsDescribedAndDeleted(t *testing.T) {
 	command(t, 1, "group describe readers")
 	command(t, 0, "topic describe orders")
 }
+
+func TestProfileSetKeepsWhatItIsNotGiven(t *testing.T) {
+	withoutProfiles(t)
+	b := harness.Start(t, "--admin-user", "admin", "--admin-password", "secret")
+	command(t, 0, "profile set test --url http://"+b.HTTP+" --user admin --password old")
+
+	command(t, 0, "profile set test --password secret")
+	command(t, 0, "profile set test --tenant /")
+
+	command(t, 0, "profile list", b.HTTP, "admin")
+	command(t, 0, "user list --profile test", "admin")
+}

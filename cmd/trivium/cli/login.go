@@ -29,6 +29,9 @@ func (l *login) complete(p *profile, local localNode, host string) (err error) {
 	if l.password != "" && l.passwordFile != "" {
 		return usage("give either --password or --password-file")
 	}
+	if l.token != "" && l.password+l.passwordFile != "" {
+		return usage("give either --token or a password")
+	}
 	if p != nil {
 		l.applyProfile(p)
 	}

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"go.yaml.in/yaml/v3"
@@ -167,28 +168,19 @@ func editProfiles(use, short string, edit func(f *profileFile, name string) erro
 }
 
 func setProfile() *cobra.Command {
-	var p profile
+	var p profile // what the flags give
 	var cmd *cobra.Command
-	cmd = editProfiles("set NAME", "Create or replace a profile", func(f *profileFile, name string) error {
-		u, err := parseURL(p.URL)
-		switch {
-		case err != nil:
-			return err
-		case name == "":
+	cmd = editProfiles("set NAME", "Create a profile, or change the given settings of one", func(f *profileFile, name string) error {
+		if name == "" {
 			return usage("the name is empty")
-		case !cmd.Flags().Changed("tls"):
-			p.TLS = u.Scheme == "https"
 		}
-
-		for _, file := range []*string{&p.PasswordFile, &p.CAFile} {
-			if *file != "" && err == nil {
-				*file, err = filepath.Abs(*file)
-			}
+		if f.Profiles[name] == nil {
+			f.Profiles[name] = &profile{URL: defaultURL}
 		}
-		f.Profiles[name] = &p
-		return err
+		return f.Profiles[name].update(&p, cmd.Flags().Changed)
 	})
 
+	cmd.Long = cmd.Short + ".\nAn empty value, as in --tenant '', removes a setting. A password, a password file and a token replace each other."
 	cmd.Example = "  trivium profile set prod --url https://mq.example.com:15671 --user anna --password-file ~/.mq-password\n  trivium profile use prod"
 	f := cmd.Flags()
 	f.StringVar(&p.URL, "url", defaultURL, "`URL` of a node's HTTP listener")
@@ -203,6 +195,57 @@ func setProfile() *cobra.Command {
 	f.StringVar(&p.CAFile, "ca-file", "", "PEM `file` with the CA certificate that verifies the nodes")
 	f.StringVarP(&p.Tenant, "tenant", "t", "", "tenant")
 	return cmd
+}
+
+// update copies those settings from given whose flags have changed.
+func (p *profile) update(given *profile, changed func(flag string) bool) (err error) {
+	u, err := parseURL(given.URL)
+	if err != nil {
+		return err
+	}
+
+	// The commands may run in another directory.
+	for _, file := range []*string{&given.PasswordFile, &given.CAFile} {
+		if *file == "" {
+			continue
+		}
+		if *file, err = filepath.Abs(*file); err != nil {
+			return err
+		}
+	}
+
+	secrets := slices.DeleteFunc([]string{given.Password, given.PasswordFile, given.Token}, func(s string) bool { return s == "" })
+	if len(secrets) > 1 {
+		return usage("give only one of --password, --password-file and --token")
+	}
+	if len(secrets) == 1 {
+		p.Password, p.PasswordFile, p.Token = "", "", ""
+	}
+
+	switch {
+	case changed("tls"):
+		p.TLS = given.TLS
+	case changed("url") && !strings.HasPrefix(p.URL, u.Scheme+":"):
+		p.TLS = u.Scheme == "https"
+	}
+
+	for flag, setting := range map[string]struct{ to, from *string }{
+		"url":           {&p.URL, &given.URL},
+		pubsub.AMQP:     {&p.AMQP, &given.AMQP},
+		pubsub.MQTT:     {&p.MQTT, &given.MQTT},
+		pubsub.Kafka:    {&p.Kafka, &given.Kafka},
+		"user":          {&p.User, &given.User},
+		"password":      {&p.Password, &given.Password},
+		"password-file": {&p.PasswordFile, &given.PasswordFile},
+		"token":         {&p.Token, &given.Token},
+		"ca-file":       {&p.CAFile, &given.CAFile},
+		"tenant":        {&p.Tenant, &given.Tenant},
+	} {
+		if changed(flag) {
+			*setting.to = *setting.from
+		}
+	}
+	return nil
 }
 
 func listProfiles() *cobra.Command {

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"crypto/tls"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
@@ -29,6 +30,8 @@ type serverFlags struct {
 	pubsub.Server
 	login  login
 	secure bool
+	// certFile and keyFile hold the client certificate.
+	certFile, keyFile string
 }
 
 func (s *serverFlags) register(cmd *cobra.Command) {
@@ -41,12 +44,14 @@ func (s *serverFlags) register(cmd *cobra.Command) {
 	f.StringVarP(&s.login.tenant, "tenant", "t", "", "tenant (default "+defaultTenant+")")
 	f.BoolVar(&s.secure, "tls", false, "connect with TLS")
 	f.StringVar(&s.login.caFile, "ca-file", "", "PEM `file` with the CA certificate that verifies the broker; implies --tls")
+	f.StringVar(&s.certFile, "cert-file", "", "PEM `file` with a client certificate, which logs in unless --user or --token is given; implies --tls")
+	f.StringVar(&s.keyFile, "key-file", "", "PEM `file` with the private key of --cert-file (default: that file)")
 }
 
 // protocolFlags lists the flags that only some protocols have.
 var protocolFlags = []struct{ flag, protocols string }{
 	{"exchange", "amqp or amqp10"}, {"qos", "mqtt"}, {"retain", "mqtt"}, {"key", "kafka"}, {"group", "kafka"}, {"from-beginning", "amqp or amqp10 or kafka"},
-	{"to", "http"},
+	{"to", "http"}, {"since", "kafka"},
 }
 
 // httpFlags lists those of them that each kind of destination has over HTTP.
@@ -62,6 +67,14 @@ func (s *serverFlags) checkFlags(cmd *cobra.Command) error {
 	}
 	if s.Protocol == pubsub.HTTP && httpFlags[kind] == nil {
 		return usage("--to must be queue, mqtt or kafka, not %q", kind)
+	}
+
+	withoutTLS := cmd.Flags().Changed("tls") && !s.secure
+	switch {
+	case withoutTLS && s.login.caFile+s.certFile != "":
+		return usage("--ca-file and --cert-file need TLS, which --tls=false turns off")
+	case s.keyFile != "" && s.certFile == "":
+		return usage("--key-file needs --cert-file")
 	}
 
 	for _, f := range protocolFlags {
@@ -92,7 +105,7 @@ func (s *serverFlags) resolve(cmd *cobra.Command, qos uint8) (err error) {
 	if err != nil {
 		return err
 	}
-	s.secure = s.secure || s.login.caFile != ""
+	s.secure = s.secure || s.login.caFile != "" || s.certFile != ""
 	if p != nil {
 		usesTLS := p.TLS
 		if s.Protocol == pubsub.HTTP {
@@ -106,19 +119,58 @@ func (s *serverFlags) resolve(cmd *cobra.Command, qos uint8) (err error) {
 
 	local := loadLocalNode(&config.Flags{})
 	host, _, _ := net.SplitHostPort(s.Address) // the dial reports an invalid address
-	if err := s.login.complete(p, local, host); err != nil {
+	if err := s.chooseLogin(p, local, host); err != nil {
 		return err
 	}
-	s.setCredentials()
-
-	switch {
-	case !s.secure:
-	case s.login.caFile == "" && isLoopback(host): // Kafka clients go on to other hosts, whose names must be checked
-		s.TLS = local.clientTLS(host)
-	default:
-		s.TLS, err = clientTLS(s.login.caFile)
+	if !s.secure {
+		return nil
 	}
-	return err
+
+	if s.login.caFile == "" && isLoopback(host) { // Kafka clients go on to other hosts, whose names must be checked
+		s.TLS = local.clientTLS(host)
+	} else if s.TLS, err = clientTLS(s.login.caFile); err != nil {
+		return err
+	}
+	return s.loadCertificate()
+}
+
+// chooseLogin sets the credentials and the tenant. A certificate on the command line takes precedence over the
+// credentials of the profile and the environment.
+func (s *serverFlags) chooseLogin(p *profile, local localNode, host string) error {
+	s.ByCertificate = s.certFile != "" && !s.login.hasCredentials()
+	if !s.ByCertificate {
+		if err := s.login.complete(p, local, host); err != nil {
+			return err
+		}
+		s.setCredentials()
+		return nil
+	}
+
+	tenantInUserName := s.Protocol == pubsub.MQTT || s.Protocol == pubsub.Kafka
+	if tenantInUserName && s.login.tenant != "" {
+		return usage("--tenant has no effect with a certificate over %s, where the certificate or its CA selects the tenant", s.Protocol)
+	}
+	s.Tenant = s.login.tenant
+	if p != nil {
+		s.Tenant = firstOf(s.Tenant, p.Tenant)
+	}
+	return nil
+}
+
+// loadCertificate adds the client certificate, if there is one, to s.TLS.
+func (s *serverFlags) loadCertificate() error {
+	if s.certFile == "" {
+		return nil
+	}
+
+	certificate, err := tls.LoadX509KeyPair(s.certFile, firstOf(s.keyFile, s.certFile))
+	if err != nil {
+		return UsageError{fmt.Errorf("load the client certificate: %w", err)}
+	}
+
+	// With Certificates, the client would send none if the broker lists other CAs, and might log in as anonymous.
+	s.TLS.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &certificate, nil }
+	return nil
 }
 
 // setCredentials passes the completed login on to the client.
@@ -128,8 +180,8 @@ func (s *serverFlags) setCredentials() {
 		s.User = firstOf(s.User, "token") // the broker ignores the name
 		s.Password = s.login.token
 	}
-	if s.User == "" && s.Tenant != "" {
-		s.User = defaultUser // an anonymous client cannot select a tenant
+	if s.User == "" && s.Tenant+s.Password != "" {
+		s.User = defaultUser // an anonymous client can neither select a tenant nor give a password
 	}
 	if s.User == defaultUser && s.Password == "" {
 		s.Password = defaultUser
@@ -279,7 +331,7 @@ func subCommand() *cobra.Command {
 	var server serverFlags
 	var from pubsub.Source
 	var idle time.Duration
-	var format string
+	var format, since string
 	var verbose bool
 	cmd := &cobra.Command{
 		Use:   "sub NAME",
@@ -290,7 +342,8 @@ func subCommand() *cobra.Command {
 			"To read a queue without consuming it, use --protocol kafka --from-beginning.",
 		Example: "  trivium sub orders --count 1\n" +
 			"  trivium sub -p mqtt 'sensors/#' --verbose\n" +
-			"  trivium sub -p kafka orders --from-beginning --timeout 2s -o json",
+			"  trivium sub -p kafka orders --from-beginning --timeout 2s -o json\n" +
+			"  trivium sub -p kafka orders --since 15m",
 		Args: needName(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := server.resolve(cmd, from.QoS); err != nil {
@@ -301,6 +354,9 @@ func subCommand() *cobra.Command {
 			}
 			if from.Limit < 0 || idle < 0 {
 				return usage("--count and --timeout must not be negative")
+			}
+			if err := setSince(&from, since); err != nil {
+				return err
 			}
 
 			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
@@ -346,7 +402,27 @@ func subCommand() *cobra.Command {
 	f.Uint8VarP(&from.QoS, "qos", "q", 1, "MQTT: maximum QoS `level`")
 	f.StringVarP(&from.Group, "group", "g", "", "Kafka: join this consumer group and commit offsets")
 	f.BoolVar(&from.FromBeginning, "from-beginning", false, "Kafka topics and AMQP streams: start at the oldest message")
+	f.StringVar(&since, "since", "", "Kafka: start at this `time`, such as 2026-01-31T12:00:00Z, or at an age such as 2h")
 	return cmd
+}
+
+// setSince applies the value of --since, if there is one.
+func setSince(from *pubsub.Source, since string) (err error) {
+	switch {
+	case since == "":
+		return nil
+	case from.FromBeginning:
+		return usage("give either --since or --from-beginning")
+	case from.Group != "":
+		return usage("--since has no effect with --group, which continues at its committed offsets; see `trivium group rewind`")
+	}
+
+	text, ok := parseTime(since, time.Now())
+	if !ok {
+		return usage("--since must be a time such as 2026-01-31T12:00:00Z or an age such as 2h, not %q", since)
+	}
+	from.Since, err = time.Parse(time.RFC3339Nano, text)
+	return err
 }
 
 // printMessage writes one line. In JSON, a payload that is not UTF-8 is base64-encoded.

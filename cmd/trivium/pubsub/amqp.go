@@ -24,10 +24,15 @@ func dialAMQP(ctx context.Context, s *Server) (*amqpClient, error) {
 		return nil, err
 	}
 
+	var mechanism amqp.Authentication = &amqp.PlainAuth{Username: cmp.Or(s.User, "guest"), Password: cmp.Or(s.Password, "guest")}
+	if s.ByCertificate {
+		mechanism = &amqp.ExternalAuth{}
+	}
+
 	_ = socket.SetDeadline(time.Now().Add(connectTimeout)) // the library clears it after the handshake
 	conn, err := amqp.DialConfig("amqp://", amqp.Config{
 		Dial:       func(string, string) (net.Conn, error) { return socket, nil },
-		SASL:       []amqp.Authentication{&amqp.PlainAuth{Username: cmp.Or(s.User, "guest"), Password: cmp.Or(s.Password, "guest")}},
+		SASL:       []amqp.Authentication{mechanism},
 		Vhost:      cmp.Or(s.Tenant, "/"),
 		Properties: amqp.Table{"connection_name": s.clientName()},
 	})

@@ -24,10 +24,15 @@ func dialAMQP10(ctx context.Context, s *Server) (*amqp10Client, error) {
 		return nil, err
 	}
 
+	mechanism := amqp10.SASLTypePlain(cmp.Or(s.User, "guest"), cmp.Or(s.Password, "guest"))
+	if s.ByCertificate {
+		mechanism = amqp10.SASLTypeExternal("")
+	}
+
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	conn, err := amqp10.NewConn(ctx, socket, &amqp10.ConnOptions{
-		SASLType:   amqp10.SASLTypePlain(cmp.Or(s.User, "guest"), cmp.Or(s.Password, "guest")),
+		SASLType:   mechanism,
 		HostName:   "vhost:" + cmp.Or(s.Tenant, "/"),
 		Properties: map[string]any{"connection_name": s.clientName()},
 	})

@@ -56,7 +56,9 @@ func publishHTTP(ctx context.Context, s *Server, to *Target, payloads <-chan []b
 		if err != nil {
 			return confirmed, err
 		}
-		req.SetBasicAuth(cmp.Or(s.User, "guest"), cmp.Or(s.Password, "guest"))
+		if !s.ByCertificate {
+			req.SetBasicAuth(cmp.Or(s.User, "guest"), cmp.Or(s.Password, "guest"))
+		}
 		for _, h := range to.Headers {
 			req.Header.Set(h[0], h[1])
 		}

@@ -127,7 +127,7 @@ func subscribeKafka(ctx context.Context, s *Server, from *Source, handle func(*M
 }
 
 // kafkaConsumerOptions checks that the topic exists and selects the start position.
-// Without a group it fixes the end offsets now, so that no record produced after
+// Without a group it fixes the offsets now, so that no record produced after
 // Source.Subscribed is missed.
 func kafkaConsumerOptions(ctx context.Context, s *Server, from *Source) ([]kgo.Opt, error) {
 	c, err := dialKafka(ctx, s)
@@ -136,15 +136,20 @@ func kafkaConsumerOptions(ctx context.Context, s *Server, from *Source) ([]kgo.O
 	}
 	defer c.Close()
 
-	ends, err := kadm.NewClient(c).ListEndOffsets(ctx, kafkaTopic(from.Name))
+	var offsets kadm.ListedOffsets
+	if from.Since.IsZero() {
+		offsets, err = kadm.NewClient(c).ListEndOffsets(ctx, kafkaTopic(from.Name))
+	} else { // a partition without a later record gives its end
+		offsets, err = kadm.NewClient(c).ListOffsetsAfterMilli(ctx, max(from.Since.UnixMilli(), 0), kafkaTopic(from.Name))
+	}
 	if err == nil {
-		err = ends.Error()
+		err = offsets.Error()
 	}
 	if err != nil {
 		return nil, fmt.Errorf("topic %q: %w", from.Name, err)
 	}
 	if from.Group == "" && !from.FromBeginning {
-		return []kgo.Opt{kgo.ConsumePartitions(ends.KOffsets())}, nil
+		return []kgo.Opt{kgo.ConsumePartitions(offsets.KOffsets())}, nil
 	}
 
 	start := kgo.NewOffset().AtEnd()

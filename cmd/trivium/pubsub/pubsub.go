@@ -37,6 +37,8 @@ type Server struct {
 	User, Password string // empty for anonymous access; AMQP then uses guest
 	Tenant         string // empty for the default tenant
 	TLS            *tls.Config
+	// ByCertificate makes the client certificate of TLS the login, instead of User and Password.
+	ByCertificate bool
 	// Name is the AMQP connection name, or the MQTT or Kafka client ID. If it is empty, the broker assigns an
 	// MQTT client ID, which works with every mqtt.client_id.
 	Name string
@@ -149,6 +151,8 @@ type Source struct {
 	QoS           byte   // MQTT only
 	Group         string // Kafka consumer group
 	FromBeginning bool   // Kafka topics and AMQP streams
+	// Since, unless it is zero, starts each Kafka partition at its first record with that timestamp or a later one.
+	Since time.Time
 	// Subscribed is called once the subscription is set up.
 	Subscribed func()
 }
