@@ -279,11 +279,12 @@ func TestHandshakeRefusals(t *testing.T) {
 		closed(t, r, 501, "{frame_too_large,65536,32760}")
 	})
 	t.Run("wrong password", func(t *testing.T) {
+		before := n.counters.Refused.Load()
 		r := start(t)
 		r.send(0, rawStartOk("wrong"))
 		closed(t, r, 403, "ACCESS_REFUSED - Login was refused using authentication mechanism PLAIN. For details see the broker logfile.")
-		if n := n.counters.Refused.Load(); n != 1 {
-			t.Errorf("%d refused logins counted", n)
+		if got := n.counters.Refused.Load() - before; got != 1 {
+			t.Errorf("refused logins: got %d, want 1", got)
 		}
 	})
 	t.Run("wrong password, old client", func(t *testing.T) {
