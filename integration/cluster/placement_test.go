@@ -106,6 +106,18 @@ func spreadOver(s harness.Status) bool {
 	return true
 }
 
+func TestStatusWarnsOfTwoZones(t *testing.T) {
+	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3, Zones: []string{"east", "east", "west"}})
+
+	wait.NoError(t, "the warning of the larger zone", func() error {
+		out, _ := command(t, a.c.Nodes[2], "status")
+		if out = strings.Join(strings.Fields(out), " "); !strings.Contains(out, "loss of zone east") || strings.Contains(out, "zone west") {
+			return fmt.Errorf("got %q, want a warning of only the zone east", out)
+		}
+		return nil
+	})
+}
+
 // Six nodes in three zones lose one zone and keep serving every queue and session. The nodes of a
 // zone join together, so that the first replicas and voters share a zone.
 func TestLossOfAZone(t *testing.T) {
