@@ -111,7 +111,8 @@ func TestStatusWarnsOfTwoZones(t *testing.T) {
 
 	wait.NoError(t, "the warning of the larger zone", func() error {
 		out, _ := command(t, a.c.Nodes[2], "status")
-		if out = strings.Join(strings.Fields(out), " "); !strings.Contains(out, "loss of zone east") || strings.Contains(out, "zone west") {
+		out = strings.Join(strings.Fields(out), " ")
+		if !strings.Contains(out, "loss of zone east") || strings.Contains(out, "zone west") {
 			return fmt.Errorf("got %q, want a warning of only the zone east", out)
 		}
 		return nil
