@@ -72,6 +72,7 @@ any_of = '^Test($(subst $(empty) $(empty),|,$(strip $1)))$$'
 test-ci: build clients ## the fast tests of the other packages, and a sample of the crash, cluster, tiered and follower tests
 	@$(GOTEST) -short -timeout 15m $(CI_PACKAGES)
 	$(GOTEST) -timeout 15m ./integration/crash ./integration/ordinary
+	$(GOTEST) -timeout 15m ./integration/shovels -run '^TestBridgeSurvivesFaults$$/Mosquitto'
 	$(GOTEST) -timeout 15m ./integration/tiered ./kernel/datagroup/store -run $(call any_of,ReadersWaitOutAnOutage SplitHistories)
 	$(GOTEST) -timeout 15m ./integration/cluster -run $(call any_of,$(CI_CLUSTER_TESTS))
 	$(MAKE) test-follower PACKAGES='$(filter-out %/mixed,$(PROTOCOL_PACKAGES))' RUN=$(subst $$,$$$$,$(call any_of,$(CI_FOLLOWER_TESTS)))
@@ -202,6 +203,12 @@ ifneq ($(PEER),rabbitmq)
 		./integration/migration -run '$(RUN)' -kafka "$$kafka"
 endif
 
+.PHONY: test-bridges
+test-bridges: build clients ## take shovels to and from Mosquitto, RabbitMQ 4.2 and Kafka 4.4 through restarts, bad links and denials; RUN selects a broker
+	rabbitmq=$$(sh integration/differential/install.sh) && kafka=$$(sh integration/differential/kafka/install.sh) && \
+		$(USE_BIN) $(GO) test -count=1 -v -timeout 30m ./integration/shovels -run '^TestBridgeSurvivesFaults$$/$(RUN)' \
+		-large 1000000 -rabbitmq "$$rabbitmq" -kafka "$$kafka"
+
 .PHONY: test-amqp091
 test-amqp091: build ## run amqp091-go's own integration tests against one node
 	$(USE_BIN) $(GO) test -count=1 -timeout 0 -v -run AMQP091Suite ./integration/amqp -suite
@@ -218,7 +225,7 @@ test-kgo: build ## run franz-go's own client tests against one node; RUN selects
 ##@ Long runs
 
 # The suites that CI skips. The nightly workflow runs each in a job of its own.
-LONG_SUITES ?= test-full test-laws-long test-follower test-orders test-ordinary test-cluster race race-binary test-java test-differential test-migration test-amqp091 test-amqp10 test-kgo test-tiered test-arm64 vet-darwin crash simulate soak
+LONG_SUITES ?= test-full test-laws-long test-follower test-orders test-ordinary test-cluster race race-binary test-java test-differential test-migration test-bridges test-amqp091 test-amqp10 test-kgo test-tiered test-arm64 vet-darwin crash simulate soak
 
 .PHONY: test-long long-suites
 test-long: ## all suites that CI skips, or those in LONG_SUITES; goes on after a failure (hours; needs root and micromamba)

@@ -20,6 +20,7 @@ want mosquitto sh -c 'command -v mosquitto || test -x /usr/sbin/mosquitto' # the
 want prometheus command -v promtool # scrapes a broker and tests the alert rules
 want python3-pika /usr/bin/python3 -c 'import pika'
 want python3-celery /usr/bin/python3 -c 'import celery'
+want python3-flask /usr/bin/python3 -c 'import flask' # receives the webhook of the guide
 want python3-confluent-kafka /usr/bin/python3 -c 'import confluent_kafka'
 want python3-paho-mqtt /usr/bin/python3 -c 'import paho.mqtt.client'
 want python3-qpid-proton /usr/bin/python3 -c 'import proton'

@@ -58,7 +58,7 @@ func TestIndexListsEveryGuide(t *testing.T) {
 func TestGuidesWorkInOrderOnOneNode(t *testing.T) {
 	slow.Skip(t)
 	harness.NeedProgram(t, "bash", "curl", "openssl", "kcat", "mosquitto", "mosquitto_passwd", "mosquitto_pub", "mosquitto_sub", "mosquitto_rr")
-	for _, module := range []string{"pika", "paho.mqtt", "confluent_kafka"} {
+	for _, module := range []string{"pika", "paho.mqtt", "confluent_kafka", "flask"} {
 		harness.NeedPython(t, module)
 	}
 	root, err := filepath.Abs("../..")

@@ -20,7 +20,9 @@ type KafkaConfig struct {
 	Properties []string // lines of server.properties, which override the defaults
 	// Listener, if not nil, returns another listener for a node, such as SSL://HOST:PORT, and its properties.
 	Listener func(id int) (listener string, properties []string)
-	JVM      []string // options of the brokers' JVM; nil means those of kafka-server-start.sh
+	// Advertised holds the addresses, as NAME://HOST:PORT, at which clients reach those listeners of a single node.
+	Advertised []string
+	JVM        []string // options of the brokers' JVM; nil means those of kafka-server-start.sh
 }
 
 // SmallJVM holds the options of a JVM that starts with little CPU and memory. It is not for benchmarks.
@@ -111,6 +113,9 @@ func (n *KafkaNode) format(t testing.TB, config KafkaConfig, id int, voters []st
 	if config.Listener != nil {
 		listener, more := config.Listener(id)
 		listeners, properties = listeners+","+listener, append(properties, more...)
+	}
+	if len(config.Advertised) > 0 {
+		properties = append(properties, "advertised.listeners=PLAINTEXT://"+n.Kafka+","+strings.Join(config.Advertised, ","))
 	}
 	properties = slices.Concat(properties, []string{"listeners=" + listeners}, config.Properties)
 	file := filepath.Join(dir, "server.properties")

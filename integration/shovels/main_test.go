@@ -64,6 +64,7 @@ type status struct {
 	LastError                  string `json:"last_error"`
 	Forwarded, Refused, Looped int
 	Unroutable, Filtered       int
+	Expired                    int
 	DeadLettered               int    `json:"dead_lettered"`
 	DeadLetterQueue            string `json:"dead_letter_queue"`
 	Lag                        *int

@@ -29,14 +29,18 @@ func startSource(t *testing.T) harness.Addresses {
 	}
 
 	source := harness.StartRabbitMQ(t, *rabbitMQPrefix)
-	_, port, err := net.SplitHostPort(source.AMQP)
+	awaitRabbitMQ(t, source)
+	return source
+}
+
+// awaitRabbitMQ waits until RabbitMQ has booted. It accepts connections before, but lists its ports only then.
+func awaitRabbitMQ(t *testing.T, at harness.Addresses) {
+	_, port, err := net.SplitHostPort(at.AMQP)
 	harness.Must(t, err)
 
-	// RabbitMQ accepts connections before it has booted, but lists its ports only then.
 	wait.Equal(wait.Within(t, 3*harness.Timeout), "the status of RabbitMQ's check for its AMQP port", http.StatusOK, func() int {
-		return guest(t, source).Status(t, "GET", "health/checks/port-listener/"+port)
+		return guest(t, at).Status(t, "GET", "health/checks/port-listener/"+port)
 	})
-	return source
 }
 
 func TestMigrationAcrossAKill(t *testing.T) {

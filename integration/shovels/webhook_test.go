@@ -125,7 +125,7 @@ func TestWebhookRequestHasOnlyTheDocumentedHeaders(t *testing.T) {
 	harness.Must(t, err)
 	for i, want := range []http.Header{
 		{"Content-Length": {"5"}, "Content-Type": {"application/json"}, "Traceparent": {trace}, "Trivium-Topic": {"a.b"}},
-		{"Content-Length": {"0"}, "Trivium-Topic": {"../x%20y%2B%C3%A9%0D%0AEvil%3A%201"}, "Trivium-Key": {"k%0A%25"}},
+		{"Content-Length": {"0"}, "Content-Encoding": {"gzip"}, "Trivium-Topic": {"../x%20y%2B%C3%A9%0D%0AEvil%3A%201"}, "Trivium-Key": {"k%0A%25"}},
 	} {
 		r := e.await(t, 2)[i]
 		if err := verifier.Verify([]byte(r.body), r.header); err != nil || r.uri != "/in?token=1&verify=x" || !strings.HasPrefix(r.id(), "msg_") {
@@ -133,7 +133,7 @@ func TestWebhookRequestHasOnlyTheDocumentedHeaders(t *testing.T) {
 		}
 
 		want["Authorization"], want["X-Token"], want["User-Agent"] = []string{"Basic dXNlcjpwQHNz"}, []string{"fixed"}, []string{"Trivium"}
-		for _, name := range []string{"Webhook-Id", "Webhook-Timestamp", "Webhook-Signature"} {
+		for _, name := range []string{"Trivium-Published-At", "Webhook-Id", "Webhook-Timestamp", "Webhook-Signature"} {
 			want[name] = r.header[name]
 		}
 		if got, want := fmt.Sprint(r.header), fmt.Sprint(want); got != want {

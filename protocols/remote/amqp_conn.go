@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net"
 	"net/url"
+	"strconv"
 	"time"
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
@@ -14,14 +15,26 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 )
 
+// heartbeat is the longest interval that a connection negotiates. The broker's heartbeats keep an idle link alive.
 const heartbeat = 10 * time.Second
+
+// withShortHeartbeat returns a URI without a heartbeat parameter that would let an idle link be silent for longer.
+func withShortHeartbeat(u url.URL) string {
+	query := u.Query()
+	if seconds, err := strconv.Atoi(query.Get("heartbeat")); err == nil && (seconds <= 0 || seconds > int(heartbeat/time.Second)) {
+		query.Del("heartbeat")
+		u.RawQuery = query.Encode()
+	}
+	return u.String()
+}
 
 // amqpConn is a connection to another AMQP broker. The client library takes no contexts, so a call
 // is interrupted by closing the socket.
 type amqpConn struct {
 	*amqp091.Connection
-	socket net.Conn
-	user   string
+	socket  net.Conn
+	traffic traffic
+	user    string
 }
 
 // dialAMQP connects and calls setUp, both within ctx. buffer is nil for a target.
@@ -36,12 +49,13 @@ func dialAMQP(ctx context.Context, spec *shovel.Spec, u *url.URL, buffer *prefet
 		return errors.New("invalid AMQP URI") // err may quote it
 	}
 
-	socket, err := new(net.Dialer).DialContext(ctx, "tcp", hostPort(u, "5672", "5671"))
+	c := &amqpConn{user: uri.Username}
+	socket, err := dialLink(ctx, hostPort(u, "5672", "5671"), &c.traffic)
 	if err != nil {
 		return err
 	}
 
-	c := &amqpConn{user: uri.Username, socket: buffer.limit(socket, func() {})}
+	c.socket = buffer.limit(socket)
 	defer c.interruptAfter(ctx)()
 
 	config := amqp091.Config{
@@ -49,7 +63,7 @@ func dialAMQP(ctx context.Context, spec *shovel.Spec, u *url.URL, buffer *prefet
 		Dial: func(_, _ string) (net.Conn, error) { return c.socket, nil },
 	}
 	config.Properties.SetClientConnectionName("Trivium shovel " + spec.Name)
-	if c.Connection, err = amqp091.DialConfig(u.String(), config); err != nil {
+	if c.Connection, err = amqp091.DialConfig(withShortHeartbeat(*u), config); err != nil {
 		_ = c.socket.Close() // the library may have closed it
 		return err
 	}

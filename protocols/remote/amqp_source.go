@@ -5,7 +5,7 @@ import (
 	"context"
 	"errors"
 	"net/url"
-	"sync"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -28,9 +28,6 @@ const (
 // the exchange.
 const rebindInterval = 2 * time.Second
 
-// rebindTimeout limits the wait for the answer.
-const rebindTimeout = 10 * time.Second
-
 // amqpSource consumes from a queue of another broker. It implements shovel.Queue and shovel.Limited.
 type amqpSource struct {
 	conn      *amqpConn
@@ -44,17 +41,17 @@ type amqpSource struct {
 	polls     bool
 	alone     bool
 	bind      func() error // nil unless the source is an exchange
+	binding   atomic.Bool  // while rebind waits for its answer
 	bound     time.Time
 
 	current       *subscription // nil while the source takes no messages
 	subscriptions int
 	lifetime      lifetime
 	lastTag       uint64 // of the latest delivery
+	acks          ackOrder
 
 	buffer *prefetch
-	lose   sync.Once
-	lost   chan struct{} // closed when the source has failed
-	reason error         // set before lost is closed
+	failure
 	asking chan struct{} // holds a value while the queue's length is requested
 
 	initial   atomic.Int64 // the length of the queue before the subscription; 0 after the first Receive
@@ -77,7 +74,7 @@ func openAMQPSource(ctx context.Context, spec *shovel.Spec, u *url.URL, from sho
 	s := &amqpSource{
 		name: clientName(spec, ""), arguments: arguments, prefetch: spec.PrefetchCount(),
 		queue: e.Queue, stream: e.Stream, buffer: newPrefetch(spec.PrefetchCount()),
-		lost: make(chan struct{}), asking: make(chan struct{}, 1),
+		failure: failure{lost: make(chan struct{})}, asking: make(chan struct{}, 1),
 	}
 	if e.Poll && spec.Consumes() {
 		s.polls, s.lifetime = true, lasting // no consumer keeps the queue
@@ -129,10 +126,8 @@ func (s *amqpSource) declare(spec *shovel.Spec) error {
 		return err
 	}
 
-	s.bind = func() error {
-		s.bound = time.Now()
-		return s.channel.QueueBind(s.queue, *cmp.Or(e.Key, new("")), *e.Exchange, false, nil)
-	}
+	s.bind = func() error { return s.channel.QueueBind(s.queue, *cmp.Or(e.Key, new("")), *e.Exchange, false, nil) }
+	s.bound = time.Now()
 	if err := s.bind(); err != nil {
 		return err
 	}
@@ -176,16 +171,8 @@ func (s *amqpSource) awaitNoConsumers(ctx context.Context, wait bool) (bool, err
 // Alone implements shovel.Queue.
 func (s *amqpSource) Alone() bool { return s.alone }
 
-// fail ends the source. The first reason counts.
-func (s *amqpSource) fail(reason error) {
-	s.lose.Do(func() {
-		s.reason = reason
-		close(s.lost)
-	})
-}
-
 func (s *amqpSource) message(d *amqp091.Delivery) *shovel.Message {
-	m := &shovel.Message{Topic: s.queue, Receipt: d.DeliveryTag}
+	m := &shovel.Message{Topic: s.queue, Receipt: d.DeliveryTag, Redelivered: d.Redelivered, Independent: !s.stream}
 	delete(d.Headers, "x-delivery-count") // it describes this delivery
 	if s.stream {
 		offset, ok := d.Headers[headerStreamOffset].(int64)
@@ -225,29 +212,68 @@ func (s *amqpSource) Receive(ctx context.Context) ([]*shovel.Message, error) {
 		if err != context.DeadlineExceeded || ctx.Err() != nil {
 			return batch, err
 		}
-		if err := s.rebind(); err != nil {
-			return nil, err
+		s.rebind()
+	}
+}
+
+// rebind restores the binding once the backlog is moved, because a failure closes the channel. It does not wait
+// for the answer, which may follow more messages than the buffer holds.
+func (s *amqpSource) rebind() {
+	s.bound = time.Now()
+	if s.unsettled.Load() > 0 || s.binding.Swap(true) {
+		return
+	}
+
+	go func() { // it ends with the connection
+		defer s.binding.Store(false)
+		if err := s.bind(); err != nil {
+			s.fail(err)
 		}
-	}
+	}()
 }
 
-// rebind restores the binding once the backlog is moved, because a failure closes the channel.
-func (s *amqpSource) rebind() error {
-	if s.unsettled.Load() > 0 {
-		s.bound = time.Now()
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), rebindTimeout)
-	defer cancel()
-	defer s.conn.interruptAfter(ctx)()
-	return s.bind()
-}
-
-// Settle implements shovel.Source.
+// Settle implements shovel.Source. A message that has overtaken a pending one is acknowledged alone.
 func (s *amqpSource) Settle(ctx context.Context, batch []*shovel.Message) error {
 	defer s.conn.interruptAfter(ctx)()
 	defer s.unsettled.Add(int64(-len(batch)))
-	return s.channel.Ack(batch[len(batch)-1].Receipt.(uint64), true)
+
+	tags := make([]uint64, len(batch))
+	for i, m := range batch {
+		tags[i] = m.Receipt.(uint64)
+	}
+	upTo, alone := s.acks.add(tags)
+
+	if upTo > 0 {
+		if err := s.channel.Ack(upTo, true); err != nil {
+			return err
+		}
+	}
+	for _, tag := range alone {
+		if err := s.channel.Ack(tag, false); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// ackOrder decides which delivery tags one acknowledgement may cover. The zero value is that of a new channel.
+type ackOrder struct {
+	count   uint64 // of the acknowledged tags
+	highest uint64 // of them
+}
+
+// add notes tags, which it sorts, as acknowledged. The acknowledgement of upTo, unless that is 0, also covers all
+// lower tags. Each of alone needs one of its own.
+func (o *ackOrder) add(tags []uint64) (upTo uint64, alone []uint64) {
+	slices.Sort(tags)
+	last := tags[len(tags)-1]
+	o.count += uint64(len(tags))
+	o.highest = max(o.highest, last)
+
+	if o.count == o.highest { // tags are consecutive, so no lower one is pending
+		return last, nil
+	}
+	return 0, tags
 }
 
 // Lag implements shovel.Source. A message in transit is in neither count, so the result may be

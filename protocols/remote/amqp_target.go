@@ -6,8 +6,6 @@ import (
 	"errors"
 	"net/url"
 	"slices"
-	"sync/atomic"
-	"time"
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
@@ -18,66 +16,110 @@ import (
 // headerOriginalUser holds a user_id that the other broker would refuse.
 const headerOriginalUser = "x-original-user-id"
 
-var (
-	errNack        = errors.New("the broker has rejected the message; a queue may be full")
-	errUnconfirmed = errors.New("the broker does not confirm the messages; it may have a disk or memory alarm")
-)
+var errNack = errors.New("the broker has rejected the message; a queue may be full")
 
 // amqpTarget publishes mandatory messages to another broker, with confirms.
 type amqpTarget struct {
+	stallWatch
 	conn      *amqpConn
-	channel   *amqp091.Channel
-	closed    chan *amqp091.Error
 	isTrivium bool
-	returned  chan amqp091.Return // has room for maxUnconfirmed
-	limit     queueLimit          // of the queue that last rejected a message
+	limit     queueLimit // of the queue that last rejected a message
+	// denied holds the addresses that the broker has denied. A message for one of them is sent alone, because a
+	// denial closes the channel, and the confirms of earlier messages are lost with it.
+	denied map[amqpAddress]bool
 
-	// progressed is when send last wrote a message or got a confirm, in Unix nanoseconds. It is 0 between calls.
-	progressed atomic.Int64
+	channel  *amqp091.Channel
+	closed   chan *amqp091.Error
+	returned chan amqp091.Return // has room for maxUnconfirmed
 }
 
-// maxUnconfirmed bounds the publishes in flight, and with them the buffer for returns.
-const maxUnconfirmed = 512
+type amqpAddress struct{ exchange, key string }
+
+func addressOf(m *shovel.Message) amqpAddress { return amqpAddress{m.Exchange, m.Key} }
+
+const (
+	// maxUnconfirmed bounds the publishes in flight, and with them the buffer for returns.
+	maxUnconfirmed = 512
+	// maxDenied bounds amqpTarget.denied.
+	maxDenied = 4096
+)
 
 func openAMQPTarget(ctx context.Context, spec *shovel.Spec, u *url.URL) (shovel.Target, error) {
-	t := &amqpTarget{closed: make(chan *amqp091.Error, 1), returned: make(chan amqp091.Return, maxUnconfirmed)}
-	return t, dialAMQP(ctx, spec, u, nil, func(c *amqpConn) (err error) {
-		t.conn, t.isTrivium = c, c.Properties["product"] == "Trivium"
+	t := &amqpTarget{denied: map[amqpAddress]bool{}}
+	return t, dialAMQP(ctx, spec, u, nil, func(c *amqpConn) error {
+		t.conn, t.traffic, t.isTrivium = c, &c.traffic, c.Properties["product"] == "Trivium"
 		if spec.Target.Queue != "" {
 			if err := c.ensureQueue(&spec.Target); err != nil {
 				return err
 			}
 		}
-		if t.channel, err = c.Channel(); err != nil {
-			return err
-		}
-
-		t.channel.NotifyClose(t.closed)
-		t.channel.NotifyReturn(t.returned)
-		return t.channel.Confirm(false)
+		return t.openChannel()
 	})
+}
+
+func (t *amqpTarget) openChannel() (err error) {
+	if t.channel, err = t.conn.Channel(); err != nil {
+		return err
+	}
+	t.closed = t.channel.NotifyClose(make(chan *amqp091.Error, 1))
+	t.returned = t.channel.NotifyReturn(make(chan amqp091.Return, maxUnconfirmed))
+	return t.channel.Confirm(false)
 }
 
 // Send implements shovel.Target.
 func (t *amqpTarget) Send(ctx context.Context, batch []*shovel.Message) error {
 	defer t.conn.interruptAfter(ctx)()
-	for part := range slices.Chunk(batch, maxUnconfirmed) {
+	defer t.idle()
+
+	for len(batch) > 0 {
+		part := t.nextPart(batch)
+		batch = batch[len(part):]
+
 		err := t.send(part)
+		if e, ok := errors.AsType[*amqp091.Error](err); ok && e.Code == amqp091.AccessRefused && !t.conn.IsClosed() {
+			t.noteDenial(part, e)
+			return t.openChannel()
+		}
 		if err != nil || slices.ContainsFunc(part, func(m *shovel.Message) bool { return m.Err != nil && m.Err != shovel.ErrUnroutable }) {
 			return err
 		}
+		delete(t.denied, addressOf(part[0]))
 	}
 	return nil
 }
 
+// nextPart returns the messages at the front of a batch that are in flight together.
+func (t *amqpTarget) nextPart(batch []*shovel.Message) []*shovel.Message {
+	batch = batch[:min(len(batch), maxUnconfirmed)]
+	if i := slices.IndexFunc(batch, func(m *shovel.Message) bool { return t.denied[addressOf(m)] }); i >= 0 {
+		return batch[:max(i, 1)]
+	}
+	return batch
+}
+
+// noteDenial sets the outcome of the first unconfirmed message of a part. The denial is its own only if it was
+// alone. Otherwise it is a failure, after which the runner sends it alone.
+func (t *amqpTarget) noteDenial(part []*shovel.Message, denial *amqp091.Error) {
+	i := slices.IndexFunc(part, func(m *shovel.Message) bool { return m.Err != nil && m.Err != shovel.ErrUnroutable })
+	switch {
+	case i < 0:
+	case len(part) > 1:
+		part[i].Err = denial
+	default:
+		part[0].Err = shovel.Denial(denial)
+		if len(t.denied) == maxDenied {
+			clear(t.denied)
+		}
+		t.denied[addressOf(part[0])] = true
+	}
+}
+
 // send publishes messages and waits for their confirms.
 func (t *amqpTarget) send(batch []*shovel.Message) error {
-	defer t.progressed.Store(0)
-
 	var confirms []*amqp091.DeferredConfirmation
 	var broken error
 	for _, m := range batch {
-		t.progressed.Store(time.Now().UnixNano())
+		t.progress()
 		p, err := t.publishing(m)
 		if err != nil {
 			m.Err = shovel.Refusal(err)
@@ -92,7 +134,7 @@ func (t *amqpTarget) send(batch []*shovel.Message) error {
 	}
 
 	for i, confirm := range confirms {
-		t.progressed.Store(time.Now().UnixNano())
+		t.progress()
 		if confirm.Wait() { // a close of the channel ends the wait too
 			batch[i].Err = nil
 		} else if !t.channel.IsClosed() {
@@ -114,15 +156,6 @@ func (t *amqpTarget) send(batch []*shovel.Message) error {
 		batch[0].Err = shovel.Refusal(e)
 	}
 	return broken
-}
-
-// Stall returns an error if Send has made no progress for shovel.StuckTime. A broker with an alarm keeps the
-// connection open and confirms nothing, so no attempt fails. It is safe for concurrent use.
-func (t *amqpTarget) Stall() error {
-	if at := t.progressed.Load(); at != 0 && time.Since(time.Unix(0, at)) >= shovel.StuckTime {
-		return errUnconfirmed
-	}
-	return nil
 }
 
 func (t *amqpTarget) publishing(m *shovel.Message) (amqp091.Publishing, error) {

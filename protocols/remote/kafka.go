@@ -6,10 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net"
 	"net/url"
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -26,8 +28,10 @@ const (
 	// metadataInterval is how often a source looks for new partitions. It also notices a lost
 	// broker then, because the client repeats its fetches in silence.
 	metadataInterval = 10 * time.Second
-	// produceTimeout limits the client's own retries of a batch.
-	produceTimeout = 30 * time.Second
+	// kafkaDialTimeout is short enough that the client can try another broker within openTimeout.
+	kafkaDialTimeout = 10 * time.Second
+	// produceRetries limits the client's own retries of a batch that the broker answers with errors.
+	produceRetries = 8
 )
 
 // kafkaConn is a client of one topic in another Kafka cluster. It implements shovel.Identified.
@@ -35,20 +39,18 @@ type kafkaConn struct {
 	client          *kgo.Client
 	topic           string
 	cluster, tenant string
+	traffic         traffic
 }
 
 func dialKafka(spec *shovel.Spec, u *url.URL, topic string, options ...kgo.Opt) (*kafkaConn, error) {
-	secure, err := tlsConfig(u)
+	_, err := tlsConfig(u) // the client would hide a missing file among its retries
 	if err != nil {
 		return nil, err
 	}
 
-	options = append(options, kgo.SeedBrokers(seedBrokers(u)...), kgo.ClientID(clientName(spec, "")), kgo.MetadataMinAge(time.Second))
-	if secure != nil {
-		secure.ServerName = givenServerName(u) // if it is empty, the client verifies each broker under its own name
-		options = append(options, kgo.DialTLSConfig(secure))
-	}
 	c := &kafkaConn{topic: topic, tenant: kernel.DefaultTenant}
+	options = append(options, kgo.SeedBrokers(seedBrokers(u)...), kgo.ClientID(clientName(spec, "")), kgo.MetadataMinAge(time.Second),
+		kgo.Dialer(func(ctx context.Context, _, address string) (net.Conn, error) { return c.dial(ctx, u, address) }))
 	if u.User != nil {
 		user := u.User.Username()
 		password, _ := u.User.Password()
@@ -71,6 +73,28 @@ func dialKafka(spec *shovel.Spec, u *url.URL, topic string, options ...kgo.Opt) 
 	return c, err
 }
 
+// dial connects to one broker of the cluster at a URI. It verifies the broker under its own name, unless the URI
+// gives one for all.
+func (c *kafkaConn) dial(ctx context.Context, u *url.URL, address string) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, kafkaDialTimeout)
+	defer cancel()
+
+	secure, err := tlsConfig(u)
+	if err != nil {
+		return nil, err
+	}
+	if secure != nil {
+		host, _, _ := net.SplitHostPort(address) // the dial reports an invalid address
+		secure.ServerName = cmp.Or(givenServerName(u), host)
+	}
+
+	socket, err := dialLink(ctx, address, &c.traffic)
+	if err != nil {
+		return nil, err
+	}
+	return handshake(ctx, socket, secure)
+}
+
 // seedBrokers returns the addresses in a URI, whose host may be a list like bootstrap.servers.
 func seedBrokers(u *url.URL) (addresses []string) {
 	for host := range strings.SplitSeq(u.Host, ",") {
@@ -85,7 +109,9 @@ func (c *kafkaConn) partitions(ctx context.Context) (int32, error) {
 	if err != nil {
 		return 0, err
 	}
-	c.cluster = metadata.Cluster
+	if c.cluster == "" { // later calls are concurrent with Broker
+		c.cluster = metadata.Cluster
+	}
 	topic := metadata.Topics[c.topic]
 	if topic.Err != nil {
 		return 0, fmt.Errorf("topic '%s': %w", c.topic, topic.Err)
@@ -103,11 +129,17 @@ func (c *kafkaConn) Close() { c.client.Close() }
 // implements shovel.Log.
 type kafkaSource struct {
 	*kafkaConn
-	assigned  int32 // number of partitions
-	refreshed time.Time
+	assigned atomic.Int32 // number of partitions
+
+	// alive ends with the source, or with the cause for which watch has given up the cluster.
+	alive   context.Context
+	end     context.CancelCauseFunc
+	watcher sync.WaitGroup
+
+	read map[int32]int64 // after the last record that Receive has returned
 
 	mu   sync.Mutex
-	next map[int32]int64
+	next map[int32]int64 // after the last settled record
 }
 
 func openKafkaSource(ctx context.Context, spec *shovel.Spec, u *url.URL, position map[int32]int64) (shovel.Source, error) {
@@ -121,11 +153,41 @@ func openKafkaSource(ctx context.Context, spec *shovel.Spec, u *url.URL, positio
 
 	s := &kafkaSource{kafkaConn: conn, next: map[int32]int64{}}
 	maps.Copy(s.next, position)
+	s.read = maps.Clone(s.next)
 	if err := s.assign(ctx); err != nil {
-		s.Close()
+		conn.Close()
 		return nil, err
 	}
+
+	s.alive, s.end = context.WithCancelCause(context.Background())
+	s.watcher.Go(s.watch)
 	return s, nil
+}
+
+// watch assigns new partitions until the source is closed or the cluster is lost. An answer may be late
+// because records are crossing a slow link.
+func (s *kafkaSource) watch() {
+	for kernel.Sleep(s.alive, metadataInterval) {
+		ctx, cancel := context.WithTimeout(s.alive, silenceLimit)
+		err := s.assign(ctx)
+		isLate := ctx.Err() != nil
+		cancel()
+
+		switch {
+		case err == nil:
+		case !isLate:
+			s.end(err)
+		case since(s.traffic.received.Load()) >= metadataInterval:
+			s.end(errSilent)
+		}
+	}
+}
+
+// Close implements shovel.Source.
+func (s *kafkaSource) Close() {
+	s.end(kgo.ErrClientClosed)
+	s.watcher.Wait()
+	s.kafkaConn.Close()
 }
 
 // assign starts to read the partitions that are new.
@@ -136,33 +198,32 @@ func (s *kafkaSource) assign(ctx context.Context) error {
 	}
 
 	offsets, position := map[int32]kgo.Offset{}, s.Position()
-	for ; s.assigned < n; s.assigned++ {
-		offsets[s.assigned] = kgo.NewOffset().AtStart()
-		if next, ok := position[s.assigned]; ok {
-			offsets[s.assigned] = kgo.NewOffset().At(next)
+	for partition := s.assigned.Load(); partition < n; partition++ {
+		offsets[partition] = kgo.NewOffset().AtStart()
+		if next, ok := position[partition]; ok {
+			offsets[partition] = kgo.NewOffset().At(next)
 		}
 	}
 
 	if len(offsets) > 0 {
+		s.assigned.Store(n)
 		s.client.AddConsumePartitions(map[string]map[int32]kgo.Offset{s.topic: offsets})
 	}
-	s.refreshed = time.Now()
 	return nil
 }
 
 // Receive implements shovel.Source.
 func (s *kafkaSource) Receive(ctx context.Context) ([]*shovel.Message, error) {
+	poll, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(s.alive, cancel)()
+
 	for ctx.Err() == nil {
-		if time.Since(s.refreshed) >= metadataInterval {
-			if err := s.assign(ctx); err != nil {
-				return nil, cmp.Or(ctx.Err(), err)
-			}
+		if err := context.Cause(s.alive); err != nil {
+			return nil, err
 		}
 
-		poll, cancel := context.WithDeadline(ctx, s.refreshed.Add(metadataInterval))
 		fetches := s.client.PollRecords(poll, shovel.MaxBatch)
-		cancel()
-
 		for _, failure := range fetches.Errors() {
 			if failure.Topic != "" || errors.Is(failure.Err, kgo.ErrClientClosed) { // the others are the end of the poll
 				return nil, fmt.Errorf("partition %d: %w", failure.Partition, failure.Err)
@@ -174,7 +235,7 @@ func (s *kafkaSource) Receive(ctx context.Context) ([]*shovel.Message, error) {
 			batch = append(batch, s.message(r))
 		}
 		if len(batch) > 0 {
-			return batch, s.countMissed(ctx, batch)
+			return batch, s.countMissed(batch)
 		}
 	}
 	return nil, ctx.Err()
@@ -182,25 +243,26 @@ func (s *kafkaSource) Receive(ctx context.Context) ([]*shovel.Message, error) {
 
 // countMissed sets Missed in the first message of each partition. The client skips deleted records in
 // silence, and only the start of the log tells them from those that were compacted or aborted.
-func (s *kafkaSource) countMissed(ctx context.Context, batch []*shovel.Message) error {
+func (s *kafkaSource) countMissed(batch []*shovel.Message) error {
 	var afterGap []*shovel.Message
-	position, seen := s.Position(), map[int32]bool{}
+	position, seen := maps.Clone(s.read), map[int32]bool{}
 	for _, m := range batch {
 		if next, ok := position[m.Partition]; ok && !seen[m.Partition] && m.Offset > next {
 			afterGap = append(afterGap, m)
 		}
 		seen[m.Partition] = true
+		s.read[m.Partition] = m.Offset + 1
 	}
 	if len(afterGap) == 0 {
 		return nil
 	}
 
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), metadataInterval) // the end of ctx must not lose the batch
+	ctx, cancel := context.WithTimeout(s.alive, silenceLimit) // the end of the caller's context must not lose the batch
 	defer cancel()
 
 	starts, err := kadm.NewClient(s.client).ListStartOffsets(ctx, s.topic)
 	if err = cmp.Or(err, starts.Error()); err != nil {
-		return fmt.Errorf("list the start offsets: %w", err)
+		return fmt.Errorf("list the start offsets: %v", err) // a timeout must not pass for that of the caller
 	}
 
 	for _, m := range afterGap {
@@ -210,7 +272,7 @@ func (s *kafkaSource) countMissed(ctx context.Context, batch []*shovel.Message) 
 }
 
 func (s *kafkaSource) message(r *kgo.Record) *shovel.Message {
-	m := &shovel.Message{Topic: s.topic, Partition: r.Partition, Partitions: s.assigned, Offset: r.Offset, Omit: r.Attrs.IsControl()}
+	m := &shovel.Message{Topic: s.topic, Partition: r.Partition, Partitions: s.assigned.Load(), Offset: r.Offset, Omit: r.Attrs.IsControl()}
 	m.Codec = kernel.Codec(r.Attrs.CompressionType())
 	record := kernel.Record{Key: r.Key, Value: r.Value, Timestamp: r.Timestamp.UnixMilli()}
 	for _, h := range r.Headers {
@@ -260,6 +322,7 @@ func (s *kafkaSource) Lag(ctx context.Context) (lag int64, _ error) {
 // kafkaTarget produces to a topic with an idempotent producer and acks=all.
 type kafkaTarget struct {
 	*kafkaConn
+	stallWatch
 	create    bool
 	count     int32 // of partitions; 0 until the topic exists
 	refreshed time.Time
@@ -276,12 +339,13 @@ func openKafkaTarget(ctx context.Context, spec *shovel.Spec, u *url.URL) (shovel
 		return nil, err
 	}
 	conn, err := dialKafka(spec, u, spec.Target.Topic,
-		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(time.Millisecond), kgo.ProducerBatchMaxBytes(probe.maxBatchBytes(ctx)))
+		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(time.Millisecond), kgo.ProducerBatchMaxBytes(probe.maxBatchBytes(ctx)),
+		kgo.RecordRetries(produceRetries))
 	if err != nil {
 		return nil, err
 	}
 	conn.cluster = probe.cluster
-	return &kafkaTarget{kafkaConn: conn, create: !spec.Target.Predeclared}, nil
+	return &kafkaTarget{kafkaConn: conn, stallWatch: stallWatch{traffic: &conn.traffic}, create: !spec.Target.Predeclared}, nil
 }
 
 // maxBatchBytes returns the topic's max.message.bytes, or Kafka's default if that cannot be read.
@@ -313,14 +377,18 @@ func (t *kafkaTarget) refresh(ctx context.Context, first *shovel.Message) (err e
 	return err
 }
 
-// Send implements shovel.Target.
+// Send implements shovel.Target. The client repeats its requests in silence, so Send gives up once it has made
+// no progress for silenceLimit.
 func (t *kafkaTarget) Send(ctx context.Context, batch []*shovel.Message) error {
-	ctx, cancel := context.WithTimeout(ctx, produceTimeout)
-	defer cancel()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer t.idle()
+	t.progress()
+	defer t.cancelWhenStalled(cancel)()
 
 	if time.Since(t.refreshed) >= metadataInterval {
 		if err := t.refresh(ctx, batch[0]); err != nil {
-			return err
+			return cmp.Or(context.Cause(ctx), err)
 		}
 	}
 
@@ -343,14 +411,31 @@ func (t *kafkaTarget) Send(ctx context.Context, batch []*shovel.Message) error {
 	for range batch {
 		select {
 		case o := <-outcomes:
+			t.progress()
 			o.message.Err = o.err
 			// An error of the broker fails the records that share a batch.
 			if len(batch) == 1 && (errors.Is(o.err, kerr.MessageTooLarge) || errors.Is(o.err, kerr.InvalidRecord)) {
 				o.message.Err = shovel.Refusal(o.err)
 			}
 		case <-ctx.Done():
-			return fmt.Errorf("no answer to a produce request: %w", ctx.Err())
+			return fmt.Errorf("no answer to a produce request: %w", context.Cause(ctx))
 		}
 	}
-	return nil
+	return context.Cause(ctx)
+}
+
+// cancelWhenStalled calls cancel once the current batch has waited for silenceLimit, unless stop is called first.
+func (t *kafkaTarget) cancelWhenStalled(cancel context.CancelCauseFunc) (stop func()) {
+	stopped := make(chan struct{})
+	go func() {
+		for waited := t.waited(); waited < silenceLimit; waited = t.waited() {
+			select {
+			case <-time.After(silenceLimit - waited):
+			case <-stopped:
+				return
+			}
+		}
+		cancel(errUnconfirmed)
+	}()
+	return func() { close(stopped) }
 }

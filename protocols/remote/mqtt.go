@@ -3,18 +3,17 @@ package remote
 import (
 	"bytes"
 	"context"
-	"crypto/tls"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"net"
 	"net/url"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/eclipse/paho.golang/packets"
 	"github.com/eclipse/paho.golang/paho"
+	paholog "github.com/eclipse/paho.golang/paho/log"
 	"github.com/eclipse/paho.golang/paho/session/state"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -27,7 +26,14 @@ import (
 const bridgeQoS = 1
 
 const (
-	keepAliveSeconds = 20
+	// pingInterval is how often a connection gives its broker something to answer; see link.
+	pingInterval = 10 * time.Second
+	// A broker may not count the parts of a packet as signs of life, and a PINGREQ waits behind a large message.
+	// An MQTT 5 target therefore asks for a long keep alive, which the broker can lower. MQTT 3 would refuse it.
+	keepAliveSeconds     = 60
+	longKeepAliveSeconds = 1200
+	// noTimeout replaces the library's time for a SUBACK, which may follow a large message.
+	noTimeout = 365 * 24 * time.Hour
 	// ackInterval is how often the client library sends the acknowledgements that have gathered.
 	ackInterval = 20 * time.Millisecond
 )
@@ -35,24 +41,40 @@ const (
 // mqttConn is a connection to another MQTT 5 broker.
 type mqttConn struct {
 	client  *paho.Client
-	socket  net.Conn
+	conn    net.Conn // for packets
+	socket  net.Conn // see dialMQTTSocket
 	session *state.State
 	limits  *paho.ConnackProperties
+	traffic traffic
 	failure
 }
 
-// failure records why a connection has ended.
-type failure struct {
-	lose   sync.Once
-	lost   chan struct{}
-	reason error // set before lost is closed
+// pinger implements paho.Pinger. Unlike that of the library it has no timeout, because the link has one.
+type pinger struct{}
+
+func (pinger) Run(ctx context.Context, conn net.Conn, keepAlive uint16) error {
+	interval := pingInterval
+	if keepAlive > 0 {
+		interval = min(interval, time.Duration(keepAlive)*time.Second/2)
+	}
+	for kernel.Sleep(ctx, interval) {
+		if _, err := packets.NewControlPacket(packets.PINGREQ).WriteTo(conn); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
-func (f *failure) fail(reason error) {
-	f.lose.Do(func() {
-		f.reason = reason
-		close(f.lost)
-	})
+func (pinger) PacketSent()             {}
+func (pinger) PacketReceived()         {}
+func (pinger) PingResp()               {}
+func (pinger) SetDebug(paholog.Logger) {}
+
+// disconnected is the reason code of a DISCONNECT from the broker.
+type disconnected byte
+
+func (d disconnected) Error() string {
+	return fmt.Sprintf("disconnected with reason code %#x", byte(d))
 }
 
 // errMQTTVersion means that a broker has refused the protocol level of a CONNECT.
@@ -71,16 +93,19 @@ func openMQTT[T any](ctx context.Context, spec *shovel.Spec, u *url.URL, v5, v3 
 	return v3(ctx, spec, u)
 }
 
-func dialMQTTSocket(ctx context.Context, u *url.URL) (net.Conn, error) {
+// dialMQTTSocket returns the connection for the packets, and the one below TLS, whose Close never waits.
+func dialMQTTSocket(ctx context.Context, u *url.URL, t *traffic) (conn, socket net.Conn, err error) {
 	secure, err := tlsConfig(u)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	address := hostPort(u, "1883", "8883")
-	if secure != nil {
-		return (&tls.Dialer{Config: secure}).DialContext(ctx, "tcp", address)
+	socket, err = dialLink(ctx, hostPort(u, "1883", "8883"), t)
+	if err != nil {
+		return nil, nil, err
 	}
-	return new(net.Dialer).DialContext(ctx, "tcp", address)
+
+	conn, err = handshake(ctx, socket, secure)
+	return conn, socket, err
 }
 
 // connackWatch notes whether a broker answers with the CONNACK by which MQTT 3 refuses a protocol
@@ -103,25 +128,22 @@ func (c *connackWatch) Read(b []byte) (int, error) {
 
 // dial connects. It completes config and connect. buffer is nil for a target.
 func (c *mqttConn) dial(ctx context.Context, u *url.URL, buffer *prefetch, config paho.ClientConfig, connect *paho.Connect) error {
-	socket, err := dialMQTTSocket(ctx, u)
+	conn, socket, err := dialMQTTSocket(ctx, u, &c.traffic)
 	if err != nil {
 		return err
 	}
 
-	watch := &connackWatch{Conn: socket}
-	config.PingHandler = paho.NewDefaultPinger()
-	socket = buffer.limit(watch, config.PingHandler.PingResp) // a PINGRESP cannot be read during a pause
-	c.socket, c.session = packets.NewThreadSafeConn(socket), state.NewInMemory()
+	watch := &connackWatch{Conn: conn}
+	c.conn, c.socket, c.session = packets.NewThreadSafeConn(buffer.limit(watch)), buffer.limit(socket), state.NewInMemory()
 	c.lost = make(chan struct{})
-	config.Conn, config.Session = c.socket, c.session
-	config.PacketTimeout = openTimeout
+	config.Conn, config.Session = c.conn, c.session
+	config.PingHandler, config.PacketTimeout = pinger{}, noTimeout
 	config.OnClientError = c.fail
-	config.OnServerDisconnect = func(d *paho.Disconnect) { c.fail(fmt.Errorf("disconnected with reason code %#x", d.ReasonCode)) }
+	config.OnServerDisconnect = func(d *paho.Disconnect) { c.fail(disconnected(d.ReasonCode)) }
 	if id := u.Query().Get("client_id"); id != "" {
 		connect.ClientID = id
 	}
 
-	connect.KeepAlive = keepAliveSeconds
 	connect.Username, connect.UsernameFlag = u.User.Username(), u.User != nil
 	if password, ok := u.User.Password(); ok {
 		connect.Password, connect.PasswordFlag = []byte(password), true
@@ -167,7 +189,7 @@ func openMQTTSource(ctx context.Context, spec *shovel.Spec, u *url.URL) (shovel.
 	config := paho.ClientConfig{
 		EnableManualAcknowledgment: true, SendAcksInterval: ackInterval, OnPublishReceived: []func(paho.PublishReceived) (bool, error){s.arrive},
 	}
-	connect := &paho.Connect{ClientID: clientName(spec, "In"), Properties: &paho.ConnectProperties{
+	connect := &paho.Connect{ClientID: clientName(spec, "In"), KeepAlive: keepAliveSeconds, Properties: &paho.ConnectProperties{
 		SessionExpiryInterval: new(uint32(subscriptionExpiry / time.Second)), ReceiveMaximum: new(uint16(spec.PrefetchCount())), RequestProblemInfo: true,
 	}}
 	if err := s.dial(ctx, u, s.buffer, config, connect); err != nil {
@@ -209,7 +231,7 @@ func (s *mqttSource) arrive(received paho.PublishReceived) (bool, error) {
 		Topic: p.Topic, QoS: min(p.QoS, bridgeQoS), Retain: p.Retain, Payload: p.Payload,
 		Properties: append(binary.AppendUvarint(nil, uint64(len(properties))), properties...),
 	}
-	m := &shovel.Message{Topic: p.Topic, Receipt: p}
+	m := &shovel.Message{Topic: p.Topic, Receipt: p, Redelivered: p.Duplicate()}
 	m.View, m.Invalid = viewOfMQTT(&publication)
 	if m.Invalid != nil { // the dead-letter queue gets its payload; without a view it blocks the shovel
 		publication.Properties = []byte{0}
@@ -255,12 +277,15 @@ func (s *mqttSource) Close() {
 // mqttTarget publishes to another broker.
 type mqttTarget struct {
 	mqttConn
+	stallWatch
 	mandatory bool // a message without subscribers is not stored anywhere else
 }
 
 func openMQTTTarget(ctx context.Context, spec *shovel.Spec, u *url.URL) (shovel.Target, error) {
 	t := &mqttTarget{mandatory: spec.Consumes()}
-	if err := t.dial(ctx, u, nil, paho.ClientConfig{}, &paho.Connect{ClientID: clientName(spec, "Out"), CleanStart: true}); err != nil {
+	t.stallWatch.traffic = &t.mqttConn.traffic
+	connect := &paho.Connect{ClientID: clientName(spec, "Out"), CleanStart: true, KeepAlive: longKeepAliveSeconds}
+	if err := t.dial(ctx, u, nil, paho.ClientConfig{}, connect); err != nil {
 		return nil, err
 	}
 	if t.limits != nil && t.limits.MaximumQoS != nil && *t.limits.MaximumQoS < bridgeQoS {
@@ -274,9 +299,17 @@ func openMQTTTarget(ctx context.Context, spec *shovel.Spec, u *url.URL) (shovel.
 // client's session, which also applies the Receive Maximum.
 func (t *mqttTarget) Send(ctx context.Context, batch []*shovel.Message) error {
 	defer context.AfterFunc(ctx, func() { _ = t.socket.Close() })()
+	defer t.idle()
+
 	var packetsSent []*packets.Publish
 	var acks []chan packets.ControlPacket
 	for _, m := range batch {
+		if len(acks) > 0 && m.Expired() { // while it waited for the earlier ones
+			m.Err = shovel.ErrPostponed
+			break
+		}
+
+		t.progress()
 		p, err := t.packet(m)
 		if err != nil {
 			m.Err = shovel.Refusal(err)
@@ -285,7 +318,7 @@ func (t *mqttTarget) Send(ctx context.Context, batch []*shovel.Message) error {
 
 		ack := make(chan packets.ControlPacket, 1)
 		if err = t.session.AddToSession(ctx, p, ack); err == nil {
-			_, err = p.WriteTo(t.socket)
+			_, err = p.WriteTo(t.conn)
 		}
 		if err != nil {
 			t.fail(err)
@@ -295,6 +328,7 @@ func (t *mqttTarget) Send(ctx context.Context, batch []*shovel.Message) error {
 	}
 
 	for i, ack := range acks {
+		t.progress()
 		var answer packets.ControlPacket
 		select {
 		case answer = <-ack:
@@ -306,17 +340,28 @@ func (t *mqttTarget) Send(ctx context.Context, batch []*shovel.Message) error {
 
 		puback, ok := answer.Content.(*packets.Puback)
 		if !ok {
-			t.fail(errors.New("the connection was lost"))
+			t.awaitLoss()
 			break
 		}
 		batch[i].Err = t.outcome(puback.ReasonCode, packetsSent[i].Retain)
 	}
 
+	if !isClosed(t.lost) {
+		return nil
+	}
+	// Some brokers deny a publish by disconnecting, which names the message only if it was alone.
+	if len(batch) == 1 && batch[0].Err != nil && t.reason == error(disconnected(packets.DisconnectNotAuthorized)) {
+		batch[0].Err = shovel.Denial(t.reason)
+	}
+	return t.reason
+}
+
+// awaitLoss waits for the reason of a connection that has ended. The library fails its publishes first.
+func (t *mqttTarget) awaitLoss() {
 	select {
 	case <-t.lost:
-		return t.reason
-	default:
-		return nil
+	case <-time.After(closeTimeout):
+		t.fail(errors.New("the connection was lost"))
 	}
 }
 
@@ -340,6 +385,8 @@ func (t *mqttTarget) outcome(code byte, retained bool) error {
 		return shovel.Refusal(errors.New("no subscription matches the topic"))
 	case code < packets.PubackUnspecifiedError:
 		return nil
+	case code == packets.PubackNotAuthorized:
+		return shovel.Denial(fmt.Errorf("the broker has denied the message with reason code %#x (not authorized)", code))
 	case code == packets.PubackTopicNameInvalid, code == packets.PubackPayloadFormatInvalid:
 		return shovel.Refusal(fmt.Errorf("the broker has refused the message with reason code %#x", code))
 	}

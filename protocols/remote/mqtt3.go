@@ -7,12 +7,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/url"
 	"slices"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/eclipse/paho.mqtt.golang/packets"
@@ -33,38 +31,27 @@ const (
 	maxRemainingLength = 1<<28 - 1
 )
 
-// isHangUp reports whether the peer has closed the connection.
-func isHangUp(err error) bool { return errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) }
-
 // mqtt3Conn is a connection to an MQTT 3.1.1 broker.
 type mqtt3Conn struct {
-	socket  net.Conn
+	conn    net.Conn // for packets
+	socket  net.Conn // see dialMQTTSocket
 	in      *bufio.Reader
 	writing sync.Mutex
+	traffic traffic
 	failure
-}
-
-// watchedConn fails a read if the broker stays silent despite PINGREQ.
-type watchedConn struct{ net.Conn }
-
-func (c watchedConn) Read(b []byte) (int, error) {
-	if err := c.SetReadDeadline(time.Now().Add(2 * keepAliveSeconds * time.Second)); err != nil {
-		return 0, err
-	}
-	return c.Conn.Read(b)
 }
 
 // dial connects with a protocol level. buffer is nil for a target, which has a clean session. The caller
 // must then start serve.
 func (c *mqtt3Conn) dial(ctx context.Context, u *url.URL, level byte, clientID string, buffer *prefetch) error {
-	socket, err := dialMQTTSocket(ctx, u)
+	conn, socket, err := dialMQTTSocket(ctx, u, &c.traffic)
 	if err != nil {
 		return err
 	}
 
 	defer context.AfterFunc(ctx, func() { _ = socket.Close() })()
-	c.socket = buffer.limit(watchedConn{socket}, func() {})
-	c.in = bufio.NewReader(c.socket)
+	c.conn, c.socket = conn, buffer.limit(socket)
+	c.in = bufio.NewReader(buffer.limit(conn))
 	c.lost = make(chan struct{})
 	password, hasPassword := u.User.Password()
 	err = c.write(&packets.ConnectPacket{
@@ -107,7 +94,7 @@ func (c *mqtt3Conn) write(list ...packets.ControlPacket) error {
 	}
 	c.writing.Lock()
 	defer c.writing.Unlock()
-	_, err := out.WriteTo(c.socket)
+	_, err := out.WriteTo(c.conn)
 	return err
 }
 
@@ -128,7 +115,7 @@ func (c *mqtt3Conn) serve(handle func(packets.ControlPacket) error) {
 }
 
 func (c *mqtt3Conn) ping() {
-	tick := time.NewTicker(keepAliveSeconds * time.Second / 2)
+	tick := time.NewTicker(pingInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -213,7 +200,7 @@ func (s *mqtt3Source) handle(p packets.ControlPacket) error {
 		if p.Qos > bridgeQoS {
 			return errors.New("the broker has sent a message with QoS 2; the session of this client ID has a subscription of another client")
 		}
-		m := &shovel.Message{Topic: p.TopicName}
+		m := &shovel.Message{Topic: p.TopicName, Redelivered: p.Dup}
 		if p.Qos > 0 {
 			m.Receipt = p.MessageID
 		}
@@ -252,12 +239,14 @@ func (s *mqtt3Source) Close() {
 // mqtt3Target is mqttTarget for MQTT 3.1.1, whose PUBACK has no reason code.
 type mqtt3Target struct {
 	mqtt3Conn
+	stallWatch
 	lastID uint16
 	acks   chan uint16
 }
 
 func openMQTT3Target(ctx context.Context, spec *shovel.Spec, u *url.URL) (shovel.Target, error) {
 	t := &mqtt3Target{acks: make(chan uint16, shovel.MaxBatch)}
+	t.stallWatch.traffic = &t.mqtt3Conn.traffic
 	if err := t.dial(ctx, u, level311, clientName(spec, "Out"), nil); err != nil {
 		return nil, err
 	}
@@ -281,6 +270,9 @@ func (t *mqtt3Target) handle(p packets.ControlPacket) error {
 // Send implements shovel.Target.
 func (t *mqtt3Target) Send(ctx context.Context, batch []*shovel.Message) error {
 	defer context.AfterFunc(ctx, func() { _ = t.socket.Close() })()
+	defer t.idle()
+	t.progress()
+
 	var list []packets.ControlPacket
 	waiting := make(map[uint16]*shovel.Message, len(batch))
 	for _, m := range batch {
@@ -306,6 +298,7 @@ func (t *mqtt3Target) Send(ctx context.Context, batch []*shovel.Message) error {
 		select {
 		case id := <-t.acks:
 			if m := waiting[id]; m != nil {
+				t.progress()
 				m.Err = nil
 				delete(waiting, id)
 			}

@@ -4,17 +4,12 @@ import (
 	"context"
 	"net"
 	"sync"
-	"time"
 
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
 )
 
-const (
-	// prefetchBytes is the size of the buffered messages at which a source stops reading.
-	prefetchBytes = 32 << 20
-	// pausedInterval is how often a paused connection tells its client that the broker is not at fault.
-	pausedInterval = time.Second
-)
+// prefetchBytes is the size of the buffered messages at which a source stops reading.
+const prefetchBytes = 32 << 20
 
 // prefetch holds the messages that a source has read ahead. Brokers limit only their number, and the
 // client libraries queue all that they read, so the size is limited by not reading from the socket.
@@ -116,47 +111,31 @@ func (p *prefetch) receive(ctx context.Context, lost <-chan struct{}, reason fun
 }
 
 // limit returns a connection whose reads wait while the buffer is full, and whose Close stops the
-// buffer. It calls paused at the start of each pause and then every pausedInterval. A nil prefetch
-// returns socket.
-func (p *prefetch) limit(socket net.Conn, paused func()) net.Conn {
+// buffer. A nil prefetch returns socket.
+func (p *prefetch) limit(socket net.Conn) net.Conn {
 	if p == nil {
 		return socket
 	}
-	return &limitedConn{Conn: socket, buffer: p, paused: paused}
+	return &limitedConn{Conn: socket, buffer: p}
 }
 
 type limitedConn struct {
 	net.Conn
 	buffer *prefetch
-	paused func()
 }
 
 func (c *limitedConn) Read(b []byte) (int, error) {
 	c.buffer.mu.Lock()
 	drained := c.buffer.drained
 	c.buffer.mu.Unlock()
+
 	if drained != nil {
-		c.pause(drained)
-	}
-	return c.Conn.Read(b)
-}
-
-func (c *limitedConn) pause(drained <-chan struct{}) {
-	// The deadline for the next heartbeat may pass meanwhile. The client sets a new one after its next frame.
-	defer func() { _ = c.SetReadDeadline(time.Time{}) }()
-	tick := time.NewTicker(pausedInterval)
-	defer tick.Stop()
-
-	for {
-		c.paused()
 		select {
-		case <-tick.C:
 		case <-drained:
-			return
 		case <-c.buffer.stopped:
-			return
 		}
 	}
+	return c.Conn.Read(b)
 }
 
 func (c *limitedConn) Close() error {

@@ -13,11 +13,11 @@ import (
 )
 
 // endlessBroker returns a connection that is limited by buffer, from which a client reads numbered
-// messages of the given size. read counts them, and paused the calls of that name.
-func endlessBroker(t *testing.T, buffer *prefetch, size int) (conn net.Conn, read, paused *atomic.Int64) {
-	read, paused = new(atomic.Int64), new(atomic.Int64)
+// messages of the given size. read counts them.
+func endlessBroker(t *testing.T, buffer *prefetch, size int) (conn net.Conn, read *atomic.Int64) {
+	read = new(atomic.Int64)
 	client, server := net.Pipe()
-	conn = buffer.limit(client, func() { paused.Add(1) })
+	conn = buffer.limit(newLink(client, func() int64 { return 0 }, new(traffic)))
 	t.Cleanup(func() { _ = conn.Close() })
 	go func() {
 		for n := uint64(0); binary.Write(server, binary.BigEndian, n) == nil; n++ {
@@ -37,7 +37,7 @@ func endlessBroker(t *testing.T, buffer *prefetch, size int) (conn net.Conn, rea
 			buffer.add(&shovel.Message{Offset: n, View: &kernel.View{Size: size}}, 0)
 		}
 	}()
-	return conn, read, paused
+	return conn, read
 }
 
 func TestPrefetchStopsReadingWhenItIsFull(t *testing.T) {
@@ -50,16 +50,13 @@ func TestPrefetchStopsReadingWhenItIsFull(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				buffer := newPrefetch(count)
-				conn, read, paused := endlessBroker(t, buffer, c.size)
+				conn, read := endlessBroker(t, buffer, c.size)
 				if err := conn.SetReadDeadline(time.Now().Add(heartbeat)); err != nil {
 					t.Fatal(err)
 				}
 				time.Sleep(time.Minute)
 				if got := read.Load(); got != int64(c.want) {
 					t.Errorf("messages read ahead: got %d, want %d", got, c.want)
-				}
-				if got := paused.Load(); got < int64(time.Minute/pausedInterval) {
-					t.Errorf("calls of paused in a minute: got %d, want one in each %v", got, pausedInterval)
 				}
 				for next := int64(0); next < 3*int64(c.want); { // after the deadline
 					batch, err := buffer.receive(t.Context(), nil, nil)

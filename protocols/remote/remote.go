@@ -10,10 +10,13 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/url"
 	"os"
 	"strings"
+	"sync"
+	"syscall"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
@@ -98,8 +101,8 @@ func givenServerName(u *url.URL) string {
 	return ""
 }
 
-// tlsConfig returns the TLS configuration of a URI, or nil for a plain connection. The query
-// parameters are those of RabbitMQ's URI specification. Unlike there, the server is verified by default.
+// tlsConfig returns the TLS configuration of a URI, or nil for a plain connection. It reads the files, so it is
+// called for each connection. The query parameters are those of RabbitMQ's URI specification. Unlike there, the server is verified by default.
 func tlsConfig(u *url.URL) (*tls.Config, error) {
 	if !usesTLS(u) {
 		return nil, nil
@@ -110,23 +113,72 @@ func tlsConfig(u *url.URL) (*tls.Config, error) {
 		MinVersion: tls.VersionTLS12, ServerName: cmp.Or(givenServerName(u), u.Hostname()), InsecureSkipVerify: query.Get("verify") == "verify_none",
 	}
 
-	if file := query.Get("cacertfile"); file != "" {
-		pem, err := os.ReadFile(file)
-		if err != nil {
-			return nil, fmt.Errorf("cacertfile: %w", err)
-		}
-		config.RootCAs = x509.NewCertPool()
-		if !config.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, errors.New("cacertfile contains no certificate")
-		}
+	var err error
+	if config.RootCAs, err = loadRoots(query.Get("cacertfile")); err != nil {
+		return nil, err
+	}
+	config.Certificates, err = loadKeyPair(query.Get("certfile"), query.Get("keyfile"))
+	return config, err
+}
+
+// loadRoots reads the authorities in a PEM file. Without a file it returns nil, which means those of the system.
+func loadRoots(file string) (*x509.CertPool, error) {
+	if file == "" {
+		return nil, nil
+	}
+	pem, err := os.ReadFile(file)
+	if err != nil {
+		return nil, fmt.Errorf("cacertfile: %w", err)
 	}
 
-	if file := query.Get("certfile"); file != "" {
-		pair, err := tls.LoadX509KeyPair(file, query.Get("keyfile"))
-		if err != nil {
-			return nil, fmt.Errorf("certfile and keyfile: %w", err)
-		}
-		config.Certificates = []tls.Certificate{pair}
+	roots := x509.NewCertPool()
+	if !roots.AppendCertsFromPEM(pem) {
+		return nil, errors.New("cacertfile contains no certificate")
 	}
-	return config, nil
+	return roots, nil
 }
+
+// loadKeyPair reads a client certificate. It returns none without a file.
+func loadKeyPair(certFile, keyFile string) ([]tls.Certificate, error) {
+	if certFile == "" {
+		return nil, nil
+	}
+	pair, err := tls.LoadX509KeyPair(certFile, keyFile)
+	if err != nil {
+		return nil, fmt.Errorf("certfile and keyfile: %w", err)
+	}
+	return []tls.Certificate{pair}, nil
+}
+
+// handshake returns a TLS connection over socket, or socket itself if config is nil. It closes socket after a failure.
+func handshake(ctx context.Context, socket net.Conn, config *tls.Config) (net.Conn, error) {
+	if config == nil {
+		return socket, nil
+	}
+	secure := tls.Client(socket, config)
+	if err := secure.HandshakeContext(ctx); err != nil {
+		_ = socket.Close() // err says more
+		return nil, err
+	}
+	return secure, nil
+}
+
+// failure records why a connection or a source has ended. The first reason counts.
+type failure struct {
+	lose   sync.Once
+	lost   chan struct{}
+	reason error // set before lost is closed
+}
+
+func (f *failure) fail(reason error) {
+	if isHangUp(reason) {
+		reason = fmt.Errorf("the broker has closed the connection: %w", reason)
+	}
+	f.lose.Do(func() {
+		f.reason = reason
+		close(f.lost)
+	})
+}
+
+// isHangUp reports whether the peer has closed the connection.
+func isHangUp(err error) bool { return errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) }

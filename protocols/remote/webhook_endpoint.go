@@ -11,7 +11,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"mime"
 	"net"
 	"net/http"
 	"net/url"
@@ -38,6 +37,10 @@ const (
 	maxAddress = 16 << 10
 	// maxRetryAfter limits the pause that an endpoint can ask for.
 	maxRetryAfter = time.Hour
+
+	// timeWithMillis is the layout of a time in RFC 3339, which ends with maxYear.
+	timeWithMillis = "2006-01-02T15:04:05.000Z07:00"
+	maxYear        = 9999
 )
 
 // endpoint makes the requests of a webhook. It is safe for concurrent use.
@@ -47,29 +50,24 @@ const (
 type endpoint struct {
 	url     string
 	headers http.Header // the fixed ones
-	key     []byte      // empty if requests are not signed
+	keys    [][]byte    // one for each signature
 	timeout time.Duration
 	// transport is used without an http.Client, which would follow redirects and put the URL into errors.
 	transport *http.Transport
 }
 
 func newEndpoint(hook *shovel.Webhook, u *url.URL) (*endpoint, error) {
-	key, err := hook.Key()
+	keys, err := hook.Keys()
 	if err != nil {
 		return nil, err
 	}
 
-	// The query of u belongs to the endpoint.
-	files := url.Values{"cacertfile": {hook.CAFile}, "certfile": {hook.CertFile}, "keyfile": {hook.KeyFile}}
-	config, err := tlsConfig(&url.URL{Scheme: u.Scheme, Host: u.Host, RawQuery: files.Encode()})
-	if err != nil {
+	e := &endpoint{url: u.String(), headers: http.Header{"User-Agent": {"Trivium"}}, keys: keys, timeout: cmp.Or(hook.Timeout, defaultRequestTimeout)}
+	secure := webhookTLS{hook, e.timeout}
+	if err := secure.check(); err != nil && usesTLS(u) {
 		return nil, err
 	}
-	if config != nil {
-		config.ServerName = "" // the transport sets that of the endpoint, or of a proxy
-	}
 
-	e := &endpoint{url: u.String(), headers: http.Header{"User-Agent": {"Trivium"}}, key: key, timeout: cmp.Or(hook.Timeout, defaultRequestTimeout)}
 	if u.User != nil {
 		password, _ := u.User.Password()
 		(&http.Request{Header: e.headers}).SetBasicAuth(u.User.Username(), password)
@@ -81,10 +79,17 @@ func newEndpoint(hook *shovel.Webhook, u *url.URL) (*endpoint, error) {
 	// A connection attempt outlives its request, so it has timeouts of its own.
 	connections := max(hook.Concurrency, 1)
 	e.transport = &http.Transport{
-		DialContext: (&net.Dialer{Timeout: e.timeout}).DialContext, TLSClientConfig: config, TLSHandshakeTimeout: e.timeout,
-		MaxConnsPerHost: connections, MaxIdleConnsPerHost: connections, IdleConnTimeout: idleTimeout,
-		MaxResponseHeaderBytes: maxResponse, DisableCompression: true,
-		Proxy: http.ProxyFromEnvironment, OnProxyConnectResponse: checkTunnel,
+		DialContext:            (&net.Dialer{Timeout: e.timeout}).DialContext,
+		DialTLSContext:         secure.dial,
+		TLSClientConfig:        secure.config(u.Hostname()), // for a tunnel through a proxy
+		TLSHandshakeTimeout:    e.timeout,
+		MaxConnsPerHost:        connections,
+		MaxIdleConnsPerHost:    connections,
+		IdleConnTimeout:        idleTimeout,
+		MaxResponseHeaderBytes: maxResponse,
+		DisableCompression:     true,
+		Proxy:                  http.ProxyFromEnvironment,
+		OnProxyConnectResponse: checkTunnel,
 	}
 	return e, nil
 }
@@ -162,7 +167,7 @@ func (e *endpoint) post(ctx context.Context, m *shovel.Message) answer {
 
 // explain describes why a request had no answer.
 func (e *endpoint) explain(err error) error {
-	if errors.Is(err, errNoTunnel) {
+	if errors.Is(err, errNoTunnel) || errors.Is(err, errTLSFile) {
 		return err
 	}
 	if failure, ok := errors.AsType[net.Error](err); ok && failure.Timeout() {
@@ -202,9 +207,10 @@ func (e *endpoint) request(ctx context.Context, m *shovel.Message) (*http.Reques
 	if key != "" {
 		h.Set("Trivium-Key", key)
 	}
-	if value, _ := m.View.Header(kernel.HeaderContentType); isContentType(value) {
-		h.Set("Content-Type", string(value))
+	if published := time.UnixMilli(m.Call.Published).UTC(); m.Call.Published >= 0 && published.Year() <= maxYear {
+		h.Set("Trivium-Published-At", published.Format(timeWithMillis))
 	}
+	describeContent(h, m.View)
 	if value, _ := m.View.Header("traceparent"); traceParent.Match(value) && !invalidTraceParent.Match(value) {
 		h.Set("Traceparent", string(value))
 	}
@@ -215,13 +221,22 @@ func (e *endpoint) request(ctx context.Context, m *shovel.Message) (*http.Reques
 	timestamp := strconv.FormatInt(kernel.Now().Unix(), 10)
 	h.Set("Webhook-Id", m.Call.ID)
 	h.Set("Webhook-Timestamp", timestamp)
-	if len(e.key) > 0 {
-		mac := hmac.New(sha256.New, e.key)
-		mac.Write([]byte(m.Call.ID + "." + timestamp + "."))
-		mac.Write(m.View.Value)
-		h.Set("Webhook-Signature", "v1,"+base64.StdEncoding.EncodeToString(mac.Sum(nil)))
+	if len(e.keys) > 0 {
+		h.Set("Webhook-Signature", e.sign(m.Call.ID+"."+timestamp+".", m.View.Value))
 	}
 	return req, nil
+}
+
+// sign returns the signatures of a prefix and a body, separated by spaces.
+func (e *endpoint) sign(prefix string, body []byte) string {
+	var signatures []string
+	for _, key := range e.keys {
+		mac := hmac.New(sha256.New, key)
+		mac.Write([]byte(prefix))
+		mac.Write(body)
+		signatures = append(signatures, "v1,"+base64.StdEncoding.EncodeToString(mac.Sum(nil)))
+	}
+	return strings.Join(signatures, " ")
 }
 
 var (
@@ -229,17 +244,8 @@ var (
 	traceParent        = regexp.MustCompile(`^[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}$`)
 	invalidTraceParent = regexp.MustCompile(`^ff|-0{32}-|-0{16}-`)
 
-	printable    = regexp.MustCompile(`^[ -~]+$`)
 	afterEscaped = strings.NewReplacer("+", "%20", "%2F", "/")
 )
-
-func isContentType(value []byte) bool {
-	if len(value) > kernel.MaxName || !printable.Match(value) {
-		return false
-	}
-	mediaType, _, err := mime.ParseMediaType(string(value))
-	return err == nil && strings.Contains(mediaType, "/")
-}
 
 // percentEncode escapes every byte but the slash and the unreserved characters of RFC 3986.
 func percentEncode(s string) string { return afterEscaped.Replace(url.QueryEscape(s)) }

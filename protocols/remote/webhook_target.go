@@ -4,34 +4,20 @@ import (
 	"context"
 	"fmt"
 	"net/url"
-	"slices"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
 )
 
-// A runner settles nothing until Send returns, and a failover repeats what is not settled. Send therefore
-// starts no request after sendTime. It must then wait for the slowest one, so with concurrent requests it
-// first makes enough of them, minRounds for each, that this wait is a small part of its time.
-const (
-	sendTime  = 500 * time.Millisecond
-	minRounds = 8
-)
+// sendTime is when Send starts no further request. A runner settles nothing until Send returns, and a failover
+// repeats what is not settled.
+const sendTime = 500 * time.Millisecond
 
-// webhookTarget posts each message to an endpoint.
-//
-// A message is ready when the previous one of its sequence is delivered or refused, and the oldest ready
-// message goes first. Each sequence thus has at most one request at a time, and with a concurrency of one
-// all messages are in order. A delivered or refused message is marked as such, so that it is not sent again
-// while it waits behind one that has failed.
+// webhookTarget posts each message to an endpoint. It implements shovel.ConcurrentTarget.
 type webhookTarget struct {
 	endpoint    *endpoint
 	concurrency int
 	maxAttempts int // 0 is no limit
-
-	// After a failure, no request starts before resume.
-	failure error
-	resume  time.Time
 }
 
 func openWebhook(hook *shovel.Webhook, u *url.URL) (shovel.Target, error) {
@@ -39,93 +25,46 @@ func openWebhook(hook *shovel.Webhook, u *url.URL) (shovel.Target, error) {
 	return &webhookTarget{endpoint: e, concurrency: max(hook.Concurrency, 1), maxAttempts: hook.MaxAttempts}, err
 }
 
-// Send implements shovel.Target.
+// Concurrency implements shovel.ConcurrentTarget.
+func (t *webhookTarget) Concurrency() int { return t.concurrency }
+
+// Send implements shovel.Target. It makes one request at a time, and none after a failure.
 func (t *webhookTarget) Send(ctx context.Context, batch []*shovel.Message) error {
 	begin := time.Now()
-	if begin.Before(t.resume) {
-		batch[0].Err = t.failure
-		return nil
-	}
-	t.failure = nil
-
-	ready, next := sequences(batch)
-	for _, m := range batch {
-		m.Err = shovel.ErrPostponed
-	}
-
-	type response struct {
-		index int
-		answer
-	}
-	responses := make(chan response)
-	started, running := 0, 0
-	for {
-		inTime := started <= minRounds*(t.concurrency-1) || time.Since(begin) < sendTime
-		if len(ready) > 0 && running < t.concurrency && t.failure == nil && inTime {
-			i := ready[0]
-			ready = ready[1:]
-			started++
-			running++
-			go func() { responses <- response{i, t.endpoint.post(ctx, batch[i])} }()
-			continue
-		}
-		if running == 0 {
-			return nil
-		}
-
-		r := <-responses
-		running--
-		if successor := next[r.index]; t.record(batch[r.index], r.answer) && successor != 0 {
-			at, _ := slices.BinarySearch(ready, successor)
-			ready = slices.Insert(ready, at, successor)
-		}
-	}
-}
-
-// sequences returns the index of the first message of each sequence, and for each message the index of
-// the next one in its sequence, or 0.
-func sequences(batch []*shovel.Message) (first, next []int) {
-	next = make([]int, len(batch))
-	last := map[string]int{}
+	mayGoOn := true
 	for i, m := range batch {
-		if previous, ok := last[m.Call.Sequence]; ok && m.Call.Sequence != "" {
-			next[previous] = i
-		} else {
-			first = append(first, i)
+		if i > 0 && (!mayGoOn || time.Since(begin) >= sendTime || m.Expired()) {
+			m.Err = shovel.ErrPostponed
+			break
 		}
-		last[m.Call.Sequence] = i
+
+		a := t.endpoint.post(ctx, m)
+		t.record(m, a)
+		mayGoOn = a.verdict == delivered || a.verdict == refused
 	}
-	return first, next
+	return nil
 }
 
-// record sets the outcome of a message, and reports whether it is final.
-func (t *webhookTarget) record(m *shovel.Message, a answer) (final bool) {
-	if a.verdict == failed {
-		m.Call.Failures++
-	}
-
-	switch {
-	case a.verdict == delivered:
+// record sets the outcome of a message. One that is delivered or refused is not sent again.
+func (t *webhookTarget) record(m *shovel.Message, a answer) {
+	switch a.verdict {
+	case delivered:
 		m.Err, m.Stored = nil, true
-		return true
-	case a.verdict == refused:
+		return
+	case refused:
 		m.Err, m.Invalid = shovel.Refusal(a.reason), a.reason
-		return true
-	case a.verdict == failed && m.Call.Failures == t.maxAttempts:
-		m.Invalid = fmt.Errorf("%w, which was failure %d of %d (dest-max-attempts)", a.reason, m.Call.Failures, t.maxAttempts)
-		m.Err = shovel.Refusal(m.Invalid)
-		final = true
-	default:
-		m.Err = a.reason
+		return
 	}
 
-	if a.retryAfter > 0 {
-		a.reason = fmt.Errorf("%w, and asked for a pause of %v", a.reason, a.retryAfter.Round(time.Second))
+	m.Err, m.RetryAfter = a.reason, a.retryAfter
+	if a.verdict != failed {
+		return
 	}
-	if resume := time.Now().Add(max(a.retryAfter, shovel.MinWebhookPause)); resume.After(t.resume) {
-		t.failure, t.resume = a.reason, resume
+	m.Call.Failures++
+	if m.Call.Failures == t.maxAttempts {
+		m.Invalid = fmt.Errorf("%w, which was failure %d of %d (%w)", a.reason, m.Call.Failures, t.maxAttempts, shovel.ErrTooManyAttempts)
+		m.Err = shovel.Refusal(m.Invalid)
 	}
-	return final
 }
 
 // Close implements shovel.Target.

@@ -169,14 +169,16 @@ func (r *shovelReader) filter() *predicate.Spec {
 
 // The keys whose values are secret.
 const (
-	keySecret  = "dest-secret"
-	keyHeaders = "dest-headers"
+	keySecret         = "dest-secret"
+	keyPreviousSecret = "dest-previous-secret"
+	keyHeaders        = "dest-headers"
 )
 
 // webhook reads the keys of an HTTP target.
 func (r *shovelReader) webhook() *shovel.Webhook {
 	hook := new(shovel.Webhook)
 	r.read(keySecret, &hook.Secret)
+	r.read(keyPreviousSecret, &hook.PreviousSecret)
 	r.read(keyHeaders, &hook.Headers)
 	r.read("dest-cacertfile", &hook.CAFile)
 	r.read("dest-certfile", &hook.CertFile)
@@ -274,10 +276,13 @@ func ShovelWithSecrets(spec *shovel.Spec) json.RawMessage {
 }
 
 // withSecrets encodes a valid parameter value with the URIs of spec, as show presents them, and with the
-// secret and the headers of hook, which may be nil.
+// secrets and the headers of hook, which may be nil.
 func withSecrets(value map[string]json.RawMessage, spec *shovel.Spec, hook *shovel.Webhook, show func(uri string) string) json.RawMessage {
 	if hook != nil && hook.Secret != "" {
 		value[keySecret], _ = json.Marshal(hook.Secret) // a string
+	}
+	if hook != nil && hook.PreviousSecret != "" {
+		value[keyPreviousSecret], _ = json.Marshal(hook.PreviousSecret) // a string
 	}
 	if hook != nil && value[keyHeaders] != nil {
 		value[keyHeaders], _ = json.Marshal(hook.Headers) // strings only

@@ -71,6 +71,9 @@ func (s *Service) ofShovels(ctx context.Context) (list []Problem) {
 
 	for i, state := range s.cfg.Shovels.States(ctx, specs) {
 		spec := specs[i]
+		if state.State == shovel.Running && state.Reason != "" {
+			list = append(list, delayedShovel(spec, state.Reason))
+		}
 		if state.State != shovel.Blocked && !spec.LacksPassword() {
 			continue
 		}
@@ -85,4 +88,19 @@ func (s *Service) ofShovels(ctx context.Context) (list []Problem) {
 		})
 	}
 	return list
+}
+
+// delayedShovel describes a shovel at which some keys keep failing while the others are delivered.
+func delayedShovel(spec *shovel.Spec, reason string) Problem {
+	return Problem{
+		Kind:     Shovel,
+		Severity: Warning,
+		Tenant:   spec.Tenant,
+		Name:     spec.Name,
+		Title:    "A shovel cannot deliver some messages",
+		Object:   Object{ShovelObject, spec.Name},
+		Message:  fmt.Sprintf("Shovel '%s' of user '%s' cannot deliver some messages: %s.", spec.Name, spec.Owner.User(), reason),
+		Public:   Text{fmt.Sprintf("Shovel '%s' cannot deliver some messages.", spec.Name), "See the cause with `trivium shovel describe`."},
+		Advice:   "Repair the endpoint, or limit the attempts with dest-max-attempts. The shovel is blocked once src-prefetch-count messages wait.",
+	}
 }

@@ -18,7 +18,8 @@ import (
 func bindingChanges(state *catalog.State, spec *Spec) (missing *catalog.Binding, stale []catalog.Binding) {
 	for i, source := range spec.sources() {
 		e := &source.Source
-		if e.Exchange == nil || e.Remote() {
+		awaitsSuccessor := i > 0 && e.End == nil // it collects until the new source does
+		if e.Exchange == nil || e.Remote() || awaitsSuccessor {
 			continue
 		}
 

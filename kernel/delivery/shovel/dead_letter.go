@@ -104,7 +104,7 @@ func (t *shovelTask) deadLetter(m *Message) (*Message, error) {
 		setText(&r, HeaderPath, "")
 	}
 
-	t.markForWebhook(&r, m)
+	t.markOrigin(&r, letter)
 	if !t.spec.Source.Remote() {
 		queue, _ := sourceQueue(t.s.cfg.View.State(), t.spec)
 		ttl, _ := reserved(letter.View, kernel.HeaderTTL)

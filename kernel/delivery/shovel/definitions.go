@@ -149,6 +149,7 @@ func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created b
 		}
 	}
 
+	returned := s.endBeforeReturn(ctx, &spec)
 	old, stored, err := s.change(ctx, spec.Tenant, spec.Name, func(tx *controller.Tx, old *Spec) (*Spec, error) {
 		if err := checkNoMigration(old); err != nil {
 			return nil, err
@@ -171,7 +172,7 @@ func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created b
 		next.Source.restorePasswords(&old.Source)
 		next.Target.restorePasswords(&old.Target)
 		next.Stopped = next.Stopped || next.LacksPassword()
-		if err := next.inherit(old); err != nil {
+		if err := next.inherit(old, returned); err != nil {
 			return nil, err
 		}
 
@@ -182,10 +183,15 @@ func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created b
 		return &next, nil
 	})
 
-	if err == nil && stored.Warning != "" {
+	if err != nil {
+		return false, err
+	}
+
+	_ = s.storeFormerEnds(ctx, stored) // the shovel repeats this and reports a failure
+	if stored.Warning != "" {
 		s.cfg.Logger.Warn().Str("vhost", spec.Tenant).Str("shovel", spec.Name).Msg("changed the source of a shovel; " + stored.Warning)
 	}
-	return old == nil, err
+	return old == nil, nil
 }
 
 // newID returns a value for Spec.ID.
@@ -263,18 +269,24 @@ func (s *Service) SetStopped(ctx context.Context, tenant, name string, stopped b
 
 const reasonNoPassword = "has a URI whose password is " + Redacted + ", or another such secret; set it again with the password or secret"
 
-// finish records the result of a shovel, or deletes it, unless it has been replaced.
+// finish records the result of a shovel, or deletes it, unless it has been replaced. A shovel stays if it has left
+// messages behind, or dead letters that a redrive can only send to its target.
 func (s *Service) finish(ctx context.Context, spec *Spec, result Status) error {
-	_, _, err := s.change(ctx, spec.Tenant, spec.Name, func(_ *controller.Tx, old *Spec) (*Spec, error) {
+	isOrigin := result.DeadLettered > 0 && !returnsToSource(s.cfg.View.State(), spec)
+	_, kept, err := s.change(ctx, spec.Tenant, spec.Name, func(_ *controller.Tx, old *Spec) (*Spec, error) {
 		switch {
 		case old == nil || old.ID != spec.ID:
 			return old, nil
-		case old.DeleteWhenDone && result.Refused == 0:
+		case old.DeleteWhenDone && result.Refused == 0 && !isOrigin:
 			return nil, nil
 		}
 		next := *old
 		next.Result = &result
 		return &next, nil
 	})
+
+	if err == nil && isOrigin && spec.DeleteWhenDone && kept != nil && kept.Result != nil {
+		s.deleteOwnQueue(ctx, spec, false) // it would collect for ever
+	}
 	return err
 }

@@ -3,6 +3,7 @@ package shovel
 import (
 	"context"
 	"math"
+	"slices"
 	"sync"
 	"time"
 
@@ -29,10 +30,10 @@ type GroupSource struct {
 
 	consumer datagroup.Consumer
 	arrived  chan struct{} // signaled when next or ended is set
-	out      []*Message    // received and not settled
 	limit    int
 
 	mu        sync.Mutex
+	out       []*Message // those that Receive has returned, and that are not settled
 	next      []*Message
 	nextBytes int
 	credit    int // granted and not used
@@ -92,6 +93,7 @@ func (s *GroupSource) Deliver(batch []kernel.Delivery) {
 	for i := range batch {
 		d := &batch[i]
 		messages[i] = Message{View: d.Record.Clone(), Topic: s.topic, Partition: d.Partition, Partitions: s.partitions, Offset: d.Offset}
+		messages[i].Independent = true
 		s.next = append(s.next, &messages[i])
 		s.nextBytes += d.Record.Size
 	}
@@ -120,9 +122,9 @@ func (s *GroupSource) Receive(ctx context.Context) ([]*Message, error) {
 		more := max(min(s.prefetch, max(s.limit-len(s.out)-len(batch), 0))-s.credit, 0)
 		s.next, s.nextBytes = nil, 0
 		s.credit += more
+		s.out = append(s.out, batch...)
 		s.mu.Unlock()
 
-		s.out = append(s.out, batch...)
 		if ended != nil {
 			return nil, ended
 		}
@@ -155,17 +157,22 @@ func (s *GroupSource) Limit(_ context.Context, n int) error {
 	return nil
 }
 
-// Settle implements Source.
+// Settle implements Source. An expired message returns to its queue, which applies its own dead-letter rule.
 func (s *GroupSource) Settle(_ context.Context, batch []*Message) error {
 	for _, m := range batch {
 		outcome := kernel.Accept
-		if m.Err != nil && s.Refused != nil {
+		if m.expired {
+			outcome = kernel.PutBack
+		} else if m.Err != nil && s.Refused != nil {
 			outcome = s.Refused(m)
 		}
 		s.consumer.Settle(outcome, m.Partition, m.Offset, m.Offset)
+		m.settled = true
 	}
-	clear(s.out[:len(batch)])
-	s.out = s.out[len(batch):]
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.out = slices.DeleteFunc(s.out, func(m *Message) bool { return m.settled })
 	return nil
 }
 

@@ -183,6 +183,7 @@ func (t *localTarget) toQueue(ctx context.Context, m *Message, token uint64) err
 	copyRecord(&t.record, m.View)
 	if t.spec.Redrive {
 		t.restoreAddress(m)
+		removeHeaders(&t.record, headerOrigin, headerOriginTopic)
 	}
 	return t.publisher.ToQueue(topic.Name, &t.record, token)
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/delivery/publish"
@@ -15,17 +16,20 @@ import (
 // Message is a message on its way from a Source to a Target.
 type Message struct {
 	// The source sets these. View owns its memory, and is nil only with Invalid or Omit, or in a migration.
-	View       *kernel.View
-	Topic      string // the queue or topic that it was read from
-	Partition  int32
-	Partitions int32 // of Topic, or 0 if it has none
-	Offset     int64
-	Receipt    any          // what else the source needs to settle it
-	Invalid    error        // if set, the message cannot be published anywhere
-	Omit       bool         // settle it without publishing it
-	Missed     int64        // records before it that the source deleted before the shovel had read them
-	Codec      record.Codec // of the batch that it was in
-	Records    int          // in a migration: how many it stands for
+	View        *kernel.View
+	Topic       string // the queue or topic that it was read from
+	Partition   int32
+	Partitions  int32 // of Topic, or 0 if it has none
+	Offset      int64
+	Receipt     any          // what else the source needs to settle it
+	Invalid     error        // if set, the message cannot be published anywhere
+	Omit        bool         // settle it without publishing it
+	Missed      int64        // records before it that the source deleted before the shovel had read them
+	Codec       record.Codec // of the batch that it was in
+	Records     int          // in a migration: how many it stands for
+	Redelivered bool         // another broker says that it has delivered the message before
+	// Independent says that the message may be settled before earlier ones. It is equal in all messages of a source.
+	Independent bool
 
 	// Template describes the topic that a target creates for the message. It is set before Target.Send.
 	Template Template
@@ -39,14 +43,47 @@ type Message struct {
 	// Stored says that the target has the message, which waits behind another one and is not sent again.
 	Stored bool
 
+	// RetryAfter is the pause that the target asks for with a failure. It applies to all messages.
+	RetryAfter time.Duration
+
 	// Call is set before Target.Send if the target is a webhook.
 	Call *Call
 
-	webhook  *Spec        // that a redrive sends it to; nil if it returns to a queue
+	order    int64        // among the messages of the open source
+	size     int          // of the View that the source has set
+	expires  int64        // see mqttExpiry; 0 if the shovel does not check it
+	origin   *Spec        // whose target a redrive sends it to; nil if it returns to a queue
 	received *kernel.View // View before the shovel changed it; may be nil
 	looped   bool         // omitted because the target has had it
-	filtered bool         // omitted because it does not match the filter
+	filtered bool         // omitted because the shovel's definition does not select it
+	expired  bool         // omitted because its expiry has passed
+	retained bool         // it is from the retained messages, and not from a queue
+	settled  bool         // at a source in this cluster
 	atSource bool         // a dead letter that is stored at the source's broker
+}
+
+// beginAttempt reports whether the message has to be sent. Otherwise it sets its outcome.
+func (m *Message) beginAttempt() bool {
+	switch {
+	case m.Omit, m.Stored:
+		m.Err = nil
+	case m.Invalid != nil:
+		m.Err = Refusal(m.Invalid)
+	default:
+		m.Err = errNotSent
+	}
+	return m.Err == errNotSent
+}
+
+// hasFailed reports whether the latest attempt has neither stored, refused nor denied the message.
+func (m *Message) hasFailed() bool { return m.Err != nil && !isRefusal(m.Err) && !isDenial(m.Err) }
+
+// sequence is equal in the messages that a ConcurrentTarget must get in order, and empty if m has no such order.
+func (m *Message) sequence() string {
+	if m.Call != nil {
+		return m.Call.Sequence
+	}
+	return m.Key
 }
 
 // refusal is an outcome for which the message is at fault, and not the target.
@@ -63,6 +100,23 @@ func isRefusal(err error) bool {
 	_, ok := errors.AsType[refusal](err)
 	return ok
 }
+
+// denial is an outcome for which a permission at another broker is missing.
+type denial struct{ error }
+
+// Denial marks err as another broker's refusal to let the shovel publish to the destination of one message.
+// Its other destinations may be permitted.
+func Denial(err error) error { return denial{err} }
+
+func isDenial(err error) bool {
+	_, ok := err.(denial)
+	return ok
+}
+
+// ErrTooManyAttempts is in the refusal of a message that has failed as often as it may. The target may be at fault.
+var ErrTooManyAttempts = errors.New("dest-max-attempts")
+
+func hasUsedUpAttempts(m *Message) bool { return errors.Is(m.Err, ErrTooManyAttempts) }
 
 // ErrUnroutable is the outcome of a publish that reached nobody.
 var ErrUnroutable = Refusal(errors.New("no queue matches the routing key"))

@@ -14,7 +14,8 @@ import (
 const (
 	// roomInterval is how often an idle shovel asks whether others have filled its target.
 	roomInterval = time.Second
-	// paceTimeout limits each question to the target and to the source.
+	// paceTimeout limits each question to the target. An answer of the source may follow a large message on a
+	// slow link, and the source notices a dead link itself.
 	paceTimeout = 30 * time.Second
 )
 
@@ -44,7 +45,7 @@ func (p *pacedSource) adjust() (full, err error) {
 	if p.ctx.Err() != nil { // the last acknowledgements need the connection
 		return full, nil
 	}
-	return full, p.Limit(ctx, int(min(n, math.MaxInt32)))
+	return full, p.Limit(p.ctx, int(min(n, math.MaxInt32)))
 }
 
 // Receive implements Source.
@@ -75,10 +76,8 @@ func (p *pacedSource) Receive(ctx context.Context) ([]*Message, error) {
 func (p *pacedSource) report(full error) error {
 	var lag int64
 	if full != nil && p.waiting {
-		ctx, cancel := context.WithTimeout(p.ctx, paceTimeout)
-		defer cancel()
 		var err error
-		if lag, err = p.Lag(ctx); err != nil {
+		if lag, err = p.Lag(p.ctx); err != nil {
 			return err
 		}
 	}

@@ -1,144 +1,151 @@
 package shovel
 
 import (
-	"cmp"
-	"context"
+	"errors"
 	"fmt"
-	"slices"
+	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
 // A redrive returns a dead letter to its queue. That is not possible for an MQTT filter, a topic or a stream,
 // whose other readers would get the message again, or for a source at another broker. A redrive therefore
-// sends such a dead letter of a webhook straight to the webhook's endpoint.
+// sends such a dead letter straight to the target of its shovel, which is called its origin.
 
-// These headers mark such a dead letter. They are reserved, so a client cannot make up a request. The routing
-// key of the dead letter cannot replace the topic, because a/b and a.b have the same one.
+// These headers mark such a dead letter. They are reserved, so a client cannot make up a message of a shovel.
 const (
-	headerWebhook      = kernel.HeaderReserved + "webhook" // see Spec.nameIn
-	headerWebhookTopic = kernel.HeaderReserved + "webhook-topic"
+	headerOrigin = kernel.HeaderReserved + "shovel" // see Spec.nameIn
+	// headerOriginTopic is the MQTT or Kafka topic of a message that had no exchange before it became a dead
+	// letter. Its routing key cannot replace the topic, because a/b and a.b have the same one.
+	headerOriginTopic = kernel.HeaderReserved + "shovel-topic"
 )
 
-// markForWebhook adds those headers to r, the dead letter of m, if it needs them.
-func (t *shovelTask) markForWebhook(r *kernel.Record, m *Message) {
-	removeHeaders(r, headerWebhook, headerWebhookTopic)
-	if m.Call == nil {
-		return
-	}
-	if queue, _ := sourceQueue(t.s.cfg.View.State(), t.spec); !t.spec.Source.Remote() && !kernel.IsShare(queue) {
+// returnsToSource reports whether a redrive needs no origin for the dead letters of a shovel: it reads a queue of
+// this cluster that outlives it, and whose messages nobody else gets.
+func returnsToSource(state *catalog.State, spec *Spec) bool {
+	name, own := sourceQueue(state, spec)
+	topic, g := findSource(state, spec)
+	return g != nil && !own && !kernel.IsShare(name) && state.ShareGroupCount(topic.ID) == 1
+}
+
+// markOrigin adds those headers to r, the dead letter of m, if it needs them.
+func (t *shovelTask) markOrigin(r *kernel.Record, m *Message) {
+	removeHeaders(r, headerOrigin, headerOriginTopic)
+	if returnsToSource(t.s.cfg.View.State(), t.spec) {
 		return
 	}
 
 	tenant, _ := t.spec.DeadLetters()
-	addHeader(r, headerWebhook, []byte(t.spec.nameIn(tenant)))
-	addHeader(r, headerWebhookTopic, []byte(m.Call.Topic))
+	addHeader(r, headerOrigin, []byte(t.spec.nameIn(tenant)))
+	if _, ok := reserved(m.View, kernel.HeaderExchange); !ok {
+		addHeader(r, headerOriginTopic, []byte(m.address().name))
+	}
 }
 
-// webhooksOf returns the webhooks whose dead letters go to the queue of e, by their value of headerWebhook.
-func (s *Service) webhooksOf(e *Endpoint) map[string]*Spec {
-	webhooks := map[string]*Spec{}
+// originsOf returns the shovels whose dead letters go to the queue of e, by their value of headerOrigin.
+func (s *Service) originsOf(e *Endpoint) map[string]*Spec {
+	origins := map[string]*Spec{}
 	for _, spec := range s.specs(s.cfg.View.State(), topology.ShovelPrefix) {
-		if tenant, queue := spec.DeadLetters(); spec.Webhook != nil && tenant == e.Tenant && queue == e.Queue {
-			webhooks[spec.nameIn(tenant)] = spec
+		if tenant, queue := spec.DeadLetters(); tenant == e.Tenant && queue == e.Queue {
+			origins[spec.nameIn(tenant)] = spec
 		}
 	}
-	return webhooks
+	return origins
 }
 
-// webhookOf returns the webhook that a redrive sends a message to, or nil.
-func (t *shovelTask) webhookOf(m *Message) *Spec {
-	name, _ := reserved(m.View, headerWebhook)
-	return t.webhooks[string(name)]
-}
+// prepareRedrive chooses where a dead letter goes. It returns why it goes nowhere, or nil.
+func (t *shovelTask) prepareRedrive(m *Message) error {
+	name, marked := reserved(m.View, headerOrigin)
+	origin := t.origins[string(name)]
+	death, died := lastDeath(m.View)
 
-// repeatCall describes a dead letter to its webhook. It has a new ID, because the endpoint has answered the old one.
-func (t *shovelTask) repeatCall(m *Message, from address) *Call {
-	call := t.newCall(m, from)
-	topic, _ := reserved(m.View, headerWebhookTopic)
-	call.Topic = string(topic)
-	call.Sequence = cmp.Or(call.Key, call.Topic)
-	return call
-}
-
-// redriveTarget sends each message of a redrive to its queue or to its webhook.
-type redriveTarget struct {
-	s      *Service
-	owner  kernel.Owner // of the redrive
-	queues Target
-
-	endpoint Target // of the latest webhook, or nil
-	webhook  *Spec  // the definition that endpoint was opened with
-}
-
-// Send implements Target.
-func (t *redriveTarget) Send(ctx context.Context, batch []*Message) error {
-	for len(batch) > 0 {
-		n := 1
-		for n < len(batch) && batch[n].webhook == batch[0].webhook {
-			n++
-		}
-		run := batch[:n]
-		batch = batch[n:]
-
-		err := t.sendRun(ctx, run)
-		waits := slices.ContainsFunc(run, func(m *Message) bool { return m.Err != nil && !isRefusal(m.Err) })
-		if err != nil || waits {
-			return err
-		}
-	}
-	return nil
-}
-
-// sendRun is Send for messages that have the same Message.webhook.
-func (t *redriveTarget) sendRun(ctx context.Context, run []*Message) error {
-	if run[0].webhook == nil {
-		return t.queues.Send(ctx, run)
-	}
-
-	spec, err := t.authorize(run[0].webhook)
-	if err != nil {
-		for _, m := range run {
-			m.Err = Refusal(err)
-		}
-		return nil
-	}
-
-	if t.endpoint == nil || !slices.Equal(spec.encoded, t.webhook.encoded) {
-		endpoint, err := dial(&spec.Target, func(uri string) (Target, error) { return t.s.cfg.Remote.OpenTarget(ctx, spec, uri) })
-		if err != nil {
-			return err
-		}
-		t.closeEndpoint()
-		t.endpoint, t.webhook = endpoint, spec
-	}
-	return t.endpoint.Send(ctx, run)
-}
-
-// authorize returns the current definition of a webhook, if the redrive may call it.
-func (t *redriveTarget) authorize(webhook *Spec) (*Spec, error) {
-	dir := t.s.cfg.View.Directory()
-	spec, ok := t.s.Get(webhook.Tenant, webhook.Name)
+	// Only the shovel reads the queue that it has bound to an exchange, and a return to it needs no owner.
+	hasOwnQueue := origin != nil && origin.Result == nil && origin.Source.Exchange != nil && !origin.Source.Remote()
 	switch {
-	case !ok || spec.Webhook == nil:
-		return nil, fmt.Errorf("webhook '%s' no longer exists", webhook.Name)
-	case t.owner.User() != spec.Owner.User() && !dir.IsAdministrator(t.owner.User()):
-		return nil, fmt.Errorf("only its owner or an administrator may send dead letters to webhook '%s'", spec.Name)
-	case spec.Stopped:
-		return nil, fmt.Errorf("webhook '%s' is stopped", spec.Name)
+	case origin != nil && !(hasOwnQueue && death.Queue == ownName(origin)):
+		return t.prepareForOrigin(m, origin)
+	case marked && (!died || kernel.IsShare(death.Queue)):
+		return fmt.Errorf("the dead letters of shovel '%.200s' no longer go to this queue; set the shovel again, or move them", name)
+	case !died:
+		return errors.New("the message is not a dead letter")
 	}
-	return spec, checkOwner(dir, spec)
+
+	_, g := findSource(t.s.cfg.View.State(), t.spec)
+	if g != nil && t.spec.Target.Tenant == g.Address.Tenant && death.Queue == metacache.QueueName(g.Address) {
+		return errors.New("the message came from this queue")
+	}
+	m.Key = death.Queue
+	return kernel.CheckName("queue", death.Queue)
 }
 
-func (t *redriveTarget) closeEndpoint() {
-	if t.endpoint != nil {
-		t.endpoint.Close()
+// prepareForOrigin prepares a dead letter as its origin would. At a webhook it gets a new ID, because the
+// endpoint has answered the old one.
+func (t *shovelTask) prepareForOrigin(m *Message, origin *Spec) error {
+	if err := restoreMessage(m); err != nil {
+		return err
 	}
+
+	m.origin = origin
+	err := t.convert(m, origin, t.s.brokerOf(&origin.Source, nil), t.s.brokerOf(&origin.Target, nil))
+	if m.looped {
+		m.Omit, m.looped = false, false
+		return errors.New("the message has been at the target of its shovel")
+	}
+	return err
 }
 
-// Close implements Target.
-func (t *redriveTarget) Close() {
-	t.closeEndpoint()
-	t.queues.Close()
+// restoreMessage gives a marked dead letter the address that it had at its source. A Kafka producer's record also
+// loses the headers that the broker has added, which Kafka consumers would see.
+func restoreMessage(m *Message) (err error) {
+	topic, hadNoExchange := reserved(m.View, headerOriginTopic)
+	_, fromKafka := reserved(m.View, kernel.HeaderFromKafka)
+	_, ownKey := reserved(m.View, kernel.HeaderRoute)
+
+	r := m.View.Record()
+	removeHeaders(&r, headerOrigin, headerOriginTopic)
+	if hadNoExchange {
+		m.Topic = string(topic)
+		removeHeaders(&r, kernel.HeaderExchange)
+		setKey(&r, m.Topic, ownKey)
+	}
+
+	isProducers := hadNoExchange && fromKafka
+	if isProducers {
+		r.Headers = producersHeaders(r.Headers)
+	}
+	m.View, err = NewView(&r, !isProducers)
+	return err
+}
+
+// producersHeaders reverses what copyRecord and a dead letter do to the headers of a Kafka producer.
+func producersHeaders(headers []kernel.Header) (list []kernel.Header) {
+	for _, h := range headers {
+		name, escaped := strings.CutPrefix(h.Key, kernel.HeaderUser)
+		isAdded := strings.HasPrefix(name, kernel.HeaderReserved) || kernel.IsDeathHeader(name) || name == HeaderError
+		if escaped || !isAdded {
+			list = append(list, kernel.Header{Key: name, Value: h.Value})
+		}
+	}
+	return list
+}
+
+// lastDeath returns the newest entry of a message's x-death. A client may have written it, so it
+// grants nothing.
+func lastDeath(v *kernel.View) (kernel.Death, bool) {
+	value, ok := v.Header(kernel.HeaderDeath)
+	if !ok {
+		value, _ = v.Header(kernel.HeaderUser + kernel.HeaderDeath)
+	}
+	deaths := kernel.ReadDeaths(value)
+	if table, ok := reserved(v, kernel.HeaderTable); ok && len(deaths) == 0 {
+		deaths = amqpmessage.Deaths(table)
+	}
+	if len(deaths) == 0 {
+		return kernel.Death{}, false
+	}
+	return deaths[0], true
 }

@@ -3,6 +3,7 @@ package shovel
 import (
 	"context"
 	"slices"
+	"sync"
 
 	"github.com/trivium-mq/trivium/kernel"
 )
@@ -14,31 +15,49 @@ type retainedSource struct {
 	Source
 	task  *shovelTask
 	after string // the last topic that was read
-	done  bool
+
+	mu        sync.Mutex
+	allRead   bool // only Receive changes it
+	unsettled int  // retained messages
 }
 
 // Receive implements Source.
 func (s *retainedSource) Receive(ctx context.Context) ([]*Message, error) {
-	if s.done {
+	if s.allRead {
 		return s.Source.Receive(ctx)
 	}
 
 	batch, err := s.read(ctx)
 	if len(batch) > 0 {
 		s.after = batch[len(batch)-1].Topic
-		return batch, nil
+		return batch, s.count(ctx, len(batch), false)
 	}
 	if err != nil {
-		return nil, err
+		return nil, errorOrEnd(ctx, err)
 	}
 
-	s.done = true // Receive follows the settling of the previous batch
-	t := s.task
-	t.update(func() { t.progress.RetainedSent = true })
-	if err := t.save(ctx); err != nil {
-		return nil, err
+	if err := s.count(ctx, 0, true); err != nil {
+		return nil, errorOrEnd(ctx, err)
 	}
 	return s.Source.Receive(ctx)
+}
+
+// count adds to the unsettled retained messages. Once all are read and settled, it stores that they were sent.
+func (s *retainedSource) count(ctx context.Context, n int, allRead bool) error {
+	s.mu.Lock()
+	s.unsettled += n
+	if allRead {
+		s.allRead = true
+	}
+	sent := s.allRead && s.unsettled == 0
+	s.mu.Unlock()
+
+	if !sent {
+		return nil
+	}
+	t := s.task
+	t.update(func() { t.progress.RetainedSent = true })
+	return t.save(ctx)
 }
 
 // read returns the next retained messages that the shovel's user may read.
@@ -51,7 +70,7 @@ func (s *retainedSource) read(ctx context.Context) (batch []*Message, err error)
 
 	size := 0
 	err = service.cfg.Retained.Browse(ctx, c, spec.Source.Topic, s.after, func(topic string, r *kernel.Record) bool {
-		m := &Message{Topic: topic}
+		m := &Message{Topic: topic, Independent: true, retained: true}
 		m.View, m.Invalid = viewOfRetained(topic, *r)
 		batch = append(batch, m)
 		size += len(topic) + len(r.Value)
@@ -79,8 +98,9 @@ func viewOfRetained(topic string, r kernel.Record) (*kernel.View, error) {
 
 // Settle implements Source.
 func (s *retainedSource) Settle(ctx context.Context, batch []*Message) error {
-	if !s.done {
-		return nil
+	queued := slices.DeleteFunc(slices.Clone(batch), func(m *Message) bool { return m.retained })
+	if err := s.Source.Settle(ctx, queued); err != nil || len(queued) == len(batch) {
+		return err
 	}
-	return s.Source.Settle(ctx, batch)
+	return s.count(ctx, len(queued)-len(batch), false)
 }

@@ -3,7 +3,6 @@ package shovel
 import (
 	"cmp"
 	"context"
-	"io"
 	"maps"
 	"slices"
 	"sync"
@@ -26,10 +25,10 @@ type scanSource struct {
 	match    func(*kernel.View) bool
 	expired  func(*kernel.View) bool
 	end      map[int32]int64
-	read     map[int32]int64 // the next offset to examine
 
-	mu      sync.Mutex
-	settled map[int32]int64 // where a restart resumes
+	mu   sync.Mutex
+	read map[int32]int64 // the next offset to examine; only Receive changes it
+	out  []*Message      // those that Receive has returned, and that are not settled
 }
 
 // start sets the range to scan. next and end are nil for a new move.
@@ -47,7 +46,6 @@ func (s *scanSource) start(ctx context.Context, next, end map[int32]int64) error
 			s.end[p.Partition] = end[p.Partition]
 		}
 	}
-	s.settled = maps.Clone(s.read)
 	return nil
 }
 
@@ -57,12 +55,11 @@ func (s *scanSource) Receive(ctx context.Context) ([]*Message, error) {
 		for s.read[partition] < s.end[partition] {
 			batch, err := s.scan(ctx, partition)
 			if err != nil || len(batch) > 0 {
-				return batch, err
+				return batch, errorOrEnd(ctx, err)
 			}
-			s.advance(partition, s.read[partition])
 		}
 	}
-	return nil, io.EOF
+	return nil, ErrEnd
 }
 
 // scan examines the next records of a partition, and returns those that match and are available.
@@ -78,7 +75,14 @@ func (s *scanSource) scan(ctx context.Context, partition int32) ([]*Message, err
 		examined++
 		if s.match(v) {
 			size += v.Size
-			batch = append(batch, &Message{View: v.Clone(), Topic: s.topic.Name, Partition: partition, Partitions: s.topic.Partitions, Offset: v.Offset})
+			batch = append(batch, &Message{
+				View:        v.Clone(),
+				Topic:       s.topic.Name,
+				Partition:   partition,
+				Partitions:  s.topic.Partitions,
+				Offset:      v.Offset,
+				Independent: true,
+			})
 		}
 		return true
 	})
@@ -92,38 +96,44 @@ func (s *scanSource) scan(ctx context.Context, partition int32) ([]*Message, err
 	if next <= from { // the rest has no records
 		next = end
 	}
+	batch = slices.DeleteFunc(batch, func(m *Message) bool { return m.Omit })
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	s.read[partition] = next
-	return slices.DeleteFunc(batch, func(m *Message) bool { return m.Omit }), nil
+	s.out = append(s.out, batch...)
+	return batch, nil
 }
 
-// claim implements sharedSource. A move may have waited a long time for room, and another move may
+// lock implements sharedSource. A move may have waited a long time for room, and another move may
 // have found the same messages.
-func (s *scanSource) claim(ctx context.Context, batch []*Message) (func(), error) {
-	release, err := s.locks.lock(ctx, s.key)
-	if err != nil {
-		return nil, err
-	}
-	if err := s.omitTaken(ctx, batch); err != nil {
-		release()
-		return nil, err
-	}
-	return release, nil
-}
+func (s *scanSource) lock(ctx context.Context) (func(), error) { return s.locks.lock(ctx, s.key) }
 
-// omitTaken sets Omit in the messages that are settled, that a consumer holds, or that have expired
-// and wait to reach the head of the queue. A batch is from one partition.
+// omitTaken implements sharedSource. It sets Omit in the messages that are settled, that a consumer holds, or
+// that have expired and wait to reach the head of the queue.
 func (s *scanSource) omitTaken(ctx context.Context, batch []*Message) error {
-	if len(batch) == 0 {
-		return nil
-	}
-	available, err := s.queue.Available(ctx, batch[0].Partition, offsetsOf(batch))
-	if err != nil {
-		return err
-	}
-	for i, m := range batch {
-		m.Omit = m.Omit || !available[i] || s.expired(cmp.Or(m.received, m.View))
+	for partition, list := range byPartition(batch) {
+		available, err := s.queue.Available(ctx, partition, offsetsOf(list))
+		if err != nil {
+			return err
+		}
+		for i, m := range list {
+			m.Omit = m.Omit || !available[i] || s.expired(cmp.Or(m.received, m.View))
+		}
 	}
 	return nil
+}
+
+// byPartition returns the messages of each partition, in the order of their offsets.
+func byPartition(batch []*Message) map[int32][]*Message {
+	lists := map[int32][]*Message{}
+	for _, m := range batch {
+		lists[m.Partition] = append(lists[m.Partition], m)
+	}
+	for _, list := range lists {
+		slices.SortFunc(list, func(a, b *Message) int { return cmp.Compare(a.Offset, b.Offset) })
+	}
+	return lists
 }
 
 func offsetsOf(batch []*Message) []int64 {
@@ -137,25 +147,32 @@ func offsetsOf(batch []*Message) []int64 {
 // Settle implements Source. Refused and omitted messages stay in the queue.
 func (s *scanSource) Settle(ctx context.Context, batch []*Message) error {
 	stored := slices.DeleteFunc(slices.Clone(batch), func(m *Message) bool { return m.Err != nil || m.Omit })
-	if err := s.queue.Withdraw(ctx, batch[0].Partition, offsetsOf(stored)); err != nil {
-		return err
+	for partition, list := range byPartition(stored) {
+		if err := s.queue.Withdraw(ctx, partition, offsetsOf(list)); err != nil {
+			return err
+		}
 	}
-	last := batch[len(batch)-1]
-	s.advance(last.Partition, last.Offset+1)
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, m := range batch {
+		m.settled = true
+	}
+	s.out = slices.DeleteFunc(s.out, func(m *Message) bool { return m.settled })
 	return nil
 }
 
-func (s *scanSource) advance(partition int32, to int64) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.settled[partition] = to
-}
-
-// Position implements Log.
+// Position implements Log. A restart resumes at the oldest unsettled message, and passes over the later ones
+// that were withdrawn.
 func (s *scanSource) Position() map[int32]int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return maps.Clone(s.settled)
+
+	position := maps.Clone(s.read)
+	for _, m := range s.out {
+		position[m.Partition] = min(position[m.Partition], m.Offset)
+	}
+	return position
 }
 
 // Lag implements Source. It counts the offsets that are left to examine.

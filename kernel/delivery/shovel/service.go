@@ -64,6 +64,7 @@ type Service struct {
 	migrator Migrator
 
 	decoded sync.Map // catalog key to *Spec
+	issued  sync.Map // catalog key to *issuedIDs
 	moves   queueLocks
 	uses    queueUses
 
@@ -117,6 +118,9 @@ func (s *Service) watch(_, _ *catalog.State, changes []catalog.Op) {
 				continue
 			}
 			s.decoded.Delete(op.Key)
+			if len(op.Value) == 0 {
+				s.issued.Delete(op.Key)
+			}
 			s.uses.put(op.Key, op.Value)
 			s.sweeper.Wake()
 		case catalog.PutBinding:

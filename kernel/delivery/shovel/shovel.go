@@ -5,10 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"math"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 	"unicode/utf8"
 
@@ -19,8 +19,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/datagroup/leader"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel/shovelpb"
-	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
-	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/kernel/rules/predicate"
 	"github.com/trivium-mq/trivium/storage/record"
 )
@@ -43,12 +41,16 @@ type shovelTask struct {
 	paced                      *pacedSource         // the open source, if it is paced
 	sourceTopic                kernel.TopicID       // of the open source, if it is in this cluster
 	filter                     *predicate.Predicate // nil if the source has none
-	webhooks                   map[string]*Spec     // of a redrive; see webhooksOf
-	saved                      time.Time
-	omitsAppendTime            bool // from the latest result of Settings
+	origins                    map[string]*Spec     // of a redrive; see originsOf
+	issued                     *issuedIDs           // nil unless a webhook reads a queue or session of another broker
+	checksExpiry               bool                 // the open source is no log, whose copy has the expired records too
+	omitsAppendTime            bool                 // from the latest result of Settings
+
+	saveMu sync.Mutex   // held while the progress is stored, so that an older one cannot follow a newer one
+	saved  atomic.Int64 // in Unix nanoseconds
 
 	progressMu sync.Mutex
-	progress   *shovelpb.Progress // nil until it is loaded; only the runner's goroutine changes it
+	progress   *shovelpb.Progress // nil until it is loaded; only the runner's goroutine and a retainedSource change it
 }
 
 func newShovelTask(s *Service, spec *Spec, l *leader.Leader) *shovelTask {
@@ -59,8 +61,17 @@ func newShovelTask(s *Service, spec *Spec, l *leader.Leader) *shovelTask {
 		task = migrationTask{t}
 	}
 	t.Runner = NewRunner(task, spec.MaxBackoff, log)
-	if spec.Webhook != nil {
-		t.minBackoff = MinWebhookPause
+	if spec.Webhook != nil || spec.Redrive {
+		t.retry.Min = minWebhookPause
+	}
+
+	t.limits.pending = spec.PrefetchCount()
+	t.limits.deniedTopics = spec.PrefetchCount()
+	if spec.Target.hasOneDestination() { // no later message could tell more about a denial
+		t.limits.deniedTopics = 1
+	}
+	if e := &t.spec.Source; e.Remote() && (e.Protocol == MQTT || e.Stream) { // its broker sends no more than that
+		t.limits.unsettled = spec.PrefetchCount()
 	}
 	return t
 }
@@ -158,21 +169,30 @@ func dial[T any](e *Endpoint, open func(uri string) (T, error)) (opened T, err e
 	return opened, err
 }
 
-// OpenTarget implements Task.
-func (t *shovelTask) OpenTarget(ctx context.Context) (target Target, err error) {
-	e := &t.spec.Target
-	if e.Remote() {
-		target, err = dial(e, func(uri string) (Target, error) { return t.s.cfg.Remote.OpenTarget(ctx, t.spec, uri) })
+// openTarget opens the target of a definition.
+func (s *Service) openTarget(ctx context.Context, spec *Spec) (target Target, err error) {
+	if e := &spec.Target; e.Remote() {
+		target, err = dial(e, func(uri string) (Target, error) { return s.cfg.Remote.OpenTarget(ctx, spec, uri) })
 	} else {
-		target, err = t.s.openLocalTarget(ctx, t.spec)
+		target, err = s.openLocalTarget(ctx, spec)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("target: %w", err)
 	}
-	t.targetBroker = t.s.brokerOf(e, target)
+	return target, nil
+}
+
+// OpenTarget implements Task.
+func (t *shovelTask) OpenTarget(ctx context.Context) (Target, error) {
+	target, err := t.s.openTarget(ctx, t.spec)
+	if err != nil {
+		return nil, err
+	}
+
+	t.targetBroker = t.s.brokerOf(&t.spec.Target, target)
 	if t.spec.Redrive {
-		t.webhooks = t.s.webhooksOf(&t.spec.Source)
-		return &redriveTarget{s: t.s, owner: t.spec.Owner, queues: target}, nil
+		t.origins = t.s.originsOf(&t.spec.Source)
+		return t.s.newRedriveTarget(t.spec, target, t.origins), nil
 	}
 	return target, nil
 }
@@ -181,7 +201,10 @@ func (t *shovelTask) OpenTarget(ctx context.Context) (target Target, err error) 
 func (t *shovelTask) OpenSource(ctx context.Context) (source Source, err error) {
 	e := &t.spec.Source
 	if _, g := findSource(t.s.cfg.View.State(), t.spec); g == nil && t.readsFormer() {
-		return nil, io.EOF
+		return nil, ErrEnd
+	}
+	if t.readsFormer() && e.End == nil { // the edit was interrupted, or is not complete yet
+		return nil, cmp.Or(t.s.storeFormerEnds(ctx, t.definition), errReplaced)
 	}
 	if t.spec.Filter != nil {
 		t.filter, err = predicate.Compile(*t.spec.Filter)
@@ -191,6 +214,7 @@ func (t *shovelTask) OpenSource(ctx context.Context) (source Source, err error) 
 	}
 
 	if e.Remote() {
+		t.checksExpiry = e.Protocol == MQTT
 		source, err = dial(e, func(uri string) (Source, error) {
 			return t.s.cfg.Remote.OpenSource(ctx, t.spec, uri, Resume{Position: t.progress.Next, Alone: t.progress.Alone})
 		})
@@ -212,6 +236,12 @@ func (t *shovelTask) OpenSource(ctx context.Context) (source Source, err error) 
 	t.sourceBroker = t.s.brokerOf(e, source)
 	t.position, _ = source.(Log)
 	t.configured, _ = source.(Configured)
+	if t.spec.Webhook != nil && e.Remote() && t.position == nil {
+		q, isQueue := source.(Queue)
+		t.issued = t.s.issuedIDsOf(t.spec)
+		t.issued.reopen((!isQueue || q.Alone()) && !kernel.IsShare(e.Topic))
+	}
+
 	limited, err := t.limitSource(ctx, source)
 	if err != nil {
 		source.Close()
@@ -231,9 +261,14 @@ func (t *shovelTask) limitSource(ctx context.Context, source Source) (Source, er
 		source = t.paced
 	}
 
-	if t.readsFormer() { // what arrives from now on was published after the edit
-		n, err := source.Lag(ctx)
-		return &boundedSource{Source: source, remaining: n, whenEmpty: true}, err
+	if t.readsFormer() {
+		state := t.s.cfg.View.State()
+		topic, g := findSource(state, t.spec)
+		if g == nil {
+			return nil, ErrEnd
+		}
+		queue := t.s.cfg.Groups.ShareGroup(topic, g.Address.Group, g.Created, state.Revision())
+		return &formerSource{Source: source, queue: queue, end: t.spec.Source.End.in(topic.ID)}, nil
 	}
 
 	if e := &t.spec.Source; e.Retained && !e.Remote() && !t.progress.RetainedSent {
@@ -246,14 +281,12 @@ func (t *shovelTask) limitSource(ctx context.Context, source Source) (Source, er
 	if t.spec.Until == Never || t.spec.IsMove() {
 		return source, nil
 	}
-	if t.progress.Remaining == nil {
-		n, err := t.bound(ctx, source)
-		if err != nil {
-			return nil, err
-		}
-		t.update(func() { t.progress.Remaining = &n })
+	n, err := t.bound(ctx, source)
+	if err != nil {
+		return nil, err
 	}
-	return &boundedSource{Source: source, remaining: *t.progress.Remaining, whenEmpty: t.spec.Until != Counted}, nil
+	t.update(func() { t.progress.Remaining = &n })
+	return &boundedSource{Source: source, remaining: n, whenEmpty: t.spec.Until != Counted}, nil
 }
 
 // Wait implements Task.
@@ -263,15 +296,27 @@ func (t *shovelTask) Wait(m *Message) {
 	}
 }
 
-// bound returns the most messages that a shovel moves before it finishes.
+// bound returns the most messages that a shovel still moves before it finishes.
 func (t *shovelTask) bound(ctx context.Context, source Source) (int64, error) {
+	p := t.progress
 	switch {
-	case t.spec.Until == Counted:
+	case t.spec.Until == Counted && p.Remaining == nil:
 		return t.spec.Count, nil
-	case t.spec.Until == QueueLength && t.position == nil: // the length of a log is only an estimate
-		return source.Lag(ctx)
+	case t.spec.Until == Counted:
+		return *p.Remaining, nil
+	case t.spec.Until != QueueLength || t.position != nil: // the length of a log is only an estimate
+		return math.MaxInt64, nil
 	}
-	return math.MaxInt64, nil
+
+	length, err := source.Lag(ctx)
+	if p.Remaining == nil {
+		return length, err
+	}
+
+	// The last acknowledgements may have been lost with the connection. Their messages then come again, and must
+	// not take the place of those that are still due.
+	repeated := min(int64(p.Moved+p.DeadLettered), int64(t.spec.PrefetchCount()))
+	return max(*p.Remaining, min(*p.Remaining+repeated, length)), err
 }
 
 func (t *shovelTask) openLocalSource(ctx context.Context) (Source, error) {
@@ -289,7 +334,9 @@ func (t *shovelTask) openLocalSource(ctx context.Context) (Source, error) {
 	if g == nil || topic.Location != t.leader.Location() {
 		return nil, errors.New("the queue has changed, and the shovel follows it to its leader")
 	}
-	t.sourceTopic = topic.ID
+	limits := t.s.cfg.View.Limits(topic, g)
+	isLog := limits != nil && (limits.Stream || (limits.KeepExpired && t.spec.Source.Protocol != MQTT))
+	t.sourceTopic, t.checksExpiry = topic.ID, !isLog && !t.spec.IsMove()
 
 	switch {
 	case t.spec.IsMove():
@@ -304,7 +351,7 @@ func (t *shovelTask) openLocalSource(ctx context.Context) (Source, error) {
 		locks: &t.s.moves, key: queueKey{topic.ID, g.Address.Group}, topic: topic, revision: state.Revision(),
 	}
 	scan.match = func(*kernel.View) bool { return true }
-	limits, restores := t.s.cfg.View.Limits(topic, g), state.Restores()
+	restores := state.Restores()
 	scan.expired = func(v *kernel.View) bool {
 		return store.ExpiryOf(v, restores, limits != nil && limits.KeepExpired) <= kernel.ExpiryTime(kernel.Millis())
 	}
@@ -323,56 +370,62 @@ func (t *shovelTask) openLocalSource(ctx context.Context) (Source, error) {
 // Prepare implements Task. It applies the filter, chooses the destination of a message, and adds the
 // shovel's headers.
 func (t *shovelTask) Prepare(m *Message) {
-	if t.filter != nil && !t.spec.IsMove() && !t.filter.Match(m.View) { // the source of a move selects its messages
+	isFiltered := t.filter != nil && !t.spec.IsMove() && !t.filter.Match(m.View) // the source of a move selects its messages
+	if isFiltered || t.spec.Source.Start.isAfter(t.sourceTopic, m) {
 		m.Omit, m.filtered = true, true
 		return
 	}
 
-	spec, from := t.spec, m.address()
 	m.received, m.Template = m.View, t
 	m.Codec = cmp.Or(m.Codec, record.Codec(m.View.Attributes&record.AttrCodecMask))
-	m.Invalid = t.setDestination(m, from)
-	if m.Invalid == nil && (spec.ForwardHeaders || spec.TimestampHeader || spec.Properties != nil) {
-		m.Invalid = annotate(spec, t.s.cfg.ClusterID(), m)
+	if t.checksExpiry {
+		m.expires = mqttExpiry(m.View)
 	}
-	if m.Invalid != nil || !spec.PreventLoops || spec.IsMove() || spec.Webhook != nil {
-		return
+
+	if t.spec.Redrive {
+		m.Invalid = t.prepareRedrive(m)
+	} else {
+		m.Invalid = t.convert(m, t.spec, t.sourceBroker, t.targetBroker)
+	}
+}
+
+// convert makes a message one for the target of spec. It returns why that is not possible, or nil.
+func (t *shovelTask) convert(m *Message, spec *Spec, sourceBroker, targetBroker string) error {
+	from := m.address()
+	if spec.Webhook != nil {
+		m.Call = t.newCall(m, spec, from)
+	} else if err := setDestination(m, spec, from); err != nil {
+		return err
+	}
+
+	if spec.ForwardHeaders || spec.TimestampHeader || spec.Properties != nil {
+		if err := annotate(spec, t.s.cfg.ClusterID(), m); err != nil {
+			return err
+		}
+	}
+	if !spec.PreventLoops || spec.IsMove() || spec.Webhook != nil {
+		return nil
 	}
 
 	key := from.key
 	if spec.Source.Protocol == MQTT {
 		key = from.name
 	}
-	source, target := place(t.sourceBroker, &spec.Source, from.exchange, key), place(t.targetBroker, &spec.Target, m.Exchange, m.Key)
+	source, target := place(sourceBroker, &spec.Source, from.exchange, key), place(targetBroker, &spec.Target, m.Exchange, m.Key)
 
 	// A queue has the only copy of its messages, so they may return and are never omitted.
-	var loop bool
-	loop, m.Invalid = t.s.extendPath(m, source, target, spec.Consumes())
+	loop, err := t.s.extendPath(m, source, target, spec.Consumes())
 	if loop && spec.Consumes() {
-		m.Invalid = errLoop
-	} else if loop {
-		m.Omit, m.looped = true, true
+		return errLoop
 	}
+	m.Omit, m.looped = loop, loop
+	return err
 }
 
-func (t *shovelTask) setDestination(m *Message, from address) error {
-	switch e := &t.spec.Target; {
-	case t.spec.Redrive && t.webhookOf(m) != nil:
-		m.webhook, m.Call = t.webhookOf(m), t.repeatCall(m, from)
-	case t.spec.Redrive:
-		death, ok := t.s.lastDeath(m.View)
-		if !ok {
-			return errors.New("the message is not a dead letter")
-		}
-		if _, g := findSource(t.s.cfg.View.State(), t.spec); g != nil && e.Tenant == g.Address.Tenant && death.Queue == metacache.QueueName(g.Address) {
-			return errors.New("the message came from this queue")
-		}
-		m.Key = death.Queue
-		return kernel.CheckName("queue", death.Queue)
-	case e.Protocol == HTTP:
-		m.Call = t.newCall(m, from)
+func setDestination(m *Message, spec *Spec, from address) error {
+	switch e := &spec.Target; {
 	case e.Protocol == MQTT:
-		m.Key = e.Prefix + cmp.Or(e.Topic, strings.TrimPrefix(from.name, t.spec.Source.Prefix))
+		m.Key = e.Prefix + cmp.Or(e.Topic, strings.TrimPrefix(from.name, spec.Source.Prefix))
 		if m.Key == "" || len(m.Key) > math.MaxUint16 || strings.ContainsAny(m.Key, "+#\x00") || !utf8.ValidString(m.Key) {
 			return fmt.Errorf("%.100q is not a valid MQTT topic name", m.Key)
 		}
@@ -387,25 +440,12 @@ func (t *shovelTask) setDestination(m *Message, from address) error {
 	return nil
 }
 
-// lastDeath returns the newest entry of a message's x-death. A client may have written it, so it
-// grants nothing.
-func (s *Service) lastDeath(v *kernel.View) (kernel.Death, bool) {
-	value, ok := v.Header(kernel.HeaderDeath)
-	if !ok {
-		value, _ = v.Header(kernel.HeaderUser + kernel.HeaderDeath)
-	}
-	deaths := kernel.ReadDeaths(value)
-	if table, ok := reserved(v, kernel.HeaderTable); ok && len(deaths) == 0 {
-		deaths = amqpmessage.Deaths(table)
-	}
-	if len(deaths) == 0 {
-		return kernel.Death{}, false
-	}
-	return deaths[0], true
-}
-
 // Settled implements Task.
 func (t *shovelTask) Settled(ctx context.Context, batch []*Message) error {
+	if t.issued != nil {
+		t.issued.forget(batch)
+	}
+
 	var n [numOutcomes]uint64
 	var refusal []byte
 	for _, m := range batch {
@@ -418,6 +458,11 @@ func (t *shovelTask) Settled(ctx context.Context, batch []*Message) error {
 			n[outcomeLooped]++
 		case m.filtered:
 			n[outcomeFiltered]++
+		case m.expired:
+			n[outcomeExpired]++
+			if t.spec.Source.Remote() || m.retained { // a queue of this cluster counts its own
+				t.s.cfg.Discards.Add(kernel.DiscardExpired, 1, kernel.DiscardSource{Tenant: t.spec.Tenant, Client: ownPrefix + t.spec.Name, Topic: m.Topic})
+			}
 		case m.Omit:
 		case t.spec.Migration != nil:
 			n[outcomeMoved] += uint64(m.Records)
@@ -443,7 +488,7 @@ func (t *shovelTask) Settled(ctx context.Context, batch []*Message) error {
 		t.refusals.Warn().Bytes(zerolog.ErrorFieldName, refusal).Str("queue", queue).Msg("failed to deliver a message; it is in the shovel's dead-letter queue")
 	}
 	if refusal != nil {
-		t.forgetFailure() // the status shows the refusal, which is later
+		t.setLastError(nil) // the status shows the refusal, which is later
 	}
 
 	p := t.progress
@@ -454,6 +499,7 @@ func (t *shovelTask) Settled(ctx context.Context, batch []*Message) error {
 		p.Unroutable += n[outcomeUnroutable]
 		p.DeadLettered += n[outcomeDeadLettered]
 		p.Filtered += n[outcomeFiltered]
+		p.Expired += n[outcomeExpired]
 		if refusal != nil {
 			p.LastRefusal = refusal
 		}
@@ -466,7 +512,7 @@ func (t *shovelTask) Settled(ctx context.Context, batch []*Message) error {
 		}
 	})
 
-	if t.position == nil && p.Remaining == nil && time.Since(t.saved) < saveInterval {
+	if t.position == nil && p.Remaining == nil && time.Since(time.Unix(0, t.saved.Load())) < saveInterval {
 		return nil
 	}
 	return t.save(ctx)
@@ -483,8 +529,13 @@ func (t *shovelTask) save(ctx context.Context) error {
 	if !hasKV(t.leader) {
 		return nil
 	}
-	t.saved = time.Now()
+	t.saveMu.Lock()
+	defer t.saveMu.Unlock()
+
+	t.saved.Store(time.Now().UnixNano())
+	t.progressMu.Lock()
 	value, err := proto.MarshalOptions{}.MarshalAppend([]byte{}, t.progress)
+	t.progressMu.Unlock()
 	if err != nil {
 		return err
 	}

@@ -66,6 +66,12 @@ type Endpoint struct {
 	Retained bool `json:"retained,omitempty"`
 	// FormerFilter is set only in Spec.Former. It is the Spec.Filter that the shovel had with this source.
 	FormerFilter *predicate.Spec `json:"former_filter,omitempty"`
+	// End is set only in Spec.Former. The shovel reads a former source up to there. It is nil until the
+	// source that has replaced it collects messages.
+	End *Mark `json:"end,omitempty"`
+	// Start is set in a source to which an edit has returned while it was a former one. What its queue has
+	// collected between that End and Start is passed over.
+	Start *Mark `json:"start,omitempty"`
 }
 
 // Remote reports whether the endpoint is at another broker, or is a webhook.
@@ -77,6 +83,11 @@ func (e *Endpoint) queueName() string {
 		return orElse(e.Key, "")
 	}
 	return e.Queue
+}
+
+// hasOneDestination reports whether all messages have the same queue, topic, or exchange and key at a target.
+func (e *Endpoint) hasOneDestination() bool {
+	return e.Queue != "" || e.Topic != "" || (e.Exchange != nil && e.Key != nil)
 }
 
 // Until is when a shovel finishes.
@@ -207,6 +218,14 @@ func (s *Spec) checkSource() error {
 		return errors.New("the source needs a topic")
 	case e.Protocol == MQTT && s.Until != Never && s.Until != Counted && e.Remote():
 		return errors.New("the length of a remote MQTT subscription is unknown")
+	case !e.Remote() && kernel.IsShare(e.Topic):
+		return errors.New("a shared subscription of this cluster is a queue; give it as src-queue, or give only its filter as src-topic")
+	case e.Protocol == MQTT && kernel.CheckFilter(e.Topic) != nil:
+		return errors.New("the topic of the source is no valid MQTT filter; a wildcard must fill a whole level, and # must be last")
+	case e.Protocol == Kafka && e.Remote() && kernel.HasWildcard(e.Topic):
+		return errors.New("the topic of a Kafka source must not have wildcards")
+	case e.Exchange != nil && *e.Exchange == kernel.ExchangeDefault:
+		return errors.New("the default exchange takes no bindings; give a queue as the source")
 	case e.Retained && (e.Protocol != MQTT || s.IsMove()):
 		return errors.New("only an MQTT source that is not read to its current length can send retained messages")
 	}

@@ -29,7 +29,7 @@ const (
 // Status is the progress of a shovel. After a crash, the counts may miss their last second.
 type Status struct {
 	State   State  `json:"state"`
-	Reason  string `json:"reason,omitempty"` // why it is blocked or cannot start
+	Reason  string `json:"reason,omitempty"` // why it is blocked or cannot start; while it runs, why some messages wait
 	Moved   uint64 `json:"moved"`
 	Refused uint64 `json:"refused"` // messages that a move has left at the source
 	Looped  uint64 `json:"looped"`  // copies that were not made because they came from the target
@@ -54,11 +54,12 @@ const (
 	outcomeUnroutable
 	outcomeDeadLettered
 	outcomeFiltered
+	outcomeExpired
 	numOutcomes
 )
 
 // outcomeLabels are their values in metrics.
-var outcomeLabels = [numOutcomes]string{"moved", "refused", "looped", "unroutable", "dead_lettered", "filtered"}
+var outcomeLabels = [numOutcomes]string{"moved", "refused", "looped", "unroutable", "dead_lettered", "filtered", "expired"}
 
 const (
 	// describeTimeout limits the wait for a leader, and lagTimeout its wait for remote sources.
@@ -165,6 +166,9 @@ func (t *shovelTask) status(ctx context.Context, withoutLag bool) *shovelpb.Stat
 		status.Stuck = !mayRecover && !t.MayRecover()
 	} else if source != nil {
 		status.State = string(Running)
+		if delayed := t.delay(); delayed != nil {
+			status.Reason = []byte(delayed.Error())
+		}
 	}
 	return status
 }

@@ -1,7 +1,7 @@
 package shovel
 
 import (
-	"crypto/rand"
+	"cmp"
 	"crypto/sha256"
 	"encoding/base64"
 	"errors"
@@ -16,11 +16,12 @@ import (
 )
 
 // Webhook holds the settings of a target that gets each message in an HTTP request, as the Standard
-// Webhooks specification describes. Secret, the values of Headers, and all of the target's URI but its
+// Webhooks specification describes. The secrets, the values of Headers, and all of the target's URI but its
 // scheme and host are treated as passwords.
 type Webhook struct {
-	// Secret signs the requests, unless it is empty; see Key.
-	Secret string `json:"secret,omitempty"`
+	// Secret signs the requests, unless it is empty; see Keys. During a rotation, PreviousSecret signs them too.
+	Secret         string `json:"secret,omitempty"`
+	PreviousSecret string `json:"previous_secret,omitempty"`
 	// Headers are added to each request. They replace a message's content type and trace context.
 	Headers map[string]string `json:"headers,omitempty"`
 	// Concurrency is the most requests at once; 0 means one.
@@ -36,8 +37,8 @@ type Webhook struct {
 	KeyFile  string `json:"key_file,omitempty"`
 }
 
-// MinWebhookPause is the shortest pause after a failed request.
-const MinWebhookPause = 100 * time.Millisecond
+// minWebhookPause is the shortest pause after a failed request.
+const minWebhookPause = 100 * time.Millisecond
 
 const (
 	maxConcurrency = 256
@@ -52,13 +53,29 @@ var (
 	ownHeader = regexp.MustCompile(`(?i)^(host|content-length|transfer-encoding|trailer|te|connection|upgrade|expect|webhook-(id|timestamp|signature)|trivium-.*)$`)
 )
 
-// Key returns the key of the signature, which is empty without a secret. The error does not quote the secret.
-func (w *Webhook) Key() ([]byte, error) {
-	key, err := base64.StdEncoding.DecodeString(strings.TrimPrefix(w.Secret, "whsec_"))
-	if w.Secret != "" && (err != nil || len(key) < minKeyBytes) {
-		return nil, fmt.Errorf("the secret must be whsec_ and the base64 of at least %d random bytes", minKeyBytes)
+// concurrency returns how many calls of Send the target of a shovel takes at once.
+func (s *Spec) concurrency() int {
+	if s.Webhook == nil {
+		return 1
 	}
-	return key, nil
+	return max(s.Webhook.Concurrency, 1)
+}
+
+func (w *Webhook) secrets() []*string { return []*string{&w.Secret, &w.PreviousSecret} }
+
+// Keys returns the key of each signature. It leaves out a secret that is Redacted. The error does not quote a secret.
+func (w *Webhook) Keys() (keys [][]byte, err error) {
+	for _, secret := range w.secrets() {
+		if *secret == "" || *secret == Redacted {
+			continue
+		}
+		key, err := base64.StdEncoding.DecodeString(strings.TrimPrefix(*secret, "whsec_"))
+		if err != nil || len(key) < minKeyBytes {
+			return nil, fmt.Errorf("a secret must be whsec_ and the base64 of at least %d random bytes", minKeyBytes)
+		}
+		keys = append(keys, key)
+	}
+	return keys, nil
 }
 
 // Redact returns a copy of w with Redacted in place of its secrets, or nil if w is nil.
@@ -68,8 +85,10 @@ func (w *Webhook) Redact() *Webhook {
 	}
 
 	shown := *w
-	if w.Secret != "" {
-		shown.Secret = Redacted
+	for _, secret := range shown.secrets() {
+		if *secret != "" {
+			*secret = Redacted
+		}
 	}
 	shown.Headers = maps.Clone(w.Headers)
 	for name := range shown.Headers {
@@ -80,7 +99,10 @@ func (w *Webhook) Redact() *Webhook {
 
 // lacksSecret reports whether w, which may be nil, has Redacted in place of a secret.
 func (w *Webhook) lacksSecret() bool {
-	return w != nil && (w.Secret == Redacted || slices.Contains(slices.Collect(maps.Values(w.Headers)), Redacted))
+	if w == nil {
+		return false
+	}
+	return w.Secret == Redacted || w.PreviousSecret == Redacted || slices.Contains(slices.Collect(maps.Values(w.Headers)), Redacted)
 }
 
 // restoreWebhookSecrets replaces each redacted secret by that of the definition which s replaces, unless
@@ -93,6 +115,13 @@ func (s *Spec) restoreWebhookSecrets(old *Spec) {
 	w := *s.Webhook
 	if w.Secret == Redacted && old.Webhook.Secret != "" {
 		w.Secret = old.Webhook.Secret
+	}
+	if w.PreviousSecret == Redacted { // a new secret begins a rotation
+		previous := old.Webhook.PreviousSecret
+		if w.Secret != old.Webhook.Secret {
+			previous = old.Webhook.Secret
+		}
+		w.PreviousSecret = cmp.Or(previous, Redacted)
 	}
 	w.Headers = maps.Clone(w.Headers)
 	for name, value := range old.Webhook.Headers {
@@ -124,6 +153,8 @@ func (s *Spec) checkWebhook() error {
 		return fmt.Errorf("the concurrency of a webhook must be between 1 and %d", maxConcurrency)
 	case w.MaxAttempts < 0 || w.Timeout < 0:
 		return errors.New("the attempts and the timeout of a webhook must not be negative")
+	case w.PreviousSecret != "" && w.Secret == "":
+		return errors.New("a webhook with a previous secret needs a current one")
 	}
 
 	for name, value := range w.Headers {
@@ -135,10 +166,7 @@ func (s *Spec) checkWebhook() error {
 		}
 	}
 
-	if w.Secret == Redacted {
-		return nil
-	}
-	_, err := w.Key()
+	_, err := w.Keys()
 	return err
 }
 
@@ -149,16 +177,27 @@ type Call struct {
 	// Topic is the MQTT topic, routing key or Kafka topic, and Key the record key if the publisher
 	// chose one. Either may have any bytes.
 	Topic, Key string
+	// Published is the timestamp of the record in Unix milliseconds. It is negative if there is none.
+	Published int64
 	// Sequence is equal in the messages that must arrive in order, and empty if there is no such order.
 	Sequence string
 	// Failures is the number of failed attempts that count towards Webhook.MaxAttempts. The target updates it.
 	Failures int
+
+	fingerprint fingerprint // set if the ID is one of issuedIDs
 }
 
-// newCall describes a message as it was received.
-func (t *shovelTask) newCall(m *Message, from address) *Call {
-	call := &Call{ID: t.messageID(m), Topic: from.name}
-	isMQTT := t.spec.Source.Protocol == MQTT
+// newCall describes a message as the webhook of spec has received it.
+func (t *shovelTask) newCall(m *Message, spec *Spec, from address) *Call {
+	call := &Call{Topic: from.name, Published: m.View.Timestamp}
+	if t.issued != nil {
+		call.fingerprint = fingerprintOf(m)
+		call.ID = t.issued.issue(call.fingerprint, m.Redelivered)
+	} else {
+		call.ID = t.messageID(m)
+	}
+
+	isMQTT := spec.Source.Protocol == MQTT
 	if _, isAMQP := reserved(m.View, kernel.HeaderExchange); isAMQP && !isMQTT {
 		call.Topic = from.key
 	}
@@ -174,16 +213,20 @@ func (t *shovelTask) newCall(m *Message, from address) *Call {
 	return call
 }
 
-// messageID returns Call.ID. In this cluster it follows from the place of the record, so every leader
-// derives the same one. The content is part of it, because a restored cluster uses offsets again, and a
-// retained message has none. Other brokers do not identify their messages.
+// messageID returns Call.ID for a source in this cluster or a log of another broker. It follows from the place of
+// the record, so every leader derives the same one. The content is part of it, because a restored cluster uses
+// offsets again, and a retained message has none.
 func (t *shovelTask) messageID(m *Message) string {
-	if t.spec.Source.Remote() {
-		return "msg_" + rand.Text()
+	topic, timestamp := t.sourceTopic.String(), m.View.Timestamp
+	if e := &t.spec.Source; e.Remote() {
+		topic = t.sourceBroker
+		if e.Stream { // its timestamp is that of the delivery
+			timestamp = 0
+		}
 	}
 
-	place := fmt.Appendf(nil, "%q %q %s %q %d %d %d %x %x", t.spec.Tenant, t.spec.Name, t.sourceTopic, m.Topic, m.Partition, m.Offset,
-		m.View.Timestamp, sha256.Sum256(m.View.Key), sha256.Sum256(m.View.Value))
+	place := fmt.Appendf(nil, "%q %q %s %q %d %d %d %x %x", t.spec.Tenant, t.spec.Name, topic, m.Topic, m.Partition, m.Offset,
+		timestamp, sha256.Sum256(m.View.Key), sha256.Sum256(m.View.Value))
 	sum := sha256.Sum256(place)
 	return fmt.Sprintf("msg_%x", sum[:16])
 }

@@ -92,6 +92,7 @@ const isWebhook = (v) => v.destKind === "http";
 const webhookFields = [
   { name: "url", label: "URL", required: true, placeholder: "https://example.com/hook", help: "Each message is one POST request." },
   { name: "secret", label: "Signing secret", type: "password", placeholder: "whsec_...", help: "Leave empty to send requests without a signature." },
+  { name: "previous", label: "Previous secret", type: "password", help: "Signs the requests too, while the endpoint changes its secret." },
   { name: "fixed", label: "Headers", type: "json", placeholder: '{"Authorization": "Bearer ..."}' },
   { name: "concurrency", label: "Requests at once", type: "number", placeholder: "1", help: "With more than one, only the messages of each key or MQTT topic keep their order." },
   { name: "attempts", label: "Attempts", type: "number", help: "A message that fails this often is a dead letter. Leave empty to try forever." },
@@ -101,6 +102,7 @@ function webhookOf(v) {
   return {
     "dest-uri": v.url,
     "dest-secret": v.secret || undefined,
+    "dest-previous-secret": v.previous || undefined,
     "dest-headers": Object.keys(v.fixed ?? {}).length ? v.fixed : undefined,
     "dest-concurrency": Number(v.concurrency) || undefined,
     "dest-max-attempts": Number(v.attempts) || undefined,

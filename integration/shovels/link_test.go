@@ -1,0 +1,146 @@
+package shovels
+
+import (
+	"net"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/trivium-mq/trivium/integration/harness"
+)
+
+// link is a TCP proxy to another broker, on which a test causes faults. It is safe for concurrent use.
+type link struct {
+	address string
+	server  string       // the address to which it forwards; set before the first connection
+	rate    atomic.Int64 // bytes a second in each direction of a connection; 0 is no limit
+
+	mu      sync.Mutex
+	pairs   []*pair
+	refuses bool
+	passes  chan struct{} // closed unless the link is a black hole
+}
+
+// pair is a connection that a link has accepted, and its counterpart.
+type pair struct {
+	client, server *net.TCPConn
+	isLost         atomic.Bool // it passes neither bytes nor its end
+}
+
+func startLink(t *testing.T) *link {
+	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	harness.Must(t, err)
+	l := &link{address: listener.Addr().String(), passes: make(chan struct{})}
+	close(l.passes)
+	t.Cleanup(func() {
+		_ = listener.Close()
+		l.cut(false)
+		l.repair()
+	})
+
+	go func() {
+		for client, err := listener.Accept(); err == nil; client, err = listener.Accept() {
+			go l.serve(client.(*net.TCPConn))
+		}
+	}()
+	return l
+}
+
+func (l *link) serve(client *net.TCPConn) {
+	l.mu.Lock()
+	passes := l.passes
+	l.mu.Unlock()
+	<-passes // as if the SYN were repeated until it arrives
+
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.refuses {
+		_ = client.Close()
+		return
+	}
+	server, err := net.Dial("tcp", l.server)
+	if err != nil {
+		_ = client.Close()
+		return
+	}
+
+	p := &pair{client: client, server: server.(*net.TCPConn)}
+	l.pairs = append(l.pairs, p)
+	go l.carry(p, p.client, p.server)
+	go l.carry(p, p.server, p.client)
+}
+
+// carry forwards one direction of a pair.
+func (l *link) carry(p *pair, from, to *net.TCPConn) {
+	const held, chunk = 64 << 10, 4 << 10
+	_ = from.SetReadBuffer(held) // or the link would take a whole message at once
+
+	buffer := make([]byte, chunk)
+	var due time.Time
+	for {
+		n, err := from.Read(buffer)
+		if p.isLost.Load() {
+			if err != nil {
+				return
+			}
+			continue
+		}
+
+		if err == nil {
+			_, err = to.Write(buffer[:n])
+		}
+		if err != nil {
+			_ = to.Close()
+			return
+		}
+
+		if rate := l.rate.Load(); rate > 0 {
+			if earliest := time.Now().Add(-time.Second); due.Before(earliest) {
+				due = earliest
+			}
+			due = due.Add(time.Duration(n) * time.Second / time.Duration(rate))
+			<-time.After(time.Until(due))
+		}
+	}
+}
+
+// cut ends all connections, with a FIN or a reset, and closes new ones until repair.
+func (l *link) cut(reset bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	l.refuses = true
+	for _, p := range l.pairs {
+		if reset {
+			_ = p.client.SetLinger(0)
+		}
+		_ = p.client.Close()
+		_ = p.server.Close()
+	}
+	l.pairs = nil
+}
+
+// swallow makes the link a black hole. Its connections stay lost for good, and new ones wait for repair.
+func (l *link) swallow() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	l.passes = make(chan struct{})
+	for _, p := range l.pairs {
+		p.isLost.Store(true)
+	}
+}
+
+// repair lets new connections pass.
+func (l *link) repair() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	l.refuses = false
+	select {
+	case <-l.passes:
+	default:
+		close(l.passes)
+	}
+}

@@ -1,0 +1,150 @@
+package shovel
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+)
+
+var errBehindDenied = Denial(errors.New("an earlier message for the same topic is denied"))
+
+// destination is what another broker permits or denies: an MQTT topic, or an exchange and a routing key.
+type destination struct{ exchange, key string }
+
+func destinationOf(m *Message) destination { return destination{m.Exchange, m.Key} }
+
+// String names the destination in errors.
+func (d destination) String() string {
+	if d.exchange == "" {
+		return fmt.Sprintf("%.200q", d.key)
+	}
+	return fmt.Sprintf("%.200q at exchange %q", d.key, d.exchange)
+}
+
+// deniedMessages holds the messages that another broker has denied, and the later ones for the same
+// destinations, while the forwarder sends those for other destinations.
+//
+// A denial does not say whether one topic is forbidden or the whole account. If the broker accepts a later
+// message, the account works, and the held messages before that one are overtaken. They are sent again, and
+// one that is denied then is a dead letter. The messages of a revoked account are never overtaken, so they wait.
+//
+// The zero value is empty.
+type deniedMessages struct {
+	held     map[destination][]*Message // each list is in order, and is not empty
+	accepted int64                      // the order of the newest message that the target has accepted
+	probed   int64                      // the order of the latest result of takeInTurn
+}
+
+func byOrder(a, b *Message) int { return cmp.Compare(a.order, b.order) }
+
+func (d *deniedMessages) isEmpty() bool { return len(d.held) == 0 }
+
+// topics returns the number of destinations for which messages are held.
+func (d *deniedMessages) topics() int { return len(d.held) }
+
+// holdsEarlier reports whether m must wait behind a message for the same destination.
+func (d *deniedMessages) holdsEarlier(m *Message) bool {
+	if d.isEmpty() {
+		return false
+	}
+	list := d.held[destinationOf(m)]
+	return len(list) > 0 && list[0].order < m.order
+}
+
+// wasOvertaken reports whether the target has accepted a message that is later than m.
+func (d *deniedMessages) wasOvertaken(m *Message) bool { return m.order < d.accepted }
+
+// isOvertaken reports whether a held message was overtaken. d must not be empty.
+func (d *deniedMessages) isOvertaken() bool { return d.wasOvertaken(d.heads()[0]) }
+
+// setAside takes the denied messages of an attempt, and returns the others. It also takes one that was
+// accepted behind a denied one for the same destination, so that the newest is stored last.
+func (d *deniedMessages) setAside(batch []*Message) (done []*Message) {
+	done = make([]*Message, 0, len(batch))
+	for _, m := range batch {
+		accepted := m.Err == nil && !m.Omit
+		if isDenial(m.Err) || (accepted && d.holdsEarlier(m)) {
+			d.hold(m)
+			continue
+		}
+
+		if accepted {
+			d.accepted = max(d.accepted, m.order)
+		}
+		done = append(done, m)
+	}
+	return done
+}
+
+func (d *deniedMessages) hold(m *Message) {
+	if d.held == nil {
+		d.held = map[destination][]*Message{}
+	}
+	m.Stored = false
+	to := destinationOf(m)
+	at, _ := slices.BinarySearchFunc(d.held[to], m, byOrder)
+	d.held[to] = slices.Insert(d.held[to], at, m)
+}
+
+// heads returns the oldest message of each destination, in order.
+func (d *deniedMessages) heads() []*Message {
+	heads := make([]*Message, 0, len(d.held))
+	for _, list := range d.held {
+		heads = append(heads, list[0])
+	}
+	slices.SortFunc(heads, byOrder)
+	return heads
+}
+
+// takeOldest removes the oldest message. d must not be empty.
+func (d *deniedMessages) takeOldest() *Message { return d.takeHead(d.heads()[0]) }
+
+// takeInTurn removes the oldest message of another destination with each call, but never the oldest of
+// all. d must hold messages for several destinations.
+func (d *deniedMessages) takeInTurn() *Message {
+	others := d.heads()[1:]
+	next := others[max(slices.IndexFunc(others, func(m *Message) bool { return m.order > d.probed }), 0)]
+	d.probed = next.order
+	return d.takeHead(next)
+}
+
+func (d *deniedMessages) takeHead(m *Message) *Message {
+	to := destinationOf(m)
+	d.replace(to, d.held[to][1:])
+	return m
+}
+
+// takeAll removes all messages, and returns them in order.
+func (d *deniedMessages) takeAll() []*Message {
+	all := slices.Concat(slices.Collect(maps.Values(d.held))...)
+	clear(d.held)
+	slices.SortFunc(all, byOrder)
+	return all
+}
+
+// takeExpired removes the messages that have expired.
+func (d *deniedMessages) takeExpired() (all []*Message) {
+	for to, list := range d.held {
+		live, expired := cutExpired(list)
+		d.replace(to, live)
+		all = append(all, expired...)
+	}
+	return all
+}
+
+func (d *deniedMessages) replace(to destination, list []*Message) {
+	if len(list) == 0 {
+		delete(d.held, to)
+	} else {
+		d.held[to] = list
+	}
+}
+
+// reason says why the messages wait. d must not be empty.
+func (d *deniedMessages) reason() error {
+	oldest := d.heads()[0]
+	return fmt.Errorf("the messages for %s wait until they are permitted, or one for another topic is accepted: %v",
+		destinationOf(oldest), cmp.Or(oldest.Err, errBehindDenied))
+}

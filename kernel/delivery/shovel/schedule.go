@@ -1,0 +1,272 @@
+package shovel
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+)
+
+// outageSequences is how many sequences must begin to fail, with no success between, before all pause.
+const outageSequences = 4
+
+// sequence holds the pending messages that must arrive in order, such as those of one key.
+type sequence struct {
+	name     string     // Message.sequence; a message without one has a sequence of its own
+	messages []*Message // the one in flight is not among them
+	order    int64      // of its first message when it became ready
+
+	// These are set from a failure until the next answer that is none.
+	failure error
+	since   time.Time
+	due     time.Time // of the next attempt
+	retry   kernel.Backoff
+}
+
+// explain returns the failure of a sequence with its name.
+func (q *sequence) explain() error {
+	if q.name == "" {
+		return q.failure
+	}
+	return fmt.Errorf("key or topic %.200q: %w", q.name, q.failure)
+}
+
+// schedule decides which message a dispatcher sends next. It does no I/O and reads no clock.
+//
+// Each sequence is in one of three states. It is ready if its latest attempt has not failed, waiting until
+// its retry is due, or in flight with its oldest message. So a sequence has one request at a time, and a
+// failure delays no other sequence. The ready sequence with the oldest message goes first. Retries go before
+// it, but have only half of the requests, so that those which hang cannot take them all.
+//
+// An outage fails every sequence, and would use up the attempts of each. Once outageSequences have begun to
+// fail without a success, the schedule is paused. It then starts one probe after each pause, until one succeeds.
+// A probe is from the ready sequence with the newest message, because a run of bad keys may precede good ones,
+// or else from the waiting sequences in turn. A failed retry says little about the other sequences, so it does
+// not delay the probe of a ready one.
+type schedule struct {
+	concurrency int
+	retry       kernel.Backoff // its limits are those of each sequence and of the pause
+
+	named    map[string]*sequence // those with a name, in any state
+	ready    []*sequence          // by order
+	waiting  []*sequence          // by due
+	failing  map[*sequence]bool   // those with a failure: waiting or in flight
+	inFlight int
+	retries  int // of those in flight
+
+	begunToFail int           // sequences since the last success
+	pause       time.Duration // between two probes; 0 unless it is paused
+	pauses      kernel.Backoff
+	nextProbe   time.Time // of a ready sequence
+	nextRetry   time.Time // of a waiting one, while it is paused
+}
+
+func newSchedule(concurrency int, retry kernel.Backoff) *schedule {
+	retry.Reset()
+	return &schedule{
+		concurrency: concurrency,
+		retry:       retry,
+		pauses:      retry,
+		named:       map[string]*sequence{},
+		failing:     map[*sequence]bool{},
+	}
+}
+
+func (s *schedule) isPaused() bool { return s.pause > 0 }
+
+// add appends a message to its sequence.
+func (s *schedule) add(m *Message) {
+	name := m.sequence()
+	if q := s.named[name]; q != nil {
+		q.messages = append(q.messages, m)
+		return
+	}
+
+	q := &sequence{name: name, messages: []*Message{m}, retry: s.retry}
+	if name != "" {
+		s.named[name] = q
+	}
+	s.enqueue(q)
+}
+
+// enqueue makes a sequence ready or waiting, or forgets it if it has no messages.
+func (s *schedule) enqueue(q *sequence) {
+	switch {
+	case len(q.messages) == 0:
+		s.forget(q)
+	case q.failure != nil:
+		at, _ := slices.BinarySearchFunc(s.waiting, q.due, func(other *sequence, due time.Time) int {
+			return cmp.Or(other.due.Compare(due), -1) // behind those with the same time
+		})
+		s.waiting = slices.Insert(s.waiting, at, q)
+	default:
+		q.order = q.messages[0].order
+		at, _ := slices.BinarySearchFunc(s.ready, q.order, func(other *sequence, order int64) int { return cmp.Compare(other.order, order) })
+		s.ready = slices.Insert(s.ready, at, q)
+	}
+}
+
+func (s *schedule) forget(q *sequence) {
+	delete(s.named, q.name)
+	delete(s.failing, q)
+}
+
+// request is an attempt that a schedule has started.
+type request struct {
+	sequence *sequence
+	message  *Message
+}
+
+// next starts a request. If none may start, it returns when that changes by itself, or the zero time.
+func (s *schedule) next(now time.Time) (r request, ok bool, at time.Time) {
+	q, at := s.choose(now)
+	if q == nil {
+		return r, false, at
+	}
+
+	s.inFlight++
+	if q.failure != nil {
+		s.retries++
+	}
+	if s.isPaused() {
+		s.pause = s.pauses.Next()
+		s.delayProbes(now, q.failure == nil)
+	}
+
+	r = request{q, q.messages[0]}
+	q.messages[0] = nil
+	q.messages = q.messages[1:]
+	return r, true, time.Time{}
+}
+
+// choose removes the sequence that goes next from its list. Its second result is that of next.
+func (s *schedule) choose(now time.Time) (*sequence, time.Time) {
+	if s.inFlight == s.concurrency {
+		return nil, time.Time{}
+	}
+
+	if s.isPaused() && len(s.ready) > 0 {
+		if now.Before(s.nextProbe) {
+			return nil, s.nextProbe
+		}
+		return take(&s.ready, len(s.ready)-1), time.Time{}
+	}
+
+	var due time.Time
+	if len(s.waiting) > 0 && s.retries < max(s.concurrency/2, 1) {
+		due = s.waiting[0].due
+		if s.isPaused() && s.nextRetry.After(due) {
+			due = s.nextRetry
+		}
+		if !now.Before(due) {
+			return take(&s.waiting, 0), time.Time{}
+		}
+	}
+
+	if len(s.ready) > 0 {
+		return take(&s.ready, 0), time.Time{}
+	}
+	return nil, due
+}
+
+func take(list *[]*sequence, at int) *sequence {
+	q := (*list)[at]
+	*list = slices.Delete(*list, at, at+1)
+	return q
+}
+
+// delayProbes begins a pause. With ready, it also applies to the ready sequences.
+func (s *schedule) delayProbes(now time.Time, ready bool) {
+	s.nextRetry = now.Add(s.pause)
+	if ready {
+		s.nextProbe = s.nextRetry
+	}
+}
+
+// end ends a request, and reports whether its message has an outcome. Otherwise it is sent again.
+func (s *schedule) end(r request, now time.Time) (done bool) {
+	q, m := r.sequence, r.message
+	s.inFlight--
+	if q.failure != nil {
+		s.retries--
+	}
+
+	done = m.Err == nil || isRefusal(m.Err)
+	switch {
+	case !done:
+		q.messages = slices.Insert(q.messages, 0, m)
+		s.fail(q, m.Err, now)
+	case hasUsedUpAttempts(m):
+		q.retry.Reset()
+		if s.isPaused() { // that is progress too
+			s.pauses.Reset()
+			s.pause = s.pauses.Next()
+		}
+		s.fail(q, m.Err, now)
+	case !m.Omit: // an omitted message was not sent, and says nothing about the target
+		s.succeed(q)
+	}
+
+	s.enqueue(q)
+	return done
+}
+
+func (s *schedule) fail(q *sequence, failure error, now time.Time) {
+	isFirst := q.failure == nil
+	if isFirst {
+		q.since = now
+		s.failing[q] = true
+		s.begunToFail++
+	}
+	q.failure = failure
+	q.due = now.Add(q.retry.Next())
+
+	if s.begunToFail >= outageSequences && !s.isPaused() {
+		s.pause = s.pauses.Next()
+	}
+	if s.isPaused() {
+		s.delayProbes(now, isFirst)
+	}
+}
+
+func (s *schedule) succeed(q *sequence) {
+	q.failure = nil
+	q.retry.Reset()
+	delete(s.failing, q)
+
+	s.begunToFail, s.pause = 0, 0
+	s.pauses.Reset()
+}
+
+// takeExpired removes the messages that have expired, except those in flight.
+func (s *schedule) takeExpired() (all []*Message) {
+	sweep := func(q *sequence) (isEmpty bool) {
+		var expired []*Message
+		q.messages, expired = cutExpired(q.messages)
+		all = append(all, expired...)
+		if len(q.messages) == 0 {
+			s.forget(q)
+		}
+		return len(q.messages) == 0
+	}
+
+	s.ready = slices.DeleteFunc(s.ready, sweep)
+	s.waiting = slices.DeleteFunc(s.waiting, sweep)
+	return all
+}
+
+// worst returns the failing sequence that holds up the most messages, or nil if none fails. Among equal
+// ones it is the one that has failed longest. earliest is when the first of all began to fail.
+func (s *schedule) worst() (worst *sequence, earliest time.Time) {
+	for q := range s.failing {
+		if worst == nil || q.since.Before(earliest) {
+			earliest = q.since
+		}
+		if worst == nil || cmp.Or(cmp.Compare(len(q.messages), len(worst.messages)), worst.since.Compare(q.since)) > 0 {
+			worst = q
+		}
+	}
+	return worst, earliest
+}
