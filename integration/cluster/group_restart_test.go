@@ -69,9 +69,16 @@ func TestGiveUpDataGroupWithoutReplicas(t *testing.T) {
 		t.Errorf("term of the group = %d, want it far ahead of %d", got, group.Term)
 	}
 	for _, g := range before.Groups[1:] {
-		wait.For(wait.Within(t, recoveryTimeout), "the group has a quorum", func() bool {
-			out, code := command(t, other, fmt.Sprintf("cluster force-quorum %d --accept-loss", g.Group))
-			return code == 0 || strings.Contains(out, "has a quorum")
+		line := fmt.Sprintf("cluster force-quorum %d --accept-loss", g.Group)
+		if g.Group != group.Group && slices.Equal(g.Voters, group.Voters) {
+			t.Logf("data group %d has lost all its replicas too", g.Group)
+			line += " --start-empty"
+		}
+		wait.NoError(wait.Within(t, recoveryTimeout), line, func() error {
+			if out, code := command(t, other, line); code != 0 && !strings.Contains(out, "has a quorum") {
+				return fmt.Errorf("got exit code %d and output %q, want a group with a quorum", code, out)
+			}
+			return nil
 		})
 	}
 	for _, n := range lost[1:] {
