@@ -252,22 +252,25 @@ func (tr *trial) narrowLink() {
 	tr.link.rate.Store(0)
 }
 
-func (tr *trial) revokeAccount() {
+// setPermitted grants or revokes the accounts, and makes the shovels connect again.
+func (tr *trial) setPermitted(permitted bool) {
 	for _, b := range tr.bridges {
-		b.permit(false)
+		b.permit(permitted)
 	}
 	tr.link.cut(false)
 	tr.link.repair()
+}
+
+func (tr *trial) revokeAccount() {
+	tr.setPermitted(false)
 	tr.send(all)
 
 	// A denial must not turn into dead letters with time, so wait until the status calls it an error.
 	tr.awaitAll("an error", time.Minute, func(b *bridge, _ status) bool {
 		problem, _ := tr.api.problemOf(b.name)
-		return problem.Severity == "error"
+		return problem.Severity == "error" && (!b.deniesTopic || strings.Contains(problem.Message, "wait until they are permitted"))
 	})
-	for _, b := range tr.bridges {
-		b.permit(true)
-	}
+	tr.setPermitted(true)
 }
 
 func (tr *trial) publishToDeniedTopic() {

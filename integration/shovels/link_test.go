@@ -13,10 +13,10 @@ import (
 // link is a TCP proxy to another broker, on which a test causes faults. It is safe for concurrent use.
 type link struct {
 	address string
-	server  string       // the address to which it forwards; set before the first connection
 	rate    atomic.Int64 // bytes a second in each direction of a connection; 0 is no limit
 
 	mu      sync.Mutex
+	server  string
 	pairs   []*pair
 	refuses bool
 	passes  chan struct{} // closed unless the link is a black hole
@@ -45,6 +45,13 @@ func startLink(t *testing.T) *link {
 		}
 	}()
 	return l
+}
+
+// forwardTo sets the address to which new connections go.
+func (l *link) forwardTo(server string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.server = server
 }
 
 func (l *link) serve(client *net.TCPConn) {

@@ -1,7 +1,6 @@
 package shovels
 
 import (
-	"bytes"
 	"context"
 	"flag"
 	"fmt"
@@ -11,7 +10,6 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 
 	mqtt "github.com/eclipse/paho.mqtt.golang"
@@ -39,7 +37,7 @@ type remoteEnd struct {
 	settings object
 	publish  func(bodies ...string)           // only at a source
 	collect  func() (arrived func() []string) // only at a target
-	// permit grants or revokes what the shovel's account needs. A revoked account may need a new connection.
+	// permit grants or revokes what the shovel's account needs. The change may need a new connection.
 	permit func(permitted bool)
 	// deniesTopic says that a target refuses the topic NAME/denied, and reports that.
 	deniesTopic bool
@@ -77,28 +75,34 @@ func collectQueue(t *testing.T, at harness.Addresses, queue string) (arrived fun
 	return in.all
 }
 
-// mosquitto is a peer that has a user for each end.
+// mosquitto is a peer that lets the user gateway publish only readings. Mosquitto 2.0.11 may crash after it has read
+// its files again, so a revoked account is sent to a second one. That admits only the gateway, and permits it nothing.
 type mosquitto struct {
 	*harness.Broker
-	aclFile, passwordFile string
-
-	mu    sync.Mutex
-	rules map[string]string // by user
+	revoked *harness.Broker
 }
 
-// commonRules begin the ACL file. The test's own clients may write, and everybody may read. Only a pattern applies
-// to a session that Mosquitto has restored or whose login it has revoked, and it would drop the messages for those.
-const commonRules = "topic write #\npattern read #\n"
+// mosquittoRules lets anonymous clients write and all read. Only a pattern applies to a session that was restored.
+const mosquittoRules = `topic write #
+pattern read #
+user gateway
+topic write +/reading
+`
 
 func startMosquittoPeer(t *testing.T, links []*link) peer {
 	harness.NeedProgram(t, "mosquitto", "mosquitto_passwd")
 	dir := t.TempDir()
-	m := &mosquitto{aclFile: filepath.Join(dir, "acl"), passwordFile: filepath.Join(dir, "passwords"), rules: map[string]string{}}
-	harness.Must(t, os.WriteFile(m.aclFile, []byte(commonRules), 0o600))
-	harness.Must(t, os.WriteFile(m.passwordFile, nil, 0o600))
-	m.Broker = harness.StartMosquitto(t, "persistence true", "acl_file "+m.aclFile, "password_file "+m.passwordFile)
+	rules, noRules, passwords := filepath.Join(dir, "rules"), filepath.Join(dir, "no-rules"), filepath.Join(dir, "passwords")
+	harness.Must(t, os.WriteFile(rules, []byte(mosquittoRules), 0o600))
+	harness.Must(t, os.WriteFile(noRules, []byte("topic read #\n"), 0o600))
+	harness.Client(t, harness.Timeout, "mosquitto_passwd", "-c", "-b", passwords, "gateway", "secret")
+
+	m := mosquitto{
+		Broker:  harness.StartMosquitto(t, "persistence true", "acl_file "+rules),
+		revoked: harness.StartMosquitto(t, "allow_anonymous false", "password_file "+passwords, "acl_file "+noRules),
+	}
 	for _, l := range links {
-		l.server = m.MQTT
+		l.forwardTo(m.MQTT)
 	}
 
 	p := peer{process: &m.Process, ends: map[string]func(*testing.T, string, *link) remoteEnd{}}
@@ -109,29 +113,20 @@ func startMosquittoPeer(t *testing.T, links []*link) peer {
 	return p
 }
 
-// setUser changes a user, and waits until Mosquitto has read its files again.
-func (m *mosquitto) setUser(t *testing.T, user, password, rules string) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-
-	m.rules[user] = rules
-	acl := bytes.NewBufferString(commonRules)
-	for user, rules := range m.rules {
-		fmt.Fprintf(acl, "user %s\n%s\n", user, rules)
+// permit returns remoteEnd.permit. It applies to all ends behind a link.
+func (m mosquitto) permit(l *link) func(bool) {
+	return func(permitted bool) {
+		if permitted {
+			l.forwardTo(m.MQTT)
+		} else {
+			l.forwardTo(m.revoked.MQTT)
+		}
 	}
-	harness.Must(t, os.WriteFile(m.aclFile, acl.Bytes(), 0o600))
-	harness.Client(t, harness.Timeout, "mosquitto_passwd", "-b", m.passwordFile, user, password)
-
-	reloads := func() int { return strings.Count(m.Output(), "Reloading config") }
-	before := reloads()
-	harness.Must(t, m.Signal(syscall.SIGHUP))
-	wait.Above(t, "reloads of Mosquitto", before, reloads)
-	m.DialMQTT(t, harness.Name("probe")).Disconnect(0) // it has one thread, so the reload is complete
 }
 
-func (m *mosquitto) source(t *testing.T, name, version string, l *link) remoteEnd {
+func (m mosquitto) source(t *testing.T, name, version string, l *link) remoteEnd {
 	return remoteEnd{
-		settings: object{"src-uri": fmt.Sprintf("mqtt://%s:right@%s?version=%s", name, l.address, version), "src-topic": name + "/#"},
+		settings: object{"src-uri": "mqtt://" + l.address + "?version=" + version, "src-topic": name + "/#"},
 		publish: func(bodies ...string) {
 			c := m.DialMQTT(t, harness.Name("publisher"))
 			defer c.Disconnect(0)
@@ -139,19 +134,12 @@ func (m *mosquitto) source(t *testing.T, name, version string, l *link) remoteEn
 				harness.WaitToken(t, c.Publish(name+"/reading", 1, false, body))
 			}
 		},
-		permit: func(permitted bool) { m.setUser(t, name, passwordIf(permitted), "") },
+		permit: m.permit(l),
 	}
-}
-
-func passwordIf(permitted bool) string {
-	if permitted {
-		return "right"
-	}
-	return "changed"
 }
 
 // target revokes the topics of an MQTT 5 account, and the login of an MQTT 3 account, which cannot learn of the former.
-func (m *mosquitto) target(t *testing.T, name, version string, l *link) remoteEnd {
+func (m mosquitto) target(t *testing.T, name, version string, l *link) remoteEnd {
 	in := new(inbox)
 	session := func(o *mqtt.ClientOptions) {
 		o.SetCleanSession(false).SetDefaultPublishHandler(func(_ mqtt.Client, m mqtt.Message) { in.add(m.Payload()) })
@@ -160,19 +148,17 @@ func (m *mosquitto) target(t *testing.T, name, version string, l *link) remoteEn
 	harness.WaitToken(t, c.Subscribe(name+"/#", 1, nil))
 	c.Disconnect(0)
 
+	uri := "mqtt://" + l.address + "?version=3.1.1"
+	if version == "5" {
+		uri = "mqtt://gateway:secret@" + l.address
+	}
 	return remoteEnd{
-		settings: object{"dest-uri": fmt.Sprintf("mqtt://%s:right@%s?version=%s", name, l.address, version)},
+		settings: object{"dest-uri": uri},
 		collect: func() func() []string {
 			m.DialMQTT(t, name, session)
 			return in.all
 		},
-		permit: func(permitted bool) {
-			if version == "5" && !permitted {
-				m.setUser(t, name, "right", "")
-			} else {
-				m.setUser(t, name, passwordIf(permitted), "topic "+name+"/reading")
-			}
-		},
+		permit:      m.permit(l),
 		deniesTopic: version == "5",
 	}
 }
@@ -186,7 +172,7 @@ func startRabbitMQPeer(t *testing.T, links []*link) peer {
 	}
 	r := rabbitMQ{harness.StartRabbitMQCluster(t, harness.RabbitMQConfig{Prefix: *rabbitMQPrefix, Nodes: 1, Management: true}).Nodes[0]}
 	for _, l := range links {
-		l.server = r.AMQP
+		l.forwardTo(r.AMQP)
 	}
 
 	return peer{
@@ -251,8 +237,9 @@ func startKafkaPeer(t *testing.T, links []*link) peer {
 	protocols := "listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT"
 	var listeners, advertised []string
 	for i, l := range links {
-		l.server = ports.Address(t)
-		listeners = append(listeners, fmt.Sprintf("LINK%d://%s", i, l.server))
+		address := ports.Address(t)
+		l.forwardTo(address)
+		listeners = append(listeners, fmt.Sprintf("LINK%d://%s", i, address))
 		advertised = append(advertised, fmt.Sprintf("LINK%d://%s", i, l.address))
 		protocols += fmt.Sprintf(",LINK%d:SASL_PLAINTEXT", i)
 		properties = append(properties, fmt.Sprintf("listener.name.link%d.plain.sasl.jaas.config=%s", i, login))
