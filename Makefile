@@ -109,7 +109,8 @@ docs: ## build a searchable site from docs/ in bin/site; fails on a broken link;
 ##@ Formats
 
 .PHONY: generate
-generate: ## regenerate the protobuf and gRPC code from the .proto files
+generate: ## regenerate the OpenAPI file from the declarations, and the protobuf and gRPC code from the .proto files
+	$(GO) run ./protocols/admin/api/openapi
 	$(GO) tool -modfile=.ci/tools/go.mod buf generate --template .ci/tools/buf.gen.yaml
 
 .PHONY: formats test-rollback

@@ -63,6 +63,10 @@ async function browse(test) {
     page.setDefaultTimeout(60000);
     page.on("pageerror", (error) => problems.push(error.stack));
     page.on("console", (m) => m.type() === "error" && !m.text().startsWith("Failed to load resource") && problems.push(m.text()));
+    page.on("response", async (response) => {
+      const text = response.status() === 400 ? await response.text().catch(() => "") : "";
+      if (/unknown (field|query parameter)/.test(text)) problems.push(`${response.url()}: ${text}`);
+    });
     await page.goto(origin);
     await logIn(page, "guest", "guest");
     await test(page);

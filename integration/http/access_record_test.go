@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"flag"
 	"fmt"
+	"iter"
 	"maps"
 	"net/http"
 	"os"
@@ -17,6 +18,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 var updateRecord = flag.Bool("update", false, "rewrite "+recordFile)
@@ -34,7 +36,7 @@ const recordHeading = `# The status and the audit entry of each operation. To re
 // recordedUsers are named after their tags. The first sends no credentials.
 var recordedUsers = []string{"", "untagged", "management", "policymaker", "monitoring", "administrator"}
 
-// sampleBodies are valid bodies, by the method and the start or end of a path. The first match counts.
+// sampleBodies are valid bodies, by an expression for the route. The first match counts.
 var sampleBodies = [][2]string{
 	{`^POST .*/publish$`, `{"routing_key":"x","payload":"text","payload_encoding":"string","properties":{}}`},
 	{`^POST .*/get$`, `{"count":1,"ackmode":"ack_requeue_true","encoding":"auto"}`},
@@ -198,12 +200,29 @@ func recordedLines(t *testing.T) []string {
 	return strings.Split(strings.TrimSpace(strings.TrimPrefix(string(text), recordHeading)), "\n")
 }
 
-func recordedRoutes(t *testing.T) (routes []string) {
-	for _, line := range recordedLines(t) {
-		routes = append(routes, strings.Join(strings.Fields(line)[:2], " "))
+// routesWithLogin returns the operations that need a login, ordered by path. An operation with an optional segment
+// has two routes.
+func routesWithLogin() iter.Seq2[string, *api.Declaration] {
+	byPath := map[string]*api.Declaration{}
+	for _, op := range api.Declarations() {
+		for _, path := range op.Paths() {
+			byPath[path+" "+op.Method()] = op
+		}
 	}
-	return slices.Compact(routes)
+
+	return func(yield func(string, *api.Declaration) bool) {
+		for _, key := range slices.Sorted(maps.Keys(byPath)) {
+			op := byPath[key]
+			path, _, _ := strings.Cut(key, " ")
+			if op.Role != api.RolePublic && !yield(op.Method()+" "+path, op) {
+				return
+			}
+		}
+	}
 }
+
+// rowsPerRun is below the number of a user's failed requests from which a run of the broker limits their audit entries.
+const rowsPerRun = 50
 
 // TestAccessRecord shows any change of who may call an operation, and of what the audit log says about it.
 func TestAccessRecord(t *testing.T) {
@@ -214,7 +233,7 @@ func TestAccessRecord(t *testing.T) {
 	b.API().Must(t, "POST", "definitions", objects)
 
 	var rows []recordRow
-	for _, route := range recordedRoutes(t) {
+	for route := range routesWithLogin() {
 		tenants := []string{""}
 		if strings.Contains(route, "{vhost}") {
 			tenants = []string{"own", "foreign"}
@@ -230,7 +249,12 @@ func TestAccessRecord(t *testing.T) {
 					restoreObjects(t, b.API(), status, objects)
 				}
 			}
+
 			rows = append(rows, row)
+			if len(rows)%rowsPerRun == 0 {
+				b.Stop()
+				b.Run()
+			}
 		}
 	}
 
@@ -258,8 +282,8 @@ func TestAccessRecord(t *testing.T) {
 }
 
 // restoreObjects imports objects again if a deletion has succeeded.
-func restoreObjects(t *testing.T, api harness.API, status int, objects string) {
+func restoreObjects(t *testing.T, guest harness.API, status int, objects string) {
 	if status < http.StatusMultipleChoices {
-		api.Must(t, "POST", "definitions", objects)
+		guest.Must(t, "POST", "definitions", objects)
 	}
 }

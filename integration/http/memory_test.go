@@ -17,7 +17,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
-	"github.com/trivium-mq/trivium/protocols/admin"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 func (a account) api() harness.API { return a.admin.As(a.name, "secret") }
@@ -54,19 +54,23 @@ func manyObjects(size int) string { return "[" + strings.Repeat(`{"":0},`, size/
 
 var pathParameter = regexp.MustCompile(`\{\w+\}`)
 
-// fillRoute returns a request for a route. Its parameters name the objects called "big" in vhost,
-// except in a DELETE.
-func fillRoute(route, vhost string) (method, path string) {
-	method, path, _ = strings.Cut(route, " ")
-	return method, pathParameter.ReplaceAllStringFunc(path, func(name string) string {
+// fillRoute returns the target of a request for a path of an operation. Its parameters name the objects called "big"
+// in vhost, except in a DELETE.
+func fillRoute(op *api.Declaration, path, vhost string) string {
+	path = pathParameter.ReplaceAllStringFunc(path, func(name string) string {
 		switch {
-		case method == http.MethodDelete && name != "{vhost}":
-			return "missing"
-		case name == "{vhost}" || name == "{tenant}":
+		case name == "{vhost}" && (op.Method() != http.MethodDelete || op.Tenant == api.OwnTenant):
 			return vhost
+		case op.Method() == http.MethodDelete:
+			return "missing"
 		}
 		return "big"
-	}) + "?truncate=8388608"
+	})
+
+	if _, truncates := op.Request.FieldByName("Truncate"); truncates {
+		path += "?truncate=8388608"
+	}
+	return path
 }
 
 func TestNoRouteExhaustsMemory(t *testing.T) {
@@ -102,8 +106,9 @@ func TestNoRouteExhaustsMemory(t *testing.T) {
 	bodies := []string{wide, withHeader(manyObjects(60 << 10)), nested}
 	for name, u := range map[string]harness.API{"without rights": root.As("stranger", "secret"), "with rights": owner.api()} {
 		t.Run(name, func(t *testing.T) {
-			for _, route := range admin.Routes() {
-				method, path := fillRoute(route, owner.name)
+			for route, op := range routesWithLogin() {
+				method, template, _ := strings.Cut(route, " ")
+				path := fillRoute(op, template, owner.name)
 				for _, body := range bodies {
 					conn := send(t, u, method, path, body, len(body))
 					if status := statusOf(t, conn); status == http.StatusInternalServerError {
@@ -112,7 +117,10 @@ func TestNoRouteExhaustsMemory(t *testing.T) {
 					conn.Close()
 				}
 
-				const get = `{"count":1,"ackmode":"ack_requeue_true","encoding":"auto"}`
+				get := "{}"
+				if op == api.GetMessages.Declaration {
+					get = `{"count":1,"ackmode":"ack_requeue_true","encoding":"auto"}`
+				}
 				var open []net.Conn
 				for range 20 {
 					open = append(open, send(t, u, method, path, get, len(get)))
@@ -135,7 +143,7 @@ func TestNoRouteExhaustsMemory(t *testing.T) {
 	}
 
 	t.Run("backlog of one user", func(t *testing.T) {
-		_, path := fillRoute("GET /api/logs/{vhost}/{name}/messages", owner.name)
+		path := fillRoute(api.BrowseMessages.Declaration, api.BrowseMessages.Paths()[0], owner.name)
 		for i := range 600 {
 			conn := send(t, owner.api(), "GET", path, "", 0)
 			defer conn.Close()
@@ -151,7 +159,7 @@ func TestNoRouteExhaustsMemory(t *testing.T) {
 			`{"routing_key":"jobs","properties":{},"payload_encoding":"string","payload":"`+strings.Repeat("x", 15<<20)+`"}`)
 	})
 	_, peak, _ := b.Memory()
-	t.Logf("%d routes, peak memory %d MiB", len(admin.Routes()), peak>>20)
+	t.Logf("peak memory %d MiB", peak>>20)
 	if peak > limit/2 {
 		t.Errorf("peak memory %d MiB, want at most %d", peak>>20, limit/2>>20)
 	}

@@ -1,4 +1,4 @@
-// Package openapi checks docs/reference/openapi.yaml against the route table and against real responses.
+// Package openapi checks docs/reference/openapi.yaml against real responses. protocols/admin/api/openapi writes that file.
 package openapi
 
 import (
@@ -19,7 +19,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/harness"
-	"github.com/trivium-mq/trivium/protocols/admin"
 )
 
 func load(t *testing.T) *openapi3.T {
@@ -29,26 +28,7 @@ func load(t *testing.T) *openapi3.T {
 	return doc
 }
 
-func TestOpenAPIDescribesTheRoutes(t *testing.T) {
-	doc := load(t)
-	harness.Must(t, doc.Validate(t.Context()))
-
-	var described []string
-	for path, item := range doc.Paths.Map() {
-		for method, operation := range item.Operations() {
-			if needsLogin := operation.Security == nil; needsLogin {
-				described = append(described, method+" "+path)
-			}
-		}
-	}
-
-	routes := admin.Routes()
-	for _, route := range slices.Concat(routes, described) {
-		if served, known := slices.Contains(routes, route), slices.Contains(described, route); served != known {
-			t.Errorf("%s: is served = %v, is in openapi.yaml = %v, want both", route, served, known)
-		}
-	}
-}
+func TestOpenAPIIsValid(t *testing.T) { harness.Must(t, load(t).Validate(t.Context())) }
 
 // checker sends requests, and checks them and their responses against the description.
 type checker struct {
@@ -60,8 +40,8 @@ type checker struct {
 
 func newChecker(t *testing.T, api harness.API) *checker {
 	c := &checker{t: t, doc: load(t), api: api}
-	c.arguments = map[string]string{"vhost": "/", "tenant": "/", "node": "1", "nodes/node": "trivium@1", "protocol": "amqp", "within": "1", "unit": "days",
-		"exchange": "second", "component": "federation", "kafka-groups/name": "readers"}
+	c.arguments = map[string]string{"vhost": "/", "node": "1", "nodes/node": "trivium@1", "protocol": "amqp", "within": "1", "unit": "days",
+		"component": "federation", "kafka-groups/name": "readers"}
 
 	for _, schema := range c.doc.Components.Schemas {
 		refuseUnknownFields(schema.Value)
@@ -97,7 +77,8 @@ func (c *checker) call(method, template, body string) (response any) {
 	}
 
 	resource, _, _ := strings.Cut(template, "/")
-	path := parameter.ReplaceAllStringFunc(template, func(name string) string {
+	path := strings.Replace(template, "/e/{destination}", "/e/second", 1)
+	path = parameter.ReplaceAllStringFunc(path, func(name string) string {
 		name = strings.Trim(name, "{}")
 		return url.PathEscape(cmp.Or(c.arguments[resource+"/"+name], c.arguments[name], "sample"))
 	})
@@ -142,10 +123,10 @@ func (c *checker) createSamples() {
 	for _, r := range [][3]string{
 		{"PUT", "roles/{name}", `{"tags":["management"],"permissions":[{"vhost":"/","configure":"","write":"","read":".*"}]}`},
 		{"PUT", "users/{user}", `{"password":"secret","tags":[],"roles":["sample"]}`},
-		{"PUT", "permissions/{tenant}/{user}", `{"configure":".*","write":".*","read":".*"}`},
-		{"PUT", "topic-permissions/{tenant}/{user}", `{"exchange":"sample","write":".*","read":".*"}`},
-		{"PUT", "rules/{tenant}/{user}", `{"mqtt":[{"effect":"allow","access":"readwrite","filter":"#"},{"effect":"deny","others":true}]}`},
-		{"POST", "rules/{tenant}/{user}", `{"acls":[{"effect":"allow","access":"read","resource":"topic","name":"a"}]}`},
+		{"PUT", "permissions/{vhost}/{user}", `{"configure":".*","write":".*","read":".*"}`},
+		{"PUT", "topic-permissions/{vhost}/{user}", `{"exchange":"sample","write":".*","read":".*"}`},
+		{"PUT", "rules/{vhost}/{user}", `{"mqtt":[{"effect":"allow","access":"readwrite","filter":"#"},{"effect":"deny","others":true}]}`},
+		{"POST", "rules/{vhost}/{user}", `{"acls":[{"effect":"allow","access":"read","resource":"topic","name":"a"}]}`},
 		{"PUT", "user-limits/{user}/{name}", `{"value":10}`},
 		{"PUT", "quotas", `{"vhost":"/","limits":{"max-queues":100}}`},
 		{"PUT", "exchanges/{vhost}/{name}", `{"type":"topic","durable":true}`},
@@ -153,8 +134,8 @@ func (c *checker) createSamples() {
 		{"PUT", "queues/{vhost}/{name}", `{"durable":true,"arguments":{"x-max-length":100}}`},
 		{"PUT", "policies/{vhost}/{name}", `{"pattern":"^sample$","apply-to":"queues","definition":{"message-ttl":3600000}}`},
 		{"PUT", "operator-policies/{vhost}/{name}", `{"pattern":"^sample$","apply-to":"queues","definition":{"max-length":50}}`},
-		{"POST", "bindings/{vhost}/e/{source}/q/{queue}", `{"routing_key":"sample"}`},
-		{"POST", "bindings/{vhost}/e/{source}/e/{exchange}", `{"routing_key":"sample"}`},
+		{"POST", "bindings/{vhost}/e/{source}/q/{destination}", `{"routing_key":"sample"}`},
+		{"POST", "bindings/{vhost}/e/{source}/e/{destination}", `{"routing_key":"sample"}`},
 		{"PUT", "routes/{vhost}/{name}", `{"topic":"events","template":"out/{key}"}`},
 		{"PUT", "parameters/shovel/{vhost}/{name}", `{"value":{"src-uri":"amqp://","src-queue":"from","dest-uri":"amqp://","dest-queue":"to"}}`},
 		{"POST", "exchanges/{vhost}/{name}/publish", `{"routing_key":"sample","payload":"text","payload_encoding":"string","properties":{}}`},
@@ -163,7 +144,7 @@ func (c *checker) createSamples() {
 		c.call(r[0], r[1], r[2])
 	}
 
-	c.call("POST", "publish/{tenant}?mqtt_topic=unused", "")
+	c.call("POST", "publish/{vhost}?mqtt_topic=unused", "")
 	if trace, ok := c.call("POST", "packet-traces", `{"user":"guest","seconds":600}`).(map[string]any); ok {
 		c.arguments["packet-traces/id"] = fmt.Sprint(trace["id"])
 	}

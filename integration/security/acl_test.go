@@ -327,6 +327,30 @@ func TestReadDenialKeepsTheBacklogOfASharedSubscription(t *testing.T) {
 	worker.expect("jobs after", "jobs before", "jobs during")
 }
 
+func TestRuleRemoveTakesBackWhatAllowAdds(t *testing.T) {
+	b := startACLBroker(t)
+	b.api.Must(t, "PUT", "roles/r", `{"permissions":[{"vhost":"/","mqtt":[{"effect":"allow","access":"read","filter":"a"}],"acls":[
+		{"effect":"allow","access":"read","resource":"queue","name":"a"},
+		{"effect":"allow","access":"write","resource":"queue","name":"a","prefix":true}]}]}`)
+	want := b.api.Must(t, "GET", "roles/r", nil)
+
+	for verb, list := range map[string][]string{
+		"allow": {"write mqtt a b", "readwrite mqtt a", "write,describe queue a", "read queue a --prefix", "configure queue a", "all cluster"},
+		"deny":  {"mqtt --others", "all queue a"},
+	} {
+		for _, arguments := range list {
+			remove := "rule remove --role r " + arguments
+			b.run("rule " + verb + " --role r " + arguments)
+			b.run(remove)
+			harness.ExpectOutput(t, 1, append(strings.Fields(remove), "--url", "http://"+b.HTTP))
+
+			if got := b.api.Must(t, "GET", "roles/r", nil); got != want {
+				t.Fatalf("the role after %s: got %s, want %s", remove, got, want)
+			}
+		}
+	}
+}
+
 func TestPolicyCannotBypassADenial(t *testing.T) {
 	b := startACLBroker(t)
 	api := addUser(t, b.api, "anna", "policymaker", "%2F")

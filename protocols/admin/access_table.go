@@ -6,10 +6,12 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/definitions"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
-// listAccess is GET /api/access. It lists what each user and role has under its own name.
-func listAccess(c *call) error {
+// listAccess lists what each user and role has under its own name.
+func listAccess(c *caller, _ *api.NoParameters) (*rest.Rows[definitions.AccessRow], error) {
 	rows := c.accessRows(func(string) bool { return true })
 	for _, u := range c.s.broker.Users() {
 		rows = append(rows, definitions.TagRows(definitions.AccessRow{User: u.Name}, u.Tags)...)
@@ -17,21 +19,21 @@ func listAccess(c *call) error {
 	for _, r := range c.s.broker.Roles() {
 		rows = append(rows, new(definitions.DescribeRole(&r)).Rows()...)
 	}
-	return c.listAccessRows(rows)
+	return listAccessRows(rows), nil
 }
 
-// userAccess is GET /api/users/{user}/access. It lists all that applies to a user: what it has itself, what its roles
+// userAccess lists all that applies to a user: what it has itself, what its roles
 // have, and the rules for all users in the tenants that it may enter. The user need not exist.
-func userAccess(c *call) error {
-	name := c.args[0]
+func userAccess(c *caller, req *api.UserPath) (*rest.Rows[definitions.AccessRow], error) {
+	name := req.User
 	rows := c.accessRows(func(user string) bool { return user == name || user == kernel.AnyUser })
 
 	u, err := c.s.broker.User(name)
 	if err != nil {
 		if !slices.ContainsFunc(rows, func(r definitions.AccessRow) bool { return r.User == name }) {
-			return errNotFound
+			return nil, rest.ErrNotFound
 		}
-		return c.listAccessRows(rows)
+		return listAccessRows(rows), nil
 	}
 
 	dir := c.s.broker.View.Directory()
@@ -42,11 +44,11 @@ func userAccess(c *call) error {
 			rows = append(rows, new(definitions.DescribeRole(&r)).Rows()...)
 		}
 	}
-	return c.listAccessRows(rows)
+	return listAccessRows(rows), nil
 }
 
 // accessRows returns the patterns, topic permissions and rules of some users.
-func (c *call) accessRows(wanted func(user string) bool) (rows []definitions.AccessRow) {
+func (c *caller) accessRows(wanted func(user string) bool) (rows []definitions.AccessRow) {
 	add := func(user string, rule definitions.Rule) {
 		rows = append(rows, rule.Rows(definitions.AccessRow{User: user})...)
 	}
@@ -58,20 +60,27 @@ func (c *call) accessRows(wanted func(user string) bool) (rows []definitions.Acc
 	}
 	for _, p := range c.s.broker.TopicPermissions() {
 		if wanted(p.User) {
-			add(p.User, definitions.Rule{VHost: p.Tenant, Topics: []definitions.TopicRule{{Exchange: p.Exchange, Write: p.Write, Read: p.Read}}})
+			add(p.User, definitions.Rule{
+				VHost:  p.Tenant,
+				Topics: []definitions.TopicRule{{Exchange: p.Exchange, Write: p.Write, Read: p.Read}},
+			})
 		}
 	}
 	for _, set := range c.s.broker.RuleSets() {
 		if wanted(set.User) {
-			add(set.User, definitions.Rule{VHost: set.Tenant, MQTT: definitions.DescribeMQTTRules(set.MQTT), ACLs: definitions.DescribeACLs(set.ACLs)})
+			add(set.User, definitions.Rule{
+				VHost: set.Tenant,
+				MQTT:  definitions.DescribeMQTTRules(set.MQTT),
+				ACLs:  definitions.DescribeACLs(set.ACLs),
+			})
 		}
 	}
 	return rows
 }
 
-func (c *call) listAccessRows(rows []definitions.AccessRow) error {
+func listAccessRows(rows []definitions.AccessRow) *rest.Rows[definitions.AccessRow] {
 	slices.SortStableFunc(rows, func(a, b definitions.AccessRow) int {
 		return cmp.Or(cmp.Compare(a.VHost, b.VHost), cmp.Compare(a.Role, b.Role), cmp.Compare(a.User, b.User))
 	})
-	return list(c, rows, func(r *definitions.AccessRow) string { return r.User + r.Role }, func(r *definitions.AccessRow) any { return r })
+	return rest.Items(rows, func(r *definitions.AccessRow) string { return r.User + r.Role })
 }

@@ -8,6 +8,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
 // maxPermissionChecks limits the checks of one request.
@@ -38,15 +40,16 @@ func parsePermissionCheck(text string) (permissionCheck, error) {
 			return permissionCheck{vhost: parts[0], action: action, kind: parts[2], name: parts[3]}, nil
 		}
 	}
-	return permissionCheck{}, badRequest(`check must be a JSON array of tenant, permission, kind and name, such as ["/","read","queue","orders"]`)
+	return permissionCheck{}, rest.BadRequest(`check must be a JSON array of tenant, permission, kind and name, ` +
+		`such as ["/","read","queue","orders"]`)
 }
 
-// getAllowed is GET /api/allowed. It tells users about their own permissions, so that the console
+// getAllowed tells users about their own permissions, so that the console
 // offers only what will succeed. A negative answer is not a denial, and is not logged.
-func getAllowed(c *call) error {
-	texts := c.r.URL.Query()["check"]
+func getAllowed(c *caller, req *api.AllowedRequest) ([]bool, error) {
+	texts := req.Checks
 	if len(texts) > maxPermissionChecks {
-		return badRequest(fmt.Sprintf("a request can have at most %d checks", maxPermissionChecks))
+		return nil, rest.BadRequest(fmt.Sprintf("a request can have at most %d checks", maxPermissionChecks))
 	}
 
 	answers := make([]bool, len(texts))
@@ -55,7 +58,7 @@ func getAllowed(c *call) error {
 	for i, text := range texts {
 		var err error
 		if checks[i], err = parsePermissionCheck(text); err != nil {
-			return err
+			return nil, err
 		}
 		byVHost[checks[i].vhost] = append(byVHost[checks[i].vhost], i)
 	}
@@ -67,19 +70,19 @@ func getAllowed(c *call) error {
 
 		err := c.withConn(vhost, func(conn *broker.Conn) error {
 			for _, i := range indexes {
-				answers[i] = c.r.Context().Err() == nil && c.isAllowed(conn, checks[i])
+				answers[i] = c.ctx.Err() == nil && c.isAllowed(conn, checks[i])
 			}
 			return nil
 		})
 		if err != nil {
-			return err
+			return nil, err
 		}
 	}
 
-	return c.writeJSON(answers)
+	return answers, nil
 }
 
-func (c *call) isAllowed(conn *broker.Conn, p permissionCheck) bool {
+func (c *caller) isAllowed(conn *broker.Conn, p permissionCheck) bool {
 	switch {
 	case p.kind == kindVHost:
 		return !conn.Rights().MayNothing(p.action)

@@ -7,28 +7,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/rs/zerolog"
-
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 	"github.com/trivium-mq/trivium/protocols/listener"
-)
-
-// role is the user tag that a route requires. The administrator tag satisfies every role.
-type role uint8
-
-const (
-	roleManagement    role = iota // any of the four management tags
-	roleMonitoring                // monitoring or administrator
-	rolePolicymaker               // policymaker or administrator
-	roleAdministrator             // administrator
-
-	// These are for resources that RabbitMQ does not have. They differ only in the error text.
-	roleNodeMonitoring
-	roleNodeAdministrator
-
-	roleNone // no tag; the handler checks permissions, and reserves its own memory
 )
 
 // authenticator checks credentials.
@@ -37,14 +21,15 @@ type authenticator interface {
 }
 
 var (
-	errNoCredentials = &apiError{http.StatusUnauthorized, "not_authorized", "Not_Authorized"}
-	errLoginFailed   = &apiError{http.StatusUnauthorized, "not_authorized", "Login failed"}
-	errTooManyLogins = &apiError{http.StatusTooManyRequests, "too_many_requests", "Too many failed logins of this user from this address; try again later"}
+	errNoCredentials = rest.NewError(http.StatusUnauthorized, "not_authorized", "Not_Authorized")
+	errLoginFailed   = rest.NewError(http.StatusUnauthorized, "not_authorized", "Login failed")
+	errTooManyLogins = rest.NewError(http.StatusTooManyRequests, "too_many_requests",
+		"Too many failed logins of this user from this address; try again later")
 )
 
 // login authenticates a request with basic credentials, a bearer token, a console session or a client
 // certificate, and sets c.user.
-func (c *call) login() error {
+func (c *httpCaller) login() error {
 	var u users.Account
 	var err error
 	name, password, hasPassword := c.r.BasicAuth()
@@ -63,15 +48,15 @@ func (c *call) login() error {
 		return err
 	}
 
-	auditOf(c.r).setUser(u.Name)
+	c.SetUser(u.Name)
 	c.user = u
 	return c.markAuthenticated()
 }
 
-func (c *call) checkCredentials(credentials auth.Credentials) (users.Account, error) {
-	credentials.Remote = remoteOf(c.r)
+func (c *httpCaller) checkCredentials(credentials auth.Credentials) (users.Account, error) {
+	credentials.Remote = c.Remote
 	begin := time.Now()
-	u, err := c.s.logins.Login(c.r.Context(), credentials)
+	u, err := c.s.logins.Login(c.ctx, credentials)
 	if time.Since(begin) > time.Second { // the wait for a turn does not count
 		c.renewDeadlines(err == nil)
 	}
@@ -89,40 +74,65 @@ func (c *call) checkCredentials(credentials auth.Credentials) (users.Account, er
 
 // renewDeadlines gives a request its full time again. Only a client that has logged in gets more time for
 // its body. An error shows in the next read or write.
-func (c *call) renewDeadlines(loggedIn bool) {
+func (c *httpCaller) renewDeadlines(loggedIn bool) {
 	conn := http.NewResponseController(c.w)
-	_ = conn.SetWriteDeadline(time.Now().Add(writeTimeout))
+	_ = conn.SetWriteDeadline(time.Now().Add(rest.WriteTimeout))
 
 	// Without a body, net/http reads only to detect a disconnect, and a deadline would cancel the request.
 	if loggedIn && c.r.ContentLength != 0 {
-		_ = conn.SetReadDeadline(time.Now().Add(readTimeout))
+		_ = conn.SetReadDeadline(time.Now().Add(rest.ReadTimeout))
 	}
 }
 
-// authorize is login followed by requireRole.
-func (c *call) authorize(need role) error {
+// authorize enforces what the declaration of a request's operation says about the node, the user and the tenant.
+func (c *httpCaller) authorize() error {
+	op := c.Operation
+	if err := c.checkOrigin(); err != nil {
+		return err
+	}
+	if op.Needs != api.NeedsNothing {
+		if err := c.awaitOpen(); err != nil {
+			return err
+		}
+	}
+	if op.Needs == api.NeedsQuorum {
+		if err := c.awaitReady(); err != nil {
+			return err
+		}
+	}
+	if op.Role == api.RolePublic {
+		return nil
+	}
+
 	err := c.login()
 	c.auditLogin(err)
 	if err != nil {
 		return err
 	}
-	return c.requireRole(need)
+	if err := c.requireRole(op.Role); err != nil {
+		return err
+	}
+
+	if vhost, ok := c.Tenant(); ok && op.Tenant != api.AnyTenant {
+		return c.checkVHost(vhost)
+	}
+	return nil
 }
 
 // runAs returns the user that a route or shovel runs as: the named one, or else the caller. Only an
 // administrator, who could give itself any permission, may name another.
-func (c *call) runAs(object, named string) (string, error) {
+func (c *caller) runAs(object, named string) (string, error) {
 	user := cmp.Or(named, c.user.Name)
-	if user != c.user.Name && !c.hasRole(roleAdministrator) {
+	if user != c.user.Name && !c.hasRole(api.RoleAdministrator) {
 		return "", c.denyTag(kernel.TagAdministrator, "Only an administrator may set a "+object+" for another user")
 	}
 	return user, users.CheckRunsAs(object, user)
 }
 
 // bareName returns the user ID of the caller's messages.
-func (c *call) bareName() string { return c.user.Identity("").Name() }
+func (c *caller) bareName() string { return c.user.Identity("").Name() }
 
-func (c *call) hasAnyTag(tags ...string) bool {
+func (c *caller) hasAnyTag(tags ...string) bool {
 	for _, tag := range tags {
 		if c.user.HasTag(tag) {
 			return true
@@ -132,35 +142,36 @@ func (c *call) hasAnyTag(tags ...string) bool {
 }
 
 // hasRole reports whether the user's tags satisfy a role.
-func (c *call) hasRole(l role) bool {
+func (c *caller) hasRole(l api.Role) bool {
 	switch l {
-	case roleNone:
+	case api.RoleAnyUser:
 		return true
-	case roleAdministrator, roleNodeAdministrator:
+	case api.RoleAdministrator, api.RoleNodeAdministrator:
 		return c.hasAnyTag(kernel.TagAdministrator)
-	case roleMonitoring, roleNodeMonitoring:
+	case api.RoleMonitoring, api.RoleNodeMonitoring:
 		return c.hasAnyTag(kernel.TagAdministrator, kernel.TagMonitoring)
-	case rolePolicymaker:
+	case api.RolePolicymaker:
 		return c.hasAnyTag(kernel.TagAdministrator, kernel.TagPolicymaker)
-	default:
+	case api.RoleManagement:
 		return c.hasAnyTag(kernel.TagAdministrator, kernel.TagMonitoring, kernel.TagPolicymaker, kernel.TagManagement)
 	}
+	return false
 }
 
 // requireRole returns RabbitMQ's error if the user lacks a role.
-func (c *call) requireRole(l role) error {
+func (c *caller) requireRole(l api.Role) error {
 	switch {
 	case c.hasRole(l):
 		return nil
-	case l == roleNodeAdministrator:
+	case l == api.RoleNodeAdministrator:
 		return c.denyTag(kernel.TagAdministrator, "this action requires the administrator tag")
-	case l == roleNodeMonitoring:
+	case l == api.RoleNodeMonitoring:
 		return c.denyTag(kernel.TagMonitoring, "this action requires the monitoring or administrator tag")
-	case !c.hasRole(roleManagement):
+	case !c.hasRole(api.RoleManagement):
 		return c.denyTag(kernel.TagManagement, "Not management user")
-	case l == roleMonitoring:
+	case l == api.RoleMonitoring:
 		return c.denyTag(kernel.TagMonitoring, "Not monitor user")
-	case l == rolePolicymaker:
+	case l == api.RolePolicymaker:
 		return c.denyTag(kernel.TagPolicymaker, "Not policymaker")
 	default:
 		return c.denyTag(kernel.TagAdministrator, "Not administrator user")
@@ -168,108 +179,103 @@ func (c *call) requireRole(l role) error {
 }
 
 // denyTag is deny for a request that needs a tag.
-func (c *call) denyTag(tag, reason string) error {
-	return c.deny(users.Denial{Permission: tag, Kind: "path", Name: c.r.URL.EscapedPath()}, reason)
+func (c *caller) denyTag(tag, reason string) error {
+	return c.deny(users.Denial{Permission: tag, Kind: "path", Name: c.Path()}, reason)
 }
 
 // deny counts and logs a denial of the request, and returns the error for the client.
-func (c *call) deny(d users.Denial, reason string) error {
+func (c *caller) deny(d users.Denial, reason string) error {
 	d.By = c.actor()
 	c.s.topology.ReportDenial(d)
-	return unauthorised(reason)
+	return rest.Unauthorised(reason)
 }
 
 // checkVHost checks that the user has access to vhost. Monitoring users may read from any.
-func (c *call) checkVHost(vhost string) error {
-	reads := c.isRead()
+func (c *caller) checkVHost(vhost string) error {
+	reads := c.Operation.IsRead()
 	if !c.s.topology.HasTenant(vhost) {
 		if reads {
-			return errNotFound
+			return rest.ErrNotFound
 		}
-		return &apiError{http.StatusNotFound, "not_found", "vhost_not_found"}
+		return rest.NewError(http.StatusNotFound, "not_found", "vhost_not_found")
 	}
-	if c.hasAccess(vhost) || (reads && c.hasRole(roleMonitoring)) {
+	if c.hasAccess(vhost) || (reads && c.hasRole(api.RoleMonitoring)) {
 		return nil
 	}
 	return c.deny(users.Denial{Tenant: vhost, Permission: "any", Kind: "vhost", Name: vhost}, "User not authorised to access virtual host")
 }
 
 // hasAccess reports whether the user has permissions in vhost.
-func (c *call) hasAccess(vhost string) bool {
+func (c *caller) hasAccess(vhost string) bool {
 	return c.s.topology.MayEnter(c.user.Identity(vhost)) == nil
 }
 
 // visibleVHosts returns the sorted names of the virtual hosts whose objects the user may
 // list. Monitoring users see all.
-func (c *call) visibleVHosts() []string {
+func (c *caller) visibleVHosts() []string {
 	var names []string
 	for _, t := range c.s.topology.Tenants() {
-		if c.hasRole(roleMonitoring) || c.hasAccess(t.Name) {
+		if c.hasRole(api.RoleMonitoring) || c.hasAccess(t.Name) {
 			names = append(names, t.Name)
 		}
 	}
 	return names
 }
 
-// selectedVHosts returns the virtual host in the path, or all visible ones if there is none.
-func (c *call) selectedVHosts() []string {
-	if len(c.args) > 0 {
-		return c.args[:1]
+// selectedVHosts returns the virtual host in the path, or all visible ones if that is empty.
+func (c *caller) selectedVHosts(vhost string) []string {
+	if vhost != "" {
+		return []string{vhost}
 	}
 	return c.visibleVHosts()
 }
 
-// getWhoami is GET /api/whoami.
-func getWhoami(c *call) error {
-	return writeObject(c, struct {
-		Name string   `json:"name"`
-		Tags []string `json:"tags"`
-	}{c.user.Name, nonNil(c.user.Tags)})
+func getWhoami(c *caller, _ *api.NoParameters) (*api.Whoami, error) {
+	return &api.Whoami{Name: c.user.Name, Tags: nonNil(c.user.Tags)}, nil
 }
 
-var errCrossOrigin = &apiError{http.StatusForbidden, "forbidden", "Cross-origin write requests are not allowed"}
+var errCrossOrigin = rest.NewError(http.StatusForbidden, "forbidden", "Cross-origin write requests are not allowed")
 
 // originWarnings is the number of refused requests logged per minute.
 const originWarnings = 10
 
-// withOriginCheck refuses API requests that another site may have made a browser send.
-func withOriginCheck(next http.Handler, log zerolog.Logger) http.Handler {
-	log = log.Sample(&zerolog.BurstSampler{Burst: originWarnings, Period: time.Minute})
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if refused := checkOrigin(r); refused != nil {
-			log.Warn().Stringer("peer", remoteOf(r)).Str("host", r.Host).Str("origin", r.Header.Get("Origin")).
-				Str("path", r.URL.EscapedPath()).Str("reason", refused.reason).Msg("refused HTTP request")
-			writeError(w, refused.status, refused.kind, refused.reason)
-			return
-		}
-		next.ServeHTTP(w, r)
-	})
-}
+var errRebinding = rest.NewError(http.StatusUnauthorized, "not_authorized",
+	"User can only log in via localhost: use localhost or an IP address in the URL, or another user")
 
-func checkOrigin(r *http.Request) *apiError {
-	if !isAPI(r) && r.URL.Path != perObjectPath && !strings.HasPrefix(r.URL.Path, pprofPath) {
+// checkOrigin refuses a request that another site may have made a browser send.
+func (c *httpCaller) checkOrigin() error {
+	var refused error
+	switch {
+	case c.isCrossOriginWrite():
+		refused = errCrossOrigin
+	case c.Operation.Role != api.RolePublic && mayBeRebound(c.r):
+		refused = errRebinding
+	default:
 		return nil
 	}
-	if isCrossOriginWrite(r) {
-		return errCrossOrigin
-	}
 
-	// After DNS rebinding, a foreign page is same-origin. Its GET requests carry no Origin header, so only Host
-	// identifies it. It connects from the loopback address, or from any other behind a container's port mapping. A
-	// guest who has a password of its own may come from elsewhere by any name, because no page knows that password.
+	c.s.originLog.Warn().Stringer("peer", c.Remote).Str("host", c.r.Host).Str("origin", c.r.Header.Get("Origin")).
+		Str("path", c.Path()).Str("reason", refused.Error()).Msg("refused HTTP request")
+	return refused
+}
+
+// mayBeRebound reports whether a foreign page could have sent the credentials of a request.
+//
+// After DNS rebinding, a foreign page is same-origin. Its GET requests carry no Origin header, so only Host
+// identifies it. It connects from the loopback address, or from any other behind a container's port mapping. A
+// guest who has a password of its own may come from elsewhere by any name, because no page knows that password.
+func mayBeRebound(r *http.Request) bool {
 	user, password, _ := r.BasicAuth()
 	guessable := users.LoopbackOnly(user) && (password == auth.DefaultPassword || kernel.Loopback(remoteOf(r)))
-	if guessable && listener.IsRebindableHost(r.Host) {
-		return &apiError{http.StatusUnauthorized, "not_authorized", "User can only log in via localhost: use localhost or an IP address in the URL, or another user"}
-	}
-	return nil
+	return guessable && listener.IsRebindableHost(r.Host)
 }
 
 // isCrossOriginWrite checks Sec-Fetch-Site, or else Origin and Host. Clients other than
 // browsers send neither Sec-Fetch-Site nor Origin, and pass.
-func isCrossOriginWrite(r *http.Request) bool {
-	if strings.HasPrefix(r.URL.Path, "/api/aliveness-test/") { // a GET that declares a queue and publishes
-		r = r.Clone(r.Context())
+func (c *httpCaller) isCrossOriginWrite() bool {
+	r := c.r
+	if c.Operation.SideEffects {
+		r = r.Clone(c.ctx)
 		r.Method = http.MethodPost
 	}
 	return new(http.CrossOriginProtection).Check(r) != nil

@@ -36,7 +36,7 @@ func TestWaitForALoginDoesNotCountTowardsTheTimeouts(t *testing.T) {
 	server.Start()
 	defer server.Close()
 
-	body := "{" + strings.Repeat(" ", smallBody/2) + "}" // more than net/http reads with the headers
+	body := "{" + strings.Repeat(" ", 32<<10) + "}" // more than net/http reads with the headers
 	req, err := http.NewRequest(http.MethodPut, server.URL+"/api/queues/%2F/jobs", strings.NewReader(body))
 	if err != nil {
 		t.Fatal(err)

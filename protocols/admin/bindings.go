@@ -6,7 +6,6 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"hash/fnv"
-	"net/http"
 	"net/url"
 	"slices"
 	"strings"
@@ -15,6 +14,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
 // bindingRow pairs a binding with its virtual host.
@@ -23,21 +24,14 @@ type bindingRow struct {
 	kernel.Binding
 }
 
-// bindingInfo describes a binding.
-type bindingInfo struct {
-	Source          string         `json:"source"`
-	VHost           string         `json:"vhost"`
-	Destination     string         `json:"destination"`
-	DestinationType string         `json:"destination_type"`
-	RoutingKey      string         `json:"routing_key"`
-	Arguments       map[string]any `json:"arguments"`
-	PropertiesKey   string         `json:"properties_key"`
-}
-
-func (s *Server) bindingInfo(b *bindingRow) bindingInfo {
-	info := bindingInfo{
-		Source: b.Exchange, VHost: b.vhost, Destination: b.Queue, DestinationType: "queue", RoutingKey: b.Key,
-		Arguments: fieldtable.ObjectOf(b.Arguments),
+func (s *Server) bindingInfo(b *bindingRow) api.Binding {
+	info := api.Binding{
+		Source:          b.Exchange,
+		VHost:           b.vhost,
+		Destination:     b.Queue,
+		DestinationType: "queue",
+		RoutingKey:      b.Key,
+		Arguments:       fieldtable.ObjectOf(b.Arguments),
 	}
 	if b.ToExchange {
 		info.DestinationType = "exchange"
@@ -85,16 +79,16 @@ func matchesPropertiesKey(given, propertiesKey string) bool {
 	return key == propertiesKey
 }
 
-// writeBindings responds with rows, sorted.
-func (c *call) writeBindings(rows []bindingRow) error {
+// sortedBindings returns the response with some bindings.
+func (c *caller) sortedBindings(rows []bindingRow) *rest.Rows[api.Binding] {
 	slices.SortFunc(rows, func(a, b bindingRow) int {
 		return cmp.Or(cmp.Compare(a.vhost, b.vhost), cmp.Compare(a.Exchange, b.Exchange), cmp.Compare(a.Queue, b.Queue), cmp.Compare(a.Key, b.Key))
 	})
-	return list(c, rows, func(b *bindingRow) string { return b.Exchange }, func(b *bindingRow) any { return c.s.bindingInfo(b) })
+	return rest.List(rows, func(b *bindingRow) string { return b.Exchange }, c.s.bindingInfo)
 }
 
 // allBindings returns the bindings of vhost, including those of the default exchange.
-func (c *call) allBindings(vhost string) []bindingRow {
+func (c *caller) allBindings(vhost string) []bindingRow {
 	rows := c.defaultBindings(vhost)
 	for _, x := range c.s.status.Exchanges(vhost) {
 		rows = append(rows, c.bindingsFrom(vhost, x.Name)...)
@@ -103,7 +97,7 @@ func (c *call) allBindings(vhost string) []bindingRow {
 }
 
 // bindingsFrom returns the bindings from an exchange other than the default exchange.
-func (c *call) bindingsFrom(vhost, exchange string) (rows []bindingRow) {
+func (c *caller) bindingsFrom(vhost, exchange string) (rows []bindingRow) {
 	for _, b := range c.s.status.BindingsFrom(vhost, exchange) {
 		rows = append(rows, bindingRow{vhost, b})
 	}
@@ -111,7 +105,7 @@ func (c *call) bindingsFrom(vhost, exchange string) (rows []bindingRow) {
 }
 
 // defaultBindings returns the implicit bindings from the default exchange to each queue.
-func (c *call) defaultBindings(vhost string) (rows []bindingRow) {
+func (c *caller) defaultBindings(vhost string) (rows []bindingRow) {
 	for _, q := range c.s.status.Queues(vhost) {
 		if q.Address.IsOwn() {
 			rows = append(rows, defaultBinding(vhost, q.Address.Topic))
@@ -124,65 +118,57 @@ func defaultBinding(vhost, queue string) bindingRow {
 	return bindingRow{vhost, kernel.Binding{Queue: queue, Key: queue}}
 }
 
-// listBindings is GET /api/bindings.
-func listBindings(c *call) error {
+func listBindings(c *caller, req *api.TenantPath) (*rest.Rows[api.Binding], error) {
 	var rows []bindingRow
-	for _, vhost := range c.visibleVHosts() {
+	for _, vhost := range c.selectedVHosts(req.VHost) {
 		rows = append(rows, c.allBindings(vhost)...)
 	}
-	return c.writeBindings(rows)
+	return c.sortedBindings(rows), nil
 }
 
-// listVHostBindings is GET /api/bindings/{vhost}.
-func listVHostBindings(c *call) error { return c.writeBindings(c.allBindings(c.args[0])) }
-
-// listSource is GET /api/exchanges/{vhost}/{name}/bindings/source.
-func listSource(c *call) error {
-	x, err := c.exchange()
+func listSource(c *caller, req *api.ObjectPath) (*rest.Rows[api.Binding], error) {
+	x, err := c.exchange(req.VHost, req.Name)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if x.Name == kernel.ExchangeDefault {
-		return c.writeBindings(c.defaultBindings(c.args[0]))
+		return c.sortedBindings(c.defaultBindings(req.VHost)), nil
 	}
-	return c.writeBindings(c.bindingsFrom(c.args[0], x.Name))
+	return c.sortedBindings(c.bindingsFrom(req.VHost, x.Name)), nil
 }
 
-// listDestination is GET /api/exchanges/{vhost}/{name}/bindings/destination.
-func listDestination(c *call) error {
-	x, err := c.exchange()
+func listDestination(c *caller, req *api.ObjectPath) (*rest.Rows[api.Binding], error) {
+	x, err := c.exchange(req.VHost, req.Name)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	var rows []bindingRow
-	for _, from := range c.s.status.Exchanges(c.args[0]) {
-		for _, b := range c.bindingsFrom(c.args[0], from.Name) {
+	for _, from := range c.s.status.Exchanges(req.VHost) {
+		for _, b := range c.bindingsFrom(req.VHost, from.Name) {
 			if b.ToExchange && b.Queue == x.Name {
 				rows = append(rows, b)
 			}
 		}
 	}
-	return c.writeBindings(rows)
+	return c.sortedBindings(rows), nil
 }
 
-// listQueueBindings is GET /api/queues/{vhost}/{name}/bindings.
-func listQueueBindings(c *call) error {
-	if _, err := c.queue(); err != nil {
-		return err
+func listQueueBindings(c *caller, req *api.ObjectPath) (*rest.Rows[api.Binding], error) {
+	if _, err := c.queue(req.VHost, req.Name); err != nil {
+		return nil, err
 	}
-	return c.writeBindings(c.bindingsTo(c.args[0], c.args[1]))
+	return c.sortedBindings(c.bindingsTo(req.VHost, req.Name)), nil
 }
 
-// listTopicBindings is GET /api/topics/{vhost}/{name}/bindings.
-func listTopicBindings(c *call) error {
-	if t, ok := c.s.status.Topic(c.args[0], kernel.Plain, c.args[1]); !ok || t.Internal {
-		return errNotFound
+func listTopicBindings(c *caller, req *api.ObjectPath) (*rest.Rows[api.Binding], error) {
+	if t, ok := c.s.status.Topic(req.VHost, kernel.Plain, req.Name); !ok || t.Internal {
+		return nil, rest.ErrNotFound
 	}
-	return c.writeBindings(c.bindingsTo(c.args[0], c.args[1]))
+	return c.sortedBindings(c.bindingsTo(req.VHost, req.Name)), nil
 }
 
 // bindingsTo returns the bindings to a queue.
-func (c *call) bindingsTo(vhost, queue string) (rows []bindingRow) {
+func (c *caller) bindingsTo(vhost, queue string) (rows []bindingRow) {
 	if isShare(queue) {
 		return nil // a share group reads its topic directly
 	}
@@ -197,23 +183,23 @@ func (c *call) bindingsTo(vhost, queue string) (rows []bindingRow) {
 
 // bindingsBetween returns the bindings between the source and destination in the path.
 // Both must exist.
-func (c *call) bindingsBetween(toExchange bool) (rows []bindingRow, err error) {
-	vhost := c.args[0]
-	source := definitions.ExchangeName(c.args[1])
-	target := c.args[2]
+func (c *caller) bindingsBetween(path api.BindingsPath, toExchange bool) (rows []bindingRow, err error) {
+	vhost := path.VHost
+	source := definitions.ExchangeName(path.Source)
+	target := path.Destination
 	if _, ok := c.s.status.Exchange(vhost, source); !ok {
-		return nil, errNotFound
+		return nil, rest.ErrNotFound
 	}
 
 	if toExchange {
 		target = definitions.ExchangeName(target)
 		if _, ok := c.s.status.Exchange(vhost, target); !ok {
-			return nil, errNotFound
+			return nil, rest.ErrNotFound
 		}
 		rows = c.bindingsFrom(vhost, source)
 	} else {
 		if _, ok := c.s.status.Queue(vhost, target); !ok {
-			return nil, errNotFound
+			return nil, rest.ErrNotFound
 		}
 		rows = c.bindingsTo(vhost, target)
 	}
@@ -222,96 +208,84 @@ func (c *call) bindingsBetween(toExchange bool) (rows []bindingRow, err error) {
 	}), nil
 }
 
-// listBetween is GET /api/bindings/{vhost}/e/{source}/{q or e}/{target}.
-func listBetween(toExchange bool) handler {
-	return func(c *call) error {
-		rows, err := c.bindingsBetween(toExchange)
+func listBetween(toExchange bool) handler[api.BindingsPath, *rest.Rows[api.Binding]] {
+	return func(c *caller, req *api.BindingsPath) (*rest.Rows[api.Binding], error) {
+		rows, err := c.bindingsBetween(*req, toExchange)
 		if err != nil {
-			return err
+			return nil, err
 		}
-		return c.writeBindings(rows)
+		return c.sortedBindings(rows), nil
 	}
 }
 
-// postBinding is POST /api/bindings/{vhost}/e/{source}/{q or e}/{target}.
-func postBinding(toExchange bool) handler {
-	return func(c *call) error {
-		var body struct {
-			Key       string            `json:"routing_key"`
-			Arguments fieldtable.Object `json:"arguments"`
-		}
-		if err := c.read(&body); err != nil {
-			return err
-		}
-
-		args, err := body.Arguments.Arguments()
+func postBinding(toExchange bool) handler[api.BindRequest, api.NoContent] {
+	return func(c *caller, req *api.BindRequest) (api.NoContent, error) {
+		args, err := req.Body.Arguments.Arguments()
 		if err != nil {
-			return err
+			return api.NoContent{}, err
 		}
 
 		b := kernel.Binding{
-			Exchange: definitions.ExchangeName(c.args[1]), Queue: c.args[2], Key: body.Key, Arguments: args, ToExchange: toExchange,
+			Exchange:   definitions.ExchangeName(req.Source),
+			Queue:      req.Destination,
+			Key:        req.Body.Key,
+			Arguments:  args,
+			ToExchange: toExchange,
 		}
 		if toExchange {
 			b.Queue = definitions.ExchangeName(b.Queue)
 		}
 
-		err = c.withConn(c.args[0], func(conn *broker.Conn) error {
+		err = c.withConn(req.VHost, func(conn *broker.Conn) error {
 			b = conn.BindingFor(b)
-			return conn.Bind(c.r.Context(), b)
+			return conn.Bind(c.ctx, b)
 		})
 		if err != nil {
-			return err
+			return api.NoContent{}, err
 		}
 
 		// It is relative to the request, as in RabbitMQ.
-		c.w.Header().Set("Location", url.PathEscape(c.args[2])+"/"+url.PathEscape(propertiesKey(b.Key, body.Arguments)))
-		c.writeStatus(http.StatusCreated)
-		return nil
+		c.Header().Set("Location", url.PathEscape(req.Destination)+"/"+url.PathEscape(propertiesKey(b.Key, req.Body.Arguments)))
+
+		return api.NoContent{}, nil
 	}
 }
 
-// explainTopicKey is GET /api/topic-key.
-func explainTopicKey(c *call) error {
-	return c.writeJSON(broker.ExplainTopicKey(c.r.URL.Query().Get("key")))
+func explainTopicKey(c *caller, req *api.TopicKeyRequest) (*broker.KeyExplanation, error) {
+	return new(broker.ExplainTopicKey(req.Key)), nil
 }
 
 // binding returns the binding named in the path.
-func (c *call) binding(toExchange bool) (*bindingRow, error) {
-	rows, err := c.bindingsBetween(toExchange)
+func (c *caller) binding(path *api.BindingPath, toExchange bool) (*bindingRow, error) {
+	rows, err := c.bindingsBetween(path.BindingsPath, toExchange)
 	if err != nil {
 		return nil, err
 	}
 	for i := range rows {
-		if matchesPropertiesKey(c.args[3], c.s.bindingInfo(&rows[i]).PropertiesKey) {
+		if matchesPropertiesKey(path.Key, c.s.bindingInfo(&rows[i]).PropertiesKey) {
 			return &rows[i], nil
 		}
 	}
-	return nil, errNotFound
+	return nil, rest.ErrNotFound
 }
 
-// getBinding is GET /api/bindings/{vhost}/e/{source}/{q or e}/{target}/{key}.
-func getBinding(toExchange bool) handler {
-	return func(c *call) error {
-		b, err := c.binding(toExchange)
+func getBinding(toExchange bool) handler[api.BindingPath, *api.Binding] {
+	return func(c *caller, req *api.BindingPath) (*api.Binding, error) {
+		b, err := c.binding(req, toExchange)
 		if err != nil {
-			return err
+			return nil, err
 		}
-		return writeObject(c, c.s.bindingInfo(b))
+		return new(c.s.bindingInfo(b)), nil
 	}
 }
 
-// deleteBinding is DELETE /api/bindings/{vhost}/e/{source}/{q or e}/{target}/{key}.
-func deleteBinding(toExchange bool) handler {
-	return func(c *call) error {
-		b, err := c.binding(toExchange)
+func deleteBinding(toExchange bool) handler[api.BindingPath, api.NoContent] {
+	return func(c *caller, req *api.BindingPath) (api.NoContent, error) {
+		b, err := c.binding(req, toExchange)
 		if err != nil {
-			return err
+			return api.NoContent{}, err
 		}
-		err = c.withConn(c.args[0], func(conn *broker.Conn) error { return conn.Unbind(c.r.Context(), b.Binding) })
-		if err != nil {
-			return err
-		}
-		return c.noContent()
+		err = c.withConn(req.VHost, func(conn *broker.Conn) error { return conn.Unbind(c.ctx, b.Binding) })
+		return api.NoContent{}, err
 	}
 }

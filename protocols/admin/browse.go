@@ -3,18 +3,17 @@ package admin
 import (
 	"cmp"
 	"encoding/base64"
-	"encoding/json"
 	"fmt"
 	"maps"
-	"net/url"
 	"slices"
-	"strconv"
 	"strings"
 	"unicode/utf8"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
 // Limits of a browse request. maxBrowseBytes is soft: the first message always fits.
@@ -25,19 +24,9 @@ const (
 	maxBrowseBytes     = 8 << 20
 )
 
-// payloadInfo is a possibly truncated payload.
-type payloadInfo struct {
-	Bytes     int    `json:"payload_bytes"`    // before truncation
-	Payload   string `json:"-"`                // see writeMessages
-	Encoding  string `json:"payload_encoding"` // "string", or "base64" if it is not UTF-8
-	Truncated bool   `json:"truncated"`
-}
-
-func (p payloadInfo) payloadText() string { return p.Payload }
-
 // describePayload copies up to limit bytes of a payload.
-func describePayload(payload []byte, limit int) payloadInfo {
-	info := payloadInfo{Bytes: len(payload), Truncated: len(payload) > limit}
+func describePayload(payload []byte, limit int) api.Excerpt {
+	info := api.Excerpt{Bytes: len(payload), Truncated: len(payload) > limit}
 	n := min(len(payload), limit)
 	text := n
 	for text < len(payload) && text > max(n-utf8.UTFMax, 0) && !utf8.RuneStart(payload[text]) {
@@ -51,59 +40,44 @@ func describePayload(payload []byte, limit int) payloadInfo {
 	return info
 }
 
-// browsedMessage is a message that was read without consuming it.
-type browsedMessage struct {
-	Partition  int32           `json:"partition"`
-	Offset     int64           `json:"offset"`
-	Timestamp  int64           `json:"timestamp"` // Unix milliseconds
-	Protocol   string          `json:"protocol"`  // of the publisher; HTTP publishes count as AMQP
-	Exchange   string          `json:"exchange"`
-	RoutingKey string          `json:"routing_key"`
-	Key        string          `json:"key"` // Kafka record key, up to 64 KiB; invalid UTF-8 is replaced
-	Properties json.RawMessage `json:"properties"`
-	// State is ready, delayed, unacked or settled: acknowledged, rejected, expired or purged.
-	// State and Settled are absent for a topic that is not a queue.
-	State   string `json:"state,omitempty"`
-	Settled *bool  `json:"settled,omitempty"`
-	payloadInfo
-}
-
-func (m browsedMessage) memory() int {
+// browsedMemory estimates the bytes that a message holds.
+func browsedMemory(m *api.BrowsedMessage) int {
 	return messageBytes + len(m.RoutingKey) + len(m.Key) + len(m.Properties) + len(m.Payload)
 }
+
+func browsedPayload(m *api.BrowsedMessage) *string { return &m.Payload }
 
 // browseLimits are the count and truncate parameters.
 type browseLimits struct{ count, truncate int }
 
-func parseBrowseLimits(q url.Values) (l browseLimits, err error) {
-	if l.count, err = intParameter(q, "count", defaultBrowseCount, 1, maxBrowseCount); err != nil {
+func parseBrowseLimits(given api.MessageLimits) (l browseLimits, err error) {
+	if l.count, err = intParameter("count", given.Count, defaultBrowseCount, 1, maxBrowseCount); err != nil {
 		return l, err
 	}
-	l.truncate, err = intParameter(q, "truncate", defaultTruncate, 0, maxBrowseBytes)
+	l.truncate, err = intParameter("truncate", given.Truncate, defaultTruncate, 0, maxBrowseBytes)
 	return l, err
 }
 
-// intParameter returns an integer query parameter, or fallback if it is absent.
-func intParameter(q url.Values, name string, fallback, least, most int) (int, error) {
-	if !q.Has(name) {
+// intParameter checks the range of a parameter, and returns its value, or fallback if it is absent.
+func intParameter(name string, given *int, fallback, least, most int) (int, error) {
+	if given == nil {
 		return fallback, nil
 	}
-	n, err := strconv.Atoi(q.Get(name))
-	if err != nil || n < least || n > most {
-		return 0, badRequest(fmt.Sprintf("%s must be an integer between %d and %d", name, least, most))
+	if *given < least || *given > most {
+		return 0, rest.BadRequest(fmt.Sprintf("%s must be between %d and %d", name, least, most))
 	}
-	return n, nil
+	return *given, nil
 }
 
 // browsePositions returns the partitions to read and the start position in each.
-func browsePositions(q url.Values, partitions int32, count int) (map[int32]kernel.Position, error) {
+func browsePositions(req *api.BrowseRequest, partitions int32, count int) (map[int32]kernel.Position, error) {
 	positions := map[int32]kernel.Position{}
-	if cursor := q.Get("cursor"); cursor != "" {
-		for part := range strings.SplitSeq(cursor, ",") {
+	if req.Cursor != "" {
+		for part := range strings.SplitSeq(req.Cursor, ",") {
 			var partition int32
 			p := kernel.Position{Kind: kernel.AtOffset}
 			if _, err := fmt.Sscanf(part, "%d:%d", &partition, &p.Value); err != nil {
-				return nil, badRequest("cursor must be a list of partition:offset, as returned by a previous request")
+				return nil, rest.BadRequest("cursor must be a list of partition:offset, as returned by a previous request")
 			}
 			positions[partition] = p
 		}
@@ -111,14 +85,14 @@ func browsePositions(q url.Values, partitions int32, count int) (map[int32]kerne
 	}
 
 	from := kernel.Position{Kind: kernel.AtLast, Value: int64(count)}
-	if text := cmp.Or(q.Get("from"), "last"); text != "last" {
+	if text := cmp.Or(req.From, "last"); text != "last" {
 		var err error
-		if from, err = (&rewindBody{To: textOrNumber(text)}).position(); err != nil {
-			return nil, badRequest("from must be last, start, end, an offset or an RFC 3339 time")
+		if from, err = parsePosition(text); err != nil {
+			return nil, rest.BadRequest("from must be last, start, end, an offset or an RFC 3339 time")
 		}
 	}
 
-	only, err := intParameter(q, "partition", -1, 0, int(partitions)-1)
+	only, err := intParameter("partition", req.Partition, -1, 0, int(partitions)-1)
 	for p := range partitions {
 		if only < 0 || int(p) == only {
 			positions[p] = from
@@ -127,16 +101,15 @@ func browsePositions(q url.Values, partitions int32, count int) (map[int32]kerne
 	return positions, err
 }
 
-// browseMessages is GET /api/logs/{vhost}/{name}/messages. It merges the partitions by
+// browseMessages merges the partitions by
 // timestamp and returns a cursor that continues after the last message.
-func browseMessages(c *call) error {
-	addr, err := c.logAddress()
+func browseMessages(c *httpCaller, req *api.BrowseRequest) error {
+	addr, err := c.logAddress(req.LogPath)
 	if err != nil {
 		return err
 	}
 
-	q := c.r.URL.Query()
-	limits, err := parseBrowseLimits(q)
+	limits, err := parseBrowseLimits(req.MessageLimits)
 	if err != nil {
 		return err
 	}
@@ -147,18 +120,18 @@ func browseMessages(c *call) error {
 			return err
 		}
 
-		positions, err := browsePositions(q, b.Partitions(), limits.count)
+		positions, err := browsePositions(req, b.Partitions(), limits.count)
 		if err != nil {
 			return err
 		}
-		if err := c.reserve(messagesMemory); err != nil {
+		if err := c.Reserve(messagesMemory); err != nil {
 			return err
 		}
 
-		messages, next := []browsedMessage{}, map[int32]int64{}
+		messages, next := []api.BrowsedMessage{}, map[int32]int64{}
 		partitions := slices.Sorted(maps.Keys(positions))
 		for _, p := range partitions {
-			var read, excess []browsedMessage
+			var read, excess []api.BrowsedMessage
 			if read, next[p], err = c.readPartition(b, addr.Topic, p, positions[p], limits); err != nil {
 				return err
 			}
@@ -181,21 +154,21 @@ func browseMessages(c *call) error {
 			cursor[i] = fmt.Sprintf("%d:%d", p, next[p])
 		}
 
-		// The copy frees the messages that were trimmed.
-		return writeMessages(c, slices.Clone(messages), fields{"cursor": strings.Join(cursor, ",")})
+		page := api.BrowsedMessages{Cursor: strings.Join(cursor, ",")}
+		return writeMessages(c, page, slices.Clone(messages), browsedMemory, browsedPayload) // the copy frees those that were trimmed
 	})
 }
 
 // readPartition reads messages within the limits, and returns the offset to continue at.
-func (c *call) readPartition(b *status.Browser, topic string, partition int32, from kernel.Position, limits browseLimits) (list []browsedMessage, next int64, err error) {
+func (c *caller) readPartition(b *status.Browser, topic string, partition int32, from kernel.Position, limits browseLimits) (list []api.BrowsedMessage, next int64, err error) {
 	bytes := 0
-	next, err = b.Read(c.r.Context(), partition, from, func(v *kernel.View) bool {
+	next, err = b.Read(c.ctx, partition, from, func(v *kernel.View) bool {
 		if len(list) == limits.count || bytes >= maxBrowseBytes {
 			return false
 		}
 		m := c.describeBrowsed(v, topic, partition, limits.truncate)
 		list = append(list, m)
-		bytes += m.memory()
+		bytes += browsedMemory(&m)
 		return true
 	})
 	if err != nil || len(list) == 0 {
@@ -206,22 +179,26 @@ func (c *call) readPartition(b *status.Browser, topic string, partition int32, f
 }
 
 // describeBrowsed copies a record, with up to truncate bytes of its payload.
-func (c *call) describeBrowsed(v *kernel.View, topic string, partition int32, truncate int) browsedMessage {
-	m := browsedMessage{
-		Partition: partition, Offset: v.Offset, Timestamp: v.Timestamp, Protocol: publisherProtocol(v),
-		Key: string(v.Key[:min(len(v.Key), defaultTruncate)]), payloadInfo: describePayload(v.Value, truncate),
+func (c *caller) describeBrowsed(v *kernel.View, topic string, partition int32, truncate int) api.BrowsedMessage {
+	m := api.BrowsedMessage{
+		Partition: partition,
+		Offset:    v.Offset,
+		Timestamp: v.Timestamp,
+		Protocol:  publisherProtocol(v),
+		Key:       string(v.Key[:min(len(v.Key), defaultTruncate)]),
+		Excerpt:   describePayload(v.Value, truncate),
 	}
 	m.Exchange, m.RoutingKey, m.Properties = c.s.describeRecord(v, topic)
 	return m
 }
 
 // addStates sets the states of one or more messages of one partition.
-func (c *call) addStates(b *status.Browser, list []browsedMessage) {
+func (c *caller) addStates(b *status.Browser, list []api.BrowsedMessage) {
 	offsets := make([]int64, len(list))
 	for i := range list {
 		offsets[i] = list[i].Offset
 	}
-	for i, state := range b.States(c.r.Context(), list[0].Partition, offsets) {
+	for i, state := range b.States(c.ctx, list[0].Partition, offsets) {
 		list[i].State = state
 		list[i].Settled = new(state == status.StateSettled)
 	}
@@ -240,8 +217,8 @@ func publisherProtocol(v *kernel.View) string {
 
 // mergeByTime merges two lists by timestamp. It keeps the order within each list, even
 // if its timestamps are not ascending.
-func mergeByTime(a, b []browsedMessage) []browsedMessage {
-	merged := make([]browsedMessage, 0, len(a)+len(b))
+func mergeByTime(a, b []api.BrowsedMessage) []api.BrowsedMessage {
+	merged := make([]api.BrowsedMessage, 0, len(a)+len(b))
 	for len(a) > 0 && len(b) > 0 {
 		if b[0].Timestamp < a[0].Timestamp {
 			merged, b = append(merged, b[0]), b[1:]
@@ -253,16 +230,16 @@ func mergeByTime(a, b []browsedMessage) []browsedMessage {
 }
 
 // keepOldest splits list after count messages or maxBrowseBytes.
-func keepOldest(list []browsedMessage, count int) (kept, excess []browsedMessage) {
+func keepOldest(list []api.BrowsedMessage, count int) (kept, excess []api.BrowsedMessage) {
 	n := 0
 	for bytes := 0; n < min(len(list), count) && bytes < maxBrowseBytes; n++ {
-		bytes += list[n].memory()
+		bytes += browsedMemory(&list[n])
 	}
 	return list[:n], list[n:]
 }
 
 // keepNewest is keepOldest from the end of the list.
-func keepNewest(list []browsedMessage, count int) []browsedMessage {
+func keepNewest(list []api.BrowsedMessage, count int) []api.BrowsedMessage {
 	slices.Reverse(list)
 	list, _ = keepOldest(list, count)
 	slices.Reverse(list)

@@ -10,7 +10,7 @@ import (
 )
 
 // checkCertificate returns the account of a request's client certificate, or errNoCredentials.
-func (c *call) checkCertificate() (users.Account, error) {
+func (c *httpCaller) checkCertificate() (users.Account, error) {
 	conn := connOf(c.r)
 	name, ok := listener.PeerUser(conn)
 	if !ok || c.r.Header.Get("Authorization") != "" {

@@ -5,6 +5,8 @@ import (
 	"math"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
 // rebalancer is the part of cluster.Manager that balances the cluster.
@@ -16,132 +18,109 @@ type rebalancer interface {
 	Isolate(ctx context.Context, topic kernel.TopicID) (group uint32, err error)
 }
 
-// clusterRebalance is POST /api/cluster/rebalance. It responds with the new status.
-func clusterRebalance(c *call) error {
-	if err := c.s.cluster.Rebalance(c.r.Context()); err != nil {
-		return err
+// clusterRebalance responds with the new status.
+func clusterRebalance(c *caller, _ *api.NoParameters) (*api.Cluster, error) {
+	if err := c.s.cluster.Rebalance(c.ctx); err != nil {
+		return nil, err
 	}
-	return clusterStatus(c)
+	return c.describeCluster(), nil
 }
 
-// rebalanceQueues is POST /api/rebalance/queues, RabbitMQ's form of clusterRebalance. It also succeeds
+// rebalanceQueues also succeeds
 // without a cluster.
-func rebalanceQueues(c *call) error {
+func rebalanceQueues(c *caller, _ *api.NoParameters) (api.NoContent, error) {
 	if c.s.cluster != nil {
-		if err := c.s.cluster.Rebalance(c.r.Context()); err != nil {
-			return err
+		if err := c.s.cluster.Rebalance(c.ctx); err != nil {
+			return api.NoContent{}, err
 		}
 	}
-	return c.noContent()
+	return api.NoContent{}, nil
 }
 
-// clusterRebalancePlan is GET /api/cluster/rebalance/plan.
-func clusterRebalancePlan(c *call) error {
-	steps, held, err := c.s.cluster.PreviewRebalance(c.r.Context())
+func clusterRebalancePlan(c *caller, _ *api.NoParameters) (*api.RebalancePlan, error) {
+	steps, held, err := c.s.cluster.PreviewRebalance(c.ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	list := []*stepInfo{}
+	list := []*api.Step{}
 	for i := range steps {
 		list = append(list, newStepInfo(&steps[i]))
 	}
-	return c.writeJSON(fields{"steps": list, "held": held})
+	return &api.RebalancePlan{Steps: list, Held: held}, nil
 }
 
-// clusterWithdrawSplits is DELETE /api/cluster/splits. It responds when no split is pending that it has found.
-func clusterWithdrawSplits(c *call) error {
-	if err := c.removeDeadlines(); err != nil {
-		return err
+// clusterWithdrawSplits responds when no split is pending that it has found.
+func clusterWithdrawSplits(c *caller, _ *api.NoParameters) (api.NoContent, error) {
+	if err := c.RemoveDeadlines(); err != nil {
+		return api.NoContent{}, err
 	}
-	if err := c.s.cluster.WithdrawSplits(c.r.Context()); err != nil {
-		return err
-	}
-	return c.noContent()
+	return api.NoContent{}, c.s.cluster.WithdrawSplits(c.ctx)
 }
 
 // clusterPause returns the handler of PUT or DELETE /api/cluster/rebalance/pause.
-func clusterPause(paused bool) handler {
-	return func(c *call) error {
-		if err := c.s.cluster.PauseRebalance(c.r.Context(), paused); err != nil {
-			return err
-		}
-		return c.noContent()
+func clusterPause(paused bool) handler[api.NoParameters, api.NoContent] {
+	return func(c *caller, _ *api.NoParameters) (api.NoContent, error) {
+		return api.NoContent{}, c.s.cluster.PauseRebalance(c.ctx, paused)
 	}
 }
 
-// clusterIsolate is POST /api/cluster/isolate. It responds when the topic is in a data group of its own.
-func clusterIsolate(c *call) error {
-	var body struct {
-		VHost string `json:"vhost"`
-		Name  string `json:"name"`
-	}
-	if err := c.read(&body); err != nil {
-		return err
-	}
-	if body.VHost == "" || body.Name == "" {
-		return badRequest(`expected a body of the form {"vhost": "...", "name": "..."}`)
+// clusterIsolate responds when the topic is in a data group of its own.
+func clusterIsolate(c *caller, req *api.IsolateRequest) (*api.Isolation, error) {
+	if req.Body.VHost == "" || req.Body.Name == "" {
+		return nil, rest.BadRequest(`expected a body of the form {"vhost": "...", "name": "..."}`)
 	}
 
-	auditOf(c.r).add(fields{"vhost": body.VHost, "name": body.Name})
-	topic, err := c.s.topology.UnpinnedTopic(body.VHost, body.Name)
+	c.Audit(fields{"vhost": req.Body.VHost, "name": req.Body.Name})
+	topic, err := c.s.topology.UnpinnedTopic(req.Body.VHost, req.Body.Name)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	if err := c.removeDeadlines(); err != nil {
-		return err
+	if err := c.RemoveDeadlines(); err != nil {
+		return nil, err
 	}
 
-	group, err := c.s.cluster.Isolate(c.r.Context(), topic.ID)
+	group, err := c.s.cluster.Isolate(c.ctx, topic.ID)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	return c.writeJSON(fields{"data_group": group})
+	return &api.Isolation{Group: group}, nil
 }
 
-// loadInfo is a kernel.Load.
-type loadInfo struct {
-	Queues      int64 `json:"queues"`
-	Partitions  int64 `json:"partitions"`
-	Sessions    int64 `json:"sessions"`
-	Bytes       int64 `json:"bytes"`
-	MessageRate int64 `json:"message_rate"`
-	ByteRate    int64 `json:"byte_rate"`
-}
-
-func newLoadInfo(l kernel.Load) loadInfo {
+func newLoadInfo(l kernel.Load) api.Load {
 	of := func(k kernel.LoadKind) int64 { return int64(math.Round(l[k])) }
-	return loadInfo{of(kernel.LoadQueues), of(kernel.LoadPartitions), of(kernel.LoadSessions), of(kernel.LoadBytes), of(kernel.LoadMessageRate), of(kernel.LoadByteRate)}
+	return api.Load{
+		Queues:      of(kernel.LoadQueues),
+		Partitions:  of(kernel.LoadPartitions),
+		Sessions:    of(kernel.LoadSessions),
+		Bytes:       of(kernel.LoadBytes),
+		MessageRate: of(kernel.LoadMessageRate),
+		ByteRate:    of(kernel.LoadByteRate),
+	}
 }
 
-// stepInfo is a kernel.RebalanceStep.
-type stepInfo struct {
-	Kind     kernel.RebalanceKind `json:"kind"`
-	Group    uint32               `json:"data_group"`
-	NewGroup uint32               `json:"new_data_group,omitempty"`
-	From     string               `json:"from,omitempty"`
-	To       string               `json:"to,omitempty"`
-	Leader   string               `json:"leader,omitempty"`
-	Load     loadInfo             `json:"load"`
-}
-
-func newStepInfo(s *kernel.RebalanceStep) *stepInfo {
+func newStepInfo(s *kernel.RebalanceStep) *api.Step {
 	if s == nil {
 		return nil
 	}
-	return &stepInfo{s.Kind, s.Group, s.NewGroup, s.From, s.To, s.Leader, newLoadInfo(s.Load)}
+	return &api.Step{
+		Kind:     s.Kind,
+		Group:    s.Group,
+		NewGroup: s.NewGroup,
+		From:     s.From,
+		To:       s.To,
+		Leader:   s.Leader,
+		Load:     newLoadInfo(s.Load),
+	}
 }
 
-// rebalanceInfo is a kernel.Rebalancing.
-type rebalanceInfo struct {
-	Paused    bool      `json:"paused"`
-	Active    bool      `json:"active"`
-	Waiting   string    `json:"waiting,omitempty"`
-	Held      string    `json:"held,omitempty"`
-	Imbalance string    `json:"imbalance,omitempty"`
-	Step      *stepInfo `json:"step,omitempty"`
-	Steps     int       `json:"steps"`
-}
-
-func newRebalanceInfo(r kernel.Rebalancing) rebalanceInfo {
-	return rebalanceInfo{r.Paused, r.Active, r.Waiting, r.Held, r.Imbalance, newStepInfo(r.Step), r.Steps}
+func newRebalanceInfo(r kernel.Rebalancing) api.Rebalance {
+	return api.Rebalance{
+		Paused:    r.Paused,
+		Active:    r.Active,
+		Waiting:   r.Waiting,
+		Held:      r.Held,
+		Imbalance: r.Imbalance,
+		Step:      newStepInfo(r.Step),
+		Steps:     r.Steps,
+	}
 }

@@ -1,37 +1,32 @@
 package admin
 
-// clusterVersionInfo is the response of GET /api/cluster/version.
-type clusterVersionInfo struct {
-	Current   uint32            `json:"cluster_version"`
-	Available uint32            `json:"available"` // the highest that all nodes support
-	Nodes     []nodeVersionInfo `json:"nodes"`
-}
+import "github.com/trivium-mq/trivium/protocols/admin/api"
 
-type nodeVersionInfo struct {
-	Name    string `json:"name"`
-	Version string `json:"version"` // of the program
-	Min     uint32 `json:"min_cluster_version"`
-	Max     uint32 `json:"max_cluster_version"`
-}
-
-func (c *call) clusterVersion() clusterVersionInfo {
+func (c *caller) clusterVersion() api.ClusterVersion {
 	s := c.s.broker.Node.Versions()
-	out := clusterVersionInfo{Current: uint32(s.Current), Available: uint32(s.Available)}
+	out := api.ClusterVersion{Current: uint32(s.Current), Available: uint32(s.Available)}
 	for _, m := range s.Members {
-		out.Nodes = append(out.Nodes, nodeVersionInfo{m.Node, m.Program, uint32(m.Supports.Min), uint32(m.Supports.Max)})
+		out.Nodes = append(out.Nodes, api.NodeVersion{
+			Name:    m.Node,
+			Version: m.Program,
+			Min:     uint32(m.Supports.Min),
+			Max:     uint32(m.Supports.Max),
+		})
 	}
 	return out
 }
 
-// getClusterVersion is GET /api/cluster/version. A node without a cluster listener has one too.
-func getClusterVersion(c *call) error { return c.writeJSON(c.clusterVersion()) }
+// getClusterVersion also answers on a node without a cluster listener.
+func getClusterVersion(c *caller, _ *api.NoParameters) (*api.ClusterVersion, error) {
+	return new(c.clusterVersion()), nil
+}
 
-// clusterFinalize is POST /api/cluster/finalize. It responds like getClusterVersion.
-func clusterFinalize(c *call) error {
-	if err := c.s.broker.Node.Finalize(c.r.Context()); err != nil {
-		return err
+// clusterFinalize responds like getClusterVersion.
+func clusterFinalize(c *caller, _ *api.NoParameters) (*api.ClusterVersion, error) {
+	if err := c.s.broker.Node.Finalize(c.ctx); err != nil {
+		return nil, err
 	}
 	info := c.clusterVersion()
-	auditOf(c.r).add(fields{"cluster_version": info.Current})
-	return c.writeJSON(info)
+	c.Audit(fields{"cluster_version": info.Current})
+	return &info, nil
 }

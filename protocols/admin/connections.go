@@ -8,54 +8,33 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
-
-// connectionInfo describes a client connection.
-type connectionInfo struct {
-	Name      string         `json:"name"`
-	Given     string         `json:"user_provided_name,omitempty"`
-	ClientID  string         `json:"client_id,omitempty"`
-	Container string         `json:"container_id,omitempty"` // of AMQP 1.0
-	Number    uint64         `json:"connection_id"`
-	Node      string         `json:"node"`
-	VHost     string         `json:"vhost"`
-	User      string         `json:"user"`
-	By        string         `json:"user_who_performed_action"`
-	Protocol  string         `json:"protocol"`
-	Mechanism string         `json:"auth_mechanism"`
-	State     string         `json:"state"`
-	Type      string         `json:"type"`
-	Channels  int            `json:"channels"`
-	Consumers int            `json:"consumer_count"`
-	At        int64          `json:"connected_at"` // milliseconds
-	Timeout   int            `json:"timeout"`      // heartbeat interval in seconds
-	PeerHost  string         `json:"peer_host"`
-	PeerPort  int            `json:"peer_port"`
-	Host      string         `json:"host"`
-	Port      int            `json:"port"`
-	SSL       bool           `json:"ssl"`
-	Client    map[string]any `json:"client_properties"`
-
-	TLSVersion  string `json:"ssl_protocol,omitempty"`
-	TLSCipher   string `json:"ssl_cipher,omitempty"`
-	PeerSubject string `json:"peer_cert_subject,omitempty"`
-	PeerIssuer  string `json:"peer_cert_issuer,omitempty"`
-
-	Received        int64 `json:"recv_oct"`
-	ReceivedDetails rate  `json:"recv_oct_details"`
-	Sent            int64 `json:"send_oct"`
-	SentDetails     rate  `json:"send_oct_details"`
-}
 
 // protocolNames maps protocols to RabbitMQ's display names.
 var protocolNames = map[string]string{"amqp": "AMQP", "amqp10": "AMQP", "mqtt": "MQTT", "kafka": "Kafka"}
 
-func (s *Server) connectionInfo(x *statuspb.Connection) connectionInfo {
-	info := connectionInfo{
-		Name: x.Name, Given: string(x.GivenName), ClientID: string(x.ClientId), Number: x.Id, Node: nodeName(x.Node), VHost: string(x.Tenant),
-		User: string(x.User), By: string(x.User), Mechanism: string(x.Mechanism), State: "running", Type: "network",
-		Channels: len(x.Channels), Consumers: int(x.ConsumerCount), At: x.Connected, Timeout: int(x.Heartbeat),
-		SSL: x.Tls != nil, Client: fieldtable.ObjectOf(x.KernelProperties()), Protocol: cmp.Or(protocolNames[x.Protocol], x.Protocol),
+func (s *Server) connectionInfo(x *statuspb.Connection) api.Connection {
+	info := api.Connection{
+		Name:      x.Name,
+		Given:     string(x.GivenName),
+		ClientID:  string(x.ClientId),
+		Number:    x.Id,
+		Node:      nodeName(x.Node),
+		VHost:     string(x.Tenant),
+		User:      string(x.User),
+		By:        string(x.User),
+		Mechanism: string(x.Mechanism),
+		State:     "running",
+		Type:      "network",
+		Channels:  len(x.Channels),
+		Consumers: int(x.ConsumerCount),
+		At:        x.Connected,
+		Timeout:   int(x.Heartbeat),
+		SSL:       x.Tls != nil,
+		Client:    fieldtable.ObjectOf(x.KernelProperties()),
+		Protocol:  cmp.Or(protocolNames[x.Protocol], x.Protocol),
 	}
 
 	if x.Version != "" {
@@ -82,53 +61,59 @@ func (s *Server) connectionInfo(x *statuspb.Connection) connectionInfo {
 }
 
 // connections returns the selected connections that the user may see.
-func (c *call) connections(req *statuspb.ConnectionsRequest) []*statuspb.Connection {
+func (c *caller) connections(req *statuspb.ConnectionsRequest) []*statuspb.Connection {
 	if len(req.User) == 0 {
 		req.User = []byte(c.visibleUser())
 	}
-	list, missing := c.s.status.Connections(c.r.Context(), req)
+	list, missing := c.s.status.Connections(c.ctx, req)
 	c.markMissing(missing)
 	return slices.DeleteFunc(list, func(x *statuspb.Connection) bool { return !c.canSeeConnection(x) })
 }
 
 // visibleUser returns the only user whose clients the user may see, or "" for all.
-func (c *call) visibleUser() string {
-	if c.hasRole(roleMonitoring) {
+func (c *caller) visibleUser() string {
+	if c.hasRole(api.RoleMonitoring) {
 		return ""
 	}
 	return c.user.Name
 }
 
-func (c *call) canSeeConnection(x *statuspb.Connection) bool {
+func (c *caller) canSeeConnection(x *statuspb.Connection) bool {
 	return c.canSee(string(x.User), string(x.Tenant))
 }
 
-// connectionSource returns the connections of a resource, with their traffic.
-type connectionSource func(*call) []*statuspb.Connection
-
-func everyConnection(c *call) []*statuspb.Connection {
-	return c.connections(&statuspb.ConnectionsRequest{Traffic: true})
-}
-
-func connectionOfUser(c *call) []*statuspb.Connection {
-	if c.args[0] == "" { // it would select all
+// connectionsOfUser returns those of a user that the caller may see, with their traffic.
+func (c *caller) connectionsOfUser(user string) []*statuspb.Connection {
+	if user == "" { // it would select all
 		return nil
 	}
-	return c.connections(&statuspb.ConnectionsRequest{Traffic: true, User: []byte(c.args[0])})
+	return c.connections(&statuspb.ConnectionsRequest{Traffic: true, User: []byte(user)})
 }
 
-func connectionInVHost(c *call) []*statuspb.Connection {
-	return c.connections(&statuspb.ConnectionsRequest{Traffic: true, Tenant: []byte(c.args[0])})
+// connectionsIn is connectionsOfUser for a virtual host, or for all if its name is empty.
+func (c *caller) connectionsIn(vhost string) []*statuspb.Connection {
+	return c.connections(&statuspb.ConnectionsRequest{Traffic: true, Tenant: []byte(vhost)})
 }
 
-// listConnections is GET /api/connections, /api/connections/username/{user} and
-// /api/vhosts/{vhost}/connections.
-func listConnections(source connectionSource) handler {
-	return func(c *call) error {
-		search := strings.ToLower(c.r.URL.Query().Get("search"))
-		rows := slices.DeleteFunc(source(c), func(x *statuspb.Connection) bool { return !matchesSearch(x, search) })
-		return list(c, rows, func(x **statuspb.Connection) string { return (*x).Name }, func(x **statuspb.Connection) any { return c.s.connectionInfo(*x) })
-	}
+func listConnections(c *caller, req *api.ListConnectionsRequest) (*rest.Rows[api.Connection], error) {
+	return c.searchConnections(c.connectionsIn(""), req.Search), nil
+}
+
+func vhostConnections(c *caller, req *api.ListVHostConnectionsRequest) (*rest.Rows[api.Connection], error) {
+	return c.searchConnections(c.connectionsIn(req.VHost), req.Search), nil
+}
+
+func userConnections(c *caller, req *api.ListUserConnectionsRequest) (*rest.Rows[api.Connection], error) {
+	return c.searchConnections(c.connectionsOfUser(req.User), req.Search), nil
+}
+
+// searchConnections returns the response with those of some connections that match a text.
+func (c *caller) searchConnections(all []*statuspb.Connection, search string) *rest.Rows[api.Connection] {
+	search = strings.ToLower(search)
+	rows := slices.DeleteFunc(all, func(x *statuspb.Connection) bool { return !matchesSearch(x, search) })
+
+	name := func(x **statuspb.Connection) string { return (*x).Name }
+	return rest.List(rows, name, func(x **statuspb.Connection) api.Connection { return c.s.connectionInfo(*x) })
 }
 
 // matchesSearch reports whether a connection's address, client name or user contains a
@@ -139,62 +124,58 @@ func matchesSearch(x *statuspb.Connection, text string) bool {
 	})
 }
 
-// connection returns the connection named in the path.
-func (c *call) connection() (*statuspb.Connection, error) {
-	found, missing := c.s.status.Connections(c.r.Context(), &statuspb.ConnectionsRequest{Traffic: true, Name: []byte(c.args[0])})
+// connection returns a connection that the user may see.
+func (c *caller) connection(name string) (*statuspb.Connection, error) {
+	found, missing := c.s.status.Connections(c.ctx, &statuspb.ConnectionsRequest{Traffic: true, Name: []byte(name)})
 	switch {
-	case len(found) == 0 || c.args[0] == "":
+	case len(found) == 0 || name == "":
 		c.markMissing(missing)
-		return nil, errNotFound
+		return nil, rest.ErrNotFound
 	case !c.canSeeConnection(found[0]):
 		return nil, c.denyTag(kernel.TagMonitoring, "User not authorised to access object")
 	}
 	return found[0], nil
 }
 
-// getConnection is GET /api/connections/{name}.
-func getConnection(c *call) error {
-	x, err := c.connection()
+func getConnection(c *caller, req *api.NamePath) (*api.Connection, error) {
+	x, err := c.connection(req.Name)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	return writeObject(c, c.s.connectionInfo(x))
+	return new(c.s.connectionInfo(x)), nil
 }
 
-// deleteConnection is DELETE /api/connections/{name}. It closes the connection and passes
+// deleteConnection closes the connection and passes
 // the X-Reason header on to the client.
-func deleteConnection(c *call) error {
-	x, err := c.connection()
+func deleteConnection(c *caller, req *api.CloseConnectionRequest) (api.NoContent, error) {
+	x, err := c.connection(req.Name)
 	if err != nil {
-		return err
+		return api.NoContent{}, err
 	}
-	if err := c.closeConnection(x); err != nil {
-		return err
-	}
-	return c.noContent()
+	return api.NoContent{}, c.closeConnection(x, req.Reason)
 }
 
-// deleteUserConnections is DELETE /api/connections/username/{user}.
-func deleteUserConnections(c *call) error {
-	if !c.hasRole(roleAdministrator) && c.args[0] != c.user.Name { // even if there are no such connections
-		return c.denyTag(kernel.TagAdministrator, "User not authorised to access object")
+func deleteUserConnections(c *caller, req *api.CloseUserConnectionsRequest) (api.NoContent, error) {
+	if !c.hasRole(api.RoleAdministrator) && req.User != c.user.Name { // even if there are no such connections
+		return api.NoContent{}, c.denyTag(kernel.TagAdministrator, "User not authorised to access object")
 	}
-	for _, x := range connectionOfUser(c) {
-		if err := c.closeConnection(x); err != nil && err != errNotFound {
-			return err
+	for _, x := range c.connectionsOfUser(req.User) {
+		if err := c.closeConnection(x, req.Reason); err != nil && err != rest.ErrNotFound {
+			return api.NoContent{}, err
 		}
 	}
-	return c.noContent()
+	return api.NoContent{}, nil
 }
 
 // closeConnection lets administrators close any connection, and other users their own.
-func (c *call) closeConnection(x *statuspb.Connection) error {
-	if !c.hasRole(roleAdministrator) && string(x.User) != c.user.Name {
+func (c *caller) closeConnection(x *statuspb.Connection, reason string) error {
+	if !c.hasRole(api.RoleAdministrator) && string(x.User) != c.user.Name {
 		return c.denyTag(kernel.TagAdministrator, "User not authorised to access object")
 	}
-	err := c.s.status.CloseConnection(c.r.Context(), kernel.ConnectionID(x.Id), c.reason())
+	reason = cmp.Or(reason[:min(len(reason), maxReason)], "Closed via management plugin")
+	err := c.s.status.CloseConnection(c.ctx, kernel.ConnectionID(x.Id), reason)
 	if err != nil && !kernel.UnavailableOrUnknown(err) {
-		return errNotFound // the connection closed meanwhile
+		return rest.ErrNotFound // the connection closed meanwhile
 	}
 	return err
 }
@@ -202,79 +183,35 @@ func (c *call) closeConnection(x *statuspb.Connection) error {
 // maxReason limits the length of X-Reason, in bytes.
 const maxReason = 200
 
-func (c *call) reason() string {
-	reason := c.r.Header.Get("X-Reason")
-	if reason == "" {
-		return "Closed via management plugin"
-	}
-	return reason[:min(len(reason), maxReason)]
-}
-
 // channelRow pairs a channel with its connection.
 type channelRow struct {
 	conn *statuspb.Connection
 	*statuspb.Channel
 }
 
-// channelInfo describes an AMQP channel.
-type channelInfo struct {
-	Name         string        `json:"name"`
-	Number       int           `json:"number"`
-	Connection   connectionRef `json:"connection_details"`
-	Node         string        `json:"node"`
-	VHost        string        `json:"vhost"`
-	User         string        `json:"user"`
-	By           string        `json:"user_who_performed_action"`
-	State        string        `json:"state"`
-	Consumers    int           `json:"consumer_count"`
-	Unacked      int           `json:"messages_unacknowledged"`
-	Prefetch     int           `json:"prefetch_count"`
-	Confirm      bool          `json:"confirm"`
-	Tx           bool          `json:"transactional"`
-	Unconfirmed  int           `json:"messages_unconfirmed"`
-	MessageStats channelStats  `json:"message_stats"`
-	Links        []linkInfo    `json:"links,omitempty"`
-}
-
-// linkInfo describes a link of an AMQP 1.0 session.
-type linkInfo struct {
-	Name    string `json:"name"`
-	Role    string `json:"role"`    // the client's: sender or receiver
-	Address string `json:"address"` // empty if each message has its own
-}
-
-// channelStats holds the message counters of a channel. Ack includes rejections.
-type channelStats struct {
-	Publish           int64 `json:"publish"`
-	PublishDetails    rate  `json:"publish_details"`
-	Confirm           int64 `json:"confirm"`
-	ConfirmDetails    rate  `json:"confirm_details"`
-	DeliverGet        int64 `json:"deliver_get"`
-	DeliverGetDetails rate  `json:"deliver_get_details"`
-	Ack               int64 `json:"ack"`
-	AckDetails        rate  `json:"ack_details"`
-}
-
-// connectionRef identifies the connection of a channel or of an exclusive queue.
-type connectionRef struct {
-	Name string `json:"name"`
-	Host string `json:"peer_host"`
-	Port int    `json:"peer_port"`
-}
-
-func newConnectionRef(x *statuspb.Connection) connectionRef {
+func newConnectionRef(x *statuspb.Connection) api.ConnectionRef {
 	host, port := hostPort(x.Remote)
-	return connectionRef{x.Name, host, port}
+	return api.ConnectionRef{Name: x.Name, Host: host, Port: port}
 }
 
 func (ch *channelRow) name() string { return channelName(ch.conn, ch.Number) }
 
-func (ch *channelRow) info() any {
+func (ch *channelRow) info() api.Channel {
 	user := string(ch.conn.User)
-	info := channelInfo{
-		Name: ch.name(), Number: int(ch.Number), Node: nodeName(ch.conn.Node), VHost: string(ch.conn.Tenant),
-		User: user, By: user, State: "running", Consumers: int(ch.Consumers), Unacked: int(ch.Unsettled),
-		Prefetch: int(ch.Prefetch), Confirm: ch.Confirms, Unconfirmed: int(ch.Unconfirmed), Connection: newConnectionRef(ch.conn),
+	info := api.Channel{
+		Name:        ch.name(),
+		Number:      int(ch.Number),
+		Node:        nodeName(ch.conn.Node),
+		VHost:       string(ch.conn.Tenant),
+		User:        user,
+		By:          user,
+		State:       "running",
+		Consumers:   int(ch.Consumers),
+		Unacked:     int(ch.Unsettled),
+		Prefetch:    int(ch.Prefetch),
+		Confirm:     ch.Confirms,
+		Unconfirmed: int(ch.Unconfirmed),
+		Connection:  newConnectionRef(ch.conn),
 	}
 	m, stats := ch.Measure, &info.MessageStats
 	stats.Publish, stats.PublishDetails = counter(m, statuspb.Published)
@@ -287,7 +224,7 @@ func (ch *channelRow) info() any {
 		if l.Receives {
 			role = "receiver"
 		}
-		info.Links = append(info.Links, linkInfo{string(l.Name), role, string(l.Address)})
+		info.Links = append(info.Links, api.Link{Name: string(l.Name), Role: role, Address: string(l.Address)})
 	}
 	return info
 }
@@ -301,27 +238,32 @@ func channelsOf(conns ...*statuspb.Connection) (rows []channelRow) {
 	return rows
 }
 
-// listChannels is GET /api/channels and /api/vhosts/{vhost}/channels.
-func listChannels(source connectionSource) handler {
-	return func(c *call) error { return list(c, channelsOf(source(c)...), (*channelRow).name, (*channelRow).info) }
+func channelRows(conns ...*statuspb.Connection) *rest.Rows[api.Channel] {
+	return rest.List(channelsOf(conns...), (*channelRow).name, (*channelRow).info)
 }
 
-// channelsOfConnection is GET /api/connections/{name}/channels.
-func channelsOfConnection(c *call) error {
-	x, err := c.connection()
+func listChannels(c *caller, _ *api.NoParameters) (*rest.Rows[api.Channel], error) {
+	return channelRows(c.connectionsIn("")...), nil
+}
+
+func vhostChannels(c *caller, req *api.TenantPath) (*rest.Rows[api.Channel], error) {
+	return channelRows(c.connectionsIn(req.VHost)...), nil
+}
+
+func channelsOfConnection(c *caller, req *api.NamePath) (*rest.Rows[api.Channel], error) {
+	x, err := c.connection(req.Name)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	return list(c, channelsOf(x), (*channelRow).name, (*channelRow).info)
+	return channelRows(x), nil
 }
 
-// getChannel is GET /api/channels/{name}.
-func getChannel(c *call) error {
-	connection, _, _ := strings.Cut(c.args[0], " (")
+func getChannel(c *caller, req *api.NamePath) (*api.Channel, error) {
+	connection, _, _ := strings.Cut(req.Name, " (")
 	for _, ch := range channelsOf(c.connections(&statuspb.ConnectionsRequest{Traffic: true, Name: []byte(connection)})...) {
-		if ch.name() == c.args[0] {
-			return writeObject(c, ch.info())
+		if ch.name() == req.Name {
+			return new(ch.info()), nil
 		}
 	}
-	return errNotFound
+	return nil, rest.ErrNotFound
 }

@@ -12,13 +12,15 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
 // exporter streams definitions in RabbitMQ's format. It omits exclusive and
 // server-named queues and predeclared exchanges. Whatever RabbitMQ would reject goes into
 // fields and sections that it ignores.
 type exporter struct {
-	c   *call
+	c   *caller
 	w   *bufio.Writer
 	sep string
 	err error
@@ -27,9 +29,11 @@ type exporter struct {
 // exportMemory is reserved for an export, which holds the objects of one section at a time.
 const exportMemory = 32 << 20
 
-// exportDefinitions is GET /api/definitions.
-func exportDefinitions(c *call) error {
-	if err := c.reserve(exportMemory); err != nil {
+func exportDefinitions(c *httpCaller, req *api.TenantPath) error {
+	if req.VHost != "" {
+		return c.exportVHost(req.VHost)
+	}
+	if err := c.Reserve(exportMemory); err != nil {
 		return err
 	}
 
@@ -90,14 +94,14 @@ func exportDefinitions(c *call) error {
 	return e.end()
 }
 
-// exportVHost is GET /api/definitions/{vhost}. It omits users, permissions and the vhost
+// exportVHost omits users, permissions and the vhost
 // fields, so the result can be imported into any virtual host.
-func exportVHost(c *call) error {
-	t, err := c.s.topology.Tenant(c.args[0])
+func (c *httpCaller) exportVHost(vhost string) error {
+	t, err := c.s.topology.Tenant(vhost)
 	if err != nil {
 		return err
 	}
-	if err := c.reserve(exportMemory); err != nil {
+	if err := c.Reserve(exportMemory); err != nil {
 		return err
 	}
 
@@ -107,15 +111,15 @@ func exportVHost(c *call) error {
 	limits, _ := splitQuotas(t.Quotas)
 	e.value("limits", limits)
 	e.value("quotas", c.s.exportQuotas(t.Name))
-	e.topology(c.args[:1], false)
+	e.topology([]string{vhost}, false)
 	return e.end()
 }
 
-func (c *call) exporter() *exporter {
-	setJSONHeaders(c.w)
-	c.w.Header().Set("Content-Disposition", `attachment; filename="definitions.json"`)
+func (c *httpCaller) exporter() *exporter {
+	rest.SetJSONHeaders(c.w)
+	c.Header().Set("Content-Disposition", `attachment; filename="definitions.json"`)
 	w := bufio.NewWriterSize(c.w, 32<<10)
-	return &exporter{c: c, w: w, sep: "{"}
+	return &exporter{c: c.caller, w: w, sep: "{"}
 }
 
 // key starts a member of the top-level object.
@@ -173,13 +177,13 @@ func (e *exporter) versions() {
 // userDefinition is an exported user. RabbitMQ rejects bcrypt and Mosquitto hashes, so each is
 // in a field of its own and RabbitMQ imports the user without a password.
 type userDefinition struct {
-	userInfo
+	api.User
 	Bcrypt    string `json:"bcrypt_hash,omitempty"`
 	Mosquitto string `json:"mosquitto_hash,omitempty"`
 }
 
 func exportUser(u *kernel.User) userDefinition {
-	d := userDefinition{userInfo: describeUser(u)}
+	d := userDefinition{User: describeUser(u)}
 	d.Limits, _ = splitQuotas(u.Quotas)
 	switch u.Password.Algorithm {
 	case kernel.HashBcrypt:
@@ -195,10 +199,10 @@ func exportUser(u *kernel.User) userDefinition {
 }
 
 type vhostDefinition struct {
-	Name        string        `json:"name"`
-	Description string        `json:"description"`
-	Tags        []string      `json:"tags"`
-	Metadata    vhostMetadata `json:"metadata"`
+	Name        string            `json:"name"`
+	Description string            `json:"description"`
+	Tags        []string          `json:"tags"`
+	Metadata    api.VHostMetadata `json:"metadata"`
 }
 
 type queueDefinition struct {
@@ -309,7 +313,14 @@ func (s *Server) exportTopic(t *kernel.Topic, vhost string) definitions.Topic {
 	if s.broker.Settings().SpreadByDefault && t.Partitions > 1 { // an import must not spread an older topic
 		config, _ = config.With([]kernel.ConfigChange{{Name: kernel.Placement, Value: config.Get(kernel.Placement)}}) // the value is valid
 	}
-	return definitions.Topic{Name: t.Name, VHost: vhost, Partitions: definitions.Int(t.Partitions), Retention: &retention, RetentionBytes: t.Retention.Bytes, Config: config}
+	return definitions.Topic{
+		Name:           t.Name,
+		VHost:          vhost,
+		Partitions:     definitions.Int(t.Partitions),
+		Retention:      &retention,
+		RetentionBytes: t.Retention.Bytes,
+		Config:         config,
+	}
 }
 
 // ownPolicyKeys are the policy keys that RabbitMQ rejects.
@@ -320,8 +331,8 @@ var ownPolicyKeys = []string{"retention-age", "retention-bytes", "deduplication-
 // RabbitMQ, and in full as one of the trivium_policies.
 func (e *exporter) policies(vhosts []string, tag func(string) string) {
 	s := e.c.s
-	portable := []policyInfo{}
-	own := []policyInfo{}
+	portable := []api.Policy{}
+	own := []api.Policy{}
 	parameters := []any{}
 	for _, p := range s.topology.Policies() {
 		if !slices.Contains(vhosts, p.Tenant) {
@@ -332,7 +343,12 @@ func (e *exporter) policies(vhosts []string, tag func(string) string) {
 		info.VHost = tag(p.Tenant)
 		if p.Operator {
 			value := fields{"pattern": info.Pattern, "apply-to": info.ApplyTo, "definition": info.Definition, "priority": info.Priority}
-			parameters = append(parameters, definitions.Parameter{VHost: info.VHost, Component: definitions.ComponentOperatorPolicy, Name: p.Name, Value: value})
+			parameters = append(parameters, definitions.Parameter{
+				VHost:     info.VHost,
+				Component: definitions.ComponentOperatorPolicy,
+				Name:      p.Name,
+				Value:     value,
+			})
 			continue
 		}
 
@@ -353,7 +369,12 @@ func (e *exporter) policies(vhosts []string, tag func(string) string) {
 	for _, vhost := range vhosts {
 		t, _ := s.topology.Tenant(vhost)
 		if limits, _ := splitQuotas(t.Quotas); len(limits) > 0 {
-			parameters = append(parameters, definitions.Parameter{VHost: tag(vhost), Component: definitions.ComponentVHostLimits, Name: "limits", Value: limits})
+			parameters = append(parameters, definitions.Parameter{
+				VHost:     tag(vhost),
+				Component: definitions.ComponentVHostLimits,
+				Name:      "limits",
+				Value:     limits,
+			})
 		}
 	}
 

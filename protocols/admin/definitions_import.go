@@ -11,18 +11,19 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel/broker/definitions"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
 // progressTimeout is how long a client that does not read interim responses delays an import.
 const progressTimeout = 5 * time.Second
 
-// importDefinitions is POST /api/definitions[/{vhost}]. If the file has problems it
-// changes nothing, unless the query has skip_unsupported=true. With dry_run=true it only
+// importDefinitions changes nothing if the file has problems, unless the request says to skip them. A dry run only
 // reports them.
-func importDefinitions(c *call) error {
+func importDefinitions(c *httpCaller, req *api.ImportRequest) error {
 	// A file may need more than the user's share of the memory budget, so imports take turns.
-	maxValues := c.s.memory.size / 2 * 3
-	raw, err := c.readBody(definitionsBody, maxValues)
+	maxValues := c.Budget() / 2 * 3
+	raw, err := c.ReadBody(rest.LargestBody, maxValues)
 	if err != nil {
 		return err
 	}
@@ -30,50 +31,46 @@ func importDefinitions(c *call) error {
 	select {
 	case c.s.importing <- struct{}{}:
 		defer func() { <-c.s.importing }()
-	case <-time.After(memoryTimeout):
-		return &apiError{http.StatusServiceUnavailable, "unavailable", "another import of definitions is in progress"}
+	case <-time.After(rest.MemoryTimeout):
+		return rest.Unavailable("another import of definitions is in progress")
 	}
 
 	var f definitions.File
 	if raw, err = uploadedFile(c.r.Header.Get("Content-Type"), raw); err == nil {
-		err = c.decode(raw, maxValues, &f)
+		err = c.Decode(raw, maxValues, &f)
 	}
 	if err != nil {
 		return err
 	}
 
-	c.keep(0) // the turn bounds the rest, and a long import must not block the user's other requests
-	if len(c.args) > 0 {
-		t, err := c.s.topology.Tenant(c.args[0])
+	c.Keep(0) // the turn bounds the rest, and a long import must not block the user's other requests
+	if req.VHost != "" {
+		t, err := c.s.topology.Tenant(req.VHost)
 		if err != nil {
 			return err
 		}
 		f.RestrictTo(&t)
 	}
 
-	var dryRun, skip definitions.Bool
-	for name, flag := range map[string]*definitions.Bool{"dry_run": &dryRun, "skip_unsupported": &skip} {
-		// A misread dry_run would import the file.
-		if query := c.r.URL.Query(); query.Has(name) && flag.UnmarshalJSON([]byte(query.Get(name))) != nil {
-			return badRequest(name + " must be true or false")
-		}
-	}
-
 	p := definitions.NewPlan(c.s.broker, &f)
 	report := p.Report()
-	auditOf(c.r).add(fields{
+	c.Audit(fields{
 		"vhosts": len(f.VHosts), "queues": len(f.Queues), "exchanges": len(f.Exchanges), "bindings": len(f.Bindings),
-		"dry_run": bool(dryRun), "problems": len(report.Problems),
+		"dry_run": req.DryRun, "problems": len(report.Problems),
 	})
 	if p.Overflowed() {
-		return badRequest("too many problems to list: " + p.Refusal().Error())
+		return rest.BadRequest("too many problems to list: " + p.Refusal().Error())
 	}
-	if dryRun {
-		return c.writeJSON(report)
+	if req.DryRun {
+		return c.Respond(&report)
 	}
 
-	if len(report.Problems) > 0 && !skip {
-		writeJSON(c.w, http.StatusBadRequest, fields{"error": "bad_request", "reason": p.Refusal().Error(), "problems": report.Problems})
+	if len(report.Problems) > 0 && !req.SkipUnsupported {
+		rest.WriteJSON(c.w, http.StatusBadRequest, api.Error{
+			Kind:     "bad_request",
+			Reason:   p.Refusal().Error(),
+			Problems: report.Problems,
+		})
 		return nil
 	}
 
@@ -81,23 +78,25 @@ func importDefinitions(c *call) error {
 	// on a closed connection.
 	control := http.NewResponseController(c.w)
 	_ = control.SetReadDeadline(time.Time{})
-	progress := progressReporter(c.w, c.r)
-	err = p.Apply(context.WithoutCancel(c.r.Context()), definitions.Importer{
-		Audit: c.s.cfg.Audit, Actor: c.actor(), Connect: c.connectAsOperator,
+	progress := c.ProgressReporter()
+	err = p.Apply(context.WithoutCancel(c.ctx), definitions.Importer{
+		Audit:   c.s.cfg.Audit,
+		Actor:   c.actor(),
+		Connect: c.connectAsOperator,
 		Progress: func(done, total int64) {
 			_ = control.SetWriteDeadline(time.Now().Add(progressTimeout))
 			progress(done, total)
 		},
 	})
 
-	_ = control.SetWriteDeadline(time.Now().Add(writeTimeout))
+	_ = control.SetWriteDeadline(time.Now().Add(rest.WriteTimeout))
 	if err != nil {
 		return err
 	}
-	if skip {
-		return c.writeJSON(report)
+	if req.SkipUnsupported {
+		return c.Respond(&report)
 	}
-	return c.noContent()
+	return c.Respond((*definitions.Report)(nil))
 }
 
 // uploadedFile returns the field "file" of a multipart form, which is how RabbitMQ's
@@ -109,21 +108,21 @@ func uploadedFile(contentType string, body []byte) ([]byte, error) {
 	}
 
 	form := multipart.NewReader(bytes.NewReader(body), params["boundary"])
+	var file []byte
 	for {
 		part, err := form.NextPart()
-		if err == io.EOF {
-			return nil, badRequest("the form has no field 'file'")
-		}
-		if err == nil && part.FormName() != "file" {
-			continue
-		}
-
-		if err == nil {
-			body, err = io.ReadAll(part)
+		switch {
+		case err == io.EOF && file == nil:
+			return nil, rest.BadRequest("the form has no field 'file'")
+		case err == io.EOF:
+			return file, nil
+		case err == nil && part.FormName() == "file" && file == nil:
+			file, err = io.ReadAll(part)
+		case err == nil:
+			err = rest.RefuseDryRun(part.FormName())
 		}
 		if err != nil {
-			return nil, badRequest(fmt.Sprintf("invalid multipart form: %v", err))
+			return nil, rest.BadRequest(fmt.Sprintf("invalid multipart form: %v", err))
 		}
-		return body, nil
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
-	"net/url"
 	"slices"
 	"unicode/utf8"
 
@@ -13,6 +12,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/rules/predicate"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
 // Kinds of a place.
@@ -24,144 +25,116 @@ const (
 	placeDelayed      = "delayed"      // a delayed exchange
 )
 
-// place is where a copy is stored.
-type place struct {
-	Kind string `json:"kind"`
-	// Name is that of the queue, topic, topic filter, MQTT topic or exchange.
-	Name string `json:"name"`
-	// TopicKind is the kind in /api/logs, for the places that are listed there.
-	TopicKind string `json:"topic_kind,omitempty"`
+func copyMemory(fc *api.FoundCopy) int {
+	return browsedMemory(&fc.BrowsedMessage) + len(fc.Name) + len(fc.Groups)*messageBytes
 }
 
-// foundCopy is a message of GET /api/find/{vhost}.
-type foundCopy struct {
-	place
-	browsedMessage
-	Arrived int64 `json:"arrived"`       // Unix milliseconds
-	Due     int64 `json:"due,omitempty"` // when a delayed message is routed
-	// Fingerprint is equal for the copies of one message that have been dead-lettered equally often.
-	Fingerprint string          `json:"fingerprint"`
-	DeadLetter  *deadLetterInfo `json:"dead_letter,omitempty"`
-	Groups      []copyState     `json:"groups"`
-	Incomplete  bool            `json:"incomplete,omitempty"` // there may be more groups
-}
-
-// deadLetterInfo is the newest entry of a dead letter's x-death.
-type deadLetterInfo struct {
-	Queue  string             `json:"queue"`
-	Reason kernel.DeathReason `json:"reason"`
-	Count  int64              `json:"count"`
-	// Fingerprint is that of the copy that was dead-lettered.
-	Fingerprint string `json:"fingerprint"`
-}
-
-// skippedPlace is a place that could not be searched completely.
-type skippedPlace struct {
-	place
-	Reason string `json:"reason"`
-}
-
-func (fc foundCopy) memory() int {
-	return fc.browsedMessage.memory() + len(fc.Name) + len(fc.Groups)*messageBytes
-}
-
-// findMessages is GET /api/find/{vhost}. It does a limited amount of work, and returns a cursor unless
+// findMessages does a limited amount of work, and returns a cursor unless
 // the search is complete.
-func findMessages(c *call) error {
-	q := c.r.URL.Query()
-	limits, err := parseBrowseLimits(q)
+func findMessages(c *httpCaller, req *api.FindRequest) error {
+	limits, err := parseBrowseLimits(req.MessageLimits)
 	if err != nil {
 		return err
 	}
 
-	query, err := parseFindQuery(q, limits)
+	query, err := parseFindQuery(req, limits)
 	if err != nil {
 		return err
 	}
 
-	if !c.hasRole(roleMonitoring) {
+	if !c.hasRole(api.RoleMonitoring) {
 		query.SessionOwner = c.user.Name
 	}
-	return c.withConn(c.args[0], func(conn *broker.Conn) error {
+	return c.withConn(req.VHost, func(conn *broker.Conn) error {
 		result, err := c.find(conn, query)
 		if err != nil {
 			return err
 		}
 		defer result.Release()
 
-		copies := make([]foundCopy, len(result.Copies))
+		copies := make([]api.FoundCopy, len(result.Copies))
 		for i := range copies {
 			copies[i] = c.describeCopy(&result.Copies[i], limits.truncate)
 		}
 
-		c.addCopyStates(copies, result.Copies)
-		skipped := make([]skippedPlace, len(result.Skipped))
+		c.addCopyStates(req.VHost, copies, result.Copies)
+		skipped := make([]api.SkippedPlace, len(result.Skipped))
 		for i, s := range result.Skipped {
-			skipped[i] = skippedPlace{placeOf(s.Topic), s.Err.Error()}
+			skipped[i] = api.SkippedPlace{Place: placeOf(s.Topic), Reason: s.Err.Error()}
 		}
 
-		others := fields{
-			"scanned": result.Records, "scanned_bytes": result.Bytes, "skipped": skipped,
-			"position": float64(result.Position) + result.Fraction, "total": result.Total,
+		page := api.FindResult{
+			SearchProgress: api.SearchProgress{
+				Scanned:      int64(result.Records),
+				ScannedBytes: int64(result.Bytes),
+				Total:        int64(result.Total),
+			},
+			Position: float64(result.Position) + result.Fraction,
+			Skipped:  skipped,
 		}
 		if !result.Done {
-			others["cursor"] = formatFindCursor(result.Next)
+			page.Cursor = formatFindCursor(result.Next)
 		}
-		return writeMessages(c, copies, others)
+		return writeMessages(c, page, copies, copyMemory, func(fc *api.FoundCopy) *string { return &fc.Payload })
 	})
 }
 
-func (c *call) find(conn *broker.Conn, query status.FindQuery) (*status.FindResult, error) {
+func (c *caller) find(conn *broker.Conn, query status.FindQuery) (*status.FindResult, error) {
 	if err := c.startSearch(); err != nil {
 		return nil, err
 	}
 	defer c.s.searches.finish(c.user.Name)
-	if err := c.reserve(messagesMemory); err != nil {
+	if err := c.Reserve(messagesMemory); err != nil {
 		return nil, err
 	}
-	return c.s.status.Find(c.r.Context(), conn.Client, query)
+	return c.s.status.Find(c.ctx, conn.Client, query)
 }
 
-func parseFindQuery(q url.Values, limits browseLimits) (query status.FindQuery, err error) {
+func parseFindQuery(req *api.FindRequest, limits browseLimits) (query status.FindQuery, err error) {
 	// describePayload needs more than it keeps, to tell that it cuts a payload or a character.
 	query = status.FindQuery{MaxCopies: limits.count, PayloadBytes: limits.truncate + utf8.UTFMax}
-	query.Predicate, err = parsePredicate(q)
+	query.Predicate, err = parsePredicate(req.Conditions)
 	if err != nil {
 		return query, err
 	}
 
-	for parameter, header := range map[string]string{"message_id": kernel.HeaderMessageID, "correlation_id": kernel.HeaderCorrelationID} {
-		if id := q.Get(parameter); id != "" {
+	for header, id := range map[string]string{kernel.HeaderMessageID: req.MessageID, kernel.HeaderCorrelationID: req.CorrelationID} {
+		if id != "" {
 			query.Predicate.Headers = append(query.Predicate.Headers, predicate.Condition{Name: header, Value: &id})
 		}
 	}
 
 	if query.Predicate.IsZero() {
-		return query, badRequest("give at least one of text, message_id, correlation_id, key, traceparent, header, field, since and until")
+		return query, rest.BadRequest("give at least one of text, message_id, correlation_id, key, traceparent, header, field, since and until")
 	}
-	query.From, err = parseFindCursor(q.Get("cursor"))
+	query.From, err = parseFindCursor(req.Cursor)
 	return query, err
 }
 
 // placeOf returns the place of a topic. Those of delayed messages and sessions have no name.
-func placeOf(t *kernel.Topic) place {
+func placeOf(t *kernel.Topic) api.Place {
 	switch {
 	case t.Kind == kernel.Delay:
-		return place{Kind: placeDelayed}
+		return api.Place{Kind: placeDelayed}
 	case t.Kind == kernel.Inbox:
-		return place{Kind: placeSessions}
+		return api.Place{Kind: placeSessions}
 	case t.Kind != kernel.Plain:
-		return place{placeSubscription, t.Name, topicKinds[t.Kind]}
+		return api.Place{Kind: placeSubscription, Name: t.Name, TopicKind: topicKinds[t.Kind]}
 	case t.Queue != nil:
-		return place{placeQueue, t.Name, topicKinds[t.Kind]}
+		return api.Place{Kind: placeQueue, Name: t.Name, TopicKind: topicKinds[t.Kind]}
 	}
-	return place{placeTopic, t.Name, topicKinds[t.Kind]}
+	return api.Place{Kind: placeTopic, Name: t.Name, TopicKind: topicKinds[t.Kind]}
 }
 
 // describeCopy describes a copy, except for its groups.
-func (c *call) describeCopy(found *status.Copy, truncate int) foundCopy {
+func (c *caller) describeCopy(found *status.Copy, truncate int) api.FoundCopy {
 	v := &found.Record
-	fc := foundCopy{place: placeOf(found.Topic), Arrived: cmp.Or(found.Arrived, v.Timestamp), Groups: []copyState{}, Incomplete: found.Incomplete}
+	fc := api.FoundCopy{
+		Place:      placeOf(found.Topic),
+		Arrived:    cmp.Or(found.Arrived, v.Timestamp),
+		Groups:     []api.CopyState{},
+		Incomplete: found.Incomplete,
+	}
 	if found.Delayed != nil {
 		fc.Name = found.Delayed.Exchange
 		fc.Due = found.Delayed.Due
@@ -170,7 +143,7 @@ func (c *call) describeCopy(found *status.Copy, truncate int) foundCopy {
 		fc.Name = found.Names[0].Name
 	}
 
-	fc.browsedMessage = c.describeBrowsed(v, fc.Name, found.Partition, truncate)
+	fc.BrowsedMessage = c.describeBrowsed(v, fc.Name, found.Partition, truncate)
 	fc.Bytes = found.PayloadBytes
 
 	// An inbox stores a Kafka record as the broker's own, under the name of its topic.
@@ -189,7 +162,12 @@ func (c *call) describeCopy(found *status.Copy, truncate int) foundCopy {
 
 	fc.Fingerprint = fingerprint(found, died)
 	if len(deaths) > 0 && !deaths[0].Moved {
-		fc.DeadLetter = &deadLetterInfo{deaths[0].Queue, deaths[0].Reason, deaths[0].Count, fingerprint(found, died-1)}
+		fc.DeadLetter = &api.DeadLetter{
+			Queue:       deaths[0].Queue,
+			Reason:      deaths[0].Reason,
+			Count:       deaths[0].Count,
+			Fingerprint: fingerprint(found, died-1),
+		}
 	}
 	return fc
 }

@@ -6,9 +6,10 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel/broker/status"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
-var errFindCursor = badRequest("cursor must be that of a previous response")
+var errFindCursor = rest.BadRequest("cursor must be that of a previous response")
 
 // formatFindCursor returns a cursor as text that needs no escaping in a URL or a shell.
 func formatFindCursor(at status.FindCursor) string {

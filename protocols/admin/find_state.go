@@ -7,26 +7,11 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
-// copyState is the state of a copy for one of its readers.
-type copyState struct {
-	// Kind is that of a logGroupInfo, or "session" for a subscription of an MQTT session.
-	Kind string `json:"kind"`
-	Name string `json:"name"`
-	// State is ready, unacked, delayed or settled, as in a browsedMessage.
-	State    string `json:"state"`
-	RetryAt  int64  `json:"retry_at,omitempty"` // Unix milliseconds
-	Failures int32  `json:"failed_deliveries,omitempty"`
-	Filter   string `json:"filter,omitempty"`  // of a session's subscription
-	Offline  bool   `json:"offline,omitempty"` // the session has no connection
-	// Consumer holds an unacked copy, or is assigned the partition of one that a Kafka group has not
-	// committed. It is absent if the user may not see its connection.
-	Consumer *logConsumerInfo `json:"consumer,omitempty"`
-}
-
 // addCopyStates sets the groups of copies, which describe found.
-func (c *call) addCopyStates(copies []foundCopy, found []status.Copy) {
+func (c *caller) addCopyStates(vhost string, copies []api.FoundCopy, found []status.Copy) {
 	var ids []uint64
 	for i := range found {
 		for _, g := range found[i].Groups {
@@ -37,11 +22,11 @@ func (c *call) addCopyStates(copies []foundCopy, found []status.Copy) {
 	}
 
 	slices.Sort(ids)
-	conns := c.s.status.ConnectionsByID(c.r.Context(), slices.Compact(ids), false)
-	var kafkaGroups []kafkaGroupDetails
+	conns := c.s.status.ConnectionsByID(c.ctx, slices.Compact(ids), false)
+	var kafkaGroups []kafkaGroup
 	var kafkaErr error
 	if slices.ContainsFunc(found, hasKafkaReaders) {
-		kafkaGroups, kafkaErr = c.kafkaGroups(c.args[0], "")
+		kafkaGroups, kafkaErr = c.kafkaGroups(vhost, "")
 	}
 
 	for i := range found {
@@ -53,11 +38,17 @@ func (c *call) addCopyStates(copies []foundCopy, found []status.Copy) {
 		}
 
 		for _, s := range found[i].Sessions {
-			fc.Groups = append(fc.Groups, copyState{Kind: "session", Name: string(s.ClientId), State: s.State, Filter: string(s.Filter), Offline: !s.Connected})
+			fc.Groups = append(fc.Groups, api.CopyState{
+				Kind:    "session",
+				Name:    string(s.ClientId),
+				State:   s.State,
+				Filter:  string(s.Filter),
+				Offline: !s.Connected,
+			})
 		}
 		if hasKafkaReaders(found[i]) {
 			fc.Incomplete = fc.Incomplete || kafkaErr != nil
-			fc.addKafkaStates(kafkaGroups)
+			addKafkaStates(fc, kafkaGroups)
 		}
 	}
 }
@@ -68,8 +59,8 @@ func hasKafkaReaders(found status.Copy) bool {
 }
 
 // shareGroupState describes a state in a share group of a topic. conn is its consumer's, or nil.
-func (c *call) shareGroupState(t *kernel.Topic, g *statuspb.RecordState, conn *statuspb.Connection) (s copyState, visible bool) {
-	s = copyState{State: g.State, RetryAt: g.Due, Failures: g.Failures}
+func (c *caller) shareGroupState(t *kernel.Topic, g *statuspb.RecordState, conn *statuspb.Connection) (s api.CopyState, visible bool) {
+	s = api.CopyState{State: g.State, RetryAt: g.Due, Failures: g.Failures}
 	if conn != nil && c.canSeeConnection(conn) {
 		consumer := &statuspb.Consumer{Tag: g.Tag, Pull: g.Pull}
 		s.Consumer = new(describeLogConsumer(&status.Consumer{Consumer: consumer, Connection: conn, State: &statuspb.ConsumerState{}}))
@@ -90,7 +81,7 @@ func (c *call) shareGroupState(t *kernel.Topic, g *statuspb.RecordState, conn *s
 }
 
 // addKafkaStates adds the consumer groups that have an offset in the copy's topic, or a member on it.
-func (fc *foundCopy) addKafkaStates(groups []kafkaGroupDetails) {
+func addKafkaStates(fc *api.FoundCopy, groups []kafkaGroup) {
 	added := 0
 	for i := range groups {
 		g := &groups[i]
@@ -106,7 +97,7 @@ func (fc *foundCopy) addKafkaStates(groups []kafkaGroupDetails) {
 		committed := slices.ContainsFunc(g.offsets, func(o kafkaOffset) bool {
 			return o.topic.Name == fc.Name && o.partition == fc.Partition && o.offset > fc.Offset
 		})
-		s := copyState{Kind: "kafka", Name: g.Name, State: status.StateSettled}
+		s := api.CopyState{Kind: "kafka", Name: g.Name, State: status.StateSettled}
 		if !committed {
 			s.State = status.StateReady
 			s.Consumer = g.assignee(fc.Name, fc.Partition)
@@ -116,10 +107,10 @@ func (fc *foundCopy) addKafkaStates(groups []kafkaGroupDetails) {
 }
 
 // assignee returns the member that is assigned a partition, or nil.
-func (g *kafkaGroupDetails) assignee(topic string, partition int32) *logConsumerInfo {
+func (g *kafkaGroup) assignee(topic string, partition int32) *api.LogConsumer {
 	for _, member := range g.MemberDetails {
 		if slices.Contains(member.Assignment[topic], partition) {
-			return &logConsumerInfo{Protocol: "kafka", Name: cmp.Or(member.ClientID, member.ID), Host: member.Host}
+			return &api.LogConsumer{Protocol: "kafka", Name: cmp.Or(member.ClientID, member.ID), Host: member.Host}
 		}
 	}
 	return nil

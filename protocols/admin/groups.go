@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"encoding/json"
 	"fmt"
 	"strconv"
 	"time"
@@ -11,49 +10,19 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
-// groupInfo describes a share group or a Kafka consumer group.
-type groupInfo struct {
-	Name        string   `json:"name"` // queue name, share address or Kafka group ID
-	VHost       string   `json:"vhost"`
-	Kind        string   `json:"kind"` // queue, share, route or kafka
-	State       string   `json:"state"`
-	Topic       string   `json:"topic"`
-	Topics      []string `json:"topics"` // a Kafka group may read several
-	Declared    bool     `json:"declared"`
-	*groupStats          // nil while the state is down
-}
-
-type groupStats struct {
-	Members   int   `json:"members"`
-	Ready     int64 `json:"messages_ready"`
-	Held      int64 `json:"messages_unacknowledged"`
-	Delivered int64 `json:"delivered"` // since the leader's node started
-	Settled   int64 `json:"settled"`
-	Lag       int64 `json:"lag"` // messages that are not acknowledged or committed
-}
-
-// progressInfo describes a group's position in one partition.
-type progressInfo struct {
-	Topic     string `json:"topic"`
-	Partition int32  `json:"partition"`
-	Start     int64  `json:"start_offset"`
-	End       int64  `json:"end_offset"`
-	Floor     int64  `json:"committed_offset"` // all earlier offsets are acknowledged or committed
-	Lag       int64  `json:"lag"`
-}
-
-// groupDetails is the response of GET /api/groups/{vhost}/{name}.
-type groupDetails struct {
-	groupInfo
-	Partitions []progressInfo `json:"partitions"`
-}
-
-func describeGroup(g *status.ShareGroup) groupInfo {
-	info := groupInfo{
-		Name: g.Name, VHost: g.Address.Tenant, Kind: "share", State: stateOf(g.Stats != nil), Topic: g.Address.Topic,
-		Topics: []string{g.Address.Topic}, Declared: g.Queue() != nil,
+func describeGroup(g *status.ShareGroup) api.Group {
+	info := api.Group{
+		Name:     g.Name,
+		VHost:    g.Address.Tenant,
+		Kind:     "share",
+		State:    stateOf(g.Stats != nil),
+		Topic:    g.Address.Topic,
+		Topics:   []string{g.Address.Topic},
+		Declared: g.Queue() != nil,
 	}
 	switch {
 	case g.Address.IsOwn():
@@ -64,21 +33,27 @@ func describeGroup(g *status.ShareGroup) groupInfo {
 
 	if g.Stats != nil {
 		ready, held := g.Count(statuspb.Ready), g.Count(statuspb.Unacked)
-		info.groupStats = &groupStats{int(g.Stats.ConsumerCount), ready, held, g.Count(statuspb.Delivered), g.Count(statuspb.Settled), unsettled(g)}
+		info.GroupStats = &api.GroupStats{
+			Members:   int(g.Stats.ConsumerCount),
+			Ready:     ready,
+			Held:      held,
+			Delivered: g.Count(statuspb.Delivered),
+			Settled:   g.Count(statuspb.Settled),
+			Lag:       unsettled(g),
+		}
 	}
 	return info
 }
 
-// listGroups is GET /api/groups and /api/groups/{vhost}.
-func listGroups(c *call) error {
-	var rows []groupInfo
-	for _, vhost := range c.selectedVHosts() {
+func listGroups(c *caller, req *api.TenantPath) (*rest.Rows[api.Group], error) {
+	var rows []api.Group
+	for _, vhost := range c.selectedVHosts(req.VHost) {
 		for _, g := range c.measure(c.shareGroups(vhost), nil) {
 			rows = append(rows, describeGroup(&g))
 		}
 		groups, err := c.availableKafkaGroups(vhost)
 		if err != nil {
-			return err
+			return nil, err
 		}
 
 		for i := range groups {
@@ -88,18 +63,17 @@ func listGroups(c *call) error {
 		}
 	}
 
-	return list(c, rows, func(g *groupInfo) string { return g.Name }, func(g *groupInfo) any { return g })
+	return rest.Items(rows, func(g *api.Group) string { return g.Name }), nil
 }
 
 // shareGroups returns the share groups of vhost.
-func (c *call) shareGroups(vhost string) []status.ShareGroup {
+func (c *caller) shareGroups(vhost string) []status.ShareGroup {
 	return c.s.status.ShareGroups(func(a kernel.ShareGroupAddress) bool { return a.Tenant == vhost })
 }
 
-// getGroup is GET /api/groups/{vhost}/{name}. The name is a queue, a share address, a
-// route group as listed, or a Kafka consumer group.
-func getGroup(c *call) error {
-	vhost, name := c.args[0], c.args[1]
+// getGroup takes the name of a queue, a share address, a route group as listed, or a Kafka consumer group.
+func getGroup(c *caller, req *api.ObjectPath) (*api.GroupDetails, error) {
+	vhost, name := req.VHost, req.Name
 	g, ok := c.s.status.Queue(vhost, name)
 	if !ok && (kernel.ShareGroupAddress{Group: name}).IsPrivate() {
 		for _, each := range c.shareGroups(vhost) {
@@ -110,74 +84,53 @@ func getGroup(c *call) error {
 	}
 
 	if !ok {
-		return getKafkaGroup(c)
+		return c.describeKafkaGroup(vhost, name)
 	}
 	g = c.measure([]status.ShareGroup{g}, &statuspb.Detail{Progress: true})[0]
-	return writeObject(c, groupDetails{describeGroup(&g), describeProgress(g.Address.Topic, g.Stats.GetProgress())})
+	return &api.GroupDetails{
+		Group:      describeGroup(&g),
+		Partitions: describeProgress(g.Address.Topic, g.Stats.GetProgress()),
+	}, nil
 }
 
-// getKafkaGroup responds with the committed offsets of a Kafka consumer group.
-func getKafkaGroup(c *call) error {
-	vhost, name := c.args[0], c.args[1]
-	if !c.hasRole(roleMonitoring) {
+// describeKafkaGroup returns the committed offsets of a Kafka consumer group.
+func (c *caller) describeKafkaGroup(vhost, name string) (*api.GroupDetails, error) {
+	if !c.hasRole(api.RoleMonitoring) {
 		if err := c.withConn(vhost, func(conn *broker.Conn) error { return conn.AllowOperation(kernel.OpDescribe, topology.KindGroup, name) }); err != nil {
-			return err
+			return nil, err
 		}
 	}
 
 	groups, err := c.kafkaGroups(vhost, name)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if len(groups) == 0 || len(groups[0].offsets) == 0 {
-		return errNotFound
+		return nil, rest.ErrNotFound
 	}
-	return writeObject(c, groupDetails{groups[0].asGroup(), groups[0].Partitions})
+	return &api.GroupDetails{Group: groups[0].asGroup(), Partitions: groups[0].Partitions}, nil
 }
 
-// deleteGroup is DELETE /api/groups/{vhost}/{name}. The name is a share address, or that of a Kafka
-// consumer or share group. A group with members is not deleted, and neither is a queue.
-func deleteGroup(c *call) error {
-	vhost, name := c.args[0], c.args[1]
+// deleteGroup takes a share address, or the name of a Kafka consumer or share group. It deletes neither a group with
+// members nor a queue.
+func deleteGroup(c *caller, req *api.ObjectPath) (api.NoContent, error) {
+	vhost, name := req.VHost, req.Name
 	err := c.withConn(vhost, func(conn *broker.Conn) error {
 		if !kernel.IsShare(name) && c.s.cfg.DeleteKafkaGroup != nil {
-			return c.s.cfg.DeleteKafkaGroup(c.r.Context(), conn, name)
+			return c.s.cfg.DeleteKafkaGroup(c.ctx, conn, name)
 		}
 
 		if g, ok := c.s.status.Queue(vhost, name); !ok || g.Address.IsOwn() {
-			return errNotFound
+			return rest.ErrNotFound
 		}
-		_, err := conn.DeleteQueue(c.r.Context(), name, true, false)
+		_, err := conn.DeleteQueue(c.ctx, name, true, false)
 		return err
 	})
-	if err != nil {
-		return err
-	}
-	return c.noContent()
+	return api.NoContent{}, err
 }
 
-// rewindBody holds a group's new position: "start", "end", an offset or an RFC 3339 time.
-type rewindBody struct {
-	To textOrNumber `json:"to"`
-	// Kind "kafka" selects a Kafka consumer group, even if a queue has the same name.
-	Kind string `json:"kind"`
-	// Topic does the same, and moves the group in this topic only.
-	Topic string `json:"topic"`
-}
-
-// textOrNumber is a JSON string, or the text of a JSON number.
-type textOrNumber string
-
-// UnmarshalJSON implements json.Unmarshaler.
-func (t *textOrNumber) UnmarshalJSON(b []byte) error {
-	if b[0] == '"' {
-		return json.Unmarshal(b, (*string)(t))
-	}
-	return json.Unmarshal(b, (*json.Number)(t))
-}
-
-func (b *rewindBody) position() (p kernel.Position, err error) {
-	to := string(b.To)
+// parsePosition parses "start", "end", an offset or an RFC 3339 time.
+func parsePosition(to string) (p kernel.Position, err error) {
 	switch to {
 	case "start", "earliest", "first":
 		return kernel.Position{Kind: kernel.AtStart}, nil
@@ -195,25 +148,19 @@ func (b *rewindBody) position() (p kernel.Position, err error) {
 	return kernel.Position{Kind: kernel.AtTime, Value: at.UnixMilli()}, nil
 }
 
-// rewindGroup is POST /api/groups/{vhost}/{name}/rewind. As in Kafka, a consumer group can
-// be rewound only while it has no members.
-func rewindGroup(c *call) error {
-	var body rewindBody
-	if err := c.read(&body); err != nil {
-		return err
-	}
-
-	to, err := body.position()
+// rewindGroup rewinds a consumer group only while it has no members, as Kafka does.
+func rewindGroup(c *caller, req *api.RewindRequest) (api.NoContent, error) {
+	to, err := parsePosition(string(req.Body.To))
 	if err != nil {
-		return err
+		return api.NoContent{}, err
 	}
 
-	auditOf(c.r).add(fields{"to": string(body.To)})
-	err = c.withConn(c.args[0], func(conn *broker.Conn) error {
-		vhost, name := c.args[0], c.args[1]
-		isKafka := body.Kind == "kafka" || body.Topic != ""
+	c.Audit(fields{"to": string(req.Body.To)})
+	err = c.withConn(req.VHost, func(conn *broker.Conn) error {
+		vhost, name := req.VHost, req.Name
+		isKafka := req.Body.Kind == "kafka" || req.Body.Topic != ""
 		if _, isQueue := c.s.status.Queue(vhost, name); !isKafka && (isQueue || kernel.IsShare(name)) {
-			return conn.RewindGroup(c.r.Context(), name, to)
+			return conn.RewindGroup(c.ctx, name, to)
 		}
 
 		groups, err := c.kafkaGroups(vhost, name)
@@ -221,12 +168,9 @@ func rewindGroup(c *call) error {
 			return err
 		}
 		if len(groups) > 0 && groups[0].Members > 0 {
-			return badRequest(fmt.Sprintf("consumer group '%s' has %d active members; stop them before rewinding it", name, groups[0].Members))
+			return rest.BadRequest(fmt.Sprintf("consumer group '%s' has %d active members; stop them before rewinding it", name, groups[0].Members))
 		}
-		return conn.ResetOffsets(c.r.Context(), name, body.Topic, to)
+		return conn.ResetOffsets(c.ctx, name, req.Body.Topic, to)
 	})
-	if err != nil {
-		return err
-	}
-	return c.noContent()
+	return api.NoContent{}, err
 }

@@ -3,7 +3,6 @@ package admin
 import (
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,47 +12,25 @@ import (
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/node/alarm"
 	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
-// health is the response of the unauthenticated health checks.
-type health struct {
-	Status string `json:"status"` // "ok" or "failed"
-	Reason string `json:"reason,omitempty"`
+func passed() *api.HealthCheck { return &api.HealthCheck{Status: api.CheckOK} }
+
+func failed(reason string) *api.HealthCheck {
+	return &api.HealthCheck{Status: api.CheckFailed, Reason: reason}
 }
 
-// live is GET /health/live. It succeeds while the process is responsive.
-func live(w http.ResponseWriter, _ *http.Request) {
-	writeJSON(w, http.StatusOK, health{Status: "ok"})
-}
+// checkLive succeeds while the process is responsive.
+func checkLive(*caller, *api.NoParameters) (*api.HealthCheck, error) { return passed(), nil }
 
-// ready is GET /health/ready. It returns 503 with the reason if the node cannot serve
-// clients.
-func (s *Server) ready(w http.ResponseWriter, _ *http.Request) {
+// readiness fails with the reason if the node cannot serve clients.
+func (s *Server) readiness() *api.HealthCheck {
 	if err := s.cfg.Ready(); err != nil {
-		writeJSON(w, http.StatusServiceUnavailable, health{Status: "failed", Reason: err.Error()})
-		return
+		return failed(err.Error())
 	}
-	writeJSON(w, http.StatusOK, health{Status: "ok"})
-}
-
-// checkResult responds to a health check: 200 with status "ok" if failed is empty,
-// otherwise 503 with status "failed".
-func (c *call) checkResult(failed string, more map[string]any) error {
-	body, code := map[string]any{"status": "ok"}, http.StatusOK
-	if failed != "" {
-		body["status"], body["reason"] = "failed", failed
-		code = http.StatusServiceUnavailable
-	}
-	maps.Copy(body, more)
-	writeJSON(c.w, code, body)
-	return nil
-}
-
-// alarmInfo describes an active alarm.
-type alarmInfo struct {
-	Node     string `json:"node"`
-	Resource string `json:"resource"`
-	Detail   string `json:"detail"`
+	return passed()
 }
 
 // activeAlarms returns the reasons of this node's alarms by resource.
@@ -70,73 +47,69 @@ func (s *Server) activeAlarms() map[string][]byte {
 	return on
 }
 
-func describeAlarms(id string, alarms map[string][]byte) (list []alarmInfo) {
+func describeAlarms(id string, alarms map[string][]byte) (list []api.Alarm) {
 	for _, resource := range slices.Sorted(maps.Keys(alarms)) {
-		list = append(list, alarmInfo{nodeName(id), resource, string(alarms[resource])})
+		list = append(list, api.Alarm{Node: nodeName(id), Resource: resource, Detail: string(alarms[resource])})
 	}
 	return list
 }
 
-// checkAlarms is GET /api/health/checks/alarms. It fails if any node has an alarm,
+// checkAlarms fails if any node has an alarm,
 // or if this node is not ready.
-func checkAlarms(c *call) error {
-	var on []alarmInfo
+func checkAlarms(c *caller, _ *api.NoParameters) (*api.HealthCheck, error) {
+	var on []api.Alarm
 	answered := map[string]bool{}
-	for _, n := range c.s.status.Nodes(c.r.Context()) {
+	for _, n := range c.s.status.Nodes(c.ctx) {
 		answered[n.Name], on = true, append(on, describeAlarms(n.Name, n.Alarms)...)
 	}
 
 	for _, n := range c.s.node.Nodes() {
 		if n.Low && !answered[n.Name] {
-			on = append(on, alarmInfo{nodeName(n.Name), "disk", "the node reports low disk space"})
+			on = append(on, api.Alarm{Node: nodeName(n.Name), Resource: "disk", Detail: "the node reports low disk space"})
 		}
 	}
 	if len(on) == 0 {
-		return checkReady(c)
+		return c.s.readiness(), nil
 	}
-	return c.checkResult("There are alarms in effect in the cluster", map[string]any{"alarms": on})
+	return &api.HealthCheck{Status: api.CheckFailed, Reason: "There are alarms in effect in the cluster", Alarms: on}, nil
 }
 
 // localAlarms is RabbitMQ's reason for a failed local-alarms check.
 const localAlarms = "There are alarms in effect on the node"
 
-// checkLocalAlarms is GET /api/health/checks/local-alarms. It also fails if the node is not ready.
-func checkLocalAlarms(c *call) error {
+// checkLocalAlarms also fails if the node is not ready.
+func checkLocalAlarms(c *caller, _ *api.NoParameters) (*api.HealthCheck, error) {
 	on := c.s.activeAlarms()
 	delete(on, "replicas")
 	if len(on) > 0 {
-		return c.checkResult(localAlarms, map[string]any{"alarms": describeAlarms(c.s.id, on)})
+		return &api.HealthCheck{Status: api.CheckFailed, Reason: localAlarms, Alarms: describeAlarms(c.s.id, on)}, nil
 	}
-	return checkReady(c)
+	return c.s.readiness(), nil
 }
 
-// checkInService is GET /api/health/checks/is-in-service and ready-to-serve-clients. Both fail
-// if the node is not ready or is drained, which corresponds to RabbitMQ's maintenance mode.
-func checkInService(c *call) error {
+// checkInService fails if the node is not ready or is drained, which corresponds to RabbitMQ's maintenance mode.
+func checkInService(c *caller, _ *api.NoParameters) (*api.HealthCheck, error) {
 	drained := func(n kernel.ClusterNode) bool { return n.Name == c.s.id && n.Draining }
 	if c.s.cfg.Ready() == nil && slices.ContainsFunc(c.s.node.Nodes(), drained) {
-		return c.checkResult("this node is drained for maintenance", nil)
+		return failed("this node is drained for maintenance"), nil
 	}
-	return checkReady(c)
+	return c.s.readiness(), nil
 }
 
 // checkReady implements the checks that only test readiness, such as virtual-hosts.
-func checkReady(c *call) error {
-	if err := c.s.cfg.Ready(); err != nil {
-		return c.checkResult(err.Error(), nil)
-	}
-	return c.checkResult("", nil)
+func checkReady(c *caller, _ *api.NoParameters) (*api.HealthCheck, error) {
+	return c.s.readiness(), nil
 }
 
 // checkQuorumCritical fails if the loss of one more node would cost any Raft group its
 // quorum, and names those groups. Only voters that are caught up count.
-func checkQuorumCritical(c *call) error {
+func checkQuorumCritical(c *caller, _ *api.NoParameters) (*api.HealthCheck, error) {
 	var s kernel.ClusterStatus
 	if c.s.cluster != nil {
 		s = c.s.cluster.Status() // polls the members: operators stop a node based on this result
 	}
 	if len(s.Nodes) <= 1 {
-		return c.checkResult("", map[string]any{"reason": "single node cluster"})
+		return &api.HealthCheck{Status: api.CheckOK, Reason: "single node cluster"}, nil
 	}
 
 	var critical []uint32
@@ -148,25 +121,25 @@ func checkQuorumCritical(c *call) error {
 		}
 	}
 	if len(critical) == 0 {
-		return c.checkResult("", nil)
+		return passed(), nil
 	}
-	return c.checkResult("The cluster would lose quorum if one more node was shut down: "+strings.Join(details, "; "), map[string]any{"data_groups": critical})
+	reason := "The cluster would lose quorum if one more node was shut down: " + strings.Join(details, "; ")
+	return &api.HealthCheck{Status: api.CheckFailed, Reason: reason, DataGroups: critical}, nil
 }
 
-// checkPort is GET /api/health/checks/port-listener/{port}.
-func checkPort(c *call) error {
-	port, err := strconv.Atoi(c.args[0])
+func checkPort(c *caller, req *api.PortPath) (*api.HealthCheck, error) {
+	port, err := strconv.Atoi(req.Port)
 	if err != nil {
-		return badRequest("Invalid port")
+		return nil, rest.BadRequest("Invalid port")
 	}
 	ports := []int{}
 	for _, l := range c.s.listeners() {
 		if int(l.Address.Port) == port {
-			return c.checkResult("", map[string]any{"port": port})
+			return &api.HealthCheck{Status: api.CheckOK, Port: port}, nil
 		}
 		ports = append(ports, int(l.Address.Port))
 	}
-	return c.checkResult("No active listener", map[string]any{"missing": port, "ports": ports})
+	return &api.HealthCheck{Status: api.CheckFailed, Reason: "No active listener", Missing: port, Ports: ports}, nil
 }
 
 // listenerNames maps RabbitMQ's protocol names to Trivium's listener names.
@@ -174,30 +147,34 @@ var listenerNames = map[string]string{
 	"amqp091": "amqp", "amqp0.9.1": "amqp", "amqp0-9-1": "amqp", "mqtt3.1.1": "mqtt", "mqtt311": "mqtt", "http/management": "http", "management": "http",
 }
 
-// checkProtocol is GET /api/health/checks/protocol-listener/{protocol}.
-func checkProtocol(c *call) error {
-	name := c.args[0]
+func checkProtocol(c *caller, req *api.ProtocolPath) (*api.HealthCheck, error) {
+	name := req.Protocol
 	if known, ok := listenerNames[name]; ok {
 		name = known
 	}
 	protocols := []string{}
 	for _, l := range c.s.listeners() {
 		if l.Protocol == name {
-			return c.checkResult("", map[string]any{"protocol": name})
+			return &api.HealthCheck{Status: api.CheckOK, Protocol: name}, nil
 		}
 		protocols = append(protocols, l.Protocol)
 	}
-	return c.checkResult("No active listener", map[string]any{"missing": c.args[0], "protocols": protocols})
+	return &api.HealthCheck{
+		Status:    api.CheckFailed,
+		Reason:    "No active listener",
+		Missing:   req.Protocol,
+		Protocols: protocols,
+	}, nil
 }
 
 // alivenessQueue is the queue that the aliveness test uses, as in RabbitMQ.
 const alivenessQueue = "aliveness-test"
 
-// checkAliveness is GET /api/aliveness-test/{vhost}. It declares a queue, publishes a
+// checkAliveness declares a queue, publishes a
 // message and consumes it.
-func checkAliveness(c *call) error {
-	err := c.withConn(c.args[0], func(conn *broker.Conn) error {
-		if _, err := conn.DeclareQueue(c.r.Context(), topology.QueueSpec{Name: alivenessQueue}); err != nil {
+func checkAliveness(c *caller, req *api.TenantPath) (*api.HealthCheck, error) {
+	err := c.withConn(req.VHost, func(conn *broker.Conn) error {
+		if _, err := conn.DeclareQueue(c.ctx, topology.QueueSpec{Name: alivenessQueue}); err != nil {
 			return err
 		}
 
@@ -217,7 +194,7 @@ func checkAliveness(c *call) error {
 			return err
 		}
 
-		consumer, err := conn.Join(c.r.Context(), kernel.QueueAddress(c.args[0], alivenessQueue), kernel.ConsumerOptions{Pull: true, AutoSettle: true}, nil)
+		consumer, err := conn.Join(c.ctx, kernel.QueueAddress(req.VHost, alivenessQueue), kernel.ConsumerOptions{Pull: true, AutoSettle: true}, nil)
 		if err != nil {
 			return err
 		}
@@ -228,12 +205,12 @@ func checkAliveness(c *call) error {
 			return err
 		}
 		if got == 0 {
-			return fmt.Errorf("aliveness test in %q: the published message was not delivered", c.args[0])
+			return fmt.Errorf("aliveness test in %q: the published message was not delivered", req.VHost)
 		}
 		return nil
 	})
 	if err != nil {
-		return err
+		return nil, err
 	}
-	return c.checkResult("", nil)
+	return passed(), nil
 }

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
 // TLSListener describes a socket that uses TLS, and the certificates that it has loaded.
@@ -22,31 +24,18 @@ type TLSListener struct {
 	CAs      [][]byte // those that verify peers, in DER
 }
 
-// expiringListener is an element of "expired" in a failed certificate-expiration check.
-type expiringListener struct {
-	Node          string   `json:"node"`
-	Protocol      string   `json:"protocol"`
-	Interface     string   `json:"interface"`
-	Port          int      `json:"port"`
-	CertFile      string   `json:"certfile"`
-	CAFile        string   `json:"cacertfile"`
-	CertExpiresOn []string `json:"certfile_expires_on"`
-	CAExpiresOn   []string `json:"cacertfile_expires_on"`
-}
-
 // unitDays has the lengths of RabbitMQ's units of time.
 var unitDays = map[string]float64{"days": 1, "weeks": 7, "months": 365.0 / 12, "years": 365}
 
-// checkCertificateExpiry is GET /api/health/checks/certificate-expiration/{within}/{unit}.
-func checkCertificateExpiry(c *call) error {
-	within, err := strconv.Atoi(c.args[0])
+func checkCertificateExpiry(c *caller, req *api.ExpiryPath) (*api.HealthCheck, error) {
+	within, err := strconv.Atoi(req.Within)
 	if err != nil && !errors.Is(err, strconv.ErrRange) {
-		return badRequest("Invalid expiration value.")
+		return nil, rest.BadRequest("Invalid expiration value.")
 	}
 
-	unit, ok := unitDays[strings.ToLower(c.args[1])]
+	unit, ok := unitDays[strings.ToLower(req.Unit)]
 	if !ok {
-		return badRequest("Time unit not recognised. Supported units: days, weeks, months, years.")
+		return nil, rest.BadRequest("Time unit not recognised. Supported units: days, weeks, months, years.")
 	}
 
 	var listeners []TLSListener
@@ -54,12 +43,16 @@ func checkCertificateExpiry(c *call) error {
 		listeners = c.s.cfg.TLSListeners()
 	}
 	days := float64(within) * unit
-	var expiring []expiringListener
+	var expiring []api.ExpiringListener
 
 	for _, l := range listeners {
-		e := expiringListener{
-			Node: nodeName(c.s.id), Protocol: l.Protocol, CertFile: l.CertFile, CAFile: l.CAFile,
-			CertExpiresOn: expiriesWithin(l.Chain, days), CAExpiresOn: expiriesWithin(l.CAs, days),
+		e := api.ExpiringListener{
+			Node:          nodeName(c.s.id),
+			Protocol:      l.Protocol,
+			CertFile:      l.CertFile,
+			CAFile:        l.CAFile,
+			CertExpiresOn: expiriesWithin(l.Chain, days),
+			CAExpiresOn:   expiriesWithin(l.CAs, days),
 		}
 		if len(e.CertExpiresOn)+len(e.CAExpiresOn) == 0 {
 			continue
@@ -70,9 +63,9 @@ func checkCertificateExpiry(c *call) error {
 		expiring = append(expiring, e)
 	}
 	if len(expiring) == 0 {
-		return c.checkResult("", nil)
+		return passed(), nil
 	}
-	return c.checkResult("Certificates expiring", map[string]any{"expired": expiring})
+	return &api.HealthCheck{Status: api.CheckFailed, Reason: "Certificates expiring", Expired: expiring}, nil
 }
 
 // expiriesWithin returns the times in UTC, sorted, of the certificates that expire within so many days.

@@ -2,47 +2,37 @@ package admin
 
 import (
 	"maps"
-	"net/url"
 	"slices"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
 // maxIdentitySessions is how many MQTT sessions a listing of identities examines.
 const maxIdentitySessions = 2000
 
-// identityInfo describes an external identity.
-type identityInfo struct {
-	Name          string    `json:"name"`
-	Authenticator string    `json:"authenticator"`
-	Connections   int       `json:"connections"`
-	Sessions      int       `json:"sessions"`
-	Queues        int       `json:"queues"` // that it has declared
-	Revoked       bool      `json:"revoked"`
-	RevokedAt     time.Time `json:"revoked_at,omitzero"`
-}
-
 // identityTable collects identities by name.
-type identityTable map[string]*identityInfo
+type identityTable map[string]*api.Identity
 
 // of returns the entry of a user. That of a local user is not kept.
-func (t identityTable) of(user string) *identityInfo {
+func (t identityTable) of(user string) *api.Identity {
 	if info, ok := t[user]; ok {
 		return info
 	}
 	authenticator, _ := kernel.SplitUser(user)
-	info := &identityInfo{Name: user, Authenticator: authenticator}
+	info := &api.Identity{Name: user, Authenticator: authenticator}
 	if kernel.IsExternal(user) {
 		t[user] = info
 	}
 	return info
 }
 
-// listIdentities is GET /api/identities. The broker keeps no list of external identities, so it shows
-// those that are revoked or connected, or that have a queue or a session.
-func listIdentities(c *call) error {
+// listIdentities shows the external identities that are revoked or connected, or that have a queue or a session. The
+// broker keeps no list of the others.
+func listIdentities(c *caller, req *api.ListIdentitiesRequest) (*rest.Rows[api.Identity], error) {
 	all := identityTable{}
 	for _, r := range c.s.broker.RevokedIdentities() {
 		info := all.of(r.User)
@@ -50,20 +40,20 @@ func listIdentities(c *call) error {
 		info.RevokedAt = time.UnixMilli(r.Time).UTC()
 	}
 
-	if c.r.URL.Query().Get("revoked") != "true" {
+	if !req.Revoked {
 		if err := c.addActiveIdentities(all); err != nil {
-			return err
+			return nil, err
 		}
 	}
 
-	var rows []identityInfo
+	var rows []api.Identity
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		rows = append(rows, *all[name])
 	}
-	return list(c, rows, func(i *identityInfo) string { return i.Name }, func(i *identityInfo) any { return i })
+	return rest.Items(rows, func(i *api.Identity) string { return i.Name }), nil
 }
 
-func (c *call) addActiveIdentities(all identityTable) error {
+func (c *caller) addActiveIdentities(all identityTable) error {
 	for _, x := range c.connections(&statuspb.ConnectionsRequest{}) {
 		all.of(string(x.User)).Connections++
 	}
@@ -72,7 +62,7 @@ func (c *call) addActiveIdentities(all identityTable) error {
 			all.of(t.Queue.Declarer.User()).Queues++
 		}
 	})
-	l, err := newSessionList(c, url.Values{})
+	l, err := newSessionList(c, &api.ListMQTTSessionsRequest{}, api.ListOptions{})
 	if err != nil {
 		return err
 	}
@@ -90,18 +80,10 @@ func (c *call) addActiveIdentities(all identityTable) error {
 	return nil
 }
 
-// revokeIdentity is PUT /api/identities/{user}/revocation.
-func revokeIdentity(c *call) error {
-	if err := c.s.broker.RevokeIdentity(c.r.Context(), c.args[0]); err != nil {
-		return err
-	}
-	return c.noContent()
+func revokeIdentity(c *caller, req *api.UserPath) (api.NoContent, error) {
+	return api.NoContent{}, c.s.broker.RevokeIdentity(c.ctx, req.User)
 }
 
-// restoreIdentity is DELETE /api/identities/{user}/revocation.
-func restoreIdentity(c *call) error {
-	if err := c.s.broker.RestoreIdentity(c.r.Context(), c.args[0]); err != nil {
-		return err
-	}
-	return c.noContent()
+func restoreIdentity(c *caller, req *api.UserPath) (api.NoContent, error) {
+	return api.NoContent{}, c.s.broker.RestoreIdentity(c.ctx, req.User)
 }

@@ -10,26 +10,13 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
-// kafkaGroupInfo is an element of GET /api/kafka-groups.
-type kafkaGroupInfo struct {
-	Name    string   `json:"name"`
-	VHost   string   `json:"vhost"`
-	Type    string   `json:"type,omitempty"` // classic or consumer
-	Members int      `json:"members"`
-	Topics  []string `json:"topics"`
-	Lag     int64    `json:"lag"`
-	// Incomplete is set if the lag and the partitions lack topics that are down.
-	Incomplete bool `json:"incomplete,omitempty"`
-}
-
-// kafkaGroupDetails is the response of GET /api/kafka-groups/{vhost}/{name}.
-type kafkaGroupDetails struct {
-	kafkaGroupInfo
-	MemberDetails []kafkaMemberInfo `json:"member_details"`
-	Partitions    []progressInfo    `json:"partitions"`
-
+// kafkaGroup is a Kafka consumer group with its committed offsets.
+type kafkaGroup struct {
+	api.KafkaGroupDetails
 	offsets []kafkaOffset // by topic and partition
 }
 
@@ -40,17 +27,10 @@ type kafkaOffset struct {
 	offset    int64
 }
 
-type kafkaMemberInfo struct {
-	ID         string             `json:"member_id"`
-	ClientID   string             `json:"client_id"`
-	Host       string             `json:"peer_host"`
-	Assignment map[string][]int32 `json:"assignment"` // partitions by topic
-}
-
 // kafkaGroups returns by name the consumer groups of vhost that have members or offsets; unless
 // name is empty, only that one. Users without the monitoring tag see those that they may read, as
 // in DescribeGroups.
-func (c *call) kafkaGroups(vhost, name string) ([]kafkaGroupDetails, error) {
+func (c *caller) kafkaGroups(vhost, name string) ([]kafkaGroup, error) {
 	groups, err := c.allKafkaGroups(vhost, name)
 	if err != nil {
 		return nil, err
@@ -59,7 +39,7 @@ func (c *call) kafkaGroups(vhost, name string) ([]kafkaGroupDetails, error) {
 }
 
 // allKafkaGroups is kafkaGroups with the groups that the user may not see.
-func (c *call) allKafkaGroups(vhost, name string) ([]kafkaGroupDetails, error) {
+func (c *caller) allKafkaGroups(vhost, name string) ([]kafkaGroup, error) {
 	ctx, cancel, err := c.atHome(vhost)
 	if err != nil {
 		return nil, err
@@ -83,9 +63,13 @@ func (c *call) allKafkaGroups(vhost, name string) ([]kafkaGroupDetails, error) {
 	}
 
 	c.measureTopics(topics)
-	var groups []kafkaGroupDetails
+	var groups []kafkaGroup
 	for _, g := range stored {
-		d := kafkaGroupDetails{kafkaGroupInfo: kafkaGroupInfo{Name: g.Name, VHost: vhost, Members: g.Members}, MemberDetails: []kafkaMemberInfo{}, Partitions: []progressInfo{}}
+		d := kafkaGroup{KafkaGroupDetails: api.KafkaGroupDetails{
+			KafkaGroup:    api.KafkaGroup{Name: g.Name, VHost: vhost, Members: g.Members},
+			MemberDetails: []api.KafkaMember{},
+			Partitions:    []api.Progress{},
+		}}
 		for _, o := range g.Offsets {
 			if i, ok := index[o.Topic]; ok && o.Partition >= 0 && o.Partition < topics[i].Partitions {
 				d.offsets = append(d.offsets, kafkaOffset{&topics[i], o.Partition, o.Offset})
@@ -105,18 +89,18 @@ func (c *call) allKafkaGroups(vhost, name string) ([]kafkaGroupDetails, error) {
 		}
 	}
 
-	slices.SortFunc(groups, func(a, b kafkaGroupDetails) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(groups, func(a, b kafkaGroup) int { return strings.Compare(a.Name, b.Name) })
 	return groups, nil
 }
 
 // visibleKafkaGroups returns those of groups that the user may see. It does not modify groups.
-func (c *call) visibleKafkaGroups(vhost string, groups []kafkaGroupDetails) ([]kafkaGroupDetails, error) {
-	if len(groups) == 0 || c.hasRole(roleMonitoring) {
+func (c *caller) visibleKafkaGroups(vhost string, groups []kafkaGroup) ([]kafkaGroup, error) {
+	if len(groups) == 0 || c.hasRole(api.RoleMonitoring) {
 		return groups, nil
 	}
 
 	err := c.withConn(vhost, func(conn *broker.Conn) error {
-		groups = slices.DeleteFunc(slices.Clone(groups), func(g kafkaGroupDetails) bool { return !conn.MayDo(kernel.OpDescribe, topology.KindGroup, g.Name) })
+		groups = slices.DeleteFunc(slices.Clone(groups), func(g kafkaGroup) bool { return !conn.MayDo(kernel.OpDescribe, topology.KindGroup, g.Name) })
 		return nil
 	})
 	return groups, err
@@ -124,16 +108,21 @@ func (c *call) visibleKafkaGroups(vhost string, groups []kafkaGroupDetails) ([]k
 
 // availableKafkaGroups is kafkaGroups for a listing that also has other content. If the groups'
 // coordinator is down, it marks the response and returns none.
-func (c *call) availableKafkaGroups(vhost string) ([]kafkaGroupDetails, error) {
+func (c *caller) availableKafkaGroups(vhost string) ([]kafkaGroup, error) {
 	groups, err := c.kafkaGroups(vhost, "")
 	return groups, c.tolerateDown(vhost, err)
 }
 
 // fill sets the members, and derives the remaining fields from them and from the offsets.
-func (g *kafkaGroupDetails) fill(members []kernel.GroupMember) {
+func (g *kafkaGroup) fill(members []kernel.GroupMember) {
 	topics := map[string]bool{}
 	for _, m := range members {
-		g.MemberDetails = append(g.MemberDetails, kafkaMemberInfo{m.ID, m.ClientID, strings.TrimPrefix(m.Host, "/"), m.Assignment})
+		g.MemberDetails = append(g.MemberDetails, api.KafkaMember{
+			ID:         m.ID,
+			ClientID:   m.ClientID,
+			Host:       strings.TrimPrefix(m.Host, "/"),
+			Assignment: m.Assignment,
+		})
 		for topic := range m.Assignment {
 			topics[topic] = true
 		}
@@ -155,36 +144,49 @@ func (g *kafkaGroupDetails) fill(members []kernel.GroupMember) {
 }
 
 // progress returns the position of an offset. ok is false if its topic is down.
-func (o *kafkaOffset) progress() (_ progressInfo, ok bool) {
+func (o *kafkaOffset) progress() (_ api.Progress, ok bool) {
 	bounds := o.topic.Stats.GetPartitions()
 	if int(o.partition) >= len(bounds) {
-		return progressInfo{}, false
+		return api.Progress{}, false
 	}
 	b := bounds[o.partition]
 	next := o.offset
 	if next < 0 { // a client may commit -1 to say that it has no position
 		next = b.Start
 	}
-	return progressInfo{o.topic.Name, o.partition, b.Start, b.End, o.offset, max(b.End-next, 0)}, true
+	return api.Progress{
+		Topic:     o.topic.Name,
+		Partition: o.partition,
+		Start:     b.Start,
+		End:       b.End,
+		Floor:     o.offset,
+		Lag:       max(b.End-next, 0),
+	}, true
 }
 
 // asGroup reports a consumer group's lag as its ready messages.
-func (g *kafkaGroupDetails) asGroup() groupInfo {
-	info := groupInfo{Name: g.Name, VHost: g.VHost, Kind: "kafka", State: stateOf(!g.Incomplete)}
+func (g *kafkaGroup) asGroup() api.Group {
+	info := api.Group{Name: g.Name, VHost: g.VHost, Kind: "kafka", State: stateOf(!g.Incomplete)}
 	for _, o := range g.offsets {
 		info.Topics = append(info.Topics, o.topic.Name)
 	}
 	info.Topics = slices.Compact(info.Topics)
 	info.Topic = strings.Join(info.Topics, ",")
 	if !g.Incomplete {
-		info.groupStats = &groupStats{Members: g.Members, Ready: g.Lag, Lag: g.Lag}
+		info.GroupStats = &api.GroupStats{Members: g.Members, Ready: g.Lag, Lag: g.Lag}
 	}
 	return info
 }
 
 // onTopic returns the group's members and offsets on one topic.
-func (g *kafkaGroupDetails) onTopic(topic string) logGroupInfo {
-	info := logGroupInfo{Name: g.Name, Kind: "kafka", TopicKind: topicKinds[kernel.Plain], Partitions: []progressInfo{}, Consumers: []logConsumerInfo{}}
+func (g *kafkaGroup) onTopic(topic string) api.LogGroup {
+	info := api.LogGroup{
+		Name:       g.Name,
+		Kind:       "kafka",
+		TopicKind:  topicKinds[kernel.Plain],
+		Partitions: []api.Progress{},
+		Consumers:  []api.LogConsumer{},
+	}
 	for _, p := range g.Partitions {
 		if p.Topic == topic {
 			info.Partitions, info.Lag = append(info.Partitions, p), info.Lag+p.Lag
@@ -192,36 +194,40 @@ func (g *kafkaGroupDetails) onTopic(topic string) logGroupInfo {
 	}
 	for _, m := range g.MemberDetails {
 		if partitions := m.Assignment[topic]; len(partitions) > 0 {
-			info.Consumers = append(info.Consumers, logConsumerInfo{Protocol: "kafka", Name: m.ClientID, Host: m.Host, Partitions: partitions})
+			info.Consumers = append(info.Consumers, api.LogConsumer{
+				Protocol:   "kafka",
+				Name:       m.ClientID,
+				Host:       m.Host,
+				Partitions: partitions,
+			})
 		}
 	}
 	info.Members = len(info.Consumers)
 	return info
 }
 
-// listKafkaGroups is GET /api/kafka-groups and /api/kafka-groups/{vhost}.
-func listKafkaGroups(c *call) error {
-	var rows []kafkaGroupDetails
-	for _, vhost := range c.selectedVHosts() {
+func listKafkaGroups(c *caller, req *api.TenantPath) (*rest.Rows[api.KafkaGroup], error) {
+	var rows []kafkaGroup
+	for _, vhost := range c.selectedVHosts(req.VHost) {
 		groups, err := c.availableKafkaGroups(vhost)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		rows = append(rows, groups...)
 	}
-	return list(c, rows, func(g *kafkaGroupDetails) string { return g.Name }, func(g *kafkaGroupDetails) any { return g.kafkaGroupInfo })
+	name := func(g *kafkaGroup) string { return g.Name }
+	return rest.List(rows, name, func(g *kafkaGroup) api.KafkaGroup { return g.KafkaGroup }), nil
 }
 
-// getKafkaGroupDetails is GET /api/kafka-groups/{vhost}/{name}.
-func getKafkaGroupDetails(c *call) error {
-	groups, err := c.kafkaGroups(c.args[0], c.args[1])
+func getKafkaGroupDetails(c *caller, req *api.ObjectPath) (*api.KafkaGroupDetails, error) {
+	groups, err := c.kafkaGroups(req.VHost, req.Name)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	for i := range groups {
-		if groups[i].Name == c.args[1] {
-			return writeObject(c, &groups[i])
+		if groups[i].Name == req.Name {
+			return &groups[i].KafkaGroupDetails, nil
 		}
 	}
-	return errNotFound
+	return nil, rest.ErrNotFound
 }

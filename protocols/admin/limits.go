@@ -5,90 +5,80 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/definitions"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
 // These are RabbitMQ's routes for quotas, which it calls limits. See also quotas.go.
 
-// limitsInfo describes the limits of a virtual host or a user.
-type limitsInfo struct {
-	VHost string        `json:"vhost,omitempty"`
-	User  string        `json:"user,omitempty"`
-	Value kernel.Quotas `json:"value"`
+// limitRows returns the response with those of some tenants or users that have limits.
+func limitRows(rows []api.Limits) *rest.Rows[api.Limits] {
+	rows = slices.DeleteFunc(rows, func(l api.Limits) bool { return len(l.Value) == 0 })
+	return rest.Items(rows, func(l *api.Limits) string { return l.VHost + l.User })
 }
 
-func writeLimits(c *call, rows []limitsInfo) error {
-	rows = slices.DeleteFunc(rows, func(l limitsInfo) bool { return len(l.Value) == 0 })
-	return list(c, rows, func(l *limitsInfo) string { return l.VHost + l.User }, func(l *limitsInfo) any { return l })
-}
-
-// listVHostLimits is GET /api/vhost-limits[/{vhost}].
-func listVHostLimits(c *call) error {
-	vhosts := c.args
-	if len(vhosts) == 0 {
-		vhosts = c.visibleVHosts()
-	}
-	rows := []limitsInfo{}
-	for _, name := range vhosts {
+func listVHostLimits(c *caller, req *api.TenantPath) (*rest.Rows[api.Limits], error) {
+	rows := []api.Limits{}
+	for _, name := range c.selectedVHosts(req.VHost) {
 		if t, err := c.s.topology.Tenant(name); err == nil {
-			rows = append(rows, limitsInfo{VHost: name, Value: t.Quotas})
+			rows = append(rows, api.Limits{VHost: name, Value: t.Quotas})
 		}
 	}
-	return writeLimits(c, rows)
+	return limitRows(rows), nil
 }
 
-// listUserLimits is GET /api/user-limits[/{user}]. Users without the monitoring role see
-// only their own limits.
-func listUserLimits(c *call) error {
-	rows := []limitsInfo{}
+// listUserLimits shows users without the monitoring tag only their own limits.
+func listUserLimits(c *caller, req *api.UserPath) (*rest.Rows[api.Limits], error) {
+	rows := []api.Limits{}
 	for _, u := range c.s.broker.Users() {
-		if (len(c.args) == 0 || u.Name == c.args[0]) && (u.Name == c.user.Name || c.hasRole(roleMonitoring)) {
-			rows = append(rows, limitsInfo{User: u.Name, Value: u.Quotas})
+		if (req.User == "" || u.Name == req.User) && (u.Name == c.user.Name || c.hasRole(api.RoleMonitoring)) {
+			rows = append(rows, api.Limits{User: u.Name, Value: u.Quotas})
 		}
 	}
-	if len(c.args) > 0 && len(rows) == 0 {
-		return errNotFound
+	if req.User != "" && len(rows) == 0 {
+		return nil, rest.ErrNotFound
 	}
-	return writeLimits(c, rows)
+	return limitRows(rows), nil
 }
 
-// setQuotas changes the quotas of the virtual host or user in the path.
-type setQuotas func(c *call, change func(kernel.Quotas) kernel.Quotas) error
+// quotaChange returns the new quotas of a virtual host or user for its old ones.
+type quotaChange = func(kernel.Quotas) kernel.Quotas
 
-func setVHostQuotas(c *call, change func(kernel.Quotas) kernel.Quotas) error {
-	return c.s.topology.SetTenantQuotas(c.r.Context(), c.args[0], change)
-}
-
-func setUserQuotas(c *call, change func(kernel.Quotas) kernel.Quotas) error {
-	return c.s.broker.SetUserQuotas(c.r.Context(), c.args[0], change)
-}
-
-// putLimit is PUT /api/vhost-limits/{vhost}/{name} and /api/user-limits/{user}/{name}.
-func putLimit(set setQuotas) handler {
-	return func(c *call) error {
-		var body struct {
-			Value *int64 `json:"value"`
-		}
-		if err := c.read(&body); err != nil {
-			return err
-		}
-		if err := definitions.RequireKeys("value", body.Value == nil); err != nil {
-			return err
-		}
-
-		auditOf(c.r).add(fields{"value": *body.Value})
-		if err := set(c, func(q kernel.Quotas) kernel.Quotas { return q.With(kernel.Quotas{c.args[1]: *body.Value}) }); err != nil {
-			return err
-		}
-		return c.noContent()
+// setLimit audits and returns the change that sets a limit.
+func (c *caller) setLimit(name string, body api.LimitSettings) (quotaChange, error) {
+	if err := definitions.RequireKeys("value", body.Value == nil); err != nil {
+		return nil, err
 	}
+
+	c.Audit(fields{"value": *body.Value})
+	return func(q kernel.Quotas) kernel.Quotas { return q.With(kernel.Quotas{name: *body.Value}) }, nil
 }
 
-// deleteLimit removes a limit. As in RabbitMQ, a limit that is not set is not an error.
-func deleteLimit(set setQuotas) handler {
-	return func(c *call) error {
-		if err := set(c, func(q kernel.Quotas) kernel.Quotas { return q.Without(c.args[1]) }); err != nil {
-			return err
-		}
-		return c.noContent()
+// removeLimit returns the change that removes a limit. As in RabbitMQ, one that is not set is not an error.
+func removeLimit(name string) quotaChange {
+	return func(q kernel.Quotas) kernel.Quotas { return q.Without(name) }
+}
+
+func putVHostLimit(c *caller, req *api.PutVHostLimitRequest) (api.NoContent, error) {
+	change, err := c.setLimit(req.Name, req.Body)
+	if err != nil {
+		return api.NoContent{}, err
 	}
+	return api.NoContent{}, c.s.topology.SetTenantQuotas(c.ctx, req.VHost, change)
+}
+
+func deleteVHostLimit(c *caller, req *api.ObjectPath) (api.NoContent, error) {
+	return api.NoContent{}, c.s.topology.SetTenantQuotas(c.ctx, req.VHost, removeLimit(req.Name))
+}
+
+func putUserLimit(c *caller, req *api.PutUserLimitRequest) (api.NoContent, error) {
+	change, err := c.setLimit(req.Name, req.Body)
+	if err != nil {
+		return api.NoContent{}, err
+	}
+	return api.NoContent{}, c.s.broker.SetUserQuotas(c.ctx, req.User, change)
+}
+
+func deleteUserLimit(c *caller, req *api.UserLimitPath) (api.NoContent, error) {
+	return api.NoContent{}, c.s.broker.SetUserQuotas(c.ctx, req.User, removeLimit(req.Name))
 }

@@ -1,70 +1,74 @@
 package admin
 
 import (
-	"net/http"
 	"strings"
+
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
-// logLevelInfo is an element of the response of /api/log-level.
-type logLevelInfo struct {
-	Node  string `json:"node"`
-	Level string `json:"level"` // "unknown" if the node did not answer
-}
-
-// pathNode returns the ID of the node that the path names, with or without the prefix of
-// nodeName, or "" for all nodes.
-func (c *call) pathNode() string {
-	if len(c.args) == 0 {
-		return ""
-	}
-	if id, ok := strings.CutPrefix(c.args[0], nodeName("")); ok && id != "" {
+// nodeID returns the ID of a node that is named with or without the prefix of nodeName.
+func nodeID(name string) string {
+	if id, ok := strings.CutPrefix(name, nodeName("")); ok && id != "" {
 		return id
 	}
-	return c.args[0]
+	return name
 }
 
-// getLogLevel is GET /api/log-level and /api/log-level/{node}.
-func getLogLevel(c *call) error {
-	levels, missing, err := c.s.status.LogLevels(c.r.Context(), c.pathNode(), "")
+func getLogLevel(c *caller, req *api.NodePath) ([]api.LogLevel, error) {
+	levels, missing, err := c.s.status.LogLevels(c.ctx, nodeID(req.Node), "")
 	if err != nil {
-		return err
+		return nil, err
 	}
-	list := []logLevelInfo{}
+	list := []api.LogLevel{}
 	for _, l := range levels {
-		list = append(list, logLevelInfo{l.Node, l.Level})
+		list = append(list, api.LogLevel{Node: l.Node, Level: l.Level})
 	}
 	for _, node := range missing {
-		list = append(list, logLevelInfo{node, "unknown"})
+		list = append(list, api.LogLevel{Node: node, Level: "unknown"})
 	}
-	return c.writeJSON(list)
+	return list, nil
 }
 
-// putLogLevel is PUT /api/log-level and /api/log-level/{node}. It responds with 503 if a node did
-// not answer; the others then have the new level.
-func putLogLevel(c *call) error {
-	var body struct {
-		Level string `json:"level"`
-	}
-	if err := c.read(&body); err != nil {
-		return err
-	}
-	if body.Level == "" {
-		return badRequest(`expected a body such as {"level": "debug"}`)
+// putLogLevel sets the level in the body, or those of a list as getLogLevel returns it.
+func putLogLevel(c *caller, req *api.PutLogLevelRequest) (api.NoContent, error) {
+	if req.Items == nil {
+		return api.NoContent{}, c.setLogLevel(nodeID(req.Node), req.Body.Level)
 	}
 
-	_, missing, err := c.s.status.LogLevels(c.r.Context(), c.pathNode(), body.Level)
+	for _, item := range req.Items {
+		if item.Node == "" || (req.Node != "" && nodeID(item.Node) != nodeID(req.Node)) {
+			return api.NoContent{}, rest.BadRequest("each element needs a node, which must be that of the path if it has one")
+		}
+	}
+	for _, item := range req.Items {
+		if err := c.setLogLevel(nodeID(item.Node), item.Level); err != nil {
+			return api.NoContent{}, err
+		}
+	}
+	return api.NoContent{}, nil
+}
+
+// setLogLevel sets the level of a node, or of all if its ID is empty. It fails with 503 if a node did not answer;
+// the others then have the new level.
+func (c *caller) setLogLevel(node, level string) error {
+	if level == "" {
+		return rest.BadRequest(`expected a body such as {"level": "debug"}`)
+	}
+
+	_, missing, err := c.s.status.LogLevels(c.ctx, node, level)
 	if err != nil {
 		return err
 	}
 
-	auditOf(c.r).add(fields{"log_level": body.Level})
+	c.Audit(fields{"log_level": level})
 	if len(missing) == 0 {
-		return c.noContent()
+		return nil
 	}
 
 	reason := "these nodes did not answer and may have their old log level: " + strings.Join(missing, ", ")
-	if c.pathNode() == "" {
+	if node == "" {
 		reason += "; the others have the new one"
 	}
-	return &apiError{http.StatusServiceUnavailable, "unavailable", reason}
+	return rest.Unavailable(reason)
 }

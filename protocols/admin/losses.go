@@ -1,61 +1,47 @@
 package admin
 
 import (
-	"net/http"
-
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
-// lossInfo describes the records of one partition in a segment that cannot be read or restored.
-type lossInfo struct {
-	Object       string `json:"object"` // a key in the bucket, or a file at the leader
-	Cause        string `json:"cause"`
-	*lostOffsets        // nil if they are unknown, or no longer retained
-}
-
-type lostOffsets struct {
-	VHost     string `json:"vhost"`
-	Topic     string `json:"topic"`
-	Partition int32  `json:"partition"`
-	First     int64  `json:"first_offset"`
-	Last      int64  `json:"last_offset"`
-	Messages  int64  `json:"messages"`
-}
-
-func describeLosses(losses []*statuspb.Loss) []lossInfo {
-	list := make([]lossInfo, len(losses))
+func describeLosses(losses []*statuspb.Loss) []api.Loss {
+	list := make([]api.Loss, len(losses))
 	for i, l := range losses {
 		list[i].Object = string(l.Object)
 		list[i].Cause = string(l.Cause)
 		if l.Count > 0 {
-			list[i].lostOffsets = &lostOffsets{string(l.Tenant), string(l.Topic), l.Partition, l.First, l.Last, l.Count}
+			list[i].LostOffsets = &api.LostOffsets{
+				VHost:     string(l.Tenant),
+				Topic:     string(l.Topic),
+				Partition: l.Partition,
+				First:     l.First,
+				Last:      l.Last,
+				Messages:  l.Count,
+			}
 		}
 	}
 	return list
 }
 
-// listLosses is GET /api/losses.
-func listLosses(c *call) error {
-	writeJSON(c.w, http.StatusOK, describeLosses(c.s.status.Losses(c.r.Context())))
-	return nil
+func listLosses(c *caller, _ *api.NoParameters) ([]api.Loss, error) {
+	return describeLosses(c.s.status.Losses(c.ctx)), nil
 }
 
-// acceptLoss is POST /api/losses/accept.
-func acceptLoss(c *call) error {
-	if err := c.removeDeadlines(); err != nil {
-		return err
+func acceptLoss(c *caller, _ *api.NoParameters) ([]api.Loss, error) {
+	if err := c.RemoveDeadlines(); err != nil {
+		return nil, err
 	}
 
-	losses, err := c.s.status.AcceptLosses(c.r.Context())
+	losses, err := c.s.status.AcceptLosses(c.ctx)
 	var messages int64
 	for _, l := range losses {
 		messages += l.Count
 	}
 
-	auditOf(c.r).add(fields{"messages": messages})
+	c.Audit(fields{"messages": messages})
 	if err != nil {
-		return err
+		return nil, err
 	}
-	writeJSON(c.w, http.StatusOK, describeLosses(losses))
-	return nil
+	return describeLosses(losses), nil
 }

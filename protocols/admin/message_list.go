@@ -1,13 +1,11 @@
 package admin
 
 import (
-	"bufio"
 	"encoding/json"
-	"fmt"
-	"unicode/utf8"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
 const (
@@ -15,16 +13,7 @@ const (
 	messagesMemory = 32 << 20
 	// messageBytes is the memory of a listed message without its payload, keys and properties.
 	messageBytes = 256
-	// payloadChunk is how much of a payload is encoded at once. JSON escapes may make it six
-	// times as long.
-	payloadChunk = 16 << 10
 )
-
-// listedMessage is a message in a response. Its JSON form lacks the payload.
-type listedMessage interface {
-	payloadText() string
-	memory() int
-}
 
 // describeRecord returns a record as an AMQP consumer would get it. It encodes the properties at
 // once, because a decoded header table may be sixty times as large as its text.
@@ -34,71 +23,11 @@ func (s *Server) describeRecord(v *kernel.View, topic string) (exchange, key str
 	return exchange, key, properties
 }
 
-// writeMessages responds with an array of messages. If others is not nil, the response is that
-// object with the array as its member "messages". It encodes one piece at a time, so an unread
-// response holds little more than the payloads.
-func writeMessages[M listedMessage](c *call, messages []M, others fields) error {
+// writeMessages is rest.WriteMessages with the memory of each message.
+func writeMessages[M any](c *httpCaller, page any, messages []M, memory func(*M) int, payload func(*M) *string) error {
 	size := 0
-	for _, m := range messages {
-		size += m.memory()
+	for i := range messages {
+		size += memory(&messages[i])
 	}
-
-	c.keep(int64(size))
-	setJSONHeaders(c.w)
-	w := bufio.NewWriterSize(c.w, 32<<10)
-	if others != nil {
-		if err := openMember(w, others, "messages"); err != nil {
-			return err
-		}
-	}
-
-	w.WriteByte('[')
-	for i, m := range messages {
-		if i > 0 {
-			w.WriteByte(',')
-		}
-		if err := openMember(w, m, "payload"); err != nil {
-			return err
-		}
-		if writeString(w, m.payloadText()) != nil {
-			return nil // the client has disconnected
-		}
-		w.WriteByte('}')
-	}
-
-	w.WriteByte(']')
-	if others != nil {
-		w.WriteByte('}')
-	}
-	_ = w.Flush() // the client has disconnected
-	return nil
-}
-
-// openMember writes the members of a non-empty object and the name of one more. The caller writes
-// its value and the closing brace.
-func openMember(w *bufio.Writer, object any, name string) error {
-	b, err := json.Marshal(object)
-	if err != nil {
-		return fmt.Errorf("encode message: %w", err)
-	}
-	w.Write(b[:len(b)-1])
-	fmt.Fprintf(w, ",%q:", name)
-	return nil
-}
-
-// writeString writes valid UTF-8 as a JSON string.
-func writeString(w *bufio.Writer, s string) error {
-	w.WriteByte('"')
-	for s != "" {
-		n := min(len(s), payloadChunk)
-		for n < len(s) && !utf8.RuneStart(s[n]) {
-			n++
-		}
-		quoted, _ := json.Marshal(s[:n]) // a string is always encoded
-		if _, err := w.Write(quoted[1 : len(quoted)-1]); err != nil {
-			return err
-		}
-		s = s[n:]
-	}
-	return w.WriteByte('"')
+	return rest.WriteMessages(c.Request, page, messages, size, payload)
 }

@@ -3,8 +3,8 @@ package admin
 import (
 	"context"
 	"encoding/base64"
-	"encoding/json"
 	"fmt"
+	"net/http"
 	"time"
 	"unicode/utf8"
 
@@ -15,80 +15,75 @@ import (
 	"github.com/trivium-mq/trivium/kernel/delivery/consume"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
-	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
-// publishTimeout is how long a publish waits for its confirmation.
-const publishTimeout = 10 * time.Second
+const (
+	// publishTimeout is how long a publish waits for its confirmation.
+	publishTimeout = 10 * time.Second
+	// publishLimit limits the body of a publish, in bytes.
+	publishLimit = 32 << 20
+)
 
-// publishBody is the body of a publish request. A nil field was missing from the request.
-type publishBody struct {
-	Key        *string            `json:"routing_key"`
-	Payload    *string            `json:"payload"`
-	Encoding   *string            `json:"payload_encoding"`
-	Properties *fieldtable.Object `json:"properties"`
-}
-
-// body decodes the payload.
-func (b *publishBody) body() ([]byte, error) {
+func decodePayload(b *api.Publishing) ([]byte, error) {
 	switch *b.Encoding {
 	case "string":
 		return []byte(*b.Payload), nil
 	case "base64":
 		raw, err := base64.StdEncoding.DecodeString(*b.Payload)
 		if err != nil {
-			return nil, badRequest("payload is not valid base64")
+			return nil, rest.BadRequest("payload is not valid base64")
 		}
 		return raw, nil
 	}
-	return nil, badRequest(fmt.Sprintf("unsupported_encoding: %.40s", *b.Encoding))
+	return nil, rest.BadRequest(fmt.Sprintf("unsupported_encoding: %.40s", *b.Encoding))
 }
 
-// publishJSON is POST /api/exchanges/{vhost}/{name}/publish. An unroutable message is not
-// stored, and the response has "routed": false.
-func publishJSON(c *call) (err error) {
-	conn, err := c.connect(c.args[0])
+// publishJSON does not store an unroutable message. The response then has "routed": false.
+func publishJSON(c *caller, req *api.PublishToExchangeRequest) (_ *api.Published, err error) {
+	conn, err := c.connect(req.VHost)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer conn.Close()
-	defer func() { c.recordRefusedPublish(c.args[0], err) }()
+	defer func() { c.recordRefusedPublish(req.VHost, err) }()
 
-	if err := conn.AllowPublisher(definitions.ExchangeName(c.args[1])); err != nil {
-		return err
+	if err := conn.AllowPublisher(definitions.ExchangeName(req.Name)); err != nil {
+		return nil, err
 	}
-	raw, err := c.readBody(publishLimit, maxDecoded)
+	raw, err := c.ReadBody(publishLimit, rest.MaxDecoded)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
-	var b publishBody
-	if err := c.decode(raw, maxDecoded, &b); err != nil {
-		return err
+	b := &req.Body
+	if err := c.Decode(raw, rest.MaxDecoded, b); err != nil {
+		return nil, err
 	}
 
 	err = definitions.RequireKeys("properties", b.Properties == nil, "routing_key", b.Key == nil, "payload", b.Payload == nil, "payload_encoding", b.Encoding == nil)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
-	x, err := c.exchange()
+	x, err := c.exchange(req.VHost, req.Name)
 	if err != nil {
-		return badRequest(fmt.Sprintf("404 NOT_FOUND - no exchange '%s' in vhost '%s'", c.args[1], c.args[0]))
+		return nil, rest.BadRequest(fmt.Sprintf("404 NOT_FOUND - no exchange '%s' in vhost '%s'", req.Name, req.VHost))
 	}
 
-	payload, err := b.body()
+	payload, err := decodePayload(b)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	r, opt, err := amqpmessage.FromJSON(x.Name, *b.Key, *b.Properties, payload, c.bareName())
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if err := c.awaitTurn(conn, quota.ToExchange(topology.ExchangePublish{Exchange: x.Name, Key: *b.Key, MoreKeys: opt.Keys}), len(raw)); err != nil {
-		return err
+		return nil, err
 	}
 
 	opt.Mandatory = true
@@ -101,12 +96,10 @@ func publishJSON(c *call) (err error) {
 		err = out.wait(c)
 	}
 	if err != nil {
-		return err
+		return nil, err
 	}
 
-	return c.writeJSON(struct {
-		Routed bool `json:"routed"`
-	}{matched > 0})
+	return &api.Published{Routed: matched > 0}, nil
 }
 
 // publishResult receives the result of one publish.
@@ -119,8 +112,8 @@ func (r publishResult) Completed(_ uint64, res kernel.Result) { r <- res }
 func (r publishResult) Flush() {}
 
 // wait returns the error of the publish, for which it waits at most publishTimeout.
-func (r publishResult) wait(c *call) error {
-	ctx, cancel := context.WithTimeout(c.r.Context(), publishTimeout)
+func (r publishResult) wait(c *caller) error {
+	ctx, cancel := context.WithTimeout(c.ctx, publishTimeout)
 	defer cancel()
 	return r.receive(ctx).Err
 }
@@ -151,39 +144,17 @@ const (
 	maxGetBytes = 16 << 20
 )
 
-// getBody is the body of POST /api/queues/{vhost}/{name}/get.
-type getBody struct {
-	Count    *definitions.Int `json:"count"`
-	AckMode  *string          `json:"ackmode"`
-	Encoding *string          `json:"encoding"`
-	Truncate *definitions.Int `json:"truncate"`
-}
-
-// message is a message fetched from a queue.
-type message struct {
-	Bytes       int             `json:"payload_bytes"`
-	Redelivered bool            `json:"redelivered"`
-	Exchange    string          `json:"exchange"`
-	Key         string          `json:"routing_key"`
-	Count       int64           `json:"message_count"`
-	Properties  json.RawMessage `json:"properties"`
-	Payload     string          `json:"-"` // see writeMessages
-	Encoding    string          `json:"payload_encoding"`
-
+// fetched is a message that was taken from a queue and is not settled yet.
+type fetched struct {
+	api.Message
 	partition int32
 	offset    int64
 }
 
-func (m message) payloadText() string { return m.Payload }
+func (m *fetched) memory() int { return messageBytes + len(m.Key) + len(m.Properties) + len(m.Payload) }
 
-func (m message) memory() int { return messageBytes + len(m.Key) + len(m.Properties) + len(m.Payload) }
-
-// getMessages is POST /api/queues/{vhost}/{name}/get.
-func getMessages(c *call) error {
-	var b getBody
-	if err := c.read(&b); err != nil {
-		return err
-	}
+func getMessages(c *httpCaller, req *api.GetMessagesRequest) error {
+	b := &req.Body
 	if err := definitions.RequireKeys("count", b.Count == nil, "ackmode", b.AckMode == nil, "encoding", b.Encoding == nil); err != nil {
 		return err
 	}
@@ -191,35 +162,35 @@ func getMessages(c *call) error {
 	mode, ok := ackModes[*b.AckMode]
 	switch {
 	case !ok:
-		return badRequest(fmt.Sprintf("unknown ackmode: %.40s", *b.AckMode))
+		return rest.BadRequest(fmt.Sprintf("unknown ackmode: %.40s", *b.AckMode))
 	case *b.Count < 0 || *b.Count > maxGet:
-		return badRequest(fmt.Sprintf("count must be between 0 and %d", maxGet))
+		return rest.BadRequest(fmt.Sprintf("count must be between 0 and %d", maxGet))
 	case *b.Encoding != "auto" && *b.Encoding != "base64":
-		return badRequest(fmt.Sprintf("unsupported_encoding: %.40s", *b.Encoding))
+		return rest.BadRequest(fmt.Sprintf("unsupported_encoding: %.40s", *b.Encoding))
 	case b.Truncate != nil && *b.Truncate < 0:
-		return badRequest("truncate must not be negative")
+		return rest.BadRequest("truncate must not be negative")
 	}
 
-	auditOf(c.r).add(fields{"ackmode": *b.AckMode, "count": *b.Count})
-	q, ok := c.s.status.Queue(c.args[0], c.args[1])
+	c.Audit(fields{"ackmode": *b.AckMode, "count": *b.Count})
+	q, ok := c.s.status.Queue(req.VHost, req.Name)
 	if !ok {
-		return &apiError{404, "not_found", fmt.Sprintf("NOT_FOUND - no queue '%s' in vhost '%s'", c.args[1], c.args[0])}
+		return rest.NewError(http.StatusNotFound, "not_found", fmt.Sprintf("NOT_FOUND - no queue '%s' in vhost '%s'", req.Name, req.VHost))
 	}
 	if metacache.QueueType(q.Topic, q.Spec) == kernel.Stream {
-		return badRequest(fmt.Sprintf("540 NOT_IMPLEMENTED - basic.get not supported by stream queues queue '%s' in vhost '%s'", c.args[1], c.args[0]))
+		return rest.BadRequest(fmt.Sprintf("540 NOT_IMPLEMENTED - basic.get not supported by stream queues queue '%s' in vhost '%s'", req.Name, req.VHost))
 	}
-	if err := c.reserve(messagesMemory); err != nil {
+	if err := c.Reserve(messagesMemory); err != nil {
 		return err
 	}
 
-	list := []message{}
-	err := c.withConn(c.args[0], func(conn *broker.Conn) error {
-		consumer, err := conn.Join(c.r.Context(), q.Address, kernel.ConsumerOptions{Pull: true}, nil)
+	list := []fetched{}
+	err := c.withConn(req.VHost, func(conn *broker.Conn) error {
+		consumer, err := conn.Join(c.ctx, q.Address, kernel.ConsumerOptions{Pull: true}, nil)
 		if err != nil {
 			return err
 		}
 		defer consumer.Leave()
-		list, err = c.acquireMessages(consumer, &b, q.Address.Topic)
+		list, err = c.acquireMessages(consumer, b, q.Address.Topic)
 		for i := range list {
 			consumer.Settle(mode.outcome, list[i].partition, list[i].offset, list[i].offset)
 		}
@@ -228,13 +199,13 @@ func getMessages(c *call) error {
 	if err != nil {
 		return err
 	}
-	return writeMessages(c, list, nil)
+	return writeMessages(c, nil, list, (*fetched).memory, func(m *fetched) *string { return &m.Payload })
 }
 
 // acquireMessages acquires messages one at a time, so that messages beyond the size limit
 // are not marked as delivered.
-func (c *call) acquireMessages(consumer *consume.Consumer, b *getBody, topic string) ([]message, error) {
-	list, bytes := []message{}, 0
+func (c *caller) acquireMessages(consumer *consume.Consumer, b *api.GetSettings, topic string) ([]fetched, error) {
+	list, bytes := []fetched{}, 0
 	for len(list) < int(*b.Count) && bytes < maxGetBytes {
 		before := len(list)
 		err := consumer.Acquire(1, func(batch []kernel.Delivery, ready int64) {
@@ -255,10 +226,12 @@ func (c *call) acquireMessages(consumer *consume.Consumer, b *getBody, topic str
 }
 
 // message copies a delivery into its JSON form.
-func (s *Server) message(d *kernel.Delivery, ready int64, b *getBody, topic string) message {
+func (s *Server) message(d *kernel.Delivery, ready int64, b *api.GetSettings, topic string) fetched {
 	payload := d.Record.Value
-	msg := message{
-		Bytes: len(payload), Redelivered: d.Redelivered, Count: ready, Encoding: "string", partition: d.Partition, offset: d.Offset,
+	msg := fetched{
+		Message:   api.Message{Bytes: len(payload), Redelivered: d.Redelivered, Count: ready, Encoding: "string"},
+		partition: d.Partition,
+		offset:    d.Offset,
 	}
 	msg.Exchange, msg.Key, msg.Properties = s.describeRecord(d.Record, topic)
 	if b.Truncate != nil {

@@ -14,11 +14,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session/sessionpb"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
-
-// perObjectPath serves the metrics of single queues, exchanges and consumer groups. It
-// needs a login, because the labels contain names.
-const perObjectPath = "/metrics/per-object"
 
 // objectMetric is a metric family with one series per object.
 type objectMetric struct{ name, kind, help string }
@@ -58,24 +55,14 @@ var (
 	metricCommitted = gauge("trivium_consumer_group_committed_offset", "Committed offset of the Kafka consumer group.")
 )
 
-// perObjectMetrics is GET /metrics/per-object. It covers the virtual hosts that the user
+// perObjectMetrics covers the virtual hosts that the user
 // may list.
-func perObjectMetrics(c *call) error {
-	if err := c.awaitReady(); err != nil {
-		return err
-	}
-	if err := c.authorize(roleManagement); err != nil {
-		return err
-	}
-	if err := c.admit(); err != nil {
-		return err
-	}
-
+func perObjectMetrics(c *httpCaller, _ *api.NoParameters) error {
 	page := &metricsPage{lines: map[*objectMetric][]byte{}}
-	if err := page.fill(c); err != nil {
+	if err := page.fill(c.caller); err != nil {
 		return err
 	}
-	if err := c.chargeResponse(page.memory()); err != nil {
+	if err := c.ChargeResponse(page.memory()); err != nil {
 		return err
 	}
 
@@ -146,7 +133,7 @@ func (p *metricsPage) write(w io.Writer) {
 // fill adds the objects that this node owns, so that each series comes from one node. The
 // exceptions are exchanges, for which each node counts its own clients' publishes, and the sessions
 // of a virtual host, of which each node counts those that it leads.
-func (p *metricsPage) fill(c *call) error {
+func (p *metricsPage) fill(c *caller) error {
 	vhosts := c.visibleVHosts()
 	for _, x := range c.s.status.LocalExchangeTraffic() {
 		if slices.Contains(vhosts, string(x.Tenant)) {
@@ -228,7 +215,7 @@ func (p *metricsPage) addExchange(x *statuspb.Exchange) {
 	p.add(metricExchangeOut, float64(x.Measure.Count(statuspb.Routed)), labels)
 }
 
-func (p *metricsPage) addConsumerGroup(c *call, g *kafkaGroupDetails) {
+func (p *metricsPage) addConsumerGroup(c *caller, g *kafkaGroup) {
 	if len(g.offsets) == 0 {
 		return
 	}
@@ -245,7 +232,7 @@ func (p *metricsPage) addConsumerGroup(c *call, g *kafkaGroupDetails) {
 		p.add(metricLag, float64(progress.Lag), labels)
 		if progress.Lag == 0 {
 			p.add(metricLagAge, 0, labels)
-		} else if b, err := c.s.status.Backlog(c.r.Context(), o.topic.Topic, o.partition, progress.End-progress.Lag); err == nil {
+		} else if b, err := c.s.status.Backlog(c.ctx, o.topic.Topic, o.partition, progress.End-progress.Lag); err == nil {
 			now := kernel.Millis()
 			p.add(metricLagAge, float64(max(now-cmp.Or(b.Oldest, now), 0))/1000, labels)
 		}

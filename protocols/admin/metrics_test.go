@@ -42,7 +42,7 @@ func TestDeadLetterTargetsAreMarked(t *testing.T) {
 	want := []string{"keyed", "named", "nested"}
 	deadline := time.Now().Add(time.Minute)
 	for range time.Tick(20 * time.Millisecond) {
-		_, page := get(t, n.url, perObjectPath)
+		_, page := get(t, n.url, "/metrics/per-object")
 		var got []string
 		for _, match := range marked.FindAllStringSubmatch(page, -1) {
 			got = append(got, match[1])
@@ -65,7 +65,7 @@ func BenchmarkManyQueues(b *testing.B) {
 	}
 	n.mustSend(b, http.MethodPost, "definitions", `{"queues":[`+strings.Join(queues, ",")+`]}`)
 	for name, path := range map[string]string{
-		"metrics": perObjectPath, "all": "/api/queues", "page": "/api/queues?page=1", "sorted": "/api/queues?page=1&sort=messages", "overview": "/api/overview",
+		"metrics": "/metrics/per-object", "all": "/api/queues", "page": "/api/queues?page=1", "sorted": "/api/queues?page=1&sort=messages", "overview": "/api/overview",
 	} {
 		b.Run(name, func(b *testing.B) {
 			for b.Loop() {

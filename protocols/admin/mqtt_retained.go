@@ -6,42 +6,39 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
-// retainedInfo describes a retained message.
-type retainedInfo struct {
-	Topic     string `json:"topic"`
-	QoS       int    `json:"qos"`
-	Timestamp int64  `json:"timestamp,omitempty"`  // Unix milliseconds
-	ExpiresAt int64  `json:"expires_at,omitempty"` // Unix milliseconds
-	payloadInfo
+func retainedMemory(info *api.Retained) int {
+	return messageBytes + len(info.Topic) + len(info.Payload)
 }
 
-func (info retainedInfo) memory() int { return messageBytes + len(info.Topic) + len(info.Payload) }
-
-// listRetained is GET /api/mqtt/retained/{vhost}. There may be millions of retained
-// messages, so it pages by topic name: after is the last topic of the previous page.
-func listRetained(c *call) error {
-	q := c.r.URL.Query()
-	limits, err := parseBrowseLimits(q)
+// listRetained pages by topic name, because there may be millions of retained messages.
+func listRetained(c *httpCaller, req *api.ListRetainedRequest) error {
+	limits, err := parseBrowseLimits(req.MessageLimits)
 	if err != nil {
 		return err
 	}
-	if err := c.reserve(messagesMemory); err != nil {
+	if err := c.Reserve(messagesMemory); err != nil {
 		return err
 	}
 
-	messages := []retainedInfo{}
+	messages := []api.Retained{}
 	bytes := 0
 	more := false
-	err = c.withConn(c.args[0], func(conn *broker.Conn) error {
-		return c.s.broker.Retained.Browse(c.r.Context(), conn.Client, cmp.Or(q.Get("filter"), "#"), q.Get("after"), func(topic string, r *kernel.Record) bool {
+	err = c.withConn(req.VHost, func(conn *broker.Conn) error {
+		return c.s.broker.Retained.Browse(c.ctx, conn.Client, cmp.Or(req.Filter, "#"), req.After, func(topic string, r *kernel.Record) bool {
 			more = len(messages) == limits.count || bytes >= maxBrowseBytes
 			if more {
 				return false
 			}
 
-			info := retainedInfo{Topic: topic, QoS: 1, Timestamp: max(r.Timestamp, 0), payloadInfo: describePayload(r.Value, limits.truncate)}
+			info := api.Retained{
+				Topic:     topic,
+				QoS:       1,
+				Timestamp: max(r.Timestamp, 0),
+				Excerpt:   describePayload(r.Value, limits.truncate),
+			}
 			for _, h := range r.Headers {
 				switch n, err := strconv.ParseInt(string(h.Value), 10, 64); {
 				case err != nil:
@@ -53,30 +50,26 @@ func listRetained(c *call) error {
 			}
 
 			messages = append(messages, info)
-			bytes += info.memory()
+			bytes += retainedMemory(&info)
 			return true
 		})
 	})
 	if err != nil {
 		return err
 	}
-	return writeMessages(c, messages, fields{"more": more})
+	return writeMessages(c, api.RetainedMessages{More: more}, messages, retainedMemory, func(m *api.Retained) *string { return &m.Payload })
 }
 
-// deleteRetained is DELETE /api/mqtt/retained/{vhost}/{topic}. As in MQTT, it publishes
-// an empty retained message, which current subscribers receive.
-func deleteRetained(c *call) error {
-	err := c.withConn(c.args[0], func(conn *broker.Conn) error {
+// deleteRetained publishes an empty retained message as in MQTT, which current subscribers receive.
+func deleteRetained(c *caller, req *api.RetainedPath) (api.NoContent, error) {
+	err := c.withConn(req.VHost, func(conn *broker.Conn) error {
 		result := make(publishResult, 1)
 		p := conn.Publisher(result)
 		defer p.Close()
-		if _, err := p.Retain(c.args[1], &kernel.Record{Key: []byte(c.args[1]), Value: []byte{}}, 0); err != nil {
+		if _, err := p.Retain(req.Topic, &kernel.Record{Key: []byte(req.Topic), Value: []byte{}}, 0); err != nil {
 			return err
 		}
 		return result.wait(c)
 	})
-	if err != nil {
-		return err
-	}
-	return c.noContent()
+	return api.NoContent{}, err
 }

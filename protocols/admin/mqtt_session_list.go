@@ -10,13 +10,14 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session/sessionpb"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
 // A virtual host may have a million sessions, so no request holds all of them.
@@ -35,69 +36,69 @@ const (
 
 // sessionList reads the sessions that a request selects, by virtual host and client ID.
 type sessionList struct {
-	c      *call
+	c      *caller
+	req    *api.ListMQTTSessionsRequest
 	vhosts []string // those that remain, ascending; scan reads the first
 	scan   status.SessionScan
 	counts status.SessionCounts
 }
 
-// listMQTTSessions is GET /api/mqtt/sessions and /api/mqtt/sessions/{vhost}.
-func listMQTTSessions(c *call) error {
-	q := c.r.URL.Query()
-	p, err := pageOf(q)
-	if q.Has("cursor") && !q.Has("page") {
-		p, err = pageOf(url.Values{"page": {"1"}, "page_size": {cmp.Or(q.Get("page_size"), strconv.Itoa(defaultPage))}})
+func listMQTTSessions(c *httpCaller, req *api.ListMQTTSessionsRequest) error {
+	options := c.Options
+	if req.Cursor != nil && options.Page == nil {
+		options.Page = new(1)
 	}
+	p, err := c.Pagination(options)
 	if err != nil {
 		return err
 	}
-	if err := c.reserve(sessionListMemory); err != nil {
+	if err := c.Reserve(sessionListMemory); err != nil {
 		return err
 	}
 
-	l, err := newSessionList(c, q)
+	l, err := newSessionList(c.caller, req, options)
 	if err != nil {
 		return err
 	}
 
-	inKeyOrder := q.Get("sort") == "" || (q.Get("sort") == "client_id" && len(l.vhosts) <= 1)
+	inKeyOrder := options.Sort == "" || (options.Sort == "client_id" && len(l.vhosts) <= 1)
 	switch {
-	case !inKeyOrder || q.Get("sort_reverse") == "true":
-		return l.sendSorted(q)
-	case p.requested:
-		return l.sendPage(q, p)
+	case !inKeyOrder || options.SortReverse:
+		return l.sendSorted()
+	case p.Requested:
+		return l.sendPage(p)
 	}
-	return l.stream(q)
+	return l.stream(c.w)
 }
 
-func newSessionList(c *call, q url.Values) (*sessionList, error) {
-	selector := &sessionpb.Selector{Prefix: []byte(q.Get("prefix"))}
-	if _, err := nameFilter(q); err != nil {
+func newSessionList(c *caller, req *api.ListMQTTSessionsRequest, options api.ListOptions) (*sessionList, error) {
+	selector := &sessionpb.Selector{Prefix: []byte(req.Prefix)}
+	if _, err := rest.NameFilter(options); err != nil {
 		return nil, err
 	}
 
-	if name := q.Get("name"); name != "" && q.Get("use_regex") == "true" {
+	if name := options.Name; name != "" && options.UseRegex {
 		selector.Pattern = []byte("(?i)" + name)
 	} else {
 		selector.Text = []byte(name)
 	}
-	if user := q.Get("user"); user != "" {
-		selector.Owner = []byte(user)
+	if req.User != "" {
+		selector.Owner = []byte(req.User)
 	}
 
-	vhosts := slices.Sorted(slices.Values(c.selectedVHosts()))
-	if !c.hasRole(roleMonitoring) {
-		owner := cmp.Or(q.Get("user"), c.user.Name)
+	vhosts := slices.Sorted(slices.Values(c.selectedVHosts(req.VHost)))
+	if !c.hasRole(api.RoleMonitoring) {
+		owner := cmp.Or(req.User, c.user.Name)
 		selector.Owner = []byte(owner)
 		vhosts = slices.DeleteFunc(vhosts, func(vhost string) bool { return !c.canSee(owner, vhost) })
 	}
 
-	position, err := base64.RawURLEncoding.DecodeString(q.Get("cursor"))
+	position, err := base64.RawURLEncoding.DecodeString(valueOf(req.Cursor))
 	if err != nil {
-		return nil, badRequest("cursor must be the cursor of an earlier response")
+		return nil, rest.BadRequest("cursor must be the cursor of an earlier response")
 	}
 
-	l := &sessionList{c: c, counts: c.s.status.CountSessions(c.r.Context(), vhosts...)}
+	l := &sessionList{c: c, req: req, counts: c.s.status.CountSessions(c.ctx, vhosts...)}
 	l.scan = status.SessionScan{Selector: selector, Missing: l.counts.Missing}
 	vhost, clientID, _ := strings.Cut(string(position), "\x00")
 	at, found := slices.BinarySearch(vhosts, vhost)
@@ -123,7 +124,7 @@ func (l *sessionList) filtered() bool {
 // next returns about n more sessions. It may return none before the list is done.
 func (l *sessionList) next(n int) ([]status.Session, error) {
 	l.scan.Selector.Tenant = []byte(l.vhosts[0])
-	sessions, err := l.c.s.status.ScanSessions(l.c.r.Context(), &l.scan, min(n, maxSessionStep))
+	sessions, err := l.c.s.status.ScanSessions(l.c.ctx, &l.scan, min(n, maxSessionStep))
 	if err == nil && l.scan.Done {
 		l.vhosts = l.vhosts[1:]
 	}
@@ -137,9 +138,9 @@ func (l *sessionList) markMissing() (groups []uint32) {
 	for loc := range l.scan.Missing {
 		groups = append(groups, loc.Group)
 	}
-	for _, vhost := range l.c.selectedVHosts() {
+	for _, vhost := range l.c.selectedVHosts(l.req.VHost) {
 		if slices.ContainsFunc(l.c.s.status.SessionGroups(vhost), missing) {
-			l.c.w.Header().Add(missingVHostsHeader, url.PathEscape(vhost))
+			l.c.Header().Add(missingVHostsHeader, url.PathEscape(vhost))
 		}
 	}
 	slices.Sort(groups)
@@ -147,10 +148,10 @@ func (l *sessionList) markMissing() (groups []uint32) {
 }
 
 // sendSorted responds with a short list in any order.
-func (l *sessionList) sendSorted(q url.Values) error {
-	tooMany := badRequest(fmt.Sprintf("more than %d sessions can be listed only in the order of their client IDs; omit sort and sort_reverse, or add a filter", maxSortedSessions))
-	if q.Get("cursor") != "" {
-		return badRequest("cursor cannot be combined with sort or sort_reverse")
+func (l *sessionList) sendSorted() error {
+	tooMany := rest.BadRequest(fmt.Sprintf("more than %d sessions can be listed only in the order of their client IDs; omit sort and sort_reverse, or add a filter", maxSortedSessions))
+	if valueOf(l.req.Cursor) != "" {
+		return rest.BadRequest("cursor cannot be combined with sort or sort_reverse")
 	}
 
 	var sessions []status.Session
@@ -167,29 +168,13 @@ func (l *sessionList) sendSorted(q url.Values) error {
 
 	l.markMissing()
 	rows := l.c.describeSessions(sessions, false)
-	return list(l.c, rows, func(s *mqttSessionInfo) string { return s.ClientID }, func(s *mqttSessionInfo) any { return s })
-}
-
-// sessionPage is RabbitMQ's page object with a cursor.
-type sessionPage struct {
-	Filtered  int               `json:"filtered_count"`
-	ItemCount int               `json:"item_count"`
-	Items     []json.RawMessage `json:"items"`
-	Page      int               `json:"page"`
-	PageCount int               `json:"page_count"`
-	PageSize  int               `json:"page_size"`
-	Total     int               `json:"total_count"`
-	// Cursor continues the list after Items. It is absent at the end.
-	Cursor string `json:"cursor,omitempty"`
-	// Partial means that the counts are lower bounds, and that Items may be short before the end.
-	Partial       bool     `json:"partial,omitempty"`
-	MissingGroups []uint32 `json:"missing_data_groups,omitempty"`
+	return rest.Items(rows, func(s *api.MQTTSession) string { return s.ClientID }).Send(l.c.Request)
 }
 
 // readPage returns the sessions of a page and the cursor after them. seen counts them with those
 // before and after the page that it has read. With count it reads on while there is time.
-func (l *sessionList) readPage(p page, count bool) (sessions []status.Session, cursor string, seen int, err error) {
-	first, end := (p.number-1)*p.size, p.number*p.size
+func (l *sessionList) readPage(p rest.Pagination, count bool) (sessions []status.Session, cursor string, seen int, err error) {
+	first, end := (p.Number-1)*p.Size, p.Number*p.Size
 	deadline := time.Now().Add(sessionSearchTime)
 	for !l.done() && (seen <= end || count) {
 		want := end + 1 - seen
@@ -219,54 +204,53 @@ func (l *sessionList) readPage(p page, count bool) (sessions []status.Session, c
 	return sessions, cursor, seen, nil
 }
 
-func (l *sessionList) sendPage(q url.Values, p page) error {
-	if (p.number-1)*p.size > maxSkippedSessions {
-		return badRequest(fmt.Sprintf("a page number can skip at most %d sessions; follow the cursor of each page instead", maxSkippedSessions))
+func (l *sessionList) sendPage(p rest.Pagination) error {
+	if (p.Number-1)*p.Size > maxSkippedSessions {
+		return rest.BadRequest(fmt.Sprintf("a page number can skip at most %d sessions; follow the cursor of each page instead", maxSkippedSessions))
 	}
 
-	sessions, cursor, seen, err := l.readPage(p, l.filtered() && q.Has("page"))
+	sessions, cursor, seen, err := l.readPage(p, l.filtered() && l.c.Options.Page != nil)
 	if err != nil {
 		return err
 	}
 
-	out := sessionPage{Items: []json.RawMessage{}, Page: p.number, PageSize: p.size, Cursor: cursor, MissingGroups: l.markMissing()}
-	p.filtered = seen
-	p.total = seen
-	if l.c.hasRole(roleMonitoring) {
-		p.total = max(seen, int(l.counts.Sessions))
+	out := api.Page[json.RawMessage]{Items: []json.RawMessage{}, Page: p.Number, PageSize: p.Size, Cursor: cursor, MissingGroups: l.markMissing()}
+	p.Filtered = seen
+	p.Total = seen
+	if l.c.hasRole(api.RoleMonitoring) {
+		p.Total = max(seen, int(l.counts.Sessions))
 	}
-	if !l.filtered() && (!l.done() || q.Get("cursor") != "") {
-		p.filtered = p.total
+	if !l.filtered() && (!l.done() || valueOf(l.req.Cursor) != "") {
+		p.Filtered = p.Total
 	}
 
 	out.Partial = len(out.MissingGroups) > 0 || (!l.done() && (l.filtered() || l.counts.Incomplete))
-	if err := p.setCount(); err != nil && !out.Partial {
+	if err := p.SetCount(); err != nil && !out.Partial {
 		return err
 	}
 
-	columns := columnsOf(q)
-	var buf bytes.Buffer
+	encoder := rest.NewRowEncoder(l.c.Options.Columns)
 	for _, s := range l.c.describeSessions(sessions, false) {
-		row, err := encodeRow(&buf, &s, columns)
+		row, err := encoder.Encode(&s)
 		if err != nil {
 			return err
 		}
 		out.Items = append(out.Items, bytes.Clone(row))
 	}
 
-	out.Filtered = p.filtered
+	out.Filtered = p.Filtered
 	out.ItemCount = len(out.Items)
-	out.PageCount = p.count
-	out.Total = p.total
-	return l.c.writeJSON(out)
+	out.PageCount = p.Count
+	out.Total = p.Total
+	return l.c.Respond(out)
 }
 
 // stream responds with all sessions, and holds about a page of them at a time. If a data group fails
 // after the header was sent, it breaks the connection, so that the list does not look complete.
-func (l *sessionList) stream(q url.Values) error {
+func (l *sessionList) stream(to http.ResponseWriter) error {
 	var sessions []status.Session
-	for !l.done() && len(sessions) < maxPage {
-		more, err := l.next(maxPage)
+	for !l.done() && len(sessions) < rest.MaxPageSize {
+		more, err := l.next(rest.MaxPageSize)
 		if err != nil {
 			return err
 		}
@@ -274,21 +258,20 @@ func (l *sessionList) stream(q url.Values) error {
 	}
 
 	missing := len(l.markMissing())
-	setJSONHeaders(l.c.w)
-	w := bufio.NewWriterSize(l.c.w, 32<<10)
+	rest.SetJSONHeaders(to)
+	w := bufio.NewWriterSize(to, 32<<10)
 	w.WriteByte('[')
 
-	columns := columnsOf(q)
+	encoder := rest.NewRowEncoder(l.c.Options.Columns)
 	separator := ""
-	var buf bytes.Buffer
 	for {
 		// The timeouts apply to each step. The read timeout would cancel the request.
-		control := http.NewResponseController(l.c.w)
-		_ = control.SetReadDeadline(time.Now().Add(writeTimeout))
-		_ = control.SetWriteDeadline(time.Now().Add(writeTimeout))
+		control := http.NewResponseController(to)
+		_ = control.SetReadDeadline(time.Now().Add(rest.WriteTimeout))
+		_ = control.SetWriteDeadline(time.Now().Add(rest.WriteTimeout))
 
 		for _, s := range l.c.describeSessions(sessions, false) {
-			row, err := encodeRow(&buf, &s, columns)
+			row, err := encoder.Encode(&s)
 			if err != nil {
 				panic(http.ErrAbortHandler)
 			}
@@ -303,7 +286,7 @@ func (l *sessionList) stream(q url.Values) error {
 			break
 		}
 		var err error
-		sessions, err = l.next(maxPage)
+		sessions, err = l.next(rest.MaxPageSize)
 		if err != nil || len(l.scan.Missing) > missing {
 			panic(http.ErrAbortHandler)
 		}

@@ -9,48 +9,20 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session"
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session/sessionpb"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
-
-// mqttSessionInfo is an element of GET /api/mqtt/sessions.
-type mqttSessionInfo struct {
-	ClientID      string `json:"client_id"`
-	VHost         string `json:"vhost"`
-	DataGroup     uint32 `json:"data_group"`
-	User          string `json:"user"`
-	Connected     bool   `json:"connected"`
-	Connection    string `json:"connection_name,omitempty"`
-	Durable       bool   `json:"durable"`
-	Expiry        int64  `json:"expiry_seconds"`       // -1 means never
-	ExpiresAt     int64  `json:"expires_at,omitempty"` // Unix milliseconds
-	Subscriptions int    `json:"subscriptions"`
-	// Ready and Unacked exclude shared subscriptions.
-	Ready   int64 `json:"messages_ready"`
-	Unacked int64 `json:"messages_unacknowledged"`
-	// Incomplete is set if a leader did not answer, or could not count the messages in time.
-	Incomplete bool `json:"incomplete,omitempty"`
-}
-
-type mqttSubscriptionInfo struct {
-	Filter string `json:"filter"`
-	QoS    uint32 `json:"qos"`
-	// Storage is session, share or memory.
-	Storage   string `json:"storage"`
-	Topic     string `json:"topic,omitempty"` // the log of a shared subscription
-	TopicKind string `json:"topic_kind,omitempty"`
-	Ready     int64  `json:"messages_ready"`
-	Unacked   int64  `json:"messages_unacknowledged"`
-}
 
 // canSeeSession applies the rule for connections: users without the monitoring tag see only their
 // own. A session whose leader did not answer was selected by its owner before.
-func (c *call) canSeeSession(s *status.Session) bool {
+func (c *caller) canSeeSession(s *status.Session) bool {
 	return s.Err != nil || (s.Description != nil && c.canSee(string(s.Description.Owner), s.Tenant))
 }
 
 // describeSessions loads sessions from their leaders. It omits those that have ended, and those that
 // the user may not see.
-func (c *call) describeSessions(sessions []status.Session, subscriptions bool) []mqttSessionInfo {
-	c.s.status.DescribeSessions(c.r.Context(), sessions, subscriptions)
+func (c *caller) describeSessions(sessions []status.Session, subscriptions bool) []api.MQTTSession {
+	c.s.status.DescribeSessions(c.ctx, sessions, subscriptions)
 	var ids []uint64
 	for i := range sessions {
 		if id := sessions[i].Description.GetConnection(); id != 0 {
@@ -58,8 +30,8 @@ func (c *call) describeSessions(sessions []status.Session, subscriptions bool) [
 		}
 	}
 
-	conns := c.s.status.ConnectionsByID(c.r.Context(), ids, false)
-	list := make([]mqttSessionInfo, 0, len(sessions))
+	conns := c.s.status.ConnectionsByID(c.ctx, ids, false)
+	list := make([]api.MQTTSession, 0, len(sessions))
 	for i := range sessions {
 		if s := &sessions[i]; c.canSeeSession(s) {
 			list = append(list, describeSession(s, conns[s.Description.GetConnection()].GetName()))
@@ -68,13 +40,22 @@ func (c *call) describeSessions(sessions []status.Session, subscriptions bool) [
 	return list
 }
 
-func describeSession(s *status.Session, connection string) mqttSessionInfo {
+func describeSession(s *status.Session, connection string) api.MQTTSession {
 	d := s.Description
-	info := mqttSessionInfo{
-		ClientID: s.ClientID, VHost: s.Tenant, DataGroup: s.Location.Group, User: string(d.GetOwner()),
-		Connected: d.GetConnection() != 0, Connection: connection, Durable: d.GetDurable(),
-		Expiry: int64(time.Duration(d.GetExpiry()).Seconds()), ExpiresAt: d.GetExpiresAt(), Subscriptions: int(d.GetSubscriptionCount()),
-		Ready: d.GetReady(), Unacked: d.GetUnacked(), Incomplete: s.Err != nil || d.GetIncomplete(),
+	info := api.MQTTSession{
+		ClientID:      s.ClientID,
+		VHost:         s.Tenant,
+		DataGroup:     s.Location.Group,
+		User:          string(d.GetOwner()),
+		Connected:     d.GetConnection() != 0,
+		Connection:    connection,
+		Durable:       d.GetDurable(),
+		Expiry:        int64(time.Duration(d.GetExpiry()).Seconds()),
+		ExpiresAt:     d.GetExpiresAt(),
+		Subscriptions: int(d.GetSubscriptionCount()),
+		Ready:         d.GetReady(),
+		Unacked:       d.GetUnacked(),
+		Incomplete:    s.Err != nil || d.GetIncomplete(),
 	}
 	if time.Duration(d.GetExpiry()) == kernel.SessionForever {
 		info.Expiry = -1
@@ -83,12 +64,18 @@ func describeSession(s *status.Session, connection string) mqttSessionInfo {
 }
 
 // describeSubscriptions also reports whether the leader of a share group did not answer.
-func (c *call) describeSubscriptions(subs []*sessionpb.SubscriptionDescription) (list []mqttSubscriptionInfo, incomplete bool) {
-	list = make([]mqttSubscriptionInfo, len(subs))
+func (c *caller) describeSubscriptions(subs []*sessionpb.SubscriptionDescription) (list []api.MQTTSubscription, incomplete bool) {
+	list = make([]api.MQTTSubscription, len(subs))
 	var groups []status.ShareGroup
-	var shared []*mqttSubscriptionInfo // parallel to groups
+	var shared []*api.MQTTSubscription // parallel to groups
 	for i, sub := range subs {
-		list[i] = mqttSubscriptionInfo{Filter: string(sub.Filter), QoS: sub.Qos, Storage: "memory", Ready: sub.Ready, Unacked: sub.Unacked}
+		list[i] = api.MQTTSubscription{
+			Filter:  string(sub.Filter),
+			QoS:     sub.Qos,
+			Storage: "memory",
+			Ready:   sub.Ready,
+			Unacked: sub.Unacked,
+		}
 		switch {
 		case sub.Inbox:
 			list[i].Storage = "session"
@@ -112,53 +99,46 @@ func (c *call) describeSubscriptions(subs []*sessionpb.SubscriptionDescription) 
 }
 
 // mqttSession returns the session named in the path, with its subscriptions.
-func (c *call) mqttSession() (mqttSessionInfo, []*sessionpb.SubscriptionDescription, error) {
-	s, ok := c.s.status.Session(c.args[0], c.args[1])
+func (c *caller) mqttSession(path *api.MQTTSessionPath) (api.MQTTSession, []*sessionpb.SubscriptionDescription, error) {
+	s, ok := c.s.status.Session(path.VHost, path.Client)
 	if !ok {
-		return mqttSessionInfo{}, nil, errNotFound
+		return api.MQTTSession{}, nil, rest.ErrNotFound
 	}
 	sessions := []status.Session{s}
 	list := c.describeSessions(sessions, true)
 	if err := sessions[0].Err; err != nil {
-		return mqttSessionInfo{}, nil, err
+		return api.MQTTSession{}, nil, err
 	}
 	if len(list) == 0 {
-		return mqttSessionInfo{}, nil, errNotFound
+		return api.MQTTSession{}, nil, rest.ErrNotFound
 	}
 	return list[0], sessions[0].Description.Subscriptions, nil
 }
 
-// getMQTTSession is GET /api/mqtt/sessions/{vhost}/{client}.
-func getMQTTSession(c *call) error {
-	info, subs, err := c.mqttSession()
+func getMQTTSession(c *caller, req *api.MQTTSessionPath) (*api.MQTTSessionDetails, error) {
+	info, subs, err := c.mqttSession(req)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	details, incomplete := c.describeSubscriptions(subs)
 	info.Incomplete = info.Incomplete || incomplete
-	return writeObject(c, struct {
-		mqttSessionInfo
-		Details []mqttSubscriptionInfo `json:"subscription_details"`
-	}{info, details})
+	return &api.MQTTSessionDetails{MQTTSession: info, Details: details}, nil
 }
 
-// deleteMQTTSession is DELETE /api/mqtt/sessions/{vhost}/{client}. It acts like a client
+// deleteMQTTSession acts like a client
 // that connects with a clean start and disconnects, so the owner or an administrator may
 // do it, and a connected client is disconnected.
-func deleteMQTTSession(c *call) error {
-	if _, _, err := c.mqttSession(); err != nil {
-		return err
+func deleteMQTTSession(c *caller, req *api.MQTTSessionPath) (api.NoContent, error) {
+	if _, _, err := c.mqttSession(req); err != nil {
+		return api.NoContent{}, err
 	}
 
-	err := c.withConn(c.args[0], func(conn *broker.Conn) error {
-		s, _, err := conn.AttachSession(c.r.Context(), session.Request{ClientID: c.args[1], Clean: true}, nil)
+	err := c.withConn(req.VHost, func(conn *broker.Conn) error {
+		s, _, err := conn.AttachSession(c.ctx, session.Request{ClientID: req.Client, Clean: true}, nil)
 		if err == nil {
 			s.Close()
 		}
 		return err
 	})
-	if err != nil {
-		return err
-	}
-	return c.noContent()
+	return api.NoContent{}, err
 }

@@ -5,16 +5,17 @@ import (
 	"context"
 	"encoding/json"
 	"net/http"
-	"strconv"
 	"sync"
 	"time"
 	"unicode/utf8"
 
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
 const (
-	// maxWatchSeconds limits a watch, so that it ends before writeTimeout and its login is checked again.
+	// maxWatchSeconds limits a watch, so that it ends before rest.WriteTimeout and its login is checked again.
 	maxWatchSeconds = 45
 	// maxWatches limits the watches on a node, and maxUserWatches those of a user.
 	maxWatches     = 32
@@ -25,44 +26,32 @@ const (
 	wholePayload = 256<<10 - utf8.UTFMax
 )
 
-// topicActivityLine is a line of GET /api/mqtt/topics/{vhost}.
-type topicActivityLine struct {
-	Millis  int64               `json:"interval_ms"`
-	Topics  []topicActivityInfo `json:"topics"`
-	Omitted int64               `json:"omitted"` // messages
-}
-
-type topicActivityInfo struct {
-	Topic    string `json:"topic"`
-	Messages int64  `json:"messages"`
-	Last     string `json:"payload"`
-	payloadInfo
-}
-
-// watchTopics is GET /api/mqtt/topics/{vhost}. It subscribes to a filter for some seconds, and writes a line
+// watchTopics subscribes to a filter for some seconds, and writes a line
 // of JSON once it has subscribed and then each second.
-func watchTopics(c *call) error {
-	q := c.r.URL.Query()
-	seconds, err := strconv.Atoi(cmp.Or(q.Get("seconds"), "1"))
-	if err != nil || seconds < 1 || seconds > maxWatchSeconds {
-		return badRequest("seconds must be between 1 and " + strconv.Itoa(maxWatchSeconds))
+func watchTopics(c *httpCaller, req *api.WatchTopicsRequest) error {
+	seconds, err := intParameter("seconds", req.Seconds, 1, 1, maxWatchSeconds)
+	if err != nil {
+		return err
+	}
+	if req.Filter != "" && req.Topic != "" {
+		return rest.BadRequest("give either filter or topic")
 	}
 	if !c.s.watches.enter(c.user.Name) {
-		return &apiError{http.StatusTooManyRequests, "too_many_requests", "Too many topic trees are open; close one"}
+		return rest.NewError(http.StatusTooManyRequests, "too_many_requests", "Too many topic trees are open; close one")
 	}
 	defer c.s.watches.leave(c.user.Name)
 
-	ctx, cancel := context.WithCancel(c.r.Context())
+	ctx, cancel := context.WithCancel(c.ctx)
 	defer cancel()
-	conn, err := c.s.broker.Connect(c.user.Identity(c.args[0]), c.info(), func(error) { cancel() })
+	conn, err := c.s.broker.Connect(c.user.Identity(req.VHost), c.info(), func(error) { cancel() })
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
 
-	watch, name, limit := conn.WatchTopics, cmp.Or(q.Get("filter"), "#"), watchedPayload
-	if topic := q.Get("topic"); topic != "" {
-		watch, name, limit = conn.WatchTopic, topic, wholePayload
+	watch, name, limit := conn.WatchTopics, cmp.Or(req.Filter, "#"), watchedPayload
+	if req.Topic != "" {
+		watch, name, limit = conn.WatchTopic, req.Topic, wholePayload
 	}
 	w, err := watch(ctx, name)
 	if err != nil {
@@ -70,10 +59,10 @@ func watchTopics(c *call) error {
 	}
 	defer w.Close()
 
-	c.memory.release() // the tenant is charged instead, and the user's other requests need not wait
-	setJSONHeaders(c.w)
-	c.w.Header().Set("Content-Type", "application/x-ndjson")
-	c.w.Header().Set("X-Accel-Buffering", "no") // nginx would hold the lines back
+	c.ReleaseMemory() // the tenant is charged instead, and the user's other requests need not wait
+	rest.SetJSONHeaders(c.w)
+	c.Header().Set("Content-Type", "application/x-ndjson")
+	c.Header().Set("X-Accel-Buffering", "no") // nginx would hold the lines back
 	streamActivity(ctx, c.w, w, seconds, limit)
 	return nil
 }
@@ -90,7 +79,11 @@ func streamActivity(ctx context.Context, out http.ResponseWriter, w *broker.Topi
 			return
 		}
 		now := time.Now()
-		line := topicActivityLine{Millis: now.Sub(last).Milliseconds(), Topics: describeActivity(topics, limit), Omitted: omitted}
+		line := api.TopicActivityLine{
+			Millis:  now.Sub(last).Milliseconds(),
+			Topics:  describeActivity(topics, limit),
+			Omitted: omitted,
+		}
 		last = now
 		if json.NewEncoder(out).Encode(line) != nil || http.NewResponseController(out).Flush() != nil || n == seconds {
 			return
@@ -104,17 +97,16 @@ func streamActivity(ctx context.Context, out http.ResponseWriter, w *broker.Topi
 	}
 }
 
-func describeActivity(topics map[string]*broker.TopicActivity, limit int) []topicActivityInfo {
-	list := make([]topicActivityInfo, 0, len(topics))
+func describeActivity(topics map[string]*broker.TopicActivity, limit int) []api.TopicActivity {
+	list := make([]api.TopicActivity, 0, len(topics))
 	for name, a := range topics {
 		for _, value := range a.Earlier {
-			payload := describePayload(value, limit)
-			list = append(list, topicActivityInfo{name, 1, payload.Payload, payload})
+			list = append(list, api.TopicActivity{Topic: name, Messages: 1, Excerpt: describePayload(value, limit)})
 		}
 
 		payload := describePayload(a.Value, limit)
 		payload.Bytes = a.Size
-		list = append(list, topicActivityInfo{name, a.Messages - int64(len(a.Earlier)), payload.Payload, payload})
+		list = append(list, api.TopicActivity{Topic: name, Messages: a.Messages - int64(len(a.Earlier)), Excerpt: payload})
 	}
 	return list
 }

@@ -7,47 +7,58 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	dto "github.com/prometheus/client_model/go"
+
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
 // tenantLabel marks the series that name a tenant or its objects.
 const tenantLabel = "vhost"
 
-// metrics returns the handler of /metrics. It needs no login, so it is outside the memory budget.
-// The timeout handler buffers the page, so a client that does not read it delays no other.
-func (s *Server) metrics() http.Handler {
-	full := promhttp.HandlerFor(s.cfg.Gatherer, promhttp.HandlerOpts{})
-	public := promhttp.HandlerFor(withoutTenants(s.cfg.Gatherer), promhttp.HandlerOpts{})
+// nodeMetrics needs no login, so it is outside the memory budget.
+func nodeMetrics(c *httpCaller, _ *api.NoParameters) error {
+	page := c.s.publicMetrics
+	if c.mayMonitor() {
+		page = c.s.fullMetrics
+	}
+	page.ServeHTTP(c.w, c.r)
+	return nil
+}
+
+// metricsHandlers returns the handlers of the page with all series, and of that without the series of tenants.
+// A timeout handler buffers each page, so a client that does not read it delays no other.
+func metricsHandlers(g prometheus.Gatherer) (full, public http.Handler) {
 	building := make(chan struct{}, maxScrapes)
-	return http.TimeoutHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		page := public
-		if s.mayMonitor(w, r) {
-			page = full
-		}
-		select {
-		case building <- struct{}{}:
-			defer func() { <-building }()
-			page.ServeHTTP(w, r)
-		case <-r.Context().Done():
-			w.WriteHeader(http.StatusServiceUnavailable)
-		}
-	}), readTimeout, "timed out collecting metrics\n")
+	handlerFor := func(g prometheus.Gatherer) http.Handler {
+		page := promhttp.HandlerFor(g, promhttp.HandlerOpts{})
+		return http.TimeoutHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			select {
+			case building <- struct{}{}:
+				defer func() { <-building }()
+				page.ServeHTTP(w, r)
+			case <-r.Context().Done():
+				w.WriteHeader(http.StatusServiceUnavailable)
+			}
+		}), rest.ReadTimeout, "timed out collecting metrics\n")
+	}
+	return handlerFor(g), handlerFor(withoutTenants(g))
 }
 
 // mayMonitor reports whether a request has the credentials of a user who may see all tenants. A node
 // that is not ready cannot tell, and must still be scraped.
-func (s *Server) mayMonitor(w http.ResponseWriter, r *http.Request) bool {
+func (c *httpCaller) mayMonitor() bool {
 	select {
-	case <-s.opened:
+	case <-c.s.opened:
 	default:
 		return false
 	}
-	if r.Header.Get("Authorization") == "" || s.cfg.Ready() != nil {
+	if c.r.Header.Get("Authorization") == "" || c.s.cfg.Ready() != nil {
 		return false
 	}
-	c := &call{s: s, w: w, r: r}
+
 	err := c.login()
 	c.auditLogin(err)
-	return err == nil && c.hasRole(roleMonitoring)
+	return err == nil && c.hasRole(api.RoleMonitoring)
 }
 
 // withoutTenants leaves out the metrics that have tenantLabel.

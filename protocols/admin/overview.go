@@ -2,12 +2,11 @@ package admin
 
 import (
 	"cmp"
-	"net/http"
 	"slices"
-	"strconv"
 
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 // rabbitMQVersion is the RabbitMQ release whose API this package follows. Clients use it
@@ -16,145 +15,76 @@ const rabbitMQVersion = "4.2.0"
 
 const productName = "Trivium"
 
-// overview is the response of GET /api/overview.
-type overview struct {
-	ManagementVersion string         `json:"management_version"`
-	RatesMode         string         `json:"rates_mode"`
-	ExchangeTypes     []exchangeType `json:"exchange_types"`
-	ProductVersion    string         `json:"product_version"`
-	ProductName       string         `json:"product_name"`
-	RabbitMQVersion   string         `json:"rabbitmq_version"`
-	ClusterName       string         `json:"cluster_name"`
-	DisableStats      bool           `json:"disable_stats"`
-	EnableQueueTotals bool           `json:"enable_queue_totals"`
-	MessageStats      totalStats     `json:"message_stats"`
-	ChurnRates        churn          `json:"churn_rates"`
-	QueueTotals       depth          `json:"queue_totals"`
-	ObjectTotals      objects        `json:"object_totals"`
-	EventQueue        int            `json:"statistics_db_event_queue"`
-	Node              string         `json:"node"`
-	Listeners         []listenerInfo `json:"listeners"`
-	Contexts          []contextInfo  `json:"contexts"`
-	// Uptime is in milliseconds, as in RabbitMQ's node resource.
-	Uptime int64 `json:"uptime"`
-	// The totals hold the last known figures of these nodes and data groups, which did not answer.
-	MissingNodes  []string `json:"missing_nodes,omitempty"`
-	MissingGroups []uint32 `json:"missing_data_groups,omitempty"`
-}
-
-// totalStats adds the counters that are kept only for the whole broker.
-type totalStats struct {
-	messageStats
-	Confirm         int64 `json:"confirm"`
-	ConfirmDetails  rate  `json:"confirm_details"`
-	Returned        int64 `json:"return_unroutable"`
-	ReturnedDetails rate  `json:"return_unroutable_details"`
-	Dropped         int64 `json:"drop_unroutable"`
-	DroppedDetails  rate  `json:"drop_unroutable_details"`
-}
-
-func newTotalStats(m *statuspb.Measure) totalStats {
-	s := totalStats{messageStats: newMessageStats(m)}
+func newTotalStats(m *statuspb.Measure) api.TotalStats {
+	s := api.TotalStats{MessageStats: newMessageStats(m)}
 	s.Confirm, s.ConfirmDetails = counter(m, statuspb.Confirmed)
 	s.Returned, s.ReturnedDetails = counter(m, statuspb.Returned)
 	s.Dropped, s.DroppedDetails = counter(m, statuspb.Dropped)
 	return s
 }
 
-type exchangeType struct {
-	Name        string `json:"name"`
-	Description string `json:"description"`
-	Enabled     bool   `json:"enabled"`
+var exchangeTypes = []api.ExchangeType{
+	{Name: "direct", Description: "AMQP direct exchange, as per the AMQP specification", Enabled: true},
+	{Name: "fanout", Description: "AMQP fanout exchange, as per the AMQP specification", Enabled: true},
+	{Name: "topic", Description: "AMQP topic exchange, as per the AMQP specification", Enabled: true},
+	{Name: "headers", Description: "AMQP headers exchange, as per the AMQP specification", Enabled: true},
+	{Name: "x-consistent-hash", Description: "Consistent hashing exchange", Enabled: true},
+	{Name: "x-modulus-hash", Description: "Modulus hashing exchange", Enabled: true},
+	{Name: "x-random", Description: "Random exchange", Enabled: true},
+	{Name: "x-local-random", Description: "Random exchange that prefers its node", Enabled: true},
 }
 
-type churn struct {
-	ConnectionCreated int64 `json:"connection_created"`
-	ConnectionClosed  int64 `json:"connection_closed"`
-}
-
-type objects struct {
-	Channels    int64 `json:"channels"`
-	Connections int64 `json:"connections"`
-	Consumers   int64 `json:"consumers"`
-	Exchanges   int64 `json:"exchanges"`
-	Queues      int64 `json:"queues"`
-}
-
-type listenerInfo struct {
-	Node      string   `json:"node"`
-	Protocol  string   `json:"protocol"`
-	IPAddress string   `json:"ip_address"`
-	Port      int      `json:"port"`
-	Options   struct{} `json:"socket_opts"`
-}
-
-type contextInfo struct {
-	Node        string   `json:"node"`
-	Description string   `json:"description"`
-	Path        string   `json:"path"`
-	Port        int      `json:"port"`
-	SSLOptions  []string `json:"ssl_opts"`
-}
-
-var exchangeTypes = []exchangeType{
-	{"direct", "AMQP direct exchange, as per the AMQP specification", true},
-	{"fanout", "AMQP fanout exchange, as per the AMQP specification", true},
-	{"topic", "AMQP topic exchange, as per the AMQP specification", true},
-	{"headers", "AMQP headers exchange, as per the AMQP specification", true},
-	{"x-consistent-hash", "Consistent hashing exchange", true},
-	{"x-modulus-hash", "Modulus hashing exchange", true},
-	{"x-random", "Random exchange", true},
-	{"x-local-random", "Random exchange that prefers its node", true},
-}
-
-// getOverview is GET /api/overview. As in RabbitMQ, only administrators and monitors see
-// the totals of all tenants and the listeners.
-func getOverview(c *call) error {
+// getOverview shows the totals of all tenants and the listeners only to administrators and monitors, as RabbitMQ does.
+func getOverview(c *caller, _ *api.NoParameters) (*api.Overview, error) {
 	s := c.s
-	out := overview{
-		ManagementVersion: rabbitMQVersion, RabbitMQVersion: rabbitMQVersion, RatesMode: "basic",
-		ProductName: productName, ProductVersion: s.cfg.Version, ClusterName: s.clusterName(), Node: nodeName(s.id),
-		ExchangeTypes: exchangeTypes, Listeners: []listenerInfo{}, Contexts: []contextInfo{},
-		Uptime: s.status.Uptime().Milliseconds(),
+	out := api.Overview{
+		ManagementVersion: rabbitMQVersion,
+		RabbitMQVersion:   rabbitMQVersion,
+		RatesMode:         "basic",
+		ProductName:       productName,
+		ProductVersion:    s.cfg.Version,
+		ClusterName:       s.clusterName(),
+		Node:              nodeName(s.id),
+		ExchangeTypes:     exchangeTypes,
+		Listeners:         []api.Listener{},
+		Contexts:          []api.Context{},
+		Uptime:            s.status.Uptime().Milliseconds(),
 	}
 
 	var t status.Totals
-	if c.hasRole(roleMonitoring) {
-		t = s.status.Totals(c.r.Context())
+	if c.hasRole(api.RoleMonitoring) {
+		t = s.status.Totals(c.ctx)
 		out.Listeners, out.Contexts = describeListeners(s.id, s.listeners())
 	} else {
 		t = c.visibleTotals()
 	}
 
 	out.MessageStats, out.QueueTotals = newTotalStats(t.Measure), newDepth(t.Measure)
-	out.ChurnRates = churn{t.Measure.Count(statuspb.Opened), t.Measure.Count(statuspb.Closed)}
-	out.ObjectTotals = objects{Channels: t.Channels, Connections: t.Connections, Consumers: t.Consumers, Exchanges: t.Exchanges, Queues: t.Queues}
+	out.ChurnRates = api.Churn{
+		ConnectionCreated: t.Measure.Count(statuspb.Opened),
+		ConnectionClosed:  t.Measure.Count(statuspb.Closed),
+	}
+	out.ObjectTotals = api.ObjectTotals{
+		Channels:    t.Channels,
+		Connections: t.Connections,
+		Consumers:   t.Consumers,
+		Exchanges:   t.Exchanges,
+		Queues:      t.Queues,
+	}
 	out.MissingNodes, out.MissingGroups = nodeNames(t.MissingNodes), t.MissingGroups
 	c.markMissing(t.MissingNodes)
-	return writeObject(c, out)
+	return &out, nil
 }
 
-// getHistory is GET /api/history. The since parameter lets a client poll for new points.
-func getHistory(c *call) error {
-	var since int64
-	if text := c.r.URL.Query().Get("since"); text != "" {
-		var err error
-		if since, err = strconv.ParseInt(text, 10, 64); err != nil {
-			return badRequest("since must be a time in Unix milliseconds")
-		}
-	}
-	return c.writeJSON(c.s.status.History(since))
+func getHistory(c *caller, req *api.HistoryRequest) ([]status.HistoryPoint, error) {
+	return c.s.status.History(req.Since), nil
 }
 
-// getVersion is GET /api/version.
-func getVersion(c *call) error {
-	writeJSON(c.w, http.StatusOK, rabbitMQVersion)
-	return nil
-}
+func getVersion(*caller, *api.NoParameters) (string, error) { return rabbitMQVersion, nil }
 
 // visibleTotals counts the objects that the user may list, and sums the counters of the
 // queues among them.
-func (c *call) visibleTotals() status.Totals {
+func (c *caller) visibleTotals() status.Totals {
 	t, vhosts := status.Totals{Measure: &statuspb.Measure{}}, c.visibleVHosts()
 	for _, vhost := range vhosts {
 		t.Exchanges += int64(len(c.s.status.Exchanges(vhost)))
@@ -177,15 +107,19 @@ func (c *call) visibleTotals() status.Totals {
 }
 
 // describeListeners describes a node's listening sockets, and separately those that serve this API.
-func describeListeners(id string, listeners []*statuspb.Listener) ([]listenerInfo, []contextInfo) {
-	list, contexts := []listenerInfo{}, []contextInfo{}
+func describeListeners(id string, listeners []*statuspb.Listener) ([]api.Listener, []api.Context) {
+	list, contexts := []api.Listener{}, []api.Context{}
 	for _, l := range listeners {
-		info := listenerInfo{Node: nodeName(id), Protocol: l.Protocol}
+		info := api.Listener{Node: nodeName(id), Protocol: l.Protocol}
 		info.IPAddress, info.Port = hostPort(l.Address)
 		list = append(list, info)
-		if l.Protocol == protocol {
-			contexts = append(contexts, contextInfo{
-				Node: info.Node, Description: "Trivium Management", Path: "/", Port: info.Port, SSLOptions: []string{},
+		if l.Protocol == string(protocol) {
+			contexts = append(contexts, api.Context{
+				Node:        info.Node,
+				Description: "Trivium Management",
+				Path:        "/",
+				Port:        info.Port,
+				SSLOptions:  []string{},
 			})
 		}
 	}

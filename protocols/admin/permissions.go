@@ -1,172 +1,154 @@
 package admin
 
 import (
+	"slices"
+
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/definitions"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
-func describePermission(p *kernel.Permission) any {
+func describePermission(p *kernel.Permission) definitions.Permission {
 	return definitions.Permission{User: p.User, VHost: p.Tenant, Configure: p.Configure, Write: p.Write, Read: p.Read}
 }
 
-// listPermissions lists the permissions that match want.
-func listPermissions(want func(c *call, p *kernel.Permission) bool) handler {
-	return func(c *call) error {
-		rows := []kernel.Permission{}
-		for _, p := range c.s.broker.Permissions() {
-			if want(c, &p) {
-				rows = append(rows, p)
-			}
-		}
-		return list(c, rows, func(p *kernel.Permission) string { return p.User }, func(p *kernel.Permission) any { return describePermission(p) })
-	}
+// permissionRows returns the response with the permissions that match want.
+func (c *caller) permissionRows(want func(kernel.Permission) bool) *rest.Rows[definitions.Permission] {
+	rows := slices.DeleteFunc(c.s.broker.Permissions(), func(p kernel.Permission) bool { return !want(p) })
+	return rest.List(rows, func(p *kernel.Permission) string { return p.User }, describePermission)
 }
 
-func everyPermission(*call, *kernel.Permission) bool      { return true }
-func permissionOf(c *call, p *kernel.Permission) bool     { return p.User == c.args[0] }
-func permissionWithin(c *call, p *kernel.Permission) bool { return p.Tenant == c.args[0] }
-
-// vhostPermissions is GET /api/vhosts/{vhost}/permissions.
-func vhostPermissions(c *call) error {
-	if !c.s.topology.HasTenant(c.args[0]) {
-		return errNotFound
-	}
-	return listPermissions(permissionWithin)(c)
+func listPermissions(c *caller, _ *api.NoParameters) (*rest.Rows[definitions.Permission], error) {
+	return c.permissionRows(func(kernel.Permission) bool { return true }), nil
 }
 
-// getPermission is GET /api/permissions/{vhost}/{user}.
-func getPermission(c *call) error {
-	p, err := c.s.broker.Permission(c.args[0], c.args[1])
+func userPermissions(c *caller, req *api.UserPath) (*rest.Rows[definitions.Permission], error) {
+	return c.permissionRows(func(p kernel.Permission) bool { return p.User == req.User }), nil
+}
+
+func vhostPermissions(c *caller, req *api.TenantPath) (*rest.Rows[definitions.Permission], error) {
+	if !c.s.topology.HasTenant(req.VHost) {
+		return nil, rest.ErrNotFound
+	}
+	return c.permissionRows(func(p kernel.Permission) bool { return p.Tenant == req.VHost }), nil
+}
+
+func getPermission(c *caller, req *api.TenantUserPath) (*definitions.Permission, error) {
+	p, err := c.s.broker.Permission(req.VHost, req.User)
 	if err != nil {
-		return errNotFound
+		return nil, rest.ErrNotFound
 	}
-	return writeObject(c, describePermission(&p))
+	return new(describePermission(&p)), nil
 }
 
-// putPermission is PUT /api/permissions/{vhost}/{user}.
-func putPermission(c *call) error {
-	var body struct{ Configure, Write, Read *string }
-	if err := c.read(&body); err != nil {
-		return err
-	}
+func putPermission(c *caller, req *api.PutPermissionRequest) (api.PutResult, error) {
+	body := req.Body
 	if err := definitions.RequireKeys("configure", body.Configure == nil, "write", body.Write == nil, "read", body.Read == nil); err != nil {
-		return err
+		return api.PutResult{}, err
 	}
 
-	_, absent := c.s.broker.Permission(c.args[0], c.args[1])
-	p := kernel.Permission{Tenant: c.args[0], User: c.args[1], Configure: *body.Configure, Write: *body.Write, Read: *body.Read}
-	auditOf(c.r).add(definitions.PermissionFields(&p))
-	if err := c.s.broker.PutPermission(c.r.Context(), p); err != nil {
-		return permissionError(err)
+	_, absent := c.s.broker.Permission(req.VHost, req.User)
+	p := kernel.Permission{
+		Tenant:    req.VHost,
+		User:      req.User,
+		Configure: *body.Configure,
+		Write:     *body.Write,
+		Read:      *body.Read,
 	}
-	return c.createdOrUpdated(absent != nil)
+	c.Audit(definitions.PermissionFields(&p))
+	if err := c.s.broker.PutPermission(c.ctx, p); err != nil {
+		return api.PutResult{}, permissionError(err)
+	}
+	return api.PutResult{Created: absent != nil}, nil
 }
 
 // permissionError translates a missing user or virtual host into RabbitMQ's error.
 func permissionError(err error) error {
 	if kernel.CodeOf(err) == kernel.CodeNotFound {
-		return badRequest("vhost_or_user_not_found")
+		return rest.BadRequest("vhost_or_user_not_found")
 	}
 	return err
 }
 
-// deletePermission is DELETE /api/permissions/{vhost}/{user}.
-func deletePermission(c *call) error {
-	err := c.s.broker.DropPermission(c.r.Context(), c.args[0], c.args[1])
+func deletePermission(c *caller, req *api.TenantUserPath) (api.NoContent, error) {
+	err := c.s.broker.DropPermission(c.ctx, req.VHost, req.User)
 	if err != nil && kernel.CodeOf(err) == kernel.CodeNotFound {
-		return errNotFound
+		return api.NoContent{}, rest.ErrNotFound
 	}
-	if err != nil {
-		return err
-	}
-	return c.noContent()
+	return api.NoContent{}, err
 }
 
-func describeTopicPermission(p *kernel.TopicPermission) any {
+func describeTopicPermission(p *kernel.TopicPermission) definitions.TopicPermission {
 	return definitions.TopicPermission{User: p.User, VHost: p.Tenant, Exchange: p.Exchange, Write: p.Write, Read: p.Read}
 }
 
 // topicPermissions returns the topic permissions that match want.
-func (c *call) topicPermissions(want func(c *call, p *kernel.TopicPermission) bool) []kernel.TopicPermission {
-	rows := []kernel.TopicPermission{}
-	for _, p := range c.s.broker.TopicPermissions() {
-		if want(c, &p) {
-			rows = append(rows, p)
-		}
+func (c *caller) topicPermissions(want func(kernel.TopicPermission) bool) []kernel.TopicPermission {
+	return slices.DeleteFunc(c.s.broker.TopicPermissions(), func(p kernel.TopicPermission) bool { return !want(p) })
+}
+
+// topicPermissionsAt returns those of a user in a virtual host.
+func (c *caller) topicPermissionsAt(path api.TenantUserPath) []kernel.TopicPermission {
+	return c.topicPermissions(func(p kernel.TopicPermission) bool { return p.Tenant == path.VHost && p.User == path.User })
+}
+
+func topicPermissionRows(rows []kernel.TopicPermission) *rest.Rows[definitions.TopicPermission] {
+	return rest.List(rows, func(p *kernel.TopicPermission) string { return p.User }, describeTopicPermission)
+}
+
+func listTopicPermissions(c *caller, _ *api.NoParameters) (*rest.Rows[definitions.TopicPermission], error) {
+	return topicPermissionRows(c.s.broker.TopicPermissions()), nil
+}
+
+func userTopicPermissions(c *caller, req *api.UserPath) (*rest.Rows[definitions.TopicPermission], error) {
+	return topicPermissionRows(c.topicPermissions(func(p kernel.TopicPermission) bool { return p.User == req.User })), nil
+}
+
+func vhostTopicPermissions(c *caller, req *api.TenantPath) (*rest.Rows[definitions.TopicPermission], error) {
+	if !c.s.topology.HasTenant(req.VHost) {
+		return nil, rest.ErrNotFound
 	}
-	return rows
+	return topicPermissionRows(c.topicPermissions(func(p kernel.TopicPermission) bool { return p.Tenant == req.VHost })), nil
 }
 
-func topicPermissionsOf(c *call, rows []kernel.TopicPermission) error {
-	return list(c, rows, func(p *kernel.TopicPermission) string { return p.User },
-		func(p *kernel.TopicPermission) any { return describeTopicPermission(p) })
-}
-
-// listTopicPermissions lists the topic permissions that match want.
-func listTopicPermissions(want func(c *call, p *kernel.TopicPermission) bool) handler {
-	return func(c *call) error { return topicPermissionsOf(c, c.topicPermissions(want)) }
-}
-
-func everyTopicPermission(*call, *kernel.TopicPermission) bool      { return true }
-func topicPermissionOf(c *call, p *kernel.TopicPermission) bool     { return p.User == c.args[0] }
-func topicPermissionWithin(c *call, p *kernel.TopicPermission) bool { return p.Tenant == c.args[0] }
-
-func topicPermissionBetween(c *call, p *kernel.TopicPermission) bool {
-	return p.Tenant == c.args[0] && p.User == c.args[1]
-}
-
-// vhostTopicPermissions is GET /api/vhosts/{vhost}/topic-permissions.
-func vhostTopicPermissions(c *call) error {
-	if !c.s.topology.HasTenant(c.args[0]) {
-		return errNotFound
-	}
-	return listTopicPermissions(topicPermissionWithin)(c)
-}
-
-// getTopicPermissions is GET /api/topic-permissions/{vhost}/{user}.
-func getTopicPermissions(c *call) error {
-	rows := c.topicPermissions(topicPermissionBetween)
+func getTopicPermissions(c *caller, req *api.TenantUserPath) (*rest.Rows[definitions.TopicPermission], error) {
+	rows := c.topicPermissionsAt(*req)
 	if len(rows) == 0 {
-		return errNotFound
+		return nil, rest.ErrNotFound
 	}
-	return topicPermissionsOf(c, rows)
+	return topicPermissionRows(rows), nil
 }
 
-// putTopicPermission is PUT /api/topic-permissions/{vhost}/{user}.
-func putTopicPermission(c *call) error {
-	var body struct{ Exchange, Write, Read *string }
-	if err := c.read(&body); err != nil {
-		return err
-	}
+func putTopicPermission(c *caller, req *api.PutTopicPermissionRequest) (api.PutResult, error) {
+	body := req.Body
 	if err := definitions.RequireKeys("exchange", body.Exchange == nil, "write", body.Write == nil, "read", body.Read == nil); err != nil {
-		return err
+		return api.PutResult{}, err
 	}
 
-	p := kernel.TopicPermission{Tenant: c.args[0], User: c.args[1], Exchange: *body.Exchange, Write: *body.Write, Read: *body.Read}
-	auditOf(c.r).add(definitions.TopicPermissionFields(&p))
+	p := kernel.TopicPermission{
+		Tenant:   req.VHost,
+		User:     req.User,
+		Exchange: *body.Exchange,
+		Write:    *body.Write,
+		Read:     *body.Read,
+	}
+	c.Audit(definitions.TopicPermissionFields(&p))
 	created := true
-	for _, old := range c.topicPermissions(topicPermissionBetween) {
+	for _, old := range c.topicPermissionsAt(req.TenantUserPath) {
 		created = created && old.Exchange != p.Exchange
 	}
 
-	if err := c.s.broker.PutTopicPermission(c.r.Context(), p); err != nil {
-		return permissionError(err)
+	if err := c.s.broker.PutTopicPermission(c.ctx, p); err != nil {
+		return api.PutResult{}, permissionError(err)
 	}
-	return c.createdOrUpdated(created)
+	return api.PutResult{Created: created}, nil
 }
 
-// deleteTopicPermissions is DELETE /api/topic-permissions/{vhost}/{user}[/{exchange}].
-func deleteTopicPermissions(c *call) error {
-	exchange := ""
-	if len(c.args) == 3 {
-		exchange = c.args[2]
-	}
-	err := c.s.broker.DropTopicPermission(c.r.Context(), c.args[0], c.args[1], exchange)
+func deleteTopicPermissions(c *caller, req *api.TopicPermissionPath) (api.NoContent, error) {
+	err := c.s.broker.DropTopicPermission(c.ctx, req.VHost, req.User, req.Exchange)
 	if err != nil && kernel.CodeOf(err) == kernel.CodeNotFound {
-		return errNotFound
+		return api.NoContent{}, rest.ErrNotFound
 	}
-	if err != nil {
-		return err
-	}
-	return c.noContent()
+	return api.NoContent{}, err
 }

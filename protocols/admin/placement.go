@@ -7,15 +7,17 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
 // missingHeader names the nodes that did not answer, so that a listing lacks their clients.
 const missingHeader = "X-Missing-Nodes"
 
 // markMissing adds missingHeader to the response, unless ids is empty.
-func (c *call) markMissing(ids []string) {
+func (c *caller) markMissing(ids []string) {
 	if len(ids) > 0 {
-		c.w.Header().Set(missingHeader, strings.Join(nodeNames(ids), ", "))
+		c.Header().Set(missingHeader, strings.Join(nodeNames(ids), ", "))
 	}
 }
 
@@ -35,23 +37,12 @@ func stateOf(answered bool) string {
 	return "down"
 }
 
-// placementInfo says where a queue or topic is stored. The node fields are those of RabbitMQ's
-// quorum queues.
-type placementInfo struct {
-	State     string   `json:"state"`
-	Leader    string   `json:"leader"` // empty while the state is down
-	Node      string   `json:"node"`   // the leader, or the first member while there is none
-	Members   []string `json:"members"`
-	Online    []string `json:"online"`
-	DataGroup uint32   `json:"data_group,omitempty"` // absent for a topic in a node's memory
-}
-
 // placement describes a location. answered says whether its leader has answered.
-func (c *call) placement(loc kernel.Location, answered bool) placementInfo {
+func (c *caller) placement(loc kernel.Location, answered bool) api.Replicas {
 	info, ok := c.placements[loc]
 	if !ok {
 		leader, members := c.s.status.Placement(loc)
-		info = placementInfo{Members: nodeNames(members), DataGroup: loc.Group}
+		info = api.Replicas{Members: nodeNames(members), DataGroup: loc.Group}
 		for _, n := range c.s.node.Nodes() {
 			if !isOnline(&n) {
 				members = slices.DeleteFunc(members, func(id string) bool { return id == n.Name })
@@ -65,7 +56,7 @@ func (c *call) placement(loc kernel.Location, answered bool) placementInfo {
 			info.Node = info.Members[0]
 		}
 		if c.placements == nil {
-			c.placements = map[kernel.Location]placementInfo{}
+			c.placements = map[kernel.Location]api.Replicas{}
 		}
 		c.placements[loc] = info
 	}
@@ -82,21 +73,21 @@ func (c *call) placement(loc kernel.Location, answered bool) placementInfo {
 const missingVHostsHeader = "X-Missing-Vhosts"
 
 // atHome returns the context for a query at the leader of a tenant's home group.
-func (c *call) atHome(vhost string) (context.Context, context.CancelFunc, error) {
+func (c *caller) atHome(vhost string) (context.Context, context.CancelFunc, error) {
 	t, ok := c.s.broker.View.Tenant(vhost)
 	if !ok {
-		return nil, nil, errNotFound
+		return nil, nil, rest.ErrNotFound
 	}
-	ctx, cancel := c.s.status.WithTimeout(c.r.Context(), t.Home())
+	ctx, cancel := c.s.status.WithTimeout(c.ctx, t.Home())
 	return ctx, cancel, nil
 }
 
 // tolerateDown returns err, unless it only means that a part of a listing is missing.
-func (c *call) tolerateDown(vhost string, err error) error {
+func (c *caller) tolerateDown(vhost string, err error) error {
 	switch {
-	case err == nil || err == errNotFound: // the tenant was deleted meanwhile
+	case err == nil || err == rest.ErrNotFound: // the tenant was deleted meanwhile
 	case kernel.UnavailableOrUnknown(err):
-		c.w.Header().Add(missingVHostsHeader, url.PathEscape(vhost))
+		c.Header().Add(missingVHostsHeader, url.PathEscape(vhost))
 	default:
 		return err
 	}

@@ -27,11 +27,11 @@ func (s *Server) occupyPlace(r *http.Request, user users.Account) bool {
 // because a fleet may have a user for each device, or use an administrator's.
 func (s *Server) partyOf(r *http.Request, user users.Account) listener.Party {
 	// The path has not been routed yet. A tenant follows the kind of resource, as in /api/queues/{tenant}.
-	kind, rest, _ := strings.Cut(strings.TrimPrefix(r.URL.EscapedPath(), "/api/"), "/")
-	escaped, _, _ := strings.Cut(rest, "/")
+	kind, tail, _ := strings.Cut(strings.TrimPrefix(r.URL.EscapedPath(), "/api/"), "/")
+	escaped, _, _ := strings.Cut(tail, "/")
 	tenant, _ := url.PathUnescape(escaped)
 
-	publishes := kind == "publish" || (kind == "exchanges" && strings.HasSuffix(rest, "/publish"))
+	publishes := kind == "publish" || (kind == "exchanges" && strings.HasSuffix(tail, "/publish"))
 	isOperator := user.HasTag(kernel.TagAdministrator) || user.HasTag(kernel.TagMonitoring)
 	switch {
 	case isOperator && !publishes:

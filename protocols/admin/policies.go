@@ -7,89 +7,75 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
-// policyInfo describes a policy or an operator policy.
-type policyInfo struct {
-	VHost      string         `json:"vhost,omitempty"`
-	Name       string         `json:"name"`
-	Pattern    string         `json:"pattern"`
-	ApplyTo    string         `json:"apply-to"`
-	Definition map[string]any `json:"definition"`
-	Priority   int            `json:"priority"`
-}
-
-func (s *Server) policyInfo(p *kernel.Policy) policyInfo {
-	return policyInfo{p.Tenant, p.Name, p.Pattern, string(p.ApplyTo), fieldtable.ObjectOf(p.Definition), p.Priority}
+func (s *Server) policyInfo(p *kernel.Policy) api.Policy {
+	return api.Policy{
+		VHost:      p.Tenant,
+		Name:       p.Name,
+		Pattern:    p.Pattern,
+		ApplyTo:    string(p.ApplyTo),
+		Definition: fieldtable.ObjectOf(p.Definition),
+		Priority:   p.Priority,
+	}
 }
 
 // listPolicies lists the policies of the virtual host in the path, or of all that the user
 // may see.
-func listPolicies(operator bool) handler {
-	return func(c *call) error {
-		vhosts := c.args
-		if len(vhosts) == 0 {
-			vhosts = c.visibleVHosts()
-		}
+func listPolicies(operator bool) handler[api.TenantPath, *rest.Rows[api.Policy]] {
+	return func(c *caller, req *api.TenantPath) (*rest.Rows[api.Policy], error) {
+		vhosts := c.selectedVHosts(req.VHost)
 		rows := slices.DeleteFunc(c.s.topology.Policies(), func(p kernel.Policy) bool {
 			return p.Operator != operator || !slices.Contains(vhosts, p.Tenant)
 		})
-		return list(c, rows, func(p *kernel.Policy) string { return p.Name }, func(p *kernel.Policy) any { return c.s.policyInfo(p) })
+		name := func(p *kernel.Policy) string { return p.Name }
+		return rest.List(rows, name, func(p *kernel.Policy) api.Policy { return c.s.policyInfo(p) }), nil
 	}
 }
 
-// getPolicy is GET /api/policies/{vhost}/{name}.
-func getPolicy(operator bool) handler {
-	return func(c *call) error {
-		p, err := c.s.topology.Policy(c.args[0], operator, c.args[1])
+func getPolicy(operator bool) handler[api.ObjectPath, *api.Policy] {
+	return func(c *caller, req *api.ObjectPath) (*api.Policy, error) {
+		p, err := c.s.topology.Policy(req.VHost, operator, req.Name)
 		if err != nil {
-			return errNotFound
+			return nil, rest.ErrNotFound
 		}
-		return writeObject(c, c.s.policyInfo(&p))
+		return new(c.s.policyInfo(&p)), nil
 	}
 }
 
-// putPolicy is PUT /api/policies/{vhost}/{name}.
-func putPolicy(operator bool) handler {
-	return func(c *call) error {
-		var body definitions.PolicySettings
-		if err := c.read(&body); err != nil {
-			return err
-		}
-
-		p, err := body.Policy(c.args[0], operator, c.args[1])
+func putPolicy(operator bool) handler[api.PutPolicyRequest, api.PutResult] {
+	return func(c *caller, req *api.PutPolicyRequest) (api.PutResult, error) {
+		p, err := req.Body.Policy(req.VHost, operator, req.Name)
 		if err != nil {
-			return err
+			return api.PutResult{}, err
 		}
 
 		p.Author = access.OwnerOf(c.user.Identity(p.Tenant))
-		if c.hasRole(roleAdministrator) { // an administrator could grant itself any permission
+		if c.hasRole(api.RoleAdministrator) { // an administrator could grant itself any permission
 			p.Author = kernel.Unrestricted
 		}
 
-		auditOf(c.r).add(definitions.PolicyFields(&p))
+		c.Audit(definitions.PolicyFields(&p))
 		if err := c.s.topology.CheckPolicyDenials(p); err != nil {
-			return err
+			return api.PutResult{}, err
 		}
 
 		_, absent := c.s.topology.Policy(p.Tenant, operator, p.Name)
-		if err := c.s.topology.PutPolicy(c.r.Context(), p); err != nil {
-			return err
+		if err := c.s.topology.PutPolicy(c.ctx, p); err != nil {
+			return api.PutResult{}, err
 		}
-		return c.createdOrUpdated(absent != nil)
+		return api.PutResult{Created: absent != nil}, nil
 	}
 }
 
-// deletePolicy is DELETE /api/policies/{vhost}/{name}.
-func deletePolicy(operator bool) handler {
-	return func(c *call) error {
-		err := c.s.topology.DropPolicy(c.r.Context(), c.args[0], operator, c.args[1])
+func deletePolicy(operator bool) handler[api.ObjectPath, api.NoContent] {
+	return func(c *caller, req *api.ObjectPath) (api.NoContent, error) {
+		err := c.s.topology.DropPolicy(c.ctx, req.VHost, operator, req.Name)
 		if err != nil && kernel.CodeOf(err) == kernel.CodeNotFound {
-			return errNotFound
+			return api.NoContent{}, rest.ErrNotFound
 		}
-		if err != nil {
-			return err
-		}
-		return c.noContent()
+		return api.NoContent{}, err
 	}
 }

@@ -3,45 +3,33 @@ package admin
 import (
 	"errors"
 	"slices"
+	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/problem"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
-// problemInfo is an element of GET /api/problems.
-type problemInfo struct {
-	Severity   problem.Severity   `json:"severity"`
-	Kind       problem.Kind       `json:"kind"`
-	VHost      string             `json:"vhost,omitempty"`
-	Node       string             `json:"node,omitempty"`
-	Name       string             `json:"name,omitempty"`
-	Title      string             `json:"title"`
-	ObjectType problem.ObjectType `json:"object_type,omitempty"`
-	Object     string             `json:"object,omitempty"`
-	Since      int64              `json:"since"` // Unix milliseconds
-	Message    string             `json:"message"`
-	Advice     string             `json:"advice"`
-}
-
-// listProblems is GET /api/problems and /api/problems/{vhost}. Both include the problems of the cluster.
-func listProblems(c *call) error {
-	all, err := c.s.broker.Problems.List(c.r.Context())
+// listProblems includes the problems of the cluster, also in the list of one tenant.
+func listProblems(c *caller, req *api.TenantPath) (*rest.Rows[api.Problem], error) {
+	all, err := c.s.broker.Problems.List(c.ctx)
 	if err != nil {
-		return kernel.NewError(kernel.CodeUnavailable, "the node is stopping")
+		return nil, kernel.NewError(kernel.CodeUnavailable, "the node is stopping")
 	}
 
-	var rows []problemInfo
+	var rows []api.Problem
 	for i := range all {
 		p := &all[i]
-		if p.Tenant != "" && len(c.args) > 0 && p.Tenant != c.args[0] {
+		if p.Tenant != "" && req.VHost != "" && p.Tenant != req.VHost {
 			continue
 		}
 
 		// Without their nodes and objects, several problems of the cluster can look alike.
 		info, ok := c.describeProblem(p)
-		repeats := func(other problemInfo) bool {
+		repeats := func(other api.Problem) bool {
 			other.Since = info.Since
 			return other == info
 		}
@@ -49,14 +37,14 @@ func listProblems(c *call) error {
 			rows = append(rows, info)
 		}
 	}
-	return list(c, rows, func(p *problemInfo) string { return p.Name }, func(p *problemInfo) any { return p })
+	return rest.Items(rows, func(p *api.Problem) string { return p.Name }), nil
 }
 
 // describeProblem returns what the user may see of a problem. Users without the monitoring tag see those
 // of their virtual hosts, and that the cluster makes their clients wait.
-func (c *call) describeProblem(p *problem.Problem) (_ problemInfo, visible bool) {
-	info := problemInfo{Severity: p.Severity, Kind: p.Kind, VHost: p.Tenant, Title: p.Title, Since: p.Since.UnixMilli()}
-	if c.hasRole(roleMonitoring) {
+func (c *caller) describeProblem(p *problem.Problem) (_ api.Problem, visible bool) {
+	info := api.Problem{Severity: p.Severity, Kind: p.Kind, VHost: p.Tenant, Title: p.Title, Since: p.Since.UnixMilli()}
+	if c.hasRole(api.RoleMonitoring) {
 		info.Name, info.ObjectType, info.Object = p.Name, p.Object.Type, p.Object.Name
 		info.Message, info.Advice = p.Message, p.Advice
 		if p.Node != "" {
@@ -81,7 +69,7 @@ func (c *call) describeProblem(p *problem.Problem) (_ problemInfo, visible bool)
 }
 
 // canSeeObjectOf reports whether the listings show the user the object of a problem in its virtual host.
-func (c *call) canSeeObjectOf(p *problem.Problem) (visible bool) {
+func (c *caller) canSeeObjectOf(p *problem.Problem) (visible bool) {
 	switch p.Kind {
 	case problem.Shovel:
 		spec, ok := c.s.broker.Shovels.Get(p.Tenant, p.Name)
@@ -98,7 +86,7 @@ func (c *call) canSeeObjectOf(p *problem.Problem) (visible bool) {
 
 // recordRefusal records the error of a request for the list of problems, which adapters do by their client events.
 // Only the first call for a request counts.
-func (c *call) recordRefusal(operation kernel.RefusedOperation, vhost string, err error) {
+func (c *caller) recordRefusal(operation kernel.RefusedOperation, vhost string, err error) {
 	e, ok := errors.AsType[*kernel.Error](err)
 	if !ok || c.refusalRecorded || !c.s.broker.HasTenant(vhost) {
 		return
@@ -110,17 +98,25 @@ func (c *call) recordRefusal(operation kernel.RefusedOperation, vhost string, er
 	})
 }
 
-// recordRefusedChange records the error of a user's request to change an object of a tenant, such as a declaration.
-func (c *call) recordRefusedChange(err error) {
-	changesObject := !c.isRead() && c.user.Name != "" && len(c.args) > 1
-	if changesObject && kernel.CodeOf(err) != kernel.CodeNotFound {
-		c.recordRefusal(kernel.RefusedRequest, c.args[0], err)
+// recordFailure records the error of a user's request to publish, or to change an object of a tenant.
+func (c *caller) recordFailure(err error) {
+	vhost, inTenant := c.Tenant()
+	if c.user.Name == "" || !inTenant || c.Operation.IsRead() {
+		return
+	}
+
+	namesObject := strings.Count(c.Operation.Route, "{") > 1
+	switch {
+	case c.Operation == api.Publish.Declaration && !c.refusalRecorded: // it has not reached its handler
+		c.recordRefusedPublish(vhost, err)
+	case namesObject && kernel.CodeOf(err) != kernel.CodeNotFound:
+		c.recordRefusal(kernel.RefusedRequest, vhost, err)
 	}
 }
 
 // recordRefusedLogin records a login whose credentials were refused, unless its client has left.
-func (c *call) recordRefusedLogin(user string, err error) {
-	if c.r.Context().Err() == nil {
+func (c *caller) recordRefusedLogin(user string, err error) {
+	if c.ctx.Err() == nil {
 		c.s.broker.ClientEvents().Refusals.Add(kernel.Refusal{
 			Operation: kernel.RefusedLogin, Reason: kernel.RefusalReasonOf(err), User: user, Text: "HTTP API: " + err.Error(),
 		})

@@ -13,6 +13,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
 // confirmTimeout is how long publishRaw waits for capacity and for its confirm. It is longer than a failover.
@@ -25,30 +27,27 @@ type BodyLimits struct {
 	Kafka      int64 // unless the topic has max.message.bytes
 }
 
-// publishRaw is POST /api/publish/{tenant}. The body is the payload, and the query names its destination.
-func publishRaw(c *call) error {
-	routed, err := c.publishPayload()
+// publishRaw publishes the body as the payload of one message.
+func publishRaw(c *caller, req *api.PublishRequest) (*api.Published, error) {
+	routed, err := c.publishPayload(req)
 	if err != nil {
-		c.recordRefusedPublish(c.args[0], err)
-		return c.publishError(err)
+		c.recordRefusedPublish(req.VHost, err)
+		return nil, c.publishError(err)
 	}
-	return c.writeJSON(fields{"routed": routed})
+	return &api.Published{Routed: routed}, nil
 }
 
 // publishPayload publishes the body of the request, and reports whether anything has received it.
-func (c *call) publishPayload() (routed bool, err error) {
-	// A small body needs no reservation, because http.max_connections bounds their sum. This one
-	// only limits the requests of the user.
-	if c.memory, err = c.s.memory.small.acquire(c.r.Context(), c.user.Name, "", 0); err != nil {
+func (c *caller) publishPayload(req *api.PublishRequest) (routed bool, err error) {
+	if err := c.BeginPublish(req.VHost); err != nil {
 		return false, err
 	}
-	c.publishesTo = c.args[0]
 
-	to, err := parseDestination(c.r.URL.RawQuery)
+	to, err := parseDestination(&req.Destination)
 	if err != nil {
 		return false, err
 	}
-	conn, err := c.connect(c.args[0])
+	conn, err := c.connect(req.VHost)
 	if err != nil {
 		return false, err
 	}
@@ -62,23 +61,18 @@ func (c *call) publishPayload() (routed bool, err error) {
 		limit = publishLimit
 	}
 
-	m := &rawMessage{id: c.dedupID(to)}
-	if m.headers, err = messageHeaders(c.r.Header); err != nil {
+	m := &rawMessage{id: c.dedupID(to, req.IdempotencyKey)}
+	if m.headers, err = messageHeaders(req); err != nil {
 		return false, err
 	}
-	m.payload, err = c.readBody(limit, 0)
-	if err != nil {
+	if m.payload, err = c.ReadPayload(limit); err != nil {
 		return false, err
-	}
-	c.memory.shrink(bodyCopies * int64(len(m.payload))) // a body of unknown length has reserved for the limit
-	if m.payload == nil {
-		m.payload = []byte{} // null would be a tombstone
 	}
 
 	if err := c.awaitTurn(conn, to.forQuota(), len(m.payload)); err != nil {
 		return false, err
 	}
-	return confirm(c.r.Context(), conn, to, m)
+	return confirm(c.ctx, conn, to, m)
 }
 
 // confirm publishes a message and waits for its outcome.
@@ -102,12 +96,14 @@ type rawMessage struct {
 }
 
 // messageHeaders returns the headers of a request that become those of its message.
-func messageHeaders(h http.Header) (list []kernel.Header, err error) {
-	for _, name := range []string{kernel.HeaderContentType, kernel.HeaderContentEncoding, "traceparent", "tracestate"} {
-		value := h.Get(name)
-		if name == kernel.HeaderContentEncoding { // each line may name some of the codings
-			value = strings.Join(h.Values(name), ", ")
-		}
+func messageHeaders(req *api.PublishRequest) (list []kernel.Header, err error) {
+	for _, header := range [][2]string{
+		{kernel.HeaderContentType, req.ContentType},
+		{kernel.HeaderContentEncoding, strings.Join(req.ContentEncoding, ", ")}, // each line may name some of the codings
+		{"traceparent", req.TraceParent},
+		{"tracestate", req.TraceState},
+	} {
+		name, value := header[0], header[1]
 		if value == "" {
 			continue
 		}
@@ -115,7 +111,7 @@ func messageHeaders(h http.Header) (list []kernel.Header, err error) {
 		// Every protocol must be able to deliver it.
 		isProperty := name == kernel.HeaderContentType || name == kernel.HeaderContentEncoding
 		if !utf8.ValidString(value) || (isProperty && len(value) > kernel.MaxName) {
-			return nil, badRequest("the header " + name + " is too long, or is not UTF-8")
+			return nil, rest.BadRequest("the header " + name + " is too long, or is not UTF-8")
 		}
 		list = append(list, kernel.Header{Key: name, Value: []byte(value)})
 	}
@@ -124,8 +120,7 @@ func messageHeaders(h http.Header) (list []kernel.Header, err error) {
 
 // dedupID returns the deduplication ID of a request with an Idempotency-Key. It takes the half of the hash
 // that kernel.NewDedupID does not, so no other user can suppress the message with an x-deduplication-id.
-func (c *call) dedupID(to destination) kernel.DedupID {
-	key := c.r.Header.Get("Idempotency-Key")
+func (c *caller) dedupID(to destination, key string) kernel.DedupID {
 	if key == "" {
 		return kernel.DedupID{}
 	}
@@ -134,16 +129,16 @@ func (c *call) dedupID(to destination) kernel.DedupID {
 }
 
 // publishError gives an error the status that HTTP clients expect, where that of RabbitMQ's API differs.
-func (c *call) publishError(err error) error {
+func (c *caller) publishError(err error) error {
 	switch code := kernel.CodeOf(err); {
 	case code == kernel.CodeAccessRefused:
-		return &apiError{http.StatusForbidden, "forbidden", err.Error()}
+		return rest.NewError(http.StatusForbidden, "forbidden", err.Error())
 	case code == kernel.CodeLimit && !errors.Is(err, kernel.ErrBusy):
-		c.w.Header().Set("Retry-After", "1")
-		return &apiError{http.StatusTooManyRequests, "limit_exceeded", err.Error()}
+		c.Header().Set("Retry-After", "1")
+		return rest.NewError(http.StatusTooManyRequests, "limit_exceeded", err.Error())
 	case code == kernel.CodeLimit, code == kernel.CodePressure, code == kernel.CodeUnavailable:
-		c.w.Header().Set("Retry-After", "1")
-		return &apiError{http.StatusServiceUnavailable, "unavailable", err.Error()}
+		c.Header().Set("Retry-After", "1")
+		return rest.Unavailable(err.Error())
 	}
 	return err
 }
@@ -156,18 +151,18 @@ var refusalCodes = map[int]kernel.Code{
 
 // recordRefusedPublish adds the error of a publish, which may be nil, to the client events and with them to
 // the list of problems.
-func (c *call) recordRefusedPublish(tenant string, err error) {
+func (c *caller) recordRefusedPublish(tenant string, err error) {
 	if err == nil {
 		return
 	}
 	if !c.hasAccess(tenant) { // a stranger must not add to its problems
 		tenant = ""
 	}
-	if e, ok := errors.AsType[*apiError](err); ok {
-		err = kernel.NewError(refusalCodes[e.status], "%s", e.reason)
+	if e, ok := errors.AsType[*rest.Error](err); ok {
+		err = kernel.NewError(refusalCodes[e.Status], "%s", e.Reason)
 	}
 
 	c.refusalRecorded = true
 	who := clientevent.Client{Protocol: protocol, Tenant: tenant, User: c.user.Name}
-	c.s.broker.ClientEvents().AddWithCause(who, remoteOf(c.r), clientevent.PublishRefused, err.Error(), err)
+	c.s.broker.ClientEvents().AddWithCause(who, c.Remote, clientevent.PublishRefused, err.Error(), err)
 }

@@ -2,7 +2,6 @@ package admin
 
 import (
 	"cmp"
-	"net/url"
 	"slices"
 	"strconv"
 	"time"
@@ -15,6 +14,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
 	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
 // destination is where publishRaw sends a message, as a client of the destination's own protocol would.
@@ -28,63 +29,42 @@ type destination interface {
 	publish(p *publish.Publisher, m *rawMessage, wait func() kernel.Result) (routed bool, err error)
 }
 
-// destinationOptions lists the parameters that name a destination, and the others that each allows.
-var destinationOptions = map[string][]string{
-	"mqtt_topic":  {"qos", "retain", "expiry"},
-	"queue":       {"key", "expiry"},
-	"exchange":    {"routing_key", "key", "expiry"},
-	"kafka_topic": {"key"},
-}
+var errNoDestination = rest.BadRequest("the query needs one of mqtt_topic (with qos, retain and expiry), queue (with key and expiry), " +
+	"exchange (with routing_key, key and expiry) or kafka_topic (with key), and no other parameter")
 
-var errNoDestination = badRequest("the query needs one of mqtt_topic (with qos, retain and expiry), queue (with key and expiry), " +
-	"exchange (with routing_key, key and expiry) or kafka_topic (with key), and no other or repeated parameter")
-
-// parseDestination reads the query of publishRaw. A misspelled option is an error, because the message
-// would otherwise arrive without it.
-func parseDestination(rawQuery string) (destination, error) {
-	query, err := url.ParseQuery(rawQuery)
-	if err != nil {
-		return nil, badRequest("the query is not properly percent-encoded")
-	}
-
-	kind := ""
-	for name := range destinationOptions {
-		if query.Has(name) {
-			kind = name
-		}
-	}
-	for name, values := range query {
-		if len(values) > 1 || (name != kind && !slices.Contains(destinationOptions[kind], name)) {
-			return nil, errNoDestination
-		}
-	}
-
-	expiry, err := parseExpiry(query)
+// parseDestination refuses an option that the destination does not take, because the message would otherwise
+// arrive without it.
+func parseDestination(d *api.Destination) (destination, error) {
+	expiry, err := parseExpiry(d.Expiry)
 	if err != nil {
 		return nil, err
 	}
 
-	switch name, key := query.Get(kind), query.Get("key"); kind {
-	case "mqtt_topic":
-		return parseMQTTTopic(name, query, expiry)
-	case "queue":
-		return &toExchange{routingKey: name, key: key, expiry: expiry, isQueue: true}, kernel.CheckName(topology.KindQueue, name)
-	case "exchange":
-		return &toExchange{exchange: definitions.ExchangeName(name), routingKey: query.Get("routing_key"), key: key, expiry: expiry}, nil
-	case "kafka_topic":
-		return &toKafkaTopic{name: name, key: key}, kernel.CheckName(topology.KindTopic, name)
+	// Each case lists the parameters that a destination may have. The first has only options.
+	switch key := valueOf(d.Key); *d {
+	case api.Destination{QoS: d.QoS, Retain: d.Retain, RoutingKey: d.RoutingKey, Key: d.Key, Expiry: d.Expiry}:
+	case api.Destination{MQTTTopic: d.MQTTTopic, QoS: d.QoS, Retain: d.Retain, Expiry: d.Expiry}:
+		return parseMQTTTopic(d, expiry)
+	case api.Destination{Queue: d.Queue, Key: d.Key, Expiry: d.Expiry}:
+		to := &toExchange{routingKey: *d.Queue, key: key, expiry: expiry, isQueue: true}
+		return to, kernel.CheckName(topology.KindQueue, *d.Queue)
+	case api.Destination{Exchange: d.Exchange, RoutingKey: d.RoutingKey, Key: d.Key, Expiry: d.Expiry}:
+		exchange := definitions.ExchangeName(*d.Exchange)
+		return &toExchange{exchange: exchange, routingKey: valueOf(d.RoutingKey), key: key, expiry: expiry}, nil
+	case api.Destination{KafkaTopic: d.KafkaTopic, Key: d.Key}:
+		return &toKafkaTopic{name: *d.KafkaTopic, key: key}, kernel.CheckName(topology.KindTopic, *d.KafkaTopic)
 	}
 	return nil, errNoDestination
 }
 
 // parseExpiry returns the parameter expiry in milliseconds, or 0 if the message does not expire.
-func parseExpiry(query url.Values) (int64, error) {
-	if !query.Has("expiry") {
+func parseExpiry(given *string) (int64, error) {
+	if given == nil {
 		return 0, nil
 	}
-	expiry, err := kernel.ParseDuration(query.Get("expiry"))
+	expiry, err := kernel.ParseDuration(*given)
 	if err != nil || expiry < time.Millisecond || expiry.Milliseconds() > queuesettings.MaxTTL {
-		return 0, badRequest("expiry must be a duration with a unit, such as 30s, between a millisecond and ten years")
+		return 0, rest.BadRequest("expiry must be a duration with a unit, such as 30s, between a millisecond and ten years")
 	}
 	return expiry.Milliseconds(), nil
 }
@@ -96,18 +76,17 @@ type toMQTTTopic struct {
 	expiry    int64 // see parseExpiry
 }
 
-func parseMQTTTopic(name string, query url.Values, expiry int64) (destination, error) {
-	qos := cmp.Or(query.Get("qos"), "1")
-	retain, err := strconv.ParseBool(cmp.Or(query.Get("retain"), "false"))
+func parseMQTTTopic(d *api.Destination, expiry int64) (destination, error) {
+	name, qos := *d.MQTTTopic, cmp.Or(valueOf(d.QoS), "1")
 	switch {
-	case err != nil || !slices.Contains([]string{"0", "1", "2"}, qos):
-		return nil, badRequest("qos must be 0, 1 or 2, and retain must be true or false")
+	case !slices.Contains([]string{"0", "1", "2"}, qos):
+		return nil, rest.BadRequest("qos must be 0, 1 or 2")
 	case kernel.HasWildcard(name) || kernel.CheckFilter(name) != nil:
-		return nil, badRequest("mqtt_topic must be UTF-8 text without wildcards")
+		return nil, rest.BadRequest("mqtt_topic must be UTF-8 text without wildcards")
 	case kernel.IsShare(name) || kernel.IsSystem(name):
 		return nil, kernel.Errorf(kernel.CodeInvalidName, topology.KindTopic, name, "the name is reserved")
 	}
-	return &toMQTTTopic{name, qos, retain, expiry}, nil
+	return &toMQTTTopic{name, qos, valueOf(d.Retain), expiry}, nil
 }
 
 func (to *toMQTTTopic) address() []string { return []string{"mqtt", to.name} }

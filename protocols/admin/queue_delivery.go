@@ -4,25 +4,10 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
-// deliveryInfo holds a queue's effective delivery settings.
-type deliveryInfo struct {
-	Paused  bool       `json:"paused"`
-	OrderBy string     `json:"order_by,omitempty"`
-	Retry   *retryInfo `json:"delayed_retry,omitempty"`
-	// LimitIgnored is metacache.Tenant.IgnoresLengthLimit.
-	LimitIgnored bool `json:"length_limit_ignored,omitempty"`
-}
-
-type retryInfo struct {
-	Type       string `json:"type"`
-	Min        int64  `json:"min"` // milliseconds
-	Max        int64  `json:"max"`
-	Multiplier int64  `json:"multiplier,omitempty"`
-}
-
-func (s *Server) describeDelivery(q *status.ShareGroup) (info deliveryInfo) {
+func (s *Server) describeDelivery(q *status.ShareGroup) (info api.DeliverySettings) {
 	l := s.broker.View.Limits(q.Topic, q.Spec)
 	if l == nil {
 		return info
@@ -30,8 +15,13 @@ func (s *Server) describeDelivery(q *status.ShareGroup) (info deliveryInfo) {
 
 	info.Paused = l.Paused
 	info.OrderBy = l.OrderBy
-	retry := func(kind string) *retryInfo {
-		return &retryInfo{kind, l.Retry.Min.Milliseconds(), l.Retry.Max.Milliseconds(), l.Retry.Multiplier}
+	retry := func(kind string) *api.Retry {
+		return &api.Retry{
+			Type:       kind,
+			Min:        l.Retry.Min.Milliseconds(),
+			Max:        l.Retry.Max.Milliseconds(),
+			Multiplier: l.Retry.Multiplier,
+		}
 	}
 	switch {
 	case l.Retry.Returned && l.Retry.Failed:
@@ -49,16 +39,12 @@ func unsettled(q *status.ShareGroup) int64 {
 	return q.Count(statuspb.Ready) + q.Count(statuspb.Delayed) + q.Count(statuspb.Unacked)
 }
 
-// pauseQueue is POST /api/queues/{vhost}/{name}/pause, or /resume.
-func pauseQueue(paused bool) func(*call) error {
-	return func(c *call) error {
-		if _, err := c.queue(); err != nil {
-			return err
+func pauseQueue(paused bool) handler[api.ObjectPath, api.NoContent] {
+	return func(c *caller, req *api.ObjectPath) (api.NoContent, error) {
+		if _, err := c.queue(req.VHost, req.Name); err != nil {
+			return api.NoContent{}, err
 		}
-		err := c.withConn(c.args[0], func(conn *broker.Conn) error { return conn.PauseQueue(c.args[1], paused) })
-		if err != nil {
-			return err
-		}
-		return c.noContent()
+		err := c.withConn(req.VHost, func(conn *broker.Conn) error { return conn.PauseQueue(req.Name, paused) })
+		return api.NoContent{}, err
 	}
 }

@@ -8,65 +8,14 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
-	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
-// queueInfo is an element of GET /api/queues. Share groups that are not declared queues
-// are listed under their share address.
-type queueInfo struct {
-	Name         string         `json:"name"`
-	VHost        string         `json:"vhost"`
-	Type         string         `json:"type"`
-	Durable      bool           `json:"durable"`
-	AutoDelete   bool           `json:"auto_delete"`
-	Exclusive    bool           `json:"exclusive"`
-	Arguments    map[string]any `json:"arguments"`
-	Policy       *string        `json:"policy"`
-	OperatorPol  *string        `json:"operator_policy"`
-	EffectivePol map[string]any `json:"effective_policy_definition"`
-	Full         bool           `json:"full,omitempty"` // its length limit refuses publishes
-	deliveryInfo
-	// Placement is "spread" or absent. The placementInfo of a spread topic's queue is that of partition 0.
-	Placement string `json:"placement,omitempty"`
-	namesInfo
-	placementInfo
-	*queueStats // nil while the state is down
-}
-
-// queueStats holds the fields that a queue's leader provides.
-type queueStats struct {
-	Transaction *openTransaction `json:"open_transaction,omitempty"`
-
-	Consumers    int     `json:"consumers"`
-	SingleActive *string `json:"single_active_consumer_tag"`
-	ExclusiveTag *string `json:"exclusive_consumer_tag"`
-	// DeliveryLimit is a number or "unlimited". Only quorum queues have it.
-	DeliveryLimit any `json:"delivery_limit,omitempty"`
-	depth
-	MessageStats messageStats `json:"message_stats"`
-	backlog
-	spaceInfo
-	Utilisation float64 `json:"consumer_utilisation"`
-	Capacity    float64 `json:"consumer_capacity"` // RabbitMQ's newer name for the same value
-	IdleSince   string  `json:"idle_since,omitempty"`
-}
-
-// backlog holds the stored size and the age of a queue's messages.
-type backlog struct {
-	Bytes           int64  `json:"message_bytes"`
-	ReadyBytes      int64  `json:"message_bytes_ready"`
-	UnackedBytes    int64  `json:"message_bytes_unacknowledged"`
-	RAMBytes        int64  `json:"message_bytes_ram"`
-	PersistentBytes int64  `json:"message_bytes_persistent"`
-	Memory          int64  `json:"memory"`                 // 0, like RAMBytes: all queues share the node's buffers
-	Head            *int64 `json:"head_message_timestamp"` // Unix seconds; null if the queue is empty
-	OldestAge       int64  `json:"oldest_message_age_ms"`
-}
-
-func newBacklog(q *status.ShareGroup) (b backlog) {
+func newBacklog(q *status.ShareGroup) (b api.Backlog) {
 	measured, ready := q.Stats.GetBacklog(), q.Count(statuspb.Ready)
 	if measured == nil {
 		return b
@@ -82,163 +31,139 @@ func newBacklog(q *status.ShareGroup) (b backlog) {
 	return b
 }
 
-// queueDetails is the response of GET /api/queues/{vhost}/{name}.
-type queueDetails struct {
-	queueInfo
-	Owner      *connectionRef `json:"owner_pid_details,omitempty"`
-	Consumers  []consumerInfo `json:"consumer_details"`
-	Deliveries []struct{}     `json:"deliveries"`
-	Incoming   []struct{}     `json:"incoming"`
-}
-
-// listQueues is GET /api/queues and /api/queues/{vhost}.
-func listQueues(c *call) error {
-	l := listing[status.ShareGroup]{
-		rows: c.s.status.Queues(c.selectedVHosts()...), name: func(q *status.ShareGroup) string { return q.Name },
-		show: func(q *status.ShareGroup) any { return c.describeQueue(q) }, brief: briefQueue,
-		load: func(rows []status.ShareGroup, column string) {
+func listQueues(c *caller, req *api.TenantPath) (*rest.Rows[api.Queue], error) {
+	return rest.Listing[status.ShareGroup, api.Queue]{
+		All:   c.s.status.Queues(c.selectedVHosts(req.VHost)...),
+		Name:  func(q *status.ShareGroup) string { return q.Name },
+		Show:  c.describeQueue,
+		Brief: briefQueue,
+		Load: func(rows []status.ShareGroup, column string) {
 			if column != "name" && column != "vhost" {
 				c.measure(rows, &statuspb.Detail{Backlog: !isBriefColumn(column)})
 			}
 		},
-	}
-	return l.respond(c)
+	}.Rows(), nil
+}
+
+func listQueuesDetailed(c *caller, _ *api.NoParameters) (*rest.Rows[api.Queue], error) {
+	return listQueues(c, &api.TenantPath{})
 }
 
 // measure sets the Stats of groups and returns them. detail may be nil.
-func (c *call) measure(groups []status.ShareGroup, detail *statuspb.Detail) []status.ShareGroup {
-	c.s.status.MeasureShareGroups(c.r.Context(), groups, detail)
+func (c *caller) measure(groups []status.ShareGroup, detail *statuspb.Detail) []status.ShareGroup {
+	c.s.status.MeasureShareGroups(c.ctx, groups, detail)
 	return groups
 }
 
-// queue returns the definition of the queue named in the path.
-func (c *call) queue() (status.ShareGroup, error) {
-	q, ok := c.s.status.Queue(c.args[0], c.args[1])
+// queue returns the definition of a queue.
+func (c *caller) queue(vhost, name string) (status.ShareGroup, error) {
+	q, ok := c.s.status.Queue(vhost, name)
 	if !ok {
-		return q, errNotFound
+		return q, rest.ErrNotFound
 	}
 	return q, nil
 }
 
-// getQueue is GET /api/queues/{vhost}/{name}.
-func getQueue(c *call) error {
-	q, err := c.queue()
+func getQueue(c *caller, req *api.ObjectPath) (*api.QueueDetails, error) {
+	q, err := c.queue(req.VHost, req.Name)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	measured := c.measure([]status.ShareGroup{q}, &statuspb.Detail{Backlog: true, Consumers: math.MaxInt32})
-	out := queueDetails{queueInfo: c.describeQueue(&measured[0]), Consumers: []consumerInfo{}, Deliveries: []struct{}{}, Incoming: []struct{}{}}
-	for _, m := range c.s.status.ConsumersOf(c.r.Context(), measured)[0] {
+	out := api.QueueDetails{
+		Queue:      c.describeQueue(&measured[0]),
+		Consumers:  []api.Consumer{},
+		Deliveries: []struct{}{},
+		Incoming:   []struct{}{},
+	}
+	for _, m := range c.s.status.ConsumersOf(c.ctx, measured)[0] {
 		if !m.Pull {
 			out.Consumers = append(out.Consumers, c.s.consumerInfo(&m))
 		}
 	}
 
 	if d := q.Queue(); d != nil && d.Exclusive {
-		for _, owner := range c.s.status.ConnectionsByID(c.r.Context(), []uint64{uint64(d.Owner)}, false) {
+		for _, owner := range c.s.status.ConnectionsByID(c.ctx, []uint64{uint64(d.Owner)}, false) {
 			out.Owner = new(newConnectionRef(owner))
 		}
 	}
-	return writeObject(c, out)
+	return &out, nil
 }
 
-// putQueue is PUT /api/queues/{vhost}/{name}.
-func putQueue(c *call) error {
-	var body definitions.QueueSettings
-	if err := c.read(&body); err != nil {
-		return err
-	}
-
-	spec, err := body.Spec(c.args[1])
+func putQueue(c *caller, req *api.PutQueueRequest) (api.PutResult, error) {
+	spec, err := req.Body.Spec(req.Name)
 	if err != nil {
-		return err
+		return api.PutResult{}, err
 	}
 
-	_, present := c.s.status.Queue(c.args[0], spec.Name)
-	err = c.withConn(c.args[0], func(conn *broker.Conn) error {
-		_, err := conn.DeclareQueue(c.r.Context(), spec)
+	_, present := c.s.status.Queue(req.VHost, spec.Name)
+	err = c.withConn(req.VHost, func(conn *broker.Conn) error {
+		_, err := conn.DeclareQueue(c.ctx, spec)
 		return err
 	})
 	if err != nil {
-		return err
+		return api.PutResult{}, err
 	}
-	return c.createdOrUpdated(!present)
+	return api.PutResult{Created: !present}, nil
 }
 
-// deleteQueue is DELETE /api/queues/{vhost}/{name}.
-func deleteQueue(c *call) error {
-	if _, err := c.queue(); err != nil {
-		return err
+func deleteQueue(c *caller, req *api.DeleteQueueRequest) (api.NoContent, error) {
+	if _, err := c.queue(req.VHost, req.Name); err != nil {
+		return api.NoContent{}, err
 	}
-	q := c.r.URL.Query()
-	err := c.withConn(c.args[0], func(conn *broker.Conn) error {
-		_, err := conn.DeleteQueue(c.r.Context(), c.args[1], q.Get("if-unused") == "true", q.Get("if-empty") == "true")
+	err := c.withConn(req.VHost, func(conn *broker.Conn) error {
+		_, err := conn.DeleteQueue(c.ctx, req.Name, req.IfUnused, req.IfEmpty)
 		return err
 	})
-	if err != nil {
-		return err
-	}
-	return c.noContent()
+	return api.NoContent{}, err
 }
 
-// queueDeletion describes what deleting a queue would remove.
-type queueDeletion struct {
-	Topic        string `json:"topic"`
-	DeletesTopic bool   `json:"deletes_topic"`
-	Bindings     int    `json:"bindings"`     // those that are deleted
-	LogMessages  int64  `json:"log_messages"` // in the topic, including acknowledged ones
-	Messages     int64  `json:"messages"`     // ready, delayed and unacknowledged
-	Consumers    int    `json:"consumers"`
-}
-
-// previewQueueDeletion is GET /api/queues/{vhost}/{name}/deletion.
-func previewQueueDeletion(c *call) error {
-	q, err := c.queue()
+func previewQueueDeletion(c *caller, req *api.ObjectPath) (*api.QueueDeletion, error) {
+	q, err := c.queue(req.VHost, req.Name)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	q = c.measure([]status.ShareGroup{q}, nil)[0]
 	t := c.measureTopics([]status.Topic{{Topic: q.Topic}})[0]
 	if q.Stats == nil || t.Stats == nil {
-		return kernel.Errorf(kernel.CodeUnavailable, "queue", q.Name, "the leader of queue '%s' is not available", q.Name)
+		return nil, kernel.Errorf(kernel.CodeUnavailable, "queue", q.Name, "the leader of queue '%s' is not available", q.Name)
 	}
 
-	deletes := c.s.topology.PreviewDeletion(c.r.Context(), q.Address)
-	d := queueDeletion{
-		Topic: t.Name, DeletesTopic: deletes.Topic, LogMessages: t.Length(),
-		Messages: unsettled(&q), Consumers: int(q.Stats.ConsumerCount),
+	deletes := c.s.topology.PreviewDeletion(c.ctx, q.Address)
+	d := api.QueueDeletion{
+		Topic:        t.Name,
+		DeletesTopic: deletes.Topic,
+		LogMessages:  t.Length(),
+		Messages:     unsettled(&q),
+		Consumers:    int(q.Stats.ConsumerCount),
 	}
 	if deletes.Bindings && t.Kind == kernel.Plain {
 		d.Bindings = len(c.bindingsTo(t.Tenant, t.Name)) - 1 // without that of the default exchange
 	}
-	return writeObject(c, d)
+	return &d, nil
 }
 
-// purgeQueue is DELETE /api/queues/{vhost}/{name}/contents.
-func purgeQueue(c *call) error {
-	if _, err := c.queue(); err != nil {
-		return err
+func purgeQueue(c *caller, req *api.ObjectPath) (api.NoContent, error) {
+	if _, err := c.queue(req.VHost, req.Name); err != nil {
+		return api.NoContent{}, err
 	}
-	err := c.withConn(c.args[0], func(conn *broker.Conn) error {
-		_, err := conn.PurgeQueue(c.r.Context(), c.args[1])
+	err := c.withConn(req.VHost, func(conn *broker.Conn) error {
+		_, err := conn.PurgeQueue(c.ctx, req.Name)
 		return err
 	})
-	if err != nil {
-		return err
-	}
-	return c.noContent()
+	return api.NoContent{}, err
 }
 
 // idleSinceLayout is RabbitMQ's format for idle_since.
 const idleSinceLayout = "2006-01-02T15:04:05.000-07:00"
 
-func (c *call) describeQueue(q *status.ShareGroup) queueInfo {
+func (c *caller) describeQueue(q *status.ShareGroup) api.Queue {
 	info := c.s.defineQueue(q)
-	info.deliveryInfo = c.s.describeDelivery(q)
-	info.namesInfo = describeQueueNames(q.Topic, q.Address, q.Name)
-	info.placementInfo = c.placement(q.Topic.Location, q.Stats != nil)
+	info.DeliverySettings = c.s.describeDelivery(q)
+	info.SharedNames = describeQueueNames(q.Topic, q.Address, q.Name)
+	info.Replicas = c.placement(q.Topic.Location, q.Stats != nil)
 	if q.Topic.Spread != nil {
 		info.Placement = kernel.PlacementSpread
 	}
@@ -259,11 +184,15 @@ func (c *call) describeQueue(q *status.ShareGroup) queueInfo {
 		info.State = "blocked"
 	}
 	info.Full = g.Full
-	info.queueStats = &queueStats{
-		Transaction: newOpenTransaction(g.Transaction),
-
-		Consumers: int(g.ConsumerCount), depth: newDepth(g.Measure), MessageStats: newMessageStats(g.Measure), backlog: newBacklog(q),
-		Utilisation: utilisation(g), Capacity: utilisation(g), spaceInfo: newSpaceInfo(g.Space),
+	info.QueueStats = &api.QueueStats{
+		Transaction:  newOpenTransaction(g.Transaction),
+		Consumers:    int(g.ConsumerCount),
+		Depth:        newDepth(g.Measure),
+		MessageStats: newMessageStats(g.Measure),
+		Backlog:      newBacklog(q),
+		Utilisation:  utilisation(g),
+		Capacity:     utilisation(g),
+		Space:        newSpaceInfo(g.Space),
 	}
 
 	if g.ActiveTag != nil {
@@ -296,14 +225,20 @@ func briefQueue(q *status.ShareGroup, column string) any {
 		Name      string `json:"name"`
 		VHost     string `json:"vhost"`
 		Consumers int32  `json:"consumers"`
-		depth
-		Stats messageStats `json:"message_stats"`
+		api.Depth
+		Stats api.MessageStats `json:"message_stats"`
 	}{q.Name, q.Address.Tenant, q.Stats.GetConsumerCount(), newDepth(q.Stats.GetMeasure()), newMessageStats(q.Stats.GetMeasure())}
 }
 
 // defineQueue returns the fields of a queue's declaration.
-func (s *Server) defineQueue(q *status.ShareGroup) queueInfo {
-	info := queueInfo{Name: q.Name, VHost: q.Address.Tenant, Type: "classic", Durable: !q.Topic.Volatile(), Arguments: map[string]any{}}
+func (s *Server) defineQueue(q *status.ShareGroup) api.Queue {
+	info := api.Queue{
+		Name:      q.Name,
+		VHost:     q.Address.Tenant,
+		Type:      "classic",
+		Durable:   !q.Topic.Volatile(),
+		Arguments: map[string]any{},
+	}
 	if d := q.Queue(); d != nil {
 		info.Type = d.Type.String()
 		info.Durable = d.Durable

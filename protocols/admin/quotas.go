@@ -13,101 +13,111 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/delivery/quota"
 	"github.com/trivium-mq/trivium/kernel/rules/account"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
-// quotaInfo describes one quota.
-type quotaInfo struct {
-	definitions.QuotaScope
-	Name  string `json:"name"`
-	Limit int64  `json:"limit"`
-	Usage *int64 `json:"usage"` // nil for each user
-}
-
-// listQuotas is GET /api/quotas[/{vhost}]. Users without the monitoring role see the quotas that
-// may apply to them.
-func listQuotas(c *call) error {
-	vhosts := c.selectedVHosts()
-	monitors := c.hasRole(roleMonitoring)
-	rows := c.s.broker.Quotas.List(c.r.Context(), func(s quota.Scope) bool {
-		if s.Tenant != "" || len(c.args) > 0 {
+// listQuotas shows users without the monitoring tag only the quotas that may apply to them.
+func listQuotas(c *caller, req *api.TenantPath) (*rest.Rows[api.Quota], error) {
+	vhosts := c.selectedVHosts(req.VHost)
+	monitors := c.hasRole(api.RoleMonitoring)
+	rows := c.s.broker.Quotas.List(c.ctx, func(s quota.Scope) bool {
+		if s.Tenant != "" || req.VHost != "" {
 			return slices.Contains(vhosts, s.Tenant)
 		}
 		return monitors || s.EachUser || s.User == c.user.Name
 	})
 
-	return list(c, rows, func(q *quota.Quota) string { return q.Tenant + q.User + " " + q.Name }, func(q *quota.Quota) any {
-		info := quotaInfo{QuotaScope: definitions.DescribeScope(q.Scope), Name: q.Name, Limit: q.Limit}
+	name := func(q *quota.Quota) string { return q.Tenant + q.User + " " + q.Name }
+	return rest.List(rows, name, func(q *quota.Quota) api.Quota {
+		info := api.Quota{QuotaScope: definitions.DescribeScope(q.Scope), Name: q.Name, Limit: q.Limit}
 		if q.Usage >= 0 {
 			info.Usage = &q.Usage
 		}
 		return info
-	})
+	}), nil
 }
 
-// memoryInfo is the memory of a virtual host on the node where it holds the most, in bytes.
-type memoryInfo struct {
-	VHost string           `json:"vhost"`
-	Total int64            `json:"total"`
-	Kinds map[string]int64 `json:"kinds"`
-}
-
-// listMemory is GET /api/memory[/{vhost}].
-func listMemory(c *call) error {
-	rows := c.s.broker.Quotas.Memory(c.r.Context(), c.selectedVHosts())
-	return list(c, rows, func(u *account.Usage) string { return u.Tenant }, func(u *account.Usage) any {
-		info := memoryInfo{VHost: u.Tenant, Total: u.Total, Kinds: make(map[string]int64)}
+func listMemory(c *caller, req *api.TenantPath) (*rest.Rows[api.Memory], error) {
+	rows := c.s.broker.Quotas.Memory(c.ctx, c.selectedVHosts(req.VHost))
+	name := func(u *account.Usage) string { return u.Tenant }
+	return rest.List(rows, name, func(u *account.Usage) api.Memory {
+		info := api.Memory{VHost: u.Tenant, Total: u.Total, Kinds: make(map[string]int64)}
 		for kind, bytes := range u.ByKind {
 			info.Kinds[account.Kind(kind).String()] = bytes
 		}
 		return info
-	})
+	}), nil
 }
 
 // maxAuditedName limits the bytes of a scope in an audit entry, which is made before the scope is checked.
 const maxAuditedName = 1 << 10
 
-// putQuotas is PUT /api/quotas. It sets the given quotas of one scope, and removes those that are null.
-func putQuotas(c *call) error {
-	if err := c.requireRole(roleAdministrator); err != nil {
-		return err
+// putQuotas sets the given quotas of one scope and removes those that are null, or sets those of a list as
+// listQuotas returns it.
+func putQuotas(c *caller, req *api.PutQuotasRequest) (api.NoContent, error) {
+	changes := []api.QuotaSettings{req.Body}
+	if req.Items != nil {
+		changes = quotasByScope(req.Items)
 	}
 
-	var body struct {
-		definitions.QuotaScope
-		Limits map[string]*int64 `json:"limits"`
-	}
-	if err := c.read(&body); err != nil {
-		return err
-	}
-	if err := definitions.RequireKeys("limits", body.Limits == nil); err != nil {
-		return err
+	var scopes []string
+	var limits []any
+	for _, change := range changes {
+		if err := definitions.RequireKeys("limits", change.Limits == nil); err != nil {
+			return api.NoContent{}, err
+		}
+		if err := change.Scope().Check(namedQuotas(change.Limits)); err != nil {
+			return api.NoContent{}, err
+		}
+		scopes, limits = append(scopes, rest.Clip(change.Scope().String(), maxAuditedName)), append(limits, change.Limits)
 	}
 
-	scope := body.Scope()
+	if len(changes) == 1 {
+		c.Audit(fields{"name": scopes[0], "limits": limits[0]})
+	} else {
+		c.Audit(fields{"names": scopes, "limits": limits})
+	}
+	for _, change := range changes {
+		if err := c.setQuotas(change); err != nil {
+			return api.NoContent{}, err
+		}
+	}
+	return api.NoContent{}, nil
+}
+
+// quotasByScope joins the adjacent quotas of a list that have the same scope.
+func quotasByScope(quotas []api.Quota) (changes []api.QuotaSettings) {
+	for _, q := range quotas {
+		if len(changes) == 0 || changes[len(changes)-1].QuotaScope != q.QuotaScope {
+			changes = append(changes, api.QuotaSettings{QuotaScope: q.QuotaScope, Limits: map[string]*int64{}})
+		}
+		changes[len(changes)-1].Limits[q.Name] = &q.Limit
+	}
+	return changes
+}
+
+// namedQuotas returns the quotas that a request names. Those that it removes are unlimited.
+func namedQuotas(limits map[string]*int64) kernel.Quotas {
 	named := kernel.Quotas{}
-	for name, limit := range body.Limits {
+	for name, limit := range limits {
 		named[name] = kernel.Unlimited
 		if limit != nil {
 			named[name] = *limit
 		}
 	}
+	return named
+}
 
-	if err := scope.Check(named); err != nil {
-		return err
-	}
-	auditOf(c.r).add(fields{"name": clip(scope.String(), maxAuditedName), "limits": body.Limits})
-	err := c.s.broker.Quotas.Set(c.r.Context(), scope, func(q kernel.Quotas) kernel.Quotas {
-		q = q.With(named)
+func (c *caller) setQuotas(change api.QuotaSettings) error {
+	return c.s.broker.Quotas.Set(c.ctx, change.Scope(), func(q kernel.Quotas) kernel.Quotas {
+		q = q.With(namedQuotas(change.Limits))
 		maps.DeleteFunc(q, func(name string, _ int64) bool {
-			limit, given := body.Limits[name]
+			limit, given := change.Limits[name]
 			return given && limit == nil
 		})
 		return q
 	})
-	if err != nil {
-		return err
-	}
-	return c.noContent()
 }
 
 // publishTurnWait is how long a publish waits for its turn under a rate quota. Without a wait it
@@ -115,16 +125,16 @@ func putQuotas(c *call) error {
 const publishTurnWait = 50 * time.Millisecond
 
 // awaitTurn applies the rate quotas to a publish of size bytes.
-func (c *call) awaitTurn(conn *broker.Conn, to quota.Destination, size int) error {
+func (c *caller) awaitTurn(conn *broker.Conn, to quota.Destination, size int) error {
 	throttle := conn.Throttle()
 	if !throttle.Limited() {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(c.r.Context(), publishTurnWait)
+	ctx, cancel := context.WithTimeout(c.ctx, publishTurnWait)
 	defer cancel()
 	if throttle.Wait(ctx.Done(), quota.Publish{To: to, Messages: 1, Bytes: size}) {
 		return nil
 	}
-	c.w.Header().Set("Retry-After", strconv.Itoa(int(throttle.Backlog()/time.Second)+1))
-	return &apiError{http.StatusTooManyRequests, "rate_exceeded", "the publish rate quota is exceeded (max-message-rate or max-byte-rate)"}
+	c.Header().Set("Retry-After", strconv.Itoa(int(throttle.Backlog()/time.Second)+1))
+	return rest.NewError(http.StatusTooManyRequests, "rate_exceeded", "the publish rate quota is exceeded (max-message-rate or max-byte-rate)")
 }

@@ -4,11 +4,11 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 // A preview of a redrive examines the oldest messages of a queue up to these limits.
@@ -17,46 +17,49 @@ const (
 	redriveSampleBytes = 1 << 20
 )
 
-// previewRedrive is GET /api/queues/{vhost}/{name}/redrive. It reports whether the queue may hold dead
+// previewRedrive reports whether the queue may hold dead
 // letters: they are routed to it, or one of its oldest messages is one, as after a move.
-func previewRedrive(c *call) error {
-	q, err := c.queue()
+func previewRedrive(c *caller, req *api.ObjectPath) (*api.RedrivePreview, error) {
+	q, err := c.queue(req.VHost, req.Name)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
-	return c.withConn(c.args[0], func(conn *broker.Conn) error {
-		b, err := c.s.status.Browse(conn.Client, q.Address)
-		if err != nil {
-			return err
-		}
+	conn, err := c.connect(req.VHost)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
 
-		found, err := c.beginsWithDeadLetters(b, q)
-		if err != nil {
-			return err
-		}
+	b, err := c.s.status.Browse(conn.Client, q.Address)
+	if err != nil {
+		return nil, err
+	}
+	found, err := c.beginsWithDeadLetters(b, q)
+	if err != nil {
+		return nil, err
+	}
 
-		if !found {
-			targets := c.s.status.DeadLetterTargets(c.s.status.Queues(c.args[0]))
-			found = targets[status.QueueName{Tenant: c.args[0], Name: q.Address.Topic}]
-		}
-		return c.writeJSON(fields{"dead_letters": found})
-	})
+	if !found {
+		targets := c.s.status.DeadLetterTargets(c.s.status.Queues(req.VHost))
+		found = targets[status.QueueName{Tenant: req.VHost, Name: q.Address.Topic}]
+	}
+	return &api.RedrivePreview{DeadLetters: found}, nil
 }
 
 // beginsWithDeadLetters samples the first partition that has unsettled messages.
-func (c *call) beginsWithDeadLetters(b *status.Browser, q status.ShareGroup) (found bool, err error) {
+func (c *caller) beginsWithDeadLetters(b *status.Browser, q status.ShareGroup) (found bool, err error) {
 	progress := c.measure([]status.ShareGroup{q}, &statuspb.Detail{Progress: true})[0].Stats.GetProgress()
 	i := slices.IndexFunc(progress, func(p *datagrouppb.Progress) bool { return p.Unsettled > 0 })
 	if i < 0 {
 		return false, nil
 	}
-	if err := c.reserve(messagesMemory); err != nil {
+	if err := c.Reserve(messagesMemory); err != nil {
 		return false, err
 	}
 
 	records, bytes := 0, 0
-	_, err = b.Read(c.r.Context(), progress[i].Partition, kernel.Position{Kind: kernel.AtOffset, Value: progress[i].Floor}, func(v *kernel.View) bool {
+	_, err = b.Read(c.ctx, progress[i].Partition, kernel.Position{Kind: kernel.AtOffset, Value: progress[i].Floor}, func(v *kernel.View) bool {
 		_, died := v.Header(kernel.HeaderDeath)
 		_, refused := v.Header(shovel.HeaderError) // one from another broker has no death
 		found = (died || refused) && v.IsBrokerEncoded()

@@ -3,52 +3,44 @@ package admin
 import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/definitions"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
-// listRoles is GET /api/roles.
-func listRoles(c *call) error {
-	return list(c, c.s.broker.Roles(), func(r *kernel.Role) string { return r.Name }, func(r *kernel.Role) any { return definitions.DescribeRole(r) })
+func listRoles(c *caller, _ *api.NoParameters) (*rest.Rows[definitions.Role], error) {
+	name := func(r *kernel.Role) string { return r.Name }
+	show := func(r *kernel.Role) definitions.Role { return definitions.DescribeRole(r) }
+	return rest.List(c.s.broker.Roles(), name, show), nil
 }
 
-// getRole is GET /api/roles/{name}.
-func getRole(c *call) error {
-	r, err := c.s.broker.Role(c.args[0])
+func getRole(c *caller, req *api.NamePath) (*definitions.Role, error) {
+	r, err := c.s.broker.Role(req.Name)
 	if err != nil {
-		return errNotFound
+		return nil, rest.ErrNotFound
 	}
-	return writeObject(c, definitions.DescribeRole(&r))
+	return new(definitions.DescribeRole(&r)), nil
 }
 
-// putRole is PUT /api/roles/{name}.
-func putRole(c *call) error {
-	var body definitions.Role
-	if err := c.read(&body); err != nil {
-		return err
-	}
-
-	body.Name = c.args[0]
-	r, err := body.Parse()
+func putRole(c *caller, req *api.PutRoleRequest) (api.PutResult, error) {
+	req.Body.Name = req.Name
+	r, err := req.Body.Parse()
 	if err != nil {
-		return err
+		return api.PutResult{}, err
 	}
 
-	auditOf(c.r).add(definitions.RoleFields(&r))
+	c.Audit(definitions.RoleFields(&r))
 	_, missing := c.s.broker.Role(r.Name)
-	if err := c.s.broker.PutRoles(c.r.Context(), []kernel.Role{r}); err != nil {
-		return err
+	if err := c.s.broker.PutRoles(c.ctx, []kernel.Role{r}); err != nil {
+		return api.PutResult{}, err
 	}
-	return c.createdOrUpdated(missing != nil)
+	return api.PutResult{Created: missing != nil}, nil
 }
 
-// deleteRole is DELETE /api/roles/{name}.
-func deleteRole(c *call) error {
-	if _, err := c.s.broker.Role(c.args[0]); err != nil {
-		return errNotFound
+func deleteRole(c *caller, req *api.NamePath) (api.NoContent, error) {
+	if _, err := c.s.broker.Role(req.Name); err != nil {
+		return api.NoContent{}, rest.ErrNotFound
 	}
-	if err := c.s.broker.DropRole(c.r.Context(), c.args[0]); err != nil {
-		return err
-	}
-	return c.noContent()
+	return api.NoContent{}, c.s.broker.DropRole(c.ctx, req.Name)
 }
 
 // roles writes the sections of roles and of revoked identities.

@@ -2,7 +2,6 @@ package admin
 
 import (
 	"encoding/json"
-	"net/url"
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -11,10 +10,12 @@ import (
 	"github.com/trivium-mq/trivium/kernel/protocolstate/mqtt/session/sessionpb"
 	"github.com/trivium-mq/trivium/kernel/rules/amqpmessage"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
 const (
-	// maxProbeRows limits each of the lists of steps and destinations in a routeTestInfo.
+	// maxProbeRows limits each of the lists of steps and destinations in a api.RouteTest.
 	maxProbeRows = 500
 	// maxProbeSubscribers limits its subscriptions.
 	maxProbeSubscribers = 100
@@ -22,81 +23,33 @@ const (
 	maxProbeHeaders = 16 << 10
 )
 
-// routeTestInfo is the response of GET /api/route-test/{vhost}.
-type routeTestInfo struct {
-	Steps         []routeStepInfo        `json:"steps"`
-	Destinations  []routeDestinationInfo `json:"destinations"`
-	Subscriptions []routeSubscriberInfo  `json:"subscriptions"`
-	Skipped       []routeSkipInfo        `json:"skipped"`
-	// Refused says why the user's publish would fail.
-	Refused string `json:"refused,omitempty"`
-	// Incomplete is set if a list was cut short, or a node did not answer.
-	Incomplete bool `json:"incomplete"`
-}
-
-// routeSkipInfo is a destination that the message is kept from.
-type routeSkipInfo struct {
-	Name   string `json:"name"`
-	Reason string `json:"reason"`
-	Advice string `json:"advice"`
-	// Decision names the missing permission and the rule. Only administrators get it, because the rule may be
-	// another user's.
-	Decision string `json:"decision,omitempty"`
-}
-
-func (c *call) describeSkip(skip publishing.ExplainedSkip) routeSkipInfo {
-	info := routeSkipInfo{Name: skip.Name, Reason: skip.Reason, Advice: skip.Advice}
-	if skip.Decision != nil && c.hasRole(roleAdministrator) {
+func (c *caller) describeSkip(skip publishing.ExplainedSkip) api.RouteSkip {
+	info := api.RouteSkip{Name: skip.Name, Reason: skip.Reason, Advice: skip.Advice}
+	if skip.Decision != nil && c.hasRole(api.RoleAdministrator) {
 		info.Decision = skip.Decision.Explain()
 	}
 	return info
 }
 
-// routeStepInfo is a binding that the message follows, or the way to an alternate exchange.
-type routeStepInfo struct {
-	Source      string         `json:"source"`
-	Destination string         `json:"destination"`
-	Type        string         `json:"destination_type"`
-	Key         string         `json:"routing_key"`
-	Arguments   map[string]any `json:"arguments"`
-	Alternate   bool           `json:"alternate,omitempty"`
-}
-
-// routeDestinationInfo is a place that would store the message.
-type routeDestinationInfo struct {
-	Kind string `json:"kind"` // queue, topic, share or exchange_log
-	Name string `json:"name"`
-	// Via is binding, name, filter, or for an exchange log the name of its exchange.
-	Via      string `json:"via"`
-	Withheld bool   `json:"withheld,omitempty"` // the user of the exchange log may not read the message
-}
-
-// routeSubscriberInfo is a private MQTT subscription that would get the message.
-type routeSubscriberInfo struct {
-	ClientID  string `json:"client_id"`
-	User      string `json:"user"`
-	Filter    string `json:"filter"`
-	QoS       uint32 `json:"qos"`
-	Storage   string `json:"storage"` // session or memory
-	Connected bool   `json:"connected"`
-}
-
-// testRoute is GET /api/route-test/{vhost}. It shows no more than the listings do: all bindings
+// testRoute shows no more than the listings do: all bindings
 // and queues of the virtual host, and without the monitoring tag only the user's own subscriptions.
-func testRoute(c *call) error {
-	vhost, q := c.args[0], c.r.URL.Query()
-	probe, err := c.newProbe(q)
+func testRoute(c *caller, req *api.TestRouteRequest) (*api.RouteTest, error) {
+	probe, err := c.newProbe(req)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
-	x, err := c.s.broker.Publish.Explain(vhost, probe)
+	x, err := c.s.broker.Publish.Explain(req.VHost, probe)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
-	info := routeTestInfo{Steps: []routeStepInfo{}, Destinations: c.probeDestinations(x), Subscriptions: []routeSubscriberInfo{}}
-	info.Refused, info.Skipped = x.Refused, []routeSkipInfo{}
+	info := api.RouteTest{
+		Steps:         []api.RouteStep{},
+		Destinations:  c.probeDestinations(x),
+		Subscriptions: []api.RouteSubscriber{},
+	}
+	info.Refused, info.Skipped = x.Refused, []api.RouteSkip{}
 	for _, skip := range x.Skipped[:min(len(x.Skipped), maxProbeRows)] {
 		info.Skipped = append(info.Skipped, c.describeSkip(skip))
 	}
@@ -108,12 +61,19 @@ func testRoute(c *call) error {
 		if step.ToExchange {
 			kind = "exchange"
 		}
-		info.Steps = append(info.Steps, routeStepInfo{step.Exchange, step.Queue, kind, step.Key, fieldtable.ObjectOf(step.Arguments), step.Alternate})
+		info.Steps = append(info.Steps, api.RouteStep{
+			Source:      step.Exchange,
+			Destination: step.Queue,
+			Type:        kind,
+			Key:         step.Key,
+			Arguments:   fieldtable.ObjectOf(step.Arguments),
+			Alternate:   step.Alternate,
+		})
 	}
 
 	x.Names = x.Names[:min(len(x.Names), maxProbeRows)]
-	list := c.s.status.Subscribers(c.r.Context(), x, &sessionpb.SubscribersRequest{
-		Tenant: []byte(vhost), User: []byte(c.visibleUser()), ClientId: []byte(q.Get("client_id")), Limit: maxProbeSubscribers,
+	list := c.s.status.Subscribers(c.ctx, x, &sessionpb.SubscribersRequest{
+		Tenant: []byte(req.VHost), User: []byte(c.visibleUser()), ClientId: []byte(req.ClientID), Limit: maxProbeSubscribers,
 	})
 	info.Incomplete = info.Incomplete || list.Incomplete
 
@@ -122,30 +82,41 @@ func testRoute(c *call) error {
 		if sub.Stored {
 			storage = "session"
 		}
-		info.Subscriptions = append(info.Subscriptions, routeSubscriberInfo{string(sub.ClientId), string(sub.User), string(sub.Filter), sub.Qos, storage, sub.Connected})
+		info.Subscriptions = append(info.Subscriptions, api.RouteSubscriber{
+			ClientID:  string(sub.ClientId),
+			User:      string(sub.User),
+			Filter:    string(sub.Filter),
+			QoS:       sub.Qos,
+			Storage:   storage,
+			Connected: sub.Connected,
+		})
 	}
-	return c.writeJSON(info)
+	return &info, nil
 }
 
 // newProbe returns the message that the parameters describe.
-func (c *call) newProbe(q url.Values) (p publishing.Probe, err error) {
-	if q.Has("mqtt_topic") == (q.Has("exchange") || q.Has("routing_key")) {
-		return p, badRequest("give either mqtt_topic, or exchange and routing_key")
+func (c *caller) newProbe(req *api.TestRouteRequest) (p publishing.Probe, err error) {
+	if (req.MQTTTopic != nil) == (req.Exchange != nil || req.RoutingKey != nil) {
+		return p, rest.BadRequest("give either mqtt_topic, or exchange and routing_key")
 	}
 
-	p = publishing.Probe{Name: q.Get("mqtt_topic"), Exchange: definitions.ExchangeName(q.Get("exchange")), Key: q.Get("routing_key")}
-	if q.Has("mqtt_topic") && (kernel.CheckFilter(p.Name) != nil || kernel.HasWildcard(p.Name)) {
-		return p, badRequest("mqtt_topic must be a topic name without wildcards")
+	p = publishing.Probe{
+		Name:     valueOf(req.MQTTTopic),
+		Exchange: definitions.ExchangeName(valueOf(req.Exchange)),
+		Key:      valueOf(req.RoutingKey),
+	}
+	if req.MQTTTopic != nil && (kernel.CheckFilter(p.Name) != nil || kernel.HasWildcard(p.Name)) {
+		return p, rest.BadRequest("mqtt_topic must be a topic name without wildcards")
 	}
 
-	p.User, p.ClientID = q.Get("user"), q.Get("publisher_id")
-	if p.User != "" && p.User != c.user.Name && !c.hasRole(roleAdministrator) {
+	p.User, p.ClientID = req.User, req.PublisherID
+	if p.User != "" && p.User != c.user.Name && !c.hasRole(api.RoleAdministrator) {
 		return p, c.denyTag(kernel.TagAdministrator, "Only an administrator may test the permissions of another user")
 	}
 
 	headers := fieldtable.Object{}
-	if text := q.Get("headers"); text != "" && (len(text) > maxProbeHeaders || json.Unmarshal([]byte(text), &headers) != nil) {
-		return p, badRequest("headers must be a JSON object of at most 16 KiB")
+	if text := req.Headers; text != "" && (len(text) > maxProbeHeaders || json.Unmarshal([]byte(text), &headers) != nil) {
+		return p, rest.BadRequest("headers must be a JSON object of at most 16 KiB")
 	}
 	if p.Name == "" {
 		p.Record, p.Options, err = amqpmessage.FromJSON(p.Exchange, p.Key, map[string]any{"headers": map[string]any(headers)}, nil, c.bareName())
@@ -166,10 +137,10 @@ func (c *call) newProbe(q url.Values) (p publishing.Probe, err error) {
 
 // probeDestinations lists the queues, topics, share groups and exchange logs of x. It stops soon
 // after maxProbeRows.
-func (c *call) probeDestinations(x *publishing.Explanation) []routeDestinationInfo {
-	list := []routeDestinationInfo{}
+func (c *caller) probeDestinations(x *publishing.Explanation) []api.RouteDestination {
+	list := []api.RouteDestination{}
 	for _, l := range x.Logs {
-		list = append(list, routeDestinationInfo{Kind: "exchange_log", Name: l.Topic, Via: l.Exchange, Withheld: l.Withheld})
+		list = append(list, api.RouteDestination{Kind: "exchange_log", Name: l.Topic, Via: l.Exchange, Withheld: l.Withheld})
 	}
 
 	bound := map[string]bool{}
@@ -196,13 +167,13 @@ func (c *call) probeDestinations(x *publishing.Explanation) []routeDestinationIn
 			switch {
 			case g.Topic.ID != t.ID || g.Address.IsPrivate():
 			case g.Address.IsOwn():
-				list = slices.Insert(list, first, routeDestinationInfo{Kind: "queue", Name: g.Name, Via: via})
+				list = slices.Insert(list, first, api.RouteDestination{Kind: "queue", Name: g.Name, Via: via})
 			default:
-				list = append(list, routeDestinationInfo{Kind: "share", Name: g.Name, Via: via})
+				list = append(list, api.RouteDestination{Kind: "share", Name: g.Name, Via: via})
 			}
 		}
 		if t.Kind == kernel.Plain && (len(list) == first || list[first].Kind != "queue") {
-			list = slices.Insert(list, first, routeDestinationInfo{Kind: "topic", Name: t.Name, Via: via})
+			list = slices.Insert(list, first, api.RouteDestination{Kind: "topic", Name: t.Name, Via: via})
 		}
 	}
 	return list

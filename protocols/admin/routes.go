@@ -2,391 +2,362 @@ package admin
 
 import (
 	"net/http"
-	"net/url"
-	"slices"
 	"strings"
-	"sync/atomic"
+
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/console"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
-// Abbreviations for the route table.
-const (
-	onGet    = http.MethodGet
-	onPut    = http.MethodPut
-	onPost   = http.MethodPost
-	onDelete = http.MethodDelete
-)
+// newRouter returns the handler of all paths.
+func (s *Server) newRouter() *rest.Router[*caller] {
+	files := http.NewServeMux()
+	console.Register(files)
 
-// resources lists the routes below /api that need a ready node. The first match wins. The router
-// checks the user's access to {vhost}, but not to {tenant}.
-var resources = slices.Concat(shovelResources, migrationResources, clusterResources, accessResources, topologyResources, trafficResources, transactionResources, consoleResources)
+	// Clients such as the Nagios checks of RabbitMQ send credentials only to the realm that they expect.
+	realm := "Trivium"
+	if s.cfg.Product == "RabbitMQ" {
+		realm = "RabbitMQ Management"
+	}
 
-// localResources also work without a quorum, so that operators can inspect and repair the cluster.
-var localResources = slices.Concat(checkResources, backupResources, []resource{
-	{"session", roleManagement, methods{onGet: getSession, onPost: postSession, onDelete: deleteSession}},
-	{"problems", roleManagement, methods{onGet: listProblems}},
-	{"problems/{vhost}", roleManagement, methods{onGet: listProblems}},
-	{"cluster", roleNodeMonitoring, methods{onGet: inCluster(clusterStatus)}},
-	{"losses", roleNodeMonitoring, methods{onGet: listLosses}},
-	{"losses/accept", roleNodeAdministrator, methods{onPost: acceptLoss}},
-	{"tiered-storage", roleNodeMonitoring, methods{onGet: getTieredStorage}},
-	{"tiered-storage/relocate", roleNodeAdministrator, methods{onPost: relocateObjects}},
-	{"log-level", roleNodeAdministrator, methods{onGet: getLogLevel, onPut: putLogLevel}},
-	{"log-level/{node}", roleNodeAdministrator, methods{onGet: getLogLevel, onPut: putLogLevel}},
-	{"diagnostics", roleNodeAdministrator, methods{onGet: listDiagnosedNodes}},
-	{"diagnostics/{node}", roleNodeAdministrator, methods{onPost: postDiagnostics}},
-	{"cluster/version", roleNodeMonitoring, methods{onGet: getClusterVersion}},
-	{"cluster/finalize", roleNodeAdministrator, methods{onPost: clusterFinalize}},
-	{"cluster/checksums", roleNodeAdministrator, methods{onGet: inCluster(clusterChecksums)}},
-	{"cluster/nodes/{node}", roleNodeAdministrator, methods{onDelete: inCluster(clusterRemove)}},
-	{"cluster/nodes/{node}/removal", roleNodeAdministrator, methods{onPut: inCluster(clusterStartRemoval), onDelete: inCluster(clusterCancelRemoval)}},
-	{"cluster/nodes/{node}/drain", roleNodeAdministrator, methods{onPut: inCluster(clusterDrain), onDelete: inCluster(clusterUndrain)}},
-	{"cluster/groups/{group}/leader", roleNodeAdministrator, methods{onPut: inCluster(clusterMove)}},
-	{"cluster/groups/{group}/recover", roleNodeAdministrator, methods{onPost: inCluster(clusterRecover)}},
-	{"cluster/settings", roleNodeAdministrator, methods{onGet: inCluster(clusterSettings), onPut: inCluster(clusterConfigure)}},
-	{"cluster/isolate", roleNodeAdministrator, methods{onPost: inCluster(clusterIsolate)}},
-	{"cluster/rebalance", roleNodeAdministrator, methods{onPost: inCluster(clusterRebalance)}},
-	{"cluster/rebalance/plan", roleNodeAdministrator, methods{onGet: inCluster(clusterRebalancePlan)}},
-	{"cluster/rebalance/pause", roleNodeAdministrator, methods{onPut: inCluster(clusterPause(true)), onDelete: inCluster(clusterPause(false))}},
-	{"cluster/splits", roleNodeAdministrator, methods{onDelete: inCluster(clusterWithdrawSplits)}},
-	{"rebalance/queues", roleNodeAdministrator, methods{onPost: rebalanceQueues}},
-})
-
-var clusterResources = []resource{
-	{"overview", roleManagement, methods{onGet: getOverview}},
-	{"version", roleManagement, methods{onGet: getVersion}},
-	{"cluster-name", roleManagement, methods{onGet: getClusterName, onPut: unsupported("cluster name changes")}},
-	{"nodes", roleMonitoring, methods{onGet: listNodes}},
-	{"nodes/{node}", roleMonitoring, methods{onGet: getNode}},
-	{"nodes/{node}/memory", roleMonitoring, methods{onGet: getNodeMemory}},
-	{"whoami", roleManagement, methods{onGet: getWhoami}},
-	{"extensions", roleManagement, methods{onGet: emptyList}},
-	{"definitions", roleAdministrator, methods{onGet: exportDefinitions, onPost: importDefinitions, onPut: importDefinitions}},
-	{"definitions/{vhost}", roleAdministrator, methods{onGet: exportVHost, onPost: importDefinitions, onPut: importDefinitions}},
-	{"parameters/{component}", rolePolicymaker, methods{onGet: emptyList}},
-	{"parameters/{component}/{vhost}", rolePolicymaker, methods{onGet: emptyList}},
-	{"parameters/{component}/{vhost}/{name}", rolePolicymaker, methods{onGet: noSuchObject, onPut: unsupported("parameters other than shovels"), onDelete: noSuchObject}},
-	{"global-parameters", rolePolicymaker, methods{onGet: listGlobalParameters}},
-	{"global-parameters/{name}", rolePolicymaker, methods{onGet: noSuchObject, onPut: unsupported("global parameters"), onDelete: noSuchObject}},
-	{"memory", roleManagement, methods{onGet: listMemory}},
-	{"memory/{vhost}", roleManagement, methods{onGet: listMemory}},
-	{"quotas", roleManagement, methods{onGet: listQuotas, onPut: putQuotas}},
-	{"quotas/{vhost}", roleManagement, methods{onGet: listQuotas}},
-	{"vhost-limits", roleManagement, methods{onGet: listVHostLimits}},
-	{"vhost-limits/{vhost}", roleManagement, methods{onGet: listVHostLimits}},
-	{"vhost-limits/{tenant}/{name}", roleAdministrator, methods{onPut: putLimit(setVHostQuotas), onDelete: deleteLimit(setVHostQuotas)}},
-	{"user-limits", roleManagement, methods{onGet: listUserLimits}},
-	{"user-limits/{user}", roleManagement, methods{onGet: listUserLimits}},
-	{"user-limits/{user}/{name}", roleAdministrator, methods{onPut: putLimit(setUserQuotas), onDelete: deleteLimit(setUserQuotas)}},
-	{"aliveness-test/{vhost}", roleManagement, methods{onGet: checkAliveness}},
-	{"feature-flags", roleManagement, methods{onGet: listFeatureFlags}},
+	r := rest.NewRouter(rest.Config[*caller]{
+		NewCaller: s.newCaller,
+		Authorize: func(c *caller, w http.ResponseWriter, r *http.Request) error {
+			return (&httpCaller{c, w, r}).authorize()
+		},
+		Preview:  previewStops,
+		Failed:   (*caller).recordFailure,
+		Remote:   remoteOf,
+		Fallback: orNotFound(files),
+		Memory:   s.cfg.Memory,
+		Realm:    realm,
+		Audit:    s.cfg.Audit,
+		Log:      s.cfg.Log,
+	})
+	addOperations(r)
+	return r
 }
 
-var accessResources = []resource{
-	{"vhosts", roleManagement, methods{onGet: listVHosts}},
-	{"vhosts/{tenant}", roleAdministrator, methods{onPut: putVHost, onGet: getVHost, onDelete: deleteVHost}},
-	{"vhosts/{tenant}/permissions", roleAdministrator, methods{onGet: vhostPermissions}},
-	{"vhosts/{tenant}/rules", roleAdministrator, methods{onGet: vhostRules}},
-	{"vhosts/{tenant}/topic-permissions", roleAdministrator, methods{onGet: vhostTopicPermissions}},
-	{"vhosts/{vhost}/connections", roleManagement, methods{onGet: listConnections(connectionInVHost)}},
-	{"vhosts/{vhost}/channels", roleManagement, methods{onGet: listChannels(connectionInVHost)}},
-	{"users", roleAdministrator, methods{onGet: listUsers}},
-	{"users/without-permissions", roleAdministrator, methods{onGet: listUsersWithoutPermissions}},
-	{"users/bulk-delete", roleAdministrator, methods{onPost: deleteUsers}},
-	{"users/{user}", roleAdministrator, methods{onGet: getUser, onPut: putUser, onDelete: deleteUser}},
-	{"users/{user}/access", roleAdministrator, methods{onGet: userAccess}},
-	{"users/{user}/deletion", roleAdministrator, methods{onGet: previewUserDeletion}},
-	{"users/{user}/permissions", roleAdministrator, methods{onGet: listPermissions(permissionOf)}},
-	{"users/{user}/rules", roleAdministrator, methods{onGet: userRules}},
-	{"users/{user}/topic-permissions", roleAdministrator, methods{onGet: listTopicPermissions(topicPermissionOf)}},
-	{"roles", roleAdministrator, methods{onGet: listRoles}},
-	{"roles/{name}", roleAdministrator, methods{onGet: getRole, onPut: putRole, onDelete: deleteRole}},
-	{"identities", roleAdministrator, methods{onGet: listIdentities}},
-	{"identities/{user}/revocation", roleAdministrator, methods{onPut: revokeIdentity, onDelete: restoreIdentity}},
-	{"permissions", roleAdministrator, methods{onGet: listPermissions(everyPermission)}},
-	{"permissions/{tenant}/{user}", roleAdministrator, methods{onGet: getPermission, onPut: putPermission, onDelete: deletePermission}},
-	{"access", roleAdministrator, methods{onGet: listAccess}},
-	{"rules", roleAdministrator, methods{onGet: listRules}},
-	{"rules/{tenant}/{user}", roleAdministrator, methods{
-		onGet: getRules, onPut: putRules, onPost: addRules, onDelete: deleteRules,
-	}},
-	{"rules/{tenant}/{user}/test", roleAdministrator, methods{onGet: testRules}},
-	{"topic-permissions", roleAdministrator, methods{onGet: listTopicPermissions(everyTopicPermission)}},
-	{"topic-permissions/{tenant}/{user}", roleAdministrator, methods{
-		onGet: getTopicPermissions, onPut: putTopicPermission, onDelete: deleteTopicPermissions,
-	}},
-	{"topic-permissions/{tenant}/{user}/{exchange}", roleAdministrator, methods{onDelete: deleteTopicPermissions}},
-}
-
-var topologyResources = []resource{
-	{"exchanges", roleManagement, methods{onGet: listExchanges}},
-	{"exchanges/{vhost}", roleManagement, methods{onGet: listExchanges}},
-	{"exchanges/{vhost}/{name}", roleManagement, methods{onGet: getExchange, onPut: putExchange, onDelete: deleteExchange}},
-	{"exchanges/{vhost}/{name}/publish", roleManagement, methods{onPost: publishJSON}},
-	{"exchanges/{vhost}/{name}/log", roleManagement, methods{onGet: getExchangeLog, onPut: putExchangeLog, onDelete: deleteExchangeLog}},
-	{"exchanges/{vhost}/{name}/bindings/source", roleManagement, methods{onGet: listSource}},
-	{"exchanges/{vhost}/{name}/bindings/destination", roleManagement, methods{onGet: listDestination}},
-	{"queues", roleManagement, methods{onGet: listQueues}},
-	{"queues/detailed", roleManagement, methods{onGet: listQueues}},
-	{"queues/{vhost}", roleManagement, methods{onGet: listQueues}},
-	{"queues/{vhost}/{name}", roleManagement, methods{onGet: getQueue, onPut: putQueue, onDelete: deleteQueue}},
-	{"queues/{vhost}/{name}/contents", roleManagement, methods{onDelete: purgeQueue}},
-	{"queues/{vhost}/{name}/deletion", roleManagement, methods{onGet: previewQueueDeletion}},
-	{"queues/{vhost}/{name}/pause", roleManagement, methods{onPost: pauseQueue(true)}},
-	{"queues/{vhost}/{name}/resume", roleManagement, methods{onPost: pauseQueue(false)}},
-	{"queues/{vhost}/{name}/get", roleManagement, methods{onPost: getMessages}},
-	{"queues/{vhost}/{name}/bindings", roleManagement, methods{onGet: listQueueBindings}},
-	{"topic-key", roleManagement, methods{onGet: explainTopicKey}},
-	{"bindings", roleManagement, methods{onGet: listBindings}},
-	{"bindings/{vhost}", roleManagement, methods{onGet: listVHostBindings}},
-	{"bindings/{vhost}/e/{source}/q/{queue}", roleManagement, methods{onGet: listBetween(false), onPost: postBinding(false)}},
-	{"bindings/{vhost}/e/{source}/q/{queue}/{key}", roleManagement, methods{onGet: getBinding(false), onDelete: deleteBinding(false)}},
-	{"bindings/{vhost}/e/{source}/e/{exchange}", roleManagement, methods{onGet: listBetween(true), onPost: postBinding(true)}},
-	{"bindings/{vhost}/e/{source}/e/{exchange}/{key}", roleManagement, methods{onGet: getBinding(true), onDelete: deleteBinding(true)}},
-	{"policies", roleManagement, methods{onGet: listPolicies(false)}},
-	{"policies/{vhost}", roleManagement, methods{onGet: listPolicies(false)}},
-	{"policies/{vhost}/{name}", rolePolicymaker, methods{onGet: getPolicy(false), onPut: putPolicy(false), onDelete: deletePolicy(false)}},
-	{"operator-policies", rolePolicymaker, methods{onGet: listPolicies(true)}},
-	{"operator-policies/{vhost}", rolePolicymaker, methods{onGet: listPolicies(true)}},
-	{"operator-policies/{vhost}/{name}", roleAdministrator, methods{onGet: getPolicy(true), onPut: putPolicy(true), onDelete: deletePolicy(true)}},
-	{"topics", roleManagement, methods{onGet: listTopics}},
-	{"topics/{vhost}", roleManagement, methods{onGet: listTopics}},
-	{"topics/{vhost}/{name}", roleManagement, methods{onGet: getTopic, onPut: putTopic, onDelete: deleteTopic}},
-	{"topics/{vhost}/{name}/bindings", roleManagement, methods{onGet: listTopicBindings}},
-	{"topics/{vhost}/{name}/receive-mqtt", roleAdministrator, methods{onPut: receiveMQTT}},
-	{"routes", roleManagement, methods{onGet: listTopicRoutes}},
-	{"routes/{vhost}", roleManagement, methods{onGet: listTopicRoutes}},
-	{"routes/{vhost}/{name}", rolePolicymaker, methods{onGet: getTopicRoute, onPut: putTopicRoute, onDelete: deleteTopicRoute}},
-	{"groups", roleManagement, methods{onGet: listGroups}},
-	{"groups/{vhost}", roleManagement, methods{onGet: listGroups}},
-	{"groups/{vhost}/{name}", roleManagement, methods{onGet: getGroup, onDelete: deleteGroup}},
-	{"groups/{vhost}/{name}/rewind", roleManagement, methods{onPost: rewindGroup}},
-}
-
-var trafficResources = []resource{
-	{"publish/{tenant}", roleNone, methods{onPost: publishRaw}},
-	{"connections", roleManagement, methods{onGet: listConnections(everyConnection)}},
-	{"connections/username/{user}", roleManagement, methods{onGet: listConnections(connectionOfUser), onDelete: deleteUserConnections}},
-	{"connections/{name}", roleManagement, methods{onGet: getConnection, onDelete: deleteConnection}},
-	{"connections/{name}/channels", roleManagement, methods{onGet: channelsOfConnection}},
-	{"channels", roleManagement, methods{onGet: listChannels(everyConnection)}},
-	{"channels/{name}", roleManagement, methods{onGet: getChannel}},
-	{"consumers", roleManagement, methods{onGet: listConsumers}},
-	{"consumers/{vhost}", roleManagement, methods{onGet: listConsumers}},
-}
-
-// consoleResources are Trivium extensions that the web console needs.
-var consoleResources = []resource{
-	{"history", roleMonitoring, methods{onGet: getHistory}},
-	{"client-events", roleManagement, methods{onGet: listClientEvents}},
-	{"packet-traces", roleNodeAdministrator, methods{onPost: postTrace}},
-	{"packet-traces/{id}", roleNodeAdministrator, methods{onGet: getTrace, onDelete: deleteTrace}},
-	{"route-test/{vhost}", roleManagement, methods{onGet: testRoute}},
-	{"queues/{vhost}/{name}/history", roleManagement, methods{onGet: getQueueHistory}},
-	{"topics/{vhost}/{name}/settled", roleManagement, methods{onGet: getSettled, onDelete: deleteSettled}},
-	{"topics/{vhost}/{name}/config", roleManagement, methods{onGet: getTopicConfig, onPut: putTopicConfig}},
-	{"logs/{vhost}/{name}", roleManagement, methods{onGet: getLog}},
-	{"logs/{vhost}/{name}/messages", roleManagement, methods{onGet: browseMessages}},
-	{"logs/{vhost}/{name}/search", roleManagement, methods{onGet: searchMessages}},
-	{"find/{vhost}", roleManagement, methods{onGet: findMessages}},
-	{"allowed", roleManagement, methods{onGet: getAllowed}},
-	{"kafka-groups", roleManagement, methods{onGet: listKafkaGroups}},
-	{"kafka-groups/{vhost}", roleManagement, methods{onGet: listKafkaGroups}},
-	{"kafka-groups/{vhost}/{name}", roleManagement, methods{onGet: getKafkaGroupDetails}},
-	{"mqtt/sessions", roleManagement, methods{onGet: listMQTTSessions}},
-	{"mqtt/sessions/{vhost}", roleManagement, methods{onGet: listMQTTSessions}},
-	{"mqtt/sessions/{vhost}/{client}", roleManagement, methods{onGet: getMQTTSession, onDelete: deleteMQTTSession}},
-	{"mqtt/topics/{vhost}", roleManagement, methods{onGet: watchTopics}},
-	{"mqtt/retained/{vhost}", roleManagement, methods{onGet: listRetained}},
-	{"mqtt/retained/{vhost}/{topic}", roleManagement, methods{onDelete: deleteRetained}},
-}
-
-var checkResources = []resource{
-	{"health/checks/is-in-service", roleNodeMonitoring, methods{onGet: checkInService}},
-	{"health/checks/ready-to-serve-clients", roleNodeMonitoring, methods{onGet: checkInService}},
-	{"healthchecks/node", roleMonitoring, methods{onGet: checkReady}},
-	{"health/checks/alarms", roleMonitoring, methods{onGet: checkAlarms}},
-	{"health/checks/local-alarms", roleMonitoring, methods{onGet: checkLocalAlarms}},
-	{"health/checks/virtual-hosts", roleMonitoring, methods{onGet: checkReady}},
-	{"health/checks/metadata-store/initialized", roleMonitoring, methods{onGet: checkReady}},
-	{"health/checks/port-listener/{port}", roleMonitoring, methods{onGet: checkPort}},
-	{"health/checks/protocol-listener/{protocol}", roleMonitoring, methods{onGet: checkProtocol}},
-	{"health/checks/certificate-expiration/{within}/{unit}", roleMonitoring, methods{onGet: checkCertificateExpiry}},
-	{"health/checks/node-is-quorum-critical", roleMonitoring, methods{onGet: checkQuorumCritical}},
-	{"health/checks/node-is-mirror-sync-critical", roleMonitoring, methods{onGet: checkQuorumCritical}},
-}
-
-// resource is a route: a path below /api, the role it requires and a handler per method. A
-// segment in braces is a path parameter. The user must have access to the virtual host in
-// {vhost}; see checkVHost.
-type resource struct {
-	path    string
-	need    role
-	methods methods
-}
-
-type methods map[string]handler
-
-// handler writes the response, or returns an error that determines the response.
-type handler func(*call) error
-
-// routeTable holds the resources with their paths split into segments.
-type routeTable []entry
-
-type entry struct {
-	resource
-	segments []string
-	allow    string
-	local    bool          // one of localResources
-	check    bool          // one of checkResources
-	largest  *atomic.Int64 // see call.largest
-}
-
-func newTable() (t routeTable) {
-	for i, r := range slices.Concat(resources, localResources) {
-		e := entry{resource: r, segments: strings.Split(r.path, "/"), local: i >= len(resources), largest: new(atomic.Int64)}
-		e.check = e.local && i < len(resources)+len(checkResources)
-		allow := []string{http.MethodOptions}
-		for m := range r.methods {
-			allow = append(allow, m)
-			if m == http.MethodGet {
-				allow = append(allow, http.MethodHead)
-			}
+// orNotFound answers in the API's format for the paths that mux does not have.
+func orNotFound(mux *http.ServeMux) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if _, pattern := mux.Handler(r); pattern == "" || strings.HasPrefix(r.URL.Path, "/api/") {
+			rest.WriteError(w, rest.ErrNotFound)
+			return
 		}
-
-		slices.Sort(allow)
-		e.allow = strings.Join(allow, ", ")
-		t = append(t, e)
-	}
-	return t
+		mux.ServeHTTP(w, r)
+	})
 }
 
-// Routes returns the method and path of every route that needs a login, as in
-// "GET /api/queues/{vhost}".
-func Routes() []string {
-	routes := []string{onGet + " " + perObjectPath, onGet + " " + pprofPath}
-	for _, e := range newTable() {
-		for method := range e.methods {
-			routes = append(routes, method+" /api/"+e.path)
-		}
-	}
-	slices.Sort(routes)
-	return routes
+// handleRaw is rest.HandleRaw for a handler of this package.
+func handleRaw[Req, Resp any](router *rest.Router[*caller], op api.Operation[Req, Resp], serve func(*httpCaller, *Req) error) {
+	rest.HandleRaw(router, op, func(c *caller, req *Req, w http.ResponseWriter, r *http.Request) error {
+		return serve(&httpCaller{c, w, r}, req)
+	})
 }
 
-// find returns the first route that matches path, and the path parameters.
-func (t routeTable) find(path []string) (*entry, []string) {
-	for i := range t {
-		e := &t[i]
-		if len(e.segments) != len(path) {
-			continue
-		}
+// addOperations gives each operation its handler, in the order of the files of package api.
+func addOperations(r *rest.Router[*caller]) {
+	// Health checks and metrics.
+	rest.Handle(r, api.CheckLive, checkLive)
+	rest.Handle(r, api.CheckReady, checkReady)
+	rest.Handle(r, api.CheckHealth, checkReady)
+	handleRaw(r, api.GetMetrics, nodeMetrics)
+	handleRaw(r, api.GetObjectMetrics, perObjectMetrics)
+	rest.HandleList(r, api.ListProblems, listProblems)
+	rest.Handle(r, api.CheckAliveness, checkAliveness)
+	rest.Handle(r, api.CheckInService, checkInService)
+	rest.Handle(r, api.CheckReadyToServe, checkInService)
+	rest.Handle(r, api.CheckNode, checkReady)
+	rest.Handle(r, api.CheckAlarms, checkAlarms)
+	rest.Handle(r, api.CheckLocalAlarms, checkLocalAlarms)
+	rest.Handle(r, api.CheckVHosts, checkReady)
+	rest.Handle(r, api.CheckMetadataStore, checkReady)
+	rest.Handle(r, api.CheckPort, checkPort)
+	rest.Handle(r, api.CheckProtocol, checkProtocol)
+	rest.Handle(r, api.CheckCertificates, checkCertificateExpiry)
+	rest.Handle(r, api.CheckQuorumCritical, checkQuorumCritical)
+	rest.Handle(r, api.CheckMirrorSyncCritical, checkQuorumCritical)
 
-		var args []string
-		match := true
-		for j, s := range e.segments {
-			if s[0] == '{' {
-				args = append(args, path[j])
-			} else if s != path[j] {
-				match = false
-				break
-			}
-		}
-		if match {
-			return e, args
-		}
-	}
-	return nil, nil
-}
+	// Nodes.
+	rest.Handle(r, api.GetOverview, getOverview)
+	rest.Handle(r, api.GetVersion, getVersion)
+	rest.Handle(r, api.GetClusterName, getClusterName)
+	rest.Handle(r, api.PutClusterName, unsupported[api.NoParameters]("cluster name changes"))
+	rest.HandleList(r, api.ListNodes, listNodes)
+	rest.Handle(r, api.GetNode, getNode)
+	rest.Handle(r, api.GetNodeMemory, getNodeMemory)
+	rest.HandleList(r, api.ListExtensions, emptyList[api.NoParameters])
+	rest.HandleList(r, api.ListFeatureFlags, listFeatureFlags)
+	rest.Handle(r, api.GetLogLevel, getLogLevel)
+	rest.Handle(r, api.PutLogLevel, putLogLevel)
+	rest.Handle(r, api.ListDiagnosedNodes, listDiagnosedNodes)
+	rest.Handle(r, api.Diagnose, postDiagnostics)
+	handleRaw(r, api.GetProfile, profile)
 
-// vhost returns the value of the {vhost} parameter, if the route has one.
-func (e *entry) vhost(args []string) (string, bool) {
-	n := 0
-	for _, s := range e.segments {
-		if s == "{vhost}" {
-			return args[n], true
-		}
-		if s[0] == '{' {
-			n++
-		}
-	}
-	return "", false
-}
+	// The cluster.
+	rest.Handle(r, api.GetCluster, inCluster(clusterStatus))
+	rest.Handle(r, api.GetClusterVersion, getClusterVersion)
+	rest.Handle(r, api.FinalizeUpgrade, clusterFinalize)
+	rest.Handle(r, api.GetChecksums, inCluster(clusterChecksums))
+	rest.Handle(r, api.RemoveNode, inCluster(clusterRemove))
+	rest.Handle(r, api.StartRemoval, inCluster(clusterStartRemoval))
+	rest.Handle(r, api.CancelRemoval, inCluster(clusterCancelRemoval))
+	rest.Handle(r, api.DrainNode, inCluster(clusterDrain))
+	rest.Handle(r, api.UndrainNode, inCluster(clusterUndrain))
+	rest.Handle(r, api.MoveLeader, inCluster(clusterMove))
+	rest.Handle(r, api.RecoverGroup, inCluster(clusterRecover))
+	rest.Handle(r, api.GetClusterSettings, inCluster(clusterSettings))
+	rest.Handle(r, api.PutClusterSettings, inCluster(clusterConfigure))
 
-// maxSegments exceeds the length of every route.
-const maxSegments = 16
+	// Balancing.
+	rest.Handle(r, api.Isolate, inCluster(clusterIsolate))
+	rest.Handle(r, api.StartRebalance, inCluster(clusterRebalance))
+	rest.Handle(r, api.GetRebalancePlan, inCluster(clusterRebalancePlan))
+	rest.Handle(r, api.PauseRebalance, inCluster(clusterPause(true)))
+	rest.Handle(r, api.ResumeRebalance, inCluster(clusterPause(false)))
+	rest.Handle(r, api.WithdrawSplits, inCluster(clusterWithdrawSplits))
+	rest.Handle(r, api.RebalanceQueues, rebalanceQueues)
 
-// splitPath returns the decoded segments of the path below /api/. It splits the escaped
-// path, because a name may contain an encoded slash.
-func splitPath(u *url.URL) ([]string, bool) {
-	rest, ok := strings.CutPrefix(u.EscapedPath(), "/api/")
-	if !ok || strings.Count(rest, "/") >= maxSegments {
-		return nil, false
-	}
-	path := strings.Split(strings.TrimSuffix(rest, "/"), "/")
-	for i := range path {
-		var err error
-		if path[i], err = url.PathUnescape(path[i]); err != nil {
-			return nil, false
-		}
-	}
-	return path, true
-}
+	// Backups and tiered storage.
+	rest.Handle(r, api.WriteBackup, postBackup)
+	handleRaw(r, api.DownloadBackup, postBackupArchive)
+	rest.Handle(r, api.GetBackupStatus, getBackupStatus)
+	rest.Handle(r, api.ListBackups, listBackups)
+	rest.Handle(r, api.VerifyBackup, verifyBackup)
+	rest.Handle(r, api.ListLosses, listLosses)
+	rest.Handle(r, api.AcceptLosses, acceptLoss)
+	rest.Handle(r, api.GetTieredStorage, getTieredStorage)
+	rest.Handle(r, api.RelocateObjects, relocateObjects)
 
-// dispatch handles all requests below /api/.
-func dispatch(c *call) error {
-	path, ok := splitPath(c.r.URL)
-	if !ok {
-		return errNotFound
-	}
+	// Definitions.
+	handleRaw(r, api.ExportDefinitions, exportDefinitions)
+	handleRaw(r, api.ImportDefinitions, importDefinitions)
+	handleRaw(r, api.PutDefinitions, importDefinitions)
+	rest.HandleList(r, api.ListGlobalParameters, listGlobalParameters)
+	rest.Handle(r, api.GetGlobalParameter, noSuchObject[api.NamePath])
+	rest.Handle(r, api.PutGlobalParameter, unsupported[api.NamePath]("global parameters"))
+	rest.Handle(r, api.DeleteGlobalParameter, noSuchObject[api.NamePath])
 
-	e, args := c.s.table.find(path)
-	if e == nil {
-		return errNotFound
-	}
+	// Logins and the console's sessions.
+	rest.Handle(r, api.GetWhoami, getWhoami)
+	rest.Handle(r, api.GetSession, getSession)
+	handleRaw(r, api.LogIn, postSession)
+	handleRaw(r, api.LogOut, deleteSession)
+	rest.Handle(r, api.ListProviders, listProviders)
+	rest.Handle(r, api.StartSSO, startSSO)
+	handleRaw(r, api.FinishSSO, finishSSO)
+	rest.Handle(r, api.GetAllowed, getAllowed)
 
-	method := c.r.Method
-	if method == http.MethodHead {
-		method = http.MethodGet
-	}
-	c.w.Header().Set("Allow", e.allow)
-	if method == http.MethodOptions {
-		c.writeStatus(http.StatusOK)
-		return nil
-	}
+	// Tenants.
+	rest.HandleList(r, api.ListVHosts, listVHosts)
+	rest.Handle(r, api.GetVHost, getVHost)
+	rest.Handle(r, api.PutVHost, putVHost)
+	rest.Handle(r, api.DeleteVHost, deleteVHost)
 
-	fn, ok := e.methods[method]
-	if !ok {
-		return &apiError{http.StatusMethodNotAllowed, "method_not_allowed", "allowed methods: " + e.allow}
-	}
+	// Users, roles and external identities.
+	rest.HandleList(r, api.ListUsers, listUsers)
+	rest.HandleList(r, api.ListUsersWithoutPermissions, listUsersWithoutPermissions)
+	rest.Handle(r, api.GetUser, getUser)
+	rest.Handle(r, api.PutUser, putUser)
+	rest.Handle(r, api.DeleteUser, deleteUser)
+	rest.Handle(r, api.DeleteUsers, deleteUsers)
+	rest.HandleList(r, api.PreviewUserDeletion, previewUserDeletion)
+	rest.HandleList(r, api.ListRoles, listRoles)
+	rest.Handle(r, api.GetRole, getRole)
+	rest.Handle(r, api.PutRole, putRole)
+	rest.Handle(r, api.PatchRole, patchRole)
+	rest.Handle(r, api.DeleteRolePermission, deleteRolePermission)
+	rest.Handle(r, api.DeleteRole, deleteRole)
+	rest.HandleList(r, api.ListIdentities, listIdentities)
+	rest.Handle(r, api.RevokeIdentity, revokeIdentity)
+	rest.Handle(r, api.RestoreIdentity, restoreIdentity)
 
-	c.w.Header().Del("Allow")
-	c.args = args
-	c.largest = e.largest
-	if !e.local {
-		if err := c.awaitReady(); err != nil {
-			return err
-		}
-	}
-	if err := c.authorize(e.need); err != nil {
-		return err
-	}
+	// RabbitMQ's permissions.
+	rest.HandleList(r, api.ListPermissions, listPermissions)
+	rest.HandleList(r, api.ListUserPermissions, userPermissions)
+	rest.HandleList(r, api.ListVHostPermissions, vhostPermissions)
+	rest.Handle(r, api.GetPermission, getPermission)
+	rest.Handle(r, api.PutPermission, putPermission)
+	rest.Handle(r, api.DeletePermission, deletePermission)
+	rest.HandleList(r, api.ListTopicPermissions, listTopicPermissions)
+	rest.HandleList(r, api.ListUserTopicPermissions, userTopicPermissions)
+	rest.HandleList(r, api.ListVHostTopicPermissions, vhostTopicPermissions)
+	rest.HandleList(r, api.GetTopicPermissions, getTopicPermissions)
+	rest.Handle(r, api.PutTopicPermission, putTopicPermission)
+	rest.Handle(r, api.DeleteTopicPermissions, deleteTopicPermissions)
 
-	if vhost, ok := e.vhost(args); ok {
-		if err := c.checkVHost(vhost); err != nil {
-			return err
-		}
-	}
+	// Rules.
+	rest.HandleList(r, api.ListAccess, listAccess)
+	rest.HandleList(r, api.ListUserAccess, userAccess)
+	rest.HandleList(r, api.ListRules, listRules)
+	rest.HandleList(r, api.ListUserRules, userRules)
+	rest.HandleList(r, api.ListVHostRules, vhostRules)
+	rest.Handle(r, api.GetRules, getRules)
+	rest.Handle(r, api.PutRules, putRules)
+	rest.Handle(r, api.AddRules, addRules)
+	rest.Handle(r, api.RemoveRules, removeRules)
+	rest.Handle(r, api.DeleteRules, deleteRules)
+	rest.Handle(r, api.AddRoleRules, addRoleRules)
+	rest.Handle(r, api.RemoveRoleRules, removeRoleRules)
+	rest.Handle(r, api.DeleteRoleRules, deleteRoleRules)
+	rest.Handle(r, api.TestRules, testRules)
 
-	// A health check has a short response and must not wait for other requests. Users without a tag must
-	// not take the allowances of operators.
-	if !e.check && e.need != roleNone {
-		if err := c.admit(); err != nil {
-			return err
-		}
-	}
+	// Quotas, which RabbitMQ calls limits.
+	rest.HandleList(r, api.ListQuotas, listQuotas)
+	rest.Handle(r, api.PutQuotas, putQuotas)
+	rest.HandleList(r, api.ListMemory, listMemory)
+	rest.HandleList(r, api.ListVHostLimits, listVHostLimits)
+	rest.Handle(r, api.PutVHostLimit, putVHostLimit)
+	rest.Handle(r, api.DeleteVHostLimit, deleteVHostLimit)
+	rest.HandleList(r, api.ListUserLimits, listUserLimits)
+	rest.Handle(r, api.PutUserLimit, putUserLimit)
+	rest.Handle(r, api.DeleteUserLimit, deleteUserLimit)
 
-	if method == http.MethodGet {
-		return fn(c)
-	}
-	return c.changeOrPreview(route{method, e.path}, fn)
+	// Shovels and RabbitMQ's other runtime parameters.
+	rest.HandleList(r, api.ListParameters, listParameters)
+	rest.HandleList(r, api.ListShovelParameters, listShovelParameters)
+	rest.Handle(r, api.GetShovelParameter, getShovelParameter)
+	rest.Handle(r, api.PutShovelParameter, putShovelParameter)
+	rest.Handle(r, api.DeleteShovelParameter, deleteShovel)
+	rest.HandleList(r, api.ListOtherParameters, emptyList[api.ComponentPath])
+	rest.Handle(r, api.GetOtherParameter, noSuchObject[api.ParameterPath])
+	rest.Handle(r, api.PutOtherParameter, unsupported[api.ParameterPath]("parameters other than shovels"))
+	rest.Handle(r, api.DeleteOtherParameter, noSuchObject[api.ParameterPath])
+	rest.HandleList(r, api.ListShovels, listShovels)
+	rest.Handle(r, api.GetShovel, getShovel)
+	rest.Handle(r, api.DeleteShovel, deleteShovel)
+	rest.Handle(r, api.RestartShovel, setShovelStopped(true, false))
+	rest.Handle(r, api.StartShovel, setShovelStopped(false))
+	rest.Handle(r, api.StopShovel, setShovelStopped(true))
+
+	// Moves and redrives.
+	rest.Handle(r, api.MoveMessages, moveMessages)
+	rest.Handle(r, api.PreviewRedrive, previewRedrive)
+	rest.Handle(r, api.Redrive, redrive)
+
+	// Topic routes.
+	rest.HandleList(r, api.ListRoutes, listTopicRoutes)
+	rest.Handle(r, api.GetRoute, getTopicRoute)
+	rest.Handle(r, api.PutRoute, putTopicRoute)
+	rest.Handle(r, api.DeleteRoute, deleteTopicRoute)
+
+	// The migration from Kafka.
+	rest.Handle(r, api.GetMigration, getMigration)
+	rest.Handle(r, api.StartMigration, startMigration)
+	rest.Handle(r, api.FinishMigration, finishMigration)
+	rest.Handle(r, api.AbortMigration, abortMigration)
+
+	// Exchanges and their logs.
+	rest.HandleList(r, api.ListExchanges, listExchanges)
+	rest.Handle(r, api.GetExchange, getExchange)
+	rest.Handle(r, api.PutExchange, putExchange)
+	rest.Handle(r, api.DeleteExchange, deleteExchange)
+	rest.Handle(r, api.GetExchangeLog, getExchangeLog)
+	rest.Handle(r, api.PutExchangeLog, putExchangeLog)
+	rest.Handle(r, api.DeleteExchangeLog, deleteExchangeLog)
+
+	// Testing where messages go.
+	rest.Handle(r, api.TestRoute, testRoute)
+	rest.Handle(r, api.ExplainTopicKey, explainTopicKey)
+
+	// Bindings.
+	rest.HandleList(r, api.ListBindings, listBindings)
+	rest.HandleList(r, api.ListSourceBindings, listSource)
+	rest.HandleList(r, api.ListDestinationBindings, listDestination)
+	rest.HandleList(r, api.ListQueueBindings, listQueueBindings)
+	rest.HandleList(r, api.ListTopicBindings, listTopicBindings)
+	rest.HandleList(r, api.ListBindingsToQueue, listBetween(false))
+	rest.Handle(r, api.BindQueue, postBinding(false))
+	rest.Handle(r, api.GetBindingToQueue, getBinding(false))
+	rest.Handle(r, api.UnbindQueue, deleteBinding(false))
+	rest.HandleList(r, api.ListBindingsToExchange, listBetween(true))
+	rest.Handle(r, api.BindExchange, postBinding(true))
+	rest.Handle(r, api.GetBindingToExchange, getBinding(true))
+	rest.Handle(r, api.UnbindExchange, deleteBinding(true))
+
+	// Queues.
+	rest.HandleList(r, api.ListQueues, listQueues)
+	rest.HandleList(r, api.ListQueuesDetailed, listQueuesDetailed)
+	rest.Handle(r, api.GetQueue, getQueue)
+	rest.Handle(r, api.PutQueue, putQueue)
+	rest.Handle(r, api.DeleteQueue, deleteQueue)
+	rest.Handle(r, api.PurgeQueue, purgeQueue)
+	rest.Handle(r, api.PreviewQueueDeletion, previewQueueDeletion)
+	rest.Handle(r, api.PauseQueue, pauseQueue(true))
+	rest.Handle(r, api.ResumeQueue, pauseQueue(false))
+	rest.Handle(r, api.GetQueueHistory, getQueueHistory)
+
+	// Policies.
+	rest.HandleList(r, api.ListPolicies, listPolicies(false))
+	rest.Handle(r, api.GetPolicy, getPolicy(false))
+	rest.Handle(r, api.PutPolicy, putPolicy(false))
+	rest.Handle(r, api.DeletePolicy, deletePolicy(false))
+	rest.HandleList(r, api.ListOperatorPolicies, listPolicies(true))
+	rest.Handle(r, api.GetOperatorPolicy, getPolicy(true))
+	rest.Handle(r, api.PutOperatorPolicy, putPolicy(true))
+	rest.Handle(r, api.DeleteOperatorPolicy, deletePolicy(true))
+
+	// Topics.
+	rest.HandleList(r, api.ListTopics, listTopics)
+	rest.Handle(r, api.GetTopic, getTopic)
+	rest.Handle(r, api.PutTopic, putTopic)
+	rest.Handle(r, api.DeleteTopic, deleteTopic)
+	rest.Handle(r, api.GetTopicConfig, getTopicConfig)
+	rest.Handle(r, api.PutTopicConfig, putTopicConfig)
+	rest.Handle(r, api.ReceiveMQTT, receiveMQTT)
+	rest.Handle(r, api.GetSettled, getSettled)
+	rest.Handle(r, api.DeleteSettled, deleteSettled)
+
+	// Share groups and consumer groups.
+	rest.HandleList(r, api.ListGroups, listGroups)
+	rest.Handle(r, api.GetGroup, getGroup)
+	rest.Handle(r, api.DeleteGroup, deleteGroup)
+	rest.Handle(r, api.RewindGroup, rewindGroup)
+	rest.HandleList(r, api.ListKafkaGroups, listKafkaGroups)
+	rest.Handle(r, api.GetKafkaGroup, getKafkaGroupDetails)
+
+	// Kafka transactions.
+	rest.HandleList(r, api.ListTransactions, listTransactions)
+	rest.Handle(r, api.GetTransaction, getTransaction)
+	rest.Handle(r, api.AbortTransaction, abortTransaction)
+
+	// Publishing and getting messages.
+	rest.Handle(r, api.Publish, publishRaw)
+	rest.Handle(r, api.PublishToExchange, publishJSON)
+	handleRaw(r, api.GetMessages, getMessages)
+
+	// Reading logs without consuming.
+	rest.Handle(r, api.GetLog, getLog)
+	handleRaw(r, api.BrowseMessages, browseMessages)
+	handleRaw(r, api.SearchMessages, searchMessages)
+	handleRaw(r, api.FindMessages, findMessages)
+
+	// MQTT sessions, topics and retained messages.
+	handleRaw(r, api.ListMQTTSessions, listMQTTSessions)
+	rest.Handle(r, api.GetMQTTSession, getMQTTSession)
+	rest.Handle(r, api.DeleteMQTTSession, deleteMQTTSession)
+	handleRaw(r, api.WatchTopics, watchTopics)
+	handleRaw(r, api.ListRetained, listRetained)
+	rest.Handle(r, api.DeleteRetained, deleteRetained)
+
+	// Connections, channels and consumers.
+	rest.HandleList(r, api.ListConnections, listConnections)
+	rest.HandleList(r, api.ListVHostConnections, vhostConnections)
+	rest.HandleList(r, api.ListUserConnections, userConnections)
+	rest.Handle(r, api.CloseUserConnections, deleteUserConnections)
+	rest.Handle(r, api.GetConnection, getConnection)
+	rest.Handle(r, api.CloseConnection, deleteConnection)
+	rest.HandleList(r, api.ListChannels, listChannels)
+	rest.HandleList(r, api.ListVHostChannels, vhostChannels)
+	rest.HandleList(r, api.ListConnectionChannels, channelsOfConnection)
+	rest.Handle(r, api.GetChannel, getChannel)
+	rest.HandleList(r, api.ListConsumers, listConsumers)
+
+	// Diagnosing clients.
+	rest.Handle(r, api.GetHistory, getHistory)
+	rest.Handle(r, api.ListClientEvents, listClientEvents)
+	rest.Handle(r, api.StartTrace, postTrace)
+	rest.Handle(r, api.ReadTrace, getTrace)
+	rest.Handle(r, api.StopTrace, deleteTrace)
 }

@@ -5,22 +5,14 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/rules/access"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
-
-// ruleCheck is the answer of testRules for one access.
-type ruleCheck struct {
-	Access  string                `json:"access"`
-	Allowed bool                  `json:"allowed"`
-	Reason  string                `json:"reason"`
-	Rule    *definitions.MQTTRule `json:"rule,omitempty"`
-	ACL     *definitions.ACL      `json:"acl,omitempty"`
-	Role    string                `json:"role,omitempty"`
-}
 
 // describeDecision returns the answer about an object with a name. If the decision is about another object, the
 // reason names that.
-func describeDecision(what, name string, d access.Decision) ruleCheck {
-	check := ruleCheck{Access: what, Allowed: d.Allowed, Reason: d.Rule.String()}
+func describeDecision(what, name string, d access.Decision) api.RuleCheck {
+	check := api.RuleCheck{Access: what, Allowed: d.Allowed, Reason: d.Rule.String()}
 	if d.Need.Name != name && d.Need.Name != "" && d.Rule.Source != access.NoAccess {
 		check.Reason = d.Explain()
 	}
@@ -37,55 +29,55 @@ func describeDecision(what, name string, d access.Decision) ruleCheck {
 	return check
 }
 
-// testRules is GET /api/rules/{vhost}/{user}/test, for an MQTT topic or for a resource and a name. An
-// external identity is tested with the roles in the query, because only its login tells which it has.
-func testRules(c *call) error {
-	query := c.r.URL.Query()
-	isMQTT := !query.Has("resource")
-	resource := kernel.ParseResourceType(query.Get("resource"))
+// testRules tests an external identity with the roles in the query, because only its login tells which it has.
+func testRules(c *caller, req *api.TestRulesRequest) ([]api.RuleCheck, error) {
+	isMQTT := req.Resource == nil
+	resource := kernel.ParseResourceType(valueOf(req.Resource))
 	switch {
 	case !isMQTT && resource.String() == "":
-		return badRequest("resource must be queue, exchange, topic, group, transactional_id or cluster")
-	case isMQTT && kernel.CheckFilter(query.Get("topic")) != nil:
-		return badRequest("topic must be an MQTT topic name or filter")
+		return nil, rest.BadRequest("resource must be queue, exchange, topic, group, transactional_id or cluster")
+	case (isMQTT && req.Name != "") || (!isMQTT && req.Topic != ""):
+		return nil, rest.BadRequest("give either topic, or resource and name")
+	case isMQTT && kernel.CheckFilter(req.Topic) != nil:
+		return nil, rest.BadRequest("topic must be an MQTT topic name or filter")
 	}
 
-	id := kernel.Identity{Tenant: c.args[0], User: c.args[1]}
+	id := kernel.Identity{Tenant: req.VHost, User: req.User}
 	if kernel.IsExternal(id.User) {
-		id.Grant = &kernel.Grant{Roles: query["role"], Tenants: []string{"*"}}
+		id.Grant = &kernel.Grant{Roles: req.Roles, Tenants: []string{"*"}}
 	} else if _, err := c.s.broker.User(id.User); err != nil {
-		return errNotFound
+		return nil, rest.ErrNotFound
 	}
 	tenant, ok := c.s.broker.View.Tenant(id.Tenant)
 	if !ok {
-		return errNotFound
+		return nil, rest.ErrNotFound
 	}
 
-	client := c.s.broker.Topology.Probe(tenant, id, query.Get("client_id"), isMQTT)
+	client := c.s.broker.Topology.Probe(tenant, id, req.ClientID, isMQTT)
 	if isMQTT {
-		return c.writeJSON(checkMQTT(client, query.Get("topic")))
+		return checkMQTT(client, req.Topic), nil
 	}
-	return c.writeJSON(checkResource(client, resource, query.Get("name")))
+	return checkResource(client, resource, req.Name), nil
 }
 
 // checkMQTT tests subscribing and publishing to an MQTT topic.
-func checkMQTT(client *topology.Client, topic string) []ruleCheck {
+func checkMQTT(client *topology.Client, topic string) []api.RuleCheck {
 	checker := client.Checker()
 	write := describeDecision(kernel.Write.String(), topic, checker.MQTTPublish(topic))
 	if addr, _, err := kernel.ParseShare(client.Tenant().Name(), topic); err == nil {
 		d := checker.SharedSubscription(client.ResolveSubscription(addr))
-		return []ruleCheck{describeDecision(kernel.Read.String(), topic, d), write}
+		return []api.RuleCheck{describeDecision(kernel.Read.String(), topic, d), write}
 	}
 
 	read := describeDecision(kernel.Read.String(), topic, checker.Rights.MQTT(kernel.Read, topic))
 	if !read.Allowed && kernel.HasWildcard(topic) && checker.Rights.PrivateSubscription(topic).Allowed {
 		read.Reason += "; a private subscription gets the permitted topics, and a shared one is refused"
 	}
-	return []ruleCheck{read, write}
+	return []api.RuleCheck{read, write}
 }
 
 // checkResource tests each operation on an object.
-func checkResource(client *topology.Client, resource kernel.ResourceType, name string) (checks []ruleCheck) {
+func checkResource(client *topology.Client, resource kernel.ResourceType, name string) (checks []api.RuleCheck) {
 	if resource == kernel.ResourceCluster {
 		name = kernel.ClusterName
 	}

@@ -2,133 +2,109 @@ package admin
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/control/users"
-	"github.com/trivium-mq/trivium/kernel/rules/access"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
-// rulesBody limits a request with a user's rules, in bytes.
-const rulesBody = 4 * (access.MaxMQTTBytes + access.MaxACLBytes)
-
 // listRuleSets lists the rules of the users and tenants that match want.
-func (c *call) listRuleSets(want func(*kernel.RuleSet) bool) error {
+func (c *caller) listRuleSets(want func(*kernel.RuleSet) bool) *rest.Rows[definitions.RuleSet] {
 	rows := slices.DeleteFunc(c.s.broker.RuleSets(), func(set kernel.RuleSet) bool { return !want(&set) })
-	return list(c, rows, func(set *kernel.RuleSet) string { return set.User }, func(set *kernel.RuleSet) any { return definitions.DescribeRuleSet(set) })
+	return rest.List(rows, func(set *kernel.RuleSet) string { return set.User }, definitions.DescribeRuleSet)
 }
 
-// listRules is GET /api/rules.
-func listRules(c *call) error {
-	return c.listRuleSets(func(*kernel.RuleSet) bool { return true })
+func listRules(c *caller, _ *api.NoParameters) (*rest.Rows[definitions.RuleSet], error) {
+	return c.listRuleSets(func(*kernel.RuleSet) bool { return true }), nil
 }
 
-// userRules is GET /api/users/{user}/rules.
-func userRules(c *call) error {
-	return c.listRuleSets(func(set *kernel.RuleSet) bool { return set.User == c.args[0] })
+func userRules(c *caller, req *api.UserPath) (*rest.Rows[definitions.RuleSet], error) {
+	return c.listRuleSets(func(set *kernel.RuleSet) bool { return set.User == req.User }), nil
 }
 
-// vhostRules is GET /api/vhosts/{vhost}/rules.
-func vhostRules(c *call) error {
-	if !c.s.topology.HasTenant(c.args[0]) {
-		return errNotFound
+func vhostRules(c *caller, req *api.TenantPath) (*rest.Rows[definitions.RuleSet], error) {
+	if !c.s.topology.HasTenant(req.VHost) {
+		return nil, rest.ErrNotFound
 	}
-	return c.listRuleSets(func(set *kernel.RuleSet) bool { return set.Tenant == c.args[0] })
+	return c.listRuleSets(func(set *kernel.RuleSet) bool { return set.Tenant == req.VHost }), nil
 }
 
-// getRules is GET /api/rules/{vhost}/{user}.
-func getRules(c *call) error {
-	set := c.s.broker.RuleSet(c.args[0], c.args[1])
+func getRules(c *caller, req *api.TenantUserPath) (*definitions.RuleSet, error) {
+	set := c.s.broker.RuleSet(req.VHost, req.User)
 	if set.IsEmpty() {
-		return errNotFound
+		return nil, rest.ErrNotFound
 	}
-	return writeObject(c, definitions.DescribeRuleSet(&set))
+	return new(definitions.DescribeRuleSet(&set)), nil
 }
 
-// deleteRules is DELETE /api/rules/{vhost}/{user}.
-func deleteRules(c *call) error {
-	if set := c.s.broker.RuleSet(c.args[0], c.args[1]); set.IsEmpty() {
-		return errNotFound
+func deleteRules(c *caller, req *api.DeleteRulesRequest) (api.NoContent, error) {
+	if set := c.s.broker.RuleSet(req.VHost, req.User); set.IsEmpty() {
+		return api.NoContent{}, rest.ErrNotFound
 	}
-	if err := c.changeRules(func(set *kernel.RuleSet) { *set = kernel.RuleSet{Tenant: set.Tenant, User: set.User} }); err != nil {
-		return err
+	if req.OnlyMQTT {
+		c.Audit(fields{"only_mqtt": true})
 	}
-	return c.noContent()
+	return api.NoContent{}, c.changeRules(req.TenantUserPath, clearing(req.OnlyMQTT))
 }
 
-func (c *call) changeRules(edit func(*kernel.RuleSet)) error {
-	if err := c.s.broker.ChangeRules(c.r.Context(), users.RuleChange{Tenant: c.args[0], User: c.args[1], Edit: edit}); err != nil {
+// changeRules changes the rules of a user atomically.
+func (c *caller) changeRules(path api.TenantUserPath, edit ruleEdit) error {
+	var refused error
+	change := users.RuleChange{Tenant: path.VHost, User: path.User, Edit: func(set *kernel.RuleSet) { refused = edit(set) }}
+	if err := c.s.broker.ChangeRules(c.ctx, change); err != nil {
 		return permissionError(err)
 	}
-	return nil
+	return refused
 }
 
-func (c *call) readRules(body any) error {
-	raw, err := c.readBody(rulesBody, maxDecoded)
-	if err != nil {
-		return err
-	}
-	return c.decode(raw, maxDecoded, body)
-}
-
-// readRuleSet returns the rules in a request for the path's user.
-func (c *call) readRuleSet() (kernel.RuleSet, error) {
-	var body definitions.RuleSet
-	if err := c.readRules(&body); err != nil {
-		return kernel.RuleSet{}, err
-	}
-
-	body.VHost, body.User = c.args[0], c.args[1]
-	set, err := body.Parse()
+// parseRules audits and returns the rules in a request for the path's user.
+func (c *caller) parseRules(req *api.RulesRequest) (kernel.RuleSet, error) {
+	req.Body.VHost, req.Body.User = req.VHost, req.User
+	set, err := req.Body.Parse()
 	if err == nil {
-		auditOf(c.r).add(definitions.RuleSetFields(&set))
+		c.Audit(definitions.RuleSetFields(&set))
 	}
 	return set, err
 }
 
-// putRules is PUT /api/rules/{vhost}/{user}.
-func putRules(c *call) error {
-	set, err := c.readRuleSet()
+func putRules(c *caller, req *api.RulesRequest) (api.PutResult, error) {
+	set, err := c.parseRules(req)
 	if err != nil {
-		return err
+		return api.PutResult{}, err
 	}
 
 	old := c.s.broker.RuleSet(set.Tenant, set.User)
-	if err := c.changeRules(func(s *kernel.RuleSet) { *s = set }); err != nil {
-		return err
+	replace := func(s *kernel.RuleSet) error {
+		*s = set
+		return nil
 	}
-	return c.createdOrUpdated(old.IsEmpty())
+	if err := c.changeRules(req.TenantUserPath, replace); err != nil {
+		return api.PutResult{}, err
+	}
+	return api.PutResult{Created: old.IsEmpty()}, nil
 }
 
-// addRules is POST /api/rules/{vhost}/{user}. A denial with other exceptions is added beside the existing one,
-// because adding a denial never gives a right.
-func addRules(c *call) error {
-	added, err := c.readRuleSet()
+func addRules(c *caller, req *api.RulesRequest) (api.NoContent, error) {
+	added, err := c.parseRules(req)
 	if err != nil {
-		return err
+		return api.NoContent{}, err
+	}
+	return api.NoContent{}, c.changeRules(req.TenantUserPath, adding(added))
+}
+
+func removeRules(c *caller, req *api.RulesRequest) (api.NoContent, error) {
+	if set := c.s.broker.RuleSet(req.VHost, req.User); set.IsEmpty() {
+		return api.NoContent{}, rest.ErrNotFound
 	}
 
-	type key struct {
-		deny    bool
-		actions kernel.Actions
-		filter  string
-		except  string
-	}
-	keyOf := func(r kernel.MQTTRule) key { return key{r.Deny, r.Actions, r.Filter, strings.Join(r.Except, "\x00")} }
-
-	isAdded := make(map[key]bool)
-	for _, r := range added.MQTT {
-		isAdded[keyOf(r)] = true
-	}
-
-	err = c.changeRules(func(set *kernel.RuleSet) {
-		kept := slices.DeleteFunc(slices.Clone(set.MQTT), func(r kernel.MQTTRule) bool { return isAdded[keyOf(r)] })
-		set.MQTT = append(kept, added.MQTT...)
-		set.ACLs = kernel.NewACLs(slices.AppendSeq(slices.Collect(set.ACLs.All()), added.ACLs.All())...)
-	})
+	named := api.Rules{MQTT: req.Body.MQTT, ACLs: req.Body.ACLs}
+	edit, err := removing(req.User, named)
 	if err != nil {
-		return err
+		return api.NoContent{}, err
 	}
-	return c.noContent()
+
+	c.Audit(fields{"tenant": req.VHost, "name": req.User, "mqtt": named.MQTT, "acls": named.ACLs})
+	return api.NoContent{}, c.changeRules(req.TenantUserPath, edit)
 }

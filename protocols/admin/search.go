@@ -3,7 +3,6 @@ package admin
 import (
 	"fmt"
 	"net/http"
-	"net/url"
 	"sync"
 	"time"
 	"unicode/utf8"
@@ -11,6 +10,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/rules/predicate"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
 // Limits of the search requests that a node serves at once.
@@ -19,8 +20,8 @@ const (
 	maxNodeSearches = 32
 )
 
-var errTooManySearches = &apiError{http.StatusTooManyRequests, "too_many_requests",
-	fmt.Sprintf("too many concurrent searches (limit %d per user and %d per node)", maxUserSearches, maxNodeSearches)}
+var errTooManySearches = rest.NewError(http.StatusTooManyRequests, "too_many_requests",
+	fmt.Sprintf("too many concurrent searches (limit %d per user and %d per node)", maxUserSearches, maxNodeSearches))
 
 // searchLimiter counts running searches. The zero value is ready, and it is safe for concurrent use.
 type searchLimiter struct {
@@ -54,10 +55,10 @@ func (l *searchLimiter) finish(user string) {
 	}
 }
 
-// searchMessages is GET /api/logs/{vhost}/{name}/search. It does a limited amount of work, and
+// searchMessages does a limited amount of work, and
 // returns a cursor unless the search is complete.
-func searchMessages(c *call) error {
-	addr, err := c.logAddress()
+func searchMessages(c *httpCaller, req *api.SearchRequest) error {
+	addr, err := c.logAddress(req.LogPath)
 	if err != nil {
 		return err
 	}
@@ -68,37 +69,43 @@ func searchMessages(c *call) error {
 			return err
 		}
 
-		limits, err := parseBrowseLimits(c.r.URL.Query())
+		limits, err := parseBrowseLimits(req.MessageLimits)
 		if err != nil {
 			return err
 		}
 
-		result, err := c.search(b, limits)
+		result, err := c.search(b, req, limits)
 		if err != nil {
 			return err
 		}
 
-		others := fields{"scanned": result.Records, "scanned_bytes": result.Bytes, "position": result.Position, "total": result.Total}
-		messages, next := c.describeMatches(b, addr.Topic, result.Matches, limits.truncate), result.Next
-		if !result.Done {
-			others["cursor"] = fmt.Sprintf("%d:%d:%d", next.Partition, next.Offset, next.End)
+		page := api.SearchResult{
+			SearchProgress: api.SearchProgress{
+				Scanned:      int64(result.Records),
+				ScannedBytes: int64(result.Bytes),
+				Total:        int64(result.Total),
+			},
+			Position: int64(result.Position),
 		}
-		return writeMessages(c, messages, others)
+		if next := result.Next; !result.Done {
+			page.Cursor = fmt.Sprintf("%d:%d:%d", next.Partition, next.Offset, next.End)
+		}
+		messages := c.describeMatches(b, addr.Topic, result.Matches, limits.truncate)
+		return writeMessages(c, page, messages, browsedMemory, browsedPayload)
 	})
 }
 
-func (c *call) search(b *status.Browser, limits browseLimits) (*status.SearchResult, error) {
-	q := c.r.URL.Query()
-	spec, err := parsePredicate(q)
+func (c *caller) search(b *status.Browser, req *api.SearchRequest, limits browseLimits) (*status.SearchResult, error) {
+	spec, err := parsePredicate(req.Conditions)
 	if err != nil {
 		return nil, err
 	}
 
 	// describePayload needs more than it keeps, to tell that it cuts a payload or a character.
 	query := status.SearchQuery{Predicate: spec, MaxMatches: limits.count, PayloadBytes: limits.truncate + utf8.UTFMax}
-	if cursor := q.Get("cursor"); cursor != "" {
-		if _, err := fmt.Sscanf(cursor, "%d:%d:%d", &query.From.Partition, &query.From.Offset, &query.From.End); err != nil {
-			return nil, badRequest("cursor must be that of a previous search response")
+	if req.Cursor != "" {
+		if _, err := fmt.Sscanf(req.Cursor, "%d:%d:%d", &query.From.Partition, &query.From.Offset, &query.From.End); err != nil {
+			return nil, rest.BadRequest("cursor must be that of a previous search response")
 		}
 	}
 	if err := c.startSearch(); err != nil {
@@ -106,48 +113,52 @@ func (c *call) search(b *status.Browser, limits browseLimits) (*status.SearchRes
 	}
 	defer c.s.searches.finish(c.user.Name)
 
-	if err := c.reserve(messagesMemory); err != nil {
+	if err := c.Reserve(messagesMemory); err != nil {
 		return nil, err
 	}
-	return b.Search(c.r.Context(), query)
+	return b.Search(c.ctx, query)
 }
 
 // startSearch counts a search of the user. Unless it fails, the caller must call searchLimiter.finish.
-func (c *call) startSearch() error {
+func (c *caller) startSearch() error {
 	if !c.s.searches.start(c.user.Name) {
-		c.w.Header().Set("Retry-After", "1")
+		c.Header().Set("Retry-After", "1")
 		return errTooManySearches
 	}
 	return nil
 }
 
-// parsePredicate reads the conditions of a search from its query parameters.
-func parsePredicate(q url.Values) (spec predicate.Spec, err error) {
+// parsePredicate converts the conditions of a search.
+func parsePredicate(given api.Conditions) (spec predicate.Spec, err error) {
 	spec = predicate.Spec{
-		Text: q.Get("text"), IgnoreCase: q.Get("ignore_case") == "true", Key: q.Get("key"), Trace: q.Get("traceparent"),
-		Headers: predicate.ParseConditions(q["header"]), Fields: predicate.ParseConditions(q["field"]),
+		Text:       given.Text,
+		IgnoreCase: given.IgnoreCase,
+		Key:        given.Key,
+		Trace:      given.TraceParent,
+		Headers:    predicate.ParseConditions(given.Headers),
+		Fields:     predicate.ParseConditions(given.Fields),
 	}
-	if spec.Since, err = timeParameter(q, "since"); err != nil {
+	if spec.Since, err = timeParameter("since", given.Since); err != nil {
 		return spec, err
 	}
-	spec.Until, err = timeParameter(q, "until")
+	spec.Until, err = timeParameter("until", given.Until)
 	return spec, err
 }
 
 // timeParameter returns an RFC 3339 query parameter in Unix milliseconds, or 0 if it is absent.
-func timeParameter(q url.Values, name string) (int64, error) {
-	if q.Get(name) == "" {
+func timeParameter(name, text string) (int64, error) {
+	if text == "" {
 		return 0, nil
 	}
-	t, err := time.Parse(time.RFC3339, q.Get(name))
+	t, err := time.Parse(time.RFC3339, text)
 	if err != nil {
-		return 0, badRequest(name + " must be an RFC 3339 time, such as 2026-01-31T12:00:00Z")
+		return 0, rest.BadRequest(name + " must be an RFC 3339 time, such as 2026-01-31T12:00:00Z")
 	}
 	return t.UnixMilli(), nil
 }
 
-func (c *call) describeMatches(b *status.Browser, topic string, matches []status.Match, truncate int) []browsedMessage {
-	messages := make([]browsedMessage, len(matches))
+func (c *caller) describeMatches(b *status.Browser, topic string, matches []status.Match, truncate int) []api.BrowsedMessage {
+	messages := make([]api.BrowsedMessage, len(matches))
 	first := 0 // of the current partition
 	for i := range matches {
 		m := &matches[i]

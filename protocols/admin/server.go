@@ -3,11 +3,11 @@
 // dashboards and scripts work.
 //
 // Every node runs a [Server], which answers for the whole cluster from the node's own broker.
-// routes.go maps paths to handlers, and each resource has its own file.
+// Package api declares the operations, and package rest serves them. This package has their handlers,
+// in a file for each resource, and decides who is logged in. routes.go pairs the two.
 package admin
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,7 +16,6 @@ import (
 	"net/http"
 	"net/netip"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -27,7 +26,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/control/audit"
 	"github.com/trivium-mq/trivium/kernel/control/users/oidc"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
-	"github.com/trivium-mq/trivium/protocols/admin/console"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
@@ -35,8 +34,6 @@ import (
 const (
 	maxHeader     = 32 << 10 // fits the largest token as a password
 	headerTimeout = 5 * time.Second
-	readTimeout   = 30 * time.Second
-	writeTimeout  = time.Minute
 	idleTimeout   = 2 * time.Minute
 	// drainTime is how long Shutdown waits for in-flight requests and for connections that
 	// have not sent a request yet.
@@ -98,13 +95,15 @@ type Server struct {
 
 	cfg    Config
 	http   *http.Server
-	table  routeTable
-	memory *memoryBudget
+	router *rest.Router[*caller]
 
-	searches searchLimiter
-	watches  watchLimiter
-	ssoLog   zerolog.Logger          // sampled, because anyone can fail to log in
-	ssoTurns *auth.Turns[netip.Addr] // see exchangeCode
+	fullMetrics, publicMetrics http.Handler // see nodeMetrics
+
+	searches  searchLimiter
+	watches   watchLimiter
+	ssoLog    zerolog.Logger          // sampled, because anyone can fail to log in
+	originLog zerolog.Logger          // sampled too
+	ssoTurns  *auth.Turns[netip.Addr] // see exchangeCode
 
 	importing chan struct{} // holds a token while a request imports definitions
 }
@@ -116,15 +115,20 @@ func NewServer(cfg Config) *Server {
 		cfg.Gatherer = prometheus.NewRegistry()
 	}
 	s := &Server{
-		opened: make(chan struct{}), cfg: cfg, table: newTable(),
-		memory: newMemoryBudget(cmp.Or(cfg.Memory, defaultMemory)), importing: make(chan struct{}, 1),
-		ssoLog:   cfg.Log.Sample(&zerolog.BurstSampler{Burst: originWarnings, Period: time.Minute}),
-		ssoTurns: auth.NewTurns[netip.Addr](maxExchanges),
+		opened:    make(chan struct{}),
+		cfg:       cfg,
+		importing: make(chan struct{}, 1),
+		ssoLog:    cfg.Log.Sample(&zerolog.BurstSampler{Burst: originWarnings, Period: time.Minute}),
+		originLog: cfg.Log.Sample(&zerolog.BurstSampler{Burst: originWarnings, Period: time.Minute}),
+		ssoTurns:  auth.NewTurns[netip.Addr](maxExchanges),
 	}
 
+	s.fullMetrics, s.publicMetrics = metricsHandlers(cfg.Gatherer)
+	s.router = s.newRouter()
+
 	s.http = &http.Server{
-		Handler:           withForwarding(withOriginCheck(withAudit(s.routes(), cfg.Audit), cfg.Log), cfg.Forwarding),
-		ReadHeaderTimeout: headerTimeout, ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout,
+		Handler:           withForwarding(withoutChallenge(s.router), cfg.Forwarding),
+		ReadHeaderTimeout: headerTimeout, ReadTimeout: rest.ReadTimeout, WriteTimeout: rest.WriteTimeout, IdleTimeout: idleTimeout,
 		MaxHeaderBytes: maxHeader, ErrorLog: errorLog(cfg.Log),
 		ConnState: func(c net.Conn, state http.ConnState) { listener.SetIdle(c, state == http.StateIdle) },
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
@@ -141,67 +145,20 @@ func (s *Server) Open(b *broker.Broker) {
 	close(s.opened)
 }
 
-// routes returns the handler for all paths.
-func (s *Server) routes() http.Handler {
-	mux := http.NewServeMux()
-	mux.HandleFunc("GET /health/live", live)
-	mux.HandleFunc("GET /health/ready", s.ready)
-	mux.HandleFunc("GET /health", s.ready)
-	mux.Handle("GET /metrics", s.metrics())
-	mux.HandleFunc("GET "+perObjectPath, s.handle(perObjectMetrics))
-	mux.HandleFunc("GET "+pprofPath, s.handle(profile))
-	console.Register(mux)
-	s.registerSSO(mux)
-	mux.HandleFunc("/", notFound)
-	api := s.handle(dispatch)
-
-	// API paths bypass ServeMux, which treats an encoded slash (%2F) as a separator and
-	// would redirect.
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if isAPI(r) {
-			api(w, r)
-			return
-		}
-		mux.ServeHTTP(w, r)
-	})
-}
-
-// handle returns an HTTP handler that runs fn once the Server is open.
-func (s *Server) handle(fn handler) http.HandlerFunc {
-	largest := new(atomic.Int64)
-	return func(w http.ResponseWriter, r *http.Request) {
-		c := &call{s: s, w: w, r: r, largest: largest}
-		defer c.memory.release()
-
-		if r.Header.Get(csrfHeader) != "" {
-			c.w = noChallenge{w}
-		}
-		err := c.awaitOpen()
-		if err == nil {
-			err = fn(c)
-		}
-		if err != nil {
-			c.memory.release()
-			c.recordRefusedChange(err)
-			c.refuse(err)
-		}
-	}
-}
-
-func (c *call) awaitOpen() error {
+func (c *caller) awaitOpen() error {
 	select {
 	case <-c.s.opened:
 		return nil
 	case <-time.After(readyTimeout):
-	case <-c.r.Context().Done():
+	case <-c.ctx.Done():
 	}
 	return notReady(c.s.cfg.Ready())
 }
 
 // awaitReady waits briefly until the broker is ready. Without a lease the node's catalog, and so
 // its users and permissions, may be out of date.
-func (c *call) awaitReady() error {
-	ctx, cancel := context.WithTimeout(c.r.Context(), readyTimeout)
+func (c *caller) awaitReady() error {
+	ctx, cancel := context.WithTimeout(c.ctx, readyTimeout)
 	defer cancel()
 	if err := c.s.waitReady(ctx); err != nil {
 		return notReady(err)
@@ -214,13 +171,7 @@ func notReady(cause error) error {
 	if cause != nil {
 		reason += ": " + cause.Error()
 	}
-	return &apiError{http.StatusServiceUnavailable, "unavailable", reason}
-}
-
-func isAPI(r *http.Request) bool { return strings.HasPrefix(r.URL.Path, "/api/") }
-
-func notFound(w http.ResponseWriter, _ *http.Request) {
-	writeError(w, errNotFound.status, errNotFound.kind, errNotFound.reason)
+	return rest.Unavailable(reason)
 }
 
 // Serve accepts connections from l. It returns nil after Shutdown, and the accept error
@@ -260,14 +211,14 @@ type connKey struct{}
 
 // markAuthenticated lifts the limits on the connection of a request whose user is known. It fails if too many
 // connections have logged in.
-func (c *call) markAuthenticated() error {
+func (c *httpCaller) markAuthenticated() error {
 	if c.s.occupyPlace(c.r, c.user) {
 		return nil
 	}
 
-	c.w.Header().Set("Retry-After", "1")
-	c.w.Header().Set("Connection", "close")
-	return &apiError{http.StatusServiceUnavailable, "unavailable", "Too many HTTP connections (http.max_connections)"}
+	c.Header().Set("Retry-After", "1")
+	c.Header().Set("Connection", "close")
+	return rest.Unavailable("Too many HTTP connections (http.max_connections)")
 }
 
 // remoteOf returns the address of a request's client.

@@ -307,7 +307,15 @@ func TestQueueShape(t *testing.T) {
 func TestOverviewShape(t *testing.T) {
 	base := startWithQueues(t).url
 	_, body := get(t, base, "/api/overview")
-	var o overview
+	var o struct {
+		ManagementVersion string `json:"management_version"`
+		ClusterName       string `json:"cluster_name"`
+		Node              string
+		ObjectTotals      struct{ Queues int }   `json:"object_totals"`
+		QueueTotals       struct{ Messages int } `json:"queue_totals"`
+		MessageStats      struct{ Publish int }  `json:"message_stats"`
+		Listeners         []struct{ Port int }
+	}
 	if err := json.Unmarshal([]byte(body), &o); err != nil {
 		t.Fatal(err)
 	}

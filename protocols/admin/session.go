@@ -8,6 +8,8 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/users"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
 // A console session is a signed token in two parts. One is an HttpOnly cookie, which
@@ -16,15 +18,25 @@ import (
 // host, to which browsers send it regardless of the port.
 const csrfHeader = "X-CSRF-Token"
 
-var errNoSession = &apiError{http.StatusUnauthorized, "login_required", "not logged in, or the login has expired"}
+var errNoSession = rest.NewError(http.StatusUnauthorized, "login_required", "not logged in, or the login has expired")
 
 // verifySession returns the user of a console request.
-func (c *call) verifySession() (users.Account, error) {
-	u, err := c.s.broker.VerifyToken(sessionCookie(c.r), c.r.Header.Get(csrfHeader), remoteOf(c.r))
+func (c *httpCaller) verifySession() (users.Account, error) {
+	u, err := c.s.broker.VerifyToken(sessionCookie(c.r), c.r.Header.Get(csrfHeader), c.Remote)
 	if kernel.CodeOf(err) == kernel.CodeAccessRefused {
 		return u, errNoSession
 	}
 	return u, err
+}
+
+// withoutChallenge applies noChallenge to the console's requests.
+func withoutChallenge(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get(csrfHeader) != "" {
+			w = noChallenge{w}
+		}
+		next.ServeHTTP(w, r)
+	})
 }
 
 // noChallenge removes WWW-Authenticate from a response, because it would make the
@@ -65,20 +77,12 @@ func setSessionCookie(w http.ResponseWriter, r *http.Request, token string) {
 	http.SetCookie(w, c)
 }
 
-// sessionInfo is the response of GET and POST /api/session.
-type sessionInfo struct {
-	Name      string   `json:"name"`
-	Tags      []string `json:"tags"`
-	CSRFToken string   `json:"csrf_token,omitempty"`
+func getSession(c *caller, _ *api.NoParameters) (*api.ConsoleSession, error) {
+	return &api.ConsoleSession{Name: c.user.Name, Tags: nonNil(c.user.Tags)}, nil
 }
 
-// getSession is GET /api/session.
-func getSession(c *call) error {
-	return c.writeJSON(sessionInfo{Name: c.user.Name, Tags: nonNil(c.user.Tags)})
-}
-
-// postSession is POST /api/session. It exchanges basic credentials for a session.
-func postSession(c *call) error {
+// postSession exchanges basic credentials for a session.
+func postSession(c *httpCaller, _ *api.NoParameters) error {
 	if _, _, ok := c.r.BasicAuth(); !ok {
 		return errNoCredentials // a session cannot extend itself
 	}
@@ -86,20 +90,20 @@ func postSession(c *call) error {
 }
 
 // startSession answers with a new session for c.user.
-func (c *call) startSession() error {
+func (c *httpCaller) startSession() error {
 	token, proof, err := c.s.broker.IssueToken(&c.user)
 	if err != nil {
 		return err
 	}
 	setSessionCookie(c.w, c.r, token)
-	return c.writeJSON(sessionInfo{Name: c.user.Name, Tags: nonNil(c.user.Tags), CSRFToken: proof})
+	return c.Respond(&api.ConsoleSession{Name: c.user.Name, Tags: nonNil(c.user.Tags), CSRFToken: proof})
 }
 
-// deleteSession is DELETE /api/session. Unlike the other methods, it needs a quorum.
-func deleteSession(c *call) error {
-	if err := c.s.broker.RevokeToken(c.r.Context(), sessionCookie(c.r), c.r.Header.Get(csrfHeader), remoteOf(c.r)); err != nil {
+// deleteSession needs a quorum, unlike the other operations on a session.
+func deleteSession(c *httpCaller, _ *api.NoParameters) error {
+	if err := c.s.broker.RevokeToken(c.ctx, sessionCookie(c.r), c.r.Header.Get(csrfHeader), c.Remote); err != nil {
 		return err
 	}
 	setSessionCookie(c.w, c.r, "")
-	return c.noContent()
+	return c.Respond(api.NoContent{})
 }

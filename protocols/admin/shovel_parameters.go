@@ -1,12 +1,13 @@
 package admin
 
 import (
-	"encoding/json"
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
 // definedShovels returns the shovels of vhosts that parameters define.
@@ -19,65 +20,61 @@ func (s *Server) definedShovels(vhosts ...string) (list []*shovel.Spec) {
 
 // readBack returns a shovel for the parameters API. As in RabbitMQ, an administrator gets it with its
 // passwords, so that a tool can compare it with what it has written.
-func (c *call) readBack(spec *shovel.Spec) any {
+func (c *caller) readBack(spec *shovel.Spec) definitions.ShovelParameter {
 	p := definitions.DescribeShovel(spec, spec.Tenant)
-	if c.hasRole(roleAdministrator) {
+	if c.hasRole(api.RoleAdministrator) {
 		p.Value = definitions.ShovelWithSecrets(spec)
 	}
 	return p
 }
 
-// listParameters is GET /api/parameters[/shovel[/{vhost}]].
-func listParameters(c *call) error {
-	return list(c, c.s.definedShovels(c.selectedVHosts()...), func(spec **shovel.Spec) string { return (*spec).Name },
-		func(spec **shovel.Spec) any { return c.readBack(*spec) })
+func listShovelParameters(c *caller, req *api.TenantPath) (*rest.Rows[definitions.ShovelParameter], error) {
+	specs := c.s.definedShovels(c.selectedVHosts(req.VHost)...)
+	name := func(spec **shovel.Spec) string { return (*spec).Name }
+	return rest.List(specs, name, func(spec **shovel.Spec) definitions.ShovelParameter { return c.readBack(*spec) }), nil
 }
 
-// getShovelParameter is GET /api/parameters/shovel/{vhost}/{name}.
-func getShovelParameter(c *call) error {
-	spec, ok := c.s.broker.Shovels.Get(c.args[0], c.args[1])
+// listParameters lists the shovels, which are the only runtime parameters.
+func listParameters(c *caller, _ *api.NoParameters) (*rest.Rows[definitions.ShovelParameter], error) {
+	return listShovelParameters(c, &api.TenantPath{})
+}
+
+func getShovelParameter(c *caller, req *api.ObjectPath) (*definitions.ShovelParameter, error) {
+	spec, ok := c.s.broker.Shovels.Get(req.VHost, req.Name)
 	if !ok || spec.Parameters == nil {
-		return errNotFound
+		return nil, rest.ErrNotFound
 	}
-	return writeObject(c, c.readBack(spec))
+	return new(c.readBack(spec)), nil
 }
 
-// putShovelParameter is PUT /api/parameters/shovel/{vhost}/{name}. The shovel gets the permissions
-// of the caller or of the user that an administrator names, also if it replaces another user's.
-func putShovelParameter(c *call) error {
-	var body struct {
-		Value   json.RawMessage  `json:"value"`
-		Stopped definitions.Bool `json:"stopped"`
-		User    string           `json:"user"`
-	}
-	if err := c.read(&body); err != nil {
-		return err
-	}
-	if err := definitions.RequireKeys("value", body.Value == nil); err != nil {
-		return err
+// putShovelParameter gives the shovel the permissions of the caller or of the user that an administrator names, also
+// if it replaces another user's.
+func putShovelParameter(c *caller, req *api.PutShovelRequest) (api.PutResult, error) {
+	if err := definitions.RequireKeys("value", req.Body.Value == nil); err != nil {
+		return api.PutResult{}, err
 	}
 
-	spec, err := definitions.ParseShovel(c.args[0], c.args[1], body.Value)
+	spec, err := definitions.ParseShovel(req.VHost, req.Name, req.Body.Value)
 	if err != nil {
-		return badRequest(err.Error())
+		return api.PutResult{}, rest.BadRequest(err.Error())
 	}
-	user, err := c.runAs("shovel", body.User)
+	user, err := c.runAs("shovel", req.Body.User)
 	if err != nil {
-		return err
+		return api.PutResult{}, err
 	}
 
 	spec.Owner = kernel.NewOwner(user)
-	spec.Stopped = bool(body.Stopped)
-	auditOf(c.r).add(definitions.ShovelFields(&spec))
+	spec.Stopped = bool(req.Body.Stopped)
+	c.Audit(definitions.ShovelFields(&spec))
 	if old, ok := c.s.broker.Shovels.Get(spec.Tenant, spec.Name); spec.Remote() || (ok && old.Remote()) {
 		if err := c.requireRemoteShovels(); err != nil {
-			return err
+			return api.PutResult{}, err
 		}
 	}
 
-	created, err := c.s.broker.Shovels.Put(c.r.Context(), spec, true)
+	created, err := c.s.broker.Shovels.Put(c.ctx, spec, true)
 	if err != nil {
-		return err
+		return api.PutResult{}, err
 	}
-	return c.createdOrUpdated(created)
+	return api.PutResult{Created: created}, nil
 }

@@ -13,18 +13,13 @@ import (
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
-// spaceInfo describes all that the log of a topic or queue keeps, acknowledged or not.
-type spaceInfo struct {
-	DiskBytes   int64 `json:"disk_bytes"` // of one replica, after compression
-	BucketBytes int64 `json:"bucket_bytes"`
-	RecordAge   int64 `json:"oldest_record_age_ms"` // 0 if the log is empty
-}
-
 // newSpaceInfo converts s, which may be nil.
-func newSpaceInfo(s *statuspb.Space) spaceInfo {
-	info := spaceInfo{DiskBytes: s.GetDisk(), BucketBytes: s.GetBucket()}
+func newSpaceInfo(s *statuspb.Space) api.Space {
+	info := api.Space{DiskBytes: s.GetDisk(), BucketBytes: s.GetBucket()}
 	if oldest := s.GetOldest(); oldest > 0 {
 		info.RecordAge = max(kernel.Millis()-oldest, 0)
 	}
@@ -39,7 +34,7 @@ var (
 )
 
 // addTopics adds the topics whose first partition this node leads.
-func (p *metricsPage) addTopics(c *call, vhosts []string) {
+func (p *metricsPage) addTopics(c *caller, vhosts []string) {
 	topics := c.s.status.Topics(func(t *kernel.Topic) bool { return isListed(t, vhosts) && c.s.status.Leads(t.Location) })
 	for _, t := range c.measureTopics(topics) {
 		if t.Stats == nil {
@@ -61,30 +56,19 @@ func isListed(t *kernel.Topic, vhosts []string) bool {
 	return !t.Internal && t.Kind != kernel.Delay && slices.Contains(vhosts, t.Tenant)
 }
 
-// settledRecords describes the oldest records of a topic, up to the first that one of its share groups
-// has not settled. A topic without share groups has none.
+// settledRecords is an api.SettledRecords with the offsets of the records.
 type settledRecords struct {
-	Records int64          `json:"records"`   // counted as offsets
-	Readers []behindReader `json:"unread_by"` // those that lose records if these are deleted
-
+	api.SettledRecords
 	topic      *kernel.Topic
 	start, end []int64 // by partition
 }
 
-// behindReader is a reader that has not read all settled records. A Kafka group that the user may not see
-// has no name.
-type behindReader struct {
-	Name    string `json:"name"`
-	Kind    string `json:"kind"` // kafka for a consumer group, stream, or replay for the replay consumers of a queue
-	Records int64  `json:"records"`
-}
-
-// settledRecords finds the settled records of the topic in the path. It fails rather than leave out a
+// settledRecords finds the settled records of a topic. It fails rather than leave out a
 // group whose leader does not answer.
-func (c *call) settledRecords() (*settledRecords, error) {
-	t, ok := c.s.status.Topic(c.args[0], kernel.Plain, c.args[1])
+func (c *caller) settledRecords(vhost, name string) (*settledRecords, error) {
+	t, ok := c.s.status.Topic(vhost, kernel.Plain, name)
 	if !ok || t.Internal {
-		return nil, errNotFound
+		return nil, rest.ErrNotFound
 	}
 
 	t = c.measureTopics([]status.Topic{t})[0]
@@ -94,7 +78,7 @@ func (c *call) settledRecords() (*settledRecords, error) {
 		return nil, kernel.Errorf(kernel.CodeUnavailable, "topic", t.Name, "the leader of topic '%s' is not available", t.Name)
 	}
 
-	s := &settledRecords{Readers: []behindReader{}, topic: t.Topic}
+	s := &settledRecords{SettledRecords: api.SettledRecords{Readers: []api.BehindReader{}}, topic: t.Topic}
 	s.findOffsets(t.Stats.Partitions, groups)
 	for i := range groups {
 		s.addShareGroup(&groups[i])
@@ -116,7 +100,7 @@ func (c *call) settledRecords() (*settledRecords, error) {
 }
 
 // addKafkaGroups adds all consumer groups, and names those that are visible.
-func (s *settledRecords) addKafkaGroups(all, visible []kafkaGroupDetails) {
+func (s *settledRecords) addKafkaGroups(all, visible []kafkaGroup) {
 	named := make(map[string]bool, len(visible))
 	for i := range visible {
 		named[visible[i].Name] = true
@@ -131,7 +115,7 @@ func (s *settledRecords) addKafkaGroups(all, visible []kafkaGroupDetails) {
 
 // unreadBy returns the number of settled records that a consumer group has not committed. An assigned
 // partition without a commit counts from its start.
-func (s *settledRecords) unreadBy(g *kafkaGroupDetails) (unread int64) {
+func (s *settledRecords) unreadBy(g *kafkaGroup) (unread int64) {
 	positions := map[int32]int64{}
 	for _, m := range g.MemberDetails {
 		for _, partition := range m.Assignment[s.topic.Name] {
@@ -221,12 +205,12 @@ func (s *settledRecords) addShareGroup(g *status.ShareGroup) {
 
 func (s *settledRecords) addReader(name, kind string, unread int64) {
 	if unread > 0 {
-		s.Readers = append(s.Readers, behindReader{name, kind, unread})
+		s.Readers = append(s.Readers, api.BehindReader{Name: name, Kind: kind, Records: unread})
 	}
 }
 
-// String implements fmt.Stringer.
-func (r behindReader) String() string {
+// describeReader names a reader in an error.
+func describeReader(r api.BehindReader) string {
 	if r.Name == "" {
 		return fmt.Sprintf("a Kafka group that you may not see (%d)", r.Records)
 	}
@@ -234,47 +218,46 @@ func (r behindReader) String() string {
 	return fmt.Sprintf("%s '%s' (%d)", kind, r.Name, r.Records)
 }
 
-// getSettled is GET /api/topics/{vhost}/{name}/settled.
-func getSettled(c *call) error {
-	s, err := c.settledRecords()
+func getSettled(c *caller, req *api.ObjectPath) (*api.SettledRecords, error) {
+	s, err := c.settledRecords(req.VHost, req.Name)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	return writeObject(c, s)
+	return &s.SettledRecords, nil
 }
 
-// deleteSettled is DELETE /api/topics/{vhost}/{name}/settled. It needs the permission of Kafka's
+// deleteSettled needs the permission of Kafka's
 // DeleteRecords, and force=true if a reader would lose records.
-func deleteSettled(c *call) error {
+func deleteSettled(c *caller, req *api.DeleteSettledRequest) (*api.SettledRecords, error) {
 	var s *settledRecords
-	err := c.withConn(c.args[0], func(conn *broker.Conn) (err error) {
-		if err := conn.AllowOperation(kernel.OpDelete, topology.KindTopic, c.args[1]); err != nil {
+	err := c.withConn(req.VHost, func(conn *broker.Conn) (err error) {
+		if err := conn.AllowOperation(kernel.OpDelete, topology.KindTopic, req.Name); err != nil {
 			return err
 		}
-		if s, err = c.settledRecords(); err != nil {
+		if s, err = c.settledRecords(req.VHost, req.Name); err != nil {
 			return err
 		}
 
-		if len(s.Readers) > 0 && c.r.URL.Query().Get("force") != "true" {
+		if len(s.Readers) > 0 && !req.Force {
 			names := make([]string, len(s.Readers))
 			for i, r := range s.Readers {
-				names[i] = r.String()
+				names[i] = describeReader(r)
 			}
-			return badRequest("nothing was deleted, because these readers would lose records: " + strings.Join(names, ", ") + "; use force to delete them anyway")
+			return rest.BadRequest("nothing was deleted, because these readers would lose records: " + strings.Join(names, ", ") + "; use force to delete them anyway")
 		}
 
 		for partition, end := range s.end {
 			if end == s.start[partition] {
 				continue
 			}
-			if _, err := conn.DeleteRecords(c.r.Context(), s.topic.ID, int32(partition), end); err != nil {
+			if _, err := conn.DeleteRecords(c.ctx, s.topic.ID, int32(partition), end); err != nil {
 				return err
 			}
 		}
 		return nil
 	})
 	if err != nil {
-		return err
+		return nil, err
 	}
-	return writeObject(c, s)
+	return &s.SettledRecords, nil
 }

@@ -6,14 +6,16 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 func TestHiddenAndUncommittedKafkaGroupsWouldLoseSettledRecords(t *testing.T) {
 	topic := &status.Topic{Topic: &kernel.Topic{ID: kernel.TopicID{1}, Name: "orders"}}
-	group := func(name string, assignment map[string][]int32, offsets ...kafkaOffset) kafkaGroupDetails {
-		return kafkaGroupDetails{kafkaGroupInfo: kafkaGroupInfo{Name: name}, MemberDetails: []kafkaMemberInfo{{Assignment: assignment}}, offsets: offsets}
+	group := func(name string, assignment map[string][]int32, offsets ...kafkaOffset) kafkaGroup {
+		details := api.KafkaGroupDetails{KafkaGroup: api.KafkaGroup{Name: name}, MemberDetails: []api.KafkaMember{{Assignment: assignment}}}
+		return kafkaGroup{KafkaGroupDetails: details, offsets: offsets}
 	}
-	all := []kafkaGroupDetails{
+	all := []kafkaGroup{
 		group("hidden", nil, kafkaOffset{topic, 0, 4}),
 		group("done", map[string][]int32{"orders": {0}}, kafkaOffset{topic, 0, 10}),
 		group("elsewhere", map[string][]int32{"other": {0}}),
@@ -22,7 +24,7 @@ func TestHiddenAndUncommittedKafkaGroupsWouldLoseSettledRecords(t *testing.T) {
 
 	s := &settledRecords{topic: topic.Topic, start: []int64{0, 5}, end: []int64{10, 8}}
 	s.addKafkaGroups(all, all[1:])
-	if got, want := fmt.Sprint(s.Readers), "[Kafka group 'uncommitted' (4) a Kafka group that you may not see (6)]"; got != want {
+	if got, want := fmt.Sprint(s.Readers), "[{uncommitted kafka 4} { kafka 6}]"; got != want {
 		t.Errorf("readers = %s, want %s", got, want)
 	}
 }

@@ -2,93 +2,64 @@ package admin
 
 import (
 	"crypto/rand"
-	"encoding/json"
 	"errors"
-	"net/http"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/kernel/control/users/oidc"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
 // Single sign-on takes two requests, between which the console visits the provider. The console keeps the
 // secret of the flow in the tab's session storage. The broker keeps nothing and never redirects.
 
-// ssoBody limits the body of these requests, which need no login, in bytes.
-const ssoBody = 16 << 10
-
-// ssoRequest is the body of POST /sso/start and POST /sso/finish.
-type ssoRequest struct {
-	Provider    string `json:"provider"`
-	RedirectURI string `json:"redirect_uri"`
-
-	// The rest is for /sso/finish.
-	Secret string `json:"secret"`
-	Code   string `json:"code"`
-	State  string `json:"state"`
-	Issuer string `json:"iss"`
-}
-
-func (s *Server) registerSSO(mux *http.ServeMux) {
-	mux.HandleFunc("GET /sso/providers", s.listProviders)
-	mux.HandleFunc("POST /sso/start", s.handle(startSSO))
-	mux.HandleFunc("POST /sso/finish", s.handle(finishSSO))
-}
-
-// listProviders is GET /sso/providers.
-func (s *Server) listProviders(w http.ResponseWriter, _ *http.Request) {
-	type provider struct {
-		Name  string `json:"name"`
-		Label string `json:"label"`
-	}
-	list := []provider{}
-	for _, issuer := range s.cfg.Issuers {
-		if issuer.Label() != "" {
-			list = append(list, provider{issuer.Name(), issuer.Label()})
-		}
-	}
-	writeJSON(w, http.StatusOK, list)
-}
-
-func (c *call) readSSORequest() (req ssoRequest, issuer *oidc.Issuer, err error) {
-	if isCrossOriginWrite(c.r) {
-		return req, nil, errCrossOrigin
-	}
-	if json.NewDecoder(http.MaxBytesReader(c.w, c.r.Body, ssoBody)).Decode(&req) != nil || req.RedirectURI == "" {
-		return req, nil, badRequest("the body must be a JSON object with provider and redirect_uri")
-	}
+func listProviders(c *caller, _ *api.NoParameters) ([]api.Provider, error) {
+	list := []api.Provider{}
 	for _, issuer := range c.s.cfg.Issuers {
-		if issuer.Name() == req.Provider && issuer.Label() != "" {
-			return req, issuer, nil
+		if issuer.Label() != "" {
+			list = append(list, api.Provider{Name: issuer.Name(), Label: issuer.Label()})
 		}
 	}
-	return req, nil, errNotFound
+	return list, nil
 }
 
-// startSSO is POST /sso/start.
-func startSSO(c *call) error {
-	req, issuer, err := c.readSSORequest()
-	if err != nil {
-		return err
+// issuerOf returns the provider of a single sign-on.
+func (s *Server) issuerOf(flow api.SSOFlow) (*oidc.Issuer, error) {
+	if flow.RedirectURI == "" {
+		return nil, rest.BadRequest("the body must be a JSON object with provider and redirect_uri")
 	}
-	flow := oidc.Flow{Secret: rand.Text(), RedirectURI: req.RedirectURI}
-	address, err := issuer.AuthorizationURL(c.r.Context(), flow)
-	if err != nil {
-		return err
+	for _, issuer := range s.cfg.Issuers {
+		if issuer.Name() == flow.Provider && issuer.Label() != "" {
+			return issuer, nil
+		}
 	}
-	writeJSON(c.w, http.StatusOK, map[string]string{"url": address, "secret": flow.Secret})
-	return nil
+	return nil, rest.ErrNotFound
 }
 
-// finishSSO is POST /sso/finish. It answers like POST /api/session.
-func finishSSO(c *call) error {
-	req, issuer, err := c.readSSORequest()
+func startSSO(c *caller, req *api.StartSSORequest) (*api.SSOStart, error) {
+	issuer, err := c.s.issuerOf(req.Body)
+	if err != nil {
+		return nil, err
+	}
+
+	flow := oidc.Flow{Secret: rand.Text(), RedirectURI: req.Body.RedirectURI}
+	address, err := issuer.AuthorizationURL(c.ctx, flow)
+	if err != nil {
+		return nil, err
+	}
+	return &api.SSOStart{URL: address, Secret: flow.Secret}, nil
+}
+
+// finishSSO answers like postSession.
+func finishSSO(c *httpCaller, req *api.FinishSSORequest) error {
+	issuer, err := c.s.issuerOf(req.Body.SSOFlow)
 	if err != nil {
 		return err
 	}
 
-	c.user, err = c.redeem(issuer, req)
+	c.user, err = c.redeem(issuer, req.Body)
 	c.recordLogin(err)
 	if err != nil {
 		return err
@@ -97,23 +68,23 @@ func finishSSO(c *call) error {
 	if err := c.markAuthenticated(); err != nil {
 		return err
 	}
-	if err := c.requireRole(roleManagement); err != nil {
+	if err := c.requireRole(api.RoleManagement); err != nil {
 		return err
 	}
 	return c.startSession()
 }
 
 // redeem exchanges the authorization code for a token, and authenticates that.
-func (c *call) redeem(issuer *oidc.Issuer, req ssoRequest) (users.Account, error) {
+func (c *httpCaller) redeem(issuer *oidc.Issuer, req api.SSOCallback) (users.Account, error) {
 	token, err := c.exchangeCode(issuer, req)
 	if err != nil {
 		c.s.refused.Add(1)
-		c.s.ssoLog.Warn().Err(err).Str("issuer", issuer.Name()).Stringer("peer", remoteOf(c.r)).Msg("single sign-on failed")
+		c.s.ssoLog.Warn().Err(err).Str("issuer", issuer.Name()).Stringer("peer", c.Remote).Msg("single sign-on failed")
 		return users.Account{}, err
 	}
 	account, err := c.checkCredentials(auth.Credentials{Token: token})
 	if errors.Is(err, errLoginFailed) {
-		err = unauthorised("The broker refused the identity provider's token. The broker's log has the reason.")
+		err = rest.Unauthorised("The broker refused the identity provider's token. The broker's log has the reason.")
 	}
 	return account, err
 }
@@ -126,9 +97,9 @@ const (
 )
 
 // exchangeCode asks the provider for the token when the client's address has its turn.
-func (c *call) exchangeCode(issuer *oidc.Issuer, req ssoRequest) (string, error) {
-	ctx := c.r.Context()
-	if err := c.s.ssoTurns.Acquire(ctx, auth.ClientAddr(remoteOf(c.r))); err != nil {
+func (c *caller) exchangeCode(issuer *oidc.Issuer, req api.SSOCallback) (string, error) {
+	ctx := c.ctx
+	if err := c.s.ssoTurns.Acquire(ctx, auth.ClientAddr(c.Remote)); err != nil {
 		return "", err
 	}
 	defer c.s.ssoTurns.Release()

@@ -9,80 +9,138 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
-	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
-// topicSettingInfo is an element of GET /api/topics/{vhost}/{name}/config.
-type topicSettingInfo struct {
-	Name     string `json:"name"`
-	Value    string `json:"value"`
-	Default  string `json:"default"`
-	Explicit bool   `json:"explicit"`
-}
-
-// getTopicConfig is GET /api/topics/{vhost}/{name}/config.
-func getTopicConfig(c *call) error {
-	t, ok := c.s.status.Topic(c.args[0], kernel.Plain, c.args[1])
+func getTopicConfig(c *caller, req *api.ObjectPath) ([]api.TopicSetting, error) {
+	t, ok := c.s.status.Topic(req.VHost, kernel.Plain, req.Name)
 	if !ok || !topology.IsLog(t.Topic) {
-		return errNotFound
+		return nil, rest.ErrNotFound
 	}
 
+	return c.s.describeConfig(t.Topic), nil
+}
+
+func (s *Server) describeConfig(t *kernel.Topic) (list []api.TopicSetting) {
 	// Queues and their policies set these without the setting.
-	limits := c.s.broker.View.RetentionLimits(t.Topic)
+	limits := s.broker.View.RetentionLimits(t)
 	effective := map[string]int64{kernel.RetentionMs: retentionMillis(limits), kernel.RetentionBytes: cmp.Or(limits.Bytes, -1)}
-	var list []topicSettingInfo
-	for _, s := range kernel.TopicSettings {
-		info := topicSettingInfo{Name: s.Name, Value: t.Config.Get(s.Name), Default: s.Default, Explicit: t.Config.Has(s.Name)}
-		if n, ok := effective[s.Name]; ok && !info.Explicit {
+
+	for _, setting := range kernel.TopicSettings {
+		name := setting.Name
+		info := api.TopicSetting{Name: name, Value: t.Config.Get(name), Default: setting.Default, Explicit: t.Config.Has(name)}
+		if n, ok := effective[name]; ok && !info.Explicit {
 			info.Value = strconv.FormatInt(n, 10)
 		}
-		if info.Explicit || !s.Legacy {
+		if info.Explicit || !setting.Legacy {
 			list = append(list, info)
 		}
 	}
-
-	return c.writeJSON(list)
+	return list
 }
 
-// putTopicConfig is PUT /api/topics/{vhost}/{name}/config. It changes the settings that the body
+// putTopicConfig changes the settings that the body
 // names, of which null restores the default, and adds partitions.
-func putTopicConfig(c *call) error {
-	var body struct {
-		Config     map[string]json.RawMessage `json:"config"`
-		Partitions *definitions.Int           `json:"partitions"`
-	}
-	if err := c.read(&body); err != nil {
-		return err
-	}
+func putTopicConfig(c *caller, req *api.PutTopicConfigRequest) (api.NoContent, error) {
+	name := req.Name
+	err := c.withConn(req.VHost, func(conn *broker.Conn) error {
+		update := kernel.ConfigUpdate{Changes: configChanges(req.Body.Config)}
+		t, ok := conn.Topic(name)
+		if ok && req.Items != nil {
+			update.Changes = editedSettings(c.s.describeConfig(t), req.Items)
+		}
+		grow := ok && req.Body.Partitions != nil && req.Body.Partitions.Int32() != t.Partitions
+		if grow { // so that an invalid request changes nothing
+			if err := conn.AddPartitions(name, req.Body.Partitions.Int32(), true); err != nil {
+				return err
+			}
+		}
+		if err := conn.AlterConfig(c.ctx, topology.KindTopic, name, update); err != nil || !grow {
+			return err
+		}
+		return conn.AddPartitions(name, req.Body.Partitions.Int32(), false)
+	})
+	return api.NoContent{}, err
+}
 
-	var update kernel.ConfigUpdate
-	for _, name := range slices.Sorted(maps.Keys(body.Config)) {
+// configChanges converts the config of a request.
+func configChanges(config map[string]json.RawMessage) (changes []kernel.ConfigChange) {
+	for _, name := range slices.Sorted(maps.Keys(config)) {
 		change := kernel.ConfigChange{Name: name}
-		if raw := body.Config[name]; string(raw) == "null" {
+		if raw := config[name]; string(raw) == "null" {
 			change.Op = kernel.ConfigDelete
 		} else if json.Unmarshal(raw, &change.Value) != nil { // a number or boolean
 			change.Value = string(raw)
 		}
-		update.Changes = append(update.Changes, change)
+		changes = append(changes, change)
+	}
+	return changes
+}
+
+// editedSettings returns the changes that a client has made to the settings that it has read.
+func editedSettings(current, edited []api.TopicSetting) (changes []kernel.ConfigChange) {
+	for _, setting := range edited {
+		var old api.TopicSetting
+		if i := slices.IndexFunc(current, func(s api.TopicSetting) bool { return s.Name == setting.Name }); i >= 0 {
+			old = current[i]
+		}
+
+		switch hasNewValue := old.Name == "" || setting.Value != old.Value; {
+		case hasNewValue || (setting.Explicit && !old.Explicit):
+			changes = append(changes, kernel.ConfigChange{Name: setting.Name, Value: setting.Value})
+		case old.Explicit && !setting.Explicit:
+			changes = append(changes, kernel.ConfigChange{Name: setting.Name, Op: kernel.ConfigDelete})
+		}
+	}
+	return changes
+}
+
+// settingChanges returns the changes of a topic's config that a request asks for, in its config and in the fields that
+// stand for a setting. It refuses a request in which the two disagree. current is nil for a new topic.
+func settingChanges(body *api.TopicSettings, current kernel.TopicConfig) ([]kernel.ConfigChange, error) {
+	changes := configChanges(body.Config)
+	config, err := current.With(changes)
+	if err != nil {
+		return nil, err
 	}
 
-	name := c.args[1]
-	err := c.withConn(c.args[0], func(conn *broker.Conn) error {
-		t, ok := conn.Topic(name)
-		grow := ok && body.Partitions != nil && body.Partitions.Int32() != t.Partitions
-		if grow { // so that an invalid request changes nothing
-			if err := conn.AddPartitions(name, body.Partitions.Int32(), true); err != nil {
-				return err
-			}
+	var conflict error
+	agrees := func(field, name, value string) {
+		if body.Config[name] != nil && config.Get(name) != value {
+			conflict = rest.BadRequest(field + " contradicts the setting " + name)
 		}
-		if err := conn.AlterConfig(c.r.Context(), topology.KindTopic, name, update); err != nil || !grow {
-			return err
-		}
-		return conn.AddPartitions(name, body.Partitions.Int32(), false)
-	})
-	if err != nil {
-		return err
 	}
-	return c.noContent()
+	set := func(field, name, value string) {
+		agrees(field, name, value)
+		if body.Config[name] == nil {
+			changes = append(changes, kernel.ConfigChange{Name: name, Value: value})
+		}
+	}
+
+	if body.Retention != nil {
+		agrees("retention_ms", kernel.RetentionMs, strconv.FormatInt(*body.Retention, 10))
+	}
+	if body.RetentionBytes != nil {
+		set("retention_bytes", kernel.RetentionBytes, strconv.FormatInt(cmp.Or(*body.RetentionBytes, -1), 10))
+	}
+	if body.Placement != "" {
+		set("placement", kernel.Placement, body.Placement)
+	}
+	if body.Compacted != nil && *body.Compacted != config.Compacts() {
+		set("compacted", kernel.CleanupPolicy, cleanupPolicy(*body.Compacted, body.Retention))
+	}
+	return changes, conflict
+}
+
+// cleanupPolicy returns the policy of a topic that GET shows with these values. retention may be nil.
+func cleanupPolicy(compacted bool, retention *int64) string {
+	switch {
+	case !compacted:
+		return "delete"
+	case retention != nil && *retention >= 0:
+		return "compact,delete"
+	}
+	return "compact"
 }

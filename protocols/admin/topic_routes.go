@@ -9,34 +9,24 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
 // Topic routes are a Trivium extension. Like RabbitMQ's shovels, policymakers manage them.
 
-// routeInfo describes a topic route and its progress.
-type routeInfo struct {
-	definitions.Route
-	State        string `json:"state"`            // running, blocked or down
-	Reason       string `json:"reason,omitempty"` // why it is blocked
-	OutlivesUser bool   `json:"outlives_user"`
-	*routeStats         // nil while the state is down
-}
-
-type routeStats struct {
-	Lag           int64  `json:"lag"`
-	Routed        uint64 `json:"routed"` // since the leader was elected
-	Rejected      uint64 `json:"rejected"`
-	LastRejection string `json:"last_rejection,omitempty"`
-}
-
-func (c *call) describeRoute(g *status.ShareGroup) routeInfo {
-	info := routeInfo{Route: definitions.DescribeRoute(g.Spec.Route, g.Address.Tenant), State: stateOf(g.Stats != nil)}
+func (c *caller) describeRoute(g *status.ShareGroup) api.Route {
+	info := api.Route{Route: definitions.DescribeRoute(g.Spec.Route, g.Address.Tenant), State: stateOf(g.Stats != nil)}
 	info.OutlivesUser = c.s.broker.View.Directory().Outlives(g.Spec.Route.Owner, g.Address.Tenant)
 	if g.Stats == nil {
 		return info
 	}
 	r := g.Stats.Route
-	info.routeStats = &routeStats{Lag: g.Count(statuspb.Ready) + g.Count(statuspb.Unacked), Routed: r.GetRouted(), Rejected: r.GetRejected()}
+	info.RouteStats = &api.RouteStats{
+		Lag:      g.Count(statuspb.Ready) + g.Count(statuspb.Unacked),
+		Routed:   r.GetRouted(),
+		Rejected: r.GetRejected(),
+	}
 	if err := r.GetBlocked().Err(); err != nil {
 		info.State, info.Reason = "blocked", err.Error()
 	}
@@ -47,10 +37,10 @@ func (c *call) describeRoute(g *status.ShareGroup) routeInfo {
 	return info
 }
 
-// listTopicRoutes is GET /api/routes[/{vhost}].
-func listTopicRoutes(c *call) error {
-	rows := c.measure(c.s.topicRoutes(c.selectedVHosts()...), nil)
-	return list(c, rows, func(g *status.ShareGroup) string { return g.Spec.Route.Name }, func(g *status.ShareGroup) any { return c.describeRoute(g) })
+func listTopicRoutes(c *caller, req *api.TenantPath) (*rest.Rows[api.Route], error) {
+	rows := c.measure(c.s.topicRoutes(c.selectedVHosts(req.VHost)...), nil)
+	name := func(g *status.ShareGroup) string { return g.Spec.Route.Name }
+	return rest.List(rows, name, func(g *status.ShareGroup) api.Route { return c.describeRoute(g) }), nil
 }
 
 // topicRoutes returns the share groups of the routes in vhosts, by virtual host and name.
@@ -74,58 +64,50 @@ func (s *Server) topicRoute(vhost, name string) (status.ShareGroup, bool) {
 	return status.ShareGroup{}, false
 }
 
-// getTopicRoute is GET /api/routes/{vhost}/{name}.
-func getTopicRoute(c *call) error {
-	r, ok := c.s.topicRoute(c.args[0], c.args[1])
+func getTopicRoute(c *caller, req *api.ObjectPath) (*api.Route, error) {
+	r, ok := c.s.topicRoute(req.VHost, req.Name)
 	if !ok {
-		return errNotFound
+		return nil, rest.ErrNotFound
 	}
-	return writeObject(c, c.describeRoute(&c.measure([]status.ShareGroup{r}, nil)[0]))
+	return new(c.describeRoute(&c.measure([]status.ShareGroup{r}, nil)[0])), nil
 }
 
-// putTopicRoute is PUT /api/routes/{vhost}/{name}. The route gets the caller's permissions,
-// also if it replaces another user's. Only an administrator may name a different user.
-func putTopicRoute(c *call) error {
-	var body struct {
-		definitions.Route
-		FromBeginning bool `json:"from_beginning"`
-	}
-	if err := c.read(&body); err != nil {
-		return err
-	}
-	if err := definitions.RequireKeys("topic", body.Topic == ""); err != nil {
-		return err
+// putTopicRoute gives the route the caller's permissions, also if it replaces another user's. Only an administrator
+// may name a different user.
+func putTopicRoute(c *caller, req *api.PutRouteRequest) (api.PutResult, error) {
+	if err := definitions.RequireKeys("topic", req.Body.Topic == ""); err != nil {
+		return api.PutResult{}, err
 	}
 
-	body.VHost = c.args[0]
-	body.Name = c.args[1]
-	user, err := c.runAs("route", body.User)
+	if len(req.Body.Kept) > 0 {
+		return api.PutResult{}, rest.BadRequest("only definitions can have kept_permissions")
+	}
+
+	req.Body.VHost = req.VHost
+	req.Body.Name = req.Name
+	user, err := c.runAs("route", req.Body.User)
 	if err != nil {
-		return err
+		return api.PutResult{}, err
 	}
 
-	body.User = user
-	r := body.Parse()
-	auditOf(c.r).add(definitions.RouteFields(&r))
+	req.Body.User = user
+	r := req.Body.Parse()
+	c.Audit(definitions.RouteFields(&r))
 	var created bool
 	err = c.withConn(r.Tenant, func(conn *broker.Conn) (err error) {
-		created, err = conn.PutRoute(r, body.FromBeginning)
+		created, err = conn.PutRoute(r, req.Body.FromBeginning)
 		return err
 	})
 	if err != nil {
-		return err
+		return api.PutResult{}, err
 	}
-	return c.createdOrUpdated(created)
+	return api.PutResult{Created: created}, nil
 }
 
-// deleteTopicRoute is DELETE /api/routes/{vhost}/{name}.
-func deleteTopicRoute(c *call) error {
-	err := c.withConn(c.args[0], func(conn *broker.Conn) error { return conn.DeleteRoute(c.args[1]) })
+func deleteTopicRoute(c *caller, req *api.ObjectPath) (api.NoContent, error) {
+	err := c.withConn(req.VHost, func(conn *broker.Conn) error { return conn.DeleteRoute(req.Name) })
 	if kernel.CodeOf(err) == kernel.CodeNotFound {
-		return errNotFound
+		return api.NoContent{}, rest.ErrNotFound
 	}
-	if err != nil {
-		return err
-	}
-	return c.noContent()
+	return api.NoContent{}, err
 }

@@ -1,80 +1,55 @@
 package admin
 
 import (
-	"strconv"
-
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
-	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
 // Topics and groups are Trivium extensions. They follow the style of RabbitMQ's resources.
 
-// topicInfo describes a topic.
-type topicInfo struct {
-	Name       string `json:"name"`
-	VHost      string `json:"vhost"`
-	ID         string `json:"id"`
-	Kind       string `json:"kind"` // plain, filter or linked
-	Partitions int32  `json:"partitions"`
-	Durable    bool   `json:"durable"`
-	Queue      bool   `json:"queue"` // declared as a queue
-	Auto       bool   `json:"auto"`  // deleted with its last consumer
-	Groups     int    `json:"groups"`
-	// Retention is in milliseconds. -1 means unlimited; 0 deletes messages once they are
-	// acknowledged.
-	Retention int64 `json:"retention_ms"`
-	Compacted bool  `json:"compacted"` // cleanup.policy includes compact
-	// Placement is "spread" or absent. The placementInfo of a spread topic is that of partition 0.
-	Placement string `json:"placement,omitempty"`
-	Migrating bool   `json:"migrating,omitempty"` // a read-only copy of a Kafka topic
-	namesInfo
-	placementInfo
-	*topicStats // nil while the state is down
-}
-
-// topicStats holds the fields that a topic's leader provides.
-type topicStats struct {
-	Transaction *openTransaction `json:"open_transaction,omitempty"`
-
-	Published   int64   `json:"published"` // since the leader's node started
-	PublishRate float64 `json:"publish_rate"`
-	Messages    int64   `json:"messages"` // offsets in the log, including acknowledged messages
-	spaceInfo
-}
-
-// partitionInfo describes a partition.
-type partitionInfo struct {
-	Partition      int   `json:"partition"`
-	Start          int64 `json:"start_offset"`
-	End            int64 `json:"end_offset"`
-	*placementInfo       // nil unless the topic is spread
-}
-
-func (c *call) describeTopic(t *status.Topic) topicInfo {
-	info := topicInfo{
-		Name: t.Name, VHost: t.Tenant, ID: t.ID.String(), Kind: topicKinds[t.Kind], Partitions: t.Partitions, Durable: !t.Volatile(),
-		Queue: t.Queue != nil, Auto: t.Auto, Groups: t.Groups, placementInfo: c.placement(t.Location, t.Stats != nil),
-		Retention: retentionMillis(t.Config.Cleanup(t.Retention)), Compacted: t.Config.Compacts(), Migrating: t.Migrating(), namesInfo: describeNames(t.Topic),
+func (c *caller) describeTopic(t *status.Topic) api.Topic {
+	info := api.Topic{
+		Name:        t.Name,
+		VHost:       t.Tenant,
+		ID:          t.ID.String(),
+		Kind:        topicKinds[t.Kind],
+		Partitions:  t.Partitions,
+		Durable:     !t.Volatile(),
+		Queue:       t.Queue != nil,
+		Auto:        t.Auto,
+		Groups:      t.Groups,
+		Replicas:    c.placement(t.Location, t.Stats != nil),
+		Retention:   retentionMillis(t.Config.Cleanup(t.Retention)),
+		Compacted:   t.Config.Compacts(),
+		Migrating:   t.Migrating(),
+		SharedNames: describeNames(t.Topic),
 	}
 	if t.Config.Spreads() {
 		info.Placement = kernel.PlacementSpread
 	}
 	if t.Stats != nil {
-		info.topicStats = &topicStats{newOpenTransaction(t.Stats.Transaction), t.Stats.Measure.Count(statuspb.Published), t.Stats.Measure.Rate(statuspb.Published), t.Length(), newSpaceInfo(t.Stats.Space)}
+		info.TopicStats = &api.TopicStats{
+			Transaction: newOpenTransaction(t.Stats.Transaction),
+			Published:   t.Stats.Measure.Count(statuspb.Published),
+			PublishRate: t.Stats.Measure.Rate(statuspb.Published),
+			Messages:    t.Length(),
+			Space:       newSpaceInfo(t.Stats.Space),
+		}
 	}
 	return info
 }
 
-func (c *call) describePartitions(t *status.Topic) []partitionInfo {
-	list := []partitionInfo{}
+func (c *caller) describePartitions(t *status.Topic) []api.Partition {
+	list := []api.Partition{}
 	for i, b := range t.Stats.GetPartitions() {
-		info := partitionInfo{Partition: i, Start: b.Start, End: b.End}
+		info := api.Partition{Partition: i, Start: b.Start, End: b.End}
 		if t.Spread != nil {
-			info.placementInfo = new(c.placement(t.LocationOf(int32(i)), true))
+			info.Replicas = new(c.placement(t.LocationOf(int32(i)), true))
 		}
 		list = append(list, info)
 	}
@@ -82,8 +57,8 @@ func (c *call) describePartitions(t *status.Topic) []partitionInfo {
 }
 
 // measureTopics sets the Stats of topics and returns them.
-func (c *call) measureTopics(topics []status.Topic) []status.Topic {
-	c.s.status.MeasureTopics(c.r.Context(), topics)
+func (c *caller) measureTopics(topics []status.Topic) []status.Topic {
+	c.s.status.MeasureTopics(c.ctx, topics)
 	return topics
 }
 
@@ -98,88 +73,103 @@ func retentionMillis(r kernel.Retention) int64 {
 	return -1
 }
 
-// listTopics is GET /api/topics and /api/topics/{vhost}.
-func listTopics(c *call) error {
-	vhosts := c.selectedVHosts()
-	l := listing[status.Topic]{
-		rows: c.s.status.Topics(func(t *kernel.Topic) bool { return isListed(t, vhosts) }),
-		name: func(t *status.Topic) string { return t.Name }, show: func(t *status.Topic) any { return c.describeTopic(t) },
-		load: func(rows []status.Topic, _ string) { c.measureTopics(rows) },
-	}
-	return l.respond(c)
+func listTopics(c *caller, req *api.TenantPath) (*rest.Rows[api.Topic], error) {
+	vhosts := c.selectedVHosts(req.VHost)
+	return rest.Listing[status.Topic, api.Topic]{
+		All:  c.s.status.Topics(func(t *kernel.Topic) bool { return isListed(t, vhosts) }),
+		Name: func(t *status.Topic) string { return t.Name },
+		Show: c.describeTopic,
+		Load: func(rows []status.Topic, _ string) { c.measureTopics(rows) },
+	}.Rows(), nil
 }
 
-// getTopic is GET /api/topics/{vhost}/{name}.
-func getTopic(c *call) error {
+func getTopic(c *caller, req *api.ObjectPath) (*api.TopicDetails, error) {
 	for _, kind := range []kernel.TopicKind{kernel.Plain, kernel.Linked, kernel.Filter} {
-		if t, ok := c.s.status.Topic(c.args[0], kind, c.args[1]); ok && !t.Internal {
+		if t, ok := c.s.status.Topic(req.VHost, kind, req.Name); ok && !t.Internal {
 			t = c.measureTopics([]status.Topic{t})[0]
-			return writeObject(c, struct {
-				topicInfo
-				Parts []partitionInfo `json:"partition_details"`
-			}{c.describeTopic(&t), c.describePartitions(&t)})
+			return &api.TopicDetails{Topic: c.describeTopic(&t), Parts: c.describePartitions(&t)}, nil
 		}
 	}
-	return errNotFound
+	return nil, rest.ErrNotFound
 }
 
-// putTopic is PUT /api/topics/{vhost}/{name}. It creates the topic, or sets the retention of an
-// existing one. Partitions and placement must match if they are given.
-// With "If-None-Match: *" it only creates.
-func putTopic(c *call) error {
-	var body struct {
-		Partitions *definitions.Int `json:"partitions"`
-		Retention  *int64           `json:"retention_ms"`
-		Placement  string           `json:"placement"`
-	}
-	if err := c.read(&body); err != nil {
-		return err
-	}
-
-	keep, err := topicRetention(body.Retention)
+// putTopic creates a topic, or changes the retention and the config of an existing one.
+func putTopic(c *caller, req *api.PutTopicRequest) (api.PutResult, error) {
+	spec, err := newTopicSpec(req.Name, &req.Body)
 	if err != nil {
-		return err
-	}
-
-	spec := topology.TopicSpec{Name: c.args[1], Partitions: 1, Retention: keep}
-	if body.Partitions != nil {
-		spec.Partitions = body.Partitions.Int32()
-	}
-	if body.Placement != "" {
-		if spec.Config, err = spec.Config.With([]kernel.ConfigChange{{Name: kernel.Placement, Value: body.Placement}}); err != nil {
-			return err
-		}
+		return api.PutResult{}, err
 	}
 
 	created := true
-	err = c.withConn(c.args[0], func(conn *broker.Conn) error {
-		_, err := conn.CreateTopic(c.r.Context(), spec)
-		if kernel.CodeOf(err) != kernel.CodeExists || c.r.Header.Get("If-None-Match") == "*" {
+	err = c.withConn(req.VHost, func(conn *broker.Conn) error {
+		_, err := conn.CreateTopic(c.ctx, spec)
+		if kernel.CodeOf(err) != kernel.CodeExists || req.IfNoneMatch == "*" {
 			return err
 		}
 
 		created = false
-		t, ok := c.s.status.Topic(c.args[0], kernel.Plain, c.args[1])
+		t, ok := c.s.status.Topic(req.VHost, kernel.Plain, req.Name)
 		if !ok {
-			return errNotFound
+			return rest.ErrNotFound
 		}
-		if body.Partitions != nil && t.Partitions != spec.Partitions {
-			return kernel.Errorf(kernel.CodePrecondition, "topic", c.args[1], "topic '%s' has %s partitions",
-				c.args[1], strconv.Itoa(int(t.Partitions)))
-		}
-		if body.Placement != "" && t.Config.Spreads() != spec.Config.Spreads() {
-			return kernel.Errorf(kernel.CodePrecondition, "topic", t.Name, "topic '%s' has %s=%s", t.Name, kernel.Placement, t.Config.Get(kernel.Placement))
-		}
-
-		if !topology.IsLog(t.Topic) {
-			return kernel.Errorf(kernel.CodePrecondition, "topic", t.Name, "'%s' is an exclusive or a non-durable auto-delete queue", t.Name)
-		}
-		return conn.UpdateTopic(t.Name, body.Retention)
+		return c.updateTopic(conn, t.Topic, &req.Body)
 	})
+	return api.PutResult{Created: created}, err
+}
+
+func newTopicSpec(name string, body *api.TopicSettings) (topology.TopicSpec, error) {
+	spec := topology.TopicSpec{Name: name, Partitions: 1}
+	if body.Partitions != nil {
+		spec.Partitions = body.Partitions.Int32()
+	}
+
+	retention, err := topicRetention(body.Retention)
+	if err != nil {
+		return spec, err
+	}
+	changes, err := settingChanges(body, nil)
+	if err != nil {
+		return spec, err
+	}
+	if spec.Config, err = spec.Config.With(changes); err != nil {
+		return spec, err
+	}
+
+	topic := kernel.Topic{Retention: retention}
+	topic.Configure(spec.Config)
+	spec.Retention = topic.Retention
+	return spec, nil
+}
+
+// updateTopic applies valid settings to an existing topic, and makes it permanent. Partitions and placement must
+// match if they are given.
+func (c *caller) updateTopic(conn *broker.Conn, t *kernel.Topic, body *api.TopicSettings) error {
+	switch {
+	case body.Partitions != nil && t.Partitions != body.Partitions.Int32():
+		return kernel.Errorf(kernel.CodePrecondition, "topic", t.Name, "topic '%s' has %d partitions", t.Name, t.Partitions)
+	case body.Placement != "" && t.Config.Spreads() != (body.Placement == kernel.PlacementSpread):
+		return kernel.Errorf(kernel.CodePrecondition, "topic", t.Name, "topic '%s' has %s=%s", t.Name, kernel.Placement, t.Config.Get(kernel.Placement))
+	case !topology.IsLog(t):
+		return kernel.Errorf(kernel.CodePrecondition, "topic", t.Name, "'%s' is an exclusive or a non-durable auto-delete queue", t.Name)
+	}
+
+	body.Placement = "" // it matches
+	changes, err := settingChanges(body, t.Config)
 	if err != nil {
 		return err
 	}
-	return c.createdOrUpdated(created)
+	if len(changes) > 0 {
+		if err := conn.AlterConfig(c.ctx, topology.KindTopic, t.Name, kernel.ConfigUpdate{Changes: changes}); err != nil {
+			return err
+		}
+	}
+
+	// GET shows a topic that is only compacted as unlimited, whatever its retention.ms is.
+	staysCompacted := t.Config.Compacts() && valueOf(body.Compacted)
+	if staysCompacted && valueOf(body.Retention) == retentionMillis(t.Config.Cleanup(t.Retention)) {
+		return conn.UpdateTopic(t.Name, nil)
+	}
+	return conn.UpdateTopic(t.Name, body.Retention)
 }
 
 // topicRetention returns the retention of a new topic for retention_ms, which may be nil.
@@ -188,19 +178,15 @@ func topicRetention(ms *int64) (kernel.Retention, error) {
 	case ms == nil:
 		return kernel.RetainWeek, nil
 	case *ms < -1:
-		return kernel.Retention{}, badRequest("retention_ms must be positive, -1 (unlimited) or 0 (delete when acknowledged)")
+		return kernel.Retention{}, rest.BadRequest("retention_ms must be positive, -1 (unlimited) or 0 (delete when acknowledged)")
 	}
 	return kernel.RetainMillis(*ms), nil
 }
 
-// deleteTopic is DELETE /api/topics/{vhost}/{name}.
-func deleteTopic(c *call) error {
-	err := c.withConn(c.args[0], func(conn *broker.Conn) error { return conn.DeleteTopic(c.r.Context(), c.args[1]) })
+func deleteTopic(c *caller, req *api.ObjectPath) (api.NoContent, error) {
+	err := c.withConn(req.VHost, func(conn *broker.Conn) error { return conn.DeleteTopic(c.ctx, req.Name) })
 	if kernel.CodeOf(err) == kernel.CodeNotFound && err != nil {
-		return errNotFound
+		return api.NoContent{}, rest.ErrNotFound
 	}
-	if err != nil {
-		return err
-	}
-	return c.noContent()
+	return api.NoContent{}, err
 }

@@ -2,7 +2,6 @@ package admin
 
 import (
 	"cmp"
-	"net/http"
 	"net/url"
 	"slices"
 	"strconv"
@@ -10,6 +9,8 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel/broker/packettrace"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
 const (
@@ -18,68 +19,48 @@ const (
 	traceMemory = 4 << 20
 )
 
-// tracedPacket is an element of the packets of GET /api/packet-traces/{id}.
-type tracedPacket struct {
-	Time      time.Time `json:"time"`
-	Node      string    `json:"node"`
-	Protocol  string    `json:"protocol"`
-	VHost     string    `json:"vhost"`
-	User      string    `json:"user"`
-	ClientID  string    `json:"client_id"`
-	Peer      string    `json:"peer"`
-	Direction string    `json:"direction"`
-	Name      string    `json:"packet"`
-	Size      int64     `json:"bytes"`
-	Fields    string    `json:"fields"`
-	Content   string    `json:"content,omitempty"`
-	Hidden    bool      `json:"content_hidden,omitempty"` // the user may not read it
-}
+// postTrace starts a packet trace on all nodes.
+func postTrace(c *caller, req *api.StartTraceRequest) (*api.StartedTrace, error) {
+	body := &req.Body
+	seconds := *cmp.Or(body.Seconds, new(int32(defaultTraceSeconds)))
+	c.Audit(fields{
+		"vhost":       rest.Clip(body.VHost, 256),
+		"traced_user": rest.Clip(body.User, 256),
+		"client_id":   rest.Clip(body.ClientID, 256),
+		"seconds":     seconds,
+	})
 
-// postTrace is POST /api/packet-traces, which starts a packet trace on all nodes.
-func postTrace(c *call) error {
-	body := struct {
-		VHost    string `json:"vhost"`
-		User     string `json:"user"`
-		ClientID string `json:"client_id"`
-		Seconds  int32  `json:"seconds"`
-	}{Seconds: defaultTraceSeconds}
-
-	if err := c.read(&body); err != nil {
-		return err
-	}
-	auditOf(c.r).add(fields{"vhost": clip(body.VHost, 256), "traced_user": clip(body.User, 256), "client_id": clip(body.ClientID, 256), "seconds": body.Seconds})
 	filter := packettrace.Filter{Tenant: body.VHost, User: body.User, ClientID: body.ClientID}
-	id, missing, err := c.s.status.StartTrace(c.r.Context(), c.user.Name, filter, time.Duration(body.Seconds)*time.Second)
+	id, missing, err := c.s.status.StartTrace(c.ctx, c.user.Name, filter, time.Duration(seconds)*time.Second)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	writeJSON(c.w, http.StatusCreated, fields{"id": id, "missing_nodes": append([]string{}, missing...)})
-	return nil
+	return &api.StartedTrace{ID: id, MissingNodes: nonNil(missing)}, nil
 }
 
-// deleteTrace is DELETE /api/packet-traces/{id}, which stops a trace. Its last packets can still be read.
-func deleteTrace(c *call) error {
-	req := &statuspb.ReadTraceRequest{Id: url.PathEscape(c.args[0]), Owner: []byte(c.user.Name), Stop: true}
-	if _, _, err := c.s.status.ReadTrace(c.r.Context(), req); err != nil {
-		return err
+// deleteTrace stops a trace. Its last packets can still be read.
+func deleteTrace(c *caller, req *api.IDPath) (api.NoContent, error) {
+	read := &statuspb.ReadTraceRequest{Id: url.PathEscape(req.ID), Owner: []byte(c.user.Name), Stop: true}
+	if _, _, err := c.s.status.ReadTrace(c.ctx, read); err != nil {
+		return api.NoContent{}, err
 	}
-	return c.noContent()
+	return api.NoContent{}, nil
 }
 
-// getTrace is GET /api/packet-traces/{id}. It returns the packets after the cursor, and frees those before it.
-func getTrace(c *call) error {
-	from, err := parseTraceCursor(c.r.URL.Query().Get("cursor"))
+// getTrace returns the packets after the cursor, and frees those before it.
+func getTrace(c *caller, req *api.ReadTraceRequest) (*api.TracedPackets, error) {
+	from, err := parseTraceCursor(req.Cursor)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	if err := c.reserve(traceMemory * int64(len(c.s.status.NodeNames()))); err != nil {
-		return err
+	if err := c.Reserve(traceMemory * int64(len(c.s.status.NodeNames()))); err != nil {
+		return nil, err
 	}
 
-	req := &statuspb.ReadTraceRequest{Id: url.PathEscape(c.args[0]), Owner: []byte(c.user.Name), From: from}
-	parts, missing, err := c.s.status.ReadTrace(c.r.Context(), req)
+	read := &statuspb.ReadTraceRequest{Id: url.PathEscape(req.ID), Owner: []byte(c.user.Name), From: from}
+	parts, missing, err := c.s.status.ReadTrace(c.ctx, read)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	ended, skipped := true, uint64(0)
@@ -94,14 +75,18 @@ func getTrace(c *call) error {
 		cursor.Set(node, strconv.FormatUint(position, 10))
 	}
 
-	return c.writeJSON(fields{
-		"packets": c.describePackets(parts), "cursor": cursor.Encode(), "ended": ended, "skipped": skipped, "missing_nodes": append([]string{}, missing...),
-	})
+	return &api.TracedPackets{
+		Packets:      c.describePackets(parts),
+		Cursor:       cursor.Encode(),
+		Ended:        ended,
+		Skipped:      skipped,
+		MissingNodes: nonNil(missing),
+	}, nil
 }
 
 // parseTraceCursor returns a position for each node.
 func parseTraceCursor(cursor string) (map[string]uint64, error) {
-	invalid := badRequest("cursor must be that of a previous response")
+	invalid := rest.BadRequest("cursor must be that of a previous response")
 	values, err := url.ParseQuery(cursor)
 	if err != nil {
 		return nil, invalid
@@ -118,14 +103,23 @@ func parseTraceCursor(cursor string) (map[string]uint64, error) {
 
 // describePackets merges the nodes' packets by time. A packet does not always name the queue or topic of
 // its messages, so their content needs the permission to read everything in the tenant.
-func (c *call) describePackets(parts []*statuspb.TracePart) []tracedPacket {
+func (c *caller) describePackets(parts []*statuspb.TracePart) []api.TracedPacket {
 	readable := map[string]bool{}
-	list := []tracedPacket{}
+	list := []api.TracedPacket{}
 	for _, part := range parts {
 		for _, p := range part.Packets {
-			info := tracedPacket{
-				Time: time.Unix(0, p.Time).UTC(), Node: part.Node, Protocol: p.Protocol, VHost: string(p.Tenant), User: string(p.User),
-				ClientID: string(p.ClientId), Peer: p.Remote, Direction: p.Direction, Name: p.Name, Size: p.Size, Fields: p.Fields,
+			info := api.TracedPacket{
+				Time:      time.Unix(0, p.Time).UTC(),
+				Node:      part.Node,
+				Protocol:  p.Protocol,
+				VHost:     string(p.Tenant),
+				User:      string(p.User),
+				ClientID:  string(p.ClientId),
+				Peer:      p.Remote,
+				Direction: p.Direction,
+				Name:      p.Name,
+				Size:      p.Size,
+				Fields:    p.Fields,
 			}
 			may, known := readable[info.VHost]
 			if !known {
@@ -139,6 +133,6 @@ func (c *call) describePackets(parts []*statuspb.TracePart) []tracedPacket {
 			list = append(list, info)
 		}
 	}
-	slices.SortStableFunc(list, func(a, b tracedPacket) int { return cmp.Compare(a.Time.UnixNano(), b.Time.UnixNano()) })
+	slices.SortStableFunc(list, func(a, b api.TracedPacket) int { return cmp.Compare(a.Time.UnixNano(), b.Time.UnixNano()) })
 	return list
 }

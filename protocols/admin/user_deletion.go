@@ -3,40 +3,31 @@ package admin
 import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
-// ownedInfo is an object that acts with a user's permissions, and what a change does to it.
-type ownedInfo struct {
-	VHost string `json:"vhost"`
-	Kind  string `json:"kind"` // binding, exchange_log, route, shovel, policy or queue
-	Name  string `json:"name"`
-	User  string `json:"user"`
-	// Stops is set if the object, or the part of it that Effect names, ends.
-	Stops  bool   `json:"stops"`
-	Effect string `json:"effect"`
-}
-
-// previewUserDeletion is GET /api/users/{name}/deletion. It lists what stops and what goes on if the
+// previewUserDeletion lists what stops and what goes on if the
 // user is deleted.
-func previewUserDeletion(c *call) error {
-	user := c.args[0]
+func previewUserDeletion(c *caller, req *api.UserPath) (*rest.Rows[api.Owned], error) {
+	user := req.User
 	if _, err := c.s.broker.User(user); err != nil {
-		return errNotFound
+		return nil, rest.ErrNotFound
 	}
 
 	vhosts := c.visibleVHosts()
 	rows := append(c.s.workersOf(user, vhosts), c.s.redirectsOf(user, vhosts)...)
-	return list(c, rows, func(o *ownedInfo) string { return o.Name }, func(o *ownedInfo) any { return o })
+	return rest.Items(rows, func(o *api.Owned) string { return o.Name }), nil
 }
 
 // workersOf returns the exchange logs, routes and shovels of a user.
-func (s *Server) workersOf(user string, vhosts []string) (rows []ownedInfo) {
+func (s *Server) workersOf(user string, vhosts []string) (rows []api.Owned) {
 	add := func(vhost, kind, name string, outlives bool) {
 		effect := "stops until another user sets it, or a user of this name is created"
 		if outlives {
 			effect = "goes on with a copy of the permissions and denials that the user has now"
 		}
-		rows = append(rows, ownedInfo{vhost, kind, name, user, !outlives, effect})
+		rows = append(rows, api.Owned{VHost: vhost, Kind: kind, Name: name, User: user, Stops: !outlives, Effect: effect})
 	}
 
 	dir := s.broker.View.Directory()
@@ -62,17 +53,31 @@ func (s *Server) workersOf(user string, vhosts []string) (rows []ownedInfo) {
 }
 
 // redirectsOf returns the policies and queues whose redirected messages need a user's permissions.
-func (s *Server) redirectsOf(user string, vhosts []string) (rows []ownedInfo) {
+func (s *Server) redirectsOf(user string, vhosts []string) (rows []api.Owned) {
 	s.broker.View.State().Policies(func(p *kernel.Policy) {
 		if p.Author.User() == user {
-			rows = append(rows, ownedInfo{p.Tenant, "policy", p.Name, user, false, "goes on, but what it redirects no longer reaches MQTT until another user sets it"})
+			rows = append(rows, api.Owned{
+				VHost:  p.Tenant,
+				Kind:   "policy",
+				Name:   p.Name,
+				User:   user,
+				Stops:  false,
+				Effect: "goes on, but what it redirects no longer reaches MQTT until another user sets it",
+			})
 		}
 	})
 
 	for _, g := range s.status.Queues(vhosts...) {
 		q := g.Queue()
 		if q != nil && q.Declarer.User() == user && queuesettings.Find(q.Arguments, queuesettings.DeadLetterExchange) != nil {
-			rows = append(rows, ownedInfo{g.Address.Tenant, "queue", g.Name, user, false, "goes on, but its dead letters no longer reach MQTT until another user declares it"})
+			rows = append(rows, api.Owned{
+				VHost:  g.Address.Tenant,
+				Kind:   "queue",
+				Name:   g.Name,
+				User:   user,
+				Stops:  false,
+				Effect: "goes on, but its dead letters no longer reach MQTT until another user declares it",
+			})
 		}
 	}
 	return rows

@@ -5,31 +5,28 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
-// userInfo describes a user in listings and exports.
-type userInfo struct {
-	Name      string        `json:"name"`
-	Hash      string        `json:"password_hash"`
-	Algorithm string        `json:"hashing_algorithm,omitempty"`
-	Tags      []string      `json:"tags"`
-	Limits    kernel.Quotas `json:"limits"`
-	Roles     []string      `json:"roles,omitempty"`
-	auth.ExportedScram
-}
-
-func describeUser(u *kernel.User) userInfo {
-	info := userInfo{
-		Name: u.Name, Hash: users.PasswordHash(u), Algorithm: string(u.Password.Algorithm), Tags: nonNil(u.Tags), Limits: u.Quotas.With(nil),
-		Roles: u.Roles, ExportedScram: auth.ExportScram(u),
+func describeUser(u *kernel.User) api.User {
+	info := api.User{
+		Name:          u.Name,
+		Hash:          users.PasswordHash(u),
+		Algorithm:     string(u.Password.Algorithm),
+		Tags:          nonNil(u.Tags),
+		Limits:        u.Quotas.With(nil),
+		Roles:         u.Roles,
+		ExportedScram: auth.ExportScram(u),
 	}
 	return info
 }
 
-// listUsers is GET /api/users.
-func listUsers(c *call) error { return usersOf(c, c.s.broker.Users()) }
+func listUsers(c *caller, _ *api.NoParameters) (*rest.Rows[api.User], error) {
+	return c.userRows(c.s.broker.Users()), nil
+}
 
-func listUsersWithoutPermissions(c *call) error {
+func listUsersWithoutPermissions(c *caller, _ *api.NoParameters) (*rest.Rows[api.User], error) {
 	has := map[string]bool{}
 	for _, p := range c.s.broker.Permissions() {
 		has[p.User] = true
@@ -44,72 +41,54 @@ func listUsersWithoutPermissions(c *call) error {
 			rows = append(rows, u)
 		}
 	}
-	return usersOf(c, rows)
+	return c.userRows(rows), nil
 }
 
-func usersOf(c *call, rows []kernel.User) error {
+func (c *caller) userRows(rows []kernel.User) *rest.Rows[api.User] {
 	c.auditUserListing(len(rows))
-	return list(c, rows, func(u *kernel.User) string { return u.Name }, func(u *kernel.User) any { return describeUser(u) })
+	return rest.List(rows, func(u *kernel.User) string { return u.Name }, describeUser)
 }
 
-// getUser is GET /api/users/{name}.
-func getUser(c *call) error {
-	u, err := c.s.broker.User(c.args[0])
+func getUser(c *caller, req *api.UserPath) (*api.User, error) {
+	u, err := c.s.broker.User(req.User)
 	if err != nil {
-		return errNotFound
+		return nil, rest.ErrNotFound
 	}
 	c.auditUserListing(1)
-	return writeObject(c, describeUser(&u))
+	return new(describeUser(&u)), nil
 }
 
-// putUser is PUT /api/users/{name}. As in RabbitMQ, a body with neither password nor
-// password_hash removes the user's password.
-func putUser(c *call) error {
-	var body definitions.UserSettings
-	if err := c.read(&body); err != nil {
-		return err
-	}
-
-	spec, err := body.Spec(c.args[0])
+// putUser removes the user's password if the body has neither password nor password_hash, as RabbitMQ does.
+func putUser(c *caller, req *api.PutUserRequest) (api.PutResult, error) {
+	spec, err := req.Body.Spec(req.User)
 	if err != nil {
-		return err
+		return api.PutResult{}, err
 	}
 
 	if spec.Password == nil && spec.PasswordHash == nil {
-		spec.NoPassword = !bool(body.Keep)
+		spec.NoPassword = !bool(req.Body.Keep)
 	}
-	auditOf(c.r).add(definitions.UserFields(&spec))
+	c.Audit(definitions.UserFields(&spec))
 	_, missing := c.s.broker.User(spec.Name)
-	if err := c.s.broker.PutUser(c.r.Context(), spec); err != nil {
-		return err
+	if err := c.s.broker.PutUser(c.ctx, spec); err != nil {
+		return api.PutResult{}, err
 	}
-	return c.createdOrUpdated(missing != nil)
+	return api.PutResult{Created: missing != nil}, nil
 }
 
-// deleteUser is DELETE /api/users/{name}.
-func deleteUser(c *call) error {
-	if _, err := c.s.broker.User(c.args[0]); err != nil {
-		return errNotFound
+func deleteUser(c *caller, req *api.UserPath) (api.NoContent, error) {
+	if _, err := c.s.broker.User(req.User); err != nil {
+		return api.NoContent{}, rest.ErrNotFound
 	}
-	if err := c.s.broker.DropUser(c.r.Context(), c.args[0]); err != nil {
-		return err
-	}
-	return c.noContent()
+	return api.NoContent{}, c.s.broker.DropUser(c.ctx, req.User)
 }
 
-// deleteUsers is POST /api/users/bulk-delete.
-func deleteUsers(c *call) error {
-	var body struct {
-		Users []string `json:"users"`
-	}
-	if err := c.read(&body); err != nil {
-		return err
-	}
-	auditOf(c.r).add(fields{"names": body.Users})
-	for _, name := range body.Users {
-		if err := c.s.broker.DropUser(c.r.Context(), name); err != nil && kernel.CodeOf(err) != kernel.CodeNotFound {
-			return err
+func deleteUsers(c *caller, req *api.DeleteUsersRequest) (api.NoContent, error) {
+	c.Audit(fields{"names": req.Body.Users})
+	for _, name := range req.Body.Users {
+		if err := c.s.broker.DropUser(c.ctx, name); err != nil && kernel.CodeOf(err) != kernel.CodeNotFound {
+			return api.NoContent{}, err
 		}
 	}
-	return c.noContent()
+	return api.NoContent{}, nil
 }

@@ -2,33 +2,13 @@ package admin
 
 import (
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/broker/status/statuspb"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 )
 
-// vhostInfo describes a virtual host, which the kernel calls a tenant.
-type vhostInfo struct {
-	Name         string            `json:"name"`
-	Description  string            `json:"description"`
-	Tags         []string          `json:"tags"`
-	DefaultType  string            `json:"default_queue_type"`
-	Metadata     vhostMetadata     `json:"metadata"`
-	Tracing      bool              `json:"tracing"`
-	Delayed      int64             `json:"messages_delayed"`
-	ClusterState map[string]string `json:"cluster_state"`
-	Incomplete   bool              `json:"incomplete,omitempty"` // the counts lack queues that are down
-	depth
-	MessageStats messageStats `json:"message_stats"`
-}
-
-type vhostMetadata struct {
-	Description string   `json:"description"`
-	Tags        []string `json:"tags"`
-	DefaultType string   `json:"default_queue_type"`
-}
-
-func metadataOf(t *kernel.Tenant) vhostMetadata {
-	return vhostMetadata{t.Description, nonNil(t.Tags), t.DefaultQueueType.String()}
+func metadataOf(t *kernel.Tenant) api.VHostMetadata {
+	return api.VHostMetadata{Description: t.Description, Tags: nonNil(t.Tags), DefaultType: t.DefaultQueueType.String()}
 }
 
 // vhostTotals sums the queues and delayed messages of a virtual host.
@@ -38,7 +18,7 @@ type vhostTotals struct {
 	incomplete bool // a leader did not answer
 }
 
-func (c *call) measureVHosts(vhosts ...string) map[string]*vhostTotals {
+func (c *caller) measureVHosts(vhosts ...string) map[string]*vhostTotals {
 	all := map[string]*vhostTotals{}
 	for _, vhost := range vhosts {
 		all[vhost] = &vhostTotals{}
@@ -65,7 +45,15 @@ func nonNil(tags []string) []string {
 	return tags
 }
 
-func (s *Server) vhostInfo(t *kernel.Tenant, sum *vhostTotals) vhostInfo {
+// valueOf returns what p points to, or the zero value if it is nil.
+func valueOf[T any](p *T) (value T) {
+	if p != nil {
+		value = *p
+	}
+	return value
+}
+
+func (s *Server) vhostInfo(t *kernel.Tenant, sum *vhostTotals) api.VHost {
 	states := map[string]string{nodeName(s.id): "running"}
 	for _, n := range s.node.Nodes() {
 		states[nodeName(n.Name)] = "running"
@@ -73,70 +61,66 @@ func (s *Server) vhostInfo(t *kernel.Tenant, sum *vhostTotals) vhostInfo {
 			states[nodeName(n.Name)] = "nodedown"
 		}
 	}
-	return vhostInfo{
-		Name: t.Name, Description: t.Description, Tags: nonNil(t.Tags), DefaultType: t.DefaultQueueType.String(),
-		Metadata: metadataOf(t), ClusterState: states, Incomplete: sum.incomplete,
-		depth: newDepth(&sum.queues), MessageStats: newMessageStats(&sum.queues), Delayed: sum.delayed,
+	return api.VHost{
+		Name:         t.Name,
+		Description:  t.Description,
+		Tags:         nonNil(t.Tags),
+		DefaultType:  t.DefaultQueueType.String(),
+		Metadata:     metadataOf(t),
+		ClusterState: states,
+		Incomplete:   sum.incomplete,
+		Depth:        newDepth(&sum.queues),
+		MessageStats: newMessageStats(&sum.queues),
+		Delayed:      sum.delayed,
 	}
 }
 
-// listVHosts is GET /api/vhosts.
-func listVHosts(c *call) error {
+func listVHosts(c *caller, _ *api.NoParameters) (*rest.Rows[api.VHost], error) {
 	var rows []kernel.Tenant
 	var names []string
 	for _, t := range c.s.topology.Tenants() {
-		if c.hasRole(roleMonitoring) || c.hasAccess(t.Name) {
+		if c.hasRole(api.RoleMonitoring) || c.hasAccess(t.Name) {
 			rows, names = append(rows, t), append(names, t.Name)
 		}
 	}
 	all := c.measureVHosts(names...)
-	return list(c, rows, func(t *kernel.Tenant) string { return t.Name }, func(t *kernel.Tenant) any { return c.s.vhostInfo(t, all[t.Name]) })
+	name := func(t *kernel.Tenant) string { return t.Name }
+	return rest.List(rows, name, func(t *kernel.Tenant) api.VHost { return c.s.vhostInfo(t, all[t.Name]) }), nil
 }
 
-// getVHost is GET /api/vhosts/{vhost}.
-func getVHost(c *call) error {
-	t, err := c.s.topology.Tenant(c.args[0])
+func getVHost(c *caller, req *api.TenantPath) (*api.VHost, error) {
+	t, err := c.s.topology.Tenant(req.VHost)
 	if err != nil {
-		return errNotFound
+		return nil, rest.ErrNotFound
 	}
-	return writeObject(c, c.s.vhostInfo(&t, c.measureVHosts(t.Name)[t.Name]))
+	return new(c.s.vhostInfo(&t, c.measureVHosts(t.Name)[t.Name])), nil
 }
 
-// putVHost is PUT /api/vhosts/{vhost}. A local user who creates a virtual host gets full
-// permissions in it.
-func putVHost(c *call) error {
-	var body definitions.VHostSettings
-	if err := c.read(&body); err != nil {
-		return err
-	}
-
-	name, ctx := c.args[0], c.r.Context()
-	t, err := body.Tenant(c.s.topology, name)
+// putVHost gives a local user who creates a virtual host full permissions in it.
+func putVHost(c *caller, req *api.PutVHostRequest) (api.PutResult, error) {
+	name, ctx := req.VHost, c.ctx
+	t, err := req.Body.Tenant(c.s.topology, name)
 	if err != nil {
-		return err
+		return api.PutResult{}, err
 	}
 
 	created := !c.s.topology.HasTenant(name)
 	if err := c.s.topology.PutTenant(ctx, t); err != nil {
-		return err
+		return api.PutResult{}, err
 	}
 
 	if created && c.user.Grant == nil {
 		err := c.s.broker.PutPermission(ctx, kernel.Permission{Tenant: name, User: c.user.Name, Configure: ".*", Write: ".*", Read: ".*"})
 		if err != nil {
-			return err
+			return api.PutResult{}, err
 		}
 	}
-	return c.createdOrUpdated(created)
+	return api.PutResult{Created: created}, nil
 }
 
-// deleteVHost is DELETE /api/vhosts/{vhost}.
-func deleteVHost(c *call) error {
-	if !c.s.topology.HasTenant(c.args[0]) {
-		return errNotFound
+func deleteVHost(c *caller, req *api.TenantPath) (api.NoContent, error) {
+	if !c.s.topology.HasTenant(req.VHost) {
+		return api.NoContent{}, rest.ErrNotFound
 	}
-	if err := c.s.topology.DropTenant(c.r.Context(), c.args[0]); err != nil {
-		return err
-	}
-	return c.noContent()
+	return api.NoContent{}, c.s.topology.DropTenant(c.ctx, req.VHost)
 }

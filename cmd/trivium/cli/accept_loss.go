@@ -3,9 +3,10 @@ package cli
 import (
 	"errors"
 	"fmt"
-	"net/http"
 
 	"github.com/spf13/cobra"
+
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 // lostRecords is the API's description of the records of one partition in a lost segment.
@@ -39,7 +40,7 @@ func (a *app) acceptLossCommand() *cobra.Command {
 		}
 
 		var rows rawList
-		if err := c.doWithProgress(http.MethodPost, "losses/accept", nil, &rows, newProgress("rewriting", mebibytes)); err != nil {
+		if err := c.doWithProgress(api.AcceptLosses.Call(none), &rows, newProgress("rewriting", mebibytes)); err != nil {
 			return err
 		}
 		return a.print(rows, lossColumns)
@@ -53,7 +54,7 @@ func (a *app) acceptLossCommand() *cobra.Command {
 // listLosses prints what accept-loss would give up.
 func (a *app) listLosses(c *client) error {
 	var rows rawList
-	if err := c.get("losses", &rows); err != nil {
+	if err := c.do(api.ListLosses.Call(none), &rows); err != nil {
 		return err
 	}
 	if err := a.print(rows, lossColumns); err != nil || len(rows) == 0 {

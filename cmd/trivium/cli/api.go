@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/url"
 	"os"
@@ -16,6 +17,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 const (
@@ -27,7 +30,7 @@ const (
 // client calls the HTTP API of one node.
 type client struct {
 	ctx            context.Context
-	base           string
+	base           string // the URL without the paths of operations
 	user, password string
 	token          string // replaces user and password
 	tenant         string // the selected one, or empty
@@ -39,7 +42,7 @@ func (a *app) client(ctx context.Context) (*client, error) {
 	if err := a.resolveFlags(); err != nil {
 		return nil, err
 	}
-	c := &client{ctx: ctx, base: strings.TrimSuffix(a.url, "/") + "/api/", user: a.user, password: a.password, token: a.token, tenant: a.tenant}
+	c := &client{ctx: ctx, base: strings.TrimSuffix(a.url, "/"), user: a.user, password: a.password, token: a.token, tenant: a.tenant}
 	transport, err := newTransport(a.local, a.host, a.caFile)
 	if err != nil {
 		return nil, err
@@ -91,16 +94,11 @@ func isNotFound(err error) bool {
 	return ok && e.status == http.StatusNotFound
 }
 
-func (c *client) get(path string, out any) error   { return c.do(http.MethodGet, path, nil, out, nil) }
-func (c *client) put(path string, body any) error  { return c.change(http.MethodPut, path, body) }
-func (c *client) post(path string, body any) error { return c.change(http.MethodPost, path, body) }
-func (c *client) remove(path string) error         { return c.change(http.MethodDelete, path, nil) }
-
 // change sends a request whose response has no body. With a preview, it first asks what that would stop.
-func (c *client) change(method, path string, body any) error {
+func (c *client) change(call api.Call) error {
 	if p := c.preview; p != nil {
 		var stops rawList
-		if err := c.do(method, path+"?dry_run=true", body, &stops, nil); err != nil {
+		if err := c.do(call.DryRun(), &stops); err != nil {
 			return err
 		}
 
@@ -109,12 +107,12 @@ func (c *client) change(method, path string, body any) error {
 			return nil
 		}
 	}
-	return c.do(method, path, body, nil, nil)
+	return c.do(call, nil)
 }
 
 // do sends a request and decodes the JSON response into out, unless out is nil.
-func (c *client) do(method, path string, body, out any, header http.Header) error {
-	resp, err := c.send(method, path, body, header)
+func (c *client) do(call api.Call, out any) error {
+	resp, err := c.send(call)
 	if err != nil {
 		return err
 	}
@@ -122,7 +120,7 @@ func (c *client) do(method, path string, body, out any, header http.Header) erro
 
 	payload, err := io.ReadAll(io.LimitReader(resp.Body, maxResponse))
 	if err != nil {
-		return ConnectError{fmt.Errorf("%s %s: %w", method, resp.Request.URL, err)}
+		return ConnectError{fmt.Errorf("%s %s: %w", call.Method, resp.Request.URL, err)}
 	}
 	if out == nil || len(payload) == 0 {
 		return nil
@@ -134,11 +132,11 @@ func (c *client) do(method, path string, body, out any, header http.Header) erro
 }
 
 // send sends a request and returns a successful response, whose body the caller must close.
-func (c *client) send(method, path string, body any, header http.Header) (*http.Response, error) {
+func (c *client) send(call api.Call) (*http.Response, error) {
 	var content io.Reader
-	switch b := body.(type) {
+	switch b := call.Body.(type) {
 	case nil:
-	case []byte:
+	case api.Definitions:
 		content = bytes.NewReader(b)
 	default:
 		raw, err := json.Marshal(b)
@@ -148,14 +146,12 @@ func (c *client) send(method, path string, body any, header http.Header) (*http.
 		content = bytes.NewReader(raw)
 	}
 
-	req, err := http.NewRequestWithContext(c.ctx, method, c.base+path, content)
+	req, err := http.NewRequestWithContext(c.ctx, call.Method, c.base+call.URL(), content)
 	if err != nil {
 		return nil, UsageError{err}
 	}
 
-	for k, v := range header {
-		req.Header[k] = v
-	}
+	maps.Copy(req.Header, call.Header)
 	if content != nil {
 		req.Header.Set("Content-Type", "application/json")
 	}
@@ -243,7 +239,7 @@ func describeNotFound(at *url.URL, tenant string) string {
 
 	list, known := resourceKinds[parts[0]]
 	switch {
-	case strings.HasPrefix(below, sessionsPath+"/") && len(parts) > 3:
+	case strings.HasPrefix(below, "mqtt/sessions/") && len(parts) > 3:
 		return fmt.Sprintf("session '%s' not found in tenant '%s'", parts[3], parts[2])
 	case known && list.tenant && len(parts) > 2:
 		return fmt.Sprintf("%s '%s' not found in tenant '%s'", list.one, parts[2], parts[1])

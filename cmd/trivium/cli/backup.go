@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/trivium-mq/trivium/cmd/trivium/config"
 	"github.com/trivium-mq/trivium/kernel/node/backup"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 // backupRate is the default read limit of a backup, in bytes per second.
@@ -37,21 +37,21 @@ func (a *app) backupCommand() *cobra.Command {
 	var bucket, full bool
 	rate := config.Bytes(backupRate)
 	cmd := a.verb("backup", "Back up a running cluster", 0, 0, func(c *client, _ []string) error {
-		body := map[string]any{"rate": int64(rate)}
+		body := api.BackupSettings{Rate: int64(rate)}
 		switch {
 		case full && !bucket:
 			return usage("--full needs --bucket")
 		case bucket && to == "" && file == "":
-			body["bucket"] = true
-			body["full"] = full
+			body.Bucket = true
+			body.Full = full
 		case file != "" && to == "" && !bucket:
-			return a.downloadBackup(c, body, file)
+			return a.downloadBackup(c, api.ArchiveSettings{Rate: int64(rate)}, file)
 		case to == "" || bucket || file != "":
 			return usage("give one of --bucket, --file and --to")
 		case !filepath.IsAbs(to):
 			return usage("--to %q must be an absolute path on the node's machine", to)
 		default:
-			body["directory"] = to
+			body.Directory = to
 		}
 
 		return a.writeBackup(c, body)
@@ -72,7 +72,7 @@ func (a *app) backupCommand() *cobra.Command {
 	f.StringVar(&to, "to", "", "absolute path of a new or empty `directory` on the node's machine")
 	f.TextVar(&rate, "rate", rate, "read limit in `bytes` per second, such as 32MiB; 0 = no limit")
 	cmd.AddCommand(
-		a.listCommand("List the cluster's backups in the object store", "backups", false,
+		a.listCommand("List the cluster's backups in the object store", whole(api.ListBackups),
 			column{"id", "id"}, column{"cluster", "cluster"}, column{"node", "node"}, column{"files", "files"}, column{"size", "bytes"}, column{"error", "error"}),
 		a.verb("status", "Show the schedule and the latest backups to the object store", 0, 0, a.backupStatus),
 		a.verb("verify [ID]", "Read a backup in the object store, by default the latest, and check its checksums", 0, 1, a.verifyBackup),
@@ -82,9 +82,9 @@ func (a *app) backupCommand() *cobra.Command {
 
 // postBackup sends a long request whose response describes a backup. It prints the response unless
 // the format is a table.
-func (a *app) postBackup(c *client, path string, body any, action string) (b backupInfo, err error) {
+func (a *app) postBackup(c *client, call api.Call, action string) (b backupInfo, err error) {
 	var raw json.RawMessage
-	if err := c.doWithProgress(http.MethodPost, path, body, &raw, newProgress(action, mebibytes)); err != nil {
+	if err := c.doWithProgress(call, &raw, newProgress(action, mebibytes)); err != nil {
 		return b, err
 	}
 	if err := json.Unmarshal(raw, &b); err != nil {
@@ -96,8 +96,8 @@ func (a *app) postBackup(c *client, path string, body any, action string) (b bac
 	return b, err
 }
 
-func (a *app) writeBackup(c *client, body any) error {
-	b, err := a.postBackup(c, "backup", body, "backing up")
+func (a *app) writeBackup(c *client, body api.BackupSettings) error {
+	b, err := a.postBackup(c, api.WriteBackup.Call(api.BackupRequest{Body: body}), "backing up")
 	switch {
 	case err != nil || a.format != "table":
 	case b.ID != "":
@@ -113,7 +113,7 @@ func (a *app) verifyBackup(c *client, args []string) error {
 	if len(args) > 0 {
 		id = args[0]
 	}
-	b, err := a.postBackup(c, path("backups", id, "verify"), nil, "verifying")
+	b, err := a.postBackup(c, api.VerifyBackup.Call(api.IDPath{ID: id}), "verifying")
 	if err == nil {
 		err = damageError(b.Damaged)
 	}
@@ -140,7 +140,7 @@ func damageError(files []string) error {
 
 func (a *app) backupStatus(c *client, _ []string) error {
 	var raw json.RawMessage
-	if err := c.get("backup/status", &raw); err != nil {
+	if err := c.do(api.GetBackupStatus.Call(none), &raw); err != nil {
 		return err
 	}
 	if a.format != "table" {

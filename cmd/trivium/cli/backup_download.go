@@ -12,11 +12,11 @@ import (
 	"syscall"
 
 	"github.com/trivium-mq/trivium/kernel/node/backup"
-	"github.com/trivium-mq/trivium/protocols/admin"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 // downloadBackup saves a backup archive. The file gets its name only when it is whole and verified.
-func (a *app) downloadBackup(c *client, body any, name string) error {
+func (a *app) downloadBackup(c *client, body api.ArchiveSettings, name string) error {
 	if name == "-" {
 		s, err := c.receiveArchive(body, a.out)
 		return cmp.Or(err, s.Incomplete())
@@ -49,10 +49,10 @@ func (a *app) downloadBackup(c *client, body any, name string) error {
 }
 
 // receiveArchive copies a backup archive to w and verifies it on the way.
-func (c *client) receiveArchive(body any, w io.Writer) (backup.Summary, error) {
+func (c *client) receiveArchive(body api.ArchiveSettings, w io.Writer) (backup.Summary, error) {
 	untimed := *c
 	untimed.http = &http.Client{Transport: c.http.Transport}
-	resp, err := untimed.send(http.MethodPost, "backup/archive", body, nil)
+	resp, err := untimed.send(api.DownloadBackup.Call(api.DownloadBackupRequest{Body: body}))
 	if err != nil {
 		return backup.Summary{}, err
 	}
@@ -61,7 +61,7 @@ func (c *client) receiveArchive(body any, w io.Writer) (backup.Summary, error) {
 	counter := &progressWriter{progress: newProgress("backing up", mebibytes)}
 	defer counter.progress.finish()
 
-	_, _ = fmt.Sscanf(resp.Header.Get(admin.ProgressHeader), "0/%d", &counter.total) // without it, no progress is shown
+	_, _ = fmt.Sscanf(resp.Header.Get(api.ProgressHeader), "0/%d", &counter.total) // without it, no progress is shown
 	s, err := backup.VerifyArchive(io.TeeReader(resp.Body, io.MultiWriter(w, counter)))
 	if s.Incomplete() != nil {
 		return s, nil // the archive is whole, although the node has cut the response short to report the failure

@@ -12,7 +12,7 @@ func TestBackupCommand(t *testing.T) {
 	}{
 		{[]string{"--to", "/b"}, `{"directory":"/b","rate":33554432}`},
 		{[]string{"--to", "/b", "--rate", "1MiB"}, `{"directory":"/b","rate":1048576}`},
-		{[]string{"--to", "/b", "--rate", "0"}, `{"directory":"/b","rate":0}`},
+		{[]string{"--to", "/b", "--rate", "0"}, `{"directory":"/b"}`},
 	} {
 		got, out, err := run(t, 200, made, "", append([]string{"backup"}, tt.args...)...)
 		if err != nil || len(got) != 1 || got[0].method != "POST" || got[0].path != "/api/backup" || got[0].body != tt.body ||

@@ -151,46 +151,15 @@ func checkNames(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-// listCommand returns a command that prints the list at path. If scoped is set, --tenant
-// restricts the list to that tenant.
-func (a *app) listCommand(short, path string, scoped bool, columns ...column) *cobra.Command {
+// listCommand returns a command that prints a list.
+func (a *app) listCommand(short string, list listCall, columns ...column) *cobra.Command {
 	return a.verb("list", short, 0, 0, func(c *client, _ []string) error {
-		at := path
-		if scoped && a.tenant != "" {
-			at = listInTenant(path, a.tenant)
-		}
 		var rows rawList
-		if err := c.get(at, &rows); err != nil {
+		if err := c.do(list(a), &rows); err != nil {
 			return err
 		}
 		return a.print(rows, columns)
 	})
-}
-
-// listInTenant returns the API path of one tenant's part of a list.
-func listInTenant(list, tenant string) string {
-	switch list {
-	case "connections", "channels", "permissions", "topic-permissions":
-		return path("vhosts", tenant, list)
-	}
-	return list + "/" + url.PathEscape(tenant)
-}
-
-// tenantPath returns the API path of a resource in the selected tenant.
-func (a *app) tenantPath(kind string, names ...string) string {
-	tenant := a.tenant
-	if tenant == "" {
-		tenant = defaultTenant
-	}
-	return path(append([]string{kind, tenant}, names...)...)
-}
-
-// path joins escaped names.
-func path(names ...string) string {
-	for i := range names {
-		names[i] = url.PathEscape(names[i])
-	}
-	return strings.Join(names, "/")
 }
 
 func firstOf(values ...string) string {

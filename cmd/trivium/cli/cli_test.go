@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"io"
 	"net/http"
@@ -33,6 +34,10 @@ func run(t *testing.T, status int, answer, input string, args ...string) (got []
 		}
 
 		b, _ := io.ReadAll(r.Body)
+		var body any
+		if json.Unmarshal(b, &body) == nil {
+			b, _ = json.Marshal(body) // sorts the keys
+		}
 		user, password, _ := r.BasicAuth()
 		got = append(got, asked{r.Method, r.URL.RequestURI(), string(b), user + ":" + password, r.Header.Get("X-Reason")})
 		w.WriteHeader(status)
@@ -142,7 +147,7 @@ func TestRequests(t *testing.T) {
 		"queue list -t a/b":               {"GET", "/api/queues/a%2Fb", "", "", ""},
 		"queue declare a/b --type quorum": {"PUT", "/api/queues/%2F/a%2Fb", `{"arguments":{"x-queue-type":"quorum"},"auto_delete":false,"durable":true}`, "", ""},
 		"queue declare q --argument x-message-ttl=5 --argument k=v --durable=false": {"PUT", "/api/queues/%2F/q", `{"arguments":{"k":"v","x-message-ttl":5},"auto_delete":false,"durable":false}`, "", ""},
-		"queue delete q --if-unused --if-empty":                                     {"DELETE", "/api/queues/%2F/q?if-unused=true&if-empty=true", "", "", ""},
+		"queue delete q --if-unused --if-empty":                                     {"DELETE", "/api/queues/%2F/q?if-empty=true&if-unused=true", "", "", ""},
 		"queue purge q -t v":                                                        {"DELETE", "/api/queues/v/q/contents", "", "", ""},
 		"exchange declare x --type topic":                                           {"PUT", "/api/exchanges/%2F/x", `{"arguments":{},"auto_delete":false,"durable":true,"internal":false,"type":"topic"}`, "", ""},
 		"exchange delete x --if-unused":                                             {"DELETE", "/api/exchanges/%2F/x?if-unused=true", "", "", ""},

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 // clusterInfo holds the fields of GET /api/cluster that the commands use.
@@ -77,7 +78,7 @@ func (a *app) clusterStatus() *cobra.Command {
 			err = awaitHealthy(c)
 		}
 		if err == nil {
-			err = c.get("cluster", &raw)
+			err = c.do(clusterStatusCall, &raw)
 		}
 		if isNotFound(err) {
 			return a.printSingleNode(c, err)
@@ -102,7 +103,7 @@ func (a *app) clusterStatus() *cobra.Command {
 // printSingleNode prints the status of a node without a cluster listener. It returns notFound if the URL
 // does not lead to a node at all.
 func (a *app) printSingleNode(c *client, notFound error) error {
-	if err := c.get("health/checks/is-in-service", nil); isNotFound(err) {
+	if err := c.do(api.CheckInService.Call(none), nil); isNotFound(err) {
 		return notFound
 	} else if err != nil {
 		return err
@@ -221,10 +222,10 @@ func remaining(entries uint64, bytes int64) string {
 func (a *app) clusterDrain() *cobra.Command {
 	var wait, undo, force bool
 	cmd := a.verb("drain NODE", "Move leadership away from a node before maintenance", 1, 1, func(c *client, args []string) error {
-		at, start := path("cluster", "nodes", args[0], "drain"), time.Now()
+		node, start := api.NodePath{Node: args[0]}, time.Now()
 		result := map[string]any{"node": args[0], "draining": !undo}
 		if undo {
-			if err := c.remove(at); err != nil {
+			if err := c.change(api.UndrainNode.Call(node)); err != nil {
 				return err
 			}
 			return a.report(start, result, "node %s can become leader again", cell(args[0]))
@@ -235,7 +236,7 @@ func (a *app) clusterDrain() *cobra.Command {
 				return err
 			}
 		}
-		if err := c.put(forced(at, force), nil); err != nil {
+		if err := c.change(api.DrainNode.Call(api.ChangeNodeRequest{NodePath: node, Force: force})); err != nil {
 			return err
 		}
 		if !wait {
@@ -261,14 +262,6 @@ func (a *app) clusterDrain() *cobra.Command {
 	return cmd
 }
 
-// forced adds the force parameter to a path if force is set.
-func forced(path string, force bool) string {
-	if force {
-		return path + "?force=true"
-	}
-	return path
-}
-
 func (a *app) clusterMove() *cobra.Command {
 	var wait bool
 	cmd := a.verb("move GROUP NODE", "Transfer the leadership of a Raft group to a node", 2, 2, func(c *client, args []string) error {
@@ -278,7 +271,8 @@ func (a *app) clusterMove() *cobra.Command {
 		}
 
 		start := time.Now()
-		if err := c.put(path("cluster", "groups", args[0], "leader"), map[string]string{"node": args[1]}); err != nil {
+		move := api.MoveLeaderRequest{DataGroupPath: api.DataGroupPath{Group: uint32(group)}, Body: api.LeaderSettings{Node: args[1]}}
+		if err := c.change(api.MoveLeader.Call(move)); err != nil {
 			return err
 		}
 

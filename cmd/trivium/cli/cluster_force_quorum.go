@@ -1,11 +1,12 @@
 package cli
 
 import (
-	"net/http"
 	"strconv"
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 func (a *app) clusterForceQuorum() *cobra.Command {
@@ -17,12 +18,12 @@ func (a *app) clusterForceQuorum() *cobra.Command {
 		}
 
 		start := time.Now()
-		var from struct {
-			Node  string
-			Index uint64
+		recovery := api.RecoverGroupRequest{
+			DataGroupPath: api.DataGroupPath{Group: uint32(group)},
+			Body:          api.RecoverySettings{AcceptLoss: accept, StartEmpty: empty},
 		}
-		body := map[string]bool{"accept_loss": accept, "start_empty": empty}
-		if err := c.do(http.MethodPost, path("cluster", "groups", args[0], "recover"), body, &from, nil); err != nil {
+		var from api.GroupRecovery
+		if err := c.do(api.RecoverGroup.Call(recovery), &from); err != nil {
 			return err
 		}
 

@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -12,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 // rebalanceInfo is the state of balancing in a clusterInfo.
@@ -79,26 +79,25 @@ func (r *rebalanceInfo) progress() (lines []string) {
 func (a *app) clusterRebalance() *cobra.Command {
 	var wait, dryRun, pause, resume, withdraw bool
 	cmd := a.verb("rebalance", "Balance the load of the nodes, show the plan, or pause balancing", 0, 0, func(c *client, _ []string) error {
-		const at = "cluster/rebalance/pause"
 		start := time.Now()
 		modes := slices.DeleteFunc([]bool{dryRun, pause, resume, wait, withdraw}, func(set bool) bool { return !set })
 		switch {
 		case len(modes) > 1:
 			return usage("give only one of --dry-run, --pause, --resume, --wait and --withdraw")
 		case withdraw:
-			if err := c.remove("cluster/splits"); err != nil {
+			if err := c.change(api.WithdrawSplits.Call(none)); err != nil {
 				return err
 			}
 			return a.report(start, map[string]any{"withdrawn": true}, "the splits that were pending are withdrawn or complete")
 		case dryRun:
 			return a.printPlan(c)
 		case pause:
-			if err := c.put(at, nil); err != nil {
+			if err := c.change(api.PauseRebalance.Call(none)); err != nil {
 				return err
 			}
 			return a.report(start, map[string]any{"paused": true}, "balancing is paused")
 		case resume:
-			if err := c.remove(at); err != nil {
+			if err := c.change(api.ResumeRebalance.Call(none)); err != nil {
 				return err
 			}
 			return a.report(start, map[string]any{"paused": false}, "balancing is resumed")
@@ -121,10 +120,9 @@ func (a *app) clusterRebalance() *cobra.Command {
 func (a *app) clusterIsolate() *cobra.Command {
 	cmd := a.verb("isolate NAME", "Give a queue or topic a data group of its own", 1, 1, func(c *client, args []string) error {
 		start := time.Now()
-		var out struct {
-			Group uint32 `json:"data_group"`
-		}
-		if err := c.do(http.MethodPost, "cluster/isolate", map[string]string{"vhost": firstOf(a.tenant, defaultTenant), "name": args[0]}, &out, nil); err != nil {
+		name := api.ResourceName{VHost: a.selectedTenant().VHost, Name: args[0]}
+		var out api.Isolation
+		if err := c.do(api.Isolate.Call(api.IsolateRequest{Body: name}), &out); err != nil {
 			return err
 		}
 		return a.report(start, map[string]any{"data_group": out.Group}, "%s is alone in data group %d", cell(args[0]), out.Group)
@@ -137,7 +135,7 @@ func (a *app) clusterIsolate() *cobra.Command {
 func (a *app) rebalance(c *client, wait bool) error {
 	start := time.Now()
 	var info clusterInfo
-	if err := c.do(http.MethodPost, "cluster/rebalance", nil, &info, nil); err != nil {
+	if err := c.do(api.StartRebalance.Call(none), &info); err != nil {
 		return err
 	}
 
@@ -188,7 +186,7 @@ func (info *clusterInfo) drained() bool {
 
 func (a *app) printPlan(c *client) error {
 	var raw json.RawMessage
-	if err := c.get("cluster/rebalance/plan", &raw); err != nil {
+	if err := c.do(api.GetRebalancePlan.Call(none), &raw); err != nil {
 		return err
 	}
 	if a.format != "table" {

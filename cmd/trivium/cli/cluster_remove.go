@@ -3,13 +3,13 @@ package cli
 import (
 	"errors"
 	"fmt"
-	"net/http"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 // removalInfo is the progress of a node's removal.
@@ -46,15 +46,15 @@ func (a *app) clusterRemove() *cobra.Command {
 	var force, wait, cancel bool
 	cmd := a.verb("remove NODE", "Permanently remove a node", 1, 1, func(c *client, args []string) error {
 		node, start := args[0], time.Now()
-		removal := path("cluster", "nodes", node, "removal")
+		removal := api.ChangeNodeRequest{NodePath: api.NodePath{Node: node}, Force: force}
 		switch {
 		case cancel:
-			if err := c.remove(removal); err != nil {
+			if err := c.change(api.CancelRemoval.Call(removal.NodePath)); err != nil {
 				return err
 			}
 			return a.report(start, map[string]any{"node": node, "removing": false}, "node %s stays in the cluster", cell(node))
 		case !wait:
-			if err := c.put(forced(removal, force), nil); err != nil {
+			if err := c.change(api.StartRemoval.Call(removal)); err != nil {
 				return mayContinue(err)
 			}
 			return a.report(start, map[string]any{"node": node, "removing": true}, "node %s is being removed", cell(node))
@@ -85,7 +85,8 @@ func (a *app) clusterRemove() *cobra.Command {
 func removeAndWait(c *client, node string, force bool) error {
 	p := newProgress("removing node "+cell(node), func(done, total int64) string { return fmt.Sprintf("it has left %d of %d Raft groups", done, total) })
 	var pending removalInfo // the response has a body only if the removal has not ended
-	if err := c.doWithProgress(http.MethodDelete, forced(path("cluster", "nodes", node), force), nil, &pending, p); err != nil {
+	removal := api.ChangeNodeRequest{NodePath: api.NodePath{Node: node}, Force: force}
+	if err := c.doWithProgress(api.RemoveNode.Call(removal), &pending, p); err != nil {
 		return mayContinue(err)
 	}
 	if pending.Groups != nil {

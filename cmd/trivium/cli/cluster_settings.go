@@ -8,12 +8,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 func (a *app) clusterSettings() *cobra.Command {
 	return a.verb("settings", "Show the cluster-wide settings", 0, 0, func(c *client, _ []string) error {
 		var raw json.RawMessage
-		if err := c.get("cluster/settings", &raw); err != nil {
+		if err := c.do(api.GetClusterSettings.Call(none), &raw); err != nil {
 			return err
 		}
 		return a.printOne(raw)
@@ -29,7 +30,7 @@ func (a *app) clusterSet() *cobra.Command {
 			value = d.String() // the API has no unit for days
 		}
 
-		if err := c.put("cluster/settings", map[string]string{name: value}); err != nil {
+		if err := c.change(api.PutClusterSettings.Call(api.PutClusterSettingsRequest{Body: map[string]any{name: value}})); err != nil {
 			return err
 		}
 		text := "%s is %s"

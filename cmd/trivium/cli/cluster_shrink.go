@@ -9,7 +9,6 @@ import (
 	"os"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/prometheus/common/expfmt"
@@ -17,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 const (
@@ -37,7 +37,7 @@ func (a *app) clusterShrink() *cobra.Command {
 
 		if ifReachable {
 			var info clusterInfo
-			switch err := c.get("cluster", &info); {
+			switch err := c.do(clusterStatusCall, &info); {
 			case refusesLogin(err) && !hasAtMost(c, size):
 				return err
 			case err != nil:
@@ -68,7 +68,7 @@ func refusesLogin(err error) bool {
 
 // hasAtMost reports whether the metrics, which need no login, show that the cluster has at most size nodes.
 func hasAtMost(c *client, size int) bool {
-	req, err := http.NewRequestWithContext(c.ctx, http.MethodGet, strings.TrimSuffix(c.base, "api/")+"metrics", nil)
+	req, err := http.NewRequestWithContext(c.ctx, http.MethodGet, c.base+api.GetMetrics.Call(none).URL(), nil)
 	if err != nil {
 		return false
 	}
@@ -131,7 +131,7 @@ func shrink(c *client, size int) ([]string, error) {
 func markLeaving(c *client, nodes []nodeInfo) {
 	for _, n := range nodes {
 		if n.Removal == nil {
-			_ = c.put(path("cluster", "nodes", n.Name, "removal"), nil)
+			_ = c.change(api.StartRemoval.Call(api.ChangeNodeRequest{NodePath: api.NodePath{Node: n.Name}}))
 		}
 	}
 }
@@ -139,7 +139,7 @@ func markLeaving(c *client, nodes []nodeInfo) {
 // surplusNodes returns the nodes above size, or an error if they cannot be removed.
 func surplusNodes(c *client, size int) ([]nodeInfo, error) {
 	var info clusterInfo
-	if err := c.get("cluster", &info); err != nil {
+	if err := c.do(clusterStatusCall, &info); err != nil {
 		return nil, err
 	}
 	if !slices.ContainsFunc(info.Groups, func(g raftGroupInfo) bool { return g.Group == 0 && g.Leader != "" }) {

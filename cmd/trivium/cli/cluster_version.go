@@ -4,10 +4,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 // versionInfo holds the fields of GET /api/cluster/version that the commands use.
@@ -41,7 +42,7 @@ func (v *versionInfo) String() string {
 func (a *app) clusterVersion() *cobra.Command {
 	return a.verb("version", "Show the cluster version and the versions that each node supports", 0, 0, func(c *client, _ []string) error {
 		var raw json.RawMessage
-		if err := c.get("cluster/version", &raw); err != nil {
+		if err := c.do(api.GetClusterVersion.Call(none), &raw); err != nil {
 			return err
 		}
 		if a.format != "table" {
@@ -62,7 +63,7 @@ func (a *app) clusterFinalize() *cobra.Command {
 	cmd := a.verb("finalize", "End an upgrade by raising the cluster version", 0, 0, func(c *client, _ []string) error {
 		start := time.Now()
 		var info versionInfo
-		if err := c.do(http.MethodPost, "cluster/finalize", nil, &info, nil); err != nil {
+		if err := c.do(api.FinalizeUpgrade.Call(none), &info); err != nil {
 			return err
 		}
 		return a.report(start, map[string]any{"cluster_version": info.Current}, "the cluster version is %d", info.Current)

@@ -19,7 +19,7 @@ const (
 // are drained or there is none. Unreachable nodes count, as they may return.
 func checkSuccessor(c *client, node string) error {
 	var info clusterInfo
-	if err := c.get("cluster", &info); err != nil {
+	if err := c.do(clusterStatusCall, &info); err != nil {
 		return err
 	}
 	for _, n := range info.Nodes {
@@ -89,7 +89,7 @@ func await(c *client, late error, wanted func(*clusterInfo) bool) error {
 
 	for end := time.After(moveTimeout); ; {
 		var info clusterInfo
-		if err := c.get("cluster", &info); err != nil {
+		if err := c.do(clusterStatusCall, &info); err != nil {
 			return err
 		}
 		if wanted(&info) {

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -19,16 +18,27 @@ import (
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
-// bundleStatus maps the status files of a debug bundle to their API paths. None of these responses has
+// bundleStatus maps the status files of a debug bundle to their requests. None of these responses has
 // secrets or message content.
-var bundleStatus = map[string]string{
-	"overview": "overview", "nodes": "nodes", "memory": "memory", "quotas": "quotas", "policies": "policies",
-	"cluster": "cluster", "cluster-version": "cluster/version", "cluster-settings": "cluster/settings",
-	"backup": "backup/status", "tiered-storage": "tiered-storage", "client-events": "client-events?count=1000",
-	"queues": "queues?page=1&page_size=500&sort=messages&sort_reverse=true",
-	"topics": "topics?page=1&page_size=500",
+var bundleStatus = map[string]api.Call{
+	"overview":         api.GetOverview.Call(none),
+	"nodes":            api.ListNodes.Call(none),
+	"memory":           api.ListMemory.Call(allTenants),
+	"quotas":           api.ListQuotas.Call(allTenants),
+	"policies":         api.ListPolicies.Call(allTenants),
+	"cluster":          clusterStatusCall,
+	"cluster-version":  api.GetClusterVersion.Call(none),
+	"cluster-settings": api.GetClusterSettings.Call(none),
+	"backup":           api.GetBackupStatus.Call(none),
+	"tiered-storage":   api.GetTieredStorage.Call(none),
+	"client-events":    api.ListClientEvents.Call(api.ListClientEventsRequest{Count: new(1000)}),
+	"topics":           api.ListTopics.Call(allTenants).With(api.ListOptions{Page: new(1), PageSize: new(500)}),
+	"queues": api.ListQueues.Call(allTenants).
+		With(api.ListOptions{Page: new(1), PageSize: new(500), Sort: "messages", SortReverse: true}),
 }
 
 // bundleNodes is how many nodes are profiled at once. The default memory.http admits as many.
@@ -45,7 +55,7 @@ func (a *app) debugCommand() *cobra.Command {
 		start := time.Now()
 		name := "trivium-debug-" + start.UTC().Format("20060102T150405Z")
 		var nodes []string
-		if err := c.get("diagnostics", &nodes); err != nil {
+		if err := c.do(api.ListDiagnosedNodes.Call(none), &nodes); err != nil {
 			return err
 		}
 
@@ -84,8 +94,8 @@ type bundle struct {
 // collect fetches all files. It asks for the status at once, because each request may wait for a quorum.
 func (b *bundle) collect(c *client, nodes []string, cpu time.Duration) {
 	var status sync.WaitGroup
-	for name, at := range bundleStatus {
-		status.Go(func() { b.addStatus(c, "status/"+name+".json", at) })
+	for name, call := range bundleStatus {
+		status.Go(func() { b.addStatus(c, "status/"+name+".json", call) })
 	}
 
 	status.Wait()
@@ -106,10 +116,10 @@ func (b *bundle) collect(c *client, nodes []string, cpu time.Duration) {
 	}
 }
 
-func (b *bundle) addStatus(c *client, name, at string) {
+func (b *bundle) addStatus(c *client, name string, call api.Call) {
 	var raw json.RawMessage
 	var text bytes.Buffer
-	err := c.get(at, &raw)
+	err := c.do(call, &raw)
 	if err == nil {
 		err = json.Indent(&text, raw, "", "  ")
 	}
@@ -124,7 +134,8 @@ func (b *bundle) addStatus(c *client, name, at string) {
 
 func (b *bundle) addNode(c *client, node string, cpu time.Duration) {
 	var files map[string][]byte
-	err := c.do(http.MethodPost, path("diagnostics", node), map[string]any{"cpu_seconds": int(cpu / time.Second)}, &files, nil)
+	req := api.DiagnoseRequest{NodePath: api.NodePath{Node: node}, Body: api.DiagnoseSettings{Seconds: int(cpu / time.Second)}}
+	err := c.do(api.Diagnose.Call(req), &files)
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if err != nil {

@@ -4,23 +4,17 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"net/http"
 	"os"
 
 	"github.com/spf13/cobra"
+
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 func (a *app) definitionsCommand() *cobra.Command {
-	at := func() string {
-		if a.tenant != "" {
-			return a.tenantPath("definitions")
-		}
-		return "definitions"
-	}
-
 	export := a.verb("export [FILE]", "Export users, tenants, permissions, queues, topics, exchanges, bindings, routes and policies", 0, 1, func(c *client, args []string) error {
 		var all json.RawMessage
-		if err := c.get(at(), &all); err != nil {
+		if err := c.do(api.ExportDefinitions.Call(a.listedTenant()), &all); err != nil {
 			return err
 		}
 		if len(args) == 0 {
@@ -51,14 +45,19 @@ func (a *app) definitionsCommand() *cobra.Command {
 			return usage("%s is not JSON", args[0])
 		}
 
+		call := api.ImportDefinitions.Call(api.ImportRequest{
+			TenantPath:      a.listedTenant(),
+			DryRun:          dryRun,
+			SkipUnsupported: skip,
+			Body:            raw,
+		})
 		p := newProgress("importing", objectCount)
 		if !dryRun && !skip {
-			return c.doWithProgress(http.MethodPost, at(), raw, nil, p)
+			return c.doWithProgress(call, nil, p)
 		}
 
 		var report json.RawMessage
-		query := fmt.Sprintf("?dry_run=%t&skip_unsupported=%t", dryRun, skip)
-		if err := c.doWithProgress(http.MethodPost, at()+query, raw, &report, p); err != nil {
+		if err := c.doWithProgress(call, &report, p); err != nil {
 			return err
 		}
 		return a.printImportReport(report, dryRun, skip)

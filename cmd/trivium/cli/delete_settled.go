@@ -2,25 +2,23 @@ package cli
 
 import (
 	"encoding/json"
-	"net/http"
 
 	"github.com/spf13/cobra"
+
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 // deleteSettled is a subcommand of both queue and topic.
 func (a *app) deleteSettled() *cobra.Command {
 	var force, dryRun bool
 	cmd := a.verb("delete-settled NAME", "Delete the records that all share groups have acknowledged", 1, 1, func(c *client, args []string) error {
-		method, at := http.MethodDelete, a.tenantPath("topics", args[0], "settled")
-		switch {
-		case dryRun:
-			method = http.MethodGet
-		case force:
-			at += "?force=true"
+		call := api.DeleteSettled.Call(api.DeleteSettledRequest{ObjectPath: a.object(args[0]), Force: force})
+		if dryRun {
+			call = api.GetSettled.Call(a.object(args[0]))
 		}
 
 		var result json.RawMessage
-		if err := c.do(method, at, nil, &result, nil); err != nil {
+		if err := c.do(call, &result); err != nil {
 			return err
 		}
 		return a.printOne(result)

@@ -4,12 +4,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net/url"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 func (a *app) explainCommand() *cobra.Command {
@@ -27,16 +28,21 @@ func (a *app) explainCommand() *cobra.Command {
 			return fmt.Errorf("encode the headers: %w", err)
 		}
 
-		query := url.Values{"client_id": {clientID}, "headers": {string(encoded)}, "user": {user}, "publisher_id": {publisherID}}
+		probe := api.TestRouteRequest{
+			TenantPath:  a.selectedTenant(),
+			Headers:     string(encoded),
+			User:        user,
+			PublisherID: publisherID,
+			ClientID:    clientID,
+		}
 		if cmd.Flags().Changed("exchange") {
-			query.Set("exchange", exchange)
-			query.Set("routing_key", args[0])
+			probe.Exchange, probe.RoutingKey = &exchange, &args[0]
 		} else {
-			query.Set("mqtt_topic", args[0])
+			probe.MQTTTopic = &args[0]
 		}
 
 		var result json.RawMessage
-		if err := c.get(a.tenantPath("route-test")+"?"+query.Encode(), &result); err != nil {
+		if err := c.do(api.TestRoute.Call(probe), &result); err != nil {
 			return err
 		}
 		return a.printExplanation(result)
@@ -107,9 +113,9 @@ func (a *app) clientEvents() *cobra.Command {
 	var owner, address string
 	var limit int
 	cmd := a.verb("events [CLIENT-ID]", "List recent connects, disconnects and refusals, newest first", 0, 1, func(c *client, args []string) error {
-		query := url.Values{"vhost": {a.tenant}, "client_id": args, "user": {owner}, "address": {address}, "count": {strconv.Itoa(limit)}}
+		query := api.ListClientEventsRequest{VHost: a.tenant, ClientID: firstOf(args...), User: owner, Address: address, Count: &limit}
 		var events []map[string]json.RawMessage
-		if err := c.get("client-events?"+query.Encode(), &events); err != nil {
+		if err := c.do(api.ListClientEvents.Call(query), &events); err != nil {
 			return err
 		}
 
@@ -141,7 +147,7 @@ func (a *app) clientEvents() *cobra.Command {
 func (a *app) describeQueue() *cobra.Command {
 	return a.verb("describe NAME", "Show a queue with its backlog and consumers", 1, 1, func(c *client, args []string) error {
 		var row json.RawMessage
-		if err := c.get(a.tenantPath("queues", args[0]), &row); err != nil {
+		if err := c.do(api.GetQueue.Call(a.object(args[0])), &row); err != nil {
 			return err
 		}
 		if a.format != "table" {

@@ -4,6 +4,9 @@ import (
 	"encoding/json"
 
 	"github.com/spf13/cobra"
+
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 func (a *app) logExchange() *cobra.Command {
@@ -12,33 +15,28 @@ func (a *app) logExchange() *cobra.Command {
 	var off bool
 	var cmd *cobra.Command
 	cmd = a.verb("log NAME", "Keep everything that is published to an exchange in a Kafka topic", 1, 1, func(c *client, args []string) error {
-		at := a.tenantPath("exchanges", args[0], "log")
-		body := map[string]any{}
-		if topic != "" {
-			body["topic"] = topic
-		}
-		if user != "" {
-			body["user"] = user
-		}
+		body := api.ExchangeLogSettings{Topic: topic, User: user}
 		if cmd.Flags().Changed("partitions") {
-			body["partitions"] = partitions
+			body.Partitions = new(definitions.Int(partitions))
 		}
-
-		if err := setRetention(body, retention); err != nil {
+		var err error
+		if body.Retention, err = parseRetention(retention); err != nil {
 			return err
 		}
-		if off && len(body) > 0 {
+
+		exchange := a.object(args[0])
+		if off && body != (api.ExchangeLogSettings{}) {
 			return usage("--off cannot be combined with --topic, --partitions, --retention or --run-as")
 		}
 		if off {
-			return c.remove(at)
+			return c.change(api.DeleteExchangeLog.Call(exchange))
 		}
-		if err := c.put(at, body); err != nil {
+		if err := c.change(api.PutExchangeLog.Call(api.PutExchangeLogRequest{ObjectPath: exchange, Body: body})); err != nil {
 			return err
 		}
 
 		var row json.RawMessage
-		if err := c.get(at, &row); err != nil {
+		if err := c.do(api.GetExchangeLog.Call(exchange), &row); err != nil {
 			return err
 		}
 		return a.printOne(row)

@@ -4,11 +4,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net/url"
 	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 // findPage is a response of the find API.
@@ -27,12 +28,17 @@ func (a *app) findCommand() *cobra.Command {
 	var s searchFlags
 	var messageID, correlationID string
 	cmd := a.verb("find [TEXT]", "Find a message in all queues and topics, and show what became of it", 0, 1, func(c *client, args []string) error {
-		query, err := s.query(args, time.Now())
+		conditions, err := s.conditions(args, time.Now())
 		if err != nil {
 			return err
 		}
-		query.Set("message_id", messageID)
-		query.Set("correlation_id", correlationID)
+		query := &api.FindRequest{
+			TenantPath:    a.selectedTenant(),
+			Conditions:    conditions,
+			MessageID:     messageID,
+			CorrelationID: correlationID,
+			Cursor:        s.cursor,
+		}
 		return a.find(c, query, s.limit)
 	})
 
@@ -45,14 +51,14 @@ func (a *app) findCommand() *cobra.Command {
 
 // find prints up to limit copies in the order of their arrival. After a failure it prints those that
 // it has. It fails if a queue or topic could not be searched.
-func (a *app) find(c *client, query url.Values, limit int) error {
-	a.setTruncate(query)
-	rows, err := c.collectCopies(a.tenantPath("find")+"?", query, limit)
+func (a *app) find(c *client, query *api.FindRequest, limit int) error {
+	query.Truncate = new(a.shownPayload())
+	rows, err := c.collectCopies(query, limit)
 	if err != nil && len(rows) == 0 {
 		return err
 	}
 
-	printCursor(query)
+	printCursor(query.Cursor)
 	copies := make([]foundCopy, len(rows))
 	for i, row := range rows {
 		copies[i].row = row
@@ -73,7 +79,7 @@ func (a *app) find(c *client, query url.Values, limit int) error {
 }
 
 // collectCopies follows the cursor of a search, which it keeps in query.
-func (c *client) collectCopies(at string, query url.Values, limit int) (found rawList, err error) {
+func (c *client) collectCopies(query *api.FindRequest, limit int) (found rawList, err error) {
 	const steps = 1000 // of progress for each topic
 	var scanned int64
 	p := newProgress("searching", func(done, total int64) string {
@@ -83,9 +89,9 @@ func (c *client) collectCopies(at string, query url.Values, limit int) (found ra
 
 	var skipped []error
 	for limit == 0 || len(found) < limit {
-		setPageSize(query, limit, len(found))
+		query.Count = new(nextPageSize(limit, len(found)))
 		var page findPage
-		if err := c.getSearchPage(at+query.Encode(), &page); err != nil {
+		if err := c.getSearchPage(api.FindMessages.Call(*query), &page); err != nil {
 			return found, errors.Join(append(skipped, err)...)
 		}
 
@@ -95,7 +101,7 @@ func (c *client) collectCopies(at string, query url.Values, limit int) (found ra
 			skipped = append(skipped, fmt.Errorf("failed to search %v, so copies may be missing: %s", s.foundPlace, s.Reason))
 		}
 
-		query.Set("cursor", page.Cursor)
+		query.Cursor = page.Cursor
 		if page.Cursor == "" {
 			break
 		}

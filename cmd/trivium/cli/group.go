@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 var groupColumns = []column{
@@ -16,20 +18,17 @@ var groupColumns = []column{
 
 func (a *app) groupCommand() *cobra.Command {
 	return noun("group", "Inspect, rewind and delete share groups and Kafka consumer groups",
-		a.listCommand("List groups", "groups", true, groupColumns...), a.describeGroup(), a.rewindGroup(), a.deleteGroup())
+		a.listCommand("List groups", byTenant(api.ListGroups), groupColumns...), a.describeGroup(), a.rewindGroup(), a.deleteGroup())
 }
 
 func (a *app) rewindGroup() *cobra.Command {
 	var topic string
 	cmd := a.verb("rewind NAME TO", "Move a group to start, end, an offset, a time such as 2026-01-31T12:00:00Z, or an age such as 1h", 2, 2, func(c *client, args []string) error {
-		body := map[string]string{"to": args[1]}
+		body := api.RewindSettings{To: api.TextOrNumber(args[1]), Topic: topic}
 		if at, ok := parseTime(args[1], time.Now()); ok && !isOffset(args[1]) {
-			body["to"] = at
+			body.To = api.TextOrNumber(at)
 		}
-		if topic != "" {
-			body["topic"] = topic
-		}
-		return c.post(a.tenantPath("groups", args[0])+"/rewind", body)
+		return c.change(api.RewindGroup.Call(api.RewindRequest{ObjectPath: a.object(args[0]), Body: body}))
 	})
 	cmd.Flags().StringVar(&topic, "topic", "", "move a Kafka consumer group in this topic only (default: all its topics)")
 	return cmd
@@ -44,7 +43,7 @@ func isOffset(text string) bool {
 func (a *app) describeGroup() *cobra.Command {
 	return a.verb("describe NAME", "Show a group's position in each partition", 1, 1, func(c *client, args []string) error {
 		var row json.RawMessage
-		if err := c.get(a.tenantPath("groups", args[0]), &row); err != nil {
+		if err := c.do(api.GetGroup.Call(a.object(args[0])), &row); err != nil {
 			return err
 		}
 		if a.format != "table" {
@@ -68,7 +67,7 @@ func (a *app) describeGroup() *cobra.Command {
 
 func (a *app) deleteGroup() *cobra.Command {
 	cmd := a.verb("delete NAME", "Delete a Kafka consumer or share group without members, or the group of a $share address", 1, 1, func(c *client, args []string) error {
-		return c.remove(a.tenantPath("groups", args[0]))
+		return c.change(api.DeleteGroup.Call(a.object(args[0])))
 	})
 	cmd.Long = cmd.Short + ".\nIts topics stay. To delete a queue, use `trivium queue delete`."
 	return cmd

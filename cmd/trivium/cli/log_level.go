@@ -6,20 +6,20 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/trivium-mq/trivium/kernel/node/loglevel"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 func (a *app) logLevelCommand() *cobra.Command {
 	var node string
 	cmd := a.verb("log-level [LEVEL]", "Show or change the log level of running nodes", 0, 1, func(c *client, args []string) error {
-		start, at, target := time.Now(), "log-level", "all nodes"
+		start, at, target := time.Now(), api.NodePath{Node: node}, "all nodes"
 		if node != "" {
-			at = path(at, node)
 			target = "node " + cell(node)
 		}
 
 		if len(args) == 0 {
 			var rows rawList
-			if err := c.get(at, &rows); err != nil {
+			if err := c.do(api.GetLogLevel.Call(at), &rows); err != nil {
 				return err
 			}
 			return a.print(rows, []column{{"node", "node"}, {"level", "level"}})
@@ -29,7 +29,8 @@ func (a *app) logLevelCommand() *cobra.Command {
 		if _, err := loglevel.Parse(level); err != nil {
 			return UsageError{err}
 		}
-		if err := c.put(at, map[string]string{"level": level}); err != nil {
+		req := api.PutLogLevelRequest{NodePath: at, Body: api.LogLevelSettings{Level: level}}
+		if err := c.change(api.PutLogLevel.Call(req)); err != nil {
 			return err
 		}
 		return a.report(start, map[string]any{"level": level}, "the log level of %s is %s", target, level)

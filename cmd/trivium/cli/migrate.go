@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 const (
@@ -183,7 +185,8 @@ func (m *migration) checkPulledExist() error {
 // foreignConnections describes RabbitMQ's connections whose protocol Trivium lacks.
 func (m *migration) foreignConnections() (lines []string) {
 	var connections []struct{ Name, VHost, User, Protocol string }
-	if err := m.source.api.get("connections?columns=name,vhost,user,protocol", &connections); err != nil {
+	call := api.ListConnections.Call(api.ListConnectionsRequest{}).Columns("name", "vhost", "user", "protocol")
+	if err := m.source.api.do(call, &connections); err != nil {
 		m.printf("failed to list the connections of RabbitMQ, so their protocols are not checked: %v", err)
 	}
 
@@ -236,7 +239,7 @@ func shovelName(queue string) string {
 // shovels returns the shovels of the migration by their own names.
 func (m *migration) shovels() (map[queueName]shovelStatus, error) {
 	var all []shovelStatus
-	err := m.c.get("shovels", &all)
+	err := m.c.do(api.ListShovels.Call(allTenants), &all)
 	own := map[queueName]shovelStatus{}
 	for _, s := range all {
 		if m.selects(s.VHost) && strings.HasPrefix(s.Name, migrationPrefix) {
@@ -387,14 +390,15 @@ func (m *migration) startPulling(q *sourceQueue, s *shovelStatus, ready int64) (
 
 	state := queueState{text: "pulling", left: ready, starting: true}
 	if !q.isStream() || s == nil { // the address of RabbitMQ may have changed, but a stream must keep its position
-		if err := m.c.put(path("parameters", "shovel", q.VHost, shovelName(q.Name)), map[string]any{"value": m.shovelValue(q)}); err != nil {
+		shovel := api.ObjectPath{VHost: q.VHost, Name: shovelName(q.Name)}
+		if err := m.c.putShovel(shovel, m.shovelValue(q), api.ShovelSettings{}); err != nil {
 			return state, fmt.Errorf("create the shovel for queue '%s' in tenant '%s': %w", q.Name, q.VHost, err)
 		}
 	}
 	if s == nil {
 		return state, nil
 	}
-	return state, m.c.post(shovelPath(s.VHost, s.Name)+"/start", nil)
+	return state, m.c.change(api.StartShovel.Call(api.ObjectPath{VHost: s.VHost, Name: s.Name}))
 }
 
 // createStoppedShovels gives each queue that lacks a shovel a stopped one, because Trivium does not expire
@@ -428,7 +432,7 @@ func (m *migration) createStoppedShovels(shovels map[queueName]shovelStatus) err
 func (m *migration) shovelValue(q *sourceQueue) map[string]any {
 	value := map[string]any{
 		"src-uri": m.source.uri(q.VHost), "src-queue": q.Name, "src-predeclared": true, "src-prefetch-count": 500,
-		"dest-uri": "amqp:///" + strings.ReplaceAll(path(q.VHost), "@", "%40"), "dest-queue": q.Name, "dest-queue-args": q.Arguments,
+		"dest-uri": "amqp:///" + strings.ReplaceAll(url.PathEscape(q.VHost), "@", "%40"), "dest-queue": q.Name, "dest-queue-args": q.Arguments,
 		"dest-keep-address": true, "dest-wait-for-room": true, "prevent-loops": false,
 	}
 	if q.AutoDelete { // the end of a consumer would delete it with its messages

@@ -4,10 +4,11 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
-	"net/http"
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 // definition is an object of a definitions file.
@@ -78,7 +79,7 @@ func (d definition) describe(keys []string) string {
 
 func exportDefinitions(c *client) (definitionsFile, error) {
 	var sections map[string]json.RawMessage
-	err := c.get("definitions", &sections)
+	err := c.do(api.ExportDefinitions.Call(allTenants), &sections)
 	file := definitionsFile{}
 	for name, raw := range sections {
 		file[name] = raw
@@ -126,8 +127,11 @@ func (m *migration) importDefinitions(overwrite bool) (skipped int, err error) {
 
 // post imports what Trivium supports of a file, and returns the report.
 func (m *migration) post(file definitionsFile) (report json.RawMessage, err error) {
-	query := fmt.Sprintf("definitions?skip_unsupported=true&dry_run=%t", m.dryRun)
-	if err := m.c.doWithProgress(http.MethodPost, query, file, &report, newProgress("importing", objectCount)); err != nil {
+	call, err := importCall(file, api.ImportRequest{DryRun: m.dryRun, SkipUnsupported: true})
+	if err != nil {
+		return nil, err
+	}
+	if err := m.c.doWithProgress(call, &report, newProgress("importing", objectCount)); err != nil {
 		return nil, fmt.Errorf("import the definitions: %w", err)
 	}
 	return report, nil
@@ -207,7 +211,7 @@ func (m *migration) withholdLimits(file definitionsFile) error {
 	}
 
 	var queues []sourceQueue
-	if err := m.c.get("queues?columns=name,vhost,messages", &queues); err != nil {
+	if err := m.c.do(api.ListQueues.Call(allTenants).Columns("name", "vhost", "messages"), &queues); err != nil {
 		return err
 	}
 
@@ -255,7 +259,7 @@ func (m *migration) listNew(file definitionsFile) (found bool) {
 // all of RabbitMQ's.
 func (m *migration) adapt(file definitionsFile, vhosts []definition) error {
 	var own []struct{ VHost string }
-	if err := m.c.get(path("users", m.c.user, "permissions"), &own); err != nil {
+	if err := m.c.do(api.ListUserPermissions.Call(api.UserPath{User: m.c.user}), &own); err != nil {
 		return err
 	}
 

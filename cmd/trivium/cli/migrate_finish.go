@@ -11,6 +11,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 // finishWait is how long --finish waits while nothing gets better. It covers the 5 s by which
@@ -98,7 +99,7 @@ func (m *migration) printSides() error {
 
 // ownQueues returns the queues of Trivium, with their names and messages.
 func (m *migration) ownQueues() (queues []sourceQueue, err error) {
-	err = m.c.get("queues?columns=name,vhost,messages", &queues)
+	err = m.c.do(api.ListQueues.Call(allTenants).Columns("name", "vhost", "messages"), &queues)
 	return queues, err
 }
 
@@ -232,12 +233,12 @@ func (m *migration) retireShovels(streams map[queueName]bool) error {
 
 	stopped := 0
 	for name := range shovels {
-		at := shovelPath(name.vhost, name.name)
+		at := api.ObjectPath{VHost: name.vhost, Name: name.name}
 		if streams[name] {
 			stopped++
-			err = m.c.post(at+"/stop", nil)
+			err = m.c.change(api.StopShovel.Call(at))
 		} else {
-			err = m.c.remove(at)
+			err = m.c.change(api.DeleteShovel.Call(at))
 		}
 		if err != nil {
 			return err

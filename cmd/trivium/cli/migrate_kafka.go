@@ -15,6 +15,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	kafkamigration "github.com/trivium-mq/trivium/kernel/delivery/migration"
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 const (
@@ -108,27 +109,43 @@ func (m *kafkaMigration) run() error {
 	return m.runStart()
 }
 
-// change sends a request that changes the migration. action is the end of its path, and earlier may be nil.
-func (m *kafkaMigration) change(method, action string, earlier *kafkamigration.Reading) (*kafkamigration.Report, error) {
-	body := map[string]any{
-		"uri": m.uri, "topics": m.topics, "user": m.runAs, "dry_run": m.dryRun, "all_acls": m.allACLs,
-		"reading": earlier, "keep_offsets": m.keepOffsets, "take_offsets": m.takeOffsets,
+// settings returns what the flags say about the migration.
+func (m *kafkaMigration) settings() api.MigrationSettings {
+	settings := api.MigrationSettings{
+		MigrationScope: api.MigrationScope{User: m.runAs},
+		URI:            m.uri,
+		DryRun:         m.dryRun,
+		AllACLs:        m.allACLs,
 	}
-	return m.call(method, action, body)
+	for _, topic := range m.topics {
+		settings.Topics = append(settings.Topics, api.TopicName(topic))
+	}
+	return settings
+}
+
+// tryFinish compares both sides. earlier is the reading of the previous comparison, or nil.
+func (m *kafkaMigration) tryFinish(earlier *kafkamigration.Reading) (*kafkamigration.Report, error) {
+	body := api.MigrationFinish{
+		MigrationSettings: m.settings(),
+		Reading:           earlier,
+		KeepOffsets:       m.keepOffsets,
+		TakeOffsets:       m.takeOffsets,
+	}
+	return m.call(api.FinishMigration.Call(api.FinishMigrationRequest{TenantPath: m.a.selectedTenant(), Body: body}))
 }
 
 // call sends a request. It repeats one that the cluster cannot serve now, for up to retryLimit.
-func (m *kafkaMigration) call(method, action string, body any) (*kafkamigration.Report, error) {
+func (m *kafkaMigration) call(call api.Call) (*kafkamigration.Report, error) {
 	for began := time.Now(); ; {
 		report := &kafkamigration.Report{}
-		err := m.c.do(method, m.a.tenantPath("kafka-migration")+action, body, report, nil)
+		err := m.c.do(call, report)
 		if isNotFound(err) && m.uri == "" {
 			return nil, errors.New("no migration from Kafka is running; give its URI")
 		}
 
 		refusal, answered := errors.AsType[*apiError](err)
 		unavailable := answered && refusal.status >= http.StatusInternalServerError
-		interrupted := method == http.MethodGet && !isNotFound(err) // Kafka and the node have answered before
+		interrupted := call.Method == http.MethodGet && !isNotFound(err) // Kafka and the node have answered before
 		if err == nil || (!unavailable && !interrupted) || time.Since(began) > retryLimit {
 			return report, err
 		}
@@ -149,7 +166,7 @@ func (m *kafkaMigration) progressf(format string, args ...any) {
 }
 
 func (m *kafkaMigration) runStart() error {
-	report, err := m.change(http.MethodPut, "", nil)
+	report, err := m.call(api.StartMigration.Call(api.StartMigrationRequest{TenantPath: m.a.selectedTenant(), Body: m.settings()}))
 	if err != nil {
 		return err
 	}
@@ -256,7 +273,7 @@ func (m *kafkaMigration) awaitCopy(earlier *kafkamigration.Report) error {
 		if !kernel.Sleep(m.c.ctx, migrationInterval) {
 			return m.c.ctx.Err()
 		}
-		report, err := m.call(http.MethodGet, "", nil)
+		report, err := m.call(api.GetMigration.Call(m.a.selectedTenant()))
 		if err != nil {
 			return err
 		}
@@ -301,7 +318,7 @@ func (s *stallTimer) expired(left int64, blocked string) bool {
 
 func (m *kafkaMigration) runFinish() error {
 	m.printf("This command cannot stop producers. What they write to Kafka after it has succeeded is not copied.")
-	report, err := m.change(http.MethodPost, "/finish", nil)
+	report, err := m.tryFinish(nil)
 	if err != nil {
 		return err
 	}
@@ -355,7 +372,7 @@ func (m *kafkaMigration) finishWhenQuiet(earlier *kafkamigration.Report, until t
 	if !kernel.Sleep(m.c.ctx, time.Until(until)) {
 		return nil, m.c.ctx.Err()
 	}
-	return m.change(http.MethodPost, "/finish", earlier.Reading)
+	return m.tryFinish(earlier.Reading)
 }
 
 // printObstacles prints each obstacle of a report after a label, and returns their number.
@@ -373,7 +390,8 @@ func (m *kafkaMigration) printObstacles(label string, report *kafkamigration.Rep
 }
 
 func (m *kafkaMigration) runAbort() error {
-	report, err := m.change(http.MethodPost, "/abort", nil)
+	abort := api.AbortMigrationRequest{TenantPath: m.a.selectedTenant(), Body: m.settings().MigrationScope}
+	report, err := m.call(api.AbortMigration.Call(abort))
 	if err != nil {
 		return err
 	}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/url"
 	"os"
 	"slices"
 	"strconv"
@@ -19,6 +18,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/control/users"
 	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 const (
@@ -155,7 +155,12 @@ func (m *mosquittoImport) send(file map[string]any) error {
 	if m.dryRun {
 		return nil
 	}
-	return m.c.post("definitions", file)
+
+	call, err := importCall(file, api.ImportRequest{})
+	if err != nil {
+		return err
+	}
+	return m.c.change(call)
 }
 
 // role returns the name of the role that has the pattern lines.
@@ -242,9 +247,9 @@ func checkImportedUser(name, hash string) error {
 }
 
 // permitted returns the users that have a kind of permission in the tenant.
-func (m *mosquittoImport) permitted(kind string) (map[string]bool, error) {
+func (m *mosquittoImport) permitted(kind func(api.TenantPath) api.Call) (map[string]bool, error) {
 	var list []struct{ User string }
-	if err := m.c.get("vhosts/"+url.PathEscape(m.tenant)+"/"+kind+"?columns=user", &list); err != nil {
+	if err := m.c.do(kind(api.TenantPath{VHost: m.tenant}).Columns("user"), &list); err != nil {
 		return nil, fmt.Errorf("list the permissions in tenant %s: %w", m.tenant, err)
 	}
 	names := make(map[string]bool, len(list))
@@ -257,18 +262,18 @@ func (m *mosquittoImport) permitted(kind string) (map[string]bool, error) {
 // reconcile leaves out the users that exist for another purpose, and marks those whose permissions
 // must be overwritten.
 func (m *mosquittoImport) reconcile(list []importedUser) ([]importedUser, error) {
-	hasPermissions, err := m.permitted("permissions")
+	hasPermissions, err := m.permitted(api.ListVHostPermissions.Call)
 	if err != nil {
 		return nil, err
 	}
 
-	hasRules, err := m.permitted("rules")
+	hasRules, err := m.permitted(api.ListVHostRules.Call)
 	if err != nil {
 		return nil, err
 	}
 
 	var existing []importedUser
-	if err := m.c.get("users?columns=name,password_hash,tags,roles", &existing); err != nil {
+	if err := m.c.do(api.ListUsers.Call(none).Columns("name", "password_hash", "tags", "roles"), &existing); err != nil {
 		return nil, err
 	}
 

@@ -18,6 +18,8 @@ import (
 
 	"github.com/eclipse/paho.golang/packets"
 	"github.com/eclipse/paho.golang/paho"
+
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 const (
@@ -101,8 +103,12 @@ func (m *mosquittoImport) eachRetained(fn func(topic string, payload payloadDige
 			}
 		}
 
-		query := fmt.Sprintf("?count=%d&truncate=%d&after=%s", retainedPage, retainedBytes, url.QueryEscape(after))
-		err := m.c.get(path("mqtt", "retained", m.tenant)+query, &page)
+		query := api.ListRetainedRequest{
+			TenantPath:    api.TenantPath{VHost: m.tenant},
+			MessageLimits: api.MessageLimits{Count: new(retainedPage), Truncate: new(retainedBytes)},
+			After:         after,
+		}
+		err := m.c.do(api.ListRetained.Call(query), &page)
 		if err != nil {
 			return err
 		}

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
+
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 // envSourcePassword holds the password for RabbitMQ, if the URL has none.
@@ -68,7 +70,7 @@ func openRabbitMQ(ctx context.Context, apiURL, amqpURL, caFile string) (*rabbitM
 	}
 
 	r := &rabbitMQ{caFile: caFile, conns: map[string]*amqp091.Connection{}, api: &client{
-		ctx: ctx, base: strings.TrimSuffix(strings.TrimSuffix(u.String(), "/"), "/api") + "/api/", user: user, password: password,
+		ctx: ctx, base: strings.TrimSuffix(strings.TrimSuffix(u.String(), "/"), "/api"), user: user, password: password,
 		http: &http.Client{Transport: transport, Timeout: requestTimeout},
 	}}
 	if amqpURL == "" {
@@ -90,7 +92,7 @@ func openRabbitMQ(ctx context.Context, apiURL, amqpURL, caFile string) (*rabbitM
 }
 
 // findListener returns the URL of the AMQP listener, which uses TLS if the management API does.
-func (r *rabbitMQ) findListener(api *url.URL) (string, error) {
+func (r *rabbitMQ) findListener(apiURL *url.URL) (string, error) {
 	var overview struct {
 		Listeners []struct {
 			Protocol string
@@ -98,22 +100,22 @@ func (r *rabbitMQ) findListener(api *url.URL) (string, error) {
 		}
 	}
 
-	if err := r.api.get("overview", &overview); err != nil {
+	if err := r.api.do(api.GetOverview.Call(none), &overview); err != nil {
 		return "", fmt.Errorf("RabbitMQ: %w", err)
 	}
 	scheme, protocol := "amqp", "amqp"
-	if api.Scheme == "https" {
+	if apiURL.Scheme == "https" {
 		scheme, protocol = "amqps", "amqp/ssl"
 	}
 
 	for _, l := range overview.Listeners {
 		if l.Protocol == protocol {
-			return scheme + "://" + net.JoinHostPort(api.Hostname(), strconv.Itoa(l.Port)), nil
+			return scheme + "://" + net.JoinHostPort(apiURL.Hostname(), strconv.Itoa(l.Port)), nil
 		}
 	}
 
 	for _, port := range r.listenerPorts() {
-		listener := url.URL{Scheme: scheme, Host: net.JoinHostPort(api.Hostname(), strconv.Itoa(port)), User: url.UserPassword(r.api.user, r.api.password)}
+		listener := url.URL{Scheme: scheme, Host: net.JoinHostPort(apiURL.Hostname(), strconv.Itoa(port)), User: url.UserPassword(r.api.user, r.api.password)}
 		config, _ := clientTLS(r.caFile) // it has been read before
 		conn, err := amqp091.DialConfig(listener.String(), amqp091.Config{TLSClientConfig: config, Dial: amqp091.DefaultDial(probeTimeout)})
 		if err == nil {
@@ -132,7 +134,8 @@ const probeTimeout = 5 * time.Second
 // listenerPorts returns RabbitMQ's ports, or nil. Its overview lacks them if statistics are turned
 // off, but a health check for a port that is not in use still lists them.
 func (r *rabbitMQ) listenerPorts() []int {
-	req, err := http.NewRequestWithContext(r.api.ctx, http.MethodGet, r.api.base+"health/checks/port-listener/1", nil)
+	probe := api.CheckPort.Call(api.PortPath{Port: "1"})
+	req, err := http.NewRequestWithContext(r.api.ctx, http.MethodGet, r.api.base+probe.URL(), nil)
 	if err != nil {
 		return nil
 	}
@@ -155,7 +158,9 @@ func (r *rabbitMQ) uri(vhost string) string {
 }
 
 func (r *rabbitMQ) queues() (list []sourceQueue, err error) {
-	if err := r.api.get("queues?columns=name,vhost,type,durable,exclusive,auto_delete,arguments,effective_policy_definition,messages", &list); err != nil {
+	call := api.ListQueues.Call(allTenants).Columns("name", "vhost", "type", "durable", "exclusive", "auto_delete", "arguments",
+		"effective_policy_definition", "messages")
+	if err := r.api.do(call, &list); err != nil {
 		return nil, fmt.Errorf("list the queues of RabbitMQ: %w", err)
 	}
 	return list, nil

@@ -46,7 +46,7 @@ func TestProtocolsOfRabbitMQConnections(t *testing.T) {
 func answering(t *testing.T, body string) *client {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, body) }))
 	t.Cleanup(server.Close)
-	return &client{ctx: t.Context(), base: server.URL + "/api/", http: server.Client()}
+	return &client{ctx: t.Context(), base: server.URL, http: server.Client()}
 }
 
 func TestQueueThatIsDeletedWithABacklogIsLeftBehind(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/term"
 
-	"github.com/trivium-mq/trivium/protocols/admin"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 // Intervals between progress lines. A terminal gets one line that is overwritten.
@@ -79,18 +79,20 @@ func (p *progress) finish() {
 
 // doWithProgress sends a request without a timeout and shows the progress that the node
 // reports in interim responses.
-func (c *client) doWithProgress(method, path string, body, out any, p *progress) error {
+func (c *client) doWithProgress(call api.Call, out any, p *progress) error {
 	defer p.finish()
 	traced := *c
 	traced.http = &http.Client{Transport: c.http.Transport}
 	traced.ctx = httptrace.WithClientTrace(c.ctx, &httptrace.ClientTrace{
 		Got1xxResponse: func(_ int, header textproto.MIMEHeader) error {
 			var done, total int64
-			if _, err := fmt.Sscanf(header.Get(admin.ProgressHeader), "%d/%d", &done, &total); err == nil {
+			if _, err := fmt.Sscanf(header.Get(api.ProgressHeader), "%d/%d", &done, &total); err == nil {
 				p.update(done, total)
 			}
 			return nil
 		},
 	})
-	return traced.do(method, path, body, out, http.Header{admin.ProgressHeader: {"true"}})
+
+	call.Header.Set(api.ProgressHeader, "true")
+	return traced.do(call, out)
 }

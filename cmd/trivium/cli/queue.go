@@ -8,10 +8,12 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 func (a *app) queueCommand() *cobra.Command {
-	return noun("queue", "Manage queues", a.listCommand("List queues and share groups", "queues", true,
+	return noun("queue", "Manage queues", a.listCommand("List queues and share groups", byTenant(api.ListQueues),
 		column{"tenant", "vhost"}, column{"name", "name"}, column{"type", "type"},
 		column{"state", "state"}, column{"leader", "leader"}, column{"ready", "messages_ready"}, column{"unacked", "messages_unacknowledged"}, column{"delayed", "messages_delayed"},
 		column{"consumers", "consumers"}, column{"paused", "paused"}, column{"receives-mqtt", "receives_mqtt"},
@@ -33,7 +35,13 @@ func (a *app) createQueue() *cobra.Command {
 		if kind != "" {
 			values["x-queue-type"] = kind
 		}
-		return c.put(a.tenantPath("queues", args[0]), map[string]any{"durable": durable, "auto_delete": autoDelete, "arguments": values})
+
+		body := definitions.QueueSettings{
+			Durable:    definitions.Bool(durable),
+			AutoDelete: definitions.Bool(autoDelete),
+			Arguments:  values,
+		}
+		return c.change(api.PutQueue.Call(api.PutQueueRequest{ObjectPath: a.object(args[0]), Body: body}))
 	})
 
 	f := cmd.Flags()
@@ -47,19 +55,7 @@ func (a *app) createQueue() *cobra.Command {
 func (a *app) deleteQueue() *cobra.Command {
 	var unused, empty bool
 	cmd := a.verb("delete NAME", "Delete a queue, and its topic unless that is in use as a topic", 1, 1, func(c *client, args []string) error {
-		var q []string
-		if unused {
-			q = append(q, "if-unused=true")
-		}
-		if empty {
-			q = append(q, "if-empty=true")
-		}
-
-		at := a.tenantPath("queues", args[0])
-		if len(q) > 0 {
-			at += "?" + strings.Join(q, "&")
-		}
-		return c.remove(at)
+		return c.change(api.DeleteQueue.Call(api.DeleteQueueRequest{ObjectPath: a.object(args[0]), IfUnused: unused, IfEmpty: empty}))
 	})
 
 	cmd.Flags().BoolVar(&unused, "if-unused", false, "delete only if the queue has no consumers")
@@ -69,7 +65,7 @@ func (a *app) deleteQueue() *cobra.Command {
 
 func (a *app) purgeQueue() *cobra.Command {
 	return a.verb("purge NAME", "Remove all ready messages from a queue", 1, 1, func(c *client, args []string) error {
-		return c.remove(a.tenantPath("queues", args[0]) + "/contents")
+		return c.change(api.PurgeQueue.Call(a.object(args[0])))
 	})
 }
 
@@ -82,9 +78,15 @@ func (a *app) exchangeCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return c.put(a.tenantPath("exchanges", args[0]), map[string]any{
-			"type": kind, "durable": durable, "auto_delete": autoDelete, "internal": internal, "arguments": values,
-		})
+
+		body := definitions.ExchangeSettings{
+			Type:       kind,
+			Durable:    definitions.Bool(durable),
+			AutoDelete: definitions.Bool(autoDelete),
+			Internal:   definitions.Bool(internal),
+			Arguments:  values,
+		}
+		return c.change(api.PutExchange.Call(api.PutExchangeRequest{ObjectPath: a.object(args[0]), Body: body}))
 	})
 
 	f := create.Flags()
@@ -94,15 +96,11 @@ func (a *app) exchangeCommand() *cobra.Command {
 	f.BoolVar(&internal, "internal", false, "accept messages only from other exchanges")
 	f.StringArrayVar(&pairs, "argument", nil, "`NAME=VALUE`, such as alternate-exchange=rest; may be repeated")
 	remove := a.verb("delete NAME", "Delete an exchange with its bindings", 1, 1, func(c *client, args []string) error {
-		at := a.tenantPath("exchanges", args[0])
-		if unused {
-			at += "?if-unused=true"
-		}
-		return c.remove(at)
+		return c.change(api.DeleteExchange.Call(api.DeleteExchangeRequest{ObjectPath: a.object(args[0]), IfUnused: unused}))
 	})
 
 	remove.Flags().BoolVar(&unused, "if-unused", false, "delete only if the exchange has no bindings")
-	return noun("exchange", "Manage exchanges", a.listCommand("List exchanges", "exchanges", true,
+	return noun("exchange", "Manage exchanges", a.listCommand("List exchanges", byTenant(api.ListExchanges),
 		column{"tenant", "vhost"}, column{"name", "name"}, column{"type", "type"}, column{"durable", "durable"},
 		column{"auto-delete", "auto_delete"}, column{"internal", "internal"}, column{"log", "log.topic"}, column{"arguments", "arguments"},
 	), withRabbitMQForms(create, "declare"), remove, a.logExchange())
@@ -112,12 +110,8 @@ func (a *app) bindingCommand() *cobra.Command {
 	var key, propertiesKey string
 	var toExchange bool
 	var pairs []string
-	between := func(args []string) string {
-		kind := "q"
-		if toExchange {
-			kind = "e"
-		}
-		return a.tenantPath("bindings", "e", args[0], kind, args[1])
+	between := func(args []string) api.BindingsPath {
+		return api.BindingsPath{TenantPath: a.selectedTenant(), Source: args[0], Destination: args[1]}
 	}
 
 	var create *cobra.Command
@@ -126,7 +120,13 @@ func (a *app) bindingCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if err := c.post(between(args), map[string]any{"routing_key": key, "arguments": values}); err != nil {
+
+		bind := api.BindQueue
+		if toExchange {
+			bind = api.BindExchange
+		}
+		body := api.BindingSettings{Key: key, Arguments: values}
+		if err := c.change(bind.Call(api.BindRequest{BindingsPath: between(args), Body: body})); err != nil {
 			return err
 		}
 
@@ -142,14 +142,18 @@ func (a *app) bindingCommand() *cobra.Command {
 
 	create.Flags().StringArrayVar(&pairs, "argument", nil, "`NAME=VALUE`; may be repeated")
 	remove := a.verb("delete EXCHANGE QUEUE", "Delete a binding", 2, 2, func(c *client, args []string) error {
-		at := between(args)
+		list, unbind := api.ListBindingsToQueue, api.UnbindQueue
+		if toExchange {
+			list, unbind = api.ListBindingsToExchange, api.UnbindExchange
+		}
+
 		if propertiesKey == "" {
 			var err error
-			if propertiesKey, err = c.findBinding(at, key); err != nil {
+			if propertiesKey, err = c.findBinding(list.Call(between(args)), key); err != nil {
 				return err
 			}
 		}
-		return c.remove(at + "/" + path(propertiesKey))
+		return c.change(unbind.Call(api.BindingPath{BindingsPath: between(args), Key: propertiesKey}))
 	})
 
 	remove.Flags().StringVar(&propertiesKey, "properties-key", "", "select one of several bindings with the same routing key; see binding list")
@@ -158,25 +162,22 @@ func (a *app) bindingCommand() *cobra.Command {
 		cmd.Flags().BoolVar(&toExchange, "to-exchange", false, "the destination is an exchange instead of a queue")
 	}
 
-	return noun("binding", "Manage bindings", a.listCommand("List bindings", "bindings", true,
+	return noun("binding", "Manage bindings", a.listCommand("List bindings", byTenant(api.ListBindings),
 		column{"tenant", "vhost"}, column{"source", "source"}, column{"destination", "destination"}, column{"to", "destination_type"},
 		column{"key", "routing_key"}, column{"properties-key", "properties_key"}, column{"arguments", "arguments"},
 	), withRabbitMQForms(create, "declare"), remove)
 }
 
 // findBinding returns the properties key of the only binding with the given routing key.
-func (c *client) findBinding(at, key string) (string, error) {
-	var found []struct {
-		Key           string `json:"routing_key"`
-		PropertiesKey string `json:"properties_key"`
-	}
-	if err := c.get(at, &found); err != nil {
+func (c *client) findBinding(list api.Call, key string) (string, error) {
+	var found []api.Binding
+	if err := c.do(list, &found); err != nil {
 		return "", err
 	}
 
 	var keys []string
 	for _, b := range found {
-		if b.Key == key {
+		if b.RoutingKey == key {
 			keys = append(keys, b.PropertiesKey)
 		}
 	}

@@ -11,6 +11,8 @@ import (
 
 	"github.com/trivium-mq/trivium/cmd/trivium/config"
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 const quotaHelp = `Quotas apply to the whole cluster and to all protocols.
@@ -34,14 +36,14 @@ func (a *app) quotaCommand() *cobra.Command {
 	var user string
 	var eachUser bool
 	put := func(c *client, limits map[string]*int64) error {
-		body := map[string]any{"limits": limits, "user": user, "each_user": eachUser, "vhost": a.tenant}
+		scope := definitions.QuotaScope{VHost: a.tenant, User: user, EachUser: definitions.Bool(eachUser)}
 		switch {
 		case user != "" && (eachUser || a.tenant != ""):
 			return usage("--for-user cannot be combined with --each-user or --tenant")
 		case user == "" && !eachUser:
-			body["vhost"] = firstOf(a.tenant, defaultTenant)
+			scope.VHost = a.selectedTenant().VHost
 		}
-		return c.put("quotas", body)
+		return c.change(api.PutQuotas.Call(api.PutQuotasRequest{Body: api.QuotaSettings{QuotaScope: scope, Limits: limits}}))
 	}
 
 	set := a.verb("set QUOTA=VALUE...", "Set quotas of a tenant, a user or each user", 1, maxQuotaArguments, func(c *client, args []string) error {
@@ -98,12 +100,8 @@ func parseQuotas(args []string) (map[string]*int64, error) {
 }
 
 func (a *app) listQuotas(c *client, _ []string) error {
-	at := "quotas"
-	if a.tenant != "" {
-		at = a.tenantPath(at)
-	}
 	var rows rawList
-	if err := c.get(at, &rows); err != nil {
+	if err := c.do(api.ListQuotas.Call(a.listedTenant()), &rows); err != nil {
 		return err
 	}
 	if a.format == "json" || a.format == "yaml" {
@@ -121,12 +119,7 @@ func (a *app) listQuotas(c *client, _ []string) error {
 
 // quotaRow converts a quota of the API to the cells of a table.
 func quotaRow(raw json.RawMessage) (json.RawMessage, error) {
-	var q struct {
-		VHost, User, Name string
-		EachUser          bool `json:"each_user"`
-		Limit             int64
-		Usage             *int64
-	}
+	var q api.Quota
 
 	if err := json.Unmarshal(raw, &q); err != nil {
 		return nil, err

@@ -3,9 +3,10 @@ package cli
 import (
 	"encoding/json"
 	"fmt"
-	"net/url"
 
 	"github.com/spf13/cobra"
+
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 func (a *app) retainedCommand() *cobra.Command {
@@ -46,7 +47,7 @@ func (a *app) deleteRetained() *cobra.Command {
 
 		deleted := 0
 		err := a.eachRetained(c, args[0], func(topic string, _ json.RawMessage) (bool, error) {
-			if err := c.remove("mqtt/" + a.tenantPath("retained", topic)); err != nil {
+			if err := c.change(api.DeleteRetained.Call(api.RetainedPath{TenantPath: a.selectedTenant(), Topic: topic})); err != nil {
 				return false, fmt.Errorf("delete %q: %w", topic, err)
 			}
 			deleted++
@@ -63,9 +64,9 @@ func (a *app) deleteRetained() *cobra.Command {
 // eachRetained calls fn for the retained messages that match a filter, in the order of their topics, until
 // it returns false or an error. Tables show the start of each payload.
 func (a *app) eachRetained(c *client, filter string, fn func(topic string, row json.RawMessage) (bool, error)) error {
-	query := url.Values{"filter": {filter}, "count": {"100"}}
+	query := api.ListRetainedRequest{TenantPath: a.selectedTenant(), MessageLimits: api.MessageLimits{Count: new(100)}, Filter: filter}
 	if a.format == "table" {
-		query.Set("truncate", "60")
+		query.Truncate = new(60)
 	}
 
 	for more := true; more; {
@@ -73,7 +74,7 @@ func (a *app) eachRetained(c *client, filter string, fn func(topic string, row j
 			Messages rawList
 			More     bool
 		}
-		if err := c.get("mqtt/"+a.tenantPath("retained")+"?"+query.Encode(), &page); err != nil {
+		if err := c.do(api.ListRetained.Call(query), &page); err != nil {
 			return err
 		}
 
@@ -85,7 +86,7 @@ func (a *app) eachRetained(c *client, filter string, fn func(topic string, row j
 			if goOn, err := fn(m.Topic, row); err != nil || !goOn {
 				return err
 			}
-			query.Set("after", m.Topic)
+			query.After = m.Topic
 		}
 		more = page.More
 	}

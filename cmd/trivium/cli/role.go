@@ -1,64 +1,25 @@
 package cli
 
 import (
-	"cmp"
 	"encoding/json"
 	"fmt"
-	"slices"
 
 	"github.com/spf13/cobra"
 
 	"github.com/trivium-mq/trivium/kernel/broker/definitions"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
-// role is the body of /api/roles/{name}.
-type role struct {
-	Description string           `json:"description"`
-	Tags        []string         `json:"tags"`
-	Permissions []rolePermission `json:"permissions"`
-}
-
-type rolePermission struct {
-	VHost     string                 `json:"vhost"`
-	Configure string                 `json:"configure"`
-	Write     string                 `json:"write"`
-	Read      string                 `json:"read"`
-	Topics    []roleTopic            `json:"topics"`
-	MQTT      []definitions.MQTTRule `json:"mqtt,omitempty"`
-	ACLs      []definitions.ACL      `json:"acls,omitempty"`
-}
-
-type roleTopic struct {
-	Exchange string `json:"exchange"`
-	Write    string `json:"write"`
-	Read     string `json:"read"`
-}
-
-// in returns the role's permission in a tenant, which it adds if necessary.
-func (r *role) in(tenant string) *rolePermission {
-	i := slices.IndexFunc(r.Permissions, func(p rolePermission) bool { return p.VHost == tenant })
-	if i < 0 {
-		i = len(r.Permissions)
-		r.Permissions = append(r.Permissions, rolePermission{VHost: tenant})
-	}
-	return &r.Permissions[i]
-}
-
-// changeRole reads, changes and writes a role. With create, it need not exist.
-func changeRole(c *client, name string, create bool, change func(*role)) error {
-	var r role
-	if err := c.get(path("roles", name), &r); err != nil && (!create || !isNotFound(err)) {
-		return err
-	}
-	change(&r)
-	return c.put(path("roles", name), r)
+// patchRole changes a part of a role, which it creates if necessary.
+func (c *client) patchRole(name string, patch api.RolePatch) error {
+	return c.change(api.PatchRole.Call(api.PatchRoleRequest{NamePath: api.NamePath{Name: name}, Body: patch}))
 }
 
 func (a *app) roleCommand() *cobra.Command {
 	const many = 100
 	describe := a.verb("describe NAME", "Show a role's permissions", 1, 1, func(c *client, args []string) error {
 		var row json.RawMessage
-		if err := c.get(path("roles", args[0]), &row); err != nil {
+		if err := c.do(api.GetRole.Call(api.NamePath{Name: args[0]}), &row); err != nil {
 			return err
 		}
 		if a.format != "table" {
@@ -68,17 +29,15 @@ func (a *app) roleCommand() *cobra.Command {
 	})
 
 	tags := a.accessVerb("tags NAME [TAG...]", "Replace the tags that a role confers, creating the role if necessary", 1, many, func(c *client, args []string) error {
-		return changeRole(c, args[0], true, func(r *role) { r.Tags = args[1:] })
+		return c.patchRole(args[0], api.RolePatch{Tags: new(definitions.Tags(args[1:]))})
 	})
 	clearCmd := a.accessVerb("clear NAME", "Remove a role's permissions in the tenant", 1, 1, func(c *client, args []string) error {
-		return changeRole(c, args[0], false, func(r *role) {
-			r.Permissions = slices.DeleteFunc(r.Permissions, func(p rolePermission) bool { return p.VHost == cmp.Or(a.tenant, defaultTenant) })
-		})
+		return c.change(api.DeleteRolePermission.Call(a.roleInTenant(args[0])))
 	})
 	remove := a.accessVerb("delete NAME", "Delete a role and take it from all users", 1, 1, func(c *client, args []string) error {
-		return c.remove(path("roles", args[0]))
+		return c.change(api.DeleteRole.Call(api.NamePath{Name: args[0]}))
 	})
-	list := a.listCommand("List roles", "roles", false, roleColumns...)
+	list := a.listCommand("List roles", whole(api.ListRoles), roleColumns...)
 	return noun("role", "Manage roles, which are named sets of permissions", list, describe, a.setRole(), tags, clearCmd, remove)
 }
 
@@ -107,7 +66,7 @@ func (a *app) printRole(row json.RawMessage) error {
 }
 
 func (a *app) setRole() *cobra.Command {
-	var topic roleTopic
+	var topic definitions.TopicRule
 	var description string
 	var cmd *cobra.Command
 	cmd = a.accessVerb("set NAME CONFIGURE WRITE READ", "Set a role's permissions in the tenant, creating the role if necessary", 4, 4, func(c *client, args []string) error {
@@ -116,14 +75,15 @@ func (a *app) setRole() *cobra.Command {
 			return usage("a topic permission needs both --topic-write and --topic-read")
 		}
 
-		return changeRole(c, args[0], true, func(r *role) {
-			r.Description = cmp.Or(description, r.Description)
-			p := r.in(cmp.Or(a.tenant, defaultTenant))
-			p.Configure, p.Write, p.Read = args[1], args[2], args[3]
-			if changed("topic-read") {
-				p.Topics = append(slices.DeleteFunc(p.Topics, func(t roleTopic) bool { return t.Exchange == topic.Exchange }), topic)
-			}
-		})
+		patterns := api.RolePatterns{VHost: a.selectedTenant().VHost, Configure: args[1], Write: args[2], Read: args[3]}
+		if changed("topic-read") {
+			patterns.Topics = []definitions.TopicRule{topic}
+		}
+		patch := api.RolePatch{Permissions: []api.RolePatterns{patterns}}
+		if description != "" {
+			patch.Description = &description
+		}
+		return c.patchRole(args[0], patch)
 	})
 
 	cmd.Long = cmd.Short + ".\nThe patterns are regular expressions in RabbitMQ's form, and may contain {username}, {vhost} and {client_id}.\n" +
@@ -140,24 +100,22 @@ func (a *app) setRole() *cobra.Command {
 func (a *app) userRoles() *cobra.Command {
 	const many = 100
 	return a.accessVerb("roles NAME [ROLE...]", "Replace a user's roles", 1, many, func(c *client, args []string) error {
-		var u struct {
-			Tags []string `json:"tags"`
-		}
-		if err := c.get(path("users", args[0]), &u); err != nil {
+		var u api.User
+		if err := c.do(api.GetUser.Call(api.UserPath{User: args[0]}), &u); err != nil {
 			return err
 		}
-		return c.put(path("users", args[0]), map[string]any{"tags": u.Tags, "roles": args[1:], "keep_password": true})
+		return c.putUser(args[0], definitions.UserSettings{Tags: new(definitions.Tags(u.Tags)), Roles: new(args[1:]), Keep: true})
 	})
 }
 
 func (a *app) identityCommand() *cobra.Command {
-	list := a.listCommand("List external identities that are connected or revoked, or have queues or sessions", "identities", false,
+	list := a.listCommand("List external identities that are connected or revoked, or have queues or sessions", whole(api.ListIdentities),
 		column{"name", "name"}, column{"connections", "connections"}, column{"sessions", "sessions"}, column{"queues", "queues"}, column{"revoked", "revoked"})
 	revoke := a.accessVerb("revoke ext:AUTHENTICATOR:NAME", "Refuse an identity's logins, close its connections and delete its MQTT sessions", 1, 1, func(c *client, args []string) error {
-		return c.put(path("identities", args[0], "revocation"), struct{}{})
+		return c.change(api.RevokeIdentity.Call(api.UserPath{User: args[0]}))
 	})
 	restore := a.verb("restore ext:AUTHENTICATOR:NAME", "Let a revoked identity log in again", 1, 1, func(c *client, args []string) error {
-		return c.remove(path("identities", args[0], "revocation"))
+		return c.change(api.RestoreIdentity.Call(api.UserPath{User: args[0]}))
 	})
 	return noun("identity", "Manage external identities: those of tokens, certificates and the HTTP backend", list, revoke, restore)
 }

@@ -1,15 +1,20 @@
 package cli
 
-import "github.com/spf13/cobra"
+import (
+	"github.com/spf13/cobra"
+
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+)
 
 func (a *app) routeCommand() *cobra.Command {
 	remove := a.verb("delete NAME", "Delete a route", 1, 1, func(c *client, args []string) error {
-		return c.remove(a.tenantPath("routes", args[0]))
+		return c.change(api.DeleteRoute.Call(a.object(args[0])))
 	})
-	return noun("route", "Route the records of a topic to MQTT or to an exchange", a.listCommand("List routes", "routes", true,
+	return noun("route", "Route the records of a topic to MQTT or to an exchange", a.listCommand("List routes", byTenant(api.ListRoutes),
 		column{"tenant", "vhost"}, column{"name", "name"}, column{"topic", "topic"}, column{"exchange", "exchange"}, column{"template", "template"},
 		column{"state", "state"}, column{"lag", "lag"}, column{"routed", "routed"}, column{"rejected", "rejected"},
-	), a.setRoute(), remove, a.describeCommand("describe NAME", "Show a route with its latest error", "routes"))
+	), a.setRoute(), remove, a.describeCommand("describe NAME", "Show a route with its latest error", api.GetRoute.Call))
 }
 
 func (a *app) setRoute() *cobra.Command {
@@ -18,13 +23,20 @@ func (a *app) setRoute() *cobra.Command {
 	var retain, fromBeginning bool
 	var cmd *cobra.Command
 	cmd = a.verb("set NAME TOPIC TEMPLATE", "Create or update a route; TEMPLATE may contain {key} and {header.NAME}", 3, 3, func(c *client, args []string) error {
-		body := map[string]any{
-			"topic": args[1], "template": args[2], "qos": qos, "retain": retain, "dead_letter": deadLetter, "user": user, "from_beginning": fromBeginning,
+		route := definitions.Route{
+			Topic:      args[1],
+			Template:   args[2],
+			QoS:        &qos,
+			Retain:     retain,
+			DeadLetter: deadLetter,
+			User:       user,
 		}
 		if cmd.Flags().Changed("exchange") {
-			body["exchange"] = exchange
+			route.Exchange = &exchange
 		}
-		return c.put(a.tenantPath("routes", args[0]), body)
+
+		body := api.RouteSettings{Route: route, FromBeginning: fromBeginning}
+		return c.change(api.PutRoute.Call(api.PutRouteRequest{ObjectPath: a.object(args[0]), Body: body}))
 	})
 
 	cmd.Example = "  trivium route set commands commands 'dev/{key}/cmd'\n  trivium route set orders orders 'order.{header.type}' --exchange events"

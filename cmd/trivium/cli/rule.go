@@ -3,8 +3,9 @@ package cli
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
-	"net/url"
+	"net/http"
 	"os"
 	"slices"
 	"strings"
@@ -14,6 +15,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/rules/access"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 // resourceMQTT is the resource of MQTT rules. All others are those of ACLs.
@@ -99,45 +101,9 @@ func (e *ruleCommands) verb(newVerb makeVerb, use, short string, many bool, run 
 	})
 }
 
-// change reads, changes and writes the rules of a user or role. With create, a role need not exist.
-func (e *ruleCommands) change(c *client, name string, create bool, change func(*definitions.RuleSet) error) error {
-	if !e.isRole {
-		var set definitions.RuleSet
-		at := e.a.tenantPath("rules", name)
-		if err := c.get(at, &set); err != nil {
-			return e.explainNoRules(err, name)
-		}
-		if err := change(&set); err != nil {
-			return err
-		}
-		return c.put(at, set)
-	}
-
-	var r role
-	err := c.get(path("roles", name), &r)
-	if err != nil && (!create || !isNotFound(err)) {
-		return err
-	}
-
-	p := r.in(cmp.Or(e.a.tenant, defaultTenant))
-	set := definitions.RuleSet{MQTT: p.MQTT, ACLs: p.ACLs}
-	if err := change(&set); err != nil {
-		return err
-	}
-	p.MQTT, p.ACLs = set.MQTT, set.ACLs
-
-	// An entry that only had rules must not go on giving access to the tenant.
-	if len(p.MQTT)+len(p.ACLs)+len(p.Topics) == 0 && p.Configure+p.Write+p.Read == "" {
-		tenant := p.VHost
-		i := slices.IndexFunc(r.Permissions, func(other rolePermission) bool { return other.VHost == tenant })
-		r.Permissions = slices.Delete(r.Permissions, i, i+1)
-	}
-	return c.put(path("roles", name), r)
-}
-
 // explainNoRules replaces the API's answer for a user without rules, which names only a path.
 func (e *ruleCommands) explainNoRules(err error, user string) error {
-	if !isNotFound(err) {
+	if e.isRole || !isNotFound(err) {
 		return err
 	}
 	return fmt.Errorf("user %q has no rules in tenant %q; for a role, add --role", user, cmp.Or(e.a.tenant, defaultTenant))
@@ -152,20 +118,7 @@ func (e *ruleCommands) add(effect, verb string) *cobra.Command {
 			return usage("--except is only for MQTT rules, and --prefix only for the others")
 		}
 
-		var added definitions.RuleSet
-		if e.others {
-			added.MQTT = []definitions.MQTTRule{{Effect: effect, Access: "readwrite", Except: except, Others: true}}
-		}
-		for _, pattern := range patterns {
-			for access := range strings.SplitSeq(strings.ReplaceAll(words[1], "-", "_"), ",") {
-				if isMQTT {
-					added.MQTT = append(added.MQTT, definitions.MQTTRule{Effect: effect, Access: access, Filter: pattern, Except: except})
-				} else {
-					added.ACLs = append(added.ACLs, definitions.ACL{Effect: effect, Access: access, Resource: resource, Name: pattern, Prefix: prefix})
-				}
-			}
-		}
-
+		added := e.namedRules(words, resource, patterns, definitions.MQTTRule{Effect: effect, Except: except}, prefix)
 		if effect == "deny" {
 			return e.addRules(c, words[0], added)
 		}
@@ -180,24 +133,65 @@ func (e *ruleCommands) add(effect, verb string) *cobra.Command {
 	return cmd
 }
 
-func (e *ruleCommands) addRules(c *client, name string, added definitions.RuleSet) error {
-	if !e.isRole {
-		err := c.post(e.a.tenantPath("rules", name), added)
-		if err == nil && name != kernel.AnyUser && !kernel.IsExternal(name) && isNotFound(c.get(path("users", name)+"?columns=name", &struct{}{})) {
-			fmt.Fprintf(os.Stderr, "trivium: there is no user %s yet; the rules apply once it is created\n", cell(name))
+// namedRules returns the rules that the arguments of a command name. template has their effect and their exceptions.
+func (e *ruleCommands) namedRules(words []string, resource string, patterns []string,
+	template definitions.MQTTRule, prefix bool,
+) (rules api.Rules) {
+	if e.others {
+		template.Access, template.Others = "readwrite", true
+		return api.Rules{MQTT: []definitions.MQTTRule{template}}
+	}
+
+	for _, pattern := range patterns {
+		for access := range strings.SplitSeq(strings.ReplaceAll(words[1], "-", "_"), ",") {
+			if resource == resourceMQTT {
+				template.Access, template.Filter = access, pattern
+				rules.MQTT = append(rules.MQTT, template)
+			} else {
+				acl := definitions.ACL{Effect: template.Effect, Access: access, Resource: resource, Name: pattern, Prefix: prefix}
+				rules.ACLs = append(rules.ACLs, acl)
+			}
 		}
+	}
+	return rules
+}
+
+// ofUser returns a request with rules of a user in the selected tenant.
+func (e *ruleCommands) ofUser(name string, rules api.Rules) api.RulesRequest {
+	return api.RulesRequest{TenantUserPath: e.a.userInTenant(name), Body: definitions.RuleSet{MQTT: rules.MQTT, ACLs: rules.ACLs}}
+}
+
+// ofRole is ofUser for a role.
+func (e *ruleCommands) ofRole(name string, rules api.Rules) api.RoleRulesRequest {
+	return api.RoleRulesRequest{RoleTenantPath: e.a.roleInTenant(name), Body: rules}
+}
+
+func (e *ruleCommands) addRules(c *client, name string, added api.Rules) error {
+	if e.isRole {
+		return c.change(api.AddRoleRules.Call(e.ofRole(name, added)))
+	}
+	if err := c.change(api.AddRules.Call(e.ofUser(name, added))); err != nil {
 		return err
 	}
-	return e.change(c, name, true, func(set *definitions.RuleSet) error {
-		for _, rule := range added.MQTT {
-			set.MQTT = slices.DeleteFunc(set.MQTT, func(r definitions.MQTTRule) bool {
-				return r.Effect == rule.Effect && r.Access == rule.Access && r.Filter == rule.Filter && slices.Equal(r.Except, rule.Except)
-			})
-			set.MQTT = append(set.MQTT, rule)
-		}
-		set.ACLs = append(set.ACLs, added.ACLs...)
-		return nil
-	})
+
+	isLocal := name != kernel.AnyUser && !kernel.IsExternal(name)
+	if isLocal && isNotFound(c.do(api.GetUser.Call(api.UserPath{User: name}).Columns("name"), nil)) {
+		fmt.Fprintf(os.Stderr, "trivium: there is no user %s yet; the rules apply once it is created\n", cell(name))
+	}
+	return nil
+}
+
+func (e *ruleCommands) removeRules(c *client, name string, named api.Rules) error {
+	call := api.RemoveRules.Call(e.ofUser(name, named))
+	if e.isRole {
+		call = api.RemoveRoleRules.Call(e.ofRole(name, named))
+	}
+
+	err := c.change(call)
+	if refusal, ok := errors.AsType[*apiError](err); ok && refusal.status == http.StatusBadRequest {
+		return fmt.Errorf("%w; see `trivium rule list`", err)
+	}
+	return e.explainNoRules(err, name)
 }
 
 // remove takes back what allow or deny adds with the same arguments.
@@ -211,20 +205,7 @@ func (e *ruleCommands) remove() *cobra.Command {
 		if resource == resourceMQTT && prefix {
 			return usage("--prefix is not for MQTT rules")
 		}
-		if e.others {
-			words, patterns = []string{words[0], "readwrite"}, []string{""} // that denial has no filter
-		}
-
-		return e.change(c, words[0], false, func(set *definitions.RuleSet) error {
-			for _, pattern := range patterns {
-				for access := range strings.SplitSeq(strings.ReplaceAll(words[1], "-", "_"), ",") {
-					if !removeRules(set, definitions.ACL{Effect: effect, Access: access, Resource: resource, Name: pattern, Prefix: prefix}) {
-						return fmt.Errorf("%q has no rule for %s %s %q, so nothing was removed; see `trivium rule list`", words[0], access, resource, cmp.Or(pattern, "--others"))
-					}
-				}
-			}
-			return nil
-		})
+		return e.removeRules(c, words[0], e.namedRules(words, resource, patterns, definitions.MQTTRule{Effect: effect}, prefix))
 	})
 
 	cmd.Flags().StringVar(&effect, "effect", "", "remove only the rules that allow, or that deny")
@@ -233,37 +214,14 @@ func (e *ruleCommands) remove() *cobra.Command {
 	return cmd
 }
 
-// removeRules removes the rules that named stands for, and reports whether there were any. Its resource
-// may be resourceMQTT, and its effect is empty for both.
-func removeRules(set *definitions.RuleSet, named definitions.ACL) bool {
-	before := len(set.MQTT) + len(set.ACLs)
-	hasEffect := func(effect string) bool { return named.Effect == "" || named.Effect == effect }
-
-	set.MQTT = slices.DeleteFunc(set.MQTT, func(r definitions.MQTTRule) bool {
-		return named.Resource == resourceMQTT && r.Filter == named.Name && r.Access == named.Access && hasEffect(r.Effect)
-	})
-	set.ACLs = slices.DeleteFunc(set.ACLs, func(r definitions.ACL) bool {
-		sameResource := r.Resource == named.Resource && r.Name == named.Name && r.Prefix == named.Prefix
-		sameAccess := r.Access == named.Access || slices.Contains(named.Operations(), kernel.ParseOperation(r.Access))
-		return sameResource && sameAccess && hasEffect(r.Effect)
-	})
-	return len(set.MQTT)+len(set.ACLs) < before
-}
-
 func (e *ruleCommands) clear() *cobra.Command {
 	var onlyMQTT bool
 	cmd := e.a.accessVerb("clear NAME", "Remove all rules in the tenant; patterns and roles stay", 1, 1, func(c *client, args []string) error {
-		if !e.isRole && !onlyMQTT {
-			return e.explainNoRules(c.remove(e.a.tenantPath("rules", args[0])), args[0])
+		call := api.DeleteRules.Call(api.DeleteRulesRequest{TenantUserPath: e.a.userInTenant(args[0]), OnlyMQTT: onlyMQTT})
+		if e.isRole {
+			call = api.DeleteRoleRules.Call(api.DeleteRoleRulesRequest{RoleTenantPath: e.a.roleInTenant(args[0]), OnlyMQTT: onlyMQTT})
 		}
-
-		return e.change(c, args[0], false, func(set *definitions.RuleSet) error {
-			set.MQTT = nil
-			if !onlyMQTT {
-				set.ACLs = nil
-			}
-			return nil
-		})
+		return e.explainNoRules(c.change(call), args[0])
 	})
 	cmd.Flags().BoolVar(&onlyMQTT, "mqtt", false, "remove only the MQTT rules")
 	return cmd
@@ -274,12 +232,12 @@ var ruleColumns = []column{{"effect", "effect"}, {"access", "access"}, {"resourc
 
 func (e *ruleCommands) list() *cobra.Command {
 	return e.a.verb("list [USER]", "List the rules, patterns and tags of all users and roles, or all that apply to one user", 0, 1, func(c *client, args []string) error {
-		at := "access"
+		call := api.ListAccess.Call(none)
 		if len(args) > 0 {
-			at = path("users", args[0], "access")
+			call = api.ListUserAccess.Call(api.UserPath{User: args[0]})
 		}
 		var rows rawList
-		if err := c.get(at, &rows); err != nil {
+		if err := c.do(call, &rows); err != nil {
 			return err
 		}
 
@@ -291,13 +249,15 @@ func (e *ruleCommands) list() *cobra.Command {
 	})
 }
 
-// testPath returns the path that tests the rules of a user for a resource.
-func (e *ruleCommands) testPath(user string, roles []string, clientID, resource, name string) string {
-	query := url.Values{"resource": {resource}, "name": {name}, "role": roles}
+// testCall returns the request that tests the rules of a user for a resource.
+func (e *ruleCommands) testCall(user string, roles []string, clientID, resource, name string) api.Call {
+	req := api.TestRulesRequest{TenantUserPath: e.a.userInTenant(user), Roles: roles}
 	if resource == resourceMQTT {
-		query = url.Values{"topic": {name}, "client_id": {clientID}, "role": roles}
+		req.Topic, req.ClientID = name, clientID
+	} else {
+		req.Resource, req.Name = &resource, name
 	}
-	return e.a.tenantPath("rules", user, "test") + "?" + query.Encode()
+	return api.TestRules.Call(req)
 }
 
 func (e *ruleCommands) test() *cobra.Command {
@@ -305,7 +265,7 @@ func (e *ruleCommands) test() *cobra.Command {
 	var roles []string
 	cmd := e.verb(e.a.verb, "test USER", "Show what a user may do to a resource, and why", false, func(c *client, words []string, resource string, patterns []string) error {
 		var rows rawList
-		err := c.get(e.testPath(words[0], roles, clientID, resource, patterns[0]), &rows)
+		err := c.do(e.testCall(words[0], roles, clientID, resource, patterns[0]), &rows)
 		if isNotFound(err) {
 			return fmt.Errorf("user %q or tenant %q not found", words[0], cmp.Or(e.a.tenant, defaultTenant))
 		}

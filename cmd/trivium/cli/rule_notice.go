@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/rules/access"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 const (
@@ -28,17 +28,8 @@ type testedRule struct {
 	accesses []string // as rule test names them; nil stands for all
 }
 
-// testAnswer is a row of rule test.
-type testAnswer struct {
-	Access  string
-	Allowed bool
-	Reason  string
-	Rule    *definitions.MQTTRule
-	ACL     *definitions.ACL
-}
-
 // addAllowRules is addRules, and says which of the rules add nothing.
-func (e *ruleCommands) addAllowRules(c *client, name string, added definitions.RuleSet) error {
+func (e *ruleCommands) addAllowRules(c *client, name string, added api.Rules) error {
 	if !c.preview.dryRun {
 		c.preview = nil // an allow rule stops nothing
 	}
@@ -54,7 +45,7 @@ func (e *ruleCommands) addAllowRules(c *client, name string, added definitions.R
 	isRedundant := false
 	for _, rule := range rules {
 		answers := e.answers(c, user, roles, rule)
-		if len(answers) > 0 && !slices.ContainsFunc(answers, func(a testAnswer) bool { return !a.Allowed }) {
+		if len(answers) > 0 && !slices.ContainsFunc(answers, func(a api.RuleCheck) bool { return !a.Allowed }) {
 			notices = append(notices, fmt.Sprintf("the rule %s adds nothing: %s already allows this", rule.text, answers[0].Reason))
 			isRedundant = isRedundant || (rule.resource == resourceMQTT && answers[0].Rule == nil)
 		}
@@ -73,7 +64,7 @@ func (e *ruleCommands) addAllowRules(c *client, name string, added definitions.R
 
 	for _, rule := range rules {
 		answers := e.answers(c, user, roles, rule)
-		isNotDenied := func(a testAnswer) bool {
+		isNotDenied := func(a api.RuleCheck) bool {
 			return a.Allowed || (a.Rule == nil && a.ACL == nil) || (a.Rule != nil && a.Rule.Others)
 		}
 		partly := rule.resource == resourceMQTT && kernel.HasWildcard(rule.names[0]) // a denial may overlap only a part
@@ -89,7 +80,7 @@ func (e *ruleCommands) addAllowRules(c *client, name string, added definitions.R
 }
 
 // testedRules returns the tests of the first rules of a user.
-func testedRules(user string, added definitions.RuleSet) (rules []testedRule) {
+func testedRules(user string, added api.Rules) (rules []testedRule) {
 	values := strings.NewReplacer("{{", "{", access.PlaceholderUser, kernel.Identity{User: user}.Name(), access.PlaceholderClient, otherName)
 	for _, r := range added.MQTT {
 		rule := testedRule{text: r.Effect + " " + r.Access + " mqtt " + r.Filter, resource: resourceMQTT, names: []string{values.Replace(r.Filter)}}
@@ -119,13 +110,13 @@ func testedRules(user string, added definitions.RuleSet) (rules []testedRule) {
 
 // answers returns what a user may now do of what a rule allows. It is empty if that cannot be tested, as for a user
 // who does not exist.
-func (e *ruleCommands) answers(c *client, user string, roles []string, rule testedRule) (all []testAnswer) {
+func (e *ruleCommands) answers(c *client, user string, roles []string, rule testedRule) (all []api.RuleCheck) {
 	for _, name := range rule.names {
-		var rows []testAnswer
-		if c.get(e.testPath(user, roles, otherName, rule.resource, name), &rows) != nil {
+		var rows []api.RuleCheck
+		if c.do(e.testCall(user, roles, otherName, rule.resource, name), &rows) != nil {
 			return nil
 		}
 		all = append(all, rows...)
 	}
-	return slices.DeleteFunc(all, func(a testAnswer) bool { return rule.accesses != nil && !slices.Contains(rule.accesses, a.Access) })
+	return slices.DeleteFunc(all, func(a api.RuleCheck) bool { return rule.accesses != nil && !slices.Contains(rule.accesses, a.Access) })
 }

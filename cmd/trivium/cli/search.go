@@ -4,12 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"net/url"
 	"os"
-	"strconv"
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 const (
@@ -43,12 +43,17 @@ type searchPage struct {
 func (a *app) searchCommand(what, kind string) *cobra.Command {
 	var s searchFlags
 	cmd := a.verb("search NAME [TEXT]", "Find messages in a "+what+" without consuming them", 1, 2, func(c *client, args []string) error {
-		query, err := s.query(args[1:], time.Now())
+		conditions, err := s.conditions(args[1:], time.Now())
 		if err != nil {
 			return err
 		}
-		query.Set("kind", kind)
-		return a.search(c, a.tenantPath("logs", args[0])+"/search?", query, s.limit)
+
+		query := &api.SearchRequest{
+			LogPath:    api.LogPath{ObjectPath: a.object(args[0]), Kind: kind},
+			Conditions: conditions,
+			Cursor:     s.cursor,
+		}
+		return a.search(c, query, s.limit)
 	})
 	cmd.Example = fmt.Sprintf("  trivium %[1]s search orders A-1042\n  trivium %[1]s search orders --field customer.id=7 --since 2h -o json > found.json", what)
 	s.register(cmd, "were published")
@@ -70,69 +75,76 @@ func (s *searchFlags) register(cmd *cobra.Command, event string) {
 	f.StringVar(&s.cursor, "cursor", "", "continue an earlier search at this `position`")
 }
 
-// query returns the parameters of the flags, and of the text in args if there is one.
-func (s *searchFlags) query(args []string, now time.Time) (url.Values, error) {
+// conditions returns those of the flags, and of the text in args if there is one.
+func (s *searchFlags) conditions(args []string, now time.Time) (conditions api.Conditions, err error) {
 	if len(args) > 0 {
 		if s.text != "" {
-			return nil, usage("give the text as an argument or with --text, not both")
+			return conditions, usage("give the text as an argument or with --text, not both")
 		}
 		s.text = args[0]
 	}
-
 	if s.limit < 0 {
-		return nil, usage("--limit must not be negative")
-	}
-	query := url.Values{
-		"text": {s.text}, "ignore_case": {strconv.FormatBool(s.ignoreCase)}, "key": {s.key}, "traceparent": {s.trace},
-		"header": s.headers, "field": s.fields, "cursor": {s.cursor},
+		return conditions, usage("--limit must not be negative")
 	}
 
-	for name, text := range map[string]string{"since": s.since, "until": s.until} {
-		if text == "" {
-			continue
-		}
-
-		at, ok := parseTime(text, now)
-		if !ok {
-			return nil, usage("--%s must be a time such as 2026-01-31T12:00:00Z or an age such as 2h, not %q", name, text)
-		}
-		query.Set(name, at)
+	conditions = api.Conditions{
+		Text:        s.text,
+		IgnoreCase:  s.ignoreCase,
+		Key:         s.key,
+		TraceParent: s.trace,
+		Headers:     s.headers,
+		Fields:      s.fields,
 	}
-	return query, nil
+	if conditions.Since, err = timeFlag("since", s.since, now); err != nil {
+		return conditions, err
+	}
+	conditions.Until, err = timeFlag("until", s.until, now)
+	return conditions, err
 }
 
-// setTruncate asks for as much of each payload as the output format shows.
-func (a *app) setTruncate(query url.Values) {
-	query.Set("truncate", strconv.Itoa(fullPayloadBytes))
+// timeFlag returns the value of a flag as an RFC 3339 time, or "" if it is empty.
+func timeFlag(name, text string, now time.Time) (string, error) {
+	if text == "" {
+		return "", nil
+	}
+	at, ok := parseTime(text, now)
+	if !ok {
+		return "", usage("--%s must be a time such as 2026-01-31T12:00:00Z or an age such as 2h, not %q", name, text)
+	}
+	return at, nil
+}
+
+// shownPayload returns how much of each payload the output format shows, in bytes.
+func (a *app) shownPayload() int {
 	if a.format == "table" {
-		query.Set("truncate", strconv.Itoa(tablePayloadBytes))
+		return tablePayloadBytes
 	}
+	return fullPayloadBytes
 }
 
-// setPageSize asks for the matches that are missing to reach limit, which is 0 for all.
-func setPageSize(query url.Values, limit, found int) {
-	count := searchPageSize
+// nextPageSize returns how many matches to ask for to reach limit, which is 0 for all.
+func nextPageSize(limit, found int) int {
 	if limit > 0 {
-		count = min(count, limit-found)
+		return min(searchPageSize, limit-found)
 	}
-	query.Set("count", strconv.Itoa(count))
+	return searchPageSize
 }
 
 // printCursor says how to continue a search that has stopped early.
-func printCursor(query url.Values) {
-	if cursor := query.Get("cursor"); cursor != "" {
+func printCursor(cursor string) {
+	if cursor != "" {
 		fmt.Fprintf(os.Stderr, "The search is not complete. Continue it with --cursor %s\n", cursor)
 	}
 }
 
 // search prints up to limit matches. After a failure it prints those that it has.
-func (a *app) search(c *client, at string, query url.Values, limit int) error {
-	a.setTruncate(query)
-	found, err := c.collectMatches(at, query, limit)
+func (a *app) search(c *client, query *api.SearchRequest, limit int) error {
+	query.Truncate = new(a.shownPayload())
+	found, err := c.collectMatches(query, limit)
 	if err != nil && len(found) == 0 {
 		return err
 	}
-	printCursor(query)
+	printCursor(query.Cursor)
 	return errors.Join(err, a.print(found, []column{
 		{"partition", "partition"}, {"offset", "offset"}, {"state", "state"}, {"routing-key", "routing_key"}, {"key", "key"},
 		{"size", "payload_bytes"}, {"payload", "payload"},
@@ -140,20 +152,20 @@ func (a *app) search(c *client, at string, query url.Values, limit int) error {
 }
 
 // collectMatches follows the cursor of a search, which it keeps in query.
-func (c *client) collectMatches(at string, query url.Values, limit int) (found rawList, err error) {
+func (c *client) collectMatches(query *api.SearchRequest, limit int) (found rawList, err error) {
 	p := newProgress("searching", func(done, total int64) string {
 		return fmt.Sprintf("%d of %d messages, %d found", done, total, len(found))
 	})
 	defer p.finish()
 
 	for limit == 0 || len(found) < limit {
-		setPageSize(query, limit, len(found))
+		query.Count = new(nextPageSize(limit, len(found)))
 		var page searchPage
-		if err := c.getSearchPage(at+query.Encode(), &page); err != nil {
+		if err := c.getSearchPage(api.SearchMessages.Call(*query), &page); err != nil {
 			return found, err
 		}
 		found = append(found, page.Messages...)
-		query.Set("cursor", page.Cursor)
+		query.Cursor = page.Cursor
 		if page.Cursor == "" {
 			break
 		}
@@ -162,9 +174,9 @@ func (c *client) collectMatches(at string, query url.Values, limit int) (found r
 	return found, nil
 }
 
-func (c *client) getSearchPage(at string, page any) error {
+func (c *client) getSearchPage(call api.Call, page any) error {
 	for attempt := 1; ; attempt++ {
-		err := c.get(at, page)
+		err := c.do(call, page)
 		refused, ok := errors.AsType[*apiError](err)
 		busy := ok && (refused.status == http.StatusServiceUnavailable || refused.status == http.StatusTooManyRequests)
 		if !busy || attempt == searchAttempts {

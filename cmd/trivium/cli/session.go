@@ -4,34 +4,31 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net/url"
-	"strconv"
 
 	"github.com/spf13/cobra"
+
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
-const (
-	sessionsPath = "mqtt/sessions"
-	// sessionPageSize is the API's largest page.
-	sessionPageSize = 500
-)
+// sessionPageSize is the API's largest page.
+const sessionPageSize = 500
 
 func (a *app) sessionCommand() *cobra.Command {
 	describe := a.verb("describe CLIENT-ID", "Show a session with its subscriptions", 1, 1, func(c *client, args []string) error {
 		var row json.RawMessage
-		if err := c.get(a.sessionPath(args[0]), &row); err != nil {
+		if err := c.do(api.GetMQTTSession.Call(a.session(args[0])), &row); err != nil {
 			return err
 		}
 		return a.printSession(row)
 	})
 	remove := a.verb("delete CLIENT-ID", "Delete a session with its messages, and disconnect its client", 1, 1, func(c *client, args []string) error {
-		return c.remove(a.sessionPath(args[0]))
+		return c.change(api.DeleteMQTTSession.Call(a.session(args[0])))
 	})
 	return noun("session", "List and delete MQTT sessions", a.listSessions(), describe, remove)
 }
 
-func (a *app) sessionPath(clientID string) string {
-	return sessionsPath + "/" + path(firstOf(a.tenant, defaultTenant), clientID)
+func (a *app) session(clientID string) api.MQTTSessionPath {
+	return api.MQTTSessionPath{TenantPath: a.selectedTenant(), Client: clientID}
 }
 
 func (a *app) listSessions() *cobra.Command {
@@ -42,11 +39,8 @@ func (a *app) listSessions() *cobra.Command {
 			return usage("--limit must not be negative")
 		}
 
-		at := sessionsPath
-		if a.tenant != "" {
-			at += "/" + path(a.tenant)
-		}
-		rows, missing, err := readSessions(c, at, url.Values{"prefix": {prefix}, "user": {owner}, "cursor": {""}}, limit)
+		query := api.ListMQTTSessionsRequest{TenantPath: a.listedTenant(), Prefix: prefix, User: owner, Cursor: new("")}
+		rows, missing, err := readSessions(c, query, limit)
 		if err != nil {
 			return err
 		}
@@ -69,30 +63,25 @@ func (a *app) listSessions() *cobra.Command {
 
 // readSessions follows the cursor until it has limit sessions, or all if limit is 0. It also returns
 // data groups that did not answer.
-func readSessions(c *client, at string, query url.Values, limit int) (rows rawList, missing []uint32, err error) {
+func readSessions(c *client, query api.ListMQTTSessionsRequest, limit int) (rows rawList, missing []uint32, err error) {
 	for {
 		size := sessionPageSize
 		if limit > 0 {
 			size = min(size, limit-len(rows))
 		}
-		query.Set("page_size", strconv.Itoa(size))
-		var page struct {
-			Items   rawList
-			Cursor  string
-			Missing []uint32 `json:"missing_data_groups"`
-		}
-		if err := c.get(at+"?"+query.Encode(), &page); err != nil {
+		var page api.Page[json.RawMessage]
+		if err := c.do(api.ListMQTTSessions.Call(query).With(api.ListOptions{PageSize: &size}), &page); err != nil {
 			return nil, nil, err
 		}
 
 		rows = append(rows, page.Items...)
-		if len(page.Missing) > 0 {
-			missing = page.Missing
+		if len(page.MissingGroups) > 0 {
+			missing = page.MissingGroups
 		}
 		if page.Cursor == "" || (limit > 0 && len(rows) >= limit) {
 			return rows, missing, nil
 		}
-		query.Set("cursor", page.Cursor)
+		query.Cursor = &page.Cursor
 	}
 }
 

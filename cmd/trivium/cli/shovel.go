@@ -4,13 +4,16 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"net/url"
 	"os"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/rules/predicate"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 // shovelStatus is the part of a shovel's description that commands wait on.
@@ -23,12 +26,6 @@ type shovelStatus struct {
 	Lag           *int64
 }
 
-func shovelPath(tenant, name string) string { return path("shovels", "vhost", tenant, name) }
-
-func (a *app) shovelPath(name string) string {
-	return shovelPath(firstOf(a.tenant, defaultTenant), name)
-}
-
 // findShovel makes the error for a missing shovel name it.
 func (a *app) findShovel(name string, err error) error {
 	if isNotFound(err) {
@@ -38,27 +35,28 @@ func (a *app) findShovel(name string, err error) error {
 }
 
 func (a *app) shovelCommand() *cobra.Command {
-	list := a.listCommand("List shovels and moves", "shovels", true,
+	list := a.listCommand("List shovels and moves", byTenant(api.ListShovels),
 		column{"tenant", "vhost"}, column{"name", "name"}, column{"from", "src_uri"}, column{"to", "dest_uri"}, column{"state", "state"},
 		column{"moved", "forwarded"}, column{"filtered", "filtered"}, column{"unroutable", "unroutable"}, column{"dead-letters", "dead_lettered"}, column{"lag", "lag"}, column{"reason", "reason"})
 	describe := a.verb("describe NAME", "Show a shovel with its latest error", 1, 1, func(c *client, args []string) error {
 		var row json.RawMessage
-		if err := c.get(a.shovelPath(args[0]), &row); err != nil {
+		if err := c.do(api.GetShovel.Call(a.object(args[0])), &row); err != nil {
 			return a.findShovel(args[0], err)
 		}
 		return a.printOne(row)
 	})
 
-	change := func(verb, short string) *cobra.Command {
+	change := func(verb, short string, op api.Operation[api.ObjectPath, api.NoContent]) *cobra.Command {
 		return a.verb(verb+" NAME", short, 1, 1, func(c *client, args []string) error {
-			return a.findShovel(args[0], c.post(a.shovelPath(args[0])+"/"+verb, nil))
+			return a.findShovel(args[0], c.change(op.Call(a.object(args[0]))))
 		})
 	}
 	remove := a.verb("delete NAME", "Delete a shovel, or cancel a move; a dead-letter queue with messages stays", 1, 1, func(c *client, args []string) error {
-		return a.findShovel(args[0], c.remove(a.shovelPath(args[0])))
+		return a.findShovel(args[0], c.change(api.DeleteShovel.Call(a.object(args[0]))))
 	})
 	return noun("shovel", "Move messages within the cluster, to and from other brokers, or to webhooks", list, a.setShovel(), describe,
-		change("start", "Start a stopped shovel"), change("stop", "Stop a shovel, which keeps its position"), remove)
+		change("start", "Start a stopped shovel", api.StartShovel),
+		change("stop", "Stop a shovel, which keeps its position", api.StopShovel), remove)
 }
 
 func (a *app) setShovel() *cobra.Command {
@@ -94,15 +92,16 @@ func (a *app) setShovel() *cobra.Command {
 				if protocol, _ := value[side+"-protocol"].(string); protocol == "mqtt" || protocol == "kafka" {
 					scheme = protocol
 				}
-				value[side+"-uri"] = scheme + ":///" + path(tenant)
+				value[side+"-uri"] = scheme + ":///" + url.PathEscape(tenant)
 			}
 		}
 
-		if err := c.put(path("parameters", "shovel", tenant, args[0]), map[string]any{"value": value, "stopped": stopped, "user": user}); err != nil {
+		settings := api.ShovelSettings{Stopped: definitions.Bool(stopped), User: user}
+		if err := c.putShovel(a.object(args[0]), value, settings); err != nil {
 			return err
 		}
 		var status struct{ Warning string }
-		_ = c.get(a.shovelPath(args[0]), &status) // it may have finished already
+		_ = c.do(api.GetShovel.Call(a.object(args[0])), &status) // it may have finished already
 		if status.Warning != "" {
 			fmt.Fprintln(os.Stderr, "trivium: warning:", cell(sayTenant(status.Warning)))
 		}
@@ -119,6 +118,14 @@ func (a *app) setShovel() *cobra.Command {
 	cmd.Flags().BoolVar(&stopped, "stopped", false, "define the shovel without starting it")
 	cmd.Flags().StringVar(&user, "run-as", "", "`user` whose permissions apply (default: you); only for administrators")
 	return cmd
+}
+
+// putShovel creates or replaces a shovel, whose value it adds to settings.
+func (c *client) putShovel(name api.ObjectPath, value map[string]any, settings api.ShovelSettings) (err error) {
+	if settings.Value, err = json.Marshal(value); err != nil {
+		return fmt.Errorf("encode the shovel: %w", err)
+	}
+	return c.change(api.PutShovelParameter.Call(api.PutShovelRequest{ObjectPath: name, Body: settings}))
 }
 
 // filterFlags select the messages of a shovel or a move.
@@ -159,14 +166,16 @@ func (a *app) moveMessages() *cobra.Command {
 	var key, tenant string
 	var cmd *cobra.Command
 	cmd = a.verb("move NAME TARGET", "Move the messages that wait in a queue to another queue, or to an exchange", 2, 2, func(c *client, args []string) error {
-		body := map[string]any{"queue": args[1], "vhost": tenant}
+		body := api.MoveSettings{VHost: tenant, MessageSelection: api.MessageSelection{Filter: flags.spec()}}
 		if toExchange {
-			body = map[string]any{"exchange": args[1], "vhost": tenant}
+			body.Exchange = &args[1]
+		} else {
+			body.Queue = args[1]
 		}
 		if cmd.Flags().Changed("routing-key") {
-			body["routing_key"] = key
+			body.Key = &key
 		}
-		return a.runMove(c, a.tenantPath("queues", args[0], "move"), body, &flags)
+		return a.runMove(c, api.MoveMessages.Call(api.MoveRequest{ObjectPath: a.object(args[0]), Body: body}), &flags)
 	})
 
 	flags.addTo(cmd)
@@ -179,7 +188,8 @@ func (a *app) moveMessages() *cobra.Command {
 func (a *app) redriveMessages() *cobra.Command {
 	var flags moveFlags
 	cmd := a.verb("redrive NAME", "Send the dead letters in a queue back to the queues that they came from", 1, 1, func(c *client, args []string) error {
-		return a.runMove(c, a.tenantPath("queues", args[0], "redrive"), map[string]any{}, &flags)
+		body := api.MessageSelection{Filter: flags.spec()}
+		return a.runMove(c, api.Redrive.Call(api.RedriveRequest{ObjectPath: a.object(args[0]), Body: body}), &flags)
 	})
 	flags.addTo(cmd)
 	return cmd
@@ -189,10 +199,9 @@ func (a *app) redriveMessages() *cobra.Command {
 const pollInterval = 200 * time.Millisecond
 
 // runMove starts a move and waits until it has finished.
-func (a *app) runMove(c *client, at string, body map[string]any, flags *moveFlags) error {
-	body["filter"] = flags.spec()
+func (a *app) runMove(c *client, start api.Call, flags *moveFlags) error {
 	var move shovelStatus
-	if err := c.do(http.MethodPost, at, body, &move, nil); err != nil {
+	if err := c.do(start, &move); err != nil {
 		return err
 	}
 
@@ -207,7 +216,7 @@ func (a *app) runMove(c *client, at string, body map[string]any, flags *moveFlag
 		if !kernel.Sleep(c.ctx, pollInterval) {
 			return c.ctx.Err()
 		}
-		if err := c.get(a.shovelPath(name), &row); err != nil {
+		if err := c.do(api.GetShovel.Call(a.object(name)), &row); err != nil {
 			return fmt.Errorf("follow shovel '%s': %w", name, a.findShovel(name, err))
 		}
 

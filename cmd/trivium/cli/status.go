@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 // problem is an element of GET /api/problems.
@@ -19,12 +21,8 @@ type problem struct {
 
 func (a *app) statusCommand() *cobra.Command {
 	cmd := a.verb("status", "List what is wrong with the cluster, and what to do about it", 0, 0, func(c *client, _ []string) error {
-		at := "problems"
-		if a.tenant != "" {
-			at = a.tenantPath(at)
-		}
 		var rows rawList
-		if err := c.get(at, &rows); err != nil {
+		if err := c.do(api.ListProblems.Call(a.listedTenant()), &rows); err != nil {
 			return err
 		}
 

@@ -4,10 +4,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
 	"os"
 
 	"github.com/spf13/cobra"
+
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 func (a *app) tieredStorageCommand() *cobra.Command {
@@ -23,7 +24,7 @@ func (a *app) tierStatus(c *client, _ []string) error {
 		Lost     []lostRecords
 	}
 
-	if err := c.get("tiered-storage", &info); err != nil {
+	if err := c.do(api.GetTieredStorage.Call(none), &info); err != nil {
 		return err
 	}
 	if !info.Enabled && len(info.Replicas) == 0 {
@@ -52,8 +53,9 @@ func (a *app) tierStatus(c *client, _ []string) error {
 func (a *app) relocateCommand() *cobra.Command {
 	var force bool
 	cmd := a.verb("relocate", "Use the bucket and prefix of the node at --url, to which the objects have been copied", 0, 0, func(c *client, _ []string) error {
-		var moved struct{ Location string }
-		if err := c.doWithProgress(http.MethodPost, "tiered-storage/relocate", map[string]bool{"force": force}, &moved, newProgress("listing", mebibytes)); err != nil {
+		call := api.RelocateObjects.Call(api.RelocateRequest{Body: api.RelocationSettings{Force: force}})
+		var moved api.Relocation
+		if err := c.doWithProgress(call, &moved, newProgress("listing", mebibytes)); err != nil {
 			return err
 		}
 		fmt.Fprintf(a.out, "the cluster's segments are now in %s; give all nodes that bucket and prefix\n", cell(moved.Location))

@@ -1,11 +1,14 @@
 package cli
 
 import (
+	"encoding/json"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 func (a *app) alterTopic() *cobra.Command {
@@ -14,13 +17,14 @@ func (a *app) alterTopic() *cobra.Command {
 	var set, unset []string
 	var cmd *cobra.Command
 	cmd = a.verb("alter NAME", "Change the settings of a topic, or add partitions", 1, 1, func(c *client, args []string) error {
-		config, limits := map[string]any{}, map[string]any{}
-		if err := setRetention(limits, retention); err != nil {
+		ms, err := parseRetention(retention)
+		if err != nil {
 			return err
 		}
 
-		if ms, ok := limits["retention_ms"]; ok {
-			config[kernel.RetentionMs] = ms
+		config := map[string]any{}
+		if ms != nil {
+			config[kernel.RetentionMs] = *ms
 		}
 		if placement != "" {
 			config[kernel.Placement] = placement
@@ -40,13 +44,13 @@ func (a *app) alterTopic() *cobra.Command {
 		for _, name := range unset {
 			config[name] = nil
 		}
-		body := map[string]any{"config": config}
+		body := api.TopicConfig{Config: encodeValues(config)}
 		if cmd.Flags().Changed("partitions") {
-			body["partitions"] = partitions
+			body.Partitions = new(definitions.Int(partitions))
 		} else if len(config) == 0 {
 			return usage("give at least one of --partitions, --retention, --placement, --config and --delete-config")
 		}
-		return c.put(a.tenantPath("topics", args[0], "config"), body)
+		return c.change(api.PutTopicConfig.Call(api.PutTopicConfigRequest{ObjectPath: a.object(args[0]), Body: body}))
 	})
 
 	cmd.Example = "  trivium topic alter events --partitions 6 --retention 30d\n  trivium topic alter state --config cleanup.policy=compact"
@@ -57,4 +61,13 @@ func (a *app) alterTopic() *cobra.Command {
 	f.StringArrayVar(&set, "config", nil, "`NAME=VALUE` of a Kafka topic setting; may be repeated")
 	f.StringArrayVar(&unset, "delete-config", nil, "restore the default of this `setting`; may be repeated")
 	return cmd
+}
+
+// encodeValues returns the JSON form of each of a topic's settings, which are strings, numbers or nil.
+func encodeValues(config map[string]any) map[string]json.RawMessage {
+	encoded := make(map[string]json.RawMessage, len(config))
+	for name, value := range config {
+		encoded[name], _ = json.Marshal(value) // none of these can fail
+	}
+	return encoded
 }

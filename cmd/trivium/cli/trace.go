@@ -4,8 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"net/http"
-	"net/url"
+	"math"
 	"os"
 	"os/signal"
 	"slices"
@@ -14,6 +13,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 // tracePoll is the time between reads of a trace that has few packets.
@@ -34,19 +35,17 @@ func (a *app) traceCommand() *cobra.Command {
 		defer stop()
 
 		context.AfterFunc(interrupted, stop) // a second signal ends the process
-		var started struct {
-			ID      string   `json:"id"`
-			Missing []string `json:"missing_nodes"`
-		}
-		body := map[string]any{"vhost": a.tenant, "user": user, "client_id": clientID, "seconds": int64((duration + time.Second - 1) / time.Second)}
-		if err := c.do(http.MethodPost, "packet-traces", body, &started, nil); err != nil {
+		seconds := int32(min((duration+time.Second-1)/time.Second, math.MaxInt32))
+		body := api.TraceSettings{VHost: a.tenant, User: user, ClientID: clientID, Seconds: &seconds}
+		var started api.StartedTrace
+		if err := c.do(api.StartTrace.Call(api.StartTraceRequest{Body: body}), &started); err != nil {
 			return err
 		}
 
 		fmt.Fprintf(os.Stderr, "tracing for %v; press Ctrl-C to stop\n", duration)
 		p := &tracePrinter{app: a, peers: map[string]bool{}, warned: map[string]bool{}}
-		p.warnMissing(started.Missing)
-		return p.follow(interrupted, c, path("packet-traces", started.ID))
+		p.warnMissing(started.MissingNodes)
+		return p.follow(interrupted, c, api.IDPath{ID: started.ID})
 	})
 
 	cmd.Long = "Show the AMQP, MQTT or Kafka packets of one client or user on all nodes, including those of connections\n" +
@@ -68,7 +67,7 @@ type tracePrinter struct {
 }
 
 // follow prints packets until the trace ends. It stops the trace when interrupted is done.
-func (p *tracePrinter) follow(interrupted context.Context, c *client, at string) error {
+func (p *tracePrinter) follow(interrupted context.Context, c *client, trace api.IDPath) error {
 	stop := interrupted.Done()
 	for cursor := ""; ; {
 		var page struct {
@@ -79,13 +78,13 @@ func (p *tracePrinter) follow(interrupted context.Context, c *client, at string)
 			Missing []string `json:"missing_nodes"`
 		}
 
-		if err := c.get(at+"?cursor="+url.QueryEscape(cursor), &page); err != nil {
+		if err := c.do(api.ReadTrace.Call(api.ReadTraceRequest{IDPath: trace, Cursor: cursor}), &page); err != nil {
 			return err
 		}
 
 		for _, packet := range page.Packets {
 			if err := p.printPacket(packet); err != nil {
-				_ = c.remove(at) // it ends by itself otherwise
+				_ = c.change(api.StopTrace.Call(trace)) // it ends by itself otherwise
 				return err
 			}
 		}
@@ -103,7 +102,7 @@ func (p *tracePrinter) follow(interrupted context.Context, c *client, at string)
 		select {
 		case <-stop:
 			stop = nil
-			if err := c.remove(at); err != nil {
+			if err := c.change(api.StopTrace.Call(trace)); err != nil {
 				return err
 			}
 		case <-time.After(tracePoll / time.Duration(1+len(page.Packets)/100)):

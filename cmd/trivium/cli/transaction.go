@@ -2,20 +2,18 @@ package cli
 
 import (
 	"encoding/json"
-	"fmt"
 
 	"github.com/spf13/cobra"
+
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 func (a *app) transactionCommand() *cobra.Command {
 	var all bool
 	list := a.verb("list", "List the transactions that are open or ending", 0, 0, func(c *client, _ []string) error {
-		at := "transactions"
-		if a.tenant != "" {
-			at += "/" + path(a.tenant)
-		}
+		query := api.ListTransactionsRequest{TenantPath: a.listedTenant(), All: all}
 		var rows rawList
-		if err := c.get(fmt.Sprint(at, "?all=", all), &rows); err != nil {
+		if err := c.do(api.ListTransactions.Call(query), &rows); err != nil {
 			return err
 		}
 
@@ -28,18 +26,18 @@ func (a *app) transactionCommand() *cobra.Command {
 	list.Flags().BoolVar(&all, "all", false, "also list the transactional IDs without such a transaction")
 	describe := a.verb("describe ID", "Show a transactional ID and its transaction", 1, 1, func(c *client, args []string) error {
 		var row json.RawMessage
-		if err := c.get(a.transactionPath(args[0]), &row); err != nil {
+		if err := c.do(api.GetTransaction.Call(a.transaction(args[0])), &row); err != nil {
 			return err
 		}
 		return a.printOne(row)
 	})
 
 	abort := a.verb("abort ID", "Abort an open transaction in all its partitions, and fence its producer", 1, 1, func(c *client, args []string) error {
-		return c.post(a.transactionPath(args[0])+"/abort", nil)
+		return c.change(api.AbortTransaction.Call(api.AbortTransactionRequest{TransactionPath: a.transaction(args[0])}))
 	})
 	return noun("transaction", "List and abort Kafka transactions", list, describe, abort)
 }
 
-func (a *app) transactionPath(id string) string {
-	return "transactions/" + path(firstOf(a.tenant, defaultTenant), id)
+func (a *app) transaction(id string) api.TransactionPath {
+	return api.TransactionPath{TenantPath: a.selectedTenant(), ID: id}
 }

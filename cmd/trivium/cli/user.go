@@ -9,12 +9,16 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 func (a *app) userCommand() *cobra.Command {
 	var tags, roles []string
 	create := a.verb("create NAME [PASSWORD]", "Create a user; without PASSWORD it is read from standard input", 1, 2, func(c *client, args []string) error {
-		if err := c.get(path("users", args[0]), nil); err == nil {
+		if err := c.do(api.GetUser.Call(api.UserPath{User: args[0]}), nil); err == nil {
 			return fmt.Errorf("user %q already exists", args[0])
 		} else if !isNotFound(err) {
 			return err
@@ -23,24 +27,29 @@ func (a *app) userCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return c.put(path("users", args[0]), map[string]any{"password": password, "tags": tags, "roles": roles})
+		return c.putUser(args[0], definitions.UserSettings{Password: &password, Tags: new(definitions.Tags(tags)), Roles: &roles})
 	})
 
 	create.Flags().StringSliceVar(&tags, "tags", []string{}, "comma-separated tags, such as administrator, monitoring, policymaker or management")
 	create.Flags().StringSliceVar(&roles, "roles", nil, "comma-separated roles")
-	return noun("user", "Manage users", a.listCommand("List users", "users", false, column{"name", "name"}, column{"tags", "tags"}, column{"roles", "roles"}),
+	return noun("user", "Manage users",
+		a.listCommand("List users", whole(api.ListUsers), column{"name", "name"}, column{"tags", "tags"}, column{"roles", "roles"}),
 		withRabbitMQForms(create, "add", "declare"), a.deleteUser(), a.userPassword(), a.userTags(), a.userRoles())
+}
+
+func (c *client) putUser(name string, settings definitions.UserSettings) error {
+	return c.change(api.PutUser.Call(api.PutUserRequest{UserPath: api.UserPath{User: name}, Body: settings}))
 }
 
 func (a *app) deleteUser() *cobra.Command {
 	var dryRun bool
 	cmd := a.verb("delete NAME", "Delete a user, close the user's connections, and list what stops and what goes on", 1, 1, func(c *client, args []string) error {
 		var owned rawList
-		if err := c.get(path("users", args[0], "deletion"), &owned); err != nil {
+		if err := c.do(api.PreviewUserDeletion.Call(api.UserPath{User: args[0]}), &owned); err != nil {
 			return err
 		}
 		if !dryRun {
-			if err := c.remove(path("users", args[0])); err != nil {
+			if err := c.change(api.DeleteUser.Call(api.UserPath{User: args[0]})); err != nil {
 				return err
 			}
 		}
@@ -56,27 +65,25 @@ func (a *app) deleteUser() *cobra.Command {
 
 func (a *app) userPassword() *cobra.Command {
 	return a.verb("password NAME [PASSWORD]", "Change a user's password; without PASSWORD it is read from standard input", 1, 2, func(c *client, args []string) error {
-		var u struct {
-			Tags []string `json:"tags"`
-		}
-		if err := c.get(path("users", args[0]), &u); err != nil {
+		var u api.User
+		if err := c.do(api.GetUser.Call(api.UserPath{User: args[0]}), &u); err != nil {
 			return err
 		}
 		password, err := a.passwordArg(args)
 		if err != nil {
 			return err
 		}
-		return c.put(path("users", args[0]), map[string]any{"password": password, "tags": u.Tags})
+		return c.putUser(args[0], definitions.UserSettings{Password: &password, Tags: new(definitions.Tags(u.Tags))})
 	})
 }
 
 func (a *app) userTags() *cobra.Command {
 	const many = 100
 	return a.accessVerb("tags NAME [TAG...]", "Replace a user's tags", 1, many, func(c *client, args []string) error {
-		if err := c.get(path("users", args[0]), nil); err != nil {
+		if err := c.do(api.GetUser.Call(api.UserPath{User: args[0]}), nil); err != nil {
 			return err
 		}
-		return c.put(path("users", args[0]), map[string]any{"tags": args[1:], "keep_password": true})
+		return c.putUser(args[0], definitions.UserSettings{Tags: new(definitions.Tags(args[1:])), Keep: true})
 	})
 }
 
@@ -104,11 +111,8 @@ func (a *app) passwordArg(args []string) (string, error) {
 func (a *app) tenantCommand() *cobra.Command {
 	var about, queueType string
 	create := a.verb("create NAME", "Create a tenant and grant yourself all permissions in it", 1, 1, func(c *client, args []string) error {
-		body := map[string]any{"description": about}
-		if queueType != "" {
-			body["default_queue_type"] = queueType
-		}
-		return c.put(path("vhosts", args[0]), body)
+		body := definitions.VHostSettings{Description: about, DefaultType: queueType}
+		return c.change(api.PutVHost.Call(api.PutVHostRequest{TenantPath: api.TenantPath{VHost: args[0]}, Body: body}))
 	})
 
 	create.Flags().StringVar(&about, "description", "", "description of the tenant")
@@ -118,11 +122,11 @@ func (a *app) tenantCommand() *cobra.Command {
 		if args[0] == defaultTenant && !yes {
 			return usage("%q is the default tenant; add --yes to delete it and everything in it", args[0])
 		}
-		return c.remove(path("vhosts", args[0]))
+		return c.change(api.DeleteVHost.Call(api.TenantPath{VHost: args[0]}))
 	})
 
 	remove.Flags().BoolVar(&yes, "yes", false, "allow deleting the default tenant "+defaultTenant)
-	cmd := noun("tenant", "Manage tenants, which RabbitMQ calls virtual hosts", a.listCommand("List tenants", "vhosts", false,
+	cmd := noun("tenant", "Manage tenants, which RabbitMQ calls virtual hosts", a.listCommand("List tenants", whole(api.ListVHosts),
 		column{"name", "name"}, column{"description", "description"}, column{"tags", "tags"},
 	), withRabbitMQForms(create, "add", "declare"), remove)
 	return withRabbitMQForms(cmd, "vhost")
@@ -130,39 +134,37 @@ func (a *app) tenantCommand() *cobra.Command {
 
 func (a *app) permissionCommand() *cobra.Command {
 	set := a.accessVerb("set USER CONFIGURE WRITE READ", "Set a user's permissions as regular expressions over resource names", 4, 4, func(c *client, args []string) error {
-		return c.put(a.tenantPath("permissions", args[0]), map[string]any{"configure": args[1], "write": args[2], "read": args[3]})
+		body := api.PermissionSettings{Configure: &args[1], Write: &args[2], Read: &args[3]}
+		return c.change(api.PutPermission.Call(api.PutPermissionRequest{TenantUserPath: a.userInTenant(args[0]), Body: body}))
 	})
 	clearCmd := a.accessVerb("clear USER", "Remove a user's permissions in the tenant; its roles and rules stay", 1, 1, func(c *client, args []string) error {
-		return c.remove(a.tenantPath("permissions", args[0]))
+		return c.change(api.DeletePermission.Call(a.userInTenant(args[0])))
 	})
-	return noun("permission", "Manage permissions in RabbitMQ's form, as regular expressions; see also rule", a.listCommand("List permissions", "permissions", true,
-		column{"tenant", "vhost"}, column{"user", "user"}, column{"configure", "configure"}, column{"write", "write"}, column{"read", "read"},
-	), set, clearCmd)
+	return noun("permission", "Manage permissions in RabbitMQ's form, as regular expressions; see also rule",
+		a.listCommand("List permissions", wholeOrByTenant(api.ListPermissions, api.ListVHostPermissions),
+			column{"tenant", "vhost"}, column{"user", "user"}, column{"configure", "configure"}, column{"write", "write"}, column{"read", "read"},
+		), set, clearCmd)
 }
 
 func (a *app) topicPermissionCommand() *cobra.Command {
 	set := a.accessVerb("set USER EXCHANGE WRITE READ", "Restrict the routing keys that a user may use on a topic exchange", 4, 4, func(c *client, args []string) error {
-		return c.put(a.tenantPath("topic-permissions", args[0]), map[string]any{"exchange": args[1], "write": args[2], "read": args[3]})
+		body := api.TopicPermissionSettings{Exchange: &args[1], Write: &args[2], Read: &args[3]}
+		return c.change(api.PutTopicPermission.Call(api.PutTopicPermissionRequest{TenantUserPath: a.userInTenant(args[0]), Body: body}))
 	})
 	clearCmd := a.accessVerb("clear USER [EXCHANGE]", "Remove a user's topic permissions for one exchange or all", 1, 2, func(c *client, args []string) error {
-		return c.remove(a.tenantPath("topic-permissions", args...))
+		which := api.TopicPermissionPath{TenantUserPath: a.userInTenant(args[0]), Exchange: firstOf(args[1:]...)}
+		return c.change(api.DeleteTopicPermissions.Call(which))
 	})
-	return noun("topic-permission", "Manage permissions for routing keys in RabbitMQ's form; see also rule", a.listCommand("List topic permissions", "topic-permissions", true,
-		column{"tenant", "vhost"}, column{"user", "user"}, column{"exchange", "exchange"}, column{"write", "write"}, column{"read", "read"},
-	), set, clearCmd)
+	return noun("topic-permission", "Manage permissions for routing keys in RabbitMQ's form; see also rule",
+		a.listCommand("List topic permissions", wholeOrByTenant(api.ListTopicPermissions, api.ListVHostTopicPermissions),
+			column{"tenant", "vhost"}, column{"user", "user"}, column{"exchange", "exchange"}, column{"write", "write"}, column{"read", "read"},
+		), set, clearCmd)
 }
 
 func (a *app) policyCommand() *cobra.Command {
 	var applyTo string
 	var priority int
 	var operator bool
-	kind := func() string {
-		if operator {
-			return "operator-policies"
-		}
-		return "policies"
-	}
-
 	set := a.verb("set NAME PATTERN DEFINITION", "Create or update a policy; DEFINITION is a JSON object", 3, 3, func(c *client, args []string) error {
 		var definition map[string]json.RawMessage
 		if err := json.Unmarshal([]byte(args[2]), &definition); err != nil {
@@ -177,24 +179,30 @@ func (a *app) policyCommand() *cobra.Command {
 				definition[key] = json.RawMessage(`"` + age + `"`)
 			}
 		}
-		return c.put(a.tenantPath(kind(), args[0]), map[string]any{
-			"pattern": args[1], "definition": definition, "priority": priority, "apply-to": applyTo,
-		})
+		values := fieldtable.Object{}
+		for key, value := range definition {
+			values[key] = value
+		}
+		body := definitions.PolicySettings{
+			Pattern:    &args[1],
+			ApplyTo:    applyTo,
+			Definition: &values,
+			Priority:   definitions.Int(priority),
+		}
+		put := policyOperation(operator, api.PutPolicy, api.PutOperatorPolicy)
+		return c.change(put.Call(api.PutPolicyRequest{ObjectPath: a.object(args[0]), Body: body}))
 	})
 
 	set.Example = `  trivium policy set short-lived '^jobs\.' '{"message-ttl": "1h", "max-length": 10000}' --apply-to queues`
 	set.Flags().StringVar(&applyTo, "apply-to", "all", "all, queues, classic_queues, quorum_queues, streams or exchanges")
 	set.Flags().IntVar(&priority, "priority", 0, "priority; the matching policy with the highest priority applies")
 	remove := a.verb("delete NAME", "Delete a policy", 1, 1, func(c *client, args []string) error {
-		return c.remove(a.tenantPath(kind(), args[0]))
+		return c.change(policyOperation(operator, api.DeletePolicy, api.DeleteOperatorPolicy).Call(a.object(args[0])))
 	})
 	list := a.verb("list", "List policies", 0, 0, func(c *client, _ []string) error {
-		at := kind()
-		if a.tenant != "" {
-			at = a.tenantPath(at)
-		}
+		list := policyOperation(operator, api.ListPolicies, api.ListOperatorPolicies)
 		var rows rawList
-		if err := c.get(at, &rows); err != nil {
+		if err := c.do(list.Call(a.listedTenant()), &rows); err != nil {
 			return err
 		}
 		return a.print(rows, []column{{"tenant", "vhost"}, {"name", "name"}, {"pattern", "pattern"}, {"apply-to", "apply-to"},
@@ -204,4 +212,12 @@ func (a *app) policyCommand() *cobra.Command {
 	cmd := noun("policy", "Manage policies for queues and exchanges", list, set, withRabbitMQForms(remove, "clear"))
 	cmd.PersistentFlags().BoolVar(&operator, "operator", false, "manage operator policies, which cap the values of arguments and ordinary policies")
 	return cmd
+}
+
+// policyOperation chooses between an operation on policies and the same on operator policies.
+func policyOperation[Operation any](operator bool, onPolicy, onOperatorPolicy Operation) Operation {
+	if operator {
+		return onOperatorPolicy
+	}
+	return onPolicy
 }

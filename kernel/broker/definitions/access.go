@@ -12,14 +12,14 @@ import (
 
 // UserSettings is the part of a definition that is also the body of PUT /api/users/{name}.
 type UserSettings struct {
-	Password  *string `json:"password"`
-	Hash      *string `json:"password_hash"`
-	Algorithm string  `json:"hashing_algorithm"`
-	Tags      *Tags   `json:"tags"`
+	Password  *string `json:"password,omitempty"`
+	Hash      *string `json:"password_hash,omitempty"`
+	Algorithm string  `json:"hashing_algorithm,omitempty"`
+	Tags      *Tags   `json:"tags,omitempty"`
 	// Roles, a Trivium extension, stay unchanged if they are omitted.
-	Roles *[]string `json:"roles"`
+	Roles *[]string `json:"roles,omitempty"`
 	// Keep leaves the password unchanged. It is a Trivium extension.
-	Keep Bool `json:"keep_password"`
+	Keep Bool `json:"keep_password,omitempty"`
 	// The SCRAM keys are a Trivium extension too.
 	auth.ExportedScram
 }
@@ -89,9 +89,9 @@ const undefined = "undefined"
 // VHostSettings is the part of a definition that is also the body of PUT /api/vhosts/{vhost}.
 type VHostSettings struct {
 	Description string `json:"description"`
-	Tags        Tags   `json:"tags"`
-	Tracing     Bool   `json:"tracing"`
-	DefaultType string `json:"default_queue_type"`
+	Tags        Tags   `json:"tags,omitempty"`
+	Tracing     Bool   `json:"tracing,omitempty"`
+	DefaultType string `json:"default_queue_type,omitempty"`
 }
 
 // Tenant converts and validates the body. Without a default queue type, an existing

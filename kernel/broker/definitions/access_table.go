@@ -14,7 +14,7 @@ type AccessRow struct {
 	Effect   string `json:"effect"` // allow, deny, or narrow for a topic permission
 	Access   string `json:"access"`
 	Resource string `json:"resource"`
-	// Match says in words what the fields below select.
+	// Match says in words what the other fields select.
 	Match string `json:"match"`
 
 	Filter   string   `json:"filter,omitempty"`

@@ -10,7 +10,7 @@ import (
 type QueueSettings struct {
 	Durable    Bool              `json:"durable"`
 	AutoDelete Bool              `json:"auto_delete"`
-	Exclusive  Bool              `json:"exclusive"`
+	Exclusive  Bool              `json:"exclusive,omitempty"`
 	Arguments  fieldtable.Object `json:"arguments"`
 }
 

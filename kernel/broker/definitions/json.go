@@ -13,7 +13,12 @@ import (
 )
 
 // Decode decodes a JSON object into v. An empty text leaves v unchanged. Errors: CodeInvalid.
-func Decode(raw []byte, v any) error {
+func Decode(raw []byte, v any) error { return decodeWith(json.Unmarshal, raw, v) }
+
+// DecodeStrictly is Decode, but also refuses a field that v does not have, at any depth.
+func DecodeStrictly(raw []byte, v any) error { return decodeWith(decodeStrictly, raw, v) }
+
+func decodeWith(unmarshal func([]byte, any) error, raw []byte, v any) error {
 	raw = bytes.TrimSpace(raw)
 	if len(raw) == 0 {
 		return nil
@@ -21,11 +26,11 @@ func Decode(raw []byte, v any) error {
 	if raw[0] != '{' || !json.Valid(raw) {
 		return invalid("not_json")
 	}
-	if err := json.Unmarshal(raw, v); err != nil {
+	if err := unmarshal(raw, v); err != nil {
 		if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
 			return invalid(describeTypeError(wrong))
 		}
-		return invalid(err.Error())
+		return invalid(strings.TrimPrefix(err.Error(), "json: "))
 	}
 	return nil
 }

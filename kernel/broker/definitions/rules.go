@@ -19,7 +19,7 @@ type MQTTRule struct {
 	Access string   `json:"access"`
 	Filter string   `json:"filter,omitempty"`
 	Except []string `json:"except,omitempty"`
-	Others bool     `json:"others,omitempty"` // it is kernel.DenyOtherTopics, whose access may be omitted
+	Others bool     `json:"others,omitempty"` // denies every topic that no MQTT rule allows; its access may be omitted
 }
 
 // UnmarshalJSON refuses unknown fields, so that no rule means something else than was written.
@@ -150,12 +150,6 @@ type RuleSet struct {
 	VHost string     `json:"vhost"`
 	MQTT  []MQTTRule `json:"mqtt"`
 	ACLs  []ACL      `json:"acls"`
-}
-
-// UnmarshalJSON refuses unknown fields, because a misspelled list would remove its denials.
-func (info *RuleSet) UnmarshalJSON(text []byte) error {
-	type plain RuleSet
-	return decodeStrictly(text, (*plain)(info))
 }
 
 // DescribeRuleSet returns the JSON form of a user's rules.

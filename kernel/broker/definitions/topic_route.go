@@ -14,9 +14,9 @@ type Route struct {
 	Name       string  `json:"name"`
 	VHost      string  `json:"vhost,omitempty"`
 	Topic      string  `json:"topic"`
-	Exchange   *string `json:"exchange,omitempty"` // nil for a route to MQTT
+	Exchange   *string `json:"exchange,omitempty"` // absent for a route to MQTT
 	Template   string  `json:"template"`
-	QoS        *uint8  `json:"qos"` // nil means 1
+	QoS        *uint8  `json:"qos"` // 1 by default
 	Retain     bool    `json:"retain"`
 	DeadLetter string  `json:"dead_letter,omitempty"`
 	User       string  `json:"user"`

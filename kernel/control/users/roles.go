@@ -49,6 +49,29 @@ func (m *Manager) PutRoles(ctx context.Context, roles []kernel.Role) error {
 	return m.commit(ctx, ops...)
 }
 
+// ChangeRole changes a role atomically, and with create adds it if it does not exist. edit gets a copy of the role,
+// whose slices it must not modify, and may be called more than once. The change is durable on return and applies to
+// open connections immediately. Errors: CodeNotFound, those of edit and those of CheckRole.
+func (m *Manager) ChangeRole(ctx context.Context, name string, create bool, edit func(*kernel.Role) error) error {
+	return m.update(ctx, func(tx *controller.Tx) error {
+		role := kernel.Role{Name: name}
+		if old, ok := tx.State.Role(name); ok {
+			role = *old
+		} else if !create {
+			return noRole(name)
+		}
+
+		if err := edit(&role); err != nil {
+			return err
+		}
+		if err := CheckRole(&role); err != nil {
+			return err
+		}
+		tx.Add(catalog.PutRole{Role: role})
+		return nil
+	})
+}
+
 // DropRole deletes a role and takes it from all local users. Errors: CodeNotFound.
 func (m *Manager) DropRole(ctx context.Context, name string) error {
 	return m.update(ctx, func(tx *controller.Tx) error {

@@ -33,7 +33,7 @@ const operatorCharacters = "=!<>"
 // compare strings and headers bytewise, which orders ISO 8601 times.
 type Condition struct {
 	Name     string   `json:"name"`
-	Operator Operator `json:"operator,omitempty"` // Equal if it is empty
+	Operator Operator `json:"operator,omitempty"` // one of = != < <= > >=; the default is =
 	Value    *string  `json:"value,omitempty"`
 }
 

@@ -1,20 +1,21 @@
-package admin
+package rest
 
 import (
 	"context"
-	"net/http"
 	"sync"
 	"time"
 
 	"golang.org/x/sync/semaphore"
+
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 const (
 	// defaultMemory and minMemory are the default and the least Config.Memory.
 	defaultMemory = 256 << 20
 	minMemory     = 64 << 20
-	// memoryTimeout is how long a request waits for memory.
-	memoryTimeout = 15 * time.Second
+	// MemoryTimeout is how long a request waits for memory.
+	MemoryTimeout = 15 * time.Second
 	// maxRequests limits one user's requests that hold or wait for memory in one pool.
 	maxRequests = 512
 	// tenantShares leaves a share of the large pool to operators and other tenants, however many of one
@@ -22,7 +23,7 @@ const (
 	tenantShares = 2
 )
 
-var errNoMemory = &apiError{http.StatusServiceUnavailable, "unavailable", "too many concurrent requests or unread responses (see the setting memory.http)"}
+var errNoMemory = Unavailable("too many concurrent requests or unread responses (see the setting memory.http)")
 
 // memoryBudget bounds the memory of all authenticated requests and their responses. A request
 // starts with a fixed allowance from the small pool, and exchanges it for memory from the large
@@ -84,7 +85,7 @@ func (p *memoryPool) acquire(ctx context.Context, user, tenant string, n int64) 
 		return r, nil
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, memoryTimeout)
+	ctx, cancel := context.WithTimeout(ctx, MemoryTimeout)
 	defer cancel()
 
 	n = min(n, p.share)
@@ -172,55 +173,77 @@ func (r *reservation) release() {
 	*r = reservation{}
 }
 
+// isMetered reports whether the request starts with an allowance. Anonymous clients must not take those of users.
+func (q *Request) isMetered() bool {
+	return !q.Operation.Unmetered && q.Operation.Role != api.RolePublic
+}
+
+// BeginPublish counts an unmetered request as a publish to a tenant, whose share its further memory is taken from.
+// A small body needs no reservation, because http.max_connections bounds their sum.
+func (q *Request) BeginPublish(tenant string) (err error) {
+	q.memory, err = q.budget.small.acquire(q.Context(), q.user, "", 0) // only limits the requests of the user
+	q.publishesTo = tenant
+	return err
+}
+
 // admit reserves the memory that an authorized request starts with: its allowance, or what the
 // largest response of its route has needed.
-func (c *call) admit() (err error) {
-	n := c.s.memory.allowance(c.isRead())
-	if c.isRead() && c.largest.Load() > n {
-		c.memory, err = c.s.memory.large.acquire(c.r.Context(), c.user.Name, "", c.largest.Load())
+func (q *Request) admit() (err error) {
+	if !q.isMetered() {
+		return nil
+	}
+	n := q.budget.allowance(q.Operation.IsRead())
+	if q.Operation.IsRead() && q.route.largest.Load() > n {
+		q.memory, err = q.budget.large.acquire(q.Context(), q.user, "", q.route.largest.Load())
 		return err
 	}
-	c.memory, err = c.s.memory.small.acquire(c.r.Context(), c.user.Name, "", n)
+	q.memory, err = q.budget.small.acquire(q.Context(), q.user, "", n)
 	return err
 }
 
-// reserve waits until the request may allocate n bytes in total. It holds no memory while it waits.
-func (c *call) reserve(n int64) error {
-	if !c.covers(n) {
-		c.memory.release()
+// Reserve waits until the request may allocate n bytes in total. It holds no memory while it waits.
+func (q *Request) Reserve(n int64) error {
+	if !q.covers(n) {
+		q.memory.release()
 	}
-	return c.charge(n)
+	return q.Charge(n)
 }
 
-// charge is reserve for a request that has allocated some of the memory already. It keeps its
+// Charge is Reserve for a request that has allocated some of the memory already. It keeps its
 // allowance while it waits, which limits the number of such requests.
-func (c *call) charge(n int64) error {
-	if c.covers(n) {
+func (q *Request) Charge(n int64) error {
+	if q.covers(n) {
 		return nil
 	}
-	large := c.s.memory.large
-	if c.memory.pool == large { // two requests that wait for more could block each other
-		c.memory.release()
+	large := q.budget.large
+	if q.memory.pool == large { // two requests that wait for more could block each other
+		q.memory.release()
 	}
-	r, err := large.acquire(c.r.Context(), c.user.Name, c.publishesTo, n)
-	c.memory.release()
-	c.memory = r
+	r, err := large.acquire(q.Context(), q.user, q.publishesTo, n)
+	q.memory.release()
+	q.memory = r
 	return err
 }
 
-func (c *call) covers(n int64) bool { return c.memory.bytes >= min(n, c.s.memory.large.share) }
+func (q *Request) covers(n int64) bool { return q.memory.bytes >= min(n, q.budget.large.share) }
 
-// chargeResponse is charge for the n bytes that a read has built. Later reads of the same route
-// reserve as much before they start.
-func (c *call) chargeResponse(n int64) error {
-	if !c.isRead() { // a change must not be reported as refused
+// ChargeResponse is Charge for the n bytes that a read has built. Later reads of the same route
+// Reserve as much before they start.
+func (q *Request) ChargeResponse(n int64) error {
+	if !q.Operation.IsRead() || !q.isMetered() { // a change must not be reported as refused
 		return nil
 	}
-	for old := c.largest.Load(); n > old && !c.largest.CompareAndSwap(old, n); {
-		old = c.largest.Load()
+	for old := q.route.largest.Load(); n > old && !q.route.largest.CompareAndSwap(old, n); {
+		old = q.route.largest.Load()
 	}
-	return c.charge(n)
+	return q.Charge(n)
 }
 
-// keep releases what the request has reserved beyond n bytes and its allowance.
-func (c *call) keep(n int64) { c.memory.shrink(n + c.s.memory.allowance(c.isRead())) }
+// Keep releases what the request has reserved beyond n bytes and its allowance.
+func (q *Request) Keep(n int64) { q.memory.shrink(n + q.budget.allowance(q.Operation.IsRead())) }
+
+// ReleaseMemory releases all that the request has reserved.
+func (q *Request) ReleaseMemory() { q.memory.release() }
+
+// Budget returns the memory of all requests and responses, in bytes.
+func (q *Request) Budget() int64 { return q.budget.size }

@@ -1,4 +1,4 @@
-package admin
+package rest
 
 import (
 	"bufio"
@@ -57,7 +57,7 @@ func TestPublishesToOneTenantLeaveMemoryToOthers(t *testing.T) {
 		for device := range 10 {
 			uploads.Go(func() {
 				r, _ := p.acquire(t.Context(), strconv.Itoa(device), "busy", 100) // some give up
-				time.Sleep(memoryTimeout * 2 / 3)
+				time.Sleep(MemoryTimeout * 2 / 3)
 				r.release()
 			})
 		}
@@ -98,7 +98,7 @@ func TestRequestWithoutMemoryDoesNotWait(t *testing.T) {
 
 func TestBodyThatTimesOutMayBeSentAgain(t *testing.T) {
 	err := bodyError(&net.OpError{Op: "read", Err: os.ErrDeadlineExceeded})
-	if e, ok := errors.AsType[*apiError](err); !ok || e.status != http.StatusRequestTimeout {
+	if e, ok := errors.AsType[*Error](err); !ok || e.Status != http.StatusRequestTimeout {
 		t.Errorf("got %#v, want status 408", err)
 	}
 }

@@ -1,4 +1,4 @@
-package admin
+package rest
 
 import (
 	"net/http"
@@ -7,6 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
 // interimRecorder records the progress header of each interim response.
@@ -17,7 +19,7 @@ type interimRecorder struct {
 
 func (r *interimRecorder) WriteHeader(status int) {
 	if status == http.StatusProcessing {
-		r.reports = append(r.reports, r.Header().Get(ProgressHeader))
+		r.reports = append(r.reports, r.Header().Get(api.ProgressHeader))
 	}
 }
 
@@ -27,8 +29,8 @@ func TestProgressReports(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for header, want := range map[string][]string{"": nil, "true": {"2/4", "4/4"}} {
 			w, r := &interimRecorder{ResponseRecorder: httptest.NewRecorder()}, httptest.NewRequest("POST", "/", nil)
-			r.Header.Set(ProgressHeader, header)
-			report := progressReporter(w, r)
+			r.Header.Set(api.ProgressHeader, header)
+			report := (&Request{w: w, r: r}).ProgressReporter()
 			for i := range int64(4) {
 				time.Sleep(progressEvery / 2)
 				report(i+1, 4)

@@ -1,0 +1,75 @@
+package cli
+
+import (
+	"encoding/json"
+	"fmt"
+
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+)
+
+// Requests that several commands send.
+var (
+	none       api.NoParameters
+	allTenants api.TenantPath
+
+	clusterStatusCall = api.GetCluster.Call(none)
+)
+
+// selectedTenant returns the tenant of the objects that a command names.
+func (a *app) selectedTenant() api.TenantPath {
+	return api.TenantPath{VHost: firstOf(a.tenant, defaultTenant)}
+}
+
+// listedTenant returns the tenant of a list, which is empty for all.
+func (a *app) listedTenant() api.TenantPath { return api.TenantPath{VHost: a.tenant} }
+
+// object names an object in the selected tenant.
+func (a *app) object(name string) api.ObjectPath {
+	return api.ObjectPath{VHost: a.selectedTenant().VHost, Name: name}
+}
+
+// userInTenant names a user in the selected tenant.
+func (a *app) userInTenant(user string) api.TenantUserPath {
+	return api.TenantUserPath{VHost: a.selectedTenant().VHost, User: user}
+}
+
+// roleInTenant names what a role has in the selected tenant.
+func (a *app) roleInTenant(role string) api.RoleTenantPath {
+	return api.RoleTenantPath{NamePath: api.NamePath{Name: role}, VHost: a.selectedTenant().VHost}
+}
+
+// listCall returns the request of a list command.
+type listCall func(*app) api.Call
+
+// whole lists objects that belong to no tenant.
+func whole[Request, Response any](op api.Operation[Request, Response]) listCall {
+	return func(*app) api.Call {
+		var everything Request
+		return op.Call(everything)
+	}
+}
+
+// byTenant lists the objects of the tenant that --tenant names, or of all.
+func byTenant[Response any](op api.Operation[api.TenantPath, Response]) listCall {
+	return func(a *app) api.Call { return op.Call(a.listedTenant()) }
+}
+
+// wholeOrByTenant is byTenant for a list that has another operation for one tenant.
+func wholeOrByTenant[Response any](all api.Operation[api.NoParameters, Response], one api.Operation[api.TenantPath, Response]) listCall {
+	return func(a *app) api.Call {
+		if a.tenant == "" {
+			return all.Call(none)
+		}
+		return one.Call(a.listedTenant())
+	}
+}
+
+// importCall returns the request that imports the JSON form of file into all tenants.
+func importCall(file any, req api.ImportRequest) (api.Call, error) {
+	text, err := json.Marshal(file)
+	if err != nil {
+		return api.Call{}, fmt.Errorf("encode the definitions: %w", err)
+	}
+	req.Body = text
+	return api.ImportDefinitions.Call(req), nil
+}

@@ -1,0 +1,240 @@
+package api
+
+import (
+	"encoding/json"
+
+	"github.com/trivium-mq/trivium/kernel"
+)
+
+// The operations for reading logs without consuming.
+var (
+	GetLog = declare[LogPath, *Log](sectionMessages, Declaration{
+		Route:   "GET /api/logs/{vhost}/{name}",
+		Summary: "Get a log and its groups",
+		Role:    RoleManagement,
+		Tenant:  OwnTenant,
+		Audit:   NotAudited,
+		Columns: true,
+	})
+
+	BrowseMessages = declare[BrowseRequest, *BrowsedMessages](sectionMessages, Declaration{
+		Route:   "GET /api/logs/{vhost}/{name}/messages",
+		Summary: "Read a log without consuming",
+		Role:    RoleManagement,
+		Tenant:  OwnTenant,
+		Audit:   AuditBrowse,
+	})
+
+	SearchMessages = declare[SearchRequest, *SearchResult](sectionMessages, Declaration{
+		Route:   "GET /api/logs/{vhost}/{name}/search",
+		Summary: "Search a log",
+		Role:    RoleManagement,
+		Tenant:  OwnTenant,
+		Audit:   AuditBrowse,
+	})
+
+	FindMessages = declare[FindRequest, *FindResult](sectionMessages, Declaration{
+		Route:   "GET /api/find/{vhost}",
+		Summary: "Find the copies of a message in a tenant",
+		Role:    RoleManagement,
+		Tenant:  OwnTenant,
+		Audit:   AuditBrowse,
+	})
+)
+
+// LogPath names a log. The name is a share address, or that of a topic.
+type LogPath struct {
+	ObjectPath
+	Kind string `query:"kind"` // plain, linked or filter. By default the first of these that exists.
+}
+
+// MessageLimits bounds a response with messages.
+type MessageLimits struct {
+	Count    *int `query:"count"`    // 50 by default, and at most 500.
+	Truncate *int `query:"truncate"` // Payload bytes per message. 64 KiB by default, and at most 8 MiB.
+}
+
+// BrowseRequest reads a log without consuming.
+type BrowseRequest struct {
+	LogPath
+	MessageLimits
+	From      string `query:"from"`      // last (the default), start, end, an offset or an RFC 3339 time.
+	Partition *int   `query:"partition"` // By default all partitions are merged by timestamp.
+	Cursor    string `query:"cursor"`    // That of the previous response. It replaces from and partition.
+}
+
+// Conditions select messages. A message must meet all that are given.
+type Conditions struct {
+	Text        string   `query:"text"` // Text in the payload, a key or a header value.
+	IgnoreCase  bool     `query:"ignore_case"`
+	Key         string   `query:"key"`         // The whole record key or routing key.
+	TraceParent string   `query:"traceparent"` // A W3C traceparent or its trace ID.
+	Headers     []string `query:"header"`      // name or name=value.
+	Fields      []string `query:"field"`       // path or path=value in a JSON payload.
+	Since       string   `query:"since"`       // An RFC 3339 time.
+	Until       string   `query:"until"`       // An RFC 3339 time, which is exclusive.
+}
+
+// SearchRequest searches a log.
+type SearchRequest struct {
+	LogPath
+	MessageLimits
+	Conditions
+	Cursor string `query:"cursor"` // That of the previous response. Repeat the conditions with it.
+}
+
+// FindRequest searches all of a tenant that the user may read.
+type FindRequest struct {
+	TenantPath
+	MessageLimits
+	Conditions
+	MessageID     string `query:"message_id"`
+	CorrelationID string `query:"correlation_id"`
+	Cursor        string `query:"cursor"` // That of the previous response. Repeat the conditions with it.
+}
+
+// The messages of a response, and the payload of a message, must be the last field; see rest.WriteMessages.
+
+// BrowsedMessages is a part of a log, oldest first.
+type BrowsedMessages struct {
+	Cursor   string           `json:"cursor"` // continues after the last message
+	Messages []BrowsedMessage `json:"messages"`
+}
+
+// SearchResult holds the matches in a part of a log.
+type SearchResult struct {
+	SearchProgress
+	Position int64            `json:"position"`
+	Messages []BrowsedMessage `json:"messages"`
+}
+
+// FindResult holds the copies in some of a tenant's logs.
+type FindResult struct {
+	SearchProgress
+	Position float64        `json:"position"` // counts logs, with a fraction within a log
+	Skipped  []SkippedPlace `json:"skipped"`
+	Messages []FoundCopy    `json:"messages"`
+}
+
+// SearchProgress says how far a search has come.
+type SearchProgress struct {
+	Cursor       string `json:"cursor,omitempty"` // absent if the search is complete
+	Scanned      int64  `json:"scanned"`          // records
+	ScannedBytes int64  `json:"scanned_bytes"`
+	Total        int64  `json:"total"` // the position at the end
+}
+
+// Excerpt is a payload, which may be truncated.
+type Excerpt struct {
+	Bytes     int    `json:"payload_bytes"`    // before truncation
+	Encoding  string `json:"payload_encoding"` // "string", or "base64" if it is not UTF-8
+	Truncated bool   `json:"truncated"`
+	Payload   string `json:"payload"`
+}
+
+// BrowsedMessage is a message that was read without consuming it.
+type BrowsedMessage struct {
+	Partition  int32           `json:"partition"`
+	Offset     int64           `json:"offset"`
+	Timestamp  int64           `json:"timestamp"` // Unix milliseconds
+	Protocol   string          `json:"protocol"`  // of the publisher; HTTP publishes count as AMQP
+	Exchange   string          `json:"exchange"`
+	RoutingKey string          `json:"routing_key"`
+	Key        string          `json:"key"` // Kafka record key, up to 64 KiB; invalid UTF-8 is replaced
+	Properties json.RawMessage `json:"properties"`
+	// State is ready, delayed, unacked or settled: acknowledged, rejected, expired or purged.
+	// State and Settled are absent for a topic that is not a queue.
+	State   string `json:"state,omitempty"`
+	Settled *bool  `json:"settled,omitempty"`
+	Excerpt
+}
+
+// Place is where a copy is stored.
+type Place struct {
+	Kind string `json:"kind"`
+	// Name is that of the queue, topic, topic filter, MQTT topic or exchange.
+	Name string `json:"name"`
+	// TopicKind is the kind in /api/logs, for the places that are listed there.
+	TopicKind string `json:"topic_kind,omitempty"`
+}
+
+// FoundCopy is a message of GET /api/find/{vhost}.
+type FoundCopy struct {
+	Place
+	Arrived int64 `json:"arrived"`       // Unix milliseconds
+	Due     int64 `json:"due,omitempty"` // when a delayed message is routed
+	// Fingerprint is equal for the copies of one message that have been dead-lettered equally often.
+	Fingerprint string      `json:"fingerprint"`
+	DeadLetter  *DeadLetter `json:"dead_letter,omitempty"`
+	Groups      []CopyState `json:"groups"`
+	Incomplete  bool        `json:"incomplete,omitempty"` // there may be more groups
+	BrowsedMessage
+}
+
+// DeadLetter is the newest entry of a dead letter's x-death.
+type DeadLetter struct {
+	Queue  string             `json:"queue"`
+	Reason kernel.DeathReason `json:"reason"`
+	Count  int64              `json:"count"`
+	// Fingerprint is that of the copy that was dead-lettered.
+	Fingerprint string `json:"fingerprint"`
+}
+
+// SkippedPlace is a place that could not be searched completely.
+type SkippedPlace struct {
+	Place
+	Reason string `json:"reason"`
+}
+
+// CopyState is the state of a copy for one of its readers.
+type CopyState struct {
+	// Kind is that of a LogGroup, or "session" for a subscription of an MQTT session.
+	Kind string `json:"kind"`
+	Name string `json:"name"`
+	// State is ready, unacked, delayed or settled, as in a BrowsedMessage.
+	State    string `json:"state"`
+	RetryAt  int64  `json:"retry_at,omitempty"` // Unix milliseconds
+	Failures int32  `json:"failed_deliveries,omitempty"`
+	Filter   string `json:"filter,omitempty"`  // of a session's subscription
+	Offline  bool   `json:"offline,omitempty"` // the session has no connection
+	// Consumer holds an unacked copy, or is assigned the partition of one that a Kafka group has not
+	// committed. It is absent if the user may not see its connection.
+	Consumer *LogConsumer `json:"consumer,omitempty"`
+}
+
+// Log is the response of GET /api/logs/{vhost}/{name}: the log behind a queue or
+// topic, and the groups of all protocols that read it.
+type Log struct {
+	Topic
+	Bounds  []Partition `json:"partition_details"`
+	Groups  []LogGroup  `json:"group_details"`
+	Omitted int         `json:"omitted_groups"` // beyond the first 100, or down
+}
+
+// LogGroup describes a share group or Kafka consumer group on one log.
+type LogGroup struct {
+	Name string `json:"name"` // as in /api/groups
+	Kind string `json:"kind"` // queue, share, route, kafka, or replay for one stream consumer
+	// TopicKind differs from the log's kind for shared MQTT subscriptions to the same name. They
+	// read a log of their own, with other offsets.
+	TopicKind  string        `json:"topic_kind"`
+	Lag        int64         `json:"lag"` // includes unacknowledged messages
+	Unacked    int64         `json:"messages_unacknowledged"`
+	Members    int           `json:"members"`
+	Partitions []Progress    `json:"partitions"`
+	Consumers  []LogConsumer `json:"consumers"`
+}
+
+// LogConsumer describes a consumer of any protocol.
+type LogConsumer struct {
+	Protocol   kernel.Protocol `json:"protocol"`
+	Name       string          `json:"name"` // client ID or consumer tag
+	Host       string          `json:"peer_host"`
+	Connection string          `json:"connection_name,omitempty"`
+	GivenName  string          `json:"user_provided_name,omitempty"` // of the connection
+	User       string          `json:"user,omitempty"`
+	Prefetch   int             `json:"prefetch_count,omitempty"`
+	Unacked    *int            `json:"messages_unacknowledged,omitempty"` // unknown for consumers that only track offsets
+	Standby    bool            `json:"standby,omitempty"`                 // another is the single active consumer
+	Partitions []int32         `json:"partitions,omitempty"`              // assigned by a Kafka consumer group
+}

@@ -1,0 +1,67 @@
+package api
+
+import (
+	"net/http"
+
+	"github.com/trivium-mq/trivium/kernel/rules/predicate"
+)
+
+// The operations for moves and redrives.
+var (
+	MoveMessages = declare[MoveRequest, *ResourceName](sectionQueues, Declaration{
+		Route:    "POST /api/queues/{vhost}/{name}/move",
+		Summary:  "Move the messages of a queue",
+		Role:     RoleManagement,
+		Tenant:   OwnTenant,
+		Audit:    AuditChange,
+		Statuses: []int{http.StatusCreated},
+	})
+
+	PreviewRedrive = declare[ObjectPath, *RedrivePreview](sectionQueues, Declaration{
+		Route:   "GET /api/queues/{vhost}/{name}/redrive",
+		Summary: "Get whether a queue holds dead letters",
+		Role:    RoleManagement,
+		Tenant:  OwnTenant,
+		Audit:   NotAudited,
+	})
+
+	Redrive = declare[RedriveRequest, *ResourceName](sectionQueues, Declaration{
+		Route:    "POST /api/queues/{vhost}/{name}/redrive",
+		Summary:  "Return dead letters to their queues",
+		Role:     RoleManagement,
+		Tenant:   OwnTenant,
+		Audit:    AuditChange,
+		Statuses: []int{http.StatusCreated},
+	})
+)
+
+// MoveRequest starts a shovel that moves the messages of a queue.
+type MoveRequest struct {
+	ObjectPath
+	Body MoveSettings
+}
+
+// MoveSettings names the target of a move, which is a queue or an exchange.
+type MoveSettings struct {
+	Queue    string  `json:"queue,omitempty"`
+	Exchange *string `json:"exchange,omitempty"`
+	Key      *string `json:"routing_key,omitempty"`
+	VHost    string  `json:"vhost,omitempty"` // of the target; by default that of the source
+	MessageSelection
+}
+
+// RedriveRequest starts a shovel that returns dead letters to their queues.
+type RedriveRequest struct {
+	ObjectPath
+	Body MessageSelection
+}
+
+// MessageSelection selects the messages of a move or a redrive.
+type MessageSelection struct {
+	Filter predicate.Spec `json:"filter,omitzero"`
+}
+
+// RedrivePreview says whether a redrive may have work to do.
+type RedrivePreview struct {
+	DeadLetters bool `json:"dead_letters"` // they are routed to the queue, or one of its oldest messages is one
+}

@@ -1,0 +1,156 @@
+package api
+
+// The operations for MQTT sessions, topics and retained messages.
+var (
+	ListMQTTSessions = declare[ListMQTTSessionsRequest, List[MQTTSession]](sectionMQTT, Declaration{
+		Route:   "GET /api/mqtt/sessions[/{vhost}]",
+		Summary: "List MQTT sessions",
+		Role:    RoleManagement,
+		Tenant:  OwnTenant,
+		Audit:   NotAudited,
+	})
+
+	GetMQTTSession = declare[MQTTSessionPath, *MQTTSessionDetails](sectionMQTT, Declaration{
+		Route:   "GET /api/mqtt/sessions/{vhost}/{client}",
+		Summary: "Get an MQTT session",
+		Role:    RoleManagement,
+		Tenant:  OwnTenant,
+		Audit:   NotAudited,
+		Columns: true,
+	})
+
+	DeleteMQTTSession = declare[MQTTSessionPath, NoContent](sectionMQTT, Declaration{
+		Route:   "DELETE /api/mqtt/sessions/{vhost}/{client}",
+		Summary: "Delete an MQTT session",
+		Role:    RoleManagement,
+		Tenant:  OwnTenant,
+		Audit:   AuditChange,
+	})
+
+	WatchTopics = declare[WatchTopicsRequest, *TopicActivityLine](sectionMQTT, Declaration{
+		Route:     "GET /api/mqtt/topics/{vhost}",
+		Summary:   "Watch MQTT topics, with a line of JSON each second",
+		Role:      RoleManagement,
+		Tenant:    OwnTenant,
+		Audit:     AuditBrowse,
+		MediaType: "application/x-ndjson",
+	})
+
+	ListRetained = declare[ListRetainedRequest, *RetainedMessages](sectionMQTT, Declaration{
+		Route:   "GET /api/mqtt/retained/{vhost}",
+		Summary: "List retained messages",
+		Role:    RoleManagement,
+		Tenant:  OwnTenant,
+		Audit:   AuditBrowse,
+	})
+
+	DeleteRetained = declare[RetainedPath, NoContent](sectionMQTT, Declaration{
+		Route:   "DELETE /api/mqtt/retained/{vhost}/{topic}",
+		Summary: "Delete a retained message",
+		Role:    RoleManagement,
+		Tenant:  OwnTenant,
+		Audit:   AuditChange,
+	})
+)
+
+// ListMQTTSessionsRequest selects MQTT sessions.
+type ListMQTTSessionsRequest struct {
+	TenantPath
+	Prefix string  `query:"prefix"` // Of the client ID. It is the fastest filter.
+	User   string  `query:"user"`
+	Cursor *string `query:"cursor"` // Empty for the first page, and then that of the previous page.
+}
+
+// MQTTSessionPath names an MQTT session.
+type MQTTSessionPath struct {
+	TenantPath
+	Client string `path:"client"` // A client ID.
+}
+
+// WatchTopicsRequest watches the topics of a filter, or the messages of one topic.
+type WatchTopicsRequest struct {
+	TenantPath
+	Seconds *int   `query:"seconds"` // 1 by default, and at most 45.
+	Filter  string `query:"filter"`  // # by default.
+	Topic   string `query:"topic"`
+}
+
+// ListRetainedRequest selects retained messages.
+type ListRetainedRequest struct {
+	TenantPath
+	MessageLimits
+	Filter string `query:"filter"` // # by default.
+	After  string `query:"after"`  // The last topic of the previous response.
+}
+
+// RetainedPath names a retained message.
+type RetainedPath struct {
+	TenantPath
+	Topic string `path:"topic"`
+}
+
+// RetainedMessages holds retained messages, by topic. They must be the last field; see rest.WriteMessages.
+type RetainedMessages struct {
+	More     bool       `json:"more"`
+	Messages []Retained `json:"messages"`
+}
+
+// MQTTSessionDetails describes a single MQTT session.
+type MQTTSessionDetails struct {
+	MQTTSession
+	Details []MQTTSubscription `json:"subscription_details"`
+}
+
+// MQTTSession is an element of GET /api/mqtt/sessions.
+type MQTTSession struct {
+	ClientID      string `json:"client_id"`
+	VHost         string `json:"vhost"`
+	DataGroup     uint32 `json:"data_group"`
+	User          string `json:"user"`
+	Connected     bool   `json:"connected"`
+	Connection    string `json:"connection_name,omitempty"`
+	Durable       bool   `json:"durable"`
+	Expiry        int64  `json:"expiry_seconds"`       // -1 means never
+	ExpiresAt     int64  `json:"expires_at,omitempty"` // Unix milliseconds
+	Subscriptions int    `json:"subscriptions"`
+	// Ready and Unacked exclude shared subscriptions.
+	Ready   int64 `json:"messages_ready"`
+	Unacked int64 `json:"messages_unacknowledged"`
+	// Incomplete is set if a leader did not answer, or could not count the messages in time.
+	Incomplete bool `json:"incomplete,omitempty"`
+}
+
+// MQTTSubscription describes a subscription of an MQTT session.
+type MQTTSubscription struct {
+	Filter string `json:"filter"`
+	QoS    uint32 `json:"qos"`
+	// Storage is session, share or memory.
+	Storage   string `json:"storage"`
+	Topic     string `json:"topic,omitempty"` // the log of a shared subscription
+	TopicKind string `json:"topic_kind,omitempty"`
+	Ready     int64  `json:"messages_ready"`
+	Unacked   int64  `json:"messages_unacknowledged"`
+}
+
+// Retained describes a retained message.
+type Retained struct {
+	Topic     string `json:"topic"`
+	QoS       int    `json:"qos"`
+	Timestamp int64  `json:"timestamp,omitempty"`  // Unix milliseconds
+	ExpiresAt int64  `json:"expires_at,omitempty"` // Unix milliseconds
+	Excerpt
+}
+
+// TopicActivityLine is a line of GET /api/mqtt/topics/{vhost}.
+type TopicActivityLine struct {
+	Millis  int64           `json:"interval_ms"`
+	Topics  []TopicActivity `json:"topics"`
+	Omitted int64           `json:"omitted"` // messages
+}
+
+// TopicActivity counts the messages of a topic, and has the last of them.
+type TopicActivity struct {
+	Topic    string `json:"topic"`
+	Messages int64  `json:"messages"`
+	Excerpt
+}

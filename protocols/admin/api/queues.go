@@ -1,0 +1,211 @@
+package api
+
+import "github.com/trivium-mq/trivium/kernel/broker/definitions"
+
+// The operations for queues.
+var (
+	ListQueues = declare[TenantPath, List[Queue]](sectionQueues, Declaration{
+		Route:   "GET /api/queues[/{vhost}]",
+		Summary: "List queues",
+		Role:    RoleManagement,
+		Tenant:  OwnTenant,
+		Audit:   NotAudited,
+		Lenient: true,
+	})
+
+	ListQueuesDetailed = declare[NoParameters, List[Queue]](sectionQueues, Declaration{
+		Route:   "GET /api/queues/detailed",
+		Summary: "List queues",
+		Role:    RoleManagement,
+		Audit:   NotAudited,
+		Lenient: true,
+	})
+
+	GetQueue = declare[ObjectPath, *QueueDetails](sectionQueues, Declaration{
+		Route:   "GET /api/queues/{vhost}/{name}",
+		Summary: "Get a queue",
+		Role:    RoleManagement,
+		Tenant:  OwnTenant,
+		Audit:   NotAudited,
+		Lenient: true,
+		Columns: true,
+	})
+
+	PutQueue = declare[PutQueueRequest, PutResult](sectionQueues, Declaration{
+		Route:   "PUT /api/queues/{vhost}/{name}",
+		Summary: "Declare a queue",
+		Role:    RoleManagement,
+		Tenant:  OwnTenant,
+		Audit:   AuditChange,
+		Lenient: true,
+	})
+
+	DeleteQueue = declare[DeleteQueueRequest, NoContent](sectionQueues, Declaration{
+		Route:   "DELETE /api/queues/{vhost}/{name}",
+		Summary: "Delete a queue",
+		Role:    RoleManagement,
+		Tenant:  OwnTenant,
+		Audit:   AuditChange,
+		Lenient: true,
+	})
+
+	PurgeQueue = declare[ObjectPath, NoContent](sectionQueues, Declaration{
+		Route:   "DELETE /api/queues/{vhost}/{name}/contents",
+		Summary: "Purge a queue",
+		Role:    RoleManagement,
+		Tenant:  OwnTenant,
+		Audit:   AuditChange,
+		Lenient: true,
+	})
+
+	PreviewQueueDeletion = declare[ObjectPath, *QueueDeletion](sectionQueues, Declaration{
+		Route:   "GET /api/queues/{vhost}/{name}/deletion",
+		Summary: "Get what deleting a queue would remove",
+		Role:    RoleManagement,
+		Tenant:  OwnTenant,
+		Audit:   NotAudited,
+		Columns: true,
+	})
+
+	PauseQueue = declare[ObjectPath, NoContent](sectionQueues, Declaration{
+		Route:   "POST /api/queues/{vhost}/{name}/pause",
+		Summary: "Pause the deliveries of a queue",
+		Role:    RoleManagement,
+		Tenant:  OwnTenant,
+		Audit:   AuditChange,
+	})
+
+	ResumeQueue = declare[ObjectPath, NoContent](sectionQueues, Declaration{
+		Route:   "POST /api/queues/{vhost}/{name}/resume",
+		Summary: "Resume the deliveries of a queue",
+		Role:    RoleManagement,
+		Tenant:  OwnTenant,
+		Audit:   AuditChange,
+	})
+
+	GetQueueHistory = declare[ObjectPath, []QueuePoint](sectionQueues, Declaration{
+		Route:   "GET /api/queues/{vhost}/{name}/history",
+		Summary: "Get a queue's rates and depth of the last hour",
+		Role:    RoleManagement,
+		Tenant:  OwnTenant,
+		Audit:   NotAudited,
+	})
+)
+
+// PutQueueRequest declares a queue.
+type PutQueueRequest struct {
+	ObjectPath
+	Body definitions.QueueSettings
+}
+
+// DeleteQueueRequest deletes a queue.
+type DeleteQueueRequest struct {
+	ObjectPath
+	IfUnused bool `query:"if-unused"` // Fails if the queue has consumers.
+	IfEmpty  bool `query:"if-empty"`  // Fails if the queue has messages.
+}
+
+// Queue is an element of GET /api/queues. Share groups that are not declared queues
+// are listed under their share address.
+type Queue struct {
+	Name         string         `json:"name"`
+	VHost        string         `json:"vhost"`
+	Type         string         `json:"type"`
+	Durable      bool           `json:"durable"`
+	AutoDelete   bool           `json:"auto_delete"`
+	Exclusive    bool           `json:"exclusive"`
+	Arguments    map[string]any `json:"arguments"`
+	Policy       *string        `json:"policy"`
+	OperatorPol  *string        `json:"operator_policy"`
+	EffectivePol map[string]any `json:"effective_policy_definition"`
+	Full         bool           `json:"full,omitempty"` // its length limit refuses publishes; absent otherwise
+	DeliverySettings
+	// Placement is "spread" or absent. The replicas of a spread topic's queue are those of partition 0.
+	Placement string `json:"placement,omitempty"`
+	SharedNames
+	Replicas
+	*QueueStats // nil while the state is down
+}
+
+// QueueStats holds the fields that a queue's leader provides.
+type QueueStats struct {
+	Transaction *OpenTransaction `json:"open_transaction,omitempty"`
+
+	Consumers    int     `json:"consumers"`
+	SingleActive *string `json:"single_active_consumer_tag"`
+	ExclusiveTag *string `json:"exclusive_consumer_tag"`
+	// DeliveryLimit is a number or "unlimited". Only quorum queues have it.
+	DeliveryLimit any `json:"delivery_limit,omitempty"`
+	Depth
+	MessageStats MessageStats `json:"message_stats"`
+	Backlog
+	Space
+	Utilisation float64 `json:"consumer_utilisation"`
+	Capacity    float64 `json:"consumer_capacity"` // RabbitMQ's newer name for the same value
+	IdleSince   string  `json:"idle_since,omitempty"`
+}
+
+// Backlog holds the stored size and the age of a queue's messages.
+type Backlog struct {
+	Bytes           int64  `json:"message_bytes"`
+	ReadyBytes      int64  `json:"message_bytes_ready"`
+	UnackedBytes    int64  `json:"message_bytes_unacknowledged"`
+	RAMBytes        int64  `json:"message_bytes_ram"`
+	PersistentBytes int64  `json:"message_bytes_persistent"`
+	Memory          int64  `json:"memory"`                 // 0, like message_bytes_ram: all queues share the node's buffers
+	Head            *int64 `json:"head_message_timestamp"` // Unix seconds; null if the queue is empty
+	OldestAge       int64  `json:"oldest_message_age_ms"`
+}
+
+// DeliverySettings holds a queue's effective delivery settings.
+type DeliverySettings struct {
+	Paused  bool   `json:"paused"`
+	OrderBy string `json:"order_by,omitempty"`
+	Retry   *Retry `json:"delayed_retry,omitempty"`
+	// LimitIgnored is set if a length limit with reject-publish does not apply, because the group is not the queue's own.
+	LimitIgnored bool `json:"length_limit_ignored,omitempty"`
+}
+
+// Retry says when a returned or failed message is delivered again.
+type Retry struct {
+	Type       string `json:"type"`
+	Min        int64  `json:"min"` // milliseconds
+	Max        int64  `json:"max"`
+	Multiplier int64  `json:"multiplier,omitempty"`
+}
+
+// QueueDetails is the response of GET /api/queues/{vhost}/{name}.
+type QueueDetails struct {
+	Queue
+	Owner      *ConnectionRef `json:"owner_pid_details,omitempty"`
+	Consumers  []Consumer     `json:"consumer_details"`
+	Deliveries []struct{}     `json:"deliveries"`
+	Incoming   []struct{}     `json:"incoming"`
+}
+
+// QueueDeletion describes what deleting a queue would remove.
+type QueueDeletion struct {
+	Topic        string `json:"topic"`
+	DeletesTopic bool   `json:"deletes_topic"`
+	Bindings     int    `json:"bindings"`     // those that are deleted
+	LogMessages  int64  `json:"log_messages"` // in the topic, including acknowledged ones
+	Messages     int64  `json:"messages"`     // ready, delayed and unacknowledged
+	Consumers    int    `json:"consumers"`
+}
+
+// QueuePoint is an element of GET /api/queues/{vhost}/{name}/history. Rates are messages per
+// second since the previous point.
+type QueuePoint struct {
+	Time        int64   `json:"timestamp"` // Unix milliseconds
+	Ready       int64   `json:"messages_ready"`
+	Unacked     int64   `json:"messages_unacknowledged"`
+	PublishRate float64 `json:"publish_rate"`
+	DeliverRate float64 `json:"deliver_rate"`
+	AckRate     float64 `json:"ack_rate"`
+}
+
+// ResourceName identifies a queue, a topic or a shovel.
+type ResourceName struct {
+	Name  string `json:"name"`
+	VHost string `json:"vhost"`
+}

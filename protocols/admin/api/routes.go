@@ -1,0 +1,68 @@
+package api
+
+import "github.com/trivium-mq/trivium/kernel/broker/definitions"
+
+// The operations for topic routes.
+var (
+	ListRoutes = declare[TenantPath, List[Route]](sectionShovels, Declaration{
+		Route:   "GET /api/routes[/{vhost}]",
+		Summary: "List routes",
+		Role:    RoleManagement,
+		Tenant:  OwnTenant,
+		Audit:   NotAudited,
+	})
+
+	GetRoute = declare[ObjectPath, *Route](sectionShovels, Declaration{
+		Route:   "GET /api/routes/{vhost}/{name}",
+		Summary: "Get a route",
+		Role:    RolePolicymaker,
+		Tenant:  OwnTenant,
+		Audit:   NotAudited,
+		Columns: true,
+	})
+
+	PutRoute = declare[PutRouteRequest, PutResult](sectionShovels, Declaration{
+		Route:   "PUT /api/routes/{vhost}/{name}",
+		Summary: "Create or change a route",
+		Role:    RolePolicymaker,
+		Tenant:  OwnTenant,
+		Audit:   AuditChange,
+	})
+
+	DeleteRoute = declare[ObjectPath, NoContent](sectionShovels, Declaration{
+		Route:   "DELETE /api/routes/{vhost}/{name}",
+		Summary: "Delete a route",
+		Role:    RolePolicymaker,
+		Tenant:  OwnTenant,
+		Audit:   AuditChange,
+	})
+)
+
+// PutRouteRequest creates or replaces a route. The names in the path override those in the body.
+type PutRouteRequest struct {
+	ObjectPath
+	Body RouteSettings
+}
+
+// RouteSettings is the body of a PutRouteRequest.
+type RouteSettings struct {
+	definitions.Route
+	FromBeginning bool `json:"from_beginning,omitempty"` // a new route also sends the records that the topic has already
+}
+
+// Route describes a topic route and its progress.
+type Route struct {
+	definitions.Route
+	State        string `json:"state"`            // running, blocked or down
+	Reason       string `json:"reason,omitempty"` // why it is blocked
+	OutlivesUser bool   `json:"outlives_user"`
+	*RouteStats         // nil while the state is down
+}
+
+// RouteStats holds the fields that a route's leader provides.
+type RouteStats struct {
+	Lag           int64  `json:"lag"`
+	Routed        uint64 `json:"routed"` // since the leader was elected
+	Rejected      uint64 `json:"rejected"`
+	LastRejection string `json:"last_rejection,omitempty"`
+}

@@ -1,0 +1,219 @@
+package api
+
+import (
+	"encoding/json"
+
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
+	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
+	"github.com/trivium-mq/trivium/kernel/rules/predicate"
+)
+
+// The operations for shovels and RabbitMQ's other runtime parameters.
+var (
+	ListParameters = declare[NoParameters, List[definitions.ShovelParameter]](sectionShovels, Declaration{
+		Route:   "GET /api/parameters",
+		Summary: "List the settings of shovels",
+		Role:    RolePolicymaker,
+		Audit:   NotAudited,
+		Lenient: true,
+	})
+
+	ListShovelParameters = declare[TenantPath, List[definitions.ShovelParameter]](sectionShovels, Declaration{
+		Route:   "GET /api/parameters/shovel[/{vhost}]",
+		Summary: "List the settings of shovels",
+		Role:    RolePolicymaker,
+		Tenant:  OwnTenant,
+		Audit:   NotAudited,
+		Lenient: true,
+	})
+
+	GetShovelParameter = declare[ObjectPath, *definitions.ShovelParameter](sectionShovels, Declaration{
+		Route:   "GET /api/parameters/shovel/{vhost}/{name}",
+		Summary: "Get the settings of a shovel",
+		Role:    RolePolicymaker,
+		Tenant:  OwnTenant,
+		Audit:   NotAudited,
+		Lenient: true,
+		Columns: true,
+	})
+
+	PutShovelParameter = declare[PutShovelRequest, PutResult](sectionShovels, Declaration{
+		Route:       "PUT /api/parameters/shovel/{vhost}/{name}",
+		Summary:     "Create or change a shovel",
+		Description: shovelValueDescription,
+		Role:        RolePolicymaker,
+		Tenant:      OwnTenant,
+		Audit:       AuditChange,
+		Lenient:     true,
+	})
+
+	DeleteShovelParameter = declare[ObjectPath, NoContent](sectionShovels, Declaration{
+		Route:   "DELETE /api/parameters/shovel/{vhost}/{name}",
+		Summary: "Delete a shovel",
+		Role:    RolePolicymaker,
+		Tenant:  OwnTenant,
+		Audit:   AuditChange,
+		Lenient: true,
+	})
+
+	ListOtherParameters = declare[ComponentPath, List[struct{}]](sectionShovels, Declaration{
+		Route:   "GET /api/parameters/{component}[/{vhost}]",
+		Summary: "List other parameters than shovels, of which there are none",
+		Role:    RolePolicymaker,
+		Tenant:  OwnTenant,
+		Audit:   NotAudited,
+		Lenient: true,
+	})
+
+	GetOtherParameter = declare[ParameterPath, NoContent](sectionShovels, Declaration{
+		Route:   "GET /api/parameters/{component}/{vhost}/{name}",
+		Summary: "Not supported",
+		Role:    RolePolicymaker,
+		Tenant:  OwnTenant,
+		Audit:   NotAudited,
+		Lenient: true,
+	})
+
+	PutOtherParameter = declare[ParameterPath, NoContent](sectionShovels, Declaration{
+		Route:   "PUT /api/parameters/{component}/{vhost}/{name}",
+		Summary: "Not supported",
+		Role:    RolePolicymaker,
+		Tenant:  OwnTenant,
+		Audit:   AuditChange,
+		Lenient: true,
+	})
+
+	DeleteOtherParameter = declare[ParameterPath, NoContent](sectionShovels, Declaration{
+		Route:   "DELETE /api/parameters/{component}/{vhost}/{name}",
+		Summary: "Not supported",
+		Role:    RolePolicymaker,
+		Tenant:  OwnTenant,
+		Audit:   AuditChange,
+		Lenient: true,
+	})
+
+	ListShovels = declare[TenantPath, List[Shovel]](sectionShovels, Declaration{
+		Route:   "GET /api/shovels[/{vhost}]",
+		Summary: "List shovels",
+		Role:    RoleManagement,
+		Tenant:  OwnTenant,
+		Audit:   NotAudited,
+		Lenient: true,
+	})
+
+	GetShovel = declare[ObjectPath, *Shovel](sectionShovels, Declaration{
+		Route:   "GET /api/shovels/vhost/{vhost}/{name}",
+		Summary: "Get a shovel",
+		Role:    RoleManagement,
+		Tenant:  OwnTenant,
+		Audit:   NotAudited,
+		Lenient: true,
+		Columns: true,
+	})
+
+	DeleteShovel = declare[ObjectPath, NoContent](sectionShovels, Declaration{
+		Route:   "DELETE /api/shovels/vhost/{vhost}/{name}",
+		Summary: "Delete a shovel",
+		Role:    RoleManagement,
+		Tenant:  OwnTenant,
+		Audit:   AuditChange,
+		Lenient: true,
+	})
+
+	RestartShovel = declare[ObjectPath, NoContent](sectionShovels, Declaration{
+		Route:   "DELETE /api/shovels/vhost/{vhost}/{name}/restart",
+		Summary: "Restart a shovel",
+		Role:    RoleManagement,
+		Tenant:  OwnTenant,
+		Audit:   AuditChange,
+		Lenient: true,
+	})
+
+	StartShovel = declare[ObjectPath, NoContent](sectionShovels, Declaration{
+		Route:   "POST /api/shovels/vhost/{vhost}/{name}/start",
+		Summary: "Start a shovel",
+		Role:    RoleManagement,
+		Tenant:  OwnTenant,
+		Audit:   AuditChange,
+	})
+
+	StopShovel = declare[ObjectPath, NoContent](sectionShovels, Declaration{
+		Route:   "POST /api/shovels/vhost/{vhost}/{name}/stop",
+		Summary: "Stop a shovel",
+		Role:    RoleManagement,
+		Tenant:  OwnTenant,
+		Audit:   AuditChange,
+	})
+)
+
+const shovelValueDescription = "Another broker or a webhook needs the tag administrator. " +
+	"The value has the keys of RabbitMQ's dynamic shovels, and src-filter, which is a MessageFilter. " +
+	"A webhook has an http or https dest-uri, and may have dest-secret, dest-headers, dest-concurrency, " +
+	"dest-max-attempts, dest-timeout, dest-cacertfile, dest-certfile and dest-keyfile."
+
+// PutShovelRequest creates or replaces a shovel.
+type PutShovelRequest struct {
+	ObjectPath
+	Body ShovelSettings
+}
+
+// ShovelSettings is the body of a PutShovelRequest.
+type ShovelSettings struct {
+	Value   json.RawMessage  `json:"value"`
+	Stopped definitions.Bool `json:"stopped,omitempty"`
+	User    string           `json:"user,omitempty"` // whose permissions it has; only an administrator may name another
+}
+
+// ComponentPath names a kind of RabbitMQ's runtime parameters.
+type ComponentPath struct {
+	Component string `path:"component"`
+	TenantPath
+}
+
+// ParameterPath names one of RabbitMQ's runtime parameters.
+type ParameterPath struct {
+	Component string `path:"component"`
+	ObjectPath
+}
+
+// Shovel describes a shovel and its progress, with RabbitMQ's names where it has the field.
+type Shovel struct {
+	Name         string          `json:"name"`
+	VHost        string          `json:"vhost"`
+	Type         string          `json:"type"` // dynamic, move, redrive or migration
+	User         string          `json:"user"`
+	OutlivesUser bool            `json:"outlives_user"`
+	Node         string          `json:"node,omitempty"`
+	Filter       *predicate.Spec `json:"filter,omitempty"`
+	Remote       bool            `json:"remote"`
+
+	SourceProtocol shovel.Protocol `json:"src_protocol"`
+	SourceURI      string          `json:"src_uri"`
+	SourceQueue    string          `json:"src_queue,omitempty"`
+	SourceExchange *string         `json:"src_exchange,omitempty"`
+	SourceKey      *string         `json:"src_exchange_key,omitempty"`
+	SourceTopic    string          `json:"src_topic,omitempty"`
+	TargetProtocol shovel.Protocol `json:"dest_protocol"`
+	TargetURI      string          `json:"dest_uri"`
+	TargetQueue    string          `json:"dest_queue,omitempty"`
+	TargetExchange *string         `json:"dest_exchange,omitempty"`
+	TargetKey      *string         `json:"dest_exchange_key,omitempty"`
+	TargetTopic    string          `json:"dest_topic,omitempty"`
+
+	State     shovel.State `json:"state"`
+	Reason    string       `json:"reason,omitempty"`
+	LastError string       `json:"last_error,omitempty"`
+	Warning   string       `json:"warning,omitempty"`
+	Moved     uint64       `json:"forwarded"`
+	Refused   uint64       `json:"refused"`
+	Looped    uint64       `json:"looped"`
+	Lag       *int64       `json:"lag"` // null if it is unknown
+	Created   string       `json:"timestamp"`
+
+	Unroutable      uint64 `json:"unroutable"`
+	DeadLettered    uint64 `json:"dead_lettered"`
+	Filtered        uint64 `json:"filtered"`                    // copies that did not match the filter
+	Expired         uint64 `json:"expired"`                     // messages whose MQTT expiry passed while the shovel held them
+	DeadLetterQueue string `json:"dead_letter_queue,omitempty"` // it exists once it has had a message
+	DeadLetterVHost string `json:"dead_letter_vhost,omitempty"`
+}

@@ -1,0 +1,70 @@
+package api
+
+import "github.com/trivium-mq/trivium/kernel/broker/definitions"
+
+// The operations for tenants.
+var (
+	ListVHosts = declare[NoParameters, List[VHost]](sectionAccess, Declaration{
+		Route:   "GET /api/vhosts",
+		Summary: "List tenants",
+		Role:    RoleManagement,
+		Audit:   NotAudited,
+		Lenient: true,
+	})
+
+	GetVHost = declare[TenantPath, *VHost](sectionAccess, Declaration{
+		Route:   "GET /api/vhosts/{vhost}",
+		Summary: "Get a tenant",
+		Role:    RoleAdministrator,
+		Tenant:  AnyTenant,
+		Audit:   NotAudited,
+		Lenient: true,
+		Columns: true,
+	})
+
+	PutVHost = declare[PutVHostRequest, PutResult](sectionAccess, Declaration{
+		Route:   "PUT /api/vhosts/{vhost}",
+		Summary: "Create or change a tenant",
+		Role:    RoleAdministrator,
+		Tenant:  AnyTenant,
+		Audit:   AuditChange,
+		Lenient: true,
+	})
+
+	DeleteVHost = declare[TenantPath, NoContent](sectionAccess, Declaration{
+		Route:   "DELETE /api/vhosts/{vhost}",
+		Summary: "Delete a tenant",
+		Role:    RoleAdministrator,
+		Tenant:  AnyTenant,
+		Audit:   AuditChange,
+		Lenient: true,
+	})
+)
+
+// PutVHostRequest creates or changes a tenant.
+type PutVHostRequest struct {
+	TenantPath
+	Body definitions.VHostSettings
+}
+
+// VHost describes a virtual host, which the kernel calls a tenant.
+type VHost struct {
+	Name         string            `json:"name"`
+	Description  string            `json:"description"`
+	Tags         []string          `json:"tags"`
+	DefaultType  string            `json:"default_queue_type"`
+	Metadata     VHostMetadata     `json:"metadata"`
+	Tracing      bool              `json:"tracing"`
+	Delayed      int64             `json:"messages_delayed"`
+	ClusterState map[string]string `json:"cluster_state"`
+	Incomplete   bool              `json:"incomplete,omitempty"` // the counts lack queues that are down
+	Depth
+	MessageStats MessageStats `json:"message_stats"`
+}
+
+// VHostMetadata holds the settings of a tenant, as RabbitMQ nests them.
+type VHostMetadata struct {
+	Description string   `json:"description"`
+	Tags        []string `json:"tags"`
+	DefaultType string   `json:"default_queue_type"`
+}

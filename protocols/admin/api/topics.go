@@ -1,0 +1,216 @@
+package api
+
+import (
+	"encoding/json"
+
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
+)
+
+// The operations for topics.
+var (
+	ListTopics = declare[TenantPath, List[Topic]](sectionQueues, Declaration{
+		Route:   "GET /api/topics[/{vhost}]",
+		Summary: "List topics",
+		Role:    RoleManagement,
+		Tenant:  OwnTenant,
+		Audit:   NotAudited,
+	})
+
+	GetTopic = declare[ObjectPath, *TopicDetails](sectionQueues, Declaration{
+		Route:   "GET /api/topics/{vhost}/{name}",
+		Summary: "Get a topic",
+		Role:    RoleManagement,
+		Tenant:  OwnTenant,
+		Audit:   NotAudited,
+		Columns: true,
+	})
+
+	PutTopic = declare[PutTopicRequest, PutResult](sectionQueues, Declaration{
+		Route:   "PUT /api/topics/{vhost}/{name}",
+		Summary: "Create or change a topic",
+		Role:    RoleManagement,
+		Tenant:  OwnTenant,
+		Audit:   AuditChange,
+	})
+
+	DeleteTopic = declare[ObjectPath, NoContent](sectionQueues, Declaration{
+		Route:   "DELETE /api/topics/{vhost}/{name}",
+		Summary: "Delete a topic",
+		Role:    RoleManagement,
+		Tenant:  OwnTenant,
+		Audit:   AuditChange,
+	})
+
+	GetTopicConfig = declare[ObjectPath, []TopicSetting](sectionQueues, Declaration{
+		Route:   "GET /api/topics/{vhost}/{name}/config",
+		Summary: "Get the settings of a topic",
+		Role:    RoleManagement,
+		Tenant:  OwnTenant,
+		Audit:   NotAudited,
+	})
+
+	PutTopicConfig = declare[PutTopicConfigRequest, NoContent](sectionQueues, Declaration{
+		Route:   "PUT /api/topics/{vhost}/{name}/config",
+		Summary: "Change the settings of a topic",
+		Role:    RoleManagement,
+		Tenant:  OwnTenant,
+		Audit:   AuditChange,
+	})
+
+	ReceiveMQTT = declare[ObjectPath, NoContent](sectionQueues, Declaration{
+		Route:   "PUT /api/topics/{vhost}/{name}/receive-mqtt",
+		Summary: "Let a queue or topic receive the MQTT topic of its name",
+		Role:    RoleAdministrator,
+		Tenant:  OwnTenant,
+		Audit:   AuditChange,
+	})
+
+	GetSettled = declare[ObjectPath, *SettledRecords](sectionQueues, Declaration{
+		Route:   "GET /api/topics/{vhost}/{name}/settled",
+		Summary: "Get the records that all share groups have settled",
+		Role:    RoleManagement,
+		Tenant:  OwnTenant,
+		Audit:   NotAudited,
+		Columns: true,
+	})
+
+	DeleteSettled = declare[DeleteSettledRequest, *SettledRecords](sectionQueues, Declaration{
+		Route:   "DELETE /api/topics/{vhost}/{name}/settled",
+		Summary: "Delete the records that all share groups have settled",
+		Role:    RoleManagement,
+		Tenant:  OwnTenant,
+		Audit:   AuditChange,
+	})
+)
+
+// PutTopicRequest creates a topic, or changes the retention and the config of an existing one.
+type PutTopicRequest struct {
+	ObjectPath
+	IfNoneMatch string `header:"If-None-Match"` // With *, the request fails if the topic exists.
+	Body        TopicSettings
+}
+
+// TopicSettings is the body of a PutTopicRequest. It takes a topic as definitions describe it.
+type TopicSettings struct {
+	TopicConfig
+	Retention      *int64 `json:"retention_ms,omitempty"`    // -1 is unlimited; 0 deletes messages once they are acknowledged
+	RetentionBytes *int64 `json:"retention_bytes,omitempty"` // the same as the setting retention.bytes
+	Placement      string `json:"placement,omitempty"`       // single or spread; it must match that of an existing topic
+	Compacted      *bool  `json:"compacted,omitempty"`       // whether cleanup.policy includes compact
+}
+
+// PutTopicConfigRequest changes settings of a topic, and adds partitions.
+type PutTopicConfigRequest struct {
+	ObjectPath
+	Body  TopicConfig
+	Items []TopicSetting
+}
+
+// TopicConfig holds the partitions and the settings of a topic.
+type TopicConfig struct {
+	Partitions *definitions.Int `json:"partitions,omitempty"`
+	// Config has settings by their Kafka names. A value is a string, a number or a boolean, or null for the default.
+	Config map[string]json.RawMessage `json:"config,omitempty"`
+}
+
+// DeleteSettledRequest deletes the records that all share groups have settled.
+type DeleteSettledRequest struct {
+	ObjectPath
+	Force bool `query:"force"` // Deletes them even if a reader loses records.
+}
+
+// TopicDetails describes a single topic.
+type TopicDetails struct {
+	Topic
+	Parts []Partition `json:"partition_details"`
+}
+
+// SettledRecords describes the oldest records of a topic, up to the first that one of its share groups
+// has not settled. A topic without share groups has none.
+type SettledRecords struct {
+	Records int64          `json:"records"`   // counted as offsets
+	Readers []BehindReader `json:"unread_by"` // those that lose records if these are deleted
+}
+
+// Topic describes a topic.
+type Topic struct {
+	Name       string `json:"name"`
+	VHost      string `json:"vhost"`
+	ID         string `json:"id"`
+	Kind       string `json:"kind"` // plain, filter or linked
+	Partitions int32  `json:"partitions"`
+	Durable    bool   `json:"durable"`
+	Queue      bool   `json:"queue"` // declared as a queue
+	Auto       bool   `json:"auto"`  // deleted with its last consumer
+	Groups     int    `json:"groups"`
+	// Retention is in milliseconds. -1 means unlimited; 0 deletes messages once they are
+	// acknowledged.
+	Retention int64 `json:"retention_ms"`
+	Compacted bool  `json:"compacted"` // cleanup.policy includes compact
+	// Placement is "spread" or absent. The replicas of a spread topic are those of partition 0.
+	Placement string `json:"placement,omitempty"`
+	Migrating bool   `json:"migrating,omitempty"` // a read-only copy of a Kafka topic
+	SharedNames
+	Replicas
+	*TopicStats // nil while the state is down
+}
+
+// TopicStats holds the fields that a topic's leader provides.
+type TopicStats struct {
+	Transaction *OpenTransaction `json:"open_transaction,omitempty"`
+
+	Published   int64   `json:"published"` // since the leader's node started
+	PublishRate float64 `json:"publish_rate"`
+	Messages    int64   `json:"messages"` // offsets in the log, including acknowledged messages
+	Space
+}
+
+// Partition describes a partition.
+type Partition struct {
+	Partition int   `json:"partition"`
+	Start     int64 `json:"start_offset"`
+	End       int64 `json:"end_offset"`
+	*Replicas       // nil unless the topic is spread
+}
+
+// Replicas says where a queue or topic is stored. The node fields are those of RabbitMQ's
+// quorum queues.
+type Replicas struct {
+	State     string   `json:"state"`
+	Leader    string   `json:"leader"` // empty while the state is down
+	Node      string   `json:"node"`   // the leader, or the first member while there is none
+	Members   []string `json:"members"`
+	Online    []string `json:"online"`
+	DataGroup uint32   `json:"data_group,omitempty"` // absent for a topic in a node's memory
+}
+
+// SharedNames says how each protocol reaches a queue or topic.
+type SharedNames struct {
+	Names NamesByProtocol `json:"names"`
+	// ReceivesMQTT reports whether publishes to its MQTT name are stored in it.
+	ReceivesMQTT bool `json:"receives_mqtt"`
+}
+
+// NamesByProtocol holds the names of a queue or topic. A protocol that cannot reach it has none.
+type NamesByProtocol struct {
+	AMQP         string `json:"amqp,omitempty"`
+	MQTT         string `json:"mqtt,omitempty"`              // the topic or filter
+	Subscription string `json:"mqtt_subscription,omitempty"` // the filter that consumes the queue
+	Kafka        string `json:"kafka,omitempty"`
+}
+
+// TopicSetting is an element of GET /api/topics/{vhost}/{name}/config.
+type TopicSetting struct {
+	Name     string `json:"name"`
+	Value    string `json:"value"`
+	Default  string `json:"default"`
+	Explicit bool   `json:"explicit"`
+}
+
+// BehindReader is a reader that has not read all settled records. A Kafka group that the user may not see
+// has no name.
+type BehindReader struct {
+	Name    string `json:"name"`
+	Kind    string `json:"kind"` // kafka for a consumer group, stream, or replay for the replay consumers of a queue
+	Records int64  `json:"records"`
+}

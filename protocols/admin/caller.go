@@ -1,0 +1,76 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/control/users"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
+)
+
+// protocol identifies this front-end in listings and counters.
+const protocol = rest.Protocol
+
+// caller is the client of one request, on whose behalf a handler uses the broker.
+type caller struct {
+	*rest.Request
+	s    *Server
+	ctx  context.Context // the request's, or that of a preview
+	user users.Account   // zero before the login
+
+	refusalRecorded bool // see recordRefusal
+
+	placements map[kernel.Location]api.Replicas // cache of placement
+}
+
+// httpCaller is a caller together with its HTTP exchange. Logins and raw handlers have one.
+type httpCaller struct {
+	*caller
+	w http.ResponseWriter
+	r *http.Request
+}
+
+// handler serves an operation.
+type handler[Request, Response any] = func(*caller, *Request) (Response, error)
+
+// fields are the details of an audit entry.
+type fields = map[string]any
+
+func (s *Server) newCaller(q *rest.Request) *caller {
+	return &caller{Request: q, s: s, ctx: q.Context()}
+}
+
+// connect opens a broker connection with the user's permissions. The caller must close it.
+func (c *caller) connect(vhost string) (*broker.Conn, error) {
+	return c.s.broker.Connect(c.user.Identity(vhost), c.info(), nil)
+}
+
+// connectAsOperator opens a broker connection that skips permission checks. The caller
+// must close it.
+func (c *caller) connectAsOperator(vhost string) (*broker.Conn, error) {
+	return c.s.broker.Operate(c.user.Identity(vhost), c.info())
+}
+
+func (c *caller) info() kernel.ConnectionInfo {
+	return kernel.ConnectionInfo{
+		Protocol: protocol,
+		Name:     fmt.Sprintf("%v -> %v", c.Remote, c.Local()),
+		Remote:   c.Remote,
+		Local:    c.Local(),
+		Request:  true,
+	}
+}
+
+// withConn calls fn with a broker connection that has the user's permissions.
+func (c *caller) withConn(vhost string, fn func(*broker.Conn) error) error {
+	conn, err := c.connect(vhost)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	return fn(conn)
+}

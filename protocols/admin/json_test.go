@@ -1,0 +1,38 @@
+package admin
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
+	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
+)
+
+func TestLenientJSONTypes(t *testing.T) {
+	var f definitions.Bool
+	for text, want := range map[string]bool{`true`: true, `"true"`: true, `false`: false, `"false"`: false, `null`: false} {
+		if err := json.Unmarshal([]byte(text), &f); err != nil || bool(f) != want {
+			t.Errorf("%s: %v %v", text, f, err)
+		}
+	}
+	for _, text := range []string{`1`, `"yes"`, `{}`} {
+		if json.Unmarshal([]byte(text), &f) == nil {
+			t.Errorf("%s was accepted as a boolean", text)
+		}
+	}
+	var o fieldtable.Object
+	if err := json.Unmarshal([]byte(`{"a":1,"b":1.5,"c":[2,{"d":9007199254740993}],"e":"x","f":1e400}`), &o); err != nil {
+		t.Fatal(err)
+	}
+	if got, want := fmt.Sprintf("%#v", o), `fieldtable.Object{"a":1, "b":1.5, "c":[]interface {}{2, map[string]interface {}{"d":9007199254740993}}, "e":"x", "f":"1e400"}`; got != want {
+		t.Errorf("%s\nwant\n%s", got, want)
+	}
+	var tags definitions.Tags
+	for text, want := range map[string]string{`"a, b,,"`: "a b", `["a","b"]`: "a b", `""`: "", `[]`: ""} {
+		if err := json.Unmarshal([]byte(text), &tags); err != nil || strings.Join(tags, " ") != want {
+			t.Errorf("%s: %q %v", text, tags, err)
+		}
+	}
+}

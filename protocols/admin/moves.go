@@ -1,0 +1,59 @@
+package admin
+
+import (
+	"cmp"
+	"crypto/rand"
+	"strings"
+
+	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
+)
+
+func moveMessages(c *caller, req *api.MoveRequest) (*api.ResourceName, error) {
+	body := &req.Body
+	if body.Queue == "" && body.Exchange == nil {
+		return nil, rest.BadRequest("a move needs a queue or an exchange as its target")
+	}
+
+	spec := c.newMove("move", req.ObjectPath, body.MessageSelection)
+	spec.Target.Tenant = cmp.Or(body.VHost, req.VHost)
+	spec.Target.Queue = body.Queue
+	spec.Target.Exchange = body.Exchange
+	spec.Target.Key = body.Key
+	return c.startMove(spec)
+}
+
+func redrive(c *caller, req *api.RedriveRequest) (*api.ResourceName, error) {
+	spec := c.newMove("redrive", req.ObjectPath, req.Body)
+	spec.Redrive = true
+	return c.startMove(spec)
+}
+
+// newMove returns a shovel that empties a queue, and whose name begins with kind. Its target is incomplete.
+func (c *caller) newMove(kind string, queue api.ObjectPath, selection api.MessageSelection) shovel.Spec {
+	spec := shovel.Spec{
+		Tenant:      queue.VHost,
+		Name:        kind + "-" + strings.ToLower(rand.Text()[:10]),
+		Owner:       access.OwnerOf(c.user.Identity(queue.VHost)), // a move ends by itself, so it may keep the caller's grant
+		Source:      shovel.Endpoint{Protocol: shovel.AMQP, Tenant: queue.VHost, Queue: queue.Name, Predeclared: true},
+		Target:      shovel.Endpoint{Protocol: shovel.AMQP, Tenant: queue.VHost, Predeclared: true},
+		Until:       shovel.QueueLength,
+		KeepAddress: true,
+		WaitForRoom: true,
+	}
+	if !selection.Filter.IsZero() {
+		spec.Filter = &selection.Filter
+	}
+	return spec
+}
+
+// startMove starts the shovel of a move or a redrive, and returns its name.
+func (c *caller) startMove(spec shovel.Spec) (*api.ResourceName, error) {
+	c.Audit(fields{"shovel": spec.Name, "target": spec.Target, "filtered": spec.Filter != nil})
+	if _, err := c.s.broker.Shovels.Put(c.ctx, spec, true); err != nil {
+		return nil, err
+	}
+	return &api.ResourceName{Name: spec.Name, VHost: spec.Tenant}, nil
+}

@@ -1,0 +1,120 @@
+package admin
+
+import (
+	"slices"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
+)
+
+// These operations change a part of a role within the commit. A client that reads a role and writes it back would
+// undo what others have changed meanwhile.
+
+// changeRole changes a role atomically, and audits the result. edit may modify the role's list of permissions,
+// but not the slices of an element.
+func (c *caller) changeRole(name string, create bool, edit func(*kernel.Role) error) error {
+	var changed kernel.Role
+	err := c.s.broker.ChangeRole(c.ctx, name, create, func(role *kernel.Role) error {
+		role.Rules = slices.Clone(role.Rules)
+		err := edit(role)
+		changed = *role
+		return err
+	})
+
+	if err == nil {
+		c.Audit(definitions.RoleFields(&changed))
+	}
+	if kernel.CodeOf(err) == kernel.CodeNotFound {
+		return rest.ErrNotFound
+	}
+	return err
+}
+
+// permissionIn returns the index of a role's permission in a tenant, which it adds if necessary.
+func permissionIn(role *kernel.Role, tenant string) int {
+	if i := slices.IndexFunc(role.Rules, func(p kernel.Rule) bool { return p.Tenant == tenant }); i >= 0 {
+		return i
+	}
+	role.Rules = append(role.Rules, kernel.Rule{Tenant: tenant})
+	return len(role.Rules) - 1
+}
+
+func patchRole(c *caller, req *api.PatchRoleRequest) (api.NoContent, error) {
+	patch := &req.Body
+	return api.NoContent{}, c.changeRole(req.Name, true, func(role *kernel.Role) error {
+		if patch.Description != nil {
+			role.Description = *patch.Description
+		}
+		if patch.Tags != nil {
+			role.Tags = *patch.Tags
+		}
+
+		for _, patterns := range patch.Permissions {
+			i := permissionIn(role, patterns.VHost)
+			setPatterns(&role.Rules[i], patterns)
+		}
+		return nil
+	})
+}
+
+func setPatterns(p *kernel.Rule, patterns api.RolePatterns) {
+	p.Configure, p.Write, p.Read = patterns.Configure, patterns.Write, patterns.Read
+	for _, topic := range patterns.Topics {
+		others := slices.DeleteFunc(slices.Clone(p.Topics), func(t kernel.TopicRule) bool { return t.Exchange == topic.Exchange })
+		p.Topics = append(others, kernel.TopicRule(topic))
+	}
+}
+
+func deleteRolePermission(c *caller, req *api.RoleTenantPath) (api.NoContent, error) {
+	return api.NoContent{}, c.changeRole(req.Name, false, func(role *kernel.Role) error {
+		role.Rules = slices.DeleteFunc(role.Rules, func(p kernel.Rule) bool { return p.Tenant == req.VHost })
+		return nil
+	})
+}
+
+// changeRoleRules changes the rules of a role in a tenant atomically.
+func (c *caller) changeRoleRules(path api.RoleTenantPath, create bool, edit ruleEdit) error {
+	return c.changeRole(path.Name, create, func(role *kernel.Role) error {
+		i := permissionIn(role, path.VHost)
+		p := &role.Rules[i]
+		set := kernel.RuleSet{MQTT: p.MQTT, ACLs: p.ACLs}
+		if err := edit(&set); err != nil {
+			return err
+		}
+		p.MQTT, p.ACLs = set.MQTT, set.ACLs
+
+		// A permission that only had rules must not go on giving access to the tenant.
+		if set.IsEmpty() && len(p.Topics) == 0 && p.Configure+p.Write+p.Read == "" {
+			role.Rules = slices.Delete(role.Rules, i, i+1)
+		}
+		return nil
+	})
+}
+
+func addRoleRules(c *caller, req *api.RoleRulesRequest) (api.NoContent, error) {
+	role := definitions.Role{
+		Name:        req.Name,
+		Permissions: []definitions.Rule{{VHost: req.VHost, MQTT: req.Body.MQTT, ACLs: req.Body.ACLs}},
+	}
+	parsed, err := role.Parse()
+	if err != nil {
+		return api.NoContent{}, err
+	}
+
+	added := kernel.RuleSet{MQTT: parsed.Rules[0].MQTT, ACLs: parsed.Rules[0].ACLs}
+	return api.NoContent{}, c.changeRoleRules(req.RoleTenantPath, true, adding(added))
+}
+
+func removeRoleRules(c *caller, req *api.RoleRulesRequest) (api.NoContent, error) {
+	edit, err := removing(req.Name, req.Body)
+	if err != nil {
+		return api.NoContent{}, err
+	}
+	return api.NoContent{}, c.changeRoleRules(req.RoleTenantPath, false, edit)
+}
+
+func deleteRoleRules(c *caller, req *api.DeleteRoleRulesRequest) (api.NoContent, error) {
+	return api.NoContent{}, c.changeRoleRules(req.RoleTenantPath, false, clearing(req.OnlyMQTT))
+}
