@@ -7,7 +7,6 @@ import (
 	"io"
 	"math/rand/v2"
 	"net"
-	"os"
 	"reflect"
 	"regexp"
 	"strings"
@@ -18,6 +17,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
 	amqpwire "github.com/trivium-mq/trivium/protocols/amqp/wire"
 	mqttwire "github.com/trivium-mq/trivium/protocols/mqtt/wire"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
@@ -240,35 +240,36 @@ func (a *attacker) sendMQTT(packet byte) {
 }
 
 // httpAttacks returns one attack for each route that a tenant's policymaker may use.
-func httpAttacks(t *testing.T) (list []attack) {
-	source, err := os.ReadFile("../../protocols/admin/routes.go")
-	harness.Must(t, err)
-	for _, route := range regexp.MustCompile(`\{"([^"]+)", role(?:Management|Policymaker), methods\{(.*)`).FindAllStringSubmatch(string(source), -1) {
-		for _, on := range regexp.MustCompile(`\bon([A-Z][a-z]+):`).FindAllStringSubmatch(route[2], -1) {
-			method := strings.ToUpper(on[1])
-			list = append(list, attack{"HTTP " + method + " " + route[1], func(a *attacker) { a.sendHTTP(method, route[1]) }})
+func httpAttacks() (list []attack) {
+	for _, op := range api.Declarations() {
+		if op.Role != api.RoleManagement && op.Role != api.RolePolicymaker {
+			continue
 		}
-	}
-	if len(list) == 0 {
-		t.Fatal("found no route in the table of the HTTP API")
+		for _, route := range op.Paths() {
+			list = append(list, attack{"HTTP " + op.Method() + " " + route, func(a *attacker) { a.sendHTTP(op, route) }})
+		}
 	}
 	return list
 }
 
 var routeVariable = regexp.MustCompile(`\{[^}]*\}`)
 
-func (a *attacker) sendHTTP(method, route string) {
+func (a *attacker) sendHTTP(op *api.Declaration, route string) {
 	note := strings.Repeat("n", 15_000)
 	body := fmt.Sprintf(`{"type":"topic","durable":true,"routing_key":"q","pattern":"x","properties":{},"payload_encoding":"string",`+
 		`"payload":%[1]q,"arguments":{"note":%[1]q},"definition":{"note":%[1]q},`+
 		`"value":{"src-uri":"amqp:///noisy","src-queue":"q","dest-uri":"amqp:///noisy","dest-queue":"r","note":%[1]q}}`, note)
+	if !op.Lenient && !op.HandlerReadsBody {
+		body = "{}" // the operation would refuse the unknown fields
+	}
+
 	for range 4 {
 		path := routeVariable.ReplaceAllStringFunc(route, func(variable string) string {
-			if variable == "{vhost}" || variable == "{tenant}" {
+			if variable == "{vhost}" {
 				return "noisy"
 			}
 			return a.newName()
 		})
-		_, _ = a.at.API().As("noisy", "pw").Send(method, path, body)
+		_, _ = a.at.API().As("noisy", "pw").Send(op.Method(), path, body)
 	}
 }

@@ -94,7 +94,7 @@ func (v *victim) run() {
 	defer a.hangUp()
 	v.at.API().Must(t, "PUT", "users/noisy", `{"password":"pw","tags":"policymaker"}`)
 	v.recreate()
-	attacks := slices.Concat(amqpAttacks(), amqp10Attacks(), mqttAttacks(), kafkaAttacks(t, v.at), httpAttacks(t))
+	attacks := slices.Concat(amqpAttacks(), amqp10Attacks(), mqttAttacks(), kafkaAttacks(t, v.at), httpAttacks())
 	a.rand.Shuffle(len(attacks), func(i, j int) { attacks[i], attacks[j] = attacks[j], attacks[i] })
 	// The last one leaves durable objects for the restart.
 	attacks = append(attacks, attacks[slices.IndexFunc(attacks, func(x attack) bool { return x.name == "AMQP exchange.declare" })])
