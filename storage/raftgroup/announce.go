@@ -27,9 +27,8 @@ func (g *Group) AnnounceCommit() {
 		return // the log was compacted, so there are newer commits
 	}
 
-	self := raft.ServerID(g.cfg.NodeID)
 	req := &raft.AppendEntriesRequest{
-		RPCHeader:         raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(self), Addr: t.EncodePeer(self, t.LocalAddr())},
+		RPCHeader:         g.header(t),
 		Term:              leadership.Term,
 		LeaderCommitIndex: commit,
 	}

@@ -56,6 +56,8 @@ type followerState struct {
 	lastSent time.Time // when an append near the end of the log was last sent
 	upTo     uint64    // last index of that append
 
+	target bool // of a leadership transfer in progress
+
 	announcement *raft.AppendEntriesRequest // the next one to send; may be nil
 	announcing   bool                       // a goroutine sends the announcements
 }
@@ -101,9 +103,8 @@ func (t *catchUpTransport) AppendEntries(id raft.ServerID, addr raft.ServerAddre
 		req.LeaderCommitIndex = t.synced(req.LeaderCommitIndex)
 	}
 	t.extendBatch(req, t.known(id).batchLimit)
-	limitCommitToMatch(req)
 	begin := time.Now()
-	err := t.leaseTransport.AppendEntries(id, addr, req, resp)
+	complete, err := t.appendInParts(id, addr, req, resp)
 	took := time.Since(begin)
 
 	t.mu.Lock()
@@ -118,7 +119,7 @@ func (t *catchUpTransport) AppendEntries(id raft.ServerID, addr raft.ServerAddre
 	if beat {
 		p.beat, p.fast = begin, err == nil && took <= t.period/fastDivisor
 	} else {
-		p.batchLimit = t.nextBatchLimit(len(req.Entries), err == nil && resp.Success, took)
+		p.batchLimit = nextBatchLimit(len(req.Entries), err == nil && resp.Success)
 	}
 
 	switch {
@@ -131,11 +132,52 @@ func (t *catchUpTransport) AppendEntries(id raft.ServerID, addr raft.ServerAddre
 
 	if err == nil && resp.Success && !beat {
 		p.has = req.PrevLogEntry + uint64(len(req.Entries))
-		if uint64(len(req.Entries)) < t.most { // a full append means that more entries remain
+		if complete && uint64(len(req.Entries)) < t.most { // a full append means that more entries remain
 			p.lastSent, p.upTo = p.answered, p.has
 		}
 	}
 	return err
+}
+
+// appendInParts sends an append in parts of a limited size. If it stops after the follower has accepted some,
+// it shortens req to those and reports success, so that the library continues after them. complete is then false.
+func (t *catchUpTransport) appendInParts(id raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (complete bool, err error) {
+	t.mu.Lock()
+	released := t.released
+	t.mu.Unlock()
+
+	accepted := 0 // entries
+	for part := range splitAppend(req) {
+		if accepted > 0 && isClosed(released) {
+			break
+		}
+
+		limitCommitToMatch(part)
+		var answer raft.AppendEntriesResponse
+		err = t.leaseTransport.AppendEntries(id, addr, part, &answer)
+		if accepted > 0 && (err != nil || !answer.Success) {
+			break // the library's next append meets the same failure
+		}
+
+		*resp = answer
+		if err != nil || !answer.Success {
+			return false, err
+		}
+		accepted += len(part.Entries)
+	}
+
+	complete = accepted == len(req.Entries)
+	req.Entries = req.Entries[:accepted]
+	return complete, nil
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
 }
 
 // awaitReachable waits until a heartbeat reaches the follower. It returns false on timeout
@@ -211,19 +253,21 @@ type pipeline struct {
 }
 
 // AppendEntries implements raft.AppendPipeline.
-func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (f raft.AppendFuture, err error) {
+func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, _ *raft.AppendEntriesResponse) (f raft.AppendFuture, err error) {
 	n := uint64(len(req.Entries))
 	if n >= p.s.most && p.s.last() > req.PrevLogEntry+n+8*p.s.most {
 		return nil, errBehind
 	}
 
 	req.LeaderCommitIndex = p.s.synced(req.LeaderCommitIndex)
-	limitCommitToMatch(req)
 
 	// The library ignores the returned future and reads responses from Consumer.
 	if !p.lastAppend.redundant(req, p.s.known(p.id)) {
-		if f, err = p.AppendPipeline.AppendEntries(req, resp); err != nil {
-			return nil, err
+		for part := range splitAppend(req) {
+			limitCommitToMatch(part)
+			if f, err = p.AppendPipeline.AppendEntries(part, new(raft.AppendEntriesResponse)); err != nil {
+				return nil, err
+			}
 		}
 	}
 
@@ -270,11 +314,10 @@ func (g *Group) extendBatch(req *raft.AppendEntriesRequest, limit int) {
 }
 
 // nextBatchLimit returns the entry limit for the append after one of the given size. The
-// limit grows only while the follower accepts appends quickly, because its heartbeats
-// queue behind them. It resets after a rejection, when the library may probe backwards
-// with one append per entry.
-func (t *catchUpTransport) nextBatchLimit(entries int, taken bool, took time.Duration) int {
-	if !taken || took > t.period {
+// limit grows while the follower accepts appends. It resets after a rejection, when the
+// library may probe backwards with one append per entry.
+func nextBatchLimit(entries int, taken bool) int {
+	if !taken {
 		return 0
 	}
 	return min(2*entries, catchUpEntries)

@@ -17,8 +17,7 @@ import (
 
 // faulty is a transport whose peers can be made slow or unreachable.
 type faulty struct {
-	raft.Transport
-	raft.WithPreVote
+	peerTransport
 	away  bool
 	takes time.Duration
 	sent  int
@@ -51,13 +50,17 @@ func (p noPipeline) AppendEntries(*raft.AppendEntriesRequest, *raft.AppendEntrie
 func newFaulty(last *uint64) (*faulty, *catchUpTransport) {
 	f := &faulty{}
 	cfg := Config{Timing: Timing{Lease: time.Second, Heartbeat: time.Second}, MaxAppendEntries: 16}
-	t := &leaseTransport{f, f, NewLease(&cfg)}
+	t := &leaseTransport{f, NewLease(&cfg)}
 	cfg.Group = new(wal.Group) // has no unsynced entries
 	return f, newCatchUpTransport(t, func() uint64 { return *last }, func(*raft.AppendEntriesRequest, int) {}, &cfg)
 }
 
 func entries(after uint64, n int) *raft.AppendEntriesRequest {
-	return &raft.AppendEntriesRequest{Term: 1, PrevLogEntry: after, Entries: make([]*raft.Log, n), LeaderCommitIndex: 1}
+	req := &raft.AppendEntriesRequest{Term: 1, PrevLogEntry: after, LeaderCommitIndex: 1}
+	for i := range uint64(n) {
+		req.Entries = append(req.Entries, &raft.Log{Index: after + 1 + i, Term: 1})
+	}
+	return req
 }
 
 var heartbeatRequest = &raft.AppendEntriesRequest{Term: 1}
@@ -200,16 +203,13 @@ func TestCatchUpBatchLimits(t *testing.T) {
 	}
 }
 
-// TestCatchUpBatchGrowth checks that batches grow only after fast, successful appends.
-// Large batches would delay a slow follower's heartbeat responses and be resent for
-// every conflicting entry of a divergent one.
+// TestCatchUpBatchGrowth checks that batches grow only after successful appends. Large
+// batches would be resent for every conflicting entry of a divergent follower.
 func TestCatchUpBatchGrowth(t *testing.T) {
-	_, tr := newFaulty(new(uint64))
 	for name, c := range map[string][2]int{
-		"quick":   {tr.nextBatchLimit(16, true, 0), 32},
-		"most":    {tr.nextBatchLimit(catchUpEntries, true, 0), catchUpEntries},
-		"slow":    {tr.nextBatchLimit(64, true, 2*tr.period), 0},
-		"refused": {tr.nextBatchLimit(64, false, 0), 0},
+		"accepted": {nextBatchLimit(16, true), 32},
+		"most":     {nextBatchLimit(catchUpEntries, true), catchUpEntries},
+		"refused":  {nextBatchLimit(64, false), 0},
 	} {
 		if c[0] != c[1] {
 			t.Errorf("%s: got %d entries, want %d", name, c[0], c[1])

@@ -53,7 +53,7 @@ func TestFollowerCommitsOnlyEntriesThatMatch(t *testing.T) {
 // The limit must not slow a lagging follower: it commits all entries of an extended batch.
 func TestCommitLimitCoversExtendedBatch(t *testing.T) {
 	_, tr := newFaulty(new(uint64))
-	tr.extendBatch = func(req *raft.AppendEntriesRequest, _ int) { req.Entries = make([]*raft.Log, 64) }
+	tr.extendBatch = func(req *raft.AppendEntriesRequest, _ int) { req.Entries = entries(100, 64).Entries }
 	req := entries(100, 16)
 	req.LeaderCommitIndex = 5000
 

@@ -16,17 +16,12 @@ var errDiskStalled = errors.New("disk stalled: leader is muted")
 // muteTransport suppresses the outgoing appends of a leader whose disk has stalled. Such a
 // leader cannot commit, possibly forever, but its heartbeats need no disk and would
 // prevent an election. Incoming RPCs need no muting: the node can neither vote nor follow
-// a new leader before it has written the new term.
+// a new leader before it has written the new term, and inboundTransport answers no heartbeats
+// during a stall.
 type muteTransport struct {
-	raft.Transport
-	pre raft.WithPreVote // the same transport
+	peerTransport
 	now func() bool
 }
-
-var (
-	_ raft.WithPreVote = (*muteTransport)(nil)
-	_ raft.WithClose   = (*muteTransport)(nil)
-)
 
 // diskStalled reports whether a log write has been in progress for too long.
 func (g *Group) diskStalled() bool {
@@ -83,21 +78,12 @@ func (g *Group) logDiskStall() {
 	g.cfg.Logger.Error().Uint32("data_group", g.cfg.Group.ID()).Dur("for", g.cfg.Group.WriteDuration()).Msg("log write has stalled; giving up leadership")
 }
 
-// withMute wraps a transport in a muteTransport.
-func (g *Group) withMute(t raft.Transport) raft.Transport {
-	pre, ok := t.(raft.WithPreVote)
-	if !ok {
-		return t // Lease.observe rejects it
-	}
-	return &muteTransport{t, pre, g.mute.Load}
-}
-
 // AppendEntries implements raft.Transport.
 func (t *muteTransport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	if t.now() {
 		return errDiskStalled
 	}
-	return t.Transport.AppendEntries(id, addr, req, resp)
+	return t.peerTransport.AppendEntries(id, addr, req, resp)
 }
 
 // AppendEntriesPipeline implements raft.Transport. Pipelines are muted too, because Raft
@@ -106,24 +92,11 @@ func (t *muteTransport) AppendEntriesPipeline(id raft.ServerID, addr raft.Server
 	if t.now() {
 		return nil, errDiskStalled
 	}
-	p, err := t.Transport.AppendEntriesPipeline(id, addr)
+	p, err := t.peerTransport.AppendEntriesPipeline(id, addr)
 	if err != nil {
 		return nil, err
 	}
 	return &mutePipeline{p, t.now}, nil
-}
-
-// RequestPreVote implements raft.WithPreVote.
-func (t *muteTransport) RequestPreVote(id raft.ServerID, addr raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
-	return t.pre.RequestPreVote(id, addr, req, resp)
-}
-
-// Close implements raft.WithClose.
-func (t *muteTransport) Close() error {
-	if c, ok := t.Transport.(raft.WithClose); ok {
-		return c.Close()
-	}
-	return nil
 }
 
 type mutePipeline struct {

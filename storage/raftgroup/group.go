@@ -40,6 +40,7 @@ type Group struct {
 	syncer    *syncer
 	lease     *Lease
 	resume    resumeGuard
+	timers    libraryTimers
 	current   atomic.Pointer[raft.Transport]
 	sent      atomic.Pointer[catchUpTransport] // current transport; nil without peers
 	measured  atomic.Pointer[roundTripper]     // the transport below it, if that measures the network
@@ -51,8 +52,9 @@ type Group struct {
 	done     chan struct{} // closed when supervise returns
 
 	leadership atomic.Pointer[Leadership]
-	mute       atomic.Bool // see checkDiskStall
-	refusals   int         // consecutive rejected first barriers; owned by supervise
+	lastLeader atomic.Pointer[string] // the last leader that was known; may be nil
+	mute       atomic.Bool            // see checkDiskStall
+	refusals   int                    // consecutive rejected first barriers; owned by supervise
 }
 
 // Open starts the group. The machine must hold the state of the newest
@@ -78,6 +80,7 @@ func Open(cfg Config) (*Group, error) {
 	g.lease = NewLease(&cfg)
 	g.resume.heartbeat = cfg.Timing.Heartbeat
 	g.store.now, g.store.last = g.lease.now, g.LastIndex
+	g.store.timeout = int64(cfg.Timing.Heartbeat)
 	g.store.floor, _ = cfg.Group.GetUint64([]byte(keyFloor)) // 0 if absent
 	c := NewestCheckpoint(cfg.Checkpoints)
 	if c.Index != cfg.Restored {
@@ -163,14 +166,16 @@ func (g *Group) transport() (raft.Transport, error) {
 		g.measured.Store(&m)
 	}
 
-	tr, err := g.lease.observe(g.withMute(t))
-	if err != nil {
+	peers, ok := t.(peerTransport)
+	if !ok {
 		closeTransport(t)
-		return nil, err
+		return nil, fmt.Errorf("raftgroup: transport %T does not support pre-vote or cannot be closed", t)
 	}
 
-	tr.pre = guardedPreVote{tr.pre, &g.resume}
-	sent := newCatchUpTransport(tr, g.LastIndex, g.extendBatch, &g.cfg)
+	peers = newInboundTransport(peers, g)
+	peers = &campaignTransport{peerTransport: peers, g: g}
+	peers = &muteTransport{peerTransport: peers, now: g.mute.Load}
+	sent := newCatchUpTransport(&leaseTransport{peers, g.lease}, g.LastIndex, g.extendBatch, &g.cfg)
 	g.sent.Store(sent)
 	return sent, nil
 }
@@ -197,7 +202,7 @@ func (g *Group) release(over bool) {
 
 func closeTransport(t raft.Transport) {
 	if c, ok := t.(raft.WithClose); ok {
-		_ = c.Close() // the transport was never used
+		_ = c.Close() // nothing depends on the outcome
 	}
 }
 
@@ -307,6 +312,9 @@ func (g *Group) announce(l Leadership) {
 		return
 	}
 	g.leadership.Store(&l)
+	if l.LeaderID != "" {
+		g.lastLeader.Store(&l.LeaderID)
+	}
 	if g.cfg.Watch != nil {
 		g.cfg.Watch(l)
 	}
@@ -357,7 +365,9 @@ func (g *Group) Close() error {
 	<-g.done
 	g.verifier.close()
 	g.release(true)
-	err := g.raft.Load().Shutdown().Error()
+	shutdown := g.raft.Load().Shutdown()
+	closeTransport(*g.current.Load()) // the library would wait for a transfer, however long it takes
+	err := shutdown.Error()
 	g.syncer.close()
 	g.collector.close()
 	if err != nil {

@@ -1,7 +1,6 @@
 package raftgroup
 
 import (
-	"fmt"
 	"math"
 	"slices"
 	"sync"
@@ -162,46 +161,18 @@ func (l *Lease) end() int64 {
 // leaseTransport reports accepted appends to the lease. Watching AppendEntries is enough,
 // because Raft sends heartbeats through it even while it uses a pipeline.
 type leaseTransport struct {
-	raft.Transport
-	pre   raft.WithPreVote // the same transport
+	peerTransport
 	lease *Lease
 }
-
-var (
-	_ raft.WithPreVote = (*leaseTransport)(nil)
-	_ raft.WithClose   = (*leaseTransport)(nil)
-)
 
 // AppendEntries implements raft.Transport.
 func (t *leaseTransport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	sent := t.lease.now()
-	err := t.Transport.AppendEntries(id, addr, req, resp)
+	err := t.peerTransport.AppendEntries(id, addr, req, resp)
 	if err == nil && resp.Success && resp.Term == req.Term {
 		t.lease.Acked(string(id), req.Term, sent)
 	}
 	return err
-}
-
-// RequestPreVote implements raft.WithPreVote.
-func (t *leaseTransport) RequestPreVote(id raft.ServerID, addr raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
-	return t.pre.RequestPreVote(id, addr, req, resp)
-}
-
-// Close implements raft.WithClose.
-func (t *leaseTransport) Close() error {
-	if c, ok := t.Transport.(raft.WithClose); ok {
-		return c.Close()
-	}
-	return nil
-}
-
-// observe wraps a transport in a leaseTransport.
-func (l *Lease) observe(t raft.Transport) (*leaseTransport, error) {
-	pre, ok := t.(raft.WithPreVote)
-	if !ok {
-		return nil, fmt.Errorf("raftgroup: transport %T does not support pre-vote", t)
-	}
-	return &leaseTransport{t, pre, l}, nil
 }
 
 // Lease returns the time until which this node is certain to be the only leader, in

@@ -1,6 +1,7 @@
 package raftgroup
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -151,6 +152,8 @@ type nodeOptions struct {
 	disk      func(id string, fs vfs.FS) vfs.FS   // optional file system wrapper
 	wire      func(raft.Transport) raft.Transport // optional transport wrapper in a cluster
 	applying  func(id string, entries []Entry)    // optional; called before each Apply
+
+	callTimeout time.Duration // of a cluster's network; default 500 ms
 }
 
 func startNode(t testing.TB, id string, fs vfs.FS, o nodeOptions) *node {
@@ -279,7 +282,7 @@ type cluster struct {
 var fastTiming = Timing{Heartbeat: 150 * time.Millisecond, Lease: 100 * time.Millisecond, Commit: 10 * time.Millisecond}
 
 func newCluster(t testing.TB, o nodeOptions) *cluster {
-	c := &cluster{net: memnet.NewMemory(500 * time.Millisecond), opts: o}
+	c := &cluster{net: memnet.NewMemory(cmp.Or(o.callTimeout, 500*time.Millisecond)), opts: o}
 	if c.opts.timing == (Timing{}) {
 		c.opts.timing = fastTiming
 	}

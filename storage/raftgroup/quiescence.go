@@ -66,7 +66,12 @@ type lastAppend struct {
 // that has stayed reachable and fast. Otherwise it records req as the last append.
 func (l *lastAppend) redundant(req *raft.AppendEntriesRequest, m followerState) bool {
 	now := time.Now()
-	if len(req.Entries) == 0 && req.LeaderCommitIndex == l.commit && m.fast && m.failures == l.failures && now.Sub(l.at) < maxQuiescence {
+	repeats := len(req.Entries) == 0 && req.LeaderCommitIndex == l.commit && now.Sub(l.at) < maxQuiescence
+	healthy := m.fast && m.failures == l.failures
+
+	// The library sends empty appends without a pause until the target of a transfer has synced its log. Only
+	// waiting for their responses keeps it from spinning.
+	if repeats && healthy && !m.target {
 		return true
 	}
 	*l = lastAppend{now, req.LeaderCommitIndex, m.failures}

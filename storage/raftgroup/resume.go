@@ -1,14 +1,9 @@
 package raftgroup
 
 import (
-	"errors"
 	"sync"
 	"time"
-
-	"github.com/hashicorp/raft"
 )
-
-var errResuming = errors.New("the process was paused; the previous leader campaigns first")
 
 // resumeGuard keeps a follower from campaigning right after its process was paused. When all nodes
 // pause, the leader steps down and all election timers expire together, which splits the vote or
@@ -50,18 +45,4 @@ func (r *resumeGuard) waits(now time.Time) bool {
 	defer r.mu.Unlock()
 	r.notePause(now)
 	return now.Before(r.until)
-}
-
-// guardedPreVote sends no pre-vote request while its guard waits.
-type guardedPreVote struct {
-	raft.WithPreVote
-	guard *resumeGuard
-}
-
-// RequestPreVote implements raft.WithPreVote.
-func (p guardedPreVote) RequestPreVote(id raft.ServerID, addr raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
-	if p.guard.waits(time.Now()) {
-		return errResuming
-	}
-	return p.WithPreVote.RequestPreVote(id, addr, req, resp)
 }

@@ -74,10 +74,8 @@ func (g *Group) Campaign(term uint64) error {
 
 // timeOutNow makes the library on trans start an election, as the target of a leadership transfer does.
 func (g *Group) timeOutNow(trans raft.Transport) error {
-	id, addr := raft.ServerID(g.cfg.NodeID), trans.LocalAddr()
-	req := raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax,
-		ID: []byte(id), Addr: trans.EncodePeer(id, addr)}}
-	return trans.TimeoutNow(id, addr, &req, &raft.TimeoutNowResponse{})
+	req := raft.TimeoutNowRequest{RPCHeader: g.header(trans)}
+	return trans.TimeoutNow(raft.ServerID(g.cfg.NodeID), trans.LocalAddr(), &req, &raft.TimeoutNowResponse{})
 }
 
 // Voters returns the voting members, this node first.

@@ -26,6 +26,10 @@ type store struct {
 	now   func() int64
 	quiet atomic.Int64 // no votes before this time
 
+	guard   voteGuard
+	timeout int64  // Timing.Heartbeat in nanoseconds
+	saved   uint64 // the term that was last stored, or 0
+
 	// floor is the index that last must reach before the node votes; see Retire.
 	floor uint64
 	last  func() uint64
@@ -35,7 +39,7 @@ type store struct {
 	candidacy atomic.Uint64 // highest term with a vote for itself; see Group.Candidacy
 }
 
-var errVotingDisabled = errors.New("raftgroup: voting is disabled after startup and until a new replica has caught up")
+var errVotingDisabled = errors.New("raftgroup: voting is disabled while a leader's lease may last and until a new replica has caught up")
 
 var errTerm = errors.New("raftgroup: failed to persist the current term")
 
@@ -50,20 +54,36 @@ func (s *store) mayVote() bool {
 	return s.now() >= s.quiet.Load() && (s.floor == 0 || s.last() >= s.floor)
 }
 
+// afterTimeout returns the time at which a heartbeat timeout from now ends.
+func (s *store) afterTimeout() int64 { return s.now() + s.timeout }
+
 // SetUint64 implements raft.StableStore.
 func (s *store) SetUint64(key []byte, value uint64) error {
-	if string(key) == keyVoteTerm {
-		if !s.mayVote() {
+	switch string(key) {
+	case KeyCurrentTerm:
+		s.setTerm(value)
+		return nil
+	case keyVoteTerm:
+		if !s.mayVote() || s.guard.withholdsVotes(s.now()) {
 			return errVotingDisabled
 		}
 		s.votes = value
 	}
-	err := s.Group.SetUint64(key, value)
-	if string(key) != KeyCurrentTerm {
-		return err
+	return s.Group.SetUint64(key, value)
+}
+
+// setTerm stores the current term. The library stores it again when a candidate hears from the leader of
+// that term. That write is left out, because the leader's heartbeat would wait for it.
+func (s *store) setTerm(term uint64) {
+	if term == s.saved && term != 0 && !s.unsaved.Load() {
+		return
 	}
+
+	s.guard.beginStore(term)
+	err := s.Group.SetUint64([]byte(KeyCurrentTerm), term)
+	s.guard.endStore(s.afterTimeout())
+	s.saved = term
 	s.unsaved.Store(err != nil)
-	return nil
 }
 
 // Set implements raft.StableStore.
@@ -71,10 +91,17 @@ func (s *store) Set(key, value []byte) error {
 	if s.unsaved.Load() {
 		return errTerm
 	}
-	if string(key) == keyVoteFor && bytes.Equal(value, s.self) {
+	if string(key) != keyVoteFor {
+		return s.Group.Set(key, value)
+	}
+
+	if bytes.Equal(value, s.self) {
 		s.candidacy.Store(s.votes) // before the vote takes effect
 	}
-	return s.Group.Set(key, value)
+	s.guard.beginStore(s.votes)
+	err := s.Group.Set(key, value)
+	s.guard.endStore(s.afterTimeout())
+	return err
 }
 
 // StoreLog implements raft.LogStore.

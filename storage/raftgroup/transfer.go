@@ -91,9 +91,19 @@ func (g *Group) transfer(ctx context.Context, some []Server) error {
 	}
 	return g.call(ctx, func(r *raft.Raft) raft.Future {
 		g.lease.Suspend()
+		g.timers.restart(r, g.transferTimeout())
 		id := raft.ServerID(to.ID)
+		g.sent.Load().beginTransfer(id)
 		return handover{r.LeadershipTransferToServer(id, raft.ServerAddress(to.Address)), g, id}
 	})
+}
+
+// transferTimeout returns how long the library waits for the target to catch up, and then for its election.
+// A leader that gave up earlier would append entries that make the target lose.
+func (g *Group) transferTimeout() time.Duration {
+	const writes = 4 // the term and the vote, each of which may wait for another write
+	timeout := g.cfg.Timing.Heartbeat
+	return min(timeout+writes*g.cfg.Group.LastWriteDuration(), stallFactor*timeout)
 }
 
 // handover is the future of a transfer.
@@ -105,14 +115,22 @@ type handover struct {
 
 func (h handover) Error() error {
 	defer h.g.lease.Resume()
-	defer h.g.sent.Load().resetProgress(h.to)
+	defer h.g.sent.Load().endTransfer(h.to)
 	return h.Future.Error()
 }
 
-// resetProgress requires a follower to show again that it is keeping up.
-func (t *catchUpTransport) resetProgress(id raft.ServerID) {
+// beginTransfer marks a follower as the target of a transfer.
+func (t *catchUpTransport) beginTransfer(id raft.ServerID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	t.of(id).target = true
+}
+
+// endTransfer undoes beginTransfer, and requires the follower to show again that it is keeping up.
+func (t *catchUpTransport) endTransfer(id raft.ServerID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.of(id).target = false
 	t.of(id).lastSent = time.Time{}
 }
 

@@ -10,6 +10,7 @@ import (
 type writeTimes struct {
 	opened time.Time
 	begun  atomic.Int64 // start of the current round; 0 = none
+	last   atomic.Int64 // duration of the last round that was not deferred
 	score  atomic.Int64 // slow rounds raise it, and other rounds lower it by one
 	slow   atomic.Int64 // end of the last slow round that left score at slowScore or more; 0 = none
 }
@@ -48,6 +49,10 @@ func (w *WAL) beginWrite() (start int64) {
 func (w *WAL) endWrite(start, bytes int64, deferred bool) {
 	end := w.age()
 	w.times.begun.Store(0)
+	if !deferred {
+		w.times.last.Store(end - start)
+	}
+
 	added := w.scoreOf(time.Duration(end-start) - time.Duration(bytes)*timePerByte)
 	if deferred && added < 0 {
 		return
@@ -71,6 +76,10 @@ func (w *WAL) WriteDuration() time.Duration {
 
 // WriteDuration calls [WAL.WriteDuration].
 func (g *Group) WriteDuration() time.Duration { return g.w.WriteDuration() }
+
+// LastWriteDuration returns how long the last round with a sync has taken, whichever groups it served. It
+// does not block on a stalled disk.
+func (g *Group) LastWriteDuration() time.Duration { return time.Duration(g.w.times.last.Load()) }
 
 // Slow reports whether several rounds in close succession took at least Options.SlowWrite, the last
 // of them within the given period. Isolated slow rounds do not count. The current round counts once

@@ -55,6 +55,23 @@ func (gt *groupTransport) window(id raft.ServerID) int {
 	return distantAppends
 }
 
+// slowAppend is the time per append from which a follower counts as slow, unless the round trip is similar.
+const slowAppend = 100 * time.Millisecond
+
+// followerPace tells whether a follower needs much longer to store an append than the network to carry it. A
+// second append in flight would then only wait for a sync of its own, and delay all later entries by that.
+type followerPace struct {
+	slow     atomic.Bool
+	answered time.Time // of the previous append; only observe uses it
+}
+
+// observe records the times of an append with entries and of its response.
+func (p *followerPace) observe(sent, answered time.Time, roundTrip time.Duration) {
+	took := min(answered.Sub(sent), answered.Sub(p.answered)) // without its wait for earlier appends
+	p.answered = answered
+	p.slow.Store(took >= max(slowAppend, 4*roundTrip))
+}
+
 // target encodes a node's Raft ID and current address for layer.Dial.
 func (gt *groupTransport) target(id raft.ServerID, addr raft.ServerAddress) raft.ServerAddress {
 	if gt.resolve != nil {
@@ -79,8 +96,21 @@ func (gt *groupTransport) AppendEntriesPipeline(id raft.ServerID, addr raft.Serv
 	if err != nil {
 		return nil, err
 	}
-	look := func(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) { gt.appended(id, req, resp) }
-	return newObservedPipeline(p, look, func() int { return gt.window(id) }), nil
+
+	var pace followerPace
+	look := func(f raft.AppendFuture) {
+		gt.appended(id, f.Request(), f.Response())
+		if len(f.Request().Entries) > 0 {
+			pace.observe(f.Start(), time.Now(), gt.times.to(id))
+		}
+	}
+	window := func() int {
+		if pace.slow.Load() {
+			return 1
+		}
+		return gt.window(id)
+	}
+	return newObservedPipeline(p, look, window), nil
 }
 
 // AppendEntries implements raft.Transport.
@@ -140,7 +170,7 @@ type observedPipeline struct {
 	answered chan struct{} // signals that inFlight has fallen
 }
 
-func newObservedPipeline(p raft.AppendPipeline, look func(*raft.AppendEntriesRequest, *raft.AppendEntriesResponse), window func() int) *observedPipeline {
+func newObservedPipeline(p raft.AppendPipeline, look func(raft.AppendFuture), window func() int) *observedPipeline {
 	w := &observedPipeline{AppendPipeline: p, out: make(chan raft.AppendFuture), stop: make(chan struct{}), done: make(chan struct{})}
 	w.window, w.answered = window, make(chan struct{}, 1)
 	go w.pass(look)
@@ -166,14 +196,14 @@ func (p *observedPipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *r
 	return f, nil
 }
 
-func (p *observedPipeline) pass(look func(*raft.AppendEntriesRequest, *raft.AppendEntriesResponse)) {
+func (p *observedPipeline) pass(look func(raft.AppendFuture)) {
 	defer close(p.done)
 	for {
 		select {
 		case f := <-p.AppendPipeline.Consumer():
 			answered := f.Error() == nil
 			if answered {
-				look(f.Request(), f.Response())
+				look(f)
 			}
 			last := !answered || !f.Response().Success || f.Response().Term > f.Request().Term
 

@@ -31,6 +31,7 @@ const (
 	KindRPC                    // gRPC of package cluster
 	KindBroker                 // gRPC between brokers
 	KindTunnel                 // carries another connection to Hello.Target
+	KindIdle                   // carries nothing; its end shows that the listener's process has closed it
 )
 
 // Identity is the identity that a node claims.

@@ -56,7 +56,8 @@ type MuxConfig struct {
 	// AckObserver is notified of peers' acknowledgments and votes. It may be nil.
 	AckObserver AckObserver
 
-	// Timeout of calls to peers; default 10 s.
+	// Timeout is how long a Raft call to a peer may make no progress; default 10 s. All nodes must
+	// have the same.
 	Timeout time.Duration
 
 	Logger zerolog.Logger
@@ -101,8 +102,10 @@ func NewMux(cfg MuxConfig) *Mux {
 		cfg:     cfg,
 		pending: newPendingHandshakes(maxPendingHandshakes),
 		kinds: map[Kind]*chanListener{
-			KindRPC: newChanListener(cfg.Listener.Addr(), rpcBacklog), KindBroker: newChanListener(cfg.Listener.Addr(), rpcBacklog),
+			KindRPC:    newChanListener(cfg.Listener.Addr(), rpcBacklog),
+			KindBroker: newChanListener(cfg.Listener.Addr(), rpcBacklog),
 			KindTunnel: newChanListener(cfg.Listener.Addr(), rpcBacklog),
+			KindIdle:   newChanListener(cfg.Listener.Addr(), rpcBacklog),
 		},
 		groups: map[uint32]*layer{},
 		epochs: map[uint32]uint32{},

@@ -41,6 +41,30 @@ func TestRoundTripIsThatOfTheNearestQuorum(t *testing.T) {
 	want("after one fast response", ms, nearAppends)
 }
 
+func TestOnlyASlowFollowerGetsOneAppendAtATime(t *testing.T) {
+	const ms = time.Millisecond
+	for name, c := range map[string]struct {
+		roundTrip, latency, interval time.Duration // interval is the time between two responses
+		slow                         bool
+	}{
+		"near":            {roundTrip: ms, latency: 3 * ms, interval: 2 * ms},
+		"idle":            {roundTrip: ms, latency: 3 * ms, interval: time.Minute},
+		"distant":         {roundTrip: 150 * ms, latency: 160 * ms, interval: time.Minute},
+		"distant, loaded": {roundTrip: 30 * ms, latency: 500 * ms, interval: 20 * ms},
+		"slow disk":       {roundTrip: 20 * ms, latency: 2 * time.Second, interval: time.Second, slow: true},
+	} {
+		var pace followerPace
+		for i := range 3 {
+			answered := time.Unix(1000, 0).Add(time.Duration(i) * c.interval)
+			pace.observe(answered.Add(-c.latency), answered, c.roundTrip)
+		}
+
+		if got := pace.slow.Load(); got != c.slow {
+			t.Errorf("%s: slow = %v, want %v", name, got, c.slow)
+		}
+	}
+}
+
 // heldPipeline counts requests, and leaves the responses to the test.
 type heldPipeline struct {
 	sent      atomic.Int64
@@ -71,7 +95,7 @@ func TestPipelineFollowsItsWindow(t *testing.T) {
 		var window atomic.Int64
 		window.Store(nearAppends)
 		held := &heldPipeline{responses: make(chan raft.AppendFuture)}
-		p := newObservedPipeline(held, func(*raft.AppendEntriesRequest, *raft.AppendEntriesResponse) {}, func() int { return int(window.Load()) })
+		p := newObservedPipeline(held, func(raft.AppendFuture) {}, func() int { return int(window.Load()) })
 		defer p.Close()
 		go func() {
 			for err := error(nil); err == nil; {

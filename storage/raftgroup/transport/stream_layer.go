@@ -123,7 +123,7 @@ func (l *layer) track(c net.Conn) (*conn, error) {
 
 // take passes an incoming connection to the group.
 func (l *layer) take(c *Conn) error {
-	tracked, err := l.track(c.Conn)
+	tracked, err := l.track(newCalleeConn(c.Conn, l.mux.cfg.Timeout))
 	if err != nil {
 		return err
 	}
@@ -148,10 +148,15 @@ func (l *layer) Dial(addr raft.ServerAddress, timeout time.Duration) (net.Conn, 
 	if err != nil {
 		return nil, err
 	}
+	return l.trackCaller(c)
+}
 
-	t, err := l.track(c)
+// trackCaller takes over the dialing end of a connection.
+func (l *layer) trackCaller(c net.Conn) (net.Conn, error) {
+	caller := newCallerConn(c, l.mux.cfg.Timeout)
+	t, err := l.track(caller)
 	if err != nil {
-		_ = c.Close()
+		_ = caller.Close()
 		return nil, err
 	}
 	return t, nil
@@ -160,14 +165,10 @@ func (l *layer) Dial(addr raft.ServerAddress, timeout time.Duration) (net.Conn, 
 // dialSelf connects the group to itself. A sole voter uses this to start its own election.
 func (l *layer) dialSelf() (net.Conn, error) {
 	here, there := net.Pipe()
-	t, err := l.track(here)
-	if err == nil {
-		err = l.take(&Conn{Conn: there})
-	}
-	if err != nil {
+	if err := l.take(&Conn{Conn: there}); err != nil {
 		return nil, errors.Join(err, here.Close(), there.Close())
 	}
-	return t, nil
+	return l.trackCaller(here)
 }
 
 // Close implements net.Listener. It closes all of the group's connections and allows a new

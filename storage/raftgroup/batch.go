@@ -1,0 +1,46 @@
+package raftgroup
+
+import (
+	"iter"
+
+	"github.com/hashicorp/raft"
+)
+
+// maxAppendBytes limits the entries of one append, unless it has only one. A follower holds an append in
+// memory until it is complete, and a broken connection repeats all of it.
+const maxAppendBytes = 4 << 20
+
+// splitAppend yields consecutive appends of at most maxAppendBytes that together equal req. The library
+// limits an append only by its number of entries. A request within the limit is yielded itself.
+func splitAppend(req *raft.AppendEntriesRequest) iter.Seq[*raft.AppendEntriesRequest] {
+	return func(yield func(*raft.AppendEntriesRequest) bool) {
+		if countFitting(req.Entries) == len(req.Entries) {
+			yield(req)
+			return
+		}
+
+		for rest := *req; len(rest.Entries) > 0; {
+			part, n := rest, countFitting(rest.Entries)
+			part.Entries = rest.Entries[:n:n]
+
+			last := rest.Entries[n-1]
+			rest.PrevLogEntry, rest.PrevLogTerm = last.Index, last.Term
+			rest.Entries = rest.Entries[n:]
+			if !yield(&part) {
+				return
+			}
+		}
+	}
+}
+
+// countFitting returns how many of the first entries fit into one append.
+func countFitting(entries []*raft.Log) int {
+	size := 0
+	for i, e := range entries {
+		size += len(e.Data)
+		if i > 0 && size > maxAppendBytes {
+			return i
+		}
+	}
+	return len(entries)
+}
