@@ -10,12 +10,13 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
 	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
 const (
-	// readTimeout bounds a fetch's wait for a leader or for one of its responses.
+	// readTimeout bounds a fetch's wait for a leader or for the start of a response.
 	readTimeout = 5 * time.Second
 	// maxRemoteRead limits the bytes in one response to another node, except for a first batch.
 	maxRemoteRead = 4 << 20
@@ -347,10 +348,9 @@ func (l *logReader) request(parts []*LogPart) *datagrouppb.ReadRequest {
 // readRemote is readPart for the partitions of a data group that another node leads.
 func (l *logReader) readRemote(ctx context.Context, loc kernel.Location, parts []*LogPart) (more bool) {
 	parts = slices.DeleteFunc(slices.Clone(parts), func(p *LogPart) bool { return p.Err != nil })
-	ctx, cancel := context.WithTimeout(ctx, readTimeout)
-	defer cancel()
 
-	res, err := l.client.Ops(loc).Read(ctx, l.request(parts))
+	leader := datagrouppb.NewGroupClient(l.client.cfg.Router.At(loc)) // unlike Ops, a read need not follow earlier acks
+	res, err := leader.Read(ctx, l.request(parts), rpc.WithTimeout(readTimeout))
 	if kernel.UnavailableOrUnknown(err) { // a read has no effect, so its outcome does not matter
 		err = kernel.NewError(kernel.CodeUnavailable, "failed to read from %v: %v", loc, err)
 	}

@@ -235,6 +235,28 @@ func (c testConn) Invoke(ctx context.Context, method string, req, reply any, _ .
 	return err
 }
 
+// NewStream supports only unary calls, which it makes when their response is read.
+func (c testConn) NewStream(ctx context.Context, _ *grpc.StreamDesc, method string, _ ...grpc.CallOption) (grpc.ClientStream, error) {
+	return &testCall{conn: c, ctx: ctx, method: method}, nil
+}
+
+type testCall struct {
+	grpc.ClientStream
+	conn   testConn
+	ctx    context.Context
+	method string
+	req    any
+}
+
+func (c *testCall) Context() context.Context   { return c.ctx }
+func (*testCall) Header() (metadata.MD, error) { return nil, nil }
+func (c *testCall) RecvMsg(reply any) error    { return c.conn.Invoke(c.ctx, c.method, c.req, reply) }
+
+func (c *testCall) SendMsg(req any) error {
+	c.req = req
+	return nil
+}
+
 type testMethod struct {
 	grpc.ServerTransportStream
 	name string

@@ -25,7 +25,7 @@ import (
 )
 
 const (
-	// Timeout bounds a call whose context has no deadline, including its retries.
+	// Timeout bounds a call whose context has no deadline, including its retries. See WithTimeout.
 	Timeout = 30 * time.Second
 	// MaxMessage is the largest request or response in bytes.
 	MaxMessage = 96 << 20
@@ -192,6 +192,29 @@ var Once grpc.CallOption = once{}
 
 type once struct{ grpc.EmptyCallOption }
 
+// WithTimeout is a call option that replaces Timeout. Unlike a deadline, it does not fail a large request or
+// response that is crossing a narrow link. If the bytes of a response stop moving, the connection ends, and
+// the call with it.
+func WithTimeout(d time.Duration) grpc.CallOption { return timeoutOption{timeout: d} }
+
+type timeoutOption struct {
+	grpc.EmptyCallOption
+	timeout time.Duration
+}
+
+// timeoutOf returns the timeout of a call, or 0 if only the deadline of ctx limits it.
+func timeoutOf(ctx context.Context, opts []grpc.CallOption) time.Duration {
+	for _, o := range opts {
+		if o, ok := o.(timeoutOption); ok {
+			return o.timeout
+		}
+	}
+	if _, ok := ctx.Deadline(); ok {
+		return 0
+	}
+	return Timeout
+}
+
 type conn struct {
 	*Router
 	location kernel.Location
@@ -199,17 +222,22 @@ type conn struct {
 
 // Invoke implements grpc.ClientConnInterface.
 func (c conn) Invoke(ctx context.Context, method string, req, reply any, opts ...grpc.CallOption) error {
-	if _, ok := ctx.Deadline(); !ok {
+	var watchdog *Watchdog
+	if timeout := timeoutOf(ctx, opts); timeout > 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, Timeout)
+		ctx, cancel = context.WithCancel(ctx)
 		defer cancel()
+
+		size := proto.Size(req.(proto.Message)) // now, because the caller may change req after the call
+		watchdog = StartWatchdog(timeout, func() int { return size }, cancel)
+		defer watchdog.Stop()
 	}
 
 	var uncertain error
 	retry := kernel.Backoff{Min: retryMin, Max: retryMax}
 	for {
 		changed := c.Changed()
-		err := c.attempt(ctx, method, req.(proto.Message), reply.(proto.Message))
+		err := c.attempt(ctx, method, req.(proto.Message), reply.(proto.Message), watchdog)
 		if err == nil || !kernel.UnavailableOrUnknown(err) || errors.Is(err, ErrMoved) {
 			return err
 		}
@@ -241,7 +269,8 @@ func (c conn) Invoke(ctx context.Context, method string, req, reply any, opts ..
 	}
 }
 
-func (c conn) attempt(ctx context.Context, method string, req, reply proto.Message) error {
+// attempt makes one call. watchdog may be nil.
+func (c conn) attempt(ctx context.Context, method string, req, reply proto.Message, watchdog *Watchdog) error {
 	if s, name := c.find(c.location, method); s != nil {
 		out, err := s.call(ctx, name, func(in any) error {
 			proto.Merge(in.(proto.Message), req)
@@ -260,7 +289,30 @@ func (c conn) attempt(ctx context.Context, method string, req, reply proto.Messa
 	if err != nil {
 		return err
 	}
-	return Error(remote.Invoke(ctx, method, req, reply))
+	if watchdog == nil {
+		return Error(remote.Invoke(ctx, method, req, reply))
+	}
+	return Error(invokeWatched(ctx, remote, method, req, reply, watchdog))
+}
+
+// invokeWatched makes a unary call, and stops the watchdog while the response arrives. gRPC sends the header
+// of a response when the handler has returned, and a failed call has none.
+func invokeWatched(ctx context.Context, remote grpc.ClientConnInterface, method string, req, reply proto.Message, watchdog *Watchdog) error {
+	stream, err := remote.NewStream(ctx, &grpc.StreamDesc{}, method)
+	if err != nil {
+		return err
+	}
+
+	watchdog.Watch(stream)
+	if err := stream.SendMsg(req); err != nil {
+		return err
+	}
+
+	if header, _ := stream.Header(); header != nil { // RecvMsg returns the error
+		watchdog.Stop()
+		defer watchdog.Reset()
+	}
+	return stream.RecvMsg(reply)
 }
 
 // NewStream implements grpc.ClientConnInterface. The caller must cancel ctx when it is done.

@@ -136,7 +136,7 @@ func TestCallWithoutLeader(t *testing.T) {
 	}
 	end()
 	if err := c.routers["a"].At(group).(conn).attempt(t.Context(), grpc_health_v1.Health_Check_FullMethodName,
-		&grpc_health_v1.HealthCheckRequest{}, &grpc_health_v1.HealthCheckResponse{}); err != ErrNotLeader {
+		&grpc_health_v1.HealthCheckRequest{}, &grpc_health_v1.HealthCheckResponse{}, nil); err != ErrNotLeader {
 		t.Errorf("call after the term has ended: got %v, want %v", err, ErrNotLeader)
 	}
 	c.lead(term, "", nil)

@@ -8,6 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/delivery/retained/retainedpb"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
 // readTimeout bounds one read for a subscriber, including the wait for a leader.
@@ -71,14 +72,14 @@ func (c *Cursor) Next(max, bytes int, admit func(bytes int) bool) (list []kernel
 }
 
 func (c *Cursor) page() (*retainedpb.PageResponse, error) {
-	ctx, cancel := context.WithTimeout(c.s.ctx, readTimeout)
-	defer cancel()
 	if ix := c.s.store(c.tenant.Home().Group); ix != nil { // a direct call saves a copy of the page
+		ctx, cancel := context.WithTimeout(c.s.ctx, readTimeout)
+		defer cancel()
 		if page, err := ix.Page(ctx, &c.next); ix.checkTerm() == nil {
 			return page, err
 		}
 	}
-	return c.s.home(c.tenant).Page(ctx, &c.next)
+	return c.s.home(c.tenant).Page(c.s.ctx, &c.next, rpc.WithTimeout(readTimeout))
 }
 
 // probeTimeout bounds Probe, which only saves work.
@@ -107,9 +108,8 @@ func (s *Service) Probe(ctx context.Context, t *metacache.Tenant, filters [][]by
 // Again rereads one version of a retained message. ok is false if it was replaced, deleted or
 // has expired. Without a leader it fails with CodeUnavailable after two seconds.
 func (s *Service) Again(t *metacache.Tenant, name string, version uint64) (r kernel.Record, ok bool, err error) {
-	ctx, cancel := context.WithTimeout(s.ctx, readTimeout)
-	defer cancel()
-	m, err := s.home(t).Get(ctx, &retainedpb.GetRequest{Scope: []byte(Scope(t)), Name: []byte(name), Version: version})
+	req := &retainedpb.GetRequest{Scope: []byte(Scope(t)), Name: []byte(name), Version: version}
+	m, err := s.home(t).Get(s.ctx, req, rpc.WithTimeout(readTimeout))
 	return m.GetRecord().Kernel(), m.GetRecord() != nil, unavailable(err)
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/delivery/transient/transientpb"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
 const (
@@ -54,7 +55,7 @@ type link struct {
 	sent     int      // batches of queue that were sent on the current stream
 	bytes    int
 	lost     map[uint64]struct{} // filters that missed a reliable message and were not told yet
-	watchdog *time.Timer         // ends the stream; runs while queue is not empty
+	watchdog *rpc.Watchdog       // ends the stream; runs while queue is not empty
 }
 
 // remoteFilter is a filter of the other process.
@@ -110,7 +111,7 @@ func (l *link) serve(ctx context.Context, self string) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	l.mu.Lock()
-	l.watchdog = time.AfterFunc(ackTimeout, cancel)
+	l.watchdog = rpc.StartWatchdog(ackTimeout, l.oldestBytes, cancel)
 	if len(l.queue) == 0 {
 		l.tail() // asks for an Update
 	}
@@ -121,6 +122,7 @@ func (l *link) serve(ctx context.Context, self string) error {
 	if err != nil {
 		return err
 	}
+	l.watchdog.Watch(stream)
 	if err := stream.Send(&transientpb.Batch{Node: self, Process: uint32(l.owner)}); err != nil {
 		return err
 	}
@@ -131,10 +133,20 @@ func (l *link) serve(ctx context.Context, self string) error {
 	return g.Wait()
 }
 
+// oldestBytes returns the size of the batch whose acknowledgement is due next.
+func (l *link) oldestBytes() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.queue) == 0 {
+		return 0
+	}
+	return l.queue[0].bytes
+}
+
 // tail returns the batch that is being filled and wakes the writer. l.mu is held.
 func (l *link) tail() *batch {
 	if len(l.queue) == 0 {
-		l.watchdog.Reset(ackTimeout)
+		l.watchdog.Reset()
 	}
 	if n := len(l.queue); n == 0 || l.queue[n-1].Number != 0 || l.queue[n-1].bytes >= batchBytes {
 		l.queue = append(l.queue, &batch{})
@@ -377,7 +389,7 @@ func (l *link) acknowledge(n int) {
 
 	l.watchdog.Stop()
 	if len(l.queue) > 0 {
-		l.watchdog.Reset(ackTimeout)
+		l.watchdog.Reset()
 	}
 	l.mu.Unlock()
 	l.release(done)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
 )
 
 // receipt counts its holds.
@@ -21,7 +22,7 @@ func (r *receipt) Release() { r.held-- }
 // newTestLink returns a link that is up, and whose stream the test plays.
 func newTestLink() *link {
 	s := &Service{cfg: Config{Discards: kernel.NewDiscards(zerolog.Nop())}}
-	return &link{s: s, up: true, wake: make(chan struct{}, 1), lost: make(map[uint64]struct{}), watchdog: time.AfterFunc(time.Hour, func() {})}
+	return &link{s: s, up: true, wake: make(chan struct{}, 1), lost: make(map[uint64]struct{}), watchdog: rpc.StartWatchdog(time.Hour, func() int { return 0 }, func() {})}
 }
 
 func feed(size int, r Receipt, to ...*routing.Subscription) {
