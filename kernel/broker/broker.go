@@ -179,7 +179,7 @@ func (b *Broker) startServices() {
 	b.View.Watch(b.onCatalog)
 	b.Controller = controller.New(controller.Config{
 		Catalog: n.Catalog, Router: router, Node: n.ID(), Lease: controller.LeaseFor(b.cfg.Cluster.Heartbeat),
-		PortClosed: n.PortClosed, Slow: n.SlowDisk, OnEnded: b.onEnded, Logger: b.log,
+		PortClosed: n.PortClosed, Slow: n.SlowDisk, AnySlow: n.AnySlowDisk, OnEnded: b.onEnded, Logger: b.log,
 	})
 	b.Groups = datagroup.New(datagroup.Config{Router: router, View: b.View, RecoveryEpoch: n.Epoch, Discards: discards, Logger: b.log})
 	b.Manager = users.NewManager(b.ctx, users.Config{

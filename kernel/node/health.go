@@ -24,6 +24,9 @@ func (n *Node) SlowDisk() bool {
 	return log != nil && log.Slow(slowTime)
 }
 
+// AnySlowDisk is cluster.Manager.AnySlowDisk, and false without a cluster.
+func (n *Node) AnySlowDisk() bool { return n.Cluster != nil && n.Cluster.AnySlowDisk() }
+
 // CurrentAlarms returns this node's alarms with up-to-date figures.
 func (n *Node) CurrentAlarms() *alarm.Snapshot {
 	return n.Alarms.Current(n.disk)

@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/connectivity"
 
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
 	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
@@ -79,7 +78,7 @@ func (mgr *Manager) BrokerConn(ctx context.Context, raftID string) (grpc.ClientC
 
 	b := mgr.brokers
 	if k := b.links.known(raftID, address); k != nil {
-		if s := k.conn.GetState(); s == connectivity.Ready || s == connectivity.Connecting {
+		if !k.hasEnded() {
 			return k.conn, nil
 		}
 		b.links.forget(raftID, k)
@@ -144,6 +143,7 @@ func (b *brokerConns) serve(mux *transport.Mux) {
 	l := newStreamListener(mux.Listener(transport.KindBroker))
 	b.work.Go(func() { b.accept(l.Listener, l.take) })
 	b.work.Go(func() { b.accept(mux.Listener(transport.KindTunnel), b.node.serveTunnel) })
+	b.work.Go(func() { b.accept(mux.Listener(transport.KindIdle), serveIdle) })
 	b.server = serveGRPC(l, rpc.MaxMessage, &clusterpb.Peer_ServiceDesc, peerService{b.node},
 		grpc.UnknownServiceHandler(b.handle), grpc.MaxConcurrentStreams(maxBrokerStreams),
 		grpc.InitialWindowSize(streamWindow), grpc.InitialConnWindowSize(connWindow),

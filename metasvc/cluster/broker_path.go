@@ -39,6 +39,7 @@ func (b *brokerConns) connect(ctx context.Context, raftID, address string) (net.
 	if err != nil {
 		return nil, Identity{}, err
 	}
+	limitUnsent(path.conn)
 	k := &pathKeeper{node: b.node, conn: resume.Dial(path.conn), who: path.who, address: address}
 	k.setRelay(path.via)
 	b.work.Go(func() { k.run(b.open) })
@@ -90,6 +91,7 @@ func (k *pathKeeper) move(ctx context.Context, dial func(ctx context.Context, ra
 	switch {
 	case err != nil:
 	case needed():
+		limitUnsent(path.conn)
 		k.conn.Move(path.conn)
 		k.setRelay(path.via)
 	default:
@@ -134,6 +136,7 @@ func newStreamListener(paths net.Listener) *streamListener {
 
 // take handles one path.
 func (l *streamListener) take(path *transport.Conn) {
+	limitUnsent(path)
 	stream := l.table.Accept(path.Hello.From.Raft, path)
 	if stream == nil {
 		return

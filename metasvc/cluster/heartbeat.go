@@ -155,6 +155,18 @@ func (t *peerTable) anyLow() bool {
 	return false
 }
 
+// anySlow reports whether a peer has lately reported a slow disk.
+func (t *peerTable) anySlow() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, one := range t.list {
+		if one.info.GetSlow() && time.Since(one.at) <= statusTTL {
+			return true
+		}
+	}
+	return false
+}
+
 // markUnreachable expires a peer's status immediately.
 func (t *peerTable) markUnreachable(raftID string) {
 	t.note(raftID, func(one *peerStatus) { one.at = time.Time{} })
@@ -269,6 +281,7 @@ func (mgr *Manager) admitPeer(ctx context.Context, id Identity, kind transport.K
 		}
 		mgr.peers.replace(before, id)
 		mgr.links.drop(id.Raft)
+		mgr.transfers.drop(id.Raft)
 		mgr.brokers.links.drop(id.Raft)
 	}
 

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/connectivity"
 
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
 	"github.com/trivium-mq/trivium/storage/raftgroup/beat"
 )
 
@@ -46,6 +47,14 @@ func (c *watchedConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
+// Delivered implements rpc.Meter. It stays 0 unless the connection is a resumable stream.
+func (c *watchedConn) Delivered() uint64 {
+	if meter, ok := c.Conn.(rpc.Meter); ok {
+		return meter.Delivered()
+	}
+	return 0
+}
+
 // Close implements net.Conn.
 func (c *watchedConn) Close() error {
 	c.closeOnce.Do(func() { close(c.closed) })
@@ -57,6 +66,7 @@ func (c *watchedConn) watch(patience int, each func() bool) {
 	tick := beat.NewTicker(pingInterval)
 	defer tick.Stop()
 
+	var delivered uint64
 	for silent := 0; silent < patience; {
 		select {
 		case <-tick.C:
@@ -65,7 +75,9 @@ func (c *watchedConn) watch(patience int, each func() bool) {
 		}
 
 		silent++
-		if c.heard.Swap(false) {
+		before := delivered
+		delivered = c.Delivered()
+		if c.heard.Swap(false) || delivered > before { // on a narrow link, a ping waits behind other output
 			silent = 0
 		}
 		if !each() {

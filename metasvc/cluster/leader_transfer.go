@@ -13,8 +13,8 @@ import (
 const (
 	// reachTime is how long a heartbeat counts as evidence of connectivity.
 	reachTime = 5 * heartbeatInterval / 2
-	// candidateTime is how long a voter must report better connectivity before it gets the
-	// leadership. It exceeds reachTime because nodes notice a change at different times.
+	// candidateTime is how long a voter must report better connectivity, or a faster disk, before
+	// it gets the leadership. It exceeds reachTime because nodes notice a change at different times.
 	candidateTime = 3 * heartbeatInterval
 
 	// handBackTime is how long the preferred leader must be fit to lead before it gets the
@@ -74,13 +74,16 @@ func (mgr *Manager) transferStep(v *view, r *Replica, l *leadership) step {
 	}
 
 	transfer := func(to, reason string) step {
-		l.better, l.preferred = transferCandidate{}, transferCandidate{} // each attempt pauses clients
+		l.faster = transferCandidate{} // each attempt pauses clients
+		l.better = transferCandidate{}
+		l.preferred = transferCandidate{}
 		return func(ctx context.Context) error {
 			mgr.log.Info().Uint32("data_group", r.ID).Str("to", to).Msg("transferring leadership " + reason)
 			return r.handOver(ctx, to)
 		}
 	}
 
+	faster := ""
 	better := ""
 	most := own.Reach
 	preferred := ""
@@ -88,10 +91,14 @@ func (mgr *Manager) transferStep(v *view, r *Replica, l *leadership) step {
 	for _, id := range v.successors(r.ID) {
 		switch i := v.infos[id]; {
 		case slices.Contains(v.replica(v.self, r.ID).Behind, id):
-		case health(i) < health(own): // such a leader blocks or refuses every publish
-			return transfer(id, "because the disk is "+health(own).String())
+		case health(i) < health(own) && health(own) == low: // such a leader blocks or refuses every publish
+			return transfer(id, "because the disk is low")
+		case health(i) < health(own):
+			if faster == "" || id == l.faster.raft {
+				faster = id
+			}
 		case health(i) > health(own) || time.Since(v.at[id]) > reachTime:
-		case id == v.preferred(r.ID) && i.Reach >= own.Reach:
+		case id == v.preferred(r.ID) && i.Reach >= own.Reach && !i.Slow: // its election would pause clients for seconds
 			preferred = id
 		case i.Reach > most:
 			better, most = id, i.Reach
@@ -109,6 +116,8 @@ func (mgr *Manager) transferStep(v *view, r *Replica, l *leadership) step {
 		wait = handBackAgain
 	}
 	switch {
+	case l.faster.lasts(faster, v.at[faster], candidateTime): // disks that share a cause become slow together
+		return transfer(faster, "because the disk is slow")
 	case l.preferred.lasts(preferred, v.at[preferred], wait):
 		l.returned = handBack{boot, time.Now()}
 		return transfer(preferred, "to the preferred leader")
@@ -204,6 +213,9 @@ func (h diskHealth) String() string { return [...]string{"healthy", "slow", "low
 
 func (mgr *Manager) low() bool  { return mgr.cfg.Low != nil && mgr.cfg.Low() }
 func (mgr *Manager) slow() bool { return mgr.cfg.Slow != nil && mgr.cfg.Slow() }
+
+// AnySlowDisk reports whether this node or a reachable member has a slow disk. It does not block.
+func (mgr *Manager) AnySlowDisk() bool { return mgr.slow() || mgr.peers.anySlow() }
 
 // diskHealth returns the health of this node's disk.
 func (mgr *Manager) diskHealth() diskHealth { return healthOf(&Info{Low: mgr.low(), Slow: mgr.slow()}) }

@@ -24,8 +24,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
 )
 
-// callTime is the timeout of a Raft RPC. It also bounds the retry delay after a network
-// interruption.
+// callTime is how long a Raft RPC may make no progress. It also bounds the retry delay after a
+// network interruption.
 const callTime = 5 * time.Second
 
 // Manager represents this process in the cluster. It is safe for concurrent use.
@@ -36,6 +36,8 @@ type Manager struct {
 	mux       *transport.Mux
 	rpc       *rpcServer
 	links     *links
+	transfers *links // for segments and backups, which would delay the heartbeats on links
+	idle      *idleConns
 	peers     *peerTable
 	rollback  *rollbackDetector
 	peerCache *peerCache
@@ -110,6 +112,8 @@ func newNode(cfg Config) (*Manager, error) {
 	n := &Manager{cfg: cfg, log: cfg.Logger, peers: newPeerTable(), wake: make(chan struct{}, 1), heartbeatNow: make(chan struct{}, 1),
 		contacted: make(chan peer, 1), joinComplete: make(chan struct{}), sending: make(chan struct{}, maxSegmentStreams), stall: segmentStall}
 	n.rollback, n.links = newRollbackDetector(n), newLinks(n.dialRPC, newCaller)
+	n.transfers = newLinks(n.dialRPC, newCaller)
+	n.idle = &idleConns{node: n, peers: map[string]idleState{}}
 	n.brokers = newBrokerConns(n)
 	n.balancer.mgr = n
 	n.throttle = rate.NewLimiter(placement.CopyRate, segmentChunk)
@@ -231,6 +235,7 @@ func (mgr *Manager) Close() error {
 	mgr.closed.Do(func() {
 		mgr.Detach()
 		mgr.links.close()
+		mgr.transfers.close()
 		mgr.rpc.close()
 		mgr.brokers.close()
 		mgr.sends.Wait()

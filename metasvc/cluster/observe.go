@@ -56,6 +56,7 @@ func (mgr *Manager) observe() {
 		if lone {
 			peers = nil // the cached peers have been removed
 		}
+		mgr.idle.keep(peers)
 		if lone || len(peers) > 0 {
 			if err := mgr.peerCache.set(self.Cluster, peers); err != nil {
 				mgr.log.Warn().Err(err).Msg("failed to persist the peer cache; a restart may depend on the seeds")

@@ -12,7 +12,7 @@ import (
 
 // PortClosed reports whether this node and enough others to form a majority find the cluster port of
 // a member closed, as after a crash of its process. The port of a node that hangs or is cut off is
-// not closed. It returns false when ctx ends.
+// not closed, even if a firewall rejects connections to it. It returns false when ctx ends.
 func (mgr *Manager) PortClosed(ctx context.Context, raftID string) bool {
 	if !mgr.refuses(ctx, raftID) {
 		return false
@@ -39,8 +39,12 @@ func (mgr *Manager) PortClosed(ctx context.Context, raftID string) bool {
 	return false
 }
 
-// refuses reports whether a member's host refuses a connection to its cluster port.
+// refuses reports whether a member has closed its idle connection, and its host refuses a new one.
 func (mgr *Manager) refuses(ctx context.Context, raftID string) bool {
+	if !mgr.idle.closedInOrder(raftID) {
+		return false
+	}
+
 	address, err := mgr.resolve(raftID)
 	if err != nil {
 		return false

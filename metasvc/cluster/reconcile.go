@@ -67,6 +67,7 @@ type leadership struct {
 	term      uint64
 	since     time.Time
 	mark      mark
+	faster    transferCandidate // a voter whose disk is not slow
 	better    transferCandidate // a voter with better connectivity
 	preferred transferCandidate
 	returned  handBack // kept across terms

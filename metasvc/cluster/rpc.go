@@ -16,6 +16,7 @@ import (
 	grpcpeer "google.golang.org/grpc/peer"
 
 	"github.com/trivium-mq/trivium/metasvc/cluster/clusterpb"
+	"github.com/trivium-mq/trivium/metasvc/rpc"
 	"github.com/trivium-mq/trivium/storage/raftgroup/transport"
 )
 
@@ -31,8 +32,17 @@ type caller struct{ hello transport.Hello }
 
 func (caller) AuthType() string { return "hello" }
 
+// callee is the AuthInfo of the dialing side.
+type callee struct{ rpc.Meter }
+
+func (callee) AuthType() string { return "hello" }
+
 func (handshakeCredentials) ClientHandshake(_ context.Context, _ string, c net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	return c, caller{}, nil
+	meter, ok := c.(rpc.Meter)
+	if !ok {
+		return nil, nil, errors.New("cluster: connection is not watched")
+	}
+	return c, callee{meter}, nil
 }
 
 func (handshakeCredentials) ServerHandshake(c net.Conn) (net.Conn, credentials.AuthInfo, error) {
@@ -137,6 +147,12 @@ type link struct {
 	who     Identity
 	address string
 	conn    *grpc.ClientConn
+}
+
+// hasEnded reports whether the connection has failed or was closed.
+func (k *link) hasEnded() bool {
+	state := k.conn.GetState()
+	return state != connectivity.Ready && state != connectivity.Connecting
 }
 
 // dialFunc connects to a node and returns its identity.

@@ -100,7 +100,10 @@ func openStream[Req any](ctx context.Context, n *Manager, raftID string,
 		return nil, err
 	}
 
-	link, err := n.links.get(ctx, raftID, address)
+	if old := n.transfers.known(raftID, address); old != nil && old.hasEnded() { // no other call notices that
+		n.transfers.forget(raftID, old)
+	}
+	link, err := n.transfers.get(ctx, raftID, address)
 	if err != nil {
 		return nil, err
 	}
@@ -112,7 +115,7 @@ func openStream[Req any](ctx context.Context, n *Manager, raftID string,
 	}
 	if err != nil && err != io.EOF {
 		cancel()
-		n.links.check(raftID, link)
+		n.transfers.check(raftID, link)
 		return nil, err
 	}
 	r.err = err

@@ -26,3 +26,19 @@ func enableUserTimeout(l net.Listener) {
 		}
 	}
 }
+
+// maxUnsent is how many bytes a socket between brokers holds that it has not sent yet.
+const maxUnsent = 256 << 10
+
+// limitUnsent applies maxUnsent to the socket beneath c. gRPC lets its streams take turns, but on a narrow
+// link the default buffer would still put seconds of messages ahead of a lease renewal.
+func limitUnsent(c net.Conn) {
+	switch c := c.(type) {
+	case interface{ NetConn() net.Conn }:
+		limitUnsent(c.NetConn())
+	case *net.TCPConn:
+		if raw, err := c.SyscallConn(); err == nil {
+			_ = raw.Control(func(fd uintptr) { setUnsentLimit(fd, maxUnsent) }) // on failure, small calls only wait longer
+		}
+	}
+}

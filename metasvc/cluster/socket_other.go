@@ -6,3 +6,6 @@ import "time"
 
 // setUserTimeout does nothing on this platform.
 func setUserTimeout(uintptr, time.Duration) {}
+
+// setUnsentLimit does nothing on this platform.
+func setUnsentLimit(uintptr, int) {}

@@ -5,11 +5,11 @@ import (
 	"time"
 )
 
-// catchUps replaces the lease of a process with a slow disk. Changes do not wait for such a process,
-// so each of its requests waits until it has applied the revision that a later renewal has returned.
-// Concurrent requests share a renewal.
+// catchUps replaces the lease of a process with a slow disk, which is either marked as slow or lags by
+// more than a lease while the catalog keeps changing. Each of its requests waits until it has applied
+// the revision that a later renewal has returned. Concurrent requests share a renewal.
 type catchUps struct {
-	needed atomic.Bool   // the process is slow
+	needed atomic.Bool   // the disk is slow
 	begun  atomic.Uint64 // number of the last renewal that has begun
 	done   atomic.Uint64 // number of the last renewal whose revision is applied
 

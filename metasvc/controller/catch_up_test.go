@@ -65,6 +65,33 @@ func TestSlowMajorityKeepsItsLeases(t *testing.T) {
 	}
 }
 
+// The node is not marked as slow, because most nodes are. It lags for longer than a lease and than the outage.
+func TestLaggingNodeOfASlowMajorityKeepsServing(t *testing.T) {
+	withCluster(t, 3, func(t *testing.T, c *testCluster) {
+		leader, others := c.roles()
+		lagging, process := others[0], others[0].Process()
+		for _, n := range others {
+			n.slow.Store(true)
+		}
+		c.pass(3 * DefaultLease)
+
+		lagging.stopReplication()
+		res, err := leader.Do(t.Context(), catalog.TakeProducers{Count: 1})
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.pass(6 * DefaultLease)
+
+		if fenced := leader.State().ProcessFenced(process); fenced || !lagging.Available() || lagging.HasLease() {
+			t.Errorf("got fenced %v, available %v and lease %v; want only available", fenced, lagging.Available(), lagging.HasLease())
+		}
+		lagging.rejoin()
+		if !lagging.AwaitRenewal(nil) || lagging.State().Revision() < res.Revision {
+			t.Errorf("revision after AwaitRenewal: got %d, want %d", lagging.State().Revision(), res.Revision)
+		}
+	})
+}
+
 func TestSlowNodeWhoseDiskHangsIsEnded(t *testing.T) {
 	withCluster(t, 3, func(t *testing.T, c *testCluster) {
 		leader, others := c.roles()

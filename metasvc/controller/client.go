@@ -43,6 +43,8 @@ type Config struct {
 	PortClosed func(ctx context.Context, node string) bool
 	// Slow reports whether this node's disk is slow. It must not block. It may be nil.
 	Slow func() bool
+	// AnySlow is like Slow, for the disks of all nodes.
+	AnySlow func() bool
 	// OnEnded is called after the cluster has ended this node's process and the node has
 	// registered as id, before it gets a lease again. It may be nil.
 	OnEnded func(id kernel.ProcessID)
@@ -65,9 +67,15 @@ func (cfg *Config) ownLease() time.Duration { return min(cfg.Lease, cfg.clusterL
 func (cfg *Config) longestLease() time.Duration { return max(cfg.Lease, cfg.clusterLease()) }
 
 // outage returns the time after its last renewal at which a node becomes unavailable. It is longer
-// than an election: a follower takes up to three heartbeat timeouts to detect a failed leader, and
-// a split vote takes two more.
-func (cfg *Config) outage() time.Duration { return max(5*time.Second, 3*cfg.Lease) }
+// than an election: a follower takes one heartbeat timeout to detect a failed leader, or up to three
+// if its process was paused, and a split vote takes two more. Slow disks add about a dozen syncs.
+func (cfg *Config) outage() time.Duration {
+	shortest := 5 * time.Second
+	if cfg.AnySlow != nil && cfg.AnySlow() {
+		shortest = 20 * time.Second
+	}
+	return max(shortest, 3*cfg.Lease)
+}
 
 // nodeTimeout returns how long a process may be silent before it is ended. A long heartbeat
 // extends it, so that it still exceeds an election.

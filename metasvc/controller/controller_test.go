@@ -335,6 +335,27 @@ func TestProcessWithClosedPortIsEndedEarly(t *testing.T) {
 	})
 }
 
+func TestNewControllerProbesAtOnce(t *testing.T) {
+	withCluster(t, 3, func(t *testing.T, c *testCluster) {
+		leader, others := c.roles()
+		id := leader.Process()
+		leader.portClosed.Store(true)
+		leader.isolate()
+
+		wait.For(c.t, "another controller", func() bool {
+			first, _ := others[0].cfg.Catalog.Leadership()
+			second, _ := others[1].cfg.Catalog.Leadership()
+			return first.Leader || second.Leader
+		})
+		elected := time.Now()
+		wait.For(c.t, "the former one is fenced", func() bool { return others[0].State().ProcessFenced(id) || others[1].State().ProcessFenced(id) })
+
+		if took := time.Since(elected); took >= DefaultLease/2 {
+			t.Errorf("the process was fenced %v after the election, want less than half a lease", took)
+		}
+	})
+}
+
 func TestNodeTimeoutIsASetting(t *testing.T) {
 	withCluster(t, 3, func(t *testing.T, c *testCluster) {
 		leader, others := c.roles()

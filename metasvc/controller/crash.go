@@ -38,9 +38,9 @@ func (g *grants) probeWhileRemote(ctx context.Context) {
 	tick := beat.NewTicker(g.cfg.Lease / probesPerLease)
 	defer tick.Stop()
 	for g.hasRemote() {
+		g.probeSilent(ctx)
 		select {
 		case <-tick.C:
-			g.probeSilent(ctx)
 		case <-ctx.Done():
 			return
 		}
@@ -50,7 +50,8 @@ func (g *grants) probeWhileRemote(ctx context.Context) {
 // probesPerLease gives a multiple of the period of Raft's heartbeats, so both share a wakeup.
 const probesPerLease = 5
 
-// probeSilent probes each process that has not been heard for half a lease.
+// probeSilent probes each process that has not been heard for half a lease. It probes at once those that
+// have not reported to this controller, because the crash of one of them may have caused its election.
 func (g *grants) probeSilent(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, g.cfg.Lease)
 	defer cancel()
@@ -58,8 +59,12 @@ func (g *grants) probeSilent(ctx context.Context) {
 	defer probes.Wait()
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
+	_, now := g.track()
 	for _, p := range g.all {
-		if heard := p.heard; !p.local && !p.closed && time.Since(heard) >= g.cfg.Lease/2 {
+		heard := p.heard
+		silent := !p.reported || now.Sub(heard) >= g.cfg.Lease/2
+		if silent && !p.local && !p.closed {
 			probes.Go(func() { g.probe(ctx, p, heard) })
 		}
 	}

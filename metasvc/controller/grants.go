@@ -150,9 +150,10 @@ func (g *grants) renew(req *controllerpb.RenewRequest) {
 	progressed := req.Applied > p.applied
 	p.applied = max(p.applied, req.Applied)
 
-	// A process whose replica is stuck must be fenced, or it would delay all changes. One that is marked
-	// as slow delays none, so any progress counts.
-	if p.applied >= p.due || (progressed && g.cfg.Catalog.State().ProcessSlow(kernel.ProcessID(req.Process))) {
+	// A process whose replica is stuck must be fenced, or it would delay all changes. One with a slow
+	// disk may never reach a revision that keeps rising, so any progress counts.
+	slow := p.slow || g.cfg.Catalog.State().ProcessSlow(kernel.ProcessID(req.Process))
+	if p.applied >= p.due || (progressed && slow) {
 		p.renewed = now
 		p.due = revision
 		if !p.fenced.IsZero() {
@@ -252,7 +253,7 @@ func (g *grants) expire(late time.Duration) (ops []catalog.Op, next time.Duratio
 			p.renewed = p.renewed.Add(min(late, now.Sub(p.renewed)))
 		}
 		silent := func() bool {
-			if state.ProcessSlow(id) { // its replica may stand still for most of the node timeout
+			if p.slow || state.ProcessSlow(id) { // its replica may stand still for most of the node timeout
 				return !pending(p.heard, leasesUntilFence*g.cfg.longestLease()) || !pending(p.renewed, g.cfg.nodeTimeout()-g.cfg.longestLease())
 			}
 			return !pending(p.renewed, leasesUntilFence*g.cfg.longestLease())

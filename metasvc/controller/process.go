@@ -135,7 +135,9 @@ func (c *Client) renew(ctx context.Context, id kernel.ProcessID) (next time.Dura
 	start := c.lease.now()
 	round := c.lease.catchUps.begun.Add(1)
 	state := c.State()
-	c.lease.catchUps.needed.Store(state.ProcessSlow(id))
+	slow := c.cfg.Slow != nil && c.cfg.Slow()
+	catchesUp := state.ProcessSlow(id) || (slow && !state.LeaseLost(id))
+	c.lease.catchUps.needed.Store(catchesUp)
 	sole := c.lease.sole()
 	// A fence is complete once the process reports it, so the lease must end first.
 	if state.LeaseLost(id) || (!sole && c.lease.until.Load() == int64(forever)) {
@@ -145,20 +147,20 @@ func (c *Client) renew(ctx context.Context, id kernel.ProcessID) (next time.Dura
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Lease)
 	defer cancel()
 
-	slow := c.cfg.Slow != nil && c.cfg.Slow()
 	resp, err := c.remote.Renew(ctx, &controllerpb.RenewRequest{Process: uint32(id), Applied: state.Revision(), Synced: c.Synced(), Slow: slow})
 	c.observe(resp.GetProgress().GetSynced())
 
+	// The other nodes must know a process that has clients.
+	admitted := err == nil && !resp.Ended && c.AwaitComplete(ctx, c.registered.Load()) == nil
+	if admitted && catchesUp {
+		c.lease.stayAvailable(start)
+		c.lease.catchUps.add(catchUp{round: round, revision: resp.Progress.GetRevision()})
+		c.lease.applied(c.State().Revision())
+	}
+
 	switch {
-	case err != nil || resp.Ended:
-	case state.ProcessSlow(id):
-		if c.AwaitComplete(ctx, c.registered.Load()) == nil {
-			c.lease.stayAvailable(start)
-			c.lease.catchUps.add(catchUp{round: round, revision: resp.Progress.GetRevision()})
-			c.lease.applied(c.State().Revision())
-		}
+	case !admitted || state.ProcessSlow(id):
 	case c.AwaitRevision(ctx, resp.Progress.GetRevision()) != nil:
-	case c.AwaitComplete(ctx, c.registered.Load()) != nil: // the other nodes must know a process that has clients
 	case sole && !state.LeaseLost(id):
 		c.lease.extend(id, forever)
 		return soleRenewal, false

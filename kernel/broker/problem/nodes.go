@@ -36,7 +36,7 @@ func (s *Service) ofNodes(ctx context.Context) (list []Problem) {
 	}
 	return slices.Concat(
 		list, missingNodes(&cluster, nodes), missingQuorums(&cluster), missingReplicas(&cluster, nodes), wrongClocks(&cluster),
-		criticalZones(&cluster), s.ofDiscards(nodes), s.ofRefusals(nodes),
+		slowDisks(&cluster), criticalZones(&cluster), s.ofDiscards(nodes), s.ofRefusals(nodes),
 	)
 }
 
@@ -177,6 +177,25 @@ func missingNodes(cluster *kernel.ClusterStatus, answered []*statuspb.NodeFigure
 			p.Message += " Not checked: its alarms, certificates, background work, refusals, discards and exclusive queues."
 		}
 		list = append(list, p)
+	}
+	return list
+}
+
+// slowDisks finds the nodes whose writes to the log are slow.
+func slowDisks(cluster *kernel.ClusterStatus) (list []Problem) {
+	for _, n := range cluster.Nodes {
+		if !n.Slow {
+			continue
+		}
+		list = append(list, Problem{
+			Kind:     SlowDisk,
+			Severity: Warning,
+			Node:     n.Name,
+			Title:    "A disk is slow",
+			Object:   Object{NodeObject, n.Name},
+			Message:  fmt.Sprintf("The disk of node %s is slow to sync. Confirms wait for it if their data group has no faster majority.", n.Name),
+			Advice:   "Check the disk's load and its limits, such as burst credits.",
+		})
 	}
 	return list
 }

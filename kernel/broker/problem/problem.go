@@ -58,6 +58,7 @@ const (
 	NoQuorum       Kind = "no_quorum"
 	MissingReplica Kind = "missing_replica"
 	CriticalZone   Kind = "critical_zone"
+	SlowDisk       Kind = "slow_disk"
 	Clock          Kind = "clock"
 	Certificate    Kind = "certificate"
 	Loopback       Kind = "loopback_address"
@@ -77,7 +78,7 @@ const (
 
 // kinds lists the kinds in the order in which problems of one severity are shown: causes first.
 var kinds = []Kind{
-	NotReady, Alarm, MissingNode, NoQuorum, MissingReplica, CriticalZone, Clock, Certificate, OpenFiles, Loopback,
+	NotReady, Alarm, MissingNode, NoQuorum, MissingReplica, SlowDisk, CriticalZone, Clock, Certificate, OpenFiles, Loopback,
 	Failing, LostRecords, ExchangeLog, Route, Shovel, Stuck, FullQueue, Discards, Refusals, OvertakenGroup, Unchecked,
 }
 

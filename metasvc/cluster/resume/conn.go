@@ -26,6 +26,10 @@ const (
 	maxPayload = 128 << 10
 	// ackBytes is how much is read before an acknowledgement gets a frame of its own.
 	ackBytes = 256 << 10
+	// On a narrow path slowAckBytes are enough after slowAckDelay. The sender's pings wait behind its data
+	// there, so these acknowledgements are its only sign of progress.
+	slowAckBytes = 8 << 10
+	slowAckDelay = 100 * time.Millisecond
 	// maxUnacked exceeds the socket buffers of any path, so only a faulty peer reaches it.
 	maxUnacked = 128 << 20
 	// The buffer of unacknowledged bytes shrinks after this many received frames during which it was too large.
@@ -63,8 +67,9 @@ type Conn struct {
 	unacked  bytes.Buffer // the written bytes from offset acked on
 	oversize int          // consecutive frames during which unacked was too large
 	acked    uint64
-	received uint64 // bytes returned by Read
-	reported uint64 // received, as last acknowledged
+	received uint64    // bytes returned by Read
+	reported uint64    // received, as last acknowledged
+	lastAck  time.Time // when that was
 	ackDue   bool
 	pingDue  bool
 	flushing bool // a goroutine is about to flush
@@ -142,6 +147,13 @@ func (c *Conn) Stalled() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.pinged != 0 && c.silent >= c.pinged+answerChecks
+}
+
+// Delivered returns the number of written bytes that the peer has acknowledged.
+func (c *Conn) Delivered() uint64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.acked
 }
 
 // Done returns a channel that is closed when the stream has ended.
@@ -224,6 +236,7 @@ func (c *Conn) nextFrame() (*path, error) {
 	p.preamble = nil
 	p.sent += uint64(len(payload))
 	c.reported = c.received
+	c.lastAck = time.Now()
 	c.ackDue, c.pingDue = false, false
 	return p, nil
 }
@@ -267,7 +280,9 @@ func (c *Conn) countReceived(n int) {
 	defer c.mu.Unlock()
 	c.received += uint64(n)
 	c.silent, c.pinged = 0, 0
-	if c.received-c.reported >= ackBytes {
+
+	unreported := c.received - c.reported
+	if unreported >= ackBytes || (unreported >= slowAckBytes && time.Since(c.lastAck) >= slowAckDelay) {
 		c.ackDue = true
 		c.flushSoon()
 	}

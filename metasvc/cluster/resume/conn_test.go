@@ -165,3 +165,24 @@ func TestOnlyItsPeerMovesAStream(t *testing.T) {
 		t.Error("a path of another peer was accepted")
 	}
 }
+
+// The sender's pings wait behind its data, so the receiver must acknowledge long before it has ackBytes.
+func TestNarrowPathIsNotStalled(t *testing.T) {
+	dialer, listener, _ := connect(t, new(Table))
+	go io.Copy(io.Discard, dialer)          //nolint:errcheck // it ends with the stream
+	go dialer.Write(make([]byte, ackBytes)) //nolint:errcheck // it ends with the stream
+
+	deadline := time.Now().Add(20 * time.Second)
+	for range 2 {
+		<-time.After(slowAckDelay)
+		if _, err := io.ReadFull(listener, make([]byte, slowAckBytes)); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	for ; dialer.Delivered() == 0; <-time.After(time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatal("got no acknowledgement of a slow transfer, want one")
+		}
+	}
+}
