@@ -252,8 +252,8 @@ func TestSlowLeaderFailsOverOnce(t *testing.T) {
 			a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3, Faults: true}, uint64(round))
 			slow, begin := a.leader(), time.Now()
 			a.must(slow.InjectFault(harness.Rule{Op: "sync", Name: "*.wal", Delay: delay}), "break node %d", slow.ID)
-			// Two syncs show that it is slow, and each of two groups may wait for two.
-			_, err := a.c.NextLeader(slow, 6*delay+3*time.Second)
+			// Two syncs show that it is slow, and the others get 3 s to become slow too, and each of two groups may wait for two.
+			_, err := a.c.NextLeader(slow, 6*delay+6*time.Second)
 			a.must(err, "failover from a slow disk")
 			t.Logf("failover took %.1f s", time.Since(begin).Seconds())
 			a.waitAvailable(a.without(slow)...)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/cluster/history"
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // nemesis injects a fault and later removes it. Leader and follower in its name refer to the
@@ -106,6 +107,9 @@ var networkFaults = []nemesis{
 	{"lossy links", func(a *testCluster) {
 		a.links(func(from, to int) harness.Link { return harness.Link{Loss: 0.03} }, a.nodes()...)
 	}},
+	{"a narrow link to the leader", func(a *testCluster) { a.narrow(a.target()) }},
+	{"a narrow link to a follower", func(a *testCluster) { a.narrow(a.bystander()) }},
+	{"reject packets of a follower", (*testCluster).reject},
 }
 
 // kill kills nodes at once and starts them again after a while.
@@ -174,7 +178,7 @@ func (a *testCluster) links(link func(from, to int) harness.Link, served ...*har
 			if from != to {
 				l := link(from.ID, to.ID)
 				a.c.Net.Set(from.ID, to.ID, l)
-				cut = cut || l.Cut
+				cut = cut || l.Cut || l.Reject
 			}
 		}
 	}
@@ -228,6 +232,51 @@ func (a *testCluster) cutOff(n *harness.Node, sends, receives bool) {
 	}, a.without(n)...)
 }
 
+// reject puts a rejecting firewall between a follower and the other nodes.
+func (a *testCluster) reject() {
+	n := a.bystander()
+	a.links(func(from, to int) harness.Link { return harness.Link{Reject: from == n.ID || to == n.ID} }, a.without(n)...)
+}
+
+// narrow limits the links of a node, and publishes a message that takes longer on them than a call may be silent.
+func (a *testCluster) narrow(n *harness.Node) {
+	for _, other := range a.without(n) {
+		a.c.Net.Both(n.ID, other.ID, harness.Link{Rate: 8 * megabit})
+	}
+	defer a.c.Net.Heal()
+
+	a.must(wait.Poll(2*recoveryTimeout, func() error { return publishLarge(n) }), "publish over a narrow link")
+	a.waitAllGroups(a.nodes())
+}
+
+// publishLarge publishes 6 MiB to a queue that it deletes afterwards.
+func publishLarge(n *harness.Node) error {
+	conn, err := dialAMQP(n)
+	if err != nil {
+		return err
+	}
+	defer conn.close()
+	defer time.AfterFunc(recoveryTimeout, conn.close).Stop()
+
+	const queue = "large"
+	_, err = conn.ch.QueueDeclare(queue, true, false, false, false, nil)
+	if err := errors.Join(err, conn.ch.Confirm(false)); err != nil {
+		return err
+	}
+
+	large := amqp.Publishing{Body: incompressible(6 << 20), DeliveryMode: amqp.Persistent}
+	confirm, err := conn.ch.PublishWithDeferredConfirm("", queue, false, false, large)
+	if err != nil {
+		return err
+	}
+	if !confirm.Wait() {
+		return errors.New("not confirmed")
+	}
+
+	_, err = conn.ch.QueueDelete(queue, false, false, false)
+	return err
+}
+
 // ring cuts one link, so that each node still reaches a majority, but not the same.
 func (a *testCluster) ring() {
 	x := a.target()
@@ -267,6 +316,7 @@ var diskFaults = []nemesis{
 	{"slow syncs at a follower", func(a *testCluster) {
 		a.broken(a.bystander(), harness.Rule{Op: "sync", Name: "*.wal", Delay: 2 * time.Second})
 	}},
+	{"slow syncs at all", (*testCluster).slowAllDisks},
 	{"a sync fails at the leader", func(a *testCluster) { a.failSync(a.target()) }},
 	{"a sync fails at a follower", func(a *testCluster) { a.failSync(a.bystander()) }},
 	{"reads fail at the leader", func(a *testCluster) { a.failReads(a.target(), "*.seg") }},
@@ -292,6 +342,17 @@ func (a *testCluster) broken(n *harness.Node, r harness.Rule) {
 	a.must(n.InjectFault(r), "break node %d", n.ID)
 	a.hold(4 * time.Second)
 	a.must(n.ClearFaults(), "clear faults of node %d", n.ID)
+}
+
+// slowAllDisks delays the syncs of all nodes by up to a second, and expects confirms meanwhile.
+func (a *testCluster) slowAllDisks() {
+	a.slowSyncs(time.Duration(400+a.rng.IntN(601))*time.Millisecond, a.nodes()...)
+	a.hold(4 * time.Second)
+
+	before := a.l.work.Counts().Confirmed
+	wait.For(a.t, "a confirm despite slow disks", func() bool { return a.l.work.Counts().Confirmed > before })
+	a.wantNamed(a.nodes()[0], "slow_disk")
+	a.clearFaults(a.nodes()...)
 }
 
 // degradeLeaderDisk injects a disk fault on the leader and expects a failover if there

@@ -11,13 +11,15 @@ import (
 // Link describes the faults applied to packets from one host to another. The zero value
 // applies none.
 type Link struct {
-	Cut   bool          // drop all packets
-	Loss  float64       // share of packets lost, 0 to 1
-	Delay time.Duration // added latency; order is preserved
+	Cut    bool          // drop all packets
+	Reject bool          // drop all packets, and answer those of TCP with a reset
+	Loss   float64       // share of packets lost, 0 to 1
+	Delay  time.Duration // added latency; order is preserved
+	Rate   int           // bytes per second, or 0 for no limit; see maxQueueing
 }
 
 // Network connects one network namespace per node through TUN devices and an in-process
-// switch, which can drop or delay packets in each direction. Host 0 is the test process
+// switch, which can drop, reject, delay or throttle packets in each direction. Host 0 is the test process
 // and needs no namespace.
 type Network struct {
 	prefix string // address prefix, including the trailing dot
@@ -32,7 +34,8 @@ type Network struct {
 type port struct {
 	namespace string // name of the namespace; "" is the test's own
 	dev       device
-	late      []chan packet // delayed packets by their sender
+	late      []chan packet     // delayed packets by their sender
+	busy      map[int]time.Time // until when its narrow links are occupied, by receiver; only its pump uses it
 }
 
 // device is a TUN device: a read returns one IP packet, and a write takes one.
@@ -83,6 +86,13 @@ func (n *Network) link(from, to int) Link {
 // maxHeld is how many packets a delayed link holds; further ones are lost.
 const maxHeld = 4096
 
+// A narrow link loses the packets that would wait for more than maxQueueing, except those of up to smallPacket
+// bytes. A few packets of the large MTU fill its queue, so it would otherwise lose far more than a real one.
+const (
+	maxQueueing = 100 * time.Millisecond
+	smallPacket = 1500
+)
+
 // pump moves packets from a host until its device is closed.
 func (n *Network) pump(from int) {
 	b := make([]byte, 1<<16)
@@ -107,14 +117,38 @@ func (n *Network) forward(from int, b []byte) {
 	switch {
 	case l.Cut, l.Loss > 0 && rand.Float64() < l.Loss:
 		n.lost.Add(1)
-	case l.Delay > 0:
-		select {
-		case n.ports[to].late[from] <- packet{time.Now().Add(l.Delay), append([]byte(nil), b...)}:
-		default:
+	case l.Reject:
+		n.lost.Add(1)
+		if reset := resetFor(b); reset != nil {
+			_, _ = n.ports[from].dev.Write(reset)
+		}
+	case l.Delay > 0 || l.Rate > 0:
+		if !n.hold(from, to, l, b) {
 			n.lost.Add(1)
 		}
 	default:
 		_, _ = n.ports[to].dev.Write(b) // a full queue or closed device drops the packet
+	}
+}
+
+// hold queues a packet of a delayed or narrow link, and reports whether there was room.
+func (n *Network) hold(from, to int, l Link, b []byte) bool {
+	sent := time.Now()
+	if l.Rate > 0 {
+		busy := n.ports[from].busy
+		waits := max(busy[to].Sub(sent), 0)
+		if waits > maxQueueing && len(b) > smallPacket {
+			return false
+		}
+		sent = sent.Add(waits + time.Duration(len(b))*time.Second/time.Duration(l.Rate))
+		busy[to] = sent
+	}
+
+	select {
+	case n.ports[to].late[from] <- packet{sent.Add(l.Delay), append([]byte(nil), b...)}:
+		return true
+	default:
+		return false
 	}
 }
 

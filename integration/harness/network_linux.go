@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -47,7 +48,7 @@ func NewNetwork(t testing.TB, nodes int) *Network {
 		pumps.Wait()
 	})
 	for host := range nodes + 1 {
-		p := &port{}
+		p := &port{busy: map[int]time.Time{}}
 		n.ports = append(n.ports, p)
 		for range nodes + 1 {
 			p.late = append(p.late, make(chan packet, maxHeld))
