@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
 	"sync"
@@ -62,46 +63,80 @@ func postAll(b *testing.B, url, user string, clients, n int) float64 {
 	return float64(n) / time.Since(begin).Seconds()
 }
 
-// BenchmarkHTTPWebhook alternates between a bare client and a signed webhook that drains a backlog with
-// 1,000 keys. Both make 64 requests at once to an endpoint that takes 20 ms.
+// BenchmarkHTTPWebhook alternates between a bare client and signed webhooks that drain a backlog with 1,000 keys:
+// one whose requests all succeed, one at which a key always fails, and one at which 5 % of the requests do.
+// All make 64 requests at once to an endpoint that takes 20 ms.
 func BenchmarkHTTPWebhook(b *testing.B) {
-	const messages, keys, latency = 8000, 1000, 20 * time.Millisecond
-	var answered atomic.Int64
+	const messages, keys = 8000, 1000
+	endpoint := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { takeRequest(r) }))
+	defer endpoint.Close()
+
+	broker := harness.Start(b)
+	for range *runs {
+		bare := postAll(b, endpoint.URL, "", httpClients, messages)
+		record(b, "Signed webhook", "Bare client", results.Figures{results.Rate: bare})
+
+		for _, c := range []struct {
+			row        string
+			fails      func(key string) bool
+			deliveries int64
+		}{
+			{"Signed webhook", func(string) bool { return false }, messages},
+			{"One key always fails", func(key string) bool { return key == "7" }, messages - messages/keys},
+			{"5 % of the requests fail", func(string) bool { return rand.IntN(20) == 0 }, messages},
+		} {
+			took := drainToWebhook(b, broker, fillWithKeys(b, broker, messages, keys), c.fails, c.deliveries)
+			record(b, c.row, results.Trivium, results.Figures{results.Rate: float64(c.deliveries) / took.Seconds()})
+		}
+	}
+}
+
+// takeRequest is the work of an endpoint.
+func takeRequest(r *http.Request) {
+	_, _ = io.Copy(io.Discard, r.Body)
+	<-time.After(20 * time.Millisecond)
+}
+
+// fillWithKeys declares a queue with a backlog, whose keys are the numbers below keys in turn.
+func fillWithKeys(b *testing.B, broker *harness.Broker, messages, keys int) (queue string) {
+	queue = harness.Name("backlog")
+	_, ch := broker.DialAMQP(b)
+	harness.Declare(b, ch, queue)
+
+	var records []*kgo.Record
+	for i := range messages {
+		records = append(records, &kgo.Record{Topic: queue, Key: fmt.Append(nil, i%keys), Value: make([]byte, httpPayload)})
+	}
+	harness.Must(b, broker.DialKafka(b).ProduceSync(b.Context(), records...).FirstErr())
+	return queue
+}
+
+// drainToWebhook returns how long a signed webhook takes for some deliveries from a queue. Its endpoint answers 500 if
+// fails says so.
+func drainToWebhook(b *testing.B, broker *harness.Broker, queue string, fails func(key string) bool, deliveries int64) time.Duration {
+	var delivered atomic.Int64
 	finished := make(chan struct{}, 1)
-	endpoint := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		_, _ = io.Copy(io.Discard, r.Body)
-		<-time.After(latency)
-		if answered.Add(1)%messages == 0 {
+	endpoint := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		takeRequest(r)
+		if fails(r.Header.Get("Trivium-Key")) {
+			w.WriteHeader(http.StatusInternalServerError)
+		} else if delivered.Add(1) == deliveries {
 			finished <- struct{}{}
 		}
 	}))
 	defer endpoint.Close()
 
-	broker := harness.Start(b)
-	_, ch := broker.DialAMQP(b)
-	producer := broker.DialKafka(b)
-	for range *runs {
-		bare := postAll(b, endpoint.URL, "", httpClients, messages)
-		harness.Receive(b, finished)
+	begin, path := time.Now(), "parameters/shovel/%2F/"+queue
+	broker.API().Must(b, "PUT", path, map[string]any{"value": map[string]any{
+		"src-queue":        queue,
+		"dest-uri":         endpoint.URL,
+		"dest-concurrency": httpClients,
+		"dest-secret":      "whsec_dGhlIGtleSBvZiB0aGUgYmVuY2htYXJr",
+	}})
+	defer broker.API().Must(b, "DELETE", path, nil)
 
-		queue := harness.Name("backlog")
-		harness.Declare(b, ch, queue)
-		var records []*kgo.Record
-		for i := range messages {
-			records = append(records, &kgo.Record{Topic: queue, Key: fmt.Append(nil, i%keys), Value: make([]byte, httpPayload)})
-		}
-		harness.Must(b, producer.ProduceSync(b.Context(), records...).FirstErr())
-
-		begin := time.Now()
-		broker.API().Must(b, "PUT", "parameters/shovel/%2F/"+queue, map[string]any{"value": map[string]any{
-			"src-queue": queue, "dest-uri": endpoint.URL, "dest-concurrency": httpClients, "dest-secret": "whsec_dGhlIGtleSBvZiB0aGUgYmVuY2htYXJr",
-		}})
-		harness.Receive(b, finished)
-		rate := messages / time.Since(begin).Seconds()
-
-		record(b, "Signed webhook", results.Trivium, results.Figures{results.Rate: rate})
-		record(b, "Signed webhook", "Bare client", results.Figures{results.Rate: bare})
-	}
+	harness.Receive(b, finished)
+	return time.Since(begin)
 }
 
 // BenchmarkHTTPPublish alternates between one publisher and 64, which send a password with each request

@@ -157,6 +157,8 @@ func (r *renderer) http() string {
 	t := table{{"Scenario", "msg/s", "Compared with", "msg/s", "Ratio"}}
 	for _, c := range []struct{ row, title, otherRow, other string }{
 		{webhook, "A bare Go client", webhook, "Bare client"},
+		{"One key always fails", "No failures", webhook, results.Trivium},
+		{"5 % of the requests fail", "No failures", webhook, results.Trivium},
 		{many, one, one, results.Trivium},
 	} {
 		times := r.median("http", c.row, results.Trivium, results.Rate) / r.median("http", c.otherRow, c.other, results.Rate)

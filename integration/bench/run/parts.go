@@ -52,7 +52,7 @@ var parts = []part{
 		args: []string{"-devices", "20000", "-phases", "queue,restart,reconnect"},
 	},
 	{name: "uploads", minutes: 0.3, scenario: "storms", needs: []*need{mosquitto}, args: []string{"-only-uploads"}},
-	{name: "http", minutes: 0.4, benchmark: "HTTP.*"},
+	{name: "http", minutes: 0.7, benchmark: "HTTP.*"},
 	{name: "failures", minutes: 8, benchmark: "FailedNode", needs: []*need{superuser, rabbitMQ}, args: []string{"-only", "^(kill -9|Hang)$"}},
 
 	{name: "distant", benchmark: "DistantNodes", needs: []*need{superuser, rabbitMQ}},
