@@ -201,6 +201,34 @@ func TestBoundedShovelEndsOnlyAfterAMessageThatWasOvertaken(t *testing.T) {
 	}
 }
 
+// The source delivers the first messages again. They must not count twice towards the length of the queue.
+func TestBoundedShovelEndsOnlyAfterItsLastMessageIfAcknowledgementsAreLost(t *testing.T) {
+	t.Parallel()
+	const prefetch = 5
+	a, c, e, l := guest(t, shared), dial(t, shared), startFaultyEndpoint(t), startLink(t)
+	l.forwardTo(shared.AMQP)
+	queue, bodies := c.queue(nil), readings(3*prefetch, "bad")
+	c.publish("", queue, bodies...)
+	name := a.shovel(object{
+		"src-uri":            "amqp://guest:guest@" + l.address,
+		"src-queue":          queue,
+		"src-prefetch-count": prefetch,
+		"src-delete-after":   "queue-length",
+		"dest-uri":           e.URL,
+	})
+	wait.Above(t, "attempts of the first message", 1, func() int { return e.attempts(bodies[0]) })
+
+	l.swallow()
+	e.repaired.Store(true)
+	e.await(t, bodies[0])
+	l.repair()
+	l.cut(false)
+	l.repair()
+
+	wait.Equal(t, "the status of the shovel", http.StatusNotFound, func() int { return a.Status(t, "GET", statusPath(name)) })
+	e.await(t, bodies...)
+}
+
 // Each edit but the last leaves a former queue, which goes on collecting what the next source has too.
 func TestEditsWithABacklogGiveEachMessageOneID(t *testing.T) {
 	t.Parallel()

@@ -35,7 +35,7 @@ func (s *boundedSource) Receive(ctx context.Context) ([]*Message, error) {
 		// One check may miss a message that is on its way from another broker.
 		lag, err := s.Lag(ctx)
 		if err != nil {
-			return nil, errorOrEnd(ctx, err)
+			return nil, preferContextError(ctx, err)
 		}
 		if lag == 0 && s.wasEmpty {
 			break
@@ -57,8 +57,8 @@ func receiveFor(ctx context.Context, source Source, wait time.Duration) ([]*Mess
 	return batch, err
 }
 
-// errorOrEnd returns the error of ctx in place of that of a call which the end of ctx has interrupted.
-func errorOrEnd(ctx context.Context, err error) error {
+// preferContextError returns the error of ctx in place of that of a call which the end of ctx has interrupted.
+func preferContextError(ctx context.Context, err error) error {
 	if err != nil && ctx.Err() != nil {
 		return ctx.Err()
 	}

@@ -64,7 +64,7 @@ func (s *formerSource) Receive(ctx context.Context) ([]*Message, error) {
 func (s *formerSource) checkEnd(ctx context.Context) error {
 	partitions, err := s.queue.Progress(ctx)
 	if err != nil {
-		return errorOrEnd(ctx, err)
+		return preferContextError(ctx, err)
 	}
 
 	for _, p := range partitions {

@@ -33,11 +33,11 @@ func (s *retainedSource) Receive(ctx context.Context) ([]*Message, error) {
 		return batch, s.count(ctx, len(batch), false)
 	}
 	if err != nil {
-		return nil, errorOrEnd(ctx, err)
+		return nil, preferContextError(ctx, err)
 	}
 
 	if err := s.count(ctx, 0, true); err != nil {
-		return nil, errorOrEnd(ctx, err)
+		return nil, preferContextError(ctx, err)
 	}
 	return s.Source.Receive(ctx)
 }

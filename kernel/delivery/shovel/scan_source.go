@@ -55,7 +55,7 @@ func (s *scanSource) Receive(ctx context.Context) ([]*Message, error) {
 		for s.read[partition] < s.end[partition] {
 			batch, err := s.scan(ctx, partition)
 			if err != nil || len(batch) > 0 {
-				return batch, errorOrEnd(ctx, err)
+				return batch, preferContextError(ctx, err)
 			}
 		}
 	}
