@@ -112,6 +112,44 @@ func TestSearchFindsMessagesOfAllProtocols(t *testing.T) {
 	}
 }
 
+func TestSearchByTopicIgnoresForgedKeys(t *testing.T) {
+	name := harness.Name("history")
+	root := strings.ReplaceAll(name, "-", "")
+	_, ch := shared.DialAMQP(t)
+	harness.Declare(t, ch, name, root+"/#")
+	harness.Must(t, ch.Confirm(false))
+	own, forged := root+"/1/state", amqp.Table{"x-kafka-key": root + "/1/state"}
+
+	harness.WaitToken(t, shared.DialMQTT(t, "").Publish(own, 1, false, "mqtt"))
+	harness.PublishConfirmed(t, ch, "amq.topic", root+".1.state", amqp.Publishing{Body: []byte("amqp")})
+	guest().Must(t, "POST", "publish/%2F?mqtt_topic="+own, "http")
+	harness.PublishConfirmed(t, ch, "amq.topic", root+"/2/state", amqp.Publishing{Body: []byte("other"), Headers: forged})
+	harness.PublishConfirmed(t, ch, "", name, amqp.Publishing{Body: []byte("direct"), Headers: forged})
+	guest().Must(t, "POST", "publish/%2F?kafka_topic="+name+"&key="+own, "http record")
+	produce(t, shared.DialKafka(t), &kgo.Record{Topic: name, Key: []byte(own), Value: []byte("kafka")})
+
+	for filter, want := range map[string]string{
+		own:               "mqtt amqp http",
+		own + "/#":        "mqtt amqp http",
+		root + "/+/state": "mqtt amqp http other",
+		"#":               "mqtt amqp http other",
+		root + "/+":       "",
+	} {
+		var found []struct{ Payload string }
+		out := harness.ExpectOutput(t, 0, []string{"queue", "search", name, "--topic", filter, "-o", "json", "--url", "http://" + shared.HTTP})
+		harness.Must(t, json.Unmarshal([]byte(out), &found))
+
+		var payloads []string
+		for _, m := range found {
+			payloads = append(payloads, m.Payload)
+		}
+		if got := strings.Join(payloads, " "); got != want {
+			t.Errorf("the messages of %s: got %q, want %q", filter, got, want)
+		}
+	}
+	guest().Expect(t, http.StatusBadRequest, "GET", searchPath(name, "topic=a%23b"), nil)
+}
+
 func TestSearchReportsDeliveryStates(t *testing.T) {
 	t.Parallel()
 	for name, arguments := range map[string]amqp.Table{"plain": nil, "priority": {"x-max-priority": 5}} {

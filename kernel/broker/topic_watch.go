@@ -33,8 +33,23 @@ type TopicActivity struct {
 	Size     int    // of the last payload
 	// Earlier holds some of the payloads before the last one, oldest first. Only WatchTopic sets it.
 	Earlier [][]byte
+	// ContentType and ContentEncoding are those of the last message. Only WatchTopic sets them.
+	ContentType, ContentEncoding string
 
 	earlierBytes int
+}
+
+// describeContent sets the content type and encoding from the headers of a message.
+func (a *TopicActivity) describeContent(headers []kernel.Header) {
+	a.ContentType, a.ContentEncoding = "", ""
+	for _, h := range headers {
+		switch h.Key {
+		case kernel.HeaderContentType:
+			a.ContentType = string(h.Value[:min(len(h.Value), maxWatchedName)])
+		case kernel.HeaderContentEncoding:
+			a.ContentEncoding = string(h.Value[:min(len(h.Value), maxWatchedName)])
+		}
+	}
 }
 
 // keepLast moves the last payload to Earlier, if there is one, and if it is whole and fits.
@@ -137,6 +152,7 @@ func (w *TopicWatch) Offer(m *kernel.TransientMessage, _ uint64) bool {
 	if w.whole {
 		limit = maxWholeValue
 		a.keepLast()
+		a.describeContent(m.Record.Headers)
 	}
 
 	a.Messages++

@@ -41,6 +41,10 @@ func listRetained(c *httpCaller, req *api.ListRetainedRequest) error {
 			}
 			for _, h := range r.Headers {
 				switch n, err := strconv.ParseInt(string(h.Value), 10, 64); {
+				case h.Key == kernel.HeaderContentType:
+					info.ContentType = string(h.Value[:min(len(h.Value), kernel.MaxName)])
+				case h.Key == kernel.HeaderContentEncoding:
+					info.ContentEncoding = string(h.Value[:min(len(h.Value), kernel.MaxName)])
 				case err != nil:
 				case h.Key == kernel.HeaderQoS:
 					info.QoS = int(n)

@@ -100,13 +100,21 @@ func streamActivity(ctx context.Context, out http.ResponseWriter, w *broker.Topi
 func describeActivity(topics map[string]*broker.TopicActivity, limit int) []api.TopicActivity {
 	list := make([]api.TopicActivity, 0, len(topics))
 	for name, a := range topics {
+		item := api.TopicActivity{
+			Topic:           name,
+			Messages:        1,
+			ContentType:     a.ContentType,
+			ContentEncoding: a.ContentEncoding,
+		}
 		for _, value := range a.Earlier {
-			list = append(list, api.TopicActivity{Topic: name, Messages: 1, Excerpt: describePayload(value, limit)})
+			item.Excerpt = describePayload(value, limit)
+			list = append(list, item)
 		}
 
-		payload := describePayload(a.Value, limit)
-		payload.Bytes = a.Size
-		list = append(list, api.TopicActivity{Topic: name, Messages: a.Messages - int64(len(a.Earlier)), Excerpt: payload})
+		item.Messages = a.Messages - int64(len(a.Earlier))
+		item.Excerpt = describePayload(a.Value, limit)
+		item.Bytes = a.Size
+		list = append(list, item)
 	}
 	return list
 }

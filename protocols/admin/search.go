@@ -134,6 +134,7 @@ func parsePredicate(given api.Conditions) (spec predicate.Spec, err error) {
 		Text:       given.Text,
 		IgnoreCase: given.IgnoreCase,
 		Key:        given.Key,
+		Topic:      given.Topic,
 		Trace:      given.TraceParent,
 		Headers:    predicate.ParseConditions(given.Headers),
 		Fields:     predicate.ParseConditions(given.Fields),

@@ -25,10 +25,10 @@ const (
 
 // searchFlags are the flags of a search command.
 type searchFlags struct {
-	text, key, trace, since, until, cursor string
-	headers, fields                        []string
-	ignoreCase                             bool
-	limit                                  int
+	text, key, topic, trace, since, until, cursor string
+	headers, fields                               []string
+	ignoreCase                                    bool
+	limit                                         int
 }
 
 // searchPage is a response of the search API.
@@ -66,6 +66,7 @@ func (s *searchFlags) register(cmd *cobra.Command, event string) {
 	f.StringVar(&s.text, "text", "", "`text` in the payload, key or header values")
 	f.BoolVarP(&s.ignoreCase, "ignore-case", "i", false, "ignore the case of the text")
 	f.StringVar(&s.key, "key", "", "record `key` or routing key")
+	f.StringVar(&s.topic, "topic", "", "MQTT `filter` for the topic that the message was published to; unlike the key, a device cannot forge it")
 	f.StringVar(&s.trace, "traceparent", "", "`traceparent` or trace ID; matches all messages of the trace")
 	f.StringArrayVar(&s.headers, "header", nil, "`NAME[=VALUE]` of a header or property; may be repeated")
 	f.StringArrayVar(&s.fields, "field", nil, "`PATH[=VALUE]` in a JSON payload, such as items.*.sku=A7; also !=, <, <=, > and >=; may be repeated")
@@ -91,6 +92,7 @@ func (s *searchFlags) conditions(args []string, now time.Time) (conditions api.C
 		Text:        s.text,
 		IgnoreCase:  s.ignoreCase,
 		Key:         s.key,
+		Topic:       s.topic,
 		TraceParent: s.trace,
 		Headers:     s.headers,
 		Fields:      s.fields,

@@ -1,4 +1,4 @@
-// Package predicate selects stored messages by text, key, trace, header, JSON field and time. Search
+// Package predicate selects stored messages by text, key, topic, trace, header, JSON field and time. Search
 // and filtered moves share it. It does no I/O.
 package predicate
 
@@ -27,6 +27,9 @@ type Spec struct {
 	IgnoreCase bool `json:"ignore_case,omitempty"`
 	// Key equals the record key or the routing key.
 	Key string `json:"key,omitempty"`
+	// Topic is an MQTT filter that matches the topic to which the message was published. Unlike the key, a
+	// publisher cannot forge that.
+	Topic string `json:"topic,omitempty"`
 	// Trace is a W3C traceparent or its trace ID. The traceparent header has the same trace ID.
 	Trace string `json:"trace,omitempty"`
 	// Headers name headers, or properties by their stored names, such as "message-id".
@@ -42,7 +45,8 @@ type Spec struct {
 
 // IsZero reports whether s has no condition.
 func (s Spec) IsZero() bool {
-	return s.Text == "" && s.Key == "" && s.Trace == "" && len(s.Headers) == 0 && len(s.Fields) == 0 && s.Since == 0 && s.Until == 0
+	return s.Text == "" && s.Key == "" && s.Topic == "" && s.Trace == "" &&
+		len(s.Headers) == 0 && len(s.Fields) == 0 && s.Since == 0 && s.Until == 0
 }
 
 func invalid(format string, args ...any) error {
@@ -54,7 +58,11 @@ func (s Spec) validate() error {
 		return invalid("the time range is empty: until must be later than since")
 	}
 
-	texts := []string{s.Text, s.Key, s.Trace}
+	if s.Topic != "" && kernel.CheckFilter(s.Topic) != nil {
+		return invalid("the topic must be an MQTT filter, in which + fills a whole level and # the last one")
+	}
+
+	texts := []string{s.Text, s.Key, s.Topic, s.Trace}
 	for _, conditions := range [][]Condition{s.Headers, s.Fields} {
 		if len(conditions) > maxConditions {
 			return invalid("a filter can have at most %d headers and %d JSON fields", maxConditions, maxConditions)
@@ -127,6 +135,11 @@ func (p *Predicate) Match(v *kernel.View) bool {
 	}
 	if s.Key != "" && !hasKey(v, s.Key) {
 		return false
+	}
+	if s.Topic != "" {
+		if topic, ok := publishedTopic(v); !ok || !matchesFilter(s.Topic, topic) {
+			return false
+		}
 	}
 	if p.trace != nil && !hasTraceID(v, p.trace) {
 		return false

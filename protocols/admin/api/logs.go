@@ -68,6 +68,7 @@ type Conditions struct {
 	Text        string   `query:"text"` // Text in the payload, a key or a header value.
 	IgnoreCase  bool     `query:"ignore_case"`
 	Key         string   `query:"key"`         // The whole record key or routing key.
+	Topic       string   `query:"topic"`       // An MQTT filter for the topic that the message was published to.
 	TraceParent string   `query:"traceparent"` // A W3C traceparent or its trace ID.
 	Headers     []string `query:"header"`      // name or name=value.
 	Fields      []string `query:"field"`       // path or path=value in a JSON payload.

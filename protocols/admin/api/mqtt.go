@@ -138,6 +138,9 @@ type Retained struct {
 	QoS       int    `json:"qos"`
 	Timestamp int64  `json:"timestamp,omitempty"`  // Unix milliseconds
 	ExpiresAt int64  `json:"expires_at,omitempty"` // Unix milliseconds
+
+	ContentType     string `json:"content_type,omitempty"`
+	ContentEncoding string `json:"content_encoding,omitempty"`
 	Excerpt
 }
 
@@ -152,5 +155,8 @@ type TopicActivityLine struct {
 type TopicActivity struct {
 	Topic    string `json:"topic"`
 	Messages int64  `json:"messages"`
+	// ContentType is that of the last message of the interval. Only the watch of one topic has it.
+	ContentType     string `json:"content_type,omitempty"`
+	ContentEncoding string `json:"content_encoding,omitempty"` // Like content_type.
 	Excerpt
 }
