@@ -1,6 +1,7 @@
 // Runs a test of the web console in Chromium. The first argument of the process is the broker's HTTP address.
 // Screenshots are saved in the directory $SCREENSHOTS, if it is set.
 const assert = require("assert");
+const axe = require("axe-core");
 const { execFileSync } = require("child_process");
 const { chromium } = require("playwright-core");
 
@@ -37,6 +38,24 @@ async function openPage(page, name) {
 }
 
 const screenshot = (page, name) => process.env.SCREENSHOTS && page.screenshot({ path: `${process.env.SCREENSHOTS}/${name}.png` });
+
+/** Checks the current page with all rules of axe-core, in both themes and on a phone. */
+async function checkAccessibility(page, name) {
+  const wide = page.viewportSize();
+  await page.evaluate(axe.source);
+  for (const [variant, colorScheme, size] of [["dark", "dark", wide], ["narrow", "light", { width: 390, height: 800 }], ["light", "light", wide]]) {
+    await page.emulateMedia({ colorScheme });
+    await page.setViewportSize(size);
+    await page.locator(`html[data-bs-theme=${colorScheme}]`).waitFor();
+    await eventually(`accessibility of ${name}, ${variant}`, async () => {
+      const { violations } = await page.evaluate(() => window.axe.run());
+      return violations.flatMap((v) => v.nodes.map((node) => `${v.id}: ${node.target}`));
+    }, []);
+
+    assert.strictEqual(await page.evaluate(() => document.documentElement.scrollWidth), size.width, `page width of ${name}, ${variant}`);
+    await screenshot(page, `${name}-${variant}`);
+  }
+}
 
 /** Repeats read until it returns want. */
 async function eventually(what, read, want) {
@@ -82,4 +101,4 @@ async function browse(test) {
 /** Calls test with a page on which guest has logged in, and then ends the process. */
 const run = (test) => browse(test).then(() => process.exit(0), (error) => { console.error(error); process.exit(1); });
 
-module.exports = { api, entries, eventually, logIn, openPage, origin, run, screenshot };
+module.exports = { api, checkAccessibility, entries, eventually, logIn, openPage, origin, run, screenshot };

@@ -102,7 +102,7 @@ async function problemsAndRoles(page) {
 
 async function contrast(page) {
   await page.evaluate(axe.source);
-  const pages = ["Overview", "Queues", "Topics", "Find a message", ...Object.values(entries).flat()];
+  const pages = ["Overview", "Flow map", "Queues", "Topics", "Find a message", ...Object.values(entries).flat()];
   const failures = new Set();
   async function check(name) {
     await page.locator("main h1").waitFor();

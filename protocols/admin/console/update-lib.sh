@@ -3,16 +3,19 @@
 # the list of icons, and commit the result. Building Trivium does not need Node.js.
 set -eu
 
-packages="preact@11.3.0 htm@3.1.1 uplot@1.6.32 @dagrejs/dagre@3.1.5 bootstrap@5.3.9 lucide-static@1.94.0 @fontsource-variable/inter@5.3.2"
+packages="preact@11.3.0 htm@3.1.1 uplot@1.6.32 @dagrejs/dagre@3.1.5 bootstrap@5.3.9 lucide-static@1.94.0 @fontsource-variable/inter@5.3.2
+	cbor2@2.4.1 @msgpack/msgpack@3.1.3 protobufjs@8.8.1"
+bundler="esbuild@0.28.2"
 icons="chevron-down chevron-left chevron-right chevron-up triangle-exclamation-point download eraser file-braces git-commit-horizontal git-fork inbox layers
 	layout-dashboard log-out moon pause pin play plug plus radio-tower rewind scroll-text search send server shield
-	sliders-horizontal sun trash unplug upload users-round boxes"
+	sliders-horizontal sun trash unplug upload users-round boxes
+	focus workflow"
 
 lib=$(cd "$(dirname "$0")" && pwd)/static/lib
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 cd "$work"
-npm install --silent --no-audit --no-fund --ignore-scripts --no-package-lock --prefix . $packages
+npm install --silent --no-audit --no-fund --ignore-scripts --no-package-lock --prefix . $packages $bundler
 cd node_modules
 
 rm -rf "$lib"
@@ -37,8 +40,16 @@ node -e '
 	console.log("export default {\n" + rows.join("\n") + "\n};");
 ' $icons >"$lib/icons.js"
 
-for package in $packages; do
-	printf '===== %s =====\n\n' "$package"
-	cat "${package%@*}/LICENSE"
+# The decoders consist of many modules, so they are joined into one.
+.bin/esbuild --bundle --minify --format=esm --log-level=warning --legal-comments=none >"$lib/decoders.js" <<-EOF
+	export { decode as decodeCBOR, Tag as CBORTag } from "cbor2";
+	export { decode as decodeMessagePack } from "@msgpack/msgpack";
+	export { default as protobuf } from "protobufjs";
+EOF
+
+# cbor2 and protobufjs bring the last two with them.
+for package in $packages @cto.af/wtf8@ long@; do
+	printf '===== %s =====\n\n' "${package%@}"
+	cat "${package%@*}"/LICENSE*
 	echo
 done >"$lib/LICENSES.txt"

@@ -120,6 +120,7 @@ export function hasRole(tag) {
 
 /**
  * Calls load(signal) now, after every change and every `interval` ms (0 for never) while the tab is visible.
+ * interval may be a function that returns the next one.
  * Returns {data, error}. The last data stays available while it is reloaded, and after an error.
  */
 export function usePolling(load, dependencies, interval = 5000) {
@@ -136,7 +137,7 @@ export function usePolling(load, dependencies, interval = 5000) {
       } catch (error) {
         if (!signal.aborted) setState((last) => ({ data: last.data, error }));
       }
-      if (interval && !signal.aborted) timer = setTimeout(pollWhenVisible, interval);
+      if (interval && !signal.aborted) timer = setTimeout(pollWhenVisible, typeof interval === "function" ? interval() : interval);
     }
     function pollWhenVisible() {
       if (document.hidden) document.addEventListener("visibilitychange", poll, { once: true, signal });
@@ -147,7 +148,7 @@ export function usePolling(load, dependencies, interval = 5000) {
       abort.abort();
       clearTimeout(timer);
     };
-  }, [...dependencies, interval, version]);
+  }, [...dependencies, typeof interval === "function" || interval, version]);
   return state;
 }
 

@@ -10,6 +10,7 @@ import { Connection, Connections } from "./pages/connections.js";
 import { Definitions } from "./pages/definitions.js";
 import { Exchange, Exchanges } from "./pages/exchanges.js";
 import { Find } from "./pages/find.js";
+import { Flow } from "./pages/flow.js";
 import { KafkaGroup, KafkaGroups } from "./pages/kafka.js";
 import { Queue, Topic } from "./pages/log.js";
 import { Retained, Session, Sessions } from "./pages/mqtt.js";
@@ -35,6 +36,7 @@ import { href, route, selectedVhost, setQuery, theme, toggleTheme, vhosts } from
 // A page's detail view is shown if the route has more segments, and receives them as args.
 const menu = [
   { title: "Overview", icon: "layout-dashboard", pages: [{ segment: "", title: "Overview", list: Overview }] },
+  { title: "Flow map", icon: "workflow", pages: [{ segment: "flow", title: "Flow map", list: Flow }] },
   { title: "Queues", icon: "layers", pages: [{ segment: "queues", title: "Queues", list: Queues, detail: Queue }] },
   { title: "Topics", icon: "scroll-text", pages: [{ segment: "topics", title: "Topics", list: Topics, detail: Topic }] },
   { title: "Routing", icon: "git-fork", pages: [
@@ -170,7 +172,7 @@ function Shell({ user }) {
 
   function selectVhost(event) {
     selectedVhost.set(event.target.value);
-    setQuery({ page: null });
+    setQuery({ page: null, vhost: null, focus: null });
   }
   return html`
     <div class="shell">

@@ -6,6 +6,7 @@ import { compact, count } from "./format.js";
 import { theme } from "./state.js";
 
 const height = 190;
+const maxMarkedPoints = 100;
 
 /** Resolves a color of console.css, because a canvas cannot use CSS variables. */
 const color = (name) => getComputedStyle(document.documentElement).getPropertyValue("--" + name).trim();
@@ -16,6 +17,12 @@ const clock = (seconds, withSeconds) => new Date(seconds * 1000).toLocaleTimeStr
 function fitted(_, min, max) {
   const margin = (max - min) / 10 || 1;
   return [(min ?? 0) - margin, (max ?? 0) + margin];
+}
+
+/** Labels the time axis. A range of days shows the date instead of midnight. */
+function timeLabels(_, ticks, i, space, step) {
+  const date = (seconds) => new Date(seconds * 1000).toLocaleDateString("sv-SE").slice(5);
+  return ticks.map((t) => (step >= 3600 && clock(t) === "00:00" ? date(t) : clock(t, step < 60)));
 }
 
 function options(series, width, onCursor, fit) {
@@ -29,10 +36,10 @@ function options(series, width, onCursor, fit) {
     hooks: { setCursor: [(plot) => onCursor(plot.cursor.idx)] },
     scales: { y: { range: fit ? fitted : (_, min, max) => [0, Math.max(max ?? 0, 1) * 1.1] } },
     axes: [
-      { ...axis, size: 28, space: 80, grid: { show: false }, values: (_, ticks, i, space, step) => ticks.map((t) => clock(t, step < 60)) },
+      { ...axis, size: 28, space: 80, grid: { show: false }, values: timeLabels },
       { ...axis, size: 52, space: 36, grid: { stroke: color("line"), width: 1 }, values: (_, ticks) => ticks.map(compact) },
     ],
-    series: [{}, ...series.map((s) => ({ stroke: color(s.color), fill: series.length < 3 && !fit ? color(s.color) + "14" : null, width: 1.75, points: { show: Boolean(fit), size: 4 } }))],
+    series: [{}, ...series.map((s) => ({ stroke: color(s.color), fill: series.length < 3 && !fit ? color(s.color) + "14" : null, width: 1.75, spanGaps: Boolean(fit), points: { show: fit ? (plot) => plot.data[0].length < maxMarkedPoints : false, size: 4 } }))],
   };
 }
 

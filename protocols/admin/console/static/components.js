@@ -2,7 +2,7 @@
 import htm from "./lib/htm.js";
 import icons from "./lib/icons.js";
 import { h } from "./lib/preact.js";
-import { useEffect, useState } from "./lib/preact-hooks.js";
+import { useEffect, useLayoutEffect, useRef, useState } from "./lib/preact-hooks.js";
 import { useApi, withQuery } from "./api.js";
 import { count, protocolNames } from "./format.js";
 import { href, route, selectedVhost, setQuery, vhosts } from "./state.js";
@@ -67,12 +67,53 @@ export function Card({ title, note, actions, children }) {
     </section>`;
 }
 
+/** Returns the width of an element in pixels, or 0 before it is drawn. */
+export function useWidth(ref) {
+  const [width, setWidth] = useState(0);
+  useLayoutEffect(() => {
+    const observer = new ResizeObserver(() => setWidth(ref.current?.clientWidth ?? 0));
+    observer.observe(ref.current);
+    setWidth(ref.current.clientWidth);
+    return () => observer.disconnect();
+  }, []);
+  return width;
+}
+
+/** Lets its one child scroll sideways. While that is too wide, the keyboard can reach and scroll it. */
+export function Scroller({ label = "Table", children }) {
+  const element = useRef();
+  const [scrolls, setScrolls] = useState(false);
+  useLayoutEffect(() => {
+    const scroller = element.current;
+    const observer = new ResizeObserver(() => setScrolls(scroller.scrollWidth > scroller.clientWidth));
+    [scroller, scroller.firstElementChild].forEach((observed) => observer.observe(observed));
+    return () => observer.disconnect();
+  }, []);
+  const focusable = scrolls && { tabindex: 0, role: "group", "aria-label": `${label}, scrolls sideways` };
+  return html`<div class="table-responsive" ref=${element} ...${focusable}>${children}</div>`;
+}
+
+const minTileWidth = 140; // pixels, with the gap
+
+/** Returns how many tiles are in the row of each. The rows are as even as can be, and none has a single tile. */
+function tilesInRow(tiles, width) {
+  const fitting = Math.max(Math.floor(width / minTileWidth), 2);
+  const rows = Math.max(Math.min(Math.ceil(tiles / fitting), Math.floor(tiles / 2)), 1);
+  const sizes = Array.from({ length: rows }, (_, row) => Math.floor((tiles + row) / rows));
+  return sizes.flatMap((size) => Array(size).fill(size));
+}
+
 /** items is a list of [label, value, detail]. False items are skipped. */
 export function Stats({ items }) {
+  const element = useRef();
+  const tiles = items.filter(Boolean);
+  const inRow = tilesInRow(tiles.length, useWidth(element));
   return html`
-    <dl class="stats">
-      ${items.filter(Boolean).map(([label, value, detail]) => html`
-        <div class="card"><dt>${label}</dt><dd>${value}</dd>${detail && html`<dd class="detail">${detail}</dd>`}</div>`)}
+    <dl class="stats" ref=${element}>
+      ${tiles.map(([label, value, detail], i) => html`
+        <div class="card" style=${{ "--in-row": String(inRow[i]) }}>
+          <dt>${label}</dt><dd>${value}</dd>${detail && html`<dd class="detail">${detail}</dd>`}
+        </div>`)}
     </dl>`;
 }
 
@@ -154,7 +195,7 @@ export function Table({ columns, rows, rowKey, sort, descending, onSort, empty }
       </th>`;
   };
   return html`
-    <div class="table-responsive">
+    <${Scroller}>
       <table class="table table-hover">
         <thead><tr>${columns.map(heading)}</tr></thead>
         <tbody>
@@ -162,7 +203,7 @@ export function Table({ columns, rows, rowKey, sort, descending, onSort, empty }
             <tr key=${rowKey?.(row)}>${columns.map((column) => html`<td class=${align(column)}>${column.cell(row)}</td>`)}</tr>`)}
         </tbody>
       </table>
-    </div>`;
+    <//>`;
 }
 
 /** A numeric column that shows zero in a lighter color. field is a path such as "a.b". */

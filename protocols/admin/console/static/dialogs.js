@@ -18,8 +18,8 @@ export function notify(text) {
 
 /**
  * Opens a form: {title, text, fields, action, danger, submit}. Each field is {name, label, type, value, options, help,
- * required, when(values)}, where type is an input type, "textarea" or "json", and help may be a function of the values.
- * submit(values) returns the
+ * required, min, section, when(values)}, where type is an input type, "textarea" or "json", and help may be a function of the values.
+ * Neighbours with the same section are shown under that heading. submit(values) returns the
  * notification to show. If it throws, the form stays open and shows the error. text may be a function that returns a
  * promise of the text; the action is disabled until it has settled.
  */
@@ -47,7 +47,7 @@ function parseObject(field, text) {
   throw new Error(`${field.label} must be a JSON object.`);
 }
 
-function Field({ field: { label, type = "text", options, help, required, placeholder, readOnly }, value, values, onChange }) {
+function Field({ field: { label, type = "text", options, help, required, placeholder, readOnly, min }, value, values, onChange }) {
   const id = useId();
   const common = { id, required, placeholder, readOnly, "aria-describedby": help && id + "-help" };
   const text = { ...common, value, spellcheck: false, onInput: (event) => onChange(event.target.value) };
@@ -59,7 +59,7 @@ function Field({ field: { label, type = "text", options, help, required, placeho
         <label class="form-check-label" for=${id}>${label}</label>${note}
       </div>`;
   }
-  let input = html`<input class="form-control" type=${type} step=${type === "datetime-local" ? 1 : null}
+  let input = html`<input class="form-control" type=${type} min=${min} step=${type === "datetime-local" ? 1 : null}
     autocomplete=${type === "password" ? "new-password" : "off"} ...${text} />`;
   if (options) {
     input = html`<select class="form-select" ...${text}>${Object.entries(options).map(([key, name]) => html`<option value=${key}>${name}</option>`)}</select>`;
@@ -67,6 +67,16 @@ function Field({ field: { label, type = "text", options, help, required, placeho
     input = html`<textarea class="form-control font-monospace" rows=${type === "json" ? 2 : 5} ...${text} />`;
   }
   return html`<div><label class="form-label" for=${id}>${label}</label>${input}${note}</div>`;
+}
+
+/** Joins neighbouring fields of the same section. A field without one stands alone. */
+function sectionsOf(fields) {
+  const sections = [];
+  for (const field of fields) {
+    if (field.section && field.section === sections.at(-1)?.title) sections.at(-1).members.push(field);
+    else sections.push({ title: field.section, members: [field] });
+  }
+  return sections;
 }
 
 function FormDialog({ form: { title, text, fields = [], action, danger, submit } }) {
@@ -94,14 +104,18 @@ function FormDialog({ form: { title, text, fields = [], action, danger, submit }
     }
   }
 
+  const input = (field) => html`
+    <${Field} key=${field.name} field=${field} value=${values[field.name]} values=${values} onChange=${(value) => setValues((all) => ({ ...all, [field.name]: value }))} />`;
+
   // Cancel precedes the action, so that it has the focus in a confirmation.
   return html`
     <dialog ref=${element} aria-labelledby="dialog-title" onClose=${() => dialog.set(null)}>
       <form class="stack" onSubmit=${onSubmit}>
         <h2 id="dialog-title">${title}</h2>
         ${text && html`<p>${loads ? loaded ?? "Checking what would be lost…" : text}</p>`}
-        ${shown.map((field) => html`
-          <${Field} key=${field.name} field=${field} value=${values[field.name]} values=${values} onChange=${(value) => setValues((all) => ({ ...all, [field.name]: value }))} />`)}
+        ${sectionsOf(shown).map(({ title, members }) => (title
+          ? html`<fieldset key=${title}><legend>${title}</legend>${members.map(input)}</fieldset>`
+          : input(members[0])))}
         ${status.error && html`<${Alert}>${status.error.message}<//>`}
         <div class="actions">
           <${Button} onClick=${() => element.current.close()}>Cancel<//>

@@ -12,11 +12,13 @@ export function parseJSON(text) {
   });
 }
 
-/** Offers JSON text to the user as a file. */
-export function saveJSON(name, text) {
+/** Offers a list of texts to the user as one file of a media type. */
+export function saveFile(name, type, texts) {
   const link = document.createElement("a");
-  link.href = URL.createObjectURL(new Blob([text], { type: "application/json" }));
+  link.href = URL.createObjectURL(new Blob(texts, { type }));
   link.download = name;
   link.click();
   URL.revokeObjectURL(link.href);
 }
+
+export const saveJSON = (name, text) => saveFile(name, "application/json", [text]);

@@ -1,97 +1,21 @@
-// Exchanges and bindings, as lists and as a graph.
-import { Graph, layout } from "../lib/dagre.js";
-import { useMemo } from "../lib/preact-hooks.js";
+// Exchanges and bindings.
 import { path, request, useApi, withQuery } from "../api.js";
-import { Badge, Button, Card, Empty, Facts, Link, List, Loaded, Muted, Page, Pairs, Search, Stats, Table, Tabs, html, numberColumn, vhostColumn } from "../components.js";
+import { Badge, Button, Card, Empty, Facts, Link, List, Loaded, Muted, Page, Pairs, Stats, Table, Tabs, html, numberColumn, vhostColumn } from "../components.js";
 import { confirm, openForm, vhostField } from "../dialogs.js";
+import { exchangeID } from "../flow/model.js";
 import { count, rate } from "../format.js";
 import { Allowed, AllowedToCreate } from "../permissions.js";
-import { defaultVhost, href, inSelectedVhost, navigate, route, setQuery } from "../state.js";
+import { href, inSelectedVhost, navigate, route } from "../state.js";
 import { ExchangeLog } from "./exchange-log.js";
+import { FlowLink } from "./flow.js";
 import { publishMessage } from "./messages.js";
 import { TopicKey } from "./topic-key.js";
 
-const maxGraphBindings = 150;
 const maxListedBindings = 500;
-const nodeHeight = 44;
 
 /** Paths cannot hold the default exchange's empty name. */
 const exchangeName = (name) => name || "amq.default";
 const pageOf = (type) => (type === "queue" ? "queues" : "exchanges");
-const shorten = (text, length) => (text.length > length ? text.slice(0, length - 1) + "…" : text);
-
-/** Lays out exchanges and queues from left to right. Bindings with the same ends share one edge. */
-function layOut(bindings) {
-  const graph = new Graph().setGraph({ rankdir: "LR", nodesep: 14, edgesep: 10, ranksep: 110, marginx: 20, marginy: 20 });
-  function node(type, name) {
-    const id = `${type}:${name}`;
-    const label = shorten(name, 30);
-    graph.setNode(id, { type, name, label, width: Math.max(label.length * 7.6 + 32, 130), height: nodeHeight });
-    return id;
-  }
-  for (const b of bindings) {
-    const ends = [node("exchange", exchangeName(b.source)), node(b.destination_type, b.destination)];
-    const keys = [...(graph.edge(...ends)?.keys ?? []), b.routing_key || Object.keys(b.arguments).join(" ")].filter(Boolean);
-    const label = shorten(keys.join(", "), 28);
-    graph.setEdge(...ends, { keys, label, width: label.length * 7, height: 18, labelpos: "c" });
-  }
-  layout(graph);
-  return { ...graph.graph(), nodes: graph.nodes().map((id) => graph.node(id)), edges: graph.edges().map((ends) => edgeShape(graph, ends)) };
-}
-
-/** Routes an edge from the right side of its source, through dagre's waypoints, to the left side of its target. */
-function edgeShape(graph, ends) {
-  const [edge, from, to] = [graph.edge(ends), graph.node(ends.v), graph.node(ends.w)];
-  const points = [{ x: from.x + from.width / 2, y: from.y }, ...edge.points.slice(1, -1), { x: to.x - to.width / 2, y: to.y }];
-  const curves = points.slice(1).map((p, i) => {
-    const middle = (points[i].x + p.x) / 2;
-    return `C${middle},${points[i].y} ${middle},${p.y} ${p.x},${p.y}`;
-  });
-  return { ...edge, d: `M${points[0].x},${points[0].y}${curves.join("")}` };
-}
-
-function BindingGraph({ vhost, bindings }) {
-  const { width, height, nodes, edges } = useMemo(() => layOut(bindings), [JSON.stringify(bindings)]);
-  const exchanges = useApi(path`exchanges/${vhost}?page=1&page_size=500&columns=name,type`, 0).data?.items ?? [];
-  const caption = (n) => (n.type === "queue" ? "queue" : `${exchanges.find((x) => exchangeName(x.name) === n.name)?.type ?? ""} exchange`);
-  return html`
-    <div class="graph">
-      <svg width=${width} height=${height} role="group" aria-label="Routing graph">
-        <marker id="arrow" viewBox="0 0 8 8" refX="8" refY="4" markerWidth="6" markerHeight="6" orient="auto"><path d="M0 0L8 4L0 8z" /></marker>
-        ${edges.map((e) => html`<path class="edge" d=${e.d} marker-end="url(#arrow)" />`)}
-        ${edges.filter((e) => e.label).map((e) => html`
-          <g class="key">
-            <title>${e.keys.join("\n")}</title>
-            <rect x=${e.x - e.width / 2 - 5} y=${e.y - 9} width=${e.width + 10} height="18" rx="4" /><text x=${e.x} y=${e.y + 4}>${e.label}</text>
-          </g>`)}
-        ${nodes.map((n) => html`
-          <a class=${n.type} href=${href(pageOf(n.type), vhost, n.name)}>
-            <title>${n.name}</title>
-            <rect x=${n.x - n.width / 2} y=${n.y - nodeHeight / 2} width=${n.width} height=${nodeHeight} rx="8" />
-            <text x=${n.x} y=${n.y - 2}>${n.label}</text><text class="caption" x=${n.x} y=${n.y + 13}>${caption(n)}</text>
-          </a>`)}
-      </svg>
-    </div>`;
-}
-
-function RoutingGraph() {
-  const vhost = defaultVhost();
-  const { search } = route.use().query;
-  // Every queue has a binding from the default exchange. The pattern excludes its empty name.
-  const pattern = search ? search.replace(/[\\.+*?()|[\]{}^$]/g, "\\$&") : ".";
-  const result = useApi(withQuery(path`bindings/${vhost}`, { page: 1, page_size: maxGraphBindings, name: pattern, use_regex: true }), 15000);
-  return html`
-    <${Card}>
-      <div class="toolbar">
-        <${Search} label="Filter by source exchange" value=${search} onChange=${(text) => setQuery({ search: text })} />
-        <${Muted}>Tenant ${vhost}, without the default exchange<//>
-      </div>
-      <${Loaded} result=${result}>${({ items, filtered_count }) => html`
-        ${items.length ? html`<${BindingGraph} vhost=${vhost} bindings=${items} />` : html`<${Empty} icon="git-fork" title="No bindings">Bind a queue to an exchange to see it here.<//>`}
-        ${filtered_count > items.length && html`<div class="card-footer">Showing ${items.length} of ${count(filtered_count)} bindings. Filter to see others.</div>`}`}
-      <//>
-    <//>`;
-}
 
 function addBinding({ vhost, queue, exchange }) {
   openForm({
@@ -136,7 +60,6 @@ export function Bindings({ vhost, url, queue, exchange, readOnly, title = "Bindi
   return html`
     <${Card} title=${title} actions=${canBind && html`<${Allowed} vhost=${vhost} ...${needs}><${Button} icon="plus" onClick=${() => addBinding({ vhost, queue, exchange })}>Add binding<//><//>`}>
       <${Loaded} result=${result}>${({ items, total_count }) => html`
-        ${items.length > 0 && items.length <= 20 && html`<${BindingGraph} vhost=${vhost} bindings=${items} />`}
         <${Table} columns=${columns} rows=${items} empty=${html`<${Empty} icon="git-fork" title="No bindings" />`} />
         ${total_count > items.length && html`<div class="card-footer">Showing ${items.length} of ${count(total_count)} bindings.</div>`}`}
       <//>
@@ -187,10 +110,7 @@ export function Exchanges() {
   return html`
     <${Page} title="Exchanges" description="Exchanges route messages to queues. MQTT publishes enter through amq.topic."
       actions=${html`<${AllowedToCreate}><${Button} variant="primary" icon="plus" onClick=${createExchange}>Create exchange<//><//>`}>
-      <${Tabs} tabs=${{
-        graph: defaultVhost() && ["Graph", () => html`<${RoutingGraph} />`],
-        list: ["List", () => html`<${List} url=${inSelectedVhost("exchanges")} noun="exchanges" icon="git-fork" columns=${columns} />`],
-      }} />
+      <${List} url=${inSelectedVhost("exchanges")} noun="exchanges" icon="git-fork" columns=${columns} />
     <//>`;
 }
 
@@ -206,6 +126,7 @@ export function Exchange({ args: [vhost, name] }) {
     run: () => request("DELETE", url).then(() => navigate("exchanges")),
   });
   const actions = result.data && html`
+    <${FlowLink} vhost=${vhost} id=${exchangeID(name)} />
     <${Button} icon="search" onClick=${() => (location.hash = withQuery(href("route-test"), { vhost, exchange: name }))}>Test a routing key<//>
     ${!result.data.internal && html`<${Allowed} vhost=${vhost} write=${{ exchange: name }}><${Button} variant="primary" icon="send" onClick=${() => publishMessage({ vhost, exchange: name })}>Publish<//><//>`}
     ${!name.startsWith("amq.") && html`<${Allowed} vhost=${vhost} configure=${{ exchange: name }}><${Button} icon="trash" onClick=${remove}>Delete<//><//>`}`;

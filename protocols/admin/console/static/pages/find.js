@@ -5,7 +5,8 @@ import { Alert, Badge, Button, Card, Empty, Icon, Link, Muted, Page, Protocol, h
 import { count, dateTime, plural } from "../format.js";
 import { defaultVhost } from "../state.js";
 import { deathReason } from "./deaths.js";
-import { MessageDetails, preview } from "./messages.js";
+import { preview } from "../payload/viewer.js";
+import { MessageDetails } from "./messages.js";
 import { SearchForm, useSearch } from "./search.js";
 
 const inputs = [

@@ -1,13 +1,15 @@
 // The page of one queue or topic: its log, and the groups of all protocols that read it.
 import { hasRole, path, request, useApi, withQuery } from "../api.js";
 import { Chart, useSamples } from "../chart.js";
-import { Badge, Button, Card, Empty, Facts, Link, Loaded, Muted, Page, Pairs, Protocol, Stats, Table, Tabs, html, numberColumn } from "../components.js";
+import { Badge, Button, Card, Empty, Facts, Link, Loaded, Muted, Page, Pairs, Protocol, Scroller, Stats, Table, Tabs, html, numberColumn } from "../components.js";
 import { openForm } from "../dialogs.js";
+import { filterID, logID } from "../flow/model.js";
 import { count, plural, rate, retention, sum } from "../format.js";
 import { Allowed, useAllowed } from "../permissions.js";
 import { route } from "../state.js";
 import { PauseButton, delayedStat, deliveryFacts } from "./delivery.js";
 import { Bindings } from "./exchanges.js";
+import { FlowLink } from "./flow.js";
 import { MessageBrowser, publishMessage } from "./messages.js";
 import { QueueHistory, backlogStat } from "./queue-history.js";
 import { Leader, QueueFeatures, TopicKind, deleteQueue, deleteSettled, deleteTopic, hasBacklog, purgeQueue, spaceStat } from "./queues.js";
@@ -104,7 +106,7 @@ function Groups({ log, exclusive }) {
   return html`
     <${Card} title="Consumers of this log" note="Each group has its own position. Consumers within a group share its messages." actions=${legend}>
       ${log.state === "down" ? html`<${Empty} title="The leader is not available" />` : groups.length === 0 ? html`<${Empty} icon="users-round" title="No consumers">AMQP, MQTT and Kafka consumers appear here.<//>` : html`
-        <div class="table-responsive">
+        <${Scroller}>
           <table class="table groups">
             <thead>
               <tr>
@@ -114,7 +116,7 @@ function Groups({ log, exclusive }) {
             </thead>
             ${groups.map((group) => html`<${GroupRows} key=${groupKey(group)} log=${log} group=${group} exclusive=${exclusive} />`)}
           </table>
-        </div>`}
+        <//>`}
       ${log.omitted_groups > 0 && html`<div class="card-footer">${plural(log.omitted_groups, "more group")} not shown</div>`}
     <//>`;
 }
@@ -214,6 +216,7 @@ function LogPage({ vhost, name, kind, parent }) {
   const hasSettled = !exclusive && log?.kind === "plain" && shareGroups.length > 0 && shareGroups.every((group) => group.lag < log.messages);
 
   const actions = log && html`
+    <${FlowLink} vhost=${vhost} id=${log.kind === "filter" && !isShare ? filterID(name) : logID(name)} />
     ${log.kind === "plain" && html`<${Allowed} vhost=${vhost} write=${{ exchange: "amq.default" }}><${Button} variant="primary" icon="send" onClick=${() => publishMessage({ vhost, queue: log.name })}>Publish<//><//>`}
     ${hasDepth && !exclusive && html`<${Allowed} vhost=${vhost} configure=${{ queue: name }}><${PauseButton} queue=${queue} /><//>`}
     ${backlog && html`<${MoveActions} queue=${queue} />`}

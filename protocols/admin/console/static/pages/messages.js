@@ -1,9 +1,10 @@
-// The message browser, the payload viewer and the publish form.
-import { useEffect, useMemo, useState } from "../lib/preact-hooks.js";
+// The message browser and the publish form.
+import { useEffect, useState } from "../lib/preact-hooks.js";
 import { path, request, withQuery } from "../api.js";
-import { Badge, Button, Card, Choice, Empty, Facts, Icon, Loaded, Muted, Pager, Protocol, asText, html } from "../components.js";
+import { Badge, Button, Card, Empty, Facts, Icon, Loaded, Muted, Pager, Protocol, Scroller, asText, html } from "../components.js";
 import { openForm } from "../dialogs.js";
-import { bytes, count, dateTime, hex, hexDump, jsonTokens, payloadBytes, plural } from "../format.js";
+import { bytes, count, dateTime, plural } from "../format.js";
+import { Payload, preview } from "../payload/viewer.js";
 import { DeathHistory, isDeathHistory } from "./deaths.js";
 
 const pageSize = 50;
@@ -37,31 +38,6 @@ export function publishMessage({ vhost, queue, exchange = "amq.default" }) {
       return "Published the message.";
     },
   });
-}
-
-export function preview(message) {
-  if (message.payload_encoding === "string") return message.payload.slice(0, 200);
-  return hex(payloadBytes(message).subarray(0, 48));
-}
-
-export function Payload({ message }) {
-  const isText = message.payload_encoding === "string";
-  const tokens = useMemo(() => (isText ? jsonTokens(message.payload) : null), [message.payload]);
-  const [chosen, setView] = useState(isText ? "json" : "hex");
-  const view = chosen === "json" && !tokens ? "text" : chosen;
-  const content = {
-    json: () => tokens.map((token) => (token.type ? html`<span class="json-${token.type}">${token.text}</span>` : token.text)),
-    text: () => new TextDecoder().decode(payloadBytes(message)),
-    hex: () => hexDump(payloadBytes(message)),
-  };
-  return html`
-    <div class="payload">
-      <div class="actions">
-        <${Choice} label="Payload format" options=${{ ...(tokens && { json: "JSON" }), text: "Text", hex: "Hex" }} value=${view} onChange=${setView} />
-        <${Muted}>${message.truncated && `first ${bytes(payloadBytes(message).length)} of `}${bytes(message.payload_bytes)}<//>
-      </div>
-      <pre tabindex="0">${content[view]()}</pre>
-    </div>`;
 }
 
 /** A table row that reveals details() below it. The first cell holds a button, for keyboard users. */
@@ -112,7 +88,7 @@ function MessageRow({ message: m, showPartition, showState }) {
 export function Messages({ messages, showPartition, onInspect }) {
   const showState = messages.some((m) => m.state);
   return html`
-    <div class="table-responsive">
+    <${Scroller}>
       <table class="table table-hover">
         <thead>
           <tr>
@@ -124,7 +100,7 @@ export function Messages({ messages, showPartition, onInspect }) {
           ${messages.map((m) => html`<${MessageRow} key="${m.partition}:${m.offset}" message=${m} showPartition=${showPartition} showState=${showState} />`)}
         </tbody>
       </table>
-    </div>`;
+    <//>`;
 }
 
 /**

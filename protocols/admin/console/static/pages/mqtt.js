@@ -1,13 +1,14 @@
 // MQTT sessions and retained messages.
 import { useState } from "../lib/preact-hooks.js";
 import { path, request, useApi, withQuery } from "../api.js";
-import { Badge, Button, Card, Empty, Facts, Link, List, Loaded, Muted, Page, Pager, Search, Table, html, numberColumn, vhostColumn } from "../components.js";
+import { Badge, Button, Card, Empty, Facts, Link, List, Loaded, Muted, Page, Pager, Scroller, Search, Table, html, numberColumn, vhostColumn } from "../components.js";
 import { confirm } from "../dialogs.js";
 import { bytes, dateTime, duration, plural } from "../format.js";
 import { Allowed, mayManageClientOf } from "../permissions.js";
 import { defaultVhost, inSelectedVhost, navigate, route, setQuery } from "../state.js";
 import { RecentEvents } from "./client-events.js";
-import { ExpandableRow, Payload, preview } from "./messages.js";
+import { Payload, preview } from "../payload/viewer.js";
+import { ExpandableRow } from "./messages.js";
 
 const storageNames = { session: "The session", share: "A share group", memory: "Nowhere: delivered from memory" };
 
@@ -126,14 +127,14 @@ export function Retained() {
         </div>
         <${Loaded} result=${result}>${({ messages, more }) => html`
           ${messages.length === 0 ? html`<${Empty} icon="pin" title="No retained messages">${search && "Use + for one topic level, and # for all remaining levels."}<//>` : html`
-            <div class="table-responsive">
+            <${Scroller}>
               <table class="table table-hover">
                 <thead>
                   <tr><th>Topic</th><th>Payload</th><th class="text-end">QoS</th><th class="text-end">Size</th><th>Expires</th><th><span class="visually-hidden">Actions</span></th></tr>
                 </thead>
                 <tbody>${messages.map((m) => html`<${RetainedRow} key=${m.topic} vhost=${vhost} message=${m} />`)}</tbody>
               </table>
-            </div>`}
+            <//>`}
           ${(more || pages.length > 0) && html`
             <${Pager} text="Page ${pages.length + 1}" onPrevious=${pages.length ? () => setPages(pages.slice(0, -1)) : null}
               onNext=${more ? () => setPages([...pages, messages.at(-1).topic]) : null} />`}`}

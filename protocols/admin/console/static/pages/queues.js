@@ -7,22 +7,64 @@ import { Allowed, AllowedToCreate } from "../permissions.js";
 import { inSelectedVhost, navigate } from "../state.js";
 import { DeliveryBadges } from "./delivery.js";
 
+const isClassic = (values) => values.type === "classic";
+const isQueue = (values) => values.type !== "stream";
+const hasLimit = (values) => isQueue(values) && Boolean(values["x-max-length"] || values["x-max-length-bytes"]);
+const whole = { type: "number", min: 0 };
+
+// The fields that stand for an argument of the same name. unit converts a number to the argument's unit.
+const argumentFields = [
+  { name: "x-max-length", label: "Maximum messages", section: "Limits", ...whole, when: isQueue },
+  { name: "x-max-length-bytes", label: "Maximum size in MiB", section: "Limits", ...whole, unit: 2 ** 20 },
+  { name: "x-message-ttl", label: "Message lifetime in seconds", section: "Limits", ...whole, unit: 1000, when: isQueue },
+  { name: "x-overflow", label: "When it is full", section: "Limits", options: { "": "Drop the oldest", "reject-publish": "Refuse publishes" }, when: hasLimit },
+  { name: "deadLetters", label: "Send dead letters to", section: "Dead letters", options: { "": "Nowhere", queue: "A queue", exchange: "An exchange" }, when: isQueue },
+  { name: "deadLetterQueue", label: "Dead-letter queue", section: "Dead letters", required: true, help: "It is created if it is missing.", when: (v) => isQueue(v) && v.deadLetters === "queue" },
+  { name: "x-dead-letter-exchange", label: "Dead-letter exchange", section: "Dead letters", required: true, when: (v) => isQueue(v) && v.deadLetters === "exchange" },
+  { name: "x-dead-letter-routing-key", label: "Dead-letter routing key", section: "Dead letters", placeholder: "That of the message", when: (v) => isQueue(v) && v.deadLetters === "exchange" },
+  { name: "x-delayed-retry-min", label: "Retry delay in seconds", section: "Retries", ...whole, unit: 1000, when: isQueue },
+  { name: "x-delayed-retry-max", label: "Longest delay in seconds", section: "Retries", ...whole, unit: 1000, when: (v) => isQueue(v) && v["x-delayed-retry-min"] > 0 },
+  { name: "x-delivery-limit", label: "Retries before a dead letter", section: "Retries", ...whole, placeholder: "20", when: (v) => v.type === "quorum" },
+];
+
+/** Returns the queue arguments of the form's named fields. */
+function argumentsOf(values) {
+  const given = argumentFields.filter(({ name, when }) => name.startsWith("x-") && values[name] !== "" && (when?.(values) ?? true));
+  const args = Object.fromEntries(given.map(({ name, type, unit = 1 }) => [name, type === "number" ? values[name] * unit : values[name]]));
+
+  if (args["x-delayed-retry-min"] > 0) args["x-delayed-retry-type"] = "all";
+  if (isQueue(values) && values.deadLetters === "queue") Object.assign(args, { "x-dead-letter-exchange": "", "x-dead-letter-routing-key": values.deadLetterQueue });
+  if (!isClassic(values)) args["x-queue-type"] = values.type;
+  return args;
+}
+
+async function createIfMissing(url) {
+  const missing = await request("GET", url).then(() => false, (error) => error.status === 404);
+  if (missing) await request("PUT", url, { body: { durable: true } });
+}
+
 function createQueue() {
-  const classic = (values) => values.type === "classic";
   openForm({
     title: "Create a queue",
     action: "Create",
     fields: [
       { name: "name", label: "Name", required: true },
       vhostField(),
-      { name: "type", label: "Type", options: { classic: "Classic", quorum: "Quorum", stream: "Stream" } },
-      { name: "durable", label: "Durable", type: "checkbox", value: true, when: classic },
-      { name: "auto_delete", label: "Delete after the last consumer leaves", type: "checkbox", when: classic },
-      { name: "args", label: "Arguments", type: "json", placeholder: '{"x-message-ttl": 60000, "x-max-length": 10000}' },
+      { name: "type", label: "Type", options: { classic: "Classic", quorum: "Quorum", stream: "Stream" }, help: (v) => isClassic(v) && "Only a quorum queue limits the number of retries." },
+      { name: "durable", label: "Durable", type: "checkbox", value: true, when: isClassic },
+      { name: "auto_delete", label: "Delete after the last consumer leaves", type: "checkbox", when: isClassic },
+      ...argumentFields,
+      { name: "args", label: "Arguments", type: "json", placeholder: '{"x-single-active-consumer": true}', help: "Any others, as JSON." },
     ],
-    async submit({ name, vhost, type, durable, auto_delete, args }) {
-      const body = type === "classic" ? { durable, auto_delete, arguments: args } : { durable: true, arguments: { ...args, "x-queue-type": type } };
-      await request("PUT", path`queues/${vhost}/${name}`, { body });
+    async submit(values) {
+      const { name, vhost, durable, auto_delete, args } = values;
+      const named = argumentsOf(values);
+      const repeated = Object.keys(named).find((key) => key in args);
+      if (repeated) throw new Error(`Arguments has ${repeated}, which another field sets too.`);
+
+      if (isQueue(values) && values.deadLetters === "queue") await createIfMissing(path`queues/${vhost}/${values.deadLetterQueue}`);
+      const flags = isClassic(values) ? { durable, auto_delete: Boolean(auto_delete) } : { durable: true };
+      await request("PUT", path`queues/${vhost}/${name}`, { body: { ...flags, arguments: { ...args, ...named } } });
       return `Created queue ${name}.`;
     },
   });

@@ -13,6 +13,7 @@ const fullPayloadBytes = 8 << 20;
 
 const inputs = [
   { name: "key", label: "Key", placeholder: "Record or routing key" },
+  { name: "topic", label: "MQTT topic", placeholder: "dev/7/#" },
   { name: "header", label: "Header", placeholder: "name=value" },
   { name: "field", label: "JSON field", placeholder: "order.id=1042" },
   { name: "since", label: "From", type: "datetime-local" },

@@ -1,58 +1,57 @@
-// One topic of the tree: its whole value, its recent values, a chart of its numbers, and its actions.
-import { useEffect, useState } from "../lib/preact-hooks.js";
+// One topic of the tree: its whole value, its stored and live values, a chart of their numbers, and its actions.
+import { useEffect, useMemo, useRef, useState } from "../lib/preact-hooks.js";
 import { path, request, withQuery } from "../api.js";
 import { Chart } from "../chart.js";
-import { Alert, Badge, Button, Card, Empty, Table, html } from "../components.js";
-import { confirm, openForm } from "../dialogs.js";
-import { bytes, dateTime } from "../format.js";
-import { Payload, preview } from "./messages.js";
+import { Alert, Badge, Button, Card, Choice, Empty, Link, Muted, Table, html } from "../components.js";
+import { confirm, notify, openForm } from "../dialogs.js";
+import { bytes, count, dateTime, duration, plural, retention } from "../format.js";
+import { choices, decode, decodingOf, schema } from "../payload/decoding.js";
+import { Payload, preview } from "../payload/viewer.js";
+import { AllowedToCreate } from "../permissions.js";
+import { route, setQuery } from "../state.js";
+import { downloadHistory, storeTopic, useHistory, useLogs } from "./topic-history.js";
 
 const maxPayload = 256 * 1024;
-const maxValues = 20; // in the table
-const maxPoints = 2000;
-const maxDepth = 4; // of the JSON fields that are charted
-const chartSeconds = 300;
+const rowsAtOnce = 20; // of the table
+const maxLive = { messages: 10000, bytes: 32 << 20 };
+const fieldPoints = 10; // a device may send only the fields that have changed
+const decodedAtOnce = 2000;
 const retryDelay = 3000;
 const colors = ["accent", "amqp", "mqtt", "kafka", "warn", "good"];
 
-/** Returns the numbers of a payload by their JSON paths. A payload that is a number has the path "value". */
-function numbersOf({ payload, payload_encoding }) {
-  const numbers = new Map();
-  function walk(value, at) {
-    if (Number.isFinite(value)) numbers.set(at.join(".") || "value", value);
-    if (value === null || typeof value !== "object" || at.length === maxDepth) return;
-    for (const [name, field] of Object.entries(value)) {
-      if (numbers.size < 100) walk(field, [...at, name]);
-    }
-  }
-  try {
-    if (payload_encoding === "string") walk(JSON.parse(payload), []);
-  } catch {
-    // It is not JSON, so it has no numbers.
-  }
-  return numbers;
-}
+// The watch reports a message up to this many ms after the search has found it.
+const watchDelay = 3000;
 
-/** Returns the state with further messages, which have arrived evenly during the last interval ms. */
-function withMessages(state, messages, interval) {
+const hour = 3600e3;
+const ranges = { "5m": hour / 12, "1h": hour, "6h": 6 * hour, "24h": 24 * hour, "7d": 168 * hour, "30d": 720 * hour };
+const rangeLabels = { "5m": "5 min", "1h": "1 hour", "6h": "6 hours", "24h": "1 day", "7d": "7 days", "30d": "30 days" };
+
+/** Returns the live messages with further ones, which have arrived evenly during the last interval ms. */
+function withMessages(live, messages, interval) {
   const now = Date.now();
   const added = messages.map((message, i) => ({ ...message, timestamp: now - (interval * (messages.length - 1 - i)) / messages.length }));
-  const points = added.map((message) => ({ timestamp: message.timestamp, numbers: numbersOf(message) })).filter((point) => point.numbers.size);
-  return { values: [...added.reverse(), ...state.values].slice(0, maxValues), points: [...state.points, ...points].slice(-maxPoints) };
+  const all = [...live, ...added].slice(-maxLive.messages);
+
+  let size = 0;
+  return all.slice(all.findLastIndex((message) => (size += message.payload.length) > maxLive.bytes) + 1);
 }
 
-function useValues(vhost, topic) {
-  const [state, setState] = useState({ values: [], points: [] });
+/** Returns {live, started, error}. live has the messages since the topic was opened, oldest first. */
+function useLive(vhost, topic) {
+  const [state, setState] = useState({ live: [] });
   useEffect(() => {
     const abort = new AbortController();
     const { signal } = abort;
-    const onLine = ({ topics, interval_ms }) => setState((last) => (topics.length || last.error ? withMessages(last, topics, interval_ms) : last));
+    function onLine({ topics, interval_ms }) {
+      setState((last) => (topics.length || last.error || !last.started ? { live: withMessages(last.live, topics, interval_ms), started: true } : last));
+    }
+
     (async () => {
       while (!signal.aborted) {
         try {
           await request("GET", withQuery(path`mqtt/topics/${vhost}`, { topic, seconds: 45 }), { signal, onLine });
         } catch (error) {
-          if (!signal.aborted) setState((last) => ({ ...last, error }));
+          if (!signal.aborted) setState((last) => ({ ...last, started: true, error }));
           if (error.status === 400 || error.status === 401) return;
           await new Promise((resolve) => setTimeout(resolve, retryDelay));
         }
@@ -61,6 +60,54 @@ function useValues(vhost, topic) {
     return () => abort.abort();
   }, []);
   return state;
+}
+
+/**
+ * Returns the stored messages followed by the live ones that are not among them. The watch begins before the search,
+ * so no message falls between the two, but some are in both. Live messages have no offset, so the overlap is the longest
+ * end of the stored messages that the live ones repeat at about the time of the search.
+ */
+function join({ messages: stored, joinedAt = Infinity }, live) {
+  const same = (a, b) => a.payload === b.payload;
+  const mayRepeat = live.findLastIndex((message) => message.timestamp <= joinedAt + watchDelay) + 1;
+  const repeatsEnd = (end) => {
+    const length = Math.min(end, stored.length, 50);
+    return Array.from({ length }, (_, i) => i + 1).every((back) => same(live[end - back], stored.at(-back)));
+  };
+
+  // The watch leaves out messages of a burst, so the last stored one alone may have to do.
+  const ends = Array.from({ length: stored.length ? mayRepeat : 0 }, (_, i) => mayRepeat - i);
+  const overlap = ends.find(repeatsEnd) ?? ends.find((end) => same(live[end - 1], stored.at(-1))) ?? 0;
+  return stored.concat(live.slice(overlap));
+}
+
+/** Returns a map from messages to their results of decode, which fills in the background, newest first. */
+function useDigests(messages) {
+  const digests = useMemo(() => new WeakMap(), [choices.use(), schema.use()]);
+  const [version, setVersion] = useState(0);
+  const decoding = useRef(false);
+  useEffect(() => {
+    const batch = messages.filter((message) => !digests.has(message)).slice(-decodedAtOnce);
+    if (decoding.current || !batch.length) return;
+
+    decoding.current = true;
+    decode(batch, { brief: true }).then((results) => {
+      batch.forEach((message, i) => digests.set(message, results[i]));
+      decoding.current = false;
+      setVersion((last) => last + 1);
+    });
+  }, [messages, digests, version]);
+  return [digests, version];
+}
+
+/** Returns the points of the chart. Their times ascend, although live ones come from the browser's clock. */
+function pointsOf(messages, digests) {
+  let timestamp = 0;
+  return messages.flatMap((message) => {
+    const numbers = digests.get(message)?.numbers;
+    timestamp = Math.max(timestamp, message.timestamp);
+    return numbers?.length ? [{ timestamp, numbers }] : [];
+  });
 }
 
 /** Returns the retained message, or null. It is read again after each new message, which may have replaced it. */
@@ -102,14 +149,15 @@ function clearRetained(vhost, topic) {
   });
 }
 
-/** Draws the numeric fields of the latest point. One chart has one scale, so each field can be left out. */
-function Numbers({ points }) {
+/** Draws the numeric fields of the latest points. One chart has one scale, so each field can be left out. */
+function Numbers({ points, range }) {
   const [hidden, setHidden] = useState(new Set());
-  const fields = [...points.at(-1).numbers.keys()].slice(0, 20);
+  const namesOf = (point) => point.numbers.map(([name]) => name);
+  const fields = [...new Set(points.slice(-fieldPoints).flatMap(namesOf))].slice(0, 20);
   const shown = fields.filter((name) => !hidden.has(name)).slice(0, colors.length);
-  const series = shown.map((name, i) => ({ label: name, color: colors[i], value: (point) => point.numbers.get(name) }));
+  const series = shown.map((name, i) => ({ label: name, color: colors[i], value: (point) => point.numbers.find(([other]) => other === name)?.[1] }));
   const toggle = (name) => setHidden(new Set(hidden.has(name) ? [...hidden].filter((other) => other !== name) : [...hidden, name]));
-  const seconds = Math.min(Math.max((points.at(-1).timestamp - points[0].timestamp) / 1000, 10), chartSeconds);
+  const seconds = Math.min(Math.max((points.at(-1).timestamp - points[0].timestamp) / 1000, 10), range / 1000);
   const choice = fields.length > 1 && html`
     <div class="choice" role="group" aria-label="Fields">
       ${fields.map((name) => html`<button type="button" aria-pressed=${shown.includes(name)} onClick=${() => toggle(name)}>${name}</button>`)}
@@ -117,31 +165,115 @@ function Numbers({ points }) {
   return html`<${Chart} title="Numbers" points=${points} series=${series} seconds=${seconds} format=${(n) => String(n ?? "–")} actions=${choice} fit />`;
 }
 
-/** last is the tree's value of the topic, which is shown until there is a whole one. */
-export function TopicLeaf({ vhost, topic, last, onClose }) {
-  const { values, points, error } = useValues(vhost, topic);
-  const retained = useRetained(vhost, topic, values[0]);
-  const current = values[0] ?? (last && !last.retained ? last : retained);
-  // On amq.topic, the dots and stars of a key without a slash would stand for another topic.
-  const canPublish = topic.includes("/") || !/[.*]/.test(topic);
+/** Says which log the history comes from and how far back that goes, or why there is none. */
+function Source({ vhost, topic, logs, log, onChange }) {
+  const readable = logs.filter((other) => other.readable);
+  if (!log) {
+    return html`
+      <p>
+        ${logs.length ? `You may not read ${logs[0].name}, which stores this topic.` : "No queue or Kafka topic stores this topic."}
+        ${" "}Only new messages are shown.
+      </p>
+      ${!logs.length && html`<${AllowedToCreate}><${Button} icon="plus" onClick=${() => storeTopic(vhost, topic)}>Keep history<//><//>`}`;
+  }
+
+  const reach = log.oldest_record_age_ms > 0 ? `goes back ${duration(log.oldest_record_age_ms)}` : "has no older messages";
+  return html`
+    <p>
+      From the ${log.queue ? "queue" : "Kafka topic"} <${Link} to=${[log.queue ? "queues" : "topics", vhost, log.name]}>${log.name}<//>,
+      ${" "}which ${reach}. <${Muted}>Retention: ${retention(log)}.<//>
+    </p>
+    ${readable.length > 1 && html`
+      <select class="form-select form-select-sm" aria-label="Log" value=${log.name} onChange=${(event) => onChange(event.target.value)}>
+        ${readable.map(({ name }) => html`<option value=${name}>${name}</option>`)}
+      </select>`}`;
+}
+
+function Downloads({ source, range }) {
+  const [running, setRunning] = useState(null); // its AbortController
+  useEffect(() => () => running?.abort(), [running]);
+
+  async function download(extension) {
+    const abort = new AbortController();
+    setRunning(abort);
+    await downloadHistory(source, range, extension, abort.signal).catch((error) => abort.signal.aborted || notify(`The download failed. ${error.message}`));
+    setRunning(null);
+  }
+  return html`
+    <${Button} icon="download" disabled=${Boolean(running)} onClick=${() => download("csv")}>CSV<//>
+    <${Button} icon="download" disabled=${Boolean(running)} onClick=${() => download("jsonl")}>JSON lines<//>`;
+}
+
+function Progress({ history: { messages, progress, done, limited } }) {
+  if (!done) return html`<div class="actions"><progress aria-label="History" value=${progress} /><span role="status">Searching, ${count(messages.length)} found</span></div>`;
+  if (!limited) return html`<span role="status">${plural(messages.length, "stored message")}, then live</span>`;
+  return html`<span role="status">The range has too many messages to show, so these are the newest ${count(messages.length)}. A download has all.</span>`;
+}
+
+function Values({ messages, digests, onSelect }) {
+  const [rows, setRows] = useState(rowsAtOnce);
+  const isToday = (m) => dateTime(m.timestamp).slice(0, 10) === dateTime(Date.now()).slice(0, 10);
+  function summary(message) {
+    const { gzip, format } = decodingOf(message);
+    return ((gzip || format) && digests.get(message)?.summary) || preview(message);
+  }
+
   const columns = [
-    { title: "Time", cell: (m) => dateTime(m.timestamp).slice(11) },
-    { title: "Value", cell: (m) => html`<span class="preview">${preview(m).slice(0, 60)}</span>` },
+    { title: "Time", cell: (m) => html`<button type="button" class="value-time" title="Show this value" onClick=${() => onSelect(m)}>${dateTime(m.timestamp).slice(isToday(m) ? 11 : 0)}</button>` },
+    { title: "Value", cell: (m) => html`<span class="preview">${summary(m).slice(0, 60)}</span>` },
     { title: "Size", numeric: true, cell: (m) => bytes(m.payload_bytes) },
   ];
+  return html`
+    <${Card} title="Values" note="Newest first">
+      <${Table} columns=${columns} rows=${messages.slice(-rows).reverse()} empty=${html`<${Empty} icon="radio-tower" title="Waiting for messages" />`} />
+      ${messages.length > rows && html`<div class="card-footer"><${Button} onClick=${() => setRows(rows * 2)}>Show older values<//></div>`}
+    <//>`;
+}
+
+/** last is the tree's value of the topic, which is shown until there is a whole one. */
+export function TopicLeaf({ vhost, topic, last, onClose }) {
+  const { live, started, error } = useLive(vhost, topic);
+  const retained = useRetained(vhost, topic, live.at(-1));
+  const [selected, setSelected] = useState(null);
+  const element = useRef();
+  useEffect(() => void element.current.firstChild.scrollIntoView({ block: "nearest" }), [selected]);
+
+  const { data: logs, error: logsError } = useLogs(vhost, topic);
+  const [logName, setLogName] = useState(null);
+  const log = logs?.find(({ name, readable }) => readable && name === logName) ?? logs?.find(({ readable }) => readable);
+  useEffect(() => setLogName(log?.name), [log?.name]); // a later load may order the logs differently
+
+  const { query } = route.use();
+  const rangeName = Object.hasOwn(ranges, query.range) ? query.range : "1h";
+  const range = ranges[rangeName];
+  const source = started && log ? { vhost, log: log.name, topic } : null;
+  const history = useHistory(source, range);
+  const messages = useMemo(() => join(history, live), [history, live]);
+  const [digests, version] = useDigests(messages);
+  const points = useMemo(() => pointsOf(messages, digests), [messages, digests, version]);
+
+  const newest = live.at(-1) ?? (last && !last.retained ? (messages.at(-1) ?? last) : (retained ?? messages.at(-1)));
+  const current = selected ?? newest;
+  // On amq.topic, the dots and stars of a key without a slash would stand for another topic.
+  const canPublish = topic.includes("/") || !/[.*]/.test(topic);
   const actions = html`
+    ${selected && html`<${Button} icon="play" onClick=${() => setSelected(null)}>Show the latest<//>`}
     ${retained && html`<${Button} icon="eraser" onClick=${() => clearRetained(vhost, topic)}>Clear retained<//>`}
     ${canPublish && html`<${Button} icon="send" onClick=${() => publishTo(vhost, topic, current)}>Publish<//>`}
     <${Button} variant="quiet" onClick=${onClose}>Close<//>`;
+
   return html`
-    <div class="stack topic-leaf" role="region" aria-label="Topic ${topic}">
-      <${Card} title=${html`${topic} ${retained && html`<${Badge}>retained<//>`}`} actions=${actions}>
+    <div class="stack topic-leaf" ref=${element} role="region" aria-label="Topic ${topic}">
+      <${Card} title=${html`${topic} ${retained && html`<${Badge}>retained<//>`}`} note=${selected && `At ${dateTime(selected.timestamp)}`} actions=${actions}>
         ${error && html`<${Alert}>${error.message}<//>`}
-        ${current ? html`<div class="value"><${Payload} key=${current.payload_encoding} message=${current} /></div>` : html`<${Empty} icon="radio-tower" title="No value yet" />`}
+        ${current ? html`<div class="value"><${Payload} message=${current} /></div>` : html`<${Empty} icon="radio-tower" title="No value yet" />`}
       <//>
-      ${points.length > 0 && html`<${Numbers} points=${points} />`}
-      <${Card} title="Recent values" note="Since this topic was opened">
-        <${Table} columns=${columns} rows=${values} empty=${html`<${Empty} icon="radio-tower" title="Waiting for messages" />`} />
+      <${Card} title="History" actions=${html`<${Choice} label="Time range" options=${rangeLabels} value=${rangeName} onChange=${(name) => setQuery({ range: name })} />`}>
+        ${logs && html`<div class="history-source"><${Source} vhost=${vhost} topic=${topic} logs=${logs} log=${log} onChange=${setLogName} /></div>`}
+        ${(history.error ?? logsError) && html`<${Alert}>The history cannot be read. ${(history.error ?? logsError).message}<//>`}
+        ${source && html`<div class="card-footer"><${Progress} history=${history} /><div class="actions"><${Downloads} source=${source} range=${range} /></div></div>`}
       <//>
+      ${points.length > 0 && html`<${Numbers} points=${points} range=${range} />`}
+      <${Values} messages=${messages} digests=${digests} onSelect=${setSelected} />
     </div>`;
 }

@@ -1,11 +1,11 @@
 // A live tree of MQTT topics. It is a subscription with the user's permissions while the page is visible.
 import { useEffect, useState } from "../lib/preact-hooks.js";
 import { path, request, withQuery } from "../api.js";
-import { Alert, Badge, Button, Card, Empty, Icon, Loading, Muted, Page, Search, html } from "../components.js";
+import { Alert, Badge, Button, Card, Empty, Icon, Loading, Muted, Page, Scroller, Search, html } from "../components.js";
 import { openForm } from "../dialogs.js";
 import { count, plural, rate } from "../format.js";
+import { preview } from "../payload/viewer.js";
 import { defaultVhost, navigate, route, setQuery } from "../state.js";
-import { preview } from "./messages.js";
 import { TopicKey } from "./topic-key.js";
 import { TopicLeaf } from "./topic-leaf.js";
 
@@ -158,14 +158,14 @@ function Tree({ vhost, tree }) {
   if (!rows.length) return html`<${Empty} icon="radio-tower" title="Waiting for messages">Topics appear when a client publishes to them.<//>`;
   const onToggle = (topic, open) => setToggled(new Map(toggled).set(topic, open));
   return html`
-    <div class="table-responsive">
+    <${Scroller}>
       <table class="table table-hover tree">
         <thead>
           <tr><th>Topic</th><th>Last value</th><th class="text-end">Rate</th><th class="text-end wide">Messages</th><th><span class="visually-hidden">Actions</span></th></tr>
         </thead>
         <tbody>${rows.map((row) => html`<${Row} key=${row.node?.topic} vhost=${vhost} row=${row} onToggle=${onToggle} />`)}</tbody>
       </table>
-    </div>
+    <//>
     ${tree.omitted > 0 && html`<div class="card-footer">${plural(tree.omitted, "message")} not shown, because there are too many topics. Narrow the filter.</div>`}`;
 }
 

@@ -1,0 +1,105 @@
+// How a payload is decoded, and the page's side of the worker that does it.
+//
+// A decoding is {gzip, format, type}: whether the payload is compressed, its format or "", and the name of a Protobuf
+// message. It comes from the user's choice, or else from the content type and the topic. The bytes are never examined
+// for it, because a wrong guess would show values that were never sent.
+import { payloadBytes } from "../format.js";
+import { createStore } from "../state.js";
+
+export const formatNames = { cbor: "CBOR", msgpack: "MessagePack", sparkplug: "Sparkplug B", protobuf: "Protobuf" };
+
+const formatsOfTypes = [
+  [/^application\/(.+\+)?cbor$/, "cbor"],
+  [/^application\/(x-|vnd\.|.+\+)?(msgpack|messagepack)$/, "msgpack"],
+  [/^application\/(x-|vnd\.google\.|.+\+)?protobuf$/, "protobuf"],
+];
+
+const timeLimit = 10000; // ms for one request to the worker
+
+/** The user's decodings, by the topic or routing key of the messages. */
+export const choices = createStore(new Map());
+
+/** The .proto files that the user has picked, as {texts, types}. They never leave the browser. */
+export const schema = createStore({ texts: [], types: [] });
+
+const scopeOf = (message) => message.topic ?? message.routing_key ?? "";
+
+/** Returns the decoding that a message states. */
+function statedDecoding(message) {
+  const properties = message.properties ?? message;
+  const stated = (name) => String(properties[name] ?? properties.headers?.[name.replace("_", "-")] ?? "");
+  const mediaType = stated("content_type").split(";")[0].trim().toLowerCase();
+  const isSparkplug = /^spBv1\.0\/[^/]+\/[ND](BIRTH|DEATH|DATA|CMD)\//.test(message.topic ?? message.key ?? "");
+  return {
+    gzip: /^(x-)?gzip$/i.test(stated("content_encoding").trim()) || /^application\/(x-)?gzip$/.test(mediaType),
+    format: isSparkplug ? "sparkplug" : (formatsOfTypes.find(([pattern]) => pattern.test(mediaType))?.[1] ?? ""),
+    type: stated("content_type").match(/;\s*(?:proto|messagetype)="?([\w.]+)/i)?.[1],
+  };
+}
+
+export function decodingOf(message) {
+  const decoding = { ...statedDecoding(message), ...choices.get().get(scopeOf(message)) };
+  const { types } = schema.get();
+  if (!types.includes(decoding.type)) decoding.type = types.length === 1 ? types[0] : undefined;
+  return decoding;
+}
+
+/** Changes some fields of the decoding of all messages with the same topic or routing key. */
+export function choose(message, changes) {
+  const all = choices.get();
+  choices.set(new Map(all).set(scopeOf(message), { ...all.get(scopeOf(message)), ...changes }));
+}
+
+// Trusted Types require a policy for a worker's URL. This one knows only that of the decoder.
+const workerURL = new URL("worker.js", import.meta.url).href;
+const policy = globalThis.trustedTypes?.createPolicy("payload-worker", { createScriptURL: () => workerURL });
+
+let worker = null;
+let previous = Promise.resolve(); // the worker gets one request at a time, so that each has the whole time limit
+
+function send(request) {
+  return new Promise((resolve, reject) => {
+    function fail(reason) {
+      clearTimeout(timer);
+      worker.terminate();
+      worker = null;
+      reject(new Error(reason));
+    }
+
+    worker ??= new Worker(policy?.createScriptURL("") ?? workerURL, { type: "module" });
+    const timer = setTimeout(fail, timeLimit, "Decoding it takes too long.");
+    worker.onerror = () => fail("The decoder failed.");
+    worker.onmessage = ({ data: { result, error } }) => {
+      clearTimeout(timer);
+      if (error) reject(new Error(error));
+      else resolve(result);
+    };
+    worker.postMessage(request);
+  });
+}
+
+function ask(request, signal) {
+  const answer = previous.then(() => (signal?.aborted ? Promise.reject(signal.reason) : send(request)));
+  previous = answer.catch(() => {});
+  return answer;
+}
+
+/** Parses .proto files, and makes them the schema. It fails with the parser's error. */
+export async function pickSchema(files) {
+  const texts = await Promise.all([...files].map((file) => file.text()));
+  schema.set({ texts, types: await ask({ task: "types", schema: texts }) });
+}
+
+/**
+ * Resolves to {numbers, summary, data, json} or {error} for each message. numbers are [path, number] pairs, summary is
+ * the start of the content as text, data is the payload without compression, and json is the value of a binary format.
+ * brief leaves out the last two.
+ */
+export async function decode(messages, { brief = false, signal } = {}) {
+  const items = messages.map((message) => ({ data: payloadBytes(message), decoding: decodingOf(message) }));
+  try {
+    return await ask({ task: "decode", items, brief, schema: schema.get().texts }, signal);
+  } catch (error) {
+    return messages.map(() => ({ error: error.message }));
+  }
+}

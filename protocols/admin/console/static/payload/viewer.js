@@ -1,0 +1,125 @@
+// The viewer of a payload, which all pages share.
+import { useEffect, useMemo, useState } from "../lib/preact-hooks.js";
+import { Alert, Choice, Muted, html } from "../components.js";
+import { bytes, hex, hexDump, jsonTokens, payloadBytes } from "../format.js";
+import { choices, choose, decode, decodingOf, formatNames, pickSchema, schema } from "./decoding.js";
+
+// A small payload can expand to more than a page can draw.
+const maxShown = 256 * 1024;
+const maxHighlighted = 20000; // tokens
+
+export function preview(message) {
+  if (message.payload_encoding === "string") return message.payload.slice(0, 200);
+  return hex(payloadBytes(message).subarray(0, 48));
+}
+
+/** Returns why a message cannot be decoded yet, or null. */
+function obstacle(message, { format, type }) {
+  if (format === "protobuf" && !type) return schema.get().types.length ? "Select the type of the message." : "Pick its .proto file, with the files that it imports.";
+  return message.truncated ? "Only the start of this payload is loaded. Search for the message and download it." : null;
+}
+
+/** Returns the result of decode for a message, {hint} if it cannot be decoded, or null while there is nothing to show. */
+function useDecoded(message, decoding) {
+  const [decoded, setDecoded] = useState(null);
+  const needed = decoding.gzip || decoding.format;
+  const hint = needed && obstacle(message, decoding);
+  useEffect(() => {
+    if (!needed || hint) return setDecoded(null);
+
+    const abort = new AbortController();
+    decode([message], { signal: abort.signal }).then(([result]) => abort.signal.aborted || setDecoded(result));
+    return () => abort.abort();
+  }, [message.payload, JSON.stringify(decoding), schema.get(), hint]);
+  return hint ? { hint } : needed ? decoded : null;
+}
+
+function SchemaPicker({ message, decoding }) {
+  const [error, setError] = useState(null);
+  const { types } = schema.get();
+  const onPick = (event) => pickSchema(event.target.files).then(() => setError(null), setError);
+  return html`
+    <div class="actions">
+      <input type="file" class="form-control form-control-sm" accept=".proto" multiple aria-label="Protobuf schema" onChange=${onPick} />
+      ${types.length > 0 && html`
+        <select class="form-select form-select-sm" aria-label="Message type" value=${decoding.type ?? ""}
+          onChange=${(event) => choose(message, { type: event.target.value })}>
+          <option value="">Message type</option>
+          ${types.map((name) => html`<option value=${name}>${name}</option>`)}
+        </select>`}
+    </div>
+    ${error && html`<${Alert}>The schema is not valid: ${error.message}<//>`}`;
+}
+
+function DecodingChoice({ message, decoding }) {
+  return html`
+    <select class="form-select form-select-sm" aria-label="Decode as" value=${decoding.format}
+      onChange=${(event) => choose(message, { format: event.target.value })}>
+      <option value="">As sent</option>
+      ${Object.entries(formatNames).map(([format, name]) => html`<option value=${format}>${name}</option>`)}
+    </select>
+    <label class="form-check-label">
+      <input type="checkbox" class="form-check-input" checked=${decoding.gzip} onChange=${(event) => choose(message, { gzip: event.target.checked })} /> gzip
+    </label>`;
+}
+
+/** Returns bytes as text, or null if they are not UTF-8. */
+function textOf(data) {
+  try {
+    return new TextDecoder("utf-8", { fatal: true }).decode(data, { stream: true }); // the last character may be cut off
+  } catch {
+    return null;
+  }
+}
+
+function highlighted(tokens) {
+  if (tokens.length > maxHighlighted) return tokens.map((token) => token.text).join("");
+  return tokens.map((token) => (token.type ? html`<span class="json-${token.type}">${token.text}</span>` : token.text));
+}
+
+/** Returns the views of a payload by name, and the name of the one that suits it. */
+function viewsOf(message, decoded) {
+  const data = decoded?.data?.subarray(0, maxShown) ?? payloadBytes(message);
+  const isText = decoded?.data ? textOf(data) !== null : message.payload_encoding === "string";
+  const text = () => new TextDecoder().decode(data);
+  const json = decoded?.json?.slice(0, maxShown) ?? (isText && text());
+  const tokens = json && jsonTokens(json);
+
+  const views = {
+    ...((tokens || decoded?.json) && { json: () => (tokens ? highlighted(tokens) : json) }),
+    text,
+    hex: () => hexDump(data),
+  };
+  return { views, suited: views.json ? "json" : isText ? "text" : "hex" };
+}
+
+function describeSize(message, decoded) {
+  const size = `${message.truncated ? `first ${bytes(payloadBytes(message).length)} of ` : ""}${bytes(message.payload_bytes)}`;
+  const expanded = decoded?.data && decoded.data.length !== message.payload_bytes ? `, ${bytes(decoded.data.length)} uncompressed` : "";
+  const isCut = Math.max(decoded?.data?.length ?? 0, decoded?.json?.length ?? 0) > maxShown;
+  return `${size}${expanded}${isCut ? `; the first ${bytes(maxShown)} are shown` : ""}`;
+}
+
+export function Payload({ message }) {
+  choices.use();
+  schema.use();
+  const decoding = decodingOf(message);
+  const decoded = useDecoded(message, decoding);
+  const { views, suited } = useMemo(() => viewsOf(message, decoded), [message.payload, decoded?.data]);
+  const [chosen, setView] = useState(null);
+  const view = views[chosen] ? chosen : suited;
+  const options = { ...(views.json && { json: decoded?.json ? "Decoded" : "JSON" }), text: "Text", hex: "Hex" };
+
+  return html`
+    <div class="payload">
+      <div class="actions">
+        <${Choice} label="Payload format" options=${options} value=${view} onChange=${setView} />
+        <${DecodingChoice} message=${message} decoding=${decoding} />
+        <${Muted}>${describeSize(message, decoded)}<//>
+      </div>
+      ${decoding.format === "protobuf" && html`<${SchemaPicker} message=${message} decoding=${decoding} />`}
+      ${decoded?.hint && html`<p><${Muted}>${decoded.hint}<//></p>`}
+      ${decoded?.error && html`<${Alert} tone="warning">The payload cannot be decoded. ${decoded.error}<//>`}
+      <pre tabindex="0">${views[view]()}</pre>
+    </div>`;
+}

@@ -1,0 +1,108 @@
+// Decodes payloads. This runs in a worker, which the page ends if a payload takes too long.
+import { CBORTag, decodeCBOR, decodeMessagePack } from "../lib/decoders.js";
+import { decodeProtobuf, messageTypes } from "./protobuf.js";
+import { decodeSparkplug, sparkplugValues } from "./sparkplug.js";
+
+const maxUncompressed = 8 << 20; // bytes
+const maxValues = 100000; // of one payload
+const maxDepth = 64;
+const maxNumbers = 100;
+const maxNumberDepth = 4;
+const summaryLength = 80;
+
+async function gunzip(data) {
+  const reader = new Blob([data]).stream().pipeThrough(new DecompressionStream("gzip")).getReader();
+  const chunks = [];
+  for (let size = 0; ; ) {
+    const { value, done } = await reader.read().catch(() => Promise.reject(new Error("It is not valid gzip.")));
+    if (done) return new Uint8Array(await new Blob(chunks).arrayBuffer());
+
+    size += value.length;
+    if (size > maxUncompressed) throw new Error("It expands to more than 8 MiB.");
+    chunks.push(value);
+  }
+}
+
+/** Returns a decoded value with only the types of JSON. Bytes become hexadecimal text, and large integers decimal text. */
+function plain(value, budget = { left: maxValues }, depth = 0) {
+  if (--budget.left < 0 || depth > maxDepth) throw new Error("It has too many values, or they are nested too deeply.");
+  const inner = (item) => plain(item, budget, depth + 1);
+  const name = (key) => (typeof key === "string" ? key : JSON.stringify(inner(key)));
+
+  if (typeof value === "bigint") return Number.isSafeInteger(Number(value)) ? Number(value) : String(value);
+  if (typeof value === "number") return Number.isFinite(value) ? value : String(value);
+  if (value === null || typeof value !== "object") return value ?? null;
+  if (value instanceof Uint8Array) return "0x" + Array.from(value, (b) => b.toString(16).padStart(2, "0")).join("");
+  if (value instanceof Date) return value.toJSON();
+  if (value instanceof CBORTag) return { tag: inner(value.tag), value: inner(value.contents) };
+  if (Array.isArray(value) || ArrayBuffer.isView(value) || value instanceof Set) return Array.from(value, inner);
+
+  const entries = value instanceof Map ? [...value] : Object.entries(value);
+  return Object.fromEntries(entries.map(([key, item]) => [name(key), inner(item)]));
+}
+
+const decoders = {
+  cbor: (data) => decodeCBOR(data),
+  msgpack: (data) => decodeMessagePack(data, { useBigInt64: true, maxArrayLength: data.length, maxMapLength: data.length }),
+  sparkplug: decodeSparkplug,
+  protobuf: (data, { schema, type }) => decodeProtobuf(schema, type, data),
+};
+
+/** Returns [path, number] pairs. A value that is itself a number has the path "value". */
+function numbersOf(value, path = [], found = []) {
+  if (Number.isFinite(value)) found.push([path.join(".") || "value", value]);
+  if (value === null || typeof value !== "object" || path.length === maxNumberDepth) return found;
+
+  for (const [name, field] of Object.entries(value)) {
+    if (found.length < maxNumbers) numbersOf(field, [...path, name], found);
+  }
+  return found;
+}
+
+function parseIfJSON(text) {
+  try {
+    return JSON.parse(text);
+  } catch {
+    return undefined; // plain text has no numbers
+  }
+}
+
+/** Returns {data, json, numbers, summary} or {error}; see decode in decoding.js. */
+async function decodeOne({ data, decoding }, { schema, brief }) {
+  try {
+    if (decoding.gzip) data = await gunzip(data);
+
+    let value, json, text;
+    if (decoding.format) {
+      value = plain(decoders[decoding.format](data, { schema, type: decoding.type }));
+      json = JSON.stringify(value);
+      if (decoding.format === "sparkplug") value = sparkplugValues(value);
+      text = JSON.stringify(value);
+    } else {
+      text = new TextDecoder().decode(data);
+      value = parseIfJSON(text);
+    }
+
+    const digest = { numbers: numbersOf(value), summary: text.slice(0, summaryLength) };
+    return brief ? digest : { ...digest, data, json };
+  } catch (error) {
+    return { error: String(error?.message ?? error).slice(0, 300) };
+  }
+}
+
+const tasks = {
+  types: ({ schema }) => messageTypes(schema),
+  async decode({ items, ...options }) {
+    const results = [];
+    for (const item of items) results.push(await decodeOne(item, options));
+    return results;
+  },
+};
+
+addEventListener("message", async ({ data: { task, ...request } }) => {
+  try {
+    postMessage({ result: await tasks[task](request) });
+  } catch (error) {
+    postMessage({ error: String(error?.message ?? error) });
+  }
+});
