@@ -8,9 +8,11 @@ import (
 	"strings"
 	"testing"
 
+	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/wait"
 )
 
 // command runs a command line whose arguments are separated by spaces, and checks its exit code and output.
@@ -101,4 +103,59 @@ func TestProfileSetKeepsWhatItIsNotGiven(t *testing.T) {
 
 	command(t, 0, "profile list", b.HTTP, "admin")
 	command(t, 0, "user list --profile test", "admin")
+}
+
+func TestFlagWithoutEffectIsRefusedWithItsReason(t *testing.T) {
+	for line, reason := range map[string]string{
+		"user create app secret -t acme":                 "users belong to no tenant",
+		"user add app secret --tenant acme":              "users belong to no tenant",
+		"role delete device -t acme":                     "roles belong to no tenant",
+		"tenant delete old -t acme":                      "named by the argument",
+		"backup list -t acme":                            "applies to all tenants",
+		"cluster certs --out certs 1 --user anna":        "works offline",
+		"migrate mosquitto -o json":                      "prints only text",
+		"queue list --url http://192.0.2.1 --ca-file ca": "does not use TLS",
+	} {
+		command(t, 2, line, "has no effect", reason)
+	}
+}
+
+func TestRoleThatGainsASecondTenantSaysSo(t *testing.T) {
+	b := harness.Start(t)
+	t.Setenv("TRIVIUM_URL", "http://"+b.HTTP)
+	const notice = "also has rights in the tenant acme"
+	for _, line := range []string{"tenant create acme", "tenant create globex", "rule allow --role backend read queue a -t acme", "rule allow --role backend read queue b -t acme"} {
+		if out := command(t, 0, line); strings.Contains(out, notice) {
+			t.Errorf("%s: got %q, want no notice", line, out)
+		}
+	}
+
+	command(t, 0, "rule allow --role backend read queue a -t globex", notice)
+	command(t, 0, "role set backend a a a", notice)
+}
+
+func TestDescriptionsRoundAndGroupFigures(t *testing.T) {
+	b := harness.Start(t)
+	t.Setenv("TRIVIUM_URL", "http://"+b.HTTP)
+	command(t, 0, "queue create orders")
+	command(t, 0, "binding create amq.direct orders --key new")
+	command(t, 0, `policy set short ^orders$ {"max-length":5000}`)
+	command(t, 0, "user create app secret")
+	command(t, 0, "rule allow app read queue orders")
+	command(t, 0, "topic create state --config cleanup.policy=compact --config retention.ms=2d")
+
+	_, ch := b.DialAMQP(t)
+	for range 1500 {
+		harness.Must(t, ch.Publish("amq.direct", "new", false, false, amqp.Publishing{Body: make([]byte, 1024)}))
+	}
+
+	wait.Contains(t, "the queue", "1,500", func() string { return command(t, 0, "queue describe orders") })
+	wait.Contains(t, "the exchange", "1,500", func() string { return command(t, 0, "exchange describe amq.direct", "orders") })
+	command(t, 0, "queue describe orders", " MiB", "/s")
+	command(t, 0, "policy describe short", "max-length")
+	command(t, 0, "topic describe state", "2d")
+	command(t, 0, "topic describe state -o json", `"compacted": true`)
+	if out := command(t, 0, "user describe app", "orders"); strings.Contains(out, "password_hash") {
+		t.Errorf("user describe: got %q, want no password hash", out)
+	}
 }

@@ -78,6 +78,8 @@ func Commands(in io.Reader, out io.Writer) []*cobra.Command {
 
 // flags adds the flags common to all API commands.
 func (a *app) flags(cmd *cobra.Command) {
+	cmd.PersistentPreRunE = refuseIgnoredFlags
+
 	f := cmd.PersistentFlags()
 	f.StringVar(&a.url, "url", "", "`URL` of the node's HTTP listener (default $"+envURL+", the local node's, or "+defaultURL+")")
 	f.StringVar(&a.user, "user", "", "user `name` (default $"+envUser+", the local node's admin.user, or "+defaultUser+")")
@@ -179,6 +181,7 @@ func (a *app) resolveFlags() error {
 		return usage("--output must be table, json or yaml, not %q", a.format)
 	}
 
+	hasCAFlag := a.caFile != ""
 	p, err := chooseProfile(a.profile, a.url != "")
 	if err != nil {
 		return err
@@ -192,6 +195,10 @@ func (a *app) resolveFlags() error {
 	u, err := parseURL(a.url)
 	if err != nil {
 		return err
+	}
+
+	if hasCAFlag && u.Scheme == "http" {
+		return usage("--ca-file has no effect, because %s does not use TLS", a.url)
 	}
 
 	a.host = u.Hostname()

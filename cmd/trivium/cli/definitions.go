@@ -13,6 +13,10 @@ import (
 
 func (a *app) definitionsCommand() *cobra.Command {
 	export := a.verb("export [FILE]", "Export users, tenants, permissions, queues, topics, exchanges, bindings, routes and policies", 0, 1, func(c *client, args []string) error {
+		if len(args) > 0 && a.format == "yaml" {
+			return usage("--output yaml has no effect with FILE, which is always JSON")
+		}
+
 		var all json.RawMessage
 		if err := c.do(api.ExportDefinitions.Call(a.listedTenant()), &all); err != nil {
 			return err

@@ -2,8 +2,8 @@ package cli
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -157,25 +157,10 @@ func (a *app) describeQueue() *cobra.Command {
 		var queue struct {
 			Consumers rawList `json:"consumer_details"`
 		}
-		decoded, err := decode(row)
-		if err := errors.Join(err, json.Unmarshal(row, &queue)); err != nil {
+		if err := json.Unmarshal(row, &queue); err != nil {
 			return err
 		}
-
-		// The other fields exist for RabbitMQ's tools, or repeat these.
-		fields, _ := decoded.(map[string]any)
-		for name := range fields {
-			if strings.HasSuffix(name, "_details") || strings.HasPrefix(name, "message_bytes_") || name == "message_stats" || name == "memory" ||
-				name == "deliveries" || name == "incoming" {
-				delete(fields, name)
-			}
-		}
-
-		summary, err := json.Marshal(fields)
-		if err != nil {
-			return fmt.Errorf("print: %w", err)
-		}
-		if err := a.printOne(summary); err != nil {
+		if err := a.printDescription(row, existsForRabbitMQTools); err != nil {
 			return err
 		}
 
@@ -185,4 +170,10 @@ func (a *app) describeQueue() *cobra.Command {
 			{"user", "channel_details.user"}, {"prefetch", "prefetch_count"}, {"activity", "activity_status"},
 		})
 	})
+}
+
+// existsForRabbitMQTools reports whether a field of a queue or exchange only repeats others, or is always empty.
+func existsForRabbitMQTools(field string) bool {
+	return strings.HasSuffix(field, "_details") || strings.HasPrefix(field, "message_bytes_") ||
+		slices.Contains([]string{"memory", "deliveries", "incoming", "outgoing"}, field)
 }

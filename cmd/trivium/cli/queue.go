@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"encoding/json"
 	"fmt"
 	"strings"
 
@@ -100,7 +101,7 @@ func (a *app) exchangeCommand() *cobra.Command {
 	})
 
 	remove.Flags().BoolVar(&unused, "if-unused", false, "delete only if the exchange has no bindings")
-	return noun("exchange", "Manage exchanges", a.listCommand("List exchanges", byTenant(api.ListExchanges),
+	return noun("exchange", "Manage exchanges", a.describeExchange(), a.listCommand("List exchanges", byTenant(api.ListExchanges),
 		column{"tenant", "vhost"}, column{"name", "name"}, column{"type", "type"}, column{"durable", "durable"},
 		column{"auto-delete", "auto_delete"}, column{"internal", "internal"}, column{"log", "log.topic"}, column{"arguments", "arguments"},
 	), withRabbitMQForms(create, "declare"), remove, a.logExchange())
@@ -189,4 +190,23 @@ func (c *client) findBinding(list api.Call, key string) (string, error) {
 		return keys[0], nil
 	}
 	return "", fmt.Errorf("%d bindings have routing key %q; select one with --properties-key: %s", len(keys), key, strings.Join(keys, " "))
+}
+
+func (a *app) describeExchange() *cobra.Command {
+	return a.verb("describe NAME", "Show an exchange with its rates and bindings", 1, 1, func(c *client, args []string) error {
+		var row json.RawMessage
+		if err := c.do(api.GetExchange.Call(a.object(args[0])), &row); err != nil {
+			return err
+		}
+		if err := a.printDescription(row, existsForRabbitMQTools); err != nil || a.format != "table" {
+			return err
+		}
+
+		var bindings rawList
+		if err := c.do(api.ListSourceBindings.Call(a.object(args[0])), &bindings); err != nil || len(bindings) == 0 {
+			return err
+		}
+		fmt.Fprintln(a.out)
+		return a.print(bindings, []column{{"key", "routing_key"}, {"destination", "destination"}, {"type", "destination_type"}, {"arguments", "arguments"}})
+	})
 }

@@ -36,7 +36,9 @@ Other verbs, such as purge or drain, are actions of their objects. RabbitMQ's fo
 A duration is written as 90s, 1h or 7d, also as the value of an argument, policy key or Kafka setting that counts milliseconds.
 A point in time is written as 2026-01-31T12:00:00Z, or as an age such as 2h.
 
-Tables are for reading: lists round sizes, rates and durations. A table that is wider than 120 characters leaves out its empty columns, and moves those that
+A command refuses a flag that it would ignore, such as --tenant for a user or role, which belong to no tenant.
+
+Tables are for reading: lists and descriptions round sizes, rates and durations. A table that is wider than 120 characters leaves out its empty columns, and moves those that
 still do not fit below each row. Names are never cut. Scripts should use ` + "`-o json`" + `, which has the exact values and the field names of the HTTP API.
 `
 

@@ -83,7 +83,7 @@ func (a *app) setRole() *cobra.Command {
 		if description != "" {
 			patch.Description = &description
 		}
-		return c.patchRole(args[0], patch)
+		return a.grantToRole(c, args[0], func() error { return c.patchRole(args[0], patch) })
 	})
 
 	cmd.Long = cmd.Short + ".\nThe patterns are regular expressions in RabbitMQ's form, and may contain {username}, {vhost} and {client_id}.\n" +

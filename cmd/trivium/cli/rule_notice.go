@@ -58,7 +58,14 @@ func (e *ruleCommands) addAllowRules(c *client, name string, added api.Rules) er
 		notices = append(notices, "to allow only the MQTT topics that rules name, run: "+kernel.Command(e.a.tenant, words, name, resourceMQTT))
 	}
 
-	if err := e.addRules(c, name, added); err != nil {
+	add := func() error { return e.addRules(c, name, added) }
+	var err error
+	if e.isRole {
+		err = e.a.grantToRole(c, name, add)
+	} else {
+		err = add()
+	}
+	if err != nil {
 		return err
 	}
 

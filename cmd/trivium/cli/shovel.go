@@ -43,7 +43,7 @@ func (a *app) shovelCommand() *cobra.Command {
 		if err := c.do(api.GetShovel.Call(a.object(args[0])), &row); err != nil {
 			return a.findShovel(args[0], err)
 		}
-		return a.printOne(row)
+		return a.printDescription(row)
 	})
 
 	change := func(verb, short string, op api.Operation[api.ObjectPath, api.NoContent]) *cobra.Command {

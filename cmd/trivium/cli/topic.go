@@ -1,8 +1,6 @@
 package cli
 
 import (
-	"encoding/json"
-
 	"github.com/spf13/cobra"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -13,18 +11,26 @@ import (
 func (a *app) topicCommand() *cobra.Command {
 	var partitions int
 	var retention, placement string
+	var settings []string
 	create := a.verb("create NAME", "Create a topic, or set the retention of an existing one", 1, 1, func(c *client, args []string) error {
 		body := api.TopicSettings{TopicConfig: api.TopicConfig{Partitions: new(definitions.Int(partitions))}, Placement: placement}
 		var err error
 		if body.Retention, err = parseRetention(retention); err != nil {
 			return err
 		}
+
+		config := map[string]any{}
+		if err := addTopicSettings(config, settings); err != nil {
+			return err
+		}
+		body.Config = encodeValues(config)
 		return c.change(api.PutTopic.Call(api.PutTopicRequest{ObjectPath: a.object(args[0]), Body: body}))
 	})
 
 	create.Flags().IntVar(&partitions, "partitions", 1, "number of partitions")
 	create.Flags().StringVar(&retention, "retention", "", "how long to keep acknowledged records: a `duration`, 0 or forever (default 7d)")
 	create.Flags().StringVar(&placement, "placement", "", "single keeps all partitions in one data group; spread distributes them (default: topics.placement)")
+	create.Flags().StringArrayVar(&settings, "config", nil, "`NAME=VALUE` of a Kafka topic setting, such as cleanup.policy=compact; may be repeated")
 	remove := a.verb("delete NAME", "Delete a topic", 1, 1, func(c *client, args []string) error {
 		return c.change(api.DeleteTopic.Call(a.object(args[0])))
 	})
@@ -62,15 +68,4 @@ func parseRetention(retention string) (*int64, error) {
 		return nil, usage("--retention must be a duration such as 36h or 7d, 0 or forever, not %q", retention)
 	}
 	return new(d.Milliseconds()), nil
-}
-
-// describeCommand returns a command that shows one resource.
-func (a *app) describeCommand(use, short string, get func(api.ObjectPath) api.Call) *cobra.Command {
-	return a.verb(use, short, 1, 1, func(c *client, args []string) error {
-		var row json.RawMessage
-		if err := c.do(get(a.object(args[0])), &row); err != nil {
-			return err
-		}
-		return a.printOne(row)
-	})
 }

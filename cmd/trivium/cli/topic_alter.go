@@ -30,15 +30,8 @@ func (a *app) alterTopic() *cobra.Command {
 			config[kernel.Placement] = placement
 		}
 
-		for _, pair := range set {
-			name, value, ok := strings.Cut(pair, "=")
-			if !ok {
-				return usage("--config must be NAME=VALUE, not %q", pair)
-			}
-			if number, ok := convertDuration(name, value); ok {
-				value = number
-			}
-			config[name] = value
+		if err := addTopicSettings(config, set); err != nil {
+			return err
 		}
 
 		for _, name := range unset {
@@ -70,4 +63,23 @@ func encodeValues(config map[string]any) map[string]json.RawMessage {
 		encoded[name], _ = json.Marshal(value) // none of these can fail
 	}
 	return encoded
+}
+
+// addTopicSettings adds the values of --config to config, which has those of the other flags.
+func addTopicSettings(config map[string]any, pairs []string) error {
+	for _, pair := range pairs {
+		name, value, ok := strings.Cut(pair, "=")
+		if !ok {
+			return usage("--config must be NAME=VALUE, not %q", pair)
+		}
+		if _, repeated := config[name]; repeated {
+			return usage("the setting %s is given twice", name)
+		}
+
+		if number, ok := convertDuration(name, value); ok {
+			value = number
+		}
+		config[name] = value
+	}
+	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -34,7 +35,37 @@ func (a *app) userCommand() *cobra.Command {
 	create.Flags().StringSliceVar(&roles, "roles", nil, "comma-separated roles")
 	return noun("user", "Manage users",
 		a.listCommand("List users", whole(api.ListUsers), column{"name", "name"}, column{"tags", "tags"}, column{"roles", "roles"}),
-		withRabbitMQForms(create, "add", "declare"), a.deleteUser(), a.userPassword(), a.userTags(), a.userRoles())
+		a.describeUser(), withRabbitMQForms(create, "add", "declare"), a.deleteUser(), a.userPassword(), a.userTags(), a.userRoles())
+}
+
+func (a *app) describeUser() *cobra.Command {
+	return a.verb("describe NAME", "Show a user with all the rules that apply to it", 1, 1, func(c *client, args []string) error {
+		user := api.UserPath{User: args[0]}
+		var row json.RawMessage
+		if err := c.do(api.GetUser.Call(user), &row); err != nil {
+			return err
+		}
+
+		// The hash would let a reader of the terminal guess the password offline.
+		var fields map[string]json.RawMessage
+		if err := json.Unmarshal(row, &fields); err != nil {
+			return fmt.Errorf("unexpected response from the node: %w", err)
+		}
+		maps.DeleteFunc(fields, func(name string, _ json.RawMessage) bool {
+			return name == "password_hash" || strings.HasPrefix(name, "scram")
+		})
+		row, _ = json.Marshal(fields) // they were decoded from JSON
+		if err := a.printDescription(row); err != nil || a.format != "table" {
+			return err
+		}
+
+		var rules rawList
+		if err := c.do(api.ListUserAccess.Call(user), &rules); err != nil || len(rules) == 0 {
+			return err
+		}
+		fmt.Fprintln(a.out)
+		return a.print(rules, append([]column{{"tenant", "vhost"}, {"role", "role"}}, ruleColumns...))
+	})
 }
 
 func (c *client) putUser(name string, settings definitions.UserSettings) error {
@@ -209,7 +240,14 @@ func (a *app) policyCommand() *cobra.Command {
 			{"priority", "priority"}, {"definition", "definition"}})
 	})
 
-	cmd := noun("policy", "Manage policies for queues and exchanges", list, set, withRabbitMQForms(remove, "clear"))
+	describe := a.describeCommand("describe NAME", "Show a policy", func(at api.ObjectPath) api.Call {
+		if operator {
+			return api.GetOperatorPolicy.Call(at)
+		}
+		return api.GetPolicy.Call(at)
+	})
+
+	cmd := noun("policy", "Manage policies for queues and exchanges", list, describe, set, withRabbitMQForms(remove, "clear"))
 	cmd.PersistentFlags().BoolVar(&operator, "operator", false, "manage operator policies, which cap the values of arguments and ordinary policies")
 	return cmd
 }

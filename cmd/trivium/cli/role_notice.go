@@ -1,0 +1,35 @@
+package cli
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
+	"github.com/trivium-mq/trivium/protocols/admin/api"
+)
+
+// grantToRole calls grant, which gives a role rights in the selected tenant. If the role has had rights only in other
+// tenants, it says that its users now have both, because one name for a role in two tenants joins them.
+func (a *app) grantToRole(c *client, name string, grant func() error) error {
+	var before definitions.Role
+	if err := c.do(api.GetRole.Call(api.NamePath{Name: name}), &before); err != nil && !isNotFound(err) {
+		return err
+	}
+	if err := grant(); err != nil {
+		return err
+	}
+
+	var others []string
+	for i := range before.Permissions {
+		others = append(others, before.Permissions[i].VHost)
+	}
+
+	tenant := a.selectedTenant().VHost
+	if len(others) > 0 && !slices.Contains(others, tenant) {
+		fmt.Fprintf(os.Stderr, "trivium: the role %s also has rights in the tenant %s, so each of its users has them there and in %s; "+
+			"to keep tenants apart, give each a role of its own\n", cell(name), cell(strings.Join(others, ", ")), cell(tenant))
+	}
+	return nil
+}
