@@ -1117,6 +1117,10 @@ paths:
           in: query
           description: The whole record key or routing key.
           schema: {type: string}
+        - name: topic
+          in: query
+          description: An MQTT filter for the topic that the message was published to.
+          schema: {type: string}
         - name: traceparent
           in: query
           description: A W3C traceparent or its trace ID.
@@ -1736,6 +1740,10 @@ paths:
         - name: key
           in: query
           description: The whole record key or routing key.
+          schema: {type: string}
+        - name: topic
+          in: query
+          description: An MQTT filter for the topic that the message was published to.
           schema: {type: string}
         - name: traceparent
           in: query
@@ -5552,6 +5560,10 @@ components:
           type: string
           description: text occurs in the payload, the record key, the routing key or the value of a header.
           x-omitempty: true
+        topic:
+          type: string
+          description: topic is an MQTT filter that matches the topic to which the message was published. Unlike the key, a publisher cannot forge that.
+          x-omitempty: true
         trace:
           type: string
           description: trace is a W3C traceparent or its trace ID. The traceparent header has the same trace ID.
@@ -6276,6 +6288,8 @@ components:
     Retained:
       type: object
       properties:
+        content_encoding: {type: string, x-omitempty: true}
+        content_type: {type: string, x-omitempty: true}
         expires_at: {type: integer, format: int64, description: Unix milliseconds, x-omitempty: true}
         payload: {type: string}
         payload_bytes: {type: integer, description: before truncation}
@@ -6711,6 +6725,11 @@ components:
     TopicActivity:
       type: object
       properties:
+        content_encoding: {type: string, description: Like content_type., x-omitempty: true}
+        content_type:
+          type: string
+          description: content_type is that of the last message of the interval. Only the watch of one topic has it.
+          x-omitempty: true
         messages: {type: integer, format: int64}
         payload: {type: string}
         payload_bytes: {type: integer, description: before truncation}

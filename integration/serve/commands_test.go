@@ -142,7 +142,7 @@ func TestDescriptionsRoundAndGroupFigures(t *testing.T) {
 	command(t, 0, `policy set short ^orders$ {"max-length":5000}`)
 	command(t, 0, "user create app secret")
 	command(t, 0, "rule allow app read queue orders")
-	command(t, 0, "topic create state --config cleanup.policy=compact --config retention.ms=2d")
+	command(t, 0, "topic create state --config cleanup.policy=compact,delete --config retention.ms=2d")
 
 	_, ch := b.DialAMQP(t)
 	for range 1500 {

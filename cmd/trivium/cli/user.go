@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -40,21 +39,12 @@ func (a *app) userCommand() *cobra.Command {
 
 func (a *app) describeUser() *cobra.Command {
 	return a.verb("describe NAME", "Show a user with all the rules that apply to it", 1, 1, func(c *client, args []string) error {
+		// The other fields are the password's hashes.
 		user := api.UserPath{User: args[0]}
 		var row json.RawMessage
-		if err := c.do(api.GetUser.Call(user), &row); err != nil {
+		if err := c.do(api.GetUser.Call(user).Columns("name", "tags", "roles", "limits"), &row); err != nil {
 			return err
 		}
-
-		// The hash would let a reader of the terminal guess the password offline.
-		var fields map[string]json.RawMessage
-		if err := json.Unmarshal(row, &fields); err != nil {
-			return fmt.Errorf("unexpected response from the node: %w", err)
-		}
-		maps.DeleteFunc(fields, func(name string, _ json.RawMessage) bool {
-			return name == "password_hash" || strings.HasPrefix(name, "scram")
-		})
-		row, _ = json.Marshal(fields) // they were decoded from JSON
 		if err := a.printDescription(row); err != nil || a.format != "table" {
 			return err
 		}

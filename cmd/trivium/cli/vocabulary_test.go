@@ -186,7 +186,7 @@ func TestHelpAndMessagesSayTenant(t *testing.T) {
 	}
 
 	_, out, err := run(t, http.StatusOK, `{"vhost":"a","name":"vhost","last_error":"no queue 'q' in vhost 'a'"}`, "", "route", "describe", "r")
-	if want := "last_error  no queue 'q' in tenant 'a'\nname        vhost\ntenant      a\n"; err != nil || out != want {
+	if want := "name        vhost\ntenant      a\nlast_error  no queue 'q' in tenant 'a'\n"; err != nil || out != want {
 		t.Errorf("route describe: got %q, error %v; want %q", out, err, want)
 	}
 }
