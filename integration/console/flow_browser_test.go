@@ -66,7 +66,7 @@ func TestBrowserTimes(t *testing.T) {
 		sent := gateway.Publish(fmt.Sprintf("dev/%d/state", n%devices), 1, false, fmt.Sprintf(`{"celsius":%.1f,"n":%d}`, 18+float64(n%97)/10, n))
 		if n%1000 == 999 {
 			harness.WaitToken(t, sent)
-			time.Sleep(time.Until(begin.Add(period / readings * time.Duration(n))))
+			<-time.After(time.Until(begin.Add(period / readings * time.Duration(n)))) // the pace of the devices
 		}
 	}
 
