@@ -146,3 +146,27 @@ func TestBusyPublishersLeaveRoomForOperatorsAndOtherTenants(t *testing.T) {
 		}
 	}
 }
+
+func TestPublishersWithAnAdministratorsLoginLeaveItRoomAtAnyFormOfThePath(t *testing.T) {
+	const limit = 20
+	for _, path := range []string{"exchanges/%2F/amq.default/publish/", "%70ublish/%2F?mqtt_topic=a"} {
+		b := harness.StartAlone(t, "--http-max-connections", fmt.Sprint(limit))
+		login := base64.StdEncoding.EncodeToString([]byte("guest:guest"))
+
+		for range 2 * limit {
+			c, err := net.Dial("tcp", b.HTTP)
+			harness.Must(t, err)
+			t.Cleanup(func() { _ = c.Close() })
+
+			_, err = fmt.Fprintf(c, "POST /api/%s HTTP/1.1\r\nHost: localhost\r\nAuthorization: Basic %s\r\nContent-Length: 2\r\n\r\n{",
+				path, login)
+			harness.Must(t, err)
+		}
+		wait.AtLeast(t, "open connections", 2*limit, func() float64 {
+			open, _ := harness.SumSeries(b.API().Must(t, "GET", "/metrics", nil), `trivium_listener_connections{listener="http"}`)
+			return open
+		})
+
+		harness.ExpectOutput(t, 0, []string{"user", "list", "--url", "http://" + b.HTTP}, "guest")
+	}
+}

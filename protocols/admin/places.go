@@ -3,12 +3,11 @@ package admin
 import (
 	"context"
 	"net/http"
-	"net/url"
-	"strings"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/control/users"
+	"github.com/trivium-mq/trivium/protocols/admin/rest"
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
@@ -27,11 +26,13 @@ func (s *Server) occupyPlace(r *http.Request, user users.Account) bool {
 // because a fleet may have a user for each device, or use an administrator's.
 func (s *Server) partyOf(r *http.Request, user users.Account) listener.Party {
 	// The path has not been routed yet. A tenant follows the kind of resource, as in /api/queues/{tenant}.
-	kind, tail, _ := strings.Cut(strings.TrimPrefix(r.URL.EscapedPath(), "/api/"), "/")
-	escaped, _, _ := strings.Cut(tail, "/")
-	tenant, _ := url.PathUnescape(escaped)
+	var kind, tenant string
+	segments := rest.SplitPath(r.URL)
+	if len(segments) > 2 && segments[0] == "api" {
+		kind, tenant = segments[1], segments[2]
+	}
 
-	publishes := kind == "publish" || (kind == "exchanges" && strings.HasSuffix(tail, "/publish"))
+	publishes := kind == "publish" || (kind == "exchanges" && segments[len(segments)-1] == "publish")
 	isOperator := user.HasTag(kernel.TagAdministrator) || user.HasTag(kernel.TagMonitoring)
 	switch {
 	case isOperator && !publishes:

@@ -171,9 +171,9 @@ func (router *Router[C]) Unhandled() (routes []string) {
 // maxSegments exceeds the length of every path.
 const maxSegments = 16
 
-// splitPath returns the decoded segments of a path, or nil if no operation can have it. It splits the escaped
+// SplitPath returns the decoded segments of a path, or nil if no operation can have it. It splits the escaped
 // path, because a name may contain an encoded slash.
-func splitPath(u *url.URL) []string {
+func SplitPath(u *url.URL) []string {
 	path, ok := strings.CutPrefix(u.EscapedPath(), "/")
 	if !ok || strings.Count(path, "/") >= maxSegments {
 		return nil
@@ -212,7 +212,7 @@ func (r *resource[C]) allow() string {
 
 // ServeHTTP implements http.Handler.
 func (router *Router[C]) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	segments := splitPath(r.URL)
+	segments := SplitPath(r.URL)
 	res := router.find(segments)
 	if res == nil {
 		router.cfg.Fallback.ServeHTTP(w, r)

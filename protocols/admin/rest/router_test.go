@@ -60,7 +60,7 @@ func TestSplitPath(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := splitPath(u); !slices.Equal(got, want) {
+		if got := SplitPath(u); !slices.Equal(got, want) {
 			t.Errorf("%s: got %q, want %q", raw, got, want)
 		}
 	}
