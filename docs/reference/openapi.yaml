@@ -6974,6 +6974,10 @@ components:
           type: boolean
           description: keep_password leaves the password unchanged. It is a Trivium extension.
           x-omitempty: true
+        keep_tags:
+          type: boolean
+          description: keep_tags leaves the tags unchanged, and takes the place of tags. It is a Trivium extension.
+          x-omitempty: true
         password: {type: string, x-omitempty: true}
         password_hash: {type: string, x-omitempty: true}
         roles:

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -107,16 +108,59 @@ func TestProfileSetKeepsWhatItIsNotGiven(t *testing.T) {
 
 func TestFlagWithoutEffectIsRefusedWithItsReason(t *testing.T) {
 	for line, reason := range map[string]string{
-		"user create app secret -t acme":                 "users belong to no tenant",
-		"user add app secret --tenant acme":              "users belong to no tenant",
-		"role delete device -t acme":                     "roles belong to no tenant",
-		"tenant delete old -t acme":                      "named by the argument",
-		"backup list -t acme":                            "applies to all tenants",
-		"cluster certs --out certs 1 --user anna":        "works offline",
-		"migrate mosquitto -o json":                      "prints only text",
-		"queue list --url http://192.0.2.1 --ca-file ca": "does not use TLS",
+		"user create app secret -t acme":                                 "users belong to no tenant",
+		"user add app secret --tenant acme":                              "users belong to no tenant",
+		"role delete device -t acme":                                     "roles belong to no tenant",
+		"tenant delete old -t acme":                                      "named by the argument",
+		"backup list -t acme":                                            "applies to all tenants",
+		"cluster certs --out certs 1 --user anna":                        "works offline",
+		"migrate mosquitto -o json":                                      "prints only text",
+		"queue list --url http://192.0.2.1 --ca-file ca":                 "does not use TLS",
+		"queue list --token abc --user anna":                             "names its own user",
+		"queue move jobs done --key=":                                    "all messages would be selected",
+		"queue redrive dead --text=":                                     "all messages would be selected",
+		"shovel set s src-topic=a --text=":                               "all messages would be selected",
+		"queue move jobs done --key A -i":                                "compared exactly",
+		"queue search jobs --key A -i":                                   "compared exactly",
+		"queue create jobs --type quorum --argument x-queue-type=stream": "give one of them",
 	} {
 		command(t, 2, line, "has no effect", reason)
+	}
+}
+
+func TestParallelChangesOfAUserAreAllKept(t *testing.T) {
+	b := harness.Start(t)
+	t.Setenv("TRIVIUM_URL", "http://"+b.HTTP)
+	command(t, 0, "role tags reader")
+	command(t, 0, "user create anna old --tags administrator")
+
+	var commands sync.WaitGroup
+	for _, line := range []string{"user password anna new", "user roles anna reader", "user tags anna management"} {
+		commands.Go(func() { command(t, 0, line) })
+	}
+	commands.Wait()
+
+	if out := command(t, 0, "user describe anna", "management", "reader"); strings.Contains(out, "administrator") {
+		t.Errorf("got %q, want the user without the tag administrator", out)
+	}
+	command(t, 0, "tenant list --user anna --password new")
+}
+
+func TestRuleTestRefusesRolesForALocalUser(t *testing.T) {
+	b := harness.Start(t)
+
+	command(t, 1, "rule test guest queue jobs --roles reader --url http://"+b.HTTP, "only an external identity")
+}
+
+func TestImportRefusesUnknownFieldsInTriviumsSections(t *testing.T) {
+	b := harness.Start(t)
+	for _, section := range []string{
+		"topics", "routes", "exchange_logs", "roles", "revoked_identities", "quotas", "mqtt_permissions", "acls",
+	} {
+		file := filepath.Join(t.TempDir(), "definitions.json")
+		harness.Must(t, os.WriteFile(file, fmt.Appendf(nil, `{%q: [{"confg": {}}]}`, section), 0o600))
+
+		harness.ExpectOutput(t, 1, []string{"definitions", "import", file, "--url", "http://" + b.HTTP}, `unknown field "confg"`)
 	}
 }
 

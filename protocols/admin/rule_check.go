@@ -40,6 +40,8 @@ func testRules(c *caller, req *api.TestRulesRequest) ([]api.RuleCheck, error) {
 		return nil, rest.BadRequest("give either topic, or resource and name")
 	case isMQTT && kernel.CheckFilter(req.Topic) != nil:
 		return nil, rest.BadRequest("topic must be an MQTT topic name or filter")
+	case len(req.Roles) > 0 && !kernel.IsExternal(req.User):
+		return nil, rest.BadRequest("only an external identity takes roles; a local user is tested with those that it has")
 	}
 
 	id := kernel.Identity{Tenant: req.VHost, User: req.User}

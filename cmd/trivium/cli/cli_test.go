@@ -194,8 +194,8 @@ func TestUserCommands(t *testing.T) {
 		t.Errorf("password change for an unknown user: got requests %v, error %v; want one lookup and an error", got, err)
 	}
 	got, _, err = run(t, 200, `{"name":"u","tags":["a","b"]}`, "from input\r\n", "user", "password", "u")
-	if err != nil || len(got) != 2 || got[1].body != `{"password":"from input","tags":["a","b"]}` {
-		t.Errorf("password from standard input: got requests %v, error %v; want a lookup, then an update with the trimmed password and the existing tags", got, err)
+	if err != nil || len(got) != 2 || got[1].body != `{"keep_tags":true,"password":"from input"}` {
+		t.Errorf("password from standard input: got requests %v, error %v; want a lookup, then an update with the trimmed password and keep_tags", got, err)
 	}
 	got, _, err = run(t, 200, `{}`, "", "user", "tags", "u", "monitoring", "x")
 	if err != nil || len(got) != 2 || got[1].body != `{"keep_password":true,"tags":["monitoring","x"]}` {

@@ -75,5 +75,9 @@ func refuseIgnoredFlags(cmd *cobra.Command, _ []string) error {
 			return usage("%s: --%s has no effect: %s", cmd.CommandPath(), entry.flags[i], entry.reason)
 		}
 	}
+
+	if cmd.Flags().Changed("token") && cmd.Flags().Changed("user") {
+		return usage("%s: --user has no effect with --token, which names its own user", cmd.CommandPath())
+	}
 	return nil
 }

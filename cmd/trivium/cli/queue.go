@@ -33,6 +33,9 @@ func (a *app) createQueue() *cobra.Command {
 		}
 
 		convertDurations(values)
+		if kind != "" && values["x-queue-type"] != nil {
+			return usage("the argument x-queue-type has no effect with --type; give one of them")
+		}
 		if kind != "" {
 			values["x-queue-type"] = kind
 		}

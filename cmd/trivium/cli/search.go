@@ -23,6 +23,8 @@ const (
 	searchRetryDelay = time.Second
 )
 
+var errCaseWithoutText = usage("--ignore-case has no effect without a text; keys, headers and fields are compared exactly")
+
 // searchFlags are the flags of a search command.
 type searchFlags struct {
 	text, key, topic, trace, since, until, cursor string
@@ -83,6 +85,9 @@ func (s *searchFlags) conditions(args []string, now time.Time) (conditions api.C
 			return conditions, usage("give the text as an argument or with --text, not both")
 		}
 		s.text = args[0]
+	}
+	if s.ignoreCase && s.text == "" {
+		return conditions, errCaseWithoutText
 	}
 	if s.limit < 0 {
 		return conditions, usage("--limit must not be negative")

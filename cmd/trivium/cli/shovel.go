@@ -140,7 +140,23 @@ func (m *filterFlags) spec() predicate.Spec {
 	return spec
 }
 
+// check refuses flags that would select every message, as an unset variable in a script makes them do.
+func (m *filterFlags) check(cmd *cobra.Command, _ []string) error {
+	changed := cmd.Flags().Changed
+	switch {
+	case changed("text") && m.filter.Text == "":
+		return usage("an empty --text has no effect, so all messages would be selected")
+	case changed("key") && m.filter.Key == "":
+		return usage("an empty --key has no effect, so all messages would be selected")
+	case m.filter.IgnoreCase && m.filter.Text == "":
+		return errCaseWithoutText
+	}
+	return nil
+}
+
 func (m *filterFlags) addTo(cmd *cobra.Command) {
+	cmd.PreRunE = m.check
+
 	f := cmd.Flags()
 	f.StringVar(&m.filter.Text, "text", "", "only messages with this `text` in the payload, key or header values")
 	f.BoolVarP(&m.filter.IgnoreCase, "ignore-case", "i", false, "ignore the case of the text")

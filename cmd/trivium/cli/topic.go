@@ -12,7 +12,7 @@ func (a *app) topicCommand() *cobra.Command {
 	var partitions int
 	var retention, placement string
 	var settings []string
-	create := a.verb("create NAME", "Create a topic, or set the retention of an existing one", 1, 1, func(c *client, args []string) error {
+	create := a.verb("create NAME", "Create a topic, or set the retention and the config of an existing one", 1, 1, func(c *client, args []string) error {
 		body := api.TopicSettings{TopicConfig: api.TopicConfig{Partitions: new(definitions.Int(partitions))}, Placement: placement}
 		var err error
 		if body.Retention, err = parseRetention(retention); err != nil {

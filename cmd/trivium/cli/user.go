@@ -86,15 +86,14 @@ func (a *app) deleteUser() *cobra.Command {
 
 func (a *app) userPassword() *cobra.Command {
 	return a.verb("password NAME [PASSWORD]", "Change a user's password; without PASSWORD it is read from standard input", 1, 2, func(c *client, args []string) error {
-		var u api.User
-		if err := c.do(api.GetUser.Call(api.UserPath{User: args[0]}), &u); err != nil {
+		if err := c.do(api.GetUser.Call(api.UserPath{User: args[0]}), nil); err != nil {
 			return err
 		}
 		password, err := a.passwordArg(args)
 		if err != nil {
 			return err
 		}
-		return c.putUser(args[0], definitions.UserSettings{Password: &password, Tags: new(definitions.Tags(u.Tags))})
+		return c.putUser(args[0], definitions.UserSettings{Password: &password, KeepTags: true})
 	})
 }
 

@@ -20,17 +20,24 @@ type UserSettings struct {
 	Roles *[]string `json:"roles,omitempty"`
 	// Keep leaves the password unchanged. It is a Trivium extension.
 	Keep Bool `json:"keep_password,omitempty"`
+	// KeepTags leaves the tags unchanged, and takes the place of tags. It is a Trivium extension.
+	KeepTags Bool `json:"keep_tags,omitempty"`
 	// The SCRAM keys are a Trivium extension too.
 	auth.ExportedScram
 }
 
 // Spec converts the settings of a user.
 func (s *UserSettings) Spec(name string) (users.UserSpec, error) {
-	if s.Tags == nil {
+	spec := users.UserSpec{Name: name, KeepTags: bool(s.KeepTags), Roles: s.Roles, HashAlgorithm: kernel.HashAlgorithm(s.Algorithm)}
+	switch {
+	case s.Tags == nil && !spec.KeepTags:
 		return users.UserSpec{}, invalid("tags_not_present")
+	case s.Tags != nil && spec.KeepTags:
+		return users.UserSpec{}, invalid("give either tags or keep_tags")
+	case s.Tags != nil:
+		spec.Tags = *s.Tags
 	}
 
-	spec := users.UserSpec{Name: name, Tags: *s.Tags, Roles: s.Roles, HashAlgorithm: kernel.HashAlgorithm(s.Algorithm)}
 	switch {
 	case s.Password != nil && *s.Password != "": // it may have been added to an export, which has a hash
 		spec.Password = s.Password

@@ -13,6 +13,9 @@ type fields = map[string]any
 // UserFields returns the audit details of a user.
 func UserFields(u *users.UserSpec) fields {
 	f := fields{"name": u.Name, "tags": orEmpty(u.Tags), "password_changed": u.Password != nil || u.PasswordHash != nil || u.NoPassword}
+	if u.KeepTags {
+		delete(f, "tags")
+	}
 	if u.Roles != nil {
 		f["roles"] = *u.Roles
 	}

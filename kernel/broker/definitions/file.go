@@ -34,18 +34,18 @@ type File struct {
 	Limits   Limits        `json:"limits"`
 
 	// Trivium's own sections, which RabbitMQ ignores.
-	Topics        []Topic         `json:"topics"`
-	TopicBindings []bindingImport `json:"topic_bindings"`
-	Routes        []Route         `json:"routes"`
-	OwnPolicies   []policyImport  `json:"trivium_policies"` // replace Policies of the same name
+	Topics        strictList[Topic] `json:"topics"`
+	TopicBindings []bindingImport   `json:"topic_bindings"`
+	Routes        strictList[Route] `json:"routes"`
+	OwnPolicies   []policyImport    `json:"trivium_policies"` // replace Policies of the same name
 
-	ExchangeLogs []ExchangeLog `json:"exchange_logs"`
-	Roles        []Role        `json:"roles"`
-	Revoked      []Revocation  `json:"revoked_identities"`
-	Quotas       []Quotas      `json:"quotas"`
+	ExchangeLogs strictList[ExchangeLog] `json:"exchange_logs"`
+	Roles        strictList[Role]        `json:"roles"`
+	Revoked      strictList[Revocation]  `json:"revoked_identities"`
+	Quotas       strictList[Quotas]      `json:"quotas"`
 
-	MQTTPermissions []MQTTPermission `json:"mqtt_permissions"`
-	ACLs            []UserACLs       `json:"acls"`
+	MQTTPermissions strictList[MQTTPermission] `json:"mqtt_permissions"`
+	ACLs            strictList[UserACLs]       `json:"acls"`
 
 	unknown []string // other sections, sorted
 }
@@ -59,6 +59,13 @@ var sections = []string{
 	"rabbit_version", "rabbitmq_version", "rabbitmq_definition_format", "product_name", "product_version", "explanation",
 	"original_vhost_name", "original_cluster_name", "description",
 }
+
+// strictList is a section that only Trivium writes. It refuses unknown fields, because a topic with a misspelled
+// "config" would be created without its settings.
+type strictList[T any] []T
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (l *strictList[T]) UnmarshalJSON(text []byte) error { return decodeStrictly(text, (*[]T)(l)) }
 
 // ignored discards a JSON value.
 type ignored struct{}

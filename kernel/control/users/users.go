@@ -21,6 +21,7 @@ import (
 type UserSpec struct {
 	Name     string
 	Tags     []string
+	KeepTags bool      // an existing user keeps its tags, whatever Tags is
 	Roles    *[]string // nil keeps those of an existing user
 	Password *string   // in clear; keys for SCRAM are derived from it
 	// PasswordHash is a hash as auth.ParseHash reads it: RabbitMQ's base64, or
@@ -101,6 +102,9 @@ func (m *Manager) PutUsers(ctx context.Context, specs []UserSpec) error {
 			if ok {
 				u.Quotas = old.Quotas
 				u.Roles = old.Roles
+				if specs[i].KeepTags {
+					u.Tags = old.Tags
+				}
 				sameHash := u.Password.Hash != "" && u.Password == old.Password
 				if keep[i] || (sameHash && len(u.Scram) == 0) { // an unchanged hash keeps its SCRAM keys
 					u.Password, u.Scram = old.Password, old.Scram
