@@ -45,7 +45,7 @@ const (
 	DiscardReadDenied                          // it matched a subscription whose user may not read its topic
 	DiscardWriteDenied                         // an MQTT publisher may not write to the queue of the topic's name
 	DiscardMQTTOff                             // the queue of an MQTT topic's name does not receive that topic
-	DiscardRuleDenied                          // a deny rule of its publisher keeps it from a bound queue
+	DiscardRuleDenied                          // a deny rule of its publisher keeps it from a bound queue or exchange
 	DiscardMigrating                           // a binding or its MQTT name leads to a topic that is being migrated
 	DiscardOwnerDenied                         // the owner of a binding or an exchange log may not read it
 	numDiscardReasons

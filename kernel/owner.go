@@ -26,9 +26,9 @@ func (o Owner) User() string {
 	return user
 }
 
-// Kept reports whether o has a copy of the permissions of an administrator who was deleted or disabled. A
-// later user of that name is not its owner.
-func (o Owner) Kept() bool { return o.User() != o.subject && !IsExternal(o.subject) }
+// Orphaned reports whether o stands for a local user who was deleted, or an administrator who was disabled. It
+// has a copy of the rules that its object still needs, and a later user of that name is not its owner.
+func (o Owner) Orphaned() bool { return o.User() != o.subject && !IsExternal(o.subject) }
 
 // The first byte of an encoded Owner.
 const (

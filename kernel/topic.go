@@ -249,6 +249,9 @@ type Queue struct {
 	// Declarer's current permissions decide which MQTT topics and shared names the queue's dead letters
 	// may reach.
 	Declarer Owner
+	// ByRule is set if only an MQTT rule allowed the dead-letter exchange, which is then ExchangeTopic. The dead
+	// letters may use only the keys that the declarer may publish with.
+	ByRule bool
 	// Implicit marks a durable queue that was declared for a client that only named it. No client has
 	// chosen its durability, so a declaration of a non-durable queue is accepted too.
 	Implicit bool

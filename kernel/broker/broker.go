@@ -185,7 +185,7 @@ func (b *Broker) startServices() {
 	b.Manager = users.NewManager(b.ctx, users.Config{
 		Controller: b.Controller, View: b.View, Secret: n.Identity.Secret, AwaitCaughtUp: n.AwaitCaughtUp, Now: cfg.Now, Log: b.log,
 		Anonymous: b.settings.Anonymous, AnonymousUser: b.settings.AnonymousUser, Logins: b.settings.Logins, Authenticators: cfg.Authenticators,
-		RemoteGuest: b.settings.RemoteGuest, Audit: cfg.Audit, Keepers: []users.Keeper{topology.KeepOwned, shovel.KeepOwned},
+		RemoteGuest: b.settings.RemoteGuest, Audit: cfg.Audit, Orphaners: []users.Orphaner{topology.OrphanObjects, shovel.OrphanShovels},
 		Refusals: cfg.Refusals, Tasks: cfg.Tasks,
 	})
 	b.ConsumerGroups = consumergroup.New(consumergroup.Config{

@@ -322,7 +322,7 @@ func encodeQueue(v *kernel.Queue) *pb.Queue {
 	}
 	return &pb.Queue{
 		Type: uint32(v.Type), Durable: v.Durable, AutoDelete: v.AutoDelete, Exclusive: v.Exclusive, Implicit: v.Implicit,
-		Owner: uint64(v.Owner), Arguments: pb.NewArguments(v.Arguments), Declarer: []byte(v.Declarer.Encode()),
+		Owner: uint64(v.Owner), Arguments: pb.NewArguments(v.Arguments), Declarer: []byte(v.Declarer.Encode()), ByRule: v.ByRule,
 	}
 }
 
@@ -332,7 +332,7 @@ func decodeQueue(m *pb.Queue) *kernel.Queue {
 	}
 	return &kernel.Queue{
 		Type: kernel.QueueType(m.Type), Durable: m.Durable, AutoDelete: m.AutoDelete, Exclusive: m.Exclusive, Implicit: m.Implicit,
-		Owner: kernel.ConnectionID(m.Owner), Arguments: pb.KernelArguments(m.Arguments), Declarer: decodeOwner(m.Declarer),
+		Owner: kernel.ConnectionID(m.Owner), Arguments: pb.KernelArguments(m.Arguments), Declarer: decodeOwner(m.Declarer), ByRule: m.ByRule,
 	}
 }
 

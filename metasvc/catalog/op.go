@@ -67,7 +67,7 @@ type DropShareGroup struct {
 	Group string
 }
 
-// PutBinding adds a binding unless it exists. It fails with CodeNotFound if the source or
+// PutBinding adds a binding, or replaces the author of the equal one. It fails with CodeNotFound if the source or
 // the destination is missing.
 type PutBinding struct{ Binding Binding }
 
@@ -289,8 +289,11 @@ func (op PutBinding) apply(s *State, res *Result) error {
 		return kernel.Errorf(kernel.CodeNotFound, "queue", b.Queue, "not found")
 	}
 
-	if s.HasBinding(&b) {
-		return nil
+	if old, exists := s.StoredBinding(&b); exists {
+		if old.Author == b.Author && old.ByRule == b.ByRule {
+			return nil
+		}
+		_ = res.changed(DropBinding{*old}) // unlike that op, a new author leaves an auto-delete exchange
 	}
 	s.bindings = s.bindings.Put(bindingKey(&b, target(&b), b.Exchange), &b)
 	s.sources = s.sources.Put(bindingKey(&b, b.Exchange, target(&b)), &b)

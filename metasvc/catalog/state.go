@@ -47,8 +47,8 @@ type ShareGroup struct {
 type Binding struct {
 	Tenant string
 	kernel.Binding
-	// Author made a binding from kernel.ExchangeTopic, which carries only what the author's MQTT rules leave
-	// it. ByRule is set if only an MQTT rule allowed the binding. Neither is part of the binding's identity.
+	// Author owns the binding, which carries nothing that a denial keeps its author from reading.
+	// ByRule is set if only an MQTT rule allowed the binding. Neither is part of the binding's identity.
 	Author kernel.Owner
 	ByRule bool
 }

@@ -1916,7 +1916,8 @@ type Queue struct {
 	Owner         uint64                 `protobuf:"varint,5,opt,name=owner,proto3" json:"owner,omitempty"`
 	Arguments     []*Argument            `protobuf:"bytes,6,rep,name=arguments,proto3" json:"arguments,omitempty"`
 	Declarer      []byte                 `protobuf:"bytes,7,opt,name=declarer,proto3" json:"declarer,omitempty"`
-	Implicit      bool                   `protobuf:"varint,9,opt,name=implicit,proto3" json:"implicit,omitempty"` // declared for a client that only named it
+	Implicit      bool                   `protobuf:"varint,9,opt,name=implicit,proto3" json:"implicit,omitempty"`            // declared for a client that only named it
+	ByRule        bool                   `protobuf:"varint,10,opt,name=by_rule,json=byRule,proto3" json:"by_rule,omitempty"` // only an MQTT rule allowed its dead-letter exchange
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2003,6 +2004,13 @@ func (x *Queue) GetDeclarer() []byte {
 func (x *Queue) GetImplicit() bool {
 	if x != nil {
 		return x.Implicit
+	}
+	return false
+}
+
+func (x *Queue) GetByRule() bool {
+	if x != nil {
+		return x.ByRule
 	}
 	return false
 }
@@ -4006,7 +4014,7 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\x03age\x18\x02 \x01(\x03R\x03age\x12\x14\n" +
 	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\x12\x14\n" +
 	"\x05dedup\x18\x04 \x01(\x12R\x05dedup\x12\x1c\n" +
-	"\tevictable\x18\x05 \x01(\bR\tevictable\"\x81\x02\n" +
+	"\tevictable\x18\x05 \x01(\bR\tevictable\"\x9a\x02\n" +
 	"\x05Queue\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\rR\x04type\x12\x18\n" +
 	"\adurable\x18\x02 \x01(\bR\adurable\x12\x1f\n" +
@@ -4016,7 +4024,9 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\x05owner\x18\x05 \x01(\x04R\x05owner\x127\n" +
 	"\targuments\x18\x06 \x03(\v2\x19.trivium.catalog.ArgumentR\targuments\x12\x1a\n" +
 	"\bdeclarer\x18\a \x01(\fR\bdeclarer\x12\x1a\n" +
-	"\bimplicit\x18\t \x01(\bR\bimplicitJ\x04\b\b\x10\t\"\xc1\x03\n" +
+	"\bimplicit\x18\t \x01(\bR\bimplicit\x12\x17\n" +
+	"\aby_rule\x18\n" +
+	" \x01(\bR\x06byRuleJ\x04\b\b\x10\t\"\xc1\x03\n" +
 	"\x05Group\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12;\n" +
 	"\aaddress\x18\x02 \x01(\v2!.trivium.kernel.ShareGroupAddressR\aaddress\x12\x14\n" +

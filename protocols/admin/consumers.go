@@ -76,4 +76,6 @@ func (c *caller) canSeeOwned(owner kernel.Owner, vhost string) bool {
 }
 
 // owns reports whether an object acts with the caller's permissions.
-func (c *caller) owns(owner kernel.Owner) bool { return owner.User() == c.user.Name && !owner.Kept() }
+func (c *caller) owns(owner kernel.Owner) bool {
+	return owner.User() == c.user.Name && !owner.Orphaned()
+}

@@ -212,6 +212,7 @@ type queueDefinition struct {
 	AutoDelete bool           `json:"auto_delete"`
 	Arguments  map[string]any `json:"arguments"`
 	Paused     bool           `json:"paused,omitempty"` // RabbitMQ ignores it
+	definitions.Ownership
 }
 
 type exchangeDefinition struct {
@@ -231,6 +232,17 @@ type bindingDefinition struct {
 	Type        string         `json:"destination_type"`
 	Key         string         `json:"routing_key"`
 	Arguments   map[string]any `json:"arguments"`
+	definitions.Ownership
+}
+
+type policyDefinition struct {
+	api.Policy
+	definitions.Ownership
+}
+
+// ownership describes the owner of a queue, a binding or a policy.
+func (e *exporter) ownership(owner kernel.Owner, byRule bool) definitions.Ownership {
+	return definitions.DescribeOwnership(e.c.s.broker.View.Directory(), owner, byRule)
 }
 
 // topology writes the policies, queues, exchanges and bindings of vhosts. If named is set,
@@ -259,7 +271,8 @@ func (e *exporter) topology(vhosts []string, named bool) {
 				info := s.defineQueue(&q)
 				queues[destinationKey{info.VHost, info.Name}] = true
 				info.Arguments["x-queue-type"] = info.Type // independent of the default queue type
-				add(queueDefinition{info.Name, tag(info.VHost), info.Durable, info.AutoDelete, info.Arguments, q.Spec.Paused})
+				owner := e.ownership(d.Declarer, d.ByRule)
+				add(queueDefinition{info.Name, tag(info.VHost), info.Durable, info.AutoDelete, info.Arguments, q.Spec.Paused, owner})
 			}
 		}
 	})
@@ -280,8 +293,13 @@ func (e *exporter) topology(vhosts []string, named bool) {
 		for _, vhost := range vhosts {
 			for _, x := range s.status.Exchanges(vhost) {
 				for _, b := range e.c.bindingsFrom(vhost, x.Name) {
-					info := s.bindingInfo(&b)
-					d := bindingDefinition{b.Exchange, tag(vhost), b.Queue, info.DestinationType, b.Key, info.Arguments}
+					author, ok := s.topology.AuthorOf(vhost, b.Binding)
+					if !ok { // it has just been deleted
+						continue
+					}
+
+					info, owner := s.bindingInfo(&b), e.ownership(author.Owner, author.ByRule)
+					d := bindingDefinition{b.Exchange, tag(vhost), b.Queue, info.DestinationType, b.Key, info.Arguments, owner}
 					if to := (destinationKey{vhost, b.Queue}); b.ToExchange || queues[to] {
 						add(d)
 					} else if topics[to] && b.Exchange != kernel.ExchangeDefault {
@@ -331,15 +349,15 @@ var ownPolicyKeys = []string{"retention-age", "retention-bytes", "deduplication-
 // RabbitMQ, and in full as one of the trivium_policies.
 func (e *exporter) policies(vhosts []string, tag func(string) string) {
 	s := e.c.s
-	portable := []api.Policy{}
-	own := []api.Policy{}
+	portable := []policyDefinition{}
+	own := []policyDefinition{}
 	parameters := []any{}
 	for _, p := range s.topology.Policies() {
 		if !slices.Contains(vhosts, p.Tenant) {
 			continue
 		}
 
-		info := s.policyInfo(&p)
+		info := policyDefinition{s.policyInfo(&p), e.ownership(p.Author, false)}
 		info.VHost = tag(p.Tenant)
 		if p.Operator {
 			value := fields{"pattern": info.Pattern, "apply-to": info.ApplyTo, "definition": info.Definition, "priority": info.Priority}

@@ -93,7 +93,7 @@ func importDefinitions(c *httpCaller, req *api.ImportRequest) error {
 	if err != nil {
 		return err
 	}
-	if req.SkipUnsupported {
+	if req.SkipUnsupported || len(report.Warnings) > 0 {
 		return c.Respond(&report)
 	}
 	return c.Respond((*definitions.Report)(nil))

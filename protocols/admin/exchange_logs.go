@@ -109,6 +109,7 @@ func (e *exporter) exchangeLogs(vhosts []string, tag func(string) string) {
 				VHost:    tag(l.Tenant),
 				Topic:    l.Topic,
 				User:     l.Owner.User(),
+				Orphaned: definitions.Bool(l.Owner.Orphaned()),
 				Kept:     kept,
 			})
 		}

@@ -39,9 +39,18 @@ func testRoute(c *caller, req *api.TestRouteRequest) (*api.RouteTest, error) {
 		return nil, err
 	}
 
+	id, complete, err := c.presumePublisher(req)
+	if err != nil {
+		return nil, err
+	}
+	probe.Grant = id.Grant
+
 	x, err := c.s.broker.Publish.Explain(req.VHost, probe)
 	if err != nil {
 		return nil, err
+	}
+	if x.Refused != "" && !complete {
+		x.Refused += " " + askForRoles
 	}
 
 	info := api.RouteTest{
@@ -92,6 +101,17 @@ func testRoute(c *caller, req *api.TestRouteRequest) (*api.RouteTest, error) {
 		})
 	}
 	return &info, nil
+}
+
+// presumePublisher is users.Manager.Presume for the publisher of a probe. The caller's own login is known.
+func (c *caller) presumePublisher(req *api.TestRouteRequest) (id kernel.Identity, complete bool, err error) {
+	switch {
+	case len(req.Roles) > 0 && !c.hasRole(api.RoleAdministrator):
+		return id, false, c.denyTag(kernel.TagAdministrator, "Only an administrator may test the permissions of roles")
+	case len(req.Roles) == 0 && req.User == c.user.Name:
+		return c.user.Identity(req.VHost), true, nil
+	}
+	return c.s.broker.Presume(req.VHost, req.User, req.Roles)
 }
 
 // newProbe returns the message that the parameters describe.

@@ -29,7 +29,10 @@ func describeDecision(what, name string, d access.Decision) api.RuleCheck {
 	return check
 }
 
-// testRules tests an external identity with the roles in the query, because only its login tells which it has.
+// askForRoles ends a refusal that may be wrong, because only the login of an external identity tells its roles.
+const askForRoles = "If its login gives it roles, name them with --roles."
+
+// testRules answers as a connection of the user would be answered; see users.Manager.Presume.
 func testRules(c *caller, req *api.TestRulesRequest) ([]api.RuleCheck, error) {
 	isMQTT := req.Resource == nil
 	resource := kernel.ParseResourceType(valueOf(req.Resource))
@@ -44,10 +47,11 @@ func testRules(c *caller, req *api.TestRulesRequest) ([]api.RuleCheck, error) {
 		return nil, rest.BadRequest("only an external identity takes roles; a local user is tested with those that it has")
 	}
 
-	id := kernel.Identity{Tenant: req.VHost, User: req.User}
-	if kernel.IsExternal(id.User) {
-		id.Grant = &kernel.Grant{Roles: req.Roles, Tenants: []string{"*"}}
-	} else if _, err := c.s.broker.User(id.User); err != nil {
+	id, complete, err := c.s.broker.Presume(req.VHost, req.User, req.Roles)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := c.s.broker.User(id.User); err != nil && id.Grant == nil {
 		return nil, rest.ErrNotFound
 	}
 	tenant, ok := c.s.broker.View.Tenant(id.Tenant)
@@ -56,10 +60,19 @@ func testRules(c *caller, req *api.TestRulesRequest) ([]api.RuleCheck, error) {
 	}
 
 	client := c.s.broker.Topology.Probe(tenant, id, req.ClientID, isMQTT)
+	var checks []api.RuleCheck
 	if isMQTT {
-		return checkMQTT(client, req.Topic), nil
+		checks = checkMQTT(client, req.Topic)
+	} else {
+		checks = checkResource(client, resource, req.Name)
 	}
-	return checkResource(client, resource, req.Name), nil
+
+	for i, check := range checks {
+		if isDenial := check.Rule != nil || check.ACL != nil; !complete && !check.Allowed && !isDenial {
+			checks[i].Reason += ". " + askForRoles
+		}
+	}
+	return checks, nil
 }
 
 // checkMQTT tests subscribing and publishing to an MQTT topic.

@@ -23,7 +23,7 @@ func previewUserDeletion(c *caller, req *api.UserPath) (*rest.Rows[api.Owned], e
 // workersOf returns the exchange logs, routes and shovels of a user.
 func (s *Server) workersOf(user string, vhosts []string) (rows []api.Owned) {
 	add := func(vhost, kind, name string, outlives bool) {
-		effect := "stops until another user sets it, or a user of this name is created"
+		effect := "stops until a user sets it again"
 		if outlives {
 			effect = "goes on with a copy of the permissions and denials that the user has now"
 		}
@@ -55,7 +55,7 @@ func (s *Server) workersOf(user string, vhosts []string) (rows []api.Owned) {
 // redirectsOf returns the policies and queues whose redirected messages need a user's permissions.
 func (s *Server) redirectsOf(user string, vhosts []string) (rows []api.Owned) {
 	s.broker.View.State().Policies(func(p *kernel.Policy) {
-		if p.Author.User() == user {
+		if p.Author == kernel.NewOwner(user) {
 			rows = append(rows, api.Owned{
 				VHost:  p.Tenant,
 				Kind:   "policy",
@@ -69,7 +69,7 @@ func (s *Server) redirectsOf(user string, vhosts []string) (rows []api.Owned) {
 
 	for _, g := range s.status.Queues(vhosts...) {
 		q := g.Queue()
-		if q != nil && q.Declarer.User() == user && queuesettings.Find(q.Arguments, queuesettings.DeadLetterExchange) != nil {
+		if q != nil && q.Declarer == kernel.NewOwner(user) && queuesettings.Find(q.Arguments, queuesettings.DeadLetterExchange) != nil {
 			rows = append(rows, api.Owned{
 				VHost:  g.Address.Tenant,
 				Kind:   "queue",

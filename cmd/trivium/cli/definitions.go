@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/protocols/admin/api"
 )
 
@@ -56,12 +57,8 @@ func (a *app) definitionsCommand() *cobra.Command {
 			Body:            raw,
 		})
 		p := newProgress("importing", objectCount)
-		if !dryRun && !skip {
-			return c.doWithProgress(call, nil, p)
-		}
-
-		var report json.RawMessage
-		if err := c.doWithProgress(call, &report, p); err != nil {
+		var report json.RawMessage // an ordinary import has one only with warnings
+		if err := c.doWithProgress(call, &report, p); err != nil || len(report) == 0 {
 			return err
 		}
 		return a.printImportReport(report, dryRun, skip)
@@ -78,9 +75,13 @@ func (a *app) printImportReport(raw json.RawMessage, dryRun, skip bool) error {
 	var report struct {
 		Objects  map[string]int
 		Problems rawList
+		Warnings []definitions.Problem
 	}
 	if err := json.Unmarshal(raw, &report); err != nil {
 		return fmt.Errorf("unexpected response from the node: %w", err)
+	}
+	for _, warning := range report.Warnings {
+		fmt.Fprintln(os.Stderr, "trivium: warning:", cell(warning.String()))
 	}
 
 	objects, problems := 0, len(report.Problems)

@@ -15,7 +15,7 @@ import (
 
 func (a *app) explainCommand() *cobra.Command {
 	var exchange, clientID, user, publisherID string
-	var pairs []string
+	var pairs, roles []string
 	var cmd *cobra.Command
 	cmd = a.verb("explain KEY", "Show where an MQTT topic, or with --exchange a routing key, leads; nothing is published", 1, 1, func(c *client, args []string) error {
 		headers, err := arguments(pairs)
@@ -32,6 +32,7 @@ func (a *app) explainCommand() *cobra.Command {
 			TenantPath:  a.selectedTenant(),
 			Headers:     string(encoded),
 			User:        user,
+			Roles:       roles,
 			PublisherID: publisherID,
 			ClientID:    clientID,
 		}
@@ -53,6 +54,7 @@ func (a *app) explainCommand() *cobra.Command {
 	f.StringVarP(&exchange, "exchange", "e", "", "send KEY through this `exchange`")
 	f.StringArrayVarP(&pairs, "header", "H", nil, "`NAME=VALUE` header; may be repeated")
 	f.StringVar(&user, "as", "", "apply the permissions of this `user` (default: all permissions); only administrators may name others")
+	f.StringSliceVar(&roles, "roles", nil, "comma-separated roles, if --as names an external identity whose CA has no fixed ones")
 	f.StringVar(&publisherID, "as-client", "", "client `ID` of the publisher, for rules with {client_id}")
 	f.StringVar(&clientID, "client-id", "", "list only the subscriptions of this client `ID`")
 	return cmd

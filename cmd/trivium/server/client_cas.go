@@ -11,6 +11,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
 	"github.com/trivium-mq/trivium/kernel/control/audit"
 	"github.com/trivium-mq/trivium/kernel/control/users/clientca"
 	"github.com/trivium-mq/trivium/protocols/listener"
@@ -28,6 +29,7 @@ type clientCAs struct {
 	closings zerolog.Logger // sampled
 	hangup   chan struct{}  // capacity 1
 
+	events          atomic.Pointer[clientevent.Log] // nil until the broker is open
 	refused, closed atomic.Uint64
 }
 
@@ -121,7 +123,7 @@ func (c *clientCAs) logWarnings() {
 	}
 }
 
-// report counts and audits a rejected certificate. The listener logs failed handshakes.
+// report counts, audits and records a rejected certificate. The listener logs failed handshakes.
 func (c *clientCAs) report(r listener.Rejection) {
 	e := audit.Entry{
 		Event: audit.LoginFailed, Action: "login", Failed: true, Reason: r.Err.Error(),
@@ -135,6 +137,7 @@ func (c *clientCAs) report(r listener.Rejection) {
 		c.closings.Warn().Err(r.Err).Str("subject", e.Name).Stringer("peer", r.Remote).Msg("closed a connection whose client certificate is no longer valid")
 	} else {
 		c.refused.Add(1)
+		c.events.Load().AddRefusedCertificate(e.By.Protocol, r.Remote, e.By.User, e.Name, r.Err)
 	}
 	c.audit.Write(e)
 }

@@ -50,7 +50,7 @@ func (p *process) loadDefinitions() error {
 		return nil
 	}
 
-	skipped, err := definitions.Load(p.ctx, p.broker, p.audit.Log, file, c.SkipUnsupported)
+	report, err := definitions.Load(p.ctx, p.broker, p.audit.Log, file, c.SkipUnsupported)
 	if errors.Is(err, definitions.ErrInvalid) {
 		return ConfigError{fmt.Errorf("definitions.file %s: %w", c.File, err)}
 	}
@@ -58,10 +58,13 @@ func (p *process) loadDefinitions() error {
 		return fmt.Errorf("definitions.file %s: %w", c.File, err)
 	}
 
-	for _, problem := range skipped {
+	for _, problem := range report.Problems {
 		p.log.Warn().Stringer("problem", problem).Msg("skipped an unsupported definition")
 	}
-	p.log.Info().Str("file", c.File).Int("skipped", len(skipped)).Msg("loaded definitions")
+	for _, warning := range report.Warnings {
+		p.log.Warn().Stringer("warning", warning).Msg("imported a definition with a change")
+	}
+	p.log.Info().Str("file", c.File).Int("skipped", len(report.Problems)).Msg("loaded definitions")
 	return p.broker.Topology.SetMark(definitionsMark, sum[:])
 }
 

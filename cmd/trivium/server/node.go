@@ -132,6 +132,9 @@ func openNode(ctx context.Context, loaded *config.Loaded, memory int64, log zero
 	if err != nil {
 		return p, Classify(err)
 	}
+	if p.clientCAs != nil {
+		p.clientCAs.events.Store(p.broker.ClientEvents())
+	}
 	p.logAdjustments(loaded)
 	p.runIssuers()
 

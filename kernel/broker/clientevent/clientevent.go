@@ -7,6 +7,7 @@ import (
 	"errors"
 	"net"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -92,6 +93,26 @@ func (l *Log) AddWithCause(c Client, remote net.Addr, kind Kind, reason string, 
 		l.refusals.add(c, host, e, true)
 		l.countRefusal(c, kind, e.reason, cause)
 	}
+}
+
+// AddRefusedCertificate records a LoginRefused for a TLS handshake that has failed for the client's certificate.
+// name is the user name in the certificate. Nothing has verified it or the subject, so both are escaped. The caller
+// counts and audits the refusal. It does nothing if l is nil.
+func (l *Log) AddRefusedCertificate(p kernel.Protocol, remote net.Addr, name, subject string, cause error) {
+	if l == nil {
+		return
+	}
+
+	c := Client{Protocol: p, User: cut(escape(cut(name, maxName)), maxName)}
+	reason := escape(cut("the certificate of "+cut(subject, maxName)+" was refused: "+cause.Error(), maxReason))
+	host, port := splitAddress(remote)
+	l.refusals.add(c, host, entry{kind: LoginRefused, reason: cut(reason, maxReason), time: time.Now().UnixNano(), port: int32(port), count: 1}, true)
+}
+
+// escape replaces what cannot be printed with Go's escape sequences.
+func escape(s string) string {
+	quoted := strconv.Quote(s)
+	return quoted[1 : len(quoted)-1]
 }
 
 var refusedOperations = map[Kind]kernel.RefusedOperation{

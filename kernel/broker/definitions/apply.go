@@ -1,6 +1,7 @@
 package definitions
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,24 +23,25 @@ import (
 type Report struct {
 	Objects  map[string]int `json:"objects"` // by section: how many are, or would be, written
 	Problems []Problem      `json:"problems"`
+	Warnings []Problem      `json:"warnings,omitempty"` // about objects that are imported
 }
 
 // ErrInvalid matches the error of Load for a file that must be corrected.
 var ErrInvalid = errors.New("invalid definitions")
 
 // Load imports a whole-broker definitions file on behalf of the configuration. If skipUnsupported is
-// set, it returns what it left out; otherwise any problem is an ErrInvalid and nothing is imported.
+// set, the report has what it left out; otherwise any problem is an ErrInvalid and nothing is imported.
 // log may be nil.
-func Load(ctx context.Context, b *broker.Broker, log *audit.Log, text []byte, skipUnsupported bool) ([]Problem, error) {
+func Load(ctx context.Context, b *broker.Broker, log *audit.Log, text []byte, skipUnsupported bool) (Report, error) {
 	var f File
 	if err := Decode(text, &f); err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrInvalid, err)
+		return Report{}, fmt.Errorf("%w: %w", ErrInvalid, err)
 	}
 	p := NewPlan(b, &f)
 	if (len(p.problems) > 0 && !skipUnsupported) || p.Overflowed() {
-		return nil, fmt.Errorf("%w: %w", ErrInvalid, p.Refusal())
+		return Report{}, fmt.Errorf("%w: %w", ErrInvalid, p.Refusal())
 	}
-	return p.problems, p.Apply(ctx, Importer{Audit: log, Actor: audit.Configuration, Connect: func(vhost string) (*broker.Conn, error) {
+	return p.Report(), p.Apply(ctx, Importer{Audit: log, Actor: audit.Configuration, Connect: func(vhost string) (*broker.Conn, error) {
 		return b.Operate(kernel.Identity{Tenant: vhost}, kernel.ConnectionInfo{Protocol: protocol, Name: "definitions", Request: true})
 	}})
 }
@@ -76,7 +78,7 @@ func (p *Plan) Overflowed() bool { return p.problemBytes > maxProblemBytes }
 
 // Report returns what the plan writes, and the problems with the rest.
 func (p *Plan) Report() Report {
-	return Report{Problems: p.problems, Objects: map[string]int{
+	return Report{Problems: p.problems, Warnings: p.warnings, Objects: map[string]int{
 		"users": len(p.users), "vhosts": len(p.vhosts), "permissions": len(p.permissions), "topic_permissions": len(p.topicPermissions),
 		"policies": len(p.policies), "topics": len(p.topics), "queues": len(p.queues), "exchanges": len(p.exchanges), "bindings": len(p.bindings),
 		"routes": len(p.routes), "shovels": len(p.shovels), "exchange_logs": len(p.exchangeLogs),
@@ -190,7 +192,8 @@ func (p *Plan) applyAccess(ctx context.Context) error {
 func (p *Plan) applyPolicies(ctx context.Context) error {
 	byVHost := map[string][]kernel.Policy{}
 	for _, policy := range p.policies {
-		policy.Author = kernel.Unrestricted // only administrators import
+		policy.Author = cmp.Or(policy.Author, kernel.Unrestricted) // only administrators import
+		policy.Author = p.departureOf(policy.Author).Declarer(policy.Author, policy.Tenant)
 		byVHost[policy.Tenant] = append(byVHost[policy.Tenant], policy)
 	}
 
@@ -256,6 +259,7 @@ func (p *Plan) applyTopology(ctx context.Context) error {
 		if err == nil {
 			queues := slices.DeleteFunc(slices.Clone(p.queues), func(q inVHost[topology.QueueSpec]) bool { return isShare(q.object.Name) != shares })
 			err = declareAll(ctx, &conns, queues, func(c *broker.Conn, q topology.QueueSpec) error {
+				q.Declarer = p.departureOf(q.Declarer).Declarer(q.Declarer, c.Tenant().Name())
 				_, err := c.DeclareQueue(ctx, q)
 				return withObject("queue", q.Name, err)
 			})
@@ -284,8 +288,10 @@ func (p *Plan) applyTopology(ctx context.Context) error {
 	}
 
 	if err == nil {
-		err = declareAll(ctx, &conns, p.bindings, func(c *broker.Conn, b kernel.Binding) error {
-			return withObject("binding", b.Queue, c.Bind(ctx, b))
+		err = declareAll(ctx, &conns, p.bindings, func(c *broker.Conn, b ownedBinding) error {
+			owner := b.author.Owner
+			b.author.Owner = p.departureOf(owner).Binding(owner, c.Tenant().Name(), b.Binding, b.author.ByRule)
+			return withObject("binding", b.Queue, c.ImportBinding(b.Binding, b.author))
 		})
 	}
 
@@ -301,7 +307,8 @@ func (p *Plan) applyTopology(ctx context.Context) error {
 
 	if err == nil {
 		err = declareAll(ctx, &conns, p.shovels, func(c *broker.Conn, spec shovel.Spec) error {
-			if importer := c.Identity().User; spec.Owner == kernel.Unrestricted && importer != "" {
+			_, exists := c.Broker().Shovels.Get(spec.Tenant, spec.Name)
+			if importer := c.Identity().User; spec.Owner == kernel.Unrestricted && importer != "" && !exists {
 				spec.Owner = kernel.NewOwner(importer)
 			}
 

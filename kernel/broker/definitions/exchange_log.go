@@ -14,7 +14,8 @@ type ExchangeLog struct {
 	Exchange string          `json:"exchange"`
 	VHost    string          `json:"vhost,omitempty"`
 	Topic    string          `json:"topic"`
-	User     string          `json:"user,omitempty"` // empty: no permissions apply
+	User     string          `json:"user,omitempty"`     // empty: no permissions apply
+	Orphaned Bool            `json:"orphaned,omitempty"` // the user was deleted
 	Kept     KeptPermissions `json:"kept_permissions,omitempty"`
 }
 
@@ -26,7 +27,11 @@ func (p *Plan) addExchangeLog(d *ExchangeLog) error {
 		return err
 	}
 
-	owner, err := p.owner(d.User, d.VHost, d.Kept)
+	var stored kernel.Owner
+	if old, ok := p.b.View.State().ExchangeLog(d.VHost, exchange); ok {
+		stored = old.Owner
+	}
+	owner, err := p.transferOwner(d.VHost, Ownership{User: d.User, Orphaned: d.Orphaned, Kept: d.Kept}, stored)
 	if err != nil {
 		return err
 	}

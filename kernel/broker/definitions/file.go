@@ -105,6 +105,7 @@ type queueImport struct {
 	Type   string `json:"type"` // exports of rabbitmqctl have it instead of x-queue-type
 	Paused bool   `json:"paused"`
 	QueueSettings
+	Ownership
 }
 
 type exchangeImport struct {
@@ -120,12 +121,14 @@ type bindingImport struct {
 	Type        string            `json:"destination_type"`
 	Key         string            `json:"routing_key"`
 	Arguments   fieldtable.Object `json:"arguments"`
+	Ownership
 }
 
 type policyImport struct {
 	Name  string `json:"name"`
 	VHost string `json:"vhost"`
 	PolicySettings
+	Ownership
 }
 
 // parameterImport is a runtime parameter. The form of Value depends on Component.
@@ -135,9 +138,8 @@ type parameterImport struct {
 	Component string          `json:"component"`
 	Value     json.RawMessage `json:"value"`
 	// Only shovels have these; see ShovelParameter.
-	User    string          `json:"user"`
-	Stopped Bool            `json:"stopped"`
-	Kept    KeptPermissions `json:"kept_permissions"`
+	Stopped Bool `json:"stopped"`
+	Ownership
 }
 
 // The parameter components that are not RabbitMQ plugins.

@@ -15,6 +15,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 	"github.com/trivium-mq/trivium/kernel/rules/fieldtable"
+	"github.com/trivium-mq/trivium/kernel/rules/routing"
 )
 
 // Problem is a part of a definitions file that cannot be imported.
@@ -39,6 +40,12 @@ type inVHost[T any] struct {
 	object T
 }
 
+// ownedBinding is a binding with its author, which is zero if the file names none.
+type ownedBinding struct {
+	kernel.Binding
+	author routing.Author
+}
+
 // objectKey identifies a queue, an exchange, or a user's permissions.
 type objectKey struct{ vhost, name string }
 
@@ -50,7 +57,8 @@ type Plan struct {
 
 	b            *broker.Broker
 	problems     []Problem
-	problemBytes int // if it exceeds maxProblemBytes, problems is incomplete
+	warnings     []Problem // about objects that are imported
+	problemBytes int       // if it exceeds maxProblemBytes, problems is incomplete
 
 	roles            []kernel.Role
 	revoked          []string
@@ -65,7 +73,7 @@ type Plan struct {
 	queues           []inVHost[topology.QueueSpec]
 	paused           []inVHost[string] // among queues
 	exchanges        []inVHost[kernel.Exchange]
-	bindings         []inVHost[kernel.Binding]
+	bindings         []inVHost[ownedBinding]
 	exchangeLogs     []inVHost[topology.ExchangeLogSpec]
 	routes           []inVHost[kernel.TopicRoute]
 	shovels          []inVHost[shovel.Spec]
@@ -125,7 +133,7 @@ func NewPlan(b *broker.Broker, f *File) *Plan {
 
 	portable := slices.DeleteFunc(f.Policies, func(v policyImport) bool { return own[objectKey{v.VHost, v.Name}] })
 	for _, v := range slices.Concat(portable, f.OwnPolicies) {
-		p.check("policy", v.VHost, v.Name, p.addPolicy(v.VHost, false, v.Name, v.PolicySettings))
+		p.check("policy", v.VHost, v.Name, p.addPolicy(v.VHost, false, v.Name, v.PolicySettings, &v.Ownership))
 	}
 
 	for _, t := range f.Topics {
@@ -178,6 +186,19 @@ func (p *Plan) check(kind, vhost, name string, err error) {
 	problem := Problem{clip(kind), clip(vhost), clip(name), clip(reason)}
 	p.problems = append(p.problems, problem)
 	p.problemBytes += problemOverhead + len(problem.Kind) + len(problem.VHost) + len(problem.Name) + len(problem.Reason)
+}
+
+// maxWarnings limits the warnings of a plan. The last one says that there are more.
+const maxWarnings = 1000
+
+// warn records that an object is imported, but differs from what the file says.
+func (p *Plan) warn(kind, vhost, name, reason string) {
+	if len(p.warnings) == maxWarnings-1 {
+		reason += "; further warnings are left out"
+	}
+	if len(p.warnings) < maxWarnings {
+		p.warnings = append(p.warnings, Problem{kind, clip(vhost), clip(name), reason})
+	}
 }
 
 func (p *Plan) addUser(u *userImport) error {
@@ -254,7 +275,7 @@ func (p *Plan) needVHost(name string) error {
 
 // checkGrant checks a permission or a topic permission.
 func (p *Plan) checkGrant(user, vhost string, patterns ...string) error {
-	if _, err := p.b.User(user); err != nil && !p.userNames[user] {
+	if !p.hasUser(user) {
 		return fmt.Errorf("no user '%s'", user)
 	}
 	return cmp.Or(p.needVHost(vhost), users.CheckPatterns(patterns...))
@@ -290,7 +311,7 @@ func (p *Plan) addParameter(v *parameterImport) error {
 		if err := Decode(v.Value, &body); err != nil {
 			return err
 		}
-		return p.addPolicy(v.VHost, true, v.Name, body)
+		return p.addPolicy(v.VHost, true, v.Name, body, &v.Ownership)
 	case ComponentShovel:
 		return p.addShovel(v)
 	case ComponentVHostLimits:
@@ -304,7 +325,7 @@ func (p *Plan) addParameter(v *parameterImport) error {
 }
 
 // addPolicy plans a policy without its invalid keys, each of which is a problem of its own.
-func (p *Plan) addPolicy(vhost string, operator bool, name string, body PolicySettings) error {
+func (p *Plan) addPolicy(vhost string, operator bool, name string, body PolicySettings, owner *Ownership) error {
 	if err := p.needVHost(vhost); err != nil {
 		return err
 	}
@@ -332,6 +353,13 @@ func (p *Plan) addPolicy(vhost string, operator bool, name string, body PolicySe
 	policy, err := body.Policy(vhost, operator, name)
 	if err != nil {
 		return errors.New(strings.Join(strings.Fields(err.Error()), " "))
+	}
+
+	if policy.Author, err = p.parseOwnership("policy", vhost, name, owner); err != nil {
+		return err
+	}
+	if old, ok := p.b.View.State().Policy(vhost, operator, name); ok {
+		policy.Author = cmp.Or(policy.Author, old.Author)
 	}
 
 	if p.policyTotals[vhost] == nil {
@@ -435,6 +463,10 @@ func (p *Plan) addQueue(q *queueImport) error {
 	if err == nil {
 		err = spec.Resolve(q.VHost, defaultType)
 	}
+	if err == nil {
+		spec.ByRule = bool(q.ByRule)
+		spec.Declarer, err = p.parseOwnership("queue", q.VHost, q.Name, &q.Ownership)
+	}
 	if err = cmp.Or(checkQueueName(q.VHost, q.Name), err); err == nil {
 		err = p.addDestination(q.VHost, q.Name)
 	}
@@ -514,7 +546,13 @@ func (p *Plan) addBinding(v *bindingImport) error {
 	if !ok {
 		return fmt.Errorf("no %s '%s' in vhost '%s'", v.Type, b.Queue, v.VHost)
 	}
-	p.bindings = append(p.bindings, inVHost[kernel.Binding]{v.VHost, b})
+
+	owner, err := p.parseOwnership("binding", v.VHost, v.Source+" -> "+v.Destination, &v.Ownership)
+	if err != nil {
+		return err
+	}
+	author := routing.Author{Owner: owner, ByRule: bool(v.ByRule) && v.User != ""}
+	p.bindings = append(p.bindings, inVHost[ownedBinding]{v.VHost, ownedBinding{b, author}})
 	return nil
 }
 

@@ -308,17 +308,18 @@ func withSecrets(value map[string]json.RawMessage, spec *shovel.Spec, hook *shov
 }
 
 // ShovelParameter is a shovel in /api/parameters and in definitions files. RabbitMQ ignores the
-// last three fields.
+// last four fields.
 type ShovelParameter struct {
 	Parameter
-	User    string          `json:"user,omitempty"`
-	Stopped bool            `json:"stopped,omitempty"`
-	Kept    KeptPermissions `json:"kept_permissions,omitempty"`
+	User     string          `json:"user,omitempty"`
+	Stopped  bool            `json:"stopped,omitempty"`
+	Orphaned Bool            `json:"orphaned,omitempty"` // the user was deleted
+	Kept     KeptPermissions `json:"kept_permissions,omitempty"`
 }
 
 // DescribeShovel returns the parameter that defines a shovel, with vhost in place of its tenant.
 func DescribeShovel(spec *shovel.Spec, vhost string) ShovelParameter {
-	return ShovelParameter{Parameter{vhost, ComponentShovel, spec.Name, spec.Parameters}, spec.Owner.User(), spec.Stopped, nil}
+	return ShovelParameter{Parameter{vhost, ComponentShovel, spec.Name, spec.Parameters}, spec.Owner.User(), spec.Stopped, Bool(spec.Owner.Orphaned()), nil}
 }
 
 // addShovel plans a shovel of a definitions file.
@@ -330,7 +331,12 @@ func (p *Plan) addShovel(v *parameterImport) error {
 	if spec.Remote() {
 		v.Kept = nil // it stops with its user
 	}
-	if spec.Owner, err = p.owner(v.User, v.VHost, v.Kept); err != nil {
+
+	var stored kernel.Owner
+	if old, ok := p.b.Shovels.Get(v.VHost, v.Name); ok {
+		stored = old.Owner
+	}
+	if spec.Owner, err = p.transferOwner(v.VHost, v.Ownership, stored); err != nil {
 		return err
 	}
 	spec.Stopped = bool(v.Stopped)

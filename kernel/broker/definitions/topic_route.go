@@ -20,13 +20,14 @@ type Route struct {
 	Retain     bool    `json:"retain"`
 	DeadLetter string  `json:"dead_letter,omitempty"`
 	User       string  `json:"user"`
-	// Kept is read only from definitions files.
-	Kept KeptPermissions `json:"kept_permissions,omitempty"`
+	// Orphaned and Kept are read only from definitions files.
+	Orphaned Bool            `json:"orphaned,omitempty"`
+	Kept     KeptPermissions `json:"kept_permissions,omitempty"`
 }
 
 // DescribeRoute returns the JSON form of a route, with vhost in place of its tenant.
 func DescribeRoute(r *kernel.TopicRoute, vhost string) Route {
-	route := Route{r.Name, vhost, r.Topic, nil, r.Template, &r.QoS, r.Retain, r.DeadLetter, r.Owner.User(), nil}
+	route := Route{r.Name, vhost, r.Topic, nil, r.Template, &r.QoS, r.Retain, r.DeadLetter, r.Owner.User(), Bool(r.Owner.Orphaned()), nil}
 	if r.ToExchange {
 		route.Exchange = &r.Exchange
 	}
@@ -54,7 +55,14 @@ func (r *Route) Parse() kernel.TopicRoute {
 // addRoute plans a route of a definitions file.
 func (p *Plan) addRoute(route *Route) error {
 	r := route.Parse()
-	owner, err := p.owner(route.User, r.Tenant, route.Kept)
+	var stored kernel.Owner
+	if t, ok := p.b.View.Tenant(r.Tenant); ok {
+		if old, ok := t.Routes().Get(r.Name); ok {
+			stored = old.Route.Owner
+		}
+	}
+
+	owner, err := p.transferOwner(r.Tenant, Ownership{User: route.User, Orphaned: route.Orphaned, Kept: route.Kept}, stored)
 	if err := cmp.Or(topology.CheckRoute(&r), err); err != nil {
 		return err
 	}

@@ -15,6 +15,7 @@ var expectedDiscards = map[kernel.DiscardReason]bool{
 	kernel.DiscardUnroutable: true, kernel.DiscardPublishFailed: true, kernel.DiscardWill: true,
 	kernel.DiscardPublishDenied: true, kernel.DiscardWriteDenied: true, kernel.DiscardRuleDenied: true, kernel.DiscardMQTTOff: true,
 	kernel.DiscardSlowSubscriber: true, kernel.DiscardTooLarge: true, kernel.DiscardAbandoned: true,
+	kernel.DiscardOwnerDenied:    true, // see ofBindings
 	kernel.DiscardSessionBacklog: true, kernel.DiscardDeliveryLimit: true,
 	kernel.DiscardLost:        true, // an operator has asked for it
 	kernel.DiscardUnreachable: true, // their receivers are not durable and end with their node, as in each restart

@@ -32,7 +32,8 @@ var obstacleTexts = map[statuspb.Obstacle_Kind]struct {
 	},
 	statuspb.Obstacle_KIND_HELD_DEAD_LETTERS: {
 		Stuck, Error, "Dead letters are stuck", "Permissions leave %s without a target.",
-		"Let the queue's declarer, or the author of its policy, read the queue and write to the target. The node's log names the user.",
+		"Let the queue's declarer, or the author of its policy, read the queue and write to the target. The node's log names the user. " +
+			"If that user was deleted, declare the queue or set the policy again as another.",
 	},
 	statuspb.Obstacle_KIND_SESSION_LOG: {
 		Stuck, Error, "Messages of MQTT sessions are stuck", "The sessions do not get %s.",

@@ -63,6 +63,7 @@ const (
 	Certificate    Kind = "certificate"
 	Loopback       Kind = "loopback_address"
 	LostRecords    Kind = "lost_records"
+	Binding        Kind = "binding"
 	ExchangeLog    Kind = "exchange_log"
 	Route          Kind = "route"
 	Shovel         Kind = "shovel"
@@ -79,7 +80,7 @@ const (
 // kinds lists the kinds in the order in which problems of one severity are shown: causes first.
 var kinds = []Kind{
 	NotReady, Alarm, MissingNode, NoQuorum, MissingReplica, SlowDisk, CriticalZone, Clock, Certificate, OpenFiles, Loopback,
-	Failing, LostRecords, ExchangeLog, Route, Shovel, Stuck, FullQueue, Discards, Refusals, OvertakenGroup, Unchecked,
+	Failing, LostRecords, Binding, ExchangeLog, Route, Shovel, Stuck, FullQueue, Discards, Refusals, OvertakenGroup, Unchecked,
 }
 
 // Problem is one thing that is wrong.
@@ -219,7 +220,7 @@ func (s *Service) run(v *survey) {
 	defer cancel()
 
 	checks := []func(context.Context) []Problem{
-		s.ofNodes, s.ofBackups, s.ofObstacles, s.ofRecords, s.ofExchangeLogs, s.ofRoutes, s.ofShovels, s.ofConsumerGroups,
+		s.ofNodes, s.ofBackups, s.ofObstacles, s.ofRecords, s.ofBindings, s.ofExchangeLogs, s.ofRoutes, s.ofShovels, s.ofConsumerGroups,
 	}
 	found := make([][]Problem, len(checks))
 	var calls sync.WaitGroup

@@ -8,8 +8,17 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker/status"
 	"github.com/trivium-mq/trivium/kernel/control/topology"
 	"github.com/trivium-mq/trivium/kernel/delivery/shovel"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
+
+// takeOver returns the advice that precedes the command with which a user takes over a blocked object.
+func takeOver(owner kernel.Owner, advice string) string {
+	if owner.Orphaned() && !access.IsKept(owner) {
+		return "Its user was deleted, and a new user of that name does not inherit it. Take it over with "
+	}
+	return advice
+}
 
 // ofExchangeLogs returns the exchange logs that lack a permission.
 func (s *Service) ofExchangeLogs(context.Context) (list []Problem) {
@@ -25,7 +34,7 @@ func (s *Service) ofExchangeLogs(context.Context) (list []Problem) {
 			Kind: ExchangeLog, Severity: Error, Tenant: l.Tenant, Name: l.Exchange, Message: message,
 			Title: "An exchange log is blocked", Object: Object{ExchangeObject, l.Exchange},
 			Public: Text{"It omits all messages, because its owner lacks a permission.", "Take it over with `trivium exchange log`."},
-			Advice: "Grant the permissions, or take the log over: " + kernel.Command(l.Tenant, []string{"exchange", "log"}, l.Exchange),
+			Advice: takeOver(l.Owner, "Grant the permissions, or take the log over: ") + kernel.Command(l.Tenant, []string{"exchange", "log"}, l.Exchange),
 		})
 	})
 	return list
@@ -56,7 +65,8 @@ func (s *Service) ofRoutes(ctx context.Context) (list []Problem) {
 			Kind: Route, Severity: errorIf(g.Stats.GetRoute().GetStuck()), Tenant: r.Tenant, Name: r.Name, Message: message,
 			Title: "A route is blocked", Object: Object{RouteObject, r.Name},
 			Public: Text{fmt.Sprintf("Route '%s' is blocked.", r.Name), "See the cause with `trivium route describe`."},
-			Advice: "Remove the cause; the route then continues. If its user lacks a permission, take it over with `trivium route set`.",
+			Advice: takeOver(r.Owner, "Remove the cause; the route then continues. If its user lacks a permission, take it over with ") +
+				"`trivium route set`.",
 		})
 	}
 	return list
@@ -83,8 +93,8 @@ func (s *Service) ofShovels(ctx context.Context) (list []Problem) {
 			Title: "A shovel is blocked", Object: Object{ShovelObject, spec.Name},
 			Message: fmt.Sprintf("Shovel '%s' of user '%s' is blocked: %s.", spec.Name, spec.Owner.User(), state.Reason),
 			Public:  Text{fmt.Sprintf("Shovel '%s' is blocked.", spec.Name), "See the cause with `trivium shovel describe`."}, // it may quote a message
-			Advice: "Remove the cause; the shovel then continues. If its user lacks a permission, take it over with `trivium shovel set`. For details, run: " +
-				kernel.Command(spec.Tenant, []string{"shovel", "describe"}, spec.Name),
+			Advice: takeOver(spec.Owner, "Remove the cause; the shovel then continues. If its user lacks a permission, take it over with ") +
+				"`trivium shovel set`. For details, run: " + kernel.Command(spec.Tenant, []string{"shovel", "describe"}, spec.Name),
 		})
 	}
 	return list

@@ -31,13 +31,56 @@ func checkBinding(b *kernel.Binding) error {
 	return nil
 }
 
-// Bind adds a binding; a duplicate is not an error. It returns CodeNotFound if the
-// source or destination is missing, and CodeInvalid for a key or arguments that the
-// exchange type rejects. What it adds is BindingFor(b).
+// Bind adds a binding; a duplicate is not an error. The user takes over an existing one that is orphaned, or that
+// its owner's rules restrict. It returns CodeNotFound if the source or destination is missing, and CodeInvalid for
+// a key or arguments that the exchange type rejects. What it adds is BindingFor(b).
 func (c *Client) Bind(_ context.Context, b kernel.Binding) error {
+	return c.bind(b, func(stored kernel.Binding, old *catalog.Binding) routing.Author {
+		if old != nil && !old.Author.Orphaned() && decideBinding(c.s.view.Directory(), old).Allowed {
+			return authorOf(old)
+		}
+		if b.Exchange != kernel.ExchangeTopic && c.HasTag(kernel.TagAdministrator) {
+			return routing.Author{Owner: kernel.Unrestricted}
+		}
+		return routing.Author{Owner: c.Owner(), ByRule: c.Rights().NeedsMQTTRule(b, stored)}
+	})
+}
+
+// ImportBinding is Bind for the operator, who names the author. If that is zero, an existing binding keeps
+// its own, and a new one belongs to the operator.
+func (c *Client) ImportBinding(b kernel.Binding, author routing.Author) error {
+	if !c.operator {
+		return kernel.NewError(kernel.CodeAccessRefused, "only an import can name the owner of a binding")
+	}
+
+	return c.bind(b, func(_ kernel.Binding, old *catalog.Binding) routing.Author {
+		switch {
+		case author != routing.Author{}:
+			return author
+		case old != nil:
+			return authorOf(old)
+		}
+		return routing.Author{Owner: kernel.Unrestricted}
+	})
+}
+
+// AuthorOf returns the author of a binding. ok is false if the binding does not exist.
+func (s *Service) AuthorOf(tenant string, b kernel.Binding) (_ routing.Author, ok bool) {
+	stored, ok := s.view.State().StoredBinding(&catalog.Binding{Tenant: tenant, Binding: b})
+	if !ok {
+		return routing.Author{}, false
+	}
+	return authorOf(stored), true
+}
+
+func authorOf(b *catalog.Binding) routing.Author {
+	return routing.Author{Owner: b.Author, ByRule: b.ByRule}
+}
+
+// bind adds a binding with the author that choose returns for its stored form. old is nil if the binding is new.
+func (c *Client) bind(b kernel.Binding, choose func(stored kernel.Binding, old *catalog.Binding) routing.Author) error {
 	var added bool
-	asked := b
-	err := c.changeBinding(asked, func(ch *change, binding catalog.Binding) error {
+	err := c.changeBinding(b, func(ch *change, binding catalog.Binding) error {
 		added, b = false, binding.Binding
 		x, err := c.bindingSource(ch, &b)
 		if err != nil {
@@ -48,7 +91,8 @@ func (c *Client) Bind(_ context.Context, b kernel.Binding) error {
 		}
 
 		old, exists := ch.state.StoredBinding(&binding)
-		if exists && decideBinding(c.s.view.Directory(), old).Allowed {
+		author := choose(b, old)
+		if exists && author == authorOf(old) {
 			ch.found(bindingKey(&binding))
 			return nil
 		}
@@ -57,12 +101,11 @@ func (c *Client) Bind(_ context.Context, b kernel.Binding) error {
 			return t.ErrMigrating()
 		}
 
-		if exists { // this user may read all that it matches, and takes it over
-			ch.add(catalog.DropBinding{Binding: binding})
+		if err := ch.holdOwner(c); err != nil {
+			return err
 		}
-		if b.Exchange == kernel.ExchangeTopic {
-			binding.Author, binding.ByRule = c.Owner(), c.Rights().NeedsMQTTRule(asked, b)
-		}
+
+		binding.Author, binding.ByRule = author.Owner, author.ByRule
 		ch.add(catalog.PutBinding{Binding: binding})
 		if t, ok := ch.state.Topic(binding.Tenant, kernel.Plain, b.Queue); ok && !b.ToExchange {
 			ch.keep(t.ID)
@@ -112,9 +155,6 @@ func (c *Client) BindingFor(b kernel.Binding) kernel.Binding {
 
 // decideBinding says whether the rules of a binding's author leave it all that it matches.
 func decideBinding(dir *access.Directory, b *catalog.Binding) access.Decision {
-	if b.Exchange != kernel.ExchangeTopic {
-		return access.Decision{Allowed: true}
-	}
 	return dir.Author(b.Author, b.Tenant).Binding(b.Binding, b.ByRule)
 }
 

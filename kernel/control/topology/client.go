@@ -34,7 +34,8 @@ type Client struct {
 	hadMQTTRules atomic.Bool
 	onDenial     atomic.Pointer[func(permission string, err error)]
 
-	ignoresTopicDenials bool // see IgnoreTopicDenials
+	ignoresTopicDenials bool   // see IgnoreTopicDenials
+	shovelGroup         string // see UseShovelGroup
 
 	done      chan struct{} // closed by BeginClose
 	closeOnce sync.Once

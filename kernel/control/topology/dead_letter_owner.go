@@ -16,54 +16,77 @@ func (c *Client) succeed(q *kernel.Queue) *kernel.Queue {
 	if !regranted && c.s.view.Directory().OwnerRights(q.Declarer, c.tenant.Name(), "") != nil {
 		return nil
 	}
+
 	next := *q
 	next.Declarer = c.Owner()
+	next.ByRule = c.deadLettersByRule(q.Arguments) || (q.ByRule && !c.Rights().WholeExchange(kernel.OpWrite, kernel.ExchangeTopic).Allowed)
 	return &next
 }
 
-// deadLetterOwner returns the owner of a share group's dead letters, and the dead-letter exchange that this
-// owner has named, or nil.
-func (g shareGroup) deadLetterOwner() (kernel.Owner, *kernel.Argument) {
+// deadLettersByRule returns kernel.Queue.ByRule for a queue that c declares.
+func (c *Client) deadLettersByRule(arguments []kernel.Argument) bool {
+	exchange := queuesettings.Find(arguments, queuesettings.DeadLetterExchange)
+	if exchange == nil || exchange.Value != kernel.ExchangeTopic {
+		return false
+	}
+	return c.Rights().Exchange(kernel.OpWrite, kernel.ExchangeTopic).Rule.Source == access.MQTTRule
+}
+
+// deadLetterOwner returns the owner of a share group's dead letters, and its declaration as a queue, or nil.
+func (g shareGroup) deadLetterOwner() (kernel.Owner, *kernel.Queue) {
 	if g.Route != nil {
 		return g.Route.Owner, nil
 	}
 	if q := metacache.Declaration(g.topic, g.ShareGroup); q != nil {
-		return q.Declarer, queuesettings.Find(q.Arguments, queuesettings.DeadLetterExchange)
+		return q.Declarer, q
 	}
 	return g.Creator, nil
 }
 
 // DeadLetterSender returns the current permissions with which a share group's dead letters are routed. author
 // is kernel.Limits.DeadLetterAuthor. The decision refuses if the owner or the author that has chosen the
-// exchange, may not read the group's messages. They must then stay in it.
+// exchange may not read the group's messages, or is denied that exchange. They must then stay in the group.
 func (s *Service) DeadLetterSender(addr kernel.ShareGroupAddress, author kernel.Owner) (Sender, access.Decision) {
 	return s.deadLetterSender(s.view.Directory(), addr, author)
 }
 
 func (s *Service) deadLetterSender(dir *access.Directory, addr kernel.ShareGroupAddress, author kernel.Owner) (Sender, access.Decision) {
 	from := Sender{DeadLetter: true, Tenant: addr.Tenant}
-	readable := access.Decision{Allowed: true}
+	d := access.Decision{Allowed: true}
 	tenant, ok := s.view.Tenant(addr.Tenant)
 	if !ok {
-		return from, readable
+		return from, d
 	}
 
 	if g, ok := findGroup(s.view.State(), addr); ok {
-		owner, exchange := g.deadLetterOwner()
+		owner, q := g.deadLetterOwner()
 		from.Declarer, from.Rights = owner, dir.OwnerRights(owner, addr.Tenant, "")
-		if exchange != nil {
-			from.Direct = exchange.Value == kernel.ExchangeTopic
-			readable = dir.Author(owner, addr.Tenant).DeadLetters(tenant.Table(), addr)
+		switch {
+		case g.Route != nil && from.Rights == nil: // they stop with the route, whose owner keeps no denials
+			d = access.Decision{Rule: access.Rule{Source: access.NoAccess}}
+		case q != nil && namesDeadLetterExchange(q.Arguments):
+			from.ByRule = q.ByRule
+			d = decideOwnDeadLetters(dir.Author(owner, addr.Tenant), tenant, addr, q)
 		}
 	}
+	from.Limits = dir.Author(from.Declarer, addr.Tenant).Limits()
 
 	if author != kernel.Unrestricted {
 		from.Authors = []kernel.Owner{author}
-		if readable.Allowed {
-			readable = dir.Author(author, addr.Tenant).DeadLetters(tenant.Table(), addr)
+		if d.Allowed {
+			d = dir.Author(author, addr.Tenant).DeadLetters(tenant.Table(), addr)
 		}
 	}
-	return from, readable
+	return from, d
+}
+
+// decideOwnDeadLetters says whether a declarer's denials leave it the dead-letter exchange that it has named.
+func decideOwnDeadLetters(declarer access.Author, t *metacache.Tenant, addr kernel.ShareGroupAddress, q *kernel.Queue) access.Decision {
+	if d := declarer.DeadLetters(t.Table(), addr); !d.Allowed {
+		return d
+	}
+	exchange, _ := queuesettings.Find(q.Arguments, queuesettings.DeadLetterExchange).Value.(string)
+	return declarer.Limits().UnlessExchangeDenied(kernel.OpWrite, exchange)
 }
 
 func namesDeadLetterExchange(arguments []kernel.Argument) bool {

@@ -69,6 +69,10 @@ func (c *Client) DeclareQueue(_ context.Context, q QueueSpec) (info QueueInfo, e
 func (c *Client) declare(ctx context.Context, name string, addr kernel.ShareGroupAddress, q *QueueSpec, generated bool) (QueueInfo, error) {
 	var existed, empty bool
 	err := c.s.update(ctx, c.tenant, func(ch *change) error {
+		if err := ch.holdOwner(c); err != nil {
+			return err
+		}
+
 		addr = c.resolveQueue(ch.state, addr)
 		var g shareGroup
 		g, existed = findGroup(ch.state, addr)
@@ -188,7 +192,10 @@ func (c *Client) redeclareShare(ch *change, g catalog.ShareGroup, q *QueueSpec) 
 func (c *Client) queue(q *QueueSpec) *kernel.Queue {
 	kq := &kernel.Queue{
 		Type: q.Type, Durable: q.Durable, AutoDelete: q.AutoDelete, Exclusive: q.Exclusive, Arguments: q.Arguments,
-		Declarer: c.Owner(), Implicit: q.Implicit,
+		Declarer: c.Owner(), ByRule: c.deadLettersByRule(q.Arguments), Implicit: q.Implicit,
+	}
+	if c.operator && q.Declarer != (kernel.Owner{}) {
+		kq.Declarer, kq.ByRule = q.Declarer, q.ByRule
 	}
 	if q.Exclusive {
 		kq.Owner = c.id

@@ -5,34 +5,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
-	"github.com/trivium-mq/trivium/metasvc/controller"
 )
-
-// KeepOwned is a users.Keeper for exchange logs and routes.
-func KeepOwned(tx *controller.Tx, dir *access.Directory, user string) {
-	tx.State.ExchangeLogs(func(l *catalog.ExchangeLog) {
-		if l.Owner.User() != user {
-			return
-		}
-
-		next := *l
-		next.Owner, _ = dir.Keep(l.Owner, l.Tenant)
-		tx.Lock(l.Tenant) // so that it cannot undo another change of the log
-		tx.Add(catalog.PutExchangeLog{Log: next})
-	})
-
-	tx.State.ShareGroups(func(g *catalog.ShareGroup) {
-		if g.Route == nil || g.Route.Owner.User() != user {
-			return
-		}
-
-		next, route := *g, *g.Route
-		route.Owner, _ = dir.Keep(route.Owner, route.Tenant)
-		next.Route = &route
-		tx.Lock(route.Tenant)
-		tx.Add(catalog.PutShareGroup{Group: next})
-	})
-}
 
 // Stop is an object that a change of permissions stops, wholly or for some messages.
 type Stop struct {
@@ -41,6 +14,17 @@ type Stop struct {
 	Name   string
 	User   string // its owner
 	Effect string // a clause, such as "stops: ..."
+}
+
+// BindingName returns the name of a binding in a Stop. It has the source, unless that is kernel.ExchangeTopic.
+func BindingName(b *kernel.Binding) string {
+	switch {
+	case b.Exchange == kernel.ExchangeTopic:
+		return b.Key + " -> " + b.Queue
+	case b.Key == "":
+		return b.Exchange + " -> " + b.Queue
+	}
+	return b.Exchange + ": " + b.Key + " -> " + b.Queue
 }
 
 // Stops lists the bindings, exchange logs, routes and dead letters that work with the current permissions, but
@@ -58,17 +42,25 @@ func (s *Service) Stops(after *access.Directory) (list []Stop) {
 		return lost
 	}
 
-	state.Tenants(func(t *kernel.Tenant) {
-		state.BindingsFrom(t.Name, kernel.ExchangeTopic, func(b *catalog.Binding) {
-			stop := Stop{b.Tenant, "binding", b.Key + " -> " + b.Queue, b.Author.User(), "skips messages"}
-			compare(stop, func(dir *access.Directory) access.Decision { return decideBinding(dir, b) })
-		})
+	state.Bindings(func(b *catalog.Binding) {
+		if b.Author == kernel.Unrestricted {
+			return
+		}
+
+		author := func(dir *access.Directory) access.Author {
+			return dir.Author(now.DepartureTo(dir, b.Author).Binding(b.Author, b.Tenant, b.Binding, b.ByRule), b.Tenant)
+		}
+		stop := Stop{b.Tenant, "binding", BindingName(&b.Binding), b.Author.User(), "stops"}
+		if !compare(stop, func(dir *access.Directory) access.Decision { return author(dir).PartOfBinding(b.Binding, b.ByRule) }) {
+			stop.Effect = "skips messages"
+			compare(stop, func(dir *access.Directory) access.Decision { return author(dir).Binding(b.Binding, b.ByRule) })
+		}
 	})
 
 	state.ExchangeLogs(func(l *catalog.ExchangeLog) {
 		stop := Stop{l.Tenant, "exchange_log", l.Exchange, l.Owner.User(), "stops"}
 		rights := func(dir *access.Directory) *access.Rights {
-			return dir.OwnerRights(now.OwnerAfter(dir, l.Owner, l.Tenant), l.Tenant, "")
+			return dir.OwnerRights(now.DepartureTo(dir, l.Owner).Transfer(l.Owner, l.Tenant), l.Tenant, "")
 		}
 		stores := func(dir *access.Directory) access.Decision { return rights(dir).ExchangeLog(l.Exchange, l.Topic) }
 		if !compare(stop, stores) && stores(after).Allowed && l.Exchange == kernel.ExchangeTopic {
@@ -81,7 +73,7 @@ func (s *Service) Stops(after *access.Directory) (list []Stop) {
 		topic, _ := state.TopicByID(g.Topic)
 		tenant, ok := s.view.Tenant(g.Address.Tenant)
 		if r := g.Route; ok && r != nil {
-			next := s.ActorIn(after, tenant, now.OwnerAfter(after, r.Owner, r.Tenant))
+			next := s.ActorIn(after, tenant, now.DepartureTo(after, r.Owner).Transfer(r.Owner, r.Tenant))
 			if err := next.AllowRoute(r); err != nil && s.Actor(tenant, r.Owner).AllowRoute(r) == nil {
 				list = append(list, Stop{r.Tenant, "route", r.Name, r.Owner.User(), "stops: " + err.Error()})
 			}
@@ -102,9 +94,11 @@ func (s *Service) decideDeadLetters(dir *access.Directory, addr kernel.ShareGrou
 	case !d.Allowed:
 		return d
 	case limits.DeadLetterExchange == kernel.ExchangeDefault && key != nil:
-		return from.Rights.UnlessQueueDenied(kernel.OpWrite, *key)
-	case limits.DeadLetterExchange != kernel.ExchangeTopic:
+		return from.limits().UnlessQueueDenied(kernel.OpWrite, *key)
+	case limits.DeadLetterExchange == kernel.ExchangeDefault:
 		return d
+	case limits.DeadLetterExchange != kernel.ExchangeTopic:
+		return from.limits().UnlessExchangeDenied(kernel.OpWrite, limits.DeadLetterExchange)
 	case key != nil:
 		return from.Rights.RoutingKey(kernel.ExchangeTopic, *key)
 	}

@@ -60,7 +60,7 @@ func (c *Client) Rights() *access.Rights { return c.Permissions().rights }
 // Checker returns what decides the user's requests now. It reports no denial, so it is for listings and for choices
 // between objects. The methods of Client named Allow... authorize a request: they log and count a denial.
 func (c *Client) Checker() access.Checker {
-	return access.Checker{Rights: c.Rights(), Table: c.tenant.Table(), IgnoresTopicDenials: c.ignoresTopicDenials}
+	return access.Checker{Rights: c.Rights(), Table: c.tenant.Table(), IgnoresTopicDenials: c.ignoresTopicDenials, ShovelGroup: c.shovelGroup}
 }
 
 // MayDo reports whether the user may perform an operation on an object.
@@ -199,5 +199,5 @@ func (c *Client) allowAlternate(x *kernel.Exchange) error {
 	if err := c.Allow(kernel.Read, KindExchange, x.Name); err != nil {
 		return err
 	}
-	return c.Enforce(c.Checker().Forward(alternate))
+	return c.Enforce(c.Rights().WholeExchange(kernel.OpWrite, alternate))
 }

@@ -1,6 +1,7 @@
 package topology
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -30,8 +31,11 @@ type Sender struct {
 	Rights *access.Rights
 	// Declarer is the owner of a dead letter's Rights, which are nil while it has no access.
 	Declarer kernel.Owner
-	// Direct is set if the declarer has named kernel.ExchangeTopic as the dead-letter exchange.
-	Direct bool
+	// Limits takes the place of Rights in refusing while those are nil, so that losing access lifts no denial.
+	// See access.Author.Limits.
+	Limits *access.Rights
+	// ByRule is kernel.Queue.ByRule.
+	ByRule bool
 	// DeadLetter marks the sender of dead letters. No publish has checked its permission on an
 	// exchange, so it needs write on kernel.ExchangeTopic wherever it crosses from there to MQTT.
 	DeadLetter bool
@@ -62,7 +66,7 @@ func (s Sender) MayUseKey(key string) bool {
 
 // RulesAllow implements routing.Sender.
 func (s Sender) RulesAllow(key string) bool {
-	if s.Direct && !s.Rights.DirectDeadLetter(key).Allowed {
+	if s.ByRule && !s.limits().RoutingKey(kernel.ExchangeTopic, key).Allowed {
 		return false
 	}
 	return s.allMay(func(r *access.Rights, key string) bool { return r.UnlessKeyDenied(key).Allowed }, key)
@@ -78,9 +82,19 @@ func (s Sender) DeniedQueue(name string) bool {
 	return !s.allMay(func(r *access.Rights, name string) bool { return r.UnlessQueueDenied(kernel.OpWrite, name).Allowed }, name)
 }
 
+// DeniedExchange implements routing.Sender.
+func (s Sender) DeniedExchange(name string) bool {
+	return !s.allMay(func(r *access.Rights, name string) bool { return r.UnlessExchangeDenied(kernel.OpWrite, name).Allowed }, name)
+}
+
+// AuthorMayUse implements routing.Sender.
+func (s Sender) AuthorMayUse(tenant string, author routing.Author, exchange string) bool {
+	return s.limits().Author(author.Owner, tenant).Source(exchange).Allowed
+}
+
 // AuthorMayRead implements routing.Sender.
 func (s Sender) AuthorMayRead(tenant string, author routing.Author, name string) bool {
-	return s.Rights.Author(author.Owner, tenant).Message(name, author.ByRule).Allowed
+	return s.limits().Author(author.Owner, tenant).Message(name, author.ByRule).Allowed
 }
 
 // WithAuthor implements routing.Sender.
@@ -90,8 +104,18 @@ func (s Sender) WithAuthor(tenant string, author kernel.Owner) routing.Sender {
 	return s
 }
 
+// limits returns the rules whose denials apply to the sender.
+func (s Sender) limits() *access.Rights { return cmp.Or(s.Rights, s.Limits) }
+
+// allMay reports whether the denials of the sender and of each author pass a check.
 func (s Sender) allMay(may func(*access.Rights, string) bool, name string) bool {
-	return may(s.Rights, name) && s.authorsMay(may, name)
+	limits := s.limits()
+	for _, author := range s.Authors {
+		if !may(limits.Author(author, s.Tenant).Limits(), name) {
+			return false
+		}
+	}
+	return may(limits, name)
 }
 
 func (s Sender) authorsMay(may func(*access.Rights, string) bool, name string) bool {

@@ -34,8 +34,8 @@ type Config struct {
 	Logins      auth.ThrottleLimits
 	// Authenticators verify the clients that are not local users; see Identify.
 	Authenticators []auth.Link
-	// Keepers has one for each kind of object that outlives an administrator.
-	Keepers []Keeper
+	// Orphaners together cover every kind of object that has an owner.
+	Orphaners []Orphaner
 	// AwaitCaughtUp delays a Login on a node without a lease while its catalog catches up with
 	// a reachable leader. It may be nil.
 	AwaitCaughtUp func(context.Context) error

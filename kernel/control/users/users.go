@@ -181,28 +181,32 @@ func (spec *UserSpec) parseHash() (kernel.PasswordHash, []kernel.ScramKey, error
 	return hash, keys, err
 }
 
-// DropUser deletes a user with its permissions and sessions and closes its connections.
+// DropUser deletes a user with its permissions and sessions, closes its connections and orphans its objects.
 // It does not protect the last administrator. Errors: CodeNotFound.
 func (m *Manager) DropUser(ctx context.Context, name string) error {
 	return m.update(ctx, func(tx *controller.Tx) error {
 		if _, ok := tx.State.User(name); !ok {
 			return noUser(name)
 		}
-		m.keepOwned(tx, name)
+		m.orphanObjects(tx, name, true)
 		tx.Add(catalog.DropUser{Name: name})
 		return nil
 	})
 }
 
-// A Keeper adds to the deletion of a user the ops that give each of its objects the owner that dir.Keep returns.
+// An Orphaner adds to the deletion or disabling of a user the ops that give each of its objects its next owner.
 // It may be called several times, and must lock what it changes.
-type Keeper func(tx *controller.Tx, dir *access.Directory, user string)
+type Orphaner func(tx *controller.Tx, user *access.Departure)
 
-// keepOwned lets an administrator's objects go on when tx deletes or disables that user.
-func (m *Manager) keepOwned(tx *controller.Tx, user string) {
-	dir := m.Directory().Next(tx.State)
-	for _, keep := range m.cfg.Keepers {
-		keep(tx, dir, user)
+// OwnerLock returns the lock that the deletion of a user holds, for controller.Tx.
+func OwnerLock(user string) string { return "\x00owner\x00" + user }
+
+// orphanObjects takes a user's objects from it when tx deletes or disables that user.
+func (m *Manager) orphanObjects(tx *controller.Tx, user string, deleted bool) {
+	tx.Lock(OwnerLock(user))
+	departure := m.Directory().Next(tx.State).Departure(user, deleted)
+	for _, orphan := range m.cfg.Orphaners {
+		orphan(tx, departure)
 	}
 }
 
@@ -297,7 +301,7 @@ func (m *Manager) disableGuest(tx *controller.Tx, admin Admin) (disabled bool) {
 		return false
 	}
 
-	m.keepOwned(tx, auth.DefaultUser)
+	m.orphanObjects(tx, auth.DefaultUser, false)
 	tx.Add(catalog.PutUser{User: kernel.User{Name: auth.DefaultUser, Quotas: guest.Quotas}})
 	if m.cfg.AnonymousUser != auth.DefaultUser { // otherwise the configuration relies on them
 		for _, tenant := range guestTenants(tx.State) {

@@ -134,7 +134,7 @@ func (r *round) dueMessage(m *message) *publish.Message {
 	due := &publish.Message{
 		Exchange: m.Exchange, Keys: m.Keys, Record: m.Release(&m.record, r.now), Due: true, Logged: m.Logged,
 		ID:        m.Origin.DedupID(r.topic.ID), // unless it has one of its own
-		Sender:    topology.Sender{Rights: r.rightsOf(m), Tenant: r.t.Name(), DeadLetter: m.DeadLetter, Authors: m.Authors},
+		Sender:    r.senderOf(m),
 		Publisher: publish.Identity{User: m.Publisher, ClientID: m.PublisherClient},
 	}
 	for _, h := range due.Record.Headers {
@@ -150,6 +150,18 @@ func (r *round) dueMessage(m *message) *publish.Message {
 		}
 	}
 	return due
+}
+
+// senderOf returns the permissions with which a waiting message is routed.
+func (r *round) senderOf(m *message) topology.Sender {
+	from := topology.Sender{Rights: r.rightsOf(m), Tenant: r.t.Name(), DeadLetter: m.DeadLetter, Authors: m.Authors}
+	if from.DeadLetter {
+		from.Declarer = m.Owner
+	}
+	if from.Rights == nil {
+		from.Limits = r.s.cfg.View.Directory().Author(m.Owner, from.Tenant).Limits()
+	}
+	return from
 }
 
 // rightsOf returns the current permissions of a message's sender.

@@ -20,8 +20,9 @@ type Probe struct {
 	Exchange, Key string
 	Record        *kernel.Record
 	Options       kernel.PublishOptions // only Keys and Fields are used
-	// User is the local user who publishes, with ClientID. If it is empty, all is permitted.
+	// User publishes, with ClientID. If it is empty, all is permitted.
 	User, ClientID string
+	Grant          *kernel.Grant // of an external identity
 }
 
 // Explanation says where a Probe would go.
@@ -57,7 +58,7 @@ func (s *Service) Explain(tenant string, p Probe) (*Explanation, error) {
 	msg := routing.Message{Key: p.Key, More: p.Options.Keys, Record: &r, Fields: p.Options.Fields, Draw: rand.Uint64(), System: kernel.IsSystem(p.Name)}
 	rights := s.cfg.View.Directory().AllRights()
 	if p.User != "" {
-		checker := s.cfg.Topology.Probe(t, kernel.Identity{User: p.User, Tenant: tenant}, p.ClientID, p.Name != "").Checker()
+		checker := s.cfg.Topology.Probe(t, kernel.Identity{User: p.User, Tenant: tenant, Grant: p.Grant}, p.ClientID, p.Name != "").Checker()
 		x.Refused = refusal(checker, &p)
 		if x.Refused != "" {
 			return x, nil

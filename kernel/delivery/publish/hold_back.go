@@ -1,6 +1,7 @@
 package publish
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -42,7 +43,7 @@ func (s *Service) holdBack(table *routing.Table, m *routing.Match, msg *routing.
 }
 
 func setSender(e *envelope.Envelope, from topology.Sender) {
-	e.Owner, e.Client = from.Rights.Owner()
+	e.Owner, e.Client = cmp.Or(from.Rights, from.Limits).Owner()
 	if from.DeadLetter {
 		e.Owner = from.Declarer
 	}

@@ -21,7 +21,7 @@ func (route *resolvedRoute) skips() bool { return len(route.skipped) > 0 || len(
 func (s *Service) reportWithheldBindings(tenant string, route *resolvedRoute) {
 	for _, w := range route.withheld {
 		s.cfg.Discards.Add(kernel.DiscardOwnerDenied, 1, kernel.DiscardSource{
-			Tenant: tenant, Queue: w.Destination, Exchange: kernel.ExchangeTopic, Topic: route.name, User: w.Author.Owner.User(),
+			Tenant: tenant, Queue: w.Destination, Exchange: w.Source, Topic: route.name, User: w.Author.Owner.User(),
 			Copy: route.matched > 0 || route.logs.logged > 0,
 		})
 	}
@@ -43,7 +43,7 @@ func discardReasonOf(skip routing.SkipReason) kernel.DiscardReason {
 	switch skip {
 	case routing.SkipIsolated:
 		return kernel.DiscardMQTTOff
-	case routing.SkipDenied, routing.SkipDeniedAsKey:
+	case routing.SkipDenied, routing.SkipDeniedAsKey, routing.SkipDeniedExchange:
 		return kernel.DiscardRuleDenied
 	case routing.SkipMigrating:
 		return kernel.DiscardMigrating
@@ -62,7 +62,17 @@ type ExplainedSkip struct {
 
 // explainWithheld describes a destination of a message on an MQTT topic.
 func explainWithheld(dir *access.Directory, tenant, topic string, w routing.Withheld) ExplainedSkip {
-	d := dir.Author(w.Author.Owner, tenant).Message(topic, w.Author.ByRule)
+	author := dir.Author(w.Author.Owner, tenant)
+	if d := author.Source(w.Source); !d.Allowed {
+		return ExplainedSkip{
+			Name:     w.Destination,
+			Reason:   "The user who created the binding to it is denied reading the exchange.",
+			Advice:   "Remove the denial, or create the binding again as another user.",
+			Decision: &d,
+		}
+	}
+
+	d := author.Message(topic, w.Author.ByRule)
 	return ExplainedSkip{
 		Name: w.Destination, Reason: "The MQTT rules of the user who created the binding to it deny this topic.",
 		Advice: "Allow that user to read the topic, or create the binding again as another user.", Decision: &d,
@@ -98,6 +108,9 @@ func explainSkip(tenant string, skip routing.Skip) ExplainedSkip {
 	case routing.SkipDenied:
 		x.Reason = "An ACL denies the publisher writing to this queue or Kafka topic."
 		x.Advice = "Remove the denial, which `trivium rule test USER queue NAME` shows."
+	case routing.SkipDeniedExchange:
+		x.Reason = "A rule denies the publisher writing to this exchange."
+		x.Advice = "Remove the denial, which `trivium rule test USER exchange NAME` shows."
 	case routing.SkipDeniedAsKey:
 		x.Reason = "Dots separate levels in AMQP, and an MQTT rule of the publisher denies the topic when it is read so. Only MQTT subscribers get the message."
 		x.Advice = "Publish to a topic without these dots, or give the denial an exception for this topic."
@@ -117,6 +130,8 @@ func decideSkip(r *access.Rights, skip routing.Skip, topic string) *access.Decis
 		return new(r.MQTT(kernel.Write, skip.Name))
 	case routing.SkipDenied:
 		return new(r.UnlessQueueDenied(kernel.OpWrite, skip.Name))
+	case routing.SkipDeniedExchange:
+		return new(r.UnlessExchangeDenied(kernel.OpWrite, skip.Name))
 	case routing.SkipDeniedAsKey:
 		return new(r.UnlessDeniedAsKey(topic))
 	}

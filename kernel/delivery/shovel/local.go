@@ -51,6 +51,9 @@ func (s *Service) clientIn(dir *access.Directory, spec *Spec, tenant string) (*t
 		return nil, topology.NoTenant(tenant)
 	}
 	c := s.cfg.Topology.ActorIn(dir, t, spec.Owner)
+	if spec.Parameters != nil { // a move has no group of its own
+		c.UseShovelGroup(ownName(spec))
+	}
 	return c, c.CheckAccess()
 }
 

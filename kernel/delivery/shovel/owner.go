@@ -31,15 +31,27 @@ func (s *Spec) Tenants() []string {
 	return tenants
 }
 
-// KeepOwned is a users.Keeper for shovels.
-func KeepOwned(tx *controller.Tx, dir *access.Directory, user string) {
+// ownerAfter returns the owner of a shovel after the departure of a user.
+func (s *Spec) ownerAfter(user *access.Departure) kernel.Owner {
+	if s.mayBeKept() {
+		return user.Transfer(s.Owner, s.Tenants()...)
+	}
+	return user.Stop(s.Owner)
+}
+
+// OrphanShovels is a users.Orphaner for shovels.
+func OrphanShovels(tx *controller.Tx, user *access.Departure) {
 	tx.State.Values(topology.ShovelPrefix, func(key string, value []byte) {
 		spec, ok := decodeSpec(value)
-		if !ok || spec.Owner.User() != user || !spec.mayBeKept() {
+		if !ok {
+			return
+		}
+		owner := spec.ownerAfter(user)
+		if owner == spec.Owner {
 			return
 		}
 
-		spec.Owner, _ = dir.Keep(spec.Owner, spec.Tenants()...)
+		spec.Owner = owner
 		if encoded, err := json.Marshal(spec); err == nil { // it was decoded from JSON
 			tx.Lock(topology.ShovelKey(spec.Tenant, ""))
 			tx.Add(catalog.PutValue{Key: key, Value: encoded})
@@ -56,9 +68,7 @@ func (s *Service) Stops(after *access.Directory) (list []topology.Stop) {
 	now := s.cfg.View.Directory()
 	for _, spec := range s.specs(s.cfg.View.State(), topology.ShovelPrefix) {
 		next := *spec
-		if spec.mayBeKept() {
-			next.Owner = now.OwnerAfter(after, spec.Owner, spec.Tenants()...)
-		}
+		next.Owner = spec.ownerAfter(now.DepartureTo(after, spec.Owner))
 
 		if err := check(after, &next); err != nil && spec.Result == nil && check(now, spec) == nil {
 			list = append(list, topology.Stop{Tenant: spec.Tenant, Kind: kindShovel, Name: spec.Name, User: spec.Owner.User(), Effect: "stops: " + err.Error()})
@@ -67,11 +77,14 @@ func (s *Service) Stops(after *access.Directory) (list []topology.Stop) {
 	return list
 }
 
-// checkOwner returns CodeAccessRefused if a shovel connects to another broker, and its user was deleted
-// or disabled. A shovel between two other brokers needs no permission that would show this.
+// checkOwner returns CodeAccessRefused if a shovel has stopped with its user, who was deleted or
+// disabled. A shovel between two other brokers needs no permission that would show this.
 func checkOwner(dir *access.Directory, spec *Spec) error {
 	user := spec.Owner.User()
-	if !spec.Remote() || spec.Owner == kernel.Unrestricted || dir.IsAdministrator(user) {
+	switch {
+	case spec.Owner.Orphaned() && (spec.Remote() || !access.IsKept(spec.Owner)):
+		return kernel.Errorf(kernel.CodeAccessRefused, kindShovel, spec.Name, "access to vhost '%s' refused for user '%s', who was deleted", spec.Tenant, user)
+	case !spec.Remote() || spec.Owner == kernel.Unrestricted || dir.IsAdministrator(user):
 		return nil
 	}
 

@@ -14,9 +14,12 @@ import (
 // Spec describes a subscription.
 type Spec struct {
 	Filter string
-	QoS    byte
-	Handle uint64 // passed to To.Offer
-	To     kernel.TransientSubscriber
+	// IsScope is set if Filter is a part of the client's own, which has a wildcard. Such a subscription gets
+	// nothing from the queue or Kafka topic of its name.
+	IsScope bool
+	QoS     byte
+	Handle  uint64 // passed to To.Offer
+	To      kernel.TransientSubscriber
 	// Watch is routing.Subscription.Watch. QoS must be 0. What a watch gets or misses is not counted.
 	Watch bool
 	// Replaces, if not nil, is the client's subscription to the same filter. It ends, and no
@@ -70,6 +73,9 @@ func (s *Service) Subscribe(c *topology.Client, spec Spec) *Subscription {
 		},
 	}}
 
+	if spec.IsScope {
+		sub.entry.MayRead = func(string) bool { return false }
+	}
 	if spec.Overlap != nil && spec.Replaces == nil {
 		spec.Overlap.Add()
 	}

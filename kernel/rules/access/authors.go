@@ -1,22 +1,24 @@
 package access
 
 import (
+	"slices"
+	"strings"
 	"sync"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/rules/routing"
 )
 
-// Author holds the rules of a user whose binding or policy takes messages from MQTT topics. Such an object stops
-// only for its author's denials or lost MQTT rules. It never stops for lost patterns, or because its author is
-// gone, and no Authorizer is asked. The methods do not block.
+// Author holds the rules of the owner of a binding, a policy or a queue's dead letters. Such an object stops only for
+// its owner's denials or lost MQTT rules. It does not stop for lost patterns or lost access, or because its owner
+// is deleted or revoked, and none of these lifts a denial. No Authorizer is asked, so the methods do not block.
 type Author struct {
 	nobody bool    // it is the zero kernel.Owner
-	rules  *Rights // also without access to the tenant; nil if the user is gone
+	rules  *Rights // nil for kernel.Unrestricted
 }
 
 // maxCachedAuthors bounds an authorCache.
-const maxCachedAuthors = 4096
+const maxCachedAuthors = 16384
 
 // authorCache holds the authors of bindings and policies, because routing asks for them with each new topic.
 // The zero value is empty.
@@ -32,8 +34,8 @@ type authorKey struct {
 
 // Author returns the rules of an owner in a tenant.
 func (d *Directory) Author(owner kernel.Owner, tenant string) Author {
-	if owner.Subject() == "" {
-		return Author{nobody: owner != kernel.Unrestricted}
+	if owner == kernel.Unrestricted {
+		return Author{}
 	}
 
 	c, key := &d.authors, authorKey{owner, tenant}
@@ -44,7 +46,11 @@ func (d *Directory) Author(owner kernel.Owner, tenant string) Author {
 		return a
 	}
 
-	a = Author{rules: d.rulesOf(ParseSubject(owner.Subject(), tenant), "")}
+	a = Author{nobody: owner == kernel.Owner{}, rules: d.rulesOf(ParseSubject(owner.Subject(), tenant), "")}
+	if a.rules.Delegated() {
+		a.rules.delegation.to = refuser{}
+	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -55,33 +61,56 @@ func (d *Directory) Author(owner kernel.Owner, tenant string) Author {
 	return a
 }
 
-// Author is Directory.Author in the directory of r. If r is nil, the result has no rules.
+// refuser is an Authorizer that allows nothing.
+type refuser struct{}
+
+// Decide implements Authorizer.
+func (refuser) Decide(Question, bool) (bool, error) { return false, nil }
+
+// Author is Directory.Author in the directory of r. If r is nil, the result allows nothing.
 func (r *Rights) Author(owner kernel.Owner, tenant string) Author {
 	if r == nil {
-		return Author{}
+		return Author{nobody: owner != kernel.Unrestricted}
 	}
 	return r.dir.Author(owner, tenant)
 }
 
-// Message decides whether the author's object may take a message on an MQTT topic. byRule is set if only an
-// MQTT rule allowed the object.
-func (a Author) Message(topic string, byRule bool) Decision { return a.Filter(literal(topic), byRule) }
+// Limits returns the author's rules, which is nil for kernel.Unrestricted. The author may have no access, so
+// the caller may use them to refuse, but not to allow.
+func (a Author) Limits() *Rights { return a.rules }
 
-// Filter is Message for all that a filter matches.
-func (a Author) Filter(filter string, byRule bool) Decision {
+// Source decides whether the author's binding or policy may take any message from an exchange.
+func (a Author) Source(exchange string) Decision {
+	return a.rules.UnlessExchangeDenied(kernel.OpRead, exchange)
+}
+
+// Message decides whether the author's object may take a message on an MQTT topic from kernel.ExchangeTopic. byRule
+// is set if only an MQTT rule allowed the object.
+func (a Author) Message(topic string, byRule bool) Decision {
+	if d := a.Source(kernel.ExchangeTopic); !d.Allowed {
+		return d
+	}
+	return a.filter(literal(topic), byRule)
+}
+
+// filter decides about all that a filter matches, by the MQTT rules alone.
+func (a Author) filter(filter string, byRule bool) Decision {
 	n := Need{Permission: kernel.Read.String(), Kind: KindMQTT, Name: filter}
 	if rule, found := a.rules.mqttRuleFor(kernel.Read, filter); found {
 		return n.decide(rule)
 	}
 
-	lostRule := byRule && a.rules != nil && (a.rules.Delegated() || !a.rules.withoutMQTTRules(kernel.Read, filter).Allowed)
+	lostRule := byRule && a.rules != nil && !a.rules.withoutMQTTRules(kernel.Read, filter).Allowed
 	return Decision{Allowed: !a.nobody && !lostRule, Need: n}
 }
 
-// Binding is Message for all that a binding from kernel.ExchangeTopic matches.
+// Binding decides whether the author's binding may take all that it matches.
 func (a Author) Binding(b kernel.Binding, byRule bool) Decision {
-	if exact, ok := routing.AsFilterBinding(b); ok && exact.Key == b.Key {
-		return a.Filter(b.Key, byRule)
+	if d := a.Source(b.Exchange); !d.Allowed || b.Exchange != kernel.ExchangeTopic {
+		return d
+	}
+	if filter, exact := filterOfBinding(b); exact {
+		return a.filter(filter, byRule)
 	}
 
 	rule, denied := a.rules.keyDenial(b)
@@ -89,12 +118,63 @@ func (a Author) Binding(b kernel.Binding, byRule bool) Decision {
 	return Decision{Allowed: !a.nobody && !denied, Need: n, Rule: rule}
 }
 
+// filterOfBinding returns the filter of a binding from kernel.ExchangeTopic. exact is false for a key with dots,
+// which also matches topics that have dots in a level.
+func filterOfBinding(b kernel.Binding) (filter string, exact bool) {
+	if same, ok := routing.AsFilterBinding(b); ok && same.Key == b.Key {
+		return b.Key, true
+	}
+	return filterOfKey(b.Key), false
+}
+
+// PartOfBinding decides whether the author's binding may take anything. If it refuses, the binding has stopped.
+func (a Author) PartOfBinding(b kernel.Binding, byRule bool) Decision {
+	whole := a.Binding(b, byRule)
+	if whole.Allowed || a.nobody || whole.Rule.Source == ACL {
+		return whole
+	}
+
+	r := a.rules
+	filter, _ := filterOfBinding(b)
+	overlaps := func(other string) bool { return Overlaps(r.expandFilter(other), filter) }
+	hasAllowRule := false
+	for s, rule := range r.mqttRules(kernel.Read) {
+		switch {
+		case rule.Others:
+		case !rule.Deny:
+			hasAllowRule = hasAllowRule || overlaps(rule.Filter)
+		case Covers(r.expandFilter(rule.Filter), filter) && !slices.ContainsFunc(rule.Except, overlaps):
+			return whole.Need.decide(s.rule(rule))
+		}
+	}
+
+	_, deniesOthers := r.othersDenial()
+	needsAllowRule := deniesOthers || (byRule && !r.WholeExchange(kernel.OpRead, b.Exchange).Allowed)
+	if needsAllowRule && !hasAllowRule {
+		return whole
+	}
+	return Decision{Allowed: true}
+}
+
+// expandFilter returns a rule's filter with its placeholders replaced; see appendFilter.
+func (r *Rights) expandFilter(filter string) string {
+	if !strings.Contains(filter, "{") {
+		return filter
+	}
+	own, _ := r.appendFilter(nil, filter)
+	return string(own)
+}
+
 // DeadLetters decides whether the author's dead-letter exchange may take the messages of a share group.
 func (a Author) DeadLetters(table *routing.Table, addr kernel.ShareGroupAddress) Decision {
 	d := a.rules.UnlessGroupDenied(kernel.OpRead, addr)
+	if addr.Kind != kernel.Plain {
+		d = d.and(func() Decision { return a.Source(kernel.ExchangeTopic) })
+	}
+
 	hasMQTTMessages := addr.Kind != kernel.Plain || Checker{Rights: a.rules, Table: table}.IsGuardedAsMQTT(addr.Topic)
 	if d.Allowed && (hasMQTTMessages || a.nobody) {
-		return a.Filter(addr.Topic, false)
+		return a.filter(addr.Topic, false)
 	}
 	return d
 }

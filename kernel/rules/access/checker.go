@@ -14,6 +14,8 @@ type Checker struct {
 	Table  *routing.Table
 	// IgnoresTopicDenials lets the patterns decide where an ACL denies an operation on a Kafka topic.
 	IgnoresTopicDenials bool
+	// ShovelGroup is the name of its own share group if a shovel asks, and otherwise empty.
+	ShovelGroup string
 }
 
 // Operation decides an operation on one object.
@@ -22,7 +24,11 @@ func (c Checker) Operation(op kernel.Operation, kind, name string) Decision {
 	case KindExchange:
 		return c.Rights.Exchange(op, name)
 	case KindQueue:
-		d := c.Rights.Queue(op, canonicalQueue(name))
+		d := c.Rights.queue(op, canonicalQueue(name))
+		if op == kernel.OpRead && kernel.IsShare(name) {
+			addr, _, _ := kernel.ParseShare("", name) // an invalid address names no group
+			d = d.and(func() Decision { return c.unlessOfShovel(addr) })
+		}
 		d.Need.Name = name
 		return d
 	case KindTopic:

@@ -1,6 +1,10 @@
 package access
 
-import "github.com/trivium-mq/trivium/kernel"
+import (
+	"strings"
+
+	"github.com/trivium-mq/trivium/kernel"
+)
 
 // This file decides requests that read messages.
 
@@ -37,6 +41,18 @@ func (c Checker) Group(addr kernel.ShareGroupAddress) Decision {
 	return c.Operation(kernel.OpRead, KindQueue, queueName(addr)).
 		and(func() Decision { return c.ReadTopic(addr.Kind, addr.Topic) }).
 		and(func() Decision { return c.UnlessGroupWithheld(addr) })
+}
+
+// ShovelPrefix begins the name of a queue or share group that a shovel declares to read its source.
+const ShovelPrefix = "shovel."
+
+// unlessOfShovel refuses to take messages from the share group of a shovel. Rules that let a user read a topic
+// in any group must not reach it, so it is left to that shovel, and to those who may delete it anyway.
+func (c Checker) unlessOfShovel(addr kernel.ShareGroupAddress) Decision {
+	if addr.IsOwn() || !strings.HasPrefix(addr.Group, ShovelPrefix) || addr.Group == c.ShovelGroup {
+		return Decision{Allowed: true}
+	}
+	return c.Rights.namedQueue(kernel.OpDelete, addr.String())
 }
 
 // SharedSubscription decides an MQTT subscription that reads a share group.
@@ -78,6 +94,10 @@ type GroupUse struct {
 func (c Checker) KafkaGroup(use GroupUse, addr kernel.ShareGroupAddress, isQueue bool) Decision {
 	r := c.Rights
 	d := r.Resource(use.Group, kernel.ResourceGroup, addr.Group).and(func() Decision { return r.UnlessGroupDenied(use.Group, addr) })
+	if use.Group != kernel.OpDescribe {
+		d = d.and(func() Decision { return c.unlessOfShovel(addr) })
+	}
+
 	byACL := r.byKafkaRule(use.Group, kernel.ResourceGroup, addr.Group).Allowed && (use.Group == kernel.OpDescribe || !isQueue)
 	switch {
 	case !d.Allowed:

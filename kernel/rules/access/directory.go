@@ -67,46 +67,52 @@ func (d *Directory) OwnerRights(owner kernel.Owner, tenant, clientID string) *Ri
 
 // RightsOf is Rights for any identity.
 func (d *Directory) RightsOf(id kernel.Identity, clientID string) *Rights {
+	if !d.isValid(id) {
+		return nil
+	}
 	if r := d.rulesOf(id, clientID); r.hasAccess() {
 		return r
 	}
 	return nil
 }
 
-// rulesOf is RightsOf also for an identity that has no access to the tenant. It is nil only if the identity
-// or the tenant is gone.
-func (d *Directory) rulesOf(id kernel.Identity, clientID string) *Rights {
+// isValid reports whether an identity and its tenant exist, and its grant, if any, holds there.
+func (d *Directory) isValid(id kernel.Identity) bool {
 	if _, ok := d.src.Tenant(id.Tenant); !ok {
-		return nil
+		return false
 	}
 
+	g := id.Grant
+	if g == nil {
+		_, ok := d.src.User(id.User)
+		return ok
+	}
+	answerable := !g.Delegated || d.authorizers[id.Authenticator()] != nil
+	return answerable && !d.Revoked(id) && MatchAny(g.Tenants, id.Tenant)
+}
+
+// rulesOf returns the rules of an identity, also if it is not valid or has no access to the tenant. The
+// result is never nil, so the denials of kernel.AnyUser always apply.
+func (d *Directory) rulesOf(id kernel.Identity, clientID string) *Rights {
 	r := &Rights{dir: d, id: id, client: clientID}
 	switch g := id.Grant; {
 	case g == nil:
-		u, ok := d.src.User(id.User)
-		if !ok {
-			return nil
-		}
 		if p, ok := d.src.Permission(id.Tenant, id.User); ok {
 			r.addPatterns(patternRule{texts: [...]string{p.Configure, p.Write, p.Read}}, d.compiled.get)
 		}
 		r.addRuleSet()
-		d.eachRole(u.Roles, func(role *kernel.Role) { r.addRules(role, role.Rules) })
-	case d.Revoked(id) || !MatchAny(g.Tenants, id.Tenant):
-		return nil
-	case g.Delegated:
-		to, ok := d.authorizers[id.Authenticator()]
-		if !ok {
-			return nil
+		if u, ok := d.src.User(id.User); ok {
+			d.eachRole(u.Roles, func(role *kernel.Role) { r.addRules(role, role.Rules) })
 		}
-		r.delegation = &delegation{to: to, until: time.Now().Add(delegatedLife), owner: r}
+	case g.Delegated:
+		r.delegation = &delegation{to: d.authorizers[id.Authenticator()], until: time.Now().Add(delegatedLife), owner: r}
 		r.addRuleSet()
 	default:
 		r.addRules(nil, g.Rules)
 		d.eachRole(g.Roles, func(role *kernel.Role) { r.addRules(role, role.Rules) })
 		if kernel.IsExternal(id.User) {
 			r.addRuleSet()
-		} else {
+		} else if len(g.Tenants) > 0 { // a kept owner
 			r.addLaterDenials()
 		}
 	}

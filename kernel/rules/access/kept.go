@@ -21,13 +21,23 @@ func (d *Directory) IsAdministrator(user string) bool {
 	return slices.Contains(d.Tags(kernel.Identity{User: user}), kernel.TagAdministrator)
 }
 
+// IsKept reports whether an owner is orphaned, but still acts with the copy of an administrator's rules.
+func IsKept(owner kernel.Owner) bool {
+	if !owner.Orphaned() {
+		return false
+	}
+	g := ParseSubject(owner.Subject(), "").Grant
+	return g != nil && len(g.Tenants) > 0
+}
+
 // Keep returns the owner of an object in some tenants after its user is deleted or disabled. If the user is an
 // administrator, that has a copy of its rules there. If owner is already kept, it gets the denials that would
 // end with the user. ok is false if the object stops, which includes a user with no or too many rules. With one
 // tenant, the rules apply in any, so the caller must use them only there.
 func (d *Directory) Keep(owner kernel.Owner, tenants ...string) (_ kernel.Owner, ok bool) {
 	user := owner.User()
-	if !owner.Kept() && !d.IsAdministrator(user) {
+	wasKept := IsKept(owner)
+	if !wasKept && (owner.Orphaned() || !d.IsAdministrator(user)) {
 		return owner, false
 	}
 
@@ -35,7 +45,7 @@ func (d *Directory) Keep(owner kernel.Owner, tenants ...string) (_ kernel.Owner,
 	rules := KeptRules(owner)
 	for _, tenant := range tenants {
 		var added []kernel.Rule
-		if owner.Kept() {
+		if wasKept {
 			added = d.denialsOf(user, tenant)
 		} else {
 			added = d.copyRules(user, tenant)
@@ -51,8 +61,8 @@ func (d *Directory) Keep(owner kernel.Owner, tenants ...string) (_ kernel.Owner,
 	}
 
 	kept := KeptOwner(user, rules)
-	if !kept.Kept() || len(kept.Subject()) > maxKeptSubject {
-		return kernel.NewOwner(user), false
+	if !IsKept(kept) || len(kept.Subject()) > maxKeptSubject {
+		return owner, false
 	}
 	return kept, true
 }
@@ -63,20 +73,10 @@ func (d *Directory) Outlives(owner kernel.Owner, tenants ...string) bool {
 	return kept || owner == kernel.Unrestricted
 }
 
-// OwnerAfter returns the owner that an object in some tenants has after a change from d to next, which may delete
-// its user.
-func (d *Directory) OwnerAfter(next *Directory, owner kernel.Owner, tenants ...string) kernel.Owner {
-	_, existed := d.User(owner.User())
-	if _, exists := next.User(owner.User()); existed && !exists {
-		owner, _ = d.Keep(owner, tenants...)
-	}
-	return owner
-}
-
 // StaysKept reports whether an object that is imported again unchanged keeps its stored owner. It does if the
 // definitions still name the disabled administrator whose rules it has, because it would stop otherwise.
 func (d *Directory) StaysKept(stored, imported kernel.Owner, tenant string) bool {
-	return stored.Kept() && imported == kernel.NewOwner(stored.User()) && d.Rights(stored.User(), tenant, "") == nil
+	return IsKept(stored) && imported == kernel.NewOwner(stored.User()) && d.Rights(stored.User(), tenant, "") == nil
 }
 
 // KeptOwner returns the owner of a name that has exactly these rules. Without rules, it is the user of that name.
@@ -87,7 +87,7 @@ func KeptOwner(user string, rules []kernel.Rule) kernel.Owner {
 	return OwnerOf(kernel.Identity{User: user, Grant: &kernel.Grant{Rules: rules, Tenants: []string{AnyTenant}}})
 }
 
-// KeptRules is the inverse of KeptOwner.
+// KeptRules is the inverse of KeptOwner and of Orphan.
 func KeptRules(owner kernel.Owner) []kernel.Rule {
 	if g := ParseSubject(owner.Subject(), "").Grant; g != nil {
 		return g.Rules

@@ -160,7 +160,9 @@ func requests() (list []request) {
 			return d
 		}, "bind by %s", key)
 	}
-	add(func(c access.Checker) access.Decision { return c.Forward(kernel.ExchangeTopic) }, "bind amq.topic to an exchange")
+	add(func(c access.Checker) access.Decision {
+		return c.Rights.WholeExchange(kernel.OpWrite, kernel.ExchangeTopic)
+	}, "bind amq.topic to an exchange")
 	add(func(c access.Checker) access.Decision { return c.Rights.ExchangeLog("own", "orders") }, "log an exchange")
 
 	for _, name := range queueNames {

@@ -76,11 +76,8 @@ func (r *Rights) UnlessDeniedAsKey(name string) Decision {
 // UnlessKeyDenied refuses only if an MQTT rule, or a rule on the exchange, denies publishing to
 // kernel.ExchangeTopic with a routing key. It does not block.
 func (r *Rights) UnlessKeyDenied(key string) Decision {
-	if rule, denied := r.denial(kernel.OpWrite, kernel.ResourceExchange, kernel.ExchangeTopic); denied {
-		return needOf(kernel.OpWrite, KindExchange, kernel.ExchangeTopic).decide(rule)
-	}
-	if !r.HasMQTTRules() {
-		return Decision{Allowed: true}
+	if d := r.UnlessExchangeDenied(kernel.OpWrite, kernel.ExchangeTopic); !d.Allowed || !r.HasMQTTRules() {
+		return d
 	}
 
 	name := kernel.NameOfKey(key)
@@ -169,8 +166,12 @@ func (r *Rights) keyDenial(b kernel.Binding) (Rule, bool) {
 	if rule, denied := r.othersDenial(); denied {
 		return rule, true
 	}
+	return r.denialAsKey(kernel.Read, filterOfKey(b.Key))
+}
 
-	levels := strings.Split(b.Key, ".")
+// filterOfKey returns a filter that matches at least what a binding key with dots does, if dots count as "/".
+func filterOfKey(key string) string {
+	levels := strings.Split(key, ".")
 	if rest := slices.Index(levels, "#"); rest >= 0 {
 		levels = levels[:rest+1]
 	}
@@ -179,7 +180,7 @@ func (r *Rights) keyDenial(b kernel.Binding) (Rule, bool) {
 			levels[i] = "+"
 		}
 	}
-	return r.denialAsKey(kernel.Read, strings.Join(levels, "/"))
+	return strings.Join(levels, "/")
 }
 
 // NeedsMQTTRule reports whether only an MQTT rule lets the identity make a binding that BindingKey has allowed.

@@ -289,7 +289,7 @@ func (r *Rights) appendLevel(dst []byte, level string) (_ []byte, ok bool) {
 			placeholder, value = escapedBrace, "{"
 		case strings.HasPrefix(level, PlaceholderClient) && r.mqttClient:
 			placeholder, value = PlaceholderClient, r.client
-		case strings.HasPrefix(level, PlaceholderUser) && (r.id.Grant == nil || !strings.Contains(r.id.Name(), "/")):
+		case strings.HasPrefix(level, PlaceholderUser) && (!kernel.IsExternal(r.id.User) || !strings.Contains(r.id.Name(), "/")):
 			placeholder, value = PlaceholderUser, r.id.Name()
 		}
 		if value == "" || kernel.HasWildcard(value) {

@@ -40,7 +40,8 @@ func (r *Rights) Exchange(op kernel.Operation, name string) Decision {
 	return d
 }
 
-// WholeExchange is Exchange without the right that MQTT rules imply.
+// WholeExchange is Exchange without the right that MQTT rules imply. The destination of a binding and an alternate
+// exchange need it, because they get the messages of others with any key.
 func (r *Rights) WholeExchange(op kernel.Operation, name string) Decision {
 	if name == kernel.ExchangeDefault {
 		name = kernel.DefaultExchangeResource
@@ -56,9 +57,9 @@ func (r *Rights) WholeExchange(op kernel.Operation, name string) Decision {
 	return r.byPattern(n, ResourceExchange, actionsFor(op, kernel.ResourceExchange)...)
 }
 
-// Queue decides an operation on a queue, or on a share address under its name as a queue. An MQTT rule that
+// queue decides an operation on a queue, or on a share address under its name as a queue. An MQTT rule that
 // allows reading a filter implies reading every share address of that filter.
-func (r *Rights) Queue(op kernel.Operation, name string) Decision {
+func (r *Rights) queue(op kernel.Operation, name string) Decision {
 	d := r.namedQueue(op, name)
 	impliable := op == kernel.OpRead || op.Describes()
 	if d.Allowed || d.Rule.Denies() || !impliable || !r.HasMQTTRules() || !kernel.IsShare(name) {
@@ -73,7 +74,7 @@ func (r *Rights) Queue(op kernel.Operation, name string) Decision {
 	return d
 }
 
-// namedQueue is Queue without the right that MQTT rules imply.
+// namedQueue is queue without the right that MQTT rules imply.
 func (r *Rights) namedQueue(op kernel.Operation, name string) Decision {
 	n := needOf(op, KindQueue, name)
 	if rule, denied := r.queueDenial(op, name); denied {
@@ -137,6 +138,17 @@ func (r *Rights) UnlessQueueDenied(op kernel.Operation, name string) Decision {
 	n := Need{Permission: op.String(), Kind: KindQueue, Name: name}
 	rule, denied := r.queueDenial(op, name)
 	return Decision{Allowed: !denied, Need: n, Rule: rule}
+}
+
+// UnlessExchangeDenied is UnlessQueueDenied for an exchange.
+func (r *Rights) UnlessExchangeDenied(op kernel.Operation, name string) Decision {
+	if name == kernel.ExchangeDefault {
+		name = kernel.DefaultExchangeResource
+	}
+	if rule, denied := r.denial(op, kernel.ResourceExchange, name); denied {
+		return Need{Kind: KindExchange, Name: name}.deny(op, rule)
+	}
+	return Decision{Allowed: true}
 }
 
 // UnlessGroupDenied is UnlessQueueDenied for a share group and the log that it reads.

@@ -113,7 +113,7 @@ func (c Checker) Reply(queue string) Decision {
 func (c Checker) Bind(b kernel.Binding) (kernel.Binding, Decision) {
 	var d Decision
 	if b.ToExchange {
-		d = c.Forward(b.Queue)
+		d = c.Rights.WholeExchange(kernel.OpWrite, b.Queue)
 	} else {
 		d = c.Operation(kernel.OpWrite, KindQueue, b.Queue)
 	}
@@ -125,12 +125,6 @@ func (c Checker) Bind(b kernel.Binding) (kernel.Binding, Decision) {
 	return b, d
 }
 
-// Forward decides making an exchange the destination of a binding or the alternate of another. That carries the
-// messages of others with any key, so MQTT rules do not imply this right.
-func (c Checker) Forward(exchange string) Decision {
-	return c.Rights.WholeExchange(kernel.OpWrite, exchange)
-}
-
 // DeadLetterTarget decides naming a dead-letter exchange, with a routing key that may be nil.
 func (c Checker) DeadLetterTarget(exchange string, key *string) Decision {
 	d := c.Rights.Exchange(kernel.OpWrite, exchange)
@@ -138,15 +132,6 @@ func (c Checker) DeadLetterTarget(exchange string, key *string) Decision {
 		return c.Publish(exchange, *key)
 	}
 	return d
-}
-
-// DirectDeadLetter decides whether a dead letter may enter kernel.ExchangeTopic with a key, if its queue's own
-// arguments name that exchange. A right that only MQTT rules imply is limited to their topics.
-func (r *Rights) DirectDeadLetter(key string) Decision {
-	if r.Exchange(kernel.OpWrite, kernel.ExchangeTopic).Rule.Source == MQTTRule {
-		return r.RoutingKey(kernel.ExchangeTopic, key)
-	}
-	return r.UnlessKeyDenied(key)
 }
 
 // ExchangeLog decides whether the log of an exchange stores anything. Each message must also pass

@@ -66,6 +66,12 @@ type Link struct {
 	Signed bool
 }
 
+// A RoleSource is an Authenticator whose configuration decides about the roles of its identities.
+type RoleSource interface {
+	// FixedRoles returns the roles of every identity. ok is false if they depend on the credentials.
+	FixedRoles() (roles []string, ok bool)
+}
+
 // Allowed lists what an authenticator may grant. "*" matches any text, and an empty list nothing.
 type Allowed struct {
 	Tenants, Roles, Tags []string

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/access"
 	"github.com/trivium-mq/trivium/kernel/rules/policy"
 	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
@@ -55,7 +56,7 @@ func (t *Tenant) QueuePolicies(topic *kernel.Topic, g *catalog.ShareGroup) polic
 }
 
 // ShovelPrefix begins the name of a queue or share group that a shovel declares to read its source.
-const ShovelPrefix = "shovel."
+const ShovelPrefix = access.ShovelPrefix
 
 // copiesLog reports whether a route or a shovel copies topic t through g. It must get every record that
 // the topic's other readers get.

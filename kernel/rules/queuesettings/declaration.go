@@ -24,6 +24,9 @@ type Declaration struct {
 	Start kernel.Position
 	// Arguments may have any field values. After Resolve they are kernel.Argument values.
 	Arguments fieldtable.Table
+	// Declarer and ByRule are those of kernel.Queue. They count only if the operator declares, and Declarer is set.
+	Declarer kernel.Owner
+	ByRule   bool
 
 	resolved bool
 }

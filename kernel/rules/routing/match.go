@@ -29,7 +29,12 @@ type Sender interface {
 	// DeniedQueue reports whether an ACL denies it writing to a queue or Kafka topic. Unlike a missing
 	// permission, that also guards the bindings to it.
 	DeniedQueue(name string) bool
-	// AuthorMayRead reports whether the MQTT rules of the author of a policy or binding leave it a message
+	// DeniedExchange is DeniedQueue for an exchange.
+	DeniedExchange(name string) bool
+	// AuthorMayUse reports whether the denials of the author of a policy or binding leave it the messages of
+	// an exchange other than kernel.ExchangeTopic.
+	AuthorMayUse(tenant string, author Author, exchange string) bool
+	// AuthorMayRead reports whether the rules of the author of a policy or binding leave it a message
 	// on an MQTT topic.
 	AuthorMayRead(tenant string, author Author, name string) bool
 	// WithAuthor returns a Sender that also needs the permissions of a policy's author.
@@ -104,12 +109,14 @@ func (m *Message) barred() bool {
 	return false
 }
 
-// readableBy reports whether the author of a policy or binding may take the message from
-// kernel.ExchangeTopic. One readable key is enough.
-func (m *Message) readableBy(tenant string, author Author) bool {
+// readableBy reports whether the author of a policy or binding may take the message from an exchange. At
+// kernel.ExchangeTopic, one readable key is enough.
+func (m *Message) readableBy(tenant string, author Author, exchange string) bool {
 	switch {
 	case author.Owner == kernel.Unrestricted || m.Sender == nil:
 		return true
+	case exchange != kernel.ExchangeTopic:
+		return m.Sender.AuthorMayUse(tenant, author, exchange)
 	case m.name != "":
 		return m.Sender.AuthorMayRead(tenant, author, m.name)
 	}
@@ -288,7 +295,9 @@ func (t *Table) Route(m *Match, exchange string, msg *Message) bool {
 	if !ok {
 		return false
 	}
-	t.follow(m, e, msg)
+	if !m.skipDeniedExchange(exchange, msg) { // no publish has checked a dead letter or a delayed message
+		t.follow(m, e, msg)
+	}
 	return true
 }
 
@@ -362,14 +371,15 @@ func (t *Table) traverse(m *Match, msg *Message) (atTopic Sender) {
 		if msg.hides(e, b) {
 			return
 		}
-		if e.Name == kernel.ExchangeTopic && !msg.readableBy(t.tenant, b.author) {
+		if !msg.readableBy(t.tenant, b.author, e.Name) {
 			m.withhold(t, b, msg)
 			return
 		}
 		if b.ToExchange {
-			matched++
-			m.Trace.addBinding(b)
-			t.enter(m, b.Queue)
+			if t.enter(m, b.Queue, msg) {
+				matched++
+				m.Trace.addBinding(b)
+			}
 			return
 		}
 		if m.skipDenied(b.Queue, msg) {
@@ -432,10 +442,11 @@ func (t *Table) traverse(m *Match, msg *Message) (atTopic Sender) {
 		switch to := e.alternate; {
 		case matched > 0 || to.Exchange == "" || (msg.System && e.Name == kernel.ExchangeTopic):
 		case to.Author == kernel.Unrestricted || msg.Sender == nil:
-			m.Trace.addAlternate(e.Name, to.Exchange)
-			t.enter(m, to.Exchange)
-		case e.Name == kernel.ExchangeTopic && !msg.readableBy(to.Tenant, Author{Owner: to.Author}):
-			m.addWithheld(Withheld{Destination: to.Exchange, Author: Author{Owner: to.Author}}, msg)
+			if t.enter(m, to.Exchange, msg) {
+				m.Trace.addAlternate(e.Name, to.Exchange)
+			}
+		case !msg.readableBy(to.Tenant, Author{Owner: to.Author}, e.Name):
+			m.addWithheld(Withheld{Source: e.Name, Destination: to.Exchange, Author: Author{Owner: to.Author}}, msg)
 		default:
 			m.redirects = append(m.redirects, redirect{to.Exchange, msg.Sender.WithAuthor(to.Tenant, to.Author)})
 		}
@@ -449,17 +460,21 @@ func (t *Table) traverse(m *Match, msg *Message) (atTopic Sender) {
 func (t *Table) enterRedirect(m *Match, msg *Message) bool {
 	for len(m.work) == 0 && len(m.redirects) > 0 {
 		msg.Sender = m.redirects[0].sender
-		t.enter(m, m.redirects[0].exchange)
+		t.enter(m, m.redirects[0].exchange, msg)
 		m.redirects = slices.Delete(m.redirects, 0, 1)
 	}
 	return len(m.work) > 0
 }
 
-// enter queues an exchange unless it was already visited.
-func (t *Table) enter(m *Match, name string) {
+// enter queues an exchange unless it was already visited. It returns false if an ACL keeps the message from it.
+func (t *Table) enter(m *Match, name string, msg *Message) bool {
+	if m.skipDeniedExchange(name, msg) {
+		return false
+	}
 	if e, ok := t.exchanges.Get(name); ok && m.exchanges.add(e) {
 		m.work = append(m.work, e)
 	}
+	return true
 }
 
 // queuesNamed adds the queues that the keys name, and the subscribers to those

@@ -12,21 +12,22 @@ type SkipReason uint8
 
 // The reasons. The zero value is none.
 const (
-	SkipWriteDenied   SkipReason = iota + 1 // the sender may not write to the queue of the MQTT topic's name
-	SkipIsolated                            // that queue is kernel.Topic.Isolated
-	SkipExclusive                           // that queue is exclusive
-	SkipUnsubscribed                        // it gets publishes to kernel.ExchangeTopic only while an MQTT client consumes it
-	SkipPublishDenied                       // the sender may not publish to the MQTT topic, which has subscribers
-	SkipSubscribers                         // MQTT subscriptions have a wildcard, or may not read the queue of that name
-	SkipDenied                              // an ACL denies the sender writing to the queue
-	SkipDeniedAsKey                         // an MQTT rule denies the topic if its dots separate levels
-	SkipMigrating                           // the topic is kernel.Topic.Migrating, and the publish does not name it
+	SkipWriteDenied    SkipReason = iota + 1 // the sender may not write to the queue of the MQTT topic's name
+	SkipIsolated                             // that queue is kernel.Topic.Isolated
+	SkipExclusive                            // that queue is exclusive
+	SkipUnsubscribed                         // it gets publishes to kernel.ExchangeTopic only while an MQTT client consumes it
+	SkipPublishDenied                        // the sender may not publish to the MQTT topic, which has subscribers
+	SkipSubscribers                          // MQTT subscriptions have a wildcard, or may not read the queue of that name
+	SkipDenied                               // an ACL denies the sender writing to the queue
+	SkipDeniedAsKey                          // an MQTT rule denies the topic if its dots separate levels
+	SkipMigrating                            // the topic is kernel.Topic.Migrating, and the publish does not name it
+	SkipDeniedExchange                       // an ACL denies the sender writing to the exchange
 )
 
 // Skip is a destination that a message is kept from.
 type Skip struct {
 	Reason SkipReason
-	Name   string // of the queue, Kafka topic or MQTT topic
+	Name   string // of the queue, exchange, Kafka topic or MQTT topic
 }
 
 // Skipped returns the destinations that the message is kept from by a denial or a migration, and the queue or Kafka
@@ -59,6 +60,7 @@ func (m *Match) omitOnce(o omission) bool {
 
 // Withheld is a queue or an exchange that a binding or policy would lead to, if its author might read the message.
 type Withheld struct {
+	Source      string // the exchange of the binding or policy
 	Destination string
 	Author      Author
 	topic       *Topic // nil for an exchange
@@ -71,7 +73,7 @@ func (m *Match) Withheld() []Withheld {
 
 // withhold records a binding whose author may not read the message.
 func (m *Match) withhold(t *Table, b *edge, msg *Message) {
-	w := Withheld{Destination: b.Queue, Author: b.author}
+	w := Withheld{Source: b.Exchange, Destination: b.Queue, Author: b.author}
 	if !b.ToExchange {
 		w.topic, _ = t.topics.Get(b.Queue)
 	}
@@ -90,6 +92,15 @@ func (m *Match) skipDenied(name string, msg *Message) bool {
 		return false
 	}
 	m.addDenial(SkipDenied, name)
+	return true
+}
+
+// skipDeniedExchange is skipDenied for an exchange.
+func (m *Match) skipDeniedExchange(name string, msg *Message) bool {
+	if msg.Sender == nil || !msg.Sender.DeniedExchange(name) {
+		return false
+	}
+	m.addDenial(SkipDeniedExchange, name)
 	return true
 }
 

@@ -225,14 +225,14 @@ func (t *Table) Bind(b kernel.Binding) (*Table, bool) {
 	return t.BindAs(b, Author{Owner: kernel.Unrestricted})
 }
 
-// Author is the user whose binding or policy takes messages from kernel.ExchangeTopic.
+// Author is the user whose binding or policy takes messages from an exchange.
 type Author struct {
 	Owner  kernel.Owner
 	ByRule bool // see catalog.Binding
 }
 
-// BindAs is Bind for a binding that, at kernel.ExchangeTopic, matches only the messages that its author may
-// read; see Sender.AuthorMayRead.
+// BindAs is Bind for a binding that matches only the messages that its author may read; see
+// Sender.AuthorMayUse and Sender.AuthorMayRead.
 func (t *Table) BindAs(b kernel.Binding, author Author) (*Table, bool) {
 	e, ok := t.exchanges.Get(b.Exchange)
 	if !ok || !t.HasTarget(&b) || t.HasBinding(b) {

@@ -23,13 +23,14 @@ var (
 // TestRouteRequest describes a message: by an MQTT topic, or by an exchange and a routing key.
 type TestRouteRequest struct {
 	TenantPath
-	MQTTTopic   *string `query:"mqtt_topic"`
-	Exchange    *string `query:"exchange"`
-	RoutingKey  *string `query:"routing_key"`
-	Headers     string  `query:"headers"`      // A JSON object.
-	User        string  `query:"user"`         // The publisher. Only an administrator may name another user.
-	PublisherID string  `query:"publisher_id"` // The publisher's client ID.
-	ClientID    string  `query:"client_id"`    // Keeps only the subscriptions of this client.
+	MQTTTopic   *string  `query:"mqtt_topic"`
+	Exchange    *string  `query:"exchange"`
+	RoutingKey  *string  `query:"routing_key"`
+	Headers     string   `query:"headers"`      // A JSON object.
+	User        string   `query:"user"`         // The publisher. Only an administrator may name another user.
+	Roles       []string `query:"role"`         // The publisher's roles, if it is an external identity whose CA has no fixed ones.
+	PublisherID string   `query:"publisher_id"` // The publisher's client ID.
+	ClientID    string   `query:"client_id"`    // Keeps only the subscriptions of this client.
 }
 
 // TopicKeyRequest asks what a binding key on amq.topic matches.

@@ -174,7 +174,7 @@ type TestRulesRequest struct {
 	ClientID string   `query:"client_id"` // Replaces {client_id} in MQTT rules.
 	Resource *string  `query:"resource"`  // queue, exchange, topic, group, transactional_id or cluster.
 	Name     string   `query:"name"`      // That of the resource.
-	Roles    []string `query:"role"`      // The roles of an external identity, which only its login tells.
+	Roles    []string `query:"role"`      // The roles of an external identity, unless its CA gives the same to all.
 }
 
 // RuleCheck is the answer of testRules for one access.

@@ -54,6 +54,11 @@ func (l roleLogin) Claim(c *auth.Credentials) (name string, ok bool) {
 	return s.name, err == nil && s.authority == l.authority && !s.local
 }
 
+// FixedRoles implements auth.RoleSource.
+func (l roleLogin) FixedRoles() (roles []string, ok bool) {
+	return l.authority.Allow.Roles, !l.authority.RolesFromOU
+}
+
 // Authenticate implements auth.Authenticator.
 func (l roleLogin) Authenticate(_ context.Context, c *auth.Credentials) (*auth.Claims, error) {
 	name, ok := l.Claim(c)

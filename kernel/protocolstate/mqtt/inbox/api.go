@@ -8,6 +8,7 @@
 package inbox
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -42,10 +43,15 @@ type Subscription struct {
 	kernel.Subscription
 	// Linked is set if it also receives what is written to the queue or Kafka topic of its name.
 	Linked bool
+	// Scope, unless it is empty, is a narrower filter than Filter. Only its messages are kept.
+	Scope string
 	// Number identifies it in deliveries, as their partition. It is above 0, stays when the
 	// subscription is replaced, and is not reused by the session. Subscribe assigns it.
 	Number int32
 }
+
+// route returns the filter that the messages of a subscription match.
+func (s *Subscription) route() string { return cmp.Or(s.Scope, s.Filter) }
 
 // State is what a new attachment finds in an inbox.
 type State struct {

@@ -19,13 +19,13 @@ const (
 // Backlogs returns the subscriptions of a session with their message counts.
 func (ib *Inboxes) Backlogs(ctx context.Context, n Name) (backlogs []Backlog, err error) {
 	err = ib.change(ctx, n, nil, func(b *box, s *session) error {
-		backlogs, err = b.backlogs(ctx, s, s.subs, exact)
+		backlogs, err = b.backlogs(ctx, s, s.current(), exact)
 		return err
 	})
 	return backlogs, err
 }
 
-// backlogs counts the messages of subscriptions. The caller holds mu, which is released meanwhile.
+// backlogs counts the messages of subscriptions, given their current parts. The caller holds mu, which is released meanwhile.
 func (b *box) backlogs(ctx context.Context, s *session, subs []*subscription, p precision) ([]Backlog, error) {
 	if len(subs) == 0 {
 		return nil, nil
@@ -52,33 +52,42 @@ func (b *box) backlogs(ctx context.Context, s *session, subs []*subscription, p 
 		case !ok || d.state == settled || d.spare:
 		case d.state != released:
 			backlogs[i].Unacked++
-		case d.offset >= subs[i].filter.first:
+		case s.isKept(&d):
 			backlogs[i].Ready++
 		}
 	}
 
 	for i, sub := range subs {
-		var all, plain, examined int64
-		next, err := b.eachEntry(sub.filter, s.unread(sub), sub.filter.end, p, func(e *entry) {
-			examined++
-			if s.awaits(b.lists, sub, e) {
-				all++
-				plain += bit(e.plain)
+		for _, part := range slices.Clone(s.parts(sub.Number)) {
+			all, plain, err := b.countUnread(s, part, p)
+			if err != nil {
+				return nil, err
 			}
-		})
-		if err != nil {
-			return nil, err
+			backlogs[i].Ready += all
+			backlogs[i].unreadPlain += plain
 		}
-
-		if examined >= int64(p) { // the rest is taken to be like the sample
-			rest := b.lists.estimateEntries(sub.filter, next)
-			all += rest * all / examined
-			plain += rest * plain / examined
-		}
-		backlogs[i].Ready += all
-		backlogs[i].unreadPlain = plain
 	}
 	return backlogs, nil
+}
+
+// countUnread counts the entries of a part that are yet to be delivered, and those of them that are plain. The caller
+// holds mu, which is released meanwhile.
+func (b *box) countUnread(s *session, part *subscription, p precision) (all, plain int64, err error) {
+	var examined int64
+	next, err := b.eachEntry(part.filter, s.unread(part), min(part.filter.end, part.end), p, func(e *entry) {
+		examined++
+		if s.awaits(b.lists, part, e) {
+			all++
+			plain += bit(e.plain)
+		}
+	})
+
+	if err == nil && examined >= int64(p) { // the rest is taken to be like the sample
+		rest := max(b.lists.estimateEntries(part.filter, next)-b.lists.estimateEntries(part.filter, part.end), 0)
+		all += rest * all / examined
+		plain += rest * plain / examined
+	}
+	return all, plain, err
 }
 
 // eachEntry calls fn for the entries of a list from offset up to end, and stops at the end of a block
@@ -109,7 +118,7 @@ func (s *session) awaits(l *lists, sub *subscription, e *entry) bool {
 func (ib *Inboxes) Purge(ctx context.Context, n Name) (purged int64, err error) {
 	err = ib.change(ctx, n, nil, func(b *box, s *session) error {
 		end := b.end()
-		backlogs, err := b.backlogs(ctx, s, s.subs, exact)
+		backlogs, err := b.backlogs(ctx, s, s.current(), exact)
 		if err == nil {
 			err = b.writable()
 		}

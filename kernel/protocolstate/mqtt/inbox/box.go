@@ -246,7 +246,7 @@ func (b *box) use(clientID string) (*session, error) {
 		} else {
 			s.eachFloor(b.lists, func(sub *subscription, floor int64) {
 				sub.floor = floor
-				sub.filter = b.lists.index.find(keyOf([]byte(sub.Filter)))
+				sub.filter = b.lists.index.find(keyOf([]byte(sub.route())))
 			})
 		}
 		b.sessions[clientID] = s

@@ -103,7 +103,7 @@ func (p *bypass) findSubscriptions(l *lists, matches []match) bool {
 	p.subscriptions = p.subscriptions[:0]
 	for _, m := range matches {
 		for sub := l.online[m.filter]; sub != nil; sub = sub.nextOnline {
-			if m.plain && !sub.Linked {
+			if (m.plain && !sub.Linked) || sub.isFormer() {
 				continue
 			}
 			if !sub.session.consumer.idle() || len(p.subscriptions) == roundRecords {
@@ -113,7 +113,8 @@ func (p *bypass) findSubscriptions(l *lists, matches []match) bool {
 		}
 	}
 
-	if len(matches) > 1 {
+	sharesList := func(sub *subscription) bool { return sub.Scope != "" } // possibly with another of its session
+	if len(matches) > 1 || slices.ContainsFunc(p.subscriptions, sharesList) {
 		slices.SortFunc(p.subscriptions, func(a, b *subscription) int {
 			return cmp.Or(cmp.Compare(a.session.clientID, b.session.clientID), cmp.Compare(a.Number, b.Number))
 		})

@@ -134,8 +134,7 @@ func (c *consumer) claimAll(records []kernel.RecordID) (lost []kernel.RecordID) 
 // a packet ID, or is none of the session's. The caller holds box.mu.
 func (c *consumer) claim(r kernel.RecordID) bool {
 	s := c.session
-	sub := s.subscription(r.Partition)
-	isSubscribed := sub != nil && r.Offset >= sub.start && r.Offset < c.box.end()
+	isSubscribed := s.partAt(position{r.Offset, r.Partition}) != nil && r.Offset < c.box.end()
 	if s.consumer != c || !isSubscribed {
 		return false
 	}

@@ -169,11 +169,11 @@ func (b *box) buildSuperset() ([]string, error) {
 	var builder superset.Builder
 	err := b.store.Iterate(b.keys.sessions(), func(key, value []byte) error {
 		if _, suffix := b.keys.splitSessionKey(key); len(suffix) > 0 {
-			sub, err := decodeSubscription(0, value)
+			parts, err := decodeSubscription(0, value)
 			if err != nil {
 				return err
 			}
-			builder.Add(sub.Filter)
+			builder.Add(parts[0].route())
 		}
 		return b.err()
 	})

@@ -64,6 +64,19 @@ func (d *decoder) int() int64 {
 	return int64(v)
 }
 
+// text reads a length and that many bytes.
+func (d *decoder) text() string {
+	n := uint64(d.int())
+	if n > uint64(len(d.rest)) {
+		d.rest = nil
+		d.err = errMalformed
+		return ""
+	}
+	text := string(d.rest[:n])
+	d.rest = d.rest[n:]
+	return text
+}
+
 func appendInts(dst []byte, values ...int64) []byte {
 	for _, v := range values {
 		dst = binary.AppendUvarint(dst, uint64(v))
@@ -105,22 +118,56 @@ func decodeNames(dst []kernel.InboxName, value, key []byte) []kernel.InboxName {
 	return dst
 }
 
-func (s *subscription) encode() []byte {
-	value := make([]byte, 0, 16+len(s.Filter))
-	value = appendInts(value, s.start, s.queuedEnd, int64(s.QoS), int64(s.Options), int64(s.Identifier), bit(s.Linked))
+// The flags of a stored subscription.
+const (
+	flagLinked = 1 << iota
+	flagScopes
+)
+
+// encodeSubscription encodes the parts of a subscription; see session.parts.
+func encodeSubscription(parts []*subscription) []byte {
+	s := parts[0]
+	hasScopes := s.Scope != "" || len(parts) > 1
+	flags := bit(s.Linked)*flagLinked | bit(hasScopes)*flagScopes
+	value := make([]byte, 0, 16+len(s.Filter)+len(s.Scope))
+	value = appendInts(value, s.start, s.queuedEnd, int64(s.QoS), int64(s.Options), int64(s.Identifier), flags)
+
+	if hasScopes {
+		value = append(appendInts(value, int64(len(s.Scope))), s.Scope...)
+		value = appendInts(value, int64(len(parts)-1))
+		for _, former := range parts[1:] {
+			value = append(appendInts(value, former.start, former.end, former.queuedEnd, int64(len(former.Scope))), former.Scope...)
+		}
+	}
 	return append(value, s.Filter...)
 }
 
-func decodeSubscription(number int32, value []byte) (*subscription, error) {
+// decodeSubscription returns the parts of a subscription, of which there is at least one.
+func decodeSubscription(number int32, value []byte) ([]*subscription, error) {
 	d := decoder{rest: value}
-	s := &subscription{start: d.int(), queuedEnd: d.int()}
+	s := &subscription{start: d.int(), end: never, queuedEnd: d.int()}
 	s.Number = number
 	s.QoS = byte(d.int())
 	s.Options = byte(d.int())
 	s.Identifier = uint32(d.int())
-	s.Linked = d.int() != 0
-	s.Filter = string(d.rest)
-	return s, d.err
+	flags := d.int()
+	s.Linked = flags&flagLinked != 0
+
+	parts := []*subscription{s}
+	if flags&flagScopes != 0 {
+		s.Scope = d.text()
+		for n := d.int(); n > 0 && d.err == nil; n-- {
+			former := &subscription{Subscription: s.Subscription, start: d.int(), end: d.int(), queuedEnd: d.int()}
+			former.Scope = d.text()
+			parts = append(parts, former)
+		}
+	}
+
+	filter := string(d.rest)
+	for _, part := range parts {
+		part.Filter = filter
+	}
+	return parts, d.err
 }
 
 // encodeBlock encodes entries, of which there is at least one.

@@ -90,7 +90,7 @@ func (l *limiter) candidates() (clientIDs []string, err error) {
 		defer l.mu.Unlock()
 
 		for _, sub := range s.subs {
-			if f := l.lists.index.find(keyOf([]byte(sub.Filter))); f != nil && f.bytes > 0 && f.storedEnd > s.unread(sub) {
+			if f := l.lists.index.find(keyOf([]byte(sub.route()))); f != nil && f.bytes > 0 && f.storedEnd > s.unread(sub) {
 				sum = sum.plus(f.usage())
 				lists++
 			}
@@ -112,8 +112,10 @@ func (l *limiter) limit(s *session) error {
 		if err != nil {
 			return err
 		}
-		i, _ := slices.BinarySearchFunc(spans, max(sub.floor, s.unread(sub)), func(p span, offset int64) int { return cmp.Compare(p.offset, offset) })
-		all = append(all, spans[i:]...)
+		byOffset := func(p span, offset int64) int { return cmp.Compare(p.offset, offset) }
+		first, _ := slices.BinarySearchFunc(spans, max(sub.floor, s.unread(sub)), byOffset)
+		end, _ := slices.BinarySearchFunc(spans, sub.end, byOffset)
+		all = append(all, spans[first:max(first, end)]...)
 	}
 	l.mu.Unlock()
 
@@ -198,7 +200,7 @@ func (l *limiter) dropBefore(s *session, subs []*subscription, end int64) error 
 	}
 
 	for _, d := range s.pending {
-		if sub := s.subscription(d.number); sub != nil && d.state == released && d.offset < end && d.offset >= sub.filter.first {
+		if d.state == released && d.offset < end && s.isKept(&d) {
 			excess++
 		}
 	}

@@ -57,7 +57,7 @@ func (l *lists) count(s *subscription, delta int32) {
 // add registers an offline subscription with its floor.
 func (l *lists) add(s *subscription) {
 	l.lockAudiences()
-	f := l.index.add(s.Filter)
+	f := l.index.add(s.route())
 	s.filter = f
 	l.count(s, 1)
 	l.unlockAudiences()
@@ -78,7 +78,7 @@ func (l *lists) remove(s *subscription) {
 	f := s.filter
 	l.lockAudiences()
 	l.count(s, -1)
-	l.index.remove(f, s.Filter)
+	l.index.remove(f, s.route())
 	l.unlockAudiences()
 	l.raised[f] = struct{}{}
 	if f.all == 0 {
@@ -98,7 +98,7 @@ func (l *lists) replace(s *subscription, with Subscription) {
 	l.lockAudiences()
 	defer l.unlockAudiences()
 	l.count(s, -1)
-	with.Number = s.Number
+	with.Number, with.Scope = s.Number, s.Scope
 	s.Subscription = with
 	l.count(s, 1)
 }

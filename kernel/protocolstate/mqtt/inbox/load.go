@@ -87,7 +87,7 @@ func (b *box) loadSessions() error {
 		set = superset.New(topic.Filters)
 	}
 	err := b.eachSession(func(s *session) {
-		if slices.ContainsFunc(s.subs, func(sub *subscription) bool { return !set.Covers(sub.Filter) }) {
+		if slices.ContainsFunc(s.subs, func(sub *subscription) bool { return !sub.isFormer() && !set.Covers(sub.route()) }) {
 			b.uncovered.Store(true)
 		}
 		b.mu.Lock()

@@ -139,7 +139,7 @@ func (ib *Inboxes) Detach(ctx context.Context, n Name, more []kernel.KV) error {
 }
 
 // Subscribe adds subscriptions with distinct filters to an attached session, or replaces those with
-// the same filters. A replaced one keeps its backlog, except for the messages that need Linked if it
+// the same filters. A replaced one keeps its backlog, also with another Scope, except for the messages that need Linked if it
 // loses that. On return every node with a lease routes to them. The result lists only these
 // subscriptions, in order, and no deliveries.
 func (ib *Inboxes) Subscribe(ctx context.Context, n Name, epoch uint64, subs []Subscription, more []kernel.KV) (state State, err error) {
@@ -149,7 +149,7 @@ func (ib *Inboxes) Subscribe(ctx context.Context, n Name, epoch uint64, subs []S
 
 	filters := make([]string, len(subs))
 	for i := range subs {
-		filters[i] = subs[i].Filter
+		filters[i] = subs[i].route()
 	}
 
 	c := ib.coverageOf(n.Tenant)
@@ -197,9 +197,9 @@ func (ib *Inboxes) Subscribe(ctx context.Context, n Name, epoch uint64, subs []S
 			if sub == nil {
 				sub = b.addSubscription(s, spec)
 			} else {
-				b.replaceSubscription(s, sub, spec)
+				sub = b.replaceSubscription(s, sub, spec)
 			}
-			writes = append(writes, kernel.KV{Key: b.keys.subscription(s.clientID, sub.Number), Value: sub.encode()})
+			writes = append(writes, kernel.KV{Key: b.keys.subscription(s.clientID, sub.Number), Value: encodeSubscription(s.parts(sub.Number))})
 			state.Subscriptions = append(state.Subscriptions, sub.Subscription)
 		}
 
@@ -216,23 +216,42 @@ func (ib *Inboxes) Subscribe(ctx context.Context, n Name, epoch uint64, subs []S
 func (b *box) addSubscription(s *session, spec Subscription) *subscription {
 	s.lastNumber++
 	spec.Number = s.lastNumber
-	end := b.end()
-	sub := &subscription{Subscription: spec, start: end, floor: end, session: s}
-	s.subs = append(s.subs, sub)
+	return b.addPart(s, spec, b.end())
+}
+
+// addPart adds the current part of a subscription, which begins at the end of the log. The caller holds mu.
+func (b *box) addPart(s *session, spec Subscription, start int64) *subscription {
+	sub := &subscription{Subscription: spec, start: start, end: never, floor: start, session: s}
+	i, _ := s.search(spec.Number)
+	s.subs = slices.Insert(s.subs, i, sub)
 	b.widest = max(b.widest, len(s.subs))
 	b.lists.add(sub)
 	b.lists.setOnline(sub)
 	return sub
 }
 
-// replaceSubscription changes a subscription of an online session. The caller holds mu.
-func (b *box) replaceSubscription(s *session, sub *subscription, spec Subscription) {
+// replaceSubscription changes a subscription of an online session, and returns its current part. The caller holds mu.
+func (b *box) replaceSubscription(s *session, sub *subscription, spec Subscription) *subscription {
 	if sub.Linked && !spec.Linked {
 		n := s.discard(func(d *delivery) bool { return d.number == sub.Number && d.plain && d.state != bound })
 		b.discard(kernel.DiscardDeleted, n, s.clientID)
 		s.consumer.wake()
 	}
 
+	for _, part := range s.parts(sub.Number) {
+		b.replaceOptions(s, part, spec)
+	}
+	if spec.Scope == sub.Scope {
+		return sub
+	}
+
+	spec.Number = sub.Number
+	sub.end = b.end()
+	return b.addPart(s, spec, sub.end)
+}
+
+// replaceOptions gives a part of a subscription the options of spec. The caller holds mu.
+func (b *box) replaceOptions(s *session, sub *subscription, spec Subscription) {
 	queued := b.lists.queues(sub)
 	if !b.lists.queuesAt(sub, sub.floor) { // it had no claim to earlier messages
 		sub.start = max(sub.start, s.since)
@@ -267,11 +286,15 @@ func (ib *Inboxes) Unsubscribe(ctx context.Context, n Name, filters []string, mo
 		}
 
 		var writes []kernel.KV
+		var parts []*subscription
 		for _, sub := range subs {
 			writes = append(writes, kernel.KV{Key: b.keys.subscription(s.clientID, sub.Number)})
-			if s.online {
-				b.lists.setOffline(sub)
-				s.unmarkReady(sub)
+			parts = append(parts, s.parts(sub.Number)...)
+		}
+		if s.online {
+			for _, part := range parts {
+				b.lists.setOffline(part)
+				s.unmarkReady(part)
 			}
 		}
 
@@ -289,7 +312,7 @@ func (ib *Inboxes) Unsubscribe(ctx context.Context, n Name, filters []string, mo
 			return err
 		}
 
-		b.unregister(subs)
+		b.unregister(parts)
 		for _, backlog := range backlogs {
 			b.discard(kernel.DiscardDeleted, backlog.Ready, s.clientID)
 		}
@@ -362,7 +385,7 @@ func (b *box) delete(ctx context.Context, clientIDs []string, more []kernel.KV) 
 		}
 
 		sessions = append(sessions, s)
-		backlogs, err := b.backlogs(ctx, s, s.subs, estimated)
+		backlogs, err := b.backlogs(ctx, s, s.current(), estimated)
 		if err != nil {
 			return 0, err
 		}
@@ -388,7 +411,7 @@ func (b *box) delete(ctx context.Context, clientIDs []string, more []kernel.KV) 
 
 		ended = append(ended, b.removeConsumer(s))
 		b.setOffline(s)
-		for _, sub := range s.subs {
+		for _, sub := range s.current() {
 			writes = append(writes, kernel.KV{Key: b.keys.subscription(s.clientID, sub.Number)})
 		}
 

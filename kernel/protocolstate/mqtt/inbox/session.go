@@ -8,10 +8,13 @@ import (
 	"slices"
 )
 
-// subscription is a Subscription of a session that is in memory.
+// subscription is a Subscription of a session that is in memory, or a part of one. A subscription whose scope has
+// changed has one part for each scope, because its backlog stays in the list of the former one. The parts have the same
+// number, and ranges of offsets that do not overlap.
 type subscription struct {
 	Subscription
 	start     int64 // its first offset
+	end       int64 // above its last offset; never for the current part
 	queuedEnd int64 // earlier messages were queued before its QoS was lowered to 0
 	floor     int64 // as registered with filter
 	filter    *filter
@@ -24,12 +27,14 @@ type subscription struct {
 	heapIndex                  int           // in session.ready, from 1; 0 if absent
 }
 
+func (sub *subscription) isFormer() bool { return sub.end != never }
+
 // session is an inbox in memory. It stays there while it is online, in use or not fully stored.
 // box.mu guards it.
 type session struct {
 	clientID string
 	cursor
-	subs     []*subscription // by number
+	subs     []*subscription // by number, and then by descending start
 	ready    readyHeap
 	consumer *consumer
 
@@ -40,19 +45,56 @@ type session struct {
 	dirty     bool  // in saver.dirty
 }
 
+// subscription returns the current part of a subscription, or nil.
 func (s *session) subscription(number int32) *subscription {
-	i, ok := slices.BinarySearchFunc(s.subs, number, func(sub *subscription, n int32) int { return cmp.Compare(sub.Number, n) })
-	if !ok {
-		return nil
+	if first, end := s.search(number); first < end {
+		return s.subs[first]
 	}
-	return s.subs[i]
+	return nil
 }
 
-// finder returns a function that looks up subscriptions by filter, for n lookups.
+// search returns the range of subs that has a number.
+func (s *session) search(number int32) (first, end int) {
+	first, _ = slices.BinarySearchFunc(s.subs, number, func(sub *subscription, n int32) int { return cmp.Compare(sub.Number, n) })
+	end = first
+	for end < len(s.subs) && s.subs[end].Number == number {
+		end++
+	}
+	return first, end
+}
+
+// parts returns the parts of a subscription, the current one first. The result aliases subs.
+func (s *session) parts(number int32) []*subscription {
+	first, end := s.search(number)
+	return s.subs[first:end:end]
+}
+
+// partAt returns the part of a subscription that has an offset, or nil.
+func (s *session) partAt(p position) *subscription {
+	for _, part := range s.parts(p.number) {
+		if p.offset >= part.start {
+			return part
+		}
+	}
+	return nil
+}
+
+// current returns the current part of each subscription.
+func (s *session) current() []*subscription {
+	return slices.DeleteFunc(slices.Clone(s.subs), (*subscription).isFormer)
+}
+
+// isKept reports whether the list of a pending delivery still has it.
+func (s *session) isKept(d *delivery) bool {
+	part := s.partAt(d.position)
+	return part != nil && d.offset >= part.filter.first
+}
+
+// finder returns a function that looks up the current parts of subscriptions by filter, for n lookups.
 func (s *session) finder(n int) func(filter string) *subscription {
 	if n > 8 {
 		byFilter := make(map[string]*subscription, len(s.subs))
-		for _, sub := range s.subs {
+		for _, sub := range s.current() {
 			byFilter[sub.Filter] = sub
 		}
 		return func(filter string) *subscription { return byFilter[filter] }
@@ -68,7 +110,9 @@ func (s *session) finder(n int) func(filter string) *subscription {
 func (s *session) subscriptions() []Subscription {
 	subs := slices.Grow([]Subscription(nil), len(s.subs))
 	for _, sub := range s.subs {
-		subs = append(subs, sub.Subscription)
+		if !sub.isFormer() {
+			subs = append(subs, sub.Subscription)
+		}
 	}
 	return subs
 }
@@ -82,9 +126,11 @@ func (s *session) decode(suffix, value []byte) (err error) {
 		s.inherited = s.attached
 		return err
 	case 4:
-		sub, err := decodeSubscription(int32(binary.BigEndian.Uint32(suffix)), value)
-		sub.session = s
-		s.subs = append(s.subs, sub)
+		parts, err := decodeSubscription(int32(binary.BigEndian.Uint32(suffix)), value)
+		for _, part := range parts {
+			part.session = s
+		}
+		s.subs = append(s.subs, parts...)
 		return err
 	}
 	return errMalformed
@@ -112,7 +158,12 @@ func (s *session) eachFloor(l *lists, fn func(sub *subscription, floor int64)) {
 		default:
 			floor = never
 		}
-		fn(sub, max(floor, sub.start))
+
+		floor = max(floor, sub.start)
+		if floor >= sub.end {
+			floor = never
+		}
+		fn(sub, floor)
 	}
 }
 
@@ -123,7 +174,7 @@ func (s *session) unread(sub *subscription) int64 {
 
 // receives reports whether an entry of its filter is for a subscription.
 func (s *session) receives(l *lists, sub *subscription, e *entry) bool {
-	if e.offset < max(sub.start, sub.filter.first) || (e.plain && !sub.Linked) {
+	if e.offset < max(sub.start, sub.filter.first) || e.offset >= sub.end || (e.plain && !sub.Linked) {
 		return false
 	}
 	return l.queueQoS0 || (!e.qos0 && l.queuesAt(sub, e.offset)) || (s.attached && e.offset >= s.since)
@@ -131,14 +182,17 @@ func (s *session) receives(l *lists, sub *subscription, e *entry) bool {
 
 // markReady notes that a subscription may have entries, but none before an offset.
 func (s *session) markReady(sub *subscription, offset int64) {
-	if sub.heapIndex == 0 {
-		sub.from = max(offset, s.unread(sub))
+	if next := max(offset, s.unread(sub)); sub.heapIndex == 0 && next < sub.end {
+		sub.from = next
 		heap.Push(&s.ready, sub)
 	}
 }
 
 // refill sets the buffer of a ready subscription to the next entries of its list.
 func (s *session) refill(sub *subscription, entries []entry) {
+	if sub.isFormer() { // it must not move the cursor past a position that belongs to the next part
+		entries = below(entries, sub.end)
+	}
 	if len(entries) == 0 || sub.heapIndex == 0 {
 		s.unmarkReady(sub)
 		return

@@ -27,8 +27,8 @@ func TestFormatOfInboxes(t *testing.T) {
 			return value, nil
 		}
 		if _, number, _ := bytes.Cut(rest, []byte{0}); len(number) > 0 {
-			s, err := decodeSubscription(0, value)
-			return s.encode(), err
+			parts, err := decodeSubscription(0, value)
+			return encodeSubscription(parts), err
 		}
 		c, err := decodeCursor(value)
 		return c.encode(), err

@@ -119,6 +119,7 @@ type Service struct {
 
 	packetIDs atomic.Int64 // inbound QoS 2 IDs of the attached sessions
 	managers  *leader.Terms[*manager]
+	widener   widener
 	clients   sync.Map // *managerClient by data group
 
 	tallyMu   sync.Mutex // guards estimates and the tallies of the managers
@@ -161,6 +162,7 @@ func (s *Service) Close() {
 		}
 	}
 	s.cancel()
+	s.widener.close()
 	s.managers.Close()
 }
 

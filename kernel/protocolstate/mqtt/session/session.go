@@ -50,6 +50,7 @@ type Session struct {
 	onTakeover func()      // may be nil
 	taken      atomic.Bool // onTakeover was called
 	detached   atomic.Bool
+	widens     atomic.Bool   // it is in the widener's queue
 	released   chan struct{} // closed once the manager has answered Detach
 
 	mu          sync.Mutex // held during changes of the subscriptions
@@ -141,6 +142,9 @@ func (s *Service) Attach(ctx context.Context, c *topology.Client, consumers *con
 		return nil, false, err
 	}
 	sess.restore(res)
+	if err := sess.widenInbox(ctx); err != nil { // before CONNACK, so that the client misses nothing after that
+		s.limitLog.Warn().Err(err).Str("client", req.ClientID).Msg("failed to apply a wider MQTT rule to a session; resuming its subscriptions tries again")
+	}
 	return sess, res.Present, nil
 }
 
@@ -178,6 +182,7 @@ func (s *Session) restore(res *sessionpb.AttachResponse) {
 	for _, stored := range res.Subscriptions {
 		sub := &subscription{
 			Subscription: stored.Kernel(), kind: kernel.TopicKind(stored.Kind), inbox: stored.Number > 0, number: stored.Number,
+			scope: string(stored.Scope),
 		}
 		s.put(sub)
 		s.resumed.Subscriptions = append(s.resumed.Subscriptions, sub.Subscription)

@@ -69,10 +69,12 @@ type subscription struct {
 	kernel.Subscription
 	kind   kernel.TopicKind // decides which permissions it needs, and names a shared one's topic
 	inbox  bool
-	number int32 // in the inbox
+	number int32  // in the inbox
+	scope  string // see access.Rights.Scope; empty if that is the filter
 
 	to       kernel.Receiver // nil without a source
 	live     *transient.Subscription
+	scoped   *scopedFeed // nil unless live has had a scope
 	consumer *consume.Consumer
 	// retired is the consumer of the replaced subscription. It gets no new deliveries but keeps
 	// its unacked ones.
@@ -98,11 +100,15 @@ func (sess *Session) allow(s *subscription) error {
 
 // stored returns the subscription as the manager stores it.
 func (sess *Session) stored(s *subscription) *sessionpb.Subscription {
-	return &sessionpb.Subscription{
+	stored := &sessionpb.Subscription{
 		Filter: []byte(s.Filter), Qos: uint32(s.QoS), Options: uint32(s.Options), Identifier: s.Identifier,
 		Grouped: s.shared(), Inbox: s.inbox, Kind: uint32(s.kind),
 		Isolated: s.shared() && s.kind == kernel.Plain && sess.client.Isolates(sess.shareGroup(s).Topic),
 	}
+	if s.inbox { // any other has no backlog, and gets a new scope with each connection
+		stored.Scope = []byte(s.scope)
+	}
+	return stored
 }
 
 // change is a subscription being created.
@@ -266,6 +272,7 @@ func (sess *Session) newSubscription(sub kernel.Subscription, old *subscription)
 		s.number = old.number
 		if !s.shared() { // it needs no other permission
 			s.kind = old.kind
+			s.scope = sess.scopeOf(s, old)
 			return s, nil
 		}
 	case old != nil && sess.isSuspended(old):
@@ -276,6 +283,7 @@ func (sess *Session) newSubscription(sub kernel.Subscription, old *subscription)
 		addr.Kind = sess.client.SubscriptionKind(addr.Topic)
 	}
 	s.kind = addr.Kind
+	s.scope = sess.scopeOf(s, old)
 	return s, sess.allow(s)
 }
 
@@ -352,7 +360,7 @@ func (s *Session) isStored(c change) bool {
 		return false
 	}
 	if !c.next.shared() {
-		return true
+		return !c.next.inbox || c.old.scope == c.next.scope
 	}
 	state, addr := s.s.cfg.View.State(), s.shareGroup(c.next)
 	_, g := metacache.Lookup(state, addr)
@@ -424,10 +432,10 @@ func (s *Session) activate(c change) {
 	sub.to = c.spec.To
 	if sub.inbox {
 		c.out.Number = sub.number
-		c.out.routed = old.inbox
+		c.out.routed = old.inbox && old.scope == sub.scope
 	} else if !sub.shared() {
-		c.out.routed = old.live != nil && old.QoS >= sub.QoS
-		sub.live = s.s.cfg.Transient.Subscribe(s.client, transient.Spec{Filter: sub.Filter, QoS: sub.QoS, To: c.spec.Live, Replaces: old.live, Overlap: s.oneCopy})
+		c.out.routed = old.live != nil && old.QoS >= sub.QoS && old.scope == sub.scope
+		s.startLive(sub, old, c.spec.Live)
 	} else if old.consumer != nil && old.QoS > 0 && old.kind == sub.kind {
 		old.consumer.Stop()
 		sub.retired, old.consumer = old.consumer, nil
@@ -453,9 +461,16 @@ func (s *Session) stopFeed(sub *subscription) []*consume.Consumer {
 	if sub.live != nil {
 		s.s.cfg.Transient.Unsubscribe(sub.live)
 	}
+	if sub.scoped != nil {
+		for _, narrower := range sub.scoped.narrower {
+			s.s.cfg.Transient.Unsubscribe(narrower)
+		}
+	}
+
 	consumers := slices.DeleteFunc([]*consume.Consumer{sub.retired, sub.consumer}, func(c *consume.Consumer) bool { return c == nil })
 	sub.to = nil
 	sub.live = nil
+	sub.scoped = nil
 	sub.consumer = nil
 	sub.retired = nil
 	return consumers
@@ -518,7 +533,7 @@ func (s *Session) drain(consumers []*consume.Consumer) {
 
 // Revoke stops delivery on subscriptions that are no longer permitted, and tells their receivers.
 // If one is in the inbox, the whole inbox stops. They resume if the client reconnects with the
-// permission restored.
+// permission restored. It also widens the scopes of the others, if the user may now read more.
 func (s *Session) Revoke() {
 	if s.lock() != nil {
 		return
@@ -533,6 +548,7 @@ func (s *Session) Revoke() {
 
 		err := s.allow(sub)
 		if err == nil {
+			s.widen(sub)
 			continue
 		}
 

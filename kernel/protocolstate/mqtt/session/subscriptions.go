@@ -39,7 +39,7 @@ func appendInbox(list []*sessionpb.Subscription, subs []inbox.Subscription) []*s
 		}
 		list = append(list, &sessionpb.Subscription{
 			Filter: []byte(s.Filter), Qos: uint32(s.QoS), Options: uint32(s.Options), Identifier: s.Identifier,
-			Kind: uint32(kind), Number: s.Number, Inbox: true,
+			Kind: uint32(kind), Number: s.Number, Inbox: true, Scope: []byte(s.Scope),
 		})
 	}
 	return list
@@ -222,7 +222,7 @@ func (r *record) storeSubscriptions(old, subs []*sessionpb.Subscription, res *se
 		if private == nil {
 			private = make([]inbox.Subscription, 0, len(subs)-i)
 		}
-		private = append(private, inbox.Subscription{Subscription: sub.Kernel(), Linked: linked})
+		private = append(private, inbox.Subscription{Subscription: sub.Kernel(), Linked: linked, Scope: string(sub.Scope)})
 		if !linked && old[i] != nil && kernel.TopicKind(old[i].Kind) == kernel.Linked {
 			r.m.cfg.Logger.Warn().Str("client", r.clientID).Bytes("filter", sub.Filter).
 				Msg("subscriber lost read permission on the queue or topic of the same name; queued messages from there are discarded")

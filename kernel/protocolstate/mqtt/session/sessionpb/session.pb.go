@@ -346,6 +346,7 @@ type Subscription struct {
 	Isolated      bool                   `protobuf:"varint,7,opt,name=isolated,proto3" json:"isolated,omitempty"` // kernel.Topic.Isolated, if it creates a plain topic
 	Number        int32                  `protobuf:"varint,8,opt,name=number,proto3" json:"number,omitempty"`     // above 0 for a subscription in the inbox; not set in requests
 	Inbox         bool                   `protobuf:"varint,9,opt,name=inbox,proto3" json:"inbox,omitempty"`       // it belongs in the inbox; kind is then Linked or Filter, and grouped is not set
+	Scope         []byte                 `protobuf:"bytes,10,opt,name=scope,proto3" json:"scope,omitempty"`       // inbox.Subscription.Scope
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -443,6 +444,13 @@ func (x *Subscription) GetInbox() bool {
 	return false
 }
 
+func (x *Subscription) GetScope() []byte {
+	if x != nil {
+		return x.Scope
+	}
+	return nil
+}
+
 type Will struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Topic          []byte                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
@@ -450,7 +458,7 @@ type Will struct {
 	Retain         bool                   `protobuf:"varint,3,opt,name=retain,proto3" json:"retain,omitempty"`
 	Delay          int64                  `protobuf:"varint,4,opt,name=delay,proto3" json:"delay,omitempty"`
 	Expiry         int64                  `protobuf:"varint,5,opt,name=expiry,proto3" json:"expiry,omitempty"`
-	Subject        []byte                 `protobuf:"bytes,6,opt,name=subject,proto3" json:"subject,omitempty"` // an access.Subject
+	Subject        []byte                 `protobuf:"bytes,6,opt,name=subject,proto3" json:"subject,omitempty"` // an auth.Subject
 	Anonymous      bool                   `protobuf:"varint,7,opt,name=anonymous,proto3" json:"anonymous,omitempty"`
 	Protocol       string                 `protobuf:"bytes,8,opt,name=protocol,proto3" json:"protocol,omitempty"`
 	SetAt          int64                  `protobuf:"varint,20,opt,name=set_at,json=setAt,proto3" json:"set_at,omitempty"`                            // Unix milliseconds
@@ -1690,7 +1698,7 @@ const file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDesc = "
 	"\x06silent\x18\x03 \x01(\bR\x06silent\":\n" +
 	"\bLocation\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\rR\x05group\x12\x18\n" +
-	"\aprocess\x18\x02 \x01(\rR\aprocess\"\xea\x01\n" +
+	"\aprocess\x18\x02 \x01(\rR\aprocess\"\x80\x02\n" +
 	"\fSubscription\x12\x16\n" +
 	"\x06filter\x18\x01 \x01(\fR\x06filter\x12\x10\n" +
 	"\x03qos\x18\x02 \x01(\rR\x03qos\x12\x18\n" +
@@ -1702,7 +1710,9 @@ const file_kernel_protocolstate_mqtt_session_sessionpb_session_proto_rawDesc = "
 	"\x04kind\x18\x06 \x01(\rR\x04kind\x12\x1a\n" +
 	"\bisolated\x18\a \x01(\bR\bisolated\x12\x16\n" +
 	"\x06number\x18\b \x01(\x05R\x06number\x12\x14\n" +
-	"\x05inbox\x18\t \x01(\bR\x05inbox\"\xa6\x02\n" +
+	"\x05inbox\x18\t \x01(\bR\x05inbox\x12\x14\n" +
+	"\x05scope\x18\n" +
+	" \x01(\fR\x05scope\"\xa6\x02\n" +
 	"\x04Will\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12.\n" +
 	"\x06record\x18\x02 \x01(\v2\x16.trivium.kernel.RecordR\x06record\x12\x16\n" +

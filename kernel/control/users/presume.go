@@ -1,0 +1,52 @@
+package users
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/auth"
+)
+
+// Presume returns the identity that a login as a user would give, for a diagnosis without that login. roles are
+// those of an external identity, and may be empty if its CA gives the same to all. complete is false if the login
+// may give roles that the result lacks. It does not check that a local user exists.
+//
+// Errors: CodeInvalid if roles are given for a local user, or are missing for a certificate that names its own.
+func (m *Manager) Presume(tenant, user string, roles []string) (id kernel.Identity, complete bool, err error) {
+	id = kernel.Identity{User: user, Tenant: tenant}
+	if !kernel.IsExternal(user) {
+		if len(roles) > 0 {
+			return id, false, kernel.NewError(kernel.CodeInvalid, "roles can be named only for an external identity; a local user has its own")
+		}
+		return id, true, nil
+	}
+
+	id.Grant = &kernel.Grant{Roles: roles, Tenants: []string{"*"}}
+	complete = len(roles) > 0
+	if i := slices.IndexFunc(m.chain, func(l *link) bool { return l.Name == id.Authenticator() }); i >= 0 {
+		if source, ok := m.chain[i].Authenticator.(auth.RoleSource); ok {
+			if id.Grant, err = presumeGrant(m.chain[i], source, roles); err != nil {
+				return id, false, err
+			}
+			complete = true
+		}
+	}
+
+	if r, ok := m.cfg.View.State().Revocation(user); ok {
+		id.Grant.Generation = r.Revision
+	}
+	return id, complete, nil
+}
+
+// presumeGrant returns the grant that a link gives with some roles, or with its fixed ones if there are none.
+func presumeGrant(l *link, source auth.RoleSource, roles []string) (*kernel.Grant, error) {
+	if len(roles) == 0 {
+		var fixed bool
+		if roles, fixed = source.FixedRoles(); !fixed {
+			return nil, kernel.NewError(kernel.CodeInvalid,
+				"CA '%s' takes the roles from each certificate's organizational units; name them with --roles, or the parameter role", l.Name)
+		}
+	}
+	return l.Grant(&auth.Claims{Roles: roles}, netip.Addr{}), nil
+}
