@@ -82,6 +82,7 @@ type installation struct {
 	links        []*link
 	policies     []policy        // all that were ever set
 	denied       map[string]bool // the users who ever had a denial
+	guarded      []guarded       // see access_test.go
 }
 
 func newInstallation() *installation {

@@ -1,13 +1,15 @@
-// Package laws tests the whole broker against three laws, on random installations.
+// Package laws tests the whole broker against four laws, on random installations.
 //
 //  1. Accounting. An acknowledged message is delivered, is still stored, or is counted as discarded for a
 //     reason that the installation explains.
 //  2. No interference. A viewer, a reader, an unused rule or another tenant changes nothing for the others.
 //  3. A true status. The status names what refuses publishes or is stuck, and has no error afterwards.
+//  4. Access. No binding, dead letter, log, route or shovel moves a message that was published after a denial
+//     that stops it.
 //
 // A seed draws a plan, which is a list of steps. The plan runs three times, each on a new broker: plain,
 // with one addition, and under load. The first law holds for each run. The second compares the first two,
-// and the third is checked in the last. The test sees only what clients, the API and the metrics show.
+// and the others are checked in the last. The test sees only what clients, the API and the metrics show.
 //
 // To add a feature, add an entry to features in features_test.go. The exceptions to the laws and the
 // known faults are in exceptions_test.go.
@@ -44,13 +46,14 @@ var (
 // shrinkPatience replaces patience while a failure is shrunk. The result is checked again with patience.
 const shrinkPatience = 2 * time.Second
 
-// A law is one of the three laws.
+// A law is one of the four laws.
 type law string
 
 const (
 	accounting     law = "accounting"
 	noInterference law = "no interference"
 	trueStatus     law = "a true status"
+	access         law = "access"
 )
 
 // A violation is a broken law. Shrinking keeps its law and its kind.

@@ -126,6 +126,7 @@ func draw(seed uint64, avoid []knownFault) plan {
 	for range drawsPerPlan {
 		g.use(pick(g, urn...))
 	}
+	g.use(deniedObjects)
 	return g.plan
 }
 

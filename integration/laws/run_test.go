@@ -92,7 +92,7 @@ func (r *run) close() {
 	r.clients.close()
 }
 
-// perform takes the steps of the run, and then checks the first law and the end of the third.
+// perform takes the steps of the run, and then checks the first law, the fourth and the end of the third.
 func (r *run) perform(p plan) (found *violation) {
 	defer func() {
 		if found != nil {
@@ -124,6 +124,9 @@ func (r *run) perform(p plan) (found *violation) {
 		return found
 	}
 	if found := r.checkAccounting(); found != nil {
+		return found
+	}
+	if found := r.checkAccess(); found != nil {
 		return found
 	}
 	return r.checkNoError()

@@ -13,6 +13,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -242,6 +243,27 @@ func TestCertificateGetsOnlyWhatItsCAMayGrant(t *testing.T) {
 	p.expectRefused("certificate without a role", p.client(issue(units, "anna")))
 	p.expectRefused("certificate of a CA that grants nothing", p.client(issue(bare, "anna")))
 	p.expectRefused("external name from the CA of local users", p.client(issue(p.local, "ext:outer:d1")))
+}
+
+func TestDiagnosisKnowsCertificates(t *testing.T) {
+	t.Parallel()
+	devices, units := harness.NewAuthority(t), harness.NewAuthority(t)
+	p := startPKI(t, caSection("devices", devices.CA, "")+caSection("units", units.CA, "roles_from_ou: true"))
+	g := guest(p.Addresses)
+
+	rulesCommand(t, p.Broker, "test ext:devices:d1 mqtt dev/d1/state --tenant fleet", "of the role device")
+	rulesCommand(t, p.Broker, "test ext:devices:d1 mqtt dev/d1/state", "no access to the tenant")
+	rulesCommand(t, p.Broker, "test ext:units:d1 mqtt dev/d1/state --tenant fleet --roles device", "of the role device")
+	contains(t, "a test without the roles", g.Expect(t, 400, "GET", "route-test/fleet?mqtt_topic=a&user=ext:units:d1", ""), "--roles")
+	for _, publisher := range []string{"user=ext:devices:d1", "user=ext:units:d1&role=device"} {
+		if got := g.Expect(t, 200, "GET", "route-test/fleet?mqtt_topic=a&"+publisher, ""); strings.Contains(got, "User '") {
+			t.Errorf("explaining a publish with %s: got %s, want no refusal", publisher, got)
+		}
+	}
+
+	expired := devices.Client(pkix.Name{CommonName: "pump\n2"}, time.Now().Add(-time.Minute))
+	p.expectRefused("expired certificate", p.client(expired))
+	expectLog(t, func() string { return g.Expect(t, 200, "GET", "client-events", "") }, "login_refused", `CN=pump\\n2`, "expired")
 }
 
 func TestTenantPrefixInACertificateReachesNoOtherLocalUser(t *testing.T) {

@@ -85,7 +85,7 @@ func checkMQTT(client *topology.Client, topic string) []api.RuleCheck {
 	}
 
 	read := describeDecision(kernel.Read.String(), topic, checker.Rights.MQTT(kernel.Read, topic))
-	if !read.Allowed && kernel.HasWildcard(topic) && checker.Rights.PrivateSubscription(topic).Allowed {
+	if !read.Allowed && kernel.HasWildcard(topic) && checker.PrivateSubscription(kernel.Filter, topic).Allowed {
 		read.Reason += "; a private subscription gets the permitted topics, and a shared one is refused"
 	}
 	return []api.RuleCheck{read, write}

@@ -25,17 +25,6 @@ func (c Checker) ReadTopic(kind kernel.TopicKind, name string) Decision {
 	return d
 }
 
-// PrivateSubscription is Rights.PrivateSubscription for a subscription that may also get what is written to
-// the queue or Kafka topic of its name.
-func (c Checker) PrivateSubscription(kind kernel.TopicKind, filter string) Decision {
-	if kind != kernel.Filter {
-		if d := c.Rights.Log(kernel.OpRead, filter); !d.Allowed {
-			return d
-		}
-	}
-	return c.Rights.PrivateSubscription(filter)
-}
-
 // Group decides consuming in a share group: by the name that it has as a queue, and the topic under it.
 func (c Checker) Group(addr kernel.ShareGroupAddress) Decision {
 	return c.Operation(kernel.OpRead, KindQueue, queueName(addr)).

@@ -46,14 +46,6 @@ func (d Decision) narrow(byKey func() Decision) Decision {
 	return d
 }
 
-// Message is MQTT for reading a message, in whose topic "+" and "#" are no wildcards.
-func (r *Rights) Message(topic string) Decision {
-	if r.HasMQTTRules() {
-		topic = literal(topic)
-	}
-	return r.MQTT(kernel.Read, topic)
-}
-
 // UnlessMQTTDenied is MQTT for a request that needs no right on kernel.ExchangeTopic, such as one for the Kafka
 // topic of the same name. It refuses only what a denial or a topic permission keeps from the user.
 func (r *Rights) UnlessMQTTDenied(act kernel.Action, name string) Decision {
@@ -113,23 +105,26 @@ func (r *Rights) RoutingKey(exchange, key string) Decision {
 	})
 }
 
-// ReceiveKey decides reading a message that was published to a topic exchange with a key.
-func (r *Rights) ReceiveKey(exchange, key string) Decision {
-	if exchange == kernel.ExchangeTopic {
-		return r.Message(kernel.NameOfKey(key))
-	}
-	return r.keyOfExchange(exchange, key)
-}
-
+// keyOfExchange decides reading what a topic exchange routes by a key, without the MQTT rules.
 func (r *Rights) keyOfExchange(exchange, key string) Decision {
 	return r.WholeExchange(kernel.OpRead, exchange).narrow(func() Decision { return r.keyByPattern(kernel.Read, exchange, key) })
 }
 
-// MayReceiveKey and MayReceive implement routing.Reader.
-func (r *Rights) MayReceiveKey(exchange, key string) bool { return r.ReceiveKey(exchange, key).Allowed }
+// MayReceiveKey implements routing.Reader, for a message that was published to a topic exchange with a key.
+func (r *Rights) MayReceiveKey(exchange, key string) bool {
+	if exchange == kernel.ExchangeTopic {
+		return r.MayReceive(kernel.NameOfKey(key))
+	}
+	return r.keyOfExchange(exchange, key).Allowed
+}
 
-// MayReceive is Message without the rule.
-func (r *Rights) MayReceive(topic string) bool { return r.Message(topic).Allowed }
+// MayReceive implements routing.Reader. It is MQTT for reading a message, in whose topic "+" and "#" are no wildcards.
+func (r *Rights) MayReceive(topic string) bool {
+	if r.HasMQTTRules() {
+		topic = literal(topic)
+	}
+	return r.MQTT(kernel.Read, topic).Allowed
+}
 
 // BindingKey decides the key of a binding from a topic exchange, and returns the binding to store.
 //
@@ -201,8 +196,16 @@ func (r *Rights) NeedsMQTTRule(b, stored kernel.Binding) bool {
 
 // PrivateSubscription decides an MQTT subscription that is not shared. Each of its messages must pass
 // Delivery, so a user with a rule that allows may use any filter. An Authorizer cannot be asked about each
-// message, so its users need the right on the whole filter.
-func (r *Rights) PrivateSubscription(filter string) Decision {
+// message, so its users need the right on the whole filter. Any kind but kernel.Filter also gets what is written
+// to the queue or Kafka topic of that name.
+func (c Checker) PrivateSubscription(kind kernel.TopicKind, filter string) Decision {
+	r := c.Rights
+	if kind != kernel.Filter {
+		if d := r.Log(kernel.OpRead, filter); !d.Allowed {
+			return d
+		}
+	}
+
 	d := r.MQTT(kernel.Read, filter)
 	if d.Allowed || !r.HasMQTTRules() || d.Rule.Source == ACL {
 		return d
