@@ -89,7 +89,7 @@ build-checked: # the broker that checks its invariants at run time
 	$(GO) build -tags invariants -ldflags '$(LDFLAGS)' -o bin/trivium.checked ./cmd/trivium
 
 # LAWS holds further flags of the test: -known, -nodes N, -addition NAME, -shrink DURATION, -steps.
-test-laws: build-checked ## check three laws on random installations: SEEDS (default 8) seeds from TEST_SEED (1), or new ones for MINUTES
+test-laws: build-checked ## check laws on random installations: SEEDS (default 8) seeds from TEST_SEED (1), or new ones for MINUTES
 	TRIVIUM_BIN=$(call absolute,bin/trivium.checked) $(GO) test -count=1 -timeout 0 -v -run '^TestLaws$$' ./integration/laws \
 		-seeds $(or $(SEEDS),8) -minutes $(or $(MINUTES),0) $(LAWS)
 

@@ -22,16 +22,18 @@ func (ib *Inboxes) RecordState(ctx context.Context, n Name, filter string, offse
 		err := b.awaitIndex(ctx)
 		b.mu.Lock()
 		sub := s.finder(1)(filter)
-		if err != nil || sub == nil || offset < sub.start {
+		if err != nil || sub == nil {
 			return err
 		}
-		state, err = b.recordState(s, sub, offset)
+		if part := s.partAt(position{offset, sub.Number}); part != nil {
+			state, err = b.recordState(s, part, offset)
+		}
 		return err
 	})
 	return state, err
 }
 
-// recordState is RecordState for a subscription. The caller holds mu, which is released meanwhile.
+// recordState is RecordState for a part of a subscription. The caller holds mu, which is released meanwhile.
 func (b *box) recordState(s *session, sub *subscription, offset int64) (sharegroup.RecordState, error) {
 	awaited := false
 	_, err := b.eachEntry(sub.filter, offset, offset+1, exact, func(e *entry) {

@@ -1,6 +1,7 @@
 package session
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -100,6 +101,6 @@ func (s *subscriberSearch) matches(sub inbox.Subscription) bool {
 	if !kernel.HasWildcard(sub.Filter) {
 		return slices.ContainsFunc(s.names, func(n kernel.InboxName) bool { return n.Name == sub.Filter && (!n.Plain || sub.Linked) })
 	}
-	match := Matcher(sub.Filter)
+	match := Matcher(cmp.Or(sub.Scope, sub.Filter))
 	return slices.ContainsFunc(s.names, func(n kernel.InboxName) bool { return !n.Plain && match(n.Name) })
 }
