@@ -3008,6 +3008,10 @@ paths:
           in: query
           description: The publisher. Only an administrator may name another user.
           schema: {type: string}
+        - name: role
+          in: query
+          description: The publisher's roles, if it is an external identity whose CA has no fixed ones.
+          schema: {type: array, items: {type: string}}
         - name: publisher_id
           in: query
           description: The publisher's client ID.
@@ -3240,7 +3244,7 @@ paths:
         - {name: name, in: query, description: That of the resource., schema: {type: string}}
         - name: role
           in: query
-          description: The roles of an external identity, which only its login tells.
+          description: The roles of an external identity, unless its CA gives the same to all.
           schema: {type: array, items: {type: string}}
       responses:
         "200":
@@ -4953,6 +4957,7 @@ components:
       properties:
         exchange: {type: string}
         kept_permissions: {type: array, items: {$ref: '#/components/schemas/RolePermission'}, x-omitempty: true}
+        orphaned: {type: boolean, description: the user was deleted, x-omitempty: true}
         outlives_user: {type: boolean}
         partitions: {type: integer, format: int32}
         reason: {type: string, description: why it is blocked, x-omitempty: true}
@@ -5227,6 +5232,11 @@ components:
           description: 'by section: how many are, or would be, written'
           additionalProperties: {type: integer}
         problems: {type: array, nullable: true, items: {$ref: '#/components/schemas/ImportProblem'}}
+        warnings:
+          type: array
+          description: about objects that are imported
+          items: {$ref: '#/components/schemas/ImportProblem'}
+          x-omitempty: true
     Isolation: {type: object, properties: {data_group: {type: integer, maximum: 4294967295, minimum: 0}}}
     KafkaGroup:
       type: object
@@ -6370,14 +6380,14 @@ components:
       properties:
         dead_letter: {type: string, x-omitempty: true}
         exchange: {type: string, description: absent for a route to MQTT, x-omitempty: true}
-        kept_permissions:
-          type: array
-          description: kept_permissions is read only from definitions files.
-          items: {$ref: '#/components/schemas/RolePermission'}
-          x-omitempty: true
+        kept_permissions: {type: array, items: {$ref: '#/components/schemas/RolePermission'}, x-omitempty: true}
         lag: {type: integer, format: int64}
         last_rejection: {type: string, x-omitempty: true}
         name: {type: string}
+        orphaned:
+          type: boolean
+          description: orphaned and kept_permissions are read only from definitions files.
+          x-omitempty: true
         outlives_user: {type: boolean}
         qos: {type: integer, nullable: true, description: 1 by default, maximum: 255, minimum: 0}
         reason: {type: string, description: why it is blocked, x-omitempty: true}
@@ -6420,12 +6430,12 @@ components:
           type: boolean
           description: a new route also sends the records that the topic has already
           x-omitempty: true
-        kept_permissions:
-          type: array
-          description: kept_permissions is read only from definitions files.
-          items: {$ref: '#/components/schemas/RolePermission'}
-          x-omitempty: true
+        kept_permissions: {type: array, items: {$ref: '#/components/schemas/RolePermission'}, x-omitempty: true}
         name: {type: string}
+        orphaned:
+          type: boolean
+          description: orphaned and kept_permissions are read only from definitions files.
+          x-omitempty: true
         qos: {type: integer, nullable: true, description: 1 by default, maximum: 255, minimum: 0}
         retain: {type: boolean}
         template: {type: string}
@@ -6599,6 +6609,7 @@ components:
         component: {type: string}
         kept_permissions: {type: array, items: {$ref: '#/components/schemas/RolePermission'}, x-omitempty: true}
         name: {type: string}
+        orphaned: {type: boolean, description: the user was deleted, x-omitempty: true}
         stopped: {type: boolean, x-omitempty: true}
         user: {type: string, x-omitempty: true}
         value: {nullable: true}

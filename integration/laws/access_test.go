@@ -2,6 +2,7 @@ package laws
 
 import (
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 )
@@ -13,7 +14,7 @@ import (
 type mover struct {
 	name    string
 	create  []string // commands; the owner runs the last
-	publish string   // the command that gives it a message
+	from    address  // where it gets messages
 	denials []string // each of which stops it
 	// blocked is the path at which the API shows that it waits. It is empty if the object has no such state.
 	blocked string
@@ -27,39 +28,39 @@ var (
 		{
 			name:    "binding",
 			create:  []string{"queue declare sink", "exchange declare source --type fanout", "binding create source sink"},
-			publish: "pub --exchange source key",
+			from:    address{"source", "key"},
 			denials: []string{"read exchange source"},
 		},
 		{
 			name:    "binding from amq.topic",
 			create:  []string{"queue declare sink", "binding create amq.topic sink --key site/#"},
-			publish: "pub --exchange amq.topic site.key",
+			from:    address{mqttExchange, "site/key"},
 			denials: []string{"read exchange amq.topic", "read mqtt site/+"},
 		},
 		{
 			name:    "dead letter",
 			create:  slices.Concat(toSink, []string{"queue declare source --argument x-message-ttl=1 --argument x-dead-letter-exchange=target"}),
-			publish: "pub source",
+			from:    address{key: "source"},
 			denials: []string{"read queue source", "write exchange target", "write queue sink"},
 			holds:   true,
 		},
 		{
 			name:    "exchange log",
 			create:  []string{"exchange declare source --type fanout", "exchange log source --topic sink"},
-			publish: "pub --exchange source key",
+			from:    address{"source", "key"},
 			denials: []string{"read exchange source", "write topic sink"},
 		},
 		{
 			name:    "route",
 			create:  slices.Concat(toSink, []string{"topic create source", "route set mover source key --exchange target"}),
-			publish: "pub source",
+			from:    address{key: "source"},
 			denials: []string{"read topic source", "write exchange target"},
 			blocked: "routes/%s/mover",
 		},
 		{
 			name:    "shovel",
 			create:  []string{"queue declare sink", "queue declare source", "shovel set mover src-queue=source dest-queue=sink"},
-			publish: "pub source",
+			from:    address{key: "source"},
 			denials: []string{"read queue source", "write queue sink"},
 			blocked: "shovels/vhost/%s/mover",
 		},
@@ -101,8 +102,7 @@ func (g *generator) guard(o guarded) {
 		then(func(effect func(*installation)) { g.admin(line, effect, last...) })
 	}
 	then(func(effect func(*installation)) {
-		command := shell("trivium", strings.Fields(o.publish+" before"+in)...)
-		g.add(step{command: command, needs: last, effect: effect, act: func(r *run, s *step) outcome { return r.showMoves(s, o) }})
+		g.add(step{command: o.probeCommand(), needs: last, effect: effect, act: func(r *run, s *step) outcome { return r.showMoves(s, o) }})
 	})
 
 	holder := pick(g, name, "--role "+name, "*")
@@ -123,9 +123,21 @@ func (g *generator) guard(o guarded) {
 	}
 }
 
-// probe publishes a message for a guarded object. It may be unroutable, so the outcome says nothing.
-func (r *run) probe(s *step, o guarded, body string) {
-	r.command(s, strings.Fields(o.publish+" "+body+" --tenant "+o.tenant))
+// probeRequest returns the path and the body of a publish that the object would move.
+func (o guarded) probeRequest() (path, body string) {
+	p := publication{to: o.from}
+	return strings.Replace(p.httpPath(), "%2F", o.tenant, 1), p.httpBody("probe")
+}
+
+func (o guarded) probeCommand() string {
+	path, body := o.probeRequest()
+	return curl(admin, path, body)
+}
+
+func (r *run) probe(node int, o guarded) outcome {
+	path, body := o.probeRequest()
+	_, result := r.request(node, admin, http.MethodPost, path, body)
+	return result
 }
 
 // moved returns the number of messages that a guarded object has moved.
@@ -137,7 +149,10 @@ func (r *run) moved(o guarded) (int, error) {
 
 // showMoves shows that an object works before its denial. Otherwise the law would hold for no reason.
 func (r *run) showMoves(s *step, o guarded) outcome {
-	r.probe(s, o, "before")
+	if result := r.probe(s.node, o); result.err != nil {
+		return result
+	}
+
 	found := r.await(access, "a permitted object moves nothing", func() error {
 		if n, err := r.moved(o); err != nil || n != 1 {
 			return fmt.Errorf("the %s in %s has moved %d messages (error: %v)", o.name, o.tenant, n, err)
@@ -154,16 +169,17 @@ func (r *run) showMoves(s *step, o guarded) outcome {
 // status. It follows the check of accounting, which must not see its discards.
 func (r *run) checkAccess() *violation {
 	for _, o := range r.guarded {
-		s := &step{command: "# the check of access in " + o.tenant}
 		held := r.heldDeadLetters()
-		r.probe(s, o, "after")
+		if result := r.probe(0, o); result.err != nil {
+			return &violation{law: access, kind: "a denial refuses another user's publish", detail: result.err.Error()}
+		}
 
 		found := r.await(access, "a denied object neither moves a message nor waits", func() error {
 			waits, err := r.waits(o, held)
 			n, countErr := r.moved(o)
 			switch {
 			case n > 1:
-				detail := fmt.Sprintf("the %s in %s has moved the message of `trivium %s after`", o.name, o.tenant, o.publish)
+				detail := fmt.Sprintf("the %s in %s has moved the message of a final %s", o.name, o.tenant, o.probeCommand())
 				return &violation{law: access, kind: "a denied object moves a message", detail: detail}
 			case !waits || countErr != nil:
 				return fmt.Errorf("the %s in %s (errors: %v, %v)", o.name, o.tenant, err, countErr)
@@ -173,7 +189,7 @@ func (r *run) checkAccess() *violation {
 		if found != nil {
 			return found
 		}
-		r.command(s, []string{"tenant", "delete", o.tenant})
+		r.request(0, admin, http.MethodDelete, "vhosts/"+o.tenant, "")
 	}
 	return nil
 }

@@ -24,12 +24,17 @@ func startWithTeam(t *testing.T) *harness.Broker {
 	return b
 }
 
-// wantRouted publishes as the administrator, and checks whether the message has a destination.
-func wantRouted(t *testing.T, b *harness.Broker, exchange, key string, want bool) {
+// isRouted publishes a message, and reports whether it has a destination.
+func isRouted(t *testing.T, api harness.API, exchange, key string) bool {
 	t.Helper()
 	message := object{"routing_key": key, "payload": "x", "payload_encoding": "string", "properties": object{}}
-	answer := b.API().Must(t, http.MethodPost, "exchanges/%2F/"+exchange+"/publish", message)
-	if got := strings.Contains(answer, `"routed":true`); got != want {
+	return strings.Contains(api.Must(t, http.MethodPost, "exchanges/%2F/"+exchange+"/publish", message), `"routed":true`)
+}
+
+// wantRouted checks isRouted for the administrator.
+func wantRouted(t *testing.T, b *harness.Broker, exchange, key string, want bool) {
+	t.Helper()
+	if got := isRouted(t, b.API(), exchange, key); got != want {
 		t.Errorf("a publish to %s with the key %s: got routed=%t, want %t", exchange, key, got, want)
 	}
 }
@@ -124,8 +129,8 @@ func TestWriteDenialOnAnExchangeAlsoHoldsBehindOtherExchanges(t *testing.T) {
 		"exchange declare unbound --type fanout --argument alternate-exchange=hr", "rule deny ann write exchange hr")
 
 	for _, exchange := range []string{"bound", "unbound"} {
-		if out, code := trivium(t, b.Addresses, strings.Fields("pub --exchange "+exchange+" k x"+asAnn)...); code == 0 {
-			t.Errorf("a publish of the denied user to %s: got %q, want it to be unroutable", exchange, out)
+		if isRouted(t, b.API().As("ann", "secret"), exchange, "k") {
+			t.Errorf("a publish of the denied user to %s: got it routed, want it to be unroutable", exchange)
 		}
 		wantRouted(t, b, exchange, "k", true)
 	}
@@ -141,7 +146,8 @@ func TestTakingARightAwayReleasesNoHeldDeadLetter(t *testing.T) {
 				"queue declare jobs --argument x-message-ttl=1 --argument x-dead-letter-exchange=amq.topic "+
 					"--argument x-dead-letter-routing-key=dev.bob.cmd"+asAnn)
 
-			run(t, b.Addresses, change, "pub jobs forged")
+			run(t, b.Addresses, change)
+			wantRouted(t, b, "amq.default", "jobs", true)
 
 			wait.Equal(t, "the dead letter to be held", 1, func() float64 { return b.MetricOrZero(t, "trivium_dead_letters_denied_total") })
 		})
@@ -154,11 +160,13 @@ func TestNamesakeRevivesNothingThatHasStopped(t *testing.T) {
 		"exchange log amq.topic --topic history"+asBoss, "route set to-devices commands dev/cmd"+asBoss,
 		"shovel set relay src-queue=in dest-queue=commands"+asBoss)
 
-	run(t, b.Addresses, "user delete boss", "user add boss secret --tags administrator --roles all", "pub in x", "pub commands x")
+	run(t, b.Addresses, "user delete boss", "user add boss secret --tags administrator --roles all")
 	imported := harness.Start(t)
 	imported.API().Must(t, http.MethodPost, "definitions", b.API().Must(t, http.MethodGet, "definitions", nil))
 
 	for _, b := range []*harness.Broker{b, imported} {
+		wantRouted(t, b, "amq.default", "in", true)
+		wantRouted(t, b, "amq.default", "commands", true)
 		for _, kind := range []string{"exchange_log", "route", "shovel"} {
 			if found := await(t, b.API(), kind, "error", "'boss'"); !strings.Contains(found.Advice, "Take it over") {
 				t.Errorf("the advice for the %s: got %q, want it to say how to take it over", kind, found.Advice)

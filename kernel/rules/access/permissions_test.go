@@ -8,7 +8,7 @@ import (
 )
 
 func (r *Rights) may(act kernel.Action, queue string) bool {
-	return r.Queue(act.Operation(), queue).Allowed
+	return r.queue(act.Operation(), queue).Allowed
 }
 
 // mayKey and mayName give the answer of the topic permissions alone.

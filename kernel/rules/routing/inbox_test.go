@@ -14,10 +14,11 @@ func inboxTopic(group uint32, filters ...string) *Topic {
 // writeOnly may write to queues, but may not publish to MQTT topics.
 type writeOnly struct{ Sender }
 
-func (writeOnly) MayWrite(string) bool   { return true }
-func (writeOnly) MayPublish(string) bool { return false }
-func (writeOnly) MayUseKey(string) bool  { return false }
-func (writeOnly) RulesAllow(string) bool { return true }
+func (writeOnly) DeniedExchange(string) bool { return false }
+func (writeOnly) MayWrite(string) bool       { return true }
+func (writeOnly) MayPublish(string) bool     { return false }
+func (writeOnly) MayUseKey(string) bool      { return false }
+func (writeOnly) RulesAllow(string) bool     { return true }
 
 func (writeOnly) DeniedAsKey(string) bool { return false }
 
