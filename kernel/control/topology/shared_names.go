@@ -39,6 +39,9 @@ type Sender struct {
 	// DeadLetter marks the sender of dead letters. No publish has checked its permission on an
 	// exchange, so it needs write on kernel.ExchangeTopic wherever it crosses from there to MQTT.
 	DeadLetter bool
+	// Entered names the delayed exchange that has held the message, if a publish was allowed to enter that. A
+	// later denial there must not discard what was confirmed.
+	Entered string
 	// Authors lists the users whose policies redirected the message; see kernel.Policy.Author.
 	// Each needs the permissions in Tenant that a dead letter's declarer needs.
 	Authors []kernel.Owner
@@ -84,6 +87,9 @@ func (s Sender) DeniedQueue(name string) bool {
 
 // DeniedExchange implements routing.Sender.
 func (s Sender) DeniedExchange(name string) bool {
+	if name == s.Entered {
+		return false
+	}
 	return !s.allMay(func(r *access.Rights, name string) bool { return r.UnlessExchangeDenied(kernel.OpWrite, name).Allowed }, name)
 }
 

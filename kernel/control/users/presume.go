@@ -42,11 +42,12 @@ func (m *Manager) Presume(tenant, user string, roles []string) (id kernel.Identi
 // presumeGrant returns the grant that a link gives with some roles, or with its fixed ones if there are none.
 func presumeGrant(l *link, source auth.RoleSource, roles []string) (*kernel.Grant, error) {
 	if len(roles) == 0 {
-		var fixed bool
-		if roles, fixed = source.FixedRoles(); !fixed {
+		fixed, ok := source.FixedRoles()
+		if !ok {
 			return nil, kernel.NewError(kernel.CodeInvalid,
 				"CA '%s' takes the roles from each certificate's organizational units; name them with --roles, or the parameter role", l.Name)
 		}
+		roles = fixed
 	}
 	return l.Grant(&auth.Claims{Roles: roles}, netip.Addr{}), nil
 }

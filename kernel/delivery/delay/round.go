@@ -157,6 +157,8 @@ func (r *round) senderOf(m *message) topology.Sender {
 	from := topology.Sender{Rights: r.rightsOf(m), Tenant: r.t.Name(), DeadLetter: m.DeadLetter, Authors: m.Authors}
 	if from.DeadLetter {
 		from.Declarer = m.Owner
+	} else {
+		from.Entered = m.Exchange
 	}
 	if from.Rights == nil {
 		from.Limits = r.s.cfg.View.Directory().Author(m.Owner, from.Tenant).Limits()

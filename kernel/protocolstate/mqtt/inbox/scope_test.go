@@ -49,9 +49,14 @@ func TestWiderScopeKeepsTheBacklogAndRepeatsNothing(t *testing.T) {
 		}
 
 		want := slices.Concat(backlog, []string{"a", "b", "c", "d"})
-		counts, err := f.x.Backlogs(brokertest.Soon(t), f.name("d1"))
-		if err != nil || len(counts) != 1 || counts[0].Ready != int64(len(want)) {
-			t.Fatalf("the backlog: got %+v and error %v, want one subscription with %d messages", counts, err, len(want))
+		var counts []inbox.Backlog
+		var err error
+		f.until("the box is open", func() bool {
+			counts, err = f.x.Backlogs(brokertest.Soon(t), f.name("d1"))
+			return err == nil
+		})
+		if len(counts) != 1 || counts[0].Ready != int64(len(want)) {
+			t.Fatalf("the backlog: got %+v, want one subscription with %d messages", counts, len(want))
 		}
 		c = f.attach("d1").join(2000)
 		c.want(want...)
