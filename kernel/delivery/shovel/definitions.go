@@ -45,14 +45,35 @@ func specIn(state *catalog.State, tenant, name string) (*Spec, bool) {
 // pointer for as long as it is unchanged.
 func (s *Service) specs(state *catalog.State, prefix string) (list []*Spec) {
 	state.Values(prefix, func(key string, value []byte) {
-		if v, ok := s.decoded.Load(key); ok && slices.Equal(v.(*Spec).encoded, value) {
-			list = append(list, v.(*Spec))
-		} else if spec, ok := decodeSpec(value); ok {
-			s.decoded.Store(key, spec)
+		if spec, ok := s.decodeOnce(key, value); ok {
 			list = append(list, spec)
 		}
 	})
 	return list
+}
+
+// decodeOnce returns the same pointer to all callers that pass the current value of a catalog key. Another
+// pointer would restart the shovel, so a caller with an older state does not replace it.
+func (s *Service) decodeOnce(key string, value []byte) (*Spec, bool) {
+	s.decodeMu.Lock()
+	defer s.decodeMu.Unlock()
+
+	if v, ok := s.decoded.Load(key); ok && slices.Equal(v.(*Spec).encoded, value) {
+		return v.(*Spec), true
+	}
+
+	spec, ok := decodeSpec(value)
+	if ok && s.isCurrent(spec) {
+		s.decoded.Store(key, spec)
+	}
+	return spec, ok
+}
+
+// isSuperseded reports whether the worker of a result of specs is about to be stopped. Unlike isCurrent, it
+// notices a restart, which leaves the definition as it was.
+func (s *Service) isSuperseded(spec *Spec) bool {
+	latest, _ := s.decoded.Load(topology.ShovelKey(spec.Tenant, spec.Name))
+	return latest != any(spec)
 }
 
 // isCurrent reports whether a definition from the catalog is unchanged.

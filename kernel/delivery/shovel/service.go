@@ -63,10 +63,11 @@ type Service struct {
 
 	migrator Migrator
 
-	decoded sync.Map // catalog key to *Spec
-	issued  sync.Map // catalog key to *issuedIDs
-	moves   queueLocks
-	uses    queueUses
+	decodeMu sync.Mutex // held while decoded gets an entry
+	decoded  sync.Map   // catalog key to *Spec
+	issued   sync.Map   // catalog key to *issuedIDs
+	moves    queueLocks
+	uses     queueUses
 
 	outcomes [numOutcomes]atomic.Uint64
 }

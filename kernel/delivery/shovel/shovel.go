@@ -8,7 +8,6 @@ import (
 	"math"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 	"unicode/utf8"
 
@@ -46,8 +45,8 @@ type shovelTask struct {
 	checksExpiry               bool                 // the open source is no log, whose copy has the expired records too
 	omitsAppendTime            bool                 // from the latest result of Settings
 
-	saveMu sync.Mutex   // held while the progress is stored, so that an older one cannot follow a newer one
-	saved  atomic.Int64 // in Unix nanoseconds
+	saveMu  sync.Mutex    // held while the progress is stored, so that an older one cannot follow a newer one
+	counted chan struct{} // signaled when saveCounts has something to store
 
 	progressMu sync.Mutex
 	progress   *shovelpb.Progress // nil until it is loaded; only the runner's goroutine and a retainedSource change it
@@ -56,6 +55,8 @@ type shovelTask struct {
 func newShovelTask(s *Service, spec *Spec, l *leader.Leader) *shovelTask {
 	log := s.cfg.Logger.With().Str("vhost", spec.Tenant).Str("shovel", spec.Name).Logger()
 	t := &shovelTask{s: s, definition: spec, spec: spec.current(), leader: l, refusals: log.Sample(&zerolog.BurstSampler{Burst: 1, Period: time.Minute})}
+	t.counted = make(chan struct{}, 1)
+
 	var task Task = t
 	if spec.Migration != nil {
 		task = migrationTask{t}
@@ -87,7 +88,13 @@ func (t *shovelTask) Run(ctx context.Context) {
 
 // runToEnd runs the shovel until ctx ends or its result is in the catalog.
 func (t *shovelTask) runToEnd(ctx context.Context) {
+	var saver sync.WaitGroup
+	moving, stopSaver := context.WithCancel(ctx)
+	saver.Go(func() { t.saveCounts(moving) })
+
 	finished := t.Move(ctx)
+	stopSaver()
+	saver.Wait()
 	if t.progress == nil {
 		return
 	}
@@ -512,10 +519,27 @@ func (t *shovelTask) Settled(ctx context.Context, batch []*Message) error {
 		}
 	})
 
-	if t.position == nil && p.Remaining == nil && time.Since(time.Unix(0, t.saved.Load())) < saveInterval {
+	if t.position == nil && p.Remaining == nil {
+		kernel.Signal(t.counted)
 		return nil
 	}
 	return t.save(ctx)
+}
+
+// saveCounts stores changed counts once in each saveInterval, also if no further message comes, until ctx ends.
+func (t *shovelTask) saveCounts(ctx context.Context) {
+	for {
+		select {
+		case <-t.counted:
+		case <-ctx.Done():
+			return
+		}
+
+		if err := t.save(ctx); err != nil { // no message depends on the counts, so only this is repeated
+			kernel.Signal(t.counted)
+		}
+		kernel.Sleep(ctx, saveInterval)
+	}
 }
 
 // progressPrefix begins the KV keys of shovels. The ID follows.
@@ -532,7 +556,6 @@ func (t *shovelTask) save(ctx context.Context) error {
 	t.saveMu.Lock()
 	defer t.saveMu.Unlock()
 
-	t.saved.Store(time.Now().UnixNano())
 	t.progressMu.Lock()
 	value, err := proto.MarshalOptions{}.MarshalAppend([]byte{}, t.progress)
 	t.progressMu.Unlock()

@@ -157,6 +157,10 @@ func (t *shovelTask) status(ctx context.Context, withoutLag bool) *shovelpb.Stat
 	t.progressMu.Unlock()
 
 	status.Lag = lag
+	if t.s.isSuperseded(t.definition) { // the failures of this worker say nothing about the next one
+		return status
+	}
+
 	if last != nil {
 		status.LastError = []byte(last.Error())
 	}
@@ -169,6 +173,10 @@ func (t *shovelTask) status(ctx context.Context, withoutLag bool) *shovelpb.Stat
 		if delayed := t.delay(); delayed != nil {
 			status.Reason = []byte(delayed.Error())
 		}
+	}
+
+	if len(status.Reason) > 0 && t.readsFormer() {
+		status.Reason = append(status.Reason, "; the new source waits until the backlog of the former one is moved"...)
 	}
 	return status
 }
