@@ -54,6 +54,7 @@ type capture struct {
 	runs       []run
 	held       []run // all that the partition had at the index of a merge
 	loss       *Loss // what a merge omits; may be nil
+	replayed   bool  // see Plan.SetReplayed
 }
 
 // BeginFlush starts a flush of all partition heads. index is the log index of the flush

@@ -81,15 +81,14 @@ type layout struct {
 	pieces  []piece
 	order   []int32 // of the pieces in their sources
 	blocks  segment.RecentBlocks
-	newRun  bool             // the current run has not stored a batch yet
-	batches int32            // number of the next batch
-	shared  map[source]int32 // numbers of batches that several partitions may refer to
+	newRun  bool // the current run has not stored a batch yet
+	sharing *sharing
 
 	linked map[*Body]segment.Link // see Plan.link
 }
 
 // fill writes the segment: the batches of each partition in partition order, then the
-// runs. It needs the window plus 28 bytes per batch. An evicted body is read once per
+// runs. It needs the window plus 40 bytes per batch. An evicted body is read once per
 // window, not once per partition.
 func (p *Plan) fill(file vfs.File) error {
 	slices.SortFunc(p.parts, func(a, b capture) int { return cmp.Compare(a.p.id, b.p.id) })
@@ -98,9 +97,18 @@ func (p *Plan) fill(file vfs.File) error {
 		return err
 	}
 
-	lay := layout{w: segment.NewWriter(file, p.index), pace: p.pace, shared: make(map[source]int32), linked: linked}
+	shares, err := newSharing(p)
+	if err != nil {
+		return err
+	}
+
+	lay := layout{w: segment.NewWriter(file, p.index), pace: p.pace, sharing: shares, linked: linked}
 	var numbers []int32 // of the captured batches
 	for i := range p.parts {
+		if err := shares.beginRun(&p.parts[i]); err != nil {
+			return err
+		}
+
 		lay.newRun = true
 		err := p.parts[i].each(func(from source, e segment.Entry) error {
 			number, err := lay.place(from, e)
@@ -126,6 +134,7 @@ func (p *Plan) fill(file vfs.File) error {
 		}
 
 		err := p.parts[i].each(func(_ source, e segment.Entry) error {
+			e.Shared = shares.stored[numbers[0]].shared
 			lay.w.Add(e, int(numbers[0]))
 			numbers = numbers[1:]
 			return nil
@@ -144,16 +153,14 @@ func (p *Plan) fill(file vfs.File) error {
 	return p.removeUnusedLinks(lay.w.LinksUsed())
 }
 
-// place schedules a batch for writing, and returns its number. A shared batch is written once.
+// place returns the number of a batch, and schedules it for writing unless the run shares a stored one.
 func (lay *layout) place(from source, e segment.Entry) (int32, error) {
-	if e.Shared {
-		if number, ok := lay.shared[from]; ok {
-			return number, nil
-		}
-		lay.shared[from] = lay.batches
+	number, isNew := lay.sharing.place(from, &e)
+	if !isNew {
+		return number, nil
 	}
-	number, newRun := lay.batches, lay.newRun
-	lay.batches++
+
+	newRun := lay.newRun
 	lay.newRun = false
 
 	size, length := len(lay.window), int(e.Length)

@@ -119,6 +119,7 @@ func (m *Machine) startFiles() {
 	case m.storage.Writer == nil:
 	case m.mergeDue != nil:
 		plan := m.log.Merge(index, m.mergeDue.segments...)
+		plan.SetReplayed(m.isReplayed)
 		plan.Omit(m.mergeDue.losses)
 		if m.mergeDue.omitAll {
 			plan.OmitAll()
@@ -134,6 +135,13 @@ func (m *Machine) startFiles() {
 	m.compactDue = nil
 }
 
+// isReplayed reports whether a partition keeps its history because a user has asked for that, which a queue's
+// default history is not. The retention is replicated state, so all replicas agree.
+func (m *Machine) isReplayed(id uint64) bool {
+	p := m.parts[PartitionID(id)]
+	return p != nil && !p.retention.Delete && !p.retention.Evictable
+}
+
 // beginFlush snapshots the state at this log index. Each shard and the completer add
 // their part on reaching the same index.
 func (m *Machine) beginFlush() {
@@ -147,7 +155,10 @@ func (m *Machine) beginFlush() {
 		m.split = m.splitDue
 		m.splitIndex.Store(m.entry.Index)
 	}
-	job := m.storage.Writer.NewFlush(m.entry.Index, bytes, m.log.BeginFlush(m.entry.Index), m.Snapshot(), m.Dispatcher.Shards())
+
+	plan := m.log.BeginFlush(m.entry.Index)
+	plan.SetReplayed(m.isReplayed)
+	job := m.storage.Writer.NewFlush(m.entry.Index, bytes, plan, m.Snapshot(), m.Dispatcher.Shards())
 	if m.diverged {
 		job.SetDiverged()
 	}
