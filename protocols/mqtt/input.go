@@ -42,6 +42,9 @@ func (in *input) ReadAhead(n int) bool {
 func (in *input) Allocate(size, n int) error {
 	c := (*conn)(in)
 	if c.charges.reservation == nil {
+		if err := c.awaitBacklog(size); err != nil {
+			return err
+		}
 		c.charges.reservation = c.server.inbound.Reserve(c.client.Account(), in)
 	}
 
@@ -64,6 +67,33 @@ func (in *input) Allocate(size, n int) error {
 
 	c.restartKeepAlive()
 	return c.arm()
+}
+
+// awaitBacklog leaves a packet of size bytes in the socket while too many large ones wait for the log. That time
+// does not count against the keep alive.
+func (c *conn) awaitBacklog(size int) error {
+	if size <= account.LargeMessage {
+		return nil
+	}
+
+	turn := c.server.inbound.Backlog(c.client.Account()).Turn()
+	if turn == nil {
+		return nil
+	}
+
+	ping := time.NewTicker(pingInterval)
+	defer ping.Stop()
+	for {
+		select {
+		case <-turn:
+			c.restartKeepAlive()
+			return c.arm()
+		case <-ping.C:
+			c.answerUnreadPing()
+		case <-c.ctx.Done():
+			return errEnded
+		}
+	}
 }
 
 // StillWaiting implements publish.Waiter. The time that a publish waits does not count against the keep alive.

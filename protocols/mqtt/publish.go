@@ -7,6 +7,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker/clientevent"
 	"github.com/trivium-mq/trivium/kernel/delivery/publish"
+	"github.com/trivium-mq/trivium/kernel/rules/account"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
@@ -43,6 +44,10 @@ func (c *conn) publish(first byte, body []byte) error {
 	}
 	if err := c.admitPublish(topic, len(body)); err != nil {
 		return err
+	}
+
+	if len(body) > account.LargeMessage {
+		defer c.server.inbound.Backlog(c.client.Account()).Add(len(body))()
 	}
 
 	if c.noLocals > 0 {

@@ -39,6 +39,7 @@ type Buffer struct {
 	used    atomic.Int64
 
 	queue    queue
+	backlog  Backlog
 	demand   demand // of writers
 	payloads payloads
 }
