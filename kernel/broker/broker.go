@@ -100,6 +100,8 @@ type Broker struct {
 	workers   sync.WaitGroup
 	closeOnce sync.Once
 	closeErr  error
+
+	readable readableReplicas
 }
 
 // Open opens the node's data directory and starts the broker, which serves once the cluster has

@@ -26,20 +26,24 @@ func (c *Conn) locateLog(op kernel.Operation, id kernel.TopicID, partition int32
 	return t.LocationOf(partition), nil
 }
 
-// ReadLogs is datagroup.Client.Fetch with permission checks. It sets the locations, Revision and
+// ReadLogs is datagroup.Client.Fetch with permission checks. It sets the locations, Revision, Followers and
 // Allow. Records far behind the end come from this node's replicas if another node leads.
 func (c *Conn) ReadLogs(ctx context.Context, r *datagroup.LogRead) {
 	r.Allow = func(p *datagroup.LogPart) error {
-		_, err := c.locateLog(kernel.OpRead, p.Topic, p.Index)
+		loc, err := c.locateLog(kernel.OpRead, p.Topic, p.Index)
+		if err == nil && p.FromFollower && (loc != p.Location || !c.b.FollowerServes(loc.Group)) {
+			return datagroup.ErrUseLeader
+		}
 		return err
 	}
+	r.Followers = c.b.follower
 
 	remote := false
 	for i := range r.Parts {
 		p := &r.Parts[i]
 		p.Location, p.Err = c.locateLog(kernel.OpRead, p.Topic, p.Index)
 		_, leads := c.b.Host.Leader(p.Location)
-		remote = remote || !leads
+		remote = remote || (!leads && !p.FromFollower)
 	}
 
 	// A fetch does not depend on the catalog's leader. After a failure the next one tries again.

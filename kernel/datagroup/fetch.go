@@ -38,8 +38,13 @@ type LogRead struct {
 	MinBytes int
 	Wait     time.Duration
 	// Admit reserves memory before a read and returns the bytes granted. It is called with
-	// 0 before waiting. Nil means unlimited.
+	// 0 before waiting if nothing has been read. Nil means unlimited.
 	Admit func(bytes int) int
+	// Shrink is called before waiting if something has been read. It releases the memory that Data does not fill,
+	// and may replace Data by a copy. It may be nil.
+	Shrink func()
+	// Followers returns this node's replica of a data group, or nil. It is needed if a part is FromFollower.
+	Followers func(kernel.Location) LogSource
 	// Allow is called before each read of a partition, so that a permission that is revoked
 	// during the wait takes effect. Its error becomes the partition's. It may be nil.
 	Allow func(*LogPart) error
@@ -55,6 +60,8 @@ type LogPart struct {
 	Index    int32
 	Offset   int64 // start offset; on return, the next offset
 	MaxBytes int
+	// FromFollower reads this node's replica, which may lag. Only the leader can tell whether its errors are true.
+	FromFollower bool
 
 	Epoch      int32    // the leader's term, which is stamped on the batches
 	Start, End int64    // log bounds; -1 on error
@@ -132,9 +139,11 @@ func (c *Client) Fetch(ctx context.Context, r *LogRead) {
 		source, _ := c.local(loc).(LogSource)
 		return source
 	})
+	l.awaitFollowers(ctx)
 	if l.read(ctx) {
 		return
 	}
+
 	waiting, cancel := context.WithTimeout(ctx, r.Wait)
 	defer cancel()
 	for l.await(waiting) && !l.read(ctx) {
@@ -151,8 +160,17 @@ func (l *logReader) open(ctx context.Context, sourceOf func(kernel.Location) Log
 		if part.Err != nil {
 			continue
 		}
-		if source := sourceOf(part.Location); source != nil {
+
+		find := sourceOf
+		if part.FromFollower {
+			find = l.r.Followers
+		}
+		if source := find(part.Location); source != nil {
 			l.logs[i], part.Epoch, part.Err = source.OpenLog(ctx, Partition{part.Topic, part.Index}, l.r.Revision)
+			continue
+		}
+		if part.FromFollower {
+			part.Err = ErrUseLeader
 			continue
 		}
 
@@ -163,9 +181,13 @@ func (l *logReader) open(ctx context.Context, sourceOf func(kernel.Location) Log
 	}
 }
 
-// await waits until any partition has more to read. It returns false if ctx ends first. No
-// memory is reserved meanwhile, which is why other nodes report records instead of sending them.
+// await waits until any partition has more to read. It returns false if ctx ends first. Only what
+// has been read is reserved meanwhile, which is why other nodes report records instead of sending them.
 func (l *logReader) await(ctx context.Context) bool {
+	if l.total > 0 && l.r.Shrink != nil {
+		l.r.Shrink()
+	}
+
 	ready := make(chan struct{}, 1)
 	for i, log := range l.logs {
 		switch {

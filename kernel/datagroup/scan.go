@@ -49,6 +49,7 @@ func (c *Client) Scan(ctx context.Context, s *Scan, fn func(*kernel.View) bool) 
 		c.Fetch(ctx, r)
 		part := &r.Parts[0]
 		if r.loading() {
+			r.Data = nil // the wait needs no buffer
 			r.MinBytes = 1
 			r.Wait = scanWait
 			c.Fetch(ctx, r)

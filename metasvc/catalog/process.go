@@ -77,6 +77,9 @@ func (s *State) endProcessOf(node string, res *Result) {
 	})
 }
 
+// EndedProcesses returns the number of processes that have ended. It never decreases.
+func (s *State) EndedProcesses() uint64 { return uint64(s.lastProcess) - uint64(s.processes.Len()) }
+
 // Process returns the Raft ID of the node of a running process.
 func (s *State) Process(id kernel.ProcessID) (node string, ok bool) {
 	p, ok := s.processes.Get(numberKey(uint32(id)))

@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"bytes"
 	"context"
 	"net"
 	"sync"
@@ -21,7 +22,7 @@ import (
 // v5: log start offset
 // v7: fetch sessions (KIP-227); see fetch_session.go
 // v9: the client's leader epoch is checked (KIP-320)
-// v11: rack, ignored; no preferred replica
+// v11: rack and preferred replica (KIP-392); see read_replica.go
 // v12: flexible; last fetched epoch, ignored because committed records are never
 // truncated
 // v13: topics by ID
@@ -58,6 +59,13 @@ func (c *conn) handleFetch(req *kmsg.FetchRequest, r *reply) {
 	f.read.Wait = min(max(time.Duration(req.MaxWaitMillis)*time.Millisecond, 0), maxWait)
 	f.reservation.Of = c.srv.fetches
 	f.read.Admit = f.admit
+	f.read.Shrink = f.shrink
+	if req.Rack != "" {
+		f.rack = req.Rack
+		f.began = time.Now()
+		c.reads.refresh(c, f.began)
+	}
+
 	for i := range req.Topics {
 		f.add(&req.Topics[i])
 	}
@@ -75,6 +83,8 @@ type fetch struct {
 	parts       []fetchPart // of all topics, in order
 	read        datagroup.LogRead
 	throttle    time.Duration
+	rack        string    // of the consumer; may be empty
+	began       time.Time // set with rack
 
 	reservation datagroup.FetchReservation // share of the node's fetch memory
 }
@@ -94,6 +104,8 @@ type fetchPart struct {
 	stable     int64
 	chunks     [][2]int // ranges in read.Data
 	aborted    []datagroup.AbortedTransaction
+	route      readRoute
+	preferred  int32 // the replica that the consumer should read, or noReplica
 }
 
 // add resolves the partitions of one topic.
@@ -106,18 +118,52 @@ func (f *fetch) add(q *kmsg.FetchRequestTopic) {
 
 	for i := range q.Partitions {
 		qp := &q.Partitions[i]
-		p := fetchPart{index: qp.Partition, code: code, read: -1, start: -1, end: -1, stable: -1}
+		p := fetchPart{index: qp.Partition, code: code, read: -1, start: -1, end: -1, stable: -1, preferred: noReplica}
 		if p.code == 0 {
-			p.code = f.conn.srv.checkEpoch(t, qp.Partition, qp.CurrentLeaderEpoch)
-		}
-		if p.code == 0 {
-			p.read = len(f.read.Parts)
-			f.read.Parts = append(f.read.Parts, datagroup.LogPart{Topic: t.ID, Index: qp.Partition, Offset: qp.FetchOffset, MaxBytes: int(qp.PartitionMaxBytes)})
+			f.addPart(&p, t, qp)
 		} else {
 			f.read.Wait = 0 // report errors without waiting
 		}
 		f.parts = append(f.parts, p)
 	}
+}
+
+// addPart adds a partition to the read, unless its consumer gets an error or another replica.
+func (f *fetch) addPart(p *fetchPart, t *kernel.Topic, q *kmsg.FetchRequestTopicPartition) {
+	p.code = f.conn.srv.checkEpoch(t, q.Partition, q.CurrentLeaderEpoch)
+	p.route.serve = true
+
+	// A follower that cannot serve may not know the epoch, so it sends the consumer back in any case.
+	router := &f.conn.reads
+	exists := q.Partition >= 0 && q.Partition < t.Partitions
+	if f.rack != "" && exists && (p.code == 0 || router.follows(t, q.Partition)) {
+		p.route = router.route(t, q.Partition, f.rack, f.began)
+	}
+
+	switch {
+	case p.route.follower && !p.route.serve:
+		p.sendAway()
+		f.read.Wait = min(f.read.Wait, sendBackDelay)
+		return
+	case !p.route.serve:
+		p.sendAway()
+		f.read.Wait = 0
+		return
+	case p.code != 0:
+		f.read.Wait = 0
+		return
+	case p.route.follower:
+		f.read.Wait = min(f.read.Wait, maxFollowerWait)
+	}
+
+	p.read = len(f.read.Parts)
+	f.read.Parts = append(f.read.Parts, datagroup.LogPart{
+		Topic:        t.ID,
+		Index:        q.Partition,
+		Offset:       q.FetchOffset,
+		MaxBytes:     int(q.PartitionMaxBytes),
+		FromFollower: p.route.follower,
+	})
 }
 
 // respond reads the partitions and writes the response. It runs on the connection's
@@ -142,16 +188,25 @@ func (f *fetch) respond(ctx context.Context, w *writer) error {
 
 // admit implements LogRead.Admit. The buffer comes and goes with the reservation, so that a fetch
 // that waits for its first record holds no memory.
-func (f *fetch) admit(bytes int) int {
-	granted := f.reservation.Set(bytes)
+func (f *fetch) admit(size int) int {
+	granted := f.reservation.Set(size)
 	switch {
-	case bytes == 0:
+	case size == 0:
 		f.conn.srv.buffers.put(f.read.Data)
 		f.read.Data = nil
 	case f.read.Data == nil:
 		f.read.Data = f.conn.srv.buffers.get(granted)
 	}
 	return granted
+}
+
+// shrink implements LogRead.Shrink. A recycled buffer can be far larger than its content.
+func (f *fetch) shrink() {
+	if data := f.read.Data; cap(data) > 2*len(data) {
+		f.read.Data = bytes.Clone(data)
+		f.conn.srv.buffers.put(data)
+	}
+	f.reservation.Set(cap(f.read.Data))
 }
 
 // minRateWait is how long a fetch waits for the consume rate at least, for clients that ignore the
@@ -202,9 +257,14 @@ func (f *fetch) readAll(ctx context.Context) error {
 		}
 
 		part := &f.read.Parts[p.read]
-		if part.Err != nil {
+		switch {
+		case part.Err == nil:
+		case part.FromFollower && kernel.CodeOf(part.Err) != kernel.CodeAccessRefused:
+			p.sendAway()
+		default:
 			p.code = fetchCode(part.Err)
 		}
+
 		p.start = part.Start
 		p.end = part.End
 		p.stable = part.Stable
@@ -229,15 +289,15 @@ func (f *fetch) waitEmpty(ctx context.Context) error {
 
 // count adds the response to the protocol's traffic counters and to the consume rate.
 func (f *fetch) count() {
-	records, bytes := 0, 0
+	records, size := 0, 0
 	for i := range f.read.Parts {
 		p := &f.read.Parts[i]
-		records, bytes = records+p.Records, bytes+p.Bytes
+		records, size = records+p.Records, size+p.Bytes
 	}
 	counters := f.conn.client.Counters()
 	counters.Out.Add(uint64(records))
-	counters.OutBytes.Add(uint64(bytes))
-	f.throttle = f.conn.client.reads.Meter().Charge(bytes)
+	counters.OutBytes.Add(uint64(size))
+	f.throttle = f.conn.client.reads.Meter().Charge(size)
 }
 
 // encode builds a Fetch response (versions 4-18) that references the batches in the
@@ -300,7 +360,7 @@ func (e *fetchEncoder) part(f *fetch, p *fetchPart) {
 
 	e.aborted(f, p)
 	if f.version >= 11 {
-		e.dst = kbin.AppendInt32(e.dst, -1) // preferred replica
+		e.dst = kbin.AppendInt32(e.dst, p.preferred)
 	}
 	n := 0
 	for _, at := range p.chunks {

@@ -15,7 +15,7 @@ import (
 // v4: the client chooses whether missing topics are created; earlier versions always
 // create them
 // v5: offline replicas
-// v7: leader epoch, which increases with every leader change
+// v7: leader epoch, which increases with every leader change and every loss of a node
 // v8: authorized operations (KIP-430); for the cluster only up to v10
 // v10: topic IDs; v12: topics may be requested by ID alone
 // v13: top-level error code, always 0
@@ -63,6 +63,9 @@ func (c *conn) handleMetadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResp
 				p.Replicas = g.replicas
 				p.ISR = g.isr
 				p.OfflineReplicas = g.offline
+			}
+			if c.notice.isDue(&c.srv.cfg, req, t.ID) {
+				c.notice.give(&out)
 			}
 		}
 

@@ -17,7 +17,11 @@ import (
 // so that the client can retry (KIP-511). The request is allowed before
 // authentication.
 
-func (c *conn) handleApiVersions(_ *kmsg.ApiVersionsRequest, resp *kmsg.ApiVersionsResponse) {
+func (c *conn) handleApiVersions(req *kmsg.ApiVersionsRequest, resp *kmsg.ApiVersionsResponse) {
+	if req != nil { // nil if its version is not supported
+		c.notice.identify(&c.srv.cfg, req.ClientSoftwareName)
+	}
+
 	for key, a := range apis {
 		k := kmsg.NewApiVersionsResponseApiKey()
 		k.ApiKey = key

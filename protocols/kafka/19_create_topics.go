@@ -23,6 +23,8 @@ import (
 // The replication factor is -1 or at most the number of brokers. An unknown config or an
 // invalid value gets INVALID_CONFIG. The timeout is ignored: the response is sent after the
 // topic is persisted.
+//
+// An assignment with several leaders implies placement=spread. The cluster chooses which node leads which partition.
 
 func (c *conn) handleCreateTopics(req *kmsg.CreateTopicsRequest, resp *kmsg.CreateTopicsResponse) {
 	seen := make(map[string]int, len(req.Topics))
@@ -101,10 +103,19 @@ func (c *conn) create(q *kmsg.CreateTopicsRequestTopic, validate, twice bool) (t
 		changes = append(changes, setReplicationFactor(int(q.ReplicationFactor)))
 	}
 
+	severalLeaders := hasSeveralLeaders(q.ReplicaAssignment)
+	if severalLeaders && !slices.ContainsFunc(changes, func(c kernel.ConfigChange) bool { return c.Name == kernel.Placement }) {
+		changes = append(changes, kernel.ConfigChange{Name: kernel.Placement, Value: kernel.PlacementSpread})
+	}
+
 	config, err := kernel.TopicConfig(nil).With(changes)
 	if err != nil {
 		c.recordRefusedDeclaration(err)
 		return nil, kerr.InvalidConfig.Code, err.Error()
+	}
+
+	if severalLeaders && !config.Spreads() {
+		return nil, kerr.InvalidReplicaAssignment.Code, "the assignment names several leaders, but placement=single allows only one"
 	}
 
 	t = &kernel.Topic{Name: name, Partitions: spec.Partitions, Retention: spec.Retention, Location: c.client.Home()}
@@ -129,6 +140,13 @@ func (c *conn) create(q *kmsg.CreateTopicsRequestTopic, validate, twice bool) (t
 	}
 }
 
+// hasSeveralLeaders reports whether the partitions of a valid assignment have different preferred leaders.
+func hasSeveralLeaders(assignment []kmsg.CreateTopicsRequestTopicReplicaAssignment) bool {
+	return slices.ContainsFunc(assignment, func(a kmsg.CreateTopicsRequestTopicReplicaAssignment) bool {
+		return a.Replicas[0] != assignment[0].Replicas[0]
+	})
+}
+
 // assignable reports whether replicas is a non-empty subset of nodes without
 // duplicates.
 func assignable(replicas, nodes []int32) bool {
@@ -141,8 +159,8 @@ func assignable(replicas, nodes []int32) bool {
 }
 
 // partitionCount validates the requested replica placement and returns the number of
-// partitions. The placement sets only the number of replicas that are listed, because a
-// partition gets the replicas of its data group.
+// partitions. The placement does not choose the nodes, because a partition gets the replicas
+// of its data group.
 func (c *conn) partitionCount(q *kmsg.CreateTopicsRequestTopic) (n int32, code int16, text string) {
 	n = q.NumPartitions
 	nodes := c.clusterView().nodeIDs()

@@ -13,8 +13,8 @@ import (
 // v2: the client's current leader epoch (KIP-320)
 // v3: replica ID, ignored
 //
-// Committed records are never truncated and all batches are returned with the current
-// leader epoch, so every epoch ends at the log end offset.
+// Committed records are never truncated and all batches are returned with the leader's
+// term as their epoch, so every epoch ends at the log end offset.
 
 func (c *conn) handleOffsetForLeaderEpoch(req *kmsg.OffsetForLeaderEpochRequest, resp *kmsg.OffsetForLeaderEpochResponse) {
 	var queries offsetQueries
@@ -37,7 +37,7 @@ func (c *conn) handleOffsetForLeaderEpoch(req *kmsg.OffsetForLeaderEpochRequest,
 
 			queries.add(t, q.Partition, datagroup.LogEnd, 0, func(a *datagroup.LogAnswer) {
 				rp.ErrorCode = topicCode(a.Err)
-				if rp.ErrorCode == 0 && q.LeaderEpoch >= 0 && q.LeaderEpoch <= a.Epoch {
+				if rp.ErrorCode == 0 && q.LeaderEpoch >= 0 && q.LeaderEpoch <= c.srv.cfg.epochOf(uint64(a.Epoch)) {
 					rp.EndOffset, rp.LeaderEpoch = a.Offset, q.LeaderEpoch
 				}
 			})

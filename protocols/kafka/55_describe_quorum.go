@@ -57,7 +57,7 @@ func (c *conn) handleDescribeQuorum(req *kmsg.DescribeQuorumRequest, resp *kmsg.
 func (c *conn) describeQuorum(out *kmsg.DescribeQuorumResponseTopicPartition) {
 	view := c.clusterView()
 	g := view.group(kernel.Location{})
-	out.LeaderID, out.LeaderEpoch = g.leader, g.epoch
+	out.LeaderID, out.LeaderEpoch = g.leader, g.term
 	if g.leader < 0 {
 		out.ErrorCode = kerr.NotLeaderForPartition.Code
 		return

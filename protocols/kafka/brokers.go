@@ -106,7 +106,8 @@ type placementKey struct {
 // groupView is the placement of partitions in one data group.
 type groupView struct {
 	leader int32 // -1 if there is none
-	epoch  int32
+	term   int32
+	epoch  int32 // see Config.epochOf
 	code   int16 // of each partition
 
 	replicas, isr, offline []int32 // broker IDs, the preferred leader first
@@ -155,7 +156,7 @@ func (v *clusterView) placement(key placementKey) *groupView {
 	}
 
 	leader, term := v.cfg.Leader(key.Group)
-	g := &groupView{leader: v.cfg.NodeID, epoch: int32(term)}
+	g := &groupView{leader: v.cfg.NodeID, term: int32(term), epoch: v.cfg.epochOf(term)}
 	if leader == "" {
 		g.leader, g.code = -1, kerr.LeaderNotAvailable.Code
 	} else if b, ok := brokerByNode(v.brokers, leader); ok {
@@ -201,5 +202,10 @@ func (v *clusterView) rankNodes(group uint32, leader string) (nodes []Broker, ho
 // leaderEpoch returns the leader epoch of a partition (KIP-320).
 func (s *Server) leaderEpoch(t *kernel.Topic, partition int32) int32 {
 	_, term := s.cfg.Leader(t.LocationOf(partition).Group)
-	return int32(term)
+	return s.cfg.epochOf(term)
 }
+
+// epochOf returns the leader epoch of the partitions of a data group in a term. It also increases when any node's process
+// ends, because only a new epoch makes franz-go leave a follower that no longer answers. Batches carry only the term, so
+// their epoch may be lower, as in Kafka.
+func (cfg *Config) epochOf(term uint64) int32 { return int32(term + cfg.EndedProcesses()) }

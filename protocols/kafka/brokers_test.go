@@ -104,6 +104,7 @@ func TestReplicasAreListedAsRequested(t *testing.T) {
 		Leader:   func(uint32) (string, uint64) { return "1", 1 },
 		Replicas: func(uint32) []string { return []string{"3", "2", "1"} },
 	}
+	cfg.defaults()
 	for factor, want := range map[int]string{0: "[3 2 1] [3 2 1]", 1: "[1] [1]", 2: "[3 1] [3 1]", 4: "[3 2 1 4] [3 2 1]", 5: "[3 2 1 4] [3 2 1]"} {
 		view := &clusterView{cfg: &cfg, groups: map[placementKey]*groupView{}}
 		for id := range int32(4) {

@@ -65,10 +65,13 @@ type conn struct {
 	client        *client                   // set once authenticated; safe for concurrent use
 	leaseDeadline atomic.Pointer[time.Time] // see awaitLease
 	produce       producer
+	reads         readRouter
+	notice        deadFollowerNotice
 	throttle      quota.Throttle
 	mutedFor      time.Duration // before the next request is read
 	started       time.Time
 	validRequest  bool // set after the first valid request
+	silent        bool // it has sent nothing within LoginTimeout, and may stay; see idle.go
 	// coordinatorMissed is when awaitCoordinator last timed out.
 	coordinatorMissed time.Time
 	// clientID is the client ID of the latest request.
@@ -194,11 +197,16 @@ func (c *conn) awaitFrame() (int, error) {
 		size, err := c.frames.next(maxFrame)
 		switch {
 		case err == nil:
+			c.endSilence()
 			return size, nil
 		case c.drain.Err() != nil:
 			return 0, errStopping
 		case errors.Is(err, os.ErrDeadlineExceeded) && c.client != nil && c.waiting.Load() > 0:
 			continue // safe to retry: a partly read size field is a different error
+		case errors.Is(err, os.ErrDeadlineExceeded) && c.client == nil:
+			if err := c.passLoginDeadline(); err != nil {
+				return 0, err
+			}
 		case errors.Is(err, io.EOF):
 			return 0, io.EOF
 		default:
@@ -208,10 +216,10 @@ func (c *conn) awaitFrame() (int, error) {
 }
 
 // deadline sets the read deadline to d from now, unless the server is stopping. Before
-// login the deadline is fixed at LoginTimeout after the connection started.
+// login the deadline is fixed at LoginTimeout after the connection started, unless it is silent.
 func (c *conn) deadline(d time.Duration) {
 	at := time.Now().Add(d)
-	if c.client == nil {
+	if c.client == nil && !c.silent {
 		at = c.started.Add(c.srv.cfg.LoginTimeout)
 	}
 	_ = c.net.SetReadDeadline(at) // fails only on a closed connection, which the next read reports
@@ -337,9 +345,13 @@ func (c *conn) requireLogin(key int16) error {
 		err = c.login(id, how)
 	}
 	if err != nil {
-		return fmt.Errorf("%w without SASL: %w", errLoginRefused, err)
+		return refusedWithoutSASL(err)
 	}
 	return nil
+}
+
+func refusedWithoutSASL(err error) error {
+	return fmt.Errorf("%w without SASL: %w", errLoginRefused, err)
 }
 
 // identify returns the identity and mechanism of a client that did not use SASL. It waits while the

@@ -307,8 +307,9 @@ func (s *fetchSession) trim(f *fetch) {
 func (p *sessionPartition) report(part *fetchPart) bool {
 	bounds := fetchBounds{part.start, part.stable, part.end}
 	p.served = len(part.chunks) > 0
-	news := p.served || part.code != 0 || !p.told || bounds != p.bounds
-	p.told = part.code == 0 // the client also hears when an error has ended
+	unread := part.code != 0 || part.preferred != noReplica
+	news := p.served || unread || !p.told || bounds != p.bounds
+	p.told = !unread // the client also hears when an error has ended
 	p.bounds = bounds
 	return news
 }

@@ -17,15 +17,21 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// loginTimeout is a total: sending bytes slowly does not extend it.
+// loginTimeout is a total: sending bytes slowly does not extend it. A silent client that needs no SASL may idle.
 func TestLoginTimeLimit(t *testing.T) {
 	for name, drip := range map[string][]byte{
-		"silent": {}, "half a size field": {0, 0}, "half a frame": {0, 0, 0, 20, 0, 18},
+		"silent": {}, "silent without SASL": {}, "half a size field": {0, 0}, "half a frame": {0, 0, 0, 20, 0, 18},
 		"a slow frame": append([]byte{0, 0, 1, 0, 0, 18, 0, 0}, make([]byte, 200)...),
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s, err := newServer(newFake().node(), Config{Log: zerolog.Nop()})
+				fake, want := newFake(), loginTimeout
+				fake.closed = name == "silent"
+				if name == "silent without SASL" {
+					want += idleTimeout
+				}
+
+				s, err := newServer(fake.node(), Config{Log: zerolog.Nop()})
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -41,8 +47,8 @@ func TestLoginTimeLimit(t *testing.T) {
 					}
 					<-time.After(4 * time.Second)
 				}
-				if took := <-ended; took != loginTimeout {
-					t.Errorf("closed after %v, want %v", took, loginTimeout)
+				if took := <-ended; took != want {
+					t.Errorf("closed after %v, want %v", took, want)
 				}
 				_ = near.Close()
 				if err := s.Shutdown(t.Context()); err != nil {

@@ -30,12 +30,19 @@ type Config struct {
 	Brokers func() []Broker
 	// Node is this node's Raft ID; empty is NodeID in decimal.
 	Node string
-	// Leader returns the Raft ID of the leader of a Raft group, or "", and its term, which is
-	// the leader epoch of the group's partitions. It must not block; nil means this node.
+	// Leader returns the Raft ID of the leader of a Raft group, or "", and its term. It must not block; nil
+	// means this node.
 	Leader func(group uint32) (node string, term uint64)
+	// EndedProcesses returns how many broker processes of the cluster have ended, which is part of the leader epoch.
+	// It must not block or decrease; nil means 0.
+	EndedProcesses func() uint64
 	// Replicas returns the Raft IDs of a data group's replicas, the preferred leader first. It must
 	// not block; nil or an empty result means all nodes.
 	Replicas func(group uint32) []string
+	// ReadableReplicas returns the Raft IDs of those that consumers may read in place of the leader, and FollowerServes
+	// reports whether this node's may serve them now. They must not block; nil means none.
+	ReadableReplicas func(group uint32) []string
+	FollowerServes   func(group uint32) bool
 	// Revision returns the revision of this node's catalog. It must not block; nil means 0.
 	Revision func() uint64
 	// Settings controls topic auto-creation; nil means broker.DefaultSettings.
@@ -54,7 +61,7 @@ type Config struct {
 	AdvertiseExternal string
 	// OAuthBearer offers the SASL mechanism OAUTHBEARER.
 	OAuthBearer bool
-	// LoginTimeout limits the total time from accept to login; 0 is 30 s.
+	// LoginTimeout limits the total time from accept to login, for clients that need SASL; 0 is 30 s.
 	LoginTimeout time.Duration
 	// OffsetRetention and MaxTransactionTimeout are only reported, as settings of the broker.
 	OffsetRetention, MaxTransactionTimeout time.Duration
@@ -104,6 +111,15 @@ func (cfg *Config) defaults() {
 
 	if cfg.Replicas == nil {
 		cfg.Replicas = func(uint32) []string { return nil }
+	}
+	if cfg.ReadableReplicas == nil {
+		cfg.ReadableReplicas = func(uint32) []string { return nil }
+	}
+	if cfg.FollowerServes == nil {
+		cfg.FollowerServes = func(uint32) bool { return false }
+	}
+	if cfg.EndedProcesses == nil {
+		cfg.EndedProcesses = func() uint64 { return 0 }
 	}
 	if cfg.Revision == nil {
 		cfg.Revision = func() uint64 { return 0 }

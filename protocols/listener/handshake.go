@@ -88,6 +88,37 @@ func (h *handshaker) awaitInput(c *conn, deadline time.Time) {
 		h.awaitMessage(c, 0, time.Time{})
 	case time.Now().Before(deadline):
 		AfterInput(c, func() { h.awaitInput(c, deadline) })
+	case proxy != nil && proxy.Required:
+		h.fail(c, os.ErrDeadlineExceeded)
+	default:
+		h.allowSilence(c, func(deadline time.Time) { h.awaitInput(c, deadline) })
+	}
+}
+
+// allowSilence closes a connection that has sent nothing until its deadline, unless Options.SilenceLimit lets it
+// stay. It then calls resume with a new deadline when there is input.
+func (h *handshaker) allowSilence(c *conn, resume func(deadline time.Time)) {
+	opt := &h.l.opt
+	if opt.SilenceLimit == nil || opt.TLS != nil || opt.WebSocket != nil {
+		h.fail(c, os.ErrDeadlineExceeded)
+		return
+	}
+
+	go func() { // the caller may be the accept loop
+		limit := time.Now().Add(opt.SilenceLimit(c.RemoteAddr()))
+		_ = c.SetReadDeadline(limit) // the handshake reports a closed connection
+		h.awaitFirstByte(c, limit, resume)
+	}()
+}
+
+func (h *handshaker) awaitFirstByte(c *conn, limit time.Time, resume func(deadline time.Time)) {
+	switch {
+	case HasInput(c):
+		deadline := time.Now().Add(h.l.opt.HandshakeTimeout)
+		_ = c.SetReadDeadline(deadline) // the handshake reports a closed connection
+		resume(deadline)
+	case time.Now().Before(limit):
+		AfterInput(c, func() { h.awaitFirstByte(c, limit, resume) })
 	default:
 		h.fail(c, os.ErrDeadlineExceeded)
 	}
@@ -131,6 +162,8 @@ func (h *handshaker) awaitMessage(c *conn, awaited int, deadline time.Time) {
 		h.fail(c, err)
 	case time.Now().Before(deadline):
 		AfterInput(c, func() { h.awaitMessage(c, wants, deadline) })
+	case has == 0 && len(c.head) == 0: // only the proxy has sent something
+		h.allowSilence(c, func(time.Time) { h.awaitMessage(c, 0, time.Time{}) })
 	default:
 		h.fail(c, os.ErrDeadlineExceeded)
 	}

@@ -60,6 +60,10 @@ type Options struct {
 	// HandshakeTimeout limits the wait for the first bytes and the PROXY header, again that for the rest of the
 	// FirstMessage, and again the TLS and WebSocket handshakes; 0 means 10 s. Time in which a connection waits for its turn does not count.
 	HandshakeTimeout time.Duration
+	// SilenceLimit, if not nil, returns how much longer a client may stay when it has sent nothing within
+	// HandshakeTimeout. It holds only its socket meanwhile, and can be displaced. The function may block, and is not used
+	// beneath TLS or WebSocket.
+	SilenceLimit func(remote net.Addr) time.Duration
 	// OnError, if not nil, is called for each temporary accept error, refused or closed connection
 	// (ErrBudget, ErrDisplaced) and failed handshake (ErrHandshake). It must not block and may be
 	// called concurrently.

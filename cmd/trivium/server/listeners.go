@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"net"
 	"os"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -52,6 +54,7 @@ type binder struct {
 	certificates        *listener.Certificates       // nil without TLS listeners
 	clientCertificates  *listener.ClientCertificates // nil without a CA
 	handshakes          *listener.Handshakes
+	kafka               atomic.Pointer[kafka.Server] // nil until the broker is open
 }
 
 // newBinder returns a binder for a node whose memory limit is memory bytes, or 0 if it has none.
@@ -90,6 +93,14 @@ func (b *binder) firstMessage(protocol string) listener.FirstMessage {
 	return listener.HTTPRequest
 }
 
+// kafkaSilenceLimit is the listener.Options.SilenceLimit of Kafka.
+func (b *binder) kafkaSilenceLimit(remote net.Addr) time.Duration {
+	if server := b.kafka.Load(); server != nil {
+		return server.SilenceLimit(remote)
+	}
+	return 0
+}
+
 // bind binds socket listener.
 func (b *binder) bind(socket config.Socket) (*listener.Listener, error) {
 	rejections := newAcceptLog(b.log.With().Str("listener", socket.Name).Logger())
@@ -103,6 +114,9 @@ func (b *binder) bind(socket config.Socket) (*listener.Listener, error) {
 	}
 	if socket.Protocol == "http" { // health checks and operators must not wait behind devices
 		opt.Unauthenticated, opt.Places = b.unauthenticatedHTTP, b.httpPlaces
+	}
+	if socket.Protocol == "kafka" {
+		opt.SilenceLimit = b.kafkaSilenceLimit
 	}
 	if socket.Proxy != "off" {
 		opt.Proxy = &listener.Proxy{Trusted: b.config.Proxy.Trusted, Required: socket.Proxy == "required"}

@@ -22,6 +22,7 @@ func (p *process) openServers() (err error) {
 	if p.kafka, err = p.openKafka(logger("kafka")); err != nil {
 		return err
 	}
+	p.binder.kafka.Store(p.kafka)
 	p.servers = map[string]protocolServer{"amqp": p.openAMQP(logger("amqp")), "mqtt": p.openMQTT(logger("mqtt")), "kafka": p.kafka}
 	return nil
 }
@@ -67,10 +68,13 @@ func (p *process) openKafka(log zerolog.Logger) (*kafka.Server, error) {
 		LoginTimeout: c.Connections.HandshakeTimeout, Advertise: c.Kafka.Advertise, AdvertiseTLS: c.Kafka.TLSAdvertise, AdvertiseExternal: c.Kafka.ExternalAdvertise,
 		Brokers: p.brokers, Leader: p.broker.Node.Leader, Replicas: p.replicasOf, Settings: c.Settings(),
 		OffsetRetention: c.Kafka.OffsetsRetention, MaxTransactionTimeout: c.Kafka.MaxTransactionTimeout,
-		OAuthBearer:   len(p.issuers) > 0,
-		TLSHost:       p.tlsHost,
-		Revision:      func() uint64 { return p.broker.View.State().Revision() },
-		RequestMemory: int64(p.bufferLimit(256 << 20)), FetchMemory: int64(p.bufferLimit(256 << 20)),
+		ReadableReplicas: p.broker.ReadableReplicas,
+		FollowerServes:   p.broker.FollowerServes,
+		EndedProcesses:   func() uint64 { return p.broker.View.State().EndedProcesses() },
+		OAuthBearer:      len(p.issuers) > 0,
+		TLSHost:          p.tlsHost,
+		Revision:         func() uint64 { return p.broker.View.State().Revision() },
+		RequestMemory:    int64(p.bufferLimit(256 << 20)), FetchMemory: int64(p.bufferLimit(256 << 20)),
 	})
 }
 

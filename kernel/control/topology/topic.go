@@ -158,7 +158,8 @@ func (c *Client) AddPartitions(name string, count int32, dryRun bool) error {
 	return c.changeTopic(kernel.OpAlter, name, "topic.add_partitions", func(_ *change, t *kernel.Topic) (*kernel.Topic, error) {
 		switch limit := c.s.cfg.Limits.Partitions; {
 		case t.Queue != nil && !t.Log:
-			return nil, kernel.Errorf(kernel.CodePrecondition, "topic", name, "the topic is a queue, which has one partition to keep its order")
+			return nil, kernel.Errorf(kernel.CodePrecondition, "topic", name, "the topic is a queue, which has one partition to keep its order; "+
+				"after `trivium topic create` with its name it can have more, and then keeps the order only within each partition")
 		case t.Migrating():
 			return nil, t.ErrMigrating()
 		case count <= t.Partitions:

@@ -102,6 +102,9 @@ func ReadReplica(ctx context.Context, r *datagroup.LogRead, replica func(group u
 	})
 }
 
+// ReplicaSource returns the partitions of a replica, whether or not it leads.
+func ReplicaSource(replica *store.Replica) datagroup.LogSource { return replicaSource{replica} }
+
 type replicaSource struct{ store *store.Replica }
 
 // OpenLog implements datagroup.LogSource.

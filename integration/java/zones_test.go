@@ -1,0 +1,17 @@
+package java
+
+import (
+	"strconv"
+	"testing"
+
+	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/zones"
+)
+
+func TestConsumerReadsInItsZone(t *testing.T) {
+	needJava(t)
+	zones.Check(t, func(bootstrap string) func() string {
+		return start(t, "kafka", "ZoneConsumer", bootstrap, harness.ClusterUser, harness.ClusterPassword,
+			zones.Topic, strconv.Itoa(zones.Partitions), zones.Zone).Output
+	})
+}
