@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"regexp"
+	"slices"
 	"strconv"
 	"sync/atomic"
 	"syscall"
@@ -80,7 +81,10 @@ func (l *kafkaLoad) createTopic(b *testing.B, name string, partitions int, confi
 func (l *kafkaLoad) tool(b *testing.B, total *regexp.Regexp, class string, records int, args ...string) (figures []float64, cpu float64) {
 	syscall.Sync() // what an earlier run left in the page cache would delay the fsyncs of this one
 	before := l.cpu()
-	command := []string{"org.apache.kafka.tools." + class, "--bootstrap-server", l.bootstrap, "--num-records", strconv.Itoa(records)}
+	command := []string{"org.apache.kafka.tools." + class, "--num-records", strconv.Itoa(records)}
+	if !slices.Contains(args, "--bootstrap-server") {
+		command = append(command, "--bootstrap-server", l.bootstrap)
+	}
 	output := l.tools.Run(b, append(command, args...)...)
 	cpu = float64((l.cpu() - before).Microseconds())
 	match := total.FindStringSubmatch(output)
@@ -116,8 +120,17 @@ func (l *kafkaLoad) produceTo(b *testing.B, topic string, records int) kafkaResu
 // produceWithFranz uses the client settings of `trivium bench kafka-produce`: no compression, and at most
 // -outstanding unacknowledged records. The values are random capital letters, like those of Kafka's tool.
 func (l *kafkaLoad) produceWithFranz(b *testing.B, records int) kafkaResult {
-	client, err := kgo.NewClient(kgo.SeedBrokers(l.bootstrap), kgo.DefaultProduceTopic(l.topic+"-franz"),
-		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.MaxBufferedRecords(*outstanding))
+	return l.produceWithOptions(b, records, kgo.MaxBufferedRecords(*outstanding))
+}
+
+// produceWithDefaultBuffer is produceWithFranz with the client's own limit on unacknowledged records.
+func (l *kafkaLoad) produceWithDefaultBuffer(b *testing.B, records int) kafkaResult {
+	return l.produceWithOptions(b, records)
+}
+
+func (l *kafkaLoad) produceWithOptions(b *testing.B, records int, options ...kgo.Opt) kafkaResult {
+	client, err := kgo.NewClient(append(options, kgo.SeedBrokers(l.bootstrap), kgo.DefaultProduceTopic(l.topic+"-franz"),
+		kgo.ProducerBatchCompression(kgo.NoCompression()))...)
 	harness.Must(b, err)
 	defer client.Close()
 	harness.Must(b, client.ProduceSync(b.Context(), &kgo.Record{}).FirstErr()) // connects and gets a producer ID
@@ -157,9 +170,16 @@ func (l *kafkaLoad) fillBacklog(b *testing.B) int {
 }
 
 // consume reads from the start of the backlog as a new group.
-func (l *kafkaLoad) consume(b *testing.B, records int) kafkaResult {
+func (l *kafkaLoad) consume(b *testing.B, records int) kafkaResult { return l.consumeWith(b, records) }
+
+func (l *kafkaLoad) consumeOverTLS(b *testing.B, records int) kafkaResult {
+	return l.consumeWith(b, records, "--bootstrap-server", l.secure.address, "--command-config", l.secure.clientConfig)
+}
+
+func (l *kafkaLoad) consumeWith(b *testing.B, records int, args ...string) kafkaResult {
 	records = min(records, l.fillBacklog(b))
-	figures, cpu := l.tool(b, consumerTotal, "ConsumerPerformance", records, "--topic", l.backlog, "--group", harness.Name("group"))
+	args = append(args, "--topic", l.backlog, "--group", harness.Name("group"), "--timeout", "60000")
+	figures, cpu := l.tool(b, consumerTotal, "ConsumerPerformance", records, args...)
 	return l.result(b, records, figures[0], figures[1], cpu)
 }
 

@@ -35,6 +35,7 @@ var kafkaProperties = []string{
 type kafkaSystem struct {
 	name      string
 	bootstrap string
+	secure    *kafkaTLS // nil in a cluster
 	admin     *kadm.Client
 	request   kmsg.Requestor
 	processes []*harness.Process
@@ -59,10 +60,15 @@ type kafkaResult struct {
 // latencyRow is the row whose figure is a time, not a rate.
 const latencyRow = "End-to-end latency"
 
+// tlsRow is the row that is measured only on one node.
+const tlsRow = "Consume over TLS"
+
 var kafkaRows = []kafkaRow{
 	{"Produce", 10_000, (*kafkaLoad).produce},
 	{"Produce with franz-go", 10_000, (*kafkaLoad).produceWithFranz},
+	{"Produce with franz-go's default buffer", 100_000, (*kafkaLoad).produceWithDefaultBuffer},
 	{"Consume", 50_000, (*kafkaLoad).consume},
+	{tlsRow, 50_000, (*kafkaLoad).consumeOverTLS},
 	{"Share consume", 20_000, (*kafkaLoad).shareConsume},
 	{latencyRow, 200, (*kafkaLoad).roundTrips},
 }
@@ -90,7 +96,7 @@ func compareWithKafka(b *testing.B, nodes int) {
 		var loads []*kafkaLoad
 		for _, row := range kafkaRows {
 			title := row.title + ", " + size.title
-			if !selected(b, title) {
+			if !selected(b, title) || (row.title == tlsRow && nodes > 1) {
 				continue
 			}
 			if systems == nil {
@@ -113,8 +119,15 @@ func startKafkaSystems(b *testing.B, nodes int) []*kafkaSystem {
 	if *baseline != "" {
 		return []*kafkaSystem{ours, startTriviumSystem(b, results.Baseline, *baseline, nodes)}
 	}
-	c := harness.StartKafkaCluster(b, harness.KafkaConfig{Prefix: *kafkaPrefix, Nodes: nodes, Properties: kafkaProperties})
+
+	config := harness.KafkaConfig{Prefix: *kafkaPrefix, Nodes: nodes, Properties: kafkaProperties}
 	defaults := &kafkaSystem{name: results.Kafka, flush: new("9223372036854775807")}
+	if nodes == 1 {
+		defaults.secure = newKafkaTLS(b)
+		config.Listener = defaults.secure.kafkaListener
+	}
+
+	c := harness.StartKafkaCluster(b, config)
 	for _, n := range c.Nodes {
 		defaults.processes = append(defaults.processes, &n.Process)
 	}
@@ -131,7 +144,8 @@ func startKafkaSystems(b *testing.B, nodes int) []*kafkaSystem {
 func startTriviumSystem(b *testing.B, name, bin string, nodes int) *kafkaSystem {
 	s := &kafkaSystem{name: name}
 	if nodes == 1 {
-		node := harness.StartBinary(b, bin)
+		s.secure = newKafkaTLS(b)
+		node := harness.StartBinary(b, bin, s.secure.triviumFlags()...)
 		s.processes = append(s.processes, &node.Process)
 		s.connect(b, node.Addresses)
 		return s

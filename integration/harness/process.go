@@ -227,6 +227,9 @@ func (p *Process) WrittenBytes() int64 {
 	return values["write_bytes"] - values["cancelled_write_bytes"]
 }
 
+// ReadBytes returns the bytes that the process has read from files and sockets. It is 0 if the OS does not report them.
+func (p *Process) ReadBytes() int64 { return p.procValues("io")["rchar"] }
+
 // SentBytes returns the bytes that the process has sent on its open TCP connections. It is 0 without
 // the program ss.
 func (p *Process) SentBytes() (sum int64) {

@@ -20,6 +20,10 @@ var stackFigures = []results.Figure{results.CPUShare, results.SystemCalls, resul
 
 // block returns the content of a marked block.
 func (r *renderer) block(name string) string {
+	if slices.Contains(MayBeMissing, name) && r.file.Part(name) == nil {
+		return fmt.Sprintf("*Part `%s` has not been measured yet.*", name)
+	}
+
 	for _, c := range comparisons {
 		if c.block == name {
 			return r.compare(c)
@@ -28,7 +32,7 @@ func (r *renderer) block(name string) string {
 
 	content, ok := map[string]func() string{
 		"machine": r.machine, "wins": r.wins, "stack": r.stack, "memory": r.memory, "http": r.http, "errors": r.errorCounts,
-		"readme-stack": r.readmeStack, "readme-rates": r.readmeRates,
+		"replay": r.replay, "readme-stack": r.readmeStack, "readme-rates": r.readmeRates,
 	}[name]
 	if !ok {
 		r.fail("there is no block %s", name)
@@ -149,6 +153,25 @@ func (r *renderer) memory() string {
 		t.add(row, spread(results.PeakMemory, p.Get(row, results.Trivium, results.PeakMemory)))
 	}
 	return t.String() + r.remarks("memory")
+}
+
+func (r *renderer) replay() string {
+	p := r.part("replay")
+	figures := []results.Figure{results.CPUPerMessage, results.BytesRead, results.BytesStored, results.BytesFetched}
+	t := table{{"Layout", "CPU, compared with the topic alone"}}
+	for _, figure := range figures {
+		t[0] = append(t[0], heading(figure))
+	}
+
+	alone := r.median("replay", results.TopicAlone, results.Trivium, results.CPUPerMessage)
+	for _, row := range p.Rows() {
+		cells := []string{row, ratio(r.median("replay", row, results.Trivium, results.CPUPerMessage) / alone)}
+		for _, figure := range figures {
+			cells = append(cells, spread(figure, p.Get(row, results.Trivium, figure)))
+		}
+		t.add(cells...)
+	}
+	return t.String() + r.remarks("replay")
 }
 
 func (r *renderer) http() string {

@@ -52,6 +52,7 @@ var comparisons = []comparison{
 	}},
 	{block: "uploads", section: "[Memory](#peak-memory)", figures: []results.Figure{results.Elapsed, results.PeakMemory}},
 	{block: "kafka", section: "[One node](#apache-kafka)", figures: []results.Figure{results.Rate, results.MeanLatency}},
+	{block: "kafka-variants", section: "[One node](#apache-kafka)", figures: []results.Figure{results.Rate}},
 	{block: "kafka-cluster", section: "[Three nodes](#three-nodes)", figures: []results.Figure{results.Rate, results.MeanLatency}},
 }
 
@@ -158,32 +159,6 @@ func compareWithKafka(lines []line) string {
 		}
 		t.add(l.title+", "+units[figure], l.cell(results.Trivium, figure), l.cell(results.Kafka, figure), l.cell(kafkaWithFsync, figure),
 			l.ratio(results.Kafka, figure), l.ratio(kafkaWithFsync, figure))
-	}
-	return t.String()
-}
-
-// wins lists each figure of the comparisons in which a peer's median is at least a tenth better.
-func (r *renderer) wins() string {
-	const margin = 1.1
-	t := table{{"Peer", "Table", "Scenario", "Figure", "Peer", "Trivium"}}
-	stack := comparison{block: "stack", section: "[Devices](#in-place-of-three-brokers)", figures: stackFigures}
-	for _, peer := range append([]string{peerStack}, peers...) {
-		sources := comparisons
-		if peer == peerStack {
-			sources = []comparison{stack}
-		}
-
-		for _, c := range sources {
-			lines, _ := r.lines(c)
-			for _, l := range lines {
-				for _, figure := range c.figures {
-					if times, ok := l.advantage(peer, figure); ok && times <= 1/margin {
-						theirs, ours := l.runs(peer, figure).Median(), l.runs(results.Trivium, figure).Median()
-						t.add(peer, c.section, l.title, units[figure], value(figure, theirs), value(figure, ours))
-					}
-				}
-			}
-		}
 	}
 	return t.String()
 }

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/trivium-mq/trivium/integration/bench/results"
@@ -18,6 +19,9 @@ import (
 
 // FullRuns is the number of runs below which a page warns of a part.
 const FullRuns = 3
+
+// MayBeMissing lists the parts that only the block with their name shows. Until they are measured, the block says so.
+var MayBeMissing = []string{"replay", "kafka-variants"}
 
 const imageDir = "docs/images"
 
@@ -89,11 +93,14 @@ func (r *renderer) fail(format string, args ...any) {
 
 func (r *renderer) part(name string) *results.Part {
 	p := r.file.Part(name)
-	if p == nil {
-		r.fail("%s has no part %s", results.Path, name)
-		return &results.Part{Name: name}
+	if p != nil {
+		return p
 	}
-	return p
+
+	if !slices.Contains(MayBeMissing, name) {
+		r.fail("%s has no part %s", results.Path, name)
+	}
+	return &results.Part{Name: name}
 }
 
 // median returns a figure that a page cannot do without.

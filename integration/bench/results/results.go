@@ -24,6 +24,9 @@ const (
 	Kafka     = "Kafka"
 )
 
+// TopicAlone is the row of the part "replay" with which the others are compared.
+const TopicAlone = "The topic alone"
+
 // Figure names a quantity and its unit.
 type Figure string
 
@@ -41,6 +44,9 @@ const (
 	Memory          Figure = "resident_mib"
 	PeakMemory      Figure = "peak_resident_mib"
 	Written         Figure = "written_mib_per_minute"
+	BytesRead       Figure = "bytes_read_per_message"
+	BytesStored     Figure = "bytes_stored_per_message"
+	BytesFetched    Figure = "bytes_fetched_per_message"
 	Elapsed         Figure = "seconds"
 	LongestWait     Figure = "longest_wait_seconds" // at most WaitLimit
 	Syncs           Figure = "syncs_in_a_row"

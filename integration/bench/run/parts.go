@@ -33,6 +33,11 @@ var parts = []part{
 		name: "kafka", minutes: 4.5, benchmark: "Kafka", needs: []*need{kafka, kafkaTools}, trial: "-warmup 0s -seconds 0.1",
 		args: []string{"-only", "^(Produce|Consume),|(franz-go|Share consume|latency), 100 B"},
 	},
+	{
+		name: "kafka-variants", minutes: 1.5, benchmark: "Kafka", needs: []*need{kafka, kafkaTools}, trial: "-warmup 0s -seconds 0.1",
+		args: []string{"-only", "default buffer, 100 B|over TLS, 1 KiB"},
+	},
+	{name: "replay", minutes: 1, benchmark: "Replay"},
 	{name: "cluster", minutes: 1.7, benchmark: "PeerClusters", needs: []*need{rabbitMQ}, args: []string{"-only", "^AMQP"}},
 	{
 		name: "kafka-cluster", minutes: 4, benchmark: "KafkaCluster", needs: []*need{kafka, kafkaTools}, trial: "-warmup 0s -seconds 0.05",

@@ -2,11 +2,13 @@ package main
 
 import (
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/trivium-mq/trivium/integration/bench/page"
 	"github.com/trivium-mq/trivium/integration/bench/results"
 )
 
@@ -34,13 +36,16 @@ func TestDefaultRunHasEachPartOfTheDataFile(t *testing.T) {
 		t.Fatal(err)
 	}
 
+	measured := 0
 	for _, p := range chosen {
-		if file.Part(p.name) == nil {
+		if file.Part(p.name) != nil {
+			measured++
+		} else if !slices.Contains(page.MayBeMissing, p.name) {
 			t.Errorf("got no figures of the part %s in %s", p.name, results.Path)
 		}
 	}
-	if len(file.Parts) != len(chosen) {
-		t.Errorf("got %d parts in %s, want %d", len(file.Parts), results.Path, len(chosen))
+	if len(file.Parts) != measured {
+		t.Errorf("got %d parts in %s, want %d", len(file.Parts), results.Path, measured)
 	}
 }
 
