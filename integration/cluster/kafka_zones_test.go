@@ -38,10 +38,7 @@ func TestLibrdkafkaReadsInItsZone(t *testing.T) {
 	zones.Check(t, func(bootstrap string) func() string {
 		cmd := harness.ClientCommand(t.Context(), t, harness.Python, "confluent_zone.py", bootstrap,
 			harness.ClusterUser, harness.ClusterPassword, zones.Topic, strconv.Itoa(zones.Partitions), zones.Zone)
-		p := &harness.Process{Argv: cmd.Args, WorkDir: cmd.Dir, Ready: func() bool { return true }}
-		p.KillOnCleanup(t)
-		harness.Must(t, p.Start())
-		return p.Output
+		return zones.StartProcess(t, cmd.Dir, cmd.Args)
 	})
 }
 

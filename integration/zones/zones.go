@@ -4,6 +4,8 @@ package zones
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
@@ -34,6 +36,20 @@ const (
 // A Consumer starts a client. The result returns the client's output so far, which has a line
 // "record PARTITION VALUE" for each record, and may have other lines.
 type Consumer func(bootstrap string) (output func() string)
+
+// StartProcess runs a client until the test ends, and returns the result for a Consumer.
+func StartProcess(t *testing.T, dir string, argv []string) (output func() string) {
+	// Process.Output keeps only the end.
+	p := &harness.Process{Argv: argv, WorkDir: dir, Logs: filepath.Join(t.TempDir(), "output"), Ready: func() bool { return true }}
+	p.KillOnCleanup(t)
+	harness.Must(t, p.Start())
+
+	return func() string {
+		text, err := os.ReadFile(p.Logs)
+		harness.Must(t, err)
+		return string(text)
+	}
+}
 
 // scenario is a cluster with one node in each of three zones. The values in each partition are 0, 1, 2 and so on.
 type scenario struct {
