@@ -15,6 +15,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -82,6 +83,11 @@ func (a *app) makeCerts(dir, caDir string, args []string, life, caLife time.Dura
 			}
 			return usage("%s already exists; use --renew to replace it", filepath.Join(dir, node+".pem"))
 		}
+		if renew && len(names) == 0 {
+			if names, err = hostsOf(filepath.Join(dir, node+".pem"), node); err != nil {
+				return err
+			}
+		}
 		nodes[node], order = names, append(order, node)
 	}
 
@@ -114,6 +120,42 @@ func (a *app) makeCerts(dir, caDir string, args []string, life, caLife time.Dura
 	return nil
 }
 
+// hostsOf returns the host names and addresses in a node's certificate, or none if the file does not exist.
+func hostsOf(file, node string) ([]string, error) {
+	raw, err := os.ReadFile(file)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read the certificate of node %s: %w", node, err)
+	}
+
+	certificate, err := parseCertificate(file, raw)
+	if err != nil {
+		return nil, err
+	}
+
+	hosts := slices.DeleteFunc(certificate.DNSNames, func(name string) bool { return name == cluster.CertificateName(node) })
+	for _, ip := range certificate.IPAddresses {
+		hosts = append(hosts, ip.String())
+	}
+	return hosts, nil
+}
+
+// parseCertificate returns the first certificate in the PEM text of a file.
+func parseCertificate(file string, raw []byte) (*x509.Certificate, error) {
+	block, _ := pem.Decode(raw)
+	if block == nil {
+		return nil, usage("%s contains no certificate", file)
+	}
+
+	certificate, err := x509.ParseCertificate(block.Bytes)
+	if err != nil {
+		return nil, UsageError{fmt.Errorf("%s: %w", file, err)}
+	}
+	return certificate, nil
+}
+
 // loadOrCreateCA returns the CA in dir, creating it if there is none.
 func loadOrCreateCA(dir string, life time.Duration) (*x509.Certificate, *ecdsa.PrivateKey, error) {
 	certFile, keyFile := filepath.Join(dir, caFileName), filepath.Join(dir, caKeyFileName)
@@ -125,20 +167,15 @@ func loadOrCreateCA(dir string, life time.Duration) (*x509.Certificate, *ecdsa.P
 		return nil, nil, fmt.Errorf("read the CA certificate: %w", err)
 	}
 
-	block, _ := pem.Decode(raw)
-	if block == nil {
-		return nil, nil, usage("%s contains no certificate", certFile)
-	}
-
-	ca, err := x509.ParseCertificate(block.Bytes)
+	ca, err := parseCertificate(certFile, raw)
 	if err != nil {
-		return nil, nil, UsageError{fmt.Errorf("%s: %w", certFile, err)}
+		return nil, nil, err
 	}
 	if raw, err = os.ReadFile(keyFile); err != nil {
 		return nil, nil, UsageError{fmt.Errorf("read the CA key: %w", err)}
 	}
 
-	block, _ = pem.Decode(raw)
+	block, _ := pem.Decode(raw)
 	if block == nil {
 		return nil, nil, usage("%s contains no key", keyFile)
 	}

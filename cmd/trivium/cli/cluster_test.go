@@ -207,6 +207,27 @@ func TestCerts(t *testing.T) {
 	}
 }
 
+func TestRenewedCertificateKeepsItsHostsUnlessOthersAreGiven(t *testing.T) {
+	dir := t.TempDir()
+	for _, step := range []struct {
+		args []string
+		want string
+	}{
+		{[]string{"1=a.example,10.0.0.1"}, "[a.example 10.0.0.1]"},
+		{[]string{"--renew", "1"}, "[a.example 10.0.0.1]"},
+		{[]string{"--renew", "1=b.example"}, "[b.example]"},
+	} {
+		if _, err := execute("", append([]string{"cluster", "certs", "--out", dir}, step.args...)...); err != nil {
+			t.Fatal(err)
+		}
+
+		hosts, err := hostsOf(filepath.Join(dir, "1.pem"), "1")
+		if got := fmt.Sprint(hosts); err != nil || got != step.want {
+			t.Errorf("hosts after cluster certs %v: got %s, error %v; want %s", step.args, got, err, step.want)
+		}
+	}
+}
+
 // TestRenewRequiresCA checks that --renew fails and creates no files if the CA is
 // missing. Existing nodes would reject certificates signed by a new CA.
 func TestRenewRequiresCA(t *testing.T) {
