@@ -363,3 +363,19 @@ func TestKubernetesServiceVariablesAreIgnored(t *testing.T) {
 		t.Error("Load with TRIVIUM_AMQP_PORT=5673: got no error, want an unknown setting")
 	}
 }
+
+func TestSecretThatIsAVariableReferenceIsRefused(t *testing.T) {
+	for password, refused := range map[string]bool{
+		"${ADMIN_PASSWORD}":        true,
+		"${ADMIN_PASSWORD:-guest}": true,
+		"$(ADMIN_PASSWORD)":        true,
+		"pa${ss}word":              false,
+		"$ecret":                   false,
+	} {
+		_, problems := load(t, "admin: {user: admin, password: '"+password+"'}\n", nil, nil)
+
+		if got := len(problems) > 0; got != refused {
+			t.Errorf("password %s is refused: got %v (%v), want %v", password, got, problems, refused)
+		}
+	}
+}

@@ -138,6 +138,7 @@ func Load(f *Flags, environ []string) (*Loaded, error) {
 
 	l.Config.Dev = f.dev
 	l.readSecretFiles(p)
+	l.refuseVariableReferences(p)
 	l.defaultClusterListen()
 	l.Config.check(p)
 	return l, p.err()

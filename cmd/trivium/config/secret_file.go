@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"regexp"
 	"strings"
 )
 
@@ -25,6 +26,19 @@ func (l *Loaded) readSecretFiles(p *problems) {
 		}
 		if err != nil {
 			p.add(file.Name, "%v", err)
+		}
+	}
+}
+
+// variableReference matches ${NAME}, and RabbitMQ's $(NAME).
+var variableReference = regexp.MustCompile(`^\$(\{[A-Za-z_]\w*(:?[-?][^}]*)?\}|\([A-Za-z_]\w*\))$`)
+
+// refuseVariableReferences reports each secret that is the reference to a variable. Nothing expands it, so
+// anyone who can read the configuration's template would know the secret.
+func (l *Loaded) refuseVariableReferences(p *problems) {
+	for _, s := range l.Settings {
+		if s.Secret && variableReference.MatchString(format(s.field)) {
+			p.add(s.Name, "is a reference to a variable, which is not expanded; set the variable %s instead", s.Env)
 		}
 	}
 }
