@@ -13,6 +13,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -89,6 +90,9 @@ type Broker struct {
 	settings Settings
 	log      zerolog.Logger
 	clients  clients
+
+	restartedAlone atomic.Bool
+	restored       bool // this is the first start after a restore; only bootstrap uses it
 
 	started        chan struct{} // closed when the default tenant and administrator exist
 	failed         chan struct{} // closed when the node fails
@@ -339,7 +343,7 @@ const bootstrapRetry = time.Second
 // bootstrap does the catalog changes that precede the first client.
 func (b *Broker) bootstrap() {
 	for b.Controller.AwaitLease(b.ctx) == nil {
-		err := b.Topology.DropNonDurable(b.ctx)
+		err := b.finishRestart()
 		if err == nil {
 			err = b.Bootstrap(b.ctx, b.cfg.Admin)
 		}

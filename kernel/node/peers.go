@@ -32,6 +32,12 @@ func (n *Node) Alone() bool {
 	return !n.Identity.Joined() && len(servers) <= 1
 }
 
+// ExpectsPeers reports whether the configuration names another node to form a cluster with.
+func (n *Node) ExpectsPeers() bool {
+	c := &n.cfg.Cluster
+	return slices.ContainsFunc(c.Join, func(seed string) bool { return seed != c.Advertise && seed != c.Listen })
+}
+
 // Joined returns a channel that is closed once the node has joined all its Raft groups; see
 // cluster.Manager.JoinComplete.
 func (n *Node) Joined() <-chan struct{} {

@@ -46,6 +46,7 @@ func (a *app) definitionsCommand() *cobra.Command {
 		if err != nil {
 			return UsageError{fmt.Errorf("read the definitions: %w", err)}
 		}
+		raw = definitions.TrimByteOrderMark(raw)
 		if !json.Valid(raw) {
 			return usage("%s is not JSON", args[0])
 		}

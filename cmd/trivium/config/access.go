@@ -7,6 +7,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/broker/definitions"
 	"github.com/trivium-mq/trivium/kernel/rules/auth"
 )
 
@@ -84,7 +85,7 @@ func (c *Config) checkAccess(p *problems) {
 	if file := c.Definitions.File; file != "" {
 		if raw, err := os.ReadFile(file); err != nil {
 			p.add("definitions.file", "%v", err)
-		} else if !json.Valid(raw) {
+		} else if !json.Valid(definitions.TrimByteOrderMark(raw)) {
 			p.add("definitions.file", "%s is not valid JSON", file)
 		}
 	}

@@ -29,7 +29,7 @@ func (p *process) administrator() users.Admin {
 }
 
 // loadDefinitions imports definitions.file when the node starts. A single node does so at every
-// start. A cluster does so only if the file has changed, so that the restart of one node does not
+// restart. A cluster and a restored node do so only if the file has changed, so that they do not
 // undo changes made through the API.
 func (p *process) loadDefinitions() error {
 	c := p.config.Definitions
@@ -46,7 +46,7 @@ func (p *process) loadDefinitions() error {
 		p.awaitFirstImport()
 	}
 	sum := sha256.Sum256(file)
-	if bytes.Equal(p.broker.Topology.Mark(definitionsMark), sum[:]) && !p.broker.Node.Alone() {
+	if bytes.Equal(p.broker.Topology.Mark(definitionsMark), sum[:]) && !p.broker.RestartedAlone() {
 		return nil
 	}
 

@@ -104,6 +104,8 @@ type queueImport struct {
 	VHost  string `json:"vhost"`
 	Type   string `json:"type"` // exports of rabbitmqctl have it instead of x-queue-type
 	Paused bool   `json:"paused"`
+	// Durable hides the field of QueueSettings, whose default is that of a PUT.
+	Durable *Bool `json:"durable"`
 	QueueSettings
 	Ownership
 }
@@ -111,8 +113,13 @@ type queueImport struct {
 type exchangeImport struct {
 	Name  string `json:"name"`
 	VHost string `json:"vhost"`
+	// Durable hides the field of ExchangeSettings, whose default is that of a PUT.
+	Durable *Bool `json:"durable"`
 	ExchangeSettings
 }
+
+// isDurable applies RabbitMQ's default: a queue or exchange of a file is durable unless it says otherwise.
+func isDurable(given *Bool) Bool { return given == nil || *given }
 
 type bindingImport struct {
 	Source      string            `json:"source"`

@@ -459,6 +459,7 @@ func (p *Plan) addQueue(q *queueImport) error {
 		defaultType = named
 	}
 
+	q.QueueSettings.Durable = isDurable(q.Durable)
 	spec, err := q.Spec(q.Name)
 	if err == nil {
 		err = spec.Resolve(q.VHost, defaultType)
@@ -506,6 +507,7 @@ func (p *Plan) addExchange(v *exchangeImport) error {
 		return nil
 	}
 
+	v.ExchangeSettings.Durable = isDurable(v.Durable)
 	x, err := v.Exchange(v.Name)
 	if err == nil {
 		err = topology.CheckExchange(&x)

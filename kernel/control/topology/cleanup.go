@@ -187,16 +187,14 @@ func (s *Service) dropExclusive(ctx context.Context, o orphan) error {
 	})
 }
 
-// DropNonDurable deletes the non-durable exchanges and queues of a standalone node. Call it at
-// startup, before clients connect. A cluster keeps them, because its clients see no restart.
+// DropNonDurable deletes the non-durable exchanges and queues, and logs the queues that had messages. Call it
+// when a single node restarts, before clients connect. A cluster keeps them, because its clients see no restart.
 func (s *Service) DropNonDurable(ctx context.Context) error {
-	if !s.cfg.Standalone() {
-		return nil
-	}
 	if err := s.cfg.Controller.AwaitLease(ctx); err != nil {
 		return err
 	}
 
+	s.logNonDurableBacklogs()
 	for _, tenant := range s.view.Tenants() {
 		var exchanges []string
 		tenant.Table().Exchanges(func(x kernel.Exchange) {
@@ -216,6 +214,36 @@ func (s *Service) DropNonDurable(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// logNonDurableBacklogs logs each non-durable queue on disk that has messages, or whose messages cannot be counted.
+func (s *Service) logNonDurableBacklogs() {
+	ctx, cancel := s.changeContext()
+	defer cancel()
+
+	state := s.view.State()
+	for _, tenant := range s.view.Tenants() {
+		state.TopicsOf(tenant.Name(), func(t *kernel.Topic) {
+			if durable(t) || t.Volatile() {
+				return
+			}
+			g, ok := findGroup(state, kernel.QueueAddress(tenant.Name(), t.Name))
+			if !ok {
+				return
+			}
+
+			counts, err := s.count(ctx, g, false)
+			messages := counts.GetReady() + counts.GetHeld()
+			switch {
+			case err != nil:
+				s.cfg.Logger.Warn().Err(err).Str("vhost", tenant.Name()).Str("queue", t.Name).
+					Msg("failed to count the messages of a non-durable queue; the restart deletes it with any that it has")
+			case messages > 0:
+				s.cfg.Logger.Warn().Str("vhost", tenant.Name()).Str("queue", t.Name).Int64("messages", messages).
+					Msg("the restart deletes a non-durable queue with its messages; declare it durable to keep them")
+			}
+		})
+	}
 }
 
 var cleanupTask = background.Task{

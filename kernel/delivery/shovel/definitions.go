@@ -192,7 +192,10 @@ func (s *Service) Put(ctx context.Context, spec Spec, authorize bool) (created b
 		next.restoreWebhookSecrets(old)
 		next.Source.restorePasswords(&old.Source)
 		next.Target.restorePasswords(&old.Target)
-		next.Stopped = next.Stopped || next.LacksPassword()
+
+		// An import starts no stopped shovel: after a restore, it would take the messages of the original cluster.
+		staysStopped := !authorize && old.Stopped
+		next.Stopped = next.Stopped || staysStopped || next.LacksPassword()
 		if err := next.inherit(old, returned); err != nil {
 			return nil, err
 		}
