@@ -176,6 +176,14 @@ func (d *Discards) Add(reason DiscardReason, n int64, from DiscardSource) {
 	e.Int64("messages", n).Uint64("node_total", total).Str("advice", reason.Advice(&from)).Msg("discarded messages: " + warning)
 }
 
+// AddQuietly counts n messages that nobody misses. They are neither logged nor shown as a problem. It does
+// nothing if d is nil.
+func (d *Discards) AddQuietly(reason DiscardReason, n uint64) {
+	if d != nil {
+		d.reasons[reason].count.Add(n)
+	}
+}
+
 // admitWarning reports whether a source may be logged now, and records that. The caller holds s.mu.
 func (s *discardState) admitWarning(now time.Time, source uint64) bool {
 	if now.Sub(s.since) >= discardWarnInterval {

@@ -178,10 +178,22 @@ func TestBlockedLogRouteAndShovel(t *testing.T) {
 	awaitNone(t, b.API())
 }
 
+func TestLoggedExchangeWithoutBindingsIsNoProblem(t *testing.T) {
+	b := harness.Start(t)
+	run(t, b.Addresses, "exchange declare events", "exchange log events")
+	_, ch := b.DialAMQP(t)
+	harness.Must(t, ch.Confirm(false))
+
+	harness.PublishConfirmed(t, ch, "events", "reading.stored", amqp.Publishing{})
+
+	wantStatus(t, b.Addresses, 0, "No problems")
+}
+
 // That discards clear after a pause is tested in package kernel.
 func TestDiscardsAreShownToTheirTenant(t *testing.T) {
 	b := harness.Start(t)
 	run(t, b.Addresses, "exchange declare logged", "exchange log logged", "queue declare temperature",
+		"binding create logged temperature --key=temperature",
 		"user add d1 secret", "rule allow d1 write mqtt temperature",
 		"tenant add shop", "user add own secret --tags management", "permission set own .* .* .*",
 		"user add other secret --tags management", "permission set other .* .* .* -t shop")

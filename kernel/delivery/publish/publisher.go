@@ -241,8 +241,8 @@ func (p *Publisher) toExchange(exchange, key string, r *kernel.Record, opt *kern
 		}
 	}
 
-	if p.unmatched(route) { // also if an exchange log stores it
-		p.s.cfg.Discards.Add(kernel.DiscardUnroutable, 1, kernel.DiscardSource{Tenant: p.tenant.Name(), Exchange: exchange, Topic: key})
+	if p.unmatched(route) {
+		p.countUnroutable(table, route, exchange, key)
 	}
 	route = p.partition(route, exchange, r, opt)
 	if matched, err = p.send(route, r, p.completion(route, traffic, kernel.DiscardUnroutable, exchange), token); err == nil {
