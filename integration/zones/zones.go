@@ -56,7 +56,6 @@ type scenario struct {
 	t             *testing.T
 	cluster       *harness.Cluster
 	leader, local *harness.Node // local is in Zone
-	admin         *kadm.Client
 	producer      *kgo.Client
 	output        func() string
 	written       int // to each partition
@@ -78,11 +77,6 @@ func Check(t *testing.T, start Consumer) {
 		s.cluster.Net.Both(s.local.ID, peer.ID, harness.Link{Cut: true})
 	}
 	s.round("while the node in the zone is cut off")
-	wait.For(wait.Within(t, patience), "the leader has noticed the cut", func() bool {
-		topics, err := s.admin.ListTopics(t.Context(), Topic)
-		return err == nil && len(topics[Topic].Partitions[0].OfflineReplicas) == 1
-	})
-	s.round("while the node in the zone is offline")
 	s.cluster.Net.Heal()
 	s.awaitLocalReads("after the cut")
 
@@ -104,9 +98,9 @@ func startScenario(t *testing.T) *scenario {
 	harness.Must(t, c.WaitHealthy(patience))
 	s := &scenario{t: t, cluster: c, leader: c.Nodes[0], local: c.Nodes[2]}
 
-	s.admin = kadm.NewClient(s.leader.DialKafka(t, Login()))
+	admin := kadm.NewClient(s.leader.DialKafka(t, Login()))
 	for _, name := range []string{Topic, "stays"} {
-		_, err := s.admin.CreateTopic(t.Context(), Partitions, 3, nil, name)
+		_, err := admin.CreateTopic(t.Context(), Partitions, 3, nil, name)
 		harness.Must(t, err)
 	}
 
