@@ -88,3 +88,35 @@ func TestClientWithoutSASLMayPauseBeforeItsFirstRequest(t *testing.T) {
 		}
 	}
 }
+
+// Sarama connects early, and begins the TLS handshake with its first request.
+func TestClientWithoutSASLMayPauseBeforeItsTLSHandshake(t *testing.T) {
+	slow.Skip(t)
+	const timeout = "--connections-handshake-timeout=1s"
+	authority := harness.NewAuthority(t)
+	_, open := harness.StartSecure(t, authority, timeout)
+	_, certified := harness.StartSecure(t, authority, timeout, "--access-anonymous=false", "--tls-client-auth=require")
+	_, closed := harness.StartSecure(t, authority, timeout, "--access-anonymous=false")
+
+	beforeHandshake := func(address string, config *tls.Config) net.Conn {
+		config.ServerName = "localhost"
+		return tls.Client(idleConnection(t, address, nil, false), config)
+	}
+	staying := map[string]net.Conn{
+		"anonymous":          beforeHandshake(open.Kafka, authority.Trust()),
+		"with a certificate": beforeHandshake(certified.Kafka, authority.Trust("guest")),
+	}
+
+	needsSASL := idleConnection(t, closed.Kafka, nil, false)
+	harness.Must(t, needsSASL.SetReadDeadline(time.Now().Add(harness.Timeout)))
+	if _, err := needsSASL.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Errorf("where SASL is needed: got %v, want a closed connection", err)
+	}
+
+	// The others were opened earlier, so their deadlines have passed too.
+	for name, conn := range staying {
+		if err := answers(conn, kmsg.NewPtrMetadataRequest()); err != nil {
+			t.Errorf("%s: got %v after the pause, want a response", name, err)
+		}
+	}
+}

@@ -19,8 +19,13 @@ import (
 // Any other connection is closed. That is no refused login, because it has attempted none.
 
 // SilenceLimit returns how much longer a connection from remote may stay open when it has sent nothing
-// until its deadline. It implements listener.Options.SilenceLimit.
-func (s *Server) SilenceLimit(remote net.Addr) time.Duration {
+// until its deadline, not even the start of a TLS handshake, which Sarama leaves to its first request. needsCertificate
+// is whether its listener requires a client certificate. See listener.Options.SilenceLimit.
+func (s *Server) SilenceLimit(remote net.Addr, needsCertificate bool) time.Duration {
+	if needsCertificate {
+		return idleTimeout
+	}
+
 	ctx, cancel := context.WithTimeout(s.drain, leaderWaitTimeout)
 	defer cancel()
 

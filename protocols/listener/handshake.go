@@ -99,7 +99,7 @@ func (h *handshaker) awaitInput(c *conn, deadline time.Time) {
 // stay. It then calls resume with a new deadline when there is input.
 func (h *handshaker) allowSilence(c *conn, resume func(deadline time.Time)) {
 	opt := &h.l.opt
-	if opt.SilenceLimit == nil || opt.TLS != nil || opt.WebSocket != nil {
+	if opt.SilenceLimit == nil {
 		h.fail(c, os.ErrDeadlineExceeded)
 		return
 	}

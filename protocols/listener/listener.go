@@ -61,8 +61,7 @@ type Options struct {
 	// FirstMessage, and again the TLS and WebSocket handshakes; 0 means 10 s. Time in which a connection waits for its turn does not count.
 	HandshakeTimeout time.Duration
 	// SilenceLimit, if not nil, returns how much longer a client may stay when it has sent nothing within
-	// HandshakeTimeout. It holds only its socket meanwhile, and can be displaced. The function may block, and is not used
-	// beneath TLS or WebSocket.
+	// HandshakeTimeout. It holds only its socket meanwhile, and can be displaced. The function may block.
 	SilenceLimit func(remote net.Addr) time.Duration
 	// OnError, if not nil, is called for each temporary accept error, refused or closed connection
 	// (ErrBudget, ErrDisplaced) and failed handshake (ErrHandshake). It must not block and may be

@@ -93,12 +93,15 @@ func (b *binder) firstMessage(protocol string) listener.FirstMessage {
 	return listener.HTTPRequest
 }
 
-// kafkaSilenceLimit is the listener.Options.SilenceLimit of Kafka.
-func (b *binder) kafkaSilenceLimit(remote net.Addr) time.Duration {
-	if server := b.kafka.Load(); server != nil {
-		return server.SilenceLimit(remote)
+// kafkaSilenceLimit returns the listener.Options.SilenceLimit of a Kafka socket.
+func (b *binder) kafkaSilenceLimit(socket config.Socket) func(net.Addr) time.Duration {
+	needsCertificate := socket.TLS && socket.ClientAuth == listener.ClientAuthRequire
+	return func(remote net.Addr) time.Duration {
+		if server := b.kafka.Load(); server != nil {
+			return server.SilenceLimit(remote, needsCertificate)
+		}
+		return 0
 	}
-	return 0
 }
 
 // bind binds socket listener.
@@ -116,7 +119,7 @@ func (b *binder) bind(socket config.Socket) (*listener.Listener, error) {
 		opt.Unauthenticated, opt.Places = b.unauthenticatedHTTP, b.httpPlaces
 	}
 	if socket.Protocol == "kafka" {
-		opt.SilenceLimit = b.kafkaSilenceLimit
+		opt.SilenceLimit = b.kafkaSilenceLimit(socket)
 	}
 	if socket.Proxy != "off" {
 		opt.Proxy = &listener.Proxy{Trusted: b.config.Proxy.Trusted, Required: socket.Proxy == "required"}
