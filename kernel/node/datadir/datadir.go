@@ -66,7 +66,7 @@ type nodeFile struct {
 	Identity
 }
 
-const nodeFileFormat = 6
+const nodeFileFormat = 7
 
 const (
 	NodeFileName = "node.json"
