@@ -136,6 +136,56 @@ func TestWriteDenialOnAnExchangeAlsoHoldsBehindOtherExchanges(t *testing.T) {
 	}
 }
 
+func TestStoppedBindingGivesTheAlternateExchangeNothing(t *testing.T) {
+	b := startWithTeam(t)
+	run(t, b.Addresses, "exchange declare rest --type fanout"+asAnn, "queue declare mine"+asAnn, "binding create rest mine"+asAnn,
+		"exchange declare hr --type direct --argument alternate-exchange=rest"+asAnn, "binding create hr team --key pay"+asAnn)
+
+	run(t, b.Addresses, "rule deny ann read exchange hr")
+
+	wantRouted(t, b, "hr", "pay", false)
+	wantRouted(t, b, "hr", "other", true)
+}
+
+func TestRouteAndShovelWaitForADenialBehindTheirExchange(t *testing.T) {
+	for _, denied := range []string{"exchange hr", "queue team"} {
+		t.Run(denied, func(t *testing.T) {
+			t.Parallel()
+			b := startWithTeam(t)
+			run(t, b.Addresses, "exchange declare hr --type fanout", "binding create hr team",
+				"exchange declare front --type fanout", "binding create front hr --to-exchange", "topic create events",
+				"route set copy events k --exchange front --run-as ann",
+				"shovel set relay src-exchange=amq.fanout dest-exchange=front --run-as ann", "rule deny ann write "+denied)
+			wait.For(t, "the shovel to bind its queue", func() bool { return isRouted(t, b.API(), "amq.fanout", "k") })
+			wantRouted(t, b, "amq.default", "events", true)
+			for _, path := range []string{"routes", "shovels"} {
+				wait.Contains(t, "the state of the "+path, "a rule denies writing", func() string { return b.API().Must(t, http.MethodGet, path, nil) })
+			}
+
+			run(t, b.Addresses, "rule remove ann write "+denied)
+
+			wait.Contains(t, "both messages to arrive", `"messages":2,`, func() string { return b.API().Must(t, http.MethodGet, "queues/%2F/team", nil) })
+		})
+	}
+}
+
+func TestRouteWaitsWhileAllItsMQTTTopicsAreDenied(t *testing.T) {
+	b := startWithTeam(t)
+	run(t, b.Addresses, "topic create events", "binding create amq.topic team --key dev.#", "route set commands events dev/{key}/cmd --run-as ann")
+	if out := run(t, b.Addresses, "rule deny ann write mqtt dev/other/#"); strings.Contains(out, "commands") {
+		t.Errorf("a denial of some of its topics: got %q, want the route to go on", out)
+	}
+
+	if out := run(t, b.Addresses, "rule deny ann write mqtt dev/#"); !strings.Contains(out, "commands") {
+		t.Errorf("a denial of all its topics: got %q, want it to list the route", out)
+	}
+	wantRouted(t, b, "amq.default", "events", true)
+	await(t, b.API(), "route", "error", "dev/#")
+	run(t, b.Addresses, "rule remove ann write mqtt dev/#")
+
+	wait.Contains(t, "the message to arrive", `"messages":1,`, func() string { return b.API().Must(t, http.MethodGet, "queues/%2F/team", nil) })
+}
+
 func TestTakingARightAwayReleasesNoHeldDeadLetter(t *testing.T) {
 	for _, change := range []string{"rule remove ann write mqtt dev/ann/#", "user delete ann"} {
 		t.Run(change, func(t *testing.T) {

@@ -164,7 +164,7 @@ func TestMQTTRulesHoldOnIndirectWays(t *testing.T) {
 	api.Must(t, "PUT", "topics/%2F/commands", `{}`)
 	api.Must(t, "PUT", "routes/%2F/r", `{"topic":"commands","template":"secret/w"}`)
 	u.publish("", "commands", "route")
-	wait.Above(t, "the refused route", 0, func() int { return b.Discards(t)["route_failed"] })
+	wait.Contains(t, "the denied route", `"state":"blocked"`, func() string { return g.Must(t, "GET", "routes/%2F/r", "") })
 	api.Must(t, "PUT", "parameters/shovel/%2F/s", `{"value":{"src-uri":"amqp://","src-exchange":"amq.topic","src-exchange-key":"own.in.#",
 		"dest-uri":"amqp://","dest-exchange":"amq.topic","dest-exchange-key":"own.w"}}`)
 	wait.Contains(t, "the shovel's binding", "own/in/#", func() string { return g.Must(t, "GET", "bindings", "") })

@@ -74,7 +74,7 @@ func (s *Service) Stops(after *access.Directory) (list []Stop) {
 		tenant, ok := s.view.Tenant(g.Address.Tenant)
 		if r := g.Route; ok && r != nil {
 			next := s.ActorIn(after, tenant, now.DepartureTo(after, r.Owner).Transfer(r.Owner, r.Tenant))
-			if err := next.AllowRoute(r); err != nil && s.Actor(tenant, r.Owner).AllowRoute(r) == nil {
+			if err := next.AllowRunningRoute(r); err != nil && s.Actor(tenant, r.Owner).AllowRunningRoute(r) == nil {
 				list = append(list, Stop{r.Tenant, "route", r.Name, r.Owner.User(), "stops: " + err.Error()})
 			}
 		} else if limits := s.view.Limits(topic, g); limits != nil && limits.DeadLetter {

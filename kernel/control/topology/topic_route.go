@@ -78,6 +78,21 @@ func (c *Client) AllowRoute(r *kernel.TopicRoute) error {
 	return c.checkOwner(topic.Topic)
 }
 
+// AllowRunningRoute is AllowRoute that also refuses if the user is denied every MQTT topic of the route's template.
+// That is not the fault of a record, so the route must wait.
+func (c *Client) AllowRunningRoute(r *kernel.TopicRoute) error {
+	reachesMQTT := !r.ToExchange || r.Exchange == kernel.ExchangeTopic
+	if err := c.AllowRoute(r); err != nil || !reachesMQTT || !c.Rights().HasMQTTRules() {
+		return err
+	}
+
+	template, err := routing.ParseTemplate(r.Template, !r.ToExchange)
+	if err != nil {
+		return err
+	}
+	return c.Enforce(c.Rights().UnlessAllDenied(template.Filter()))
+}
+
 // PutRoute creates or replaces a route in the client's tenant. A new route starts at the end of
 // its topic unless fromStart is set; a replaced one keeps its position.
 //

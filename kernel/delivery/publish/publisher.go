@@ -42,6 +42,8 @@ type Publisher struct {
 
 	// atomic makes a publish fail, with nothing stored, if one of its queues is full.
 	atomic bool
+	// keepsDenied says that the caller has the original of each message, and can wait; see ErrDenied.
+	keepsDenied bool
 	// class is passed to quota.Storage.Admit for all publishes.
 	class quota.Class
 
@@ -219,6 +221,9 @@ func (p *Publisher) toExchange(exchange, key string, r *kernel.Record, opt *kern
 	}
 
 	if opt.Mandatory && !routed {
+		if err := p.checkDenied(route); err != nil {
+			return 0, err
+		}
 		if err := p.logReturned(route, r, opt.Returned, token); err != nil {
 			return 0, err
 		}

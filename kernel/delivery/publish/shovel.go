@@ -1,6 +1,8 @@
 package publish
 
 import (
+	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -14,7 +16,29 @@ import (
 func (s *Service) NewShovelPublisher(c *topology.Client, stop <-chan struct{}, done kernel.Completion, atomic bool) *Publisher {
 	p := s.newPublisher(c, stop, done)
 	p.atomic = atomic
+	p.keepsDenied = true
 	return p
+}
+
+// ErrDenied matches the error of a mandatory publish by a shovel or a topic route that has no destination, because
+// its user is denied writing to a queue or exchange on its way. Nothing is stored, so the caller can retry.
+var ErrDenied = errors.New("a rule denies writing")
+
+// checkDenied returns ErrDenied if that applies to a route without destinations.
+func (p *Publisher) checkDenied(route *resolvedRoute) error {
+	if !p.keepsDenied {
+		return nil
+	}
+
+	for _, skip := range route.skipped {
+		switch skip.Reason {
+		case routing.SkipDenied:
+			return fmt.Errorf("%w to queue '%s'", ErrDenied, skip.Name)
+		case routing.SkipDeniedExchange:
+			return fmt.Errorf("%w to exchange '%s'", ErrDenied, skip.Name)
+		}
+	}
+	return nil
 }
 
 // ToQueue stores r in one queue or topic and nowhere else, whatever address r has, and without

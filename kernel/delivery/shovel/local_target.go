@@ -107,6 +107,7 @@ func (t *localTarget) classify(err error) error {
 	case err == error(ErrUnmatched):
 		return ErrUnroutable
 	case code == kernel.CodeTooLarge, code == kernel.CodeInvalidName, code == kernel.CodeInvalid,
+		t.spec.IsMove() && errors.Is(err, publish.ErrDenied),
 		t.spec.IsMove() && (code == kernel.CodeNotFound || code == kernel.CodeAccessRefused || code == kernel.CodePrecondition):
 		return Refusal(err)
 	}

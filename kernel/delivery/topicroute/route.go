@@ -76,7 +76,7 @@ func (r *routeTask) Admit(ctx context.Context) error {
 		r.route, r.client = g.Route, r.s.cfg.Topology.Actor(r.tenant, g.Route.Owner)
 		r.CloseTarget()
 	}
-	return r.client.AllowRoute(r.route)
+	return r.client.AllowRunningRoute(r.route)
 }
 
 // OpenSource implements shovel.Task.

@@ -78,7 +78,7 @@ func (t *routeTarget) classify(err error) error {
 	case err == error(shovel.ErrUnmatched):
 		return nil
 	case code == kernel.CodeTooLarge, code == kernel.CodeInvalidName,
-		code == kernel.CodeAccessRefused && t.client.AllowRoute(t.route) == nil, // a topic permission
+		code == kernel.CodeAccessRefused && t.client.AllowRunningRoute(t.route) == nil, // a topic permission
 		errors.Is(err, kernel.ErrQueueFull) && !t.route.ToExchange:
 		return shovel.Refusal(err)
 	}

@@ -65,6 +65,27 @@ func (r *Rights) UnlessDeniedAsKey(name string) Decision {
 	return Decision{Allowed: !denied, Need: Need{Permission: kernel.Write.String(), Kind: KindMQTT, Name: name}, Rule: rule}
 }
 
+// UnlessAllDenied refuses only if the MQTT denials leave no topic of a filter to write to. It does not block.
+func (r *Rights) UnlessAllDenied(filter string) Decision {
+	n := Need{Permission: kernel.Write.String(), Kind: KindMQTT, Name: filter}
+	overlaps := func(other string) bool { return Overlaps(r.expandFilter(other), filter) }
+	hasAllowRule := false
+	for s, rule := range r.mqttRules(kernel.Write) {
+		switch {
+		case rule.Others:
+		case !rule.Deny:
+			hasAllowRule = hasAllowRule || overlaps(rule.Filter)
+		case Covers(r.expandFilter(rule.Filter), filter) && !slices.ContainsFunc(rule.Except, overlaps):
+			return n.decide(s.rule(rule))
+		}
+	}
+
+	if rule, deniesOthers := r.othersDenial(); deniesOthers && !hasAllowRule {
+		return n.decide(rule)
+	}
+	return Decision{Allowed: true}
+}
+
 // UnlessKeyDenied refuses only if an MQTT rule, or a rule on the exchange, denies publishing to
 // kernel.ExchangeTopic with a routing key. It does not block.
 func (r *Rights) UnlessKeyDenied(key string) Decision {

@@ -373,6 +373,7 @@ func (t *Table) traverse(m *Match, msg *Message) (atTopic Sender) {
 		}
 		if !msg.readableBy(t.tenant, b.author, e.Name) {
 			m.withhold(t, b, msg)
+			matched++ // or the denial would give the alternate exchange a message that it did not get before
 			return
 		}
 		if b.ToExchange {

@@ -121,6 +121,38 @@ func (t *Template) Expand(dst []byte, r *kernel.Record) ([]byte, error) {
 	return dst, nil
 }
 
+// Filter returns an MQTT filter that matches the topic of every address of the template.
+func (t *Template) Filter() string {
+	const oneLevel, manyLevels = "\x00", "\x01" // a template has no control characters
+	var address strings.Builder
+	for _, p := range t.parts {
+		switch {
+		case p.field == "":
+			address.WriteString(p.text)
+		case p.multiLevel:
+			address.WriteString(manyLevels)
+		default:
+			address.WriteString(oneLevel)
+		}
+	}
+
+	name := address.String()
+	if t.dotted {
+		name = kernel.NameOfKey(name)
+	}
+
+	levels := strings.Split(name, "/")
+	for i, level := range levels {
+		if strings.Contains(level, manyLevels) {
+			return strings.Join(append(levels[:i], "#"), "/")
+		}
+		if strings.Contains(level, oneLevel) || kernel.HasWildcard(level) {
+			levels[i] = "+"
+		}
+	}
+	return strings.Join(levels, "/")
+}
+
 func (p *templatePart) valueIn(r *kernel.Record) (value []byte) {
 	if p.text == "" {
 		return r.Key

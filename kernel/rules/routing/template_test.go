@@ -55,3 +55,25 @@ func TestInvalidTemplates(t *testing.T) {
 		}
 	}
 }
+
+func TestFilterOfATemplateMatchesAllItsAddresses(t *testing.T) {
+	for _, c := range []struct {
+		template string
+		mqtt     bool
+		want     string
+	}{
+		{"dev/{key}/cmd", true, "dev/+/cmd"},
+		{"dev/a{header.x/y}/cmd.v1", true, "dev/+/cmd.v1"},
+		{"dev/a{key...}/cmd", true, "dev/#"},
+		{"dev.{key}.cmd", false, "dev/+/cmd"},
+		{"dev.a/{key}", false, "dev.a/+"},
+	} {
+		template, err := ParseTemplate(c.template, c.mqtt)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := template.Filter(); got != c.want {
+			t.Errorf("the filter of %s: got %s, want %s", c.template, got, c.want)
+		}
+	}
+}
