@@ -159,11 +159,12 @@ type smallVolume struct {
 
 func (v smallVolume) Capacity(string) (int64, error) { return v.size, nil }
 
-// TestDiskLimitOnSmallVolume checks that the free-space limit is capped at a quarter of
-// the volume.
+// TestDiskLimitOnSmallVolume checks that the default free-space limit is capped at a
+// quarter of the volume.
 func TestDiskLimitOnSmallVolume(t *testing.T) {
 	n, fs := lowNode(t)
 	n.fs = smallVolume{fs, 2 * floor}
+	n.limits.DiskFloor = 0
 	g := n.open()
 	defer n.close(g)
 	parts, _ := queue(t, g, 1, 1, kernel.RetainUsed)
