@@ -48,7 +48,9 @@ func TestRefusalIsDroppedIfProcessHasPassedMeanwhile(t *testing.T) {
 	}
 	refusal := &Refusal{Code: transport.CodeRolledBack}
 
-	peers.recordInfo(&Info{Raft: "2-a", Boot: 7, Sequence: 2}, true, nil)
+	if _, refused := peers.recordInfo(&Info{Raft: "2-a", Boot: 7, Sequence: 2}, true, nil); refused != nil {
+		t.Fatalf("a process that passes the check: got the refusal %v, want none", refused)
+	}
 	_, passed := peers.recordInfo(&Info{Raft: "2-a", Boot: 7, Sequence: 1}, false, refusal)
 	_, other := peers.recordInfo(&Info{Raft: "3-a", Boot: 7, Sequence: 1}, false, refusal)
 

@@ -36,7 +36,7 @@ func TestLinkGrantsOnlyWhatIsAllowed(t *testing.T) {
 		if got := d.Tags(id); !slices.Equal(got, []string{"management", "monitoring"}) {
 			t.Errorf("tags = %v, want management and monitoring", got)
 		}
-		if d.RightsOf(id, "").Queue(kernel.OpRead, "jobs").Allowed {
+		if checker := (access.Checker{Rights: d.RightsOf(id, "")}); checker.Operation(kernel.OpRead, access.KindQueue, "jobs").Allowed {
 			t.Error("role jobs applies, want it ignored")
 		}
 		for tenant, want := range map[string]bool{"/": true, "shop": true, "bank": false} {
