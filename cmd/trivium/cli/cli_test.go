@@ -176,6 +176,9 @@ func TestRequests(t *testing.T) {
 		"definitions import -":                                                      {"POST", "/api/definitions", `{"queues":[]}`, "", ""},
 	} {
 		answer := "[]"
+		if strings.HasPrefix(line, "definitions import") {
+			answer = "{}" // a report
+		}
 		got, _, err := run(t, 200, answer, `{"queues":[]}`, strings.Fields(line)...)
 		if err != nil || len(got) != 1 {
 			t.Errorf("%s: got requests %v, error %v; want one request and no error", line, got, err)
