@@ -6,19 +6,19 @@ set -euo pipefail
 # In the mount namespace, with home set. The directories of Go may lie in a home directory that nobody cannot enter.
 enter() {
 	mount -t tmpfs -o size=8g tmpfs "$home/tmp"
-	mount --bind -o ro "$(go env GOROOT)" "$home/go"
+	mount --bind -o ro "$(go env GOROOT)" "$home/goroot"
 	mount --bind -o ro "$(go env GOMODCACHE)" "$home/modules"
 
 	cd "$home/My Code"
 	exec setpriv --reuid nobody --regid nogroup --clear-groups \
 		env -u XDG_CACHE_HOME -u XDG_CONFIG_HOME -u GOROOT -u GOPATH -u GOTMPDIR \
-		HOME="$home" TMPDIR="$home/tmp" PATH="$home/go/bin:/usr/bin:/bin" \
+		HOME="$home" TMPDIR="$home/tmp" PATH="$home/goroot/bin:/usr/bin:/bin" \
 		GOCACHE="$home/build" GOMODCACHE="$home/modules" GOPROXY=off GOTOOLCHAIN=local "$@"
 }
 
 home=$(mktemp -d)
 trap 'rm -rf "$home"' EXIT
-mkdir "$home"/{tmp,go,modules,"My Code"}
+mkdir "$home"/{tmp,goroot,modules,"My Code"}
 
 if ! unshare --mount sh -c 'mount -t tmpfs tmpfs "$0" && setpriv --reuid nobody --regid nogroup --clear-groups true' "$home/tmp" 2>/dev/null; then
 	echo "failed to mount a volume or to change the user; running $* as the current user" >&2
