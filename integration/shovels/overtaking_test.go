@@ -220,7 +220,7 @@ func TestBoundedShovelEndsOnlyAfterItsLastMessageIfAcknowledgementsAreLost(t *te
 
 	l.swallow()
 	e.repaired.Store(true)
-	e.await(t, bodies[0])
+	wait.Above(t, "the accepted requests", 0, func() int { return len(e.accepted.all()) })
 	l.repair()
 	l.cut(false)
 	l.repair()

@@ -213,8 +213,11 @@ func (w *simWorld) same() error {
 // TestSimNet checks that replicas converge and apply only committed entries despite
 // crashes, pauses and message loss.
 func TestSimNet(t *testing.T) {
+	// A seed does not fix the election timeouts, so the rarest event needs a varying number of histories.
+	const histories, maxHistories, minUnsynced = 300, 3000, 10
+
 	var all SimNet
-	for seed := range int64(300) {
+	for seed := int64(0); seed < histories || (all.Unsynced < minUnsynced && seed < maxHistories); seed++ {
 		w := newSimWorld(seed, 3+int(seed%2)*2)
 		if err := w.run(); err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
@@ -230,7 +233,7 @@ func TestSimNet(t *testing.T) {
 	if all.Elections < 1000 || all.Truncations < 30 || all.Installs < 50 || all.Transfers < 100 {
 		t.Error("want at least 1000 elections, 30 truncations, 50 checkpoints sent and 100 transfers")
 	}
-	if all.Unsynced < 10 {
-		t.Errorf("%d leaders lost power between replicating an entry and syncing it, want at least 10", all.Unsynced)
+	if all.Unsynced < minUnsynced {
+		t.Errorf("%d leaders lost power between replicating an entry and syncing it, want at least %d", all.Unsynced, minUnsynced)
 	}
 }
