@@ -213,7 +213,7 @@ func (w *simWorld) same() error {
 // TestSimNet checks that replicas converge and apply only committed entries despite
 // crashes, pauses and message loss.
 func TestSimNet(t *testing.T) {
-	// A seed does not fix the election timeouts, so the rarest event needs a varying number of histories.
+	// The count of the rarest event varies between runs, so more histories follow until it is high enough.
 	const histories, maxHistories, minUnsynced = 300, 3000, 10
 
 	var all SimNet
