@@ -159,6 +159,10 @@ govulncheck: ## report known vulnerabilities in the code that Trivium calls; nee
 race: ## all unit tests under the race detector; needs a C compiler
 	CGO_ENABLED=1 $(GO) test -race -timeout 60m $(RACE_ROOTS)
 
+.PHONY: race-compile
+race-compile: ## only compile the packages of `make race-short`, into Go's build cache
+	@CGO_ENABLED=1 $(GO) list -race -export -test -deps $(RACE_PACKAGES) >/dev/null
+
 race-short: ## the part of `make race` that CI runs
 	CGO_ENABLED=1 $(GO) test -race -short -p $(JOBS) -timeout 15m $(RACE_PACKAGES)
 
