@@ -63,7 +63,8 @@ func entries(after uint64, n int) *raft.AppendEntriesRequest {
 	return req
 }
 
-var heartbeatRequest = &raft.AppendEntriesRequest{Term: 1}
+// heartbeatRequest returns a new request, because the transport modifies what it sends.
+func heartbeatRequest() *raft.AppendEntriesRequest { return &raft.AppendEntriesRequest{Term: 1} }
 
 func (t *catchUpTransport) send(req *raft.AppendEntriesRequest) error {
 	return t.AppendEntries("b", "b", req, &raft.AppendEntriesResponse{})
@@ -81,7 +82,7 @@ func TestLaggingFollowerIsNotPipelined(t *testing.T) {
 	if _, err := tr.AppendEntriesPipeline("b", "b"); !errors.Is(err, raft.ErrPipelineReplicationNotSupported) {
 		t.Fatalf("pipeline for a follower at 116 of 5000: got %v, want ErrPipelineReplicationNotSupported", err)
 	}
-	if err := tr.send(heartbeatRequest); err != nil { // a heartbeat carries no log position
+	if err := tr.send(heartbeatRequest()); err != nil { // a heartbeat carries no log position
 		t.Fatal(err)
 	}
 	if err := tr.send(entries(4970, 16)); err != nil {
@@ -123,11 +124,11 @@ func testAppendsWaitForUnreachableFollower(t *testing.T) {
 	got := make(chan error, 1)
 	go func() { got <- tr.send(entries(1, 1)) }()
 	synctest.Wait()
-	if tr.send(heartbeatRequest) == nil {
+	if tr.send(heartbeatRequest()) == nil {
 		t.Fatal("heartbeat to an unreachable follower succeeded")
 	}
 	f.away = false
-	if err := tr.send(heartbeatRequest); err != nil {
+	if err := tr.send(heartbeatRequest()); err != nil {
 		t.Fatal(err)
 	}
 	if err := <-got; err != nil || f.sent != 4 {
@@ -135,14 +136,14 @@ func testAppendsWaitForUnreachableFollower(t *testing.T) {
 	}
 
 	f.away = true
-	_ = tr.send(heartbeatRequest)
+	_ = tr.send(heartbeatRequest())
 	go func() { got <- tr.send(entries(2, 1)) }()
 	synctest.Wait()
 	tr.release(true)
 	if err := <-got; !errors.Is(err, errUnreachable) {
 		t.Fatalf("waiting append at shutdown: got %v, want the unreachable error", err)
 	}
-	_ = tr.send(heartbeatRequest)
+	_ = tr.send(heartbeatRequest())
 	if err := tr.send(entries(2, 1)); errors.Is(err, errUnreachable) {
 		t.Fatal("an append waited for the follower after shutdown")
 	}

@@ -23,7 +23,7 @@ func testHeartbeatsAreCoalesced(t *testing.T) {
 			defer func() { done <- struct{}{} }()
 			for k := range 20 {
 				time.Sleep(period/2 + time.Duration(17*i+31*k)*time.Millisecond%(period/2)) // jitter, as in hashicorp/raft
-				_ = t.send(heartbeatRequest)
+				_ = t.send(heartbeatRequest())
 				at[i] = append(at[i], time.Now())
 			}
 		}()
@@ -51,11 +51,11 @@ func TestShutdownReleasesHeartbeats(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		last := uint64(0)
 		_, tr := newFaulty(&last)
-		_ = tr.send(heartbeatRequest)
+		_ = tr.send(heartbeatRequest())
 		time.Sleep(tr.period / 2)
 		begin := time.Now()
 		go func() {
-			_ = tr.send(heartbeatRequest)
+			_ = tr.send(heartbeatRequest())
 			if d := time.Since(begin); d != 0 {
 				t.Errorf("heartbeat was delayed by %v, want 0", d)
 			}
@@ -77,11 +77,11 @@ func TestNoQuiescenceForSlowFollower(t *testing.T) {
 			t.Fatal(err)
 		}
 		f.takes = tr.period / 3
-		_ = tr.send(heartbeatRequest)
+		_ = tr.send(heartbeatRequest())
 		time.Sleep(tr.period/2 - f.takes)
 		for range 3 {
 			begin := time.Now()
-			_ = tr.send(heartbeatRequest)
+			_ = tr.send(heartbeatRequest())
 			if time.Since(begin) != f.takes {
 				t.Errorf("heartbeat took %v, want only the follower's response time", time.Since(begin))
 			}
@@ -103,7 +103,7 @@ func TestPipelineSuppressesIdleAppends(t *testing.T) {
 func testPipelineSuppressesIdleAppends(t *testing.T) {
 	last := uint64(100)
 	f, tr := newFaulty(&last)
-	_ = tr.send(heartbeatRequest)
+	_ = tr.send(heartbeatRequest())
 	if err := tr.send(entries(99, 1)); err != nil {
 		t.Fatal(err)
 	}
@@ -144,14 +144,14 @@ func testPipelineSuppressesIdleAppends(t *testing.T) {
 		t.Error("want exactly one empty append after the suppression period")
 	}
 	f.away = true
-	_ = tr.send(heartbeatRequest)
+	_ = tr.send(heartbeatRequest())
 	f.away = false
 	for range 2 {
 		if !said() {
 			t.Error("an append to an unreachable follower was suppressed")
 		}
 	}
-	_ = tr.send(heartbeatRequest)
+	_ = tr.send(heartbeatRequest())
 	if said() {
 		t.Error("a redundant append was sent after the follower became reachable")
 	}
