@@ -18,8 +18,8 @@ var (
 	attempts     = flag.Int("attempts", len(paces), "runs of a differing sequence before it fails")
 )
 
-func TestSequencesMatchRabbitMQ(t *testing.T) {
-	var rabbitMQ harness.Addresses
+// startRabbitMQ returns the RabbitMQ that the flags select, or skips the test.
+func startRabbitMQ(t *testing.T) (rabbitMQ harness.Addresses) {
 	switch {
 	case *running != "":
 		rabbitMQ.AMQP, rabbitMQ.HTTP, _ = strings.Cut(*running, ",")
@@ -28,7 +28,11 @@ func TestSequencesMatchRabbitMQ(t *testing.T) {
 	default:
 		t.Skip("needs RabbitMQ; run make test-differential")
 	}
-	trivium := harness.Start(t).Addresses
+	return rabbitMQ
+}
+
+func TestSequencesMatchRabbitMQ(t *testing.T) {
+	rabbitMQ, trivium := startRabbitMQ(t), harness.Start(t).Addresses
 
 	var reruns atomic.Int64
 	t.Cleanup(func() { t.Logf("%d reruns at a slower pace", reruns.Load()) })

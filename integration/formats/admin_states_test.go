@@ -79,7 +79,8 @@ var adminStates = []state{
 		c.declare("paused", nil)
 		c.api(http.MethodPost, "queues/%2F/paused@/pause", "")
 	}, func(c *clients) {
-		c.await("queues/%2F/short@", `"messages":2,`, `"operator_policy":"short@"`)
+		c.await("queues/%2F/short@", `"messages":2,`, `"policy":"short@"`)
+		c.await("operator-policies/%2F/short@", `"delivery-limit":9`)
 		c.queue("short").has("1", "2")
 		c.await("queues/%2F/paused@", `"paused":true`)
 	}},

@@ -50,7 +50,7 @@ func TestPolicies(t *testing.T) {
 		wait.Equal(t, fmt.Sprintf("%s has %d messages", queue, n), n, func() int { return depth(t, ch, queue) })
 	}
 	if status, _ := g.Call(t, "PUT", "/api/policies/%2F/trim",
-		`{"pattern":"^orders","apply-to":"queues","priority":"1","definition":{"max-length":4,"dead-letter-exchange":"","dead-letter-routing-key":"dead","ha-mode":"all"}}`); status != 201 {
+		`{"pattern":"^orders","apply-to":"queues","priority":"1","definition":{"max-length":4,"dead-letter-exchange":"","dead-letter-routing-key":"dead","queue-version":2}}`); status != 201 {
 		t.Errorf("a new policy: %d", status)
 	}
 	becomes("orders", 4)
@@ -61,12 +61,12 @@ func TestPolicies(t *testing.T) {
 	}
 	becomes("orders", 2)
 	q := harness.Get[object](t, g, "/api/queues/%2F/orders")
-	effective := object{"dead-letter-exchange": "", "dead-letter-routing-key": "dead", "ha-mode": "all", "max-length": 2.0}
+	effective := object{"dead-letter-exchange": "", "dead-letter-routing-key": "dead", "max-length": 2.0}
 	if q["policy"] != "trim" || q["operator_policy"] != "bound" || !reflect.DeepEqual(q["effective_policy_definition"], effective) {
 		t.Errorf("wrong policy %v, operator policy %v or effective definition %v", q["policy"], q["operator_policy"], q["effective_policy_definition"])
 	}
 	want := object{"vhost": "/", "name": "trim", "pattern": "^orders", "apply-to": "queues", "priority": 1.0,
-		"definition": object{"max-length": 4.0, "dead-letter-exchange": "", "dead-letter-routing-key": "dead", "ha-mode": "all"}}
+		"definition": object{"max-length": 4.0, "dead-letter-exchange": "", "dead-letter-routing-key": "dead", "queue-version": 2.0}}
 	for _, path := range []string{"/api/policies", "/api/policies/%2F"} {
 		if got := harness.Get[[]object](t, g, path); len(got) != 1 || !reflect.DeepEqual(got[0], want) {
 			t.Errorf("GET %s: unexpected policies %v", path, got)
@@ -140,7 +140,7 @@ func TestPoliciesInDefinitions(t *testing.T) {
 		"queues":[{"name":"o","vhost":"shop","durable":true,"auto_delete":false,"arguments":{}}],
 		"permissions":[{"user":"guest","vhost":"shop","configure":".*","write":".*","read":".*"}]}`)
 	q := harness.Get[object](t, g, "/api/queues/shop/o")
-	if want := (object{"max-length": 3.0, "expires": 3600000.0, "ha-mode": "exactly", "ha-params": 2.0}); !reflect.DeepEqual(q["effective_policy_definition"], want) {
+	if want := (object{"max-length": 3.0, "expires": 3600000.0}); !reflect.DeepEqual(q["effective_policy_definition"], want) {
 		t.Errorf("wrong effective policy definition %v", q["effective_policy_definition"])
 	}
 	other := harness.Start(t).API()

@@ -171,7 +171,7 @@ func (c *caller) describeQueue(q *status.ShareGroup) api.Queue {
 		p := t.QueuePolicies(q.Topic, q.Spec)
 		info.Policy = policyName(p.Policy)
 		info.OperatorPol = policyName(p.Operator)
-		info.EffectivePol = fieldtable.ObjectOf(p.Definition())
+		info.EffectivePol = fieldtable.ObjectOf(t.ActingKeys(q.Topic, q.Spec, p))
 		info.LimitIgnored = t.IgnoresLengthLimit(q.Topic, q.Spec)
 	}
 

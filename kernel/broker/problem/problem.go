@@ -63,6 +63,7 @@ const (
 	Certificate    Kind = "certificate"
 	Loopback       Kind = "loopback_address"
 	LostRecords    Kind = "lost_records"
+	Policy         Kind = "policy"
 	Binding        Kind = "binding"
 	ExchangeLog    Kind = "exchange_log"
 	Route          Kind = "route"
@@ -80,7 +81,7 @@ const (
 // kinds lists the kinds in the order in which problems of one severity are shown: causes first.
 var kinds = []Kind{
 	NotReady, Alarm, MissingNode, NoQuorum, MissingReplica, SlowDisk, CriticalZone, Clock, Certificate, OpenFiles, Loopback,
-	Failing, LostRecords, Binding, ExchangeLog, Route, Shovel, Stuck, FullQueue, Discards, Refusals, OvertakenGroup, Unchecked,
+	Failing, LostRecords, Binding, ExchangeLog, Route, Shovel, Stuck, FullQueue, Discards, Refusals, OvertakenGroup, Policy, Unchecked,
 }
 
 // Problem is one thing that is wrong.
@@ -221,6 +222,7 @@ func (s *Service) run(v *survey) {
 
 	checks := []func(context.Context) []Problem{
 		s.ofNodes, s.ofBackups, s.ofObstacles, s.ofRecords, s.ofBindings, s.ofExchangeLogs, s.ofRoutes, s.ofShovels, s.ofConsumerGroups,
+		s.ofPolicies,
 	}
 	found := make([][]Problem, len(checks))
 	var calls sync.WaitGroup

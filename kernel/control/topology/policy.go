@@ -95,13 +95,12 @@ func (s *Service) CheckPolicyDenials(p kernel.Policy) (err error) {
 		ops = append(ops, kernel.OpDelete)
 	}
 
-	p.Operator = false // both kinds match alike
 	state, author, set := s.view.State(), s.Actor(tenant, p.Author), policy.New([]*kernel.Policy{&p})
 	state.TopicsOf(p.Tenant, func(t *kernel.Topic) {
 		state.ShareGroupsOf(t.ID, func(g *catalog.ShareGroup) {
 			q, name := metacache.Declaration(t, g), metacache.QueueName(g.Address)
 			for _, op := range ops {
-				if err == nil && q != nil && set.Queue(name, q.Type).Policy != nil {
+				if err == nil && q != nil && set.Matches(policy.Subject{Kind: policy.Queue, Name: name, Type: q.Type}) {
 					err = author.refusal(author.Rights().UnlessQueueDenied(op, name))
 				}
 			}

@@ -2,6 +2,7 @@ package topology
 
 import (
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/metacache"
 	"github.com/trivium-mq/trivium/kernel/rules/policy"
 	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
 )
@@ -49,9 +50,7 @@ func (ch *change) requestedGroup(t *kernel.Topic) (uint32, error) {
 		return 0
 	}
 
-	kind := kernel.Classic
 	if t.Queue != nil {
-		kind = t.Queue.Type
 		if a := queuesettings.Find(t.Queue.Arguments, queuesettings.DataGroup); a != nil {
 			if id := usable(a.Value); id != 0 {
 				return id, nil
@@ -60,6 +59,6 @@ func (ch *change) requestedGroup(t *kernel.Topic) (uint32, error) {
 				"invalid arg '%s' for queue '%s' in vhost '%s': %s is not the ID of a data group that takes new queues", a.Name, t.Name, t.Tenant, describe(a))
 		}
 	}
-	v, _ := policy.Value(ch.tenant.Policies().Queue(t.Name, kind).Policy, queuesettings.DataGroup)
+	v, _ := policy.Value(ch.tenant.Policies().Choose(metacache.TopicSubject(t), false), queuesettings.DataGroup)
 	return usable(v), nil
 }

@@ -46,15 +46,6 @@ func queueOf(t *kernel.Topic, g *catalog.ShareGroup) *kernel.Queue {
 	return Declaration(t, g)
 }
 
-// QueuePolicies returns the policies that apply to a share group of topic; none if the group
-// is not a queue.
-func (t *Tenant) QueuePolicies(topic *kernel.Topic, g *catalog.ShareGroup) policy.Effective {
-	if q := queueOf(topic, g); q != nil {
-		return queuePolicies(t.Policies(), topic, g, q)
-	}
-	return policy.Effective{}
-}
-
 // ShovelPrefix begins the name of a queue or share group that a shovel declares to read its source.
 const ShovelPrefix = access.ShovelPrefix
 
@@ -62,16 +53,6 @@ const ShovelPrefix = access.ShovelPrefix
 // the topic's other readers get.
 func copiesLog(t *kernel.Topic, g *catalog.ShareGroup) bool {
 	return g.Route != nil || (t.Kind == kernel.Plain && !g.Address.IsOwn() && strings.HasPrefix(g.Address.Group, ShovelPrefix))
-}
-
-// queuePolicies returns the policies of a share group that is declared as q. A policy for all queues
-// must not shorten the copy of a log, so only the operator's applies to it.
-func queuePolicies(all *policy.Set, t *kernel.Topic, g *catalog.ShareGroup, q *kernel.Queue) policy.Effective {
-	effective := all.Queue(QueueName(g.Address), q.Type)
-	if copiesLog(t, g) {
-		effective.Policy = nil
-	}
-	return effective
 }
 
 // policies returns a tenant's policies. The nil set of a missing tenant is empty.
@@ -102,7 +83,7 @@ func LimitsUnder(policies *policy.Set, t *kernel.Topic, g *catalog.ShareGroup) *
 	case CreatedByKafka(g):
 		// Policies may set no TTL or length limit: such a group must not block the topic's producers.
 		l.DeliveryLimit = g.AcquiredLimit - 1 // it counts redeliveries
-		p := undeclaredLimits(policies, g)
+		p := undeclaredLimits(policies, t, g)
 		l.Retry = p.Retry
 		l.OrderBy = p.OrderBy
 		l.DeadLetter = p.DeadLetter
@@ -110,7 +91,7 @@ func LimitsUnder(policies *policy.Set, t *kernel.Topic, g *catalog.ShareGroup) *
 		l.DeadLetterKey = p.DeadLetterKey
 		l.DeadLetterAuthor = p.DeadLetterAuthor
 	case q != nil:
-		l = queuePolicies(policies, t, g, q).Limits(q)
+		l = policies.For(GroupSubject(t, g)).Limits(q)
 		if !l.DeadLetter || l.Overflow != kernel.RejectPublish || q.Type != kernel.Quorum {
 			l.AtLeastOnce = false // otherwise the queue would grow without bound
 		}
@@ -118,7 +99,7 @@ func LimitsUnder(policies *policy.Set, t *kernel.Topic, g *catalog.ShareGroup) *
 			l.MaxLength, l.MaxBytes = kernel.Unlimited, kernel.Unlimited
 		}
 	case !g.Address.IsPrivate(): // an MQTT shared subscription
-		p := undeclaredLimits(policies, g)
+		p := undeclaredLimits(policies, t, g)
 		l.Retry = p.Retry
 		l.OrderBy = p.OrderBy
 	}
@@ -147,14 +128,14 @@ func (t *Tenant) IgnoresLengthLimit(topic *kernel.Topic, g *catalog.ShareGroup) 
 		return false
 	}
 
-	l := queuePolicies(t.Policies(), topic, g, q).Limits(q)
+	l := t.Policies().For(GroupSubject(topic, g)).Limits(q)
 	return refusesForReader(g, &l)
 }
 
 // undeclaredLimits returns the limits that a share group would have as a classic queue.
-func undeclaredLimits(policies *policy.Set, g *catalog.ShareGroup) kernel.Limits {
+func undeclaredLimits(policies *policy.Set, t *kernel.Topic, g *catalog.ShareGroup) kernel.Limits {
 	q := &kernel.Queue{Durable: true, Arguments: g.Arguments}
-	return policies.Queue(QueueName(g.Address), kernel.Classic).Limits(q)
+	return policies.For(GroupSubject(t, g)).Limits(q)
 }
 
 // Retention returns a topic's effective retention, including its cleanup policy and
@@ -194,7 +175,7 @@ func (v *View) RetentionLimits(t *kernel.Topic) kernel.Retention {
 	if t.Kind != kernel.Plain {
 		return own
 	}
-	effective := v.policies(t.Tenant).Queue(t.Name, kind)
+	effective := v.policies(t.Tenant).For(TopicSubject(t))
 	r := effective.Retention(own, age, bytes)
 	if kind == kernel.Stream {
 		r = effective.StreamRetention(r)

@@ -83,7 +83,7 @@ func TestHighestPriorityApplies(t *testing.T) {
 		{"orders", kernel.Quorum, "a", ""},
 		{"orders.eu", kernel.Quorum, "b", ""},
 	} {
-		e := set.Queue(tc.queue, tc.typ)
+		e := set.For(Subject{Kind: Queue, Name: tc.queue, Type: tc.typ})
 		op := ""
 		if e.Operator != nil {
 			op = e.Operator.Name
@@ -96,7 +96,7 @@ func TestHighestPriorityApplies(t *testing.T) {
 		t.Errorf("exchange: %v", p)
 	}
 	var none *Set
-	if none.Exchange("x") != nil || none.Queue("q", kernel.Classic) != (Effective{}) {
+	if none.Exchange("x") != nil || none.For(Subject{Kind: Queue, Name: "q"}) != (Effective{}) {
 		t.Error("an absent set has policies")
 	}
 }

@@ -2,6 +2,7 @@ package policy
 
 import (
 	"cmp"
+	"iter"
 	"slices"
 	"sync/atomic"
 
@@ -39,6 +40,22 @@ func (r *rule) matches(name string) bool {
 // New makes a set of policies, all of which have passed Check. It keeps them.
 func New(policies []*kernel.Policy) *Set {
 	s := &Set{}
+	s.add(policies)
+	return s
+}
+
+// With returns the set in which p, which has passed Check, replaces its namesake. s may be nil.
+func (s *Set) With(p *kernel.Policy) *Set {
+	isReplaced := func(r rule) bool { return r.Name == p.Name && r.Operator == p.Operator }
+	next := &Set{
+		own:      slices.DeleteFunc(slices.Clone(s.rules(false)), isReplaced),
+		operator: slices.DeleteFunc(slices.Clone(s.rules(true)), isReplaced),
+	}
+	next.add([]*kernel.Policy{p})
+	return next
+}
+
+func (s *Set) add(policies []*kernel.Policy) {
 	for _, p := range policies {
 		re, err := pattern.Compile(p.Pattern)
 		if err != nil {
@@ -56,7 +73,16 @@ func New(policies []*kernel.Policy) *Set {
 	}
 	slices.SortFunc(s.own, order)
 	slices.SortFunc(s.operator, order)
-	return s
+}
+
+func (s *Set) rules(operator bool) []rule {
+	switch {
+	case s == nil:
+		return nil
+	case operator:
+		return s.operator
+	}
+	return s.own
 }
 
 // Effective holds an object's policy and operator policy; either may be nil.
@@ -64,42 +90,50 @@ type Effective struct {
 	Policy, Operator *kernel.Policy
 }
 
-// Queue returns the policies that apply to a queue: of each sort the one with
-// the highest priority, and of equal ones the first by name.
-func (s *Set) Queue(name string, t kernel.QueueType) Effective {
-	if s == nil {
-		return Effective{}
-	}
+// For returns the policies that apply to a subject; see Choose.
+func (s *Set) For(subject Subject) Effective {
+	return Effective{s.Choose(subject, false), s.Choose(subject, true)}
+}
 
-	fits := func(to kernel.PolicyTarget) bool {
-		switch to {
-		case kernel.PolicyAll, kernel.PolicyQueues:
-			return true
-		case kernel.PolicyClassicQueues:
-			return t == kernel.Classic
-		case kernel.PolicyQuorumQueues:
-			return t == kernel.Quorum
-		case kernel.PolicyStreams:
-			return t == kernel.Stream
+// Choose returns the policy, or the operator policy, that applies to a subject, or nil. Of those that match, it is the
+// one with the highest priority, and of equal ones the first by name. As in RabbitMQ, a queue passes over a whole
+// policy if one of its keys does not suit the queue's type. For example, a quorum queue takes no policy with ha-mode.
+func (s *Set) Choose(subject Subject, operator bool) *kernel.Policy {
+	for p := range s.Matching(subject, operator) {
+		if subject.UnsuitableKey(p) == "" {
+			return p
 		}
-		return false
 	}
-	return Effective{first(s.own, name, fits), first(s.operator, name, fits)}
+	return nil
+}
+
+// Matching yields the policies, or the operator policies, whose apply-to and pattern match a subject, in the order
+// of their precedence. That includes those which the subject passes over.
+func (s *Set) Matching(subject Subject, operator bool) iter.Seq[*kernel.Policy] {
+	return func(yield func(*kernel.Policy) bool) {
+		for _, r := range s.rules(operator) {
+			if subject.IsTargetOf(r.Policy) && r.matches(subject.Name) && !yield(r.Policy) {
+				return
+			}
+		}
+	}
+}
+
+// Matches reports whether Matching yields any policy or operator policy.
+func (s *Set) Matches(subject Subject) bool {
+	for _, operator := range []bool{false, true} {
+		for range s.Matching(subject, operator) {
+			return true
+		}
+	}
+	return false
 }
 
 // Exchange returns the policy that applies to an exchange, or nil.
 func (s *Set) Exchange(name string) *kernel.Policy {
-	if s == nil {
-		return nil
-	}
-	return first(s.own, name, func(to kernel.PolicyTarget) bool {
-		return to == kernel.PolicyAll || to == kernel.PolicyExchanges
-	})
-}
-
-func first(rules []rule, name string, fits func(kernel.PolicyTarget) bool) *kernel.Policy {
-	for _, r := range rules {
-		if fits(r.ApplyTo) && r.matches(name) {
+	for _, r := range s.rules(false) {
+		isTarget := r.ApplyTo == kernel.PolicyAll || r.ApplyTo == kernel.PolicyExchanges
+		if isTarget && r.matches(name) {
 			return r.Policy
 		}
 	}
@@ -119,7 +153,7 @@ func Value(p *kernel.Policy, name string) (any, bool) {
 	return nil, false
 }
 
-// Definition returns the effective settings for listings: those of the policy,
+// Definition returns the merged settings: those of the policy,
 // and of the operator policy where that one is smaller or alone.
 func (e Effective) Definition() []kernel.Argument {
 	var list []kernel.Argument
@@ -140,6 +174,11 @@ func (e Effective) Definition() []kernel.Argument {
 	}
 	Sort(list)
 	return list
+}
+
+// Acting returns the entries of Definition that can have an effect on a subject.
+func (e Effective) Acting(subject Subject) []kernel.Argument {
+	return slices.DeleteFunc(e.Definition(), func(a kernel.Argument) bool { return !subject.Takes(a) })
 }
 
 // tighter reports whether limit is smaller than another one; a negative one is

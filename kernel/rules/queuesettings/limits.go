@@ -67,10 +67,7 @@ func Limits(q *kernel.Queue, definition []kernel.Argument, author kernel.Owner) 
 // inPolicy returns the setting's entry in a definition if it applies to queues of a type, or nil.
 func (s *Setting) inPolicy(definition []kernel.Argument, t kernel.QueueType) *kernel.Argument {
 	i := slices.IndexFunc(definition, func(a kernel.Argument) bool { return a.Name == s.Name })
-	if i < 0 || !s.fits(t) {
-		return nil
-	}
-	if s.Name == Overflow && t == kernel.Quorum && definition[i].Value == overflowModes[kernel.RejectPublishDeadLetter] {
+	if i < 0 || !s.accepts(definition[i].Value, t) {
 		return nil
 	}
 	return &definition[i]

@@ -4,7 +4,6 @@
 package queuesettings
 
 import (
-	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -77,6 +76,7 @@ const (
 	policyOnly                   // it is no argument
 	ofLog                        // it configures the topic, so only the queue that owns that may have it
 	zeroIsNone                   // an argument of 0 sets no limit
+	extension                    // RabbitMQ 4.2 lacks it
 
 	byPolicies = byPolicy | byOperator
 )
@@ -169,13 +169,14 @@ var table = []Setting{
 		flags: compared | byPolicy | hint,
 	},
 	{Name: "queue-master-locator", Type: text, flags: compared | byPolicy | hint},
-	{Name: DedupWindow, Type: ttl, flags: compared | byPolicy | ofLog},
-	{Name: Retention, Type: retention, policyKey: RetentionAge, flags: compared | byPolicy | ofLog},
-	{Name: RetentionBytes, Type: positive, flags: compared | byPolicy | ofLog},
-	{Name: StartOffset, Type: position, flags: compared},
-	{Name: DataGroup, Type: dataGroup, flags: byPolicy},
+	{Name: DedupWindow, Type: ttl, flags: compared | byPolicy | ofLog | extension},
+	{Name: Retention, Type: retention, policyKey: RetentionAge, flags: compared | byPolicy | ofLog | extension},
+	{Name: RetentionBytes, Type: positive, flags: compared | byPolicy | ofLog | extension},
+	{Name: StartOffset, Type: position, flags: compared | extension},
+	{Name: DataGroup, Type: dataGroup, flags: byPolicy | extension},
 	{
-		Name: RetryType, Type: oneOf("invalid_delayed_retry_type", kernel.RetryTypes...), queues: classicAndQuorum, flags: compared | byPolicies,
+		Name: RetryType, Type: oneOf("invalid_delayed_retry_type", kernel.RetryTypes...), queues: classicAndQuorum,
+		flags: compared | byPolicies | extension,
 		Kafka: &KafkaConfig{Name: "share.delayed.retry.type", Default: kernel.RetryTypes[0]},
 		apply: func(l *kernel.Limits, v value) {
 			l.Retry.Returned = v.text == "all" || v.text == "returned"
@@ -183,22 +184,22 @@ var table = []Setting{
 		},
 	},
 	{
-		Name: RetryMin, Type: NonNegative, queues: classicAndQuorum, flags: compared | byPolicies,
+		Name: RetryMin, Type: NonNegative, queues: classicAndQuorum, flags: compared | byPolicies | extension,
 		Kafka: &KafkaConfig{Name: "share.delayed.retry.min.ms", Default: "1000", Min: 1},
 		apply: func(l *kernel.Limits, v value) { l.Retry.Min = Milliseconds(v.number) },
 	},
 	{
-		Name: RetryMax, Type: NonNegative, queues: classicAndQuorum, flags: compared | byPolicies,
+		Name: RetryMax, Type: NonNegative, queues: classicAndQuorum, flags: compared | byPolicies | extension,
 		Kafka: &KafkaConfig{Name: "share.delayed.retry.max.ms", Default: "0"},
 		apply: func(l *kernel.Limits, v value) { l.Retry.Max = Milliseconds(v.number) },
 	},
 	{
-		Name: RetryMultiplier, Type: NonNegative, queues: classicAndQuorum, flags: compared | byPolicies,
+		Name: RetryMultiplier, Type: NonNegative, queues: classicAndQuorum, flags: compared | byPolicies | extension,
 		Kafka: &KafkaConfig{Name: "share.delayed.retry.multiplier", Default: "0"},
 		apply: func(l *kernel.Limits, v value) { l.Retry.Multiplier = v.number },
 	},
 	{
-		Name: OrderBy, Type: orderBy, queues: classicAndQuorum, flags: compared | byPolicy,
+		Name: OrderBy, Type: orderBy, queues: classicAndQuorum, flags: compared | byPolicy | extension,
 		Kafka: &KafkaConfig{Name: KafkaOrderBy, Default: kernel.OrderByNone},
 		apply: func(l *kernel.Limits, v value) {
 			if v.text != kernel.OrderByNone {
@@ -243,16 +244,16 @@ func Find(arguments []kernel.Argument, name string) *kernel.Argument {
 // CheckPolicy returns what is wrong with an entry in the definition of a policy or an operator
 // policy, or "".
 func CheckPolicy(a kernel.Argument, operator bool) string {
-	i := slices.IndexFunc(table, func(s Setting) bool { return s.is(byPolicy) && cmp.Or(s.policyKey, s.Name) == a.Name })
+	s := byPolicyKey[a.Name]
 	switch {
-	case i < 0, operator && table[i].is(hint) && !table[i].is(byOperator):
+	case s == nil, operator && s.is(hint) && !s.is(byOperator):
 		return fmt.Sprintf("'%s' is not a recognised policy setting", a.Name)
-	case operator && !table[i].is(byOperator):
+	case operator && !s.is(byOperator):
 		return fmt.Sprintf("'%s' is not a recognised operator policy setting", a.Name)
-	case table[i].is(hint):
+	case s.is(hint):
 		return ""
 	}
-	if problem := table[i].Type.CheckPolicy(a.Value); problem != "" {
+	if problem := s.Type.CheckPolicy(a.Value); problem != "" {
 		return a.Name + " " + problem
 	}
 	return ""

@@ -1,0 +1,89 @@
+package policy
+
+import (
+	"slices"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rules/queuesettings"
+)
+
+// Subject is a queue, another share group or a topic, as policies see it.
+type Subject struct {
+	Kind Kind
+	Name string
+	Type kernel.QueueType // Classic unless it was declared
+	// OnlyOperator means that only operator policies apply.
+	OnlyOperator bool
+}
+
+// Kind says which keys of a policy can act on a Subject.
+type Kind uint8
+
+// The kinds. RabbitMQ has only queues. For the other kinds no policy is passed over, and keys that do not suit
+// them are ignored one by one.
+const (
+	None          Kind = iota // no policy applies
+	Queue                     // the own share group of a topic
+	DeclaredGroup             // an additional share group that was declared as a queue
+	KafkaGroup                // a share group that a Kafka consumer has created
+	MQTTGroup                 // a shared subscription that was never declared
+	Topic                     // a topic that is no queue
+)
+
+// IsDeclared reports whether the subject takes the settings of a queue.
+func (s Subject) IsDeclared() bool { return s.Kind == Queue || s.Kind == DeclaredGroup }
+
+// IsTargetOf reports whether the apply-to of a policy includes the subject.
+func (s Subject) IsTargetOf(p *kernel.Policy) bool {
+	if s.Kind == None || (s.OnlyOperator && !p.Operator) {
+		return false
+	}
+
+	switch p.ApplyTo {
+	case kernel.PolicyAll, kernel.PolicyQueues:
+		return true
+	case kernel.PolicyClassicQueues:
+		return s.Type == kernel.Classic
+	case kernel.PolicyQuorumQueues:
+		return s.Type == kernel.Quorum
+	case kernel.PolicyStreams:
+		return s.Type == kernel.Stream
+	}
+	return false
+}
+
+// UnsuitableKey returns the key for which the subject passes over a policy, or "".
+func (s Subject) UnsuitableKey(p *kernel.Policy) string {
+	if s.Kind != Queue {
+		return ""
+	}
+	return queuesettings.UnsuitableKey(p.Definition, s.Type)
+}
+
+// deliveryKeys act on every share group.
+var deliveryKeys = []string{
+	queuesettings.RetryType, queuesettings.RetryMin, queuesettings.RetryMax, queuesettings.RetryMultiplier, queuesettings.OrderBy,
+}
+
+// Takes reports whether an entry of a definition can have an effect on the subject.
+func (s Subject) Takes(a kernel.Argument) bool {
+	switch s.Kind {
+	case Queue:
+		return queuesettings.Acts(a, s.Type)
+	case DeclaredGroup:
+		return s.Type != kernel.Stream && queuesettings.Acts(a, s.Type) && !queuesettings.ConfiguresTopic(a.Name)
+	case KafkaGroup:
+		isDeadLetterKey := a.Name == queuesettings.DeadLetterExchange || a.Name == queuesettings.DeadLetterKey
+		return isDeadLetterKey || slices.Contains(deliveryKeys, a.Name)
+	case MQTTGroup:
+		return slices.Contains(deliveryKeys, a.Name)
+	case Topic:
+		return a.Name == queuesettings.DataGroup
+	}
+	return false
+}
+
+// TakesAny reports whether some key of a policy, which may be nil, can have an effect on the subject.
+func (s Subject) TakesAny(p *kernel.Policy) bool {
+	return p != nil && slices.ContainsFunc(p.Definition, s.Takes)
+}
