@@ -186,6 +186,7 @@ func (mgr *Manager) Attach(r Replicas) {
 		mgr.work.Go(mgr.observe)
 		mgr.work.Go(mgr.reconcile)
 		mgr.work.Go(mgr.balancer.run)
+		mgr.work.Go(mgr.checkSeeds)
 	})
 }
 
