@@ -12,6 +12,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -142,7 +143,11 @@ type Secure struct{ AMQP, MQTT, Kafka, HTTP, WS, WSS string }
 func StartSecure(t testing.TB, a *Authority, args ...string) (*Broker, Secure) {
 	t.Helper()
 	var at Secure
-	flags := []string{"--tls-client-ca", a.CA}
+	var flags []string
+	line := strings.Join(args, " ")
+	if strings.Contains(line, "-client-auth") || strings.Contains(line, "-client-crl") { // a CA without a use gets a warning
+		flags = []string{"--tls-client-ca", a.CA}
+	}
 	for name, addr := range map[string]*string{
 		"amqp-tls": &at.AMQP, "mqtt-tls": &at.MQTT, "kafka-tls": &at.Kafka, "http-tls": &at.HTTP, "mqtt-ws": &at.WS, "mqtt-wss": &at.WSS,
 	} {

@@ -37,3 +37,14 @@ func TestExplicitDiskThresholdIsUsed(t *testing.T) {
 	}
 	harness.ExpectOutput(t, 1, []string{"status", "--url", "http://" + b.HTTP}, "publishing requires 1024000000 MiB (disk.low)")
 }
+
+func TestSettingWithoutEffectIsNamedByTheCheckAndAtTheStart(t *testing.T) {
+	const want = "mqtt.ws_path: has no effect without mqtt.ws_listen"
+
+	harness.ExpectOutput(t, 1, []string{"config", "check", "--mqtt-ws-path", "/mqtt"}, want)
+	b := harness.StartAlone(t, "--mqtt-ws-path", "/mqtt")
+
+	if !strings.Contains(b.Output(), want) {
+		t.Errorf("the log of the start: got no line with %q", want)
+	}
+}

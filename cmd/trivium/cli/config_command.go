@@ -74,6 +74,13 @@ func configShowCommand() *cobra.Command {
 				return UsageError{fmt.Errorf("--output: %q is neither yaml nor json", output)}
 			}
 			loaded, err := config.Load(&flags, os.Environ())
+			if problems, ok := errors.AsType[config.Problems](err); ok {
+				err = problems.Fatal()
+			}
+			for _, warning := range loaded.Warnings {
+				printWarning(warning.String())
+			}
+
 			if output == "json" {
 				return errors.Join(loaded.WriteJSON(cmd.OutOrStdout()), err)
 			}

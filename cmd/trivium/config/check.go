@@ -100,6 +100,7 @@ func (c *Config) check(p *problems) {
 	c.checkSockets(p)
 	c.checkProxyHeader(p)
 	c.checkBackup(p)
+	c.checkEffects(p)
 }
 
 // Socket describes one listener, which may be turned off.

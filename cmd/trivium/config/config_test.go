@@ -80,6 +80,7 @@ amqp:
   listen: 127.0.0.1:1
 mqtt:
   listen: off
+  ws_listen: 127.0.0.1:4
   ws_origins:
     - https://a.example.com
     - https://b.example.com
@@ -188,7 +189,7 @@ func TestConflictingSettings(t *testing.T) {
 // TestShow checks that the printed configuration masks secrets and otherwise
 // loads back to the same values.
 func TestShow(t *testing.T) {
-	l, problems := load(t, "", []string{"TRIVIUM_ADMIN_PASSWORD=hush", "TRIVIUM_ADMIN_USER=root"}, []string{"--mqtt-ws-origins", "https://a.example.com,*", "--amqp-heartbeat", "90s"})
+	l, problems := load(t, "", []string{"TRIVIUM_ADMIN_PASSWORD=hush", "TRIVIUM_ADMIN_USER=root"}, []string{"--mqtt-ws-listen", ":8083", "--mqtt-ws-origins", "https://a.example.com,*", "--amqp-heartbeat", "90s"})
 	if len(problems) > 0 {
 		t.Fatal(problems)
 	}
@@ -319,7 +320,7 @@ func TestSizeAndDurationValidation(t *testing.T) {
 // a browser's Origin header.
 func TestWebOrigins(t *testing.T) {
 	for _, good := range []string{"*", "null", "https://app.example.com", "http://localhost:8080", "https://[::1]:8443", "https://a.example.com/", "capacitor://localhost"} {
-		if _, problems := load(t, "", nil, []string{"--mqtt-ws-origins", good}); len(problems) > 0 {
+		if _, problems := load(t, "", nil, []string{"--mqtt-ws-listen", ":8083", "--mqtt-ws-origins", good}); len(problems) > 0 {
 			t.Errorf("origin %q: got problems %v, want none", good, problems)
 		}
 	}

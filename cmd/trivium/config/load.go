@@ -24,6 +24,7 @@ var reservedEnv = map[string]bool{"CONFIG": true, "BIN": true, "URL": true, "USE
 type Loaded struct {
 	Config   Config
 	Settings []*Setting
+	Warnings Problems // those that do not prevent startup
 	byName   map[string]*Setting
 	flags    *Flags
 	environ  []string
@@ -141,6 +142,7 @@ func Load(f *Flags, environ []string) (*Loaded, error) {
 	l.refuseVariableReferences(p)
 	l.defaultClusterListen()
 	l.Config.check(p)
+	l.Warnings = slices.DeleteFunc(slices.Clone(p.all), func(one Problem) bool { return !one.Warning })
 	return l, p.err()
 }
 

@@ -4,10 +4,19 @@ import (
 	"fmt"
 	"strconv"
 
+	"github.com/rs/zerolog"
+
 	"github.com/trivium-mq/trivium/cmd/trivium/config"
 	"github.com/trivium-mq/trivium/kernel/datagroup/store"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
+
+// logWarnings logs what `trivium config check` warns of, such as settings without an effect.
+func logWarnings(log zerolog.Logger, warnings config.Problems) {
+	for _, w := range warnings {
+		log.Warn().Str("setting", w.Setting).Str("source", w.Where).Msg(w.Setting + ": " + w.Text)
+	}
+}
 
 // logAdjustments logs each setting for which the node uses another value than the configured one. The cluster
 // manager does so for the cluster-wide settings.

@@ -52,6 +52,7 @@ func Run(loaded *config.Loaded) error {
 
 	recent := &recentLog{}
 	log := c.Log.Logger(io.MultiWriter(recent, os.Stderr))
+	logWarnings(log, loaded.Warnings)
 	memory := limitMemory(int64(c.Memory.Limit))
 	tuneCollector(signals)
 	p, err := openNode(signals, loaded, memory, log, recent)
